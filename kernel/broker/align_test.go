@@ -10,6 +10,17 @@ import (
 // for the leader of the placement group, as it does for some time when its own group was the
 // first to elect another one. It does not hand over to that node, and takes commands.
 func TestCatalogStaysWhenTheOtherLeaderIsGone(t *testing.T) {
+	for range 3 {
+		if catalogStays(t) {
+			return
+		}
+	}
+	t.Fatal("the machine is too slow: each time the node knew already that the other one has gone")
+}
+
+// catalogStays plays that once, and reports whether it came to it: on a machine that stands
+// still for a second the node believes no more when it looks.
+func catalogStays(t *testing.T) (tried bool) {
 	slow := func(c *Config) { c.Cluster.Heartbeat = 2 * time.Second } // it is believed in for longer
 	var peers []*peer
 	first := ""
@@ -30,9 +41,7 @@ func TestCatalogStaysWhenTheOtherLeaderIsGone(t *testing.T) {
 	takeCatalog(t, gone, p)
 	gone.end(t)
 	until(t, "doubt", func() bool { return p.durable.Raft().Follows() == "" })
-	if !believes(p, gone) {
-		t.Skip("the machine has stood still: the node knows already that the other one has gone")
-	}
+	tried = believes(p, gone)
 	stays()
 	for believes(p, gone) {
 		if err := p.catalog.Raft().Barrier(soon(t)); err != nil && believes(p, gone) {
@@ -45,6 +54,7 @@ func TestCatalogStaysWhenTheOtherLeaderIsGone(t *testing.T) {
 	for _, p := range left {
 		p.end(t)
 	}
+	return tried
 }
 
 // believes reports whether a node leads the catalog, and takes another one for the leader of
