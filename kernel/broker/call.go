@@ -144,6 +144,19 @@ func (c *Conn) declared(q *QueueSpec) QueueInfo {
 	return QueueInfo{Name: q.Name, Type: q.Type}
 }
 
+// created is what is told of a topic that was made before. If it has gone since it has no
+// UUID; CodeExists if one that is not as it was asked for has come in its place.
+func (c *Conn) created(spec *TopicSpec) (*kernel.Topic, error) {
+	t, ok := c.Topic(spec.Name)
+	switch {
+	case !ok:
+		return &kernel.Topic{Tenant: c.tenant.name, Name: spec.Name, Partitions: spec.Partitions, Retention: spec.Retention}, nil
+	case t.Partitions != spec.Partitions || t.Retention != spec.Retention:
+		return nil, topicExists(spec.Name)
+	}
+	return t, nil
+}
+
 // serverName makes a name for a queue that got none, of a call always the same.
 func serverName(ctx context.Context) string {
 	var b [16]byte

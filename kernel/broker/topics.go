@@ -26,6 +26,9 @@ func (c *Conn) CreateTopic(ctx context.Context, t TopicSpec) (*kernel.Topic, err
 		return nil, err
 	}
 	defer c.end()
+	if c.b.done(ctx) {
+		return c.created(&t)
+	}
 	if err := kernel.CheckNewName("topic", t.Name); err != nil {
 		return nil, err
 	}
@@ -37,10 +40,10 @@ func (c *Conn) CreateTopic(ctx context.Context, t TopicSpec) (*kernel.Topic, err
 	}
 	defer c.tenant.names.lock(claim{topicLockKey(false, t.Name), true})()
 	if _, ok := c.tenant.table.Load().Topic(kernel.Plain, t.Name); ok {
-		return nil, kernel.Errorf(kernel.CodeExists, "topic", t.Name, "the topic exists")
+		return nil, topicExists(t.Name)
 	}
 	kt := &kernel.Topic{Name: t.Name, Partitions: t.Partitions, Retention: t.Retention}
-	cctx, cancel := c.b.changeContext()
+	cctx, cancel := c.b.changeFor(ctx)
 	defer cancel()
 	rt, _, err := c.tenant.makeTopic(cctx, kt)
 	if err != nil {
@@ -75,6 +78,9 @@ func (c *Conn) DeleteTopic(ctx context.Context, name string) error {
 		return err
 	}
 	defer c.end()
+	if c.b.done(ctx) {
+		return nil
+	}
 	if err := c.allow(kernel.Configure, KindTopic, name); err != nil {
 		return err
 	}
@@ -90,7 +96,7 @@ func (c *Conn) DeleteTopic(ctx context.Context, name string) error {
 	if why := t.heldBack(topic.ID); why != "" {
 		return kernel.Errorf(kernel.CodePrecondition, "topic", name, "%s", why)
 	}
-	cctx, cancel := c.b.changeContext()
+	cctx, cancel := c.b.changeFor(ctx)
 	defer cancel()
 	if err := t.dropTopic(cctx, topic.Topic); err != nil {
 		return err
@@ -161,6 +167,10 @@ func (c *Conn) FindTopicByID(id kernel.TopicID) (*kernel.Topic, error) {
 
 func noTopic(name string) error {
 	return kernel.Errorf(kernel.CodeNotFound, "topic", name, "it does not exist")
+}
+
+func topicExists(name string) error {
+	return kernel.Errorf(kernel.CodeExists, "topic", name, "the topic exists")
 }
 
 func shown(t *route.Topic, ok bool) (*kernel.Topic, bool) {

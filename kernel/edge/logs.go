@@ -51,34 +51,18 @@ func (c *Conn) AutoCreateTopic(ctx context.Context, name string) (*kernel.Topic,
 	return asked(ctx, c, func(l *link) (*kernel.Topic, error) { return l.AutoCreateTopic(ctx, name) })
 }
 
-// CreateTopic is broker.Conn.CreateTopic. A host that is lost may have made it: done again,
-// CodeExists then says no more than that it is there, as it was asked for.
+// CreateTopic is broker.Conn.CreateTopic.
 func (c *Conn) CreateTopic(ctx context.Context, spec broker.TopicSpec) (t *kernel.Topic, err error) {
-	repeated := false
-	err = c.do(ctx, func(l *link) (err error) {
+	err = c.doOnce(ctx, func(ctx context.Context, l *link) (err error) {
 		t, err = l.CreateTopic(ctx, spec)
-		if repeated && kernel.CodeOf(err) == kernel.CodeExists {
-			if made, lookup := l.Topic(ctx, spec.Name, false); lookup == nil && made.Partitions == spec.Partitions && made.Retention == spec.Retention {
-				t, err = made, nil
-			}
-		}
-		repeated = true
 		return err
 	})
 	return t, err
 }
 
-// DeleteTopic is broker.Conn.DeleteTopic. A host that is lost may have deleted it.
+// DeleteTopic is broker.Conn.DeleteTopic.
 func (c *Conn) DeleteTopic(ctx context.Context, name string) error {
-	repeated := false
-	return c.do(ctx, func(l *link) error {
-		err := l.DeleteTopic(ctx, name)
-		if repeated && kernel.CodeOf(err) == kernel.CodeNotFound {
-			err = nil
-		}
-		repeated = true
-		return err
-	})
+	return c.doOnce(ctx, func(ctx context.Context, l *link) error { return l.DeleteTopic(ctx, name) })
 }
 
 // ReadLogs is broker.Conn.ReadLogs. What is far behind the end comes from this node's

@@ -56,14 +56,14 @@ func (c *session) answers(id uint64, m method, r *reader) (do answer, waits bool
 		}
 		return c.once(call, do), true
 	}
+	if do = c.slow(c.ctx, m, r); do != nil {
+		return do, true
+	}
 	if m > methodDetach {
 		return c.logCall(id, m, r)
 	}
 	if do = c.quick(m, r); do != nil {
 		return do, false
-	}
-	if do = c.slow(c.ctx, m, r); do != nil {
-		return do, true
 	}
 	if m >= methodAttachSession {
 		return c.sessionCall(id, m, r)
@@ -182,6 +182,12 @@ func (c *session) slow(ctx context.Context, m method, r *reader) answer {
 	case methodUnbind:
 		x := r.binding()
 		return func() (func([]byte) []byte, error) { return nil, c.conn.Unbind(ctx, x) }
+	case methodCreateTopic:
+		t := r.topicSpec()
+		return topicAnswer(func() (*kernel.Topic, error) { return c.conn.CreateTopic(ctx, t) })
+	case methodDeleteTopic:
+		name := r.String()
+		return func() (func([]byte) []byte, error) { return nil, c.conn.DeleteTopic(ctx, name) }
 	}
 	return nil
 }

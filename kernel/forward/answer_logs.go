@@ -47,12 +47,6 @@ func (c *session) logCall(call uint64, m method, r *reader) (do answer, waits bo
 	case methodAutoCreateTopic:
 		name := r.String()
 		return topicAnswer(func() (*kernel.Topic, error) { return c.conn.AutoCreateTopic(c.ctx, name) }), true
-	case methodCreateTopic:
-		t := r.topicSpec()
-		return topicAnswer(func() (*kernel.Topic, error) { return c.conn.CreateTopic(c.ctx, t) }), true
-	case methodDeleteTopic:
-		name := r.String()
-		return func() (func([]byte) []byte, error) { return nil, c.conn.DeleteTopic(c.ctx, name) }, true
 	case methodReadLogs:
 		q := r.logRead()
 		return func() (func([]byte) []byte, error) { return c.readLogs(call, q) }, true

@@ -125,7 +125,7 @@ func (l *link) begin(ctx context.Context, of *attached, m method, args func(b []
 	}
 	id = l.nextID()
 	start := o.begin(kindCall)
-	o.buf = append(codec.AppendUint(o.buf, id), byte(m))
+	o.buf = l.repeats.appendMethod(ctx, codec.AppendUint(o.buf, id), m)
 	if args != nil {
 		o.buf = args(o.buf)
 	}
@@ -206,7 +206,7 @@ func (l *link) HasTag(tag string) (has bool) {
 
 // DeclareExchange implements edge.Link.
 func (l *link) DeclareExchange(ctx context.Context, x kernel.Exchange) error {
-	return l.change(ctx, methodDeclareExchange, func(b []byte) []byte { return appendExchange(b, &x) }, nil)
+	return l.call(ctx, methodDeclareExchange, func(b []byte) []byte { return appendExchange(b, &x) }, nil, nil)
 }
 
 // Exchange implements edge.Link.
@@ -217,7 +217,7 @@ func (l *link) Exchange(name string) (x kernel.Exchange, err error) {
 
 // DeleteExchange implements edge.Link.
 func (l *link) DeleteExchange(ctx context.Context, name string, ifUnused bool) error {
-	return l.change(ctx, methodDeleteExchange, func(b []byte) []byte { return codec.AppendFlags(codec.AppendString(b, name), ifUnused) }, nil)
+	return l.call(ctx, methodDeleteExchange, func(b []byte) []byte { return codec.AppendFlags(codec.AppendString(b, name), ifUnused) }, nil, nil)
 }
 
 // SameQueue implements edge.Link.
@@ -237,7 +237,7 @@ func (l *link) Queue(name string) (broker.QueueInfo, error) {
 
 func (l *link) queue(ctx context.Context, m method, args func([]byte) []byte) (broker.QueueInfo, error) {
 	var info broker.QueueInfo
-	if err := l.change(ctx, m, args, func(r *reader) { info = r.queueInfo() }); err != nil {
+	if err := l.call(ctx, m, args, func(r *reader) { info = r.queueInfo() }, nil); err != nil {
 		return broker.QueueInfo{}, err
 	}
 	return info, nil
@@ -257,7 +257,7 @@ func (l *link) PurgeQueue(ctx context.Context, name string) (int64, error) {
 
 func (l *link) count(ctx context.Context, m method, args func([]byte) []byte) (int64, error) {
 	var n int64
-	if err := l.change(ctx, m, args, func(r *reader) { n = r.Int() }); err != nil {
+	if err := l.call(ctx, m, args, func(r *reader) { n = r.Int() }, nil); err != nil {
 		return 0, err
 	}
 	return n, nil
@@ -265,12 +265,12 @@ func (l *link) count(ctx context.Context, m method, args func([]byte) []byte) (i
 
 // Bind implements edge.Link.
 func (l *link) Bind(ctx context.Context, x kernel.Binding) error {
-	return l.change(ctx, methodBind, func(b []byte) []byte { return appendBinding(b, &x) }, nil)
+	return l.call(ctx, methodBind, func(b []byte) []byte { return appendBinding(b, &x) }, nil, nil)
 }
 
 // Unbind implements edge.Link.
 func (l *link) Unbind(ctx context.Context, x kernel.Binding) error {
-	return l.change(ctx, methodUnbind, func(b []byte) []byte { return appendBinding(b, &x) }, nil)
+	return l.call(ctx, methodUnbind, func(b []byte) []byte { return appendBinding(b, &x) }, nil, nil)
 }
 
 // Address implements edge.Link.

@@ -38,7 +38,7 @@ type link struct {
 	watch    atomic.Pointer[func()]
 	gathered chan struct{}       // closed when Gather is over, as the alarms have told
 	id       kernel.ConnectionID // known once the link is open; 0 = of an earlier version
-	repeats  bool                // the host knows of calls that are made again; the same
+	repeats  repeats             // known once the link is open
 	traffic  *broker.Counters    // see CountIn
 
 	// the reader's
@@ -252,7 +252,7 @@ func (l *link) welcome(k kind, r *reader) error {
 			l.id = kernel.ConnectionID(r.Uint())
 		}
 		if len(r.B) > 0 {
-			r.Flags(&l.repeats)
+			r.Flags(&l.repeats.queues, &l.repeats.topics)
 		}
 		if err := r.done(k); err != nil {
 			return err

@@ -49,9 +49,6 @@ func (l *link) TopicByID(ctx context.Context, id kernel.TopicID, behind bool) (*
 func (l *link) topic(ctx context.Context, m method, args func([]byte) []byte) (*kernel.Topic, error) {
 	var t *kernel.Topic
 	err := l.call(ctx, m, args, func(r *reader) {
-		if m == methodCreateTopic {
-			l.recall.forget()
-		}
 		if t = r.topic(); r.Done() == nil {
 			l.recall.topic(t)
 		}
@@ -77,13 +74,17 @@ func (l *link) AutoCreateTopic(ctx context.Context, name string) (*kernel.Topic,
 	return l.topic(ctx, methodAutoCreateTopic, text(name))
 }
 
-// CreateTopic implements edge.Logs.
+// CreateTopic implements edge.Logs. The topic is not remembered: the answer to a call that
+// is repeated may be of one that has gone since.
 func (l *link) CreateTopic(ctx context.Context, t broker.TopicSpec) (*kernel.Topic, error) {
-	made, err := l.topic(ctx, methodCreateTopic, func(b []byte) []byte { return appendTopicSpec(b, &t) })
+	defer l.recall.forget()
+	var made *kernel.Topic
+	err := l.call(ctx, methodCreateTopic, func(b []byte) []byte { return appendTopicSpec(b, &t) },
+		func(r *reader) { made = r.topic() }, nil)
 	if err != nil {
-		l.recall.forget()
+		return nil, err
 	}
-	return made, err
+	return made, nil
 }
 
 // DeleteTopic implements edge.Logs.

@@ -207,7 +207,7 @@ func TestEarlierVersion(t *testing.T) {
 	l := newLink(deaf{near}, nil, nil)
 	l.start()
 	_ = far.Send(answer)
-	if err := <-l.opened; err != nil || l.ID() != 0 || l.repeats {
+	if err := <-l.opened; err != nil || l.ID() != 0 || l.repeats != (repeats{}) {
 		t.Error(err, l.ID(), l.repeats)
 	}
 	close(far.over)

@@ -21,17 +21,31 @@ const (
 // maxResults is of how many calls of a client that is remembered.
 const maxResults = 1024
 
-// change calls a method that changes something. If that is a call of a client that may be
-// repeated over another link, the host is told so, if it knows of such.
-func (l *link) change(ctx context.Context, m method, args func(b []byte) []byte, values func(r *reader)) error {
-	c, ok := broker.CallOf(ctx)
-	if !ok || !l.repeats {
-		return l.call(ctx, m, args, values, nil)
+// repeats says of which calls a host knows that they may be made again. One of an earlier
+// version would end the stream if it were told so of others.
+type repeats struct {
+	queues bool // and exchanges and bindings
+	topics bool
+}
+
+func (r repeats) knows(m method) bool {
+	switch m {
+	case methodDeclareExchange, methodDeleteExchange, methodDeclareQueue, methodDeleteQueue, methodPurgeQueue, methodBind, methodUnbind:
+		return r.queues
+	case methodCreateTopic, methodDeleteTopic:
+		return r.topics
 	}
-	return l.call(ctx, methodOnce, func(b []byte) []byte {
-		b = codec.AppendFlags(codec.AppendUint(codec.AppendUint(b, c.ID), c.Below), c.Again)
-		return args(append(b, byte(m)))
-	}, values, nil)
+	return false
+}
+
+// appendMethod appends which method is called. If that is for a call of a client that may be
+// repeated over another link, the host is told so, if it knows of such.
+func (r repeats) appendMethod(ctx context.Context, b []byte, m method) []byte {
+	if c, ok := broker.CallOf(ctx); ok && r.knows(m) {
+		b = codec.AppendUint(codec.AppendUint(append(b, byte(methodOnce)), c.ID), c.Below)
+		b = codec.AppendFlags(b, c.Again)
+	}
+	return append(b, byte(m))
 }
 
 // results are what the calls of a client's connection have come to, over all its streams,

@@ -2,6 +2,7 @@ package forward
 
 import (
 	"context"
+	"slices"
 	"sync/atomic"
 	"testing"
 
@@ -39,6 +40,7 @@ func onceCases(t *testing.T) map[string]onceCase {
 		_, err := l.CreateTopic(ctx, broker.TopicSpec{Name: "q", Partitions: 1, Retention: kernel.RetainDay})
 		return err
 	}
+	deleteTopic := func(l edge.Link) error { return l.DeleteTopic(ctx, "q") }
 	publish := func(l edge.Link) error {
 		p := l.Publisher(newOutcomes())
 		defer p.Close()
@@ -48,6 +50,7 @@ func onceCases(t *testing.T) map[string]onceCase {
 		return p.Settle(soon(t))
 	}
 	hasQueue := func(l edge.Link) bool { _, err := l.Queue("q"); return err == nil }
+	hasTopic := func(l edge.Link) bool { _, err := l.Topic(ctx, "q", false); return err == nil }
 	hasExchange := func(l edge.Link) bool { _, err := l.Exchange("x"); return err == nil }
 	hasRecord := func(l edge.Link) bool { info, err := l.Queue("q"); return err == nil && info.Ready == 1 }
 	hasBinding := func(l edge.Link) bool {
@@ -64,6 +67,8 @@ func onceCases(t *testing.T) map[string]onceCase {
 		"delete an empty queue": {declared, deleteEmpty, declareQueue, hasQueue, false},
 		"declare an exchange":   {nil, declareExchange, deleteExchange, hasExchange, true},
 		"delete an exchange":    {[]step{declareExchange}, deleteExchange, declareExchange, hasExchange, false},
+		"create a topic":        {nil, createTopic, deleteTopic, hasTopic, true},
+		"delete a topic":        {[]step{createTopic}, deleteTopic, createTopic, hasTopic, false},
 		"bind":                  {bindable, bind, unbind, hasBinding, true},
 		"unbind":                {append(bindable[:2:2], bind), unbind, bind, hasBinding, false},
 		"purge a queue":         {[]step{declareQueue, publish}, purge, publish, hasRecord, false},
@@ -284,5 +289,26 @@ func TestNamedOnceThoughTheHostIsLost(t *testing.T) {
 	again, err := mine.DeclareQueue(context.Background(), broker.QueueSpec{Durable: true})
 	if err != nil || again.Name == made.Name {
 		t.Errorf("another one: %q, %v", again.Name, err)
+	}
+}
+
+// TestEarlierHostsAreNotToldOfRepeats: a host is told the number of a call only with methods
+// of which it has said that it takes one.
+func TestEarlierHostsAreNotToldOfRepeats(t *testing.T) {
+	ctx := broker.WithCall(t.Context(), broker.Call{ID: 7, Below: 5, Again: true})
+	for _, c := range []struct {
+		host repeats
+		m    method
+		told []byte
+	}{
+		{repeats{}, methodDeleteQueue, nil},
+		{repeats{queues: true}, methodDeleteQueue, []byte{byte(methodOnce), 7, 5, 1}},
+		{repeats{queues: true}, methodDeleteTopic, nil},
+		{repeats{queues: true, topics: true}, methodDeleteTopic, []byte{byte(methodOnce), 7, 5, 1}},
+		{repeats{queues: true, topics: true}, methodTopic, nil},
+	} {
+		if got, want := c.host.appendMethod(ctx, nil, c.m), append(c.told, byte(c.m)); !slices.Equal(got, want) {
+			t.Errorf("%+v, method %d: %x, want %x", c.host, c.m, got, want)
+		}
 	}
 }

@@ -179,7 +179,7 @@ func (c *session) open(b *broker.Broker, k kind, r *reader) error {
 		c.out.buf = codec.AppendUint(c.out.buf, uint64(conn.ID()))
 	}
 	if repeats {
-		c.out.buf = codec.AppendFlags(c.out.buf, true)
+		c.out.buf = codec.AppendFlags(c.out.buf, true, true) // see repeats
 	}
 	c.out.end(start)
 	if c.reason != nil {
