@@ -36,7 +36,8 @@ func (c *Conn) doOnce(ctx context.Context, fn func(context.Context, *link) error
 	defer c.endCall(call.ID)
 	return c.do(ctx, func(l *link) error {
 		err := fn(broker.WithCall(ctx, call), l)
-		call.Again = call.Again || kernel.CodeOf(err) == kernel.CodeUnknown
+		// A refusal that was heard is not asked for again: what was missing may have come.
+		call.Again = call.Again && again(err) || kernel.CodeOf(err) == kernel.CodeUnknown
 		return err
 	})
 }

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/rs/zerolog"
 
@@ -310,5 +311,63 @@ func TestEarlierHostsAreNotToldOfRepeats(t *testing.T) {
 		if got, want := c.host.appendMethod(ctx, nil, c.m), append(c.told, byte(c.m)); !slices.Equal(got, want) {
 			t.Errorf("%+v, method %d: %x, want %x", c.host, c.m, got, want)
 		}
+	}
+}
+
+// gathersOnDemand is a host that calls back when a client begins to wait for the others.
+type gathersOnDemand struct {
+	edge.Host
+	waits func()
+}
+
+type gatheringLink struct {
+	edge.Link
+	waits func()
+}
+
+func (l gatheringLink) Gathered(ctx context.Context) {
+	l.waits()
+	l.Link.Gathered(ctx)
+}
+
+func (h gathersOnDemand) Connect(id kernel.Identity, info kernel.ConnectionInfo, end func(error)) (edge.Link, error) {
+	l, err := h.Host.Connect(id, info, end)
+	if err != nil {
+		return nil, err
+	}
+	return gatheringLink{l, h.waits}, nil
+}
+
+// TestRepeatedCallLooksAgainWhenAllAreBack: a binding is under way when its host is lost, and at
+// the next one the client whose exchange it needs is not back yet.
+func TestRepeatedCallLooksAgainWhenAllAreBack(t *testing.T) {
+	h := newLostHost(t)
+	door, mine := edgeOf(t, h.now, NewHost(h.first, "1"))
+	x := kernel.Exchange{Name: "x", Type: kernel.Direct}
+	if err := serve(t, h.now).connect(t).DeclareExchange(soon(t), x); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := mine.DeclareQueue(soon(t), broker.QueueSpec{Name: "q", Durable: true}); err != nil {
+		t.Fatal(err)
+	}
+	link, shut := h.first.near, make(chan struct{})
+	link.gate.Store(&shut)
+	done := make(chan error, 1)
+	go func() { done <- mine.Bind(context.Background(), kernel.Binding{Exchange: "x", Queue: "q"}) }()
+	eventually(t, "it is done", func() bool { return len(h.now.Bindings("/")) == 1 })
+	next := h.lose(link)
+	t.Cleanup(mine.Close)
+	gathering, back := context.WithCancel(soon(t))
+	defer back()
+	h.now.Gather(time.Hour, func(context.Context) { <-gathering.Done() })
+	other := next.connect(t)
+	door.Set(gathersOnDemand{NewHost(next, "2"), func() {
+		if err := other.DeclareExchange(context.Background(), x); err != nil {
+			t.Error(err)
+		}
+		back()
+	}})
+	if err := <-done; err != nil || len(h.now.Bindings("/")) != 1 {
+		t.Errorf("the repeated call: %v; bindings: %v", err, h.now.Bindings("/"))
 	}
 }
