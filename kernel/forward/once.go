@@ -52,6 +52,7 @@ func (r repeats) appendMethod(ctx context.Context, b []byte, m method) []byte {
 // until the client is known to have heard. The server's mutex guards them.
 type results struct {
 	list map[uint64]*result // by the id of the call
+	ends uint64             // streams that have ended: they are kept from the last one on
 }
 
 type result struct {
@@ -134,10 +135,12 @@ func (s *Server) keepResults(token string, broken bool) {
 	if broken {
 		keep = keepTime
 	}
+	rs.ends++
+	ends := rs.ends
 	time.AfterFunc(keep, func() {
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		if s.tokens[token] == nil && s.results[token] == rs {
+		if s.tokens[token] == nil && s.results[token] == rs && rs.ends == ends {
 			delete(s.results, token)
 		}
 	})
