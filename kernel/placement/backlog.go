@@ -54,10 +54,18 @@ func (g *Group) PurgeBelow(ctx context.Context, id GroupID, below map[PartitionI
 		return 0, noGroup(id)
 	}
 	var n int64
+	var settling bool // also by an earlier purge, whose outcome was not waited for
 	err := error(errStopped)
 	s := sh.topic.shard
-	s.call(func() { n, err = s.purgeBelow(sh, below) })
-	if err != nil || n == 0 {
+	s.call(func() {
+		if n, err = s.purgeBelow(sh, below); err != nil {
+			return
+		}
+		for _, w := range sh.windows {
+			settling = settling || w.Floor() < below[w.part.id] && w.Settling() > 0
+		}
+	})
+	if err != nil || n == 0 && !settling {
 		return 0, err
 	}
 	if _, err := g.do(ctx, barrierCommand()); err != nil { // behind the settlements
