@@ -59,3 +59,19 @@ func TestRebalanceRightAfterAMove(t *testing.T) {
 		}
 	}
 }
+
+// TestRebalanceRightAfterALoss: what a node has told before it was lost is not who leads now.
+func TestRebalanceRightAfterALoss(t *testing.T) {
+	list := three(t)
+	gone, left := list[0], list[1:]
+	until(t, "the first node leads", func() bool {
+		return gone.node.Move(t.Context(), placedGroup, "1") == nil && leading(list) == gone
+	})
+	left[0].node.meetNow()
+	gone.stop()
+	var next *member
+	until(t, "another one leads", func() bool { next = leading(left); return next != nil })
+	if serves, err := left[0].node.Rebalance(t.Context()); err != nil || serves == "1" {
+		t.Errorf("%s leads: %s, %v", next.dir.identity.Node, serves, err)
+	}
+}
