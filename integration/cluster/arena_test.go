@@ -104,8 +104,7 @@ func (a *arena) leader() *harness.Node {
 
 // follower is one that does not serve.
 func (a *arena) follower() *harness.Node {
-	leader := a.leader()
-	others := slices.DeleteFunc(a.nodes(), func(n *harness.Node) bool { return n == leader })
+	others := a.without(a.leader())
 	return others[a.rng.IntN(len(others))]
 }
 
@@ -114,5 +113,22 @@ func (a *arena) must(err error, what string, args ...any) {
 	a.t.Helper()
 	if err != nil {
 		a.t.Errorf("%s: %v", fmt.Sprintf(what, args...), err)
+	}
+}
+
+// without are the nodes but one.
+func (a *arena) without(n *harness.Node) []*harness.Node {
+	return slices.DeleteFunc(a.nodes(), func(other *harness.Node) bool { return other == n })
+}
+
+// servedAt waits until a new client of each of the nodes has had a confirm, while whatever is
+// broken stays so.
+func (a *arena) servedAt(nodes ...*harness.Node) {
+	a.t.Helper()
+	begin := time.Now()
+	for _, n := range nodes {
+		if took := confirmed(a.t, []*harness.Node{n}, begin); took > time.Second {
+			a.t.Logf("a client of node %d has waited %.1f s", n.ID, took.Seconds())
+		}
 	}
 }

@@ -72,10 +72,10 @@ var ofLinks = []nemesis{
 	}},
 	{"links come and go", (*arena).flap},
 	{"slow links", func(a *arena) {
-		a.links(func(from, to int) harness.Link { return harness.Link{Delay: 30 * time.Millisecond} })
+		a.links(func(from, to int) harness.Link { return harness.Link{Delay: 30 * time.Millisecond} }, a.nodes()...)
 	}},
 	{"lossy links", func(a *arena) {
-		a.links(func(from, to int) harness.Link { return harness.Link{Loss: 0.03} })
+		a.links(func(from, to int) harness.Link { return harness.Link{Loss: 0.03} }, a.nodes()...)
 	}},
 }
 
@@ -121,8 +121,8 @@ func (a *arena) drain() {
 	a.must(n.Undrain(), "undo the drain of node %d", n.ID)
 }
 
-// links sets all links between nodes for a while.
-func (a *arena) links(link func(from, to int) harness.Link) {
+// links sets all links between nodes for a while, in which the clients of some have to be served.
+func (a *arena) links(link func(from, to int) harness.Link, served ...*harness.Node) {
 	for _, from := range a.nodes() {
 		for _, to := range a.nodes() {
 			if from != to {
@@ -131,6 +131,7 @@ func (a *arena) links(link func(from, to int) harness.Link) {
 		}
 	}
 	a.hold(5 * time.Second)
+	a.servedAt(served...)
 	a.c.Net.Heal()
 }
 
@@ -138,7 +139,7 @@ func (a *arena) links(link func(from, to int) harness.Link) {
 func (a *arena) cutOff(n *harness.Node, sends, receives bool) {
 	a.links(func(from, to int) harness.Link {
 		return harness.Link{Cut: sends && from == n.ID || receives && to == n.ID}
-	})
+	}, a.without(n)...)
 }
 
 // ring cuts one link, so that each node still reaches a majority, but not the same.
@@ -147,7 +148,7 @@ func (a *arena) ring() {
 	y := a.follower()
 	a.links(func(from, to int) harness.Link {
 		return harness.Link{Cut: from == x.ID && to == y.ID || from == y.ID && to == x.ID}
-	})
+	}, a.nodes()...)
 }
 
 // flap cuts random links one way, again and again.

@@ -74,6 +74,7 @@ type member struct {
 	t       *testing.T
 	dir     *dir
 	node    *Node
+	door    *door
 	wal     *wal.WAL
 	catalog *metasvc.Catalog
 	placed  *raftgroup.Group
@@ -107,9 +108,9 @@ func listen(t *testing.T, address string) net.Listener {
 // Announce.
 func start(t *testing.T, d *dir, address string, seeds ...string) (*member, error) {
 	t.Helper()
-	l := listen(t, address)
+	l := &door{Listener: listen(t, address)}
 	var err error
-	m := &member{t: t, dir: d, toy: &toy{}, refused: make(chan *Refusal, 1)}
+	m := &member{t: t, dir: d, door: l, toy: &toy{}, refused: make(chan *Refusal, 1)}
 	m.node, err = Open(Config{
 		Identity: d.identity, Listener: l, Seeds: seeds, FS: d.disk, Dir: "", Fronts: map[string]string{"kafka": "k" + d.identity.Node},
 		Secret: []byte("secret"), Version: "1", TLS: d.tls, Former: d.former, Logger: testLog(d.identity.Node), OnRefused: func(r *Refusal) { m.refused <- r }, Low: d.low.Load, Slow: d.slow.Load,

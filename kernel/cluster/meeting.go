@@ -34,6 +34,7 @@ type Info struct {
 	Clock                            int64             // by which it counts, ms; 0 = it does not say
 	Low                              bool              // on disk
 	Slow                             bool              // its disk is
+	Reach                            int               // how many other members it reaches, and is reached by; earlier versions say 0
 	Clients                          bool              // it takes streams of clients, see OpenClient; versions before 0.1 do not
 	Protocols                        []kernel.Protocol // of those clients; of who takes some and does not say it is amqp
 	Attached                         bool              // Groups are known
@@ -59,6 +60,8 @@ type acquaintance struct {
 	at      time.Time // of info
 	checked bool      // its logs are no older than what was seen of them
 	refused *Refusal  // they are
+
+	asked, answered time.Time // the last exchange that it began, and that this node did
 }
 
 // acquaintances are the nodes met, by Raft name.
@@ -126,13 +129,18 @@ func (a *acquaintances) told(info *Info, checked bool, refused *Refusal) {
 	}
 }
 
-// missed notes that a node is not where it was.
-func (a *acquaintances) missed(raftID string) {
+// note changes what is known of a node, if it was met.
+func (a *acquaintances) note(raftID string, change func(*acquaintance)) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if one := a.list[raftID]; one != nil {
-		one.at = time.Time{}
+		change(one)
 	}
+}
+
+// missed notes that a node is not where it was.
+func (a *acquaintances) missed(raftID string) {
+	a.note(raftID, func(one *acquaintance) { one.at = time.Time{} })
 }
 
 // admit implements transport.MuxConfig.Admit.
@@ -345,6 +353,7 @@ func (n *Node) exchange(ctx context.Context, raftID, address string) error {
 		reply.Refused.From = who.Raft
 		return reply.Refused
 	}
+	n.met.note(who.Raft, func(one *acquaintance) { one.answered = time.Now() })
 	return n.told(who, reply.Info)
 }
 
@@ -383,7 +392,7 @@ func (n *Node) info() Info {
 	if r == nil {
 		return info
 	}
-	info.Attached = true
+	info.Attached, info.Reach = true, n.reached()
 	for i := range r.Groups {
 		g := &r.Groups[i]
 		leads, leader := g.Raft.Leader()

@@ -211,6 +211,7 @@ func (n *Node) answerMeet(_ context.Context, from Identity, req *meetRequest) (*
 	if err != nil {
 		return &meetReply{Refused: asRefusal(err)}, nil
 	}
+	n.met.note(from.Raft, func(one *acquaintance) { one.asked = time.Now() })
 	return &meetReply{Info: n.info()}, nil
 }
 

@@ -127,22 +127,22 @@ func (n *Node) observeSelf(self Identity) {
 func (n *Node) reconcile() {
 	tick := beat.NewTicker(reconcileEvery)
 	defer tick.Stop()
-	marks := map[uint32]*mark{}
+	led := map[uint32]*leadership{}
 	said := map[uint32]complaint{}
 	for {
 		pause := false
 		r := n.replicas.Load()
 		for i := range r.Groups {
 			g := &r.Groups[i]
-			if marks[g.ID] == nil {
-				marks[g.ID] = &mark{}
-			}
 			if leads, _ := g.Raft.Leader(); !leads || n.Refused() != nil {
-				*marks[g.ID] = mark{}
+				delete(led, g.ID)
 				continue
 			}
-			marks[g.ID].note(g.Raft.CommitIndex())
-			if err := n.align(g, marks[g.ID]); err != nil && n.ctx.Err() == nil {
+			if led[g.ID] == nil {
+				led[g.ID] = &leadership{}
+			}
+			led[g.ID].mark.note(g.Raft.CommitIndex())
+			if err := n.align(g, led[g.ID]); err != nil && n.ctx.Err() == nil {
 				if c := said[g.ID]; c.text != err.Error() || time.Since(c.at) > complainEvery {
 					said[g.ID] = complaint{err.Error(), time.Now()}
 					n.log.Warn().Err(err).Uint32("group", g.ID).Msg("a change in the cluster has failed; it is tried again")
@@ -166,6 +166,12 @@ func (n *Node) reconcile() {
 	}
 }
 
+// leadership is what the reconciler keeps in mind of a group while this node leads it.
+type leadership struct {
+	mark     mark
+	outreach outreach
+}
+
 // complaint is what was logged last about a group.
 type complaint struct {
 	text string
@@ -187,7 +193,8 @@ func (m *mark) note(commit uint64) {
 }
 
 // align makes the next change to a group that this node leads, if one is due.
-func (n *Node) align(g *Group, m *mark) error {
+func (n *Node) align(g *Group, l *leadership) error {
+	m := &l.mark
 	ctx, cancel := context.WithTimeout(n.ctx, changeTime)
 	defer cancel()
 	if g.ID == metasvc.CatalogGroup {
@@ -216,7 +223,11 @@ func (n *Node) align(g *Group, m *mark) error {
 	if self, ok := state.Node(n.Self().Node); ok && self.Draining && n.drains(g) {
 		return n.giveAway(ctx, g, m)
 	}
-	return n.relieve(ctx, g, m)
+	if heir := n.reliever(g, m); heir != "" {
+		n.log.Warn().Uint32("group", g.ID).Str("to", heir).Stringer("disk", n.strain()).Msg("the disk is low or slow: the leadership is handed over")
+		return g.handOver(ctx, heir)
+	}
+	return n.bridge(ctx, g, &l.outreach)
 }
 
 // leavers are the nodes that are to be removed, by Raft name.

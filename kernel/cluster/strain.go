@@ -1,7 +1,5 @@
 package cluster
 
-import "context"
-
 // strain is how unfit the disk of a node is for one that serves.
 type strain int
 
@@ -33,18 +31,17 @@ func strained(isLow, isSlow bool) strain {
 	return fit
 }
 
-// relieve hands a leadership to a voter whose disk is better: the others can go on without
+// reliever returns a voter whose disk is better, "" if there is none: the others can go on without
 // this node, but with it as their leader all publishes are refused, or wait.
-func (n *Node) relieve(ctx context.Context, g *Group, m *mark) error {
+func (n *Node) reliever(g *Group, m *mark) string {
 	own := n.strain()
 	if own == fit || !n.drains(g) {
-		return nil
+		return ""
 	}
 	for _, heir := range n.heirs(g, m) {
 		if i := n.fresh(heir); i != nil && i.strain() < own {
-			n.log.Warn().Uint32("group", g.ID).Str("to", heir).Stringer("disk", own).Msg("the disk is low or slow: the leadership is handed over")
-			return g.handOver(ctx, heir)
+			return heir
 		}
 	}
-	return nil
+	return ""
 }
