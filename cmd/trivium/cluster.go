@@ -9,11 +9,11 @@ import (
 )
 
 // cluster is how the node and the others reach each other.
-func (n *node) cluster() broker.Cluster {
+func (n *node) cluster(several bool) broker.Cluster {
 	c := &n.config.Cluster
 	return broker.Cluster{
 		Listen: string(c.Listen), Advertise: c.Advertise, Join: c.Join, TLS: c.Certificates(), Fronts: n.told(), Heartbeat: c.Heartbeat,
-		Rejoin: c.Rejoin == "auto",
+		Rejoin: c.Rejoin == "auto", Several: several,
 	}
 }
 

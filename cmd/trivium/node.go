@@ -65,7 +65,8 @@ type node struct {
 // = none. It returns when clients are served, here or by another node, or when that
 // takes long because other nodes are missing. A node that waits to be let into a
 // cluster gives up when ctx ends (context.Canceled); ctx means nothing later.
-func openNode(ctx context.Context, c *config.Config, memory int64, log zerolog.Logger) (_ *node, err error) {
+func openNode(ctx context.Context, loaded *config.Loaded, memory int64, log zerolog.Logger) (_ *node, err error) {
+	c := &loaded.Config
 	n := &node{config: c, memory: c.Memory.Shared(memory), log: log, failed: make(chan error, 1), opened: make(chan struct{})}
 	n.ctx, n.stop = context.WithCancel(context.Background())
 	n.edge.init()
@@ -85,7 +86,7 @@ func openNode(ctx context.Context, c *config.Config, memory int64, log zerolog.L
 	n.replicas, err = broker.OpenNode(ctx, broker.Config{
 		Limits:  n.limits(memory),
 		DataDir: c.Node.Data, NodeID: strconv.Itoa(c.Node.ID), Version: Version, Logger: log,
-		Registerer: n.registry, Cluster: n.cluster(), Settings: c.Settings(), Tables: amqp.Tables{},
+		Registerer: n.registry, Cluster: n.cluster(loaded.Several()), Settings: c.Settings(), Tables: amqp.Tables{},
 		Admin: broker.Admin{User: c.Admin.User, Password: c.Admin.Password, PasswordHash: c.Admin.PasswordHash},
 	})
 	if err != nil {

@@ -33,7 +33,7 @@ func serveCommand() *cobra.Command {
 					return usageError{err}
 				}
 			}
-			return serve(&loaded.Config)
+			return serve(loaded)
 		},
 	}
 	flags.Register(cmd.Flags())
@@ -41,7 +41,8 @@ func serveCommand() *cobra.Command {
 }
 
 // serve runs a node until a signal or a failure ends it.
-func serve(c *config.Config) error {
+func serve(loaded *config.Loaded) error {
+	c := &loaded.Config
 	signals, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
 	context.AfterFunc(signals, stop) // a second signal ends the process at once, also while the node opens
@@ -50,7 +51,7 @@ func serve(c *config.Config) error {
 	defer signal.Stop(hangups)
 	log := c.Log.Logger(os.Stderr)
 	memory := limitMemory(int64(c.Memory.Limit))
-	n, err := openNode(signals, c, memory, log)
+	n, err := openNode(signals, loaded, memory, log)
 	if err != nil && signals.Err() != nil && errors.Is(err, context.Canceled) {
 		log.Info().Msg("stopped before the node was open")
 		return nil

@@ -50,6 +50,7 @@ type Node struct {
 	Peers   string // where other nodes reach it, host:port
 	Dir     string // data directory
 	Removed bool   // from the cluster, for good
+	Founder bool   // it is started without --join, as the first one was, from the next Run on
 	Binary  string // that it runs, from the next Run on
 	Logs    string // file with all that it has written, of all its lives
 
@@ -152,7 +153,10 @@ func (n *Node) place() error {
 func (n *Node) Run() error {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	argv := append(serveArguments(n.Addresses, n.Dir), "--node-id", strconv.Itoa(n.ID))
+	argv := serveArguments(n.Addresses, n.Dir)
+	if n.ID != 1 || n.began.Load() { // without a number the first one founds at once
+		argv = append(argv, "--node-id", strconv.Itoa(n.ID))
+	}
 	argv = append(argv, n.peerArguments()...)
 	argv = append(append([]string{n.Binary}, argv...), n.cluster.config.Args...)
 	if n.cluster.Net != nil {
@@ -205,7 +209,7 @@ func (n *Node) peerArguments() (argv []string) {
 			seeds = append(seeds, other.Peers)
 		}
 	}
-	if len(seeds) > 0 {
+	if len(seeds) > 0 && !n.Founder {
 		argv = append(argv, "--join", strings.Join(seeds, ","))
 	}
 	return argv

@@ -47,6 +47,9 @@ type Cluster struct {
 	Advertise string
 	// Join are addresses of other nodes. A node that is new asks them to be let in.
 	Join []string
+	// Several says that the node is meant to be one of several, also without Join. With an empty
+	// directory it listens for a moment whether a cluster misses it, before it founds one.
+	Several bool
 	// TLS protects what nodes say to each other; nil is possible on the loopback only.
 	TLS *cluster.TLS
 	// Fronts are the addresses that clients are told, by listener.

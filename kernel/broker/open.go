@@ -56,7 +56,7 @@ func Open(cfg Config) (*Broker, error) {
 // openDir opens the replicas on the data directory. After an error they are to be closed.
 func (n *Node) openDir(ctx context.Context, fsys vfs.FS) (err error) {
 	dir := n.cfg.DataDir
-	join := n.clustered() && len(n.cfg.Cluster.Join) > 0
+	join := n.clustered() && (len(n.cfg.Cluster.Join) > 0 || n.cfg.Cluster.Several)
 	if n.file, n.lock, err = claimDir(fsys, dir, n.cfg.NodeID, join); err != nil {
 		return err
 	}

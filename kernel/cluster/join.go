@@ -34,15 +34,20 @@ type Welcome struct {
 // Join asks the seeds, for as long as the context allows, until this node is let in:
 // it is a member then, and its Raft groups get their servers from a leader. The caller
 // stores the Welcome before it opens them; until then the node may join again. One that
-// was a member (Config.Former) never founds. Errors: a [*Refusal] (see [Final]), [ErrFounds].
+// was a member (Config.Former) never founds, and one without other seeds does not if
+// members call for it. Errors: a [*Refusal] (see [Final]), [ErrFounds].
 func (n *Node) Join(ctx context.Context) (Welcome, error) {
 	others, first := n.seeds()
 	first = first && n.cfg.Former == nil
-	if len(others) == 0 && !first {
+	if len(others) == 0 && n.cfg.Former != nil {
 		return Welcome{}, errors.New("cluster: there is no other node to ask: the seeds are missing")
 	}
 	if len(others) == 0 {
-		return Welcome{}, ErrFounds
+		members, err := n.summoners(ctx)
+		if err != nil {
+			return Welcome{}, err
+		}
+		others, first = members, false
 	}
 	start, said := time.Now(), complaint{}
 	for {

@@ -152,6 +152,7 @@ func (n *Node) admit(ctx context.Context, c net.Conn, h transport.Hello) error {
 	if err := named(h.From); err != nil {
 		return err
 	}
+	n.summoned(h)
 	self := n.Self()
 	switch {
 	case h.From.Raft == self.Raft && h.From.Boot == self.Boot:

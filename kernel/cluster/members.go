@@ -173,16 +173,22 @@ func (n *Node) meetOne(p peer, address string) {
 
 // complain logs that a member is not reached, and that it is again.
 func (n *Node) complain(p peer, address string, err error) {
-	key := p.Raft
-	before, down := n.complaints.Load(key)
-	switch {
-	case err == nil && down:
-		n.complaints.Delete(key)
-		n.log.Info().Str("peer", p.Node).Msg("the node is reached again")
-	case err != nil && (!down || time.Since(before.(time.Time)) > complainEvery):
-		n.complaints.Store(key, time.Now())
+	if err == nil {
+		if _, down := n.complaints.LoadAndDelete(p.Raft); down {
+			n.log.Info().Str("peer", p.Node).Msg("the node is reached again")
+		}
+	} else if n.mayComplain(p.Raft) {
 		n.log.Warn().Err(err).Str("peer", p.Node).Str("address", address).Msg("a node is not reached")
 	}
+}
+
+// mayComplain reports whether it is time to log again what is wrong with a node.
+func (n *Node) mayComplain(raftID string) bool {
+	if before, ok := n.complaints.Load(raftID); ok && time.Since(before.(time.Time)) <= complainEvery {
+		return false
+	}
+	n.complaints.Store(raftID, time.Now())
+	return true
 }
 
 // others are the other members, by the catalog, or by the book until that knows some.

@@ -43,12 +43,13 @@ type Node struct {
 	attach   sync.Once
 	wake     chan struct{} // the reconciler has something to do; cap 1
 	news     chan struct{} // the others are to hear how this node is; cap 1
+	summons  chan peer     // a member that has called for this node, which belongs to no cluster; cap 1
 	sending  chan struct{} // a place for each segment that is sent
 	sends    sync.WaitGroup
 	stall    time.Duration // segmentStall
 
 	replacing  sync.Mutex    // held while a member makes room for what it has become
-	complaints sync.Map      // when it was logged that a node is not reached, by Raft name
+	complaints sync.Map      // when it was logged what is wrong with a node, by Raft name
 	asked      atomic.Uint32 // how often others were asked for one
 
 	ctx    context.Context // ends when Close begins
@@ -82,7 +83,7 @@ func newNode(cfg Config) (*Node, error) {
 		return nil, fmt.Errorf("%w: %s", ErrInsecure, cfg.Listener.Addr())
 	}
 	n := &Node{cfg: cfg, log: cfg.Logger, met: newAcquaintances(), tunnels: newTunnels(), wake: make(chan struct{}, 1), news: make(chan struct{}, 1),
-		sending: make(chan struct{}, maxSegmentStreams), stall: segmentStall}
+		summons: make(chan peer, 1), sending: make(chan struct{}, maxSegmentStreams), stall: segmentStall}
 	n.seen, n.links = newWitness(n), newLinks(n, transport.KindRPC, newCaller)
 	n.clients = newClients(n)
 	var err error

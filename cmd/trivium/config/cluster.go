@@ -90,3 +90,10 @@ func reachable(address string) error {
 	}
 	return nil
 }
+
+// Several reports whether the node is meant to be one of several: it was given a number, or
+// what only others need.
+func (l *Loaded) Several() bool {
+	k := &l.Config.Cluster
+	return l.byName["node.id"].Origin != FromDefault || k.Advertise != "" || k.Certificates() != nil
+}

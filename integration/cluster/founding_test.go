@@ -1,0 +1,29 @@
+package cluster
+
+import (
+	"os"
+	"strings"
+	"testing"
+
+	"github.com/trivium-mq/trivium/integration/harness"
+)
+
+// TestRow12WipedFounder: the first node, which was never told whom to join, loses its disk and
+// is started as ever. It founds no second cluster, however often it is started, and is a member
+// again once it has been removed.
+func TestRow12WipedFounder(t *testing.T) {
+	a := quiet(t, 20)
+	n := a.c.Nodes[0]
+	n.Kill()
+	n.Founder = true
+	harness.Must(t, os.RemoveAll(n.Dir))
+	for range 2 {
+		if err := n.Run(); err == nil || !strings.Contains(err.Error(), "is a member with another data directory") {
+			t.Fatalf("it is not refused: %v", err)
+		}
+	}
+	harness.Must(t, a.leader().Forget(n))
+	harness.Must(t, n.Run())
+	a.whole()
+	readBulk(t, n, 20)
+}
