@@ -95,9 +95,23 @@ func (n *node) endService(ctx context.Context, hand bool) error {
 	return err
 }
 
-// ready returns nil when clients are served, here or by another node, and this one knows its
-// users.
+// ready is served of a node that the others can count on: who has waited for that of all nodes
+// may take any of them away.
 func (n *node) ready() error {
+	if err := n.served(); err != nil {
+		return err
+	}
+	select {
+	case <-n.replicas.Enrolled():
+		return nil
+	default:
+		return errLearning
+	}
+}
+
+// served returns nil when clients are served, here or by another node, and this one knows its
+// users.
+func (n *node) served() error {
 	if !n.there.Load() {
 		return errOpening
 	}
@@ -112,3 +126,6 @@ func (n *node) ready() error {
 
 // errOpening is why a node serves nobody that is not open.
 var errOpening = errors.New("the node starts, or waits to be let into its cluster: its log says why")
+
+// errLearning is why a new node is not ready, although its clients are served.
+var errLearning = errors.New("the node has joined, and is to vote when it has caught up")

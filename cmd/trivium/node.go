@@ -103,7 +103,21 @@ func openNode(ctx context.Context, loaded *config.Loaded, memory int64, log zero
 		}
 		return n, err
 	}
+	n.awaitVote(ctx)
 	return n, nil
+}
+
+// voteWait is how long a new node waits for its vote before it says that it has started.
+const voteWait = 5 * time.Second
+
+// awaitVote waits for that: it is a second or so, unless there is much to fetch.
+func (n *node) awaitVote(ctx context.Context) {
+	select {
+	case <-n.replicas.Enrolled():
+	case <-ctx.Done():
+	case <-time.After(voteWait):
+		n.log.Warn().Err(n.ready()).Msg("the node is not ready yet")
+	}
 }
 
 // limits are the kernel's share of the memory, and of the disk.
@@ -181,7 +195,7 @@ func (n *node) await(first <-chan error) error {
 	}
 	for {
 		here, there := n.edge.change(), n.replicas.Changed()
-		if n.ready() == nil {
+		if n.served() == nil {
 			return nil
 		}
 		select {
@@ -194,7 +208,7 @@ func (n *node) await(first <-chan error) error {
 		case <-here:
 		case <-there:
 		case <-wait:
-			n.log.Warn().Err(n.ready()).Msg("nobody serves yet: waiting for a majority of the nodes")
+			n.log.Warn().Err(n.served()).Msg("nobody serves yet: waiting for a majority of the nodes")
 			return nil
 		}
 	}

@@ -4,6 +4,7 @@ import (
 	"os"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/trivium-mq/trivium/integration/harness"
 )
@@ -26,4 +27,21 @@ func TestRow12WipedFounder(t *testing.T) {
 	harness.Must(t, n.Run())
 	a.whole()
 	readBulk(t, n, 20)
+}
+
+// TestReadyNodesOutlastTheFirst: as soon as three new nodes have said that they are ready any
+// of them may be lost. A fourth is ready without a vote.
+func TestReadyNodesOutlastTheFirst(t *testing.T) {
+	c := harness.StartCluster(t, harness.ClusterConfig{Nodes: 3})
+	ready := func(n *harness.Node) {
+		harness.Wait(t, healed, "the node is ready", func() bool { return n.Get("/health/ready", nil) == nil })
+	}
+	for _, n := range c.Nodes {
+		ready(n)
+	}
+	c.Nodes[0].Kill()
+	confirmed(t, c.Nodes[1:], time.Now())
+	fourth := c.Add()
+	ready(fourth)
+	harness.Wait(t, healed, "/health says the same", func() bool { return fourth.Get("/health", nil) == nil })
 }

@@ -58,6 +58,16 @@ func (n *Node) Served() error {
 	return nil
 }
 
+// Enrolled is cluster.Node.Enrolled; without a cluster listener it is closed.
+func (n *Node) Enrolled() <-chan struct{} {
+	if n.cluster != nil {
+		return n.cluster.Enrolled()
+	}
+	alone := make(chan struct{})
+	close(alone)
+	return alone
+}
+
 // HandOver passes what the node leads on to another voter, if there is one that has
 // caught up. The facade should be closed before: its clients would be cut off.
 func (n *Node) HandOver(ctx context.Context) {

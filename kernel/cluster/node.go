@@ -44,6 +44,7 @@ type Node struct {
 	wake     chan struct{} // the reconciler has something to do; cap 1
 	news     chan struct{} // the others are to hear how this node is; cap 1
 	summons  chan peer     // a member that has called for this node, which belongs to no cluster; cap 1
+	enrolled chan struct{} // see Enrolled
 	sending  chan struct{} // a place for each segment that is sent
 	sends    sync.WaitGroup
 	stall    time.Duration // segmentStall
@@ -83,7 +84,7 @@ func newNode(cfg Config) (*Node, error) {
 		return nil, fmt.Errorf("%w: %s", ErrInsecure, cfg.Listener.Addr())
 	}
 	n := &Node{cfg: cfg, log: cfg.Logger, met: newAcquaintances(), tunnels: newTunnels(), wake: make(chan struct{}, 1), news: make(chan struct{}, 1),
-		summons: make(chan peer, 1), sending: make(chan struct{}, maxSegmentStreams), stall: segmentStall}
+		summons: make(chan peer, 1), enrolled: make(chan struct{}), sending: make(chan struct{}, maxSegmentStreams), stall: segmentStall}
 	n.seen, n.links = newWitness(n), newLinks(n, transport.KindRPC, newCaller)
 	n.clients = newClients(n)
 	var err error

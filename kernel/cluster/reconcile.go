@@ -72,6 +72,7 @@ func (n *Node) observe() {
 			seen[id] = l
 		}
 		n.observeSelf(self)
+		n.observeEnrolment(r, self)
 		n.seen.settle(r)
 		ledger.write(false)
 		if n.keys != nil {

@@ -61,6 +61,7 @@ func NewGate(cfg GateConfig) *Gate {
 	g := &Gate{cfg: cfg, local: http.NewServeMux()}
 	g.local.HandleFunc("GET /health/live", live)
 	g.local.HandleFunc("GET /health/ready", g.ready)
+	g.local.HandleFunc("GET /health", g.ready)
 	g.local.Handle("GET /metrics", promhttp.HandlerFor(cfg.Gatherer, promhttp.HandlerOpts{Timeout: readTimeout}))
 	g.local.HandleFunc("/", func(w http.ResponseWriter, r *http.Request) {
 		if g.opened(w, r) {
