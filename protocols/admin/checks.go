@@ -90,25 +90,29 @@ func checkServing(c *call) error {
 // with one node more that is down. As all queues have their replicas on all nodes that
 // vote, it is the same for each of these.
 func checkCritical(c *call) error {
-	voters, up := 0, 0
+	var peers []kernel.ClusterNode
 	if c.s.cfg.Peers != nil {
-		for _, n := range c.s.cfg.Peers() {
-			for _, r := range n.Replicas {
-				if r.Votes {
-					voters++
-					if n.State != kernel.NodeUnreachable && n.State != kernel.NodeRefused {
-						up++
-					}
-					break
-				}
+		peers = c.s.cfg.Peers()
+	}
+	voters, up := map[uint32]int{}, map[uint32]int{} // by group: the catalog may have more than the data
+	for _, n := range peers {
+		for _, r := range n.Replicas {
+			if !r.Votes {
+				continue
+			}
+			voters[r.Group]++
+			if n.State != kernel.NodeUnreachable && n.State != kernel.NodeRefused {
+				up[r.Group]++
 			}
 		}
 	}
-	switch {
-	case voters <= 1:
+	if len(peers) <= 1 {
 		return c.checkResult("", map[string]any{"reason": "single node cluster"})
-	case up-1 <= voters/2:
-		return c.checkResult("There would be no majority if one more node was shut down", nil)
+	}
+	for group, all := range voters {
+		if up[group]-1 <= all/2 {
+			return c.checkResult("There would be no majority if one more node was shut down", nil)
+		}
 	}
 	return c.checkResult("", nil)
 }

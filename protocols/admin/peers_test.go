@@ -41,3 +41,20 @@ func TestNodesOfACluster(t *testing.T) {
 		t.Errorf("two of three: %d %s", status, body)
 	}
 }
+
+// TestCriticalGoesByEachGroup: of five nodes three vote on the data. With one of those down
+// it is no help that four of five vote on the catalog.
+func TestCriticalGoesByEachGroup(t *testing.T) {
+	for down, want := range map[int]int{0: http.StatusServiceUnavailable, 4: http.StatusOK} {
+		peers := make([]kernel.ClusterNode, 5)
+		for i := range peers {
+			peers[i] = kernel.ClusterNode{State: kernel.NodeStandby, Replicas: []kernel.ClusterReplica{{Group: 0, Votes: true}, {Group: 1, Votes: i < 3}}}
+		}
+		peers[down].State = kernel.NodeUnreachable
+		gate, url := gateOn(t, GateConfig{Ready: func() error { return nil }})
+		gate.Serving(NewServer(&fakeNode{}, Config{Log: zerolog.Nop(), Peers: func() []kernel.ClusterNode { return peers }}))
+		if status, body := read(t, url+"/api/health/checks/node-is-quorum-critical"); status != want {
+			t.Errorf("without node %d: %d %s", down+1, status, body)
+		}
+	}
+}
