@@ -62,10 +62,13 @@ func TestClusterCommands(t *testing.T) {
 		serves(n)
 	}
 	want(third, "cluster rebalance --wait", 0, "serves")
+	second.Kill()
+	harness.Must(t, second.Run())
+	want(second, "cluster status --wait", 0, "serving")
 	want(first, "cluster move 1 9", 1, "")
 	want(first, "cluster move one 2", 2, "")
 	want(first, "cluster drain 9", 1, "")
-	want(first, fmt.Sprintf("cluster remove %d", third.ID), 0, "is removed")
+	want(first, fmt.Sprintf("cluster remove %d --wait", third.ID), 0, "is removed")
 	third.Removed = true
 	select {
 	case <-third.Ended():

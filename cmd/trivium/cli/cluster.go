@@ -44,7 +44,13 @@ func (a *app) clusterCommand() *cobra.Command {
 }
 
 func (a *app) clusterStatus() *cobra.Command {
-	return a.verb("status", "Show the nodes and who leads", 0, 0, func(c *client, _ []string) error {
+	var wait bool
+	cmd := a.verb("status", "Show the nodes and who leads", 0, 0, func(c *client, _ []string) error {
+		if wait {
+			if err := awaitWhole(c); err != nil {
+				return err
+			}
+		}
 		var raw json.RawMessage
 		if err := c.get("cluster", &raw); err != nil {
 			return err
@@ -58,6 +64,8 @@ func (a *app) clusterStatus() *cobra.Command {
 		}
 		return majorities(raw)
 	})
+	cmd.Flags().BoolVar(&wait, "wait", false, "first wait until one node serves, and all others are reached and have caught up")
+	return cmd
 }
 
 // majorities returns an error if the node that was asked reaches no majority of the nodes
@@ -128,6 +136,7 @@ func (a *app) clusterRemove() *cobra.Command {
 		"confirm the removal: of several that are lost for good, remove one after the other. When the majority is\n" +
 		"lost itself no node can be removed: trivium recover --alone goes on with one."
 	cmd.Flags().BoolVar(&force, "force", false, "also if nobody else that can be reached has all data")
+	cmd.Flags().Bool("wait", false, "return when it is in no group any more, as without this flag")
 	return cmd
 }
 

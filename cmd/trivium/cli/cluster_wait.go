@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"slices"
 	"strings"
 	"time"
 
@@ -95,6 +96,36 @@ func (e elsewhere) Error() string {
 // awaitNode waits until a node is as is wanted; late says what it is for too long, with
 // a verb for that time.
 func awaitNode(c *client, node, late string, wanted func(*clusterInfo, *nodeInfo) (bool, error)) error {
+	return await(c, fmt.Errorf("node %s "+late, node, moveTime), func(s *clusterInfo) (bool, error) {
+		if i := slices.IndexFunc(s.Nodes, func(n nodeInfo) bool { return n.Name == node }); i >= 0 {
+			return wanted(s, &s.Nodes[i])
+		}
+		return false, nil
+	})
+}
+
+// awaitWhole waits until one node serves and all others stand by, or are learners beside
+// enough that do.
+func awaitWhole(c *client) error {
+	late := fmt.Errorf("after %v nobody serves, or some node is not reached or has not caught up: without --wait it says which", moveTime)
+	return await(c, late, func(s *clusterInfo) (bool, error) { return s.whole(), nil })
+}
+
+// fullVoters is how many nodes vote on the data, once there are as many.
+const fullVoters = 3
+
+func (s *clusterInfo) whole() bool {
+	are := map[kernel.NodeState]int{}
+	for _, n := range s.Nodes {
+		are[n.State]++
+	}
+	voters := are[kernel.NodeServing] + are[kernel.NodeStandby]
+	return are[kernel.NodeServing] == 1 && voters >= min(len(s.Nodes), fullVoters) && voters+are[kernel.NodeLearner] == len(s.Nodes)
+}
+
+// await waits until the cluster is as is wanted, by what the node that is asked knows; after
+// moveTime it returns late.
+func await(c *client, late error, wanted func(*clusterInfo) (bool, error)) error {
 	tick := time.NewTicker(statusPoll)
 	defer tick.Stop()
 	for end := time.After(moveTime); ; {
@@ -102,18 +133,13 @@ func awaitNode(c *client, node, late string, wanted func(*clusterInfo, *nodeInfo
 		if err := c.get("cluster", &s); err != nil {
 			return err
 		}
-		for i := range s.Nodes {
-			if s.Nodes[i].Name != node {
-				continue
-			}
-			if there, err := wanted(&s, &s.Nodes[i]); there || err != nil {
-				return err
-			}
+		if there, err := wanted(&s); there || err != nil {
+			return err
 		}
 		select {
 		case <-tick.C:
 		case <-end:
-			return fmt.Errorf("node %s "+late, node, moveTime)
+			return late
 		case <-c.ctx.Done():
 			return c.ctx.Err()
 		}

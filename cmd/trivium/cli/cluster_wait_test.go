@@ -7,6 +7,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/trivium-mq/trivium/kernel"
 )
 
 // changing is a node of whose cluster the overview is, one after the other, what is given,
@@ -71,5 +73,26 @@ func TestWaitingForANodeThatServes(t *testing.T) {
 	asked := changing(t, "", "2", "1")
 	if out, err := execute("", "cluster", "drain", "2", "--wait"); err != nil || *asked != 3 {
 		t.Errorf("%s %v after %d", out, err, *asked)
+	}
+}
+
+// TestWhatStatusWaitsFor: a learner is waited for only where its vote is missing.
+func TestWhatStatusWaitsFor(t *testing.T) {
+	for states, want := range map[string]bool{
+		"serving":                             true,
+		"serving,standby,standby":             true,
+		"serving,standby,standby,learner":     true,
+		"serving,standby,learner":             false,
+		"serving,standby,catching up":         false,
+		"serving,standby,standby,unreachable": false,
+		"standby,standby,standby":             false,
+	} {
+		var s clusterInfo
+		for state := range strings.SplitSeq(states, ",") {
+			s.Nodes = append(s.Nodes, nodeInfo{State: kernel.NodeState(state)})
+		}
+		if s.whole() != want {
+			t.Errorf("%s: want %v", states, want)
+		}
 	}
 }
