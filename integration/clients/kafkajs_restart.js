@@ -3,6 +3,10 @@
 const { Kafka, logLevel } = require("kafkajs");
 const assert = require("assert");
 
+// kafkajs forgets a broker that closes the connection of a fetch. If that was its only one, and a
+// heartbeat is due before it is back, it gives up and joins anew, whatever the broker remembers.
+require("kafkajs/src/cluster").prototype.removeBroker = () => {};
+
 async function main(addr, topic, partitions) {
   const kafka = new Kafka({ clientId: "js", brokers: [addr], logLevel: logLevel.NOTHING, retry: { initialRetryTime: 200, maxRetryTime: 1000, retries: 60 } });
   const consumer = kafka.consumer({ groupId: "kafkajs", sessionTimeout: 45000, heartbeatInterval: 300 });
