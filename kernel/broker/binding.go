@@ -133,7 +133,7 @@ func checkBinding(b *kernel.Binding) error {
 	return nil
 }
 
-// bindingEnds finds what a binding joins, and whether that makes it durable:
+// bindingEnds finds what a binding joins, and whether the catalog has both:
 // CodeNotFound, CodeLocked.
 func (c *Conn) bindingEnds(b *kernel.Binding) (x kernel.Exchange, durable bool, err error) {
 	table := c.tenant.table.Load()
@@ -142,17 +142,16 @@ func (c *Conn) bindingEnds(b *kernel.Binding) (x kernel.Exchange, durable bool, 
 		return x, false, c.tenant.noExchange(b.Exchange)
 	}
 	if b.ToExchange {
-		to, _, ok := table.Exchange(b.Queue)
-		if !ok {
+		if _, _, ok := table.Exchange(b.Queue); !ok {
 			return x, false, c.tenant.noExchange(b.Queue)
 		}
-		return x, x.Durable && to.Durable, nil
+		return x, true, nil
 	}
 	topic, err := c.plainTopic(b.Queue)
 	if err != nil {
 		return x, false, err
 	}
-	return x, x.Durable && !topic.Volatile, nil
+	return x, !topic.Volatile, nil
 }
 
 // Bindings lists the bindings of a tenant: those to exchanges, then those to

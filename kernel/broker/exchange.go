@@ -13,7 +13,8 @@ import (
 
 // DeclareExchange makes an exchange or checks that the existing one is
 // equivalent (CodePrecondition if not): in type, flags and alternate exchange.
-// An unknown type or an argument that means nothing to it is CodeInvalid.
+// An unknown type or an argument that means nothing to it is CodeInvalid. One that is
+// not durable is in the catalog all the same, until a node starts that is alone.
 func (c *Conn) DeclareExchange(ctx context.Context, x kernel.Exchange) error {
 	if err := c.begin(); err != nil {
 		return err
@@ -51,12 +52,10 @@ func (c *Conn) DeclareExchange(ctx context.Context, x kernel.Exchange) error {
 	if t.table.Load().ExchangeCount() >= c.b.limits.Exchanges {
 		return kernel.Errorf(kernel.CodeLimit, "exchange", x.Name, "the tenant has %d exchanges already", c.b.limits.Exchanges)
 	}
-	if x.Durable {
-		cctx, cancel := c.b.changeFor(ctx)
-		defer cancel()
-		if err := c.b.commitCall(cctx, catalog.PutExchange{Exchange: x}); err != nil {
-			return err
-		}
+	cctx, cancel := c.b.changeFor(ctx)
+	defer cancel()
+	if err := c.b.commitCall(cctx, catalog.PutExchange{Exchange: x}); err != nil {
+		return err
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -117,9 +116,7 @@ func (c *Conn) DeleteExchange(ctx context.Context, name string, ifUnused bool) e
 // nothing else. The locks of lockExchangeFor are held.
 func (t *tenant) dropExchange(ctx context.Context, x *kernel.Exchange) error {
 	gone, ops := t.unusedExchanges(t.table.Load().DropExchange(x.Name))
-	if x.Durable {
-		ops = append(ops, catalog.DropExchange{Tenant: t.name, Name: x.Name})
-	}
+	ops = append(ops, catalog.DropExchange{Tenant: t.name, Name: x.Name})
 	ctx, cancel := t.b.changeFor(ctx)
 	defer cancel()
 	if err := t.b.commitCall(ctx, ops...); err != nil {
@@ -132,14 +129,12 @@ func (t *tenant) dropExchange(ctx context.Context, x *kernel.Exchange) error {
 }
 
 // unusedExchanges returns which exchanges go because they, or others that go,
-// have lost their last binding, and the ops for the durable ones. after is the
+// have lost their last binding, and the ops that drop them. after is the
 // table without the bindings whose sources are given.
 func (t *tenant) unusedExchanges(after *route.Table, sources []string) (gone []kernel.Exchange, ops []catalog.Op) {
 	_, gone = after.DropUnused(sources)
 	for i := range gone {
-		if gone[i].Durable {
-			ops = append(ops, catalog.DropExchange{Tenant: t.name, Name: gone[i].Name})
-		}
+		ops = append(ops, catalog.DropExchange{Tenant: t.name, Name: gone[i].Name})
 	}
 	return gone, ops
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/placement"
@@ -40,6 +41,9 @@ func (b *Broker) load(admin Admin) error {
 	if err := b.loadAccess(ctx, admin); err != nil {
 		return fmt.Errorf("load users and tenants: %w", err)
 	}
+	if err := b.dropTransient(ctx); err != nil {
+		return fmt.Errorf("drop the exchanges that are not durable: %w", err)
+	}
 	l := &loader{
 		b: b, ctx: ctx, state: b.catalog.State(),
 		topics: make(map[kernel.TopicID]placement.TopicInfo),
@@ -65,6 +69,26 @@ func (b *Broker) load(admin Admin) error {
 	b.expiry.start(b)
 	b.retained.start()
 	b.backlogs.start()
+	return nil
+}
+
+// dropTransient drops the exchanges that are not durable if the broker has been restarted, as
+// clients see it. In a cluster no single start is that.
+func (b *Broker) dropTransient(ctx context.Context) error {
+	if b.relinks > 0 {
+		return nil
+	}
+	var ops []catalog.Op
+	b.catalog.State().Exchanges(func(x *kernel.Exchange) {
+		if !x.Durable {
+			ops = append(ops, catalog.DropExchange{Tenant: x.Tenant, Name: x.Name})
+		}
+	})
+	for some := range slices.Chunk(ops, dropBatch) {
+		if err := b.commit(ctx, some...); err != nil {
+			return err
+		}
+	}
 	return nil
 }
 

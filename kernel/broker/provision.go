@@ -199,7 +199,7 @@ func (t *tenant) dropTopicAlone(ctx context.Context, kt *kernel.Topic) error {
 	return nil
 }
 
-// dropTopicWith removes a topic together with exchanges; ops are for those that are durable.
+// dropTopicWith removes a topic together with exchanges, which drops take from the catalog.
 func (t *tenant) dropTopicWith(ctx context.Context, kt *kernel.Topic, unused []kernel.Exchange, drops []catalog.Op) error {
 	b := t.b
 	t.buryAll(t.groupsOf(kt.ID)...)

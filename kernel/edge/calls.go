@@ -13,9 +13,10 @@ func (c *Conn) HasTag(tag string) bool {
 	return err == nil && l.HasTag(tag)
 }
 
-// DeclareExchange is broker.Conn.DeclareExchange.
+// DeclareExchange is broker.Conn.DeclareExchange. One that is to go with its last binding, and
+// is not durable, is declared again with the next link: it may have gone with the connection's queues.
 func (c *Conn) DeclareExchange(ctx context.Context, x kernel.Exchange) error {
-	if x.Durable {
+	if x.Durable || !x.AutoDelete {
 		return c.doOnce(ctx, func(ctx context.Context, l *link) error { return l.DeclareExchange(ctx, x) })
 	}
 	return c.do(ctx, func(l *link) error {

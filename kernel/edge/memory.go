@@ -17,9 +17,9 @@ const maxMemory = 4096
 // memory is what a connection has declared that lives in memory only, in the order of
 // declaration: it is gone with its host, and is declared again at the next one.
 type memory struct {
-	exchanges []kernel.Exchange
+	exchanges []kernel.Exchange // that may go with those queues
 	queues    []broker.QueueSpec
-	bindings  []kernel.Binding // of or to one of those
+	bindings  []kernel.Binding // to one of those queues
 }
 
 func (m *memory) exchange(x kernel.Exchange) bool {
@@ -39,9 +39,7 @@ func (m *memory) hasExchange(name string) bool {
 func (m *memory) exchangeGone(name string) bool {
 	had := len(m.exchanges) + len(m.bindings)
 	m.exchanges = slices.DeleteFunc(m.exchanges, func(x kernel.Exchange) bool { return x.Name == name })
-	m.bindings = slices.DeleteFunc(m.bindings, func(b kernel.Binding) bool {
-		return b.Exchange == name || b.ToExchange && b.Queue == name
-	})
+	m.bindings = slices.DeleteFunc(m.bindings, func(b kernel.Binding) bool { return b.Exchange == name })
 	return len(m.exchanges)+len(m.bindings) < had
 }
 
@@ -67,13 +65,13 @@ func (m *memory) owns(name string) bool {
 func (m *memory) queueGone(name string) bool {
 	had := len(m.queues) + len(m.bindings)
 	m.queues = slices.DeleteFunc(m.queues, func(q broker.QueueSpec) bool { return q.Name == name })
-	m.bindings = slices.DeleteFunc(m.bindings, func(b kernel.Binding) bool { return !b.ToExchange && b.Queue == name })
+	m.bindings = slices.DeleteFunc(m.bindings, func(b kernel.Binding) bool { return b.Queue == name })
 	return len(m.queues)+len(m.bindings) < had
 }
 
 // hasEnd reports whether a binding lives in memory only.
 func (m *memory) hasEnd(b kernel.Binding) bool {
-	return m.hasExchange(b.Exchange) || !b.ToExchange && m.hasQueue(b.Queue) || b.ToExchange && m.hasExchange(b.Queue)
+	return !b.ToExchange && m.hasQueue(b.Queue)
 }
 
 func (m *memory) bind(b kernel.Binding) bool {

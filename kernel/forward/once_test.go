@@ -339,15 +339,15 @@ func (h gathersOnDemand) Connect(id kernel.Identity, info kernel.ConnectionInfo,
 }
 
 // TestRepeatedCallLooksAgainWhenAllAreBack: a binding is under way when its host is lost, and at
-// the next one the client whose exchange it needs is not back yet.
+// the next one the client whose queue it needs is not back yet.
 func TestRepeatedCallLooksAgainWhenAllAreBack(t *testing.T) {
 	h := newLostHost(t)
 	door, mine := edgeOf(t, h.now, NewHost(h.first, "1"))
-	x := kernel.Exchange{Name: "x", Type: kernel.Direct}
-	if err := serve(t, h.now).connect(t).DeclareExchange(soon(t), x); err != nil {
+	q := broker.QueueSpec{Name: "q", Again: true}
+	if _, err := serve(t, h.now).connect(t).DeclareQueue(soon(t), q); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := mine.DeclareQueue(soon(t), broker.QueueSpec{Name: "q", Durable: true}); err != nil {
+	if err := mine.DeclareExchange(soon(t), kernel.Exchange{Name: "x", Type: kernel.Direct}); err != nil {
 		t.Fatal(err)
 	}
 	link, shut := h.first.near, make(chan struct{})
@@ -362,7 +362,7 @@ func TestRepeatedCallLooksAgainWhenAllAreBack(t *testing.T) {
 	h.now.Gather(time.Hour, func(context.Context) { <-gathering.Done() })
 	other := next.connect(t)
 	door.Set(gathersOnDemand{NewHost(next, "2"), func() {
-		if err := other.DeclareExchange(context.Background(), x); err != nil {
+		if _, err := other.DeclareQueue(context.Background(), q); err != nil {
 			t.Error(err)
 		}
 		back()

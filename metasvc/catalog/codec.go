@@ -3,6 +3,7 @@ package catalog
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
@@ -66,9 +67,7 @@ func readOp(r *codec.Reader) (Op, error) {
 	case opPutExchange:
 		op = PutExchange{readExchange(r)}
 	case opPutExchangeArguments:
-		x := readExchange(r)
-		x.Arguments = r.Arguments()
-		op = PutExchange{x}
+		op = PutExchange{readExchangeArguments(r)}
 	case opDropExchange:
 		op = DropExchange{Tenant: r.String(), Name: r.String()}
 	case opPutTopic:
@@ -109,10 +108,34 @@ func (op PutExchange) append(b []byte) []byte {
 	b = codec.AppendString(b, x.Name)
 	b = codec.AppendString(b, string(x.Type))
 	b = codec.AppendFlags(b, x.AutoDelete, x.Internal)
-	if op.kind() == opPutExchangeArguments {
-		b = codec.AppendArguments(b, x.Arguments)
+	if args := op.arguments(); len(args) > 0 {
+		b = codec.AppendArguments(b, args)
 	}
 	return b
+}
+
+// transient is written behind the arguments of an exchange that is not durable; no client can
+// give it. Unlike a flag it is kept by versions that do not know it, so replicas stay equal.
+const transient = "\x00transient"
+
+// arguments are those that are written.
+func (op PutExchange) arguments() []kernel.Argument {
+	if op.Exchange.Durable {
+		return op.Exchange.Arguments
+	}
+	return append(slices.Clip(op.Exchange.Arguments), kernel.Argument{Name: transient, Value: ""})
+}
+
+func readExchangeArguments(r *codec.Reader) kernel.Exchange {
+	x := readExchange(r)
+	for _, a := range r.Arguments() {
+		if a.Name == transient {
+			x.Durable = false
+		} else {
+			x.Arguments = append(x.Arguments, a)
+		}
+	}
+	return x
 }
 
 func readExchange(r *codec.Reader) kernel.Exchange {

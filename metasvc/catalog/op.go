@@ -58,7 +58,7 @@ type Result struct {
 	Producers int64
 }
 
-// PutExchange makes a durable exchange. CodeExists if there is one with other
+// PutExchange makes an exchange. CodeExists if there is one with other
 // properties.
 type PutExchange struct{ Exchange kernel.Exchange }
 
@@ -106,7 +106,7 @@ func (TakeProducers) kind() opKind { return opTakeProducers }
 func (setProducers) kind() opKind  { return opSetProducers }
 
 func (op PutExchange) kind() opKind {
-	if len(op.Exchange.Arguments) > 0 {
+	if len(op.arguments()) > 0 {
 		return opPutExchangeArguments
 	}
 	return opPutExchange

@@ -85,7 +85,7 @@ func (s *State) Group(topic kernel.TopicID, group string) (*Group, bool) {
 	return s.groups.Get(groupKey(topic, group))
 }
 
-// Exchanges calls fn for every durable exchange, by tenant and name.
+// Exchanges calls fn for every exchange, by tenant and name.
 func (s *State) Exchanges(fn func(*kernel.Exchange)) { s.exchanges.Each(fn) }
 
 // Topics calls fn for every topic, by UUID.
