@@ -87,12 +87,32 @@ func (n *node) serveLasting() {
 	}
 }
 
-// shutLasting has the clients of those servers go, until ctx ends.
-func (n *node) shutLasting(ctx context.Context) {
+// farewellTime is how long the other nodes wait for the AMQP clients of one that stops. A client
+// that is idle may take seconds to answer connection.close, and nothing depends on its answer.
+const farewellTime = 300 * time.Millisecond
+
+// shutLasting has the clients of those servers go, until ctx ends. It returns when another node
+// may take over, and rest when all have gone.
+func (n *node) shutLasting(ctx context.Context) (rest func()) {
 	var going sync.WaitGroup
-	for _, s := range n.lasting {
-		// A client that does not finish in time is cut off; that is no failure.
-		going.Go(func() { _ = s.Shutdown(ctx) })
+	gone := map[string]chan struct{}{}
+	for protocol, s := range n.lasting {
+		done := make(chan struct{})
+		gone[protocol] = done
+		going.Go(func() {
+			defer close(done)
+			_ = s.Shutdown(ctx) // a client that does not finish in time is cut off; that is no failure
+		})
 	}
-	going.Wait()
+	var late <-chan time.Time
+	if !n.replicas.Alone() {
+		late = time.After(farewellTime)
+	}
+	select {
+	case <-gone["amqp"]:
+	case <-late:
+	}
+	<-gone["mqtt"]  // wills are published
+	<-gone["kafka"] // requests are answered
+	return going.Wait
 }

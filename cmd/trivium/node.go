@@ -281,12 +281,6 @@ func (n *node) addresses() map[string]string {
 // errShutdown is the reason that clients are told, in RabbitMQ's words.
 var errShutdown = errors.New("shutdown")
 
-// shutdown has the clients of all protocols go, until ctx ends.
-func (n *node) shutdown(ctx context.Context) {
-	n.door.Shut(errShutdown) // what waits for a node that serves would hold up the rest
-	n.shutLasting(ctx)
-}
-
 // abandon undoes a start that failed.
 func (n *node) abandon() {
 	n.stop()
@@ -315,8 +309,10 @@ func (n *node) close(ctx context.Context) error {
 	for _, f := range n.fronts {
 		_ = f.l.Close()
 	}
-	n.shutdown(drain)
+	n.door.Shut(errShutdown) // what waits for a node that serves would hold up the rest
+	rest := n.shutLasting(drain)
 	err := n.endService(drain, true)
+	rest()
 	_ = n.gate.Shutdown(drain) // requests under way are cut in the end; that is no failure
 	n.stop()
 	n.wg.Wait()

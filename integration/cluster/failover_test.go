@@ -2,7 +2,10 @@ package cluster
 
 import (
 	"context"
+	"fmt"
+	"net"
 	"slices"
+	"sync"
 	"testing"
 	"time"
 
@@ -113,4 +116,45 @@ func report(t *testing.T, what string, took []time.Duration, most time.Duration)
 	if took[n-1] > most {
 		t.Errorf("%s took up to %v, more than %v: %v", what, took[n-1], most, took)
 	}
+}
+
+// deaf is the socket of a client that may stop to look at what comes, as one does that has no
+// thread for it.
+type deaf struct {
+	net.Conn
+	busy sync.RWMutex
+}
+
+func (d *deaf) Read(b []byte) (int, error) {
+	n, err := d.Conn.Read(b)
+	d.busy.RLock()
+	defer d.busy.RUnlock()
+	return n, err
+}
+
+// TestStopWaitsForNoIdleClient: a node that stops hands over although an AMQP client does not
+// answer connection.close. Until then Kafka's clients are sent to a listener that is closed.
+func TestStopWaitsForNoIdleClient(t *testing.T) {
+	a := quiet(t, 1)
+	n := a.leader()
+	socket, err := net.Dial("tcp", n.AMQP)
+	harness.Must(t, err)
+	defer socket.Close()
+	idle := &deaf{Conn: socket}
+	_, err = amqp.Open(idle, amqp.Config{Vhost: "/", SASL: []amqp.Authentication{&amqp.PlainAuth{Username: harness.ClusterUser, Password: harness.ClusterPassword}}})
+	harness.Must(t, err)
+	idle.busy.Lock()
+	defer idle.busy.Unlock()
+	var stopping sync.WaitGroup
+	defer stopping.Wait()
+	stopping.Go(func() {
+		if code, err := n.Stop(); code != 0 || err != nil {
+			t.Error(code, err)
+		}
+	})
+	other := a.without(n)[0]
+	harness.Wait(t, drainTime, "another node serves", func() bool {
+		var said struct{ Node string }
+		return other.Get("/api/overview", &said) == nil && said.Node != fmt.Sprint("trivium@", n.ID)
+	})
 }
