@@ -75,3 +75,19 @@ func TestRebalanceRightAfterALoss(t *testing.T) {
 		t.Errorf("%s leads: %s, %v", next.dir.identity.Node, serves, err)
 	}
 }
+
+// TestMoveToWhoHasJustBecomeWhole: the leader does not refuse by what it was told a moment ago.
+func TestMoveToWhoHasJustBecomeWhole(t *testing.T) {
+	list := three(t)
+	first, next := list[0].node, list[1]
+	until(t, "the first one leads", func() bool { return first.Move(t.Context(), placedGroup, first.Self().Node) == nil })
+	next.dir.lacks.Store(true)
+	until(t, "it is told", func() bool {
+		i := first.fresh(next.dir.identity.Raft)
+		return i != nil && !i.whole(placedGroup)
+	})
+	next.dir.lacks.Store(false)
+	if err := first.Move(t.Context(), placedGroup, next.dir.identity.Node); err != nil {
+		t.Error(err)
+	}
+}

@@ -277,6 +277,9 @@ func (n *Node) move(ctx context.Context, req operateRequest) error {
 	for _, s := range g.Raft.Servers() {
 		if s.ID == m.Raft && !s.Learner {
 			i := n.fresh(m.Raft)
+			if i != nil && !i.whole(g.ID) && n.exchange(ctx, m.Raft, i.Address) == nil { // it may be by now, and have told others so
+				i = n.fresh(m.Raft)
+			}
 			if i == nil {
 				return kernel.Errorf(kernel.CodeUnavailable, "node", req.Node, "it cannot be reached")
 			}
