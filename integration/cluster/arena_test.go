@@ -32,6 +32,14 @@ type arena struct {
 	rng *rand.Rand
 }
 
+// newQuiet starts a cluster without clients, and waits until it is whole.
+func newQuiet(t *testing.T, config harness.ClusterConfig) *arena {
+	t.Helper()
+	a := &arena{t: t, c: harness.StartCluster(t, config), rng: rand.New(rand.NewPCG(1, 1))}
+	a.whole()
+	return a
+}
+
 // newArena starts a cluster and its clients.
 func newArena(t *testing.T, config harness.ClusterConfig, seed uint64) *arena {
 	t.Helper()

@@ -72,8 +72,7 @@ func readBulk(t *testing.T, n *harness.Node, want int) {
 func quiet(t *testing.T, records int) *arena {
 	t.Helper()
 	full(t)
-	a := &arena{t: t, c: harness.StartCluster(t, harness.ClusterConfig{Nodes: 3}), rng: rand.New(rand.NewPCG(1, 1))}
-	a.whole()
+	a := newQuiet(t, harness.ClusterConfig{Nodes: 3})
 	produceBulk(t, a.c.Nodes, 0, records)
 	return a
 }

@@ -12,8 +12,7 @@ import (
 // them by default, keeps its bindings over a drain and a kill, although who has declared it has
 // gone. What another connection has taken away does not come back.
 func TestTransientExchangesOutlastTheLeader(t *testing.T) {
-	a := &arena{t: t, c: harness.StartCluster(t, harness.ClusterConfig{Nodes: 3})}
-	a.whole()
+	a := newQuiet(t, harness.ClusterConfig{Nodes: 3})
 	first := a.leader()
 	gone, stays := openAMQP(t, first, false), openAMQP(t, first, true)
 	for name, c := range map[string]*connection{"kept": gone, "unbound": stays} {
