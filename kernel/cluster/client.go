@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"net"
 	"slices"
 	"sync"
@@ -150,7 +151,7 @@ func (c *clients) with(ctx context.Context, raftID string, do func(*grpc.ClientC
 	}
 }
 
-// link returns the connection to a node, made by one of those who want it.
+// link returns the connection to a node.
 func (c *clients) link(ctx context.Context, raftID string) (*link, error) {
 	address, err := c.node.resolve(raftID)
 	if err != nil {
@@ -159,24 +160,36 @@ func (c *clients) link(ctx context.Context, raftID string) (*link, error) {
 	if k := c.links.known(raftID, address); k != nil {
 		return k, nil
 	}
-	c.mu.Lock()
-	d := c.dials[raftID]
+	d := c.dial(raftID, address)
 	if d == nil {
-		d = &clientDial{done: make(chan struct{})}
-		c.dials[raftID] = d
-		c.mu.Unlock()
-		d.link, d.err = c.links.get(context.WithoutCancel(ctx), raftID, address) // others wait for it
-		c.mu.Lock()
-		delete(c.dials, raftID)
-		close(d.done)
+		return nil, ErrClosed
 	}
-	c.mu.Unlock()
 	select {
 	case <-d.done:
 		return d.link, d.err
 	case <-ctx.Done():
 		return nil, ctx.Err()
 	}
+}
+
+// dial has a connection made, unless that is under way; nil if the node closes. None of those
+// who want it does that: each may give up, while the others wait on.
+func (c *clients) dial(raftID, address string) *clientDial {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if d := c.dials[raftID]; d != nil || c.node.ctx.Err() != nil {
+		return d
+	}
+	d := &clientDial{done: make(chan struct{})}
+	c.dials[raftID] = d
+	go func() { // close waits for it
+		defer close(d.done)
+		d.link, d.err = c.links.get(c.node.ctx, raftID, address)
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		delete(c.dials, raftID)
+	}()
+	return d
 }
 
 func (c *clients) serve(l net.Listener) {
@@ -238,6 +251,12 @@ func (c *clients) answerClient(in grpc.ServerStream) error {
 }
 
 func (c *clients) close() {
+	c.mu.Lock()
+	dials := maps.Clone(c.dials)
+	c.mu.Unlock()
+	for _, d := range dials {
+		<-d.done
+	}
 	c.links.close()
 	c.rpc.close()
 	c.work.Wait()

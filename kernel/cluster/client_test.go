@@ -199,3 +199,24 @@ func TestClientsOfStrangers(t *testing.T) {
 		t.Error("a node that serves no clients answers a login")
 	}
 }
+
+// TestNobodyWaitsForANodeThatHangs: a call ends with its context, also for whom the connection
+// is being made. A node that begins to serve holds publishes back while it asks.
+func TestNobodyWaitsForANodeThatHangs(t *testing.T) {
+	hung := listen(t, "")
+	defer hung.Close()
+	a := startNode(t, "1", nil)
+	if err := a.book.set("c", []peer{{Node: "2", Raft: "2", Address: hung.Addr().String()}}); err != nil {
+		t.Fatal(err)
+	}
+	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Millisecond)
+	defer cancel()
+	if _, err := a.CallLogin(ctx, "2", nil); !errors.Is(err, context.DeadlineExceeded) {
+		t.Error(err)
+	}
+	a.clients.mu.Lock()
+	defer a.clients.mu.Unlock()
+	if len(a.clients.dials) != 1 {
+		t.Error("it has waited until the connection was given up")
+	}
+}
