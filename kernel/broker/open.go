@@ -64,9 +64,13 @@ func (n *Node) openDir(ctx context.Context, fsys vfs.FS) (err error) {
 		return err
 	}
 	if n.clustered() {
-		if err := n.meet(ctx, fsys, dir); err != nil {
-			return err
-		}
+		err = n.meet(ctx, fsys, dir)
+	} else if n.file.Cluster == "" { // a first start has ended before it knew, and now nobody can let it in
+		n.file.found()
+		err = writeNodeFile(fsys, dir, n.file)
+	}
+	if err != nil {
+		return err
 	}
 	unit := logUnit(fsys, dir)
 	if n.wal, err = openLog(fsys, dir, n.file, wal.Options{FileSize: unit, OnFailure: n.fail, SlowWrite: 2 * n.cfg.Cluster.Heartbeat}); err != nil {
