@@ -36,6 +36,7 @@ func (c *Conn) DeclareExchange(ctx context.Context, x kernel.Exchange) error {
 	if err := c.allow(kernel.Configure, KindExchange, x.Name); err != nil {
 		return err
 	}
+	t.claimExchange(x.Name)
 	if old, _, ok := t.table.Load().Exchange(x.Name); ok {
 		return sameExchange(&old, &x)
 	}
@@ -144,13 +145,18 @@ func (t *tenant) unusedExchanges(after *route.Table, sources []string) (gone []k
 func (t *tenant) dropUnused(names []string) {
 	for _, name := range names {
 		unlock := t.lockExchangeFor(name)
-		x, bindings, ok := t.table.Load().Exchange(name)
-		if ok && x.AutoDelete && bindings == 0 {
-			if err := t.dropExchange(t.b.ctx, &x); err != nil && t.b.ctx.Err() == nil {
-				t.b.log.Error().Err(err).Str("exchange", name).Msg("an unused exchange could not be deleted")
-			}
-		}
+		t.dropIfUnused(name)
 		unlock()
+	}
+}
+
+// dropIfUnused is dropUnused of one. The locks of lockExchangeFor are held.
+func (t *tenant) dropIfUnused(name string) {
+	x, bindings, ok := t.table.Load().Exchange(name)
+	if ok && x.AutoDelete && bindings == 0 {
+		if err := t.dropExchange(t.b.ctx, &x); err != nil && t.b.ctx.Err() == nil {
+			t.b.log.Error().Err(err).Str("exchange", name).Msg("an unused exchange could not be deleted")
+		}
 	}
 }
 

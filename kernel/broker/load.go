@@ -55,6 +55,7 @@ func (b *Broker) load(admin Admin) error {
 		run  func() error
 	}{
 		{"policies", l.loadPolicies}, {"topics", l.loadTopics}, {"groups", l.loadGroups}, {"bindings", l.loadBindings},
+		{"exchanges", l.awaitClaims},
 		{"retained messages", l.loadRetained}, {"keys", l.dropForeignKeys},
 		{"sessions", l.loadSessions}, {"leftovers", l.dropLeftovers},
 		{"numbers", l.dropNumbers}, {"offsets", l.dropOffsets},

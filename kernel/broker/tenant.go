@@ -26,6 +26,8 @@ type tenant struct {
 	table atomic.Pointer[route.Table]
 	// policies decide, beside what is declared.
 	policies policies
+	// unclaimed are the names of exchanges that wait for who has declared them, see awaitClaims.
+	unclaimed sync.Map
 
 	mu       sync.Mutex // guards what follows, and storing table
 	topics   map[kernel.TopicID]*topic
