@@ -114,5 +114,6 @@ func (n *node) shutLasting(ctx context.Context) (rest func()) {
 	}
 	<-gone["mqtt"]  // wills are published
 	<-gone["kafka"] // requests are answered
+	n.door.Release()
 	return going.Wait
 }

@@ -141,7 +141,13 @@ func TestStopWaitsForNoIdleClient(t *testing.T) {
 	harness.Must(t, err)
 	defer socket.Close()
 	idle := &deaf{Conn: socket}
-	_, err = amqp.Open(idle, amqp.Config{Vhost: "/", SASL: []amqp.Authentication{&amqp.PlainAuth{Username: harness.ClusterUser, Password: harness.ClusterPassword}}})
+	conn, err := amqp.Open(idle, amqp.Config{Vhost: "/", SASL: []amqp.Authentication{&amqp.PlainAuth{Username: harness.ClusterUser, Password: harness.ClusterPassword}}})
+	harness.Must(t, err)
+	ch, err := conn.Channel()
+	harness.Must(t, err)
+	_, err = ch.QueueDeclare("its", true, true, false, false, nil)
+	harness.Must(t, err)
+	_, err = ch.Consume("its", "", false, false, false, false, nil)
 	harness.Must(t, err)
 	idle.busy.Lock()
 	defer idle.busy.Unlock()
@@ -157,4 +163,7 @@ func TestStopWaitsForNoIdleClient(t *testing.T) {
 		var said struct{ Node string }
 		return other.Get("/api/overview", &said) == nil && said.Node != fmt.Sprint("trivium@", n.ID)
 	})
+	if _, err := openAMQP(t, other, false).ch.QueueDeclarePassive("its", true, true, false, false, nil); err == nil {
+		t.Error("an auto-delete queue has outlasted its only consumer")
+	}
 }

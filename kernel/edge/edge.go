@@ -139,6 +139,19 @@ func (e *Edge) evict(reason error, forever bool) {
 	}
 }
 
+// Release closes, after Shut, the connections that their front-ends have not closed yet. A host
+// that stops would take their clients for such as go on elsewhere, and keep what is to go with them.
+func (e *Edge) Release() {
+	e.mu.Lock()
+	conns := e.conns.List()
+	e.mu.Unlock()
+	var closing sync.WaitGroup
+	for _, c := range conns {
+		closing.Go(c.Close)
+	}
+	closing.Wait()
+}
+
 // Close says that nobody will serve any more, and waits for what runs. The connections
 // are to be closed before.
 func (e *Edge) Close() {
