@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"testing"
+	"time"
 
 	"github.com/trivium-mq/trivium/integration/harness"
 )
@@ -32,6 +33,28 @@ func TestElectionsInARingWithADrain(t *testing.T) {
 	for range 5 {
 		a.kill(middle)
 		a.servedAt(middle)
+	}
+}
+
+// TestElectionsInARingOfFour: each node reaches two others, so none reaches more than a leader
+// does. Two leaders that do not reach each other meet all the same.
+func TestElectionsInARingOfFour(t *testing.T) {
+	full(t)
+	a := newQuiet(t, harness.ClusterConfig{Nodes: 3, Network: true})
+	middle := a.leader()
+	ends := a.without(middle)
+	learner := a.c.Add()
+	for range 8 { // in some of the elections each end gets a group
+		harness.Wait(t, healed, "the middle one leads", func() bool { return middle.Lead() == nil })
+		a.servedAt(a.nodes()...)
+		pause(t.Context(), 2*time.Second) // the logs of the ends become equal
+		a.c.Net.Both(ends[0].ID, ends[1].ID, harness.Link{Cut: true})
+		a.c.Net.Both(middle.ID, learner.ID, harness.Link{Cut: true})
+		harness.Must(t, middle.Pause())
+		pause(t.Context(), 2*time.Second)
+		harness.Must(t, middle.Continue())
+		a.servedAt(middle)
+		a.c.Net.Heal()
 	}
 }
 

@@ -45,8 +45,12 @@ func (o *outreach) lasts(raftID string, told time.Time) bool {
 }
 
 // bridge hands a leadership to a voter that reaches more members than this node, if there is one.
+// That of a stranded catalog goes to one that hears who leads the data, however many it reaches.
 func (n *Node) bridge(ctx context.Context, g *Group, o *outreach) error {
 	to, most := "", n.reached()
+	if n.stranded(g) {
+		most = -1
+	}
 	for _, s := range g.Raft.Servers() { // always in the same order
 		if i := n.heard(s.ID, time.Now().Add(-reachTime)); i != nil && i.Reach > most && !s.Learner && n.mayBridge(g, i) {
 			to, most = s.ID, i.Reach
@@ -67,6 +71,16 @@ func (n *Node) mayBridge(g *Group, i *Info) bool {
 	if n.drains(g) {
 		return i.strain() <= n.strain() && slices.Contains(n.heirs(g, nil), i.Raft)
 	}
+	if n.stranded(g) {
+		return slices.ContainsFunc(i.Groups, func(o GroupInfo) bool { return o.Group == n.placed() && o.Leader != "" })
+	}
 	serves, _ := n.replicas.Load().group(n.placed()).Raft.Leader()
 	return !serves
+}
+
+// stranded reports whether g is the catalog, and this node knows of no leader of the placement
+// group to which that could go.
+func (n *Node) stranded(g *Group) bool {
+	_, leader := n.replicas.Load().group(n.placed()).Raft.Leader()
+	return !n.drains(g) && leader == ""
 }
