@@ -90,3 +90,20 @@ func TestOutreachHasToLast(t *testing.T) {
 		}
 	}
 }
+
+// TestHeirsWhileAVoterComesAndGoes: what a node has told may be withdrawn between two looks.
+func TestHeirsWhileAVoterComesAndGoes(t *testing.T) {
+	list := three(t)
+	n, other := list[0].node, list[1].node.Self().Raft
+	var flapping sync.WaitGroup
+	defer flapping.Wait()
+	flapping.Go(func() {
+		for range 200_000 {
+			n.met.missed(other)
+			n.met.note(other, func(a *acquaintance) { a.at = time.Now() })
+		}
+	})
+	for range 20_000 {
+		n.heirs(n.replicas.Load().group(placedGroup), nil)
+	}
+}

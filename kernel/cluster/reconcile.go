@@ -348,11 +348,12 @@ func (n *Node) heirs(g *Group, m *mark) []string {
 	last := map[string]uint64{}
 	var out []string
 	for _, s := range g.Raft.Servers() {
-		if s.ID == n.Self().Raft || s.Learner || draining[s.ID] || state.Removed(s.ID) || !n.caughtUp(s.ID, g.ID, m) {
+		told := n.fresh(s.ID) // once: the node may be missed at any moment
+		if told == nil || s.ID == n.Self().Raft || s.Learner || draining[s.ID] || state.Removed(s.ID) || !n.caughtUp(s.ID, g.ID, m) {
 			continue
 		}
 		out = append(out, s.ID)
-		for _, i := range n.fresh(s.ID).Groups {
+		for _, i := range told.Groups {
 			if i.Group == g.ID {
 				last[s.ID] = i.Last
 			}
