@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/placement"
@@ -70,26 +69,6 @@ func (b *Broker) load(admin Admin) error {
 	b.expiry.start(b)
 	b.retained.start()
 	b.backlogs.start()
-	return nil
-}
-
-// dropTransient drops the exchanges that are not durable if the broker has been restarted, as
-// clients see it. In a cluster no single start is that.
-func (b *Broker) dropTransient(ctx context.Context) error {
-	if b.relinks > 0 {
-		return nil
-	}
-	var ops []catalog.Op
-	b.catalog.State().Exchanges(func(x *kernel.Exchange) {
-		if !x.Durable {
-			ops = append(ops, catalog.DropExchange{Tenant: x.Tenant, Name: x.Name})
-		}
-	})
-	for some := range slices.Chunk(ops, dropBatch) {
-		if err := b.commit(ctx, some...); err != nil {
-			return err
-		}
-	}
 	return nil
 }
 

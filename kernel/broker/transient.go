@@ -1,6 +1,32 @@
 package broker
 
-import "github.com/trivium-mq/trivium/kernel"
+import (
+	"context"
+	"slices"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/metasvc/catalog"
+)
+
+// dropTransient drops the exchanges that are not durable if the broker has been restarted, as
+// clients see it. In a cluster no single start is that.
+func (b *Broker) dropTransient(ctx context.Context) error {
+	if b.relinks > 0 {
+		return nil
+	}
+	var ops []catalog.Op
+	b.catalog.State().Exchanges(func(x *kernel.Exchange) {
+		if !x.Durable {
+			ops = append(ops, catalog.DropExchange{Tenant: x.Tenant, Name: x.Name})
+		}
+	})
+	for some := range slices.Chunk(ops, dropBatch) {
+		if err := b.commit(ctx, some...); err != nil {
+			return err
+		}
+	}
+	return nil
+}
 
 // awaitClaims sees to the exchanges that are not durable, are to go with their last binding, and
 // have none: that may have been in the memory of the facade before, and then nothing else would
