@@ -46,8 +46,8 @@ replayer:
 replay: replayer ## a history of edges again, exactly: that of SEED, or FOR of them from there; PLANT names a planted bug, TRIVIUM_TRACE=1 says all, TURNS=FILE who ran when
 	@cd kernel/forward && TRIVIUM_SEED=$(or $(SEED),1) TRIVIUM_HISTORIES=$(or $(FOR),1) TRIVIUM_PLANT=$(PLANT) TRIVIUM_TURNS=$(abspath $(TURNS)) $(abspath bin/edges.test) -test.v -test.timeout 24h -test.run '^TestEdgeHistories$$'
 
-test-cluster: build ## three nodes: every nemesis once, failover and drain times, two versions side by side (15 minutes; links need root)
-	TRIVIUM_BIN=$(abspath $(BIN)) TRIVIUM_NEMESES=1 $(GO) test -count=1 -timeout 40m -v ./integration/cluster/... ./integration/harness
+test-cluster: build ## three nodes: every nemesis once, failover and drain times, two versions side by side (25 minutes; links need root)
+	TRIVIUM_BIN=$(abspath $(BIN)) TRIVIUM_NEMESES=1 $(GO) test -count=1 -timeout 60m -v ./integration/cluster/... ./integration/harness
 
 chaos: build ## random nemeses on three nodes for MINUTES (default 60); TRIVIUM_SEED replays a round
 	TRIVIUM_BIN=$(abspath $(BIN)) TRIVIUM_CHAOS=$(or $(MINUTES),60) $(GO) test -count=1 -timeout 24h -run '^TestChaos$$' -v ./integration/cluster
