@@ -181,6 +181,7 @@ func TestFailedLimit(t *testing.T) {
 			m.Settle(kernel.Release, 0, 0, 0)
 		}
 		m.Leave()
+		eventually(t, g, "the death is counted", func() bool { return g.Metrics().Dead.Load() > 0 })
 		if ready, held, _, _, _ := g.Stats(id); ready != 0 || held != 0 || g.Metrics().Dead.Load() != 1 {
 			t.Fatalf("%d ready, %d held, %d dead", ready, held, g.Metrics().Dead.Load())
 		}
