@@ -1,6 +1,7 @@
 package raftgroup
 
 import (
+	"errors"
 	"fmt"
 	"sync"
 	"sync/atomic"
@@ -164,17 +165,19 @@ func (g *Group) supervise() {
 	defer close(g.done)
 	disk := beat.NewTicker(g.cfg.Timing.Heartbeat)
 	defer disk.Stop()
+	again := false // a leadership is still to be announced
 	for {
 		select {
 		case leads := <-g.notify:
-			if leads {
-				g.lead()
+			if again = false; leads {
+				again = g.lead()
 			} else {
 				g.mute.Store(false)
 				g.follow()
 			}
 		case <-disk.C:
 			g.lookAtDisk()
+			again = again && g.lead()
 		case <-g.observed:
 			if !g.leadership.Load().Leader {
 				g.follow()
@@ -187,20 +190,23 @@ func (g *Group) supervise() {
 	}
 }
 
-// lead announces a leadership, once everything committed before it is applied.
-func (g *Group) lead() {
+// lead announces a leadership, once everything committed before it is applied. It reports
+// whether that is to be tried again: the library takes nothing while a transfer that was begun in
+// an earlier term still waits for an answer, and leads on.
+func (g *Group) lead() (again bool) {
 	r := g.raft.Load()
 	f := r.Barrier(0)
-	if f.Error() != nil {
-		return // lost already; that news is on its way
+	if err := f.Error(); err != nil {
+		return errors.Is(err, raft.ErrLeadershipTransferInProgress) // else it is lost already; that news is on its way
 	}
 	index := f.(raft.IndexFuture).Index()
 	term, err := g.cfg.Group.Term(index)
 	if err != nil || r.State() != raft.Leader {
-		return
+		return false
 	}
 	g.lease.begin(term, r.GetConfiguration().Configuration())
 	g.announce(Leadership{Leader: true, LeaderID: g.cfg.NodeID, Term: term})
+	return false
 }
 
 func (g *Group) follow() {
