@@ -57,7 +57,8 @@ func (t *memoryTransport) Close() error {
 	for {
 		select {
 		case rpc := <-t.Consumer():
-			rpc.Respond(nil, raft.ErrTransportShutdown)
+			// A pipeline takes the response before it looks at the error; other calls do not take it.
+			rpc.Respond(&raft.AppendEntriesResponse{}, raft.ErrTransportShutdown)
 		default:
 			return t.InmemTransport.Close()
 		}
