@@ -1,7 +1,6 @@
 package raftgroup
 
 import (
-	"errors"
 	"fmt"
 	"sync"
 	"sync/atomic"
@@ -197,12 +196,12 @@ func (g *Group) lead() (again bool) {
 	r := g.raft.Load()
 	f := r.Barrier(0)
 	if err := f.Error(); err != nil {
-		return errors.Is(err, raft.ErrLeadershipTransferInProgress) // else it is lost already; that news is on its way
+		return r.State() == raft.Leader // else it is lost already; that news is on its way
 	}
 	index := f.(raft.IndexFuture).Index()
 	term, err := g.cfg.Group.Term(index)
-	if err != nil || r.State() != raft.Leader {
-		return false
+	if leads := r.State() == raft.Leader; err != nil || !leads {
+		return leads // the next barrier is another entry
 	}
 	g.lease.begin(term, r.GetConfiguration().Configuration())
 	g.announce(Leadership{Leader: true, LeaderID: g.cfg.NodeID, Term: term})
