@@ -20,11 +20,12 @@ const (
 	opMove   = "move"
 )
 
-// maxTries bounds how often an operation is tried, operatePause apart: leaders change.
-const (
-	maxTries     = 5
-	operatePause = 300 * time.Millisecond
-)
+// operatePause is between the tries of an operation: leaders change.
+const operatePause = 300 * time.Millisecond
+
+// minTries are made of one, and without an answer more until there has been time for an election:
+// a leader that has gone is believed in for a while.
+const minTries = 5
 
 // operateTime bounds an operation, with what it waits for.
 const operateTime = 30 * time.Second
@@ -129,13 +130,14 @@ func (n *Node) operate(ctx context.Context, req operateRequest) error {
 		}
 		id = req.Group
 	}
-	for try := 1; ; try++ {
+	for try, begun := 1, time.Now(); ; try++ {
 		err := n.operateAt(ctx, r.group(id), req)
 		_, vain := errors.AsType[leaderless](err)
 		if vain && req.Again { // a leader had begun with it, and was lost
 			return kernel.Errorf(kernel.CodeUnavailable, "", "", "%v; if the majority comes back, what was asked for may be done then", err)
 		}
-		if err == nil || vain || try == maxTries || ctx.Err() != nil {
+		unanswered := kernel.CodeOf(err) == kernel.CodeUnknown && time.Since(begun) < leaderTime
+		if err == nil || vain || try >= minTries && !unanswered || ctx.Err() != nil {
 			return err
 		}
 		switch kernel.CodeOf(err) {
