@@ -48,10 +48,14 @@ func (l *load) produceOn(ctx context.Context, c *client, producer *kgo.Client) {
 	failed := make(chan error, 1)
 	tick := time.NewTicker(pace)
 	defer tick.Stop()
-	for seq := 0; ctx.Err() == nil && len(failed) == 0; seq++ {
+	for seq := 0; ctx.Err() == nil && len(failed) == 0; {
 		<-tick.C
+		if producer.BufferedProduceRecords() >= 4*window {
+			continue // Produce would wait, and for ever if nobody serves: what was sent once does not time out
+		}
 		payload := c.payload()
 		outcome := l.events.Publish(payload, c.name, c.epoch, seq)
+		seq++
 		producer.Produce(context.Background(), &kgo.Record{Value: []byte(payload)}, func(_ *kgo.Record, err error) {
 			if err == nil {
 				outcome(history.OK)
@@ -59,11 +63,11 @@ func (l *load) produceOn(ctx context.Context, c *client, producer *kgo.Client) {
 				return
 			}
 			outcome(history.Unknown)
-			if !errors.Is(err, kgo.ErrRecordTimeout) && !errors.Is(err, kgo.ErrClientClosed) && !errors.Is(err, kerr.UnknownTopicOrPartition) {
-				l.t.Logf("%s: %v", c.name, err)
-			}
 			select {
-			case failed <- err:
+			case failed <- err: // the first one: all behind it fail alike
+				if !errors.Is(err, kgo.ErrRecordTimeout) && !errors.Is(err, kgo.ErrClientClosed) && !errors.Is(err, kerr.UnknownTopicOrPartition) {
+					l.t.Logf("%s: %v", c.name, err)
+				}
 			default:
 			}
 		})
