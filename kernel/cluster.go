@@ -67,3 +67,6 @@ type ReplicaChecksum struct {
 	Records       uint64 // or tables and keyed state, or the catalog
 	Windows       uint64 // of share groups
 }
+
+// MaxVoters is how many nodes vote on the data, once there are as many; others are learners.
+const MaxVoters = 3

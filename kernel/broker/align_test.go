@@ -2,6 +2,7 @@ package broker
 
 import (
 	"fmt"
+	"slices"
 	"testing"
 	"time"
 )
@@ -55,6 +56,31 @@ func catalogStays(t *testing.T) (tried bool) {
 		p.end(t)
 	}
 	return tried
+}
+
+// TestNoWayIsGivenToWhoHandsBack: a node that has handed the data over and still leads the
+// catalog got the data again, and nobody served meanwhile. Only in the end it does.
+func TestNoWayIsGivenToWhoHandsBack(t *testing.T) {
+	_, _, peers := threePeers(t)
+	first, _ := whoServes(t, peers, 3)
+	drained := peers[(slices.Index(peers, first)+1)%3]
+	for _, p := range peers {
+		defer p.end(t)
+		defer restless(p)()
+	}
+	if err := first.cluster.Drain(soon(t), drained.file.Node, false); err != nil {
+		t.Fatal(err)
+	}
+	takeCatalog(t, first, drained)
+	data := first.durable.Raft()
+	term := data.Term()
+	if first.giveWay(data, drained.ID(), lastTries); data.Term() != term {
+		t.Fatal("it has given way")
+	}
+	until(t, "way in the end", func() bool {
+		first.giveWay(data, drained.ID(), lastTries+1)
+		return data.Term() > term
+	})
 }
 
 // believes reports whether a node leads the catalog, and takes another one for the leader of

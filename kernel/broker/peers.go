@@ -1,6 +1,7 @@
 package broker
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -121,25 +122,28 @@ func (n *Node) handOverTo(ctx context.Context, to string) error {
 		cancel()
 	}
 	n.settleLast(ctx)
-	if err := n.durable.Raft().TransferLeadershipTo(ctx, to); err != nil {
+	err := n.durable.Raft().TransferLeadershipTo(ctx, to)
+	// A node with a slow disk learns late that it has gone well, and nobody serves until the
+	// catalog follows. If it has not gone well the catalog comes back.
+	if err != nil && (!errors.Is(err, raftgroup.ErrUnknown) || !n.slowOnDisk()) {
 		return err
 	}
 	if leads, _ := n.catalog.Raft().Leader(); leads {
-		return n.catalog.Raft().TransferLeadershipTo(ctx, to)
+		return cmp.Or(err, n.catalog.Raft().TransferLeadershipTo(ctx, to))
 	}
-	return nil
+	return err
 }
 
 var errNoHeir = errors.New("no other node is known to be up")
 
 // heirs are the other nodes that can lead, as far as this one knows, those last that would
-// have to catch up first.
+// have to catch up first, or whose disk is worse.
 func (n *Node) heirs() []string {
 	var list, behind []string
 	for _, m := range n.Members() {
 		switch {
 		case !m.Reachable || m.Self || m.Learner || m.Draining:
-		case m.Behind:
+		case m.Behind || n.cluster.HandsBack(m.Raft):
 			behind = append(behind, m.Raft)
 		default:
 			list = append(list, m.Raft)
@@ -306,86 +310,4 @@ func (n *Node) source() placement.Source {
 
 func (n *Node) timing() raftgroup.Timing {
 	return raftgroup.Timing{Heartbeat: n.cfg.Cluster.Heartbeat, Lease: n.cfg.Cluster.Heartbeat * 4 / 5}
-}
-
-const (
-	// alignAfter is how long the two groups have been led by different nodes before
-	// one of these gives up its part.
-	alignAfter = 300 * time.Millisecond
-	// alignAgain is the pause after a try.
-	alignAgain = time.Second
-	// alignTries of the catalog's leader fail before the placement group's leader
-	// gives way instead.
-	alignTries = 3
-)
-
-// align brings the leadership of both groups to one node, which then serves: that of
-// the catalog goes to whoever leads the placement group.
-func (n *Node) align() {
-	tries := 0
-	for n.ctx.Err() == nil {
-		changed := n.Changed()
-		mine, theirs, differ := n.apart()
-		wait := (<-chan time.Time)(nil)
-		if differ {
-			wait = time.After(alignAfter)
-		}
-		select {
-		case <-n.ctx.Done():
-			return
-		case <-changed:
-			continue
-		case <-wait:
-		}
-		if m, t, still := n.apart(); !still || m != mine || t != theirs || !n.hears(mine, theirs) {
-			continue
-		}
-		tries++
-		n.giveWay(mine, theirs, tries)
-		select {
-		case <-time.After(alignAgain):
-		case <-changed:
-			tries = 0
-		case <-n.ctx.Done():
-			return
-		}
-	}
-}
-
-// apart reports whether this node leads one of the groups, and another node the
-// other.
-func (n *Node) apart() (mine *raftgroup.Group, theirs string, differ bool) {
-	catalog, placed := n.catalog.Raft(), n.durable.Raft()
-	leadsCatalog, catalogLeader := catalog.Leader()
-	leadsPlaced, placedLeader := placed.Leader()
-	switch {
-	case leadsCatalog && !leadsPlaced && placedLeader != "" && placedLeader != n.ID():
-		return catalog, placedLeader, true
-	case leadsPlaced && !leadsCatalog && catalogLeader != "" && catalogLeader != n.ID():
-		return placed, catalogLeader, true
-	}
-	return nil, "", false
-}
-
-// hears reports whether who leads the other group than mine is heard of now. If it has
-// gone this node may not know yet, and what is handed over to it takes no command until
-// the transfer is given up.
-func (n *Node) hears(mine *raftgroup.Group, theirs string) bool {
-	other := n.catalog.Raft()
-	if mine == other {
-		other = n.durable.Raft()
-	}
-	return other.Follows() == theirs
-}
-
-// giveWay hands a leadership over to who leads the other group.
-func (n *Node) giveWay(mine *raftgroup.Group, theirs string, tries int) {
-	if mine == n.durable.Raft() && tries <= alignTries {
-		return // the catalog's leader does it
-	}
-	ctx, cancel := context.WithTimeout(n.ctx, handOverTime)
-	defer cancel()
-	if err := mine.TransferLeadershipTo(ctx, theirs); err != nil {
-		n.log.Warn().Err(err).Str("to", theirs).Msg("a leadership could not be handed over")
-	}
 }

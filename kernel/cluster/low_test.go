@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"slices"
 	"testing"
 
 	"github.com/trivium-mq/trivium/kernel"
@@ -78,6 +79,20 @@ func TestASlowLeaderHandsOver(t *testing.T) {
 	until(t, "the status says so", func() bool {
 		return others[1].node.describe(Member{Node: first.dir.identity.Node, Raft: first.node.Self().Raft}, nil).Slow
 	})
+}
+
+// TestHeirsWithFitDisksComeFirst: a drain does not go by way of a node that hands over again.
+func TestHeirsWithFitDisksComeFirst(t *testing.T) {
+	list := three(t)
+	n := list[0].node
+	for _, pair := range [][2]*member{{list[1], list[2]}, {list[2], list[1]}} {
+		good, bad := pair[0].node.Self().Raft, pair[1].node.Self().Raft
+		pair[0].dir.slow.Store(false)
+		pair[1].dir.slow.Store(true)
+		until(t, "the fit one comes first", func() bool {
+			return n.HandsBack(bad) && !n.HandsBack(good) && slices.Equal(n.heirs(n.replicas.Load().group(placedGroup), nil), []string{good, bad})
+		})
+	}
 }
 
 // leading returns who leads the placement group, nil = nobody.

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/metasvc"
 	"github.com/trivium-mq/trivium/metasvc/beat"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
@@ -29,7 +30,7 @@ const (
 
 	// maxVoters vote in a group; in the catalog's, once there are as many nodes,
 	// maxCatalogVoters.
-	maxVoters        = 3
+	maxVoters        = kernel.MaxVoters
 	maxCatalogVoters = 5
 )
 
@@ -340,26 +341,27 @@ func (n *Node) giveAway(ctx context.Context, g *Group, m *mark) error {
 	return g.handOver(ctx, heirs[0])
 }
 
-// heirs are the voters that can take a group over, the most advanced first.
+// heirs are the voters that can take a group over: by how fit their disks are, then the most
+// advanced first.
 func (n *Node) heirs(g *Group, m *mark) []string {
 	state := n.replicas.Load().Catalog.State()
 	draining := map[string]bool{}
 	state.Nodes(func(c *catalog.Node) { draining[c.Raft] = c.Draining || c.Leaving })
-	last := map[string]uint64{}
+	last, disk := map[string]uint64{}, map[string]strain{}
 	var out []string
 	for _, s := range g.Raft.Servers() {
 		told := n.fresh(s.ID) // once: the node may be missed at any moment
 		if told == nil || s.ID == n.Self().Raft || s.Learner || draining[s.ID] || state.Removed(s.ID) || !n.caughtUp(s.ID, g.ID, m) {
 			continue
 		}
-		out = append(out, s.ID)
+		out, disk[s.ID] = append(out, s.ID), told.strain()
 		for _, i := range told.Groups {
 			if i.Group == g.ID {
 				last[s.ID] = i.Last
 			}
 		}
 	}
-	slices.SortStableFunc(out, func(a, b string) int { return cmp.Compare(last[b], last[a]) })
+	slices.SortStableFunc(out, func(a, b string) int { return cmp.Or(cmp.Compare(disk[a], disk[b]), cmp.Compare(last[b], last[a])) })
 	return out
 }
 

@@ -1,5 +1,7 @@
 package cluster
 
+import "github.com/trivium-mq/trivium/metasvc/catalog"
+
 // strain is how unfit the disk of a node is for one that serves.
 type strain int
 
@@ -44,4 +46,15 @@ func (n *Node) reliever(g *Group, m *mark) string {
 		}
 	}
 	return ""
+}
+
+// HandsBack reports whether the member of that Raft name is known not to keep the leadership of
+// the data if it gets it from this node: it is drained or leaves, or its disk is worse. After Attach.
+func (n *Node) HandsBack(raftID string) bool {
+	i := n.fresh(raftID)
+	back := i != nil && i.strain() > n.strain()
+	n.replicas.Load().Catalog.State().Nodes(func(c *catalog.Node) {
+		back = back || c.Raft == raftID && (c.Draining || c.Leaving)
+	})
+	return back
 }

@@ -111,16 +111,13 @@ func awaitWhole(c *client) error {
 	return await(c, late, func(s *clusterInfo) (bool, error) { return s.whole(), nil })
 }
 
-// fullVoters is how many nodes vote on the data, once there are as many.
-const fullVoters = 3
-
 func (s *clusterInfo) whole() bool {
 	are := map[kernel.NodeState]int{}
 	for _, n := range s.Nodes {
 		are[n.State]++
 	}
 	voters := are[kernel.NodeServing] + are[kernel.NodeStandby]
-	return are[kernel.NodeServing] == 1 && voters >= min(len(s.Nodes), fullVoters) && voters+are[kernel.NodeLearner] == len(s.Nodes)
+	return are[kernel.NodeServing] == 1 && voters >= min(len(s.Nodes), kernel.MaxVoters) && voters+are[kernel.NodeLearner] == len(s.Nodes)
 }
 
 // await waits until the cluster is as is wanted, by what the node that is asked knows; after
