@@ -116,6 +116,9 @@ func (n *Node) settleLast(ctx context.Context) {
 
 // handOverTo passes both leaderships on to one node.
 func (n *Node) handOverTo(ctx context.Context, to string) error {
+	if err := n.durable.Raft().Answers(ctx, to); err != nil {
+		return err // clients are not sent away for nothing
+	}
 	if n.yield != nil {
 		yield, cancel := context.WithTimeout(ctx, yieldTime)
 		n.yield(yield)

@@ -1,6 +1,7 @@
 package raftgroup
 
 import (
+	"errors"
 	"fmt"
 	"sync"
 	"sync/atomic"
@@ -40,6 +41,7 @@ type Group struct {
 
 	leadership atomic.Pointer[Leadership]
 	mute       atomic.Bool // see lookAtDisk
+	refusals   int         // of first barriers, in a row; the supervisor's
 }
 
 // Open starts the group. The machine must hold the state of the newest
@@ -194,11 +196,15 @@ func (g *Group) supervise() {
 // an earlier term still waits for an answer, and leads on.
 func (g *Group) lead() (again bool) {
 	r := g.raft.Load()
-	f := r.Barrier(0)
-	if err := f.Error(); err != nil {
+	index, err := g.firstBarrier(r)
+	if !errors.Is(err, raft.ErrLeadershipTransferInProgress) {
+		g.refusals = 0
+	} else if g.refusals++; g.refusals == hangFactor {
+		g.abdicate(r)
+	}
+	if err != nil {
 		return r.State() == raft.Leader // else it is lost already; that news is on its way
 	}
-	index := f.(raft.IndexFuture).Index()
 	term, err := g.cfg.Group.Term(index)
 	if leads := r.State() == raft.Leader; err != nil || !leads {
 		return leads // the next barrier is another entry
@@ -206,6 +212,18 @@ func (g *Group) lead() (again bool) {
 	g.lease.begin(term, r.GetConfiguration().Configuration())
 	g.announce(Leadership{Leader: true, LeaderID: g.cfg.NodeID, Term: term})
 	return false
+}
+
+// abdicate ends a group whose library will take no command again, and keeps the others from
+// electing somebody who does.
+func (g *Group) abdicate(r *raft.Raft) {
+	g.gate.Lock()
+	defer g.gate.Unlock()
+	g.inflight.Wait()
+	g.release(true)
+	f := r.Shutdown()
+	_ = g.broken(errStuck) // first: the rest may take as long as a call to a member
+	_ = f.Error()
 }
 
 func (g *Group) follow() {

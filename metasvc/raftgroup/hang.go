@@ -2,6 +2,7 @@ package raftgroup
 
 import (
 	"errors"
+	"time"
 
 	"github.com/hashicorp/raft"
 )
@@ -40,10 +41,42 @@ func (g *Group) lookAtDisk() {
 	if !l.Leader || !g.hangs() || g.Lease() == Forever { // with no other voter the library would not step down
 		return
 	}
-	g.cfg.Logger.Error().Uint32("group", g.cfg.Group.ID()).Dur("for", g.cfg.Group.Writing()).Msg("a write to the log hangs: others are to lead")
+	g.tellHang()
 	g.lease.begin(0, raft.Configuration{})
 	g.announce(Leadership{Term: l.Term})
 	g.mute.Store(true)
+}
+
+// firstBarrier logs the barrier with which a leadership begins, and returns its index. If the disk
+// hangs already at that, the leader falls silent as by lookAtDisk. The supervisor's.
+func (g *Group) firstBarrier(r *raft.Raft) (index uint64, err error) {
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		f := r.Barrier(0)
+		if err = f.Error(); err == nil {
+			index = f.(raft.IndexFuture).Index()
+		}
+	}()
+	disk := time.NewTicker(g.cfg.Timing.Heartbeat)
+	defer disk.Stop()
+	for {
+		select {
+		case <-done:
+			if g.mute.Load() {
+				return 0, errHangs
+			}
+			return index, err
+		case <-disk.C:
+			if g.hangs() && len(g.voters()) > 0 && !g.mute.Swap(true) {
+				g.tellHang()
+			}
+		}
+	}
+}
+
+func (g *Group) tellHang() {
+	g.cfg.Logger.Error().Uint32("group", g.cfg.Group.ID()).Dur("for", g.cfg.Group.Writing()).Msg("a write to the log hangs: others are to lead")
 }
 
 // silence puts a silent before a transport.

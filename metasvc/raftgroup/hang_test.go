@@ -7,6 +7,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/hashicorp/raft"
+
 	"github.com/trivium-mq/trivium/storage/vfs"
 )
 
@@ -58,6 +60,32 @@ func testLeaderWhoseDiskHangs(t *testing.T, op vfs.Op) {
 	for _, n := range c.nodes {
 		n.close(t)
 	}
+}
+
+// TestDiskHangsAtTheFirstWriteOfALeader: that one was never announced, and its heartbeats went on.
+func TestDiskHangsAtTheFirstWriteOfALeader(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var hung atomic.Pointer[node]
+		proceed := make(chan struct{})
+		c := newCluster(t, nodeOptions{disk: func(id string, fs vfs.FS) vfs.FS {
+			return vfs.NewFault(fs, vfs.Rule{Op: vfs.OpSync, Name: "*.wal", Before: func(vfs.Op, string) {
+				if n := hung.Load(); n != nil && n.id == id && n.group.raft.Load().State() == raft.Leader {
+					<-proceed
+				}
+			}})
+		}})
+		first := c.leader(t, 0, 1, 2)
+		second := (first + 1) % 3
+		hung.Store(c.nodes[second])
+		c.move(t, first, second)
+		next := c.leader(t, first, (first+2)%3)
+		c.nodes[next].propose(t, "after", 5, 10)
+		close(proceed)
+		c.waitEqual(t, next, second)
+		c.move(t, next, second) // it is silent no more
+		c.nodes[c.leader(t, second)].propose(t, "again", 5, 10)
+		c.close(t)
+	})
 }
 
 // TestHungDiskAlone: the only voter waits for its disk, and leads on: nobody else could.

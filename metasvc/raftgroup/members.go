@@ -2,6 +2,7 @@ package raftgroup
 
 import (
 	"context"
+	"slices"
 
 	"github.com/hashicorp/raft"
 )
@@ -14,6 +15,11 @@ func (g *Group) Servers() []Server {
 		out[i] = Server{ID: string(s.ID), Address: string(s.Address), Learner: s.Suffrage != raft.Voter}
 	}
 	return out
+}
+
+// voters are the other members that vote.
+func (g *Group) voters() []Server {
+	return slices.DeleteFunc(g.Servers(), func(s Server) bool { return s.Learner || s.ID == g.cfg.NodeID })
 }
 
 // Alone tells whether this node is the only member, as of the newest configuration.

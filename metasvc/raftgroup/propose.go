@@ -143,45 +143,6 @@ func (g *Group) Barrier(ctx context.Context) error {
 	return g.call(ctx, func(r *raft.Raft) raft.Future { return r.Barrier(0) })
 }
 
-// TransferLeadership hands the leadership to a caught-up voter, and returns
-// when this node no longer leads. Meanwhile proposals get ErrNotApplied.
-func (g *Group) TransferLeadership(ctx context.Context) error {
-	return g.transfer(ctx, (*raft.Raft).LeadershipTransfer)
-}
-
-// transfer gives the leadership away. There is no lease until that is over, whatever
-// becomes of the context.
-func (g *Group) transfer(ctx context.Context, begin func(*raft.Raft) raft.Future) error {
-	return g.call(ctx, func(r *raft.Raft) raft.Future {
-		g.lease.suspend()
-		return handover{begin(r), g.lease}
-	})
-}
-
-// handover is the future of a transfer.
-type handover struct {
-	raft.Future
-	lease *lease
-}
-
-func (h handover) Error() error {
-	defer h.lease.resume()
-	return h.Future.Error()
-}
-
-// TransferLeadershipTo hands the leadership to the voter of that id, and returns when
-// this node no longer leads. Meanwhile proposals get ErrNotApplied.
-func (g *Group) TransferLeadershipTo(ctx context.Context, serverID string) error {
-	for _, s := range g.Servers() {
-		if s.ID == serverID && !s.Learner {
-			return g.transfer(ctx, func(r *raft.Raft) raft.Future {
-				return r.LeadershipTransferToServer(raft.ServerID(s.ID), raft.ServerAddress(s.Address))
-			})
-		}
-	}
-	return fmt.Errorf("raftgroup: transfer: %q is no voter of group %d", serverID, g.cfg.Group.ID())
-}
-
 // VerifyLeader proves that this node led when it was called, by asking a
 // majority. Calls that come together share one question.
 func (g *Group) VerifyLeader(ctx context.Context) error {

@@ -31,7 +31,10 @@ type stragglers struct {
 
 	period time.Duration // of heartbeats
 
+	calls sync.WaitGroup // of TimeoutNow
+
 	mu       sync.Mutex
+	patience time.Duration // with those
 	peers    map[raft.ServerID]*straggler
 	over     bool          // nobody waits
 	released chan struct{} // closed by release
@@ -45,6 +48,9 @@ type straggler struct {
 	failures uint64    // messages that did not reach it
 	beat     time.Time // when the last heartbeat was sent
 	quick    bool      // it was answered at once
+
+	answered time.Time // when it has last answered a message
+	fed      time.Time // when it was last sent the log, near its end
 }
 
 var (
@@ -54,7 +60,7 @@ var (
 
 func newStragglers(w *witness, last func() uint64, cfg *Config) *stragglers {
 	return &stragglers{witness: w, last: last, most: uint64(cfg.MaxAppendEntries), period: cfg.Timing.Heartbeat / beatPart,
-		peers: map[raft.ServerID]*straggler{}, released: make(chan struct{})}
+		patience: cfg.Timing.Heartbeat, peers: map[raft.ServerID]*straggler{}, released: make(chan struct{})}
 }
 
 // of returns a member's. mu is held.
@@ -90,6 +96,8 @@ func (s *stragglers) AppendEntries(id raft.ServerID, addr raft.ServerAddress, re
 	p := s.of(id)
 	if err != nil {
 		p.failures++
+	} else {
+		p.answered = begin.Add(took)
 	}
 	if beat {
 		p.beat, p.quick = begin, err == nil && took <= s.period/quickPart
@@ -103,6 +111,9 @@ func (s *stragglers) AppendEntries(id raft.ServerID, addr raft.ServerAddress, re
 	}
 	if err == nil && resp.Success && !beat {
 		p.has = req.PrevLogEntry + uint64(len(req.Entries))
+		if uint64(len(req.Entries)) < s.most { // else there is more
+			p.fed = p.answered
+		}
 	}
 	return err
 }
@@ -177,13 +188,19 @@ type pipeline struct {
 }
 
 // AppendEntries implements raft.AppendPipeline.
-func (p *pipeline) AppendEntries(req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) (raft.AppendFuture, error) {
+func (p *pipeline) AppendEntries(req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) (f raft.AppendFuture, err error) {
 	n := uint64(len(req.Entries))
 	if n >= p.s.most && p.s.last() > req.PrevLogEntry+n+8*p.s.most {
 		return nil, errBehind
 	}
-	if p.says.again(req, p.s.known(p.id)) {
-		return nil, nil // the library does not look at it: answers come from Consumer
+	// The library does not look at the future: answers come from Consumer.
+	if !p.says.again(req, p.s.known(p.id)) {
+		if f, err = p.AppendPipeline.AppendEntries(req, resp); err != nil {
+			return nil, err
+		}
 	}
-	return p.AppendPipeline.AppendEntries(req, resp)
+	p.s.mu.Lock()
+	defer p.s.mu.Unlock()
+	p.s.of(p.id).fed = time.Now()
+	return f, nil
 }

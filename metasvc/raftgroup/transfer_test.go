@@ -1,33 +1,34 @@
 package raftgroup
 
 import (
+	"errors"
 	"fmt"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/hashicorp/raft"
 
 	"github.com/trivium-mq/trivium/storage/vfs"
 )
 
-// unanswered is a transport on which a transfer is done, and the answer to it comes late.
+// unanswered is a transport on which the answer to a transfer comes late.
 type unanswered struct {
 	*raft.InmemTransport
 	answer <-chan struct{}
+	lost   bool // else it is done at once
 }
 
 func (u unanswered) TimeoutNow(id raft.ServerID, to raft.ServerAddress, req *raft.TimeoutNowRequest, resp *raft.TimeoutNowResponse) error {
 	defer func() { <-u.answer }()
+	if u.lost {
+		return errAway
+	}
 	return u.InmemTransport.TimeoutNow(id, to, req, resp)
 }
 
-// TestElectedWhileAnOldTransferHangs: the library refuses the barrier of such a leader. It kept
-// the others from electing, and was never announced.
-func TestElectedWhileAnOldTransferHangs(t *testing.T) {
-	synctest.Test(t, testElectedWhileAnOldTransferHangs)
-}
-
-func testElectedWhileAnOldTransferHangs(t *testing.T) {
+// unanswering starts three nodes on that; the answers come when the channel is closed.
+func unanswering(t *testing.T, lost bool) (*cluster, chan struct{}) {
 	var wires [3]*raft.InmemTransport
 	var servers []Server
 	for i := range wires {
@@ -41,19 +42,102 @@ func testElectedWhileAnOldTransferHangs(t *testing.T) {
 			wire.Connect(other.LocalAddr(), other)
 		}
 		c.nodes[i] = startNode(t, servers[i].ID, vfs.NewMem(), nodeOptions{servers: servers, timing: fastTiming,
-			transport: func() (raft.Transport, error) { return unanswered{wire, answer}, nil }})
+			transport: func() (raft.Transport, error) { return unanswered{wire, answer, lost}, nil }})
 	}
-	first := c.leader(t, 0, 1, 2)
-	second := (first + 1) % 3
-	_ = c.nodes[first].group.TransferLeadershipTo(t.Context(), c.nodes[second].id) // what comes of it is waited for
-	c.leader(t, second)
-	_ = c.nodes[second].group.TransferLeadershipTo(t.Context(), c.nodes[first].id)
-	await(t, "election", func() bool { return c.nodes[first].group.raft.Load().State() == raft.Leader })
+	return c, answer
+}
+
+// move passes the leadership on, and waits until the library of that node has it.
+func (c *cluster) move(t *testing.T, from, to int) {
+	t.Helper()
+	await(t, "election", func() bool {
+		_ = c.nodes[from].group.TransferLeadershipTo(t.Context(), c.nodes[to].id)
+		return c.nodes[to].group.raft.Load().State() == raft.Leader
+	})
 	synctest.Wait()
-	close(answer)
-	await(t, "announcement", func() bool { return c.nodes[first].group.Leadership().Leader })
-	c.nodes[first].propose(t, "x", 5, 10)
+}
+
+func (c *cluster) close(t *testing.T) {
 	for _, n := range c.nodes {
 		n.close(t)
 	}
+}
+
+// electedAgain has a node elected whose transfer is still under way, until the channel is closed.
+func electedAgain(t *testing.T) (c *cluster, first int, answer chan struct{}) {
+	c, answer = unanswering(t, false)
+	first = c.leader(t, 0, 1, 2)
+	sent := c.nodes[first].group.sent.Load()
+	sent.mu.Lock()
+	sent.patience = time.Hour
+	sent.mu.Unlock()
+	c.move(t, first, (first+1)%3)
+	c.move(t, c.leader(t, (first+1)%3), first)
+	return c, first, answer
+}
+
+// TestElectedWhileAnOldTransferHangs: the library refuses the barrier of such a leader. It kept
+// the others from electing, and was never announced.
+func TestElectedWhileAnOldTransferHangs(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, first, answer := electedAgain(t)
+		close(answer)
+		await(t, "announcement", func() bool { return c.nodes[first].group.Leadership().Leader })
+		c.nodes[first].propose(t, "x", 5, 10)
+		c.close(t)
+	})
+}
+
+// TestElectedWhileAnOldTransferNeverEnds: such a node fails, and the others go on.
+func TestElectedWhileAnOldTransferNeverEnds(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, first, answer := electedAgain(t)
+		c.nodes[c.leader(t, (first+1)%3, (first+2)%3)].propose(t, "x", 5, 10)
+		close(answer)
+		synctest.Wait()
+		if err := c.nodes[first].group.Barrier(t.Context()); !errors.Is(err, ErrClosed) {
+			t.Errorf("its group goes on: %v", err)
+		}
+		c.close(t)
+	})
+}
+
+// TestTransferWithoutAnAnswer: commands were refused until the transport had given up.
+func TestTransferWithoutAnAnswer(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, answer := unanswering(t, true)
+		g := c.nodes[c.leader(t, 0, 1, 2)].group
+		if err := g.TransferLeadership(t.Context()); !errors.Is(err, ErrUnknown) {
+			t.Errorf("the transfer: %v", err)
+		}
+		await(t, "a command", func() bool { return g.Barrier(t.Context()) == nil })
+		close(answer)
+		c.close(t)
+	})
+}
+
+// TestTransfersToWhoIsAway: after the second one the leader took no command for a minute, and
+// none ever again if it lost the leadership in that time.
+func TestTransfersToWhoIsAway(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, nodeOptions{})
+		first := c.leader(t, 0, 1, 2)
+		leader, away := c.nodes[first], c.nodes[(first+1)%3]
+		c.net.Isolate(away.id)
+		leader.propose(t, "x", 5, 10)
+		time.Sleep(fastTiming.Heartbeat) // of the bubble
+		for range 3 {
+			if err := leader.group.TransferLeadershipTo(t.Context(), away.id); !errors.Is(err, ErrNotApplied) {
+				t.Errorf("a transfer: %v", err)
+			}
+			if err := leader.group.Barrier(t.Context()); err != nil {
+				t.Errorf("a command: %v", err)
+			}
+		}
+		if err := leader.group.TransferLeadership(t.Context()); err != nil {
+			t.Errorf("to anybody: %v", err)
+		}
+		c.leader(t, (first+2)%3)
+		c.close(t)
+	})
 }
