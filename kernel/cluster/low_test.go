@@ -18,9 +18,9 @@ func TestStatusTellsOfALowDisk(t *testing.T) {
 	member := Member{Node: second.Node, Raft: second.Raft}
 	until(t, "the status says so", func() bool {
 		n.met.told(&low, false, nil) // what the node itself tells each second is otherwise
-		return n.describe(member, nil).Low
+		return n.describe(member, n.fresh(member.Raft), nil).Low
 	})
-	if n.describe(Member{Node: "1", Raft: n.Self().Raft, Self: true}, nil).Low {
+	if n.describe(Member{Node: "1", Raft: n.Self().Raft, Self: true}, nil, nil).Low {
 		t.Error("this node's own disk is not low")
 	}
 }
@@ -77,7 +77,7 @@ func TestASlowLeaderHandsOver(t *testing.T) {
 	others[1].dir.slow.Store(false)
 	until(t, "one that is not slow leads", func() bool { return leading(list) == others[1] })
 	until(t, "the status says so", func() bool {
-		return others[1].node.describe(Member{Node: first.dir.identity.Node, Raft: first.node.Self().Raft}, nil).Slow
+		return others[1].node.Status().Nodes[slices.Index(list, first)].Slow
 	})
 }
 

@@ -3,6 +3,8 @@ package cluster
 import (
 	"testing"
 	"time"
+
+	"github.com/trivium-mq/trivium/kernel"
 )
 
 // TestANewLeaderIsKnownAtOnce: all nodes say who serves as soon as that changes, and not only
@@ -11,7 +13,7 @@ func TestANewLeaderIsKnownAtOnce(t *testing.T) {
 	list := three(t)
 	until(t, "somebody leads", func() bool { return leading(list) != nil })
 	serves := func(m *member, of string) bool {
-		for _, n := range m.node.Status().Nodes {
+		for _, n := range m.node.status(time.Now().Add(-freshTime)).Nodes { // without asking
 			for _, r := range n.Replicas {
 				if n.Name == of && r.Group == placedGroup {
 					return r.Leads
@@ -89,5 +91,29 @@ func TestMoveToWhoHasJustBecomeWhole(t *testing.T) {
 	next.dir.lacks.Store(false)
 	if err := first.Move(t.Context(), placedGroup, next.dir.identity.Node); err != nil {
 		t.Error(err)
+	}
+}
+
+// TestStatusRightAfterAStop: a node stood by for up to a second after its end, and whoever
+// restarts one after the other stopped the next.
+func TestStatusRightAfterAStop(t *testing.T) {
+	list := three(t)
+	n := list[0].node
+	until(t, "it is reached", func() bool { return n.Status().Nodes[2].State != kernel.NodeUnreachable })
+	list[2].stop()
+	if state := n.Status().Nodes[2].State; state != kernel.NodeUnreachable {
+		t.Errorf("it is %s", state)
+	}
+}
+
+// TestRebalanceBeforeTheElection: the node that was lost was chosen, as no other one led yet.
+func TestRebalanceBeforeTheElection(t *testing.T) {
+	list := three(t)
+	gone, asked := list[0], list[1].node
+	until(t, "the first node leads", func() bool { return gone.node.Move(t.Context(), placedGroup, "1") == nil && leading(list) == gone })
+	asked.meetNow()
+	gone.stop()
+	if serves, err := asked.Rebalance(t.Context()); err != nil || serves == "1" {
+		t.Errorf("%s, %v", serves, err)
 	}
 }

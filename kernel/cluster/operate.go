@@ -30,7 +30,7 @@ const minTries = 5
 // operateTime bounds an operation, with what it waits for.
 const operateTime = 30 * time.Second
 
-// askTime bounds asking all members how they are, before an operation that goes by it.
+// askTime bounds asking all members how they are.
 const askTime = time.Second
 
 // leaderTime is how long an operation waits for an election.
@@ -74,19 +74,7 @@ func (n *Node) Move(ctx context.Context, group uint32, node string) error {
 // Rebalance brings the leaderships to where they belong: all groups to one node that is
 // not to be drained. It returns which node leads then.
 func (n *Node) Rebalance(ctx context.Context) (string, error) {
-	asked := time.Now()
-	asking, cancel := context.WithTimeout(ctx, askTime)
-	n.askAll(asking, func(string) {}) // a move a moment ago is not known yet
-	cancel()
 	s := n.Status()
-	// Who has not answered comes last: it may have been lost since it told that it leads.
-	silent := map[string]int{}
-	for _, m := range n.Members() {
-		if !m.Self && n.heard(m.Raft, asked) == nil {
-			silent[m.Node] = 1
-		}
-	}
-	slices.SortStableFunc(s.Nodes, func(a, b kernel.ClusterNode) int { return silent[a.Name] - silent[b.Name] })
 	// Who leads the data is followed by the rest.
 	serves := func(one *kernel.ClusterNode) bool { return leads(one, n.placed()) }
 	stands := func(one *kernel.ClusterNode) bool { return one.State == kernel.NodeStandby }

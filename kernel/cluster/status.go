@@ -4,12 +4,25 @@ import (
 	"context"
 	"slices"
 	"sync"
+	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
 )
 
-// Status is what this node knows of the cluster.
+// Status is how the cluster is now: who stops the next node by it must not be told of one that
+// stood by a moment ago. The members are asked, for a second at most; those that do not answer
+// are unreachable.
 func (n *Node) Status() kernel.ClusterStatus {
+	asked := time.Now()
+	ctx, cancel := context.WithTimeout(n.ctx, askTime)
+	defer cancel()
+	// Who is missed already is not waited for: it tells when it is back.
+	n.askAll(ctx, slices.DeleteFunc(n.others(), func(p peer) bool { return n.fresh(p.Raft) == nil }), func(string) {})
+	return n.status(asked)
+}
+
+// status is the cluster by what its members have told since a time.
+func (n *Node) status(since time.Time) kernel.ClusterStatus {
 	self := n.Self()
 	out := kernel.ClusterStatus{Cluster: self.Cluster, Node: self.Node}
 	if err := n.Refused(); err != nil {
@@ -48,15 +61,15 @@ func (n *Node) Status() kernel.ClusterStatus {
 		out.Groups = append(out.Groups, one)
 	}
 	for _, m := range members {
-		out.Nodes = append(out.Nodes, n.describe(m, votes))
+		out.Nodes = append(out.Nodes, n.describe(m, n.heard(m.Raft, since), votes))
 	}
 	return out
 }
 
-// describe says what a member does; votes are those of each group by Raft name.
-func (n *Node) describe(m Member, votes map[uint32]map[string]bool) kernel.ClusterNode {
+// describe says what a member does, by what it has told (nil = nothing); votes are
+// those of each group by Raft name.
+func (n *Node) describe(m Member, info *Info, votes map[uint32]map[string]bool) kernel.ClusterNode {
 	out := kernel.ClusterNode{Name: m.Node, Address: m.Address, Draining: m.Draining, Version: m.Version, Fronts: m.Fronts}
-	info := n.fresh(m.Raft)
 	if m.Self {
 		own := n.info()
 		info = &own
@@ -104,7 +117,7 @@ func (n *Node) describe(m Member, votes map[uint32]map[string]bool) kernel.Clust
 func (n *Node) Whole(ctx context.Context, group uint32) []string {
 	var mu sync.Mutex
 	var out []string
-	n.askAll(ctx, func(raftID string) {
+	n.askAll(ctx, n.others(), func(raftID string) {
 		if i := n.fresh(raftID); i != nil && i.whole(group) {
 			mu.Lock()
 			out = append(out, raftID)
@@ -114,11 +127,11 @@ func (n *Node) Whole(ctx context.Context, group uint32) []string {
 	return out
 }
 
-// askAll exchanges with all members how they are, side by side, and calls answered for each
+// askAll exchanges with some members how they are, side by side, and calls answered for each
 // that has, on several goroutines.
-func (n *Node) askAll(ctx context.Context, answered func(raftID string)) {
+func (n *Node) askAll(ctx context.Context, members []peer, answered func(raftID string)) {
 	var work sync.WaitGroup
-	for _, p := range n.others() {
+	for _, p := range members {
 		address, err := n.resolve(p.Raft)
 		if err != nil {
 			continue
