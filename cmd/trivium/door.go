@@ -194,6 +194,9 @@ type lasting struct {
 
 // OpenClient implements forward.Peers.
 func (l lasting) OpenClient(ctx context.Context, raftID string) (forward.Stream, error) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	defer context.AfterFunc(l.ctx, cancel)()
 	s, err := l.Node.OpenClient(ctx, raftID)
 	if err != nil {
 		return nil, err
@@ -206,7 +209,11 @@ func (l lasting) CallLogin(ctx context.Context, raftID string, req []byte) ([]by
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer context.AfterFunc(l.ctx, cancel)()
-	return l.Node.CallLogin(ctx, raftID, req)
+	answer, err := l.Node.CallLogin(ctx, raftID, req)
+	if err != nil && l.ctx.Err() != nil { // that is no refusal: the next one is asked
+		return nil, kernel.Errorf(kernel.CodeUnavailable, "", "", "the node that was asked serves no more")
+	}
+	return answer, err
 }
 
 // cut is a stream that is closed when its time is over.

@@ -248,14 +248,14 @@ func (e *Edge) Authenticate(ctx context.Context, tenant, user, password string, 
 	return told(ctx, e, func(h *served) (kernel.Identity, error) { return h.Authenticate(ctx, tenant, user, password, remote) })
 }
 
-// Admit is broker.Broker.Admit.
-func (e *Edge) Admit(tenant, user string, remote net.Addr) (kernel.Identity, error) {
-	return told(context.Background(), e, func(h *served) (kernel.Identity, error) { return h.Admit(tenant, user, remote) })
+// Admit is broker.Broker.Admit. It waits for a host until ctx ends at most.
+func (e *Edge) Admit(ctx context.Context, tenant, user string, remote net.Addr) (kernel.Identity, error) {
+	return told(ctx, e, func(h *served) (kernel.Identity, error) { return h.Admit(tenant, user, remote) })
 }
 
-// Anonymous is broker.Broker.Anonymous.
-func (e *Edge) Anonymous(tenant string, remote net.Addr) (kernel.Identity, error) {
-	return told(context.Background(), e, func(h *served) (kernel.Identity, error) { return h.Anonymous(tenant, remote) })
+// Anonymous is broker.Broker.Anonymous. It waits for a host until ctx ends at most.
+func (e *Edge) Anonymous(ctx context.Context, tenant string, remote net.Addr) (kernel.Identity, error) {
+	return told(ctx, e, func(h *served) (kernel.Identity, error) { return h.Anonymous(tenant, remote) })
 }
 
 // HasTenant is broker.Broker.HasTenant.

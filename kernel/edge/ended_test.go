@@ -49,7 +49,7 @@ func TestLoginsWaitForNobodyAtTheEnd(t *testing.T) {
 	w.cfg.Patience = time.Hour
 	remote := &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1)}
 	login := func() error {
-		_, err := w.Anonymous("/", remote)
+		_, err := w.Anonymous(t.Context(), "/", remote)
 		return err
 	}
 	waiting := func() <-chan error {

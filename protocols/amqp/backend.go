@@ -12,8 +12,8 @@ import (
 // backend is what the front-end needs of a node.
 type backend interface {
 	Authenticate(ctx context.Context, tenant, user, password string, remote net.Addr) (kernel.Identity, error)
-	Admit(tenant, user string, remote net.Addr) (kernel.Identity, error)
-	Anonymous(tenant string, remote net.Addr) (kernel.Identity, error)
+	Admit(ctx context.Context, tenant, user string, remote net.Addr) (kernel.Identity, error)
+	Anonymous(ctx context.Context, tenant string, remote net.Addr) (kernel.Identity, error)
 	HasTenant(tenant string) (bool, error)
 	Counters(p kernel.Protocol) *broker.Counters
 	Connect(id kernel.Identity, info kernel.ConnectionInfo, end func(reason error)) (link, error)

@@ -83,7 +83,7 @@ func newConn(s *Server, nc net.Conn) *conn {
 	c.frames = wire.NewFrameReader(c, preAuthFrameMax)
 	c.blocked.wake = make(chan struct{}, 1)
 	c.ctx, c.cancel = context.WithCancel(context.Background())
-	c.login, c.cutLogin = context.WithCancel(c.ctx)
+	c.login, c.cutLogin = context.WithTimeout(c.ctx, c.srv.cfg.HandshakeTimeout)
 	return c
 }
 

@@ -79,11 +79,11 @@ func (n *fakeNode) Authenticate(_ context.Context, tenant, user, password string
 	return kernel.Identity{User: user, Tenant: tenant}, nil
 }
 
-func (n *fakeNode) Admit(tenant, user string, _ net.Addr) (kernel.Identity, error) {
+func (n *fakeNode) Admit(_ context.Context, tenant, user string, _ net.Addr) (kernel.Identity, error) {
 	return kernel.Identity{User: user, Tenant: tenant}, nil
 }
 
-func (n *fakeNode) Anonymous(string, net.Addr) (kernel.Identity, error) {
+func (n *fakeNode) Anonymous(context.Context, string, net.Addr) (kernel.Identity, error) {
 	return kernel.Identity{}, kernel.Errorf(kernel.CodeAccessRefused, "user", "", "no")
 }
 

@@ -177,8 +177,14 @@ func (c *conn) open(m *wire.ConnectionOpen, id kernel.Identity) error {
 		c.srv.backend.Counters(protocol).Refused.Add(1)
 		return &fault{code: wire.NotAllowed, text: sprintf(format, args...), id: m.ID()}
 	}
-	if known, err := c.srv.backend.HasTenant(m.VirtualHost); err != nil {
+	fail := func(err error) error {
+		if unserved(err) {
+			return &fault{code: wire.InternalError, text: err.Error(), id: m.ID()}
+		}
 		return refuse("%v", err)
+	}
+	if known, err := c.srv.backend.HasTenant(m.VirtualHost); err != nil {
+		return fail(err)
 	} else if !known {
 		return refuse("vhost %s not found", m.VirtualHost)
 	}
@@ -188,7 +194,7 @@ func (c *conn) open(m *wire.ConnectionOpen, id kernel.Identity) error {
 	if kernel.CodeOf(err) == kernel.CodeAccessRefused {
 		return refuse("access to vhost '%s' refused for user '%s'", m.VirtualHost, id.User)
 	} else if err != nil {
-		return refuse("%v", err)
+		return fail(err)
 	}
 	c.link, c.count = l, c.srv.backend.Counters(protocol)
 	c.watchAlarms()

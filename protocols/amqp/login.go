@@ -2,6 +2,8 @@ package amqp
 
 import (
 	"bytes"
+	"context"
+	"errors"
 	"io"
 	"strings"
 	"time"
@@ -25,8 +27,10 @@ func (c *conn) mechanisms() string {
 	if _, ok := listener.PeerUser(c.nc); ok {
 		list = append(list, mechanismExternal)
 	}
-	if _, err := c.srv.backend.Anonymous(kernel.DefaultTenant, c.nc.RemoteAddr()); err == nil {
+	if _, err := c.srv.backend.Anonymous(c.login, kernel.DefaultTenant, c.nc.RemoteAddr()); err == nil {
 		list = append(list, mechanismAnonymous)
+	} else if unserved(err) { // the client's time has been waited away: it is to hear why
+		c.nc.SetReadDeadline(time.Now().Add(closeTimeout))
 	}
 	return strings.Join(list, " ")
 }
@@ -62,12 +66,12 @@ func (c *conn) authenticate(mechanism string, response []byte) (kernel.Identity,
 	case mechanismExternal:
 		// What the response says does not matter, as for RabbitMQ.
 		if name, shown := listener.PeerUser(c.nc); shown {
-			return c.srv.backend.Admit(kernel.DefaultTenant, name, remote)
+			return c.srv.backend.Admit(c.login, kernel.DefaultTenant, name, remote)
 		}
 		return kernel.Identity{}, unknownMechanism(mechanism)
 	case mechanismAnonymous:
 		// RabbitMQ takes no notice of the response either: it is a trace of the user.
-		return c.srv.backend.Anonymous(kernel.DefaultTenant, remote)
+		return c.srv.backend.Anonymous(c.login, kernel.DefaultTenant, remote)
 	default:
 		return kernel.Identity{}, unknownMechanism(mechanism)
 	}
@@ -104,11 +108,21 @@ func parseAMQPlain(response []byte) (user, password string, ok bool) {
 	return user, password, okUser && okPassword
 }
 
+// unserved reports whether an error says nothing about the client: nobody has answered. Libraries
+// do not try again after they were told that they may not.
+func unserved(err error) bool {
+	code := kernel.CodeOf(err)
+	return code == kernel.CodeUnavailable || code == kernel.CodeUnknown || errors.Is(err, context.DeadlineExceeded)
+}
+
 // loginRefused answers a failed login: with a reason only to clients that ask
 // for it, else, after a pause that makes guessing slow, not at all.
 func (c *conn) loginRefused(mechanism string, err error) error {
 	c.srv.backend.Counters(protocol).Refused.Add(1)
 	c.log.Debug().Err(err).Stringer("peer", c.nc.RemoteAddr()).Msg("AMQP login refused")
+	if unserved(err) {
+		return faultf(wire.InternalError, "the login cannot be checked now, try again")
+	}
 	if c.authClose {
 		return faultf(wire.AccessRefused, "Login was refused using authentication mechanism %s. For details see the broker logfile.", mechanism)
 	}

@@ -272,12 +272,14 @@ func (c *conn) admit(key int16) error {
 		return fmt.Errorf("%w: %s in the midst of a SASL exchange", errFrame, apiName(key))
 	}
 	var id kernel.Identity
-	how, err := "", c.judged(c.ctx)
+	ctx, cancel := context.WithTimeout(c.ctx, patience)
+	defer cancel()
+	how, err := "", c.judged(ctx)
 	if user, ok := listener.PeerUser(c.net); err == nil && ok {
 		how = mechanismCertificate
-		id, err = c.srv.node.Admit("", user, c.net.RemoteAddr())
+		id, err = c.srv.node.Admit(ctx, "", user, c.net.RemoteAddr())
 	} else if err == nil {
-		id, err = c.srv.node.Anonymous("", c.net.RemoteAddr())
+		id, err = c.srv.node.Anonymous(ctx, "", c.net.RemoteAddr())
 	}
 	if err == nil {
 		err = c.login(id, how)

@@ -55,7 +55,7 @@ func (n *fakeNode) Authenticate(_ context.Context, _, user, password string, _ n
 	return kernel.Identity{User: user, Tenant: "/"}, nil
 }
 
-func (n *fakeNode) Admit(_, user string, _ net.Addr) (kernel.Identity, error) {
+func (n *fakeNode) Admit(_ context.Context, _, user string, _ net.Addr) (kernel.Identity, error) {
 	return kernel.Identity{User: user, Tenant: "/"}, nil
 }
 
@@ -114,7 +114,7 @@ func (n *fakeNode) fenced(by broker.Office, tenant, group string) error {
 	return nil
 }
 
-func (n *fakeNode) Anonymous(string, net.Addr) (kernel.Identity, error) {
+func (n *fakeNode) Anonymous(context.Context, string, net.Addr) (kernel.Identity, error) {
 	if n.closed {
 		return kernel.Identity{}, kernel.Errorf(kernel.CodeAccessRefused, "user", "", "anonymous access is off")
 	}

@@ -16,9 +16,9 @@ type node interface {
 	// Await waits until somebody serves.
 	Await(ctx context.Context) error
 	Authenticate(ctx context.Context, tenant, user, password string, remote net.Addr) (kernel.Identity, error)
-	Admit(tenant, user string, remote net.Addr) (kernel.Identity, error)
+	Admit(ctx context.Context, tenant, user string, remote net.Addr) (kernel.Identity, error)
 	BeginScram(mechanism, tenant string, remote net.Addr) (edge.Scram, bool)
-	Anonymous(tenant string, remote net.Addr) (kernel.Identity, error)
+	Anonymous(ctx context.Context, tenant string, remote net.Addr) (kernel.Identity, error)
 	Counters(p kernel.Protocol) *broker.Counters
 	edge.Coordinating
 	Connect(ctx context.Context, id kernel.Identity, info kernel.ConnectionInfo, end func(reason error)) (client, error)

@@ -33,13 +33,13 @@ func (c *conn) login(ctx context.Context, req *wire.ConnectRequest) (err error) 
 		err = c.exchange(req)
 	case shown && (!given || c.server.certificateFirst):
 		given, c.mechanism = false, "EXTERNAL"
-		c.identity, err = c.server.node.Admit("", certified, remote)
+		c.identity, err = c.server.node.Admit(ctx, "", certified, remote)
 	case given:
 		c.identity, err = c.server.node.Authenticate(ctx, "", req.User, string(req.Password), remote)
 	case listener.Rebindable(c.net):
 		err = kernel.Errorf(kernel.CodeAccessRefused, "user", "", "credentials are required: the host name is not in mqtt.ws_origins")
 	default:
-		c.identity, err = c.server.node.Anonymous(kernel.DefaultTenant, remote)
+		c.identity, err = c.server.node.Anonymous(ctx, kernel.DefaultTenant, remote)
 	}
 	if err == nil {
 		return nil

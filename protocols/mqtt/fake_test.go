@@ -53,7 +53,7 @@ func (n *fakeNode) Authenticate(_ context.Context, _, user, password string, _ n
 	return kernel.Identity{User: user, Tenant: kernel.DefaultTenant}, nil
 }
 
-func (n *fakeNode) Admit(_, user string, _ net.Addr) (kernel.Identity, error) {
+func (n *fakeNode) Admit(_ context.Context, _, user string, _ net.Addr) (kernel.Identity, error) {
 	return kernel.Identity{User: user, Tenant: "/"}, nil
 }
 
@@ -61,7 +61,7 @@ func (n *fakeNode) Await(context.Context) error { return nil }
 
 func (n *fakeNode) BeginScram(string, string, net.Addr) (edge.Scram, bool) { return nil, false }
 
-func (n *fakeNode) Anonymous(tenant string, _ net.Addr) (kernel.Identity, error) {
+func (n *fakeNode) Anonymous(_ context.Context, tenant string, _ net.Addr) (kernel.Identity, error) {
 	return kernel.Identity{User: "guest", Tenant: tenant, Anonymous: true}, nil
 }
 

@@ -1,0 +1,91 @@
+package cluster
+
+import (
+	"context"
+	"encoding/binary"
+	"io"
+	"net"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/eclipse/paho.golang/paho"
+
+	"github.com/trivium-mq/trivium/integration/harness"
+)
+
+// Methods of AMQP's class connection.
+const (
+	connectionTune  = 30
+	connectionClose = 50
+)
+
+// logIn returns the method that answers connection.start-ok, and its first field. amqp091-go
+// reports whatever goes wrong here as a wrong password.
+func logIn(t *testing.T, n *harness.Node) (method, code uint16) {
+	t.Helper()
+	conn, err := net.Dial("tcp", n.AMQP)
+	harness.Must(t, err)
+	defer conn.Close()
+	harness.Must(t, conn.SetDeadline(time.Now().Add(15*time.Second))) // as long as pika waits
+	ask := func(b []byte) []byte {
+		_, err := conn.Write(b)
+		harness.Must(t, err)
+		head := make([]byte, 7)
+		_, err = io.ReadFull(conn, head)
+		harness.Must(t, err)
+		body := make([]byte, binary.BigEndian.Uint32(head[3:])+1)
+		_, err = io.ReadFull(conn, body)
+		harness.Must(t, err)
+		return body
+	}
+	long := func(s string) string { return string(binary.BigEndian.AppendUint32(nil, uint32(len(s)))) + s }
+	ask([]byte("AMQP\x00\x00\x09\x01"))
+	startOk := "\x00\x0a\x00\x0b" + long("") + "\x05PLAIN" + long("\x00"+harness.ClusterUser+"\x00"+harness.ClusterPassword) + "\x05en_US"
+	answer := ask([]byte("\x01\x00\x00" + long(startOk) + "\xce"))
+	return binary.BigEndian.Uint16(answer[2:]), binary.BigEndian.Uint16(answer[4:])
+}
+
+// TestLoginsWhileTheLeaderHangs: what was asked of that node is asked of the next one. AMQP
+// clients were told that their password is wrong.
+func TestLoginsWhileTheLeaderHangs(t *testing.T) {
+	full(t)
+	a := newQuiet(t, harness.ClusterConfig{Nodes: 3})
+	leader, at := a.leader(), a.follower()
+	a.servedAt(at)
+	harness.Must(t, leader.Pause())
+	defer func() { a.must(leader.Continue(), "continue") }()
+	var clients sync.WaitGroup
+	defer clients.Wait()
+	clients.Go(func() {
+		c, _, err := dialMQTT(t.Context(), at, "new", nil)
+		if a.must(err, "MQTT"); err == nil {
+			_ = c.Disconnect(&paho.Disconnect{})
+		}
+	})
+	clients.Go(func() {
+		c, err := kafkaClient([]*harness.Node{at})
+		if a.must(err, "Kafka"); err == nil {
+			defer c.Close()
+			ctx, cancel := context.WithTimeout(t.Context(), healed)
+			defer cancel()
+			a.must(c.Ping(ctx), "Kafka")
+		}
+	})
+	if method, code := logIn(t, at); method != connectionTune {
+		t.Errorf("AMQP: method %d with %d", method, code)
+	}
+}
+
+// TestLoginWithoutAMajority: the client hears in time that the fault is the server's.
+func TestLoginWithoutAMajority(t *testing.T) {
+	full(t)
+	a := newQuiet(t, harness.ClusterConfig{Nodes: 3})
+	last := a.follower()
+	for _, n := range a.without(last) {
+		n.Kill()
+	}
+	if method, code := logIn(t, last); method != connectionClose || code != 541 {
+		t.Errorf("method %d with %d", method, code)
+	}
+}
