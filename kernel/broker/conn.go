@@ -248,7 +248,7 @@ func (t *tenant) dropOwned(id kernel.TopicID, outlasts bool) {
 	if outlasts {
 		drop = t.dropTopicAlone
 	}
-	if err := drop(ctx, topic.Topic); err != nil {
+	if err := drop(ctx, topic.Topic); err != nil && t.b.ctx.Err() == nil { // else it goes with the leadership
 		t.b.log.Error().Err(err).Str("queue", topic.Name).Msg("an exclusive queue could not be deleted")
 	}
 }
