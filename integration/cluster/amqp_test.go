@@ -41,6 +41,8 @@ type inFlight struct {
 
 // publishOn publishes until the connection ends, or long enough.
 func (l *load) publishOn(ctx context.Context, c *client, conn *connection) {
+	// While nobody serves the connection stays, and the window is full.
+	defer context.AfterFunc(ctx, func() { time.AfterFunc(10*time.Second, conn.close) })()
 	again := c.pending
 	c.pending = nil
 	flights, settled := make(chan inFlight, window), make(chan []string, 1)

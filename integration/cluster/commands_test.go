@@ -101,3 +101,32 @@ func drained(s harness.Status, n *harness.Node) bool {
 	}
 	return false
 }
+
+// TestMoveToANodeThatHangs: it is refused, and clients are served on. They waited for up to
+// ten seconds.
+func TestMoveToANodeThatHangs(t *testing.T) {
+	full(t)
+	a := newArena(t, harness.ClusterConfig{Nodes: 3}, 1)
+	leader, hung := a.leader(), a.follower()
+	harness.Must(t, hung.Pause())
+	if out, code := command(t, leader, fmt.Sprint("cluster move 1 ", hung.ID)); code != 1 {
+		t.Errorf("exit code %d: %s", code, out)
+	}
+	if took := confirmed(t, []*harness.Node{leader}, time.Now()); took > failoverTime {
+		t.Errorf("a client has waited %v", took)
+	}
+	harness.Must(t, hung.Continue())
+	a.whole()
+	a.judge()
+}
+
+// TestRemoveRightAfterAKill: the node that is asked still takes the lost one for the leader.
+func TestRemoveRightAfterAKill(t *testing.T) {
+	full(t)
+	a := newQuiet(t, harness.ClusterConfig{Nodes: 3})
+	gone, asked := a.leader(), a.follower()
+	gone.Kill()
+	gone.Removed = true
+	harness.Must(t, asked.Forget(gone))
+	a.servedAt(asked)
+}
