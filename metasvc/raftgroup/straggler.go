@@ -51,6 +51,7 @@ type straggler struct {
 
 	answered time.Time // when it has last answered a message
 	fed      time.Time // when it was last sent the log, near its end
+	upTo     uint64    // that index
 }
 
 var (
@@ -112,7 +113,7 @@ func (s *stragglers) AppendEntries(id raft.ServerID, addr raft.ServerAddress, re
 	if err == nil && resp.Success && !beat {
 		p.has = req.PrevLogEntry + uint64(len(req.Entries))
 		if uint64(len(req.Entries)) < s.most { // else there is more
-			p.fed = p.answered
+			p.fed, p.upTo = p.answered, p.has
 		}
 	}
 	return err
@@ -201,6 +202,7 @@ func (p *pipeline) AppendEntries(req *raft.AppendEntriesRequest, resp *raft.Appe
 	}
 	p.s.mu.Lock()
 	defer p.s.mu.Unlock()
-	p.s.of(p.id).fed = time.Now()
+	m := p.s.of(p.id)
+	m.fed, m.upTo = time.Now(), req.PrevLogEntry+n
 	return f, nil
 }

@@ -53,7 +53,8 @@ func (g *Group) keepsUp(m straggler) bool {
 	return g.answers(m) && time.Since(m.fed) < 2*g.cfg.Timing.Commit+g.cfg.Timing.Heartbeat/beatPart
 }
 
-// awaitFit returns the first of some members that is fit, or becomes so within a heartbeat timeout.
+// awaitFit returns the most advanced of some members that is fit, or becomes so within a
+// heartbeat timeout.
 func (g *Group) awaitFit(ctx context.Context, some []Server, fit func(straggler) bool) (Server, error) {
 	tick := time.NewTicker(g.cfg.Timing.Heartbeat / lookPart)
 	defer tick.Stop()
@@ -62,10 +63,14 @@ func (g *Group) awaitFit(ctx context.Context, some []Server, fit func(straggler)
 		if g.raft.Load().State() != raft.Leader {
 			return Server{}, classify(raft.ErrNotLeader)
 		}
-		for _, s := range some {
-			if fit(sent.known(raft.ServerID(s.ID))) {
-				return s, nil
+		best, upTo := -1, uint64(0)
+		for i, s := range some {
+			if m := sent.known(raft.ServerID(s.ID)); fit(m) && m.upTo >= upTo {
+				best, upTo = i, m.upTo
 			}
+		}
+		if best >= 0 {
+			return some[best], nil
 		}
 		select {
 		case <-tick.C:
@@ -85,19 +90,29 @@ func (g *Group) transfer(ctx context.Context, some []Server) error {
 	}
 	return g.call(ctx, func(r *raft.Raft) raft.Future {
 		g.lease.suspend()
-		return handover{r.LeadershipTransferToServer(raft.ServerID(to.ID), raft.ServerAddress(to.Address)), g.lease}
+		id := raft.ServerID(to.ID)
+		return handover{r.LeadershipTransferToServer(id, raft.ServerAddress(to.Address)), g, id}
 	})
 }
 
 // handover is the future of a transfer.
 type handover struct {
 	raft.Future
-	lease *lease
+	g  *Group
+	to raft.ServerID
 }
 
 func (h handover) Error() error {
-	defer h.lease.resume()
+	defer h.g.lease.resume()
+	defer h.g.sent.Load().doubt(h.to)
 	return h.Future.Error()
+}
+
+// doubt has a member show anew that it keeps up.
+func (s *stragglers) doubt(id raft.ServerID) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.of(id).fed = time.Time{}
 }
 
 // TimeoutNow implements raft.Transport. A call that takes too long goes on by itself, until Close

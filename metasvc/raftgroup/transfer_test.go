@@ -3,6 +3,7 @@ package raftgroup
 import (
 	"errors"
 	"fmt"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -29,6 +30,12 @@ func (u unanswered) TimeoutNow(id raft.ServerID, to raft.ServerAddress, req *raf
 
 // unanswering starts three nodes on that; the answers come when the channel is closed.
 func unanswering(t *testing.T, lost bool) (*cluster, chan struct{}) {
+	answer := make(chan struct{})
+	return wired(t, fastTiming, func(w *raft.InmemTransport) raft.Transport { return unanswered{w, answer, lost} }), answer
+}
+
+// wired starts three nodes with something before their transports.
+func wired(t *testing.T, timing Timing, before func(*raft.InmemTransport) raft.Transport) *cluster {
 	var wires [3]*raft.InmemTransport
 	var servers []Server
 	for i := range wires {
@@ -36,15 +43,15 @@ func unanswering(t *testing.T, lost bool) (*cluster, chan struct{}) {
 		_, wires[i] = raft.NewInmemTransport(raft.ServerAddress(id))
 		servers = append(servers, Server{ID: id, Address: id})
 	}
-	c, answer := &cluster{}, make(chan struct{})
+	c := &cluster{}
 	for i, wire := range wires {
 		for _, other := range wires {
 			wire.Connect(other.LocalAddr(), other)
 		}
-		c.nodes[i] = startNode(t, servers[i].ID, vfs.NewMem(), nodeOptions{servers: servers, timing: fastTiming,
-			transport: func() (raft.Transport, error) { return unanswered{wire, answer, lost}, nil }})
+		c.nodes[i] = startNode(t, servers[i].ID, vfs.NewMem(), nodeOptions{servers: servers, timing: timing,
+			transport: func() (raft.Transport, error) { return before(wire), nil }})
 	}
-	return c, answer
+	return c
 }
 
 // move passes the leadership on, and waits until the library of that node has it.
@@ -140,4 +147,47 @@ func TestTransfersToWhoIsAway(t *testing.T) {
 		c.leader(t, (first+2)%3)
 		c.close(t)
 	})
+}
+
+// stalling is a transport on which a member gets heartbeats and no log.
+type stalling struct {
+	*raft.InmemTransport
+	who   *atomic.Value
+	until <-chan struct{}
+}
+
+func (s stalling) AppendEntries(id raft.ServerID, to raft.ServerAddress, req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
+	if !isBeat(req) && s.who.Load() == string(id) {
+		<-s.until
+	}
+	return s.InmemTransport.AppendEntries(id, to, req, resp)
+}
+
+func (stalling) AppendEntriesPipeline(raft.ServerID, raft.ServerAddress) (raft.AppendPipeline, error) {
+	return nil, raft.ErrPipelineReplicationNotSupported
+}
+
+// TestTransfersToWhoHasJustStalled: it seems to keep up for longer than a transfer takes. It gets
+// no second one, and none that is for anybody.
+func TestTransfersToWhoHasJustStalled(t *testing.T) {
+	for _, tries := range []int{0, 2} {
+		synctest.Test(t, func(t *testing.T) {
+			who, until := new(atomic.Value), make(chan struct{})
+			c := wired(t, Timing{Heartbeat: 100 * time.Millisecond}, func(w *raft.InmemTransport) raft.Transport { return stalling{w, who, until} })
+			leader := c.nodes[c.leader(t, 0, 1, 2)]
+			stalled := leader.group.voters()[0].ID
+			synctest.Wait()
+			who.Store(stalled)
+			leader.propose(t, "x", 5, 10)
+			for range tries {
+				_ = leader.group.TransferLeadershipTo(t.Context(), stalled)
+				synctest.Wait()
+			}
+			if err := leader.group.TransferLeadership(t.Context()); err != nil {
+				t.Errorf("after %d tries: %v", tries, err)
+			}
+			close(until)
+			c.close(t)
+		})
+	}
 }
