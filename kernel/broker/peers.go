@@ -205,12 +205,15 @@ func (n *Node) NodeName(raftID string) string {
 }
 
 // Nodes are the nodes of the cluster and what they do, as this one sees it; nil if there
-// is none.
-func (n *Node) Nodes() []kernel.ClusterNode {
+// is none. With ask they are asked, which may take a second; else it is as they have told of late.
+func (n *Node) Nodes(ask bool) []kernel.ClusterNode {
 	if n.cluster == nil {
 		return nil
 	}
-	return n.cluster.Status().Nodes
+	if ask {
+		return n.cluster.Status().Nodes
+	}
+	return n.cluster.Known().Nodes
 }
 
 // clustered reports whether other nodes can reach this one.

@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"context"
 	"testing"
 	"time"
 
@@ -13,7 +14,7 @@ func TestANewLeaderIsKnownAtOnce(t *testing.T) {
 	list := three(t)
 	until(t, "somebody leads", func() bool { return leading(list) != nil })
 	serves := func(m *member, of string) bool {
-		for _, n := range m.node.status(time.Now().Add(-freshTime)).Nodes { // without asking
+		for _, n := range m.node.Known().Nodes {
 			for _, r := range n.Replicas {
 				if n.Name == of && r.Group == placedGroup {
 					return r.Leads
@@ -115,5 +116,19 @@ func TestRebalanceBeforeTheElection(t *testing.T) {
 	gone.stop()
 	if serves, err := asked.Rebalance(t.Context()); err != nil || serves == "1" {
 		t.Errorf("%s, %v", serves, err)
+	}
+}
+
+// TestWhoGivesUpEndsNoConnection: as Status does with a member that is slow, while segments are
+// pulled from it.
+func TestWhoGivesUpEndsNoConnection(t *testing.T) {
+	list := three(t)
+	n, other := list[0].node, list[1].node.Self()
+	n.meetNow()
+	before := n.links.known(other.Raft, other.Address)
+	ctx, cancel := context.WithCancel(t.Context())
+	cancel()
+	if n.exchange(ctx, other.Raft, other.Address) == nil || before == nil || n.links.known(other.Raft, other.Address) != before {
+		t.Error("the connection has not outlasted a call that was given up")
 	}
 }

@@ -209,7 +209,7 @@ func (l *links) call(ctx context.Context, raftID, address, method string, req, r
 	err = k.conn.Invoke(ctx, method, req, reply)
 	if raftID == "" {
 		_ = k.conn.Close()
-	} else if err != nil {
+	} else if err != nil && !errors.Is(ctx.Err(), context.Canceled) { // who gives up says nothing of the connection
 		l.forget(raftID, k)
 	}
 	if err != nil {

@@ -14,12 +14,16 @@ import (
 // are unreachable.
 func (n *Node) Status() kernel.ClusterStatus {
 	asked := time.Now()
-	ctx, cancel := context.WithTimeout(n.ctx, askTime)
+	ctx, cancel := context.WithCancel(n.ctx)
 	defer cancel()
+	defer time.AfterFunc(askTime, cancel).Stop() // a deadline would end the connection, and what others do on it
 	// Who is missed already is not waited for: it tells when it is back.
 	n.askAll(ctx, slices.DeleteFunc(n.others(), func(p peer) bool { return n.fresh(p.Raft) == nil }), func(string) {})
 	return n.status(asked)
 }
+
+// Known is Status by what members have told within the last seconds. It does not wait.
+func (n *Node) Known() kernel.ClusterStatus { return n.status(time.Now().Add(-freshTime)) }
 
 // status is the cluster by what its members have told since a time.
 func (n *Node) status(since time.Time) kernel.ClusterStatus {

@@ -54,7 +54,7 @@ func checkAlarms(c *call) error {
 		on = append(on, alarmInfo{c.s.name(), "replicas", now.Replicas.Reason})
 	}
 	if c.s.cfg.Peers != nil {
-		for _, n := range c.s.cfg.Peers() {
+		for _, n := range c.s.cfg.Peers(false) {
 			if n.Low && n.Name != c.s.id() {
 				on = append(on, alarmInfo{c.s.nodeName(n.Name), "disk", "the node has told that its disk is low"})
 			}
@@ -92,7 +92,7 @@ func checkServing(c *call) error {
 func checkCritical(c *call) error {
 	var peers []kernel.ClusterNode
 	if c.s.cfg.Peers != nil {
-		peers = c.s.cfg.Peers()
+		peers = c.s.cfg.Peers(true) // the next node is stopped by this
 	}
 	voters, up := map[uint32]int{}, map[uint32]int{} // by group: the catalog may have more than the data
 	for _, n := range peers {

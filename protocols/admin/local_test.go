@@ -42,7 +42,7 @@ func TestEveryNodeTellsOfItsOwnAlarms(t *testing.T) {
 
 	serves := &fakeNode{}
 	peers := []kernel.ClusterNode{{Name: "1"}, {Name: "3", Low: true}}
-	gate.Serving(NewServer(serves, Config{Log: zerolog.Nop(), Peers: func() []kernel.ClusterNode { return peers }}))
+	gate.Serving(NewServer(serves, Config{Log: zerolog.Nop(), Peers: func(bool) []kernel.ClusterNode { return peers }}))
 	check("local-alarms", http.StatusOK)
 	check("alarms", http.StatusServiceUnavailable, `"trivium@3"`, `"disk"`)
 	if _, body := read(t, url+"/api/nodes/trivium@3"); !strings.Contains(body, `"disk_free_alarm":true`) {

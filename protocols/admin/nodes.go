@@ -94,7 +94,7 @@ func (s *Server) nodes() []namedNode {
 	if s.cfg.Peers == nil {
 		return out
 	}
-	for _, n := range s.cfg.Peers() {
+	for _, n := range s.cfg.Peers(false) {
 		name := s.nodeName(n.Name)
 		if name == this.Name || n.Name == s.id() {
 			continue

@@ -19,7 +19,7 @@ func TestNodesOfACluster(t *testing.T) {
 		{Name: "3", State: kernel.NodeStandby, Replicas: votes}, {Name: "4", State: kernel.NodeLearner, Replicas: []kernel.ClusterReplica{{Group: 1}}},
 	}
 	gate, url := gateOn(t, GateConfig{Ready: func() error { return nil }})
-	gate.Serving(NewServer(&fakeNode{}, Config{Log: zerolog.Nop(), Peers: func() []kernel.ClusterNode { return peers }}))
+	gate.Serving(NewServer(&fakeNode{}, Config{Log: zerolog.Nop(), Peers: func(bool) []kernel.ClusterNode { return peers }}))
 
 	_, body := read(t, url+"/api/nodes?columns=name,running")
 	var nodes []struct {
@@ -52,7 +52,7 @@ func TestCriticalGoesByEachGroup(t *testing.T) {
 		}
 		peers[down].State = kernel.NodeUnreachable
 		gate, url := gateOn(t, GateConfig{Ready: func() error { return nil }})
-		gate.Serving(NewServer(&fakeNode{}, Config{Log: zerolog.Nop(), Peers: func() []kernel.ClusterNode { return peers }}))
+		gate.Serving(NewServer(&fakeNode{}, Config{Log: zerolog.Nop(), Peers: func(bool) []kernel.ClusterNode { return peers }}))
 		if status, body := read(t, url+"/api/health/checks/node-is-quorum-critical"); status != want {
 			t.Errorf("without node %d: %d %s", down+1, status, body)
 		}

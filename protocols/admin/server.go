@@ -48,7 +48,8 @@ type Config struct {
 	// Listeners returns the listening sockets; nil is none.
 	Listeners func() []Listener
 	// Peers returns the nodes of the cluster, this one among them; nil is this one alone.
-	Peers func() []kernel.ClusterNode
+	// With ask it is as of now, and may take a second.
+	Peers func(ask bool) []kernel.ClusterNode
 	// Mapper reads and shows arguments and messages.
 	Mapper Mapper
 	// Gatherer is where /metrics comes from; nil is an empty page.
