@@ -61,7 +61,7 @@ type Config struct {
 	KeepPeers int64
 
 	// MaxAppendEntries bounds a group commit, a message to a follower, and a
-	// batch of Apply, in entries; default 16.
+	// batch of Apply, in entries; default 16. One that is behind gets more if they are small.
 	MaxAppendEntries int
 }
 

@@ -121,7 +121,7 @@ func (g *Group) transport() (raft.Transport, error) {
 		closeTransport(t)
 		return nil, err
 	}
-	sent := newStragglers(w, g.LastIndex, &g.cfg)
+	sent := newStragglers(w, g.LastIndex, g.refill, &g.cfg)
 	g.sent.Store(sent)
 	return sent, nil
 }

@@ -26,8 +26,9 @@ var (
 // when it is needed for a majority, nothing is added. So it gets none.
 type stragglers struct {
 	*witness
-	last func() uint64 // of the own log
-	most uint64        // entries of a message
+	last   func() uint64                    // of the own log
+	most   uint64                           // entries of a message
+	refill func(*raft.AppendEntriesRequest) // see Group.refill
 
 	period time.Duration // of heartbeats
 
@@ -59,8 +60,8 @@ var (
 	_ raft.WithClose   = (*stragglers)(nil)
 )
 
-func newStragglers(w *witness, last func() uint64, cfg *Config) *stragglers {
-	return &stragglers{witness: w, last: last, most: uint64(cfg.MaxAppendEntries), period: cfg.Timing.Heartbeat / beatPart,
+func newStragglers(w *witness, last func() uint64, refill func(*raft.AppendEntriesRequest), cfg *Config) *stragglers {
+	return &stragglers{witness: w, last: last, refill: refill, most: uint64(cfg.MaxAppendEntries), period: cfg.Timing.Heartbeat / beatPart,
 		patience: cfg.Timing.Heartbeat, peers: map[raft.ServerID]*straggler{}, released: make(chan struct{})}
 }
 
@@ -89,6 +90,7 @@ func (s *stragglers) AppendEntries(id raft.ServerID, addr raft.ServerAddress, re
 	} else if !s.reached(id) {
 		return errAway
 	}
+	s.refill(req)
 	begin := time.Now()
 	err := s.witness.AppendEntries(id, addr, req, resp)
 	took := time.Since(begin)

@@ -1,0 +1,64 @@
+package raftgroup
+
+import (
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+
+	"github.com/hashicorp/raft"
+
+	"github.com/trivium-mq/trivium/storage/vfs"
+)
+
+// TestCatchingUpOnSmallEntries: it took a sync for each sixteen, half a minute for the log of
+// five minutes. This also holds the library to going on behind what was added to its request.
+func TestCatchingUpOnSmallEntries(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var syncs atomic.Int64
+		c := newCluster(t, nodeOptions{disk: func(_ string, fs vfs.FS) vfs.FS {
+			return vfs.NewFault(fs, vfs.Rule{Op: vfs.OpSync, Name: "*.wal", Before: func(vfs.Op, string) { syncs.Add(1) }})
+		}})
+		lead := c.leader(t, 0, 1, 2)
+		away := (lead + 1) % 3
+		c.net.Isolate(c.nodes[away].id)
+		c.nodes[lead].propose(t, "x", 4000, 100)
+		syncs.Store(0)
+		c.net.Rejoin(c.nodes[away].id)
+		c.waitEqual(t, lead, away)
+		if n := syncs.Load(); n > 20 {
+			t.Errorf("%d syncs", n)
+		}
+		c.close(t)
+	})
+}
+
+func TestBoundsOfARefill(t *testing.T) {
+	n := startNode(t, "a", vfs.NewMem(), nodeOptions{timing: fastTiming})
+	defer n.close(t)
+	n.waitLeader(t)
+	g := n.group
+	small := g.LastIndex()
+	n.propose(t, "small", 600, 20)
+	large := g.LastIndex()
+	n.propose(t, "large", 40, 50_000)
+	for name, c := range map[string]struct {
+		behind, commit, term uint64
+		want                 int
+	}{
+		"entries":        {small, g.LastIndex(), g.Term(), refillEntries},
+		"bytes":          {large, g.LastIndex(), g.Term(), refillBytes/50_000 + 1},
+		"committed":      {small, small + 100, g.Term(), 100},
+		"another leader": {small, g.LastIndex(), g.Term() - 1, 16},
+	} {
+		req := raft.AppendEntriesRequest{Term: c.term, LeaderCommitIndex: c.commit, Entries: make([]*raft.Log, 16)}
+		for i := range req.Entries {
+			req.Entries[i] = new(raft.Log)
+			if err := g.store.GetLog(c.behind+1+uint64(i), req.Entries[i]); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if g.refill(&req); len(req.Entries) != c.want {
+			t.Errorf("%s: %d entries, not %d", name, len(req.Entries), c.want)
+		}
+	}
+}
