@@ -25,7 +25,7 @@ func TestCatchingUpOnSmallEntries(t *testing.T) {
 		syncs.Store(0)
 		c.net.Rejoin(c.nodes[away].id)
 		c.waitEqual(t, lead, away)
-		if n := syncs.Load(); n > 20 {
+		if n := syncs.Load(); n > 4000/refillEntries+12 {
 			t.Errorf("%d syncs", n)
 		}
 		c.close(t)
@@ -57,8 +57,24 @@ func TestBoundsOfARefill(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		if g.refill(&req); len(req.Entries) != c.want {
+		if g.refill(&req, refillEntries); len(req.Entries) != c.want {
 			t.Errorf("%s: %d entries, not %d", name, len(req.Entries), c.want)
+		}
+	}
+}
+
+// TestRefillsAreEarned: a member that applies slowly answered no heartbeat for a second, and one
+// with a tail of its own was sent a megabyte for each entry of that.
+func TestRefillsAreEarned(t *testing.T) {
+	_, s := newFaulty(new(uint64))
+	for name, c := range map[string][2]int{
+		"quick":   {s.room(16, true, 0), 32},
+		"most":    {s.room(refillEntries, true, 0), refillEntries},
+		"slow":    {s.room(64, true, 2*s.period), 0},
+		"refused": {s.room(64, false, 0), 0},
+	} {
+		if c[0] != c[1] {
+			t.Errorf("%s: %d entries, not %d", name, c[0], c[1])
 		}
 	}
 }

@@ -26,9 +26,9 @@ var (
 // when it is needed for a majority, nothing is added. So it gets none.
 type stragglers struct {
 	*witness
-	last   func() uint64                    // of the own log
-	most   uint64                           // entries of a message
-	refill func(*raft.AppendEntriesRequest) // see Group.refill
+	last   func() uint64                         // of the own log
+	most   uint64                                // entries of a message
+	refill func(*raft.AppendEntriesRequest, int) // see Group.refill
 
 	period time.Duration // of heartbeats
 
@@ -45,6 +45,7 @@ type stragglers struct {
 type straggler struct {
 	has  uint64        // the index up to which it has taken the log, message by message
 	back chan struct{} // closed when it is reached again; nil = it is
+	room int           // see stragglers.room
 
 	failures uint64    // messages that did not reach it
 	beat     time.Time // when the last heartbeat was sent
@@ -60,7 +61,7 @@ var (
 	_ raft.WithClose   = (*stragglers)(nil)
 )
 
-func newStragglers(w *witness, last func() uint64, refill func(*raft.AppendEntriesRequest), cfg *Config) *stragglers {
+func newStragglers(w *witness, last func() uint64, refill func(*raft.AppendEntriesRequest, int), cfg *Config) *stragglers {
 	return &stragglers{witness: w, last: last, refill: refill, most: uint64(cfg.MaxAppendEntries), period: cfg.Timing.Heartbeat / beatPart,
 		patience: cfg.Timing.Heartbeat, peers: map[raft.ServerID]*straggler{}, released: make(chan struct{})}
 }
@@ -90,7 +91,7 @@ func (s *stragglers) AppendEntries(id raft.ServerID, addr raft.ServerAddress, re
 	} else if !s.reached(id) {
 		return errAway
 	}
-	s.refill(req)
+	s.refill(req, s.known(id).room)
 	begin := time.Now()
 	err := s.witness.AppendEntries(id, addr, req, resp)
 	took := time.Since(begin)
@@ -104,6 +105,8 @@ func (s *stragglers) AppendEntries(id raft.ServerID, addr raft.ServerAddress, re
 	}
 	if beat {
 		p.beat, p.quick = begin, err == nil && took <= s.period/quickPart
+	} else {
+		p.room = s.room(len(req.Entries), err == nil && resp.Success, took)
 	}
 	switch {
 	case err != nil && p.back == nil:

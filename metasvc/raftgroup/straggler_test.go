@@ -46,7 +46,7 @@ func newFaulty(last *uint64) (*faulty, *stragglers) {
 	f := &faulty{}
 	cfg := Config{Timing: Timing{Lease: time.Second, Heartbeat: time.Second}, MaxAppendEntries: 16}
 	w := &witness{f, f, newLease(&cfg)}
-	return f, newStragglers(w, func() uint64 { return *last }, func(*raft.AppendEntriesRequest) {}, &cfg)
+	return f, newStragglers(w, func() uint64 { return *last }, func(*raft.AppendEntriesRequest, int) {}, &cfg)
 }
 
 func entries(after uint64, n int) *raft.AppendEntriesRequest {
