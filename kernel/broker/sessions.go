@@ -303,7 +303,7 @@ func (e *sessionEntry) detached(expiry time.Duration) {
 		e.expiry = expiry
 	}
 	if expiry != kernel.SessionForever {
-		e.expiresAt = e.t.b.now().Add(expiry)
+		e.expiresAt = e.t.b.due(expiry)
 		e.arm()
 	}
 }

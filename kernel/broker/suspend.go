@@ -71,3 +71,10 @@ func (e *sessionEntry) there(epoch uint64) bool {
 	}
 	return e.expiresAt.IsZero() || e.t.b.now().Before(e.expiresAt)
 }
+
+// due is the time after a wait, rounded up to the milliseconds in which it is written down: the
+// next facade is not to act before it.
+func (b *Broker) due(wait time.Duration) time.Time {
+	at := b.now().Add(wait)
+	return at.Add((time.Millisecond - time.Duration(at.Nanosecond())%time.Millisecond) % time.Millisecond) // Truncate would drop the monotonic clock
+}

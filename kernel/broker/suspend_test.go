@@ -305,7 +305,7 @@ func TestExpiryOutlastsTheFacade(t *testing.T) {
 	tenant.mu.Lock()
 	e := tenant.sessions["c"]
 	tenant.mu.Unlock()
-	if got, _ := at(e); got.UnixMilli() != want.UnixMilli() {
+	if got, _ := at(e); !got.Equal(want) {
 		t.Errorf("it expires %v later", got.Sub(want))
 	}
 	for limit := soon(t); ; runtime.Gosched() {

@@ -169,7 +169,7 @@ func (e *sessionEntry) leaveWill(c *Conn, expiry time.Duration) {
 		e.publishWill(c)
 		return
 	}
-	w.due = e.t.b.now().Add(delay)
+	w.due = e.t.b.due(delay)
 	ctx, cancel := e.t.b.changeContext()
 	defer cancel()
 	if err := e.saveWill(ctx, w, nil); err != nil && e.t.b.ctx.Err() == nil {
