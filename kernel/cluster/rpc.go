@@ -32,7 +32,8 @@ const (
 const (
 	maxMessage = 1 << 20 // bytes
 	maxStreams = 64      // calls at a time on one connection
-	// keepaliveTime is how long a connection may be silent before it is tried.
+	// keepaliveTime is how long a connection may be silent before who has made it tries it. The
+	// other end has given it up by then: what the clients of a silent node hold waits for that.
 	keepaliveTime = 10 * time.Second
 )
 
@@ -142,7 +143,7 @@ func serveGRPC(l net.Listener, n *Node, most int, service *grpc.ServiceDesc, mor
 	s := &rpcServer{done: make(chan struct{}), grpc: grpc.NewServer(append(more,
 		grpc.Creds(trust{}), grpc.MaxRecvMsgSize(most), grpc.MaxSendMsgSize(most),
 		grpc.MaxHeaderListSize(16<<10), grpc.ConnectionTimeout(5*time.Second), grpc.WaitForHandlers(true),
-		grpc.KeepaliveParams(keepalive.ServerParameters{Time: keepaliveTime, Timeout: keepaliveTime / 2}),
+		grpc.KeepaliveParams(keepalive.ServerParameters{Time: keepaliveTime / 2, Timeout: keepaliveTime / 2}),
 		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: keepaliveTime / 2, PermitWithoutStream: true}),
 	)...)}
 	s.grpc.RegisterService(service, n)
