@@ -190,6 +190,8 @@ func (s *speaker) speak311(ctx context.Context) {
 			<-window
 			switch err := token.Error(); {
 			case s.gone.Load():
+			case s.mayEnd.Load() && errors.Is(err, net.ErrClosed):
+				s.count.Add(1) // the library was writing it as it closed its socket; it repeats it, so it has to come
 			case err != nil:
 				s.t.Errorf("%s: %d: %v", s.topic, n, err)
 			default:

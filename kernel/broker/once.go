@@ -40,6 +40,7 @@ type use struct {
 	matched int
 	to      *sink // who wants to know the outcome
 	token   uint64
+	earlier []uint64 // tokens of the same sink, which has repeated it before there was one
 }
 
 // readOnces brings a session's numbers up to what is in the log. durable says that
@@ -154,6 +155,11 @@ func (o *onces) begin(h *Session, number uint16, to *sink, token uint64) (u *use
 		return u, 0, nil
 	}
 	if !u.done {
+		if u.to == to { // answers go out in order: none would behind one that is missing
+			u.earlier = append(u.earlier, u.token)
+		} else {
+			u.earlier = nil // of a connection that has ended
+		}
 		u.to, u.token = to, token
 		o.mu.Unlock()
 		return nil, 1, nil
@@ -201,11 +207,15 @@ func (o *onces) Completed(key uint64, res kernel.Result) {
 	default:
 		o.drop(u)
 	}
-	to, token := u.to, u.token
+	to, token, earlier := u.to, u.token, u.earlier
+	u.earlier = nil
 	if !slices.Contains(o.told, to) {
 		o.told = append(o.told, to)
 	}
 	o.mu.Unlock()
+	for _, token := range earlier {
+		to.Completed(token, res)
+	}
 	to.Completed(token, res)
 }
 
