@@ -37,6 +37,7 @@ type use struct {
 	count   uint64
 	stored  bool // the log has it, or will
 	done    bool
+	unknown error // the outcome, if nobody knows whether it is stored
 	matched int
 	to      *sink // who wants to know the outcome
 	token   uint64
@@ -164,9 +165,9 @@ func (o *onces) begin(h *Session, number uint16, to *sink, token uint64) (u *use
 		o.mu.Unlock()
 		return nil, 1, nil
 	}
-	matched = u.matched
+	matched, unknown := u.matched, u.unknown
 	o.mu.Unlock()
-	to.Completed(token, kernel.Result{Offset: -1})
+	to.Completed(token, kernel.Result{Offset: -1, Err: unknown})
 	to.Flush()
 	return nil, matched, nil
 }
@@ -203,20 +204,22 @@ func (o *onces) Completed(key uint64, res kernel.Result) {
 	switch {
 	case res.Err == nil:
 	case kernel.CodeOf(res.Err) == kernel.CodeUnknown:
-		o.doubt = true // the next connection finds out
+		o.doubt, u.unknown = true, res.Err // the next connection finds out
 	default:
 		o.drop(u)
 	}
 	to, token, earlier := u.to, u.token, u.earlier
 	u.earlier = nil
-	if !slices.Contains(o.told, to) {
-		o.told = append(o.told, to)
-	}
 	o.mu.Unlock()
 	for _, token := range earlier {
 		to.Completed(token, res)
 	}
 	to.Completed(token, res)
+	o.mu.Lock() // only now: the Flush of another goroutine would come too early, and take the place of this one's
+	defer o.mu.Unlock()
+	if !slices.Contains(o.told, to) {
+		o.told = append(o.told, to)
+	}
 }
 
 // Flush implements kernel.Completion.
