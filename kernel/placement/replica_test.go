@@ -99,7 +99,7 @@ func TestIncompleteReplicaHandsOver(t *testing.T) {
 	late := c.nodes[away]
 	waitFor(t, "a checkpoint", func() bool { return !late.Whole() })
 	c.waitApplied(lead, away)
-	must(t, c.nodes[lead].Raft().TransferLeadershipTo(soon(t), c.peers[away].ID))
+	c.elect(away)
 	next := c.leader(lead, other)
 	if late.Ready() == nil {
 		t.Fatal("the replica that lacks segments serves")

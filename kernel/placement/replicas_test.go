@@ -125,6 +125,20 @@ func (c *cluster) pass(to int) {
 	})
 }
 
+// elect has a replica that lacks segments elected, which shows in its asking who is whole. One
+// transfer may come to nothing: after a checkpoint its library starts anew, and does not vote at once.
+func (c *cluster) elect(i int) {
+	c.t.Helper()
+	waitFor(c.t, fmt.Sprintf("node %d to be elected", i), func() (elected bool) {
+		lead := c.leader((i+1)%3, (i+2)%3)
+		c.source.set(func() { elected = c.source.asked[i] })
+		if !elected && c.nodes[i].Raft().MayVote() {
+			_ = c.nodes[lead].Raft().TransferLeadershipTo(soon(c.t), c.peers[i].ID)
+		}
+		return elected
+	})
+}
+
 func (c *cluster) close() {
 	for i, g := range c.nodes {
 		if g != nil {
@@ -191,6 +205,7 @@ type source struct {
 	block   bool    // nothing comes
 	nowhere bool    // nobody has it
 	none    bool    // nobody says to be whole
+	asked   [3]bool // who has asked who is whole
 	cut     int64   // each answer breaks off after so many bytes, 0 = none does
 	from    []int64 // where answers began
 }
@@ -239,6 +254,7 @@ func (n *node3) Segment(_ context.Context, group uint32, id uint64, from int64) 
 func (n *node3) Whole(context.Context, uint32) (ids []string) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
+	n.asked[n.self] = true
 	for i, g := range n.c.nodes {
 		if g != nil && i != n.self && g.Whole() && !n.none {
 			ids = append(ids, n.c.peers[i].ID)
