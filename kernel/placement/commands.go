@@ -39,7 +39,7 @@ func (g *Group) CreatePartitions(ctx context.Context, topic kernel.TopicID, spec
 			return nil, kernel.Errorf(kernel.CodeInvalid, "topic", topic.String(), "negative partition number or age")
 		}
 	}
-	if g.disk.low.Load() && g.machine.topic(topic) == nil {
+	if g.disk.refuses() && g.machine.topic(topic) == nil {
 		return nil, errLowDisk
 	}
 	res, err := g.do(ctx, createPartitionsCommand(topic, specs, revision))
@@ -79,7 +79,7 @@ func (g *Group) CreateGroup(ctx context.Context, spec GroupSpec, revision uint64
 	if spec.FailedLimit < 0 || spec.AcquiredLimit < 0 || spec.MaxAcquired < 0 || spec.FailedLimit > 0 && spec.AcquiredLimit > 0 {
 		return 0, kernel.Errorf(kernel.CodeInvalid, "group", a.Group, "its limits are not valid")
 	}
-	if g.disk.low.Load() && !g.machine.hasGroup(spec.Topic, a) {
+	if g.disk.refuses() && !g.machine.hasGroup(spec.Topic, a) {
 		return 0, errLowDisk
 	}
 	cmd, err := g.createCommand(spec, revision)

@@ -46,7 +46,7 @@ type Config struct {
 	Bury func(*Burial)
 	// OnDisk is told when the disk is found low, before the first publish is refused
 	// for it, and when it has room again, after the last one; free and floor are in
-	// bytes. It must not block. May be nil.
+	// bytes. It must not block, nor call the group. May be nil.
 	OnDisk func(low bool, free, floor int64)
 	// OnDamage is told what the scrub finds that cannot be read, again each time.
 	// Records are lost to a reader who is alone. It must not block. May be nil.

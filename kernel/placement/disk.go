@@ -21,6 +21,7 @@ type disk struct {
 	cramped func() bool
 	leads   func() bool // only who leads refuses publishes; nil: always
 	low     atomic.Bool
+	telling sync.Mutex   // held from a change of low until it is told
 	deaf    atomic.Bool  // free has failed
 	room    atomic.Int64 // free bytes at the last look
 	seen    uint64       // bytes that the log had at the last look of wrote
@@ -68,13 +69,12 @@ func (d *disk) look() {
 	switch {
 	case free < d.floor || cramped:
 		if !d.low.Load() {
-			d.notify(true, free)
-			d.low.Store(true)
+			d.change(true, free)
 			d.complain(free, cramped)
 		}
 	case free-d.floor >= d.floor/8: // not at every file that comes and goes
-		if d.low.Swap(false) {
-			d.notify(false, free)
+		if d.low.Load() {
+			d.change(false, free)
 			d.logger.Info().Int64("free", free).Msg("the disk has room again")
 		}
 	}
@@ -97,10 +97,25 @@ func (d *disk) led() {
 	}
 }
 
-func (d *disk) notify(low bool, free int64) {
+// change makes the disk low, or no longer, and tells so.
+func (d *disk) change(low bool, free int64) {
+	d.telling.Lock()
+	defer d.telling.Unlock()
+	d.low.Store(low)
 	if d.tell != nil {
 		d.tell(low, free, d.floor)
 	}
+}
+
+// refuses reports whether the disk is low, once that is told: who is refused finds the alarm on,
+// and who has heard of the alarm is refused.
+func (d *disk) refuses() bool {
+	if !d.low.Load() {
+		return false
+	}
+	d.telling.Lock()
+	defer d.telling.Unlock()
+	return d.low.Load()
 }
 
 // Disk returns how many bytes of the volume were free at the last look, and below

@@ -2,7 +2,9 @@ package placement
 
 import (
 	"bytes"
+	"runtime"
 	"strings"
+	"sync/atomic"
 	"testing"
 
 	"github.com/rs/zerolog"
@@ -271,5 +273,24 @@ func TestLowDiskOfAFollower(t *testing.T) {
 	d.led()
 	if text := out.String(); !strings.Contains(text, "has room again") || strings.Contains(text, "refused") {
 		t.Errorf("with room: %s", text)
+	}
+}
+
+// TestWhoHearsOfALowDiskIsRefused: the alarm was told first, and on a busy machine publishes that
+// were sent after connection.blocked were still taken.
+func TestWhoHearsOfALowDiskIsRefused(t *testing.T) {
+	d := &disk{floor: 100, logger: zerolog.Nop(), free: func() (int64, error) { return 99, nil }}
+	var told atomic.Bool
+	refused := make(chan bool)
+	d.tell = func(bool, int64, int64) {
+		if !d.low.Load() {
+			t.Error("it is told while publishes are taken")
+		}
+		go func() { refused <- d.refuses() && told.Load() }()
+		runtime.Gosched()
+		told.Store(true)
+	}
+	if d.look(); !<-refused {
+		t.Error("a publish is taken, or refused before anybody is told why")
 	}
 }

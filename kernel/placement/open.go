@@ -154,7 +154,7 @@ func (g *Group) durableRoom() error {
 	if !g.disk.low.Load() && g.cfg.WAL.Room() != nil {
 		g.disk.look() // at once: what is left of the log is for settlements
 	}
-	if g.disk.low.Load() {
+	if g.disk.refuses() {
 		g.metrics.Refused.Add(1)
 		return errLowDisk
 	}
