@@ -39,9 +39,21 @@ type use struct {
 	done    bool
 	unknown error // the outcome, if nobody knows whether it is stored
 	matched int
-	to      *sink // who wants to know the outcome
-	token   uint64
-	earlier []uint64 // tokens of the same sink, which has repeated it before there was one
+	first   asker
+	repeats []asker // that came before there was an outcome
+}
+
+// asker is a publish that waits for its outcome. Each has to get one: answers go out in order,
+// and a connection ends when all are there.
+type asker struct {
+	to    *sink
+	token uint64
+}
+
+// answer tells the outcome at once.
+func (a asker) answer(err error) {
+	a.to.Completed(a.token, kernel.Result{Offset: -1, Err: err})
+	a.to.Flush()
 }
 
 // readOnces brings a session's numbers up to what is in the log. durable says that
@@ -146,7 +158,7 @@ func (o *onces) begin(h *Session, number uint16, to *sink, token uint64) (u *use
 			o.mu.Unlock()
 			return nil, 0, err
 		}
-		u = &use{number: number, count: o.next, to: to, token: token}
+		u = &use{number: number, count: o.next, first: asker{to, token}}
 		o.next++
 		o.used[number] = u
 		if !o.over {
@@ -156,27 +168,29 @@ func (o *onces) begin(h *Session, number uint16, to *sink, token uint64) (u *use
 		return u, 0, nil
 	}
 	if !u.done {
-		if u.to == to { // answers go out in order: none would behind one that is missing
-			u.earlier = append(u.earlier, u.token)
-		} else {
-			u.earlier = nil // of a connection that has ended
-		}
-		u.to, u.token = to, token
+		u.repeats = append(u.repeats, asker{to, token})
 		o.mu.Unlock()
 		return nil, 1, nil
 	}
 	matched, unknown := u.matched, u.unknown
 	o.mu.Unlock()
-	to.Completed(token, kernel.Result{Offset: -1, Err: unknown})
-	to.Flush()
+	asker{to, token}.answer(unknown)
 	return nil, matched, nil
 }
 
-// cancel frees a number whose publish was refused: nothing of it is there.
+var errFirstRefused = &kernel.Error{Code: kernel.CodeUnavailable, Detail: "the publish that this one repeats was refused"}
+
+// cancel frees a number whose publish was refused: nothing of it is there. A connection that has
+// taken the session over and repeated it meanwhile has to once more: the reason was the other's.
 func (o *onces) cancel(u *use) {
 	o.mu.Lock()
-	defer o.mu.Unlock()
 	o.drop(u)
+	repeats := u.repeats
+	u.repeats = nil
+	o.mu.Unlock()
+	for _, a := range repeats {
+		a.answer(errFirstRefused)
+	}
 }
 
 // drop frees a number if it is still in that use. mu is held.
@@ -208,17 +222,22 @@ func (o *onces) Completed(key uint64, res kernel.Result) {
 	default:
 		o.drop(u)
 	}
-	to, token, earlier := u.to, u.token, u.earlier
-	u.earlier = nil
+	repeats := u.repeats
+	u.repeats = nil
 	o.mu.Unlock()
-	for _, token := range earlier {
-		to.Completed(token, res)
+	o.tell(u.first, res)
+	for _, a := range repeats {
+		o.tell(a, res)
 	}
-	to.Completed(token, res)
+}
+
+// tell tells an outcome, which the next Flush sends.
+func (o *onces) tell(a asker, res kernel.Result) {
+	a.to.Completed(a.token, res)
 	o.mu.Lock() // only now: the Flush of another goroutine would come too early, and take the place of this one's
 	defer o.mu.Unlock()
-	if !slices.Contains(o.told, to) {
-		o.told = append(o.told, to)
+	if !slices.Contains(o.told, a.to) {
+		o.told = append(o.told, a.to)
 	}
 }
 

@@ -1,6 +1,7 @@
 package broker
 
 import (
+	"slices"
 	"testing"
 	"time"
 
@@ -39,5 +40,33 @@ func TestRepeatOfAnUnknownOutcome(t *testing.T) {
 	}
 	if _, _, err := o.begin(s, 7, to, 2); err != nil || len(heard.got) != 2 || heard.got[1] == nil || kernel.CodeOf(heard.got[1]) != kernel.CodeUnknown {
 		t.Errorf("the repeat: %v, outcomes %v", err, heard.got)
+	}
+}
+
+// TestRepeatAfterATakeover: the connection that was taken over waited for its outcome until it gave
+// up, and the repeat had none if the first publish was refused.
+func TestRepeatAfterATakeover(t *testing.T) {
+	_, b := serveNode(t)
+	s, _ := attach(t, connect(t, b), "c", true, time.Hour)
+	o := s.onces
+	repeated := func(number uint16) (u *use, first, second *flushedOutcomes) {
+		first, second = &flushedOutcomes{before: func() {}}, &flushedOutcomes{before: func() {}}
+		u, _, err := o.begin(s, number, newSink(first), 1)
+		if again, _, repeatErr := o.begin(s, number, newSink(second), 1); err != nil || repeatErr != nil || again != nil {
+			t.Fatalf("the publish: %v; its repeat: %v, %v", err, again, repeatErr)
+		}
+		return u, first, second
+	}
+
+	u, first, second := repeated(1)
+	o.Completed(u.key(), kernel.Result{})
+	if o.Flush(); !slices.Equal(first.got, []error{nil}) || !slices.Equal(second.got, []error{nil}) {
+		t.Errorf("stored: the first hears %v, the second %v", first.got, second.got)
+	}
+
+	u, first, second = repeated(2)
+	o.cancel(u) // the first has its error from its call
+	if len(first.got) != 0 || !slices.Equal(second.got, []error{errFirstRefused}) {
+		t.Errorf("refused: the first hears %v, the second %v", first.got, second.got)
 	}
 }

@@ -172,7 +172,7 @@ func TestOnceWhileUnderWay(t *testing.T) {
 	}
 	o.Completed(u.key(), kernel.Result{})
 	o.Flush()
-	if res := second.wait(t, 2); res.Err != nil || len(first.got) > 0 {
+	if res := second.wait(t, 2); res.Err != nil || first.wait(t, 1).Err != nil {
 		t.Fatal(res, first.got)
 	}
 	// What certainly failed is free again, what may have is looked up by the next
