@@ -132,3 +132,16 @@ func TestWhoGivesUpEndsNoConnection(t *testing.T) {
 		t.Error("the connection has not outlasted a call that was given up")
 	}
 }
+
+// TestADeadlineOfWholeEndsNoConnection: who asks that lacks segments, and pulls them on it.
+func TestADeadlineOfWholeEndsNoConnection(t *testing.T) {
+	list := three(t)
+	n, other := list[0].node, list[1].node.Self()
+	n.meetNow()
+	before := n.links.known(other.Raft, other.Address)
+	ctx, cancel := context.WithTimeout(t.Context(), 0)
+	defer cancel()
+	if n.Whole(ctx, placedGroup); before == nil || n.links.known(other.Raft, other.Address) != before {
+		t.Error("the connection has not outlasted the deadline")
+	}
+}

@@ -14,11 +14,8 @@ import (
 // are unreachable.
 func (n *Node) Status() kernel.ClusterStatus {
 	asked := time.Now()
-	ctx, cancel := context.WithCancel(n.ctx)
-	defer cancel()
-	defer time.AfterFunc(askTime, cancel).Stop() // a deadline would end the connection, and what others do on it
 	// Who is missed already is not waited for: it tells when it is back.
-	n.askAll(ctx, slices.DeleteFunc(n.others(), func(p peer) bool { return n.fresh(p.Raft) == nil }), func(string) {})
+	n.askAll(n.ctx, slices.DeleteFunc(n.others(), func(p peer) bool { return n.fresh(p.Raft) == nil }), func(string) {})
 	return n.status(asked)
 }
 
@@ -117,7 +114,7 @@ func (n *Node) describe(m Member, info *Info, votes map[uint32]map[string]bool) 
 }
 
 // Whole returns the Raft names of the other replicas of a group that say that they are
-// whole, asking them now. Implements placement.Census.
+// whole, asking them now, for a second at most. Implements placement.Census.
 func (n *Node) Whole(ctx context.Context, group uint32) []string {
 	var mu sync.Mutex
 	var out []string
@@ -132,8 +129,13 @@ func (n *Node) Whole(ctx context.Context, group uint32) []string {
 }
 
 // askAll exchanges with some members how they are, side by side, and calls answered for each
-// that has, on several goroutines.
-func (n *Node) askAll(ctx context.Context, members []peer, answered func(raftID string)) {
+// that has within askTime, on several goroutines.
+func (n *Node) askAll(caller context.Context, members []peer, answered func(raftID string)) {
+	// It is cancelled: a deadline would end the connection, and what others do on it.
+	ctx, cancel := context.WithCancel(n.ctx)
+	defer cancel()
+	defer context.AfterFunc(caller, cancel)()
+	defer time.AfterFunc(askTime, cancel).Stop()
 	var work sync.WaitGroup
 	for _, p := range members {
 		address, err := n.resolve(p.Raft)
