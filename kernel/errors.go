@@ -71,3 +71,10 @@ func CodeOf(err error) Code {
 	}
 	return CodeInternal
 }
+
+// Unserved reports whether err says nothing about the request: no node has served it
+// (CodeUnavailable), or nobody knows whether one has (CodeUnknown). It is false for nil.
+func Unserved(err error) bool {
+	code := CodeOf(err)
+	return code == CodeUnavailable || code == CodeUnknown
+}

@@ -125,12 +125,7 @@ func (n *Node) operate(ctx context.Context, req operateRequest) error {
 			return kernel.Errorf(kernel.CodeUnavailable, "", "", "%v; if the majority comes back, what was asked for may be done then", err)
 		}
 		unanswered := kernel.CodeOf(err) == kernel.CodeUnknown && time.Since(begun) < leaderTime
-		if err == nil || vain || try >= minTries && !unanswered || ctx.Err() != nil {
-			return err
-		}
-		switch kernel.CodeOf(err) {
-		case kernel.CodeUnavailable, kernel.CodeUnknown:
-		default:
+		if !kernel.Unserved(err) || vain || try >= minTries && !unanswered || ctx.Err() != nil {
 			return err
 		}
 		req.Again = true

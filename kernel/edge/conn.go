@@ -117,7 +117,7 @@ func (l *link) end(reason error) {
 		c.mu.Unlock()
 		return
 	}
-	if !again(reason) {
+	if !kernel.Unserved(reason) {
 		c.mu.Unlock()
 		c.end(reason)
 		return
@@ -219,7 +219,7 @@ func (c *Conn) relink(old *link, arrive func()) {
 				return
 			case c.stop.Err() != nil: // it is closed, which is why
 				return
-			case !again(err):
+			case !kernel.Unserved(err):
 				c.end(err)
 				return
 			}
@@ -370,7 +370,7 @@ func (c *Conn) do(ctx context.Context, fn func(*link) error) error {
 			l.Gathered(ctx)
 			err = fn(l)
 		}
-		if !again(err) || !c.left(ctx, l) {
+		if !kernel.Unserved(err) || !c.left(ctx, l) {
 			return err
 		}
 	}

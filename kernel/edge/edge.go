@@ -186,13 +186,6 @@ func retryPause(failures int) time.Duration {
 	return d/2 + rand.N(d/2)
 }
 
-// again reports whether an error says that the host does not serve, or that nobody
-// knows whether it has.
-func again(err error) bool {
-	code := kernel.CodeOf(err)
-	return err != nil && (code == kernel.CodeUnavailable || code == kernel.CodeUnknown)
-}
-
 // inTime makes an error that came as ctx ended one that passes: the host has refused
 // nothing.
 func inTime(ctx context.Context, err error) error {
@@ -214,7 +207,7 @@ func (e *Edge) ask(ctx context.Context, fn func(*served) error) error {
 		h, changed := e.current()
 		err := errNobody
 		if h != nil {
-			if err = fn(h); !again(err) {
+			if err = fn(h); !kernel.Unserved(err) {
 				return err
 			}
 		}

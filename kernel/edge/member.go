@@ -107,7 +107,7 @@ func (m *member) attach(ctx context.Context, l *link) error {
 		in, under, err := m.join(ctx, l)
 		err = inTime(ctx, err)
 		switch {
-		case again(err):
+		case kernel.Unserved(err):
 			return err
 		case err != nil:
 			m.c.forget(m)
@@ -189,7 +189,7 @@ func (m *member) took(batch []kernel.Delivery, credit int) []kernel.Delivery {
 
 // Ended implements kernel.Consumer. That the host stops ends no membership.
 func (t tap) Ended(reason error) {
-	if again(reason) {
+	if kernel.Unserved(reason) {
 		return
 	}
 	t.m.c.forget(t.m)
@@ -294,7 +294,7 @@ func (m *member) Acquire(max int, fn func(batch []kernel.Delivery, ready int64))
 		err := in.Acquire(max, func(batch []kernel.Delivery, ready int64) {
 			fn(m.took(batch, 0), ready)
 		})
-		if !again(err) || !m.c.left(m.c.stop, on) {
+		if !kernel.Unserved(err) || !m.c.left(m.c.stop, on) {
 			return err
 		}
 		if _, err := m.c.linked(m.c.stop); err != nil { // what the link had goes with it, a moment later

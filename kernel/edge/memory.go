@@ -115,21 +115,21 @@ func (c *Conn) redeclare(ctx context.Context, l *link) error {
 	m := memory{slices.Clone(c.memory.exchanges), slices.Clone(c.memory.queues), slices.Clone(c.memory.bindings)}
 	c.mu.Unlock()
 	for _, x := range m.exchanges {
-		if err := l.DeclareExchange(ctx, x); again(err) {
+		if err := l.DeclareExchange(ctx, x); kernel.Unserved(err) {
 			return err
 		} else if err != nil {
 			c.dropped(err, func(m *memory) bool { return m.exchangeGone(x.Name) })
 		}
 	}
 	for _, q := range m.queues {
-		if _, err := l.DeclareQueue(ctx, q); again(err) {
+		if _, err := l.DeclareQueue(ctx, q); kernel.Unserved(err) {
 			return err
 		} else if err != nil {
 			c.dropped(err, func(m *memory) bool { return m.queueGone(q.Name) })
 		}
 	}
 	for _, b := range m.bindings {
-		if err := l.Bind(ctx, b); again(err) {
+		if err := l.Bind(ctx, b); kernel.Unserved(err) {
 			return err
 		} else if err != nil {
 			c.dropped(err, func(m *memory) bool { return m.unbind(b) })

@@ -58,14 +58,14 @@ type unheard struct {
 
 // Declined implements Decliner.
 func (u unheard) Declined(token uint64, err error) {
-	if u.Completed(token, kernel.Result{Err: err}); !again(err) && u.declined != nil {
+	if u.Completed(token, kernel.Result{Err: err}); !kernel.Unserved(err) && u.declined != nil {
 		u.declined(err)
 	}
 }
 
 // Completed implements kernel.Completion.
 func (u unheard) Completed(_ uint64, res kernel.Result) {
-	if again(res.Err) {
+	if kernel.Unserved(res.Err) {
 		u.c.end(errLost)
 	}
 }

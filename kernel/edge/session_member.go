@@ -36,7 +36,7 @@ func (s *session) Subscribe(ctx context.Context, specs []broker.SubscribeSpec) [
 	err := s.do(ctx, func(l *link, in Session) error {
 		out = in.Subscribe(ctx, inner)
 		for i := range out {
-			if again(out[i].Err) {
+			if kernel.Unserved(out[i].Err) {
 				return out[i].Err
 			}
 			fresh[i] = fresh[i] || out[i].Err == nil && !out[i].Existed
@@ -149,7 +149,7 @@ func (t sessionTap) Admit(records, bytes int) bool {
 
 // Ended implements kernel.Consumer. That the host stops ends no subscription.
 func (t sessionTap) Ended(reason error) {
-	if !again(reason) {
+	if !kernel.Unserved(reason) {
 		t.m.spec.To.Ended(reason)
 	}
 }

@@ -115,7 +115,7 @@ func (s *session) free(id kernel.PinID) {
 
 // Pinned implements kernel.Pinner. What a host that stops has not done is done again.
 func (t sessionTap) Pinned(numbers []uint16, err error) {
-	if again(err) {
+	if kernel.Unserved(err) {
 		return
 	}
 	s := t.m.s
@@ -133,7 +133,7 @@ func (t sessionTap) Pinned(numbers []uint16, err error) {
 
 // Taken implements kernel.Pinner.
 func (t sessionTap) Taken(numbers []uint16, err error) {
-	if again(err) {
+	if kernel.Unserved(err) {
 		return
 	}
 	s := t.m.s
@@ -209,7 +209,7 @@ func (s *session) PinNumber(id kernel.PinID, done kernel.Completion) error {
 		return nil
 	}
 	err := in.PinNumber(id, n)
-	if again(err) || kernel.CodeOf(err) == kernel.CodeFenced && again(s.passed(in)) {
+	if kernel.Unserved(err) || kernel.CodeOf(err) == kernel.CodeFenced && kernel.Unserved(s.passed(in)) {
 		return nil
 	}
 	if err != nil {
@@ -231,7 +231,7 @@ func (n *numbered) drop() bool {
 
 // Completed implements kernel.Completion.
 func (n *numbered) Completed(token uint64, res kernel.Result) {
-	if !again(res.Err) && n.drop() {
+	if !kernel.Unserved(res.Err) && n.drop() {
 		n.done.Completed(token, res)
 	}
 }

@@ -77,7 +77,7 @@ func (p *publisher) parted() error {
 
 // passedBy turns errMoved into the refusal of a publish while nobody serves.
 func passedBy(err error) error {
-	if again(err) {
+	if kernel.Unserved(err) {
 		return ErrUnlinked
 	}
 	return err

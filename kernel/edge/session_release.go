@@ -52,7 +52,7 @@ func (r *releasing) completed(in Session, unknown []uint16, err error) {
 	s := r.s
 	s.mu.Lock()
 	i := slices.Index(s.releases, r)
-	passes := again(err) || kernel.CodeOf(err) == kernel.CodeFenced && s.inner != in // which had given it back
+	passes := kernel.Unserved(err) || kernel.CodeOf(err) == kernel.CodeFenced && s.inner != in // which had given it back
 	if i < 0 || passes && !s.over {
 		s.mu.Unlock()
 		return

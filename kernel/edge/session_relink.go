@@ -80,7 +80,7 @@ func (c *Conn) resume(ctx context.Context, l *link) error {
 // run makes anew what the session had; an error is for CodeUnavailable and the like.
 func (r *relinking) run(ctx context.Context, will *kernel.Will) (err error) {
 	if will != nil {
-		if err = inTime(ctx, r.in.SetWill(ctx, will)); again(err) {
+		if err = inTime(ctx, r.in.SetWill(ctx, will)); kernel.Unserved(err) {
 			return err
 		} else if err != nil {
 			r.s.c.e.cfg.Logger.Warn().Err(err).Str("session", r.s.state.ClientID).Msg("a will could not be set again")
@@ -102,7 +102,7 @@ func (r *relinking) run(ctx context.Context, will *kernel.Will) (err error) {
 		r.subscribe(ctx, r.list)
 	}
 	for _, p := range r.list {
-		if p.err = inTime(ctx, p.err); again(p.err) {
+		if p.err = inTime(ctx, p.err); kernel.Unserved(p.err) {
 			return p.err
 		}
 		if p.err == nil && p.in != nil {
@@ -170,7 +170,7 @@ func (r *relinking) hold(ctx context.Context, p *place) error {
 	if len(p.lost) == 0 {
 		return nil
 	}
-	if _, err := r.in.Pins(ctx); again(err) {
+	if _, err := r.in.Pins(ctx); kernel.Unserved(err) {
 		return err
 	}
 	gone := make([]kernel.Place, 0, len(p.lost))

@@ -65,7 +65,7 @@ func (c *cursor) Next(max, bytes int, admit func(bytes int) bool) ([]kernel.Reta
 
 // passed makes an error that comes of the end of a host one that passes.
 func passed(err error) error {
-	if again(err) {
+	if kernel.Unserved(err) {
 		return errNobody
 	}
 	return err

@@ -24,7 +24,7 @@ func (d *deaf) Connect(id kernel.Identity, info kernel.ConnectionInfo, end func(
 	d.ends = append(d.ends, end)
 	d.mu.Unlock()
 	return d.Host.Connect(id, info, func(reason error) {
-		if !again(reason) {
+		if !kernel.Unserved(reason) {
 			end(reason)
 		}
 	})

@@ -63,12 +63,8 @@ type result struct {
 
 // known reports whether the call has been done, or refused, for certain.
 func (r *result) known() bool {
-	switch kernel.CodeOf(r.err) {
-	case kernel.CodeUnavailable, kernel.CodeUnknown:
-		return false
-	}
 	_, kept := errors.AsType[*kernel.Error](r.err) // else it was given up
-	return r.err == nil || kept
+	return r.err == nil || kept && !kernel.Unserved(r.err)
 }
 
 // begin notes a call, and forgets those that are over. before is what the same call has

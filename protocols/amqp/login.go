@@ -111,8 +111,7 @@ func parseAMQPlain(response []byte) (user, password string, ok bool) {
 // unserved reports whether an error says nothing about the client: nobody has answered. Libraries
 // do not try again after they were told that they may not.
 func unserved(err error) bool {
-	code := kernel.CodeOf(err)
-	return code == kernel.CodeUnavailable || code == kernel.CodeUnknown || errors.Is(err, context.DeadlineExceeded)
+	return kernel.Unserved(err) || errors.Is(err, context.DeadlineExceeded)
 }
 
 // loginRefused answers a failed login: with a reason only to clients that ask
