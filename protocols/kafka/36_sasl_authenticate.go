@@ -71,6 +71,14 @@ func (c *conn) handleSASLAuthenticate(req *kmsg.SASLAuthenticateRequest, r *repl
 // again at once, whatever the reason (Kafka's connection.failed.authentication.delay.ms).
 const failedPause = 100 * time.Millisecond
 
+// judged waits for a node that serves, who can say who may log in; no longer than any
+// request does.
+func (c *conn) judged(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, patience)
+	defer cancel()
+	return c.srv.node.Await(ctx)
+}
+
 // unjudged reports whether an error is not about who logs in.
 func unjudged(err error) bool {
 	if err == nil {

@@ -271,16 +271,7 @@ func (c *conn) admit(key int16) error {
 	if c.auth.mechanism != "" {
 		return fmt.Errorf("%w: %s in the midst of a SASL exchange", errFrame, apiName(key))
 	}
-	var id kernel.Identity
-	ctx, cancel := context.WithTimeout(c.ctx, patience)
-	defer cancel()
-	how, err := "", c.judged(ctx)
-	if user, ok := listener.PeerUser(c.net); err == nil && ok {
-		how = mechanismCertificate
-		id, err = c.srv.node.Admit(ctx, "", user, c.net.RemoteAddr())
-	} else if err == nil {
-		id, err = c.srv.node.Anonymous(ctx, "", c.net.RemoteAddr())
-	}
+	id, how, err := c.identify()
 	if err == nil {
 		err = c.login(id, how)
 	}
@@ -291,12 +282,16 @@ func (c *conn) admit(key int16) error {
 	return nil
 }
 
-// judged waits for a node that serves, who can say who may log in; no longer than any
-// request does.
-func (c *conn) judged(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, patience)
+// identify returns who a peer is that has not logged in, and by which mechanism.
+func (c *conn) identify() (id kernel.Identity, mechanism string, err error) {
+	ctx, cancel := context.WithTimeout(c.ctx, patience)
 	defer cancel()
-	return c.srv.node.Await(ctx)
+	if user, ok := listener.PeerUser(c.net); ok {
+		id, err = c.srv.node.Admit(ctx, "", user, c.net.RemoteAddr())
+		return id, mechanismCertificate, err
+	}
+	id, err = c.srv.node.Anonymous(ctx, "", c.net.RemoteAddr())
+	return id, "", err
 }
 
 // admitLarge lets a peer send a large request before it has said who it is,
