@@ -53,6 +53,8 @@ type Broker struct {
 	offices  offices
 	dead     dead
 
+	attachments attachments
+
 	ctx    context.Context // ends with the leadership, or when Close begins to close the layers
 	cancel context.CancelFunc
 	timers timers
@@ -94,6 +96,7 @@ func newBroker(n *Node, l lead) *Broker {
 	}
 	b.access = newAccess(b.settings.Logins, b.log)
 	b.access.secret = n.file.Secret
+	b.attachments.first = b.nextEpoch()
 	b.dead.loaded = make(chan struct{})
 	b.ctx, b.cancel = context.WithCancel(context.Background())
 	b.retained = newRetained(b, b.limits.RetainedMemory)

@@ -44,7 +44,7 @@ type Attaching struct {
 	Expiry   time.Duration // what to keep it for after Detach; 0 = not at all
 	// Epoch is zero for a client that has just come. Otherwise the attachment with this
 	// epoch goes on, which was Suspended or lost its host: it is refused with CodeFenced
-	// if a later one has been there since.
+	// if a later one has been there since, its will was published, or the session has ended.
 	Epoch uint64
 	// Numbers returns those of ToTopicOnce that the client knows to be stored and has not
 	// released. It is asked with an Epoch: of a message that went to subscribers in
@@ -72,6 +72,12 @@ func (c *Conn) AttachSession(ctx context.Context, a Attaching, taken func()) (s 
 	}
 	defer e.mu.Unlock()
 	present = !a.Clean && e.there(a.Epoch)
+	if !present && c.b.ended(&a) {
+		if e.fresh {
+			e.forget()
+		}
+		return nil, false, kernel.Errorf(kernel.CodeFenced, "session", e.id, "it has ended while the connection was not heard of")
+	}
 	cctx, cancel := c.b.changeContext()
 	defer cancel()
 	owner := e.owner.get()
@@ -87,6 +93,7 @@ func (c *Conn) AttachSession(ctx context.Context, a Attaching, taken func()) (s 
 		return nil, false, err
 	}
 	e.epoch = epoch
+	c.b.attachments.note(epoch)
 	h := &Session{
 		s: e, conn: c, taken: taken, epoch: e.epoch, released: make(chan struct{}),
 		feeds: make(map[string]*feeding), onces: e.onces,

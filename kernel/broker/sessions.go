@@ -90,8 +90,7 @@ func (e *sessionEntry) begin(ctx context.Context, a *Attaching, epoch uint64, pr
 		e.onces.adopt(a.Numbers())
 	}
 	if durable && (!present || expiry != e.expiry || e.stamped || changed || a.Epoch == 0) {
-		fence := placement.KV{Key: session.EpochKey(e.t.name, e.id), Value: session.AppendEpoch(nil, epoch)}
-		if err := e.record(ctx, session.Record{Expiry: expiry}, fence); err != nil {
+		if err := e.record(ctx, session.Record{Expiry: expiry}, e.fence(epoch)); err != nil {
 			return err
 		}
 	}

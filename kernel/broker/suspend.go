@@ -2,7 +2,11 @@ package broker
 
 import (
 	"context"
+	"sync"
 	"time"
+
+	"github.com/trivium-mq/trivium/kernel/placement"
+	"github.com/trivium-mq/trivium/kernel/session"
 )
 
 // relinkTime is how long a session waits for a client whose connection may have
@@ -57,9 +61,54 @@ func (h *Session) suspend() {
 
 // strand is what becomes of a session whose client has not come back.
 func (e *sessionEntry) strand(context.Context) {
-	e.adrift = false
+	e.giveUp()
 	e.leaveWill(nil, e.expiry)
 	e.detached(e.expiry)
+}
+
+// giveUp takes the connection of a session that is adrift for ended. If it has a will it is
+// fenced before that is published: should its node only hang, the client would stay connected
+// after others were told that it has gone, and they would be told twice.
+func (e *sessionEntry) giveUp() {
+	e.adrift = false
+	if e.will == nil || !e.durable {
+		return // see Broker.ended
+	}
+	b := e.t.b
+	e.epoch++
+	ctx, cancel := b.changeContext()
+	defer cancel()
+	if err := b.durable.Put(ctx, []placement.KV{e.fence(e.epoch)}); err != nil && b.ctx.Err() == nil {
+		b.log.Warn().Err(err).Str("session", e.id).Msg("that a connection is given up could not be written down")
+	}
+}
+
+// fence is the record by which no attachment before that epoch goes on.
+func (e *sessionEntry) fence(epoch uint64) placement.KV {
+	return placement.KV{Key: session.EpochKey(e.t.name, e.id), Value: session.AppendEpoch(nil, epoch)}
+}
+
+// attachments are the epochs that a facade has seen.
+type attachments struct {
+	first   uint64   // those above it has given out
+	earlier sync.Map // of facades before, that have gone on here: no more than there were connections
+}
+
+func (a *attachments) note(epoch uint64) {
+	if epoch < a.first {
+		a.earlier.Store(epoch, true)
+	}
+}
+
+func (a *attachments) seen(epoch uint64) bool {
+	_, ok := a.earlier.Load(epoch)
+	return ok || epoch > a.first
+}
+
+// ended reports whether the session of an attachment that finds none has ended, and its fence with
+// it. Only one that is not kept, and comes from the facade before, is rightly missing.
+func (b *Broker) ended(a *Attaching) bool {
+	return a.Epoch != 0 && (a.Expiry > 0 || b.attachments.seen(a.Epoch))
 }
 
 // there reports whether a connection finds something in the session. epoch is that

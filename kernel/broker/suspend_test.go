@@ -323,3 +323,53 @@ func TestExpiryOutlastsTheFacade(t *testing.T) {
 		t.Errorf("it went %v too early", early)
 	}
 }
+
+// TestWhoWasGivenUpDoesNotGoOn: the connection at a node that hung went on after its will was
+// published, and left it once more.
+func TestWhoWasGivenUpDoesNotGoOn(t *testing.T) {
+	n, b := serveNode(t)
+	w := newWills(t, b, nil)
+	before, _ := w.client("before", true, time.Hour, 0, "1")
+	b = serveAgain(t, n)
+	b.patience = time.Millisecond
+	w = newWills(t, b, nil)
+	w.want("will/before=1")
+	here, _ := w.client("here", true, time.Hour, 0, "2")
+	here.Suspend()
+	w.want("will/here=2")
+	for range 2 { // at this facade, and at the next
+		for id, s := range map[string]*Session{"before": before, "here": here} {
+			_, _, err := goOn(t, connect(t, b), id, s.Epoch(), time.Hour)
+			wantCode(t, err, kernel.CodeFenced)
+		}
+		b = serveAgain(t, n)
+	}
+	if _, present := attach(t, connect(t, b), "here", false, time.Hour); !present {
+		t.Error("the client does not find its session when it connects again")
+	}
+}
+
+// TestAnEndedSessionIsNotMadeAnew: the fence went with the session. A connection that was taken over
+// while its node hung got a new one, in which its QoS 2 publishes were stored a second time.
+func TestAnEndedSessionIsNotMadeAnew(t *testing.T) {
+	n, b := serveNode(t)
+	kept, _ := attach(t, connect(t, b), "kept", true, time.Hour)
+	moved, _ := attach(t, connect(t, b), "moved", true, 0)
+	b = serveAgain(t, n)
+	moved, _, err := goOn(t, connect(t, b), "moved", moved.Epoch(), 0)
+	if err != nil {
+		t.Fatal(err)
+	}
+	here, _ := attach(t, connect(t, b), "here", true, 0)
+	for _, s := range []*Session{kept, moved, here} {
+		state := s.State()
+		s.Suspend()
+		later, _ := attach(t, connect(t, b), state.ClientID, true, 0)
+		later.Detach(0)
+		_, _, err := goOn(t, connect(t, b), state.ClientID, s.Epoch(), state.Expiry)
+		wantCode(t, err, kernel.CodeFenced)
+	}
+	if tenant, _ := b.tenant(kernel.DefaultTenant); len(tenant.sessions) > 0 {
+		t.Errorf("%d sessions are left", len(tenant.sessions))
+	}
+}

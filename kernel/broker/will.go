@@ -186,7 +186,9 @@ func (e *sessionEntry) armWill(wait time.Duration) {
 		e.mu.Lock()
 		defer e.mu.Unlock()
 		if e.will == w && e.holder == nil {
-			w.stop = nil
+			if w.stop = nil; e.adrift {
+				e.giveUp()
+			}
 			e.publishWill(nil)
 		}
 	})
