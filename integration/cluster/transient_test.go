@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"errors"
 	"testing"
 
 	amqp "github.com/rabbitmq/amqp091-go"
@@ -48,4 +49,59 @@ func TestTransientExchangesOutlastTheLeader(t *testing.T) {
 	_, err = a.c.NextLeader(second, healed)
 	harness.Must(t, err)
 	check(2)
+}
+
+// TestTransientQueuesOutlastTheLeader: queues that are not durable, as many libraries declare them by
+// default, are after a drain and a kill as all connections together have left them. They were as each
+// one remembered: confirmed publishes missed a binding, and what was deleted came back.
+func TestTransientQueuesOutlastTheLeader(t *testing.T) {
+	a := newQuiet(t, harness.ClusterConfig{Nodes: 3})
+	first := a.leader()
+	gone, stays := openAMQP(t, a.follower(), false), openAMQP(t, first, true)
+	declare := func(c *connection, name string, durable bool) {
+		_, err := c.ch.QueueDeclare(name, durable, false, false, false, nil)
+		harness.Must(t, err)
+	}
+	for name, by := range map[string][2]*connection{
+		"left": {gone, gone}, "bound": {stays, gone}, "unbound": {stays, stays}, "deleted": {stays, stays}, "remade": {stays, stays},
+	} {
+		declare(by[0], name, false)
+		harness.Must(t, by[1].ch.QueueBind(name, "", "amq.fanout", false, nil))
+	}
+	harness.Must(t, gone.ch.QueueUnbind("unbound", "", "amq.fanout", nil))
+	for _, name := range []string{"deleted", "remade"} {
+		_, err := gone.ch.QueueDelete(name, false, false, false)
+		harness.Must(t, err)
+	}
+	declare(gone, "remade", true)
+	gone.close()
+
+	check := func() {
+		t.Helper()
+		harness.Wait(t, healed, "a confirm", func() bool {
+			confirm, err := stays.ch.PublishWithDeferredConfirm("amq.fanout", "", false, false, amqp.Publishing{})
+			harness.Must(t, err)
+			return confirm.Wait()
+		})
+		for name, want := range map[string]int{"left": 1, "bound": 1, "unbound": 0, "remade": 0} {
+			if q, err := stays.ch.QueueDeclarePassive(name, false, false, false, false, nil); err != nil || q.Messages != want {
+				t.Fatalf("queue %s has %d messages, want %d: %v", name, q.Messages, want, err)
+			}
+		}
+		asks := openAMQP(t, first, false)
+		defer asks.close()
+		_, err := asks.ch.QueueDeclarePassive("deleted", false, false, false, false, nil)
+		if e, ok := errors.AsType[*amqp.Error](err); !ok || e.Code != amqp.NotFound {
+			t.Fatalf("the queue that was deleted: %v", err)
+		}
+	}
+	harness.Must(t, first.Drain())
+	second, err := a.c.NextLeader(first, healed)
+	harness.Must(t, err)
+	check()
+	harness.Must(t, first.Undrain())
+	second.Kill()
+	_, err = a.c.NextLeader(second, healed)
+	harness.Must(t, err)
+	check()
 }

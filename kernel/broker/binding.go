@@ -151,7 +151,7 @@ func (c *Conn) bindingEnds(b *kernel.Binding) (x kernel.Exchange, durable bool, 
 	if err != nil {
 		return x, false, err
 	}
-	return x, !topic.Volatile, nil
+	return x, c.b.listed(topic.Topic), nil
 }
 
 // Bindings lists the bindings of a tenant: those to exchanges, then those to

@@ -141,7 +141,7 @@ func (c *Conn) declared(q *QueueSpec) QueueInfo {
 			return info
 		}
 	}
-	return QueueInfo{Name: q.Name, Type: q.Type}
+	return QueueInfo{Name: q.Name, Type: q.Type, Listed: !q.Durable}
 }
 
 // created is what is told of a topic that was made before. If it has gone since it has no

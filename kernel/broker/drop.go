@@ -74,6 +74,8 @@ func (t *tenant) undeclare(ctx context.Context, topic *route.Topic) error {
 		for _, bd := range t.table.Load().BindingsOf(topic.Name) {
 			ops = append(ops, catalog.DropBinding{Binding: catalog.Binding{Tenant: t.name, Binding: bd}})
 		}
+	} else if t.b.listed(topic.Topic) { // the catalog knows nothing of its other readers
+		ops = append(ops, catalog.DropTopic{ID: topic.ID})
 	}
 	if err := t.b.commit(ctx, ops...); err != nil {
 		return err

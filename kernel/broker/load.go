@@ -54,7 +54,7 @@ func (b *Broker) load(admin Admin) error {
 		run  func() error
 	}{
 		{"policies", l.loadPolicies}, {"topics", l.loadTopics}, {"groups", l.loadGroups}, {"bindings", l.loadBindings},
-		{"exchanges", l.awaitClaims},
+		{"exchanges", l.awaitClaims}, {"queues", l.awaitConsumers},
 		{"retained messages", l.loadRetained}, {"keys", l.dropForeignKeys},
 		{"sessions", l.loadSessions}, {"leftovers", l.dropLeftovers},
 		{"numbers", l.dropNumbers}, {"offsets", l.dropOffsets},
@@ -72,15 +72,9 @@ func (b *Broker) load(admin Admin) error {
 	return nil
 }
 
-// lost reports whether a topic does not outlive the process: a queue that was
-// declared so on a topic that had been made durable before.
-func lost(t *kernel.Topic) bool {
-	return t.Queue != nil && (t.Queue.Exclusive || !t.Queue.Durable)
-}
-
 func (l *loader) loadTopics() error {
 	for _, info := range l.b.durable.Topics() {
-		if t, ok := l.state.TopicByID(info.ID); !ok || lost(t) {
+		if t, ok := l.state.TopicByID(info.ID); !ok || l.lost(t) {
 			if err := l.b.durable.DropTopic(l.ctx, info.ID, l.state.Revision()); err != nil {
 				return err
 			}
@@ -91,14 +85,14 @@ func (l *loader) loadTopics() error {
 	var err error
 	l.state.Topics(func(t *kernel.Topic) {
 		if err == nil {
-			err = l.loadTopic(t)
+			err = l.loadTopic(asPlaced(t))
 		}
 	})
 	return err
 }
 
 func (l *loader) loadTopic(kt *kernel.Topic) error {
-	if lost(kt) {
+	if l.lost(kt) {
 		return l.b.commit(l.ctx, catalog.DropTopic{ID: kt.ID})
 	}
 	t, ok := l.b.tenant(kt.Tenant)
@@ -181,7 +175,7 @@ func (l *loader) loadGroup(spec catalog.Group) error {
 		}
 	} else {
 		var err error
-		if g, err = l.b.placeGroup(l.ctx, l.b.durable, topic.Topic, spec); err != nil {
+		if g, err = l.b.placeGroup(l.ctx, l.b.placeOf(topic.Volatile), topic.Topic, spec); err != nil {
 			return err
 		}
 	}

@@ -50,12 +50,13 @@ func (t *tenant) makeTopic(ctx context.Context, kt *kernel.Topic, specs ...catal
 		kt.Placement = volatilePlacement
 	}
 	var ops []catalog.Op
-	if !kt.Volatile {
+	listed := b.lists(kt)
+	if listed {
 		ops = append(ops, catalog.PutTopic{Topic: *kt})
 	}
 	for i := range specs {
 		specs[i].Topic = kt.ID
-		if !kt.Volatile && !specs[i].Address.IsSession() {
+		if listed && !specs[i].Address.IsSession() {
 			ops = append(ops, catalog.PutGroup{Group: specs[i]})
 		}
 	}
@@ -97,7 +98,7 @@ func (t *tenant) enter(rt *route.Topic, groups []*group) bool {
 func (b *Broker) undoTopic(ctx context.Context, kt *kernel.Topic) {
 	ctx, cancel := b.changeFor(ctx) // it may have ended
 	defer cancel()
-	if !kt.Volatile {
+	if b.lists(kt) {
 		_ = b.commitUndone(ctx, catalog.DropTopic{ID: kt.ID})
 	}
 	_ = b.placeOf(kt.Volatile).DropTopic(ctx, kt.ID, b.catalog.Revision())
@@ -204,7 +205,7 @@ func (t *tenant) dropTopicWith(ctx context.Context, kt *kernel.Topic, unused []k
 	b := t.b
 	t.buryAll(t.groupsOf(kt.ID)...)
 	var ops []catalog.Op
-	if !kt.Volatile {
+	if b.listed(kt) {
 		ops = append(ops, catalog.DropTopic{ID: kt.ID})
 	}
 	if err := b.commitCall(ctx, append(ops, drops...)...); err != nil {

@@ -31,6 +31,9 @@ type QueueSpec struct {
 	// at a broker that serves no more, or has made the name up (kernel.ReplyName). It may
 	// be a reserved one.
 	Again bool
+	// Listed, with Again, is what QueueInfo has said then. Such a queue is not made anew: if it is
+	// missing somebody has deleted it (CodeNotFound).
+	Listed bool
 }
 
 // QueueInfo is the state of a queue's group.
@@ -40,6 +43,9 @@ type QueueInfo struct {
 	Ready   int64            // records available to members
 	Held    int64            // handed out, not settled
 	Members int              // consumers, pull members not counted
+	// Listed says, of the declaration of a queue that is not durable, that the broker which
+	// follows has it with its bindings.
+	Listed bool
 }
 
 // DeclareQueue makes a queue (topic plus its own group) or checks that the
@@ -77,6 +83,9 @@ func (c *Conn) DeclareQueue(ctx context.Context, q QueueSpec) (QueueInfo, error)
 		if kernel.CodeOf(err) != kernel.CodeNotFound {
 			return info, err
 		} // else it is going just now
+	}
+	if q.Listed {
+		return QueueInfo{}, c.tenant.noQueue(q.Name)
 	}
 	if err := c.allowDeadLetters(&q); err != nil {
 		return QueueInfo{}, err
@@ -265,6 +274,7 @@ func (c *Conn) asked(name string) (QueueInfo, error) {
 func (c *Conn) lookedUp(name string, addr kernel.GroupAddress) (QueueInfo, error) {
 	info, err := c.info(name, addr)
 	if g, ok := c.tenant.find(addr); ok && err == nil && info.Type != kernel.Quorum {
+		g.unclaimed.Store(false)
 		g.expiry.touch(c.b)
 	}
 	return info, err
@@ -277,7 +287,9 @@ func (c *Conn) info(name string, addr kernel.GroupAddress) (QueueInfo, error) {
 		return QueueInfo{}, c.tenant.noQueue(name)
 	}
 	ready, held, members := g.place.Count(g.id)
-	return QueueInfo{Name: name, Type: c.tenant.kind(g), Ready: ready, Held: held, Members: members}, nil
+	topic, ok := c.tenant.table.Load().Topic(addr.Kind, addr.Topic)
+	listed := ok && transient(topic.Topic) && c.b.listed(topic.Topic)
+	return QueueInfo{Name: name, Type: c.tenant.kind(g), Ready: ready, Held: held, Members: members, Listed: listed}, nil
 }
 
 // declaration returns what a group was declared as, nil without one. t.mu is

@@ -57,6 +57,8 @@ type group struct {
 	used    bool // had a consumer
 	holds   int  // subscriptions that read it; they keep an automatic group alive
 	expiry  expiryEntry
+
+	unclaimed atomic.Bool // see awaitConsumers
 }
 
 // declared reports whether the group was declared as a queue under its share

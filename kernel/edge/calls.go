@@ -55,19 +55,13 @@ func (c *Conn) SameQueue(q broker.QueueSpec) error {
 // DeclareQueue is broker.Conn.DeclareQueue. What lives in memory only is declared again
 // at the next host.
 func (c *Conn) DeclareQueue(ctx context.Context, q broker.QueueSpec) (info broker.QueueInfo, err error) {
-	if q.Durable && !q.Exclusive {
-		err = c.doOnce(ctx, func(ctx context.Context, l *link) (err error) {
-			info, err = l.DeclareQueue(ctx, q)
+	// What is not exclusive may be in the catalog.
+	err = c.doDurable(ctx, func(*memory) bool { return q.Exclusive }, func(ctx context.Context, l *link) (err error) {
+		if info, err = l.DeclareQueue(ctx, q); err != nil || q.Durable && !q.Exclusive {
 			return err
-		})
-		return info, err
-	}
-	err = c.do(ctx, func(l *link) (err error) {
-		if info, err = l.DeclareQueue(ctx, q); err == nil {
-			q.Name, q.Again = info.Name, true
-			return c.note(l, func(m *memory) bool { return m.queue(q) })
 		}
-		return err
+		q.Name, q.Again = info.Name, true
+		return c.note(l, func(m *memory) bool { return m.queue(q, info.Listed) })
 	})
 	return info, err
 }

@@ -15,7 +15,8 @@ import (
 const maxMemory = 4096
 
 // memory is what a connection has declared that lives in memory only, in the order of
-// declaration: it is gone with its host, and is declared again at the next one.
+// declaration: it is gone with its host, and is declared again at the next one. Of a queue that
+// is listed (broker.QueueInfo) the next host knows better, unless it is of an earlier version.
 type memory struct {
 	exchanges []kernel.Exchange // that may go with those queues
 	queues    []broker.QueueSpec
@@ -43,13 +44,16 @@ func (m *memory) exchangeGone(name string) bool {
 	return len(m.exchanges)+len(m.bindings) < had
 }
 
-func (m *memory) queue(q broker.QueueSpec) bool {
-	if !m.hasQueue(q.Name) {
-		if len(m.queues) == maxMemory {
-			m.queueGone(m.queues[0].Name)
-		}
-		m.queues = append(m.queues, q)
+func (m *memory) queue(q broker.QueueSpec, listed bool) bool {
+	q.Listed = listed
+	if i := slices.IndexFunc(m.queues, func(o broker.QueueSpec) bool { return o.Name == q.Name }); i >= 0 {
+		m.queues[i] = q
+		return true
 	}
+	if len(m.queues) == maxMemory {
+		m.queueGone(m.queues[0].Name)
+	}
+	m.queues = append(m.queues, q)
 	return true
 }
 
@@ -121,18 +125,32 @@ func (c *Conn) redeclare(ctx context.Context, l *link) error {
 			c.dropped(err, func(m *memory) bool { return m.exchangeGone(x.Name) })
 		}
 	}
+	anew := map[string]bool{} // the queues that the host did not know of, and whether they are listed now
 	for _, q := range m.queues {
-		if _, err := l.DeclareQueue(ctx, q); kernel.Unserved(err) {
+		switch info, err := l.DeclareQueue(ctx, q); {
+		case kernel.Unserved(err):
 			return err
-		} else if err != nil {
+		case err != nil:
 			c.dropped(err, func(m *memory) bool { return m.queueGone(q.Name) })
+		case !q.Listed || !info.Listed:
+			anew[q.Name] = info.Listed
 		}
 	}
 	for _, b := range m.bindings {
+		if _, ok := anew[b.Queue]; !ok {
+			continue
+		}
 		if err := l.Bind(ctx, b); kernel.Unserved(err) {
 			return err
 		} else if err != nil {
 			c.dropped(err, func(m *memory) bool { return m.unbind(b) })
+		}
+	}
+	c.mu.Lock() // only now: the host has their bindings, too
+	defer c.mu.Unlock()
+	for i, q := range c.memory.queues {
+		if listed, ok := anew[q.Name]; ok {
+			c.memory.queues[i].Listed = listed
 		}
 	}
 	return nil

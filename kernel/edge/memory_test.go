@@ -14,7 +14,7 @@ func TestMemoryIsBounded(t *testing.T) {
 	for i := range maxMemory + 10 {
 		name := fmt.Sprint(i)
 		m.exchange(kernel.Exchange{Name: name})
-		m.queue(broker.QueueSpec{Name: name})
+		m.queue(broker.QueueSpec{Name: name}, false)
 		m.bind(kernel.Binding{Exchange: name, Queue: name})
 		m.bind(kernel.Binding{Exchange: "", Queue: name, Key: "k"})
 	}

@@ -22,7 +22,7 @@ func (r *reader) exchange() (x kernel.Exchange) {
 
 func appendQueueSpec(b []byte, q *broker.QueueSpec) []byte {
 	b = append(codec.AppendString(b, q.Name), byte(q.Type))
-	b = codec.AppendFlags(b, q.Durable, q.Exclusive, q.AutoDelete, q.Again, q.Retention != nil)
+	b = codec.AppendFlags(b, q.Durable, q.Exclusive, q.AutoDelete, q.Again, q.Retention != nil, q.Listed, true)
 	if t := q.Retention; t != nil {
 		b = appendRetention(b, t)
 	}
@@ -30,26 +30,34 @@ func appendQueueSpec(b []byte, q *broker.QueueSpec) []byte {
 	return codec.AppendArguments(b, q.Arguments)
 }
 
-func (r *reader) queueSpec() (q broker.QueueSpec) {
+// queueSpec reads what appendQueueSpec has written. knowsListed says that QueueInfo.Listed may be
+// told: earlier versions take it for an answer that is too long.
+func (r *reader) queueSpec() (q broker.QueueSpec, knowsListed bool) {
 	q.Name, q.Type = r.String(), kernel.QueueType(r.Byte())
 	retention := false
-	r.Flags(&q.Durable, &q.Exclusive, &q.AutoDelete, &q.Again, &retention)
+	r.Flags(&q.Durable, &q.Exclusive, &q.AutoDelete, &q.Again, &retention, &q.Listed, &knowsListed)
 	if retention {
 		t := r.retention()
 		q.Retention = &t
 	}
 	q.Start = kernel.Position{Kind: kernel.PositionKind(r.Byte()), Value: r.Int()}
 	q.Arguments = r.Arguments()
-	return q
+	return q, knowsListed
 }
 
 func appendQueueInfo(b []byte, q *broker.QueueInfo) []byte {
 	b = append(codec.AppendString(b, q.Name), byte(q.Type))
-	return codec.AppendInt(codec.AppendInt(codec.AppendInt(b, q.Ready), q.Held), int64(q.Members))
+	b = codec.AppendInt(codec.AppendInt(codec.AppendInt(b, q.Ready), q.Held), int64(q.Members))
+	if q.Listed {
+		b = codec.AppendFlags(b, true)
+	}
+	return b
 }
 
 func (r *reader) queueInfo() broker.QueueInfo {
-	return broker.QueueInfo{Name: r.String(), Type: kernel.QueueType(r.Byte()), Ready: r.Int(), Held: r.Int(), Members: r.int()}
+	q := broker.QueueInfo{Name: r.String(), Type: kernel.QueueType(r.Byte()), Ready: r.Int(), Held: r.Int(), Members: r.int()}
+	q.Listed = len(r.B) > 0 && r.flag()
+	return q
 }
 
 func appendBinding(b []byte, x *kernel.Binding) []byte {
