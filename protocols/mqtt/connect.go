@@ -121,6 +121,11 @@ func (c *conn) refuse(err error) error {
 // errRefused says that CONNACK carries the reason.
 var errRefused = errors.New("CONNECT refused")
 
+// staleConnect is how old a CONNECT is that is not carried out if its client has closed the
+// connection: it has waited at a node that hung or was cut off, and would take the session, or
+// empty it, that the client has at another one by now. One who only does not wait for CONNACK is served.
+const staleConnect = 2 * time.Second
+
 // accept does what a CONNECT asks for, up to CONNACK and the subscriptions that
 // the session has already.
 func (c *conn) accept(req *wire.ConnectRequest) error {
@@ -151,6 +156,9 @@ func (c *conn) accept(req *wire.ConnectRequest) error {
 	listener.Authenticated(c.net)
 	client.WatchAlarms(c.alarmed)
 	c.alarmed()
+	if listener.Abandoned(c.net, staleConnect) {
+		return fault(wire.ServerUnavailable, "the client has given up")
+	}
 	taken := func() { c.end(wire.SessionTakenOver, "session taken over", nil) }
 	attaching := broker.Attaching{ClientID: c.clientID, Clean: req.Clean, Expiry: c.expiry, Numbers: c.acks.unreleased}
 	session, present, err := client.AttachSession(c.ctx, attaching, taken)

@@ -1,0 +1,42 @@
+package cluster
+
+import (
+	"io"
+	"testing"
+	"time"
+
+	"github.com/trivium-mq/trivium/integration/harness"
+)
+
+// TestAbandonedConnect: a client has tried a node that hangs, given up, and connected to another one.
+// When the first woke up it took the session away, and with a clean start what was confirmed for it.
+func TestAbandonedConnect(t *testing.T) {
+	a := newQuiet(t, harness.ClusterConfig{Nodes: 3})
+	serves, hangs := a.leader(), a.follower()
+	accepted, unavailable := rawPacket(0x20, "\x00\x00"), rawPacket(0x20, "\x00\x03")
+	hasty := connectRaw(t, hangs, "hasty")
+	harness.Must(t, hasty.CloseWrite())
+	wantRaw(t, hasty, accepted)
+
+	harness.Must(t, hangs.Pause())
+	harness.Wait(t, healed, "the node is missed", func() bool {
+		s, err := serves.Status()
+		return err == nil && s.Nodes[hangs.ID-1].State == "unreachable"
+	})
+	abandoned, patient := connectRaw(t, hangs, "device"), connectRaw(t, hangs, "patient")
+	harness.Must(t, abandoned.SetReadDeadline(time.Now().Add(2500*time.Millisecond)))
+	if _, err := abandoned.Read(make([]byte, 1)); err == nil {
+		t.Fatal("a node that hangs answers")
+	}
+	harness.Must(t, abandoned.CloseWrite())
+	device := connectRaw(t, serves, "device")
+	wantRaw(t, device, accepted)
+
+	harness.Must(t, hangs.Continue())
+	harness.Must(t, abandoned.SetReadDeadline(time.Now().Add(harness.Patience)))
+	wantRaw(t, abandoned, unavailable)
+	wantRaw(t, patient, accepted)
+	_, err := io.WriteString(device, rawPacket(0xc0, ""))
+	harness.Must(t, err)
+	wantRaw(t, device, rawPacket(0xd0, ""))
+}
