@@ -138,6 +138,11 @@ func (hostless) Await(ctx context.Context) error {
 	return kernel.Errorf(kernel.CodeUnavailable, "", "", "no node serves now")
 }
 
+// Anonymous waits for a host, as that of an edge does.
+func (h hostless) Anonymous(ctx context.Context, _ string, _ net.Addr) (kernel.Identity, error) {
+	return kernel.Identity{}, h.Await(ctx)
+}
+
 // While nobody serves a login waits, as any request does, and then the connection ends
 // without a word.
 func TestLoginWaitsForAHost(t *testing.T) {
