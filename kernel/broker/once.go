@@ -20,7 +20,11 @@ import (
 // It stands between the placement groups and the sinks of publishers: the
 // connection that published may have been followed by another one that repeats.
 type onces struct {
-	b      *Broker
+	b *Broker
+	// turn is held for a whole publish. The log takes a count that is lower than one before for a
+	// repeat, and a connection may be taken over while it waits to append.
+	turn sync.Mutex
+
 	mu     sync.Mutex
 	over   bool     // it is not the session's any more
 	holder *Session // may publish; nil: nobody
@@ -48,12 +52,6 @@ type use struct {
 type asker struct {
 	to    *sink
 	token uint64
-}
-
-// answer tells the outcome at once.
-func (a asker) answer(err error) {
-	a.to.Completed(a.token, kernel.Result{Offset: -1, Err: err})
-	a.to.Flush()
 }
 
 // readOnces brings a session's numbers up to what is in the log. durable says that
@@ -174,23 +172,16 @@ func (o *onces) begin(h *Session, number uint16, to *sink, token uint64) (u *use
 	}
 	matched, unknown := u.matched, u.unknown
 	o.mu.Unlock()
-	asker{to, token}.answer(unknown)
+	to.Completed(token, kernel.Result{Offset: -1, Err: unknown})
+	to.Flush()
 	return nil, matched, nil
 }
 
-var errFirstRefused = &kernel.Error{Code: kernel.CodeUnavailable, Detail: "the publish that this one repeats was refused"}
-
-// cancel frees a number whose publish was refused: nothing of it is there. A connection that has
-// taken the session over and repeated it meanwhile has to once more: the reason was the other's.
+// cancel frees a number whose publish was refused: nothing of it is there.
 func (o *onces) cancel(u *use) {
 	o.mu.Lock()
+	defer o.mu.Unlock()
 	o.drop(u)
-	repeats := u.repeats
-	u.repeats = nil
-	o.mu.Unlock()
-	for _, a := range repeats {
-		a.answer(errFirstRefused)
-	}
 }
 
 // drop frees a number if it is still in that use. mu is held.
@@ -259,6 +250,8 @@ func (o *onces) Flush() {
 // has too many numbers that it has not released.
 func (p *Publisher) ToTopicOnce(h *Session, number uint16, name string, r *kernel.Record, token uint64) (matched int, err error) {
 	o := h.onces
+	o.turn.Lock()
+	defer o.turn.Unlock()
 	u, matched, err := o.begin(h, number, p.sink, token)
 	if err != nil {
 		return 0, err

@@ -1,7 +1,6 @@
 package broker
 
 import (
-	"slices"
 	"testing"
 	"time"
 
@@ -43,30 +42,19 @@ func TestRepeatOfAnUnknownOutcome(t *testing.T) {
 	}
 }
 
-// TestRepeatAfterATakeover: the connection that was taken over waited for its outcome until it gave
-// up, and the repeat had none if the first publish was refused.
-func TestRepeatAfterATakeover(t *testing.T) {
+// TestPublishesOfASessionTakeTurns: that of a connection which was taken over while it waited came
+// to the log behind a later one of the next, and was confirmed and dropped as a repeat.
+func TestPublishesOfASessionTakeTurns(t *testing.T) {
 	_, b := serveNode(t)
-	s, _ := attach(t, connect(t, b), "c", true, time.Hour)
-	o := s.onces
-	repeated := func(number uint16) (u *use, first, second *flushedOutcomes) {
-		first, second = &flushedOutcomes{before: func() {}}, &flushedOutcomes{before: func() {}}
-		u, _, err := o.begin(s, number, newSink(first), 1)
-		if again, _, repeatErr := o.begin(s, number, newSink(second), 1); err != nil || repeatErr != nil || again != nil {
-			t.Fatalf("the publish: %v; its repeat: %v, %v", err, again, repeatErr)
+	c := connect(t, b)
+	s, _ := attach(t, c, "c", true, time.Hour)
+	heard := &flushedOutcomes{before: func() { // within the call, as nobody gets the message
+		if s.onces.turn.TryLock() {
+			s.onces.turn.Unlock()
+			t.Error("another publish could begin")
 		}
-		return u, first, second
-	}
-
-	u, first, second := repeated(1)
-	o.Completed(u.key(), kernel.Result{})
-	if o.Flush(); !slices.Equal(first.got, []error{nil}) || !slices.Equal(second.got, []error{nil}) {
-		t.Errorf("stored: the first hears %v, the second %v", first.got, second.got)
-	}
-
-	u, first, second = repeated(2)
-	o.cancel(u) // the first has its error from its call
-	if len(first.got) != 0 || !slices.Equal(second.got, []error{errFirstRefused}) {
-		t.Errorf("refused: the first hears %v, the second %v", first.got, second.got)
+	}}
+	if _, err := c.Publisher(heard).ToTopicOnce(s, 1, "nowhere", &kernel.Record{}, 1); err != nil || len(heard.got) != 1 {
+		t.Errorf("%v, outcomes %v", err, heard.got)
 	}
 }
