@@ -14,9 +14,11 @@ func TestAbandonedConnect(t *testing.T) {
 	a := newQuiet(t, harness.ClusterConfig{Nodes: 3})
 	serves, hangs := a.leader(), a.follower()
 	accepted, unavailable := rawPacket(0x20, "\x00\x00"), rawPacket(0x20, "\x00\x03")
-	hasty := connectRaw(t, hangs, "hasty")
+	h, hasty := hear311(t, serves), connectRaw(t, hangs, "hasty") // who only does not wait is served
+	_, err := io.WriteString(hasty, rawPacket(0x34, rawText("work/hasty/2")+"\x00\x01"+"0"))
+	harness.Must(t, err)
 	harness.Must(t, hasty.CloseWrite())
-	wantRaw(t, hasty, accepted)
+	h.has("work/hasty/2", 1)
 
 	harness.Must(t, hangs.Pause())
 	harness.Wait(t, healed, "the node is missed", func() bool {
@@ -36,7 +38,7 @@ func TestAbandonedConnect(t *testing.T) {
 	harness.Must(t, abandoned.SetReadDeadline(time.Now().Add(harness.Patience)))
 	wantRaw(t, abandoned, unavailable)
 	wantRaw(t, patient, accepted)
-	_, err := io.WriteString(device, rawPacket(0xc0, ""))
+	_, err = io.WriteString(device, rawPacket(0xc0, ""))
 	harness.Must(t, err)
 	wantRaw(t, device, rawPacket(0xd0, ""))
 }
