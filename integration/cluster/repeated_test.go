@@ -3,6 +3,7 @@ package cluster
 import (
 	"io"
 	"net"
+	"strconv"
 	"testing"
 	"time"
 
@@ -13,14 +14,18 @@ import (
 func rawText(s string) string                  { return string([]byte{0, byte(len(s))}) + s }
 func rawPacket(first byte, body string) string { return string([]byte{first, byte(len(body))}) + body }
 
-// connectRaw sends the CONNECT of MQTT 3.1.1 for a session that is kept, and waits for nothing.
+// connectRaw sends the CONNECT of MQTT 3.1.1 and waits for nothing. With an id the session is kept.
 func connectRaw(t *testing.T, n *harness.Node, id string) *net.TCPConn {
 	t.Helper()
 	conn, err := net.Dial("tcp", n.MQTT)
 	harness.Must(t, err)
 	t.Cleanup(func() { conn.Close() })
 	harness.Must(t, conn.SetDeadline(time.Now().Add(harness.Patience)))
-	_, err = io.WriteString(conn, rawPacket(0x10, rawText("MQTT")+"\x04\xc0\x00\x00"+rawText(id)+rawText(harness.ClusterUser)+rawText(harness.ClusterPassword)))
+	flags := "\xc0"
+	if id == "" {
+		flags = "\xc2"
+	}
+	_, err = io.WriteString(conn, rawPacket(0x10, rawText("MQTT")+"\x04"+flags+"\x00\x00"+rawText(id)+rawText(harness.ClusterUser)+rawText(harness.ClusterPassword)))
 	harness.Must(t, err)
 	return conn.(*net.TCPConn)
 }
@@ -48,4 +53,25 @@ func TestQoS2RepeatedBeforeItsAnswer(t *testing.T) {
 		wantRaw(t, conn, rawPacket(0x20, "\x00\x00")+one+one+one+rawPacket(0x50, "\x00\x02"))
 		h.has(topic, 2)
 	}
+}
+
+// TestQoS2RepeatedBeforeItsRelease: on the way to the node that serves the PUBREL overtook the
+// repeat, which was then taken for a new message.
+func TestQoS2RepeatedBeforeItsRelease(t *testing.T) {
+	const topic, count = "work/far/2", 200
+	a := newQuiet(t, harness.ClusterConfig{Nodes: 3})
+	h := hear311(t, a.leader())
+	conn := connectRaw(t, a.follower(), "") // a session that is not kept: its releases wait for no log
+	wantRaw(t, conn, rawPacket(0x20, "\x00\x00"))
+	for n := range count {
+		id := string([]byte{1, byte(n)})
+		message := rawText(topic) + id + strconv.Itoa(n)
+		_, err := io.WriteString(conn, rawPacket(0x34, message))
+		harness.Must(t, err)
+		wantRaw(t, conn, rawPacket(0x50, id))
+		_, err = io.WriteString(conn, rawPacket(0x3c, message)+rawPacket(0x62, id))
+		harness.Must(t, err)
+		wantRaw(t, conn, rawPacket(0x50, id)+rawPacket(0x70, id))
+	}
+	h.has(topic, count)
 }

@@ -27,8 +27,10 @@ type acks struct {
 	// not their PUBCOMP: they count against the receive maximum of a version 5
 	// client. An older one, which does not know the number, could not go on if they
 	// held it up.
-	received map[uint16]struct{}
+	received map[uint16]wire.Code
 	strict   bool
+	pending  map[uint16]uint64 // tokens of the QoS 2 publishes that wait for their PUBREC
+	echoes   int               // in the line
 
 	waiting bool
 	space   chan struct{} // capacity 1
@@ -42,6 +44,12 @@ type ack struct {
 	// lost: no answer may be given, see lost.
 	lost     bool
 	retained bool
+	// resent: with QoS 2 and DUP. An earlier connection may have had it stored.
+	resent bool
+	// echo: it repeats a QoS 2 publish of this connection, and gets the answer of that, which is
+	// echoed. The kernel does not hear of it: at another node the PUBREL could overtake it.
+	echo, echoed bool
+	first        uint64 // token of that, if it was in the line
 }
 
 // noToken is the token of publishes that nobody waits for.
@@ -53,24 +61,38 @@ func (a *acks) init(limit int) {
 	a.space = make(chan struct{}, 1)
 }
 
-// add puts a PUBLISH in the line. ok is false when the line is full.
-func (a *acks) add(pt byte, id uint16, retained bool) (token uint64, ok bool) {
+// add puts a PUBLISH of QoS 1 or 2 in the line. The token is noToken when that is full.
+func (a *acks) add(m *wire.Message) (token uint64, echo bool) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	n := int(a.next - a.head)
-	if pt == wire.Pubrec {
-		delete(a.received, id) // sent once more
+	e := ack{id: m.ID, pt: wire.Puback, retained: m.Retain}
+	if m.QoS == 2 {
+		e.first = a.pending[m.ID]
+		e.code, e.done = a.received[m.ID]
+		e.pt, e.resent, e.echo = wire.Pubrec, m.Dup, e.done || e.first != noToken
 	}
-	if n >= a.limit || a.strict && n+len(a.received) >= a.limit {
-		return 0, false
+	n := int(a.next - a.head)
+	if n >= a.limit || a.strict && !e.echo && n-a.echoes+len(a.received) >= a.limit {
+		return noToken, false
 	}
 	if n == len(a.ring) {
 		a.grow()
 	}
 	token = a.next
 	a.next++
-	*a.at(token) = ack{id: id, pt: pt, retained: retained}
-	return token, true
+	*a.at(token) = e
+	switch {
+	case e.echo:
+		if a.echoes++; e.first != noToken {
+			a.at(e.first).echoed = true
+		}
+	case m.QoS == 2:
+		if a.pending == nil {
+			a.pending, a.received = make(map[uint16]uint64), make(map[uint16]wire.Code)
+		}
+		a.pending[m.ID] = token
+	}
+	return token, e.echo
 }
 
 func (a *acks) grow() {
@@ -83,15 +105,19 @@ func (a *acks) grow() {
 
 func (a *acks) at(token uint64) *ack { return &a.ring[token&uint64(len(a.ring)-1)] }
 
-// complete notes the outcome of a publish.
-func (a *acks) complete(token uint64, code wire.Code, lost bool) {
+// complete notes the outcome of a publish. One that was resent is not refused for the time being:
+// the client would use its identifier anew (4.3.3), and if the kernel has the first under it, the
+// next message would be confirmed as its repeat.
+func (a *acks) complete(token uint64, err error, lost bool) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if token < a.head || token >= a.next {
 		return
 	}
 	if e := a.at(token); !e.done {
-		e.code, e.done, e.lost = code, true, lost
+		if e.done = true; err != nil {
+			e.code, e.lost = publishReason(err), lost || e.resent && passes(err)
+		}
 	}
 }
 
@@ -121,17 +147,40 @@ func (a *acks) due() *ack {
 
 // drop takes the oldest one off the line. The caller holds mu.
 func (a *acks) drop() {
-	if e := a.at(a.head); e.pt == wire.Pubrec && e.code < wire.UnspecifiedError {
-		if a.received == nil {
-			a.received = make(map[uint16]struct{})
-		}
-		a.received[e.id] = struct{}{}
+	if e := a.at(a.head); e.echo {
+		a.echoes--
+	} else if e.pt == wire.Pubrec {
+		a.answered(e)
 	}
 	a.head++
 	if a.waiting {
 		a.waiting = false
 		a.space <- struct{}{}
 	}
+}
+
+// answered notes the PUBREC of the oldest one, also for its echoes. The caller holds mu.
+func (a *acks) answered(e *ack) {
+	if a.pending[e.id] == a.head {
+		if delete(a.pending, e.id); e.code < wire.UnspecifiedError {
+			a.received[e.id] = e.code
+		}
+	}
+	for t := a.head + 1; e.echoed && t < a.next; t++ {
+		if o := a.at(t); o.first == a.head {
+			o.code, o.done = e.code, true
+		}
+	}
+}
+
+// outdated reports whether e is an echo whose publish has had its PUBCOMP: the client could take
+// it for the PUBREC of the next one under that identifier. The caller holds mu.
+func (a *acks) outdated(e *ack) bool {
+	if !e.echo || e.code >= wire.UnspecifiedError {
+		return false
+	}
+	_, open := a.received[e.id]
+	return !open
 }
 
 // inUse says whether a QoS 2 publish with that identifier waits for its PUBREL.
@@ -152,7 +201,7 @@ func (a *acks) unreleased() []uint16 {
 		list = append(list, id)
 	}
 	for t := a.head; t < a.next; t++ {
-		if e := a.at(t); e.pt == wire.Pubrec && e.done && !e.lost && e.code < wire.UnspecifiedError {
+		if e := a.at(t); e.pt == wire.Pubrec && !e.echo && e.done && !e.lost && e.code < wire.UnspecifiedError {
 			list = append(list, e.id)
 		}
 	}
@@ -165,6 +214,7 @@ func (a *acks) completed(ids []uint16) (known []uint16) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	for _, id := range ids {
+		delete(a.pending, id) // of a client that has not waited for its PUBREC
 		if _, ok := a.received[id]; ok {
 			known = append(known, id)
 			delete(a.received, id)

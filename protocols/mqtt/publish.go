@@ -40,18 +40,19 @@ func (c *conn) publish(first byte, body []byte) error {
 		}
 		return nil // a refused QoS 0 message is dropped: there is no answer to it
 	}
-	pt := wire.Puback
-	if m.QoS == 2 {
-		pt = wire.Pubrec
-	}
-	token, err := c.queueAck(pt, m.ID, m.Retain)
+	token, echo, err := c.queueAck(m)
 	if err != nil {
 		return err
+	}
+	if echo {
+		c.acks.submitted.Store(token)
+		c.Flush() // before the PUBCOMP of a PUBREL that follows
+		return nil
 	}
 	matched, err := c.send(topic, m, token)
 	switch {
 	case err != nil:
-		c.acks.complete(token, publishReason(err), kernel.CodeOf(err) != kernel.CodeUnavailable && lost(err))
+		c.acks.complete(token, err, kernel.CodeOf(err) != kernel.CodeUnavailable && lost(err))
 	case matched == 0:
 		c.acks.reachedNobody(token)
 	}
@@ -87,21 +88,20 @@ func (c *conn) topicOf(m *wire.Message) (string, error) {
 // queueAck puts a PUBLISH in the line of PUBACKs. A client that has more under
 // way than it may is a protocol error in version 5 (4.9); an older one cannot
 // know the number and is not read until there is room.
-func (c *conn) queueAck(pt byte, id uint16, retained bool) (token uint64, err error) {
+func (c *conn) queueAck(m *wire.Message) (token uint64, echo bool, err error) {
 	for {
-		token, ok := c.acks.add(pt, id, retained)
-		if ok {
-			return token, nil
+		if token, echo = c.acks.add(m); token != noToken {
+			return token, echo, nil
 		}
 		c.Flush() // what is completed but not out yet is not under way any more
-		if token, ok = c.acks.add(pt, id, retained); ok {
-			return token, nil
+		if token, echo = c.acks.add(m); token != noToken {
+			return token, echo, nil
 		}
 		if c.version == wire.V5 {
-			return 0, fault(wire.ReceiveMaximumExceeded, "more publishes under way than the receive maximum")
+			return noToken, false, fault(wire.ReceiveMaximumExceeded, "more publishes under way than the receive maximum")
 		}
 		if c.acks.wait(c.ctx, c.server.limits.ReceiveMaximum) != nil {
-			return 0, errEnded
+			return noToken, false, errEnded
 		}
 	}
 }
@@ -146,14 +146,9 @@ func (c *conn) Unmatched(token uint64) {
 
 // Completed implements kernel.Completion.
 func (c *conn) Completed(token uint64, res kernel.Result) {
-	if token == noToken {
-		return
+	if token != noToken {
+		c.acks.complete(token, res.Err, lost(res.Err))
 	}
-	if res.Err == nil {
-		c.acks.complete(token, wire.Success, false)
-		return
-	}
-	c.acks.complete(token, publishReason(res.Err), lost(res.Err))
 }
 
 // lost reports whether a publish that was under way cannot be answered. That the node has
@@ -162,11 +157,7 @@ func (c *conn) Completed(token uint64, res kernel.Result) {
 // take every PUBACK for a success. At the end of the connection they keep it and publish it
 // again.
 func lost(err error) bool {
-	switch kernel.CodeOf(err) {
-	case kernel.CodeUnknown, kernel.CodeUnavailable, kernel.CodeFenced:
-		return true
-	}
-	return false
+	return err != nil && (kernel.Unserved(err) || kernel.CodeOf(err) == kernel.CodeFenced)
 }
 
 // Why a connection ends that cannot be told what became of a publish.
@@ -213,7 +204,9 @@ func (c *conn) releaseAcks() (bad ack) {
 		if e.lost || c.version != wire.V5 && e.code >= wire.UnspecifiedError {
 			return *e
 		}
-		s.ackLocked(e.pt, e.id, e.code)
+		if !a.outdated(e) {
+			s.ackLocked(e.pt, e.id, e.code)
+		}
 		a.drop()
 	}
 	return ack{}
