@@ -61,6 +61,11 @@ func (m *memory) hasQueue(name string) bool {
 	return slices.ContainsFunc(m.queues, func(q broker.QueueSpec) bool { return q.Name == name })
 }
 
+// remakes reports whether a queue is made anew with the next link, whatever has become of it.
+func (m *memory) remakes(name string) bool {
+	return slices.ContainsFunc(m.queues, func(q broker.QueueSpec) bool { return q.Name == name && !q.Listed })
+}
+
 // owns reports whether a queue is exclusive to the connection.
 func (m *memory) owns(name string) bool {
 	return slices.ContainsFunc(m.queues, func(q broker.QueueSpec) bool { return q.Name == name && q.Exclusive })
@@ -75,11 +80,11 @@ func (m *memory) queueGone(name string) bool {
 
 // hasEnd reports whether a binding lives in memory only.
 func (m *memory) hasEnd(b kernel.Binding) bool {
-	return !b.ToExchange && m.hasQueue(b.Queue)
+	return !b.ToExchange && m.remakes(b.Queue)
 }
 
 func (m *memory) bind(b kernel.Binding) bool {
-	lives := m.hasEnd(b)
+	lives := !b.ToExchange && m.hasQueue(b.Queue)
 	if lives && !slices.ContainsFunc(m.bindings, same(b)) {
 		if len(m.bindings) == maxMemory {
 			m.bindings = slices.Delete(m.bindings, 0, 1)
@@ -127,7 +132,7 @@ func (c *Conn) redeclare(ctx context.Context, l *link) error {
 	}
 	anew := map[string]bool{} // the queues that the host did not know of, and whether they are listed now
 	for _, q := range m.queues {
-		switch info, err := l.DeclareQueue(ctx, q); {
+		switch info, err := c.redeclareQueue(ctx, l, &q); {
 		case kernel.Unserved(err):
 			return err
 		case err != nil:
@@ -154,6 +159,26 @@ func (c *Conn) redeclare(ctx context.Context, l *link) error {
 		}
 	}
 	return nil
+}
+
+// redeclareQueue declares a queue again. A listed one that is missing, though the connection
+// consumes it, is unlisted and made anew: it may have gone as unused while this node was not heard.
+func (c *Conn) redeclareQueue(ctx context.Context, l *link, q *broker.QueueSpec) (broker.QueueInfo, error) {
+	info, err := l.DeclareQueue(ctx, *q)
+	if !q.Listed || kernel.CodeOf(err) != kernel.CodeNotFound {
+		return info, err
+	}
+	c.mu.Lock()
+	consumed := c.members.Has(func(m *member) bool { return m.addr.IsOwn() && m.addr.Topic == q.Name && !m.opt.Pull && !m.stopped() })
+	if consumed {
+		c.memory.queue(*q, false)
+	}
+	c.mu.Unlock()
+	if !consumed {
+		return info, err
+	}
+	q.Listed = false
+	return l.DeclareQueue(ctx, *q)
 }
 
 // dropped forgets what could not be made again.

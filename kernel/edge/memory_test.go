@@ -30,3 +30,34 @@ func TestMemoryIsBounded(t *testing.T) {
 		t.Error("the latest is not")
 	}
 }
+
+// TestListedQueueThatHasGone: who still consumes it has it again, with its binding: it may have gone
+// as unused while his node hung. For who has only declared it, it is deleted.
+func TestListedQueueThatHasGone(t *testing.T) {
+	w := newWorld(t)
+	w.serve()
+	w.move() // the first facade of a single node lists none
+	c, names := w.conn(), []string{"consumed", "declared"}
+	for _, name := range names {
+		_, err := c.DeclareQueue(soon(t), broker.QueueSpec{Name: name, AutoDelete: true})
+		must(t, err)
+		must(t, c.Bind(soon(t), kernel.Binding{Exchange: "amq.fanout", Queue: name}))
+	}
+	_, err := c.Join(soon(t), kernel.QueueAddress("/", "consumed"), kernel.MemberOptions{}, nil, newReader())
+	must(t, err)
+	w.rest()
+	w.now, err = w.node.Serve(soon(t)) // which the edge does not know yet
+	must(t, err)
+	other, err := w.now.Connect(kernel.Identity{User: "guest", Tenant: "/"}, kernel.ConnectionInfo{Protocol: "test"}, nil)
+	must(t, err)
+	defer other.Close()
+	for _, name := range names {
+		_, err := other.DeleteQueue(soon(t), name, false, false)
+		must(t, err)
+	}
+	w.Set(Local(w.now))
+	info, err := c.Queue("consumed")
+	if bound := w.now.Bindings("/"); err != nil || info.Members != 1 || len(bound) != 1 || bound[0].Queue != "consumed" {
+		t.Errorf("%+v, %v; bindings %+v", info, err, bound)
+	}
+}
