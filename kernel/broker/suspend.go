@@ -61,18 +61,19 @@ func (h *Session) suspend() {
 
 // strand is what becomes of a session whose client has not come back.
 func (e *sessionEntry) strand(context.Context) {
-	e.giveUp()
+	e.adrift = false
+	if e.will != nil && e.will.Delay <= 0 {
+		e.giveUp()
+	}
 	e.leaveWill(nil, e.expiry)
 	e.detached(e.expiry)
 }
 
-// giveUp takes the connection of a session that is adrift for ended. If it has a will it is
-// fenced before that is published: should its node only hang, the client would stay connected
-// after others were told that it has gone, and they would be told twice.
+// giveUp fences the last attachment before its will is published: should its node only hang, the
+// client would stay connected after others were told that it has gone, and they would be told twice.
 func (e *sessionEntry) giveUp() {
-	e.adrift = false
-	if e.will == nil || !e.durable {
-		return // see Broker.ended
+	if !e.durable || e.epoch == 0 {
+		return // the session ends, or has: see Broker.ended
 	}
 	b := e.t.b
 	e.epoch++

@@ -334,6 +334,16 @@ func TestWhoWasGivenUpDoesNotGoOn(t *testing.T) {
 	b.patience = time.Millisecond
 	w = newWills(t, b, nil)
 	w.want("will/before=1")
+	delayed, _ := w.client("delayed", true, time.Hour, time.Hour, "never")
+	delayed.Suspend()
+	until(t, "its delay runs", func() bool {
+		delayed.s.mu.Lock()
+		defer delayed.s.mu.Unlock()
+		return !delayed.s.adrift
+	})
+	if _, _, err := goOn(t, connect(t, b), "delayed", delayed.Epoch(), time.Hour); err != nil {
+		t.Errorf("one whose will is not due: %v", err)
+	}
 	here, _ := w.client("here", true, time.Hour, 0, "2")
 	here.Suspend()
 	w.want("will/here=2")

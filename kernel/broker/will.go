@@ -186,9 +186,8 @@ func (e *sessionEntry) armWill(wait time.Duration) {
 		e.mu.Lock()
 		defer e.mu.Unlock()
 		if e.will == w && e.holder == nil {
-			if w.stop = nil; e.adrift {
-				e.giveUp()
-			}
+			w.stop = nil
+			e.giveUp()
 			e.publishWill(nil)
 		}
 	})
