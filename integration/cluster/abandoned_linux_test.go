@@ -14,17 +14,22 @@ func TestAbandonedConnect(t *testing.T) {
 	a := newQuiet(t, harness.ClusterConfig{Nodes: 3})
 	serves, hangs := a.leader(), a.follower()
 	accepted, unavailable := rawPacket(0x20, "\x00\x00"), rawPacket(0x20, "\x00\x03")
-	h, hasty := hear311(t, serves), connectRaw(t, hangs, "hasty") // who only does not wait is served
-	_, err := io.WriteString(hasty, rawPacket(0x34, rawText("work/hasty/2")+"\x00\x01"+"0"))
-	harness.Must(t, err)
-	harness.Must(t, hasty.CloseWrite())
-	h.has("work/hasty/2", 1)
+	h := hear311(t, serves)
+	hasty := func(id, topic string) { // who only does not wait is served
+		conn := connectRaw(t, hangs, id)
+		_, err := io.WriteString(conn, rawPacket(0x34, rawText(topic)+"\x00\x01"+"0"))
+		harness.Must(t, err)
+		harness.Must(t, conn.CloseWrite())
+	}
+	hasty("hasty", "work/early/2")
+	h.has("work/early/2", 1)
 
 	harness.Must(t, hangs.Pause())
 	harness.Wait(t, healed, "the node is missed", func() bool {
 		s, err := serves.Status()
 		return err == nil && s.Nodes[hangs.ID-1].State == "unreachable"
 	})
+	hasty("", "work/late/2")
 	abandoned, patient := connectRaw(t, hangs, "device"), connectRaw(t, hangs, "patient")
 	harness.Must(t, abandoned.SetReadDeadline(time.Now().Add(2500*time.Millisecond)))
 	if _, err := abandoned.Read(make([]byte, 1)); err == nil {
@@ -38,7 +43,8 @@ func TestAbandonedConnect(t *testing.T) {
 	harness.Must(t, abandoned.SetReadDeadline(time.Now().Add(harness.Patience)))
 	wantRaw(t, abandoned, unavailable)
 	wantRaw(t, patient, accepted)
-	_, err = io.WriteString(device, rawPacket(0xc0, ""))
+	h.has("work/late/2", 1)
+	_, err := io.WriteString(device, rawPacket(0xc0, ""))
 	harness.Must(t, err)
 	wantRaw(t, device, rawPacket(0xd0, ""))
 }

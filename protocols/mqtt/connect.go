@@ -121,10 +121,17 @@ func (c *conn) refuse(err error) error {
 // errRefused says that CONNACK carries the reason.
 var errRefused = errors.New("CONNECT refused")
 
-// staleConnect is how old a CONNECT is that is not carried out if its client has closed the
-// connection: it has waited at a node that hung or was cut off, and would take the session, or
-// empty it, that the client has at another one by now. One who only does not wait for CONNACK is served.
+// staleConnect is how long a CONNECT has waited that may be abandoned.
 const staleConnect = 2 * time.Second
+
+// abandoned reports whether the client has given up a CONNECT that has waited at a node that hung or
+// was cut off: it would take the session, or empty it, that the client has at another one by now.
+// One who wants no session, and publishes and leaves without waiting, has not given up.
+func (c *conn) abandoned(req *wire.ConnectRequest) bool {
+	next, ok := c.reader.First()
+	hasty := ok && next>>4 == wire.Publish && c.expiry == 0
+	return req.ClientID != "" && !hasty && listener.Abandoned(c.net, staleConnect)
+}
 
 // accept does what a CONNECT asks for, up to CONNACK and the subscriptions that
 // the session has already.
@@ -156,7 +163,7 @@ func (c *conn) accept(req *wire.ConnectRequest) error {
 	listener.Authenticated(c.net)
 	client.WatchAlarms(c.alarmed)
 	c.alarmed()
-	if listener.Abandoned(c.net, staleConnect) {
+	if c.abandoned(req) {
 		return fault(wire.ServerUnavailable, "the client has given up")
 	}
 	taken := func() { c.end(wire.SessionTakenOver, "session taken over", nil) }
