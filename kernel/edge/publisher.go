@@ -79,6 +79,10 @@ var errLost = kernel.Errorf(kernel.CodeUnknown, "", "", "messages that were publ
 // ErrUnlinked refuses a publish while nobody serves: nothing was done.
 var ErrUnlinked = &kernel.Error{Code: kernel.CodePressure, Detail: "no node serves now"}
 
+// ErrPressed refuses a publish behind others that wait for the end of an alarm: the broker has
+// not seen it.
+var ErrPressed = &kernel.Error{Code: kernel.CodePressure, Detail: "the node that serves is short of disk or memory"}
+
 // ToExchange is broker.Publisher.ToExchange.
 func (p *publisher) ToExchange(exchange, key string, r *kernel.Record, opt kernel.PublishOptions, token uint64) (int, error) {
 	return p.keyed(Publisher.ToExchange, exchange, key, r, opt, token)

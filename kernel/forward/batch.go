@@ -94,7 +94,7 @@ func (h *pressure) batch(f *feeder, number uint64, topic kernel.TopicID, partiti
 	case h.over:
 		return errGone()
 	case len(h.list) > 0:
-		return errPressed
+		return edge.ErrPressed
 	}
 	if err := kernel.Batch(batch).Validate(); err != nil {
 		return err

@@ -11,7 +11,8 @@ var _ edge.SessionPublisher = (*publisher)(nil)
 // edge.Matcher hears of it if there was none. A refusal that comes later, as edge.Decliner
 // or as the outcome, concerns that publish alone. While there is an alarm, which the
 // link's Alarms shows, a publish that is short of disk or memory is refused with
-// CodePressure; one that was on its way when the alarm was raised waits for its end.
+// CodePressure; one that was on its way when the alarm was raised waits for its end, and so
+// does one behind that which is to be stored once.
 func (p *publisher) ToTopic(name string, r *kernel.Record, token uint64) (matched int, err error) {
 	return p.toTopic(publish{}, nil, name, r, token)
 }

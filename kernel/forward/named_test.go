@@ -242,6 +242,7 @@ func TestTopicsUnderPressure(t *testing.T) {
 		return len(h.list) == 10
 	})
 	l.alarms.Store(known)
+	p.once(s, 1, "a", "0") // a repeat of what is stored is not refused
 	q := topics(t, c)
 	q.n++
 	if _, err := q.p.ToTopic("a", message("a", "refused"), q.n); err != nil {
@@ -253,7 +254,11 @@ func TestTopicsUnderPressure(t *testing.T) {
 	debug.FreeOSMemory()
 	for <-changes {
 	}
-	p.wait()
+	for _, err := range p.wait() {
+		if err != nil {
+			t.Error(err)
+		}
+	}
 	for i, d := range to.wait(t, 11) {
 		if string(d.Record.Value) != fmt.Sprint(i) {
 			t.Errorf("%d: %s", i, d.Record.Value)

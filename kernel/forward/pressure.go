@@ -8,6 +8,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker"
+	"github.com/trivium-mq/trivium/kernel/edge"
 )
 
 // pressure holds publishes back that the broker does not take for want of disk or
@@ -89,10 +90,10 @@ func (h *pressure) take(f *feeder, s *broker.Session, body []byte) error {
 		h.refuse(f, errGone())
 		return nil
 	case len(h.list) > 0 && h.p.mandatory:
-		f.answer(h.p.number, 0, errPressed)
+		f.answer(h.p.number, 0, edge.ErrPressed)
 		return nil
-	case len(h.list) > 0 && h.p.known:
-		f.refuse(h.p.number, errPressed)
+	case len(h.list) > 0 && h.p.known && !h.p.once: // only the broker knows whether that is a repeat
+		f.refuse(h.p.number, edge.ErrPressed)
 		return nil
 	case len(h.list) == 0:
 		if pressed, err := h.try(f, s); !pressed {
@@ -109,8 +110,6 @@ func (h *pressure) take(f *feeder, s *broker.Session, body []byte) error {
 	}
 	return nil
 }
-
-var errPressed = &kernel.Error{Code: kernel.CodePressure, Detail: "the node that serves is short of disk or memory"}
 
 // named publishes h.p, which is to a topic. A refusal concerns nothing that comes after
 // it.

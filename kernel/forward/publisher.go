@@ -152,7 +152,7 @@ func (p *publisher) publish(retain bool, exchange, key string, r *kernel.Record,
 func (l *link) admit(size int, hasty bool) error {
 	for l.refusal == nil && l.underway > 0 && l.underway+size > window {
 		if hasty && l.alarms.Load().Any() {
-			return errPressed
+			return edge.ErrPressed
 		}
 		l.changed.Wait()
 	}

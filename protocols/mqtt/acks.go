@@ -27,7 +27,7 @@ type acks struct {
 	// not their PUBCOMP: they count against the receive maximum of a version 5
 	// client. An older one, which does not know the number, could not go on if they
 	// held it up.
-	received map[uint16]wire.Code
+	received map[uint16]receipt
 	strict   bool
 	pending  map[uint16]uint64 // tokens of the QoS 2 publishes that wait for their PUBREC
 	echoes   int               // in the line
@@ -52,6 +52,12 @@ type ack struct {
 	first        uint64 // token of that, if it was in the line
 }
 
+// receipt is what a PUBREC has said, and whether the PUBREL has come.
+type receipt struct {
+	code     wire.Code
+	released bool
+}
+
 // noToken is the token of publishes that nobody waits for.
 const noToken = 0
 
@@ -68,7 +74,11 @@ func (a *acks) add(m *wire.Message) (token uint64, echo bool) {
 	e := ack{id: m.ID, pt: wire.Puback, retained: m.Retain}
 	if m.QoS == 2 {
 		e.first = a.pending[m.ID]
-		e.code, e.done = a.received[m.ID]
+		if r, ok := a.received[m.ID]; ok && r.released && !m.Dup {
+			delete(a.received, m.ID) // the client has not waited for PUBCOMP: the kernel says what it is
+		} else {
+			e.code, e.done = r.code, ok
+		}
 		e.pt, e.resent, e.echo = wire.Pubrec, m.Dup, e.done || e.first != noToken
 	}
 	n := int(a.next - a.head)
@@ -88,7 +98,7 @@ func (a *acks) add(m *wire.Message) (token uint64, echo bool) {
 		}
 	case m.QoS == 2:
 		if a.pending == nil {
-			a.pending, a.received = make(map[uint16]uint64), make(map[uint16]wire.Code)
+			a.pending, a.received = make(map[uint16]uint64), make(map[uint16]receipt)
 		}
 		a.pending[m.ID] = token
 	}
@@ -105,7 +115,7 @@ func (a *acks) grow() {
 
 func (a *acks) at(token uint64) *ack { return &a.ring[token&uint64(len(a.ring)-1)] }
 
-// complete notes the outcome of a publish. One that was resent is not refused for the time being:
+// complete notes the outcome of a publish. One that was resent is not refused unseen:
 // the client would use its identifier anew (4.3.3), and if the kernel has the first under it, the
 // next message would be confirmed as its repeat.
 func (a *acks) complete(token uint64, err error, lost bool) {
@@ -116,7 +126,7 @@ func (a *acks) complete(token uint64, err error, lost bool) {
 	}
 	if e := a.at(token); !e.done {
 		if e.done = true; err != nil {
-			e.code, e.lost = publishReason(err), lost || e.resent && passes(err)
+			e.code, e.lost = publishReason(err), lost || e.resent && unseen(err)
 		}
 	}
 }
@@ -163,7 +173,7 @@ func (a *acks) drop() {
 func (a *acks) answered(e *ack) {
 	if a.pending[e.id] == a.head {
 		if delete(a.pending, e.id); e.code < wire.UnspecifiedError {
-			a.received[e.id] = e.code
+			a.received[e.id] = receipt{code: e.code}
 		}
 	}
 	for t := a.head + 1; e.echoed && t < a.next; t++ {
@@ -208,13 +218,22 @@ func (a *acks) unreleased() []uint16 {
 	return list
 }
 
+// release notes a PUBREL, also of a client that has not waited for its PUBREC.
+func (a *acks) release(id uint16) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	delete(a.pending, id)
+	if r, ok := a.received[id]; ok {
+		a.received[id] = receipt{r.code, true}
+	}
+}
+
 // completed ends QoS 2 publishes: they have their PUBCOMP. It returns those of them that
 // were of this connection: a node that serves since may not know them.
 func (a *acks) completed(ids []uint16) (known []uint16) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	for _, id := range ids {
-		delete(a.pending, id) // of a client that has not waited for its PUBREC
 		if _, ok := a.received[id]; ok {
 			known = append(known, id)
 			delete(a.received, id)

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/edge"
 	"github.com/trivium-mq/trivium/protocols/mqtt/wire"
 )
 
@@ -57,6 +58,11 @@ func (c *conn) send(topic string, m *wire.Message, token uint64) (matched int, e
 func passes(err error) bool {
 	code := kernel.CodeOf(err)
 	return err != nil && (code == kernel.CodePressure || code == kernel.CodeUnavailable)
+}
+
+// unseen reports whether a publish was refused before a broker could tell whether it is a repeat.
+func unseen(err error) bool {
+	return errors.Is(err, errNobody) || errors.Is(err, edge.ErrPressed) || kernel.CodeOf(err) == kernel.CodeUnavailable
 }
 
 // try is sendNow, unless nobody serves, or who does waits for others: then a host across
@@ -140,7 +146,7 @@ func (c *conn) awaitHost() bool {
 }
 
 // errNobody is what is answered while nobody serves.
-var errNobody error = kernel.Errorf(kernel.CodePressure, "", "", "no node serves now")
+var errNobody error = edge.ErrUnlinked
 
 // Holding implements kernel.Holder: what is on its way to the client, or was
 // acknowledged by it and not handed on.

@@ -16,6 +16,7 @@ func (c *conn) pubrel(body []byte) error {
 	if err != nil {
 		return err
 	}
+	c.acks.release(id)
 	if c.released = append(c.released, id); len(c.released) >= relRun {
 		c.releaseRun()
 	}

@@ -4,6 +4,7 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/protocols/mqtt/wire"
 )
 
@@ -27,6 +28,18 @@ func TestResentPublishIsNotRefused(t *testing.T) {
 	p.wantAck(wire.Pubrec, 8, wire.QuotaExceeded)
 	p.send(dup(publishPacket(wire.V5, 2, 7, "t", "x")))
 	p.wantEnd(wire.UnspecifiedError)
+}
+
+// TestResentPublishDuringAnAlarm: what the broker itself refuses is no repeat. The client stays, and
+// goes on to consume.
+func TestResentPublishDuringAnAlarm(t *testing.T) {
+	r := newRig(t, Limits{})
+	r.node.alarms.Disk.On = true
+	r.node.onPublish = func(published) (int, error) { return 0, &kernel.Error{Code: kernel.CodePressure} }
+	p, _ := r.connect(v5("a"))
+	p.send(dup(publishPacket(wire.V5, 2, 7, "t", "x")))
+	p.wantAck(wire.Pubrec, 7, wire.QuotaExceeded)
+	p.quiet()
 }
 
 // TestEchoes: repeats on one connection have the answer of the first, leave its identifier in use,
@@ -74,7 +87,11 @@ func TestEchoes(t *testing.T) {
 	answers(wire.Success)
 
 	a.complete(add(9, false), nil, false)
-	a.completed([]uint16{9}) // before its PUBREC
+	a.release(9) // before its PUBREC
 	answers(wire.Success)
 	add(9, false)
+	a.completed([]uint16{9}) // of the one before
+	add(9, true)
+	a.release(7)
+	add(7, false) // before its PUBCOMP
 }
