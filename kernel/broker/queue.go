@@ -32,7 +32,7 @@ type QueueSpec struct {
 	// be a reserved one.
 	Again bool
 	// Listed, with Again, is what QueueInfo has said then. Such a queue is not made anew: if it is
-	// missing somebody has deleted it (CodeNotFound).
+	// missing it has been deleted (CodeNotFound).
 	Listed bool
 }
 

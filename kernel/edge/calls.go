@@ -77,7 +77,8 @@ func (c *Conn) Queue(name string) (info broker.QueueInfo, err error) {
 
 // DeleteQueue is broker.Conn.DeleteQueue.
 func (c *Conn) DeleteQueue(ctx context.Context, name string, ifUnused, ifEmpty bool) (n int64, err error) {
-	err = c.doDurable(ctx, func(m *memory) bool { return m.remakes(name) }, func(ctx context.Context, l *link) (err error) {
+	remade := func(m *memory) bool { return m.remakes(name) || m.hasQueue(name) && c.consumesLocked(name) }
+	err = c.doDurable(ctx, remade, func(ctx context.Context, l *link) (err error) {
 		deleted, err := l.DeleteQueue(ctx, name, ifUnused, ifEmpty)
 		if err == nil {
 			n = max(n, deleted) // it may be done, or told, once more

@@ -169,7 +169,7 @@ func (c *Conn) redeclareQueue(ctx context.Context, l *link, q *broker.QueueSpec)
 		return info, err
 	}
 	c.mu.Lock()
-	consumed := c.members.Has(func(m *member) bool { return m.addr.IsOwn() && m.addr.Topic == q.Name && !m.opt.Pull && !m.stopped() })
+	consumed := c.consumesLocked(q.Name)
 	if consumed {
 		c.memory.queue(*q, false)
 	}
@@ -179,6 +179,11 @@ func (c *Conn) redeclareQueue(ctx context.Context, l *link, q *broker.QueueSpec)
 	}
 	q.Listed = false
 	return l.DeclareQueue(ctx, *q)
+}
+
+// consumesLocked reports whether the connection has a consumer of a queue. c.mu is held.
+func (c *Conn) consumesLocked(name string) bool {
+	return c.members.Has(func(m *member) bool { return m.addr.IsOwn() && m.addr.Topic == name && !m.opt.Pull && !m.stopped() })
 }
 
 // dropped forgets what could not be made again.

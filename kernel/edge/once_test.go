@@ -37,7 +37,14 @@ func (l forgetfulLink) DeleteQueue(ctx context.Context, name string, ifUnused, i
 // become of a call, as it leads no more, leaves that to the next one, which leaves alone
 // what was declared since.
 func TestDoneOnceByAHostOfTheProcess(t *testing.T) {
+	t.Run("durable", func(t *testing.T) { deletedOnce(t, newQueue) })
+	t.Run("listed", func(t *testing.T) { deletedOnce(t, broker.QueueSpec{Name: "q"}) })
+}
+
+func deletedOnce(t *testing.T, q broker.QueueSpec) {
 	w := newWorld(t)
+	w.serve()
+	w.rest() // the first facade of a single node lists none
 	b, err := w.node.Serve(soon(t))
 	must(t, err)
 	w.now = b
@@ -54,12 +61,12 @@ func TestDoneOnceByAHostOfTheProcess(t *testing.T) {
 		if _, err := theirs.Queue("q"); kernel.CodeOf(err) != kernel.CodeNotFound {
 			t.Errorf("it was not deleted: %v", err)
 		}
-		_, err = theirs.DeclareQueue(soon(t), newQueue)
+		_, err = theirs.DeclareQueue(soon(t), q)
 		must(t, err)
 		w.Set(Local(b))
 	}})
 	c := w.conn()
-	_, err = c.DeclareQueue(soon(t), newQueue)
+	_, err = c.DeclareQueue(soon(t), q)
 	must(t, err)
 	_, err = c.DeleteQueue(soon(t), "q", false, false)
 	must(t, err)
