@@ -15,7 +15,6 @@ type budget struct {
 	bytes int64                           // 0 = no bound
 	over  atomic.Bool                     // the shards count what is settled
 	cut   atomic.Pointer[map[uint64]bool] // segments whose settled records go
-	deep  int                             // how many they are, the oldest; for tick
 }
 
 // A node keeps this much of its volume for settled records, unless it is told.
@@ -43,30 +42,27 @@ func (b *budget) look(segments []slog.SegmentStat, settled int64) {
 	}
 	was := b.over.Swap(b.bytes > 0 && live > b.bytes)
 	if !b.over.Load() || !was || settled <= b.bytes {
-		b.deep = 0
 		b.cut.Store(nil)
 		return
 	}
 	// Unsettled records among the oldest stay: the next look goes deeper.
-	cut := make(map[uint64]bool)
+	before, cut := b.cut.Load(), make(map[uint64]bool)
 	var found int64
-	n := 0
 	for _, st := range segments {
-		if n >= b.deep && found >= settled-b.bytes {
-			break
-		}
-		if n++; n > b.deep {
+		if before != nil && (*before)[st.ID] {
+			cut[st.ID] = true
+		} else if found < settled-b.bytes {
+			cut[st.ID] = true
 			found += st.LiveBytes
 		}
-		cut[st.ID] = true
 	}
-	b.deep = n
 	b.cut.Store(&cut)
 }
 
-// settledBytes is how much of a partition nobody holds back.
-func (s *shard) settledBytes(p *partition) int64 {
-	all := p.log.Bytes()
+// settledBytes is how much of a partition nobody holds back, from where it is about to start: what
+// goes already is not to go once more.
+func (s *shard) settledBytes(p *partition, start int64) int64 {
+	all := p.log.BytesFrom(start)
 	if _, owned := s.floors(p); owned < math.MaxInt64 {
 		all -= p.log.BytesFrom(owned)
 	}

@@ -23,6 +23,7 @@ func publishWide(t *testing.T, g *Group, set *TargetSet, n int) {
 		must(t, g.Append(set, wide(k), a, k))
 		if k%10 == 9 {
 			a.wait(t, int(k+1))
+			sealsDone(t, g) // else a busy machine refuses publishes
 		}
 	}
 	a.wait(t, n)
@@ -108,13 +109,19 @@ func TestRetentionBudget(t *testing.T) {
 		}
 		// What is not sealed yet is not on the disk either: both have to have come so far.
 		eventually(t, g, "the disk", func() bool {
-			if later := b.Start(); later > 0 && a.Start() < 500 {
+			later := b.Start()
+			g.Flush(soon(t)) // each shard logs its part of one decision by itself
+			if later > 0 && a.Start() < 500 {
 				t.Fatalf("start at %d and %d: the older records go first", a.Start(), later)
 			}
 			return size() < 640<<10 && a.Start() >= 500 && b.Start() >= 100
 		})
-		if b.Start() == 600 {
-			t.Errorf("start at %d and %d: the older records go first", a.Start(), b.Start())
+		for range 3 { // what had just gone was counted once more, and as much went again
+			g.tick()
+			g.Flush(soon(t))
+		}
+		if b.BytesFrom(b.Start()) < n.limits.RetentionBudget/2 {
+			t.Errorf("start at %d and %d: more has gone than had to", a.Start(), b.Start())
 		}
 		if s := g.machine.partition(first[0]).log.Start(); s != 0 {
 			t.Errorf("unsettled records went: %d", s)

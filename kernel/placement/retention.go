@@ -92,11 +92,12 @@ func (s *shard) sweep() {
 			if p.log.Start() == p.log.End() {
 				continue
 			}
-			if r.Age > 0 || r.Bytes > 0 || count {
-				s.trim(p, s.deletable(p))
+			if r.Age <= 0 && r.Bytes <= 0 && !count {
+				continue
 			}
-			if count {
-				settled += s.settledBytes(p)
+			start := s.deletable(p)
+			if s.trim(p, start); count {
+				settled += s.settledBytes(p, start)
 			}
 		}
 	}
