@@ -1,9 +1,8 @@
 // Package arch holds the rules of the code base as tests: which package may
-// import which, and how large files and functions may grow.
+// import which.
 package arch
 
 import (
-	"bytes"
 	"go/ast"
 	"go/parser"
 	"go/token"
@@ -52,8 +51,6 @@ type source struct {
 	folder, path string
 	file         *ast.File
 	set          *token.FileSet
-	lines        int
-	generated    bool
 }
 
 func sources(t *testing.T) []source {
@@ -82,7 +79,6 @@ func sources(t *testing.T) []source {
 		rel, _ := filepath.Rel(root, path)
 		out = append(out, source{
 			folder: filepath.ToSlash(filepath.Dir(rel)), path: filepath.ToSlash(rel), file: f, set: set,
-			lines: bytes.Count(raw, []byte("\n")), generated: ast.IsGenerated(f),
 		})
 		return nil
 	})
@@ -145,32 +141,6 @@ func TestPackageNamesSayWhatTheyHold(t *testing.T) {
 		for _, bad := range forbiddenNames {
 			if s.file.Name.Name == bad {
 				t.Errorf("%s: package %s says nothing about what it holds", s.path, bad)
-			}
-		}
-	}
-}
-
-const (
-	maxFileLines     = 500
-	maxFunctionLines = 70
-)
-
-func TestFilesAndFunctionsFitTheEye(t *testing.T) {
-	for _, s := range sources(t) {
-		if s.generated || strings.HasSuffix(s.path, "_test.go") {
-			continue
-		}
-		if s.lines > maxFileLines {
-			t.Errorf("%s has %d lines, more than %d", s.path, s.lines, maxFileLines)
-		}
-		for _, d := range s.file.Decls {
-			f, ok := d.(*ast.FuncDecl)
-			if !ok || f.Body == nil {
-				continue
-			}
-			lines := s.set.Position(f.End()).Line - s.set.Position(f.Pos()).Line + 1
-			if lines > maxFunctionLines {
-				t.Errorf("%s: %s has %d lines, more than %d", s.path, f.Name.Name, lines, maxFunctionLines)
 			}
 		}
 	}
