@@ -5,19 +5,37 @@ BIN     := bin/trivium
 VERSION := $(shell git describe --tags --always --dirty 2>/dev/null || echo dev)
 LDFLAGS := -s -w -X main.Version=$(VERSION)
 
-.PHONY: help build demo test check race clients crash simulate replay replayer test-cluster chaos fuzz bench bench-peers bench-cluster scale clean
+# Every go command, including those that tests start, uses the same flags, so each
+# package is compiled once. Only `make check` runs vet.
+export GOFLAGS     := -trimpath -buildvcs=false -vet=off $(shell $(GO) env GOFLAGS)
+export CGO_ENABLED := 0
+
+# JOBS is the number of packages tested at once. Most tests wait on timers and
+# fsync, so this exceeds the core count of a small machine.
+JOBS ?= 4
+# -count=1 because go test's result cache does not notice changes to $(BIN).
+GOTEST = TRIVIUM_BIN=$(abspath $(BIN)) $(GO) run ./integration/testreport -skipped bin/$@-skipped.txt \
+	$(GO) test -json -count=1 -p $(JOBS)
+# The longest-running packages start first.
+PACKAGES ?= ./kernel/placement ./kernel/broker ./kernel/forward ./kernel/cluster ./integration/cluster ./metasvc/... ./...
+RACE_PACKAGES ?= ./kernel/broker ./kernel/auth ./metasvc/raftgroup ./metasvc/transport ./sharegroup/... ./storage/... ./protocols/...
+
+.PHONY: help build demo test test-full check race race-short clients crash simulate replay replayer test-cluster chaos fuzz bench bench-peers bench-cluster scale clean
 
 help: ## list the targets
-	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-12s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
+	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-18s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 
 build: ## build bin/trivium
-	CGO_ENABLED=0 $(GO) build -trimpath -ldflags '$(LDFLAGS)' -o $(BIN) ./cmd/trivium
+	$(GO) build -ldflags '$(LDFLAGS)' -o $(BIN) ./cmd/trivium
 
 demo: build ## publish over MQTT, consume over AMQP, replay over Kafka
 	$(GO) run ./integration/demo -bin $(BIN)
 
-test: build clients ## all tests (under 15 minutes), with real clients against the real binary
-	TRIVIUM_BIN=$(abspath $(BIN)) $(GO) test -timeout 14m ./...
+test: build ## the fast tests, with Go clients against the real binary; needs only Go
+	$(GOTEST) -short -timeout 15m $(PACKAGES)
+
+test-full: build clients ## the fast and the slow tests: clusters, crashes, Python, Node.js and C clients
+	$(GOTEST) -timeout 25m $(PACKAGES)
 
 check: ## format, vet, staticcheck, import walls
 	@test -z "$$(gofmt -l $$(git ls-files '*.go'))" || { echo "not formatted:"; gofmt -l $$(git ls-files '*.go'); exit 1; }
@@ -25,8 +43,11 @@ check: ## format, vet, staticcheck, import walls
 	$(GO) tool staticcheck ./...
 	$(GO) test ./integration/arch
 
-race: build ## unit tests under the race detector
-	$(GO) test -race -timeout 20m ./kernel/... ./metasvc/... ./sharegroup/... ./storage/... ./protocols/...
+race: ## all unit tests under the race detector; needs a C compiler
+	CGO_ENABLED=1 $(GO) test -race -timeout 60m ./kernel/... ./metasvc/... ./sharegroup/... ./storage/... ./protocols/...
+
+race-short: ## the part of `make race` that CI runs
+	CGO_ENABLED=1 $(GO) test -race -short -timeout 15m $(RACE_PACKAGES)
 
 clients: ## install the foreign clients that the tests use (Debian packages, npm)
 	sh integration/clients/install.sh

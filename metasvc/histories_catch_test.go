@@ -6,14 +6,14 @@ import (
 	"os/exec"
 	"path/filepath"
 	"testing"
+
+	"github.com/trivium-mq/trivium/integration/slow"
 )
 
 // TestCatalogHistoriesCatch shows that the histories notice bugs: each is planted, and
 // found within some seeds.
 func TestCatalogHistoriesCatch(t *testing.T) {
-	if testing.Short() {
-		t.Skip("builds the test twice more")
-	}
+	slow.Skip(t)
 	for _, build := range []struct {
 		tag    string
 		plants []string

@@ -325,7 +325,11 @@ func TestCatalogHistories(t *testing.T) {
 		}
 		return def
 	}
-	n, first := setting("TRIVIUM_HISTORIES", 300), setting("TRIVIUM_SEED", 1)
+	usual := int64(300)
+	if testing.Short() {
+		usual = 50
+	}
+	n, first := setting("TRIVIUM_HISTORIES", usual), setting("TRIVIUM_SEED", 1)
 	var confirmed, unknown, refused, installs int
 	for seed := first; seed < first+n; seed++ {
 		s := newSimulation(seed)

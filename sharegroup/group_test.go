@@ -4,6 +4,8 @@ import (
 	"errors"
 	"slices"
 	"testing"
+
+	"github.com/trivium-mq/trivium/integration/slow"
 )
 
 // newGroup returns a group with one window of end records that leads.
@@ -246,6 +248,7 @@ func TestPullsWaitTogether(t *testing.T) {
 // Many waits in quick succession make the window reserve ahead; when the group is
 // quiet, or has no member any more, the mark becomes exact again.
 func TestReservePace(t *testing.T) {
+	slow.Skip(t)
 	const every = int64(1_000_000)
 	var s Settlement
 	g, w := newGroup(t, Policy{ReadAhead: 1000}, 100_000)

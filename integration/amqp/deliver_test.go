@@ -11,11 +11,13 @@ import (
 	amqp091 "github.com/rabbitmq/amqp091-go"
 
 	"github.com/trivium-mq/trivium/integration/harness"
+	"github.com/trivium-mq/trivium/integration/slow"
 )
 
 // Two consumers share 20,000 confirmed messages: each is settled once, and each
 // consumer sees its own in order.
 func TestSharedBacklog(t *testing.T) {
+	slow.Skip(t)
 	const total = 20_000
 	_, ch := shared.DialAMQP(t)
 	q := newQueue(t, ch)

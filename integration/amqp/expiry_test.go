@@ -9,6 +9,7 @@ import (
 	amqp091 "github.com/rabbitmq/amqp091-go"
 
 	"github.com/trivium-mq/trivium/integration/harness"
+	"github.com/trivium-mq/trivium/integration/slow"
 )
 
 // there reports whether a queue exists. On a connection of its own, since asking
@@ -63,6 +64,7 @@ func TestExpiresArgument(t *testing.T) {
 
 // TestUnusedQueuesExpire: of all kinds, and not while they have a consumer.
 func TestUnusedQueuesExpire(t *testing.T) {
+	slow.Skip(t)
 	ownOnly(t) // RabbitMQ closes a channel that publishes just as a queue goes
 	ch := confirming(t)
 	const life = int32(1000) // longer than it takes to use a queue
@@ -99,6 +101,7 @@ func TestUnusedQueuesExpire(t *testing.T) {
 // TestExpiryAfterKill: queues that were being unused when the node died expire
 // when it is back, however it ended.
 func TestExpiryAfterKill(t *testing.T) {
+	slow.Skip(t)
 	ownOnly(t)
 	b := harness.Start(t)
 	_, ch := b.DialAMQP(t)

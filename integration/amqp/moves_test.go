@@ -9,6 +9,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/trivium-mq/trivium/integration/harness"
+	"github.com/trivium-mq/trivium/integration/slow"
 	"github.com/trivium-mq/trivium/kernel/edge"
 	front "github.com/trivium-mq/trivium/protocols/amqp"
 )
@@ -41,6 +42,7 @@ func (s *stage) dial() *amqp.Connection {
 // and consumes without a pause; its connection stays, every publish is confirmed, and
 // what it consumes with a prefetch is all there.
 func TestMovesFailNoPublish(t *testing.T) {
+	slow.Skip(t)
 	s := newStage(t)
 	c := s.dial()
 	closed := c.NotifyClose(make(chan *amqp.Error, 1))
@@ -120,6 +122,7 @@ func TestMovesFailNoPublish(t *testing.T) {
 // with connection.blocked once it publishes, what it publishes is confirmed later, and
 // what it asks is answered later.
 func TestNobodyServesAMQP(t *testing.T) {
+	slow.Skip(t)
 	s := newStage(t)
 	c := s.dial()
 	blocked := c.NotifyBlocked(make(chan amqp.Blocking, 10))
@@ -154,6 +157,7 @@ func TestNobodyServesAMQP(t *testing.T) {
 // TestNoAckOverMoves: a consumer without acknowledgements, basic.get and a prefetch of
 // the channel go on at the next facade.
 func TestNoAckOverMoves(t *testing.T) {
+	slow.Skip(t)
 	s := newStage(t)
 	c := s.dial()
 	ch, shared := channel(t, c), channel(t, c)

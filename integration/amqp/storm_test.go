@@ -10,11 +10,13 @@ import (
 	amqp091 "github.com/rabbitmq/amqp091-go"
 
 	"github.com/trivium-mq/trivium/integration/harness"
+	"github.com/trivium-mq/trivium/integration/slow"
 )
 
 // Consumers whose connections are cut again and again, in the middle of
 // deliveries, lose nothing: every confirmed message is acked by somebody.
 func TestConnectionsCut(t *testing.T) {
+	slow.Skip(t)
 	const total, workers = 5000, 6
 	ch := newChannel(t)
 	q := newQueue(t, ch)
@@ -95,6 +97,7 @@ func cutConsumer(t *testing.T, q string, acked func(uint32)) {
 
 // A client that stopped reading does not hold up the end of the node.
 func TestShutdownOfStuckClients(t *testing.T) {
+	slow.Skip(t)
 	ownOnly(t)
 	b := harness.Start(t)
 	_, ch := b.DialAMQP(t)

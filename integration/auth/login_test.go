@@ -21,6 +21,7 @@ import (
 	"github.com/twmb/franz-go/pkg/sasl/scram"
 
 	"github.com/trivium-mq/trivium/integration/harness"
+	"github.com/trivium-mq/trivium/integration/slow"
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker"
 )
@@ -251,6 +252,7 @@ func TestAdministratorOfConfiguration(t *testing.T) {
 // address is refused by every protocol, whoever was there before comes in, and
 // the right password does from elsewhere.
 func TestRow26CredentialBruteForce(t *testing.T) {
+	slow.Skip(t)
 	settings := broker.DefaultSettings()
 	settings.Logins.BanAfter, settings.Logins.Floor, settings.Logins.MaxDelay = 12, 50*time.Millisecond, 500*time.Millisecond
 	settings.Logins.BanTime = time.Hour

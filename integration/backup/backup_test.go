@@ -7,12 +7,14 @@ import (
 	"testing"
 
 	"github.com/trivium-mq/trivium/integration/harness"
+	"github.com/trivium-mq/trivium/integration/slow"
 )
 
 // TestBackupUnderLoad: while clients publish over all protocols a backup is made, twice.
 // A node that is restored from either has all that was confirmed before it, over all
 // protocols, with session, retained messages and committed offsets, and goes on from there.
 func TestBackupUnderLoad(t *testing.T) {
+	slow.Skip(t)
 	b := harness.Start(t)
 	prepare(t, b.Addresses)
 	c := enlist(t, b.Addresses)
@@ -111,6 +113,7 @@ func TestBackupRefused(t *testing.T) {
 // TestBackupInterrupted: what a kill leaves of a backup is known as such; and a node that does not end by itself when
 // whoever asked has gone removes what there is.
 func TestBackupInterrupted(t *testing.T) {
+	slow.Skip(t)
 	b := harness.Start(t)
 	prepare(t, b.Addresses)
 	c := enlist(t, b.Addresses)

@@ -9,11 +9,13 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/integration/harness"
+	"github.com/trivium-mq/trivium/integration/slow"
 )
 
 // TestEveryScenario: each scenario publishes what it is told, confirms all,
 // loses and duplicates nothing, and says so in JSON.
 func TestEveryScenario(t *testing.T) {
+	slow.Skip(t)
 	const messages = 20_000
 	b := harness.Start(t)
 	for scenario, target := range map[string]string{

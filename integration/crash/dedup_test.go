@@ -10,6 +10,7 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/trivium-mq/trivium/integration/harness"
+	"github.com/trivium-mq/trivium/integration/slow"
 )
 
 // retrier publishes messages with ids, and again after a crash what it is not sure of.
@@ -78,6 +79,7 @@ func (r *retrier) publish(ctx context.Context, b *harness.Broker) {
 // TestRetriesAreStoredOnce: a publisher that gives its messages ids, and publishes again
 // after each kill -9 what it has no confirm of, has each of them stored once.
 func TestRetriesAreStoredOnce(t *testing.T) {
+	slow.Skip(t)
 	s := seed()
 	t.Logf("seed %d (TRIVIUM_SEED)", s)
 	rng := rand.New(rand.NewPCG(s, 2))

@@ -13,6 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/trivium-mq/trivium/integration/harness"
+	"github.com/trivium-mq/trivium/integration/slow"
 )
 
 // history is what the clients of one topic know.
@@ -125,6 +126,7 @@ func seed() uint64 {
 // again and again on one data directory. Nothing confirmed is missing, nothing
 // is invented, old acks do not come back.
 func TestKillUnderLoad(t *testing.T) {
+	slow.Skip(t)
 	s := seed()
 	t.Logf("seed %d (TRIVIUM_SEED)", s)
 	rng := rand.New(rand.NewPCG(s, 1))

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/integration/harness"
+	"github.com/trivium-mq/trivium/integration/slow"
 	"github.com/trivium-mq/trivium/protocols/mqtt/wire"
 )
 
@@ -338,6 +339,7 @@ func (c *tally) len() int {
 // private subscription of a durable session and a group of two sessions. Every
 // message arrives at each of them once, none is lost, none comes twice.
 func TestExactlyOnce(t *testing.T) {
+	slow.Skip(t)
 	b := harness.Start(t)
 	exactlyOnce(t, func() harness.Addresses { return b.Addresses }, func() {
 		b.Kill()

@@ -14,6 +14,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kversion"
 
 	"github.com/trivium-mq/trivium/integration/harness"
+	"github.com/trivium-mq/trivium/integration/slow"
 )
 
 // The records that are damaged: neighbours, and one for itself.
@@ -60,6 +61,7 @@ func fetch(t *testing.T, c *kgo.Client, offset int64) (code int16, first int64) 
 // first fetch; the next one, and consumers, get what is behind them. Log and metrics
 // name what is lost.
 func TestFetchAroundDamage(t *testing.T) {
+	slow.Skip(t)
 	b, count := damagedLog(t)
 	c := b.DialKafka(t, kgo.MaxVersions(kversion.V2_8_0())) // topics by name
 	for i, want := range []struct {
@@ -83,6 +85,7 @@ func TestFetchAroundDamage(t *testing.T) {
 // TestConsumersPassDamage: real clients that meet damage for the first time go on
 // behind it.
 func TestConsumersPassDamage(t *testing.T) {
+	slow.Skip(t)
 	b, count := damagedLog(t)
 	t.Run("franz-go", func(t *testing.T) {
 		reader := b.DialKafka(t, kgo.ConsumeTopics("log"), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()))

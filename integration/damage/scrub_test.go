@@ -9,11 +9,13 @@ import (
 	"github.com/twmb/franz-go/pkg/kversion"
 
 	"github.com/trivium-mq/trivium/integration/harness"
+	"github.com/trivium-mq/trivium/integration/slow"
 )
 
 // TestScrub: what is damaged in a segment is found although nobody reads it, and named
 // by log and metrics; a consumer that comes then is served around it without an error.
 func TestScrub(t *testing.T) {
+	slow.Skip(t)
 	b := harness.Start(t, "--storage-scrub-interval", "1s", "--storage-scrub-rate", "1GiB")
 	sealed(t, b, "log")
 	const pass = `trivium_log_scrub_passes_total{placement="durable"} `

@@ -15,6 +15,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/trivium-mq/trivium/integration/harness"
+	"github.com/trivium-mq/trivium/integration/slow"
 )
 
 func get(t *testing.T, addr, path string) []byte {
@@ -102,6 +103,7 @@ func TestRow24ForeignBytes(t *testing.T) {
 // handshake timeout, however the bytes drip, and leaves nothing behind; others
 // are served meanwhile.
 func TestRow25SlowLoris(t *testing.T) {
+	slow.Skip(t)
 	a := harness.NewAuthority(t)
 	const timeout = 2 * time.Second
 	b, at := harness.StartSecure(t, a, "--connections-handshake-timeout", timeout.String())
@@ -158,6 +160,7 @@ func loris(c net.Conn, what, start string, timeout time.Duration) error {
 // TestRow27Storm: thousands connect at once; the limits hold, those that are
 // connected are served meanwhile, and all places come back.
 func TestRow27Storm(t *testing.T) {
+	slow.Skip(t)
 	a := harness.NewAuthority(t)
 	const clients = 3000
 	// Those that are served do not log in, and keep their places for as long as this takes.

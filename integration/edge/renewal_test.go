@@ -17,6 +17,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/trivium-mq/trivium/integration/harness"
+	"github.com/trivium-mq/trivium/integration/slow"
 )
 
 // client is one connection of the crowd; use does something over it that the
@@ -162,6 +163,7 @@ func shown(addr string, config *tls.Config) string {
 // TestCertificatesReplacedUnder1000Connections: none is dropped, traffic goes on,
 // new connections see the new certificate; a bad one changes nothing.
 func TestCertificatesReplacedUnder1000Connections(t *testing.T) {
+	slow.Skip(t)
 	a := harness.NewAuthority(t)
 	b, at := harness.StartSecure(t, a)
 	all := crowd(t, at, a.Trust(), 1000)

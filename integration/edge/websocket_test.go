@@ -10,6 +10,7 @@ import (
 	"github.com/gorilla/websocket"
 
 	"github.com/trivium-mq/trivium/integration/harness"
+	"github.com/trivium-mq/trivium/integration/slow"
 )
 
 // Packets of MQTT 5 (MQTT 5, 3).
@@ -126,6 +127,7 @@ func TestWebSocketRefusals(t *testing.T) {
 // TestDrainOverTLSAndWebSocket: clients are told over these, too, and the
 // process ends in time though they do not go.
 func TestDrainOverTLSAndWebSocket(t *testing.T) {
+	slow.Skip(t)
 	a := harness.NewAuthority(t)
 	b, at := harness.StartSecure(t, a, "--node-drain-timeout", "2s")
 	all := crowd(t, at, a.Trust(), 40)

@@ -15,6 +15,7 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/trivium-mq/trivium/integration/harness"
+	"github.com/trivium-mq/trivium/integration/slow"
 )
 
 var must = harness.Must
@@ -40,6 +41,7 @@ type stand struct {
 // is still there after a kill.
 func newStand(t *testing.T, growth int64, args ...string) *stand {
 	t.Helper()
+	slow.Skip(t)
 	s := &stand{Broker: harness.Start(t, args...), t: t}
 	_, ch := s.DialAMQP(t)
 	harness.Declare(t, ch, kept)

@@ -11,6 +11,8 @@ import (
 	"sync/atomic"
 	"syscall"
 	"testing"
+
+	"github.com/trivium-mq/trivium/integration/slow"
 )
 
 // The user whom every node of a cluster knows. In a network of its own guest
@@ -64,9 +66,10 @@ type Node struct {
 const SpareNodes = 3
 
 // StartCluster starts a cluster, waits until every node says that it is ready,
-// and ends it with the test.
+// and ends it with the test. It skips the test under -short.
 func StartCluster(t testing.TB, config ClusterConfig) *Cluster {
 	t.Helper()
+	slow.Skip(t)
 	c := &Cluster{t: t, config: config}
 	switch {
 	case config.Faults:

@@ -21,7 +21,7 @@ func Missing(t testing.TB, client string) {
 	if os.Getenv("CI") != "" {
 		t.Fatalf("client %s is not installed, and CI may not skip it", client)
 	}
-	t.Skipf("SKIPPED: client %s is not installed (make clients)", client)
+	t.Skipf("client %s is not installed (make clients)", client)
 }
 
 // Client runs a foreign client from the integration/clients folder with args
@@ -45,6 +45,7 @@ func Client(t testing.TB, timeout time.Duration, argv ...string) string {
 // NeedProgram fails or skips unless the programs are installed.
 func NeedProgram(t testing.TB, programs ...string) {
 	t.Helper()
+	skipForeignIfShort(t)
 	for _, p := range programs {
 		if _, err := exec.LookPath(p); err != nil {
 			Missing(t, p)
@@ -64,8 +65,17 @@ func NeedNode(t testing.TB, pkg string) {
 // NeedPython fails or skips unless the Debian Python module is installed.
 func NeedPython(t testing.TB, module string) {
 	t.Helper()
+	skipForeignIfShort(t)
 	if err := exec.Command(Python, "-c", "import "+module).Run(); err != nil {
 		Missing(t, "python3 "+module)
+	}
+}
+
+// skipForeignIfShort makes `make test` independent of what is installed.
+func skipForeignIfShort(t testing.TB) {
+	t.Helper()
+	if testing.Short() {
+		t.Skip("needs a Python, Node.js or C program; make test-full runs it")
 	}
 }
 

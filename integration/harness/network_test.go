@@ -8,11 +8,14 @@ import (
 	"os/exec"
 	"testing"
 	"time"
+
+	"github.com/trivium-mq/trivium/integration/slow"
 )
 
 // TestNetwork: the switch lets through, cuts one way, holds back and heals. The
 // nodes are this test's own binary as an echo server.
 func TestNetwork(t *testing.T) {
+	slow.Skip(t)
 	if at := os.Getenv("HARNESS_ECHO"); at != "" {
 		echo(at)
 		return

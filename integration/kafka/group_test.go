@@ -8,11 +8,14 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/trivium-mq/trivium/integration/slow"
 )
 
 // Members come and go while records flow; no committed record is lost, and
 // what is seen twice is only what was not committed.
 func TestGroupRebalance(t *testing.T) {
+	slow.Skip(t)
 	ctx, adm := limited(t), admin(t, shared)
 	const partitions, count = 6, 600
 	_, err := adm.CreateTopic(ctx, partitions, 1, nil, "flow")
@@ -88,6 +91,7 @@ func closed(cl *kgo.Client) bool {
 // A static member that comes back within its session gets its partitions
 // again without a rebalance.
 func TestStaticMember(t *testing.T) {
+	slow.Skip(t)
 	ctx, adm := limited(t), admin(t, shared)
 	_, err := adm.CreateTopic(ctx, 2, 1, nil, "static")
 	must(t, err)

@@ -12,6 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/trivium-mq/trivium/integration/harness"
+	"github.com/trivium-mq/trivium/integration/slow"
 )
 
 var codecs = map[string]kgo.CompressionCodec{
@@ -46,6 +47,7 @@ func TestEveryCodecComesBack(t *testing.T) {
 // Full batches: requests near a megabyte, the first one of a connection among
 // them, and fetches larger than one answer may be.
 func TestFullBatches(t *testing.T) {
+	slow.Skip(t)
 	ctx := limited(t)
 	const count = 100_000
 	producer := shared.DialKafka(t, kgo.ProducerBatchCompression(kgo.NoCompression()), kgo.MaxBufferedRecords(count))
@@ -105,6 +107,7 @@ func TestRestart(t *testing.T) {
 
 // A fetch that waits is woken by the append, not by its timer.
 func TestWakeUpLatency(t *testing.T) {
+	slow.Skip(t)
 	ctx := limited(t)
 	producer := shared.DialKafka(t, kgo.ProducerLinger(0))
 	produce(ctx, t, producer, &kgo.Record{Topic: "wake", Value: []byte("first")})

@@ -14,12 +14,14 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/trivium-mq/trivium/integration/harness"
+	"github.com/trivium-mq/trivium/integration/slow"
 )
 
 // TestMembersOutliveTheBroker: the broker is killed, and started again; and stopped, and started
 // again. Members of groups go on with the partitions that they have, in their generation: franz-go,
 // librdkafka and kafkajs.
 func TestMembersOutliveTheBroker(t *testing.T) {
+	slow.Skip(t)
 	harness.NeedPython(t, "confluent_kafka")
 	harness.NeedNode(t, "kafkajs")
 	b := harness.Start(t)

@@ -15,6 +15,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/trivium-mq/trivium/integration/harness"
+	"github.com/trivium-mq/trivium/integration/slow"
 )
 
 const queue = "orders"
@@ -215,6 +216,7 @@ func readKafka(ctx context.Context, b *harness.Broker, n int) (seen map[string]i
 // TestOneGroupAcrossProtocols: an AMQP consumer, $share/Q/Q and $queue/Q are
 // members of one share group; a Kafka reader beside them sees everything.
 func TestOneGroupAcrossProtocols(t *testing.T) {
+	slow.Skip(t)
 	const n = 30_000
 	b := harness.Start(t)
 	_, ch := b.DialAMQP(t)

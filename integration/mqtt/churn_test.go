@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/integration/harness"
+	"github.com/trivium-mq/trivium/integration/slow"
 	"github.com/trivium-mq/trivium/protocols/mqtt/wire"
 )
 
@@ -18,6 +19,7 @@ import (
 // off again and again, with messages unacknowledged: each message is
 // acknowledged by somebody in the end, and the session sees them in order.
 func TestClientsCutOffLoseNothing(t *testing.T) {
+	slow.Skip(t)
 	const total = 3000
 	topic := name("t")
 	share, session := "$share/churn/"+topic, v5(name("churn"))

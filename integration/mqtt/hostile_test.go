@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/trivium-mq/trivium/integration/harness"
+	"github.com/trivium-mq/trivium/integration/slow"
 	"github.com/trivium-mq/trivium/protocols/mqtt"
 	"github.com/trivium-mq/trivium/protocols/mqtt/wire"
 )
@@ -74,6 +75,7 @@ func TestGarbageEndsItsConnectionOnly(t *testing.T) {
 // A subscriber that does not read costs a bounded amount, whether it reads from
 // memory or from the log, and holds nobody up.
 func TestSubscriberThatDoesNotRead(t *testing.T) {
+	slow.Skip(t)
 	n := harness.InProcess(t, mqtt.Limits{})
 	topic := name("t")
 	stuck := open(t, n, clean(wire.V5))
@@ -101,6 +103,7 @@ func TestSubscriberThatDoesNotRead(t *testing.T) {
 // Two clients that keep taking the same client id from each other do not lose
 // the session, nor its messages.
 func TestTakeoverStorm(t *testing.T) {
+	slow.Skip(t)
 	req, topic := v5(name("storm")), name("t")
 	open(t, shared, req).subscribe(wire.Filter{Name: topic, QoS: 1})
 	pub := open(t, shared, clean(wire.V5))

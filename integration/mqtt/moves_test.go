@@ -11,6 +11,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/trivium-mq/trivium/integration/harness"
+	"github.com/trivium-mq/trivium/integration/slow"
 	"github.com/trivium-mq/trivium/kernel/edge"
 	front "github.com/trivium-mq/trivium/protocols/mqtt"
 	"github.com/trivium-mq/trivium/protocols/mqtt/wire"
@@ -140,6 +141,7 @@ func drainer(p *peer, want <-chan int) {
 // versions that publish and consume without a pause; their connections stay, every
 // publish is confirmed, and each message comes in its order, with QoS 2 once.
 func TestMovesFailNoMQTTPublish(t *testing.T) {
+	slow.Skip(t)
 	s := newStage(t, front.Limits{})
 	over := make(chan struct{})
 	var progress atomic.Int64
@@ -188,6 +190,7 @@ func TestMovesFailNoMQTTPublish(t *testing.T) {
 // answered, and what is published or asked waits, and is refused after some seconds as
 // far as the version knows how.
 func TestNobodyServesMQTT(t *testing.T) {
+	slow.Skip(t)
 	s := newStage(t, front.Limits{ConnectTimeout: 500 * time.Millisecond})
 	c, other, old, oldest := open(t, s.at, v5("c")), open(t, s.at, v5("o")), open(t, s.at, clean(wire.V311)), open(t, s.at, clean(wire.V311))
 	c.subscribe(wire.Filter{Name: "t", QoS: 1})

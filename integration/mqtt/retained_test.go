@@ -14,6 +14,7 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/trivium-mq/trivium/integration/harness"
+	"github.com/trivium-mq/trivium/integration/slow"
 	"github.com/trivium-mq/trivium/protocols/mqtt/wire"
 )
 
@@ -350,6 +351,7 @@ func TestRetainedSurvivesKill(t *testing.T) {
 // TestWillsSurviveKill: after kill -9 the will of a session that is kept is
 // published, with its delay, once.
 func TestWillsSurviveKill(t *testing.T) {
+	slow.Skip(t)
 	n := harness.Start(t)
 	watch := v5(name("watch"))
 	w := open(t, n.Addresses, watch)

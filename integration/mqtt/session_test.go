@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/integration/harness"
+	"github.com/trivium-mq/trivium/integration/slow"
 	"github.com/trivium-mq/trivium/protocols/mqtt/wire"
 )
 
@@ -299,6 +300,7 @@ func TestWill(t *testing.T) {
 
 // 3.1.3.2.2: Will Delay Interval.
 func TestWillDelay(t *testing.T) {
+	slow.Skip(t)
 	topic := name("will")
 	watch := open(t, shared, clean(wire.V5))
 	watch.subscribe(wire.Filter{Name: topic, QoS: 1})

@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"github.com/trivium-mq/trivium/integration/harness"
+	"github.com/trivium-mq/trivium/integration/slow"
 )
 
 // ask answers a GET of a node.
@@ -53,6 +54,7 @@ func onSmallVolume(t *testing.T, n *harness.Node, size string) {
 // TestEveryNodeTellsOfItsOwnDisk: whoever serves, the node whose disk is full says so, with
 // the figures of now, the others do not, and all say that there is one in the cluster.
 func TestEveryNodeTellsOfItsOwnDisk(t *testing.T) {
+	slow.Skip(t)
 	c := harness.StartCluster(t, harness.ClusterConfig{Nodes: 3, Guest: true, Args: []string{"--disk-low", "48MiB"}})
 	harness.Must(t, c.Whole(3*harness.Patience))
 	low, err := c.Leader(3 * harness.Patience)

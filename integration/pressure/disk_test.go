@@ -8,6 +8,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/trivium-mq/trivium/integration/harness"
+	"github.com/trivium-mq/trivium/integration/slow"
 )
 
 // TestRow6DiskFull: on a disk that is low, and then full to the last byte,
@@ -15,6 +16,7 @@ import (
 // purges and deletions work, and when there is room again all goes on without a
 // restart.
 func TestRow6DiskFull(t *testing.T) {
+	slow.Skip(t)
 	dir := smallVolume(t, "300m")
 	b := harness.Start(t, "--data", dir, "--disk-low", "48MiB")
 	const backlog = 2000
@@ -76,6 +78,7 @@ func TestRow6DiskFull(t *testing.T) {
 // during an alarm, so that its acknowledgements count; if it publishes on and on it
 // is closed, and what it held goes back.
 func TestBlockedWorker(t *testing.T) {
+	slow.Skip(t)
 	dir := smallVolume(t, "300m")
 	b := harness.Start(t, "--data", dir, "--disk-low", "48MiB", "--amqp-blocked-buffer", "64KiB")
 	p := newProducer(t, b.Addresses)

@@ -10,6 +10,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/trivium-mq/trivium/integration/harness"
+	"github.com/trivium-mq/trivium/integration/slow"
 	"github.com/trivium-mq/trivium/storage/vfs"
 )
 
@@ -18,6 +19,7 @@ import (
 // consumers drain, and when there is room all goes on without a restart. What was
 // confirmed is there, also after one.
 func TestRow6NoSpace(t *testing.T) {
+	slow.Skip(t)
 	for name, c := range map[string]struct {
 		rule  vfs.Rule
 		seals int64 // bytes between two seals

@@ -15,6 +15,7 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/trivium-mq/trivium/integration/harness"
+	"github.com/trivium-mq/trivium/integration/slow"
 )
 
 // dozers are MQTT subscribers that stop to read all at once.
@@ -74,6 +75,7 @@ func (d *dozers) got(topic string) int {
 // more than the node's budget, whether what is large comes from a queue, from
 // memory or from what is retained; everything in the queue arrives once they read.
 func TestStalledSubscribersOfLargeMessages(t *testing.T) {
+	slow.Skip(t)
 	const clients, messages, size, bound = 50, 40, 8 << 20, 1 << 30 // clients of each kind
 	b := harness.Start(t, "--memory-limit", "1GiB")                 // an 8th of it is for what waits for MQTT clients
 	_, ch := b.DialAMQP(t)

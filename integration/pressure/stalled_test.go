@@ -13,6 +13,7 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/trivium-mq/trivium/integration/harness"
+	"github.com/trivium-mq/trivium/integration/slow"
 )
 
 // valve is a socket that its client reads only while it is open.
@@ -97,6 +98,7 @@ func (s *sleepers) got() int {
 // although they had credit before any message was there; others go on, and
 // everything arrives once they read.
 func TestStalledConsumersOfLargeMessages(t *testing.T) {
+	slow.Skip(t)
 	const clients, messages, size, bound = 150, 160, 8 << 20, 1 << 30
 	b := harness.Start(t, "--memory-limit", "1GiB") // an 8th of it is for what waits for AMQP clients
 	_, ch := b.DialAMQP(t)

@@ -8,6 +8,7 @@ import (
 	amqp091 "github.com/rabbitmq/amqp091-go"
 
 	"github.com/trivium-mq/trivium/integration/harness"
+	"github.com/trivium-mq/trivium/integration/slow"
 	"github.com/trivium-mq/trivium/storage/vfs"
 )
 
@@ -15,6 +16,7 @@ import (
 // confirm does not get one, the node serves no more, and after a restart what was
 // confirmed before is there.
 func TestRow5SyncFails(t *testing.T) {
+	slow.Skip(t)
 	dir := t.TempDir()
 	n, end := openFaulty(t, dir, 0)
 	conn, ch, _, err := n.at.OpenAMQP()
@@ -49,6 +51,7 @@ func TestRow5SyncFails(t *testing.T) {
 // TestRow7SlowSync: with syncs that take two seconds confirms are late, and nothing
 // else: heartbeats of one second are kept, and no connection ends.
 func TestRow7SlowSync(t *testing.T) {
+	slow.Skip(t)
 	n, end := openFaulty(t, t.TempDir(), 0)
 	defer end()
 	conn, ch := n.at.DialAMQP(t)

@@ -4,14 +4,11 @@ package slow
 
 import "testing"
 
-// Reason is the message of a test skipped by Skip.
-const Reason = "slow; make test-full runs it"
-
 // Skip skips the test under -short. Call it first in a test that takes more than
 // about two seconds or that asserts on elapsed time or memory use.
 func Skip(t testing.TB) {
 	t.Helper()
 	if testing.Short() {
-		t.Skip(Reason)
+		t.Skip("slow; make test-full runs it")
 	}
 }

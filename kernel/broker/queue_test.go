@@ -8,6 +8,7 @@ import (
 	"sync"
 	"testing"
 
+	"github.com/trivium-mq/trivium/integration/slow"
 	"github.com/trivium-mq/trivium/kernel"
 )
 
@@ -90,6 +91,7 @@ func TestEquivalence(t *testing.T) {
 // TestDeclareWhileDeleted: a declaration makes the queue that is being deleted
 // at the same time anew; it does not say that there is none.
 func TestDeclareWhileDeleted(t *testing.T) {
+	slow.Skip(t)
 	b := open(t, t.TempDir())
 	c, other := connect(t, b), connect(t, b)
 	ctx := soon(t)
@@ -193,6 +195,7 @@ func TestExclusive(t *testing.T) {
 // TestExclusiveChurn: a connection remembers the queues that it has, not all that
 // it ever had.
 func TestExclusiveChurn(t *testing.T) {
+	slow.Skip(t)
 	b := open(t, t.TempDir())
 	c := connect(t, b)
 	declare(t, c, QueueSpec{Name: "first", Exclusive: true})

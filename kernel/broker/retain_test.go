@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/trivium-mq/trivium/integration/slow"
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/placement"
 	"github.com/trivium-mq/trivium/kernel/retain"
@@ -219,6 +220,7 @@ func TestRetainedWaitsForPublishes(t *testing.T) {
 
 // TestStartWithManyRetained: many retained messages are loaded at the start.
 func TestStartWithManyRetained(t *testing.T) {
+	slow.Skip(t)
 	const n = 50_000
 	dir := t.TempDir()
 	b := open(t, dir)

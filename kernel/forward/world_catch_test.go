@@ -7,15 +7,15 @@ import (
 	"path/filepath"
 	"regexp"
 	"testing"
+
+	"github.com/trivium-mq/trivium/integration/slow"
 )
 
 // TestEdgeHistoriesCatch shows that the histories notice bugs: each is planted, here or in
 // packages edge and broker, and found within some seeds. That a history hangs is a finding,
 // too: two clients that take a session from each other do so without end.
 func TestEdgeHistoriesCatch(t *testing.T) {
-	if testing.Short() {
-		t.Skip("builds the test once more")
-	}
+	slow.Skip(t)
 	bin := filepath.Join(t.TempDir(), "forward.test")
 	if out, err := exec.Command("go", "test", "-c", "-tags", "trivium_planted", "-o", bin, ".").CombinedOutput(); err != nil {
 		t.Fatalf("%v\n%s", err, out)

@@ -7,6 +7,7 @@ import (
 	"strconv"
 	"testing"
 
+	"github.com/trivium-mq/trivium/integration/slow"
 	"github.com/trivium-mq/trivium/storage/kv"
 )
 
@@ -59,9 +60,7 @@ func TestHistories(t *testing.T) {
 // TestHistoriesCatch shows that the histories notice a log that does not sync, a
 // proposer that answers before the commit, and a seal in the middle of an entry.
 func TestHistoriesCatch(t *testing.T) {
-	if testing.Short() {
-		t.Skip("builds the test thrice more")
-	}
+	slow.Skip(t)
 	for _, tag := range []string{"trivium_nosync", "trivium_earlyreply", "trivium_midseal"} {
 		cmd := exec.Command("go", "test", "-tags", tag, "-run", "^TestHistories$", "-count=1", ".")
 		cmd.Env = append(os.Environ(), "TRIVIUM_HISTORIES=500", "TRIVIUM_SEED=1")

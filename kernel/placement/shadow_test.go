@@ -18,6 +18,7 @@ import (
 	"github.com/hashicorp/raft"
 	"github.com/rs/zerolog"
 
+	"github.com/trivium-mq/trivium/integration/slow"
 	"github.com/trivium-mq/trivium/metasvc/raftgroup"
 	"github.com/trivium-mq/trivium/storage/checkpoint"
 	"github.com/trivium-mq/trivium/storage/kv"
@@ -357,6 +358,7 @@ func (s *shadow) segments() (list []string) {
 // restart, and get checkpoints and pull segments at any time, come to the same state at
 // each place in the log, and to the same segment files.
 func TestReplicasAreEqual(t *testing.T) {
+	slow.Skip(t)
 	keys, err := kv.OpenMemory()
 	must(t, err)
 	defer keys.Close()

@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"testing"
 
+	"github.com/trivium-mq/trivium/integration/slow"
 	"github.com/trivium-mq/trivium/storage/kv"
 )
 
@@ -67,9 +68,7 @@ func (s *wseen) add(o *wseen) {
 // TestClusterHistoriesCatch shows that the histories notice bugs: each is planted, and
 // found within some seeds.
 func TestClusterHistoriesCatch(t *testing.T) {
-	if testing.Short() {
-		t.Skip("builds the test twice more")
-	}
+	slow.Skip(t)
 	for _, build := range []struct {
 		tag    string
 		plants []string

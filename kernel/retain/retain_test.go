@@ -13,6 +13,7 @@ import (
 
 	"pgregory.net/rapid"
 
+	"github.com/trivium-mq/trivium/integration/slow"
 	"github.com/trivium-mq/trivium/kernel"
 )
 
@@ -232,8 +233,9 @@ func TestReplacedMessagesAreNoWaste(t *testing.T) {
 // TestAMillionTopics: a million are found by wildcard in less than a second, and
 // take less than 100 MB.
 func TestAMillionTopics(t *testing.T) {
-	if testing.Short() || raceEnabled {
-		t.Skip("a million topics")
+	slow.Skip(t)
+	if raceEnabled {
+		t.Skip("too slow under the race detector")
 	}
 	const n = 1_000_000
 	before := heap()

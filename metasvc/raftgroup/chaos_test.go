@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/trivium-mq/trivium/integration/slow"
 	"github.com/trivium-mq/trivium/storage/vfs"
 )
 
@@ -15,9 +16,7 @@ import (
 // are proposed to whoever leads. In the end all machines are equal, and hold
 // every command that was applied anywhere.
 func TestChaos(t *testing.T) {
-	if testing.Short() {
-		t.Skip("takes seconds")
-	}
+	slow.Skip(t)
 	rng := rand.New(rand.NewSource(time.Now().UnixNano()))
 	c := newCluster(t, nodeOptions{keep: 4 << 10, fileSize: 32 << 10})
 	confirmed := map[string]bool{}

@@ -13,6 +13,7 @@ import (
 
 	"pgregory.net/rapid"
 
+	"github.com/trivium-mq/trivium/integration/slow"
 	"github.com/trivium-mq/trivium/storage/vfs"
 )
 
@@ -239,6 +240,7 @@ func TestNoRoom(t *testing.T) {
 }
 
 func TestMemory(t *testing.T) {
+	slow.Skip(t)
 	heap := func() uint64 {
 		runtime.GC()
 		var m runtime.MemStats
