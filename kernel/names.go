@@ -43,6 +43,18 @@ func CheckNewName(object, name string) error {
 	return nil
 }
 
+// CheckNewTopicName is CheckNewName for a topic that is not a queue. Kafka reserves
+// no prefix, so only the names that the broker generates for queues are refused.
+func CheckNewTopicName(name string) error {
+	if Reserved(name) && !IsReply(name) && !strings.HasPrefix(name, GeneratedPrefix) {
+		return CheckName("topic", name)
+	}
+	return CheckNewName("topic", name)
+}
+
+// GeneratedPrefix begins the names of server-named queues.
+const GeneratedPrefix = reservedPrefix + "gen-"
+
 // Reserved reports whether a name begins with the prefix that only the broker
 // uses.
 func Reserved(name string) bool { return strings.HasPrefix(name, reservedPrefix) }

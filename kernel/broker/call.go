@@ -166,5 +166,5 @@ func serverName(ctx context.Context) string {
 	} else {
 		_, _ = rand.Read(b[:]) // never fails
 	}
-	return "amq.gen-" + base64.RawURLEncoding.EncodeToString(b[:])
+	return kernel.GeneratedPrefix + base64.RawURLEncoding.EncodeToString(b[:])
 }

@@ -29,7 +29,7 @@ func (c *Conn) CreateTopic(ctx context.Context, t TopicSpec) (*kernel.Topic, err
 	if c.b.done(ctx) {
 		return c.created(&t)
 	}
-	if err := kernel.CheckNewName("topic", t.Name); err != nil {
+	if err := kernel.CheckNewTopicName(t.Name); err != nil {
 		return nil, err
 	}
 	if err := c.allow(kernel.Configure, KindTopic, t.Name); err != nil {

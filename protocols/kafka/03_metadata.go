@@ -98,7 +98,7 @@ func (c *conn) describeTopic(t *kernel.Topic, name string, all *whereabouts) kms
 // the user has no right at all to it comes before whether it exists. behind says that it
 // does no harm if it has gone just now.
 func (c *conn) topic(k string, behind bool) (t *kernel.Topic, code int16) {
-	name, _, ok := topicName(k)
+	name, ok := topicName(k)
 	if !ok {
 		return nil, kerr.InvalidTopicException.Code
 	}
@@ -126,7 +126,7 @@ func (c *conn) topicByIDOrName(byID bool, id kernel.TopicID, k string) (t *kerne
 // topicFor is topicByIDOrName for what takes a right: that the user does not have
 // it comes before whether the topic exists.
 func (c *conn) topicFor(act kernel.Act, byID bool, id kernel.TopicID, k string) (t *kernel.Topic, code int16) {
-	name, _, ok := topicName(k)
+	name, ok := topicName(k)
 	if !byID && ok {
 		if code := c.allowed(act, broker.KindTopic, name); code != 0 {
 			return nil, code
@@ -163,8 +163,8 @@ func (c *conn) topicByID(id kernel.TopicID, behind bool) (t *kernel.Topic, code 
 
 // createTopic creates a topic on demand, with what Kafka-made topics have.
 func (c *conn) createTopic(k string) (*kernel.Topic, int16) {
-	name, canonical, ok := topicName(k)
-	if !ok || !canonical {
+	name, ok := topicName(k)
+	if !ok {
 		return nil, kerr.InvalidTopicException.Code
 	}
 	t, err := c.client.AutoCreateTopic(c.ctx, name)

@@ -54,12 +54,9 @@ func (c *conn) create(q *kmsg.CreateTopicsRequestTopic, validate, twice bool) (t
 	if twice {
 		return nil, kerr.InvalidRequest.Code, "the topic is named twice"
 	}
-	name, canonical, ok := topicName(q.Topic)
-	switch {
-	case !ok:
+	name, ok := topicName(q.Topic)
+	if !ok {
 		return nil, kerr.InvalidTopicException.Code, "a topic name has 1 to 249 characters of a-z A-Z 0-9 . _ -"
-	case !canonical:
-		return nil, kerr.InvalidTopicException.Code, "_x followed by two digits stands for another character"
 	}
 	switch code := c.allowed(kernel.Configure, broker.KindTopic, name); code {
 	case 0:

@@ -11,17 +11,46 @@ const maxName = 249
 
 const hexDigits = "0123456789ABCDEF"
 
-// kafkaName returns the name under which Kafka clients see a topic: bytes
-// outside Kafka's alphabet are written _xHH, and the underscore of a literal
-// _xHH as _x5F, so that no two topics share a name. Kafka allows neither "."
-// nor ".." as a whole name. ok is false when the result is too long.
+// kafkaName returns the name under which Kafka clients see a topic. A name that
+// Kafka allows is unchanged, unless it is the escaped form of another name. ok is
+// false if the topic has no Kafka name, usually because the result is too long.
+//
+// kafkaName and topicName are inverses: every legal Kafka name stands for exactly
+// one topic, which is listed under that name.
 func kafkaName(name string) (k string, ok bool) {
-	if name == "" {
+	if !needsEscape(name) {
+		return name, true
+	}
+	k = escape(name)
+	back, ok := topicName(k)
+	return k, ok && back == name
+}
+
+// topicName returns the topic that a Kafka name stands for. The name is unescaped
+// only if it is exactly the escaped form of a valid name that needs escaping, so
+// "plant_x2F1" is "plant/1" but "builds_x86_64" and "a_x64" are themselves. ok is
+// false if Kafka does not allow the name.
+func topicName(k string) (name string, ok bool) {
+	if !legalName(k) {
 		return "", false
 	}
-	if plain(name) {
-		return name, len(name) <= maxName
+	// The recursion through needsEscape ends because name is shorter than k.
+	name = unescape(k)
+	if name != k && escape(name) == k && kernel.CheckNewTopicName(name) == nil && needsEscape(name) {
+		return name, true
 	}
+	return k, true
+}
+
+// needsEscape reports whether name is illegal in Kafka or stands for another topic.
+func needsEscape(name string) bool {
+	meant, ok := topicName(name)
+	return !ok || meant != name
+}
+
+// escape writes as _xHH each byte outside Kafka's alphabet, the underscore of a
+// literal _xHH, and the first byte of "." and "..".
+func escape(name string) string {
 	b := make([]byte, 0, len(name)+16)
 	for i := 0; i < len(name); i++ {
 		ch := name[i]
@@ -31,24 +60,13 @@ func kafkaName(name string) (k string, ok bool) {
 		}
 		b = append(b, '_', 'x', hexDigits[ch>>4], hexDigits[ch&15])
 	}
-	return string(b), len(b) <= maxName
+	return string(b)
 }
 
-// topicName returns the topic a Kafka name stands for. Any name Kafka allows
-// is accepted; canonical is false when kafkaName gives that topic another name,
-// so that it can be found but not made under this one. ok is false when Kafka
-// does not allow the name.
-func topicName(k string) (name string, canonical, ok bool) {
-	if k == "" || len(k) > maxName || dots(k) {
-		return "", false, false
-	}
-	for i := 0; i < len(k); i++ {
-		if !legal(k[i]) {
-			return "", false, false
-		}
-	}
+// unescape replaces each _xHH with its byte.
+func unescape(k string) string {
 	if !strings.Contains(k, "_x") {
-		return k, true, true
+		return k
 	}
 	b := make([]byte, 0, len(k))
 	for i := 0; i < len(k); i++ {
@@ -59,9 +77,7 @@ func topicName(k string) (name string, canonical, ok bool) {
 		}
 		b = append(b, k[i])
 	}
-	name = string(b)
-	back, _ := kafkaName(name)
-	return name, back == k, true
+	return string(b)
 }
 
 // visible tells whether Kafka clients see a topic, and as what.
@@ -72,13 +88,14 @@ func visible(t *kernel.Topic) (k string, ok bool) {
 	return kafkaName(t.Name)
 }
 
-func plain(name string) bool {
+// legalName reports whether Kafka allows name as a topic name.
+func legalName(name string) bool {
 	for i := 0; i < len(name); i++ {
 		if !legal(name[i]) {
 			return false
 		}
 	}
-	return !strings.Contains(name, "_x") && !dots(name)
+	return name != "" && len(name) <= maxName && !dots(name)
 }
 
 func dots(name string) bool { return name == "." || name == ".." }

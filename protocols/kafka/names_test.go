@@ -5,12 +5,14 @@ import (
 	"testing"
 
 	"pgregory.net/rapid"
+
+	"github.com/trivium-mq/trivium/kernel"
 )
 
 func TestKafkaName(t *testing.T) {
 	for _, c := range []struct{ name, want string }{
 		{"orders", "orders"}, {"a.b_c-D9", "a.b_c-D9"}, {"sensors/1", "sensors_x2F1"},
-		{"tax_xml", "tax_xml"}, {"a_x2F", "a_x5Fx2F"}, {"_x5Fx", "_x5Fx5Fx"}, {"é", "_xC3_xA9"},
+		{"tax_xml", "tax_xml"}, {"a_x2F", "a_x5Fx2F"}, {"_x5Fx", "_x5Fx"}, {"é", "_xC3_xA9"},
 		{".", "_x2E"}, {"..", "_x2E."}, {"...", "..."}, {"__/", "___x2F"}, {" ", "_x20"},
 	} {
 		got, ok := kafkaName(c.name)
@@ -27,19 +29,29 @@ func TestKafkaName(t *testing.T) {
 }
 
 func TestTopicName(t *testing.T) {
-	for _, c := range []struct {
-		k, want       string
-		canonical, ok bool
-	}{
-		{"orders", "orders", true, true}, {"sensors_x2F1", "sensors/1", true, true}, {"tax_xml", "tax_xml", true, true},
-		{"a_x5Fxb", "a_xb", false, true}, {"_x41", "A", false, true}, {"_x2f", "_x2f", true, true},
-		{"a/b", "", false, false}, {".", "", false, false}, {"", "", false, false}, {strings.Repeat("a", 250), "", false, false},
+	for k, want := range map[string]string{
+		"orders": "orders", "sensors_x2F1": "sensors/1", "tax_xml": "tax_xml", "a_x5Fx2F": "a_x2F",
+		"a_x5Fxb": "a_x5Fxb", "a_x64": "a_x64", "_x2f": "_x2f", "builds_x86_64": "builds_x86_64", "a_x00": "a_x00",
+		"a/b": "", ".": "", "": "", strings.Repeat("a", 250): "",
 	} {
-		got, canonical, ok := topicName(c.k)
-		if got != c.want || canonical != c.canonical || ok != c.ok {
-			t.Errorf("topicName(%q) = %q, %v, %v", c.k, got, canonical, ok)
+		if got, ok := topicName(k); got != want || ok != (want != "") {
+			t.Errorf("topicName(%q) = %q, %v, want %q", k, got, ok, want)
 		}
 	}
+}
+
+func TestEveryLegalNameIsItsOwnTopic(t *testing.T) {
+	part := rapid.SampledFrom([]string{"_", "x", "_x2F", "_x5F", "x2F", "x5F", "_x64", "_x86", "_x00", "_x2E", "_xC3", "_xA9", "_x24share_x2F", "a."})
+	rapid.Check(t, func(t *rapid.T) {
+		k := strings.Join(rapid.SliceOfN(part, 1, 8).Draw(t, "parts"), "")
+		name, _ := topicName(k)
+		if err := kernel.CheckNewTopicName(name); err != nil {
+			t.Fatalf("%q stands for %q, which cannot be created: %v", k, name, err)
+		}
+		if listed, ok := kafkaName(name); listed != k || !ok {
+			t.Fatalf("%q stands for %q, which is listed as %q, %v", k, name, listed, ok)
+		}
+	})
 }
 
 // Every name that is shown leads back to its topic, and to no other.
@@ -52,10 +64,13 @@ func TestNamesRoundTrip(t *testing.T) {
 		}
 		k, ok := kafkaName(name)
 		if !ok {
+			if len(k) <= maxName && kernel.CheckNewTopicName(name) == nil {
+				t.Fatalf("%q is hidden, want it listed as %q", name, k)
+			}
 			return
 		}
-		if back, canonical, ok := topicName(k); back != name || !canonical || !ok {
-			t.Fatalf("%q is shown as %q, which reads %q, %v, %v", name, k, back, canonical, ok)
+		if back, ok := topicName(k); back != name || !ok {
+			t.Fatalf("%q is shown as %q, which reads %q, %v", name, k, back, ok)
 		}
 	})
 }
