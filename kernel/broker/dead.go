@@ -182,7 +182,7 @@ func (l *letter) copy(v *kernel.View) (died bool) {
 		name := string(name)
 		reserved := strings.HasPrefix(name, kernel.HeaderReserved)
 		switch {
-		case !own && (reserved || kernel.IsDeathHeader(name)):
+		case !own && (reserved || name == kernel.HeaderUserID || kernel.IsDeathHeader(name)):
 			l.add(kernel.HeaderUser+name, value)
 		case name == kernel.HeaderExchange, name == kernel.HeaderRoute, name == kernel.HeaderExpiresAt, name == kernel.HeaderTTL, name == kernel.HeaderTable:
 		case name == kernel.HeaderDeath:

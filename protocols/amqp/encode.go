@@ -80,6 +80,9 @@ func (e *encoder) read(v *kernel.View, topic string) {
 	for name, value, ok := it.Next(); ok; name, value, ok = it.Next() {
 		switch {
 		case own && e.death(alias(name), value):
+		case !own && alias(name) == kernel.HeaderUserID:
+			// The property is validated at publish; a Kafka producer's header is not.
+			e.field(kernel.HeaderUserID, value)
 		case own || !bytes.HasPrefix(name, bytesOf(kernel.HeaderReserved)):
 			e.header(alias(name), value)
 		}
