@@ -254,6 +254,48 @@ func TestTopicPermissions(t *testing.T) {
 	}
 }
 
+func TestTopicPermissionsMatchWholeLevels(t *testing.T) {
+	rights := func(rule, who string) *Rights {
+		return NewDirectory(&source{
+			users: map[string]bool{who: true}, tenants: map[string]bool{"/": true},
+			permissions: map[[2]string]*kernel.Permission{{"/", who}: {}},
+			topics:      map[[3]string]*kernel.TopicPermission{{"/", who, "amq.topic"}: {Write: rule, Read: rule}},
+		}).Rights(who, "/", who)
+	}
+	const byUser, byClient = `^dev\.{username}\.`, `^dev\.{client_id}(\.|$)|^all\.`
+	for _, tc := range []struct {
+		rule, who, name string
+		read, write     bool
+	}{
+		{byUser, "d1", "dev/d1/fw.bin", true, true},
+		{byUser, "d1", "dev/d1.x/cmd", false, false},
+		{byUser, "d1", "dev.d1/cmd", false, false},
+		{byUser, "d1.x", "dev/d1.x/cmd", true, true},
+		{byUser, "d1.x", "dev/d1/x/cmd", false, false},
+		{byClient, "*", "dev/+/cmd", false, false},
+		{byClient, "*", "dev/*/cmd", true, true},
+		{byClient, "+", "dev/+/cmd", false, false},
+		{byClient, "#", "dev/#", false, false},
+		{byClient, "#", "all/news", true, true},
+		{byClient, "d1.#", "dev/d1/#", false, false},
+		{byClient, "d1/x", "dev/d1/x/cmd", false, false},
+		{byClient, "d1/x", "dev/d1.x/cmd", false, false},
+		{`^dev\.d1\.`, "u", "dev/d1.x/cmd", false, false},
+		{`^spBv1[./]0\.`, "u", "spBv1.0/plant", true, true},
+		{`^dev\.[^.]+$`, "u", "dev/d1.cmd", true, false},
+	} {
+		r := rights(tc.rule, tc.who)
+		if read, write := r.MayName(kernel.Read, tc.name), r.MayName(kernel.Write, tc.name); read != tc.read || write != tc.write {
+			t.Errorf("rule %s, %q on %q: read %v, write %v, want %v, %v", tc.rule, tc.who, tc.name, read, write, tc.read, tc.write)
+		}
+	}
+	for _, user := range []string{"*", "#", "d1.#"} {
+		if key := "dev." + user + ".cmd"; rights(byUser, user).MayKey(kernel.Read, "amq.topic", key) {
+			t.Errorf("user %q may bind with %q, want a refusal", user, key)
+		}
+	}
+}
+
 func TestCheckPattern(t *testing.T) {
 	for _, good := range []string{"", ".*", "^{client_id}$", "a{2}", strings.Repeat("x", 4096)} {
 		if err := CheckPattern(good); err != nil {

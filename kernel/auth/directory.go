@@ -1,6 +1,9 @@
 package auth
 
 import (
+	"regexp"
+	"strings"
+
 	"github.com/trivium-mq/trivium/kernel"
 )
 
@@ -74,9 +77,30 @@ func (r *Rights) May(act kernel.Act, name string) bool {
 	return r != nil && int(act) < len(r.acts) && (r.all || r.acts[act].match(name))
 }
 
-// MayKey reports whether he may publish with a routing key to a topic exchange
-// (kernel.Write), or bind or subscribe with it (kernel.Read). May comes first.
+// MayKey reports whether the topic permission at an exchange lets the user publish
+// with a routing key (kernel.Write) or bind with it (kernel.Read). The caller checks
+// the permission on the exchange itself with May. For MQTT names use MayName.
 func (r *Rights) MayKey(act kernel.Act, exchange, key string) bool {
+	if act == kernel.Read {
+		return r.matchTopic(act, exchange, key, quoteBinding)
+	}
+	return r.matchTopic(act, exchange, key, regexp.QuoteMeta)
+}
+
+// MayName reports whether the topic permission at kernel.ExchangeTopic lets the user
+// publish to an MQTT topic name (kernel.Write) or subscribe to a name or filter
+// (kernel.Read). Only "/" separates levels, so `^dev\.d1\.` does not cover
+// "dev/d1.x/cmd". The caller checks the permission on the exchange itself with May.
+func (r *Rights) MayName(act kernel.Act, name string) bool {
+	if !r.matchTopic(act, kernel.ExchangeTopic, levelKey.Replace(name), quoteLevel) {
+		return false
+	}
+	// A publish also reaches AMQP bindings, under a routing key that may differ.
+	return act != kernel.Write || !strings.ContainsAny(name, ".*") || r.MayKey(act, kernel.ExchangeTopic, kernel.KeyOfName(name))
+}
+
+// matchTopic matches key against the topic permission at an exchange; see expand for quote.
+func (r *Rights) matchTopic(act kernel.Act, exchange, key string, quote func(string) string) bool {
 	if r == nil {
 		return false
 	}
@@ -91,7 +115,7 @@ func (r *Rights) MayKey(act kernel.Act, exchange, key string) bool {
 	if act == kernel.Write {
 		text = p.Write
 	}
-	if expanded := expand(text, r.user, r.tenant, r.client); expanded != text {
+	if expanded := expand(text, r.user, r.tenant, r.client, quote); expanded != text {
 		// One per connection, so not kept with those of everybody.
 		own, err := compile(expanded)
 		return err == nil && own.match(key)

@@ -30,7 +30,7 @@ func CheckPattern(text string) error {
 	if len(text) > maxPattern {
 		return kernel.Errorf(kernel.CodeInvalid, "permission", text[:32]+"...", "a pattern is at most %d bytes long", maxPattern)
 	}
-	if _, err := compile(expand(text, "", "", "")); err != nil {
+	if _, err := compile(expand(text, "", "", "", regexp.QuoteMeta)); err != nil {
 		return kernel.Errorf(kernel.CodeInvalid, "permission", text, "it is not a regular expression (RE2 syntax): %v", err)
 	}
 	return nil
@@ -74,16 +74,43 @@ func (c *patterns) get(text string) pattern {
 	return p
 }
 
-// expand replaces the variables of a topic permission. Their values stand for
-// themselves: a client id of ".*" matches no more than those two characters.
-// Without a client id {client_id} stays as it is.
-func expand(text, user, tenant, client string) string {
+// expand replaces the variables of a topic permission with the expressions that
+// quote returns for their values. Without a client id {client_id} stays as it is.
+func expand(text, user, tenant, client string, quote func(string) string) string {
 	if !strings.Contains(text, "{") {
 		return text
 	}
-	pairs := []string{"{username}", regexp.QuoteMeta(user), "{vhost}", regexp.QuoteMeta(tenant)}
+	pairs := []string{"{username}", quote(user), "{vhost}", quote(tenant)}
 	if client != "" {
-		pairs = append(pairs, "{client_id}", regexp.QuoteMeta(client))
+		pairs = append(pairs, "{client_id}", quote(client))
 	}
 	return strings.NewReplacer(pairs...).Replace(text)
+}
+
+// matchNothing is a regular expression that no text matches.
+const matchNothing = `(?:\b\B)`
+
+// levelKey converts an MQTT topic name or filter to the text that topic permissions
+// are matched against. It is the routing key, except that a literal "." or "*" stays
+// distinct from a level separator or "+". MQTT names contain no NUL.
+var levelKey = strings.NewReplacer("/", ".", ".", "/", "+", "*", "*", "\x00")
+
+// quoteLevel returns an expression that matches value within one level of a levelKey.
+// As in Mosquitto's ACL patterns, a value with a wildcard or separator matches nothing.
+func quoteLevel(value string) string {
+	if strings.ContainsAny(value, "+#/\x00") {
+		return matchNothing
+	}
+	return regexp.QuoteMeta(levelKey.Replace(value))
+}
+
+// quoteBinding returns an expression that matches value in a binding key. A value
+// that would be a wildcard there matches nothing.
+func quoteBinding(value string) string {
+	for word := range strings.SplitSeq(value, ".") {
+		if word == "*" || word == "#" {
+			return matchNothing
+		}
+	}
+	return regexp.QuoteMeta(value)
 }

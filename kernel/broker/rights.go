@@ -1,8 +1,6 @@
 package broker
 
 import (
-	"strings"
-
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/auth"
 	"github.com/trivium-mq/trivium/kernel/route"
@@ -114,6 +112,19 @@ func (c *Conn) allowKey(act kernel.Act, exchange, key string) error {
 	if c.rights().MayKey(act, exchange, key) {
 		return nil
 	}
+	return c.topicRefused(exchange, key)
+}
+
+// allowMQTTName checks an MQTT topic name or filter against the topic permission at
+// ExchangeTopic.
+func (c *Conn) allowMQTTName(act kernel.Act, name string) error {
+	if c.rights().MayName(act, name) {
+		return nil
+	}
+	return c.topicRefused(kernel.ExchangeTopic, name)
+}
+
+func (c *Conn) topicRefused(exchange, key string) error {
 	return kernel.Errorf(kernel.CodeAccessRefused, KindTopic, key, "access to topic '%s' in exchange '%s' in vhost '%s' refused for user '%s'",
 		key, exchange, c.tenant.name, c.identity.User)
 }
@@ -138,7 +149,7 @@ func (c *Conn) allowName(name string) error {
 	if err := c.allow(kernel.Write, KindExchange, kernel.ExchangeTopic); err != nil {
 		return err
 	}
-	return c.allowKey(kernel.Write, kernel.ExchangeTopic, kernel.KeyOfName(name))
+	return c.allowMQTTName(kernel.Write, name)
 }
 
 // allowGroup checks that the user may read a share group: by the name it has as
@@ -160,13 +171,7 @@ func (c *Conn) allowTopic(kind kernel.TopicKind, name string) error {
 			return c.allow(kernel.Read, KindTopic, name)
 		}
 	}
-	return c.allowKey(kernel.Read, kernel.ExchangeTopic, filterKey(name))
-}
-
-// filterKey is the routing key, or pattern of keys, that a filter means at
-// ExchangeTopic.
-func filterKey(filter string) string {
-	return strings.ReplaceAll(kernel.KeyOfName(filter), "+", "*")
+	return c.allowMQTTName(kernel.Read, name)
 }
 
 // allowSubscription checks that the user may have a subscription of a session.
@@ -177,7 +182,7 @@ func (c *Conn) allowSubscription(sub *subscription) error {
 	if err := c.allow(kernel.Read, KindExchange, kernel.ExchangeTopic); err != nil {
 		return err
 	}
-	if err := c.allowKey(kernel.Read, kernel.ExchangeTopic, filterKey(sub.Filter)); err != nil {
+	if err := c.allowMQTTName(kernel.Read, sub.Filter); err != nil {
 		return err
 	}
 	return c.allowTopic(sub.addr.Kind, sub.addr.Topic)
