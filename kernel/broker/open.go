@@ -77,9 +77,10 @@ func (n *Node) openDir(ctx context.Context, fsys vfs.FS) (err error) {
 		return err
 	}
 	n.paced.Store(n.wal)
-	if r := n.wal.Recovery(); r.TornFile != "" {
-		n.log.Info().Str("file", r.TornFile).Int64("offset", r.TornAt).
-			Msg("a write that was interrupted, and so never confirmed, was cut off the log")
+	for _, t := range n.wal.Recovery().Truncations {
+		n.log.Warn().Str("file", t.File).Int64("offset", t.Offset).Int64("bytes", t.Bytes).
+			Str("saved_as", t.SavedAs).AnErr("save_error", t.SaveErr).
+			Msg("truncated the write-ahead log at an incomplete or corrupt frame; confirmed messages may be lost if the cause is disk corruption")
 	}
 	if err := n.openKeyed(fsys, dir, unit); err != nil {
 		return err

@@ -311,7 +311,7 @@ func TestTornTailIsTold(t *testing.T) {
 	}
 	var out bytes.Buffer
 	shut(t, open(t, dir, func(c *Config) { c.Logger = zerolog.New(zerolog.SyncWriter(&out)) }))
-	if got := strings.Count(out.String(), "cut off the log"); got != 1 {
+	if got := strings.Count(out.String(), "truncated the write-ahead log"); got != 1 {
 		t.Errorf("%d lines: %s", got, &out)
 	}
 }

@@ -36,7 +36,7 @@ func (w *WAL) recover() error {
 			return corrupt(f.name, fileHeaderSize, "no frames, but the files before are gone")
 		}
 		if empty && i > 0 {
-			// Made ahead, or its first write was torn: nothing is in it.
+			// Made ahead, or its first write is torn or corrupt.
 			if i != len(w.files)-1 {
 				return corrupt(f.name, fileHeaderSize, "no frames, but files follow")
 			}
@@ -120,10 +120,13 @@ func (w *WAL) begin() error {
 	return nil
 }
 
-// discard removes the last file, which is empty.
+// discard removes the last file, which has no valid preamble.
 func (w *WAL) discard() error {
 	last := len(w.files) - 1
 	f := w.files[last]
+	if err := w.saveTail(f, fileHeaderSize); err != nil {
+		return err
+	}
 	w.files = w.files[:last]
 	err := errors.Join(f.release(), w.fs.Remove(f.name), w.fs.SyncDir(w.dir))
 	if err != nil {
@@ -150,7 +153,9 @@ func (w *WAL) settle() error {
 		return corrupt(f.name, f.end, "frames that were synced later are valid")
 	}
 	if dirty {
-		w.recovery.TornFile, w.recovery.TornAt = f.name, f.end
+		if err := w.saveTail(f, f.end); err != nil {
+			return err
+		}
 		if err := f.Truncate(f.end); err != nil {
 			return fmt.Errorf("wal: cut %s: %w", f.name, err)
 		}
@@ -227,7 +232,7 @@ func (rp *replay) file(f *file, i int) (end int64, empty bool, err error) {
 }
 
 // unused deals with a file that lacks a part of its preamble. Unless something
-// proves that it had one, its first write was torn and nothing is in it.
+// proves that it had one, its first write is treated as torn.
 func (rp *replay) unused(s *scanner, off int64) (int64, bool, error) {
 	proven, _, err := s.provenAfter(off)
 	if err != nil {

@@ -170,10 +170,9 @@ type WAL struct {
 
 // Recovery tells what Open found.
 type Recovery struct {
-	Files    int
-	Entries  int
-	TornFile string // where an unfinished write was cut off; "" = none
-	TornAt   int64
+	Files       int
+	Entries     int
+	Truncations []Truncation // at most two: the last file, and the end of the one before
 }
 
 // Stats are counters since Open.
@@ -185,8 +184,8 @@ type Stats struct {
 	FileBytes     int64 // reserved on the disk by the files
 }
 
-// Open opens the log in dir, makes it if there is none, and recovers it. A
-// write that a crash interrupted is cut off; damage anywhere else is an error
+// Open opens the log in dir, makes it if there is none, and recovers it. An invalid
+// last write is removed (see [Truncation]); corruption anywhere else is an error
 // matching ErrCorrupt. When it returns, everything it found is durable.
 func Open(fs vfs.FS, dir string, opts Options) (*WAL, error) {
 	if err := fs.MkdirAll(dir); err != nil {

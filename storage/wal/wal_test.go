@@ -398,7 +398,7 @@ func TestGroupsAndClose(t *testing.T) {
 	if got := w.Groups(); !slices.Equal(got, []uint32{2, 9}) {
 		t.Errorf("groups %v", got)
 	}
-	if r := w.Recovery(); r.Files != 1 || r.Entries != 1 || r.TornFile != "" {
+	if r := w.Recovery(); r.Files != 1 || r.Entries != 1 || len(r.Truncations) != 0 {
 		t.Errorf("recovery %+v", r)
 	}
 	must(t, w.Close())
