@@ -56,14 +56,14 @@ func (k *keyed) key(key []byte) []byte {
 }
 
 // write does the keyed writes of entries. Doing them again changes nothing. On
-// a full disk it waits for room: the entries are in the log, and what comes after
-// them must find them written.
+// a full disk or without file descriptors it retries: the entries are in the log,
+// and what comes after them must find them written.
 func (k *keyed) write(list []keyedWrite) error {
 	if err := k.failed.Load(); err != nil {
 		return *err
 	}
 	err := k.commit(list)
-	for tries := 0; errors.Is(err, vfs.ErrNoSpace) && k.pause != nil && k.pause(err, tries); tries++ {
+	for tries := 0; (errors.Is(err, vfs.ErrNoSpace) || errors.Is(err, vfs.ErrNoFiles)) && k.pause != nil && k.pause(err, tries); tries++ {
 		err = k.commit(list)
 	}
 	if err != nil {

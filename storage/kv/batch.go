@@ -73,7 +73,7 @@ func (s *Store) Delete(key []byte, index uint64) error {
 
 // Commit does the writes of a batch in their order, leaving out those whose
 // key was written or deleted at a higher index. It is visible at once. An error
-// matching vfs.ErrNoSpace means that there was no room, and that the batch may be
+// matching vfs.ErrNoSpace or vfs.ErrNoFiles means that the batch may be
 // committed again. A batch larger than Badger's transactions (about 600
 // KB, less what lies in values above 64 KB) is visible in parts.
 func (s *Store) Commit(b *Batch) error {
@@ -82,14 +82,14 @@ func (s *Store) Commit(b *Batch) error {
 	if err := s.Room(b.Size()); err != nil {
 		return err
 	}
-	tx := s.db.NewTransaction(true)
-	defer func() { tx.Discard() }()
+	tx := s.begin()
+	defer func() { tx.discard() }()
 	for i := range b.ops {
 		o := &b.ops[i]
 		err := o.apply(tx, b)
 		if errors.Is(err, badger.ErrTxnTooBig) {
-			if err = tx.Commit(); err == nil {
-				tx = s.db.NewTransaction(true)
+			if err = tx.commit(); err == nil {
+				tx = s.begin()
 				err = o.apply(tx, b)
 			}
 		}
@@ -97,20 +97,91 @@ func (s *Store) Commit(b *Batch) error {
 			return fmt.Errorf("kv: write %q at %d: %w", o.key, o.index, err)
 		}
 	}
-	if err := tx.Commit(); err != nil {
+	if err := tx.commit(); err != nil {
 		return fmt.Errorf("kv: commit: %w", err)
 	}
 	return nil
 }
 
+// txn is a write transaction that keeps the blobs consistent with the database.
+type txn struct {
+	*badger.Txn
+	store   *Store
+	changes []blobChange // take effect on commit
+	deleted int64        // bytes
+}
+
+type blobChange struct {
+	key []byte
+	id  blobID
+}
+
+func (s *Store) begin() *txn { return &txn{Txn: s.db.NewTransaction(true), store: s} }
+
+func (tx *txn) put(storedKey []byte, o *op) error {
+	raw, meta, id, err := tx.store.blobs.encode(o.value, o.index)
+	if err != nil {
+		return err
+	}
+	if err := tx.SetEntry(badger.NewEntry(storedKey, raw).WithMeta(meta)); err != nil {
+		tx.store.blobs.remove(id)
+		return err
+	}
+	tx.track(o.key, id)
+	return nil
+}
+
+// remove deletes a key that exists.
+func (tx *txn) remove(storedKey []byte, o *op) error {
+	item, err := tx.Get(storedKey)
+	if err != nil {
+		return err
+	}
+	if err := tx.Delete(storedKey); err != nil {
+		return err
+	}
+	tx.deleted += item.EstimatedSize()
+	tx.track(o.key, 0)
+	return nil
+}
+
+// track notes a write if it makes a blob or may replace one.
+func (tx *txn) track(key []byte, id blobID) {
+	if id != 0 || len(tx.changes) > 0 || tx.store.blobs.byKey[string(key)] != 0 {
+		tx.changes = append(tx.changes, blobChange{key, id})
+	}
+}
+
+func (tx *txn) commit() error {
+	if err := tx.Commit(); err != nil {
+		return err
+	}
+	for _, c := range tx.changes {
+		tx.store.blobs.assign(c.key, c.id)
+	}
+	tx.changes = nil
+	if tx.deleted > 0 {
+		tx.store.noteDeleted(tx.deleted)
+	}
+	return nil
+}
+
+// discard rolls the transaction back, unless it was committed.
+func (tx *txn) discard() {
+	tx.Discard()
+	for _, c := range tx.changes {
+		tx.store.blobs.remove(c.id)
+	}
+}
+
 // apply does one write in a transaction, if it is not outdated. Badger adds
 // either all or nothing of a Set, and each key of ours may be set twice, so
 // that doing it again in a new transaction is harmless.
-func (o *op) apply(tx *badger.Txn, b *Batch) error {
+func (o *op) apply(tx *txn, b *Batch) error {
 	value := stored(kindValue, o.key)
 	if !o.remove && b.Known > 0 && o.index > b.Known {
 		if b.Undeleted {
-			return tx.Set(value, encode(o.value, o.index))
+			return tx.put(value, o)
 		}
 		return o.set(tx, value)
 	}
@@ -132,19 +203,19 @@ func (o *op) apply(tx *badger.Txn, b *Batch) error {
 				return err
 			}
 		}
-		return tx.Set(value, encode(o.value, o.index))
+		return tx.put(value, o)
 	}
 	if err := tx.Set(deleted, encode(nil, o.index)); err != nil {
 		return err
 	}
 	if present {
-		return tx.Delete(value)
+		return tx.remove(value, o)
 	}
 	return nil
 }
 
 // set is apply of a write that nothing newer stands against.
-func (o *op) set(tx *badger.Txn, value []byte) error {
+func (o *op) set(tx *txn, value []byte) error {
 	deleted := stored(kindDeleted, o.key)
 	_, err := tx.Get(deleted)
 	if err == nil {
@@ -153,10 +224,10 @@ func (o *op) set(tx *badger.Txn, value []byte) error {
 	if err != nil && !errors.Is(err, badger.ErrKeyNotFound) {
 		return err
 	}
-	return tx.Set(value, encode(o.value, o.index))
+	return tx.put(value, o)
 }
 
-func indexOf(tx *badger.Txn, key []byte) (index uint64, ok bool, err error) {
+func indexOf(tx *txn, key []byte) (index uint64, ok bool, err error) {
 	item, err := tx.Get(key)
 	if errors.Is(err, badger.ErrKeyNotFound) {
 		return 0, false, nil

@@ -35,6 +35,7 @@ var (
 const (
 	kindValue   = 'v' // index, then the value
 	kindDeleted = 'd' // index that deleted the key
+	kindFlush   = 'z' // exists only during Store.flush
 )
 
 const indexSize = 8
@@ -45,8 +46,8 @@ const (
 	memTableBytes   = 4 << 20
 	tableBytes      = 2 << 20
 	blockCacheBytes = 4 << 20
-	valueThreshold  = 64 << 10 // larger values go to the value log
-	valueLogBytes   = 64 << 20 // size of one of its files
+	valueThreshold  = 64 << 10 // stored values of this size or more are blobs
+	valueLogBytes   = 2 << 20  // Badger's value log stays empty
 )
 
 // Room is how many bytes of the volume must be free for a write. Badger writes through
@@ -55,13 +56,20 @@ const (
 // tables, which that much is enough for.
 const Room = 48 << 20
 
-// Store is an open database. Keys are at most 64,000 bytes, values 60 MiB. It may be used concurrently; writes run one
-// after the other.
+// Store is an open database. Keys are at most 64,000 bytes. It may be used
+// concurrently; writes run one after the other.
 type Store struct {
 	db   *badger.DB
 	free func() (int64, error) // bytes on the volume; nil: it does not matter
 
-	write sync.Mutex // a write compares before it sets
+	blobs blobs
+
+	// compacting is held during a forced compaction, and by Load and Close, which
+	// must not overlap one. It is locked before write.
+	compacting sync.Mutex
+
+	write   sync.Mutex // a write compares before it sets
+	garbage int64      // bytes deleted since the last forced compaction; guarded by write
 }
 
 // Open makes an empty store in dir; what a process before this one has left there
@@ -96,8 +104,9 @@ func empty(dir string) error {
 }
 
 func (s *Store) open(opts badger.Options) (_ *Store, err error) {
+	s.blobs = blobs{dir: opts.Dir, byKey: map[string]blobID{}, readers: map[uint64]int{}}
 	memTable, threshold := int64(memTableBytes), int64(valueThreshold)
-	if opts.InMemory { // there is no value log: the threshold is the limit
+	if opts.InMemory { // there are no blobs: the threshold is the limit
 		memTable, threshold = 2*memTableBytes, 1<<20
 	}
 	opts = opts.WithLogger(nil).WithMetricsEnabled(false).WithSyncWrites(false).WithDetectConflicts(false).
@@ -130,22 +139,6 @@ func (s *Store) Room(n int) error {
 	return nil
 }
 
-// Collect gives back disk space of large values that were overwritten or
-// deleted. It rewrites at most one file; false means there was nothing to do.
-func (s *Store) Collect() (bool, error) {
-	if s.db.Opts().InMemory {
-		return false, nil
-	}
-	err := s.db.RunValueLogGC(0.5)
-	if errors.Is(err, badger.ErrNoRewrite) || errors.Is(err, badger.ErrRejected) {
-		return false, nil
-	}
-	if err != nil {
-		return false, fmt.Errorf("kv: collect: %w", err)
-	}
-	return true, nil
-}
-
 // closeTime bounds the end of a store whose files cannot be written: Badger tries again
 // for ever.
 var closeTime = 10 * time.Second
@@ -169,6 +162,8 @@ func (s *Store) Close() error {
 }
 
 func (s *Store) close() error {
+	s.compacting.Lock()
+	defer s.compacting.Unlock()
 	if s.Room(0) != nil {
 		// Badger writes out what is in memory. It is of no use any more, and there
 		// may be no space for it.
@@ -185,6 +180,7 @@ func (s *Store) close() error {
 // Get returns a copy of the key's value and the log index that wrote it; ok
 // is false if there is none.
 func (s *Store) Get(key []byte) (value []byte, index uint64, ok bool, err error) {
+	defer s.blobs.unpin(s.blobs.pin())
 	err = s.db.View(func(tx *badger.Txn) error {
 		item, err := tx.Get(stored(kindValue, key))
 		if errors.Is(err, badger.ErrKeyNotFound) {
@@ -197,7 +193,9 @@ func (s *Store) Get(key []byte) (value []byte, index uint64, ok bool, err error)
 		if err != nil {
 			return err
 		}
-		value, index, err = decode(raw)
+		if value, index, err = decode(raw); err == nil {
+			value, err = s.blobs.resolve(value, item.UserMeta())
+		}
 		ok = err == nil
 		return err
 	})
@@ -211,9 +209,13 @@ func (s *Store) Get(key []byte) (value []byte, index uint64, ok bool, err error)
 // keys, as of one moment. key and value are valid during the call only. An
 // error of fn ends it and is returned, except ErrStop.
 func (s *Store) Iterate(prefix []byte, fn func(key, value []byte, index uint64) error) error {
+	defer s.blobs.unpin(s.blobs.pin())
 	err := s.each(stored(kindValue, prefix), func(item *badger.Item) error {
 		return item.Value(func(raw []byte) error {
 			value, index, err := decode(raw)
+			if err == nil {
+				value, err = s.blobs.resolve(value, item.UserMeta())
+			}
 			if err != nil {
 				return fmt.Errorf("kv: iterate %q: %w", item.Key()[1:], err)
 			}
@@ -266,6 +268,7 @@ func (s *Store) Clear(prefix []byte) error {
 	if err := s.remove(prefix, []byte{kindValue, kindDeleted}, func([]byte) (bool, error) { return true, nil }); err != nil {
 		return fmt.Errorf("kv: clear %q: %w", prefix, err)
 	}
+	s.blobs.clear(string(prefix))
 	return nil
 }
 
@@ -293,6 +296,7 @@ func (s *Store) remove(prefix, kinds []byte, fits func(raw []byte) (bool, error)
 	}
 	wb := s.db.NewWriteBatch()
 	defer wb.Cancel()
+	var deleted int64
 	for _, kind := range kinds {
 		err := s.each(stored(kind, prefix), func(item *badger.Item) error {
 			return item.Value(func(raw []byte) error {
@@ -300,6 +304,7 @@ func (s *Store) remove(prefix, kinds []byte, fits func(raw []byte) (bool, error)
 				if err != nil || !fit {
 					return err
 				}
+				deleted += item.EstimatedSize()
 				return wb.Delete(item.KeyCopy(nil))
 			})
 		})
@@ -307,7 +312,11 @@ func (s *Store) remove(prefix, kinds []byte, fits func(raw []byte) (bool, error)
 			return err
 		}
 	}
-	return wb.Flush()
+	if err := wb.Flush(); err != nil {
+		return err
+	}
+	s.noteDeleted(deleted)
+	return nil
 }
 
 func stored(kind byte, key []byte) []byte {

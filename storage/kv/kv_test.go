@@ -172,8 +172,6 @@ func TestLargeValuesAndReopen(t *testing.T) {
 		b.Put(fmt.Appendf(nil, "small/%d", i), large[:100], 6)
 	}
 	must(t, s.Commit(&b))
-	_, err = s.Collect()
-	must(t, err)
 	n := 0
 	count := func(_, _ []byte, _ uint64) error { n++; return nil }
 	must(t, s.Iterate(nil, count))

@@ -2,7 +2,6 @@ package kv
 
 import (
 	"bytes"
-	"encoding/binary"
 	"errors"
 	"fmt"
 
@@ -39,6 +38,8 @@ func (s *Store) Load(bytes int64, sorted bool) (*Loader, error) {
 	if err := s.Room(int(bytes / 2)); err != nil { // tables are written once or twice
 		return nil, err
 	}
+	s.compacting.Lock()
+	defer s.compacting.Unlock() // none starts while the loader holds write
 	s.write.Lock()
 	l := &Loader{store: s}
 	if sorted && !s.db.Opts().InMemory && s.isEmpty() {
@@ -65,19 +66,24 @@ func (s *Store) isEmpty() bool {
 
 // Put sets a key, whose slices are copied.
 func (l *Loader) Put(key, value []byte, index uint64) error {
+	if l.last != nil && bytes.Compare(key, l.last) <= 0 {
+		return fmt.Errorf("%w: %q after %q", ErrUnsorted, key, l.last)
+	}
+	raw, meta, id, err := l.store.blobs.encode(value, index)
+	if err != nil {
+		return fmt.Errorf("kv: load %q: %w", key, err)
+	}
+	l.store.blobs.assign(key, id) // there are no readers during a load
 	if l.stream == nil {
-		if err := l.batch.Set(stored(kindValue, key), encode(value, index)); err != nil {
+		if err := l.batch.SetEntry(badger.NewEntry(stored(kindValue, key), raw).WithMeta(meta)); err != nil {
 			return fmt.Errorf("kv: load %q: %w", key, err)
 		}
 		return nil
 	}
-	if l.last != nil && bytes.Compare(key, l.last) <= 0 {
-		return fmt.Errorf("%w: %q after %q", ErrUnsorted, key, l.last)
-	}
 	l.last = append(l.last[:0], key...)
 	kv := &l.item
 	kv.Key = append(append(kv.Key[:0], kindValue), key...)
-	kv.Value = append(binary.BigEndian.AppendUint64(kv.Value[:0], index), value...)
+	kv.Value, kv.UserMeta = raw, append(kv.UserMeta[:0], meta)
 	kv.Version, kv.StreamId = 1, 1
 	badger.KVToBuffer(kv, l.buf)
 	if l.buf.LenNoPadding() < streamBytes {
@@ -99,6 +105,7 @@ func (l *Loader) Delete(key []byte) error {
 	if l.stream != nil {
 		return fmt.Errorf("%w: %q is deleted", ErrUnsorted, key)
 	}
+	l.store.blobs.assign(key, 0)
 	if err := l.batch.Delete(stored(kindValue, key)); err != nil {
 		return fmt.Errorf("kv: load %q: %w", key, err)
 	}
@@ -139,6 +146,7 @@ func (l *Loader) Abort() error {
 // every key there is. key and value are valid during the call only. Deletions that
 // Forget has dropped are not seen.
 func (s *Store) Changed(prefix []byte, since uint64, fn func(key, value []byte, index uint64, deleted bool) error) error {
+	defer s.blobs.unpin(s.blobs.pin())
 	return s.db.View(func(tx *badger.Txn) error {
 		opts := badger.DefaultIteratorOptions
 		opts.PrefetchValues = false // few are looked at whole
@@ -160,6 +168,9 @@ func (s *Store) Changed(prefix []byte, since uint64, fn func(key, value []byte, 
 			err := item.Value(func(raw []byte) error {
 				value, index, err := decode(raw)
 				if err != nil || index <= since {
+					return err
+				}
+				if value, err = s.blobs.resolve(value, item.UserMeta()); err != nil {
 					return err
 				}
 				return fn(item.Key()[1:], value, index, it == deleted)
