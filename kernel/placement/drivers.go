@@ -143,6 +143,8 @@ func (d *drivers) seal(s *sealer) {
 			var err error
 			made := s.metrics.Checkpoints.Load()
 			more, err = s.step()
+			s.failing.Store(err != nil && pause >= sealComplain)
+			s.machine.prop.gate.open() // delayed publishers check the backlog again
 			signal(s.stepped)
 			if err == nil {
 				if s.metrics.Checkpoints.Load() > made {

@@ -12,7 +12,7 @@ var (
 	errBusy       = &kernel.Error{Code: kernel.CodeLimit, Detail: "too many bytes are on their way to the log"}
 	errFull       = &kernel.Error{Code: kernel.CodeLimit, Detail: "the memory for volatile queues is used up"}
 	errLowDisk    = &kernel.Error{Code: kernel.CodePressure, Detail: "the disk is low"}
-	errUnsealed   = &kernel.Error{Code: kernel.CodeUnavailable, Detail: "the log grows and cannot be sealed, see the node's log"}
+	errFlush      = &kernel.Error{Code: kernel.CodeUnavailable, Detail: "failed to flush the write-ahead log to segment files; see the node's log"}
 	errTooLarge   = &kernel.Error{Code: kernel.CodeTooLarge, Detail: "the record is larger than the limit"}
 	errGap        = &kernel.Error{Code: kernel.CodeSequenceGap, Detail: "the sequence number is not the next one"}
 	errFenced     = &kernel.Error{Code: kernel.CodeFenced, Detail: "the producer has been replaced by a newer one"}

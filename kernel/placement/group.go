@@ -272,8 +272,8 @@ func (g *Group) AppendBatch(p PartitionID, batch []byte, done kernel.Completion,
 }
 
 // Wait holds a publisher back while more bytes are in flight than the budget
-// allows, at most two seconds or until stop is closed; then it is Append's to
-// refuse. It returns CodeUnavailable if the group has stopped.
+// allows or flushes lag, at most two seconds or until stop is closed.
+// It returns CodeUnavailable if the group has stopped.
 func (g *Group) Wait(stop <-chan struct{}) error { return g.prop.wait(stop) }
 
 // Topics lists the topics in the group.

@@ -119,7 +119,7 @@ func openState(cfg Config) (*Group, *checkpoint.Store, checkpoint.Meta, error) {
 	g.disk.leads = func() bool { return g.leading.Load() != 0 }
 	g.disk.open(cfg, g.limits.DiskFloor)
 	g.budget.open(&cfg, g.limits.RetentionBudget)
-	g.prop.room = g.durableRoom
+	g.prop.room, g.prop.flushLags = g.durableRoom, g.flushLags
 	if err := m.restore(sv); err != nil {
 		return nil, nil, none, fmt.Errorf("placement: open group %d: checkpoint %s: %w", cfg.ID, meta.ID(), errors.Join(err, m.log.Close()))
 	}
@@ -148,8 +148,8 @@ func reaches(log *wal.Group, index uint64, damaged, alone bool) error {
 	return nil
 }
 
-// durableRoom refuses publishes when the disk is low, or the log grows and nothing
-// can be sealed.
+// durableRoom refuses publishes when the disk is low, or flushes have piled up
+// because they fail. Flushes that are only slow delay publishers: see flushLags.
 func (g *Group) durableRoom() error {
 	if !g.disk.low.Load() && g.cfg.WAL.Room() != nil {
 		g.disk.look() // at once: what is left of the log is for settlements
@@ -161,11 +161,14 @@ func (g *Group) durableRoom() error {
 	if err := g.held(); err != nil {
 		return err
 	}
-	if g.machine.sinceSeal.Load() > 16*g.limits.SealBytes || g.sealer.behind() {
-		return errUnsealed
+	if g.sealer.failing.Load() && g.sealer.behind() {
+		return errFlush
 	}
 	return nil
 }
+
+// flushLags reports whether publishers should wait for flushes to catch up.
+func (g *Group) flushLags() bool { return g.sealer.behind() && !g.sealer.failing.Load() }
 
 // lateMachine is a machine that is not called before it is wired.
 type lateMachine struct {

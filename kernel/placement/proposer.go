@@ -37,6 +37,8 @@ type proposer struct {
 	boot  uint64
 	// delay is called when settlements begin to wait for company.
 	delay func()
+	// flushLags reports whether publishers should wait for the sealer.
+	flushLags func() bool
 
 	sealing sync.Mutex // held while drafts are taken, encoded and proposed, which keeps their order
 	mu      sync.Mutex
@@ -65,6 +67,7 @@ func newProposer(boot uint64, limit int64, out *completer, c clock) *proposer {
 	p := &proposer{boot: boot, limit: limit, out: out, clock: c, tails: make(map[PartitionID]*tail), changes: make(changes)}
 	p.room = func() error { return nil }
 	p.delay = func() {}
+	p.flushLags = func() bool { return false }
 	p.open = p.newDraft()
 	return p
 }

@@ -96,16 +96,22 @@ func (p *proposer) forget(id PartitionID) {
 	delete(p.tails, id)
 }
 
+// maxPublishDelay bounds one wait, so that the publisher's connection still gets
+// to read acks and heartbeats.
+const maxPublishDelay = 2 * time.Second
+
+func (p *proposer) congested() bool { return p.bytes.Load() > p.limit || p.flushLags() }
+
 // wait is Group.Wait.
 func (p *proposer) wait(stop <-chan struct{}) error {
-	if p.bytes.Load() <= p.limit {
+	if !p.congested() {
 		return nil
 	}
-	timer := time.NewTimer(2 * time.Second)
+	timer := time.NewTimer(maxPublishDelay)
 	defer timer.Stop()
 	for {
 		opened := p.gate.wait()
-		if p.bytes.Load() <= p.limit {
+		if !p.congested() {
 			return nil
 		}
 		p.mu.Lock()

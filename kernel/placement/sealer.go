@@ -33,6 +33,7 @@ type sealer struct {
 	logger  zerolog.Logger
 	again   bool        // a seal is to be asked for
 	full    atomic.Bool // the last one found no room
+	failing atomic.Bool // the last step failed, also after retries
 	// pause waits, in a merge; false: the group stops. nil: nothing waits.
 	pause   func(time.Duration) bool
 	merging atomic.Int64 // when the merge under way was asked for, 0 = none
@@ -44,6 +45,7 @@ type sealer struct {
 	holds   []*hold         // further ones, for a while
 	spoiled map[uint64]bool // segments that cannot be merged
 	queue   []*capture
+	warned  bool          // about the length of queue, since it was last empty
 	waiting atomic.Int32  // length of queue
 	wake    chan struct{} // capacity 1
 	stepped chan struct{} // capacity 1: a step has ended
@@ -53,7 +55,12 @@ func (s *sealer) post(c *capture) {
 	s.mu.Lock()
 	s.queue = append(s.queue, c)
 	s.waiting.Store(int32(len(s.queue)))
+	warn := len(s.queue) > maxSeals && !s.warned
+	s.warned = warn || s.warned && len(s.queue) > 1
 	s.mu.Unlock()
+	if warn {
+		s.logger.Warn().Int("limit", maxSeals).Msg("too many flushes to segment files are pending; publishers are delayed")
+	}
 	signal(s.wake)
 }
 
@@ -251,11 +258,13 @@ func (s *sealer) install(p *slog.Plan) error {
 	return s.machine.log.Install(p)
 }
 
-// behind says whether seals pile up because none succeeds.
-func (s *sealer) behind() bool { return s.waiting.Load() > maxSeals }
+// behind reports whether too much of the log is waiting to be flushed.
+func (s *sealer) behind() bool {
+	return s.waiting.Load() > maxSeals || s.machine.sinceSeal.Load() > maxSeals*s.machine.sealBytes
+}
 
-// maxSeals is how many seals may wait for their checkpoint before publishes
-// are refused.
+// maxSeals is how many seals may wait for their checkpoint before publishers
+// are delayed.
 const maxSeals = 16
 
 // reset forgets the captures of a state that is gone.
