@@ -73,6 +73,10 @@ test-cluster: build ## three nodes: every nemesis once, failover and drain times
 chaos: build ## random nemeses on three nodes for MINUTES (default 60); TRIVIUM_SEED replays a round
 	TRIVIUM_BIN=$(abspath $(BIN)) TRIVIUM_CHAOS=$(or $(MINUTES),60) $(GO) test -count=1 -timeout 24h -run '^TestChaos$$' -v ./integration/cluster
 
+.PHONY: soak
+soak: build ## churn retained messages, sessions, queues and connections for DURATION (default 10m); fails on growth
+	TRIVIUM_BIN=$(abspath $(BIN)) $(GO) test -count=1 -timeout 0 -v ./integration/soak -duration $(or $(DURATION),10m)
+
 fuzz: ## every fuzz target for FUZZTIME (default 1m) each
 	sh integration/fuzz.sh $(or $(FUZZTIME),1m)
 
