@@ -34,6 +34,8 @@ type Limits struct {
 	AtLeastOnce bool
 	// DeliveryLimit is how often a record may come back, negative = no limit.
 	DeliveryLimit int
+	// CountReturns counts how often a record comes back even without a DeliveryLimit.
+	CountReturns bool
 }
 
 // Unlimited stands for the absence of a limit in Limits.

@@ -2,6 +2,7 @@ package kernel
 
 import (
 	"encoding/hex"
+	"math"
 	"time"
 )
 
@@ -49,14 +50,34 @@ type Retention struct {
 	// Dedup is how long the ids of messages are remembered (DedupID), 0 =
 	// DefaultDedup, negative = not at all.
 	Dedup time.Duration
+	// Evictable marks the default replay history of a queue, which the node's
+	// retention budget may delete before Age or Bytes is reached. Every other
+	// retention is kept even if the disk fills up.
+	Evictable bool
 }
 
 // Retentions given to new topics (DESIGN section 3).
 var (
-	RetainDay  = Retention{Age: 24 * time.Hour, Bytes: 1 << 30} // durable declared queues
-	RetainWeek = Retention{Age: 7 * 24 * time.Hour}             // topics made by a log producer
-	RetainUsed = Retention{Delete: true}                        // topics made by a subscription, volatile queues
+	RetainDay  = Retention{Age: 24 * time.Hour, Bytes: 1 << 30, Evictable: true} // durable declared queues
+	RetainWeek = Retention{Age: 7 * 24 * time.Hour}                              // topics made by a log producer
+	RetainUsed = Retention{Delete: true}                                         // topics made by a subscription, volatile queues
 )
+
+// zeroRetentionAge is how long a topic with a retention of 0 keeps records that no
+// group settles. It is Kafka's default log.retention.check.interval.ms.
+const zeroRetentionAge = 5 * time.Minute
+
+// RetainMillis returns the retention for Kafka's retention.ms. A negative value,
+// or one too large for a time.Duration, is unlimited.
+func RetainMillis(ms int64) Retention {
+	switch {
+	case ms < 0 || ms > math.MaxInt64/int64(time.Millisecond):
+		return Retention{}
+	case ms == 0:
+		return Retention{Delete: true, Age: zeroRetentionAge}
+	}
+	return Retention{Age: time.Duration(ms) * time.Millisecond}
+}
 
 // Topic is one named log of 1..n partitions. Values are immutable snapshots.
 type Topic struct {

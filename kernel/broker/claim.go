@@ -18,7 +18,7 @@ import (
 
 // FormatVersion is the version of the data directory as a whole. Every file in
 // it has a version of its own besides.
-const FormatVersion = 2
+const FormatVersion = 3
 
 var (
 	// ErrLocked: another process uses the data directory.

@@ -64,7 +64,7 @@ type Cluster struct {
 
 // Settings are choices of the operator.
 type Settings struct {
-	// RetentionBudget is how many bytes of settled records the node keeps in all; 0 =
+	// RetentionBudget is how many bytes of default queue replay history the node keeps; 0 =
 	// a fifth of the volume, at most 50 GiB.
 	RetentionBudget int64
 	// AutoCreateTopics lets log clients make topics by naming them, with

@@ -17,7 +17,7 @@ import (
 func declaredLimits(kq *kernel.Queue) kernel.Limits {
 	l := kernel.NoLimits()
 	if kq.Type == kernel.Quorum {
-		l.DeliveryLimit = quorumFailedLimit
+		l.DeliveryLimit, l.CountReturns = quorumFailedLimit, true
 	}
 	for _, a := range kq.Arguments {
 		name, ok := strings.CutPrefix(a.Name, "x-")

@@ -229,7 +229,7 @@ func (t *tenant) provision(name string) error {
 	}
 	ctx, cancel := b.changeContext()
 	defer cancel()
-	if _, _, err := t.makeTopic(ctx, kt, ownGroup(t.name, name, kernel.Classic)); kernel.CodeOf(err) == kernel.CodeLimit {
+	if _, _, err := t.makeTopic(ctx, kt, ownGroup(t.name, name)); kernel.CodeOf(err) == kernel.CodeLimit {
 		return nil // like the limit of provisional queues
 	} else if err != nil {
 		return err

@@ -63,6 +63,9 @@ func (c *Conn) DeclareQueue(ctx context.Context, q QueueSpec) (QueueInfo, error)
 	defer c.end()
 	q.Arguments = slices.Clone(q.Arguments)
 	slices.SortFunc(q.Arguments, func(a, b kernel.Argument) int { return strings.Compare(a.Name, b.Name) })
+	if q.Type == kernel.Stream && q.Retention == nil {
+		q.Retention = &kernel.Retention{} // unlimited, as in RabbitMQ
+	}
 	if q.Name == "" {
 		q.Name, q.Again = serverName(ctx), true
 	}
@@ -132,13 +135,9 @@ func (c *Conn) queue(q *QueueSpec) *kernel.Queue {
 	return kq
 }
 
-// ownGroup is the group of a queue of the given type.
-func ownGroup(tenant, name string, kind kernel.QueueType) catalog.Group {
-	g := catalog.Group{Address: kernel.QueueAddress(tenant, name), Owner: true, FromStart: true}
-	if kind == kernel.Quorum {
-		g.FailedLimit = quorumFailedLimit
-	}
-	return g
+// ownGroup returns a queue's own group.
+func ownGroup(tenant, name string) catalog.Group {
+	return catalog.Group{Address: kernel.QueueAddress(tenant, name), Owner: true, FromStart: true}
 }
 
 // newQueue makes a queue; the lock of its name is held.
@@ -155,7 +154,7 @@ func (c *Conn) newQueue(ctx context.Context, q *QueueSpec) (*route.Topic, error)
 	}
 	cctx, cancel := c.b.changeFor(ctx)
 	defer cancel()
-	rt, _, err := c.tenant.makeTopic(cctx, kt, ownGroup(c.tenant.name, q.Name, q.Type))
+	rt, _, err := c.tenant.makeTopic(cctx, kt, ownGroup(c.tenant.name, q.Name))
 	return rt, err
 }
 
@@ -190,7 +189,7 @@ func (c *Conn) adoptTopic(ctx context.Context, topic *route.Topic, q *QueueSpec)
 		return nil, err
 	}
 	// The group with the topic, or before: one that is declared without could not be used.
-	own := ownGroup(t.name, q.Name, q.Type)
+	own := ownGroup(t.name, q.Name)
 	if g, ok := t.find(own.Address); !ok {
 		if _, err := t.makeGroup(of(ctx, cctx), topic.Topic, own, &next); err != nil {
 			return nil, err

@@ -57,9 +57,6 @@ func (c *Conn) declareShare(ctx context.Context, q *QueueSpec) (QueueInfo, error
 		return c.lookedUp(q.Name, addr)
 	}
 	spec := catalog.Group{Address: addr, Owner: true, Queue: kq, Start: q.Start}
-	if q.Type == kernel.Quorum {
-		spec.FailedLimit = quorumFailedLimit
-	}
 	if _, err := c.joinTopic(ctx, addr, spec, kernel.RetainDay); err != nil {
 		return QueueInfo{}, err
 	}

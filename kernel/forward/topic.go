@@ -14,7 +14,7 @@ func (r *reader) topicID() (id kernel.TopicID) {
 }
 
 func appendRetention(b []byte, t *kernel.Retention) []byte {
-	b = codec.AppendFlags(b, t.Delete)
+	b = codec.AppendFlags(codec.AppendFlags(b, t.Delete), t.Evictable)
 	for _, n := range []int64{int64(t.Age), t.Bytes, int64(t.Dedup)} {
 		b = codec.AppendInt(b, n)
 	}
@@ -22,7 +22,7 @@ func appendRetention(b []byte, t *kernel.Retention) []byte {
 }
 
 func (r *reader) retention() kernel.Retention {
-	return kernel.Retention{Delete: r.flag(), Age: time.Duration(r.Int()), Bytes: r.Int(), Dedup: time.Duration(r.Int())}
+	return kernel.Retention{Delete: r.flag(), Evictable: r.flag(), Age: time.Duration(r.Int()), Bytes: r.Int(), Dedup: time.Duration(r.Int())}
 }
 
 // appendTopic appends all of a topic: what the catalog writes of one leaves out what does

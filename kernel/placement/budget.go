@@ -1,23 +1,22 @@
 package placement
 
 import (
-	"math"
 	"sync/atomic"
 
 	slog "github.com/trivium-mq/trivium/storage/log"
 )
 
-// budget bounds what is kept of settled records on the node, over all topics: when
-// it is exceeded, what is in the oldest segments goes first, whatever the age and
-// size that topics may keep. What an owner group has not settled stays, and may
-// exceed it. The leader decides, once a second; the shards log what goes.
+// budget bounds the default replay history of all queues of a node: the settled
+// records of partitions whose retention is Evictable. Beyond it, those in the
+// oldest segments are deleted. No other record counts or is deleted. The leader
+// decides once a second and the shards propose the trims.
 type budget struct {
 	bytes int64                           // 0 = no bound
-	over  atomic.Bool                     // the shards count what is settled
-	cut   atomic.Pointer[map[uint64]bool] // segments whose settled records go
+	over  atomic.Bool                     // the whole log exceeds bytes, so the shards measure their usage
+	cut   atomic.Pointer[map[uint64]bool] // segments whose evictable records are deleted
 }
 
-// A node keeps this much of its volume for settled records, unless it is told.
+// The default budget is a share of the volume, with an upper bound.
 const (
 	budgetShare = 5        // a fifth
 	budgetMost  = 50 << 30 // bytes
@@ -34,46 +33,51 @@ func (b *budget) open(cfg *Config, bytes int64) {
 	}
 }
 
-// look decides what goes. settled is what the shards have counted last.
-func (b *budget) look(segments []slog.SegmentStat, settled int64) {
+// look selects the segments to evict from. segments are ordered oldest first.
+func (b *budget) look(segments []slog.SegmentStat, shards []*shard) {
 	var live int64
 	for _, st := range segments {
 		live += st.LiveBytes
 	}
-	was := b.over.Swap(b.bytes > 0 && live > b.bytes)
-	if !b.over.Load() || !was || settled <= b.bytes {
+	b.over.Store(b.bytes > 0 && live > b.bytes)
+	evictable, excess := make([]int64, len(segments)), -b.bytes
+	for _, s := range shards {
+		if usage := s.evictable.Load(); usage != nil {
+			for i, st := range segments {
+				evictable[i] += usage.segments[st.ID]
+				excess += usage.segments[st.ID]
+			}
+		}
+	}
+	if !b.over.Load() || excess <= 0 {
 		b.cut.Store(nil)
 		return
 	}
-	// Unsettled records among the oldest stay: the next look goes deeper.
-	before, cut := b.cut.Load(), make(map[uint64]bool)
-	var found int64
-	for _, st := range segments {
-		if before != nil && (*before)[st.ID] {
-			cut[st.ID] = true
-		} else if found < settled-b.bytes {
-			cut[st.ID] = true
-			found += st.LiveBytes
-		}
+	cut := make(map[uint64]bool)
+	for i := 0; i < len(segments) && excess > 0; i++ {
+		cut[segments[i].ID] = true
+		excess -= evictable[i]
 	}
 	b.cut.Store(&cut)
 }
 
-// settledBytes is how much of a partition nobody holds back, from where it is about to start: what
-// goes already is not to go once more.
-func (s *shard) settledBytes(p *partition, start int64) int64 {
-	all := p.log.BytesFrom(start)
-	if _, owned := s.floors(p); owned < math.MaxInt64 {
-		all -= p.log.BytesFrom(owned)
+// budgetUsage is the size in bytes of one shard's evictable records in segments.
+type budgetUsage struct {
+	segments map[uint64]int64 // by segment id
+}
+
+// add counts the records of p in [from, to).
+func (u *budgetUsage) add(p *partition, from, to int64) {
+	for id, bytes := range p.log.SegmentBytes(from, to) {
+		u.segments[id] += bytes
 	}
-	return max(all, 0)
 }
 
 // keepWithin returns where a partition may begin at least to stay within its own
 // bound of bytes and the node's.
 func (s *shard) keepWithin(p *partition, owned int64) int64 {
 	start := p.log.Start()
-	if cut := s.budget.cut.Load(); cut != nil {
+	if cut := s.budget.cut.Load(); cut != nil && p.cut.retention.Evictable {
 		start = max(start, p.log.EndIn(*cut))
 	}
 	keep := p.cut.retention.Bytes

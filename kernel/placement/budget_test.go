@@ -129,3 +129,38 @@ func TestRetentionBudget(t *testing.T) {
 		n.close(g)
 	}
 }
+
+// TestBudgetEvictsOnlyDefaultHistory: records under any other retention are neither
+// deleted nor counted, although they are older and exceed the budget.
+func TestBudgetEvictsOnlyDefaultHistory(t *testing.T) {
+	n := newNode(t, vfs.NewMem(), "data")
+	n.limits.SealBytes, n.limits.RetentionBudget = 64<<10, 256<<10
+	g := n.open()
+	kept := map[PartitionID]kernel.Retention{}
+	for i, r := range []kernel.Retention{{}, kernel.RetainWeek, {Age: kernel.RetainDay.Age, Bytes: kernel.RetainDay.Bytes}} {
+		parts, id := queue(t, g, byte(i+2), 1, r)
+		publishWide(t, g, g.Targets(parts...), 300)
+		consume(t, g, id, 300)
+		kept[parts[0]] = r
+	}
+	parts, id := queue(t, g, 1, 1, kernel.RetainDay)
+	publishWide(t, g, g.Targets(parts...), 600)
+	n.close(g)
+	g = n.open()
+	defer n.close(g)
+	consume(t, g, id, 600)
+	history := g.machine.partition(parts[0]).log
+	eventually(t, g, "eviction of the default history", func() bool { return history.Start() >= 250 })
+	for range 3 {
+		g.tick()
+		g.Flush(soon(t))
+	}
+	if got, want := history.BytesFrom(history.Start()), n.limits.RetentionBudget/2; got < want {
+		t.Errorf("default history has %d bytes, want at least %d", got, want)
+	}
+	for id, r := range kept {
+		if start := g.machine.partition(id).log.Start(); start != 0 {
+			t.Errorf("partition with retention %+v starts at %d, want 0", r, start)
+		}
+	}
+}

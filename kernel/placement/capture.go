@@ -246,7 +246,7 @@ func (m *machine) decodeTopic(d *decoder) {
 			return
 		}
 		p := m.addPartition(t, id, spec)
-		p.age.decode(d)
+		p.age.decode(d, retentionMarks)
 		t.ends.Add(p.log.End())
 	}
 	if t.shard == nil {

@@ -47,50 +47,18 @@ func barrierCommand() []byte { return []byte{cmdBarrier} }
 
 func sealCommand() []byte { return []byte{cmdSeal} }
 
-// The first byte of a retention.
-const (
-	retainDelete = 1
-	retainBytes  = 2 // a bound in bytes follows
-	retainIDs    = 4 // how long ids are remembered follows
-)
-
 func appendRetention(dst []byte, r kernel.Retention) []byte {
-	flags := byte(0)
-	if r.Delete {
-		flags |= retainDelete
-	}
-	if r.Bytes > 0 {
-		flags |= retainBytes
-	}
-	if r.Dedup != 0 {
-		flags |= retainIDs
-	}
-	dst = append(dst, flags)
-	dst = binary.AppendUvarint(dst, uint64(max(r.Age, 0)))
-	if r.Bytes > 0 {
-		dst = binary.AppendUvarint(dst, uint64(r.Bytes))
-	}
-	if r.Dedup != 0 {
-		dst = binary.AppendUvarint(dst, uint64(max(r.Dedup, 0)))
-	}
-	return dst
+	dst = appendBool(appendBool(dst, r.Delete), r.Evictable)
+	dst = binary.AppendVarint(dst, int64(r.Age))
+	dst = binary.AppendVarint(dst, r.Bytes)
+	return binary.AppendVarint(dst, int64(r.Dedup))
 }
 
 func (d *decoder) retention() kernel.Retention {
-	flags := d.byte()
-	if flags > retainDelete|retainBytes|retainIDs {
-		d.fail("retention")
+	return kernel.Retention{
+		Delete: d.bool(), Evictable: d.bool(),
+		Age: time.Duration(d.varint()), Bytes: d.varint(), Dedup: time.Duration(d.varint()),
 	}
-	r := kernel.Retention{Delete: flags&retainDelete != 0, Age: time.Duration(d.offset())}
-	if flags&retainBytes != 0 {
-		r.Bytes = d.offset()
-	}
-	if flags&retainIDs != 0 {
-		if r.Dedup = time.Duration(d.offset()); r.Dedup == 0 {
-			r.Dedup = -1 // off; what is not said is the default
-		}
-	}
-	return r
 }
 
 func (d *decoder) topicID() (id kernel.TopicID) {
@@ -136,7 +104,6 @@ func appendGroupSpec(b []byte, s GroupSpec) []byte {
 	b = appendString(b, s.Address.Topic)
 	b = appendBool(b, s.Owner)
 	b = appendBool(b, s.FromStart)
-	b = binary.AppendUvarint(b, uint64(s.FailedLimit))
 	b = binary.AppendUvarint(b, uint64(s.AcquiredLimit))
 	return binary.AppendUvarint(b, uint64(s.MaxAcquired))
 }
@@ -146,7 +113,7 @@ func (d *decoder) groupSpec() (s GroupSpec) {
 	s.Address.Kind = kernel.TopicKind(d.byte())
 	s.Address.Tenant, s.Address.Group, s.Address.Topic = d.string(), d.string(), d.string()
 	s.Owner, s.FromStart = d.bool(), d.bool()
-	s.FailedLimit, s.AcquiredLimit, s.MaxAcquired = d.int(math.MaxInt32), d.int(math.MaxInt32), d.int(math.MaxInt32)
+	s.AcquiredLimit, s.MaxAcquired = d.int(math.MaxInt32), d.int(math.MaxInt32)
 	return s
 }
 
@@ -303,6 +270,7 @@ func (m *machine) addPartition(t *topic, id PartitionID, s PartitionSpec) *parti
 	}
 	p := &partition{id: id, index: s.Index, topic: t, log: lp, retention: s.Retention}
 	p.cut.retention = s.Retention
+	p.arrivals.last = untimed
 	m.parts[id] = p
 	i, _ := slices.BinarySearchFunc(t.parts, s.Index, func(p *partition, x int32) int { return cmp.Compare(p.index, x) })
 	t.parts = slices.Insert(t.parts, i, p)
@@ -376,8 +344,8 @@ func (m *machine) setRetention(d *decoder) (res commandResult) {
 	defer m.table.mu.Unlock()
 	t.revision = revision
 	for _, p := range t.parts {
-		if end := p.log.End(); p.retention.Age == 0 && r.Age > 0 && end > p.log.Start() {
-			p.age.append(m.time, end, r.Age) // when they came is not known: it counts from now
+		if p.retention.Age == 0 && r.Age > 0 {
+			p.age.reset(m.time) // append times were not recorded, so ages count from now
 		}
 		p.retention = r
 		m.tell(t.shard, event{kind: evRetention, part: p, retention: r})

@@ -76,7 +76,7 @@ func (g *Group) CreateGroup(ctx context.Context, spec GroupSpec, revision uint64
 	if len(a.Tenant) > maxName || len(a.Group) > maxName || len(a.Topic) > maxName {
 		return 0, kernel.Errorf(kernel.CodeInvalidName, "group", a.Group, "its name is too long")
 	}
-	if spec.FailedLimit < 0 || spec.AcquiredLimit < 0 || spec.MaxAcquired < 0 || spec.FailedLimit > 0 && spec.AcquiredLimit > 0 {
+	if spec.AcquiredLimit < 0 || spec.MaxAcquired < 0 {
 		return 0, kernel.Errorf(kernel.CodeInvalid, "group", a.Group, "its limits are not valid")
 	}
 	if g.disk.refuses() && !g.machine.hasGroup(spec.Topic, a) {

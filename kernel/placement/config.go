@@ -96,7 +96,7 @@ type Limits struct {
 	// never; ScrubRate is how many bytes of them a second, 4 MiB.
 	ScrubEvery time.Duration
 	ScrubRate  int64
-	// RetentionBudget is how many bytes of settled records are kept in all, a fifth of
+	// RetentionBudget is how many bytes of evictable records are kept in all, a fifth of
 	// the volume and at most 50 GiB. What is not settled may exceed it.
 	RetentionBudget int64
 }

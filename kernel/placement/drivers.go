@@ -264,11 +264,7 @@ func (g *Group) tick() {
 	g.keepUp()
 	g.disk.look()
 	if g.sealer != nil {
-		var settled int64
-		for _, s := range g.shards {
-			settled += s.settledSum.Load()
-		}
-		g.budget.look(g.machine.shown.Load().Segments(), settled)
+		g.budget.look(g.machine.shown.Load().Segments(), g.shards)
 	}
 	switch {
 	case g.sealer == nil || g.leading.Load() == 0:

@@ -45,7 +45,7 @@ func (g *frozenGroup) spec() GroupSpec {
 	s := &g.share.spec
 	return GroupSpec{
 		Address: s.Address, Topic: s.Topic, Owner: g.owner, FromStart: s.FromStart,
-		FailedLimit: s.FailedLimit, AcquiredLimit: s.AcquiredLimit, MaxAcquired: s.MaxAcquired,
+		AcquiredLimit: s.AcquiredLimit, MaxAcquired: s.MaxAcquired,
 	}
 }
 
@@ -67,7 +67,7 @@ func (m *machine) freeze() *frozen {
 		for _, p := range t.parts {
 			f.ages = p.age.appendTo(f.ages)
 			f.parts = append(f.parts, frozenPart{p.id, p.index, len(f.ages), p.retention})
-			if p.arrivals.on || p.expiring > 0 {
+			if p.hasTTL() || p.expiring > 0 {
 				timed = append(timed, p)
 			}
 		}

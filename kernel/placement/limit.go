@@ -76,7 +76,7 @@ func appendLimits(b []byte, l *kernel.Limits) []byte {
 	if l.DeadLetterKey != nil {
 		b = appendString(b, *l.DeadLetterKey)
 	}
-	return appendBool(b, l.AtLeastOnce)
+	return appendBool(appendBool(b, l.AtLeastOnce), l.CountReturns)
 }
 
 func (d *decoder) limits() *kernel.Limits {
@@ -89,7 +89,7 @@ func (d *decoder) limits() *kernel.Limits {
 		key := d.string()
 		l.DeadLetterKey = &key
 	}
-	l.AtLeastOnce = d.bool()
+	l.AtLeastOnce, l.CountReturns = d.bool(), d.bool()
 	return l
 }
 
@@ -125,34 +125,46 @@ func (m *machine) limit(g *share, l *kernel.Limits, revision uint64) {
 // came, if a group has a time to live, and how large they are, if one refuses
 // publishes by size.
 func (t *topic) measure(now int64) {
-	ttl, sized := time.Duration(math.MaxInt64), false
+	var ttl timeScale
+	sized := false
 	for _, g := range t.groups {
-		if l := g.spec.Limits; l != nil {
-			if l.MessageTTL >= 0 {
-				ttl = min(ttl, l.MessageTTL)
-			}
-			sized = sized || l.MaxBytes >= 0 && l.Overflow != kernel.DropHead
+		l := g.spec.Limits
+		if l == nil {
+			continue
 		}
+		if l.MessageTTL >= 0 {
+			ms := l.MessageTTL.Milliseconds()
+			if ttl.marks == 0 {
+				ttl = timeScale{ms, ms, ttlMarks}
+			}
+			ttl.shortest, ttl.longest = min(ttl.shortest, ms), max(ttl.longest, ms)
+		}
+		sized = sized || l.MaxBytes >= 0 && l.Overflow != kernel.DropHead
 	}
 	for _, p := range t.parts {
-		if ttl == math.MaxInt64 {
-			p.arrivals.stop()
-		} else {
-			p.arrivals.start(now, p.log.Start(), ttl)
+		switch {
+		case ttl.marks == 0:
+			p.arrivals.reset(untimed)
+		case p.arrivals.last == untimed:
+			p.arrivals.reset(now)
 		}
+		p.ttl = ttl
 	}
 	t.tally.measure(t.parts, sized)
 }
 
-// setLimits makes the limits of a share what it goes by. Without limits it has
-// those of its spec.
+// untimed is the time of an arrivals index that is not maintained. It lies in the
+// far future, so a shard that has not yet seen the removal of a TTL expires nothing.
+const untimed = never / 2
+
+// hasTTL reports whether a group of the partition's topic has a message TTL.
+func (p *partition) hasTTL() bool { return p.ttl.marks > 0 }
+
+// setLimits applies limits to a share; nil means none.
 func (sh *share) setLimits(l *kernel.Limits) {
 	sh.limits = kernel.NoLimits()
 	p := &sh.policy
 	p.Limit = sharegroup.Limit{}
-	if sh.spec.FailedLimit > 0 {
-		sh.limits.DeliveryLimit = sh.spec.FailedLimit
-	}
 	if l != nil {
 		sh.limits = *l
 	}
@@ -160,9 +172,10 @@ func (sh *share) setLimits(l *kernel.Limits) {
 	case sh.spec.AcquiredLimit > 0:
 		p.Limit = sharegroup.Limit{On: sharegroup.OnAcquired, Max: uint32(sh.spec.AcquiredLimit)}
 	case sh.limits.DeliveryLimit >= 0:
-		p.Limit = sharegroup.Limit{On: sharegroup.OnFailed, Max: uint32(min(sh.limits.DeliveryLimit, math.MaxUint16-1))}
+		// The count saturates at MaxUint16, so a limit from there on is never exceeded.
+		p.Limit = sharegroup.Limit{On: sharegroup.OnFailed, Max: uint32(min(sh.limits.DeliveryLimit, math.MaxUint16))}
 	}
-	p.DeadLetter = sh.limits.DeadLetter
+	p.DeadLetter, p.CountFailed = sh.limits.DeadLetter, sh.limits.CountReturns
 }
 
 // limited follows new limits.
@@ -323,7 +336,7 @@ func (m *machine) decodeLimits(d *decoder) {
 			return
 		}
 		p.expiring = expiring
-		p.arrivals.decode(d)
+		p.arrivals.decode(d, ttlMarks)
 		m.tell(p.topic.shard, event{kind: evExtended, part: p, n: expiring})
 	}
 	for _, t := range m.topics {

@@ -169,6 +169,7 @@ func (m *machine) applySection(s *section) error {
 		if p := m.parts[s.partition]; p != nil && m.reader.term == m.entry.Term {
 			p.log.Trim(s.start)
 			p.age.trim(s.start)
+			p.arrivals.trim(s.start)
 			m.tell(p.topic.shard, event{kind: evTrimmed, part: p, n: p.log.Start()})
 		}
 	case sectionCommand:
@@ -237,9 +238,11 @@ func (m *machine) link(p *partition, base int64, s *section) {
 	}
 	delta := record.LastOffsetDelta(s.body)
 	if p.retention.Age > 0 { // first: who sees the records knows how young they are
-		p.age.append(m.time, base, p.retention.Age)
+		p.age.append(m.time, base, retentionScale(p.retention.Age))
 	}
-	p.arrivals.append(m.time, base)
+	if p.hasTTL() {
+		p.arrivals.append(m.time, base, p.ttl)
+	}
 	if record.Attributes(s.body)&record.AttrExpiring != 0 {
 		p.expiring = base + int64(delta) + 1
 	}

@@ -28,15 +28,13 @@ type GroupSpec struct {
 	// Start is where it begins in place of what FromStart says, unless its Kind is 0.
 	// It says nothing of a group that is there.
 	Start kernel.Position
-	// FailedLimit archives a record that came back more often than this, and
-	// AcquiredLimit one that was handed out this often and came back. 0 is no
-	// limit; at most one is set.
-	FailedLimit, AcquiredLimit int
+	// AcquiredLimit archives a record that is returned after this many deliveries.
+	// 0 is no limit; any other value overrides Limits.DeliveryLimit.
+	AcquiredLimit int
 	// MaxAcquired bounds the records of a partition held at the same time, 0 is
 	// no bound.
 	MaxAcquired int
-	// Limits bound its backlog; nil is none. DeliveryLimit in them takes the place
-	// of FailedLimit. See Group.SetLimits.
+	// Limits bound its backlog; nil is none. See Group.SetLimits.
 	Limits *kernel.Limits
 }
 

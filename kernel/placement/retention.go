@@ -84,24 +84,28 @@ func (s *shard) sweep() {
 	}
 	clear(s.trims[len(kept):])
 	s.trims = kept
-	var settled int64
-	count := s.budget.over.Load()
+	var usage *budgetUsage
+	if s.budget.over.Load() {
+		usage = &budgetUsage{segments: make(map[uint64]int64)}
+	}
 	for _, t := range s.topics {
 		for _, p := range t.lane.parts {
 			r := &p.cut.retention
 			if p.log.Start() == p.log.End() {
 				continue
 			}
+			count := usage != nil && r.Evictable
 			if r.Age <= 0 && r.Bytes <= 0 && !count {
 				continue
 			}
 			start := s.deletable(p)
 			if s.trim(p, start); count {
-				settled += s.settledBytes(p, start)
+				_, owned := s.floors(p)
+				usage.add(p, max(start, p.cut.asked), owned)
 			}
 		}
 	}
-	s.settledSum.Store(settled)
+	s.evictable.Store(usage)
 }
 
 // deletable returns the offset below which the retention of a partition lets
@@ -111,9 +115,9 @@ func (s *shard) deletable(p *partition) int64 {
 	start, end := p.log.Start(), p.log.End()
 	old := start
 	if r.Age > 0 {
-		old = p.age.older(s.clock.wall()-r.Age.Milliseconds(), end)
+		old = min(p.age.before(s.clock.wall()-r.Age.Milliseconds()), end)
 	}
-	bounded := r.Bytes > 0 && p.log.Bytes() > r.Bytes || s.budget.cut.Load() != nil
+	bounded := r.Bytes > 0 && p.log.Bytes() > r.Bytes || r.Evictable && s.budget.cut.Load() != nil
 	if !r.Delete && old <= start && !bounded {
 		return start // the usual case of the tick
 	}

@@ -50,8 +50,8 @@ type shard struct {
 	waits   []pinWait // who is to be told when they are
 	changes []byte    // scratch of pin
 
-	budget     *budget      // of the node
-	settledSum atomic.Int64 // bytes that are settled, while the budget is exceeded
+	budget    *budget                     // of the node
+	evictable atomic.Pointer[budgetUsage] // as of the last sweep; nil unless budget.over
 
 	finished bool // nothing is handed out any more
 

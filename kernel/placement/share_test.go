@@ -167,7 +167,8 @@ func TestFailedLimit(t *testing.T) {
 	both(t, func(t *testing.T, g *Group) {
 		parts, _ := queue(t, g, 1, 1, kernel.RetainDay)
 		id := group(t, g, GroupSpec{
-			Address: kernel.GroupAddress{Tenant: "/", Group: "limited", Topic: "q1"}, Topic: topicN(1), FromStart: true, FailedLimit: 2,
+			Address: kernel.GroupAddress{Tenant: "/", Group: "limited", Topic: "q1"}, Topic: topicN(1), FromStart: true,
+			Limits: limited(func(l *kernel.Limits) { l.DeliveryLimit = 2 }),
 		})
 		publish(t, g, g.Targets(parts...), 0, 1)
 		s := newSink()

@@ -36,8 +36,9 @@ type partition struct {
 	touched   bool        // in the machine's list of what this Apply has appended to
 	replaced  atomic.Bool // a checkpoint came in its place: log is gone, the topic need not be
 
-	age      ageMarks
-	arrivals arrivals
+	age      timeIndex // maintained while retention.Age is set
+	arrivals timeIndex // maintained while a group has a message TTL
+	ttl      timeScale // of arrivals; zero if no group has a message TTL
 	expiring int64     // records with an expiry of their own lie below
 	tallied  int64     // the topic's tally has the records below; under its lock
 	cut      lanePart  // shard

@@ -2,12 +2,7 @@ package placement
 
 import (
 	"math"
-	"sort"
 	"strconv"
-	"sync"
-	"time"
-
-	"encoding/binary"
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/sharegroup"
@@ -16,102 +11,6 @@ import (
 
 // never is a time that does not come, in milliseconds.
 const never = math.MaxInt64
-
-// arrivals remembers when the records of a partition were appended, by the times
-// of their entries, which are the leader's clock: the record at marks[i].offset
-// and those behind it came at marks[i].time or, by less than a step, later. They
-// are kept while a group has a time to live. The machine adds, the shard reads.
-type arrivals struct {
-	mu    sync.Mutex
-	on    bool
-	step  int64 // ms
-	marks []ageMark
-}
-
-// Shape of arrivals: a step is a 512th of the time to live, so the newest half of
-// the marks reaches as far back as that; what is older is thinned out.
-const (
-	arrivalMarks = 1024
-	arrivalSteps = 512
-)
-
-// start remembers from now on. Records from before count as come now.
-func (a *arrivals) start(now, first int64, ttl time.Duration) {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	a.step = max(ttl.Milliseconds()/arrivalSteps, 1)
-	if !a.on {
-		a.on = true
-		a.marks = append(a.marks[:0], ageMark{now, first})
-	}
-}
-
-func (a *arrivals) stop() {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	a.on, a.marks = false, nil
-}
-
-// append notes that records from offset on come at time.
-func (a *arrivals) append(time, offset int64) {
-	if !a.on { // only the caller changes it
-		return
-	}
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	n := len(a.marks)
-	if n > 0 && (time < a.marks[n-1].time+a.step || offset <= a.marks[n-1].offset) {
-		return
-	}
-	if n == arrivalMarks {
-		for i := range arrivalMarks / 4 {
-			a.marks[i] = a.marks[2*i]
-		}
-		a.marks = append(a.marks[:arrivalMarks/4], a.marks[arrivalMarks/2:]...)
-	}
-	a.marks = append(a.marks, ageMark{time, offset})
-}
-
-// before returns the offset below which all came at or before time.
-func (a *arrivals) before(time int64) int64 {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	i := sort.Search(len(a.marks), func(i int) bool { return a.marks[i].time > time })
-	switch {
-	case i == 0:
-		return 0
-	case i == len(a.marks):
-		return math.MaxInt64
-	}
-	return a.marks[i].offset
-}
-
-// at returns when the record at offset came.
-func (a *arrivals) at(offset int64) int64 {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	i := sort.Search(len(a.marks), func(i int) bool { return a.marks[i].offset > offset })
-	switch {
-	case i > 0:
-		return a.marks[i-1].time
-	case len(a.marks) > 0:
-		return a.marks[0].time
-	}
-	return never
-}
-
-func (a *arrivals) appendTo(dst []byte) []byte {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	dst = binary.AppendUvarint(dst, uint64(a.step))
-	return appendMarks(dst, a.marks)
-}
-
-func (a *arrivals) decode(d *decoder) {
-	a.step = d.offset()
-	a.marks = d.marks(a.marks, arrivalMarks)
-	a.on = len(a.marks) > 0
-}
 
 // expireSteps bounds how many records of one window are looked at in one step of
 // the shard.

@@ -70,5 +70,6 @@ func (s *shard) nextDue() (wait time.Duration, ok bool) {
 	if len(s.dues.list) == 0 {
 		return 0, false
 	}
-	return time.Duration(max(s.dues.list[0].due-s.clock.wall(), 0)) * time.Millisecond, true
+	ms := max(s.dues.list[0].due-s.clock.wall(), 0)
+	return time.Duration(min(ms, time.Hour.Milliseconds())) * time.Millisecond, true // a distant time would overflow
 }

@@ -103,12 +103,15 @@ func (e Effective) Retention(own kernel.Retention, age, bytes bool) kernel.Reten
 		if ms, _ := v.(int64); ms == 0 {
 			return kernel.Retention{Delete: true, Dedup: own.Dedup}
 		} else if d := Milliseconds(ms); !age || !own.Delete && (own.Age == 0 || d < own.Age) {
-			own.Delete, own.Age = false, d
+			if own.Evictable {
+				own.Bytes = 0 // the default size limit must not shorten the requested age
+			}
+			own.Delete, own.Age, own.Evictable = false, d, false
 		}
 	}
 	if v, ok := Value(e.Policy, RetentionBytes); ok && !own.Delete {
 		if n, _ := v.(int64); !bytes || own.Bytes == 0 || n < own.Bytes {
-			own.Bytes = n
+			own.Bytes, own.Evictable = n, false
 		}
 	}
 	return own

@@ -164,6 +164,7 @@ func TestRetention(t *testing.T) {
 	}{
 		{"none", kernel.RetainDay, false, define(MaxLength, 5), kernel.RetainDay},
 		{"the default is replaced", kernel.Retention{Age: hour}, false, define(RetentionAge, 86400000), kernel.Retention{Age: day}},
+		{"an age lifts the default size and the budget", kernel.RetainDay, false, define(RetentionAge, 86400000), kernel.Retention{Age: day}},
 		{"delete", kernel.RetainDay, true, define(RetentionAge, 0, RetentionBytes, 7), kernel.Retention{Delete: true}},
 		{"the declared is shorter", kernel.Retention{Age: hour}, true, define(RetentionAge, 86400000), kernel.Retention{Age: hour}},
 		{"the policy is shorter", kernel.Retention{Age: day}, true, define(RetentionAge, 3600000), kernel.Retention{Age: hour}},

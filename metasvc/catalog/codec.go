@@ -156,7 +156,7 @@ func (op PutTopic) append(b []byte) []byte {
 	b = append(b, byte(t.Kind))
 	b = codec.AppendUint(b, uint64(t.Partitions))
 	b = codec.AppendUint(b, uint64(t.Placement))
-	b = codec.AppendFlags(b, t.Retention.Delete, t.Internal, t.Auto, t.Queue != nil, t.Retention.Bytes > 0)
+	b = codec.AppendFlags(b, t.Retention.Delete, t.Internal, t.Auto, t.Queue != nil, t.Retention.Bytes > 0, t.Retention.Evictable)
 	b = codec.AppendInt(b, int64(t.Retention.Age))
 	if t.Retention.Bytes > 0 {
 		b = codec.AppendInt(b, t.Retention.Bytes)
@@ -172,7 +172,7 @@ func readTopic(r *codec.Reader) kernel.Topic {
 	t := kernel.Topic{ID: readID(r), Tenant: r.String(), Name: r.String(), Kind: kernel.TopicKind(r.Byte())}
 	t.Partitions, t.Placement = int32(r.Uint()), uint32(r.Uint())
 	var queue, bytes bool
-	r.Flags(&t.Retention.Delete, &t.Internal, &t.Auto, &queue, &bytes)
+	r.Flags(&t.Retention.Delete, &t.Internal, &t.Auto, &queue, &bytes, &t.Retention.Evictable)
 	t.Retention.Age = time.Duration(r.Int())
 	if bytes {
 		t.Retention.Bytes = r.Int()
@@ -194,7 +194,6 @@ func (op PutGroup) append(b []byte) []byte {
 	b = codec.AppendString(b, g.Address.Group)
 	b = codec.AppendString(b, g.Address.Topic)
 	b = codec.AppendFlags(b, g.Owner, g.FromStart, g.Auto, g.Queue != nil, g.Start.Kind != 0)
-	b = codec.AppendUint(b, uint64(g.FailedLimit))
 	b = codec.AppendUint(b, uint64(g.AcquiredLimit))
 	if g.Start.Kind != 0 {
 		b = codec.AppendInt(append(b, byte(g.Start.Kind)), g.Start.Value)
@@ -210,7 +209,7 @@ func readGroup(r *codec.Reader) Group {
 	g.Address = kernel.GroupAddress{Tenant: r.String(), Kind: kernel.TopicKind(r.Byte()), Group: r.String(), Topic: r.String()}
 	var queue, start bool
 	r.Flags(&g.Owner, &g.FromStart, &g.Auto, &queue, &start)
-	g.FailedLimit, g.AcquiredLimit = int(r.Uint()), int(r.Uint())
+	g.AcquiredLimit = int(r.Uint())
 	if start {
 		g.Start = kernel.Position{Kind: kernel.PositionKind(r.Byte()), Value: r.Int()}
 	}

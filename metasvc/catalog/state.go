@@ -23,8 +23,7 @@ type Group struct {
 	// Start is that of placement.GroupSpec.
 	Start kernel.Position
 	Auto  bool // made by a subscription: goes with the last one
-	// FailedLimit and AcquiredLimit are those of placement.GroupSpec.
-	FailedLimit   int
+	// AcquiredLimit is that of placement.GroupSpec.
 	AcquiredLimit int
 	// Queue is set when the group was declared as a queue under its share
 	// address. A queue's own group has its declaration at the topic.

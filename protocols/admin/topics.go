@@ -3,7 +3,6 @@ package admin
 import (
 	"math"
 	"strconv"
-	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker"
@@ -98,16 +97,10 @@ func putTopic(c *call) error {
 	}
 	keep := kernel.RetainWeek
 	if r := body.Retention; r != nil {
-		switch {
-		case *r < -1 || *r > math.MaxInt64/int64(time.Millisecond):
+		if *r < -1 {
 			return badRequest("retention_ms is a number of milliseconds, -1 for ever or 0 for gone when settled")
-		case *r == -1:
-			keep = kernel.Retention{}
-		case *r == 0:
-			keep = kernel.RetainUsed
-		default:
-			keep = kernel.Retention{Age: time.Duration(*r) * time.Millisecond}
 		}
+		keep = kernel.RetainMillis(*r)
 	}
 	fresh := true
 	err := c.within(c.args[0], func(conn *broker.Conn) error {

@@ -37,8 +37,8 @@ func logArgument(a wire.Field, spec *broker.QueueSpec, args wire.Table) (wrong s
 		return checkTTL(a.Value, spec, args)
 	}
 	if spec.Retention == nil {
-		r := kernel.RetainDay // of what is not said
-		if _, ok := lookup(args, argRetention); ok || !spec.Durable || spec.Exclusive {
+		r := kernel.Retention{Age: kernel.RetainDay.Age} // x-retention-bytes alone keeps the default age
+		if _, ok := lookup(args, argRetention); ok || !spec.Durable || spec.Exclusive || spec.Type == kernel.Stream {
 			r = kernel.Retention{}
 		}
 		spec.Retention = &r

@@ -2,9 +2,7 @@ package kafka
 
 import (
 	"fmt"
-	"math"
 	"strconv"
-	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
@@ -116,7 +114,7 @@ func applySetting(s *Server, spec *broker.TopicSpec, name string, value *string)
 			return err
 		case retainSize:
 			n, err := strconv.ParseInt(*value, 10, 64)
-			if err != nil || n < -1 || n == 0 || n > math.MaxInt64/2 {
+			if err != nil || n == 0 {
 				return fmt.Errorf("setting %q: %q is not a positive number of bytes or -1", retainSize, *value)
 			}
 			spec.Retention.Bytes = max(n, 0)
@@ -147,16 +145,10 @@ func retentionText(r kernel.Retention) string {
 
 func parseRetention(value string) (kernel.Retention, error) {
 	ms, err := strconv.ParseInt(value, 10, 64)
-	switch {
-	case err != nil || ms < -1:
+	if err != nil || ms < -1 {
 		return kernel.Retention{}, fmt.Errorf("setting %q: %q is not a number of milliseconds or -1", retention, value)
-	case ms == -1 || ms > math.MaxInt64/int64(time.Millisecond):
-		return kernel.Retention{}, nil
-	case ms == 0:
-		return kernel.RetainUsed, nil
-	default:
-		return kernel.Retention{Age: time.Duration(ms) * time.Millisecond}, nil
 	}
+	return kernel.RetainMillis(ms), nil
 }
 
 // brokerSettings returns the settings of this broker.

@@ -1,6 +1,9 @@
 package log
 
-import "sort"
+import (
+	"iter"
+	"sort"
+)
 
 // BytesFrom is the size of the batches from an offset on. A run that the offset lies
 // in counts in proportion.
@@ -21,6 +24,23 @@ func (p *Partition) BytesFrom(offset int64) (n int64) {
 		n += int64(head[at+i].length)
 	}
 	return n
+}
+
+// SegmentBytes yields the id of each segment that holds records in [from, to) and
+// their size in bytes. The size of a partly covered run is an estimate.
+func (p *Partition) SegmentBytes(from, to int64) iter.Seq2[uint64, int64] {
+	return func(yield func(uint64, int64) bool) {
+		p.mu.Lock()
+		runs := p.runs
+		p.mu.Unlock()
+		for i := range runs {
+			r := &runs[i]
+			n := min(r.End, to) - max(r.Base, from)
+			if n > 0 && !yield(r.seg.meta.ID, int64(float64(r.Bytes)*float64(n)/float64(r.End-r.Base))) {
+				return
+			}
+		}
+	}
 }
 
 // EndIn is the offset after what the partition has in the given segments, which are

@@ -14,7 +14,7 @@ type Storage struct {
 
 // Retention is what stays of what has been settled.
 type Retention struct {
-	Budget Bytes `key:"budget" default:"0" about:"settled records that the node keeps in all, 0 = a fifth of the volume, at most 50 GiB"`
+	Budget Bytes `key:"budget" default:"0" about:"total size of the default replay history of queues, 0 = a fifth of the volume, at most 50 GiB"`
 }
 
 // Retained bounds the retained messages of each tenant.

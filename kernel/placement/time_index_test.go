@@ -1,0 +1,92 @@
+package placement
+
+import (
+	"math/rand/v2"
+	"slices"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/storage/vfs"
+)
+
+// TestTimeIndex compares the index with the true append times under steady
+// traffic with idle periods: no record expires early, and none much too late.
+func TestTimeIndex(t *testing.T) {
+	for name, tc := range map[string]struct {
+		scale    timeScale
+		fraction int64 // a record may be late by age/fraction
+	}{
+		"zero TTL":  {timeScale{0, 0, ttlMarks}, 512},
+		"one TTL":   {timeScale{10_000, 10_000, ttlMarks}, 512},
+		"two TTLs":  {timeScale{100, 60_000, ttlMarks}, 32},
+		"retention": {retentionScale(10 * time.Second), 32},
+	} {
+		t.Run(name, func(t *testing.T) {
+			var x timeIndex
+			var times []int64
+			rng, now := rand.New(rand.NewPCG(1, 2)), int64(1)
+			x.reset(now)
+			for offset := range int64(100_000) {
+				if now += rng.Int64N(7); offset%30_000 == 0 {
+					now += tc.scale.longest * 9 / 10
+				}
+				x.append(now, offset, tc.scale)
+				times = append(times, now)
+				for _, age := range []int64{tc.scale.shortest, tc.scale.longest} {
+					below := min(x.before(now-age), offset+1)
+					if below > 0 && now-times[below-1] < age {
+						t.Fatalf("record %d expired at age %d, want at least %d", below-1, now-times[below-1], age)
+					}
+					if below > offset {
+						continue
+					}
+					if got, want := now-times[below], age+age/tc.fraction; got > want {
+						t.Fatalf("record %d is kept at age %d, want at most %d", below, got, want)
+					}
+					if got, want := x.at(below), max(times[below], now-age+1); got < want {
+						t.Fatalf("time of record %d = %d, want at least %d", below, got, want)
+					}
+				}
+			}
+			var back timeIndex
+			d := &decoder{b: x.appendTo(nil)}
+			if back.decode(d, tc.scale.marks); d.err != nil || len(d.b) > 0 || back.last != x.last || !slices.Equal(back.marks, x.marks) {
+				t.Errorf("decoded index differs from the encoded one (error %v)", d.err)
+			}
+		})
+	}
+}
+
+// TestTTLCountsFromAppend: idle time before a publish does not count towards its
+// TTL, in a new or an emptied queue, with or without restarts.
+func TestTTLCountsFromAppend(t *testing.T) {
+	for _, restart := range []bool{false, true} {
+		var elapsed atomic.Int64
+		n := newNode(t, vfs.NewMem(), "data")
+		n.now = func() time.Time { return time.Unix(1_700_000_000, elapsed.Load()) }
+		g := n.open()
+		part, id := limitedQueue(t, g, 1, limited(func(l *kernel.Limits) { l.MessageTTL = time.Hour }))
+		after := func(d time.Duration, want int64) {
+			t.Helper()
+			if elapsed.Add(int64(d)); restart {
+				n.close(g)
+				g = n.open()
+			}
+			m := join(t, g, id, kernel.MemberOptions{Pull: true}, nil)
+			defer m.Leave()
+			take(t, m, 0)
+			if ready, _, _ := g.Count(id); ready != want {
+				t.Fatalf("restart %v, at %v: %d ready, want %d", restart, time.Duration(elapsed.Load()), ready, want)
+			}
+		}
+		for i := range uint64(2) {
+			after(2*time.Hour, 0)
+			publish(t, g, g.Targets(part), i, i+1)
+			after(time.Hour-time.Millisecond, 1)
+			after(time.Millisecond, 0)
+		}
+		n.close(g)
+	}
+}
