@@ -15,11 +15,7 @@ import (
 // A checkpoint's payload is the state of the machine and of all windows as of
 // a seal, the manifest of the log, and the files with the keyed state:
 // docs/formats/entry.md.
-const (
-	stateVersion  = 3
-	chainVersion  = 3 // from which on the keyed state is in files of its own
-	oldestVersion = 2 // that can be read
-)
+const stateVersion = 4
 
 // capture is a seal on its way to a checkpoint.
 type capture struct {
@@ -177,8 +173,8 @@ type saved struct {
 	machine  []byte
 	manifest *slog.Manifest
 	windows  []windowState
-	inline   bool     // the keyed state follows in the old way
-	chain    keyChain // else these files have it
+
+	chain keyChain // else these files have it
 }
 
 func decodeSaved(b []byte) (*saved, error) {

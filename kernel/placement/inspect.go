@@ -79,9 +79,6 @@ func Inspect(fsys vfs.FS, dir, segments string) (*Inspection, error) {
 
 // readKeys reads the keyed state of a checkpoint.
 func readKeys(fsys vfs.FS, dir string, sv *saved, rest *bufio.Reader) error {
-	if sv.inline {
-		return nil // its checksum is the checkpoint's
-	}
 	if _, err := rest.Peek(1); !errors.Is(err, io.EOF) {
 		return err
 	}

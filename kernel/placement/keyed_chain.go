@@ -203,9 +203,6 @@ func (k *keyed) load(sv *saved, rest *bufio.Reader, index uint64) error {
 	k.dirty.take()
 	k.highest, k.deleted = 0, false
 	k.chain, k.complete, k.since, k.taken, k.saving = nil, false, 0, dirtySet{}, 0
-	if sv.inline { // an old checkpoint
-		return k.loadInline(rest)
-	}
 	_, err := rest.Peek(1)
 	here := errors.Is(err, io.EOF)
 	if err != nil && !here {
@@ -285,7 +282,7 @@ func (k *keyed) loadFile(l *kv.Loader, r *keyfile.Reader) error {
 // node, where they follow its payload, which is read for that.
 func (k *keyed) attached(m checkpoint.Meta, payload io.Reader) ([]string, *saved, error) {
 	sv, rest, err := readSaved(payload, m.Size)
-	if err != nil || sv.inline {
+	if err != nil {
 		return nil, sv, err
 	}
 	if _, err := rest.Peek(1); !errors.Is(err, io.EOF) {

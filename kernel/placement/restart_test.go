@@ -242,7 +242,7 @@ func TestRetentionAge(t *testing.T) {
 	}
 	m.Settle(kernel.Accept, 0, 0, 99)
 	m.Leave()
-	wait(parts[0], 60) // the last 24 hours were 4 rounds ago
+	wait(parts[0], 70) // the seventh round is 24 hours old
 }
 
 func TestVolatileIsBounded(t *testing.T) {

@@ -9,7 +9,6 @@ import (
 
 	"github.com/trivium-mq/trivium/storage/checkpoint"
 	"github.com/trivium-mq/trivium/storage/keyfile"
-	"github.com/trivium-mq/trivium/storage/kv"
 	slog "github.com/trivium-mq/trivium/storage/log"
 )
 
@@ -88,8 +87,8 @@ func readSaved(r io.Reader, size int64) (*saved, *bufio.Reader, error) {
 	if err != nil {
 		return nil, nil, cutOff(err)
 	}
-	if version < oldestVersion || version > stateVersion {
-		return nil, nil, fmt.Errorf("%w: state version %d, want %d to %d", errFormat, version, oldestVersion, stateVersion)
+	if version != stateVersion {
+		return nil, nil, fmt.Errorf("%w: state version %d, want %d", errFormat, version, stateVersion)
 	}
 	state, err := readBytes(br, size)
 	if err != nil {
@@ -99,49 +98,8 @@ func readSaved(r io.Reader, size int64) (*saved, *bufio.Reader, error) {
 	if err != nil {
 		return nil, nil, err
 	}
-	if sv.inline = version < chainVersion; !sv.inline {
-		sv.chain, err = readChain(br)
-	}
+	sv.chain, err = readChain(br)
 	return sv, br, err
-}
-
-// maxValue bounds the values of the keyed state in a checkpoint.
-const maxValue = 64 << 20
-
-// loadInline adds the keys that an old checkpoint has in itself.
-func (k *keyed) loadInline(r *bufio.Reader) error {
-	const batchBytes = 256 << 10
-	var batch kv.Batch
-	for {
-		index, err := binary.ReadUvarint(r)
-		if err != nil {
-			return cutOff(err)
-		}
-		if index == 0 {
-			break
-		}
-		key, err := readBytes(r, maxKey)
-		if err != nil {
-			return err
-		}
-		value, err := readBytes(r, maxValue)
-		if err != nil {
-			return err
-		}
-		k.highest = max(k.highest, index)
-		batch.Put(k.key(key), value, index)
-		if batch.Size() < batchBytes {
-			continue
-		}
-		if err := k.store.Commit(&batch); err != nil {
-			return err
-		}
-		batch.Reset()
-	}
-	if _, err := r.ReadByte(); !errors.Is(err, io.EOF) {
-		return errors.Join(fmt.Errorf("%w: bytes after the keyed state", errFormat), err)
-	}
-	return k.store.Commit(&batch)
 }
 
 func (k *keyed) clear() error { return k.store.Clear(k.prefix) }
