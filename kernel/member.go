@@ -110,4 +110,8 @@ type LiveSubscriber interface {
 	// Room returns a channel that is closed when a full buffer has drained
 	// below its low mark (closed already if it is not full).
 	Room() <-chan struct{}
+	// Overflow reports that a message that must be delivered at least once did not
+	// fit. The subscriber must end its connection, so that the client sees no gap.
+	// It must not block, and may be called more than once.
+	Overflow()
 }

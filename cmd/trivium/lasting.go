@@ -56,6 +56,7 @@ func (n *node) openMQTT(log zerolog.Logger) frontEnd {
 	return mqtt.NewServer(mqtt.Config{Edge: n.door.Edge, Logger: log, CertificateFirst: c.MQTT.CertificateFirst, Limits: mqtt.Limits{
 		ConnectTimeout: c.Connections.HandshakeTimeout, MaximumPacketSize: int(c.MQTT.MaxPacket), ReceiveMaximum: c.MQTT.ReceiveMaximum,
 		KeepAlive: uint16(c.MQTT.MaxKeepAlive / time.Second), OutTotal: int(n.memory.MQTTOut), InTotal: int(n.memory.MQTTIn),
+		SubscriberBuffer: int(c.MQTT.SubscriberBuffer),
 	}})
 }
 

@@ -3,9 +3,7 @@ package faults
 import (
 	"encoding/binary"
 	"fmt"
-	"io"
 	"net"
-	"net/http"
 	"strconv"
 	"strings"
 	"testing"
@@ -63,31 +61,13 @@ func TestRow28HalfOpen(t *testing.T) {
 	gone.gone()
 }
 
-// dropped is how many messages to subscribers without a session were dropped.
-func (s *stand) dropped() float64 {
-	s.t.Helper()
-	resp, err := http.Get("http://" + s.HTTP + "/metrics")
-	must(s.t, err)
-	defer resp.Body.Close()
-	all, err := io.ReadAll(resp.Body)
-	must(s.t, err)
-	for line := range strings.Lines(string(all)) {
-		if rest, ok := strings.CutPrefix(line, `trivium_messages_dropped_total{protocol="mqtt"} `); ok {
-			v, err := strconv.ParseFloat(strings.TrimSpace(rest), 64)
-			must(s.t, err)
-			return v
-		}
-	}
-	return 0
-}
-
 // TestRow29SlowReaders: readers whose windows are shut cost a bounded amount each,
 // whatever their prefetch, and lose nothing but QoS 0 messages, which are counted;
 // those that read get all of a long log at the same time.
 func TestRow29SlowReaders(t *testing.T) {
 	const batches, each, size, readers = 100, 15, 64 << 10, 13 // 96 MB, each reader wants all of it
 	const messages = batches * each
-	s := newStand(t, 640<<20) // answers to fetches alone may take 256 MiB
+	s := newStand(t, 640<<20, "--mqtt-subscriber-buffer", "1MiB") // answers to fetches alone may take 256 MiB
 	end := s.log("long")
 	var groups []*raw
 	for i := range readers { // a group each, without acknowledgement and without prefetch
@@ -124,7 +104,7 @@ func TestRow29SlowReaders(t *testing.T) {
 			c.send(fetch("long", int64(i*50)))
 		}
 	}
-	if s.dropped() == 0 {
+	if s.Discards(t)["slow_subscriber"] == 0 {
 		t.Error("no QoS 0 message was dropped, and the buffers are not that large")
 	}
 	last := make(chan error)

@@ -3,7 +3,6 @@ package broker
 import (
 	"errors"
 	"fmt"
-	"sync/atomic"
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
@@ -23,15 +22,13 @@ const (
 // holds from the session's place on. A sweep from time to time is exact enough, and
 // costs nothing on the way of a message. Only its timer runs it.
 type backlogs struct {
-	b       *Broker
-	marks   map[kernel.TopicID][]session.Mark // oldest first
-	told    map[kernel.GroupAddress]bool      // that something was dropped
-	dropped atomic.Uint64
+	b     *Broker
+	marks map[kernel.TopicID][]session.Mark // oldest first
 }
 
 // load reads the marks of the process before.
 func (s *backlogs) load() error {
-	s.marks, s.told = make(map[kernel.TopicID][]session.Mark), make(map[kernel.GroupAddress]bool)
+	s.marks = make(map[kernel.TopicID][]session.Mark)
 	return s.b.durable.Iterate(session.MarksPrefix(), func(key, value []byte) error {
 		id, err := session.ParseMarksKey(key)
 		if err != nil {
@@ -140,12 +137,7 @@ func (s *backlogs) shorten(g *group, cuts map[placement.PartitionID]int64) error
 	if n == 0 || err != nil {
 		return err
 	}
-	s.dropped.Add(uint64(n))
-	if addr := g.spec.Address; !s.told[addr] {
-		s.told[addr] = true
-		s.b.log.Warn().Str("group", addr.Group).Str("topic", addr.Topic).Int64("messages", n).
-			Msg("the backlog of a session is over its limit: the oldest messages are dropped; this is told once")
-	}
+	s.b.node.discards.Add(kernel.DiscardSessionBacklog, n, g.spec.Address.DiscardSource())
 	return nil
 }
 

@@ -112,6 +112,7 @@ func (b *Broker) start() (err error) {
 	}
 	b.volatile, err = placement.OpenVolatile(placement.Config{
 		Logger: b.log, Now: b.node.cfg.Now, Limits: b.limits.Placement, Bury: b.bury, OnFailure: b.node.fail, Hold: b.alarms.hold,
+		Discards: b.node.discards,
 	})
 	if err != nil {
 		return err

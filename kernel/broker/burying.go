@@ -97,7 +97,7 @@ func (c *burying) Completed(k uint64, res kernel.Result) {
 	case again:
 		c.b.dead.keep(c.f, c.i)
 	case lost:
-		c.b.dead.drop(c.f, c.i)
+		c.b.dropDeadLetter(c.f, c.i)
 	default:
 		c.b.dead.buried.Add(1)
 		c.f.Done(c.i, false)
@@ -122,7 +122,7 @@ func (t *tenant) buryAll(groups ...*group) {
 		if left == 0 || b.ctx.Err() != nil { // then the next start does it
 			continue
 		}
-		b.dead.dropped.Add(uint64(left))
+		b.node.discards.Add(kernel.DiscardDeadLetter, left, g.spec.Address.DiscardSource())
 		b.log.Error().Stringer("group", g.spec.Address).Int64("records", left).
 			Msg("a queue is deleted although dead letters of its records could not be stored")
 	}

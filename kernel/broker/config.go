@@ -172,7 +172,7 @@ const (
 	takeoverWait = 5 * time.Second
 	// roomWait is how long a publisher waits for live subscribers with full
 	// buffers in all, and roomRest how long it takes until it would wait that
-	// long again. Waits of up to freeWait do not count: half a buffer that drains
+	// long again. Waits of up to freeWait do not count: a buffer that makes room
 	// so fast is no slow subscriber, but a fast publisher.
 	roomWait = 2 * time.Second
 	roomRest = 30 * time.Second

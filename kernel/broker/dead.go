@@ -16,9 +16,8 @@ import (
 type dead struct {
 	loaded chan struct{} // closed when the tenants are there
 
-	buried  atomic.Uint64 // dead letters that queues have taken
-	dropped atomic.Uint64 // those that nothing takes, or that would go round in circles
-	kept    atomic.Uint64 // tries that have to be made again
+	buried atomic.Uint64 // dead letters that queues have taken
+	kept   atomic.Uint64 // tries that have to be made again
 }
 
 // bury is placement.Config.Bury.
@@ -35,7 +34,7 @@ func (b *Broker) bury(f *placement.Burial) {
 	for i := range f.Letters {
 		switch {
 		case !ok:
-			b.dead.drop(f, i)
+			b.dropDeadLetter(f, i)
 		case b.alarms.gathers() && !f.Last: // whoever takes it may not be back
 			b.dead.keep(f, i)
 		default:
@@ -44,9 +43,9 @@ func (b *Broker) bury(f *placement.Burial) {
 	}
 }
 
-// drop gives up a dead letter.
-func (d *dead) drop(f *placement.Burial, i int) {
-	d.dropped.Add(1)
+// dropDeadLetter gives up a dead letter.
+func (b *Broker) dropDeadLetter(f *placement.Burial, i int) {
+	b.node.discards.Add(kernel.DiscardDeadLetter, 1, f.Address.DiscardSource())
 	f.Done(i, false)
 }
 
@@ -56,13 +55,13 @@ func (d *dead) keep(f *placement.Burial, i int) {
 	f.Done(i, true)
 }
 
-// unrouted ends a dead letter that nothing takes now.
-func (d *dead) unrouted(f *placement.Burial, i int) {
+// unroutedDeadLetter ends a dead letter that nothing takes now.
+func (b *Broker) unroutedDeadLetter(f *placement.Burial, i int) {
 	if f.Limits.AtLeastOnce && !f.Last {
-		d.keep(f, i)
+		b.dead.keep(f, i)
 		return
 	}
-	d.drop(f, i)
+	b.dropDeadLetter(f, i)
 }
 
 // queueName is how the name of a group stands in the history of a dead record.
@@ -79,7 +78,7 @@ func (t *tenant) bury(f *placement.Burial, i int) {
 	l := newLetter(f, &f.Letters[i], b.now().Unix(), b.tables)
 	m, ok := l.route(b, t.table.Load())
 	if !ok {
-		b.dead.unrouted(f, i)
+		b.unroutedDeadLetter(f, i)
 		return
 	}
 	topics := slices.DeleteFunc(slices.Clone(m.Topics), func(topic *route.Topic) bool {
@@ -92,24 +91,24 @@ func (t *tenant) bury(f *placement.Burial, i int) {
 	case len(topics) > 0:
 		l.store(b, f, i, topics)
 	case len(m.Topics) > 0: // only a circle
-		b.dead.drop(f, i)
+		b.dropDeadLetter(f, i)
 	case len(m.Live) > 0:
 		b.dead.buried.Add(1)
 		f.Done(i, false)
 	default:
-		b.dead.unrouted(f, i)
+		b.unroutedDeadLetter(f, i)
 	}
 }
 
-// show feeds a dead letter to session-less subscribers; who is slow misses it.
+// show feeds a dead letter to session-less subscribers, without waiting for room.
 func (t *tenant) show(live []*route.Live, l *letter) {
 	m := kernel.LiveMessage{Name: l.key, Record: &l.record}
 	if l.exchange != kernel.ExchangeDefault {
 		m.Name = kernel.NameOfKey(l.key)
 	}
 	for _, to := range live {
-		if to.Feed.Slow.On() || !to.Feed.Offer(&m, to.Handle) {
-			to.Feed.Drop()
+		if !to.Feed.Offer(&m, to.Handle) {
+			to.Feed.Drop(&m, mustDeliver(to, &m))
 		}
 	}
 }

@@ -207,6 +207,9 @@ func (in *inbox) Live(m *kernel.LiveMessage, handle uint64) bool {
 	return true
 }
 
+// Overflow implements kernel.LiveSubscriber.
+func (in *inbox) Overflow() {}
+
 func (in *inbox) Room() <-chan struct{} {
 	in.mu.Lock()
 	defer in.mu.Unlock()

@@ -9,25 +9,24 @@ import (
 	"github.com/trivium-mq/trivium/storage/record"
 )
 
-// feed hands a message to live subscribers, on the publisher's goroutine. The
-// publisher waits for those with a full buffer that asked for more than at most
-// once, as long as it has patience; who is still full then is slow, and nobody
-// waits for it.
+// feed hands a message to live subscribers, on the publisher's goroutine. At a full
+// buffer an at-most-once delivery is discarded. For any other the publisher waits
+// briefly (see pauses), and a subscriber that is still full is disconnected.
 func (c *Conn) feed(list []*route.Live, m *kernel.LiveMessage) {
 	for _, l := range list {
-		if l.Feed.Slow.On() {
-			if !l.Feed.OfferSlow(m, l.Handle) {
-				l.Feed.Drop()
-			}
-			continue
-		}
 		if l.Feed.Offer(m, l.Handle) {
 			continue
 		}
-		if l.QoS == 0 || atMostOnce(m.Record) || !c.feedFull(l, m) {
-			l.Feed.Drop()
+		reliable := mustDeliver(l, m)
+		if !reliable || l.Feed.Overflowed() || !c.feedFull(l, m) {
+			l.Feed.Drop(m, reliable)
 		}
 	}
+}
+
+// mustDeliver reports whether both subscriber and publisher asked for reliable delivery.
+func mustDeliver(l *route.Live, m *kernel.LiveMessage) bool {
+	return l.QoS > 0 && !atMostOnce(m.Record)
 }
 
 // feedFull waits for room at a subscriber and hands it the message. It reports
@@ -52,7 +51,6 @@ func (c *Conn) feedFull(l *route.Live, m *kernel.LiveMessage) bool {
 			return true
 		case now := <-limit.C:
 			c.pauses.spend(left, now)
-			l.Feed.Slow.Set()
 			return false
 		case <-c.stop:
 			return false
@@ -109,7 +107,7 @@ var decompressor = &record.Decompressor{}
 func (c *Conn) feedBatch(list []*route.Live, name string, batch []byte) {
 	var it record.Iter
 	if err := it.Reset(batch, decompressor); err != nil {
-		c.b.log.Warn().Err(err).Str("topic", name).Msg("a batch could not be opened for live subscribers")
+		c.b.node.discards.Add(kernel.DiscardCorrupt, int64(record.Count(batch)), kernel.DiscardSource{Tenant: c.tenant.name, Topic: name, Err: err})
 		return
 	}
 	for it.Next() {

@@ -5,6 +5,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/rs/zerolog"
+
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/route"
 )
@@ -22,7 +24,7 @@ func TestRefusedIsCounted(t *testing.T) {
 // slowFeed is what feed sees of a subscriber.
 func slowFeed(in *inbox) *route.Live {
 	n := &Counters{}
-	return &route.Live{QoS: 1, Feed: &route.Feed{To: in, Slow: new(route.Slow), Out: &n.Out, OutBytes: &n.OutBytes, Dropped: &n.Dropped}}
+	return &route.Live{QoS: 1, Feed: &route.Feed{To: in, Out: &n.Out, OutBytes: &n.OutBytes, Discards: kernel.NewDiscards(zerolog.Nop())}}
 }
 
 // fullInbox is one with room for max messages.
@@ -59,57 +61,26 @@ func TestSlowLiveSubscriber(t *testing.T) {
 		if d := offer(); d != 0 {
 			t.Errorf("waited %v with room", d)
 		}
-		if d := offer(kernel.Header{Key: kernel.HeaderQoS, Value: []byte("0")}); d != 0 || l.Feed.Slow.On() {
+		if d := offer(kernel.Header{Key: kernel.HeaderQoS, Value: []byte("0")}); d != 0 || l.Feed.Overflowed() {
 			t.Errorf("waited %v for an at-most-once message", d)
 		}
 		go func() { // it drains while the publisher waits
 			time.Sleep(time.Second)
 			in.drain()
 		}()
-		if d := offer(); d != time.Second || l.Feed.Slow.On() {
+		if d := offer(); d != time.Second || l.Feed.Overflowed() {
 			t.Errorf("waited %v", d)
 		}
-		if d := offer(); d != roomWait-time.Second || !l.Feed.Slow.On() {
+		if d := offer(); d != roomWait-time.Second || !l.Feed.Overflowed() {
 			t.Errorf("waited %v, in all more or less than %v", d, roomWait)
 		}
 		time.Sleep(roomRest)
+		in.drain() // a message after the gap must not be delivered, even with room
 		if d := offer(); d != 0 {
 			t.Errorf("waited %v for a slow one", d)
 		}
-		if n := l.Feed.Dropped.Load(); n != 3 {
+		if n := l.Feed.Discards.Count(kernel.DiscardSlowSubscriber); n != 3 {
 			t.Errorf("dropped %d", n)
-		}
-	})
-}
-
-// TestSlowStaysSlow: who reads a little now and then gets that much, and holds
-// up nobody; who keeps up for a while is waited for again.
-func TestSlowStaysSlow(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		c := &Conn{stop: make(chan struct{})}
-		in := fullInbox(2)
-		l := slowFeed(in)
-		offer := feeder(c, l)
-		l.Feed.Slow.Set()
-		for range 20 {
-			for range 4 {
-				if d := offer(); d != 0 {
-					t.Fatalf("waited %v", d)
-				}
-			}
-			time.Sleep(time.Second)
-			in.drain()
-		}
-		if n := l.Feed.Dropped.Load(); n != 40 || !l.Feed.Slow.On() {
-			t.Errorf("dropped %d, slow %v", n, l.Feed.Slow.On())
-		}
-		for range 12 {
-			offer()
-			in.drain()
-			time.Sleep(time.Second)
-		}
-		if n := l.Feed.Dropped.Load(); n != 40 || l.Feed.Slow.On() {
-			t.Errorf("dropped %d, slow %v after it kept up", n, l.Feed.Slow.On())
 		}
 	})
 }
@@ -133,6 +104,7 @@ func TestPublisherPatience(t *testing.T) {
 			t.Errorf("20 stalled subscribers held up the publisher for %v", waited)
 		}
 		time.Sleep(roomRest / 2)
+		offer = feeder(c, slowFeed(fullInbox(0)))
 		if d := offer(); d != roomWait/2 {
 			t.Errorf("after %v of rest it waited %v", roomRest/2, d)
 		}
@@ -155,8 +127,8 @@ func TestPublisherPatience(t *testing.T) {
 			offer()
 		}
 		close(stop)
-		if n := steady.Feed.Dropped.Load(); n != 0 || steady.Feed.Slow.On() {
-			t.Errorf("dropped %d of what a steady subscriber would have taken, slow %v", n, steady.Feed.Slow.On())
+		if n := steady.Feed.Discards.Count(kernel.DiscardSlowSubscriber); n != 0 || steady.Feed.Overflowed() {
+			t.Errorf("dropped %d of what a steady subscriber would have taken, slow %v", n, steady.Feed.Overflowed())
 		}
 	})
 }

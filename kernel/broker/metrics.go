@@ -18,7 +18,6 @@ func desc(name, help string, labels ...string) *prometheus.Desc {
 
 // The metrics. Their names are part of the operator's interface.
 var (
-	descBacklog  = desc("session_backlog_dropped_total", "Messages dropped because the backlog of a session was over its limit.")
 	descRetained = desc("retained_messages", "Retained messages.")
 
 	descLoginsFailed  = desc("logins_failed_total", "Logins with wrong credentials.")
@@ -39,17 +38,10 @@ var (
 	descCommit      = desc("commit_seconds", "Time from proposing an entry of messages to applying it.", "placement")
 	descRecords     = desc("log_records_total", "Records appended, once per topic they reached.", "placement")
 	descEntries     = desc("log_entries_total", "Log entries applied.", "placement")
-	descDead        = desc("log_records_dead_total", "Records archived because they were refused or over a limit.", "placement")
-	descExpired     = desc("log_records_expired_total", "Records archived because their time was over.", "placement")
-	descOverflowed  = desc("log_records_overflowed_total", "Records archived because their group was too long.", "placement")
-	descRepeats     = desc("log_repeats_total", "Messages that a topic had already, by their deduplication id.", "placement")
-	descAbandoned   = desc("log_records_abandoned_total", "Records refused because the session that they were pinned to has ended.", "placement")
 	descBuried      = desc("dead_letters_total", "Dead letters that queues have taken.")
 	descKept        = desc("dead_letters_kept_total", "Tries to store dead letters that have to be made again: nothing takes them yet, or not everything does.")
-	descUnburied    = desc("dead_letters_dropped_total", "Dead letters that nothing took: no exchange, no route, a full queue, or a cycle.")
 	descDamaged     = desc("log_damaged_records", "Records of a range that a reader of the partition, or the scrub, could not read.", "topic", "partition", "first", "last")
 	descPassed      = desc("log_reads_around_damage_total", "Reads of partitions that were served what is behind lost records.")
-	descLost        = desc("log_records_lost_total", "Records skipped because they could not be read.", "placement")
 	descCheckpoints = desc("log_checkpoints_total", "Checkpoints written.", "placement")
 	descSealFailed  = desc("log_seal_failures_total", "Seals that failed.", "placement")
 	descScrubs      = desc("log_scrub_passes_total", "Times that all segments have been read to find damage.", "placement")
@@ -71,7 +63,6 @@ func (c collector) Collect(ch chan<- prometheus.Metric) {
 		ch <- prometheus.MustNewConstMetric(d, prometheus.GaugeValue, v)
 	}
 	o := c.b.Overview()
-	count(descBacklog, float64(c.b.backlogs.dropped.Load()))
 	gauge(descRetained, float64(c.b.retained.count()))
 	c.b.damages.collect(ch)
 	gauge(descConnections, float64(o.Connections))
@@ -81,7 +72,6 @@ func (c collector) Collect(ch chan<- prometheus.Metric) {
 	gauge(descReady, float64(o.Ready))
 	gauge(descHeld, float64(o.Held))
 	count(descBuried, float64(c.b.dead.buried.Load()))
-	count(descUnburied, float64(c.b.dead.dropped.Load()))
 	count(descKept, float64(c.b.dead.kept.Load()))
 	logins := c.b.access.throttle.Stats()
 	count(descLoginsFailed, float64(logins.Failed.Load()))
@@ -98,10 +88,10 @@ func collectPlacement(ch chan<- prometheus.Metric, name string, m *placement.Met
 		desc  *prometheus.Desc
 		value uint64
 	}{
-		{descRecords, m.Records.Load()}, {descEntries, m.Entries.Load()}, {descDead, m.Dead.Load()},
-		{descExpired, m.Expired.Load()}, {descOverflowed, m.Overflowed.Load()}, {descAbandoned, m.Abandoned.Load()}, {descLost, m.Lost.Load()}, {descCheckpoints, m.Checkpoints.Load()},
+		{descRecords, m.Records.Load()}, {descEntries, m.Entries.Load()},
+		{descCheckpoints, m.Checkpoints.Load()},
 		{descSealFailed, m.SealFailures.Load()}, {descMerges, m.Merges.Load()}, {descMerged, m.MergedBytes.Load()}, {descPressed, m.Refused.Load()},
-		{descRepeats, m.Repeats.Load()}, {descScrubs, m.ScrubPasses.Load()}, {descScrubbed, m.ScrubBytes.Load()},
+		{descScrubs, m.ScrubPasses.Load()}, {descScrubbed, m.ScrubBytes.Load()},
 	} {
 		ch <- prometheus.MustNewConstMetric(v.desc, prometheus.CounterValue, float64(v.value), name)
 	}

@@ -29,6 +29,7 @@ type Node struct {
 	file     nodeFile
 	started  time.Time
 	alarms   *alarms
+	discards *kernel.Discards
 	traffic  traffic
 	away     traffic // of clients of other nodes that this one serves
 
@@ -72,6 +73,8 @@ func OpenNode(ctx context.Context, cfg Config) (*Node, error) {
 		n.now = kernel.Now
 	}
 	n.started = n.now()
+	n.discards = kernel.NewDiscards(n.log)
+	n.traffic.discards, n.away.discards = n.discards, n.discards
 	if cfg.Settings != nil {
 		n.settings = *cfg.Settings
 	}

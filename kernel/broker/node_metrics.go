@@ -35,6 +35,7 @@ var (
 	descSyncTime = desc("wal_sync_seconds_total", "Time spent in syncs of the write-ahead log.")
 	descWALBytes = desc("wal_appended_bytes_total", "Bytes appended to the write-ahead log.")
 	descWALFiles = desc("wal_files", "Files of the write-ahead log.")
+	descDiscards = desc("messages_discarded_total", "Messages discarded, once per queue or subscriber that lost them.", "reason")
 	descRebased  = desc("replica_rebased_total", "Checkpoints of other nodes taken because segments that were missing are nowhere any more.")
 )
 
@@ -42,7 +43,7 @@ var (
 func (c replicaCollector) Describe(ch chan<- *prometheus.Desc) {
 	for _, d := range []*prometheus.Desc{descServing, descMembers, descLeads, descTerm, descCommitAt, descApplied, descLogBytes, descVoters,
 		descWhole, descPulled, descPulledB, descRebased, descLapses, descExpiry, descAlarm, descRaised, descDiskFree,
-		descSyncs, descSyncTime, descWALBytes, descWALFiles} {
+		descSyncs, descSyncTime, descWALBytes, descWALFiles, descDiscards} {
 		ch <- d
 	}
 	for _, d := range trafficDescs {
@@ -57,6 +58,9 @@ func (c replicaCollector) Collect(ch chan<- prometheus.Metric) {
 	}
 	n := c.n
 	n.traffic.collect(ch)
+	for reason, count := range n.discards.All() {
+		ch <- prometheus.MustNewConstMetric(descDiscards, prometheus.CounterValue, float64(count), reason.String())
+	}
 	n.alarms.collect(ch)
 	free, _ := n.durable.Disk()
 	gauge(descDiskFree, float64(free))

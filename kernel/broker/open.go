@@ -117,7 +117,7 @@ func (n *Node) placement(fsys vfs.FS, dir string, unit int64) placement.Config {
 			KeepBytes: 1, // the log from the older checkpoint on is enough
 		},
 		Logger: n.log, Now: n.cfg.Now, Limits: limits, Bury: n.bury, Watch: n.wrote, OnFailure: n.fail,
-		OnDisk: n.alarms.disk, OnDamage: n.damaged, Hold: n.alarms.hold, OnLead: n.onPlacement,
+		OnDisk: n.alarms.disk, OnDamage: n.damaged, Hold: n.alarms.hold, OnLead: n.onPlacement, Discards: n.discards,
 	}
 }
 

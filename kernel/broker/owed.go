@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/placement"
 	"github.com/trivium-mq/trivium/kernel/session"
 )
@@ -39,7 +40,7 @@ func (e *sessionEntry) pay(c *Conn, w *will) {
 	if err == nil {
 		return
 	}
-	b.log.Warn().Err(err).Str("session", e.id).Str("topic", w.Topic).Msg("a will was not published")
+	b.node.discards.Add(kernel.DiscardWill, 1, kernel.DiscardSource{Tenant: e.t.name, Client: e.id, Topic: w.Topic, Err: err})
 	if !w.kept {
 		return
 	}

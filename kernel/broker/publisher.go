@@ -88,7 +88,15 @@ func (p *Publisher) toExchange(exchange, key string, r *kernel.Record, opt *kern
 			to = p.byKey(t.table.Load(), exchange, key)
 		}
 	}
+	if p.reachesNobody(to) {
+		t.b.node.discards.Add(kernel.DiscardUnroutable, 1, kernel.DiscardSource{Tenant: t.name, Exchange: exchange, Topic: key})
+	}
 	return p.send(to, r, token)
+}
+
+// reachesNobody reports whether the current publish is neither routed nor retained.
+func (p *Publisher) reachesNobody(to *plan) bool {
+	return to.matched == 0 && (p.keeps == nil || !p.keeps.retain)
 }
 
 // Identified is a publish, done by a call to this publisher within the function, of a
@@ -117,6 +125,9 @@ func (p *Publisher) ToTopic(name string, r *kernel.Record, token uint64) (matche
 	}
 	if to.dynamic {
 		to = p.dynamic.toName(p.conn.b, table, name, r)
+	}
+	if p.reachesNobody(to) {
+		p.conn.b.node.discards.Add(kernel.DiscardNoSubscribers, 1, kernel.DiscardSource{})
 	}
 	return p.send(to, r, token)
 }
@@ -251,6 +262,8 @@ func (t *tenant) expireLater(id kernel.TopicID, at time.Time) {
 		if !ok || topic.ExpiresAt.IsZero() {
 			return
 		}
+		t.b.log.Warn().Str("vhost", t.name).Str("queue", topic.Name).
+			Msg("deleting an auto-created queue that was never declared or consumed; its messages are discarded")
 		ctx, cancel := t.b.changeContext()
 		defer cancel()
 		if err := t.dropTopic(ctx, topic.Topic); err != nil && t.b.ctx.Err() == nil {

@@ -381,11 +381,15 @@ func (c *Conn) PurgeQueue(ctx context.Context, name string) (int64, error) {
 	}
 	cctx, cancel := c.b.changeFor(ctx)
 	defer cancel()
+	var n int64
 	if below := c.b.purging(ctx, topic.Topic); below != nil {
-		return g.place.PurgeBelow(cctx, g.id, below)
+		n, err = g.place.PurgeBelow(cctx, g.id, below)
+	} else {
+		c.b.notePurge(cctx, topic.Topic, g)
+		n, err = g.place.Purge(cctx, g.id)
 	}
-	c.b.notePurge(cctx, topic.Topic, g)
-	return g.place.Purge(cctx, g.id)
+	c.b.node.discards.Add(kernel.DiscardPurged, n, addr.DiscardSource())
+	return n, err
 }
 
 // Address resolves a queue name or share address to a group address.

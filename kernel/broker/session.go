@@ -22,7 +22,6 @@ type Session struct {
 	released chan struct{} // closed by Detach
 	onces    *onces        // the entry's
 
-	slow  route.Slow          // see route.Feed
 	over  bool                // the entry's mu guards it and feeds
 	feeds map[string]*feeding // by filter
 }
@@ -316,8 +315,11 @@ func (h *Session) attach(sub *subscription, handle uint64, to kernel.Consumer, l
 
 // attachLive feeds a subscription from memory, in place of old.
 func (h *Session) attachLive(sub *subscription, handle uint64, live kernel.LiveSubscriber, old *feeding) {
-	n, here := h.conn.counters, h.conn.b.Counters(h.conn.about.Protocol)
-	feed := &route.Feed{To: live, Slow: &h.slow, Out: &n.Out, OutBytes: &n.OutBytes, Dropped: &here.Dropped}
+	n := h.conn.counters
+	feed := &route.Feed{
+		To: live, Out: &n.Out, OutBytes: &n.OutBytes,
+		Discards: h.conn.b.node.discards, Tenant: h.conn.tenant.name, Client: h.conn.about.ClientID,
+	}
 	t := h.conn.tenant
 	t.mu.Lock()
 	t.lives++

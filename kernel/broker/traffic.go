@@ -20,12 +20,13 @@ type Counters struct {
 	Out      atomic.Uint64 // records handed to clients
 	OutBytes atomic.Uint64
 	Settled  atomic.Uint64 // records accepted, refused or auto-settled by members
-	Dropped  atomic.Uint64 // live messages dropped at a full buffer, counted where that is
 	Cut      atomic.Uint64 // records handed out without headers that the client could not take
-	Shed     atomic.Uint64 // publishes without an answer that were refused, counted by the adapter
 	Opened   atomic.Uint64 // connections of clients opened, however often they are linked to a host
 	Closed   atomic.Uint64
 	Refused  atomic.Uint64 // failed authentications and refused connections
+
+	// Discards counts discarded messages. All protocols of a node share it.
+	Discards *kernel.Discards
 }
 
 // Received counts records of so many bytes of payload.
@@ -58,6 +59,8 @@ func (c *Counters) Delivered(batch []kernel.Delivery, settled bool) {
 
 // traffic keeps counters by protocol, which outlast the leaderships.
 type traffic struct {
+	discards *kernel.Discards
+
 	mu   sync.Mutex
 	list map[kernel.Protocol]*Counters
 }
@@ -68,7 +71,7 @@ func (t *traffic) of(p kernel.Protocol) *Counters {
 	defer t.mu.Unlock()
 	c, ok := t.list[p]
 	if !ok {
-		c = &Counters{}
+		c = &Counters{Discards: t.discards}
 		if t.list == nil {
 			t.list = make(map[kernel.Protocol]*Counters)
 		}
@@ -103,21 +106,19 @@ var (
 	descDelivered = desc("messages_delivered_total", "Messages handed to consumers.", "protocol")
 	descDeliverdB = desc("messages_delivered_bytes_total", "Payload of messages handed to consumers.", "protocol")
 	descSettled   = desc("messages_settled_total", "Messages acknowledged, refused or settled as they were handed out.", "protocol")
-	descDropped   = desc("messages_dropped_total", "Messages to session-less subscribers dropped at a full buffer.", "protocol")
 	descCut       = desc("messages_headers_dropped_total", "Messages handed to consumers without headers that are larger than the client takes.", "protocol")
-	descShed      = desc("publishes_shed_total", "Publishes without an answer (MQTT QoS 0) that were refused, and so lost.", "protocol")
 	descOpened    = desc("connections_opened_total", "Connections opened.", "protocol")
 	descClosed    = desc("connections_closed_total", "Connections closed.", "protocol")
 	descRefused   = desc("connections_refused_total", "Connections refused.", "protocol")
 
-	trafficDescs = []*prometheus.Desc{descReceived, descReceivedB, descDelivered, descDeliverdB, descSettled, descDropped, descCut, descShed,
+	trafficDescs = []*prometheus.Desc{descReceived, descReceivedB, descDelivered, descDeliverdB, descSettled, descCut,
 		descOpened, descClosed, descRefused}
 )
 
 // collect gives the figures to Prometheus.
 func (t *traffic) collect(ch chan<- prometheus.Metric) {
 	for p, n := range t.all() {
-		for i, v := range []*atomic.Uint64{&n.In, &n.InBytes, &n.Out, &n.OutBytes, &n.Settled, &n.Dropped, &n.Cut, &n.Shed, &n.Opened, &n.Closed, &n.Refused} {
+		for i, v := range []*atomic.Uint64{&n.In, &n.InBytes, &n.Out, &n.OutBytes, &n.Settled, &n.Cut, &n.Opened, &n.Closed, &n.Refused} {
 			ch <- prometheus.MustNewConstMetric(trafficDescs[i], prometheus.CounterValue, float64(v.Load()), string(p))
 		}
 	}

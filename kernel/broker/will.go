@@ -243,7 +243,7 @@ type willOutcome struct {
 // Completed implements kernel.Completion.
 func (o willOutcome) Completed(_ uint64, res kernel.Result) {
 	if res.Err != nil && o.b.ctx.Err() == nil {
-		o.b.log.Warn().Err(res.Err).Str("session", o.session).Str("topic", o.topic).Msg("it is not known whether a will was published")
+		o.b.node.discards.Add(kernel.DiscardWill, 1, kernel.DiscardSource{Client: o.session, Topic: o.topic, Err: res.Err})
 	}
 }
 

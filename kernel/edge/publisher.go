@@ -65,6 +65,9 @@ func (u unheard) Declined(token uint64, err error) {
 
 // Completed implements kernel.Completion.
 func (u unheard) Completed(_ uint64, res kernel.Result) {
+	if res.Err != nil {
+		u.c.Counters().Discards.Add(kernel.DiscardPublishFailed, 1, kernel.DiscardSource{Client: u.c.info.Name, Err: res.Err})
+	}
 	if kernel.Unserved(res.Err) {
 		u.c.end(errLost)
 	}

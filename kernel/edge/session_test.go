@@ -107,6 +107,9 @@ func (p *phone) Live(m *kernel.LiveMessage, _ uint64) bool {
 	return true
 }
 
+// Overflow implements kernel.LiveSubscriber.
+func (p *phone) Overflow() {}
+
 // Room implements kernel.LiveSubscriber.
 func (p *phone) Room() <-chan struct{} { c := make(chan struct{}); close(c); return c }
 

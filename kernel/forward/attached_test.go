@@ -56,6 +56,9 @@ func (s *subscriber) Live(m *kernel.LiveMessage, handle uint64) bool {
 	return true
 }
 
+// Overflow implements kernel.LiveSubscriber.
+func (s *subscriber) Overflow() {}
+
 func (s *subscriber) Room() <-chan struct{} {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -55,6 +55,7 @@ const (
 	kindPinned
 	kindTaken
 	kindStored
+	kindOverflow
 )
 
 const (

@@ -208,6 +208,8 @@ func (l *link) handle(k kind, body []byte) error {
 		return l.onRouted(r)
 	case kindDeclined:
 		return l.onDeclined(r)
+	case kindOverflow:
+		return l.onOverflow(r)
 	case kindStored:
 		return l.onStored(r)
 	case kindEnded:

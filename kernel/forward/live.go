@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"slices"
 	"sync"
+	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/metasvc/codec"
@@ -108,6 +109,7 @@ func (l *link) offer(m *liveMessage) bool {
 	f := v.feeds[m.feed]
 	l.out.mu.Unlock()
 	if f == nil {
+		l.traffic.Discards.Add(kernel.DiscardDeleted, 1, kernel.DiscardSource{})
 		return true
 	}
 	if !f.to.Live(&m.message, f.handle) {
@@ -129,9 +131,34 @@ func (l *link) ackLive(n int) {
 	l.live.unacked = 0
 }
 
-// roomTries is how often a subscriber may say that it has room and then not take a
-// message: one that it has never room for is dropped.
-const roomTries = 100
+// onOverflow handles the leader's report that a feed has missed a message.
+func (l *link) onOverflow(r *reader) error {
+	id := r.Uint()
+	if err := r.done(kindOverflow); err != nil {
+		return err
+	}
+	l.overflow(id)
+	return nil
+}
+
+// overflow tells a feed's subscriber to disconnect, if the feed still exists.
+func (l *link) overflow(id uint64) {
+	l.live.calls.Lock()
+	defer l.live.calls.Unlock()
+	l.out.mu.Lock()
+	f := l.live.feeds[id]
+	l.out.mu.Unlock()
+	if f != nil {
+		f.to.Overflow()
+	}
+}
+
+// A subscriber overflows if its buffer stays full for roomWait, or if it reports
+// room roomTries times without taking the message.
+const (
+	roomWait  = 2 * time.Second
+	roomTries = 100
+)
 
 // trickle hands on what waits, in order, as fast as it is taken.
 func (l *link) trickle() {
@@ -146,7 +173,10 @@ func (l *link) trickle() {
 		}
 		head := v.waits[0]
 		l.out.mu.Unlock()
-		if one.read(head.body) == nil && !l.offer(&one) && tries < roomTries {
+		if one.read(head.body) == nil && !l.offer(&one) {
+			if tries == roomTries {
+				l.overflow(one.feed) // from now on it takes and counts every message
+			}
 			if !l.awaitRoom(one.feed) {
 				return
 			}
@@ -172,6 +202,8 @@ func (l *link) awaitRoom(id uint64) bool {
 	}
 	select {
 	case <-f.to.Room():
+	case <-time.After(roomWait):
+		l.overflow(id)
 	case <-l.live.wake:
 	case <-l.ended:
 		return false

@@ -118,7 +118,7 @@ func TestLiveBackPressure(t *testing.T) {
 	for i := range 3 {
 		send(100+i, "0")
 	}
-	if got := b.Counters("mqtt").Dropped.Load(); got != 3 {
+	if got := b.Counters("mqtt").Discards.Count(kernel.DiscardSlowSubscriber); got != 3 {
 		t.Errorf("%d were dropped", got)
 	}
 	// The link does all else.
@@ -158,7 +158,7 @@ func TestLiveBackPressure(t *testing.T) {
 	for i := range 50 { // all of the window is there again, and what is larger fits, too
 		send(1000+i, "1")
 	}
-	r := kernel.Record{Value: make([]byte, 3*liveWindow)}
+	r := kernel.Record{Value: make([]byte, liveWindow+size)}
 	if _, err := source.ToTopic("a", &r, 1); err != nil {
 		t.Fatal(err)
 	}
@@ -213,7 +213,7 @@ func TestLiveTotal(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if got := b.Counters("mqtt").Dropped.Load(); got != 3 {
+	if got := b.Counters("mqtt").Discards.Count(kernel.DiscardSlowSubscriber); got != 3 {
 		t.Errorf("%d were dropped", got)
 	}
 	to.open()
@@ -259,10 +259,39 @@ func TestLiveOfOneself(t *testing.T) {
 	for _, p := range pubs {
 		p.wait()
 	}
-	if got := b.Counters("mqtt").Dropped.Load(); got != 0 {
+	if got := b.Counters("mqtt").Discards.Count(kernel.DiscardSlowSubscriber); got != 0 {
 		t.Errorf("%d were dropped", got)
 	}
 	for _, to := range list {
 		to.until(t, func() bool { return len(to.live) == 2*count })
 	}
+}
+
+// overflowing is a subscriber that reports its Overflow call.
+type overflowing struct {
+	*subscriber
+	told bool
+}
+
+func (o *overflowing) Overflow() {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	o.told = true
+	o.note()
+}
+
+// TestLiveOverflowIsForwarded: the subscriber learns of a message that the leader discarded.
+func TestLiveOverflowIsForwarded(t *testing.T) {
+	n := serve(t, open(t))
+	c := n.connect(t, tokened("1"))
+	to := &overflowing{subscriber: newSubscriber()}
+	c.brief("c").Subscribe(soon(t), []broker.SubscribeSpec{{Subscription: kernel.Subscription{Filter: "a", QoS: 1}, To: to, Live: to}})
+	w, l := &watch{session: n.only()}, c.link()
+	l.out.mu.Lock()
+	for id := range l.live.feeds {
+		w.id = id
+	}
+	l.out.mu.Unlock()
+	w.Overflow()
+	to.until(t, func() bool { return to.told })
 }

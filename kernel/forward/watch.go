@@ -11,10 +11,11 @@ import (
 
 const (
 	// liveWindow is how many bytes of live messages of a link may be under way and not
-	// taken by the front-end, if they are several; liveLow below how many publishers that
-	// wait are told that there is room.
-	liveWindow = 1 << 20
-	liveLow    = liveWindow / 2
+	// taken by the front-end, if they are several. It exceeds the largest default
+	// message, so that one does not displace those after it. liveSmallWindow applies
+	// instead once half of liveTotal is in use.
+	liveWindow      = 32 << 20
+	liveSmallWindow = 1 << 20
 	// liveStep is how many may have been taken without being acknowledged: those are
 	// what a link may always have under way.
 	liveStep = 64 << 10
@@ -26,12 +27,17 @@ const (
 type flow struct {
 	unacked int           // bytes
 	room    chan struct{} // closed when there is room again; nil = there is
+	wanted  int           // size of the largest message that waits for room
 	total   *atomic.Int64 // unacked of all links of the server
 }
 
 // full reports whether so many bytes more have to wait.
 func (f *flow) full(n int) bool {
-	return f.unacked >= liveStep && (f.unacked+n > liveWindow || f.total.Load() > liveTotal)
+	total, window := f.total.Load(), liveWindow
+	if total > liveTotal/2 {
+		window = liveSmallWindow
+	}
+	return f.unacked >= liveStep && (f.unacked+n > window || total > liveTotal)
 }
 
 func (f *flow) add(n int) {
@@ -56,6 +62,7 @@ func (w *watch) Live(m *kernel.LiveMessage, _ uint64) bool {
 	}
 	size := headSize + 3*binary.MaxVarintLen64 + len(m.Name) + recordSize(m.Record)
 	if f := &c.flow; f.full(size) {
+		f.wanted = max(f.wanted, size)
 		if f.room == nil {
 			f.room = make(chan struct{})
 		}
@@ -79,6 +86,19 @@ func (w *watch) Room() <-chan struct{} {
 		return room
 	}
 	return roomy
+}
+
+// Overflow implements kernel.LiveSubscriber.
+func (w *watch) Overflow() {
+	o := &w.session.out
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if o.dead || o.closing {
+		return
+	}
+	start := o.begin(kindOverflow)
+	o.buf = codec.AppendUint(o.buf, w.id)
+	o.end(start)
 }
 
 // drop ends the account of a link.
@@ -108,9 +128,9 @@ func (c *session) taken(r *reader) error {
 	if n > uint64(f.unacked) {
 		return fmt.Errorf("%w: more live messages are taken than there were", errMalformed)
 	}
-	if f.add(-int(n)); f.room != nil && f.unacked <= liveLow && (f.unacked < liveStep || f.total.Load() <= liveTotal) {
+	if f.add(-int(n)); f.room != nil && !f.full(max(f.wanted, liveSmallWindow/2)) {
 		close(f.room)
-		f.room = nil
+		f.room, f.wanted = nil, 0
 	}
 	return nil
 }

@@ -117,6 +117,9 @@ func (f *wfeed) Ended(reason error) {
 // Live implements kernel.LiveSubscriber.
 func (f *wfeed) Live(*kernel.LiveMessage, uint64) bool { return true }
 
+// Overflow implements kernel.LiveSubscriber.
+func (f *wfeed) Overflow() {}
+
 // Room implements kernel.LiveSubscriber.
 func (f *wfeed) Room() <-chan struct{} {
 	c := make(chan struct{})

@@ -17,7 +17,7 @@ import (
 )
 
 // Config opens a placement group. A volatile group reads only Shards, Logger,
-// Now and Limits. What is passed in (WAL, KV, Cache) stays the caller's, and is
+// Now, Discards and Limits. What is passed in (WAL, KV, Cache) stays the caller's, and is
 // closed after the group.
 type Config struct {
 	ID    uint32 // number of its Raft group; 0 is the catalog's
@@ -35,6 +35,8 @@ type Config struct {
 	// ones; 0 = a random number.
 	Boot   uint64
 	Limits Limits
+	// Discards counts discarded records; nil = a counter of the group's own.
+	Discards *kernel.Discards
 	// Watch is told of keyed writes once Get sees them, in the order of the log and
 	// before their answers go out, with the index of their entry; also of those that
 	// are replayed. The slices are valid during the call, which must not block or

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"slices"
 
+	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/sharegroup"
 	slog "github.com/trivium-mq/trivium/storage/log"
 )
@@ -48,7 +49,7 @@ func (s *shard) unreadable(sh *share, m *Member, w *window, next, last int64, ca
 		b.tries, b.tick = b.tries+1, s.ticks
 	}
 	if damaged && (b.from <= b.last || b.tries >= damageTries || wrong(cause) && w.part.log.Alone()) {
-		s.skip(w, b, next, cause)
+		s.skip(sh, w, b, next, cause)
 		return end + 1
 	}
 	w.Settle(sharegroup.Ack{Member: m.id, First: next, Last: last, Outcome: sharegroup.Release}, now) //nolint:errcheck
@@ -68,13 +69,13 @@ func (s *shard) unreadable(sh *share, m *Member, w *window, next, last int64, ca
 
 // skip archives what is left of a lost range from next on. Others may hold parts
 // of it; they will come here too.
-func (s *shard) skip(w *window, b *badRange, next int64, cause error) {
+func (s *shard) skip(sh *share, w *window, b *badRange, next int64, cause error) {
 	if b.from > b.last {
 		s.log.Error().Err(cause).Uint64("partition", uint64(w.part.id)).
 			Int64("first", next).Int64("last", b.last).Msg("records are lost to damage on disk and are skipped")
 	}
 	if next < b.from {
-		s.metrics.Lost.Add(uint64(w.Unsettled(b.from) - w.Unsettled(next)))
+		s.countDiscarded(sh, kernel.DiscardCorrupt, w.Unsettled(b.from)-w.Unsettled(next))
 		b.from = next
 	}
 	w.Hole(next, b.last)

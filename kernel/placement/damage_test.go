@@ -72,12 +72,12 @@ func TestLostSegment(t *testing.T) {
 				if ticks == 1<<20 {
 					t.Fatal("the queue stalls")
 				}
-				if g.Metrics().Lost.Load() == 0 {
+				if g.cfg.Discards.Count(kernel.DiscardCorrupt) == 0 {
 					g.tick()
 				}
 				shard.call(func() {})
 			}
-			lost := g.Metrics().Lost.Load()
+			lost := g.cfg.Discards.Count(kernel.DiscardCorrupt)
 			if want := uint64(last - first + 1); lost != want {
 				t.Errorf("%d counted as lost, want %d", lost, want)
 			}
@@ -143,7 +143,7 @@ func TestBadRangesAreKept(t *testing.T) {
 			}
 		}
 	})
-	if lost := g.Metrics().Lost.Load(); lost != 20 {
+	if lost := g.cfg.Discards.Count(kernel.DiscardCorrupt); lost != 20 {
 		t.Errorf("%d records are lost, want 20", lost)
 	}
 }
@@ -164,7 +164,7 @@ func TestWrongContentIsSkippedAtOnce(t *testing.T) {
 			t.Errorf("goes on at %d, stalled %v", next, sh.stalled)
 		}
 	})
-	if lost := g.Metrics().Lost.Load(); lost != 10 {
+	if lost := g.cfg.Discards.Count(kernel.DiscardCorrupt); lost != 10 {
 		t.Errorf("%d records are lost, want 10", lost)
 	}
 }

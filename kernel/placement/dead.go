@@ -100,9 +100,7 @@ func (u *undertaker) step() bool {
 // mourn takes in which records of a share have died.
 func (s *shard) mourn(sh *share, partition int32) {
 	for _, d := range s.dead {
-		if d.Reason == sharegroup.Refused || d.Reason == sharegroup.OverLimit {
-			s.metrics.Dead.Add(1)
-		}
+		s.countFailed(sh, partition, d)
 		if sh.policy.DeadLetter {
 			sh.dig(grave{offset: d.Offset, partition: partition, reason: d.Reason})
 		}
@@ -115,6 +113,7 @@ func (s *shard) funeral(sh *share) {
 		return
 	}
 	if !sh.policy.DeadLetter { // not any more
+		s.countDiscarded(sh, kernel.DiscardDeadLetter, int64(len(sh.graves)))
 		s.archiveAll(sh, sh.graves)
 		sh.graves, sh.graveBytes = nil, 0
 		return
@@ -161,7 +160,7 @@ func (s *shard) exhume(sh *share) (letters []Letter, graves []grave) {
 				s.postpone(sh)
 				break
 			}
-			s.metrics.Lost.Add(1)
+			s.countDiscarded(sh, kernel.DiscardCorrupt, 1)
 		}
 		taken++
 		if err != nil || v == nil || v.Offset != g.offset {
@@ -241,6 +240,7 @@ func (g *Group) buryRefused(sh *share, r *kernel.Record) {
 		return
 	}
 	if g.under.refused.Add(1) > maxRefused {
+		g.cfg.Discards.Add(kernel.DiscardDeadLetter, 1, sh.spec.Address.DiscardSource())
 		g.under.refused.Add(-1)
 		return
 	}

@@ -192,7 +192,7 @@ func (s *shard) expire(sh *share, m *Member, w *window, offset int64, now int64)
 	if res, err := w.Settle(ack, now); err != nil || res.Records == 0 {
 		return
 	}
-	s.metrics.Expired.Add(1)
+	s.countDead(sh, kernel.DiscardExpired, 1)
 	if !m.pull {
 		sh.group.Grant(m.id, 1) //nolint:errcheck // it is a member
 		s.queue(sh)

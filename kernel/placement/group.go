@@ -47,6 +47,9 @@ type Group struct {
 
 // newGroup makes the parts and wires them, without a log and goroutines.
 func newGroup(cfg Config) *Group {
+	if cfg.Discards == nil {
+		cfg.Discards = kernel.NewDiscards(cfg.Logger)
+	}
 	if cfg.Shards <= 0 {
 		cfg.Shards = runtime.GOMAXPROCS(0)
 	}
@@ -59,10 +62,11 @@ func newGroup(cfg Config) *Group {
 	for i := range cfg.Shards {
 		s := newShard(i, g.clock, g.prop, &g.metrics)
 		s.budget = &g.budget
-		s.log, s.under = cfg.Logger, g.under
+		s.log, s.under, s.discards = cfg.Logger, g.under, cfg.Discards
 		g.shards = append(g.shards, s)
 	}
 	g.machine = newMachine(g.shards, &g.metrics)
+	g.machine.discards = cfg.Discards
 	g.machine.prop, g.machine.out, g.machine.fail = g.prop, g.out, g.fail
 	g.machine.sealBytes, g.machine.nextSeal = g.limits.SealBytes, g.limits.SealBytes
 	g.out.failed = g.fail

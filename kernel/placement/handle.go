@@ -123,6 +123,7 @@ func (s *shard) dropShare(sh *share) {
 	if sh.gone {
 		return
 	}
+	s.countDeleted(sh)
 	s.dismiss(sh, kernel.Errorf(kernel.CodeDropped, "group", sh.spec.Address.Group, "it was deleted"))
 	sh.gone = true
 	sh.windows, sh.group, sh.graves, sh.burial = nil, nil, nil, nil

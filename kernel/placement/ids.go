@@ -85,6 +85,7 @@ func (m *machine) known(p *partition, id kernel.DedupID) bool {
 	known := m.ids.repeated(p, id, m.time)
 	if known {
 		m.metrics.Repeats.Add(1)
+		m.countDiscarded(kernel.DiscardDuplicate, 1)
 	}
 	return known
 }

@@ -280,7 +280,7 @@ func (s *shard) dropOldest(sh *share, n int64) int64 {
 
 func (s *shard) drop(sh *share, w *window, n int64) int64 {
 	n = w.Bury(sharegroup.MaxOffset, min(n, sh.room()), sharegroup.MaxLen)
-	s.metrics.Overflowed.Add(uint64(n))
+	s.countDead(sh, kernel.DiscardMaxLength, n)
 	return n
 }
 

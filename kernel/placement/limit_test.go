@@ -84,7 +84,7 @@ func TestMessageTTL(t *testing.T) {
 		if d := time.Since(begin); d < 290*time.Millisecond {
 			t.Errorf("they went after %v", d)
 		}
-		if n := g.Metrics().Expired.Load(); n != 10 {
+		if n := g.cfg.Discards.Count(kernel.DiscardExpired); n != 10 {
 			t.Errorf("%d expired", n)
 		}
 	})
@@ -105,7 +105,7 @@ func TestMessageTTLIsKept(t *testing.T) {
 		came := time.Now() // and before
 		comesTrue(func() bool { return time.Since(came) > 2*ttl })
 		m.Settle(kernel.Release, 0, 0, 0)
-		if !comesTrue(func() bool { return g.Metrics().Expired.Load() > 0 }) {
+		if !comesTrue(func() bool { return g.cfg.Discards.Count(kernel.DiscardExpired) > 0 }) {
 			t.Error("it did not expire")
 		}
 		if n := len(s.wait(t, 1)); n != 1 {
@@ -125,8 +125,8 @@ func TestHeldRecordsDoNotExpire(t *testing.T) {
 		}
 		must(t, g.SetLimits(soon(t), id, *limited(func(l *kernel.Limits) { l.MessageTTL = 50 * time.Millisecond }), 2))
 		readySoon(t, g, id, 0)
-		if _, held, _ := g.Count(id); held != 1 || g.Metrics().Expired.Load() != 1 {
-			t.Errorf("%d held, %d expired", held, g.Metrics().Expired.Load())
+		if _, held, _ := g.Count(id); held != 1 || g.cfg.Discards.Count(kernel.DiscardExpired) != 1 {
+			t.Errorf("%d held, %d expired", held, g.cfg.Discards.Count(kernel.DiscardExpired))
 		}
 	})
 }
@@ -170,7 +170,7 @@ func TestTTLZero(t *testing.T) {
 			if got := s.wait(t, 3); got[2].number != 4 {
 				t.Fatalf("got %+v", got)
 			}
-			if n := g.Metrics().Expired.Load(); n != 3 {
+			if n := g.cfg.Discards.Count(kernel.DiscardExpired); n != 3 {
 				t.Errorf("%d expired, want 0, 3 and 1", n)
 			}
 		})
@@ -241,7 +241,7 @@ func TestDropHead(t *testing.T) {
 		if got := take(t, m, 10); !slices.Equal(got, []uint64{7, 8, 9}) {
 			t.Fatalf("got %v", got)
 		}
-		if n := g.Metrics().Overflowed.Load(); n != 7 {
+		if n := g.cfg.Discards.Count(kernel.DiscardMaxLength); n != 7 {
 			t.Errorf("%d dropped", n)
 		}
 	})

@@ -47,6 +47,7 @@ type machine struct {
 	puller    *puller // likewise
 	sealBytes int64
 	metrics   *Metrics
+	discards  *kernel.Discards
 	fail      func(error)
 	broken    bool
 	present   present
@@ -195,7 +196,11 @@ func (m *machine) applyBatch(s *section) error {
 	}
 	for _, id := range s.targets {
 		p := m.parts[id]
-		if p == nil || name != (kernel.DedupID{}) && m.known(p, name) {
+		if p == nil {
+			m.countDiscarded(kernel.DiscardDeleted, int64(record.Count(s.body)))
+			continue
+		}
+		if name != (kernel.DedupID{}) && m.known(p, name) {
 			continue
 		}
 		base := p.log.End()

@@ -86,12 +86,10 @@ func (s *shard) refuseOrphan(sh *share, at kernel.Place, o *orphan) {
 	if from, ok := sh.vaults[parentOf(o.name)]; !ok || !sh.group.Pass(from, to, at.Partition, at.Offset) {
 		sh.group.Hold(to, at.Partition, at.Offset)
 	}
-	res, err := sh.group.Settle(at.Partition, sharegroup.Ack{
+	// This fails only if the client has already rejected the record.
+	_, _ = sh.group.Settle(at.Partition, sharegroup.Ack{
 		Member: to, First: at.Offset, Last: at.Offset, Outcome: sharegroup.Refuse,
 	}, s.clock.mono())
-	if err == nil { // else its client has refused it, and it waits for its dead letter
-		s.metrics.Abandoned.Add(uint64(res.Records))
-	}
 	s.closeVault(sh, "", false)
 }
 

@@ -88,7 +88,7 @@ func TestEveryAppendExpires(t *testing.T) {
 				t.Fatal(res.Err)
 			}
 			readySoon(t, g, id, 0)
-			if n := g.Metrics().Expired.Load(); n != 1 {
+			if n := g.cfg.Discards.Count(kernel.DiscardExpired); n != 1 {
 				t.Fatalf("%d expired", n)
 			}
 		})

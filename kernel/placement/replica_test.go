@@ -113,8 +113,8 @@ func TestIncompleteReplicaHandsOver(t *testing.T) {
 	m := join(t, late, id, kernel.MemberOptions{}, s)
 	m.Credit(1000)
 	waitFor(t, "haste", late.puller.urgent.Load)
-	if _, _, _ = late.Count(id); len(s.list) > 0 || late.Metrics().Lost.Load() > 0 {
-		t.Fatalf("%d delivered, %d lost", len(s.list), late.Metrics().Lost.Load())
+	if _, _, _ = late.Count(id); len(s.list) > 0 || late.cfg.Discards.Count(kernel.DiscardCorrupt) > 0 {
+		t.Fatalf("%d delivered, %d lost", len(s.list), late.cfg.Discards.Count(kernel.DiscardCorrupt))
 	}
 	c.source.set(func() { c.source.block = false })
 	for i, d := range s.wait(t, 150) {
@@ -174,8 +174,8 @@ func TestDamagedSegmentIsRefetched(t *testing.T) {
 			t.Fatalf("delivery %d is %d", i, d.number)
 		}
 	}
-	if g.Metrics().Lost.Load() > 0 || g.Metrics().Pulled.Load() != had[lead]+1 {
-		t.Fatalf("%d lost, %d pulled", g.Metrics().Lost.Load(), g.Metrics().Pulled.Load())
+	if g.cfg.Discards.Count(kernel.DiscardCorrupt) > 0 || g.Metrics().Pulled.Load() != had[lead]+1 {
+		t.Fatalf("%d lost, %d pulled", g.cfg.Discards.Count(kernel.DiscardCorrupt), g.Metrics().Pulled.Load())
 	}
 
 	follower := (lead + 1) % 3

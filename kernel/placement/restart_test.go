@@ -425,12 +425,12 @@ func TestDamage(t *testing.T) {
 	s := newSink()
 	m := join(t, g, id, kernel.MemberOptions{}, s)
 	m.Credit(int(count))
-	for g.Metrics().Lost.Load() == 0 { // each tick is a try
+	for g.cfg.Discards.Count(kernel.DiscardCorrupt) == 0 { // each tick is a try
 		g.tick()
 		g.machine.share(id).topic.shard.call(func() {})
 	}
-	s.until(t, func() bool { return uint64(len(s.list))+g.Metrics().Lost.Load() >= count })
-	lost := g.Metrics().Lost.Load()
+	s.until(t, func() bool { return uint64(len(s.list))+g.cfg.Discards.Count(kernel.DiscardCorrupt) >= count })
+	lost := g.cfg.Discards.Count(kernel.DiscardCorrupt)
 	if lost == 0 || lost > 20 || uint64(len(s.list))+lost != count {
 		t.Fatalf("%d of %d handed out, %d lost", len(s.list), count, lost)
 	}

@@ -167,6 +167,7 @@ func (s *shard) trim(p *partition, start int64) {
 func (s *shard) trimmed(p *partition, start int64) {
 	for _, sh := range p.topic.lane.shares {
 		if w := sh.window(p.index); w != nil && w.Floor() < start {
+			s.countDiscarded(sh, kernel.DiscardRetention, w.Unsettled(start))
 			w.TrimTo(start)
 			s.touch(sh)
 		}

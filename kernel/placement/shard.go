@@ -27,9 +27,12 @@ type shard struct {
 	clock   clock
 	prop    *proposer
 	metrics *Metrics
-	log     zerolog.Logger
-	ahead   int // policies' ReadAhead
-	manual  bool
+
+	discards *kernel.Discards
+
+	log    zerolog.Logger
+	ahead  int // policies' ReadAhead
+	manual bool
 
 	box postbox
 

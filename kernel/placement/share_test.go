@@ -182,9 +182,9 @@ func TestFailedLimit(t *testing.T) {
 			m.Settle(kernel.Release, 0, 0, 0)
 		}
 		m.Leave()
-		eventually(t, g, "the death is counted", func() bool { return g.Metrics().Dead.Load() > 0 })
-		if ready, held, _, _, _ := g.Stats(id); ready != 0 || held != 0 || g.Metrics().Dead.Load() != 1 {
-			t.Fatalf("%d ready, %d held, %d dead", ready, held, g.Metrics().Dead.Load())
+		eventually(t, g, "the death is counted", func() bool { return g.cfg.Discards.Count(kernel.DiscardDeliveryLimit) > 0 })
+		if ready, held, _, _, _ := g.Stats(id); ready != 0 || held != 0 || g.cfg.Discards.Count(kernel.DiscardDeliveryLimit) != 1 {
+			t.Fatalf("%d ready, %d held, %d dead", ready, held, g.cfg.Discards.Count(kernel.DiscardDeliveryLimit))
 		}
 	})
 }
@@ -216,8 +216,8 @@ func TestExpiry(t *testing.T) {
 		}
 		m.Settle(kernel.Accept, 0, 0, 9)
 		m.Leave()
-		if ready, _, _, _, _ := g.Stats(id); ready != 0 || g.Metrics().Expired.Load() != 5 {
-			t.Fatalf("%d ready, %d expired", ready, g.Metrics().Expired.Load())
+		if ready, _, _, _, _ := g.Stats(id); ready != 0 || g.cfg.Discards.Count(kernel.DiscardExpired) != 5 {
+			t.Fatalf("%d ready, %d expired", ready, g.cfg.Discards.Count(kernel.DiscardExpired))
 		}
 	})
 }

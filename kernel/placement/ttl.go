@@ -59,7 +59,7 @@ func (s *shard) expireHead(sh *share, w *window, now int64) (due int64) {
 
 func (s *shard) expireBelow(sh *share, w *window, below int64) int64 {
 	n := w.Bury(below, sh.room(), sharegroup.Expired)
-	s.metrics.Expired.Add(uint64(n))
+	s.countDead(sh, kernel.DiscardExpired, n)
 	return n
 }
 

@@ -33,6 +33,9 @@ func (ch *channel) publish(pub publisher, confirms *confirms, m *wire.BasicPubli
 		}
 		return errPressed
 	case err != nil:
+		if confirms == nil {
+			ch.c.count.Discards.Add(kernel.DiscardPublishFailed, 1, kernel.DiscardSource{Tenant: ch.c.vhost, Exchange: m.Exchange, Topic: m.RoutingKey, Err: err})
+		}
 		return ch.publishFailed(confirms, seq, err)
 	case matched == 0 && m.Mandatory:
 		ch.returnMessage(m, p, body)

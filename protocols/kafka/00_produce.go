@@ -40,10 +40,12 @@ func (c *conn) handleProduce(req *kmsg.ProduceRequest, r *reply) {
 		for j := range qt.Partitions {
 			qp, rp := &qt.Partitions[j], &rt.Partitions[j]
 			if code != 0 {
+				call.countDiscarded(qt.Topic, 1, nil) // an unchecked batch has no reliable record count
 				call.failed(rp, code, nil)
 				continue
 			}
 			if code, err := c.checkBatch(req.Version, qp.Records); code != 0 {
+				call.countDiscarded(t.Name, 1, err)
 				call.failed(rp, code, err)
 				continue
 			}

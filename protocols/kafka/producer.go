@@ -33,6 +33,7 @@ type producer struct {
 type produceSlot struct {
 	call    *produceCall
 	part    *kmsg.ProduceResponseTopicPartition
+	topic   string
 	records int
 	bytes   int
 }
@@ -75,10 +76,10 @@ func (p *producer) begin(req *kmsg.ProduceRequest, r *reply) *produceCall {
 
 // append publishes one checked batch, whose outcome goes to part.
 func (p *producer) append(call *produceCall, part *kmsg.ProduceResponseTopicPartition, t *kernel.Topic, q *kmsg.ProduceRequestTopicPartition) {
-	token := p.take(produceSlot{call: call, part: part, records: kernel.Batch(q.Records).Count(), bytes: len(q.Records)})
+	token := p.take(produceSlot{call: call, part: part, topic: t.Name, records: kernel.Batch(q.Records).Count(), bytes: len(q.Records)})
 	call.left.Add(1)
 	if err := p.publish(t, q, token); err != nil {
-		p.give(token)
+		call.countDiscarded(t.Name, p.give(token).records, err)
 		call.failed(part, produceCode(err), err)
 		call.release(1)
 	}
@@ -109,6 +110,7 @@ func (p *producer) Completed(token uint64, res kernel.Result) {
 		p.conn.finish()
 	}
 	if res.Err != nil {
+		s.call.countDiscarded(s.topic, s.records, res.Err)
 		s.call.failed(s.part, produceCode(res.Err), res.Err)
 	} else {
 		s.part.BaseOffset = res.Offset
@@ -156,6 +158,13 @@ func (call *produceCall) failed(part *kmsg.ProduceResponseTopicPartition, code i
 		call.pressed.Store(true)
 	}
 	call.errors.Store(true)
+}
+
+// countDiscarded counts the records of a failed batch if the producer gets no response.
+func (call *produceCall) countDiscarded(topic string, records int, err error) {
+	if call.silent {
+		call.conn.client.Counters().Discards.Add(kernel.DiscardPublishFailed, int64(records), kernel.DiscardSource{Topic: topic, Err: err})
+	}
 }
 
 // release gives back n shares of the call; the last one answers it.

@@ -19,6 +19,7 @@ const (
 // waits for room there. sender.mu guards it.
 type wants struct {
 	reserved int  // bytes booked and not in the backlog yet
+	size     int  // largest live message that waits for room in the buffer
 	prompt   bool // the client has taken large messages at once so far
 
 	poll  bool    // somebody waits: the writer looks from time to time

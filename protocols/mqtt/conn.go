@@ -272,7 +272,7 @@ func (c *conn) end(code wire.Code, text string, err error) {
 		_ = c.net.Close() // the writer may be stuck in a write that nobody reads
 		return
 	}
-	_ = c.net.SetWriteDeadline(time.Now().Add(lastWrite)) // these fail only if it is closed already
+	_ = c.net.SetWriteDeadline(time.Now().Add(c.closeTimeout())) // these fail only if it is closed already
 	_ = c.net.SetReadDeadline(past)
 }
 
@@ -281,6 +281,9 @@ var past = time.Unix(1, 0)
 // stop asks the reader to end the connection because the server stops.
 func (c *conn) stop() {
 	c.stopped.Store(true)
+	if c.out.overflowed.Load() {
+		_ = c.net.SetWriteDeadline(time.Now().Add(lastWrite)) // see closeTimeout
+	}
 	c.cancel() // it may wait for room in the line of PUBACKs
 	_ = c.net.SetReadDeadline(past)
 }

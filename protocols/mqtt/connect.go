@@ -158,7 +158,7 @@ func (c *conn) accept(req *wire.ConnectRequest) error {
 	}
 	c.client = client
 	c.out.mu.Lock()
-	c.out.dropped = &client.Counters().Dropped
+	c.out.discards, c.out.tenant = client.Counters().Discards, c.identity.Tenant
 	c.out.mu.Unlock()
 	listener.Authenticated(c.net)
 	client.WatchAlarms(c.alarmed)

@@ -107,7 +107,7 @@ func TestDeliverWithoutAck(t *testing.T) {
 		t.Errorf("expiry %d", msg.Properties.Num)
 	}
 	m.wait(t, "three are settled", func() bool { return slices.Equal(m.settled, []settlement{{first: 0, last: 2}}) })
-	if n := r.node.counters.Dropped.Load(); n > 1 {
+	if n := r.node.counters.Discards.Count(kernel.DiscardTooLarge); n != 1 {
 		t.Errorf("%d dropped", n)
 	}
 }
@@ -252,7 +252,7 @@ func TestAnswersNotRead(t *testing.T) {
 
 // When all connections together have too much waiting, each keeps less.
 func TestTotalBacklog(t *testing.T) {
-	r := newRig(t, Limits{OutBuffer: 1 << 20, OutTotal: 1 << 20})
+	r := newRig(t, Limits{SubscriberBuffer: 1 << 20, OutTotal: 1 << 20})
 	p, _ := r.connect(v5("a"))
 	p.subscribe(wire.Filter{Name: "x", QoS: 0})
 	q, _ := r.connect(v5("b"))

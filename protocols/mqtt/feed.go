@@ -1,6 +1,8 @@
 package mqtt
 
 import (
+	"fmt"
+
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/protocols/mqtt/wire"
 )
@@ -85,7 +87,8 @@ func (f *feed) Live(m *kernel.LiveMessage, _ uint64) bool {
 	s := &f.conn.out
 	s.mu.Lock()
 	defer s.unlock()
-	if s.closed {
+	if s.closed || s.overflowed.Load() {
+		s.discardUnsent(f)
 		return true
 	}
 	if f.overtaken != nil && isRetained(m.Record) {
@@ -103,6 +106,14 @@ func (f *feed) Room() <-chan struct{} {
 		return roomNow
 	}
 	return s.room
+}
+
+// Overflow implements kernel.LiveSubscriber.
+func (f *feed) Overflow() {
+	s := &f.conn.out
+	s.overflowed.Store(true)
+	text := fmt.Sprintf("subscriber too slow: buffer full (mqtt.subscriber_buffer is %d bytes, memory.mqtt_out is %d bytes)", s.liveBytes, s.total.Limit())
+	f.conn.end(wire.QuotaExceeded, text, fault(wire.QuotaExceeded, text))
 }
 
 var roomNow = func() chan struct{} {

@@ -183,7 +183,7 @@ func TestPublishesOutlastTheFacade(t *testing.T) {
 			if took := time.Since(begin); qos > 0 && (took < holdTime || took > holdTime+time.Second) {
 				t.Errorf("QoS %d: refused after %v", qos, took)
 			}
-			if n := r.node.counters.Shed.Load(); n != map[byte]uint64{0: 1}[qos] {
+			if n := r.node.counters.Discards.Count(kernel.DiscardPublishFailed); n != map[byte]uint64{0: 1}[qos] {
 				t.Errorf("QoS %d: %d are shed", qos, n)
 			}
 			p.send(wire.AppendDisconnect(nil, wire.V5, wire.Success, ""))

@@ -44,11 +44,11 @@ func (s *sender) live(f *feed, lm *kernel.LiveMessage) bool {
 	}
 	fm := s.form(sh, f, lm)
 	if s.tooLarge(len(fm.bytes)) {
-		s.dropped.Add(1)
+		s.discard(kernel.DiscardTooLarge, lm.Name)
 		return true
 	}
 	if fm.qos == 0 {
-		if s.dropLocked(len(fm.bytes)) {
+		if s.dropLocked(len(fm.bytes), lm.Name) {
 			return true
 		}
 		s.copyFrame(&fm.frame, 0, sh.expires, now)
@@ -71,7 +71,7 @@ func (s *sender) liveFirst(f *feed, lm *kernel.LiveMessage) bool {
 	fr := s.frameOf(f, m)
 	size := fr.Size()
 	if s.tooLarge(size) {
-		s.dropped.Add(1)
+		s.discard(kernel.DiscardTooLarge, lm.Name)
 		return true
 	}
 	var now int64
@@ -80,7 +80,7 @@ func (s *sender) liveFirst(f *feed, lm *kernel.LiveMessage) bool {
 	}
 	switch {
 	case fr.QoS == 0:
-		if s.dropLocked(size) {
+		if s.dropLocked(size, lm.Name) {
 			return true
 		}
 		s.append(&fr, m, now)
@@ -123,26 +123,45 @@ func (s *sender) form(sh *shared, f *feed, lm *kernel.LiveMessage) *form {
 	return &sh.forms[len(sh.forms)-1]
 }
 
-// dropLocked drops a QoS 0 message when too much waits for the client already.
-func (s *sender) dropLocked(size int) bool {
-	if b := s.backlog(); (b == 0 || b+size <= s.bound(s.bufBytes)) && s.book(size) {
+// baseBuffer is a subscriber's buffer once three quarters of Limits.OutTotal are in
+// use, so that a few stalled clients cannot take the memory of all others.
+const baseBuffer = 1 << 20
+
+// liveLimit returns the current size of the subscriber buffer in bytes.
+func (s *sender) liveLimit() int {
+	if int(s.total.Used()) > s.total.Limit()/4*3 {
+		return s.bound(min(s.liveBytes, baseBuffer))
+	}
+	return s.liveBytes
+}
+
+// fits reports whether the subscriber buffer has room for size more bytes. An
+// empty buffer takes a message of any size.
+func (s *sender) fits(size int) bool {
+	used := s.backlog() - s.flushed + s.win.parkedBytes
+	return used == 0 || used+size <= s.liveLimit()
+}
+
+// dropLocked discards a QoS 0 message if the buffer is full, and reports whether it did.
+func (s *sender) dropLocked(size int, topic string) bool {
+	if s.fits(size) && s.book(size) {
 		return false
 	}
-	s.dropped.Add(1)
+	s.discard(kernel.DiscardSlowSubscriber, topic)
 	return true
 }
 
 // fullLocked reports that a QoS 1 message cannot be taken, and opens a channel
 // for its publisher to wait on.
 func (s *sender) fullLocked(size int) bool {
-	b, p := s.backlog(), s.win.parkedBytes
-	if (b == 0 || b+size <= s.bound(s.bufBytes)) && (p == 0 || p+size <= s.bound(s.liveBytes)) {
+	if s.fits(size) {
 		if s.book(size) {
 			return false
 		}
 		s.want.live = size
 		s.look()
 	}
+	s.want.size = max(s.want.size, size)
 	if s.room == nil {
 		s.room = make(chan struct{})
 	}

@@ -88,7 +88,7 @@ func TestLiveShared(t *testing.T) {
 // A client that does not read: QoS 0 is dropped beyond a number of bytes, QoS 1
 // is not taken, and room is announced when it reads again.
 func TestLiveSlow(t *testing.T) {
-	r := newRig(t, Limits{OutBuffer: 1 << 16, LiveBuffer: 1 << 16})
+	r := newRig(t, Limits{SubscriberBuffer: 1 << 16})
 	p, _ := r.connect(v5("a"))
 	p.subscribe(wire.Filter{Name: "x", QoS: 1})
 	big := string(make([]byte, 1<<10))
@@ -98,7 +98,7 @@ func TestLiveSlow(t *testing.T) {
 			t.Fatal("QoS 0 not taken")
 		}
 	}
-	dropped := r.node.counters.Dropped.Load()
+	dropped := r.node.counters.Discards.Count(kernel.DiscardSlowSubscriber)
 	if dropped < 800 || dropped > 990 {
 		t.Errorf("%d dropped", dropped)
 	}

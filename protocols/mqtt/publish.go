@@ -34,9 +34,8 @@ func (c *conn) publish(first byte, body []byte) error {
 	}
 	in.finish(topic)
 	if m.QoS == 0 {
-		_, err := c.send(topic, m, noToken)
-		if passes(err) {
-			c.client.Counters().Shed.Add(1)
+		if _, err := c.send(topic, m, noToken); err != nil {
+			c.discardPublish(topic, err)
 		}
 		return nil // a refused QoS 0 message is dropped: there is no answer to it
 	}
@@ -148,7 +147,14 @@ func (c *conn) Unmatched(token uint64) {
 func (c *conn) Completed(token uint64, res kernel.Result) {
 	if token != noToken {
 		c.acks.complete(token, res.Err, lost(res.Err))
+	} else if res.Err != nil {
+		c.discardPublish("", res.Err)
 	}
+}
+
+// discardPublish counts a failed QoS 0 publish. topic is empty if no longer known.
+func (c *conn) discardPublish(topic string, err error) {
+	c.out.discards.Add(kernel.DiscardPublishFailed, 1, kernel.DiscardSource{Tenant: c.out.tenant, Client: c.clientID, Topic: topic, Err: err})
 }
 
 // lost reports whether a publish that was under way cannot be answered. That the node has

@@ -227,8 +227,13 @@ func (s *sender) sendAgain(d, e *slot, retain bool) bool {
 	fr := s.frameOf(d.feed, m)
 	fr.QoS, fr.ID, fr.Dup = d.qos, d.id, true
 	fr.Retain = fr.Retain || retain
-	if s.tooLarge(fr.Size()) || d.qos == 1 && m.expired(now) { // expiry does not end a QoS 2 flow (4.3.3-7)
-		s.dropped.Add(1)
+	if s.tooLarge(fr.Size()) {
+		s.discard(kernel.DiscardTooLarge, string(m.topic))
+		s.skip(d)
+		return true
+	}
+	if d.qos == 1 && m.expired(now) { // expiry does not end a QoS 2 flow (4.3.3-7)
+		s.discard(kernel.DiscardExpired, d.feed.topic)
 		s.skip(d)
 		return true
 	}

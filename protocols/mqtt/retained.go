@@ -241,7 +241,7 @@ func (s *sender) retained(st *stream, r *kernel.Retained, now int64) bool {
 	fr.Retain = true
 	switch {
 	case s.tooLarge(fr.Size()):
-		s.dropped.Add(1)
+		s.discard(kernel.DiscardTooLarge, r.Name)
 		return true
 	case fr.QoS == 0:
 	case s.win.open():

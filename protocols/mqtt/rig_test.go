@@ -9,6 +9,7 @@ import (
 
 	"github.com/rs/zerolog"
 
+	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/protocols/mqtt/wire"
 )
 
@@ -23,6 +24,7 @@ type rig struct {
 
 func newRig(t testing.TB, l Limits) *rig {
 	n := &fakeNode{sessions: map[string]*fakeSession{}}
+	n.counters.Discards = kernel.NewDiscards(zerolog.Nop())
 	r := &rig{t: t, node: n, srv: newServer(n, l, zerolog.Nop())}
 	t.Cleanup(func() {
 		for _, c := range r.ends {

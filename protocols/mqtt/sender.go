@@ -35,14 +35,15 @@ const (
 type sender struct {
 	version   byte
 	maxPacket int // client's Maximum Packet Size, 0 = none
-	bufBytes  int // bound for QoS 0
-	liveBytes int // bound for parked live messages
+	liveBytes int // Limits.SubscriberBuffer
 	clientID  string
+	tenant    string
 	total     *listener.Memory // backlog of all connections
 
 	mu      sync.Mutex
 	buf     []byte // whole packets
 	writing int    // bytes in the writer's hands
+	flushed int    // bytes of writing that the socket has taken
 	counted int    // bytes of the backlog that are in total
 	ended   bool   // total does not count the connection any more
 	want    wants  // room in the total
@@ -61,13 +62,14 @@ type sender struct {
 	acked    settlement        // run of acknowledgements not handed on yet
 	room     chan struct{}
 	msg      message
-	dropped  *atomic.Uint64 // the protocol's counter of messages that clients did not get
+	discards *kernel.Discards // nil until the login
+
+	overflowed atomic.Bool // the connection ends because its buffer was full
 }
 
 func (s *sender) init(version byte, maxPacket, quota int, l *Limits) {
 	s.version, s.maxPacket = version, maxPacket
-	s.bufBytes, s.liveBytes = l.OutBuffer, l.LiveBuffer
-	s.dropped = new(atomic.Uint64) // until the login
+	s.liveBytes = l.SubscriberBuffer
 	s.win.init(quota)
 }
 
@@ -98,11 +100,15 @@ func (s *sender) account() {
 	}
 }
 
-// unaccount takes the connection out of the total.
+// unaccount takes the connection out of the total and discards its parked messages.
 func (s *sender) unaccount() {
 	s.mu.Lock()
 	s.total.Add(-s.counted)
 	s.counted, s.ended = 0, true
+	for _, p := range s.win.parked[s.win.parkedHead:] {
+		s.discardUnsent(p.feed)
+	}
+	s.win.parked, s.win.parkedHead = nil, 0
 	s.mu.Unlock()
 }
 
@@ -145,14 +151,19 @@ func (s *sender) deliver(f *feed, d *kernel.Delivery, now int64) {
 		f.overtake(m.topic)
 	}
 	s.win.delivered(f, d.Record.Size)
-	if m.expired(now) || f.noLocal && len(m.origin) > 0 && string(m.origin) == s.clientID {
+	if m.expired(now) {
+		s.discard(kernel.DiscardExpired, f.topic)
+		s.settled(f, d.Partition, d.Offset)
+		return
+	}
+	if f.noLocal && len(m.origin) > 0 && string(m.origin) == s.clientID {
 		s.settled(f, d.Partition, d.Offset)
 		return
 	}
 	fr := s.frameOf(f, m)
 	fr.Dup = d.Redelivered && fr.QoS > 0
 	if s.tooLarge(fr.Size()) {
-		s.dropped.Add(1)
+		s.discard(kernel.DiscardTooLarge, string(m.topic))
 		s.settled(f, d.Partition, d.Offset)
 		return
 	}
@@ -171,6 +182,22 @@ func (s *sender) deliver(f *feed, d *kernel.Delivery, now int64) {
 		return
 	}
 	s.win.park(parked{frame: encode(&fr, m), feed: f, qos: fr.QoS, partition: d.Partition, offset: d.Offset, expires: m.expires})
+}
+
+// discard counts a message on a topic that is lost for this client.
+func (s *sender) discard(reason kernel.DiscardReason, topic string) {
+	s.discards.Add(reason, 1, kernel.DiscardSource{Tenant: s.tenant, Client: s.clientID, Topic: topic})
+}
+
+// discardUnsent counts a message whose subscription or connection has ended.
+func (s *sender) discardUnsent(f *feed) {
+	switch {
+	case f.member != nil: // it stays in the log
+	case s.overflowed.Load():
+		s.discard(kernel.DiscardSlowSubscriber, f.topic)
+	default:
+		s.discard(kernel.DiscardDeleted, f.topic)
+	}
 }
 
 func (s *sender) tooLarge(size int) bool { return s.maxPacket > 0 && size > s.maxPacket }
@@ -249,9 +276,11 @@ func (s *sender) unparkLocked(now int64) {
 			return
 		}
 		if p.feed.gone || s.closed {
+			s.discardUnsent(p.feed)
 			continue
 		}
 		if p.expires != 0 && p.expires <= now {
+			s.discard(kernel.DiscardExpired, p.feed.topic)
 			s.settled(p.feed, p.partition, p.offset)
 			continue
 		}
@@ -267,8 +296,8 @@ func (s *sender) unparkLocked(now int64) {
 // roomLocked tells publishers that wait for this connection that they need not
 // any more.
 func (s *sender) roomLocked() {
-	if s.room != nil && (s.closed || s.backlog() <= s.bufBytes/2 && s.win.parkedBytes <= s.liveBytes/2 && s.openFor(s.want.live)) {
-		s.want.live = 0
+	if s.room != nil && (s.closed || s.fits(max(s.want.size, min(s.liveLimit(), baseBuffer)/2)) && s.openFor(s.want.live)) {
+		s.want.live, s.want.size = 0, 0
 		close(s.room)
 		s.room = nil
 	}

@@ -35,9 +35,10 @@ type Limits struct {
 	InFlight311 int
 	// TopicAliases is the largest topic alias a client may use (64).
 	TopicAliases int
-	// OutBuffer is how many bytes may wait for a slow client before QoS 0
-	// messages to it are dropped (1 MiB).
-	OutBuffer int
+	// SubscriberBuffer is how many bytes may wait for one client that is fed from
+	// memory (32 MiB, at most half of OutTotal). Beyond it QoS 0 messages are
+	// discarded, and a QoS 1 or 2 message disconnects the client (0x97).
+	SubscriberBuffer int
 	// OutTotal is how many bytes may wait for all clients together (256 MiB).
 	// Beyond it each connection has 64 KiB.
 	OutTotal int
@@ -45,9 +46,6 @@ type Limits struct {
 	// clients together may have sent (256 MiB). Beyond it they are not read for up
 	// to 2 seconds, then disconnected (0x97).
 	InTotal int
-	// LiveBuffer is how many bytes of session-less QoS 1 messages may wait for
-	// the client's acknowledgements before their publishers wait (1 MiB).
-	LiveBuffer int
 	// KeepAlive is the longest keep alive accepted, in seconds; longer ones and
 	// 0 are lowered to it, by telling version 5 clients. 0: no limit.
 	KeepAlive uint16
@@ -70,10 +68,9 @@ func (l Limits) withDefaults() Limits {
 	set(&l.InFlight, 1024)
 	set(&l.InFlight311, 256)
 	set(&l.TopicAliases, 64)
-	set(&l.OutBuffer, 1<<20)
 	set(&l.OutTotal, 256<<20)
 	set(&l.InTotal, 256<<20)
-	set(&l.LiveBuffer, 1<<20)
+	set(&l.SubscriberBuffer, min(32<<20, l.OutTotal/2))
 	l.ReceiveMaximum = min(l.ReceiveMaximum, 65535)
 	l.InFlight = min(l.InFlight, maxInFlight)
 	l.InFlight311 = min(l.InFlight311, maxInFlight)

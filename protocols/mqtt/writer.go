@@ -80,7 +80,7 @@ func (c *conn) writeAll(b []byte) error {
 		n := min(len(b), writeChunk)
 		timeout := c.server.limits.WriteTimeout
 		if c.ended.Load() {
-			timeout = min(timeout, lastWrite)
+			timeout = min(timeout, c.closeTimeout())
 		}
 		if err := c.net.SetWriteDeadline(time.Now().Add(timeout)); err != nil {
 			return err
@@ -88,9 +88,28 @@ func (c *conn) writeAll(b []byte) error {
 		if _, err := c.net.Write(b[:n]); err != nil {
 			return err
 		}
-		b = b[n:]
+		if b = b[n:]; len(b) > 0 {
+			c.out.progress(n)
+		}
 	}
 	return nil
+}
+
+// closeTimeout is the write timeout of a connection that has ended. A slow
+// subscriber keeps the full timeout, or it would rarely learn the reason.
+func (c *conn) closeTimeout() time.Duration {
+	if c.out.overflowed.Load() && !c.stopped.Load() {
+		return c.server.limits.WriteTimeout
+	}
+	return lastWrite
+}
+
+// progress frees n bytes of the subscriber buffer during a long write.
+func (s *sender) progress(n int) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.flushed += n
+	s.roomLocked()
 }
 
 // wrote does what waits for bytes to have left: settle deliveries that need no
@@ -98,7 +117,7 @@ func (c *conn) writeAll(b []byte) error {
 func (c *conn) wrote(settles []settlement, n int, took time.Duration, err error) {
 	s := &c.out
 	s.mu.Lock()
-	s.writing = 0
+	s.writing, s.flushed = 0, 0
 	s.wrotePromptly(n, took)
 	s.account()
 	s.roomLocked()

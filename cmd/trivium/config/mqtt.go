@@ -21,6 +21,7 @@ type MQTT struct {
 	MaxConnections   int           `key:"max_connections" default:"0" min:"0" max:"10000000" about:"MQTT connections open at one time, 0 = no limit of its own"`
 	MaxPacket        Bytes         `key:"max_packet" default:"16MiB" min:"1024" max:"268435455" about:"largest packet"`
 	ReceiveMaximum   int           `key:"receive_maximum" default:"4096" min:"1" max:"65535" about:"publishes that a client may have unacknowledged"`
+	SubscriberBuffer Bytes         `key:"subscriber_buffer" default:"0" about:"messages that may wait for one clean-session subscriber; beyond it QoS 0 is discarded and QoS 1 or 2 disconnects the client; 0 = 32MiB, at most half of memory.mqtt_out"`
 	MaxKeepAlive     time.Duration `key:"max_keep_alive" default:"0s" min:"0s" max:"65535s" about:"longest keep alive, whole seconds; 0 = no limit"`
 }
 

@@ -1,0 +1,164 @@
+package kernel
+
+import (
+	"cmp"
+	"hash/maphash"
+	"iter"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/rs/zerolog"
+)
+
+// DiscardReason says why a message was discarded. To add a reason, add a
+// constant, a row in discardReasons and a row in docs/operations.md.
+type DiscardReason uint8
+
+// The reasons. A message that is dead-lettered is not discarded.
+const (
+	DiscardExpired        DiscardReason = iota // its TTL or expiry interval passed
+	DiscardMaxLength                           // dropped from the head of a full queue
+	DiscardRejected                            // rejected by a consumer without requeue
+	DiscardPurged                              // its queue was purged
+	DiscardDeleted                             // its queue, subscription or session ended
+	DiscardDuplicate                           // its deduplication id was seen before
+	DiscardNoSubscribers                       // no subscription matched its topic
+	DiscardUnroutable                          // no binding matched and it was not mandatory
+	DiscardDeliveryLimit                       // redelivered too often
+	DiscardDeadLetter                          // dead-lettering failed
+	DiscardRetention                           // deleted before a share group consumed it
+	DiscardSessionBacklog                      // a session's backlog exceeded its limit
+	DiscardAbandoned                           // its session ended during an exactly-once delivery
+	DiscardSlowSubscriber                      // a live subscriber's buffer was full
+	DiscardTooLarge                            // larger than the client accepts
+	DiscardPublishFailed                       // a publish without acknowledgement failed
+	DiscardWill                                // publishing a will failed
+	DiscardCorrupt                             // unreadable
+	numDiscardReasons
+)
+
+// discardReasons holds each reason's metric label and, unless the user asked for
+// such discards, its warning.
+var discardReasons = [numDiscardReasons]struct{ label, warning string }{
+	DiscardExpired:       {"expired", ""},
+	DiscardMaxLength:     {"max_length", ""},
+	DiscardRejected:      {"rejected", ""},
+	DiscardPurged:        {"purged", ""},
+	DiscardDeleted:       {"deleted", ""},
+	DiscardDuplicate:     {"duplicate", ""},
+	DiscardNoSubscribers: {"no_subscribers", ""},
+
+	DiscardUnroutable:     {"unroutable", "no queue matches the routing key and the publish is not mandatory"},
+	DiscardDeliveryLimit:  {"delivery_limit", "delivery limit (x-delivery-limit) reached and the queue has no dead-letter exchange"},
+	DiscardDeadLetter:     {"dead_letter_failed", "dead-letter target is missing, full or part of a cycle"},
+	DiscardRetention:      {"retention", "topic retention deleted them before the group consumed them"},
+	DiscardSessionBacklog: {"session_backlog", "session backlog exceeds backlog.bytes or backlog.age"},
+	DiscardAbandoned:      {"abandoned", "session ended during a QoS 2 delivery"},
+	DiscardSlowSubscriber: {"slow_subscriber", "subscriber buffer is full (mqtt.subscriber_buffer, memory.mqtt_out)"},
+	DiscardTooLarge:       {"too_large", "larger than the client's maximum packet size"},
+	DiscardPublishFailed:  {"publish_failed", "publish failed and the publisher asked for no acknowledgement"},
+	DiscardWill:           {"will_failed", "failed to publish a will"},
+	DiscardCorrupt:        {"corrupt", "data is corrupt"},
+}
+
+// String returns the reason's metric label.
+func (r DiscardReason) String() string { return discardReasons[r].label }
+
+// DiscardSource names the origin of discarded messages in the warning. All fields
+// are optional. The strings are not retained, so they may alias a read buffer.
+type DiscardSource struct {
+	Tenant, Client, Queue, Exchange, Topic string
+	Err                                    error // the cause, if any
+}
+
+// In each discardWarnInterval, a reason logs once per source, for at most
+// discardWarnSources sources.
+const (
+	discardWarnInterval = time.Minute
+	discardWarnSources  = 10
+)
+
+// Discards counts a node's discarded messages by reason and logs rate-limited
+// warnings. It is safe for concurrent use.
+type Discards struct {
+	log     zerolog.Logger
+	seed    maphash.Seed
+	reasons [numDiscardReasons]discardState
+}
+
+type discardState struct {
+	count atomic.Uint64
+
+	mu     sync.Mutex
+	since  time.Time // start of the current interval
+	warned []uint64  // hashes of the sources logged in it
+}
+
+// NewDiscards returns a Discards that writes its warnings to log.
+func NewDiscards(log zerolog.Logger) *Discards {
+	return &Discards{log: log, seed: maphash.MakeSeed()}
+}
+
+// Add records n discarded messages. It does nothing if d is nil or n is not
+// positive, and allocates only when it logs.
+func (d *Discards) Add(reason DiscardReason, n int64, from DiscardSource) {
+	if d == nil || n <= 0 {
+		return
+	}
+	state, warning := &d.reasons[reason], discardReasons[reason].warning
+	total := state.count.Add(uint64(n))
+	if warning == "" {
+		return
+	}
+	// One name only, so that a client with many topics does not hide other clients.
+	name := cmp.Or(from.Client, from.Queue, from.Exchange, from.Topic)
+	if !state.shouldWarn(maphash.Comparable(d.seed, [2]string{from.Tenant, name})) {
+		return
+	}
+	e := d.log.Warn().Err(from.Err).Stringer("reason", reason)
+	for _, field := range [][2]string{
+		{"vhost", from.Tenant}, {"client", from.Client}, {"queue", from.Queue}, {"exchange", from.Exchange}, {"topic", from.Topic},
+	} {
+		if field[1] != "" {
+			e = e.Str(field[0], field[1])
+		}
+	}
+	e.Int64("messages", n).Uint64("node_total", total).Msg("discarded messages: " + warning)
+}
+
+func (s *discardState) shouldWarn(source uint64) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if time.Since(s.since) >= discardWarnInterval {
+		s.since, s.warned = time.Now(), s.warned[:0]
+	}
+	if len(s.warned) == discardWarnSources || slices.Contains(s.warned, source) {
+		return false
+	}
+	s.warned = append(s.warned, source)
+	return true
+}
+
+// Count returns the number of messages discarded for a reason.
+func (d *Discards) Count(reason DiscardReason) uint64 { return d.reasons[reason].count.Load() }
+
+// All yields every reason with its count, including counts of zero.
+func (d *Discards) All() iter.Seq2[DiscardReason, uint64] {
+	return func(yield func(DiscardReason, uint64) bool) {
+		for reason := range numDiscardReasons {
+			if !yield(reason, d.Count(reason)) {
+				return
+			}
+		}
+	}
+}
+
+// DiscardSource names the group as the origin of discarded messages.
+func (a GroupAddress) DiscardSource() DiscardSource {
+	if a.IsOwn() {
+		return DiscardSource{Tenant: a.Tenant, Queue: a.Topic}
+	}
+	return DiscardSource{Tenant: a.Tenant, Queue: a.Group, Topic: a.Topic}
+}

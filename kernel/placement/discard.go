@@ -1,0 +1,51 @@
+package placement
+
+import (
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/sharegroup"
+)
+
+// countDiscarded counts n records that a share will never deliver. Only the leader
+// counts, so that followers and log replay do not count them again.
+func (s *shard) countDiscarded(sh *share, reason kernel.DiscardReason, n int64) {
+	if s.term != 0 && n > 0 {
+		s.discards.Add(reason, n, sh.spec.Address.DiscardSource())
+	}
+}
+
+// countDead is countDiscarded for records that are dead-lettered instead if the
+// share has a dead-letter exchange.
+func (s *shard) countDead(sh *share, reason kernel.DiscardReason, n int64) {
+	if !sh.policy.DeadLetter {
+		s.countDiscarded(sh, reason, n)
+	}
+}
+
+// countFailed counts a record whose delivery failed for good. Records that expire
+// or overflow are counted in bulk where that happens.
+func (s *shard) countFailed(sh *share, partition int32, d sharegroup.Dead) {
+	switch {
+	case d.Reason == sharegroup.OverLimit:
+		s.countDead(sh, kernel.DiscardDeliveryLimit, 1)
+	case d.Reason != sharegroup.Refused:
+	case sh.orphans[kernel.Place{Partition: partition, Offset: d.Offset}] != nil:
+		s.countDead(sh, kernel.DiscardAbandoned, 1)
+	default:
+		s.countDead(sh, kernel.DiscardRejected, 1)
+	}
+}
+
+// countDeleted counts the ready and in-flight records of a share that is being deleted.
+func (s *shard) countDeleted(sh *share) {
+	sh.publish()
+	st := &sh.stat
+	appended := max(0, sh.topic.ends.Load()-st.seen.Load())
+	s.countDiscarded(sh, kernel.DiscardDeleted, st.ready.Load()+st.held.Load()+appended)
+}
+
+// countDiscarded counts n records of the entry being applied, on the node that proposed it.
+func (m *machine) countDiscarded(reason kernel.DiscardReason, n int64) {
+	if m.flight != nil {
+		m.discards.Add(reason, n, kernel.DiscardSource{})
+	}
+}
