@@ -160,11 +160,9 @@ func (c *cluster) waitApplied(nodes ...int) {
 // keyed state and windows, and the records of all partitions.
 func (c *cluster) sameState(nodes ...int) {
 	c.t.Helper()
-	for _, i := range nodes {
-		waitFor(c.t, fmt.Sprintf("node %d to be whole", i), c.nodes[i].Whole)
-	}
 	sums := func(i int) (list []Checksum) {
 		g := c.nodes[i]
+		waitFor(c.t, fmt.Sprintf("node %d to be whole", i), g.Whole) // a checkpoint just installed lacks its segments
 		state, err := g.StateChecksum(soon(c.t))
 		must(c.t, err)
 		list = append(list, state)
