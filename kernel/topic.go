@@ -9,14 +9,15 @@ import (
 // DefaultTenant is the tenant named "/".
 const DefaultTenant = "/"
 
-// TopicKind tells the two name spaces of topics apart. A plain name is never a
-// filter.
+// TopicKind tells the name spaces of topics apart. Queues and Kafka topics are
+// Plain; the other kinds store messages for MQTT subscriptions.
 type TopicKind uint8
 
 // The kinds of topic.
 const (
 	Plain  TopicKind = iota // a log of exactly that name
 	Filter                  // fed by every publish whose name the filter matches
+	Linked                  // a Filter without wildcards that also gets writes to the Plain topic of its name
 )
 
 // TopicID is the UUID of a topic. A topic that is deleted and made again has
@@ -92,6 +93,12 @@ type Topic struct {
 	Internal   bool   // hidden from clients' listings
 	Auto       bool   // made by a subscription: goes with its last reader
 
+	// Log is set on a topic that a Kafka client created. A queue declared on it
+	// cannot shorten its retention, or delete it by expiring or auto-deleting.
+	Log bool
+	// Isolated is set on a Plain topic whose creator was not allowed to subscribe
+	// to the MQTT topic of the same name. MQTT publishes do not reach it by name.
+	Isolated bool
 	// Queue is set once the topic was declared as a queue: it then has its own
 	// share group of the same name.
 	Queue *Queue
@@ -114,4 +121,7 @@ type Queue struct {
 	Exclusive  bool
 	Owner      ConnectionID // of an exclusive queue, else 0
 	Arguments  []Argument   // the accepted ones, sorted by name
+	// Declarer is the user whose permissions decide which MQTT topics the queue's
+	// dead letters may reach. It is empty if that user could publish to all.
+	Declarer string
 }

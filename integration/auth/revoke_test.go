@@ -213,7 +213,7 @@ func TestRevokeWaitingFetch(t *testing.T) {
 }
 
 // TestLaterQueue: a subscription to a name which later becomes somebody's queue
-// ends if its user may not read that.
+// stays, even if its user may not read that queue.
 func TestLaterQueue(t *testing.T) {
 	n := start(t, t.TempDir())
 	n.user(t, "u")
@@ -224,7 +224,7 @@ func TestLaterQueue(t *testing.T) {
 	}
 	_, ch := n.DialAMQP(t)
 	harness.Declare(t, ch, "jobs")
-	if d := within(t, c.goodbye, "DISCONNECT"); d.ReasonCode != refusedMQTT5 {
-		t.Errorf("reason 0x%02x", d.ReasonCode)
+	if got := actMQTT5(t, c, row{act: "subscribe", name: "jobs"}); got != 0 {
+		t.Errorf("SUBACK after the declaration = 0x%02x, want 0", got)
 	}
 }

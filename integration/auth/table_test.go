@@ -97,8 +97,8 @@ var rows = []row{
 	{"mqtt5", "topical", "subscribe", "own/#", "", 0},
 	{"mqtt5", "topical", "subscribe", "+/a", "", refusedMQTT5},
 	{"mqtt5", "topical", "subscribe", "#", "", refusedMQTT5},
-	{"mqtt5", "rd", "subscribe", "x-q", "", 0},            // a queue, which he may read
-	{"mqtt5", "rd", "subscribe", "y-q", "", refusedMQTT5}, // and one that he may not
+	{"mqtt5", "rd", "subscribe", "x-q", "", 0}, // a queue, which he may read
+	{"mqtt5", "rd", "subscribe", "y-q", "", 0}, // and one that he may not: the MQTT topic only
 	{"mqtt5", "rd", "subscribe", "$queue/x-q", "", 0},
 	{"mqtt5", "rd", "subscribe", "$queue/y-q", "", refusedMQTT5},
 	{"mqtt5", "rd", "subscribe", "$share/x-q/x-q", "", 0},

@@ -2,7 +2,6 @@ package kafka
 
 import (
 	"errors"
-	"strings"
 	"testing"
 
 	mqtt "github.com/eclipse/paho.mqtt.golang"
@@ -49,31 +48,25 @@ func TestQueuesAreTopics(t *testing.T) {
 	}
 }
 
-// A topic is not deleted under a durable MQTT subscription, even one that has
-// read everything and is away: it would miss what comes next.
-func TestSubscriptionHoldsBackDeletion(t *testing.T) {
+// Deleting a Kafka topic leaves an MQTT subscription to its name, and its backlog, intact.
+func TestSubscriptionOutlivesTopic(t *testing.T) {
 	ctx := limited(t)
 	session := func(o *mqtt.ClientOptions) { o.SetCleanSession(false) }
-	sub := shared.DialMQTT(t, "holds-back", session)
-	harness.Done(t, sub.Subscribe("held-back", 1, nil))
+	sub := shared.DialMQTT(t, "outlives", session)
+	harness.Done(t, sub.Subscribe("outlived", 1, nil))
 	sub.Disconnect(100)
 	adm := admin(t, shared)
-	_, err := adm.DeleteTopic(ctx, "held-back")
-	if !errors.Is(err, kerr.PolicyViolation) {
-		t.Fatalf("delete: %v", err)
-	}
-	resps, err := adm.DeleteTopics(ctx, "held-back")
+	_, err := adm.CreateTopic(ctx, 3, 1, nil, "outlived")
 	must(t, err)
-	if text := resps["held-back"].ErrMessage; !strings.Contains(text, "durable subscription") {
-		t.Errorf("reason %q", text)
-	}
 	got := make(chan string, 1)
-	produce(ctx, t, shared.DialKafka(t), &kgo.Record{Topic: "held-back", Value: []byte("next")})
-	sub = shared.DialMQTT(t, "holds-back", session, func(o *mqtt.ClientOptions) {
+	produce(ctx, t, shared.DialKafka(t), &kgo.Record{Topic: "outlived", Value: []byte("next")})
+	_, err = adm.DeleteTopic(ctx, "outlived")
+	must(t, err)
+	sub = shared.DialMQTT(t, "outlives", session, func(o *mqtt.ClientOptions) {
 		o.SetDefaultPublishHandler(func(_ mqtt.Client, m mqtt.Message) { got <- string(m.Payload()) })
 	})
 	if text := harness.Receive(t, got); text != "next" {
 		t.Errorf("got %q", text)
 	}
-	harness.Done(t, sub.Unsubscribe("held-back"))
+	harness.Done(t, sub.Unsubscribe("outlived"))
 }

@@ -105,7 +105,7 @@ func (c *Conn) lockBinding(b *kernel.Binding, goes bool) (unlock func(), _ error
 		return nil, err
 	}
 	locked := c.tenant.lockAll(func(table *route.Table) []claim {
-		claims := []claim{{exchangeKey(b.Exchange), false}, {topicLockKey(false, b.Queue), false}, {bindingKey(b), true}}
+		claims := []claim{{exchangeKey(b.Exchange), false}, {topicLockKey(b.Queue), false}, {bindingKey(b), true}}
 		if b.ToExchange {
 			claims[1].key = exchangeKey(b.Queue)
 		}

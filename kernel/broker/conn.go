@@ -237,7 +237,7 @@ func (t *tenant) dropOwned(id kernel.TopicID, outlasts bool) {
 	if !ok {
 		return
 	}
-	defer t.lockTopicFor(false, topic.Name)()
+	defer t.lockTopicFor(topic.Name)()
 	if topic, ok = t.table.Load().TopicByID(id); !ok {
 		return
 	}

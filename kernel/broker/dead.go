@@ -76,13 +76,13 @@ func queueName(a kernel.GroupAddress) string {
 func (t *tenant) bury(f *placement.Burial, i int) {
 	b := t.b
 	l := newLetter(f, &f.Letters[i], b.now().Unix(), b.tables)
-	m, ok := l.route(b, t.table.Load())
+	m, ok := l.route(b, t.table.Load(), t.deadLetterSender(f.Address))
 	if !ok {
 		b.unroutedDeadLetter(f, i)
 		return
 	}
 	topics := slices.DeleteFunc(slices.Clone(m.Topics), func(topic *route.Topic) bool {
-		return topic.Kind == kernel.Plain && kernel.DeathCycle(l.deaths, topic.Name)
+		return topic.Kind != kernel.Filter && kernel.DeathCycle(l.deaths, topic.Name)
 	})
 	if len(m.Live) > 0 && !f.Letters[i].Again {
 		t.show(m.Live, l)

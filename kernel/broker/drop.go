@@ -23,7 +23,8 @@ func (t *tenant) dropQueue(ctx context.Context, topic *route.Topic, g *group) er
 		if !shared {
 			return t.dropTopic(ctx, topic.Topic)
 		}
-		if err := t.undeclare(ctx, topic); err != nil {
+		t.buryAll(g) // while the declaration that authorises dead letters exists
+		if err := t.undeclare(ctx, topic, true); err != nil {
 			return err
 		}
 	}
@@ -31,6 +32,21 @@ func (t *tenant) dropQueue(ctx context.Context, topic *route.Topic, g *group) er
 		return err
 	}
 	return t.dropIfUnread(ctx, topic.ID)
+}
+
+// dropUnusedQueue is dropQueue for a queue that expires or auto-deletes. A Kafka
+// topic under it stays.
+func (t *tenant) dropUnusedQueue(topic *route.Topic, g *group) error {
+	if !topic.Log || !g.spec.Address.IsOwn() || topic.Queue == nil {
+		return t.dropQueue(t.b.ctx, topic, g)
+	}
+	ctx, cancel := t.b.changeContext()
+	defer cancel()
+	t.buryAll(g) // while the declaration that authorises dead letters exists
+	if err := t.undeclare(ctx, topic, false); err != nil {
+		return err
+	}
+	return t.dropGroup(ctx, topic.Topic, g)
 }
 
 // dropEmptyQueue is dropQueue for one that is empty: CodePrecondition if a record
@@ -60,13 +76,10 @@ func (t *tenant) dropEmptyQueue(ctx context.Context, topic *route.Topic, g *grou
 }
 
 // undeclare makes a queue's topic one that is there for its other readers: it
-// loses its bindings and goes with the last of them.
-func (t *tenant) undeclare(ctx context.Context, topic *route.Topic) error {
-	if err := t.withhold(ctx, topic.Topic); err != nil {
-		return err
-	}
+// loses its bindings and, if auto is set, goes with the last of them.
+func (t *tenant) undeclare(ctx context.Context, topic *route.Topic, auto bool) error {
 	next := *topic.Topic
-	next.Queue, next.ExpiresAt, next.Auto = nil, time.Time{}, true
+	next.Queue, next.ExpiresAt, next.Auto = nil, time.Time{}, auto
 	after, sources := t.table.Load().UnbindAll(topic.Name)
 	unused, ops := t.unusedExchanges(after, sources)
 	if !next.Volatile {
@@ -88,7 +101,7 @@ func (t *tenant) undeclare(ctx context.Context, topic *route.Topic) error {
 	t.removeExchanges(unused)
 	t.setTopic(&next)
 	t.mu.Unlock()
-	return t.withhold(ctx, topic.Topic) // what has come meanwhile
+	return nil
 }
 
 // dropIfUnread removes a topic that goes with its last reader, if that has

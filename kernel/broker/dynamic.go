@@ -15,8 +15,8 @@ import (
 type dynamic struct {
 	msg   route.Message
 	match route.Match
-	to    plan                    // the answer, until the next one
-	may   func(*route.Topic) bool // see route.Message
+	to    plan // the answer, until the next one
+	conn  *Conn
 
 	table *route.Table
 	known []dynamicPlan // by hash of the topics, a power of two of them
@@ -47,14 +47,14 @@ func (d *dynamic) toName(b *Broker, table *route.Table, name string, r *kernel.R
 
 func (d *dynamic) begin(r *kernel.Record) {
 	d.msg.Reset()
-	d.msg.Record, d.msg.Draw, d.msg.May = r, rand.Uint64(), d.may
+	d.msg.Record, d.msg.Draw, d.msg.Sender = r, rand.Uint64(), d.conn.sender()
 }
 
 // plan makes the plan of what was matched.
 func (d *dynamic) plan(b *Broker, table *route.Table, exchange, key string) *plan {
 	d.msg.Release()
 	m := &d.match
-	d.to = plan{live: m.Live, key: key, matched: len(m.Topics) + len(m.Live)}
+	d.to = plan{live: m.Live, key: key, matched: len(m.Topics) + len(m.Live), noQueue: missesQueue(exchange, m)}
 	if len(m.Live) > 0 {
 		d.to.name = nameAt(exchange, key)
 	}

@@ -7,8 +7,6 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
-
-	"github.com/trivium-mq/trivium/kernel"
 )
 
 // expirer deletes queues that have not been used for the time that they are
@@ -176,7 +174,7 @@ func (t *tenant) expire(g *group) {
 	t.mu.Lock()
 	addr, id := g.spec.Address, g.spec.Topic
 	t.mu.Unlock()
-	defer t.lockTopicFor(addr.Kind == kernel.Filter, addr.Topic)()
+	defer t.lockTopicFor(addr.Topic)()
 	topic, ok := t.table.Load().TopicByID(id)
 	if !ok || !t.overdue(g) {
 		return
@@ -184,7 +182,7 @@ func (t *tenant) expire(g *group) {
 	if topic.Queue != nil && addr.IsOwn() {
 		t.leftover(topic.Name)
 	}
-	if err := t.dropQueue(t.b.ctx, topic, g); err != nil && t.b.ctx.Err() == nil {
+	if err := t.dropUnusedQueue(topic, g); err != nil && t.b.ctx.Err() == nil {
 		t.b.log.Error().Err(err).Stringer("group", addr).Msg("an expired queue could not be deleted")
 		t.mu.Lock()
 		t.unused(g) // once more when as much time has passed

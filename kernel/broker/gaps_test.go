@@ -40,7 +40,7 @@ func TestCrashGaps(t *testing.T) {
 		{name: "adopt", before: topic, change: func(t *testing.T, c *Conn) { declare(t, c, QueueSpec{Name: "q", Durable: true}) }, check: ready(1)},
 		{name: "adopt a subscription's", before: func(t *testing.T, c *Conn) {
 			s, _ := attach(t, c, "client", true, kernel.SessionForever)
-			subscribe(t, s, "q", 1)
+			subscribe(t, s, "$share/q/q", 1)
 			publisher(t, c).topic("q", "1")
 			s.Detach(kernel.SessionForever)
 		}, change: func(t *testing.T, c *Conn) { declare(t, c, QueueSpec{Name: "q", Durable: true}) }, check: ready(1)},

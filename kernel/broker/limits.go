@@ -115,7 +115,11 @@ func (b *Broker) retentionOf(kt *kernel.Topic) kernel.Retention {
 	if !ok || kt.Kind != kernel.Plain {
 		return own
 	}
-	return t.policies.set.Load().Queue(kt.Name, kind).Retention(own, age, bytes)
+	r := t.policies.set.Load().Queue(kt.Name, kind).Retention(own, age, bytes)
+	if kt.Log {
+		return longerRetention(r, own)
+	}
+	return r
 }
 
 // sameLimits says whether two limits mean the same.

@@ -112,6 +112,7 @@ func (b *Broker) Group(addr kernel.GroupAddress) (GroupStatus, []Progress, error
 	if !ok {
 		return GroupStatus{}, nil, missing
 	}
+	addr, _ = t.existingGroup(addr, nil)
 	t.mu.Lock()
 	g, ok := t.groups[addr]
 	if !ok {
@@ -209,6 +210,7 @@ func (b *Broker) QueueStatus(tenant, name string) (QueueStatus, bool) {
 		if addr, _, err = kernel.ParseShare(tenant, name); err != nil {
 			return QueueStatus{}, false
 		}
+		addr, _ = t.existingGroup(addr, nil)
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()

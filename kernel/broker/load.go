@@ -312,6 +312,9 @@ func (l *loader) loadSubscription(e *sessionEntry, kept session.Subscription) er
 		return nil
 	}
 	sub.Grouped = kept.Grouped
+	if !hasFixedKind(sub.addr) {
+		sub.setKind(kept.Kind)
+	}
 	e.subs[sub.Filter] = sub
 	if topic, ok := e.t.table.Load().Topic(sub.addr.Kind, sub.addr.Topic); ok && sub.Grouped {
 		if _, found := l.groups[groupKey{topic.ID, sub.addr.Group}]; found {
@@ -320,7 +323,7 @@ func (l *loader) loadSubscription(e *sessionEntry, kept session.Subscription) er
 			return l.loadGroup(spec)
 		}
 	}
-	loading := &Conn{b: l.b, tenant: e.t}
+	loading := &Conn{b: l.b, tenant: e.t, identity: kernel.Identity{User: e.owner.get()}, about: kernel.ConnectionInfo{ClientID: e.id}}
 	if err := loading.ensure(sub); err != nil {
 		l.b.log.Warn().Err(err).Str("session", e.id).Str("filter", sub.Filter).Msg("the group of a subscription is missing")
 	}

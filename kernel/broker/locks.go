@@ -88,12 +88,8 @@ func (l *nameLocks) unlock(claims []claim, held []*nameLock) {
 
 func exchangeKey(name string) string { return "x" + name }
 
-func topicLockKey(filter bool, name string) string {
-	if filter {
-		return "f" + name
-	}
-	return "t" + name
-}
+// topicLockKey covers the topics of every kind with that name.
+func topicLockKey(name string) string { return "t" + name }
 
 func bindingKey(b *kernel.Binding) string {
 	kind := "b"

@@ -44,13 +44,17 @@ func (c *Conn) Join(ctx context.Context, addr kernel.GroupAddress, opt kernel.Me
 // member as a subscription.
 func (c *Conn) join(addr kernel.GroupAddress, opt kernel.MemberOptions, hold bool, to kernel.Consumer) (*Member, error) {
 	t := c.tenant
-	key := topicLockKey(addr.Kind == kernel.Filter, addr.Topic)
+	key := topicLockKey(addr.Topic)
 	unlock := t.names.lock(claim{key, false})
 	defer func() { unlock() }()
 	g, ok := t.find(addr)
 	if !ok && opt.Create {
 		unlock()
 		unlock = t.names.lock(claim{key, true})
+		addr = c.resolveQueue(addr) // a subscription may have created the group meanwhile
+		if err := c.allowGroup(addr); err != nil {
+			return nil, err
+		}
 		if g, ok = t.find(addr); !ok {
 			ctx, cancel := c.b.changeContext()
 			defer cancel()
@@ -235,7 +239,7 @@ func (t *tenant) reap(g *group) {
 	t.mu.Lock()
 	addr, id := g.spec.Address, g.spec.Topic
 	t.mu.Unlock()
-	defer t.lockTopicFor(addr.Kind == kernel.Filter, addr.Topic)()
+	defer t.lockTopicFor(addr.Topic)()
 	topic, ok := t.table.Load().TopicByID(id)
 	t.mu.Lock()
 	idle := ok && t.groups[addr] == g && t.idle(g)
@@ -246,7 +250,7 @@ func (t *tenant) reap(g *group) {
 	if topic.Queue != nil && addr.IsOwn() {
 		t.leftover(topic.Name)
 	}
-	err := t.dropQueue(t.b.ctx, topic, g)
+	err := t.dropUnusedQueue(topic, g)
 	if err != nil && t.b.ctx.Err() == nil {
 		t.b.log.Error().Err(err).Stringer("group", addr).Msg("an unused group could not be deleted")
 	}

@@ -2,6 +2,7 @@ package broker
 
 import (
 	"hash/maphash"
+	"slices"
 	"strings"
 
 	"github.com/trivium-mq/trivium/kernel"
@@ -20,6 +21,7 @@ type plan struct {
 	matched int
 	spread  []*route.Topic // all topics, if any has several partitions; nil else
 	dynamic bool           // it depends on the whole message, see Publisher.dynamic
+	noQueue bool           // to the default exchange, and no queue has that name
 	err     error
 }
 
@@ -170,13 +172,20 @@ func (c *Conn) planKey(table *route.Table, exchange, key string) *plan {
 			"cannot publish to internal exchange '%s' in vhost '%s'", exchange, c.tenant.name)}
 	}
 	var m route.Match
-	if !table.Route(&m, exchange, &route.Message{Key: key, May: c.mayReach}) {
+	if !table.Route(&m, exchange, &route.Message{Key: key, Sender: c.sender()}) {
 		return &plan{err: c.tenant.noExchange(exchange)}
 	}
 	if err := c.allowKeys(table, exchange, key); err != nil {
 		return &plan{err: err}
 	}
-	return c.b.compile(m, key, nameAt(exchange, key))
+	p := c.b.compile(m, key, nameAt(exchange, key))
+	p.noQueue = missesQueue(exchange, &m)
+	return p
+}
+
+// missesQueue reports whether a publish to the default exchange matched no queue.
+func missesQueue(exchange string, m *route.Match) bool {
+	return exchange == kernel.ExchangeDefault && !slices.ContainsFunc(m.Topics, func(t *route.Topic) bool { return t.Kind == kernel.Plain })
 }
 
 // planName makes the plan for a publish under a name with levels.
@@ -185,7 +194,7 @@ func (c *Conn) planName(table *route.Table, name string) *plan {
 		return &plan{err: err}
 	}
 	var m route.Match
-	table.RouteName(&m, name, &route.Message{May: c.mayReach})
+	table.RouteName(&m, name, &route.Message{Sender: c.sender()})
 	return c.b.compile(m, name, name)
 }
 

@@ -201,7 +201,7 @@ func (t *tenant) follow(g *group) error {
 	t.mu.Lock()
 	addr := g.spec.Address
 	t.mu.Unlock()
-	defer t.names.lock(claim{topicLockKey(addr.Kind == kernel.Filter, addr.Topic), false})()
+	defer t.names.lock(claim{topicLockKey(addr.Topic), false})()
 	t.mu.Lock()
 	spec := g.spec
 	there := t.groups[addr] == g && t.strays(g)

@@ -74,7 +74,6 @@ func (t *tenant) makeTopic(ctx context.Context, kt *kernel.Topic, specs ...catal
 		b.undoTopic(ctx, kt)
 		return nil, nil, noTenant(t.name)
 	}
-	t.becameOwned(kt)
 	return rt, groups, nil
 }
 
@@ -249,13 +248,10 @@ func (t *tenant) updateTopic(ctx context.Context, next *kernel.Topic) error {
 // lockTopicFor locks a topic for writing together with the exchanges that are
 // bound to it: for reading, or for writing if they may go with their last
 // binding.
-func (t *tenant) lockTopicFor(filter bool, name string) (unlock func()) {
+func (t *tenant) lockTopicFor(name string) (unlock func()) {
 	return t.lockAll(func(table *route.Table) []claim {
-		claims := []claim{{key: topicLockKey(filter, name), write: true}}
-		if !filter {
-			claims = append(claims, sourceClaims(table, table.BindingsOf(name))...)
-		}
-		return claims
+		claims := []claim{{key: topicLockKey(name), write: true}}
+		return append(claims, sourceClaims(table, table.BindingsOf(name))...)
 	})
 }
 

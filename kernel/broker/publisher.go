@@ -30,7 +30,7 @@ type Publisher struct {
 
 // Publisher returns a publisher whose outcomes go to done (nil: nobody asks).
 func (c *Conn) Publisher(done kernel.Completion) *Publisher {
-	return &Publisher{conn: c, sink: newSink(done), dynamic: dynamic{may: c.mayReach}}
+	return &Publisher{conn: c, sink: newSink(done), dynamic: dynamic{conn: c}}
 }
 
 // settleTime is the longest that Settle waits.
@@ -77,15 +77,16 @@ func (p *Publisher) toExchange(exchange, key string, r *kernel.Record, opt *kern
 		}
 		to = p.dynamic.toExchange(p.conn.b, table, exchange, key, r, opt)
 	}
-	if to.matched == 0 {
-		if opt.Mandatory {
-			return 0, nil
+	if to.matched == 0 && opt.Mandatory {
+		return 0, nil
+	}
+	if to.noQueue && !opt.Mandatory && p.conn.May(kernel.Configure, KindQueue, key) {
+		if err := p.conn.provision(key); err != nil {
+			return 0, err
 		}
-		if exchange == kernel.ExchangeDefault && p.conn.May(kernel.Configure, KindQueue, key) {
-			if err := t.provision(strings.Clone(key)); err != nil {
-				return 0, err
-			}
-			to = p.byKey(t.table.Load(), exchange, key)
+		table = t.table.Load()
+		if to = p.byKey(table, exchange, key); len(opt.Keys) > 0 {
+			to = p.dynamic.toExchange(t.b, table, exchange, key, r, opt)
 		}
 	}
 	if p.reachesNobody(to) {
@@ -218,8 +219,8 @@ func (p *Publisher) storeMany(legs []leg, r *kernel.Record, token uint64) error 
 // the rules allow it. The publisher waits for it, so that its order holds. An
 // error says that it could not be made now: the publish is not one without
 // target then.
-func (t *tenant) provision(name string) error {
-	b := t.b
+func (c *Conn) provision(name string) error {
+	b, t := c.b, c.tenant
 	if !b.settings.AutoCreateQueues || kernel.CheckNewName("queue", name) != nil {
 		return nil
 	}
@@ -229,7 +230,8 @@ func (t *tenant) provision(name string) error {
 	if refused {
 		return nil
 	}
-	defer t.names.lock(claim{topicLockKey(false, name), true})()
+	name = strings.Clone(name) // it may alias a network buffer
+	defer t.names.lock(claim{topicLockKey(name), true})()
 	t.policies.gate.RLock()
 	defer t.policies.gate.RUnlock()
 	if _, ok := t.table.Load().Topic(kernel.Plain, name); ok {
@@ -237,6 +239,7 @@ func (t *tenant) provision(name string) error {
 	}
 	kt := &kernel.Topic{
 		Name: name, Partitions: 1, Retention: kernel.RetainDay, ExpiresAt: b.now().Add(provisionalLife).Truncate(time.Millisecond),
+		Isolated: c.isolates(name),
 	}
 	ctx, cancel := b.changeContext()
 	defer cancel()
@@ -257,7 +260,7 @@ func (t *tenant) expireLater(id kernel.TopicID, at time.Time) {
 		if !ok {
 			return
 		}
-		defer t.lockTopicFor(false, topic.Name)()
+		defer t.lockTopicFor(topic.Name)()
 		topic, ok = t.table.Load().TopicByID(id)
 		if !ok || topic.ExpiresAt.IsZero() {
 			return
@@ -274,12 +277,13 @@ func (t *tenant) expireLater(id kernel.TopicID, at time.Time) {
 
 // logRoute remembers the last topic that batches were appended to.
 type logRoute struct {
-	table *route.Table
-	dir   *auth.Directory
-	topic *kernel.Topic
-	err   error // it may not be written to
-	route *route.Topic
-	live  []*route.Live
+	table  *route.Table
+	dir    *auth.Directory
+	topic  *kernel.Topic
+	err    error // it may not be written to
+	route  *route.Topic
+	live   []*route.Live
+	linked []placement.PartitionID // of stored MQTT subscriptions
 }
 
 // ToPartition appends one ready RecordBatch v2, checked by the caller with
@@ -293,7 +297,11 @@ func (p *Publisher) ToPartition(kt *kernel.Topic, partition int32, batch []byte,
 	if p.log.table != table || p.log.topic != kt || p.log.dir != dir {
 		p.log = logRoute{table: table, dir: dir, topic: kt, err: c.allow(kernel.Write, KindTopic, kt.Name)}
 		if rt, ok := table.TopicByID(kt.ID); ok && rt.Visible() && !rt.Volatile && rt.Kind == kernel.Plain {
-			p.log.route, p.log.live = rt, table.Log(rt.Name)
+			m := table.Subscribers(rt.Name, c.sender())
+			p.log.route, p.log.live = rt, m.Live
+			for _, linked := range m.Topics {
+				p.log.linked = append(p.log.linked, placement.PartitionID(linked.Parts[0]))
+			}
 		}
 	}
 	if p.log.err != nil {
@@ -303,11 +311,16 @@ func (p *Publisher) ToPartition(kt *kernel.Topic, partition int32, batch []byte,
 	if rt == nil || partition < 0 || int(partition) >= len(rt.Parts) {
 		return kernel.Errorf(kernel.CodeNotFound, "topic", kt.Name, "there is no partition %d of it", partition)
 	}
+	if isTemporary(rt.Topic) {
+		if err := c.tenant.keepAsLog(rt.Name); err != nil {
+			return err
+		}
+	}
 	group := c.b.placeOf(rt.Volatile)
 	if err := group.Wait(c.stop); err != nil {
 		return err
 	}
-	if err := group.AppendBatch(placement.PartitionID(rt.Parts[partition]), batch, p.sink, token); err != nil {
+	if err := group.AppendBatch(placement.PartitionID(rt.Parts[partition]), batch, p.sink, token, p.log.linked...); err != nil {
 		return err
 	}
 	p.sent++

@@ -93,7 +93,7 @@ func (c *Conn) DeclareQueue(ctx context.Context, q QueueSpec) (QueueInfo, error)
 	if err := c.allowDeadLetters(&q); err != nil {
 		return QueueInfo{}, err
 	}
-	defer c.tenant.names.lock(claim{topicLockKey(false, q.Name), true})()
+	defer c.tenant.names.lock(claim{topicLockKey(q.Name), true})()
 	c.tenant.policies.gate.RLock()
 	defer c.tenant.policies.gate.RUnlock()
 	topic, ok := c.tenant.table.Load().Topic(kernel.Plain, q.Name)
@@ -128,6 +128,7 @@ func (c *Conn) checkQueueName(name string) error {
 func (c *Conn) queue(q *QueueSpec) *kernel.Queue {
 	kq := &kernel.Queue{
 		Type: q.Type, Durable: q.Durable, AutoDelete: q.AutoDelete, Exclusive: q.Exclusive, Arguments: q.Arguments,
+		Declarer: c.declarer(),
 	}
 	if q.Exclusive {
 		kq.Owner = c.id
@@ -144,7 +145,7 @@ func ownGroup(tenant, name string) catalog.Group {
 func (c *Conn) newQueue(ctx context.Context, q *QueueSpec) (*route.Topic, error) {
 	kt := &kernel.Topic{
 		Name: q.Name, Partitions: 1, Retention: kernel.RetainDay,
-		Volatile: !q.Durable || q.Exclusive, Queue: c.queue(q),
+		Volatile: !q.Durable || q.Exclusive, Queue: c.queue(q), Isolated: c.isolates(q.Name),
 	}
 	if kt.Volatile {
 		kt.Retention = kernel.RetainUsed
@@ -184,6 +185,9 @@ func (c *Conn) adoptTopic(ctx context.Context, topic *route.Topic, q *QueueSpec)
 	if q.Retention != nil {
 		keep = *q.Retention
 	}
+	if topic.Log {
+		keep = longerRetention(keep, topic.Retention)
+	}
 	next.Retention = keep
 	if err := t.setRetention(cctx, &next); err != nil {
 		return nil, err
@@ -198,9 +202,6 @@ func (c *Conn) adoptTopic(ctx context.Context, topic *route.Topic, q *QueueSpec)
 		return nil, err
 	} else if err := t.updateTopic(of(ctx, cctx), &next); err != nil {
 		return nil, err
-	}
-	if topic.Auto {
-		t.b.recheck() // its subscribers may not be allowed to read a queue
 	}
 	rt, _ := t.table.Load().TopicByID(next.ID)
 	return rt, nil
@@ -329,7 +330,7 @@ func (c *Conn) DeleteQueue(ctx context.Context, name string, ifUnused, ifEmpty b
 	if err != nil {
 		return 0, err
 	}
-	defer t.lockTopicFor(addr.Kind == kernel.Filter, addr.Topic)()
+	defer t.lockTopicFor(addr.Topic)()
 	g, ok := t.find(addr)
 	if !ok {
 		return 0, nil
@@ -396,7 +397,10 @@ func (c *Conn) PurgeQueue(ctx context.Context, name string) (int64, error) {
 func (c *Conn) Address(name string) (kernel.GroupAddress, error) {
 	if kernel.IsShare(name) {
 		addr, _, err := kernel.ParseShare(c.tenant.name, name)
-		return addr, err
+		if err != nil {
+			return addr, err
+		}
+		return c.resolveQueue(addr), nil
 	}
 	return kernel.QueueAddress(c.tenant.name, name), nil
 }

@@ -1,11 +1,6 @@
 package broker
 
-import (
-	"github.com/trivium-mq/trivium/kernel"
-)
-
-// recheck has the open connections looked at: who may do what, or what there is
-// to be read, has changed.
+// recheck has the open connections looked at: permissions have changed.
 func (b *Broker) recheck() {
 	select {
 	case b.access.changed <- struct{}{}:
@@ -98,13 +93,5 @@ func (h *Session) revoke() {
 				f.to.Ended(err)
 			}
 		}
-	}
-}
-
-// becameOwned has subscriptions that read the name of a topic which no
-// subscription made looked at: there was no such topic when they were allowed.
-func (t *tenant) becameOwned(kt *kernel.Topic) {
-	if kt.Kind == kernel.Plain && !kt.Auto && len(t.table.Load().Log(kt.Name)) > 0 {
-		t.b.recheck()
 	}
 }

@@ -39,20 +39,28 @@ func (c *Conn) rights() *auth.Rights {
 // by themselves. kind is KindExchange, KindQueue (share addresses too), KindTopic or
 // KindGroup.
 func (c *Conn) May(act kernel.Act, kind, name string) bool {
-	return c.rights().May(act, c.resource(kind, name))
+	r := c.rights()
+	if !r.May(act, c.resource(kind, name)) {
+		return false
+	}
+	if kind != KindTopic || !hasLevels(name) {
+		return true
+	}
+	if act == kernel.Configure {
+		return r.MayName(kernel.Read, name) || r.MayName(kernel.Write, name)
+	}
+	return r.MayName(act, name)
 }
 
 // MayAny reports whether the user may do anything at all to a resource.
 func (c *Conn) MayAny(kind, name string) bool {
-	r, resource := c.rights(), c.resource(kind, name)
-	return r.May(kernel.Configure, resource) || r.May(kernel.Write, resource) || r.May(kernel.Read, resource)
+	return c.May(kernel.Configure, kind, name) || c.May(kernel.Write, kind, name) || c.May(kernel.Read, kind, name)
 }
 
 // Acts returns what the connection's user may do to a resource, see May.
 func (c *Conn) Acts(kind, name string) (acts kernel.Acts) {
-	r, resource := c.rights(), c.resource(kind, name)
 	for _, a := range []kernel.Act{kernel.Configure, kernel.Write, kernel.Read} {
-		if r.May(a, resource) {
+		if c.May(a, kind, name) {
 			acts = acts.With(a)
 		}
 	}
@@ -153,45 +161,45 @@ func (c *Conn) allowName(name string) error {
 }
 
 // allowGroup checks that the user may read a share group: by the name it has as
-// a queue. One that is not a queue's own reads what others put into its topic,
-// so he needs what a subscription to that topic would.
+// a queue, and the topic under it.
 func (c *Conn) allowGroup(addr kernel.GroupAddress) error {
-	if err := c.allow(kernel.Read, KindQueue, groupResource(addr)); err != nil || addr.IsOwn() {
+	if err := c.allow(kernel.Read, KindQueue, groupResource(addr)); err != nil || kernel.IsReply(addr.Topic) && addr.IsOwn() {
 		return err
 	}
 	return c.allowTopic(addr.Kind, addr.Topic)
 }
 
-// allowTopic checks that the user may read what is published under a name or
-// filter: a topic that no subscription made as such, any other as far as the
-// topic permission at ExchangeTopic goes.
+// allowTopic checks that the user may read everything that feeds a topic.
 func (c *Conn) allowTopic(kind kernel.TopicKind, name string) error {
-	if kind == kernel.Plain {
-		if topic, ok := c.tenant.table.Load().Topic(kind, name); ok && !topic.Auto {
-			return c.allow(kernel.Read, KindTopic, name)
-		}
+	if kind != kernel.Filter && !c.mayReadPlain(name) {
+		return c.allow(kernel.Read, KindTopic, name)
 	}
-	return c.allowMQTTName(kernel.Read, name)
+	if kind != kernel.Plain {
+		return c.allowFilter(name)
+	}
+	if topic, ok := c.tenant.table.Load().Topic(kind, name); ok && !topic.Isolated && hasLevels(name) {
+		return c.allowMQTTName(kernel.Read, name)
+	}
+	return nil
+}
+
+// allowFilter checks that the user may subscribe to an MQTT topic filter.
+func (c *Conn) allowFilter(filter string) error {
+	if err := c.allow(kernel.Read, KindExchange, kernel.ExchangeTopic); err != nil {
+		return err
+	}
+	return c.allowMQTTName(kernel.Read, filter)
 }
 
 // allowSubscription checks that the user may have a subscription of a session.
 func (c *Conn) allowSubscription(sub *subscription) error {
-	if sub.share {
-		return c.allowGroup(sub.addr)
+	if !sub.share {
+		return c.allowTopic(sub.addr.Kind, sub.addr.Topic)
 	}
-	if err := c.allow(kernel.Read, KindExchange, kernel.ExchangeTopic); err != nil {
+	if err := c.allowGroup(sub.addr); err != nil || sub.addr.IsOwn() {
 		return err
 	}
-	if err := c.allowMQTTName(kernel.Read, sub.Filter); err != nil {
-		return err
-	}
-	return c.allowTopic(sub.addr.Kind, sub.addr.Topic)
-}
-
-// mayReach reports whether a publish under a name may go into the topic of
-// exactly that name.
-func (c *Conn) mayReach(topic *route.Topic) bool {
-	return topic.Auto || c.May(kernel.Write, KindTopic, topic.Name)
+	return c.allowMQTTName(kernel.Read, sub.addr.Topic)
 }
 
 // argDeadLetter is the argument that names the exchange of dead letters.

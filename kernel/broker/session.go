@@ -182,8 +182,11 @@ func (h *Session) Attach(ctx context.Context, sub kernel.Subscription, handle ui
 	if have == nil {
 		return nil, kernel.Errorf(kernel.CodeNotFound, "subscription", sub.Filter, "the session does not have it")
 	}
-	if err := h.conn.allowSubscription(have); err != nil {
-		return nil, err
+	if h.conn.allowSubscription(have) != nil {
+		// A user who has only lost access to the plain topic keeps the MQTT topic.
+		var out [1]Subscribed
+		h.subscribe([]SubscribeSpec{{have.Subscription.Subscription, handle, to, live}}, out[:])
+		return out[0].Attachment, out[0].Err
 	}
 	if _, ok := h.conn.tenant.find(have.addr); have.reads() && !ok {
 		// Its group went with a topic that somebody deleted.
@@ -323,7 +326,7 @@ func (h *Session) attachLive(sub *subscription, handle uint64, live kernel.LiveS
 	t := h.conn.tenant
 	t.mu.Lock()
 	t.lives++
-	l := &route.Live{ID: t.lives, Filter: sub.Filter, QoS: sub.QoS, Handle: handle, Feed: feed}
+	l := &route.Live{ID: t.lives, Filter: sub.Filter, QoS: sub.QoS, Handle: handle, Feed: feed, MayRead: h.conn.mayReadPlain}
 	t.change(func(tab *route.Table) *route.Table {
 		if old != nil && old.live != nil {
 			tab = tab.DropLive(old.live)
@@ -362,8 +365,12 @@ type subscription struct {
 	addr   kernel.GroupAddress // what it reads, if it is grouped or a share
 	create bool                // the group may be made
 	share  bool
+	fresh  bool   // not saved yet, so its kind may still change
 	held   *group // the share group it is counted at
 }
+
+// setKind sets the kind of topic that it reads.
+func (s *subscription) setKind(kind kernel.TopicKind) { s.Kind, s.addr.Kind = kind, kind }
 
 // reads reports whether it reads a group, not a live feed.
 func (s *subscription) reads() bool { return s.share || s.Grouped }

@@ -142,7 +142,7 @@ func TestDurableSession(t *testing.T) {
 	if present || len(s.State().Subscriptions) != 0 {
 		t.Errorf("present %v, %+v", present, s.State())
 	}
-	if _, ok := c.Topic("plain/name"); ok {
+	if _, ok := c.tenant.table.Load().Topic(kernel.Linked, "plain/name"); ok {
 		t.Error("a topic made by a subscription outlived it")
 	}
 }
@@ -219,16 +219,20 @@ func TestHiddenTopics(t *testing.T) {
 	c, other := connect(t, b), connect(t, b)
 	declare(t, c, QueueSpec{Name: "reply", Exclusive: true})
 	s, _ := attach(t, other, "spy", true, time.Hour)
-	for _, qos := range []byte{0, 1} {
-		_, err := s.Subscribe(soon(t), kernel.Subscription{Filter: "reply", QoS: qos}, 0, newInbox(), newInbox())
-		wantCode(t, err, kernel.CodeAccessRefused)
-	}
-	_, err := s.Subscribe(soon(t), kernel.Subscription{Filter: "$share/x/reply", QoS: 1}, 0, newInbox(), newInbox())
-	wantCode(t, err, kernel.CodeAccessRefused)
-	_, err = s.Subscribe(soon(t), kernel.Subscription{Filter: "$queue/reply", QoS: 1}, 0, newInbox(), newInbox())
+	_, err := s.Subscribe(soon(t), kernel.Subscription{Filter: "$queue/reply", QoS: 1}, 0, newInbox(), newInbox())
 	wantCode(t, err, kernel.CodeLocked)
-	if n := publisher(t, other).topic("reply", "x"); n != 0 {
-		t.Errorf("matched %d", n)
+	p := publisher(t, other)
+	if n := p.topic("reply", "x"); n != 0 {
+		t.Errorf("an MQTT publish matched %d targets, want 0", n)
+	}
+	// The MQTT topic stays usable, and receives nothing from the exclusive queue.
+	for _, sub := range []kernel.Subscription{{Filter: "reply"}, {Filter: "reply", QoS: 1}, {Filter: "$share/x/reply", QoS: 1}} {
+		_, in := subscribe(t, s, sub.Filter, sub.QoS)
+		p.exchange("", "reply", "private")
+		p.topic("reply", "public")
+		if got := in.wait(t, 1); len(got) != 1 || got[0] != "public" && got[0] != "reply=public" {
+			t.Errorf("%+v received %q, want only the MQTT publish", sub, got)
+		}
 	}
 	for _, bad := range []string{"", "a/#/b", "a+/b", "a/b#", "x\x00"} {
 		_, err := s.Subscribe(soon(t), kernel.Subscription{Filter: bad, QoS: 1}, 0, newInbox(), newInbox())

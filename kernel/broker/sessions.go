@@ -123,21 +123,15 @@ func (e *sessionEntry) plan(sub kernel.Subscription) (*subscription, error) {
 		if err == nil && addr.Kind == kernel.Filter {
 			err = kernel.CheckFilter(addr.Topic)
 		}
-		next.addr, next.create, next.share = addr, create, true
+		next.addr, next.Kind, next.create, next.share = addr, addr.Kind, create, true
 		return next, err
 	}
 	if err := kernel.CheckFilter(sub.Filter); err != nil {
 		return nil, err
 	}
-	kind := kernel.Plain
-	if kernel.HasWildcard(sub.Filter) {
-		kind = kernel.Filter
-	} else if topic, ok := e.t.table.Load().Topic(kernel.Plain, sub.Filter); ok && !topic.Visible() {
-		return nil, e.t.hidden(sub.Filter)
-	}
 	old := e.subs[sub.Filter]
 	next.Grouped = e.durable && (sub.QoS > 0 || (old != nil && old.Grouped))
-	next.addr = kernel.SessionAddress(e.t.name, e.id, kind, sub.Filter)
+	next.addr, next.Kind = kernel.SessionAddress(e.t.name, e.id, kernel.Filter, sub.Filter), kernel.Filter
 	return next, nil
 }
 
@@ -148,7 +142,7 @@ func (c *Conn) ensure(sub *subscription) error {
 		return nil
 	}
 	t := c.tenant
-	key := topicLockKey(sub.addr.Kind == kernel.Filter, sub.addr.Topic)
+	key := topicLockKey(sub.addr.Topic)
 	unlock := t.names.lock(claim{key, false})
 	defer func() { unlock() }()
 	g, ok := t.find(sub.addr)
@@ -158,6 +152,9 @@ func (c *Conn) ensure(sub *subscription) error {
 	if _, there := t.table.Load().Topic(sub.addr.Kind, sub.addr.Topic); !ok && (sub.share || !there) {
 		unlock()
 		unlock = t.names.lock(claim{key, true})
+		if sub.share && sub.fresh {
+			c.resolveSubscription(sub, nil) // the group may have been declared meanwhile
+		}
 		g, ok = t.find(sub.addr)
 	}
 	if !ok {
@@ -193,6 +190,9 @@ func (t *tenant) unhold(g *group) {
 // undo takes back a Subscribe that has failed: the old subscription, if there
 // was one, stays.
 func (e *sessionEntry) undo(ctx context.Context, old, next *subscription) error {
+	if old != nil && old.addr != next.addr {
+		return errors.Join(e.saveAll(ctx, []making{{old: next, next: old}}), e.release(ctx, next))
+	}
 	if old != nil {
 		if next.held != nil {
 			e.t.unhold(next.held)
@@ -228,8 +228,7 @@ func (e *sessionEntry) release(ctx context.Context, sub *subscription) error {
 	if !sub.Grouped {
 		return nil
 	}
-	filter := sub.addr.Kind == kernel.Filter
-	unlock := t.names.lock(claim{topicLockKey(filter, sub.addr.Topic), false})
+	unlock := t.names.lock(claim{topicLockKey(sub.addr.Topic), false})
 	g, ok := t.find(sub.addr)
 	var err error
 	last := false
@@ -244,7 +243,7 @@ func (e *sessionEntry) release(ctx context.Context, sub *subscription) error {
 	if err != nil || !last {
 		return err
 	}
-	defer t.lockTopicFor(filter, sub.addr.Topic)()
+	defer t.lockTopicFor(sub.addr.Topic)()
 	if topic, there := t.table.Load().Topic(sub.addr.Kind, sub.addr.Topic); there {
 		return t.dropIfUnread(ctx, topic.ID)
 	}

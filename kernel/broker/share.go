@@ -30,10 +30,11 @@ func (c *Conn) declareShare(ctx context.Context, q *QueueSpec) (QueueInfo, error
 	if err := c.allow(kernel.Configure, KindQueue, q.Name); err != nil {
 		return QueueInfo{}, err
 	}
+	defer t.names.lock(claim{topicLockKey(addr.Topic), true})()
+	addr = c.resolveQueue(addr)
 	if err := c.allowTopic(addr.Kind, addr.Topic); err != nil {
 		return QueueInfo{}, err
 	}
-	defer t.names.lock(claim{topicLockKey(addr.Kind == kernel.Filter, addr.Topic), true})()
 	t.policies.gate.RLock()
 	defer t.policies.gate.RUnlock()
 	kq := c.queue(q)
@@ -78,6 +79,7 @@ func (c *Conn) joinTopic(ctx context.Context, addr kernel.GroupAddress, spec cat
 		return nil, err
 	}
 	kt := &kernel.Topic{Name: addr.Topic, Kind: addr.Kind, Partitions: 1, Retention: keep, Auto: true}
+	kt.Isolated = addr.Kind == kernel.Plain && c.isolates(addr.Topic)
 	_, groups, err := t.makeTopic(ctx, kt, spec)
 	if err != nil {
 		return nil, err
@@ -88,7 +90,7 @@ func (c *Conn) joinTopic(ctx context.Context, addr kernel.GroupAddress, spec cat
 // checkTopicName checks the topic part of a group address that is about to
 // make a topic.
 func checkTopicName(addr kernel.GroupAddress) error {
-	if addr.Kind == kernel.Filter {
+	if addr.Kind != kernel.Plain {
 		return kernel.CheckFilter(addr.Topic)
 	}
 	return kernel.CheckNewName("topic", addr.Topic)

@@ -101,6 +101,8 @@ func (h *Session) subscribe(specs []SubscribeSpec, out []Subscribed) {
 		m.old = h.s.subs[sub.Filter]
 		m.next, m.err = h.s.plan(sub)
 		if m.err == nil {
+			m.next.fresh = true
+			h.conn.resolveSubscription(m.next, m.old)
 			m.err = h.conn.allowSubscription(m.next)
 		}
 		if m.err != nil || m.old != nil {
@@ -130,9 +132,35 @@ func (h *Session) subscribe(specs []SubscribeSpec, out []Subscribed) {
 		}
 		out[i].Existed = m.old != nil
 		h.s.subs[m.next.Filter] = m.next
-		if m.old != nil && m.old.held != nil {
-			h.conn.tenant.unhold(m.old.held) // counted once more as next
+		m.next.fresh = false
+		if m.old != nil {
+			h.releaseReplaced(ctx, m.old, m.next)
 		}
+	}
+}
+
+// releaseReplaced releases the group of a subscription that next has replaced.
+func (h *Session) releaseReplaced(ctx context.Context, old, next *subscription) {
+	t := h.conn.tenant
+	if old.addr == next.addr {
+		if old.held != nil {
+			t.unhold(old.held) // counted once more as next
+		}
+		return
+	}
+	if f := h.feeds[old.Filter]; f.retired != nil {
+		f.retired.Leave()
+		f.retired = nil
+	}
+	if g, ok := t.find(old.addr); ok && old.Grouped {
+		if ready, _, _ := g.place.Count(g.id); ready > 0 {
+			t.b.log.Warn().Str("client", h.s.id).Str("filter", old.Filter).Int64("messages", ready).
+				Msg("subscriber lost read permission on the queue or topic of the same name; its backlog is discarded")
+		}
+	}
+	if err := h.s.release(ctx, old); err != nil {
+		t.b.log.Warn().Err(err).Str("client", h.s.id).Str("filter", old.Filter).
+			Msg("failed to delete the group of a replaced subscription; it remains until the next start")
 	}
 }
 

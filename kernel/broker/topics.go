@@ -2,6 +2,7 @@ package broker
 
 import (
 	"context"
+	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/placement"
@@ -38,11 +39,11 @@ func (c *Conn) CreateTopic(ctx context.Context, t TopicSpec) (*kernel.Topic, err
 	if t.Partitions < 1 || int(t.Partitions) > c.b.limits.Partitions {
 		return nil, kernel.Errorf(kernel.CodeInvalid, "topic", t.Name, "the number of partitions is not in 1..%d", c.b.limits.Partitions)
 	}
-	defer c.tenant.names.lock(claim{topicLockKey(false, t.Name), true})()
+	defer c.tenant.names.lock(claim{topicLockKey(t.Name), true})()
 	if _, ok := c.tenant.table.Load().Topic(kernel.Plain, t.Name); ok {
 		return nil, topicExists(t.Name)
 	}
-	kt := &kernel.Topic{Name: t.Name, Partitions: t.Partitions, Retention: t.Retention}
+	kt := &kernel.Topic{Name: t.Name, Partitions: t.Partitions, Retention: t.Retention, Log: true, Isolated: c.isolates(t.Name)}
 	cctx, cancel := c.b.changeFor(ctx)
 	defer cancel()
 	rt, _, err := c.tenant.makeTopic(cctx, kt)
@@ -71,6 +72,52 @@ func (c *Conn) AutoCreateTopic(ctx context.Context, name string) (*kernel.Topic,
 	return t, err
 }
 
+// isTemporary reports whether a topic is deleted with its last reader, or unless
+// it is declared in time.
+func isTemporary(kt *kernel.Topic) bool { return kt.Auto || !kt.ExpiresAt.IsZero() }
+
+// keepAsLog gives a temporary topic the lifetime and retention that it would
+// have if the log producer that now writes to it had come first.
+func (t *tenant) keepAsLog(name string) error {
+	defer t.names.lock(claim{topicLockKey(name), true})()
+	topic, ok := t.table.Load().Topic(kernel.Plain, name)
+	if !ok {
+		return noTopic(name)
+	}
+	if !isTemporary(topic.Topic) {
+		return nil
+	}
+	next := *topic.Topic
+	next.Log, next.Auto, next.ExpiresAt = true, false, time.Time{}
+	next.Retention = longerRetention(next.Retention, kernel.RetainWeek)
+	ctx, cancel := t.b.changeContext()
+	defer cancel()
+	if err := t.setRetention(ctx, &next); err != nil {
+		return err
+	}
+	return t.updateTopic(ctx, &next)
+}
+
+// longerRetention returns a retention that keeps every record that a or b keeps.
+func longerRetention(a, b kernel.Retention) kernel.Retention {
+	if a.Delete {
+		return b
+	}
+	if !b.Delete {
+		a.Age, a.Bytes = widerLimit(a.Age, b.Age), widerLimit(a.Bytes, b.Bytes)
+		a.Evictable = a.Evictable && b.Evictable
+	}
+	return a
+}
+
+// widerLimit returns the larger of two limits, where 0 is unlimited.
+func widerLimit[T ~int64](a, b T) T {
+	if a == 0 || b == 0 {
+		return 0
+	}
+	return max(a, b)
+}
+
 // DeleteTopic deletes a topic with all its groups: CodeNotFound, CodeLocked,
 // CodePrecondition while an owner group holds it back.
 func (c *Conn) DeleteTopic(ctx context.Context, name string) error {
@@ -85,7 +132,7 @@ func (c *Conn) DeleteTopic(ctx context.Context, name string) error {
 		return err
 	}
 	t := c.tenant
-	defer t.lockTopicFor(false, name)()
+	defer t.lockTopicFor(name)()
 	topic, ok := t.table.Load().Topic(kernel.Plain, name)
 	if !ok || topic.Volatile {
 		return noTopic(name)
@@ -114,9 +161,6 @@ func (t *tenant) heldBack(id kernel.TopicID) string {
 	for g := range t.topics[id].groups.all() {
 		switch {
 		case !g.spec.Owner:
-		case g.spec.Address.IsSession():
-			t.mu.Unlock()
-			return "a durable subscription reads it"
 		case !g.spec.Address.IsOwn():
 			t.mu.Unlock()
 			return "group " + g.spec.Address.String() + " reads it"

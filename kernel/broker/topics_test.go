@@ -15,7 +15,7 @@ import (
 	"github.com/trivium-mq/trivium/storage/record"
 )
 
-// TestDeleteTopicHeldBack: a topic that a durable subscription, a share group or
+// TestDeleteTopicHeldBack: a topic that a share group or
 // a queue's consumer reads is not deleted under them.
 func TestDeleteTopicHeldBack(t *testing.T) {
 	b := open(t, t.TempDir())
@@ -38,20 +38,18 @@ func TestDeleteTopicHeldBack(t *testing.T) {
 		}
 	}
 	s, _ := attach(t, connect(t, b), "reader", false, time.Hour)
-	subscribe(t, s, "news", 1)
-	refused("a durable subscription reads it")
-	s.Detach(time.Hour) // nothing is there to settle, and nobody is there to read
-	refused("a durable subscription reads it")
-	s, _ = attach(t, connect(t, b), "reader", false, time.Hour)
-	gone("news", s)
-	for filter, why := range map[string]string{"$share/g/news": "group $share/g/news reads it", "$share/news/news": "a queue that has consumers"} {
-		subscribe(t, s, filter, 1)
-		refused(why)
-		s.Detach(time.Hour)
-		refused(why)
-		s, _ = attach(t, connect(t, b), "reader", false, time.Hour)
-		gone(filter, s)
+	subscribe(t, s, "news", 1) // reads the MQTT topic, so it does not prevent the deletion
+	declare(t, c, QueueSpec{Name: "$share/g/news", Durable: true})
+	refused("group $share/g/news reads it")
+	if _, err := c.DeleteQueue(soon(t), "$share/g/news", false, false); err != nil {
+		t.Fatal(err)
 	}
+	subscribe(t, s, "$share/news/news", 1)
+	refused("a queue that has consumers")
+	s.Detach(time.Hour)
+	refused("a queue that has consumers")
+	s, _ = attach(t, connect(t, b), "reader", false, time.Hour)
+	gone("$share/news/news", s)
 	declare(t, c, QueueSpec{Name: "news", Durable: true})
 	m, in := consume(t, c, "news", kernel.MemberOptions{}, 10)
 	refused("a queue that has consumers")

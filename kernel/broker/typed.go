@@ -54,8 +54,8 @@ func (d *deadFields) AppendFields(dst []kernel.Field) []kernel.Field {
 }
 
 // route matches a dead letter: with all of its keys and its typed headers.
-func (l *letter) route(b *Broker, table *route.Table) (m route.Match, ok bool) {
-	msg := route.Message{Key: l.key, More: l.more, Record: &l.record, Draw: rand.Uint64()}
+func (l *letter) route(b *Broker, table *route.Table, from route.Sender) (m route.Match, ok bool) {
+	msg := route.Message{Key: l.key, More: l.more, Record: &l.record, Draw: rand.Uint64(), Sender: from}
 	if l.table != nil {
 		if of := b.tables.Fields(l.table); of != nil {
 			msg.Fields = &deadFields{of: of, death: l.record.Headers}

@@ -259,20 +259,22 @@ func (g *Group) partitionRoom(set *TargetSet) error {
 // applied: a repeated one completes with the offset of the first, else
 // CodeSequenceGap or CodeFenced. Errors as for Append, CodeCorrupt for bytes that
 // are not exactly one batch, and CodeLimit for a full group that rejects.
-func (g *Group) AppendBatch(p PartitionID, batch []byte, done kernel.Completion, token uint64) error {
+// If p takes the batch, so do the partitions in also; it is stored once.
+func (g *Group) AppendBatch(p PartitionID, batch []byte, done kernel.Completion, token uint64, also ...PartitionID) error {
 	if len(batch) > g.limits.RecordBytes {
 		return errTooLarge
 	}
 	if err := checkBatch(batch); err != nil {
 		return kernel.Errorf(kernel.CodeCorrupt, "batch", "", "%v", err)
 	}
-	set := g.Targets(p)
+	var parts [2]PartitionID
+	set := g.Targets(append(append(parts[:0], p), also...)...)
 	if g.volatile {
 		if err := g.partitionRoom(set); err != nil {
 			return err
 		}
 	}
-	return g.prop.appendBatch(set, batch, done, token)
+	return g.prop.appendBatch(set, p, batch, done, token)
 }
 
 // Wait holds a publisher back while more bytes are in flight than the budget

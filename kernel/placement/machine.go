@@ -194,7 +194,7 @@ func (m *machine) applyBatch(s *section) error {
 	if m.repeated() {
 		s.targets = s.targets[:0]
 	}
-	for _, id := range s.targets {
+	for i, id := range s.targets {
 		p := m.parts[id]
 		if p == nil {
 			m.countDiscarded(kernel.DiscardDeleted, int64(record.Count(s.body)))
@@ -205,18 +205,19 @@ func (m *machine) applyBatch(s *section) error {
 		}
 		base := p.log.End()
 		duplicate := false
-		if record.ProducerID(s.body) >= 0 {
+		if i == 0 && record.ProducerID(s.body) >= 0 { // the first target decides for all
 			base, duplicate, res.err = m.producers.check(id, s.body, base)
 		}
 		if res.err != nil {
-			continue
+			break
 		}
-		if !duplicate {
-			m.link(p, base, s)
-		}
-		if len(s.targets) == 1 {
+		if len(s.targets) == 1 || i == 0 && record.Attributes(s.body)&record.AttrOwn == 0 {
 			res.base = base
 		}
+		if duplicate {
+			break
+		}
+		m.link(p, base, s)
 	}
 	if m.flight != nil {
 		m.flight.results = append(m.flight.results, res)

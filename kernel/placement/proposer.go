@@ -72,8 +72,9 @@ func newProposer(boot uint64, limit int64, out *completer, c clock) *proposer {
 	return p
 }
 
-// appendBatch is Group.AppendBatch; set has one partition.
-func (p *proposer) appendBatch(set *TargetSet, raw []byte, done kernel.Completion, token uint64) error {
+// appendBatch is Group.AppendBatch; first is the partition of set that the
+// batch is addressed to.
+func (p *proposer) appendBatch(set *TargetSet, first PartitionID, raw []byte, done kernel.Completion, token uint64) error {
 	n, size := p.sizeOf(set, raw)
 	p.mu.Lock()
 	if err := p.admit(); err != nil {
@@ -88,6 +89,10 @@ func (p *proposer) appendBatch(set *TargetSet, raw []byte, done kernel.Completio
 	p.enter(set, d.flight, n, size)
 	b := d.open(set, p.newBatch())
 	b.set = nil // nothing joins it
+	if i := slices.Index(b.targets, first); i > 0 {
+		b.targets = slices.Clone(b.targets)
+		b.targets[0], b.targets[i] = first, b.targets[0]
+	}
 	b.raw = append(b.raw, raw...)
 	p.added(d, len(raw))
 	d.owe(done, token, b, 0)

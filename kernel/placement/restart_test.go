@@ -342,6 +342,35 @@ func TestProducer(t *testing.T) {
 	ok(1, 1, 1, 6)
 }
 
+// Further targets of a batch take it exactly when its own partition does.
+func TestProducerWithFurtherTarget(t *testing.T) {
+	n := newNode(t, vfs.NewMem(), "data")
+	g := n.open()
+	defer n.close(g)
+	parts, _ := queue(t, g, 1, 3, kernel.RetainDay)
+	send := func(to PartitionID, seq int32) kernel.Result {
+		var b record.Builder
+		b.SetProducer(42, 0, seq)
+		b.Append(numbered(uint64(seq)))
+		a := newAnswers()
+		must(t, g.AppendBatch(to, b.Bytes(), a, 1, parts[0]))
+		return a.wait(t, 1)[1]
+	}
+	for _, to := range parts[1:] {
+		for _, seq := range []int32{0, 1, 1} {
+			if res := send(to, seq); res.Err != nil || res.Offset != int64(seq) {
+				t.Errorf("partition %d, sequence %d: %+v, want offset %d", to, seq, res, seq)
+			}
+		}
+		code(t, send(to, 5).Err, kernel.CodeSequenceGap)
+	}
+	further, err := g.Partition(parts[0])
+	must(t, err)
+	if _, end := further.Bounds(); end != 4 {
+		t.Errorf("the further target has %d records, want 4", end)
+	}
+}
+
 // TestCloseWhilePublishing: every publish that was accepted is answered once.
 func TestCloseWhilePublishing(t *testing.T) {
 	for round := range 6 {

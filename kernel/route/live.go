@@ -48,6 +48,9 @@ type Live struct {
 	QoS    byte
 	Handle uint64 // what Live calls carry
 	Feed   *Feed
+	// MayRead reports whether the subscriber may read the queue or Kafka topic of a
+	// name. Nil allows all.
+	MayRead func(name string) bool
 }
 
 // PutLive adds a live subscription.

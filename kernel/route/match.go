@@ -7,6 +7,18 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 )
 
+// Sender holds the permissions that decide where a message may cross between
+// protocols. A target that it denies is left out of the match.
+type Sender interface {
+	// MayWrite reports whether it may write to a queue or Kafka topic.
+	MayWrite(name string) bool
+	// MayPublish reports whether it may publish to an MQTT topic.
+	MayPublish(name string) bool
+	// MayUseKey reports whether its topic permission at kernel.ExchangeTopic
+	// allows a routing key.
+	MayUseKey(key string) bool
+}
+
 // Message is what a publish is routed by.
 type Message struct {
 	Key  string
@@ -15,9 +27,7 @@ type Message struct {
 	Record *kernel.Record
 	Fields kernel.Fields // nil: the record's headers, as texts
 	Draw   uint64        // random, for exchanges that choose so
-	// May says whether the message may go into a topic because that has exactly
-	// its name; nil = yes.
-	May func(*Topic) bool
+	Sender Sender        // nil: everything is allowed
 
 	scratch []kernel.Field
 	read    bool // scratch holds the headers
@@ -38,8 +48,11 @@ func (m *Message) Release() {
 // keepFields is how many headers' memory is kept for the next message.
 const keepFields = 256
 
-// may reports whether the message may go into the topic of its name.
-func (m *Message) may(t *Topic) bool { return m.May == nil || m.May(t) }
+// mayEnter reports whether a publish to an MQTT topic also goes to t, the plain
+// topic of the same name.
+func (m *Message) mayEnter(t *Topic) bool {
+	return t.Visible() && !t.Isolated && (t.Auto || m.Sender == nil || m.Sender.MayWrite(t.Name))
+}
 
 func (m *Message) keys() int { return 1 + len(m.More) }
 
@@ -85,7 +98,7 @@ type Match struct {
 	Dynamic bool
 
 	topics    set[*Topic]
-	live      set[*Live] // used with several keys only
+	live      set[*Live]
 	exchanges set[*exchange]
 	work      []*exchange
 }
@@ -139,8 +152,8 @@ func (t *Table) Route(m *Match, exchange string, msg *Message) bool {
 func (t *Table) RouteName(m *Match, name string, msg *Message) {
 	m.reset()
 	msg.Key, msg.More = kernel.KeyOfName(name), nil
-	if topic, ok := t.topics.Get(name); ok && topic.Visible() && msg.may(topic) {
-		t.reach(m, topic)
+	if topic, ok := t.topics.Get(name); ok && msg.mayEnter(topic) {
+		m.addTopic(topic)
 	}
 	if e, ok := t.exchanges.Get(kernel.ExchangeTopic); ok {
 		m.exchanges.add(e) // its subscribers follow by the name
@@ -163,20 +176,15 @@ func (t *Table) follow(m *Match, e *exchange, msg *Message) {
 	if topics == nil || !m.exchanges.has(topics) {
 		return
 	}
-	several := msg.keys() > 1
 	for i := range msg.keys() {
+		if msg.Sender != nil && !msg.Sender.MayUseKey(msg.key(i)) {
+			continue
+		}
 		name := kernel.NameOfKey(msg.key(i))
-		if topic, ok := t.topics.Get(name); ok && topic.Subscribed && topic.Visible() && msg.may(topic) {
-			t.reach(m, topic)
+		if topic, ok := t.topics.Get(name); ok && topic.Subscribed && msg.mayEnter(topic) {
+			m.addTopic(topic)
 		}
-	}
-	if several { // what reach has added may match other names
-		for _, l := range m.Live {
-			m.live.add(l)
-		}
-	}
-	for i := range msg.keys() {
-		t.filtered(m, kernel.NameOfKey(msg.key(i)), several)
+		t.filtered(m, name, msg.keys() > 1)
 	}
 }
 
@@ -188,8 +196,8 @@ func (t *Table) spread(m *Match, msg *Message) {
 		matched++
 		if b.ToExchange {
 			t.enter(m, b.Queue)
-		} else if topic, ok := t.topics.Get(b.Queue); ok {
-			t.reach(m, topic)
+		} else if topic, ok := t.topics.Get(b.Queue); ok && m.addTopic(topic) && topic.Visible() && !topic.Isolated {
+			t.subscribers(m, topic.Name, msg.Sender)
 		}
 	}
 	for len(m.work) > 0 {
@@ -213,48 +221,62 @@ func (t *Table) enter(m *Match, name string) {
 	}
 }
 
-// queuesNamed adds the queues that have the keys for names.
+// queuesNamed adds the queues that the keys name, and the subscribers to those
+// names.
 func (t *Table) queuesNamed(m *Match, msg *Message) {
 	for i := range msg.keys() {
-		if topic, ok := t.topics.Get(msg.key(i)); ok {
-			t.reach(m, topic)
+		topic, ok := t.topics.Get(msg.key(i))
+		if ok {
+			m.addTopic(topic)
+		}
+		if !ok || topic.Visible() {
+			t.subscribers(m, msg.key(i), msg.Sender)
 		}
 	}
 }
 
-// Log matches a publish to a topic by its name alone: the live subscriptions
-// to exactly that name.
-func (t *Table) Log(name string) (live []*Live) {
-	t.logTo(&live, name)
-	return live
+// Subscribers matches the MQTT subscriptions that receive what from writes to
+// the plain topic of a name.
+func (t *Table) Subscribers(name string, from Sender) (m Match) {
+	t.subscribers(&m, name, from)
+	return m
 }
 
-func (t *Table) logTo(live *[]*Live, name string) {
-	if t.live.root != nil {
-		t.live.exact(&filterGrammar, name).Each(func(l *Live) { *live = append(*live, l) })
-	}
-}
-
-// reach adds a plain topic and the live subscriptions to exactly its name,
-// unless it was there before.
-func (t *Table) reach(m *Match, topic *Topic) {
-	if !m.topics.add(topic) {
+// subscribers adds the subscriptions to exactly name whose users may read the
+// plain topic of that name, if from may publish to the MQTT topic.
+func (t *Table) subscribers(m *Match, name string, from Sender) {
+	linked, stored := t.linked.Get(name)
+	if !stored && t.live.root == nil || kernel.HasWildcard(name) {
 		return
 	}
-	m.Topics = append(m.Topics, topic)
-	if topic.Visible() {
-		t.logTo(&m.Live, topic.Name)
+	live := t.live.exact(&filterGrammar, name)
+	if !stored && live.Len() == 0 || from != nil && !from.MayPublish(name) {
+		return
 	}
+	if stored {
+		m.addTopic(linked)
+	}
+	live.Each(func(l *Live) {
+		if (l.MayRead == nil || l.MayRead(name)) && m.live.add(l) {
+			m.Live = append(m.Live, l)
+		}
+	})
 }
 
-// filtered adds the filter topics and live subscriptions that match a name;
-// reach has added the live subscriptions to exactly that name if its topic is
-// there. With several names some may have been added for another one.
+// addTopic adds a topic and reports whether it is new to the match.
+func (m *Match) addTopic(topic *Topic) bool {
+	if !m.topics.add(topic) {
+		return false
+	}
+	m.Topics = append(m.Topics, topic)
+	return true
+}
+
+// filtered adds all subscriptions that match an MQTT topic name. several is set
+// if it is called for more than one name; only then need it record what it adds.
 func (t *Table) filtered(m *Match, name string, several bool) {
-	added := false
-	if t.live.root != nil {
-		topic, ok := t.topics.Get(name)
-		added = ok && topic.Visible() && m.topics.has(topic)
+	if topic, ok := t.linked.Get(name); ok {
+		m.addTopic(topic)
 	}
 	t.filters.match(&filterGrammar, name, func(topic *Topic) {
 		if !several || m.topics.add(topic) {
@@ -262,10 +284,9 @@ func (t *Table) filtered(m *Match, name string, several bool) {
 		}
 	})
 	t.live.match(&filterGrammar, name, func(l *Live) {
-		if several && !m.live.add(l) || added && l.Filter == name {
-			return
+		if several && m.live.add(l) || !several && !m.live.has(l) {
+			m.Live = append(m.Live, l)
 		}
-		m.Live = append(m.Live, l)
 	})
 }
 

@@ -32,7 +32,8 @@ type Table struct {
 	tenant    string
 	exchanges pmap.Map[*exchange]
 	topics    pmap.Map[*Topic] // plain, by name
-	ids       pmap.Map[*Topic] // by UUID, both kinds
+	linked    pmap.Map[*Topic] // by name
+	ids       pmap.Map[*Topic] // by UUID, all kinds
 	filters   trie[*Topic]
 	live      trie[*Live]
 	targets   pmap.Map[*edge] // all bindings, by target, exchange, ...
@@ -72,8 +73,11 @@ func PredeclaredType(exchange string) (kernel.ExchangeType, bool) {
 
 // Topic returns a topic by name.
 func (t *Table) Topic(kind kernel.TopicKind, name string) (*Topic, bool) {
-	if kind == kernel.Plain {
+	switch kind {
+	case kernel.Plain:
 		return t.topics.Get(name)
+	case kernel.Linked:
+		return t.linked.Get(name)
 	}
 	return t.filters.exact(&filterGrammar, name).Get("")
 }
@@ -84,10 +88,10 @@ func (t *Table) TopicByID(id kernel.TopicID) (*Topic, bool) { return t.ids.Get(s
 // Topics calls fn for the plain topics by name.
 func (t *Table) Topics(fn func(*Topic)) { t.topics.Each(fn) }
 
-// AllTopics calls fn for the topics of both kinds by UUID.
+// AllTopics calls fn for the topics of all kinds by UUID.
 func (t *Table) AllTopics(fn func(*Topic)) { t.ids.Each(fn) }
 
-// Len returns how many topics of both kinds there are.
+// Len returns how many topics of all kinds there are.
 func (t *Table) Len() int { return t.ids.Len() }
 
 // PutTopic adds a topic or replaces the one of the same name.
@@ -97,9 +101,12 @@ func (t *Table) PutTopic(topic *Topic) *Table {
 		c.ids = c.ids.Delete(string(old.ID[:]))
 	}
 	c.ids = c.ids.Put(string(topic.ID[:]), topic)
-	if topic.Kind == kernel.Plain {
+	switch topic.Kind {
+	case kernel.Plain:
 		c.topics = c.topics.Put(topic.Name, topic)
-	} else {
+	case kernel.Linked:
+		c.linked = c.linked.Put(topic.Name, topic)
+	default:
 		c.filters = c.filters.put(&filterGrammar, topic.Name, "", topic)
 	}
 	return &c
@@ -115,7 +122,11 @@ func (t *Table) DropTopic(id kernel.TopicID) (next *Table, sources []string) {
 	c := *t
 	next = &c
 	c.ids = c.ids.Delete(string(id[:]))
-	if topic.Kind == kernel.Filter {
+	switch topic.Kind {
+	case kernel.Linked:
+		c.linked = c.linked.Delete(topic.Name)
+		return next, nil
+	case kernel.Filter:
 		c.filters = c.filters.delete(&filterGrammar, topic.Name, "")
 		return next, nil
 	}

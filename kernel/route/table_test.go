@@ -103,6 +103,12 @@ func (m *model) key(exchange string, keys ...string) map[string]bool {
 		for _, key := range keys {
 			if m.topics["p"+key] != nil {
 				to["p"+key] = true
+				continue
+			}
+			for id, l := range m.live {
+				if l.Filter == key && !kernel.HasWildcard(key) {
+					to[fmt.Sprint("l", id)] = true
+				}
 			}
 		}
 	}

@@ -115,12 +115,14 @@ type Subscription struct {
 	kernel.Subscription
 	// Grouped says that it reads through a share group, not from memory.
 	Grouped bool
+	// Kind is the kind of topic that it reads.
+	Kind kernel.TopicKind
 }
 
 // Append appends the encoding of s.
 func (s Subscription) Append(b []byte) []byte {
 	b = append(b, Version, s.QoS, s.Options)
-	b = codec.AppendFlags(b, s.Grouped)
+	b = codec.AppendFlags(b, s.Grouped, s.Kind == kernel.Filter, s.Kind == kernel.Linked)
 	return codec.AppendUint(b, uint64(s.Identifier))
 }
 
@@ -131,7 +133,14 @@ func ReadSubscription(filter string, b []byte) (Subscription, error) {
 		return Subscription{}, err
 	}
 	s := Subscription{Subscription: kernel.Subscription{Filter: filter, QoS: rd.Byte(), Options: rd.Byte()}}
-	rd.Flags(&s.Grouped)
+	var isFilter, isLinked bool
+	rd.Flags(&s.Grouped, &isFilter, &isLinked)
+	switch {
+	case isFilter:
+		s.Kind = kernel.Filter
+	case isLinked:
+		s.Kind = kernel.Linked
+	}
 	s.Identifier = uint32(rd.Uint())
 	if err := rd.Done(); err != nil {
 		return Subscription{}, fmt.Errorf("subscription record: %w", err)

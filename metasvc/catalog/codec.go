@@ -156,7 +156,7 @@ func (op PutTopic) append(b []byte) []byte {
 	b = append(b, byte(t.Kind))
 	b = codec.AppendUint(b, uint64(t.Partitions))
 	b = codec.AppendUint(b, uint64(t.Placement))
-	b = codec.AppendFlags(b, t.Retention.Delete, t.Internal, t.Auto, t.Queue != nil, t.Retention.Bytes > 0, t.Retention.Evictable)
+	b = codec.AppendFlags(b, t.Retention.Delete, t.Internal, t.Auto, t.Queue != nil, t.Retention.Bytes > 0, t.Retention.Evictable, t.Isolated, t.Log)
 	b = codec.AppendInt(b, int64(t.Retention.Age))
 	if t.Retention.Bytes > 0 {
 		b = codec.AppendInt(b, t.Retention.Bytes)
@@ -172,7 +172,7 @@ func readTopic(r *codec.Reader) kernel.Topic {
 	t := kernel.Topic{ID: readID(r), Tenant: r.String(), Name: r.String(), Kind: kernel.TopicKind(r.Byte())}
 	t.Partitions, t.Placement = int32(r.Uint()), uint32(r.Uint())
 	var queue, bytes bool
-	r.Flags(&t.Retention.Delete, &t.Internal, &t.Auto, &queue, &bytes, &t.Retention.Evictable)
+	r.Flags(&t.Retention.Delete, &t.Internal, &t.Auto, &queue, &bytes, &t.Retention.Evictable, &t.Isolated, &t.Log)
 	t.Retention.Age = time.Duration(r.Int())
 	if bytes {
 		t.Retention.Bytes = r.Int()
@@ -249,13 +249,20 @@ func (op setProducers) append(b []byte) []byte  { return codec.AppendInt(b, op.n
 // outlive the process.
 func appendQueue(b []byte, q *kernel.Queue) []byte {
 	b = append(b, byte(q.Type))
-	b = codec.AppendFlags(b, q.Durable, q.AutoDelete, q.Exclusive)
+	b = codec.AppendFlags(b, q.Durable, q.AutoDelete, q.Exclusive, q.Declarer != "")
+	if q.Declarer != "" {
+		b = codec.AppendString(b, q.Declarer)
+	}
 	return codec.AppendArguments(b, q.Arguments)
 }
 
 func readQueue(r *codec.Reader) *kernel.Queue {
 	q := &kernel.Queue{Type: kernel.QueueType(r.Byte())}
-	r.Flags(&q.Durable, &q.AutoDelete, &q.Exclusive)
+	var declarer bool
+	r.Flags(&q.Durable, &q.AutoDelete, &q.Exclusive, &declarer)
+	if declarer {
+		q.Declarer = r.String()
+	}
 	q.Arguments = r.Arguments()
 	return q
 }

@@ -38,8 +38,11 @@ func describeTopic(t *broker.TopicStatus) topicInfo {
 		Name: t.Name, VHost: t.Tenant, ID: t.ID.String(), Kind: "plain", Partitions: t.Partitions, Durable: !t.Volatile,
 		Queue: t.Queue != nil, Auto: t.Auto, Groups: t.Groups, Published: t.Published, Retention: -1,
 	}
-	if t.Kind == kernel.Filter {
+	switch t.Kind {
+	case kernel.Filter:
 		info.Kind = "filter"
+	case kernel.Linked:
+		info.Kind = "linked"
 	}
 	switch {
 	case t.Topic.Retention.Delete:
@@ -69,7 +72,10 @@ func topicsOf(c *call, vhosts []string) error {
 // getTopic is GET /api/topics/{vhost}/{name}.
 func getTopic(c *call) error {
 	t, bounds, err := c.s.node.TopicStatus(c.args[0], c.args[1], kernel.Plain)
-	if err != nil && kernel.HasWildcard(c.args[1]) {
+	if err != nil {
+		t, bounds, err = c.s.node.TopicStatus(c.args[0], c.args[1], kernel.Linked)
+	}
+	if err != nil {
 		t, bounds, err = c.s.node.TopicStatus(c.args[0], c.args[1], kernel.Filter)
 	}
 	if err != nil || t.Internal {
