@@ -104,7 +104,22 @@ func openNode(ctx context.Context, loaded *config.Loaded, memory int64, log zero
 		return n, err
 	}
 	n.awaitVote(ctx)
+	n.warnOpenAccess()
 	return n, nil
+}
+
+// warnOpenAccess logs each way in which the node can be used without a secret.
+func (n *node) warnOpenAccess() {
+	defaultPassword, anonymous := n.replicas.GuestAccess()
+	if defaultPassword {
+		n.log.Warn().Msg("user guest has the default password; any local process or client of a local proxy can log in; set admin.user to disable guest")
+	}
+	if anonymous {
+		n.log.Warn().Msg("local clients without credentials, including clients of a local proxy, act as guest; set access.anonymous to false to refuse them")
+	}
+	if c := &n.config.Cluster; !c.Listen.Off() && c.Certificates() == nil {
+		n.log.Warn().Msg("cluster listener has no certificates; any local process can join and read all data; set cluster.ca, cluster.cert and cluster.key")
+	}
 }
 
 // voteWait is how long a new node waits for its vote before it says that it has started.
@@ -269,11 +284,14 @@ func (n *node) listeners() []admin.Listener {
 	return out
 }
 
-// addresses tells where the front-ends listen.
+// addresses returns the address of every listener by name.
 func (n *node) addresses() map[string]string {
 	out := map[string]string{}
 	for _, f := range n.fronts {
 		out[f.Name] = f.l.Addr().String()
+	}
+	if listen := n.config.Cluster.Listen; !listen.Off() {
+		out["clustering"] = string(listen)
 	}
 	return out
 }

@@ -75,8 +75,8 @@ func TestFetchAroundDamage(t *testing.T) {
 	}
 	reader := b.DialKafka(t, kgo.ConsumeTopics("log"), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()))
 	rest(t, count, offsets(t, reader, count-len(lost)))
-	shows(t, b, `trivium_log_damaged_records{first="10",last="12",partition="0",topic="log"} 3`,
-		`trivium_log_damaged_records{first="40",last="40",partition="0",topic="log"} 1`, "trivium_log_reads_around_damage_total")
+	shows(t, b, `trivium_log_damaged_records{first="10",last="12",partition="0",topic_id="`+damagedTopicID(t, b)+`"} 3`,
+		`trivium_log_damaged_records{first="40",last="40",partition="0",topic_id="`+damagedTopicID(t, b)+`"} 1`, "trivium_log_reads_around_damage_total")
 	if out := b.Output(); !strings.Contains(out, "records are lost to damage on disk") {
 		t.Errorf("the log says nothing:\n%s", out)
 	}
@@ -143,4 +143,13 @@ func rest(t *testing.T, count int, got []int64) {
 	if !slices.Equal(got, want) {
 		t.Errorf("offsets %v of %d", got, count)
 	}
+}
+
+// damagedTopicID returns the ID that the broker's log gives for the damaged topic.
+func damagedTopicID(t *testing.T, b *harness.Broker) string {
+	t.Helper()
+	const field = "topic=log topic_id="
+	harness.Wait(t, harness.Patience, "a log line with "+field, func() bool { return strings.Contains(b.Output(), field) })
+	_, rest, _ := strings.Cut(b.Output(), field)
+	return strings.Fields(rest)[0]
 }

@@ -94,7 +94,6 @@ func start(ctx context.Context, bin, dir string) (*broker, error) {
 	}
 	b.amqp, b.mqtt, b.kafka = listener("--amqp", "127.0.0.1:5672"), listener("--mqtt", "127.0.0.1:1883"), listener("--kafka", "127.0.0.1:9092")
 	listener("--http", "127.0.0.1:15672")
-	listener("--cluster", "127.0.0.1:7420")
 	b.cmd = exec.Command(bin, args...)
 	stderr, err := b.cmd.StderrPipe()
 	if err != nil {

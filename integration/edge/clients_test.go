@@ -108,7 +108,7 @@ func TestClientsOverEveryListener(t *testing.T) {
 			t.Errorf("kcat says\n%s", out)
 		}
 	})
-	if strings.Contains(b.Output(), " ERR ") || strings.Contains(b.Output(), " WRN ") {
+	if hasWarnings(b.Output()) {
 		t.Errorf("the broker complains:\n%s", b.Output())
 	}
 }
@@ -151,4 +151,15 @@ func TestClientCertificateRequired(t *testing.T) {
 	conn, err := dialAMQPS(at.AMQP, a.Trust("app"))
 	harness.Must(t, err)
 	harness.Must(t, conn.Close())
+}
+
+// hasWarnings reports whether a log has an error or a warning, other than the startup
+// warnings that guest is reachable through a local proxy.
+func hasWarnings(log string) bool {
+	for line := range strings.Lines(log) {
+		if strings.Contains(line, " ERR ") || strings.Contains(line, " WRN ") && !strings.Contains(line, "of a local proxy") {
+			return true
+		}
+	}
+	return false
 }

@@ -94,7 +94,7 @@ func TestRow24ForeignBytes(t *testing.T) {
 	harness.Wait(t, harness.Patience, "all connections to be closed", func() bool {
 		return metric(t, b.HTTP, `trivium_listener_connections{listener="amqp/ssl"}`) == 0
 	})
-	if out := b.Output(); strings.Contains(out, " ERR ") || strings.Contains(out, " WRN ") {
+	if out := b.Output(); hasWarnings(out) {
 		t.Errorf("the log complains:\n%s", out)
 	}
 }

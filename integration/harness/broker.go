@@ -55,6 +55,9 @@ func (b *Broker) Run() {
 	Must(b.t, b.start())
 }
 
+// AddArgs appends command-line arguments, which apply from the next Run on.
+func (b *Broker) AddArgs(args ...string) { b.args = append(b.args, args...) }
+
 // Kill ends the process with SIGKILL and waits for it.
 func (b *Broker) Kill() { b.kill() }
 
@@ -109,7 +112,7 @@ func besideShared(m *testing.M, at *Addresses) (code int, err error) {
 }
 
 func serveArguments(at Addresses, dir string) []string {
-	return []string{"serve", "--data", dir, "--amqp", at.AMQP, "--mqtt", at.MQTT, "--kafka", at.Kafka, "--http", at.HTTP, "--cluster", "off"}
+	return []string{"serve", "--data", dir, "--amqp", at.AMQP, "--mqtt", at.MQTT, "--kafka", at.Kafka, "--http", at.HTTP}
 }
 
 // freeAddresses returns loopback addresses for a node.

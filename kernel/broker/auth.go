@@ -100,6 +100,13 @@ func (b *Broker) loadAccess(ctx context.Context, admin Admin) error {
 	if err := b.commit(ctx, ops...); err != nil {
 		return err
 	}
+	if u != nil && admin.User != "" {
+		Audit(&b.log, Actor{Protocol: "config"}, "user.set").Str("name", u.Name).Strs("tags", u.Tags).Msg(AuditMessage)
+	}
+	_, adminExisted := state.User(admin.User)
+	if err := b.disableGuest(ctx, admin, adminExisted); err != nil {
+		return err
+	}
 	state = b.catalog.State()
 	state.Tenants(func(t *kernel.Tenant) { b.tenants.put(newTenant(b, t.Name)) })
 	b.access.dir.Store(auth.NewDirectory(state))

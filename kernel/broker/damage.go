@@ -75,7 +75,7 @@ func (d *damages) met(log *zerolog.Logger, t *kernel.Topic, partition int32, bad
 		d.told, text = now, "more records are lost to damage on disk"
 	}
 	if text != "" {
-		log.Error().Str("topic", r.name).Int32("partition", r.partition).Int64("first", r.first).Int64("last", r.last).Msg(text)
+		log.Error().Str("topic", r.name).Stringer("topic_id", r.topic).Int32("partition", r.partition).Int64("first", r.first).Int64("last", r.last).Msg(text)
 	}
 	return r.lost
 }
@@ -108,12 +108,13 @@ func (d *damages) find(t *kernel.Topic, partition int32, bad placement.Damage, n
 	return r, true
 }
 
+// collect labels ranges by topic ID, not name, because /metrics is unauthenticated.
 func (d *damages) collect(ch chan<- prometheus.Metric) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	for _, r := range d.list {
 		ch <- prometheus.MustNewConstMetric(descDamaged, prometheus.GaugeValue, float64(r.last-r.first+1),
-			r.name, strconv.Itoa(int(r.partition)), strconv.FormatInt(r.first, 10), strconv.FormatInt(r.last, 10))
+			r.topic.String(), strconv.Itoa(int(r.partition)), strconv.FormatInt(r.first, 10), strconv.FormatInt(r.last, 10))
 	}
 	ch <- prometheus.MustNewConstMetric(descPassed, prometheus.CounterValue, float64(d.passed.Load()))
 }

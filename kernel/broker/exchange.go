@@ -109,7 +109,7 @@ func (c *Conn) DeleteExchange(ctx context.Context, name string, ifUnused bool) e
 	if ifUnused && bindings > 0 {
 		return kernel.Errorf(kernel.CodePrecondition, "exchange", name, "exchange '%s' in vhost '%s' in use", name, t.name)
 	}
-	return t.dropExchange(ctx, &x)
+	return c.audited("exchange.delete", name, t.dropExchange(ctx, &x))
 }
 
 // dropExchange removes an exchange with its bindings, and the auto-delete ones

@@ -40,7 +40,7 @@ var (
 	descEntries     = desc("log_entries_total", "Log entries applied.", "placement")
 	descBuried      = desc("dead_letters_total", "Dead letters that queues have taken.")
 	descKept        = desc("dead_letters_kept_total", "Tries to store dead letters that have to be made again: nothing takes them yet, or not everything does.")
-	descDamaged     = desc("log_damaged_records", "Records of a range that a reader of the partition, or the scrub, could not read.", "topic", "partition", "first", "last")
+	descDamaged     = desc("log_damaged_records", "Records of a range that a reader of the partition, or the scrub, could not read.", "topic_id", "partition", "first", "last")
 	descPassed      = desc("log_reads_around_damage_total", "Reads of partitions that were served what is behind lost records.")
 	descCheckpoints = desc("log_checkpoints_total", "Checkpoints written.", "placement")
 	descSealFailed  = desc("log_seal_failures_total", "Seals that failed.", "placement")

@@ -126,7 +126,7 @@ func (c *Conn) DeleteOffsets(ctx context.Context, group string) error {
 	if err := c.allow(kernel.Read, KindGroup, group); err != nil {
 		return err
 	}
-	return c.b.dropKeys(offsetKey(c.tenant.name, group), func([]byte) bool { return true })
+	return c.audited("group.delete", group, c.b.dropKeys(offsetKey(c.tenant.name, group), func([]byte) bool { return true }))
 }
 
 // dropOffsetsOf forgets all positions in a topic that has gone.

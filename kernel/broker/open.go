@@ -95,6 +95,9 @@ func (n *Node) openDir(ctx context.Context, fsys vfs.FS) (err error) {
 	if n.durable, err = placement.Open(n.placement(fsys, dir, unit)); err != nil {
 		return err
 	}
+	if err := n.checkClusterListener(); err != nil {
+		return err
+	}
 	n.attach()
 	return nil
 }

@@ -219,6 +219,20 @@ func (n *Node) Nodes(ask bool) []kernel.ClusterNode {
 // clustered reports whether other nodes can reach this one.
 func (n *Node) clustered() bool { return n.cfg.Cluster.Listen != "" && n.cfg.Cluster.Listen != "off" }
 
+// checkClusterListener refuses to run a member of a multi-node cluster without a cluster
+// listener: it would wait for a quorum forever.
+func (n *Node) checkClusterListener() error {
+	if n.clustered() {
+		return nil
+	}
+	members := max(len(n.catalog.Raft().Servers()), len(n.durable.Raft().Servers()))
+	if members > 1 || members == 0 && n.file.joined() {
+		return fmt.Errorf("%w: %s belongs to a cluster with other nodes, but cluster.listen is off: "+
+			"start with --cluster HOST:PORT, or run `trivium recover --alone` if the other nodes are permanently lost", ErrCluster, n.cfg.DataDir)
+	}
+	return nil
+}
+
 // meet opens the cluster listener, and has the node let in by the others, or tells
 // them that it is back.
 func (n *Node) meet(ctx context.Context, fsys vfs.FS, dir string) error {

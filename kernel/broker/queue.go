@@ -348,14 +348,14 @@ func (c *Conn) DeleteQueue(ctx context.Context, name string, ifUnused, ifEmpty b
 	}
 	if ifEmpty {
 		if ready+held == 0 {
-			err = t.dropEmptyQueue(ctx, topic, g)
+			err = c.auditedQueueDelete(topic.Topic, name, t.dropEmptyQueue(ctx, topic, g))
 		}
 		if ready+held > 0 || kernel.CodeOf(err) == kernel.CodePrecondition {
 			err = kernel.Errorf(kernel.CodePrecondition, "queue", name, "queue '%s' in vhost '%s' not empty", name, t.name)
 		}
 		return 0, err
 	}
-	return ready, t.dropQueue(ctx, topic, g)
+	return ready, c.auditedQueueDelete(topic.Topic, name, t.dropQueue(ctx, topic, g))
 }
 
 // PurgeQueue archives all ready records for the queue's group and returns how
@@ -390,7 +390,7 @@ func (c *Conn) PurgeQueue(ctx context.Context, name string) (int64, error) {
 		n, err = g.place.Purge(cctx, g.id)
 	}
 	c.b.node.discards.Add(kernel.DiscardPurged, n, addr.DiscardSource())
-	return n, err
+	return n, c.audited("queue.purge", name, err)
 }
 
 // Address resolves a queue name or share address to a group address.

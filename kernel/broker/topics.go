@@ -145,7 +145,7 @@ func (c *Conn) DeleteTopic(ctx context.Context, name string) error {
 	}
 	cctx, cancel := c.b.changeFor(ctx)
 	defer cancel()
-	if err := t.dropTopic(cctx, topic.Topic); err != nil {
+	if err := c.audited("topic.delete", name, t.dropTopic(cctx, topic.Topic)); err != nil {
 		return err
 	}
 	return c.b.dropOffsetsOf(t.name, topic.ID)

@@ -32,6 +32,7 @@ func (c *call) login() error {
 		return &refusal{http.StatusUnauthorized, "not_authorized", "Login failed"}
 	}
 	c.user = *u
+	auditOf(c.r).setUser(u.Name)
 	if v := c.visitor(); v != nil {
 		v.loggedIn()
 	}

@@ -59,6 +59,7 @@ func backup(archive Archive, w http.ResponseWriter, r *http.Request) error {
 	if err := json.Unmarshal(raw, &order); err != nil || order.Directory == "" {
 		return badRequest(`the body is {"directory": "...", "rate": ...}`)
 	}
+	auditOf(r).add(fields{"directory": order.Directory})
 	// It takes longer than any other request.
 	conn := http.NewResponseController(w)
 	if err := conn.SetReadDeadline(time.Time{}); err != nil {

@@ -140,7 +140,9 @@ func letIn(r *http.Request, door door, change bool) error {
 		return err
 	case err != nil:
 		return &refusal{http.StatusUnauthorized, "not_authorized", "Login failed"}
-	case !u.HasTag(kernel.TagAdministrator) && (change || !u.HasTag(kernel.TagMonitoring)):
+	}
+	auditOf(r).setUser(u.Name)
+	if !u.HasTag(kernel.TagAdministrator) && (change || !u.HasTag(kernel.TagMonitoring)) {
 		return unauthorised("Not management user: this is for administrators, and monitors may look")
 	}
 	if v, ok := r.Context().Value(callerKey{}).(*caller); ok {
@@ -161,6 +163,7 @@ func clusterRemove(c *clusterCall) error {
 	if force != "" && force != "true" && force != "false" {
 		return badRequest("force is true or false")
 	}
+	auditOf(c.r).add(fields{"force": force == "true"})
 	if err := c.cluster.Remove(c.r.Context(), c.args[0], force == "true"); err != nil {
 		return err
 	}
@@ -191,6 +194,7 @@ func clusterMove(c *clusterCall) error {
 	if err := json.Unmarshal(raw, &body); err != nil || body.Node == "" {
 		return badRequest(`the body is {"node": "..."}`)
 	}
+	auditOf(c.r).add(fields{"to": body.Node})
 	if err := c.cluster.Move(c.r.Context(), uint32(group), body.Node); err != nil {
 		return err
 	}

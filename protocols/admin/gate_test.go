@@ -141,7 +141,7 @@ func TestForwardedBodyThatIsWrong(t *testing.T) {
 	}
 	_, here := gateOn(t, GateConfig{Ready: func() error { return nil }, Forward: forward(strings.TrimPrefix(there, "http://"))})
 	_, lost := gateOn(t, GateConfig{Ready: func() error { return nil }, Forward: forward("127.0.0.1:1")})
-	const head = "PUT /api/queues/%2F/q HTTP/1.1\r\nHost: x\r\nAuthorization: Basic Z3Vlc3Q6Z3Vlc3Q=\r\nTransfer-Encoding: chunked\r\n\r\n"
+	const head = "PUT /api/queues/%2F/q HTTP/1.1\r\nHost: localhost\r\nAuthorization: Basic Z3Vlc3Q6Z3Vlc3Q=\r\nTransfer-Encoding: chunked\r\n\r\n"
 	for _, tc := range []struct {
 		at, body string
 		want     int

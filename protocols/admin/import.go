@@ -74,6 +74,7 @@ func (c *call) importAll(vhost string) error {
 	if vhost != "" {
 		d.settle(vhost)
 	}
+	auditOf(c.r).add(fields{"vhosts": len(d.VHosts), "queues": len(d.Queues), "exchanges": len(d.Exchanges), "bindings": len(d.Bindings)})
 	i := importer{c: c, d: &d, conns: map[string]*broker.Conn{}}
 	defer i.close()
 	if err := i.prepare(); err != nil {
@@ -198,11 +199,12 @@ func about(kind, name string, err error) error {
 // apply makes everything, in an order in which nothing refers to what is not
 // there yet.
 func (i *importer) apply(ctx context.Context) error {
-	node := i.c.s.node
+	node, audit := i.c.s.node, auditOf(i.c.r)
 	for _, u := range i.users {
 		if err := node.PutUser(ctx, u); err != nil {
 			return about("user", u.Name, err)
 		}
+		audit.write("user.set", userFields(&u))
 	}
 	for _, v := range i.d.VHosts {
 		if node.HasTenant(v.Name) {
@@ -217,15 +219,18 @@ func (i *importer) apply(ctx context.Context) error {
 		}
 	}
 	for _, p := range i.d.Permissions {
-		if err := node.PutPermission(ctx, kernel.Permission{Tenant: p.VHost, User: p.User, Configure: p.Configure, Write: p.Write, Read: p.Read}); err != nil {
+		perm := kernel.Permission{Tenant: p.VHost, User: p.User, Configure: p.Configure, Write: p.Write, Read: p.Read}
+		if err := node.PutPermission(ctx, perm); err != nil {
 			return about("permission", p.User, err)
 		}
+		audit.write("permission.set", permissionFields(&perm))
 	}
 	for _, p := range i.d.Topics {
 		tp := kernel.TopicPermission{Tenant: p.VHost, User: p.User, Exchange: p.Exchange, Write: p.Write, Read: p.Read}
 		if err := node.PutTopicPermission(ctx, tp); err != nil {
 			return about("topic permission", p.User, err)
 		}
+		audit.write("topic_permission.set", topicPermissionFields(&tp))
 	}
 	if err := i.applyPolicies(ctx); err != nil {
 		return err

@@ -180,6 +180,7 @@ func getMessages(c *call) error {
 	case b.Truncate != nil && *b.Truncate < 0:
 		return badRequest("truncate is negative")
 	}
+	auditOf(c.r).add(fields{"ackmode": *b.AckMode, "count": *b.Count})
 	q, ok := c.s.node.QueueStatus(c.args[0], c.args[1])
 	if !ok {
 		return &refusal{404, "not_found", fmt.Sprintf("NOT_FOUND - no queue '%s' in vhost '%s'", c.args[1], c.args[0])}

@@ -83,24 +83,61 @@ var exchangeTypes = []exchangeType{
 	{"x-local-random", "Random exchange that prefers its node", true},
 }
 
-// getOverview is GET /api/overview.
+// getOverview is GET /api/overview. As in RabbitMQ, only administrators and monitors see
+// the totals of all tenants and the listeners.
 func getOverview(c *call) error {
 	s := c.s
 	now, o := time.Now(), s.node.Overview()
 	name := s.nodeName(o.NodeID)
 	all, opened, closed := totals(&o)
-	from := s.rates.update(now, all, s.node.QueueStatuses())
-	per := from.since(now)
+	queues := s.node.QueueStatuses()
+	from := s.rates.update(now, all, queues)
 	out := overview{
 		ManagementVersion: compatible, RabbitMQVersion: compatible, RatesMode: "basic",
 		ProductName: productName, ProductVersion: o.Version, ClusterName: s.clusterName(o.NodeID), Node: name,
-		ExchangeTypes: exchangeTypes, MessageStats: statsOf(from.all, all, per), QueueTotals: depthOf(from.all, all, per),
-		ChurnRates:   churn{ConnectionCreated: opened, ConnectionClosed: closed},
-		ObjectTotals: objects{Connections: o.Connections, Consumers: o.Members, Exchanges: o.Exchanges, Queues: o.Queues},
-		Uptime:       now.Sub(o.Started).Milliseconds(),
+		ExchangeTypes: exchangeTypes, Listeners: []listenerInfo{}, Contexts: []contextInfo{},
+		Uptime: now.Sub(o.Started).Milliseconds(),
 	}
-	out.Listeners, out.Contexts = s.listeners(name)
+	before, current := from.all, all
+	if c.is(forMonitor) {
+		out.ChurnRates = churn{ConnectionCreated: opened, ConnectionClosed: closed}
+		out.ObjectTotals = objects{Connections: o.Connections, Consumers: o.Members, Exchanges: o.Exchanges, Queues: o.Queues}
+		out.Listeners, out.Contexts = s.listeners(name)
+	} else {
+		out.ObjectTotals, before, current = c.visibleTotals(queues, &from)
+	}
+	per := from.since(now)
+	out.MessageStats, out.QueueTotals = statsOf(before, current, per), depthOf(before, current, per)
 	return one(c, out)
+}
+
+// visibleTotals counts the objects that the user may list, and sums the counters of the
+// queues among them, both in the sample from and now.
+func (c *call) visibleTotals(queues []broker.QueueStatus, from *sample) (total objects, before, current counts) {
+	visible := map[string]bool{}
+	for _, tenant := range c.visible() {
+		visible[tenant] = true
+		total.Exchanges += len(c.s.node.Exchanges(tenant))
+	}
+	for _, conn := range c.connections() {
+		total.Connections++
+		total.Channels += len(conn.Channels)
+	}
+	for i := range queues {
+		q := &queues[i]
+		if !visible[q.Address.Tenant] {
+			continue
+		}
+		total.Queues++
+		total.Consumers += q.Info.Members
+		was, sampled := from.queues[q.Address]
+		if !sampled {
+			was = countsOf(q) // a new queue has no rate yet
+		}
+		before.add(was)
+		current.add(countsOf(q))
+	}
+	return total, before, current
 }
 
 // listeners describes the listening sockets, and which of them serve this API.

@@ -61,10 +61,9 @@ func putPermission(c *call) error {
 		return err
 	}
 	_, absent := c.s.node.Permission(c.args[0], c.args[1])
-	err := c.s.node.PutPermission(c.r.Context(), kernel.Permission{
-		Tenant: c.args[0], User: c.args[1], Configure: *body.Configure, Write: *body.Write, Read: *body.Read,
-	})
-	if err != nil {
+	p := kernel.Permission{Tenant: c.args[0], User: c.args[1], Configure: *body.Configure, Write: *body.Write, Read: *body.Read}
+	auditOf(c.r).add(permissionFields(&p))
+	if err := c.s.node.PutPermission(c.r.Context(), p); err != nil {
 		return nobody(err)
 	}
 	return c.put(absent != nil)

@@ -89,6 +89,7 @@ func putPolicy(operator bool) handler {
 		if err != nil {
 			return err
 		}
+		auditOf(c.r).add(c.s.policyFields(&p))
 		_, absent := c.s.node.Policy(p.Tenant, operator, p.Name)
 		if err := c.s.node.PutPolicy(c.r.Context(), p); err != nil {
 			return err
@@ -215,6 +216,7 @@ func (i *importer) applyPolicies(ctx context.Context) error {
 		if err := i.c.s.node.PutPolicy(ctx, p); err != nil {
 			return about("policy", p.Name, err)
 		}
+		auditOf(i.c.r).write("policy.set", i.c.s.policyFields(&p))
 	}
 	return nil
 }

@@ -18,6 +18,14 @@ type counts struct {
 	ready, held                   int64
 }
 
+func (c *counts) add(other counts) {
+	c.published += other.published
+	c.delivered += other.delivered
+	c.settled += other.settled
+	c.ready += other.ready
+	c.held += other.held
+}
+
 // rates makes rates out of the counters seen at earlier requests, so that a
 // node that nobody watches spends nothing on it. It keeps two samples.
 type rates struct {

@@ -41,6 +41,7 @@ func rewindGroup(c *call) error {
 	if err != nil {
 		return err
 	}
+	auditOf(c.r).add(fields{"to": body.To})
 	err = c.within(c.args[0], func(conn *broker.Conn) error {
 		return conn.RewindGroup(c.r.Context(), c.args[1], to)
 	})

@@ -82,10 +82,10 @@ func NewServer(n Node, cfg Config) *Server {
 	return s
 }
 
-// newHTTP returns an HTTP server with the bounds of this package.
+// newHTTP returns an HTTP server with the limits, origin check and audit log of this package.
 func newHTTP(h http.Handler, log zerolog.Logger) *http.Server {
 	return &http.Server{
-		Handler:           h,
+		Handler:           withOriginCheck(withAudit(h, log), log),
 		ReadHeaderTimeout: headerTimeout, ReadTimeout: readTimeout, WriteTimeout: writeTimeout, IdleTimeout: idleTimeout,
 		MaxHeaderBytes: maxHeader, ErrorLog: errorLog(log),
 		ConnContext: func(ctx context.Context, c net.Conn) context.Context {

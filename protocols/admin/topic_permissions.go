@@ -74,6 +74,7 @@ func putTopicPermission(c *call) error {
 		return err
 	}
 	p := kernel.TopicPermission{Tenant: c.args[0], User: c.args[1], Exchange: *body.Exchange, Write: *body.Write, Read: *body.Read}
+	auditOf(c.r).add(topicPermissionFields(&p))
 	fresh := true
 	for _, old := range c.topicPermissions(topicPermissionBetween) {
 		fresh = fresh && old.Exchange != p.Exchange

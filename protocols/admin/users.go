@@ -96,6 +96,7 @@ func putUser(c *call) error {
 	if spec.Password == nil && spec.PasswordHash == nil {
 		spec.NoPassword = !bool(body.Keep)
 	}
+	auditOf(c.r).add(userFields(&spec))
 	_, missing := c.s.node.User(spec.Name)
 	if err := c.s.node.PutUser(c.r.Context(), spec); err != nil {
 		return err
@@ -122,6 +123,7 @@ func deleteUsers(c *call) error {
 	if err := c.read(&body); err != nil {
 		return err
 	}
+	auditOf(c.r).add(fields{"names": body.Users})
 	for _, name := range body.Users {
 		if err := c.s.node.DropUser(c.r.Context(), name); err != nil && kernel.CodeOf(err) != kernel.CodeNotFound {
 			return err

@@ -115,8 +115,8 @@ func Secure(nc net.Conn) bool {
 
 // Rebindable reports whether nc, from a Listener, was opened by a web page by a host
 // name that may have been pointed here by its owner: that it comes from the
-// loopback says nothing about who asks for it. The page knows no password, so one
-// who shows it is who he says.
+// loopback says nothing about who asks for it. Anonymous and guest logins, which
+// rely on a loopback address, must be refused on it.
 func Rebindable(nc net.Conn) bool {
 	if c, ok := nc.(*carried); ok {
 		return c.peer.Named

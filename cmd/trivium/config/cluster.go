@@ -11,7 +11,7 @@ import (
 
 // Cluster is how nodes reach each other.
 type Cluster struct {
-	Listen    Address       `key:"listen" default:"127.0.0.1:7420" flag:"cluster" about:"node to node ''host:port''"`
+	Listen    Address       `key:"listen" default:"off" flag:"cluster" about:"node to node ''host:port''; 127.0.0.1:7420 if only cluster.join is set"`
 	Advertise string        `key:"advertise" flag:"advertise" about:"''host:port'' at which other nodes reach this one; empty is cluster.listen"`
 	Join      []string      `key:"join" flag:"join" about:"''host:port,...'' of nodes whose cluster this one is to join; the first of them founds one when most of them have come up new"`
 	CA        string        `key:"ca" about:"''file'' with the authority that signed the certificates of all nodes, PEM; needed beyond the loopback"`
@@ -19,6 +19,17 @@ type Cluster struct {
 	Key       string        `key:"key" about:"''file'' with its private key, PEM"`
 	Rejoin    string        `key:"rejoin" default:"auto" choice:"auto|off" about:"whether a member whose log or checkpoints are damaged sets them aside and joins again as a new node, or does not start"`
 	Heartbeat time.Duration `key:"heartbeat" default:"500ms" min:"100ms" max:"30s" about:"how long nodes of a cluster wait for a leader before they elect another one"`
+}
+
+// joinListen is the default of cluster.listen when cluster.join is set.
+const joinListen Address = "127.0.0.1:7420"
+
+// defaultClusterListen turns the cluster listener on for a node that joins a cluster.
+// It is off otherwise, because without certificates any local process could join.
+func (l *Loaded) defaultClusterListen() {
+	if k := &l.Config.Cluster; len(k.Join) > 0 && l.byName["cluster.listen"].Origin == FromDefault {
+		k.Listen = joinListen
+	}
 }
 
 // Certificates are the files of the cluster, nil if there are none.
@@ -36,6 +47,9 @@ func (c *Config) checkCluster(p *problems) {
 	if k.Listen.Off() {
 		if len(k.Join) > 0 {
 			p.add("cluster.join", "needs cluster.listen, which is off")
+		}
+		if p.loaded.byName["cluster.listen"].Origin == FromDefault && (k.Advertise != "" || k.Certificates() != nil) {
+			p.add("cluster.listen", "must be set (--cluster) to use cluster.advertise or cluster certificates")
 		}
 		return
 	}

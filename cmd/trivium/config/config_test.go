@@ -47,7 +47,7 @@ func TestDefaultsAreRight(t *testing.T) {
 	}
 	c := l.Config
 	if c.Node.ID != 1 || c.Node.Data != "./data" || c.AMQP.Listen != "127.0.0.1:5672" || c.MQTT.Listen != "127.0.0.1:1883" ||
-		c.Kafka.Listen != "127.0.0.1:9092" || c.HTTP.Listen != "127.0.0.1:15672" || c.Cluster.Listen != "127.0.0.1:7420" ||
+		c.Kafka.Listen != "127.0.0.1:9092" || c.HTTP.Listen != "127.0.0.1:15672" || !c.Cluster.Listen.Off() ||
 		!c.AMQP.TLSListen.Off() || !c.Access.Anonymous || c.Log.Level != "info" {
 		t.Errorf("%+v", c)
 	}

@@ -102,6 +102,7 @@ func Load(f *Flags, environ []string) (*Loaded, error) {
 			p.at("--"+s.Flag, s.Name, "%v", err)
 		}
 	}
+	l.defaultClusterListen()
 	l.Config.check(p)
 	return l, p.err()
 }
