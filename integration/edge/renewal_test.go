@@ -99,7 +99,9 @@ func kafkaClient(addr string, config *tls.Config) (client, error) {
 		_, err := io.CopyN(io.Discard, c, int64(binary.BigEndian.Uint32(size[:4]))-4)
 		return err
 	}
-	return client{use, func() { c.Close() }}, nil
+	// The first request ends the login timeout, which can expire on a busy machine
+	// while the other clients connect.
+	return client{use, func() { c.Close() }}, use()
 }
 
 // crowd connects n clients with TLS, of all protocols in turn.
