@@ -273,7 +273,7 @@ func TestExpiration(t *testing.T) {
 	confirmed(t, ch, "", q, amqp091.Publishing{Expiration: "600000", Body: []byte("stays")})
 	<-time.After(10 * time.Millisecond) // the time itself is what is tested
 	m, ok, err := ch.Get(q, true)
-	if err != nil || !ok || string(m.Body) != "stays" || len(m.Expiration) != 6 || m.Expiration > "600000" {
+	if err != nil || !ok || string(m.Body) != "stays" || m.Expiration != "600000" {
 		t.Errorf("%s %q, %v", m.Body, m.Expiration, err)
 	}
 	if _, ok, err := ch.Get(q, true); ok || err != nil {

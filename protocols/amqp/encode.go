@@ -116,6 +116,12 @@ func (e *encoder) header(name string, value []byte) {
 		e.qos(value)
 	case kernel.HeaderExpiresAt:
 		e.expiration(value)
+	case kernel.HeaderTTL:
+		// It follows HeaderExpiresAt and overrides it: an AMQP publisher's
+		// expiration is delivered unchanged.
+		if len(value) <= maxShort {
+			e.props.Expiration = value
+		}
 	case kernel.HeaderRetain:
 		e.table = wire.AppendBoolField(e.table, headerRetain, true)
 	case kernel.HeaderTable:

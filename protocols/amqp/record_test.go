@@ -231,7 +231,7 @@ func TestTimes(t *testing.T) {
 	}
 	var e encoder
 	e.read(stored(t, &b.record), "q")
-	if e.props.Timestamp != 1_700_000_000 || len(e.props.Expiration) != 5 || string(e.props.Expiration) > "60000" || string(e.props.Expiration) < "50000" {
+	if e.props.Timestamp != 1_700_000_000 || string(e.props.Expiration) != "60000" {
 		t.Errorf("%d, %s", e.props.Timestamp, e.props.Expiration)
 	}
 	props = wire.Properties{Flags: wire.HasTimestamp, Timestamp: 1 << 63} // kept, but no time to order by
