@@ -262,6 +262,9 @@ func (s *shard) acquire(a *acquisition) {
 		sh.parked = append(sh.parked, a)
 		return
 	}
+	if sh.minded {
+		s.tend(sh) // the count must not include expired records that are now at the head
+	}
 	if !s.certain() {
 		s.settleRuns(sh, m, runs, sharegroup.Release, now)
 		s.held = append(s.held, a)

@@ -44,7 +44,7 @@ type event struct {
 	data      []byte
 	window    *sharegroup.Window
 	retention kernel.Retention
-	limits    *kernel.Limits
+	limits    *limitsChange
 	capture   *capture
 	session   string
 	pin       kernel.PinID

@@ -14,8 +14,7 @@ import (
 
 // SetLimits replaces the limits of a share group, unless a call of a higher
 // revision was there before: CodeNotFound, CodeInvalid. What is beyond the new
-// limits goes at once; the age of records from before the first time to live
-// counts from now.
+// limits goes at once; a new message TTL applies only to records appended later.
 func (g *Group) SetLimits(ctx context.Context, id GroupID, l kernel.Limits, revision uint64) error {
 	if err := checkLimits(&l); err != nil {
 		return err
@@ -112,13 +111,22 @@ func (m *machine) setLimits(d *decoder) (res commandResult) {
 	return res
 }
 
+// A limitsChange carries a group's new limits to its shard.
+type limitsChange struct {
+	limits      *kernel.Limits
+	earlierTTLs ttlHistory
+}
+
 // limit gives a group its limits.
 func (m *machine) limit(g *share, l *kernel.Limits, revision uint64) {
+	if ttl := messageTTL(g.spec.Limits); ttl != l.MessageTTL {
+		g.ttlHistory = g.ttlHistory.closed(g.topic.parts, ttl)
+	}
 	m.table.mu.Lock()
 	g.spec.Limits, g.limited = l, revision
 	m.table.mu.Unlock()
 	g.topic.measure(m.time)
-	m.tell(g.topic.shard, event{kind: evLimits, share: g, limits: l})
+	m.tell(g.topic.shard, event{kind: evLimits, share: g, limits: &limitsChange{l, g.ttlHistory}})
 }
 
 // measure decides what has to be known of the records of a topic: when they
@@ -126,18 +134,25 @@ func (m *machine) limit(g *share, l *kernel.Limits, revision uint64) {
 // publishes by size.
 func (t *topic) measure(now int64) {
 	var ttl timeScale
+	include := func(d time.Duration) {
+		if d < 0 {
+			return
+		}
+		ms := d.Milliseconds()
+		if ttl.marks == 0 {
+			ttl = timeScale{ms, ms, ttlMarks}
+		}
+		ttl.shortest, ttl.longest = min(ttl.shortest, ms), max(ttl.longest, ms)
+	}
 	sized := false
 	for _, g := range t.groups {
 		l := g.spec.Limits
 		if l == nil {
 			continue
 		}
-		if l.MessageTTL >= 0 {
-			ms := l.MessageTTL.Milliseconds()
-			if ttl.marks == 0 {
-				ttl = timeScale{ms, ms, ttlMarks}
-			}
-			ttl.shortest, ttl.longest = min(ttl.shortest, ms), max(ttl.longest, ms)
+		include(l.MessageTTL)
+		for _, s := range g.ttlHistory {
+			include(s.ttl)
 		}
 		sized = sized || l.MaxBytes >= 0 && l.Overflow != kernel.DropHead
 	}
@@ -179,11 +194,12 @@ func (sh *share) setLimits(l *kernel.Limits) {
 }
 
 // limited follows new limits.
-func (s *shard) limited(sh *share, l *kernel.Limits) {
+func (s *shard) limited(sh *share, change *limitsChange) {
 	if sh.gone {
 		return
 	}
-	sh.setLimits(l)
+	sh.setLimits(change.limits)
+	sh.earlierTTLs = change.earlierTTLs
 	if sh.group != nil {
 		sh.group.SetPolicy(sh.policy)
 	}
@@ -201,7 +217,7 @@ func (s *shard) limited(sh *share, l *kernel.Limits) {
 func (sh *share) bounded() bool {
 	l := &sh.limits
 	return l.MessageTTL >= 0 || l.MaxLength >= 0 || l.MaxBytes >= 0 || len(sh.orphans) > 0 ||
-		slices.ContainsFunc(sh.windows, func(w *window) bool { return w.part.cut.expiring > w.Floor() })
+		slices.ContainsFunc(sh.windows, sh.mayExpire)
 }
 
 // mind looks after a share from now on, or no more, as is needed.
@@ -235,11 +251,11 @@ func (s *shard) tend(sh *share) {
 			w.promised = 0
 		}
 	}
+	s.shorten(sh) // first, because it changes which record expires next
 	now, due := s.clock.wall(), int64(never)
 	for _, w := range sh.windows {
 		due = min(due, s.expireHead(sh, w, now))
 	}
-	s.shorten(sh)
 	s.dues.set(sh, due)
 }
 
@@ -304,6 +320,7 @@ func appendAllLimits(b []byte, groups []*share) []byte {
 	for _, g := range groups {
 		b = binary.AppendUvarint(b, uint64(g.id))
 		b = appendLimits(binary.AppendUvarint(b, g.limited), g.spec.Limits)
+		b = g.ttlHistory.appendTo(b)
 	}
 	return b
 }
@@ -326,8 +343,8 @@ func (m *machine) decodeLimits(d *decoder) {
 			d.fail("limits of a group that is not there")
 			return
 		}
-		g.spec.Limits, g.limited = l, revision
-		m.tell(g.topic.shard, event{kind: evLimits, share: g, limits: l})
+		g.spec.Limits, g.limited, g.ttlHistory = l, revision, d.ttlHistory()
+		m.tell(g.topic.shard, event{kind: evLimits, share: g, limits: &limitsChange{l, g.ttlHistory}})
 	}
 	for n := d.count(4); n > 0 && d.err == nil; n-- {
 		p, expiring := m.parts[PartitionID(d.uvarint())], d.offset()

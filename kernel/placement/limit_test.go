@@ -98,10 +98,10 @@ func TestMessageTTLIsKept(t *testing.T) {
 		s := newSink()
 		m := join(t, g, id, kernel.MemberOptions{}, s)
 		m.Credit(2)
-		publish(t, g, g.Targets(parts...), 0, 1)
-		s.wait(t, 1)
 		const ttl = 50 * time.Millisecond
 		must(t, g.SetLimits(soon(t), id, *limited(func(l *kernel.Limits) { l.MessageTTL = ttl }), 2))
+		publish(t, g, g.Targets(parts...), 0, 1)
+		s.wait(t, 1)
 		came := time.Now() // and before
 		comesTrue(func() bool { return time.Since(came) > 2*ttl })
 		m.Settle(kernel.Release, 0, 0, 0)
@@ -118,12 +118,11 @@ func TestMessageTTLIsKept(t *testing.T) {
 func TestHeldRecordsDoNotExpire(t *testing.T) {
 	both(t, func(t *testing.T, g *Group) {
 		parts, id := queue(t, g, 1, 1, kernel.RetainDay)
-		m := join(t, g, id, kernel.MemberOptions{Pull: true}, nil)
-		publish(t, g, g.Targets(parts...), 0, 2)
-		if got := take(t, m, 1); !slices.Equal(got, []uint64{0}) {
-			t.Fatalf("got %v", got)
-		}
+		s := newSink()
+		join(t, g, id, kernel.MemberOptions{}, s).Credit(1)
 		must(t, g.SetLimits(soon(t), id, *limited(func(l *kernel.Limits) { l.MessageTTL = 50 * time.Millisecond }), 2))
+		publish(t, g, g.Targets(parts...), 0, 2)
+		s.wait(t, 1)
 		readySoon(t, g, id, 0)
 		if _, held, _ := g.Count(id); held != 1 || g.cfg.Discards.Count(kernel.DiscardExpired) != 1 {
 			t.Errorf("%d held, %d expired", held, g.cfg.Discards.Count(kernel.DiscardExpired))
@@ -215,8 +214,10 @@ func TestSetLimits(t *testing.T) {
 		if ready, _, _ := g.Count(id); ready != 14 {
 			t.Fatalf("%d ready without limits", ready)
 		}
-		must(t, g.SetLimits(soon(t), id, *limited(func(l *kernel.Limits) { l.MessageTTL = 100 * time.Millisecond }), 9))
-		readySoon(t, g, id, 0)
+		must(t, g.SetLimits(soon(t), id, *limited(func(l *kernel.Limits) { l.MessageTTL = 0 }), 9))
+		if ready, _, _ := g.Count(id); ready != 14 {
+			t.Fatalf("ready after a TTL was set: got %d, want 14", ready)
+		}
 		code(t, g.SetLimits(soon(t), 999, kernel.NoLimits(), 1), kernel.CodeNotFound)
 	})
 }

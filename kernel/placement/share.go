@@ -18,19 +18,21 @@ const readAhead = 4096
 // share is one share group. The machine writes revision and spec under the
 // table's lock; everything after that belongs to the shard.
 type share struct {
-	id       GroupID
-	topic    *topic
-	revision uint64
-	limited  uint64 // revision of its limits
-	spec     GroupSpec
-	pins     int         // records pinned to sessions; the machine's too
-	going    atomic.Bool // the log has dropped it: set by the machine before anybody is told
+	id         GroupID
+	topic      *topic
+	revision   uint64
+	limited    uint64 // revision of its limits
+	spec       GroupSpec
+	ttlHistory ttlHistory  // the machine's; the shard reads earlierTTLs
+	pins       int         // records pinned to sessions; the machine's too
+	going      atomic.Bool // the log has dropped it: set by the machine before anybody is told
 
-	limits kernel.Limits
-	minded bool // its limits are looked after, with or without members
-	due    int64
-	dueAt  int // place in the shard's list of those with something to expire, from 1
-	gate   *brim
+	limits      kernel.Limits
+	earlierTTLs ttlHistory
+	minded      bool // its limits are looked after, with or without members
+	due         int64
+	dueAt       int // place in the shard's list of those with something to expire, from 1
+	gate        *brim
 
 	graves     []grave         // dead, waiting for their dead letters
 	graveBytes int64           // of them and of those on their way

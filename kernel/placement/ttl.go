@@ -20,11 +20,7 @@ const expireSteps = 256
 // over, and returns when that of the next one is. A younger record behind it
 // waits for its turn.
 func (s *shard) expireHead(sh *share, w *window, now int64) (due int64) {
-	ttl := int64(-1)
-	if sh.limits.MessageTTL >= 0 {
-		ttl = sh.limits.MessageTTL.Milliseconds()
-	}
-	if ttl < 0 && w.part.cut.expiring <= w.Floor() {
+	if !sh.mayExpire(w) {
 		return never
 	}
 	reach := int64(sharegroup.MaxOffset)
@@ -33,24 +29,23 @@ func (s *shard) expireHead(sh *share, w *window, now int64) (due int64) {
 	}
 	defer w.rest()
 	for range expireSteps {
-		if ttl >= 0 {
-			s.expireBelow(sh, w, min(w.part.arrivals.before(now-ttl), reach))
-		}
 		head, ok := w.Peek()
 		if !ok || head >= reach {
 			return never
 		}
 		due = never
-		if ttl >= 0 {
-			due = w.part.arrivals.at(head) + ttl
+		below := head + 1
+		if ttl, end := sh.ttlAt(w, head); ttl >= 0 {
+			due = w.part.arrivals.at(head) + ttl.Milliseconds()
+			below = max(below, min(w.part.arrivals.before(now-ttl.Milliseconds()), end, reach))
 		}
-		if head < w.part.cut.expiring {
+		if due > now && head < w.part.cut.expiring {
 			due = min(due, w.expiry(head))
 		}
 		if due > now {
 			return due
 		}
-		if s.expireBelow(sh, w, head+1) == 0 {
+		if s.expireBelow(sh, w, below) == 0 {
 			return never // it goes on when there is room for the dead
 		}
 	}
@@ -136,16 +131,16 @@ func (s *shard) promise(sh *share, w *window, end int64) {
 
 // ageLimit is what read goes by to find expired records in a run.
 type ageLimit struct {
+	share   *share
+	window  *window
 	now     int64
+	end     int64 // below is valid for records up to here, which have the same TTL
 	below   int64 // those below have been there for too long
 	promise int64 // those below are handed out in any case
 }
 
 func (s *shard) ageLimit(sh *share, w *window, r *sharegroup.Run) (l ageLimit) {
-	if sh.limits.MessageTTL >= 0 {
-		l.now = s.clock.wall()
-		l.below = w.part.arrivals.before(l.now - sh.limits.MessageTTL.Milliseconds())
-	}
+	l.share, l.window = sh, w
 	if r.Acquired == 1 {
 		l.promise = w.promised
 	}
@@ -156,6 +151,14 @@ func (s *shard) ageLimit(sh *share, w *window, r *sharegroup.Run) (l ageLimit) {
 func (l *ageLimit) expired(s *shard, v *record.View) bool {
 	if v.Offset < l.promise {
 		return false
+	}
+	if v.Offset >= l.end {
+		ttl, end := l.share.ttlAt(l.window, v.Offset)
+		l.below, l.end = 0, end
+		if ttl >= 0 {
+			l.now = s.clock.wall()
+			l.below = l.window.part.arrivals.before(l.now - ttl.Milliseconds())
+		}
 	}
 	if v.Offset < l.below {
 		return true
