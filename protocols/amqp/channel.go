@@ -1,6 +1,8 @@
 package amqp
 
 import (
+	"cmp"
+	"slices"
 	"sync/atomic"
 
 	"github.com/trivium-mq/trivium/kernel/edge"
@@ -92,8 +94,12 @@ func (ch *channel) release() {
 	for _, k := range ch.pullers {
 		members = append(members, k.m)
 	}
-	// Consumers that were cancelled, but whose deliveries are not all settled.
+	oldest := make(map[member]int64) // lowest unacknowledged offset
 	for e := range ch.unacked.all() {
+		if offset, ok := oldest[e.consumer.m]; !ok || e.offset < offset {
+			oldest[e.consumer.m] = e.offset
+		}
+		// Consumers that were cancelled, but whose deliveries are not all settled.
 		if k := e.consumer; k.over && !k.left {
 			k.left = true
 			members = append(members, k.m)
@@ -102,6 +108,8 @@ func (ch *channel) release() {
 	ch.unacked.reset()
 	ch.pullers = nil
 	o.mu.Unlock()
+	// Each member requeues its deliveries as it leaves, so the oldest go first.
+	slices.SortFunc(members, func(a, b member) int { return cmp.Compare(oldest[a], oldest[b]) })
 	for _, m := range members {
 		m.Leave()
 	}
