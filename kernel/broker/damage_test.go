@@ -42,7 +42,7 @@ func TestDamagesAreNamed(t *testing.T) {
 	d, orders := newDamaged(), &kernel.Topic{ID: kernel.TopicID{1}, Name: "orders"}
 	d.meets(t, orders, placement.Damage{First: 15, Last: 19}, false)
 	d.meets(t, orders, placement.Damage{First: 10, Last: 19}, false)
-	if s := d.out.String(); strings.Count(s, "\n") != 1 || !strings.Contains(s, `"topic":"orders","partition":2,"first":15,"last":19`) {
+	if s := d.out.String(); strings.Count(s, "\n") != 1 || !strings.Contains(s, `"topic":"orders","topic_id":"01000000000000000000000000000000","partition":2,"first":15,"last":19`) {
 		t.Fatal(s)
 	}
 	ch := make(chan prometheus.Metric, 2)

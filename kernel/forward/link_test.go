@@ -79,7 +79,7 @@ func TestCalls(t *testing.T) {
 	_, err = c.Queue("q")
 	_, wrong = d.Queue("q")
 	same("queue", err, wrong)
-	if addr, err := c.Address("$share/g%2Fh/t"); err != nil || addr != (kernel.GroupAddress{Tenant: "/", Group: "g/h", Topic: "t"}) {
+	if addr, err := c.Address("$share/g%2Fh/t"); err != nil || addr != (kernel.GroupAddress{Tenant: "/", Kind: kernel.Linked, Group: "g/h", Topic: "t"}) {
 		t.Errorf("%+v %v", addr, err)
 	}
 	_, err = c.Address("$share/")

@@ -32,10 +32,11 @@ func appendTopic(b []byte, t *kernel.Topic) []byte {
 	b = append(codec.AppendString(codec.AppendString(b, t.Tenant), t.Name), byte(t.Kind))
 	b = codec.AppendUint(codec.AppendInt(b, int64(t.Partitions)), uint64(t.Placement))
 	b = appendRetention(b, &t.Retention)
-	b = codec.AppendFlags(b, t.Volatile, t.Internal, t.Auto, t.Queue != nil, !t.ExpiresAt.IsZero())
+	b = codec.AppendFlags(b, t.Volatile, t.Internal, t.Auto, t.Log, t.Isolated, t.Queue != nil, !t.ExpiresAt.IsZero())
 	if q := t.Queue; q != nil {
 		b = codec.AppendFlags(append(b, byte(q.Type)), q.Durable, q.AutoDelete, q.Exclusive)
 		b = codec.AppendArguments(codec.AppendUint(b, uint64(q.Owner)), q.Arguments)
+		b = codec.AppendString(b, q.Declarer)
 	}
 	if !t.ExpiresAt.IsZero() {
 		b = codec.AppendInt(b, t.ExpiresAt.UnixNano())
@@ -48,11 +49,12 @@ func (r *reader) topic() *kernel.Topic {
 	t.Partitions, t.Placement = int32(r.int()), uint32(r.Uint())
 	t.Retention = r.retention()
 	var queue, expires bool
-	r.Flags(&t.Volatile, &t.Internal, &t.Auto, &queue, &expires)
+	r.Flags(&t.Volatile, &t.Internal, &t.Auto, &t.Log, &t.Isolated, &queue, &expires)
 	if queue {
 		q := &kernel.Queue{Type: kernel.QueueType(r.Byte())}
 		r.Flags(&q.Durable, &q.AutoDelete, &q.Exclusive)
 		q.Owner, q.Arguments = kernel.ConnectionID(r.Uint()), r.Arguments()
+		q.Declarer = r.String()
 		t.Queue = q
 	}
 	if expires {
