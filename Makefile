@@ -52,6 +52,11 @@ race-short: ## the part of `make race` that CI runs
 clients: ## install the foreign clients that the tests use (Debian packages, npm)
 	sh integration/clients/install.sh
 
+.PHONY: test-differential
+test-differential: build ## compare SEEDS (default 300) random AMQP sequences, from FIRST (1), with RabbitMQ 4.2
+	rabbitmq=$$(sh integration/differential/install.sh) && TRIVIUM_BIN=$(abspath $(BIN)) $(GO) test -count=1 -timeout 2h -parallel 100 \
+		./integration/differential -rabbitmq "$$rabbitmq" -first $(or $(FIRST),1) -seeds $(or $(SEEDS),300)
+
 crash: build ## long crash run: many rounds of kill -9, many more simulated histories
 	TRIVIUM_BIN=$(abspath $(BIN)) TRIVIUM_CRASH_ROUNDS=200 $(GO) test -count=1 -timeout 2h -run 'Kill' -v ./integration/crash
 	TRIVIUM_HISTORIES=200000 $(GO) test -count=1 -timeout 2h -run 'Histor' -v ./kernel/placement

@@ -1,0 +1,65 @@
+package differential
+
+import (
+	"slices"
+
+	amqp "github.com/rabbitmq/amqp091-go"
+)
+
+// This file keeps sequences away from the differences that docs/amqp.md lists under
+// "Differences from RabbitMQ 4.2". Each comment says what RabbitMQ does.
+
+func rejectsPublishes(settings amqp.Table) bool {
+	return settings["overflow"] == "reject-publish" || settings["overflow"] == "reject-publish-dlx"
+}
+
+func (g *generator) excludeSettings(chosen amqp.Table) {
+	// A quorum queue accepts messages beyond its limit, and treats
+	// reject-publish-dlx as drop-head.
+	if g.quorum && rejectsPublishes(chosen) {
+		delete(chosen, "overflow")
+	}
+}
+
+func (c *client) consumerCountDiffers() bool {
+	// A quorum queue counts a basic.get or a cancelled consumer as a consumer while
+	// it has unacknowledged deliveries.
+	return c.quorum && len(c.unacked) > 0
+}
+
+func (c *client) remainingCountDiffers(autoAck bool) bool {
+	// A quorum queue's basic.get-ok counts expired messages behind the one it returns.
+	return c.quorum && !autoAck
+}
+
+func (c *client) policyDiffers(definition amqp.Table) bool {
+	// A policy that sets a length limit together with reject-publish first trims the
+	// backlog as if it were drop-head.
+	return c.ready > 0 && rejectsPublishes(definition) && (definition["max-length"] != nil || definition["max-length-bytes"] != nil)
+}
+
+// nackDiffers reports whether nacking the deliveries together shows a known difference.
+func (c *client) nackDiffers(deliveries []delivery, requeue bool) bool {
+	work := slices.DeleteFunc(slices.Clone(deliveries), func(d delivery) bool { return d.queue != workQueue })
+	if len(work) == 0 {
+		return false
+	}
+	if !requeue {
+		// Messages that are rejected together are dead-lettered out of order.
+		return len(work) > 1 && c.has("dead-letter-exchange")
+	}
+	if !c.quorum {
+		// A requeued message is dropped for length although a consumer is waiting for it.
+		return c.consumer != nil && (c.has("max-length") || c.has("max-length-bytes"))
+	}
+	// A quorum queue redelivers in the order of requeueing, not of publishing.
+	last := c.lastRequeued
+	for i, d := range work {
+		if d.number < last || i > 0 && (d.consumer == "" || d.consumer != work[0].consumer) {
+			return true
+		}
+		last = d.number
+	}
+	// Without a delivery limit it requeues at the tail.
+	return c.ready > 0 && slices.Contains(c.values("delivery-limit"), any(-1))
+}

@@ -1,0 +1,78 @@
+package harness
+
+import (
+	"fmt"
+	"net"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"testing"
+	"time"
+)
+
+const rabbitMQConfig = `listeners.tcp.1 = %s
+management.tcp.ip = 127.0.0.1
+management.tcp.port = %s
+management_agent.disable_metrics_collector = true
+distribution.listener.interface = 127.0.0.1
+log.console.level = warning
+`
+
+// StartRabbitMQ starts the RabbitMQ installed in the conda environment at prefix,
+// with an empty data directory, and kills it when the test ends. It returns the
+// addresses of the AMQP listener and the management API.
+func StartRabbitMQ(t testing.TB, prefix string) Addresses {
+	t.Helper()
+	freePort := func() string {
+		addr, err := freeAddress()
+		Must(t, err)
+		_, port, err := net.SplitHostPort(addr)
+		Must(t, err)
+		return port
+	}
+	dir, httpPort, epmdPort := t.TempDir(), freePort(), freePort()
+	at := Addresses{AMQP: "127.0.0.1:" + freePort(), HTTP: "127.0.0.1:" + httpPort}
+	config, plugins := filepath.Join(dir, "rabbitmq.conf"), filepath.Join(dir, "enabled_plugins")
+	Must(t, os.WriteFile(config, fmt.Appendf(nil, rabbitMQConfig, at.AMQP, httpPort), 0o600))
+	Must(t, os.WriteFile(plugins, []byte("[rabbitmq_management].\n"), 0o600))
+	env := append(os.Environ(),
+		"PATH="+filepath.Join(prefix, "bin")+":"+os.Getenv("PATH"),
+		"HOME="+dir,
+		"ERL_EPMD_ADDRESS=127.0.0.1",
+		"ERL_EPMD_PORT="+epmdPort,
+		"RABBITMQ_DIST_PORT="+freePort(),
+		"RABBITMQ_NODENAME=reference@localhost",
+		"RABBITMQ_CONFIG_FILE="+config,
+		"RABBITMQ_ENABLED_PLUGINS_FILE="+plugins,
+		"RABBITMQ_MNESIA_BASE="+filepath.Join(dir, "data"),
+		"RABBITMQ_LOG_BASE="+dir,
+		"RABBITMQ_LOGS=-",
+		// Busy waiting and pinned schedulers starve other processes on a small machine.
+		"RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS=+sbwt none +sbwtdcpu none +sbwtdio none +stbt u",
+		// The start script then execs the Erlang VM, so there is one process to kill.
+		"RUNNING_UNDER_SYSTEMD=true",
+	)
+	start := func(program string, listeners ...string) {
+		cmd, out := exec.Command(filepath.Join(prefix, program)), newOutput()
+		cmd.Dir, cmd.Env, cmd.Stdout, cmd.Stderr, cmd.WaitDelay = dir, env, out, out, stopTimeout
+		dieWithParent(cmd)
+		Must(t, cmd.Start())
+		t.Cleanup(func() {
+			_ = cmd.Process.Kill()
+			_ = cmd.Wait()
+			if t.Failed() {
+				t.Logf("%s output (end):\n%s", program, out.tail())
+			}
+		})
+		for _, addr := range listeners {
+			Wait(t, 5*time.Minute, program+" listens on "+addr, func() bool {
+				conn, err := net.Dial("tcp", addr)
+				return err == nil && conn.Close() == nil
+			})
+		}
+	}
+	// Erlang would otherwise start epmd as a daemon that outlives the test.
+	start("lib/erlang/bin/epmd", "127.0.0.1:"+epmdPort)
+	start("lib/rabbitmq/sbin/rabbitmq-server", at.AMQP, at.HTTP)
+	return at
+}
