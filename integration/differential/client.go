@@ -38,8 +38,9 @@ type client struct {
 	quorum       bool
 	arguments    amqp.Table
 	policies     map[string]amqp.Table // definitions by kind of policy
-	ready        int                   // messages, after the previous step
-	lastRequeued int                   // highest message number requeued since the queue was empty
+	hadTTLPolicy bool
+	ready        int // messages, after the previous step
+	lastRequeued int // highest message number requeued since the queue was empty
 
 	ch          *amqp.Channel
 	returns     chan amqp.Return
@@ -55,11 +56,12 @@ type delivery struct {
 	number   int // in order of publishing
 	queue    string
 	consumer string // empty for basic.get
+	expires  bool   // has an expiration property
 }
 
 func newDelivery(queue string, d amqp.Delivery) delivery {
 	number, _ := strconv.Atoi(strings.Trim(string(d.Body), "m_"))
-	return delivery{d.DeliveryTag, number, queue, d.ConsumerTag}
+	return delivery{d.DeliveryTag, number, queue, d.ConsumerTag, d.Expiration != ""}
 }
 
 func (d delivery) String() string { return fmt.Sprint("m", d.number) }
@@ -126,6 +128,24 @@ func (c *client) run(a action) string {
 	return strings.ReplaceAll(result, c.prefix, "")
 }
 
+// consume starts the consumer. Its deliveries are buffered, because the library's
+// unbuffered channel yields only one to a receiver that does not block.
+func (c *client) consume(tag string) error {
+	deliveries, err := c.ch.Consume(c.prefix+workQueue, tag, false, false, false, false, nil)
+	if err != nil {
+		return err
+	}
+	buffered := make(chan amqp.Delivery, bursts*stepsPerBurst)
+	go func() {
+		defer close(buffered)
+		for d := range deliveries {
+			buffered <- d
+		}
+	}()
+	c.consumer, c.consumerTag = buffered, tag
+	return nil
+}
+
 // state describes both queues and the consumer's new deliveries.
 func (c *client) state() (string, error) {
 	var queues []string
@@ -183,6 +203,7 @@ func (c *client) noteRequeued(deliveries ...delivery) {
 // "operator-policies"), or deletes it if definition is nil.
 func (c *client) setPolicy(kind string, definition amqp.Table) (string, error) {
 	c.policies[kind] = definition
+	c.hadTTLPolicy = c.hadTTLPolicy || definition["message-ttl"] != nil
 	method, body := http.MethodDelete, new(bytes.Buffer)
 	if definition != nil {
 		method = http.MethodPut

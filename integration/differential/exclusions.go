@@ -48,18 +48,29 @@ func (c *client) nackDiffers(deliveries []delivery, requeue bool) bool {
 		// Messages that are rejected together are dead-lettered out of order.
 		return len(work) > 1 && c.has("dead-letter-exchange")
 	}
-	if !c.quorum {
-		// A requeued message is dropped for length although a consumer is waiting for it.
-		return c.consumer != nil && (c.has("max-length") || c.has("max-length-bytes"))
+	limited := c.has("max-length") || c.has("max-length-bytes")
+	expiring := c.hadTTLPolicy || c.has("message-ttl") || slices.ContainsFunc(work, func(d delivery) bool { return d.expires })
+	oneBatch := true // delivered to one consumer, in the order of publishing
+	for i, d := range work[1:] {
+		oneBatch = oneBatch && d.consumer != "" && d.consumer == work[i].consumer && d.number > work[i].number
 	}
-	// A quorum queue redelivers in the order of requeueing, not of publishing.
-	last := c.lastRequeued
-	for i, d := range work {
-		if d.number < last || i > 0 && (d.consumer == "" || d.consumer != work[0].consumer) {
-			return true
-		}
-		last = d.number
+	switch {
+	case !oneBatch && (c.quorum || limited || expiring || c.consumer != nil):
+		// Messages that are requeued together arrive in several batches, in no defined
+		// order, and the queue delivers, expires and drops in between.
+		return true
+	case !c.quorum:
+		// A classic queue drops a requeued message for length although a consumer is
+		// waiting for it.
+		return limited && c.consumer != nil
+	case limited && expiring:
+		// A requeued message that is both expired and over the length limit is
+		// dead-lettered as expired by a quorum queue and as maxlen by a classic queue.
+		return true
+	case work[0].number < c.lastRequeued:
+		// A quorum queue redelivers in the order of requeueing, not of publishing.
+		return true
 	}
-	// Without a delivery limit it requeues at the tail.
+	// A quorum queue without a delivery limit requeues at the tail.
 	return c.ready > 0 && slices.Contains(c.values("delivery-limit"), any(-1))
 }

@@ -207,7 +207,7 @@ func (g *generator) requeueRepeatedly() {
 // toggleConsumer starts a consumer on the work queue, or cancels the running one.
 func (g *generator) toggleConsumer() {
 	prefetch, tag := pick(g, 0, 1, 1, 2, 3), fmt.Sprint("consumer-", len(g.steps))
-	g.add(fmt.Sprintf("toggle consumer prefetch=%d", prefetch), func(c *client) (_ string, err error) {
+	g.add(fmt.Sprintf("toggle consumer prefetch=%d", prefetch), func(c *client) (string, error) {
 		if c.consumer != nil {
 			c.consumer = nil
 			return "cancelled", c.ch.Cancel(c.consumerTag, false)
@@ -215,9 +215,7 @@ func (g *generator) toggleConsumer() {
 		if err := c.ch.Qos(prefetch, 0, false); err != nil {
 			return "", err
 		}
-		c.consumerTag = tag
-		c.consumer, err = c.ch.Consume(c.prefix+workQueue, tag, false, false, false, false, nil)
-		return "started", err
+		return "started", c.consume(tag)
 	})
 }
 
