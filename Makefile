@@ -20,7 +20,7 @@ GOTEST = TRIVIUM_BIN=$(abspath $(BIN)) $(GO) run ./integration/testreport -skipp
 PACKAGES ?= ./kernel/placement ./kernel/broker ./kernel/forward ./kernel/cluster ./integration/cluster ./metasvc/... ./...
 RACE_PACKAGES ?= ./kernel/broker ./kernel/auth ./metasvc/raftgroup ./metasvc/transport ./sharegroup/... ./storage/... ./protocols/...
 
-.PHONY: help build demo test test-full check race race-short clients crash simulate replay replayer test-cluster chaos fuzz bench bench-peers bench-cluster scale clean
+.PHONY: help build demo test test-full check race race-short clients crash simulate test-cluster chaos fuzz bench bench-peers bench-cluster scale clean
 
 help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-18s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -64,13 +64,6 @@ crash: build ## long crash run: many rounds of kill -9, many more simulated hist
 simulate: ## many simulated histories: SEEDS of clusters (default 200000), EDGES of edges (5000), from FIRST (1)
 	TRIVIUM_HISTORIES=$(or $(SEEDS),200000) TRIVIUM_SEED=$(or $(FIRST),1) $(GO) test -count=1 -timeout 24h -run '^Test(Cluster|Catalog)Histories$$' -v ./kernel/placement ./metasvc
 	TRIVIUM_HISTORIES=$(or $(EDGES),5000) TRIVIUM_SEED=$(or $(FIRST),1) $(GO) test -count=1 -timeout 24h -run '^TestEdgeHistories$$' -v ./kernel/forward
-	$(MAKE) replay SEED=$(or $(FIRST),1) FOR=$(or $(EDGES),5000)
-
-replayer:
-	$(GO) run ./integration/replay -o bin/edges.test -tags trivium_planted ./kernel/forward
-
-replay: replayer ## a history of edges again, exactly: that of SEED, or FOR of them from there; PLANT names a planted bug, TRIVIUM_TRACE=1 says all, TURNS=FILE who ran when
-	@cd kernel/forward && TRIVIUM_SEED=$(or $(SEED),1) TRIVIUM_HISTORIES=$(or $(FOR),1) TRIVIUM_PLANT=$(PLANT) TRIVIUM_TURNS=$(abspath $(TURNS)) $(abspath bin/edges.test) -test.v -test.timeout 24h -test.run '^TestEdgeHistories$$'
 
 test-cluster: build ## three nodes: every nemesis once, failover and drain times, two versions side by side (25 minutes; links need root)
 	TRIVIUM_BIN=$(abspath $(BIN)) TRIVIUM_NEMESES=1 $(GO) test -count=1 -timeout 60m -v ./integration/cluster/... ./integration/harness

@@ -7,16 +7,16 @@ type Tenant struct {
 	Tags        []string
 }
 
-// The tags that mean something to the broker; users may have others.
+// User tags that the broker interprets. Users may have other tags too.
 const (
 	TagAdministrator = "administrator" // may change users, tenants and permissions
 	TagMonitoring    = "monitoring"    // may see everything
-	TagPolicymaker   = "policymaker"   // may change policies in his tenants
-	TagManagement    = "management"    // may see what his permissions reach
+	TagPolicymaker   = "policymaker"   // may change policies in the user's tenants
+	TagManagement    = "management"    // may view the objects that the user has permissions on
 )
 
-// User is somebody who may log in. One without Password and Scram can be
-// authenticated by others only, such as by a client certificate.
+// User is an account. A user without Password and Scram can only be authenticated
+// externally, for example by a client certificate.
 type User struct {
 	Name     string
 	Tags     []string
@@ -37,8 +37,8 @@ func (u *User) HasTag(tag string) bool {
 // HashAlgorithm says how a password hash was made.
 type HashAlgorithm string
 
-// The password hashes. The last three are RabbitMQ's: four bytes of salt, then
-// the digest of salt and password; they are taken over from there.
+// Password hash algorithms. The last three are imported from RabbitMQ: four bytes of
+// salt, then the digest of salt and password.
 const (
 	HashNone   HashAlgorithm = ""
 	HashBcrypt HashAlgorithm = "bcrypt"
@@ -54,8 +54,8 @@ type PasswordHash struct {
 	Hash      string
 }
 
-// ScramKey is what the server keeps of a password for one SCRAM mechanism (RFC
-// 5802 section 3). The slices are never changed.
+// ScramKey holds the stored credentials for one SCRAM mechanism (RFC 5802 section 3).
+// The slices are immutable.
 type ScramKey struct {
 	Mechanism  string // "SCRAM-SHA-256" or "SCRAM-SHA-512"
 	Iterations int
@@ -64,9 +64,9 @@ type ScramKey struct {
 	ServerKey  []byte
 }
 
-// Permission is what a user may do in a tenant: regular expressions over the
-// names of exchanges, queues, topics and groups, which match anywhere in a name
-// unless anchored. An empty one matches the empty name only.
+// Permission grants a user access in a tenant. The patterns are unanchored regular
+// expressions over exchange, queue, topic and group names. An empty pattern matches only
+// the empty name.
 type Permission struct {
 	Tenant, User           string
 	Configure, Write, Read string
@@ -80,29 +80,29 @@ type TopicPermission struct {
 	Write, Read            string
 }
 
-// Act is what somebody wants to do to a resource.
+// Action is an operation that requires a permission.
 type Act uint8
 
-// The acts.
+// Actions on a resource.
 const (
-	Configure Act = iota // make, change or delete it
-	Write                // put messages into it
-	Read                 // take messages out of it
+	Configure Act = iota // create, change or delete
+	Write                // publish
+	Read                 // consume
 )
 
-// String returns the act's name.
+// String returns the name of the action.
 func (a Act) String() string { return [...]string{"configure", "write", "read"}[a%3] }
 
-// Acts is a set of acts.
+// Actions is a set of actions.
 type Acts uint8
 
-// With returns the set with one more.
+// With returns the set with a added.
 func (s Acts) With(a Act) Acts { return s | 1<<a }
 
-// Has reports whether an act is in the set.
+// Has reports whether a is in the set.
 func (s Acts) Has(a Act) bool { return s&(1<<a) != 0 }
 
-// AnyAct is the set of all acts.
+// AnyAction is the set of all actions.
 const AnyAct = Acts(1<<Configure | 1<<Write | 1<<Read)
 
 // DefaultExchangeResource is the name under which permissions know the default

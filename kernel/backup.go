@@ -2,20 +2,20 @@ package kernel
 
 import "time"
 
-// BackupOrder is what an operator asks a node for.
+// BackupRequest holds the parameters of an online backup.
 type BackupOrder struct {
 	Dir  string // on the node's own file system, absolute, new or empty
-	Rate int64  // bytes that are read in a second, 0 = no limit
+	Rate int64  // read limit in bytes per second; 0 means unlimited
 }
 
-// BackupReport is a backup that has been made.
+// BackupReport describes a completed backup.
 type BackupReport struct {
 	Dir     string
-	Node    string // whose it is
+	Node    string // source node
 	Begun   time.Time
 	Took    time.Duration
 	Files   int
-	Bytes   int64    // of all files
-	Linked  int64    // of those among them that share their bytes with the data directory
-	Damaged []string // segments that were damaged or missing already, and are so in the backup
+	Bytes   int64    // total size
+	Linked  int64    // bytes hard-linked to the data directory
+	Damaged []string // segments that were already corrupt or missing at the source
 }

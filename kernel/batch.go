@@ -6,18 +6,17 @@ import (
 	"github.com/trivium-mq/trivium/storage/record"
 )
 
-// Batch is one stored RecordBatch v2, which is Kafka's format byte for byte.
-// Its methods, but for Validate, need a batch that has passed it or was read
-// from the log.
+// Batch is one stored Kafka RecordBatch v2. Methods other than Validate require a batch
+// that was validated or read from the log.
 type Batch []byte
 
-// The codes of Batch.Codec that a caller has to know.
+// Values of Batch.Codec that callers check for.
 const (
 	Uncompressed = record.None
 	Zstandard    = record.Zstd
 )
 
-// batchCodes translates the findings of storage/record.
+// batchCodes maps storage/record errors to kernel codes.
 var batchCodes = []struct {
 	err  error
 	code Code
@@ -63,8 +62,8 @@ func (b Batch) LastOffset() int64 { return record.LastOffset(b) }
 // SetLeaderEpoch stamps a leader epoch; the CRC does not cover it.
 func (b Batch) SetLeaderEpoch(epoch int32) { record.Stamp(b, record.BaseOffset(b), epoch) }
 
-// SplitBatch cuts the first batch off a run of whole ones, as a read returns
-// them.
+// SplitBatch splits the first batch from a sequence of complete batches. The results
+// alias run.
 func SplitBatch(run []byte) (first Batch, rest []byte, err error) {
 	first, rest, err = record.Split(run)
 	return first, rest, batchError(err)

@@ -11,7 +11,7 @@ import (
 func (c *Catalog) Checksum() (index, sum uint64, err error) {
 	v := c.view.Load()
 	h := xxhash.New()
-	if err := v.state.WithoutCalls().Write(h); err != nil {
+	if err := v.state.Write(h); err != nil {
 		return 0, 0, err
 	}
 	return v.index, h.Sum64(), nil

@@ -1,9 +1,7 @@
 package main
 
 import (
-	"bytes"
 	"errors"
-	"fmt"
 	"net"
 	"sync"
 	"time"
@@ -47,25 +45,12 @@ func (n *node) address(protocol string) net.Addr {
 
 // welcome hands a carried connection to the server of its protocol.
 func (n *node) welcome(c net.Conn, meta []byte, web *queue) error {
-	name, rest, ok := bytes.Cut(meta, []byte("\n"))
-	if !ok {
-		return errors.New("malformed greeting")
-	}
-	peer, err := listener.ReadPeer(rest)
+	peer, err := listener.ReadPeer(meta)
 	if err != nil {
 		return err
 	}
 	if n.edge.get() == nil {
 		return errors.New("this node does not serve now")
-	}
-	protocol := string(name)
-	var q *queue
-	if protocol == "http" {
-		q = web
-	} else if l := n.lasting[protocol]; l != nil {
-		q = l.older
-	} else {
-		return fmt.Errorf("no listener for %q here", protocol)
 	}
 	if err := c.SetWriteDeadline(time.Now().Add(time.Second)); err != nil {
 		return err
@@ -78,8 +63,8 @@ func (n *node) welcome(c net.Conn, meta []byte, web *queue) error {
 		_ = c.Close()
 		return nil
 	}
-	carried, err := n.sockets.carrier(protocol, &n.edge.carried).Carry(c, peer)
-	if err != nil || !q.put(carried) {
+	carried, err := n.sockets.carrier("http", &n.edge.carried).Carry(c, peer)
+	if err != nil || !web.put(carried) {
 		_ = c.Close() // it was told that it is taken: the client connects anew
 	}
 	return nil

@@ -2,7 +2,6 @@ package main
 
 import (
 	"context"
-	"slices"
 	"strconv"
 	"sync"
 	"sync/atomic"
@@ -10,7 +9,6 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker"
-	"github.com/trivium-mq/trivium/kernel/cluster"
 	"github.com/trivium-mq/trivium/kernel/edge"
 	"github.com/trivium-mq/trivium/kernel/forward"
 )
@@ -19,47 +17,21 @@ import (
 // whose clients keep their connections when another node takes over.
 type door struct {
 	*edge.Edge
-	old   map[string]*atomic.Bool // by protocol: the node that serves takes no links of it, being of an earlier version
-	last  atomic.Uint64           // epoch of the latest leadership that was heard of
-	host  atomic.Pointer[string]  // Raft name of the latest host; nil = there was none
-	epoch atomic.Uint64           // of the leadership whose host it is told of, 0 = none
-}
-
-// far reports whether clients of a protocol are to be carried to the node that serves, as
-// bytes.
-func (d *door) far(protocol string) bool { return d.old[protocol].Load() }
-
-// tell notes which protocols the node that serves takes no links of: clients that have
-// one are asked to connect again, and their bytes are carried then.
-func (d *door) tell(takes func(kernel.Protocol) bool) (any bool) {
-	for protocol, old := range d.old {
-		p := kernel.Protocol(protocol)
-		if now := !takes(p); old.Swap(now) != now && now {
-			d.EvictOf(p, errOld)
-		}
-		any = any || !old.Load()
-	}
-	return any
+	last  atomic.Uint64          // epoch of the latest leadership that was heard of
+	host  atomic.Pointer[string] // Raft name of the latest host; nil = there was none
+	epoch atomic.Uint64          // of the leadership whose host it is told of, 0 = none
 }
 
 // leadership numbers the latest leadership, as Kafka's clients are told.
 func (d *door) leadership() int32 { return int32(d.last.Load()) }
 
-func all(kernel.Protocol) bool { return true }
-
 // openDoor makes the edge, and the servers that stand on it.
 func (n *node) openDoor() error {
 	logger := n.log.With().Str("listener", "edge").Logger()
-	n.door = &door{Edge: edge.New(edge.Config{Counters: n.replicas.Counters, Replica: n.replicas, Logger: logger}), old: make(map[string]*atomic.Bool)}
+	n.door = &door{Edge: edge.New(edge.Config{Counters: n.replicas.Counters, Replica: n.replicas, Logger: logger})}
 	n.links = forward.NewServer(n.serving, n.log)
 	n.replicas.OnClients(forward.Greeter{Server: n.links, Back: n.door.here})
-	if err := n.openLasting(); err != nil {
-		return err
-	}
-	for protocol := range n.lasting {
-		n.door.old[protocol] = new(atomic.Bool)
-	}
-	return nil
+	return n.openLasting()
 }
 
 // serving is the broker of this node while it serves, else nil.
@@ -120,7 +92,6 @@ func (n *node) watchDoor() {
 			ctx, gone = context.WithCancel(n.ctx)
 			switch {
 			case at.service != nil:
-				n.door.tell(all)
 				self := n.replicas.ID()
 				n.door.host.Store(&self)
 				n.door.Set(edge.Local(at.service.broker))
@@ -142,47 +113,20 @@ func (n *node) watchDoor() {
 // reachPause is the pause before a node that does not serve yet is asked again.
 const reachPause = 20 * time.Millisecond
 
-// takesPause is how often a node that serves is looked at: it may not have told yet whose
-// links it takes.
-const takesPause = time.Second
-
 // reach makes another node the host as soon as it serves, until ctx ends.
 func (n *node) reach(ctx context.Context, leader string) {
 	host := forward.NewHost(lasting{n.replicas, ctx}, leader)
-	set := false
 	for ctx.Err() == nil {
-		pause := reachPause
-		if !n.door.tell(n.takes(leader)) {
-			n.door.Evict(errOld) // who waits for a host
+		if _, err := host.HasTenant(kernel.DefaultTenant); err == nil {
+			n.door.host.Store(&leader)
+			n.door.Set(host)
 			return
 		}
-		if !set {
-			if _, err := host.HasTenant(kernel.DefaultTenant); err == nil {
-				set = true
-				n.door.host.Store(&leader)
-				n.door.Set(host)
-			}
-		}
-		if set {
-			pause = takesPause
-		}
 		select {
-		case <-time.After(pause):
+		case <-time.After(reachPause):
 		case <-ctx.Done():
 		}
 	}
-}
-
-var errOld = kernel.Errorf(kernel.CodeUnknown, "", "", "a node of an earlier version serves now")
-
-// takes returns whose links a node takes, for all that is known.
-func (n *node) takes(raftID string) func(kernel.Protocol) bool {
-	members := n.replicas.Members()
-	i := slices.IndexFunc(members, func(m cluster.Member) bool { return m.Raft == raftID })
-	if i < 0 {
-		return all
-	}
-	return members[i].Takes
 }
 
 // lasting has all that goes to a node end with ctx: it may hang, and nothing else would

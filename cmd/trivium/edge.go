@@ -13,10 +13,6 @@ import (
 )
 
 const (
-	// edgeRetry is the first pause before a node that did not take a connection is
-	// asked again, unless something changes before; edgeRetryMax the longest.
-	edgeRetry    = 50 * time.Millisecond
-	edgeRetryMax = time.Second
 	// edgeDials is how many connections the node that serves is asked to take at a
 	// time: it may have just begun, with all clients of a cluster at its door.
 	edgeDials = 64
@@ -50,12 +46,6 @@ func (e *exchange) dial(ctx context.Context, ask func() (net.Conn, error)) (net.
 	case <-ctx.Done():
 		return nil, ctx.Err()
 	}
-}
-
-// retryPause is the pause after so many failures: longer each time, as it is the same for
-// all clients that wait.
-func retryPause(failures int) time.Duration {
-	return min(edgeRetry<<min(max(failures-1, 0), 10), edgeRetryMax)
 }
 
 func (e *exchange) get() *service {
@@ -92,64 +82,14 @@ func (n *node) accept(f *front) error {
 	if f.Protocol == "http" {
 		return n.gate.Serve(f.l)
 	}
-	var relays sync.WaitGroup
-	defer relays.Wait()
-	for {
-		c, err := f.l.Accept()
-		if errors.Is(err, net.ErrClosed) {
-			return nil
-		}
-		if err != nil {
-			return err
-		}
-		if n.put(f, c) {
-			continue
-		}
-		relays.Go(func() { n.carry(f, c) })
-	}
-}
-
-// put hands a connection to a server of this node; false if its bytes are to be carried
-// to another one.
-func (n *node) put(f *front, c net.Conn) bool {
-	return !n.door.far(f.Protocol) && n.lasting[f.Protocol].queues[f.Name].put(c)
-}
-
-// carry brings a connection to the node that serves, which may become this one, and
-// carries its bytes until it ends. It waits for such a node as long as clients wait
-// for a handshake.
-func (n *node) carry(f *front, c net.Conn) {
-	ctx, cancel := context.WithTimeout(n.ctx, n.config.Connections.HandshakeTimeout)
-	defer cancel()
-	for failures := 1; ; failures++ {
-		here, there := n.edge.change(), n.replicas.Changed()
-		if n.put(f, c) {
-			return
-		}
-		leader := n.replicas.Leader()
-		t, err := n.tunnel(ctx, f.Protocol, c)
-		if err == nil {
-			listener.Authenticated(c) // from here on the other node counts it
-			n.relays.run(n, &relay{client: c, tunnel: t, to: leader})
-			return
-		}
-		select {
-		case <-here:
-		case <-there:
-		case <-time.After(retryPause(failures)):
-		case <-ctx.Done():
-			n.log.Warn().Err(err).Str("listener", f.Name).Stringer("peer", c.RemoteAddr()).Msg("nobody serves: a connection is closed")
-			_ = c.Close()
-			return
-		}
-	}
+	return n.lasting[f.Protocol].Serve(f.l)
 }
 
 // tunnel opens a connection to the node that serves, for a client of this one.
-func (n *node) tunnel(ctx context.Context, protocol string, c net.Conn) (net.Conn, error) {
+func (n *node) tunnel(ctx context.Context, c net.Conn) (net.Conn, error) {
 	peer := listener.PeerOf(c)
 	peer.Node = n.replicas.ID()
-	meta, err := peer.Append([]byte(protocol + "\n"))
+	meta, err := peer.Append(nil)
 	if err != nil {
 		return nil, err
 	}
@@ -178,9 +118,4 @@ func (n *node) ask(ctx context.Context, meta []byte) (net.Conn, error) {
 		return nil, err
 	}
 	return t, nil
-}
-
-// forward is admin.GateConfig.Forward.
-func (n *node) forward(ctx context.Context, client net.Conn) (net.Conn, error) {
-	return n.tunnel(ctx, "http", client)
 }

@@ -55,7 +55,4 @@ func TestDialsAreFew(t *testing.T) {
 	if _, err := e.dial(ctx, nil); !errors.Is(err, context.Canceled) {
 		t.Error(err)
 	}
-	if retryPause(1) != edgeRetry || retryPause(2) != 2*edgeRetry || retryPause(100) != edgeRetryMax {
-		t.Error(retryPause(1), retryPause(2), retryPause(100))
-	}
 }

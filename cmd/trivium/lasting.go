@@ -2,8 +2,6 @@ package main
 
 import (
 	"context"
-	"fmt"
-	"net"
 	"sync"
 	"time"
 
@@ -14,31 +12,14 @@ import (
 	"github.com/trivium-mq/trivium/protocols/mqtt"
 )
 
-// lastingServer is a protocol's server that lasts as long as the process: it stands on
-// the node's door.
-type lastingServer struct {
-	frontEnd
-	queues map[string]*queue // of its listeners, by front's name
-	older  *queue            // of clients that nodes of earlier versions carry here
-}
-
 // openLasting makes those servers, by protocol.
 func (n *node) openLasting() error {
-	n.lasting = make(map[string]*lastingServer)
 	logger := func(protocol string) zerolog.Logger { return n.log.With().Str("listener", protocol).Logger() }
 	log, err := n.openKafka(logger("kafka"))
 	if err != nil {
 		return err
 	}
-	for protocol, server := range map[string]frontEnd{"amqp": n.openAMQP(logger("amqp")), "mqtt": n.openMQTT(logger("mqtt")), "kafka": log} {
-		s := &lastingServer{frontEnd: server, queues: make(map[string]*queue), older: newQueue(n.address(protocol))}
-		for _, f := range n.fronts {
-			if f.Protocol == protocol {
-				s.queues[f.Name] = newQueue(f.l.Addr())
-			}
-		}
-		n.lasting[protocol] = s
-	}
+	n.lasting = map[string]frontEnd{"amqp": n.openAMQP(logger("amqp")), "mqtt": n.openMQTT(logger("mqtt")), "kafka": log}
 	return nil
 }
 
@@ -68,24 +49,6 @@ func (n *node) openKafka(log zerolog.Logger) (frontEnd, error) {
 		Brokers: n.brokers, Leader: n.servingID, Spread: c.Kafka.Leaders == "spread", Epoch: n.door.leadership, Settings: c.Settings(),
 		RequestMemory: int64(n.memory.KafkaRequests), FetchMemory: int64(n.memory.KafkaFetches),
 	})
-}
-
-// serveLasting has the servers take the connections of the node's listeners, and those
-// that nodes of earlier versions carry here, until the node stops.
-func (n *node) serveLasting() {
-	for protocol, s := range n.lasting {
-		serve := func(name string, q net.Listener) {
-			n.wg.Go(func() {
-				if err := s.Serve(q); err != nil {
-					n.fail(fmt.Errorf("%s: %w", name, err))
-				}
-			})
-		}
-		serve(protocol, s.older)
-		for name, q := range s.queues {
-			serve(name, q)
-		}
-	}
 }
 
 // farewellTime is how long the other nodes wait for the AMQP clients of one that stops. A client

@@ -51,11 +51,10 @@ type node struct {
 	wg     sync.WaitGroup
 	failed chan error // first failure
 	edge   exchange
-	relays relays
 
 	door    *door
-	links   *forward.Server           // serves clients of other nodes while this one serves
-	lasting map[string]*lastingServer // by protocol: their connections outlast a service
+	links   *forward.Server     // serves clients of other nodes while this one serves
+	lasting map[string]frontEnd // by protocol: their connections outlast a service
 
 	tunnels sync.WaitGroup // acceptCarried, which ends with the replicas
 }
@@ -181,8 +180,6 @@ func (n *node) start() error {
 	}
 	close(n.opened)
 	n.acceptFronts("amqp", "mqtt", "kafka")
-	n.wg.Go(n.watchLeader)
-	n.serveLasting()
 	n.tunnels.Go(n.acceptCarried)
 	return nil
 }
@@ -195,7 +192,7 @@ func (n *node) acceptFronts(protocols ...string) {
 			continue
 		}
 		n.wg.Go(func() {
-			if err := n.accept(f); err != nil {
+			if err := n.accept(f); err != nil && !errors.Is(err, net.ErrClosed) {
 				n.fail(fmt.Errorf("%s: %w", f.Name, err))
 			}
 		})
@@ -264,7 +261,7 @@ func openError(err error) error {
 // newGate makes the HTTP server of the node.
 func (n *node) newGate() *admin.Gate {
 	return admin.NewGate(admin.GateConfig{
-		Ready: n.ready, Opened: n.opened, Forward: n.forward, Cluster: stewardOf(n), Archive: func() admin.Archive { return n.replicas.Doorman() },
+		Ready: n.ready, Opened: n.opened, Forward: n.tunnel, Cluster: stewardOf(n), Archive: func() admin.Archive { return n.replicas.Doorman() },
 		Local:    func() admin.Local { return n.replicas.Doorman() },
 		Gatherer: n.registry, Log: n.log.With().Str("listener", "http").Logger(),
 	})

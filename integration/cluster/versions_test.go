@@ -26,7 +26,7 @@ const behind = 400
 // declared anew, nothing that was confirmed is lost, and in the end all nodes hold the same.
 func TestMixedVersions(t *testing.T) {
 	full(t)
-	previous, commit := harness.Previous(t, "PREVIOUS")
+	previous, commit := harness.Previous(t)
 	present := harness.Binary(t)
 	a := newArena(t, harness.ClusterConfig{Nodes: 3, Binary: previous}, 21)
 	a.settings("before")

@@ -13,10 +13,9 @@ import (
 // PreviousVersion is what the binary that Previous builds calls itself.
 const PreviousVersion = "previous"
 
-// Previous builds the binary of an earlier version: that of the newest tag before the
-// present commit, or without tags of the commit that the file named holds. It skips the
-// test where there is no git, or the commit is not in the clone.
-func Previous(t testing.TB, file string) (binary, commit string) {
+// Previous builds the newest release tagged before the current commit. It skips
+// the test if git is missing or there is no such tag.
+func Previous(t testing.TB) (binary, commit string) {
 	t.Helper()
 	root, err := moduleRoot()
 	Must(t, err)
@@ -28,16 +27,11 @@ func Previous(t testing.TB, file string) (binary, commit string) {
 	if _, err := exec.LookPath("git"); err != nil {
 		t.Skip("there is no git: an earlier version cannot be built")
 	}
-	if tag, err := git("describe", "--tags", "--abbrev=0", "HEAD~1").Output(); err == nil {
-		commit = strings.TrimSpace(string(tag))
-	} else {
-		named, err := os.ReadFile(file)
-		Must(t, err)
-		commit = strings.TrimSpace(string(named))
+	tag, err := git("describe", "--tags", "--match=v*", "--abbrev=0", "HEAD~1").Output()
+	if err != nil {
+		t.Skip("no earlier release is tagged")
 	}
-	if out, err := git("cat-file", "-e", commit+"^{commit}").CombinedOutput(); err != nil {
-		t.Skipf("commit %s is not in this clone (git fetch --unshallow gets it): %s", commit, out)
-	}
+	commit = strings.TrimSpace(string(tag))
 	dir := t.TempDir()
 	if err := unpack(git("archive", commit), dir); err != nil {
 		t.Fatalf("unpack commit %s: %v", commit, err)

@@ -9,26 +9,26 @@ import (
 )
 
 const (
-	// abreastAgain is the pause after a leader could not be asked how far the catalog is.
+	// catchUpRetry is the delay before asking the leader for the commit index again.
 	abreastAgain = 100 * time.Millisecond
-	// abreastTime is how long a login waits for the catalog.
+	// catchUpTimeout is how long a login waits for the catalog to catch up.
 	abreastTime = 5 * time.Second
 )
 
 var (
-	errNotAbreast = kernel.Errorf(kernel.CodeUnavailable, "", "", "the node has started, and does not have all of the catalog yet: users may be missing here")
-	errHearsay    = kernel.Errorf(kernel.CodeUnavailable, "", "", "the cluster has no leader at the moment, and by what this node knows of its users the name or password is wrong")
+	errNotAbreast = kernel.Errorf(kernel.CodeUnavailable, "", "", "the node is still catching up with the catalog; its user list may be incomplete")
+	errHearsay    = kernel.Errorf(kernel.CodeUnavailable, "", "", "wrong user name or password according to this node's catalog, which may be stale because the cluster has no leader")
 )
 
-// comeAbreast waits until the catalog here has all that had been committed when the node
-// started, which its leader tells.
+// catchUp waits until the local catalog has applied everything committed before the node
+// started.
 func (n *Node) comeAbreast() {
 	for n.ctx.Err() == nil {
 		changed := n.Changed()
 		index, err := n.barrier(n.ctx, metasvc.CatalogGroup)
 		if err == nil && awaitApplied(n.ctx, n.catalog.Raft(), index) == nil {
 			close(n.abreast)
-			n.turn(func(*lead) {}) // who waits looks again
+			n.turn(func(*lead) {}) // wake the waiters
 			return
 		}
 		select {
@@ -39,8 +39,8 @@ func (n *Node) comeAbreast() {
 	}
 }
 
-// Abreast returns nil once the catalog of this node has had all that had been committed
-// when the node started, else CodeUnavailable: it may lack users until then.
+// CaughtUp returns nil once the local catalog has applied everything committed before
+// the node started, and CodeUnavailable until then.
 func (n *Node) Abreast() error {
 	if leads, _ := n.catalog.Raft().Leader(); leads {
 		return nil
@@ -53,7 +53,7 @@ func (n *Node) Abreast() error {
 	}
 }
 
-// awaitAbreast waits for that, for a while, if there is a leader who knows better.
+// awaitCaughtUp waits up to catchUpTimeout for CaughtUp, if there is a leader.
 func (n *Node) awaitAbreast(ctx context.Context) error {
 	if _, leader := n.catalog.Raft().Leader(); leader == "" || n.Abreast() == nil {
 		return nil
@@ -67,7 +67,7 @@ func (n *Node) awaitAbreast(ctx context.Context) error {
 	return errNotAbreast
 }
 
-// hearsay returns why this node cannot tell that somebody is not a user, nil if it can.
+// checkStale returns an error if the local user list may be stale.
 func (n *Node) hearsay() error {
 	if _, leader := n.catalog.Raft().Leader(); leader == "" {
 		return errHearsay

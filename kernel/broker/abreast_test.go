@@ -8,12 +8,14 @@ import (
 
 	"github.com/rs/zerolog"
 
+	"github.com/trivium-mq/trivium/integration/slow"
 	"github.com/trivium-mq/trivium/kernel"
 )
 
 // TestLoginThatNobodyCanJudge: a node that is started alone after all were lost does not
 // call credentials wrong, and says so once it has caught up.
 func TestLoginThatNobodyCanJudge(t *testing.T) {
+	slow.Skip(t)
 	dirs, at, peers := threePeers(t)
 	whoServes(t, peers, 3)
 	for _, p := range peers {

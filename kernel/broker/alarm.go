@@ -14,30 +14,29 @@ import (
 	"github.com/trivium-mq/trivium/metasvc/beat"
 )
 
-// Alarm says whether the node is short of something.
+// Alarm is the state of one resource alarm.
 type Alarm struct {
 	On     bool
-	Since  time.Time // of On
-	Reason string    // for people, with the figures at that time; Node.Present has those of now
+	Since  time.Time // when the alarm was raised
+	Reason string    // human-readable, with the figures from that time
 }
 
-// Alarms are what a node may be short of. While one is on, publishes are refused
-// (CodePressure); deliveries, settlements, deletions and purges go on. A snapshot
-// is immutable.
+// Alarms is an immutable snapshot of a node's alarms. While any is on, publishes fail
+// with CodePressure; deliveries, acks, deletions and purges continue.
 type Alarms struct {
 	Disk   Alarm
 	Memory Alarm
-	// Replicas: so many nodes are low on disk that soon no majority could write.
+	// Replicas is on when too few voters have disk space to form a quorum.
 	Replicas Alarm
-	// Leader: no node serves, as far as this one knows, or the one that does has just
-	// begun, see Broker.Gather.
+	// Leader is on when there is no known leader, or during the failover grace period.
 	Leader Alarm
 }
 
 // Any reports whether an alarm is on.
 func (a *Alarms) Any() bool { return a.Disk.On || a.Memory.On || a.Replicas.On || a.Leader.On }
 
-// Short names what the node is short of, such as "memory & disk"; "" is nothing.
+// Resources names the exhausted resources, such as "memory & disk". It is empty if no
+// alarm is on.
 func (a *Alarms) Short() string {
 	var short []string
 	if a.Leader.On {
@@ -52,20 +51,20 @@ func (a *Alarms) Short() string {
 	return strings.Join(short, " & ")
 }
 
-// alarms keeps the alarms of a node.
+// alarms holds the alarm state of a node. It is safe for concurrent use.
 type alarms struct {
 	log zerolog.Logger
-	// changed wakes who tells the connections; capacity 1.
+	// changed is signalled after each change; capacity 1.
 	changed chan struct{}
 
-	gathered atomic.Pointer[gathering] // nil = none is under way
+	gathered atomic.Pointer[gathering] // nil outside the failover grace period
 
-	mu     sync.Mutex // one change at a time
+	mu     sync.Mutex // serializes changes
 	now    atomic.Pointer[Alarms]
-	raised [3]atomic.Uint64 // disk, memory, replicas: how often so far
+	raised [3]atomic.Uint64 // times raised: disk, memory, replicas
 
-	// For Present: whether it was not for what is free that the disk was low, and what is
-	// in use of the memory, and may be, in bytes.
+	// writeFailed is set if a failed write raised the disk alarm rather than the
+	// free-space threshold. used and limit are memory figures in bytes.
 	cramped     atomic.Bool
 	used, limit atomic.Int64
 }
@@ -76,7 +75,7 @@ func newAlarms(log zerolog.Logger) *alarms {
 	return a
 }
 
-// change makes a new snapshot and has the connections told of it.
+// change publishes a new snapshot and signals the change.
 func (a *alarms) change(fn func(*Alarms)) {
 	a.mu.Lock()
 	next := *a.now.Load()
@@ -89,7 +88,7 @@ func (a *alarms) change(fn func(*Alarms)) {
 	}
 }
 
-// disk is placement.Config.OnDisk, which logs it as well.
+// disk raises or clears the disk alarm. The store logs the change.
 func (a *alarms) disk(low bool, free, floor int64) {
 	a.change(func(now *Alarms) {
 		now.Disk = Alarm{}
@@ -101,15 +100,15 @@ func (a *alarms) disk(low bool, free, floor int64) {
 	})
 }
 
-// diskReason says why the disk is low that has so many bytes free.
+// diskReason describes the disk alarm for the given free bytes.
 func (a *alarms) diskReason(free, floor int64) string {
 	switch {
 	case free < floor:
-		return fmt.Sprintf("%d MiB of the disk are free, publishes need %d MiB", free>>20, floor>>20)
+		return fmt.Sprintf("%d MiB of disk space free, publishing requires %d MiB (disk.low)", free>>20, floor>>20)
 	case a.cramped.Load():
-		return fmt.Sprintf("%d MiB of the disk are free, but a file could not be written for want of room", free>>20)
+		return fmt.Sprintf("%d MiB of disk space free, but a write failed with no space left", free>>20)
 	}
-	return fmt.Sprintf("%d MiB of the disk are free, publishes that were refused need some more than %d MiB", free>>20, floor>>20)
+	return fmt.Sprintf("%d MiB of disk space free, publishing resumes a margin above %d MiB (disk.low)", free>>20, floor>>20)
 }
 
 func memoryReason(used, limit int64) string {
@@ -128,20 +127,19 @@ func (a *alarms) memory(on bool, used, limit int64) {
 		}
 	})
 	if on {
-		a.log.Error().Int64("used", used).Int64("limit", limit).Msg("memory is low: publishes are refused")
+		a.log.Error().Int64("used", used).Int64("limit", limit).Msg("memory alarm raised; publishers are blocked")
 		return
 	}
-	a.log.Info().Int64("used", used).Int64("limit", limit).Msg("there is memory again: publishes are taken")
+	a.log.Info().Int64("used", used).Int64("limit", limit).Msg("memory alarm cleared; publishers are unblocked")
 }
 
-// end forgets what concerns only a node that serves: what another one finds, or this one
-// when it serves again, may be different.
+// end clears the alarms that only a leader maintains.
 func (a *alarms) end() {
 	a.change(func(now *Alarms) { now.Memory, now.Replicas, now.Leader = Alarm{}, Alarm{}, Alarm{} })
 }
 
-// replicas raises or ends the alarm about the disks of nodes: low of them, of those
-// that vote, or down.
+// replicas raises or clears the replica disk alarm. low counts the voters that are low
+// on disk or down.
 func (a *alarms) replicas(on bool, low, voters int) {
 	if a.now.Load().Replicas.On == on {
 		return
@@ -154,17 +152,18 @@ func (a *alarms) replicas(on bool, low, voters int) {
 		}
 	})
 	if on {
-		a.log.Error().Int("low", low).Int("voters", voters).Msg("too few nodes have room on their disks: publishes are refused")
+		a.log.Error().Int("low", low).Int("voters", voters).Msg("too few replicas have free disk space; publishers are blocked")
 		return
 	}
-	a.log.Info().Msg("enough nodes have room on their disks again: publishes are taken")
+	a.log.Info().Msg("replica disk alarm cleared; publishers are unblocked")
 }
 
-var errLowReplicas = &kernel.Error{Code: kernel.CodePressure, Detail: "too few nodes have room on their disks"}
+var errLowReplicas = &kernel.Error{Code: kernel.CodePressure, Detail: "too few replicas have free disk space"}
 
 var errLowMemory = &kernel.Error{Code: kernel.CodePressure, Detail: "the node is low on memory"}
 
-// hold is placement.Config.Hold. The disk is the placement group's own to refuse for.
+// hold returns the error for publishes during a memory or replica alarm. The store
+// checks its own disk.
 func (a *alarms) hold() error {
 	switch now := a.now.Load(); {
 	case now.Memory.On:
@@ -175,9 +174,8 @@ func (a *alarms) hold() error {
 	return nil
 }
 
-// Present returns what this node itself is short of, whether it serves or not, with the
-// figures of now. Of the memory, and of other nodes' disks, only a node that serves refuses
-// something for: another one is never said to be short of these.
+// CurrentAlarms returns this node's alarms with up-to-date figures. Only a leader raises
+// the memory and replica alarms.
 func (n *Node) Present() *Alarms {
 	now := *n.alarms.now.Load()
 	if now.Disk.On {
@@ -189,21 +187,21 @@ func (n *Node) Present() *Alarms {
 	return &now
 }
 
-// Present is Node.Present.
+// CurrentAlarms returns the node's alarms with up-to-date figures.
 func (b *Broker) Present() *Alarms { return b.node.Present() }
 
-// Alarms returns what the node is short of now. It costs an atomic load.
+// Alarms returns the alarm snapshot. It costs one atomic load.
 func (b *Broker) Alarms() *Alarms { return b.alarms.now.Load() }
 
 // Alarms is Broker.Alarms.
 func (c *Conn) Alarms() *Alarms { return c.b.alarms.now.Load() }
 
-// WatchAlarms has fn called, on a goroutine of the kernel, after each change of
-// Alarms; it must not block. A publish refused with CodePressure is possible again
-// once Alarms says that none is on. Call it once, before publishing.
+// WatchAlarms registers fn to be called on a kernel goroutine after each alarm change.
+// fn must not block. A publish that failed with CodePressure can be retried once no
+// alarm is on. Call WatchAlarms once, before publishing.
 func (c *Conn) WatchAlarms(fn func()) { c.alarmed.Store(&fn) }
 
-// watchAlarms tells the connections of changes and looks at the memory, until the
+// watchAlarms polls memory use and notifies connections of alarm changes until the
 // broker closes.
 func (b *Broker) watchAlarms(m *memoryGauge) {
 	tick, others := beat.NewTicker(memoryLook), beat.NewTicker(replicasLook)
@@ -233,15 +231,15 @@ func (b *Broker) watchAlarms(m *memoryGauge) {
 	}
 }
 
-// replicasLook is how often the node looks at what others have told of their disks.
+// replicaCheckInterval is how often the peers' reported disk status is checked.
 const replicasLook = time.Second
 
-// lookAtReplicas raises or ends the alarm about the disks of the nodes that vote.
+// checkReplicas raises or clears the replica disk alarm.
 func (n *Node) lookAtReplicas() { n.alarms.replicas(shortOfReplicas(n.Members(), n.lowOnDisk())) }
 
-// shortOfReplicas reports whether the nodes that vote, less those that are low on disk
-// or down, are no majority. It takes one that is low: if all that is wrong is that the
-// others are not heard, this node may have hung, and does not lead then.
+// shortOfReplicas reports whether the reachable voters with free disk space are fewer
+// than a quorum. At least one must be low on disk: unreachable peers alone may mean that
+// this node stalled and no longer leads.
 func shortOfReplicas(members []cluster.Member, selfLow bool) (on bool, short, voters int) {
 	full := 0
 	for _, m := range members {
@@ -263,5 +261,5 @@ func shortOfReplicas(members []cluster.Member, selfLow bool) (on bool, short, vo
 	return full > 0 && voters > 1 && voters-short <= voters/2, short, voters
 }
 
-// lowOnDisk is what other nodes are told.
+// lowOnDisk returns the disk status reported to peers.
 func (n *Node) lowOnDisk() bool { return n.alarms.now.Load().Disk.On }

@@ -8,21 +8,20 @@ import (
 )
 
 const (
-	// alignAfter is how long the two groups have been led by different nodes before
-	// one of these gives up its part.
+	// colocateDelay is how long the two groups may have different leaders before one
+	// transfers leadership.
 	alignAfter = 300 * time.Millisecond
-	// alignAgain is the pause after a try.
+	// colocateRetry is the delay between transfer attempts.
 	alignAgain = time.Second
-	// alignTries of the catalog's leader fail before the placement group's leader
-	// gives way instead.
+	// colocateAttempts is how many transfers by the catalog leader may fail before the
+	// data group leader transfers instead.
 	alignTries = 3
-	// lastTries fail before it does so to a node that would hand it back. One with a slow disk
-	// needs several syncs to learn who leads; but it is better that it serves than nobody.
+	// slowPeerAttempts replaces colocateAttempts if the target would transfer leadership
+	// back. A slow leader is still better than none.
 	lastTries = 20
 )
 
-// align brings the leadership of both groups to one node, which then serves: that of
-// the catalog goes to whoever leads the placement group.
+// colocateLeaders moves catalog leadership to the leader of the data group.
 func (n *Node) align() {
 	tries := 0
 	for n.ctx.Err() == nil {
@@ -56,7 +55,7 @@ func (n *Node) align() {
 	}
 }
 
-// apart reports whether this node leads one of the groups, and another node the
+// splitLeadership reports whether this node leads one group and another node leads the
 // other.
 func (n *Node) apart() (mine *raftgroup.Group, theirs string, differ bool) {
 	catalog, placed := n.catalog.Raft(), n.durable.Raft()
@@ -71,9 +70,8 @@ func (n *Node) apart() (mine *raftgroup.Group, theirs string, differ bool) {
 	return nil, "", false
 }
 
-// hears reports whether who leads the other group than mine is heard of now. If it has
-// gone this node may not know yet, and what is handed over to it takes no command until
-// the transfer is given up.
+// inContact reports whether the other group's leader was heard from recently. A transfer
+// to a dead node blocks commands until it times out.
 func (n *Node) hears(mine *raftgroup.Group, theirs string) bool {
 	other := n.catalog.Raft()
 	if mine == other {
@@ -82,18 +80,18 @@ func (n *Node) hears(mine *raftgroup.Group, theirs string) bool {
 	return other.Follows() == theirs
 }
 
-// giveWay hands a leadership over to who leads the other group.
+// yieldLeadership transfers leadership to the leader of the other group.
 func (n *Node) giveWay(mine *raftgroup.Group, theirs string, tries int) {
 	patience := alignTries
 	if n.cluster.HandsBack(theirs) {
 		patience = lastTries
 	}
 	if mine == n.durable.Raft() && tries <= patience {
-		return // the catalog's leader does it
+		return // the catalog leader transfers first
 	}
 	ctx, cancel := context.WithTimeout(n.ctx, handOverTime)
 	defer cancel()
 	if err := mine.TransferLeadershipTo(ctx, theirs); err != nil {
-		n.log.Warn().Err(err).Str("to", theirs).Msg("a leadership could not be handed over")
+		n.log.Warn().Err(err).Str("to", theirs).Msg("failed to transfer leadership; will retry")
 	}
 }

@@ -5,12 +5,15 @@ import (
 	"slices"
 	"testing"
 	"time"
+
+	"github.com/trivium-mq/trivium/integration/slow"
 )
 
 // TestCatalogStaysWhenTheOtherLeaderIsGone: the catalog's leader takes a node that has gone
 // for the leader of the placement group, as it does for some time when its own group was the
 // first to elect another one. It does not hand over to that node, and takes commands.
 func TestCatalogStaysWhenTheOtherLeaderIsGone(t *testing.T) {
+	slow.Skip(t)
 	for range 3 {
 		if catalogStays(t) {
 			return

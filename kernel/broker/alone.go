@@ -18,26 +18,26 @@ import (
 	"github.com/trivium-mq/trivium/storage/wal"
 )
 
-// ErrAlone: a node is the only one of its cluster already.
-var ErrAlone = errors.New("the node is the only one of its cluster already")
+// ErrSingleNode means that the node is already the only member of its cluster.
+var ErrAlone = errors.New("the node is already the only member of its cluster")
 
-// Isolation is what RecoverAlone has done.
+// NewCluster is the result of ForceNewCluster.
 type Isolation struct {
-	Recovery        // with accept: of what was damaged
-	Node     string // that goes on alone
-	Cluster  string // its new id
-	Former   string // that of the cluster it belonged to
+	Recovery        // corruption that was repaired, if data loss was accepted
+	Node     string // the remaining node
+	Cluster  string // new cluster ID
+	Former   string // previous cluster ID
 	Others   []string
-	Catalog  uint64 // last entry of the log of the catalog that the node has
-	Messages uint64 // likewise of the messages
+	Catalog  uint64 // last index of the catalog log
+	Messages uint64 // last index of the data log
 	Lacks    []Finding
 }
 
-// RecoverAlone makes the stopped member of a cluster whose other nodes are lost the only
-// node of a new one, with all that its log holds. What only others had is
-// lost. With accept, damage is given up first as by Recover. It may be
-// repeated after an error or a crash; the node does not start to serve in between. Errors match ErrAlone, ErrLocked,
-// ErrIncomplete, or are those of damage, about which Recover tells more.
+// ForceNewCluster makes a stopped node the only member of a new cluster, keeping its
+// log. Data held only by other nodes is lost. With accept, corrupt data is first
+// discarded as by Recover. It can be retried after an error or crash; the node does not
+// serve clients in between. Errors match ErrSingleNode, ErrLocked or ErrIncomplete, or
+// report corruption.
 func RecoverAlone(fsys vfs.FS, dir string, accept bool, now time.Time) (Isolation, error) {
 	var out Isolation
 	if _, err := fsys.List(dir); err != nil {
@@ -62,7 +62,7 @@ func RecoverAlone(fsys vfs.FS, dir string, accept bool, now time.Time) (Isolatio
 	switch {
 	case err == nil:
 	case isDamage(err) && !accept:
-		err = fmt.Errorf("%s: %w; --accept-loss together with --alone gives up what is damaged, and tells what that is", dir, err)
+		err = fmt.Errorf("%s: %w; add --accept-loss to --alone to discard the corrupt data and list the losses", dir, err)
 	default:
 		err = fmt.Errorf("%s: %w", dir, err)
 	}
@@ -85,7 +85,7 @@ func (out *Isolation) isolate(fsys vfs.FS, dir string) error {
 		return err
 	}
 	if file.Cluster == "" {
-		return fmt.Errorf("%w: it has never been let into a cluster", ErrIncomplete)
+		return fmt.Errorf("%w: the node never joined a cluster", ErrIncomplete)
 	}
 	w, err := wal.Open(fsys, path.Join(dir, walDir), wal.Options{FileSize: logUnit(fsys, dir), MustExist: true})
 	if err != nil {
@@ -94,8 +94,8 @@ func (out *Isolation) isolate(fsys vfs.FS, dir string) error {
 	return errors.Join(out.rewrite(fsys, dir, file, w), w.Close())
 }
 
-// rewrite makes the changes. The identity is the first: with that of the new cluster
-// and the members of the old one nothing starts to serve.
+// rewrite changes the identity first and then the Raft configurations. A node with the
+// new cluster ID and the old members cannot become leader.
 func (out *Isolation) rewrite(fsys vfs.FS, dir string, file nodeFile, w *wal.WAL) error {
 	in, err := placement.Inspect(fsys, path.Join(dir, placementDir), path.Join(dir, placementDir, "segments"))
 	if err != nil {
@@ -134,7 +134,7 @@ func (out *Isolation) rewrite(fsys vfs.FS, dir string, file nodeFile, w *wal.WAL
 	return cluster.Forget(fsys, dir)
 }
 
-// look finds out who the others are, and that both groups can go on from what is here.
+// inspect lists the other members and checks that both groups can start from local data.
 func (out *Isolation) look(w *wal.WAL, file nodeFile, newest map[uint32]checkpoint.Meta) error {
 	for _, group := range []uint32{metasvc.CatalogGroup, durablePlacement} {
 		g := w.Group(group)
@@ -143,7 +143,7 @@ func (out *Isolation) look(w *wal.WAL, file nodeFile, newest map[uint32]checkpoi
 			return err
 		}
 		if last == 0 {
-			return fmt.Errorf("%w: it has nothing of the %s", ErrIncomplete, groupNames[group])
+			return fmt.Errorf("%w: no data for the %s", ErrIncomplete, groupNames[group])
 		}
 		names, err := raftgroup.Members(g, newest[group])
 		if err != nil {
@@ -161,7 +161,8 @@ func (out *Isolation) look(w *wal.WAL, file nodeFile, newest map[uint32]checkpoi
 	return nil
 }
 
-// lacks notes which segments are missing or damaged here: nobody else is asked for them any more.
+// recordBadSegments lists missing or corrupt segments, which can no longer be fetched
+// from a peer.
 func (out *Isolation) lacks(dir string, bad []placement.BadSegment, names *catalog.State) {
 	r := &recovery{dir: dir, work: dir}
 	for _, s := range bad {
@@ -170,7 +171,7 @@ func (out *Isolation) lacks(dir string, bad []placement.BadSegment, names *catal
 	out.Lacks = r.out.Damage
 }
 
-// newestCheckpoint returns the newest checkpoint of a stopped group that is whole.
+// newestCheckpoint returns the newest intact checkpoint of a stopped group.
 func newestCheckpoint(fsys vfs.FS, dir string) (checkpoint.Meta, error) {
 	store, err := checkpoint.Open(fsys, dir)
 	if err != nil {

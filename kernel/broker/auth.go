@@ -46,9 +46,6 @@ type Admin struct {
 // directory returns who there is now and what he may do.
 func (b *Broker) directory() *auth.Directory { return b.access.dir.Load() }
 
-// Directory returns who there is now and what he may do: an immutable snapshot.
-func (b *Broker) Directory() *auth.Directory { return b.directory() }
-
 // commitAccess commits a change that is finished even when ctx ends. access.mu
 // is held.
 func (b *Broker) commitAccess(ctx context.Context, ops ...catalog.Op) error {

@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/trivium-mq/trivium/integration/slow"
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/placement"
 )
@@ -85,6 +86,7 @@ func TestBurialBeforeDeletion(t *testing.T) {
 // TestDeadLetterOncePerTarget: while one of two targets is full, the other one has
 // the dead letter once; it comes to the full one when that has room.
 func TestDeadLetterOncePerTarget(t *testing.T) {
+	slow.Skip(t)
 	b := open(t, t.TempDir())
 	c := connect(t, b)
 	must := func(err error) {

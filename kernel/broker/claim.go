@@ -18,7 +18,7 @@ import (
 
 // FormatVersion is the version of the data directory as a whole. Every file in
 // it has a version of its own besides.
-const FormatVersion = 3
+const FormatVersion = 4
 
 var (
 	// ErrLocked: another process uses the data directory.
@@ -121,11 +121,7 @@ func identify(fsys vfs.FS, dir, want string, join bool) (n nodeFile, err error) 
 	case want != "" && want != n.Node:
 		return n, fmt.Errorf("%w: %s, not %s", ErrIdentity, n.Node, want)
 	}
-	if n.joined() || n.Cluster != "" && len(n.Secret) > 0 && n.Incarnation != "" {
-		return n, nil
-	}
-	n.found() // written before there was all of this
-	return n, writeNodeFile(fsys, dir, n)
+	return n, nil
 }
 
 // found makes the node the founder of a cluster.

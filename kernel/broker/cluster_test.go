@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"github.com/rs/zerolog"
+
+	"github.com/trivium-mq/trivium/integration/slow"
 )
 
 // peer is a node of a cluster inside the test, with the loop that serves while it
@@ -143,6 +145,7 @@ func publishHundred(t *testing.T, b *Broker) {
 // another one serves with all that was confirmed, under a higher epoch, and the one that
 // comes back follows.
 func TestAnotherNodeServes(t *testing.T) {
+	slow.Skip(t)
 	dirs, at, peers := threePeers(t)
 	first, b := whoServes(t, peers, 3)
 	publishHundred(t, b)
@@ -198,6 +201,7 @@ func caughtUp(t *testing.T, p *peer, b *Broker) {
 // TestClonedDirectory: a node's directory cannot join a second cluster, nor be another
 // node.
 func TestClonedDirectory(t *testing.T) {
+	slow.Skip(t)
 	dir, at := t.TempDir(), freePort(t)
 	p := openPeer(t, dir, "1", at, "")
 	whoServes(t, []*peer{p}, 1)

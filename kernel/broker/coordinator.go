@@ -20,7 +20,7 @@ func (b *Broker) coordinators(p kernel.Protocol) []string {
 			aside = m.Draining || !listens(m.Fronts, p)
 			continue
 		}
-		if m.Reachable && !m.Draining && m.Protocols != nil && m.Takes(p) && listens(m.Fronts, p) {
+		if m.Reachable && !m.Draining && m.Reported && listens(m.Fronts, p) {
 			list = append(list, m.Raft)
 		}
 	}

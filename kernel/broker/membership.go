@@ -1,10 +1,8 @@
 package broker
 
 import (
-	"bytes"
 	"context"
 	"fmt"
-	"strings"
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/placement"
@@ -29,10 +27,6 @@ const (
 func membershipKey(by Office, tenant, group string) []byte {
 	return []byte(membershipPrefix + tenant + "\x00" + string(by.Protocol) + "\x00" + group)
 }
-
-// errUnkept says that memberships are not kept now, because a node of an earlier version
-// coordinates groups: its coordinators have theirs in memory only.
-var errUnkept = &kernel.Error{Code: kernel.CodeNotImplemented, Detail: "a coordinator of an earlier version keeps no memberships"}
 
 // errNoRoom says that the disk is too full to keep a membership: groups go on, with what was
 // kept before.
@@ -63,10 +57,7 @@ func (b *Broker) keeps(ctx context.Context, by Office, tenant, group string) err
 	if !b.HasTenant(tenant) {
 		return noTenant(tenant)
 	}
-	now, err := b.coordinates(ctx, by, tenant, group)
-	if err == nil && !now.Keeps {
-		err = errUnkept
-	}
+	_, err := b.coordinates(ctx, by, tenant, group)
 	return err
 }
 
@@ -88,7 +79,7 @@ func (b *Broker) KeepMembership(ctx context.Context, by Office, tenant, group st
 	if value != nil {
 		e.Value = append([]byte{membershipVersion}, value...)
 	}
-	return b.putBy(ctx, by, tenant, group, true, []placement.KV{e})
+	return b.putBy(ctx, by, tenant, group, []placement.KV{e})
 }
 
 // Memberships lists the groups of a tenant of which something is kept and which that office
@@ -111,46 +102,4 @@ func (b *Broker) Memberships(ctx context.Context, by Office, tenant string) ([]s
 		return nil, fmt.Errorf("memberships of %q: %w", tenant, err)
 	}
 	return names, nil
-}
-
-// CoordinatorsFor is Coordinators for a node that asks. One that does not know of
-// memberships keeps those of its groups to itself: what is kept of any is outdated from then
-// on, and goes.
-func (b *Broker) CoordinatorsFor(ctx context.Context, p kernel.Protocol, node string, aware bool) (Coordination, error) {
-	o := &b.offices
-	o.mu.RLock()
-	t := o.of[p]
-	known := false
-	if t != nil {
-		_, known = t.unaware[node]
-	}
-	same := t != nil && known != aware && (aware || !t.kept.Load())
-	o.mu.RUnlock()
-	if !same {
-		if err := b.note(p, node, aware); err != nil {
-			return Coordination{}, err
-		}
-	}
-	return b.Coordinators(ctx, p)
-}
-
-// note notes whether a node knows of memberships.
-func (b *Broker) note(p kernel.Protocol, node string, aware bool) error {
-	o := &b.offices
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	t := o.get(p)
-	if aware {
-		delete(t.unaware, node)
-		return nil
-	}
-	if t.unaware[node] = struct{}{}; !t.kept.Load() {
-		return nil
-	}
-	err := b.dropKeys([]byte(membershipPrefix), func(key []byte) bool {
-		_, rest, _ := bytes.Cut(key[len(membershipPrefix):], []byte{0})
-		return strings.HasPrefix(string(rest), string(p)+"\x00")
-	})
-	t.kept.Store(err != nil)
-	return err
 }

@@ -71,41 +71,6 @@ func TestMemberships(t *testing.T) {
 	wantCode(t, err, kernel.CodeCorrupt)
 }
 
-// TestEarlierVersionsCoordinate: while a node does that keeps memberships to itself, none is kept,
-// and those that were are outdated.
-func TestEarlierVersionsCoordinate(t *testing.T) {
-	n, b := serveNode(t)
-	by, ctx := reappoint(t, b, "kafka", 1), soon(t)
-	must(t, b.KeepMembership(ctx, by, "/", "g", []byte("x")))
-	must(t, b.KeepMembership(ctx, Office{"other", Tenure{Node: n.ID()}}, "/", "g", []byte("x")))
-	for range 2 {
-		if now, err := b.CoordinatorsFor(ctx, "kafka", "earlier", false); err != nil || !now.Keeps || now.Last != 1 {
-			t.Errorf("%+v %v: it does not coordinate yet", now, err)
-		}
-		if value, err := b.Membership(ctx, by, "/", "g"); err != nil || value != nil {
-			t.Errorf("%q %v", value, err)
-		}
-		must(t, b.KeepMembership(ctx, by, "/", "g", []byte("x")))
-	}
-	if now, err := b.CoordinatorsFor(ctx, "kafka", n.ID(), false); err != nil || now.Keeps {
-		t.Errorf("%+v %v", now, err)
-	}
-	wantCode(t, b.KeepMembership(ctx, by, "/", "g", []byte("x")), kernel.CodeNotImplemented)
-	_, err := b.Membership(ctx, by, "/", "g")
-	wantCode(t, err, kernel.CodeNotImplemented)
-	_, err = b.beginBy(ctx, by, "/", "g", true, []placement.KV{{Key: membershipKey(by, "/", "g")}})
-	wantCode(t, err, kernel.CodeNotImplemented)
-	if now, err := b.CoordinatorsFor(ctx, "kafka", n.ID(), true); err != nil || !now.Keeps {
-		t.Errorf("%+v %v", now, err)
-	}
-	if value, err := b.Membership(ctx, by, "/", "g"); err != nil || value != nil {
-		t.Errorf("%q %v", value, err)
-	}
-	if value, err := b.Membership(ctx, Office{"other", Tenure{Node: n.ID()}}, "/", "g"); err != nil || value == nil {
-		t.Errorf("of another protocol: %q %v", value, err)
-	}
-}
-
 // TestNothingIsKeptAfterTheNextHasRead: coordinators of an earlier tenure write memberships and
 // commit offsets as fast as they can while the next one begins: what that reads first is what
 // it finds later.

@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/trivium-mq/trivium/integration/slow"
 	"github.com/trivium-mq/trivium/kernel"
 )
 
@@ -43,6 +44,7 @@ func (p *pub) release(s *Session, numbers ...uint16) (unknown []uint16) {
 // number: queue, bound queue, filter and live subscription; from connection to
 // connection, and through a restart.
 func TestOncePerUse(t *testing.T) {
+	slow.Skip(t)
 	dir := t.TempDir()
 	b := open(t, dir)
 	c := connect(t, b)

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/trivium-mq/trivium/integration/slow"
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/storage/vfs"
 )
@@ -20,6 +21,7 @@ func (smallVolume) Capacity(string) (int64, error) { return 1 << 20, nil }
 // files. Damage to a file, early or late, costs neither the other files nor the
 // queue, and a node starts afterwards.
 func TestRecoverCopies(t *testing.T) {
+	slow.Skip(t)
 	const count = 170
 	src := t.TempDir()
 	b := open(t, src, func(c *Config) {

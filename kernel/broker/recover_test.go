@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/trivium-mq/trivium/integration/slow"
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/storage/vfs"
 )
@@ -211,6 +212,7 @@ func TestRecoverNoLog(t *testing.T) {
 // TestRecoverCheckpoints: of damaged checkpoints the older one is the way back, and
 // without any the messages are gone, and the queue stays.
 func TestRecoverCheckpoints(t *testing.T) {
+	slow.Skip(t)
 	for _, all := range []bool{false, true} {
 		t.Run(fmt.Sprintf("all=%v", all), func(t *testing.T) {
 			const count = 4000
@@ -248,6 +250,7 @@ func TestRecoverCheckpoints(t *testing.T) {
 // TestRecoverSegment: a segment that is missing is named with the offsets that it
 // had, and the others are served.
 func TestRecoverSegment(t *testing.T) {
+	slow.Skip(t)
 	const count = 4000
 	dir := recoverable(t, count)
 	list := files(t, filepath.Join(dir, "placement-1", "segments"), ".seg")

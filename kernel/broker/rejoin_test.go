@@ -12,6 +12,7 @@ import (
 
 	"github.com/rs/zerolog"
 
+	"github.com/trivium-mq/trivium/integration/slow"
 	"github.com/trivium-mq/trivium/kernel/cluster"
 	"github.com/trivium-mq/trivium/storage/vfs"
 	"github.com/trivium-mq/trivium/storage/wal"
@@ -31,6 +32,7 @@ func asides(t *testing.T, dir string) []string {
 // under another name, with all that was confirmed; what it had lies beside. When that is
 // still there at the next damage, it does not start, and says so.
 func TestRejoinAfterDamage(t *testing.T) {
+	slow.Skip(t)
 	dirs, at, peers := threePeers(t)
 	first, b := whoServes(t, peers, 3)
 	publishHundred(t, b)
@@ -195,6 +197,7 @@ func TestRejoinTurnedOff(t *testing.T) {
 // TestRejoinNotForAMissingLog: a log that is not there at all may be on a disk that is not
 // mounted: the node does not take itself for damaged.
 func TestRejoinNotForAMissingLog(t *testing.T) {
+	slow.Skip(t)
 	dirs, at := []string{t.TempDir(), t.TempDir()}, []string{freePort(t), freePort(t)}
 	a := openPeer(t, dirs[0], "1", at[0], "")
 	b := openPeer(t, dirs[1], "2", at[1], at[0])

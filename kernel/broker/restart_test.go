@@ -184,8 +184,7 @@ func TestSessionExpiry(t *testing.T) {
 	}
 }
 
-// TestClusterID: every cluster has an id of its own, which outlives restarts; a
-// directory from before there were ids gets one.
+// TestClusterID: every cluster has an id of its own, which outlives restarts.
 func TestClusterID(t *testing.T) {
 	dir := t.TempDir()
 	b := open(t, dir)
@@ -197,15 +196,8 @@ func TestClusterID(t *testing.T) {
 	if other := open(t, t.TempDir()); other.ClusterID() == first {
 		t.Errorf("two clusters have the id %q", first)
 	}
-	old := fmt.Sprintf(`{"format":%d,"node":%q,"used":true}`, FormatVersion, b.node.file.Node)
-	if err := os.WriteFile(filepath.Join(dir, nodeFileName), []byte(old), 0o600); err != nil {
-		t.Fatal(err)
-	}
-	b = open(t, dir)
-	given := b.ClusterID()
-	shut(t, b)
-	if again := open(t, dir); given == "" || again.ClusterID() != given {
-		t.Errorf("cluster id %q, then %q", given, again.ClusterID())
+	if again := open(t, dir); again.ClusterID() != first {
+		t.Errorf("cluster id %q, then %q", first, again.ClusterID())
 	}
 }
 

@@ -8,12 +8,14 @@ import (
 
 	"github.com/rs/zerolog"
 
+	"github.com/trivium-mq/trivium/integration/slow"
 	"github.com/trivium-mq/trivium/kernel"
 )
 
 // TestStewardBesideABeginningFacade: who administers may log in at any moment, also
 // when the node has just begun to serve and does not know its users yet.
 func TestStewardBesideABeginningFacade(t *testing.T) {
+	slow.Skip(t)
 	b := open(t, t.TempDir())
 	n := b.node
 	s := n.Doorman()

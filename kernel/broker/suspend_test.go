@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/trivium-mq/trivium/integration/slow"
 	"github.com/trivium-mq/trivium/kernel"
 )
 
@@ -327,6 +328,7 @@ func TestExpiryOutlastsTheFacade(t *testing.T) {
 // TestWhoWasGivenUpDoesNotGoOn: the connection at a node that hung went on after its will was
 // published, and left it once more.
 func TestWhoWasGivenUpDoesNotGoOn(t *testing.T) {
+	slow.Skip(t)
 	n, b := serveNode(t)
 	w := newWills(t, b, nil)
 	before, _ := w.client("before", true, time.Hour, 0, "1")

@@ -4,6 +4,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/trivium-mq/trivium/integration/slow"
 	"github.com/trivium-mq/trivium/kernel"
 )
 
@@ -60,6 +61,7 @@ func TestTenants(t *testing.T) {
 }
 
 func TestUsers(t *testing.T) {
+	slow.Skip(t)
 	b := open(t, t.TempDir())
 	password, hash, bad := "pw", "kI3GCqW5JLMJa4iX1lo7X4D6XbYqlLgxIs30+P6tENUV2POR", "?"
 	for _, spec := range []UserSpec{

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"slices"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
@@ -33,8 +32,6 @@ type Coordination struct {
 	// Last is the highest number that was ever given, 0 if it is not known. Who sees it rise
 	// by more than there are new numbers among the nodes has missed a tenure between.
 	Last uint64
-	// Keeps says that memberships are kept (Membership): all these nodes know of that.
-	Keeps bool
 }
 
 // tenures are those that nodes were told of last, of one protocol. They are keyed state of
@@ -47,8 +44,6 @@ type tenures struct {
 	last   uint64
 	list   []Tenure // in the order of names
 
-	unaware map[string]struct{} // nodes of earlier versions, which know of no memberships
-	kept    atomic.Bool         // there may be some
 }
 
 // offices are the tenures of all protocols. Who changes who is in office has mu for itself;
@@ -66,8 +61,7 @@ func (o *offices) get(p kernel.Protocol) *tenures {
 		o.of = make(map[kernel.Protocol]*tenures)
 	}
 	if o.of[p] == nil {
-		o.of[p] = &tenures{unaware: make(map[string]struct{})}
-		o.of[p].kept.Store(true)
+		o.of[p] = &tenures{}
 	}
 	return o.of[p]
 }
@@ -155,8 +149,7 @@ func (t *tenures) present(b *Broker, p kernel.Protocol) (Coordination, bool) {
 
 // as is the coordination by nodes.
 func (t *tenures) as(list []Tenure) Coordination {
-	unaware := func(x Tenure) bool { _, is := t.unaware[x.Node]; return is }
-	return Coordination{Nodes: list, Last: t.last, Keeps: !slices.ContainsFunc(list, unaware)}
+	return Coordination{Nodes: list, Last: t.last}
 }
 
 // next are the tenures of nodes: who has been told of goes on, others begin one.
@@ -219,7 +212,7 @@ func (c *Conn) CommitOffsetsBy(ctx context.Context, by Tenure, group string, com
 	if err != nil {
 		return err
 	}
-	return c.b.putBy(ctx, Office{c.about.Protocol, by}, c.tenant.name, group, false, entries)
+	return c.b.putBy(ctx, Office{c.about.Protocol, by}, c.tenant.name, group, entries)
 }
 
 // Coordinates returns CodeFenced unless a node coordinates a group of readers, in that
@@ -248,11 +241,11 @@ func (c *Coordination) check(by Office, tenant, group string) error {
 // putBy writes what a coordinator of a group of readers has decided, or what Coordinates says. The
 // coordinator that follows finds it written, or it never will be. What has begun is
 // finished even when ctx ends. membership says that it is one.
-func (b *Broker) putBy(ctx context.Context, by Office, tenant, group string, membership bool, entries []placement.KV) error {
+func (b *Broker) putBy(ctx context.Context, by Office, tenant, group string, entries []placement.KV) error {
 	if _, err := b.coordinates(ctx, by, tenant, group); err != nil || len(entries) == 0 {
 		return err
 	}
-	wait, err := b.beginBy(ctx, by, tenant, group, membership, entries)
+	wait, err := b.beginBy(ctx, by, tenant, group, entries)
 	if err != nil {
 		return err
 	}
@@ -262,7 +255,7 @@ func (b *Broker) putBy(ctx context.Context, by Office, tenant, group string, mem
 }
 
 // beginBy gives entries their place in the log, if it is that office now that coordinates.
-func (b *Broker) beginBy(ctx context.Context, by Office, tenant, group string, membership bool, entries []placement.KV) (wait func(context.Context) error, err error) {
+func (b *Broker) beginBy(ctx context.Context, by Office, tenant, group string, entries []placement.KV) (wait func(context.Context) error, err error) {
 	o := &b.offices
 	o.mu.RLock()
 	defer o.mu.RUnlock()
@@ -276,12 +269,6 @@ func (b *Broker) beginBy(ctx context.Context, by Office, tenant, group string, m
 	}
 	if err := now.check(by, tenant, group); err != nil {
 		return nil, err
-	}
-	if membership {
-		if !now.Keeps {
-			return nil, errUnkept
-		}
-		t.kept.Store(true)
 	}
 	return b.durable.BeginPut(b.lead.placement, entries)
 }

@@ -3,12 +3,14 @@ package broker
 import (
 	"testing"
 
+	"github.com/trivium-mq/trivium/integration/slow"
 	"github.com/trivium-mq/trivium/kernel"
 )
 
 // TestAbandonedQueuesGo: a listed queue that is to go with its last consumer may have lost that
 // with the facade before. It goes unless somebody comes back to declare it or to consume.
 func TestAbandonedQueuesGo(t *testing.T) {
+	slow.Skip(t)
 	n, _ := serveNode(t)
 	c := connect(t, serveAgain(t, n)) // the first facade of a single node lists none
 	kept := []string{"consumed", "declared", "plain"}

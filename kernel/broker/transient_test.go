@@ -3,12 +3,14 @@ package broker
 import (
 	"testing"
 
+	"github.com/trivium-mq/trivium/integration/slow"
 	"github.com/trivium-mq/trivium/kernel"
 )
 
 // TestAbandonedExchangesGo: an exchange that is to go with its last binding has lost that with
 // the facade before. It goes unless its client comes back to declare or to bind it.
 func TestAbandonedExchangesGo(t *testing.T) {
+	slow.Skip(t)
 	exchange := func(c *Conn, name string) {
 		t.Helper()
 		if err := c.DeclareExchange(soon(t), kernel.Exchange{Name: name, Type: kernel.Fanout, AutoDelete: name != "plain"}); err != nil {

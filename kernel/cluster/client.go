@@ -15,7 +15,6 @@ import (
 	"google.golang.org/grpc/mem"
 	"google.golang.org/grpc/status"
 
-	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/metasvc/transport"
 )
 
@@ -51,9 +50,6 @@ type Stream interface {
 	// Idempotent.
 	Close()
 }
-
-// protocols are those whose clients a node of this version takes streams of.
-var protocols = []kernel.Protocol{"amqp", "mqtt", "kafka"}
 
 // smallMessage is how large a buffer an idle stream may keep, in bytes.
 const smallMessage = 4 << 10

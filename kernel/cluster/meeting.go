@@ -8,7 +8,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/metasvc"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 	"github.com/trivium-mq/trivium/metasvc/transport"
@@ -31,13 +30,11 @@ type Info struct {
 	Boot                             uint64
 	Fronts                           []catalog.Front
 	Version                          string
-	Clock                            int64             // by which it counts, ms; 0 = it does not say
-	Low                              bool              // on disk
-	Slow                             bool              // its disk is
-	Reach                            int               // how many other members it reaches, and is reached by; earlier versions say 0
-	Clients                          bool              // it takes streams of clients, see OpenClient; versions before 0.1 do not
-	Protocols                        []kernel.Protocol // of those clients; of who takes some and does not say it is amqp
-	Attached                         bool              // Groups are known
+	Clock                            int64 // by which it counts, ms; 0 = it does not say
+	Low                              bool  // on disk
+	Slow                             bool  // its disk is
+	Reach                            int   // how many other members it reaches, and is reached by
+	Attached                         bool  // Groups are known
 	Groups                           []GroupInfo
 }
 
@@ -388,7 +385,7 @@ func (n *Node) info() Info {
 	if n.cfg.Clock != nil {
 		info.Clock = n.cfg.Clock()
 	}
-	info.Low, info.Slow, info.Clients, info.Protocols = n.low(), n.slow(), true, protocols
+	info.Low, info.Slow = n.low(), n.slow()
 	r := n.replicas.Load()
 	if r == nil {
 		return info

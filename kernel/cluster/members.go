@@ -8,7 +8,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/metasvc/beat"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 	"github.com/trivium-mq/trivium/metasvc/transport"
@@ -26,27 +25,7 @@ type Member struct {
 	Reachable               bool // within the last seconds; true for Self
 	Low                     bool // on disk, as it has told
 	Behind                  bool // it lacks much of a log, as the leader of that has told
-	// Protocols are those whose clients it takes streams of (OpenClient), as it has told;
-	// nil: it has not, within the last seconds.
-	Protocols []kernel.Protocol
-}
-
-// Takes reports whether the node takes streams of clients of a protocol (OpenClient), for
-// all that is known. What it does not take is carried to it as bytes (DialTunnel).
-func (m *Member) Takes(p kernel.Protocol) bool {
-	return m.Protocols == nil || slices.Contains(m.Protocols, p)
-}
-
-// taken are the protocols whose clients a node takes streams of. Earlier versions do
-// not say which.
-func (i *Info) taken() []kernel.Protocol {
-	switch {
-	case !i.Clients:
-		return []kernel.Protocol{}
-	case len(i.Protocols) == 0:
-		return []kernel.Protocol{"amqp"}
-	}
-	return i.Protocols
+	Reported                bool // sent a status heartbeat within the last few seconds
 }
 
 // fronts are addresses in a fixed order.
@@ -83,7 +62,7 @@ func (n *Node) Members() []Member {
 		told := n.fresh(c.Raft)
 		m.Reachable, m.Low = m.Self || told != nil, told != nil && told.Low
 		if told != nil {
-			m.Protocols = told.taken()
+			m.Reported = true
 		}
 		m.Behind = n.behind(c.Raft)
 		out = append(out, m)

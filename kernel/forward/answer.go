@@ -128,11 +128,11 @@ func (c *session) quick(m method, r *reader) answer {
 			return func(b []byte) []byte { return appendExchange(b, &x) }, err
 		}
 	case methodSameQueue:
-		q, _ := r.queueSpec()
+		q := r.queueSpec()
 		return func() (func([]byte) []byte, error) { return nil, c.conn.SameQueue(q) }
 	case methodQueue:
 		name := r.String()
-		return queueAnswer(false, func() (broker.QueueInfo, error) { return c.conn.Queue(name) })
+		return queueAnswer(func() (broker.QueueInfo, error) { return c.conn.Queue(name) })
 	case methodAddress:
 		name := r.String()
 		return func() (func([]byte) []byte, error) {
@@ -143,10 +143,9 @@ func (c *session) quick(m method, r *reader) answer {
 	return nil
 }
 
-func queueAnswer(knowsListed bool, do func() (broker.QueueInfo, error)) answer {
+func queueAnswer(do func() (broker.QueueInfo, error)) answer {
 	return func() (func([]byte) []byte, error) {
 		info, err := do()
-		info.Listed = info.Listed && knowsListed
 		return func(b []byte) []byte { return appendQueueInfo(b, &info) }, err
 	}
 }
@@ -168,8 +167,8 @@ func (c *session) slow(ctx context.Context, m method, r *reader) answer {
 		name, ifUnused := r.String(), r.flag()
 		return func() (func([]byte) []byte, error) { return nil, c.conn.DeleteExchange(ctx, name, ifUnused) }
 	case methodDeclareQueue:
-		q, knowsListed := r.queueSpec()
-		return queueAnswer(knowsListed, func() (broker.QueueInfo, error) { return c.conn.DeclareQueue(ctx, q) })
+		q := r.queueSpec()
+		return queueAnswer(func() (broker.QueueInfo, error) { return c.conn.DeclareQueue(ctx, q) })
 	case methodDeleteQueue:
 		name, ifUnused, ifEmpty := r.String(), false, false
 		r.Flags(&ifUnused, &ifEmpty)

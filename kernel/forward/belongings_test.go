@@ -4,6 +4,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/trivium-mq/trivium/integration/slow"
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker"
 )
@@ -65,6 +66,7 @@ func TestWill(t *testing.T) {
 
 // TestWillOfABrokenStream: nobody comes back.
 func TestWillOfABrokenStream(t *testing.T) {
+	slow.Skip(t)
 	t.Parallel()
 	n := serve(t, open(t))
 	heard := wills(t, n)

@@ -125,7 +125,7 @@ func (l *link) begin(ctx context.Context, of *attached, m method, args func(b []
 	}
 	id = l.nextID()
 	start := o.begin(kindCall)
-	o.buf = l.repeats.appendMethod(ctx, codec.AppendUint(o.buf, id), m)
+	o.buf = appendMethod(ctx, codec.AppendUint(o.buf, id), m)
 	if args != nil {
 		o.buf = args(o.buf)
 	}

@@ -230,7 +230,7 @@ func FuzzLink(f *testing.F) {
 	var v kernel.View
 	v.Value = []byte("v")
 	deliver := appendDeliveries([]byte{1}, []kernel.Delivery{{Record: &v, Acquired: 1}})
-	opened := frame(kindOpened, appendAlarms(nil, &broker.Alarms{}))
+	opened := frame(kindOpened, codec.AppendUint(appendAlarms(nil, &broker.Alarms{}), 1))
 	f.Add(frame(kindDeliver, deliver))
 	f.Add(slices.Concat(frame(kindOutcomes, []byte{2, 1, 1, 1, 0}), frame(kindRouted, []byte{2, 1, 2, 0}), frame(kindLeave, nil)))
 	f.Add(slices.Concat(frame(kindEnded, appendError([]byte{1}, errGone())), frame(kindEnd, appendError(nil, errGone())), frame(kindDescribe, nil)))

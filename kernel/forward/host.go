@@ -45,8 +45,8 @@ const (
 	askTenant
 	askScram        // the user is the mechanism, and the password the first message
 	askScramEnd     // the user names the login, and the password is the second
-	askCoordinators // the user is the protocol, and the password aware, or empty from earlier versions
-	askMembership   // and from here on what a coordinator asks: see office
+	askCoordinators // this and the following are coordinator requests
+	askMembership
 	askKeepMembership
 	askMemberships
 )

@@ -37,8 +37,7 @@ type link struct {
 	alarms   atomic.Pointer[broker.Alarms]
 	watch    atomic.Pointer[func()]
 	gathered chan struct{}       // closed when Gather is over, as the alarms have told
-	id       kernel.ConnectionID // known once the link is open; 0 = of an earlier version
-	repeats  repeats             // known once the link is open
+	id       kernel.ConnectionID // known once the link is open
 	traffic  *broker.Counters    // see CountIn
 
 	// the reader's
@@ -250,12 +249,7 @@ func (l *link) welcome(k kind, r *reader) error {
 	switch k {
 	case kindOpened:
 		a := r.alarms()
-		if len(r.B) > 0 {
-			l.id = kernel.ConnectionID(r.Uint())
-		}
-		if len(r.B) > 0 {
-			r.Flags(&l.repeats.queues, &l.repeats.topics)
-		}
+		l.id = kernel.ConnectionID(r.Uint())
 		if err := r.done(k); err != nil {
 			return err
 		}

@@ -48,7 +48,7 @@ func told(t *testing.T) (l *link, far *end) {
 	near, far := pipe()
 	l = newLink(deaf{near}, nil, func(error) {})
 	l.start()
-	_ = far.Send(frame(kindOpened, appendAlarms(nil, &broker.Alarms{})))
+	_ = far.Send(frame(kindOpened, codec.AppendUint(appendAlarms(nil, &broker.Alarms{}), 1)))
 	if err := <-l.opened; err != nil {
 		t.Fatal(err)
 	}

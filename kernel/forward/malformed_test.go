@@ -180,36 +180,3 @@ func TestWellFormedSession(t *testing.T) {
 		t.Error(err)
 	}
 }
-
-// TestEarlierVersion: a node that does not know that connections have numbers, or of calls
-// that are made again, is not told, and one that does not tell is understood.
-func TestEarlierVersion(t *testing.T) {
-	n := serve(t, open(t))
-	info := kernel.ConnectionInfo{Protocol: "amqp"}
-	body := appendInfo(appendIdentity(nil, kernel.Identity{User: "guest", Tenant: "/"}), &info)
-	flags := len(body) - 3 // then no properties, and no heartbeat
-	if body[flags] != 4|8 {
-		t.Fatalf("flags %x", body[flags])
-	}
-	body[flags] = 0
-	near, far := pipe()
-	var work sync.WaitGroup
-	work.Go(func() { _ = n.server.ServeClient("2", far) })
-	_ = near.Send(frame(kindOpen, body))
-	answer, err := near.Recv()
-	if err != nil || !slices.Equal(answer, frame(kindOpened, appendAlarms(nil, &broker.Alarms{}))) {
-		t.Errorf("%x %v", answer, err)
-	}
-	near.Close()
-	work.Wait()
-
-	near, far = pipe()
-	l := newLink(deaf{near}, nil, nil)
-	l.start()
-	_ = far.Send(answer)
-	if err := <-l.opened; err != nil || l.ID() != 0 || l.repeats != (repeats{}) {
-		t.Error(err, l.ID(), l.repeats)
-	}
-	close(far.over)
-	<-l.done
-}

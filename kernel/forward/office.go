@@ -12,20 +12,13 @@ import (
 
 var _ edge.Coordinating = (*Host)(nil)
 
-// aware says that a node that asks for coordinators keeps memberships, and reads what
-// follows them in the answer. Who does not know that passes it over, and answers without.
-const aware = "m"
-
 // Coordinators implements edge.Coordinating.
 func (h *Host) Coordinators(ctx context.Context, p kernel.Protocol) (broker.Coordination, error) {
-	r, err := h.ask(ctx, askCoordinators, "", string(p), aware, nil)
+	r, err := h.office(ctx, askCoordinators, broker.Office{Protocol: p}, "", "", nil)
 	if err != nil {
 		return broker.Coordination{}, err
 	}
-	c := broker.Coordination{Nodes: several(r, r.tenure)}
-	if len(r.B) > 0 {
-		c.Last, c.Keeps = r.Uint(), r.flag()
-	}
+	c := broker.Coordination{Nodes: several(r, r.tenure), Last: r.Uint()}
 	if err := r.Done(); err != nil {
 		return broker.Coordination{}, either(nil, err)
 	}
@@ -68,25 +61,12 @@ func (h *Host) Memberships(ctx context.Context, by broker.Office, tenant string)
 	return names, either(nil, r.Done())
 }
 
-// answerCoordinators answers who coordinates groups of a protocol.
-func answerCoordinators(ctx context.Context, b *broker.Broker, from, protocol, knows string) ([]byte, error) {
-	c, err := b.CoordinatorsFor(ctx, kernel.Protocol(protocol), from, knows == aware)
-	if err != nil {
-		return nil, err
-	}
-	answer := appendTenures(appendError(nil, nil), c.Nodes)
-	if knows == aware {
-		answer = codec.AppendFlags(codec.AppendUint(answer, c.Last), c.Keeps)
-	}
-	return answer, nil
-}
-
 // answerOffice answers what a coordinator asks, which speaks for itself only.
 func (s *Server) answerOffice(ctx context.Context, from string, req []byte) ([]byte, error) {
 	r := read(req)
 	what, by := r.Byte(), broker.Office{Tenure: r.tenure(), Protocol: kernel.Protocol(r.String())}
 	tenant, group, value := r.String(), r.String(), r.bytes()
-	if err := r.Done(); err != nil || by.Node != from {
+	if err := r.Done(); err != nil || what != askCoordinators && by.Node != from {
 		return nil, fmt.Errorf("%w: a question of a coordinator: %w", errMalformed, err)
 	}
 	b := s.serving()
@@ -96,6 +76,11 @@ func (s *Server) answerOffice(ctx context.Context, from string, req []byte) ([]b
 	answer := appendError(nil, nil)
 	var err error
 	switch what {
+	case askCoordinators:
+		var c broker.Coordination
+		if c, err = b.Coordinators(ctx, by.Protocol); err == nil {
+			answer = codec.AppendUint(appendTenures(answer, c.Nodes), c.Last)
+		}
 	case askMembership:
 		if value, err = b.Membership(ctx, by, tenant, group); err == nil {
 			answer = appendBytes(answer, value)

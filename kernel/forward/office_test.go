@@ -11,8 +11,7 @@ import (
 )
 
 // TestMembershipsOfAnotherNode: a node that coordinates groups has them kept by the one that
-// serves, and speaks for no other node. One of an earlier version is answered as it
-// understands it, and then nothing is kept.
+// serves, and speaks for no other node.
 func TestMembershipsOfAnotherNode(t *testing.T) {
 	b, first, second := nodes(t)
 	h, ctx := NewHost(second, first.ID()), soon(t)
@@ -22,7 +21,7 @@ func TestMembershipsOfAnotherNode(t *testing.T) {
 		now, err = h.Coordinators(ctx, "kafka")
 		return err == nil && len(now.Nodes) == 2
 	})
-	if !now.Keeps || now.Last == 0 {
+	if now.Last == 0 {
 		t.Errorf("%+v", now)
 	}
 	group, theirs := "", ""
@@ -59,17 +58,4 @@ func TestMembershipsOfAnotherNode(t *testing.T) {
 		t.Error(err)
 	}
 
-	r, err := h.ask(ctx, askCoordinators, "", "kafka", "", nil)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if list := several(r, r.tenure); r.Done() != nil || !slices.Equal(list, now.Nodes) {
-		t.Errorf("%+v %v", list, r.Done())
-	}
-	if own, err := b.Coordinators(ctx, "kafka"); err != nil || own.Keeps {
-		t.Errorf("%+v %v", own, err)
-	}
-	if again, err := h.Coordinators(ctx, "kafka"); err != nil || !again.Keeps {
-		t.Errorf("%+v %v", again, err)
-	}
 }

@@ -21,27 +21,20 @@ const (
 // maxResults is of how many calls of a client that is remembered.
 const maxResults = 1024
 
-// repeats says of which calls a host knows that they may be made again. One of an earlier
-// version would end the stream if it were told so of others.
-type repeats struct {
-	queues bool // and exchanges and bindings
-	topics bool
-}
-
-func (r repeats) knows(m method) bool {
+// retryable reports whether a call of m may be repeated over another link.
+func retryable(m method) bool {
 	switch m {
-	case methodDeclareExchange, methodDeleteExchange, methodDeclareQueue, methodDeleteQueue, methodPurgeQueue, methodBind, methodUnbind:
-		return r.queues
-	case methodCreateTopic, methodDeleteTopic:
-		return r.topics
+	case methodDeclareExchange, methodDeleteExchange, methodDeclareQueue, methodDeleteQueue, methodPurgeQueue, methodBind, methodUnbind,
+		methodCreateTopic, methodDeleteTopic:
+		return true
 	}
 	return false
 }
 
 // appendMethod appends which method is called. If that is for a call of a client that may be
-// repeated over another link, the host is told so, if it knows of such.
-func (r repeats) appendMethod(ctx context.Context, b []byte, m method) []byte {
-	if c, ok := broker.CallOf(ctx); ok && r.knows(m) {
+// repeated over another link, the host is told so.
+func appendMethod(ctx context.Context, b []byte, m method) []byte {
+	if c, ok := broker.CallOf(ctx); ok && retryable(m) {
 		b = codec.AppendUint(codec.AppendUint(append(b, byte(methodOnce)), c.ID), c.Below)
 		b = codec.AppendFlags(b, c.Again)
 	}

@@ -2,7 +2,6 @@ package forward
 
 import (
 	"context"
-	"slices"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -290,27 +289,6 @@ func TestNamedOnceThoughTheHostIsLost(t *testing.T) {
 	again, err := mine.DeclareQueue(context.Background(), broker.QueueSpec{Durable: true})
 	if err != nil || again.Name == made.Name {
 		t.Errorf("another one: %q, %v", again.Name, err)
-	}
-}
-
-// TestEarlierHostsAreNotToldOfRepeats: a host is told the number of a call only with methods
-// of which it has said that it takes one.
-func TestEarlierHostsAreNotToldOfRepeats(t *testing.T) {
-	ctx := broker.WithCall(t.Context(), broker.Call{ID: 7, Below: 5, Again: true})
-	for _, c := range []struct {
-		host repeats
-		m    method
-		told []byte
-	}{
-		{repeats{}, methodDeleteQueue, nil},
-		{repeats{queues: true}, methodDeleteQueue, []byte{byte(methodOnce), 7, 5, 1}},
-		{repeats{queues: true}, methodDeleteTopic, nil},
-		{repeats{queues: true, topics: true}, methodDeleteTopic, []byte{byte(methodOnce), 7, 5, 1}},
-		{repeats{queues: true, topics: true}, methodTopic, nil},
-	} {
-		if got, want := c.host.appendMethod(ctx, nil, c.m), append(c.told, byte(c.m)); !slices.Equal(got, want) {
-			t.Errorf("%+v, method %d: %x, want %x", c.host, c.m, got, want)
-		}
 	}
 }
 

@@ -22,7 +22,7 @@ func (r *reader) exchange() (x kernel.Exchange) {
 
 func appendQueueSpec(b []byte, q *broker.QueueSpec) []byte {
 	b = append(codec.AppendString(b, q.Name), byte(q.Type))
-	b = codec.AppendFlags(b, q.Durable, q.Exclusive, q.AutoDelete, q.Again, q.Retention != nil, q.Listed, true)
+	b = codec.AppendFlags(b, q.Durable, q.Exclusive, q.AutoDelete, q.Again, q.Retention != nil, q.Listed)
 	if t := q.Retention; t != nil {
 		b = appendRetention(b, t)
 	}
@@ -30,19 +30,18 @@ func appendQueueSpec(b []byte, q *broker.QueueSpec) []byte {
 	return codec.AppendArguments(b, q.Arguments)
 }
 
-// queueSpec reads what appendQueueSpec has written. knowsListed says that QueueInfo.Listed may be
-// told: earlier versions take it for an answer that is too long.
-func (r *reader) queueSpec() (q broker.QueueSpec, knowsListed bool) {
+// queueSpec reads what appendQueueSpec has written.
+func (r *reader) queueSpec() (q broker.QueueSpec) {
 	q.Name, q.Type = r.String(), kernel.QueueType(r.Byte())
 	retention := false
-	r.Flags(&q.Durable, &q.Exclusive, &q.AutoDelete, &q.Again, &retention, &q.Listed, &knowsListed)
+	r.Flags(&q.Durable, &q.Exclusive, &q.AutoDelete, &q.Again, &retention, &q.Listed)
 	if retention {
 		t := r.retention()
 		q.Retention = &t
 	}
 	q.Start = kernel.Position{Kind: kernel.PositionKind(r.Byte()), Value: r.Int()}
 	q.Arguments = r.Arguments()
-	return q, knowsListed
+	return q
 }
 
 func appendQueueInfo(b []byte, q *broker.QueueInfo) []byte {

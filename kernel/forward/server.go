@@ -112,7 +112,7 @@ func (s *Server) replace(c *session, token string) {
 
 // AnswerLogin implements cluster.ClientServer.
 func (s *Server) AnswerLogin(ctx context.Context, from string, req []byte) ([]byte, error) {
-	if len(req) > 0 && req[0] >= askMembership && req[0] <= askMemberships {
+	if len(req) > 0 && req[0] >= askCoordinators && req[0] <= askMemberships {
 		return s.answerOffice(ctx, from, req)
 	}
 	r := read(req)
@@ -140,8 +140,6 @@ func (s *Server) AnswerLogin(ctx context.Context, from string, req []byte) ([]by
 		answer, err = s.scrams.begin(ctx, b, from, user, tenant, []byte(password), remote)
 	case askScramEnd:
 		answer, err = s.scrams.end(ctx, from, user, []byte(password))
-	case askCoordinators:
-		answer, err = answerCoordinators(ctx, b, from, user, password)
 	default:
 		return nil, fmt.Errorf("%w: a question of kind %d", errMalformed, what)
 	}

@@ -145,7 +145,7 @@ func (c *session) open(b *broker.Broker, k kind, r *reader) error {
 		return fmt.Errorf("%w: of kind %d before open", errMalformed, k)
 	}
 	id := r.identity()
-	info, listed, numbered, repeats := r.info()
+	info, listed := r.info()
 	if err := r.done(k); err != nil {
 		return err
 	}
@@ -175,12 +175,7 @@ func (c *session) open(b *broker.Broker, k kind, r *reader) error {
 	c.opened = true
 	start := c.out.begin(kindOpened)
 	c.out.buf = appendAlarms(c.out.buf, conn.Alarms())
-	if numbered {
-		c.out.buf = codec.AppendUint(c.out.buf, uint64(conn.ID()))
-	}
-	if repeats {
-		c.out.buf = codec.AppendFlags(c.out.buf, true, true) // see repeats
-	}
+	c.out.buf = codec.AppendUint(c.out.buf, uint64(conn.ID()))
 	c.out.end(start)
 	if c.reason != nil {
 		c.announce()

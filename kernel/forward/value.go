@@ -168,20 +168,18 @@ func appendInfo(b []byte, i *kernel.ConnectionInfo) []byte {
 		b = codec.AppendString(b, s)
 	}
 	b = appendAddr(appendAddr(b, i.Remote), i.Local)
-	b = codec.AppendFlags(b, i.Secure, i.Channels != nil, true, true)
+	b = codec.AppendFlags(b, i.Secure, i.Channels != nil)
 	return codec.AppendInt(codec.AppendArguments(b, i.Properties), int64(i.Heartbeat))
 }
 
-// info reads what appendInfo has written. listed says that there are channels to list,
-// numbered that the connection's number is wanted, and repeats whether the host knows of
-// calls that are made again; earlier versions do not know these.
-func (r *reader) info() (i kernel.ConnectionInfo, listed, numbered, repeats bool) {
+// info reads what appendInfo has written. listed says that there are channels to list.
+func (r *reader) info() (i kernel.ConnectionInfo, listed bool) {
 	i.Protocol = kernel.Protocol(r.String())
 	i.Name, i.ClientID, i.Version, i.Mechanism, i.Token = r.String(), r.String(), r.String(), r.String(), r.String()
 	i.Remote, i.Local = r.addr(), r.addr()
-	r.Flags(&i.Secure, &listed, &numbered, &repeats)
+	r.Flags(&i.Secure, &listed)
 	i.Properties, i.Heartbeat = r.Arguments(), time.Duration(r.Int())
-	return i, listed, numbered, repeats
+	return i, listed
 }
 
 func alarmsOf(a *broker.Alarms) []*broker.Alarm {

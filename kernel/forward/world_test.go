@@ -18,6 +18,7 @@ import (
 
 	"github.com/rs/zerolog"
 
+	"github.com/trivium-mq/trivium/integration/slow"
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker"
 	"github.com/trivium-mq/trivium/kernel/edge"
@@ -29,19 +30,13 @@ import (
 // clock is one of synctest: nobody waits for it. TRIVIUM_HISTORIES says how many,
 // TRIVIUM_SEED with which to begin.
 func TestEdgeHistories(t *testing.T) {
+	slow.Skip(t)
 	usual := int64(100)
 	if testing.Short() {
 		usual = 20
 	}
 	n, first := setting(t, "TRIVIUM_HISTORIES", usual), setting(t, "TRIVIUM_SEED", 1)
 	all := make(wseen)
-	if replays { // what the process does once is done before
-		for seed := int64(-3); seed < 0; seed++ {
-			if !playEdges(t, seed, make(wseen)) {
-				return
-			}
-		}
-	}
 	for seed := first; seed < first+n; seed++ {
 		if !playEdges(t, seed, all) {
 			return
@@ -81,7 +76,6 @@ func playEdges(t *testing.T, seed int64, all wseen) (ok bool) {
 	})
 	defer hung.Stop()
 	cryptotest.SetGlobalRandom(t, uint64(seed))
-	defer seeded(t, seed)()
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, seed)
 		w.run()
@@ -358,4 +352,9 @@ func (c *wclient) must(err error) bool {
 		c.w.truth.Failf("%s, as it %s: %v", c.id, *c.what.Load(), err)
 	}
 	return err == nil
+}
+
+// again returns the command that reruns a seed. The seed does not fix goroutine order.
+func again(seed int64) string {
+	return fmt.Sprintf("rerun with: TRIVIUM_SEED=%d TRIVIUM_HISTORIES=1 go test -run '^TestEdgeHistories$' ./kernel/forward", seed)
 }

@@ -6,6 +6,7 @@ import (
 	"io"
 	"testing"
 
+	"github.com/trivium-mq/trivium/integration/slow"
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/storage/checkpoint"
 	"github.com/trivium-mq/trivium/storage/vfs"
@@ -14,6 +15,7 @@ import (
 // TestLeaderChange: a new leader has what was confirmed, hands out again what
 // was in flight, marked, and not what was settled.
 func TestLeaderChange(t *testing.T) {
+	slow.Skip(t)
 	c := newCluster(t, Limits{SealBytes: 8 << 10})
 	defer c.close()
 	old := c.leader(0, 1, 2)

@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/trivium-mq/trivium/integration/slow"
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/metasvc/raftgroup"
 	"github.com/trivium-mq/trivium/storage/vfs"
@@ -81,6 +82,7 @@ func TestDedupSurvives(t *testing.T) {
 
 // TestDedupFailover: a new leader recognises what the one before it has confirmed.
 func TestDedupFailover(t *testing.T) {
+	slow.Skip(t)
 	c := newCluster(t, Limits{})
 	defer c.close()
 	old := c.leader(0, 1, 2)

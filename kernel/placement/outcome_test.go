@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/trivium-mq/trivium/integration/slow"
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/storage/record"
 )
@@ -37,6 +38,7 @@ func numbersIn(t *testing.T, g *Group, id PartitionID) map[uint64]int {
 // is not there, whatever was on its way when the leadership went; what may be either is
 // answered so.
 func TestOutcomesWhenTheLeaderChanges(t *testing.T) {
+	slow.Skip(t)
 	c := newCluster(t, Limits{SealBytes: 4 << 20})
 	defer c.close()
 	lead := c.leader()
@@ -112,6 +114,7 @@ func TestOutcomesWhenTheLeaderChanges(t *testing.T) {
 // TestStaleTail is the livelock of hashicorp/raft #697: a leader that was cut off has a
 // tail that nobody else got, and is sent a checkpoint inside of it.
 func TestStaleTail(t *testing.T) {
+	slow.Skip(t)
 	c := newCluster(t, Limits{SealBytes: 16 << 10})
 	defer c.close()
 	old := c.leader()

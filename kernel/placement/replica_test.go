@@ -6,6 +6,7 @@ import (
 	"io/fs"
 	"testing"
 
+	"github.com/trivium-mq/trivium/integration/slow"
 	"github.com/trivium-mq/trivium/kernel"
 	slog "github.com/trivium-mq/trivium/storage/log"
 )
@@ -29,6 +30,7 @@ func (c *cluster) lag(parts []PartitionID, records uint64) (lead, away, other in
 // records are not there yet, pulls the segments although each answer breaks off, and
 // has in the end what the others have.
 func TestLaggingReplica(t *testing.T) {
+	slow.Skip(t)
 	c := newCluster(t, Limits{SealBytes: 16 << 10})
 	defer c.close()
 	g := c.nodes[c.leader()]
@@ -89,6 +91,7 @@ func TestLaggingReplica(t *testing.T) {
 // has another one lead. Where there is none, it leads, and says which records have to
 // wait.
 func TestIncompleteReplicaHandsOver(t *testing.T) {
+	slow.Skip(t)
 	c := newCluster(t, Limits{SealBytes: 16 << 10})
 	defer c.close()
 	g := c.nodes[c.leader()]
@@ -219,6 +222,7 @@ func TestDamagedSegmentIsRefetched(t *testing.T) {
 // lives in them and whoever sent the checkpoint has forgotten, takes the checkpoint of
 // another one instead.
 func TestGoneSegments(t *testing.T) {
+	slow.Skip(t)
 	for range 5 {
 		if goneSegments(t) {
 			return

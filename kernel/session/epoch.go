@@ -34,7 +34,7 @@ func AppendEpoch(b []byte, epoch uint64) []byte { return codec.AppendUint(append
 
 // ReadEpoch decodes what AppendEpoch wrote.
 func ReadEpoch(b []byte) (epoch uint64, err error) {
-	rd, _, err := reader(b, Version)
+	rd, err := reader(b)
 	if err != nil {
 		return 0, err
 	}

@@ -13,12 +13,8 @@ import (
 	"github.com/trivium-mq/trivium/metasvc/codec"
 )
 
-// Version is the first byte of a subscription's record, and of those of
-// sessions without an owner.
-const Version = 1
-
-// versionOwned is the first byte of the record of a session with an owner.
-const versionOwned = 2
+// Version is the first byte of every stored value.
+const Version = 2
 
 // ErrVersion matches the error of a record of a version not known here.
 var ErrVersion = errors.New("session: unknown version")
@@ -71,29 +67,22 @@ func ParseSubscriptionKey(key []byte) (tenant, client, filter string, err error)
 type Record struct {
 	Expiry    time.Duration // after its connection has ended; kernel.SessionForever = never
 	ExpiresAt time.Time     // set once it has been away for a while, else zero
-	Owner     string        // the user it belongs to; "" = of a record of version 1
+	Owner     string        // the user it belongs to
 }
 
 // Append appends the encoding of r.
 func (r Record) Append(b []byte) []byte {
-	version := byte(Version)
-	if r.Owner != "" {
-		version = versionOwned
-	}
-	b = codec.AppendInt(append(b, version), int64(r.Expiry))
+	b = codec.AppendInt(append(b, Version), int64(r.Expiry))
 	var at int64
 	if !r.ExpiresAt.IsZero() {
 		at = r.ExpiresAt.UnixMilli()
 	}
-	if b = codec.AppendInt(b, at); r.Owner != "" {
-		b = codec.AppendString(b, r.Owner)
-	}
-	return b
+	return codec.AppendString(codec.AppendInt(b, at), r.Owner)
 }
 
 // ReadRecord decodes what Append wrote.
 func ReadRecord(b []byte) (Record, error) {
-	rd, version, err := reader(b, versionOwned)
+	rd, err := reader(b)
 	if err != nil {
 		return Record{}, err
 	}
@@ -101,9 +90,7 @@ func ReadRecord(b []byte) (Record, error) {
 	if at := rd.Int(); at != 0 {
 		r.ExpiresAt = time.UnixMilli(at)
 	}
-	if version >= versionOwned {
-		r.Owner = rd.String()
-	}
+	r.Owner = rd.String()
 	if err := rd.Done(); err != nil {
 		return Record{}, fmt.Errorf("session record: %w", err)
 	}
@@ -128,7 +115,7 @@ func (s Subscription) Append(b []byte) []byte {
 
 // ReadSubscription decodes what Append wrote.
 func ReadSubscription(filter string, b []byte) (Subscription, error) {
-	rd, _, err := reader(b, Version)
+	rd, err := reader(b)
 	if err != nil {
 		return Subscription{}, err
 	}
@@ -148,12 +135,11 @@ func ReadSubscription(filter string, b []byte) (Subscription, error) {
 	return s, nil
 }
 
-// reader reads the version, which is at most newest.
-func reader(b []byte, newest byte) (r *codec.Reader, version byte, err error) {
-	r = &codec.Reader{B: b}
-	version = r.Byte()
-	if r.Err() == nil && (version < Version || version > newest) {
-		return nil, 0, fmt.Errorf("%w %d", ErrVersion, version)
+// reader checks the version byte and returns a reader for the rest of b.
+func reader(b []byte) (*codec.Reader, error) {
+	r := &codec.Reader{B: b}
+	if v := r.Byte(); r.Err() == nil && v != Version {
+		return nil, fmt.Errorf("%w %d", ErrVersion, v)
 	}
-	return r, version, nil
+	return r, nil
 }

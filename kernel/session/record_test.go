@@ -30,7 +30,7 @@ func TestRecord(t *testing.T) {
 
 func TestRefused(t *testing.T) {
 	b := Record{Expiry: 1}.Append(nil)
-	b[0] = versionOwned + 1
+	b[0] = Version + 1
 	if _, err := ReadRecord(b); !errors.Is(err, ErrVersion) {
 		t.Errorf("wrong version: %v", err)
 	}

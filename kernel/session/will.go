@@ -66,7 +66,7 @@ func (w Will) Append(b []byte) []byte {
 
 // ReadWill decodes what Append wrote.
 func ReadWill(b []byte) (w Will, err error) {
-	rd, _, err := reader(b, Version)
+	rd, err := reader(b)
 	if err != nil {
 		return w, err
 	}

@@ -3,7 +3,6 @@ package catalog
 import (
 	"encoding/binary"
 
-	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/metasvc/codec"
 	"github.com/trivium-mq/trivium/metasvc/pmap"
 )
@@ -11,13 +10,6 @@ import (
 // Calls of clients that are done are remembered beside what they have changed; a client's
 // node that has lost the answer with the broker that served asks the next one, which looks
 // here before it does a call.
-//
-// Versions that do not know of that pass over it: what notes a call is written as an op
-// that has no effect there, the dropping of a group of a topic whose UUID is all zeros. So
-// nothing but this memory differs between versions, whoever proposes, and nothing else may
-// depend on it: no op is refused because of it, and it is no part of what replicas are
-// compared by (WithoutCalls). Who serves has applied all that was committed before, so that
-// it is enough if that one looks.
 
 // MaxCalls bounds how many calls are remembered; the oldest are forgotten. Of a connection
 // it is those that are under way, or its last.
@@ -49,11 +41,10 @@ type End struct {
 // Uncalled takes that back, as what the call has done is undone in its command.
 type Uncalled struct{ Call Call }
 
-// The kinds of note, part of the on-disk format.
+// Operation codes, part of the on-disk format.
 const (
-	noteCalled byte = 1 + iota
-	noteUncalled
-	noteCalledBelow
+	opCalled opKind = 60 + iota
+	opUncalled
 )
 
 // calls are remembered by connection and id, and in the order in which they were done.
@@ -87,14 +78,6 @@ func (s *State) Ends(c Call) []End {
 	return nil
 }
 
-// WithoutCalls returns the state without the memory of calls, in which replicas may differ
-// when one of them has run, or got a snapshot of, a version that does not have it.
-func (s *State) WithoutCalls() *State {
-	next := *s
-	next.calls = calls{}
-	return &next
-}
-
 func (c *calls) put(op *Called) {
 	c.drop(op.Call.key())
 	c.all, c.order = c.all.Put(op.Call.key(), op), c.order.Put(op.place(), op)
@@ -126,8 +109,8 @@ func (c *calls) dropOldest() {
 	})
 }
 
-func (Called) kind() opKind   { return opDropGroup }
-func (Uncalled) kind() opKind { return opDropGroup }
+func (Called) kind() opKind   { return opCalled }
+func (Uncalled) kind() opKind { return opUncalled }
 
 func (op Called) apply(s *State, _ *Result) error {
 	if op.revision != 0 {
@@ -149,64 +132,25 @@ func (op Uncalled) apply(s *State, _ *Result) error {
 }
 
 func (op Called) append(b []byte) []byte {
-	note := []byte{noteCalled}
-	if len(op.Ends) > 0 {
-		note[0] = noteCalledBelow
-	}
-	note = codec.AppendUint(codec.AppendString(note, op.Call.Conn), op.Call.ID)
-	note = codec.AppendUint(codec.AppendUint(note, op.Below), op.revision)
-	if len(op.Ends) > 0 {
-		note = codec.AppendUint(note, uint64(len(op.Ends)))
-	}
+	b = codec.AppendUint(codec.AppendString(b, op.Call.Conn), op.Call.ID)
+	b = codec.AppendUint(codec.AppendUint(b, op.Below), op.revision)
+	b = codec.AppendUint(b, uint64(len(op.Ends)))
 	for _, e := range op.Ends {
-		note = codec.AppendInt(codec.AppendUint(note, e.Partition), e.Offset)
+		b = codec.AppendInt(codec.AppendUint(b, e.Partition), e.Offset)
 	}
-	return appendNote(b, note)
+	return b
 }
 
 func (op Uncalled) append(b []byte) []byte {
-	return appendNote(b, codec.AppendUint(codec.AppendString([]byte{noteUncalled}, op.Call.Conn), op.Call.ID))
+	return codec.AppendUint(codec.AppendString(b, op.Call.Conn), op.Call.ID)
 }
 
-// appendNote appends what other versions take for the name of a group.
-func appendNote(b, note []byte) []byte {
-	var none kernel.TopicID
-	return codec.AppendString(append(b, none[:]...), string(note))
-}
+func readCall(r *codec.Reader) Call { return Call{Conn: r.String(), ID: r.Uint()} }
 
-// readDropGroup reads a DropGroup, or what is written as one. A note that cannot be read is
-// one of a later version.
-func readDropGroup(r *codec.Reader) Op {
-	op := DropGroup{Topic: readID(r), Group: r.String()}
-	if op.Topic != (kernel.TopicID{}) {
-		return op
-	}
-	n := &codec.Reader{B: []byte(op.Group)}
-	kind, call := n.Byte(), Call{Conn: n.String(), ID: n.Uint()}
-	var note Op
-	switch kind {
-	case noteCalled, noteCalledBelow:
-		called := Called{Call: call, Below: n.Uint(), revision: n.Uint()}
-		if kind == noteCalledBelow {
-			called.Ends = readEnds(n)
-		}
-		note = called
-	case noteUncalled:
-		note = Uncalled{call}
-	default:
-		return op
-	}
-	if n.Done() != nil {
-		return op
-	}
-	return note
-}
-
-// readEnds reads ends, of which there is at least one.
 func readEnds(r *codec.Reader) []End {
-	ends := make([]End, r.Count())
-	for i := range ends {
-		ends[i] = End{Partition: r.Uint(), Offset: r.Int()}
+	var ends []End
+	for range r.Count() {
+		ends = append(ends, End{Partition: r.Uint(), Offset: r.Int()})
 	}
 	return ends
 }

@@ -7,7 +7,6 @@ import (
 	"testing"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/metasvc/codec"
 )
 
 func snapshot(t *testing.T, s *State) []byte {
@@ -61,7 +60,7 @@ func TestCallsAreRemembered(t *testing.T) {
 // ones come to the same.
 func TestOldestCallsAreForgotten(t *testing.T) {
 	s := apply(t, &State{}, Called{Call: Call{"x", 1}})
-	forgetful, err := Read(bytes.NewReader(snapshot(t, s.WithoutCalls())))
+	forgetful, err := Read(bytes.NewReader(snapshot(t, &State{revision: s.revision})))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -77,49 +76,5 @@ func TestOldestCallsAreForgotten(t *testing.T) {
 	}
 	if !bytes.Equal(snapshot(t, s), snapshot(t, forgetful)) {
 		t.Error("they differ")
-	}
-}
-
-// TestVersionsWithoutCalls: one that does not know of calls takes a note for the drop of a
-// group that there cannot be, in commands and in snapshots; but for the notes it comes to
-// the same state, byte for byte. A note of a later version is such a drop here.
-func TestVersionsWithoutCalls(t *testing.T) {
-	const drop, id, name = 6, "00000000000000000000000000000000", "\x01\x01a\x07\x05\x00"
-	b := Called{Call: Call{"a", 7}, Below: 5}.append(nil)
-	r := &codec.Reader{B: b}
-	old := DropGroup{Topic: readID(r), Group: r.String()}
-	if err := r.Done(); err != nil || fmt.Sprintf("%x", old.Topic[:]) != id || old.Group != name || (Called{}).kind() != drop {
-		t.Fatalf("%q, %v", b, err)
-	}
-	commands := [][]Op{
-		{queueTopic(1, "q"), PutGroup{Group{Topic: kernel.TopicID{1}, Address: kernel.QueueAddress("/", "q")}}, Called{Call: Call{"a", 7}}},
-		{DropTopic{kernel.TopicID{1}}, Called{Call: Call{"a", 8}, Below: 8}},
-		{Uncalled{Call{"a", 8}}, queueTopic(2, "q")},
-		{Called{Call: Call{"b", 1}}},
-	}
-	knows, doesNot := &State{}, &State{}
-	for _, ops := range commands {
-		knows = apply(t, knows, ops...)
-		for i, op := range ops {
-			if op.kind() == drop {
-				r := &codec.Reader{B: op.append(nil)}
-				ops[i] = DropGroup{Topic: readID(r), Group: r.String()}
-			}
-		}
-		doesNot = apply(t, doesNot, ops...)
-	}
-	if !bytes.Equal(snapshot(t, knows.WithoutCalls()), snapshot(t, doesNot)) || bytes.Equal(snapshot(t, knows), snapshot(t, doesNot)) {
-		t.Error("the states differ by something else")
-	}
-
-	for _, note := range []string{"", "\x04", name + "\x00", name[:4], "\x01\x7fa", "\x03\x01a\x07\x05\x00\x02\x01\x01"} {
-		cmd := Command{Ops: []Op{DropGroup{Group: note}}}
-		got, err := DecodeCommand(cmd.Append(nil))
-		if _, same := got.Ops[0].(DropGroup); err != nil || !same {
-			t.Errorf("%q: %+v, %v", note, got, err)
-		}
-		if s := apply(t, knows, got.Ops...); !bytes.Equal(snapshot(t, s.WithoutCalls())[8:], snapshot(t, knows.WithoutCalls())[8:]) {
-			t.Errorf("%q has an effect", note)
-		}
 	}
 }

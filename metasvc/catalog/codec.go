@@ -3,7 +3,6 @@ package catalog
 import (
 	"errors"
 	"fmt"
-	"slices"
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
@@ -11,7 +10,7 @@ import (
 )
 
 // Version is the version byte of commands and snapshots.
-const Version = 1
+const Version = 2
 
 // ErrVersion matches the error of a command or snapshot written by a version
 // this one does not know.
@@ -66,8 +65,6 @@ func readOp(r *codec.Reader) (Op, error) {
 	switch kind := opKind(r.Byte()); kind {
 	case opPutExchange:
 		op = PutExchange{readExchange(r)}
-	case opPutExchangeArguments:
-		op = PutExchange{readExchangeArguments(r)}
 	case opDropExchange:
 		op = DropExchange{Tenant: r.String(), Name: r.String()}
 	case opPutTopic:
@@ -77,7 +74,11 @@ func readOp(r *codec.Reader) (Op, error) {
 	case opPutGroup:
 		op = PutGroup{readGroup(r)}
 	case opDropGroup:
-		op = readDropGroup(r)
+		op = DropGroup{Topic: readID(r), Group: r.String()}
+	case opCalled:
+		op = Called{Call: readCall(r), Below: r.Uint(), revision: r.Uint(), Ends: readEnds(r)}
+	case opUncalled:
+		op = Uncalled{readCall(r)}
 	case opPutBinding:
 		op = PutBinding{readBinding(r, false)}
 	case opDropBinding:
@@ -107,40 +108,14 @@ func (op PutExchange) append(b []byte) []byte {
 	b = codec.AppendString(b, x.Tenant)
 	b = codec.AppendString(b, x.Name)
 	b = codec.AppendString(b, string(x.Type))
-	b = codec.AppendFlags(b, x.AutoDelete, x.Internal)
-	if args := op.arguments(); len(args) > 0 {
-		b = codec.AppendArguments(b, args)
-	}
-	return b
-}
-
-// transient is written behind the arguments of an exchange that is not durable; no client can
-// give it. Unlike a flag it is kept by versions that do not know it, so replicas stay equal.
-const transient = "\x00transient"
-
-// arguments are those that are written.
-func (op PutExchange) arguments() []kernel.Argument {
-	if op.Exchange.Durable {
-		return op.Exchange.Arguments
-	}
-	return append(slices.Clip(op.Exchange.Arguments), kernel.Argument{Name: transient, Value: ""})
-}
-
-func readExchangeArguments(r *codec.Reader) kernel.Exchange {
-	x := readExchange(r)
-	for _, a := range r.Arguments() {
-		if a.Name == transient {
-			x.Durable = false
-		} else {
-			x.Arguments = append(x.Arguments, a)
-		}
-	}
-	return x
+	b = codec.AppendFlags(b, x.AutoDelete, x.Internal, x.Durable)
+	return codec.AppendArguments(b, x.Arguments)
 }
 
 func readExchange(r *codec.Reader) kernel.Exchange {
-	x := kernel.Exchange{Tenant: r.String(), Name: r.String(), Type: kernel.ExchangeType(r.String()), Durable: true}
-	r.Flags(&x.AutoDelete, &x.Internal)
+	x := kernel.Exchange{Tenant: r.String(), Name: r.String(), Type: kernel.ExchangeType(r.String())}
+	r.Flags(&x.AutoDelete, &x.Internal, &x.Durable)
+	x.Arguments = r.Arguments()
 	return x
 }
 

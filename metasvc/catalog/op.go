@@ -33,8 +33,7 @@ const (
 // Ops on exchanges and bindings that the kinds above have no room for; what
 // those can say is still written as before.
 const (
-	opPutExchangeArguments opKind = 20 + iota
-	opPutExchangeBinding
+	opPutExchangeBinding opKind = 21 + iota
 	opDropExchangeBinding
 )
 
@@ -97,6 +96,7 @@ type TakeProducers struct{ Count int64 }
 // setProducers restores the counter from a snapshot.
 type setProducers struct{ next int64 }
 
+func (PutExchange) kind() opKind   { return opPutExchange }
 func (DropExchange) kind() opKind  { return opDropExchange }
 func (PutTopic) kind() opKind      { return opPutTopic }
 func (DropTopic) kind() opKind     { return opDropTopic }
@@ -104,13 +104,6 @@ func (PutGroup) kind() opKind      { return opPutGroup }
 func (DropGroup) kind() opKind     { return opDropGroup }
 func (TakeProducers) kind() opKind { return opTakeProducers }
 func (setProducers) kind() opKind  { return opSetProducers }
-
-func (op PutExchange) kind() opKind {
-	if len(op.arguments()) > 0 {
-		return opPutExchangeArguments
-	}
-	return opPutExchange
-}
 
 func (op PutBinding) kind() opKind {
 	if op.Binding.ToExchange {

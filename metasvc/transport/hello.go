@@ -14,8 +14,8 @@ import (
 // big-endian, and that many bytes in the encoding of package codec. Nothing else
 // is sent before the answer is there.
 const (
-	helloMagic  = "TRH1"
-	answerMagic = "TRA1"
+	helloMagic  = "TRH2"
+	answerMagic = "TRA2"
 	// maxHello bounds a hello, and an answer, in bytes.
 	maxHello = 8 << 10
 	// MaxMeta bounds Hello.Meta in bytes.

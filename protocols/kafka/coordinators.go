@@ -34,7 +34,6 @@ type coordinators struct {
 	nodes []broker.Tenure
 	own   broker.Tenure // this node's among them, the zero one if there is none
 	last  uint64        // the highest number that was given, 0 if it is not known
-	kept  bool          // memberships are kept
 	at    time.Time
 	stale chan struct{} // capacity 1: the view is to be taken anew
 }
@@ -83,14 +82,7 @@ func (k *coordinators) take(now broker.Coordination, asked time.Time) {
 	if missed := k.last > 0 && now.Last > k.last+begun; own != k.own || missed {
 		k.srv.groups.Begin(own.Number)
 	}
-	k.nodes, k.own, k.last, k.kept, k.at = now.Nodes, own, now.Last, now.Keeps, asked
-}
-
-// keeps reports whether memberships are kept, as far as this node knows.
-func (k *coordinators) keeps() bool {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	return k.kept
+	k.nodes, k.own, k.last, k.at = now.Nodes, own, now.Last, asked
 }
 
 // tenure is this node's, as far as it knows.

@@ -32,7 +32,6 @@ type fakeNode struct {
 	settings  broker.Settings
 	nodes     []broker.Tenure // that coordinate groups; nil = the only one
 	last      uint64          // see broker.Coordination
-	unkept    bool            // an earlier version coordinates
 	kept      map[string][]byte
 	keeping   error         // of all that is about memberships
 	hold      chan struct{} // if set, publishes complete when it is closed
@@ -67,9 +66,9 @@ func (n *fakeNode) Coordinators(context.Context, kernel.Protocol) (broker.Coordi
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if n.nodes == nil {
-		return broker.Coordination{Nodes: []broker.Tenure{{}}, Keeps: true}, nil
+		return broker.Coordination{Nodes: []broker.Tenure{{}}}, nil
 	}
-	return broker.Coordination{Nodes: n.nodes, Last: n.last, Keeps: !n.unkept}, nil
+	return broker.Coordination{Nodes: n.nodes, Last: n.last}, nil
 }
 
 func (n *fakeNode) Membership(_ context.Context, by broker.Office, tenant, group string) ([]byte, error) {

@@ -18,9 +18,6 @@ func (m memberships) office(tenure uint64) broker.Office {
 
 // Load implements group.Store.
 func (m memberships) Load(ctx context.Context, tenure uint64, key group.Key) ([]byte, group.Error) {
-	if !m.srv.views.keeps() {
-		return nil, group.OK
-	}
 	ctx, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
 	value, err := m.srv.node.Membership(ctx, m.office(tenure), key.Tenant, key.Group)
@@ -32,17 +29,14 @@ func (m memberships) Load(ctx context.Context, tenure uint64, key group.Key) ([]
 
 // Keep implements group.Store.
 func (m memberships) Keep(ctx context.Context, tenure uint64, key group.Key, value []byte) group.Error {
-	if !m.srv.views.keeps() {
-		return group.OK
-	}
 	return m.outcome(m.srv.node.KeepMembership(ctx, m.office(tenure), key.Tenant, key.Group, value))
 }
 
 // outcome is what an error says about a group.
 func (m memberships) outcome(err error) group.Error {
 	switch kernel.CodeOf(err) {
-	case kernel.CodeNotImplemented, kernel.CodePressure:
-		// An earlier version coordinates, too, or the disk is full: they are here only.
+	case kernel.CodePressure:
+		// The disk is full; the group continues from memory.
 		return group.OK
 	case kernel.CodeFenced:
 		m.srv.views.overtaken()
@@ -70,7 +64,7 @@ func (c *conn) loadAll() error {
 	s := c.srv
 	ctx, cancel := context.WithTimeout(c.ctx, patience)
 	defer cancel()
-	if _, err := s.views.view(ctx, 2*viewEvery); err != nil || !s.views.keeps() {
+	if _, err := s.views.view(ctx, 2*viewEvery); err != nil {
 		return err
 	}
 	tenant := c.client.Identity().Tenant

@@ -98,7 +98,7 @@ func TestMembershipsThatCannotBeTold(t *testing.T) {
 		t.Errorf("commit: error %d", got)
 	}
 	n.mu.Lock()
-	n.keeping = kernel.Errorf(kernel.CodeNotImplemented, "", "", "an earlier version")
+	n.keeping = kernel.Errorf(kernel.CodePressure, "", "", "disk full")
 	n.mu.Unlock()
 	if as := settled(t, p, "g"); heartbeat(p, "g", as) != 0 || len(n.kept) != 0 {
 		t.Errorf("%d memberships are kept", len(n.kept))
