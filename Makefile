@@ -3,7 +3,7 @@
 GO      ?= go
 BIN     := bin/trivium
 VERSION := $(shell git describe --tags --always --dirty 2>/dev/null || echo dev)
-LDFLAGS := -s -w -X main.Version=$(VERSION)
+LDFLAGS := -s -w -X github.com/trivium-mq/trivium/cmd/trivium/server.Version=$(VERSION)
 
 # Every go command, including those that tests start, uses the same flags, so each
 # package is compiled once. Only `make check` runs vet.

@@ -81,29 +81,29 @@ type TopicPermission struct {
 }
 
 // Action is an operation that requires a permission.
-type Act uint8
+type Action uint8
 
 // Actions on a resource.
 const (
-	Configure Act = iota // create, change or delete
-	Write                // publish
-	Read                 // consume
+	Configure Action = iota // create, change or delete
+	Write                   // publish
+	Read                    // consume
 )
 
 // String returns the name of the action.
-func (a Act) String() string { return [...]string{"configure", "write", "read"}[a%3] }
+func (a Action) String() string { return [...]string{"configure", "write", "read"}[a%3] }
 
 // Actions is a set of actions.
-type Acts uint8
+type Actions uint8
 
 // With returns the set with a added.
-func (s Acts) With(a Act) Acts { return s | 1<<a }
+func (s Actions) With(a Action) Actions { return s | 1<<a }
 
 // Has reports whether a is in the set.
-func (s Acts) Has(a Act) bool { return s&(1<<a) != 0 }
+func (s Actions) Has(a Action) bool { return s&(1<<a) != 0 }
 
 // AnyAction is the set of all actions.
-const AnyAct = Acts(1<<Configure | 1<<Write | 1<<Read)
+const AnyAction = Actions(1<<Configure | 1<<Write | 1<<Read)
 
 // DefaultExchangeResource is the name under which permissions know the default
 // exchange, whose own name is empty.

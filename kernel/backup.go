@@ -3,7 +3,7 @@ package kernel
 import "time"
 
 // BackupRequest holds the parameters of an online backup.
-type BackupOrder struct {
+type BackupRequest struct {
 	Dir  string // on the node's own file system, absolute, new or empty
 	Rate int64  // read limit in bytes per second; 0 means unlimited
 }

@@ -12,11 +12,12 @@ import (
 
 	"github.com/trivium-mq/trivium/integration/harness"
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/access"
 	"github.com/trivium-mq/trivium/kernel/broker"
 )
 
-func specOf(name string, password *string) broker.UserSpec {
-	return broker.UserSpec{Name: name, Password: password}
+func specOf(name string, password *string) access.UserSpec {
+	return access.UserSpec{Name: name, Password: password}
 }
 
 // TestAccess: who may enter which tenant, over all protocols.
@@ -217,7 +218,7 @@ func TestRestart(t *testing.T) {
 // TestAdmin: the administrator of the configuration takes guest's place.
 func TestAdmin(t *testing.T) {
 	dir := t.TempDir()
-	admin := broker.Admin{User: "root", Password: "secret"}
+	admin := access.Admin{User: "root", Password: "secret"}
 	set := func(cfg *broker.Config) { cfg.Admin = admin }
 	n := start(t, dir, set)
 	if _, err := n.openAMQP(t, "guest", "guest", "/"); amqpCode(t, err) != 403 {
@@ -230,7 +231,7 @@ func TestAdmin(t *testing.T) {
 		t.Errorf("%+v", u)
 	}
 	n.stop()
-	admin = broker.Admin{User: "root", PasswordHash: "kI3GCqW5JLMJa4iX1lo7X4D6XbYqlLgxIs30+P6tENUV2POR"}
+	admin = access.Admin{User: "root", PasswordHash: "kI3GCqW5JLMJa4iX1lo7X4D6XbYqlLgxIs30+P6tENUV2POR"}
 	n = start(t, dir, set)
 	if _, err := n.openAMQP(t, "root", "secret", "/"); amqpCode(t, err) != 403 {
 		t.Errorf("the old password: %v", err)
@@ -255,7 +256,7 @@ func TestAnonymous(t *testing.T) {
 	if err := ask(); err == nil {
 		t.Error("there is no such user yet")
 	}
-	must(t, n.PutUser(soon(t), broker.UserSpec{Name: "nobody"}))
+	must(t, n.PutUser(soon(t), access.UserSpec{Name: "nobody"}))
 	n.grant(t, "/", "nobody", "", "", ".*")
 	must(t, ask())
 	if _, err := n.openAMQP(t, "nobody", "", "/"); err == nil {

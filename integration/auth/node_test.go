@@ -13,6 +13,7 @@ import (
 
 	"github.com/trivium-mq/trivium/integration/harness"
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/access"
 	"github.com/trivium-mq/trivium/kernel/broker"
 	"github.com/trivium-mq/trivium/kernel/edge"
 	"github.com/trivium-mq/trivium/protocols/amqp"
@@ -91,7 +92,7 @@ func soon(t testing.TB) context.Context {
 // user makes a user, whose password is his name.
 func (n *node) user(t testing.TB, name string) {
 	t.Helper()
-	must(t, n.PutUser(soon(t), broker.UserSpec{Name: name, Password: &name}))
+	must(t, n.PutUser(soon(t), access.UserSpec{Name: name, Password: &name}))
 }
 
 // grant gives a user access to a tenant.

@@ -38,7 +38,7 @@ func Previous(t testing.TB) (binary, commit string) {
 	}
 	binary = filepath.Join(dir, "trivium.previous")
 	// As make builds it, so that go's cache has most of it.
-	build := exec.Command("go", "build", "-trimpath", "-ldflags", "-s -w -X main.Version="+PreviousVersion, "-o", binary, "./cmd/trivium")
+	build := exec.Command("go", "build", "-trimpath", "-ldflags", "-s -w -X github.com/trivium-mq/trivium/cmd/trivium/server.Version="+PreviousVersion, "-o", binary, "./cmd/trivium")
 	build.Dir, build.Env = dir, append(os.Environ(), "CGO_ENABLED=0")
 	if out, err := build.CombinedOutput(); err != nil {
 		t.Fatalf("build commit %s: %v\n%s", commit, err, out)

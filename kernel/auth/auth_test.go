@@ -189,7 +189,7 @@ func TestDirectory(t *testing.T) {
 	d := NewDirectory(src)
 	for _, tc := range []struct {
 		user, tenant string
-		act          kernel.Act
+		act          kernel.Action
 		name         string
 		want         bool
 	}{
@@ -203,7 +203,7 @@ func TestDirectory(t *testing.T) {
 		{"u", "b", kernel.Write, "x-amq.default-y", true},
 		{"u", "b", kernel.Read, "a", true},
 		{"u", "b", kernel.Read, "ab", false},
-		{"u", "b", kernel.Act(3), "a", false},
+		{"u", "b", kernel.Action(3), "a", false},
 		{"gone", "/", kernel.Read, "q", false},
 		{"u", "gone", kernel.Read, "q", false},
 		{"none", "/", kernel.Read, "q", false},
@@ -229,7 +229,7 @@ func TestTopicPermissions(t *testing.T) {
 	d := NewDirectory(src)
 	for _, tc := range []struct {
 		client   string
-		act      kernel.Act
+		act      kernel.Action
 		exchange string
 		key      string
 		want     bool

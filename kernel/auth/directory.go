@@ -59,7 +59,7 @@ func (d *Directory) AllRights() *Rights { return &Rights{dir: d, all: true} }
 
 // May reports whether a user may do something to the resource of that name. The
 // default exchange's is kernel.DefaultExchangeResource.
-func (d *Directory) May(user, tenant string, act kernel.Act, name string) bool {
+func (d *Directory) May(user, tenant string, act kernel.Action, name string) bool {
 	return d.Rights(user, tenant, "").May(act, name)
 }
 
@@ -73,14 +73,14 @@ type Rights struct {
 }
 
 // May reports whether he may do something to the resource of that name.
-func (r *Rights) May(act kernel.Act, name string) bool {
+func (r *Rights) May(act kernel.Action, name string) bool {
 	return r != nil && int(act) < len(r.acts) && (r.all || r.acts[act].match(name))
 }
 
 // MayKey reports whether the topic permission at an exchange lets the user publish
 // with a routing key (kernel.Write) or bind with it (kernel.Read). The caller checks
 // the permission on the exchange itself with May. For MQTT names use MayName.
-func (r *Rights) MayKey(act kernel.Act, exchange, key string) bool {
+func (r *Rights) MayKey(act kernel.Action, exchange, key string) bool {
 	if act == kernel.Read {
 		return r.matchTopic(act, exchange, key, quoteBinding)
 	}
@@ -91,7 +91,7 @@ func (r *Rights) MayKey(act kernel.Act, exchange, key string) bool {
 // publish to an MQTT topic name (kernel.Write) or subscribe to a name or filter
 // (kernel.Read). Only "/" separates levels, so `^dev\.d1\.` does not cover
 // "dev/d1.x/cmd". The caller checks the permission on the exchange itself with May.
-func (r *Rights) MayName(act kernel.Act, name string) bool {
+func (r *Rights) MayName(act kernel.Action, name string) bool {
 	if !r.matchTopic(act, kernel.ExchangeTopic, levelKey.Replace(name), quoteLevel) {
 		return false
 	}
@@ -100,7 +100,7 @@ func (r *Rights) MayName(act kernel.Act, name string) bool {
 }
 
 // matchTopic matches key against the topic permission at an exchange; see expand for quote.
-func (r *Rights) matchTopic(act kernel.Act, exchange, key string, quote func(string) string) bool {
+func (r *Rights) matchTopic(act kernel.Action, exchange, key string, quote func(string) string) bool {
 	if r == nil {
 		return false
 	}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/trivium-mq/trivium/integration/slow"
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/node"
 )
 
 // TestLoginThatNobodyCanJudge: a node that is started alone after all were lost does not
@@ -22,7 +23,7 @@ func TestLoginThatNobodyCanJudge(t *testing.T) {
 		p.end(t)
 	}
 	out, from := &journal{}, &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1)}
-	n, err := OpenNode(soon(t), Config{DataDir: dirs[1], NodeID: "2", Logger: zerolog.New(out), Cluster: Cluster{Listen: at[1], Heartbeat: time.Second}})
+	n, err := OpenNode(soon(t), Config{DataDir: dirs[1], NodeID: "2", Logger: zerolog.New(out), Cluster: node.Cluster{Listen: at[1], Heartbeat: time.Second}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -31,7 +32,7 @@ func TestLoginThatNobodyCanJudge(t *testing.T) {
 		_, err := n.Doorman().Login(t.Context(), user, password, from)
 		return kernel.CodeOf(err)
 	}
-	if n.Abreast() == nil {
+	if n.CaughtUp() == nil {
 		t.Error("it says that it has caught up")
 	}
 	if _, err := n.Doorman().Login(t.Context(), "guest", "guest", from); err != nil {
@@ -48,7 +49,7 @@ func TestLoginThatNobodyCanJudge(t *testing.T) {
 	again := openPeer(t, dirs[0], "1", at[0], "")
 	defer again.end(t)
 	limit := time.Now().Add(patience)
-	for n.Abreast() != nil {
+	for n.CaughtUp() != nil {
 		if time.Now().After(limit) {
 			t.Fatal("it does not catch up")
 		}

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/integration/slow"
+	"github.com/trivium-mq/trivium/kernel/node"
 )
 
 // TestCatalogStaysWhenTheOtherLeaderIsGone: the catalog's leader takes a node that has gone
@@ -44,11 +45,11 @@ func catalogStays(t *testing.T) (tried bool) {
 	stays := restless(p) // while the other one is there it gets the catalog back
 	takeCatalog(t, gone, p)
 	gone.end(t)
-	until(t, "doubt", func() bool { return p.durable.Raft().Follows() == "" })
+	until(t, "doubt", func() bool { return p.Store.Raft().Follows() == "" })
 	tried = believes(p, gone)
 	stays()
 	for believes(p, gone) {
-		if err := p.catalog.Raft().Barrier(soon(t)); err != nil && believes(p, gone) {
+		if err := p.Catalog.Raft().Barrier(soon(t)); err != nil && believes(p, gone) {
 			t.Fatalf("a command: %v", err)
 		}
 		pause := time.NewTimer(10 * time.Millisecond)
@@ -71,17 +72,17 @@ func TestNoWayIsGivenToWhoHandsBack(t *testing.T) {
 		defer p.end(t)
 		defer restless(p)()
 	}
-	if err := first.cluster.Drain(soon(t), drained.file.Node, false); err != nil {
+	if err := first.Cluster.Drain(soon(t), drained.Identity.Node, false); err != nil {
 		t.Fatal(err)
 	}
 	takeCatalog(t, first, drained)
-	data := first.durable.Raft()
+	data := first.Store.Raft()
 	term := data.Term()
-	if first.giveWay(data, drained.ID(), lastTries); data.Term() != term {
+	if first.YieldLeadership(data, drained.ID(), node.SlowPeerAttempts); data.Term() != term {
 		t.Fatal("it has given way")
 	}
 	until(t, "way in the end", func() bool {
-		first.giveWay(data, drained.ID(), lastTries+1)
+		first.YieldLeadership(data, drained.ID(), node.SlowPeerAttempts+1)
 		return data.Term() > term
 	})
 }
@@ -89,8 +90,8 @@ func TestNoWayIsGivenToWhoHandsBack(t *testing.T) {
 // believes reports whether a node leads the catalog, and takes another one for the leader of
 // the placement group.
 func believes(p, other *peer) bool {
-	leads, _ := p.catalog.Raft().Leader()
-	_, placed := p.durable.Raft().Leader()
+	leads, _ := p.Catalog.Raft().Leader()
+	_, placed := p.Store.Raft().Leader()
 	return leads && placed == other.ID()
 }
 
@@ -100,12 +101,12 @@ func restless(p *peer) (end func()) {
 	stop, done := make(chan struct{}), make(chan struct{})
 	go func() {
 		defer close(done)
-		tick := time.NewTicker(alignAfter / 10)
+		tick := time.NewTicker(node.ColocateDelay / 10)
 		defer tick.Stop()
 		for {
 			select {
 			case <-tick.C:
-				p.note(func(*lead) {})
+				p.Notify()
 			case <-stop:
 				return
 			}
@@ -118,7 +119,7 @@ func restless(p *peer) (end func()) {
 func takeCatalog(t *testing.T, from, to *peer) {
 	t.Helper()
 	until(t, "transfer", func() bool {
-		_ = from.catalog.Raft().TransferLeadershipTo(soon(t), to.ID()) // again, if it does not vote yet
+		_ = from.Catalog.Raft().TransferLeadershipTo(soon(t), to.ID()) // again, if it does not vote yet
 		return believes(to, from)
 	})
 }

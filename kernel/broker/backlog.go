@@ -137,7 +137,7 @@ func (s *backlogs) shorten(g *group, cuts map[placement.PartitionID]int64) error
 	if n == 0 || err != nil {
 		return err
 	}
-	s.b.node.discards.Add(kernel.DiscardSessionBacklog, n, g.spec.Address.DiscardSource())
+	s.b.node.Discards.Add(kernel.DiscardSessionBacklog, n, g.spec.Address.DiscardSource())
 	return nil
 }
 

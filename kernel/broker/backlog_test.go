@@ -50,7 +50,7 @@ func TestSessionBacklog(t *testing.T) {
 	if n := len(got); n < 20 || n > 45 || !strings.HasPrefix(got[n-1], "099") {
 		t.Errorf("%d are left", n)
 	}
-	if n := b.node.discards.Count(kernel.DiscardSessionBacklog); n != uint64(2*(100-len(got))) {
+	if n := b.node.Discards.Count(kernel.DiscardSessionBacklog); n != uint64(2*(100-len(got))) {
 		t.Errorf("%d dropped", n)
 	}
 	before := len(got)

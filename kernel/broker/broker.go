@@ -16,15 +16,21 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/access"
+	"github.com/trivium-mq/trivium/kernel/alarm"
+	"github.com/trivium-mq/trivium/kernel/datadir"
+	"github.com/trivium-mq/trivium/kernel/node"
 	"github.com/trivium-mq/trivium/kernel/placement"
 	"github.com/trivium-mq/trivium/metasvc"
 )
 
 // Broker is the facade of a node, for as long as it leads. Safe for concurrent use.
 type Broker struct {
+	*access.Manager // users, permissions and logins
+
 	node     *Node
 	alone    bool // the node is the broker's to close
-	lead     lead
+	lead     node.Terms
 	lost     chan struct{} // closed when that leadership has ended
 	losing   sync.Once
 	log      zerolog.Logger
@@ -40,8 +46,8 @@ type Broker struct {
 	durable  *placement.Group
 	volatile *placement.Group
 	tenants  tenants
-	access   *access
-	alarms   *alarms
+	alarms   *alarm.Monitor
+	grace    atomic.Pointer[gathering] // nil outside the failover grace period
 	damages  damages
 	watcher  sync.WaitGroup // of watchAccess, watchAlarms
 	retained *retained
@@ -77,28 +83,28 @@ type Broker struct {
 	closed   chan struct{} // closed when Close has finished
 }
 
-// The numbers of the placement groups. The volatile one is no Raft group.
-const (
-	durablePlacement  = 1
-	volatilePlacement = 0
-)
+// volatilePlacement is the ID of the in-memory data group, which does not use Raft.
+const volatilePlacement = 0
 
 // newBroker makes the facade of a leadership; start opens it.
-func newBroker(n *Node, l lead) *Broker {
+func newBroker(n *Node, l node.Terms) *Broker {
 	b := &Broker{
 		node: n, lead: l, lost: make(chan struct{}), log: n.log, settings: n.settings, limits: n.limits,
-		tables: n.cfg.Tables, started: n.now(), now: n.now, catalog: n.catalog, durable: n.durable, alarms: n.alarms,
+		tables: n.cfg.Tables, started: n.now(), now: n.now, catalog: n.Catalog, durable: n.Store, alarms: n.Alarms,
 		patience: relinkTime, conns: make(map[kernel.ConnectionID]*Conn), tokens: make(map[string]*Conn),
 		parted: make(chan struct{}), empty: make(chan struct{}), closed: make(chan struct{}),
 	}
 	if b.tables == nil {
 		b.tables = noTables{}
 	}
-	b.access = newAccess(b.settings.Logins, b.log)
-	b.access.secret = n.file.Secret
 	b.attachments.first = b.nextEpoch()
 	b.dead.loaded = make(chan struct{})
 	b.ctx, b.cancel = context.WithCancel(context.Background())
+	b.Manager = access.NewManager(b.ctx, access.Config{
+		Catalog: b.catalog, Commit: b.commit, ChangeTimeout: changeWait, Secret: n.Identity.Secret,
+		Anonymous: b.settings.Anonymous, AnonymousUser: b.settings.AnonymousUser, Logins: b.settings.Logins,
+		OnDropUser: b.orphan, Log: b.log,
+	})
 	b.retained = newRetained(b, b.limits.RetainedMemory)
 	return b
 }
@@ -108,11 +114,11 @@ func (b *Broker) start() (err error) {
 	ctx, cancel := context.WithTimeout(b.ctx, startWait)
 	defer cancel()
 	if err := b.durable.WaitReady(ctx); err != nil {
-		return fmt.Errorf("placement group %d: %w", durablePlacement, err)
+		return fmt.Errorf("placement group %d: %w", datadir.DataGroup, err)
 	}
 	b.volatile, err = placement.OpenVolatile(placement.Config{
-		Logger: b.log, Now: b.node.cfg.Now, Limits: b.limits.Placement, Bury: b.bury, OnFailure: b.node.fail, Hold: b.alarms.hold,
-		Discards: b.node.discards,
+		Logger: b.log, Now: b.node.cfg.Now, Limits: b.limits.Placement, Bury: b.bury, OnFailure: b.node.Fail, Hold: b.alarms.PublishError,
+		Discards: b.node.Discards,
 	})
 	if err != nil {
 		return err
@@ -128,7 +134,7 @@ func (b *Broker) start() (err error) {
 	}
 	close(b.dead.loaded)
 	b.watcher.Go(b.watchAccess)
-	b.watcher.Go(func() { b.watchAlarms(newMemoryGauge(b.limits.MemoryBytes)) })
+	b.watcher.Go(func() { b.watchAlarms(alarm.NewMemoryGauge(b.limits.MemoryBytes)) })
 	return nil
 }
 
@@ -155,7 +161,7 @@ func (b *Broker) lose() {
 func (b *Broker) Lost() <-chan struct{} { return b.lost }
 
 // Epoch numbers the leadership: that of a later one, on any node, is higher.
-func (b *Broker) Epoch() uint64 { return b.lead.placement }
+func (b *Broker) Epoch() uint64 { return b.lead.Data }
 
 // NodeID returns the Raft name of the node that serves.
 func (b *Broker) NodeID() string { return b.node.ID() }
@@ -179,20 +185,12 @@ func (b *Broker) Ready() error {
 	case failed != nil:
 		return failed
 	case closing:
-		return errStopping()
+		return node.StoppingError()
 	}
 	if err := b.catalog.Ready(); err != nil {
 		return err
 	}
 	return b.durable.Ready()
-}
-
-func nodeFailed(err error) error {
-	return kernel.Errorf(kernel.CodeInternal, "", "", "the node has failed: %v", err)
-}
-
-func errStopping() error {
-	return kernel.Errorf(kernel.CodeUnavailable, "", "", "the node is stopping")
 }
 
 // fail notes that the node cannot go on, and asks all connections to end: what
@@ -201,7 +199,7 @@ func (b *Broker) fail(err error) {
 	b.mu.Lock()
 	first := b.failed == nil
 	if first {
-		b.failed = nodeFailed(err)
+		b.failed = node.FailedError(err)
 	}
 	conns := b.connections()
 	b.mu.Unlock()
@@ -247,7 +245,7 @@ func (b *Broker) Close(ctx context.Context) error {
 	b.mu.Unlock()
 	defer close(b.closed)
 	for _, c := range conns {
-		c.askToEnd(errStopping())
+		c.askToEnd(node.StoppingError())
 	}
 	select {
 	case <-b.empty:

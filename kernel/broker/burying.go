@@ -122,7 +122,7 @@ func (t *tenant) buryAll(groups ...*group) {
 		if left == 0 || b.ctx.Err() != nil { // then the next start does it
 			continue
 		}
-		b.node.discards.Add(kernel.DiscardDeadLetter, left, g.spec.Address.DiscardSource())
+		b.node.Discards.Add(kernel.DiscardDeadLetter, left, g.spec.Address.DiscardSource())
 		b.log.Error().Stringer("group", g.spec.Address).Int64("records", left).
 			Msg("a queue is deleted although dead letters of its records could not be stored")
 	}

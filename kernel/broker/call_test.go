@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/datadir"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 )
 
@@ -99,7 +100,7 @@ func TestCallsAreNoted(t *testing.T) {
 // that a repetition would take for done.
 func TestCallThatIsUndoneIsNotDone(t *testing.T) {
 	b := open(t, t.TempDir())
-	kt := &kernel.Topic{ID: newTopicID(), Tenant: "/", Name: "q", Partitions: 1, Placement: durablePlacement}
+	kt := &kernel.Topic{ID: newTopicID(), Tenant: "/", Name: "q", Partitions: 1, Placement: datadir.DataGroup}
 	ctx, call := callOf(1), catalog.Call{Conn: "client", ID: 1}
 	if err := b.commitCall(ctx, catalog.PutTopic{Topic: *kt}); err != nil {
 		t.Fatal(err)

@@ -15,18 +15,18 @@ import (
 // partition: of two nodes they are equal once both have applied the same entries. It
 // takes as long as reading does.
 func (s *Steward) Checksums(ctx context.Context) ([]kernel.ReplicaChecksum, error) {
-	group := s.node.durable
+	group := s.node.Store
 	state, err := group.StateChecksum(ctx)
 	if err != nil {
 		return nil, err
 	}
-	index, catalog, err := s.node.catalog.Checksum()
+	index, catalog, err := s.node.Catalog.Checksum()
 	if err != nil {
 		return nil, err
 	}
 	out := []kernel.ReplicaChecksum{{Catalog: true, Index: index, Records: catalog}, checksumOf(&kernel.Topic{}, 0, state)}
 	var topics []*kernel.Topic
-	s.node.catalog.State().Topics(func(t *kernel.Topic) {
+	s.node.Catalog.State().Topics(func(t *kernel.Topic) {
 		if !t.Volatile {
 			topics = append(topics, t)
 		}

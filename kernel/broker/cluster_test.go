@@ -13,6 +13,8 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/trivium-mq/trivium/integration/slow"
+	"github.com/trivium-mq/trivium/kernel/datadir"
+	"github.com/trivium-mq/trivium/kernel/node"
 )
 
 // peer is a node of a cluster inside the test, with the loop that serves while it
@@ -28,7 +30,7 @@ type peer struct {
 // openPeer opens a node that founds a cluster (join is empty) or joins one.
 func openPeer(t *testing.T, dir, id, address, join string, with ...func(*Config)) *peer {
 	t.Helper()
-	cfg := Config{DataDir: dir, NodeID: id, Logger: zerolog.Nop(), Cluster: Cluster{Listen: address, Heartbeat: time.Second, Rejoin: true}}
+	cfg := Config{DataDir: dir, NodeID: id, Logger: zerolog.Nop(), Cluster: node.Cluster{Listen: address, Heartbeat: time.Second, Rejoin: true}}
 	if join != "" {
 		cfg.Cluster.Join = []string{join}
 	}
@@ -106,7 +108,7 @@ func whoServes(t *testing.T, peers []*peer, voting int) (*peer, *Broker) {
 	limit := time.Now().Add(patience)
 	for time.Now().Before(limit) {
 		for _, p := range peers {
-			if b := p.serving(); b != nil && voters(p.durable.Raft()) == voting && voters(p.catalog.Raft()) == voting {
+			if b := p.serving(); b != nil && node.Voters(p.Store.Raft()) == voting && node.Voters(p.Catalog.Raft()) == voting {
 				return p, b
 			}
 		}
@@ -187,9 +189,9 @@ func TestAnotherNodeServes(t *testing.T) {
 func caughtUp(t *testing.T, p *peer, b *Broker) {
 	t.Helper()
 	limit := time.Now().Add(patience)
-	for want := b.durable.Raft().AppliedIndex(); p.durable.Raft().AppliedIndex() < want; {
+	for want := b.durable.Raft().AppliedIndex(); p.Store.Raft().AppliedIndex() < want; {
 		if time.Now().After(limit) {
-			t.Fatalf("applied %d of %d", p.durable.Raft().AppliedIndex(), want)
+			t.Fatalf("applied %d of %d", p.Store.Raft().AppliedIndex(), want)
 		}
 		select {
 		case <-p.Changed():
@@ -209,11 +211,11 @@ func TestClonedDirectory(t *testing.T) {
 	second := openPeer(t, joined, "2", freePort(t), at)
 	whoServes(t, []*peer{p, second}, 2)
 	second.end(t)
-	_, err := OpenNode(soon(t), Config{DataDir: t.TempDir(), NodeID: "2", Logger: zerolog.Nop(), Cluster: Cluster{Listen: freePort(t), Join: []string{at}}})
+	_, err := OpenNode(soon(t), Config{DataDir: t.TempDir(), NodeID: "2", Logger: zerolog.Nop(), Cluster: node.Cluster{Listen: freePort(t), Join: []string{at}}})
 	if err == nil {
 		t.Error("an empty directory took the place of node 2")
 	}
-	if _, err := OpenNode(soon(t), Config{DataDir: joined, NodeID: "3", Logger: zerolog.Nop(), Cluster: Cluster{Listen: freePort(t)}}); !errors.Is(err, ErrIdentity) {
+	if _, err := OpenNode(soon(t), Config{DataDir: joined, NodeID: "3", Logger: zerolog.Nop(), Cluster: node.Cluster{Listen: freePort(t)}}); !errors.Is(err, datadir.ErrIdentity) {
 		t.Errorf("as another node: %v", err)
 	}
 	second = openPeer(t, joined, "2", freePort(t), at)

@@ -6,8 +6,9 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/rs/zerolog"
 
+	"github.com/trivium-mq/trivium/kernel/access"
 	"github.com/trivium-mq/trivium/kernel/auth"
-	"github.com/trivium-mq/trivium/kernel/cluster"
+	"github.com/trivium-mq/trivium/kernel/node"
 	"github.com/trivium-mq/trivium/kernel/placement"
 	"github.com/trivium-mq/trivium/storage/kv"
 	"github.com/trivium-mq/trivium/storage/vfs"
@@ -28,38 +29,14 @@ type Config struct {
 	Logger  zerolog.Logger
 	// Registerer takes the metrics; nil = none.
 	Registerer prometheus.Registerer
-	Cluster    Cluster
+	Cluster    node.Cluster
 	Settings   *Settings // nil = DefaultSettings
 	// Admin is put right at every start, in place of the default user at the
 	// first.
-	Admin  Admin
+	Admin  access.Admin
 	Limits Limits
 	Tables Tables           // nil = records have no typed headers
 	Now    func() time.Time // nil = time.Now
-}
-
-// Cluster is how a node and the others of its cluster reach each other.
-type Cluster struct {
-	// Listen is where others reach this one, host:port; "" or "off" opens no socket:
-	// there are no others.
-	Listen string
-	// Advertise is the address that others are told; "" = that of the socket.
-	Advertise string
-	// Join are addresses of other nodes. A node that is new asks them to be let in.
-	Join []string
-	// Several says that the node is meant to be one of several, also without Join. With an empty
-	// directory it listens for a moment whether a cluster misses it, before it founds one.
-	Several bool
-	// TLS protects what nodes say to each other; nil is possible on the loopback only.
-	TLS *cluster.TLS
-	// Fronts are the addresses that clients are told, by listener.
-	Fronts map[string]string
-	// Rejoin has a member whose log or checkpoints are damaged join its cluster again as a
-	// new node; without, it does not start.
-	Rejoin bool
-	// Heartbeat is how long nodes hear nothing of a leader before they elect another;
-	// 0 = 1 s.
-	Heartbeat time.Duration
 }
 
 // Settings are choices of the operator.

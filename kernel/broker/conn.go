@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/access"
+	"github.com/trivium-mq/trivium/kernel/node"
 )
 
 // Conn is one client connection's view of the broker. Its methods are safe for
@@ -73,7 +75,7 @@ func (b *Broker) connect(id kernel.Identity, info kernel.ConnectionInfo, end fun
 	defer b.mu.Unlock()
 	if b.retired {
 		b.Counters(info.Protocol).Refused.Add(1)
-		return nil, errStopping()
+		return nil, node.StoppingError()
 	}
 	if t.isDropped() {
 		return nil, noTenant(id.Tenant)
@@ -261,4 +263,21 @@ func (t *tenant) leftover(name string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.gone.add(name, t.b.now())
+}
+
+// audited logs a destructive operation on the named object and returns its result, err.
+// Failures are logged too: an operation that timed out may still have been committed.
+func (c *Conn) audited(action, name string, err error) error {
+	access.Audit(&c.b.log, access.Actor{User: c.identity.User, Peer: c.about.Remote, Protocol: c.about.Protocol}, action).
+		Str("tenant", c.tenant.name).Str("name", name).Bool("ok", err == nil).Msg(access.AuditMessage)
+	return err
+}
+
+// auditedQueueDelete is audited for the deletion of a queue. It skips exclusive queues,
+// which are private to a connection and often live for a single request.
+func (c *Conn) auditedQueueDelete(topic *kernel.Topic, name string, err error) error {
+	if topic.Queue != nil && topic.Queue.Exclusive || kernel.IsReply(topic.Name) {
+		return err
+	}
+	return c.audited("queue.delete", name, err)
 }

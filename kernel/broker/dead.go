@@ -35,7 +35,7 @@ func (b *Broker) bury(f *placement.Burial) {
 		switch {
 		case !ok:
 			b.dropDeadLetter(f, i)
-		case b.alarms.gathers() && !f.Last: // whoever takes it may not be back
+		case b.alarms.InGracePeriod() && !f.Last: // whoever takes it may not be back
 			b.dead.keep(f, i)
 		default:
 			t.bury(f, i)
@@ -45,7 +45,7 @@ func (b *Broker) bury(f *placement.Burial) {
 
 // dropDeadLetter gives up a dead letter.
 func (b *Broker) dropDeadLetter(f *placement.Burial, i int) {
-	b.node.discards.Add(kernel.DiscardDeadLetter, 1, f.Address.DiscardSource())
+	b.node.Discards.Add(kernel.DiscardDeadLetter, 1, f.Address.DiscardSource())
 	f.Done(i, false)
 }
 

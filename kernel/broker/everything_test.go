@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/access"
 	"github.com/trivium-mq/trivium/storage/vfs"
 )
 
@@ -67,7 +68,7 @@ func fillAll(t *testing.T, b *Broker) {
 	t.Helper()
 	password := "pw"
 	must(t, b.PutTenant(soon(t), kernel.Tenant{Name: "two", Description: "the second"}))
-	must(t, b.PutUser(soon(t), UserSpec{Name: "u", Password: &password, Tags: []string{"management"}}))
+	must(t, b.PutUser(soon(t), access.UserSpec{Name: "u", Password: &password, Tags: []string{"management"}}))
 	must(t, b.PutPermission(soon(t), kernel.Permission{Tenant: "two", User: "u", Configure: ".*", Write: "w.*", Read: ""}))
 	must(t, b.PutTopicPermission(soon(t), kernel.TopicPermission{Tenant: "two", User: "u", Exchange: "amq.topic", Write: "a", Read: "b"}))
 	must(t, b.PutPermission(soon(t), kernel.Permission{Tenant: "two", User: "guest", Configure: ".*", Write: ".*", Read: ".*"}))

@@ -4,6 +4,9 @@ import (
 	"errors"
 	"net"
 	"testing"
+
+	"github.com/trivium-mq/trivium/kernel/datadir"
+	"github.com/trivium-mq/trivium/kernel/node"
 )
 
 // TestAloneAfterAFirstStartThatFailed: the port of the cluster is taken, and the operator turns
@@ -15,8 +18,8 @@ func TestAloneAfterAFirstStartThatFailed(t *testing.T) {
 	}
 	defer taken.Close()
 	dir := t.TempDir()
-	_, err = OpenNode(soon(t), Config{DataDir: dir, NodeID: "1", Cluster: Cluster{Listen: taken.Addr().String(), Several: true}})
-	if !errors.Is(err, ErrCluster) {
+	_, err = OpenNode(soon(t), Config{DataDir: dir, NodeID: "1", Cluster: node.Cluster{Listen: taken.Addr().String(), Several: true}})
+	if !errors.Is(err, datadir.ErrCluster) {
 		t.Fatal(err)
 	}
 	p := openPeer(t, dir, "1", "off", "")

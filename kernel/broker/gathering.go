@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/alarm"
 )
 
 // errGathering refuses publishes while a facade gathers.
@@ -28,15 +29,15 @@ type gathering struct {
 func (b *Broker) Gather(limit time.Duration, wait func(ctx context.Context)) {
 	ctx, cancel := context.WithTimeout(b.ctx, limit)
 	g := &gathering{make(chan struct{}), cancel}
-	b.alarms.gathered.Store(g)
-	b.alarms.change(func(now *Alarms) {
-		now.Leader = Alarm{On: true, Since: time.Now(), Reason: errGathering.Detail}
+	b.grace.Store(g)
+	b.alarms.Update(func(now *alarm.Snapshot) {
+		now.Leader = alarm.State{On: true, Since: time.Now(), Reason: errGathering.Detail}
 	})
 	b.watcher.Go(func() {
 		defer cancel()
 		wait(ctx)
-		b.alarms.change(func(now *Alarms) { now.Leader = Alarm{} })
-		b.alarms.gathered.Store(nil)
+		b.alarms.Update(func(now *alarm.Snapshot) { now.Leader = alarm.State{} })
+		b.grace.Store(nil)
 		close(g.over)
 	})
 }
@@ -50,7 +51,7 @@ func (c *Conn) Gathered(ctx context.Context) { c.b.Gathered(ctx) }
 
 // gathered waits until Gather has ended, or stop is closed.
 func (b *Broker) gathered(stop <-chan struct{}) {
-	g := b.alarms.gathered.Load()
+	g := b.grace.Load()
 	if g == nil {
 		return
 	}
@@ -59,6 +60,3 @@ func (b *Broker) gathered(stop <-chan struct{}) {
 	case <-stop:
 	}
 }
-
-// gathers reports whether Gather has not ended yet. It costs an atomic load.
-func (a *alarms) gathers() bool { return a.now.Load().Leader.On }

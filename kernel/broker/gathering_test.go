@@ -36,7 +36,7 @@ func TestPublishesWaitForClients(t *testing.T) {
 			t.Errorf("%s: %d, %v", way, n, err)
 		}
 	}
-	if a := c.Alarms(); !a.Leader.On || a.Short() != "nodes" {
+	if a := c.Alarms(); !a.Leader.On || a.Resources() != "nodes" {
 		t.Errorf("%+v", a)
 	}
 	stored := make(chan error, 1) // what comes as a batch waits

@@ -107,7 +107,7 @@ var decompressor = &record.Decompressor{}
 func (c *Conn) feedBatch(list []*route.Live, name string, batch []byte) {
 	var it record.Iter
 	if err := it.Reset(batch, decompressor); err != nil {
-		c.b.node.discards.Add(kernel.DiscardCorrupt, int64(record.Count(batch)), kernel.DiscardSource{Tenant: c.tenant.name, Topic: name, Err: err})
+		c.b.node.Discards.Add(kernel.DiscardCorrupt, int64(record.Count(batch)), kernel.DiscardSource{Tenant: c.tenant.name, Topic: name, Err: err})
 		return
 	}
 	for it.Next() {

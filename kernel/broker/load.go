@@ -6,6 +6,7 @@ import (
 	"fmt"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/access"
 	"github.com/trivium-mq/trivium/kernel/placement"
 	"github.com/trivium-mq/trivium/kernel/route"
 	"github.com/trivium-mq/trivium/kernel/session"
@@ -34,12 +35,13 @@ type groupKey struct {
 }
 
 // load builds the tenants. Nobody is connected yet.
-func (b *Broker) load(admin Admin) error {
+func (b *Broker) load(admin access.Admin) error {
 	ctx, cancel := context.WithTimeout(b.ctx, startWait)
 	defer cancel()
-	if err := b.loadAccess(ctx, admin); err != nil {
+	if err := b.LoadAccess(ctx, admin); err != nil {
 		return fmt.Errorf("load users and tenants: %w", err)
 	}
+	b.catalog.State().Tenants(func(t *kernel.Tenant) { b.tenants.put(newTenant(b, t.Name)) })
 	if err := b.dropTransient(ctx); err != nil {
 		return fmt.Errorf("drop the exchanges that are not durable: %w", err)
 	}
@@ -237,7 +239,7 @@ func (l *loader) loadSessions() error {
 			e.expiresAt = now.Add(max(r.Expiry, l.b.relinks)) // it counts from the restart
 		}
 		e.owner.set(r.Owner)
-		if _, known := l.b.directory().User(r.Owner); r.Owner != "" && !known {
+		if _, known := l.b.Directory().User(r.Owner); r.Owner != "" && !known {
 			e.orphan, e.expiresAt = true, now // a crash while he was deleted
 		}
 		t.sessions[client] = e

@@ -10,7 +10,7 @@ import "github.com/trivium-mq/trivium/kernel/placement"
 func (n *Node) ReadReplica(r *LogRead) bool {
 	parts := make([]logSource, len(r.Parts))
 	for i := range r.Parts {
-		p, err := n.durable.PartitionOf(r.Parts[i].Topic, r.Parts[i].Index)
+		p, err := n.Store.PartitionOf(r.Parts[i].Topic, r.Parts[i].Index)
 		if err != nil {
 			return false
 		}

@@ -128,6 +128,6 @@ func TestAFacadeThatHasEndedKeepsNothing(t *testing.T) {
 	must(t, b.KeepMembership(soon(t), by, "/", "g", []byte("x")))
 	serveAgain(t, n)
 	wantCode(t, b.KeepMembership(soon(t), by, "/", "g", []byte("late")), kernel.CodeUnavailable)
-	_, err := b.durable.BeginPut(b.lead.placement+1, []placement.KV{{Key: []byte("x")}})
+	_, err := b.durable.BeginPut(b.lead.Data+1, []placement.KV{{Key: []byte("x")}})
 	wantCode(t, err, kernel.CodeUnavailable)
 }

@@ -35,7 +35,6 @@ var (
 	descReady       = desc("queue_messages_ready", "Messages ready to be delivered, in all groups.")
 	descHeld        = desc("queue_messages_unacked", "Messages delivered and not settled, in all groups.")
 
-	descCommit      = desc("commit_seconds", "Time from proposing an entry of messages to applying it.", "placement")
 	descRecords     = desc("log_records_total", "Records appended, once per topic they reached.", "placement")
 	descEntries     = desc("log_entries_total", "Log entries applied.", "placement")
 	descBuried      = desc("dead_letters_total", "Dead letters that queues have taken.")
@@ -73,7 +72,7 @@ func (c collector) Collect(ch chan<- prometheus.Metric) {
 	gauge(descHeld, float64(o.Held))
 	count(descBuried, float64(c.b.dead.buried.Load()))
 	count(descKept, float64(c.b.dead.kept.Load()))
-	logins := c.b.access.throttle.Stats()
+	logins := c.b.LoginStats()
 	count(descLoginsFailed, float64(logins.Failed.Load()))
 	count(descLoginsDelayed, float64(logins.Delayed.Load()))
 	count(descLoginsRefused, float64(logins.Refused.Load()))
@@ -96,16 +95,7 @@ func collectPlacement(ch chan<- prometheus.Metric, name string, m *placement.Met
 		ch <- prometheus.MustNewConstMetric(v.desc, prometheus.CounterValue, float64(v.value), name)
 	}
 	ch <- prometheus.MustNewConstMetric(descScrubBad, prometheus.GaugeValue, float64(m.ScrubDamaged.Load()), name)
-	buckets := make(map[float64]uint64, placement.HistogramBuckets)
-	var total uint64
-	for i := range placement.HistogramBuckets {
-		bound, n := m.CommitTime.Bucket(i)
-		total += n
-		if bound > 0 {
-			buckets[bound.Seconds()] = total
-		}
-	}
-	ch <- prometheus.MustNewConstHistogram(descCommit, total, m.CommitTime.Sum().Seconds(), buckets, name)
+	ch <- m.CommitTime
 }
 
 // register gives the metrics to r, until Close.

@@ -50,7 +50,7 @@ func (c *Conn) declarer() string {
 // deadLetterSender returns the permissions that a group's dead letters are
 // routed with.
 func (t *tenant) deadLetterSender(addr kernel.GroupAddress) sender {
-	dir := t.b.directory()
+	dir := t.b.Directory()
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	g, ok := t.groups[addr]

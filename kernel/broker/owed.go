@@ -40,7 +40,7 @@ func (e *sessionEntry) pay(c *Conn, w *will) {
 	if err == nil {
 		return
 	}
-	b.node.discards.Add(kernel.DiscardWill, 1, kernel.DiscardSource{Tenant: e.t.name, Client: e.id, Topic: w.Topic, Err: err})
+	b.node.Discards.Add(kernel.DiscardWill, 1, kernel.DiscardSource{Tenant: e.t.name, Client: e.id, Topic: w.Topic, Err: err})
 	if !w.kept {
 		return
 	}
@@ -55,7 +55,7 @@ func (e *sessionEntry) pay(c *Conn, w *will) {
 func (e *sessionEntry) owe(w *will, why error) {
 	b := e.t.b
 	wait := willRetry
-	if b.alarms.gathers() {
+	if b.alarms.InGracePeriod() {
 		wait = gatherRetry
 	} else {
 		b.log.Warn().Err(why).Str("session", e.id).Str("topic", w.Topic).Msg("a will cannot be published for now")

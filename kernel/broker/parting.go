@@ -1,6 +1,10 @@
 package broker
 
-import "time"
+import (
+	"time"
+
+	"github.com/trivium-mq/trivium/kernel/node"
+)
 
 const (
 	// partTime is the longest that connections wait for each other when their facade ends
@@ -24,11 +28,11 @@ func (b *Broker) Retire() {
 		conns = append(conns, c)
 	}
 	b.mu.Unlock()
-	if g := b.alarms.gathered.Load(); g != nil {
+	if g := b.grace.Load(); g != nil {
 		g.end()
 	}
 	for _, c := range conns {
-		c.askToEnd(errStopping())
+		c.askToEnd(node.StoppingError())
 	}
 }
 

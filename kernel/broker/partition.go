@@ -19,7 +19,7 @@ type Partition struct {
 // allowed returns CodeAccessRefused if the user may not read the topic now. It
 // costs a comparison as long as nobody's rights change.
 func (p *Partition) allowed() error {
-	dir := p.conn.b.directory()
+	dir := p.conn.b.Directory()
 	if p.asked.Load() == dir {
 		return nil
 	}

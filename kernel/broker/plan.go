@@ -154,7 +154,7 @@ func (s *cacheSlot) fill(p *plan, byName bool, exchange, key string) {
 
 // byKey returns the plan for a publish to an exchange.
 func (p *Publisher) byKey(table *route.Table, exchange, key string) *plan {
-	s := p.cache.slot(table, p.conn.b.directory(), false, exchange, key)
+	s := p.cache.slot(table, p.conn.b.Directory(), false, exchange, key)
 	if s.plan == nil {
 		s.fill(p.conn.planKey(table, exchange, strings.Clone(key)), false, exchange, key)
 	}
@@ -200,7 +200,7 @@ func (c *Conn) planName(table *route.Table, name string) *plan {
 
 // byName returns the plan for a publish under a name with levels.
 func (p *Publisher) byName(table *route.Table, name string) *plan {
-	s := p.cache.slot(table, p.conn.b.directory(), true, "", name)
+	s := p.cache.slot(table, p.conn.b.Directory(), true, "", name)
 	if s.plan == nil {
 		name = strings.Clone(name)
 		s.fill(p.conn.planName(table, name), true, "", name)

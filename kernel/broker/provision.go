@@ -6,6 +6,7 @@ import (
 	"sync"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/datadir"
 	"github.com/trivium-mq/trivium/kernel/placement"
 	"github.com/trivium-mq/trivium/kernel/route"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
@@ -45,7 +46,7 @@ func (t *tenant) makeTopic(ctx context.Context, kt *kernel.Topic, specs ...catal
 	if t.table.Load().Len() >= b.limits.Topics {
 		return nil, nil, kernel.Errorf(kernel.CodeLimit, "topic", kt.Name, "the tenant has %d topics already", b.limits.Topics)
 	}
-	kt.ID, kt.Tenant, kt.Placement = newTopicID(), t.name, durablePlacement
+	kt.ID, kt.Tenant, kt.Placement = newTopicID(), t.name, datadir.DataGroup
 	if kt.Volatile {
 		kt.Placement = volatilePlacement
 	}

@@ -63,7 +63,7 @@ func (p *Publisher) ToExchange(exchange, key string, r *kernel.Record, opt kerne
 
 func (p *Publisher) toExchange(exchange, key string, r *kernel.Record, opt *kernel.PublishOptions, token uint64) (matched int, err error) {
 	t := p.conn.tenant
-	if t.b.alarms.gathers() {
+	if t.b.alarms.InGracePeriod() {
 		return 0, errGathering
 	}
 	table := t.table.Load()
@@ -90,7 +90,7 @@ func (p *Publisher) toExchange(exchange, key string, r *kernel.Record, opt *kern
 		}
 	}
 	if p.reachesNobody(to) {
-		t.b.node.discards.Add(kernel.DiscardUnroutable, 1, kernel.DiscardSource{Tenant: t.name, Exchange: exchange, Topic: key})
+		t.b.node.Discards.Add(kernel.DiscardUnroutable, 1, kernel.DiscardSource{Tenant: t.name, Exchange: exchange, Topic: key})
 	}
 	return p.send(to, r, token)
 }
@@ -116,7 +116,7 @@ func (p *Publisher) Identified(id kernel.DedupID, publish func() (int, error)) (
 // the topic of that name, unless a subscription made it, the right to write to
 // it; else that is left out.
 func (p *Publisher) ToTopic(name string, r *kernel.Record, token uint64) (matched int, err error) {
-	if p.conn.b.alarms.gathers() {
+	if p.conn.b.alarms.InGracePeriod() {
 		return 0, errGathering
 	}
 	table := p.conn.tenant.table.Load()
@@ -128,7 +128,7 @@ func (p *Publisher) ToTopic(name string, r *kernel.Record, token uint64) (matche
 		to = p.dynamic.toName(p.conn.b, table, name, r)
 	}
 	if p.reachesNobody(to) {
-		p.conn.b.node.discards.Add(kernel.DiscardNoSubscribers, 1, kernel.DiscardSource{})
+		p.conn.b.node.Discards.Add(kernel.DiscardNoSubscribers, 1, kernel.DiscardSource{})
 	}
 	return p.send(to, r, token)
 }
@@ -293,7 +293,7 @@ type logRoute struct {
 func (p *Publisher) ToPartition(kt *kernel.Topic, partition int32, batch []byte, token uint64) error {
 	c := p.conn
 	c.b.gathered(c.stop)
-	table, dir := c.tenant.table.Load(), c.b.directory()
+	table, dir := c.tenant.table.Load(), c.b.Directory()
 	if p.log.table != table || p.log.topic != kt || p.log.dir != dir {
 		p.log = logRoute{table: table, dir: dir, topic: kt, err: c.allow(kernel.Write, KindTopic, kt.Name)}
 		if rt, ok := table.TopicByID(kt.ID); ok && rt.Visible() && !rt.Volatile && rt.Kind == kernel.Plain {

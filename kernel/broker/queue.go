@@ -246,7 +246,7 @@ func (c *Conn) redeclare(topic *route.Topic, q *QueueSpec) (QueueInfo, error) {
 // CodeAccessRefused unless the user may do anything with it. While a facade gathers one
 // that is missing is looked for again when that ends.
 func (c *Conn) Queue(name string) (QueueInfo, error) {
-	gathers := c.b.alarms.gathers()
+	gathers := c.b.alarms.InGracePeriod()
 	info, err := c.asked(name)
 	if gathers && kernel.CodeOf(err) == kernel.CodeNotFound {
 		c.b.gathered(c.stop)
@@ -389,7 +389,7 @@ func (c *Conn) PurgeQueue(ctx context.Context, name string) (int64, error) {
 		c.b.notePurge(cctx, topic.Topic, g)
 		n, err = g.place.Purge(cctx, g.id)
 	}
-	c.b.node.discards.Add(kernel.DiscardPurged, n, addr.DiscardSource())
+	c.b.node.Discards.Add(kernel.DiscardPurged, n, addr.DiscardSource())
 	return n, c.audited("queue.purge", name, err)
 }
 

@@ -14,6 +14,7 @@ import (
 
 	"github.com/trivium-mq/trivium/integration/slow"
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/datadir"
 	"github.com/trivium-mq/trivium/storage/vfs"
 )
 
@@ -79,17 +80,17 @@ func fingerprint(t *testing.T, dir string) string {
 
 // recovered checks that Recover finds the damage and changes nothing, and that
 // it mends it; it returns what it has found.
-func recovered(t *testing.T, dir string) []Finding {
+func recovered(t *testing.T, dir string) []datadir.Finding {
 	t.Helper()
 	before := fingerprint(t, dir)
-	found, err := Recover(vfs.OS(), dir, "1", false, time.Now())
-	if !errors.Is(err, ErrDamaged) || len(found.Damage) == 0 || found.Aside != "" {
+	found, err := datadir.Recover(vfs.OS(), dir, "1", false, time.Now())
+	if !errors.Is(err, datadir.ErrDamaged) || len(found.Damage) == 0 || found.Aside != "" {
 		t.Fatalf("%+v, %v", found, err)
 	}
 	if fingerprint(t, dir) != before {
 		t.Fatal("a check has changed something")
 	}
-	again, err := Recover(vfs.OS(), dir, "1", true, time.Now())
+	again, err := datadir.Recover(vfs.OS(), dir, "1", true, time.Now())
 	if err != nil || !slices.Equal(again.Damage, found.Damage) {
 		t.Fatalf("%+v, %v; the check has told %+v", again, err, found)
 	}
@@ -172,11 +173,11 @@ func TestRecoverMember(t *testing.T) {
 	}
 	log := files(t, filepath.Join(dir, "wal"), ".wal")
 	damage(t, log[len(log)-1], 150<<10)
-	if _, err := Open(Config{DataDir: dir}); !errors.Is(err, ErrMember) || !strings.Contains(err.Error(), "--join") {
+	if _, err := Open(Config{DataDir: dir}); !errors.Is(err, datadir.ErrMember) || !strings.Contains(err.Error(), "--join") {
 		t.Fatalf("it starts, or does not say how: %v", err)
 	}
 	before := fingerprint(t, dir)
-	if found, err := Recover(vfs.OS(), dir, "1", true, time.Now()); !errors.Is(err, ErrMember) || len(found.Damage) != 1 {
+	if found, err := datadir.Recover(vfs.OS(), dir, "1", true, time.Now()); !errors.Is(err, datadir.ErrMember) || len(found.Damage) != 1 {
 		t.Fatalf("%+v, %v", found, err)
 	}
 	if fingerprint(t, dir) != before {
@@ -193,7 +194,7 @@ func TestRecoverNoLog(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if _, err := Open(Config{DataDir: dir}); !errors.Is(err, ErrIncomplete) {
+	if _, err := Open(Config{DataDir: dir}); !errors.Is(err, datadir.ErrIncomplete) {
 		t.Fatal(err)
 	}
 	found := recovered(t, dir)
@@ -279,15 +280,15 @@ func TestRecoverSegment(t *testing.T) {
 // TestRecoverIdentity: the file that says whose directory it is is made anew.
 func TestRecoverIdentity(t *testing.T) {
 	dir := recoverable(t, 10)
-	name := filepath.Join(dir, nodeFileName)
-	n, err := identify(vfs.OS(), dir, "", false)
+	name := filepath.Join(dir, datadir.NodeFileName)
+	n, err := datadir.LoadIdentity(vfs.OS(), dir, "", false)
 	if err != nil {
 		t.Fatal(err)
 	}
 	if err := os.Remove(name); err != nil {
 		t.Fatal(err)
 	}
-	found, err := Recover(vfs.OS(), dir, n.Node, true, time.Now())
+	found, err := datadir.Recover(vfs.OS(), dir, n.Node, true, time.Now())
 	if err != nil || len(found.Damage) != 1 {
 		t.Fatalf("%+v, %v", found, err)
 	}
@@ -301,12 +302,12 @@ func TestRecoverIdentity(t *testing.T) {
 func TestRecoverNothing(t *testing.T) {
 	dir := recoverable(t, 2500)
 	before := fingerprint(t, dir)
-	found, err := Recover(vfs.OS(), dir, "1", true, time.Now())
+	found, err := datadir.Recover(vfs.OS(), dir, "1", true, time.Now())
 	if err != nil || len(found.Damage) > 0 || found.Aside != "" || fingerprint(t, dir) != before {
 		t.Fatalf("%+v, %v", found, err)
 	}
 	open(t, dir)
-	if _, err := Recover(vfs.OS(), dir, "1", true, time.Now()); !errors.Is(err, ErrLocked) {
+	if _, err := datadir.Recover(vfs.OS(), dir, "1", true, time.Now()); !errors.Is(err, datadir.ErrLocked) {
 		t.Fatal(err)
 	}
 }

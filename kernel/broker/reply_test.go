@@ -21,7 +21,7 @@ func TestReplyQueueNeedsNoRight(t *testing.T) {
 	b := open(t, t.TempDir())
 	asks := userOf(t, b, "asks", "", "", "")
 	name, m, in := replyQueue(t, asks)
-	b.recheck()
+	b.Reauthorize()
 
 	p := publisher(t, userOf(t, b, "answers", "", `^amq\.default$`, ""))
 	if p.exchange("", name, "one") != 1 {

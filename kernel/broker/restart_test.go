@@ -16,6 +16,8 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/datadir"
+	"github.com/trivium-mq/trivium/kernel/node"
 	"github.com/trivium-mq/trivium/storage/vfs"
 )
 
@@ -146,7 +148,7 @@ func TestPowerLoss(t *testing.T) {
 }
 
 func TestClusterListener(t *testing.T) {
-	if _, err := Open(Config{DataDir: t.TempDir(), Cluster: Cluster{Listen: "0.0.0.0:0"}}); err == nil {
+	if _, err := Open(Config{DataDir: t.TempDir(), Cluster: node.Cluster{Listen: "0.0.0.0:0"}}); err == nil {
 		t.Error("an open cluster listener is not protected by anything")
 	}
 	b := open(t, t.TempDir(), func(c *Config) { c.Cluster.Listen = "127.0.0.1:0" })
@@ -204,23 +206,23 @@ func TestClusterID(t *testing.T) {
 func TestDataDirectory(t *testing.T) {
 	dir := t.TempDir()
 	b := open(t, dir, func(c *Config) { c.NodeID = "n1" })
-	if _, err := Open(Config{DataDir: dir}); !errors.Is(err, ErrLocked) {
+	if _, err := Open(Config{DataDir: dir}); !errors.Is(err, datadir.ErrLocked) {
 		t.Errorf("second process: %v", err)
 	}
 	shut(t, b)
-	if _, err := Open(Config{DataDir: dir, NodeID: "n2"}); !errors.Is(err, ErrIdentity) {
+	if _, err := Open(Config{DataDir: dir, NodeID: "n2"}); !errors.Is(err, datadir.ErrIdentity) {
 		t.Errorf("another node: %v", err)
 	}
 	cluster := b.ClusterID()
-	if b = open(t, dir); b.node.file.Node != "n1" || b.ClusterID() != cluster {
-		t.Errorf("node id %q, cluster id %q after %q", b.node.file.Node, b.ClusterID(), cluster)
+	if b = open(t, dir); b.node.Identity.Node != "n1" || b.ClusterID() != cluster {
+		t.Errorf("node id %q, cluster id %q after %q", b.node.Identity.Node, b.ClusterID(), cluster)
 	}
 	shut(t, b)
-	file := fmt.Sprintf(`{"format":%d,"node":"n1"}`, FormatVersion+1)
-	if err := os.WriteFile(filepath.Join(dir, nodeFileName), []byte(file), 0o600); err != nil {
+	file := fmt.Sprintf(`{"format":%d,"node":"n1"}`, datadir.FormatVersion+1)
+	if err := os.WriteFile(filepath.Join(dir, datadir.NodeFileName), []byte(file), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := Open(Config{DataDir: dir}); !errors.Is(err, ErrFormat) {
+	if _, err := Open(Config{DataDir: dir}); !errors.Is(err, datadir.ErrFormat) {
 		t.Errorf("another format: %v", err)
 	}
 }
@@ -229,20 +231,20 @@ func TestDataDirectory(t *testing.T) {
 // node file is not taken for an empty one, at the second try either.
 func TestIncompleteDirectory(t *testing.T) {
 	for name, lose := range map[string]func(dir string) error{
-		"log":       func(dir string) error { return os.RemoveAll(filepath.Join(dir, walDir)) },
-		"node file": func(dir string) error { return os.Remove(filepath.Join(dir, nodeFileName)) },
+		"log":       func(dir string) error { return os.RemoveAll(filepath.Join(dir, datadir.WALDir)) },
+		"node file": func(dir string) error { return os.Remove(filepath.Join(dir, datadir.NodeFileName)) },
 		"log files": func(dir string) error {
-			files, err := filepath.Glob(filepath.Join(dir, walDir, "*.wal"))
+			files, err := filepath.Glob(filepath.Join(dir, datadir.WALDir, "*.wal"))
 			for _, f := range files {
 				err = errors.Join(err, os.Remove(f))
 			}
 			return err
 		},
 		"log, by an older node file": func(dir string) error {
-			file := fmt.Sprintf(`{"format":%d,"node":"n1"}`, FormatVersion)
-			return errors.Join(os.RemoveAll(filepath.Join(dir, walDir)),
-				os.WriteFile(filepath.Join(dir, nodeFileName), []byte(file), 0o600),
-				os.WriteFile(filepath.Join(dir, catalogDir, "x.ckpt"), nil, 0o600))
+			file := fmt.Sprintf(`{"format":%d,"node":"n1"}`, datadir.FormatVersion)
+			return errors.Join(os.RemoveAll(filepath.Join(dir, datadir.WALDir)),
+				os.WriteFile(filepath.Join(dir, datadir.NodeFileName), []byte(file), 0o600),
+				os.WriteFile(filepath.Join(dir, datadir.CatalogDir, "x.ckpt"), nil, 0o600))
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -252,7 +254,7 @@ func TestIncompleteDirectory(t *testing.T) {
 				t.Fatal(err)
 			}
 			for range 2 {
-				if b, err := Open(Config{DataDir: dir}); !errors.Is(err, ErrIncomplete) {
+				if b, err := Open(Config{DataDir: dir}); !errors.Is(err, datadir.ErrIncomplete) {
 					if err == nil {
 						shut(t, b)
 					}
@@ -288,7 +290,7 @@ func TestFirstStartInterrupted(t *testing.T) {
 func TestTornTailIsTold(t *testing.T) {
 	dir := t.TempDir()
 	shut(t, open(t, dir))
-	files, err := filepath.Glob(filepath.Join(dir, walDir, "*.wal"))
+	files, err := filepath.Glob(filepath.Join(dir, datadir.WALDir, "*.wal"))
 	if err != nil || len(files) != 1 {
 		t.Fatal(files, err)
 	}

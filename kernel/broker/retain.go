@@ -216,7 +216,7 @@ func (s *retained) sweepTenant(tenant string, x *retain.Index) (next int64, err 
 			}
 			return 0, err
 		}
-		s.b.node.discards.Add(kernel.DiscardExpired, int64(len(list)), kernel.DiscardSource{Tenant: tenant})
+		s.b.node.Discards.Add(kernel.DiscardExpired, int64(len(list)), kernel.DiscardSource{Tenant: tenant})
 	}
 }
 

@@ -125,7 +125,7 @@ func (r *Retained) Next(max, bytes int, admit func(bytes int) bool) (list []kern
 		}
 		rec, n, err := r.tenant.readRetained(f)
 		if kernel.CodeOf(err) == kernel.CodeCorrupt {
-			b.node.discards.Add(kernel.DiscardCorrupt, 1, kernel.DiscardSource{Tenant: r.tenant.name, Topic: f.Name, Err: err})
+			b.node.Discards.Add(kernel.DiscardCorrupt, 1, kernel.DiscardSource{Tenant: r.tenant.name, Topic: f.Name, Err: err})
 			continue
 		}
 		if err != nil {

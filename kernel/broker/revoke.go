@@ -1,19 +1,11 @@
 package broker
 
-// recheck has the open connections looked at: permissions have changed.
-func (b *Broker) recheck() {
-	select {
-	case b.access.changed <- struct{}{}:
-	default: // it is about to be done anyway
-	}
-}
-
 // watchAccess ends what open connections may have no longer, until the broker
 // stops. Publishes need no watching: they ask the directory.
 func (b *Broker) watchAccess() {
 	for {
 		select {
-		case <-b.access.changed:
+		case <-b.AccessChanged():
 		case <-b.ctx.Done():
 			return
 		}

@@ -22,7 +22,7 @@ type held struct {
 
 // rights returns what the connection's user may do now.
 func (c *Conn) rights() *auth.Rights {
-	d := c.b.directory()
+	d := c.b.Directory()
 	if h := c.held.Load(); h != nil && h.dir == d {
 		return h.rights
 	}
@@ -38,7 +38,7 @@ func (c *Conn) rights() *auth.Rights {
 // listings and answers that must not tell what there is; the other methods check
 // by themselves. kind is KindExchange, KindQueue (share addresses too), KindTopic or
 // KindGroup.
-func (c *Conn) May(act kernel.Act, kind, name string) bool {
+func (c *Conn) May(act kernel.Action, kind, name string) bool {
 	r := c.rights()
 	if !r.May(act, c.resource(kind, name)) {
 		return false
@@ -58,8 +58,8 @@ func (c *Conn) MayAny(kind, name string) bool {
 }
 
 // Acts returns what the connection's user may do to a resource, see May.
-func (c *Conn) Acts(kind, name string) (acts kernel.Acts) {
-	for _, a := range []kernel.Act{kernel.Configure, kernel.Write, kernel.Read} {
+func (c *Conn) Acts(kind, name string) (acts kernel.Actions) {
+	for _, a := range []kernel.Action{kernel.Configure, kernel.Write, kernel.Read} {
 		if c.May(a, kind, name) {
 			acts = acts.With(a)
 		}
@@ -69,7 +69,7 @@ func (c *Conn) Acts(kind, name string) (acts kernel.Acts) {
 
 // HasTag reports whether the connection's user has a tag.
 func (c *Conn) HasTag(tag string) bool {
-	u, ok := c.b.directory().User(c.identity.User)
+	u, ok := c.b.Directory().User(c.identity.User)
 	return ok && u.HasTag(tag)
 }
 
@@ -96,7 +96,7 @@ func groupResource(addr kernel.GroupAddress) string {
 
 // allow returns CodeAccessRefused unless the user may do that. Reply queues need no right:
 // they are their connection's alone.
-func (c *Conn) allow(act kernel.Act, kind, name string) error {
+func (c *Conn) allow(act kernel.Action, kind, name string) error {
 	if c.May(act, kind, name) || kind == KindQueue && kernel.IsReply(name) {
 		return nil
 	}
@@ -116,7 +116,7 @@ func (c *Conn) allowAny(kind, name string) error {
 }
 
 // allowKey checks a key against the topic permission at an exchange.
-func (c *Conn) allowKey(act kernel.Act, exchange, key string) error {
+func (c *Conn) allowKey(act kernel.Action, exchange, key string) error {
 	if c.rights().MayKey(act, exchange, key) {
 		return nil
 	}
@@ -125,7 +125,7 @@ func (c *Conn) allowKey(act kernel.Act, exchange, key string) error {
 
 // allowMQTTName checks an MQTT topic name or filter against the topic permission at
 // ExchangeTopic.
-func (c *Conn) allowMQTTName(act kernel.Act, name string) error {
+func (c *Conn) allowMQTTName(act kernel.Action, name string) error {
 	if c.rights().MayName(act, name) {
 		return nil
 	}

@@ -4,12 +4,13 @@ import (
 	"testing"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/access"
 )
 
 // userOf makes a user with rights in "/" and connects him.
 func userOf(t testing.TB, b *Broker, name, configure, write, read string) *Conn {
 	t.Helper()
-	if err := b.PutUser(soon(t), UserSpec{Name: name, NoPassword: true}); err != nil {
+	if err := b.PutUser(soon(t), access.UserSpec{Name: name, NoPassword: true}); err != nil {
 		t.Fatal(err)
 	}
 	grant(t, b, name, configure, write, read)

@@ -321,7 +321,7 @@ func (h *Session) attachLive(sub *subscription, handle uint64, live kernel.LiveS
 	n := h.conn.counters
 	feed := &route.Feed{
 		To: live, Out: &n.Out, OutBytes: &n.OutBytes,
-		Discards: h.conn.b.node.discards, Tenant: h.conn.tenant.name, Client: h.conn.about.ClientID,
+		Discards: h.conn.b.node.Discards, Tenant: h.conn.tenant.name, Client: h.conn.about.ClientID,
 	}
 	t := h.conn.tenant
 	t.mu.Lock()

@@ -42,9 +42,9 @@ type Overview struct {
 // Overview returns the totals now. Queues counts queues and shares; Ready, Held
 // and Members are those of all groups, sessions' included. Reply queues are in none.
 func (b *Broker) Overview() Overview {
-	wal := b.node.wal.Stats()
+	wal := b.node.WAL.Stats()
 	o := Overview{
-		NodeID: b.node.file.Node, Version: b.node.cfg.Version, Started: b.node.started, Protocols: b.node.traffic.all(), Away: b.node.away.all(),
+		NodeID: b.node.Identity.Node, Version: b.node.cfg.Version, Started: b.node.started, Protocols: b.node.traffic.all(), Away: b.node.away.all(),
 		Syncs: uint64(wal.Syncs), LogBytes: uint64(wal.AppendedBytes),
 	}
 	o.DiskFree, o.DiskLow = b.durable.Disk()

@@ -5,6 +5,8 @@ import (
 	"net"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/access"
+	"github.com/trivium-mq/trivium/kernel/alarm"
 	"github.com/trivium-mq/trivium/kernel/cluster"
 )
 
@@ -19,29 +21,29 @@ type Steward struct {
 // concurrent use.
 type Doorman struct {
 	node   *Node
-	access *access
+	access *access.Authenticator
 }
 
 // Doorman returns the node's doorman, always the same.
 func (n *Node) Doorman() *Doorman { return n.doorman() }
 
 // ID is the node's own, as in its configuration.
-func (s *Doorman) ID() string { return s.node.file.Node }
+func (s *Doorman) ID() string { return s.node.Identity.Node }
 
-// Present is Node.Present.
-func (s *Doorman) Present() *Alarms { return s.node.Present() }
+// CurrentAlarms is Node.Present.
+func (s *Doorman) CurrentAlarms() *alarm.Snapshot { return s.node.CurrentAlarms() }
 
 // Backup is that of the node.
-func (s *Doorman) Backup(ctx context.Context, order kernel.BackupOrder) (kernel.BackupReport, error) {
+func (s *Doorman) Backup(ctx context.Context, order kernel.BackupRequest) (kernel.BackupReport, error) {
 	return s.node.Backup(ctx, order)
 }
 
 // Steward returns the node's steward, nil if it has no cluster listener.
 func (n *Node) Steward() *Steward {
-	if n.cluster == nil {
+	if n.Cluster == nil {
 		return nil
 	}
-	return &Steward{Node: n.cluster, Doorman: n.Doorman()}
+	return &Steward{Node: n.Cluster, Doorman: n.Doorman()}
 }
 
 // Login checks the password of somebody who administers, by the catalog as this node
@@ -49,12 +51,12 @@ func (n *Node) Steward() *Steward {
 // cluster has no leader. Errors as for [Broker.Login]; CodeUnavailable while the node
 // cannot tell that a name or password is wrong.
 func (s *Doorman) Login(ctx context.Context, user, password string, remote net.Addr) (*kernel.User, error) {
-	if b := s.node.facade.Load(); b != nil && b.directory() != nil && b.Ready() == nil { // not one that only begins
+	if b := s.node.facade.Load(); b != nil && b.Directory() != nil && b.Ready() == nil { // not one that only begins
 		return b.Login(ctx, user, password, remote)
 	}
-	if err := s.node.awaitAbreast(ctx); err != nil {
+	if err := s.node.AwaitCaughtUp(ctx); err != nil {
 		return nil, err
 	}
-	find := func() (*kernel.User, bool) { return s.node.catalog.State().User(user) }
-	return s.access.login(ctx, user, password, remote, find, s.node.hearsay)
+	find := func() (*kernel.User, bool) { return s.node.Catalog.State().User(user) }
+	return s.access.Login(ctx, user, password, remote, find, s.node.CheckStale)
 }

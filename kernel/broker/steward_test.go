@@ -21,7 +21,8 @@ func TestStewardBesideABeginningFacade(t *testing.T) {
 	s := n.Doorman()
 	from := &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1)}
 	defer n.facade.Store(b)
-	for _, facade := range []*Broker{b, newBroker(n, n.lead), nil} {
+	terms, _, _ := n.Terms()
+	for _, facade := range []*Broker{b, newBroker(n, terms), nil} {
 		n.facade.Store(facade)
 		if u, err := s.Login(t.Context(), "guest", "guest", from); err != nil || u.Name != "guest" {
 			t.Errorf("%v, %v", u, err)

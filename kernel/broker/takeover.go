@@ -4,6 +4,8 @@ import (
 	"context"
 	"time"
 
+	"golang.org/x/time/rate"
+
 	"github.com/trivium-mq/trivium/kernel"
 )
 
@@ -15,25 +17,20 @@ const takeoverBurst = 10
 
 // turns are the takeovers that a session is good for.
 type turns struct {
-	left float64
-	at   time.Time // when that was; zero: never
+	limiter *rate.Limiter // nil until the first takeover
 }
 
 // take uses one and returns how long it has to be waited for; ok is false, and
 // nothing used, if that is longer than most.
 func (t *turns) take(perMinute int, now time.Time, most time.Duration) (wait time.Duration, ok bool) {
-	left := float64(takeoverBurst)
-	rate := float64(perMinute) / float64(time.Minute)
-	if !t.at.IsZero() {
-		left = min(left, t.left+float64(now.Sub(t.at))*rate)
+	if t.limiter == nil {
+		t.limiter = rate.NewLimiter(rate.Limit(perMinute)/60, takeoverBurst)
 	}
-	if left--; left < 0 {
-		wait = time.Duration(-left / rate)
-	}
-	if wait > most {
+	r := t.limiter.ReserveN(now, 1)
+	if wait = r.DelayFrom(now); wait > most {
+		r.CancelAt(now)
 		return 0, false
 	}
-	t.left, t.at = left, now
 	return wait, true
 }
 

@@ -85,15 +85,14 @@ func (b *Broker) PutTenant(ctx context.Context, t kernel.Tenant) error {
 	if err := kernel.CheckName("tenant", t.Name); err != nil {
 		return err
 	}
-	b.access.mu.Lock()
-	defer b.access.mu.Unlock()
-	if err := b.commitAccess(ctx, catalog.PutTenant{Tenant: t}); err != nil {
+	defer b.LockAccess()()
+	if err := b.CommitAccess(ctx, catalog.PutTenant{Tenant: t}); err != nil {
 		return err
 	}
 	if !b.HasTenant(t.Name) {
 		b.tenants.put(newTenant(b, t.Name))
 	}
-	b.publishAccess()
+	b.PublishAccess()
 	return nil
 }
 
@@ -106,8 +105,7 @@ const dropPatience = 5 * time.Second
 // CodeNotFound. After any other error some of it may be left, and it may be
 // dropped again.
 func (b *Broker) DropTenant(ctx context.Context, name string) error {
-	b.access.mu.Lock()
-	defer b.access.mu.Unlock()
+	defer b.LockAccess()()
 	t, ok := b.tenant(name)
 	if !ok {
 		return noTenant(name)
@@ -116,12 +114,12 @@ func (b *Broker) DropTenant(ctx context.Context, name string) error {
 	t.setDropped(true) // Connect looks for it under b.mu
 	b.mu.Unlock()
 	b.emptyTenant(t)
-	if err := b.commitAccess(ctx, catalog.DropTenant{Name: name}); err != nil {
+	if err := b.CommitAccess(ctx, catalog.DropTenant{Name: name}); err != nil {
 		t.setDropped(false)
 		return err
 	}
 	b.tenants.drop(name)
-	b.publishAccess()
+	b.PublishAccess()
 	return t.clear()
 }
 
@@ -280,6 +278,18 @@ func (l *loader) dropForeignKeys() error {
 			}
 			from = slices.Concat(prefix, name, []byte{1}) // behind all of the tenant
 		}
+	}
+	return nil
+}
+
+// MayEnter returns CodeAccessRefused unless the identity has access to its
+// tenant, CodeNotFound if there is no such tenant.
+func (b *Broker) MayEnter(id kernel.Identity) error {
+	if !b.HasTenant(id.Tenant) {
+		return noTenant(id.Tenant)
+	}
+	if b.Directory().Rights(id.User, id.Tenant, "") == nil {
+		return kernel.Errorf(kernel.CodeAccessRefused, "tenant", id.Tenant, "access to vhost '%s' refused for user '%s'", id.Tenant, id.User)
 	}
 	return nil
 }

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/node"
 	"github.com/trivium-mq/trivium/kernel/placement"
 	"github.com/trivium-mq/trivium/metasvc/codec"
 )
@@ -103,7 +104,7 @@ func (b *Broker) Coordinators(ctx context.Context, p kernel.Protocol) (Coordinat
 		return now, nil
 	}
 	last, list := t.next(b.coordinators(p))
-	err := error(errStopping())
+	err := error(node.StoppingError())
 	if !o.closed {
 		err = b.appoint(ctx, p, appendTenures(nil, last, list))
 	}
@@ -120,7 +121,7 @@ func (b *Broker) appoint(ctx context.Context, p kernel.Protocol, value []byte) e
 	ctx, cancel := context.WithTimeout(ctx, tenureWait)
 	defer cancel()
 	defer context.AfterFunc(b.ctx, cancel)()
-	wait, err := b.durable.BeginPut(b.lead.placement, []placement.KV{{Key: tenureKey(p), Value: value}})
+	wait, err := b.durable.BeginPut(b.lead.Data, []placement.KV{{Key: tenureKey(p), Value: value}})
 	if err != nil {
 		return err
 	}
@@ -270,5 +271,5 @@ func (b *Broker) beginBy(ctx context.Context, by Office, tenant, group string, e
 	if err := now.check(by, tenant, group); err != nil {
 		return nil, err
 	}
-	return b.durable.BeginPut(b.lead.placement, entries)
+	return b.durable.BeginPut(b.lead.Data, entries)
 }

@@ -115,8 +115,15 @@ var (
 		descOpened, descClosed, descRefused}
 )
 
-// collect gives the figures to Prometheus.
-func (t *traffic) collect(ch chan<- prometheus.Metric) {
+// Describe implements prometheus.Collector.
+func (t *traffic) Describe(ch chan<- *prometheus.Desc) {
+	for _, d := range trafficDescs {
+		ch <- d
+	}
+}
+
+// Collect implements prometheus.Collector.
+func (t *traffic) Collect(ch chan<- prometheus.Metric) {
 	for p, n := range t.all() {
 		for i, v := range []*atomic.Uint64{&n.In, &n.InBytes, &n.Out, &n.OutBytes, &n.Settled, &n.Cut, &n.Opened, &n.Closed, &n.Refused} {
 			ch <- prometheus.MustNewConstMetric(trafficDescs[i], prometheus.CounterValue, float64(v.Load()), string(p))

@@ -1,32 +1,25 @@
 package broker
 
 import (
-	"context"
 	"testing"
+
+	"github.com/trivium-mq/trivium/kernel/node"
 )
 
-// TestFacadeOfALaterTurn: the leaderships of both groups begin at the same time, and the
-// facade is made at once by whoever sees both. Who had noted the first one, and comes to
-// look for facades only then, does not take it for that of another leadership.
-func TestFacadeOfALaterTurn(t *testing.T) {
-	n := &Node{changed: make(chan struct{})}
-	n.note(func(l *lead) { l.catalog = 1 })
-	n.note(func(l *lead) { l.placement = 1 })
-	b := &Broker{lost: make(chan struct{}), lead: lead{1, 1}}
-	_, b.cancel = context.WithCancel(context.Background())
-	n.facade.Store(b)
-	lost := func() bool {
-		select {
-		case <-b.lost:
-			return true
-		default:
-			return false
-		}
+// A leadership notification may arrive after the broker for those terms has started.
+// It must stop only a broker of other terms.
+func TestLateLeadershipNotification(t *testing.T) {
+	b := open(t, t.TempDir())
+	if b.node.outdate(); b.ctx.Err() != nil {
+		t.Fatal("broker of the current terms was stopped, want it running")
 	}
-	if n.outdate(); lost() {
-		t.Fatal("the facade has lost a leadership that goes on")
-	}
-	if n.turn(func(l *lead) { l.placement = 0 }); !lost() {
-		t.Fatal("the facade has not lost a leadership that is over")
+	stale := newBroker(b.node, node.Terms{Catalog: b.lead.Catalog, Data: b.lead.Data + 1})
+	b.node.facade.Store(stale)
+	defer b.node.facade.Store(b)
+	b.node.outdate()
+	select {
+	case <-stale.Lost():
+	default:
+		t.Fatal("broker of another term is running, want it stopped")
 	}
 }

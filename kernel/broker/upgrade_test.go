@@ -4,6 +4,7 @@ import (
 	"errors"
 	"testing"
 
+	"github.com/trivium-mq/trivium/kernel/datadir"
 	"github.com/trivium-mq/trivium/storage/vfs"
 )
 
@@ -16,8 +17,8 @@ func must(t testing.TB, err error) {
 
 func TestRefusesOlderDirectory(t *testing.T) {
 	dir := t.TempDir()
-	must(t, writeNodeFile(vfs.OS(), dir, nodeFile{Format: FormatVersion - 1, Node: "1", Used: true}))
-	if _, _, err := claimDir(vfs.OS(), dir, "", false); !errors.Is(err, ErrFormat) {
-		t.Errorf("opening a directory of the previous format: got %v, want %v", err, ErrFormat)
+	must(t, datadir.WriteIdentity(vfs.OS(), dir, datadir.Identity{Format: datadir.FormatVersion - 1, Node: "1", Used: true}))
+	if _, _, err := datadir.Open(vfs.OS(), dir, "", false); !errors.Is(err, datadir.ErrFormat) {
+		t.Errorf("opening a directory of the previous format: got %v, want %v", err, datadir.ErrFormat)
 	}
 }

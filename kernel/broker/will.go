@@ -243,7 +243,7 @@ type willOutcome struct {
 // Completed implements kernel.Completion.
 func (o willOutcome) Completed(_ uint64, res kernel.Result) {
 	if res.Err != nil && o.b.ctx.Err() == nil {
-		o.b.node.discards.Add(kernel.DiscardWill, 1, kernel.DiscardSource{Client: o.session, Topic: o.topic, Err: res.Err})
+		o.b.node.Discards.Add(kernel.DiscardWill, 1, kernel.DiscardSource{Client: o.session, Topic: o.topic, Err: res.Err})
 	}
 }
 

@@ -5,6 +5,7 @@ import (
 	"net"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/alarm"
 	"github.com/trivium-mq/trivium/kernel/broker"
 )
 
@@ -34,7 +35,7 @@ type Link interface {
 	Logs
 	ID() kernel.ConnectionID
 	HasTag(tag string) bool // of the user
-	Alarms() *broker.Alarms
+	Alarms() *alarm.Snapshot
 	WatchAlarms(fn func())
 	// Gathered waits until the clients of all nodes are back with what they have in memory
 	// only (broker.Broker.Gather), ctx ends, or the link is over.

@@ -13,7 +13,7 @@ type Logs interface {
 	// May reports whether the user may do at least one of some acts (broker.Conn.Acts).
 	// It may be up to a second behind in what it says is so, and not in what is not: what
 	// is done is refused, if need be.
-	May(ctx context.Context, any kernel.Acts, kind, name string) (bool, error)
+	May(ctx context.Context, any kernel.Actions, kind, name string) (bool, error)
 	// Topic and TopicByID are as far behind if the caller says that it may be so. A topic
 	// that is not there is CodeNotFound.
 	Topic(ctx context.Context, name string, behind bool) (*kernel.Topic, error)

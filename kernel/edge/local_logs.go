@@ -7,7 +7,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/broker"
 )
 
-func (l localLink) May(_ context.Context, any kernel.Acts, kind, name string) (bool, error) {
+func (l localLink) May(_ context.Context, any kernel.Actions, kind, name string) (bool, error) {
 	return l.Conn.Acts(kind, name)&any != 0, nil
 }
 

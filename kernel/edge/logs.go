@@ -27,7 +27,7 @@ func asked[T any](ctx context.Context, c *Conn, fn func(*link) (T, error)) (out 
 }
 
 // May is Logs.May.
-func (c *Conn) May(ctx context.Context, any kernel.Acts, kind, name string) (bool, error) {
+func (c *Conn) May(ctx context.Context, any kernel.Actions, kind, name string) (bool, error) {
 	return asked(ctx, c, func(l *link) (bool, error) { return l.May(ctx, any, kind, name) })
 }
 

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/access"
 	"github.com/trivium-mq/trivium/kernel/broker"
 	"github.com/trivium-mq/trivium/kernel/edge"
 )
@@ -264,7 +265,7 @@ func TestSubscribeOften(t *testing.T) {
 // says so, whatever feeds it.
 func TestWithdrawnRight(t *testing.T) {
 	b := open(t)
-	if err := b.PutUser(soon(t), broker.UserSpec{Name: "u", NoPassword: true}); err != nil {
+	if err := b.PutUser(soon(t), access.UserSpec{Name: "u", NoPassword: true}); err != nil {
 		t.Fatal(err)
 	}
 	grant := func(all string) {

@@ -9,6 +9,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/alarm"
 	"github.com/trivium-mq/trivium/kernel/broker"
 	"github.com/trivium-mq/trivium/metasvc/codec"
 )
@@ -230,11 +231,11 @@ func FuzzLink(f *testing.F) {
 	var v kernel.View
 	v.Value = []byte("v")
 	deliver := appendDeliveries([]byte{1}, []kernel.Delivery{{Record: &v, Acquired: 1}})
-	opened := frame(kindOpened, codec.AppendUint(appendAlarms(nil, &broker.Alarms{}), 1))
+	opened := frame(kindOpened, codec.AppendUint(appendAlarms(nil, &alarm.Snapshot{}), 1))
 	f.Add(frame(kindDeliver, deliver))
 	f.Add(slices.Concat(frame(kindOutcomes, []byte{2, 1, 1, 1, 0}), frame(kindRouted, []byte{2, 1, 2, 0}), frame(kindLeave, nil)))
 	f.Add(slices.Concat(frame(kindEnded, appendError([]byte{1}, errGone())), frame(kindEnd, appendError(nil, errGone())), frame(kindDescribe, nil)))
-	f.Add(frame(kindAlarms, appendAlarms(nil, &broker.Alarms{Disk: broker.Alarm{On: true}})))
+	f.Add(frame(kindAlarms, appendAlarms(nil, &alarm.Snapshot{Disk: alarm.State{On: true}})))
 	f.Add(frame(kindResult, []byte{3, 0}))
 	f.Add(frame(kindOutcomes, []byte("\x02\x01\x01\x01\x00trailing")))
 	f.Add(slices.Concat(frame(kindStored, []byte{2, 2, 10, 0}), frame(kindStored, []byte{2, 1, 10, 0})))

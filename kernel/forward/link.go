@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/alarm"
 	"github.com/trivium-mq/trivium/kernel/broker"
 	"github.com/trivium-mq/trivium/kernel/edge"
 	"github.com/trivium-mq/trivium/metasvc/codec"
@@ -34,7 +35,7 @@ type link struct {
 	ended    chan struct{}  // closed when the stream has ended
 	done     chan struct{}  // and when all that follows from it is told
 	closer   sync.Once
-	alarms   atomic.Pointer[broker.Alarms]
+	alarms   atomic.Pointer[alarm.Snapshot]
 	watch    atomic.Pointer[func()]
 	gathered chan struct{}       // closed when Gather is over, as the alarms have told
 	id       kernel.ConnectionID // known once the link is open
@@ -73,7 +74,7 @@ func newLink(s Stream, channels kernel.ChannelLister, tell func(error)) *link {
 	l.changed = sync.NewCond(&l.out.mu)
 	l.live.feeds, l.live.wake = make(map[uint64]*feed), make(chan struct{}, 1)
 	l.out.init(nil)
-	l.alarms.Store(&broker.Alarms{})
+	l.alarms.Store(&alarm.Snapshot{})
 	return l
 }
 
@@ -311,11 +312,11 @@ func (l *link) CountIn(n *broker.Counters) {
 func (l *link) ID() kernel.ConnectionID { return l.id }
 
 // Alarms implements edge.Link: as of what the node has told last.
-func (l *link) Alarms() *broker.Alarms { return l.alarms.Load() }
+func (l *link) Alarms() *alarm.Snapshot { return l.alarms.Load() }
 
 // heard takes over what the node tells of its alarms. A facade gathers once, when it begins.
 // The reader's.
-func (l *link) heard(a *broker.Alarms) {
+func (l *link) heard(a *alarm.Snapshot) {
 	if l.alarms.Store(a); a.Leader.On {
 		return
 	}

@@ -13,16 +13,16 @@ import (
 var _ edge.Logs = (*link)(nil)
 
 // May implements edge.Logs. What the user may do is remembered for a second.
-func (l *link) May(ctx context.Context, any kernel.Acts, kind, name string) (bool, error) {
+func (l *link) May(ctx context.Context, any kernel.Actions, kind, name string) (bool, error) {
 	of := recalled{m: methodActs, kind: kind, name: name}
 	if s, known := l.recall.get(of); known && s.acts&any != 0 {
 		return true, nil
 	}
-	var acts kernel.Acts
+	var acts kernel.Actions
 	err := l.call(ctx, methodActs, func(b []byte) []byte {
 		return codec.AppendString(codec.AppendString(b, kind), name)
 	}, func(r *reader) {
-		if acts = kernel.Acts(r.Byte()); r.Done() == nil {
+		if acts = kernel.Actions(r.Byte()); r.Done() == nil {
 			l.recall.put(of, said{acts: acts})
 		}
 	}, nil)

@@ -126,7 +126,7 @@ func TestLogTopics(t *testing.T) {
 		t.Errorf("%+v %v", got, err)
 	}
 	for range 2 {
-		if may, err := c.May(ctx, kernel.Acts(0).With(kernel.Read), broker.KindTopic, "log"); err != nil || !may || !d.May(kernel.Read, broker.KindTopic, "log") {
+		if may, err := c.May(ctx, kernel.Actions(0).With(kernel.Read), broker.KindTopic, "log"); err != nil || !may || !d.May(kernel.Read, broker.KindTopic, "log") {
 			t.Error(may, err)
 		}
 	}

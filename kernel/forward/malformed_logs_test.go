@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/alarm"
 	"github.com/trivium-mq/trivium/kernel/broker"
 	"github.com/trivium-mq/trivium/metasvc/codec"
 )
@@ -48,7 +49,7 @@ func told(t *testing.T) (l *link, far *end) {
 	near, far := pipe()
 	l = newLink(deaf{near}, nil, func(error) {})
 	l.start()
-	_ = far.Send(frame(kindOpened, codec.AppendUint(appendAlarms(nil, &broker.Alarms{}), 1)))
+	_ = far.Send(frame(kindOpened, codec.AppendUint(appendAlarms(nil, &alarm.Snapshot{}), 1)))
 	if err := <-l.opened; err != nil {
 		t.Fatal(err)
 	}
@@ -129,7 +130,7 @@ func TestMalformedAnswers(t *testing.T) {
 	for _, answer := range [][]byte{topic[:len(topic)-1], append(topic, 0)} {
 		wantCode(t, ask(answer, func(l *link) error { _, err := l.Topic(soon(t), "t", true); return err }), kernel.CodeUnknown)
 	}
-	wantCode(t, ask([]byte{errNone, 7, 7}, func(l *link) error { _, err := l.May(soon(t), kernel.AnyAct, "topic", "t"); return err }), kernel.CodeUnknown)
+	wantCode(t, ask([]byte{errNone, 7, 7}, func(l *link) error { _, err := l.May(soon(t), kernel.AnyAction, "topic", "t"); return err }), kernel.CodeUnknown)
 	answers := appendLogAnswers([]byte{errNone}, make([]broker.LogAnswer, 2))
 	wantCode(t, ask(answers, func(l *link) error { _, err := l.LogOffsets(soon(t), make([]broker.LogQuery, 1)); return err }), kernel.CodeUnknown)
 }

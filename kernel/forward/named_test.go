@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/alarm"
 	"github.com/trivium-mq/trivium/kernel/broker"
 	"github.com/trivium-mq/trivium/kernel/edge"
 )
@@ -231,7 +232,7 @@ func TestTopicsUnderPressure(t *testing.T) {
 	}
 	l := c.link()
 	known := l.alarms.Load()
-	l.alarms.Store(&broker.Alarms{}) // as if the alarm was not known here yet
+	l.alarms.Store(&alarm.Snapshot{}) // as if the alarm was not known here yet
 	for i := range 10 {
 		p.once(s, uint16(10+i), "a", fmt.Sprint(i+1))
 	}
@@ -290,7 +291,7 @@ func TestFullWindowUnderPressure(t *testing.T) {
 		refused <- err
 	}()
 	l.out.mu.Lock()
-	l.alarms.Store(&broker.Alarms{Disk: broker.Alarm{On: true}})
+	l.alarms.Store(&alarm.Snapshot{Disk: alarm.State{On: true}})
 	l.changed.Broadcast()
 	l.out.mu.Unlock()
 	wantCode(t, <-refused, kernel.CodePressure)

@@ -24,7 +24,7 @@ type recalled struct {
 // said is what was remembered: acts, or a topic.
 type said struct {
 	topic *kernel.Topic
-	acts  kernel.Acts // what is not among them may be by now
+	acts  kernel.Actions // what is not among them may be by now
 	until time.Time
 }
 

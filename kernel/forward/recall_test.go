@@ -61,7 +61,7 @@ func TestRecalled(t *testing.T) {
 		if _, err := c.TopicByID(ctx, kt.ID, true); err != nil {
 			t.Fatal(err)
 		}
-		if may, err := c.May(ctx, kernel.AnyAct, broker.KindTopic, "log"); err != nil || !may {
+		if may, err := c.May(ctx, kernel.AnyAction, broker.KindTopic, "log"); err != nil || !may {
 			t.Fatal(may, err)
 		}
 		if n := l.recall.lasting(); n != 3 {
@@ -131,7 +131,7 @@ func TestRightsAreAskedFor(t *testing.T) {
 	}
 	done := newStored()
 	p := c.Publisher(done)
-	var lacks kernel.Act
+	var lacks kernel.Action
 	for i, do := range []func(token uint64){
 		func(token uint64) {
 			lacks = kernel.Write
@@ -152,7 +152,7 @@ func TestRightsAreAskedFor(t *testing.T) {
 		},
 	} {
 		allow(".*", ".*")
-		if may, err := c.May(ctx, kernel.AnyAct, broker.KindTopic, "log"); err != nil || !may {
+		if may, err := c.May(ctx, kernel.AnyAction, broker.KindTopic, "log"); err != nil || !may {
 			t.Fatal(may, err)
 		}
 		l.recall.lasting()
@@ -160,14 +160,14 @@ func TestRightsAreAskedFor(t *testing.T) {
 		if n := l.recall.lasting(); n != 0 {
 			t.Errorf("%d: %d are remembered", i, n)
 		}
-		for _, act := range []kernel.Act{kernel.Configure, lacks, kernel.Configure, lacks} {
-			if may, err := c.May(ctx, kernel.Acts(0).With(act), broker.KindTopic, "log"); err != nil || may != (act != lacks) {
+		for _, act := range []kernel.Action{kernel.Configure, lacks, kernel.Configure, lacks} {
+			if may, err := c.May(ctx, kernel.Actions(0).With(act), broker.KindTopic, "log"); err != nil || may != (act != lacks) {
 				t.Error(act, may, err)
 			}
 		}
 		l.recall.lasting()
 		allow(".*", ".*") // and from then on he may
-		if may, err := c.May(ctx, kernel.Acts(0).With(lacks), broker.KindTopic, "log"); err != nil || !may {
+		if may, err := c.May(ctx, kernel.Actions(0).With(lacks), broker.KindTopic, "log"); err != nil || !may {
 			t.Error(lacks, may, err)
 		}
 	}

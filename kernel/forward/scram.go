@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/access"
 	"github.com/trivium-mq/trivium/kernel/broker"
 	"github.com/trivium-mq/trivium/kernel/edge"
 	"github.com/trivium-mq/trivium/metasvc/codec"
@@ -28,7 +29,7 @@ type scram struct {
 
 // BeginScram implements edge.Scrams. It asks nobody.
 func (h *Host) BeginScram(mechanism, tenant string, remote net.Addr) (edge.Scram, bool) {
-	if !slices.Contains(broker.ScramMechanisms(), mechanism) {
+	if !slices.Contains(access.ScramMechanisms(), mechanism) {
 		return nil, false
 	}
 	return &scram{h: h, mechanism: mechanism, tenant: tenant, remote: remote}, true
@@ -73,7 +74,7 @@ type scrams struct {
 
 // begun is a login that has begun.
 type begun struct {
-	s    *broker.Scram
+	s    *access.Scram
 	from string
 	at   time.Time
 }

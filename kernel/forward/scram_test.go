@@ -8,7 +8,7 @@ import (
 	franz "github.com/twmb/franz-go/pkg/sasl/scram"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/broker"
+	"github.com/trivium-mq/trivium/kernel/access"
 )
 
 // TestScramLogin: a login in several messages takes place at the node that serves, for a
@@ -16,7 +16,7 @@ import (
 func TestScramLogin(t *testing.T) {
 	b := open(t)
 	password := "pass, =word"
-	if err := b.PutUser(soon(t), broker.UserSpec{Name: "u", Password: &password}); err != nil {
+	if err := b.PutUser(soon(t), access.UserSpec{Name: "u", Password: &password}); err != nil {
 		t.Fatal(err)
 	}
 	h := NewHost(serve(t, b), "1")

@@ -11,7 +11,7 @@ import (
 	"unsafe"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/broker"
+	"github.com/trivium-mq/trivium/kernel/alarm"
 	"github.com/trivium-mq/trivium/metasvc/codec"
 )
 
@@ -182,11 +182,11 @@ func (r *reader) info() (i kernel.ConnectionInfo, listed bool) {
 	return i, listed
 }
 
-func alarmsOf(a *broker.Alarms) []*broker.Alarm {
-	return []*broker.Alarm{&a.Disk, &a.Memory, &a.Replicas, &a.Leader}
+func alarmsOf(a *alarm.Snapshot) []*alarm.State {
+	return []*alarm.State{&a.Disk, &a.Memory, &a.Replicas, &a.Leader}
 }
 
-func appendAlarms(b []byte, a *broker.Alarms) []byte {
+func appendAlarms(b []byte, a *alarm.Snapshot) []byte {
 	for _, one := range alarmsOf(a) {
 		if b = codec.AppendFlags(b, one.On); one.On {
 			b = codec.AppendString(codec.AppendInt(b, one.Since.UnixNano()), one.Reason)
@@ -195,8 +195,8 @@ func appendAlarms(b []byte, a *broker.Alarms) []byte {
 	return b
 }
 
-func (r *reader) alarms() *broker.Alarms {
-	a := &broker.Alarms{}
+func (r *reader) alarms() *alarm.Snapshot {
+	a := &alarm.Snapshot{}
 	for _, one := range alarmsOf(a) {
 		if r.Flags(&one.On); one.On {
 			one.Since, one.Reason = time.Unix(0, r.Int()), r.String()

@@ -97,7 +97,7 @@ func (b *Backup) list() error {
 	if err != nil {
 		return fmt.Errorf("placement: backup: %w", err)
 	}
-	keys, sv, err := b.group.keyed.attached(meta, r)
+	keys, sv, err := attachedFiles(b.group.keyed, meta, r)
 	if err = errors.Join(err, r.Close()); err != nil {
 		return fmt.Errorf("placement: backup: checkpoint %s: %w", meta.ID(), err)
 	}
@@ -141,7 +141,7 @@ func (b *Backup) Check(f BackupFile, pace func(bytes int) error) error {
 	switch {
 	case err == nil || !errors.Is(err, slog.ErrDamaged):
 		return err
-	case b.group.puller.mendSegment(f.segment, err):
+	case b.group.puller.RepairSegment(f.segment, err):
 		return kernel.Errorf(kernel.CodeUnavailable, "segment", slog.SegmentName(f.segment), "it is damaged and is fetched from another node: try again later, or at another node")
 	}
 	return fmt.Errorf("%w: %w", ErrDamagedSegment, err)

@@ -8,6 +8,8 @@ import (
 	"slices"
 	"sync/atomic"
 
+	"github.com/trivium-mq/trivium/kernel/placement/internal/entry"
+	"github.com/trivium-mq/trivium/kernel/placement/internal/kvstate"
 	"github.com/trivium-mq/trivium/sharegroup"
 	slog "github.com/trivium-mq/trivium/storage/log"
 )
@@ -97,17 +99,17 @@ const (
 
 // write writes the checkpoint's payload, whose keyed state is in the files of the
 // chain. The plan has been installed.
-func (c *capture) write(w io.Writer, chain keyChain) error {
+func (c *capture) write(w io.Writer, chain kvstate.Chain) error {
 	manifest, err := c.plan.Manifest()
 	if err != nil {
 		return err
 	}
 	machine, log := c.machine.appendTo(nil), manifest.Append(nil)
 	begin := binary.AppendUvarint(nil, uint64(len(machine)))
-	middle, windows := appendBytes(nil, log), c.appendWindows(nil)
+	middle, windows := entry.AppendBytes(nil, log), c.appendWindows(nil)
 	size := len(begin) + len(machine) + len(middle) + len(windows)
 	begin = append(binary.AppendUvarint([]byte{stateVersion}, uint64(size)), begin...)
-	for _, b := range [][]byte{begin, machine, middle, windows, chain.appendTo(nil)} {
+	for _, b := range [][]byte{begin, machine, middle, windows, chain.AppendTo(nil)} {
 		if _, err := w.Write(b); err != nil {
 			return err
 		}
@@ -128,7 +130,7 @@ func (c *capture) appendWindows(b []byte) []byte {
 	for _, w := range all {
 		b = binary.AppendUvarint(b, uint64(w.group))
 		b = binary.AppendUvarint(b, uint64(w.part))
-		b = appendBytes(b, w.data)
+		b = entry.AppendBytes(b, w.data)
 	}
 	return b
 }
@@ -146,10 +148,10 @@ const (
 )
 
 // decodeParts reads them.
-func (m *machine) decodeParts(d *decoder) {
-	for len(d.b) > 0 && d.err == nil {
-		kind := d.byte()
-		part := &decoder{b: d.bytes()}
+func (m *machine) decodeParts(d *entry.Decoder) {
+	for len(d.B) > 0 && d.Err == nil {
+		kind := d.Byte()
+		part := &entry.Decoder{B: d.Bytes()}
 		switch kind {
 		case partLimits:
 			m.decodeLimits(part)
@@ -158,12 +160,12 @@ func (m *machine) decodeParts(d *decoder) {
 		case partPins:
 			m.decodePins(part)
 		case partIDs:
-			m.decodeIDs(part)
+			m.ids.Decode(part, func(id PartitionID) bool { return m.parts[id] != nil })
 		default:
-			d.fail(fmt.Sprintf("part %d of the state", kind))
+			d.Fail(fmt.Sprintf("part %d of the state", kind))
 		}
-		if part.err != nil || len(part.b) > 0 {
-			d.fail(fmt.Sprintf("malformed part %d of the state", kind))
+		if part.Err != nil || len(part.B) > 0 {
+			d.Fail(fmt.Sprintf("malformed part %d of the state", kind))
 		}
 	}
 }
@@ -174,22 +176,22 @@ type saved struct {
 	manifest *slog.Manifest
 	windows  []windowState
 
-	chain keyChain // else these files have it
+	chain kvstate.Chain // else these files have it
 }
 
 func decodeSaved(b []byte) (*saved, error) {
-	d := decoder{b: b}
-	sv := &saved{machine: d.bytes()}
-	manifest := d.bytes()
-	for n := d.count(3); n > 0 && d.err == nil; n-- {
-		sv.windows = append(sv.windows, windowState{GroupID(d.uvarint()), PartitionID(d.uvarint()), d.bytes()})
+	d := entry.Decoder{B: b}
+	sv := &saved{machine: d.Bytes()}
+	manifest := d.Bytes()
+	for n := d.Count(3); n > 0 && d.Err == nil; n-- {
+		sv.windows = append(sv.windows, windowState{GroupID(d.Uvarint()), PartitionID(d.Uvarint()), d.Bytes()})
 	}
-	if d.err != nil {
-		return nil, d.err
+	if d.Err != nil {
+		return nil, d.Err
 	}
 	m, rest, err := slog.DecodeManifest(manifest)
 	if err == nil && len(rest) > 0 {
-		err = fmt.Errorf("%w: %d bytes after the manifest", errFormat, len(rest))
+		err = fmt.Errorf("%w: %d bytes after the manifest", entry.ErrFormat, len(rest))
 	}
 	sv.manifest = m
 	return sv, err
@@ -204,25 +206,25 @@ func (m *machine) restore(sv *saved) error {
 	}
 	m.table.mu.Lock()
 	defer m.table.mu.Unlock()
-	d := &decoder{b: sv.machine}
-	m.time = d.varint()
-	m.nextPartition, m.nextGroup = PartitionID(d.uvarint()), GroupID(d.uvarint())
-	for n := d.count(16); n > 0 && d.err == nil; n-- {
+	d := &entry.Decoder{B: sv.machine}
+	m.time = d.Varint()
+	m.nextPartition, m.nextGroup = PartitionID(d.Uvarint()), GroupID(d.Uvarint())
+	for n := d.Count(16); n > 0 && d.Err == nil; n-- {
 		m.decodeTopic(d)
 	}
-	m.producers.decode(d)
+	m.producers.Decode(d)
 	m.decodeParts(d)
-	if d.err != nil {
-		return d.err
+	if d.Err != nil {
+		return d.Err
 	}
 	for _, ws := range sv.windows {
 		g, p := m.groups[ws.group], m.parts[ws.part]
 		if g == nil || p == nil {
-			return fmt.Errorf("%w: window of group %d on partition %d", errFormat, ws.group, ws.part)
+			return fmt.Errorf("%w: window of group %d on partition %d", entry.ErrFormat, ws.group, ws.part)
 		}
 		w, rest, err := sharegroup.Decode(ws.data)
 		if err != nil || len(rest) > 0 {
-			return fmt.Errorf("%w: window of group %d: %w", errFormat, ws.group, err)
+			return fmt.Errorf("%w: window of group %d: %w", entry.ErrFormat, ws.group, err)
 		}
 		m.addWindow(g, p, w)
 	}
@@ -230,15 +232,15 @@ func (m *machine) restore(sv *saved) error {
 	return nil
 }
 
-func (m *machine) decodeTopic(d *decoder) {
-	t := &topic{id: d.topicID(), revision: d.uvarint()}
-	for n := d.count(6); n > 0 && d.err == nil; n-- {
-		id, spec := PartitionID(d.uvarint()), PartitionSpec{Index: int32(d.int(1<<31 - 1)), Retention: d.retention()}
+func (m *machine) decodeTopic(d *entry.Decoder) {
+	t := &topic{id: d.TopicID(), revision: d.Uvarint()}
+	for n := d.Count(6); n > 0 && d.Err == nil; n-- {
+		id, spec := PartitionID(d.Uvarint()), PartitionSpec{Index: int32(d.Int(1<<31 - 1)), Retention: decodeRetention(d)}
 		if t.shard == nil {
 			t.shard = m.shards[uint64(id)%uint64(len(m.shards))]
 		}
-		if d.err != nil || m.log.Partition(uint64(id)) == nil {
-			d.fail("partition that the manifest does not have")
+		if d.Err != nil || m.log.Partition(uint64(id)) == nil {
+			d.Fail("partition that the manifest does not have")
 			return
 		}
 		p := m.addPartition(t, id, spec)
@@ -249,10 +251,10 @@ func (m *machine) decodeTopic(d *decoder) {
 		t.shard = m.shards[0]
 	}
 	m.topics[t.id] = t
-	for n := d.count(20); n > 0 && d.err == nil; n-- {
-		id, revision := GroupID(d.uvarint()), d.uvarint()
-		spec := d.groupSpec()
-		if d.err == nil {
+	for n := d.Count(20); n > 0 && d.Err == nil; n-- {
+		id, revision := GroupID(d.Uvarint()), d.Uvarint()
+		spec := decodeGroupSpec(d)
+		if d.Err == nil {
 			m.addGroup(t, id, spec, revision)
 		}
 	}

@@ -4,6 +4,7 @@ import (
 	"math"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/placement/internal/kvstate"
 	"github.com/trivium-mq/trivium/storage/record"
 )
 
@@ -15,8 +16,8 @@ import (
 // Append, and the writes are made; with once nothing at all happens. Errors as for
 // Append and Put.
 func (g *Group) AppendKeyed(set *TargetSet, r *kernel.Record, puts []KV, once kernel.Once, done kernel.Completion, token uint64) error {
-	if g.keyed.store == nil {
-		return errNoKeys
+	if g.keyed.DB == nil {
+		return kvstate.ErrNoKeys
 	}
 	size, err := g.putSize(puts)
 	if err != nil {
@@ -28,7 +29,7 @@ func (g *Group) AppendKeyed(set *TargetSet, r *kernel.Record, puts []KV, once ke
 	if size > 2*g.limits.RecordBytes {
 		return errTooLarge
 	}
-	if err := g.keyed.store.Room(size); err != nil {
+	if err := g.keyed.DB.Room(size); err != nil {
 		return kernel.Errorf(kernel.CodeUnavailable, "", "", "%v", err)
 	}
 	return g.publish(&publication{set: set, r: r, once: once, command: putCommand(puts), done: done, token: token})
@@ -50,27 +51,27 @@ const noBatch = math.MaxInt32
 
 // IterateAt is Iterate that gives the log index which wrote each key, too.
 func (g *Group) IterateAt(prefix []byte, fn func(key, value []byte, index uint64) error) error {
-	if g.keyed.store == nil {
-		return errNoKeys
+	if g.keyed.DB == nil {
+		return kvstate.ErrNoKeys
 	}
-	n := len(g.keyed.prefix)
-	return g.keyed.store.Iterate(g.keyed.key(prefix), func(key, value []byte, index uint64) error {
+	n := len(g.keyed.Prefix)
+	return g.keyed.DB.Iterate(g.keyed.Key(prefix), func(key, value []byte, index uint64) error {
 		return fn(key[n:], value, index)
 	})
 }
 
 // told tells who watches about keyed writes that have been made.
-func (g *Group) told(list []keyedWrite) error {
+func (g *Group) told(list []kvstate.Write) error {
 	if g.cfg.Watch == nil {
 		return nil
 	}
 	for _, w := range list {
-		for _, body := range w.puts {
-			entries, err := decodePuts(body)
+		for _, body := range w.Puts {
+			entries, err := kvstate.DecodePuts(body)
 			if err != nil {
 				return err
 			}
-			g.cfg.Watch(w.index, entries)
+			g.cfg.Watch(w.Index, entries)
 		}
 	}
 	return nil

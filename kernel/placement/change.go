@@ -1,6 +1,9 @@
 package placement
 
-import "github.com/trivium-mq/trivium/kernel"
+import (
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/placement/internal/entry"
+)
 
 // A leader decides what of a topic may go by the state that its shard knows. What is on
 // its way may change that: a group that begins with what is there, or becomes an owner, or
@@ -98,14 +101,14 @@ func (p *proposer) trim(term uint64, cuts []cut) (left []cut) {
 		p.mu.Unlock() // its leadership is over
 		return nil
 	}
-	d := p.draftFor(len(cuts) * trimSectionSize)
+	d := p.draftFor(len(cuts) * entry.TrimSectionSize)
 	before := len(d.trims)
 	for _, c := range cuts {
 		if p.changes[c.part.topic.id] > 0 && !staleTrims {
 			left = append(left, c)
 			continue
 		}
-		d.trims = appendTrimSection(d.trims, c.part.id, c.start)
+		d.trims = entry.AppendTrimSection(d.trims, c.part.id, c.start)
 	}
 	d.size += len(d.trims) - before
 	p.leave(d)

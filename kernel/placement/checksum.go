@@ -90,7 +90,7 @@ func (g *Group) StateChecksum(ctx context.Context) (c Checksum, err error) {
 			sums[i] <- 0
 		})
 	}
-	m.out.box.post(errand{call: func() { keys <- g.keyed.sum() }})
+	m.out.box.post(errand{call: func() { keys <- g.keyed.Sum() }})
 	m.mu.Unlock()
 	for _, ch := range sums {
 		if _, err := receive(ctx, ch); err != nil {
@@ -126,23 +126,4 @@ func windowSum(shares []*share, p *partition) uint64 {
 		}
 	}
 	return xxhash.Sum64(b)
-}
-
-// sum is of all keys, their values, and the indexes that have written them.
-func (k *keyed) sum() uint64 {
-	if k.store == nil {
-		return 0
-	}
-	sum := xxhash.New()
-	var b []byte
-	err := k.store.Iterate(k.prefix, func(key, value []byte, index uint64) error {
-		b = binary.BigEndian.AppendUint64(b[:0], index)
-		b = appendBytes(appendBytes(b, key[len(k.prefix):]), value)
-		_, err := sum.Write(b)
-		return err
-	})
-	if err != nil {
-		return 0
-	}
-	return sum.Sum64()
 }

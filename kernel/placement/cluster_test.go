@@ -8,6 +8,7 @@ import (
 
 	"github.com/trivium-mq/trivium/integration/slow"
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/placement/internal/kvstate"
 	"github.com/trivium-mq/trivium/storage/checkpoint"
 	"github.com/trivium-mq/trivium/storage/vfs"
 )
@@ -94,9 +95,9 @@ func TestRestore(t *testing.T) {
 	old, err := f.Partition(oldParts[0])
 	must(t, err)
 	must(t, f.Put(soon(t), []KV{{Key: []byte("other"), Value: []byte("x")}}))
-	from := newKeyed(&Config{ID: 1, FS: n.fs, Dir: "data/p1"})
+	from := kvstate.New(nil, 1, n.fs, "data/p1")
 	store.Attach(func(m checkpoint.Meta, payload io.Reader) ([]string, error) {
-		names, _, err := from.attached(m, payload)
+		names, _, err := attachedFiles(from, m, payload)
 		return names, err
 	})
 	meta, r, err := store.Export(store.List()[0].ID()) // as it is sent

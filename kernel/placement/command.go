@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/placement/internal/entry"
+	"github.com/trivium-mq/trivium/kernel/placement/internal/kvstate"
 	"github.com/trivium-mq/trivium/sharegroup"
 )
 
@@ -32,7 +34,6 @@ const (
 	cmdRelease = 20 // numbers of a session may be used again
 	cmdPins    = 21 // changes of pins
 	cmdForget  = 24 // all that is kept of a session's numbers goes
-	cmdPutUpTo = 25 // put, whose deletions may have a condition
 
 	cmdCreatePlaced = 26 // create group, with the offsets at which it begins
 )
@@ -48,27 +49,17 @@ func barrierCommand() []byte { return []byte{cmdBarrier} }
 func sealCommand() []byte { return []byte{cmdSeal} }
 
 func appendRetention(dst []byte, r kernel.Retention) []byte {
-	dst = appendBool(appendBool(dst, r.Delete), r.Evictable)
+	dst = entry.AppendBool(entry.AppendBool(dst, r.Delete), r.Evictable)
 	dst = binary.AppendVarint(dst, int64(r.Age))
 	dst = binary.AppendVarint(dst, r.Bytes)
 	return binary.AppendVarint(dst, int64(r.Dedup))
 }
 
-func (d *decoder) retention() kernel.Retention {
+func decodeRetention(d *entry.Decoder) kernel.Retention {
 	return kernel.Retention{
-		Delete: d.bool(), Evictable: d.bool(),
-		Age: time.Duration(d.varint()), Bytes: d.varint(), Dedup: time.Duration(d.varint()),
+		Delete: d.Bool(), Evictable: d.Bool(),
+		Age: time.Duration(d.Varint()), Bytes: d.Varint(), Dedup: time.Duration(d.Varint()),
 	}
-}
-
-func (d *decoder) topicID() (id kernel.TopicID) {
-	if len(d.b) < len(id) {
-		d.fail("truncated")
-		return id
-	}
-	copy(id[:], d.b)
-	d.b = d.b[len(id):]
-	return id
 }
 
 func createPartitionsCommand(topic kernel.TopicID, specs []PartitionSpec, revision uint64) []byte {
@@ -99,91 +90,44 @@ func createGroupCommand(spec GroupSpec, revision uint64) []byte {
 func appendGroupSpec(b []byte, s GroupSpec) []byte {
 	b = append(b, s.Topic[:]...)
 	b = append(b, byte(s.Address.Kind))
-	b = appendString(b, s.Address.Tenant)
-	b = appendString(b, s.Address.Group)
-	b = appendString(b, s.Address.Topic)
-	b = appendBool(b, s.Owner)
-	b = appendBool(b, s.FromStart)
+	b = entry.AppendString(b, s.Address.Tenant)
+	b = entry.AppendString(b, s.Address.Group)
+	b = entry.AppendString(b, s.Address.Topic)
+	b = entry.AppendBool(b, s.Owner)
+	b = entry.AppendBool(b, s.FromStart)
 	b = binary.AppendUvarint(b, uint64(s.AcquiredLimit))
 	return binary.AppendUvarint(b, uint64(s.MaxAcquired))
 }
 
-func (d *decoder) groupSpec() (s GroupSpec) {
-	s.Topic = d.topicID()
-	s.Address.Kind = kernel.TopicKind(d.byte())
-	s.Address.Tenant, s.Address.Group, s.Address.Topic = d.string(), d.string(), d.string()
-	s.Owner, s.FromStart = d.bool(), d.bool()
-	s.AcquiredLimit, s.MaxAcquired = d.int(math.MaxInt32), d.int(math.MaxInt32)
+func decodeGroupSpec(d *entry.Decoder) (s GroupSpec) {
+	s.Topic = d.TopicID()
+	s.Address.Kind = kernel.TopicKind(d.Byte())
+	s.Address.Tenant, s.Address.Group, s.Address.Topic = d.String(), d.String(), d.String()
+	s.Owner, s.FromStart = d.Bool(), d.Bool()
+	s.AcquiredLimit, s.MaxAcquired = d.Int(math.MaxInt32), d.Int(math.MaxInt32)
 	return s
 }
 
 func setOwnerCommand(id GroupID, owner bool) []byte {
-	return appendBool(binary.AppendUvarint([]byte{cmdSetOwner}, uint64(id)), owner)
+	return entry.AppendBool(binary.AppendUvarint([]byte{cmdSetOwner}, uint64(id)), owner)
 }
 
 func dropGroupCommand(id GroupID, revision uint64) []byte {
 	return binary.AppendUvarint(binary.AppendUvarint([]byte{cmdDropGroup}, uint64(id)), revision)
 }
 
-// What follows a key of a put: nothing more for a deletion, else the value or the
-// highest index that a deletion is for.
-const (
-	putDelete     = 0
-	putValue      = 1
-	putDeleteUpTo = 2 // in cmdPutUpTo only
-)
-
-// putCommand writes down keyed writes.
-func putCommand(entries []KV) []byte {
-	b := binary.AppendUvarint([]byte{cmdPut}, uint64(len(entries)))
-	for _, e := range entries {
-		b = appendBytes(b, e.Key)
-		switch {
-		case e.Value != nil:
-			b = appendBytes(append(b, putValue), e.Value)
-		case e.UpTo > 0:
-			b[0] = cmdPutUpTo
-			b = binary.AppendUvarint(append(b, putDeleteUpTo), e.UpTo)
-		default:
-			b = append(b, putDelete)
-		}
-	}
-	return b
-}
-
-// decodePuts reads what putCommand wrote after the kind byte.
-func decodePuts(b []byte) ([]KV, error) {
-	d := decoder{b: b}
-	n := d.count(2)
-	entries := make([]KV, 0, min(n, 1024))
-	for ; n > 0 && d.err == nil; n-- {
-		e := KV{Key: d.bytes()}
-		switch d.byte() {
-		case putDelete:
-		case putValue:
-			e.Value = d.bytes()
-		case putDeleteUpTo:
-			e.UpTo = d.uvarint()
-		default:
-			d.fail("mark of a put")
-		}
-		entries = append(entries, e)
-	}
-	return entries, d.err
-}
-
 // applyCommand applies one command. Every command may be applied again: the
 // second time it changes nothing and gives the same result.
 func (m *machine) applyCommand(body []byte) error {
-	d := &decoder{b: body}
+	d := &entry.Decoder{B: body}
 	var res commandResult
-	switch kind := d.byte(); kind {
+	switch kind := d.Byte(); kind {
 	case cmdBarrier:
 	case cmdCreatePartitions:
 		res = m.createPartitions(d)
 	case cmdDropTopic:
-		id := d.topicID()
-		if d.uvarint(); d.err == nil {
+		id := d.TopicID()
+		if d.Uvarint(); d.Err == nil {
 			m.dropTopic(id)
 		}
 	case cmdDropEmpty:
@@ -195,13 +139,13 @@ func (m *machine) applyCommand(body []byte) error {
 	case cmdSetOwner:
 		res = m.setOwner(d)
 	case cmdDropGroup:
-		id := GroupID(d.uvarint())
-		if d.uvarint(); d.err == nil {
+		id := GroupID(d.Uvarint())
+		if d.Uvarint(); d.Err == nil {
 			m.dropGroup(id)
 		}
 	case cmdCreateLimited:
-		revision, spec := d.uvarint(), d.groupSpec()
-		spec.Limits = d.limits()
+		revision, spec := d.Uvarint(), decodeGroupSpec(d)
+		spec.Limits = decodeLimits(d)
 		res = m.makeGroup(d, spec, nil, revision)
 	case cmdCreatePlaced:
 		res = m.createPlaced(d)
@@ -212,9 +156,9 @@ func (m *machine) applyCommand(body []byte) error {
 	case cmdPins:
 		m.applyPins(d)
 	case cmdForget:
-		m.forget(d.string())
-	case cmdPut, cmdPutUpTo:
-		m.writeKeyed(d.b)
+		m.forget(d.String())
+	case cmdPut:
+		m.writeKeyed(d.B)
 	case cmdMerge:
 		m.merge(d)
 	case cmdSeal:
@@ -222,22 +166,22 @@ func (m *machine) applyCommand(body []byte) error {
 			m.seal()
 		}
 	default:
-		d.fail(fmt.Sprintf("command kind %d", kind))
+		d.Fail(fmt.Sprintf("command kind %d", kind))
 	}
-	if d.err == nil {
+	if d.Err == nil {
 		m.answer(res)
 	}
-	return d.err
+	return d.Err
 }
 
-func (m *machine) createPartitions(d *decoder) (res commandResult) {
-	id, revision := d.topicID(), d.uvarint()
-	n := d.count(3)
+func (m *machine) createPartitions(d *entry.Decoder) (res commandResult) {
+	id, revision := d.TopicID(), d.Uvarint()
+	n := d.Count(3)
 	specs := make([]PartitionSpec, 0, n)
-	for ; n > 0 && d.err == nil; n-- {
-		specs = append(specs, PartitionSpec{Index: int32(d.int(math.MaxInt32)), Retention: m.present.retention(id, d.retention())})
+	for ; n > 0 && d.Err == nil; n-- {
+		specs = append(specs, PartitionSpec{Index: int32(d.Int(math.MaxInt32)), Retention: m.present.retention(id, decodeRetention(d))})
 	}
-	if d.err != nil {
+	if d.Err != nil {
 		return res
 	}
 	t := m.topics[id]
@@ -314,9 +258,9 @@ func (m *machine) dropTopic(id kernel.TopicID) {
 	groups := t.groups
 	t.groups = nil
 	m.table.mu.Unlock()
-	m.producers.drop(gone)
+	m.producers.Drop(gone)
 	for _, p := range t.parts {
-		m.ids.drop(p)
+		m.ids.Drop(p.id)
 		m.log.Drop(uint64(p.id))
 		m.prop.forget(p.id)
 	}
@@ -326,11 +270,11 @@ func (m *machine) dropTopic(id kernel.TopicID) {
 	m.tell(t.shard, event{kind: evTopicDropped, topic: t})
 }
 
-func (m *machine) setRetention(d *decoder) (res commandResult) {
-	id, revision := d.topicID(), d.uvarint()
-	r := m.present.retention(id, d.retention())
+func (m *machine) setRetention(d *entry.Decoder) (res commandResult) {
+	id, revision := d.TopicID(), d.Uvarint()
+	r := m.present.retention(id, decodeRetention(d))
 	t := m.topics[id]
-	if d.err != nil {
+	if d.Err != nil {
 		return res
 	}
 	if t == nil {
@@ -353,16 +297,16 @@ func (m *machine) setRetention(d *decoder) (res commandResult) {
 	return res
 }
 
-func (m *machine) createGroup(d *decoder) (res commandResult) {
-	revision, spec := d.uvarint(), d.groupSpec()
+func (m *machine) createGroup(d *entry.Decoder) (res commandResult) {
+	revision, spec := d.Uvarint(), decodeGroupSpec(d)
 	return m.makeGroup(d, spec, nil, revision)
 }
 
 // makeGroup makes a group that begins at offsets, if there are any, else as spec
 // says.
-func (m *machine) makeGroup(d *decoder, spec GroupSpec, offsets map[int32]int64, revision uint64) (res commandResult) {
+func (m *machine) makeGroup(d *entry.Decoder, spec GroupSpec, offsets map[int32]int64, revision uint64) (res commandResult) {
 	t := m.topics[spec.Topic]
-	if d.err != nil {
+	if d.Err != nil {
 		return res
 	}
 	if t == nil {
@@ -402,9 +346,9 @@ func (m *machine) addGroup(t *topic, id GroupID, spec GroupSpec, revision uint64
 	return g
 }
 
-func (m *machine) setOwner(d *decoder) (res commandResult) {
-	id, owner := GroupID(d.uvarint()), d.bool()
-	if d.err != nil {
+func (m *machine) setOwner(d *entry.Decoder) (res commandResult) {
+	id, owner := GroupID(d.Uvarint()), d.Bool()
+	if d.Err != nil {
 		return res
 	}
 	g := m.groups[id]
@@ -433,3 +377,5 @@ func (m *machine) dropGroup(id GroupID) {
 	g.topic.measure(m.time)
 	m.tell(g.topic.shard, event{kind: evDropped, share: g})
 }
+
+func putCommand(entries []KV) []byte { return kvstate.AppendPuts([]byte{cmdPut}, entries) }

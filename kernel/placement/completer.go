@@ -3,8 +3,12 @@ package placement
 import (
 	"errors"
 	"slices"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/placement/internal/kvstate"
 	"github.com/trivium-mq/trivium/storage/vfs"
 )
 
@@ -20,23 +24,17 @@ type errand struct {
 // goroutine steps it.
 type completer struct {
 	box    mailbox[errand]
-	write  func([]keyedWrite) error // keyed writes of entries, in their order
+	write  func([]kvstate.Write) error // keyed writes of entries, in their order
 	landed func([]*flight)
 	failed func(error)
-	commit *Histogram
+	commit prometheus.Observer
 	clock  clock
 	manual bool // who waits for it has to step it
 
 	flush  []kernel.Completion // told something in this step
 	marked map[kernel.Completion]struct{}
 	done   []*flight
-	writes []keyedWrite
-}
-
-// keyedWrite is the keyed writes of one entry.
-type keyedWrite struct {
-	index uint64
-	puts  [][]byte
+	writes []kvstate.Write
 }
 
 // maxKeyedWrite is how many bytes of keyed writes of several entries are written
@@ -44,7 +42,7 @@ type keyedWrite struct {
 // replays many has no time for.
 const maxKeyedWrite = 256 << 10
 
-func newCompleter(c clock, h *Histogram) *completer {
+func newCompleter(c clock, h prometheus.Observer) *completer {
 	return &completer{box: newMailbox[errand](), clock: c, commit: h, marked: make(map[kernel.Completion]struct{})}
 }
 
@@ -121,7 +119,7 @@ func (c *completer) writeKeyed(list []errand) (n int, err error) {
 		for _, put := range f.keyed {
 			size += len(put)
 		}
-		c.writes = append(c.writes, keyedWrite{f.index, f.keyed})
+		c.writes = append(c.writes, kvstate.Write{f.index, f.keyed})
 	}
 	if len(c.writes) == 0 {
 		return n, nil
@@ -140,7 +138,7 @@ func (c *completer) writeKeyed(list []errand) (n int, err error) {
 
 func (c *completer) answer(f *flight, now int64) {
 	if f.born != 0 && f.err == nil {
-		c.commit.Observe(now - f.born)
+		c.commit.Observe(time.Duration(now - f.born).Seconds())
 	}
 	var last kernel.Completion
 	for i := range f.pend {

@@ -38,11 +38,11 @@ type badRange struct {
 // third try it is skipped as well. An error of the disk that passes loses nothing.
 func (s *shard) unreadable(sh *share, m *Member, w *window, next, last int64, cause error, now int64) int64 {
 	end, damaged := badEnd(cause, next)
-	if damaged && s.puller.mend(cause) {
+	if damaged && s.puller.Repair(cause) {
 		damaged = false // it comes from another replica
 	}
 	if errors.Is(cause, slog.ErrMissing) {
-		s.puller.hurry()
+		s.puller.Prioritize()
 	}
 	b := w.failing(end)
 	if b.tries == 0 || b.tick != s.ticks {

@@ -2,6 +2,7 @@ package placement
 
 import (
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/placement/internal/entry"
 	"github.com/trivium-mq/trivium/storage/record"
 )
 
@@ -62,7 +63,7 @@ func (d *draft) open(set *TargetSet, b *batch) *batch {
 	b.expiring = false
 	b.raw, b.once = b.raw[:0], kernel.Once{}
 	d.batches = append(d.batches, b)
-	d.size += batchSectionSize(len(set.parts), record.HeaderSize)
+	d.size += entry.BatchSectionSize(len(set.parts), record.HeaderSize)
 	set.batch = b
 	for _, t := range set.tails {
 		t.newest = b
@@ -106,29 +107,29 @@ func (d *draft) owe(done kernel.Completion, token uint64, b *batch, delta int32)
 }
 
 // encode makes the entry. The slice is new: the log keeps it.
-func (d *draft) encode(h header) []byte {
-	size := headerSize + len(d.trims) + len(d.settles)
+func (d *draft) encode(h entry.Header) []byte {
+	size := entry.HeaderSize + len(d.trims) + len(d.settles)
 	for _, b := range d.batches {
-		size += batchSectionSize(len(b.targets), b.size())
+		size += entry.BatchSectionSize(len(b.targets), b.size())
 		size += onceSize(&b.once)
 	}
 	for _, c := range d.commands {
 		size += 1 + 5 + len(c)
 	}
-	data := h.append(make([]byte, 0, size))
+	data := h.Append(make([]byte, 0, size))
 	for _, b := range d.batches {
 		if b.once.Session != "" {
-			data = appendOnceSection(data, &b.once)
+			data = entry.AppendOnceSection(data, &b.once)
 		}
 		if b.once.ID != (kernel.DedupID{}) {
-			data = appendIDSection(data, b.once.ID)
+			data = entry.AppendIDSection(data, b.once.ID)
 		}
-		data = appendBatchSection(data, b.targets, b.bytes())
+		data = entry.AppendBatchSection(data, b.targets, b.bytes())
 	}
 	data = append(data, d.trims...) // before moves of windows, which the settlements may have
 	data = append(data, d.settles...)
 	for _, c := range d.commands {
-		data = appendCommandSection(data, c)
+		data = entry.AppendCommandSection(data, c)
 	}
 	return data
 }

@@ -6,6 +6,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/trivium-mq/trivium/kernel/placement/internal/repair"
 	"github.com/trivium-mq/trivium/metasvc/beat"
 	"github.com/trivium-mq/trivium/storage/vfs"
 )
@@ -34,7 +35,7 @@ func (d *drivers) start(g *Group) {
 	d.settle = make(chan struct{}, 1)
 	d.started = true
 	g.prop.delay = func() { signal(d.settle) }
-	g.keyed.pause = func(err error, tries int) bool { return d.pause(g, err, tries) }
+	g.keyed.Pause = func(err error, tries int) bool { return d.pause(g, err, tries) }
 	for _, s := range g.shards {
 		d.wg.Go(func() { d.shard(s) })
 	}
@@ -42,7 +43,7 @@ func (d *drivers) start(g *Group) {
 	d.run(g.out.box.wake, g.out.step)
 	d.wg.Go(func() { d.time(g) })
 	if g.sealer != nil {
-		g.sealer.pause, g.puller.pause = d.sleep, d.sleep
+		g.sealer.pause, g.puller.Pause = d.sleep, d.sleep
 		d.wg.Go(func() { d.pull(g.puller) })
 		d.wg.Go(func() { d.seal(g.sealer) })
 		d.wg.Go(func() { newScrubber(g, d.sleep).run(g.limits.ScrubEvery) })
@@ -172,24 +173,24 @@ const (
 )
 
 // pull brings segments as they are found to be missing.
-func (d *drivers) pull(p *puller) {
+func (d *drivers) pull(p *repair.Fetcher) {
 	pause := pullRetry
 	retry := time.NewTimer(0) // what is missing at the start
 	defer retry.Stop()
 	for {
 		select {
-		case <-p.wake:
+		case <-p.Wake:
 		case <-retry.C:
 		case <-d.ctx.Done():
 			return
 		}
-		err := p.step(d.ctx)
+		err := p.Step(d.ctx)
 		if err == nil || d.ctx.Err() != nil {
 			pause = pullRetry
 			continue
 		}
 		if pause > time.Second {
-			p.logger.Warn().Err(err).Uint32("placement", p.group).Msg("segments do not come from other replicas yet")
+			p.Logger.Warn().Err(err).Uint32("placement", p.Group).Msg("segments do not come from other replicas yet")
 		}
 		retry.Reset(pause)
 		pause = min(2*pause, pullRetryMax)

@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/placement/internal/entry"
 )
 
 var (
@@ -86,16 +87,16 @@ func dropEmptyCommand(topic kernel.TopicID, ends []end, revision uint64) []byte 
 }
 
 // dropEmpty drops a topic, unless something came to it in the meantime.
-func (m *machine) dropEmpty(d *decoder) (res commandResult) {
-	id := d.topicID()
-	d.uvarint()
-	for n := d.count(2); n > 0 && d.err == nil; n-- {
-		p := m.parts[PartitionID(d.uvarint())]
-		if offset := d.offset(); p != nil && p.topic.id == id && p.log.End() != offset {
+func (m *machine) dropEmpty(d *entry.Decoder) (res commandResult) {
+	id := d.TopicID()
+	d.Uvarint()
+	for n := d.Count(2); n > 0 && d.Err == nil; n-- {
+		p := m.parts[PartitionID(d.Uvarint())]
+		if offset := d.Offset(); p != nil && p.topic.id == id && p.log.End() != offset {
 			res.err = errNotEmpty
 		}
 	}
-	if d.err == nil && res.err == nil {
+	if d.Err == nil && res.err == nil {
 		m.dropTopic(id)
 	}
 	return res

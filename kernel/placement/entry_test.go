@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/placement/internal/entry"
 	slog "github.com/trivium-mq/trivium/storage/log"
 	"github.com/trivium-mq/trivium/storage/record"
 )
@@ -14,46 +15,46 @@ import (
 func newVolatileLog() *slog.Log { return slog.NewVolatile() }
 
 func TestEntryRoundTrip(t *testing.T) {
-	h := header{time: 1_700_000_000_000, boot: 1 << 63, counter: 5, term: 9}
-	data := h.append(nil)
-	data = appendBatchSection(data, []PartitionID{1, 300}, []byte("batch"))
-	data = appendSettlementSection(data, 7, 300, []byte("settlement"))
-	data = appendTrimSection(data, 300, 1<<40)
-	data = appendCommandSection(data, []byte("command"))
-	var r entryReader
-	must(t, r.reset(data))
-	if r.header != h {
-		t.Fatalf("%+v", r.header)
+	h := entry.Header{Time: 1_700_000_000_000, Boot: 1 << 63, Counter: 5, Term: 9}
+	data := h.Append(nil)
+	data = entry.AppendBatchSection(data, []PartitionID{1, 300}, []byte("batch"))
+	data = entry.AppendSettlementSection(data, 7, 300, []byte("settlement"))
+	data = entry.AppendTrimSection(data, 300, 1<<40)
+	data = entry.AppendCommandSection(data, []byte("command"))
+	var r entry.Reader
+	must(t, r.Reset(data))
+	if r.Header != h {
+		t.Fatalf("%+v", r.Header)
 	}
 	var bodies []string
-	for r.next() {
-		if r.body != nil && !bytes.Equal(data[r.off:r.off+len(r.body)], r.body) {
-			t.Fatalf("section %d is said to be at %d", r.kind, r.off)
+	for r.Next() {
+		if r.Body != nil && !bytes.Equal(data[r.Off:r.Off+len(r.Body)], r.Body) {
+			t.Fatalf("section %d is said to be at %d", r.Kind, r.Off)
 		}
-		switch r.kind {
-		case sectionBatch:
-			if len(r.targets) != 2 || r.targets[1] != 300 {
-				t.Fatalf("%+v", r.targets)
+		switch r.Kind {
+		case entry.SectionBatch:
+			if len(r.Targets) != 2 || r.Targets[1] != 300 {
+				t.Fatalf("%+v", r.Targets)
 			}
-		case sectionSettlement:
-			if r.group != 7 || r.partition != 300 {
-				t.Fatalf("%+v", r.section)
+		case entry.SectionSettlement:
+			if r.Group != 7 || r.Partition != 300 {
+				t.Fatalf("%+v", r.Section)
 			}
-		case sectionTrim:
-			if r.partition != 300 || r.start != 1<<40 {
-				t.Fatalf("%+v", r.section)
+		case entry.SectionTrim:
+			if r.Partition != 300 || r.Start != 1<<40 {
+				t.Fatalf("%+v", r.Section)
 			}
 		}
-		bodies = append(bodies, string(r.body))
+		bodies = append(bodies, string(r.Body))
 	}
-	if r.err != nil || len(bodies) != 4 || bodies[3] != "command" {
-		t.Fatal(bodies, r.err)
+	if r.Err != nil || len(bodies) != 4 || bodies[3] != "command" {
+		t.Fatal(bodies, r.Err)
 	}
 	for n := range len(data) {
-		must := r.reset(data[:n])
-		for r.next() {
+		must := r.Reset(data[:n])
+		for r.Next() {
 		}
-		if must == nil && r.err == nil && n < headerSize {
+		if must == nil && r.Err == nil && n < entry.HeaderSize {
 			t.Fatalf("%d bytes are an entry", n)
 		}
 	}
@@ -61,42 +62,42 @@ func TestEntryRoundTrip(t *testing.T) {
 
 // TestVersions: another version of an entry or a state is refused.
 func TestVersions(t *testing.T) {
-	data := header{}.append(nil)
+	data := entry.Header{}.Append(nil)
 	data[0]++
-	var r entryReader
-	if err := r.reset(data); !errors.Is(err, errFormat) {
+	var r entry.Reader
+	if err := r.Reset(data); !errors.Is(err, entry.ErrFormat) {
 		t.Fatal(err)
 	}
-	if _, err := decodeSaved([]byte{stateVersion + 1, 0, 0, 0}); !errors.Is(err, errFormat) {
+	if _, err := decodeSaved([]byte{stateVersion + 1, 0, 0, 0}); !errors.Is(err, entry.ErrFormat) {
 		t.Fatal(err)
 	}
-	if err := newStepped(t).machine.applyCommand([]byte{250}); !errors.Is(err, errFormat) { // row 44 of the faults: refused, not skipped
+	if err := newStepped(t).machine.applyCommand([]byte{250}); !errors.Is(err, entry.ErrFormat) { // row 44 of the faults: refused, not skipped
 		t.Fatalf("command of another version: %v", err)
 	}
-	if err := r.reset(append(header{}.append(nil), 250)); err != nil || r.next() || !errors.Is(r.err, errFormat) {
-		t.Fatalf("section of another version: %v, %v", err, r.err)
+	if err := r.Reset(append(entry.Header{}.Append(nil), 250)); err != nil || r.Next() || !errors.Is(r.Err, entry.ErrFormat) {
+		t.Fatalf("section of another version: %v, %v", err, r.Err)
 	}
 }
 
 // FuzzApply feeds a machine what no leader ever wrote: it may refuse it, and
 // must not panic or allocate without bound.
 func FuzzApply(f *testing.F) {
-	h := header{time: 5, boot: 1, counter: 1, term: 1}.append(nil)
+	h := entry.Header{Time: 5, Boot: 1, Counter: 1, Term: 1}.Append(nil)
 	var b record.Builder
 	b.SetProducer(1, 1, 0)
 	b.Append(numbered(1))
-	f.Add(appendBatchSection(h, []PartitionID{1, 2}, b.Bytes()))
-	f.Add(appendCommandSection(h, createPartitionsCommand(topicN(2), []PartitionSpec{{Index: 3}}, 1)))
-	f.Add(appendCommandSection(h, createGroupCommand(GroupSpec{Topic: topicN(1)}, 1)))
-	f.Add(appendCommandSection(h, setRetentionCommand(topicN(1), PartitionSpec{}.Retention, 1)))
-	f.Add(appendCommandSection(h, topicCommand(cmdDropTopic, topicN(1), 1)))
-	f.Add(appendCommandSection(h, dropGroupCommand(1, 1)))
-	f.Add(appendCommandSection(h, setOwnerCommand(1, true)))
-	f.Add(appendCommandSection(appendTrimSection(h, 1, 1), sealCommand()))
-	f.Add(appendSettlementSection(h, 1, 1, []byte{1, 1, 0, 1, 0, 0, 0, 0, 0}))
-	f.Add(appendBatchSection(appendOnceSection(h, &kernel.Once{Session: "s", Number: 1, Count: 1}), []PartitionID{1}, b.Bytes()))
-	f.Add(appendBatchSection(appendIDSection(h, kernel.NewDedupID([]byte("a"))), []PartitionID{1}, b.Bytes()))
-	f.Add(appendCommandSection(h, setRetentionCommand(topicN(1), kernel.Retention{Dedup: time.Second, Bytes: 1}, 1)))
+	f.Add(entry.AppendBatchSection(h, []PartitionID{1, 2}, b.Bytes()))
+	f.Add(entry.AppendCommandSection(h, createPartitionsCommand(topicN(2), []PartitionSpec{{Index: 3}}, 1)))
+	f.Add(entry.AppendCommandSection(h, createGroupCommand(GroupSpec{Topic: topicN(1)}, 1)))
+	f.Add(entry.AppendCommandSection(h, setRetentionCommand(topicN(1), PartitionSpec{}.Retention, 1)))
+	f.Add(entry.AppendCommandSection(h, topicCommand(cmdDropTopic, topicN(1), 1)))
+	f.Add(entry.AppendCommandSection(h, dropGroupCommand(1, 1)))
+	f.Add(entry.AppendCommandSection(h, setOwnerCommand(1, true)))
+	f.Add(entry.AppendCommandSection(entry.AppendTrimSection(h, 1, 1), sealCommand()))
+	f.Add(entry.AppendSettlementSection(h, 1, 1, []byte{1, 1, 0, 1, 0, 0, 0, 0, 0}))
+	f.Add(entry.AppendBatchSection(entry.AppendOnceSection(h, &kernel.Once{Session: "s", Number: 1, Count: 1}), []PartitionID{1}, b.Bytes()))
+	f.Add(entry.AppendBatchSection(entry.AppendIDSection(h, kernel.NewDedupID([]byte("a"))), []PartitionID{1}, b.Bytes()))
+	f.Add(entry.AppendCommandSection(h, setRetentionCommand(topicN(1), kernel.Retention{Dedup: time.Second, Bytes: 1}, 1)))
 	f.Fuzz(func(t *testing.T, data []byte) {
 		s := newStepped(t)
 		s.topic(t, 2)
@@ -110,14 +111,14 @@ func FuzzState(f *testing.F) {
 	s := newStepped(f)
 	s.topic(f, 2)
 	s.command(f, createGroupCommand(GroupSpec{Topic: topicN(1), FromStart: true}, 1))
-	state := appendBytes([]byte{stateVersion}, s.machine.appendTo(nil))
+	state := entry.AppendBytes([]byte{stateVersion}, s.machine.appendTo(nil))
 	manifest := slog.Manifest{Partitions: []slog.PartitionMeta{{ID: 1}, {ID: 2}}}
-	state = appendBytes(state, manifest.Append(nil))
+	state = entry.AppendBytes(state, manifest.Append(nil))
 	f.Add(append(state, 0))
 	f.Add(append(state, 1, 1, 1, 7, 1, 0, 0, 0, 0, 0, 0))
-	s.machine.ids.repeated(s.machine.parts[1], kernel.NewDedupID([]byte("a")), 1)
-	noted := appendBytes(nil, s.machine.appendTo(nil))
-	f.Add(append(appendBytes(noted, manifest.Append(nil)), 0))
+	s.machine.ids.Seen(1, kernel.NewDedupID([]byte("a")), 1)
+	noted := entry.AppendBytes(nil, s.machine.appendTo(nil))
+	f.Add(append(entry.AppendBytes(noted, manifest.Append(nil)), 0))
 	f.Fuzz(func(t *testing.T, data []byte) {
 		sv, err := decodeSaved(data)
 		if err != nil {

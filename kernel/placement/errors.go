@@ -14,8 +14,6 @@ var (
 	errLowDisk    = &kernel.Error{Code: kernel.CodePressure, Detail: "the disk is low"}
 	errFlush      = &kernel.Error{Code: kernel.CodeUnavailable, Detail: "failed to flush the write-ahead log to segment files; see the node's log"}
 	errTooLarge   = &kernel.Error{Code: kernel.CodeTooLarge, Detail: "the record is larger than the limit"}
-	errGap        = &kernel.Error{Code: kernel.CodeSequenceGap, Detail: "the sequence number is not the next one"}
-	errFenced     = &kernel.Error{Code: kernel.CodeFenced, Detail: "the producer has been replaced by a newer one"}
 )
 
 func noGroup(id GroupID) error {

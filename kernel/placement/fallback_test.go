@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/placement/internal/kvstate"
 	"github.com/trivium-mq/trivium/storage/keyfile"
 	"github.com/trivium-mq/trivium/storage/vfs"
 )
@@ -148,15 +149,15 @@ func TestKeyedDeltas(t *testing.T) {
 		must(t, g.Put(soon(t), list))
 	}
 	put(0, keys, 'a')
-	checkpoint := func() keyChain {
+	checkpoint := func() kvstate.Chain {
 		made := g.Metrics().Checkpoints.Load()
 		g.sealer.ask()
 		for g.Metrics().Checkpoints.Load() == made {
 			must(t, g.Put(soon(t), nil))
 		}
-		g.keyed.mu.Lock()
-		defer g.keyed.mu.Unlock()
-		return g.keyed.chain
+		g.keyed.Mu.Lock()
+		defer g.keyed.Mu.Unlock()
+		return g.keyed.Chain
 	}
 	base := checkpoint()
 	if len(base) != 1 || base[0].Kind != keyfile.Base || base[0].Size < keys*size {
@@ -183,7 +184,7 @@ func TestKeyedDeltas(t *testing.T) {
 		} else if last.Size > 2*100*size {
 			t.Fatalf("a delta of %d bytes for 100 keys", last.Size)
 		}
-		if all := chain.size(); all > 3*base[0].Size {
+		if all := chain.Size(); all > 3*base[0].Size {
 			t.Fatalf("%d bytes for %d keys of %d", all, keys, size)
 		}
 	}
@@ -192,7 +193,7 @@ func TestKeyedDeltas(t *testing.T) {
 	}
 	names, err := fs.List("data/p1/keys")
 	must(t, err)
-	if len(names) > maxChain {
+	if len(names) > kvstate.MaxChain {
 		t.Errorf("files stay: %v", names)
 	}
 	n.close(g)

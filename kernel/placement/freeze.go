@@ -5,6 +5,8 @@ import (
 	"slices"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/placement/internal/dedup"
+	"github.com/trivium-mq/trivium/kernel/placement/internal/entry"
 )
 
 // frozen is the machine's tables as of one place in the log. To copy them takes a
@@ -17,7 +19,7 @@ type frozen struct {
 	groups []frozenGroup
 	ages   []byte // encoded, of the parts
 	tail   []byte // encoded: what comes after the topics
-	ids    []frozenIDs
+	ids    []dedup.IDSnapshot
 }
 
 type frozenTopic struct {
@@ -78,11 +80,11 @@ func (m *machine) freeze() *frozen {
 			}
 		}
 	}
-	f.tail = m.producers.appendTo(f.tail)
-	f.tail = appendBytes(append(f.tail, partLimits), appendTimes(appendAllLimits(nil, limited), timed))
-	f.tail = appendBytes(append(f.tail, partLedgers), m.ledgers.appendTo(nil))
-	f.tail = appendBytes(append(f.tail, partPins), m.ledgers.appendPins(nil))
-	f.ids = m.ids.freeze()
+	f.tail = m.producers.AppendTo(f.tail)
+	f.tail = entry.AppendBytes(append(f.tail, partLimits), appendTimes(appendAllLimits(nil, limited), timed))
+	f.tail = entry.AppendBytes(append(f.tail, partLedgers), m.ledgers.appendTo(nil))
+	f.tail = entry.AppendBytes(append(f.tail, partPins), m.ledgers.appendPins(nil))
+	f.ids = m.ids.Snapshot()
 	return f
 }
 
@@ -98,7 +100,7 @@ func (f *frozen) appendTo(b []byte) []byte {
 	}
 	b = append(b, f.tail...)
 	if len(f.ids) > 0 {
-		b = appendBytes(append(b, partIDs), appendIDs(nil, f.ids))
+		b = entry.AppendBytes(append(b, partIDs), dedup.AppendIDs(nil, f.ids))
 	}
 	return b
 }

@@ -8,6 +8,8 @@ import (
 	"sync/atomic"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/placement/internal/kvstate"
+	"github.com/trivium-mq/trivium/kernel/placement/internal/repair"
 	"github.com/trivium-mq/trivium/metasvc/raftgroup"
 	slog "github.com/trivium-mq/trivium/storage/log"
 )
@@ -30,9 +32,9 @@ type Group struct {
 	sealer  *sealer
 	disk    disk
 	budget  budget
-	keyed   *keyed
-	puller  *puller // nil: nothing is sealed
-	sent    sentCheckpoints
+	keyed   *kvstate.State
+	puller  *repair.Fetcher // nil: nothing is sealed
+	sent    repair.SentCheckpoints
 	turn    turn
 	sole    bool                            // as of the start, see alone
 	raft    atomic.Pointer[raftgroup.Group] // nil: not open yet, volatile, or a simulation
@@ -57,7 +59,8 @@ func newGroup(cfg Config) *Group {
 		cfg.Boot = randomBoot()
 	}
 	g := &Group{cfg: cfg, limits: cfg.Limits.withDefaults(), clock: newClock(cfg.Now), under: newUndertaker(cfg.Bury)}
-	g.out = newCompleter(g.clock, &g.metrics.CommitTime)
+	g.metrics.CommitTime = newCommitHistogram(cfg.ID)
+	g.out = newCompleter(g.clock, g.metrics.CommitTime)
 	g.prop = newProposer(cfg.Boot, g.limits.InFlightBytes, g.out, g.clock)
 	for i := range cfg.Shards {
 		s := newShard(i, g.clock, g.prop, &g.metrics)
@@ -75,13 +78,13 @@ func newGroup(cfg Config) *Group {
 		g.prop.landed(flights)
 		g.disk.wrote(g.metrics.Bytes.Load())
 	}
-	g.out.write = func(list []keyedWrite) error {
-		if err := g.keyed.write(list); err != nil {
+	g.out.write = func(list []kvstate.Write) error {
+		if err := g.keyed.Write(list); err != nil {
 			return err
 		}
 		return g.told(list)
 	}
-	g.keyed = &keyed{}
+	g.keyed = &kvstate.State{}
 	g.ready.init(g.leading.Load)
 	return g
 }

@@ -169,7 +169,7 @@ func (h *history) open(disk vfs.FS) error {
 		s.manual = true
 	}
 	g.disk.cramped = nil // publishes go on beside a seal without room: there is more to get wrong
-	g.keyed.dirty.most = 1 + h.rng.Intn(6)
+	g.keyed.Dirty.Most = 1 + h.rng.Intn(6)
 	g.under.bury = h.bury
 	g.prop.delay = func() { h.delay = true }
 	h.g = g

@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/placement/internal/dedup"
+	"github.com/trivium-mq/trivium/kernel/placement/internal/entry"
 	"github.com/trivium-mq/trivium/metasvc/raftgroup"
 	slog "github.com/trivium-mq/trivium/storage/log"
 	"github.com/trivium-mq/trivium/storage/record"
@@ -15,7 +17,7 @@ import (
 // idModel is what one partition knows of ids, the plain way.
 type idModel struct {
 	keep   int64 // ms
-	list   []notedID
+	list   []dedup.NotedID
 	stored int64
 }
 
@@ -23,13 +25,13 @@ const modelIDs = 20 // bound of a partition
 
 func (m *idModel) publish(id kernel.DedupID, now int64) {
 	for _, n := range m.list {
-		if n.id == id && now-n.time <= m.keep && m.keep > 0 {
+		if n.Id == id && now-n.Time <= m.keep && m.keep > 0 {
 			return
 		}
 	}
 	m.stored++
 	if m.keep > 0 {
-		m.list = append(m.list, notedID{id, now})
+		m.list = append(m.list, dedup.NotedID{id, now})
 		m.list = m.list[max(0, len(m.list)-modelIDs):]
 	}
 }
@@ -40,7 +42,7 @@ type replica struct{ *Group }
 func newReplica() replica {
 	g := newGroup(Config{Shards: 1, Boot: 1})
 	g.machine.log = newVolatileLog()
-	g.machine.ids.inPart = modelIDs
+	g.machine.ids.MaxPerPartition = modelIDs
 	return replica{g}
 }
 
@@ -61,8 +63,8 @@ func (r replica) restored(t *testing.T) replica {
 		_, err := other.machine.log.Create(uint64(id), end)
 		must(t, err)
 	}
-	state := appendBytes(nil, r.machine.appendTo(nil))
-	sv, err := decodeSaved(append(appendBytes(state, manifest.Append(nil)), 0))
+	state := entry.AppendBytes(nil, r.machine.appendTo(nil))
+	sv, err := decodeSaved(append(entry.AppendBytes(state, manifest.Append(nil)), 0))
 	must(t, err)
 	must(t, other.machine.restore(sv))
 	return other
@@ -81,7 +83,7 @@ type idHistory struct {
 func (h *idHistory) entry(sections []byte) {
 	h.index++
 	h.latest = max(h.latest, h.clock)
-	data := append(header{time: h.clock, boot: 9, counter: h.index, term: 1}.append(nil), sections...)
+	data := append(entry.Header{Time: h.clock, Boot: 9, Counter: h.index, Term: 1}.Append(nil), sections...)
 	h.a.apply(h.index, data)
 	h.b.apply(h.index, data)
 }
@@ -102,7 +104,7 @@ func (h *idHistory) publish() {
 		}
 		var b record.Builder
 		b.Append(numbered(1))
-		sections = appendBatchSection(appendIDSection(sections, id), targets, b.Bytes())
+		sections = entry.AppendBatchSection(entry.AppendIDSection(sections, id), targets, b.Bytes())
 	}
 	h.entry(sections)
 }
@@ -117,7 +119,7 @@ func (h *idHistory) shorten() {
 	if m.keep = max(m.keep, 0); m.keep == 0 {
 		r.Dedup = -1
 	}
-	h.entry(appendCommandSection(nil, setRetentionCommand(topicN(byte(i+1)), r, h.index)))
+	h.entry(entry.AppendCommandSection(nil, setRetentionCommand(topicN(byte(i+1)), r, h.index)))
 }
 
 func (h *idHistory) check(t *testing.T) {
@@ -147,7 +149,7 @@ func TestDedupModel(t *testing.T) {
 		for i := range 3 {
 			window := time.Duration(1+h.rng.Intn(4000)) * time.Millisecond
 			spec := PartitionSpec{Retention: kernel.Retention{Dedup: window}}
-			h.entry(appendCommandSection(nil, createPartitionsCommand(topicN(byte(i+1)), []PartitionSpec{spec}, 1)))
+			h.entry(entry.AppendCommandSection(nil, createPartitionsCommand(topicN(byte(i+1)), []PartitionSpec{spec}, 1)))
 			h.models = append(h.models, &idModel{keep: window.Milliseconds()})
 		}
 		for range 500 {
@@ -158,7 +160,7 @@ func TestDedupModel(t *testing.T) {
 				h.b = h.a.restored(t)
 			case 2:
 				h.clock += h.rng.Int63n(2000)
-				h.entry(appendCommandSection(nil, barrierCommand()))
+				h.entry(entry.AppendCommandSection(nil, barrierCommand()))
 			default:
 				h.publish()
 			}

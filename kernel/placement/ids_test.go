@@ -55,8 +55,8 @@ func TestDedup(t *testing.T) {
 			t.Errorf("%d repeats", n)
 		}
 		must(t, g.DropTopic(soon(t), topicN(1), 2))
-		if x := &g.machine.ids; x.len != 0 || x.ring.next != &x.ring {
-			t.Errorf("%d ids of a topic that was dropped", x.len)
+		if x := &g.machine.ids; x.Len != 0 || len(x.Snapshot()) != 0 {
+			t.Errorf("%d ids of a topic that was dropped", x.Len)
 		}
 	})
 }
@@ -189,7 +189,7 @@ func TestDedupWindow(t *testing.T) {
 func TestDedupBounds(t *testing.T) {
 	s := newStepped(t)
 	x := &s.machine.ids
-	x.inPart, x.inAll = 100, 150
+	x.MaxPerPartition, x.MaxTotal = 100, 150
 	parts := s.topic(t, 3)
 	send := func(part PartitionID, id string, stored bool) {
 		t.Helper()
@@ -214,15 +214,15 @@ func TestDedupBounds(t *testing.T) {
 	send(parts[1], "12", false)
 	send(parts[0], "3", false)
 	send(parts[2], "0", true) // one has to give way
-	if x.len != 150 || len(parts) != 3 {
-		t.Fatalf("%d ids", x.len)
+	if x.Len != 150 || len(parts) != 3 {
+		t.Fatalf("%d ids", x.Len)
 	}
 	s.now = s.now.Add(kernel.DefaultDedup + time.Second)
 	for range 20 { // whatever comes
 		s.command(t, barrierCommand())
 	}
-	if x.len != 0 || x.ring.next != &x.ring {
-		t.Fatalf("%d ids are remembered for ever", x.len)
+	if x.Len != 0 || len(x.Snapshot()) != 0 {
+		t.Fatalf("%d ids are remembered for ever", x.Len)
 	}
 }
 

@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/trivium-mq/trivium/kernel/placement/internal/kvstate"
 	"github.com/trivium-mq/trivium/storage/kv"
 	"github.com/trivium-mq/trivium/storage/vfs"
 )
@@ -23,7 +24,7 @@ func BenchmarkKeyedStart(b *testing.B) {
 		if cfg.KV, err = kv.Open(b.TempDir(), nil); err != nil {
 			b.Fatal(err)
 		}
-		k := newKeyed(&cfg)
+		k := kvstate.New(cfg.KV, cfg.ID, cfg.FS, cfg.Dir)
 		index := uint64(1)
 		put := func(from, to int) {
 			for i := from; i < to; index++ {
@@ -36,18 +37,18 @@ func BenchmarkKeyedStart(b *testing.B) {
 					}
 					list = append(list, KV{Key: key, Value: value})
 				}
-				if err := k.write([]keyedWrite{{index, [][]byte{putCommand(list)[1:]}}}); err != nil {
+				if err := k.Write([]kvstate.Write{{index, [][]byte{putCommand(list)[1:]}}}); err != nil {
 					b.Fatal(err)
 				}
 			}
 		}
-		save := func(name string) keyChain {
+		save := func(name string) kvstate.Chain {
 			begin := time.Now()
-			chain, err := k.save(index)
+			chain, err := k.Save(index)
 			if err != nil {
 				b.Fatal(err)
 			}
-			k.saved(chain, index)
+			k.Saved(chain, index)
 			index++
 			b.ReportMetric(time.Since(begin).Seconds(), name+"-s")
 			b.ReportMetric(float64(chain[len(chain)-1].Size)/(1<<20), name+"-MiB")
@@ -65,14 +66,14 @@ func BenchmarkKeyedStart(b *testing.B) {
 		if cfg.KV, err = kv.Open(b.TempDir(), nil); err != nil {
 			b.Fatal(err)
 		}
-		k = newKeyed(&cfg)
+		k = kvstate.New(cfg.KV, cfg.ID, cfg.FS, cfg.Dir)
 		begin := time.Now()
-		if err := k.load(&saved{chain: chain}, bufio.NewReader(strings.NewReader("")), index); err != nil {
+		if err := k.Load(chain, bufio.NewReader(strings.NewReader("")), index); err != nil {
 			b.Fatal(err)
 		}
 		b.ReportMetric(time.Since(begin).Seconds(), "start-s")
 		n := 0
-		if err := cfg.KV.Iterate(k.prefix, func(_, _ []byte, _ uint64) error { n++; return nil }); err != nil || n != keys {
+		if err := cfg.KV.Iterate(k.Prefix, func(_, _ []byte, _ uint64) error { n++; return nil }); err != nil || n != keys {
 			b.Fatalf("%d keys: %v", n, err)
 		}
 		if err := cfg.KV.Close(); err != nil {

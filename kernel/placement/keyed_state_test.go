@@ -45,7 +45,7 @@ func TestKeyedStateForgets(t *testing.T) {
 	must(t, g.Put(soon(t), []KV{{Key: key, Value: []byte("new")}}))
 	must(t, g.Put(soon(t), []KV{{Key: key}}))
 	again := func() []byte { // as replay would
-		must(t, n.kv.Put(g.keyed.key(key), []byte("old"), 1))
+		must(t, n.kv.Put(g.keyed.Key(key), []byte("old"), 1))
 		value, err := g.Get(key)
 		must(t, err)
 		return value
@@ -103,9 +103,9 @@ func TestKeyedStateIsRebuilt(t *testing.T) {
 	g = n.open()
 	check(g)
 	n.close(g)
-	must(t, n.kv.Put(g.keyed.key([]byte("invented")), []byte("x"), 1<<40)) // or damaged
-	must(t, n.kv.Put(g.keyed.key([]byte("kept")), []byte("wrong"), 1<<40))
-	must(t, n.kv.Delete(g.keyed.key([]byte("late")), 1<<40))
+	must(t, n.kv.Put(g.keyed.Key([]byte("invented")), []byte("x"), 1<<40)) // or damaged
+	must(t, n.kv.Put(g.keyed.Key([]byte("kept")), []byte("wrong"), 1<<40))
+	must(t, n.kv.Delete(g.keyed.Key([]byte("late")), 1<<40))
 	g = n.open()
 	defer n.close(g)
 	check(g)

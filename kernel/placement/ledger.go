@@ -4,6 +4,8 @@ import (
 	"encoding/binary"
 	"maps"
 	"slices"
+
+	"github.com/trivium-mq/trivium/kernel/placement/internal/entry"
 )
 
 // ledger is what the group remembers of the numbers of one session: those that its
@@ -33,7 +35,7 @@ func (ls ledgers) of(session string) *ledger {
 func (ls ledgers) appendTo(b []byte) []byte {
 	b = binary.AppendUvarint(b, uint64(len(ls)))
 	for _, session := range slices.Sorted(maps.Keys(ls)) {
-		b = ls[session].appendTo(appendString(b, session))
+		b = ls[session].appendTo(entry.AppendString(b, session))
 	}
 	return b
 }
@@ -48,20 +50,17 @@ func (l *ledger) appendTo(b []byte) []byte {
 	return b
 }
 
-func (ls ledgers) decode(d *decoder) {
-	for n := d.count(3); n > 0 && d.err == nil; n-- {
-		l := ls.of(d.string())
+func (ls ledgers) decode(d *entry.Decoder) {
+	for n := d.Count(3); n > 0 && d.Err == nil; n-- {
+		l := ls.of(d.String())
 		l.decode(d)
 	}
 }
 
-func (l *ledger) decode(d *decoder) {
-	l.high = d.uvarint()
-	for n := d.count(2); n > 0 && d.err == nil; n-- {
-		number := d.number()
-		l.use(number, d.uvarint())
+func (l *ledger) decode(d *entry.Decoder) {
+	l.high = d.Uvarint()
+	for n := d.Count(2); n > 0 && d.Err == nil; n-- {
+		number := d.Number()
+		l.use(number, d.Uvarint())
 	}
 }
-
-// number reads a number of a session.
-func (d *decoder) number() uint16 { return uint16(d.int(1<<16 - 1)) }

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/placement/internal/entry"
 	"github.com/trivium-mq/trivium/sharegroup"
 )
 
@@ -69,34 +70,34 @@ func appendLimits(b []byte, l *kernel.Limits) []byte {
 		b = binary.AppendVarint(b, max(v, kernel.Unlimited))
 	}
 	b = append(b, byte(l.Overflow))
-	b = appendBool(b, l.DeadLetter)
-	b = appendString(b, l.DeadLetterExchange)
-	b = appendBool(b, l.DeadLetterKey != nil)
+	b = entry.AppendBool(b, l.DeadLetter)
+	b = entry.AppendString(b, l.DeadLetterExchange)
+	b = entry.AppendBool(b, l.DeadLetterKey != nil)
 	if l.DeadLetterKey != nil {
-		b = appendString(b, *l.DeadLetterKey)
+		b = entry.AppendString(b, *l.DeadLetterKey)
 	}
-	return appendBool(appendBool(b, l.AtLeastOnce), l.CountReturns)
+	return entry.AppendBool(entry.AppendBool(b, l.AtLeastOnce), l.CountReturns)
 }
 
-func (d *decoder) limits() *kernel.Limits {
+func decodeLimits(d *entry.Decoder) *kernel.Limits {
 	l := &kernel.Limits{
-		MessageTTL: time.Duration(d.varint()), Expires: time.Duration(d.varint()),
-		MaxLength: d.varint(), MaxBytes: d.varint(), DeliveryLimit: int(d.varint()),
-		Overflow: kernel.Overflow(d.byte()), DeadLetter: d.bool(), DeadLetterExchange: d.string(),
+		MessageTTL: time.Duration(d.Varint()), Expires: time.Duration(d.Varint()),
+		MaxLength: d.Varint(), MaxBytes: d.Varint(), DeliveryLimit: int(d.Varint()),
+		Overflow: kernel.Overflow(d.Byte()), DeadLetter: d.Bool(), DeadLetterExchange: d.String(),
 	}
-	if d.bool() {
-		key := d.string()
+	if d.Bool() {
+		key := d.String()
 		l.DeadLetterKey = &key
 	}
-	l.AtLeastOnce, l.CountReturns = d.bool(), d.bool()
+	l.AtLeastOnce, l.CountReturns = d.Bool(), d.Bool()
 	return l
 }
 
 // setLimits is the machine's part of SetLimits.
-func (m *machine) setLimits(d *decoder) (res commandResult) {
-	id, revision := GroupID(d.uvarint()), d.uvarint()
-	l := d.limits()
-	if d.err != nil {
+func (m *machine) setLimits(d *entry.Decoder) (res commandResult) {
+	id, revision := GroupID(d.Uvarint()), d.Uvarint()
+	l := decodeLimits(d)
+	if d.Err != nil {
 		return res
 	}
 	g := m.groups[id]
@@ -336,20 +337,20 @@ func appendTimes(b []byte, parts []*partition) []byte {
 }
 
 // decodeLimits reads what they wrote. The caller holds the table's lock.
-func (m *machine) decodeLimits(d *decoder) {
-	for n := d.count(12); n > 0 && d.err == nil; n-- {
-		g, revision, l := m.groups[GroupID(d.uvarint())], d.uvarint(), d.limits()
-		if g == nil || d.err != nil {
-			d.fail("limits of a group that is not there")
+func (m *machine) decodeLimits(d *entry.Decoder) {
+	for n := d.Count(12); n > 0 && d.Err == nil; n-- {
+		g, revision, l := m.groups[GroupID(d.Uvarint())], d.Uvarint(), decodeLimits(d)
+		if g == nil || d.Err != nil {
+			d.Fail("limits of a group that is not there")
 			return
 		}
-		g.spec.Limits, g.limited, g.ttlHistory = l, revision, d.ttlHistory()
+		g.spec.Limits, g.limited, g.ttlHistory = l, revision, decodeTTLHistory(d)
 		m.tell(g.topic.shard, event{kind: evLimits, share: g, limits: &limitsChange{l, g.ttlHistory}})
 	}
-	for n := d.count(4); n > 0 && d.err == nil; n-- {
-		p, expiring := m.parts[PartitionID(d.uvarint())], d.offset()
-		if p == nil || d.err != nil {
-			d.fail("ages of a partition that is not there")
+	for n := d.Count(4); n > 0 && d.Err == nil; n-- {
+		p, expiring := m.parts[PartitionID(d.Uvarint())], d.Offset()
+		if p == nil || d.Err != nil {
+			d.Fail("ages of a partition that is not there")
 			return
 		}
 		p.expiring = expiring

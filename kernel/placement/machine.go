@@ -7,6 +7,10 @@ import (
 	"sync/atomic"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/placement/internal/dedup"
+	"github.com/trivium-mq/trivium/kernel/placement/internal/entry"
+	"github.com/trivium-mq/trivium/kernel/placement/internal/kvstate"
+	"github.com/trivium-mq/trivium/kernel/placement/internal/repair"
 	"github.com/trivium-mq/trivium/metasvc/raftgroup"
 	slog "github.com/trivium-mq/trivium/storage/log"
 	"github.com/trivium-mq/trivium/storage/record"
@@ -24,14 +28,14 @@ type machine struct {
 	open func(alone bool, kept ...*slog.Manifest) (*slog.Log, error)
 	// loadKeys replaces the keyed state by that of a checkpoint at index, of which
 	// the reader has what follows the state.
-	loadKeys func(sv *saved, rest *bufio.Reader, index uint64) error
+	loadKeys func(chain kvstate.Chain, rest *bufio.Reader, index uint64) error
 	table
 
 	nextPartition PartitionID
 	nextGroup     GroupID
-	producers     producers
+	producers     dedup.Producers
 	ledgers       ledgers
-	ids           idWindows
+	ids           dedup.IDTable
 	index         uint64 // of the entry applied last
 	term          uint64
 	time          int64 // of the entries, made monotonic
@@ -43,8 +47,8 @@ type machine struct {
 	prop      *proposer
 	out       *completer
 	shards    []*shard
-	sealer    *sealer // nil: nothing is sealed
-	puller    *puller // likewise
+	sealer    *sealer         // nil: nothing is sealed
+	puller    *repair.Fetcher // likewise
 	sealBytes int64
 	metrics   *Metrics
 	discards  *kernel.Discards
@@ -53,7 +57,7 @@ type machine struct {
 	present   present
 
 	// Of the Apply that is running.
-	reader  entryReader
+	reader  entry.Reader
 	once    kernel.Once // of the next batch, see repeated
 	entry   raftgroup.Entry
 	body    *slog.Body
@@ -65,8 +69,8 @@ type machine struct {
 
 func newMachine(shards []*shard, metrics *Metrics) *machine {
 	m := &machine{table: newTable(), nextPartition: 1, nextGroup: 1, shards: shards, metrics: metrics, ledgers: make(ledgers)}
-	m.producers.init()
-	m.ids.init()
+	m.producers.Init()
+	m.ids.Init(m.idsKept)
 	m.events = make([][]event, len(shards))
 	return m
 }
@@ -101,7 +105,7 @@ func (m *machine) Apply(entries []raftgroup.Entry) {
 
 func (m *machine) applyEntry(e raftgroup.Entry) error {
 	r := &m.reader
-	if err := r.reset(e.Data); err != nil {
+	if err := r.Reset(e.Data); err != nil {
 		return err
 	}
 	if e.Term > m.term {
@@ -109,24 +113,24 @@ func (m *machine) applyEntry(e raftgroup.Entry) error {
 		m.prop.reached(e.Term)
 	}
 	m.entry, m.index, m.body, m.flight = e, e.Index, nil, nil
-	m.time = max(m.time, r.time)
+	m.time = max(m.time, r.Time)
 	if wallClock {
 		m.time = m.prop.clock.wall()
 	}
-	m.ids.sweep(m.time)
-	if r.boot == m.prop.boot {
-		m.flight = m.prop.applied(r.counter)
+	m.ids.Sweep(m.time)
+	if r.Boot == m.prop.boot {
+		m.flight = m.prop.applied(r.Counter)
 	}
 	m.metrics.Entries.Add(1)
 	m.metrics.Bytes.Add(uint64(len(e.Data)))
 	m.sinceSeal.Add(int64(len(e.Data)))
-	for r.next() {
-		if err := m.applySection(&r.section); err != nil {
+	for r.Next() {
+		if err := m.applySection(&r.Section); err != nil {
 			return err
 		}
 	}
-	if r.err != nil {
-		return r.err
+	if r.Err != nil {
+		return r.Err
 	}
 	if m.flight != nil {
 		m.land()
@@ -148,56 +152,56 @@ func (m *machine) land() {
 	m.flight = nil
 }
 
-func (m *machine) applySection(s *section) error {
-	switch s.kind {
-	case sectionOnce:
-		s.once.ID = m.once.ID
-		m.once = s.once
-		return checkOnce(&s.once)
-	case sectionID:
-		m.once.ID = s.once.ID
-	case sectionBatch:
+func (m *machine) applySection(s *entry.Section) error {
+	switch s.Kind {
+	case entry.SectionOnce:
+		s.Once.ID = m.once.ID
+		m.once = s.Once
+		return checkOnce(&s.Once)
+	case entry.SectionID:
+		m.once.ID = s.Once.ID
+	case entry.SectionBatch:
 		return m.applyBatch(s)
-	case sectionSettlement:
-		if m.reader.term != m.entry.Term && !staleSettlements {
+	case entry.SectionSettlement:
+		if m.reader.Term != m.entry.Term && !staleSettlements {
 			return nil // made under another leadership: its overlay is gone
 		}
-		g, p := m.groups[s.group], m.parts[s.partition]
+		g, p := m.groups[s.Group], m.parts[s.Partition]
 		if g != nil && p != nil && p.topic == g.topic {
-			m.tell(g.topic.shard, event{kind: evSettled, share: g, part: p, data: s.body})
+			m.tell(g.topic.shard, event{kind: evSettled, share: g, part: p, data: s.Body})
 		}
-	case sectionTrim:
-		if p := m.parts[s.partition]; p != nil && m.reader.term == m.entry.Term {
-			p.log.Trim(s.start)
-			p.age.trim(s.start)
-			p.arrivals.trim(s.start)
+	case entry.SectionTrim:
+		if p := m.parts[s.Partition]; p != nil && m.reader.Term == m.entry.Term {
+			p.log.Trim(s.Start)
+			p.age.trim(s.Start)
+			p.arrivals.trim(s.Start)
 			m.tell(p.topic.shard, event{kind: evTrimmed, part: p, n: p.log.Start()})
 		}
-	case sectionCommand:
-		if m.outdated(s.body) {
+	case entry.SectionCommand:
+		if m.outdated(s.Body) {
 			m.answer(commandResult{})
 			return nil
 		}
-		return m.applyCommand(s.body)
+		return m.applyCommand(s.Body)
 	}
 	return nil
 }
 
 // applyBatch gives a batch its offsets in each of its targets. Targets that do
 // not exist (any more) discard it.
-func (m *machine) applyBatch(s *section) error {
-	if err := checkBatch(s.body); err != nil {
-		return fmt.Errorf("%w: %w", errFormat, err)
+func (m *machine) applyBatch(s *entry.Section) error {
+	if err := checkBatch(s.Body); err != nil {
+		return fmt.Errorf("%w: %w", entry.ErrFormat, err)
 	}
 	res := batchResult{base: -1}
 	name := m.once.ID
 	if m.repeated() {
-		s.targets = s.targets[:0]
+		s.Targets = s.Targets[:0]
 	}
-	for i, id := range s.targets {
+	for i, id := range s.Targets {
 		p := m.parts[id]
 		if p == nil {
-			m.countDiscarded(kernel.DiscardDeleted, int64(record.Count(s.body)))
+			m.countDiscarded(kernel.DiscardDeleted, int64(record.Count(s.Body)))
 			continue
 		}
 		if name != (kernel.DedupID{}) && m.known(p, name) {
@@ -205,13 +209,13 @@ func (m *machine) applyBatch(s *section) error {
 		}
 		base := p.log.End()
 		duplicate := false
-		if i == 0 && record.ProducerID(s.body) >= 0 { // the first target decides for all
-			base, duplicate, res.err = m.producers.check(id, s.body, base)
+		if i == 0 && record.ProducerID(s.Body) >= 0 { // the first target decides for all
+			base, duplicate, res.err = m.producers.Check(id, s.Body, base)
 		}
 		if res.err != nil {
 			break
 		}
-		if len(s.targets) == 1 || i == 0 && record.Attributes(s.body)&record.AttrOwn == 0 {
+		if len(s.Targets) == 1 || i == 0 && record.Attributes(s.Body)&record.AttrOwn == 0 {
 			res.base = base
 		}
 		if duplicate {
@@ -238,26 +242,26 @@ func checkBatch(b []byte) error {
 }
 
 // link puts a batch at the end of a partition.
-func (m *machine) link(p *partition, base int64, s *section) {
+func (m *machine) link(p *partition, base int64, s *entry.Section) {
 	if m.body == nil {
 		m.body = m.log.NewBody(m.entry.Index, int32(m.entry.Term), m.entry.Data)
 	}
-	delta := record.LastOffsetDelta(s.body)
+	delta := record.LastOffsetDelta(s.Body)
 	if p.retention.Age > 0 { // first: who sees the records knows how young they are
 		p.age.append(m.time, base, retentionScale(p.retention.Age))
 	}
 	if p.hasTTL() {
 		p.arrivals.append(m.time, base, p.ttl)
 	}
-	if record.Attributes(s.body)&record.AttrExpiring != 0 {
+	if record.Attributes(s.Body)&record.AttrExpiring != 0 {
 		p.expiring = base + int64(delta) + 1
 	}
-	p.log.Link(base, m.body, s.off, len(s.body), delta, record.MaxTimestamp(s.body))
-	count := uint64(record.Count(s.body))
+	p.log.Link(base, m.body, s.Off, len(s.Body), delta, record.MaxTimestamp(s.Body))
+	count := uint64(record.Count(s.Body))
 	p.topic.published.Add(count)
 	p.topic.ends.Add(int64(delta) + 1)
 	if p.topic.tally.on.Load() {
-		p.topic.tally.add(p, s.body, base+int64(delta)+1)
+		p.topic.tally.add(p, s.Body, base+int64(delta)+1)
 	}
 	m.metrics.Records.Add(count)
 	if !p.touched {

@@ -4,6 +4,7 @@ import (
 	"testing"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/placement/internal/kvstate"
 	"github.com/trivium-mq/trivium/metasvc/raftgroup"
 	"github.com/trivium-mq/trivium/storage/vfs"
 )
@@ -42,13 +43,13 @@ func TestKeyedWriteFails(t *testing.T) {
 	g := n.open()
 	defer n.close(g)
 	must(t, g.Put(soon(t), []KV{{Key: []byte("k"), Value: []byte("1")}}))
-	_, err := g.keyed.save(1)
+	_, err := g.keyed.Save(1)
 	must(t, err)
 	code(t, g.Put(soon(t), []KV{{Key: []byte("k"), Value: make([]byte, 2<<20)}}), kernel.CodeUnknown) // more than the store takes
-	if _, err := g.keyed.save(2); err == nil {
+	if _, err := g.keyed.Save(2); err == nil {
 		t.Error("a checkpoint could be made")
 	}
-	if err := g.keyed.write([]keyedWrite{{index: 1 << 40}}); err == nil {
+	if err := g.keyed.Write([]kvstate.Write{{Index: 1 << 40}}); err == nil {
 		t.Error("it goes on writing")
 	}
 }

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/trivium-mq/trivium/kernel/placement/internal/entry"
 	slog "github.com/trivium-mq/trivium/storage/log"
 	"github.com/trivium-mq/trivium/storage/vfs"
 )
@@ -31,12 +32,12 @@ func mergeCommand(ids []uint64) []byte {
 
 // merge begins a merge. An entry makes one file at most, which has its number: a
 // seal goes before, and the leader asks again.
-func (m *machine) merge(d *decoder) {
+func (m *machine) merge(d *entry.Decoder) {
 	ids := make([]uint64, 0, maxMerge)
-	for n := d.int(maxMerge); n > 0 && d.err == nil; n-- {
-		ids = append(ids, d.uint64())
+	for n := d.Int(maxMerge); n > 0 && d.Err == nil; n-- {
+		ids = append(ids, d.Uint64())
 	}
-	if d.err == nil {
+	if d.Err == nil {
 		m.mergeDue = ids
 	}
 }
@@ -95,9 +96,9 @@ func (s *sealer) finish(c *capture) (more bool) {
 func (s *sealer) awaited(err error) bool {
 	puller := s.machine.puller
 	if errors.Is(err, slog.ErrMissing) {
-		return puller.coming()
+		return puller.Recoverable()
 	}
-	return puller.mend(err)
+	return puller.Repair(err)
 }
 
 // hopeless tells errors of a merge that trying again does not help, or not soon.

@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/placement/internal/dedup"
 	"github.com/trivium-mq/trivium/storage/record"
 )
 
@@ -124,7 +125,7 @@ func (m *model) publishBatch() {
 			open++
 		}
 	}
-	if open >= producerBatches {
+	if open >= dedup.ProducerBatches {
 		return // clients have no more in flight
 	}
 	var s *sent

@@ -2,14 +2,16 @@ package placement
 
 import (
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/placement/internal/entry"
+	"github.com/trivium-mq/trivium/kernel/placement/internal/kvstate"
 )
 
 // PartitionID numbers a partition inside one placement group. The group's
 // machine gives it, counting from 1, and never gives it again.
-type PartitionID uint64
+type PartitionID = entry.PartitionID
 
 // GroupID numbers a share group inside one placement group, likewise.
-type GroupID uint64
+type GroupID = entry.GroupID
 
 // PartitionSpec asks for one partition of a topic.
 type PartitionSpec struct {
@@ -38,13 +40,6 @@ type GroupSpec struct {
 	Limits *kernel.Limits
 }
 
-// KV is one entry of the keyed state. A nil Value deletes the key; with UpTo only
-// if the log index that wrote it is not higher.
-type KV struct {
-	Key, Value []byte
-	UpTo       uint64 // 0 = whatever wrote it
-}
-
 // PartitionInfo names a partition in listings.
 type PartitionInfo struct {
 	ID        PartitionID
@@ -65,3 +60,6 @@ type GroupInfo struct {
 	Revision uint64
 	Spec     GroupSpec
 }
+
+// KV is one write to the replicated key-value state.
+type KV = kvstate.KV

@@ -5,8 +5,10 @@ import (
 	"encoding/binary"
 	"fmt"
 	"maps"
+	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/placement/internal/entry"
 )
 
 // maxSession is the longest name of a session.
@@ -32,7 +34,7 @@ func (g *Group) AppendOnce(set *TargetSet, r *kernel.Record, once kernel.Once, d
 // changes nothing. done.Completed(token) follows when that is committed; an error
 // means that it is not called.
 func (g *Group) ReleaseOnce(session string, numbers []uint16, done kernel.Completion, token uint64) error {
-	b := appendString([]byte{cmdRelease}, session)
+	b := entry.AppendString([]byte{cmdRelease}, session)
 	b = binary.AppendUvarint(b, uint64(len(numbers)))
 	for _, n := range numbers {
 		b = binary.AppendUvarint(b, uint64(n))
@@ -46,7 +48,7 @@ func (g *Group) ForgetSession(ctx context.Context, session string) error {
 	if !g.machine.hasLedger(session) {
 		return nil
 	}
-	_, err := g.do(ctx, appendString([]byte{cmdForget}, session))
+	_, err := g.do(ctx, entry.AppendString([]byte{cmdForget}, session))
 	return err
 }
 
@@ -114,27 +116,15 @@ func (d *draft) post(body []byte, done kernel.Completion, token uint64) {
 	}
 }
 
-// appendOnceSection says which use of a number the batch that follows is.
-func appendOnceSection(dst []byte, o *kernel.Once) []byte {
-	dst = appendString(append(dst, sectionOnce), o.Session)
-	dst = binary.AppendUvarint(dst, uint64(o.Number))
-	return binary.AppendUvarint(dst, o.Count)
-}
-
 // onceSize is an upper bound of what is said before a batch that is stored once.
 func onceSize(o *kernel.Once) (n int) {
 	if o.Session != "" {
 		n = 1 + 3 + len(o.Session) + 3 + binary.MaxVarintLen64
 	}
 	if o.ID != (kernel.DedupID{}) {
-		n += idSize
+		n += entry.IDSize
 	}
 	return n
-}
-
-// once reads what appendOnceSection wrote after the kind byte.
-func (d *decoder) once() kernel.Once {
-	return kernel.Once{Session: d.string(), Number: d.number(), Count: d.uvarint()}
 }
 
 // repeated takes the use that the next batch is of, if it is one, and says whether
@@ -162,10 +152,10 @@ func (l *ledger) use(number uint16, count uint64) {
 	l.used[number] = count
 }
 
-func (m *machine) release(d *decoder) {
-	l := m.ledgers[d.string()]
-	for n := d.count(1); n > 0 && d.err == nil; n-- {
-		if number := d.number(); l != nil {
+func (m *machine) release(d *entry.Decoder) {
+	l := m.ledgers[d.String()]
+	for n := d.Count(1); n > 0 && d.Err == nil; n-- {
+		if number := d.Number(); l != nil {
 			delete(l.used, number)
 		}
 	}
@@ -177,7 +167,41 @@ func (m *machine) release(d *decoder) {
 // checkOnce refuses what cannot be logged.
 func checkOnce(o *kernel.Once) error {
 	if o.Session == "" || len(o.Session) > maxSession || o.Count == 0 {
-		return fmt.Errorf("%w: use of a number", errFormat)
+		return fmt.Errorf("%w: use of a number", entry.ErrFormat)
 	}
 	return nil
+}
+
+// known says whether a partition has the message with an id; if not, it will.
+func (m *machine) known(p *partition, id kernel.DedupID) bool {
+	known := m.ids.Seen(p.id, id, m.time)
+	if known {
+		m.metrics.Repeats.Add(1)
+		m.countDiscarded(kernel.DiscardDuplicate, 1)
+	}
+	return known
+}
+
+// idsKept is how long the ids of a partition are remembered, in ms.
+func (m *machine) idsKept(id PartitionID) int64 {
+	p := m.parts[id]
+	if p == nil {
+		return 0
+	}
+	keep := p.retention.DedupWindow()
+	return int64((keep + time.Millisecond - 1) / time.Millisecond)
+}
+
+// lacking returns the targets of a set that do not have the message with an id, as far as
+// has been applied. What they have is durable.
+func (m *machine) lacking(set *TargetSet, id kernel.DedupID, now int64) (missing []PartitionID) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	now = max(now, m.time)
+	for _, part := range set.parts {
+		if !m.ids.Contains(part, id, now) {
+			missing = append(missing, part)
+		}
+	}
+	return missing
 }

@@ -6,6 +6,8 @@ import (
 	"io"
 	"path"
 
+	"github.com/trivium-mq/trivium/kernel/placement/internal/kvstate"
+	"github.com/trivium-mq/trivium/kernel/placement/internal/repair"
 	"github.com/trivium-mq/trivium/metasvc/raftgroup"
 	"github.com/trivium-mq/trivium/storage/checkpoint"
 	slog "github.com/trivium-mq/trivium/storage/log"
@@ -45,7 +47,7 @@ func Open(cfg Config) (*Group, error) {
 		return nil, fmt.Errorf("placement: open group %d: %w", cfg.ID, err)
 	}
 	g.prop.log, g.sealer.log = rg, rg
-	g.puller.setInstall(g.installer(rg))
+	g.puller.SetInstall(g.installer(rg))
 	g.raft.Store(rg)
 	g.closing = rg.Close
 	close(wired)
@@ -61,7 +63,7 @@ func openState(cfg Config) (*Group, *checkpoint.Store, checkpoint.Meta, error) {
 	if err != nil {
 		return nil, nil, none, fmt.Errorf("placement: open group %d: %w", cfg.ID, err)
 	}
-	keys := newKeyed(&cfg)
+	keys := kvstate.New(cfg.KV, cfg.ID, cfg.FS, cfg.Dir)
 	meta, sv, kept, err := loadSaved(store, keys)
 	if err != nil {
 		return nil, nil, none, fmt.Errorf("placement: open group %d: %w", cfg.ID, err)
@@ -73,7 +75,7 @@ func openState(cfg Config) (*Group, *checkpoint.Store, checkpoint.Meta, error) {
 	if err := reaches(cfg.WAL, meta.Index, len(store.Damage()) > 0, sole); err != nil {
 		return nil, nil, none, fmt.Errorf("placement: open group %d: %w", cfg.ID, err)
 	}
-	if err := keys.sweep(kept); err != nil {
+	if err := keys.Sweep(kvFiles(kept)); err != nil {
 		return nil, nil, none, fmt.Errorf("placement: open group %d: %w", cfg.ID, err)
 	}
 	g := newGroup(cfg)
@@ -83,7 +85,7 @@ func openState(cfg Config) (*Group, *checkpoint.Store, checkpoint.Meta, error) {
 		s.ahead = readAhead
 	}
 	m := g.machine
-	m.loadKeys = keys.load
+	m.loadKeys = keys.Load
 	m.open = func(alone bool, kept ...*slog.Manifest) (*slog.Log, error) {
 		newest := kept[len(kept)-1]
 		opts := slog.Options{Cache: cfg.Cache, Source: cfg.WAL, Alone: alone, Kept: kept[:len(kept)-1]}
@@ -104,13 +106,13 @@ func openState(cfg Config) (*Group, *checkpoint.Store, checkpoint.Meta, error) {
 		cfg.Logger.Error().Str("segment", slog.SegmentName(id)).Msg("a segment file was damaged and has been repaired: nothing is lost; see to the disk")
 	}
 	g.sealer = &sealer{
-		machine: m, store: store, keys: keys, looked: g.disk.look, alone: g.alone, sending: g.sent.any, clock: g.clock, metrics: &g.metrics,
+		machine: m, store: store, keys: keys, looked: g.disk.look, alone: g.alone, sending: g.sent.Any, clock: g.clock, metrics: &g.metrics,
 		logger: cfg.Logger, kept: kept, wake: make(chan struct{}, 1), stepped: make(chan struct{}, 1),
 	}
 	m.sealer, m.index = g.sealer, meta.Index
-	g.puller = newPuller(&cfg, m, &g.metrics)
-	g.puller.peers = func() bool { return !g.alone() }
-	g.puller.serving = func() bool { return g.leading.Load() != 0 }
+	g.puller = repair.NewFetcher(cfg.ID, cfg.Raft.Source, segmentStore{m}, &g.metrics.Repair, cfg.Logger)
+	g.puller.Peers = func() bool { return !g.alone() }
+	g.puller.Serving = func() bool { return g.leading.Load() != 0 }
 	m.puller = g.puller
 	for _, s := range g.shards {
 		s.puller = g.puller
@@ -192,10 +194,10 @@ func (m *machine) Restore(meta checkpoint.Meta, r io.Reader) error {
 	if err != nil {
 		return fmt.Errorf("placement: restore checkpoint %s: %w", meta.ID(), err)
 	}
-	keyErr := m.out.run(func() error { return m.loadKeys(sv, rest, meta.Index) })
+	keyErr := m.out.run(func() error { return m.loadKeys(sv.chain, rest, meta.Index) })
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.sealer.reset(keptState{sv.manifest, m.sealer.keys.chain})
+	m.sealer.reset(keptState{sv.manifest, m.sealer.keys.Chain})
 	m.clear()
 	old := m.log
 	m.log, m.index, m.broken = log, meta.Index, false
@@ -204,7 +206,7 @@ func (m *machine) Restore(meta checkpoint.Meta, r io.Reader) error {
 		m.broken = true // the old state is gone
 		return fmt.Errorf("placement: restore checkpoint %s: %w", meta.ID(), err)
 	}
-	signal(m.puller.wake)
+	m.puller.Notify()
 	if err := old.Close(); err != nil {
 		m.sealer.logger.Warn().Err(err).Msg("closing the replaced log")
 	}

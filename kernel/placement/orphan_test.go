@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/placement/internal/entry"
 	"github.com/trivium-mq/trivium/storage/vfs"
 )
 
@@ -93,7 +94,7 @@ func TestOrphansAfterACrash(t *testing.T) {
 		s.commit(len(s.log.entries)-1, 1)
 	}
 	s.command(t, appendPinRun([]byte{cmdPins}, "s", 1, appendPin(nil, pid(1), id, part, 0)))
-	s.command(t, appendString([]byte{cmdForget}, "s"))
+	s.command(t, entry.AppendString([]byte{cmdForget}, "s"))
 	s.step()
 	w := s.machine.groups[id].window(0)
 	if w.Settled(0) || s.machine.orphans() != 1 {

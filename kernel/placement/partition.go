@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/placement/internal/repair"
 	slog "github.com/trivium-mq/trivium/storage/log"
 )
 
@@ -47,12 +48,12 @@ func (p *Partition) Damaged(offset int64) (d Damage, ok bool) {
 	if err == nil {
 		return d, false
 	}
-	d.First, d.Alone, d.Wrong = offset, p.p.log.Alone() || p.puller().lost(err), wrong(err)
+	d.First, d.Alone, d.Wrong = offset, p.p.log.Alone() || p.puller().Lost(err), wrong(err)
 	d.Last, ok = badEnd(err, offset)
 	return d, ok
 }
 
-func (p *Partition) puller() *puller { return p.p.topic.shard.puller }
+func (p *Partition) puller() *repair.Fetcher { return p.p.topic.shard.puller }
 
 // translate makes a kernel error of one of the log.
 func (p *Partition) translate(err error) error {
@@ -69,12 +70,12 @@ func (p *Partition) translate(err error) error {
 		}
 	case errors.Is(err, slog.ErrDamaged):
 		code = kernel.CodeCorrupt
-		if p.puller().mend(err) {
+		if p.puller().Repair(err) {
 			code = kernel.CodeUnavailable // it comes from another replica
 		}
 	case errors.Is(err, slog.ErrMissing):
 		code = kernel.CodeUnavailable
-		p.puller().hurry()
+		p.puller().Prioritize()
 	}
 	return kernel.Errorf(code, "partition", fmt.Sprint(p.p.id), "%v", err)
 }

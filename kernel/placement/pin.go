@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/placement/internal/entry"
 )
 
 // A pin ties a record of a share group to a session. It is part of the machine's
@@ -42,16 +43,16 @@ func appendPinOp(b []byte, op byte, id kernel.PinID) []byte {
 }
 
 func appendPinRun(b []byte, session string, ops int, changes []byte) []byte {
-	b = appendString(b, session)
+	b = entry.AppendString(b, session)
 	b = binary.AppendUvarint(b, uint64(ops))
 	return append(b, changes...)
 }
 
 // applyPins applies a command of changes.
-func (m *machine) applyPins(d *decoder) {
-	for len(d.b) > 0 && d.err == nil {
-		session := d.string()
-		for n := d.count(2); n > 0 && d.err == nil; n-- {
+func (m *machine) applyPins(d *entry.Decoder) {
+	for len(d.B) > 0 && d.Err == nil {
+		session := d.String()
+		for n := d.Count(2); n > 0 && d.Err == nil; n-- {
 			m.applyPin(session, d)
 		}
 	}
@@ -62,7 +63,7 @@ func (m *machine) applyPins(d *decoder) {
 // and others may have been handed the record since. Who waits is told that the outcome is
 // unknown, along with all that are told nothing else in the entry.
 func (m *machine) outdated(command []byte) bool {
-	if m.reader.term == m.entry.Term || len(command) == 0 || command[0] != cmdPins && command[0] != cmdRelease {
+	if m.reader.Term == m.entry.Term || len(command) == 0 || command[0] != cmdPins && command[0] != cmdRelease {
 		return false
 	}
 	if m.flight != nil {
@@ -71,8 +72,8 @@ func (m *machine) outdated(command []byte) bool {
 	return true
 }
 
-func (m *machine) applyPin(session string, d *decoder) {
-	op, id := d.byte(), d.pinID()
+func (m *machine) applyPin(session string, d *entry.Decoder) {
+	op, id := d.Byte(), d.PinID()
 	l := m.ledgers[session]
 	var old *pin
 	if l != nil {
@@ -83,8 +84,8 @@ func (m *machine) applyPin(session string, d *decoder) {
 	}
 	switch op {
 	case opPin:
-		p := &pin{PinID: id, group: GroupID(d.uvarint()), part: PartitionID(d.uvarint()), offset: d.offset()}
-		if d.err != nil {
+		p := &pin{PinID: id, group: GroupID(d.Uvarint()), part: PartitionID(d.Uvarint()), offset: d.Offset()}
+		if d.Err != nil {
 			return
 		}
 		if old != nil {
@@ -106,7 +107,7 @@ func (m *machine) applyPin(session string, d *decoder) {
 			m.abandon(session, old)
 		}
 	default:
-		d.fail("change of a pin")
+		d.Fail("change of a pin")
 	}
 }
 
@@ -140,8 +141,6 @@ func (m *machine) unpin(p *pin) {
 		m.tell(g.topic.shard, event{kind: evUnpinned, share: g, part: part, n: p.offset})
 	}
 }
-
-func (d *decoder) pinID() kernel.PinID { return kernel.PinID{Number: d.number(), Count: d.uvarint()} }
 
 // forget drops the ledger of a session. What was pinned to it are orphans.
 func (m *machine) forget(session string) {
@@ -230,30 +229,30 @@ func (ls ledgers) appendPins(b []byte) []byte {
 	b = binary.AppendUvarint(b, uint64(len(with)))
 	for _, session := range with {
 		l := ls[session]
-		b = binary.AppendUvarint(appendString(b, session), uint64(len(l.pins)))
+		b = binary.AppendUvarint(entry.AppendString(b, session), uint64(len(l.pins)))
 		for _, number := range slices.Sorted(maps.Keys(l.pins)) {
 			p := l.pins[number]
 			b = binary.AppendUvarint(b, uint64(number))
 			b = binary.AppendUvarint(b, p.Count)
 			b = binary.AppendUvarint(b, uint64(p.group))
 			b = binary.AppendUvarint(b, uint64(p.part))
-			b = appendBool(binary.AppendUvarint(b, uint64(p.offset)), p.taken)
+			b = entry.AppendBool(binary.AppendUvarint(b, uint64(p.offset)), p.taken)
 		}
 	}
 	return b
 }
 
 // decodePins reads them, when the groups are there, and tells the shards.
-func (m *machine) decodePins(d *decoder) {
-	for n := d.count(3); n > 0 && d.err == nil; n-- {
-		session := d.string()
+func (m *machine) decodePins(d *entry.Decoder) {
+	for n := d.Count(3); n > 0 && d.Err == nil; n-- {
+		session := d.String()
 		l := m.ledgers.of(session)
-		for k := d.count(6); k > 0 && d.err == nil; k-- {
+		for k := d.Count(6); k > 0 && d.Err == nil; k-- {
 			p := &pin{
-				PinID: d.pinID(), group: GroupID(d.uvarint()), part: PartitionID(d.uvarint()),
-				offset: d.offset(), taken: d.bool(),
+				PinID: d.PinID(), group: GroupID(d.Uvarint()), part: PartitionID(d.Uvarint()),
+				offset: d.Offset(), taken: d.Bool(),
 			}
-			if d.err == nil {
+			if d.Err == nil {
 				l.pin(p)
 				m.pinned(session, p)
 				if p.taken && isOrphanage(session) {

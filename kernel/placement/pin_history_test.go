@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/placement/internal/entry"
 )
 
 // simNumbers is how many numbers the sessions of a history use.
@@ -231,7 +232,7 @@ func (p *pinsim) forget() {
 			return
 		}
 	}
-	if _, err := p.h.g.prop.command(appendString([]byte{cmdForget}, simReader)); err != nil {
+	if _, err := p.h.g.prop.command(entry.AppendString([]byte{cmdForget}, simReader)); err != nil {
 		return
 	}
 	for i := range p.pins {

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/placement/internal/entry"
 	"github.com/trivium-mq/trivium/metasvc/raftgroup"
 	"github.com/trivium-mq/trivium/storage/vfs"
 )
@@ -254,13 +255,13 @@ func TestPinAndSettlementTogether(t *testing.T) {
 	}
 	m.Take(pid(7), 0, 0)
 	s.step()
-	var r entryReader
-	must(t, r.reset(s.log.entries[len(s.log.entries)-1].data))
+	var r entry.Reader
+	must(t, r.Reset(s.log.entries[len(s.log.entries)-1].data))
 	var kinds []byte
-	for r.next() {
-		kinds = append(kinds, r.kind)
+	for r.Next() {
+		kinds = append(kinds, r.Kind)
 	}
-	if !slices.Equal(kinds, []byte{sectionSettlement, sectionCommand}) || len(to.taken) > 0 {
+	if !slices.Equal(kinds, []byte{entry.SectionSettlement, entry.SectionCommand}) || len(to.taken) > 0 {
 		t.Fatal(kinds, to.taken)
 	}
 	s.commit(len(s.log.entries)-1, 1)

@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/placement/internal/entry"
 )
 
 // createCommand returns the command that makes a group. Where it begins is looked
@@ -46,7 +47,7 @@ func noTopic(name string) error {
 // by their index.
 func createPlacedCommand(spec GroupSpec, offsets map[int32]int64, revision uint64) []byte {
 	b := binary.AppendUvarint([]byte{cmdCreatePlaced}, revision)
-	b = appendBool(appendGroupSpec(b, spec), spec.Limits != nil)
+	b = entry.AppendBool(appendGroupSpec(b, spec), spec.Limits != nil)
 	if spec.Limits != nil {
 		b = appendLimits(b, spec.Limits)
 	}
@@ -57,15 +58,15 @@ func createPlacedCommand(spec GroupSpec, offsets map[int32]int64, revision uint6
 	return b
 }
 
-func (m *machine) createPlaced(d *decoder) commandResult {
-	revision, spec := d.uvarint(), d.groupSpec()
-	if d.bool() {
-		spec.Limits = d.limits()
+func (m *machine) createPlaced(d *entry.Decoder) commandResult {
+	revision, spec := d.Uvarint(), decodeGroupSpec(d)
+	if d.Bool() {
+		spec.Limits = decodeLimits(d)
 	}
 	offsets := make(map[int32]int64)
-	for n := d.uvarint(); n > 0 && d.err == nil; n-- {
-		index := int32(d.int(math.MaxInt32))
-		offsets[index] = d.offset()
+	for n := d.Uvarint(); n > 0 && d.Err == nil; n-- {
+		index := int32(d.Int(math.MaxInt32))
+		offsets[index] = d.Offset()
 	}
 	return m.makeGroup(d, spec, offsets, revision)
 }

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/placement/internal/entry"
 	"github.com/trivium-mq/trivium/metasvc/raftgroup"
 )
 
@@ -238,7 +239,7 @@ func (p *proposer) seal() {
 			return
 		}
 		d := p.take()
-		h := header{time: p.clock.wall(), boot: p.boot, counter: d.flight.counter, term: d.flight.term}
+		h := entry.Header{Time: p.clock.wall(), Boot: p.boot, Counter: d.flight.counter, Term: d.flight.term}
 		p.mu.Unlock()
 		p.send(d, h)
 	}
@@ -264,7 +265,7 @@ func (p *proposer) take() *draft {
 }
 
 // send encodes and proposes a draft. The caller holds sealing.
-func (p *proposer) send(d *draft, h header) {
+func (p *proposer) send(d *draft, h entry.Header) {
 	data := d.encode(h)
 	f := d.flight
 	if earlyReply {

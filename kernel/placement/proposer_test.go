@@ -9,6 +9,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/placement/internal/entry"
 	"github.com/trivium-mq/trivium/metasvc/raftgroup"
 	"github.com/trivium-mq/trivium/storage/checkpoint"
 	"github.com/trivium-mq/trivium/storage/record"
@@ -95,8 +96,8 @@ func TestOutcomes(t *testing.T) {
 	commit := func(term uint64) act { return func(s *stepped, i int) { s.commit(i, term) } }
 	other := func(term uint64) act { // an entry of somebody else
 		return func(s *stepped, _ int) {
-			h := header{boot: 99, counter: 1, term: term}
-			s.machine.Apply([]raftgroup.Entry{{Index: 100, Term: term, Data: appendCommandSection(h.append(nil), barrierCommand())}})
+			h := entry.Header{Boot: 99, Counter: 1, Term: term}
+			s.machine.Apply([]raftgroup.Entry{{Index: 100, Term: term, Data: entry.AppendCommandSection(h.Append(nil), barrierCommand())}})
 		}
 	}
 	later := func(s *stepped, _ int) { s.now = s.now.Add(giveUpAfter); s.tick() }
@@ -359,13 +360,13 @@ func TestBatchesAreShared(t *testing.T) {
 	must(t, s.Append(both, numbered(11), nil, 0)) // not into its first batch
 	must(t, s.Append(s.Targets(parts[1]), numbered(12), nil, 0))
 	s.commit(len(s.log.entries)-1, 1)
-	var r entryReader
-	must(t, r.reset(s.log.entries[len(s.log.entries)-1].data))
+	var r entry.Reader
+	must(t, r.Reset(s.log.entries[len(s.log.entries)-1].data))
 	var counts []string
-	for r.next() {
-		counts = append(counts, fmt.Sprint(record.Count(r.body), r.targets))
+	for r.Next() {
+		counts = append(counts, fmt.Sprint(record.Count(r.Body), r.Targets))
 	}
-	if got := fmt.Sprint(counts); got != "[10 [1 2] 1 [1] 1 [1 2] 1 [2]]" || r.err != nil {
-		t.Fatal(got, r.err)
+	if got := fmt.Sprint(counts); got != "[10 [1 2] 1 [1] 1 [1 2] 1 [2]]" || r.Err != nil {
+		t.Fatal(got, r.Err)
 	}
 }

@@ -1,30 +1,17 @@
 package placement
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"io"
 	"io/fs"
 	"sync"
 
+	"github.com/trivium-mq/trivium/kernel/placement/internal/repair"
 	"github.com/trivium-mq/trivium/metasvc/raftgroup"
 	"github.com/trivium-mq/trivium/storage/checkpoint"
+	slog "github.com/trivium-mq/trivium/storage/log"
 )
-
-// Source fetches segment files from other replicas.
-type Source interface {
-	// Segment opens the bytes of a segment file of a group, from the offset from
-	// to its end, on any other replica that has it, preferably another one at each
-	// call: what one sends may be damaged. An error that matches fs.ErrNotExist says
-	// that replicas were reached, and that none of them has the segment. The number
-	// CheckpointID stands for the newest checkpoint of a replica.
-	Segment(ctx context.Context, group uint32, id uint64, from int64) (io.ReadCloser, error)
-}
-
-// CheckpointID is the number under which OpenSegment gives the newest checkpoint, with
-// all that belongs to it but the segments. No segment has it.
-const CheckpointID = 0
 
 // SegmentFile is the raw bytes of a segment.
 type SegmentFile interface {
@@ -43,10 +30,10 @@ func (g *Group) Whole() bool { return g.machine.shown.Load().Whole() }
 // replica. The file stays until it is closed, whatever becomes of the segment. The
 // error matches fs.ErrNotExist if this replica does not have it.
 func (g *Group) OpenSegment(id uint64) (f SegmentFile, size int64, err error) {
-	if id == CheckpointID {
+	if id == repair.CheckpointID {
 		return g.openCheckpoint()
 	}
-	g.sent.asked(id, g.clock.mono())
+	g.sent.Asked(id, g.clock.mono())
 	r, release, err := g.machine.shown.Load().Send(id)
 	if err != nil {
 		return nil, 0, err
@@ -77,4 +64,44 @@ type sentSegment struct {
 func (s *sentSegment) Close() error {
 	s.release()
 	return nil
+}
+
+// installer returns what puts a checkpoint that another replica sends in the place of
+// the state.
+func (g *Group) installer(rg *raftgroup.Group) func(io.Reader) error {
+	return func(r io.Reader) error {
+		w, err := g.sealer.store.Receive(r)
+		if err != nil {
+			return err
+		}
+		return rg.Install(w)
+	}
+}
+
+// attached names the files that follow a checkpoint's payload when it is sent to
+// another replica, and keeps what that one will come for.
+func (g *Group) attached(m checkpoint.Meta, payload io.Reader) ([]string, error) {
+	names, sv, err := attachedFiles(g.keyed, m, payload)
+	if err == nil {
+		g.sent.Keep(sv.manifest, g.machine.shown.Load(), g.clock.mono())
+	}
+	return names, err
+}
+
+// Source fetches segment files from other replicas.
+type Source = repair.Source
+
+// segmentStore implements repair.SegmentStore on the state machine.
+type segmentStore struct{ m *machine }
+
+func (s segmentStore) Log() *slog.Log { return s.m.shown.Load() }
+func (s segmentStore) Repaired()      { signal(s.m.sealer.wake) }
+
+func (s segmentStore) Adopt(l *slog.Log, id uint64) error {
+	s.m.mu.Lock()
+	defer s.m.mu.Unlock()
+	if s.m.log != l {
+		return nil
+	}
+	return l.Adopt(id)
 }

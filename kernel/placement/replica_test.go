@@ -58,10 +58,10 @@ func TestLaggingReplica(t *testing.T) {
 	if _, _, err := late.OpenSegment(missing[0].ID); !errors.Is(err, fs.ErrNotExist) {
 		t.Fatalf("a segment that is missing can be sent: %v", err)
 	}
-	if !c.nodes[lead].sent.any() && !c.nodes[other].sent.any() {
+	if !c.nodes[lead].sent.Any() && !c.nodes[other].sent.Any() {
 		t.Fatal("nobody keeps what was sent")
 	}
-	if !late.puller.urgent.Load() {
+	if !late.puller.Urgent.Load() {
 		t.Fatal("a reader waits, and nobody hurries")
 	}
 
@@ -75,7 +75,7 @@ func TestLaggingReplica(t *testing.T) {
 			}
 		}
 	})
-	if n := late.Metrics().Pulled.Load(); resumed == 0 || n < uint64(len(missing)) {
+	if n := late.Metrics().Repair.Pulled.Load(); resumed == 0 || n < uint64(len(missing)) {
 		t.Fatalf("%d of %d segments have come, %d answers went on where one was broken off", n, len(missing), resumed)
 	}
 	if v, err := late.Get([]byte("k")); err != nil || string(v) != "v" {
@@ -115,7 +115,7 @@ func TestIncompleteReplicaHandsOver(t *testing.T) {
 	s := newSink()
 	m := join(t, late, id, kernel.MemberOptions{}, s)
 	m.Credit(1000)
-	waitFor(t, "haste", late.puller.urgent.Load)
+	waitFor(t, "haste", late.puller.Urgent.Load)
 	if _, _, _ = late.Count(id); len(s.list) > 0 || late.cfg.Discards.Count(kernel.DiscardCorrupt) > 0 {
 		t.Fatalf("%d delivered, %d lost", len(s.list), late.cfg.Discards.Count(kernel.DiscardCorrupt))
 	}
@@ -165,7 +165,7 @@ func TestDamagedSegmentIsRefetched(t *testing.T) {
 	var had [3]uint64 // they may have lagged
 	for i, n := range c.nodes {
 		waitFor(t, "segments", func() bool { return len(n.machine.shown.Load().Segments()) >= 3 && n.Whole() })
-		had[i] = n.Metrics().Pulled.Load()
+		had[i] = n.Metrics().Repair.Pulled.Load()
 	}
 	segments := g.machine.shown.Load().Segments()
 	c.damage(lead, segments[0].ID)
@@ -177,8 +177,8 @@ func TestDamagedSegmentIsRefetched(t *testing.T) {
 			t.Fatalf("delivery %d is %d", i, d.number)
 		}
 	}
-	if g.cfg.Discards.Count(kernel.DiscardCorrupt) > 0 || g.Metrics().Pulled.Load() != had[lead]+1 {
-		t.Fatalf("%d lost, %d pulled", g.cfg.Discards.Count(kernel.DiscardCorrupt), g.Metrics().Pulled.Load())
+	if g.cfg.Discards.Count(kernel.DiscardCorrupt) > 0 || g.Metrics().Repair.Pulled.Load() != had[lead]+1 {
+		t.Fatalf("%d lost, %d pulled", g.cfg.Discards.Count(kernel.DiscardCorrupt), g.Metrics().Repair.Pulled.Load())
 	}
 
 	follower := (lead + 1) % 3
@@ -187,14 +187,14 @@ func TestDamagedSegmentIsRefetched(t *testing.T) {
 	scrub := newScrubber(f, f.drivers.sleep)
 	scrub.rate = 1 << 30
 	must(t, scrub.pass())
-	waitFor(t, "the segment", func() bool { return f.Metrics().Pulled.Load() == had[follower]+1 })
+	waitFor(t, "the segment", func() bool { return f.Metrics().Repair.Pulled.Load() == had[follower]+1 })
 
 	c.damage(follower, segments[2].ID)
 	p, err := f.Partition(parts[0])
 	must(t, err)
 	at, err := unread(p)
 	code(t, err, kernel.CodeUnavailable)
-	waitFor(t, "the segment", func() bool { return f.Metrics().Pulled.Load() == had[follower]+2 })
+	waitFor(t, "the segment", func() bool { return f.Metrics().Repair.Pulled.Load() == had[follower]+2 })
 	_, err = p.Read(at, 1, nil)
 	must(t, err)
 
@@ -257,7 +257,7 @@ func goneSegments(t *testing.T) bool {
 		publish(t, g, g.Targets(parts...), records, records+50)
 		records += 50
 		for _, i := range []int{lead, other} {
-			c.nodes[i].sent.expire(1 << 62)
+			c.nodes[i].sent.Expire(1 << 62)
 			for _, lost := range missing {
 				if f, _, err := c.nodes[i].OpenSegment(lost.ID); err == nil {
 					must(t, f.Close())
@@ -273,7 +273,7 @@ func goneSegments(t *testing.T) bool {
 	}
 	c.source.set(func() { c.source.block = false })
 	c.sameState(lead, away, other)
-	if late.Metrics().Rebased.Load() == 0 {
+	if late.Metrics().Repair.Rebased.Load() == 0 {
 		return false
 	}
 	c.pass(away)

@@ -8,6 +8,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/placement/internal/entry"
 	"github.com/trivium-mq/trivium/metasvc/raftgroup"
 	slog "github.com/trivium-mq/trivium/storage/log"
 	"github.com/trivium-mq/trivium/storage/record"
@@ -25,7 +26,7 @@ func TestRetentionOfFresh(t *testing.T) {
 	b.Append(numbered(1))
 	m.entry.Data = b.Bytes()
 	m.entry.Index = 1
-	at := section{kind: sectionBatch, body: m.entry.Data}
+	at := entry.Section{Kind: entry.SectionBatch, Body: m.entry.Data}
 	for i := range 3000 {
 		lp, err := m.log.Create(uint64(i), 0)
 		must(t, err)
@@ -58,7 +59,7 @@ func TestRetentionBegins(t *testing.T) {
 	var b record.Builder
 	b.Append(numbered(1))
 	m.entry.Data = b.Bytes()
-	m.link(p, 0, &section{kind: sectionBatch, body: m.entry.Data})
+	m.link(p, 0, &entry.Section{Kind: entry.SectionBatch, Body: m.entry.Data})
 	must(t, m.applyCommand(setRetentionCommand(topicN(1), kernel.Retention{Age: time.Second}, 2)))
 	m.post()
 	s.step()

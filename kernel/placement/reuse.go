@@ -3,6 +3,8 @@ package placement
 import (
 	"sync"
 	"time"
+
+	"github.com/trivium-mq/trivium/kernel/placement/internal/entry"
 )
 
 // How much a proposer keeps for reuse.
@@ -35,7 +37,7 @@ func (p *proposer) newDraft() *draft {
 	} else {
 		d.flight = new(flight)
 	}
-	d.size = headerSize
+	d.size = entry.HeaderSize
 	return d
 }
 

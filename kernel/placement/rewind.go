@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/placement/internal/entry"
 )
 
 // Rewind moves a group to another place in every partition: what lies below is
@@ -97,7 +98,7 @@ func (s *shard) rewind(sh *share, to map[int32]int64) (want []uint64, moved <-ch
 			return nil, nil, errNotLeading
 		}
 		s.encoded = st.AppendTo(s.encoded[:0])
-		section = appendSettlementSection(section, sh.id, w.part.id, s.encoded)
+		section = entry.AppendSettlementSection(section, sh.id, w.part.id, s.encoded)
 	}
 	moved, err = s.prop.move(s.term, section, sh.topic.id)
 	return want, moved, err

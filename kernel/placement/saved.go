@@ -7,6 +7,8 @@ import (
 	"fmt"
 	"io"
 
+	"github.com/trivium-mq/trivium/kernel/placement/internal/entry"
+	"github.com/trivium-mq/trivium/kernel/placement/internal/kvstate"
 	"github.com/trivium-mq/trivium/storage/checkpoint"
 	"github.com/trivium-mq/trivium/storage/keyfile"
 	slog "github.com/trivium-mq/trivium/storage/log"
@@ -15,7 +17,7 @@ import (
 // keptState is what a checkpoint that is kept needs beside itself.
 type keptState struct {
 	manifest *slog.Manifest
-	chain    keyChain
+	chain    kvstate.Chain
 }
 
 func manifests(kept []keptState) []*slog.Manifest {
@@ -30,20 +32,20 @@ func manifests(kept []keptState) []*slog.Manifest {
 // the present one, and what the one before it needs, to which a later start can
 // still fall back. Those that are damaged are set aside; without any the state is
 // empty, and whether the log has it all is for the caller to judge.
-func loadSaved(store *checkpoint.Store, keys *keyed) (checkpoint.Meta, *saved, []keptState, error) {
+func loadSaved(store *checkpoint.Store, keys *kvstate.State) (checkpoint.Meta, *saved, []keptState, error) {
 	for {
 		meta, r, err := store.Latest()
 		if errors.Is(err, checkpoint.ErrNone) || errors.Is(err, checkpoint.ErrCorrupt) {
 			sv := &saved{manifest: &slog.Manifest{}}
 			kept := []keptState{{manifest: sv.manifest}}
-			return checkpoint.Meta{}, sv, kept, keys.empty()
+			return checkpoint.Meta{}, sv, kept, keys.Empty()
 		}
 		if err != nil {
 			return meta, nil, nil, err
 		}
 		sv, rest, err := readSaved(r, meta.Size)
 		if err == nil {
-			err = keys.load(sv, rest, meta.Index)
+			err = keys.Load(sv.chain, rest, meta.Index)
 		}
 		err = errors.Join(err, r.Close())
 		if errors.Is(err, keyfile.ErrDamaged) {
@@ -85,10 +87,10 @@ func readSaved(r io.Reader, size int64) (*saved, *bufio.Reader, error) {
 	br := bufio.NewReaderSize(io.LimitReader(r, size), 64<<10)
 	version, err := br.ReadByte()
 	if err != nil {
-		return nil, nil, cutOff(err)
+		return nil, nil, entry.Truncated(err)
 	}
 	if version != stateVersion {
-		return nil, nil, fmt.Errorf("%w: state version %d, want %d", errFormat, version, stateVersion)
+		return nil, nil, fmt.Errorf("%w: state version %d, want %d", entry.ErrFormat, version, stateVersion)
 	}
 	state, err := readBytes(br, size)
 	if err != nil {
@@ -98,38 +100,22 @@ func readSaved(r io.Reader, size int64) (*saved, *bufio.Reader, error) {
 	if err != nil {
 		return nil, nil, err
 	}
-	sv.chain, err = readChain(br)
+	sv.chain, err = kvstate.ReadChain(br)
 	return sv, br, err
-}
-
-func (k *keyed) clear() error { return k.store.Clear(k.prefix) }
-
-// empty makes the state that has no keys, and needs no files.
-func (k *keyed) empty() error {
-	k.complete = true
-	return k.clear()
 }
 
 // readBytes reads what appendBytes has written.
 func readBytes(r *bufio.Reader, limit int64) ([]byte, error) {
 	n, err := binary.ReadUvarint(r)
 	if err != nil {
-		return nil, cutOff(err)
+		return nil, entry.Truncated(err)
 	}
 	if n > uint64(limit) {
-		return nil, fmt.Errorf("%w: %d bytes", errFormat, n)
+		return nil, fmt.Errorf("%w: %d bytes", entry.ErrFormat, n)
 	}
 	b := make([]byte, n)
 	if _, err := io.ReadFull(r, b); err != nil {
-		return nil, cutOff(err)
+		return nil, entry.Truncated(err)
 	}
 	return b, nil
-}
-
-// cutOff makes the end of the bytes a matter of the format.
-func cutOff(err error) error {
-	if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
-		return fmt.Errorf("%w: cut off", errFormat)
-	}
-	return err
 }

@@ -40,7 +40,7 @@ func newScrubber(g *Group, sleep func(time.Duration) bool) *scrubber {
 		defer g.machine.mu.Unlock()
 		return g.machine.log
 	}
-	s.mend = g.puller.mendSegment
+	s.mend = g.puller.RepairSegment
 	s.tell = func(p *partition, bad Damage) {
 		if g.cfg.OnDamage != nil {
 			g.cfg.OnDamage(p.topic.id, p.index, bad)

@@ -11,6 +11,7 @@ import (
 
 	"github.com/rs/zerolog"
 
+	"github.com/trivium-mq/trivium/kernel/placement/internal/kvstate"
 	"github.com/trivium-mq/trivium/storage/checkpoint"
 	slog "github.com/trivium-mq/trivium/storage/log"
 	"github.com/trivium-mq/trivium/storage/vfs"
@@ -24,7 +25,7 @@ type sealer struct {
 	machine *machine
 	log     replicator
 	store   *checkpoint.Store
-	keys    *keyed
+	keys    *kvstate.State
 	looked  func()      // after each step that has written: there is more or less room
 	sending func() bool // others come for what a checkpoint names; nil: never
 	alone   func() bool // no other node has to make the same segments
@@ -191,7 +192,7 @@ func (s *sealer) checkpoint(c *capture) error {
 	if err != nil {
 		return err
 	}
-	chain, err := s.keys.save(c.index)
+	chain, err := s.keys.Save(c.index)
 	if err != nil {
 		return err
 	}
@@ -199,7 +200,7 @@ func (s *sealer) checkpoint(c *capture) error {
 	if err != nil {
 		return err
 	}
-	s.keys.saved(chain, c.index)
+	s.keys.Saved(chain, c.index)
 	manifest, err := c.plan.Manifest()
 	if err != nil {
 		return err
@@ -236,10 +237,10 @@ func (s *sealer) clean(kept []keptState) {
 	if err := s.machine.shown.Load().Sweep(manifests(kept)...); err != nil {
 		s.logger.Warn().Err(err).Msg("old segment files stay")
 	}
-	if err := s.keys.sweep(kept); err != nil {
+	if err := s.keys.Sweep(kvFiles(kept)); err != nil {
 		s.logger.Warn().Err(err).Msg("old files of keyed state stay")
 	}
-	if err := s.keys.forget(oldest); err != nil {
+	if err := s.keys.PurgeTombstones(oldest); err != nil {
 		s.logger.Warn().Err(err).Msg("what is known of deleted keys stays")
 	}
 	if err := s.log.Cut(oldest); err != nil {

@@ -91,7 +91,7 @@ func digestOf(g *Group) (d digest, err error) {
 	for _, s := range g.shards {
 		all.windows = append(all.windows, s.durable())
 	}
-	d.tables, d.windows, d.keys = xxhash.Sum64(g.machine.appendTo(nil)), xxhash.Sum64(all.appendWindows(nil)), g.keyed.sum()
+	d.tables, d.windows, d.keys = xxhash.Sum64(g.machine.appendTo(nil)), xxhash.Sum64(all.appendWindows(nil)), g.keyed.Sum()
 	sum := xxhash.New()
 	for _, id := range slices.Sorted(maps.Keys(g.machine.parts)) {
 		p := g.machine.parts[id].log
@@ -213,7 +213,7 @@ func (s *shadow) act() {
 	case n < 65:
 		s.seal()
 	case n < 75 && s.peer != nil:
-		_ = s.g.puller.step(context.Background()) // it is broken off now and then
+		_ = s.g.puller.Step(context.Background()) // it is broken off now and then
 	case n < 76:
 		s.restart()
 	case n < 81 && s.peer != nil:
@@ -242,7 +242,7 @@ func (s *shadow) check() {
 }
 
 func (s *shadow) restart() {
-	if s.g.sent.any() {
+	if s.g.sent.Any() {
 		return // nobody else has what was sent
 	}
 	must(s.t, errors.Join(s.g.machine.log.Close(), s.wal.Close()))
@@ -333,7 +333,7 @@ func (s *shadow) finish() {
 	s.apply(len(s.record.entries))
 	for s.quiet(); ; s.quiet() {
 		before := s.g.metrics.Checkpoints.Load() + s.g.metrics.Merges.Load()
-		err := s.g.puller.step(context.Background())
+		err := s.g.puller.Step(context.Background())
 		if errors.Is(err, fs.ErrNotExist) {
 			s.t.Fatalf("a segment is nowhere any more: %v", err)
 		}

@@ -8,6 +8,8 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/placement/internal/entry"
+	"github.com/trivium-mq/trivium/kernel/placement/internal/repair"
 	"github.com/trivium-mq/trivium/sharegroup"
 	"github.com/trivium-mq/trivium/storage/record"
 )
@@ -58,10 +60,10 @@ type shard struct {
 
 	finished bool // nothing is handed out any more
 
-	puller *puller        // nil: nothing is sealed
-	lease  func() int64   // see raftgroup.Group.Lease; nil: nobody else can lead
-	lapsed bool           // it had at the last look
-	held   []*acquisition // wait for it
+	puller *repair.Fetcher // nil: nothing is sealed
+	lease  func() int64    // see raftgroup.Group.Lease; nil: nobody else can lead
+	lapsed bool            // it had at the last look
+	held   []*acquisition  // wait for it
 
 	// Scratch of one step.
 	settlement sharegroup.Settlement
@@ -368,7 +370,7 @@ func (s *shard) gather(sh *share) {
 		}
 		part := sh.window(w.Partition()).part
 		s.encoded = s.settlement.AppendTo(s.encoded[:0])
-		s.section = appendSettlementSection(s.section, sh.id, part.id, s.encoded)
+		s.section = entry.AppendSettlementSection(s.section, sh.id, part.id, s.encoded)
 	}
 }
 
@@ -382,7 +384,7 @@ func (s *shard) settled(e *event) error {
 	st := &s.applied // windows swap slices with s.settlement
 	rest, err := sharegroup.DecodeSettlement(e.data, st)
 	if err == nil && len(rest) > 0 {
-		err = fmt.Errorf("%w: %d bytes after a settlement", errFormat, len(rest))
+		err = fmt.Errorf("%w: %d bytes after a settlement", entry.ErrFormat, len(rest))
 	}
 	if err != nil {
 		return err

@@ -7,6 +7,8 @@ import (
 	"sort"
 	"sync"
 	"time"
+
+	"github.com/trivium-mq/trivium/kernel/placement/internal/entry"
 )
 
 // timeIndex maps the offsets of a partition to their append times, taken from
@@ -139,9 +141,9 @@ func (x *timeIndex) appendTo(dst []byte) []byte {
 	return dst
 }
 
-func (x *timeIndex) decode(d *decoder, maxMarks int) {
-	x.last = d.varint()
-	for n := d.int(maxMarks); n > 0 && d.err == nil; n-- {
-		x.marks = append(x.marks, timeMark{d.varint(), d.offset()})
+func (x *timeIndex) decode(d *entry.Decoder, maxMarks int) {
+	x.last = d.Varint()
+	for n := d.Int(maxMarks); n > 0 && d.Err == nil; n-- {
+		x.marks = append(x.marks, timeMark{d.Varint(), d.Offset()})
 	}
 }

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/placement/internal/entry"
 	"github.com/trivium-mq/trivium/storage/vfs"
 )
 
@@ -51,9 +52,9 @@ func TestTimeIndex(t *testing.T) {
 				}
 			}
 			var back timeIndex
-			d := &decoder{b: x.appendTo(nil)}
-			if back.decode(d, tc.scale.marks); d.err != nil || len(d.b) > 0 || back.last != x.last || !slices.Equal(back.marks, x.marks) {
-				t.Errorf("decoded index differs from the encoded one (error %v)", d.err)
+			d := &entry.Decoder{B: x.appendTo(nil)}
+			if back.decode(d, tc.scale.marks); d.Err != nil || len(d.B) > 0 || back.last != x.last || !slices.Equal(back.marks, x.marks) {
+				t.Errorf("decoded index differs from the encoded one (error %v)", d.Err)
 			}
 		})
 	}

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/placement/internal/entry"
 )
 
 // A ttlHistory holds a group's earlier message TTLs. As in RabbitMQ, a record keeps
@@ -60,9 +61,9 @@ func (h ttlHistory) appendTo(b []byte) []byte {
 	return b
 }
 
-func (d *decoder) ttlHistory() (h ttlHistory) {
-	for n := d.count(3); n > 0 && d.err == nil; n-- {
-		h = append(h, ttlSpan{PartitionID(d.uvarint()), d.offset(), time.Duration(d.varint())})
+func decodeTTLHistory(d *entry.Decoder) (h ttlHistory) {
+	for n := d.Count(3); n > 0 && d.Err == nil; n-- {
+		h = append(h, ttlSpan{PartitionID(d.Uvarint()), d.Offset(), time.Duration(d.Varint())})
 	}
 	return h
 }

@@ -37,7 +37,7 @@ func (g *Group) turned(l raftgroup.Leadership) {
 	if l.Leader && !g.Whole() && !g.alone() {
 		g.drivers.once(func() {
 			if !g.handOver() {
-				g.puller.hurry()
+				g.puller.Prioritize()
 				g.serve(l)
 			}
 		})
@@ -130,7 +130,7 @@ func (g *Group) keepUp() {
 	log := g.machine.shown.Load()
 	log.SetAlone(alone)
 	if !alone && !log.Whole() {
-		signal(g.puller.wake)
+		g.puller.Notify()
 	}
-	g.sent.expire(g.clock.mono())
+	g.sent.Expire(g.clock.mono())
 }

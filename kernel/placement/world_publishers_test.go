@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/placement/internal/dedup"
 	"github.com/trivium-mq/trivium/storage/record"
 )
 
@@ -139,7 +140,7 @@ func (p *wproducer) act() {
 			p.send(b)
 		}
 	}
-	most := producerBatches
+	most := dedup.ProducerBatches
 	if p.first {
 		most = 1 // the log takes the first batch it sees of a producer, as Kafka does
 	}

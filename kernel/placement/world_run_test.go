@@ -224,7 +224,7 @@ func (n *wlife) some(k int) {
 	case k < 96:
 		n.g.prop.command(sealCommand()) //nolint:errcheck // if it leads
 	case k < 97:
-		if ids := chooseMerge(n.g.machine.log.Segments(), nil, int64(1+n.w.rng.Intn(8))<<10, 1<<40); len(ids) > 0 && (!n.g.sent.any() || n.w.rng.Intn(2) == 0) { // another leader may not know
+		if ids := chooseMerge(n.g.machine.log.Segments(), nil, int64(1+n.w.rng.Intn(8))<<10, 1<<40); len(ids) > 0 && (!n.g.sent.Any() || n.w.rng.Intn(2) == 0) { // another leader may not know
 			n.g.prop.command(mergeCommand(ids)) //nolint:errcheck // as for the seal
 		}
 	case k < 99:

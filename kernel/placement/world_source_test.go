@@ -55,7 +55,7 @@ func (n *wlife) install(r io.Reader) error {
 
 // pull lets the puller work. That nothing comes is no error.
 func (n *wlife) pull() {
-	_ = n.g.puller.step(context.Background()) // it is called again
+	_ = n.g.puller.Step(context.Background()) // it is called again
 }
 
 var errApart = errors.New("nobody can be reached")

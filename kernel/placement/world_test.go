@@ -179,7 +179,7 @@ func (n *wlife) open() error {
 	n.g, n.store = g, store
 	g.out.manual = true
 	g.disk.cramped = nil
-	g.keyed.dirty.most = 1 + w.rng.Intn(6)
+	g.keyed.Dirty.Most = 1 + w.rng.Intn(6)
 	g.prop.delay = func() { n.delay = true }
 	g.out.failed, g.machine.fail = n.failed, n.failed
 	g.machine.present.know(n.retentionOf)
@@ -197,7 +197,7 @@ func (n *wlife) open() error {
 		w.seen.restored++
 	}
 	g.prop.log, g.sealer.log = n, n
-	g.puller.setInstall(n.install)
+	g.puller.SetInstall(n.install)
 	return nil
 }
 
@@ -221,7 +221,7 @@ func (n *wlife) turned(l raftgroup.Leadership) {
 				return
 			}
 		}
-		n.g.puller.hurry()
+		n.g.puller.Prioritize()
 	}
 	n.g.take(l)
 }
@@ -231,7 +231,7 @@ func (n *wlife) keep() {
 	if l := n.offered; l.Leader && !n.raft.Transferring() {
 		n.offered = raftgroup.Leadership{}
 		if n.raft.Leads() && n.raft.Term() == l.Term {
-			n.g.puller.hurry()
+			n.g.puller.Prioritize()
 			n.g.take(l)
 		}
 	}
@@ -264,8 +264,8 @@ func (n *wnode) crash() {
 func (w *world) count(l *wlife) {
 	w.seen.merges += int(l.g.metrics.Merges.Load())
 	w.seen.checkpoints += int(l.g.metrics.Checkpoints.Load())
-	w.seen.rebased += int(l.g.metrics.Rebased.Load())
-	w.seen.pulled += int(l.g.metrics.Pulled.Load())
+	w.seen.rebased += int(l.g.metrics.Repair.Rebased.Load())
+	w.seen.pulled += int(l.g.metrics.Repair.Pulled.Load())
 }
 
 // alive ends processes whose power has gone, and says whether this one still runs.

@@ -7,6 +7,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/placement/internal/entry"
 	"github.com/trivium-mq/trivium/metasvc/raftgroup"
 	"github.com/trivium-mq/trivium/sharegroup"
 	"github.com/trivium-mq/trivium/storage/record"
@@ -117,43 +118,43 @@ func (t *truth) committed(l *raft.Log) {
 	}
 	t.w.note(int(l.Index), int(l.Term))
 	t.entries[l.Index] = entryHash(l.Term, l.Data)
-	var r entryReader
-	if err := r.reset(l.Data); err != nil {
+	var r entry.Reader
+	if err := r.Reset(l.Data); err != nil {
 		t.w.failf("entry %d: %v", l.Index, err)
 		return
 	}
-	for r.next() {
-		switch r.kind {
-		case sectionBatch:
+	for r.Next() {
+		switch r.Kind {
+		case entry.SectionBatch:
 			t.batch(&r)
-		case sectionSettlement:
-			if r.term != l.Term {
+		case entry.SectionSettlement:
+			if r.Term != l.Term {
 				t.w.seen.late++
 				continue
 			}
-			t.settlement(r.group, r.partition, r.body, l)
-		case sectionTrim:
-			if r.term == l.Term {
-				t.trim(r.partition, r.start)
+			t.settlement(r.Group, r.Partition, r.Body, l)
+		case entry.SectionTrim:
+			if r.Term == l.Term {
+				t.trim(r.Partition, r.Start)
 			}
-		case sectionCommand:
-			t.command(r.body)
+		case entry.SectionCommand:
+			t.command(r.Body)
 		}
 	}
-	if r.err != nil {
-		t.w.failf("entry %d: %v", l.Index, r.err)
+	if r.Err != nil {
+		t.w.failf("entry %d: %v", l.Index, r.Err)
 	}
 }
 
-func (t *truth) batch(r *entryReader) {
+func (t *truth) batch(r *entry.Reader) {
 	var it record.Iter
-	if err := it.Reset(r.body, nil); err != nil {
+	if err := it.Reset(r.Body, nil); err != nil {
 		t.w.failf("batch: %v", err)
 		return
 	}
 	for it.Next() {
 		token := numberOf(it.View())
-		if slices.Contains(r.targets, t.tomb) {
+		if slices.Contains(r.Targets, t.tomb) {
 			t.tombed[token] = true
 			continue
 		}
@@ -162,7 +163,7 @@ func (t *truth) batch(r *entryReader) {
 		}
 		t.tokens[token] = true
 		tries := t.sent[token].tries
-		if !slices.ContainsFunc(tries, func(a *attempt) bool { return a.boot == r.boot && !a.refused }) {
+		if !slices.ContainsFunc(tries, func(a *attempt) bool { return a.boot == r.Boot && !a.refused }) {
 			t.w.failf("record %d was refused, and is committed", token)
 		}
 	}
@@ -214,8 +215,8 @@ func (t *truth) trim(part PartitionID, start int64) {
 
 // command takes in which groups are owners.
 func (t *truth) command(body []byte) {
-	if d := (&decoder{b: body}); d.byte() == cmdSetOwner {
-		id, owner := GroupID(d.uvarint()), d.bool()
+	if d := (&entry.Decoder{B: body}); d.Byte() == cmdSetOwner {
+		id, owner := GroupID(d.Uvarint()), d.Bool()
 		t.byID[id].owner = owner
 		t.w.seen.turns++
 	}

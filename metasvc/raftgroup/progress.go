@@ -1,6 +1,10 @@
 package raftgroup
 
-import "sort"
+import (
+	"context"
+	"sort"
+	"time"
+)
 
 // CommittedIn returns the highest index up to limit that this node knows to be committed
 // and that has an entry of exactly that term; 0 if the log has none. Whoever had this
@@ -37,4 +41,18 @@ func (g *Group) CommittedIn(term, limit uint64) uint64 {
 func (g *Group) LastIndex() uint64 {
 	last, _ := g.cfg.Group.LastIndex() // never fails
 	return max(last, g.AppliedIndex())
+}
+
+// AwaitApplied waits until this replica has applied the log up to index, or ctx ends.
+func (g *Group) AwaitApplied(ctx context.Context, index uint64) error {
+	tick := time.NewTicker(20 * time.Millisecond)
+	defer tick.Stop()
+	for g.AppliedIndex() < index {
+		select {
+		case <-tick.C:
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
+	return nil
 }

@@ -9,7 +9,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/broker"
+	"github.com/trivium-mq/trivium/kernel/access"
 )
 
 // fields are details of an audit entry. Handlers name each one, so that no secret in a
@@ -21,7 +21,7 @@ type fields = map[string]any
 type auditEntry struct {
 	http.ResponseWriter
 	log     *zerolog.Logger
-	actor   broker.Actor
+	actor   access.Actor
 	status  int
 	details fields
 }
@@ -38,7 +38,7 @@ func withAudit(next http.Handler, log zerolog.Logger) http.Handler {
 			return
 		}
 		peer, _ := r.Context().Value(remoteKey{}).(net.Addr)
-		e := &auditEntry{ResponseWriter: w, log: &log, actor: broker.Actor{Peer: peer, Protocol: protocol}, status: http.StatusOK, details: fields{}}
+		e := &auditEntry{ResponseWriter: w, log: &log, actor: access.Actor{Peer: peer, Protocol: protocol}, status: http.StatusOK, details: fields{}}
 		next.ServeHTTP(e, r.WithContext(context.WithValue(r.Context(), auditKey{}, e)))
 		if e.actor.User != "" {
 			e.add(fields{"status": e.status, "ok": e.status < http.StatusBadRequest})
@@ -84,11 +84,11 @@ func (e *auditEntry) add(details fields) {
 // write logs a separate entry with the request's actor.
 func (e *auditEntry) write(action string, details fields) {
 	if e != nil {
-		broker.Audit(e.log, e.actor, action).Fields(details).Msg(broker.AuditMessage)
+		access.Audit(e.log, e.actor, action).Fields(details).Msg(access.AuditMessage)
 	}
 }
 
-func userFields(u *broker.UserSpec) fields {
+func userFields(u *access.UserSpec) fields {
 	return fields{"name": u.Name, "tags": listed(u.Tags), "password_changed": u.Password != nil || u.PasswordHash != nil || u.NoPassword}
 }
 

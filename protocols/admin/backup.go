@@ -15,7 +15,7 @@ import (
 type Archive interface {
 	Login(ctx context.Context, user, password string, remote net.Addr) (*kernel.User, error)
 	// Backup returns when the backup is complete, or has failed; see package broker.
-	Backup(ctx context.Context, order kernel.BackupOrder) (kernel.BackupReport, error)
+	Backup(ctx context.Context, order kernel.BackupRequest) (kernel.BackupReport, error)
 }
 
 // backupOrder is the body of POST /api/backup.
@@ -68,7 +68,7 @@ func backup(archive Archive, w http.ResponseWriter, r *http.Request) error {
 	if err := conn.SetWriteDeadline(time.Time{}); err != nil {
 		return err
 	}
-	b, err := archive.Backup(r.Context(), kernel.BackupOrder{Dir: order.Directory, Rate: order.Rate})
+	b, err := archive.Backup(r.Context(), kernel.BackupRequest{Dir: order.Directory, Rate: order.Rate})
 	if err != nil {
 		return err
 	}

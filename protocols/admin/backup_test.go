@@ -17,10 +17,10 @@ import (
 // fakeArchive notes what it is asked.
 type fakeArchive struct {
 	fakeCluster
-	order kernel.BackupOrder
+	order kernel.BackupRequest
 }
 
-func (f *fakeArchive) Backup(ctx context.Context, order kernel.BackupOrder) (kernel.BackupReport, error) {
+func (f *fakeArchive) Backup(ctx context.Context, order kernel.BackupRequest) (kernel.BackupReport, error) {
 	if order.Dir == "/full" {
 		return kernel.BackupReport{}, kernel.Errorf(kernel.CodePressure, "", "", "no space left")
 	}
@@ -69,7 +69,7 @@ func TestBackupResource(t *testing.T) {
 			t.Errorf("%s %q as %q: %d %s", tt.method, tt.body, tt.user, resp.StatusCode, b)
 		}
 	}
-	if f.order != (kernel.BackupOrder{Dir: "/b", Rate: 5}) {
+	if f.order != (kernel.BackupRequest{Dir: "/b", Rate: 5}) {
 		t.Errorf("%+v", f.order)
 	}
 }

@@ -6,6 +6,7 @@ import (
 	"strconv"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/alarm"
 	"github.com/trivium-mq/trivium/kernel/broker"
 )
 
@@ -35,7 +36,7 @@ type alarmInfo struct {
 }
 
 // alarmsOf are those about a node's own memory and disk.
-func alarmsOf(name string, now *broker.Alarms) (on []alarmInfo) {
+func alarmsOf(name string, now *alarm.Snapshot) (on []alarmInfo) {
 	if now.Memory.On {
 		on = append(on, alarmInfo{name, "memory", now.Memory.Reason})
 	}
@@ -48,7 +49,7 @@ func alarmsOf(name string, now *broker.Alarms) (on []alarmInfo) {
 // checkAlarms is GET /api/health/checks/alarms: any in the cluster. A node that does
 // not serve fails it as well. That one has just begun to is no alarm.
 func checkAlarms(c *call) error {
-	now := c.s.node.Present()
+	now := c.s.node.CurrentAlarms()
 	on := alarmsOf(c.s.name(), now)
 	if now.Replicas.On {
 		on = append(on, alarmInfo{c.s.name(), "replicas", now.Replicas.Reason})
@@ -72,7 +73,7 @@ const localAlarms = "There are alarms in effect on the node"
 // checkLocalAlarms is GET /api/health/checks/local-alarms at the node that serves: its
 // own. Another one answers by itself, see Gate.
 func checkLocalAlarms(c *call) error {
-	if on := alarmsOf(c.s.name(), c.s.node.Present()); len(on) > 0 {
+	if on := alarmsOf(c.s.name(), c.s.node.CurrentAlarms()); len(on) > 0 {
 		return c.checkResult(localAlarms, map[string]any{"alarms": on})
 	}
 	return checkServing(c)

@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/access"
 	"github.com/trivium-mq/trivium/kernel/broker"
 )
 
@@ -110,7 +111,7 @@ func (d *definitions) settle(vhost string) {
 type importer struct {
 	c         *call
 	d         *definitions
-	users     []broker.UserSpec
+	users     []access.UserSpec
 	policies  []kernel.Policy
 	queues    []broker.QueueSpec // by index of d.Queues
 	exchanges []kernel.Exchange

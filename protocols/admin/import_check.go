@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/access"
 	"github.com/trivium-mq/trivium/kernel/broker"
 )
 
@@ -109,7 +110,7 @@ func (w *world) grant(kind, user, vhost string, patterns ...string) error {
 		err = w.vhost(vhost)
 	}
 	if err == nil {
-		err = broker.CheckPatterns(patterns...)
+		err = access.CheckPatterns(patterns...)
 	}
 	if err != nil {
 		return about(kind, user, err)

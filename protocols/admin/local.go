@@ -7,7 +7,7 @@ import (
 	"slices"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/broker"
+	"github.com/trivium-mq/trivium/kernel/alarm"
 )
 
 // Local is the node that is asked, which need not serve.
@@ -15,8 +15,8 @@ type Local interface {
 	Login(ctx context.Context, user, password string, remote net.Addr) (*kernel.User, error)
 	// ID is the node's own, as in node.id.
 	ID() string
-	// Present is what the node itself is short of, with the figures of now.
-	Present() *broker.Alarms
+	// CurrentAlarms is what the node itself is short of, with the figures of now.
+	CurrentAlarms() *alarm.Snapshot
 }
 
 // isLocalAlarms reports whether a request is for the alarms of the node that is asked.
@@ -32,7 +32,7 @@ func (g *Gate) localAlarms(w http.ResponseWriter, r *http.Request) error {
 	if err := letIn(r, of, false); err != nil {
 		return err
 	}
-	if on := alarmsOf(prefix+of.ID(), of.Present()); len(on) > 0 {
+	if on := alarmsOf(prefix+of.ID(), of.CurrentAlarms()); len(on) > 0 {
 		checkResult(w, localAlarms, map[string]any{"alarms": on})
 		return nil
 	}

@@ -9,7 +9,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/broker"
+	"github.com/trivium-mq/trivium/kernel/alarm"
 )
 
 // ID makes a fakeNode a Local.
@@ -34,7 +34,7 @@ func TestEveryNodeTellsOfItsOwnAlarms(t *testing.T) {
 		}
 	}
 	check("local-alarms", http.StatusOK, `"ok"`)
-	here.alarms.Disk = broker.Alarm{On: true, Reason: "0 MiB are free"}
+	here.alarms.Disk = alarm.State{On: true, Reason: "0 MiB are free"}
 	check("local-alarms", http.StatusServiceUnavailable, localAlarms, `"trivium@2"`, `"0 MiB are free"`)
 	here.alarms.Disk.On = false
 	ready = errors.New("no leader")
@@ -53,7 +53,7 @@ func TestEveryNodeTellsOfItsOwnAlarms(t *testing.T) {
 	}
 	peers[1].Low = false
 	check("alarms", http.StatusOK)
-	serves.alarms.Replicas = broker.Alarm{On: true}
+	serves.alarms.Replicas = alarm.State{On: true}
 	check("local-alarms", http.StatusOK)
 	check("alarms", http.StatusServiceUnavailable, `"replicas"`)
 }

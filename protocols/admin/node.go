@@ -5,6 +5,8 @@ import (
 	"net"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/access"
+	"github.com/trivium-mq/trivium/kernel/alarm"
 	"github.com/trivium-mq/trivium/kernel/broker"
 )
 
@@ -19,8 +21,8 @@ type Node interface {
 	Operate(id kernel.Identity, info kernel.ConnectionInfo) (*broker.Conn, error)
 	CloseConnection(id kernel.ConnectionID, reason string) error
 	Ready() error
-	// Present is what the node itself is short of, with the figures of now.
-	Present() *broker.Alarms
+	// CurrentAlarms is what the node itself is short of, with the figures of now.
+	CurrentAlarms() *alarm.Snapshot
 }
 
 // Listings are snapshots of what there is.
@@ -57,7 +59,7 @@ type Directory interface {
 
 	Users() []kernel.User
 	User(name string) (kernel.User, error)
-	PutUser(ctx context.Context, u broker.UserSpec) error
+	PutUser(ctx context.Context, u access.UserSpec) error
 	DropUser(ctx context.Context, name string) error
 
 	Permissions() []kernel.Permission

@@ -51,7 +51,7 @@ type application struct {
 }
 
 func (s *Server) nodeInfo() nodeInfo {
-	o, alarms := s.node.Overview(), s.node.Present()
+	o, alarms := s.node.Overview(), s.node.CurrentAlarms()
 	name := s.nodeName(o.NodeID)
 	_, contexts := s.listeners(name)
 	memory := []metrics.Sample{{Name: "/memory/classes/total:bytes"}, {Name: "/memory/classes/heap/released:bytes"}}

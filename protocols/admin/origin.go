@@ -9,7 +9,7 @@ import (
 
 	"github.com/rs/zerolog"
 
-	"github.com/trivium-mq/trivium/kernel/broker"
+	"github.com/trivium-mq/trivium/kernel/access"
 )
 
 // originWarnings is the number of refused requests logged per minute.
@@ -39,7 +39,7 @@ func checkOrigin(r *http.Request) *refusal {
 	}
 	// After DNS rebinding, a foreign page is same-origin and connects from the loopback
 	// address. Its GET requests carry no Origin header, so only Host identifies it.
-	if user, _, ok := r.BasicAuth(); ok && broker.LoopbackOnly(user) && isRebindable(r.Host) {
+	if user, _, ok := r.BasicAuth(); ok && access.LoopbackOnly(user) && isRebindable(r.Host) {
 		return &refusal{http.StatusUnauthorized, "not_authorized", "User can only log in via localhost: use localhost or a loopback address in the URL"}
 	}
 	return nil

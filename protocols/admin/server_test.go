@@ -18,6 +18,7 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/alarm"
 	"github.com/trivium-mq/trivium/kernel/broker"
 	"github.com/trivium-mq/trivium/protocols/amqp"
 	"github.com/trivium-mq/trivium/protocols/listener"
@@ -31,7 +32,7 @@ type fakeNode struct {
 	notReady  error
 	published uint64
 	counters  broker.Counters
-	alarms    broker.Alarms
+	alarms    alarm.Snapshot
 }
 
 func (n *fakeNode) Login(_ context.Context, user, password string, remote net.Addr) (*kernel.User, error) {
@@ -64,9 +65,9 @@ func (n *fakeNode) QueueStatus(tenant, name string) (broker.QueueStatus, bool) {
 
 func (n *fakeNode) Counters(kernel.Protocol) *broker.Counters { return &n.counters }
 
-func (n *fakeNode) HasTenant(t string) bool { return t == "/" || t == "other" }
-func (n *fakeNode) Ready() error            { return n.notReady }
-func (n *fakeNode) Present() *broker.Alarms { return &n.alarms }
+func (n *fakeNode) HasTenant(t string) bool        { return t == "/" || t == "other" }
+func (n *fakeNode) Ready() error                   { return n.notReady }
+func (n *fakeNode) CurrentAlarms() *alarm.Snapshot { return &n.alarms }
 
 func (n *fakeNode) Overview() broker.Overview {
 	return broker.Overview{

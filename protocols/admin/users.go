@@ -2,7 +2,7 @@ package admin
 
 import (
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/broker"
+	"github.com/trivium-mq/trivium/kernel/access"
 )
 
 // userInfo is one user, as listed and as exported.
@@ -16,7 +16,7 @@ type userInfo struct {
 
 func describeUser(u *kernel.User) userInfo {
 	info := userInfo{
-		Name: u.Name, Hash: broker.PasswordHash(u), Algorithm: string(u.Password.Algorithm), Tags: listed(u.Tags), Limits: map[string]any{},
+		Name: u.Name, Hash: access.PasswordHash(u), Algorithm: string(u.Password.Algorithm), Tags: listed(u.Tags), Limits: map[string]any{},
 	}
 	return info
 }
@@ -63,14 +63,14 @@ type userBody struct {
 	Keep flag `json:"keep_password"`
 }
 
-func (b *userBody) spec(name string) (broker.UserSpec, error) {
+func (b *userBody) spec(name string) (access.UserSpec, error) {
 	if b.Tags == nil {
-		return broker.UserSpec{}, badRequest("tags_not_present")
+		return access.UserSpec{}, badRequest("tags_not_present")
 	}
 	if len(b.Limits) > 0 {
-		return broker.UserSpec{}, badRequest("limits of users are not supported")
+		return access.UserSpec{}, badRequest("limits of users are not supported")
 	}
-	spec := broker.UserSpec{Name: name, Tags: *b.Tags, HashAlgorithm: kernel.HashAlgorithm(b.Algorithm)}
+	spec := access.UserSpec{Name: name, Tags: *b.Tags, HashAlgorithm: kernel.HashAlgorithm(b.Algorithm)}
 	switch {
 	case b.Hash != nil && *b.Hash == "":
 		spec.NoPassword = true

@@ -85,7 +85,7 @@ func (c *conn) tellBlocked() {
 	if on != b.told && c.blockNote && b.publisher.Load() && !o.closing && !o.ended {
 		b.told = on
 		if on {
-			o.buf = wire.AppendMethod(o.buf, 0, &wire.ConnectionBlocked{Reason: "low on " + alarms.Short()})
+			o.buf = wire.AppendMethod(o.buf, 0, &wire.ConnectionBlocked{Reason: "low on " + alarms.Resources()})
 		} else {
 			o.buf = wire.AppendMethod(o.buf, 0, &wire.ConnectionUnblocked{})
 		}
@@ -124,7 +124,7 @@ func (c *conn) hold(h heldPublish) error {
 	if fits = fits && c.srv.in.Take(size, 0, nil); !fits {
 		// While no node serves, nothing that it settles would free anything.
 		if !b.link.Alarms().Leader.On && c.holdsDeliveries() {
-			return faultf(wire.ResourceError, "the node is low on %s and the client publishes on regardless", b.link.Alarms().Short())
+			return faultf(wire.ResourceError, "the node is low on %s and the client publishes on regardless", b.link.Alarms().Resources())
 		}
 		c.srv.in.Add(size) // it is here already; the client sends no more
 	}

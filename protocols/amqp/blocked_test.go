@@ -7,7 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/trivium-mq/trivium/kernel/broker"
+	"github.com/trivium-mq/trivium/kernel/alarm"
 	"github.com/trivium-mq/trivium/protocols/amqp/wire"
 )
 
@@ -93,7 +93,7 @@ func TestCloseWhileBlocked(t *testing.T) {
 
 // alarm turns an alarm of the disk on or off.
 func (n *fakeNode) alarm(on bool) {
-	a := &broker.Alarms{}
+	a := &alarm.Snapshot{}
 	a.Disk.On = on
 	n.alarms.Store(a)
 	n.mu.Lock()

@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/alarm"
 	"github.com/trivium-mq/trivium/kernel/broker"
 	"github.com/trivium-mq/trivium/kernel/edge"
 	"github.com/trivium-mq/trivium/storage/record"
@@ -34,7 +35,7 @@ type fakeNode struct {
 	records int // that were settled
 	end     func(error)
 
-	alarms   atomic.Pointer[broker.Alarms]
+	alarms   atomic.Pointer[alarm.Snapshot]
 	watchers []func() // of alarms
 }
 
@@ -112,11 +113,11 @@ func (l *fakeLink) Close() {
 
 func (l *fakeLink) HasTag(string) bool { return false }
 
-func (l *fakeLink) Alarms() *broker.Alarms {
+func (l *fakeLink) Alarms() *alarm.Snapshot {
 	if a := l.n.alarms.Load(); a != nil {
 		return a
 	}
-	return &broker.Alarms{}
+	return &alarm.Snapshot{}
 }
 
 func (l *fakeLink) WatchAlarms(fn func()) {

@@ -125,7 +125,7 @@ func (c *conn) topicByIDOrName(byID bool, id kernel.TopicID, k string) (t *kerne
 
 // topicFor is topicByIDOrName for what takes a right: that the user does not have
 // it comes before whether the topic exists.
-func (c *conn) topicFor(act kernel.Act, byID bool, id kernel.TopicID, k string) (t *kernel.Topic, code int16) {
+func (c *conn) topicFor(act kernel.Action, byID bool, id kernel.TopicID, k string) (t *kernel.Topic, code int16) {
 	name, ok := topicName(k)
 	if !byID && ok {
 		if code := c.allowed(act, broker.KindTopic, name); code != 0 {

@@ -6,7 +6,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/trivium-mq/trivium/kernel/broker"
+	"github.com/trivium-mq/trivium/kernel/access"
 )
 
 // SaslHandshake, versions 0-1.
@@ -22,7 +22,7 @@ import (
 const mechanismPlain = "PLAIN"
 
 // mechanisms are those spoken. A client certificate needs none.
-var mechanisms = append([]string{mechanismPlain}, broker.ScramMechanisms()...)
+var mechanisms = append([]string{mechanismPlain}, access.ScramMechanisms()...)
 
 func (c *conn) handleSASLHandshake(req *kmsg.SASLHandshakeRequest, resp *kmsg.SASLHandshakeResponse) {
 	resp.SupportedMechanisms = mechanisms

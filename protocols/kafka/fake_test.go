@@ -153,7 +153,7 @@ func (c *fakeClient) Await(ctx context.Context) error {
 	}
 }
 
-func (c *fakeClient) May(context.Context, kernel.Acts, string, string) (bool, error) {
+func (c *fakeClient) May(context.Context, kernel.Actions, string, string) (bool, error) {
 	return true, nil
 }
 func (c *fakeClient) HasTag(string) bool { return true }

@@ -62,17 +62,17 @@ func (c edgeClient) Publisher(done kernel.Completion) publisher { return c.Conn.
 
 // allowed returns the code for a resource with which the user may not do something, 0 if
 // he may.
-func (c *conn) allowed(act kernel.Act, kind, name string) int16 {
-	return c.allowedOne(kernel.Acts(0).With(act), kind, name)
+func (c *conn) allowed(act kernel.Action, kind, name string) int16 {
+	return c.allowedOne(kernel.Actions(0).With(act), kind, name)
 }
 
 // allowedAny returns the code for a resource with which the user may do nothing at all, 0
 // if he may do something.
 func (c *conn) allowedAny(kind, name string) int16 {
-	return c.allowedOne(kernel.AnyAct, kind, name)
+	return c.allowedOne(kernel.AnyAction, kind, name)
 }
 
-func (c *conn) allowedOne(any kernel.Acts, kind, name string) int16 {
+func (c *conn) allowedOne(any kernel.Actions, kind, name string) int16 {
 	refused, code := kerr.TopicAuthorizationFailed.Code, topicCode
 	if kind == broker.KindGroup {
 		refused, code = kerr.GroupAuthorizationFailed.Code, groupCode

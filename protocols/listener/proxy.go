@@ -1,6 +1,7 @@
 package listener
 
 import (
+	"bufio"
 	"bytes"
 	"encoding/binary"
 	"errors"
@@ -8,8 +9,9 @@ import (
 	"io"
 	"net"
 	"net/netip"
-	"strconv"
 	"strings"
+
+	"github.com/pires/go-proxyproto"
 )
 
 // Proxy reads the PROXY protocol, version 1 or 2, at the beginning of
@@ -135,31 +137,7 @@ func proxyV1(r io.Reader, line []byte) (from, to netip.AddrPort, err error) {
 		}
 		line = append(line, b[0])
 	}
-	f := strings.Split(string(line[:len(line)-2]), " ")
-	if f[1] == "UNKNOWN" {
-		return from, to, nil
-	}
-	if len(f) != 6 || f[1] != "TCP4" && f[1] != "TCP6" {
-		return from, to, fmt.Errorf("%w: %.107q", errBadProxy, line)
-	}
-	from, errFrom := addrPort(f[2], f[4], f[1] == "TCP4")
-	to, errTo := addrPort(f[3], f[5], f[1] == "TCP4")
-	if errFrom != nil || errTo != nil {
-		return netip.AddrPort{}, to, fmt.Errorf("%w: %.107q", errBadProxy, line)
-	}
-	return from, to, nil
-}
-
-func addrPort(host, port string, four bool) (netip.AddrPort, error) {
-	ip, err := netip.ParseAddr(host)
-	if err != nil || ip.Zone() != "" || ip.Is4() != four {
-		return netip.AddrPort{}, errBadProxy
-	}
-	n, err := strconv.ParseUint(port, 10, 16)
-	if err != nil {
-		return netip.AddrPort{}, errBadProxy
-	}
-	return netip.AddrPortFrom(ip.Unmap(), uint16(n)), nil
+	return parseProxy(line)
 }
 
 // proxyV2 reads the rest of a binary header (section 2.2): after the signature
@@ -177,27 +155,25 @@ func proxyV2(r io.Reader, head []byte) (from, to netip.AddrPort, err error) {
 	if _, err := io.ReadFull(r, body); err != nil {
 		return from, to, err
 	}
-	if head[12]&15 == 0 { // LOCAL: the proxy speaks for itself
+	// The addresses of LOCAL connections and of non-TCP transports must be ignored.
+	transport := proxyproto.AddressFamilyAndProtocol(head[13])
+	if proxyproto.ProtocolVersionAndCommand(head[12]).IsLocal() || transport != proxyproto.TCPv4 && transport != proxyproto.TCPv6 {
 		return from, to, nil
 	}
-	switch head[13] {
-	case 0x11: // TCP over IPv4
-		return addresses(body, 4)
-	case 0x21: // TCP over IPv6
-		return addresses(body, 16)
-	default: // UNSPEC, UNIX, datagrams: "must ignore address information"
-		return from, to, nil
-	}
+	return parseProxy(append(head, body...))
 }
 
-// addresses reads source, destination and their ports, IPs of n bytes.
-func addresses(b []byte, n int) (from, to netip.AddrPort, err error) {
-	if len(b) < 2*n+4 {
-		return from, to, fmt.Errorf("%w: %d bytes of addresses", errBadProxy, len(b))
+// parseProxy returns the TCP addresses in a complete header, if it has any. Callers
+// frame the header first, because the library reads ahead and rejects a version 1
+// line that arrives in pieces.
+func parseProxy(raw []byte) (from, to netip.AddrPort, err error) {
+	h, err := proxyproto.Read(bufio.NewReaderSize(bytes.NewReader(raw), len(raw)))
+	if err != nil {
+		return from, to, fmt.Errorf("%w: %w", errBadProxy, err)
 	}
-	source, _ := netip.AddrFromSlice(b[:n])
-	target, _ := netip.AddrFromSlice(b[n : 2*n])
-	ports := b[2*n:]
-	return netip.AddrPortFrom(source.Unmap(), binary.BigEndian.Uint16(ports)),
-		netip.AddrPortFrom(target.Unmap(), binary.BigEndian.Uint16(ports[2:])), nil
+	if source, target, ok := h.TCPAddrs(); ok {
+		from = netip.AddrPortFrom(source.AddrPort().Addr().Unmap(), uint16(source.Port))
+		to = netip.AddrPortFrom(target.AddrPort().Addr().Unmap(), uint16(target.Port))
+	}
+	return from, to, nil
 }

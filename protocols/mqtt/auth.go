@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/broker"
+	"github.com/trivium-mq/trivium/kernel/access"
 	"github.com/trivium-mq/trivium/kernel/edge"
 	"github.com/trivium-mq/trivium/protocols/listener"
 	"github.com/trivium-mq/trivium/protocols/mqtt/wire"
@@ -42,7 +42,7 @@ func (c *conn) login(ctx context.Context, req *wire.ConnectRequest) (err error) 
 	default:
 		c.identity, err = c.server.node.Anonymous(ctx, kernel.DefaultTenant, remote)
 	}
-	if err == nil && listener.Rebindable(c.net) && broker.LoopbackOnly(c.identity.User) {
+	if err == nil && listener.Rebindable(c.net) && access.LoopbackOnly(c.identity.User) {
 		err = kernel.Errorf(kernel.CodeAccessRefused, "user", c.identity.User, "may connect only from localhost: the host name is not in mqtt.ws_origins")
 	}
 	if err == nil {

@@ -7,6 +7,7 @@ import (
 	"sync"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/alarm"
 	"github.com/trivium-mq/trivium/kernel/broker"
 	"github.com/trivium-mq/trivium/kernel/edge"
 )
@@ -21,7 +22,7 @@ type fakeNode struct {
 	// onPublish decides about a publish; nil: one match, completed at once.
 	onPublish func(p published) (matched int, err error)
 	counters  broker.Counters
-	alarms    broker.Alarms
+	alarms    alarm.Snapshot
 	last      *fakeClient
 	subErr    error
 	willErr   error
@@ -95,7 +96,7 @@ func (c *fakeClient) Counters() *broker.Counters { return &c.node.counters }
 func (c *fakeClient) Close()                     {}
 func (c *fakeClient) Linked() bool               { return true }
 
-func (c *fakeClient) Alarms() *broker.Alarms {
+func (c *fakeClient) Alarms() *alarm.Snapshot {
 	c.node.mu.Lock()
 	defer c.node.mu.Unlock()
 	now := c.node.alarms

@@ -5,6 +5,7 @@ import (
 	"net"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/alarm"
 	"github.com/trivium-mq/trivium/kernel/broker"
 	"github.com/trivium-mq/trivium/kernel/edge"
 )
@@ -30,7 +31,7 @@ type client interface {
 	// Linked reports whether somebody serves it. The function given to WatchAlarms is
 	// told when that changes.
 	Linked() bool
-	Alarms() *broker.Alarms
+	Alarms() *alarm.Snapshot
 	WatchAlarms(fn func())
 	Close()
 }

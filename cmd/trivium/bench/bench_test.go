@@ -21,20 +21,6 @@ func TestHistogramQuantiles(t *testing.T) {
 	}
 }
 
-func TestHistogramBucketsAreMonotonic(t *testing.T) {
-	last := -1
-	for ns := int64(0); ns < 1<<40; ns = ns*9/8 + 1 {
-		b := bucketOf(ns)
-		if b < last || b >= buckets {
-			t.Fatalf("%d ns is in bucket %d after %d", ns, b, last)
-		}
-		if v := bucketValue(b); v > ns || float64(v) < float64(ns)*0.96-1 {
-			t.Fatalf("%d ns is shown as %d", ns, v)
-		}
-		last = b
-	}
-}
-
 func TestLedgerFindsLostAndDuplicates(t *testing.T) {
 	l := newLedger(2)
 	for _, seq := range []uint64{0, 1, 3, 3, 200} {

@@ -1,0 +1,88 @@
+package cli
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/trivium-mq/trivium/cmd/trivium/server"
+)
+
+// exit codes of every command.
+const (
+	exitFailed      = 1 // it ran and failed, or was refused
+	exitUsage       = 2 // wrong flags, configuration, or surroundings; nothing was started
+	exitUnreachable = 3 // there is no node at the address
+)
+
+// Run executes the process's command line and returns its exit code.
+func Run() int {
+	if err := root().Execute(); err != nil {
+		fmt.Fprintln(os.Stderr, "trivium: "+err.Error())
+		return exitCode(err)
+	}
+	return 0
+}
+
+func exitCode(err error) int {
+	_, wrong := errors.AsType[server.ConfigError](err)
+	_, wrongToo := errors.AsType[UsageError](err)
+	_, unreachable := errors.AsType[ConnectError](err)
+	switch {
+	case wrong || wrongToo:
+		return exitUsage
+	case unreachable:
+		return exitUnreachable
+	}
+	return exitFailed
+}
+
+func root() *cobra.Command {
+	cmd := &cobra.Command{
+		Use:           "trivium",
+		Short:         "AMQP 0-9-1, MQTT and Kafka on one log",
+		Version:       server.Version,
+		SilenceUsage:  true,
+		SilenceErrors: true,
+		Args:          knownCommand,
+		RunE:          func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
+	}
+	cmd.SetFlagErrorFunc(func(_ *cobra.Command, err error) error { return UsageError{err} })
+	cmd.AddCommand(serveCommand(), configCommand(), benchCommand(), hashCommand(), recoverCommand(os.Stdout), restoreCommand(os.Stdout), versionCommand())
+	cmd.AddCommand(Commands(os.Stdin, os.Stdout)...)
+	return cmd
+}
+
+// versionCommand prints what --version does.
+func versionCommand() *cobra.Command {
+	return &cobra.Command{
+		Use: "version", Short: "Print the version", Args: noArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			_, err := fmt.Fprintf(cmd.OutOrStdout(), "%s version %s\n", cmd.Root().Name(), server.Version)
+			return err
+		},
+	}
+}
+
+// knownCommand refuses what is no command, and names what may have been meant.
+func knownCommand(cmd *cobra.Command, args []string) error {
+	if len(args) == 0 {
+		return nil
+	}
+	hint := "`trivium --help` lists them"
+	if cmd.SuggestionsMinimumDistance = 2; len(cmd.SuggestionsFor(args[0])) > 0 {
+		hint = "did you mean " + strings.Join(cmd.SuggestionsFor(args[0]), " or ") + "?"
+	}
+	return UsageError{fmt.Errorf("unknown command %q; %s", args[0], hint)}
+}
+
+// noArgs refuses stray arguments with the usage exit code.
+func noArgs(_ *cobra.Command, args []string) error {
+	if len(args) > 0 {
+		return UsageError{fmt.Errorf("unexpected argument %q", args[0])}
+	}
+	return nil
+}

@@ -1,0 +1,33 @@
+package cli
+
+import (
+	"errors"
+	"os"
+
+	"github.com/spf13/cobra"
+
+	"github.com/trivium-mq/trivium/cmd/trivium/config"
+	"github.com/trivium-mq/trivium/cmd/trivium/server"
+)
+
+func serveCommand() *cobra.Command {
+	var flags config.Flags
+	cmd := &cobra.Command{
+		Use:   "serve",
+		Short: "Run a broker node",
+		Long: "Run a broker node. Without flags it listens on loopback, keeps its data in ./data\n" +
+			"and admits guest/guest. `off` as an address turns a listener off.",
+		Args: noArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			loaded, err := config.Load(&flags, os.Environ())
+			if problems, ok := errors.AsType[config.Problems](err); ok {
+				if err := problems.Serious(); err != nil {
+					return UsageError{err}
+				}
+			}
+			return server.Run(loaded)
+		},
+	}
+	flags.Register(cmd.Flags())
+	return cmd
+}

@@ -1,0 +1,79 @@
+// Package server assembles a broker process: listeners, protocol servers, the
+// replicas, and failover between leaders.
+package server
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"os/signal"
+	"strings"
+	"syscall"
+	"time"
+
+	"github.com/trivium-mq/trivium/cmd/trivium/config"
+)
+
+// Version is the program version, set at link time.
+var Version = "0.1.0-dev"
+
+// ConfigError is a startup error that the operator must fix; restarting does not help.
+type ConfigError struct{ Err error }
+
+func (e ConfigError) Error() string { return e.Err.Error() }
+func (e ConfigError) Unwrap() error { return e.Err }
+
+// storeTime is how long the storage may take to stop once the clients are gone.
+const storeTime = 3 * time.Second
+
+// serve runs a node until a signal or a failure ends it.
+func Run(loaded *config.Loaded) error {
+	c := &loaded.Config
+	signals, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
+	defer stop()
+	context.AfterFunc(signals, stop) // a second signal ends the process at once, also while the node opens
+	hangups := make(chan os.Signal, 1)
+	signal.Notify(hangups, syscall.SIGHUP)
+	defer signal.Stop(hangups)
+	log := c.Log.Logger(os.Stderr)
+	memory := limitMemory(int64(c.Memory.Limit))
+	n, err := openNode(signals, loaded, memory, log)
+	if err != nil && signals.Err() != nil && errors.Is(err, context.Canceled) {
+		log.Info().Msg("stopped before the node was open")
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	log.Info().Str("version", Version).Int("node", c.Node.ID).Str("data", c.Node.Data).Int64("memory_limit", memory).Any("listeners", n.addresses()).Msg("Server startup complete")
+	var failure error
+	for running := true; running; {
+		select {
+		case <-signals.Done():
+			log.Info().Msg("stopping")
+			running = false
+		case failure = <-n.failed:
+			log.Error().Err(failure).Msg("stopping after a failure")
+			running = false
+		case <-hangups:
+			n.reload()
+		}
+	}
+	stop() // after a failure the first one does
+	ctx, cancel := context.WithTimeout(context.Background(), c.Node.DrainTimeout+storeTime)
+	defer cancel()
+	if err := errors.Join(failure, n.close(ctx)); err != nil {
+		stopped := fmt.Errorf("stopped: %s", oneLine(err))
+		if n.replicas.Refused() != nil {
+			return ConfigError{stopped} // as when it had been refused at its start
+		}
+		return stopped
+	}
+	log.Info().Msg("stopped")
+	return nil
+}
+
+// oneLine joins the lines of an error, since what the process says at its end
+// is one line.
+func oneLine(err error) string { return strings.Join(strings.Fields(err.Error()), " ") }

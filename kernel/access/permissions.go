@@ -1,0 +1,101 @@
+package access
+
+import (
+	"context"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/auth"
+	"github.com/trivium-mq/trivium/metasvc/catalog"
+)
+
+// Permissions lists all permissions by tenant and user.
+func (m *Manager) Permissions() []kernel.Permission {
+	var list []kernel.Permission
+	m.cfg.Catalog.State().Permissions(func(p *kernel.Permission) { list = append(list, *p) })
+	return list
+}
+
+// Permission returns a user's permissions in a tenant: CodeNotFound.
+func (m *Manager) Permission(tenant, user string) (kernel.Permission, error) {
+	if p, ok := m.cfg.Catalog.State().Permission(tenant, user); ok {
+		return *p, nil
+	}
+	return kernel.Permission{}, kernel.Errorf(kernel.CodeNotFound, "permission", user, "user '%s' has no permissions in vhost '%s'", user, tenant)
+}
+
+// PutPermission gives a user access to a tenant, or changes what he may do in
+// it. It is durable when it returns; open connections follow at once.
+// CodeNotFound (tenant or user), CodeInvalid (pattern).
+func (m *Manager) PutPermission(ctx context.Context, p kernel.Permission) error {
+	for _, text := range []string{p.Configure, p.Write, p.Read} {
+		if err := auth.CheckPattern(text); err != nil {
+			return err
+		}
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.changeAccess(ctx, catalog.PutPermission{Permission: p})
+}
+
+// DropPermission takes a user's access to a tenant; his connections to it are
+// closed. CodeNotFound.
+func (m *Manager) DropPermission(ctx context.Context, tenant, user string) error {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if _, err := m.Permission(tenant, user); err != nil {
+		return err
+	}
+	return m.changeAccess(ctx, catalog.DropPermission{Tenant: tenant, User: user})
+}
+
+// TopicPermissions lists all topic permissions by tenant, user and exchange.
+func (m *Manager) TopicPermissions() []kernel.TopicPermission {
+	var list []kernel.TopicPermission
+	m.cfg.Catalog.State().TopicPermissions(func(p *kernel.TopicPermission) { list = append(list, *p) })
+	return list
+}
+
+// PutTopicPermission restricts the keys that a user may use with an exchange,
+// which need not exist. Durable and at once, as PutPermission. CodeNotFound
+// (tenant or user), CodeInvalid (pattern), CodeInvalidName (exchange).
+func (m *Manager) PutTopicPermission(ctx context.Context, p kernel.TopicPermission) error {
+	if err := kernel.CheckName("exchange", p.Exchange); err != nil {
+		return err
+	}
+	for _, text := range []string{p.Write, p.Read} {
+		if err := auth.CheckPattern(text); err != nil {
+			return err
+		}
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.changeAccess(ctx, catalog.PutTopicPermission{Permission: p})
+}
+
+// DropTopicPermission lifts a user's restriction at an exchange, "" = at all.
+// CodeNotFound if there is none.
+func (m *Manager) DropTopicPermission(ctx context.Context, tenant, user, exchange string) error {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	var ops []catalog.Op
+	m.cfg.Catalog.State().TopicPermissions(func(p *kernel.TopicPermission) {
+		if p.Tenant == tenant && p.User == user && (exchange == "" || p.Exchange == exchange) {
+			ops = append(ops, catalog.DropTopicPermission{Tenant: tenant, User: user, Exchange: p.Exchange})
+		}
+	})
+	if len(ops) == 0 {
+		return kernel.Errorf(kernel.CodeNotFound, "permission", user, "user '%s' has no topic permissions in vhost '%s'", user, tenant)
+	}
+	return m.changeAccess(ctx, ops...)
+}
+
+// CheckPatterns is what PutPermission and PutTopicPermission would refuse of
+// their patterns: CodeInvalid.
+func CheckPatterns(patterns ...string) error {
+	for _, text := range patterns {
+		if err := auth.CheckPattern(text); err != nil {
+			return err
+		}
+	}
+	return nil
+}

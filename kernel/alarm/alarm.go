@@ -1,0 +1,201 @@
+package alarm
+
+import (
+	"fmt"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/rs/zerolog"
+
+	"github.com/trivium-mq/trivium/kernel"
+)
+
+// Alarm is the state of one resource alarm.
+type State struct {
+	On     bool
+	Since  time.Time // when the alarm was raised
+	Reason string    // human-readable, with the figures from that time
+}
+
+// Alarms is an immutable snapshot of a node's alarms. While any is on, publishes fail
+// with CodePressure; deliveries, acks, deletions and purges continue.
+type Snapshot struct {
+	Disk   State
+	Memory State
+	// Replicas is on when too few voters have disk space to form a quorum.
+	Replicas State
+	// Leader is on when there is no known leader, or during the failover grace period.
+	Leader State
+}
+
+// Any reports whether an alarm is on.
+func (a *Snapshot) Any() bool { return a.Disk.On || a.Memory.On || a.Replicas.On || a.Leader.On }
+
+// Resources names the exhausted resources, such as "memory & disk". It is empty if no
+// alarm is on.
+func (a *Snapshot) Resources() string {
+	var short []string
+	if a.Leader.On {
+		short = append(short, "nodes")
+	}
+	if a.Memory.On {
+		short = append(short, "memory")
+	}
+	if a.Disk.On || a.Replicas.On {
+		short = append(short, "disk")
+	}
+	return strings.Join(short, " & ")
+}
+
+// alarms holds the alarm state of a node. It is safe for concurrent use.
+type Monitor struct {
+	log zerolog.Logger
+	// changed is signalled after each change; capacity 1.
+	changed chan struct{}
+
+	mu     sync.Mutex // serializes changes
+	now    atomic.Pointer[Snapshot]
+	raised [3]atomic.Uint64 // times raised: disk, memory, replicas
+
+	// writeFailed is set if a failed write raised the disk alarm rather than the
+	// free-space threshold. used and limit are memory figures in bytes.
+	writeFailed atomic.Bool
+	used, limit atomic.Int64
+}
+
+func NewMonitor(log zerolog.Logger) *Monitor {
+	a := &Monitor{log: log, changed: make(chan struct{}, 1)}
+	a.now.Store(&Snapshot{})
+	return a
+}
+
+// change publishes a new snapshot and signals the change.
+func (a *Monitor) Update(fn func(*Snapshot)) {
+	a.mu.Lock()
+	next := *a.now.Load()
+	fn(&next)
+	a.now.Store(&next)
+	a.mu.Unlock()
+	select {
+	case a.changed <- struct{}{}:
+	default:
+	}
+}
+
+// disk raises or clears the disk alarm. The store logs the change.
+func (a *Monitor) SetDisk(low bool, free, floor int64) {
+	a.Update(func(now *Snapshot) {
+		now.Disk = State{}
+		if low {
+			a.raised[0].Add(1)
+			a.writeFailed.Store(free >= floor)
+			now.Disk = State{On: true, Since: time.Now(), Reason: a.diskReason(free, floor)}
+		}
+	})
+}
+
+// diskReason describes the disk alarm for the given free bytes.
+func (a *Monitor) diskReason(free, floor int64) string {
+	switch {
+	case free < floor:
+		return fmt.Sprintf("%d MiB of disk space free, publishing requires %d MiB (disk.low)", free>>20, floor>>20)
+	case a.writeFailed.Load():
+		return fmt.Sprintf("%d MiB of disk space free, but a write failed with no space left", free>>20)
+	}
+	return fmt.Sprintf("%d MiB of disk space free, publishing resumes a margin above %d MiB (disk.low)", free>>20, floor>>20)
+}
+
+func memoryReason(used, limit int64) string {
+	return fmt.Sprintf("%d MiB of memory are in use, the limit is %d MiB", used>>20, limit>>20)
+}
+
+// memory raises or ends the memory alarm.
+func (a *Monitor) SetMemory(on bool, used, limit int64) {
+	a.used.Store(used)
+	a.limit.Store(limit)
+	a.Update(func(now *Snapshot) {
+		now.Memory = State{}
+		if on {
+			a.raised[1].Add(1)
+			now.Memory = State{On: true, Since: time.Now(), Reason: memoryReason(used, limit)}
+		}
+	})
+	if on {
+		a.log.Error().Int64("used", used).Int64("limit", limit).Msg("memory alarm raised; publishers are blocked")
+		return
+	}
+	a.log.Info().Int64("used", used).Int64("limit", limit).Msg("memory alarm cleared; publishers are unblocked")
+}
+
+// end clears the alarms that only a leader maintains.
+func (a *Monitor) ClearLeaderAlarms() {
+	a.Update(func(now *Snapshot) { now.Memory, now.Replicas, now.Leader = State{}, State{}, State{} })
+}
+
+// replicas raises or clears the replica disk alarm. low counts the voters that are low
+// on disk or down.
+func (a *Monitor) SetReplicas(on bool, low, voters int) {
+	if a.now.Load().Replicas.On == on {
+		return
+	}
+	a.Update(func(now *Snapshot) {
+		now.Replicas = State{}
+		if on {
+			a.raised[2].Add(1)
+			now.Replicas = State{On: true, Since: time.Now(), Reason: fmt.Sprintf("%d of %d nodes are low on disk or down", low, voters)}
+		}
+	})
+	if on {
+		a.log.Error().Int("low", low).Int("voters", voters).Msg("too few replicas have free disk space; publishers are blocked")
+		return
+	}
+	a.log.Info().Msg("replica disk alarm cleared; publishers are unblocked")
+}
+
+var errLowReplicas = &kernel.Error{Code: kernel.CodePressure, Detail: "too few replicas have free disk space"}
+
+var errLowMemory = &kernel.Error{Code: kernel.CodePressure, Detail: "the node is low on memory"}
+
+// hold returns the error for publishes during a memory or replica alarm. The store
+// checks its own disk.
+func (a *Monitor) PublishError() error {
+	switch now := a.now.Load(); {
+	case now.Memory.On:
+		return errLowMemory
+	case now.Replicas.On:
+		return errLowReplicas
+	}
+	return nil
+}
+
+// gathers reports whether Gather has not ended yet. It costs an atomic load.
+func (a *Monitor) InGracePeriod() bool { return a.now.Load().Leader.On }
+
+// Load returns the current snapshot. It costs one atomic load.
+func (a *Monitor) Load() *Snapshot { return a.now.Load() }
+
+// Changed is signalled after each change. It supports one receiver.
+func (a *Monitor) Changed() <-chan struct{} { return a.changed }
+
+// Current returns the snapshot with up-to-date figures in the reasons. disk returns
+// the free bytes and the alarm threshold.
+func (a *Monitor) Current(disk func() (free, threshold int64)) *Snapshot {
+	now := *a.Load()
+	if now.Disk.On {
+		now.Disk.Reason = a.diskReason(disk())
+	}
+	if now.Memory.On {
+		now.Memory.Reason = memoryReason(a.used.Load(), a.limit.Load())
+	}
+	return &now
+}
+
+// Each calls fn with the state of every resource alarm and how often it was raised.
+func (a *Monitor) Each(fn func(resource string, on bool, raised uint64)) {
+	now := a.Load()
+	fn("disk", now.Disk.On, a.raised[0].Load())
+	fn("memory", now.Memory.On, a.raised[1].Load())
+	fn("replicas", now.Replicas.On, a.raised[2].Load())
+}

@@ -1,0 +1,89 @@
+package alarm
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/rs/zerolog"
+
+	"github.com/trivium-mq/trivium/kernel"
+)
+
+// TestMemoryAlarm: it is raised by what is in use after a collection, or by garbage
+// that is not collected in time, and ends lower, for which it has to collect.
+func TestMemoryAlarm(t *testing.T) {
+	a := NewMonitor(zerolog.Nop())
+	use := memoryUse{}
+	collected := 0
+	now := time.Unix(0, 0)
+	m := &MemoryGauge{limit: 1000, read: func() memoryUse { return use }, now: func() time.Time { return now }}
+	m.collect = func() {
+		collected++
+		use.cycles++
+		now = now.Add(time.Second)
+	}
+	for i, step := range []struct {
+		live, total int64
+		on          bool
+	}{
+		{699, 1000, false}, {700, 1000, true}, {600, 1000, true}, {599, 1079, false},
+		{599, 1080, true}, {599, 1080, true}, {599, 1079, false},
+	} {
+		use.live, use.total = step.live, step.total
+		m.Check(a)
+		if on := a.now.Load().Memory.On; on != step.on {
+			t.Errorf("step %d: %v, want %v", i, on, step.on)
+		}
+		if err := a.PublishError(); kernel.CodeOf(err) == kernel.CodePressure != step.on && step.on {
+			t.Errorf("step %d: %v", i, err)
+		}
+	}
+	use.live = 900
+	m.Check(a)
+	collected, m.after = 0, now
+	for range 5 { // one collection takes a second, so the next comes ten seconds later
+		m.Check(a)
+		now = now.Add(time.Second)
+	}
+	if collected != 1 {
+		t.Errorf("%d collections", collected)
+	}
+	if got := a.raised[1].Load(); got != 3 {
+		t.Errorf("raised %d times", got)
+	}
+}
+
+// TestAlarmsShort: the words that clients are told, as RabbitMQ says them.
+func TestAlarmsShort(t *testing.T) {
+	both := Snapshot{Disk: State{On: true}, Memory: State{On: true}}
+	if got := both.Resources(); got != "memory & disk" {
+		t.Error(got)
+	}
+	if none := (&Snapshot{}); none.Any() || none.Resources() != "" {
+		t.Error("an alarm of nothing")
+	}
+}
+
+// TestAlarmsTellTheFiguresOfNow: what is free goes on changing while the disk is low.
+func TestAlarmsTellTheFiguresOfNow(t *testing.T) {
+	a := NewMonitor(zerolog.Nop())
+	a.SetDisk(true, 100<<20, 200<<20)
+	for free, want := range map[int64]string{0: "0 MiB of", 200 << 20: "200 MiB of disk space free, publishing resumes"} {
+		if got := a.diskReason(free, 200<<20); !strings.HasPrefix(got, want) {
+			t.Error(got)
+		}
+	}
+	a.SetDisk(true, 300<<20, 200<<20)
+	if got := a.diskReason(300<<20, 200<<20); !strings.Contains(got, "write failed") {
+		t.Error(got)
+	}
+	use := memoryUse{live: 80 << 20}
+	m := &MemoryGauge{limit: 100 << 20, read: func() memoryUse { return use }, now: time.Now, collect: func() {}}
+	m.Check(a)
+	use.live = 90 << 20
+	m.Check(a)
+	if got := memoryReason(a.used.Load(), a.limit.Load()); !strings.HasPrefix(got, "90 MiB") {
+		t.Error(got)
+	}
+}

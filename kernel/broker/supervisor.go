@@ -1,0 +1,187 @@
+package broker
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/rs/zerolog"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/access"
+	"github.com/trivium-mq/trivium/kernel/node"
+	"github.com/trivium-mq/trivium/kernel/placement"
+)
+
+// Supervisor runs a new Broker for each term in which its node leads, and holds the
+// state that survives leader changes. It is safe for concurrent use.
+type Node struct {
+	*node.Node
+	cfg      Config
+	log      zerolog.Logger
+	settings Settings
+	limits   Limits
+	now      func() time.Time
+	started  time.Time
+	traffic  traffic
+	away     traffic // clients of other nodes that this node serves
+	doorman  func() *Doorman
+
+	facade atomic.Pointer[Broker] // the running or starting broker
+	epochs atomic.Uint64          // session attachments so far; see nextEpoch
+	served atomic.Bool            // a broker has run before, so clients may reattach
+}
+
+// OpenNode opens the node on its data directory. A new node that joins a cluster
+// waits until it is admitted or ctx ends. Errors are those of node.Open.
+func OpenNode(ctx context.Context, cfg Config) (_ *Node, err error) {
+	n := &Node{cfg: cfg, log: cfg.Logger, settings: *DefaultSettings(), limits: cfg.Limits.withDefaults(), now: cfg.Now}
+	if n.now == nil {
+		n.now = kernel.Now
+	}
+	if cfg.Settings != nil {
+		n.settings = *cfg.Settings
+	}
+	n.started = n.now()
+	discards := kernel.NewDiscards(n.log)
+	n.traffic.discards, n.away.discards = discards, discards
+	n.doorman = sync.OnceValue(func() *Doorman { return &Doorman{n, access.NewAuthenticator(n.settings.Logins, n.log)} })
+	limits := n.limits.Placement
+	limits.RetentionBudget = cmp.Or(limits.RetentionBudget, n.settings.RetentionBudget)
+	n.Node, err = node.Open(ctx, node.Config{
+		DataDir: cfg.DataDir, FS: cfg.FS, KV: cfg.KV, NodeID: cfg.NodeID, Version: cfg.Version, Cluster: cfg.Cluster,
+		Limits: limits, CacheBytes: n.limits.CacheBytes, Now: cfg.Now,
+		Logger: n.log, Registerer: cfg.Registerer, Traffic: &n.traffic, Discards: discards,
+		Serving:      func() bool { return n.facade.Load() != nil },
+		OnLeadership: n.outdate, OnFailure: n.failBroker, OnDeadLetters: n.bury, OnKV: n.wrote, OnCorruption: n.damaged,
+	})
+	if err != nil {
+		return nil, err
+	}
+	return n, nil
+}
+
+func (n *Node) failBroker(err error) {
+	if b := n.facade.Load(); b != nil {
+		b.fail(err)
+	}
+}
+
+// GuestAccess reports whether guest has the default password, and whether local
+// clients without credentials get its permissions. It reads the local catalog replica.
+func (n *Node) GuestAccess() (defaultPassword, anonymous bool) {
+	defaultPassword, hasPermissions := access.GuestAccess(n.Catalog.State())
+	return defaultPassword, hasPermissions && n.settings.Anonymous && n.settings.AnonymousUser == ""
+}
+
+// startWait bounds the wait for leadership and log replay.
+const startWait = 10 * time.Minute
+
+// Open starts a node that is alone on its data directory and returns when it can
+// serve: everything that was confirmed is there. Closing it closes the node.
+// Errors: ErrLocked, ErrFormat, ErrIdentity, ErrIncomplete, and what the storage
+// finds.
+func Open(cfg Config) (*Broker, error) {
+	ctx, cancel := context.WithTimeout(context.Background(), startWait)
+	defer cancel()
+	n, err := OpenNode(ctx, cfg)
+	if err != nil {
+		return nil, err
+	}
+	b, err := n.Serve(ctx)
+	if err != nil {
+		return nil, errors.Join(err, n.Close())
+	}
+	b.alone = true
+	return b, nil
+}
+
+// Serve waits until this node leads, and returns the facade of that leadership
+// with everything loaded. The caller closes it when it is Lost, before the next
+// Serve. After an error the node may still lead: the caller may try again.
+func (n *Node) Serve(ctx context.Context) (*Broker, error) {
+	for {
+		l, changed, err := n.Terms()
+		if err != nil {
+			return nil, err
+		}
+		if l.LeadsBoth() {
+			b, err := n.serve(ctx, l)
+			if err == nil {
+				return b, nil
+			}
+			if now, _, failed := n.Terms(); now == l || failed != nil {
+				return nil, err
+			}
+			n.log.Warn().Err(err).Msg("the leadership has ended before the node could serve")
+			continue
+		}
+		select {
+		case <-changed:
+		case <-ctx.Done():
+			return nil, ctx.Err()
+		}
+	}
+}
+
+// serve makes the facade of a leadership.
+func (n *Node) serve(ctx context.Context, l node.Terms) (*Broker, error) {
+	b := newBroker(n, l)
+	if before := n.served.Swap(true); before || !n.Alone() {
+		b.relinks = relinkTime
+	}
+	stop := context.AfterFunc(ctx, b.cancel)
+	n.facade.Store(b)
+	if now, _, _ := n.Terms(); now != l { // from here on, lose tells it
+		b.lose()
+	}
+	err := b.start()
+	if !stop() {
+		err = errors.Join(err, ctx.Err())
+	}
+	if err != nil {
+		n.facade.CompareAndSwap(b, nil)
+		return nil, errors.Join(err, b.abandon())
+	}
+	return b, nil
+}
+
+// outdate ends the facade if it is of another leadership than that of now. It may be of one
+// that was noted after what the caller has noted.
+func (n *Node) outdate() {
+	b := n.facade.Load()
+	if b == nil {
+		return // also while the node is still opening
+	}
+	if now, _, _ := n.Terms(); b.lead != now {
+		b.lose()
+	}
+}
+
+// bury is placement.Config.Bury.
+func (n *Node) bury(f *placement.Burial) {
+	if b := n.facade.Load(); b != nil {
+		b.bury(f)
+		return
+	}
+	for i := range f.Letters {
+		f.Done(i, true) // who serves next does it
+	}
+}
+
+// wrote is placement.Config.Watch.
+func (n *Node) wrote(index uint64, written []placement.KV) {
+	if b := n.facade.Load(); b != nil {
+		b.retained.wrote(index, written)
+	}
+}
+
+// damaged is placement.Config.OnDamage.
+func (n *Node) damaged(topic kernel.TopicID, partition int32, bad placement.Damage) {
+	if b := n.facade.Load(); b != nil {
+		b.scrubbed(topic, partition, bad)
+	}
+}

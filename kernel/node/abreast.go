@@ -1,0 +1,76 @@
+package node
+
+import (
+	"context"
+	"time"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/metasvc"
+)
+
+const (
+	// catchUpRetry is the delay before asking the leader for the commit index again.
+	catchUpRetry = 100 * time.Millisecond
+	// catchUpTimeout is how long a login waits for the catalog to catch up.
+	catchUpTimeout = 5 * time.Second
+)
+
+var (
+	errNotAbreast = kernel.Errorf(kernel.CodeUnavailable, "", "", "the node is still catching up with the catalog; its user list may be incomplete")
+	errHearsay    = kernel.Errorf(kernel.CodeUnavailable, "", "", "wrong user name or password according to this node's catalog, which may be stale because the cluster has no leader")
+)
+
+// catchUp waits until the local catalog has applied everything committed before the node
+// started.
+func (n *Node) catchUp() {
+	for n.ctx.Err() == nil {
+		changed := n.Changed()
+		index, err := n.barrier(n.ctx, metasvc.CatalogGroup)
+		if err == nil && n.Catalog.Raft().AwaitApplied(n.ctx, index) == nil {
+			close(n.abreast)
+			n.Notify()
+			return
+		}
+		select {
+		case <-changed:
+		case <-time.After(catchUpRetry):
+		case <-n.ctx.Done():
+		}
+	}
+}
+
+// CaughtUp returns nil once the local catalog has applied everything committed before
+// the node started, and CodeUnavailable until then.
+func (n *Node) CaughtUp() error {
+	if leads, _ := n.Catalog.Raft().Leader(); leads {
+		return nil
+	}
+	select {
+	case <-n.abreast:
+		return nil
+	default:
+		return errNotAbreast
+	}
+}
+
+// awaitCaughtUp waits up to catchUpTimeout for CaughtUp, if there is a leader.
+func (n *Node) AwaitCaughtUp(ctx context.Context) error {
+	if _, leader := n.Catalog.Raft().Leader(); leader == "" || n.CaughtUp() == nil {
+		return nil
+	}
+	select {
+	case <-n.abreast:
+		return nil
+	case <-time.After(catchUpTimeout):
+	case <-ctx.Done():
+	}
+	return errNotAbreast
+}
+
+// checkStale returns an error if the local user list may be stale.
+func (n *Node) CheckStale() error {
+	if _, leader := n.Catalog.Raft().Leader(); leader == "" {
+		return errHearsay
+	}
+	return n.CaughtUp()
+}

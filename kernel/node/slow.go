@@ -1,0 +1,56 @@
+package node
+
+import (
+	"time"
+
+	"github.com/trivium-mq/trivium/kernel/alarm"
+	"github.com/trivium-mq/trivium/kernel/cluster"
+)
+
+// slowTime is how long a disk counts as slow after it has been so.
+const slowTime = 30 * time.Second
+
+// slowOnDisk is what other nodes are told, of the disk that the log is on.
+func (n *Node) slowOnDisk() bool {
+	log := n.paced.Load()
+	return log != nil && log.Slow(slowTime)
+}
+
+// CurrentAlarms returns this node's alarms with up-to-date figures. Only a leader raises
+// the memory and replica alarms.
+func (n *Node) CurrentAlarms() *alarm.Snapshot {
+	return n.Alarms.Current(n.Store.Disk)
+}
+
+// replicaCheckInterval is how often the peers' reported disk status is checked.
+const ReplicaCheckInterval = time.Second
+
+// checkReplicas raises or clears the replica disk alarm.
+func (n *Node) CheckReplicas() { n.Alarms.SetReplicas(shortOfReplicas(n.Members(), n.lowOnDisk())) }
+
+// shortOfReplicas reports whether the reachable voters with free disk space are fewer
+// than a quorum. At least one must be low on disk: unreachable peers alone may mean that
+// this node stalled and no longer leads.
+func shortOfReplicas(members []cluster.Member, selfLow bool) (on bool, short, voters int) {
+	full := 0
+	for _, m := range members {
+		if m.Learner {
+			continue
+		}
+		voters++
+		low := m.Low
+		if m.Self {
+			low = selfLow
+		}
+		if low {
+			full++
+		}
+		if low || !m.Self && !m.Reachable {
+			short++
+		}
+	}
+	return full > 0 && voters > 1 && voters-short <= voters/2, short, voters
+}
+
+// lowOnDisk returns the disk status reported to peers.
+func (n *Node) lowOnDisk() bool { return n.Alarms.Load().Disk.On }

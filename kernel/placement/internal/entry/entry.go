@@ -1,0 +1,160 @@
+package entry
+
+import (
+	"encoding/binary"
+	"fmt"
+
+	"github.com/trivium-mq/trivium/kernel"
+)
+
+// An entry is one command of the log: docs/formats/entry.md. It is a header
+// and any number of sections, each a kind byte and its content.
+const (
+	entryVersion = 1
+	HeaderSize   = 1 + 8 + 8 + 8 + 8
+
+	SectionBatch      = 1 // a RecordBatch for one or more partitions
+	SectionSettlement = 2 // a settlement of one window
+	SectionCommand    = 3 // see command.go
+	SectionTrim       = 4 // a partition's start moves up
+	SectionOnce       = 5 // the batch that follows is a use of a session's number
+	SectionID         = 6 // the batch that follows has a deduplication id
+)
+
+// PartitionID identifies a partition within a data group. IDs start at 1 and are never reused.
+type PartitionID uint64
+
+// GroupID identifies a share group within a data group. IDs start at 1 and are never reused.
+type GroupID uint64
+
+// header is what an entry begins with.
+type Header struct {
+	Time    int64  // wall clock of the proposer, ms since 1970
+	Boot    uint64 // random number of the proposing process
+	Counter uint64 // number of the entry in it: (boot, counter) is the batch id
+	Term    uint64 // term that the settlements and trims were made in
+}
+
+func (h Header) Append(dst []byte) []byte {
+	dst = append(dst, entryVersion)
+	dst = binary.BigEndian.AppendUint64(dst, uint64(h.Time))
+	dst = binary.BigEndian.AppendUint64(dst, h.Boot)
+	dst = binary.BigEndian.AppendUint64(dst, h.Counter)
+	return binary.BigEndian.AppendUint64(dst, h.Term)
+}
+
+func AppendBatchSection(dst []byte, targets []PartitionID, batch []byte) []byte {
+	dst = append(dst, SectionBatch)
+	dst = binary.AppendUvarint(dst, uint64(len(targets)))
+	for _, p := range targets {
+		dst = binary.AppendUvarint(dst, uint64(p))
+	}
+	return AppendBytes(dst, batch)
+}
+
+// batchSectionSize is an upper bound of what appendBatchSection adds.
+func BatchSectionSize(targets, batch int) int {
+	return 1 + 5 + targets*binary.MaxVarintLen64 + 5 + batch
+}
+
+// trimSectionSize is an upper bound of what appendTrimSection adds.
+const TrimSectionSize = 1 + 2*binary.MaxVarintLen64
+
+func AppendTrimSection(dst []byte, p PartitionID, start int64) []byte {
+	dst = append(dst, SectionTrim)
+	dst = binary.AppendUvarint(dst, uint64(p))
+	return binary.AppendUvarint(dst, uint64(start))
+}
+
+func AppendCommandSection(dst, body []byte) []byte {
+	dst = append(dst, SectionCommand)
+	return AppendBytes(dst, body)
+}
+
+// section is one part of an entry as read; the fields that its kind has are
+// set. Slices alias the entry, targets the reader.
+type Section struct {
+	Kind      byte
+	Targets   []PartitionID // batch
+	Group     GroupID       // settlement
+	Partition PartitionID   // settlement, trim
+	Start     int64         // trim
+	Once      kernel.Once   // once, id
+	Body      []byte        // batch, settlement, command
+	Off       int           // position of body in the entry
+}
+
+// entryReader walks the sections of an entry.
+type Reader struct {
+	Header
+	Section
+	data []byte
+	Decoder
+}
+
+// reset begins to read an entry. An entry of another version is refused.
+func (r *Reader) Reset(data []byte) error {
+	r.data, r.Decoder = data, Decoder{B: data}
+	if v := r.Decoder.Byte(); r.Err == nil && v != entryVersion {
+		return fmt.Errorf("%w: entry version %d, want %d", ErrFormat, v, entryVersion)
+	}
+	r.Time = int64(r.Decoder.Uint64())
+	r.Boot = r.Decoder.Uint64()
+	r.Counter = r.Decoder.Uint64()
+	r.Term = r.Decoder.Uint64()
+	return r.Err
+}
+
+// next reads the next section; it returns false after the last one, or at a
+// malformed one (then err is set).
+func (r *Reader) Next() bool {
+	if len(r.B) == 0 || r.Err != nil {
+		return false
+	}
+	r.Section = Section{Kind: r.Decoder.Byte(), Targets: r.Targets[:0]}
+	switch r.Kind {
+	case SectionBatch:
+		for n := r.Count(1); n > 0; n-- {
+			r.Targets = append(r.Targets, PartitionID(r.Uvarint()))
+		}
+	case SectionSettlement:
+		r.Group, r.Partition = GroupID(r.Uvarint()), PartitionID(r.Uvarint())
+	case SectionCommand:
+	case SectionTrim:
+		r.Partition, r.Start = PartitionID(r.Uvarint()), r.Offset()
+		return r.Err == nil
+	case SectionOnce:
+		r.Section.Once = r.Decoder.once()
+		return r.Err == nil
+	case SectionID:
+		r.Section.Once.ID = r.Decoder.DedupID()
+		return r.Err == nil
+	default:
+		r.Fail(fmt.Sprintf("section kind %d", r.Kind))
+	}
+	r.Body = r.Decoder.Bytes()
+	r.Off = len(r.data) - len(r.B) - len(r.Body)
+	return r.Err == nil
+}
+
+func AppendSettlementSection(dst []byte, g GroupID, p PartitionID, settlement []byte) []byte {
+	dst = append(dst, SectionSettlement)
+	dst = binary.AppendUvarint(dst, uint64(g))
+	dst = binary.AppendUvarint(dst, uint64(p))
+	return AppendBytes(dst, settlement)
+}
+
+// appendIDSection says which id the batch that follows has.
+func AppendIDSection(dst []byte, id kernel.DedupID) []byte {
+	return append(append(dst, SectionID), id[:]...)
+}
+
+// idSize is what appendIDSection adds.
+const IDSize = 1 + len(kernel.DedupID{})
+
+// appendOnceSection says which use of a number the batch that follows is.
+func AppendOnceSection(dst []byte, o *kernel.Once) []byte {
+	dst = AppendString(append(dst, SectionOnce), o.Session)
+	dst = binary.AppendUvarint(dst, uint64(o.Number))
+	return binary.AppendUvarint(dst, o.Count)
+}

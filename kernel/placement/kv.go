@@ -1,0 +1,135 @@
+package placement
+
+import (
+	"context"
+	"errors"
+	"io"
+	"path"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/placement/internal/kvstate"
+	"github.com/trivium-mq/trivium/storage/checkpoint"
+	"github.com/trivium-mq/trivium/storage/keyfile"
+)
+
+// maxKey is the longest key of the keyed state.
+const maxKey = 16 << 10
+
+// Put writes keyed state: all entries or none, durable when it returns. The
+// last writer wins. CodeUnavailable: also when the disk is full. CodeUnknown as for
+// every command; it may be repeated.
+func (g *Group) Put(ctx context.Context, entries []KV) error {
+	if err := g.mayPut(entries); err != nil {
+		return err
+	}
+	_, err := g.do(ctx, putCommand(entries))
+	return err
+}
+
+// BeginPut is Put in two steps, for a leader of a term: when it returns, the entries have
+// their place in the log, before all that is put later; wait waits for their outcome.
+// CodeUnavailable: this node does not lead in that term.
+func (g *Group) BeginPut(term uint64, entries []KV) (wait func(context.Context) error, err error) {
+	if err := g.mayPut(entries); err != nil {
+		return nil, err
+	}
+	ch, err := g.prop.commandIn(term, putCommand(entries))
+	if err != nil {
+		return nil, err
+	}
+	return func(ctx context.Context) error {
+		_, err := result(ctx, ch)
+		return err
+	}, nil
+}
+
+// HasRoom reports whether the disk has room for n more bytes of keyed state.
+func (g *Group) HasRoom(n int) bool { return g.keyed.DB != nil && g.keyed.DB.Room(n) == nil }
+
+// mayPut checks what is to be written.
+func (g *Group) mayPut(entries []KV) error {
+	if g.keyed.DB == nil {
+		return kvstate.ErrNoKeys
+	}
+	size := 0
+	for _, e := range entries {
+		if len(e.Key) == 0 || len(e.Key) > maxKey {
+			return kernel.Errorf(kernel.CodeInvalid, "key", "", "a key has 1 to %d bytes", maxKey)
+		}
+		size += len(e.Key) + len(e.Value)
+	}
+	if size > g.limits.RecordBytes {
+		return errTooLarge
+	}
+	if err := g.keyed.DB.Room(size); err != nil {
+		return kernel.Errorf(kernel.CodeUnavailable, "", "", "%v", err)
+	}
+	return nil
+}
+
+// Get returns a value of the keyed state, nil if the key is missing. What a
+// finished Put wrote is seen.
+func (g *Group) Get(key []byte) ([]byte, error) {
+	if g.keyed.DB == nil {
+		return nil, kvstate.ErrNoKeys
+	}
+	value, _, ok, err := g.keyed.DB.Get(g.keyed.Key(key))
+	if err != nil {
+		return nil, kernel.Errorf(kernel.CodeInternal, "key", string(key), "%v", err)
+	}
+	if ok && value == nil {
+		value = []byte{}
+	}
+	return value, nil
+}
+
+// Iterate calls fn for every key that begins with prefix, in order, until fn
+// fails. The slices are valid during the call. kv.ErrStop ends it early
+// without an error.
+func (g *Group) Iterate(prefix []byte, fn func(key, value []byte) error) error {
+	if g.keyed.DB == nil {
+		return kvstate.ErrNoKeys
+	}
+	n := len(g.keyed.Prefix)
+	return g.keyed.DB.Iterate(g.keyed.Key(prefix), func(key, value []byte, _ uint64) error {
+		return fn(key[n:], value)
+	})
+}
+
+// FirstKey returns the first key that begins with prefix and is not below from, nil
+// if there is none.
+func (g *Group) FirstKey(prefix, from []byte) ([]byte, error) {
+	if g.keyed.DB == nil {
+		return nil, kvstate.ErrNoKeys
+	}
+	key, ok, err := g.keyed.DB.First(g.keyed.Key(prefix), g.keyed.Key(from))
+	if err != nil || !ok {
+		return nil, err
+	}
+	return key[len(g.keyed.Prefix):], nil
+}
+
+// attached names the files that belong to a checkpoint when it is sent to another
+// node, where they follow its payload, which is read for that.
+func attachedFiles(k *kvstate.State, m checkpoint.Meta, payload io.Reader) ([]string, *saved, error) {
+	sv, rest, err := readSaved(payload, m.Size)
+	if err != nil {
+		return nil, sv, err
+	}
+	if _, err := rest.Peek(1); !errors.Is(err, io.EOF) {
+		return nil, sv, err // they are in it
+	}
+	names := make([]string, len(sv.chain))
+	for i, f := range sv.chain {
+		names[i] = path.Join(k.Dir, f.Name())
+	}
+	return names, sv, nil
+}
+
+// kvFiles lists the KV files that the retained checkpoints refer to.
+func kvFiles(kept []keptState) (files []keyfile.Meta) {
+	for _, s := range kept {
+		files = append(files, s.chain...)
+	}
+	return files
+}
