@@ -15,6 +15,7 @@ import (
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 	"github.com/trivium-mq/trivium/metasvc/raftgroup"
 	"github.com/trivium-mq/trivium/storage/vfs"
+	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
 	"github.com/trivium-mq/trivium/storage/wal"
 )
 
@@ -55,7 +56,7 @@ func exchange(i int) catalog.PutExchange {
 }
 
 func TestCatalog(t *testing.T) {
-	fs := vfs.NewMem()
+	fs := vfstest.NewMem()
 	c, stop := open(t, fs)
 	var wg sync.WaitGroup
 	for i := range 200 {
@@ -92,7 +93,7 @@ func TestCatalog(t *testing.T) {
 // TestCheckpoint checks that the catalog starts from a checkpoint with the log
 // after it.
 func TestCheckpoint(t *testing.T) {
-	fs := vfs.NewMem()
+	fs := vfstest.NewMem()
 	c, stop := open(t, fs)
 	for i := range 10 {
 		if _, err := c.Do(soon(t), exchange(i)); err != nil {
@@ -125,7 +126,7 @@ func TestCheckpoint(t *testing.T) {
 // TestCheckpointAtClose checks that a small catalog has a checkpoint after a clean
 // stop, and that without news there is no other one.
 func TestCheckpointAtClose(t *testing.T) {
-	fs := vfs.NewMem()
+	fs := vfstest.NewMem()
 	c, stop := open(t, fs)
 	if _, err := c.Do(soon(t), exchange(1)); err != nil {
 		t.Fatal(err)
@@ -147,7 +148,7 @@ func TestCheckpointAtClose(t *testing.T) {
 // a clean stop; one that has not changed gets no other.
 func TestSmallCheckpoint(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c, stop := open(t, vfs.NewMem())
+		c, stop := open(t, vfstest.NewMem())
 		defer stop()
 		if _, err := c.Do(t.Context(), exchange(1)); err != nil {
 			t.Fatal(err)
@@ -166,7 +167,7 @@ func TestSmallCheckpoint(t *testing.T) {
 
 // TestDueCheckpoint checks that enough commands bring one about.
 func TestDueCheckpoint(t *testing.T) {
-	c, stop := open(t, vfs.NewMem())
+	c, stop := open(t, vfstest.NewMem())
 	defer stop()
 	big := exchange(0)
 	for i := 0; len(c.store.List()) == 0; i++ {
@@ -187,7 +188,7 @@ func TestDueCheckpoint(t *testing.T) {
 // TestUnreadableEntry checks that a command of a newer version stops the
 // catalog instead of being skipped.
 func TestUnreadableEntry(t *testing.T) {
-	c, stop := open(t, vfs.NewMem())
+	c, stop := open(t, vfstest.NewMem())
 	defer stop()
 	failed := make(chan error, 1)
 	c.cfg.OnFailure = func(err error) { failed <- err }

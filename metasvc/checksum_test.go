@@ -4,7 +4,7 @@ import (
 	"testing"
 
 	"github.com/trivium-mq/trivium/metasvc/catalog"
-	"github.com/trivium-mq/trivium/storage/vfs"
+	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
 )
 
 // TestChecksum: it is that of the state, whichever way a node has come to it, and another
@@ -19,7 +19,7 @@ func TestChecksum(t *testing.T) {
 		}
 		return index, sum
 	}
-	fs := vfs.NewMem()
+	fs := vfstest.NewMem()
 	c, stop := open(t, fs)
 	ops := []catalog.Op{exchange(1), exchange(2), catalog.TakeProducers{Count: 5}, catalog.DropExchange{Tenant: "/", Name: "x1"}}
 	for _, op := range ops {

@@ -16,7 +16,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 	"github.com/trivium-mq/trivium/metasvc/raftgroup"
-	"github.com/trivium-mq/trivium/storage/vfs"
+	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
 	"github.com/trivium-mq/trivium/storage/wal"
 )
 
@@ -37,9 +37,9 @@ type simulation struct {
 type simNode struct {
 	s     *simulation
 	i     int
-	disk  *vfs.MemFS
-	left  *vfs.MemFS // set once the power is gone
-	fault *vfs.Fault
+	disk  *vfstest.MemFS
+	left  *vfstest.MemFS // set once the power is gone
+	fault *vfstest.Fault
 	c     *Catalog // nil: it is down
 	log   *raftgroup.SimNode
 }
@@ -62,9 +62,9 @@ func (s *simulation) failf(format string, args ...any) {
 
 func (n *simNode) start() {
 	s := n.s
-	n.fault = vfs.NewFault(n.disk)
+	n.fault = vfstest.NewFault(n.disk)
 	if !s.last && s.rng.Intn(2) == 0 {
-		n.fault.Add(vfs.Rule{After: s.rng.Intn(250), Err: errors.New("power lost"), Before: func(vfs.Op, string) {
+		n.fault.Add(vfstest.Rule{After: s.rng.Intn(250), Err: errors.New("power lost"), Before: func(vfstest.Op, string) {
 			if n.left == nil {
 				n.left = n.disk.CrashClone(s.rng)
 			}
@@ -284,7 +284,7 @@ func newSimulation(seed int64) *simulation {
 	s := &simulation{rng: rand.New(rand.NewSource(seed))}
 	s.net = raftgroup.NewSimNet(s.rng, "a", "b", "c")
 	for i := range 3 {
-		n := &simNode{s: s, i: i, disk: vfs.NewMem()}
+		n := &simNode{s: s, i: i, disk: vfstest.NewMem()}
 		s.nodes = append(s.nodes, n)
 		n.start()
 	}

@@ -1,7 +1,6 @@
 package sharegroup
 
 import (
-	"iter"
 	"slices"
 )
 
@@ -196,9 +195,6 @@ func (w *Window) Partition() int32 { return w.partition }
 func (w *Window) Settled(offset int64) bool {
 	return offset < w.floor || w.settled.contains(offset)
 }
-
-// SettledSpans yields the settled ranges above the floor in order.
-func (w *Window) SettledSpans() iter.Seq[Span] { return w.settled.all() }
 
 // Failed returns the durable failed count of a record.
 func (w *Window) Failed(offset int64) int { return int(w.failed[offset]) }

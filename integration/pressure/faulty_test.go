@@ -18,13 +18,14 @@ import (
 	"github.com/trivium-mq/trivium/protocols/kafka"
 	"github.com/trivium-mq/trivium/protocols/mqtt"
 	"github.com/trivium-mq/trivium/storage/vfs"
+	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
 )
 
 // faulty is a node in this process, whose disk a test can break. It speaks all
 // three protocols.
 type faulty struct {
 	broker *broker.Broker
-	fault  *vfs.Fault
+	fault  *vfstest.Fault
 	at     harness.Addresses
 
 	servers []server
@@ -40,7 +41,7 @@ type server interface {
 func openFaulty(t *testing.T, dir string, sealBytes int64) (n *faulty, end func()) {
 	t.Helper()
 	log := zerolog.New(os.Stderr).Level(zerolog.Disabled)
-	n = &faulty{fault: vfs.NewFault(vfs.OS()), served: make(chan error, 3)}
+	n = &faulty{fault: vfstest.NewFault(vfs.OS()), served: make(chan error, 3)}
 	var err error
 	n.broker, err = broker.Open(broker.Config{DataDir: dir, FS: n.fault, Logger: log, Version: "test",
 		Limits: broker.Limits{Placement: placement.Limits{SealBytes: sealBytes}}})

@@ -12,6 +12,7 @@ import (
 	"github.com/trivium-mq/trivium/integration/harness"
 	"github.com/trivium-mq/trivium/integration/slow"
 	"github.com/trivium-mq/trivium/storage/vfs"
+	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
 )
 
 // TestRow6NoSpace: where a file finds no room although the volume is said to have
@@ -21,13 +22,13 @@ import (
 func TestRow6NoSpace(t *testing.T) {
 	slow.Skip(t)
 	for name, c := range map[string]struct {
-		rule  vfs.Rule
+		rule  vfstest.Rule
 		seals int64 // bytes between two seals
 	}{
-		"next file of the log": {vfs.Rule{Op: vfs.OpPreallocate, Name: "*.wal"}, 0},
-		"segment":              {vfs.Rule{Op: vfs.OpWrite, Name: "*.seg.tmp"}, 1 << 20},
-		"end of a segment":     {vfs.Rule{Op: vfs.OpSync, Name: "*.seg.tmp"}, 1 << 20},
-		"checkpoint":           {vfs.Rule{Op: vfs.OpWrite, Name: "*-*.tmp"}, 1 << 20},
+		"next file of the log": {vfstest.Rule{Op: vfstest.OpPreallocate, Name: "*.wal"}, 0},
+		"segment":              {vfstest.Rule{Op: vfstest.OpWrite, Name: "*.seg.tmp"}, 1 << 20},
+		"end of a segment":     {vfstest.Rule{Op: vfstest.OpSync, Name: "*.seg.tmp"}, 1 << 20},
+		"checkpoint":           {vfstest.Rule{Op: vfstest.OpWrite, Name: "*-*.tmp"}, 1 << 20},
 	} {
 		t.Run(name, func(t *testing.T) {
 			dir := t.TempDir()
@@ -50,7 +51,7 @@ func TestRow6NoSpace(t *testing.T) {
 
 // outOfSpace floods a node until a rule makes its disk full, looks at its clients,
 // gives the room back, and returns all publishes.
-func outOfSpace(t *testing.T, n *faulty, rule vfs.Rule) (all []*amqp091.DeferredConfirmation) {
+func outOfSpace(t *testing.T, n *faulty, rule vfstest.Rule) (all []*amqp091.DeferredConfirmation) {
 	const backlog = 300
 	p := newProducer(t, n.at)
 	for _, q := range []string{"drained", "purged", "dropped", "flood"} {

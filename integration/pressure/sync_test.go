@@ -9,7 +9,7 @@ import (
 
 	"github.com/trivium-mq/trivium/integration/harness"
 	"github.com/trivium-mq/trivium/integration/slow"
-	"github.com/trivium-mq/trivium/storage/vfs"
+	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
 )
 
 // TestRow5SyncFails: a sync that fails once is not tried again. What waits for its
@@ -26,7 +26,7 @@ func TestRow5SyncFails(t *testing.T) {
 	harness.Must(t, ch.Confirm(false))
 	harness.Declare(t, ch, "q")
 	confirmed(t, p.publish(t, "q", []byte("before")))
-	n.fault.Add(vfs.Rule{Op: vfs.OpSync, Name: "*.wal", Times: 1, Err: syscall.EIO})
+	n.fault.Add(vfstest.Rule{Op: vfstest.OpSync, Name: "*.wal", Times: 1, Err: syscall.EIO})
 	lost := p.publish(t, "q", []byte("lost"))
 	if e := harness.Receive(t, ended); e == nil || e.Code != amqp091.InternalError {
 		t.Errorf("closed with %v, want 541", e)
@@ -60,7 +60,7 @@ func TestRow7SlowSync(t *testing.T) {
 	harness.Must(t, ch.Confirm(false))
 	harness.Declare(t, ch, "q")
 	const delay = 2 * time.Second
-	n.fault.Add(vfs.Rule{Op: vfs.OpSync, Name: "*.wal", Delay: delay})
+	n.fault.Add(vfstest.Rule{Op: vfstest.OpSync, Name: "*.wal", Delay: delay})
 	begin := time.Now()
 	var all []*amqp091.DeferredConfirmation
 	for range 12 { // some syncs; not so many bytes that the client, which then cannot send heartbeats either, is held back

@@ -8,6 +8,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel/datadir"
 	"github.com/trivium-mq/trivium/storage/vfs"
+	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
 )
 
 func sampleManifest() *backupManifest {
@@ -21,7 +22,7 @@ func sampleManifest() *backupManifest {
 // TestManifestDamage: a manifest with any byte changed, cut anywhere, or longer than it was
 // is none.
 func TestManifestDamage(t *testing.T) {
-	fsys := vfs.NewMem()
+	fsys := vfstest.NewMem()
 	if err := fsys.MkdirAll("b"); err != nil {
 		t.Fatal(err)
 	}
@@ -90,7 +91,7 @@ func TestManifestNames(t *testing.T) {
 		"no folder":           func(m *backupManifest) { m.Files[0].Name = datadir.NodeFileName },
 		"a negative size":     func(m *backupManifest) { m.Files[0].Size = -1 },
 	} {
-		fsys := vfs.NewMem()
+		fsys := vfstest.NewMem()
 		if err := fsys.MkdirAll("b"); err != nil {
 			t.Fatal(err)
 		}
@@ -108,7 +109,7 @@ func TestManifestNames(t *testing.T) {
 // TestRestoreLeavesNothing: a restore that finds no room, at any step, leaves an empty
 // directory, and one that is not empty as it is.
 func TestRestoreLeavesNothing(t *testing.T) {
-	fsys := vfs.NewMem()
+	fsys := vfstest.NewMem()
 	if err := fsys.MkdirAll("b/wal"); err != nil {
 		t.Fatal(err)
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/access"
 	"github.com/trivium-mq/trivium/storage/vfs"
+	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
 )
 
 // snapshot writes down all that a node keeps, by its own listings.
@@ -106,7 +107,7 @@ func fillTenant(t *testing.T, c *Conn) {
 // TestEverythingIsThere: a node that is stopped, or loses power, comes back with
 // all that it had, again and again.
 func TestEverythingIsThere(t *testing.T) {
-	fs := vfs.NewMem()
+	fs := vfstest.NewMem()
 	at := func(fs vfs.FS) func(*Config) { return func(c *Config) { c.FS = fs } }
 	b := open(t, "/node", at(fs))
 	fillAll(t, b)
@@ -118,7 +119,7 @@ func TestEverythingIsThere(t *testing.T) {
 	}
 	killed := fs.CrashClone(nil)
 	shut(t, b)
-	for name, fs := range map[string]*vfs.MemFS{"stopped": fs, "killed": killed} {
+	for name, fs := range map[string]*vfstest.MemFS{"stopped": fs, "killed": killed} {
 		for round := range 3 {
 			b := open(t, "/node", at(fs))
 			if got := snapshot(t, b); got != want {
@@ -149,17 +150,17 @@ func difference(want, got string) string {
 // TestTenantDropCutShort: after a crash at any file system operation of a tenant's
 // drop the tenant is there or gone, with what was in it, and may be dropped again.
 func TestTenantDropCutShort(t *testing.T) {
-	disk := vfs.NewMem()
+	disk := vfstest.NewMem()
 	b := open(t, "/node", func(c *Config) { c.FS = disk })
 	fillAll(t, b)
 	shut(t, b)
 	there := 0
 	for after, crashed := 0, true; crashed; after++ {
-		var left atomic.Pointer[vfs.MemFS]
+		var left atomic.Pointer[vfstest.MemFS]
 		var ops atomic.Int64
 		var armed atomic.Bool
 		work := disk.CrashClone(nil)
-		fault := vfs.NewFault(work, vfs.Rule{Before: func(vfs.Op, string) {
+		fault := vfstest.NewFault(work, vfstest.Rule{Before: func(vfstest.Op, string) {
 			if armed.Load() && ops.Add(1) == int64(after)+1 {
 				left.Store(work.CrashClone(nil))
 			}

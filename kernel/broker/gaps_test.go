@@ -6,7 +6,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
-	"github.com/trivium-mq/trivium/storage/vfs"
+	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
 )
 
 // TestCrashGaps loses power before every sync of a change. Whatever is left of
@@ -67,16 +67,16 @@ func TestCrashGaps(t *testing.T) {
 		}},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			disk := vfs.NewMem()
-			fault := vfs.NewFault(disk)
+			disk := vfstest.NewMem()
+			fault := vfstest.NewFault(disk)
 			b := open(t, "/node", func(c *Config) { c.FS = fault })
 			c := connect(t, b)
 			if tt.before != nil {
 				tt.before(t, c)
 			}
 			var mu sync.Mutex
-			var gaps []*vfs.MemFS
-			fault.Add(vfs.Rule{Op: vfs.OpSync, Name: "*.wal", Before: func(vfs.Op, string) {
+			var gaps []*vfstest.MemFS
+			fault.Add(vfstest.Rule{Op: vfstest.OpSync, Name: "*.wal", Before: func(vfstest.Op, string) {
 				mu.Lock()
 				defer mu.Unlock()
 				gaps = append(gaps, disk.CrashClone(nil))
@@ -104,7 +104,7 @@ func TestCrashGaps(t *testing.T) {
 // TestBindUnbindRace binds and unbinds the same thing from several connections:
 // memory and catalog end up the same, whoever was last.
 func TestBindUnbindRace(t *testing.T) {
-	b := open(t, "/node", func(c *Config) { c.FS = vfs.NewMem() })
+	b := open(t, "/node", func(c *Config) { c.FS = vfstest.NewMem() })
 	c := connect(t, b)
 	declare(t, c, QueueSpec{Name: "q", Durable: true})
 	bd := kernel.Binding{Exchange: kernel.ExchangeDirect, Queue: "q", Key: "k"}

@@ -9,6 +9,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/session"
 	"github.com/trivium-mq/trivium/storage/vfs"
+	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
 )
 
 // hold has the broker take no publishes until what it returns is called.
@@ -72,7 +73,7 @@ func TestOwedWillOutlastsWhoComesNext(t *testing.T) {
 
 // TestOwedWillOutlivesTheNode: so is one of a node that loses power, once.
 func TestOwedWillOutlivesTheNode(t *testing.T) {
-	fs := vfs.NewMem()
+	fs := vfstest.NewMem()
 	start := func(fs vfs.FS) *Broker { return open(t, "data", func(c *Config) { c.FS = fs }) }
 	w := newWills(t, start(fs), nil)
 	keep, _ := attach(t, connect(t, w.b), "keeper", true, time.Hour)

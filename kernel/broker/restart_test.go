@@ -18,7 +18,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/datadir"
 	"github.com/trivium-mq/trivium/kernel/node"
-	"github.com/trivium-mq/trivium/storage/vfs"
+	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
 )
 
 // TestRestart checks that what is durable outlives the process, and nothing
@@ -139,7 +139,7 @@ func checkNode(t *testing.T, b *Broker, offset OffsetCommit, producer int64) {
 // TestPowerLoss drops what was not synced, with the keyed state, which the log
 // must bring back.
 func TestPowerLoss(t *testing.T) {
-	fs := vfs.NewMem()
+	fs := vfstest.NewMem()
 	b := open(t, "/node", func(c *Config) { c.FS = fs })
 	offset, producer := fillNode(t, b)
 	after := fs.CrashClone(nil)
@@ -270,10 +270,10 @@ func TestIncompleteDirectory(t *testing.T) {
 func TestFirstStartInterrupted(t *testing.T) {
 	power := errors.New("power lost")
 	for after := range 40 {
-		disk := vfs.NewMem()
-		var left *vfs.MemFS
+		disk := vfstest.NewMem()
+		var left *vfstest.MemFS
 		var once sync.Once // operations come from several goroutines
-		fault := vfs.NewFault(disk, vfs.Rule{After: after, Err: power, Before: func(vfs.Op, string) {
+		fault := vfstest.NewFault(disk, vfstest.Rule{After: after, Err: power, Before: func(vfstest.Op, string) {
 			once.Do(func() { left = disk.CrashClone(nil) })
 		}})
 		if b, err := Open(Config{DataDir: "/node", FS: fault}); err == nil {

@@ -13,7 +13,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/placement"
 	"github.com/trivium-mq/trivium/kernel/retain"
-	"github.com/trivium-mq/trivium/storage/vfs"
+	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
 )
 
 // retains publishes a retained message and waits for its outcome.
@@ -93,7 +93,7 @@ func TestRetained(t *testing.T) {
 
 // TestRetainedPowerLoss: what is confirmed is retained, with the publish itself.
 func TestRetainedPowerLoss(t *testing.T) {
-	fs := vfs.NewMem()
+	fs := vfstest.NewMem()
 	b := open(t, "data", func(c *Config) { c.FS = fs })
 	c := connect(t, b)
 	s, _ := attach(t, c, "c", true, time.Hour)

@@ -10,6 +10,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/retain"
 	"github.com/trivium-mq/trivium/kernel/session"
 	"github.com/trivium-mq/trivium/storage/vfs"
+	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
 )
 
 // wills is a node with somebody who sees all wills.
@@ -137,7 +138,7 @@ func TestWillWaits(t *testing.T) {
 // wills of sessions that are kept: those that had begun to wait when they are due,
 // the others after their delay from the restart. Each once.
 func TestWillsOutliveTheNode(t *testing.T) {
-	clock, fs := &clockAt{}, vfs.NewMem()
+	clock, fs := &clockAt{}, vfstest.NewMem()
 	start := func(fs vfs.FS) *Broker {
 		return open(t, "data", func(c *Config) { c.FS, c.Now = fs, clock.now })
 	}

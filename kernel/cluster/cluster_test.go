@@ -19,7 +19,7 @@ import (
 	"github.com/trivium-mq/trivium/metasvc/raftgroup"
 	"github.com/trivium-mq/trivium/metasvc/transport"
 	"github.com/trivium-mq/trivium/storage/checkpoint"
-	"github.com/trivium-mq/trivium/storage/vfs"
+	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
 	"github.com/trivium-mq/trivium/storage/wal"
 )
 
@@ -48,7 +48,7 @@ func (m *toy) applied() int {
 
 // dir is a node's data directory, with what its node file says.
 type dir struct {
-	disk     *vfs.MemFS
+	disk     *vfstest.MemFS
 	identity Identity
 	founder  bool
 	tls      *TLS
@@ -59,7 +59,7 @@ type dir struct {
 }
 
 func newDir(node string) *dir {
-	d := &dir{disk: vfs.NewMem(), identity: Identity{Node: node, Incarnation: NewIncarnation()}}
+	d := &dir{disk: vfstest.NewMem(), identity: Identity{Node: node, Incarnation: NewIncarnation()}}
 	d.identity.Raft = RaftName(node, d.identity.Incarnation)
 	return d
 }

@@ -22,7 +22,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker"
 	"github.com/trivium-mq/trivium/kernel/edge"
-	"github.com/trivium-mq/trivium/storage/vfs"
+	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
 )
 
 // TestEdgeHistories plays seeded histories of a node whose facade comes and goes, and of
@@ -136,7 +136,7 @@ func newWorld(t *testing.T, seed int64) *world {
 	w.events.on = tracing != ""
 	w.rnd = w.rng(0)
 	log := zerolog.New(grumbler{w.truth}).Level(zerolog.ErrorLevel)
-	n, err := broker.OpenNode(context.Background(), broker.Config{DataDir: "/data", FS: w.events.disk(vfs.NewMem()), Logger: log})
+	n, err := broker.OpenNode(context.Background(), broker.Config{DataDir: "/data", FS: w.events.disk(vfstest.NewMem()), Logger: log})
 	if err != nil {
 		t.Fatal(err)
 	}

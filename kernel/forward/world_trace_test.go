@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/storage/vfs"
+	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
 )
 
 // tracing is what TRIVIUM_TRACE asks for: "sum" for a sum of all that happens in a
@@ -45,7 +46,7 @@ func (t *wtrace) disk(fs vfs.FS) vfs.FS {
 	if !t.on {
 		return fs
 	}
-	return vfs.NewFault(fs, vfs.Rule{Before: func(op vfs.Op, name string) { t.note(fmt.Sprintf("disk: %d of %s", op, name)) }})
+	return vfstest.NewFault(fs, vfstest.Rule{Before: func(op vfstest.Op, name string) { t.note(fmt.Sprintf("disk: %d of %s", op, name)) }})
 }
 
 func (t *wtrace) String() string {

@@ -11,15 +11,16 @@ import (
 	"github.com/trivium-mq/trivium/kernel/cluster"
 	"github.com/trivium-mq/trivium/kernel/datadir"
 	"github.com/trivium-mq/trivium/storage/vfs"
+	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
 )
 
 // TestRejoinInterrupted: whatever step of setting the damaged data aside is the last one
 // that is done, the next start finishes it, and nothing of them is lost.
 func TestRejoinInterrupted(t *testing.T) {
 	for step := 0; ; step++ {
-		disk := vfs.NewMem()
+		disk := vfstest.NewMem()
 		r, fresh := member(t, disk)
-		broken := vfs.NewFault(disk, vfs.Rule{After: step, Err: errors.New("interrupted")})
+		broken := vfstest.NewFault(disk, vfstest.Rule{After: step, Err: errors.New("interrupted")})
 		interrupted := r.Complete(broken, "", fresh) != nil
 		n := &Node{cfg: Config{Cluster: Cluster{Listen: "127.0.0.1:0", Rejoin: true}}, log: zerolog.Nop()}
 		var err error
@@ -60,7 +61,7 @@ func TestRejoinInterrupted(t *testing.T) {
 // TestRejoinTurnedOff: a rejoin that was planned is not gone on with when the operator
 // wants to look first, nor on a directory that has become another one since.
 func TestRejoinTurnedOff(t *testing.T) {
-	disk := vfs.NewMem()
+	disk := vfstest.NewMem()
 	member(t, disk)
 	resume := func(auto bool) *Node {
 		t.Helper()

@@ -5,13 +5,13 @@ import (
 	"testing"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/storage/vfs"
+	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
 )
 
 // TestRepeatedPurgeWaitsForTheLog: a purge that finds nothing ready, as an earlier one is still
 // on its way into the log, is not done before that one is.
 func TestRepeatedPurgeWaitsForTheLog(t *testing.T) {
-	fs := vfs.NewFault(vfs.NewMem())
+	fs := vfstest.NewFault(vfstest.NewMem())
 	n := newNode(t, fs, "/data")
 	g := n.open()
 	defer n.close(g)
@@ -20,7 +20,7 @@ func TestRepeatedPurgeWaitsForTheLog(t *testing.T) {
 	ends := g.Ends(topicN(1))
 
 	stalled := make(chan struct{})
-	fs.Add(vfs.Rule{Op: vfs.OpWrite, Before: func(vfs.Op, string) { <-stalled }})
+	fs.Add(vfstest.Rule{Op: vfstest.OpWrite, Before: func(vfstest.Op, string) { <-stalled }})
 	impatient, cancel := context.WithCancel(t.Context())
 	cancel()
 	_, first := g.Purge(impatient, id)

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/storage/vfs"
+	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
 )
 
 // queueFlushes publishes one record and then requests flushes until the group is
@@ -27,8 +27,8 @@ func TestLaggingFlushSlowsPublishers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		stalled := make(chan struct{})
 		resume := sync.OnceFunc(func() { close(stalled) })
-		stall := vfs.Rule{Op: vfs.OpWrite, Name: "*.seg.tmp", Before: func(vfs.Op, string) { <-stalled }}
-		n := newNode(t, vfs.NewFault(vfs.NewMem(), stall), "data")
+		stall := vfstest.Rule{Op: vfstest.OpWrite, Name: "*.seg.tmp", Before: func(vfstest.Op, string) { <-stalled }}
+		n := newNode(t, vfstest.NewFault(vfstest.NewMem(), stall), "data")
 		g := n.open()
 		defer n.close(g)
 		defer resume()
@@ -55,7 +55,7 @@ func TestLaggingFlushSlowsPublishers(t *testing.T) {
 
 func TestFailingFlushRefusesPublishers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		fs := vfs.NewFault(vfs.NewMem(), vfs.Rule{Op: vfs.OpWrite, Name: "*.seg.tmp", Err: io.ErrShortWrite})
+		fs := vfstest.NewFault(vfstest.NewMem(), vfstest.Rule{Op: vfstest.OpWrite, Name: "*.seg.tmp", Err: io.ErrShortWrite})
 		n := newNode(t, fs, "data")
 		g := n.open()
 		defer n.close(g)

@@ -9,13 +9,13 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/storage/vfs"
+	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
 )
 
 // TestBackupHolds: what a backup names stays while the group goes on and nothing else
 // needs it, with the log behind it until that is read; and goes when it is let go.
 func TestBackupHolds(t *testing.T) {
-	disk := vfs.NewMem()
+	disk := vfstest.NewMem()
 	n := newNode(t, disk, "data")
 	n.limits.SealBytes, n.keep = 8<<10, 1
 	g := n.open()

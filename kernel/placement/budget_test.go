@@ -8,6 +8,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/storage/vfs"
+	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
 )
 
 func wide(k uint64) *kernel.Record {
@@ -43,7 +44,7 @@ func eventually(t *testing.T, g *Group, what string, ok func() bool) {
 // TestRetentionBytes: what is settled stays up to so many bytes, what is not settled
 // stays whatever it takes, also after a restart.
 func TestRetentionBytes(t *testing.T) {
-	n := newNode(t, vfs.NewMem(), "data")
+	n := newNode(t, vfstest.NewMem(), "data")
 	n.limits.SealBytes = 64 << 10
 	g := n.open()
 	keep := kernel.Retention{Age: kernel.RetainDay.Age, Bytes: 100 << 10}
@@ -77,7 +78,7 @@ func TestRetentionBytes(t *testing.T) {
 // oldest goes first and leaves the disk, and an unsettled backlog may exceed it.
 func TestRetentionBudget(t *testing.T) {
 	for _, real := range []bool{false, true} {
-		fs, dir := vfs.FS(vfs.NewMem()), "data"
+		fs, dir := vfs.FS(vfstest.NewMem()), "data"
 		if real {
 			fs, dir = vfs.OS(), t.TempDir()
 		}
@@ -133,7 +134,7 @@ func TestRetentionBudget(t *testing.T) {
 // TestBudgetEvictsOnlyDefaultHistory: records under any other retention are neither
 // deleted nor counted, although they are older and exceed the budget.
 func TestBudgetEvictsOnlyDefaultHistory(t *testing.T) {
-	n := newNode(t, vfs.NewMem(), "data")
+	n := newNode(t, vfstest.NewMem(), "data")
 	n.limits.SealBytes, n.limits.RetentionBudget = 64<<10, 256<<10
 	g := n.open()
 	kept := map[PartitionID]kernel.Retention{}

@@ -6,13 +6,13 @@ import (
 	"testing"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/storage/vfs"
+	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
 )
 
 // TestAppendKeyed: a publish and its keyed write are one entry; the value is that
 // of the last publish in the order of the log, also after a restart.
 func TestAppendKeyed(t *testing.T) {
-	n := newNode(t, vfs.NewMem(), "data")
+	n := newNode(t, vfstest.NewMem(), "data")
 	g := n.open()
 	parts, id := queue(t, g, 1, 1, kernel.Retention{})
 	type write struct {
@@ -66,7 +66,7 @@ func TestAppendKeyed(t *testing.T) {
 // TestDeleteUpTo: a deletion that is decided by what was read does not hit what
 // was written meanwhile.
 func TestDeleteUpTo(t *testing.T) {
-	n := newNode(t, vfs.NewMem(), "data")
+	n := newNode(t, vfstest.NewMem(), "data")
 	g := n.open()
 	var index uint64
 	g.cfg.Watch = func(i uint64, written []KV) { index = i }

@@ -10,7 +10,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/placement/internal/kvstate"
 	"github.com/trivium-mq/trivium/storage/checkpoint"
-	"github.com/trivium-mq/trivium/storage/vfs"
+	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
 )
 
 // TestLeaderChange: a new leader has what was confirmed, hands out again what
@@ -66,7 +66,7 @@ func TestLeaderChange(t *testing.T) {
 // TestRestore: a machine that takes a checkpoint has the state of the one that
 // made it, and says so where a segment is missing.
 func TestRestore(t *testing.T) {
-	n := newNode(t, vfs.NewMem(), "data")
+	n := newNode(t, vfstest.NewMem(), "data")
 	n.limits.SealBytes = 64 << 10
 	g := n.open()
 	parts, id := queue(t, g, 1, 1, kernel.RetainDay)
@@ -86,7 +86,7 @@ func TestRestore(t *testing.T) {
 	store, err := checkpoint.Open(n.fs, "data/p1/checkpoints")
 	must(t, err)
 
-	other := newNode(t, vfs.NewMem(), "data")
+	other := newNode(t, vfstest.NewMem(), "data")
 	f := other.open()
 	defer other.close(f)
 	oldParts, oldID := queue(t, f, 9, 1, kernel.RetainDay)

@@ -8,6 +8,7 @@ import (
 	slog "github.com/trivium-mq/trivium/storage/log"
 	"github.com/trivium-mq/trivium/storage/record"
 	"github.com/trivium-mq/trivium/storage/vfs"
+	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
 )
 
 // sealed publishes records in bunches until there are so many segments, and
@@ -42,7 +43,7 @@ func breakSegment(t *testing.T, fs vfs.FS, name string, remove bool) {
 func TestLostSegment(t *testing.T) {
 	for how, remove := range map[string]bool{"missing": true, "damaged": false} {
 		t.Run(how, func(t *testing.T) {
-			fs := vfs.NewMem()
+			fs := vfstest.NewMem()
 			n := newNode(t, fs, "data")
 			n.limits.SealBytes = 8 << 10
 			g := n.open()
@@ -151,7 +152,7 @@ func TestBadRangesAreKept(t *testing.T) {
 // TestWrongContentIsSkippedAtOnce: another try would read the same, so the consumer
 // does not wait for it.
 func TestWrongContentIsSkippedAtOnce(t *testing.T) {
-	n := newNode(t, vfs.NewMem(), "data")
+	n := newNode(t, vfstest.NewMem(), "data")
 	g := n.open()
 	defer n.close(g)
 	parts, id := queue(t, g, 1, 1, kernel.RetainDay)

@@ -11,6 +11,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/storage/vfs"
+	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
 )
 
 // consume takes n records off a group and settles them.
@@ -52,7 +53,7 @@ func publishPatiently(t *testing.T, g *Group, set *TargetSet, from, to uint64) {
 // with what it once captured. When consumers have settled everything, the next
 // one needs no room; publishing goes on, also after a restart.
 func TestSealIsRetaken(t *testing.T) {
-	fs := vfs.NewFault(vfs.NewMem(), vfs.Rule{Op: vfs.OpWrite, Name: "*.seg.tmp", Err: vfs.ErrNoSpace})
+	fs := vfstest.NewFault(vfstest.NewMem(), vfstest.Rule{Op: vfstest.OpWrite, Name: "*.seg.tmp", Err: vfs.ErrNoSpace})
 	n := newNode(t, fs, "data")
 	n.limits.SealBytes = 8 << 10
 	g := n.open()
@@ -80,7 +81,7 @@ func TestSealIsRetaken(t *testing.T) {
 // TestSealFindsRoom: a seal that was given up comes again when there is room, with
 // all that is still needed.
 func TestSealFindsRoom(t *testing.T) {
-	fs := vfs.NewFault(vfs.NewMem(), vfs.Rule{Op: vfs.OpWrite, Name: "*.seg.tmp", Times: 2, Err: vfs.ErrNoSpace})
+	fs := vfstest.NewFault(vfstest.NewMem(), vfstest.Rule{Op: vfstest.OpWrite, Name: "*.seg.tmp", Times: 2, Err: vfs.ErrNoSpace})
 	n := newNode(t, fs, "data")
 	n.limits.SealBytes = 8 << 10
 	g := n.open()
@@ -99,8 +100,8 @@ func TestSealFindsRoom(t *testing.T) {
 const floor = 1 << 20
 
 // lowNode is a node on a disk that has room, and a floor that tests can reach.
-func lowNode(t *testing.T) (*node, *vfs.MemFS) {
-	fs := vfs.NewMem()
+func lowNode(t *testing.T) (*node, *vfstest.MemFS) {
+	fs := vfstest.NewMem()
 	fs.SetFree(256 << 20)
 	n := newNode(t, fs, "data")
 	n.limits.SealBytes, n.limits.DiskFloor = 8<<10, floor
@@ -220,7 +221,7 @@ func TestDiskIsLookedAt(t *testing.T) {
 // published is handed out and settled in the rest of the present one, and it ends by
 // itself.
 func TestNoRoomForTheLog(t *testing.T) {
-	fs := vfs.NewFault(vfs.NewMem(), vfs.Rule{Op: vfs.OpPreallocate, Name: "*.wal", After: 1, Err: vfs.ErrNoSpace})
+	fs := vfstest.NewFault(vfstest.NewMem(), vfstest.Rule{Op: vfstest.OpPreallocate, Name: "*.wal", After: 1, Err: vfs.ErrNoSpace})
 	n := newNode(t, fs, "data")
 	told := make(chan bool, 10)
 	n.onDisk = func(low bool, _, _ int64) { told <- low }
@@ -253,7 +254,7 @@ func TestNoRoomForTheLog(t *testing.T) {
 // TestLowDiskOfAFollower: only the node that leads refuses publishes, and says so; one that
 // is low already says it when it leads.
 func TestLowDiskOfAFollower(t *testing.T) {
-	fs, leads := vfs.NewMem(), false
+	fs, leads := vfstest.NewMem(), false
 	fs.SetFree(1 << 20)
 	var out bytes.Buffer
 	d := &disk{leads: func() bool { return leads }}

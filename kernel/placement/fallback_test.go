@@ -12,6 +12,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/placement/internal/kvstate"
 	"github.com/trivium-mq/trivium/storage/keyfile"
 	"github.com/trivium-mq/trivium/storage/vfs"
+	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
 )
 
 // spoil writes over the middle of a file.
@@ -74,7 +75,7 @@ func sameKeys(t *testing.T, g *Group, want map[string]string) {
 // goes on.
 func TestFallback(t *testing.T) {
 	for _, what := range []string{"checkpoints", "keys"} {
-		fs := vfs.NewMem()
+		fs := vfstest.NewMem()
 		n, id, records, keys := loaded(t, fs, 3)
 		names, err := fs.List(path.Join("data/p1", what))
 		must(t, err)
@@ -106,7 +107,7 @@ func TestFallback(t *testing.T) {
 // leaves alone what may be rescued: the newest segments are the only copy of their
 // records.
 func TestDamagedCheckpoints(t *testing.T) {
-	fs := vfs.NewMem()
+	fs := vfstest.NewMem()
 	n, _, _, _ := loaded(t, fs, 4)
 	list := func(dir string) []string {
 		names, err := fs.List(path.Join("data/p1", dir))
@@ -135,7 +136,7 @@ func TestDamagedCheckpoints(t *testing.T) {
 // stays in proportion to the keys; none stays that no checkpoint names.
 func TestKeyedDeltas(t *testing.T) {
 	const keys, size = 2000, 200
-	fs := vfs.NewMem()
+	fs := vfstest.NewMem()
 	n := newNode(t, fs, "data")
 	g := n.open()
 	want := map[string]string{}

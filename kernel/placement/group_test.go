@@ -4,14 +4,14 @@ import (
 	"testing"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/storage/vfs"
+	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
 )
 
 // both runs a test on a volatile and on a durable group.
 func both(t *testing.T, test func(t *testing.T, g *Group)) {
 	t.Run("volatile", func(t *testing.T) { test(t, volatileGroup(t, Limits{})) })
 	t.Run("durable", func(t *testing.T) {
-		n := newNode(t, vfs.NewMem(), "data")
+		n := newNode(t, vfstest.NewMem(), "data")
 		g := n.open()
 		defer n.close(g)
 		test(t, g)

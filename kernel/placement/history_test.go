@@ -15,6 +15,7 @@ import (
 	"github.com/trivium-mq/trivium/metasvc/raftgroup"
 	"github.com/trivium-mq/trivium/storage/kv"
 	"github.com/trivium-mq/trivium/storage/vfs"
+	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
 	"github.com/trivium-mq/trivium/storage/wal"
 )
 
@@ -30,8 +31,8 @@ type history struct {
 	keyID uint32 // prefix of the keys of this life
 	boot  uint64
 
-	disk *vfs.MemFS
-	left *vfs.MemFS // set once the power is gone
+	disk *vfstest.MemFS
+	left *vfstest.MemFS // set once the power is gone
 	wal  *wal.WAL
 	log  *raftgroup.Sim
 	g    *Group
@@ -69,7 +70,7 @@ func (l simLog) Propose(data []byte, failed func(error)) {
 
 func newHistory(seed int64, keys *kv.Store) *history {
 	h := &history{
-		rng: rand.New(rand.NewSource(seed)), trace: fnv.New64a(), keys: keys, disk: vfs.NewMem(), buried: make(map[uint64]bool),
+		rng: rand.New(rand.NewSource(seed)), trace: fnv.New64a(), keys: keys, disk: vfstest.NewMem(), buried: make(map[uint64]bool),
 		now: time.UnixMilli(1_700_000_000_000), keyID: uint32(seed) << 8,
 	}
 	h.model.init(h)
@@ -121,11 +122,11 @@ func (h *history) run() error {
 func (h *history) start(armed bool) bool {
 	h.boot++
 	h.left, h.delay = nil, false
-	disk := vfs.NewFault(h.disk)
+	disk := vfstest.NewFault(h.disk)
 	if armed && h.rng.Intn(3) > 0 {
-		disk.Add(vfs.Rule{
+		disk.Add(vfstest.Rule{
 			After: h.rng.Intn(400), Err: errPower,
-			Before: func(vfs.Op, string) {
+			Before: func(vfstest.Op, string) {
 				if h.left == nil {
 					h.left = h.disk.CrashClone(h.rng)
 				}
@@ -133,8 +134,8 @@ func (h *history) start(armed bool) bool {
 		})
 	}
 	if h.rng.Intn(3) == 0 { // the disk is full for a while
-		disk.Add(vfs.Rule{
-			Op: vfs.OpWrite, Name: []string{"*.seg.tmp", "*.tmp"}[h.rng.Intn(2)],
+		disk.Add(vfstest.Rule{
+			Op: vfstest.OpWrite, Name: []string{"*.seg.tmp", "*.tmp"}[h.rng.Intn(2)],
 			After: h.rng.Intn(10), Times: 1 + h.rng.Intn(3), Err: vfs.ErrNoSpace,
 		})
 	}

@@ -10,7 +10,7 @@ import (
 	"github.com/trivium-mq/trivium/integration/slow"
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/metasvc/raftgroup"
-	"github.com/trivium-mq/trivium/storage/vfs"
+	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
 )
 
 func named(id string) kernel.Once { return kernel.Once{ID: kernel.NewDedupID([]byte(id))} }
@@ -63,7 +63,7 @@ func TestDedup(t *testing.T) {
 
 // TestDedupSurvives: ids outlive the process, by the log and by a checkpoint.
 func TestDedupSurvives(t *testing.T) {
-	n := newNode(t, vfs.NewMem(), "data")
+	n := newNode(t, vfstest.NewMem(), "data")
 	g := n.open()
 	parts, _ := queue(t, g, 1, 1, kernel.RetainDay)
 	identified(t, g, g.Targets(parts...), "a", "b")
@@ -133,7 +133,7 @@ func TestDedupInFlight(t *testing.T) {
 func TestDedupWindow(t *testing.T) {
 	var mu sync.Mutex
 	now := time.UnixMilli(1_700_000_000_000)
-	n := newNode(t, vfs.NewMem(), "data")
+	n := newNode(t, vfstest.NewMem(), "data")
 	n.now = func() time.Time { mu.Lock(); defer mu.Unlock(); return now }
 	g := n.open()
 	parts, _ := queue(t, g, 1, 1, kernel.RetainDay)
@@ -229,7 +229,7 @@ func TestDedupBounds(t *testing.T) {
 // TestDedupFullQueue: a full queue that has the message does not refuse its repeat, nor
 // is there a dead letter of it.
 func TestDedupFullQueue(t *testing.T) {
-	n := newNode(t, vfs.NewMem(), "data")
+	n := newNode(t, vfstest.NewMem(), "data")
 	var c cemetery
 	n.bury = c.bury
 	g := n.open()
@@ -259,7 +259,7 @@ func TestDedupFullQueue(t *testing.T) {
 
 // TestDedupBesideNumbers: a message with a number and an id is a repeat by either.
 func TestDedupBesideNumbers(t *testing.T) {
-	n := newNode(t, vfs.NewMem(), "data")
+	n := newNode(t, vfstest.NewMem(), "data")
 	g := n.open()
 	parts, _ := queue(t, g, 1, 1, kernel.RetainDay)
 	a := newAnswers()

@@ -8,11 +8,11 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/storage/kv"
-	"github.com/trivium-mq/trivium/storage/vfs"
+	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
 )
 
 func TestKeyedState(t *testing.T) {
-	n := newNode(t, vfs.NewMem(), "data")
+	n := newNode(t, vfstest.NewMem(), "data")
 	g := n.open()
 	defer n.close(g)
 	for i := range 5 {
@@ -36,7 +36,7 @@ func TestKeyedState(t *testing.T) {
 // TestKeyedStateForgets: that a key was deleted is remembered for as long as the
 // log may be applied again from before that, and no longer.
 func TestKeyedStateForgets(t *testing.T) {
-	n := newNode(t, vfs.NewMem(), "data")
+	n := newNode(t, vfstest.NewMem(), "data")
 	n.limits.SealBytes = 8 << 10
 	g := n.open()
 	defer n.close(g)
@@ -64,7 +64,7 @@ func TestKeyedStateForgets(t *testing.T) {
 // TestKeyedStateIsRebuilt: checkpoint and log bring all of the keyed state back,
 // and nothing else, whatever the store holds at the start.
 func TestKeyedStateIsRebuilt(t *testing.T) {
-	n := newNode(t, vfs.NewMem(), "data")
+	n := newNode(t, vfstest.NewMem(), "data")
 	n.limits.SealBytes = 8 << 10
 	g := n.open()
 	parts, _ := queue(t, g, 1, 1, kernel.RetainDay)
@@ -123,7 +123,7 @@ func TestKeyedStateWaitsForRoom(t *testing.T) {
 	})
 	must(t, err)
 	defer store.Close()
-	n := newNode(t, vfs.NewMem(), "data")
+	n := newNode(t, vfstest.NewMem(), "data")
 	n.kv = store
 	g := n.open()
 	must(t, g.Put(soon(t), []KV{{Key: []byte("k"), Value: []byte("1")}}))

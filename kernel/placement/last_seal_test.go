@@ -6,14 +6,14 @@ import (
 	"testing"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/storage/vfs"
+	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
 )
 
 // TestCleanStopLeavesNothingToReplay: a clean end makes a checkpoint of all there
 // is, so that the next start applies next to nothing of the log; after a crash it
 // applies it all, and comes to the same.
 func TestCleanStopLeavesNothingToReplay(t *testing.T) {
-	fs := vfs.NewMem()
+	fs := vfstest.NewMem()
 	n := newNode(t, fs, "data")
 	g := n.open()
 	parts, id := queue(t, g, 1, 1, kernel.RetainDay)
@@ -67,7 +67,7 @@ func holds(t *testing.T, g *Group, id GroupID, want int64, value []byte) {
 // TestFlushLogsWhatWasSettled: what was settled before Flush is in the log after it, and
 // members go on.
 func TestFlushLogsWhatWasSettled(t *testing.T) {
-	fs := vfs.NewMem()
+	fs := vfstest.NewMem()
 	n := newNode(t, fs, "data")
 	g := n.open()
 	defer n.close(g)

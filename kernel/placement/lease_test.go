@@ -7,7 +7,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/metasvc/raftgroup"
-	"github.com/trivium-mq/trivium/storage/vfs"
+	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
 )
 
 // withLease has a group's lease end at until.
@@ -21,7 +21,7 @@ func withLease(t *testing.T, g *Group, until *atomic.Int64) {
 // TestNothingWithoutLease: a leader whose lease has lapsed hands out nothing, and
 // goes on when it holds again.
 func TestNothingWithoutLease(t *testing.T) {
-	n := newNode(t, vfs.NewMem(), "data")
+	n := newNode(t, vfstest.NewMem(), "data")
 	g := n.open()
 	defer n.close(g)
 	var until atomic.Int64

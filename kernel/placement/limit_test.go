@@ -11,7 +11,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/storage/vfs"
+	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
 )
 
 // limited changes what NoLimits returns.
@@ -251,7 +251,7 @@ func TestDropHead(t *testing.T) {
 // TestMaxBytes: payload bytes of ready records, dropped from the oldest on, and
 // counted anew after a restart.
 func TestMaxBytes(t *testing.T) {
-	n := newNode(t, vfs.NewMem(), "data")
+	n := newNode(t, vfstest.NewMem(), "data")
 	g := n.open()
 	part, id := limitedQueue(t, g, 1, limited(func(l *kernel.Limits) { l.MaxBytes = 30 }))
 	publish(t, g, g.Targets(part), 0, 10) // 8 bytes each
@@ -386,7 +386,7 @@ func TestDeadLetters(t *testing.T) {
 func TestLimitsSurvive(t *testing.T) {
 	now := time.UnixMilli(1_700_000_000_000)
 	var mu sync.Mutex
-	n := newNode(t, vfs.NewMem(), "data")
+	n := newNode(t, vfstest.NewMem(), "data")
 	n.limits.SealBytes, n.keep = 2<<10, 1
 	n.now = func() time.Time { mu.Lock(); defer mu.Unlock(); return now }
 	pass := func(d time.Duration) { mu.Lock(); defer mu.Unlock(); now = now.Add(d) }

@@ -6,7 +6,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/placement/internal/kvstate"
 	"github.com/trivium-mq/trivium/metasvc/raftgroup"
-	"github.com/trivium-mq/trivium/storage/vfs"
+	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
 )
 
 // TestUnreadableEntry: a machine that cannot follow its log stops there, and
@@ -39,7 +39,7 @@ func TestUnreadableEntry(t *testing.T) {
 // TestKeyedWriteFails: after keyed state could not be written there is no
 // checkpoint, which would take it for written.
 func TestKeyedWriteFails(t *testing.T) {
-	n := newNode(t, vfs.NewMem(), "data")
+	n := newNode(t, vfstest.NewMem(), "data")
 	g := n.open()
 	defer n.close(g)
 	must(t, g.Put(soon(t), []KV{{Key: []byte("k"), Value: []byte("1")}}))

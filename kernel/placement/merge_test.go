@@ -9,6 +9,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 	slog "github.com/trivium-mq/trivium/storage/log"
 	"github.com/trivium-mq/trivium/storage/vfs"
+	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
 )
 
 // TestChooseMerge: what is worth a merge.
@@ -69,7 +70,7 @@ func files(t *testing.T, fs vfs.FS) (n int, bytes int64) {
 // leaves the disk although it lies between what stays; readers in the middle of it
 // go on, and it all holds after a restart.
 func TestMergeGivesBack(t *testing.T) {
-	fs := vfs.NewMem()
+	fs := vfstest.NewMem()
 	n := newNode(t, fs, "data")
 	n.limits.SealBytes = 64 << 10
 	g := n.open()
@@ -124,7 +125,7 @@ func TestMergeGivesBack(t *testing.T) {
 // TestMergeMeetsDamage: a segment that cannot be read whole is not merged. It stays,
 // and its records are lost loudly, not in silence.
 func TestMergeMeetsDamage(t *testing.T) {
-	fs := vfs.NewMem()
+	fs := vfstest.NewMem()
 	n := newNode(t, fs, "data")
 	n.limits.SealBytes = 64 << 10
 	g := n.open()

@@ -6,7 +6,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/metasvc/raftgroup"
-	"github.com/trivium-mq/trivium/storage/vfs"
+	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
 )
 
 // once publishes records with the given uses of number 7 and waits.
@@ -47,7 +47,7 @@ func ends(t testing.TB, g *Group, parts ...PartitionID) (list []int64) {
 // TestOnceDropsRepeats: a record is stored once in all its targets per use of its
 // number, through restarts from the log and from a checkpoint.
 func TestOnceDropsRepeats(t *testing.T) {
-	n := newNode(t, vfs.NewMem(), "data")
+	n := newNode(t, vfstest.NewMem(), "data")
 	g := n.open()
 	ids, _ := queue(t, g, 1, 2, kernel.RetainDay)
 	reopen := func(seal bool) {
@@ -129,7 +129,7 @@ func TestOnceInFlight(t *testing.T) {
 // TestOnceKeepsOrder: records stored once and others to the same partitions keep
 // the order in which they were published.
 func TestOnceKeepsOrder(t *testing.T) {
-	n := newNode(t, vfs.NewMem(), "data")
+	n := newNode(t, vfstest.NewMem(), "data")
 	g := n.open()
 	defer func() { n.close(g) }()
 	ids, group := queue(t, g, 1, 1, kernel.RetainDay)

@@ -7,7 +7,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/placement/internal/entry"
-	"github.com/trivium-mq/trivium/storage/vfs"
+	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
 )
 
 // TestOrphans: what is pinned to a session that ends goes to nobody else: it is
@@ -17,7 +17,7 @@ func TestOrphans(t *testing.T) {
 	for _, deadLetter := range []bool{false, true} {
 		for _, away := range []bool{false, true} { // nobody is there when the session ends
 			t.Run(fmt.Sprint("deadLetter=", deadLetter, ",away=", away), func(t *testing.T) {
-				n, dead := newNode(t, vfs.NewMem(), "data"), &cemetery{stopped: away}
+				n, dead := newNode(t, vfstest.NewMem(), "data"), &cemetery{stopped: away}
 				n.bury = dead.bury
 				g := n.open()
 				defer func() { n.close(g) }()

@@ -9,7 +9,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/placement/internal/entry"
 	"github.com/trivium-mq/trivium/metasvc/raftgroup"
-	"github.com/trivium-mq/trivium/storage/vfs"
+	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
 )
 
 // pinner is a sink that pins.
@@ -76,7 +76,7 @@ func barrier(t testing.TB, g *Group) {
 func TestPins(t *testing.T) {
 	for _, seal := range []bool{false, true} {
 		t.Run(fmt.Sprint("seal=", seal), func(t *testing.T) {
-			n := newNode(t, vfs.NewMem(), "data")
+			n := newNode(t, vfstest.NewMem(), "data")
 			g := n.open()
 			defer func() { n.close(g) }()
 			parts, id := queue(t, g, 1, 1, kernel.RetainDay)
@@ -175,7 +175,7 @@ func TestPins(t *testing.T) {
 
 // TestPinsOfAGroupThatGoes: the numbers stay in use, as taken, until they are freed.
 func TestPinsOfAGroupThatGoes(t *testing.T) {
-	n := newNode(t, vfs.NewMem(), "data")
+	n := newNode(t, vfstest.NewMem(), "data")
 	g := n.open()
 	defer func() { n.close(g) }()
 	parts, id := queue(t, g, 1, 1, kernel.RetainDay)

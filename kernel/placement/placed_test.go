@@ -4,13 +4,13 @@ import (
 	"testing"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/storage/vfs"
+	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
 )
 
 // TestGroupBeginsAt: a group begins where it was asked to, in each partition, and stays
 // there over a restart; one that is there is not moved.
 func TestGroupBeginsAt(t *testing.T) {
-	n := newNode(t, vfs.NewMem(), "data")
+	n := newNode(t, vfstest.NewMem(), "data")
 	g := n.open()
 	parts, _ := queue(t, g, 1, 2, kernel.RetainDay)
 	publish(t, g, g.Targets(parts[0]), 0, 6)

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/storage/vfs"
+	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
 )
 
 // appends are the ways in which one record is appended.
@@ -34,7 +34,7 @@ var appends = []struct {
 func TestEveryAppendMeetsFullQueues(t *testing.T) {
 	for _, way := range appends {
 		t.Run(way.name, func(t *testing.T) {
-			n, dead := newNode(t, vfs.NewMem(), "data"), &cemetery{}
+			n, dead := newNode(t, vfstest.NewMem(), "data"), &cemetery{}
 			n.bury = dead.bury
 			g := n.open()
 			defer func() { n.close(g) }()
@@ -76,7 +76,7 @@ func TestEveryAppendMeetsFullQueues(t *testing.T) {
 func TestEveryAppendExpires(t *testing.T) {
 	for _, way := range appends {
 		t.Run(way.name, func(t *testing.T) {
-			n := newNode(t, vfs.NewMem(), "data")
+			n := newNode(t, vfstest.NewMem(), "data")
 			g := n.open()
 			defer func() { n.close(g) }()
 			parts, id := queue(t, g, 1, 1, kernel.RetainDay)

@@ -15,19 +15,19 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/trivium-mq/trivium/metasvc/raftgroup"
-	"github.com/trivium-mq/trivium/metasvc/transport"
+	"github.com/trivium-mq/trivium/metasvc/transport/memnet"
 	"github.com/trivium-mq/trivium/storage/kv"
-	"github.com/trivium-mq/trivium/storage/vfs"
+	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
 	"github.com/trivium-mq/trivium/storage/wal"
 )
 
 // cluster is three replicas of a group in one process, each with a disk in memory.
 type cluster struct {
 	t      testing.TB
-	net    *transport.Memory
+	net    *memnet.Memory
 	peers  []raftgroup.Server
 	limits Limits
-	disks  []*vfs.Fault
+	disks  []*vfstest.Fault
 	keys   []*kv.Store
 	wals   []*wal.WAL
 	nodes  []*Group // nil: it is down
@@ -35,7 +35,7 @@ type cluster struct {
 }
 
 func newCluster(t testing.TB, limits Limits) *cluster {
-	c := &cluster{t: t, net: transport.NewMemory(500 * time.Millisecond), limits: limits}
+	c := &cluster{t: t, net: memnet.NewMemory(500 * time.Millisecond), limits: limits}
 	c.source.c = c
 	for i := range 3 {
 		id := fmt.Sprint("n", i)
@@ -46,7 +46,7 @@ func newCluster(t testing.TB, limits Limits) *cluster {
 		keys, err := kv.OpenMemory()
 		must(t, err)
 		t.Cleanup(func() { keys.Close() })
-		c.disks, c.keys = append(c.disks, vfs.NewFault(vfs.NewMem())), append(c.keys, keys)
+		c.disks, c.keys = append(c.disks, vfstest.NewFault(vfstest.NewMem())), append(c.keys, keys)
 		c.start(i)
 	}
 	return c

@@ -9,11 +9,11 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/storage/record"
-	"github.com/trivium-mq/trivium/storage/vfs"
+	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
 )
 
 func TestRestart(t *testing.T) {
-	n := newNode(t, vfs.NewMem(), "data")
+	n := newNode(t, vfstest.NewMem(), "data")
 	g := n.open()
 	parts, id := queue(t, g, 1, 1, kernel.RetainDay)
 	publish(t, g, g.Targets(parts...), 0, 100)
@@ -61,7 +61,7 @@ func TestRestart(t *testing.T) {
 // TestRestartMarks: after a crash exactly what a consumer got is redelivered, and
 // after a clean end too, whatever was reserved.
 func TestRestartMarks(t *testing.T) {
-	fs := vfs.NewMem()
+	fs := vfstest.NewMem()
 	n := newNode(t, fs, "data")
 	g := n.open()
 	parts, id := queue(t, g, 1, 1, kernel.RetainDay)
@@ -112,7 +112,7 @@ func marks(t *testing.T, n *node, id GroupID, redelivered, all int) {
 // TestSealUnderLoad makes many checkpoints while records come and go, and
 // opens the group again from the last.
 func TestSealUnderLoad(t *testing.T) {
-	n := newNode(t, vfs.NewMem(), "data")
+	n := newNode(t, vfstest.NewMem(), "data")
 	n.limits.SealBytes = 64 << 10
 	g := n.open()
 	parts, id := queue(t, g, 1, 1, kernel.RetainDay)
@@ -196,7 +196,7 @@ func TestRetentionUsed(t *testing.T) {
 
 // TestRetentionAge: what is settled stays for its time; what is not, stays.
 func TestRetentionAge(t *testing.T) {
-	n := newNode(t, vfs.NewMem(), "data")
+	n := newNode(t, vfstest.NewMem(), "data")
 	var ms atomic.Int64
 	ms.Store(1_700_000_000_000)
 	n.now = func() time.Time { return time.UnixMilli(ms.Load()) }
@@ -306,7 +306,7 @@ func TestTooLarge(t *testing.T) {
 }
 
 func TestProducer(t *testing.T) {
-	n := newNode(t, vfs.NewMem(), "data")
+	n := newNode(t, vfstest.NewMem(), "data")
 	n.limits.SealBytes = 200 // a checkpoint every few entries
 	g := n.open()
 	parts, _ := queue(t, g, 1, 1, kernel.RetainDay)
@@ -344,7 +344,7 @@ func TestProducer(t *testing.T) {
 
 // Further targets of a batch take it exactly when its own partition does.
 func TestProducerWithFurtherTarget(t *testing.T) {
-	n := newNode(t, vfs.NewMem(), "data")
+	n := newNode(t, vfstest.NewMem(), "data")
 	g := n.open()
 	defer n.close(g)
 	parts, _ := queue(t, g, 1, 3, kernel.RetainDay)
@@ -375,7 +375,7 @@ func TestProducerWithFurtherTarget(t *testing.T) {
 func TestCloseWhilePublishing(t *testing.T) {
 	for round := range 6 {
 		var g *Group
-		n := newNode(t, vfs.NewMem(), "data")
+		n := newNode(t, vfstest.NewMem(), "data")
 		n.limits.InFlightBytes = 64 << 10
 		if round%2 == 0 {
 			g = n.open()
@@ -426,7 +426,7 @@ func TestCloseWhilePublishing(t *testing.T) {
 // TestDamage: records that are lost to the disk are skipped in the end, after
 // the disk had its chances, and their neighbours are handed out.
 func TestDamage(t *testing.T) {
-	fs := vfs.NewMem()
+	fs := vfstest.NewMem()
 	n := newNode(t, fs, "data")
 	n.limits.SealBytes = 8 << 10
 	g := n.open()

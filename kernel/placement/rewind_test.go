@@ -6,13 +6,13 @@ import (
 	"testing"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/storage/vfs"
+	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
 )
 
 // TestSettleOfBeforeARewind: what a member says of a record that it had got before the
 // group was moved does not settle the record that it has got again since.
 func TestSettleOfBeforeARewind(t *testing.T) {
-	n := newNode(t, vfs.NewMem(), "data")
+	n := newNode(t, vfstest.NewMem(), "data")
 	g := n.open()
 	defer func() { n.close(g) }()
 	parts, id := queue(t, g, 1, 1, kernel.RetainDay)

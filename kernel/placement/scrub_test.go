@@ -8,20 +8,20 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	slog "github.com/trivium-mq/trivium/storage/log"
-	"github.com/trivium-mq/trivium/storage/vfs"
+	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
 )
 
 // scrubbed is a group with three segments, the scrubber of which the test steps.
 type scrubbed struct {
 	g     *Group
-	fs    *vfs.Fault
+	fs    *vfstest.Fault
 	mu    sync.Mutex
 	found []Damage
 	slept time.Duration
 }
 
 func newScrubbed(t *testing.T) (s *scrubbed, n *node, scrub *scrubber) {
-	s = &scrubbed{fs: vfs.NewFault(vfs.NewMem())}
+	s = &scrubbed{fs: vfstest.NewFault(vfstest.NewMem())}
 	n = newNode(t, s.fs, "data")
 	n.limits.SealBytes = 8 << 10
 	n.onDamage = func(id kernel.TopicID, partition int32, bad Damage) {
@@ -68,14 +68,14 @@ func TestScrubFindsDamage(t *testing.T) {
 func TestScrubTriesAgain(t *testing.T) {
 	s, n, scrub := newScrubbed(t)
 	defer n.close(s.g)
-	s.fs.Add(vfs.Rule{Op: vfs.OpRead, Name: "*.seg", After: 6, Times: 2, Err: errors.New("the disk does not answer")})
+	s.fs.Add(vfstest.Rule{Op: vfstest.OpRead, Name: "*.seg", After: 6, Times: 2, Err: errors.New("the disk does not answer")})
 	must(t, scrub.pass())
 	must(t, scrub.pass())
 	if len(s.found) > 0 {
 		t.Errorf("%v", s.found)
 	}
 	s.fs.Clear()
-	s.fs.Add(vfs.Rule{Op: vfs.OpRead, Name: slog.SegmentName(s.g.machine.log.Segments()[0].ID), Err: errors.New("the disk does not answer")})
+	s.fs.Add(vfstest.Rule{Op: vfstest.OpRead, Name: slog.SegmentName(s.g.machine.log.Segments()[0].ID), Err: errors.New("the disk does not answer")})
 	must(t, scrub.pass())
 	if len(s.found) == 0 || s.found[0].Wrong {
 		t.Errorf("%v", s.found)
@@ -84,7 +84,7 @@ func TestScrubTriesAgain(t *testing.T) {
 
 // TestScrubStops: a group that is closed does not wait for a pass.
 func TestScrubStops(t *testing.T) {
-	n := newNode(t, vfs.NewMem(), "data")
+	n := newNode(t, vfstest.NewMem(), "data")
 	n.limits.SealBytes, n.limits.ScrubEvery, n.limits.ScrubRate = 8<<10, time.Millisecond, 1
 	g := n.open()
 	parts, _ := queue(t, g, 1, 1, kernel.RetainDay)

@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/storage/vfs"
+	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
 )
 
 // inOneEntry has the commands that calls make logged in one entry, in order.
@@ -31,7 +31,7 @@ func inOneEntry(t *testing.T, g *Group, calls ...func()) {
 // checkpoint, since replay begins with the next entry. Else partition numbers
 // shift, and records come back in other topics.
 func TestSealCapturesTheWholeEntry(t *testing.T) {
-	n := newNode(t, vfs.NewMem(), "data")
+	n := newNode(t, vfstest.NewMem(), "data")
 	g := n.open()
 	queue(t, g, 1, 1, kernel.RetainDay)
 	var second []PartitionID

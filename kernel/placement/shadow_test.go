@@ -24,6 +24,7 @@ import (
 	"github.com/trivium-mq/trivium/storage/kv"
 	slog "github.com/trivium-mq/trivium/storage/log"
 	"github.com/trivium-mq/trivium/storage/vfs"
+	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
 	"github.com/trivium-mq/trivium/storage/wal"
 )
 
@@ -123,7 +124,7 @@ type shadow struct {
 	id     uint32
 	shards int
 	peer   *shadow // to get checkpoints from; nil: none
-	disk   *vfs.MemFS
+	disk   *vfstest.MemFS
 	wal    *wal.WAL
 	store  *checkpoint.Store
 	g      *Group
@@ -139,9 +140,9 @@ type shadow struct {
 func (s *shadow) open() {
 	s.t.Helper()
 	now := func() time.Time { return time.UnixMilli(int64(s.rng.Intn(1 << 40))) }
-	disk := vfs.NewFault(s.disk)
+	disk := vfstest.NewFault(s.disk)
 	if s.rng.Intn(2) == 0 { // of one node only
-		disk.Add(vfs.Rule{Op: vfs.OpWrite, Name: "*.seg.tmp", After: s.rng.Intn(6), Times: 1 + s.rng.Intn(3), Err: vfs.ErrNoSpace})
+		disk.Add(vfstest.Rule{Op: vfstest.OpWrite, Name: "*.seg.tmp", After: s.rng.Intn(6), Times: 1 + s.rng.Intn(3), Err: vfs.ErrNoSpace})
 	}
 	log, err := wal.Open(disk, "wal", wal.Options{FileSize: 16 << 10, NoAhead: true, Rand: s.rng, Now: now})
 	must(s.t, err)
@@ -404,7 +405,7 @@ func TestReplicasAreEqual(t *testing.T) {
 
 func newShadow(t *testing.T, h *history, seed int64, shards int, peer *shadow) *shadow {
 	s := &shadow{t: t, rng: rand.New(rand.NewSource(seed<<8 + int64(shards))), record: h.record, keys: h.keys,
-		id: h.keyID + 1 + uint32(shards), shards: shards, peer: peer, disk: vfs.NewMem(), terms: make(map[uint64]uint64)}
+		id: h.keyID + 1 + uint32(shards), shards: shards, peer: peer, disk: vfstest.NewMem(), terms: make(map[uint64]uint64)}
 	s.open()
 	return s
 }

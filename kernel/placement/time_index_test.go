@@ -9,7 +9,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/placement/internal/entry"
-	"github.com/trivium-mq/trivium/storage/vfs"
+	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
 )
 
 // TestTimeIndex compares the index with the true append times under steady
@@ -65,7 +65,7 @@ func TestTimeIndex(t *testing.T) {
 func TestTTLCountsFromAppend(t *testing.T) {
 	for _, restart := range []bool{false, true} {
 		var elapsed atomic.Int64
-		n := newNode(t, vfs.NewMem(), "data")
+		n := newNode(t, vfstest.NewMem(), "data")
 		n.now = func() time.Time { return time.Unix(1_700_000_000, elapsed.Load()) }
 		g := n.open()
 		part, id := limitedQueue(t, g, 1, limited(func(l *kernel.Limits) { l.MessageTTL = time.Hour }))

@@ -7,14 +7,14 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/storage/vfs"
+	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
 )
 
 // TestRecordsKeepTheirTTL sets, raises, lowers and removes a queue's TTL, and then
 // restarts from a checkpoint.
 func TestRecordsKeepTheirTTL(t *testing.T) {
 	var elapsed atomic.Int64
-	n := newNode(t, vfs.NewMem(), "data")
+	n := newNode(t, vfstest.NewMem(), "data")
 	n.limits.SealBytes, n.keep = 2<<10, 1
 	n.now = func() time.Time { return time.Unix(1_700_000_000, elapsed.Load()) }
 	g := n.open()

@@ -17,6 +17,7 @@ import (
 	"github.com/trivium-mq/trivium/storage/checkpoint"
 	"github.com/trivium-mq/trivium/storage/kv"
 	"github.com/trivium-mq/trivium/storage/vfs"
+	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
 	"github.com/trivium-mq/trivium/storage/wal"
 )
 
@@ -64,7 +65,7 @@ type wseen struct {
 type wnode struct {
 	w    *world
 	i    int
-	disk *vfs.MemFS
+	disk *vfstest.MemFS
 	life *wlife // nil: it is down
 	// knew is the catalog as of a checkpoint.
 	knew *catalog.State
@@ -73,8 +74,8 @@ type wnode struct {
 // wlife is one process of a node.
 type wlife struct {
 	*wnode
-	fault *vfs.Fault
-	left  *vfs.MemFS // set once the power is gone
+	fault *vfstest.Fault
+	left  *vfstest.MemFS // set once the power is gone
 	raft  *raftgroup.SimNode
 	g     *Group
 	store *checkpoint.Store
@@ -98,7 +99,7 @@ func newWorld(seed int64, keys *kv.Store) *world {
 	w.truth.init(w)
 	w.net.Seen = w.truth.committed
 	for i := range ids {
-		w.nodes = append(w.nodes, &wnode{w: w, i: i, disk: vfs.NewMem(), knew: &catalog.State{}})
+		w.nodes = append(w.nodes, &wnode{w: w, i: i, disk: vfstest.NewMem(), knew: &catalog.State{}})
 	}
 	return w
 }
@@ -131,14 +132,14 @@ func (n *wnode) start() {
 	if w.jumps {
 		skew = int64(5 * time.Hour)
 	}
-	l := &wlife{wnode: n, fault: vfs.NewFault(n.disk), began: w.net.Now(), rate: 960 + w.rng.Int63n(81), known: make(map[PartitionID]int64), knows: n.knew,
+	l := &wlife{wnode: n, fault: vfstest.NewFault(n.disk), began: w.net.Now(), rate: 960 + w.rng.Int63n(81), known: make(map[PartitionID]int64), knows: n.knew,
 		wall: time.UnixMilli(1_700_000_000_000).Add(w.net.Now() + time.Duration(w.rng.Int63n(2*skew)-skew))}
 	n.life = l
 	if !w.last {
 		l.arm()
 	}
 	if w.rng.Intn(6) == 0 { // the disk is full for a while
-		l.fault.Add(vfs.Rule{Op: vfs.OpWrite, Name: "*.tmp", After: w.rng.Intn(10), Times: 1 + w.rng.Intn(3), Err: vfs.ErrNoSpace})
+		l.fault.Add(vfstest.Rule{Op: vfstest.OpWrite, Name: "*.tmp", After: w.rng.Intn(10), Times: 1 + w.rng.Intn(3), Err: vfs.ErrNoSpace})
 	}
 	if err := l.open(); err != nil {
 		if l.left == nil {
@@ -151,7 +152,7 @@ func (n *wnode) start() {
 // arm has the power fail at some operation on the disk, perhaps.
 func (n *wlife) arm() {
 	if n.w.rng.Intn(2) == 0 {
-		n.fault.Add(vfs.Rule{After: n.w.rng.Intn(800), Err: errPower, Before: func(vfs.Op, string) {
+		n.fault.Add(vfstest.Rule{After: n.w.rng.Intn(800), Err: errPower, Before: func(vfstest.Op, string) {
 			if n.left == nil {
 				n.w.seen.powers++
 				n.left = n.disk.CrashClone(n.w.rng)

@@ -58,12 +58,6 @@ var predeclared = map[string]kernel.ExchangeType{
 	kernel.ExchangeMatch:   kernel.Headers,
 }
 
-// Predeclared reports whether every tenant has that exchange from the start.
-func Predeclared(exchange string) bool {
-	_, ok := predeclared[exchange]
-	return ok || exchange == kernel.ExchangeDefault
-}
-
 // PredeclaredType is the type of an exchange that every tenant has from the
 // start, but for the default one.
 func PredeclaredType(exchange string) (kernel.ExchangeType, bool) {

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/integration/slow"
-	"github.com/trivium-mq/trivium/storage/vfs"
+	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
 )
 
 // TestChaos cuts connections, transfers leadership, kills nodes with what a
@@ -74,7 +74,7 @@ func (c *cluster) disturb(t *testing.T, rng *rand.Rand) {
 			c.net.Rejoin(other.id)
 		}
 	case 6:
-		left := n.fs.(*vfs.MemFS).CrashClone(rng)
+		left := n.fs.(*vfstest.MemFS).CrashClone(rng)
 		n.close(t)
 		c.start(t, i, left)
 	case 7, 8, 9:

@@ -13,7 +13,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/trivium-mq/trivium/metasvc/transport"
-	"github.com/trivium-mq/trivium/storage/vfs"
+	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
 )
 
 // TestLaggingFollower: a follower that was away for longer than the log reaches
@@ -168,7 +168,7 @@ func TestOverTCP(t *testing.T) {
 		opts[i] = nodeOptions{servers: servers, keep: 1, fileSize: 32 << 10,
 			timing:    Timing{Heartbeat: 300 * time.Millisecond},
 			transport: func() (raft.Transport, error) { return muxes[i].Group(7) }}
-		c.nodes[i] = startNode(t, servers[i].ID, vfs.NewMem(), opts[i])
+		c.nodes[i] = startNode(t, servers[i].ID, vfstest.NewMem(), opts[i])
 	}
 	lead := c.leader(t, 0, 1, 2)
 	away := (lead + 1) % 3

@@ -8,14 +8,14 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/trivium-mq/trivium/storage/checkpoint"
-	"github.com/trivium-mq/trivium/storage/vfs"
+	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
 	"github.com/trivium-mq/trivium/storage/wal"
 )
 
 // TestIsolate: a stopped member of three becomes the only one, in a later term, behind all that
 // its log holds; a second time changes nothing of that; a group that has nothing refuses.
 func TestIsolate(t *testing.T) {
-	w, err := wal.Open(vfs.NewMem(), "wal", wal.Options{FileSize: 64 << 10, NoAhead: true})
+	w, err := wal.Open(vfstest.NewMem(), "wal", wal.Options{FileSize: 64 << 10, NoAhead: true})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -11,11 +11,12 @@ import (
 
 	"github.com/trivium-mq/trivium/storage/checkpoint"
 	"github.com/trivium-mq/trivium/storage/vfs"
+	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
 	"github.com/trivium-mq/trivium/storage/wal"
 )
 
 func TestSingleVoter(t *testing.T) {
-	disk := vfs.NewMem()
+	disk := vfstest.NewMem()
 	slow := nodeOptions{timing: Timing{Heartbeat: time.Hour}} // who is alone waits for nobody
 	n := startNode(t, "a", disk, slow)
 	first := n.waitLeader(t)
@@ -62,7 +63,7 @@ func TestSingleVoter(t *testing.T) {
 }
 
 func TestCutKeeps(t *testing.T) {
-	n := startNode(t, "a", vfs.NewMem(), nodeOptions{keep: 10 << 10, fileSize: 16 << 10})
+	n := startNode(t, "a", vfstest.NewMem(), nodeOptions{keep: 10 << 10, fileSize: 16 << 10})
 	n.waitLeader(t)
 	n.propose(t, "x", 100, 1000)
 	meta := n.checkpoint(t)
@@ -104,7 +105,7 @@ func TestReconcile(t *testing.T) {
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			w, err := wal.Open(vfs.NewMem(), "wal", wal.Options{NoAhead: true})
+			w, err := wal.Open(vfstest.NewMem(), "wal", wal.Options{NoAhead: true})
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -127,7 +128,7 @@ func TestReconcile(t *testing.T) {
 }
 
 func TestOpenRefusesWrongState(t *testing.T) {
-	disk := vfs.NewMem()
+	disk := vfstest.NewMem()
 	n := startNode(t, "a", disk, nodeOptions{})
 	n.waitLeader(t)
 	n.propose(t, "x", 3, 10)
@@ -146,7 +147,7 @@ func TestOpenRefusesWrongState(t *testing.T) {
 
 // TestBootstrapAgain: the crash comes between the two writes of a bootstrap.
 func TestBootstrapAgain(t *testing.T) {
-	disk := vfs.NewMem()
+	disk := vfstest.NewMem()
 	w, err := wal.Open(disk, "a/wal", wal.Options{})
 	if err != nil {
 		t.Fatal(err)
@@ -165,13 +166,13 @@ func TestBootstrapAgain(t *testing.T) {
 // TestFailedSync: nothing is confirmed after a failed sync, the error is final,
 // and the process neither panics nor hangs.
 func TestFailedSync(t *testing.T) {
-	disk := vfs.NewMem()
-	fault := vfs.NewFault(disk)
+	disk := vfstest.NewMem()
+	fault := vfstest.NewFault(disk)
 	n := startNode(t, "a", fault, nodeOptions{})
 	n.waitLeader(t)
 	n.propose(t, "x", 10, 100)
 	index, count, sum := n.machine.state()
-	fault.Add(vfs.Rule{Op: vfs.OpSync, Name: "*.wal", Times: 1, Err: io.ErrUnexpectedEOF})
+	fault.Add(vfstest.Rule{Op: vfstest.OpSync, Name: "*.wal", Times: 1, Err: io.ErrUnexpectedEOF})
 	failed := make(chan error, 1)
 	for range 3 {
 		n.group.Propose([]byte("lost"), func(err error) { failed <- err })
@@ -201,7 +202,7 @@ func TestFailedSync(t *testing.T) {
 // TestFullDisk: proposals are refused as not applied, and go on once there is
 // space again, without a restart.
 func TestFullDisk(t *testing.T) {
-	disk := vfs.NewMem()
+	disk := vfstest.NewMem()
 	n := startNode(t, "a", disk, nodeOptions{fileSize: 64 << 10, timing: fastTiming})
 	n.waitLeader(t)
 	disk.SetFree(0)
@@ -233,7 +234,7 @@ func TestFullDisk(t *testing.T) {
 // TestCheckpointWhileApplying: what a machine captures in Apply may become a
 // checkpoint before that call has returned.
 func TestCheckpointWhileApplying(t *testing.T) {
-	n := startNode(t, "a", vfs.NewMem(), nodeOptions{})
+	n := startNode(t, "a", vfstest.NewMem(), nodeOptions{})
 	n.waitLeader(t)
 	n.machine.mu.Lock()
 	n.machine.during = func(index uint64) {

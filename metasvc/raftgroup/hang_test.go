@@ -10,21 +10,22 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/trivium-mq/trivium/storage/vfs"
+	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
 )
 
 // TestLeaderWhoseDiskHangs: heartbeats need no disk, and those of a leader whose disk hangs
 // would keep the others from electing somebody else. A sync that is only slow ends nothing.
 func TestLeaderWhoseDiskHangs(t *testing.T) {
-	for name, op := range map[string]vfs.Op{"write": vfs.OpWrite, "sync": vfs.OpSync} {
+	for name, op := range map[string]vfstest.Op{"write": vfstest.OpWrite, "sync": vfstest.OpSync} {
 		t.Run(name, func(t *testing.T) { synctest.Test(t, func(t *testing.T) { testLeaderWhoseDiskHangs(t, op) }) })
 	}
 }
 
-func testLeaderWhoseDiskHangs(t *testing.T, op vfs.Op) {
+func testLeaderWhoseDiskHangs(t *testing.T, op vfstest.Op) {
 	var hung atomic.Pointer[node]
 	proceed := make(chan struct{}, 1)
 	c := newCluster(t, nodeOptions{disk: func(id string, fs vfs.FS) vfs.FS {
-		return vfs.NewFault(fs, vfs.Rule{Op: op, Name: "*.wal", Before: func(vfs.Op, string) {
+		return vfstest.NewFault(fs, vfstest.Rule{Op: op, Name: "*.wal", Before: func(vfstest.Op, string) {
 			if n := hung.Load(); n != nil && n.id == id {
 				<-proceed
 			}
@@ -68,7 +69,7 @@ func TestDiskHangsAtTheFirstWriteOfALeader(t *testing.T) {
 		var hung atomic.Pointer[node]
 		proceed := make(chan struct{})
 		c := newCluster(t, nodeOptions{disk: func(id string, fs vfs.FS) vfs.FS {
-			return vfs.NewFault(fs, vfs.Rule{Op: vfs.OpSync, Name: "*.wal", Before: func(vfs.Op, string) {
+			return vfstest.NewFault(fs, vfstest.Rule{Op: vfstest.OpSync, Name: "*.wal", Before: func(vfstest.Op, string) {
 				if n := hung.Load(); n != nil && n.id == id && n.group.raft.Load().State() == raft.Leader {
 					<-proceed
 				}
@@ -94,7 +95,7 @@ func TestHungDiskAlone(t *testing.T) { synctest.Test(t, testHungDiskAlone) }
 func testHungDiskAlone(t *testing.T) {
 	var hangs atomic.Bool
 	proceed := make(chan struct{})
-	n := startNode(t, "a", vfs.NewFault(vfs.NewMem(), vfs.Rule{Op: vfs.OpSync, Name: "*.wal", Before: func(vfs.Op, string) {
+	n := startNode(t, "a", vfstest.NewFault(vfstest.NewMem(), vfstest.Rule{Op: vfstest.OpSync, Name: "*.wal", Before: func(vfstest.Op, string) {
 		if hangs.Load() {
 			<-proceed
 		}

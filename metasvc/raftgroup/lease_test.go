@@ -9,7 +9,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/trivium-mq/trivium/storage/vfs"
+	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
 	"github.com/trivium-mq/trivium/storage/wal"
 )
 
@@ -110,7 +110,7 @@ func testLeaseEnds(t *testing.T) {
 
 // TestLeaseAlone: who is the only voter has a lease without an end.
 func TestLeaseAlone(t *testing.T) {
-	n := startNode(t, "a", vfs.NewMem(), nodeOptions{})
+	n := startNode(t, "a", vfstest.NewMem(), nodeOptions{})
 	n.waitLeader(t)
 	if n.group.Lease() != Forever || !n.group.Alone() || !n.group.MayVote() {
 		t.Fatalf("lease %d, alone %v, votes: %v", n.group.Lease(), n.group.Alone(), n.group.MayVote())
@@ -121,7 +121,7 @@ func TestLeaseAlone(t *testing.T) {
 // TestNoVoteAfterStart: a node that has just been started votes for nobody until the
 // lease must be over of whom it may have heard of before, and says that it does not.
 func TestNoVoteAfterStart(t *testing.T) {
-	log, err := wal.Open(vfs.NewMem(), "wal", wal.Options{})
+	log, err := wal.Open(vfstest.NewMem(), "wal", wal.Options{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -145,7 +145,7 @@ func TestNoVoteAfterStart(t *testing.T) {
 // TestCandidacy: the last term in which a node may have appended proposals is that of its
 // last vote for itself, whoever was elected since.
 func TestCandidacy(t *testing.T) {
-	log, err := wal.Open(vfs.NewMem(), "wal", wal.Options{})
+	log, err := wal.Open(vfstest.NewMem(), "wal", wal.Options{})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -13,9 +13,10 @@ import (
 	"github.com/hashicorp/raft"
 	"github.com/rs/zerolog"
 
-	"github.com/trivium-mq/trivium/metasvc/transport"
+	"github.com/trivium-mq/trivium/metasvc/transport/memnet"
 	"github.com/trivium-mq/trivium/storage/checkpoint"
 	"github.com/trivium-mq/trivium/storage/vfs"
+	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
 	"github.com/trivium-mq/trivium/storage/wal"
 )
 
@@ -252,7 +253,7 @@ func (n *node) checkpoint(t testing.TB) checkpoint.Meta {
 
 // cluster is three nodes on a network in memory.
 type cluster struct {
-	net   *transport.Memory
+	net   *memnet.Memory
 	nodes [3]*node
 	opts  nodeOptions
 }
@@ -260,7 +261,7 @@ type cluster struct {
 var fastTiming = Timing{Heartbeat: 150 * time.Millisecond, Lease: 100 * time.Millisecond, Commit: 10 * time.Millisecond}
 
 func newCluster(t testing.TB, o nodeOptions) *cluster {
-	c := &cluster{net: transport.NewMemory(500 * time.Millisecond), opts: o}
+	c := &cluster{net: memnet.NewMemory(500 * time.Millisecond), opts: o}
 	if c.opts.timing == (Timing{}) {
 		c.opts.timing = fastTiming
 	}
@@ -269,7 +270,7 @@ func newCluster(t testing.TB, o nodeOptions) *cluster {
 		c.opts.servers = append(c.opts.servers, Server{ID: id, Address: id})
 	}
 	for i := range c.nodes {
-		disk := vfs.FS(vfs.NewMem())
+		disk := vfs.FS(vfstest.NewMem())
 		if o.disk != nil {
 			disk = o.disk(c.opts.servers[i].ID, disk)
 		}

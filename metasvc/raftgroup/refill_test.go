@@ -8,6 +8,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/trivium-mq/trivium/storage/vfs"
+	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
 )
 
 // TestCatchingUpOnSmallEntries: it took a sync for each sixteen, half a minute for the log of
@@ -16,7 +17,7 @@ func TestCatchingUpOnSmallEntries(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var syncs atomic.Int64
 		c := newCluster(t, nodeOptions{disk: func(_ string, fs vfs.FS) vfs.FS {
-			return vfs.NewFault(fs, vfs.Rule{Op: vfs.OpSync, Name: "*.wal", Before: func(vfs.Op, string) { syncs.Add(1) }})
+			return vfstest.NewFault(fs, vfstest.Rule{Op: vfstest.OpSync, Name: "*.wal", Before: func(vfstest.Op, string) { syncs.Add(1) }})
 		}})
 		lead := c.leader(t, 0, 1, 2)
 		away := (lead + 1) % 3
@@ -33,7 +34,7 @@ func TestCatchingUpOnSmallEntries(t *testing.T) {
 }
 
 func TestBoundsOfARefill(t *testing.T) {
-	n := startNode(t, "a", vfs.NewMem(), nodeOptions{timing: fastTiming})
+	n := startNode(t, "a", vfstest.NewMem(), nodeOptions{timing: fastTiming})
 	defer n.close(t)
 	n.waitLeader(t)
 	g := n.group

@@ -9,12 +9,12 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/trivium-mq/trivium/storage/vfs"
+	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
 )
 
 // TestSettings: the settings of the library without which something else does not hold.
 func TestSettings(t *testing.T) {
-	n := startNode(t, "a", vfs.NewMem(), nodeOptions{})
+	n := startNode(t, "a", vfstest.NewMem(), nodeOptions{})
 	defer n.close(t)
 	c := n.group.raftConfig()
 	for what, ok := range map[string]bool{
@@ -42,11 +42,11 @@ func TestSettings(t *testing.T) {
 // TestManyProposalsASync: what is proposed while a sync is under way goes with the next
 // one, all together, also from one proposer.
 func TestManyProposalsASync(t *testing.T) {
-	fault := vfs.NewFault(vfs.NewMem())
+	fault := vfstest.NewFault(vfstest.NewMem())
 	n := startNode(t, "a", fault, nodeOptions{})
 	n.waitLeader(t)
 	n.propose(t, "before", 1, 10)
-	fault.Add(vfs.Rule{Op: vfs.OpSync, Name: "*.wal", Delay: 20 * time.Millisecond})
+	fault.Add(vfstest.Rule{Op: vfstest.OpSync, Name: "*.wal", Delay: 20 * time.Millisecond})
 	before, count := n.wal.Stats().Syncs, 160
 	_, had, _ := n.machine.state()
 	for range count {

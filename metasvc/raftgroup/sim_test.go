@@ -9,19 +9,19 @@ import (
 	"testing"
 
 	"github.com/trivium-mq/trivium/storage/checkpoint"
-	"github.com/trivium-mq/trivium/storage/vfs"
+	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
 	"github.com/trivium-mq/trivium/storage/wal"
 )
 
 // simLife runs a Sim on disk until the power fails at a random disk operation,
 // with proposals, steps, checkpoints and cuts, and returns what is left.
-func simLife(rng *rand.Rand, disk *vfs.MemFS, confirmed map[string]bool) (left *vfs.MemFS, err error) {
-	fault := vfs.NewFault(disk)
+func simLife(rng *rand.Rand, disk *vfstest.MemFS, confirmed map[string]bool) (left *vfstest.MemFS, err error) {
+	fault := vfstest.NewFault(disk)
 	countdown := 20 + rng.Intn(150)
-	fault.Add(vfs.Rule{Before: func(vfs.Op, string) {
+	fault.Add(vfstest.Rule{Before: func(vfstest.Op, string) {
 		if countdown--; countdown == 0 {
 			left = disk.CrashClone(rng)
-			fault.Add(vfs.Rule{Err: io.ErrClosedPipe})
+			fault.Add(vfstest.Rule{Err: io.ErrClosedPipe})
 		}
 	}})
 	w, err := wal.Open(fault, "wal", wal.Options{FileSize: 8 << 10, NoAhead: true, Rand: rng})
@@ -84,7 +84,7 @@ func simLife(rng *rand.Rand, disk *vfs.MemFS, confirmed map[string]bool) (left *
 func TestSimCrash(t *testing.T) {
 	for seed := range int64(150) {
 		rng := rand.New(rand.NewSource(seed))
-		disk, confirmed := vfs.NewMem(), map[string]bool{}
+		disk, confirmed := vfstest.NewMem(), map[string]bool{}
 		for life := range 5 {
 			left, err := simLife(rng, disk, confirmed)
 			if left == nil {
@@ -99,7 +99,7 @@ func TestSimCrash(t *testing.T) {
 func TestSimReplays(t *testing.T) {
 	run := func() []byte {
 		rng := rand.New(rand.NewSource(42))
-		disk := vfs.NewMem()
+		disk := vfstest.NewMem()
 		for range 3 {
 			left, err := simLife(rng, disk, map[string]bool{})
 			if left == nil {

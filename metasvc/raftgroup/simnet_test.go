@@ -11,16 +11,16 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/trivium-mq/trivium/storage/checkpoint"
-	"github.com/trivium-mq/trivium/storage/vfs"
+	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
 	"github.com/trivium-mq/trivium/storage/wal"
 )
 
 // simTally is a replica of a simulated group with the machine of these tests.
 type simTally struct {
-	disk    *vfs.MemFS
-	fault   *vfs.Fault
-	left    *vfs.MemFS // set when the power has failed
-	node    *SimNode   // nil: it is down
+	disk    *vfstest.MemFS
+	fault   *vfstest.Fault
+	left    *vfstest.MemFS // set when the power has failed
+	node    *SimNode       // nil: it is down
 	machine *tally
 	store   *checkpoint.Store
 }
@@ -46,16 +46,16 @@ func newSimWorld(seed int64, size int) *simWorld {
 		}
 	}
 	for range ids {
-		w.nodes = append(w.nodes, &simTally{disk: vfs.NewMem()})
+		w.nodes = append(w.nodes, &simTally{disk: vfstest.NewMem()})
 	}
 	return w
 }
 
 func (w *simWorld) start(i int) error {
 	n := w.nodes[i]
-	disk := vfs.NewFault(n.disk)
+	disk := vfstest.NewFault(n.disk)
 	if n.fault = disk; !w.last && w.rng.Intn(2) == 0 {
-		disk.Add(vfs.Rule{After: w.rng.Intn(150), Err: io.ErrClosedPipe, Before: func(vfs.Op, string) {
+		disk.Add(vfstest.Rule{After: w.rng.Intn(150), Err: io.ErrClosedPipe, Before: func(vfstest.Op, string) {
 			if n.left == nil {
 				n.left = n.disk.CrashClone(w.rng)
 			}

@@ -10,7 +10,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/trivium-mq/trivium/storage/vfs"
+	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
 )
 
 // unanswered is a transport on which the answer to a transfer comes late.
@@ -48,7 +48,7 @@ func wired(t *testing.T, timing Timing, before func(*raft.InmemTransport) raft.T
 		for _, other := range wires {
 			wire.Connect(other.LocalAddr(), other)
 		}
-		c.nodes[i] = startNode(t, servers[i].ID, vfs.NewMem(), nodeOptions{servers: servers, timing: timing,
+		c.nodes[i] = startNode(t, servers[i].ID, vfstest.NewMem(), nodeOptions{servers: servers, timing: timing,
 			transport: func() (raft.Transport, error) { return before(wire), nil }})
 	}
 	return c

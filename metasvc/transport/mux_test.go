@@ -16,6 +16,8 @@ import (
 
 	"github.com/hashicorp/raft"
 	"github.com/rs/zerolog"
+
+	"github.com/trivium-mq/trivium/metasvc/transport/memnet"
 )
 
 func startMux(t *testing.T, change func(*MuxConfig)) *Mux {
@@ -232,7 +234,7 @@ func FuzzHello(f *testing.F) {
 func TestMemoryCut(t *testing.T) { synctest.Test(t, testMemoryCut) }
 
 func testMemoryCut(t *testing.T) {
-	net := NewMemory(100 * time.Millisecond)
+	net := memnet.NewMemory(100 * time.Millisecond)
 	a, b := net.Join("a"), net.Join("b")
 	call := func() error {
 		over := make(chan struct{})

@@ -13,6 +13,7 @@ import (
 	"testing"
 
 	"github.com/trivium-mq/trivium/storage/vfs"
+	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
 )
 
 func must(t testing.TB, err error) {
@@ -78,7 +79,7 @@ func indexes(s *Store) []uint64 {
 }
 
 func TestWriteAndKeep(t *testing.T) {
-	disk := vfs.NewMem()
+	disk := vfstest.NewMem()
 	s := open(t, disk)
 	if got := latest(t, s); got != 0 {
 		t.Fatalf("latest of nothing is %d", got)
@@ -112,7 +113,7 @@ func TestWriteAndKeep(t *testing.T) {
 
 // TestReaderOutlivesFile: a checkpoint on its way to a follower may be replaced.
 func TestReaderOutlivesFile(t *testing.T) {
-	s := open(t, vfs.NewMem())
+	s := open(t, vfstest.NewMem())
 	must(t, write(s, 5))
 	_, r, err := s.Read(meta(5).ID())
 	must(t, err)
@@ -127,7 +128,7 @@ func TestReaderOutlivesFile(t *testing.T) {
 }
 
 func TestFailedFill(t *testing.T) {
-	disk := vfs.NewMem()
+	disk := vfstest.NewMem()
 	s := open(t, disk)
 	must(t, write(s, 3))
 	cause := errors.New("cause")
@@ -149,7 +150,7 @@ func TestFailedFill(t *testing.T) {
 
 // TestDamage flips each byte of the newest checkpoint: it is never used.
 func TestDamage(t *testing.T) {
-	disk := vfs.NewMem()
+	disk := vfstest.NewMem()
 	s := open(t, disk)
 	must(t, write(s, 7))
 	must(t, s.Write(meta(9), func(w io.Writer) error { _, err := w.Write(make([]byte, 50)); return err }))
@@ -198,7 +199,7 @@ func flip(t testing.TB, disk vfs.FS, name string, off int64) {
 }
 
 func TestVersion(t *testing.T) {
-	disk := vfs.NewMem()
+	disk := vfstest.NewMem()
 	must(t, write(open(t, disk), 3))
 	f, err := disk.OpenFile("c/" + meta(3).ID() + suffix)
 	must(t, err)
@@ -231,11 +232,11 @@ func TestCrash(t *testing.T) {
 	for seed := range int64(10) {
 		for at := 1; ; at++ {
 			rng := rand.New(rand.NewSource(seed))
-			disk := vfs.NewMem()
-			fault := vfs.NewFault(disk)
-			var left *vfs.MemFS
+			disk := vfstest.NewMem()
+			fault := vfstest.NewFault(disk)
+			var left *vfstest.MemFS
 			n := 0
-			fault.Add(vfs.Rule{Before: func(vfs.Op, string) {
+			fault.Add(vfstest.Rule{Before: func(vfstest.Op, string) {
 				if n++; n == at {
 					left = disk.CrashClone(rng)
 				}
@@ -269,7 +270,7 @@ func TestCrash(t *testing.T) {
 
 // FuzzOpen: no bytes of a file make it panic.
 func FuzzOpen(f *testing.F) {
-	disk := vfs.NewMem()
+	disk := vfstest.NewMem()
 	must(f, write(open(f, disk), 1))
 	h, err := disk.Open("c/" + meta(1).ID() + suffix)
 	must(f, err)
@@ -278,7 +279,7 @@ func FuzzOpen(f *testing.F) {
 	f.Add(seed[:n])
 	f.Add([]byte(magic))
 	f.Fuzz(func(t *testing.T, b []byte) {
-		disk := vfs.NewMem()
+		disk := vfstest.NewMem()
 		must(t, disk.MkdirAll("c"))
 		h, err := disk.Create("c/" + meta(1).ID() + suffix)
 		must(t, err)

@@ -6,13 +6,13 @@ import (
 	"io"
 	"testing"
 
-	"github.com/trivium-mq/trivium/storage/vfs"
+	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
 )
 
 // TestSend: a checkpoint with the files that belong to it comes to another store as it
 // is, read in any pieces; one that is cut or changed does not.
 func TestSend(t *testing.T) {
-	fs := vfs.NewMem()
+	fs := vfstest.NewMem()
 	s, err := Open(fs, "c")
 	if err != nil {
 		t.Fatal(err)

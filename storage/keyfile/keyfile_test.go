@@ -13,6 +13,7 @@ import (
 	"testing"
 
 	"github.com/trivium-mq/trivium/storage/vfs"
+	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
 )
 
 func sample(n int) []Entry {
@@ -68,8 +69,8 @@ func write(t testing.TB, fs vfs.FS, kind Kind, entries []Entry) Meta {
 	return m
 }
 
-func newDir(t testing.TB) *vfs.MemFS {
-	fs := vfs.NewMem()
+func newDir(t testing.TB) *vfstest.MemFS {
+	fs := vfstest.NewMem()
 	if err := fs.MkdirAll("d"); err != nil {
 		t.Fatal(err)
 	}
@@ -144,9 +145,9 @@ func TestDamage(t *testing.T) {
 
 // TestFailedWrite: nothing stays of a file that could not be written.
 func TestFailedWrite(t *testing.T) {
-	for _, rule := range []vfs.Rule{{Op: vfs.OpWrite, After: 2, Err: vfs.ErrNoSpace}, {Op: vfs.OpSync, Err: vfs.ErrNoSpace}, {Op: vfs.OpRename, Err: vfs.ErrNoSpace}} {
+	for _, rule := range []vfstest.Rule{{Op: vfstest.OpWrite, After: 2, Err: vfs.ErrNoSpace}, {Op: vfstest.OpSync, Err: vfs.ErrNoSpace}, {Op: vfstest.OpRename, Err: vfs.ErrNoSpace}} {
 		mem := newDir(t)
-		w, err := Create(vfs.NewFault(mem, rule), "d", Base, 1)
+		w, err := Create(vfstest.NewFault(mem, rule), "d", Base, 1)
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -9,6 +9,7 @@ import (
 	"github.com/trivium-mq/trivium/storage/record"
 	"github.com/trivium-mq/trivium/storage/segment"
 	"github.com/trivium-mq/trivium/storage/vfs"
+	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
 )
 
 // flip changes one bit of a file.
@@ -345,7 +346,7 @@ func TestRefused(t *testing.T) {
 	if err := f.log.Close(); err != nil {
 		t.Fatal(err)
 	}
-	disk := vfs.NewFault(f.fs, vfs.Rule{Op: vfs.OpOpen, Name: "*.seg", Err: fs.ErrPermission})
+	disk := vfstest.NewFault(f.fs, vfstest.Rule{Op: vfstest.OpOpen, Name: "*.seg", Err: fs.ErrPermission})
 	if _, err := Open(disk, dir, Options{Source: f.wal, Alone: true}, m); !errors.Is(err, fs.ErrPermission) {
 		t.Fatalf("opened: %v", err)
 	}

@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/trivium-mq/trivium/storage/vfs"
+	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
 )
 
 // TestGiveUp: the seal after plans that were given up takes what is still needed
@@ -61,7 +62,7 @@ func TestGiveUp(t *testing.T) {
 // it had captured is needed any more.
 func TestGiveUpWithoutRoom(t *testing.T) {
 	f := newFixture(t, 0)
-	f.log.fs = vfs.NewFault(f.fs, vfs.Rule{Op: vfs.OpWrite, Name: "*.tmp", Err: vfs.ErrNoSpace})
+	f.log.fs = vfstest.NewFault(f.fs, vfstest.Rule{Op: vfstest.OpWrite, Name: "*.tmp", Err: vfs.ErrNoSpace})
 	p := f.create(1)
 	f.publish(batch("a", 2, 0), p)
 	plan := f.log.Capture(f.wal.append([]byte("seal")))

@@ -10,6 +10,7 @@ import (
 
 	"github.com/trivium-mq/trivium/storage/record"
 	"github.com/trivium-mq/trivium/storage/vfs"
+	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
 )
 
 // wal is a Source: log entries by index, of which a prefix may be cut.
@@ -78,7 +79,7 @@ func open(t testing.TB, fs vfs.FS, w *wal, cache int64, m *Manifest) *fixture {
 }
 
 func newFixture(t testing.TB, cache int64) *fixture {
-	return open(t, vfs.NewMem(), newWAL(), cache, &Manifest{})
+	return open(t, vfstest.NewMem(), newWAL(), cache, &Manifest{})
 }
 
 func (f *fixture) create(id uint64) *Partition {

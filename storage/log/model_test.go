@@ -14,6 +14,7 @@ import (
 
 	"github.com/trivium-mq/trivium/storage/record"
 	"github.com/trivium-mq/trivium/storage/vfs"
+	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
 )
 
 // machine is a state machine in small: it applies entries of its own log to
@@ -359,7 +360,7 @@ func (m *machine) step(rng *rand.Rand, next *byte) {
 func TestModel(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		rng := rand.New(rand.NewSource(rapid.Int64().Draw(t, "seed")))
-		m := &machine{t: t, fs: vfs.NewMem(), wal: newWAL(), cache: 4000, model: map[uint64]*modelPart{}}
+		m := &machine{t: t, fs: vfstest.NewMem(), wal: newWAL(), cache: 4000, model: map[uint64]*modelPart{}}
 		m.start()
 		var next byte
 		for range rapid.IntRange(1, 120).Draw(t, "steps") {
@@ -389,10 +390,10 @@ func TestCrashEverywhere(t *testing.T) {
 func crashEverywhere(t *testing.T, story int64) {
 	for crash := 0; ; crash++ {
 		rng := rand.New(rand.NewSource(int64(crash)))
-		mem := vfs.NewMem()
+		mem := vfstest.NewMem()
 		m := &machine{t: t, fs: mem, wal: newWAL(), cache: 4000, model: map[uint64]*modelPart{}}
 		m.start()
-		fault := vfs.NewFault(mem, vfs.Rule{After: crash, Err: errors.New("power loss"), Short: rng.Intn(600)})
+		fault := vfstest.NewFault(mem, vfstest.Rule{After: crash, Err: errors.New("power loss"), Short: rng.Intn(600)})
 		m.fs, m.log.fs = fault, fault
 		var next byte
 		script := rand.New(rand.NewSource(story)) // the same every time
@@ -424,7 +425,7 @@ func crashEverywhere(t *testing.T, story int64) {
 // Replicas that apply the same entries write the same segment files and
 // manifests, whatever their caches hold and whenever they install.
 func TestDeterministic(t *testing.T) {
-	first := &machine{t: t, fs: vfs.NewMem(), wal: newWAL(), cache: 1, model: map[uint64]*modelPart{}}
+	first := &machine{t: t, fs: vfstest.NewMem(), wal: newWAL(), cache: 1, model: map[uint64]*modelPart{}}
 	first.start()
 	rng := rand.New(rand.NewSource(5))
 	var next byte
@@ -439,7 +440,7 @@ func TestDeterministic(t *testing.T) {
 	for _, data := range story {
 		all.append(data)
 	}
-	l, err := Open(vfs.NewMem(), dir, Options{Source: all}, &Manifest{})
+	l, err := Open(vfstest.NewMem(), dir, Options{Source: all}, &Manifest{})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -8,13 +8,13 @@ import (
 	"testing"
 
 	"github.com/trivium-mq/trivium/storage/record"
-	"github.com/trivium-mq/trivium/storage/vfs"
+	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
 )
 
 // Readers of all kinds run while the writer publishes, trims, seals, cuts and
 // sweeps. Each must see every record once, in order, with its own value.
 func TestConcurrentReaders(t *testing.T) {
-	f := open(t, vfs.NewMem(), newWAL(), 20_000, &Manifest{})
+	f := open(t, vfstest.NewMem(), newWAL(), 20_000, &Manifest{})
 	parts := []*Partition{f.create(0), f.create(1)}
 	const total = 600
 	var wg sync.WaitGroup

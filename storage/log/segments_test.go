@@ -6,17 +6,18 @@ import (
 	"testing"
 
 	"github.com/trivium-mq/trivium/storage/vfs"
+	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
 )
 
 // A full disk fails the write, not the log, and the plan can be written again.
 func TestFullDisk(t *testing.T) {
-	mem := vfs.NewMem()
-	fault := vfs.NewFault(mem)
+	mem := vfstest.NewMem()
+	fault := vfstest.NewFault(mem)
 	f := open(t, fault, newWAL(), 0, &Manifest{})
 	p := f.create(1)
 	f.publish(batch("a", 3, 0), p)
 	plan := f.log.Capture(f.wal.append(nil))
-	fault.Add(vfs.Rule{Op: vfs.OpWrite, Err: vfs.ErrNoSpace})
+	fault.Add(vfstest.Rule{Op: vfstest.OpWrite, Err: vfs.ErrNoSpace})
 	if err := plan.Write(); !errors.Is(err, vfs.ErrNoSpace) {
 		t.Fatal(err)
 	}

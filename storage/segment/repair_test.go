@@ -5,13 +5,13 @@ import (
 	"errors"
 	"testing"
 
-	"github.com/trivium-mq/trivium/storage/vfs"
+	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
 )
 
 // TestRepair: any damage to the header or the footer is undone, byte for byte;
 // any other is left alone.
 func TestRepair(t *testing.T) {
-	fs := vfs.NewMem()
+	fs := vfstest.NewMem()
 	size, sum := build(t, fs)
 	whole := raw(t, fs)
 	file, err := fs.OpenFile(name)

@@ -11,6 +11,7 @@ import (
 
 	"github.com/trivium-mq/trivium/storage/record"
 	"github.com/trivium-mq/trivium/storage/vfs"
+	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
 )
 
 const name = "1.seg"
@@ -87,7 +88,7 @@ func raw(t testing.TB, fs vfs.FS) []byte {
 
 func with(t testing.TB, content []byte) vfs.FS {
 	t.Helper()
-	fs := vfs.NewMem()
+	fs := vfstest.NewMem()
 	f, err := fs.Create(name)
 	if err != nil {
 		t.Fatal(err)
@@ -99,7 +100,7 @@ func with(t testing.TB, content []byte) vfs.FS {
 }
 
 func TestRoundTrip(t *testing.T) {
-	fs := vfs.NewMem()
+	fs := vfstest.NewMem()
 	size, sum := build(t, fs)
 	f, err := Open(fs, name)
 	if err != nil {
@@ -138,7 +139,7 @@ func TestRoundTrip(t *testing.T) {
 			t.Fatal(n)
 		}
 	}
-	again := vfs.NewMem()
+	again := vfstest.NewMem()
 	if size2, sum2 := build(t, again); size2 != size || sum2 != sum || !bytes.Equal(raw(t, fs), raw(t, again)) {
 		t.Fatal("the same calls wrote another file")
 	}
@@ -149,7 +150,7 @@ func TestRoundTrip(t *testing.T) {
 }
 
 func TestWrongVersion(t *testing.T) {
-	fs := vfs.NewMem()
+	fs := vfstest.NewMem()
 	build(t, fs)
 	b := raw(t, fs)
 	b[len(headMagic)]++
@@ -161,7 +162,7 @@ func TestWrongVersion(t *testing.T) {
 // Any cut, and any flipped bit outside of batches and index pages, is found
 // on opening; any flipped bit at all by Verify.
 func TestDamageIsFound(t *testing.T) {
-	fs := vfs.NewMem()
+	fs := vfstest.NewMem()
 	build(t, fs)
 	whole := raw(t, fs)
 	for cut := 0; cut < len(whole); cut += 1 + cut%97 + cut/50 {
@@ -198,7 +199,7 @@ func TestDamageIsFound(t *testing.T) {
 
 // A damaged batch among several: those before it are returned.
 func TestBatchesUpToDamage(t *testing.T) {
-	fs := vfs.NewMem()
+	fs := vfstest.NewMem()
 	build(t, fs)
 	b := raw(t, fs)
 	f, err := Open(fs, name)
@@ -236,7 +237,7 @@ func TestBatchesUpToDamage(t *testing.T) {
 // FuzzOpen reads a file of hostile bytes with good CRCs: errors, no panic and
 // no allocation beyond the size of the file.
 func FuzzOpen(f *testing.F) {
-	fs := vfs.NewMem()
+	fs := vfstest.NewMem()
 	build(f, fs)
 	whole := raw(f, fs)
 	f.Add(whole)

@@ -2,22 +2,13 @@
 
 package vfs
 
-import (
-	"os"
-	"sync"
-)
+// Injected, if set before the first call of OS, replaces the operating system's file
+// system. It exists only in binaries built for fault injection.
+var Injected FS
 
-// LoseVariable is the environment variable that, when it is not empty, puts
-// [Unsynced] before the operating system's files, so that a kill is a power loss.
-const LoseVariable = "FAULTY_TRIVIUM_LOSE"
-
-// Injected returns what breaks the files of this process by rules.
-var Injected = sync.OnceValue(func() *Fault {
-	var under FS = osFS{}
-	if os.Getenv(LoseVariable) != "" {
-		under = NewUnsynced(under)
+func injected(fs FS) FS {
+	if Injected != nil {
+		return Injected
 	}
-	return NewFault(under)
-})
-
-func injected(FS) FS { return Injected() }
+	return fs
+}

@@ -11,7 +11,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/trivium-mq/trivium/storage/vfs"
+	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
 )
 
 var errCrash = errors.New("power is off")
@@ -87,7 +87,7 @@ type history struct {
 	// its group, besides the one before it.
 	group   uint32
 	allowed []*model
-	left    *vfs.MemFS // the disk after the power has failed
+	left    *vfstest.MemFS // the disk after the power has failed
 }
 
 const historyGroups = 3
@@ -187,18 +187,18 @@ func (h *history) check() error {
 
 // life runs a log on disk until a random disk operation at which the power
 // fails, and returns what is left of the disk.
-func (h *history) life(disk *vfs.MemFS, keepAll bool) (*vfs.MemFS, error) {
+func (h *history) life(disk *vfstest.MemFS, keepAll bool) (*vfstest.MemFS, error) {
 	h.left = nil
 	countdown := 1 + h.rng.Intn(120)
-	fault := vfs.NewFault(disk)
-	fault.Add(vfs.Rule{Before: func(vfs.Op, string) {
+	fault := vfstest.NewFault(disk)
+	fault.Add(vfstest.Rule{Before: func(vfstest.Op, string) {
 		if countdown--; countdown == 0 {
 			rng := h.rng
 			if keepAll {
 				rng = nil
 			}
 			h.left = disk.CrashClone(rng)
-			fault.Add(vfs.Rule{Err: errCrash})
+			fault.Add(vfstest.Rule{Err: errCrash})
 		}
 	}})
 	w, err := Open(fault, "wal", Options{FileSize: 8 << 10, TailCacheBytes: 2000, NoAhead: true, Rand: h.rng})
@@ -233,7 +233,7 @@ func crashHistory(seed int64) error {
 	for id := uint32(1); id <= historyGroups; id++ {
 		h.models[id] = newModel()
 	}
-	disk := vfs.NewMem()
+	disk := vfstest.NewMem()
 	for life := range 6 {
 		left, err := h.life(disk, life%3 == 2)
 		if err != nil {

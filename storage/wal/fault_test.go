@@ -7,16 +7,17 @@ import (
 	"testing"
 
 	"github.com/trivium-mq/trivium/storage/vfs"
+	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
 )
 
 func TestFailureIsFinal(t *testing.T) {
-	for _, rule := range []vfs.Rule{
-		{Op: vfs.OpSync, Times: 1, Err: io.ErrUnexpectedEOF},
-		{Op: vfs.OpWrite, Times: 1, Err: io.ErrUnexpectedEOF, Short: 100},
-		{Op: vfs.OpSync, Times: 1, Err: errors.Join(vfs.ErrNoSpace, io.ErrUnexpectedEOF)}, // not the harmless kind
+	for _, rule := range []vfstest.Rule{
+		{Op: vfstest.OpSync, Times: 1, Err: io.ErrUnexpectedEOF},
+		{Op: vfstest.OpWrite, Times: 1, Err: io.ErrUnexpectedEOF, Short: 100},
+		{Op: vfstest.OpSync, Times: 1, Err: errors.Join(vfs.ErrNoSpace, io.ErrUnexpectedEOF)}, // not the harmless kind
 	} {
-		disk := vfs.NewMem()
-		fault := vfs.NewFault(disk)
+		disk := vfstest.NewMem()
+		fault := vfstest.NewFault(disk)
 		var told error
 		w := openTest(t, fault, Options{OnFailure: func(err error) { told = err }})
 		g := w.Group(1)
@@ -44,7 +45,7 @@ func TestFailureIsFinal(t *testing.T) {
 // TestFullDisk: entries are refused before anything is written; votes and cuts
 // still get through; and with space again everything goes on.
 func TestFullDisk(t *testing.T) {
-	disk := vfs.NewMem()
+	disk := vfstest.NewMem()
 	w := openTest(t, disk, Options{FileSize: 16 << 10})
 	defer w.Close()
 	g := w.Group(1)
@@ -74,13 +75,13 @@ func TestFullDisk(t *testing.T) {
 // TestNoFileDescriptor: a lack of file descriptors refuses entries as a full disk
 // does, and when there are some again everything goes on.
 func TestNoFileDescriptor(t *testing.T) {
-	disk := vfs.NewMem()
-	fault := vfs.NewFault(disk)
+	disk := vfstest.NewMem()
+	fault := vfstest.NewFault(disk)
 	w := openTest(t, fault, Options{FileSize: 16 << 10})
 	g := w.Group(1)
 	must(t, g.SetUint64([]byte("CurrentTerm"), 6))
-	for _, op := range []vfs.Op{vfs.OpCreate, vfs.OpSyncDir} {
-		fault.Add(vfs.Rule{Op: op, Err: vfs.ErrNoFiles})
+	for _, op := range []vfstest.Op{vfstest.OpCreate, vfstest.OpSyncDir} {
+		fault.Add(vfstest.Rule{Op: op, Err: vfs.ErrNoFiles})
 		next, err := uint64(1), error(nil)
 		if last, _ := g.LastIndex(); last > 0 {
 			next = last + 1
@@ -107,7 +108,7 @@ func TestNoFileDescriptor(t *testing.T) {
 
 // TestMissingLog: where a log must be, none is made; not at the second try either.
 func TestMissingLog(t *testing.T) {
-	disk := vfs.NewMem()
+	disk := vfstest.NewMem()
 	for range 2 {
 		if _, err := Open(disk, "wal", Options{MustExist: true}); !errors.Is(err, ErrMissing) {
 			t.Fatalf("opened: %v", err)
@@ -120,7 +121,7 @@ func TestMissingLog(t *testing.T) {
 // TestIdleGroup: a few entries of an idle group do not keep the files of a busy
 // one.
 func TestIdleGroup(t *testing.T) {
-	disk := vfs.NewMem()
+	disk := vfstest.NewMem()
 	w := openTest(t, disk, Options{FileSize: 16 << 10, TailCacheBytes: 1})
 	idle, busy := w.Group(1), w.Group(2)
 	must(t, idle.StoreLogs(entries(1, 3, 50)))
@@ -167,11 +168,11 @@ func TestIdleGroup(t *testing.T) {
 // back from the page cache. Whoever relies on them may do so: they are durable
 // when Open returns.
 func TestPageCache(t *testing.T) {
-	disk := vfs.NewMem()
-	fault := vfs.NewFault(disk)
+	disk := vfstest.NewMem()
+	fault := vfstest.NewFault(disk)
 	w := openTest(t, fault, Options{})
 	must(t, w.Group(1).StoreLogs(entries(1, 3, 100)))
-	fault.Add(vfs.Rule{Op: vfs.OpSync, Err: io.ErrUnexpectedEOF})
+	fault.Add(vfstest.Rule{Op: vfstest.OpSync, Err: io.ErrUnexpectedEOF})
 	if err := w.Group(1).StoreLogs(entries(4, 5, 100)); !errors.Is(err, ErrFailed) {
 		t.Fatal(err)
 	}
@@ -189,12 +190,12 @@ func TestPageCache(t *testing.T) {
 // TestRoom: that the next file cannot be made is known while half of the present
 // one is left, and ends, by trying again, when there is room.
 func TestRoom(t *testing.T) {
-	disk := vfs.NewMem()
-	fault := vfs.NewFault(disk)
+	disk := vfstest.NewMem()
+	fault := vfstest.NewFault(disk)
 	w, err := Open(fault, "wal", Options{FileSize: 16 << 10})
 	must(t, err)
 	g := w.Group(1)
-	fault.Add(vfs.Rule{Op: vfs.OpPreallocate, Name: "*.wal", Err: vfs.ErrNoSpace})
+	fault.Add(vfstest.Rule{Op: vfstest.OpPreallocate, Name: "*.wal", Err: vfs.ErrNoSpace})
 	next := uint64(1)
 	for ; next <= 9; next++ {
 		must(t, g.StoreLogs(entries(next, next, 1000)))

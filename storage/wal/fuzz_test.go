@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/trivium-mq/trivium/storage/vfs"
+	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
 )
 
 // nonsense makes a file body of frames whose checksums are right, but whose
@@ -32,7 +33,7 @@ func nonsense(b []byte) []byte {
 // a valid header: there may be an error, but no panic, and what opens can be
 // read and appended to.
 func FuzzRecover(f *testing.F) {
-	disk := vfs.NewMem()
+	disk := vfstest.NewMem()
 	w := openTest(f, disk, Options{FileSize: 4 << 10, Rand: bytes.NewReader(make([]byte, 100))})
 	must(f, w.Group(1).StoreLogs(entries(1, 3, 30)))
 	must(f, w.Group(1).Set([]byte("key"), []byte("value")))
@@ -61,7 +62,7 @@ func FuzzRecover(f *testing.F) {
 		if frames {
 			body = nonsense(body)
 		}
-		disk := vfs.NewMem()
+		disk := vfstest.NewMem()
 		must(t, disk.MkdirAll("wal"))
 		file, err := disk.Create(fileName("wal", 1))
 		must(t, err)

@@ -5,14 +5,14 @@ import (
 	"math/rand"
 	"testing"
 
-	"github.com/trivium-mq/trivium/storage/vfs"
+	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
 )
 
 // TestSalvage damages a log anywhere; afterwards it opens, holds a prefix of
 // what it held, and the loss names the groups.
 func TestSalvage(t *testing.T) {
 	opts := Options{FileSize: 4 << 10, NoAhead: true}
-	disk := vfs.NewMem()
+	disk := vfstest.NewMem()
 	w := openTest(t, disk, opts)
 	for i := uint64(1); i <= 20; i++ {
 		must(t, w.Group(1+uint32(i)%2).StoreLogs(entries((i+1)/2, (i+1)/2, 400)))
@@ -71,9 +71,9 @@ func TestSalvage(t *testing.T) {
 // copied makes a log of many files in which an idle group's entries have been
 // written again behind those of a busy one, which begins behind a checkpoint at
 // busyBase.
-func copied(t *testing.T, opts Options) *vfs.MemFS {
+func copied(t *testing.T, opts Options) *vfstest.MemFS {
 	t.Helper()
-	disk := vfs.NewMem()
+	disk := vfstest.NewMem()
 	w := openTest(t, disk, opts)
 	must(t, w.Group(1).SetUint64([]byte("CurrentTerm"), 3))
 	must(t, w.Group(1).StoreLogs(entries(1, 5, 20)))

@@ -5,14 +5,14 @@ import (
 	"testing"
 	"time"
 
-	"github.com/trivium-mq/trivium/storage/vfs"
+	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
 )
 
 // TestSlowWrites: a disk is slow whose syncs take long again and again, also while one hangs;
 // one that took long once is not.
 func TestSlowSyncs(t *testing.T) {
 	var now, step atomic.Int64 // step is how long a sync takes
-	w := openTest(t, vfs.NewFault(vfs.NewMem(), vfs.Rule{Op: vfs.OpSync, Name: "*.wal", Before: func(vfs.Op, string) { now.Add(step.Load()) }}),
+	w := openTest(t, vfstest.NewFault(vfstest.NewMem(), vfstest.Rule{Op: vfstest.OpSync, Name: "*.wal", Before: func(vfstest.Op, string) { now.Add(step.Load()) }}),
 		Options{SlowWrite: time.Second, Now: func() time.Time { return time.Unix(0, now.Load()) }})
 	last := uint64(0)
 	write := func(took time.Duration) {
@@ -43,7 +43,7 @@ func TestSlowSyncs(t *testing.T) {
 	is(false, "another hiccup")
 	begun := now.Load()
 	step.Store(int64(5 * time.Second))
-	w.fs.(*vfs.Fault).Add(vfs.Rule{Op: vfs.OpSync, Name: "*.wal", Before: func(vfs.Op, string) {
+	w.fs.(*vfstest.Fault).Add(vfstest.Rule{Op: vfstest.OpSync, Name: "*.wal", Before: func(vfstest.Op, string) {
 		if got := w.Writing(); got != time.Duration(now.Load()-begun) || got < 5*time.Second {
 			t.Errorf("the sync has been under way for %v", got)
 		}
@@ -51,6 +51,6 @@ func TestSlowSyncs(t *testing.T) {
 	}})
 	last++
 	must(t, w.Group(1).StoreLogs(entries(last, last, 10)))
-	w.fs.(*vfs.Fault).Clear()
+	w.fs.(*vfstest.Fault).Clear()
 	must(t, w.Close())
 }

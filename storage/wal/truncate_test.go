@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/trivium-mq/trivium/storage/vfs"
+	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
 )
 
 func fileContent(t *testing.T, disk vfs.FS, name string) []byte {
@@ -39,7 +40,7 @@ func corruptLastWrite(t *testing.T, disk vfs.FS, w *WAL, size int) (name string,
 func TestTruncatedBytesAreSaved(t *testing.T) {
 	for name, size := range map[string]int{"within a file": 400, "first write of a file": 3200} {
 		t.Run(name, func(t *testing.T) {
-			disk, opts := vfs.NewMem(), Options{FileSize: 4 << 10}
+			disk, opts := vfstest.NewMem(), Options{FileSize: 4 << 10}
 			w := openTest(t, disk, opts)
 			must(t, w.Group(1).StoreLogs(entries(1, 1, 1600)))
 			saved := map[string][]byte{}
@@ -67,12 +68,12 @@ func TestTruncatedBytesAreSaved(t *testing.T) {
 
 // Only a full disk lets Open truncate the log without a copy.
 func TestTruncationWhenSavingFails(t *testing.T) {
-	disk, opts := vfs.NewMem(), Options{FileSize: 4 << 10}
+	disk, opts := vfstest.NewMem(), Options{FileSize: 4 << 10}
 	w := openTest(t, disk, opts)
 	must(t, w.Group(1).StoreLogs(entries(1, 1, 400)))
 	corruptLastWrite(t, disk, w, 400)
 	failing := func(err error) vfs.FS {
-		return vfs.NewFault(disk, vfs.Rule{Op: vfs.OpWrite, Name: "*.truncated", Err: err})
+		return vfstest.NewFault(disk, vfstest.Rule{Op: vfstest.OpWrite, Name: "*.truncated", Err: err})
 	}
 	if _, err := Open(failing(io.ErrShortWrite), "wal", opts); !errors.Is(err, io.ErrShortWrite) {
 		t.Fatalf("Open = %v, want %v", err, io.ErrShortWrite)

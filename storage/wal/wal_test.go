@@ -14,6 +14,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/trivium-mq/trivium/storage/vfs"
+	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
 )
 
 func openTest(t testing.TB, fs vfs.FS, o Options) *WAL {
@@ -49,7 +50,7 @@ func bounds(g *Group) [2]uint64 {
 
 // TestExactErrors: hashicorp/raft compares these.
 func TestExactErrors(t *testing.T) {
-	w := openTest(t, vfs.NewMem(), Options{})
+	w := openTest(t, vfstest.NewMem(), Options{})
 	defer w.Close()
 	g := w.Group(1)
 	if err := g.GetLog(1, &raft.Log{}); err != raft.ErrLogNotFound { //nolint:errorlint // exact
@@ -64,7 +65,7 @@ func TestExactErrors(t *testing.T) {
 }
 
 func TestLog(t *testing.T) {
-	disk := vfs.NewMem()
+	disk := vfstest.NewMem()
 	w := openTest(t, disk, Options{TailCacheBytes: 1000})
 	g := w.Group(3)
 	must(t, g.StoreLogs(entries(5, 20, 100))) // an empty log begins anywhere
@@ -106,14 +107,14 @@ func TestLog(t *testing.T) {
 
 // TestTailCache: the newest entries are served from memory, as they are.
 func TestTailCache(t *testing.T) {
-	disk := vfs.NewMem()
-	fault := vfs.NewFault(disk)
+	disk := vfstest.NewMem()
+	fault := vfstest.NewFault(disk)
 	w := openTest(t, fault, Options{TailCacheBytes: 10 * (1000 + cacheOverhead)})
 	defer w.Close()
 	g := w.Group(1)
 	logs := entries(1, 30, 1000)
 	must(t, g.StoreLogs(logs))
-	fault.Add(vfs.Rule{Op: vfs.OpRead, Err: io.ErrUnexpectedEOF})
+	fault.Add(vfstest.Rule{Op: vfstest.OpRead, Err: io.ErrUnexpectedEOF})
 	for i := uint64(21); i <= 30; i++ {
 		data, err := g.Data(i)
 		must(t, err)
@@ -139,7 +140,7 @@ func TestTailCache(t *testing.T) {
 // TestDamage flips a byte at every place of a synced log: it is found, or, at
 // the end of the log, where no later frame proves anything, cut off.
 func TestDamage(t *testing.T) {
-	disk := vfs.NewMem()
+	disk := vfstest.NewMem()
 	w := openTest(t, disk, Options{FileSize: 4 << 10, Rand: rand.New(rand.NewSource(1))})
 	g := w.Group(1)
 	for i := uint64(1); i <= 12; i++ {
@@ -190,7 +191,7 @@ func TestDamage(t *testing.T) {
 
 // TestBitRot: damage that comes while the log is open is found by the read.
 func TestBitRot(t *testing.T) {
-	disk := vfs.NewMem()
+	disk := vfstest.NewMem()
 	w := openTest(t, disk, Options{TailCacheBytes: 1})
 	defer w.Close()
 	g := w.Group(1)
@@ -208,7 +209,7 @@ func TestBitRot(t *testing.T) {
 }
 
 func TestMissingFile(t *testing.T) {
-	disk := vfs.NewMem()
+	disk := vfstest.NewMem()
 	w := openTest(t, disk, Options{FileSize: 4 << 10})
 	for i := uint64(1); i <= 30; i++ {
 		must(t, w.Group(1).StoreLogs(entries(i, i, 500)))
@@ -224,7 +225,7 @@ func TestMissingFile(t *testing.T) {
 }
 
 func TestVersion(t *testing.T) {
-	disk := vfs.NewMem()
+	disk := vfstest.NewMem()
 	must(t, openTest(t, disk, Options{}).Close())
 	f, err := disk.OpenFile(fileName("wal", 1))
 	must(t, err)
@@ -245,7 +246,7 @@ func TestVersion(t *testing.T) {
 }
 
 func TestLock(t *testing.T) {
-	disk := vfs.NewMem()
+	disk := vfstest.NewMem()
 	w := openTest(t, disk, Options{})
 	if _, err := Open(disk, "wal", Options{}); !errors.Is(err, vfs.ErrLocked) {
 		t.Errorf("second open: %v", err)
@@ -256,7 +257,7 @@ func TestLock(t *testing.T) {
 
 // TestVote: the term of a vote becomes durable together with the candidate.
 func TestVote(t *testing.T) {
-	disk := vfs.NewMem()
+	disk := vfstest.NewMem()
 	w := openTest(t, disk, Options{})
 	g := w.Group(1)
 	must(t, g.SetUint64([]byte(keyVoteTerm), 3))
@@ -283,7 +284,7 @@ func TestVote(t *testing.T) {
 func TestSkipSync(t *testing.T) {
 	for seed := range int64(100) {
 		rng := rand.New(rand.NewSource(seed))
-		disk := vfs.NewMem()
+		disk := vfstest.NewMem()
 		opts := Options{FileSize: 8 << 10, SkipSync: true}
 		w := openTest(t, disk, opts)
 		last := map[uint32]uint64{}
@@ -314,13 +315,13 @@ func TestSkipSync(t *testing.T) {
 // TestConcurrent: many groups append and cut at once, on files made ahead; the
 // power fails in the middle.
 func TestConcurrent(t *testing.T) {
-	disk := vfs.NewMem()
+	disk := vfstest.NewMem()
 	w, err := Open(disk, "wal", Options{FileSize: 32 << 10, TailCacheBytes: 4 << 10})
 	must(t, err)
 	const groups, rounds = 8, 60
 	var mu sync.Mutex
 	confirmed := map[uint32]uint64{}
-	var left *vfs.MemFS
+	var left *vfstest.MemFS
 	var promised map[uint32]uint64
 	var wg sync.WaitGroup
 	for id := uint32(1); id <= groups; id++ {
@@ -361,7 +362,7 @@ func TestConcurrent(t *testing.T) {
 		t.Errorf("%d syncs for %d appends and deletions in fewer than %d files", s.Syncs, calls, files)
 	}
 	must(t, w.Close())
-	for _, d := range []*vfs.MemFS{left, disk.CrashClone(nil)} {
+	for _, d := range []*vfstest.MemFS{left, disk.CrashClone(nil)} {
 		w := openTest(t, d, Options{})
 		for id := uint32(1); id <= groups; id++ {
 			want := promised[id]
@@ -383,7 +384,7 @@ func TestConcurrent(t *testing.T) {
 }
 
 func TestGroupsAndClose(t *testing.T) {
-	disk := vfs.NewMem()
+	disk := vfstest.NewMem()
 	w := openTest(t, disk, Options{})
 	must(t, w.Group(9).StoreLogs(entries(1, 1, 1)))
 	must(t, w.Group(2).SetUint64([]byte("x"), 1))

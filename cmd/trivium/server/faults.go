@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/storage/vfs"
+	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
 )
 
 // A build with the tag faults is for tests only: it takes orders to break its own
@@ -33,9 +34,9 @@ type order struct {
 	Clock bool          `json:"clock"` // take Step, also 0
 }
 
-var faultOps = map[string]vfs.Op{
-	"create": vfs.OpCreate, "open": vfs.OpOpen, "read": vfs.OpRead, "write": vfs.OpWrite, "sync": vfs.OpSync,
-	"truncate": vfs.OpTruncate, "preallocate": vfs.OpPreallocate, "remove": vfs.OpRemove, "rename": vfs.OpRename, "syncdir": vfs.OpSyncDir,
+var faultOps = map[string]vfstest.Op{
+	"create": vfstest.OpCreate, "open": vfstest.OpOpen, "read": vfstest.OpRead, "write": vfstest.OpWrite, "sync": vfstest.OpSync,
+	"truncate": vfstest.OpTruncate, "preallocate": vfstest.OpPreallocate, "remove": vfstest.OpRemove, "rename": vfstest.OpRename, "syncdir": vfstest.OpSyncDir,
 }
 
 var faultErrors = map[string]error{"": nil, "EIO": syscall.EIO, "ENOSPC": fmt.Errorf("%w: %w", vfs.ErrNoSpace, syscall.ENOSPC)}
@@ -88,10 +89,10 @@ func obey(line []byte) error {
 		return err
 	}
 	if o.Clear {
-		vfs.Injected().Clear()
+		faultyFS.Clear()
 	}
 	if o.Full {
-		vfs.Injected().SetFull()
+		faultyFS.SetFull()
 	}
 	if o.Clock {
 		if setClock == nil {
@@ -107,6 +108,18 @@ func obey(line []byte) error {
 	if !known || !named {
 		return fmt.Errorf("no operation %q or no error %q", o.Op, o.Error)
 	}
-	vfs.Injected().Add(vfs.Rule{Op: op, Name: o.Name, After: o.After, Times: o.Times, Err: broken, Delay: o.Delay})
+	faultyFS.Add(vfstest.Rule{Op: op, Name: o.Name, After: o.After, Times: o.Times, Err: broken, Delay: o.Delay})
 	return nil
 }
+
+// faultyFS injects errors into the process's file operations. With FAULTY_TRIVIUM_LOSE
+// set, unsynced writes stay in memory, so that a kill simulates a power loss.
+var faultyFS = func() *vfstest.Fault {
+	base := vfs.OS()
+	if os.Getenv("FAULTY_TRIVIUM_LOSE") != "" {
+		base = vfstest.NewUnsynced(base)
+	}
+	f := vfstest.NewFault(base)
+	vfs.Injected = f
+	return f
+}()

@@ -1,9 +1,11 @@
-package vfs
+package vfstest
 
 import (
 	"fmt"
 	"io"
 	"os"
+
+	"github.com/trivium-mq/trivium/storage/vfs"
 )
 
 // memNode is the content of one file. data may be shorter than size: what is
@@ -87,7 +89,7 @@ func (m *MemFS) resize(n *memNode, size int64) {
 // reserve checks that n may become size bytes long.
 func (m *MemFS) reserve(n *memNode, size int64) error {
 	if more := size - n.size; m.free >= 0 && more > m.free {
-		return ErrNoSpace
+		return vfs.ErrNoSpace
 	}
 	return nil
 }
@@ -106,7 +108,7 @@ func (f *memFile) begin(op string, write bool) error {
 	switch {
 	case f.closed:
 		f.fs.mu.Unlock()
-		return fmt.Errorf("%s %s: %w", op, f.name, ErrClosed)
+		return fmt.Errorf("%s %s: %w", op, f.name, vfs.ErrClosed)
 	case write && !f.writable:
 		f.fs.mu.Unlock()
 		return &os.PathError{Op: op, Path: f.name, Err: os.ErrPermission}

@@ -1,4 +1,4 @@
-package vfs
+package vfstest
 
 import (
 	"fmt"
@@ -6,6 +6,8 @@ import (
 	"path"
 	"sync"
 	"time"
+
+	"github.com/trivium-mq/trivium/storage/vfs"
 )
 
 // Op names a kind of operation for a [Rule].
@@ -44,7 +46,7 @@ type Rule struct {
 
 // Fault wraps a file system and breaks it by rules.
 type Fault struct {
-	fs FS
+	fs vfs.FS
 
 	mu    sync.Mutex
 	rules []*armed
@@ -57,7 +59,7 @@ type armed struct {
 }
 
 // NewFault returns fs with the given rules; more can be added later.
-func NewFault(fs FS, rules ...Rule) *Fault {
+func NewFault(fs vfs.FS, rules ...Rule) *Fault {
 	f := &Fault{fs: fs}
 	for _, r := range rules {
 		f.Add(r)
@@ -121,15 +123,15 @@ func (f *Fault) check(op Op, name string) (short int, err error) {
 }
 
 // Create implements [FS].
-func (f *Fault) Create(name string) (File, error) { return f.open(OpCreate, name, f.fs.Create) }
+func (f *Fault) Create(name string) (vfs.File, error) { return f.open(OpCreate, name, f.fs.Create) }
 
 // Open implements [FS].
-func (f *Fault) Open(name string) (File, error) { return f.open(OpOpen, name, f.fs.Open) }
+func (f *Fault) Open(name string) (vfs.File, error) { return f.open(OpOpen, name, f.fs.Open) }
 
 // OpenFile implements [FS].
-func (f *Fault) OpenFile(name string) (File, error) { return f.open(OpOpen, name, f.fs.OpenFile) }
+func (f *Fault) OpenFile(name string) (vfs.File, error) { return f.open(OpOpen, name, f.fs.OpenFile) }
 
-func (f *Fault) open(op Op, name string, open func(string) (File, error)) (File, error) {
+func (f *Fault) open(op Op, name string, open func(string) (vfs.File, error)) (vfs.File, error) {
 	if _, err := f.check(op, name); err != nil {
 		return nil, err
 	}
@@ -206,7 +208,7 @@ func (f *Fault) Lock(name string) (io.Closer, error) {
 }
 
 type faultFile struct {
-	File
+	vfs.File
 	fs   *Fault
 	name string
 }

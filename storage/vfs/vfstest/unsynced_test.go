@@ -1,4 +1,4 @@
-package vfs
+package vfstest
 
 import (
 	"errors"
@@ -8,6 +8,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/trivium-mq/trivium/storage/vfs"
 )
 
 // TestUnsynced: a process sees what it does, and the next one what a power loss
@@ -41,7 +43,7 @@ func step(t *testing.T, rng *rand.Rand, u *Unsynced, model *MemFS) {
 	from, to, kind := name(), name(), rng.Intn(12)
 	off, size, b := rng.Int63n(9000), rng.Int63n(9000), byte(rng.Intn(255)+1)
 	var results []error
-	for _, f := range []FS{u, model} {
+	for _, f := range []vfs.FS{u, model} {
 		var err error
 		switch kind {
 		case 0:
@@ -62,7 +64,7 @@ func step(t *testing.T, rng *rand.Rand, u *Unsynced, model *MemFS) {
 	}
 }
 
-func onFile(f FS, name string, kind int, off, size int64, b byte) error {
+func onFile(f vfs.FS, name string, kind int, off, size int64, b byte) error {
 	h, err := f.OpenFile(name)
 	if err != nil {
 		return err
@@ -79,7 +81,7 @@ func onFile(f FS, name string, kind int, off, size int64, b byte) error {
 	}
 }
 
-func same(t *testing.T, when string, u FS, model FS) {
+func same(t *testing.T, when string, u vfs.FS, model vfs.FS) {
 	t.Helper()
 	got, err := u.List("d")
 	must(t, err)

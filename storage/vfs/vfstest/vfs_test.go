@@ -1,4 +1,4 @@
-package vfs
+package vfstest
 
 import (
 	"bytes"
@@ -9,8 +9,9 @@ import (
 	"math/rand"
 	"os"
 	"slices"
-	"syscall"
 	"testing"
+
+	"github.com/trivium-mq/trivium/storage/vfs"
 )
 
 func must(t testing.TB, err error) {
@@ -20,7 +21,7 @@ func must(t testing.TB, err error) {
 	}
 }
 
-func read(t testing.TB, f FS, name string) string {
+func read(t testing.TB, f vfs.FS, name string) string {
 	t.Helper()
 	h, err := f.Open(name)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -37,7 +38,7 @@ func read(t testing.TB, f FS, name string) string {
 	return string(b)
 }
 
-func write(t testing.TB, f FS, name, content string, sync bool) {
+func write(t testing.TB, f vfs.FS, name, content string, sync bool) {
 	t.Helper()
 	h, err := f.Create(name)
 	must(t, err)
@@ -51,7 +52,7 @@ func write(t testing.TB, f FS, name, content string, sync bool) {
 
 // TestImplementations: what both file systems have in common.
 func TestImplementations(t *testing.T) {
-	for name, f := range map[string]FS{"os": OS(), "mem": NewMem(), "fault": NewFault(NewMem()), "unsynced": NewUnsynced(OS())} {
+	for name, f := range map[string]vfs.FS{"os": vfs.OS(), "mem": NewMem(), "fault": NewFault(NewMem()), "unsynced": NewUnsynced(vfs.OS())} {
 		t.Run(name, func(t *testing.T) {
 			dir := t.TempDir() + "/a/b"
 			must(t, f.MkdirAll(dir))
@@ -93,7 +94,7 @@ func TestImplementations(t *testing.T) {
 				t.Errorf("extended with %q", b[12:])
 			}
 			must(t, h.Close())
-			if err := h.Close(); !errors.Is(err, ErrClosed) {
+			if err := h.Close(); !errors.Is(err, vfs.ErrClosed) {
 				t.Errorf("second close: %v", err)
 			}
 			names(t, f, dir)
@@ -101,7 +102,7 @@ func TestImplementations(t *testing.T) {
 	}
 }
 
-func names(t *testing.T, f FS, dir string) {
+func names(t *testing.T, f vfs.FS, dir string) {
 	write(t, f, dir+"/y", "yy", true)
 	must(t, f.Rename(dir+"/y", dir+"/x"))
 	if got := read(t, f, dir+"/x"); got != "yy" {
@@ -129,7 +130,7 @@ func names(t *testing.T, f FS, dir string) {
 	}
 	l, err := f.Lock(dir + "/LOCK")
 	must(t, err)
-	if _, err := f.Lock(dir + "/LOCK"); !errors.Is(err, ErrLocked) {
+	if _, err := f.Lock(dir + "/LOCK"); !errors.Is(err, vfs.ErrLocked) {
 		t.Errorf("second lock: %v", err)
 	}
 	must(t, l.Close())
@@ -221,10 +222,10 @@ func TestNoSpace(t *testing.T) {
 	must(t, h.Preallocate(80))
 	_, err = h.WriteAt(make([]byte, 90), 0)
 	must(t, err)
-	if _, err := h.WriteAt(make([]byte, 20), 85); !errors.Is(err, ErrNoSpace) {
+	if _, err := h.WriteAt(make([]byte, 20), 85); !errors.Is(err, vfs.ErrNoSpace) {
 		t.Errorf("write: %v", err)
 	}
-	if err := h.Preallocate(200); !errors.Is(err, ErrNoSpace) {
+	if err := h.Preallocate(200); !errors.Is(err, vfs.ErrNoSpace) {
 		t.Errorf("preallocate: %v", err)
 	}
 	must(t, m.Remove("f"))
@@ -277,26 +278,16 @@ func TestFree(t *testing.T) {
 	if n, err := NewFault(m).Free("."); n != 60 || err != nil {
 		t.Errorf("%d, %v", n, err)
 	}
-	if n, err := OS().Free(t.TempDir()); n <= 0 || err != nil {
+	if n, err := vfs.OS().Free(t.TempDir()); n <= 0 || err != nil {
 		t.Errorf("of the machine: %d, %v", n, err)
 	}
-	if size, err := NewFault(OS()).Capacity(t.TempDir()); size <= 0 || err != nil {
+	if size, err := NewFault(vfs.OS()).Capacity(t.TempDir()); size <= 0 || err != nil {
 		t.Errorf("size of the volume: %d, %v", size, err)
 	}
 	if size, err := m.Capacity("."); size != math.MaxInt64 || err != nil {
 		t.Errorf("size in memory: %d, %v", size, err)
 	}
-	if _, err := OS().Free(t.TempDir() + "/missing"); !errors.Is(err, fs.ErrNotExist) {
+	if _, err := vfs.OS().Free(t.TempDir() + "/missing"); !errors.Is(err, fs.ErrNotExist) {
 		t.Errorf("no directory: %v", err)
-	}
-}
-
-func TestErrorKinds(t *testing.T) {
-	for err, want := range map[error]error{
-		syscall.ENOSPC: ErrNoSpace, syscall.EDQUOT: ErrNoSpace, syscall.EMFILE: ErrNoFiles, syscall.ENFILE: ErrNoFiles,
-	} {
-		if got := osError(&fs.PathError{Op: "open", Path: "f", Err: err}); !errors.Is(got, want) || !errors.Is(got, err) {
-			t.Errorf("%v: %v", err, got)
-		}
 	}
 }

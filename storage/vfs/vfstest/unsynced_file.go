@@ -1,4 +1,4 @@
-package vfs
+package vfstest
 
 import (
 	"errors"
@@ -6,6 +6,8 @@ import (
 	"maps"
 	"slices"
 	"sync"
+
+	"github.com/trivium-mq/trivium/storage/vfs"
 )
 
 // dirtyPage is the unit in which unsynced bytes are kept.
@@ -39,7 +41,7 @@ func (n *unsyncedNode) truncate(size int64) {
 }
 
 // page returns a page to change; n.mu is held.
-func (n *unsyncedNode) page(under File, p int64) ([]byte, error) {
+func (n *unsyncedNode) page(under vfs.File, p int64) ([]byte, error) {
 	if b := n.pages[p]; b != nil {
 		return b, nil
 	}
@@ -52,7 +54,7 @@ func (n *unsyncedNode) page(under File, p int64) ([]byte, error) {
 }
 
 // below reads what the file system has, and zeros where it has nothing.
-func (n *unsyncedNode) below(under File, b []byte, off int64) error {
+func (n *unsyncedNode) below(under vfs.File, b []byte, off int64) error {
 	if have := min(n.cut, n.stored) - off; have > 0 {
 		got, err := under.ReadAt(b[:min(have, int64(len(b)))], off)
 		if err != nil && !errors.Is(err, io.EOF) {
@@ -65,7 +67,7 @@ func (n *unsyncedNode) below(under File, b []byte, off int64) error {
 }
 
 // flush writes the pages below and syncs; n.mu is held. Pages stay when it fails.
-func (n *unsyncedNode) flush(under File) error {
+func (n *unsyncedNode) flush(under vfs.File) error {
 	if n.cut < n.stored {
 		if err := under.Truncate(n.cut); err != nil {
 			return err
@@ -93,7 +95,7 @@ func (n *unsyncedNode) flush(under File) error {
 // unsyncedFile is one opening of a file.
 type unsyncedFile struct {
 	node     *unsyncedNode
-	under    File
+	under    vfs.File
 	name     string
 	writable bool
 	once     sync.Mutex
@@ -191,7 +193,7 @@ func (f *unsyncedFile) Close() error {
 	f.once.Lock()
 	defer f.once.Unlock()
 	if f.closed {
-		return ErrClosed
+		return vfs.ErrClosed
 	}
 	f.closed = true
 	return f.under.Close()

@@ -1,4 +1,4 @@
-package vfs
+package vfstest
 
 import (
 	"errors"
@@ -9,6 +9,8 @@ import (
 	"slices"
 	"strings"
 	"sync"
+
+	"github.com/trivium-mq/trivium/storage/vfs"
 )
 
 // unlinked begins the names of files whose own names are not durable yet.
@@ -22,7 +24,7 @@ const unlinked = ".unsynced-"
 // A file whose name is not durable is in its directory under a name that List
 // does not tell and a later process deletes.
 type Unsynced struct {
-	fs FS
+	fs vfs.FS
 
 	mu      sync.Mutex
 	names   map[string]*unsyncedNode // what a running process sees, where it has looked
@@ -39,7 +41,7 @@ type link struct {
 }
 
 // NewUnsynced returns fs behind a cache that is lost with the process.
-func NewUnsynced(fs FS) *Unsynced {
+func NewUnsynced(fs vfs.FS) *Unsynced {
 	return &Unsynced{fs: fs, names: map[string]*unsyncedNode{}, gone: map[string]bool{}, cleaned: map[string]bool{}}
 }
 
@@ -61,7 +63,7 @@ func (u *Unsynced) lookup(name string) (*unsyncedNode, error) {
 }
 
 // Create implements [FS].
-func (u *Unsynced) Create(name string) (File, error) {
+func (u *Unsynced) Create(name string) (vfs.File, error) {
 	name = path.Clean(name)
 	u.mu.Lock()
 	defer u.mu.Unlock()
@@ -87,12 +89,12 @@ func (u *Unsynced) Create(name string) (File, error) {
 }
 
 // Open implements [FS].
-func (u *Unsynced) Open(name string) (File, error) { return u.openName(name, false) }
+func (u *Unsynced) Open(name string) (vfs.File, error) { return u.openName(name, false) }
 
 // OpenFile implements [FS].
-func (u *Unsynced) OpenFile(name string) (File, error) { return u.openName(name, true) }
+func (u *Unsynced) OpenFile(name string) (vfs.File, error) { return u.openName(name, true) }
 
-func (u *Unsynced) openName(name string, writable bool) (File, error) {
+func (u *Unsynced) openName(name string, writable bool) (vfs.File, error) {
 	name = path.Clean(name)
 	u.mu.Lock()
 	defer u.mu.Unlock()
@@ -103,7 +105,7 @@ func (u *Unsynced) openName(name string, writable bool) (File, error) {
 	return u.open(n, name, writable)
 }
 
-func (u *Unsynced) open(n *unsyncedNode, name string, writable bool) (File, error) {
+func (u *Unsynced) open(n *unsyncedNode, name string, writable bool) (vfs.File, error) {
 	open := u.fs.Open
 	if writable {
 		open = u.fs.OpenFile

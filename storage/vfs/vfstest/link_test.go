@@ -1,10 +1,12 @@
-package vfs
+package vfstest
 
 import (
 	"errors"
 	"os"
 	"path/filepath"
 	"testing"
+
+	"github.com/trivium-mq/trivium/storage/vfs"
 )
 
 // TestLink: a second name of a file stays when the first one goes, and another file
@@ -15,7 +17,7 @@ func TestLink(t *testing.T) {
 	if err := os.WriteFile(from, []byte("content"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if err := Link(osFS{}, from, to); err != nil {
+	if err := vfs.Link(vfs.OS(), from, to); err != nil {
 		t.Fatal(err)
 	}
 	if err := os.Remove(from); err != nil {
@@ -24,10 +26,10 @@ func TestLink(t *testing.T) {
 	if b, err := os.ReadFile(to); err != nil || string(b) != "content" {
 		t.Errorf("%q, %v", b, err)
 	}
-	if err := Link(osFS{}, from, to); !errors.Is(err, os.ErrNotExist) {
+	if err := vfs.Link(vfs.OS(), from, to); !errors.Is(err, os.ErrNotExist) {
 		t.Errorf("a missing file: %v", err)
 	}
-	if err := Link(NewMem(), "a", "b"); !errors.Is(err, errors.ErrUnsupported) {
+	if err := vfs.Link(NewMem(), "a", "b"); !errors.Is(err, errors.ErrUnsupported) {
 		t.Errorf("in memory: %v", err)
 	}
 }

@@ -1,4 +1,4 @@
-package vfs
+package vfstest
 
 import (
 	"fmt"
@@ -10,6 +10,8 @@ import (
 	"slices"
 	"strings"
 	"sync"
+
+	"github.com/trivium-mq/trivium/storage/vfs"
 )
 
 // sector is the unit in which an unsynced write survives a power loss or not.
@@ -61,7 +63,7 @@ func notExist(op, name string) error {
 }
 
 // Create implements [FS].
-func (m *MemFS) Create(name string) (File, error) {
+func (m *MemFS) Create(name string) (vfs.File, error) {
 	name = path.Clean(name)
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -80,12 +82,12 @@ func (m *MemFS) Create(name string) (File, error) {
 }
 
 // Open implements [FS].
-func (m *MemFS) Open(name string) (File, error) { return m.open(name, false) }
+func (m *MemFS) Open(name string) (vfs.File, error) { return m.open(name, false) }
 
 // OpenFile implements [FS].
-func (m *MemFS) OpenFile(name string) (File, error) { return m.open(name, true) }
+func (m *MemFS) OpenFile(name string) (vfs.File, error) { return m.open(name, true) }
 
-func (m *MemFS) open(name string, writable bool) (File, error) {
+func (m *MemFS) open(name string, writable bool) (vfs.File, error) {
 	name = path.Clean(name)
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -253,7 +255,7 @@ func (m *MemFS) Lock(name string) (io.Closer, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.locks[name] {
-		return nil, fmt.Errorf("lock %s: %w", name, ErrLocked)
+		return nil, fmt.Errorf("lock %s: %w", name, vfs.ErrLocked)
 	}
 	m.locks[name] = true
 	return &memLock{fs: m, name: name}, nil
