@@ -15,7 +15,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
-	"github.com/trivium-mq/trivium/metasvc/raftgroup"
+	"github.com/trivium-mq/trivium/metasvc/raftgroup/raftsim"
 	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
 	"github.com/trivium-mq/trivium/storage/wal"
 )
@@ -24,7 +24,7 @@ import (
 // The same seed does the same.
 type simulation struct {
 	rng   *rand.Rand
-	net   *raftgroup.SimNet
+	net   *raftsim.SimNet
 	nodes []*simNode
 	asked []*asked
 	boots uint64
@@ -41,7 +41,7 @@ type simNode struct {
 	left  *vfstest.MemFS // set once the power is gone
 	fault *vfstest.Fault
 	c     *Catalog // nil: it is down
-	log   *raftgroup.SimNode
+	log   *raftsim.SimNode
 }
 
 // asked is a command of a client, and what became of it.
@@ -91,7 +91,7 @@ func (n *simNode) open() error {
 	n.s.boots++
 	c.boot = n.s.boots
 	began, rate := n.s.net.Now(), 960+n.s.rng.Int63n(81)
-	n.log, err = n.s.net.Start(n.i, raftgroup.SimConfig{Log: log.Group(CatalogGroup), Checkpoints: c.store, Machine: machine{c}, Restored: meta,
+	n.log, err = n.s.net.Start(n.i, raftsim.SimConfig{Log: log.Group(CatalogGroup), Checkpoints: c.store, Machine: machine{c}, Restored: meta,
 		KeepBytes: 1, Watch: c.watch, Mono: func() int64 { return int64(n.s.net.Now()-began) * rate / 1000 }})
 	if err != nil {
 		return err
@@ -214,7 +214,7 @@ func (s *simulation) act() {
 	case k < 90:
 		n.crash()
 	case k < 92:
-		*s.net.Link(n.i, s.rng.Intn(len(s.nodes))) = raftgroup.SimLink{Cut: s.rng.Intn(2) == 0, Loss: s.rng.Intn(50), Delay: time.Duration(s.rng.Intn(100)) * time.Millisecond}
+		*s.net.Link(n.i, s.rng.Intn(len(s.nodes))) = raftsim.SimLink{Cut: s.rng.Intn(2) == 0, Loss: s.rng.Intn(50), Delay: time.Duration(s.rng.Intn(100)) * time.Millisecond}
 	default:
 		s.net.Heal()
 	}
@@ -282,7 +282,7 @@ func (s *simulation) settleDown() {
 
 func newSimulation(seed int64) *simulation {
 	s := &simulation{rng: rand.New(rand.NewSource(seed))}
-	s.net = raftgroup.NewSimNet(s.rng, "a", "b", "c")
+	s.net = raftsim.NewSimNet(s.rng, "a", "b", "c")
 	for i := range 3 {
 		n := &simNode{s: s, i: i, disk: vfstest.NewMem()}
 		s.nodes = append(s.nodes, n)

@@ -36,7 +36,7 @@ func TestPublishWaitsForClients(t *testing.T) {
 	})
 	began := time.Now()
 	const hold = 300 * time.Millisecond
-	b.Gather(hold, func(ctx context.Context) { <-ctx.Done() })
+	b.BeginGracePeriod(hold, func(ctx context.Context) { <-ctx.Done() })
 	u := user{"http://" + l.Addr().String(), "guest", "guest"}
 	if status, answer := u.ask(t, "GET", "/api/health/checks/alarms", ""); status != 200 {
 		t.Error(status, answer)

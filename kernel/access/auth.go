@@ -91,18 +91,18 @@ func NewAuthenticator(l auth.ThrottleLimits, log zerolog.Logger) *Authenticator 
 	}
 }
 
-// Admin is an administrator whom the configuration names.
+// Admin is the administrator named in the configuration.
 type Admin struct {
-	User string // "" = none: the first start makes the default user
-	// Password, or PasswordHash as UserSpec has it; not both.
+	User string // if empty, the first start creates guest
+	// At most one of Password and PasswordHash is set; see UserSpec.
 	Password, PasswordHash string
 }
 
-// directory returns who there is now and what he may do.
+// Directory returns an immutable snapshot of users and permissions.
 func (m *Manager) Directory() *auth.Directory { return m.dir.Load() }
 
-// commitAccess commits a change that is finished even when ctx ends. access.mu
-// is held.
+// CommitAccess commits a change, finishing it even if ctx ends. The caller holds the
+// access lock.
 func (m *Manager) CommitAccess(ctx context.Context, ops ...catalog.Op) error {
 	if err := ctx.Err(); err != nil {
 		return err
@@ -112,14 +112,14 @@ func (m *Manager) CommitAccess(ctx context.Context, ops ...catalog.Op) error {
 	return m.cfg.Commit(cctx, ops...)
 }
 
-// publishAccess makes the catalog's state the present directory and has open
-// connections looked at. access.mu is held.
+// PublishAccess rebuilds the directory from the catalog and reauthorizes open
+// connections. The caller holds the access lock.
 func (m *Manager) PublishAccess() {
 	m.dir.Store(m.Directory().Next(m.cfg.Catalog.State()))
 	m.Reauthorize()
 }
 
-// changeAccess commits and publishes. access.mu is held.
+// changeAccess commits a change and publishes it. m.mu must be held.
 func (m *Manager) changeAccess(ctx context.Context, ops ...catalog.Op) error {
 	if err := m.CommitAccess(ctx, ops...); err != nil {
 		return err
@@ -128,8 +128,8 @@ func (m *Manager) changeAccess(ctx context.Context, ops ...catalog.Op) error {
 	return nil
 }
 
-// loadAccess makes the first tenant and user where there are none, and the
-// administrator of the configuration; then the tenants and the directory.
+// LoadAccess creates the default tenant and user on first start, applies the configured
+// administrator, and builds the directory.
 func (m *Manager) LoadAccess(ctx context.Context, admin Admin) error {
 	state := m.cfg.Catalog.State()
 	var ops []catalog.Op
@@ -169,13 +169,13 @@ func hasTenant(state *catalog.State, name string) bool {
 	return ok
 }
 
-// firstUser returns the user that the start has to put, nil if none.
+// firstUser returns the user to create or update at startup, or nil.
 func (m *Manager) firstUser(state *catalog.State, admin Admin, first bool) (*kernel.User, error) {
 	switch {
 	case admin.User != "":
-		return configured(state, admin)
+		return configuredAdmin(state, admin)
 	case admin.Password != "" || admin.PasswordHash != "":
-		return nil, kernel.Errorf(kernel.CodeInvalid, "user", "", "the administrator of the configuration has a password, but no name")
+		return nil, kernel.Errorf(kernel.CodeInvalid, "user", "", "admin.password is set but admin.user is not")
 	case first:
 		keys, err := auth.ScramKeys(auth.DefaultPassword)
 		return &kernel.User{
@@ -185,9 +185,9 @@ func (m *Manager) firstUser(state *catalog.State, admin Admin, first bool) (*ker
 	return nil, nil
 }
 
-// configured returns the administrator of the configuration if he is not yet
-// there as it says.
-func configured(state *catalog.State, admin Admin) (*kernel.User, error) {
+// configuredAdmin returns the configured administrator, or nil if the stored user
+// already matches.
+func configuredAdmin(state *catalog.State, admin Admin) (*kernel.User, error) {
 	spec := UserSpec{Name: admin.User}
 	if err := kernel.CheckName("user", admin.User); err != nil {
 		return nil, err
@@ -200,7 +200,7 @@ func configured(state *catalog.State, admin Admin) (*kernel.User, error) {
 	}
 	old, known := state.User(admin.User)
 	if !known && spec.Password == nil && spec.PasswordHash == nil {
-		return nil, kernel.Errorf(kernel.CodeInvalid, "user", admin.User, "the administrator of the configuration has no password")
+		return nil, kernel.Errorf(kernel.CodeInvalid, "user", admin.User, "admin.user requires admin.password or admin.password_hash")
 	}
 	if known && old.HasTag(kernel.TagAdministrator) && spec.PasswordHash == nil &&
 		(spec.Password == nil || len(old.Scram) > 0 && auth.CheckPassword(old.Password, admin.Password)) {

@@ -10,13 +10,10 @@ import (
 	"github.com/trivium-mq/trivium/kernel/auth"
 )
 
-// Authenticate checks a name and password. remote matters for the rule that
-// the default user comes from loopback only, and for how often somebody there
-// has been wrong: failures make it slow, and a refusal takes a second at least.
-// It fails with CodeAccessRefused, CodeLimit if too many came from there, or ctx's
-// error. user may carry the tenant as "tenant:user" where the protocol has no
-// field for it (tenant == ""). Whether the tenant exists, and the user has access
-// to it, is for Connect to say.
+// Authenticate checks a user name and password. remote is used for guest's loopback rule
+// and for throttling; a refusal takes at least a second. If tenant is empty, user may
+// have the form "tenant:user". Tenant access is checked later, by Connect. Errors:
+// CodeAccessRefused, CodeLimit (too many attempts), or ctx's.
 func (m *Manager) Authenticate(ctx context.Context, tenant, user, password string, remote net.Addr) (kernel.Identity, error) {
 	tenant, user = splitUser(tenant, user)
 	if _, err := m.Login(ctx, user, password, remote); err != nil {
@@ -37,17 +34,18 @@ func splitUser(tenant, user string) (string, string) {
 	return kernel.DefaultTenant, user
 }
 
-// Login is Authenticate without regard to tenants, for those who administer. It
-// returns the user, who may not be changed.
+// Login is Authenticate without a tenant, for the management API. The returned user must
+// not be modified.
 func (m *Manager) Login(ctx context.Context, user, password string, remote net.Addr) (*kernel.User, error) {
 	ctx, cancel := m.untilStop(ctx)
 	defer cancel()
-	find := func() (*kernel.User, bool) { return m.Directory().User(user) } // as it is in its turn
+	find := func() (*kernel.User, bool) { return m.Directory().User(user) } // looked up after throttling
 	return m.logins.Login(ctx, user, password, remote, find, func() error { return nil })
 }
 
-// login checks a password, in its turn. find looks the user up then; unsure says why what it
-// has found does not tell that the login is wrong, nil if it does.
+// Login waits for the throttle, looks the user up with find and checks the password. If
+// the check fails and unsure returns an error, the user data may be stale and that error
+// is returned instead.
 func (a *Authenticator) Login(ctx context.Context, user, password string, remote net.Addr, find func() (*kernel.User, bool), unsure func() error) (*kernel.User, error) {
 	ctx, late := context.WithTimeoutCause(ctx, a.throttle.Patience(), errTooManyLogins)
 	defer late()
@@ -79,14 +77,14 @@ func (a *Authenticator) Login(ctx context.Context, user, password string, remote
 	return nil, a.failed(ctx, attempt, user, remote)
 }
 
-// untilStop makes a context end with the broker, too.
+// untilStop returns a context that also ends when the manager stops.
 func (m *Manager) untilStop(ctx context.Context) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancel(ctx)
 	stop := context.AfterFunc(m.ctx, cancel)
 	return ctx, func() { stop(); cancel() }
 }
 
-// attempt waits for the time that failures so far cost.
+// attempt waits out the delay imposed by earlier failures.
 func (a *Authenticator) attempt(ctx context.Context, user string, remote net.Addr) (*auth.Attempt, error) {
 	attempt, err := a.throttle.Begin(ctx, user, remote)
 	if err == nil || kernel.CodeOf(err) == kernel.CodeLimit {
@@ -95,17 +93,17 @@ func (a *Authenticator) attempt(ctx context.Context, user string, remote net.Add
 	return nil, errLoginCut(ctx, err)
 }
 
-// errTooManyLogins is why a login is not looked at in time.
-var errTooManyLogins = errors.New("too many logins at one time")
+// errTooManyLogins means that a login timed out in the queue.
+var errTooManyLogins = errors.New("too many concurrent logins")
 
 func errLoginCut(ctx context.Context, err error) error {
 	if errors.Is(context.Cause(ctx), errTooManyLogins) {
 		return kernel.Errorf(kernel.CodeLimit, "", "", "%v", errTooManyLogins)
 	}
-	return kernel.Errorf(kernel.CodeUnavailable, "", "", "the login was cut short: %v", err)
+	return kernel.Errorf(kernel.CodeUnavailable, "", "", "login canceled: %v", err)
 }
 
-// failed notes that an attempt was wrong, and returns when that may be told.
+// failed records a failed attempt and waits until the refusal may be sent.
 func (a *Authenticator) failed(ctx context.Context, attempt *auth.Attempt, user string, remote net.Addr) error {
 	banned := attempt.Fail(ctx)
 	from := "unknown"
@@ -118,12 +116,12 @@ func (a *Authenticator) failed(ctx context.Context, attempt *auth.Attempt, user 
 	}
 	a.refusals.Info().Str("reason", reason).Str("user", shownName(user)).Str("peer", from).Msg("login refused")
 	if banned {
-		a.log.Warn().Str("peer", from).Msg("logins from this address are refused for a while: too many were wrong")
+		a.log.Warn().Str("peer", from).Msg("too many failed logins; temporarily blocking this address")
 	}
 	return refusedLogin(user)
 }
 
-// shownName cuts a name that may not be one.
+// shownName truncates an untrusted name for logs and errors.
 func shownName(user string) string {
 	if len(user) > kernel.MaxName {
 		return user[:kernel.MaxName] + "..."
@@ -131,8 +129,8 @@ func shownName(user string) string {
 	return user
 }
 
-// Admit is Authenticate for a user whom something else has authenticated, such
-// as a certificate.
+// Admit is Authenticate for an externally authenticated user, such as one with a client
+// certificate.
 func (m *Manager) Admit(tenant, user string, remote net.Addr) (kernel.Identity, error) {
 	tenant, user = splitUser(tenant, user)
 	if _, ok := m.Directory().User(user); !ok || !mayComeFrom(user, remote) {
@@ -146,7 +144,7 @@ func mayComeFrom(user string, remote net.Addr) bool {
 }
 
 func refusedLogin(user string) error {
-	return kernel.Errorf(kernel.CodeAccessRefused, "user", shownName(user), "the name or password is wrong, or the user may not come from there")
+	return kernel.Errorf(kernel.CodeAccessRefused, "user", shownName(user), "wrong user name or password, or the user may not connect from this address")
 }
 
 // Anonymous admits a connection without credentials, if the settings allow

@@ -23,9 +23,9 @@ func (m *Manager) Permission(tenant, user string) (kernel.Permission, error) {
 	return kernel.Permission{}, kernel.Errorf(kernel.CodeNotFound, "permission", user, "user '%s' has no permissions in vhost '%s'", user, tenant)
 }
 
-// PutPermission gives a user access to a tenant, or changes what he may do in
-// it. It is durable when it returns; open connections follow at once.
-// CodeNotFound (tenant or user), CodeInvalid (pattern).
+// PutPermission sets a user's permissions in a tenant. The change is durable on return
+// and applies to open connections immediately. Errors: CodeNotFound (tenant or user),
+// CodeInvalid (pattern).
 func (m *Manager) PutPermission(ctx context.Context, p kernel.Permission) error {
 	for _, text := range []string{p.Configure, p.Write, p.Read} {
 		if err := auth.CheckPattern(text); err != nil {
@@ -37,8 +37,8 @@ func (m *Manager) PutPermission(ctx context.Context, p kernel.Permission) error 
 	return m.changeAccess(ctx, catalog.PutPermission{Permission: p})
 }
 
-// DropPermission takes a user's access to a tenant; his connections to it are
-// closed. CodeNotFound.
+// DropPermission revokes a user's access to a tenant and closes the user's connections
+// to it. Errors: CodeNotFound.
 func (m *Manager) DropPermission(ctx context.Context, tenant, user string) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -72,8 +72,8 @@ func (m *Manager) PutTopicPermission(ctx context.Context, p kernel.TopicPermissi
 	return m.changeAccess(ctx, catalog.PutTopicPermission{Permission: p})
 }
 
-// DropTopicPermission lifts a user's restriction at an exchange, "" = at all.
-// CodeNotFound if there is none.
+// DropTopicPermission removes a user's topic permission on an exchange, or on all if
+// exchange is empty. Errors: CodeNotFound.
 func (m *Manager) DropTopicPermission(ctx context.Context, tenant, user, exchange string) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -89,8 +89,7 @@ func (m *Manager) DropTopicPermission(ctx context.Context, tenant, user, exchang
 	return m.changeAccess(ctx, ops...)
 }
 
-// CheckPatterns is what PutPermission and PutTopicPermission would refuse of
-// their patterns: CodeInvalid.
+// CheckPatterns returns CodeInvalid if a permission pattern is invalid.
 func CheckPatterns(patterns ...string) error {
 	for _, text := range patterns {
 		if err := auth.CheckPattern(text); err != nil {

@@ -8,8 +8,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/auth"
 )
 
-// Scram is a login in several messages (RFC 5802), which never shows the
-// password. Not for concurrent use.
+// Scram is a SCRAM login in progress (RFC 5802). It is not safe for concurrent use.
 type Scram struct {
 	m        *Manager
 	exchange *auth.Scram
@@ -20,7 +19,7 @@ type Scram struct {
 	id       kernel.Identity
 }
 
-// ScramMechanisms are the names of those that BeginScram knows.
+// ScramMechanisms lists the mechanisms that BeginScram supports.
 func ScramMechanisms() []string { return []string{auth.ScramSHA256, auth.ScramSHA512} }
 
 // BeginScram begins a login with a SCRAM mechanism. The other arguments are those
@@ -33,10 +32,9 @@ func (m *Manager) BeginScram(mechanism, tenant string, remote net.Addr) (s *Scra
 	return &Scram{m: m, exchange: exchange, tenant: tenant, remote: remote}, true
 }
 
-// Step takes the client's next message, which it does not keep, and returns the
-// answer. With the second one the login is done, and Identity says who it is. The
-// errors are those of Authenticate, and CodeInvalid for a message that breaks the
-// rules; after one the login has failed.
+// Step processes the client's next message, which it does not retain, and returns the
+// reply. The second message completes the login. Errors are those of Authenticate, or
+// CodeInvalid for a malformed message; any error ends the login.
 func (s *Scram) Step(ctx context.Context, msg []byte) (answer []byte, done bool, err error) {
 	ctx, cancel := s.m.untilStop(ctx)
 	defer cancel()
@@ -59,7 +57,7 @@ func (s *Scram) Step(ctx context.Context, msg []byte) (answer []byte, done bool,
 	case err != nil:
 		_ = s.m.logins.failed(ctx, attempt, s.user, s.remote)
 		return nil, false, kernel.Errorf(kernel.CodeInvalid, "", "", "%v", err)
-	case !ok || !s.still():
+	case !ok || !s.stillAllowed():
 		return nil, false, s.m.logins.failed(ctx, attempt, s.user, s.remote)
 	}
 	attempt.Succeed()
@@ -74,11 +72,11 @@ func (s *Scram) key(name string) (kernel.ScramKey, bool) {
 	return auth.ScramKeyOf(u, s.user, s.exchange.Mechanism(), s.m.cfg.Secret)
 }
 
-// still reports whether the user is there, and may be.
-func (s *Scram) still() bool {
+// stillAllowed reports whether the user still exists and may connect from this address.
+func (s *Scram) stillAllowed() bool {
 	_, ok := s.m.Directory().User(s.user)
 	return ok && mayComeFrom(s.user, s.remote)
 }
 
-// Identity is who has logged in, once Step said done.
+// Identity returns the authenticated identity once Step reports done.
 func (s *Scram) Identity() kernel.Identity { return s.id }

@@ -9,9 +9,9 @@ import (
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 )
 
-// UserSpec says what a user is to be. Of Password, PasswordHash and NoPassword
-// one at most is given; without any an existing user keeps his, and a new one
-// has none: he can be authenticated from outside only, by a certificate.
+// UserSpec describes a user. At most one of Password, PasswordHash and NoPassword is
+// set. With none, an existing user keeps the password, and a new user can log in only
+// with a certificate.
 type UserSpec struct {
 	Name     string
 	Tags     []string
@@ -71,7 +71,7 @@ func (m *Manager) PutUser(ctx context.Context, spec UserSpec) error {
 	return m.changeAccess(ctx, catalog.PutUser{User: u})
 }
 
-// secret sets the password of u. keep says that none is given.
+// secret sets the password of u. keep reports that spec has none.
 func (spec *UserSpec) secret(u *kernel.User) (keep bool, err error) {
 	given := 0
 	for _, is := range []bool{spec.Password != nil, spec.PasswordHash != nil, spec.NoPassword} {
@@ -95,8 +95,8 @@ func (spec *UserSpec) secret(u *kernel.User) (keep bool, err error) {
 	return !spec.NoPassword, nil
 }
 
-// DropUser removes a user with his permissions and sessions; his connections are closed. The
-// last administrator may go too. CodeNotFound.
+// DropUser deletes a user with its permissions and sessions and closes its connections.
+// It does not protect the last administrator. Errors: CodeNotFound.
 func (m *Manager) DropUser(ctx context.Context, name string) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -110,7 +110,7 @@ func (m *Manager) DropUser(ctx context.Context, name string) error {
 	return nil
 }
 
-// Check is what PutUser would refuse: CodeInvalidName, CodeInvalid.
+// Check validates spec as PutUser does. Errors: CodeInvalidName, CodeInvalid.
 func (spec *UserSpec) Check() error {
 	if err := kernel.CheckName("user", spec.Name); err != nil {
 		return err

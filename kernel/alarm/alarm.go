@@ -170,7 +170,8 @@ func (a *Monitor) PublishError() error {
 	return nil
 }
 
-// gathers reports whether Gather has not ended yet. It costs an atomic load.
+// InGracePeriod reports whether the failover grace period is running. It costs one
+// atomic load.
 func (a *Monitor) InGracePeriod() bool { return a.now.Load().Leader.On }
 
 // Load returns the current snapshot. It costs one atomic load.

@@ -7,21 +7,19 @@ import (
 )
 
 const (
-	// memoryLook is how often the memory is looked at.
+	// MemoryInterval is how often memory use is checked.
 	MemoryInterval = 100 * time.Millisecond
-	// Of the limit, in percent: what is in use after a garbage collection raises
-	// the alarm and ends it. Beyond some 50 percent the collector runs more and more
-	// often, to keep garbage and all below the limit.
+	// Percentages of the limit at which the live heap raises and clears the alarm. Above
+	// about 50 percent the garbage collector runs increasingly often.
 	memoryHigh, memoryLow = 70, 60
-	// memoryFull is what the process may have in all, garbage included. More means
-	// that the collector does not keep up.
+	// memoryFull is the percentage of the limit allowed including garbage. More means that
+	// the collector is falling behind.
 	memoryFull = 108
-	// gcRest is how many times longer than a collection the pause until the next
-	// one that the alarm asks for is.
+	// gcRest is the pause between forced collections, as a multiple of their duration.
 	gcRest = 10
 )
 
-// memoryUse is what the runtime says of memory, in bytes.
+// memoryUse holds runtime memory figures in bytes.
 type memoryUse struct {
 	live   int64 // found in use by the last collection
 	total  int64 // taken from the system and not given back
@@ -37,8 +35,8 @@ type MemoryGauge struct {
 	now     func() time.Time
 
 	on    bool
-	last  uint64    // cycles at the last look
-	after time.Time // when it may ask for the next collection
+	last  uint64    // GC cycles at the last check
+	after time.Time // earliest time for the next forced collection
 }
 
 func NewMemoryGauge(limit int64) *MemoryGauge {
@@ -53,8 +51,8 @@ func NewMemoryGauge(limit int64) *MemoryGauge {
 	}}
 }
 
-// look raises or ends the alarm. While it is on and nothing makes garbage, nothing
-// would find out that memory is free again: then it collects.
+// Check raises or clears the memory alarm. While the alarm is on it forces collections,
+// because an idle process would never notice freed memory.
 func (m *MemoryGauge) Check(a *Monitor) {
 	if m.limit <= 0 {
 		return
@@ -81,7 +79,8 @@ func (m *MemoryGauge) Check(a *Monitor) {
 	}
 }
 
-// over is what makes it too much: what is in use, if that is over a mark, or all.
+// over returns the figure to report: the live heap if it exceeds mark, otherwise the
+// total.
 func (u memoryUse) over(mark int64) int64 {
 	if u.live < mark {
 		return u.total

@@ -23,23 +23,23 @@ import (
 )
 
 const (
-	// backupChunk is read at once, and backupSync is written before it is synced: all
-	// at the end would hold up the syncs of the log.
+	// backupChunk is the read size. The copy is synced every backupSync bytes, because one
+	// large final sync would stall WAL syncs.
 	backupChunk = 256 << 10
 	backupSync  = 4 << 20
 	// backupBarrier bounds the wait for a checkpoint.
 	backupBarrier = 5 * time.Minute
 )
 
-// backup is one on its way.
-type backup struct {
+// job holds the state of a running backup.
+type job struct {
 	ctx      context.Context
 	node     *Source
 	fs       vfs.FS
 	order    kernel.BackupRequest
 	manifest backupManifest
 	report   kernel.BackupReport
-	read     int64 // bytes, for the pace
+	read     int64 // bytes read since the last rate-limit pause
 	dirs     map[string]bool
 }
 
@@ -59,27 +59,27 @@ type Source struct {
 
 // Write creates a backup. After an error it removes the files it wrote.
 func (n *Source) Write(ctx context.Context, order kernel.BackupRequest) (kernel.BackupReport, error) {
-	b := &backup{ctx: ctx, node: n, fs: n.FS, order: order, dirs: map[string]bool{}}
+	b := &job{ctx: ctx, node: n, fs: n.FS, order: order, dirs: map[string]bool{}}
 	if b.fs == nil {
 		b.fs = vfs.OS()
 	}
-	if err := b.claim(); err != nil {
+	if err := b.prepare(); err != nil {
 		return b.report, err
 	}
-	n.Log.Info().Str("to", order.Dir).Msg("a backup begins")
+	n.Log.Info().Str("to", order.Dir).Msg("backup started")
 	err := b.run()
 	if err != nil {
 		err = errors.Join(backupError(err), datadir.ClearDir(b.fs, order.Dir))
-		n.Log.Error().Err(err).Str("to", order.Dir).Msg("the backup has failed")
+		n.Log.Error().Err(err).Str("to", order.Dir).Msg("backup failed; partial files were removed")
 		return b.report, err
 	}
 	n.Log.Info().Str("to", order.Dir).Int("files", b.report.Files).Int64("bytes", b.report.Bytes).Int64("linked", b.report.Linked).
-		Stringer("took", b.report.Took).Strs("damaged", b.report.Damaged).Msg("the backup is complete")
+		Stringer("took", b.report.Took).Strs("damaged", b.report.Damaged).Msg("backup complete")
 	return b.report, nil
 }
 
-// backupError gives an error of the disk a code: who asks is an administrator, and
-// needs to know.
+// backupError gives a disk error a kernel code so that its text reaches the
+// administrator.
 func backupError(err error) error {
 	switch _, said := errors.AsType[*kernel.Error](err); {
 	case said:
@@ -91,14 +91,14 @@ func backupError(err error) error {
 	}
 }
 
-// claim checks the directory, and makes it.
-func (b *backup) claim() error {
+// prepare validates and creates the target directory.
+func (b *job) prepare() error {
 	dir := b.order.Dir
 	if !filepath.IsAbs(dir) || b.order.Rate < 0 {
-		return kernel.Errorf(kernel.CodeInvalid, "directory", dir, "it is to be an absolute path on the node, and the rate not negative")
+		return kernel.Errorf(kernel.CodeInvalid, "directory", dir, "the path must be absolute and the rate must not be negative")
 	}
 	if within(b.node.DataDir, dir) {
-		return kernel.Errorf(kernel.CodeInvalid, "directory", dir, "it lies in the node's data directory")
+		return kernel.Errorf(kernel.CodeInvalid, "directory", dir, "the backup directory must be outside the data directory")
 	}
 	if err := b.fs.MkdirAll(dir); err != nil {
 		return kernel.Errorf(kernel.CodeInvalid, "directory", dir, "%v", err)
@@ -108,12 +108,13 @@ func (b *backup) claim() error {
 		return kernel.Errorf(kernel.CodeInvalid, "directory", dir, "%v", err)
 	}
 	if len(names) > 0 {
-		return kernel.Errorf(kernel.CodePrecondition, "directory", dir, "it is not empty")
+		return kernel.Errorf(kernel.CodePrecondition, "directory", dir, "the directory is not empty")
 	}
 	return nil
 }
 
-// within reports whether a path is a directory or lies in it. Links are followed where they can be.
+// within reports whether name is dir or inside it, resolving symbolic links where
+// possible.
 func within(dir, name string) bool {
 	real := func(p string) string {
 		p, err := filepath.Abs(p)
@@ -135,8 +136,7 @@ func within(dir, name string) bool {
 	return err == nil && rel != ".." && !strings.HasPrefix(rel, ".."+string(filepath.Separator))
 }
 
-// run makes the backup.
-func (b *backup) run() error {
+func (b *job) run() error {
 	n := b.node
 	b.manifest = backupManifest{
 		Format: manifestFormat, Data: datadir.FormatVersion, Version: n.Version, Cluster: n.Identity.Cluster, Node: n.Identity.Node, Begun: n.Now().UTC(),
@@ -160,8 +160,9 @@ func (b *backup) run() error {
 	return writeManifest(b.fs, b.order.Dir, m)
 }
 
-// messages copies the placement group, and the catalog once it is known how far that goes.
-func (b *backup) messages() error {
+// messages copies the data group. It exports the catalog after fixing the data group's
+// last index.
+func (b *job) messages() error {
 	n := b.node
 	ctx, cancel := context.WithTimeout(b.ctx, backupBarrier)
 	defer cancel()
@@ -191,7 +192,7 @@ func (b *backup) messages() error {
 }
 
 // catalog writes a checkpoint of the catalog.
-func (b *backup) catalog(ctx context.Context) error {
+func (b *job) catalog(ctx context.Context) error {
 	n := b.node
 	index, err := n.Barrier(ctx, metasvc.CatalogGroup)
 	if err != nil {
@@ -209,8 +210,8 @@ func (b *backup) catalog(ctx context.Context) error {
 	return b.add(datadir.CatalogDir)
 }
 
-// add enters the files of a folder that the backup has written itself.
-func (b *backup) add(dir string) error {
+// add adds the files that the backup wrote in dir to the manifest.
+func (b *job) add(dir string) error {
 	names, err := b.fs.List(path.Join(b.order.Dir, dir))
 	if err != nil {
 		return err
@@ -229,7 +230,7 @@ func (b *backup) add(dir string) error {
 }
 
 // file links or copies a file of the placement group.
-func (b *backup) file(data *placement.Backup, from placement.BackupFile) error {
+func (b *job) file(data *placement.Backup, from placement.BackupFile) error {
 	f := backupFile{Name: path.Join(datadir.StoreDir, from.Name)}
 	switch err := data.Check(from, b.pace); {
 	case errors.Is(err, placement.ErrDamagedSegment):
@@ -271,8 +272,8 @@ func (b *backup) file(data *placement.Backup, from placement.BackupFile) error {
 	return nil
 }
 
-// copy reads a file into a sum and, unless that is nil, another file.
-func (b *backup) copy(name string, out vfs.File, sum hash.Hash) (int64, error) {
+// copy hashes a file and, if out is not nil, copies it there.
+func (b *job) copy(name string, out vfs.File, sum hash.Hash) (int64, error) {
 	in, err := b.fs.Open(name)
 	if err != nil {
 		return 0, err
@@ -281,8 +282,8 @@ func (b *backup) copy(name string, out vfs.File, sum hash.Hash) (int64, error) {
 	return size, errors.Join(err, in.Close())
 }
 
-// copyFrom reads in into a sum and, unless that is nil, into out, which is synced now and then. pace is
-// called for every chunk, may be nil, and ends it with an error.
+// copyFrom hashes in and, if out is not nil, copies it with periodic syncs. pace may be
+// nil; it is called per chunk and aborts the copy by returning an error.
 func copyFrom(in, out vfs.File, sum hash.Hash, pace func(bytes int) error) (size int64, err error) {
 	buf, unsynced := make([]byte, backupChunk), 0
 	for {
@@ -314,8 +315,8 @@ func copyFrom(in, out vfs.File, sum hash.Hash, pace func(bytes int) error) (size
 	}
 }
 
-// pace holds the backup to its rate. An error ends it.
-func (b *backup) pace(bytes int) error {
+// pace enforces the rate limit. An error aborts the backup.
+func (b *job) pace(bytes int) error {
 	if b.order.Rate == 0 {
 		return b.ctx.Err()
 	}

@@ -17,10 +17,10 @@ import (
 // tailBatch is how many bytes of entries are appended to the log of a backup at once.
 const tailBatch = 1 << 20
 
-// log writes the write-ahead log of the backup: what the placement group has after its
-// checkpoint, and in which terms both groups are. It is read fast: the node keeps its
-// log for as long.
-func (b *backup) log(data *placement.Backup) (err error) {
+// log writes the backup's WAL: the data group's entries after its checkpoint, and both
+// groups' terms. It is not rate-limited, because the node cannot truncate its log
+// meanwhile.
+func (b *job) log(data *placement.Backup) (err error) {
 	dir := path.Join(b.order.Dir, datadir.WALDir)
 	w, err := wal.Open(b.fs, dir, wal.Options{FileSize: tailBatch, SkipSync: true, NoAhead: true})
 	if err != nil {
@@ -30,14 +30,14 @@ func (b *backup) log(data *placement.Backup) (err error) {
 	if err = errors.Join(err, w.Close()); err != nil {
 		return err
 	}
-	// The log's lock is none of a backup.
+	// The WAL's lock file does not belong in a backup.
 	if err := b.fs.Remove(path.Join(dir, "LOCK")); err != nil {
 		return err
 	}
 	return b.add(datadir.WALDir)
 }
 
-func (b *backup) tail(w *wal.WAL, data *placement.Backup) error {
+func (b *job) tail(w *wal.WAL, data *placement.Backup) error {
 	n := b.node
 	err := errors.Join(raftgroup.Begin(w.Group(metasvc.CatalogGroup), n.Catalog.Raft().Term()),
 		raftgroup.Begin(w.Group(datadir.DataGroup), n.Store.Raft().Term()))
@@ -59,7 +59,7 @@ func (b *backup) tail(w *wal.WAL, data *placement.Backup) error {
 		return flush()
 	})
 	if errors.Is(err, raft.ErrLogNotFound) {
-		return kernel.Errorf(kernel.CodeUnavailable, "", "", "the log was cut while it was copied: try again")
+		return kernel.Errorf(kernel.CodeUnavailable, "", "", "the log was truncated during the backup; try again")
 	}
 	if err != nil {
 		return err

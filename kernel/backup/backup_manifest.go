@@ -25,14 +25,14 @@ const (
 	maxBackupFiles = 1 << 20
 )
 
-// ErrBackup: a directory holds no backup that can be restored.
-var ErrBackup = errors.New("this is no backup that can be restored")
+// ErrBackup means that a directory does not hold a valid backup.
+var ErrBackup = errors.New("not a valid backup")
 
-// backupManifest says what a backup is of, and what is in it.
+// backupManifest describes the source and contents of a backup.
 type backupManifest struct {
 	Format  int           `json:"format"`
 	Data    int           `json:"data_format"` // FormatVersion
-	Version string        `json:"version"`     // of the program
+	Version string        `json:"version"`     // program version
 	Cluster string        `json:"cluster"`
 	Node    string        `json:"node"`
 	Begun   time.Time     `json:"begun"`
@@ -46,8 +46,8 @@ type backupManifest struct {
 type backupGroup struct {
 	Group      uint32 `json:"group"`
 	Checkpoint uint64 `json:"checkpoint"` // index
-	Last       uint64 `json:"last"`       // entry that is in the log besides
-	Term       uint64 `json:"term"`       // that the node was in
+	Last       uint64 `json:"last"`       // last index in the WAL
+	Term       uint64 `json:"term"`       // the node's term
 }
 
 // backupFile is a file of a backup.
@@ -57,7 +57,7 @@ type backupFile struct {
 	Sum  string `json:"sha256"`
 }
 
-// writeManifest ends a backup.
+// writeManifest writes the manifest, which marks the backup complete.
 func writeManifest(fsys vfs.FS, dir string, m *backupManifest) error {
 	line, err := json.Marshal(m)
 	if err != nil {
@@ -68,12 +68,11 @@ func writeManifest(fsys vfs.FS, dir string, m *backupManifest) error {
 	return vfs.ReplaceFile(fsys, path.Join(dir, manifestName), data)
 }
 
-// readManifest reads the manifest of a backup. Errors match ErrBackup, but for those of
-// the disk.
+// readManifest reads a backup's manifest. Errors other than I/O errors match ErrBackup.
 func readManifest(fsys vfs.FS, dir string) (*backupManifest, error) {
 	f, err := fsys.Open(path.Join(dir, manifestName))
 	if errors.Is(err, fs.ErrNotExist) {
-		return nil, fmt.Errorf("%s: %w: it has no %s, which is written last: the backup was interrupted, or this is none", dir, ErrBackup, manifestName)
+		return nil, fmt.Errorf("%s: %w: %s is missing; the backup may have been interrupted", dir, ErrBackup, manifestName)
 	} else if err != nil {
 		return nil, err
 	}
@@ -99,22 +98,21 @@ func readManifest(fsys vfs.FS, dir string) (*backupManifest, error) {
 func (m *backupManifest) check() error {
 	switch {
 	case m.Format != manifestFormat:
-		return fmt.Errorf("its format is %d, this program needs %d", m.Format, manifestFormat)
+		return fmt.Errorf("manifest format is %d, want %d", m.Format, manifestFormat)
 	case m.Data != datadir.FormatVersion:
-		return fmt.Errorf("%w: %d, this program needs %d", datadir.ErrFormat, m.Data, datadir.FormatVersion)
+		return fmt.Errorf("%w: found %d, this program needs %d; the directory was not changed", datadir.ErrFormat, m.Data, datadir.FormatVersion)
 	case len(m.Groups) != 2 || len(m.Files) > maxBackupFiles:
-		return fmt.Errorf("%d groups and %d files", len(m.Groups), len(m.Files))
+		return fmt.Errorf("invalid manifest with %d groups and %d files", len(m.Groups), len(m.Files))
 	}
 	for _, f := range m.Files {
 		if !inDataDir(f.Name) || f.Size < 0 {
-			return fmt.Errorf("a file %q of %d bytes", f.Name, f.Size)
+			return fmt.Errorf("invalid manifest entry %q of %d bytes", f.Name, f.Size)
 		}
 	}
 	return nil
 }
 
-// inDataDir reports whether a name is that of a file in one of the folders that a backup
-// has.
+// inDataDir reports whether name is in one of the directories that a backup may contain.
 func inDataDir(name string) bool {
 	if path.Clean(name) != name || strings.ContainsAny(name, "\\:\x00") {
 		return false

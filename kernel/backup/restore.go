@@ -10,6 +10,7 @@ import (
 	"path"
 	"time"
 
+	"github.com/trivium-mq/trivium/kernel/cluster"
 	"github.com/trivium-mq/trivium/kernel/datadir"
 	"github.com/trivium-mq/trivium/metasvc"
 	"github.com/trivium-mq/trivium/metasvc/raftgroup"
@@ -18,38 +19,38 @@ import (
 	"github.com/trivium-mq/trivium/storage/wal"
 )
 
-// ErrNotEmpty: a data directory is to be new or empty.
+// ErrNotEmpty means that the restore target already contains files.
 var ErrNotEmpty = errors.New("the data directory is not empty")
 
-// Restored is what Restore has made.
+// Restored is the result of Restore.
 type Restored struct {
 	Node, Cluster string // of the new cluster
-	From          string // the node that the backup is of
+	From          string // the node that was backed up
 	Begun         time.Time
 	Files         int
 	Bytes         int64
 	Damaged       []string // segments that were damaged or missing when the backup was made
 }
 
-// restore is one on its way.
-type restore struct {
+// restoreJob holds the state of a running restore.
+type restoreJob struct {
 	fs       vfs.FS
 	from, to string
 	node     datadir.Identity
 	manifest *backupManifest
 }
 
-// Restore makes of a backup the data directory of a new cluster with one node, called
-// nodeID. The directory is to be new or empty; nothing stays in it after an error. The
-// backup is only read, and each file is compared with its checksum. Errors match
-// ErrBackup, ErrNotEmpty, ErrFormat, ErrLocked, or are those of the disk.
+// Restore creates the data directory of a new single-node cluster from a backup,
+// verifying each file's checksum. dir must be new or empty, and is left empty after an
+// error. Errors match ErrBackup, ErrNotEmpty, datadir.ErrFormat or datadir.ErrLocked, or
+// are I/O errors.
 func Restore(fsys vfs.FS, from, dir, nodeID string) (Restored, error) {
 	var out Restored
 	m, err := readManifest(fsys, from)
 	if err != nil {
 		return out, err
 	}
-	if err := vacant(fsys, dir); err != nil {
+	if err := checkEmpty(fsys, dir); err != nil {
 		return out, err
 	}
 	if err := fsys.MkdirAll(dir); err != nil {
@@ -59,7 +60,7 @@ func Restore(fsys vfs.FS, from, dir, nodeID string) (Restored, error) {
 	if err != nil {
 		return out, err
 	}
-	r := &restore{fs: fsys, from: from, to: dir, manifest: m, node: datadir.Identity{Format: datadir.FormatVersion, Node: nodeID, Incarnation: datadir.NewIncarnation()}}
+	r := &restoreJob{fs: fsys, from: from, to: dir, manifest: m, node: datadir.Identity{Format: datadir.FormatVersion, Node: nodeID, Incarnation: cluster.NewIncarnation()}}
 	r.node.Bootstrap()
 	if err := r.run(); err != nil {
 		return out, errors.Join(err, lock.Close(), datadir.ClearDir(fsys, dir))
@@ -71,22 +72,23 @@ func Restore(fsys vfs.FS, from, dir, nodeID string) (Restored, error) {
 	return out, lock.Close()
 }
 
-// vacant returns an error if there is anything in a directory.
-func vacant(fsys vfs.FS, dir string) error {
+// checkEmpty returns an error if dir contains anything but the lock file.
+func checkEmpty(fsys vfs.FS, dir string) error {
 	names, err := fsys.List(dir)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("data directory: %w", err)
 	}
 	for _, name := range names {
 		if name != datadir.LockFileName {
-			return fmt.Errorf("%s: %w: %s is in it", dir, ErrNotEmpty, name)
+			return fmt.Errorf("%s: %w: found %s", dir, ErrNotEmpty, name)
 		}
 	}
 	return nil
 }
 
-// run does it. The node file comes last: a directory without it is not started on.
-func (r *restore) run() error {
+// run restores the files. node.json comes last, so that a node cannot start on a partial
+// restore.
+func (r *restoreJob) run() error {
 	dirs := map[string]bool{}
 	for _, f := range r.manifest.Files {
 		dir := path.Join(r.to, path.Dir(f.Name))
@@ -107,7 +109,7 @@ func (r *restore) run() error {
 	}
 	w, err := wal.Open(r.fs, path.Join(r.to, datadir.WALDir), wal.Options{MustExist: true})
 	if err != nil {
-		return r.unfit(err)
+		return r.invalid(err)
 	}
 	if err := errors.Join(r.isolate(w), w.Close()); err != nil {
 		return err
@@ -117,7 +119,7 @@ func (r *restore) run() error {
 }
 
 // file copies a file and compares it with its checksum.
-func (r *restore) file(f backupFile) error {
+func (r *restoreJob) file(f backupFile) error {
 	name := path.Join(r.from, f.Name)
 	in, err := r.fs.Open(name)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -138,13 +140,13 @@ func (r *restore) file(f backupFile) error {
 		return fmt.Errorf("copy %s: %w", name, err)
 	}
 	if size != f.Size || hex.EncodeToString(sum.Sum(nil)) != f.Sum {
-		return fmt.Errorf("%w: %s is damaged: its checksum is not that of the manifest", ErrBackup, name)
+		return fmt.Errorf("%w: %s is corrupt: checksum mismatch", ErrBackup, name)
 	}
 	return nil
 }
 
-// unfit says that what is in a backup does not go together.
-func (r *restore) unfit(err error) error {
+// invalid wraps corruption errors in ErrBackup.
+func (r *restoreJob) invalid(err error) error {
 	for _, damage := range []error{wal.ErrCorrupt, wal.ErrMissing, wal.ErrVersion, raftgroup.ErrCorrupt, checkpoint.ErrCorrupt, checkpoint.ErrNone, checkpoint.ErrVersion} {
 		if errors.Is(err, damage) {
 			return fmt.Errorf("%s: %w: %w", r.from, ErrBackup, err)
@@ -154,18 +156,18 @@ func (r *restore) unfit(err error) error {
 }
 
 // isolate makes the node the only member of both groups.
-func (r *restore) isolate(w *wal.WAL) error {
+func (r *restoreJob) isolate(w *wal.WAL) error {
 	_, _, err := metasvc.Isolate(r.fs, path.Join(r.to, datadir.CatalogDir), w.Group(metasvc.CatalogGroup), r.node.RaftID())
 	if err != nil {
-		return r.unfit(err)
+		return r.invalid(err)
 	}
 	store, err := checkpoint.Open(r.fs, path.Join(r.to, datadir.StoreDir, "checkpoints"))
 	if err != nil {
-		return r.unfit(err)
+		return r.invalid(err)
 	}
 	meta, payload, err := store.Latest()
 	if err != nil {
-		return r.unfit(err)
+		return r.invalid(err)
 	}
 	meta.Configuration = raftgroup.SoleConfiguration(r.node.RaftID())
 	err = store.Write(meta, func(w io.Writer) error {
@@ -173,7 +175,7 @@ func (r *restore) isolate(w *wal.WAL) error {
 		return err
 	})
 	if err = errors.Join(err, payload.Close()); err != nil {
-		return r.unfit(err)
+		return r.invalid(err)
 	}
 	last, _, _, err := raftgroup.End(w.Group(datadir.DataGroup), meta)
 	for _, g := range r.manifest.Groups {
@@ -181,5 +183,5 @@ func (r *restore) isolate(w *wal.WAL) error {
 			err = fmt.Errorf("%w: checkpoint %d and log to %d, not %d and %d", raftgroup.ErrCorrupt, meta.Index, last, g.Checkpoint, g.Last)
 		}
 	}
-	return r.unfit(err)
+	return r.invalid(err)
 }

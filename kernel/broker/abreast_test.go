@@ -29,13 +29,13 @@ func TestLoginThatNobodyCanJudge(t *testing.T) {
 	}
 	defer n.Close()
 	login := func(user, password string) kernel.Code {
-		_, err := n.Doorman().Login(t.Context(), user, password, from)
+		_, err := n.NodeAdmin().Login(t.Context(), user, password, from)
 		return kernel.CodeOf(err)
 	}
 	if n.CaughtUp() == nil {
 		t.Error("it says that it has caught up")
 	}
-	if _, err := n.Doorman().Login(t.Context(), "guest", "guest", from); err != nil {
+	if _, err := n.NodeAdmin().Login(t.Context(), "guest", "guest", from); err != nil {
 		t.Errorf("a user it has: %v", err)
 	}
 	for _, user := range []string{"guest", "made-elsewhere"} {

@@ -11,22 +11,22 @@ import (
 )
 
 const (
-	// backlogLook is how often the backlogs of sessions are looked at, at most.
-	backlogLook = 30 * time.Second
-	// backlogMarks is how many marks there are within the age limit.
+	// backlogCheckInterval is the longest time between checks of session backlogs.
+	backlogCheckInterval = 30 * time.Second
+	// backlogMarks is the number of time marks kept within the age limit.
 	backlogMarks = 64
 )
 
-// backlogs bounds what waits for sessions, in bytes and age: the oldest goes first.
-// Many sessions share one stored copy, so a session's backlog is what its topic
-// holds from the session's place on. A sweep from time to time is exact enough, and
-// costs nothing on the way of a message. Only its timer runs it.
+// backlogs enforces the size and age limits on session backlogs by dropping the oldest
+// messages. Sessions share one stored copy, so a backlog is the part of the topic after
+// the session's position. A periodic sweep keeps this work off the publish path. Only
+// the timer goroutine uses it.
 type backlogs struct {
 	b     *Broker
 	marks map[kernel.TopicID][]session.Mark // oldest first
 }
 
-// load reads the marks of the process before.
+// load reads the persisted time marks.
 func (s *backlogs) load() error {
 	s.marks = make(map[kernel.TopicID][]session.Mark)
 	return s.b.durable.Iterate(session.MarksPrefix(), func(key, value []byte) error {
@@ -42,7 +42,7 @@ func (s *backlogs) load() error {
 }
 
 func (s *backlogs) start() {
-	s.b.after(min(backlogLook, s.b.limits.BacklogAge/backlogMarks), func() {
+	s.b.after(min(backlogCheckInterval, s.b.limits.BacklogAge/backlogMarks), func() {
 		s.sweep()
 		if s.b.ctx.Err() == nil {
 			s.start()
@@ -50,7 +50,7 @@ func (s *backlogs) start() {
 	})
 }
 
-// sweep holds all backlogs to their bounds.
+// sweep enforces the limits on all backlogs.
 func (s *backlogs) sweep() {
 	topics := make(map[kernel.TopicID][]*group)
 	for _, t := range s.b.tenants.load() {
@@ -64,9 +64,9 @@ func (s *backlogs) sweep() {
 	}
 	var saved []placement.KV
 	for id, groups := range topics {
-		kv, err := s.look(id, groups)
+		kv, err := s.enforce(id, groups)
 		if err != nil && s.b.ctx.Err() == nil {
-			s.b.log.Warn().Err(err).Stringer("topic", id).Msg("the backlogs of sessions could not be bounded")
+			s.b.log.Warn().Err(err).Stringer("topic", id).Msg("failed to enforce session backlog limits; will retry")
 		}
 		saved = append(saved, kv...)
 	}
@@ -81,12 +81,12 @@ func (s *backlogs) sweep() {
 	ctx, cancel := s.b.changeContext()
 	defer cancel()
 	if err := s.b.durable.Put(ctx, saved); err != nil && s.b.ctx.Err() == nil {
-		s.b.log.Warn().Err(err).Msg("the age of backlogs could not be written down")
+		s.b.log.Warn().Err(err).Msg("failed to persist session backlog ages; messages may expire late after a restart")
 	}
 }
 
-// look bounds the backlogs on one topic.
-func (s *backlogs) look(id kernel.TopicID, groups []*group) ([]placement.KV, error) {
+// enforce applies the limits to the backlogs on one topic.
+func (s *backlogs) enforce(id kernel.TopicID, groups []*group) ([]placement.KV, error) {
 	waits := false
 	for _, g := range groups {
 		ready, _, _, _, _ := s.b.durable.Stats(g.id)
@@ -112,7 +112,7 @@ func (s *backlogs) look(id kernel.TopicID, groups []*group) ([]placement.KV, err
 	}
 	for _, g := range groups {
 		if len(cuts) > 0 {
-			err = errors.Join(err, s.shorten(g, cuts))
+			err = errors.Join(err, s.trim(g, cuts))
 		}
 	}
 	if n := len(marks); n > 0 && now.Sub(marks[n-1].At) < age/backlogMarks && n == len(s.marks[id]) {
@@ -126,13 +126,13 @@ func (s *backlogs) look(id kernel.TopicID, groups []*group) ([]placement.KV, err
 	return []placement.KV{{Key: session.MarksKey(id), Value: session.AppendMarks(nil, s.marks[id])}}, err
 }
 
-// shorten drops what waits for a session below the cuts.
-func (s *backlogs) shorten(g *group, cuts map[placement.PartitionID]int64) error {
+// trim drops a session's messages below the given offsets.
+func (s *backlogs) trim(g *group, cuts map[placement.PartitionID]int64) error {
 	ctx, cancel := s.b.changeContext()
 	defer cancel()
 	n, err := s.b.durable.PurgeBelow(ctx, g.id, cuts)
 	if kernel.CodeOf(err) == kernel.CodeNotFound && err != nil {
-		return nil // the session has just gone
+		return nil // the session was just deleted
 	}
 	if n == 0 || err != nil {
 		return err

@@ -8,10 +8,11 @@ import (
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 )
 
-// Bind adds a binding; an equal one is no error. Missing ends are CodeNotFound,
-// a key or arguments that mean nothing to the exchange CodeInvalid.
+// Bind adds a binding; a duplicate is not an error. It returns CodeNotFound if the
+// source or destination is missing, and CodeInvalid for a key or arguments that the
+// exchange type rejects.
 func (c *Conn) Bind(ctx context.Context, b kernel.Binding) error {
-	if c.b.done(ctx) {
+	if c.b.alreadyApplied(ctx) {
 		return nil
 	}
 	t := c.tenant
@@ -32,7 +33,7 @@ func (c *Conn) Bind(ctx context.Context, b kernel.Binding) error {
 		return nil
 	}
 	if table.Bindings() >= c.b.limits.Bindings {
-		return kernel.Errorf(kernel.CodeLimit, "exchange", b.Exchange, "the tenant has %d bindings already", c.b.limits.Bindings)
+		return kernel.Errorf(kernel.CodeLimit, "exchange", b.Exchange, "too many bindings in the vhost (limit %d, limits.bindings)", c.b.limits.Bindings)
 	}
 	if durable {
 		cctx, cancel := c.b.changeFor(ctx)
@@ -50,10 +51,9 @@ func (c *Conn) Bind(ctx context.Context, b kernel.Binding) error {
 	return nil
 }
 
-// Unbind removes a binding; an absent one, also because one of its ends is
-// missing, is no error.
+// Unbind removes a binding. A missing binding, source or destination is not an error.
 func (c *Conn) Unbind(ctx context.Context, b kernel.Binding) error {
-	if c.b.done(ctx) {
+	if c.b.alreadyApplied(ctx) {
 		return nil
 	}
 	t := c.tenant
@@ -89,9 +89,8 @@ func (c *Conn) Unbind(ctx context.Context, b kernel.Binding) error {
 	return nil
 }
 
-// lockBinding begins a change of a binding: it checks that it may be made and
-// locks the binding with its ends, which may not go meanwhile. If it is about to
-// go, auto-delete exchanges may go with it.
+// lockBinding authorizes a binding change and locks the binding, its source and its
+// destination. For an unbind it also locks auto-delete exchanges that may be deleted.
 func (c *Conn) lockBinding(b *kernel.Binding, goes bool) (unlock func(), _ error) {
 	if err := c.begin(); err != nil {
 		return nil, err
@@ -133,8 +132,8 @@ func checkBinding(b *kernel.Binding) error {
 	return nil
 }
 
-// bindingEnds finds what a binding joins, and whether the catalog has both:
-// CodeNotFound, CodeLocked.
+// bindingEnds looks up a binding's source and destination and reports whether both are
+// in the catalog. Errors: CodeNotFound, CodeLocked.
 func (c *Conn) bindingEnds(b *kernel.Binding) (x kernel.Exchange, durable bool, err error) {
 	table := c.tenant.table.Load()
 	x, _, ok := table.Exchange(b.Exchange)
@@ -167,7 +166,7 @@ func (b *Broker) Bindings(tenant string) []kernel.Binding {
 	return list
 }
 
-// BindingsTo lists the bindings to an exchange, by the one they come from.
+// BindingsTo lists the bindings to an exchange, sorted by source.
 func (b *Broker) BindingsTo(tenant, exchange string) []kernel.Binding {
 	if t, ok := b.tenant(tenant); ok {
 		return t.table.Load().BindingsTo(exchange)

@@ -1,8 +1,8 @@
-// Package broker is the one facade that protocol adapters call. It joins
-// routing, the catalog and the placement groups; it knows no protocol.
+// Package broker is the API that protocol adapters call. It connects routing, the
+// catalog and the message store, and contains no protocol code.
 //
-// An adapter authenticates, opens a Conn, and does everything through it:
-// exclusive queues, memberships and sessions end with the Conn that made them.
+// An adapter authenticates a client, opens a Conn and does everything through it.
+// Exclusive queues, consumers and session attachments end with their Conn.
 package broker
 
 import (
@@ -24,14 +24,14 @@ import (
 	"github.com/trivium-mq/trivium/metasvc"
 )
 
-// Broker is the facade of a node, for as long as it leads. Safe for concurrent use.
+// Broker serves clients for one leadership term. It is safe for concurrent use.
 type Broker struct {
 	*access.Manager // users, permissions and logins
 
 	node     *Node
-	alone    bool // the node is the broker's to close
+	ownsNode bool // Close also closes the node
 	lead     node.Terms
-	lost     chan struct{} // closed when that leadership has ended
+	lost     chan struct{} // closed when leadership is lost
 	losing   sync.Once
 	log      zerolog.Logger
 	settings Settings
@@ -39,29 +39,29 @@ type Broker struct {
 	tables   Tables
 	started  time.Time
 	now      func() time.Time
-	onStop   func() // undoes what start did outside: metrics
+	onStop   func() // unregisters metrics
 
-	catalog  *metasvc.Catalog
-	loaded   uint64 // revision of the catalog that it was loaded from
-	durable  *placement.Group
-	volatile *placement.Group
-	tenants  tenants
-	alarms   *alarm.Monitor
-	grace    atomic.Pointer[gathering] // nil outside the failover grace period
-	damages  damages
-	watcher  sync.WaitGroup // of watchAccess, watchAlarms
-	retained *retained
-	numbers  atomic.Int64  // of all sessions, in use
-	patience time.Duration // with clients whose connections may have outlasted their host
-	relinks  time.Duration // the same with those of a facade before; 0 = there are none
-	backlogs backlogs
-	expiry   expirer
-	offices  offices
-	dead     dead
+	catalog      *metasvc.Catalog
+	loaded       uint64 // catalog revision at load time
+	durable      *placement.Group
+	volatile     *placement.Group
+	tenants      tenants
+	alarms       *alarm.Monitor
+	grace        atomic.Pointer[gracePeriod] // nil outside the failover grace period
+	damages      damages
+	watcher      sync.WaitGroup // runs watchAccess and watchAlarms
+	retained     *retained
+	packetIDs    atomic.Int64  // inbound QoS 2 IDs in use, over all sessions
+	reattachWait time.Duration // wait for a client whose gateway link broke
+	failoverWait time.Duration // wait for clients of the previous leader; 0 if there was none
+	backlogs     backlogs
+	expiry       expirer
+	offices      offices
+	dead         dead
 
 	attachments attachments
 
-	ctx    context.Context // ends with the leadership, or when Close begins to close the layers
+	ctx    context.Context // canceled on leadership loss or late in Close
 	cancel context.CancelFunc
 	timers timers
 
@@ -70,29 +70,29 @@ type Broker struct {
 		next, end int64
 	}
 
-	mu       sync.Mutex // guards what follows
-	conns    map[kernel.ConnectionID]*Conn
-	tokens   map[string]*Conn // of conns that have one
-	lastConn kernel.ConnectionID
-	failed   error
-	closing  bool
-	retired  bool          // it is about to close, or does
-	leaving  int           // connections that have come to leave since, see Conn.leave
-	parted   chan struct{} // closed when they may
-	empty    chan struct{} // closed when closing and the last connection has gone
-	closed   chan struct{} // closed when Close has finished
+	mu         sync.Mutex // guards what follows
+	conns      map[kernel.ConnectionID]*Conn
+	tokens     map[string]*Conn // connections by reattach token
+	lastConn   kernel.ConnectionID
+	failed     error
+	closing    bool
+	draining   bool          // set by BeginDrain
+	leaving    int           // connections waiting in Conn.leave
+	leaveReady chan struct{} // closed when they may proceed
+	empty      chan struct{} // closed when the last connection ends during Close
+	closed     chan struct{} // closed when Close has finished
 }
 
 // volatilePlacement is the ID of the in-memory data group, which does not use Raft.
 const volatilePlacement = 0
 
-// newBroker makes the facade of a leadership; start opens it.
+// newBroker creates the broker for a leadership term; start opens it.
 func newBroker(n *Node, l node.Terms) *Broker {
 	b := &Broker{
 		node: n, lead: l, lost: make(chan struct{}), log: n.log, settings: n.settings, limits: n.limits,
 		tables: n.cfg.Tables, started: n.now(), now: n.now, catalog: n.Catalog, durable: n.Store, alarms: n.Alarms,
-		patience: relinkTime, conns: make(map[kernel.ConnectionID]*Conn), tokens: make(map[string]*Conn),
-		parted: make(chan struct{}), empty: make(chan struct{}), closed: make(chan struct{}),
+		reattachWait: relinkTime, conns: make(map[kernel.ConnectionID]*Conn), tokens: make(map[string]*Conn),
+		leaveReady: make(chan struct{}), empty: make(chan struct{}), closed: make(chan struct{}),
 	}
 	if b.tables == nil {
 		b.tables = noTables{}
@@ -109,7 +109,7 @@ func newBroker(n *Node, l node.Terms) *Broker {
 	return b
 }
 
-// start loads all there is. After an error, abandon follows.
+// start loads all state. After an error the caller must call abandon.
 func (b *Broker) start() (err error) {
 	ctx, cancel := context.WithTimeout(b.ctx, startWait)
 	defer cancel()
@@ -117,7 +117,7 @@ func (b *Broker) start() (err error) {
 		return fmt.Errorf("placement group %d: %w", datadir.DataGroup, err)
 	}
 	b.volatile, err = placement.OpenVolatile(placement.Config{
-		Logger: b.log, Now: b.node.cfg.Now, Limits: b.limits.Placement, Bury: b.bury, OnFailure: b.node.Fail, Hold: b.alarms.PublishError,
+		Logger: b.log, Now: b.node.cfg.Now, Limits: b.limits.Placement, Bury: b.deadLetter, OnFailure: b.node.Fail, Hold: b.alarms.PublishError,
 		Discards: b.node.Discards,
 	})
 	if err != nil {
@@ -148,19 +148,19 @@ func (b *Broker) abandon() error {
 	return nil
 }
 
-// lose says that the leadership is over: what waits for it ends.
-func (b *Broker) lose() {
+// leadershipLost cancels everything that waits on this leadership term.
+func (b *Broker) leadershipLost() {
 	b.losing.Do(func() {
 		close(b.lost)
 		b.cancel()
 	})
 }
 
-// Lost returns a channel that is closed when the leadership has ended: nothing can
-// be committed any more, and another node may serve.
+// Lost returns a channel that is closed when leadership is lost. Nothing can be
+// committed after that.
 func (b *Broker) Lost() <-chan struct{} { return b.lost }
 
-// Epoch numbers the leadership: that of a later one, on any node, is higher.
+// Epoch identifies the leadership term. It increases with each leader change.
 func (b *Broker) Epoch() uint64 { return b.lead.Data }
 
 // NodeID returns the Raft name of the node that serves.
@@ -169,14 +169,13 @@ func (b *Broker) NodeID() string { return b.node.ID() }
 // NodeName is Node.NodeName.
 func (b *Broker) NodeName(raftID string) string { return b.node.NodeName(raftID) }
 
-// ClusterID returns the id of the cluster, 22 characters of base64url: no two
-// clusters have the same, and it stays over restarts.
+// ClusterID returns the unique, persistent cluster ID as 22 base64url characters.
 func (b *Broker) ClusterID() string { return b.node.ClusterID() }
 
-// Settings returns the operator's choices.
+// Settings returns the broker's settings.
 func (b *Broker) Settings() Settings { return b.settings }
 
-// Ready returns nil when the node serves, else why not.
+// Ready returns nil if the broker can serve clients, or the reason it cannot.
 func (b *Broker) Ready() error {
 	b.mu.Lock()
 	failed, closing := b.failed, b.closing
@@ -193,8 +192,8 @@ func (b *Broker) Ready() error {
 	return b.durable.Ready()
 }
 
-// fail notes that the node cannot go on, and asks all connections to end: what
-// they were told stays true, nothing more will be.
+// fail records a fatal error and asks all connections to close. Confirms already sent
+// remain valid.
 func (b *Broker) fail(err error) {
 	b.mu.Lock()
 	first := b.failed == nil
@@ -206,7 +205,7 @@ func (b *Broker) fail(err error) {
 	if !first {
 		return
 	}
-	b.log.Error().Err(err).Msg("the node has failed and serves no more")
+	b.log.Error().Err(err).Msg("node failed; closing all client connections")
 	for _, c := range conns {
 		c.askToEnd(b.failed)
 	}
@@ -222,13 +221,13 @@ func (b *Broker) connections() []*Conn {
 	return list
 }
 
-// Counters returns the counters of a protocol, for what an adapter counts without
-// a Conn: logins that it refuses.
+// Counters returns a protocol's counters, for events without a Conn such as refused
+// logins.
 func (b *Broker) Counters(p kernel.Protocol) *Counters { return b.node.Counters(p) }
 
-// Close drains the node: no new connections, the present ones are asked to end,
-// and when they have, or ctx ends, what is left is closed by force. The replicas
-// stay, unless Open has made them. Idempotent.
+// Close refuses new connections, asks existing ones to close, and closes the rest
+// forcibly when ctx ends. It closes the node only if Open created it. Close is
+// idempotent.
 func (b *Broker) Close(ctx context.Context) error {
 	b.Retire()
 	b.mu.Lock()
@@ -255,10 +254,10 @@ func (b *Broker) Close(ctx context.Context) error {
 	conns = b.connections()
 	b.mu.Unlock()
 	if len(conns) > 0 {
-		b.cancel() // nothing of theirs may wait any more
+		b.cancel() // unblock their pending calls
 	}
 	for _, c := range conns {
-		if c.about.Token != "" { // the client's connection does not end with this
+		if c.about.Token != "" { // the client stays connected to its gateway
 			c.Suspend()
 		}
 		c.Close()
@@ -272,17 +271,16 @@ func (b *Broker) Close(ctx context.Context) error {
 	}
 	b.volatile.Close()
 	b.node.facade.CompareAndSwap(b, nil)
-	if b.alone {
+	if b.ownsNode {
 		return b.node.Close()
 	}
 	return nil
 }
 
-// drained is called by the last connection to go while the node closes.
+// drained is called when the last connection ends during Close.
 func (b *Broker) drained() { close(b.empty) }
 
-// after calls fn on a goroutine of the broker when d is over, unless stop is
-// called, or Close, before.
+// after calls fn on a broker goroutine after d, unless stop or Close is called first.
 func (b *Broker) after(d time.Duration, fn func()) (stop func()) { return b.timers.after(d, fn) }
 
 // timers are the timers of a broker, stopped and awaited together.
@@ -325,7 +323,7 @@ func (t *timers) after(d time.Duration, fn func()) (stop func()) {
 	}
 }
 
-// stop ends all timers and waits for what they have started.
+// stop cancels all timers and waits for running callbacks.
 func (t *timers) stop() {
 	t.mu.Lock()
 	t.stopped = true

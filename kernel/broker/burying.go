@@ -11,29 +11,29 @@ import (
 	"github.com/trivium-mq/trivium/kernel/route"
 )
 
-// burying is the completion of one dead letter: its tokens are the indexes of
-// parts.
-type burying struct {
+// deadLetterCompletion collects the results of one dead letter's appends. Its tokens
+// index parts.
+type deadLetterCompletion struct {
 	b     *Broker
 	f     *placement.Burial
 	i     int
-	parts []buryingPart
+	parts []deadLetterAppend
 
 	mu    sync.Mutex
 	left  int
-	again bool // a target does not have it yet
-	lost  bool // a target will never have it
+	retry bool // an append must be retried
+	lost  bool // an append failed permanently
 }
 
-// buryingPart is one append of a dead letter.
-type buryingPart struct {
+// deadLetterAppend is one append of a dead letter.
+type deadLetterAppend struct {
 	leg    leg
 	topics []*route.Topic
 }
 
-// store appends a dead letter to all targets that do not have it from an earlier
-// try. One that must arrive everywhere is appended to each by itself: then it is
-// known which of them has refused it.
+// store appends a dead letter to the targets that an earlier attempt did not reach.
+// At-least-once dead letters are appended to each target separately, so that a rejection
+// identifies its target.
 func (l *letter) store(b *Broker, f *placement.Burial, i int, topics []*route.Topic) {
 	reached := f.Letters[i].Reached
 	topics = slices.DeleteFunc(topics, func(t *route.Topic) bool { return slices.Contains(reached, t.ID) })
@@ -42,7 +42,7 @@ func (l *letter) store(b *Broker, f *placement.Burial, i int, topics []*route.To
 		f.Done(i, false)
 		return
 	}
-	c := &burying{b: b, f: f, i: i}
+	c := &deadLetterCompletion{b: b, f: f, i: i}
 	if f.Limits.AtLeastOnce {
 		for k := range topics {
 			c.add(topics[k:k+1], l.key)
@@ -68,14 +68,14 @@ func (l *letter) store(b *Broker, f *placement.Burial, i int, topics []*route.To
 }
 
 // add plans an append to topics that are in one placement group.
-func (c *burying) add(topics []*route.Topic, key string) {
+func (c *deadLetterCompletion) add(topics []*route.Topic, key string) {
 	for _, to := range c.b.legs(topics, []byte(key)) {
-		c.parts = append(c.parts, buryingPart{to, topics})
+		c.parts = append(c.parts, deadLetterAppend{to, topics})
 	}
 }
 
 // Completed implements kernel.Completion.
-func (c *burying) Completed(k uint64, res kernel.Result) {
+func (c *deadLetterCompletion) Completed(k uint64, res kernel.Result) {
 	c.mu.Lock()
 	full := placement.IsQueueFull(res.Err)
 	switch {
@@ -86,11 +86,11 @@ func (c *burying) Completed(k uint64, res kernel.Result) {
 		}
 	case full && (!c.f.Limits.AtLeastOnce || c.f.Last), kernel.CodeOf(res.Err) == kernel.CodeTooLarge:
 		c.lost = true
-	default: // full, not now, or nobody knows
-		c.again = true
+	default: // full, unavailable or unknown outcome
+		c.retry = true
 	}
 	c.left--
-	left, again, lost := c.left, c.again, c.lost
+	left, again, lost := c.left, c.retry, c.lost
 	c.mu.Unlock()
 	switch {
 	case left > 0:
@@ -105,36 +105,36 @@ func (c *burying) Completed(k uint64, res kernel.Result) {
 }
 
 // Flush implements kernel.Completion.
-func (c *burying) Flush() {}
+func (c *deadLetterCompletion) Flush() {}
 
-// buryWait bounds how long a queue that is deleted waits for the dead letters of
-// what has died in it: shorter than changeWait, so that it can be deleted then.
-const buryWait = 15 * time.Second
+// deadLetterWait bounds how long a queue deletion waits for pending dead letters. It is
+// shorter than changeWait so that the deletion can still succeed.
+const deadLetterWait = 15 * time.Second
 
-// buryAll waits until what has died in groups that are about to be deleted has its
-// dead letters.
-func (t *tenant) buryAll(groups ...*group) {
+// flushDeadLetters waits for the pending dead letters of groups that are about to be
+// deleted.
+func (t *tenant) flushDeadLetters(groups ...*group) {
 	b := t.b
-	ctx, cancel := context.WithTimeout(b.ctx, buryWait)
+	ctx, cancel := context.WithTimeout(b.ctx, deadLetterWait)
 	defer cancel()
 	for _, g := range groups {
 		left := g.place.BuryAll(ctx, g.id)
-		if left == 0 || b.ctx.Err() != nil { // then the next start does it
+		if left == 0 || b.ctx.Err() != nil { // the next start finishes the work
 			continue
 		}
 		b.node.Discards.Add(kernel.DiscardDeadLetter, left, g.spec.Address.DiscardSource())
 		b.log.Error().Stringer("group", g.spec.Address).Int64("records", left).
-			Msg("a queue is deleted although dead letters of its records could not be stored")
+			Msg("failed to store pending dead letters before deleting the queue; they are lost")
 	}
 }
 
-// buryQuick waits for the dead letters of a group that are not kept: who asks
-// whether it is empty does not mean those that are on their way.
-func (t *tenant) buryQuick(ctx context.Context, g *group) {
+// awaitDeadLetters waits for a group's at-most-once dead letters, so that an if-empty
+// check does not count them.
+func (t *tenant) awaitDeadLetters(ctx context.Context, g *group) {
 	if l, ok := g.place.Limits(g.id); !ok || !l.DeadLetter || l.AtLeastOnce {
 		return
 	}
-	ctx, cancel := context.WithTimeout(ctx, buryWait)
+	ctx, cancel := context.WithTimeout(ctx, deadLetterWait)
 	defer cancel()
 	g.place.BuryAll(ctx, g.id)
 }

@@ -158,7 +158,7 @@ func TestDeadLettersTakeUpRoom(t *testing.T) {
 			if _, err = c.DeleteQueue(soon(t), "q", false, false); err != nil {
 				t.Error(err)
 			}
-			if d := time.Since(begin); d >= buryWait {
+			if d := time.Since(begin); d >= deadLetterWait {
 				t.Errorf("its deletion took %v", d)
 			}
 		})

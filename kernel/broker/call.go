@@ -14,45 +14,44 @@ import (
 	"github.com/trivium-mq/trivium/metasvc/codec"
 )
 
-// Call is a call of a client that changes something, over all links of its connection. A
-// host that is asked again, as its answer was lost with the link, answers what it has done.
-// The catalog remembers what has changed it for the host that follows one that was lost.
+// Call identifies a client's mutating request across gateway links, which makes a retry
+// after a lost response idempotent. The catalog records completed calls for the next
+// leader.
 type Call struct {
 	Conn  string // kernel.ConnectionInfo.Token of the connection
-	ID    uint64 // in its connection, from 1
-	Below uint64 // calls with lower ids are over
-	Again bool   // nobody knows what it has come to over an earlier link
+	ID    uint64 // sequence number within the connection, from 1
+	Below uint64 // calls with lower IDs are complete
+	Retry bool   // an earlier attempt had an unknown outcome
 }
 
 type callKey struct{}
 
-// WithCall returns the context of a method that is called for a call.
+// WithCall returns a context that carries c.
 func WithCall(ctx context.Context, c Call) context.Context {
 	return context.WithValue(ctx, callKey{}, c)
 }
 
-// CallOf returns the call that a method is called for, if it is one.
+// CallOf returns the Call that ctx carries, if any.
 func CallOf(ctx context.Context) (c Call, ok bool) {
 	c, ok = ctx.Value(callKey{}).(Call)
 	return c, ok
 }
 
-// maxToken bounds what the catalog keeps of a connection, in bytes. Tokens are shorter.
+// maxToken is the longest connection token, in bytes, that the catalog records.
 const maxToken = 64
 
-// noteOf returns what the catalog knows the call by that something is done for, if it is
-// one.
-func noteOf(ctx context.Context) (n catalog.Called, ok bool) {
+// callRecord returns the catalog record for the Call in ctx, if any.
+func callRecord(ctx context.Context) (n catalog.Called, ok bool) {
 	c, ok := CallOf(ctx)
 	n = catalog.Called{Call: catalog.Call{Conn: c.Conn, ID: c.ID}, Below: c.Below}
 	return n, ok && c.Conn != "" && len(c.Conn) <= maxToken
 }
 
-// done reports whether the call that a method is called for was done by the time that this
-// facade was loaded, by one that was lost with its answer. What was left of it the load has
-// finished. Who has changed the same since is not to be overruled.
-func (b *Broker) done(ctx context.Context) bool {
-	n, ok := noteOf(ctx)
+// alreadyApplied reports whether a previous leader committed the Call in ctx. Loading
+// finished any remaining work, and repeating the call could undo later changes by other
+// clients.
+func (b *Broker) alreadyApplied(ctx context.Context) bool {
+	n, ok := callRecord(ctx)
 	if !ok {
 		return false
 	}
@@ -60,32 +59,31 @@ func (b *Broker) done(ctx context.Context) bool {
 	return revision > 0 && revision <= b.loaded
 }
 
-// commitCall is commit for the command with which the call, if ctx is of one, is done as
-// others see it.
+// commitCall commits ops and records the Call in ctx, if any, as complete.
 func (b *Broker) commitCall(ctx context.Context, ops ...catalog.Op) error {
-	if n, ok := noteOf(ctx); ok && len(ops) > 0 {
+	if n, ok := callRecord(ctx); ok && len(ops) > 0 {
 		ops = append(slices.Clip(ops), n)
 	}
 	return b.commit(ctx, ops...)
 }
 
-// commitUndone is commit for what undoes that, as the call has failed.
+// commitUndone commits the rollback of a failed call and removes its record.
 func (b *Broker) commitUndone(ctx context.Context, ops ...catalog.Op) error {
-	if n, ok := noteOf(ctx); ok {
+	if n, ok := callRecord(ctx); ok {
 		ops = append(slices.Clip(ops), catalog.Uncalled{Call: n.Call})
 	}
 	return b.commit(ctx, ops...)
 }
 
-// maxEnds is of how many partitions a topic may be whose purge is noted. Queues have one.
+// maxEnds is the largest partition count for which a purge is recorded. Queues have one
+// partition.
 const maxEnds = 16
 
-// notePurge notes, if ctx is of a call, up to where a topic is to be purged: should this
-// facade be lost with its answer, the next one purges no more than that. If it cannot be
-// noted, such as for want of room, it is purged all the same: that makes room. With nothing
-// ready there is nothing to note: that purge has no effect, and the next one may be the first.
-func (b *Broker) notePurge(ctx context.Context, kt *kernel.Topic, g *group) {
-	n, ok := noteOf(ctx)
+// recordPurge records the end offsets of a purge, so that a retry after failover does
+// not purge newer messages. The purge proceeds even if recording fails, because it may
+// be needed to free disk space. Purging an empty queue needs no record.
+func (b *Broker) recordPurge(ctx context.Context, kt *kernel.Topic, g *group) {
+	n, ok := callRecord(ctx)
 	if !ok || kt.Volatile || kt.Partitions > maxEnds {
 		return
 	}
@@ -99,10 +97,10 @@ func (b *Broker) notePurge(ctx context.Context, kt *kernel.Topic, g *group) {
 	_ = b.commit(ctx, n)
 }
 
-// purging returns up to where the call that ctx is of has begun to purge a topic, nil if it
-// has not. Of a topic that has come in its place it has nothing to purge.
-func (b *Broker) purging(ctx context.Context, kt *kernel.Topic) map[placement.PartitionID]int64 {
-	n, ok := noteOf(ctx)
+// recordedPurge returns the end offsets recorded for the Call in ctx, or nil. They match
+// no partition of a recreated topic.
+func (b *Broker) recordedPurge(ctx context.Context, kt *kernel.Topic) map[placement.PartitionID]int64 {
+	n, ok := callRecord(ctx)
 	if !ok {
 		return nil
 	}
@@ -112,28 +110,28 @@ func (b *Broker) purging(ctx context.Context, kt *kernel.Topic) map[placement.Pa
 	}
 	below := make(map[placement.PartitionID]int64)
 	for _, e := range ends {
-		if !kt.Volatile { // those have other numbers
+		if !kt.Volatile { // in-memory partitions have separate IDs
 			below[placement.PartitionID(e.Partition)] = e.Offset
 		}
 	}
 	return below
 }
 
-// changeFor is changeContext for the call that ctx is of, if it is.
+// changeFor is changeContext carrying the Call of ctx.
 func (b *Broker) changeFor(ctx context.Context) (context.Context, context.CancelFunc) {
 	change, cancel := b.changeContext()
-	return of(ctx, change), cancel
+	return inheritCall(ctx, change), cancel
 }
 
-// of returns a context that is of the same call as another one.
-func of(call, ctx context.Context) context.Context {
+// inheritCall returns ctx carrying the Call of call.
+func inheritCall(call, ctx context.Context) context.Context {
 	if c, ok := CallOf(call); ok {
 		return WithCall(ctx, c)
 	}
 	return ctx
 }
 
-// declared is what is told of a queue whose declaration was done before: it may have gone
+// declared returns the response to a retried declare. The queue may have been deleted
 // since.
 func (c *Conn) declared(q *QueueSpec) QueueInfo {
 	if addr, err := c.Address(q.Name); err == nil {
@@ -144,8 +142,8 @@ func (c *Conn) declared(q *QueueSpec) QueueInfo {
 	return QueueInfo{Name: q.Name, Type: q.Type, Listed: !q.Durable}
 }
 
-// created is what is told of a topic that was made before. If it has gone since it has no
-// UUID; CodeExists if one that is not as it was asked for has come in its place.
+// created returns the response to a retried topic creation. A topic deleted since has no
+// UUID; one replaced with different settings gives CodeExists.
 func (c *Conn) created(spec *TopicSpec) (*kernel.Topic, error) {
 	t, ok := c.Topic(spec.Name)
 	switch {
@@ -157,10 +155,10 @@ func (c *Conn) created(spec *TopicSpec) (*kernel.Topic, error) {
 	return t, nil
 }
 
-// serverName makes a name for a queue that got none, of a call always the same.
+// serverName generates a queue name. Retries of a Call get the same name.
 func serverName(ctx context.Context) string {
 	var b [16]byte
-	if n, ok := noteOf(ctx); ok {
+	if n, ok := callRecord(ctx); ok {
 		sum := sha256.Sum256(codec.AppendUint([]byte(n.Call.Conn), n.Call.ID))
 		copy(b[:], sum[:])
 	} else {

@@ -68,7 +68,7 @@ func TestCallsAreNoted(t *testing.T) {
 		if noted := b.catalog.State().Done(catalog.Call{Conn: "client", ID: uint64(i)}) > 0; noted != s.noted {
 			t.Errorf("%s: noted %v", s.name, noted)
 		}
-		if b.done(callOf(uint64(i))) {
+		if b.alreadyApplied(callOf(uint64(i))) {
 			t.Errorf("%s: it is not done again by the same facade", s.name)
 		}
 	}
@@ -81,7 +81,7 @@ func TestCallsAreNoted(t *testing.T) {
 	c = connect(t, b)
 	before := b.catalog.Revision()
 	for i, s := range steps {
-		if b.done(callOf(uint64(i))) != s.noted {
+		if b.alreadyApplied(callOf(uint64(i))) != s.noted {
 			t.Errorf("%s: noted %v is not known any more", s.name, s.noted)
 		}
 		if !s.noted {
@@ -146,7 +146,7 @@ func TestPurgedAgain(t *testing.T) {
 		t.Fatal(err)
 	}
 	g, _ := c.tenant.find(kernel.QueueAddress("/", "q"))
-	b.notePurge(callOf(3), topic.Topic, g)
+	b.recordPurge(callOf(3), topic.Topic, g)
 	p.exchange("", "q", "5")
 	purge(3, 1, 1)
 

@@ -5,11 +5,11 @@ import (
 	"github.com/trivium-mq/trivium/kernel/route"
 )
 
-// What a node would refuse of something, told without making it: for who makes
-// many things and wants all of them or none.
+// The Check functions validate objects without creating them, for all-or-nothing
+// imports.
 
-// CheckExchange is what DeclareExchange would refuse of an exchange that is not
-// there yet: CodeInvalid, CodeInvalidName, CodeAccessRefused.
+// CheckExchange validates a new exchange as DeclareExchange does. Errors: CodeInvalid,
+// CodeInvalidName, CodeAccessRefused.
 func CheckExchange(x *kernel.Exchange) error {
 	if err := route.CheckExchange(x); err != nil {
 		return err
@@ -21,8 +21,8 @@ func CheckExchange(x *kernel.Exchange) error {
 // the start.
 func PredeclaredExchange(name string) (kernel.ExchangeType, bool) { return route.PredeclaredType(name) }
 
-// CheckBinding is what Bind would refuse of a binding from an exchange of a type:
-// CodeInvalid, CodeInvalidName, CodeAccessRefused.
+// CheckBinding validates a binding as Bind does. Errors: CodeInvalid, CodeInvalidName,
+// CodeAccessRefused.
 func CheckBinding(kind kernel.ExchangeType, b *kernel.Binding) error {
 	if err := checkBinding(b); err != nil {
 		return err

@@ -10,11 +10,10 @@ import (
 	"github.com/trivium-mq/trivium/kernel/placement"
 )
 
-// Checksums reads all that the node's replicas hold, and returns a checksum of the
-// catalog, then of the tables and keyed state of the placement group, then of each
-// partition: of two nodes they are equal once both have applied the same entries. It
-// takes as long as reading does.
-func (s *Steward) Checksums(ctx context.Context) ([]kernel.ReplicaChecksum, error) {
+// Checksums reads all replicated data and returns checksums of the catalog, the data
+// group's tables and KV state, and each partition. Replicas that applied the same
+// entries have equal checksums.
+func (s *ClusterAdmin) Checksums(ctx context.Context) ([]kernel.ReplicaChecksum, error) {
 	group := s.node.Store
 	state, err := group.StateChecksum(ctx)
 	if err != nil {

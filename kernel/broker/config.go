@@ -14,47 +14,45 @@ import (
 	"github.com/trivium-mq/trivium/storage/vfs"
 )
 
-// Config opens a broker.
+// Config configures a broker and its node.
 type Config struct {
 	// DataDir is the node's directory. It is made if missing.
 	DataDir string
-	// FS holds it; nil = the real one. KV is then needed as well if the keyed
-	// state is to outlive Close: nil is a store in memory, which the broker
-	// closes.
+	// FS is the file system; nil means the operating system's. With a custom FS and a nil
+	// KV, the KV state is kept in memory.
 	FS vfs.FS
 	KV *kv.Store
 	// NodeID names the node; "" = the name in the directory, or a new one.
 	NodeID  string
-	Version string // of the program, for listings
+	Version string // program version
 	Logger  zerolog.Logger
 	// Registerer takes the metrics; nil = none.
 	Registerer prometheus.Registerer
 	Cluster    node.Cluster
 	Settings   *Settings // nil = DefaultSettings
-	// Admin is put right at every start, in place of the default user at the
-	// first.
+	// Admin is created or reset at each start. On first start it replaces guest.
 	Admin  access.Admin
 	Limits Limits
 	Tables Tables           // nil = records have no typed headers
 	Now    func() time.Time // nil = time.Now
 }
 
-// Settings are choices of the operator.
+// Settings holds the operator's behaviour options.
 type Settings struct {
 	// RetentionBudget is how many bytes of default queue replay history the node keeps; 0 =
 	// a fifth of the volume, at most 50 GiB.
 	RetentionBudget int64
-	// AutoCreateTopics lets log clients make topics by naming them, with
+	// AutoCreateTopics lets Kafka clients create topics on first use, with
 	// AutoCreatePartitions partitions.
 	AutoCreateTopics     bool
 	AutoCreatePartitions int32
 	// AutoCreateQueues lets a publish to the default exchange make the queue.
 	AutoCreateQueues bool
-	// Anonymous admits connections without credentials: from the loopback as the
-	// default user, or, if AnonymousUser names another, as that from anywhere.
+	// Anonymous admits clients without credentials: as guest from loopback, or as
+	// AnonymousUser, if set, from any address.
 	Anonymous     bool
 	AnonymousUser string
-	// Logins say how wrong ones slow down others.
+	// Logins configures throttling after failed logins.
 	Logins auth.ThrottleLimits
 }
 
@@ -63,13 +61,13 @@ func DefaultSettings() *Settings {
 	return &Settings{AutoCreateTopics: true, AutoCreatePartitions: 1, AutoCreateQueues: true, Anonymous: true}
 }
 
-// Limits bounds what a node keeps. Zero fields take their defaults.
+// Limits bounds a node's resources. Zero fields take their defaults.
 type Limits struct {
 	Placement placement.Limits
-	// MemoryBytes is what the process should use: with more than 70 % of it in use,
-	// publishes are refused. 0 = no limit.
+	// MemoryBytes is the process memory limit. Publishers are blocked above 70 % of it; 0
+	// means unlimited.
 	MemoryBytes int64
-	// CacheBytes of log that is not sealed yet stay in memory: 64 MiB.
+	// CacheBytes is the memory for records not yet flushed to segments. Default 64 MiB.
 	CacheBytes int64
 	// Topics, Exchanges and Bindings of one tenant: 200,000, 100,000 and
 	// 1,000,000.
@@ -81,10 +79,10 @@ type Limits struct {
 	Provisional int
 	// Sessions of one tenant: 1,000,000; Subscriptions of one session: 1,000.
 	Sessions, Subscriptions int
-	// Numbers under which one session may have publishes that it has not released:
-	// 8,192; and all sessions of the node together, AllNumbers: 2,000,000. Each
-	// takes about 150 bytes of memory. One more is refused.
-	Numbers, AllNumbers int
+	// PacketIDs limits a session's inbound QoS 2 publishes awaiting PUBREL (default
+	// 8,192), and AllPacketIDs those of the node (default 2,000,000). Each takes about 150
+	// bytes.
+	PacketIDs, AllNumbers int
 	// Takeovers of one session per minute, after the first ten: 30. More have to
 	// wait, then are refused.
 	Takeovers int
@@ -95,8 +93,8 @@ type Limits struct {
 	// RetainedMemory is how many bytes of small retained messages a node keeps in
 	// memory beside their names: 64 MiB. The others are read from the disk.
 	RetainedMemory int64
-	// BacklogBytes and BacklogAge bound what waits for a session on one topic: 256
-	// MiB, 7 days. Beyond them the oldest messages are dropped.
+	// BacklogBytes and BacklogAge limit a session's backlog per topic (default 256 MiB, 7
+	// days). Beyond them the oldest messages are dropped.
 	BacklogBytes int64
 	BacklogAge   time.Duration
 }
@@ -114,7 +112,7 @@ func (l Limits) withDefaults() Limits {
 	def(&l.Provisional, 1000)
 	def(&l.Sessions, 1_000_000)
 	def(&l.Subscriptions, 1000)
-	def(&l.Numbers, 8192)
+	def(&l.PacketIDs, 8192)
 	def(&l.AllNumbers, 2_000_000)
 	def(&l.Takeovers, 30)
 	def(&l.Retained, 2_000_000)
@@ -137,31 +135,31 @@ func (l Limits) withDefaults() Limits {
 }
 
 const (
-	// provisionalLife is how long a queue made by a publish waits for somebody
-	// to declare or consume it.
-	provisionalLife = 24 * time.Hour
-	// goneLife is how long a publish does not make a queue whose exclusive or
-	// auto-delete namesake has just gone.
-	goneLife = 10 * time.Minute
-	// goneNames bounds how many such names a tenant remembers.
-	goneNames = 100_000
+	// provisionalTTL is how long a queue created by a publish lasts unless it is declared
+	// or consumed.
+	provisionalTTL = 24 * time.Hour
+	// tombstoneTTL is how long a publish does not recreate a deleted exclusive or
+	// auto-delete queue.
+	tombstoneTTL = 10 * time.Minute
+	// maxTombstones is the number of such names that a tenant remembers.
+	maxTombstones = 100_000
 	// takeoverWait is how long a connection may take to give up its session.
 	takeoverWait = 5 * time.Second
-	// roomWait is how long a publisher waits for live subscribers with full
-	// buffers in all, and roomRest how long it takes until it would wait that
-	// long again. Waits of up to freeWait do not count: a buffer that makes room
-	// so fast is no slow subscriber, but a fast publisher.
-	roomWait = 2 * time.Second
-	roomRest = 30 * time.Second
-	freeWait = 100 * time.Millisecond
+	// stallBudget is the total time a publisher waits for non-durable subscribers with
+	// full buffers, and stallRefill the time in which that budget refills. Waits up to
+	// freeWait do not count: they indicate a fast publisher, not a slow subscriber.
+	stallBudget = 2 * time.Second
+	roomRest    = 30 * time.Second
+	freeWait    = 100 * time.Millisecond
 	// changeWait bounds a change of metadata: after it its outcome is unknown.
 	changeWait = 30 * time.Second
-	// commitWait bounds the writing of readers' positions and memberships, whose clients
-	// send nothing else meanwhile, also no sign of life (Kafka's offsets.commit.timeout.ms).
+	// commitWait bounds writes of consumer group offsets and metadata, during which the
+	// client sends no heartbeats (Kafka's offsets.commit.timeout.ms).
 	commitWait = 5 * time.Second
-	// stampAfter is how long a session is away at most before the time it ends is
-	// written down; until then a restart counts from the restart. It is an eighth of its
-	// expiry if that is less, but not less than stampSoonest: who is back before costs no write.
+	// stampAfter is the longest time a session is offline before its expiry time is
+	// persisted; until then a restart resets the countdown. The delay is an eighth of the
+	// expiry if that is shorter, but at least stampSoonest, so that a quick reconnect
+	// costs no write.
 	stampAfter   = time.Minute
 	stampSoonest = 100 * time.Millisecond
 	stampShare   = 8

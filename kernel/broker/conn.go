@@ -73,7 +73,7 @@ func (b *Broker) connect(id kernel.Identity, info kernel.ConnectionInfo, end fun
 	}
 	b.lockReplacing(info.Token)
 	defer b.mu.Unlock()
-	if b.retired {
+	if b.draining {
 		b.Counters(info.Protocol).Refused.Add(1)
 		return nil, node.StoppingError()
 	}
@@ -98,7 +98,7 @@ func (b *Broker) lockReplacing(token string) {
 	b.mu.Lock()
 	for token != "" {
 		old := b.tokens[token]
-		if old == nil || b.retired {
+		if old == nil || b.draining {
 			return
 		}
 		b.mu.Unlock()
@@ -228,7 +228,7 @@ func (c *Conn) members() []*Member {
 func (c *Conn) outlasts() bool {
 	c.b.mu.Lock()
 	defer c.b.mu.Unlock()
-	return c.b.retired && c.about.Token != ""
+	return c.b.draining && c.about.Token != ""
 }
 
 // dropOwned deletes an exclusive queue whose connection has ended. If its client outlasts

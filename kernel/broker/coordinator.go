@@ -9,12 +9,12 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 )
 
-// coordinators are the Raft names of the nodes that are to coordinate groups of readers of
-// a protocol, in order.
+// coordinators returns the sorted Raft IDs of the nodes that should coordinate a
+// protocol's consumer groups.
 func (b *Broker) coordinators(p kernel.Protocol) []string {
 	self := b.node.ID()
 	list := []string{}
-	aside := false // it is drained, or has no such clients itself
+	aside := false // this node is draining or has no such listener
 	for _, m := range b.node.Members() {
 		if m.Self {
 			aside = m.Draining || !listens(m.Fronts, p)
@@ -31,7 +31,7 @@ func (b *Broker) coordinators(p kernel.Protocol) []string {
 	return list
 }
 
-// listens reports whether a node has told an address for clients of a protocol.
+// listens reports whether a node advertises a listener for the protocol.
 func listens(fronts map[string]string, p kernel.Protocol) bool {
 	for name := range fronts {
 		if name, _, _ := strings.Cut(name, "/"); name == string(p) {
@@ -41,9 +41,8 @@ func listens(fronts map[string]string, p kernel.Protocol) bool {
 	return false
 }
 
-// Coordinator returns which of several nodes coordinates something of a tenant: when one
-// goes, only what it has coordinated gets another one (rendezvous hashing). nodes is not
-// empty.
+// Coordinator picks the coordinator for a name by rendezvous hashing, so that losing a
+// node moves only its own groups. nodes must not be empty.
 func Coordinator(nodes []Tenure, tenant, name string) (node Tenure) {
 	best := uint64(0)
 	for i, n := range nodes {
@@ -54,7 +53,7 @@ func Coordinator(nodes []Tenure, tenant, name string) (node Tenure) {
 	return node
 }
 
-// Ranked returns the names of nodes in the order in which they would coordinate something.
+// Ranked returns the node names in order of preference as coordinator for name.
 func Ranked(nodes []Tenure, tenant, name string) []string {
 	out := make([]string, len(nodes))
 	for i := range nodes {
@@ -75,7 +74,7 @@ func score(node, tenant, name string) uint64 {
 	return mix(h.Sum64())
 }
 
-// mix spreads what little two names differ in over all bits (splitmix64).
+// mix is the splitmix64 finalizer.
 func mix(x uint64) uint64 {
 	x = (x ^ x>>30) * 0xbf58476d1ce4e5b9
 	x = (x ^ x>>27) * 0x94d049bb133111eb

@@ -20,8 +20,8 @@ type dead struct {
 	kept   atomic.Uint64 // tries that have to be made again
 }
 
-// bury is placement.Config.Bury.
-func (b *Broker) bury(f *placement.Burial) {
+// deadLetter passes dead letters to the running broker.
+func (b *Broker) deadLetter(f *placement.Burial) {
 	select {
 	case <-b.dead.loaded:
 	case <-b.ctx.Done():

@@ -23,7 +23,7 @@ func (t *tenant) dropQueue(ctx context.Context, topic *route.Topic, g *group) er
 		if !shared {
 			return t.dropTopic(ctx, topic.Topic)
 		}
-		t.buryAll(g) // while the declaration that authorises dead letters exists
+		t.flushDeadLetters(g) // while the declaration that authorises dead letters exists
 		if err := t.undeclare(ctx, topic, true); err != nil {
 			return err
 		}
@@ -42,7 +42,7 @@ func (t *tenant) dropUnusedQueue(topic *route.Topic, g *group) error {
 	}
 	ctx, cancel := t.b.changeContext()
 	defer cancel()
-	t.buryAll(g) // while the declaration that authorises dead letters exists
+	t.flushDeadLetters(g) // while the declaration that authorises dead letters exists
 	if err := t.undeclare(ctx, topic, false); err != nil {
 		return err
 	}

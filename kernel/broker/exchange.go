@@ -20,7 +20,7 @@ func (c *Conn) DeclareExchange(ctx context.Context, x kernel.Exchange) error {
 		return err
 	}
 	defer c.end()
-	if c.b.done(ctx) {
+	if c.b.alreadyApplied(ctx) {
 		return nil
 	}
 	t := c.tenant
@@ -88,7 +88,7 @@ func (c *Conn) DeleteExchange(ctx context.Context, name string, ifUnused bool) e
 		return err
 	}
 	defer c.end()
-	if c.b.done(ctx) {
+	if c.b.alreadyApplied(ctx) {
 		return nil
 	}
 	t := c.tenant

@@ -48,7 +48,7 @@ func TestPublishesWaitForClients(t *testing.T) {
 		t.Error("a batch does not wait")
 	}
 	close(proceed)
-	b.Gathered(soon(t))
+	b.AwaitGracePeriod(soon(t))
 	if err := <-stored; kernel.CodeOf(err) != kernel.CodeNotFound {
 		t.Error(err)
 	}
@@ -108,22 +108,22 @@ func TestNobodyTakesTheQueueOfAClientThatIsNotBackYet(t *testing.T) {
 func TestGatherIsBounded(t *testing.T) {
 	never := func(ctx context.Context) { <-ctx.Done() }
 	b := open(t, t.TempDir())
-	b.Gather(time.Millisecond, never)
-	b.Gathered(context.Background())
-	b.Gathered(context.Background())
+	b.BeginGracePeriod(time.Millisecond, never)
+	b.AwaitGracePeriod(context.Background())
+	b.AwaitGracePeriod(context.Background())
 	if b.Alarms().Any() {
 		t.Error("publishes wait still")
 	}
 	b = open(t, t.TempDir())
-	b.Gather(time.Hour, never)
+	b.BeginGracePeriod(time.Hour, never)
 	b.Retire() // what waits is to have its outcome before
-	b.Gathered(context.Background())
+	b.AwaitGracePeriod(context.Background())
 	b = open(t, t.TempDir())
-	b.Gather(time.Hour, never)
+	b.BeginGracePeriod(time.Hour, never)
 	waiting := make(chan struct{})
 	go func() {
 		defer close(waiting)
-		b.Gathered(context.Background())
+		b.AwaitGracePeriod(context.Background())
 	}()
 	shut(t, b)
 	<-waiting
@@ -132,7 +132,7 @@ func TestGatherIsBounded(t *testing.T) {
 // gather has a facade gather until the channel is closed.
 func gather(b *Broker) (proceed chan struct{}) {
 	proceed = make(chan struct{})
-	b.Gather(patience, func(ctx context.Context) {
+	b.BeginGracePeriod(patience, func(ctx context.Context) {
 		select {
 		case <-proceed:
 		case <-ctx.Done():

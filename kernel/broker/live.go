@@ -63,7 +63,7 @@ func (c *Conn) feedFull(l *route.Live, m *kernel.LiveMessage) bool {
 // take a message.
 const roomTries = 100
 
-// pauses are how long a publisher may still be held up by subscribers: roomWait
+// pauses are how long a publisher may still be held up by subscribers: stallBudget
 // in all, which comes back over roomRest. The zero value is all of it. Safe for
 // concurrent use.
 type pauses struct {
@@ -76,9 +76,9 @@ type pauses struct {
 func (p *pauses) left(now time.Time) time.Duration {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.spent = max(0, p.spent-now.Sub(p.at)/(roomRest/roomWait))
+	p.spent = max(0, p.spent-now.Sub(p.at)/(roomRest/stallBudget))
 	p.at = now
-	return roomWait - p.spent
+	return stallBudget - p.spent
 }
 
 // spend notes that it has waited until now; nothing came back meanwhile.

@@ -71,8 +71,8 @@ func TestSlowLiveSubscriber(t *testing.T) {
 		if d := offer(); d != time.Second || l.Feed.Overflowed() {
 			t.Errorf("waited %v", d)
 		}
-		if d := offer(); d != roomWait-time.Second || !l.Feed.Overflowed() {
-			t.Errorf("waited %v, in all more or less than %v", d, roomWait)
+		if d := offer(); d != stallBudget-time.Second || !l.Feed.Overflowed() {
+			t.Errorf("waited %v, in all more or less than %v", d, stallBudget)
 		}
 		time.Sleep(roomRest)
 		in.drain() // a message after the gap must not be delivered, even with room
@@ -100,12 +100,12 @@ func TestPublisherPatience(t *testing.T) {
 		for range 100 {
 			waited += offer()
 		}
-		if waited != roomWait {
+		if waited != stallBudget {
 			t.Errorf("20 stalled subscribers held up the publisher for %v", waited)
 		}
 		time.Sleep(roomRest / 2)
 		offer = feeder(c, slowFeed(fullInbox(0)))
-		if d := offer(); d != roomWait/2 {
+		if d := offer(); d != stallBudget/2 {
 			t.Errorf("after %v of rest it waited %v", roomRest/2, d)
 		}
 

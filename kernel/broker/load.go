@@ -236,7 +236,7 @@ func (l *loader) loadSessions() error {
 			stamped: !r.ExpiresAt.IsZero(), subs: make(map[string]*subscription),
 		}
 		if e.expiresAt.IsZero() && r.Expiry != kernel.SessionForever {
-			e.expiresAt = now.Add(max(r.Expiry, l.b.relinks)) // it counts from the restart
+			e.expiresAt = now.Add(max(r.Expiry, l.b.failoverWait)) // it counts from the restart
 		}
 		e.owner.set(r.Owner)
 		if _, known := l.b.Directory().User(r.Owner); r.Owner != "" && !known {
@@ -375,8 +375,8 @@ func (l *loader) dropLeftovers() error {
 		}
 		t.mu.Unlock()
 		for _, g := range unused {
-			if l.b.relinks > 0 && l.auto(t, g) {
-				l.timers = append(l.timers, func() { l.b.after(l.b.relinks, func() { t.reap(g) }) })
+			if l.b.failoverWait > 0 && l.auto(t, g) {
+				l.timers = append(l.timers, func() { l.b.after(l.b.failoverWait, func() { t.reap(g) }) })
 				continue
 			}
 			t.reap(g)

@@ -2,11 +2,10 @@ package broker
 
 import "github.com/trivium-mq/trivium/kernel/placement"
 
-// ReadReplica reads from the replica of this node, which need not serve, what readers of
-// logs have left far behind: it reports whether every part had more there than the limits
-// let in, else it leaves r as it was. So nobody takes the end of the replica, which lags,
-// for that of the log. What is committed never changes; that the user may read the topics
-// is the caller's to know.
+// ReadReplica serves a lagging fetch from the local replica, on any node. It succeeds
+// only if every partition has more data than the limits allow, so that a client never
+// mistakes the replica's end for the log's end; otherwise r is unchanged. Committed data
+// is immutable. The caller must authorize the read.
 func (n *Node) ReadReplica(r *LogRead) bool {
 	parts := make([]logSource, len(r.Parts))
 	for i := range r.Parts {
@@ -37,8 +36,8 @@ func (n *Node) ReadReplica(r *LogRead) bool {
 	return behind
 }
 
-// replicated is a partition of a replica. What is damaged there is not passed over: who
-// serves may have it.
+// replicated is a partition of the local replica. It does not skip corrupt ranges,
+// because the leader may have them.
 type replicated struct{ *placement.Partition }
 
 // Around implements logSource.

@@ -195,7 +195,7 @@ func (m *Member) uncount(outlasts bool, more func()) {
 	t.mu.Unlock()
 	switch {
 	case idle && outlasts:
-		t.b.after(t.b.patience, func() { t.reap(m.group) })
+		t.b.after(t.b.reattachWait, func() { t.reap(m.group) })
 	case idle:
 		t.reap(m.group)
 	}

@@ -72,7 +72,7 @@ func (b *Broker) KeepMembership(ctx context.Context, by Office, tenant, group st
 	if err := b.keeps(ctx, by, tenant, group); err != nil {
 		return err
 	}
-	if !b.durable.HasRoom(len(value)) {
+	if !b.durable.HasSpace(len(value)) {
 		return errNoRoom
 	}
 	e := placement.KV{Key: membershipKey(by, tenant, group)}

@@ -82,7 +82,7 @@ func (e *sessionEntry) readOnces(ctx context.Context, durable, present bool) err
 		o.next = high + 1
 	}
 	e.retireOnces()
-	e.t.b.numbers.Add(int64(len(o.used)))
+	e.t.b.packetIDs.Add(int64(len(o.used)))
 	e.onces = o
 	return nil
 }
@@ -93,13 +93,13 @@ func (o *onces) adopt(numbers []uint16) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	for _, n := range numbers {
-		if o.used[n] != nil || len(o.used) >= o.b.limits.Numbers {
+		if o.used[n] != nil || len(o.used) >= o.b.limits.PacketIDs {
 			continue
 		}
 		o.used[n] = &use{number: n, count: o.next, done: true, matched: 1}
 		o.next++
 		if !o.over {
-			o.b.numbers.Add(1)
+			o.b.packetIDs.Add(1)
 		}
 	}
 }
@@ -114,16 +114,16 @@ func (e *sessionEntry) retireOnces() {
 	defer o.mu.Unlock()
 	if !o.over {
 		o.over = true
-		o.b.numbers.Add(-int64(len(o.used)))
+		o.b.packetIDs.Add(-int64(len(o.used)))
 	}
 }
 
 // room says whether one more number may be used. mu is held.
 func (o *onces) room(h *Session) error {
 	switch limits := &o.b.limits; {
-	case len(o.used) >= limits.Numbers:
+	case len(o.used) >= limits.PacketIDs:
 		return kernel.Errorf(kernel.CodeLimit, "session", h.s.id, "the session has %d publishes that it has not released", len(o.used))
-	case o.b.numbers.Load() >= int64(limits.AllNumbers):
+	case o.b.packetIDs.Load() >= int64(limits.AllNumbers):
 		return kernel.Errorf(kernel.CodeLimit, "session", h.s.id, "the sessions of the node have too many publishes that they have not released")
 	}
 	return nil
@@ -160,7 +160,7 @@ func (o *onces) begin(h *Session, number uint16, to *sink, token uint64) (u *use
 		o.next++
 		o.used[number] = u
 		if !o.over {
-			o.b.numbers.Add(1)
+			o.b.packetIDs.Add(1)
 		}
 		o.mu.Unlock()
 		return u, 0, nil
@@ -189,7 +189,7 @@ func (o *onces) drop(u *use) {
 	if o.used[u.number] == u {
 		delete(o.used, u.number)
 		if !o.over {
-			o.b.numbers.Add(-1)
+			o.b.packetIDs.Add(-1)
 		}
 	}
 }

@@ -236,7 +236,7 @@ func TestCleanStartThatFails(t *testing.T) {
 // more when all sessions together have too many; what is released or discarded
 // makes room.
 func TestNumbersAreBounded(t *testing.T) {
-	b := open(t, t.TempDir(), func(c *Config) { c.Limits.Numbers, c.Limits.AllNumbers = 3, 5 })
+	b := open(t, t.TempDir(), func(c *Config) { c.Limits.PacketIDs, c.Limits.AllNumbers = 3, 5 })
 	c := connect(t, b)
 	declare(t, c, QueueSpec{Name: "q", Durable: true})
 	s, _ := attach(t, c, "a", false, time.Hour)
@@ -261,7 +261,7 @@ func TestNumbersAreBounded(t *testing.T) {
 	p.once(s2, 3, "q", "x")
 	full(s2, 4)
 	s2.Detach(0)
-	if n := b.numbers.Load(); n != 0 {
+	if n := b.packetIDs.Load(); n != 0 {
 		t.Fatalf("%d numbers of no session", n)
 	}
 }
@@ -290,7 +290,7 @@ func TestNumbersGoWithTheirTenant(t *testing.T) {
 	if err := b.DropTenant(soon(t), "a"); err != nil {
 		t.Fatal(err)
 	}
-	if got := b.durable.Sessions(); len(got) != 0 || b.numbers.Load() != 0 {
-		t.Fatalf("%q, %d", got, b.numbers.Load())
+	if got := b.durable.Sessions(); len(got) != 0 || b.packetIDs.Load() != 0 {
+		t.Fatalf("%q, %d", got, b.packetIDs.Load())
 	}
 }

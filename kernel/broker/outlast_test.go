@@ -65,7 +65,7 @@ func TestAutoDeletedOutlastsTheLink(t *testing.T) {
 	})
 	t.Run("the link breaks, and the client does not come back", func(t *testing.T) {
 		b := open(t, t.TempDir())
-		b.patience = time.Millisecond
+		b.reattachWait = time.Millisecond
 		c, other := autoDeleted(t, b), connect(t, b)
 		c.Suspend()
 		c.Close()

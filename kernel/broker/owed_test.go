@@ -15,7 +15,7 @@ import (
 // hold has the broker take no publishes until what it returns is called.
 func (w *wills) hold() (proceed func()) {
 	over := make(chan struct{})
-	w.b.Gather(patience, func(ctx context.Context) {
+	w.b.BeginGracePeriod(patience, func(ctx context.Context) {
 		select {
 		case <-over:
 		case <-ctx.Done():

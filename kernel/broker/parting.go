@@ -17,11 +17,11 @@ const (
 // outlast a facade (those with a token) are asked to leave. It does not wait.
 func (b *Broker) Retire() {
 	b.mu.Lock()
-	if b.retired {
+	if b.draining {
 		b.mu.Unlock()
 		return
 	}
-	b.retired = true
+	b.draining = true
 	b.watcher.Go(b.part)
 	conns := make([]*Conn, 0, len(b.tokens))
 	for _, c := range b.tokens {
@@ -42,7 +42,7 @@ func (b *Broker) Retire() {
 // publish would miss the exclusive queues of the first, and what has come to those would
 // go with them.
 func (b *Broker) part() {
-	defer close(b.parted)
+	defer close(b.leaveReady)
 	late := time.NewTimer(partTime)
 	defer late.Stop()
 	tick := time.NewTicker(partLook)
@@ -63,7 +63,7 @@ func (b *Broker) part() {
 func (c *Conn) leave() {
 	b := c.b
 	b.mu.Lock()
-	waits := b.retired && c.about.Token != ""
+	waits := b.draining && c.about.Token != ""
 	if waits {
 		b.leaving++
 	}
@@ -72,7 +72,7 @@ func (c *Conn) leave() {
 		return
 	}
 	select {
-	case <-b.parted:
+	case <-b.leaveReady:
 	case <-b.ctx.Done():
 	}
 }

@@ -89,7 +89,7 @@ func TestPartingIsBounded(t *testing.T) {
 	leaver(t, b, func(*Conn) { <-b.ctx.Done() })
 	b.Retire()
 	<-asked
-	b.lose()
+	b.leadershipLost()
 	<-c.done
 }
 

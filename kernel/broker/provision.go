@@ -195,7 +195,7 @@ func (t *tenant) dropTopicAlone(ctx context.Context, kt *kernel.Topic) error {
 		return err
 	}
 	if len(sources) > 0 {
-		t.b.after(t.b.patience, func() { t.dropUnused(sources) })
+		t.b.after(t.b.reattachWait, func() { t.dropUnused(sources) })
 	}
 	return nil
 }
@@ -203,7 +203,7 @@ func (t *tenant) dropTopicAlone(ctx context.Context, kt *kernel.Topic) error {
 // dropTopicWith removes a topic together with exchanges, which drops take from the catalog.
 func (t *tenant) dropTopicWith(ctx context.Context, kt *kernel.Topic, unused []kernel.Exchange, drops []catalog.Op) error {
 	b := t.b
-	t.buryAll(t.groupsOf(kt.ID)...)
+	t.flushDeadLetters(t.groupsOf(kt.ID)...)
 	var ops []catalog.Op
 	if b.listed(kt) {
 		ops = append(ops, catalog.DropTopic{ID: kt.ID})
@@ -221,7 +221,7 @@ func (t *tenant) dropTopicWith(ctx context.Context, kt *kernel.Topic, unused []k
 // dropGroup removes a group; its topic stays. What has died in the group has its
 // dead letters before.
 func (t *tenant) dropGroup(ctx context.Context, kt *kernel.Topic, g *group) error {
-	t.buryAll(g)
+	t.flushDeadLetters(g)
 	if !kt.Volatile && !g.spec.Address.IsSession() {
 		if err := t.b.commitCall(ctx, catalog.DropGroup{Topic: kt.ID, Group: g.spec.Address.Group}); err != nil {
 			return err

@@ -64,7 +64,7 @@ func (p *Publisher) ToExchange(exchange, key string, r *kernel.Record, opt kerne
 func (p *Publisher) toExchange(exchange, key string, r *kernel.Record, opt *kernel.PublishOptions, token uint64) (matched int, err error) {
 	t := p.conn.tenant
 	if t.b.alarms.InGracePeriod() {
-		return 0, errGathering
+		return 0, errGracePeriod
 	}
 	table := t.table.Load()
 	to := p.byKey(table, exchange, key)
@@ -117,7 +117,7 @@ func (p *Publisher) Identified(id kernel.DedupID, publish func() (int, error)) (
 // it; else that is left out.
 func (p *Publisher) ToTopic(name string, r *kernel.Record, token uint64) (matched int, err error) {
 	if p.conn.b.alarms.InGracePeriod() {
-		return 0, errGathering
+		return 0, errGracePeriod
 	}
 	table := p.conn.tenant.table.Load()
 	to := p.byName(table, name)
@@ -238,7 +238,7 @@ func (c *Conn) provision(name string) error {
 		return nil
 	}
 	kt := &kernel.Topic{
-		Name: name, Partitions: 1, Retention: kernel.RetainDay, ExpiresAt: b.now().Add(provisionalLife).Truncate(time.Millisecond),
+		Name: name, Partitions: 1, Retention: kernel.RetainDay, ExpiresAt: b.now().Add(provisionalTTL).Truncate(time.Millisecond),
 		Isolated: c.isolates(name),
 	}
 	ctx, cancel := b.changeContext()
@@ -292,7 +292,7 @@ type logRoute struct {
 // write to the topic.
 func (p *Publisher) ToPartition(kt *kernel.Topic, partition int32, batch []byte, token uint64) error {
 	c := p.conn
-	c.b.gathered(c.stop)
+	c.b.awaitGracePeriod(c.stop)
 	table, dir := c.tenant.table.Load(), c.b.Directory()
 	if p.log.table != table || p.log.topic != kt || p.log.dir != dir {
 		p.log = logRoute{table: table, dir: dir, topic: kt, err: c.allow(kernel.Write, KindTopic, kt.Name)}

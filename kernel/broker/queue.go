@@ -55,7 +55,7 @@ type QueueInfo struct {
 // that of a client which is not back yet.
 func (c *Conn) DeclareQueue(ctx context.Context, q QueueSpec) (QueueInfo, error) {
 	if !q.Again {
-		c.b.gathered(ctx.Done())
+		c.b.awaitGracePeriod(ctx.Done())
 	}
 	if err := c.begin(); err != nil {
 		return QueueInfo{}, err
@@ -69,7 +69,7 @@ func (c *Conn) DeclareQueue(ctx context.Context, q QueueSpec) (QueueInfo, error)
 	if q.Name == "" {
 		q.Name, q.Again = serverName(ctx), true
 	}
-	if c.b.done(ctx) {
+	if c.b.alreadyApplied(ctx) {
 		return c.declared(&q), nil
 	}
 	if kernel.IsShare(q.Name) {
@@ -195,12 +195,12 @@ func (c *Conn) adoptTopic(ctx context.Context, topic *route.Topic, q *QueueSpec)
 	// The group with the topic, or before: one that is declared without could not be used.
 	own := ownGroup(t.name, q.Name)
 	if g, ok := t.find(own.Address); !ok {
-		if _, err := t.makeGroup(of(ctx, cctx), topic.Topic, own, &next); err != nil {
+		if _, err := t.makeGroup(inheritCall(ctx, cctx), topic.Topic, own, &next); err != nil {
 			return nil, err
 		}
 	} else if err := t.claimGroup(cctx, &next, g, nil); err != nil {
 		return nil, err
-	} else if err := t.updateTopic(of(ctx, cctx), &next); err != nil {
+	} else if err := t.updateTopic(inheritCall(ctx, cctx), &next); err != nil {
 		return nil, err
 	}
 	rt, _ := t.table.Load().TopicByID(next.ID)
@@ -249,7 +249,7 @@ func (c *Conn) Queue(name string) (QueueInfo, error) {
 	gathers := c.b.alarms.InGracePeriod()
 	info, err := c.asked(name)
 	if gathers && kernel.CodeOf(err) == kernel.CodeNotFound {
-		c.b.gathered(c.stop)
+		c.b.awaitGracePeriod(c.stop)
 		return c.asked(name)
 	}
 	return info, err
@@ -319,7 +319,7 @@ func (c *Conn) DeleteQueue(ctx context.Context, name string, ifUnused, ifEmpty b
 		return 0, err
 	}
 	defer c.end()
-	if c.b.done(ctx) {
+	if c.b.alreadyApplied(ctx) {
 		return 0, nil // nobody knows any more how many there were
 	}
 	t := c.tenant
@@ -340,7 +340,7 @@ func (c *Conn) DeleteQueue(ctx context.Context, name string, ifUnused, ifEmpty b
 		return 0, err
 	}
 	if ifEmpty {
-		t.buryQuick(ctx, g)
+		t.awaitDeadLetters(ctx, g)
 	}
 	ready, held, members := g.place.Count(g.id)
 	if ifUnused && members > 0 {
@@ -383,10 +383,10 @@ func (c *Conn) PurgeQueue(ctx context.Context, name string) (int64, error) {
 	cctx, cancel := c.b.changeFor(ctx)
 	defer cancel()
 	var n int64
-	if below := c.b.purging(ctx, topic.Topic); below != nil {
+	if below := c.b.recordedPurge(ctx, topic.Topic); below != nil {
 		n, err = g.place.PurgeBelow(cctx, g.id, below)
 	} else {
-		c.b.notePurge(cctx, topic.Topic, g)
+		c.b.recordPurge(cctx, topic.Topic, g)
 		n, err = g.place.Purge(cctx, g.id)
 	}
 	c.b.node.Discards.Add(kernel.DiscardPurged, n, addr.DiscardSource())

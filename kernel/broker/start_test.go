@@ -37,7 +37,7 @@ func TestExpiredAtStart(t *testing.T) {
 	}
 	shut(t, b)
 
-	later := func() time.Time { return time.Now().Add(provisionalLife + time.Minute) }
+	later := func() time.Time { return time.Now().Add(provisionalTTL + time.Minute) }
 	b = open(t, dir, func(cfg *Config) { cfg.Now = later })
 	c = connect(t, b)
 	table := c.tenant.table.Load()

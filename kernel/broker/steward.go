@@ -10,48 +10,47 @@ import (
 	"github.com/trivium-mq/trivium/kernel/cluster"
 )
 
-// Steward is what operators ask of a node about its cluster, whether the node serves
-// or not. Safe for concurrent use.
-type Steward struct {
+// ClusterAdmin provides cluster operations on any node, leader or not. It is safe for
+// concurrent use.
+type ClusterAdmin struct {
 	*cluster.Node
-	*Doorman
+	*NodeAdmin
 }
 
-// Doorman lets those in who administer a node, whether it serves or not. Safe for
+// NodeAdmin provides administrator login, alarms and backup on any node. It is safe for
 // concurrent use.
-type Doorman struct {
+type NodeAdmin struct {
 	node   *Node
 	access *access.Authenticator
 }
 
-// Doorman returns the node's doorman, always the same.
-func (n *Node) Doorman() *Doorman { return n.doorman() }
+// NodeAdmin returns the node's single NodeAdmin.
+func (n *Node) NodeAdmin() *NodeAdmin { return n.doorman() }
 
-// ID is the node's own, as in its configuration.
-func (s *Doorman) ID() string { return s.node.Identity.Node }
+// ID returns the configured node ID.
+func (s *NodeAdmin) ID() string { return s.node.Identity.Node }
 
 // CurrentAlarms is Node.Present.
-func (s *Doorman) CurrentAlarms() *alarm.Snapshot { return s.node.CurrentAlarms() }
+func (s *NodeAdmin) CurrentAlarms() *alarm.Snapshot { return s.node.CurrentAlarms() }
 
-// Backup is that of the node.
-func (s *Doorman) Backup(ctx context.Context, order kernel.BackupRequest) (kernel.BackupReport, error) {
+// Backup backs up the node.
+func (s *NodeAdmin) Backup(ctx context.Context, order kernel.BackupRequest) (kernel.BackupReport, error) {
 	return s.node.Backup(ctx, order)
 }
 
-// Steward returns the node's steward, nil if it has no cluster listener.
-func (n *Node) Steward() *Steward {
+// ClusterAdmin returns the node's cluster operations, or nil without a cluster listener.
+func (n *Node) ClusterAdmin() *ClusterAdmin {
 	if n.Cluster == nil {
 		return nil
 	}
-	return &Steward{Node: n.Cluster, Doorman: n.Doorman()}
+	return &ClusterAdmin{Node: n.Cluster, NodeAdmin: n.NodeAdmin()}
 }
 
-// Login checks the password of somebody who administers, by the catalog as this node
-// has it: while it does not serve that may be behind by a moment, or longer when the
-// cluster has no leader. Errors as for [Broker.Login]; CodeUnavailable while the node
-// cannot tell that a name or password is wrong.
-func (s *Doorman) Login(ctx context.Context, user, password string, remote net.Addr) (*kernel.User, error) {
-	if b := s.node.facade.Load(); b != nil && b.Directory() != nil && b.Ready() == nil { // not one that only begins
+// Login checks an administrator's password against the local catalog, which may lag on a
+// follower. Errors are those of access.Manager.Login, or CodeUnavailable if the login
+// fails on possibly stale data.
+func (s *NodeAdmin) Login(ctx context.Context, user, password string, remote net.Addr) (*kernel.User, error) {
+	if b := s.node.facade.Load(); b != nil && b.Directory() != nil && b.Ready() == nil { // the broker has finished loading
 		return b.Login(ctx, user, password, remote)
 	}
 	if err := s.node.AwaitCaughtUp(ctx); err != nil {

@@ -18,7 +18,7 @@ func TestStewardBesideABeginningFacade(t *testing.T) {
 	slow.Skip(t)
 	b := open(t, t.TempDir())
 	n := b.node
-	s := n.Doorman()
+	s := n.NodeAdmin()
 	from := &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1)}
 	defer n.facade.Store(b)
 	terms, _, _ := n.Terms()
@@ -61,7 +61,7 @@ func TestRefusedLoginIsLogged(t *testing.T) {
 	for _, facade := range []*Broker{b, nil} {
 		n.facade.Store(facade)
 		before := len(out.String())
-		if _, err := n.Doorman().Login(t.Context(), "guest", "wrong", from); kernel.CodeOf(err) != kernel.CodeAccessRefused {
+		if _, err := n.NodeAdmin().Login(t.Context(), "guest", "wrong", from); kernel.CodeOf(err) != kernel.CodeAccessRefused {
 			t.Errorf("with a wrong password: %v", err)
 		}
 		if said := out.String()[before:]; !strings.Contains(said, "login refused") || !strings.Contains(said, from.String()) || !strings.Contains(said, "guest") {

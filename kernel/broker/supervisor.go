@@ -28,7 +28,7 @@ type Node struct {
 	started  time.Time
 	traffic  traffic
 	away     traffic // clients of other nodes that this node serves
-	doorman  func() *Doorman
+	doorman  func() *NodeAdmin
 
 	facade atomic.Pointer[Broker] // the running or starting broker
 	epochs atomic.Uint64          // session attachments so far; see nextEpoch
@@ -48,7 +48,7 @@ func OpenNode(ctx context.Context, cfg Config) (_ *Node, err error) {
 	n.started = n.now()
 	discards := kernel.NewDiscards(n.log)
 	n.traffic.discards, n.away.discards = discards, discards
-	n.doorman = sync.OnceValue(func() *Doorman { return &Doorman{n, access.NewAuthenticator(n.settings.Logins, n.log)} })
+	n.doorman = sync.OnceValue(func() *NodeAdmin { return &NodeAdmin{n, access.NewAuthenticator(n.settings.Logins, n.log)} })
 	limits := n.limits.Placement
 	limits.RetentionBudget = cmp.Or(limits.RetentionBudget, n.settings.RetentionBudget)
 	n.Node, err = node.Open(ctx, node.Config{
@@ -56,7 +56,7 @@ func OpenNode(ctx context.Context, cfg Config) (_ *Node, err error) {
 		Limits: limits, CacheBytes: n.limits.CacheBytes, Now: cfg.Now,
 		Logger: n.log, Registerer: cfg.Registerer, Traffic: &n.traffic, Discards: discards,
 		Serving:      func() bool { return n.facade.Load() != nil },
-		OnLeadership: n.outdate, OnFailure: n.failBroker, OnDeadLetters: n.bury, OnKV: n.wrote, OnCorruption: n.damaged,
+		OnLeadership: n.stopStale, OnFailure: n.failBroker, OnDeadLetters: n.bury, OnKV: n.onKV, OnCorruption: n.onCorruption,
 	})
 	if err != nil {
 		return nil, err
@@ -80,10 +80,8 @@ func (n *Node) GuestAccess() (defaultPassword, anonymous bool) {
 // startWait bounds the wait for leadership and log replay.
 const startWait = 10 * time.Minute
 
-// Open starts a node that is alone on its data directory and returns when it can
-// serve: everything that was confirmed is there. Closing it closes the node.
-// Errors: ErrLocked, ErrFormat, ErrIdentity, ErrIncomplete, and what the storage
-// finds.
+// Open starts a single node for in-process use and returns once all confirmed data is
+// loaded. Closing the broker closes the node. Errors are those of node.Open.
 func Open(cfg Config) (*Broker, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), startWait)
 	defer cancel()
@@ -95,13 +93,13 @@ func Open(cfg Config) (*Broker, error) {
 	if err != nil {
 		return nil, errors.Join(err, n.Close())
 	}
-	b.alone = true
+	b.ownsNode = true
 	return b, nil
 }
 
-// Serve waits until this node leads, and returns the facade of that leadership
-// with everything loaded. The caller closes it when it is Lost, before the next
-// Serve. After an error the node may still lead: the caller may try again.
+// Serve waits until this node leads and returns a fully loaded broker. The caller closes
+// it after Lost and before the next Serve. After an error the node may still lead, and
+// the caller may retry.
 func (n *Node) Serve(ctx context.Context) (*Broker, error) {
 	for {
 		l, changed, err := n.Terms()
@@ -116,7 +114,7 @@ func (n *Node) Serve(ctx context.Context) (*Broker, error) {
 			if now, _, failed := n.Terms(); now == l || failed != nil {
 				return nil, err
 			}
-			n.log.Warn().Err(err).Msg("the leadership has ended before the node could serve")
+			n.log.Warn().Err(err).Msg("lost leadership while starting the broker; waiting for the next election")
 			continue
 		}
 		select {
@@ -127,16 +125,16 @@ func (n *Node) Serve(ctx context.Context) (*Broker, error) {
 	}
 }
 
-// serve makes the facade of a leadership.
+// serve starts the broker for a leadership term.
 func (n *Node) serve(ctx context.Context, l node.Terms) (*Broker, error) {
 	b := newBroker(n, l)
 	if before := n.served.Swap(true); before || !n.Alone() {
-		b.relinks = relinkTime
+		b.failoverWait = relinkTime
 	}
 	stop := context.AfterFunc(ctx, b.cancel)
 	n.facade.Store(b)
-	if now, _, _ := n.Terms(); now != l { // from here on, lose tells it
-		b.lose()
+	if now, _, _ := n.Terms(); now != l { // later changes reach it through stopStale
+		b.leadershipLost()
 	}
 	err := b.start()
 	if !stop() {
@@ -149,38 +147,38 @@ func (n *Node) serve(ctx context.Context, l node.Terms) (*Broker, error) {
 	return b, nil
 }
 
-// outdate ends the facade if it is of another leadership than that of now. It may be of one
-// that was noted after what the caller has noted.
-func (n *Node) outdate() {
+// stopStale stops the broker if its terms are no longer current. The broker may be newer
+// than the change that caused this call.
+func (n *Node) stopStale() {
 	b := n.facade.Load()
 	if b == nil {
 		return // also while the node is still opening
 	}
 	if now, _, _ := n.Terms(); b.lead != now {
-		b.lose()
+		b.leadershipLost()
 	}
 }
 
 // bury is placement.Config.Bury.
 func (n *Node) bury(f *placement.Burial) {
 	if b := n.facade.Load(); b != nil {
-		b.bury(f)
+		b.deadLetter(f)
 		return
 	}
 	for i := range f.Letters {
-		f.Done(i, true) // who serves next does it
+		f.Done(i, true) // the next leader retries
 	}
 }
 
-// wrote is placement.Config.Watch.
-func (n *Node) wrote(index uint64, written []placement.KV) {
+// onKV passes applied KV writes to the running broker.
+func (n *Node) onKV(index uint64, written []placement.KV) {
 	if b := n.facade.Load(); b != nil {
 		b.retained.wrote(index, written)
 	}
 }
 
-// damaged is placement.Config.OnDamage.
-func (n *Node) damaged(topic kernel.TopicID, partition int32, bad placement.Damage) {
+// onCorruption passes scrub findings to the running broker.
+func (n *Node) onCorruption(topic kernel.TopicID, partition int32, bad placement.Damage) {
 	if b := n.facade.Load(); b != nil {
 		b.scrubbed(topic, partition, bad)
 	}

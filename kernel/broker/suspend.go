@@ -56,7 +56,7 @@ func (h *Session) suspend() {
 	}
 	h.s.adrift = true
 	close(h.released)
-	h.s.wake(h.conn.b.patience, h.s.strand)
+	h.s.wake(h.conn.b.reattachWait, h.s.strand)
 }
 
 // strand is what becomes of a session whose client has not come back.

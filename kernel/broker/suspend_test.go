@@ -155,7 +155,7 @@ func TestSuspend(t *testing.T) {
 // TestSuspendEnds: a client that does not come back has gone.
 func TestSuspendEnds(t *testing.T) {
 	b := open(t, t.TempDir())
-	b.patience = time.Millisecond
+	b.reattachWait = time.Millisecond
 	w := newWills(t, b, nil)
 	s, _ := w.client("short", true, 0, 0, "1")
 	s.Suspend()
@@ -333,7 +333,7 @@ func TestWhoWasGivenUpDoesNotGoOn(t *testing.T) {
 	w := newWills(t, b, nil)
 	before, _ := w.client("before", true, time.Hour, 0, "1")
 	b = serveAgain(t, n)
-	b.patience = time.Millisecond
+	b.reattachWait = time.Millisecond
 	w = newWills(t, b, nil)
 	w.want("will/before=1")
 	delayed, _ := w.client("delayed", true, time.Hour, time.Hour, "never")

@@ -220,10 +220,10 @@ func (l *goneList) add(name string, now time.Time) {
 	if l.until == nil {
 		l.until = make(map[string]time.Time)
 	}
-	until := now.Add(goneLife)
+	until := now.Add(tombstoneTTL)
 	l.until[name] = until
 	l.order = append(l.order, goneName{name, until})
-	for len(l.order) > 0 && (len(l.order) > goneNames || !now.Before(l.order[0].until)) {
+	for len(l.order) > 0 && (len(l.order) > maxTombstones || !now.Before(l.order[0].until)) {
 		first := l.order[0]
 		l.order = l.order[1:]
 		if l.until[first.name].Equal(first.until) {

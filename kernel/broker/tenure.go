@@ -216,13 +216,6 @@ func (c *Conn) CommitOffsetsBy(ctx context.Context, by Tenure, group string, com
 	return c.b.putBy(ctx, Office{c.about.Protocol, by}, c.tenant.name, group, entries)
 }
 
-// Coordinates returns CodeFenced unless a node coordinates a group of readers, in that
-// tenure: another one does, or has meanwhile, and it may not know.
-func (c *Conn) Coordinates(ctx context.Context, by Tenure, group string) error {
-	_, err := c.b.coordinates(ctx, Office{c.about.Protocol, by}, c.tenant.name, group)
-	return err
-}
-
 func (b *Broker) coordinates(ctx context.Context, by Office, tenant, group string) (Coordination, error) {
 	now, err := b.Coordinators(ctx, by.Protocol)
 	if err == nil {

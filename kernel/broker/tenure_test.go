@@ -1,6 +1,7 @@
 package broker
 
 import (
+	"context"
 	"fmt"
 	"slices"
 	"testing"
@@ -80,4 +81,11 @@ func TestTenures(t *testing.T) {
 	if _, err := b.Coordinators(soon(t), "kafka"); err == nil {
 		t.Error("a version that is not known was read")
 	}
+}
+
+// Coordinates returns CodeFenced unless a node coordinates a group of readers, in that
+// tenure: another one does, or has meanwhile, and it may not know.
+func (c *Conn) Coordinates(ctx context.Context, by Tenure, group string) error {
+	_, err := c.b.coordinates(ctx, Office{c.about.Protocol, by}, c.tenant.name, group)
+	return err
 }

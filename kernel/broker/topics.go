@@ -27,7 +27,7 @@ func (c *Conn) CreateTopic(ctx context.Context, t TopicSpec) (*kernel.Topic, err
 		return nil, err
 	}
 	defer c.end()
-	if c.b.done(ctx) {
+	if c.b.alreadyApplied(ctx) {
 		return c.created(&t)
 	}
 	if err := kernel.CheckNewTopicName(t.Name); err != nil {
@@ -125,7 +125,7 @@ func (c *Conn) DeleteTopic(ctx context.Context, name string) error {
 		return err
 	}
 	defer c.end()
-	if c.b.done(ctx) {
+	if c.b.alreadyApplied(ctx) {
 		return nil
 	}
 	if err := c.allow(kernel.Configure, KindTopic, name); err != nil {

@@ -11,32 +11,30 @@ import (
 	"github.com/trivium-mq/trivium/storage/record"
 )
 
-// Counters count the traffic of one protocol's clients since start, each where the
-// client's socket is: what passes to or from the host that serves is counted here if that
-// is this node (Conn), and by the link if it is another one (package forward). Atomics.
+// Counters holds the traffic totals of one protocol. Traffic is counted on the node with
+// the client's socket: by Conn on the leader and by package forward on followers.
 type Counters struct {
-	In       atomic.Uint64 // records accepted from publishers
-	InBytes  atomic.Uint64 // their payload
-	Out      atomic.Uint64 // records handed to clients
-	OutBytes atomic.Uint64
-	Settled  atomic.Uint64 // records accepted, refused or auto-settled by members
-	Cut      atomic.Uint64 // records handed out without headers that the client could not take
-	Opened   atomic.Uint64 // connections of clients opened, however often they are linked to a host
-	Closed   atomic.Uint64
-	Refused  atomic.Uint64 // failed authentications and refused connections
+	In             atomic.Uint64 // records accepted from publishers
+	InBytes        atomic.Uint64 // their payload
+	Out            atomic.Uint64 // records delivered
+	OutBytes       atomic.Uint64
+	Settled        atomic.Uint64 // records acked, rejected or auto-acked
+	HeadersDropped atomic.Uint64 // deliveries whose headers exceeded the client's limit
+	Opened         atomic.Uint64 // client connections, not counting reattachments
+	Closed         atomic.Uint64
+	Refused        atomic.Uint64 // failed authentications and refused connections
 
 	// Discards counts discarded messages. All protocols of a node share it.
 	Discards *kernel.Discards
 }
 
-// Received counts records of so many bytes of payload.
+// Received counts published records and their payload bytes.
 func (c *Counters) Received(records, bytes int) {
 	c.In.Add(uint64(records))
 	c.InBytes.Add(uint64(bytes))
 }
 
-// BatchPayload is what Received is told of a batch: how many records it has, and the bytes
-// of them as stored, compressed or not.
+// BatchPayload returns a batch's record count and stored payload size, for Received.
 func BatchPayload(batch []byte) (records, bytes int) {
 	if len(batch) < record.HeaderSize {
 		return 0, 0
@@ -44,7 +42,7 @@ func BatchPayload(batch []byte) (records, bytes int) {
 	return int(record.Count(batch)), len(batch) - record.HeaderSize
 }
 
-// Delivered counts a batch that a client gets; settled says that it settles nothing of it.
+// Delivered counts a delivered batch. settled marks it as auto-acked.
 func (c *Counters) Delivered(batch []kernel.Delivery, settled bool) {
 	bytes := 0
 	for i := range batch {
@@ -57,7 +55,7 @@ func (c *Counters) Delivered(batch []kernel.Delivery, settled bool) {
 	}
 }
 
-// traffic keeps counters by protocol, which outlast the leaderships.
+// traffic holds per-protocol counters, which survive leader changes.
 type traffic struct {
 	discards *kernel.Discards
 
@@ -90,8 +88,8 @@ func (t *traffic) all() map[kernel.Protocol]*Counters {
 // Counters returns the counters of a protocol's clients whose sockets are at this node.
 func (n *Node) Counters(p kernel.Protocol) *Counters { return n.traffic.of(p) }
 
-// countersOf are those that count what a connection moves: the clients of other nodes are
-// counted there, and apart from that here in sum, while this node serves them.
+// countersOf returns a connection's counters. Forwarded clients are counted on their own
+// node, so the leader keeps them in a separate total.
 func (n *Node) countersOf(info *kernel.ConnectionInfo) *Counters {
 	if info.Node != "" {
 		return n.away.of(info.Protocol)
@@ -103,10 +101,10 @@ func (n *Node) countersOf(info *kernel.ConnectionInfo) *Counters {
 var (
 	descReceived  = desc("messages_received_total", "Messages accepted from publishers.", "protocol")
 	descReceivedB = desc("messages_received_bytes_total", "Payload of messages accepted from publishers.", "protocol")
-	descDelivered = desc("messages_delivered_total", "Messages handed to consumers.", "protocol")
-	descDeliverdB = desc("messages_delivered_bytes_total", "Payload of messages handed to consumers.", "protocol")
-	descSettled   = desc("messages_settled_total", "Messages acknowledged, refused or settled as they were handed out.", "protocol")
-	descCut       = desc("messages_headers_dropped_total", "Messages handed to consumers without headers that are larger than the client takes.", "protocol")
+	descDelivered = desc("messages_delivered_total", "Messages delivered to consumers.", "protocol")
+	descDeliverdB = desc("messages_delivered_bytes_total", "Payload bytes delivered to consumers.", "protocol")
+	descSettled   = desc("messages_settled_total", "Messages acknowledged, rejected or auto-acknowledged.", "protocol")
+	descCut       = desc("messages_headers_dropped_total", "Messages delivered without their headers because these exceeded the client's size limit.", "protocol")
 	descOpened    = desc("connections_opened_total", "Connections opened.", "protocol")
 	descClosed    = desc("connections_closed_total", "Connections closed.", "protocol")
 	descRefused   = desc("connections_refused_total", "Connections refused.", "protocol")
@@ -125,7 +123,7 @@ func (t *traffic) Describe(ch chan<- *prometheus.Desc) {
 // Collect implements prometheus.Collector.
 func (t *traffic) Collect(ch chan<- prometheus.Metric) {
 	for p, n := range t.all() {
-		for i, v := range []*atomic.Uint64{&n.In, &n.InBytes, &n.Out, &n.OutBytes, &n.Settled, &n.Cut, &n.Opened, &n.Closed, &n.Refused} {
+		for i, v := range []*atomic.Uint64{&n.In, &n.InBytes, &n.Out, &n.OutBytes, &n.Settled, &n.HeadersDropped, &n.Opened, &n.Closed, &n.Refused} {
 			ch <- prometheus.MustNewConstMetric(trafficDescs[i], prometheus.CounterValue, float64(v.Load()), string(p))
 		}
 	}

@@ -11,7 +11,7 @@ import (
 // dropTransient drops the exchanges that are not durable if the broker has been restarted, as
 // clients see it. In a cluster no single start is that.
 func (b *Broker) dropTransient(ctx context.Context) error {
-	if b.relinks > 0 {
+	if b.failoverWait > 0 {
 		return nil
 	}
 	var ops []catalog.Op
@@ -45,7 +45,7 @@ func (l *loader) awaitClaims() error {
 		}
 	}
 	if len(drops) > 0 {
-		l.timers = append(l.timers, func() { l.b.after(l.b.relinks, dropAll) })
+		l.timers = append(l.timers, func() { l.b.after(l.b.failoverWait, dropAll) })
 	}
 	return nil
 }

@@ -9,7 +9,7 @@ import "github.com/trivium-mq/trivium/kernel"
 
 // lists reports whether a topic that is made now goes into the catalog.
 func (b *Broker) lists(kt *kernel.Topic) bool {
-	return !kt.Volatile || transient(kt) && (b.relinks > 0 || !b.node.Alone())
+	return !kt.Volatile || transient(kt) && (b.failoverWait > 0 || !b.node.Alone())
 }
 
 // listed reports whether the catalog has a topic.
@@ -30,7 +30,7 @@ func transient(kt *kernel.Topic) bool {
 // after a restart, as in dropTransient, and an exclusive one, which was declared on a topic that a
 // publish had made.
 func (l *loader) lost(kt *kernel.Topic) bool {
-	return kt.Queue != nil && kt.Queue.Exclusive || transient(kt) && l.b.relinks == 0
+	return kt.Queue != nil && kt.Queue.Exclusive || transient(kt) && l.b.failoverWait == 0
 }
 
 // asPlaced completes a topic of the catalog, which says where the records are by number only.
@@ -54,7 +54,7 @@ func (l *loader) awaitConsumers() error {
 		}
 		if g, ok := t.find(kernel.QueueAddress(kt.Tenant, kt.Name)); ok {
 			g.unclaimed.Store(true)
-			l.timers = append(l.timers, func() { l.b.after(l.b.relinks, func() { t.reapUnclaimed(g) }) })
+			l.timers = append(l.timers, func() { l.b.after(l.b.failoverWait, func() { t.reapUnclaimed(g) }) })
 		}
 	})
 	return nil

@@ -49,7 +49,7 @@ func TestListedQueueWithOtherReaders(t *testing.T) {
 func TestListedQueueEndsWithASingleNode(t *testing.T) {
 	dir := t.TempDir()
 	b := open(t, dir)
-	b.relinks = relinkTime
+	b.failoverWait = relinkTime
 	c := connect(t, b)
 	if info, err := c.DeclareQueue(soon(t), QueueSpec{Name: "q"}); err != nil || !info.Listed {
 		t.Fatalf("%+v, %v", info, err)

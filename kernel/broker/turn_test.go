@@ -10,13 +10,13 @@ import (
 // It must stop only a broker of other terms.
 func TestLateLeadershipNotification(t *testing.T) {
 	b := open(t, t.TempDir())
-	if b.node.outdate(); b.ctx.Err() != nil {
+	if b.node.stopStale(); b.ctx.Err() != nil {
 		t.Fatal("broker of the current terms was stopped, want it running")
 	}
 	stale := newBroker(b.node, node.Terms{Catalog: b.lead.Catalog, Data: b.lead.Data + 1})
 	b.node.facade.Store(stale)
 	defer b.node.facade.Store(b)
-	b.node.outdate()
+	b.node.stopStale()
 	select {
 	case <-stale.Lost():
 	default:

@@ -289,8 +289,8 @@ func (l *loader) loadWills() error {
 			})
 			return nil
 		} else if w.due.IsZero() {
-			e.adrift = l.b.relinks > 0
-			w.due = now.Add(max(min(w.Delay, e.expiry), l.b.relinks))
+			e.adrift = l.b.failoverWait > 0
+			w.due = now.Add(max(min(w.Delay, e.expiry), l.b.failoverWait))
 		}
 		list = append(list, found{e, w})
 		return nil

@@ -250,7 +250,7 @@ func expiry(t *testing.T, r *kernel.Record) int64 {
 func TestWillWaitsForClients(t *testing.T) {
 	w := newWills(t, open(t, t.TempDir()), nil)
 	proceed := make(chan struct{})
-	w.b.Gather(patience, func(ctx context.Context) {
+	w.b.BeginGracePeriod(patience, func(ctx context.Context) {
 		select {
 		case <-proceed:
 		case <-ctx.Done():

@@ -49,7 +49,7 @@ func ForceNewCluster(fsys vfs.FS, dir string, accept bool, now time.Time) (NewCl
 	}
 	if accept {
 		r := &recovery{fs: fsys, dir: dir, work: path.Join(dir, scratchDir), now: now}
-		if err = r.look(); err == nil && len(r.out.Damage) > 0 {
+		if err = r.dryRun(); err == nil && len(r.out.Damage) > 0 {
 			err = r.repair()
 		}
 		out.Recovery = r.out

@@ -12,6 +12,7 @@ import (
 	"io/fs"
 	"path"
 
+	"github.com/trivium-mq/trivium/kernel/cluster"
 	"github.com/trivium-mq/trivium/storage/vfs"
 	"github.com/trivium-mq/trivium/storage/wal"
 )
@@ -27,30 +28,28 @@ var (
 	ErrFormat = errors.New("the data directory has another format version")
 	// ErrIdentity: the data directory belongs to another node.
 	ErrIdentity = errors.New("the data directory belongs to another node")
-	// ErrIncomplete: something of the data directory is missing without which it
-	// would be taken for an empty one.
+	// ErrIncomplete means that required files are missing from a used data directory.
 	ErrIncomplete = errors.New("the data directory is incomplete")
 	// ErrCluster: the cluster listener cannot be opened at that address.
 	ErrCluster = errors.New("cluster listener")
 )
 
-// nodeFile says whose data directory it is. It is the first thing in it, and is
-// written a second time once there is a write-ahead log: from then on a directory
-// without one has lost it.
+// Identity is the content of node.json, the first file in a data directory. It is
+// rewritten with Used set once the WAL exists, so that a lost WAL is detected.
 type Identity struct {
 	Format int    `json:"format"`
 	Node   string `json:"node"`
-	// Raft is the node's name in its Raft groups, empty in the directory of a founder,
-	// whose name is Node. That of a node that has joined is never used again.
+	// Raft is the Raft server ID. It is empty for the bootstrap node, which uses Node. A
+	// joined node's ID is never reused.
 	Raft string `json:"raft,omitempty"`
-	// Incarnation tells this directory from all others, also from one of the same
-	// Node that was there before; drawn once.
+	// Incarnation is a random ID that distinguishes this directory from earlier ones of
+	// the same Node.
 	Incarnation string `json:"incarnation,omitempty"`
-	// Cluster is the id of the cluster: drawn once by the node that has founded it,
-	// empty until a node that is to join one is let in.
+	// Cluster is the cluster ID, generated at bootstrap. It is empty until a joining node
+	// is admitted.
 	Cluster string `json:"cluster,omitempty"`
-	// Secret makes up the SCRAM keys of users that there are not, drawn once:
-	// after a restart they are to look the same.
+	// Secret seeds fake SCRAM keys for unknown users. It is persisted so that they do not
+	// change on restart.
 	Secret []byte `json:"secret,omitempty"`
 	Used   bool   `json:"used,omitempty"`
 }
@@ -64,11 +63,11 @@ const (
 // raftID is the node's name in its Raft groups.
 func (n *Identity) RaftID() string { return cmp.Or(n.Raft, n.Node) }
 
-// joined reports whether the node is not the one that has founded its cluster.
+// Joined reports whether the node joined its cluster rather than bootstrapped it.
 func (n *Identity) Joined() bool { return n.Raft != "" }
 
-// claimDir makes and locks a data directory and returns whose it is. A new one is a
-// founder's, or with join that of a node that is to be let in somewhere.
+// Open creates and locks a data directory and returns its identity. A new directory
+// bootstraps a cluster unless join is set.
 func Open(fsys vfs.FS, dir, want string, join bool) (n Identity, lock io.Closer, err error) {
 	if err := fsys.MkdirAll(dir); err != nil {
 		return n, nil, fmt.Errorf("data directory: %w", err)
@@ -94,7 +93,7 @@ func LoadIdentity(fsys vfs.FS, dir, want string, join bool) (n Identity, err err
 		if want == "" {
 			want = newNodeID()
 		}
-		n = Identity{Format: FormatVersion, Node: want, Incarnation: NewIncarnation()}
+		n = Identity{Format: FormatVersion, Node: want, Incarnation: cluster.NewIncarnation()}
 		if join {
 			n.Raft = n.Node + "-" + n.Incarnation[:8]
 		} else {
@@ -115,18 +114,18 @@ func LoadIdentity(fsys vfs.FS, dir, want string, join bool) (n Identity, err err
 	case n.Format != FormatVersion:
 		return n, fmt.Errorf("%w: %d, this program needs %d", ErrFormat, n.Format, FormatVersion)
 	case n.Node == "":
-		return n, fmt.Errorf("%s: it names no node", NodeFileName)
+		return n, fmt.Errorf("%s: node ID is missing", NodeFileName)
 	case want != "" && want != n.Node:
 		return n, fmt.Errorf("%w: %s, not %s", ErrIdentity, n.Node, want)
 	}
 	return n, nil
 }
 
-// found makes the node the founder of a cluster.
+// Bootstrap makes the node the first member of a new cluster.
 func (n *Identity) Bootstrap() {
 	n.Raft = ""
 	if n.Incarnation == "" {
-		n.Incarnation = NewIncarnation()
+		n.Incarnation = cluster.NewIncarnation()
 	}
 	if n.Cluster == "" {
 		n.Cluster = newClusterID()
@@ -136,7 +135,7 @@ func (n *Identity) Bootstrap() {
 	}
 }
 
-// dirs of a data directory, in the order in which they are made.
+// Subdirectories of a data directory, in order of creation.
 const (
 	WALDir     = "wal"
 	KVDir      = "kv"
@@ -144,19 +143,18 @@ const (
 	StoreDir   = "placement-1"
 )
 
-// unused returns an error if something of a node is in a directory that does not
-// say whose it is.
+// Unused returns an error if a directory without node.json contains node data.
 func Unused(fsys vfs.FS, dir string) error {
 	for _, sub := range []string{WALDir, CatalogDir, StoreDir, KVDir} {
 		if _, err := fsys.List(path.Join(dir, sub)); !errors.Is(err, fs.ErrNotExist) {
-			return errors.Join(fmt.Errorf("%w: %s is missing, but %s is there", ErrIncomplete, NodeFileName, sub), err)
+			return errors.Join(fmt.Errorf("%w: %s is missing, but %s exists", ErrIncomplete, NodeFileName, sub), err)
 		}
 	}
 	return nil
 }
 
-// openLog opens the write-ahead log of a claimed directory. Only a directory that
-// has never been used gets a new one.
+// OpenLog opens the WAL of a locked directory. It creates one only if the directory was
+// never used.
 func OpenLog(fsys vfs.FS, dir string, n Identity, opts wal.Options) (*wal.WAL, error) {
 	opts.MustExist = n.Used
 	for _, sub := range []string{CatalogDir, path.Join(StoreDir, "checkpoints"), path.Join(StoreDir, "segments")} {
@@ -168,7 +166,7 @@ func OpenLog(fsys vfs.FS, dir string, n Identity, opts wal.Options) (*wal.WAL, e
 	}
 	log, err := wal.Open(fsys, path.Join(dir, WALDir), opts)
 	if errors.Is(err, wal.ErrMissing) {
-		return nil, fmt.Errorf("%s: %w: what was confirmed is in the write-ahead log: %w", dir, ErrIncomplete, err)
+		return nil, fmt.Errorf("%s: %w: the write-ahead log, which holds confirmed messages, is missing: %w", dir, ErrIncomplete, err)
 	}
 	if err != nil || n.Used {
 		return log, err
@@ -197,20 +195,13 @@ func newNodeID() string {
 	return "node-" + hex.EncodeToString(b[:])
 }
 
-func NewIncarnation() string {
-	var id [16]byte
-	_, _ = rand.Read(id[:]) // never fails
-	return hex.EncodeToString(id[:])
-}
-
 func newSecret() []byte {
 	secret := make([]byte, 32)
 	_, _ = rand.Read(secret) // never fails
 	return secret
 }
 
-// newClusterID draws a UUID, written as Kafka's clients know it: 22 characters
-// of base64url.
+// newClusterID generates a UUID in Kafka's format: 22 base64url characters.
 func newClusterID() string {
 	var id [16]byte
 	_, _ = rand.Read(id[:]) // never fails

@@ -19,24 +19,24 @@ import (
 	"github.com/trivium-mq/trivium/storage/wal"
 )
 
-// scratchDir holds the copies that Recover tries its work on.
+// scratchDir holds the copies for Recover's dry run.
 const scratchDir = "recover.tmp"
 
 // ErrDamaged: Recover found damage.
 var ErrDamaged = errors.New("the data directory is damaged")
 
-// ErrMember: a member of a cluster is not to go on with less than it had.
-var ErrMember = errors.New("the node is a member of a cluster, and what it has lost the others have: " +
+// ErrMember means that a cluster member should be rebuilt from its peers instead of
+// discarding data.
+var ErrMember = errors.New("the node is a cluster member and can get its data back from the other nodes: run " +
 	"`trivium cluster remove NODE` at one of them, then start it with an empty data directory and --join (cluster.rejoin auto does that for a damaged log or checkpoint)")
 
-// isDamage reports whether an error is about what is on the disk.
+// NeedsRecovery reports whether err indicates corrupt or missing data.
 func NeedsRecovery(err error) bool {
 	return IsCorrupt(err) || errors.Is(err, wal.ErrMissing) || errors.Is(err, ErrIncomplete)
 }
 
-// rotten reports whether an error says that what had been written to the log or to a
-// checkpoint is not there any more. A log that is missing as a whole is no such: its disk
-// may not be mounted.
+// IsCorrupt reports whether err indicates a corrupt log or checkpoint. A missing WAL
+// does not count, because its disk may just be unmounted.
 func IsCorrupt(err error) bool {
 	for _, damage := range []error{wal.ErrCorrupt, raftgroup.ErrCorrupt, checkpoint.ErrCorrupt, keyfile.ErrDamaged} {
 		if errors.Is(err, damage) {
@@ -46,13 +46,13 @@ func IsCorrupt(err error) bool {
 	return false
 }
 
-// Recovery is what Recover found, and did.
+// Recovery is the result of Recover.
 type Recovery struct {
 	Damage []Finding
-	Aside  string // directory with what was taken out; "" = nothing was changed
+	Aside  string // directory with the removed files; empty if nothing changed
 }
 
-// Finding is one damaged or missing thing.
+// Finding describes one corrupt or missing file.
 type Finding struct {
 	File string `json:"file"`
 	What string `json:"what"`
@@ -62,7 +62,7 @@ type Finding struct {
 // recovery is the state of Recover.
 type recovery struct {
 	fs   vfs.FS
-	dir  string // of the node
+	dir  string // data directory
 	work string // where the log and the checkpoints are worked on
 	node string
 	now  time.Time
@@ -70,11 +70,11 @@ type recovery struct {
 	wal  *wal.WAL
 }
 
-// Recover looks for damage in the data directory of a stopped single node. With
-// accept it then makes the directory one that a node starts on: what is whole
-// stays, what is damaged is moved below lost+TIME beside a report. Without, it
-// changes nothing. The error matches ErrDamaged if there is damage and accept is
-// false, ErrMember if it is true and there are other nodes, ErrLocked if the node runs. nodeID names the node if its file is lost.
+// Recover checks the data directory of a stopped single node. With accept it makes the
+// directory startable, moving corrupt data and a report to lost+TIME; otherwise it
+// changes nothing. The error matches ErrCorrupt if there is corruption and accept is
+// false, ErrMember if accept is set on a cluster member, and ErrLocked if the node is
+// running. nodeID is used if node.json is lost.
 func Recover(fsys vfs.FS, dir, nodeID string, accept bool, now time.Time) (Recovery, error) {
 	r := &recovery{fs: fsys, dir: dir, work: path.Join(dir, scratchDir), node: nodeID, now: now}
 	if _, err := fsys.List(dir); err != nil {
@@ -84,7 +84,7 @@ func Recover(fsys vfs.FS, dir, nodeID string, accept bool, now time.Time) (Recov
 	if err != nil {
 		return r.out, err
 	}
-	err = r.look()
+	err = r.dryRun()
 	switch {
 	case err != nil || len(r.out.Damage) == 0:
 	case accept && len(cluster.Others(fsys, dir)) > 0:
@@ -101,8 +101,8 @@ func (r *recovery) found(file, what, lost string) {
 	r.out.Damage = append(r.out.Damage, Finding{strings.TrimPrefix(strings.ReplaceAll(file, r.work, r.dir), r.dir+"/"), strings.ReplaceAll(what, r.work, r.dir), lost})
 }
 
-// look does on copies what repair does, and so knows what is to be lost.
-func (r *recovery) look() error {
+// dryRun repairs copies of the files to find out what would be lost.
+func (r *recovery) dryRun() error {
 	if err := removeAll(r.fs, r.work); err != nil {
 		return err
 	}
@@ -120,8 +120,7 @@ func (r *recovery) parts() []string {
 	return []string{WALDir, CatalogDir, path.Join(StoreDir, "checkpoints"), path.Join(StoreDir, "keys")}
 }
 
-// repair moves all there is aside that repairing may touch, as copies, and then
-// works on the originals.
+// repair saves copies of all files it may change, then repairs the originals.
 func (r *recovery) repair() error {
 	found := r.out.Damage
 	r.out.Aside = path.Join(r.dir, "lost+"+r.now.UTC().Format("20060102T150405Z"))
@@ -139,8 +138,8 @@ func (r *recovery) repair() error {
 	return errors.Join(err, r.clean())
 }
 
-// run mends what there is in r.work. The checkpoints are read before the log: what
-// of it is of use depends on them.
+// run repairs the files in r.work. Checkpoints come first, because they determine which
+// part of the log is usable.
 func (r *recovery) run() error {
 	if err := r.identity(); err != nil {
 		return err
@@ -157,9 +156,9 @@ func (r *recovery) run() error {
 	if err := r.log(map[uint32]uint64{metasvc.CatalogGroup: meta.index, DataGroup: in.Index}); err != nil {
 		return err
 	}
-	err = r.join(metasvc.CatalogGroup, meta.index, path.Join(r.work, CatalogDir), meta.aside)
+	err = r.reconcile(metasvc.CatalogGroup, meta.index, path.Join(r.work, CatalogDir), meta.aside)
 	if err == nil {
-		err = r.join(DataGroup, in.Index, dir, in.Aside)
+		err = r.reconcile(DataGroup, in.Index, dir, in.Aside)
 	}
 	if err == nil {
 		err = r.segments(in.Segments, meta.state)
@@ -167,7 +166,7 @@ func (r *recovery) run() error {
 	return errors.Join(err, r.wal.Close())
 }
 
-// identity looks after the file that says whose directory it is.
+// identity checks node.json and recreates it if necessary.
 func (r *recovery) identity() error {
 	f, err := r.fs.Open(path.Join(r.dir, NodeFileName))
 	if err == nil {
@@ -188,8 +187,7 @@ func (r *recovery) identity() error {
 	return WriteIdentity(r.fs, r.dir, n)
 }
 
-// log makes of a damaged write-ahead log one of what goes on from the checkpoints,
-// whose indexes are in base.
+// log salvages the WAL entries that continue from the checkpoint indexes in base.
 func (r *recovery) log(base map[uint32]uint64) (err error) {
 	dir := path.Join(r.work, WALDir)
 	opts := wal.Options{FileSize: LogUnit(r.fs, r.dir)}
@@ -209,7 +207,7 @@ func (r *recovery) log(base map[uint32]uint64) (err error) {
 			lost = append(lost, fmt.Sprintf("%s: entries %d to %d of the log", groupNames[g.Group], g.Last+1, g.Seen))
 		}
 		if len(lost) == 0 {
-			lost = append(lost, "what was in the damaged place, if anything")
+			lost = append(lost, "any entries in the corrupt range")
 		}
 		r.found(loss.File, fmt.Sprintf("damaged at %d: %v", loss.Offset, err), strings.Join(lost, "; "))
 	default:
@@ -219,13 +217,13 @@ func (r *recovery) log(base map[uint32]uint64) (err error) {
 	return err
 }
 
-// groupNames says what the Raft groups are.
+// groupNames describes the Raft groups in reports.
 var groupNames = map[uint32]string{metasvc.CatalogGroup: "catalog (topics, queues, bindings, users)", DataGroup: "messages and sessions"}
 
-// metadata is what the checkpoints of the catalog have.
+// metadata is the content of the catalog's checkpoints.
 type metadata struct {
 	state *catalog.State
-	index uint64  // 0 = there is no whole one
+	index uint64  // 0 if none is intact
 	aside []error // damaged ones, which were set aside
 }
 
@@ -252,9 +250,9 @@ func (r *recovery) catalog() (metadata, error) {
 	return out, nil
 }
 
-// join looks whether the log of a group goes on from its checkpoint, and makes
-// it so.
-func (r *recovery) join(group uint32, index uint64, dir string, aside []error) error {
+// reconcile checks that a group's log continues from its checkpoint and repairs it if
+// not.
+func (r *recovery) reconcile(group uint32, index uint64, dir string, aside []error) error {
 	g, name := r.wal.Group(group), groupNames[group]
 	first, err := g.FirstIndex()
 	if err != nil {
@@ -326,7 +324,7 @@ func (r *recovery) takeOut(dir string) error {
 	return errors.Join(err, r.fs.SyncDir(dir), r.fs.SyncDir(to))
 }
 
-// segments tells what damaged segments cost, and takes out what is of no use.
+// segments reports the records lost in corrupt segments and moves unusable files aside.
 func (r *recovery) segments(bad []placement.BadSegment, names *catalog.State) error {
 	for _, s := range bad {
 		r.found(s.File, s.Err.Error(), lostIn(s, names))
@@ -340,7 +338,7 @@ func (r *recovery) segments(bad []placement.BadSegment, names *catalog.State) er
 	return nil
 }
 
-// lostIn says what is lost with a segment.
+// lostIn describes the records lost with a segment.
 func lostIn(s placement.BadSegment, names *catalog.State) string {
 	var lost []string
 	for _, l := range s.Lost {
@@ -348,12 +346,12 @@ func lostIn(s placement.BadSegment, names *catalog.State) string {
 		if t, ok := names.TopicByID(l.Topic); ok {
 			name = t.Tenant + " " + t.Name
 		}
-		lost = append(lost, fmt.Sprintf("topic %s, partition %d: of offsets %d to %d those that are not elsewhere", name, l.Partition, l.First, l.Last))
+		lost = append(lost, fmt.Sprintf("topic %s, partition %d: offsets %d to %d, unless stored in another segment", name, l.Partition, l.First, l.Last))
 	}
 	return strings.Join(lost, "; ")
 }
 
-// clean removes from the directory what is kept aside.
+// clean removes leftover files that already have a saved copy.
 func (r *recovery) clean() error {
 	var errs []error
 	for _, sub := range r.parts() {

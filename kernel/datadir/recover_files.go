@@ -12,7 +12,7 @@ import (
 	"github.com/trivium-mq/trivium/storage/vfs"
 )
 
-// report writes what is lost beside what is kept.
+// report writes the list of losses next to the saved files.
 func (r *recovery) report(found []Finding) error {
 	var text strings.Builder
 	fmt.Fprintf(&text, "trivium recover, %s\n", r.now.UTC().Format(time.RFC3339))
@@ -36,7 +36,7 @@ func orNothing(lost string) string {
 	return lost
 }
 
-// copyDir copies the files of a directory; one that is missing is none.
+// copyDir copies the files of a directory. A missing source counts as empty.
 func copyDir(fsys vfs.FS, from, to string) error {
 	if err := fsys.MkdirAll(to); err != nil {
 		return err
@@ -79,7 +79,7 @@ func copyFile(fsys vfs.FS, from, to string) error {
 	return errors.Join(err, dst.Close(), src.Close())
 }
 
-// removeAll removes a directory with what is in it.
+// removeAll removes a directory recursively.
 func removeAll(fsys vfs.FS, dir string) error {
 	names, err := fsys.List(dir)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -103,8 +103,8 @@ func removeAll(fsys vfs.FS, dir string) error {
 	return fsys.Remove(dir)
 }
 
-// moveTree moves a directory with what is in it, file by file: what is there already
-// stays. One that is missing is none.
+// moveTree moves a directory file by file, keeping existing files at the destination. A
+// missing source is not an error.
 func moveTree(fsys vfs.FS, from, to string) error {
 	names, err := fsys.List(from)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -132,7 +132,7 @@ func moveTree(fsys vfs.FS, from, to string) error {
 	return fsys.Remove(from)
 }
 
-// clearDir removes what is in a directory.
+// ClearDir removes the contents of a directory.
 func ClearDir(fsys vfs.FS, dir string) error {
 	names, err := fsys.List(dir)
 	for _, name := range names {

@@ -15,34 +15,34 @@ import (
 )
 
 const (
-	// rejoinName is the file of a node that joins its cluster again because of damage,
-	// until it is in; then it lies beside what was set aside.
+	// RejoinName marks a rejoin in progress. Afterwards it moves to the directory of
+	// corrupt data.
 	RejoinName = "rejoin.json"
-	// asidePrefix begins the names of directories with what was damaged.
+	// AsidePrefix starts the names of directories that hold corrupt data.
 	AsidePrefix = "damaged-"
 	// maxRejoin bounds the file in bytes.
 	maxRejoin = 64 << 10
-	// maxFound bounds the text about the damage in it, in bytes.
+	// maxFound bounds the corruption description in bytes.
 	maxFound = 8 << 10
 )
 
-// ErrRejoined: a member of a cluster joins it again because of damage once only, until
-// somebody has looked at what was set aside then.
-var ErrRejoined = errors.New("the node has joined its cluster again because of damage before, and what was damaged then is still there")
+// ErrRejoined prevents a second automatic rejoin until the operator has removed the data
+// set aside by the first.
+var ErrRejoined = errors.New("the node already rejoined once after corruption, and the corrupt data is still present")
 
-// rejoin is how a member of a cluster comes back whose log or checkpoints are damaged: as
-// another node under the same number, which begins empty. Nothing is touched before the
-// others have let it in, and what it was has left. The file is written first, so that a
-// node which stops in between asks under the same name again.
+// Rejoin is the plan by which a member with a corrupt log or checkpoint returns as an
+// empty node with the same node ID. No data is touched until the cluster has admitted
+// the new identity and removed the old one. The plan is persisted first, so that a
+// restart reuses the identity.
 type Rejoin struct {
-	Raft        string         `json:"raft"`        // that it joins with
-	Incarnation string         `json:"incarnation"` // likewise
-	Former      cluster.Former `json:"former"`      // what it was
-	Aside       string         `json:"aside"`       // directory that gets what is damaged
-	Found       string         `json:"found"`       // damage
+	Raft        string         `json:"raft"`        // new Raft ID
+	Incarnation string         `json:"incarnation"` // new incarnation
+	Former      cluster.Former `json:"former"`      // previous identity
+	Aside       string         `json:"aside"`       // directory for the corrupt data
+	Found       string         `json:"found"`       // description of the corruption
 }
 
-// planRejoin writes down that the node is to join again.
+// PlanRejoin persists the decision to rejoin.
 func PlanRejoin(fsys vfs.FS, dir string, was Identity, found error, now time.Time) error {
 	names, err := fsys.List(dir)
 	if err != nil {
@@ -50,12 +50,12 @@ func PlanRejoin(fsys vfs.FS, dir string, was Identity, found error, now time.Tim
 	}
 	for _, name := range names {
 		if strings.HasPrefix(name, AsidePrefix) {
-			return fmt.Errorf("%w: find out whether the disk is good, remove %s, and start again", ErrRejoined, path.Join(dir, name))
+			return fmt.Errorf("%w: check the disk, remove %s and restart", ErrRejoined, path.Join(dir, name))
 		}
 	}
 	text := found.Error()
 	r := Rejoin{
-		Incarnation: NewIncarnation(), Found: text[:min(len(text), maxFound)], Aside: fmt.Sprintf("%s%d", AsidePrefix, now.Unix()),
+		Incarnation: cluster.NewIncarnation(), Found: text[:min(len(text), maxFound)], Aside: fmt.Sprintf("%s%d", AsidePrefix, now.Unix()),
 		Former: cluster.Former{Raft: was.RaftID(), Incarnation: was.Incarnation, Cluster: was.Cluster},
 	}
 	r.Raft = cluster.RaftName(was.Node, r.Incarnation)
@@ -86,12 +86,12 @@ func ReadRejoin(fsys vfs.FS, dir string) (*Rejoin, error) {
 		return nil, fmt.Errorf("%s: %w", RejoinName, err)
 	}
 	if !strings.HasPrefix(r.Aside, AsidePrefix) || strings.ContainsAny(r.Aside, `/\`) {
-		return nil, fmt.Errorf("%s: %q is no place for what is damaged", RejoinName, r.Aside)
+		return nil, fmt.Errorf("%s: invalid directory %q for corrupt data", RejoinName, r.Aside)
 	}
 	return r, nil
 }
 
-// former is the member that the node was; nil if r is.
+// Previous returns the node's previous identity, or nil if r is nil.
 func (r *Rejoin) Previous() *cluster.Former {
 	if r == nil {
 		return nil
@@ -99,8 +99,8 @@ func (r *Rejoin) Previous() *cluster.Former {
 	return &r.Former
 }
 
-// settle makes the directory that of the new node, once that is let in. It may be
-// repeated after a crash: the node file is replaced when all that it is not for has gone.
+// Complete moves the old data aside and writes the new identity after admission. It can
+// be repeated after a crash, because node.json is replaced last.
 func (r *Rejoin) Complete(fsys vfs.FS, dir string, file Identity) error {
 	aside := path.Join(dir, r.Aside)
 	if err := fsys.MkdirAll(aside); err != nil {
@@ -109,7 +109,7 @@ func (r *Rejoin) Complete(fsys vfs.FS, dir string, file Identity) error {
 	if err := copyFile(fsys, path.Join(dir, NodeFileName), path.Join(aside, NodeFileName)); err != nil {
 		return fmt.Errorf("set the damaged data aside: %w", err)
 	}
-	for _, sub := range []string{WALDir, CatalogDir, StoreDir} { // the log first: without it nothing starts
+	for _, sub := range []string{WALDir, CatalogDir, StoreDir} { // the WAL first: the node cannot start without it
 		if err := moveTree(fsys, path.Join(dir, sub), path.Join(aside, sub)); err != nil {
 			return fmt.Errorf("set the damaged data aside: %w", err)
 		}
@@ -123,10 +123,10 @@ func (r *Rejoin) Complete(fsys vfs.FS, dir string, file Identity) error {
 	return r.Archive(fsys, dir)
 }
 
-// shelve puts the file to what was damaged: the node has joined.
+// Archive moves the rejoin file next to the corrupt data, which ends the rejoin.
 func (r *Rejoin) Archive(fsys vfs.FS, dir string) error {
 	aside := path.Join(dir, r.Aside)
-	if err := fsys.MkdirAll(aside); err != nil { // somebody has been quick to clean up
+	if err := fsys.MkdirAll(aside); err != nil { // the operator may already have deleted it
 		return err
 	}
 	return errors.Join(fsys.Rename(path.Join(dir, RejoinName), path.Join(aside, RejoinName)), fsys.SyncDir(aside), fsys.SyncDir(dir))

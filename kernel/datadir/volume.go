@@ -4,17 +4,16 @@ import (
 	"github.com/trivium-mq/trivium/storage/vfs"
 )
 
-// The log takes disk in files that are reserved ahead, and gives it back by
-// seals. On a small volume both are smaller, so that one of each still fits
-// below the floor at which publishers are refused.
+// WAL files are preallocated, and flushes free them. On a small volume both the file
+// size and the flush interval shrink, so that one of each fits within the disk alarm
+// threshold.
 const (
 	MaxLogUnit = 64 << 20
-	minLogUnit = 32 << 20 // the largest record and its company fit
-	logUnits   = 16       // of a volume
+	minLogUnit = 32 << 20 // fits an entry with the largest record
+	logUnits   = 16       // units per volume
 )
 
-// logUnit returns the bytes of a file of the write-ahead log, and of log between
-// two seals, on the volume of dir.
+// LogUnit returns the WAL file size and flush interval, in bytes, for dir's volume.
 func LogUnit(fsys vfs.FS, dir string) int64 {
 	capacity, err := fsys.Capacity(dir)
 	if err != nil {

@@ -368,7 +368,7 @@ func (c *Conn) do(ctx context.Context, fn func(*link) error) error {
 		}
 		gathers := l.Alarms().Leader.On
 		if err = fn(l); gathers && kernel.CodeOf(err) == kernel.CodeNotFound {
-			l.Gathered(ctx)
+			l.AwaitGracePeriod(ctx)
 			err = fn(l)
 		}
 		if !kernel.Unserved(err) || !c.left(ctx, l) {
@@ -421,10 +421,10 @@ func (c *Conn) Alarms() *alarm.Snapshot {
 	return unlinked
 }
 
-// Gathered is broker.Conn.Gathered.
-func (c *Conn) Gathered(ctx context.Context) {
+// AwaitGracePeriod is broker.Conn.Gathered.
+func (c *Conn) AwaitGracePeriod(ctx context.Context) {
 	if l, err := c.linked(ctx); err == nil {
-		l.Gathered(ctx)
+		l.AwaitGracePeriod(ctx)
 	}
 }
 

@@ -96,7 +96,7 @@ func TestNamesAreKeptForTheirOwners(t *testing.T) {
 	next, err := w.node.Serve(soon(t))
 	must(t, err)
 	w.now = next
-	next.Gather(patience, func(ctx context.Context) {
+	next.BeginGracePeriod(patience, func(ctx context.Context) {
 		for !w.Here() && ctx.Err() == nil {
 			runtime.Gosched()
 		}

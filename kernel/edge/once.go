@@ -37,7 +37,7 @@ func (c *Conn) doOnce(ctx context.Context, fn func(context.Context, *link) error
 	return c.do(ctx, func(l *link) error {
 		err := fn(broker.WithCall(ctx, call), l)
 		// A refusal that was heard is not asked for again: what was missing may have come.
-		call.Again = call.Again && kernel.Unserved(err) || kernel.CodeOf(err) == kernel.CodeUnknown
+		call.Retry = call.Retry && kernel.Unserved(err) || kernel.CodeOf(err) == kernel.CodeUnknown
 		return err
 	})
 }

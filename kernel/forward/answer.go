@@ -50,7 +50,7 @@ func (c *session) call(r *reader) error {
 func (c *session) answers(id uint64, m method, r *reader) (do answer, waits bool) {
 	if m == methodOnce {
 		call := broker.Call{Conn: c.token, ID: r.Uint(), Below: r.Uint()} // it is set by the reader, who this is
-		r.Flags(&call.Again)
+		r.Flags(&call.Retry)
 		if do = c.slow(broker.WithCall(c.ctx, call), method(r.Byte()), r); do == nil {
 			return nil, false
 		}

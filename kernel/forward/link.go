@@ -327,8 +327,8 @@ func (l *link) heard(a *alarm.Snapshot) {
 	}
 }
 
-// Gathered implements edge.Link.
-func (l *link) Gathered(ctx context.Context) {
+// AwaitGracePeriod implements edge.Link.
+func (l *link) AwaitGracePeriod(ctx context.Context) {
 	select {
 	case <-l.gathered:
 	case <-l.ended:

@@ -32,7 +32,7 @@ func nodes(t testing.TB, change ...func(*broker.Config)) (b *broker.Broker, firs
 	t.Helper()
 	at := freePort(t)
 	openNode := func(id, listen string, join ...string) *broker.Node {
-		cfg := broker.Config{DataDir: t.TempDir(), NodeID: id, Logger: zerolog.Nop(), Cluster: node.Cluster{Listen: listen, Join: join, Heartbeat: 4 * time.Second, Fronts: map[string]string{"kafka": "127.0.0.1:1"}}}
+		cfg := broker.Config{DataDir: t.TempDir(), NodeID: id, Logger: zerolog.Nop(), Cluster: node.Cluster{Listen: listen, Join: join, Heartbeat: 4 * time.Second, Listeners: map[string]string{"kafka": "127.0.0.1:1"}}}
 		for _, fn := range change {
 			fn(&cfg)
 		}

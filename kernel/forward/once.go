@@ -36,7 +36,7 @@ func retryable(m method) bool {
 func appendMethod(ctx context.Context, b []byte, m method) []byte {
 	if c, ok := broker.CallOf(ctx); ok && retryable(m) {
 		b = codec.AppendUint(codec.AppendUint(append(b, byte(methodOnce)), c.ID), c.Below)
-		b = codec.AppendFlags(b, c.Again)
+		b = codec.AppendFlags(b, c.Retry)
 	}
 	return append(b, byte(m))
 }
@@ -88,7 +88,7 @@ func (c *session) once(call broker.Call, do answer) answer {
 			now.values, now.err = before.values, before.err
 		}
 		// What was refused may be possible by now for who does not repeat it for want of an answer.
-		if before == nil || !before.known() || before.err != nil && !call.Again {
+		if before == nil || !before.known() || before.err != nil && !call.Retry {
 			var values func([]byte) []byte
 			if values, now.err = do(); now.err == nil && values != nil {
 				now.values = values(nil)

@@ -303,9 +303,9 @@ type gatheringLink struct {
 	waits func()
 }
 
-func (l gatheringLink) Gathered(ctx context.Context) {
+func (l gatheringLink) AwaitGracePeriod(ctx context.Context) {
 	l.waits()
-	l.Link.Gathered(ctx)
+	l.Link.AwaitGracePeriod(ctx)
 }
 
 func (h gathersOnDemand) Connect(id kernel.Identity, info kernel.ConnectionInfo, end func(error)) (edge.Link, error) {
@@ -337,7 +337,7 @@ func TestRepeatedCallLooksAgainWhenAllAreBack(t *testing.T) {
 	t.Cleanup(mine.Close)
 	gathering, back := context.WithCancel(soon(t))
 	defer back()
-	h.now.Gather(time.Hour, func(context.Context) { <-gathering.Done() })
+	h.now.BeginGracePeriod(time.Hour, func(context.Context) { <-gathering.Done() })
 	other := next.connect(t)
 	door.Set(gathersOnDemand{NewHost(next, "2"), func() {
 		if _, err := other.DeclareQueue(context.Background(), q); err != nil {

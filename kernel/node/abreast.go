@@ -27,7 +27,7 @@ func (n *Node) catchUp() {
 		changed := n.Changed()
 		index, err := n.barrier(n.ctx, metasvc.CatalogGroup)
 		if err == nil && n.Catalog.Raft().AwaitApplied(n.ctx, index) == nil {
-			close(n.abreast)
+			close(n.caughtUp)
 			n.Notify()
 			return
 		}
@@ -46,7 +46,7 @@ func (n *Node) CaughtUp() error {
 		return nil
 	}
 	select {
-	case <-n.abreast:
+	case <-n.caughtUp:
 		return nil
 	default:
 		return errNotAbreast
@@ -59,7 +59,7 @@ func (n *Node) AwaitCaughtUp(ctx context.Context) error {
 		return nil
 	}
 	select {
-	case <-n.abreast:
+	case <-n.caughtUp:
 		return nil
 	case <-time.After(catchUpTimeout):
 	case <-ctx.Done():

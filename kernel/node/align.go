@@ -89,7 +89,7 @@ func (n *Node) YieldLeadership(mine *raftgroup.Group, theirs string, tries int) 
 	if mine == n.Store.Raft() && tries <= patience {
 		return // the catalog leader transfers first
 	}
-	ctx, cancel := context.WithTimeout(n.ctx, handOverTime)
+	ctx, cancel := context.WithTimeout(n.ctx, transferTimeout)
 	defer cancel()
 	if err := mine.TransferLeadershipTo(ctx, theirs); err != nil {
 		n.log.Warn().Err(err).Str("to", theirs).Msg("failed to transfer leadership; will retry")

@@ -7,16 +7,16 @@ import (
 	"github.com/trivium-mq/trivium/kernel/cluster"
 )
 
-// OnClients sets who serves clients of other nodes: for as long as the node is open,
-// whether it leads or not. It does nothing without a cluster.
+// OnClients sets the server for clients forwarded by other nodes. It applies whether or
+// not this node leads, and does nothing without a cluster.
 func (n *Node) OnClients(s cluster.ClientServer) {
 	if n.Cluster != nil {
 		n.Cluster.OnClients(s)
 	}
 }
 
-// OpenClient opens a stream to a node, by its Raft name (Leader), for a client of this
-// one. An error is CodeUnavailable: nothing has happened.
+// OpenClient opens a stream to the node with the given Raft ID on behalf of a local
+// client. Errors are CodeUnavailable and have no side effects.
 func (n *Node) OpenClient(ctx context.Context, raftID string) (cluster.Stream, error) {
 	if n.Cluster == nil {
 		return nil, errNoPeers()
@@ -28,7 +28,8 @@ func (n *Node) OpenClient(ctx context.Context, raftID string) (cluster.Stream, e
 	return s, nil
 }
 
-// CallLogin asks a node about a login. An error is CodeUnavailable, or ctx's.
+// CallLogin sends a login or coordinator request to a node. Errors are CodeUnavailable
+// or ctx's.
 func (n *Node) CallLogin(ctx context.Context, raftID string, req []byte) ([]byte, error) {
 	if n.Cluster == nil {
 		return nil, errNoPeers()

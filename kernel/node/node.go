@@ -18,10 +18,8 @@ import (
 	"github.com/trivium-mq/trivium/storage/wal"
 )
 
-// Node is what a process holds of its cluster: a replica of the catalog and of the
-// placement group, on one log. Of all nodes the one that leads both serves clients;
-// it does so through a Broker, which is made anew for each time that it leads, so
-// that nothing of an earlier one survives. Safe for concurrent use.
+// Node holds a process's replicas of the catalog and the data group, which share one
+// WAL. The node that leads both groups serves clients. Node is safe for concurrent use.
 type Node struct {
 	cfg      Config
 	log      zerolog.Logger
@@ -31,36 +29,36 @@ type Node struct {
 	Discards *kernel.Discards
 
 	replicas                         // in the order of opening
-	paced    atomic.Pointer[wal.WAL] // the same as wal, for those who ask before it is open
+	walRef   atomic.Pointer[wal.WAL] // same as WAL, but safe to read during Open
 
-	abreast chan struct{} // closed when the catalog has what had been committed at the start
-	backing sync.Mutex    // held by the backup that is under way
-	aligner sync.WaitGroup
-	yield   func(context.Context) // see OnYield; may be nil
-	onClose func()                // undoes what was done outside: metrics
-	ctx     context.Context       // ends when Close begins
-	cancel  context.CancelFunc
+	caughtUp chan struct{} // closed when the catalog has caught up after startup
+	backupMu sync.Mutex    // held by the running backup
+	aligner  sync.WaitGroup
+	yield    func(context.Context) // see OnYield; may be nil
+	onClose  func()                // unregisters metrics
+	ctx      context.Context       // ends when Close begins
+	cancel   context.CancelFunc
 
 	mu      sync.Mutex
 	terms   Terms
-	leader  string        // of the placement group, "" = nobody
-	changed chan struct{} // closed and replaced when one of these or failed changes
+	leader  string        // data group leader; empty if unknown
+	changed chan struct{} // closed and replaced when terms, leader or failed changes
 	failed  error
 	closed  bool
 }
 
-// lead is where a node leads: in which term of each group, 0 = it does not.
+// Terms holds the term in which this node leads each group; 0 if it does not.
 type Terms struct{ Catalog, Data uint64 }
 
 func (l Terms) LeadsBoth() bool { return l.Catalog != 0 && l.Data != 0 }
 
-// OpenNode opens the replicas on a data directory. What they lack comes in the
-// background. A new node that is to join a cluster waits until it is let in, or ctx
-// ends. Errors as for Open, and a *cluster.Refusal.
+// Open opens the replicas in a data directory; they catch up in the background. A new
+// node that joins a cluster waits until it is admitted or ctx ends. Errors are those of
+// package datadir and the storage packages, or a *cluster.Refusal.
 func Open(ctx context.Context, cfg Config) (*Node, error) {
 	n := &Node{
 		cfg: cfg, log: cfg.Logger, Discards: cfg.Discards,
-		now: cfg.Now, Alarms: alarm.NewMonitor(cfg.Logger), changed: make(chan struct{}), abreast: make(chan struct{}),
+		now: cfg.Now, Alarms: alarm.NewMonitor(cfg.Logger), changed: make(chan struct{}), caughtUp: make(chan struct{}),
 	}
 	if n.now == nil {
 		n.now = kernel.Now
@@ -90,15 +88,15 @@ func (n *Node) Terms() (l Terms, changed <-chan struct{}, failed error) {
 	return n.terms, n.changed, failed
 }
 
-// Changed returns a channel that is closed when others lead than before, as far as
-// the node knows, its catalog is Abreast, or it has failed.
+// Changed returns a channel that is closed when leadership changes, the catalog catches
+// up, or the node fails.
 func (n *Node) Changed() <-chan struct{} {
 	_, changed, _ := n.Terms()
 	return changed
 }
 
-// turn notes a change of who leads, and ends the facade of a leadership that is over.
-func (n *Node) turn(fn func(*Terms)) {
+// updateTerms records a leadership change and calls OnLeadership.
+func (n *Node) updateTerms(fn func(*Terms)) {
 	n.mu.Lock()
 	fn(&n.terms)
 	close(n.changed)
@@ -114,16 +112,18 @@ func term(l raftgroup.Leadership) uint64 {
 	return 0
 }
 
-func (n *Node) onCatalog(l raftgroup.Leadership) { n.turn(func(w *Terms) { w.Catalog = term(l) }) }
+func (n *Node) onCatalog(l raftgroup.Leadership) {
+	n.updateTerms(func(w *Terms) { w.Catalog = term(l) })
+}
 
 func (n *Node) onPlacement(l raftgroup.Leadership) {
-	n.turn(func(w *Terms) {
+	n.updateTerms(func(w *Terms) {
 		w.Data = term(l)
 		n.leader = l.LeaderID
 	})
 }
 
-// fail notes that the replicas cannot go on.
+// Fail records a fatal error of the replicas.
 func (n *Node) Fail(err error) {
 	n.mu.Lock()
 	first := n.failed == nil
@@ -139,22 +139,21 @@ func (n *Node) Fail(err error) {
 	}
 }
 
-// Failed returns why the replicas cannot go on, or nil.
+// Failed returns the fatal error of the replicas, or nil.
 func (n *Node) Failed() error {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	return n.failed
 }
 
-// ClusterID returns the id of the cluster, 22 characters of base64url: no two
-// clusters have the same, and it stays over restarts.
+// ClusterID returns the unique, persistent cluster ID as 22 base64url characters.
 func (n *Node) ClusterID() string { return n.Identity.Cluster }
 
 // ID returns the node's name in its Raft groups.
 func (n *Node) ID() string { return n.Identity.RaftID() }
 
-// Close closes the replicas, after the facade, which is the caller's to close.
-// Idempotent.
+// Close closes the replicas. The caller must close the broker first. Close is
+// idempotent.
 func (n *Node) Close() error {
 	n.mu.Lock()
 	if n.closed {
@@ -166,7 +165,7 @@ func (n *Node) Close() error {
 	n.changed = make(chan struct{})
 	n.mu.Unlock()
 	n.cancel()
-	n.backing.Lock() // the last backup has ended, and there is none after it
+	n.backupMu.Lock() // wait for a running backup and block new ones
 	n.aligner.Wait()
 	if n.onClose != nil {
 		n.onClose()
@@ -177,18 +176,17 @@ func (n *Node) Close() error {
 	return nil
 }
 
-// Backup writes a copy of all that this node's replicas hold into a directory, of which
-// Restore makes a data directory. What was confirmed before the call is in it, and some of what came
-// later; clients are served meanwhile. First come the messages and then the catalog:
-// one that is newer than the data is brought in line with it at the start. Errors:
-// CodePrecondition (the directory is not new or empty), CodeInvalid, CodeLimit
-// (another one is under way), CodePressure, CodeUnavailable. What has been written
-// is removed then.
+// Backup copies this node's replicas to a directory while clients keep running. The copy
+// contains everything confirmed before the call. Messages are captured before the
+// catalog, because startup can reconcile a catalog that is newer than the data.
+//
+// Errors: CodePrecondition (directory not empty), CodeInvalid, CodeLimit (a backup is
+// running), CodePressure, CodeUnavailable. Partial output is removed.
 func (n *Node) Backup(ctx context.Context, order kernel.BackupRequest) (kernel.BackupReport, error) {
-	if !n.backing.TryLock() {
-		return kernel.BackupReport{}, kernel.Errorf(kernel.CodeLimit, "", "", "another backup of this node is under way")
+	if !n.backupMu.TryLock() {
+		return kernel.BackupReport{}, kernel.Errorf(kernel.CodeLimit, "", "", "another backup of this node is in progress")
 	}
-	defer n.backing.Unlock()
+	defer n.backupMu.Unlock()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer context.AfterFunc(n.ctx, cancel)()
@@ -208,4 +206,4 @@ func StoppingError() error {
 }
 
 // Notify wakes everything that waits on Changed.
-func (n *Node) Notify() { n.turn(func(*Terms) {}) }
+func (n *Node) Notify() { n.updateTerms(func(*Terms) {}) }

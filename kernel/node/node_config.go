@@ -40,26 +40,24 @@ type Config struct {
 	OnCorruption  func(kernel.TopicID, int32, placement.Damage)
 }
 
-// Cluster is how a node and the others of its cluster reach each other.
+// Cluster configures communication between nodes.
 type Cluster struct {
-	// Listen is where others reach this one, host:port; "" or "off" opens no socket:
-	// there are no others.
+	// Listen is the cluster listener's host:port. Empty or "off" disables clustering.
 	Listen string
-	// Advertise is the address that others are told; "" = that of the socket.
+	// Advertise is the address given to peers; empty means the listener's.
 	Advertise string
-	// Join are addresses of other nodes. A node that is new asks them to be let in.
+	// Join lists seed addresses that a new node asks for admission.
 	Join []string
-	// Several says that the node is meant to be one of several, also without Join. With an empty
-	// directory it listens for a moment whether a cluster misses it, before it founds one.
-	Several bool
-	// TLS protects what nodes say to each other; nil is possible on the loopback only.
+	// MultiNode marks the node as part of a multi-node cluster even without Join. An empty
+	// node then listens briefly for an existing cluster before it bootstraps one.
+	MultiNode bool
+	// TLS secures traffic between nodes. It may be nil only on loopback.
 	TLS *cluster.TLS
-	// Fronts are the addresses that clients are told, by listener.
-	Fronts map[string]string
-	// Rejoin has a member whose log or checkpoints are damaged join its cluster again as a
-	// new node; without, it does not start.
+	// Listeners maps listener names to the addresses advertised to clients.
+	Listeners map[string]string
+	// Rejoin makes a member with a corrupt log or checkpoint rejoin as a new node instead
+	// of refusing to start.
 	Rejoin bool
-	// Heartbeat is how long nodes hear nothing of a leader before they elect another;
-	// 0 = 1 s.
+	// Heartbeat is how long followers wait for the leader before an election; 0 means 1 s.
 	Heartbeat time.Duration
 }

@@ -11,33 +11,32 @@ import (
 	"github.com/trivium-mq/trivium/metasvc/raftgroup"
 )
 
-// replicaCollector gives the figures of the replicas, of their log and of the disk that they
-// are on, also while the node does not serve.
+// replicaCollector exports replica, WAL and disk metrics on leaders and followers.
 type replicaCollector struct{ n *Node }
 
 var (
-	descServing  = newDesc("cluster_serving", "1 while this node serves the clients of all nodes.")
-	descMembers  = newDesc("cluster_members", "Nodes of the cluster, by whether this one has heard of them lately.", "state")
+	descServing  = newDesc("cluster_serving", "1 if this node is the active leader.")
+	descMembers  = newDesc("cluster_members", "Cluster nodes by reachability from this node.", "state")
 	descLeads    = newDesc("raft_leader", "1 while this node leads the group.", "group")
 	descTerm     = newDesc("raft_term", "Term of the group.", "group")
-	descCommitAt = newDesc("raft_commit_index", "Index up to which the group's log is known to be committed.", "group")
-	descApplied  = newDesc("raft_applied_index", "Index up to which the group's log is applied here.", "group")
-	descLogBytes = newDesc("raft_log_bytes", "Bytes of the group's log that are kept.", "group")
-	descVoters   = newDesc("raft_voters", "Members of the group that vote.", "group")
-	descWhole    = newDesc("replica_whole", "1 while all segments of the placement group are here.")
-	descPulled   = newDesc("replica_segments_pulled_total", "Segments that have come from other nodes.")
-	descPulledB  = newDesc("replica_pulled_bytes_total", "Bytes of segments that have come from other nodes.")
+	descCommitAt = newDesc("raft_commit_index", "Raft commit index of the group.", "group")
+	descApplied  = newDesc("raft_applied_index", "Raft applied index of the group on this node.", "group")
+	descLogBytes = newDesc("raft_log_bytes", "Size of the group's Raft log in bytes.", "group")
+	descVoters   = newDesc("raft_voters", "Number of voters in the group.", "group")
+	descWhole    = newDesc("replica_whole", "1 if this replica has every segment file.")
+	descPulled   = newDesc("replica_segments_pulled_total", "Segments fetched from other nodes.")
+	descPulledB  = newDesc("replica_pulled_bytes_total", "Segment bytes fetched from other nodes.")
 	descLapses   = newDesc("lease_lapses_total", "How often deliveries have waited for the leader's lease.")
-	descExpiry   = newDesc("cluster_certificate_expiry_timestamp_seconds", "When the certificate that the node shows to others ceases to be valid.")
-	descAlarm    = newDesc("alarm", "1 while the node is short of that: if it serves, publishes are refused.", "resource")
-	descRaised   = newDesc("alarms_total", "How often the node has become short of that.", "resource")
+	descExpiry   = newDesc("cluster_certificate_expiry_timestamp_seconds", "Expiry time of the node's cluster certificate.")
+	descAlarm    = newDesc("alarm", "1 while the resource alarm is on. Alarms on the leader block publishers.", "resource")
+	descRaised   = newDesc("alarms_total", "Number of times the resource alarm was raised.", "resource")
 	descDiskFree = newDesc("disk_free_bytes", "Free bytes of the volume of the data directory.")
 	descSyncs    = newDesc("wal_syncs_total", "Syncs of the write-ahead log.")
 	descSyncTime = newDesc("wal_sync_seconds_total", "Time spent in syncs of the write-ahead log.")
 	descWALBytes = newDesc("wal_appended_bytes_total", "Bytes appended to the write-ahead log.")
 	descWALFiles = newDesc("wal_files", "Files of the write-ahead log.")
 	descDiscards = newDesc("messages_discarded_total", "Messages discarded, once per queue or subscriber that lost them.", "reason")
-	descRebased  = newDesc("replica_rebased_total", "Checkpoints of other nodes taken because segments that were missing are nowhere any more.")
+	descRebased  = newDesc("replica_rebased_total", "Checkpoints installed from a peer because no peer had a missing segment.")
 )
 
 // Describe implements prometheus.Collector.
@@ -67,7 +66,7 @@ func (c replicaCollector) Collect(ch chan<- prometheus.Metric) {
 	free, _ := n.Store.Disk()
 	gauge(descDiskFree, float64(free))
 	gauge(descServing, flag(n.cfg.Serving()))
-	gauge(descWhole, flag(n.Store.Whole()))
+	gauge(descWhole, flag(n.Store.FullyReplicated()))
 	if n.Cluster != nil {
 		if until, ok := n.Cluster.CertificateExpiry(); ok {
 			gauge(descExpiry, float64(until.Unix()))
@@ -103,7 +102,7 @@ func (c replicaCollector) Collect(ch chan<- prometheus.Metric) {
 	}
 }
 
-// collectWAL gives the figures of the log, which all replicas of the node share.
+// collectWAL exports the metrics of the shared WAL.
 func (n *Node) collectWAL(ch chan<- prometheus.Metric) {
 	s := n.WAL.Stats()
 	for d, v := range map[*prometheus.Desc]float64{descSyncs: float64(s.Syncs), descSyncTime: s.SyncTime.Seconds(), descWALBytes: float64(s.AppendedBytes)} {

@@ -25,16 +25,16 @@ func TestRejoinInterrupted(t *testing.T) {
 		n := &Node{cfg: Config{Cluster: Cluster{Listen: "127.0.0.1:0", Rejoin: true}}, log: zerolog.Nop()}
 		var err error
 		if n.Identity, err = datadir.LoadIdentity(disk, "", "2", false); err == nil {
-			err = n.resume(disk, "")
+			err = n.resumeRejoin(disk, "")
 		}
 		if err != nil {
 			t.Fatalf("step %d: %v", step, err)
 		}
-		if n.again != nil {
+		if n.rejoin != nil {
 			if n.Identity.Raft != r.Raft || n.Identity.Cluster != "" {
 				t.Fatalf("step %d: it asks as %+v", step, n.Identity)
 			}
-			if err := n.again.Complete(disk, "", fresh); err != nil {
+			if err := n.rejoin.Complete(disk, "", fresh); err != nil {
 				t.Fatalf("step %d: %v", step, err)
 			}
 		}
@@ -68,17 +68,17 @@ func TestRejoinTurnedOff(t *testing.T) {
 		n := &Node{cfg: Config{Cluster: Cluster{Listen: "127.0.0.1:0", Rejoin: auto}}, log: zerolog.Nop()}
 		var err error
 		if n.Identity, err = datadir.LoadIdentity(disk, "", "2", false); err == nil {
-			err = n.resume(disk, "")
+			err = n.resumeRejoin(disk, "")
 		}
 		if err != nil {
 			t.Fatal(err)
 		}
 		return n
 	}
-	if n := resume(false); n.again != nil || n.Identity.Raft != "2-old" {
+	if n := resume(false); n.rejoin != nil || n.Identity.Raft != "2-old" {
 		t.Errorf("%+v", n.Identity)
 	}
-	if n := resume(true); n.again == nil {
+	if n := resume(true); n.rejoin == nil {
 		t.Error("it does not go on")
 	}
 	alone, err := datadir.LoadIdentity(disk, "", "2", false)
@@ -89,7 +89,7 @@ func TestRejoinTurnedOff(t *testing.T) {
 	if err := datadir.WriteIdentity(disk, "", alone); err != nil {
 		t.Fatal(err)
 	}
-	if n := resume(true); n.again != nil || n.Identity.Incarnation != "alone" {
+	if n := resume(true); n.rejoin != nil || n.Identity.Incarnation != "alone" {
 		t.Errorf("%+v", n.Identity)
 	}
 	if r, err := datadir.ReadRejoin(disk, ""); r != nil || err != nil {

@@ -20,8 +20,8 @@ import (
 	"github.com/trivium-mq/trivium/storage/vfs"
 )
 
-// handOverTime bounds the search for a node that takes a leadership over.
-const handOverTime = 2 * time.Second
+// transferTimeout bounds a leadership transfer.
+const transferTimeout = 2 * time.Second
 
 // Alone reports whether the node is the only member of its cluster, as far as it
 // knows.
@@ -30,38 +30,37 @@ func (n *Node) Alone() bool {
 	return !n.Identity.Joined() && len(servers) <= 1
 }
 
-// Leader returns the node that leads the placement group as far as this one knows,
-// "" if nobody does.
+// Leader returns the Raft ID of the data group's leader, or "" if unknown.
 func (n *Node) Leader() string {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	return n.leader
 }
 
-// Leadership is Leader, and what Broker.Epoch says there. It may be news before Leader
-// says so and Changed tells.
+// Leadership returns the data group's leader and term. It may be ahead of Leader and
+// Changed.
 func (n *Node) Leadership() (leader string, epoch uint64) {
 	l := n.Store.Raft().Leadership()
 	return l.LeaderID, l.Term
 }
 
-// Served returns nil when another node leads, and so serves or is about to; else why
-// clients of this one cannot be served by others.
-func (n *Node) Served() error {
+// CheckRemoteLeader returns nil if another node leads, and otherwise the reason clients
+// cannot be forwarded.
+func (n *Node) CheckRemoteLeader() error {
 	if err := n.Failed(); err != nil {
 		return err
 	}
 	switch n.Leader() {
 	case "":
-		return kernel.Errorf(kernel.CodeUnavailable, "", "", "no node leads")
+		return kernel.Errorf(kernel.CodeUnavailable, "", "", "the cluster has no leader")
 	case n.ID():
-		return kernel.Errorf(kernel.CodeUnavailable, "", "", "the node leads and does not serve yet")
+		return kernel.Errorf(kernel.CodeUnavailable, "", "", "this node was elected leader and is still starting")
 	}
 	return nil
 }
 
-// Enrolled is cluster.Node.Enrolled; without a cluster listener it is closed.
-func (n *Node) Enrolled() <-chan struct{} {
+// Joined returns a channel that is closed once the node has joined all its Raft groups.
+func (n *Node) Joined() <-chan struct{} {
 	if n.Cluster != nil {
 		return n.Cluster.Enrolled()
 	}
@@ -70,19 +69,19 @@ func (n *Node) Enrolled() <-chan struct{} {
 	return alone
 }
 
-// HandOver passes what the node leads on to another voter, if there is one that has
-// caught up. The facade should be closed before: its clients would be cut off.
-func (n *Node) HandOver(ctx context.Context) {
-	ctx, cancel := context.WithTimeout(ctx, handOverTime)
+// TransferLeadership moves leadership to a caught-up voter, if any. Close the broker
+// first so that clients detach cleanly.
+func (n *Node) TransferLeadership(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, transferTimeout)
 	defer cancel()
-	n.settleLast(ctx)
-	to := n.heirs()
+	n.commitPendingAcks(ctx)
+	to := n.transferCandidates()
 	for _, g := range []*raftgroup.Group{n.Store.Raft(), n.Catalog.Raft()} {
 		if leads, _ := g.Leader(); !leads || Voters(g) < 2 {
 			continue
 		}
 		err := errNoHeir
-		for len(to) > 0 && err != nil { // who does not take the first gets no other
+		for len(to) > 0 && err != nil { // a node that fails the first transfer is not tried for the second
 			if err = g.TransferLeadershipTo(ctx, to[0]); err != nil {
 				to = to[1:]
 			}
@@ -91,44 +90,44 @@ func (n *Node) HandOver(ctx context.Context) {
 			err = g.TransferLeadership(ctx)
 		}
 		if err != nil {
-			n.log.Warn().Err(err).Msg("no other node has taken the leadership over")
+			n.log.Warn().Err(err).Msg("failed to transfer leadership; the other nodes will hold an election")
 		}
 	}
 }
 
-// OnYield sets what is called before the leadership is passed on to another node: it
-// closes the facade, in good order until ctx ends. Before the first Serve.
+// OnYield sets the function that closes the broker before a leadership transfer. It must
+// finish when ctx ends. Call OnYield before serving.
 func (n *Node) OnYield(fn func(ctx context.Context)) { n.yield = fn }
 
-// yieldTime is how long clients may take to go when another node is to lead.
+// yieldTime is how long clients get to detach before a leadership transfer.
 const yieldTime = 500 * time.Millisecond
 
-// flushTime is how long the leadership waits for what clients have settled last. On a
-// disk that is slow it comes again.
+// flushTime is how long a transfer waits for pending acks. On a slower disk those
+// messages are redelivered.
 const flushTime = 200 * time.Millisecond
 
-// settleLast has logged what the clients of a facade that is closed have settled: else
-// it would come again at the node that leads next.
-func (n *Node) settleLast(ctx context.Context) {
+// commitPendingAcks commits the closed broker's last acks so that the next leader does
+// not redeliver the messages.
+func (n *Node) commitPendingAcks(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, flushTime)
 	defer cancel()
 	n.Store.Flush(ctx)
 }
 
-// handOverTo passes both leaderships on to one node.
-func (n *Node) handOverTo(ctx context.Context, to string) error {
+// transferTo moves leadership of both groups to one node.
+func (n *Node) transferTo(ctx context.Context, to string) error {
 	if err := n.Store.Raft().Answers(ctx, to); err != nil {
-		return err // clients are not sent away for nothing
+		return err // do not detach clients for an unreachable target
 	}
 	if n.yield != nil {
 		yield, cancel := context.WithTimeout(ctx, yieldTime)
 		n.yield(yield)
 		cancel()
 	}
-	n.settleLast(ctx)
+	n.commitPendingAcks(ctx)
 	err := n.Store.Raft().TransferLeadershipTo(ctx, to)
-	// A node with a slow disk learns late that it has gone well, and nobody serves until the
-	// catalog follows. If it has not gone well the catalog comes back.
+	// A node with a slow disk learns late that the transfer succeeded, and clients wait
+	// until the catalog follows. If the transfer failed, catalog leadership moves back.
 	if err != nil && (!errors.Is(err, raftgroup.ErrUnknown) || !n.slowOnDisk()) {
 		return err
 	}
@@ -140,9 +139,9 @@ func (n *Node) handOverTo(ctx context.Context, to string) error {
 
 var errNoHeir = errors.New("no other node is known to be up")
 
-// heirs are the other nodes that can lead, as far as this one knows, those last that would
-// have to catch up first, or whose disk is worse.
-func (n *Node) heirs() []string {
+// transferCandidates lists the voters that can lead, with lagging nodes and unhealthy
+// disks last.
+func (n *Node) transferCandidates() []string {
 	var list, behind []string
 	for _, m := range n.Members() {
 		switch {
@@ -165,10 +164,10 @@ func Voters(g *raftgroup.Group) (n int) {
 	return n
 }
 
-// DialTunnel opens a connection to the node that leads; meta tells it what for.
+// DialTunnel opens a connection to the leader. meta is passed to its AcceptTunnel.
 func (n *Node) DialTunnel(ctx context.Context, meta []byte) (net.Conn, error) {
 	leader := n.Leader()
-	if err := n.Served(); err != nil {
+	if err := n.CheckRemoteLeader(); err != nil {
 		return nil, err
 	}
 	if n.Cluster == nil {
@@ -187,7 +186,7 @@ func (n *Node) AcceptTunnel() (net.Conn, []byte, error) {
 	return n.Cluster.AcceptTunnel()
 }
 
-// Members are the nodes of the cluster, by id; nil if there is none.
+// Members lists the cluster's nodes by ID, or nil without a cluster.
 func (n *Node) Members() []cluster.Member {
 	if n.Cluster == nil {
 		return nil
@@ -195,7 +194,7 @@ func (n *Node) Members() []cluster.Member {
 	return n.Cluster.Members()
 }
 
-// NodeName is the name of the member with a Raft name, or that.
+// NodeName returns the node name for a Raft ID, or the ID if it is unknown.
 func (n *Node) NodeName(raftID string) string {
 	for _, m := range n.Members() {
 		if m.Raft == raftID {
@@ -205,8 +204,8 @@ func (n *Node) NodeName(raftID string) string {
 	return raftID
 }
 
-// Nodes are the nodes of the cluster and what they do, as this one sees it; nil if there
-// is none. With ask they are asked, which may take a second; else it is as they have told of late.
+// Nodes returns the status of the cluster's nodes, or nil without a cluster. With ask it
+// queries them, which may take a second; otherwise it uses their last heartbeats.
 func (n *Node) Nodes(ask bool) []kernel.ClusterNode {
 	if n.Cluster == nil {
 		return nil
@@ -234,22 +233,21 @@ func (n *Node) checkClusterListener() error {
 	return nil
 }
 
-// meet opens the cluster listener, and has the node let in by the others, or tells
-// them that it is back.
-func (n *Node) meet(ctx context.Context, fsys vfs.FS, dir string) error {
+// openCluster opens the cluster listener, then joins the cluster or announces a restart.
+func (n *Node) openCluster(ctx context.Context, fsys vfs.FS, dir string) error {
 	c := &n.cfg.Cluster
 	l, err := net.Listen("tcp", c.Listen)
 	if err != nil {
 		return fmt.Errorf("%w: %w", datadir.ErrCluster, err)
 	}
 	f, seeds := &n.Identity, c.Join
-	if n.again != nil {
-		seeds = append(slices.Clone(seeds), cluster.Addresses(fsys, dir, n.again.Former.Cluster)...)
+	if n.rejoin != nil {
+		seeds = append(slices.Clone(seeds), cluster.Addresses(fsys, dir, n.rejoin.Former.Cluster)...)
 	}
 	n.Cluster, err = cluster.Open(cluster.Config{
 		Identity: cluster.Identity{Node: f.Node, Raft: f.RaftID(), Cluster: f.Cluster, Incarnation: f.Incarnation},
-		Listener: l, Advertise: c.Advertise, Seeds: seeds, Former: n.again.Previous(), TLS: c.TLS, FS: fsys, Dir: dir, Fronts: c.Fronts,
-		Secret: f.Secret, Version: n.cfg.Version, Low: n.lowOnDisk, Slow: n.slowOnDisk, Clock: kernel.Millis, OnClock: n.follow, OnRefused: n.expelled, Logger: n.log,
+		Listener: l, Advertise: c.Advertise, Seeds: seeds, Former: n.rejoin.Previous(), TLS: c.TLS, FS: fsys, Dir: dir, Fronts: c.Listeners,
+		Secret: f.Secret, Version: n.cfg.Version, Low: n.lowOnDisk, Slow: n.slowOnDisk, Clock: kernel.Millis, OnClock: n.followClock, OnRefused: n.onRejected, Logger: n.log,
 	})
 	if err != nil {
 		return fmt.Errorf("%w: %w", datadir.ErrCluster, err)
@@ -267,15 +265,15 @@ func (n *Node) meet(ctx context.Context, fsys vfs.FS, dir string) error {
 	default:
 		f.Cluster, f.Secret = w.Cluster, w.Secret
 	}
-	if r := n.again; r != nil {
-		n.log.Warn().Str("dir", r.Aside).Msg("the node is in the cluster again: what was damaged is set aside in the data directory, and may be removed when nobody wants to look at it")
+	if r := n.rejoin; r != nil {
+		n.log.Warn().Str("dir", r.Aside).Msg("rejoined the cluster; the corrupt data was moved to this directory and can be deleted")
 		return r.Complete(fsys, dir, *f)
 	}
 	return datadir.WriteIdentity(fsys, dir, *f)
 }
 
-// Refused returns why the other nodes do not want this one any more, nil if they do.
-// Starting it again does not help.
+// Refused returns the reason the cluster rejected this node, or nil. Restarting does not
+// help.
 func (n *Node) Refused() error {
 	if n.Cluster == nil {
 		return nil
@@ -283,18 +281,17 @@ func (n *Node) Refused() error {
 	return n.Cluster.Refused()
 }
 
-// expelled ends a node that the others do not want any more: what it holds is theirs
-// no longer.
-func (n *Node) expelled(r *cluster.Refusal) { n.Fail(r) }
+// onRejected stops a node that the cluster has rejected.
+func (n *Node) onRejected(r *cluster.Refusal) { n.Fail(r) }
 
-// follow keeps the clock of a node that does not serve with that of the one that does.
-func (n *Node) follow(raftID string, ms int64) {
+// followClock keeps a follower's clock in step with the leader's.
+func (n *Node) followClock(raftID string, ms int64) {
 	if raftID == n.Leader() && raftID != n.ID() && !n.cfg.Serving() {
 		kernel.Follow(ms)
 	}
 }
 
-// attach tells the cluster what this node has replicas of.
+// attach registers this node's replicas with the cluster.
 func (n *Node) attach() {
 	n.aligner.Go(n.catchUp)
 	if n.Cluster == nil {
@@ -304,16 +301,16 @@ func (n *Node) attach() {
 		{ID: metasvc.CatalogGroup, Raft: n.Catalog.Raft(), Barrier: n.catalogBarrier},
 		{ID: datadir.DataGroup, Raft: n.Store.Raft(), Whole: n.eligible, Segment: func(id uint64) (cluster.Segment, int64, error) {
 			return n.Store.OpenSegment(id)
-		}, Barrier: n.Store.Seal, HandOver: n.handOverTo},
+		}, Barrier: n.Store.Seal, HandOver: n.transferTo},
 	}})
 	n.aligner.Go(n.colocateLeaders)
 }
 
 // eligible reports whether the leadership may be passed on to this node.
-func (n *Node) eligible() bool { return n.Store.Whole() && n.Store.Raft().MayVote() }
+func (n *Node) eligible() bool { return n.Store.FullyReplicated() && n.Store.Raft().MayVote() }
 
-// transport returns what makes the transport of a Raft group, nil without a
-// cluster listener.
+// transport returns the transport factory of a Raft group, or nil without a cluster
+// listener.
 func (n *Node) transport(group uint32) func() (raft.Transport, error) {
 	if n.Cluster == nil {
 		return nil
@@ -333,8 +330,8 @@ func (n *Node) timing() raftgroup.Timing {
 	return raftgroup.Timing{Heartbeat: n.cfg.Cluster.Heartbeat, Lease: n.cfg.Cluster.Heartbeat * 4 / 5}
 }
 
-// barrier returns an index of a group's log at or before which everything is that was
-// confirmed before the call, wherever the group is led.
+// barrier returns a log index that covers everything confirmed before the call,
+// whichever node leads the group.
 func (n *Node) barrier(ctx context.Context, group uint32) (uint64, error) {
 	switch {
 	case n.Cluster != nil:
@@ -349,7 +346,7 @@ func (n *Node) barrier(ctx context.Context, group uint32) (uint64, error) {
 func (n *Node) catalogBarrier(ctx context.Context) (uint64, error) {
 	g := n.Catalog.Raft()
 	if err := g.VerifyLeader(ctx); err != nil {
-		return 0, kernel.Errorf(kernel.CodeUnavailable, "", "", "the catalog has no leader here: %v", err)
+		return 0, kernel.Errorf(kernel.CodeUnavailable, "", "", "this node is not the catalog leader: %v", err)
 	}
 	return g.HandedIndex(), nil
 }

@@ -7,12 +7,12 @@ import (
 	"github.com/trivium-mq/trivium/kernel/cluster"
 )
 
-// slowTime is how long a disk counts as slow after it has been so.
+// slowTime is how long a disk is reported as slow after a slow write.
 const slowTime = 30 * time.Second
 
-// slowOnDisk is what other nodes are told, of the disk that the log is on.
+// slowOnDisk returns the WAL disk's health as reported to peers.
 func (n *Node) slowOnDisk() bool {
-	log := n.paced.Load()
+	log := n.walRef.Load()
 	return log != nil && log.Slow(slowTime)
 }
 

@@ -38,7 +38,7 @@ func TestNodeStartsOnALowDisk(t *testing.T) {
 	for free, onDisk := range map[int64]bool{kv.Room + datadir.MaxLogUnit - 1: false, kv.Room + 2*datadir.MaxLogUnit: true} {
 		dir := t.TempDir()
 		b := &Node{log: zerolog.Nop()}
-		if err := b.openKeyed(volume{FS: vfs.OS(), free: free}, dir, datadir.MaxLogUnit); err != nil {
+		if err := b.openKV(volume{FS: vfs.OS(), free: free}, dir, datadir.MaxLogUnit); err != nil {
 			t.Fatal(err)
 		}
 		files, err := vfs.OS().List(dir)

@@ -39,7 +39,7 @@ func (g *Group) AppendKeyed(set *TargetSet, r *kernel.Record, puts []KV, once ke
 func (g *Group) putSize(puts []KV) (size int, err error) {
 	for _, e := range puts {
 		if len(e.Key) == 0 || len(e.Key) > maxKey {
-			return 0, kernel.Errorf(kernel.CodeInvalid, "key", "", "a key has 1 to %d bytes", maxKey)
+			return 0, kernel.Errorf(kernel.CodeInvalid, "key", "", "key length must be 1 to %d bytes", maxKey)
 		}
 		size += len(e.Key) + len(e.Value)
 	}

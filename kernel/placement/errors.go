@@ -2,16 +2,16 @@ package placement
 
 import "github.com/trivium-mq/trivium/kernel"
 
-// Errors that are returned often; the rest is made where it happens.
+// Preallocated errors for frequent conditions.
 var (
-	errNotLeading = &kernel.Error{Code: kernel.CodeUnavailable, Detail: "the placement group does not lead here"}
-	errNotHeld    = &kernel.Error{Code: kernel.CodeFenced, Detail: "the record is not held any more"}
+	errNotLeading = &kernel.Error{Code: kernel.CodeUnavailable, Detail: "this node is not the leader of the data group"}
+	errNotHeld    = &kernel.Error{Code: kernel.CodeFenced, Detail: "the delivery is no longer in flight"}
 	errStopped    = &kernel.Error{Code: kernel.CodeUnavailable, Detail: "the placement group has stopped"}
-	errNotApplied = &kernel.Error{Code: kernel.CodeUnavailable, Detail: "the log did not take the entry"}
+	errNotApplied = &kernel.Error{Code: kernel.CodeUnavailable, Detail: "the entry was not appended to the Raft log"}
 	errUnknown    = &kernel.Error{Code: kernel.CodeUnknown, Detail: "the outcome is unknown"}
-	errBusy       = &kernel.Error{Code: kernel.CodeLimit, Detail: "too many bytes are on their way to the log"}
-	errFull       = &kernel.Error{Code: kernel.CodeLimit, Detail: "the memory for volatile queues is used up"}
-	errLowDisk    = &kernel.Error{Code: kernel.CodePressure, Detail: "the disk is low"}
+	errBusy       = &kernel.Error{Code: kernel.CodeLimit, Detail: "too many bytes waiting to be committed (memory.in_flight)"}
+	errFull       = &kernel.Error{Code: kernel.CodeLimit, Detail: "the memory limit for non-durable queues is reached (memory.volatile)"}
+	errLowDisk    = &kernel.Error{Code: kernel.CodePressure, Detail: "free disk space is below disk.low"}
 	errFlush      = &kernel.Error{Code: kernel.CodeUnavailable, Detail: "failed to flush the write-ahead log to segment files; see the node's log"}
 	errTooLarge   = &kernel.Error{Code: kernel.CodeTooLarge, Detail: "the record is larger than the limit"}
 )

@@ -12,7 +12,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/metasvc/raftgroup"
+	"github.com/trivium-mq/trivium/metasvc/raftgroup/raftsim"
 	"github.com/trivium-mq/trivium/storage/kv"
 	"github.com/trivium-mq/trivium/storage/vfs"
 	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
@@ -34,7 +34,7 @@ type history struct {
 	disk *vfstest.MemFS
 	left *vfstest.MemFS // set once the power is gone
 	wal  *wal.WAL
-	log  *raftgroup.Sim
+	log  *raftsim.Sim
 	g    *Group
 	sets []*TargetSet
 	life int
@@ -58,7 +58,7 @@ var errPower = errors.New("power lost")
 
 // simLog is the log as the group sees it.
 type simLog struct {
-	*raftgroup.Sim
+	*raftsim.Sim
 	h *history
 }
 
@@ -174,7 +174,7 @@ func (h *history) open(disk vfs.FS) error {
 	g.under.bury = h.bury
 	g.prop.delay = func() { h.delay = true }
 	h.g = g
-	if h.log, err = raftgroup.NewSim(log.Group(1), h.replica(), meta, 1<<10); err != nil {
+	if h.log, err = raftsim.NewSim(log.Group(1), h.replica(), meta, 1<<10); err != nil {
 		return err
 	}
 	g.prop.log, g.sealer.log = simLog{h.log, h}, simLog{h.log, h}

@@ -17,7 +17,7 @@ import (
 // idModel is what one partition knows of ids, the plain way.
 type idModel struct {
 	keep   int64 // ms
-	list   []dedup.NotedID
+	list   []dedup.TimedID
 	stored int64
 }
 
@@ -31,7 +31,7 @@ func (m *idModel) publish(id kernel.DedupID, now int64) {
 	}
 	m.stored++
 	if m.keep > 0 {
-		m.list = append(m.list, dedup.NotedID{id, now})
+		m.list = append(m.list, dedup.TimedID{id, now})
 		m.list = m.list[max(0, len(m.list)-modelIDs):]
 	}
 }

@@ -19,18 +19,18 @@ const maxKey = 16 << 10
 // last writer wins. CodeUnavailable: also when the disk is full. CodeUnknown as for
 // every command; it may be repeated.
 func (g *Group) Put(ctx context.Context, entries []KV) error {
-	if err := g.mayPut(entries); err != nil {
+	if err := g.checkPut(entries); err != nil {
 		return err
 	}
 	_, err := g.do(ctx, putCommand(entries))
 	return err
 }
 
-// BeginPut is Put in two steps, for a leader of a term: when it returns, the entries have
-// their place in the log, before all that is put later; wait waits for their outcome.
-// CodeUnavailable: this node does not lead in that term.
+// BeginPut starts a Put as the leader of term. On return the entries are ordered before
+// all later writes; wait returns their outcome. It returns CodeUnavailable if this node
+// does not lead in that term.
 func (g *Group) BeginPut(term uint64, entries []KV) (wait func(context.Context) error, err error) {
-	if err := g.mayPut(entries); err != nil {
+	if err := g.checkPut(entries); err != nil {
 		return nil, err
 	}
 	ch, err := g.prop.commandIn(term, putCommand(entries))
@@ -43,11 +43,11 @@ func (g *Group) BeginPut(term uint64, entries []KV) (wait func(context.Context) 
 	}, nil
 }
 
-// HasRoom reports whether the disk has room for n more bytes of keyed state.
-func (g *Group) HasRoom(n int) bool { return g.keyed.DB != nil && g.keyed.DB.Room(n) == nil }
+// HasSpace reports whether the disk can take n more bytes of KV state.
+func (g *Group) HasSpace(n int) bool { return g.keyed.DB != nil && g.keyed.DB.Room(n) == nil }
 
-// mayPut checks what is to be written.
-func (g *Group) mayPut(entries []KV) error {
+// checkPut validates entries before they are proposed.
+func (g *Group) checkPut(entries []KV) error {
 	if g.keyed.DB == nil {
 		return kvstate.ErrNoKeys
 	}
@@ -67,8 +67,7 @@ func (g *Group) mayPut(entries []KV) error {
 	return nil
 }
 
-// Get returns a value of the keyed state, nil if the key is missing. What a
-// finished Put wrote is seen.
+// Get returns a key's value, or nil if it is missing. It observes every completed Put.
 func (g *Group) Get(key []byte) ([]byte, error) {
 	if g.keyed.DB == nil {
 		return nil, kvstate.ErrNoKeys
@@ -109,15 +108,14 @@ func (g *Group) FirstKey(prefix, from []byte) ([]byte, error) {
 	return key[len(g.keyed.Prefix):], nil
 }
 
-// attached names the files that belong to a checkpoint when it is sent to another
-// node, where they follow its payload, which is read for that.
+// attachedFiles reads a checkpoint's payload and returns the files to send after it.
 func attachedFiles(k *kvstate.State, m checkpoint.Meta, payload io.Reader) ([]string, *saved, error) {
 	sv, rest, err := readSaved(payload, m.Size)
 	if err != nil {
 		return nil, sv, err
 	}
 	if _, err := rest.Peek(1); !errors.Is(err, io.EOF) {
-		return nil, sv, err // they are in it
+		return nil, sv, err // the files are already inline
 	}
 	names := make([]string, len(sv.chain))
 	for i, f := range sv.chain {

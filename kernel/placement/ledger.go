@@ -8,31 +8,30 @@ import (
 	"github.com/trivium-mq/trivium/kernel/placement/internal/entry"
 )
 
-// ledger is what the group remembers of the numbers of one session: those that its
-// client has published under and not released, and those under which records are
-// pinned to it. It is part of the machine's
-// state: every replica recognises the same repeats.
-type ledger struct {
-	high uint64            // highest count of a use
-	used map[uint16]uint64 // count of the present use, by number
-	pins map[uint16]*pin   // by number
+// packetIDTable holds a session's QoS 2 packet IDs: inbound ones awaiting PUBREL and
+// outbound ones in flight. It is replicated state, so every replica detects the same
+// duplicates.
+type packetIDTable struct {
+	high uint64            // highest use count
+	used map[uint16]uint64 // current use count by packet ID
+	pins map[uint16]*pin   // by packet ID
 }
 
-// ledgers are the ledgers of all sessions that have one, by session name. A
-// ledger lasts until its session is forgotten.
-type ledgers map[string]*ledger
+// packetIDTables maps session names to their tables. A table lasts until its session is
+// deleted.
+type packetIDTables map[string]*packetIDTable
 
-func (ls ledgers) of(session string) *ledger {
+func (ls packetIDTables) of(session string) *packetIDTable {
 	l := ls[session]
 	if l == nil {
-		l = &ledger{}
+		l = &packetIDTable{}
 		ls[session] = l
 	}
 	return l
 }
 
 // appendTo encodes all, by session.
-func (ls ledgers) appendTo(b []byte) []byte {
+func (ls packetIDTables) appendTo(b []byte) []byte {
 	b = binary.AppendUvarint(b, uint64(len(ls)))
 	for _, session := range slices.Sorted(maps.Keys(ls)) {
 		b = ls[session].appendTo(entry.AppendString(b, session))
@@ -40,7 +39,7 @@ func (ls ledgers) appendTo(b []byte) []byte {
 	return b
 }
 
-func (l *ledger) appendTo(b []byte) []byte {
+func (l *packetIDTable) appendTo(b []byte) []byte {
 	b = binary.AppendUvarint(b, l.high)
 	b = binary.AppendUvarint(b, uint64(len(l.used)))
 	for _, number := range slices.Sorted(maps.Keys(l.used)) {
@@ -50,17 +49,17 @@ func (l *ledger) appendTo(b []byte) []byte {
 	return b
 }
 
-func (ls ledgers) decode(d *entry.Decoder) {
+func (ls packetIDTables) decode(d *entry.Decoder) {
 	for n := d.Count(3); n > 0 && d.Err == nil; n-- {
 		l := ls.of(d.String())
 		l.decode(d)
 	}
 }
 
-func (l *ledger) decode(d *entry.Decoder) {
+func (l *packetIDTable) decode(d *entry.Decoder) {
 	l.high = d.Uvarint()
 	for n := d.Count(2); n > 0 && d.Err == nil; n-- {
-		number := d.Number()
+		number := d.PacketID()
 		l.use(number, d.Uvarint())
 	}
 }

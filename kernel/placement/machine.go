@@ -34,7 +34,7 @@ type machine struct {
 	nextPartition PartitionID
 	nextGroup     GroupID
 	producers     dedup.Producers
-	ledgers       ledgers
+	ledgers       packetIDTables
 	ids           dedup.IDTable
 	index         uint64 // of the entry applied last
 	term          uint64
@@ -68,9 +68,9 @@ type machine struct {
 }
 
 func newMachine(shards []*shard, metrics *Metrics) *machine {
-	m := &machine{table: newTable(), nextPartition: 1, nextGroup: 1, shards: shards, metrics: metrics, ledgers: make(ledgers)}
+	m := &machine{table: newTable(), nextPartition: 1, nextGroup: 1, shards: shards, metrics: metrics, ledgers: make(packetIDTables)}
 	m.producers.Init()
-	m.ids.Init(m.idsKept)
+	m.ids.Init(m.dedupWindow)
 	m.events = make([][]event, len(shards))
 	return m
 }
@@ -204,7 +204,7 @@ func (m *machine) applyBatch(s *entry.Section) error {
 			m.countDiscarded(kernel.DiscardDeleted, int64(record.Count(s.Body)))
 			continue
 		}
-		if name != (kernel.DedupID{}) && m.known(p, name) {
+		if name != (kernel.DedupID{}) && m.isDuplicate(p, name) {
 			continue
 		}
 		base := p.log.End()

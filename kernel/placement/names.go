@@ -6,11 +6,11 @@ import (
 	"github.com/trivium-mq/trivium/kernel/placement/internal/kvstate"
 )
 
-// PartitionID numbers a partition inside one placement group. The group's
-// machine gives it, counting from 1, and never gives it again.
+// PartitionID identifies a partition within a data group. IDs start at 1 and are never
+// reused.
 type PartitionID = entry.PartitionID
 
-// GroupID numbers a share group inside one placement group, likewise.
+// GroupID identifies a share group within a data group.
 type GroupID = entry.GroupID
 
 // PartitionSpec asks for one partition of a topic.
@@ -23,12 +23,12 @@ type PartitionSpec struct {
 type GroupSpec struct {
 	Address kernel.GroupAddress
 	Topic   kernel.TopicID
-	// Owner groups hold back the deletion of what they have not settled.
+	// Owner groups prevent deletion of records that they have not settled.
 	Owner bool
 	// FromStart begins at the first readable record instead of at the end.
 	FromStart bool
-	// Start is where it begins in place of what FromStart says, unless its Kind is 0.
-	// It says nothing of a group that is there.
+	// Start overrides FromStart unless its Kind is 0. It does not affect an existing
+	// group.
 	Start kernel.Position
 	// AcquiredLimit archives a record that is returned after this many deliveries.
 	// 0 is no limit; any other value overrides Limits.DeliveryLimit.
@@ -47,7 +47,7 @@ type PartitionInfo struct {
 	Retention kernel.Retention
 }
 
-// TopicInfo is what a placement group holds of a topic.
+// TopicInfo describes a topic's state in a data group.
 type TopicInfo struct {
 	ID         kernel.TopicID
 	Revision   uint64 // catalog revision of the last command applied to it

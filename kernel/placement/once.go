@@ -136,7 +136,7 @@ func (m *machine) repeated() bool {
 }
 
 // note notes a use. It returns false for one that is not new.
-func (l *ledger) note(number uint16, count uint64) bool {
+func (l *packetIDTable) note(number uint16, count uint64) bool {
 	if count <= l.high {
 		return false
 	}
@@ -145,7 +145,7 @@ func (l *ledger) note(number uint16, count uint64) bool {
 	return true
 }
 
-func (l *ledger) use(number uint16, count uint64) {
+func (l *packetIDTable) use(number uint16, count uint64) {
 	if l.used == nil {
 		l.used = make(map[uint16]uint64)
 	}
@@ -155,7 +155,7 @@ func (l *ledger) use(number uint16, count uint64) {
 func (m *machine) release(d *entry.Decoder) {
 	l := m.ledgers[d.String()]
 	for n := d.Count(1); n > 0 && d.Err == nil; n-- {
-		if number := d.Number(); l != nil {
+		if number := d.PacketID(); l != nil {
 			delete(l.used, number)
 		}
 	}
@@ -172,8 +172,8 @@ func checkOnce(o *kernel.Once) error {
 	return nil
 }
 
-// known says whether a partition has the message with an id; if not, it will.
-func (m *machine) known(p *partition, id kernel.DedupID) bool {
+// isDuplicate reports whether the partition already has id, and records it if not.
+func (m *machine) isDuplicate(p *partition, id kernel.DedupID) bool {
 	known := m.ids.Seen(p.id, id, m.time)
 	if known {
 		m.metrics.Repeats.Add(1)
@@ -182,8 +182,8 @@ func (m *machine) known(p *partition, id kernel.DedupID) bool {
 	return known
 }
 
-// idsKept is how long the ids of a partition are remembered, in ms.
-func (m *machine) idsKept(id PartitionID) int64 {
+// dedupWindow returns a partition's deduplication window in milliseconds.
+func (m *machine) dedupWindow(id PartitionID) int64 {
 	p := m.parts[id]
 	if p == nil {
 		return 0
@@ -192,9 +192,9 @@ func (m *machine) idsKept(id PartitionID) int64 {
 	return int64((keep + time.Millisecond - 1) / time.Millisecond)
 }
 
-// lacking returns the targets of a set that do not have the message with an id, as far as
-// has been applied. What they have is durable.
-func (m *machine) lacking(set *TargetSet, id kernel.DedupID, now int64) (missing []PartitionID) {
+// missingTargets returns the targets that have not applied a message with id. The others
+// hold it durably.
+func (m *machine) missingTargets(set *TargetSet, id kernel.DedupID, now int64) (missing []PartitionID) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	now = max(now, m.time)

@@ -111,7 +111,7 @@ func (m *machine) applyPin(session string, d *entry.Decoder) {
 	}
 }
 
-func (l *ledger) pin(p *pin) {
+func (l *packetIDTable) pin(p *pin) {
 	if l.pins == nil {
 		l.pins = make(map[uint16]*pin)
 	}
@@ -218,7 +218,7 @@ func (g *Group) Unpin(session string, id kernel.PinID) error {
 }
 
 // appendPins encodes the pins of all sessions, by session and number.
-func (ls ledgers) appendPins(b []byte) []byte {
+func (ls packetIDTables) appendPins(b []byte) []byte {
 	var with []string
 	for session, l := range ls {
 		if len(l.pins) > 0 {

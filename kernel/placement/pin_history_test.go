@@ -313,7 +313,7 @@ func (p *pinsim) check() {
 	p.checkStored(part)
 }
 
-func (p *pinsim) checkUses(l *ledger) {
+func (p *pinsim) checkUses(l *packetIDTable) {
 	for n := range p.uses {
 		u := &p.uses[n]
 		var count uint64
@@ -339,7 +339,7 @@ func (p *pinsim) checkUses(l *ledger) {
 	}
 }
 
-func (p *pinsim) checkPins(l *ledger) {
+func (p *pinsim) checkPins(l *packetIDTable) {
 	for n := range p.pins {
 		x := &p.pins[n]
 		var is *pin

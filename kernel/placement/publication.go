@@ -37,7 +37,7 @@ func (g *Group) appendLacking(p *publication) error {
 	if p.once.ID == (kernel.DedupID{}) {
 		return g.appendPartly(p)
 	}
-	missing := g.machine.lacking(p.set, p.once.ID, g.prop.clock.wall())
+	missing := g.machine.missingTargets(p.set, p.once.ID, g.prop.clock.wall())
 	switch {
 	case len(missing) > 0:
 		p.set = g.Targets(missing...)

@@ -22,18 +22,17 @@ type SegmentFile interface {
 // Raft returns the group's Raft group, nil for a volatile group.
 func (g *Group) Raft() *raftgroup.Group { return g.raft.Load() }
 
-// Whole tells whether all segments are here that the group's records are in. While
-// they are not, reads of what is missing get CodeUnavailable.
-func (g *Group) Whole() bool { return g.machine.shown.Load().Whole() }
+// FullyReplicated reports whether this replica has every segment file. Reads of missing
+// segments return CodeUnavailable.
+func (g *Group) FullyReplicated() bool { return g.machine.shown.Load().Whole() }
 
-// OpenSegment opens the file of a segment, of size bytes, to send it to another
-// replica. The file stays until it is closed, whatever becomes of the segment. The
-// error matches fs.ErrNotExist if this replica does not have it.
+// OpenSegment opens a segment file for sending to a peer. The file is not deleted until
+// it is closed. The error matches fs.ErrNotExist if this replica lacks it.
 func (g *Group) OpenSegment(id uint64) (f SegmentFile, size int64, err error) {
 	if id == repair.CheckpointID {
 		return g.openCheckpoint()
 	}
-	g.sent.Asked(id, g.clock.mono())
+	g.sent.Touch(id, g.clock.mono())
 	r, release, err := g.machine.shown.Load().Send(id)
 	if err != nil {
 		return nil, 0, err
@@ -66,8 +65,7 @@ func (s *sentSegment) Close() error {
 	return nil
 }
 
-// installer returns what puts a checkpoint that another replica sends in the place of
-// the state.
+// installer returns a function that replaces the state with a peer's checkpoint.
 func (g *Group) installer(rg *raftgroup.Group) func(io.Reader) error {
 	return func(r io.Reader) error {
 		w, err := g.sealer.store.Receive(r)
@@ -78,8 +76,8 @@ func (g *Group) installer(rg *raftgroup.Group) func(io.Reader) error {
 	}
 }
 
-// attached names the files that follow a checkpoint's payload when it is sent to
-// another replica, and keeps what that one will come for.
+// attached returns the files to send after a checkpoint's payload and protects its
+// segments.
 func (g *Group) attached(m checkpoint.Meta, payload io.Reader) ([]string, error) {
 	names, sv, err := attachedFiles(g.keyed, m, payload)
 	if err == nil {

@@ -49,7 +49,7 @@ func TestLaggingReplica(t *testing.T) {
 	c.start(away)
 	late := c.nodes[away]
 	c.waitApplied(lead, other)
-	waitFor(t, "a checkpoint", func() bool { return late.machine.shown.Load().OldestNeededIndex() > 1 && !late.Whole() })
+	waitFor(t, "a checkpoint", func() bool { return late.machine.shown.Load().OldestNeededIndex() > 1 && !late.FullyReplicated() })
 	p, err := late.Partition(parts[0])
 	must(t, err)
 	_, err = p.Read(0, 1, nil)
@@ -100,7 +100,7 @@ func TestIncompleteReplicaHandsOver(t *testing.T) {
 	lead, away, other := c.lag(parts, 0)
 	c.start(away)
 	late := c.nodes[away]
-	waitFor(t, "a checkpoint", func() bool { return !late.Whole() })
+	waitFor(t, "a checkpoint", func() bool { return !late.FullyReplicated() })
 	c.waitApplied(lead, away)
 	c.elect(away)
 	next := c.leader(lead, other)
@@ -164,7 +164,7 @@ func TestDamagedSegmentIsRefetched(t *testing.T) {
 	c.waitApplied(lead, (lead+1)%3, (lead+2)%3)
 	var had [3]uint64 // they may have lagged
 	for i, n := range c.nodes {
-		waitFor(t, "segments", func() bool { return len(n.machine.shown.Load().Segments()) >= 3 && n.Whole() })
+		waitFor(t, "segments", func() bool { return len(n.machine.shown.Load().Segments()) >= 3 && n.FullyReplicated() })
 		had[i] = n.Metrics().Repair.Pulled.Load()
 	}
 	segments := g.machine.shown.Load().Segments()
@@ -243,7 +243,7 @@ func goneSegments(t *testing.T) bool {
 	lead, away, other := c.lag(parts, 0)
 	c.start(away)
 	late := c.nodes[away]
-	waitFor(t, "a checkpoint", func() bool { return !late.Whole() })
+	waitFor(t, "a checkpoint", func() bool { return !late.FullyReplicated() })
 	missing := late.machine.shown.Load().Missing()
 
 	g = c.nodes[lead]
@@ -268,7 +268,7 @@ func goneSegments(t *testing.T) bool {
 		return true
 	}
 	waitFor(t, "the segments to go", gone)
-	if start, _ := p.Bounds(); start == 0 || late.Whole() {
+	if start, _ := p.Bounds(); start == 0 || late.FullyReplicated() {
 		t.Fatal("nothing has gone")
 	}
 	c.source.set(func() { c.source.block = false })

@@ -162,7 +162,7 @@ func (c *cluster) sameState(nodes ...int) {
 	c.t.Helper()
 	sums := func(i int) (list []Checksum) {
 		g := c.nodes[i]
-		waitFor(c.t, fmt.Sprintf("node %d to be whole", i), g.Whole) // a checkpoint just installed lacks its segments
+		waitFor(c.t, fmt.Sprintf("node %d to be whole", i), g.FullyReplicated) // a checkpoint just installed lacks its segments
 		state, err := g.StateChecksum(soon(c.t))
 		must(c.t, err)
 		list = append(list, state)
@@ -254,7 +254,7 @@ func (n *node3) Whole(context.Context, uint32) (ids []string) {
 	defer n.mu.Unlock()
 	n.asked[n.self] = true
 	for i, g := range n.c.nodes {
-		if g != nil && i != n.self && g.Whole() && !n.none {
+		if g != nil && i != n.self && g.FullyReplicated() && !n.none {
 			ids = append(ids, n.c.peers[i].ID)
 		}
 	}

@@ -12,21 +12,21 @@ import (
 )
 
 const (
-	scrubDelay = time.Minute // from the start, which has enough to do, to the first pass
-	scrubTries = 3           // of what cannot be read, a second apart
+	scrubDelay = time.Minute // delay from startup to the first pass
+	scrubTries = 3           // read attempts, one second apart
 	scrubRetry = time.Second
 )
 
-// errScrubStopped ends a pass with the group.
+// errScrubStopped ends a pass when the group stops.
 var errScrubStopped = errors.New("placement: the scrub has been stopped")
 
-// scrubber reads the segments from time to time, slowly, and says what is damaged in
-// them before somebody needs it. It changes nothing. One goroutine.
+// scrubber periodically reads all segments at a limited rate to detect corruption early.
+// It changes nothing and runs on one goroutine.
 type scrubber struct {
 	log     func() *slog.Log
 	part    func(PartitionID) *partition
 	tell    func(*partition, Damage)
-	mend    func(id uint64, cause error) bool // false: nobody else has it
+	repair  func(id uint64, cause error) bool // returns false if no peer has the segment
 	rate    int64                             // bytes a second
 	sleep   func(time.Duration) bool          // false: the group stops
 	metrics *Metrics
@@ -35,12 +35,12 @@ type scrubber struct {
 
 func newScrubber(g *Group, sleep func(time.Duration) bool) *scrubber {
 	s := &scrubber{part: g.machine.partition, rate: g.limits.ScrubRate, sleep: sleep, metrics: &g.metrics, logger: g.cfg.Logger}
-	s.log = func() *slog.Log { // another one after a checkpoint from elsewhere
+	s.log = func() *slog.Log { // installing a checkpoint replaces the log
 		g.machine.mu.Lock()
 		defer g.machine.mu.Unlock()
 		return g.machine.log
 	}
-	s.mend = g.puller.RepairSegment
+	s.repair = g.puller.RepairSegment
 	s.tell = func(p *partition, bad Damage) {
 		if g.cfg.OnDamage != nil {
 			g.cfg.OnDamage(p.topic.id, p.index, bad)
@@ -49,8 +49,7 @@ func newScrubber(g *Group, sleep func(time.Duration) bool) *scrubber {
 	return s
 }
 
-// run makes a pass after every so often, from the begin of the one before, until the
-// group stops.
+// run starts a pass at each interval until the group stops.
 func (s *scrubber) run(every time.Duration) {
 	if every <= 0 {
 		return
@@ -64,8 +63,8 @@ func (s *scrubber) run(every time.Duration) {
 	}
 }
 
-// pass reads all segments there are. It begins with any of them, so that all have
-// their turn on a node that is often started. The error is errScrubStopped.
+// pass reads all segments, starting at a random one so that a frequently restarted node
+// covers them all. Its only error is errScrubStopped.
 func (s *scrubber) pass() error {
 	log := s.log()
 	list := log.Segments()
@@ -76,7 +75,7 @@ func (s *scrubber) pass() error {
 	for i := range list {
 		st := list[(first+i)%len(list)]
 		if st.Missing {
-			damaged++ // that has been said at the start
+			damaged++ // already logged at startup
 			continue
 		}
 		bad, err := s.segment(log, st.ID)
@@ -93,7 +92,7 @@ func (s *scrubber) pass() error {
 	return nil
 }
 
-// segment reads a segment, and what lives in it one by one if it is not whole.
+// segment verifies a segment and, if it is corrupt, finds the affected ranges.
 func (s *scrubber) segment(log *slog.Log, id uint64) (bad bool, err error) {
 	err = log.CheckPaced(id, s.pace)
 	switch {
@@ -101,11 +100,11 @@ func (s *scrubber) segment(log *slog.Log, id uint64) (bad bool, err error) {
 		return false, nil
 	case errors.Is(err, errScrubStopped):
 		return false, errScrubStopped
-	case errors.Is(err, fs.ErrNotExist): // merged, or nobody needs it any more
+	case errors.Is(err, fs.ErrNotExist): // compacted or deleted
 		return false, nil
 	}
-	s.logger.Error().Err(err).Str("segment", slog.SegmentName(id)).Msg("the scrub has found a damaged segment; see to the disk")
-	if s.mend(id, err) {
+	s.logger.Error().Err(err).Str("segment", slog.SegmentName(id)).Msg("scrub found a corrupt segment; check the disk")
+	if s.repair(id, err) {
 		return true, nil // it comes from another replica
 	}
 	for _, held := range log.Holds(id) {
@@ -118,7 +117,7 @@ func (s *scrubber) segment(log *slog.Log, id uint64) (bad bool, err error) {
 		if errors.Is(err, errScrubStopped) {
 			return true, err
 		} else if err != nil {
-			s.logger.Error().Err(err).Str("segment", slog.SegmentName(id)).Msg("a damaged segment cannot be read")
+			s.logger.Error().Err(err).Str("segment", slog.SegmentName(id)).Msg("failed to read a corrupt segment; the affected offsets are unknown")
 		}
 		for _, d := range list {
 			if d, err = s.confirm(p, d); err != nil {
@@ -132,8 +131,8 @@ func (s *scrubber) segment(log *slog.Log, id uint64) (bad bool, err error) {
 	return true, nil
 }
 
-// confirm tries again what could not be read: an error of the disk may pass. The
-// result is without offsets if it has.
+// confirm retries an unreadable range, because I/O errors can be transient. It returns
+// an empty range on success.
 func (s *scrubber) confirm(p *partition, d Damage) (Damage, error) {
 	for range scrubTries - 1 {
 		if d.Wrong {

@@ -228,7 +228,7 @@ func (s *shadow) act() {
 // here.
 func (s *shadow) check() {
 	want, ok := s.record.digests[s.g.machine.index]
-	if !ok || !s.g.Whole() {
+	if !ok || !s.g.FullyReplicated() {
 		return
 	}
 	s.quiet()
@@ -339,7 +339,7 @@ func (s *shadow) finish() {
 			s.t.Fatalf("a segment is nowhere any more: %v", err)
 		}
 		s.seal()
-		if s.g.sealer.front() == nil && s.g.Whole() && before == s.g.metrics.Checkpoints.Load()+s.g.metrics.Merges.Load() {
+		if s.g.sealer.front() == nil && s.g.FullyReplicated() && before == s.g.metrics.Checkpoints.Load()+s.g.metrics.Merges.Load() {
 			return
 		}
 	}

@@ -34,7 +34,7 @@ func (g *Group) turned(l raftgroup.Leadership) {
 	g.turn.mu.Lock()
 	defer g.turn.mu.Unlock()
 	g.turn.present = l
-	if l.Leader && !g.Whole() && !g.alone() {
+	if l.Leader && !g.FullyReplicated() && !g.alone() {
 		g.drivers.once(func() {
 			if !g.handOver() {
 				g.puller.Prioritize()
@@ -75,7 +75,7 @@ func (g *Group) handOver() bool {
 	rg := g.raft.Load()
 	log := g.cfg.Logger.With().Uint32("placement", g.cfg.ID).Logger()
 	for _, id := range g.heirs(ctx) {
-		if g.Whole() {
+		if g.FullyReplicated() {
 			return false // meanwhile
 		}
 		err := rg.TransferLeadershipTo(ctx, id)

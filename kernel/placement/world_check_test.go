@@ -89,7 +89,7 @@ func (w *world) stuck() string {
 		switch {
 		case l == nil || l.raft.Behind() || l.raft.AppliedIndex() != w.nodes[0].life.raft.AppliedIndex():
 			return "a replica that is behind"
-		case !l.g.Whole():
+		case !l.g.FullyReplicated():
 			return "a replica that is not whole"
 		}
 		for _, g := range w.truth.groups {

@@ -230,7 +230,7 @@ func (p *wsession) sync() bool {
 	p.synced = p.life
 	l := p.life.g.machine.ledgers[simPublisher]
 	if l == nil {
-		l = &ledger{}
+		l = &packetIDTable{}
 	}
 	p.count = max(p.count, l.high)
 	for n := range p.uses {

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/metasvc/raftgroup"
+	"github.com/trivium-mq/trivium/metasvc/raftgroup/raftsim"
 	"github.com/trivium-mq/trivium/storage/kv"
 )
 
@@ -278,7 +278,7 @@ func (w *world) disturb(n *wnode) {
 	case k < 9:
 		w.net.Link(n.i, other.i).Cut = true
 	case k < 11:
-		*w.net.Link(n.i, other.i) = raftgroup.SimLink{Loss: w.rng.Intn(50), Delay: time.Duration(w.rng.Intn(150)) * time.Millisecond}
+		*w.net.Link(n.i, other.i) = raftsim.SimLink{Loss: w.rng.Intn(50), Delay: time.Duration(w.rng.Intn(150)) * time.Millisecond}
 	case k < 15:
 		w.net.Heal()
 	case k < 18:

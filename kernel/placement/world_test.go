@@ -14,6 +14,7 @@ import (
 
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 	"github.com/trivium-mq/trivium/metasvc/raftgroup"
+	"github.com/trivium-mq/trivium/metasvc/raftgroup/raftsim"
 	"github.com/trivium-mq/trivium/storage/checkpoint"
 	"github.com/trivium-mq/trivium/storage/kv"
 	"github.com/trivium-mq/trivium/storage/vfs"
@@ -33,7 +34,7 @@ type world struct {
 	trace   hash.Hash64
 	keys    *kv.Store
 	keyID   uint32
-	net     *raftgroup.SimNet
+	net     *raftsim.SimNet
 	nodes   []*wnode
 	last    bool // the history settles down: nothing fails any more
 	jumps   bool // wall clocks are hours apart
@@ -76,7 +77,7 @@ type wlife struct {
 	*wnode
 	fault *vfstest.Fault
 	left  *vfstest.MemFS // set once the power is gone
-	raft  *raftgroup.SimNode
+	raft  *raftsim.SimNode
 	g     *Group
 	store *checkpoint.Store
 	delay bool // settlements wait
@@ -95,7 +96,7 @@ func newWorld(seed int64, keys *kv.Store) *world {
 	ids := []string{"a", "b", "c", "d", "e"}[:3+2*(w.rng.Intn(6)/5)]
 	w.jumps = w.rng.Intn(8) == 0
 	w.absence = []int{12, 12, 12, 60}[w.rng.Intn(4)]
-	w.net = raftgroup.NewSimNet(w.rng, ids...)
+	w.net = raftsim.NewSimNet(w.rng, ids...)
 	w.truth.init(w)
 	w.net.Seen = w.truth.committed
 	for i := range ids {
@@ -184,7 +185,7 @@ func (n *wlife) open() error {
 	g.prop.delay = func() { n.delay = true }
 	g.out.failed, g.machine.fail = n.failed, n.failed
 	g.machine.present.know(n.retentionOf)
-	n.raft, err = w.net.Start(n.i, raftgroup.SimConfig{
+	n.raft, err = w.net.Start(n.i, raftsim.SimConfig{
 		Log: log.Group(1), Checkpoints: store, Machine: wmachine{n}, Restored: meta, KeepBytes: 1,
 		Mono: g.clock.mono, Watch: n.turned, OnLease: g.leased,
 	})
@@ -214,9 +215,9 @@ func (n *wlife) failed(err error) {
 func (n *wlife) turned(l raftgroup.Leadership) {
 	n.offered = raftgroup.Leadership{}
 	n.w.note(n.i, int(l.Term))
-	if l.Leader && !n.g.Whole() {
+	if l.Leader && !n.g.FullyReplicated() {
 		for i, o := range n.w.nodes {
-			if o.life != nil && o.life.g.Whole() && i != n.i && n.w.rng.Intn(2) == 0 {
+			if o.life != nil && o.life.g.FullyReplicated() && i != n.i && n.w.rng.Intn(2) == 0 {
 				n.raft.Transfer(i)
 				n.offered = l
 				return
@@ -312,7 +313,7 @@ const wparts = 8
 
 func (n *wlife) seal() {
 	_, err := n.g.sealer.step()
-	if err != nil && n.left == nil && !errors.Is(err, vfs.ErrNoSpace) && n.g.Whole() && n.g.machine.puller != nil {
+	if err != nil && n.left == nil && !errors.Is(err, vfs.ErrNoSpace) && n.g.FullyReplicated() && n.g.machine.puller != nil {
 		n.w.failf("node %d: seal: %v", n.i, err)
 	}
 }

@@ -11,7 +11,7 @@ import (
 )
 
 // newest returns the newest checkpoint, with Index 0 if there is none.
-func newest(s *checkpoint.Store) checkpoint.Meta {
+func NewestCheckpoint(s *checkpoint.Store) checkpoint.Meta {
 	if list := s.List(); len(list) > 0 {
 		return list[0]
 	}
@@ -24,7 +24,7 @@ func newest(s *checkpoint.Store) checkpoint.Meta {
 // c.Index, or has another term there, is a tail from before a checkpoint that a
 // leader has sent: the library forgets to remove it, and a crash may come before
 // it could. It is emptied, the log goes on after c.
-func reconcile(g *wal.Group, c checkpoint.Meta) error {
+func ReconcileLog(g *wal.Group, c checkpoint.Meta) error {
 	first, err := g.FirstIndex()
 	if err != nil {
 		return err
@@ -59,7 +59,7 @@ func bootstrap(s *store, c checkpoint.Meta, servers []Server) error {
 	if err != nil || last > 0 || c.Index > 0 || len(servers) == 0 {
 		return err
 	}
-	term, err := s.GetUint64([]byte(keyCurrentTerm))
+	term, err := s.GetUint64([]byte(KeyCurrentTerm))
 	if err != nil && !errors.Is(err, wal.ErrKeyNotFound) {
 		return err
 	}
@@ -75,9 +75,14 @@ func bootstrap(s *store, c checkpoint.Meta, servers []Server) error {
 		conf.Servers = append(conf.Servers, raft.Server{Suffrage: suffrage,
 			ID: raft.ServerID(srv.ID), Address: raft.ServerAddress(srv.Address)})
 	}
-	if err := s.Group.SetUint64([]byte(keyCurrentTerm), 1); err != nil {
+	if err := s.Group.SetUint64([]byte(KeyCurrentTerm), 1); err != nil {
 		return err
 	}
 	return s.StoreLog(&raft.Log{Index: 1, Term: 1, Type: raft.LogConfiguration,
 		Data: raft.EncodeConfiguration(conf)})
+}
+
+// BootstrapLog writes the initial configuration to an empty log, as Open does.
+func BootstrapLog(log *wal.Group, restored checkpoint.Meta, servers []Server) error {
+	return bootstrap(&store{Group: log}, restored, servers)
 }

@@ -48,14 +48,14 @@ func sole(nodeID string) raft.Configuration {
 // Begin stores the term of a group that goes on from a checkpoint, or from entries that
 // are stored already: it has voted in no later one.
 func Begin(log *wal.Group, term uint64) error {
-	return log.SetUint64([]byte(keyCurrentTerm), term)
+	return log.SetUint64([]byte(KeyCurrentTerm), term)
 }
 
 // End returns the index and the term of the last entry of a stopped group, in its log or
 // before that in the newest checkpoint, and the term that it is in. A log that
 // does not go on from the checkpoint is ErrCorrupt, or, as after a crash, emptied.
 func End(log *wal.Group, newest checkpoint.Meta) (index, last, current uint64, err error) {
-	if err = reconcile(log, newest); err != nil {
+	if err = ReconcileLog(log, newest); err != nil {
 		return 0, 0, 0, err
 	}
 	index, last = newest.Index, newest.Term
@@ -67,7 +67,7 @@ func End(log *wal.Group, newest checkpoint.Meta) (index, last, current uint64, e
 	if err != nil {
 		return 0, 0, 0, err
 	}
-	current, err = log.GetUint64([]byte(keyCurrentTerm))
+	current, err = log.GetUint64([]byte(KeyCurrentTerm))
 	if err != nil && !errors.Is(err, wal.ErrKeyNotFound) {
 		return 0, 0, 0, err
 	}

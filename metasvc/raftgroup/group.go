@@ -30,7 +30,7 @@ type Group struct {
 
 	collector collector
 	verifier  verifier
-	lease     *lease
+	lease     *Lease
 	sent      atomic.Pointer[stragglers] // the present transport; nil without peers
 
 	notify   chan bool             // from the library: leadership won, lost
@@ -62,9 +62,9 @@ func Open(cfg Config) (*Group, error) {
 		done:     make(chan struct{}),
 	}
 	g.leadership.Store(&Leadership{})
-	g.lease = newLease(&cfg)
+	g.lease = NewLease(&cfg)
 	g.store.now = g.lease.now
-	c := newest(cfg.Checkpoints)
+	c := NewestCheckpoint(cfg.Checkpoints)
 	if c.Index != cfg.Restored {
 		return nil, fmt.Errorf("raftgroup: group %d: the machine holds the checkpoint at %d, the newest one is at %d",
 			cfg.Group.ID(), cfg.Restored, c.Index)
@@ -82,7 +82,7 @@ func Open(cfg Config) (*Group, error) {
 
 // start makes an instance of the library on what is stored.
 func (g *Group) start(c checkpoint.Meta) error {
-	if err := reconcile(g.cfg.Group, c); err != nil {
+	if err := ReconcileLog(g.cfg.Group, c); err != nil {
 		return err
 	}
 	if err := bootstrap(g.store, c, g.cfg.Bootstrap); err != nil {
@@ -209,7 +209,7 @@ func (g *Group) lead() (again bool) {
 	if leads := r.State() == raft.Leader; err != nil || !leads {
 		return leads // the next barrier is another entry
 	}
-	g.lease.begin(term, r.GetConfiguration().Configuration())
+	g.lease.Begin(term, r.GetConfiguration().Configuration())
 	g.announce(Leadership{Leader: true, LeaderID: g.cfg.NodeID, Term: term})
 	return false
 }
@@ -232,7 +232,7 @@ func (g *Group) follow() {
 	if string(id) == g.cfg.NodeID {
 		return // the barrier is not through, lead will tell
 	}
-	g.lease.begin(0, raft.Configuration{})
+	g.lease.Begin(0, raft.Configuration{})
 	g.release(false)
 	g.announce(Leadership{LeaderID: string(id), Term: r.CurrentTerm()})
 }
@@ -262,7 +262,7 @@ func (g *Group) restart() {
 	g.release(true)
 	err := old.Shutdown().Error()
 	if err == nil {
-		err = g.start(newest(g.cfg.Checkpoints))
+		err = g.start(NewestCheckpoint(g.cfg.Checkpoints))
 	}
 	if err != nil {
 		_ = g.broken(err)

@@ -116,7 +116,7 @@ func TestReconcile(t *testing.T) {
 					t.Fatal(err)
 				}
 			}
-			err = reconcile(g, checkpoint.Meta{Index: tt.index, Term: tt.term})
+			err = ReconcileLog(g, checkpoint.Meta{Index: tt.index, Term: tt.term})
 			if errors.Is(err, ErrCorrupt) != tt.corrupt || (err != nil && !tt.corrupt) {
 				t.Fatalf("error %v", err)
 			}
@@ -152,7 +152,7 @@ func TestBootstrapAgain(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := w.Group(7).SetUint64([]byte(keyCurrentTerm), 1); err != nil {
+	if err := w.Group(7).SetUint64([]byte(KeyCurrentTerm), 1); err != nil {
 		t.Fatal(err)
 	}
 	if err := w.Close(); err != nil {

@@ -42,7 +42,7 @@ func (g *Group) lookAtDisk() {
 		return
 	}
 	g.tellHang()
-	g.lease.begin(0, raft.Configuration{})
+	g.lease.Begin(0, raft.Configuration{})
 	g.announce(Leadership{Term: l.Term})
 	g.mute.Store(true)
 }

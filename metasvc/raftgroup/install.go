@@ -22,7 +22,7 @@ func (g *Group) Install(w *checkpoint.Writer) error {
 	g.inflight.Wait()
 	meta, old := w.Meta(), g.raft.Load()
 	_ = old.VerifyLeader().Error() // what the library is at is over, see restart
-	if old.State() == raft.Leader || meta.Index < newest(g.cfg.Checkpoints).Index {
+	if old.State() == raft.Leader || meta.Index < NewestCheckpoint(g.cfg.Checkpoints).Index {
 		return errors.Join(fmt.Errorf("raftgroup: group %d does not take the checkpoint %s now", g.cfg.Group.ID(), meta.ID()), w.Abort())
 	}
 	if err := old.Shutdown().Error(); err != nil {
@@ -33,7 +33,7 @@ func (g *Group) Install(w *checkpoint.Writer) error {
 		err = g.take(meta.ID())
 	}
 	if err == nil {
-		err = g.start(newest(g.cfg.Checkpoints))
+		err = g.start(NewestCheckpoint(g.cfg.Checkpoints))
 	}
 	if err != nil {
 		return g.broken(err)

@@ -22,8 +22,8 @@ const Forever int64 = math.MaxInt64
 //
 // It is not renewed by VerifyLeader, which the library lets succeed by the late
 // answer to a message that was sent long before the question.
-type lease struct {
-	until atomic.Int64 // by now; 0 = none
+type Lease struct {
+	Until atomic.Int64 // by now; 0 = none
 
 	now     func() int64 // ns, monotonic
 	length  int64        // ns
@@ -45,8 +45,8 @@ type acceptance struct {
 	sent int64
 }
 
-func newLease(cfg *Config) *lease {
-	l := &lease{now: cfg.Mono, length: int64(cfg.Timing.Lease), self: cfg.NodeID, renewed: cfg.OnLease,
+func NewLease(cfg *Config) *Lease {
+	l := &Lease{now: cfg.Mono, length: int64(cfg.Timing.Lease), self: cfg.NodeID, renewed: cfg.OnLease,
 		accepted: make(map[string]acceptance)}
 	if l.now == nil {
 		start := time.Now()
@@ -56,7 +56,7 @@ func newLease(cfg *Config) *lease {
 }
 
 // begin is called with a leadership, or 0 at its end.
-func (l *lease) begin(term uint64, c raft.Configuration) {
+func (l *Lease) Begin(term uint64, c raft.Configuration) {
 	l.mu.Lock()
 	l.term = term
 	l.setVoters(c)
@@ -64,13 +64,13 @@ func (l *lease) begin(term uint64, c raft.Configuration) {
 }
 
 // configure takes in another configuration.
-func (l *lease) configure(c raft.Configuration) {
+func (l *Lease) configure(c raft.Configuration) {
 	l.mu.Lock()
 	l.setVoters(c)
 	l.count()
 }
 
-func (l *lease) setVoters(c raft.Configuration) {
+func (l *Lease) setVoters(c raft.Configuration) {
 	l.voter, l.others = false, l.others[:0]
 	for _, s := range c.Servers {
 		switch {
@@ -84,7 +84,7 @@ func (l *lease) setVoters(c raft.Configuration) {
 }
 
 // took notes that a member has accepted a message of this leader.
-func (l *lease) took(id string, term uint64, sent int64) {
+func (l *Lease) Acked(id string, term uint64, sent int64) {
 	l.mu.Lock()
 	if a := l.accepted[id]; term < a.term || term == a.term && sent <= a.sent {
 		l.mu.Unlock()
@@ -95,7 +95,7 @@ func (l *lease) took(id string, term uint64, sent int64) {
 }
 
 // suspend ends the lease while the leadership is being given away.
-func (l *lease) suspend() {
+func (l *Lease) Suspend() {
 	l.mu.Lock()
 	l.suspended++
 	l.count()
@@ -103,7 +103,7 @@ func (l *lease) suspend() {
 
 // resume undoes suspend. What was accepted before counts no more: whoever was to
 // lead may have begun to stand for election.
-func (l *lease) resume() {
+func (l *Lease) Resume() {
 	l.mu.Lock()
 	l.suspended--
 	clear(l.accepted)
@@ -111,9 +111,9 @@ func (l *lease) resume() {
 }
 
 // count finds out how long the lease goes, and unlocks it.
-func (l *lease) count() {
+func (l *Lease) count() {
 	until := l.end()
-	old := l.until.Swap(until)
+	old := l.Until.Swap(until)
 	l.mu.Unlock()
 	if l.renewed != nil && until != 0 && old != Forever {
 		if now := l.now(); old <= now && until > now {
@@ -122,7 +122,7 @@ func (l *lease) count() {
 	}
 }
 
-func (l *lease) end() int64 {
+func (l *Lease) end() int64 {
 	if l.term == 0 || l.suspended > 0 {
 		return 0
 	}
@@ -153,7 +153,7 @@ func (l *lease) end() int64 {
 type witness struct {
 	raft.Transport
 	pre   raft.WithPreVote // the same
-	lease *lease
+	lease *Lease
 }
 
 var (
@@ -166,7 +166,7 @@ func (w *witness) AppendEntries(id raft.ServerID, addr raft.ServerAddress, req *
 	sent := w.lease.now()
 	err := w.Transport.AppendEntries(id, addr, req, resp)
 	if err == nil && resp.Success && resp.Term == req.Term {
-		w.lease.took(string(id), req.Term, sent)
+		w.lease.Acked(string(id), req.Term, sent)
 	}
 	return err
 }
@@ -185,7 +185,7 @@ func (w *witness) Close() error {
 }
 
 // observe puts a witness before a transport.
-func (l *lease) observe(t raft.Transport) (*witness, error) {
+func (l *Lease) observe(t raft.Transport) (*witness, error) {
 	pre, ok := t.(raft.WithPreVote)
 	if !ok {
 		return nil, fmt.Errorf("raftgroup: a %T has no pre-votes", t)
@@ -196,4 +196,4 @@ func (l *lease) observe(t raft.Transport) (*witness, error) {
 // Lease returns until when this node is certain to be the only leader, on the clock
 // of [Config.Mono] in nanoseconds: 0 or a time in the past when it is not, Forever
 // while there is no other voter. It is an atomic load.
-func (g *Group) Lease() int64 { return g.lease.until.Load() }
+func (g *Group) Lease() int64 { return g.lease.Until.Load() }

@@ -24,21 +24,21 @@ func voters(ids ...string) (c raft.Configuration) {
 // accepted in the term, and not while the leadership is given away.
 func TestLease(t *testing.T) {
 	now, renewals := int64(1000), 0
-	l := newLease(&Config{NodeID: "a", Timing: Timing{Lease: 100}, Mono: func() int64 { return now }, OnLease: func() { renewals++ }})
+	l := NewLease(&Config{NodeID: "a", Timing: Timing{Lease: 100}, Mono: func() int64 { return now }, OnLease: func() { renewals++ }})
 	is := func(want int64) {
 		t.Helper()
-		if got := l.until.Load(); got != want {
+		if got := l.Until.Load(); got != want {
 			t.Fatalf("the lease goes until %d, want %d", got, want)
 		}
 	}
-	l.took("b", 7, 990)
+	l.Acked("b", 7, 990)
 	is(0) // nobody leads
-	l.begin(7, voters("a", "b", "c"))
+	l.Begin(7, voters("a", "b", "c"))
 	is(1090)
-	l.took("c", 6, 1000)
-	l.took("b", 7, 980)
+	l.Acked("c", 6, 1000)
+	l.Acked("b", 7, 980)
 	is(1090) // of another term, and late
-	l.took("c", 7, 995)
+	l.Acked("c", 7, 995)
 	is(1095)
 	l.configure(voters("a", "b", "c", "d", "e"))
 	is(1090) // two others are needed
@@ -53,22 +53,22 @@ func TestLease(t *testing.T) {
 	l.configure(voters("a", "b", "c"))
 	renewals = 0
 	now = 1095
-	l.took("b", 7, 1094)
+	l.Acked("b", 7, 1094)
 	if now = 1300; renewals != 1 { // it had ended just then
 		t.Fatalf("%d renewals", renewals)
 	}
-	l.suspend()
+	l.Suspend()
 	is(0)
-	l.took("b", 7, 1299)
+	l.Acked("b", 7, 1299)
 	is(0)
-	l.resume()
+	l.Resume()
 	is(0)
-	l.took("c", 7, 1300)
+	l.Acked("c", 7, 1300)
 	is(1400)
 	if renewals != 2 {
 		t.Fatalf("%d renewals", renewals)
 	}
-	l.begin(0, raft.Configuration{})
+	l.Begin(0, raft.Configuration{})
 	is(0)
 }
 
@@ -131,7 +131,7 @@ func TestNoVoteAfterStart(t *testing.T) {
 	if err := s.SetUint64([]byte(keyVoteTerm), 3); !errors.Is(err, errQuiet) || s.mayVote() {
 		t.Fatalf("a vote is stored: %v", err)
 	}
-	if err := s.SetUint64([]byte(keyCurrentTerm), 3); err != nil {
+	if err := s.SetUint64([]byte(KeyCurrentTerm), 3); err != nil {
 		t.Fatal(err)
 	}
 	if now = 100; !s.mayVote() {
@@ -155,7 +155,7 @@ func TestCandidacy(t *testing.T) {
 		whom string
 		want uint64
 	}{{2, "b", 0}, {3, "a", 3}, {5, "b", 3}, {6, "a", 6}} {
-		err := errors.Join(g.store.SetUint64([]byte(keyCurrentTerm), vote.term),
+		err := errors.Join(g.store.SetUint64([]byte(KeyCurrentTerm), vote.term),
 			g.store.SetUint64([]byte(keyVoteTerm), vote.term), g.store.Set([]byte(keyVoteFor), []byte(vote.whom)))
 		if got := g.Candidacy(); err != nil || got != vote.want {
 			t.Errorf("after the vote for %s in term %d: %d, want %d (%v)", vote.whom, vote.term, got, vote.want, err)

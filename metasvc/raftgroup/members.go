@@ -51,11 +51,6 @@ func (g *Group) AddServer(ctx context.Context, s Server) error {
 	})
 }
 
-// DemoteServer makes a voter a learner.
-func (g *Group) DemoteServer(ctx context.Context, id string) error {
-	return g.call(ctx, func(r *raft.Raft) raft.Future { return r.DemoteVoter(raft.ServerID(id), 0, 0) })
-}
-
 // RemoveServer removes a member. Its log must be dropped before it may come
 // back, under another id.
 func (g *Group) RemoveServer(ctx context.Context, id string) error {

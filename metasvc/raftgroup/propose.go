@@ -83,7 +83,7 @@ func (c *collector) run(inflight *sync.WaitGroup) {
 				o.failed(ErrNotApplied)
 				continue
 			}
-			if err := classify(o.future.Error()); err != nil {
+			if err := ClassifyError(o.future.Error()); err != nil {
 				o.failed(err)
 			}
 			inflight.Done()
@@ -102,7 +102,7 @@ func (c *collector) close() {
 
 // classify tells the errors that prove that nothing was appended from those
 // that prove nothing.
-func classify(err error) error {
+func ClassifyError(err error) error {
 	switch {
 	case err == nil:
 		return nil
@@ -131,7 +131,7 @@ func (g *Group) call(ctx context.Context, begin func(*raft.Raft) raft.Future) er
 	g.gate.RUnlock()
 	select {
 	case err := <-result:
-		return classify(err)
+		return ClassifyError(err)
 	case <-ctx.Done():
 		return ctx.Err()
 	}

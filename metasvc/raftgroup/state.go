@@ -101,11 +101,11 @@ func (g *Group) CheckpointMeta(index uint64) (checkpoint.Meta, error) {
 // was written: it keeps the entry at index and at least Config.KeepBytes before
 // it. A smaller index than that of the checkpoint keeps more.
 func (g *Group) Cut(index uint64) error {
-	if index > newest(g.cfg.Checkpoints).Index {
-		return fmt.Errorf("raftgroup: cut to %d, but the newest checkpoint is at %d", index, newest(g.cfg.Checkpoints).Index)
+	if index > NewestCheckpoint(g.cfg.Checkpoints).Index {
+		return fmt.Errorf("raftgroup: cut to %d, but the newest checkpoint is at %d", index, NewestCheckpoint(g.cfg.Checkpoints).Index)
 	}
 	g.fsm.forget(index)
-	if err := cutLog(g.cfg.Group, index, g.keepBytes()); err != nil {
+	if err := TruncatePrefix(g.cfg.Group, index, g.keepBytes()); err != nil {
 		return fmt.Errorf("raftgroup: cut group %d: %w", g.cfg.Group.ID(), err)
 	}
 	return nil
@@ -125,7 +125,7 @@ type logCutter interface {
 	DeleteRange(lo, hi uint64) error
 }
 
-func cutLog(log logCutter, index uint64, keep int64) error {
+func TruncatePrefix(log logCutter, index uint64, keep int64) error {
 	first, err := log.FirstIndex()
 	if err != nil || first == 0 || index <= first {
 		return err

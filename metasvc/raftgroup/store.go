@@ -35,7 +35,7 @@ var errQuiet = errors.New("raftgroup: no vote so soon after the start")
 var errTerm = errors.New("raftgroup: the current term could not be stored")
 
 const (
-	keyCurrentTerm = "CurrentTerm"
+	KeyCurrentTerm = "CurrentTerm"
 	keyVoteTerm    = "LastVoteTerm" // stored first, for each vote
 	keyVoteFor     = "LastVoteCand"
 )
@@ -51,7 +51,7 @@ func (s *store) SetUint64(key []byte, value uint64) error {
 		s.votes = value
 	}
 	err := s.Group.SetUint64(key, value)
-	if string(key) != keyCurrentTerm {
+	if string(key) != KeyCurrentTerm {
 		return err
 	}
 	s.unsaved.Store(err != nil)

@@ -45,7 +45,7 @@ func (p noPipeline) AppendEntries(*raft.AppendEntriesRequest, *raft.AppendEntrie
 func newFaulty(last *uint64) (*faulty, *stragglers) {
 	f := &faulty{}
 	cfg := Config{Timing: Timing{Lease: time.Second, Heartbeat: time.Second}, MaxAppendEntries: 16}
-	w := &witness{f, f, newLease(&cfg)}
+	w := &witness{f, f, NewLease(&cfg)}
 	return f, newStragglers(w, func() uint64 { return *last }, func(*raft.AppendEntriesRequest, int) {}, &cfg)
 }
 

@@ -61,7 +61,7 @@ func (g *Group) awaitFit(ctx context.Context, some []Server, fit func(straggler)
 	sent := g.sent.Load()
 	for look := 0; look < lookPart && sent != nil; look++ {
 		if g.raft.Load().State() != raft.Leader {
-			return Server{}, classify(raft.ErrNotLeader)
+			return Server{}, ClassifyError(raft.ErrNotLeader)
 		}
 		best, upTo := -1, uint64(0)
 		for i, s := range some {
@@ -89,7 +89,7 @@ func (g *Group) transfer(ctx context.Context, some []Server) error {
 		return err
 	}
 	return g.call(ctx, func(r *raft.Raft) raft.Future {
-		g.lease.suspend()
+		g.lease.Suspend()
 		id := raft.ServerID(to.ID)
 		return handover{r.LeadershipTransferToServer(id, raft.ServerAddress(to.Address)), g, id}
 	})
@@ -103,7 +103,7 @@ type handover struct {
 }
 
 func (h handover) Error() error {
-	defer h.g.lease.resume()
+	defer h.g.lease.Resume()
 	defer h.g.sent.Load().doubt(h.to)
 	return h.Future.Error()
 }

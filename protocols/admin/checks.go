@@ -174,7 +174,7 @@ func checkAliveness(c *call) error {
 		out := make(outcome, 1)
 		p := conn.Publisher(out)
 		defer p.Close()
-		conn.Gathered(c.r.Context())
+		conn.AwaitGracePeriod(c.r.Context())
 		if _, err := p.ToExchange("", alivenessQueue, r, kernel.PublishOptions{Mandatory: true}, 0); err != nil {
 			return err
 		}

@@ -67,7 +67,7 @@ func (e *encoder) fit(p *wire.Properties, c *conn, foreign bool, failed int32) {
 	}
 	e.table = wire.AppendBoolField(e.table, headerCut, true)
 	p.Headers = e.table
-	c.count.Cut.Add(1)
+	c.count.HeadersDropped.Add(1)
 	if !c.cut {
 		c.cut = true
 		c.log.Warn().Stringer("peer", c.nc.RemoteAddr()).Str("user", c.user).Int("frame_max", c.frameMax).

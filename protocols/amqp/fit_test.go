@@ -107,7 +107,7 @@ func TestHeaderFrameFits(t *testing.T) {
 					t.Errorf("marked as cut: %v", !tc.cut)
 				}
 			}
-			if n := c.count.Cut.Load(); (n == 2) != tc.cut {
+			if n := c.count.HeadersDropped.Load(); (n == 2) != tc.cut {
 				t.Errorf("counted %d", n)
 			}
 		})

@@ -12,8 +12,8 @@ import (
 func (n *process) cluster(several bool) node.Cluster {
 	c := &n.config.Cluster
 	return node.Cluster{
-		Listen: string(c.Listen), Advertise: c.Advertise, Join: c.Join, TLS: c.Certificates(), Fronts: n.told(), Heartbeat: c.Heartbeat,
-		Rejoin: c.Rejoin == "auto", Several: several,
+		Listen: string(c.Listen), Advertise: c.Advertise, Join: c.Join, TLS: c.Certificates(), Listeners: n.told(), Heartbeat: c.Heartbeat,
+		Rejoin: c.Rejoin == "auto", MultiNode: several,
 	}
 }
 

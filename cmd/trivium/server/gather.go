@@ -41,7 +41,7 @@ func (n *process) gather(b *broker.Broker) {
 		return
 	}
 	begin := time.Now()
-	b.Gather(gatherTime, func(ctx context.Context) {
+	b.BeginGracePeriod(gatherTime, func(ctx context.Context) {
 		var all sync.WaitGroup
 		all.Go(func() {
 			until(ctx, func() bool { return n.door.here(b.Epoch()) })

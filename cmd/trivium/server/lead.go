@@ -89,7 +89,7 @@ func (n *process) endService(ctx context.Context, hand bool) error {
 	n.gate.Serving(nil)
 	err := s.close(ctx)
 	if hand {
-		n.replicas.HandOver(ctx)
+		n.replicas.TransferLeadership(ctx)
 	}
 	close(s.ended)
 	return err
@@ -102,7 +102,7 @@ func (n *process) ready() error {
 		return err
 	}
 	select {
-	case <-n.replicas.Enrolled():
+	case <-n.replicas.Joined():
 		return nil
 	default:
 		return errLearning
@@ -118,7 +118,7 @@ func (n *process) served() error {
 	if s := n.edge.get(); s != nil {
 		return s.broker.Ready()
 	}
-	if err := n.replicas.Served(); err != nil {
+	if err := n.replicas.CheckRemoteLeader(); err != nil {
 		return err
 	}
 	return n.replicas.CaughtUp()

@@ -130,7 +130,7 @@ const voteWait = 5 * time.Second
 // awaitVote waits for that: it is a second or so, unless there is much to fetch.
 func (n *process) awaitVote(ctx context.Context) {
 	select {
-	case <-n.replicas.Enrolled():
+	case <-n.replicas.Joined():
 	case <-ctx.Done():
 	case <-time.After(voteWait):
 		n.log.Warn().Err(n.ready()).Msg("the node is not ready yet")
@@ -264,8 +264,8 @@ func Classify(err error) error {
 // newGate makes the HTTP server of the node.
 func (n *process) newGate() *admin.Gate {
 	return admin.NewGate(admin.GateConfig{
-		Ready: n.ready, Opened: n.opened, Forward: n.tunnel, Cluster: stewardOf(n), Archive: func() admin.Archive { return n.replicas.Doorman() },
-		Local:    func() admin.Local { return n.replicas.Doorman() },
+		Ready: n.ready, Opened: n.opened, Forward: n.tunnel, Cluster: stewardOf(n), Archive: func() admin.Archive { return n.replicas.NodeAdmin() },
+		Local:    func() admin.Local { return n.replicas.NodeAdmin() },
 		Gatherer: n.registry, Log: n.log.With().Str("listener", "http").Logger(),
 	})
 }

@@ -9,7 +9,7 @@ import (
 // stewardOf returns who answers questions about the cluster once the node is open.
 func stewardOf(n *process) func() admin.Cluster {
 	return sync.OnceValue(func() admin.Cluster {
-		s := n.replicas.Steward()
+		s := n.replicas.ClusterAdmin()
 		if s == nil {
 			return nil
 		}

@@ -5,38 +5,36 @@ import (
 	"github.com/trivium-mq/trivium/kernel/placement/internal/entry"
 )
 
-// Bounds of what is remembered of the ids of messages.
+// Limits on stored deduplication IDs.
 const (
 	idsInPartition = 100_000
 	idsInGroup     = 1 << 20 // about 90 MB of memory
-	idsSwept       = 16      // that are too old go at once
+	idsSwept       = 16      // expired IDs removed per step
 
-	firstIDs = 8   // room of the first chunk of a partition
-	chunkIDs = 512 // and of the largest
+	firstIDs = 8   // capacity of a partition's first chunk
+	chunkIDs = 512 // capacity of the largest chunk
 )
 
-// notedID is an id and when it was noted, in ms by the times of the entries.
-type NotedID struct {
+// TimedID is a deduplication ID with its log time in milliseconds.
+type TimedID struct {
 	Id   kernel.DedupID
 	Time int64
 }
 
-// idWindow is the ids of one partition. The chunks have them as they were noted, are
-// only appended to and cut off in front: what a checkpoint has taken of them stays as
-// it is.
+// idWindow holds one partition's IDs in arrival order. Chunks are only appended to and
+// dropped from the front, so snapshots can share them.
 type idWindow struct {
 	part       entry.PartitionID
-	at         map[kernel.DedupID]int64 // time that each was last noted
-	chunks     [][]NotedID              // oldest first
-	head       int                      // gone from the first chunk
+	at         map[kernel.DedupID]int64 // last time each ID was seen
+	chunks     [][]TimedID              // oldest first
+	head       int                      // entries removed from the first chunk
 	len        int
-	prev, next *idWindow // ring of those that have any
+	prev, next *idWindow // ring of non-empty windows
 }
 
-// idWindows remember the ids of messages, by partition. They are part of the machine's
-// state, so that every replica recognises the same repeats: whatever changes them
-// is a matter of the log. An id too old goes when the next comes to its partition, or
-// an entry later in its turn (sweep).
+// IDTable holds deduplication IDs by partition. It is replicated state, changed only by
+// log entries, so every replica detects the same duplicates. Expired IDs are removed on
+// the partition's next insert or by Sweep.
 type IDTable struct {
 	windows                   map[entry.PartitionID]*idWindow
 	keep                      func(entry.PartitionID) int64
@@ -53,8 +51,8 @@ func (x *IDTable) Init(keep func(entry.PartitionID) int64) {
 	x.MaxPerPartition, x.MaxTotal = idsInPartition, idsInGroup
 }
 
-// repeated says whether the message with an id is in the partition, as far as is
-// remembered; if not, it is noted: the caller appends it.
+// Seen reports whether id is a duplicate in the partition. If not, it records the ID,
+// and the caller must append the message.
 func (x *IDTable) Seen(p entry.PartitionID, id kernel.DedupID, now int64) bool {
 	keep := x.keep(p)
 	if keep == 0 {
@@ -65,18 +63,18 @@ func (x *IDTable) Seen(p entry.PartitionID, id kernel.DedupID, now int64) bool {
 		return true
 	}
 	if w != nil {
-		x.age(w, now-keep)
+		x.expire(w, now-keep)
 	}
-	x.makeRoom(x.windows[p])
+	x.evict(x.windows[p])
 	if w = x.windows[p]; w == nil {
 		w = x.open(p)
 	}
-	w.note(NotedID{id, now})
+	w.note(TimedID{id, now})
 	x.Len++
 	return false
 }
 
-// open begins to remember ids of a partition.
+// open creates a partition's window.
 func (x *IDTable) open(p entry.PartitionID) *idWindow {
 	w := &idWindow{part: p, at: make(map[kernel.DedupID]int64)}
 	x.windows[p] = w
@@ -94,14 +92,14 @@ func (w *idWindow) has(id kernel.DedupID, from int64) bool {
 }
 
 // note adds an id at the end.
-func (w *idWindow) note(n NotedID) {
+func (w *idWindow) note(n TimedID) {
 	last := len(w.chunks) - 1
 	if last < 0 || len(w.chunks[last]) == cap(w.chunks[last]) {
 		size := firstIDs
 		if last >= 0 {
 			size = min(2*cap(w.chunks[last]), chunkIDs)
 		}
-		w.chunks = append(w.chunks, make([]NotedID, 0, size))
+		w.chunks = append(w.chunks, make([]TimedID, 0, size))
 		last++
 	}
 	w.chunks[last] = append(w.chunks[last], n)
@@ -110,31 +108,31 @@ func (w *idWindow) note(n NotedID) {
 }
 
 // oldest returns the id noted first; there is one.
-func (w *idWindow) oldest() *NotedID { return &w.chunks[0][w.head] }
+func (w *idWindow) oldest() *TimedID { return &w.chunks[0][w.head] }
 
-// makeRoom forgets an id if there are too many: of w if it has any, else of the one whose
-// turn it is, so that nobody makes others forget theirs. w may be nil.
-func (x *IDTable) makeRoom(w *idWindow) {
+// evict removes one ID if a limit is reached. It prefers w, which may be nil, so that a
+// busy partition does not evict the IDs of others.
+func (x *IDTable) evict(w *idWindow) {
 	switch {
 	case x.Len < x.MaxTotal && (w == nil || w.len < x.MaxPerPartition):
 	case w != nil:
-		x.forget(w)
+		x.removeOldest(w)
 	default:
-		x.forget(x.ring.next)
+		x.removeOldest(x.ring.next)
 	}
 }
 
-// age forgets what was noted before from, some of it.
-func (x *IDTable) age(w *idWindow, from int64) {
+// expire removes up to idsSwept IDs older than from.
+func (x *IDTable) expire(w *idWindow, from int64) {
 	for n := 0; n < idsSwept && w.len > 0 && w.oldest().Time < from; n++ {
-		x.forget(w)
+		x.removeOldest(w)
 	}
 }
 
-// forget forgets the oldest id of w. The last one takes w along.
-func (x *IDTable) forget(w *idWindow) {
+// removeOldest removes w's oldest ID, and w itself if it becomes empty.
+func (x *IDTable) removeOldest(w *idWindow) {
 	n := w.oldest()
-	if w.at[n.Id] == n.Time { // else it was too old when it came again
+	if w.at[n.Id] == n.Time { // otherwise the ID expired and was seen again
 		delete(w.at, n.Id)
 	}
 	x.Len--
@@ -150,14 +148,14 @@ func (x *IDTable) forget(w *idWindow) {
 	}
 }
 
-// sweep is called for every entry: what is too old goes, a little at a time, also
-// where nothing comes any more.
+// Sweep expires a few IDs. It runs for every log entry so that idle partitions are
+// cleaned too.
 func (x *IDTable) Sweep(now int64) {
 	w := x.ring.next
 	if w == &x.ring {
 		return
 	}
-	if x.age(w, now-x.keep(w.part)); w.len > 0 {
+	if x.expire(w, now-x.keep(w.part)); w.len > 0 {
 		x.leave(w)
 		x.enter(w)
 	}
@@ -172,7 +170,7 @@ func (x *IDTable) Drop(p entry.PartitionID) {
 	}
 }
 
-// enter puts w where its turn comes last.
+// enter puts w last in the sweep order.
 func (x *IDTable) enter(w *idWindow) {
 	w.prev, w.next = x.ring.prev, &x.ring
 	w.prev.next, w.next.prev = w, w

@@ -8,17 +8,17 @@ import (
 	"github.com/trivium-mq/trivium/kernel/placement/internal/entry"
 )
 
-// frozenIDs are the ids of one partition as of one place in the log. The chunks are
-// shared with the machine, which does not change what is in them.
+// IDSnapshot holds one partition's IDs at a log index. It shares immutable chunks with
+// the table.
 type IDSnapshot struct {
 	part   entry.PartitionID
-	chunks [][]NotedID
+	chunks [][]TimedID
 	head   int
 	len    int
 }
 
-// freeze notes what is remembered, the partition that is swept next first. It takes
-// no longer for long windows than their number of chunks.
+// Snapshot returns all windows in sweep order. Its cost is proportional to the number of
+// chunks.
 func (x *IDTable) Snapshot() []IDSnapshot {
 	var list []IDSnapshot
 	for w := x.ring.next; w != &x.ring; w = w.next {
@@ -27,7 +27,7 @@ func (x *IDTable) Snapshot() []IDSnapshot {
 	return list
 }
 
-// appendIDs encodes what freeze has noted.
+// AppendIDs encodes the result of Snapshot.
 func AppendIDs(b []byte, list []IDSnapshot) []byte {
 	n := binary.MaxVarintLen64
 	for i := range list {
@@ -55,19 +55,19 @@ func (f *IDSnapshot) appendTo(b []byte) []byte {
 	return b
 }
 
-// decodeIDs reads what appendIDs wrote.
+// Decode reads the encoding of AppendIDs. exists validates partition IDs.
 func (x *IDTable) Decode(d *entry.Decoder, exists func(entry.PartitionID) bool) {
 	for n := d.Count(3); n > 0 && d.Err == nil; n-- {
 		p, count := entry.PartitionID(d.Uvarint()), d.Count(len(kernel.DedupID{})+1)
 		if !exists(p) || x.windows[p] != nil || count == 0 {
-			d.Fail("ids of a partition that is not there")
+			d.Fail("deduplication IDs for an unknown partition")
 			return
 		}
 		w := x.open(p)
 		for last := int64(0); count > 0 && d.Err == nil; count-- {
 			id := d.DedupID()
 			last += d.Offset()
-			w.note(NotedID{id, last})
+			w.note(TimedID{id, last})
 			x.Len++
 		}
 	}

@@ -9,10 +9,10 @@ import (
 	"github.com/trivium-mq/trivium/storage/record"
 )
 
-// Bounds of what is remembered of idempotent producers.
+// Limits on idempotent producer state.
 const (
 	ProducerBatches = 5       // last batches of each, as many as a client has in flight
-	producersMax    = 1 << 16 // in a placement group; the one idle longest is forgotten
+	producersMax    = 1 << 16 // per data group; the least recently used is evicted
 )
 
 type producerKey struct {
@@ -26,7 +26,7 @@ type sequence struct {
 	base        int64 // its offset
 }
 
-// producer is what a partition knows of an idempotent producer (Kafka's
+// producer is a partition's state for one idempotent producer (Kafka's
 // ProducerStateManager; KIP-98, KIP-360).
 type producer struct {
 	producerKey
@@ -35,8 +35,8 @@ type producer struct {
 	prev, next *producer  // ring by time of last use
 }
 
-// producers remembers idempotent producers. It is part of the machine's state,
-// so that every replica recognises the same duplicates.
+// Producers tracks idempotent producers. It is replicated state, so every replica
+// detects the same duplicates.
 type Producers struct {
 	byKey map[producerKey]*producer
 	ring  producer // root: next was used last
@@ -47,9 +47,9 @@ func (ps *Producers) Init() {
 	ps.ring.prev, ps.ring.next = &ps.ring, &ps.ring
 }
 
-// check decides on a batch that is about to be appended to a partition whose
-// end is given: duplicate with the offset of the first, or err; otherwise it
-// is to be appended at end, and is noted.
+// Check validates a batch about to be appended at offset end. For a duplicate it returns
+// the original base offset. Otherwise, unless err is set, it records the batch, and the
+// caller must append it.
 func (ps *Producers) Check(part entry.PartitionID, batch []byte, end int64) (base int64, duplicate bool, err error) {
 	key := producerKey{part, record.ProducerID(batch)}
 	epoch, first := record.ProducerEpoch(batch), record.BaseSequence(batch)
@@ -58,7 +58,7 @@ func (ps *Producers) Check(part entry.PartitionID, batch []byte, end int64) (bas
 	switch {
 	case p == nil:
 		if end == 0 && first != 0 {
-			return 0, false, errGap // KAFKA-15591: nothing can have gone before
+			return 0, false, errGap // KAFKA-15591: an empty partition has no earlier batches
 		}
 		p = ps.add(key)
 	case epoch < p.epoch:
@@ -126,7 +126,7 @@ func (ps *Producers) Drop(gone map[entry.PartitionID]bool) {
 	}
 }
 
-// appendTo encodes all, the one idle longest first.
+// AppendTo encodes all producers, least recently used first.
 func (ps *Producers) AppendTo(dst []byte) []byte {
 	dst = binary.AppendUvarint(dst, uint64(len(ps.byKey)))
 	for p := ps.ring.prev; p != &ps.ring; p = p.prev {

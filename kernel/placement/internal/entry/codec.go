@@ -12,8 +12,8 @@ import (
 // errFormat wraps every error of decoding an entry or a checkpoint.
 var ErrFormat = errors.New("placement: bad format")
 
-// decoder takes values from the front of b. The first failure sticks, and
-// every value after it is zero. Slices it returns alias b.
+// Decoder reads values from the front of B. After the first error all reads return zero.
+// Returned slices alias B.
 type Decoder struct {
 	B   []byte
 	Err error
@@ -108,8 +108,8 @@ func (d *Decoder) Bytes() []byte {
 
 func (d *Decoder) String() string { return string(d.Bytes()) }
 
-// count reads how many items of at least size bytes each follow, and refuses
-// what the input cannot hold.
+// Count reads the number of following items, each of at least size bytes, and fails if
+// the input is too short for them.
 func (d *Decoder) Count(size int) int { return d.Int(len(d.B) / size) }
 
 func AppendBytes(dst, p []byte) []byte {
@@ -149,15 +149,15 @@ func (d *Decoder) DedupID() (id kernel.DedupID) {
 	return id
 }
 
-// number reads a number of a session.
-func (d *Decoder) Number() uint16 { return uint16(d.Int(1<<16 - 1)) }
+// PacketID reads an MQTT packet ID.
+func (d *Decoder) PacketID() uint16 { return uint16(d.Int(1<<16 - 1)) }
 
 // once reads what appendOnceSection wrote after the kind byte.
 func (d *Decoder) once() kernel.Once {
-	return kernel.Once{Session: d.String(), Number: d.Number(), Count: d.Uvarint()}
+	return kernel.Once{Session: d.String(), Number: d.PacketID(), Count: d.Uvarint()}
 }
 
-func (d *Decoder) PinID() kernel.PinID { return kernel.PinID{Number: d.Number(), Count: d.Uvarint()} }
+func (d *Decoder) PinID() kernel.PinID { return kernel.PinID{Number: d.PacketID(), Count: d.Uvarint()} }
 
 // cutOff makes the end of the bytes a matter of the format.
 func Truncated(err error) error {

@@ -17,7 +17,7 @@ const (
 	SectionSettlement = 2 // a settlement of one window
 	SectionCommand    = 3 // see command.go
 	SectionTrim       = 4 // a partition's start moves up
-	SectionOnce       = 5 // the batch that follows is a use of a session's number
+	SectionOnce       = 5 // the next batch is an inbound QoS 2 publish
 	SectionID         = 6 // the batch that follows has a deduplication id
 )
 
@@ -27,7 +27,7 @@ type PartitionID uint64
 // GroupID identifies a share group within a data group. IDs start at 1 and are never reused.
 type GroupID uint64
 
-// header is what an entry begins with.
+// Header starts every entry.
 type Header struct {
 	Time    int64  // wall clock of the proposer, ms since 1970
 	Boot    uint64 // random number of the proposing process
@@ -71,8 +71,8 @@ func AppendCommandSection(dst, body []byte) []byte {
 	return AppendBytes(dst, body)
 }
 
-// section is one part of an entry as read; the fields that its kind has are
-// set. Slices alias the entry, targets the reader.
+// Section is one decoded part of an entry; only the fields of its kind are set. Body
+// aliases the entry, and Targets the Reader's buffer.
 type Section struct {
 	Kind      byte
 	Targets   []PartitionID // batch
@@ -144,12 +144,12 @@ func AppendSettlementSection(dst []byte, g GroupID, p PartitionID, settlement []
 	return AppendBytes(dst, settlement)
 }
 
-// appendIDSection says which id the batch that follows has.
+// AppendIDSection appends the deduplication ID of the next batch.
 func AppendIDSection(dst []byte, id kernel.DedupID) []byte {
 	return append(append(dst, SectionID), id[:]...)
 }
 
-// idSize is what appendIDSection adds.
+// IDSize is the size of an ID section in bytes.
 const IDSize = 1 + len(kernel.DedupID{})
 
 // appendOnceSection says which use of a number the batch that follows is.

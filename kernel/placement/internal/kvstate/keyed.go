@@ -15,37 +15,36 @@ import (
 	"github.com/trivium-mq/trivium/storage/vfs"
 )
 
-// keyed is the group's part of the node's key-value store.
+// State is a data group's part of the node's key-value store.
 type State struct {
 	DB     *kv.Store // nil: a volatile group has none
 	Prefix []byte
 	batch  kv.Batch // for write, which has one caller
 	put    [][]byte // its keys
 
-	// What spares writes comparisons: the highest index that wrote or deleted a key,
-	// and whether a key has been deleted since the keys were loaded. Of who writes
-	// and loads.
+	// highest is the highest index that wrote or deleted a key, and deleted records
+	// whether any key was deleted since loading. They let writes skip comparisons. Only
+	// Write and Load use them.
 	highest uint64
 	deleted bool
 
 	fs    vfs.FS
-	Dir   string    // of the files
-	Dirty dirtyKeys // written since they were
+	Dir   string    // directory of the checkpoint files
+	Dirty dirtyKeys // keys written since the last checkpoint
 
-	Mu       sync.Mutex // guards what follows; the sealer has it, and load
+	Mu       sync.Mutex // guards the fields below; held by the flusher and Load
 	Chain    Chain      // of the newest checkpoint
-	complete bool       // it has all keys but the dirty ones
-	since    uint64     // its index
-	taken    dirtySet   // on its way to the next one
+	complete bool       // Chain has all keys except the dirty ones
+	since    uint64     // index of that checkpoint
+	taken    dirtySet   // keys being written to the next checkpoint
 	saving   uint64     // index of the next one
 
-	// failed is the first error of a write. Nothing is written after it, and no
-	// checkpoint made that would take it for written: the next start applies the
-	// log again from the one before.
+	// failed holds the first write error. It blocks further writes and checkpoints, so
+	// that the next start replays the log from the previous checkpoint.
 	failed atomic.Pointer[error]
 
-	// pause waits before a write that found no room is tried again; false: the
-	// group stops. nil as long as nothing else would go on meanwhile.
+	// Pause waits before retrying a write on a full disk, and returns false if the group
+	// is stopping. It is nil while nothing else could free space.
 	Pause func(err error, tries int) bool
 }
 
@@ -58,9 +57,9 @@ func (k *State) Key(key []byte) []byte {
 	return append(k.Prefix[:len(k.Prefix):len(k.Prefix)], key...)
 }
 
-// write does the keyed writes of entries. Doing them again changes nothing. On
-// a full disk or without file descriptors it retries: the entries are in the log,
-// and what comes after them must find them written.
+// Write applies the KV writes of log entries; it is idempotent. It retries when the disk
+// is full or file descriptors run out, because the entries are committed and later ones
+// depend on them.
 func (k *State) Write(list []Write) error {
 	if err := k.failed.Load(); err != nil {
 		return *err
@@ -80,7 +79,7 @@ func (k *State) commit(list []Write) error {
 	k.put = k.put[:0]
 	for _, w := range list {
 		for _, body := range w.Puts {
-			if err := k.gather(w.Index, body); err != nil {
+			if err := k.addToBatch(w.Index, body); err != nil {
 				return err
 			}
 		}
@@ -88,7 +87,7 @@ func (k *State) commit(list []Write) error {
 	if k.DB == nil {
 		return ErrNoKeys
 	}
-	k.batch.Known = k.highest // of a replay, what is below may have been done already
+	k.batch.Known = k.highest // during replay, lower indexes may already be applied
 	k.batch.Undeleted = !k.deleted
 	if err := k.DB.Commit(&k.batch); err != nil {
 		return err
@@ -101,8 +100,8 @@ func (k *State) commit(list []Write) error {
 	return nil
 }
 
-// gather adds the writes of one command to the batch.
-func (k *State) gather(index uint64, body []byte) error {
+// addToBatch adds the writes of one command to the batch.
+func (k *State) addToBatch(index uint64, body []byte) error {
 	entries, err := DecodePuts(body)
 	if err != nil {
 		return err
@@ -122,8 +121,7 @@ func (k *State) gather(index uint64, body []byte) error {
 	return nil
 }
 
-// forget drops what is remembered of deleted keys for replay, which never goes
-// back behind index.
+// PurgeTombstones removes tombstones up to index, below which the log is never replayed.
 func (k *State) PurgeTombstones(index uint64) error { return k.DB.Forget(k.Prefix, index) }
 
 var ErrNoKeys = &kernel.Error{Code: kernel.CodeNotAllowed, Detail: "a volatile group keeps no keyed state"}
@@ -210,5 +208,5 @@ func AppendPuts(b []byte, entries []KV) []byte {
 // if the log index that wrote it is not higher.
 type KV struct {
 	Key, Value []byte
-	UpTo       uint64 // 0 = whatever wrote it
+	UpTo       uint64 // 0 means unconditional
 }

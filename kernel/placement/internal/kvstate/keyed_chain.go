@@ -21,8 +21,8 @@ type Chain []keyfile.Meta
 // maxChain is how many files a chain has at most: a start reads them all.
 const MaxChain = 64
 
-// full says whether the next file should be a base: as soon as the deltas are as
-// large as it, so that each key is written some twice.
+// full reports whether the next file should be a base. That happens once the deltas are
+// as large as the base, so each key is written about twice.
 func (c Chain) full() bool {
 	if len(c) == 0 || len(c) >= MaxChain {
 		return true
@@ -79,10 +79,9 @@ func ReadChain(r *bufio.Reader) (Chain, error) {
 	return c, nil
 }
 
-// save writes what has changed since the last checkpoint for the one at index, and
-// returns the files that this one is to name. saved is to be called when it is
-// durable; else the next save does it again. Keys may be ahead of the index: what
-// is applied after it is applied again when they have been loaded.
+// Save writes the changes since the last checkpoint and returns the files for the
+// checkpoint at index. Call Saved once that is durable; otherwise the next Save repeats
+// the work. Keys may be newer than index, because replay is idempotent.
 func (k *State) Save(index uint64) (Chain, error) {
 	if err := k.failed.Load(); err != nil {
 		return nil, *err
@@ -90,7 +89,7 @@ func (k *State) Save(index uint64) (Chain, error) {
 	k.Mu.Lock()
 	defer k.Mu.Unlock()
 	if !k.taken.empty() {
-		k.Dirty.giveBack(k.taken)
+		k.Dirty.restore(k.taken)
 	}
 	k.taken, k.saving = k.Dirty.take(), index
 	if k.complete && k.taken.empty() {
@@ -190,8 +189,8 @@ func (k *State) Sweep(kept []keyfile.Meta) error {
 	return k.fs.SyncDir(k.Dir)
 }
 
-// load replaces all keys by those of a checkpoint: of the files that its chain
-// names, or, if the checkpoint came from another node, of what follows in rest.
+// Load replaces all keys with those of a checkpoint, read from the files in chain or,
+// for a checkpoint sent by a peer, from rest.
 func (k *State) Load(chain Chain, rest *bufio.Reader, index uint64) error {
 	k.Mu.Lock()
 	defer k.Mu.Unlock()

@@ -5,9 +5,8 @@ import (
 	"sync"
 )
 
-// dirtyKeys are the keys written since the last checkpoint that has them. When
-// they are too many to remember, only that is remembered: then whoever wants to
-// know looks at all keys, which have the log index that wrote them.
+// dirtyKeys tracks the keys written since the last checkpoint. On overflow it keeps only
+// a flag, and the checkpoint scans all keys by log index instead.
 type dirtyKeys struct {
 	mu    sync.Mutex
 	keys  map[string]struct{}
@@ -16,14 +15,14 @@ type dirtyKeys struct {
 	Most  int // keys; 0 = maxDirtyKeys
 }
 
-// What is remembered at most: some 8 MiB.
+// Limits on tracked keys, about 8 MiB in total.
 const (
 	maxDirtyKeys  = 1 << 16
 	maxDirtyBytes = 4 << 20
 )
 
-// add notes keys that have been written, after that: who takes the keys reads
-// their values then.
+// add marks keys dirty. Call it after writing them, because the checkpoint reads their
+// values.
 func (d *dirtyKeys) add(keys ...[]byte) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -53,7 +52,7 @@ func (d *dirtyKeys) check() {
 	}
 }
 
-// dirtySet is what take took: keys, or all that have changed if there are too many.
+// dirtySet is the result of take: a set of keys, or an overflow flag.
 type dirtySet struct {
 	keys map[string]struct{}
 	over bool
@@ -71,7 +70,7 @@ func (s *dirtySet) sorted() []string {
 	return out
 }
 
-// take hands over what is remembered, and begins anew.
+// take returns the dirty keys and resets the set.
 func (d *dirtyKeys) take() dirtySet {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -80,8 +79,8 @@ func (d *dirtyKeys) take() dirtySet {
 	return set
 }
 
-// giveBack takes in again what take has given: it did not get into a checkpoint.
-func (d *dirtyKeys) giveBack(set dirtySet) {
+// restore marks the keys of a failed checkpoint dirty again.
+func (d *dirtyKeys) restore(set dirtySet) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.over = d.over || set.over

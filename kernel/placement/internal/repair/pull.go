@@ -17,17 +17,16 @@ import (
 	slog "github.com/trivium-mq/trivium/storage/log"
 )
 
-// How fast segments are pulled, in bytes a second: a node that serves has better
-// things to do, unless somebody waits for them.
+// Fetch rates in bytes per second. A leader fetches more slowly; neither limit applies
+// while a reader waits.
 const (
 	pullServing = 32 << 20
 	pullIdle    = 128 << 20
 	pullChunk   = 256 << 10
 )
 
-// puller brings segments from other replicas: those that are missing since this one
-// got a checkpoint, and those whose files are damaged. It is stepped in the
-// background; what has come of a segment stays when it is broken off.
+// Fetcher copies missing or corrupt segments from other replicas. A background goroutine
+// calls Step. Interrupted transfers resume where they stopped.
 type Fetcher struct {
 	Group   uint32
 	source  Source // nil: nothing can be pulled
@@ -38,18 +37,18 @@ type Fetcher struct {
 	Serving func() bool
 	Pause   func(time.Duration) bool // false: the group stops; nil: nothing waits
 	Wake    chan struct{}            // capacity 1
-	Urgent  atomic.Bool              // somebody waits for what is missing
+	Urgent  atomic.Bool              // a reader waits for a missing segment
 
-	mu      sync.Mutex
-	install func(io.Reader) error // takes a checkpoint that another replica sends; nil: not yet
-	damaged map[uint64]bool       // have a file that is to be exchanged; true: it was looked at
-	nowhere map[uint64]struct{}   // no other replica has them
-	wrong   map[uint64]int        // how often what came was not the segment
+	mu          sync.Mutex
+	install     func(io.Reader) error // installs a peer's checkpoint; nil until set
+	damaged     map[uint64]bool       // segments to replace; true once verified as corrupt
+	unavailable map[uint64]struct{}   // segments that no peer has
+	badCopies   map[uint64]int        // fetches that failed verification, by segment
 }
 
-// pullWrong is how often something else than a segment comes before nobody is taken
-// to have it: from each of several replicas twice.
-const pullWrong = 6
+// maxBadCopies is the number of corrupt copies after which a segment counts as
+// unavailable: about two per replica.
+const maxBadCopies = 6
 
 // SegmentStore is the local replica that a Fetcher repairs.
 type SegmentStore interface {
@@ -71,7 +70,7 @@ type Metrics struct {
 // NewFetcher returns a fetcher for a data group. Set Peers and Serving before use.
 func NewFetcher(group uint32, source Source, store SegmentStore, metrics *Metrics, logger zerolog.Logger) *Fetcher {
 	return &Fetcher{Group: group, source: source, store: store, metrics: metrics, Logger: logger,
-		Wake: make(chan struct{}, 1), damaged: make(map[uint64]bool), nowhere: make(map[uint64]struct{}), wrong: make(map[uint64]int)}
+		Wake: make(chan struct{}, 1), damaged: make(map[uint64]bool), unavailable: make(map[uint64]struct{}), badCopies: make(map[uint64]int)}
 }
 
 // Notify signals Wake without blocking.
@@ -82,8 +81,8 @@ func (p *Fetcher) Notify() {
 	}
 }
 
-// step pulls all that there is to pull. After an error it is to be called again, a
-// while later.
+// Step fetches all missing and corrupt segments. After an error the caller retries
+// later.
 func (p *Fetcher) Step(ctx context.Context) error {
 	if p.source == nil || !p.Peers() {
 		return nil
@@ -91,7 +90,7 @@ func (p *Fetcher) Step(ctx context.Context) error {
 	defer p.store.Repaired() // a merge may have waited
 	var errs []error
 	for _, missing := range p.store.Log().Missing() {
-		if err := p.pull(ctx, missing.ID); err != nil {
+		if err := p.fetch(ctx, missing.ID); err != nil {
 			errs = append(errs, err)
 		}
 	}
@@ -102,11 +101,11 @@ func (p *Fetcher) Step(ctx context.Context) error {
 		p.Urgent.Store(false)
 	}
 	for _, id := range p.suspects() {
-		if !p.confirmed(id) { // it has passed, or was mended
+		if !p.confirmed(id) { // the error was transient or is repaired
 			p.mended(id)
 			continue
 		}
-		err := p.pull(ctx, id)
+		err := p.fetch(ctx, id)
 		if err == nil || errors.Is(err, fs.ErrNotExist) {
 			p.mended(id)
 			continue
@@ -125,7 +124,7 @@ func (p *Fetcher) suspects() (ids []uint64) {
 	return ids
 }
 
-// confirmed says whether a segment is damaged indeed. It reads it, once.
+// confirmed reports whether a segment is really corrupt. It reads the file only once.
 func (p *Fetcher) confirmed(id uint64) bool {
 	p.mu.Lock()
 	known := p.damaged[id]
@@ -148,12 +147,12 @@ func (p *Fetcher) mended(id uint64) {
 	p.mu.Unlock()
 }
 
-// pull fetches one segment and takes it in.
-func (p *Fetcher) pull(ctx context.Context, id uint64) error {
+// fetch downloads one segment and adds it to the log.
+func (p *Fetcher) fetch(ctx context.Context, id uint64) error {
 	log := p.store.Log()
 	f, err := log.Fetch(id)
 	if errors.Is(err, fs.ErrNotExist) {
-		return nil // nobody needs it any more
+		return nil // the segment is no longer needed
 	}
 	if err == nil && f.Offset() < f.Size() {
 		if err = p.receive(ctx, id, f); err != nil {
@@ -161,7 +160,7 @@ func (p *Fetcher) pull(ctx context.Context, id uint64) error {
 		}
 	}
 	if err == nil {
-		if err = f.Finish(); errors.Is(err, slog.ErrDamaged) && p.fooled(id) {
+		if err = f.Finish(); errors.Is(err, slog.ErrDamaged) && p.recordBadCopy(id) {
 			return fmt.Errorf("placement: pull segment %s: %w: %w", slog.SegmentName(id), fs.ErrNotExist, err)
 		}
 	}
@@ -176,34 +175,33 @@ func (p *Fetcher) pull(ctx context.Context, id uint64) error {
 		return fmt.Errorf("placement: pull segment %s: %w", slog.SegmentName(id), err)
 	}
 	p.mu.Lock()
-	delete(p.nowhere, id)
-	delete(p.wrong, id)
+	delete(p.unavailable, id)
+	delete(p.badCopies, id)
 	p.mu.Unlock()
 	p.metrics.Pulled.Add(1)
-	p.Logger.Info().Uint32("placement", p.Group).Str("segment", slog.SegmentName(id)).Int64("bytes", f.Size()).Msg("a segment has come from another replica")
+	p.Logger.Info().Uint32("placement", p.Group).Str("segment", slog.SegmentName(id)).Int64("bytes", f.Size()).Msg("fetched a segment from another replica")
 	return nil
 }
 
-// fooled notes that what has come is not the segment. It returns true when that has
-// happened too often.
-func (p *Fetcher) fooled(id uint64) bool {
+// recordBadCopy counts a corrupt download and reports whether the limit is reached.
+func (p *Fetcher) recordBadCopy(id uint64) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.wrong[id]++; p.wrong[id] < pullWrong {
+	if p.badCopies[id]++; p.badCopies[id] < maxBadCopies {
 		return false
 	}
-	p.wrong[id] = 0
-	p.nowhere[id] = struct{}{}
+	p.badCopies[id] = 0
+	p.unavailable[id] = struct{}{}
 	return true
 }
 
-// receive adds to a fetch what another replica sends.
+// receive streams a segment from a peer into f.
 func (p *Fetcher) receive(ctx context.Context, id uint64, f *slog.Fetch) error {
 	r, err := p.source.Segment(ctx, p.Group, id, f.Offset())
 	if err != nil {
 		if errors.Is(err, fs.ErrNotExist) {
 			p.mu.Lock()
-			p.nowhere[id] = struct{}{}
+			p.unavailable[id] = struct{}{}
 			p.mu.Unlock()
 		}
 		return err
@@ -244,7 +242,7 @@ func (p *Fetcher) pace(n int) error {
 	return nil
 }
 
-// coming says whether what is missing may still come.
+// Recoverable reports whether a missing segment may still be fetched.
 func (p *Fetcher) Recoverable() bool {
 	if p.source == nil {
 		return false
@@ -253,12 +251,12 @@ func (p *Fetcher) Recoverable() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return slices.ContainsFunc(p.store.Log().Missing(), func(s slog.MissingSegment) bool {
-		_, lost := p.nowhere[s.ID]
+		_, lost := p.unavailable[s.ID]
 		return !lost
 	})
 }
 
-// hurry is called when somebody waits for what is missing.
+// Prioritize lifts the rate limit because a reader waits for a missing segment.
 func (p *Fetcher) Prioritize() {
 	if p != nil && !p.Urgent.Swap(true) {
 		p.Notify()
@@ -274,8 +272,7 @@ func damagedSegment(cause error) (id uint64, ok bool) {
 	return slog.SegmentID(path.Base(d.File))
 }
 
-// lost says whether other replicas were asked for what is damaged here, and have it
-// not.
+// Lost reports whether peers were asked for the corrupt segment and none has it.
 func (p *Fetcher) Lost(cause error) bool {
 	id, ok := damagedSegment(cause)
 	if !ok || p == nil {
@@ -283,18 +280,18 @@ func (p *Fetcher) Lost(cause error) bool {
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	_, lost := p.nowhere[id]
+	_, lost := p.unavailable[id]
 	return lost
 }
 
-// mend has a damaged segment fetched anew. It returns false if nobody can have it: if
-// there are no other replicas, or if none of them has it.
+// Repair schedules a fetch of the segment named in cause. It returns false if there are
+// no peers or none has the segment.
 func (p *Fetcher) Repair(cause error) bool {
 	id, ok := damagedSegment(cause)
 	return ok && p.RepairSegment(id, cause)
 }
 
-// mendSegment is mend for a segment whose damage is known by other means.
+// RepairSegment is Repair for a known segment ID.
 func (p *Fetcher) RepairSegment(id uint64, cause error) bool {
 	if p == nil || p.source == nil || !p.Peers() {
 		return false
@@ -304,25 +301,23 @@ func (p *Fetcher) RepairSegment(id uint64, cause error) bool {
 	if _, known := p.damaged[id]; known {
 		return true
 	}
-	if _, lost := p.nowhere[id]; lost {
+	if _, lost := p.unavailable[id]; lost {
 		return false
 	}
 	p.damaged[id] = false
-	p.Logger.Error().Err(cause).Uint32("placement", p.Group).Msg("a segment file is damaged: it is fetched from another replica; see to the disk")
+	p.Logger.Error().Err(cause).Uint32("placement", p.Group).Msg("segment file is corrupt; fetching it from another replica; check the disk")
 	p.Notify()
 	return true
 }
 
 // Source fetches segment files from other replicas.
 type Source interface {
-	// Segment opens the bytes of a segment file of a group, from the offset from
-	// to its end, on any other replica that has it, preferably another one at each
-	// call: what one sends may be damaged. An error that matches fs.ErrNotExist says
-	// that replicas were reached, and that none of them has the segment. The number
-	// CheckpointID stands for the newest checkpoint of a replica.
+	// Segment streams a segment file from offset from. Implementations should rotate among
+	// peers, because a copy may be corrupt. fs.ErrNotExist means that peers were reached
+	// and none has it. CheckpointID selects a peer's newest checkpoint.
 	Segment(ctx context.Context, group uint32, id uint64, from int64) (io.ReadCloser, error)
 }
 
-// CheckpointID is the number under which OpenSegment gives the newest checkpoint, with
-// all that belongs to it but the segments. No segment has it.
+// CheckpointID is the reserved segment ID that selects the newest checkpoint with its KV
+// files.
 const CheckpointID = 0

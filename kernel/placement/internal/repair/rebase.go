@@ -7,11 +7,11 @@ import (
 	"io"
 )
 
-// A replica that lacks segments which no other one has any more, because they were
-// merged or nothing lived in them, cannot become whole from the checkpoint it has. It
-// takes the newest one of another replica instead, and goes on with its log from there.
+// If peers have compacted or deleted a missing segment, a replica cannot complete its
+// current checkpoint. It installs a peer's newest checkpoint instead and continues from
+// there.
 
-// stuck says whether a missing segment is nowhere else, and this node may start from
+// stuck reports whether a missing segment is unavailable and this node may install
 // another checkpoint.
 func (p *Fetcher) stuck() bool {
 	p.mu.Lock()
@@ -20,7 +20,7 @@ func (p *Fetcher) stuck() bool {
 		return false
 	}
 	for _, missing := range p.store.Log().Missing() {
-		if _, lost := p.nowhere[missing.ID]; lost {
+		if _, lost := p.unavailable[missing.ID]; lost {
 			return true
 		}
 	}
@@ -37,15 +37,15 @@ func (p *Fetcher) SetInstall(fn func(io.Reader) error) {
 func (p *Fetcher) rebase(ctx context.Context) error {
 	r, err := p.source.Segment(ctx, p.Group, CheckpointID, 0)
 	if err != nil {
-		return fmt.Errorf("placement: another checkpoint: %w", err)
+		return fmt.Errorf("repair: fetch a peer's checkpoint: %w", err)
 	}
 	if err := errors.Join(p.install(r), r.Close()); err != nil {
-		return fmt.Errorf("placement: another checkpoint: %w", err)
+		return fmt.Errorf("repair: install a peer's checkpoint: %w", err)
 	}
 	p.mu.Lock()
-	clear(p.nowhere)
+	clear(p.unavailable)
 	p.mu.Unlock()
 	p.metrics.Rebased.Add(1)
-	p.Logger.Info().Uint32("placement", p.Group).Msg("segments that were missing are nowhere any more: the checkpoint of another replica has been taken")
+	p.Logger.Info().Uint32("placement", p.Group).Msg("installed a peer's checkpoint because no peer has the missing segments")
 	return nil
 }

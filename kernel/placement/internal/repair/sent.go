@@ -8,13 +8,13 @@ import (
 	slog "github.com/trivium-mq/trivium/storage/log"
 )
 
-// sentTime is how long the segments that a sent checkpoint names stay after somebody
-// has come for one of them, or for the checkpoint, last.
+// sentTime is how long the segments of a sent checkpoint are kept after the last request
+// for them.
 const sentTime = 10 * time.Minute
 
-// sentCheckpoints is the checkpoints that were sent to other replicas, which will come for the
-// segments they name. While there are any, no merge is asked for: a replica waits with
-// its own until it has what is to be merged.
+// SentCheckpoints tracks checkpoints sent to peers, which will fetch their segments. No
+// segment compaction is requested meanwhile, because the peer could not run it without
+// the inputs.
 type SentCheckpoints struct {
 	mu   sync.Mutex
 	list []sentCheckpoint
@@ -27,7 +27,7 @@ type sentCheckpoint struct {
 	until   int64
 }
 
-// keep has the segments of a manifest stay.
+// Keep protects a manifest's segments from deletion.
 func (s *SentCheckpoints) Keep(m *slog.Manifest, log *slog.Log, now int64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -44,8 +44,8 @@ func (s *SentCheckpoints) Keep(m *slog.Manifest, log *slog.Log, now int64) {
 	s.list = append(s.list, c)
 }
 
-// asked notes that somebody has come for a segment.
-func (s *SentCheckpoints) Asked(id uint64, now int64) {
+// Touch extends the protection after a request for a segment.
+func (s *SentCheckpoints) Touch(id uint64, now int64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for i := range s.list {
@@ -55,7 +55,7 @@ func (s *SentCheckpoints) Asked(id uint64, now int64) {
 	}
 }
 
-// expire lets go of what nobody has come for.
+// Expire releases checkpoints that are no longer being fetched.
 func (s *SentCheckpoints) Expire(now int64) {
 	var gone []sentCheckpoint
 	s.mu.Lock()

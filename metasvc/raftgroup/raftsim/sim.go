@@ -1,4 +1,4 @@
-package raftgroup
+package raftsim
 
 import (
 	"errors"
@@ -6,6 +6,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/trivium-mq/trivium/metasvc/raftgroup"
 	"github.com/trivium-mq/trivium/storage/checkpoint"
 	"github.com/trivium-mq/trivium/storage/wal"
 )
@@ -18,7 +19,7 @@ import (
 // It is not safe for concurrent use.
 type Sim struct {
 	log     *wal.Group
-	machine Machine
+	machine raftgroup.Machine
 	term    uint64
 	next    uint64 // index of the next proposal
 	applied uint64
@@ -33,16 +34,16 @@ var simConfiguration = raft.EncodeConfiguration(raft.Configuration{
 // NewSim begins a term of its own on the log. The machine must hold the state
 // as of the checkpoint restored (the zero Meta for none); what the log has after
 // it is applied by Step. keepBytes is as Config.KeepBytes.
-func NewSim(log *wal.Group, machine Machine, restored checkpoint.Meta, keepBytes int64) (*Sim, error) {
-	if err := reconcile(log, restored); err != nil {
+func NewSim(log *wal.Group, machine raftgroup.Machine, restored checkpoint.Meta, keepBytes int64) (*Sim, error) {
+	if err := raftgroup.ReconcileLog(log, restored); err != nil {
 		return nil, err
 	}
-	term, err := log.GetUint64([]byte(keyCurrentTerm))
+	term, err := log.GetUint64([]byte(raftgroup.KeyCurrentTerm))
 	if err != nil && !errors.Is(err, wal.ErrKeyNotFound) {
 		return nil, err
 	}
 	s := &Sim{log: log, machine: machine, term: term + 1, applied: restored.Index, keep: keepBytes}
-	if err := log.SetUint64([]byte(keyCurrentTerm), s.term); err != nil {
+	if err := log.SetUint64([]byte(raftgroup.KeyCurrentTerm), s.term); err != nil {
 		return nil, err
 	}
 	last, err := log.LastIndex()
@@ -64,7 +65,7 @@ func NewSim(log *wal.Group, machine Machine, restored checkpoint.Meta, keepBytes
 func (s *Sim) Propose(data []byte, failed func(error)) {
 	err := s.log.StoreLog(&raft.Log{Index: s.next, Term: s.term, Type: raft.LogCommand, Data: data})
 	if err != nil {
-		failed(classify(err))
+		failed(raftgroup.ClassifyError(err))
 		return
 	}
 	s.next++
@@ -72,14 +73,14 @@ func (s *Sim) Propose(data []byte, failed func(error)) {
 
 // Step applies everything appended so far and returns the number of commands.
 func (s *Sim) Step() (int, error) {
-	var entries []Entry
+	var entries []raftgroup.Entry
 	for s.applied+1 < s.next {
 		var l raft.Log
 		if err := s.log.GetLog(s.applied+1, &l); err != nil {
 			return 0, fmt.Errorf("raftgroup: entry %d: %w", s.applied+1, err)
 		}
 		if l.Type == raft.LogCommand {
-			entries = append(entries, Entry{Index: l.Index, Term: l.Term, Data: l.Data})
+			entries = append(entries, raftgroup.Entry{Index: l.Index, Term: l.Term, Data: l.Data})
 		}
 		s.applied = l.Index
 	}
@@ -114,4 +115,4 @@ func (s *Sim) CheckpointMeta(index uint64) (checkpoint.Meta, error) {
 }
 
 // Cut is as Group.Cut.
-func (s *Sim) Cut(index uint64) error { return cutLog(s.log, index, s.keep) }
+func (s *Sim) Cut(index uint64) error { return raftgroup.TruncatePrefix(s.log, index, s.keep) }

@@ -1,4 +1,4 @@
-package raftgroup
+package raftsim
 
 import (
 	"errors"
@@ -10,6 +10,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/trivium-mq/trivium/metasvc/raftgroup"
 	"github.com/trivium-mq/trivium/storage/checkpoint"
 	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
 	"github.com/trivium-mq/trivium/storage/wal"
@@ -21,7 +22,7 @@ type simTally struct {
 	fault   *vfstest.Fault
 	left    *vfstest.MemFS // set when the power has failed
 	node    *SimNode       // nil: it is down
-	machine *tally
+	machine *countingFSM
 	store   *checkpoint.Store
 }
 
@@ -68,7 +69,7 @@ func (w *simWorld) start(i int) error {
 	if n.store, err = checkpoint.Open(disk, "checkpoints"); err != nil {
 		return err
 	}
-	n.machine = newTally()
+	n.machine = newCountingFSM()
 	meta, r, err := n.store.Latest()
 	if err == nil {
 		err = errors.Join(n.machine.Restore(meta, r), r.Close())
@@ -79,7 +80,7 @@ func (w *simWorld) start(i int) error {
 	began, rate := w.net.Now(), int64(95+w.rng.Intn(11))
 	n.node, err = w.net.Start(i, SimConfig{Log: log.Group(1), Checkpoints: n.store, Machine: n.machine, Restored: meta, KeepBytes: 1,
 		Mono:  func() int64 { return int64(w.net.Now()-began) * rate / 100 },
-		Watch: func(Leadership) {}})
+		Watch: func(raftgroup.Leadership) {}})
 	return err
 }
 
@@ -110,7 +111,7 @@ func (w *simWorld) act(i int) {
 		w.proposed++
 		data := fmt.Sprint(w.proposed)
 		n.node.Propose([]byte(data), func(err error) {
-			if errors.Is(err, ErrNotApplied) {
+			if errors.Is(err, raftgroup.ErrNotApplied) {
 				w.failed[data] = true
 			}
 		})

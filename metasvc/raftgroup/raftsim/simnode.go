@@ -1,4 +1,4 @@
-package raftgroup
+package raftsim
 
 import (
 	"bytes"
@@ -9,6 +9,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/trivium-mq/trivium/metasvc/raftgroup"
 	"github.com/trivium-mq/trivium/storage/checkpoint"
 	"github.com/trivium-mq/trivium/storage/vfs"
 	"github.com/trivium-mq/trivium/storage/wal"
@@ -18,11 +19,11 @@ import (
 type SimConfig struct {
 	Log         *wal.Group
 	Checkpoints *checkpoint.Store
-	Machine     Machine         // holds the state as of Restored
-	Restored    checkpoint.Meta // the newest one of Checkpoints; zero for none
-	KeepBytes   int64           // of log, before a checkpoint
-	Mono        func() int64    // the node's clock: ns since its start
-	Watch       func(Leadership)
+	Machine     raftgroup.Machine // holds the state as of Restored
+	Restored    checkpoint.Meta   // the newest one of Checkpoints; zero for none
+	KeepBytes   int64             // of log, before a checkpoint
+	Mono        func() int64      // the node's clock: ns since its start
+	Watch       func(raftgroup.Leadership)
 	OnLease     func()
 }
 
@@ -52,12 +53,12 @@ type SimNode struct {
 	first    uint64 // index of the first entry of this leadership
 	transfer int    // to whom it is given away; -1: to nobody
 	until    int64
-	lease    *lease
+	lease    *raftgroup.Lease
 
 	pending    []simProposal
 	calls      []func()
 	news       []simNews
-	leadership Leadership
+	leadership raftgroup.Leadership
 }
 
 type simState uint8
@@ -93,12 +94,12 @@ type simProposal struct {
 func (n *SimNet) Start(i int, cfg SimConfig) (*SimNode, error) {
 	s := &SimNode{net: n, self: i, cfg: cfg, voted: -1, leader: -1, transfer: -1, peers: make([]simPeer, len(n.ids)), base: cfg.Restored,
 		commit: cfg.Restored.Index, handed: cfg.Restored.Index}
-	s.lease = newLease(&Config{Mono: cfg.Mono, NodeID: n.ids[i], Timing: Timing{Lease: SimLease}, OnLease: cfg.OnLease})
-	if err := errors.Join(reconcile(cfg.Log, cfg.Restored), bootstrap(&store{Group: cfg.Log}, cfg.Restored, n.servers())); err != nil {
+	s.lease = raftgroup.NewLease(&raftgroup.Config{Mono: cfg.Mono, NodeID: n.ids[i], Timing: raftgroup.Timing{Lease: SimLease}, OnLease: cfg.OnLease})
+	if err := errors.Join(raftgroup.ReconcileLog(cfg.Log, cfg.Restored), raftgroup.BootstrapLog(cfg.Log, cfg.Restored, n.servers())); err != nil {
 		return nil, err
 	}
 	var err error
-	if s.term, err = cfg.Log.GetUint64([]byte(keyCurrentTerm)); err != nil && !errors.Is(err, wal.ErrKeyNotFound) {
+	if s.term, err = cfg.Log.GetUint64([]byte(raftgroup.KeyCurrentTerm)); err != nil && !errors.Is(err, wal.ErrKeyNotFound) {
 		return nil, err
 	}
 	term, err := cfg.Log.GetUint64([]byte("LastVoteTerm"))
@@ -145,7 +146,7 @@ func (n *SimNode) rest() {
 }
 
 func (n *SimNode) setTerm(term uint64) bool {
-	if !n.ok(n.cfg.Log.SetUint64([]byte(keyCurrentTerm), term)) {
+	if !n.ok(n.cfg.Log.SetUint64([]byte(raftgroup.KeyCurrentTerm), term)) {
 		return false
 	}
 	n.stepDown()
@@ -184,7 +185,7 @@ func (n *SimNode) stepDown() {
 	n.state = simFollower
 	for _, p := range n.pending {
 		if p.index > n.commit {
-			n.calls = append(n.calls, func() { p.failed(ErrUnknown) })
+			n.calls = append(n.calls, func() { p.failed(raftgroup.ErrUnknown) })
 		}
 	}
 	n.pending = nil
@@ -263,16 +264,16 @@ func (n *SimNode) Candidacy() uint64 { return n.stood }
 func (n *SimNode) Term() uint64 { return n.term }
 
 // Lease is as Group's.
-func (n *SimNode) Lease() int64 { return n.lease.until.Load() }
+func (n *SimNode) Lease() int64 { return n.lease.Until.Load() }
 
 // Propose is as Group's.
 func (n *SimNode) Propose(data []byte, failed func(error)) {
 	if n.state != simLeader || n.Err != nil || n.transfer >= 0 {
-		n.calls = append(n.calls, func() { failed(ErrNotApplied) })
+		n.calls = append(n.calls, func() { failed(raftgroup.ErrNotApplied) })
 		return
 	}
 	if err := n.store(&raft.Log{Type: raft.LogCommand, Data: data}); err != nil {
-		err = classify(err)
+		err = raftgroup.ClassifyError(err)
 		n.calls = append(n.calls, func() { failed(err) })
 		return
 	}
@@ -288,7 +289,7 @@ func (n *SimNode) Transfer(to int) {
 		return
 	}
 	n.net.Transfers++
-	n.lease.suspend()
+	n.lease.Suspend()
 	n.transfer, n.until = to, n.cfg.Mono()+int64(SimHeartbeat)
 	n.replicate(to)
 }
@@ -299,7 +300,7 @@ func (n *SimNode) Transferring() bool { return n.transfer >= 0 }
 func (n *SimNode) endTransfer() {
 	if n.transfer >= 0 {
 		n.transfer = -1
-		n.lease.resume()
+		n.lease.Resume()
 	}
 }
 
@@ -331,13 +332,13 @@ func (n *SimNode) tell() bool {
 	switch {
 	case news == simWon:
 		if n.state == simLeader {
-			n.lease.begin(n.term, raft.DecodeConfiguration(n.net.configuration()))
-			n.announce(Leadership{Leader: true, LeaderID: n.net.ids[n.self], Term: n.term})
+			n.lease.Begin(n.term, raft.DecodeConfiguration(n.net.configuration()))
+			n.announce(raftgroup.Leadership{Leader: true, LeaderID: n.net.ids[n.self], Term: n.term})
 		}
 	case n.state == simLeader, news == simOther && n.leadership.Leader:
 	default:
-		n.lease.begin(0, raft.Configuration{})
-		l := Leadership{Term: n.term}
+		n.lease.Begin(0, raft.Configuration{})
+		l := raftgroup.Leadership{Term: n.term}
 		if n.leader >= 0 {
 			l.LeaderID = n.net.ids[n.leader]
 		}
@@ -346,7 +347,7 @@ func (n *SimNode) tell() bool {
 	return true
 }
 
-func (n *SimNode) announce(l Leadership) {
+func (n *SimNode) announce(l raftgroup.Leadership) {
 	if n.leadership != l {
 		n.leadership = l
 		n.cfg.Watch(l)
@@ -356,7 +357,7 @@ func (n *SimNode) announce(l Leadership) {
 // Step applies up to most entries that are committed, and returns how many commands
 // they were.
 func (n *SimNode) Step(most int) (int, error) {
-	var entries []Entry
+	var entries []raftgroup.Entry
 	for ; most > 0 && n.handed < n.commit; most-- {
 		var l raft.Log
 		if err := n.cfg.Log.GetLog(n.handed+1, &l); err != nil {
@@ -364,7 +365,7 @@ func (n *SimNode) Step(most int) (int, error) {
 			return 0, fmt.Errorf("raftgroup: entry %d: %w", n.handed+1, err)
 		}
 		if l.Type == raft.LogCommand {
-			entries = append(entries, Entry{Index: l.Index, Term: l.Term, Data: l.Data})
+			entries = append(entries, raftgroup.Entry{Index: l.Index, Term: l.Term, Data: l.Data})
 		}
 		n.handed = l.Index
 	}
@@ -397,12 +398,12 @@ func (n *SimNode) CheckpointMeta(index uint64) (checkpoint.Meta, error) {
 
 // Cut is as Group's.
 func (n *SimNode) Cut(index uint64) error {
-	return cutLog(n.cfg.Log, index, n.cfg.KeepBytes)
+	return raftgroup.TruncatePrefix(n.cfg.Log, index, n.cfg.KeepBytes)
 }
 
 // sendCheckpoint sends the newest checkpoint, with what belongs to it.
 func (n *SimNode) sendCheckpoint(to int) {
-	m := newest(n.cfg.Checkpoints)
+	m := raftgroup.NewestCheckpoint(n.cfg.Checkpoints)
 	if m.Index == 0 {
 		return
 	}
@@ -441,7 +442,7 @@ func (n *SimNode) installed(m *simMessage) {
 
 // Install is as Group's.
 func (n *SimNode) Install(w *checkpoint.Writer) error {
-	if n.state == simLeader || n.Err != nil || w.Meta().Index < newest(n.cfg.Checkpoints).Index {
+	if n.state == simLeader || n.Err != nil || w.Meta().Index < raftgroup.NewestCheckpoint(n.cfg.Checkpoints).Index {
 		return errors.Join(fmt.Errorf("raftgroup: the checkpoint %s is not taken now", w.Meta().ID()), w.Abort())
 	}
 	return n.take(w)
@@ -458,7 +459,7 @@ func (n *SimNode) take(w *checkpoint.Writer) error {
 		n.ok(err)
 		return err
 	}
-	if err := errors.Join(n.cfg.Machine.Restore(meta, r), r.Close(), reconcile(n.cfg.Log, meta)); err != nil {
+	if err := errors.Join(n.cfg.Machine.Restore(meta, r), r.Close(), raftgroup.ReconcileLog(n.cfg.Log, meta)); err != nil {
 		n.ok(err)
 		return err
 	}

@@ -1,4 +1,4 @@
-package raftgroup
+package raftsim
 
 import (
 	"slices"
@@ -231,7 +231,7 @@ func (n *SimNode) acknowledged(m *simMessage) {
 		p.match = max(p.match, m.index)
 		p.next = p.match + 1
 		if m.kind == simAppended {
-			n.lease.took(n.net.ids[m.from], m.term, m.sent)
+			n.lease.Acked(n.net.ids[m.from], m.term, m.sent)
 		}
 		n.advance()
 	default:

@@ -1,13 +1,17 @@
-package raftgroup
+package raftsim
 
 import (
 	"bytes"
+	"encoding/binary"
 	"errors"
 	"fmt"
+	"hash/fnv"
 	"io"
 	"math/rand"
+	"sync"
 	"testing"
 
+	"github.com/trivium-mq/trivium/metasvc/raftgroup"
 	"github.com/trivium-mq/trivium/storage/checkpoint"
 	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
 	"github.com/trivium-mq/trivium/storage/wal"
@@ -32,7 +36,7 @@ func simLife(rng *rand.Rand, disk *vfstest.MemFS, confirmed map[string]bool) (le
 	if err != nil {
 		return left, err
 	}
-	m := newTally()
+	m := newCountingFSM()
 	meta, r, err := store.Latest()
 	if err == nil {
 		err = errors.Join(m.Restore(meta, r), r.Close())
@@ -132,4 +136,79 @@ func TestSimReplays(t *testing.T) {
 	if !bytes.Equal(run(), run()) {
 		t.Error("two runs of one seed differ")
 	}
+}
+
+// countingFSM is a machine whose state is a hash over all commands in order.
+type countingFSM struct {
+	mu       sync.Mutex
+	cond     *sync.Cond
+	index    uint64
+	count    uint64
+	sum      uint64
+	restores int
+	errs     []error
+	seen     map[string]uint64  // command -> index
+	during   func(index uint64) // called in Apply, if set
+}
+
+func newCountingFSM() *countingFSM {
+	m := &countingFSM{seen: map[string]uint64{}}
+	m.cond = sync.NewCond(&m.mu)
+	return m
+}
+
+func (m *countingFSM) Apply(entries []raftgroup.Entry) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for _, e := range entries {
+		if e.Index <= m.index {
+			m.errs = append(m.errs, fmt.Errorf("entry %d after %d", e.Index, m.index))
+		}
+		h := fnv.New64a()
+		_ = binary.Write(h, binary.LittleEndian, []uint64{m.sum, e.Index, e.Term})
+		_, _ = h.Write(e.Data)
+		m.sum, m.index = h.Sum64(), e.Index
+		m.count++
+		m.seen[string(e.Data)] = e.Index
+		if m.during != nil {
+			m.during(e.Index)
+		}
+	}
+	m.cond.Broadcast()
+}
+
+func (m *countingFSM) encode() (index uint64, state []byte) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for _, v := range []uint64{m.index, m.count, m.sum} {
+		state = binary.LittleEndian.AppendUint64(state, v)
+	}
+	return m.index, state
+}
+
+func (m *countingFSM) Restore(meta checkpoint.Meta, r io.Reader) error {
+	b, err := io.ReadAll(r)
+	if err != nil {
+		return err
+	}
+	if len(b) != 24 || int64(len(b)) != meta.Size {
+		return fmt.Errorf("state of %d bytes, size %d", len(b), meta.Size)
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.index = binary.LittleEndian.Uint64(b)
+	m.count = binary.LittleEndian.Uint64(b[8:])
+	m.sum = binary.LittleEndian.Uint64(b[16:])
+	m.restores++
+	if m.index != meta.Index {
+		return fmt.Errorf("state as of %d in checkpoint %d", m.index, meta.Index)
+	}
+	m.cond.Broadcast()
+	return nil
+}
+
+func (m *countingFSM) state() (index, count, sum uint64) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.index, m.count, m.sum
 }

@@ -1,4 +1,4 @@
-package raftgroup
+package raftsim
 
 import (
 	"cmp"
@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/trivium-mq/trivium/metasvc/raftgroup"
 )
 
 // SimNet is several replicas of a group without the Raft library: no goroutine, no
@@ -167,9 +169,9 @@ func (n *SimNet) configuration() []byte {
 	return raft.EncodeConfiguration(c)
 }
 
-func (n *SimNet) servers() (list []Server) {
+func (n *SimNet) servers() (list []raftgroup.Server) {
 	for _, id := range n.ids {
-		list = append(list, Server{ID: id, Address: id})
+		list = append(list, raftgroup.Server{ID: id, Address: id})
 	}
 	return list
 }
