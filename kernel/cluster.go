@@ -1,38 +1,38 @@
 package kernel
 
-// ClusterStatus is what a node knows of its cluster.
+// ClusterStatus is one node's view of its cluster.
 type ClusterStatus struct {
-	Cluster string // its id
-	Node    string // that was asked
-	Refused string // why the others do not want that node any more; "" = they do
+	Cluster string // cluster ID
+	Node    string // the node that answered
+	Refused string // why the cluster rejected that node; empty if it did not
 	Nodes   []ClusterNode
 	Groups  []ClusterGroup
 }
 
-// NodeState is what a node of a cluster does.
+// NodeState is a node's role in the cluster.
 type NodeState string
 
-// The states.
+// Node states.
 const (
-	NodeServing     NodeState = "serving"     // leads all groups: clients of all nodes are served here
-	NodeLeading     NodeState = "leading"     // leads some, the others are about to follow
-	NodeStandby     NodeState = "standby"     // votes, and can take over
-	NodeCatchingUp  NodeState = "catching up" // votes, and lacks segments or much of a log, which it fetches
-	NodeLearner     NodeState = "learner"     // has no vote, or not yet
-	NodeUnreachable NodeState = "unreachable" // has not been heard of for some seconds
-	NodeRefused     NodeState = "refused"     // its data directory is older than what others have seen of it
+	NodeServing     NodeState = "serving"     // leads all groups and serves all clients
+	NodeLeading     NodeState = "leading"     // leads some groups; the others are being transferred
+	NodeStandby     NodeState = "standby"     // voter that can take over
+	NodeCatchingUp  NodeState = "catching up" // voter that is fetching segments or log entries
+	NodeLearner     NodeState = "learner"     // non-voting member
+	NodeUnreachable NodeState = "unreachable" // no heartbeat for several seconds
+	NodeRefused     NodeState = "refused"     // rejected because its data directory was rolled back
 )
 
-// ClusterNode is a member.
+// ClusterNode describes a cluster member.
 type ClusterNode struct {
 	Name     string
-	Address  string // where nodes reach it
+	Address  string // cluster listener address
 	State    NodeState
 	Draining bool
-	Low      bool // on disk, as it has told lately
-	Slow     bool // its disk is
+	Low      bool // low on disk space
+	Slow     bool // slow disk
 	Version  string
-	Fronts   map[string]string // addresses for clients, by listener
+	Fronts   map[string]string // client addresses by listener name
 	Replicas []ClusterReplica
 }
 
@@ -41,31 +41,31 @@ type ClusterReplica struct {
 	Group   uint32
 	Leads   bool
 	Votes   bool
-	Whole   bool   // lacks nothing of what it has applied
+	Whole   bool   // has every segment file
 	Applied uint64 // index; 0 = not known
 }
 
 // ClusterGroup is a Raft group as the node that was asked sees it.
 type ClusterGroup struct {
 	Group    uint32
-	Leader   string // node, "" = none that is known
+	Leader   string // leader's node ID; empty if unknown
 	Term     uint64
 	Commit   uint64 // index
 	Voters   []string
 	Learners []string
 }
 
-// ReplicaChecksum is of what all replicas of a partition have in common, as far as
-// they have applied the same entries.
+// ReplicaChecksum is a checksum of replicated state. Replicas at the same index have
+// equal checksums.
 type ReplicaChecksum struct {
-	Catalog       bool // it is of the catalog, with Index and Records only
+	Catalog       bool // a catalog checksum; only Index and Records are set
 	Tenant, Topic string
 	Kind          TopicKind
 	Partition     uint64 // number inside its placement group; 0 = the group's tables and keyed state
-	Index         uint64 // of the log, as of which it is
+	Index         uint64 // applied log index
 	Start, End    int64  // offsets
-	Records       uint64 // or tables and keyed state, or the catalog
-	Windows       uint64 // of share groups
+	Records       uint64 // checksum of the records, the tables and KV state, or the catalog
+	Windows       uint64 // checksum of share group state
 }
 
 // MaxVoters is how many nodes vote on the data, once there are as many; others are learners.

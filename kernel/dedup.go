@@ -5,18 +5,16 @@ import (
 	"time"
 )
 
-// DefaultDedup is how long an id of a message is remembered where nothing else is
-// said.
+// DefaultDedup is the default deduplication window.
 const DefaultDedup = 5 * time.Minute
 
-// DedupID stands for the id that a publisher gives a message (HeaderDedup), so that
-// the message, published again, is recognised in every partition that has it. Of ids
-// of any length 128 bits are kept. The zero value is no id.
+// DedupID is the 128-bit hash of a publisher's HeaderDedup value. Each partition uses it
+// to drop duplicates. The zero value means no ID.
 type DedupID [16]byte
 
-// NewDedupID returns what stands for an id: the begin of its SHA-256. Replicas and
-// restarts agree on it, and nobody makes up a message that another one is taken for. id
-// is not kept; an empty one is none.
+// NewDedupID returns the first 128 bits of id's SHA-256, which is stable across replicas
+// and resists forged collisions. It does not retain id; an empty id gives the zero
+// value.
 func NewDedupID(id []byte) (d DedupID) {
 	if len(id) == 0 {
 		return d
@@ -33,3 +31,27 @@ func (r *Retention) DedupWindow() time.Duration {
 	}
 	return max(r.Dedup, 0)
 }
+
+// IdempotencyKey identifies a publish so that a retry is stored only once. It holds a
+// QoS 2 packet ID, a deduplication ID, or both.
+type Once struct {
+	// Session is the SessionName that owns PacketID; empty if there is no packet ID.
+	Session string
+	// PacketID is the client's packet identifier, which it may reuse after PUBREL.
+	Number uint16
+	// Count increases with each QoS 2 publish of the session. A count not above the
+	// highest stored one marks a duplicate.
+	Count uint64
+	// Atomic rejects the publish for all targets if one full queue rejects it. Session
+	// implies Atomic.
+	Whole bool
+	// ID is looked up in each target by itself.
+	ID DedupID
+}
+
+// IsZero reports whether the key is empty.
+func (o *Once) IsZero() bool { return o.Session == "" && o.ID == DedupID{} }
+
+// SessionName is the name under which data of a session is kept, unique over all
+// tenants. Neither name contains a NUL.
+func SessionName(tenant, clientID string) string { return tenant + "\x00" + clientID }

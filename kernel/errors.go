@@ -5,13 +5,12 @@ import (
 	"fmt"
 )
 
-// Code says what kind of refusal an Error is. Adapters map codes, and nothing
-// else, to the codes of their protocol.
+// Code classifies an Error. Adapters choose protocol error codes by Code alone.
 type Code uint8
 
-// The codes. The comment names the situation, not a protocol.
+// Error codes.
 const (
-	CodeInternal       Code = iota // a defect or a stopped part; nothing was done
+	CodeInternal       Code = iota // a bug or a stopped component; nothing was done
 	CodeNotFound                   // the named object does not exist
 	CodeExists                     // the named object exists and must not
 	CodeAccessRefused              // the identity may not do that
@@ -19,29 +18,29 @@ const (
 	CodePrecondition               // the object exists with other properties, or a condition is not met
 	CodeInvalidName                // the name is not allowed
 	CodeInvalid                    // an argument has a value that is not allowed
-	CodeNotAllowed                 // the act is never allowed on this object
-	CodeNotImplemented             // the argument or act is known and not supported
+	CodeNotAllowed                 // the operation is never allowed on this object
+	CodeNotImplemented             // the argument or operation is not supported
 	CodeTooLarge                   // a record or batch is over the limit
 	CodeCorrupt                    // a batch fails its checks
 	CodeLimit                      // a named limit is reached (queues, members, bytes)
-	CodeUnavailable                // not now: no leader, starting, stopping; certainly not done, may be retried
+	CodeUnavailable                // no leader, starting or stopping; not applied, safe to retry
 	CodeUnknown                    // the outcome is unknown: it may or may not have happened
 	CodeOutOfRange                 // the offset lies outside the log
 	CodeSequenceGap                // the producer's sequence skips ahead
 	CodeFenced                     // the producer, member or session has been replaced by a newer one
 	CodeDropped                    // the object was deleted while in use
-	CodePressure                   // the node is short of disk or memory: certainly not done, and possible again when that ends
+	CodePressure                   // disk or memory alarm; not applied, retry when the alarm clears
 )
 
-// Error is every error the kernel returns on purpose.
+// Error is the type of all errors that clients may see.
 type Error struct {
 	Code   Code
 	Object string // kind of object: "exchange", "queue", "topic", "group", "user", ...
 	Name   string // its name, as the caller gave it
-	Detail string // one sentence for people, without trailing dot
+	Detail string // human-readable sentence without a trailing period
 }
 
-// Error formats the error for people.
+// Error implements error.
 func (e *Error) Error() string {
 	switch {
 	case e.Object == "":
@@ -72,8 +71,8 @@ func CodeOf(err error) Code {
 	return CodeInternal
 }
 
-// Unserved reports whether err says nothing about the request: no node has served it
-// (CodeUnavailable), or nobody knows whether one has (CodeUnknown). It is false for nil.
+// Unserved reports whether err is CodeUnavailable or CodeUnknown, neither of which means
+// that the request was invalid.
 func Unserved(err error) bool {
 	code := CodeOf(err)
 	return code == CodeUnavailable || code == CodeUnknown

@@ -5,7 +5,7 @@ const (
 	ExchangeDefault = ""
 	ExchangeDirect  = "amq.direct"
 	ExchangeFanout  = "amq.fanout"
-	ExchangeTopic   = "amq.topic" // what topic-style publishers share with subscribers
+	ExchangeTopic   = "amq.topic" // shared by AMQP and MQTT
 	ExchangeHeaders = "amq.headers"
 	ExchangeMatch   = "amq.match" // like ExchangeHeaders
 )
@@ -20,10 +20,9 @@ const (
 	Topics ExchangeType = "topic"
 	// Headers compares the headers of a record with the binding's arguments.
 	Headers ExchangeType = "headers"
-	// ConsistentHash picks one binding by a hash of the key, or of what the
-	// arguments ArgHashHeader or ArgHashProperty name, in proportion to the
-	// binding keys, which are weights. A new binding takes over its part and
-	// moves nothing else.
+	// ConsistentHash picks one binding by hashing the routing key, or the value selected
+	// by ArgHashHeader or ArgHashProperty. Binding keys are weights. Adding a binding
+	// moves only its own share of keys.
 	ConsistentHash ExchangeType = "x-consistent-hash"
 	// ModulusHash picks one binding by a hash of the key modulo their number.
 	ModulusHash ExchangeType = "x-modulus-hash"
@@ -32,7 +31,7 @@ const (
 	LocalRandom ExchangeType = "x-local-random"
 )
 
-// Arguments of exchanges that mean something here.
+// Exchange and binding arguments that the kernel interprets.
 const (
 	ArgAlternate    = "alternate-exchange" // string: where to go when no binding matches
 	ArgHashHeader   = "hash-header"        // string: name of the header to hash
@@ -62,8 +61,8 @@ func (x *Exchange) Text(name string) string {
 	return ""
 }
 
-// Binding routes from an exchange to a queue or another exchange. All of it
-// is its identity.
+// Binding routes from an exchange to a queue or another exchange. All fields are part of
+// its identity.
 type Binding struct {
 	Exchange   string
 	Queue      string // the target: a queue, or with ToExchange an exchange

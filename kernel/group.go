@@ -5,7 +5,7 @@ import (
 	"strings"
 )
 
-// Prefixes of share addresses (DESIGN section 1).
+// Prefixes of share addresses.
 const (
 	sharePrefix   = "$share/"
 	queuePrefix   = "$queue/"
@@ -37,10 +37,9 @@ func IsShare(name string) bool {
 	return strings.HasPrefix(name, sharePrefix) || strings.HasPrefix(name, queuePrefix)
 }
 
-// ParseShare parses "$share/<group>/<topic>" or "$queue/<queue>". The group of
-// the first form percent-encodes % / + #; the second takes its name raw and
-// never creates, which create reports. wildcard says whether the topic part
-// contains a wildcard level, which makes the address one of kind Filter.
+// ParseShare parses "$share/<group>/<topic>" or "$queue/<queue>". The group
+// percent-encodes % / + and #. A queue name is taken literally and is never created, so
+// create is false for it. A topic with wildcards gives an address of kind Filter.
 func ParseShare(tenant, name string) (addr GroupAddress, create bool, err error) {
 	if q, ok := strings.CutPrefix(name, queuePrefix); ok {
 		if q == "" {
@@ -50,7 +49,7 @@ func ParseShare(tenant, name string) (addr GroupAddress, create bool, err error)
 	}
 	rest, ok := strings.CutPrefix(name, sharePrefix)
 	if !ok {
-		return addr, false, Errorf(CodeInvalidName, "share", name, "it is not a share address")
+		return addr, false, Errorf(CodeInvalidName, "share", name, "not a share address")
 	}
 	raw, topic, ok := strings.Cut(rest, "/")
 	if !ok || raw == "" || topic == "" {

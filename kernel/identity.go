@@ -12,7 +12,7 @@ type ConnectionID uint64
 // "kafka"). The kernel never branches on it.
 type Protocol string
 
-// Identity is who a connection acts as, fixed at authentication.
+// Identity is a connection's authenticated user and tenant.
 type Identity struct {
 	User      string
 	Tenant    string
@@ -22,21 +22,21 @@ type Identity struct {
 // ConnectionInfo describes a connection for listings.
 type ConnectionInfo struct {
 	Protocol Protocol
-	Name     string // "peer -> local" or what the client calls itself
+	Name     string // "peer -> local" or a client-provided name
 	ClientID string
 	Remote   net.Addr
 	Local    net.Addr
 
 	// The rest may be empty.
-	Version    string     // of the protocol, as the client chose it
+	Version    string     // protocol version
 	Mechanism  string     // how it authenticated
 	Secure     bool       // encrypted
-	Properties []Argument // what the client says of itself
+	Properties []Argument // client properties
 	Heartbeat  time.Duration
 	Channels   ChannelLister
-	Node       string // that holds the socket; "" is the one that serves
-	// Token stays the same when the connection is made again on behalf of the same
-	// client: then it takes the place of the one before. Nobody can guess it.
+	Node       string // node that holds the socket; empty for the leader
+	// Token is an unguessable ID that stays the same when a gateway reattaches the client.
+	// The new connection replaces the old one.
 	Token string
 }
 

@@ -2,21 +2,21 @@ package kernel
 
 import "time"
 
-// Overflow is what happens to a publish that finds its queue full.
+// Overflow selects how a full queue handles a publish.
 type Overflow uint8
 
 // The overflow modes.
 const (
-	DropHead                Overflow = iota // the oldest ready records make room
+	DropHead                Overflow = iota // drop the oldest ready records
 	RejectPublish                           // the publish is refused
 	RejectPublishDeadLetter                 // the publish is refused and the record dead-lettered
 )
 
-// Limits bound the backlog of a share group. They are worked out from its
-// declaration and the policy that applies to it; NoLimits is the zero of them.
+// Limits bounds a share group's backlog. It is derived from the declaration and
+// policies. Start from NoLimits, not the zero value.
 type Limits struct {
-	// MessageTTL is how long after its append a record may be handed out. 0 is
-	// now or never, Unlimited (negative) no limit.
+	// MessageTTL is how long after its append a record may be delivered. 0 allows only
+	// immediate delivery; negative is unlimited.
 	MessageTTL time.Duration
 	// Expires is how long a queue may be unused before it is deleted, 0 = for ever.
 	Expires time.Duration
@@ -24,17 +24,17 @@ type Limits struct {
 	// negative = no bound.
 	MaxLength, MaxBytes int64
 	Overflow            Overflow
-	// DeadLetter says that records which die go to DeadLetterExchange, with
-	// DeadLetterKey unless that is nil (then with the keys they had).
+	// DeadLetter enables dead-lettering to DeadLetterExchange. A nil DeadLetterKey keeps
+	// the original routing keys.
 	DeadLetter         bool
 	DeadLetterExchange string
 	DeadLetterKey      *string
-	// AtLeastOnce keeps a dead record until a queue has taken its dead letter;
-	// else one that nothing takes is gone.
+	// AtLeastOnce keeps a record until a queue accepts its dead letter. Otherwise an
+	// unroutable dead letter is dropped.
 	AtLeastOnce bool
-	// DeliveryLimit is how often a record may come back, negative = no limit.
+	// DeliveryLimit is how often a record may be requeued; negative is unlimited.
 	DeliveryLimit int
-	// CountReturns counts how often a record comes back even without a DeliveryLimit.
+	// CountReturns counts requeues even without a DeliveryLimit.
 	CountReturns bool
 }
 

@@ -62,12 +62,12 @@ func Reserved(name string) bool { return strings.HasPrefix(name, reservedPrefix)
 // replyPrefix begins the names of reply queues.
 const replyPrefix = reservedPrefix + "rabbitmq.reply-to."
 
-// ReplyName makes the name of a reply queue: where a connection gets the answers to what
-// it asks, in memory and exclusive to it. Nobody can guess the name: who has it was told.
+// ReplyName generates the unguessable name of a direct reply-to queue, which is in
+// memory and exclusive to its connection.
 func ReplyName() string { return replyPrefix + rand.Text() }
 
-// IsReply reports whether a name is one of a reply queue. Its owner needs no right to have
-// it, it is in no listing, and no policy applies to it.
+// IsReply reports whether name is a direct reply-to queue. Such a queue needs no
+// permission, is not listed, and ignores policies.
 func IsReply(name string) bool { return strings.HasPrefix(name, replyPrefix) }
 
 // CheckFilter returns CodeInvalidName unless filter is a topic filter: "+" is a
@@ -86,14 +86,13 @@ func CheckFilter(filter string) error {
 			continue
 		}
 		if HasWildcard(level) {
-			return Errorf(CodeInvalidName, "filter", filter, "a wildcard is not alone in its level or # is not the last")
+			return Errorf(CodeInvalidName, "filter", filter, "a wildcard must fill a whole level, and # must be last")
 		}
 	}
 	return nil
 }
 
-// KeyOfName turns a name with levels into the routing key it has at the
-// exchange ExchangeTopic.
+// KeyOfName converts an MQTT topic name to its amq.topic routing key.
 func KeyOfName(name string) string { return strings.ReplaceAll(name, "/", ".") }
 
 // NameOfKey is the reverse for keys published to ExchangeTopic.

@@ -5,15 +5,14 @@ import (
 	"slices"
 )
 
-// Ordered is a set that lists what is in it in the order in which that came, so that what
-// is done for all of it is done in that order. The zero value is empty. It is not safe for
-// concurrent use.
+// Ordered is a set that keeps insertion order, for deterministic iteration. The zero
+// value is empty. It is not safe for concurrent use.
 type Ordered[T any] struct {
-	at   map[*T]uint64 // the number of each
+	at   map[*T]uint64 // insertion sequence numbers
 	last uint64
 }
 
-// Add puts something into the set, behind all that is there.
+// Add inserts t at the end.
 func (o *Ordered[T]) Add(t *T) {
 	if o.at == nil {
 		o.at = make(map[*T]uint64)
@@ -22,13 +21,13 @@ func (o *Ordered[T]) Add(t *T) {
 	o.at[t] = o.last
 }
 
-// Remove takes something out of the set, if it is there.
+// Remove deletes t if present.
 func (o *Ordered[T]) Remove(t *T) { delete(o.at, t) }
 
-// Len returns how much is in the set.
+// Len returns the number of elements.
 func (o *Ordered[T]) Len() int { return len(o.at) }
 
-// Has reports whether is is true of anything in the set.
+// Has reports whether any element satisfies the predicate.
 func (o *Ordered[T]) Has(is func(t *T) bool) bool {
 	for t := range o.at {
 		if is(t) {
@@ -38,7 +37,7 @@ func (o *Ordered[T]) Has(is func(t *T) bool) bool {
 	return false
 }
 
-// List returns what is in the set. The slice is the caller's.
+// List returns the elements in a new slice.
 func (o *Ordered[T]) List() []*T {
 	list := make([]*T, 0, len(o.at))
 	for t := range o.at {

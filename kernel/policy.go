@@ -1,6 +1,6 @@
 package kernel
 
-// PolicyTarget says what kinds of object a policy applies to.
+// PolicyTarget selects the kinds of object that a policy applies to.
 type PolicyTarget string
 
 // The targets of a policy.
@@ -13,9 +13,8 @@ const (
 	PolicyExchanges     PolicyTarget = "exchanges"
 )
 
-// Policy gives settings to all queues or exchanges of a tenant whose name
-// matches a pattern. An operator policy bounds what owners and other policies
-// ask for.
+// Policy applies settings to the queues or exchanges whose names match a pattern. An
+// operator policy caps the values from arguments and other policies.
 type Policy struct {
 	Tenant   string
 	Name     string
@@ -23,7 +22,7 @@ type Policy struct {
 	Pattern  string // regular expression, found anywhere in the name
 	ApplyTo  PolicyTarget
 	Priority int
-	// Definition is sorted by name: int64, bool and string values, and for
-	// settings that are not looked at Raw ones.
+	// Definition is sorted by name. Values are int64, bool or string, or Raw for ignored
+	// settings.
 	Definition []Argument
 }

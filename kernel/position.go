@@ -1,10 +1,10 @@
 package kernel
 
-// PositionKind says how a Position names a place.
+// PositionKind selects how a Position is interpreted.
 type PositionKind uint8
 
 const (
-	// AtStart is the first record that is still there, AtEnd behind the last one.
+	// AtStart is the first retained record; AtEnd follows the last one.
 	AtStart PositionKind = iota + 1
 	AtEnd
 	// AtOffset is the record of that offset.

@@ -1,8 +1,8 @@
 package kernel
 
-// Header names that carry message properties on disk. They are a public
-// contract, because readers see exactly what is stored: docs/properties.md is
-// the table. Names beginning with "mq." are stripped from what clients send.
+// Header names that store message properties. They are a public contract, because Kafka
+// consumers see them; see docs/reference/properties.md. Client headers that start with
+// "mq." are stripped.
 const (
 	HeaderReserved = "mq." // reserved prefix
 
@@ -11,7 +11,7 @@ const (
 	HeaderQoS       = "mq.qos"        // "0", "1", "2"; absent = 1; empty = not stated
 	HeaderExpiresAt = "mq.expires-at" // absolute, milliseconds since 1970, decimal
 	HeaderRetain    = "mq.retain"     // "1"
-	HeaderOrigin    = "mq.origin"     // client id, on publishes of clients that do not want their own back
+	HeaderOrigin    = "mq.origin"     // publisher's client ID, for No Local subscriptions
 	HeaderUTF8      = "mq.utf8"       // "1": the payload is declared to be UTF-8 text
 	HeaderTable     = "mq.amqp"       // the typed header table as sent, when text headers would lose something
 	HeaderUser      = "mq.user."      // prefix for client headers whose name is reserved here
@@ -30,7 +30,6 @@ const (
 	HeaderClusterID       = "cluster-id"
 	HeaderKey             = "x-kafka-key" // record key when it is not the address
 
-	// HeaderDedup is a client's header like any other, and its text the message's
-	// DedupID.
+	// HeaderDedup is an ordinary client header whose value gives the message's DedupID.
 	HeaderDedup = "x-deduplication-id"
 )

@@ -33,7 +33,6 @@ type PublishOptions struct {
 	Keys []string
 	// Fields gives the typed headers. Nil: the record's, as texts.
 	Fields Fields
-	// ID is what the message is recognised by when it is published again; zero: it is
-	// not.
+	// ID is the deduplication ID; zero means none.
 	ID DedupID
 }

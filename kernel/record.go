@@ -1,10 +1,13 @@
 package kernel
 
-import "github.com/trivium-mq/trivium/storage/record"
+import (
+	"errors"
 
-// Record is one message as a publisher hands it in. The kernel copies what it
-// keeps before the publishing call returns, so every slice and string in it may
-// alias the caller's network buffer.
+	"github.com/trivium-mq/trivium/storage/record"
+)
+
+// Record is a message being published. The kernel copies it before the publish call
+// returns, so its slices and strings may alias the caller's network buffer.
 type Record = record.Record
 
 // Header is one header of a Record. A nil Value is a null value.
@@ -13,3 +16,94 @@ type Header = record.Header
 // View is one stored message as a consumer sees it. Its slices alias log
 // memory: they may be read, never written, and copied when kept.
 type View = record.View
+
+// Batch is one stored Kafka RecordBatch v2. Methods other than Validate require a batch
+// that was validated or read from the log.
+type Batch []byte
+
+// Values of Batch.Codec that callers check for.
+const (
+	Uncompressed = record.None
+	Zstandard    = record.Zstd
+)
+
+// batchCodes maps storage/record errors to kernel codes.
+var batchCodes = []struct {
+	err  error
+	code Code
+}{
+	{record.ErrCorrupt, CodeCorrupt},
+	{record.ErrMagic, CodeNotImplemented},
+	{record.ErrTooLarge, CodeTooLarge},
+}
+
+func batchError(err error) error {
+	if err == nil {
+		return nil
+	}
+	for _, c := range batchCodes {
+		if errors.Is(err, c.err) {
+			return Errorf(c.code, "", "", "%v", err)
+		}
+	}
+	return Errorf(CodeInvalid, "", "", "%v", err)
+}
+
+// Validate checks that b is exactly one batch with a true CRC and a header that
+// a producer may send: CodeCorrupt, CodeNotImplemented (another format
+// version), CodeTooLarge, CodeInvalid.
+func (b Batch) Validate() error { return batchError(record.Validate(b)) }
+
+// ValidateRecords checks the records too, inside a compressed section as well,
+// which is decompressed within limits. Errors as for Validate.
+func (b Batch) ValidateRecords() error { return batchError(record.ValidateRecords(b, nil)) }
+
+// Codec returns how the records are compressed.
+func (b Batch) Codec() record.Codec { return record.BatchCodec(b) }
+
+// Transactional reports whether the batch belongs to a transaction.
+func (b Batch) Transactional() bool { return record.Attributes(b)&record.AttrTransactional != 0 }
+
+// Count returns the number of records.
+func (b Batch) Count() int { return int(record.Count(b)) }
+
+// LastOffset returns the offset of the last record.
+func (b Batch) LastOffset() int64 { return record.LastOffset(b) }
+
+// SetLeaderEpoch stamps a leader epoch; the CRC does not cover it.
+func (b Batch) SetLeaderEpoch(epoch int32) { record.Stamp(b, record.BaseOffset(b), epoch) }
+
+// SplitBatch splits the first batch from a sequence of complete batches. The results
+// alias run.
+func SplitBatch(run []byte) (first Batch, rest []byte, err error) {
+	first, rest, err = record.Split(run)
+	return first, rest, batchError(err)
+}
+
+// FieldKind is the kind of value a Field has.
+type FieldKind uint8
+
+// The kinds of value. Integers of all sizes are one kind.
+const (
+	FieldNil FieldKind = iota
+	FieldBool
+	FieldInt
+	FieldFloat
+	FieldText
+	FieldOther // uninterpreted, compared bytewise
+)
+
+// Field is a typed message header, as a headers exchange compares it.
+type Field struct {
+	Name string
+	Kind FieldKind
+	Bits uint64 // of a bool (0, 1), an int64, or a float64 (math.Float64bits)
+	Text string // of FieldText and FieldOther
+}
+
+// Fields gives the headers of a publish.
+type Fields interface {
+	// AppendFields appends the headers to dst. Their strings may alias the record. It is
+	// called during the publish, and only if an exchange needs headers.
+	AppendFields(dst []Field) []Field
+}

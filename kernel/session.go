@@ -1,6 +1,10 @@
 package kernel
 
-import "time"
+import (
+	"slices"
+	"strings"
+	"time"
+)
 
 // SessionForever is the expiry of a session that never expires.
 const SessionForever = time.Duration(1<<63 - 1)
@@ -14,11 +18,44 @@ type Subscription struct {
 	Identifier uint32
 }
 
-// SessionState is what is kept for a client id while it is away.
+// SessionState is the stored state of an MQTT session.
 type SessionState struct {
 	ClientID      string
 	Expiry        time.Duration // after the connection ends; SessionForever = never
 	Subscriptions []Subscription
 	// ExpiresAt is when a detached session goes; zero while attached or never.
 	ExpiresAt time.Time
+}
+
+// Retained is an MQTT retained message.
+type Retained struct {
+	Name   string
+	Record Record // read-only
+	// Version increases with each message on the topic. A message written during the read
+	// may carry the previous version.
+	Version uint64
+}
+
+// Will is published if the connection ends without a normal DISCONNECT.
+type Will struct {
+	Topic string
+	// Record has neither timestamp nor expiry: both begin when it is published.
+	Record Record
+	Expiry time.Duration // 0 = never
+	// Delay is the Will Delay Interval. The will is published earlier if the session ends.
+	Delay time.Duration
+	// Retain also stores the will as a retained message.
+	Retain bool
+}
+
+// Clone returns a copy that shares nothing with w.
+func (w *Will) Clone() Will {
+	c := *w
+	c.Topic = strings.Clone(w.Topic)
+	c.Record.Key, c.Record.Value = slices.Clone(w.Record.Key), slices.Clone(w.Record.Value)
+	c.Record.Headers = nil // nil when empty, as after decoding
+	for _, h := range w.Record.Headers {
+		c.Record.Headers = append(c.Record.Headers, Header{Key: strings.Clone(h.Key), Value: slices.Clone(h.Value)})
+	}
+	return c
 }

@@ -20,16 +20,15 @@ const (
 	Linked                  // a Filter without wildcards that also gets writes to the Plain topic of its name
 )
 
-// TopicID is the UUID of a topic. A topic that is deleted and made again has
-// another one, so nothing meant for the first reaches the second.
+// TopicID is a topic's UUID. A recreated topic gets a new one, so it never receives
+// messages meant for its predecessor.
 type TopicID [16]byte
 
 // String returns the UUID in hexadecimal.
 func (id TopicID) String() string { return hex.EncodeToString(id[:]) }
 
-// QueueType is what a client asked for with a queue declaration. All types
-// share one implementation; the type is kept for equivalence checks, limits
-// and listings.
+// QueueType is the declared queue type. All types share one implementation; the type
+// affects equivalence checks, limits and listings.
 type QueueType uint8
 
 // The queue types.
@@ -39,7 +38,7 @@ const (
 	Stream
 )
 
-// Retention says how long settled records stay readable, and ids of messages known.
+// Retention controls how long settled records and deduplication IDs are kept.
 type Retention struct {
 	// Delete drops a record as soon as every owner group has settled it.
 	Delete bool
@@ -57,10 +56,10 @@ type Retention struct {
 	Evictable bool
 }
 
-// Retentions given to new topics (DESIGN section 3).
+// Default retentions of new topics.
 var (
 	RetainDay  = Retention{Age: 24 * time.Hour, Bytes: 1 << 30, Evictable: true} // durable declared queues
-	RetainWeek = Retention{Age: 7 * 24 * time.Hour}                              // topics made by a log producer
+	RetainWeek = Retention{Age: 7 * 24 * time.Hour}                              // Kafka topics
 	RetainUsed = Retention{Delete: true}                                         // topics made by a subscription, volatile queues
 )
 
@@ -91,7 +90,7 @@ type Topic struct {
 	Placement  uint32 // placement group that holds it
 	Volatile   bool   // memory only: exclusive or non-durable queue
 	Internal   bool   // hidden from clients' listings
-	Auto       bool   // made by a subscription: goes with its last reader
+	Auto       bool   // created by a subscription; deleted with its last group
 
 	// Log is set on a topic that a Kafka client created. A queue declared on it
 	// cannot shorten its retention, or delete it by expiring or auto-deleting.
@@ -113,7 +112,7 @@ func (t *Topic) Visible() bool {
 	return !t.Internal && (t.Queue == nil || !t.Queue.Exclusive)
 }
 
-// Queue is what a queue declaration fixed.
+// Queue holds the properties of a queue declaration.
 type Queue struct {
 	Type       QueueType
 	Durable    bool

@@ -1,3 +1,4 @@
+// Package alarm tracks the disk, memory and replica alarms that block publishers.
 package alarm
 
 import (

@@ -1,5 +1,5 @@
-// Package auth decides who may log in and what he may do. It is pure: the users
-// and permissions come from the replicated catalog, through Source.
+// Package auth implements password checks, SCRAM, login throttling and permission
+// matching. It does no I/O; users and permissions come from a Source.
 package auth
 
 import (

@@ -16,9 +16,8 @@ type Source interface {
 	TopicPermission(tenant, user, exchange string) (*kernel.TopicPermission, bool)
 }
 
-// Directory is who there is and what he may do, as of one moment. Immutable, so
-// that whoever has asked it may keep the answer for as long as it is the present
-// one. Safe for concurrent use.
+// Directory is an immutable snapshot of users and permissions, so results can be cached
+// for as long as it is current. It is safe for concurrent use.
 type Directory struct {
 	src      Source
 	compiled *patterns
@@ -27,16 +26,14 @@ type Directory struct {
 // NewDirectory returns the directory of a source.
 func NewDirectory(src Source) *Directory { return &Directory{src: src, compiled: &patterns{}} }
 
-// Next returns the directory of a later source, which shares what d has
-// compiled.
+// Next returns the directory of a newer source, sharing d's compiled patterns.
 func (d *Directory) Next(src Source) *Directory { return &Directory{src: src, compiled: d.compiled} }
 
-// User returns a user, who may not be changed.
+// User returns a user, which must not be modified.
 func (d *Directory) User(name string) (*kernel.User, bool) { return d.src.User(name) }
 
-// Rights returns what a user may do in a tenant; nil, which may nothing, if he
-// has no access to it, or one of the two does not exist. clientID is what
-// {client_id} stands for in topic permissions, "" is none.
+// Rights returns a user's permissions in a tenant, or nil without access. clientID
+// replaces {client_id} in topic permissions and may be empty.
 func (d *Directory) Rights(user, tenant, clientID string) *Rights {
 	if _, ok := d.src.User(user); !ok {
 		return nil
@@ -54,7 +51,7 @@ func (d *Directory) Rights(user, tenant, clientID string) *Rights {
 	}
 }
 
-// AllRights returns those of somebody who may do everything.
+// AllRights returns unrestricted permissions.
 func (d *Directory) AllRights() *Rights { return &Rights{dir: d, all: true} }
 
 // May reports whether a user may do something to the resource of that name. The
@@ -63,16 +60,16 @@ func (d *Directory) May(user, tenant string, act kernel.Action, name string) boo
 	return d.Rights(user, tenant, "").May(act, name)
 }
 
-// Rights are what one user may do in one tenant, as of one Directory. Immutable;
-// nil may nothing.
+// Rights holds one user's permissions in one tenant. It is immutable; nil allows
+// nothing.
 type Rights struct {
 	dir                  *Directory
 	user, tenant, client string
-	acts                 [3]pattern // by kernel.Act
-	all                  bool       // whatever they say
+	acts                 [3]pattern // by kernel.Action
+	all                  bool       // allow everything
 }
 
-// May reports whether he may do something to the resource of that name.
+// May reports whether the action is allowed on the named resource.
 func (r *Rights) May(act kernel.Action, name string) bool {
 	return r != nil && int(act) < len(r.acts) && (r.all || r.acts[act].match(name))
 }
@@ -116,7 +113,7 @@ func (r *Rights) matchTopic(act kernel.Action, exchange, key string, quote func(
 		text = p.Write
 	}
 	if expanded := expand(text, r.user, r.tenant, r.client, quote); expanded != text {
-		// One per connection, so not kept with those of everybody.
+		// The pattern is specific to the connection, so it is not cached globally.
 		own, err := compile(expanded)
 		return err == nil && own.match(key)
 	}

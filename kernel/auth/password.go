@@ -23,9 +23,9 @@ import (
 )
 
 const (
-	// maxBcryptCost is the highest that is taken over: some 4 s of one core.
+	// maxBcryptCost is the highest accepted cost, about 4 s of CPU.
 	maxBcryptCost = 16
-	// bcryptBytes is as much of a password as bcrypt looks at.
+	// bcryptBytes is bcrypt's input limit.
 	bcryptBytes = 72
 	// maxPassword is the longest password in bytes.
 	maxPassword = 4096
@@ -54,8 +54,7 @@ func HashPassword(password string) (kernel.PasswordHash, error) {
 	return kernel.PasswordHash{Algorithm: kernel.HashBcrypt, Hash: string(text)}, nil
 }
 
-// SaltedHash makes a hash that costs nothing to check, for a password that
-// everybody knows.
+// SaltedHash returns a cheap hash, for the publicly known default password.
 func SaltedHash(password string) kernel.PasswordHash {
 	var salt [saltBytes]byte
 	_, _ = rand.Read(salt[:]) // never fails
@@ -63,7 +62,7 @@ func SaltedHash(password string) kernel.PasswordHash {
 	return kernel.PasswordHash{Algorithm: kernel.HashSHA256, Hash: string(salt[:]) + string(sum[:])}
 }
 
-// FitPassword is CodeInvalid for a password that is empty or too long.
+// ValidatePassword returns CodeInvalid for an empty or overlong password.
 func FitPassword(password string) error {
 	switch {
 	case password == "":
@@ -74,8 +73,7 @@ func FitPassword(password string) error {
 	return nil
 }
 
-// forBcrypt is what bcrypt hashes of a password: one that is longer than it
-// looks at is digested first, so that all of it counts.
+// forBcrypt prehashes a password longer than bcrypt's limit, so that all of it counts.
 func forBcrypt(password string) []byte {
 	if len(password) <= bcryptBytes {
 		return []byte(password)
@@ -84,8 +82,8 @@ func forBcrypt(password string) []byte {
 	return []byte(base64.StdEncoding.EncodeToString(sum[:]))
 }
 
-// CheckPassword reports whether a hash is that of a password. Comparing takes
-// the same time whatever differs. It is slow for bcrypt: see Verifier.
+// CheckPassword compares a password with a hash in constant time. It is slow for bcrypt;
+// see Verifier.
 func CheckPassword(h kernel.PasswordHash, password string) bool {
 	if password == "" || len(password) > maxPassword {
 		return false
@@ -108,7 +106,7 @@ func CheckPassword(h kernel.PasswordHash, password string) bool {
 // by themselves. CodeInvalid.
 func ParseHash(text string, algorithm kernel.HashAlgorithm) (kernel.PasswordHash, error) {
 	invalid := func(why string) (kernel.PasswordHash, error) {
-		return kernel.PasswordHash{}, kernel.Errorf(kernel.CodeInvalid, "user", "", "the password hash is no %s", why)
+		return kernel.PasswordHash{}, kernel.Errorf(kernel.CodeInvalid, "user", "", "the password hash is not a valid %s", why)
 	}
 	if algorithm == kernel.HashBcrypt || algorithm == kernel.HashNone && strings.HasPrefix(text, "$2") {
 		if cost, err := bcrypt.Cost([]byte(text)); err != nil || len(text) != 60 || cost > maxBcryptCost {
@@ -142,8 +140,7 @@ func FormatHash(h kernel.PasswordHash) string {
 	return h.Hash
 }
 
-// ScramKeys derives what SCRAM needs of a password (RFC 5802 section 3), for all
-// mechanisms.
+// ScramKeys derives a password's keys for all SCRAM mechanisms (RFC 5802 section 3).
 func ScramKeys(password string) ([]kernel.ScramKey, error) {
 	var keys []kernel.ScramKey
 	for _, m := range scramDigests {
@@ -174,11 +171,11 @@ func scramKey(name string, digest func() hash.Hash, password string, salt []byte
 // maxVerified is how many successful checks a Verifier remembers.
 const maxVerified = 10_000
 
-// Verifier checks passwords for logins. It remembers what was right, so that
-// many connections of one user cost one slow check, and lets only half of the
-// CPUs be busy with those. Safe for concurrent use; make one with NewVerifier.
+// Verifier checks passwords. It caches successes, so that one user's connections cost
+// one slow check, and uses at most half the CPUs. It is safe for concurrent use; create
+// it with NewVerifier.
 type Verifier struct {
-	key   [32]byte      // of the memory, drawn per process: it holds no password
+	key   [32]byte      // random cache key, so that the cache reveals no password
 	slots chan struct{} // slow checks under way
 	dummy kernel.PasswordHash
 
@@ -190,14 +187,14 @@ type Verifier struct {
 func NewVerifier() *Verifier {
 	v := &Verifier{slots: make(chan struct{}, max(runtime.GOMAXPROCS(0)/2, 1)), right: make(map[[sha256.Size]byte]struct{})}
 	_, _ = rand.Read(v.key[:]) // never fails
-	// A bcrypt hash, of bcryptCost, of nothing that anybody knows.
+	// The bcrypt hash of an unknown password, at bcryptCost.
 	v.dummy = kernel.PasswordHash{Algorithm: kernel.HashBcrypt, Hash: "$2a$10$N9qo8uLOickgx2ZMRZoMyeIjZAgcfl7p92ldGxad68LJZdL17lhWy"}
 	return v
 }
 
-// Check reports whether password is user's; u nil stands for nobody. Whatever is
-// wrong, a wrong password takes as long as bcrypt does. An error is ctx's: it ended while the check was
-// waiting for its turn.
+// Check reports whether password is u's; u is nil for an unknown user. Every failure
+// takes as long as bcrypt. It returns ctx's error if ctx ends while waiting for a CPU
+// slot.
 func (v *Verifier) Check(ctx context.Context, u *kernel.User, password string) (bool, error) {
 	h, known := v.dummy, false
 	if u != nil && u.Password.Algorithm != kernel.HashNone {
@@ -222,7 +219,7 @@ func (v *Verifier) Check(ctx context.Context, u *kernel.User, password string) (
 	case <-ctx.Done():
 		return false, ctx.Err()
 	}
-	if known && v.remembers(mark) { // found out while this one waited
+	if known && v.remembers(mark) { // verified by another login meanwhile
 		return true, nil
 	}
 	ok := CheckPassword(h, password) && known
@@ -250,7 +247,7 @@ func (v *Verifier) remembers(mark [sha256.Size]byte) bool {
 	return ok
 }
 
-// remember keeps a mark; one too many makes room by dropping any other.
+// remember caches a mark, evicting an arbitrary one if full.
 func (v *Verifier) remember(mark [sha256.Size]byte) {
 	v.mu.Lock()
 	defer v.mu.Unlock()

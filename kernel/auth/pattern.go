@@ -31,7 +31,7 @@ func CheckPattern(text string) error {
 		return kernel.Errorf(kernel.CodeInvalid, "permission", text[:32]+"...", "a pattern is at most %d bytes long", maxPattern)
 	}
 	if _, err := compile(expand(text, "", "", "", regexp.QuoteMeta)); err != nil {
-		return kernel.Errorf(kernel.CodeInvalid, "permission", text, "it is not a regular expression (RE2 syntax): %v", err)
+		return kernel.Errorf(kernel.CodeInvalid, "permission", text, "invalid regular expression (RE2 syntax): %v", err)
 	}
 	return nil
 }
@@ -52,14 +52,13 @@ func compile(text string) (pattern, error) {
 	return pattern{re: re}, nil
 }
 
-// patterns keeps what has been compiled. Safe for concurrent use.
+// patterns caches compiled patterns. It is safe for concurrent use.
 type patterns struct {
 	mu   sync.Mutex
 	kept map[string]pattern
 }
 
-// get compiles a pattern; one that is none (it was checked when it was set)
-// matches nothing.
+// get returns a compiled pattern. An invalid one matches nothing.
 func (c *patterns) get(text string) pattern {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -18,7 +18,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 )
 
-// The SCRAM mechanisms that are spoken.
+// Supported SCRAM mechanisms.
 const (
 	ScramSHA256 = "SCRAM-SHA-256"
 	ScramSHA512 = "SCRAM-SHA-512"
@@ -41,8 +41,7 @@ const (
 	maxNonce = 512
 )
 
-// ErrScram is wrapped by the errors of messages that break RFC 5802, or ask for
-// what is not supported.
+// ErrScram is wrapped by errors for malformed (RFC 5802) or unsupported messages.
 var ErrScram = errors.New("scram")
 
 // Scram is the server's side of one exchange (RFC 5802, RFC 7677), without
@@ -60,7 +59,7 @@ type Scram struct {
 	known bool
 }
 
-// NewScram begins an exchange. ok is false for a mechanism that is not spoken.
+// NewScram starts an exchange. ok is false for an unsupported mechanism.
 func NewScram(mechanism string) (s *Scram, ok bool) {
 	for _, d := range scramDigests {
 		if d.name == mechanism {
@@ -70,7 +69,7 @@ func NewScram(mechanism string) (s *Scram, ok bool) {
 	return nil, false
 }
 
-// Mechanism is the exchange's.
+// Mechanism returns the mechanism name.
 func (s *Scram) Mechanism() string { return s.mechanism }
 
 // User is the name in the client's first message.
@@ -81,7 +80,7 @@ func (s *Scram) User() string { return s.user }
 // before. The error wraps ErrScram. msg is not kept.
 func (s *Scram) First(msg []byte, find func(user string) (key kernel.ScramKey, known bool)) ([]byte, error) {
 	if s.begun {
-		return nil, scramError("a second first message")
+		return nil, scramError("duplicate client-first-message")
 	}
 	s.begun = true
 	header, bare, err := cutHeader(msg)
@@ -113,7 +112,7 @@ func (s *Scram) First(msg []byte, find func(user string) (key kernel.ScramKey, k
 // is known.
 func (s *Scram) Final(msg []byte) (proof []byte, ok bool, err error) {
 	if s.transcript == "" {
-		return nil, false, scramError("a last message before the first")
+		return nil, false, scramError("client-final-message before client-first-message")
 	}
 	text := string(msg)
 	transcript := s.transcript
@@ -126,14 +125,14 @@ func (s *Scram) Final(msg []byte) (proof []byte, ok bool, err error) {
 	// The nonce may have something before it, as for Kafka: some librdkafka send
 	// their own part twice. The proof is over all of it.
 	if len(fields) < 2 || !strings.HasPrefix(fields[0], "c=") || !strings.HasPrefix(fields[1], "r=") || !strings.HasSuffix(fields[1][2:], s.nonce) {
-		return nil, false, scramError("the last message has another nonce, or none")
+		return nil, false, scramError("nonce mismatch in client-final-message")
 	}
 	if binding, err := base64.StdEncoding.DecodeString(fields[0][2:]); err != nil || !bytes.Equal(binding, s.header) {
-		return nil, false, scramError("the last message has another channel binding")
+		return nil, false, scramError("channel binding mismatch in client-final-message")
 	}
 	given, err := base64.StdEncoding.DecodeString(text[at+3:])
 	if err != nil || len(given) != s.digest().Size() {
-		return nil, false, scramError("the proof is none")
+		return nil, false, scramError("malformed client proof")
 	}
 	message := []byte(transcript + text[:at])
 	clientKey := make([]byte, len(given))
@@ -159,7 +158,7 @@ func scramMAC(digest func() hash.Hash, key, message []byte) []byte {
 // cutHeader splits the GS2 header, with its last comma, off a first message.
 func cutHeader(msg []byte) (header, bare []byte, err error) {
 	if len(msg) > maxScram || !utf8.Valid(msg) || bytes.IndexByte(msg, 0) >= 0 {
-		return nil, nil, scramError("the first message is too long or no text")
+		return nil, nil, scramError("client-first-message is too long or not valid text")
 	}
 	flag, rest, _ := bytes.Cut(msg, []byte{','})
 	authz, bare, ok := bytes.Cut(rest, []byte{','})
@@ -213,9 +212,8 @@ func printable(s string) bool {
 	return true
 }
 
-// ScramKeyOf returns a user's key for a mechanism; known is false, and the key
-// one that looks like any other and is always the same for the name, if there is
-// no such user (u is nil) or he has none. secret is what only the broker knows.
+// ScramKeyOf returns a user's key for a mechanism. If u is nil or has no key, known is
+// false and the key is a stable fake derived from the name and secret.
 func ScramKeyOf(u *kernel.User, name, mechanism string, secret []byte) (key kernel.ScramKey, known bool) {
 	if u != nil {
 		for _, k := range u.Scram {
@@ -224,7 +222,7 @@ func ScramKeyOf(u *kernel.User, name, mechanism string, secret []byte) (key kern
 			}
 		}
 	}
-	// Derived for everybody, so that it takes the same time.
+	// Always derive the fake key, so that timing reveals nothing.
 	salt := hmac.New(sha512.New, secret)
 	salt.Write(binary.LittleEndian.AppendUint32(nil, uint32(len(mechanism))))
 	salt.Write([]byte(mechanism + name))

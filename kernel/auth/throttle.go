@@ -5,6 +5,7 @@ import (
 	"math"
 	"net"
 	"net/netip"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -17,13 +18,12 @@ import (
 type ThrottleLimits struct {
 	// MaxDelay is how long a login waits at most before it is looked at (5 s).
 	MaxDelay time.Duration
-	// Floor is how long a refusal takes at least (1 s), so that it does not tell
-	// what was wrong.
+	// Floor is the minimum duration of a refusal (1 s), which hides its cause.
 	Floor time.Duration
 	// Forget is how long a failure counts after the last one (5 min).
 	Forget time.Duration
-	// BanAfter is how many failures of one address have it refused for BanTime
-	// (1 min) without looking at what it sends (100; negative = never).
+	// BanAfter is the number of failures after which an address is refused for BanTime
+	// (defaults 100 and 1 min; negative disables bans).
 	BanAfter int
 	BanTime  time.Duration
 	// Waiting logins at one time (4,096), of them from one address (64).
@@ -55,22 +55,21 @@ func (l ThrottleLimits) withDefaults() ThrottleLimits {
 	return l
 }
 
-// How many failures are free, and what the next costs; then it doubles.
+// The number of free failures and the first delay, which then doubles.
 const (
 	freeOfPair   = 2
 	freeOfClient = 20
 	perDoubling  = 8 // failures of an address
 	freeOfUser   = 20
-	// delayedOfPair is how many attempts of one user at an address sit out a delay
-	// at one time, delayedOfKnown if he has been there before.
+	// delayedOfPair limits concurrently delayed attempts per user and address;
+	// delayedOfKnown applies after a successful login from there.
 	delayedOfPair  = 4
 	delayedOfKnown = 8
 	firstDelay     = 250 * time.Millisecond
-	userDelay      = 250 * time.Millisecond // does not grow: others must not lock him out
-	// patience is how long a login waits for its turn beside its delay.
+	userDelay      = 250 * time.Millisecond // fixed, so that an attacker cannot lock the user out
+	// queueTimeout is how long a login may queue in addition to its delay.
 	patience = 5 * time.Second
-	// knownLife is how long a user who has logged in from an address is known
-	// there, give or take as much again.
+	// knownLife is how long a successful login is remembered, at least.
 	knownLife = 24 * time.Hour
 )
 
@@ -83,31 +82,30 @@ type ThrottleStats struct {
 	Waiting atomic.Int64  // logins that wait now, to be looked at or to be refused
 }
 
-// origin is whose failures are counted: a user's from an address, an address's
-// (user is ""), a user's (addr is the zero value).
+// origin is the key for counting failures: a user and address, an address alone, or a
+// user alone.
 type origin struct {
 	user string
 	addr netip.Addr
 }
 
-// record is what an origin has done. Guarded by Throttle.mu.
+// record is an origin's login history, guarded by Throttle.mu.
 type record struct {
 	failures int
-	last     time.Time // of them
-	banned   time.Time // until then
+	last     time.Time // last failure
+	banned   time.Time // end of the ban
 
-	checks  int        // attempts being looked at, as a line
-	queue   []*Attempt // that wait to be looked at, as a line
-	mine    int        // attempts being looked at, as a pair
-	delayed int        // attempts that sit out a delay, as a pair
-	waiting int        // attempts in Throttle.wait, as a line
+	checks  int        // running checks in this queue
+	queue   []*Attempt // attempts waiting for a check
+	mine    int        // running checks of this user and address
+	delayed int        // delayed attempts of this user and address
+	waiting int        // attempts in Throttle.wait
 }
 
-// Throttle makes guessing passwords slow. Failures count for the user at one
-// address, for the address, and, little, for the user everywhere: nobody can
-// lock a user out from elsewhere. One who has logged in from an address before
-// does not suffer for what others do there, as behind a proxy. Safe for
-// concurrent use.
+// Throttle slows password guessing. Failures count per user and address, per address,
+// and slightly per user, so that an attacker elsewhere cannot lock a user out. A user
+// who logged in from an address before is unaffected by others behind the same proxy. It
+// is safe for concurrent use.
 type Throttle struct {
 	limits ThrottleLimits
 	stats  ThrottleStats
@@ -131,7 +129,7 @@ func NewThrottle(l ThrottleLimits) *Throttle {
 // Stats returns the counters, which may be read at any time.
 func (t *Throttle) Stats() *ThrottleStats { return &t.stats }
 
-// Patience is how long a login may take to be looked at; then it is refused.
+// Timeout returns how long a login may wait before it is refused.
 func (t *Throttle) Patience() time.Duration { return t.limits.MaxDelay + patience }
 
 // Attempt is one login under way. Exactly one of its methods is called, once.
@@ -139,21 +137,21 @@ type Attempt struct {
 	t            *Throttle
 	pair         origin
 	own, client  *record
-	line         *record // where it waits for its turn: client, or own if known
+	line         *record // the address's queue, or the user's own if known
 	known        bool
-	turn         chan struct{} // closed when its turn has come
-	has          bool          // it is being looked at
+	turn         chan struct{} // closed when the check may start
+	has          bool          // the check is running
 	answerBefore time.Time     // a refusal is not sent before
 }
 
-// Begin waits for the time that the failures so far cost, and for its turn: of
-// one address few attempts are looked at side by side. CodeLimit if the
-// address is banned, or too many wait; else the error is ctx's.
+// Begin waits for the delay from earlier failures and for one of the address's check
+// slots. It returns CodeLimit if the address is banned or too many attempts wait, or
+// ctx's error.
 func (t *Throttle) Begin(ctx context.Context, user string, remote net.Addr) (*Attempt, error) {
 	now := time.Now()
 	a := &Attempt{t: t, pair: origin{user, clientAddr(remote)}}
 	if len(user) > kernel.MaxName {
-		a.pair.user = "" // nobody's
+		a.pair.user = "" // not a valid user name
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -170,8 +168,8 @@ func (t *Throttle) Begin(ctx context.Context, user string, remote net.Addr) (*At
 	return a, nil
 }
 
-// admit returns when the attempt's turn has come and it has waited for as long
-// as the failures up to then cost. t.mu is held, but not while it waits.
+// admit waits for a slot and for the current delay. t.mu is held, and released while
+// waiting.
 func (t *Throttle) admit(ctx context.Context, a *Attempt) (waited time.Duration, err error) {
 	for err == nil {
 		if t.banned(a) {
@@ -205,7 +203,7 @@ func (t *Throttle) admit(ctx context.Context, a *Attempt) (waited time.Duration,
 	return 0, err
 }
 
-// delay is what an attempt has to wait as of now.
+// delay returns an attempt's current delay.
 func (t *Throttle) delay(a *Attempt) time.Duration {
 	delay := t.backoff(a.own.failures - freeOfPair)
 	if a.known {
@@ -230,7 +228,7 @@ func (t *Throttle) touch(g *generations[*record], s origin, now time.Time) *reco
 	return r
 }
 
-// find returns what an origin has done lately, nil if nothing.
+// find returns an origin's recent history, or nil.
 func (t *Throttle) find(g *generations[*record], s origin, now time.Time) *record {
 	r, ok := g.get(s, now)
 	if !ok || now.Sub(r.last) > t.limits.Forget {
@@ -248,7 +246,7 @@ func (t *Throttle) refuse(user string) error {
 	return kernel.Errorf(kernel.CodeLimit, "user", user, "too many failed logins from this address")
 }
 
-// backoff is what the nth failure after the free ones costs.
+// backoff returns the delay for the nth failure after the free ones.
 func (t *Throttle) backoff(n int) time.Duration {
 	if n <= 0 {
 		return 0
@@ -256,11 +254,11 @@ func (t *Throttle) backoff(n int) time.Duration {
 	return time.Duration(min(float64(t.limits.MaxDelay), float64(firstDelay)*math.Exp2(float64(n-1))))
 }
 
-// full says that no more may wait at all.
+// full reports whether the global waiting limit is reached.
 func (t *Throttle) full() bool { return t.stats.Waiting.Load() >= int64(t.limits.Waiting) }
 
-// mayDelay says whether an attempt may sit out a delay: few of one user at an
-// address do, and of an address not too many.
+// mayDelay reports whether the per-user and per-address limits allow another delayed
+// attempt.
 func (t *Throttle) mayDelay(a *Attempt) bool {
 	most := delayedOfPair
 	if a.known {
@@ -269,13 +267,13 @@ func (t *Throttle) mayDelay(a *Attempt) bool {
 	return a.own.delayed < most && t.hasPlace(a)
 }
 
-// hasPlace says whether there is a place for an attempt in wait. t.mu is held.
+// canWait reports whether the attempt may enter wait. t.mu must be held.
 func (t *Throttle) hasPlace(a *Attempt) bool {
 	return !t.full() && a.line.waiting < t.limits.WaitingPerClient
 }
 
-// wait takes a place, waits, and gives it back. t.mu is held, but not while it waits: there
-// is still the place that was looked for before.
+// wait takes a waiting slot, then sleeps with t.mu released. The caller checks canWait
+// without releasing t.mu in between.
 func (t *Throttle) wait(ctx context.Context, line *record, d time.Duration) error {
 	t.stats.Waiting.Add(1)
 	line.waiting++
@@ -294,7 +292,7 @@ func (t *Throttle) wait(ctx context.Context, line *record, d time.Duration) erro
 	return err
 }
 
-// Succeed notes that the login was right.
+// Succeed records a successful login.
 func (a *Attempt) Succeed() {
 	t := a.t
 	t.mu.Lock()
@@ -306,15 +304,15 @@ func (a *Attempt) Succeed() {
 	}
 }
 
-// Cancel notes that it was not found out whether the login was right.
+// Cancel ends an attempt without a result.
 func (a *Attempt) Cancel() {
 	a.t.mu.Lock()
 	defer a.t.mu.Unlock()
 	a.give()
 }
 
-// Fail notes that the login was wrong and waits until that may be told, or ctx
-// ends, or too many wait. banned says that the address is refused from now on.
+// Fail records a failure and waits for the minimum refusal time, unless ctx ends or too
+// many wait. banned reports that the address is now banned.
 func (a *Attempt) Fail(ctx context.Context) (banned bool) {
 	t := a.t
 	t.stats.Failed.Add(1)
@@ -325,7 +323,7 @@ func (a *Attempt) Fail(ctx context.Context) (banned bool) {
 	if a.pair.user != "" {
 		t.touch(&t.users, origin{user: a.pair.user}, now).count(now)
 	}
-	if r := a.client; !a.known { // who has been here before harms nobody but himself
+	if r := a.client; !a.known { // a known user's failures do not count against the address
 		r.count(now)
 		t.clients.put(origin{addr: a.pair.addr}, r, now)
 		if t.limits.BanAfter > 0 && r.failures >= t.limits.BanAfter {
@@ -333,7 +331,7 @@ func (a *Attempt) Fail(ctx context.Context) (banned bool) {
 			t.stats.Bans.Add(1)
 		}
 	}
-	a.give() // who comes next sees all that
+	a.give() // the next attempt sees the updated counts
 	if left := a.answerBefore.Sub(now); left > 0 && t.hasPlace(a) {
 		_ = t.wait(ctx, a.line, left) // the login has failed in any case
 	}
@@ -347,8 +345,8 @@ func (r *record) count(now time.Time) {
 	r.last = now
 }
 
-// clientAddr is whom an address belongs to: of IPv6 it is the /64. All that has
-// no IP address is one client.
+// clientAddr returns the throttling key of an address: the /64 for IPv6, and one shared
+// key for non-IP addresses.
 func clientAddr(remote net.Addr) netip.Addr {
 	if remote == nil {
 		return netip.Addr{}
@@ -365,4 +363,110 @@ func clientAddr(remote net.Addr) netip.Addr {
 		return p.Addr()
 	}
 	return addr
+}
+
+const (
+	// maxChecks limits concurrent checks per address, or per user known at that address.
+	checksOfLine = 4
+	// queued times ThrottleLimits.WaitingPerClient attempts wait for that at most.
+	queued = 16
+)
+
+// take starts a check if the queue has a slot. A user at one address may run as many
+// checks at once as free failures remain, and then one at a time, so that each sees the
+// earlier results. Throttle.mu must be held.
+func (t *Throttle) take(a *Attempt) bool {
+	if a.line.checks >= checksOfLine || a.own.mine >= max(1, freeOfPair+1-a.own.failures) {
+		return false
+	}
+	a.line.checks++
+	a.own.mine++
+	a.has = true
+	return true
+}
+
+// release frees the attempt's slot, if it has one. Throttle.mu must be held.
+func (a *Attempt) give() {
+	if !a.has {
+		return
+	}
+	a.has = false
+	a.line.checks--
+	a.own.mine--
+	a.t.next(a.client)
+	a.t.next(a.own) // the user may have become known meanwhile
+}
+
+// next gives free slots to queued attempts.
+func (t *Throttle) next(line *record) {
+	for i := 0; i < len(line.queue) && line.checks < checksOfLine; {
+		a := line.queue[i]
+		if !t.take(a) {
+			i++
+			continue
+		}
+		line.queue = slices.Delete(line.queue, i, i+1)
+		close(a.turn)
+	}
+}
+
+// queue waits for a slot, releasing Throttle.mu meanwhile.
+func (t *Throttle) queue(ctx context.Context, a *Attempt) error {
+	a.turn = make(chan struct{})
+	a.line.queue = append(a.line.queue, a)
+	t.stats.Waiting.Add(1)
+	t.mu.Unlock()
+	var err error
+	select {
+	case <-a.turn:
+	case <-ctx.Done():
+		err = ctx.Err()
+	}
+	t.mu.Lock()
+	t.stats.Waiting.Add(-1)
+	if i := slices.Index(a.line.queue, a); i >= 0 {
+		a.line.queue = slices.Delete(a.line.queue, i, i+1)
+	}
+	return err
+}
+
+// generations is a two-generation cache. An entry is evicted after one to two lifetimes
+// without use, or when newer entries fill the cache.
+type generations[V any] struct {
+	now, before map[origin]V
+	since       time.Time
+	entries     int
+	life        time.Duration
+}
+
+func (g *generations[V]) init(entries int, life time.Duration) {
+	g.entries, g.life = max(entries/2, 1), life
+	g.now, g.since = map[origin]V{}, time.Now()
+}
+
+func (g *generations[V]) get(s origin, now time.Time) (v V, ok bool) {
+	g.turn(now)
+	if v, ok = g.now[s]; ok {
+		return v, true
+	}
+	if v, ok = g.before[s]; ok {
+		g.put(s, v, now)
+	}
+	return v, ok
+}
+
+func (g *generations[V]) put(s origin, v V, now time.Time) {
+	if _, there := g.now[s]; !there && len(g.now) >= g.entries {
+		g.before, g.now, g.since = g.now, map[origin]V{}, now
+	}
+	g.now[s] = v
+}
+
+func (g *generations[V]) turn(now time.Time) {
+	switch age := now.Sub(g.since); {
+	case age >= 2*g.life:
+		g.before, g.now, g.since = nil, map[origin]V{}, now
+	case age >= g.life:
+		g.before, g.now, g.since = g.now, map[origin]V{}, now
+	}
 }

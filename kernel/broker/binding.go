@@ -33,7 +33,7 @@ func (c *Conn) Bind(ctx context.Context, b kernel.Binding) error {
 		return nil
 	}
 	if table.Bindings() >= c.b.limits.Bindings {
-		return kernel.Errorf(kernel.CodeLimit, "exchange", b.Exchange, "too many bindings in the vhost (limit %d, limits.bindings)", c.b.limits.Bindings)
+		return kernel.Errorf(kernel.CodeLimit, "exchange", b.Exchange, "too many bindings in the vhost (limit %d)", c.b.limits.Bindings)
 	}
 	if durable {
 		cctx, cancel := c.b.changeFor(ctx)

@@ -22,9 +22,9 @@ type Conn struct {
 	tenant   *tenant
 	counters *Counters
 	since    time.Time
-	operator bool          // permissions are not looked at
+	operator bool          // skips permission checks
 	stop     chan struct{} // closed when Close begins
-	pauses   pauses        // with slow live subscribers
+	pauses   pauses        // time spent waiting for slow subscribers
 	alarmed  atomic.Pointer[func()]
 
 	endOnce sync.Once
@@ -36,18 +36,17 @@ type Conn struct {
 	mu     sync.Mutex
 	closed bool
 	goesOn bool             // Suspend was called
-	owned  []kernel.TopicID // exclusive queues, and some that have gone
-	sweep  int              // length of owned at which those are looked for
+	owned  []kernel.TopicID // exclusive queues, possibly including deleted ones
+	sweep  int              // length of owned that triggers pruning
 	member kernel.Ordered[Member]
 	held   atomic.Pointer[held]
 	attach kernel.Ordered[Session]
 }
 
-// Connect registers a connection. end is called (from a kernel goroutine, at
-// most once, must not block) when the node wants it closed: shutting down or
-// closed by an operator, or when its user loses his access. CodeNotFound (no
-// such tenant), CodeAccessRefused (not his). A connection with the same token is
-// closed before.
+// Connect registers a connection, first closing any with the same token. end is called
+// at most once, on a kernel goroutine, when a shutdown, an operator or a permission
+// change closes the connection; it must not block. Errors: CodeNotFound (tenant),
+// CodeAccessRefused.
 func (b *Broker) Connect(id kernel.Identity, info kernel.ConnectionInfo, end func(reason error)) (*Conn, error) {
 	if err := b.MayEnter(id); err != nil {
 		b.Counters(info.Protocol).Refused.Add(1)
@@ -56,8 +55,8 @@ func (b *Broker) Connect(id kernel.Identity, info kernel.ConnectionInfo, end fun
 	return b.connect(id, info, end, false)
 }
 
-// Operate is Connect for an operator, such as one who restores a backup: in the
-// name of the identity, and without regard to its permissions. CodeNotFound.
+// Operate is Connect without permission checks, for administrative work. Errors:
+// CodeNotFound.
 func (b *Broker) Operate(id kernel.Identity, info kernel.ConnectionInfo) (*Conn, error) {
 	return b.connect(id, info, nil, true)
 }
@@ -92,8 +91,8 @@ func (b *Broker) connect(id kernel.Identity, info kernel.ConnectionInfo, end fun
 	return c, nil
 }
 
-// lockReplacing locks b.mu with no connection of that token, unless nobody connects any
-// more.
+// lockReplacing locks b.mu after closing any connection with that token, unless the
+// broker is closing.
 func (b *Broker) lockReplacing(token string) {
 	b.mu.Lock()
 	for token != "" {
@@ -102,26 +101,25 @@ func (b *Broker) lockReplacing(token string) {
 			return
 		}
 		b.mu.Unlock()
-		old.Suspend() // the client is there
-		old.askToEnd(kernel.Errorf(kernel.CodeFenced, "", "", "the client's node has made the connection anew"))
+		old.Suspend() // the client is still connected
+		old.askToEnd(kernel.Errorf(kernel.CodeFenced, "", "", "connection replaced by a new link from the client's node"))
 		old.Close()
 		b.mu.Lock()
 	}
 }
 
-// counted reports whether opening and closing is counted here: of a client whose socket is
-// at this node its edge does that, which may link it several times.
+// counted reports whether the broker counts this connection's open and close. The
+// gateway counts local clients, which it may reattach several times.
 func (c *Conn) counted() bool { return c.about.Token == "" || c.about.Node != "" }
 
 // ID returns the connection's number.
 func (c *Conn) ID() kernel.ConnectionID { return c.id }
 
-// Identity returns who the connection acts as.
+// Identity returns the authenticated user and tenant.
 func (c *Conn) Identity() kernel.Identity { return c.identity }
 
-// Counters of one protocol (shared by its connections; atomics), if the client's socket is
-// at this node. The kernel counts what passes through it; what an adapter refuses itself is
-// its to count.
+// Counters returns the counters shared by the protocol's connections. Adapters count
+// their own refusals.
 func (c *Conn) Counters() *Counters { return c.counters }
 
 // askToEnd tells the adapter, once, that the node wants the connection closed.
@@ -147,8 +145,8 @@ func (c *Conn) begin() error {
 
 func (c *Conn) end() { c.calls.Done() }
 
-// own notes an exclusive queue that dies with the connection. The list is swept
-// whenever it has doubled: clients may make and delete such queues for ever.
+// own records an exclusive queue. The list is pruned whenever it doubles, because a
+// client may create and delete such queues indefinitely.
 func (c *Conn) own(id kernel.TopicID) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -164,13 +162,12 @@ func (c *Conn) own(id kernel.TopicID) {
 	c.sweep = 2 * len(c.owned)
 }
 
-// minSweep is how many exclusive queues of a connection are not worth sweeping.
+// minSweep is the length below which owned is not pruned.
 const minSweep = 64
 
-// Close ends the connection: members leave (giving back what they hold),
-// exclusive queues are deleted, a session is detached. While the broker closes, one with a
-// token waits, for 300 ms at most, until all others of these close as well. Idempotent;
-// every call returns when all is done.
+// Close requeues unacked deliveries, deletes exclusive queues and detaches the session.
+// While the broker drains, connections with a token wait up to 300 ms to close together.
+// Close is idempotent, and every call waits for completion.
 func (c *Conn) Close() {
 	c.leaves.Do(c.leave)
 	c.mu.Lock()
@@ -223,17 +220,15 @@ func (c *Conn) members() []*Member {
 	return c.member.List()
 }
 
-// outlasts reports whether the client goes on at the next facade, as far as it can be told:
-// this one is about to close.
+// willReattach reports whether the client is expected to continue on the next leader.
 func (c *Conn) outlasts() bool {
 	c.b.mu.Lock()
 	defer c.b.mu.Unlock()
 	return c.b.draining && c.about.Token != ""
 }
 
-// dropOwned deletes an exclusive queue whose connection has ended. If its client outlasts
-// that, and will bind the queue anew, exchanges that are to go with their last binding
-// wait for it.
+// dropOwned deletes a closed connection's exclusive queue. If the client will reattach,
+// auto-delete exchanges wait for it to bind again.
 func (t *tenant) dropOwned(id kernel.TopicID, outlasts bool) {
 	topic, ok := t.table.Load().TopicByID(id)
 	if !ok {
@@ -250,12 +245,12 @@ func (t *tenant) dropOwned(id kernel.TopicID, outlasts bool) {
 	if outlasts {
 		drop = t.dropTopicAlone
 	}
-	if err := drop(ctx, topic.Topic); err != nil && t.b.ctx.Err() == nil { // else it goes with the leadership
-		t.b.log.Error().Err(err).Str("queue", topic.Name).Msg("an exclusive queue could not be deleted")
+	if err := drop(ctx, topic.Topic); err != nil && t.b.ctx.Err() == nil { // otherwise it ends with the broker
+		t.b.log.Error().Err(err).Str("queue", topic.Name).Msg("failed to delete the exclusive queue of a closed connection")
 	}
 }
 
-// leftover notes the name of a queue that goes by itself.
+// addTombstone records the name of an automatically deleted queue.
 func (t *tenant) leftover(name string) {
 	if kernel.Reserved(name) {
 		return // a publish does not make these anyway

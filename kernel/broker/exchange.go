@@ -11,10 +11,10 @@ import (
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 )
 
-// DeclareExchange makes an exchange or checks that the existing one is
-// equivalent (CodePrecondition if not): in type, flags and alternate exchange.
-// An unknown type or an argument that means nothing to it is CodeInvalid. One that is
-// not durable is in the catalog all the same, until a node starts that is alone.
+// DeclareExchange creates an exchange or checks that the existing one has the same type,
+// flags and alternate exchange (CodePrecondition). An unknown type or invalid argument
+// is CodeInvalid. Non-durable exchanges are in the catalog too; a standalone node drops
+// them at startup.
 func (c *Conn) DeclareExchange(ctx context.Context, x kernel.Exchange) error {
 	if err := c.begin(); err != nil {
 		return err
@@ -51,7 +51,7 @@ func (c *Conn) DeclareExchange(ctx context.Context, x kernel.Exchange) error {
 		return sameExchange(&old, &x)
 	}
 	if t.table.Load().ExchangeCount() >= c.b.limits.Exchanges {
-		return kernel.Errorf(kernel.CodeLimit, "exchange", x.Name, "the tenant has %d exchanges already", c.b.limits.Exchanges)
+		return kernel.Errorf(kernel.CodeLimit, "exchange", x.Name, "too many exchanges in the vhost (limit %d)", c.b.limits.Exchanges)
 	}
 	cctx, cancel := c.b.changeFor(ctx)
 	defer cancel()
@@ -64,8 +64,8 @@ func (c *Conn) DeclareExchange(ctx context.Context, x kernel.Exchange) error {
 	return nil
 }
 
-// Exchange returns an exchange: CodeNotFound, CodeAccessRefused unless the user
-// may do anything with it.
+// Exchange returns an exchange on which the user has any permission. Errors:
+// CodeNotFound, CodeAccessRefused.
 func (c *Conn) Exchange(name string) (kernel.Exchange, error) {
 	if err := c.allowAny(KindExchange, name); err != nil {
 		return kernel.Exchange{}, err
@@ -112,9 +112,8 @@ func (c *Conn) DeleteExchange(ctx context.Context, name string, ifUnused bool) e
 	return c.audited("exchange.delete", name, t.dropExchange(ctx, &x))
 }
 
-// dropExchange removes an exchange with its bindings, and the auto-delete ones
-// that lose their last binding with it. ctx says for which call, if it is for one, and
-// nothing else. The locks of lockExchangeFor are held.
+// dropExchange deletes an exchange, its bindings, and auto-delete exchanges that lose
+// their last binding. ctx only carries the Call. The caller holds lockExchangeFor.
 func (t *tenant) dropExchange(ctx context.Context, x *kernel.Exchange) error {
 	gone, ops := t.unusedExchanges(t.table.Load().DropExchange(x.Name))
 	ops = append(ops, catalog.DropExchange{Tenant: t.name, Name: x.Name})
@@ -129,9 +128,8 @@ func (t *tenant) dropExchange(ctx context.Context, x *kernel.Exchange) error {
 	return nil
 }
 
-// unusedExchanges returns which exchanges go because they, or others that go,
-// have lost their last binding, and the ops that drop them. after is the
-// table without the bindings whose sources are given.
+// unusedExchanges returns the auto-delete exchanges left without bindings, transitively,
+// and the operations that delete them. after is the table without the removed bindings.
 func (t *tenant) unusedExchanges(after *route.Table, sources []string) (gone []kernel.Exchange, ops []catalog.Op) {
 	_, gone = after.DropUnused(sources)
 	for i := range gone {
@@ -140,8 +138,7 @@ func (t *tenant) unusedExchanges(after *route.Table, sources []string) (gone []k
 	return gone, ops
 }
 
-// dropUnused removes those of the exchanges that are to go with their last binding, and have
-// none.
+// dropUnused deletes the named auto-delete exchanges that have no bindings.
 func (t *tenant) dropUnused(names []string) {
 	for _, name := range names {
 		unlock := t.lockExchangeFor(name)
@@ -155,7 +152,7 @@ func (t *tenant) dropIfUnused(name string) {
 	x, bindings, ok := t.table.Load().Exchange(name)
 	if ok && x.AutoDelete && bindings == 0 {
 		if err := t.dropExchange(t.b.ctx, &x); err != nil && t.b.ctx.Err() == nil {
-			t.b.log.Error().Err(err).Str("exchange", name).Msg("an unused exchange could not be deleted")
+			t.b.log.Error().Err(err).Str("exchange", name).Msg("failed to delete an unused auto-delete exchange")
 		}
 	}
 }
@@ -179,9 +176,8 @@ func (t *tenant) lockExchangeFor(name string) (unlock func()) {
 	})
 }
 
-// sourceClaims returns the locks of the exchanges that bindings come from: for
-// reading, or for writing if they may go with their last binding, and then with
-// those of the exchanges bound to them in turn.
+// sourceClaims returns read locks for the bindings' source exchanges. Auto-delete
+// exchanges get write locks, recursively.
 func sourceClaims(table *route.Table, bindings []kernel.Binding) (claims []claim) {
 	seen := make(map[string]bool)
 	for len(bindings) > 0 {
@@ -203,8 +199,7 @@ func sourceClaims(table *route.Table, bindings []kernel.Binding) (claims []claim
 	return claims
 }
 
-// lockAll takes the locks that the table asks for, and once more if by then it
-// asks for others.
+// lockAll takes the locks that want computes, and retries if the set changed meanwhile.
 func (t *tenant) lockAll(want func(*route.Table) []claim) (unlock func()) {
 	for {
 		claims := want(t.table.Load())
@@ -216,7 +211,7 @@ func (t *tenant) lockAll(want func(*route.Table) []claim) (unlock func()) {
 	}
 }
 
-// sameExchange checks a declaration against what is there.
+// sameExchange checks a redeclaration for equivalence.
 func sameExchange(old, x *kernel.Exchange) error {
 	differ := func(what, received, current string) error {
 		return kernel.Errorf(kernel.CodePrecondition, "exchange", x.Name,

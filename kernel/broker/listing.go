@@ -3,15 +3,15 @@ package broker
 import (
 	"cmp"
 	"slices"
+	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/placement"
 	"github.com/trivium-mq/trivium/kernel/route"
 )
 
-// The listings are snapshots for operators. They check no permission: who may
-// see what is for the front-end that shows them to decide. Reply queues are left out, as
-// their names are for those who were told.
+// Listings are snapshots for operators. The caller must filter them by permission.
+// Direct reply-to queues are omitted, because their names are secret.
 
 // Exchanges lists the exchanges of a tenant by name, the default one first.
 func (b *Broker) Exchanges(tenant string) []kernel.Exchange {
@@ -61,8 +61,8 @@ func (b *Broker) BindingsOf(tenant, queue string) []kernel.Binding {
 // GroupStatus is a share group in listings.
 type GroupStatus struct {
 	Address            kernel.GroupAddress
-	Declared           bool // as a queue
-	Owner              bool // records wait for it
+	Declared           bool // declared as a queue
+	Owner              bool // prevents deletion of unsettled records
 	Volatile           bool
 	Ready, Held        int64
 	Members            int
@@ -101,11 +101,10 @@ func (g *group) groupStatus(topic *route.Topic) GroupStatus {
 	return s
 }
 
-// Progress is how far a group has come in a partition.
+// Progress is a group's position in one partition.
 type Progress = placement.Progress
 
-// Group returns a share group and how far it has come, by partition:
-// CodeNotFound.
+// Group returns a share group and its position in each partition. Errors: CodeNotFound.
 func (b *Broker) Group(addr kernel.GroupAddress) (GroupStatus, []Progress, error) {
 	missing := kernel.Errorf(kernel.CodeNotFound, "group", addr.String(), "no group '%s' in vhost '%s'", addr, addr.Tenant)
 	t, ok := b.tenant(addr.Tenant)
@@ -223,4 +222,203 @@ func (b *Broker) QueueStatus(tenant, name string) (QueueStatus, bool) {
 		return QueueStatus{}, false
 	}
 	return g.status(topic), true
+}
+
+// QueueStatus is one queue or share group in listings.
+type QueueStatus struct {
+	Address   kernel.GroupAddress
+	Queue     *kernel.Queue // nil for a group that is not a declared queue
+	Volatile  bool
+	Info      QueueInfo
+	Published uint64 // records appended to its topic since start
+	Delivered uint64
+	Settled   uint64
+}
+
+// Overview holds node-wide totals.
+type Overview struct {
+	NodeID      string
+	Version     string
+	Started     time.Time // process start time
+	Exchanges   int
+	Queues      int
+	Connections int
+	Members     int
+	Ready       int64
+	Held        int64
+	Protocols   map[kernel.Protocol]*Counters // clients connected to this node
+	Away        map[kernel.Protocol]*Counters // clients forwarded by other nodes, excluding fetches
+	Syncs       uint64                        // fsyncs of the write-ahead log since start
+	LogBytes    uint64                        // bytes appended to it
+	DiskFree    int64                         // free bytes at the last check
+	DiskLow     int64                         // disk alarm threshold
+}
+
+// Overview returns the totals now. Queues counts queues and shares; Ready, Held
+// and Members are those of all groups, sessions' included. Reply queues are in none.
+func (b *Broker) Overview() Overview {
+	wal := b.node.WAL.Stats()
+	o := Overview{
+		NodeID: b.node.Identity.Node, Version: b.node.cfg.Version, Started: b.node.started, Protocols: b.node.traffic.all(), Away: b.node.away.all(),
+		Syncs: uint64(wal.Syncs), LogBytes: uint64(wal.AppendedBytes),
+	}
+	o.DiskFree, o.DiskLow = b.durable.Disk()
+	b.mu.Lock()
+	o.Connections = len(b.conns)
+	b.mu.Unlock()
+	for _, t := range b.tenants.load() {
+		o.Exchanges++ // the default one, which no table holds
+		t.table.Load().Exchanges(func(kernel.Exchange) { o.Exchanges++ })
+		t.mu.Lock()
+		for addr, g := range t.groups {
+			if kernel.IsReply(addr.Topic) {
+				continue
+			}
+			ready, held, members, _, _ := g.place.Stats(g.id)
+			o.Ready, o.Held, o.Members = o.Ready+ready, o.Held+held, o.Members+members
+			if !addr.IsSession() {
+				o.Queues++
+			}
+		}
+		t.mu.Unlock()
+	}
+	return o
+}
+
+// QueueStatuses lists the groups that are queues or shares, by tenant and name.
+func (b *Broker) QueueStatuses() []QueueStatus {
+	var list []QueueStatus
+	for _, t := range b.tenants.load() {
+		table := t.table.Load()
+		t.mu.Lock()
+		for addr, g := range t.groups {
+			topic, ok := table.TopicByID(g.spec.Topic)
+			if ok && !addr.IsSession() && !kernel.IsReply(addr.Topic) {
+				list = append(list, g.status(topic))
+			}
+		}
+		t.mu.Unlock()
+	}
+	slices.SortFunc(list, func(x, y QueueStatus) int {
+		return cmp.Or(cmp.Compare(x.Address.Tenant, y.Address.Tenant), cmp.Compare(x.Info.Name, y.Info.Name))
+	})
+	return list
+}
+
+// status describes a group. tenant.mu is held.
+func (g *group) status(topic *route.Topic) QueueStatus {
+	s := QueueStatus{Address: g.spec.Address, Queue: g.spec.Queue, Volatile: topic.Volatile}
+	if g.spec.Address.IsOwn() {
+		s.Info.Name, s.Queue = g.spec.Address.Topic, topic.Queue
+	} else {
+		s.Info.Name = g.spec.Address.String()
+	}
+	s.Info.Ready, s.Info.Held, s.Info.Members, s.Delivered, s.Settled = g.place.Stats(g.id)
+	s.Published = g.place.Published(topic.ID)
+	return s
+}
+
+// ConnectionStatus is a client's connection in listings.
+type ConnectionStatus struct {
+	ID        kernel.ConnectionID
+	Identity  kernel.Identity
+	Info      kernel.ConnectionInfo
+	Connected time.Time
+	Closing   bool
+	Members   int // consumers and pull members
+	// Channels are those of a protocol that has several on one connection.
+	Channels []kernel.ChannelStatus
+}
+
+// Connections lists the connections of clients by number.
+func (b *Broker) Connections() []ConnectionStatus {
+	b.mu.Lock()
+	conns := b.connections()
+	b.mu.Unlock()
+	list := make([]ConnectionStatus, len(conns))
+	for i, c := range conns {
+		list[i] = c.status()
+	}
+	return list
+}
+
+// Connection returns one connection: CodeNotFound.
+func (b *Broker) Connection(id kernel.ConnectionID) (ConnectionStatus, error) {
+	c, err := b.findConnection(id)
+	if err != nil {
+		return ConnectionStatus{}, err
+	}
+	return c.status(), nil
+}
+
+// CloseConnection asks the adapter to close a connection with the given reason, without
+// waiting. Errors: CodeNotFound.
+func (b *Broker) CloseConnection(id kernel.ConnectionID, reason string) error {
+	c, err := b.findConnection(id)
+	if err != nil {
+		return err
+	}
+	b.log.Info().Uint64("connection", uint64(id)).Str("user", c.identity.User).Str("reason", reason).Msg("connection closed by an operator")
+	c.askToEnd(kernel.Errorf(kernel.CodeNotAllowed, "", "", "%s", reason))
+	return nil
+}
+
+func (b *Broker) findConnection(id kernel.ConnectionID) (*Conn, error) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if c, ok := b.conns[id]; ok {
+		return c, nil
+	}
+	return nil, kernel.Errorf(kernel.CodeNotFound, "connection", "", "there is no such connection")
+}
+
+func (c *Conn) status() ConnectionStatus {
+	s := ConnectionStatus{ID: c.id, Identity: c.identity, Info: c.about, Connected: c.since}
+	c.mu.Lock()
+	s.Closing, s.Members = c.closed, c.member.Len()
+	c.mu.Unlock()
+	if c.about.Channels != nil {
+		s.Channels = c.about.Channels.Channels()
+	}
+	return s
+}
+
+// ConsumerStatus describes a consumer in listings.
+type MemberStatus struct {
+	Connection kernel.ConnectionID
+	Identity   kernel.Identity
+	Info       kernel.ConnectionInfo
+	Address    kernel.GroupAddress
+	Tag        string
+	Settles    bool // manual acknowledgement
+	Exclusive  bool
+	Channel    int // 0 if the protocol has no channels
+	Prefetch   int // records it may hold, 0 = unlimited
+}
+
+// Consumers lists the push consumers of all groups by connection and tag.
+func (b *Broker) Members() []MemberStatus {
+	b.mu.Lock()
+	conns := b.connections()
+	b.mu.Unlock()
+	var list []MemberStatus
+	for _, c := range conns {
+		begin := len(list)
+		for _, m := range c.members() {
+			if !m.pull && m.m != nil && !kernel.IsReply(m.group.spec.Address.Topic) {
+				list = append(list, m.status())
+			}
+		}
+		slices.SortFunc(list[begin:], func(x, y MemberStatus) int {
+			return cmp.Or(cmp.Compare(x.Tag, y.Tag), cmp.Compare(x.Address.Topic, y.Address.Topic))
+		})
+	}
+	return list
+}
+
+func (m *Member) status() MemberStatus {
+	return MemberStatus{
+		Connection: m.conn.id, Identity: m.conn.identity, Info: m.conn.about, Address: m.group.spec.Address,
+		Tag: m.about.Tag, Settles: m.settles, Exclusive: m.about.Exclusive, Channel: m.about.Channel, Prefetch: m.about.Prefetch,
+	}
 }

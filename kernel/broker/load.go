@@ -13,18 +13,17 @@ import (
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 )
 
-// loader brings the catalog, the placement group and the sessions together at
-// the start. The catalog says which topics and groups there are, the session
-// records which groups of sessions: what the placement group lacks is made,
-// what it has beyond that is what a crash cut short, and dropped.
+// loader reconciles the catalog, the data group and the sessions at startup. The catalog
+// and session records are authoritative: missing topics and groups are created, and
+// extra ones left by a crash are dropped.
 type loader struct {
 	b      *Broker
 	ctx    context.Context
 	state  *catalog.State
 	topics map[kernel.TopicID]placement.TopicInfo
 	groups map[groupKey]*placement.GroupInfo
-	// timers are started when all is loaded: what they do must find it whole, and
-	// nobody else may change it while it is being loaded.
+	// timers start only after loading, so that they see complete state and do not race
+	// with the loader.
 	timers []func()
 }
 
@@ -34,7 +33,7 @@ type groupKey struct {
 	group string
 }
 
-// load builds the tenants. Nobody is connected yet.
+// load builds the tenants before any client connects.
 func (b *Broker) load(admin access.Admin) error {
 	ctx, cancel := context.WithTimeout(b.ctx, startWait)
 	defer cancel()
@@ -152,7 +151,7 @@ func (l *loader) loadGroups() error {
 	return err
 }
 
-// loadGroup enters a group, made if the placement group lacks it.
+// loadGroup registers a group, creating it in the data group if missing.
 func (l *loader) loadGroup(spec catalog.Group) error {
 	t, ok := l.b.tenant(spec.Address.Tenant)
 	if !ok {
@@ -160,7 +159,7 @@ func (l *loader) loadGroup(spec catalog.Group) error {
 	}
 	topic, ok := t.table.Load().TopicByID(spec.Topic)
 	if !ok {
-		return nil // went with its topic just now
+		return nil // just deleted with its topic
 	}
 	var g *group
 	key := groupKey{spec.Topic, spec.Address.Group}
@@ -240,7 +239,7 @@ func (l *loader) loadSessions() error {
 		}
 		e.owner.set(r.Owner)
 		if _, known := l.b.Directory().User(r.Owner); r.Owner != "" && !known {
-			e.orphan, e.expiresAt = true, now // a crash while he was deleted
+			e.orphan, e.expiresAt = true, now // the node crashed while deleting the user
 		}
 		t.sessions[client] = e
 		return nil
@@ -280,8 +279,7 @@ func (l *loader) loadSessions() error {
 	return l.expireSessions()
 }
 
-// loadEpochs gives the sessions the epochs of their last attachments: an earlier one does
-// not go on here.
+// loadEpochs restores session epochs, which fence older connections.
 func (l *loader) loadEpochs() error {
 	return l.b.durable.Iterate(session.EpochPrefix(), func(key, value []byte) error {
 		tenant, client, err := session.ParseEpochKey(key)
@@ -299,9 +297,8 @@ func (l *loader) loadEpochs() error {
 	})
 }
 
-// settleKeys returns when the keyed state holds all that the log says. It is
-// written behind the log: a write of our own that has come through had all
-// others before it.
+// awaitKV waits until the KV state has caught up with the log. KV writes apply in order,
+// so completing one more is enough.
 func (l *loader) settleKeys() error {
 	return l.b.durable.Put(l.ctx, []placement.KV{{Key: []byte("start")}})
 }
@@ -310,7 +307,7 @@ func (l *loader) settleKeys() error {
 func (l *loader) loadSubscription(e *sessionEntry, kept session.Subscription) error {
 	sub, err := e.plan(kept.Subscription)
 	if err != nil {
-		l.b.log.Warn().Err(err).Str("session", e.id).Str("filter", kept.Filter).Msg("a subscription can no longer be served")
+		l.b.log.Warn().Err(err).Str("session", e.id).Str("filter", kept.Filter).Msg("failed to restore a subscription; it will receive no messages")
 		return nil
 	}
 	sub.Grouped = kept.Grouped
@@ -332,8 +329,7 @@ func (l *loader) loadSubscription(e *sessionEntry, kept session.Subscription) er
 	return nil
 }
 
-// expireSessions discards the sessions whose time is over. The others get their
-// timers.
+// expireSessions discards expired sessions and starts timers for the others.
 func (l *loader) expireSessions() error {
 	for _, t := range l.b.tenants.load() {
 		for _, e := range t.sessions {
@@ -354,12 +350,12 @@ func (l *loader) expireSessions() error {
 	return nil
 }
 
-// dropLeftovers drops the groups that nothing knows, the automatic ones that no
-// subscription keeps, and the topics that were there for them.
+// dropLeftovers deletes unreferenced groups, automatic groups without subscriptions, and
+// their topics.
 func (l *loader) dropLeftovers() error {
 	for key, info := range l.groups {
 		if _, ok := l.topics[key.topic]; !ok {
-			continue // went with its topic
+			continue // deleted with its topic
 		}
 		if err := l.b.durable.DropGroup(l.ctx, info.ID, l.state.Revision()); err != nil {
 			return err
@@ -392,16 +388,16 @@ func (l *loader) dropLeftovers() error {
 	return nil
 }
 
-// auto reports whether a group is kept by subscriptions alone: those of sessions that
-// are not kept come again with their clients' links.
+// auto reports whether only subscriptions keep the group alive. Those of clean sessions
+// return when their clients reattach.
 func (l *loader) auto(t *tenant, g *group) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return g.spec.Auto && t.declaration(g) == nil
 }
 
-// dropOffsets forgets the reader positions in topics that have gone: not every
-// way in which a topic goes looks for them, and readers may commit them late.
+// dropOffsets deletes committed offsets of deleted topics. Some deletion paths leave
+// them, and commits may arrive late.
 func (l *loader) dropOffsets() error {
 	for name, t := range l.b.tenants.load() {
 		table := t.table.Load()

@@ -9,10 +9,8 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 )
 
-// nameLocks are read-write locks by name, for changes of metadata: a change
-// locks the names it depends on for reading and those it changes for writing,
-// so that changes of different objects share commits instead of queueing for
-// them. Locks exist only while somebody wants them.
+// nameLocks provides read-write locks by name for metadata changes, so that changes to
+// different objects can share a commit. A lock exists only while it is held or awaited.
 type nameLocks struct {
 	mu sync.Mutex
 	m  map[string]*nameLock
@@ -23,14 +21,13 @@ type nameLock struct {
 	refs int
 }
 
-// claim is one lock wanted.
+// lockRequest names one lock and its mode.
 type claim struct {
 	key   string
 	write bool
 }
 
-// lock takes all claims, in one order for everybody, and returns what gives
-// them back. The same key may occur twice; writing wins.
+// lock acquires all locks in a global order. If a key occurs twice, the write mode wins.
 func (l *nameLocks) lock(claims ...claim) (unlock func()) {
 	slices.SortFunc(claims, func(a, b claim) int {
 		if a.key == b.key && a.write != b.write {
@@ -84,7 +81,7 @@ func (l *nameLocks) unlock(claims []claim, held []*nameLock) {
 	}
 }
 
-// The keys of locks. Tenants have locks of their own.
+// Lock keys. Each tenant has its own locks.
 
 func exchangeKey(name string) string { return "x" + name }
 

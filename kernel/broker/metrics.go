@@ -2,14 +2,18 @@ package broker
 
 import (
 	"fmt"
+	"maps"
+	"sync"
+	"sync/atomic"
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/placement"
+	"github.com/trivium-mq/trivium/storage/record"
 )
 
-// collector gives the broker's figures to Prometheus when it asks; nothing is
-// counted for it on the way of a message.
+// collector computes the broker's metrics at scrape time, off the message path.
 type collector struct{ b *Broker }
 
 func desc(name, help string, labels ...string) *prometheus.Desc {
@@ -21,10 +25,10 @@ var (
 	descRetained = desc("retained_messages", "Retained messages.")
 
 	descLoginsFailed  = desc("logins_failed_total", "Logins with wrong credentials.")
-	descLoginsDelayed = desc("logins_delayed_total", "Logins that had to wait because of failures before.")
-	descLoginsRefused = desc("logins_refused_total", "Logins that were not looked at because too many had failed.")
+	descLoginsDelayed = desc("logins_delayed_total", "Logins delayed because of earlier failures.")
+	descLoginsRefused = desc("logins_refused_total", "Logins refused without a password check after too many failures.")
 	descLoginsBans    = desc("logins_bans_total", "Addresses whose logins were refused for a while.")
-	descLoginsWaiting = desc("logins_waiting", "Logins that wait because of failures.")
+	descLoginsWaiting = desc("logins_waiting", "Logins currently delayed by the throttle.")
 
 	descPressed = desc("publishes_refused_total", "Publishes refused because the node was short of disk or memory.", "placement")
 
@@ -37,17 +41,17 @@ var (
 
 	descRecords     = desc("log_records_total", "Records appended, once per topic they reached.", "placement")
 	descEntries     = desc("log_entries_total", "Log entries applied.", "placement")
-	descBuried      = desc("dead_letters_total", "Dead letters that queues have taken.")
-	descKept        = desc("dead_letters_kept_total", "Tries to store dead letters that have to be made again: nothing takes them yet, or not everything does.")
+	descBuried      = desc("dead_letters_total", "Dead letters accepted by a queue.")
+	descKept        = desc("dead_letters_kept_total", "Dead-letter attempts that must be retried because a target was missing or refused them.")
 	descDamaged     = desc("log_damaged_records", "Records of a range that a reader of the partition, or the scrub, could not read.", "topic_id", "partition", "first", "last")
-	descPassed      = desc("log_reads_around_damage_total", "Reads of partitions that were served what is behind lost records.")
+	descPassed      = desc("log_reads_around_damage_total", "Fetches that skipped corrupt records.")
 	descCheckpoints = desc("log_checkpoints_total", "Checkpoints written.", "placement")
-	descSealFailed  = desc("log_seal_failures_total", "Seals that failed.", "placement")
-	descScrubs      = desc("log_scrub_passes_total", "Times that all segments have been read to find damage.", "placement")
-	descScrubbed    = desc("log_scrub_bytes_total", "Bytes of segments read to find damage.", "placement")
-	descScrubBad    = desc("log_scrub_damaged_segments", "Segments that the last reading of all has found damaged.", "placement")
-	descMerges      = desc("log_merges_total", "Merges of segments.", "placement")
-	descMerged      = desc("log_merged_bytes_total", "Bytes written by merges of segments.", "placement")
+	descSealFailed  = desc("log_seal_failures_total", "Failed flushes of the write-ahead log to segment files.", "placement")
+	descScrubs      = desc("log_scrub_passes_total", "Completed integrity checks of all segments.", "placement")
+	descScrubbed    = desc("log_scrub_bytes_total", "Segment bytes read by integrity checks.", "placement")
+	descScrubBad    = desc("log_scrub_damaged_segments", "Corrupt segments found by the last integrity check.", "placement")
+	descMerges      = desc("log_merges_total", "Segment compactions.", "placement")
+	descMerged      = desc("log_merged_bytes_total", "Bytes written by segment compactions.", "placement")
 )
 
 // Describe implements prometheus.Collector.
@@ -119,8 +123,8 @@ func (b *Broker) register(r prometheus.Registerer) error {
 	return nil
 }
 
-// registered describes at any time what there was when it was registered: by that it
-// is found again, also when other metrics have come since.
+// registered keeps the descriptors from registration time, so that Unregister finds the
+// collector after new metrics appear.
 type registered struct {
 	collector
 	descs []*prometheus.Desc
@@ -130,5 +134,123 @@ type registered struct {
 func (r registered) Describe(ch chan<- *prometheus.Desc) {
 	for _, d := range r.descs {
 		ch <- d
+	}
+}
+
+// Counters holds the traffic totals of one protocol. Traffic is counted on the node with
+// the client's socket: by Conn on the leader and by package forward on followers.
+type Counters struct {
+	In             atomic.Uint64 // records accepted from publishers
+	InBytes        atomic.Uint64 // their payload
+	Out            atomic.Uint64 // records delivered
+	OutBytes       atomic.Uint64
+	Settled        atomic.Uint64 // records acked, rejected or auto-acked
+	HeadersDropped atomic.Uint64 // deliveries whose headers exceeded the client's limit
+	Opened         atomic.Uint64 // client connections, not counting reattachments
+	Closed         atomic.Uint64
+	Refused        atomic.Uint64 // failed authentications and refused connections
+
+	// Discards counts discarded messages. All protocols of a node share it.
+	Discards *kernel.Discards
+}
+
+// Received counts published records and their payload bytes.
+func (c *Counters) Received(records, bytes int) {
+	c.In.Add(uint64(records))
+	c.InBytes.Add(uint64(bytes))
+}
+
+// BatchPayload returns a batch's record count and stored payload size, for Received.
+func BatchPayload(batch []byte) (records, bytes int) {
+	if len(batch) < record.HeaderSize {
+		return 0, 0
+	}
+	return int(record.Count(batch)), len(batch) - record.HeaderSize
+}
+
+// Delivered counts a delivered batch. settled marks it as auto-acked.
+func (c *Counters) Delivered(batch []kernel.Delivery, settled bool) {
+	bytes := 0
+	for i := range batch {
+		bytes += len(batch[i].Record.Value)
+	}
+	c.Out.Add(uint64(len(batch)))
+	c.OutBytes.Add(uint64(bytes))
+	if settled {
+		c.Settled.Add(uint64(len(batch)))
+	}
+}
+
+// traffic holds per-protocol counters, which survive leader changes.
+type traffic struct {
+	discards *kernel.Discards
+
+	mu   sync.Mutex
+	list map[kernel.Protocol]*Counters
+}
+
+// of returns the counters of a protocol.
+func (t *traffic) of(p kernel.Protocol) *Counters {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	c, ok := t.list[p]
+	if !ok {
+		c = &Counters{Discards: t.discards}
+		if t.list == nil {
+			t.list = make(map[kernel.Protocol]*Counters)
+		}
+		t.list[p] = c
+	}
+	return c
+}
+
+// all returns the counters of all protocols.
+func (t *traffic) all() map[kernel.Protocol]*Counters {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return maps.Clone(t.list)
+}
+
+// Counters returns the counters of a protocol's clients whose sockets are at this node.
+func (n *Node) Counters(p kernel.Protocol) *Counters { return n.traffic.of(p) }
+
+// countersOf returns a connection's counters. Forwarded clients are counted on their own
+// node, so the leader keeps them in a separate total.
+func (n *Node) countersOf(info *kernel.ConnectionInfo) *Counters {
+	if info.Node != "" {
+		return n.away.of(info.Protocol)
+	}
+	return n.Counters(info.Protocol)
+}
+
+// The metrics of traffic. Their names are part of the operator's interface.
+var (
+	descReceived  = desc("messages_received_total", "Messages accepted from publishers.", "protocol")
+	descReceivedB = desc("messages_received_bytes_total", "Payload of messages accepted from publishers.", "protocol")
+	descDelivered = desc("messages_delivered_total", "Messages delivered to consumers.", "protocol")
+	descDeliverdB = desc("messages_delivered_bytes_total", "Payload bytes delivered to consumers.", "protocol")
+	descSettled   = desc("messages_settled_total", "Messages acknowledged, rejected or auto-acknowledged.", "protocol")
+	descCut       = desc("messages_headers_dropped_total", "Messages delivered without their headers because these exceeded the client's size limit.", "protocol")
+	descOpened    = desc("connections_opened_total", "Connections opened.", "protocol")
+	descClosed    = desc("connections_closed_total", "Connections closed.", "protocol")
+	descRefused   = desc("connections_refused_total", "Connections refused.", "protocol")
+
+	trafficDescs = []*prometheus.Desc{descReceived, descReceivedB, descDelivered, descDeliverdB, descSettled, descCut,
+		descOpened, descClosed, descRefused}
+)
+
+// Describe implements prometheus.Collector.
+func (t *traffic) Describe(ch chan<- *prometheus.Desc) {
+	for _, d := range trafficDescs {
+		ch <- d
+	}
+}
+
+// Collect implements prometheus.Collector.
+func (t *traffic) Collect(ch chan<- prometheus.Metric) {
+	for p, n := range t.all() {
+		for i, v := range []*atomic.Uint64{&n.In, &n.InBytes, &n.Out, &n.OutBytes, &n.Settled, &n.HeadersDropped, &n.Opened, &n.Closed, &n.Refused} {
+			ch <- prometheus.MustNewConstMetric(trafficDescs[i], prometheus.CounterValue, float64(v.Load()), string(p))
+		}
 	}
 }

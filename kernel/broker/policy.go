@@ -18,19 +18,17 @@ import (
 // have: each of its queues is compared with all of them.
 const maxPolicies = 1000
 
-// policyWidth is how many queues take in a changed policy at a time, so that
-// they share commits.
+// policyConcurrency is the number of queues updated at once, so that they share commits.
 const policyWidth = 256
 
-// policies are those of one tenant. What a queue got from its policies is what
-// the placement group has as its limits, so that a start finds out what a crash
-// has cut short.
+// policies holds one tenant's policies. The data group stores each queue's effective
+// limits, so startup can finish an update that a crash interrupted.
 type policies struct {
-	change sync.Mutex // one change at a time, from its commit until it holds
-	// gate is held for reading while a queue is declared, so that a change finds
-	// all queues that were made by what held before. It comes after name locks.
+	change sync.Mutex // serializes changes, from commit until applied
+	// declaring is read-locked during a declare, so that a change sees every queue created
+	// under the old policies. It is acquired after name locks.
 	gate sync.RWMutex
-	set  atomic.Pointer[policy.Set] // stored with gate and tenant.mu held
+	set  atomic.Pointer[policy.Set] // stored with declaring and tenant.mu held
 }
 
 // Policies lists the policies and operator policies of all tenants, by tenant
@@ -62,11 +60,10 @@ func noPolicy(tenant, name string) error {
 	return kernel.Errorf(kernel.CodeNotFound, "policy", name, "there is no policy '%s' in vhost '%s'", name, tenant)
 }
 
-// PutPolicy makes a policy or replaces the one of its name and sort. When it
-// returns the policy is durable and holds for all queues and exchanges that it
-// matches. CodeInvalid, CodeInvalidName, CodeNotFound (tenant), CodeLimit. After
-// another error some queues may not follow it yet: it may be put again, and the
-// next start sees to it too.
+// PutPolicy creates or replaces a policy. On return it is durable and applied to all
+// matching objects. Errors: CodeInvalid, CodeInvalidName, CodeNotFound (tenant),
+// CodeLimit. After any other error some queues may keep the old settings until a retry
+// or restart.
 func (b *Broker) PutPolicy(ctx context.Context, p kernel.Policy) error {
 	p.Definition = slices.Clone(p.Definition)
 	policy.Sort(p.Definition)
@@ -88,14 +85,14 @@ func (b *Broker) PutPolicy(ctx context.Context, p kernel.Policy) error {
 			}
 		})
 		if n >= maxPolicies {
-			return kernel.Errorf(kernel.CodeLimit, "policy", p.Name, "the tenant has %d policies already", maxPolicies)
+			return kernel.Errorf(kernel.CodeLimit, "policy", p.Name, "too many policies in the vhost (limit %d)", maxPolicies)
 		}
 		return nil
 	})
 }
 
-// DropPolicy removes a policy, or operator policy; what it matched follows, as
-// with PutPolicy. CodeNotFound.
+// DropPolicy deletes a policy or operator policy and updates the objects it matched.
+// Errors: CodeNotFound.
 func (b *Broker) DropPolicy(ctx context.Context, tenant string, operator bool, name string) error {
 	t, ok := b.tenant(tenant)
 	if !ok {
@@ -109,8 +106,7 @@ func (b *Broker) DropPolicy(ctx context.Context, tenant string, operator bool, n
 	})
 }
 
-// changePolicies commits a change that the present state allows, and brings it
-// about. It is finished even when ctx ends.
+// changePolicies validates, commits and applies a change, finishing it even if ctx ends.
 func (t *tenant) changePolicies(ctx context.Context, op catalog.Op, allowed func(*catalog.State) error) error {
 	t.policies.change.Lock()
 	defer t.policies.change.Unlock()
@@ -157,7 +153,7 @@ func (t *tenant) withAlternate(tab *route.Table, exchange string) *route.Table {
 	return tab.SetAlternate(exchange, alternate)
 }
 
-// followPolicies gives all queues what the policies say now.
+// applyPolicies updates all queues to the current policies.
 func (t *tenant) followPolicies() error {
 	t.mu.Lock()
 	groups := make([]*group, 0, len(t.groups))
@@ -182,8 +178,8 @@ func (t *tenant) followPolicies() error {
 	return errors.Join(errs...)
 }
 
-// strays reports whether a group has not what its declaration and the policies
-// say. tenant.mu is held.
+// needsUpdate reports whether a group's settings differ from its declaration and
+// policies. tenant.mu must be held.
 func (t *tenant) strays(g *group) bool {
 	rt, ok := t.table.Load().TopicByID(g.spec.Topic)
 	if !ok {
@@ -196,7 +192,7 @@ func (t *tenant) strays(g *group) bool {
 	return g.spec.Address.IsOwn() && t.topics[rt.ID].retention != t.b.retentionOf(rt.Topic)
 }
 
-// follow brings one group up to date, with its name locked against a declaration.
+// applyPolicy updates one group with its name locked.
 func (t *tenant) follow(g *group) error {
 	t.mu.Lock()
 	addr := g.spec.Address

@@ -3,6 +3,8 @@ package broker
 import (
 	"context"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
@@ -16,19 +18,19 @@ import (
 type Publisher struct {
 	conn  *Conn
 	sink  *sink
-	sent  uint64 // publishes whose outcome the sink is told
+	sent  uint64 // publishes that will report an outcome
 	cache routeCache
 	log   logRoute
 	live  kernel.LiveMessage // reused
-	keeps *keeping           // keyed writes of the publish under way, nil = none
-	uses  *onces             // whose number the publish under way uses, nil = none
+	keeps *keeping           // KV writes of the current publish, or nil
+	uses  *onces             // QoS 2 state of the current publish, or nil
 	use   *use
-	id    kernel.DedupID // of the publish under way, zero = none
+	id    kernel.DedupID // deduplication ID of the current publish
 
 	dynamic dynamic
 }
 
-// Publisher returns a publisher whose outcomes go to done (nil: nobody asks).
+// Publisher returns a publisher that reports outcomes to done, which may be nil.
 func (c *Conn) Publisher(done kernel.Completion) *Publisher {
 	return &Publisher{conn: c, sink: newSink(done), dynamic: dynamic{conn: c}}
 }
@@ -36,24 +38,23 @@ func (c *Conn) Publisher(done kernel.Completion) *Publisher {
 // settleTime is the longest that Settle waits.
 const settleTime = 5 * time.Second
 
-// Settle waits until everything accepted so far has its outcome: what was
-// stored is then counted, handed out, purged and deleted by whatever comes
-// later. It costs nothing when nothing is under way. An error is ctx's, or
-// CodeUnavailable when the outcomes do not come within 5 seconds. Like a publish it is not safe for concurrent use.
+// Settle waits for the outcomes of all accepted publishes, so that later counts, gets,
+// purges and deletes see them. It is free when none are pending. It returns ctx's error,
+// or CodeUnavailable after 5 seconds, and is not safe for concurrent use.
 func (p *Publisher) Settle(ctx context.Context) error {
 	return p.sink.await(ctx, p.sent)
 }
 
-// ToExchange routes r by an exchange and stores it in every target. It returns
-// how many targets matched. An error (exchange missing: CodeNotFound, internal:
-// CodeAccessRefused, record too large: CodeTooLarge, the queue could not be
-// created now: CodeUnavailable, CodeUnknown) means nothing was stored and no
-// Completed call comes. It may wait, bounded, while the node is over its
-// budget of bytes in flight or the queue is being created.
-// The record's Key is the routing key unless the caller set another.
+// ToExchange routes r through an exchange, stores it in every target and returns the
+// number of matches. It may wait, for a bounded time, for in-flight budget or queue
+// creation. The record key defaults to the routing key.
 //
-// A message with an ID is stored once in each target: one that remembers the ID
-// confirms and drops it. Who is fed from memory gets the repeats, too.
+// After an error nothing is stored and Completed is not called. Errors: CodeNotFound,
+// CodeAccessRefused (also for internal exchanges), CodeTooLarge, CodeUnavailable,
+// CodeUnknown.
+//
+// A target that has seen the message's deduplication ID confirms and drops it.
+// Non-durable subscribers still get duplicates.
 func (p *Publisher) ToExchange(exchange, key string, r *kernel.Record, opt kernel.PublishOptions, token uint64) (matched int, err error) {
 	p.id = opt.ID
 	matched, err = p.toExchange(exchange, key, r, &opt, token)
@@ -100,8 +101,7 @@ func (p *Publisher) reachesNobody(to *plan) bool {
 	return to.matched == 0 && (p.keeps == nil || !p.keeps.retain)
 }
 
-// Identified is a publish, done by a call to this publisher within the function, of a
-// message with an ID as in PublishOptions.
+// WithDedupID applies id to the message that publish sends through this publisher.
 func (p *Publisher) Identified(id kernel.DedupID, publish func() (int, error)) (matched int, err error) {
 	p.id = id
 	matched, err = publish()
@@ -109,12 +109,10 @@ func (p *Publisher) Identified(id kernel.DedupID, publish func() (int, error)) (
 	return matched, err
 }
 
-// ToTopic publishes under a name with levels: to the topic of exactly that
-// name, to the filters it matches, to the bindings of amq.topic, and to
-// session-less subscribers. matched counts topics and subscribers. It takes the
-// right to publish to amq.topic with that key (else CodeAccessRefused), and for
-// the topic of that name, unless a subscription made it, the right to write to
-// it; else that is left out.
+// ToTopic publishes to an MQTT topic: to matching subscriptions, amq.topic bindings, and
+// the queue or Kafka topic of that name. matched counts topics and subscribers. It needs
+// permission to publish the key to amq.topic (CodeAccessRefused). The queue or Kafka
+// topic is skipped without write permission on it.
 func (p *Publisher) ToTopic(name string, r *kernel.Record, token uint64) (matched int, err error) {
 	if p.conn.b.alarms.InGracePeriod() {
 		return 0, errGracePeriod
@@ -133,8 +131,7 @@ func (p *Publisher) ToTopic(name string, r *kernel.Record, token uint64) (matche
 	return p.send(to, r, token)
 }
 
-// send stores a record in every target of a plan and feeds the live
-// subscribers.
+// send stores a record in a route's targets and offers it to non-durable subscribers.
 func (p *Publisher) send(to *plan, r *kernel.Record, token uint64) (int, error) {
 	if p.keeps != nil {
 		return p.sendKeyed(to, r, token)
@@ -180,8 +177,7 @@ func (p *Publisher) store(legs []leg, r *kernel.Record, token uint64) error {
 	return p.storeMany(legs, r, token)
 }
 
-// room looks, for a publish that all targets take or none, whether those have room to
-// which it is appended later than the first.
+// checkCapacity checks the later targets of an atomic publish before the first append.
 func (p *Publisher) room(later []leg, r *kernel.Record) error {
 	if p.uses == nil {
 		return nil
@@ -215,10 +211,9 @@ func (p *Publisher) storeMany(legs []leg, r *kernel.Record, token uint64) error 
 	return nil
 }
 
-// provision makes the queue that a publish to the default exchange misses, if
-// the rules allow it. The publisher waits for it, so that its order holds. An
-// error says that it could not be made now: the publish is not one without
-// target then.
+// provision creates the missing queue of a default-exchange publish, if allowed. The
+// publisher waits, which preserves order. An error means that creation failed, not that
+// the message is unroutable.
 func (c *Conn) provision(name string) error {
 	b, t := c.b, c.tenant
 	if !b.settings.AutoCreateQueues || kernel.CheckNewName("queue", name) != nil {
@@ -270,7 +265,7 @@ func (t *tenant) expireLater(id kernel.TopicID, at time.Time) {
 		ctx, cancel := t.b.changeContext()
 		defer cancel()
 		if err := t.dropTopic(ctx, topic.Topic); err != nil && t.b.ctx.Err() == nil {
-			t.b.log.Error().Err(err).Str("queue", topic.Name).Msg("an expired queue could not be deleted")
+			t.b.log.Error().Err(err).Str("queue", topic.Name).Msg("failed to delete an expired auto-created queue")
 		}
 	})
 }
@@ -309,7 +304,7 @@ func (p *Publisher) ToPartition(kt *kernel.Topic, partition int32, batch []byte,
 	}
 	rt := p.log.route
 	if rt == nil || partition < 0 || int(partition) >= len(rt.Parts) {
-		return kernel.Errorf(kernel.CodeNotFound, "topic", kt.Name, "there is no partition %d of it", partition)
+		return kernel.Errorf(kernel.CodeNotFound, "topic", kt.Name, "partition %d does not exist", partition)
 	}
 	if isTemporary(rt.Topic) {
 		if err := c.tenant.keepAsLog(rt.Name); err != nil {
@@ -334,3 +329,103 @@ func (p *Publisher) ToPartition(kt *kernel.Topic, partition int32, batch []byte,
 // Close ends the publisher: after it returns no Completed call comes. Publishes
 // under way still happen.
 func (p *Publisher) Close() { p.sink.close() }
+
+// sink wraps a publisher's Completion so that Close can stop the callbacks. It counts
+// outcomes for Settle.
+type sink struct {
+	heard   bool          // the publisher has or had a Completion
+	done    atomic.Uint64 // outcomes so far
+	waiting atomic.Bool   // Settle is waiting
+	wake    chan struct{} // capacity 1
+
+	mu sync.Mutex
+	to kernel.Completion // nil once closed
+}
+
+func newSink(to kernel.Completion) *sink {
+	return &sink{heard: to != nil, to: to, wake: make(chan struct{}, 1)}
+}
+
+// Completed implements kernel.Completion.
+func (s *sink) Completed(token uint64, res kernel.Result) {
+	if s.heard {
+		s.mu.Lock()
+		if s.to != nil {
+			s.to.Completed(token, res)
+		}
+		s.mu.Unlock()
+	}
+	s.done.Add(1)
+}
+
+// Flush implements kernel.Completion.
+func (s *sink) Flush() {
+	if s.heard {
+		s.mu.Lock()
+		if s.to != nil {
+			s.to.Flush()
+		}
+		s.mu.Unlock()
+	}
+	if s.waiting.Load() {
+		select {
+		case s.wake <- struct{}{}:
+		default:
+		}
+	}
+}
+
+// await waits for n outcomes. They arrive even after the connection closes.
+func (s *sink) await(ctx context.Context, n uint64) error {
+	if s.done.Load() >= n {
+		return nil
+	}
+	// Set the flag first, so that an outcome the loop misses sends a wakeup.
+	s.waiting.Store(true)
+	defer s.waiting.Store(false)
+	timer := time.NewTimer(settleTime)
+	defer timer.Stop()
+	for s.done.Load() < n {
+		select {
+		case <-s.wake:
+		case <-ctx.Done():
+			return ctx.Err()
+		case <-timer.C:
+			return kernel.Errorf(kernel.CodeUnavailable, "", "", "earlier publishes are not stored yet")
+		}
+	}
+	return nil
+}
+
+func (s *sink) close() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.to = nil
+}
+
+// multiCompletion completes after appends to several data groups, with the first error.
+type join struct {
+	sink  kernel.Completion
+	token uint64
+
+	mu   sync.Mutex
+	left int
+	err  error
+}
+
+// Completed implements kernel.Completion.
+func (j *join) Completed(_ uint64, res kernel.Result) {
+	j.mu.Lock()
+	j.left--
+	if j.err == nil {
+		j.err = res.Err
+	}
+	left, err := j.left, j.err
+	j.mu.Unlock()
+	if left == 0 {
+		j.sink.Completed(j.token, kernel.Result{Offset: -1, Err: err})
+	}
+}
+
+// Flush implements kernel.Completion.
+func (j *join) Flush() { j.sink.Flush() }

@@ -1,8 +1,12 @@
 package broker
 
 import (
+	"bytes"
 	"context"
+	"fmt"
+	"reflect"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -11,7 +15,7 @@ import (
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 )
 
-// quorumFailedLimit is how often a record of a quorum queue may come back.
+// quorumFailedLimit is the default delivery limit of quorum queues.
 const quorumFailedLimit = 20
 
 // QueueSpec is a queue declaration. Name "" asks for a server-made name. A name
@@ -23,36 +27,34 @@ type QueueSpec struct {
 	Exclusive  bool
 	AutoDelete bool
 	Retention  *kernel.Retention // nil = the default for its durability
-	// Start is where a further group begins that is made with it; its end, if the
-	// Kind is 0. CodePrecondition if a subscription has made it already.
+	// Start is where a new additional group begins; the zero value means the end. It gives
+	// CodePrecondition if a subscription already created the group.
 	Start     kernel.Position
 	Arguments []kernel.Argument // accepted arguments, compared for equivalence
-	// Again says that the name is the connection's own: it has declared the queue before,
-	// at a broker that serves no more, or has made the name up (kernel.ReplyName). It may
-	// be a reserved one.
+	// Redeclare means that the connection owns the name: it declared the queue at an
+	// earlier leader, or generated it with kernel.ReplyName. Reserved names are then
+	// allowed.
 	Again bool
-	// Listed, with Again, is what QueueInfo has said then. Such a queue is not made anew: if it is
-	// missing it has been deleted (CodeNotFound).
+	// Replicated repeats the earlier QueueInfo.Replicated. Such a queue is not recreated:
+	// if it is missing, it was deleted (CodeNotFound).
 	Listed bool
 }
 
 // QueueInfo is the state of a queue's group.
 type QueueInfo struct {
 	Name    string
-	Type    kernel.QueueType // of the declaration, Classic without one
+	Type    kernel.QueueType // Classic if undeclared
 	Ready   int64            // records available to members
 	Held    int64            // handed out, not settled
 	Members int              // consumers, pull members not counted
-	// Listed says, of the declaration of a queue that is not durable, that the broker which
-	// follows has it with its bindings.
+	// Replicated means that a non-durable queue's definition and bindings survive
+	// failover.
 	Listed bool
 }
 
-// DeclareQueue makes a queue (topic plus its own group) or checks that the
-// existing one is equivalent: CodePrecondition with Detail naming the
-// difference, CodeLocked if it is exclusive to another connection. While a facade
-// gathers, who has not declared the queue before waits until that ends: the name may be
-// that of a client which is not back yet.
+// DeclareQueue creates a queue or checks that the existing one is equivalent. It returns
+// CodePrecondition naming the difference, or CodeLocked for another connection's
+// exclusive queue. First-time declares wait out the failover grace period.
 func (c *Conn) DeclareQueue(ctx context.Context, q QueueSpec) (QueueInfo, error) {
 	if !q.Again {
 		c.b.awaitGracePeriod(ctx.Done())
@@ -85,7 +87,7 @@ func (c *Conn) DeclareQueue(ctx context.Context, q QueueSpec) (QueueInfo, error)
 		info, err := c.redeclare(topic, &q)
 		if kernel.CodeOf(err) != kernel.CodeNotFound {
 			return info, err
-		} // else it is going just now
+		} // otherwise it is being deleted
 	}
 	if q.Listed {
 		return QueueInfo{}, c.tenant.noQueue(q.Name)
@@ -115,8 +117,8 @@ func (c *Conn) DeclareQueue(ctx context.Context, q QueueSpec) (QueueInfo, error)
 	return c.info(q.Name, kernel.QueueAddress(c.tenant.name, q.Name))
 }
 
-// checkQueueName checks the name of a declaration; a reserved one is allowed
-// only for what exists.
+// checkQueueName validates a queue name. Reserved names are allowed only for existing
+// queues.
 func (c *Conn) checkQueueName(name string) error {
 	if _, ok := c.tenant.table.Load().Topic(kernel.Plain, name); ok {
 		return nil
@@ -124,7 +126,7 @@ func (c *Conn) checkQueueName(name string) error {
 	return kernel.CheckNewName("queue", name)
 }
 
-// queue returns what a declaration fixes.
+// queue returns the stored form of a declaration.
 func (c *Conn) queue(q *QueueSpec) *kernel.Queue {
 	kq := &kernel.Queue{
 		Type: q.Type, Durable: q.Durable, AutoDelete: q.AutoDelete, Exclusive: q.Exclusive, Arguments: q.Arguments,
@@ -192,7 +194,7 @@ func (c *Conn) adoptTopic(ctx context.Context, topic *route.Topic, q *QueueSpec)
 	if err := t.setRetention(cctx, &next); err != nil {
 		return nil, err
 	}
-	// The group with the topic, or before: one that is declared without could not be used.
+	// Create the group no later than the declaration, which is unusable without it.
 	own := ownGroup(t.name, q.Name)
 	if g, ok := t.find(own.Address); !ok {
 		if _, err := t.makeGroup(inheritCall(ctx, cctx), topic.Topic, own, &next); err != nil {
@@ -242,9 +244,9 @@ func (c *Conn) redeclare(topic *route.Topic, q *QueueSpec) (QueueInfo, error) {
 	return c.lookedUp(q.Name, kernel.QueueAddress(c.tenant.name, q.Name))
 }
 
-// Queue returns the state of a queue or share address: CodeNotFound, CodeLocked,
-// CodeAccessRefused unless the user may do anything with it. While a facade gathers one
-// that is missing is looked for again when that ends.
+// Queue returns the state of a queue or share address on which the user has any
+// permission. A missing queue is looked up again after the failover grace period.
+// Errors: CodeNotFound, CodeLocked, CodeAccessRefused.
 func (c *Conn) Queue(name string) (QueueInfo, error) {
 	gathers := c.b.alarms.InGracePeriod()
 	info, err := c.asked(name)
@@ -269,8 +271,8 @@ func (c *Conn) asked(name string) (QueueInfo, error) {
 	return c.lookedUp(name, addr)
 }
 
-// lookedUp is info for a client that declares a queue that is there, or asks
-// whether it is: to all but quorum queues that is a use.
+// lookedUp is info for a redeclare or passive declare, which resets x-expires except on
+// quorum queues.
 func (c *Conn) lookedUp(name string, addr kernel.GroupAddress) (QueueInfo, error) {
 	info, err := c.info(name, addr)
 	if g, ok := c.tenant.find(addr); ok && err == nil && info.Type != kernel.Quorum {
@@ -292,8 +294,7 @@ func (c *Conn) info(name string, addr kernel.GroupAddress) (QueueInfo, error) {
 	return QueueInfo{Name: name, Type: c.tenant.kind(g), Ready: ready, Held: held, Members: members, Listed: listed}, nil
 }
 
-// declaration returns what a group was declared as, nil without one. t.mu is
-// held.
+// declaration returns a group's queue declaration, or nil. t.mu must be held.
 func (t *tenant) declaration(g *group) *kernel.Queue {
 	if topic, ok := t.table.Load().TopicByID(g.spec.Topic); ok && g.spec.Address.IsOwn() {
 		return topic.Queue
@@ -320,7 +321,7 @@ func (c *Conn) DeleteQueue(ctx context.Context, name string, ifUnused, ifEmpty b
 	}
 	defer c.end()
 	if c.b.alreadyApplied(ctx) {
-		return 0, nil // nobody knows any more how many there were
+		return 0, nil // the original count is no longer known
 	}
 	t := c.tenant
 	addr, err := c.Address(name)
@@ -436,7 +437,292 @@ func (t *tenant) locked(name string) error {
 		"It could be originally declared on another connection or the exclusive property value does not match that of the original declaration", name, t.name)
 }
 
-// hidden is the refusal to read a topic that no subscription may reach.
+// hidden returns the error for a topic that subscriptions may not read.
 func (t *tenant) hidden(name string) error {
 	return kernel.Errorf(kernel.CodeAccessRefused, "topic", name, "topic '%s' belongs to another connection", name)
+}
+
+// declareShare declares a share group as a queue.
+func (c *Conn) declareShare(ctx context.Context, q *QueueSpec) (QueueInfo, error) {
+	t := c.tenant
+	addr, create, err := kernel.ParseShare(t.name, q.Name)
+	if err != nil {
+		return QueueInfo{}, err
+	}
+	if q.Exclusive || !q.Durable {
+		return QueueInfo{}, kernel.Errorf(kernel.CodeInvalid, "queue", q.Name, "a share group must be durable and not exclusive")
+	}
+	if !create || addr.IsOwn() {
+		if _, ok := t.find(addr); !ok && !create {
+			return QueueInfo{}, t.noQueue(q.Name)
+		}
+		own := *q
+		own.Name = addr.Topic
+		info, err := c.DeclareQueue(ctx, own)
+		info.Name = q.Name
+		return info, err
+	}
+	if err := c.allow(kernel.Configure, KindQueue, q.Name); err != nil {
+		return QueueInfo{}, err
+	}
+	defer t.names.lock(claim{topicLockKey(addr.Topic), true})()
+	addr = c.resolveQueue(addr)
+	if err := c.allowTopic(addr.Kind, addr.Topic); err != nil {
+		return QueueInfo{}, err
+	}
+	t.policies.gate.RLock()
+	defer t.policies.gate.RUnlock()
+	kq := c.queue(q)
+	ctx, cancel := c.b.changeFor(ctx)
+	defer cancel()
+	if g, ok := t.find(addr); ok {
+		topic, err := c.topicOf(addr)
+		if err != nil {
+			return QueueInfo{}, err
+		}
+		if g.declared() {
+			if err := t.sameQueue(q, g.spec.Queue); err != nil {
+				return QueueInfo{}, err
+			}
+		} else if q.Start.Kind != 0 {
+			return QueueInfo{}, kernel.Errorf(kernel.CodePrecondition, "queue", q.Name,
+				"invalid arg 'x-start-offset' for queue '%s' in vhost '%s': a subscription has made the group already", q.Name, t.name)
+		} else if err := t.claimGroup(ctx, topic.Topic, g, kq); err != nil {
+			return QueueInfo{}, err
+		}
+		return c.lookedUp(q.Name, addr)
+	}
+	spec := catalog.Group{Address: addr, Owner: true, Queue: kq, Start: q.Start}
+	if _, err := c.joinTopic(ctx, addr, spec, kernel.RetainDay); err != nil {
+		return QueueInfo{}, err
+	}
+	return c.info(q.Name, addr)
+}
+
+// joinTopic makes a group on the topic of its address, and the topic too if it
+// is missing; it then goes with its last reader. The lock of the topic's name
+// is held, for writing.
+func (c *Conn) joinTopic(ctx context.Context, addr kernel.GroupAddress, spec catalog.Group, keep kernel.Retention) (*group, error) {
+	t := c.tenant
+	if topic, ok := t.table.Load().Topic(addr.Kind, addr.Topic); ok {
+		if !topic.Visible() {
+			return nil, t.hidden(addr.Topic)
+		}
+		return t.makeGroup(ctx, topic.Topic, spec, nil)
+	}
+	if err := checkTopicName(addr); err != nil {
+		return nil, err
+	}
+	kt := &kernel.Topic{Name: addr.Topic, Kind: addr.Kind, Partitions: 1, Retention: keep, Auto: true}
+	kt.Isolated = addr.Kind == kernel.Plain && c.isolates(addr.Topic)
+	_, groups, err := t.makeTopic(ctx, kt, spec)
+	if err != nil {
+		return nil, err
+	}
+	return groups[0], nil
+}
+
+// checkTopicName checks the topic part of a group address that is about to
+// make a topic.
+func checkTopicName(addr kernel.GroupAddress) error {
+	if addr.Kind != kernel.Plain {
+		return kernel.CheckFilter(addr.Topic)
+	}
+	return kernel.CheckNewName("topic", addr.Topic)
+}
+
+// sameQueue checks a redeclaration for equivalence, with RabbitMQ's order and wording.
+func (t *tenant) sameQueue(q *QueueSpec, old *kernel.Queue) error {
+	differ := func(what, received, current string) error {
+		return kernel.Errorf(kernel.CodePrecondition, "queue", q.Name,
+			"inequivalent arg '%s' for queue '%s' in vhost '%s': received %s but current is %s", what, q.Name, t.name, received, current)
+	}
+	flag := func(v bool) string { return "'" + strconv.FormatBool(v) + "'" }
+	switch {
+	case q.Exclusive != old.Exclusive:
+		return t.locked(q.Name)
+	case q.Durable != old.Durable:
+		return differ("durable", flag(q.Durable), flag(old.Durable))
+	case q.AutoDelete != old.AutoDelete:
+		return differ("auto_delete", flag(q.AutoDelete), flag(old.AutoDelete))
+	case q.Type != old.Type:
+		return differ("x-queue-type", "'"+typeName(q.Type)+"'", "'"+typeName(old.Type)+"'")
+	}
+	for _, name := range argumentNames(q.Arguments, old.Arguments) {
+		a, b := argument(q.Arguments, name), argument(old.Arguments, name)
+		if !sameArgument(a, b) && name != queueTypeArgument {
+			return differ(name, beside(a, b), beside(b, a))
+		}
+	}
+	return nil
+}
+
+// SameQueue checks a declaration without interpreting its arguments, so that these
+// errors take precedence over argument errors: CodeAccessRefused, CodeLocked, and
+// CodePrecondition for a mismatch with the existing queue.
+func (c *Conn) SameQueue(q QueueSpec) error {
+	if q.Name == "" || kernel.IsShare(q.Name) {
+		return nil
+	}
+	if err := c.allow(kernel.Configure, KindQueue, q.Name); err != nil {
+		return err
+	}
+	topic, ok := c.tenant.table.Load().Topic(kernel.Plain, q.Name)
+	if !ok || topic.Queue == nil {
+		return nil
+	}
+	if err := c.usable(topic); err != nil {
+		return err
+	}
+	q.Arguments = slices.DeleteFunc(slices.Clone(q.Arguments), func(a kernel.Argument) bool { return a.Value == nil })
+	slices.SortFunc(q.Arguments, func(a, b kernel.Argument) int { return strings.Compare(a.Name, b.Name) })
+	return c.tenant.sameQueue(&q, topic.Queue)
+}
+
+// queueTypeArgument is compared as QueueSpec.Type: naming the default type and
+// not naming it is the same.
+const queueTypeArgument = "x-queue-type"
+
+func typeName(k kernel.QueueType) string {
+	switch k {
+	case kernel.Quorum:
+		return "quorum"
+	case kernel.Stream:
+		return "stream"
+	default:
+		return "classic"
+	}
+}
+
+// comparedFirst lists the arguments that are compared first. The error names the first
+// mismatch.
+var comparedFirst = []string{
+	"x-expires", "x-message-ttl", "x-dead-letter-exchange", "x-dead-letter-routing-key", "x-dead-letter-strategy",
+	"x-max-length", "x-max-length-bytes", "x-overflow",
+}
+
+// argumentNames merges the names of two lists, both sorted.
+func argumentNames(a, b []kernel.Argument) []string {
+	var names []string
+	for len(a) > 0 || len(b) > 0 {
+		var name string
+		switch {
+		case len(b) == 0 || (len(a) > 0 && a[0].Name <= b[0].Name):
+			name, a = a[0].Name, a[1:]
+		default:
+			name, b = b[0].Name, b[1:]
+		}
+		if len(names) == 0 || names[len(names)-1] != name {
+			names = append(names, name)
+		}
+	}
+	rank := func(name string) int {
+		if i := slices.Index(comparedFirst, name); i >= 0 {
+			return i
+		}
+		return len(comparedFirst)
+	}
+	slices.SortStableFunc(names, func(a, b string) int { return rank(a) - rank(b) })
+	return names
+}
+
+func argument(args []kernel.Argument, name string) *kernel.Argument {
+	for i := range args {
+		if args[i].Name == name {
+			return &args[i]
+		}
+	}
+	return nil
+}
+
+// sameArgument compares values; numbers compare as numbers.
+func sameArgument(a, b *kernel.Argument) bool {
+	if a == nil || b == nil {
+		return a == b
+	}
+	if x, ok := number(a.Value); ok {
+		y, ok := number(b.Value)
+		return ok && x == y
+	}
+	if x, ok := a.Value.([]byte); ok {
+		y, ok := b.Value.([]byte)
+		return ok && bytes.Equal(x, y)
+	}
+	if _, ok := b.Value.([]byte); ok {
+		return false
+	}
+	return a.Value == b.Value
+}
+
+func number(v any) (float64, bool) {
+	switch n := v.(type) {
+	case int64:
+		return float64(n), true
+	case float64:
+		return n, true
+	}
+	return 0, false
+}
+
+// describe shows a value with its type.
+func describe(a *kernel.Argument) string { return beside(a, nil) }
+
+// beside formats a, including its type if that differs from other's.
+func beside(a, other *kernel.Argument) string {
+	if a == nil {
+		return "none"
+	}
+	kind, text := "", ""
+	switch v := a.Value.(type) {
+	case string:
+		kind, text = "longstr", v
+	case bool:
+		kind, text = "bool", strconv.FormatBool(v)
+	case int64:
+		if kind = "signedint"; v != int64(int32(v)) {
+			kind = "long"
+		}
+		text = strconv.FormatInt(v, 10)
+	case float64:
+		kind, text = "double", strconv.FormatFloat(v, 'g', -1, 64)
+	case nil:
+		kind, text = "void", "undefined"
+	default:
+		return "a value of another type"
+	}
+	if other != nil && reflect.TypeOf(other.Value) == reflect.TypeOf(a.Value) {
+		return "'" + text + "'"
+	}
+	return fmt.Sprintf("the value '%s' of type '%s'", text, kind)
+}
+
+// RewindGroup moves a queue's position in all partitions, backward or forward. Earlier
+// records count as settled and later ones are redelivered. Consumers stay, but acks of
+// in-flight deliveries are ignored. It needs read permission. Errors: CodeNotFound,
+// CodeAccessRefused, CodeInvalid.
+func (c *Conn) RewindGroup(ctx context.Context, name string, to kernel.Position) error {
+	if err := c.begin(); err != nil {
+		return err
+	}
+	defer c.end()
+	if to.Kind < kernel.AtStart || to.Kind > kernel.AtTime || to.Value < 0 {
+		return kernel.Errorf(kernel.CodeInvalid, "position", "", "the position must be start, end, or a non-negative offset or time")
+	}
+	addr, err := c.Address(name)
+	if err == nil {
+		err = c.allowGroup(addr)
+	}
+	if err != nil {
+		return err
+	}
+	if _, err := c.topicOf(addr); err != nil {
+		return err
+	}
+	g, ok := c.tenant.find(addr)
+	if !ok {
+		return c.tenant.noQueue(name)
+	}
+	cctx, cancel := c.b.changeContext()
+	defer cancel()
+	return g.place.Rewind(cctx, g.id, to)
 }

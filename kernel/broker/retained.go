@@ -3,20 +3,362 @@ package broker
 import (
 	"context"
 	"errors"
+	"fmt"
+	"math"
 	"sync"
+	"sync/atomic"
+	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/placement"
 	"github.com/trivium-mq/trivium/kernel/retain"
 )
 
-// flights are publishes under way, by generation. Who subscribes begins a new one
-// and waits for those before: what they publish was routed without the
-// subscription, and has to be found among what is retained.
+const (
+	// sweepPause is the minimum time between expiry sweeps, so that deletions are batched.
+	// sweepRetry is the delay after a failure.
+	sweepPause = time.Second
+	sweepRetry = 5 * time.Second
+	// sweepBatch is the number of deletions per command.
+	sweepBatch = 512
+	// barrierWait bounds a subscriber's wait for in-flight retained publishes.
+	flightWait = 5 * time.Second
+)
+
+// retained manages retained messages, which are KV state of the durable data group. The
+// indexes follow applied writes, so each topic has the value of its last publish in log
+// order.
+type retained struct {
+	b      *Broker
+	budget *retain.Budget
+	flight flights
+
+	mu      sync.RWMutex
+	tenants map[string]*retain.Index
+
+	follows atomic.Bool // false until load, which reads everything replayed before
+
+	sweepMu   sync.Mutex
+	started   bool // the broker is open
+	sweepAt   time.Time
+	stopSweep func()
+}
+
+func newRetained(b *Broker, memory int64) *retained {
+	return &retained{b: b, budget: retain.NewBudget(memory), tenants: make(map[string]*retain.Index)}
+}
+
+// of returns the index of a tenant.
+func (s *retained) of(tenant string) *retain.Index {
+	s.mu.RLock()
+	x := s.tenants[tenant]
+	s.mu.RUnlock()
+	if x != nil {
+		return x
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if x = s.tenants[tenant]; x == nil {
+		x = retain.NewIndex(s.budget)
+		s.tenants[tenant] = x
+	}
+	return x
+}
+
+// apply updates the indexes from KV writes in log order.
+func (s *retained) wrote(index uint64, written []placement.KV) {
+	if !s.follows.Load() {
+		return
+	}
+	for _, e := range written {
+		if !retain.Ours(e.Key) {
+			continue
+		}
+		tenant, topic, err := retain.ParseKey(e.Key)
+		if err != nil {
+			s.b.log.Error().Err(err).Msg("failed to index a retained message; subscribers will not receive it")
+			continue
+		}
+		switch x := s.of(tenant); {
+		case e.Value != nil:
+			s.expireAt(x.Put(topic, e.Value, index))
+		case e.UpTo > 0:
+			x.Delete(topic, e.UpTo)
+		default:
+			x.Delete(topic, math.MaxUint64)
+		}
+	}
+}
+
+// load builds the indexes before any client connects.
+func (s *retained) load() error {
+	s.follows.Store(true)
+	err := s.b.durable.IterateAt(retain.Prefix(), func(key, value []byte, index uint64) error {
+		tenant, topic, err := retain.ParseKey(key)
+		if err != nil {
+			return err
+		}
+		s.of(tenant).Put(topic, value, index)
+		return nil
+	})
+	if err != nil {
+		return fmt.Errorf("load retained messages: %w", err)
+	}
+	return nil
+}
+
+// count is the number of all retained messages.
+func (s *retained) count() (n int) {
+	s.mu.RLock()
+	defer s.mu.RUnlock()
+	for _, x := range s.tenants {
+		n += x.Len()
+	}
+	return n
+}
+
+// put returns the KV write that retains r, or deletes the retained message if r is
+// empty. Errors: CodeInvalidName, CodeLimit, CodeTooLarge.
+func (s *retained) put(tenant, name string, r *kernel.Record) (kv placement.KV, err error) {
+	if err := retain.CheckTopic(name); err != nil {
+		return kv, err
+	}
+	kv.Key = retain.Key(tenant, name)
+	if len(r.Value) == 0 {
+		return kv, nil
+	}
+	kv.Value = retain.Append(nil, r)
+	x, limits := s.of(tenant), &s.b.limits
+	old, there := x.Size(name)
+	if !there && x.Len() >= limits.Retained {
+		return kv, kernel.Errorf(kernel.CodeLimit, "topic", name, "too many retained messages in the vhost (limit %d, retained.messages)", limits.Retained)
+	}
+	if more := int64(len(name) + len(kv.Value) - old); more > 0 && x.Bytes()+more > limits.RetainedBytes {
+		return kv, kernel.Errorf(kernel.CodeLimit, "topic", name, "retained messages in the vhost are too large (limit %d bytes, retained.bytes)", limits.RetainedBytes)
+	}
+	return kv, nil
+}
+
+// expireAt schedules a sweep at ms, in Unix milliseconds; 0 does nothing.
+func (s *retained) expireAt(ms int64) {
+	if ms == 0 {
+		return
+	}
+	s.sweepMu.Lock()
+	defer s.sweepMu.Unlock()
+	s.armLocked(time.UnixMilli(ms))
+}
+
+// armLocked sets the timer, unless it is set for an earlier time.
+func (s *retained) armLocked(at time.Time) {
+	if !s.started || !s.sweepAt.IsZero() && !at.Before(s.sweepAt) {
+		return
+	}
+	if s.stopSweep != nil {
+		s.stopSweep()
+	}
+	s.sweepAt = at
+	s.stopSweep = s.b.after(max(at.Sub(s.b.now()), sweepPause), s.sweep)
+}
+
+// start begins to look for expired messages.
+func (s *retained) start() {
+	s.sweepMu.Lock()
+	defer s.sweepMu.Unlock()
+	s.started = true
+	s.armLocked(s.b.now())
+}
+
+// sweep deletes expired messages.
+func (s *retained) sweep() {
+	s.mu.RLock()
+	all := make(map[string]*retain.Index, len(s.tenants))
+	for tenant, x := range s.tenants {
+		all[tenant] = x
+	}
+	s.mu.RUnlock()
+	s.sweepMu.Lock()
+	s.sweepAt = time.Time{} // later messages set the timer again
+	s.sweepMu.Unlock()
+	var next int64
+	for tenant, x := range all {
+		at, err := s.sweepTenant(tenant, x)
+		if err != nil {
+			at = s.b.now().Add(sweepRetry).UnixMilli()
+			if s.b.ctx.Err() == nil {
+				s.b.log.Warn().Err(err).Msg("failed to delete expired retained messages; will retry")
+			}
+		}
+		if at != 0 && (next == 0 || at < next) {
+			next = at
+		}
+	}
+	s.expireAt(next)
+}
+
+// sweepTenant deletes one tenant's expired messages and returns the next expiry time, or
+// 0.
+func (s *retained) sweepTenant(tenant string, x *retain.Index) (next int64, err error) {
+	for {
+		list, next := x.Expire(s.b.now().UnixMilli(), sweepBatch)
+		if len(list) == 0 {
+			return next, nil
+		}
+		gone := make([]placement.KV, len(list))
+		for i, e := range list {
+			gone[i] = placement.KV{Key: retain.Key(tenant, e.Name), UpTo: e.Index}
+		}
+		ctx, cancel := s.b.changeContext()
+		err := s.b.durable.Put(ctx, gone)
+		cancel()
+		if err != nil {
+			for _, e := range list {
+				x.Again(e)
+			}
+			return 0, err
+		}
+		s.b.node.Discards.Add(kernel.DiscardExpired, int64(len(list)), kernel.DiscardSource{Tenant: tenant})
+	}
+}
+
+// kvWrites holds the KV writes that commit with a publish.
+type keeping struct {
+	retain bool // one of them retains the message
+	puts   []placement.KV
+	gen    uint64 // generation in the publish barrier
+	taken  bool   // a completion will follow
+}
+
+// Retain is ToTopic that also replaces the topic's retained message; an empty payload
+// deletes it. The outcome follows when both are durable. It can also return
+// CodeInvalidName and CodeLimit.
+func (p *Publisher) Retain(name string, r *kernel.Record, token uint64) (matched int, err error) {
+	return p.keep(&keeping{retain: true}, func() (int, error) { return p.ToTopic(name, r, token) })
+}
+
+// RetainQoS2 combines Retain and ToTopicQoS2.
+func (p *Publisher) RetainOnce(h *Session, number uint16, name string, r *kernel.Record, token uint64) (matched int, err error) {
+	return p.keep(&keeping{retain: true}, func() (int, error) { return p.ToTopicOnce(h, number, name, r, token) })
+}
+
+// RetainAt is ToExchange that also retains the message. Only amq.topic supports it
+// (CodeInvalid). An unroutable mandatory message is not retained.
+func (p *Publisher) RetainAt(exchange, key string, r *kernel.Record, opt kernel.PublishOptions, token uint64) (matched int, err error) {
+	if exchange != kernel.ExchangeTopic {
+		return 0, kernel.Errorf(kernel.CodeInvalid, "exchange", exchange, "only messages to '%s' can be retained", kernel.ExchangeTopic)
+	}
+	return p.keep(&keeping{retain: true}, func() (int, error) { return p.ToExchange(exchange, key, r, opt, token) })
+}
+
+// withKV runs publish with KV writes attached.
+func (p *Publisher) keep(k *keeping, publish func() (int, error)) (matched int, err error) {
+	flight := &p.conn.b.retained.flight
+	k.gen = flight.begin() // before routing; see publishBarrier
+	p.keeps = k
+	matched, err = publish()
+	p.keeps = nil
+	if !k.taken {
+		flight.end(k.gen)
+	}
+	return matched, err
+}
+
+// sendKeyed is send of a publish with keyed writes.
+func (p *Publisher) sendKeyed(to *plan, r *kernel.Record, token uint64) (int, error) {
+	b, k := p.conn.b, p.keeps
+	puts := k.puts
+	if k.retain {
+		put, err := b.retained.put(p.conn.tenant.name, to.name, r)
+		if err != nil {
+			return 0, err
+		}
+		puts = append(puts, put)
+	}
+	legs := to.legs
+	if to.spread != nil && string(r.Key) != to.key {
+		legs = b.legs(to.spread, r.Key)
+	}
+	done := &retaining{to: p.outcome(), flight: &b.retained.flight, gen: k.gen}
+	if err := p.storeKeyed(legs, r, puts, done, token); err != nil {
+		return 0, err
+	}
+	k.taken = true
+	p.sent++
+	p.conn.counters.Received(1, len(r.Value))
+	if len(to.live) > 0 {
+		p.live = kernel.LiveMessage{Name: to.name, Record: r, Origin: p.conn.id}
+		p.conn.feed(to.live, &p.live)
+		p.live = kernel.LiveMessage{}
+	}
+	return to.matched, nil
+}
+
+// storeKeyed appends to all legs, and makes the keyed writes with the durable one;
+// without it there is an entry for them alone.
+func (p *Publisher) storeKeyed(legs []leg, r *kernel.Record, puts []placement.KV, done kernel.Completion, token uint64) error {
+	durable := p.conn.b.durable
+	if err := durable.Wait(p.conn.stop); err != nil {
+		return err
+	}
+	var set *placement.TargetSet
+	var others []leg
+	for _, l := range legs {
+		if l.group == durable {
+			set = l.set
+			continue
+		}
+		if err := l.group.Wait(p.conn.stop); err != nil {
+			return err
+		}
+		others = append(others, l)
+	}
+	var once kernel.Once
+	if set != nil {
+		once = p.once(durable)
+	}
+	if err := p.room(others, r); err != nil {
+		return err
+	}
+	if len(others) == 0 {
+		return durable.AppendKeyed(set, r, puts, once, done, token)
+	}
+	j := &join{sink: done, token: token, left: 1 + len(others)}
+	if err := durable.AppendKeyed(set, r, puts, once, j, 0); err != nil {
+		return err
+	}
+	for _, l := range others {
+		if err := p.append(&l, r, j, 0); err != nil {
+			j.Completed(0, kernel.Result{Err: err})
+			j.Flush()
+		}
+	}
+	return nil
+}
+
+// retainCompletion removes a finished publish from the barrier.
+type retaining struct {
+	to     kernel.Completion
+	flight *flights
+	gen    uint64
+}
+
+// Completed implements kernel.Completion.
+func (d *retaining) Completed(token uint64, res kernel.Result) {
+	d.flight.end(d.gen)
+	d.to.Completed(token, res)
+}
+
+// Flush implements kernel.Completion.
+func (d *retaining) Flush() { d.to.Flush() }
+
+// publishBarrier counts in-flight retained publishes by generation. A new subscriber
+// starts a generation and waits for the earlier ones: they were routed without it, so it
+// must find them among the retained messages.
 type flights struct {
 	mu      sync.Mutex
 	gen     uint64
 	open    map[uint64]int
-	changed chan struct{} // closed when a generation has ended; nil: nobody waits
+	changed chan struct{} // closed when a generation ends; nil without waiters
 }
 
 func (f *flights) begin() (gen uint64) {
@@ -42,7 +384,7 @@ func (f *flights) end(gen uint64) {
 	}
 }
 
-// wait returns when all that had begun before has ended.
+// wait returns when all earlier publishes have completed.
 func (f *flights) wait(ctx context.Context) error {
 	f.mu.Lock()
 	last := f.gen
@@ -75,8 +417,8 @@ func (f *flights) anyUpTo(last uint64) bool {
 	return false
 }
 
-// Retained reads what is retained under the names that a filter matches, a part
-// at a time. It is for one goroutine.
+// Retained is a cursor over the retained messages that match a filter. It is not safe
+// for concurrent use.
 type Retained struct {
 	tenant *tenant
 	filter *retain.Filter
@@ -85,9 +427,8 @@ type Retained struct {
 	found  []retain.Found
 }
 
-// Retained begins to read what is retained under the names that a subscription's
-// filter, no share address, matches. What was published before the subscription
-// is there, or will be read in a state after it: that is waited for.
+// Retained opens a cursor for a non-shared filter. It first waits for publishes that
+// started before the subscription.
 func (h *Session) Retained(ctx context.Context, filter string) (*Retained, error) {
 	ctx, cancel := context.WithTimeout(ctx, flightWait)
 	defer cancel()
@@ -141,8 +482,8 @@ func (r *Retained) Next(max, bytes int, admit func(bytes int) bool) (list []kern
 	return list, r.more, nil
 }
 
-// RetainedAgain returns the message of a version that is retained under a name; ok is
-// false if another one is by now, or none.
+// RetainedAgain rereads one version of a retained message. ok is false if it was
+// replaced or deleted.
 func (h *Session) RetainedAgain(name string, version uint64) (r kernel.Record, ok bool, err error) {
 	t := h.conn.tenant
 	f, ok := t.b.retained.of(t.name).Find(name)

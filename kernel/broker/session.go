@@ -16,47 +16,45 @@ type Session struct {
 	s     *sessionEntry
 	conn  *Conn
 	taken func()
-	once  sync.Once // of taken
+	once  sync.Once // guards taken
 
 	epoch    uint64        // see Epoch
 	released chan struct{} // closed by Detach
-	onces    *onces        // the entry's
+	onces    *onces        // shared with the entry
 
-	over  bool                // the entry's mu guards it and feeds
+	over  bool                // guarded, like feeds, by the entry's mu
 	feeds map[string]*feeding // by filter
 }
 
-// feeding is what feeds one attached subscription.
+// subscriptionFeed is the message source of one attached subscription.
 type feeding struct {
 	member *Member
-	// retired is the member of a subscription that this one has replaced: it
-	// gets nothing more, but what it holds is its until it is settled.
+	// retired is the consumer of the replaced subscription. It gets no new deliveries but
+	// keeps its unacked ones.
 	retired *Member
 	live    *route.Live
-	to      kernel.Consumer // told when the feed ends by itself
+	to      kernel.Consumer // notified if the broker ends the feed
 }
 
-// Attaching says which session a connection takes, and how.
+// AttachRequest holds the parameters of AttachSession.
 type Attaching struct {
 	ClientID string
-	Clean    bool          // what was there is discarded
-	Expiry   time.Duration // what to keep it for after Detach; 0 = not at all
-	// Epoch is zero for a client that has just come. Otherwise the attachment with this
-	// epoch goes on, which was Suspended or lost its host: it is refused with CodeFenced
-	// if a later one has been there since, its will was published, or the session has ended.
+	Clean    bool          // discard existing state
+	Expiry   time.Duration // session lifetime after Detach
+	// Epoch is zero for a new connection. Otherwise it resumes a suspended attachment,
+	// which fails with CodeFenced if the session was since taken over or ended, or its
+	// will was published.
 	Epoch uint64
-	// Numbers returns those of ToTopicOnce that the client knows to be stored and has not
-	// released. It is asked with an Epoch: of a message that went to subscribers in
-	// memory only the broker before was the only one that knew. It may be nil.
+	// PacketIDs returns the inbound QoS 2 IDs that got PUBREC but no PUBREL. It is used on
+	// resume, because only the previous leader knew those of in-memory publishes. It may
+	// be nil.
 	Numbers func() []uint16
 }
 
-// AttachSession takes the session of a client id for c: the present one, or a
-// new one when there is none or Clean is set (the old one is then discarded).
-// It is refused with CodeLocked if it belongs to another user, and with CodeFenced
-// as Attaching says.
-// A connection that holds it is told through its taken callback and given a few
-// seconds to Detach.
+// AttachSession attaches c to a client ID's session, creating one if it is missing or
+// Clean is set. A current holder is notified through its taken callback and gets a few
+// seconds to Detach. Errors: CodeLocked (another user's session), CodeFenced (stale
+// Epoch).
 func (c *Conn) AttachSession(ctx context.Context, a Attaching, taken func()) (s *Session, present bool, err error) {
 	if err := c.begin(); err != nil {
 		return nil, false, err
@@ -75,7 +73,7 @@ func (c *Conn) AttachSession(ctx context.Context, a Attaching, taken func()) (s 
 		if e.fresh {
 			e.forget()
 		}
-		return nil, false, kernel.Errorf(kernel.CodeFenced, "session", e.id, "it has ended while the connection was not heard of")
+		return nil, false, kernel.Errorf(kernel.CodeFenced, "session", e.id, "the session ended while the client's node was unreachable")
 	}
 	cctx, cancel := c.b.changeContext()
 	defer cancel()
@@ -105,7 +103,7 @@ func (c *Conn) AttachSession(ctx context.Context, a Attaching, taken func()) (s 
 	return h, present, nil
 }
 
-// holdEntry returns the entry of a client id, locked and held by nobody.
+// acquireEntry returns a client ID's entry, locked and unattached.
 func (c *Conn) holdEntry(ctx context.Context, a *Attaching) (*sessionEntry, error) {
 	for waited := false; ; {
 		e, err := c.tenant.entry(a.ClientID)
@@ -122,7 +120,7 @@ func (c *Conn) holdEntry(ctx context.Context, a *Attaching) (*sessionEntry, erro
 			return nil, err
 		}
 		h := e.holder
-		if h != nil && h.epoch == a.Epoch { // what is left of the link before
+		if h != nil && h.epoch == a.Epoch { // left over from the previous link
 			h.suspend()
 			h = nil
 		}
@@ -180,7 +178,7 @@ func (h *Session) Attach(ctx context.Context, sub kernel.Subscription, handle ui
 	defer h.leave()
 	have := h.s.subs[sub.Filter]
 	if have == nil {
-		return nil, kernel.Errorf(kernel.CodeNotFound, "subscription", sub.Filter, "the session does not have it")
+		return nil, kernel.Errorf(kernel.CodeNotFound, "subscription", sub.Filter, "no such subscription in the session")
 	}
 	if h.conn.allowSubscription(have) != nil {
 		// A user who has only lost access to the plain topic keeps the MQTT topic.
@@ -189,7 +187,7 @@ func (h *Session) Attach(ctx context.Context, sub kernel.Subscription, handle ui
 		return out[0].Attachment, out[0].Err
 	}
 	if _, ok := h.conn.tenant.find(have.addr); have.reads() && !ok {
-		// Its group went with a topic that somebody deleted.
+		// The group was deleted with its topic.
 		have.held = nil
 		if err := h.conn.ensure(have); err != nil {
 			return nil, err
@@ -222,15 +220,15 @@ func (h *Session) Unsubscribe(ctx context.Context, filter string) (existed bool,
 func (c *Conn) mayAttach(e *sessionEntry, a *Attaching) error {
 	switch {
 	case e.holder != nil && e.holder.conn == c:
-		return kernel.Errorf(kernel.CodeNotAllowed, "session", e.id, "the connection holds it already")
+		return kernel.Errorf(kernel.CodeNotAllowed, "session", e.id, "the session is already attached to this connection")
 	case a.Epoch != 0 && e.epoch > a.Epoch && !noEpoch:
-		return kernel.Errorf(kernel.CodeFenced, "session", e.id, "another connection has taken it")
+		return kernel.Errorf(kernel.CodeFenced, "session", e.id, "the session was taken over by another connection")
 	}
 	return c.allowSession(e)
 }
 
-// Epoch numbers the attachment. That of a later one of the session is higher, at
-// whichever node; an attachment that goes on at another one keeps it.
+// Epoch identifies the attachment. Later attachments have higher epochs, and a resumed
+// one keeps its epoch.
 func (h *Session) Epoch() uint64 { return h.epoch }
 
 // Detach gives the session back; expiry replaces the one given at AttachSession.
@@ -256,7 +254,8 @@ func (h *Session) detach(expiry time.Duration) {
 	}
 }
 
-// letGo ends the attachment; false if it was over. The session is locked.
+// endAttachment reports false if the attachment had already ended. The session must be
+// locked.
 func (h *Session) letGo() bool {
 	if h.over {
 		return false
@@ -281,7 +280,7 @@ func (h *Session) enter() error {
 	h.s.mu.Lock()
 	if h.over {
 		h.leave()
-		return kernel.Errorf(kernel.CodeFenced, "session", h.s.id, "another connection has taken it")
+		return kernel.Errorf(kernel.CodeFenced, "session", h.s.id, "the session was taken over by another connection")
 	}
 	return nil
 }
@@ -291,7 +290,7 @@ func (h *Session) leave() {
 	h.conn.end()
 }
 
-// attach feeds a subscription, in place of what fed it before.
+// attach starts a subscription's feed, replacing any existing one.
 func (h *Session) attach(sub *subscription, handle uint64, to kernel.Consumer, live kernel.LiveSubscriber) (*Attachment, error) {
 	a := &Attachment{Subscription: sub.Subscription.Subscription, Handle: handle}
 	filter, old := sub.Filter, h.feeds[sub.Filter]
@@ -339,7 +338,7 @@ func (h *Session) attachLive(sub *subscription, handle uint64, live kernel.LiveS
 	h.feeds[sub.Filter] = &feeding{live: l}
 }
 
-// stopFeeding ends what feeds a filter, if anything does.
+// stopFeeding stops a filter's feed, if any.
 func (h *Session) stopFeeding(filter string) {
 	f := h.feeds[filter]
 	if f == nil {
@@ -362,11 +361,11 @@ func (h *Session) stopFeeding(filter string) {
 // subscription is one subscription of a session.
 type subscription struct {
 	session.Subscription
-	addr   kernel.GroupAddress // what it reads, if it is grouped or a share
+	addr   kernel.GroupAddress // the share group, if any
 	create bool                // the group may be made
 	share  bool
 	fresh  bool   // not saved yet, so its kind may still change
-	held   *group // the share group it is counted at
+	held   *group // the share group that counts this subscription
 }
 
 // setKind sets the kind of topic that it reads.

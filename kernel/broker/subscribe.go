@@ -10,18 +10,17 @@ import (
 	"github.com/trivium-mq/trivium/kernel/session"
 )
 
-// Attachment is one subscription's feed while the session is attached: either
-// a Member of a share group (durable or shared subscription, QoS 1 or a share
-// address) or, with Member nil, a live feed from memory.
+// Attachment is an attached subscription's source: a share group consumer for durable
+// and shared subscriptions, or otherwise in-memory delivery.
 type Attachment struct {
 	Subscription kernel.Subscription
 	Member       *Member
-	// Handle is what Live calls of this subscription carry.
+	// Handle identifies the subscription in Offer calls.
 	Handle uint64
 }
 
-// SubscribeSpec asks for a subscription and says who is fed by it. Handle is what
-// Live calls carry.
+// SubscribeSpec requests a subscription and names its receivers. Handle identifies it in
+// Offer calls.
 type SubscribeSpec struct {
 	Subscription kernel.Subscription
 	Handle       uint64
@@ -29,7 +28,7 @@ type SubscribeSpec struct {
 	Live         kernel.LiveSubscriber
 }
 
-// Subscribed is what became of a SubscribeSpec: Attachment is nil if Err is not.
+// Subscribed is the result of a SubscribeSpec: an Attachment or an error.
 type Subscribed struct {
 	Attachment *Attachment
 	Existed    bool // it has replaced a subscription to the same filter
@@ -42,15 +41,16 @@ func (h *Session) Subscribe(ctx context.Context, sub kernel.Subscription, handle
 	return out[0].Attachment, out[0].Err
 }
 
-// SubscribeAll adds or replaces subscriptions and attaches them, as if one after
-// the other, but with few commits for all. The answers have the order of the
-// specs; one that fails leaves the others alone. Replacing loses
-// nothing: the Member of the old one gets no more deliveries, what it holds it
-// may settle as before, until Detach or the next replacement. A durable session's
-// are committed before it returns. Share addresses
-// ($share, $queue) join that group; a session without expiry reads other
-// filters live. Errors: CodeInvalidName (bad filter), CodeNotFound ($queue),
-// CodeAccessRefused, CodeLocked, CodeLimit, CodeFenced (after Detach).
+// SubscribeAll adds or replaces subscriptions in order, batching commits. Results are in
+// the order of specs and fail independently. A durable session's subscriptions are
+// committed on return.
+//
+// A replaced subscription can still settle its unacked deliveries until Detach or the
+// next replacement. Share addresses join their group; a session without expiry receives
+// other filters from memory.
+//
+// Errors: CodeInvalidName, CodeNotFound ($queue), CodeAccessRefused, CodeLocked,
+// CodeLimit, CodeFenced (after Detach).
 func (h *Session) SubscribeAll(ctx context.Context, specs []SubscribeSpec) []Subscribed {
 	out := make([]Subscribed, len(specs))
 	for first := 0; first < len(specs); {
@@ -86,7 +86,7 @@ func oneRound(specs []SubscribeSpec) int {
 	return len(specs)
 }
 
-// making is a subscription on its way.
+// pendingSubscription is a subscription being created.
 type making struct {
 	old, next *subscription
 	err       error
@@ -109,7 +109,7 @@ func (h *Session) subscribe(specs []SubscribeSpec, out []Subscribed) {
 			continue
 		}
 		if added++; len(h.s.subs)+added > h.conn.b.limits.Subscriptions {
-			m.err = kernel.Errorf(kernel.CodeLimit, "session", h.s.id, "it may have %d subscriptions", h.conn.b.limits.Subscriptions)
+			m.err = kernel.Errorf(kernel.CodeLimit, "session", h.s.id, "too many subscriptions in the session (limit %d)", h.conn.b.limits.Subscriptions)
 		}
 	}
 	h.ensureAll(round)
@@ -119,7 +119,7 @@ func (h *Session) subscribe(specs []SubscribeSpec, out []Subscribed) {
 	for i := range round {
 		m, spec := &round[i], &specs[i]
 		if m.err != nil {
-			out[i].Err = m.err // nothing of it is there
+			out[i].Err = m.err // nothing to roll back
 			continue
 		}
 		err := saved
@@ -183,7 +183,7 @@ func (h *Session) ensureAll(round []making) {
 	wg.Wait()
 }
 
-// saveAll writes the subscriptions of a round down, where that is needed.
+// saveAll persists the subscriptions of a round that need it.
 func (e *sessionEntry) saveAll(ctx context.Context, round []making) error {
 	var records []placement.KV
 	for i := range round {

@@ -1,32 +1,38 @@
 package broker
 
 import (
+	"bytes"
+	"context"
 	"crypto/rand"
+	"errors"
+	"iter"
+	"maps"
+	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/placement"
+	"github.com/trivium-mq/trivium/kernel/retain"
 	"github.com/trivium-mq/trivium/kernel/route"
+	"github.com/trivium-mq/trivium/kernel/session"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 )
 
-// tenant is the name space of one tenant: its routing table and what this node
-// knows of its groups and sessions.
+// tenant holds one tenant's routing table, groups and sessions.
 //
-// A change takes the name locks it needs, commits, and then, under mu, brings
-// the table and the maps up to date before it answers. So whoever holds a
-// name's lock sees the whole truth about that name, and a publish that starts
-// after the answer sees it too.
+// A change takes its name locks, commits, and updates the table and maps under mu before
+// it replies. The holder of a name lock therefore sees current state for that name, as
+// does any publish that starts after the reply.
 type tenant struct {
-	b     *Broker
-	name  string
-	names nameLocks
-	table atomic.Pointer[route.Table]
-	// policies decide, beside what is declared.
+	b        *Broker
+	name     string
+	names    nameLocks
+	table    atomic.Pointer[route.Table]
 	policies policies
-	// unclaimed are the names of exchanges that wait for who has declared them, see awaitClaims.
+	// unclaimed holds auto-delete exchanges that await redeclaration; see awaitClaims.
 	unclaimed sync.Map
 
 	mu       sync.Mutex // guards what follows, and storing table
@@ -39,11 +45,11 @@ type tenant struct {
 	lives    uint64
 }
 
-// topic is what the tenant knows of a topic beside its place in the table.
+// topic holds a topic's state beyond its routing table entry.
 type topic struct {
 	groups     groupSet
 	subscribed int              // groups with holds
-	retention  kernel.Retention // what its placement group goes by
+	retention  kernel.Retention // the value stored in the data group
 }
 
 // group is one share group on this node. tenant.mu guards the fields that
@@ -86,7 +92,7 @@ func newTenant(b *Broker, name string) *tenant {
 	return t
 }
 
-// change replaces the table by what fn makes of it. tenant.mu is held.
+// change replaces the table with fn's result. tenant.mu must be held.
 func (t *tenant) change(fn func(*route.Table) *route.Table) { t.table.Store(fn(t.table.Load())) }
 
 // find returns the group of an address.
@@ -167,8 +173,7 @@ func (t *tenant) removeGroup(g *group) {
 	}
 }
 
-// hold counts a subscription that reads the group, or no longer does.
-// tenant.mu is held.
+// hold adjusts a group's subscription count. tenant.mu must be held.
 func (t *tenant) hold(g *group, delta int) {
 	before := g.holds > 0
 	g.holds += delta
@@ -204,8 +209,8 @@ func newTopicID() (id kernel.TopicID) {
 	return id
 }
 
-// goneList remembers the names of queues that went by themselves, so that late
-// replies to them do not make them anew. It is bounded: the oldest go first.
+// tombstones remembers automatically deleted queues, so that late replies do not
+// recreate them. It is bounded and evicts the oldest.
 type goneList struct {
 	until map[string]time.Time
 	order []goneName
@@ -235,4 +240,350 @@ func (l *goneList) add(name string, now time.Time) {
 func (l *goneList) has(name string, now time.Time) bool {
 	until, ok := l.until[name]
 	return ok && now.Before(until)
+}
+
+// tenants is a copy-on-write map of tenants. Changes require the access lock.
+type tenants struct {
+	all atomic.Pointer[map[string]*tenant]
+}
+
+// load returns the current map, which must not be modified.
+func (s *tenants) load() map[string]*tenant {
+	if all := s.all.Load(); all != nil {
+		return *all
+	}
+	return nil
+}
+
+func (s *tenants) put(t *tenant) {
+	next := maps.Clone(s.load())
+	if next == nil {
+		next = make(map[string]*tenant)
+	}
+	next[t.name] = t
+	s.all.Store(&next)
+}
+
+func (s *tenants) drop(name string) {
+	next := maps.Clone(s.load())
+	delete(next, name)
+	s.all.Store(&next)
+}
+
+// tenant returns a tenant by name.
+func (b *Broker) tenant(name string) (*tenant, bool) {
+	t, ok := b.tenants.load()[name]
+	return t, ok
+}
+
+// HasTenant reports whether the tenant exists.
+func (b *Broker) HasTenant(tenant string) bool {
+	_, ok := b.tenant(tenant)
+	return ok
+}
+
+// Tenants lists the tenants by name.
+func (b *Broker) Tenants() []kernel.Tenant {
+	var list []kernel.Tenant
+	b.catalog.State().Tenants(func(t *kernel.Tenant) { list = append(list, *t) })
+	return list
+}
+
+// Tenant returns a tenant: CodeNotFound.
+func (b *Broker) Tenant(name string) (kernel.Tenant, error) {
+	if t, ok := b.catalog.State().Tenant(name); ok {
+		return *t, nil
+	}
+	return kernel.Tenant{}, noTenant(name)
+}
+
+func noTenant(name string) error {
+	return kernel.Errorf(kernel.CodeNotFound, "tenant", name, "vhost '%s' not found", name)
+}
+
+// PutTenant durably creates a tenant with its predeclared exchanges, or updates its
+// description and tags. A new tenant has no permissions. Errors: CodeInvalidName.
+func (b *Broker) PutTenant(ctx context.Context, t kernel.Tenant) error {
+	if err := kernel.CheckName("tenant", t.Name); err != nil {
+		return err
+	}
+	defer b.LockAccess()()
+	if err := b.CommitAccess(ctx, catalog.PutTenant{Tenant: t}); err != nil {
+		return err
+	}
+	if !b.HasTenant(t.Name) {
+		b.tenants.put(newTenant(b, t.Name))
+	}
+	b.PublishAccess()
+	return nil
+}
+
+// dropTimeout is how long a deleted tenant's connections get to close.
+const dropPatience = 5 * time.Second
+
+// DropTenant removes a tenant with everything in it: its connections are closed,
+// its topics, groups, exchanges, sessions, positions and permissions deleted.
+// CodeNotFound. After any other error some of it may be left, and it may be
+// dropped again.
+func (b *Broker) DropTenant(ctx context.Context, name string) error {
+	defer b.LockAccess()()
+	t, ok := b.tenant(name)
+	if !ok {
+		return noTenant(name)
+	}
+	b.mu.Lock()
+	t.setDropped(true) // Connect looks for it under b.mu
+	b.mu.Unlock()
+	b.emptyTenant(t)
+	if err := b.CommitAccess(ctx, catalog.DropTenant{Name: name}); err != nil {
+		t.setDropped(false)
+		return err
+	}
+	b.tenants.drop(name)
+	b.PublishAccess()
+	return t.clear()
+}
+
+func (t *tenant) setDropped(dropped bool) {
+	t.mu.Lock()
+	t.dropped = dropped
+	t.mu.Unlock()
+}
+
+// isDropped reports whether the tenant is deleted or being deleted.
+func (t *tenant) isDropped() bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.dropped
+}
+
+// emptyTenant ends the connections of a tenant.
+func (b *Broker) emptyTenant(t *tenant) {
+	b.mu.Lock()
+	var conns []*Conn
+	for _, c := range b.connections() {
+		if c.tenant == t {
+			conns = append(conns, c)
+		}
+	}
+	b.mu.Unlock()
+	for _, c := range conns {
+		c.askToEnd(kernel.Errorf(kernel.CodeDropped, "tenant", t.name, "vhost '%s' is deleted", t.name))
+	}
+	limit := time.NewTimer(dropPatience)
+	defer limit.Stop()
+	for _, c := range conns {
+		select {
+		case <-c.done:
+			continue
+		case <-limit.C:
+			limit.Reset(0) // do not wait for the rest
+		case <-b.ctx.Done():
+		}
+		c.Close()
+	}
+}
+
+// tenantKeys returns a tenant's key prefixes in the KV state.
+func tenantKeys(tenant string) [][]byte {
+	return [][]byte{
+		session.SessionKey(tenant, ""), session.SubscriptionKey(tenant, "", "")[:len(session.SessionKey(tenant, ""))],
+		[]byte(offsetPrefix + tenant + "\x00"), retain.TenantPrefix(tenant), session.WillKey(tenant, ""), session.EpochKey(tenant, ""),
+		[]byte(membershipPrefix + tenant + "\x00"),
+	}
+}
+
+// clear deletes the data of a tenant that was removed from the catalog.
+func (t *tenant) clear() error {
+	t.mu.Lock()
+	entries := make([]*sessionEntry, 0, len(t.sessions))
+	for _, e := range t.sessions {
+		entries = append(entries, e)
+	}
+	clear(t.sessions)
+	t.mu.Unlock()
+	for _, e := range entries {
+		e.mu.Lock()
+		e.disarm()
+		e.forgetWill()
+		e.forgetOwed()
+		e.gone = true
+		e.retireOnces()
+		e.mu.Unlock()
+	}
+	var errs []error
+	for _, prefix := range tenantKeys(t.name) {
+		errs = append(errs, t.b.dropKeys(prefix, func([]byte) bool { return true }))
+	}
+	return errors.Join(append(errs, t.clearTopics(), t.clearNumbers())...)
+}
+
+// clearPacketIDs deletes the QoS 2 state of all sessions concurrently.
+func (t *tenant) clearNumbers() error {
+	ctx, cancel := t.b.changeContext()
+	defer cancel()
+	var mu sync.Mutex
+	var errs []error
+	var wg sync.WaitGroup
+	slots := make(chan struct{}, sessionWidth)
+	for _, g := range t.b.places() {
+		for _, name := range g.Sessions() {
+			if !strings.HasPrefix(name, t.name+"\x00") {
+				continue
+			}
+			slots <- struct{}{}
+			wg.Go(func() {
+				if err := g.ForgetSession(ctx, name); err != nil {
+					mu.Lock()
+					errs = append(errs, err)
+					mu.Unlock()
+				}
+				<-slots
+			})
+		}
+	}
+	wg.Wait()
+	return errors.Join(errs...)
+}
+
+// clearTopics deletes the topics, side by side, so that they share commits.
+func (t *tenant) clearTopics() error {
+	var topics []*route.Topic
+	t.table.Load().AllTopics(func(rt *route.Topic) { topics = append(topics, rt) })
+	t.mu.Lock()
+	for _, rt := range topics {
+		t.removeTopic(rt.ID)
+	}
+	t.mu.Unlock()
+	ctx, cancel := t.b.changeContext()
+	defer cancel()
+	errs := make([]error, len(topics))
+	var wg sync.WaitGroup
+	slots := make(chan struct{}, sessionWidth)
+	for i, rt := range topics {
+		slots <- struct{}{}
+		wg.Go(func() {
+			errs[i] = t.b.placeOf(rt.Volatile).DropTopic(ctx, rt.ID, t.b.catalog.Revision())
+			<-slots
+		})
+	}
+	wg.Wait()
+	return errors.Join(errs...)
+}
+
+// dropForeignKeys deletes the keys of deleted tenants that a crash left behind. It reads
+// one key per tenant.
+func (l *loader) dropForeignKeys() error {
+	kinds := tenantKeys("")
+	for _, key := range kinds {
+		prefix := key[:len(key)-1] // without the NUL
+		for from := prefix; ; {
+			found, err := l.b.durable.FirstKey(prefix, from)
+			if err != nil {
+				return err
+			}
+			if found == nil {
+				break
+			}
+			name, _, ok := bytes.Cut(found[len(prefix):], []byte{0})
+			if !ok {
+				from = append(found, 0) // not a tenant key
+				continue
+			}
+			full := slices.Concat(prefix, name, []byte{0})
+			if !l.b.HasTenant(string(name)) {
+				if err := l.b.dropKeys(full, func([]byte) bool { return true }); err != nil {
+					return err
+				}
+			}
+			from = slices.Concat(prefix, name, []byte{1}) // skip the rest of the tenant
+		}
+	}
+	return nil
+}
+
+// MayEnter returns CodeAccessRefused unless the identity has access to its
+// tenant, CodeNotFound if there is no such tenant.
+func (b *Broker) MayEnter(id kernel.Identity) error {
+	if !b.HasTenant(id.Tenant) {
+		return noTenant(id.Tenant)
+	}
+	if b.Directory().Rights(id.User, id.Tenant, "") == nil {
+		return kernel.Errorf(kernel.CodeAccessRefused, "tenant", id.Tenant, "access to vhost '%s' refused for user '%s'", id.Tenant, id.User)
+	}
+	return nil
+}
+
+// groupSet is the groups of a topic, by name. Nearly all topics have one or two, for
+// which a map of their own would be ten times as large.
+type groupSet struct {
+	few  []*group
+	many map[string]*group // replaces the slice above fewGroups entries
+}
+
+const fewGroups = 8
+
+func (s *groupSet) len() int { return len(s.few) + len(s.many) }
+
+// get returns the group of a name, nil if there is none.
+func (s *groupSet) get(name string) *group {
+	if i := s.index(name); i >= 0 {
+		return s.few[i]
+	}
+	return s.many[name]
+}
+
+func (s *groupSet) index(name string) int {
+	for i, g := range s.few {
+		if g.spec.Address.Group == name {
+			return i
+		}
+	}
+	return -1
+}
+
+// put adds or replaces a group.
+func (s *groupSet) put(g *group) {
+	name := g.spec.Address.Group
+	switch i := s.index(name); {
+	case i >= 0:
+		s.few[i] = g
+	case s.many != nil:
+		s.many[name] = g
+	case len(s.few) < fewGroups:
+		s.few = append(s.few, g)
+	default:
+		s.many = map[string]*group{name: g}
+		for _, g := range s.few {
+			s.many[g.spec.Address.Group] = g
+		}
+		s.few = nil
+	}
+}
+
+func (s *groupSet) delete(name string) {
+	if i := s.index(name); i >= 0 {
+		last := len(s.few) - 1
+		s.few[i], s.few[last] = s.few[last], nil
+		s.few = s.few[:last]
+	}
+	if delete(s.many, name); len(s.many) == 0 {
+		s.many = nil
+	}
+}
+
+// all yields the groups. A caller that deletes one must stop iterating.
+func (s *groupSet) all() iter.Seq[*group] {
+	return func(yield func(*group) bool) {
+		for _, g := range s.few {
+			if !yield(g) {
+				return
+			}
+		}
+		for _, g := range s.many {
+			if !yield(g) {
+				return
+			}
+		}
+	}
 }

@@ -53,8 +53,8 @@ func (c *Conn) CreateTopic(ctx context.Context, t TopicSpec) (*kernel.Topic, err
 	return rt.Topic, nil
 }
 
-// AutoCreateTopic returns a topic, made with the settings for that if it is
-// missing: CodeNotFound when they say no; else as CreateTopic.
+// AutoCreateTopic returns a topic, creating it with the default settings if missing. It
+// returns CodeNotFound if auto-creation is off, and otherwise CreateTopic's errors.
 func (c *Conn) AutoCreateTopic(ctx context.Context, name string) (*kernel.Topic, error) {
 	if t, ok := c.Topic(name); ok {
 		return t, nil
@@ -151,10 +151,9 @@ func (c *Conn) DeleteTopic(ctx context.Context, name string) error {
 	return c.b.dropOffsetsOf(t.name, topic.ID)
 }
 
-// heldBack says which owner group holds back the deletion of a topic (DESIGN
-// section 2), "" for none: any but the topic's own, since its readers would miss
-// what is published until they subscribe anew, and the topic's own while somebody
-// reads it or it has records to settle. The lock of the topic's name is held.
+// deleteBlocker describes the owner group that prevents a topic's deletion, or returns
+// "". Any additional group does, because it would miss later publishes. The topic's own
+// group does while it has consumers or unsettled records. The topic's name lock is held.
 func (t *tenant) heldBack(id kernel.TopicID) string {
 	var own *group
 	t.mu.Lock()
@@ -171,11 +170,11 @@ func (t *tenant) heldBack(id kernel.TopicID) string {
 	read := own != nil && (own.members > 0 || own.holds > 0)
 	t.mu.Unlock()
 	if read {
-		return "it is a queue that has consumers"
+		return "the topic is a queue with consumers"
 	}
-	if own != nil { // Stats may miss what has just been published
+	if own != nil { // Stats may miss the latest publishes
 		if ready, held, _ := own.place.Count(own.id); ready+held > 0 {
-			return "it is a queue with records that are not settled"
+			return "the topic is a queue with unacknowledged messages"
 		}
 	}
 	return ""
@@ -210,7 +209,7 @@ func (c *Conn) FindTopicByID(id kernel.TopicID) (*kernel.Topic, error) {
 }
 
 func noTopic(name string) error {
-	return kernel.Errorf(kernel.CodeNotFound, "topic", name, "it does not exist")
+	return kernel.Errorf(kernel.CodeNotFound, "topic", name, "no such topic")
 }
 
 func topicExists(name string) error {
@@ -224,8 +223,8 @@ func shown(t *route.Topic, ok bool) (*kernel.Topic, bool) {
 	return t.Topic, true
 }
 
-// Topics lists the plain, durable, visible topics of the tenant by name, of which
-// the user may do anything with.
+// Topics lists by name the plain, durable, visible topics on which the user has any
+// permission.
 func (c *Conn) Topics() []*kernel.Topic {
 	var list []*kernel.Topic
 	c.tenant.table.Load().Topics(func(t *route.Topic) {
@@ -241,7 +240,7 @@ func (c *Conn) Topics() []*kernel.Topic {
 func (c *Conn) Partition(t *kernel.Topic, index int32) (*Partition, error) {
 	rt, ok := c.tenant.table.Load().TopicByID(t.ID)
 	if !ok || index < 0 || int(index) >= len(rt.Parts) {
-		return nil, kernel.Errorf(kernel.CodeNotFound, "topic", t.Name, "there is no partition %d of it", index)
+		return nil, kernel.Errorf(kernel.CodeNotFound, "topic", t.Name, "partition %d does not exist", index)
 	}
 	p := &Partition{conn: c, topic: t}
 	if err := p.allowed(); err != nil {

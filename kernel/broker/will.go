@@ -1,6 +1,7 @@
 package broker
 
 import (
+	"bytes"
 	"context"
 	"fmt"
 	"reflect"
@@ -15,33 +16,31 @@ import (
 )
 
 const (
-	// willRetry is how long a will waits that could not be published for now, gatherRetry
-	// while the broker waits for clients to be back.
+	// willRetry is the delay before retrying a will; graceRetry applies during the
+	// failover grace period.
 	willRetry   = 5 * time.Second
 	gatherRetry = 100 * time.Millisecond
-	// maxWillTries is how often one is tried that is in memory only.
+	// maxWillTries limits the attempts for a will that is only in memory.
 	maxWillTries = 50
 )
 
-// will is the message that a session leaves behind. That of a durable session is
-// written down until it has been published, in the same entry of the log. The
-// session's mutex guards it.
+// will is a session's will message. A durable session's will is stored, and deleted in
+// the log entry that publishes it. The session's mutex guards it.
 type will struct {
 	kernel.Will
 	identity kernel.Identity
 	protocol kernel.Protocol
-	kept     bool      // it is written down
-	key      []byte    // of its record, if it is kept
-	due      time.Time // zero: the connection is there
-	stop     func()    // of the timer; nil = none
-	tries    int       // that have failed
+	kept     bool      // persisted in the KV state
+	key      []byte    // KV key, if stored
+	due      time.Time // zero while connected
+	stop     func()    // stops the timer; may be nil
+	tries    int       // failed attempts
 }
 
-// SetWill gives the session a message to leave behind if it is detached without
-// DropWill before. What w holds is copied. It is published at Detach or, if it has
-// a delay and the session is kept, when that is over, unless the session is
-// attached again before; and at once when the session ends. That of a durable
-// session outlives the node. CodeAccessRefused, CodeInvalidName, CodeFenced.
+// SetWill sets the session's will, copying w. Unless DropWill is called, it is published
+// at Detach, or after its delay if the session has not resumed, or when the session
+// ends. A durable session's will survives restarts. Errors: CodeAccessRefused,
+// CodeInvalidName, CodeFenced.
 func (h *Session) SetWill(ctx context.Context, w *kernel.Will) error {
 	if err := h.enter(); err != nil {
 		return err
@@ -57,7 +56,7 @@ func (h *Session) SetWill(ctx context.Context, w *kernel.Will) error {
 	}
 	next := &will{Will: w.Clone(), identity: h.conn.identity, protocol: h.conn.about.Protocol, kept: h.s.durable, key: h.s.willKey()}
 	if h.s.will.same(next) {
-		return nil // of the connection that goes on
+		return nil // already set by the resumed connection
 	}
 	if next.kept {
 		cctx, cancel := h.conn.b.changeContext()
@@ -70,7 +69,7 @@ func (h *Session) SetWill(ctx context.Context, w *kernel.Will) error {
 	return nil
 }
 
-// DropWill ends the will: the connection takes its leave.
+// DropWill deletes the will on a normal disconnect.
 func (h *Session) DropWill() error {
 	if err := h.enter(); err != nil {
 		return err
@@ -81,7 +80,7 @@ func (h *Session) DropWill() error {
 	return h.s.dropWill(cctx)
 }
 
-// same reports whether a will that waits for nothing is the same as another.
+// same reports whether w is not yet due and equals o.
 func (w *will) same(o *will) bool {
 	return w != nil && w.due.IsZero() && w.stop == nil && w.kept == o.kept && w.identity == o.identity &&
 		w.protocol == o.protocol && reflect.DeepEqual(w.Will, o.Will)
@@ -97,8 +96,7 @@ func (w *will) record(key []byte) placement.KV {
 	}.Append(nil)}
 }
 
-// saveWill writes a will down, in the place of the one whose record is moved (nil = of
-// none).
+// saveWill persists a will, and moves a pending one out of its way if moved is set.
 func (e *sessionEntry) saveWill(ctx context.Context, w *will, moved *moving) error {
 	list := []placement.KV{w.record(w.key)}
 	if moved != nil {
@@ -128,7 +126,7 @@ func (e *sessionEntry) dropWill(ctx context.Context) error {
 	return nil
 }
 
-// forgetWill is dropWill of what is not written down any more.
+// forgetWill drops a will that is no longer stored.
 func (e *sessionEntry) forgetWill() {
 	if e.will != nil {
 		e.will.disarm()
@@ -143,8 +141,8 @@ func (w *will) disarm() {
 	}
 }
 
-// resolveWill is what becomes of a will that waits when its session is attached:
-// it is forgotten if the session goes on, kept if the connection does, else published.
+// resolveWill handles a waiting will on attach. It is dropped if the session resumes,
+// kept if the same connection resumes, and otherwise published.
 func (e *sessionEntry) resolveWill(ctx context.Context, goesOn, linked bool) error {
 	switch {
 	case !goesOn:
@@ -173,7 +171,7 @@ func (e *sessionEntry) leaveWill(c *Conn, expiry time.Duration) {
 	ctx, cancel := e.t.b.changeContext()
 	defer cancel()
 	if err := e.saveWill(ctx, w, nil); err != nil && e.t.b.ctx.Err() == nil {
-		e.t.b.log.Warn().Err(err).Str("session", e.id).Msg("when a will is due could not be written down")
+		e.t.b.log.Warn().Err(err).Str("session", e.id).Msg("failed to persist a will's due time; a restart will reset its delay")
 	}
 	e.armWill(delay)
 }
@@ -193,7 +191,7 @@ func (e *sessionEntry) armWill(wait time.Duration) {
 	})
 }
 
-// isPassing reports errors that may not come again.
+// isTransient reports whether a retry may succeed.
 func isPassing(err error) bool {
 	switch kernel.CodeOf(err) {
 	case kernel.CodeUnavailable, kernel.CodeLimit, kernel.CodePressure, kernel.CodeUnknown:
@@ -234,7 +232,7 @@ func (e *sessionEntry) sendWill(c *Conn, w *will) error {
 	return err
 }
 
-// willOutcome hears what has become of a will.
+// willOutcome receives the result of publishing a will.
 type willOutcome struct {
 	b              *Broker
 	session, topic string
@@ -250,8 +248,8 @@ func (o willOutcome) Completed(_ uint64, res kernel.Result) {
 // Flush implements kernel.Completion.
 func (o willOutcome) Flush() {}
 
-// loadWills gives the sessions their wills. Where the connection was there a delay
-// begins now; if it may still be, at another node, it has time to say so.
+// loadWills restores stored wills. Delays of connected clients start now, with extra
+// time for clients that may reattach from another node.
 func (l *loader) loadWills() error {
 	type found struct {
 		e *sessionEntry
@@ -318,4 +316,110 @@ func wakeWill(tenant string, kept session.Will, key []byte) (*will, error) {
 		identity: kernel.Identity{User: kept.User, Tenant: tenant, Anonymous: kept.Anonymous},
 		protocol: kernel.Protocol(kept.Protocol), kept: true, key: key, due: kept.DueAt,
 	}, nil
+}
+
+// A will is pending if it is due but the broker is stepping down or in its failover
+// grace period. It is retried even if a new connection resumes the session and sets
+// another will.
+
+// publishWill publishes the will, if any, through c or, if c is nil, as its owner.
+// Transient failures are retried, a limited number of times for a will that is only in
+// memory.
+func (e *sessionEntry) publishWill(c *Conn) {
+	w := e.will
+	if w == nil {
+		return
+	}
+	w.disarm()
+	e.will = nil
+	e.owed = append(e.owed, w)
+	e.pay(c, w)
+}
+
+// tryPublishWill makes one attempt to publish a pending will. The session must be
+// locked.
+func (e *sessionEntry) pay(c *Conn, w *will) {
+	b := e.t.b
+	err := e.sendWill(c, w)
+	if err != nil && isPassing(err) && (w.kept || w.tries < maxWillTries) {
+		e.owe(w, err)
+		return // a persisted will is published by the next start at the latest
+	}
+	e.owed = slices.DeleteFunc(e.owed, func(o *will) bool { return o == w })
+	if err == nil {
+		return
+	}
+	b.node.Discards.Add(kernel.DiscardWill, 1, kernel.DiscardSource{Tenant: e.t.name, Client: e.id, Topic: w.Topic, Err: err})
+	if !w.kept {
+		return
+	}
+	ctx, cancel := b.changeContext()
+	defer cancel()
+	if err := b.durable.Put(ctx, []placement.KV{{Key: w.key}}); err != nil {
+		b.log.Warn().Err(err).Str("session", e.id).Msg("failed to delete a stored will; it may be published after a restart")
+	}
+}
+
+// retryWill schedules another attempt, which the next leader takes over if necessary.
+func (e *sessionEntry) owe(w *will, why error) {
+	b := e.t.b
+	wait := willRetry
+	if b.alarms.InGracePeriod() {
+		wait = gatherRetry
+	} else {
+		b.log.Warn().Err(why).Str("session", e.id).Str("topic", w.Topic).Msg("failed to publish a will; will retry")
+	}
+	if w.tries++; w.tries == 1 && w.kept { // otherwise the next leader would assume that the client is connected
+		w.due = b.now()
+		ctx, cancel := b.changeContext()
+		defer cancel()
+		if err := e.saveWill(ctx, w, nil); err != nil && b.ctx.Err() == nil {
+			b.log.Warn().Err(err).Str("session", e.id).Msg("failed to persist a will's due time; a failover may delay it")
+		}
+	}
+	e.payLater(w, wait)
+}
+
+// scheduleWill calls tryPublishWill after wait.
+func (e *sessionEntry) payLater(w *will, wait time.Duration) {
+	if e.t.b.ctx.Err() != nil {
+		return
+	}
+	w.stop = e.t.b.after(wait, func() {
+		e.mu.Lock()
+		defer e.mu.Unlock()
+		if slices.Contains(e.owed, w) {
+			w.stop = nil
+			e.pay(nil, w)
+		}
+	})
+}
+
+// overdue reports whether a stored will is past its due time.
+func (w *will) overdue(now time.Time) bool { return !w.due.IsZero() && !w.due.After(now) }
+
+// willMove moves a stored will to another key.
+type moving struct {
+	w   *will
+	key []byte
+}
+
+// moved returns the move that frees the session's will key from a pending will, or nil.
+// The new key contains the epoch and cannot collide with a client ID.
+func (e *sessionEntry) moved(epoch uint64) *moving {
+	key := e.willKey()
+	for _, w := range e.owed {
+		if w.kept && bytes.Equal(w.key, key) {
+			return &moving{w, session.OwedWillKey(e.t.name, e.id, epoch)}
+		}
+	}
+	return nil
+}
+
+// dropPendingWills cancels pending wills when their tenant is deleted.
+func (e *sessionEntry) forgetOwed() {
+	for _, w := range e.owed {
+		w.disarm()
+	}
+	e.owed = nil
 }

@@ -130,7 +130,7 @@ func (s *session) passed(in Session) error {
 
 // fenced is why a session that is not at a host is not.
 func (s *session) fenced() error {
-	return kernel.Errorf(kernel.CodeFenced, "session", s.state.ClientID, "another connection has taken it")
+	return kernel.Errorf(kernel.CodeFenced, "session", s.state.ClientID, "the session was taken over by another connection")
 }
 
 // note remembers what a call that has succeeded did; if the link has been left

@@ -1,5 +1,5 @@
-// Package policy works out which policy applies to an object and what it asks
-// for. It is pure.
+// Package policy validates policies and computes an object's effective settings. It does
+// no I/O.
 package policy
 
 import (
@@ -26,9 +26,9 @@ const (
 	DedupWindow        = "deduplication-window" // milliseconds
 )
 
-// setting is what a value must be, and whether an operator policy may have it.
+// setting describes a policy key's valid values and whether operator policies accept it.
 type setting struct {
-	check    func(v any) string // why it may not, "" = it may
+	check    func(v any) string // returns the problem, or ""
 	operator bool
 }
 
@@ -48,9 +48,8 @@ var settings = map[string]setting{
 	DedupWindow:        {natural, false},
 }
 
-// accepted are settings of RabbitMQ that steer how its replicas are placed or
-// what its queues keep in memory. There is nothing here that they could change,
-// so they are kept and listed. The value says whether operator policies have it.
+// accepted lists RabbitMQ's placement and memory hints, which are stored but have no
+// effect. The value is true if operator policies accept the key.
 var accepted = map[string]bool{
 	"ha-mode": true, "ha-params": true, "ha-sync-mode": true, "ha-sync-batch-size": false,
 	"ha-promote-on-shutdown": false, "ha-promote-on-failure": false,
@@ -73,7 +72,7 @@ func Check(p *kernel.Policy) error {
 		return refuse("the pattern is longer than %d bytes", maxPattern)
 	}
 	if _, err := compile(p.Pattern); err != nil {
-		return refuse("the pattern is no regular expression: %v", err)
+		return refuse("invalid pattern: %v", err)
 	}
 	switch p.ApplyTo {
 	case kernel.PolicyAll, kernel.PolicyQueues, kernel.PolicyClassicQueues, kernel.PolicyQuorumQueues, kernel.PolicyStreams:
@@ -133,7 +132,7 @@ func positive(v any) string {
 
 func text(v any) string {
 	if _, ok := v.(string); !ok {
-		return "must be a text"
+		return "must be a string"
 	}
 	return ""
 }

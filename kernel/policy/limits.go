@@ -8,10 +8,9 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 )
 
-// Limits returns the limits of a queue: own are those of its declaration, kq the
-// declaration itself, to tell what it says from what is a default. Of numbers
-// the smaller one holds; for the others the declaration comes before the policy.
-// Settings that the queue's type does not have are left out.
+// Limits merges policies into own, the limits of declaration kq. The smaller number
+// wins; otherwise the declaration takes precedence. Settings that the queue type lacks
+// are ignored.
 func (e Effective) Limits(own kernel.Limits, kq *kernel.Queue) kernel.Limits {
 	for _, a := range e.Definition() {
 		if !has(kq.Type, a) {
@@ -41,7 +40,7 @@ func has(t kernel.QueueType, a kernel.Argument) bool {
 	return t != kernel.Stream
 }
 
-// number brings in a setting of which the smaller one holds.
+// number applies a numeric setting; the smaller value wins.
 func number(l *kernel.Limits, name string, v int64, declared bool) {
 	switch name {
 	case MessageTTL:
@@ -90,9 +89,8 @@ func choice(l *kernel.Limits, name, v string) {
 	}
 }
 
-// Retention returns the retention of a queue's settled records: own is that of
-// its declaration, age and bytes say what of it is no default. Of two that were
-// asked for the smaller one holds, for how long ids are remembered as well.
+// Retention merges policies into own. age and bytes report which values the declaration
+// set explicitly. The smaller explicit value wins, also for the deduplication window.
 func (e Effective) Retention(own kernel.Retention, age, bytes bool) kernel.Retention {
 	if v, ok := Value(e.Policy, DedupWindow); ok {
 		if ms, _ := v.(int64); own.Dedup == 0 || Milliseconds(ms) < own.Dedup {

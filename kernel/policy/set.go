@@ -45,7 +45,7 @@ func New(policies []*kernel.Policy) *Set {
 	return s
 }
 
-// Effective is what applies to one object; either may be nil.
+// Effective holds an object's policy and operator policy; either may be nil.
 type Effective struct {
 	Policy, Operator *kernel.Policy
 }

@@ -6,22 +6,21 @@ import (
 	"unsafe"
 )
 
-// block is a part of an index: up to blockSize items in the order of their names. They
-// lie one after the other in a few bytes with no pointers, as they came: an item that
-// is replaced stays as waste until there is more waste than not. What has been written
-// is never changed, so strings may point into it.
+// block holds up to blockSize items, indexed by name and packed into a pointer-free byte
+// slice. Replaced items remain until they fill half of it. Written bytes never change,
+// so strings may alias them.
 type block struct {
 	bytes []byte
 	at    []uint32 // where the items are, by name
 	waste int      // bytes
 }
 
-// item is what is known of one topic.
+// item is one topic's index entry.
 type item struct {
 	name    string
 	value   string // the encoded message, "" if it is not kept here
 	expires int64  // ms since 1970, 0 = never
-	index   uint64 // of the log, that wrote it
+	index   uint64 // log index of the write
 	size    uint32 // of the encoded message
 }
 
@@ -33,7 +32,7 @@ func text(b []byte, n uint64) (string, []byte) {
 }
 
 func number(b []byte) (uint64, []byte) {
-	if b[0] < 0x80 { // most are
+	if b[0] < 0x80 { // common case
 		return uint64(b[0]), b[1:]
 	}
 	v, n := binary.Uvarint(b)
@@ -102,14 +101,14 @@ func (b *block) drop(i int) {
 	b.waste += size
 }
 
-// tidy leaves the waste behind when it is half of all.
+// compact rewrites the block when half of it is garbage.
 func (b *block) tidy() {
 	if b.waste > 512 && b.waste > len(b.bytes)/2 {
 		*b = *b.part(0, len(b.at))
 	}
 }
 
-// part copies the items from..to-1, with no room to spare.
+// part copies items [from, to) into a block of exact size.
 func (b *block) part(from, to int) *block {
 	size := 0
 	for i := from; i < to; i++ {

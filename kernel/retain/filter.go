@@ -4,7 +4,7 @@ import (
 	"strings"
 )
 
-// Filter is a topic filter, taken apart. It is for one goroutine.
+// Filter is a parsed topic filter. It is not safe for concurrent use.
 type Filter struct {
 	levels []string
 	// hidden: it begins with a wildcard, so that names beginning with $ do not
@@ -26,14 +26,14 @@ func NewFilter(filter string) *Filter {
 	return f
 }
 
-// verdict is what Filter.look says about a name.
+// verdict is the result of Filter.match.
 type verdict uint8
 
 const (
 	matches verdict = iota
-	next            // it does not; the name after it may
-	seek            // it does not, and none before f.target does
-	ended           // it does not, and none after it does
+	next            // no match; try the next name
+	seek            // no match before f.target
+	ended           // no further name matches
 )
 
 // look compares a name with the filter.
@@ -45,7 +45,7 @@ func (f *Filter) look(name string) verdict {
 	pos := 0 // where in the name the level begins
 	for _, level := range f.levels {
 		if level == "#" {
-			return matches // what is before it, too
+			return matches // # also matches the parent level
 		}
 		if pos > len(name) {
 			return next
@@ -69,7 +69,7 @@ func (f *Filter) look(name string) verdict {
 	return matches
 }
 
-// leave goes on after all names that are below the one that ends before pos.
+// leave skips the subtree of the name prefix that ends before pos.
 func (f *Filter) leave(name string, pos int) verdict {
 	if pos == 0 {
 		return ended
@@ -78,8 +78,8 @@ func (f *Filter) leave(name string, pos int) verdict {
 	return seek
 }
 
-// compare orders names by their levels: what is below a name comes right after
-// it, because / sorts before any other byte.
+// compare orders names by level: / sorts first, so children directly follow their
+// parent.
 func compare(a, b string) int {
 	n := min(len(a), len(b))
 	for i := range n {

@@ -15,12 +15,12 @@ const (
 	blockSize = 128
 	// maxKept is the largest message that an index keeps beside its name.
 	maxKept = 1 << 10
-	// maxLook is how many names one call of Page looks at: writers wait for it.
+	// maxScan limits the names that one Page call examines while it blocks writers.
 	maxLook = 4096
 )
 
-// Budget bounds the bytes of messages that indexes keep beside the names. What
-// they do not keep has to be read from where it is stored.
+// Budget limits the message bytes cached in indexes. Other messages are read from the KV
+// store.
 type Budget struct{ left atomic.Int64 }
 
 // NewBudget returns a budget of so many bytes.
@@ -38,9 +38,9 @@ func (b *Budget) take(n int) bool {
 	return false
 }
 
-// Index knows the topics of one tenant that have something retained, sorted so
-// that a wildcard lookup passes over what cannot match. A topic takes some 15 bytes
-// beside its name and the message, if that is kept. It is safe for concurrent use.
+// Index holds one tenant's retained topics, sorted so that wildcard lookups can skip
+// ranges. Each topic costs about 15 bytes plus its name and cached message. It is safe
+// for concurrent use.
 type Index struct {
 	budget *Budget
 
@@ -60,14 +60,14 @@ type Found struct {
 	Value   string
 	Expires int64 // ms since 1970, 0 = never
 	Size    int   // bytes of name and message
-	// Index is that of the log, which wrote it.
+	// Index is the log index of the write.
 	Index uint64
 }
 
 // NewIndex returns an empty index; it shares the budget with others.
 func NewIndex(b *Budget) *Index { return &Index{budget: b} }
 
-// Len is the number of topics, Bytes that of their names and messages.
+// Len returns the number of topics.
 func (x *Index) Len() int {
 	x.mu.RLock()
 	defer x.mu.RUnlock()
@@ -93,7 +93,7 @@ func (x *Index) Size(name string) (n int, ok bool) {
 	return it.bytes(), true
 }
 
-// Find returns what is retained under a name.
+// Find returns a topic's retained message.
 func (x *Index) Find(name string) (f Found, ok bool) {
 	x.mu.RLock()
 	defer x.mu.RUnlock()
@@ -109,9 +109,8 @@ func found(it *item) Found {
 	return Found{Name: it.name, Value: it.value, Expires: it.expires, Size: it.bytes(), Index: it.index}
 }
 
-// Put notes an encoded message, written at an index of the log, and returns when
-// it expires (ms since 1970, 0 = never). What a higher index wrote stays. Name and
-// value are copied.
+// Put adds an encoded message unless a newer write exists, and returns its expiry in
+// Unix milliseconds, or 0. It copies name and value.
 func (x *Index) Put(name string, value []byte, index uint64) (expires int64) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
@@ -275,4 +274,98 @@ func (c *cursor) skip(name string) {
 		return
 	}
 	c.seek(name)
+}
+
+// due is when a message expires. The message of that name may have another
+// expiry by now.
+type due struct {
+	at   int64 // ms since 1970
+	name string
+}
+
+// dueHeap has the earliest first.
+type dueHeap []due
+
+func (h *dueHeap) push(d due) {
+	*h = append(*h, d)
+	s := *h
+	for i := len(s) - 1; i > 0; {
+		up := (i - 1) / 2
+		if s[up].at <= s[i].at {
+			return
+		}
+		s[up], s[i] = s[i], s[up]
+		i = up
+	}
+}
+
+func (h *dueHeap) pop() due {
+	s := *h
+	first, last := s[0], len(s)-1
+	s[0] = s[last]
+	s[last] = due{}
+	s = s[:last]
+	*h = s
+	for i := 0; ; {
+		least := i
+		for c := 2*i + 1; c <= 2*i+2 && c < last; c++ {
+			if s[c].at < s[least].at {
+				least = c
+			}
+		}
+		if least == i {
+			return first
+		}
+		s[i], s[least] = s[least], s[i]
+		i = least
+	}
+}
+
+// rebuild removes stale entries from the expiry heap.
+func (x *Index) rebuild() {
+	x.due = x.due[:0]
+	for _, b := range x.blocks {
+		for i := range b.at {
+			if it := b.item(i); it.expires != 0 {
+				x.due.push(due{it.expires, strings.Clone(it.name)})
+			}
+		}
+	}
+}
+
+// Expired is a topic whose message has expired.
+type Expired struct {
+	Name  string
+	Index uint64 // log index of the expired write
+}
+
+// Expire returns up to max topics whose messages expired at or before now (ms
+// since 1970), each once. They stay in the index until Delete. wait is when the next
+// one expires, 0 = none does.
+func (x *Index) Expire(now int64, max int) (list []Expired, wait int64) {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	for len(x.due) > 0 && len(list) < max && x.due[0].at <= now {
+		d := x.due.pop()
+		if b, i, ok := x.find(d.name); ok {
+			if it := x.blocks[b].item(i); it.expires == d.at {
+				list = append(list, Expired{d.name, it.index})
+			}
+		}
+	}
+	if len(x.due) > 0 {
+		wait = x.due[0].at
+	}
+	return list, wait
+}
+
+// Retry makes Expire return a topic again after a failed deletion.
+func (x *Index) Again(e Expired) {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	if b, i, ok := x.find(e.Name); ok {
+		if it := x.blocks[b].item(i); it.index == e.Index {
+			x.due.push(due{it.expires, e.Name})
+		}
+	}
 }

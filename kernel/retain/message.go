@@ -23,20 +23,20 @@ const MaxTopic = 8 << 10
 // The key is prefix, tenant, NUL and the topic's name. No tenant contains a NUL.
 const prefix = "r/"
 
-// Prefix begins the keys of all that is retained.
+// Prefix returns the key prefix of all retained messages.
 func Prefix() []byte { return []byte(prefix) }
 
-// TenantPrefix begins the keys of what is retained in a tenant.
+// TenantPrefix returns the key prefix of a tenant's retained messages.
 func TenantPrefix(tenant string) []byte { return []byte(prefix + tenant + "\x00") }
 
-// Key is the key of what is retained of a topic.
+// Key returns the key of a topic's retained message.
 func Key(tenant, topic string) []byte {
 	b := make([]byte, 0, len(prefix)+len(tenant)+1+len(topic))
 	b = append(append(b, prefix...), tenant...)
 	return append(append(b, 0), topic...)
 }
 
-// Ours reports whether a key is one of Key.
+// IsKey reports whether key belongs to a retained message.
 func Ours(key []byte) bool { return len(key) >= len(prefix) && string(key[:len(prefix)]) == prefix }
 
 // ParseKey takes apart what Key made.

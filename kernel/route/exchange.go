@@ -5,8 +5,7 @@ import (
 	"github.com/trivium-mq/trivium/metasvc/pmap"
 )
 
-// edge is a binding in the table, with what its exchange's type looks up.
-// Immutable.
+// edge is an immutable binding with precomputed match data.
 type edge struct {
 	kernel.Binding
 	match  *pattern // headers
@@ -130,4 +129,64 @@ func (n *node[V]) each(fn func(V)) {
 	if n.rest != nil {
 		n.rest.each(fn)
 	}
+}
+
+// CheckExchange returns CodeInvalid if the type is unknown or an argument does
+// not fit it.
+func CheckExchange(x *kernel.Exchange) error {
+	bad := func(format string, args ...any) error {
+		return kernel.Errorf(kernel.CodeInvalid, "exchange", x.Name, format, args...)
+	}
+	switch x.Type {
+	case kernel.Direct, kernel.Fanout, kernel.Topics:
+	default:
+		if !dynamic(x.Type) {
+			return bad("unknown exchange type '%s'", x.Type)
+		}
+	}
+	hashed := 0
+	for _, a := range x.Arguments {
+		text, ok := a.Value.(string)
+		switch a.Name {
+		case kernel.ArgAlternate:
+		case kernel.ArgHashHeader, kernel.ArgHashProperty:
+			if hashed++; x.Type != kernel.ConsistentHash {
+				return bad("argument '%s' of exchange '%s' does not fit its type", a.Name, x.Name)
+			}
+			if _, known := hashProperties[text]; ok && !known && a.Name == kernel.ArgHashProperty {
+				return bad("Unsupported property: %s", text)
+			}
+		default:
+			return bad("argument '%s' of exchange '%s' is not supported", a.Name, x.Name)
+		}
+		if !ok || text == "" && a.Name == kernel.ArgHashProperty { // an empty alternate exchange routes nowhere
+			return bad("argument '%s' of exchange '%s' must be a string", a.Name, x.Name)
+		}
+	}
+	if hashed > 1 {
+		return bad("hash-header and hash-property are mutually exclusive")
+	}
+	return nil
+}
+
+// CheckBinding returns CodeInvalid if a binding's key or arguments mean nothing
+// to an exchange of that type.
+func CheckBinding(kind kernel.ExchangeType, b *kernel.Binding) error {
+	switch kind {
+	case kernel.Headers:
+		_, err := newPattern(b.Arguments)
+		return err
+	case kernel.ConsistentHash:
+		switch n, ok := weightOf(b.Key); {
+		case !ok:
+			return kernel.Errorf(kernel.CodeInvalid, "", "", "The binding key must be an integer: %q", b.Key)
+		case n < 1:
+			return kernel.Errorf(kernel.CodeInvalid, "", "", "The binding key must be greater than 0")
+		}
+	case kernel.LocalRandom:
+		if b.Key != "" || b.ToExchange {
+			return kernel.Errorf(kernel.CodeInvalid, "", "", "bindings of a '%s' exchange must target a queue and have no key", kind)
+		}
+	}
+	return nil
 }

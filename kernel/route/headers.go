@@ -10,14 +10,14 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 )
 
-// pattern is what the arguments of a binding ask of the headers.
+// pattern is the header condition of a binding.
 type pattern struct {
 	any  bool // one is enough
 	want []kernel.Field
 }
 
-// newPattern reads the arguments of a binding to a headers exchange. Those that
-// begin with "x-" ask for nothing, unless the way to match says so.
+// newPattern parses a headers binding. Arguments that start with "x-" are ignored unless
+// x-match ends in "-with-x".
 func newPattern(args []kernel.Argument) (*pattern, error) {
 	p, all := &pattern{}, false
 	for i := range args {

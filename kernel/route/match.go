@@ -19,7 +19,7 @@ type Sender interface {
 	MayUseKey(key string) bool
 }
 
-// Message is what a publish is routed by.
+// Message is the input to routing.
 type Message struct {
 	Key  string
 	More []string // further keys
@@ -36,7 +36,7 @@ type Message struct {
 // Reset begins another message, keeping memory.
 func (m *Message) Reset() { *m = Message{scratch: m.scratch[:0]} }
 
-// Release lets go of what the message aliases.
+// Release drops references to the caller's buffers.
 func (m *Message) Release() {
 	clear(m.scratch)
 	m.Reset()
@@ -88,8 +88,8 @@ func (m *Message) fields() []kernel.Field {
 	return m.scratch
 }
 
-// Match is what a publish reaches: each topic and each live subscription once.
-// One value may be used again and again; it then keeps its memory.
+// Match lists the topics and non-durable subscriptions that a publish reaches, each
+// once. It can be reused.
 type Match struct {
 	Topics []*Topic
 	Live   []*Live
@@ -103,7 +103,7 @@ type Match struct {
 	work      []*exchange
 }
 
-// Release lets go of what was matched and keeps the memory.
+// Release drops references to the matches but keeps the buffers.
 func (m *Match) Release() {
 	clear(m.Topics)
 	clear(m.Live)
@@ -118,14 +118,13 @@ func (m *Match) reset() {
 	m.work = m.work[:0]
 }
 
-// Key matches a publish of which the key is known to an exchange. ok is false
-// if there is no such exchange.
+// Key matches by exchange and routing key alone. ok is false if the exchange is missing.
 func (t *Table) Key(exchange, key string) (m Match, ok bool) {
 	ok = t.Route(&m, exchange, &Message{Key: key})
 	return m, ok
 }
 
-// Name matches a publish, of which no more is known, under a name with levels.
+// Name matches by MQTT topic name alone.
 func (t *Table) Name(name string) (m Match) {
 	t.RouteName(&m, name, &Message{})
 	return m
@@ -188,8 +187,8 @@ func (t *Table) follow(m *Match, e *exchange, msg *Message) {
 	}
 }
 
-// spread works off the exchanges of m.work and those bound to them, each once.
-// An exchange of which no binding matches hands on to its alternate.
+// traverse visits each exchange reachable from m.work once. One without a matching
+// binding continues at its alternate.
 func (t *Table) spread(m *Match, msg *Message) {
 	matched := 0
 	take := func(b *edge) {

@@ -17,7 +17,7 @@ type picks struct {
 	races []race
 }
 
-// race is the bindings of one weight.
+// weightClass holds the bindings of one weight.
 type race struct {
 	weight float64
 	seeds  []uint64
@@ -71,10 +71,9 @@ func (e *exchange) pick(msg *Message, fn func(*edge)) {
 	}
 }
 
-// winner chooses by weighted rendezvous hashing: every binding draws a number
-// from the hash and its own seed, and the best wins. So it depends on nothing
-// but the bindings that are there, a binding gets exactly its share, and one
-// that comes or goes moves only what it wins or had won.
+// winner picks a binding by weighted rendezvous hashing. The result depends only on the
+// current bindings, each gets its share, and adding or removing one moves only its own
+// keys.
 func (p *picks) winner(hash uint64) (best *edge) {
 	least := math.Inf(1)
 	for i := range p.races {
@@ -85,9 +84,8 @@ func (p *picks) winner(hash uint64) (best *edge) {
 				top, at = u, j
 			}
 		}
-		// Of exponential draws with the weights as rates each is the least with a
-		// probability in proportion to its weight; within one weight the highest
-		// number has it.
+		// An exponential draw with the weight as its rate is the smallest with probability
+		// proportional to that weight. Within a class the highest hash wins.
 		u := (float64(top>>11) + 0.5) / (1 << 53)
 		if score := -math.Log(u) / r.weight; score < least || best == nil {
 			least, best = score, r.edges[at]
@@ -96,7 +94,7 @@ func (p *picks) winner(hash uint64) (best *edge) {
 	return best
 }
 
-// hash is the hash of what a consistent hash exchange goes by.
+// hash hashes the value that a consistent-hash exchange routes by.
 func (e *exchange) hash(msg *Message) uint64 {
 	if name := e.Text(kernel.ArgHashHeader); name != "" {
 		f := find(msg.fields(), name)
@@ -127,8 +125,8 @@ func weightOf(key string) (n int64, ok bool) {
 	return n, err == nil && n <= math.MaxUint32
 }
 
-// hashText is FNV-1a, finished so that all bits of it are good. What it gives
-// must stay the same for ever: it decides which queue a key belongs to.
+// hashText is FNV-1a with a finalizer. It must never change, because it maps keys to
+// queues.
 func hashText[T string | []byte](s T) uint64 {
 	h := uint64(0xcbf29ce484222325)
 	for i := range len(s) {

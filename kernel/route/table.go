@@ -1,10 +1,9 @@
-// Package route is the routing table of a tenant: which topics and session-less
-// subscribers a publish reaches. It is pure.
+// Package route is a tenant's routing table: it finds the topics and subscribers that a
+// publish reaches. It does no I/O.
 //
-// A Table is an immutable snapshot; every change returns a new one that shares
-// all but the changed paths, so a change costs the same with ten as with ten
-// thousand queues. Lookups allocate; callers remember what they looked up for
-// as long as the table stays the same.
+// A Table is immutable. A change returns a new one that shares unchanged paths, so its
+// cost barely depends on the table's size. Lookups allocate; callers cache results per
+// table.
 package route
 
 import (
@@ -174,9 +173,8 @@ func (t *Table) DropExchange(name string) (next *Table, sources []string) {
 	return &c, sources
 }
 
-// DropUnused removes those of the exchanges that are to go with their last
-// binding and have lost it, and those that lose theirs with them. It returns
-// what has gone.
+// DropUnused removes the named auto-delete exchanges that have no bindings,
+// transitively, and returns them.
 func (t *Table) DropUnused(names []string) (next *Table, gone []kernel.Exchange) {
 	next = t
 	for names = slices.Clone(names); len(names) > 0; names = names[1:] {
@@ -221,7 +219,7 @@ func (t *Table) Bind(b kernel.Binding) (*Table, bool) {
 	return &c, true
 }
 
-// HasTarget reports whether what a binding leads to is there.
+// HasTarget reports whether a binding's destination exists.
 func (t *Table) HasTarget(b *kernel.Binding) bool {
 	if b.ToExchange {
 		return t.exchanges.Has(b.Queue)
@@ -284,7 +282,7 @@ func (t *Table) BindingsFrom(exchange string) []kernel.Binding {
 // name has a NUL.
 const exchangeMark = "\x00"
 
-// target names what a binding leads to.
+// target returns the key of a binding's destination.
 func target(b *kernel.Binding) string {
 	if b.ToExchange {
 		return exchangeMark + b.Queue
@@ -300,4 +298,24 @@ func bindingKey(b *kernel.Binding) string {
 // bindingID identifies a binding among those of one exchange.
 func bindingID(b *kernel.Binding) string {
 	return target(b) + "\x00" + string(codec.AppendArguments(codec.AppendString(nil, b.Key), b.Arguments))
+}
+
+// SetAlternate says where messages go that no binding of an exchange matches, ""
+// = nowhere. The exchange's own argument comes before it.
+func (t *Table) SetAlternate(exchange, alternate string) *Table {
+	old, ok := t.exchanges.Get(exchange)
+	if !ok {
+		return t
+	}
+	if own := old.Text(kernel.ArgAlternate); own != "" {
+		alternate = own
+	}
+	if old.alternate == alternate {
+		return t
+	}
+	e := *old
+	e.alternate = alternate
+	c := *t
+	c.exchanges = c.exchanges.Put(exchange, &e)
+	return &c
 }

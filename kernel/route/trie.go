@@ -160,7 +160,7 @@ type frontier[V any] struct {
 
 const manyNodes = 16
 
-// add adds n and what it reaches without a word.
+// add adds n and the nodes reachable without consuming a word.
 func (f *frontier[V]) add(n *node[V]) {
 	for ; n != nil; n = n.rest {
 		if !f.insert(n) {

@@ -7,8 +7,7 @@ import (
 	"github.com/trivium-mq/trivium/metasvc/codec"
 )
 
-// epochPrefix begins the keys of epochs. They are apart from the records of sessions, so
-// that brokers which know of none still read those.
+// epochPrefix starts the keys of session epochs.
 const epochPrefix = "e/"
 
 // EpochPrefix begins the keys of the epochs of all sessions.

@@ -8,8 +8,7 @@ import (
 	"github.com/trivium-mq/trivium/metasvc/codec"
 )
 
-// The key of what is known of the age of a topic's records is prefix and the topic's
-// UUID.
+// marksPrefix followed by a topic's UUID is the key of its time marks.
 const marksPrefix = "a/"
 
 // MarksPrefix begins the keys of all marks.
@@ -27,8 +26,7 @@ func ParseMarksKey(key []byte) (topic kernel.TopicID, err error) {
 	return topic, nil
 }
 
-// Mark says that the records below the ends, by partition number of the placement
-// group, were there at a time.
+// Mark records the end offsets, by partition ID, at a point in time.
 type Mark struct {
 	At   time.Time
 	Ends map[uint64]int64

@@ -1,6 +1,5 @@
-// Package session is how sessions are written down: one record per session and
-// one per subscription, in the keyed state of a placement group. It is pure.
-// docs/formats/session.md describes the records.
+// Package session encodes MQTT sessions, subscriptions and wills as KV records; see
+// docs/formats/session.md. It does no I/O.
 package session
 
 import (
@@ -63,7 +62,7 @@ func ParseSubscriptionKey(key []byte) (tenant, client, filter string, err error)
 	return parts[0], parts[1], parts[2], nil
 }
 
-// Record is what is kept of a session beside its subscriptions.
+// Record is a stored session, without its subscriptions.
 type Record struct {
 	Expiry    time.Duration // after its connection has ended; kernel.SessionForever = never
 	ExpiresAt time.Time     // set once it has been away for a while, else zero
@@ -97,7 +96,7 @@ func ReadRecord(b []byte) (Record, error) {
 	return r, nil
 }
 
-// Subscription is what is kept of a subscription; its filter is in the key.
+// Subscription is a stored subscription; its filter is in the key.
 type Subscription struct {
 	kernel.Subscription
 	// Grouped says that it reads through a share group, not from memory.

@@ -20,8 +20,8 @@ func WillKey(tenant, client string) []byte {
 	return []byte(willPrefix + tenant + "\x00" + client)
 }
 
-// OwedWillKey is the key of a will that is to be published while the session has another
-// one already: that of a client id which nobody can have.
+// PendingWillKey is the key of a will that awaits publication after the session has set
+// another. It cannot collide with a client ID.
 func OwedWillKey(tenant, client string, epoch uint64) []byte {
 	return WillKey(tenant, client+"\x00"+strconv.FormatUint(epoch, 16))
 }
@@ -36,14 +36,14 @@ func ParseWillKey(key []byte) (tenant, client string, err error) {
 	return tenant, client, nil
 }
 
-// Will is what is kept of the message that a session leaves behind.
+// Will is a stored will message.
 type Will struct {
-	User      string // who publishes it
-	Anonymous bool   // he was let in without credentials
+	User      string // the publishing user
+	Anonymous bool   // connected without credentials
 	Protocol  string // of the connection
 	Topic     string
 	Retain    bool
-	Delay     time.Duration // for the session to go on
+	Delay     time.Duration // Will Delay Interval
 	Expiry    time.Duration // of the message, from its publication; 0 = never
 	DueAt     time.Time     // when it is published; zero while the connection is there
 	Message   []byte        // as package retain encodes it

@@ -1,3 +1,4 @@
+// Package raftsim is a deterministic Raft simulator for seeded tests.
 package raftsim
 
 import (

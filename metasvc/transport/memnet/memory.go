@@ -1,3 +1,4 @@
+// Package memnet is an in-memory Raft network for tests.
 package memnet
 
 import (

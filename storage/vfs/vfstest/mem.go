@@ -1,3 +1,4 @@
+// Package vfstest provides in-memory and fault-injecting file systems for tests.
 package vfstest
 
 import (

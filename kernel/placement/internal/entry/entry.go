@@ -1,3 +1,4 @@
+// Package entry encodes and decodes the data group's Raft log entries.
 package entry
 
 import (

@@ -1,0 +1,119 @@
+package broker
+
+import (
+	"slices"
+	"strconv"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/rs/zerolog"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/placement"
+)
+
+const (
+	// damagedRanges is the number of corrupt ranges remembered for reads and metrics. The
+	// oldest is evicted first; recover --check finds all.
+	damagedRanges = 256
+
+	// An unreadable range is skipped after this many attempts at this interval, because
+	// I/O errors can be transient. A checksum failure is skipped on its second read.
+	damageTries = 3
+	damagePause = time.Second
+)
+
+// damagedRange is offsets of a topic's partition that could not be read because of
+// damage on disk.
+type damagedRange struct {
+	topic       kernel.TopicID
+	name        string // of the topic
+	partition   int32
+	first, last int64
+	wrong       bool // see placement.Damage
+	tries       int
+	at          time.Time // of the last try
+	lost        bool      // consumers skip the range
+}
+
+// damages remembers the damaged ranges that have been met. Safe for concurrent use.
+type damages struct {
+	now    func() time.Time // nil = time.Now
+	passed atomic.Uint64    // reads that skipped a range
+
+	mu   sync.Mutex
+	list []*damagedRange // oldest first
+	told time.Time       // last log line about a growing range
+}
+
+// record logs a corrupt range and reports whether consumers should skip it. sure means
+// that it was already retried.
+func (d *damages) met(log *zerolog.Logger, t *kernel.Topic, partition int32, bad placement.Damage, sure bool) (lost bool) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	now := time.Now()
+	if d.now != nil {
+		now = d.now()
+	}
+	r, fresh := d.find(t, partition, bad, now)
+	grown := r.lost && (bad.First < r.first || bad.Last > r.last)
+	r.first, r.last = min(r.first, bad.First), max(r.last, bad.Last)
+	if now.Sub(r.at) >= damagePause {
+		r.tries, r.at = r.tries+1, now
+	}
+	lose := sure || !fresh && r.wrong && bad.Wrong || r.tries >= damageTries
+	var text string
+	switch {
+	case lose && bad.Alone && !r.lost:
+		r.lost, text = true, "records lost to disk corruption; consumers will skip them"
+	case fresh:
+		text = "failed to read records because of disk corruption; will retry"
+	case grown && now.Sub(d.told) >= damagePause:
+		d.told, text = now, "more records lost to disk corruption"
+	}
+	if text != "" {
+		log.Error().Str("topic", r.name).Stringer("topic_id", r.topic).Int32("partition", r.partition).Int64("first", r.first).Int64("last", r.last).Msg(text)
+	}
+	return r.lost
+}
+
+// scrubbed records a scrub finding.
+func (b *Broker) scrubbed(topic kernel.TopicID, partition int32, bad placement.Damage) {
+	if t, ok := b.catalog.State().TopicByID(topic); ok {
+		b.damages.met(&b.log, t, partition, bad, true)
+	}
+}
+
+// find returns the range that contains bad, a skipped range directly before it, or a new
+// one.
+func (d *damages) find(t *kernel.Topic, partition int32, bad placement.Damage, now time.Time) (r *damagedRange, fresh bool) {
+	i := slices.IndexFunc(d.list, func(r *damagedRange) bool {
+		if r.topic != t.ID || r.partition != partition {
+			return false
+		}
+		return r.last == bad.Last || r.lost && r.first <= bad.First && bad.Last <= r.last ||
+			r.lost && r.wrong && bad.Wrong && r.last+1 == bad.First
+	})
+	if i >= 0 {
+		return d.list[i], false
+	}
+	if len(d.list) == damagedRanges {
+		d.list = slices.Delete(d.list, 0, 1)
+	}
+	r = &damagedRange{topic: t.ID, name: t.Name, partition: partition, first: bad.First, last: bad.Last, wrong: bad.Wrong, tries: 1, at: now}
+	d.list = append(d.list, r)
+	return r, true
+}
+
+// collect labels ranges by topic ID, not name, because /metrics is unauthenticated.
+func (d *damages) collect(ch chan<- prometheus.Metric) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	for _, r := range d.list {
+		ch <- prometheus.MustNewConstMetric(descDamaged, prometheus.GaugeValue, float64(r.last-r.first+1),
+			r.topic.String(), strconv.Itoa(int(r.partition)), strconv.FormatInt(r.first, 10), strconv.FormatInt(r.last, 10))
+	}
+	ch <- prometheus.MustNewConstMetric(descPassed, prometheus.CounterValue, float64(d.passed.Load()))
+}

@@ -1,0 +1,367 @@
+package broker
+
+import (
+	"context"
+	"slices"
+	"strings"
+	"sync"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/placement"
+)
+
+// inboundQoS2 tracks a session's inbound QoS 2 packet IDs from PUBLISH until PUBREL. A
+// publish with an ID in use is a duplicate: it is not stored and gets the first one's
+// outcome. A durable session's IDs are logged in the message's entry; others are in
+// memory only.
+//
+// It receives outcomes in place of the publisher's sink, because the duplicate may
+// arrive on a later connection.
+type onces struct {
+	b *Broker
+	// publishMu is held for a whole publish. The log treats a lower use count as a
+	// duplicate, and a takeover could otherwise reorder two appends.
+	turn sync.Mutex
+
+	mu     sync.Mutex
+	over   bool     // detached from the session
+	holder *Session // the attachment that may publish, or nil
+	name   string   // session name in the log; empty if not durable
+	next   uint64   // count of the next use
+	used   map[uint16]*use
+	doubt  bool // an outcome is unknown; reload from the log
+	told   []*sink
+}
+
+// packetIDUse is one publish under a packet ID.
+type use struct {
+	number  uint16
+	count   uint64
+	stored  bool // the log has it, or will
+	done    bool
+	unknown error // set if the outcome is unknown
+	matched int
+	first   asker
+	repeats []asker // duplicates waiting for the outcome
+}
+
+// waiter is a publish awaiting its outcome. Every waiter must get one, because acks are
+// sent in order and a connection closes only after the last.
+type asker struct {
+	to    *sink
+	token uint64
+}
+
+// loadInboundQoS2 loads a session's packet IDs from the log. durable selects whether new
+// IDs are logged, and present whether the logged ones belong to this session.
+func (e *sessionEntry) readOnces(ctx context.Context, durable, present bool) error {
+	g, name := e.t.b.durable, kernel.SessionName(e.t.name, e.id)
+	if !present {
+		if err := e.forgetNumbers(ctx); err != nil {
+			return err
+		}
+		e.retireOnces()
+	}
+	if !durable {
+		name = ""
+	}
+	if e.onces != nil && !e.onces.doubted() {
+		return nil
+	}
+	o := &onces{b: e.t.b, name: name, next: 1, used: make(map[uint16]*use)}
+	if durable && present {
+		used, high, err := g.Used(ctx, name)
+		if err != nil {
+			return err
+		}
+		for number, count := range used {
+			o.used[number] = &use{number: number, count: count, stored: true, done: true, matched: 1}
+		}
+		o.next = high + 1
+	}
+	e.retireOnces()
+	e.t.b.packetIDs.Add(int64(len(o.used)))
+	e.onces = o
+	return nil
+}
+
+// adopt marks packet IDs that the previous leader knew as in use, up to the session
+// limit.
+func (o *onces) adopt(numbers []uint16) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	for _, n := range numbers {
+		if o.used[n] != nil || len(o.used) >= o.b.limits.PacketIDs {
+			continue
+		}
+		o.used[n] = &use{number: n, count: o.next, done: true, matched: 1}
+		o.next++
+		if !o.over {
+			o.b.packetIDs.Add(1)
+		}
+	}
+}
+
+// retireInboundQoS2 subtracts a session's packet IDs from the node's total.
+func (e *sessionEntry) retireOnces() {
+	o := e.onces
+	if e.onces = nil; o == nil {
+		return
+	}
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if !o.over {
+		o.over = true
+		o.b.packetIDs.Add(-int64(len(o.used)))
+	}
+}
+
+// checkLimits returns an error if no further packet ID may be used. mu must be held.
+func (o *onces) room(h *Session) error {
+	switch limits := &o.b.limits; {
+	case len(o.used) >= limits.PacketIDs:
+		return kernel.Errorf(kernel.CodeLimit, "session", h.s.id, "too many QoS 2 publishes awaiting PUBREL in this session (limit %d)", len(o.used))
+	case o.b.packetIDs.Load() >= int64(limits.AllNumbers):
+		return kernel.Errorf(kernel.CodeLimit, "session", h.s.id, "too many QoS 2 publishes awaiting PUBREL on this node")
+	}
+	return nil
+}
+
+func (o *onces) doubted() bool {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	return o.doubt
+}
+
+// hold sets the attachment that may publish; nil means none.
+func (o *onces) hold(h *Session) {
+	o.mu.Lock()
+	o.holder = h
+	o.mu.Unlock()
+}
+
+// begin marks a packet ID as in use. For a duplicate u is nil, and the sink receives the
+// original's outcome.
+func (o *onces) begin(h *Session, number uint16, to *sink, token uint64) (u *use, matched int, err error) {
+	o.mu.Lock()
+	if o.holder != h {
+		o.mu.Unlock()
+		return nil, 0, kernel.Errorf(kernel.CodeFenced, "session", h.s.id, "the session was taken over by another connection")
+	}
+	u = o.used[number]
+	if u == nil {
+		if err := o.room(h); err != nil {
+			o.mu.Unlock()
+			return nil, 0, err
+		}
+		u = &use{number: number, count: o.next, first: asker{to, token}}
+		o.next++
+		o.used[number] = u
+		if !o.over {
+			o.b.packetIDs.Add(1)
+		}
+		o.mu.Unlock()
+		return u, 0, nil
+	}
+	if !u.done {
+		u.repeats = append(u.repeats, asker{to, token})
+		o.mu.Unlock()
+		return nil, 1, nil
+	}
+	matched, unknown := u.matched, u.unknown
+	o.mu.Unlock()
+	to.Completed(token, kernel.Result{Offset: -1, Err: unknown})
+	to.Flush()
+	return nil, matched, nil
+}
+
+// cancel frees the packet ID of a publish that was refused before any append.
+func (o *onces) cancel(u *use) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	o.drop(u)
+}
+
+// drop frees a packet ID if u is still its current use. mu must be held.
+func (o *onces) drop(u *use) {
+	if o.used[u.number] == u {
+		delete(o.used, u.number)
+		if !o.over {
+			o.b.packetIDs.Add(-1)
+		}
+	}
+}
+
+// key returns the completion token of this use.
+func (u *use) key() uint64 { return u.count<<16 | uint64(u.number) }
+
+// Completed implements kernel.Completion.
+func (o *onces) Completed(key uint64, res kernel.Result) {
+	o.mu.Lock()
+	u := o.used[uint16(key)]
+	if u == nil || u.key() != key {
+		o.mu.Unlock()
+		return
+	}
+	u.done = true
+	switch {
+	case res.Err == nil:
+	case kernel.CodeOf(res.Err) == kernel.CodeUnknown:
+		o.doubt, u.unknown = true, res.Err // the next connection finds out
+	default:
+		o.drop(u)
+	}
+	repeats := u.repeats
+	u.repeats = nil
+	o.mu.Unlock()
+	o.tell(u.first, res)
+	for _, a := range repeats {
+		o.tell(a, res)
+	}
+}
+
+// notify reports an outcome, which the next Flush sends.
+func (o *onces) tell(a asker, res kernel.Result) {
+	a.to.Completed(a.token, res)
+	o.mu.Lock() // lock only now, or another goroutine's earlier Flush could replace this one's
+	defer o.mu.Unlock()
+	if !slices.Contains(o.told, a.to) {
+		o.told = append(o.told, a.to)
+	}
+}
+
+// Flush implements kernel.Completion.
+func (o *onces) Flush() {
+	o.mu.Lock()
+	told := o.told
+	o.told = nil
+	o.mu.Unlock()
+	for _, to := range told {
+		to.Flush()
+	}
+}
+
+// ToTopicQoS2 is ToTopic with exactly-once storage. Until Session.Release frees the
+// packet ID, a repeat on any connection only gets the first publish's outcome. Errors
+// include CodeFenced (session taken over) and CodeLimit (too many unreleased IDs).
+func (p *Publisher) ToTopicOnce(h *Session, number uint16, name string, r *kernel.Record, token uint64) (matched int, err error) {
+	o := h.onces
+	o.turn.Lock()
+	defer o.turn.Unlock()
+	u, matched, err := o.begin(h, number, p.sink, token)
+	if err != nil {
+		return 0, err
+	}
+	if u == nil {
+		p.sent++
+		return matched, nil
+	}
+	p.uses, p.use = o, u
+	matched, err = p.ToTopic(name, r, u.key())
+	p.uses, p.use = nil, nil
+	if err != nil {
+		o.cancel(u)
+		return 0, err
+	}
+	o.mu.Lock()
+	u.matched = matched
+	o.mu.Unlock()
+	return matched, nil
+}
+
+// outcome returns the Completion for the current publish.
+func (p *Publisher) outcome() kernel.Completion {
+	if p.uses != nil {
+		return p.uses
+	}
+	return p.sink
+}
+
+// append appends the record of the publish under way to one leg.
+func (p *Publisher) append(l *leg, r *kernel.Record, done kernel.Completion, token uint64) error {
+	if p.uses == nil && p.id == (kernel.DedupID{}) {
+		return l.group.Append(l.set, r, done, token)
+	}
+	return l.group.AppendOnce(l.set, r, p.once(l.group), done, token)
+}
+
+// idempotencyKey returns the current publish's key in a data group.
+func (p *Publisher) once(g *placement.Group) kernel.Once {
+	if p.uses == nil || p.uses.name == "" || g != p.conn.b.durable {
+		return kernel.Once{ID: p.id, Whole: p.uses != nil}
+	}
+	p.use.stored = true // only the publisher's goroutine reads it before completion
+	return kernel.Once{Session: p.uses.name, Number: p.use.number, Count: p.use.count, ID: p.id}
+}
+
+// Release frees packet IDs on PUBREL; it is idempotent. done is called exactly once,
+// possibly within the call, and must not block. It reports the IDs that were not in use,
+// after the release is durable. Errors: CodeFenced, CodeUnavailable, CodeUnknown.
+func (h *Session) Release(numbers []uint16, done func(unknown []uint16, err error)) {
+	o := h.onces
+	f := &freeing{onces: o, done: done}
+	var stored []uint16
+	o.mu.Lock()
+	if o.holder != h {
+		o.mu.Unlock()
+		done(nil, kernel.Errorf(kernel.CodeFenced, "session", h.s.id, "the session was taken over by another connection"))
+		return
+	}
+	for _, n := range numbers {
+		u := o.used[n]
+		if u == nil || !u.done {
+			f.unknown = append(f.unknown, n)
+			continue
+		}
+		f.uses = append(f.uses, u)
+		if u.stored {
+			stored = append(stored, n)
+		}
+	}
+	name := o.name
+	o.mu.Unlock()
+	if len(stored) == 0 || name == "" {
+		f.Completed(0, kernel.Result{})
+		return
+	}
+	if err := h.conn.b.durable.ReleaseOnce(name, stored, f, 0); err != nil {
+		done(nil, err)
+	}
+}
+
+// pendingRelease is a Release in progress.
+type freeing struct {
+	onces   *onces
+	uses    []*use
+	unknown []uint16
+	done    func([]uint16, error)
+}
+
+// Completed implements kernel.Completion.
+func (f *freeing) Completed(_ uint64, res kernel.Result) {
+	if res.Err == nil {
+		f.onces.mu.Lock()
+		for _, u := range f.uses {
+			f.onces.drop(u)
+		}
+		f.onces.mu.Unlock()
+	}
+	f.done(f.unknown, res.Err)
+}
+
+// Flush implements kernel.Completion.
+func (f *freeing) Flush() {}
+
+// dropOrphanedPacketIDs deletes packet IDs whose session was lost in a crash.
+func (l *loader) dropNumbers() error {
+	for _, name := range l.b.durable.Sessions() { // the in-memory group starts empty
+		tenant, client, _ := strings.Cut(name, "\x00")
+		if t, ok := l.b.tenant(tenant); ok && t.sessions[client] != nil {
+			continue
+		}
+		if err := l.b.durable.ForgetSession(l.ctx, name); err != nil {
+			return err
+		}
+	}
+	return nil
+}

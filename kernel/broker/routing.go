@@ -1,0 +1,292 @@
+package broker
+
+import (
+	"encoding/binary"
+	"hash/maphash"
+	"math/rand/v2"
+	"slices"
+	"strings"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/auth"
+	"github.com/trivium-mq/trivium/kernel/placement"
+	"github.com/trivium-mq/trivium/kernel/route"
+)
+
+// resolvedRoute is the immutable result of routing one key against one table.
+type plan struct {
+	legs    []leg // one per data group
+	live    []*route.Live
+	key     string // routing key or topic name
+	name    string // topic name that live subscribers see
+	matched int
+	spread  []*route.Topic // all topics, if any has several partitions; nil else
+	dynamic bool           // it depends on the whole message, see Publisher.dynamic
+	noQueue bool           // to the default exchange, and no queue has that name
+	err     error
+}
+
+// routeTarget is the part of a route in one data group.
+type leg struct {
+	group *placement.Group
+	set   *placement.TargetSet
+}
+
+// compile builds a route from a match. key selects the partition unless the record has
+// its own key.
+func (b *Broker) compile(m route.Match, key, name string) *plan {
+	p := &plan{live: m.Live, key: key, name: name, matched: len(m.Topics) + len(m.Live), dynamic: m.Dynamic}
+	p.legs = b.legs(m.Topics, []byte(key))
+	for _, t := range m.Topics {
+		if len(t.Parts) > 1 {
+			p.spread = m.Topics
+		}
+	}
+	return p
+}
+
+// targets returns the target set in each data group. key selects the partition as Kafka
+// producers do.
+func (b *Broker) legs(topics []*route.Topic, key []byte) []leg {
+	var durable, volatile []placement.PartitionID
+	for _, t := range topics {
+		id := placement.PartitionID(t.Parts[choose(key, len(t.Parts))])
+		if t.Volatile {
+			volatile = append(volatile, id)
+		} else {
+			durable = append(durable, id)
+		}
+	}
+	legs := make([]leg, 0, 2)
+	if len(durable) > 0 {
+		legs = append(legs, leg{b.durable, b.durable.Targets(durable...)})
+	}
+	if len(volatile) > 0 {
+		legs = append(legs, leg{b.volatile, b.volatile.Targets(volatile...)})
+	}
+	return legs
+}
+
+// choose picks one of n partitions as Kafka's default partitioner does for a
+// key.
+func choose(key []byte, n int) int {
+	if n <= 1 {
+		return 0
+	}
+	return int(murmur2(key)&0x7fffffff) % n
+}
+
+// murmur2 is the hash that Kafka clients choose partitions by.
+func murmur2(data []byte) uint32 {
+	const m, r = 0x5bd1e995, 24
+	h := uint32(0x9747b28c) ^ uint32(len(data))
+	for ; len(data) >= 4; data = data[4:] {
+		k := uint32(data[0]) | uint32(data[1])<<8 | uint32(data[2])<<16 | uint32(data[3])<<24
+		k *= m
+		k ^= k >> r
+		k *= m
+		h = h*m ^ k
+	}
+	switch len(data) {
+	case 3:
+		h ^= uint32(data[2]) << 16
+		fallthrough
+	case 2:
+		h ^= uint32(data[1]) << 8
+		fallthrough
+	case 1:
+		h ^= uint32(data[0])
+		h *= m
+	}
+	h ^= h >> 13
+	h *= m
+	return h ^ h>>15
+}
+
+// routeCache caches recent routes and refusals for one table and directory. Lookups do
+// not allocate. Collisions replace entries and grow the cache up to maxSlots.
+type routeCache struct {
+	table *route.Table
+	dir   *auth.Directory
+	slots []cacheSlot // a power of two of them
+}
+
+const (
+	minSlots = 4
+	maxSlots = 256
+)
+
+type cacheSlot struct {
+	plan          *plan
+	exchange, key string
+	byName        bool
+}
+
+var cacheSeed = maphash.MakeSeed()
+
+// slot returns a route's cache slot, which is empty on a miss.
+func (c *routeCache) slot(table *route.Table, dir *auth.Directory, byName bool, exchange, key string) *cacheSlot {
+	if c.table != table || c.dir != dir {
+		c.table, c.dir = table, dir
+		if c.slots == nil {
+			c.slots = make([]cacheSlot, minSlots)
+		}
+		clear(c.slots)
+	}
+	hash := maphash.String(cacheSeed, key)
+	s := &c.slots[hash&uint64(len(c.slots)-1)]
+	if s.plan != nil && (s.key != key || s.exchange != exchange || s.byName != byName) {
+		if n := len(c.slots); n < maxSlots {
+			c.slots = make([]cacheSlot, 2*n)
+			s = &c.slots[hash&uint64(2*n-1)]
+		}
+		*s = cacheSlot{}
+	}
+	return s
+}
+
+// fill stores a route. It copies the strings, which may alias a network buffer.
+func (s *cacheSlot) fill(p *plan, byName bool, exchange, key string) {
+	*s = cacheSlot{plan: p, byName: byName, exchange: strings.Clone(exchange), key: strings.Clone(key)}
+}
+
+// byKey returns the cached route for a publish to an exchange.
+func (p *Publisher) byKey(table *route.Table, exchange, key string) *plan {
+	s := p.cache.slot(table, p.conn.b.Directory(), false, exchange, key)
+	if s.plan == nil {
+		s.fill(p.conn.planKey(table, exchange, strings.Clone(key)), false, exchange, key)
+	}
+	return s.plan
+}
+
+// resolveKey resolves a publish to an exchange. It checks permission before existence,
+// so that a refusal reveals nothing.
+func (c *Conn) planKey(table *route.Table, exchange, key string) *plan {
+	if err := c.allow(kernel.Write, KindExchange, exchange); err != nil {
+		return &plan{err: err}
+	}
+	if x, _, ok := table.Exchange(exchange); ok && x.Internal {
+		return &plan{err: kernel.Errorf(kernel.CodeAccessRefused, "exchange", exchange,
+			"cannot publish to internal exchange '%s' in vhost '%s'", exchange, c.tenant.name)}
+	}
+	var m route.Match
+	if !table.Route(&m, exchange, &route.Message{Key: key, Sender: c.sender()}) {
+		return &plan{err: c.tenant.noExchange(exchange)}
+	}
+	if err := c.allowKeys(table, exchange, key); err != nil {
+		return &plan{err: err}
+	}
+	p := c.b.compile(m, key, nameAt(exchange, key))
+	p.noQueue = missesQueue(exchange, &m)
+	return p
+}
+
+// missesQueue reports whether a publish to the default exchange matched no queue.
+func missesQueue(exchange string, m *route.Match) bool {
+	return exchange == kernel.ExchangeDefault && !slices.ContainsFunc(m.Topics, func(t *route.Topic) bool { return t.Kind == kernel.Plain })
+}
+
+// resolveName resolves a publish to an MQTT topic.
+func (c *Conn) planName(table *route.Table, name string) *plan {
+	if err := c.allowName(name); err != nil {
+		return &plan{err: err}
+	}
+	var m route.Match
+	table.RouteName(&m, name, &route.Message{Sender: c.sender()})
+	return c.b.compile(m, name, name)
+}
+
+// byName returns the cached route for a publish to an MQTT topic.
+func (p *Publisher) byName(table *route.Table, name string) *plan {
+	s := p.cache.slot(table, p.conn.b.Directory(), true, "", name)
+	if s.plan == nil {
+		name = strings.Clone(name)
+		s.fill(p.conn.planName(table, name), true, "", name)
+	}
+	return s.plan
+}
+
+// dynamic resolves routes that depend on more than the routing key. It caches target
+// sets and reuses its buffers, so a repeated route does not allocate.
+type dynamic struct {
+	msg   route.Message
+	match route.Match
+	to    plan // valid until the next call
+	conn  *Conn
+
+	table *route.Table
+	known []dynamicPlan // hash table by topic set; length is a power of two
+}
+
+type dynamicPlan struct {
+	topics []*route.Topic
+	plan   *plan
+}
+
+const dynamicSlots = 64
+
+// toExchange resolves a publish to an existing exchange. The result is valid until the
+// next call.
+func (d *dynamic) toExchange(b *Broker, table *route.Table, exchange, key string, r *kernel.Record, opt *kernel.PublishOptions) *plan {
+	d.begin(r)
+	d.msg.Key, d.msg.More, d.msg.Fields = key, opt.Keys, opt.Fields
+	table.Route(&d.match, exchange, &d.msg) // the exchange exists; see resolveKey
+	return d.plan(b, table, exchange, key)
+}
+
+// toName is toExchange for an MQTT topic name.
+func (d *dynamic) toName(b *Broker, table *route.Table, name string, r *kernel.Record) *plan {
+	d.begin(r)
+	table.RouteName(&d.match, name, &d.msg)
+	return d.plan(b, table, kernel.ExchangeDefault, name)
+}
+
+func (d *dynamic) begin(r *kernel.Record) {
+	d.msg.Reset()
+	d.msg.Record, d.msg.Draw, d.msg.Sender = r, rand.Uint64(), d.conn.sender()
+}
+
+// resolve builds the route from the current match.
+func (d *dynamic) plan(b *Broker, table *route.Table, exchange, key string) *plan {
+	d.msg.Release()
+	m := &d.match
+	d.to = plan{live: m.Live, key: key, matched: len(m.Topics) + len(m.Live), noQueue: missesQueue(exchange, m)}
+	if len(m.Live) > 0 {
+		d.to.name = nameAt(exchange, key)
+	}
+	if len(m.Topics) == 0 {
+		return &d.to
+	}
+	if d.table != table {
+		d.table = table
+		if d.known == nil {
+			d.known = make([]dynamicPlan, dynamicSlots)
+		}
+		clear(d.known)
+	}
+	at := &d.known[hashTopics(m.Topics)%dynamicSlots]
+	if !slices.Equal(at.topics, m.Topics) {
+		topics := slices.Clone(m.Topics)
+		*at = dynamicPlan{topics, b.compile(route.Match{Topics: topics}, "", "")}
+	}
+	d.to.legs, d.to.spread = at.plan.legs, at.plan.spread
+	if d.to.spread != nil {
+		d.to.legs = b.legs(d.to.spread, []byte(key))
+	}
+	return &d.to
+}
+
+func hashTopics(topics []*route.Topic) (h uint64) {
+	for _, t := range topics {
+		h = (h ^ binary.LittleEndian.Uint64(t.ID[:])) * 0x9e3779b97f4a7c15
+	}
+	return h >> 32
+}
+
+// nameAt is the topic name under which live subscribers see a publish.
+func nameAt(exchange, key string) string {
+	if exchange == kernel.ExchangeDefault {
+		return key
+	}
+	return kernel.NameOfKey(key)
+}

@@ -1,0 +1,111 @@
+package kernel
+
+// Outcome is a consumer's acknowledgement type (KIP-932).
+type Outcome uint8
+
+// Acknowledgement types.
+const (
+	Accept  Outcome = iota // processed
+	Release                // requeue at the original position; counts as a failed delivery
+	Refuse                 // dead-letter or drop
+)
+
+// ConsumerOptions configures a consumer of a share group.
+type MemberOptions struct {
+	// AutoSettle accepts each record as it is handed out.
+	AutoSettle bool
+	// Exclusive excludes other consumers. A conflicting join fails with CodeAccessRefused.
+	Exclusive bool
+	// SharedPrefetch is an optional limit shared with other consumers, in addition to
+	// credit.
+	Pool *Pool
+	// Create makes the group (and, with kind Filter or for subscriptions, the
+	// topic) if missing; else a missing one is CodeNotFound.
+	Create bool
+	// FromStart makes a created group begin at the first record instead of at
+	// the end. A queue's own group always begins at the start.
+	FromStart bool
+	// Pull disables push delivery; the consumer only calls Acquire and is not included in
+	// consumer counts.
+	Pull bool
+	// Session is the client id when the member belongs to a durable session.
+	Session string
+	// Tag names the member in listings; Channel is the number of its channel
+	// there, and Prefetch how many records it may hold (0 = unlimited).
+	Tag      string
+	Channel  int
+	Prefetch int
+}
+
+// Delivery is one record handed to a member.
+type Delivery struct {
+	Record      *View // valid during the Deliver call only
+	Partition   int32
+	Offset      int64
+	Acquired    int32 // delivery count, including this one
+	Failed      int32 // times requeued
+	Redelivered bool  // it may have been handed out before
+}
+
+// Receiver is the adapter's side of a consumer.
+type Consumer interface {
+	// Deliver passes records that count against the granted credit: about 1 MiB, or one
+	// larger record. It runs on one kernel goroutine at a time, must not block, and may
+	// call only the consumer's Credit and Settle. The slice is reused after it returns.
+	Deliver(batch []Delivery)
+	// Ended reports that the group was deleted or the node is stopping. No delivery
+	// follows. It is not called after Leave.
+	Ended(reason error)
+}
+
+// LargeDelivery is the batch size in bytes from which a FlowController is consulted.
+const LargeDelivery = 64 << 10
+
+// FlowController is a Receiver that can defer large deliveries. Credit alone cannot,
+// because it counts records, not bytes.
+type Admitter interface {
+	Consumer
+	// Admit is called before a Deliver of LargeDelivery bytes or more, under the same
+	// rules. If it returns true, Deliver follows. Before returning false it must withdraw
+	// the records' credit with Credit; the delivery is then canceled. For pull consumers
+	// it runs within Acquire, and there is no credit to withdraw.
+	Admit(records, bytes int) bool
+}
+
+// Holder is a Receiver that keeps its unacked deliveries across a failover.
+type Holder interface {
+	Consumer
+	// Holding returns the unacked deliveries, except committed or pending QoS 2 ones.
+	// Nothing is delivered during the call, and later acks go to the new leader.
+	Holding() []Place
+	// Lost reports which of those records went to another consumer. Unsent ones must be
+	// dropped, and their pending QoS 2 state no longer exists.
+	Lost(places []Place)
+}
+
+// TransientMessage is a publish being delivered to non-durable subscribers. It is valid
+// only during the Offer calls on the publisher's goroutine.
+type LiveMessage struct {
+	Name   string  // topic name with / between its levels
+	Record *Record // aliases the publisher's buffers
+	// Origin is the connection that published it (for subscriptions that do
+	// not want their own messages).
+	Origin ConnectionID
+	// Frame is free for the adapter: encoded forms shared by the subscribers of
+	// one message.
+	Frame any
+}
+
+// TransientSubscriber receives messages from memory while its connection lasts.
+type LiveSubscriber interface {
+	// Offer delivers one message to the subscription identified by handle. It must not
+	// block, and returns false if the buffer is full.
+	Live(m *LiveMessage, handle uint64) bool
+	// Writable returns a channel that is closed once the buffer is below its low-water
+	// mark.
+	Room() <-chan struct{}
+	// Overflow reports that a message that must be delivered at least once did not
+	// fit. The subscriber must end its connection, so that the client sees no gap.
+	// It must not block, and may be called more than once.
+	Overflow()
+}

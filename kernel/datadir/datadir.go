@@ -1,0 +1,244 @@
+// Package datadir owns the layout and identity of a node's data directory, and its
+// offline repair.
+package datadir
+
+import (
+	"cmp"
+	"crypto/rand"
+	"encoding/base64"
+	"encoding/hex"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"path"
+
+	"github.com/trivium-mq/trivium/kernel/cluster"
+	"github.com/trivium-mq/trivium/storage/vfs"
+	"github.com/trivium-mq/trivium/storage/wal"
+)
+
+// FormatVersion is the version of the data directory as a whole. Every file in
+// it has a version of its own besides.
+const FormatVersion = 4
+
+var (
+	// ErrLocked: another process uses the data directory.
+	ErrLocked = errors.New("the data directory is in use by another process")
+	// ErrFormat: the data directory belongs to another version.
+	ErrFormat = errors.New("the data directory has another format version")
+	// ErrIdentity: the data directory belongs to another node.
+	ErrIdentity = errors.New("the data directory belongs to another node")
+	// ErrIncomplete means that required files are missing from a used data directory.
+	ErrIncomplete = errors.New("the data directory is incomplete")
+	// ErrCluster: the cluster listener cannot be opened at that address.
+	ErrCluster = errors.New("cluster listener")
+)
+
+// Identity is the content of node.json, the first file in a data directory. It is
+// rewritten with Used set once the WAL exists, so that a lost WAL is detected.
+type Identity struct {
+	Format int    `json:"format"`
+	Node   string `json:"node"`
+	// Raft is the Raft server ID. It is empty for the bootstrap node, which uses Node. A
+	// joined node's ID is never reused.
+	Raft string `json:"raft,omitempty"`
+	// Incarnation is a random ID that distinguishes this directory from earlier ones of
+	// the same Node.
+	Incarnation string `json:"incarnation,omitempty"`
+	// Cluster is the cluster ID, generated at bootstrap. It is empty until a joining node
+	// is admitted.
+	Cluster string `json:"cluster,omitempty"`
+	// Secret seeds fake SCRAM keys for unknown users. It is persisted so that they do not
+	// change on restart.
+	Secret []byte `json:"secret,omitempty"`
+	Used   bool   `json:"used,omitempty"`
+}
+
+const (
+	NodeFileName = "node.json"
+	LockFileName = "lock"
+	maxNodeFile  = 4096
+)
+
+// raftID is the node's name in its Raft groups.
+func (n *Identity) RaftID() string { return cmp.Or(n.Raft, n.Node) }
+
+// Joined reports whether the node joined its cluster rather than bootstrapped it.
+func (n *Identity) Joined() bool { return n.Raft != "" }
+
+// Open creates and locks a data directory and returns its identity. A new directory
+// bootstraps a cluster unless join is set.
+func Open(fsys vfs.FS, dir, want string, join bool) (n Identity, lock io.Closer, err error) {
+	if err := fsys.MkdirAll(dir); err != nil {
+		return n, nil, fmt.Errorf("data directory: %w", err)
+	}
+	lock, err = Lock(fsys, dir)
+	if err != nil {
+		return n, nil, err
+	}
+	n, err = LoadIdentity(fsys, dir, want, join)
+	if err != nil {
+		return n, nil, errors.Join(fmt.Errorf("%s: %w", dir, err), lock.Close())
+	}
+	return n, lock, nil
+}
+
+// identify reads the node file, or writes it in a directory that is empty.
+func LoadIdentity(fsys vfs.FS, dir, want string, join bool) (n Identity, err error) {
+	f, err := fsys.Open(path.Join(dir, NodeFileName))
+	if errors.Is(err, fs.ErrNotExist) {
+		if err := Unused(fsys, dir); err != nil {
+			return n, err
+		}
+		if want == "" {
+			want = newNodeID()
+		}
+		n = Identity{Format: FormatVersion, Node: want, Incarnation: cluster.NewIncarnation()}
+		if join {
+			n.Raft = n.Node + "-" + n.Incarnation[:8]
+		} else {
+			n.Bootstrap()
+		}
+		return n, WriteIdentity(fsys, dir, n)
+	} else if err != nil {
+		return n, err
+	}
+	data, err := io.ReadAll(io.NewSectionReader(f, 0, maxNodeFile))
+	if err = errors.Join(err, f.Close()); err != nil {
+		return n, err
+	}
+	if err := json.Unmarshal(data, &n); err != nil {
+		return n, fmt.Errorf("%s: %w", NodeFileName, err)
+	}
+	switch {
+	case n.Format != FormatVersion:
+		return n, fmt.Errorf("%w: %d, this program needs %d", ErrFormat, n.Format, FormatVersion)
+	case n.Node == "":
+		return n, fmt.Errorf("%s: node ID is missing", NodeFileName)
+	case want != "" && want != n.Node:
+		return n, fmt.Errorf("%w: %s, not %s", ErrIdentity, n.Node, want)
+	}
+	return n, nil
+}
+
+// Bootstrap makes the node the first member of a new cluster.
+func (n *Identity) Bootstrap() {
+	n.Raft = ""
+	if n.Incarnation == "" {
+		n.Incarnation = cluster.NewIncarnation()
+	}
+	if n.Cluster == "" {
+		n.Cluster = newClusterID()
+	}
+	if len(n.Secret) == 0 {
+		n.Secret = newSecret()
+	}
+}
+
+// Subdirectories of a data directory, in order of creation.
+const (
+	WALDir     = "wal"
+	KVDir      = "kv"
+	CatalogDir = "catalog"
+	StoreDir   = "placement-1"
+)
+
+// Unused returns an error if a directory without node.json contains node data.
+func Unused(fsys vfs.FS, dir string) error {
+	for _, sub := range []string{WALDir, CatalogDir, StoreDir, KVDir} {
+		if _, err := fsys.List(path.Join(dir, sub)); !errors.Is(err, fs.ErrNotExist) {
+			return errors.Join(fmt.Errorf("%w: %s is missing, but %s exists", ErrIncomplete, NodeFileName, sub), err)
+		}
+	}
+	return nil
+}
+
+// OpenLog opens the WAL of a locked directory. It creates one only if the directory was
+// never used.
+func OpenLog(fsys vfs.FS, dir string, n Identity, opts wal.Options) (*wal.WAL, error) {
+	opts.MustExist = n.Used
+	for _, sub := range []string{CatalogDir, path.Join(StoreDir, "checkpoints"), path.Join(StoreDir, "segments")} {
+		names, err := fsys.List(path.Join(dir, sub))
+		if err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return nil, fmt.Errorf("data directory: %w", err)
+		}
+		opts.MustExist = opts.MustExist || len(names) > 0
+	}
+	log, err := wal.Open(fsys, path.Join(dir, WALDir), opts)
+	if errors.Is(err, wal.ErrMissing) {
+		return nil, fmt.Errorf("%s: %w: the write-ahead log, which holds confirmed messages, is missing: %w", dir, ErrIncomplete, err)
+	}
+	if err != nil || n.Used {
+		return log, err
+	}
+	n.Used = true
+	if err := WriteIdentity(fsys, dir, n); err != nil {
+		return nil, errors.Join(fmt.Errorf("%s: %w", dir, err), log.Close())
+	}
+	return log, nil
+}
+
+func WriteIdentity(fsys vfs.FS, dir string, n Identity) error {
+	data, err := json.Marshal(n)
+	if err != nil {
+		return err
+	}
+	if err := vfs.ReplaceFile(fsys, path.Join(dir, NodeFileName), append(data, '\n')); err != nil {
+		return fmt.Errorf("write %s: %w", NodeFileName, err)
+	}
+	return nil
+}
+
+func newNodeID() string {
+	var b [6]byte
+	_, _ = rand.Read(b[:]) // never fails
+	return "node-" + hex.EncodeToString(b[:])
+}
+
+func newSecret() []byte {
+	secret := make([]byte, 32)
+	_, _ = rand.Read(secret) // never fails
+	return secret
+}
+
+// newClusterID generates a UUID in Kafka's format: 22 base64url characters.
+func newClusterID() string {
+	var id [16]byte
+	_, _ = rand.Read(id[:]) // never fails
+	return base64.RawURLEncoding.EncodeToString(id[:])
+}
+
+// DataGroup is the Raft group ID of the durable data group.
+const DataGroup = 1
+
+// Lock takes the exclusive lock on an existing data directory. The error matches
+// ErrLocked if another process holds it.
+func Lock(fsys vfs.FS, dir string) (io.Closer, error) {
+	l, err := fsys.Lock(path.Join(dir, LockFileName))
+	if errors.Is(err, vfs.ErrLocked) {
+		return nil, fmt.Errorf("%s: %w", dir, ErrLocked)
+	} else if err != nil {
+		return nil, fmt.Errorf("data directory: %w", err)
+	}
+	return l, nil
+}
+
+// WAL files are preallocated, and flushes free them. On a small volume both the file
+// size and the flush interval shrink, so that one of each fits within the disk alarm
+// threshold.
+const (
+	MaxLogUnit = 64 << 20
+	minLogUnit = 32 << 20 // fits an entry with the largest record
+	logUnits   = 16       // units per volume
+)
+
+// LogUnit returns the WAL file size and flush interval, in bytes, for dir's volume.
+func LogUnit(fsys vfs.FS, dir string) int64 {
+	capacity, err := fsys.Capacity(dir)
+	if err != nil {
+		return MaxLogUnit
+	}
+	return min(max(capacity/logUnits, minLogUnit), MaxLogUnit)
+}

@@ -1,0 +1,137 @@
+package kernel
+
+import (
+	"bytes"
+	"encoding/json"
+)
+
+// Dead-letter headers. Only the broker writes them; a client header with such a name is
+// stored under HeaderUser.
+const (
+	// HeaderDeath is UTF-8 JSON, an array of Death, newest first.
+	HeaderDeath = "x-death"
+
+	HeaderFirstDeathQueue    = "x-first-death-queue"
+	HeaderFirstDeathReason   = "x-first-death-reason"
+	HeaderFirstDeathExchange = "x-first-death-exchange"
+	HeaderLastDeathQueue     = "x-last-death-queue"
+	HeaderLastDeathReason    = "x-last-death-reason"
+	HeaderLastDeathExchange  = "x-last-death-exchange"
+
+	// HeaderTTL is the time to live as the publisher gave it, in milliseconds,
+	// decimal; beside HeaderExpiresAt.
+	HeaderTTL = "mq.ttl"
+)
+
+// IsDeathHeader reports whether a header name is one of those that only the
+// broker writes about dead records.
+func IsDeathHeader(name string) bool {
+	switch name {
+	case HeaderDeath, HeaderFirstDeathQueue, HeaderFirstDeathReason, HeaderFirstDeathExchange,
+		HeaderLastDeathQueue, HeaderLastDeathReason, HeaderLastDeathExchange:
+		return true
+	}
+	return false
+}
+
+// DeathReason is the reason a record was dead-lettered.
+type DeathReason string
+
+// Dead-letter reasons, as in RabbitMQ's x-death header.
+const (
+	DiedRejected DeathReason = "rejected"       // rejected by a consumer
+	DiedExpired  DeathReason = "expired"        // TTL expired
+	DiedMaxLen   DeathReason = "maxlen"         // queue length limit exceeded
+	DiedLimit    DeathReason = "delivery_limit" // delivery limit exceeded
+)
+
+// Death is one x-death entry: how often a record was dead-lettered from one queue for
+// one reason.
+type Death struct {
+	Queue       string      `json:"queue"`
+	Reason      DeathReason `json:"reason"`
+	Count       int64       `json:"count"`
+	Time        int64       `json:"time"` // first occurrence, in Unix seconds
+	Exchange    string      `json:"exchange"`
+	RoutingKeys []string    `json:"routing-keys"`
+	// Expiration is the TTL in milliseconds that was removed at the first dead-lettering.
+	Expiration string `json:"original-expiration,omitempty"`
+	// Truncated reports that older entries were dropped.
+	Cut bool `json:"cut,omitempty"`
+}
+
+// MaxDeaths and MaxDeathBytes bound the x-death history. The oldest entries are dropped
+// first.
+const (
+	MaxDeaths     = 1024
+	MaxDeathBytes = 64 << 10 // about, as JSON
+)
+
+// size is about how many bytes a death takes up.
+func (d *Death) size() int {
+	n := 150 + len(d.Queue) + len(d.Exchange) + len(d.Expiration)
+	for _, k := range d.RoutingKeys {
+		n += 3 + len(k)
+	}
+	return n
+}
+
+// ReadDeaths decodes a HeaderDeath value. It returns nil for invalid input.
+func ReadDeaths(value []byte) []Death {
+	var list []Death
+	if len(value) == 0 || json.Unmarshal(value, &list) != nil || len(list) > MaxDeaths {
+		return nil
+	}
+	return list
+}
+
+// AddDeath puts a death in front of list, joined with the earlier one of the
+// same queue and reason if there is one.
+func AddDeath(list []Death, d Death) []Death {
+	d.Count = 1
+	cut := false
+	out := make([]Death, 1, len(list)+1)
+	for _, old := range list {
+		cut, old.Cut = cut || old.Cut, false
+		if old.Queue == d.Queue && old.Reason == d.Reason {
+			old.Count++
+			d = old
+			continue
+		}
+		out = append(out, old)
+	}
+	out[0] = d
+	size, n := 0, 0
+	for n < min(len(out), MaxDeaths) {
+		if size += out[n].size(); size > MaxDeathBytes && n > 0 {
+			break
+		}
+		n++
+	}
+	out[n-1].Cut = cut || n < len(out)
+	return out[:n]
+}
+
+// DeathCycle reports whether routing to queue would form a dead-letter cycle: the record
+// came from there and no consumer has rejected it since. A truncated history that might
+// hide a cycle counts as one.
+func DeathCycle(list []Death, queue string) bool {
+	for _, d := range list {
+		if d.Reason == DiedRejected {
+			return false
+		}
+		if d.Queue == queue || d.Cut {
+			return true
+		}
+	}
+	return false
+}
+
+// AppendDeaths appends the value of HeaderDeath to dst.
+func AppendDeaths(dst []byte, list []Death) []byte {
+	b := bytes.NewBuffer(dst)
+	enc := json.NewEncoder(b)
+	enc.SetEscapeHTML(false)
+	_ = enc.Encode(list) // strings and numbers only
+	return bytes.TrimSuffix(b.Bytes(), []byte("\n"))
+}

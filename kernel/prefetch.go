@@ -1,0 +1,143 @@
+package kernel
+
+import (
+	"math"
+	"slices"
+	"sync"
+)
+
+// SharedPrefetch limits the unacked deliveries of several consumers together, across
+// groups. Each delivery takes one unit, which its ack returns. Idle consumers hold no
+// units, and waiting ones are served in order. It is safe for concurrent use.
+type Pool struct {
+	mu      sync.Mutex
+	limit   int
+	free    int // negative after the limit was lowered
+	waiting []PoolMember
+	called  map[PoolMember]struct{} // woken, but has not called Take yet
+	owed    map[PoolMember]struct{} // served first at their next Take
+}
+
+// PrefetchWaiter is a consumer that waits for units. It must be a pointer.
+type PoolMember interface {
+	// Wake asks the consumer to call Take again. It must not block or call the
+	// SharedPrefetch.
+	Wake()
+}
+
+// NewSharedPrefetch returns a limit of that many units; 0 means unlimited.
+func NewPool(limit int) *Pool {
+	limit = poolLimit(limit)
+	return &Pool{limit: limit, free: limit, called: make(map[PoolMember]struct{}), owed: make(map[PoolMember]struct{})}
+}
+
+func poolLimit(n int) int {
+	if n <= 0 {
+		return math.MaxInt32
+	}
+	return n
+}
+
+// SetLimit changes the limit; 0 means unlimited. Units in use are not recalled.
+func (p *Pool) SetLimit(n int) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.free += poolLimit(n) - p.limit
+	p.limit = poolLimit(n)
+	p.call()
+}
+
+// Add accounts for n units already in use, regardless of the limit.
+func (p *Pool) Add(n int) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.free -= n
+}
+
+// Take takes up to n units. A consumer that gets none is woken when it is next in line.
+// Return must always follow.
+func (p *Pool) Take(m PoolMember, n int) int {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	_, first := p.called[m]
+	_, owed := p.owed[m]
+	first = first || owed
+	delete(p.called, m)
+	if n <= 0 {
+		return 0
+	}
+	delete(p.owed, m)
+	got := min(n, p.free)
+	if got <= 0 || !first && len(p.waiting)+len(p.called) > 0 { // others were first
+		p.wait(m, first)
+		return 0
+	}
+	p.free -= got
+	return got
+}
+
+// Return gives back n unused units of the last Take. more queues the consumer again.
+func (p *Pool) Repay(m PoolMember, n int, more bool) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.free += n
+	if more {
+		p.wait(m, false)
+	}
+	p.call()
+}
+
+// Defer gives a consumer that could not use its units priority at its next Take. No
+// units are reserved meanwhile.
+func (p *Pool) Owe(m PoolMember) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.owed[m] = struct{}{}
+}
+
+// Put releases n units and wakes waiting consumers.
+func (p *Pool) Put(n int) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.free += n
+	p.call()
+}
+
+// Forget removes a consumer from the wait queue.
+func (p *Pool) Forget(m PoolMember) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	delete(p.called, m)
+	delete(p.owed, m)
+	for i, o := range p.waiting {
+		if o == m {
+			p.waiting = append(p.waiting[:i], p.waiting[i+1:]...)
+			break
+		}
+	}
+	p.call()
+}
+
+func (p *Pool) wait(m PoolMember, first bool) {
+	at := slices.Index(p.waiting, m)
+	switch {
+	case at < 0 && first:
+		p.waiting = slices.Insert(p.waiting, 0, m)
+	case at < 0:
+		p.waiting = append(p.waiting, m)
+	case first:
+		copy(p.waiting[1:at+1], p.waiting[:at])
+		p.waiting[0] = m
+	}
+}
+
+// wakeWaiters wakes as many consumers as there are free units.
+func (p *Pool) call() {
+	for len(p.waiting) > 0 && p.free > len(p.called) {
+		m := p.waiting[0]
+		p.waiting[0] = nil
+		p.waiting = p.waiting[1:]
+		p.called[m] = struct{}{}
+		m.Wake()
+	}
+}

@@ -1,0 +1,70 @@
+package route
+
+import (
+	"strconv"
+	"sync/atomic"
+
+	"github.com/trivium-mq/trivium/kernel"
+)
+
+// Feed is a session-less subscriber's end.
+type Feed struct {
+	To kernel.LiveSubscriber
+	// Out and OutBytes count the messages it took.
+	Out, OutBytes *atomic.Uint64
+	// Discards counts the others, on behalf of Tenant and Client.
+	Discards       *kernel.Discards
+	Tenant, Client string
+
+	overflowed atomic.Bool
+}
+
+// Offer hands the subscriber a message and reports whether it was taken.
+func (f *Feed) Offer(m *kernel.LiveMessage, handle uint64) bool {
+	if f.Overflowed() || !f.To.Live(m, handle) {
+		return false
+	}
+	f.Out.Add(1)
+	f.OutBytes.Add(uint64(len(m.Record.Value)))
+	return true
+}
+
+// Drop counts a message that was not taken. If the message had to be delivered at
+// least once, the subscriber is told to disconnect and is offered nothing more.
+func (f *Feed) Drop(m *kernel.LiveMessage, atLeastOnce bool) {
+	f.Discards.Add(kernel.DiscardSlowSubscriber, 1, kernel.DiscardSource{Tenant: f.Tenant, Client: f.Client, Topic: m.Name})
+	if atLeastOnce && !f.overflowed.Swap(true) {
+		f.To.Overflow()
+	}
+}
+
+// Overflowed reports whether the subscriber has been told to disconnect.
+func (f *Feed) Overflowed() bool { return f.overflowed.Load() }
+
+// Subscription is a non-durable subscription, fed from memory.
+type Live struct {
+	ID     uint64 // unique within the table
+	Filter string
+	QoS    byte
+	Handle uint64 // passed to Offer
+	Feed   *Feed
+	// MayRead reports whether the subscriber may read the queue or Kafka topic of a
+	// name. Nil allows all.
+	MayRead func(name string) bool
+}
+
+// PutLive adds a live subscription.
+func (t *Table) PutLive(l *Live) *Table {
+	c := *t
+	c.live = c.live.put(&filterGrammar, l.Filter, l.id(), l)
+	return &c
+}
+
+// DropLive removes a live subscription.
+func (t *Table) DropLive(l *Live) *Table {
+	c := *t
+	c.live = c.live.delete(&filterGrammar, l.Filter, l.id())
+	return &c
+}
+
+func (l *Live) id() string { return strconv.FormatUint(l.ID, 36) }
