@@ -25,24 +25,24 @@ const (
 
 // ClusterNode describes a cluster member.
 type ClusterNode struct {
-	Name     string
-	Address  string // cluster listener address
-	State    NodeState
-	Draining bool
-	Low      bool // low on disk space
-	Slow     bool // slow disk
-	Version  string
-	Fronts   map[string]string // client addresses by listener name
-	Replicas []ClusterReplica
+	Name      string
+	Address   string // cluster listener address
+	State     NodeState
+	Draining  bool
+	Low       bool // low on disk space
+	Slow      bool // slow disk
+	Version   string
+	Listeners map[string]string // client addresses by listener name
+	Replicas  []ClusterReplica
 }
 
 // ClusterReplica is a node's part in a Raft group.
 type ClusterReplica struct {
-	Group   uint32
-	Leads   bool
-	Votes   bool
-	Whole   bool   // has every segment file
-	Applied uint64 // index; 0 = not known
+	Group           uint32
+	Leads           bool
+	Votes           bool
+	FullyReplicated bool   // has every segment file
+	Applied         uint64 // index; 0 = not known
 }
 
 // ClusterGroup is a Raft group as the node that was asked sees it.

@@ -7,18 +7,18 @@ type Outcome uint8
 const (
 	Accept  Outcome = iota // processed
 	Release                // requeue at the original position; counts as a failed delivery
-	Refuse                 // dead-letter or drop
+	Reject                 // dead-letter or drop
 )
 
 // ConsumerOptions configures a consumer of a share group.
-type MemberOptions struct {
+type ConsumerOptions struct {
 	// AutoSettle accepts each record as it is handed out.
 	AutoSettle bool
 	// Exclusive excludes other consumers. A conflicting join fails with CodeAccessRefused.
 	Exclusive bool
 	// SharedPrefetch is an optional limit shared with other consumers, in addition to
 	// credit.
-	Pool *Pool
+	SharedPrefetch *SharedPrefetch
 	// Create makes the group (and, with kind Filter or for subscriptions, the
 	// topic) if missing; else a missing one is CodeNotFound.
 	Create bool
@@ -48,7 +48,7 @@ type Delivery struct {
 }
 
 // Receiver is the adapter's side of a consumer.
-type Consumer interface {
+type Receiver interface {
 	// Deliver passes records that count against the granted credit: about 1 MiB, or one
 	// larger record. It runs on one kernel goroutine at a time, must not block, and may
 	// call only the consumer's Credit and Settle. The slice is reused after it returns.
@@ -63,8 +63,8 @@ const LargeDelivery = 64 << 10
 
 // FlowController is a Receiver that can defer large deliveries. Credit alone cannot,
 // because it counts records, not bytes.
-type Admitter interface {
-	Consumer
+type FlowController interface {
+	Receiver
 	// Admit is called before a Deliver of LargeDelivery bytes or more, under the same
 	// rules. If it returns true, Deliver follows. Before returning false it must withdraw
 	// the records' credit with Credit; the delivery is then canceled. For pull consumers
@@ -74,18 +74,18 @@ type Admitter interface {
 
 // Holder is a Receiver that keeps its unacked deliveries across a failover.
 type Holder interface {
-	Consumer
+	Receiver
 	// Holding returns the unacked deliveries, except committed or pending QoS 2 ones.
 	// Nothing is delivered during the call, and later acks go to the new leader.
-	Holding() []Place
+	Holding() []RecordID
 	// Lost reports which of those records went to another consumer. Unsent ones must be
 	// dropped, and their pending QoS 2 state no longer exists.
-	Lost(places []Place)
+	Lost(places []RecordID)
 }
 
 // TransientMessage is a publish being delivered to non-durable subscribers. It is valid
 // only during the Offer calls on the publisher's goroutine.
-type LiveMessage struct {
+type TransientMessage struct {
 	Name   string  // topic name with / between its levels
 	Record *Record // aliases the publisher's buffers
 	// Origin is the connection that published it (for subscriptions that do
@@ -97,13 +97,13 @@ type LiveMessage struct {
 }
 
 // TransientSubscriber receives messages from memory while its connection lasts.
-type LiveSubscriber interface {
+type TransientSubscriber interface {
 	// Offer delivers one message to the subscription identified by handle. It must not
 	// block, and returns false if the buffer is full.
-	Live(m *LiveMessage, handle uint64) bool
+	Offer(m *TransientMessage, handle uint64) bool
 	// Writable returns a channel that is closed once the buffer is below its low-water
 	// mark.
-	Room() <-chan struct{}
+	Writable() <-chan struct{}
 	// Overflow reports that a message that must be delivered at least once did not
 	// fit. The subscriber must end its connection, so that the client sees no gap.
 	// It must not block, and may be called more than once.

@@ -57,7 +57,7 @@ type Death struct {
 	// Expiration is the TTL in milliseconds that was removed at the first dead-lettering.
 	Expiration string `json:"original-expiration,omitempty"`
 	// Truncated reports that older entries were dropped.
-	Cut bool `json:"cut,omitempty"`
+	Truncated bool `json:"cut,omitempty"`
 }
 
 // MaxDeaths and MaxDeathBytes bound the x-death history. The oldest entries are dropped
@@ -92,7 +92,7 @@ func AddDeath(list []Death, d Death) []Death {
 	cut := false
 	out := make([]Death, 1, len(list)+1)
 	for _, old := range list {
-		cut, old.Cut = cut || old.Cut, false
+		cut, old.Truncated = cut || old.Truncated, false
 		if old.Queue == d.Queue && old.Reason == d.Reason {
 			old.Count++
 			d = old
@@ -108,7 +108,7 @@ func AddDeath(list []Death, d Death) []Death {
 		}
 		n++
 	}
-	out[n-1].Cut = cut || n < len(out)
+	out[n-1].Truncated = cut || n < len(out)
 	return out[:n]
 }
 
@@ -120,7 +120,7 @@ func DeathCycle(list []Death, queue string) bool {
 		if d.Reason == DiedRejected {
 			return false
 		}
-		if d.Queue == queue || d.Cut {
+		if d.Queue == queue || d.Truncated {
 			return true
 		}
 	}

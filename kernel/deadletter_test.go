@@ -32,7 +32,7 @@ func TestDeathsAreBounded(t *testing.T) {
 			t.Error("a circle is forgotten")
 		}
 		die(len(list)/2, DiedExpired) // the one at the end moves
-		if !list[len(list)-1].Cut || list[0].Cut {
+		if !list[len(list)-1].Truncated || list[0].Truncated {
 			t.Error("the last one does not say that some are missing")
 		}
 		die(5000, DiedRejected)

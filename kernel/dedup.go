@@ -34,23 +34,23 @@ func (r *Retention) DedupWindow() time.Duration {
 
 // IdempotencyKey identifies a publish so that a retry is stored only once. It holds a
 // QoS 2 packet ID, a deduplication ID, or both.
-type Once struct {
+type IdempotencyKey struct {
 	// Session is the SessionName that owns PacketID; empty if there is no packet ID.
 	Session string
 	// PacketID is the client's packet identifier, which it may reuse after PUBREL.
-	Number uint16
+	PacketID uint16
 	// Count increases with each QoS 2 publish of the session. A count not above the
 	// highest stored one marks a duplicate.
 	Count uint64
 	// Atomic rejects the publish for all targets if one full queue rejects it. Session
 	// implies Atomic.
-	Whole bool
+	Atomic bool
 	// ID is looked up in each target by itself.
 	ID DedupID
 }
 
 // IsZero reports whether the key is empty.
-func (o *Once) IsZero() bool { return o.Session == "" && o.ID == DedupID{} }
+func (o *IdempotencyKey) IsZero() bool { return o.Session == "" && o.ID == DedupID{} }
 
 // SessionName is the name under which data of a session is kept, unique over all
 // tenants. Neither name contains a NUL.

@@ -9,26 +9,26 @@ import (
 // SharedPrefetch limits the unacked deliveries of several consumers together, across
 // groups. Each delivery takes one unit, which its ack returns. Idle consumers hold no
 // units, and waiting ones are served in order. It is safe for concurrent use.
-type Pool struct {
-	mu      sync.Mutex
-	limit   int
-	free    int // negative after the limit was lowered
-	waiting []PoolMember
-	called  map[PoolMember]struct{} // woken, but has not called Take yet
-	owed    map[PoolMember]struct{} // served first at their next Take
+type SharedPrefetch struct {
+	mu       sync.Mutex
+	limit    int
+	free     int // negative after the limit was lowered
+	waiting  []PrefetchWaiter
+	woken    map[PrefetchWaiter]struct{} // woken, but has not called Take yet
+	deferred map[PrefetchWaiter]struct{} // served first at their next Take
 }
 
 // PrefetchWaiter is a consumer that waits for units. It must be a pointer.
-type PoolMember interface {
+type PrefetchWaiter interface {
 	// Wake asks the consumer to call Take again. It must not block or call the
 	// SharedPrefetch.
 	Wake()
 }
 
 // NewSharedPrefetch returns a limit of that many units; 0 means unlimited.
-func NewPool(limit int) *Pool {
+func NewSharedPrefetch(limit int) *SharedPrefetch {
 	limit = poolLimit(limit)
-	return &Pool{limit: limit, free: limit, called: make(map[PoolMember]struct{}), owed: make(map[PoolMember]struct{})}
+	return &SharedPrefetch{limit: limit, free: limit, woken: make(map[PrefetchWaiter]struct{}), deferred: make(map[PrefetchWaiter]struct{})}
 }
 
 func poolLimit(n int) int {
@@ -39,16 +39,16 @@ func poolLimit(n int) int {
 }
 
 // SetLimit changes the limit; 0 means unlimited. Units in use are not recalled.
-func (p *Pool) SetLimit(n int) {
+func (p *SharedPrefetch) SetLimit(n int) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.free += poolLimit(n) - p.limit
 	p.limit = poolLimit(n)
-	p.call()
+	p.wakeWaiters()
 }
 
 // Add accounts for n units already in use, regardless of the limit.
-func (p *Pool) Add(n int) {
+func (p *SharedPrefetch) Add(n int) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.free -= n
@@ -56,19 +56,19 @@ func (p *Pool) Add(n int) {
 
 // Take takes up to n units. A consumer that gets none is woken when it is next in line.
 // Return must always follow.
-func (p *Pool) Take(m PoolMember, n int) int {
+func (p *SharedPrefetch) Take(m PrefetchWaiter, n int) int {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	_, first := p.called[m]
-	_, owed := p.owed[m]
+	_, first := p.woken[m]
+	_, owed := p.deferred[m]
 	first = first || owed
-	delete(p.called, m)
+	delete(p.woken, m)
 	if n <= 0 {
 		return 0
 	}
-	delete(p.owed, m)
+	delete(p.deferred, m)
 	got := min(n, p.free)
-	if got <= 0 || !first && len(p.waiting)+len(p.called) > 0 { // others were first
+	if got <= 0 || !first && len(p.waiting)+len(p.woken) > 0 { // others were first
 		p.wait(m, first)
 		return 0
 	}
@@ -77,48 +77,48 @@ func (p *Pool) Take(m PoolMember, n int) int {
 }
 
 // Return gives back n unused units of the last Take. more queues the consumer again.
-func (p *Pool) Repay(m PoolMember, n int, more bool) {
+func (p *SharedPrefetch) Return(m PrefetchWaiter, n int, more bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.free += n
 	if more {
 		p.wait(m, false)
 	}
-	p.call()
+	p.wakeWaiters()
 }
 
 // Defer gives a consumer that could not use its units priority at its next Take. No
 // units are reserved meanwhile.
-func (p *Pool) Owe(m PoolMember) {
+func (p *SharedPrefetch) Defer(m PrefetchWaiter) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.owed[m] = struct{}{}
+	p.deferred[m] = struct{}{}
 }
 
 // Put releases n units and wakes waiting consumers.
-func (p *Pool) Put(n int) {
+func (p *SharedPrefetch) Put(n int) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.free += n
-	p.call()
+	p.wakeWaiters()
 }
 
 // Forget removes a consumer from the wait queue.
-func (p *Pool) Forget(m PoolMember) {
+func (p *SharedPrefetch) Forget(m PrefetchWaiter) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	delete(p.called, m)
-	delete(p.owed, m)
+	delete(p.woken, m)
+	delete(p.deferred, m)
 	for i, o := range p.waiting {
 		if o == m {
 			p.waiting = append(p.waiting[:i], p.waiting[i+1:]...)
 			break
 		}
 	}
-	p.call()
+	p.wakeWaiters()
 }
 
-func (p *Pool) wait(m PoolMember, first bool) {
+func (p *SharedPrefetch) wait(m PrefetchWaiter, first bool) {
 	at := slices.Index(p.waiting, m)
 	switch {
 	case at < 0 && first:
@@ -132,12 +132,12 @@ func (p *Pool) wait(m PoolMember, first bool) {
 }
 
 // wakeWaiters wakes as many consumers as there are free units.
-func (p *Pool) call() {
-	for len(p.waiting) > 0 && p.free > len(p.called) {
+func (p *SharedPrefetch) wakeWaiters() {
+	for len(p.waiting) > 0 && p.free > len(p.woken) {
 		m := p.waiting[0]
 		p.waiting[0] = nil
 		p.waiting = p.waiting[1:]
-		p.called[m] = struct{}{}
+		p.woken[m] = struct{}{}
 		m.Wake()
 	}
 }

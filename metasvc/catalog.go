@@ -87,7 +87,7 @@ type Catalog struct {
 type replicator interface {
 	Propose(data []byte, failed func(error))
 	CheckpointMeta(index uint64) (checkpoint.Meta, error)
-	Cut(index uint64) error
+	TruncatePrefix(index uint64) error
 }
 
 // view is the state as of a log index.
@@ -398,5 +398,5 @@ func (c *Catalog) checkpoint(v *view) error {
 	if err := c.store.Write(meta, v.state.Write); err != nil {
 		return err
 	}
-	return c.log.Cut(at)
+	return c.log.TruncatePrefix(at)
 }

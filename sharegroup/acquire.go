@@ -18,10 +18,10 @@ func (r Run) Len() int { return int(r.Last - r.First + 1) }
 // Reason says why a record is dead.
 type Reason uint8
 
-// Refused is Outcome Refuse; OverLimit is the group's Limit. Expired and MaxLen
-// are what the driver buries for: its time is over, the backlog too long.
+// Rejected comes from the Reject outcome and OverLimit from the group's Limit. The
+// driver passes Expired and MaxLen to EvictOldest.
 const (
-	Refused Reason = iota + 1
+	Rejected Reason = iota + 1
 	OverLimit
 	Expired
 	MaxLen
@@ -81,7 +81,7 @@ func (w *Window) acquire(dst []Run, h *holder, n int, now int64) []Run {
 }
 
 // lowestBack returns the lowest given-back record, a nil page if there is none.
-func (o *overlay) lowestBack() (*page, int) {
+func (o *inFlight) lowestBack() (*page, int) {
 	for o.returned > 0 {
 		if p := o.dir.find(o.backs[0].key); p != nil {
 			if p.back != 0 {
@@ -94,17 +94,17 @@ func (o *overlay) lowestBack() (*page, int) {
 	return nil, 0
 }
 
-// takeBack hands out the lowest given-back record, or buries it if it is over
-// the limit.
+// takeBack delivers the lowest requeued record, or marks it dead if it is over the
+// limit.
 func (w *Window) takeBack(dst []Run, h *holder, deadline int64) ([]Run, bool) {
 	o := w.o
 	p, i := o.lowestBack()
 	s, offset := &p.slots[i], p.base+int64(i)
 	acquired, failed := s.acquired, s.failed
-	o.unback(p, i)
+	o.removeRequeued(p, i)
 	if o.policy.over(acquired, failed) {
 		o.drain(p)
-		w.bury(Dead{offset, acquired, failed, OverLimit})
+		w.markDead(Dead{offset, acquired, failed, OverLimit})
 		return dst, false
 	}
 	acquired = bump(acquired)
@@ -113,17 +113,17 @@ func (w *Window) takeBack(dst []Run, h *holder, deadline int64) ([]Run, bool) {
 		w.accept(offset, offset)
 	} else {
 		p.held |= 1 << i
-		*s = slot{h.Member, acquired, failed, o.acquisition, deadline}
+		*s = slot{h.Consumer, acquired, failed, o.acquisition, deadline}
 		w.taken(h, offset, deadline)
 	}
 	return pushRun(dst, Run{offset, offset, o.acquisition, w.partition, acquired, failed, true}), true
 }
 
-// ready says that the next unread record is covered by readTo.
+// ready says that the next unread record is covered by deliveryMark.
 func (w *Window) ready() bool { return w.o.policy.ReadAhead == 0 || w.covered() > w.o.next }
 
 // claim moves next over up to n unread records and returns them. It returns
-// false if readTo has to be logged first.
+// false if deliveryMark has to be logged first.
 func (w *Window) claim(n int, now int64) (first, last int64, ok bool) {
 	o := w.o
 	to := min(o.next+int64(n), o.gap, o.end)
@@ -138,7 +138,7 @@ func (w *Window) claim(n int, now int64) (first, last int64, ok bool) {
 	}
 	first, last = o.next, to-1
 	o.next = to
-	o.handed = max(o.handed, to)
+	o.delivered = max(o.delivered, to)
 	if o.readTarget() > o.logged {
 		w.markDirty()
 	}
@@ -158,7 +158,7 @@ func (w *Window) takeNext(dst []Run, h *holder, first, last, deadline int64) ([]
 	for off := first; off <= last; off++ {
 		failed := w.failed[off]
 		if failed > 0 && w.o.policy.over(failed, failed) {
-			w.bury(Dead{off, failed, failed, OverLimit})
+			w.markDead(Dead{off, failed, failed, OverLimit})
 			continue
 		}
 		dst = w.takeFresh(dst, h, off, off, failed, deadline)
@@ -180,7 +180,7 @@ func (w *Window) takeFresh(dst []Run, h *holder, first, last int64, failed uint1
 			to := min(last, p.base+pageMask)
 			p.held |= p.mask(off, to)
 			for ; off <= to; off++ {
-				p.slots[off&pageMask] = slot{h.Member, acquired, failed, o.acquisition, deadline}
+				p.slots[off&pageMask] = slot{h.Consumer, acquired, failed, o.acquisition, deadline}
 				w.taken(h, off, deadline)
 			}
 		}

@@ -19,12 +19,12 @@ func BenchmarkInOrder(b *testing.B) {
 	w.Lead(1, 1<<40, Policy{})
 	var s Settlement
 	runs := make([]Run, 0, 16)
-	tk := Taker{Member: 1}
+	tk := Taker{Consumer: 1}
 	w.Acquire(runs, tk, 1000, 0)
 	b.ReportAllocs()
 	for i := 0; b.Loop(); i++ {
 		runs = w.Acquire(runs[:0], tk, 1, 0)
-		if _, err := w.Settle(Ack{Member: 1, First: int64(i), Last: int64(i), Outcome: Accept}, 0); err != nil {
+		if _, err := w.Settle(Ack{Consumer: 1, First: int64(i), Last: int64(i), Outcome: Accept}, 0); err != nil {
 			b.Fatal(err)
 		}
 		if i%256 == 255 {
@@ -39,12 +39,12 @@ func BenchmarkTimed(b *testing.B) {
 	w.Lead(1, 1<<40, Policy{})
 	var s Settlement
 	runs := make([]Run, 0, 16)
-	tk := Taker{Member: 1, Lock: 30e9}
+	tk := Taker{Consumer: 1, Lock: 30e9}
 	w.Acquire(runs, tk, 1000, 0)
 	b.ReportAllocs()
 	for i := 0; b.Loop(); i++ {
 		runs = w.Acquire(runs[:0], tk, 1, int64(i))
-		if _, err := w.Settle(Ack{Member: 1, First: int64(i), Last: int64(i), Outcome: Accept}, 0); err != nil {
+		if _, err := w.Settle(Ack{Consumer: 1, First: int64(i), Last: int64(i), Outcome: Accept}, 0); err != nil {
 			b.Fatal(err)
 		}
 		if i%256 == 255 {
@@ -64,8 +64,8 @@ func BenchmarkMultiple(b *testing.B) {
 	b.ReportAllocs()
 	for i := 0; b.Loop(); i++ {
 		if i%n == 0 {
-			runs = w.Acquire(runs[:0], Taker{Member: 1}, n, 0)
-			if _, err := w.Settle(Ack{Member: 1, First: runs[0].First, Last: runs[0].Last, Outcome: Accept}, 0); err != nil {
+			runs = w.Acquire(runs[:0], Taker{Consumer: 1}, n, 0)
+			if _, err := w.Settle(Ack{Consumer: 1, First: runs[0].First, Last: runs[0].Last, Outcome: Accept}, 0); err != nil {
 				b.Fatal(err)
 			}
 			commit(w, &s)
@@ -85,7 +85,7 @@ func BenchmarkOutOfOrder(b *testing.B) {
 			w.Lead(1, 1<<40, Policy{})
 			var s Settlement
 			runs := make([]Run, 0, 16)
-			tk := Taker{Member: 1}
+			tk := Taker{Consumer: 1}
 			w.Acquire(runs, tk, c.depth, 0)
 			held := make([]int64, c.depth)
 			for i := range held {
@@ -95,7 +95,7 @@ func BenchmarkOutOfOrder(b *testing.B) {
 			b.ReportAllocs()
 			for i := 0; b.Loop(); i++ {
 				k := rnd.IntN(c.depth)
-				if _, err := w.Settle(Ack{Member: 1, First: held[k], Last: held[k], Outcome: Accept}, 0); err != nil {
+				if _, err := w.Settle(Ack{Consumer: 1, First: held[k], Last: held[k], Outcome: Accept}, 0); err != nil {
 					b.Fatal(err)
 				}
 				runs = w.Acquire(runs[:0], tk, 1, 0)
@@ -115,12 +115,12 @@ func BenchmarkStuckHead(b *testing.B) {
 	w.Lead(1, 1<<40, Policy{})
 	var s Settlement
 	runs := make([]Run, 0, 16)
-	tk := Taker{Member: 1}
+	tk := Taker{Consumer: 1}
 	w.Acquire(runs, tk, 1<<20, 0)
 	b.ReportAllocs()
 	for i := int64(1); b.Loop(); i++ {
 		runs = w.Acquire(runs[:0], tk, 1, 0)
-		if _, err := w.Settle(Ack{Member: 1, First: i, Last: i, Outcome: Accept}, 0); err != nil {
+		if _, err := w.Settle(Ack{Consumer: 1, First: i, Last: i, Outcome: Accept}, 0); err != nil {
 			b.Fatal(err)
 		}
 		if i%256 == 255 {
@@ -134,11 +134,11 @@ func BenchmarkGiveBack(b *testing.B) {
 	w := New(0)
 	w.Lead(1, 1<<40, Policy{CountFailed: true})
 	runs := make([]Run, 0, 16)
-	tk := Taker{Member: 1}
+	tk := Taker{Consumer: 1}
 	w.Acquire(runs, tk, 1000, 0)
 	b.ReportAllocs()
 	for b.Loop() {
-		if _, err := w.Settle(Ack{Member: 1, First: 500, Last: 500, Outcome: Fail}, 0); err != nil {
+		if _, err := w.Settle(Ack{Consumer: 1, First: 500, Last: 500, Outcome: Fail}, 0); err != nil {
 			b.Fatal(err)
 		}
 		runs = w.Acquire(runs[:0], tk, 1, 0)
@@ -154,17 +154,17 @@ func BenchmarkMillion(b *testing.B) {
 	for b.Loop() {
 		w := New(0)
 		w.Lead(1, n, Policy{})
-		w.Acquire(nil, Taker{Member: 1}, n, 0)
+		w.Acquire(nil, Taker{Consumer: 1}, n, 0)
 		if got := w.ReleaseAll(1, true); got != n {
 			b.Fatal(got)
 		}
-		w.Acquire(nil, Taker{Member: 1}, n, 0)
-		if _, err := w.Settle(Ack{Member: 1, First: 0, Last: n, Outcome: Accept}, 0); err != nil {
+		w.Acquire(nil, Taker{Consumer: 1}, n, 0)
+		if _, err := w.Settle(Ack{Consumer: 1, First: 0, Last: n, Outcome: Accept}, 0); err != nil {
 			b.Fatal(err)
 		}
 		commit(w, &s)
-		if w.Floor() != n {
-			b.Fatal(w.Floor())
+		if w.AckFloor() != n {
+			b.Fatal(w.AckFloor())
 		}
 	}
 }
@@ -176,11 +176,11 @@ func BenchmarkThreeMembers(b *testing.B) { benchmarkGroup(b, 3) }
 // BenchmarkOneMember is BenchmarkThreeMembers with one.
 func BenchmarkOneMember(b *testing.B) { benchmarkGroup(b, 1) }
 
-func benchmarkGroup(b *testing.B, members int) {
+func benchmarkGroup(b *testing.B, byID int) {
 	g := NewGroup(Policy{})
 	w := New(0)
 	g.Lead(0, w, 1, 0)
-	for range members {
+	for range byID {
 		id, err := g.Join(Options{})
 		if err != nil {
 			b.Fatal(err)
@@ -201,10 +201,10 @@ func benchmarkGroup(b *testing.B, members int) {
 		outs, _ := g.Pump(0, 1000)
 		for _, out := range outs {
 			for _, r := range out.Runs {
-				if _, err := g.Settle(0, Ack{Member: out.Member, First: r.First, Last: r.Last, Outcome: Accept}, 0); err != nil {
+				if _, err := g.Settle(0, Ack{Consumer: out.Consumer, First: r.First, Last: r.Last, Outcome: Accept}, 0); err != nil {
 					b.Fatal(err)
 				}
-				_ = g.Grant(out.Member, r.Len())
+				_ = g.Grant(out.Consumer, r.Len())
 			}
 		}
 		for w := range g.Dirty() {

@@ -5,11 +5,10 @@ import (
 	"math/bits"
 )
 
-// Bury makes up to most of the available records below an offset dead, the
-// oldest first, and returns how many. With Policy.DeadLetter each is listed by
-// TakeDead and waits for Archive; otherwise they are archived at once, as
-// ranges, and not listed. Held records stay with their holders.
-func (w *Window) Bury(below, most int64, why Reason) (n int64) {
+// EvictOldest marks up to most available records below an offset as dead and returns
+// their number. With Policy.DeadLetter they are listed by TakeDead and await Archive;
+// otherwise they are archived as ranges. Acquired records stay.
+func (w *Window) EvictOldest(below, most int64, why Reason) (n int64) {
 	o := w.o
 	if o == nil {
 		return 0
@@ -21,28 +20,28 @@ func (w *Window) Bury(below, most int64, why Reason) (n int64) {
 			break
 		}
 		s := p.slots[i]
-		o.unback(p, i)
+		o.removeRequeued(p, i)
 		o.drain(p)
-		w.inter(Dead{p.base + int64(i), s.acquired, s.failed, why}, 1)
+		w.evict(Dead{p.base + int64(i), s.acquired, s.failed, why}, 1)
 		n++
 	}
 	for below = min(below, o.end); n < most && o.next < below; {
 		to := min(o.next+most-n, o.gap, below)
-		w.interUnread(o.next, to-1, why)
+		w.evictUnread(o.next, to-1, why)
 		n += to - o.next
 		if o.next = to; to == o.gap {
 			w.advance()
 		}
 	}
 	if n > 0 {
-		w.wake() // what hand-outs waited for may have gone
+		w.wake() // the record that blocked delivery may be gone
 	}
 	return n
 }
 
-// unback takes a record out of those given back. lowestBack has left its page
-// on top of the heap.
-func (o *overlay) unback(p *page, i int) {
+// removeRequeued takes a record out of the requeued set. Its page must be on top of the
+// heap.
+func (o *inFlight) removeRequeued(p *page, i int) {
 	p.back &^= 1 << i
 	o.returned--
 	if p.back == 0 {
@@ -51,24 +50,23 @@ func (o *overlay) unback(p *page, i int) {
 	}
 }
 
-// interUnread buries unread records. Their failed counts, of earlier leaders,
-// show in what is listed only.
-func (w *Window) interUnread(first, last int64, why Reason) {
+// evictUnread evicts unread records. Failure counts from earlier terms appear only in
+// the dead list.
+func (w *Window) evictUnread(first, last int64, why Reason) {
 	if !w.o.policy.DeadLetter {
-		w.inter(Dead{Offset: first, Reason: why}, last-first+1)
+		w.evict(Dead{Offset: first, Reason: why}, last-first+1)
 		return
 	}
 	for off := first; off <= last; off++ {
 		failed := w.failed[off]
-		w.inter(Dead{off, failed, failed, why}, 1)
+		w.evict(Dead{off, failed, failed, why}, 1)
 	}
 }
 
-// inter lists a dead record, or archives n from there on if nobody wants to
-// hear of them.
-func (w *Window) inter(d Dead, n int64) {
+// evict lists a dead record or, without dead-lettering, archives n records.
+func (w *Window) evict(d Dead, n int64) {
 	if w.o.policy.DeadLetter {
-		w.bury(d)
+		w.markDead(d)
 	} else {
 		w.archive(d.Offset, d.Offset+n-1)
 	}
@@ -113,7 +111,7 @@ func (w *Window) Available() iter.Seq[Span] {
 }
 
 // eachBack yields the ranges of the given-back records page by page.
-func (o *overlay) eachBack(yield func(Span) bool) bool {
+func (o *inFlight) eachBack(yield func(Span) bool) bool {
 	if o.returned == 0 {
 		return true
 	}
@@ -131,7 +129,7 @@ func (o *overlay) eachBack(yield func(Span) bool) bool {
 	return true
 }
 
-// Demand returns how many records the members whose turn comes could take now.
+// Demand returns the total credit of the active consumers.
 func (g *Group) Demand() (n int64) {
 	if g.turn == nil {
 		return 0

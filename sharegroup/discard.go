@@ -2,17 +2,15 @@ package sharegroup
 
 import "math/bits"
 
-// Hole tells that first..last hold no record for the group: compacted away,
-// control records, trimmed. Whoever holds some of them holds them no longer, and
-// in a Group gets its credit back. Offsets not yet reached are archived when next
-// steps over them, the others now. Offsets at or above the end of the log are
-// left out.
+// Hole reports that first..last has no records, because of compaction, control records
+// or trimming. Consumers holding them get their credit back. Unread offsets are archived
+// when reached, and the others immediately. Offsets beyond the log end are ignored.
 func (w *Window) Hole(first, last int64) {
 	o := w.o
 	if o == nil {
 		return
 	}
-	first, last = max(first, w.floor), min(last, o.end-1)
+	first, last = max(first, w.ackFloor), min(last, o.end-1)
 	if first > last {
 		return
 	}
@@ -36,7 +34,7 @@ func (w *Window) Hole(first, last int64) {
 		off = to + 1
 	}
 	w.advance()
-	w.wake() // what hand-outs waited for may have gone
+	w.wake() // the record that blocked delivery may be gone
 }
 
 // Purge archives all available records; held ones stay with their holders. It
@@ -61,7 +59,7 @@ func (w *Window) PurgeBelow(below int64) (n int64) {
 	n = w.purgeBack(below)
 	if below = min(below, o.end); o.next < below {
 		unread := o.unread()
-		w.archive(o.next, below-1) // with what is settled or closing in between
+		w.archive(o.next, below-1) // including settled offsets and holes
 		if o.closing.spans > 0 {
 			o.closing.cut(o.next, below-1)
 		}
@@ -70,12 +68,12 @@ func (w *Window) PurgeBelow(below int64) (n int64) {
 		n += unread - o.unread()
 	}
 	if n > 0 {
-		w.wake() // what hand-outs waited for may have gone
+		w.wake() // the record that blocked delivery may be gone
 	}
 	return n
 }
 
-// purgeBack is PurgeBelow for what was given back.
+// purgeBack is PurgeBelow for requeued records.
 func (w *Window) purgeBack(below int64) (n int64) {
 	o := w.o
 	for {
@@ -103,11 +101,10 @@ func (w *Window) purgeBack(below int64) (n int64) {
 	}
 }
 
-// SeekTo returns the settlement that moves the group to offset: what lies below is
-// settled, everything else is unsettled again, failed counts are forgotten. It
-// takes effect for all replicas when applied; then nothing is held any more, and
-// every settlement and ticket from before is void (Apply returns false for those
-// already proposed). Only one seek may be on its way at a time.
+// SeekTo returns the settlement that moves the group to offset: earlier records become
+// settled, later ones unsettled, and failure counts reset. Applying it releases all
+// records and invalidates earlier settlements and tickets. Only one seek may be in
+// flight.
 func (w *Window) SeekTo(offset int64) (Settlement, error) {
 	o := w.o
 	if o == nil {
@@ -116,7 +113,7 @@ func (w *Window) SeekTo(offset int64) (Settlement, error) {
 	o.ticket++
 	return Settlement{
 		Term: o.term, Epoch: w.epoch + 1, Seq: o.ticket,
-		ReadTo: max(o.handed, w.readTo), Lowered: o.lowered,
+		DeliveryMark: max(o.delivered, w.deliveryMark), Lowered: o.lowered,
 		Seek: true, SeekTo: min(max(offset, 0), o.end),
 	}, nil
 }
@@ -138,7 +135,7 @@ func (w *Window) dropTracked(first, last int64, refund bool) {
 			h := o.lookup(p.slots[i].member)
 			o.unhold(p, 1<<i, h)
 			if refund && w.host != nil {
-				w.host.refund(h.Member, 1)
+				w.host.refund(h.Consumer, 1)
 			}
 		}
 		o.drain(p)

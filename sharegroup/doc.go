@@ -12,7 +12,7 @@
 // A Window is the state of one group on one partition, in two layers.
 //
 // The durable layer is equal on all replicas: floor (KIP-932: SPSO), settled
-// ranges above it, failed counts, readTo with the number of times it was lowered,
+// ranges above it, failed counts, deliveryMark with the number of times it was lowered,
 // and the number of seeks (epoch). Only [Window.Apply] and [Window.TrimTo] change
 // it, at the same places in the log everywhere. Apply is idempotent and monotone, but for a seek, which moves the
 // epoch and so voids what was made before it.
@@ -46,9 +46,9 @@
 //     unread, given back, held or on its way.
 //   - First hand-outs are in offset order. What was given back goes first, lowest
 //     offset first.
-//   - A record handed out before under this overlay, or that lay below readTo when
+//   - A record handed out before under this overlay, or that lay below deliveryMark when
 //     it began, is marked redelivered. With Policy.ReadAhead no record is handed
-//     out that an applied readTo does not cover, so the mark has no gaps.
+//     out that an applied deliveryMark does not cover, so the mark has no gaps.
 //   - Memory follows what is in flight or out of order, never the backlog. A stuck
 //     record costs one page (about 800 bytes) and stalls nobody.
 //   - Only the holder settles; anybody else gets [ErrStale] and changes nothing.

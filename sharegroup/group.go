@@ -13,23 +13,23 @@ type Group struct {
 	policy  Policy
 	windows []*Window // by partition
 
-	members   map[MemberID]*member
-	lastID    MemberID
+	byID      map[ConsumerID]*consumer
+	lastID    ConsumerID
 	consumers int  // members pushed to
 	exclusive bool // one of them is exclusive
-	turn      *member
+	turn      *consumer
 
 	ready    []*Window // may have something available, first in line first
 	dirties  []*Window // may have something to log or dead-letter
 	deadline int64     // no lock ends before
 
-	outs  []Handout
+	outs  []Assignment
 	stamp uint64 // number of the pump
 }
 
 // NewGroup returns a group without windows and members.
 func NewGroup(p Policy) *Group {
-	return &Group{policy: p, members: make(map[MemberID]*member), deadline: math.MaxInt64}
+	return &Group{policy: p, byID: make(map[ConsumerID]*consumer), deadline: math.MaxInt64}
 }
 
 // Lead makes the window of a partition lead (see Window.Lead) and serves it.
@@ -41,7 +41,7 @@ func (g *Group) Lead(partition int32, w *Window, term uint64, end int64) {
 	w.Lead(term, end, g.policy)
 }
 
-// Unlead makes the window of a partition lead no more and lets go of it.
+// Unlead ends leadership of a partition's window and removes it.
 func (g *Group) Unlead(partition int32) {
 	i, ok := g.index(partition)
 	if !ok {
@@ -120,8 +120,8 @@ func (g *Group) Dirty() iter.Seq[*Window] {
 // IsDirty says whether Dirty would yield something.
 func (g *Group) IsDirty() bool { return len(g.dirties) > 0 }
 
-// Expire gives back, counted, what is locked no longer, and returns how many
-// records that were.
+// Expire requeues records whose locks expired, as failed deliveries, and returns their
+// number.
 func (g *Group) Expire(now int64) (n int) {
 	if now < g.deadline {
 		return 0
@@ -136,8 +136,8 @@ func (g *Group) Expire(now int64) (n int) {
 	return n
 }
 
-// NextDeadline returns when Expire is to be called next. It may be early, when
-// what was locked until then has been settled.
+// NextDeadline returns when to call Expire next. It may be early if the record was
+// settled.
 func (g *Group) NextDeadline() (deadline int64, ok bool) {
 	return g.deadline, g.deadline != math.MaxInt64
 }
@@ -167,16 +167,16 @@ func (g *Group) InFlight() (n int) {
 }
 
 // Held returns how many records a member holds.
-func (g *Group) Held(id MemberID) (n int) {
+func (g *Group) Held(id ConsumerID) (n int) {
 	for _, w := range g.windows {
 		n += w.Held(id)
 	}
 	return n
 }
 
-// Members returns how many members there are, and how many of them are
+// Consumers returns how many members there are, and how many of them are
 // consumers: neither stopped nor pulling.
-func (g *Group) Members() (all, consumers int) { return len(g.members), g.consumers }
+func (g *Group) Consumers() (all, consumers int) { return len(g.byID), g.consumers }
 
 // groupHost is the Group as its windows see it.
 type groupHost struct{ *Group }
@@ -193,9 +193,9 @@ func (g groupHost) dirty(w *Window) {
 
 func (g groupHost) locked(deadline int64) { g.deadline = min(g.deadline, deadline) }
 
-func (g groupHost) refund(id MemberID, records int) {
-	if m := g.members[id]; m != nil && !m.pull {
+func (g groupHost) refund(id ConsumerID, records int) {
+	if m := g.byID[id]; m != nil && !m.pull {
 		m.credit += records
-		g.place(m)
+		g.updateRing(m)
 	}
 }

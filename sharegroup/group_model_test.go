@@ -18,11 +18,11 @@ type crowd struct {
 	t       *rapid.T
 	g       *Group
 	ends    map[int32]int64
-	holder  map[place]MemberID
+	holder  map[place]ConsumerID
 	done    map[place]bool // accepted or auto-accepted
-	credit  map[MemberID]int
-	options map[MemberID]Options
-	stopped map[MemberID]bool
+	credit  map[ConsumerID]int
+	options map[ConsumerID]Options
+	stopped map[ConsumerID]bool
 	now     int64
 }
 
@@ -33,8 +33,8 @@ func TestGroupAgainstBook(t *testing.T) {
 			ReadAhead:   rapid.SampledFrom([]int{0, 0, 10}).Draw(t, "readAhead"),
 		}
 		c := &crowd{
-			t: t, g: NewGroup(p), ends: map[int32]int64{}, holder: map[place]MemberID{}, done: map[place]bool{},
-			credit: map[MemberID]int{}, options: map[MemberID]Options{}, stopped: map[MemberID]bool{},
+			t: t, g: NewGroup(p), ends: map[int32]int64{}, holder: map[place]ConsumerID{}, done: map[place]bool{},
+			credit: map[ConsumerID]int{}, options: map[ConsumerID]Options{}, stopped: map[ConsumerID]bool{},
 		}
 		for i := range rapid.Int32Range(1, 3).Draw(t, "partitions") {
 			c.g.Lead(i, New(0), 1, 0)
@@ -49,8 +49,8 @@ func TestGroupAgainstBook(t *testing.T) {
 	})
 }
 
-func (c *crowd) member(t *rapid.T) (MemberID, bool) {
-	var ids []MemberID
+func (c *crowd) member(t *rapid.T) (ConsumerID, bool) {
+	var ids []ConsumerID
 	for id := range c.options {
 		ids = append(ids, id)
 	}
@@ -101,7 +101,7 @@ func (c *crowd) extend(t *rapid.T) {
 	c.g.Window(p).Extend(c.ends[p])
 }
 
-func (c *crowd) got(id MemberID, runs []Run) (n int) {
+func (c *crowd) got(id ConsumerID, runs []Run) (n int) {
 	for _, r := range runs {
 		for o := r.First; o <= r.Last; o++ {
 			at := place{r.Partition, o}
@@ -123,18 +123,18 @@ func (c *crowd) pump(t *rapid.T) {
 	budget := rapid.IntRange(1, 200).Draw(t, "budget")
 	outs, more := c.g.Pump(c.now, budget)
 	total := 0
-	seen := map[MemberID]bool{}
+	seen := map[ConsumerID]bool{}
 	for _, out := range outs {
-		n := c.got(out.Member, out.Runs)
-		opt := c.options[out.Member]
+		n := c.got(out.Consumer, out.Runs)
+		opt := c.options[out.Consumer]
 		switch {
-		case n == 0, seen[out.Member], n > c.credit[out.Member]:
-			t.Fatalf("hand-out of %d to %d with credit %d, %v", n, out.Member, c.credit[out.Member], seen)
-		case opt.Pull, c.stopped[out.Member], opt.Auto != out.Auto:
+		case n == 0, seen[out.Consumer], n > c.credit[out.Consumer]:
+			t.Fatalf("hand-out of %d to %d with credit %d, %v", n, out.Consumer, c.credit[out.Consumer], seen)
+		case opt.Pull, c.stopped[out.Consumer], opt.Auto != out.Auto:
 			t.Fatalf("pushed to %+v", opt)
 		}
-		seen[out.Member] = true
-		c.credit[out.Member] -= n
+		seen[out.Consumer] = true
+		c.credit[out.Consumer] -= n
 		total += n
 	}
 	if total > budget || more && total != budget {
@@ -182,11 +182,11 @@ func (c *crowd) settle(t *rapid.T) {
 		return compare(int64(a.partition)<<32+a.offset, int64(b.partition)<<32+b.offset)
 	})
 	at := rapid.SampledFrom(held).Draw(t, "at")
-	a := Ack{Member: c.holder[at], First: at.offset, Last: at.offset + rapid.Int64Range(0, 40).Draw(t, "span")}
-	a.Outcome = rapid.SampledFrom([]Outcome{Accept, Accept, Release, Refuse}).Draw(t, "outcome")
+	a := Ack{Consumer: c.holder[at], First: at.offset, Last: at.offset + rapid.Int64Range(0, 40).Draw(t, "span")}
+	a.Outcome = rapid.SampledFrom([]Outcome{Accept, Accept, Release, Reject}).Draw(t, "outcome")
 	n := 0
 	for o := a.First; o <= a.Last; o++ {
-		if at := (place{at.partition, o}); c.holder[at] == a.Member {
+		if at := (place{at.partition, o}); c.holder[at] == a.Consumer {
 			delete(c.holder, at)
 			c.done[at] = a.Outcome != Release
 			n++
@@ -212,7 +212,7 @@ func (c *crowd) leave(t *rapid.T) {
 	}
 }
 
-func (c *crowd) gone(id MemberID) {
+func (c *crowd) gone(id ConsumerID) {
 	want := 0
 	for at, h := range c.holder {
 		if h == id {
@@ -255,7 +255,7 @@ func (c *crowd) calm(t *rapid.T) {
 		return
 	}
 	for w := range c.g.Windows() {
-		w.Calm(c.now)
+		w.Decay(c.now)
 	}
 }
 
@@ -329,7 +329,7 @@ func (c *crowd) finish() {
 		c.credit[id] += 10
 		c.pump(c.t)
 		for at := range c.holder {
-			if _, err := c.g.Settle(at.partition, Ack{Member: id, First: at.offset, Last: at.offset, Outcome: Accept}, c.now); err != nil {
+			if _, err := c.g.Settle(at.partition, Ack{Consumer: id, First: at.offset, Last: at.offset, Outcome: Accept}, c.now); err != nil {
 				c.t.Fatal(err)
 			}
 			delete(c.holder, at)
@@ -339,8 +339,8 @@ func (c *crowd) finish() {
 	}
 	c.log(c.t)
 	for w := range c.g.Windows() {
-		if w.Floor() != c.ends[w.Partition()] {
-			c.t.Fatalf("floor %d, want %d", w.Floor(), c.ends[w.Partition()])
+		if w.AckFloor() != c.ends[w.Partition()] {
+			c.t.Fatalf("floor %d, want %d", w.AckFloor(), c.ends[w.Partition()])
 		}
 	}
 }

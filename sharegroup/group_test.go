@@ -16,7 +16,7 @@ func newGroup(t *testing.T, p Policy, end int64) (*Group, *Window) {
 	return g, w
 }
 
-func join(t *testing.T, g *Group, opt Options, credit int) MemberID {
+func join(t *testing.T, g *Group, opt Options, credit int) ConsumerID {
 	t.Helper()
 	id, err := g.Join(opt)
 	if err != nil {
@@ -40,9 +40,9 @@ func wantPump(t *testing.T, g *Group, budget int, more bool, want ...string) {
 	}
 }
 
-func mustSettle(t *testing.T, w *Window, id MemberID, first, last int64, o Outcome) Settled {
+func mustSettle(t *testing.T, w *Window, id ConsumerID, first, last int64, o Outcome) Settled {
 	t.Helper()
-	s, err := w.Settle(Ack{Member: id, First: first, Last: last, Outcome: o}, 0)
+	s, err := w.Settle(Ack{Consumer: id, First: first, Last: last, Outcome: o}, 0)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -116,7 +116,7 @@ func TestStoppedKeepsWhatItHolds(t *testing.T) {
 	_ = g.Grant(a, 5)
 	_ = g.Stop(a)
 	wantPump(t, g, 100, false)
-	if all, consumers := g.Members(); all != 1 || consumers != 0 {
+	if all, consumers := g.Consumers(); all != 1 || consumers != 0 {
 		t.Fatalf("members %d, consumers %d", all, consumers)
 	}
 	mustSettle(t, w, a, 0, 1, Accept)
@@ -151,7 +151,7 @@ func TestHoleGivesCreditBack(t *testing.T) {
 	wantPump(t, g, 100, false, "0 1 2 ")
 	w.Hole(1, 4)
 	wantPump(t, g, 100, false, "5 6 ")
-	if _, err := w.Settle(Ack{Member: a, First: 1, Last: 2, Outcome: Accept}, 0); !errors.Is(err, ErrStale) {
+	if _, err := w.Settle(Ack{Consumer: a, First: 1, Last: 2, Outcome: Accept}, 0); !errors.Is(err, ErrStale) {
 		t.Fatalf("settling a hole: %v", err)
 	}
 }
@@ -168,7 +168,7 @@ func TestGreedyPullLeavesRoom(t *testing.T) {
 	}
 }
 
-// With reservations nothing is handed out before readTo is applied, and exactly
+// With reservations nothing is handed out before deliveryMark is applied, and exactly
 // what was handed out comes back marked.
 func TestReadAheadMarksAfterCrash(t *testing.T) {
 	g, w := newGroup(t, Policy{ReadAhead: 10}, 100)
@@ -179,8 +179,8 @@ func TestReadAheadMarksAfterCrash(t *testing.T) {
 		t.Fatal("nothing urgent")
 	}
 	var s Settlement
-	if !w.Take(&s) || s.ReadTo != 5 || w.Urgent() || w.Pending() {
-		t.Fatalf("readTo %d", s.ReadTo)
+	if !w.Take(&s) || s.DeliveryMark != 5 || w.Urgent() || w.Pending() {
+		t.Fatalf("readTo %d", s.DeliveryMark)
 	}
 	w.Apply(&s)
 	wantPump(t, g, 100, false, "0 2 ", "1 3 4 ")
@@ -189,7 +189,7 @@ func TestReadAheadMarksAfterCrash(t *testing.T) {
 		t.Fatal(err)
 	}
 	next.Lead(2, 100, Policy{})
-	if got := offsets(next.Acquire(nil, Taker{Member: 1}, 7, 0)); got != "0r 1r 2r 3r 4r 5 6 " {
+	if got := offsets(next.Acquire(nil, Taker{Consumer: 1}, 7, 0)); got != "0r 1r 2r 3r 4r 5 6 " {
 		t.Fatal(got)
 	}
 }
@@ -200,8 +200,8 @@ func TestReserveReady(t *testing.T) {
 	join(t, g, Options{}, 1000)
 	wantPump(t, g, 100, false)
 	var s Settlement
-	if !w.Take(&s) || s.ReadTo != 3 {
-		t.Fatalf("readTo %d", s.ReadTo)
+	if !w.Take(&s) || s.DeliveryMark != 3 {
+		t.Fatalf("readTo %d", s.DeliveryMark)
 	}
 }
 
@@ -220,13 +220,13 @@ func TestPullsWaitTogether(t *testing.T) {
 	for range 3 {
 		pull("")
 	}
-	if !w.Take(&s) || s.ReadTo != 3 {
-		t.Fatalf("readTo %d", s.ReadTo)
+	if !w.Take(&s) || s.DeliveryMark != 3 {
+		t.Fatalf("readTo %d", s.DeliveryMark)
 	}
 	pull("") // it comes when that is on its way
 	var more Settlement
-	if !w.Take(&more) || more.ReadTo != 4 {
-		t.Fatalf("readTo %d", more.ReadTo)
+	if !w.Take(&more) || more.DeliveryMark != 4 {
+		t.Fatalf("readTo %d", more.DeliveryMark)
 	}
 	w.Apply(&more)
 	w.Apply(&s)
@@ -237,7 +237,7 @@ func TestPullsWaitTogether(t *testing.T) {
 		t.Fatal("there is something to log")
 	}
 	// One who gets something does not wait for more.
-	if _, err := g.Settle(0, Ack{Member: id, First: 2, Last: 2, Outcome: Release}, 0); err != nil {
+	if _, err := g.Settle(0, Ack{Consumer: id, First: 2, Last: 2, Outcome: Release}, 0); err != nil {
 		t.Fatal(err)
 	}
 	if runs, _ := g.Acquire(id, 10, 0); offsets(runs) != "2r " || w.Pending() {
@@ -263,7 +263,7 @@ func TestReservePace(t *testing.T) {
 			outs, _ := g.Pump(now, 100)
 			if len(outs) == 1 {
 				at := outs[0].Runs[0].First
-				if _, err := g.Settle(0, Ack{Member: id, First: at, Last: at, Outcome: Accept}, now); err != nil {
+				if _, err := g.Settle(0, Ack{Consumer: id, First: at, Last: at, Outcome: Accept}, now); err != nil {
 					t.Fatal(err)
 				}
 			}
@@ -278,7 +278,7 @@ func TestReservePace(t *testing.T) {
 	}
 	for range 100 {
 		if waits := one(10 * quickly); waits != 1 || w.Ahead() {
-			t.Fatalf("%d waits at a low rate, mark at %d of %d", waits, w.ReadTo(), w.o.handed)
+			t.Fatalf("%d waits at a low rate, mark at %d of %d", waits, w.DeliveryMark(), w.o.delivered)
 		}
 	}
 	for i := range patience {
@@ -293,27 +293,27 @@ func TestReservePace(t *testing.T) {
 	if waits > 1 || !w.Ahead() {
 		t.Fatalf("%d waits under load", waits)
 	}
-	w.Calm(now)
+	w.Decay(now)
 	for range 1000 {
 		one(every)
 	}
-	if w.Calm(now); w.Pending() {
+	if w.Decay(now); w.Pending() {
 		t.Fatal("calm under load")
 	}
 	now += int64(1e9)
-	if w.Calm(now); !w.Take(&s) || s.ReadTo != w.o.handed || w.Ahead() {
-		t.Fatalf("quiet, and the mark at %d of %d", s.ReadTo, w.o.handed)
+	if w.Decay(now); !w.Take(&s) || s.DeliveryMark != w.o.delivered || w.Ahead() {
+		t.Fatalf("quiet, and the mark at %d of %d", s.DeliveryMark, w.o.delivered)
 	}
 	w.Apply(&s)
 	if waits := one(10 * quickly); waits != 1 || w.Ahead() {
-		t.Fatalf("%d waits, mark at %d of %d", waits, w.ReadTo(), w.o.handed)
+		t.Fatalf("%d waits, mark at %d of %d", waits, w.DeliveryMark(), w.o.delivered)
 	}
 
 	for range 100 {
 		one(every)
 	}
-	if _, err := g.Leave(id, true); err != nil || !w.Take(&s) || s.ReadTo != w.o.handed {
-		t.Fatalf("nobody there, and the mark at %d of %d: %v", s.ReadTo, w.o.handed, err)
+	if _, err := g.Leave(id, true); err != nil || !w.Take(&s) || s.DeliveryMark != w.o.delivered {
+		t.Fatalf("nobody there, and the mark at %d of %d: %v", s.DeliveryMark, w.o.delivered, err)
 	}
 	// Before that is applied nothing is handed out under the old mark.
 	id = join(t, g, Options{}, 1)
@@ -323,8 +323,8 @@ func TestReservePace(t *testing.T) {
 		t.Fatal("nobody waits")
 	}
 	w.Apply(&reserve)
-	if w.Apply(&s); w.ReadTo() != reserve.ReadTo { // they may overtake each other
-		t.Fatalf("the mark is at %d, below %d", w.ReadTo(), reserve.ReadTo)
+	if w.Apply(&s); w.DeliveryMark() != reserve.DeliveryMark { // they may overtake each other
+		t.Fatalf("the mark is at %d, below %d", w.DeliveryMark(), reserve.DeliveryMark)
 	}
 	if outs, _ := g.Pump(now, 100); len(outs) != 1 {
 		t.Fatal("nothing handed out")
@@ -337,14 +337,14 @@ func TestUnknownMembers(t *testing.T) {
 	_, pull := g.Acquire(7, 1, 0)
 	_, from := g.AcquireFrom(7, 0, 1, 0)
 	for _, err := range []error{g.Grant(7, 1), g.Stop(7), leave, pull, from} {
-		if !errors.Is(err, ErrNoMember) {
+		if !errors.Is(err, ErrNoConsumer) {
 			t.Fatal(err)
 		}
 	}
 	if _, err := g.Settle(3, Ack{}, 0); !errors.Is(err, ErrNotLeader) {
 		t.Fatal(err)
 	}
-	if _, err := g.Settle(0, Ack{Member: 7, Outcome: Accept}, 0); !errors.Is(err, ErrStale) {
+	if _, err := g.Settle(0, Ack{Consumer: 7, Outcome: Accept}, 0); !errors.Is(err, ErrStale) {
 		t.Fatal(err)
 	}
 }

@@ -10,8 +10,7 @@ func (m mark) before(o mark) bool {
 	return m.key < o.key || m.key == o.key && m.offset < o.offset
 }
 
-// markHeap is a binary heap, lowest first. Entries are not removed when they
-// have become pointless; whoever meets one drops it.
+// markHeap is a min-heap with lazy deletion.
 type markHeap []mark
 
 func (h *markHeap) push(m mark) {
@@ -55,7 +54,7 @@ func (h markHeap) down(i int) {
 	}
 }
 
-// filter keeps what keep says and restores the order.
+// filter removes the entries that keep rejects.
 func (h *markHeap) filter(keep func(mark) bool) {
 	s := (*h)[:0]
 	for _, m := range *h {

@@ -1,10 +1,8 @@
 package sharegroup
 
-// Pass gives a record that a member holds to another one, without a time limit:
-// for a holder that is to outlive the member it was handed out to. It returns false,
-// having changed nothing, if the first does not hold it. It is no hand-out: the
-// counts stay, and the other member may lie idle for ever.
-func (w *Window) Pass(from, to MemberID, offset int64) bool {
+// Pass transfers an acquired record to another consumer without a lock timeout or a
+// change of counts. It returns false if the first consumer does not hold it.
+func (w *Window) Pass(from, to ConsumerID, offset int64) bool {
 	o := w.o
 	if o == nil {
 		return false
@@ -22,18 +20,16 @@ func (w *Window) Pass(from, to MemberID, offset int64) bool {
 	s.member, s.deadline = to, 0
 	p.held |= 1 << i
 	o.acquired++
-	o.note(o.holderOf(Taker{Member: to, Pull: true}), offset)
+	o.note(o.holderOf(Taker{Consumer: to, Pull: true}), offset)
 	return true
 }
 
-// Hold hands out the record at offset itself to a member, without a time limit and whatever its credit, if
-// nobody else holds it: one that it held before, under an earlier leader or before
-// it left. What lies before it unread is as if it had been given back, which is
-// what it has been, or nearly: a record that somebody held was handed out in its
-// turn.
-func (w *Window) Hold(id MemberID, offset int64) bool {
+// Reacquire gives a specific record to a consumer that held it before, regardless of
+// credit and without a lock timeout, unless another holds it. Unread records before it
+// become requeued, since they must have been delivered earlier.
+func (w *Window) Reacquire(id ConsumerID, offset int64) bool {
 	o := w.o
-	if o == nil || offset < w.floor || offset >= o.end || w.Settled(offset) {
+	if o == nil || offset < w.ackFloor || offset >= o.end || w.Settled(offset) {
 		return false
 	}
 	if offset >= o.next {
@@ -59,13 +55,13 @@ func (w *Window) Hold(id MemberID, offset int64) bool {
 	p.held |= 1 << i
 	h := o.lookup(id)
 	if h == nil {
-		h = o.holderOf(Taker{Member: id})
+		h = o.holderOf(Taker{Consumer: id})
 	}
 	w.taken(h, offset, 0)
 	return true
 }
 
-// passOver makes what is unread up to offset given back.
+// passOver marks the unread records up to offset as requeued.
 func (w *Window) passOver(offset int64) {
 	o := w.o
 	for o.next <= offset {
@@ -82,7 +78,7 @@ func (w *Window) passOver(offset int64) {
 			}
 		}
 		o.next = to
-		o.handed = max(o.handed, to)
+		o.delivered = max(o.delivered, to)
 		if to == o.gap {
 			w.advance()
 		}
@@ -94,13 +90,13 @@ func (w *Window) passOver(offset int64) {
 }
 
 // Pass is Window.Pass on the window of a partition.
-func (g *Group) Pass(from, to MemberID, partition int32, offset int64) bool {
+func (g *Group) Pass(from, to ConsumerID, partition int32, offset int64) bool {
 	w := g.Window(partition)
-	return w != nil && g.members[to] != nil && w.Pass(from, to, offset)
+	return w != nil && g.byID[to] != nil && w.Pass(from, to, offset)
 }
 
-// Hold is Window.Hold on the window of a partition.
-func (g *Group) Hold(id MemberID, partition int32, offset int64) bool {
+// Reacquire calls Window.Reacquire on a partition's window.
+func (g *Group) Reacquire(id ConsumerID, partition int32, offset int64) bool {
 	w := g.Window(partition)
-	return w != nil && g.members[id] != nil && w.Hold(id, offset)
+	return w != nil && g.byID[id] != nil && w.Reacquire(id, offset)
 }

@@ -15,7 +15,7 @@ func (c *crowd) hold(t *rapid.T) {
 	at := place{partition: rapid.Int32Range(0, int32(len(c.ends)-1)).Draw(t, "partition")}
 	at.offset = rapid.Int64Range(0, c.ends[at.partition]+2).Draw(t, "offset")
 	want := at.offset < c.ends[at.partition] && !c.done[at] && c.holder[at] == 0
-	if got := c.g.Hold(id, at.partition, at.offset); got != want {
+	if got := c.g.Reacquire(id, at.partition, at.offset); got != want {
 		t.Fatalf("hold %v: %v, want %v", at, got, want)
 	}
 	if want {
@@ -41,7 +41,7 @@ func (c *crowd) pass(t *rapid.T) {
 }
 
 // lowest returns the first record that is held, with its holder.
-func (c *crowd) lowest() map[place]MemberID {
+func (c *crowd) lowest() map[place]ConsumerID {
 	var low *place
 	for at := range c.holder {
 		if low == nil || at.partition < low.partition || at.partition == low.partition && at.offset < low.offset {
@@ -51,7 +51,7 @@ func (c *crowd) lowest() map[place]MemberID {
 	if low == nil {
 		return nil
 	}
-	return map[place]MemberID{*low: c.holder[*low]}
+	return map[place]ConsumerID{*low: c.holder[*low]}
 }
 
 // TestHold: a record is taken by its offset before others get any, what lies before
@@ -63,12 +63,12 @@ func TestHold(t *testing.T) {
 	a, _ := g.Join(Options{})
 	keep, _ := g.Join(Options{Pull: true})
 	for _, offset := range []int64{50, 12} {
-		if !g.Hold(keep, 3, offset) || g.Hold(a, 3, offset) {
+		if !g.Reacquire(keep, 3, offset) || g.Reacquire(a, 3, offset) {
 			t.Fatalf("%d", offset)
 		}
 	}
 	for _, offset := range []int64{9, 100} {
-		if g.Hold(keep, 3, offset) {
+		if g.Reacquire(keep, 3, offset) {
 			t.Fatalf("%d is not there", offset)
 		}
 	}
@@ -80,7 +80,7 @@ func TestHold(t *testing.T) {
 	}
 	next := int64(10)
 	for more := true; more; {
-		var outs []Handout
+		var outs []Assignment
 		outs, more = g.Pump(0, 7)
 		for _, out := range outs {
 			for _, r := range out.Runs {
@@ -105,7 +105,7 @@ func TestHold(t *testing.T) {
 	if g.Held(keep) != 3 || w.Ready() != 87 {
 		t.Fatal(g.Held(keep), w.Ready())
 	}
-	if res, err := g.Settle(3, Ack{Member: keep, First: 0, Last: 99, Outcome: Accept}, 0); res.Records != 3 || err != nil {
+	if res, err := g.Settle(3, Ack{Consumer: keep, First: 0, Last: 99, Outcome: Accept}, 0); res.Records != 3 || err != nil {
 		t.Fatal(res, err)
 	}
 }

@@ -2,28 +2,28 @@ package sharegroup
 
 import "slices"
 
-// MemberID names a member of a group under one leader. 0 is nobody.
-type MemberID uint32
+// ConsumerID identifies a consumer within one term. 0 is invalid.
+type ConsumerID uint32
 
 // Taker is a member as a window sees it.
 type Taker struct {
-	Member MemberID
+	Consumer ConsumerID
 	// Lock is how long a hand-out may be held, in nanoseconds; 0 is until it is
 	// settled or the member leaves.
 	Lock int64
 	// Auto accepts a record by handing it out (AMQP no_ack, MQTT QoS 0).
 	Auto bool
-	// Pull takes what there is and waits for readTo only if that is nothing.
+	// Pull takes the available records and waits for the delivery mark only if there are
+	// none.
 	Pull bool
 }
 
-// holder is what a window keeps of a member that takes from it.
+// holder is a window's state for one consumer.
 type holder struct {
 	Taker
 	held int
-	// log lists what was handed out to the member, in that order. It is swept
-	// when little of it is held any more, so settling need not search it and
-	// ReleaseAll need not search the window.
+	// log lists the consumer's deliveries in order. It is pruned lazily, so that neither
+	// settling nor ReleaseAll needs a search.
 	log []int64
 }
 
@@ -35,13 +35,13 @@ func stale(n, useful int) bool { return n > 4*useful+slack }
 const slack = 64
 
 // note adds a hand-out to the member's log.
-func (o *overlay) note(h *holder, offset int64) {
+func (o *inFlight) note(h *holder, offset int64) {
 	h.log = append(h.log, offset)
 	h.held++
 }
 
-// sweepLog leaves in the log what the member holds, sorted, each once.
-func (o *overlay) sweepLog(h *holder) {
+// sweepLog reduces the log to the sorted offsets that the consumer still holds.
+func (o *inFlight) sweepLog(h *holder) {
 	if h.held == 0 {
 		h.log = clip(h.log[:0])
 		return
@@ -73,18 +73,18 @@ func clip[T any](s []T) []T {
 }
 
 // holderOf returns the entry of a member, made if it is missing.
-func (o *overlay) holderOf(t Taker) *holder {
-	if h := o.last; h != nil && h.Member == t.Member {
+func (o *inFlight) holderOf(t Taker) *holder {
+	if h := o.last; h != nil && h.Consumer == t.Consumer {
 		h.Taker = t
 		return h
 	}
-	h := o.holders[t.Member]
+	h := o.holders[t.Consumer]
 	if h == nil {
 		h = &holder{}
 		if o.holders == nil {
-			o.holders = make(map[MemberID]*holder)
+			o.holders = make(map[ConsumerID]*holder)
 		}
-		o.holders[t.Member] = h
+		o.holders[t.Consumer] = h
 	}
 	h.Taker = t
 	o.last = h
@@ -92,8 +92,8 @@ func (o *overlay) holderOf(t Taker) *holder {
 }
 
 // lookup returns the entry of a member, or nil.
-func (o *overlay) lookup(id MemberID) *holder {
-	if o.last != nil && o.last.Member == id {
+func (o *inFlight) lookup(id ConsumerID) *holder {
+	if o.last != nil && o.last.Consumer == id {
 		return o.last
 	}
 	h := o.holders[id]
@@ -104,11 +104,11 @@ func (o *overlay) lookup(id MemberID) *holder {
 }
 
 // heldBy returns page and slot of a record if h holds it.
-func (o *overlay) heldBy(h *holder, offset int64) (p *page, i int, ok bool) {
+func (o *inFlight) heldBy(h *holder, offset int64) (p *page, i int, ok bool) {
 	p = o.dir.find(offset)
 	if p == nil {
 		return nil, 0, false
 	}
 	i = int(offset & pageMask)
-	return p, i, p.held&(1<<i) != 0 && p.slots[i].member == h.Member
+	return p, i, p.held&(1<<i) != 0 && p.slots[i].member == h.Consumer
 }

@@ -14,14 +14,14 @@ func (w *Window) lock(offset, deadline int64) {
 }
 
 // sweepLocks drops the locks that are over once they are most of the list.
-func (o *overlay) sweepLocks() {
+func (o *inFlight) sweepLocks() {
 	if stale(len(o.locks), o.timed) {
 		o.locks.filter(o.locked)
 	}
 }
 
 // locked says whether m is the lock of a held record.
-func (o *overlay) locked(m mark) bool {
+func (o *inFlight) locked(m mark) bool {
 	p := o.dir.find(m.offset)
 	if p == nil {
 		return false
@@ -66,7 +66,7 @@ func (w *Window) Expire(now int64) (n int) {
 		n++
 		p, i := o.dir.find(m.offset), int(m.offset&pageMask)
 		o.unhold(p, 1<<i, o.lookup(p.slots[i].member))
-		w.giveBack(p, i, true)
+		w.requeue(p, i, true)
 		o.drain(p)
 	}
 	if n > 0 {

@@ -5,13 +5,12 @@ import (
 	"math"
 )
 
-// ErrExclusive says that an exclusive consumer is there, or that one cannot come
-// because others are.
+// ErrExclusive means that a join conflicts with an exclusive consumer.
 var ErrExclusive = errors.New("sharegroup: exclusive consumer")
 
-// ErrNoMember says that the member is unknown: it never joined this leader, or
+// ErrNoConsumer says that the member is unknown: it never joined this leader, or
 // has left.
-var ErrNoMember = errors.New("sharegroup: no such member")
+var ErrNoConsumer = errors.New("sharegroup: no such member")
 
 // Options say how a member joins.
 type Options struct {
@@ -26,22 +25,22 @@ type Options struct {
 	Pull bool
 }
 
-// member is a consumer in a Group.
-type member struct {
+// consumer is one consumer in a Group.
+type consumer struct {
 	Taker
 	credit    int
 	exclusive bool
 	pull      bool
 	stopped   bool
 
-	// The ring of those whose turn comes.
-	prev, next *member
+	// Round-robin ring of consumers with credit.
+	prev, next *consumer
 	out        int    // index of its hand-out of pump number stamp
 	stamp      uint64 // pump that out belongs to
 }
 
 // Join adds a member without credit.
-func (g *Group) Join(opt Options) (MemberID, error) {
+func (g *Group) Join(opt Options) (ConsumerID, error) {
 	if !opt.Pull && (g.exclusive || opt.Exclusive && g.consumers > 0) {
 		return 0, ErrExclusive
 	}
@@ -49,85 +48,84 @@ func (g *Group) Join(opt Options) (MemberID, error) {
 		if g.lastID++; g.lastID == 0 {
 			continue
 		}
-		if _, taken := g.members[g.lastID]; !taken {
+		if _, taken := g.byID[g.lastID]; !taken {
 			break
 		}
 	}
-	m := &member{
-		Taker:     Taker{Member: g.lastID, Lock: opt.Lock, Auto: opt.Auto, Pull: opt.Pull},
+	m := &consumer{
+		Taker:     Taker{Consumer: g.lastID, Lock: opt.Lock, Auto: opt.Auto, Pull: opt.Pull},
 		exclusive: opt.Exclusive && !opt.Pull, pull: opt.Pull,
 	}
 	if !m.pull {
 		g.consumers++
 	}
 	g.exclusive = g.exclusive || m.exclusive
-	g.members[m.Member] = m
-	return m.Member, nil
+	g.byID[m.Consumer] = m
+	return m.Consumer, nil
 }
 
 // Grant adds credit: so many records more may be handed out to the member. A
 // negative n takes credit back, down to none.
-func (g *Group) Grant(id MemberID, n int) error {
-	m := g.members[id]
+func (g *Group) Grant(id ConsumerID, n int) error {
+	m := g.byID[id]
 	if m == nil {
-		return ErrNoMember
+		return ErrNoConsumer
 	}
 	if n > math.MaxInt-m.credit {
 		n = math.MaxInt - m.credit
 	}
 	m.credit = max(0, m.credit+n)
-	g.place(m)
+	g.updateRing(m)
 	return nil
 }
 
 // Credit returns how many records more the member may get.
-func (g *Group) Credit(id MemberID) int {
-	if m := g.members[id]; m != nil {
+func (g *Group) Credit(id ConsumerID) int {
+	if m := g.byID[id]; m != nil {
 		return m.credit
 	}
 	return 0
 }
 
-// Stop ends hand-outs to a member (basic.cancel). It keeps what it holds and may
-// settle it, and no longer counts as a consumer. Leave must follow some time.
-func (g *Group) Stop(id MemberID) error {
-	m := g.members[id]
+// Stop ends delivery to a consumer (basic.cancel), which can still settle its records.
+// Leave must follow eventually.
+func (g *Group) Stop(id ConsumerID) error {
+	m := g.byID[id]
 	if m == nil {
-		return ErrNoMember
+		return ErrNoConsumer
 	}
 	if !m.stopped {
 		m.stopped = true
-		g.dismiss(m)
-		g.place(m)
+		g.deactivate(m)
+		g.updateRing(m)
 	}
 	return nil
 }
 
-// Leave removes a member and gives back what it holds, counted as failed or not.
-// It returns how many records that were. When the last one leaves, what was
-// reserved for nobody is given up.
-func (g *Group) Leave(id MemberID, counted bool) (n int, err error) {
-	m := g.members[id]
+// Leave removes a consumer, requeues its records, optionally as failed, and returns
+// their number. The last consumer's departure releases the reserved delivery mark.
+func (g *Group) Leave(id ConsumerID, counted bool) (n int, err error) {
+	m := g.byID[id]
 	if m == nil {
-		return 0, ErrNoMember
+		return 0, ErrNoConsumer
 	}
 	m.credit = 0
-	g.place(m)
+	g.updateRing(m)
 	if !m.stopped {
-		g.dismiss(m)
+		g.deactivate(m)
 	}
-	delete(g.members, id)
+	delete(g.byID, id)
 	for _, w := range g.windows {
 		n += w.ReleaseAll(id, counted)
 	}
-	if len(g.members) == 0 {
+	if len(g.byID) == 0 {
 		g.Exact()
 	}
 	return n, nil
 }
 
-// dismiss takes a member out of the consumers.
-func (g *Group) dismiss(m *member) {
+// deactivate removes a consumer from the active count.
+func (g *Group) deactivate(m *consumer) {
 	if !m.pull {
 		g.consumers--
 	}
@@ -136,9 +134,9 @@ func (g *Group) dismiss(m *member) {
 	}
 }
 
-// place puts a member into the ring or takes it out, as its credit says. A
-// newcomer's turn comes last.
-func (g *Group) place(m *member) {
+// updateRing adds a consumer at the end of the ring, or removes it, according to its
+// credit.
+func (g *Group) updateRing(m *consumer) {
 	wanted := m.credit > 0 && !m.stopped && !m.pull
 	switch {
 	case wanted && m.next == nil:

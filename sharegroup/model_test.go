@@ -10,12 +10,12 @@ type model struct {
 	policy Policy
 
 	// durable
-	settled map[int64]bool
-	failed  map[int64]uint16
-	readTo  int64
-	lowered uint64
-	term    uint64
-	epoch   uint32
+	settled      map[int64]bool
+	failed       map[int64]uint16
+	deliveryMark int64
+	lowered      uint64
+	term         uint64
+	epoch        uint32
 
 	// overlay
 	recs        map[int64]*modelRec // every offset below end
@@ -26,7 +26,7 @@ type model struct {
 	base        int64  // and to where
 	leaderTerm  uint64
 	acquisition uint64
-	locks       map[MemberID]int64
+	locks       map[ConsumerID]int64
 	accepted    map[int64]bool // gathered since the last Take
 	archived    map[int64]bool
 	failing     map[int64]uint16
@@ -46,7 +46,7 @@ const (
 
 type modelRec struct {
 	state       modelState
-	member      MemberID
+	member      ConsumerID
 	acquisition uint64
 	acquired    uint16
 	failed      uint16
@@ -67,9 +67,9 @@ func (m *model) floor() int64 {
 
 func (m *model) lead(term uint64, end int64, p Policy) {
 	m.policy, m.leaderTerm, m.end = p, term, end
-	m.again, m.handed, m.acquisition = m.readTo, 0, 0
+	m.again, m.handed, m.acquisition = m.deliveryMark, 0, 0
 	m.lowering = m.lowered
-	m.locks = map[MemberID]int64{}
+	m.locks = map[ConsumerID]int64{}
 	m.reopen()
 }
 
@@ -145,7 +145,7 @@ type modelOut struct {
 
 func (m *model) acquire(t Taker, n int, now int64) (outs []modelOut) {
 	m.acquisition++
-	m.locks[t.Member] = t.Lock
+	m.locks[t.Consumer] = t.Lock
 	for n > 0 {
 		if m.policy.MaxAcquired > 0 && !t.Auto && m.count(held) >= m.policy.MaxAcquired {
 			break
@@ -174,7 +174,7 @@ func (m *model) acquire(t Taker, n int, now int64) (outs []modelOut) {
 			r.state = gone
 			m.accepted[o] = true
 		} else {
-			r.state, r.member, r.acquisition, r.deadline = held, t.Member, m.acquisition, 0
+			r.state, r.member, r.acquisition, r.deadline = held, t.Consumer, m.acquisition, 0
 			if t.Lock > 0 {
 				r.deadline = now + t.Lock
 			}
@@ -187,9 +187,9 @@ func (m *model) acquire(t Taker, n int, now int64) (outs []modelOut) {
 // covered is where hand-outs end until a settlement says more.
 func (m *model) covered() int64 {
 	if m.lowering > m.lowered {
-		return min(m.readTo, m.base)
+		return min(m.deliveryMark, m.base)
 	}
-	return m.readTo
+	return m.deliveryMark
 }
 
 // exact is the lowest mark under which nothing that may have been seen comes back
@@ -198,9 +198,9 @@ func (m *model) exact() int64 { return max(m.again, m.handed) }
 
 func (m *model) mark(s *Settlement) {
 	if s.Lowered > m.lowered {
-		m.lowered, m.readTo = s.Lowered, s.ReadTo
+		m.lowered, m.deliveryMark = s.Lowered, s.DeliveryMark
 	} else if s.Lowered == m.lowered {
-		m.readTo = max(m.readTo, s.ReadTo)
+		m.deliveryMark = max(m.deliveryMark, s.DeliveryMark)
 	}
 }
 
@@ -235,7 +235,7 @@ func (m *model) settle(a Ack, now int64) (n int) {
 	var hit []int64
 	for o := a.First; o <= a.Last; o++ {
 		r := m.recs[o]
-		if r != nil && r.state == held && r.member == a.Member && (a.Acquisition == 0 || r.acquisition <= a.Acquisition) {
+		if r != nil && r.state == held && r.member == a.Consumer && (a.Acquisition == 0 || r.acquisition <= a.Acquisition) {
 			hit = append(hit, o)
 		}
 	}
@@ -251,12 +251,12 @@ func (m *model) settle(a Ack, now int64) (n int) {
 		case Gap:
 			r.state = gone
 			m.archived[o] = true
-		case Refuse:
-			m.bury(o, Refused)
+		case Reject:
+			m.bury(o, Rejected)
 		case Release, Fail:
 			m.giveBack(o, a.Outcome == Fail)
 		case Renew:
-			if lock := m.locks[a.Member]; lock > 0 {
+			if lock := m.locks[a.Consumer]; lock > 0 {
 				r.deadline = now + lock
 			}
 		}
@@ -264,7 +264,7 @@ func (m *model) settle(a Ack, now int64) (n int) {
 	return len(hit)
 }
 
-func (m *model) heldBy(id MemberID) (list []int64) {
+func (m *model) heldBy(id ConsumerID) (list []int64) {
 	for o, r := range m.recs {
 		if r.state == held && r.member == id {
 			list = append(list, o)
@@ -274,7 +274,7 @@ func (m *model) heldBy(id MemberID) (list []int64) {
 	return list
 }
 
-func (m *model) releaseAll(id MemberID, counted bool) int {
+func (m *model) releaseAll(id ConsumerID, counted bool) int {
 	list := m.heldBy(id)
 	for _, o := range list {
 		m.giveBack(o, counted)
@@ -409,7 +409,7 @@ func (m *model) apply(s *Settlement) bool {
 		for o := int64(0); o < s.SeekTo; o++ {
 			m.settled[o] = true
 		}
-		m.again = max(m.again, m.handed, m.readTo)
+		m.again = max(m.again, m.handed, m.deliveryMark)
 		m.lowering = m.lowered
 		m.reopen()
 		return true
@@ -467,9 +467,9 @@ func (m *model) take(s *Settlement) string {
 	}
 	m.gather()
 	if s.Lowered > m.lowering {
-		m.lowering, m.base = s.Lowered, s.ReadTo
+		m.lowering, m.base = s.Lowered, s.DeliveryMark
 	}
-	if s.Lowered < m.lowering || m.policy.ReadAhead > 0 && s.ReadTo < m.exact() {
+	if s.Lowered < m.lowering || m.policy.ReadAhead > 0 && s.DeliveryMark < m.exact() {
 		return "mark below what was handed out"
 	}
 	return ""

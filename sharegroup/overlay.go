@@ -2,13 +2,12 @@ package sharegroup
 
 import "math"
 
-// overlay is what only the leader knows and what goes with its leadership. A
-// record below next that has no slot and is not settled durably is on its way
-// there: its settlement is gathered, proposed, or waits for its dead letter.
-type overlay struct {
+// inFlight is the leader-only delivery state. An unsettled record below next without a
+// slot is settling: its settlement is pending or proposed, or it awaits its dead letter.
+type inFlight struct {
 	term   uint64
 	policy Policy
-	end    int64 // of the log
+	end    int64 // log end offset
 	next   int64 // the next unread record; never a settled one
 	gap    int64 // next..gap-1 is known to hold no settled or closing offset
 	again  int64 // records below may have been handed out before next passed them
@@ -22,7 +21,7 @@ type overlay struct {
 	returned int      // given-back records
 
 	acquisition uint64
-	holders     map[MemberID]*holder
+	holders     map[ConsumerID]*holder
 	last        *holder // the one used last
 	locks       markHeap
 	timed       int // held records with a deadline
@@ -40,17 +39,17 @@ type overlay struct {
 // Lead makes the window hand out records. end is the end of the log as of the
 // last applied entry, term the leadership the settlements will carry; every
 // entry of earlier leaders must have been applied. Everything unsettled is
-// available, and marked redelivered below readTo.
+// available, and marked redelivered below deliveryMark.
 func (w *Window) Lead(term uint64, end int64, policy Policy) {
-	w.o = &overlay{term: term, policy: policy, end: max(end, w.floor), again: w.readTo}
+	w.o = &inFlight{term: term, policy: policy, end: max(end, w.ackFloor), again: w.deliveryMark}
 	w.open()
 }
 
 // open starts the overlay at the floor with a new pending settlement.
 func (w *Window) open() {
 	o := w.o
-	o.next = w.floor
-	o.end = max(o.end, w.floor)
+	o.next = w.ackFloor
+	o.end = max(o.end, w.ackFloor)
 	o.ahead = w.settled.count
 	o.reserved(w)
 	w.newPending()
@@ -58,15 +57,14 @@ func (w *Window) open() {
 	w.wake()
 }
 
-// restart begins anew after a seek: what was held is held no longer, what was on
-// its way is void.
+// restart resets the in-flight state after a seek.
 func (w *Window) restart() {
 	old := w.o
-	w.o = &overlay{
+	w.o = &inFlight{
 		term: old.term, policy: old.policy, end: old.end,
-		again:       max(old.again, old.handed, w.readTo),
+		again:       max(old.again, old.delivered, w.deliveryMark),
 		acquisition: old.acquisition, ticket: old.ticket,
-		reservation: reservation{handed: old.handed, pace: old.pace},
+		reservation: reservation{delivered: old.delivered, pace: old.pace},
 	}
 	for _, r := range old.dir.live() {
 		pages.Put(r.p)
@@ -100,7 +98,7 @@ func (w *Window) Term() uint64 {
 // SetPolicy replaces the policy of a leading window.
 func (w *Window) SetPolicy(p Policy) {
 	if w.o != nil {
-		w.o.policy, w.o.waiting = p, nobody
+		w.o.policy, w.o.waiting = p, noneWaiting
 		w.wake()
 	}
 }
@@ -145,9 +143,9 @@ func (w *Window) settleAhead(first, last int64) {
 	if o.closing.spans > 0 {
 		o.closing.cut(first, last)
 	}
-	if first <= w.floor {
+	if first <= w.ackFloor {
 		w.settleSpan(first, last)
-		o.next = max(o.next, w.floor)
+		o.next = max(o.next, w.ackFloor)
 		o.ahead = w.settled.countFrom(o.next)
 	} else {
 		if first < o.next {
@@ -180,7 +178,7 @@ func (w *Window) Ready() int64 {
 	return int64(w.o.returned) + w.o.unread()
 }
 
-func (o *overlay) unread() int64 {
+func (o *inFlight) unread() int64 {
 	return max(0, o.end-o.next-o.ahead-o.closing.count)
 }
 
@@ -200,7 +198,7 @@ func (w *Window) Settling() int64 {
 		return 0
 	}
 	settledBelow := w.settled.count - o.ahead
-	return o.next - w.floor - settledBelow - int64(o.acquired+o.returned)
+	return o.next - w.ackFloor - settledBelow - int64(o.acquired+o.returned)
 }
 
 // HasAvailable says whether Acquire would hand out a record: one that is
@@ -226,7 +224,7 @@ func (w *Window) Peek() (offset int64, ok bool) {
 }
 
 // Held returns how many records a member holds.
-func (w *Window) Held(id MemberID) int {
+func (w *Window) Held(id ConsumerID) int {
 	if w.o == nil {
 		return 0
 	}
@@ -237,7 +235,7 @@ func (w *Window) Held(id MemberID) int {
 }
 
 // HeldBy appends the offsets that a member holds to dst, in their order.
-func (w *Window) HeldBy(dst []int64, id MemberID) []int64 {
+func (w *Window) HeldBy(dst []int64, id ConsumerID) []int64 {
 	if w.o == nil {
 		return dst
 	}
@@ -249,7 +247,7 @@ func (w *Window) HeldBy(dst []int64, id MemberID) []int64 {
 	return append(dst, h.log...)
 }
 
-// Footprint is what a leading window keeps in memory.
+// Footprint counts a leading window's data structures.
 type Footprint struct {
 	Slots   int // records in flight or given back
 	Pages   int // each with up to 32 slots
@@ -260,7 +258,7 @@ type Footprint struct {
 	Pending int // entries of the settlement being gathered
 }
 
-// Footprint counts what the window keeps, for tests and metrics. It walks it.
+// Footprint walks the window and counts its data structures, for tests and metrics.
 func (w *Window) Footprint() Footprint {
 	f := Footprint{Spans: w.settled.spans, Failed: len(w.failed)}
 	o := w.o

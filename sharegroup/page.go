@@ -11,13 +11,13 @@ const (
 	pageMask = pageSize - 1
 )
 
-// slot is what the leader remembers of one record in flight or given back.
+// slot is the leader's state for one acquired or requeued record.
 type slot struct {
-	member      MemberID // holder, if held
-	acquired    uint16   // hand-outs so far
-	failed      uint16   // counted returns so far, logged or on their way
-	acquisition uint64   // number of the last hand-out
-	deadline    int64    // end of the lock, 0 for a session-bound one
+	member      ConsumerID // holder, if held
+	acquired    uint16     // hand-outs so far
+	failed      uint16     // counted returns so far, logged or on their way
+	acquisition uint64     // number of the last hand-out
+	deadline    int64      // end of the lock, 0 for a session-bound one
 }
 
 // page holds the slots of pageSize neighbouring offsets. A record has a slot

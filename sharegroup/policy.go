@@ -2,8 +2,8 @@ package sharegroup
 
 import "math"
 
-// Policy is what a group's creator fixed. It steers the leader only: applied
-// settlements carry results, so a policy may change at any time.
+// Policy holds a group's settings. Only the leader uses it, and settlements carry
+// results, so it may change at any time.
 type Policy struct {
 	// Limit is the point at which a record is archived instead of given back.
 	Limit Limit
@@ -15,9 +15,9 @@ type Policy struct {
 	// MaxAcquired bounds the records of one window that are held at the same
 	// time, 0 is no bound. It is a count, not a span.
 	MaxAcquired int
-	// ReadAhead is how the redelivered flag survives a crash. 0: readTo is logged
+	// ReadAhead is how the redelivered flag survives a crash. 0: deliveryMark is logged
 	// with the next settlement, and a record handed out but not yet covered
-	// comes back unmarked. n > 0: nothing is handed out that an applied readTo
+	// comes back unmarked. n > 0: nothing is handed out that an applied deliveryMark
 	// does not cover; at a low rate just that is marked redelivered, and under load
 	// up to n records more, which are reserved ahead.
 	ReadAhead int
@@ -29,7 +29,7 @@ type Limit struct {
 	Max uint32
 }
 
-// Counter names what a Limit counts.
+// Counter selects the count that a Limit applies to.
 type Counter uint8
 
 // NoLimit tries for ever. OnFailed archives a record at the counted return that
@@ -56,7 +56,7 @@ func (p *Policy) over(acquired, failed uint16) bool {
 	return false
 }
 
-// bump counts up and stops at the top.
+// bump is a saturating increment.
 func bump(n uint16) uint16 {
 	if n == math.MaxUint16 {
 		return n

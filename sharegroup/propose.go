@@ -15,20 +15,18 @@ func (w *Window) newPending() {
 	o.failedKept = 0
 }
 
-// Take moves what has been gathered into s, coalesced, to be logged; it returns
-// false if there is nothing. The slices of s change owner: the window reuses the
-// old ones, and the caller owns the new ones until it calls Take with s again.
+// Take moves the pending settlement into s and returns false if there is none. It swaps
+// slices: the caller owns those in s until its next Take.
 //
-// The caller proposes the settlement and calls Apply when it is committed. If it
-// certainly will not be, the caller proposes the same settlement again, as often
-// as needed and in any order, as long as the window leads in that term. If that
-// is unknown it does nothing: either Apply comes or Unlead.
+// The caller proposes s and calls Apply after the commit. If the proposal certainly
+// failed, it may be repeated in any order within the term. If the outcome is unknown,
+// the caller waits for Apply or Unlead.
 func (w *Window) Take(s *Settlement) bool {
 	o := w.o
 	if !w.Pending() {
 		return false
 	}
-	o.pending.ReadTo, o.pending.Lowered = o.reserve()
+	o.pending.DeliveryMark, o.pending.Lowered = o.reserve()
 	o.pending.normalize()
 	*s, o.pending = o.pending, *s
 	w.newPending()
@@ -58,7 +56,7 @@ func (w *Window) Archive(first, last int64) (ticket uint64) {
 	if o == nil {
 		return 0
 	}
-	for off := max(first, w.floor); off <= min(last, o.next-1); off++ {
+	for off := max(first, w.ackFloor); off <= min(last, o.next-1); off++ {
 		if p := o.dir.find(off); p == nil || (p.held|p.back)&(1<<(off&pageMask)) == 0 {
 			w.archive(off, off)
 		}

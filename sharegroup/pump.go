@@ -1,10 +1,10 @@
 package sharegroup
 
-// Handout is what one member gets in one step.
-type Handout struct {
-	Member MemberID
-	Auto   bool // accepted already, nothing to settle
-	Runs   []Run
+// Assignment is the records that one consumer gets in one step.
+type Assignment struct {
+	Consumer ConsumerID
+	Auto     bool // accepted already, nothing to settle
+	Runs     []Run
 }
 
 // quantum is how many records a window may hand out before the next one's turn.
@@ -15,7 +15,7 @@ const quantum = 64
 // and takes them off the credit. The result is grouped by member, in the order of
 // first turns; it and all in it is reused by the next Pump or Acquire. more says
 // that the budget ended the step: pump again, after others have had their turn.
-func (g *Group) Pump(now int64, budget int) (outs []Handout, more bool) {
+func (g *Group) Pump(now int64, budget int) (outs []Assignment, more bool) {
 	g.begin()
 	for budget > 0 && g.turn != nil && len(g.ready) > 0 {
 		w := g.ready[0]
@@ -36,8 +36,8 @@ func (g *Group) Pump(now int64, budget int) (outs []Handout, more bool) {
 	return g.outs, g.turn != nil && len(g.ready) > 0
 }
 
-// demand tells a window how many records more the members whose turn comes could
-// take from it, if that is more than it has reserved.
+// demand reports the consumers' total credit to a window if that exceeds its
+// reservation.
 func (g *Group) demand(w *Window) {
 	if g.policy.ReadAhead == 0 || g.turn == nil {
 		return
@@ -56,8 +56,7 @@ func (g *Group) demand(w *Window) {
 	w.want(n)
 }
 
-// serve gives the member whose turn it is one record, or what it may have if it
-// is the only one, and moves on.
+// serve gives the next consumer one record, or all it can take if it is the only one.
 func (g *Group) serve(w *Window, most int, now int64) int {
 	m := g.turn
 	n := 1
@@ -68,7 +67,7 @@ func (g *Group) serve(w *Window, most int, now int64) int {
 		return 0
 	}
 	if m.credit -= n; m.credit == 0 {
-		g.place(m)
+		g.updateRing(m)
 	} else {
 		g.turn = m.next
 	}
@@ -76,12 +75,12 @@ func (g *Group) serve(w *Window, most int, now int64) int {
 }
 
 // give acquires for a member into its hand-out and returns how many it got.
-func (g *Group) give(w *Window, m *member, n int, now int64) int {
+func (g *Group) give(w *Window, m *consumer, n int, now int64) int {
 	if m.stamp != g.stamp {
 		m.stamp, m.out = g.stamp, len(g.outs)
 		g.extend()
 		out := &g.outs[m.out]
-		out.Member, out.Auto, out.Runs = m.Member, m.Auto, out.Runs[:0]
+		out.Consumer, out.Auto, out.Runs = m.Consumer, m.Auto, out.Runs[:0]
 	}
 	out := &g.outs[m.out]
 	known := len(out.Runs)
@@ -121,11 +120,11 @@ func (g *Group) extend() {
 		g.outs = g.outs[:n+1]
 		return
 	}
-	g.outs = append(g.outs, Handout{})
+	g.outs = append(g.outs, Assignment{})
 }
 
-// rotate puts the first window of the line at its end, or takes it out if it has
-// nothing available now; then an event puts it back.
+// rotate moves the first ready window to the end of the queue, or removes it if it has
+// nothing available.
 func (g *Group) rotate(w *Window) {
 	n := len(g.ready) - 1
 	copy(g.ready, g.ready[1:])
@@ -143,11 +142,11 @@ func (g *Group) rotate(w *Window) {
 // each other. Where MaxAcquired bounds the group, a member gets at most its share
 // of the room, so that a greedy one does not starve the others. The result is
 // valid until the next Pump or Acquire.
-func (g *Group) Acquire(id MemberID, n int, now int64) ([]Run, error) {
+func (g *Group) Acquire(id ConsumerID, n int, now int64) ([]Run, error) {
 	g.begin()
-	m := g.members[id]
+	m := g.byID[id]
 	if m == nil {
-		return nil, ErrNoMember
+		return nil, ErrNoConsumer
 	}
 	if m.stopped {
 		return nil, nil
@@ -168,8 +167,8 @@ func (g *Group) Acquire(id MemberID, n int, now int64) ([]Run, error) {
 	return g.outs[0].Runs, nil
 }
 
-// await tells windows whose hand-outs wait that n records more are wanted, so that
-// those who wait together are served together.
+// await reports demand for n more records to blocked windows, so that one commit serves
+// all waiters.
 func (g *Group) await(n int) {
 	for _, w := range g.windows {
 		if w.Blocked() {
@@ -179,12 +178,12 @@ func (g *Group) await(n int) {
 }
 
 // AcquireFrom is Acquire on one partition.
-func (g *Group) AcquireFrom(id MemberID, partition int32, n int, now int64) ([]Run, error) {
+func (g *Group) AcquireFrom(id ConsumerID, partition int32, n int, now int64) ([]Run, error) {
 	g.begin()
-	m, w := g.members[id], g.Window(partition)
+	m, w := g.byID[id], g.Window(partition)
 	switch {
 	case m == nil:
-		return nil, ErrNoMember
+		return nil, ErrNoConsumer
 	case w == nil:
 		return nil, ErrNotLeader
 	case m.stopped:
@@ -202,10 +201,10 @@ func (g *Group) AcquireFrom(id MemberID, partition int32, n int, now int64) ([]R
 	return g.outs[0].Runs, nil
 }
 
-// share bounds what one Acquire may take from a window.
+// share returns one consumer's fair share of MaxAcquired.
 func (g *Group) share(w *Window, n int) int {
 	if limit := g.policy.MaxAcquired; limit > 0 {
-		n = min(n, max(1, (limit-w.o.acquired)/len(g.members)))
+		n = min(n, max(1, (limit-w.o.acquired)/len(g.byID)))
 	}
 	return n
 }

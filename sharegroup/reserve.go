@@ -1,41 +1,39 @@
 package sharegroup
 
-// reservation is how the overlay keeps readTo above what it hands out. readTo is
-// logged before, so hand-outs wait for it; how much more than what they wait for is
-// reserved is a matter of pace.
+// reservation keeps the logged delivery mark above all deliveries. Deliveries wait for
+// the mark to commit; pace decides how far ahead to reserve.
 //
-// Lowering readTo is safe because nothing above is handed out from the moment the
-// lowering is taken until readTo is applied with its number (see covered).
+// Lowering the mark is safe because nothing above the new value is delivered until the
+// lowering is applied; see covered.
 type reservation struct {
-	handed  int64  // what was handed out lies below
-	logged  int64  // readTo of the settlements taken so far
-	lowered uint64 // and how often that was lowered
-	base    int64  // to where, the last time
-	lower   bool   // it is to be lowered
-	wanted  int64  // hand-outs could go on to there now
-	waiting int64  // a hand-out of this record waits for readTo if it is still the next
+	delivered int64  // end of the delivered offsets
+	logged    int64  // deliveryMark of the settlements taken so far
+	lowered   uint64 // times the mark was lowered
+	base      int64  // value of the last lowering
+	lower     bool   // it is to be lowered
+	wanted    int64  // hand-outs could go on to there now
+	waiting   int64  // blocked offset, if it is still next
 	pace
 }
 
-// nobody waits.
-const nobody = -1
+// noneWaiting means that no delivery is blocked.
+const noneWaiting = -1
 
 // pace decides whether to reserve ahead of demand: only when hand-outs have waited
 // again and again, so that the mark of a slow group is exact.
 type pace struct {
-	margin  int64 // records reserved ahead
-	streak  int64 // waits in quick succession, long ones counted more
-	run     int64 // records handed out for the first time since the last wait
-	paused  bool  // a wait is not over yet
-	resumed int64 // when hand-outs went on after a wait
-	looked  int64 // time of the last Calm
-	fresh   int64 // records handed out for the first time since then
+	margin    int64 // records reserved ahead
+	streak    int64 // waits in quick succession, long ones counted more
+	run       int64 // records handed out for the first time since the last wait
+	paused    bool  // a wait is not over yet
+	resumed   int64 // when hand-outs went on after a wait
+	checkedAt int64 // time of the last Decay
+	fresh     int64 // records handed out for the first time since then
 }
 
-// Shape of the pace. Waits follow each other quickly if there is less than
-// quickly, in nanoseconds, between them; so many of them are put up with, fewer
-// if more than heavy records go out in between. Then twice as many are reserved
-// ahead as go out between two waits, at least firstStep.
+// Pacing parameters. Reserving ahead starts after a streak of waits less than quickly
+// nanoseconds apart, sooner if more than heavy records are delivered between them. The
+// margin is twice the records between waits, at least firstStep.
 const (
 	quickly   = 20_000_000
 	patience  = 16
@@ -43,27 +41,26 @@ const (
 	firstStep = 32
 )
 
-// reserved begins with what is logged.
-func (o *overlay) reserved(w *Window) {
-	o.logged, o.lowered, o.base = w.readTo, w.lowered, w.readTo
-	o.waiting = nobody
+// reserved initializes the reservation from the logged mark.
+func (o *inFlight) reserved(w *Window) {
+	o.logged, o.lowered, o.base = w.deliveryMark, w.lowered, w.deliveryMark
+	o.waiting = noneWaiting
 }
 
-// seen is the lowest sound readTo: what this leader or an earlier one may have
-// handed out lies below.
-func (o *overlay) seen() int64 { return max(o.again, o.handed) }
+// seen returns the lowest mark that covers all deliveries by any leader.
+func (o *inFlight) seen() int64 { return max(o.again, o.delivered) }
 
-// blocked says that a hand-out waits for readTo. When next has moved by other
+// blocked says that a hand-out waits for deliveryMark. When next has moved by other
 // means, it is to be tried again.
-func (o *overlay) blocked() bool { return o.waiting == o.next }
+func (o *inFlight) blocked() bool { return o.waiting == o.next }
 
-// covered returns the offset below which records may be handed out: the applied
-// readTo, but while a lowering is on its way no more than what that leaves.
+// covered returns the offset below which delivery is allowed: the applied mark, capped
+// by an in-flight lowering.
 func (w *Window) covered() int64 {
 	if w.lowered < w.o.lowered {
-		return min(w.readTo, w.o.base)
+		return min(w.deliveryMark, w.o.base)
 	}
-	return w.readTo
+	return w.deliveryMark
 }
 
 // Pending says whether Take would return something.
@@ -72,53 +69,52 @@ func (w *Window) Pending() bool {
 	return o != nil && (!o.pending.Empty() || o.readTarget() > o.logged || o.lowering())
 }
 
-// Urgent says that hand-outs wait for what Take returns: propose it at once.
+// Urgent reports that deliveries are blocked on the pending settlement, which should be
+// proposed immediately.
 func (w *Window) Urgent() bool { return w.Blocked() && w.o.readTarget() > w.o.logged }
 
 // Blocked says that records are withheld until a settlement that covers them by
-// readTo is applied: an empty Acquire does not mean an empty window.
+// deliveryMark is applied: an empty Acquire does not mean an empty window.
 func (w *Window) Blocked() bool { return w.o != nil && w.o.blocked() }
 
-// Ahead says that readTo is above what was handed out: after a crash records
-// would be marked redelivered that nobody has seen.
+// Ahead reports that the mark is above the delivered offsets, so a crash would flag
+// undelivered records as redelivered.
 func (w *Window) Ahead() bool {
 	o := w.o
 	return o != nil && o.policy.ReadAhead > 0 && o.logged > o.seen()
 }
 
-// Exact has readTo lowered to what was handed out, with the next settlement.
-// Hand-outs that wait, wait no longer. It is for when nobody takes records: the
-// next to do so has to wait for a reservation.
+// Exact lowers the mark to the delivered offsets with the next settlement, and cancels
+// waits. Use it when no consumer is active.
 func (w *Window) Exact() {
 	o := w.o
 	if o == nil || o.policy.ReadAhead == 0 {
 		return
 	}
 	o.pace = pace{}
-	o.waiting, o.wanted, o.lower = nobody, 0, true
+	o.waiting, o.wanted, o.lower = noneWaiting, 0, true
 	if o.lowering() {
 		w.markDirty()
 	}
 	w.wake()
 }
 
-// Calm is to be called from time to time while Ahead. If few records were handed
-// out since the last time it stops reserving ahead and has readTo lowered, with the
-// next settlement.
-func (w *Window) Calm(now int64) {
+// Decay stops reserving ahead and lowers the mark if few records were delivered since
+// the last call. Call it periodically while Ahead.
+func (w *Window) Decay(now int64) {
 	o := w.o
 	if o == nil {
 		return
 	}
-	looked, fresh := o.looked, o.fresh
-	o.looked, o.fresh = now, 0
+	looked, fresh := o.checkedAt, o.fresh
+	o.checkedAt, o.fresh = now, 0
 	if looked == 0 || fresh >= (now-looked)/quickly && fresh > 0 || o.blocked() {
 		return
 	}
 	w.Exact()
 }
 
-// want says that hand-outs to n more records wait, or soon will.
+// want records demand for n more records.
 func (w *Window) want(n int) {
 	o := w.o
 	n = min(n, o.policy.ReadAhead)
@@ -131,16 +127,15 @@ func (w *Window) want(n int) {
 	}
 }
 
-// queue is want for one more who waits beside the others.
+// queue adds one more waiter's demand.
 func (w *Window) queue(n int) {
 	w.want(n + int(max(0, w.o.wanted-w.o.next)))
 }
 
-// readTarget returns how far readTo should be logged: what is wanted now, asked for
-// when half of that is used up, and under load more than that. Nothing is reserved
-// before somebody takes.
-func (o *overlay) readTarget() int64 {
-	target := o.handed
+// readTarget returns the mark to log: current demand plus a margin under load, renewed
+// when half is used. Nothing is reserved without demand.
+func (o *inFlight) readTarget() int64 {
+	target := o.delivered
 	if o.policy.ReadAhead == 0 {
 		return target
 	}
@@ -155,13 +150,13 @@ func (o *overlay) readTarget() int64 {
 	return target
 }
 
-// lowering says whether the next settlement lowers readTo.
-func (o *overlay) lowering() bool {
+// lowering says whether the next settlement lowers deliveryMark.
+func (o *inFlight) lowering() bool {
 	return o.lower && !o.blocked() && o.logged > o.seen()
 }
 
-// reserve returns the readTo of a settlement that is being taken.
-func (o *overlay) reserve() (readTo int64, lowered uint64) {
+// reserve returns the deliveryMark of a settlement that is being taken.
+func (o *inFlight) reserve() (deliveryMark int64, lowered uint64) {
 	if o.lowering() {
 		o.lowered++
 		o.base = o.seen()
@@ -172,8 +167,8 @@ func (o *overlay) reserve() (readTo int64, lowered uint64) {
 	return o.logged, o.lowered
 }
 
-// wait notes that the next hand-out waits for readTo.
-func (o *overlay) wait(now int64) {
+// wait notes that the next hand-out waits for deliveryMark.
+func (o *inFlight) wait(now int64) {
 	if o.blocked() {
 		return
 	}
@@ -193,7 +188,7 @@ func (o *overlay) wait(now int64) {
 }
 
 // resume notes that n records are handed out for the first time.
-func (o *overlay) resume(n, now int64) {
+func (o *inFlight) resume(n, now int64) {
 	o.fresh += n
 	o.run += n
 	if o.paused {

@@ -5,43 +5,41 @@ import (
 	"math/bits"
 )
 
-// ErrStale says that the member does not hold what it wants to settle: settled
-// before, lock over, another leader since, or never handed out to it. Nothing has
-// changed. (Kafka: INVALID_RECORD_STATE; AMQP and MQTT: ignore.)
+// ErrStale means that the consumer does not hold the record, and nothing changed. Kafka
+// reports INVALID_RECORD_STATE; AMQP and MQTT ignore it.
 var ErrStale = errors.New("sharegroup: record not held by member")
 
 // ErrNotLeader says that the window has no overlay.
 var ErrNotLeader = errors.New("sharegroup: window does not lead")
 
-// Outcome is what a holder wants for its records.
+// Outcome is an acknowledgement type.
 type Outcome uint8
 
-// Accept, Refuse and Gap settle: done, dead (to be dead-lettered), and no such
-// record (Kafka's acknowledge type 0, archived without a dead letter). Release and
-// Fail give back in place, Fail counts as failed if the policy counts. Renew
-// restarts the lock of a timed holder.
+// Accept, Reject and Gap settle a record: as processed, as dead, or as nonexistent
+// (Kafka's type 0). Release and Fail requeue it; Fail counts a failure. Renew restarts
+// its lock.
 const (
 	Accept Outcome = iota + 1
 	Release
 	Fail
-	Refuse
+	Reject
 	Gap
 	Renew
 )
 
-// Ack is a holder's word on the records it holds in First..Last. Records in
-// between that others hold are left alone, so a range may cover a whole prefetch.
+// Ack acknowledges the records in First..Last that the consumer holds. Other records in
+// the range are unaffected.
 type Ack struct {
-	Member      MemberID
+	Consumer    ConsumerID
 	First, Last int64
 	Outcome     Outcome
-	Term        uint64 // of the leader that handed out, 0 is not checked
-	// Acquisition, if not 0, leaves alone what was handed out to the member
-	// again after that hand-out.
+	Term        uint64 // term of the delivery; 0 skips the check
+	// Acquisition , if not 0, excludes records redelivered to the consumer after that
+	// acquisition.
 	Acquisition uint64
 	// Exact changes nothing unless all of First..Last is held.
 	Exact bool
-	// Reason says why Refuse refuses, 0 is Refused.
+	// Reason is the dead-letter reason for Reject; 0 means Rejected.
 	Reason Reason
 }
 
@@ -53,8 +51,8 @@ type Settled struct {
 	Ticket uint64
 }
 
-// Settle applies an Ack to the overlay and gathers what is to be logged. It costs
-// in the order of the records held in the range, not of the span.
+// Settle applies an Ack and adds it to the pending settlement. Its cost depends on the
+// records held, not the size of the range.
 func (w *Window) Settle(a Ack, now int64) (Settled, error) {
 	o := w.o
 	if o == nil {
@@ -63,7 +61,7 @@ func (w *Window) Settle(a Ack, now int64) (Settled, error) {
 	if a.Term != 0 && a.Term != o.term {
 		return Settled{}, ErrStale
 	}
-	h := o.lookup(a.Member)
+	h := o.lookup(a.Consumer)
 	if h == nil || h.held == 0 {
 		return Settled{}, ErrStale
 	}
@@ -109,7 +107,7 @@ func (w *Window) settleHeld(h *holder, a *Ack, now int64) (n int) {
 func (p *page) mine(h *holder, a *Ack) (mine uint32) {
 	for todo := p.held & p.mask(a.First, a.Last); todo != 0; todo &= todo - 1 {
 		i := bits.TrailingZeros32(todo)
-		if s := &p.slots[i]; s.member == h.Member && s.acquisition <= a.Acquisition {
+		if s := &p.slots[i]; s.member == h.Consumer && s.acquisition <= a.Acquisition {
 			mine |= 1 << i
 		}
 	}
@@ -117,7 +115,7 @@ func (p *page) mine(h *holder, a *Ack) (mine uint32) {
 }
 
 // holdsAll says whether h holds every record of the range.
-func (o *overlay) holdsAll(h *holder, a *Ack) bool {
+func (o *inFlight) holdsAll(h *holder, a *Ack) bool {
 	if a.Last-a.First >= int64(h.held) {
 		return false
 	}
@@ -131,8 +129,7 @@ func (o *overlay) holdsAll(h *holder, a *Ack) bool {
 	return true
 }
 
-// settlePage settles what h holds of the range in one page. The page may be gone
-// afterwards.
+// settlePage settles h's records in one page, which may free the page.
 func (w *Window) settlePage(p *page, h *holder, a *Ack, now int64) (n int) {
 	o := w.o
 	mine := p.mine(h, a)
@@ -160,11 +157,11 @@ func (w *Window) settlePage(p *page, h *holder, a *Ack, now int64) (n int) {
 	default:
 		for todo := mine; todo != 0; todo &= todo - 1 {
 			i := bits.TrailingZeros32(todo)
-			if a.Outcome == Refuse {
+			if a.Outcome == Reject {
 				s := &p.slots[i]
-				w.bury(Dead{p.base + int64(i), s.acquired, s.failed, max(a.Reason, Refused)})
+				w.markDead(Dead{p.base + int64(i), s.acquired, s.failed, max(a.Reason, Rejected)})
 			} else {
-				w.giveBack(p, i, a.Outcome == Fail)
+				w.requeue(p, i, a.Outcome == Fail)
 			}
 		}
 	}
@@ -172,9 +169,8 @@ func (w *Window) settlePage(p *page, h *holder, a *Ack, now int64) (n int) {
 	return bits.OnesCount32(mine)
 }
 
-// unhold takes records from their holder; what becomes of them is up to the
-// caller.
-func (o *overlay) unhold(p *page, mine uint32, h *holder) {
+// unhold removes records from their holder; the caller sets their new state.
+func (o *inFlight) unhold(p *page, mine uint32, h *holder) {
 	p.held &^= mine
 	n := bits.OnesCount32(mine)
 	o.acquired -= n
@@ -194,7 +190,7 @@ func (o *overlay) unhold(p *page, mine uint32, h *holder) {
 }
 
 // drain gives the page back if no record has a slot in it.
-func (o *overlay) drain(p *page) {
+func (o *inFlight) drain(p *page) {
 	if p.held|p.back == 0 {
 		o.dir.free(p)
 	}
@@ -216,8 +212,8 @@ func (w *Window) archive(first, last int64) {
 	w.markDirty()
 }
 
-// bury lists a record as dead. With a dead-letter policy it waits for Archive.
-func (w *Window) bury(d Dead) {
+// markDead lists a record as dead. With dead-lettering it awaits Archive.
+func (w *Window) markDead(d Dead) {
 	w.o.dead = append(w.o.dead, d)
 	if !w.o.policy.DeadLetter {
 		w.archive(d.Offset, d.Offset)
@@ -225,9 +221,8 @@ func (w *Window) bury(d Dead) {
 	w.markDirty()
 }
 
-// giveBack makes a record that was just taken from its holder available in its
-// place, or buries it at the limit.
-func (w *Window) giveBack(p *page, i int, counted bool) {
+// requeue makes a released record available again, or dead if it reached the limit.
+func (w *Window) requeue(p *page, i int, counted bool) {
 	o := w.o
 	s, offset := &p.slots[i], p.base+int64(i)
 	if counted && o.policy.counts() {
@@ -237,7 +232,7 @@ func (w *Window) giveBack(p *page, i int, counted bool) {
 		w.markDirty()
 	}
 	if o.policy.over(s.acquired, s.failed) {
-		w.bury(Dead{offset, s.acquired, s.failed, OverLimit})
+		w.markDead(Dead{offset, s.acquired, s.failed, OverLimit})
 		return
 	}
 	p.back |= 1 << i
@@ -250,7 +245,7 @@ func (w *Window) giveBack(p *page, i int, counted bool) {
 
 // pushFailed gathers a count. A record that is refused over and over must not
 // make the list grow, so the list is compacted whenever it has doubled.
-func (o *overlay) pushFailed(f FailedCount) {
+func (o *inFlight) pushFailed(f FailedCount) {
 	list := append(o.pending.Failed, f)
 	if stale(len(list), o.failedKept) {
 		list = normalizeFailed(list)
@@ -261,7 +256,7 @@ func (o *overlay) pushFailed(f FailedCount) {
 
 // ReleaseAll gives back everything a member holds and forgets the member: it has
 // left or is lost. counted counts each record as failed. It returns how many.
-func (w *Window) ReleaseAll(id MemberID, counted bool) (n int) {
+func (w *Window) ReleaseAll(id ConsumerID, counted bool) (n int) {
 	o := w.o
 	if o == nil {
 		return 0
@@ -281,7 +276,7 @@ func (w *Window) ReleaseAll(id MemberID, counted bool) (n int) {
 			}
 			n++
 			o.unhold(p, 1<<i, h)
-			w.giveBack(p, i, counted)
+			w.requeue(p, i, counted)
 			o.drain(p)
 		}
 	}

@@ -7,29 +7,28 @@ import (
 	"slices"
 )
 
-// Settlement is what a leader logs and every replica applies: the only thing
-// that changes the durable layer, beside TrimTo. Counts and marks in it are
-// absolute, so it may be proposed again as it is, and applied twice.
+// Settlement is the logged change to a window's durable state. Its values are absolute,
+// so proposing or applying it twice is harmless.
 type Settlement struct {
-	Term     uint64        // of the leader that made it
-	Epoch    uint32        // number of seeks before it
-	Seq      uint64        // ticket that Settle, Purge and the others gave for it
-	ReadTo   int64         // offsets below may have been handed out
-	Lowered  uint64        // number of times ReadTo was lowered, this one included; the first thing to compare
-	Accepted []Span        // sorted, disjoint
-	Archived []Span        // sorted, disjoint; may overlap Accepted
-	Failed   []FailedCount // sorted by offset
-	Seek     bool          // the settlement is a seek to SeekTo and nothing else
-	SeekTo   int64
+	Term         uint64        // of the leader that made it
+	Epoch        uint32        // number of seeks before it
+	Seq          uint64        // ticket that Settle, Purge and the others gave for it
+	DeliveryMark int64         // offsets below may have been handed out
+	Lowered      uint64        // number of times DeliveryMark was lowered, this one included; the first thing to compare
+	Accepted     []Span        // sorted, disjoint
+	Archived     []Span        // sorted, disjoint; may overlap Accepted
+	Failed       []FailedCount // sorted by offset
+	Seek         bool          // the settlement is a seek to SeekTo and nothing else
+	SeekTo       int64
 }
 
-// FailedCount is how often a record has come back counted.
+// FailedCount is a record's number of failed deliveries.
 type FailedCount struct {
 	Offset int64
 	Count  uint16
 }
 
-// Empty says whether applying s could change nothing but readTo.
+// Empty says whether applying s could change nothing but deliveryMark.
 func (s *Settlement) Empty() bool {
 	return len(s.Accepted)+len(s.Archived)+len(s.Failed) == 0 && !s.Seek
 }
@@ -71,7 +70,7 @@ func (s *Settlement) AppendTo(dst []byte) []byte {
 	dst = binary.AppendUvarint(dst, s.Term)
 	dst = binary.AppendUvarint(dst, uint64(s.Epoch))
 	dst = binary.AppendUvarint(dst, s.Seq)
-	dst = binary.AppendUvarint(dst, uint64(s.ReadTo))
+	dst = binary.AppendUvarint(dst, uint64(s.DeliveryMark))
 	dst = binary.AppendUvarint(dst, s.Lowered)
 	if s.Seek {
 		dst = append(dst, 1)
@@ -95,7 +94,7 @@ func DecodeSettlement(b []byte, s *Settlement) (rest []byte, err error) {
 	s.Term = r.uvarint()
 	s.Epoch = r.uint32()
 	s.Seq = r.uvarint()
-	s.ReadTo = r.offset(0)
+	s.DeliveryMark = r.offset(0)
 	s.Lowered = r.uvarint()
 	switch kind := r.byte(); {
 	case r.err != nil:

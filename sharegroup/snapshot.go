@@ -10,17 +10,17 @@ const snapshotVersion = 2
 // AppendTo appends a snapshot of the durable layer. Windows that have applied
 // the same settlements give the same bytes.
 //
-// The format is a version byte, then varints: floor, readTo, how often
+// The format is a version byte, then varints: floor, deliveryMark, how often
 // that was lowered, term, epoch, the settled spans and the failed counts as distances.
 func (w *Window) AppendTo(dst []byte) []byte {
 	dst = append(dst, snapshotVersion)
-	dst = binary.AppendUvarint(dst, uint64(w.floor))
-	dst = binary.AppendUvarint(dst, uint64(w.readTo))
+	dst = binary.AppendUvarint(dst, uint64(w.ackFloor))
+	dst = binary.AppendUvarint(dst, uint64(w.deliveryMark))
 	dst = binary.AppendUvarint(dst, w.lowered)
 	dst = binary.AppendUvarint(dst, w.term)
 	dst = binary.AppendUvarint(dst, uint64(w.epoch))
-	dst = appendSpans(dst, w.floor, w.settled.spans, w.settled.blocks...)
-	return appendFailed(dst, w.floor, w.failedCounts())
+	dst = appendSpans(dst, w.ackFloor, w.settled.spans, w.settled.blocks...)
+	return appendFailed(dst, w.ackFloor, w.failedCounts())
 }
 
 // Decode reads one snapshot from the front of b and returns the rest of b. The
@@ -32,13 +32,13 @@ func Decode(b []byte) (w *Window, rest []byte, err error) {
 		return nil, nil, fmt.Errorf("%w: window version %d, want %d", ErrFormat, v, snapshotVersion)
 	}
 	w = &Window{}
-	w.floor = r.offset(0)
-	w.readTo = r.offset(0)
+	w.ackFloor = r.offset(0)
+	w.deliveryMark = r.offset(0)
 	w.lowered = r.uvarint()
 	w.term = r.uvarint()
 	w.epoch = r.uint32()
-	reach := w.floor
-	for _, sp := range r.spans(nil, w.floor) {
+	reach := w.ackFloor
+	for _, sp := range r.spans(nil, w.ackFloor) {
 		if sp.First == reach {
 			r.fail("settled spans touch at %d", reach)
 			break
@@ -46,7 +46,7 @@ func Decode(b []byte) (w *Window, rest []byte, err error) {
 		w.settled.pushBack(sp)
 		reach = sp.Last + 1
 	}
-	for _, f := range r.failed(nil, w.floor) {
+	for _, f := range r.failed(nil, w.ackFloor) {
 		if w.Settled(f.Offset) {
 			r.fail("failed count on settled offset %d", f.Offset)
 			break

@@ -93,13 +93,13 @@ func (s *spanSet) add(first, last int64) int64 {
 	before := s.count
 	s.count -= at.Len()
 	at.First, at.Last = min(at.First, first), max(at.Last, last)
-	s.swallow(bi, i)
+	s.mergeFollowing(bi, i)
 	s.count += s.blocks[bi][i].Len()
 	return s.count - before
 }
 
-// swallow merges the spans behind blocks[bi][i] that it now reaches.
-func (s *spanSet) swallow(bi, i int) {
+// mergeFollowing joins the spans that blocks[bi][i] now reaches.
+func (s *spanSet) mergeFollowing(bi, i int) {
 	at := &s.blocks[bi][i]
 	absorb := func(b []Span) int {
 		n := 0
@@ -213,7 +213,7 @@ func pushSpan(list []Span, first, last int64) []Span {
 	return append(list, Span{first, last})
 }
 
-// normalize sorts a list and joins what touches or overlaps.
+// normalize sorts spans and joins adjacent or overlapping ones.
 func normalize(list []Span) []Span {
 	if len(list) < 2 {
 		return list

@@ -8,31 +8,31 @@ import (
 // equal on every replica, and on the leader an overlay. It is not safe for
 // concurrent use.
 type Window struct {
-	floor   int64   // every offset below is settled
-	settled spanSet // above floor, never touching it
-	failed  map[int64]uint16
-	readTo  int64
-	lowered uint64 // times readTo was lowered
-	term    uint64 // highest term applied
-	epoch   uint32 // number of seeks applied
+	ackFloor     int64   // every offset below is settled
+	settled      spanSet // above floor, never touching it
+	failed       map[int64]uint16
+	deliveryMark int64
+	lowered      uint64 // times deliveryMark was lowered
+	term         uint64 // highest term applied
+	epoch        uint32 // number of seeks applied
 
 	partition int32
-	runnable  bool     // listed by the host as available
-	dirty     bool     // listed by the host as dirty
-	o         *overlay // nil: this replica does not lead
-	host      host     // nil: no Group drives the window
+	runnable  bool      // listed by the host as available
+	dirty     bool      // listed by the host as dirty
+	o         *inFlight // nil: this replica does not lead
+	host      host      // nil: no Group drives the window
 }
 
-// host is what a window tells the Group that drives it.
+// host receives a window's notifications; Group implements it.
 type host interface {
-	available(w *Window)                 // something can be handed out
-	dirty(w *Window)                     // something is to be logged or dead-lettered
-	locked(deadline int64)               // a lock ends then
-	refund(member MemberID, records int) // hand-outs were holes
+	available(w *Window)                   // something can be handed out
+	dirty(w *Window)                       // something is to be logged or dead-lettered
+	locked(deadline int64)                 // a lock ends then
+	refund(member ConsumerID, records int) // hand-outs were holes
 }
 
 // New returns a window without overlay whose first record is start.
-func New(start int64) *Window { return &Window{floor: start, readTo: start} }
+func New(start int64) *Window { return &Window{ackFloor: start, deliveryMark: start} }
 
 // Apply changes the durable layer by one logged settlement, and the overlay with
 // it if the window leads. It returns false, having changed nothing, if the
@@ -63,23 +63,21 @@ func (w *Window) Apply(s *Settlement) bool {
 	}
 	if o := w.o; o != nil {
 		if o.blocked() && w.covered() > o.next {
-			o.waiting = nobody
+			o.waiting = noneWaiting
 		}
 		w.wake()
 	}
 	return true
 }
 
-// mark moves readTo as a settlement says. Of two marks the one that was lowered
-// more often counts, and of equals the higher one: so settlements may be applied
-// again and in any order, and nothing comes before a lowering that was made after
-// it.
+// mark updates the delivery mark. The value lowered more often wins, then the higher
+// one, so settlements can be applied repeatedly and in any order.
 func (w *Window) mark(s *Settlement) {
 	switch {
 	case s.Lowered > w.lowered:
-		w.lowered, w.readTo = s.Lowered, s.ReadTo
+		w.lowered, w.deliveryMark = s.Lowered, s.DeliveryMark
 	case s.Lowered == w.lowered:
-		w.readTo = max(w.readTo, s.ReadTo)
+		w.deliveryMark = max(w.deliveryMark, s.DeliveryMark)
 	}
 }
 
@@ -89,7 +87,7 @@ func (w *Window) applySeek(s *Settlement) bool {
 	}
 	w.term, w.epoch = s.Term, s.Epoch
 	w.mark(s)
-	w.floor = s.SeekTo
+	w.ackFloor = s.SeekTo
 	w.settled = spanSet{}
 	w.failed = nil
 	if w.o != nil {
@@ -98,18 +96,18 @@ func (w *Window) applySeek(s *Settlement) bool {
 	return true
 }
 
-// TrimTo tells that the log now starts at start: what lies below counts as
-// settled. Every replica must call it at the same place in the log.
+// TrimTo marks the records below the new log start as settled. Every replica must call
+// it at the same log index.
 func (w *Window) TrimTo(start int64) {
-	if start > w.floor {
-		w.settle(w.floor, start-1)
+	if start > w.ackFloor {
+		w.settle(w.ackFloor, start-1)
 		w.wake()
 	}
 }
 
 // settle makes first..last settled, whatever they were.
 func (w *Window) settle(first, last int64) {
-	if first = max(first, w.floor); first > last {
+	if first = max(first, w.ackFloor); first > last {
 		return
 	}
 	if w.o != nil && last >= w.o.next {
@@ -125,17 +123,17 @@ func (w *Window) settle(first, last int64) {
 
 // settleSpan adds first..last to the durable layer; first >= floor.
 func (w *Window) settleSpan(first, last int64) {
-	if first > w.floor {
+	if first > w.ackFloor {
 		w.settled.add(first, last)
 		return
 	}
-	w.floor = last + 1
+	w.ackFloor = last + 1
 	for {
 		sp, ok := w.settled.front()
-		if !ok || sp.First > w.floor {
+		if !ok || sp.First > w.ackFloor {
 			return
 		}
-		w.floor = max(w.floor, sp.Last+1)
+		w.ackFloor = max(w.ackFloor, sp.Last+1)
 		w.settled.popFront()
 	}
 }
@@ -178,12 +176,11 @@ func (w *Window) failedCounts() []FailedCount {
 	return list
 }
 
-// Floor returns the lowest offset that is not settled (KIP-932: SPSO). Deletion
-// of what lies below does not hurt the group.
-func (w *Window) Floor() int64 { return w.floor }
+// AckFloor returns the lowest unsettled offset (KIP-932: SPSO).
+func (w *Window) AckFloor() int64 { return w.ackFloor }
 
-// ReadTo returns the offset below which records may have been handed out.
-func (w *Window) ReadTo() int64 { return w.readTo }
+// DeliveryMark returns the offset below which records may have been delivered.
+func (w *Window) DeliveryMark() int64 { return w.deliveryMark }
 
 // Epoch returns the number of seeks applied.
 func (w *Window) Epoch() uint32 { return w.epoch }
@@ -193,7 +190,7 @@ func (w *Window) Partition() int32 { return w.partition }
 
 // Settled says whether the record is accepted or archived, durably.
 func (w *Window) Settled(offset int64) bool {
-	return offset < w.floor || w.settled.contains(offset)
+	return offset < w.ackFloor || w.settled.contains(offset)
 }
 
 // Failed returns the durable failed count of a record.
@@ -201,8 +198,8 @@ func (w *Window) Failed(offset int64) int { return int(w.failed[offset]) }
 
 // Unsettled returns how many offsets below end are not settled, on any replica.
 func (w *Window) Unsettled(end int64) int64 {
-	if end <= w.floor {
+	if end <= w.ackFloor {
 		return 0
 	}
-	return end - w.floor - (w.settled.count - w.settled.countFrom(end))
+	return end - w.ackFloor - (w.settled.count - w.settled.countFrom(end))
 }

@@ -85,11 +85,11 @@ func (h *history) extend(t *rapid.T) {
 	h.m.extend(h.end)
 }
 
-var drawMember = rapid.Custom(func(t *rapid.T) MemberID { return MemberID(rapid.IntRange(1, 3).Draw(t, "member")) })
+var drawMember = rapid.Custom(func(t *rapid.T) ConsumerID { return ConsumerID(rapid.IntRange(1, 3).Draw(t, "member")) })
 
 func (h *history) acquire(t *rapid.T) {
-	taker := Taker{Member: drawMember.Draw(t, "m")}
-	switch taker.Member {
+	taker := Taker{Consumer: drawMember.Draw(t, "m")}
+	switch taker.Consumer {
 	case 2:
 		taker.Lock = rapid.Int64Range(1, 30).Draw(t, "lock")
 	case 3:
@@ -122,12 +122,12 @@ func (h *history) settle(t *rapid.T) {
 		return
 	}
 	a := Ack{
-		Member:  drawMember.Draw(t, "m"),
-		First:   rapid.Int64Range(0, h.end-1).Draw(t, "first"),
-		Outcome: Outcome(rapid.IntRange(int(Accept), int(Renew)).Draw(t, "outcome")),
-		Exact:   rapid.IntRange(0, 3).Draw(t, "exact") == 0,
+		Consumer: drawMember.Draw(t, "m"),
+		First:    rapid.Int64Range(0, h.end-1).Draw(t, "first"),
+		Outcome:  Outcome(rapid.IntRange(int(Accept), int(Renew)).Draw(t, "outcome")),
+		Exact:    rapid.IntRange(0, 3).Draw(t, "exact") == 0,
 	}
-	if list := h.m.heldBy(a.Member); len(list) > 0 && rapid.Bool().Draw(t, "own") {
+	if list := h.m.heldBy(a.Consumer); len(list) > 0 && rapid.Bool().Draw(t, "own") {
 		a.First = rapid.SampledFrom(list).Draw(t, "held")
 	}
 	a.Last = a.First + rapid.SampledFrom([]int64{0, 0, 1, 5, 31, 100}).Draw(t, "span")
@@ -143,7 +143,7 @@ func (h *history) settleInOrder(t *rapid.T) {
 	id := drawMember.Draw(t, "m")
 	if list := h.m.heldBy(id); len(list) > 0 {
 		k := rapid.IntRange(0, len(list)-1).Draw(t, "k")
-		h.ack(Ack{Member: id, First: list[0], Last: list[k], Outcome: Accept})
+		h.ack(Ack{Consumer: id, First: list[0], Last: list[k], Outcome: Accept})
 	}
 }
 
@@ -202,7 +202,7 @@ func (h *history) buryOldest(t *rapid.T) {
 		most = math.MaxInt64
 	}
 	why := rapid.SampledFrom([]Reason{Expired, MaxLen}).Draw(t, "why")
-	got, want := h.w.Bury(below, most, why), h.m.buryOldest(below, most, why)
+	got, want := h.w.EvictOldest(below, most, why), h.m.buryOldest(below, most, why)
 	if got != want {
 		t.Fatalf("buried %d, want %d", got, want)
 	}
@@ -310,7 +310,7 @@ func (h *history) exact(*rapid.T) { h.w.Exact() }
 
 func (h *history) calm(t *rapid.T) {
 	h.now += rapid.SampledFrom([]int64{0, 1, quickly, 100 * quickly}).Draw(t, "dt")
-	h.w.Calm(h.now)
+	h.w.Decay(h.now)
 }
 
 // stop is a planned end: the mark becomes exact, whatever is in flight and in
@@ -327,8 +327,8 @@ func (h *history) stop(t *rapid.T) {
 	for len(h.flights) > 0 {
 		h.apply(t)
 	}
-	if h.w.ReadTo() != want {
-		t.Fatalf("stopped at mark %d, want %d", h.w.ReadTo(), want)
+	if h.w.DeliveryMark() != want {
+		t.Fatalf("stopped at mark %d, want %d", h.w.DeliveryMark(), want)
 	}
 	if rapid.Bool().Draw(t, "change") {
 		h.w.Unlead()
@@ -366,8 +366,8 @@ func (h *history) check() {
 	if a, b := w.AppendTo(nil), h.f.AppendTo(nil); !bytes.Equal(a, b) {
 		t.Fatalf("replicas differ")
 	}
-	if w.Floor() != m.floor() || w.ReadTo() != m.readTo {
-		t.Fatalf("floor %d readTo %d, want %d %d", w.Floor(), w.ReadTo(), m.floor(), m.readTo)
+	if w.AckFloor() != m.floor() || w.DeliveryMark() != m.deliveryMark {
+		t.Fatalf("floor %d readTo %d, want %d %d", w.AckFloor(), w.DeliveryMark(), m.floor(), m.deliveryMark)
 	}
 	unsettled, settling := int64(0), int64(0)
 	for o := int64(0); o < h.end; o++ {
@@ -401,7 +401,7 @@ func (h *history) check() {
 	if wantAt, want := m.nextDeadline(); ok != want || ok && at != wantAt {
 		t.Fatalf("deadline %d %v, want %d %v", at, ok, wantAt, want)
 	}
-	for id := MemberID(1); id <= 3; id++ {
+	for id := ConsumerID(1); id <= 3; id++ {
 		if w.Held(id) != len(m.heldBy(id)) {
 			t.Fatalf("member %d holds %d, want %d", id, w.Held(id), len(m.heldBy(id)))
 		}
@@ -445,13 +445,13 @@ func (h *history) drain() {
 	h.flights = nil
 	h.w.Unlead()
 	h.lead()
-	for rounds := 0; h.w.Floor() < h.end; rounds++ {
+	for rounds := 0; h.w.AckFloor() < h.end; rounds++ {
 		if rounds > 1000 {
-			h.t.Fatalf("floor stuck at %d of %d: %+v", h.w.Floor(), h.end, h.w.Footprint())
+			h.t.Fatalf("floor stuck at %d of %d: %+v", h.w.AckFloor(), h.end, h.w.Footprint())
 		}
-		for _, r := range h.w.Acquire(nil, Taker{Member: 9}, 50, h.now) {
-			h.m.acquire(Taker{Member: 9}, r.Len(), h.now)
-			h.ack(Ack{Member: 9, First: r.First, Last: r.Last, Outcome: Accept, Exact: true})
+		for _, r := range h.w.Acquire(nil, Taker{Consumer: 9}, 50, h.now) {
+			h.m.acquire(Taker{Consumer: 9}, r.Len(), h.now)
+			h.ack(Ack{Consumer: 9, First: r.First, Last: r.Last, Outcome: Accept, Exact: true})
 		}
 		h.take(h.t)
 		h.apply(h.t)

@@ -17,9 +17,9 @@ func lead(end int64, p Policy) *Window {
 	return w
 }
 
-func wantAcquire(t *testing.T, w *Window, id MemberID, n int, want string) []Run {
+func wantAcquire(t *testing.T, w *Window, id ConsumerID, n int, want string) []Run {
 	t.Helper()
-	runs := w.Acquire(nil, Taker{Member: id}, n, 0)
+	runs := w.Acquire(nil, Taker{Consumer: id}, n, 0)
 	if got := offsets(runs); got != want {
 		t.Fatalf("acquired %q, want %q", got, want)
 	}
@@ -71,8 +71,8 @@ func TestLimitSurvivesTheLeader(t *testing.T) {
 		mustSettle(t, w, 1, 0, 0, Fail)
 		commit(w, new(Settlement))
 	}
-	if w.Floor() != 0 || w.Failed(0) != 2 || w.Settling() != 1 {
-		t.Fatalf("floor %d failed %d settling %d", w.Floor(), w.Failed(0), w.Settling())
+	if w.AckFloor() != 0 || w.Failed(0) != 2 || w.Settling() != 1 {
+		t.Fatalf("floor %d failed %d settling %d", w.AckFloor(), w.Failed(0), w.Settling())
 	}
 	w.Unlead() // the dead letter was not safe
 	w.Lead(2, 3, Policy{Limit: Limit{OnFailed, 1}, DeadLetter: true})
@@ -82,8 +82,8 @@ func TestLimitSurvivesTheLeader(t *testing.T) {
 	}
 	w.Archive(0, 1) // 1 is held and stays
 	commit(w, new(Settlement))
-	if w.Floor() != 1 || w.InFlight() != 1 {
-		t.Fatalf("floor %d in flight %d", w.Floor(), w.InFlight())
+	if w.AckFloor() != 1 || w.InFlight() != 1 {
+		t.Fatalf("floor %d in flight %d", w.AckFloor(), w.InFlight())
 	}
 }
 
@@ -93,13 +93,13 @@ func TestStaleSettles(t *testing.T) {
 	mustSettle(t, w, 1, 0, 0, Release)
 	wantAcquire(t, w, 1, 1, "0r ")
 	for name, a := range map[string]Ack{
-		"other member":     {Member: 2, First: 0, Last: 1, Outcome: Accept},
-		"other term":       {Member: 1, First: 0, Last: 1, Outcome: Accept, Term: 2},
-		"earlier hand-out": {Member: 1, First: 0, Last: 0, Outcome: Accept, Acquisition: first},
-		"not handed out":   {Member: 1, First: 5, Last: 6, Outcome: Accept},
-		"exact":            {Member: 1, First: 0, Last: 2, Outcome: Accept, Exact: true},
-		"upside down":      {Member: 1, First: 1, Last: 0, Outcome: Accept},
-		"negative":         {Member: 1, First: math.MinInt64, Last: -1, Outcome: Accept},
+		"other member":     {Consumer: 2, First: 0, Last: 1, Outcome: Accept},
+		"other term":       {Consumer: 1, First: 0, Last: 1, Outcome: Accept, Term: 2},
+		"earlier hand-out": {Consumer: 1, First: 0, Last: 0, Outcome: Accept, Acquisition: first},
+		"not handed out":   {Consumer: 1, First: 5, Last: 6, Outcome: Accept},
+		"exact":            {Consumer: 1, First: 0, Last: 2, Outcome: Accept, Exact: true},
+		"upside down":      {Consumer: 1, First: 1, Last: 0, Outcome: Accept},
+		"negative":         {Consumer: 1, First: math.MinInt64, Last: -1, Outcome: Accept},
 	} {
 		if _, err := w.Settle(a, 0); !errors.Is(err, ErrStale) {
 			t.Errorf("%s: %v", name, err)
@@ -109,15 +109,15 @@ func TestStaleSettles(t *testing.T) {
 		t.Fatalf("%+v", s)
 	}
 	w.Unlead()
-	if _, err := w.Settle(Ack{Member: 1, Outcome: Accept}, 0); !errors.Is(err, ErrNotLeader) {
+	if _, err := w.Settle(Ack{Consumer: 1, Outcome: Accept}, 0); !errors.Is(err, ErrNotLeader) {
 		t.Fatal(err)
 	}
 }
 
 func TestTimedLock(t *testing.T) {
 	w := lead(2, Policy{CountFailed: true})
-	w.Acquire(nil, Taker{Member: 1, Lock: 30}, 2, 100)
-	if _, err := w.Settle(Ack{Member: 1, First: 1, Last: 1, Outcome: Renew}, 120); err != nil {
+	w.Acquire(nil, Taker{Consumer: 1, Lock: 30}, 2, 100)
+	if _, err := w.Settle(Ack{Consumer: 1, First: 1, Last: 1, Outcome: Renew}, 120); err != nil {
 		t.Fatal(err)
 	}
 	if n := w.Expire(129); n != 0 {
@@ -140,9 +140,9 @@ func TestTimedLock(t *testing.T) {
 
 func TestRenewingForEverNeedsNoMemory(t *testing.T) {
 	w := lead(1, Policy{})
-	w.Acquire(nil, Taker{Member: 1, Lock: 30}, 1, 0)
+	w.Acquire(nil, Taker{Consumer: 1, Lock: 30}, 1, 0)
 	for now := range int64(10_000) {
-		if s, err := w.Settle(Ack{Member: 1, Outcome: Renew}, now); err != nil || s.Ticket != 0 {
+		if s, err := w.Settle(Ack{Consumer: 1, Outcome: Renew}, now); err != nil || s.Ticket != 0 {
 			t.Fatal(s, err)
 		}
 	}
@@ -156,15 +156,15 @@ func TestStuckRecordStallsNobody(t *testing.T) {
 	wantAcquire(t, w, 1, 1, "0 ")
 	var s Settlement
 	for w.Ready() > 0 {
-		runs := w.Acquire(nil, Taker{Member: 2}, 9, 0)
+		runs := w.Acquire(nil, Taker{Consumer: 2}, 9, 0)
 		if len(runs) != 1 {
 			t.Fatalf("%v", runs)
 		}
 		mustSettle(t, w, 2, runs[0].First, runs[0].Last, Accept)
 		commit(w, &s)
 	}
-	if f := w.Footprint(); f.Slots != 1 || f.Pages != 1 || f.Spans != 1 || w.Floor() != 0 {
-		t.Fatalf("%+v floor %d", f, w.Floor())
+	if f := w.Footprint(); f.Slots != 1 || f.Pages != 1 || f.Spans != 1 || w.AckFloor() != 0 {
+		t.Fatalf("%+v floor %d", f, w.AckFloor())
 	}
 }
 
@@ -188,8 +188,8 @@ func TestSeekVoidsWhatIsOnItsWay(t *testing.T) {
 			t.Fatalf("apply %d: want %v", i, c.want)
 		}
 	}
-	if w.Floor() != 2 || w.InFlight() != 0 {
-		t.Fatalf("floor %d in flight %d", w.Floor(), w.InFlight())
+	if w.AckFloor() != 2 || w.InFlight() != 0 {
+		t.Fatalf("floor %d in flight %d", w.AckFloor(), w.InFlight())
 	}
 	wantAcquire(t, w, 1, 8, "2r 3r 4r 5r 6 7 8 9 ")
 }
@@ -199,7 +199,7 @@ func TestSeekVoidsWhatIsOnItsWay(t *testing.T) {
 func TestPurgeBelowBuriesNothing(t *testing.T) {
 	const end, below = 2_000_000, 1_500_000
 	w := lead(end, Policy{DeadLetter: true})
-	w.Acquire(nil, Taker{Member: 1}, 100, 0)
+	w.Acquire(nil, Taker{Consumer: 1}, 100, 0)
 	mustSettle(t, w, 1, 10, 69, Release)
 	if n := w.PurgeBelow(40); n != 30 || w.Ready() != end-100+30 || w.InFlight() != 40 {
 		t.Fatalf("purged %d, %d ready, %d held", n, w.Ready(), w.InFlight())
@@ -224,8 +224,8 @@ func TestPurgeBelowBuriesNothing(t *testing.T) {
 	}
 	wantAcquire(t, w, 2, 2, "1500000 1500001 ")
 	mustSettle(t, w, 1, 0, 99, Accept)
-	if commit(w, &s); w.Floor() != below {
-		t.Fatalf("floor %d", w.Floor())
+	if commit(w, &s); w.AckFloor() != below {
+		t.Fatalf("floor %d", w.AckFloor())
 	}
 }
 
@@ -233,7 +233,7 @@ func TestPurgeBelowBuriesNothing(t *testing.T) {
 func TestMemoryShrinks(t *testing.T) {
 	const n = 100_000
 	w := lead(n+1, Policy{})
-	w.Acquire(nil, Taker{Member: 1, Lock: 10}, n, 0)
+	w.Acquire(nil, Taker{Consumer: 1, Lock: 10}, n, 0)
 	order := rand.New(rand.NewPCG(3, 4)).Perm(n)
 	for _, o := range order[:n-1] {
 		mustSettle(t, w, 1, int64(o), int64(o), Accept)
@@ -358,7 +358,7 @@ func TestDecodeRefuses(t *testing.T) {
 
 func FuzzDecode(f *testing.F) {
 	w := New(3)
-	w.Apply(&Settlement{Term: 1, ReadTo: 99, Lowered: 3, Accepted: []Span{{3, 4}, {7, 9}}, Failed: []FailedCount{{5, 2}}})
+	w.Apply(&Settlement{Term: 1, DeliveryMark: 99, Lowered: 3, Accepted: []Span{{3, 4}, {7, 9}}, Failed: []FailedCount{{5, 2}}})
 	f.Add(w.AppendTo(nil))
 	f.Add(New(0).AppendTo(nil))
 	f.Fuzz(func(t *testing.T, b []byte) {
@@ -370,8 +370,8 @@ func FuzzDecode(f *testing.F) {
 		if err != nil || !bytes.Equal(again.AppendTo(nil), w.AppendTo(nil)) || len(rest) >= len(b) {
 			t.Fatalf("%v", err)
 		}
-		w.Lead(1<<63, w.ReadTo(), Policy{})
-		w.Acquire(nil, Taker{Member: 1}, 100, 0)
+		w.Lead(1<<63, w.DeliveryMark(), Policy{})
+		w.Acquire(nil, Taker{Consumer: 1}, 100, 0)
 	})
 }
 
@@ -388,7 +388,7 @@ func FuzzDecodeSettlement(f *testing.F) {
 			t.Fatalf("%v", err)
 		}
 		w := lead(1000, Policy{})
-		w.Acquire(nil, Taker{Member: 1}, 100, 0)
+		w.Acquire(nil, Taker{Consumer: 1}, 100, 0)
 		w.Apply(&s)
 		if _, _, err := Decode(w.AppendTo(nil)); err != nil {
 			t.Fatal(err)

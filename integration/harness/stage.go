@@ -24,7 +24,7 @@ type Stage struct {
 	Door *edge.Edge
 
 	t    testing.TB
-	node *broker.Node
+	node *broker.Supervisor
 	now  *broker.Broker // nil = nobody serves
 }
 
@@ -32,7 +32,7 @@ type Stage struct {
 // address of its listener. It ends with the test.
 func NewStage(t testing.TB, open func(*edge.Edge) Server) (s *Stage, addr string) {
 	t.Helper()
-	n, err := broker.OpenNode(context.Background(), broker.Config{DataDir: t.TempDir(), Logger: zerolog.Nop()})
+	n, err := broker.NewSupervisor(context.Background(), broker.Config{DataDir: t.TempDir(), Logger: zerolog.Nop()})
 	Must(t, err)
 	s = &Stage{Door: edge.New(edge.Config{Counters: n.Counters, Logger: zerolog.Nop()}), t: t, node: n}
 	server := open(s.Door)

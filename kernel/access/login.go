@@ -47,7 +47,7 @@ func (m *Manager) Login(ctx context.Context, user, password string, remote net.A
 // the check fails and unsure returns an error, the user data may be stale and that error
 // is returned instead.
 func (a *Authenticator) Login(ctx context.Context, user, password string, remote net.Addr, find func() (*kernel.User, bool), unsure func() error) (*kernel.User, error) {
-	ctx, late := context.WithTimeoutCause(ctx, a.throttle.Patience(), errTooManyLogins)
+	ctx, late := context.WithTimeoutCause(ctx, a.throttle.Timeout(), errTooManyLogins)
 	defer late()
 	attempt, err := a.attempt(ctx, user, remote)
 	if err != nil {

@@ -46,7 +46,7 @@ func (s *Scram) Step(ctx context.Context, msg []byte) (answer []byte, done bool,
 		}
 		return answer, false, err
 	}
-	ctx, late := context.WithTimeoutCause(ctx, s.m.logins.throttle.Patience(), errTooManyLogins)
+	ctx, late := context.WithTimeoutCause(ctx, s.m.logins.throttle.Timeout(), errTooManyLogins)
 	defer late()
 	attempt, err := s.m.logins.attempt(ctx, s.user, s.remote)
 	if err != nil {

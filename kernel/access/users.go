@@ -122,7 +122,7 @@ func (spec *UserSpec) Check() error {
 	}
 	switch {
 	case spec.Password != nil:
-		return auth.FitPassword(*spec.Password)
+		return auth.ValidatePassword(*spec.Password)
 	case spec.PasswordHash != nil:
 		_, err := auth.ParseHash(*spec.PasswordHash, spec.HashAlgorithm)
 		return err

@@ -44,7 +44,7 @@ var digests = map[kernel.HashAlgorithm]func() hash.Hash{
 // HashPassword makes the hash that is stored for a password. CodeInvalid for one
 // that is empty or too long.
 func HashPassword(password string) (kernel.PasswordHash, error) {
-	if err := FitPassword(password); err != nil {
+	if err := ValidatePassword(password); err != nil {
 		return kernel.PasswordHash{}, err
 	}
 	text, err := bcrypt.GenerateFromPassword(forBcrypt(password), bcryptCost)
@@ -63,7 +63,7 @@ func SaltedHash(password string) kernel.PasswordHash {
 }
 
 // ValidatePassword returns CodeInvalid for an empty or overlong password.
-func FitPassword(password string) error {
+func ValidatePassword(password string) error {
 	switch {
 	case password == "":
 		return kernel.Errorf(kernel.CodeInvalid, "user", "", "the password is empty")

@@ -68,7 +68,7 @@ const (
 	firstDelay     = 250 * time.Millisecond
 	userDelay      = 250 * time.Millisecond // fixed, so that an attacker cannot lock the user out
 	// queueTimeout is how long a login may queue in addition to its delay.
-	patience = 5 * time.Second
+	queueTimeout = 5 * time.Second
 	// knownLife is how long a successful login is remembered, at least.
 	knownLife = 24 * time.Hour
 )
@@ -95,11 +95,11 @@ type record struct {
 	last     time.Time // last failure
 	banned   time.Time // end of the ban
 
-	checks  int        // running checks in this queue
-	queue   []*Attempt // attempts waiting for a check
-	mine    int        // running checks of this user and address
-	delayed int        // delayed attempts of this user and address
-	waiting int        // attempts in Throttle.wait
+	checks     int        // running checks in this queue
+	queue      []*Attempt // attempts waiting for a check
+	pairChecks int        // running checks of this user and address
+	delayed    int        // delayed attempts of this user and address
+	waiting    int        // attempts in Throttle.wait
 }
 
 // Throttle slows password guessing. Failures count per user and address, per address,
@@ -130,17 +130,17 @@ func NewThrottle(l ThrottleLimits) *Throttle {
 func (t *Throttle) Stats() *ThrottleStats { return &t.stats }
 
 // Timeout returns how long a login may wait before it is refused.
-func (t *Throttle) Patience() time.Duration { return t.limits.MaxDelay + patience }
+func (t *Throttle) Timeout() time.Duration { return t.limits.MaxDelay + queueTimeout }
 
 // Attempt is one login under way. Exactly one of its methods is called, once.
 type Attempt struct {
 	t            *Throttle
 	pair         origin
 	own, client  *record
-	line         *record // the address's queue, or the user's own if known
+	queue        *record // the address's queue, or the user's own if known
 	known        bool
-	turn         chan struct{} // closed when the check may start
-	has          bool          // the check is running
+	ready        chan struct{} // closed when the check may start
+	running      bool          // the check is running
 	answerBefore time.Time     // a refusal is not sent before
 }
 
@@ -157,8 +157,8 @@ func (t *Throttle) Begin(ctx context.Context, user string, remote net.Addr) (*At
 	defer t.mu.Unlock()
 	a.own, a.client = t.touch(&t.pairs, a.pair, now), t.touch(&t.clients, origin{addr: a.pair.addr}, now)
 	_, a.known = t.known.get(a.pair, now)
-	if a.line = a.client; a.known {
-		a.line = a.own
+	if a.queue = a.client; a.known {
+		a.queue = a.own
 	}
 	waited, err := t.admit(ctx, a)
 	if err != nil {
@@ -176,27 +176,27 @@ func (t *Throttle) admit(ctx context.Context, a *Attempt) (waited time.Duration,
 			break
 		}
 		if delay := t.delay(a); delay > waited {
-			if a.give(); !t.mayDelay(a) {
+			if a.release(); !t.mayDelay(a) {
 				break
 			}
 			if waited == 0 {
 				t.stats.Delayed.Add(1)
 			}
 			a.own.delayed++
-			err = t.wait(ctx, a.line, delay-waited)
+			err = t.wait(ctx, a.queue, delay-waited)
 			a.own.delayed--
 			waited = delay
 			continue
 		}
-		if a.has || t.take(a) {
+		if a.running || t.take(a) {
 			return waited, nil
 		}
-		if len(a.line.queue) >= queued*t.limits.WaitingPerClient || t.full() {
+		if len(a.queue.queue) >= queued*t.limits.WaitingPerClient || t.full() {
 			break
 		}
 		err = t.queue(ctx, a)
 	}
-	a.give()
+	a.release()
 	if err == nil {
 		err = t.refuse(a.pair.user)
 	}
@@ -264,19 +264,19 @@ func (t *Throttle) mayDelay(a *Attempt) bool {
 	if a.known {
 		most = delayedOfKnown
 	}
-	return a.own.delayed < most && t.hasPlace(a)
+	return a.own.delayed < most && t.canWait(a)
 }
 
 // canWait reports whether the attempt may enter wait. t.mu must be held.
-func (t *Throttle) hasPlace(a *Attempt) bool {
-	return !t.full() && a.line.waiting < t.limits.WaitingPerClient
+func (t *Throttle) canWait(a *Attempt) bool {
+	return !t.full() && a.queue.waiting < t.limits.WaitingPerClient
 }
 
 // wait takes a waiting slot, then sleeps with t.mu released. The caller checks canWait
 // without releasing t.mu in between.
-func (t *Throttle) wait(ctx context.Context, line *record, d time.Duration) error {
+func (t *Throttle) wait(ctx context.Context, queue *record, d time.Duration) error {
 	t.stats.Waiting.Add(1)
-	line.waiting++
+	queue.waiting++
 	t.mu.Unlock()
 	timer := time.NewTimer(d)
 	defer timer.Stop()
@@ -288,7 +288,7 @@ func (t *Throttle) wait(ctx context.Context, line *record, d time.Duration) erro
 	}
 	t.mu.Lock()
 	t.stats.Waiting.Add(-1)
-	line.waiting--
+	queue.waiting--
 	return err
 }
 
@@ -298,7 +298,7 @@ func (a *Attempt) Succeed() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	a.own.failures = 0
-	a.give()
+	a.release()
 	if !a.known {
 		t.known.put(a.pair, struct{}{}, time.Now())
 	}
@@ -308,7 +308,7 @@ func (a *Attempt) Succeed() {
 func (a *Attempt) Cancel() {
 	a.t.mu.Lock()
 	defer a.t.mu.Unlock()
-	a.give()
+	a.release()
 }
 
 // Fail records a failure and waits for the minimum refusal time, unless ctx ends or too
@@ -331,9 +331,9 @@ func (a *Attempt) Fail(ctx context.Context) (banned bool) {
 			t.stats.Bans.Add(1)
 		}
 	}
-	a.give() // the next attempt sees the updated counts
-	if left := a.answerBefore.Sub(now); left > 0 && t.hasPlace(a) {
-		_ = t.wait(ctx, a.line, left) // the login has failed in any case
+	a.release() // the next attempt sees the updated counts
+	if left := a.answerBefore.Sub(now); left > 0 && t.canWait(a) {
+		_ = t.wait(ctx, a.queue, left) // the login has failed in any case
 	}
 	t.mu.Unlock()
 	return banned
@@ -367,7 +367,7 @@ func clientAddr(remote net.Addr) netip.Addr {
 
 const (
 	// maxChecks limits concurrent checks per address, or per user known at that address.
-	checksOfLine = 4
+	maxChecks = 4
 	// queued times ThrottleLimits.WaitingPerClient attempts wait for that at most.
 	queued = 16
 )
@@ -376,56 +376,56 @@ const (
 // checks at once as free failures remain, and then one at a time, so that each sees the
 // earlier results. Throttle.mu must be held.
 func (t *Throttle) take(a *Attempt) bool {
-	if a.line.checks >= checksOfLine || a.own.mine >= max(1, freeOfPair+1-a.own.failures) {
+	if a.queue.checks >= maxChecks || a.own.pairChecks >= max(1, freeOfPair+1-a.own.failures) {
 		return false
 	}
-	a.line.checks++
-	a.own.mine++
-	a.has = true
+	a.queue.checks++
+	a.own.pairChecks++
+	a.running = true
 	return true
 }
 
 // release frees the attempt's slot, if it has one. Throttle.mu must be held.
-func (a *Attempt) give() {
-	if !a.has {
+func (a *Attempt) release() {
+	if !a.running {
 		return
 	}
-	a.has = false
-	a.line.checks--
-	a.own.mine--
+	a.running = false
+	a.queue.checks--
+	a.own.pairChecks--
 	a.t.next(a.client)
 	a.t.next(a.own) // the user may have become known meanwhile
 }
 
 // next gives free slots to queued attempts.
-func (t *Throttle) next(line *record) {
-	for i := 0; i < len(line.queue) && line.checks < checksOfLine; {
-		a := line.queue[i]
+func (t *Throttle) next(queue *record) {
+	for i := 0; i < len(queue.queue) && queue.checks < maxChecks; {
+		a := queue.queue[i]
 		if !t.take(a) {
 			i++
 			continue
 		}
-		line.queue = slices.Delete(line.queue, i, i+1)
-		close(a.turn)
+		queue.queue = slices.Delete(queue.queue, i, i+1)
+		close(a.ready)
 	}
 }
 
 // queue waits for a slot, releasing Throttle.mu meanwhile.
 func (t *Throttle) queue(ctx context.Context, a *Attempt) error {
-	a.turn = make(chan struct{})
-	a.line.queue = append(a.line.queue, a)
+	a.ready = make(chan struct{})
+	a.queue.queue = append(a.queue.queue, a)
 	t.stats.Waiting.Add(1)
 	t.mu.Unlock()
 	var err error
 	select {
-	case <-a.turn:
+	case <-a.ready:
 	case <-ctx.Done():
 		err = ctx.Err()
 	}
 	t.mu.Lock()
 	t.stats.Waiting.Add(-1)
-	if i := slices.Index(a.line.queue, a); i >= 0 {
-		a.line.queue = slices.Delete(a.line.queue, i, i+1)
+	if i := slices.Index(a.queue.queue, a); i >= 0 {
+		a.queue.queue = slices.Delete(a.queue.queue, i, i+1)
 	}
 	return err
 }
@@ -445,7 +445,7 @@ func (g *generations[V]) init(entries int, life time.Duration) {
 }
 
 func (g *generations[V]) get(s origin, now time.Time) (v V, ok bool) {
-	g.turn(now)
+	g.rotate(now)
 	if v, ok = g.now[s]; ok {
 		return v, true
 	}
@@ -462,7 +462,7 @@ func (g *generations[V]) put(s origin, v V, now time.Time) {
 	g.now[s] = v
 }
 
-func (g *generations[V]) turn(now time.Time) {
+func (g *generations[V]) rotate(now time.Time) {
 	switch age := now.Sub(g.since); {
 	case age >= 2*g.life:
 		g.before, g.now, g.since = nil, map[origin]V{}, now

@@ -124,7 +124,7 @@ func TestBanHoldsForThoseThatWait(t *testing.T) {
 		wantTook(t, "elsewhere meanwhile", took, 0, err)
 		time.Sleep(5 * time.Minute)
 		synctest.Wait()
-		if n := looked.Load(); n > 110 || most.Load() != checksOfLine {
+		if n := looked.Load(); n > 110 || most.Load() != maxChecks {
 			t.Errorf("%d looked at, %d at one time", n, most.Load())
 		}
 	})

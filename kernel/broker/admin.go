@@ -24,12 +24,12 @@ type ClusterAdmin struct {
 // NodeAdmin provides administrator login, alarms and backup on any node. It is safe for
 // concurrent use.
 type NodeAdmin struct {
-	node   *Node
+	node   *Supervisor
 	access *access.Authenticator
 }
 
 // NodeAdmin returns the node's single NodeAdmin.
-func (n *Node) NodeAdmin() *NodeAdmin { return n.doorman() }
+func (n *Supervisor) NodeAdmin() *NodeAdmin { return n.nodeAdmin() }
 
 // ID returns the configured node ID.
 func (s *NodeAdmin) ID() string { return s.node.Identity.Node }
@@ -43,7 +43,7 @@ func (s *NodeAdmin) Backup(ctx context.Context, order kernel.BackupRequest) (ker
 }
 
 // ClusterAdmin returns the node's cluster operations, or nil without a cluster listener.
-func (n *Node) ClusterAdmin() *ClusterAdmin {
+func (n *Supervisor) ClusterAdmin() *ClusterAdmin {
 	if n.Cluster == nil {
 		return nil
 	}
@@ -54,7 +54,7 @@ func (n *Node) ClusterAdmin() *ClusterAdmin {
 // follower. Errors are those of access.Manager.Login, or CodeUnavailable if the login
 // fails on possibly stale data.
 func (s *NodeAdmin) Login(ctx context.Context, user, password string, remote net.Addr) (*kernel.User, error) {
-	if b := s.node.facade.Load(); b != nil && b.Directory() != nil && b.Ready() == nil { // the broker has finished loading
+	if b := s.node.active.Load(); b != nil && b.Directory() != nil && b.Ready() == nil { // the broker has finished loading
 		return b.Login(ctx, user, password, remote)
 	}
 	if err := s.node.AwaitCaughtUp(ctx); err != nil {

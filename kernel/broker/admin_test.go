@@ -20,10 +20,10 @@ func TestStewardBesideABeginningFacade(t *testing.T) {
 	n := b.node
 	s := n.NodeAdmin()
 	from := &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1)}
-	defer n.facade.Store(b)
+	defer n.active.Store(b)
 	terms, _, _ := n.Terms()
 	for _, facade := range []*Broker{b, newBroker(n, terms), nil} {
-		n.facade.Store(facade)
+		n.active.Store(facade)
 		if u, err := s.Login(t.Context(), "guest", "guest", from); err != nil || u.Name != "guest" {
 			t.Errorf("%v, %v", u, err)
 		}
@@ -56,10 +56,10 @@ func TestRefusedLoginIsLogged(t *testing.T) {
 	out := &journal{}
 	b := open(t, t.TempDir(), func(c *Config) { c.Logger = zerolog.New(out) })
 	n := b.node
-	defer n.facade.Store(b)
+	defer n.active.Store(b)
 	from := &net.TCPAddr{IP: net.IPv4(192, 0, 2, 7), Port: 1234}
 	for _, facade := range []*Broker{b, nil} {
-		n.facade.Store(facade)
+		n.active.Store(facade)
 		before := len(out.String())
 		if _, err := n.NodeAdmin().Login(t.Context(), "guest", "wrong", from); kernel.CodeOf(err) != kernel.CodeAccessRefused {
 			t.Errorf("with a wrong password: %v", err)

@@ -11,7 +11,7 @@ import (
 // TestAlarmsEndWithTheService: what a node was short of when it ceased to serve holds
 // nobody up when it serves again.
 func TestAlarmsEndWithTheService(t *testing.T) {
-	n, err := OpenNode(soon(t), Config{DataDir: t.TempDir(), Logger: zerolog.Nop()})
+	n, err := NewSupervisor(soon(t), Config{DataDir: t.TempDir(), Logger: zerolog.Nop()})
 	if err != nil {
 		t.Fatal(err)
 	}

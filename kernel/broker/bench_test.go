@@ -48,7 +48,7 @@ func BenchmarkPublish(b *testing.B) {
 			if _, err := c.DeclareQueue(context.Background(), QueueSpec{Name: "q", Durable: durable}); err != nil {
 				b.Fatal(err)
 			}
-			m, err := c.Join(context.Background(), kernel.QueueAddress("/", "q"), kernel.MemberOptions{AutoSettle: true}, sinkConsumer{})
+			m, err := c.Join(context.Background(), kernel.QueueAddress("/", "q"), kernel.ConsumerOptions{AutoSettle: true}, sinkConsumer{})
 			if err != nil {
 				b.Fatal(err)
 			}

@@ -103,15 +103,15 @@ func (c *Conn) lockBinding(b *kernel.Binding, goes bool) (unlock func(), _ error
 		c.end()
 		return nil, err
 	}
-	locked := c.tenant.lockAll(func(table *route.Table) []claim {
-		claims := []claim{{exchangeKey(b.Exchange), false}, {topicLockKey(b.Queue), false}, {bindingKey(b), true}}
+	locked := c.tenant.lockAll(func(table *route.Table) []lockRequest {
+		locks := []lockRequest{{exchangeKey(b.Exchange), false}, {topicLockKey(b.Queue), false}, {bindingKey(b), true}}
 		if b.ToExchange {
-			claims[1].key = exchangeKey(b.Queue)
+			locks[1].key = exchangeKey(b.Queue)
 		}
 		if goes {
-			claims = append(claims, sourceClaims(table, []kernel.Binding{*b})...)
+			locks = append(locks, sourceLocks(table, []kernel.Binding{*b})...)
 		}
-		return claims
+		return locks
 	})
 	return func() {
 		locked()
@@ -150,7 +150,7 @@ func (c *Conn) bindingEnds(b *kernel.Binding) (x kernel.Exchange, durable bool, 
 	if err != nil {
 		return x, false, err
 	}
-	return x, c.b.listed(topic.Topic), nil
+	return x, c.b.inCatalog(topic.Topic), nil
 }
 
 // Bindings lists the bindings of a tenant: those to exchanges, then those to

@@ -28,7 +28,7 @@ import (
 type Broker struct {
 	*access.Manager // users, permissions and logins
 
-	node     *Node
+	node     *Supervisor
 	ownsNode bool // Close also closes the node
 	lead     node.Terms
 	lost     chan struct{} // closed when leadership is lost
@@ -41,23 +41,23 @@ type Broker struct {
 	now      func() time.Time
 	onStop   func() // unregisters metrics
 
-	catalog      *metasvc.Catalog
-	loaded       uint64 // catalog revision at load time
-	durable      *placement.Group
-	volatile     *placement.Group
-	tenants      tenants
-	alarms       *alarm.Monitor
-	grace        atomic.Pointer[gracePeriod] // nil outside the failover grace period
-	damages      damages
-	watcher      sync.WaitGroup // runs watchAccess and watchAlarms
-	retained     *retained
-	packetIDs    atomic.Int64  // inbound QoS 2 IDs in use, over all sessions
-	reattachWait time.Duration // wait for a client whose gateway link broke
-	failoverWait time.Duration // wait for clients of the previous leader; 0 if there was none
-	backlogs     backlogs
-	expiry       expirer
-	offices      offices
-	dead         dead
+	catalog         *metasvc.Catalog
+	loaded          uint64 // catalog revision at load time
+	durable         *placement.Group
+	volatile        *placement.Group
+	tenants         tenants
+	alarms          *alarm.Monitor
+	grace           atomic.Pointer[gracePeriod] // nil outside the failover grace period
+	damages         damages
+	watcher         sync.WaitGroup // runs watchAccess and watchAlarms
+	retained        *retained
+	packetIDs       atomic.Int64  // inbound QoS 2 IDs in use, over all sessions
+	reattachWait    time.Duration // wait for a client whose gateway link broke
+	failoverWait    time.Duration // wait for clients of the previous leader; 0 if there was none
+	backlogs        backlogs
+	expiry          expirer
+	coordinatorSets coordinatorSets
+	dead            deadLetterState
 
 	attachments attachments
 
@@ -87,11 +87,11 @@ type Broker struct {
 const volatilePlacement = 0
 
 // newBroker creates the broker for a leadership term; start opens it.
-func newBroker(n *Node, l node.Terms) *Broker {
+func newBroker(n *Supervisor, l node.Terms) *Broker {
 	b := &Broker{
 		node: n, lead: l, lost: make(chan struct{}), log: n.log, settings: n.settings, limits: n.limits,
 		tables: n.cfg.Tables, started: n.now(), now: n.now, catalog: n.Catalog, durable: n.Store, alarms: n.Alarms,
-		reattachWait: relinkTime, conns: make(map[kernel.ConnectionID]*Conn), tokens: make(map[string]*Conn),
+		reattachWait: reattachTimeout, conns: make(map[kernel.ConnectionID]*Conn), tokens: make(map[string]*Conn),
 		leaveReady: make(chan struct{}), empty: make(chan struct{}), closed: make(chan struct{}),
 	}
 	if b.tables == nil {
@@ -103,7 +103,7 @@ func newBroker(n *Node, l node.Terms) *Broker {
 	b.Manager = access.NewManager(b.ctx, access.Config{
 		Catalog: b.catalog, Commit: b.commit, ChangeTimeout: changeWait, Secret: n.Identity.Secret,
 		Anonymous: b.settings.Anonymous, AnonymousUser: b.settings.AnonymousUser, Logins: b.settings.Logins,
-		OnDropUser: b.orphan, Log: b.log,
+		OnDropUser: b.dropUserSessions, Log: b.log,
 	})
 	b.retained = newRetained(b, b.limits.RetainedMemory)
 	return b
@@ -117,7 +117,7 @@ func (b *Broker) start() (err error) {
 		return fmt.Errorf("placement group %d: %w", datadir.DataGroup, err)
 	}
 	b.volatile, err = placement.OpenVolatile(placement.Config{
-		Logger: b.log, Now: b.node.cfg.Now, Limits: b.limits.Placement, Bury: b.deadLetter, OnFailure: b.node.Fail, Hold: b.alarms.PublishError,
+		Logger: b.log, Now: b.node.cfg.Now, Limits: b.limits.Placement, OnDeadLetters: b.deadLetter, OnFailure: b.node.Fail, Hold: b.alarms.PublishError,
 		Discards: b.node.Discards,
 	})
 	if err != nil {
@@ -229,7 +229,7 @@ func (b *Broker) Counters(p kernel.Protocol) *Counters { return b.node.Counters(
 // forcibly when ctx ends. It closes the node only if Open created it. Close is
 // idempotent.
 func (b *Broker) Close(ctx context.Context) error {
-	b.Retire()
+	b.BeginDrain()
 	b.mu.Lock()
 	if b.closing {
 		b.mu.Unlock()
@@ -264,13 +264,13 @@ func (b *Broker) Close(ctx context.Context) error {
 	}
 	b.timers.stop()
 	b.cancel()
-	b.offices.close()
+	b.coordinatorSets.close()
 	b.watcher.Wait()
 	if b.onStop != nil {
 		b.onStop()
 	}
 	b.volatile.Close()
-	b.node.facade.CompareAndSwap(b, nil)
+	b.node.active.CompareAndSwap(b, nil)
 	if b.ownsNode {
 		return b.node.Close()
 	}

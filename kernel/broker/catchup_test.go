@@ -23,7 +23,7 @@ func TestLoginThatNobodyCanJudge(t *testing.T) {
 		p.end(t)
 	}
 	out, from := &journal{}, &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1)}
-	n, err := OpenNode(soon(t), Config{DataDir: dirs[1], NodeID: "2", Logger: zerolog.New(out), Cluster: node.Cluster{Listen: at[1], Heartbeat: time.Second}})
+	n, err := NewSupervisor(soon(t), Config{DataDir: dirs[1], NodeID: "2", Logger: zerolog.New(out), Cluster: node.Cluster{Listen: at[1], Heartbeat: time.Second}})
 	if err != nil {
 		t.Fatal(err)
 	}

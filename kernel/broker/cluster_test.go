@@ -20,7 +20,7 @@ import (
 // peer is a node of a cluster inside the test, with the loop that serves while it
 // leads.
 type peer struct {
-	*Node
+	*Supervisor
 	mu     sync.Mutex
 	facade *Broker
 	stop   context.CancelFunc
@@ -37,11 +37,11 @@ func openPeer(t *testing.T, dir, id, address, join string, with ...func(*Config)
 	for _, set := range with {
 		set(&cfg)
 	}
-	n, err := OpenNode(soon(t), cfg)
+	n, err := NewSupervisor(soon(t), cfg)
 	if err != nil {
 		t.Fatal(err)
 	}
-	p := &peer{Node: n, done: make(chan struct{})}
+	p := &peer{Supervisor: n, done: make(chan struct{})}
 	ctx, stop := context.WithCancel(context.Background())
 	p.stop = stop
 	go p.serve(ctx)
@@ -211,11 +211,11 @@ func TestClonedDirectory(t *testing.T) {
 	second := openPeer(t, joined, "2", freePort(t), at)
 	whoServes(t, []*peer{p, second}, 2)
 	second.end(t)
-	_, err := OpenNode(soon(t), Config{DataDir: t.TempDir(), NodeID: "2", Logger: zerolog.Nop(), Cluster: node.Cluster{Listen: freePort(t), Join: []string{at}}})
+	_, err := NewSupervisor(soon(t), Config{DataDir: t.TempDir(), NodeID: "2", Logger: zerolog.Nop(), Cluster: node.Cluster{Listen: freePort(t), Join: []string{at}}})
 	if err == nil {
 		t.Error("an empty directory took the place of node 2")
 	}
-	if _, err := OpenNode(soon(t), Config{DataDir: joined, NodeID: "3", Logger: zerolog.Nop(), Cluster: node.Cluster{Listen: freePort(t)}}); !errors.Is(err, datadir.ErrIdentity) {
+	if _, err := NewSupervisor(soon(t), Config{DataDir: joined, NodeID: "3", Logger: zerolog.Nop(), Cluster: node.Cluster{Listen: freePort(t)}}); !errors.Is(err, datadir.ErrIdentity) {
 		t.Errorf("as another node: %v", err)
 	}
 	second = openPeer(t, joined, "2", freePort(t), at)

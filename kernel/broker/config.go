@@ -82,7 +82,7 @@ type Limits struct {
 	// PacketIDs limits a session's inbound QoS 2 publishes awaiting PUBREL (default
 	// 8,192), and AllPacketIDs those of the node (default 2,000,000). Each takes about 150
 	// bytes.
-	PacketIDs, AllNumbers int
+	PacketIDs, AllPacketIDs int
 	// Takeovers of one session per minute, after the first ten: 30. More have to
 	// wait, then are refused.
 	Takeovers int
@@ -113,7 +113,7 @@ func (l Limits) withDefaults() Limits {
 	def(&l.Sessions, 1_000_000)
 	def(&l.Subscriptions, 1000)
 	def(&l.PacketIDs, 8192)
-	def(&l.AllNumbers, 2_000_000)
+	def(&l.AllPacketIDs, 2_000_000)
 	def(&l.Takeovers, 30)
 	def(&l.Retained, 2_000_000)
 	if l.RetainedBytes <= 0 {
@@ -149,7 +149,7 @@ const (
 	// full buffers, and stallRefill the time in which that budget refills. Waits up to
 	// freeWait do not count: they indicate a fast publisher, not a slow subscriber.
 	stallBudget = 2 * time.Second
-	roomRest    = 30 * time.Second
+	stallRefill = 30 * time.Second
 	freeWait    = 100 * time.Millisecond
 	// changeWait bounds a change of metadata: after it its outcome is unknown.
 	changeWait = 30 * time.Second

@@ -24,23 +24,23 @@ type Conn struct {
 	since    time.Time
 	operator bool          // skips permission checks
 	stop     chan struct{} // closed when Close begins
-	pauses   pauses        // time spent waiting for slow subscribers
+	stalls   stallTracker  // time spent waiting for slow subscribers
 	alarmed  atomic.Pointer[func()]
 
 	endOnce sync.Once
 	ended   func(reason error)
 
-	leaves sync.Once      // see leave
-	calls  sync.WaitGroup // changes under way; Add under mu while open
-	done   chan struct{}  // closed when Close has finished
-	mu     sync.Mutex
-	closed bool
-	goesOn bool             // Suspend was called
-	owned  []kernel.TopicID // exclusive queues, possibly including deleted ones
-	sweep  int              // length of owned that triggers pruning
-	member kernel.Ordered[Member]
-	held   atomic.Pointer[held]
-	attach kernel.Ordered[Session]
+	leaves    sync.Once      // see leave
+	calls     sync.WaitGroup // changes under way; Add under mu while open
+	done      chan struct{}  // closed when Close has finished
+	mu        sync.Mutex
+	closed    bool
+	suspended bool             // Suspend was called
+	owned     []kernel.TopicID // exclusive queues, possibly including deleted ones
+	sweep     int              // length of owned that triggers pruning
+	member    kernel.Ordered[Consumer]
+	held      atomic.Pointer[cachedPermissions]
+	attach    kernel.Ordered[Session]
 }
 
 // Connect registers a connection, first closing any with the same token. end is called
@@ -177,20 +177,20 @@ func (c *Conn) Close() {
 		return
 	}
 	c.closed = true
-	goesOn := c.goesOn
+	resumes := c.suspended
 	close(c.stop)
 	c.mu.Unlock()
 	c.calls.Wait()
-	outlasts := goesOn || c.outlasts()
+	reattaches := resumes || c.willReattach()
 
 	for _, s := range c.sessions() {
-		s.release(goesOn)
+		s.release(resumes)
 	}
-	for _, m := range c.members() {
-		m.leave(outlasts)
+	for _, m := range c.consumers() {
+		m.leave(reattaches)
 	}
 	for _, id := range c.owned {
-		c.tenant.dropOwned(id, outlasts)
+		c.tenant.dropOwned(id, reattaches)
 	}
 	c.b.mu.Lock()
 	delete(c.b.conns, c.id)
@@ -214,14 +214,14 @@ func (c *Conn) sessions() []*Session {
 	return c.attach.List()
 }
 
-func (c *Conn) members() []*Member {
+func (c *Conn) consumers() []*Consumer {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.member.List()
 }
 
 // willReattach reports whether the client is expected to continue on the next leader.
-func (c *Conn) outlasts() bool {
+func (c *Conn) willReattach() bool {
 	c.b.mu.Lock()
 	defer c.b.mu.Unlock()
 	return c.b.draining && c.about.Token != ""
@@ -229,7 +229,7 @@ func (c *Conn) outlasts() bool {
 
 // dropOwned deletes a closed connection's exclusive queue. If the client will reattach,
 // auto-delete exchanges wait for it to bind again.
-func (t *tenant) dropOwned(id kernel.TopicID, outlasts bool) {
+func (t *tenant) dropOwned(id kernel.TopicID, reattaches bool) {
 	topic, ok := t.table.Load().TopicByID(id)
 	if !ok {
 		return
@@ -238,11 +238,11 @@ func (t *tenant) dropOwned(id kernel.TopicID, outlasts bool) {
 	if topic, ok = t.table.Load().TopicByID(id); !ok {
 		return
 	}
-	t.leftover(topic.Name)
+	t.addTombstone(topic.Name)
 	ctx, cancel := t.b.changeContext()
 	defer cancel()
 	drop := t.dropTopic
-	if outlasts {
+	if reattaches {
 		drop = t.dropTopicAlone
 	}
 	if err := drop(ctx, topic.Topic); err != nil && t.b.ctx.Err() == nil { // otherwise it ends with the broker
@@ -251,7 +251,7 @@ func (t *tenant) dropOwned(id kernel.TopicID, outlasts bool) {
 }
 
 // addTombstone records the name of an automatically deleted queue.
-func (t *tenant) leftover(name string) {
+func (t *tenant) addTombstone(name string) {
 	if kernel.Reserved(name) {
 		return // a publish does not make these anyway
 	}

@@ -11,24 +11,24 @@ import (
 )
 
 // Consumer is one consumer of a share group. It is safe for concurrent use.
-type Member struct {
-	m        *placement.Member
+type Consumer struct {
+	m        *placement.Consumer
 	conn     *Conn
 	group    *group
-	about    kernel.MemberOptions
+	about    kernel.ConsumerOptions
 	kind     kernel.QueueType
 	pull     bool
 	hold     bool // it keeps an automatic group alive
 	settles  bool // not AutoSettle
 	counted  bool // included in the consumer count; guarded by tenant.mu
 	left     sync.Once
-	tap      *tap // nil without a Receiver
+	counter  *countingReceiver // nil without a Receiver
 	counters *Counters
 }
 
 // Join adds a member to a share group. c owns it. Deliveries begin with the
 // first Credit.
-func (c *Conn) Join(ctx context.Context, addr kernel.GroupAddress, opt kernel.MemberOptions, to kernel.Consumer) (*Member, error) {
+func (c *Conn) Join(ctx context.Context, addr kernel.GroupAddress, opt kernel.ConsumerOptions, to kernel.Receiver) (*Consumer, error) {
 	if err := c.begin(); err != nil {
 		return nil, err
 	}
@@ -41,15 +41,15 @@ func (c *Conn) Join(ctx context.Context, addr kernel.GroupAddress, opt kernel.Me
 
 // join joins a group, made with opt.Create if it is missing. hold counts the
 // member as a subscription.
-func (c *Conn) join(addr kernel.GroupAddress, opt kernel.MemberOptions, hold bool, to kernel.Consumer) (*Member, error) {
+func (c *Conn) join(addr kernel.GroupAddress, opt kernel.ConsumerOptions, hold bool, to kernel.Receiver) (*Consumer, error) {
 	t := c.tenant
 	key := topicLockKey(addr.Topic)
-	unlock := t.names.lock(claim{key, false})
+	unlock := t.names.lock(lockRequest{key, false})
 	defer func() { unlock() }()
 	g, ok := t.find(addr)
 	if !ok && opt.Create {
 		unlock()
-		unlock = t.names.lock(claim{key, true})
+		unlock = t.names.lock(lockRequest{key, true})
 		addr = c.resolveQueue(addr) // a subscription may have created the group meanwhile
 		if err := c.allowGroup(addr); err != nil {
 			return nil, err
@@ -94,14 +94,14 @@ func (t *tenant) keep(kt *kernel.Topic) error {
 }
 
 // joinGroup joins a group that is there; its topic is locked for reading.
-func (c *Conn) joinGroup(g *group, opt kernel.MemberOptions, hold bool, to kernel.Consumer) (*Member, error) {
-	m := &Member{conn: c, group: g, about: opt, pull: opt.Pull, hold: hold, settles: !opt.AutoSettle, counters: c.counters}
+func (c *Conn) joinGroup(g *group, opt kernel.ConsumerOptions, hold bool, to kernel.Receiver) (*Consumer, error) {
+	m := &Consumer{conn: c, group: g, about: opt, pull: opt.Pull, hold: hold, settles: !opt.AutoSettle, counters: c.counters}
 	if to != nil {
-		m.tap = &tap{Consumer: to, counters: c.counters, settles: opt.AutoSettle}
-		to = m.tap
+		m.counter = &countingReceiver{Receiver: to, counters: c.counters, settles: opt.AutoSettle}
+		to = m.counter
 	}
 	t := c.tenant
-	pm, err := g.place.Join(g.id, opt, to)
+	pm, err := g.dataGroup.Join(g.id, opt, to)
 	if kernel.CodeOf(err) == kernel.CodeAccessRefused {
 		name := g.spec.Address.String()
 		if g.spec.Address.IsOwn() {
@@ -117,7 +117,7 @@ func (c *Conn) joinGroup(g *group, opt kernel.MemberOptions, hold bool, to kerne
 	t.mu.Lock()
 	if !m.pull {
 		m.counted = true
-		g.members++
+		g.consumers++
 		g.used = true
 	}
 	if hold {
@@ -131,24 +131,26 @@ func (c *Conn) joinGroup(g *group, opt kernel.MemberOptions, hold bool, to kerne
 }
 
 // Type returns the queue type at join time, or Classic for an undeclared group.
-func (m *Member) Type() kernel.QueueType { return m.kind }
+func (m *Consumer) Type() kernel.QueueType { return m.kind }
 
 // Volatile reports whether the records of the member's queue live in memory only.
-func (m *Member) Volatile() bool { return m.group.place == m.conn.b.volatile }
+func (m *Consumer) Volatile() bool { return m.group.dataGroup == m.conn.b.volatile }
 
 // Credit lets n more records be handed out; a negative n takes back credit that
 // has not been used. Never blocks.
-func (m *Member) Credit(n int) { m.m.Credit(n) }
+func (m *Consumer) Credit(n int) { m.m.Credit(n) }
 
 // SetSharedPrefetch adds the consumer to a shared limit, unless it already has one. held
 // returns its current unacked count and is called while delivery is paused. Like
 // Acquire, it waits for the group's goroutine.
-func (m *Member) Pool(pool *kernel.Pool, held func() int) { m.m.Pool(pool, held) }
+func (m *Consumer) SetSharedPrefetch(pool *kernel.SharedPrefetch, held func() int) {
+	m.m.SetSharedPrefetch(pool, held)
+}
 
 // Settle settles records first..last of a partition that this member holds; any
 // it does not hold are ignored. Never blocks. Credit does not come back by
 // itself: the edge grants it.
-func (m *Member) Settle(o kernel.Outcome, partition int32, first, last int64) {
+func (m *Consumer) Settle(o kernel.Outcome, partition int32, first, last int64) {
 	if o != kernel.Release && last >= first {
 		m.counters.Settled.Add(uint64(last-first) + 1)
 	}
@@ -159,7 +161,7 @@ func (m *Member) Settle(o kernel.Outcome, partition int32, first, last int64) {
 // with the number of records still ready. It waits for the group's goroutine,
 // so it must not be called from one; fn runs there. It is not called if the
 // member's consumer is a kernel.Admitter that does not admit the records.
-func (m *Member) Acquire(max int, fn func(batch []kernel.Delivery, ready int64)) error {
+func (m *Consumer) Acquire(max int, fn func(batch []kernel.Delivery, ready int64)) error {
 	m.group.expiry.touch(m.conn.b)
 	return m.m.Acquire(max, func(batch []kernel.Delivery, ready int64) {
 		m.counters.Delivered(batch, !m.settles)
@@ -170,47 +172,47 @@ func (m *Member) Acquire(max int, fn func(batch []kernel.Delivery, ready int64))
 // Stop ends delivery: on return no Deliver call is running or will start. Unacked
 // records stay with the consumer until Settle or Leave. If it was the last consumer of
 // an auto-delete queue, the queue is deleted before Stop returns.
-func (m *Member) Stop() {
+func (m *Consumer) Stop() {
 	m.m.Stop()
 	m.uncount(false, func() {})
 }
 
 // uncount decrements the consumer count, runs more under the same lock, and deletes the
 // group if it became idle. For a client that will reattach, the deletion is delayed.
-func (m *Member) uncount(outlasts bool, more func()) {
+func (m *Consumer) uncount(reattaches bool, more func()) {
 	t := m.conn.tenant
 	t.mu.Lock()
 	if m.counted {
 		m.counted = false
-		m.group.members--
+		m.group.consumers--
 	}
 	more()
 	t.unused(m.group)
 	idle := t.idle(m.group)
 	t.mu.Unlock()
 	switch {
-	case idle && outlasts:
-		t.b.after(t.b.reattachWait, func() { t.reap(m.group) })
+	case idle && reattaches:
+		t.b.after(t.b.reattachWait, func() { t.deleteIdle(m.group) })
 	case idle:
-		t.reap(m.group)
+		t.deleteIdle(m.group)
 	}
 }
 
 // Leave removes the consumer and requeues its unacked records at their original
 // positions. No Deliver call follows, and an auto-delete queue without consumers is
 // deleted before it returns. Leave is idempotent.
-func (m *Member) Leave() { m.leave(false) }
+func (m *Consumer) Leave() { m.leave(false) }
 
 // leave implements Leave. reattaches means that the client continues on another link.
-func (m *Member) leave(outlasts bool) {
+func (m *Consumer) leave(reattaches bool) {
 	m.left.Do(func() {
 		m.m.Leave()
-		m.tap.close()
+		m.counter.close()
 		c := m.conn
 		c.mu.Lock()
 		c.member.Remove(m)
 		c.mu.Unlock()
-		m.uncount(outlasts, func() {
+		m.uncount(reattaches, func() {
 			if m.hold {
 				c.tenant.hold(m.group, -1)
 			}
@@ -222,13 +224,13 @@ func (m *Member) leave(outlasts bool) {
 // subscriptions. tenant.mu must be held.
 func (t *tenant) idle(g *group) bool {
 	if kq := t.declaration(g); kq != nil {
-		return kq.AutoDelete && g.used && g.members == 0
+		return kq.AutoDelete && g.used && g.consumers == 0
 	}
 	return g.spec.Auto && g.holds == 0
 }
 
 // deleteIdle deletes an idle group, and its topic if that depends on it.
-func (t *tenant) reap(g *group) {
+func (t *tenant) deleteIdle(g *group) {
 	t.mu.Lock()
 	addr, id := g.spec.Address, g.spec.Topic
 	t.mu.Unlock()
@@ -241,7 +243,7 @@ func (t *tenant) reap(g *group) {
 		return
 	}
 	if topic.Queue != nil && addr.IsOwn() {
-		t.leftover(topic.Name)
+		t.addTombstone(topic.Name)
 	}
 	err := t.dropUnusedQueue(topic, g)
 	if err != nil && t.b.ctx.Err() == nil {
@@ -250,8 +252,8 @@ func (t *tenant) reap(g *group) {
 }
 
 // countingReceiver counts the deliveries to a Receiver.
-type tap struct {
-	kernel.Consumer
+type countingReceiver struct {
+	kernel.Receiver
 	counters *Counters
 	settles  bool // records are settled as they are handed out
 
@@ -260,17 +262,17 @@ type tap struct {
 }
 
 // Ended implements kernel.Consumer: the first reason counts.
-func (t *tap) Ended(reason error) {
+func (t *countingReceiver) Ended(reason error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if !t.over {
 		t.over = true
-		t.Consumer.Ended(reason)
+		t.Receiver.Ended(reason)
 	}
 }
 
 // close says that the member has left. t may be nil.
-func (t *tap) close() {
+func (t *countingReceiver) close() {
 	if t != nil {
 		t.mu.Lock()
 		t.over = true
@@ -279,13 +281,13 @@ func (t *tap) close() {
 }
 
 // Deliver implements kernel.Consumer.
-func (t *tap) Deliver(batch []kernel.Delivery) {
+func (t *countingReceiver) Deliver(batch []kernel.Delivery) {
 	t.counters.Delivered(batch, t.settles)
-	t.Consumer.Deliver(batch)
+	t.Receiver.Deliver(batch)
 }
 
 // Admit implements kernel.Admitter for consumers that do.
-func (t *tap) Admit(records, bytes int) bool {
-	a, ok := t.Consumer.(kernel.Admitter)
+func (t *countingReceiver) Admit(records, bytes int) bool {
+	a, ok := t.Receiver.(kernel.FlowController)
 	return !ok || a.Admit(records, bytes)
 }

@@ -50,7 +50,7 @@ func listens(fronts map[string]string, p kernel.Protocol) bool {
 
 // Coordinator picks the coordinator for a name by rendezvous hashing, so that losing a
 // node moves only its own groups. nodes must not be empty.
-func Coordinator(nodes []Tenure, tenant, name string) (node Tenure) {
+func Coordinator(nodes []CoordinatorEpoch, tenant, name string) (node CoordinatorEpoch) {
 	best := uint64(0)
 	for i, n := range nodes {
 		if s := score(n.Node, tenant, name); i == 0 || s > best {
@@ -61,7 +61,7 @@ func Coordinator(nodes []Tenure, tenant, name string) (node Tenure) {
 }
 
 // Ranked returns the node names in order of preference as coordinator for name.
-func Ranked(nodes []Tenure, tenant, name string) []string {
+func Ranked(nodes []CoordinatorEpoch, tenant, name string) []string {
 	out := make([]string, len(nodes))
 	for i := range nodes {
 		out[i] = nodes[i].Node
@@ -91,20 +91,20 @@ func mix(x uint64) uint64 {
 // CoordinatorEpoch is an uninterrupted period in which a node coordinates consumer
 // groups. Later periods have higher numbers. Requests from an earlier one are stale,
 // because another node may have coordinated in between.
-type Tenure struct {
+type CoordinatorEpoch struct {
 	Node   string
 	Number uint64
 }
 
 // FencingToken identifies a coordinator by protocol and epoch.
-type Office struct {
+type FencingToken struct {
 	Protocol kernel.Protocol
-	Tenure
+	CoordinatorEpoch
 }
 
 // Coordination lists the nodes that coordinate a protocol's consumer groups.
 type Coordination struct {
-	Nodes []Tenure // by name; at least one
+	Nodes []CoordinatorEpoch // by name; at least one
 	// Last is the highest epoch ever issued, or 0 if unknown. If it rises by more than the
 	// number of new epochs in Nodes, the observer missed one.
 	Last uint64
@@ -115,35 +115,35 @@ type Coordination struct {
 //
 //	key   "c/" protocol
 //	value version, highest epoch, node count, then name and epoch of each
-type tenures struct {
+type coordinatorSet struct {
 	loaded bool
 	last   uint64
-	list   []Tenure // in the order of names
+	list   []CoordinatorEpoch // in the order of names
 
 }
 
 // coordinatorSets holds the coordinators of all protocols. Changing a set takes mu for
 // writing. A coordinator's write holds mu for reading from the epoch check until it is
 // ordered in the log, so a stale coordinator cannot write after the change.
-type offices struct {
+type coordinatorSets struct {
 	mu     sync.RWMutex
-	of     map[kernel.Protocol]*tenures
+	of     map[kernel.Protocol]*coordinatorSet
 	closed bool // the broker is stopping; its successor may have changed the set
 }
 
 // get returns a protocol's set. mu must be held for writing.
-func (o *offices) get(p kernel.Protocol) *tenures {
+func (o *coordinatorSets) get(p kernel.Protocol) *coordinatorSet {
 	if o.of == nil {
-		o.of = make(map[kernel.Protocol]*tenures)
+		o.of = make(map[kernel.Protocol]*coordinatorSet)
 	}
 	if o.of[p] == nil {
-		o.of[p] = &tenures{}
+		o.of[p] = &coordinatorSet{}
 	}
 	return o.of[p]
 }
 
 // close rejects all further coordinator writes.
-func (o *offices) close() {
+func (o *coordinatorSets) close() {
 	o.mu.Lock()
 	o.closed = true
 	o.mu.Unlock()
@@ -159,9 +159,9 @@ const (
 // Coordinators returns the reachable nodes that coordinate a protocol's consumer groups,
 // at least one. The result is persisted before it is returned.
 func (b *Broker) Coordinators(ctx context.Context, p kernel.Protocol) (Coordination, error) {
-	o := &b.offices
+	o := &b.coordinatorSets
 	o.mu.RLock()
-	now, known := o.of[p].present(b, p)
+	now, known := o.of[p].current(b, p)
 	o.mu.RUnlock()
 	if known {
 		return now, nil
@@ -174,24 +174,24 @@ func (b *Broker) Coordinators(ctx context.Context, p kernel.Protocol) (Coordinat
 			return Coordination{}, err
 		}
 	}
-	if now, known = t.present(b, p); known {
+	if now, known = t.current(b, p); known {
 		return now, nil
 	}
 	last, list := t.next(b.coordinators(p))
 	err := error(node.StoppingError())
 	if !o.closed {
-		err = b.appoint(ctx, p, appendTenures(nil, last, list))
+		err = b.saveCoordinators(ctx, p, appendTenures(nil, last, list))
 	}
 	if err != nil {
 		t.loaded, t.list = false, nil // the write may still commit
 		return Coordination{}, kernel.Errorf(kernel.CodeUnavailable, "", "", "failed to update the group coordinators: %v", err)
 	}
 	t.last, t.list = last, list
-	return t.as(list), nil
+	return t.coordination(list), nil
 }
 
 // saveCoordinators persists a coordinator set.
-func (b *Broker) appoint(ctx context.Context, p kernel.Protocol, value []byte) error {
+func (b *Broker) saveCoordinators(ctx context.Context, p kernel.Protocol, value []byte) error {
 	ctx, cancel := context.WithTimeout(ctx, tenureWait)
 	defer cancel()
 	defer context.AfterFunc(b.ctx, cancel)()
@@ -203,38 +203,38 @@ func (b *Broker) appoint(ctx context.Context, p kernel.Protocol, value []byte) e
 }
 
 // published returns the last published set, or false if it is unknown.
-func (t *tenures) told(b *Broker) (Coordination, bool) {
+func (t *coordinatorSet) published(b *Broker) (Coordination, bool) {
 	switch {
 	case t == nil || !t.loaded:
 		return Coordination{}, false
 	case len(t.list) > 0:
-		return t.as(t.list), true
+		return t.coordination(t.list), true
 	}
-	return t.as([]Tenure{{Node: b.node.ID()}}), b.node.Alone() // a standalone node always coordinates
+	return t.coordination([]CoordinatorEpoch{{Node: b.node.ID()}}), b.node.Alone() // a standalone node always coordinates
 }
 
 // current returns the published set and whether it is up to date.
-func (t *tenures) present(b *Broker, p kernel.Protocol) (Coordination, bool) {
-	now, known := t.told(b)
+func (t *coordinatorSet) current(b *Broker, p kernel.Protocol) (Coordination, bool) {
+	now, known := t.published(b)
 	if !known || len(t.list) == 0 {
 		return now, known
 	}
-	return now, slices.EqualFunc(t.list, b.coordinators(p), func(x Tenure, node string) bool { return x.Node == node })
+	return now, slices.EqualFunc(t.list, b.coordinators(p), func(x CoordinatorEpoch, node string) bool { return x.Node == node })
 }
 
 // coordination converts list to a Coordination.
-func (t *tenures) as(list []Tenure) Coordination {
+func (t *coordinatorSet) coordination(list []CoordinatorEpoch) Coordination {
 	return Coordination{Nodes: list, Last: t.last}
 }
 
 // next assigns epochs: existing coordinators keep theirs, and new ones get the next.
-func (t *tenures) next(nodes []string) (last uint64, list []Tenure) {
-	last, list = t.last, make([]Tenure, len(nodes))
+func (t *coordinatorSet) next(nodes []string) (last uint64, list []CoordinatorEpoch) {
+	last, list = t.last, make([]CoordinatorEpoch, len(nodes))
 	for i, node := range nodes {
-		at := slices.IndexFunc(t.list, func(x Tenure) bool { return x.Node == node })
+		at := slices.IndexFunc(t.list, func(x CoordinatorEpoch) bool { return x.Node == node })
 		if at < 0 {
 			last++
-			list[i] = Tenure{node, last}
+			list[i] = CoordinatorEpoch{node, last}
 		} else {
 			list[i] = t.list[at]
 		}
@@ -244,7 +244,7 @@ func (t *tenures) next(nodes []string) (last uint64, list []Tenure) {
 
 func tenureKey(p kernel.Protocol) []byte { return []byte(tenurePrefix + string(p)) }
 
-func appendTenures(b []byte, last uint64, list []Tenure) []byte {
+func appendTenures(b []byte, last uint64, list []CoordinatorEpoch) []byte {
 	b = codec.AppendUint(append(b, tenureVersion), last)
 	b = codec.AppendUint(b, uint64(len(list)))
 	for _, t := range list {
@@ -254,7 +254,7 @@ func appendTenures(b []byte, last uint64, list []Tenure) []byte {
 }
 
 // load reads the persisted set.
-func (t *tenures) load(g *placement.Group, p kernel.Protocol) error {
+func (t *coordinatorSet) load(g *placement.Group, p kernel.Protocol) error {
 	value, err := g.Get(tenureKey(p))
 	if err != nil {
 		return err
@@ -270,7 +270,7 @@ func (t *tenures) load(g *placement.Group, p kernel.Protocol) error {
 			if r.Err() != nil {
 				break
 			}
-			t.list = append(t.list, Tenure{r.String(), r.Uint()})
+			t.list = append(t.list, CoordinatorEpoch{r.String(), r.Uint()})
 		}
 		if err := r.Done(); err != nil {
 			return fmt.Errorf("decode the coordinator set: %w", err)
@@ -282,15 +282,15 @@ func (t *tenures) load(g *placement.Group, p kernel.Protocol) error {
 
 // CommitOffsetsBy is CommitOffsets through a coordinator. It returns CodeFenced if the
 // coordinator is stale.
-func (c *Conn) CommitOffsetsBy(ctx context.Context, by Tenure, group string, commits []OffsetCommit) error {
+func (c *Conn) CommitOffsetsBy(ctx context.Context, by CoordinatorEpoch, group string, commits []OffsetCommit) error {
 	entries, err := c.offsetEntries(group, commits)
 	if err != nil {
 		return err
 	}
-	return c.b.putBy(ctx, Office{c.about.Protocol, by}, c.tenant.name, group, entries)
+	return c.b.putBy(ctx, FencingToken{c.about.Protocol, by}, c.tenant.name, group, entries)
 }
 
-func (b *Broker) coordinates(ctx context.Context, by Office, tenant, group string) (Coordination, error) {
+func (b *Broker) coordinates(ctx context.Context, by FencingToken, tenant, group string) (Coordination, error) {
 	now, err := b.Coordinators(ctx, by.Protocol)
 	if err == nil {
 		err = now.check(by, tenant, group)
@@ -299,8 +299,8 @@ func (b *Broker) coordinates(ctx context.Context, by Office, tenant, group strin
 }
 
 // check returns CodeFenced unless by is the group's current coordinator.
-func (c *Coordination) check(by Office, tenant, group string) error {
-	if Coordinator(c.Nodes, tenant, group) != by.Tenure {
+func (c *Coordination) check(by FencingToken, tenant, group string) error {
+	if Coordinator(c.Nodes, tenant, group) != by.CoordinatorEpoch {
 		return kernel.Errorf(kernel.CodeFenced, KindGroup, group, "the group coordinator has changed")
 	}
 	return nil
@@ -308,7 +308,7 @@ func (c *Coordination) check(by Office, tenant, group string) error {
 
 // putBy writes entries for a coordinator, or returns CodeFenced. The next coordinator
 // either sees the write or it never happens. A started write finishes even if ctx ends.
-func (b *Broker) putBy(ctx context.Context, by Office, tenant, group string, entries []placement.KV) error {
+func (b *Broker) putBy(ctx context.Context, by FencingToken, tenant, group string, entries []placement.KV) error {
 	if _, err := b.coordinates(ctx, by, tenant, group); err != nil || len(entries) == 0 {
 		return err
 	}
@@ -322,12 +322,12 @@ func (b *Broker) putBy(ctx context.Context, by Office, tenant, group string, ent
 }
 
 // beginBy orders entries in the log if by is still the coordinator.
-func (b *Broker) beginBy(ctx context.Context, by Office, tenant, group string, entries []placement.KV) (wait func(context.Context) error, err error) {
-	o := &b.offices
+func (b *Broker) beginBy(ctx context.Context, by FencingToken, tenant, group string, entries []placement.KV) (wait func(context.Context) error, err error) {
+	o := &b.coordinatorSets
 	o.mu.RLock()
 	defer o.mu.RUnlock()
 	t := o.of[by.Protocol]
-	now, known := t.told(b)
+	now, known := t.published(b)
 	switch {
 	case ctx.Err() != nil:
 		return nil, ctx.Err()

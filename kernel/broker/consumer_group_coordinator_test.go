@@ -13,21 +13,21 @@ import (
 // TestCoordinator: groups are shared out evenly, and when a node goes or comes only those
 // of that node change theirs.
 func TestCoordinator(t *testing.T) {
-	nodes := []Tenure{{"1-aaaa", 1}, {"2-bbbb", 2}, {"3-cccc", 3}}
-	count, moved := map[Tenure]int{}, 0
+	nodes := []CoordinatorEpoch{{"1-aaaa", 1}, {"2-bbbb", 2}, {"3-cccc", 3}}
+	count, moved := map[CoordinatorEpoch]int{}, 0
 	const groups = 3000
 	for i := range groups {
 		name := fmt.Sprint("group-", i)
 		at := Coordinator(nodes, "/", name)
 		count[at]++
-		now := Coordinator([]Tenure{nodes[0], nodes[2]}, "/", name)
+		now := Coordinator([]CoordinatorEpoch{nodes[0], nodes[2]}, "/", name)
 		if at != nodes[1] && now != at {
 			t.Fatalf("%s has moved from %v to %v, and both are there", name, at, now)
 		}
 		if now != at {
 			moved++
 		}
-		if Coordinator([]Tenure{nodes[2], nodes[0], nodes[1]}, "/", name) != at || Ranked(nodes, "/", name)[0] != at.Node {
+		if Coordinator([]CoordinatorEpoch{nodes[2], nodes[0], nodes[1]}, "/", name) != at || Ranked(nodes, "/", name)[0] != at.Node {
 			t.Fatal("the order of the nodes counts")
 		}
 	}
@@ -43,13 +43,13 @@ func TestCoordinator(t *testing.T) {
 
 // TestTenures: who stays goes on, and who comes back begins anew: also at the next facade.
 func TestTenures(t *testing.T) {
-	var o tenures
+	var o coordinatorSet
 	for _, step := range []struct {
 		nodes []string
-		want  []Tenure
+		want  []CoordinatorEpoch
 	}{
-		{[]string{"a", "b"}, []Tenure{{"a", 1}, {"b", 2}}}, {[]string{"b"}, []Tenure{{"b", 2}}},
-		{[]string{"a", "b", "c"}, []Tenure{{"a", 3}, {"b", 2}, {"c", 4}}}, {[]string{"a", "b", "c"}, []Tenure{{"a", 3}, {"b", 2}, {"c", 4}}},
+		{[]string{"a", "b"}, []CoordinatorEpoch{{"a", 1}, {"b", 2}}}, {[]string{"b"}, []CoordinatorEpoch{{"b", 2}}},
+		{[]string{"a", "b", "c"}, []CoordinatorEpoch{{"a", 3}, {"b", 2}, {"c", 4}}}, {[]string{"a", "b", "c"}, []CoordinatorEpoch{{"a", 3}, {"b", 2}, {"c", 4}}},
 	} {
 		if o.last, o.list = o.next(step.nodes); !slices.Equal(o.list, step.want) {
 			t.Errorf("%v: %v, want %v", step.nodes, o.list, step.want)
@@ -58,22 +58,22 @@ func TestTenures(t *testing.T) {
 
 	n, b := serveNode(t)
 	self := n.ID()
-	ask := func(b *Broker, want ...Tenure) {
+	ask := func(b *Broker, want ...CoordinatorEpoch) {
 		t.Helper()
 		if got, err := b.Coordinators(soon(t), "kafka"); err != nil || !slices.Equal(got.Nodes, want) {
 			t.Errorf("%v %v, want %v", got, err, want)
 		}
 	}
-	ask(b, Tenure{self, 0}) // alone from the beginning
-	must(t, b.durable.Put(soon(t), []placement.KV{{Key: tenureKey("kafka"), Value: appendTenures(nil, 9, []Tenure{{"gone", 9}, {self, 7}})}}))
+	ask(b, CoordinatorEpoch{self, 0}) // alone from the beginning
+	must(t, b.durable.Put(soon(t), []placement.KV{{Key: tenureKey("kafka"), Value: appendTenures(nil, 9, []CoordinatorEpoch{{"gone", 9}, {self, 7}})}}))
 	b = serveAgain(t, n)
-	ask(b, Tenure{self, 7})
+	ask(b, CoordinatorEpoch{self, 7})
 	b = serveAgain(t, n)
-	ask(b, Tenure{self, 7})
+	ask(b, CoordinatorEpoch{self, 7})
 	c := connect(t, b)
 	c.about.Protocol = "kafka"
-	must(t, c.Coordinates(soon(t), Tenure{self, 7}, "g"))
-	for _, by := range []Tenure{{self, 6}, {"gone", 9}, {}} {
+	must(t, c.Coordinates(soon(t), CoordinatorEpoch{self, 7}, "g"))
+	for _, by := range []CoordinatorEpoch{{self, 6}, {"gone", 9}, {}} {
 		wantCode(t, c.Coordinates(soon(t), by, "g"), kernel.CodeFenced)
 	}
 	must(t, b.durable.Put(soon(t), []placement.KV{{Key: tenureKey("kafka"), Value: []byte{99}}}))
@@ -85,7 +85,7 @@ func TestTenures(t *testing.T) {
 
 // Coordinates returns CodeFenced unless a node coordinates a group of readers, in that
 // tenure: another one does, or has meanwhile, and it may not know.
-func (c *Conn) Coordinates(ctx context.Context, by Tenure, group string) error {
-	_, err := c.b.coordinates(ctx, Office{c.about.Protocol, by}, c.tenant.name, group)
+func (c *Conn) Coordinates(ctx context.Context, by CoordinatorEpoch, group string) error {
+	_, err := c.b.coordinates(ctx, FencingToken{c.about.Protocol, by}, c.tenant.name, group)
 	return err
 }

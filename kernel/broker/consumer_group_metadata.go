@@ -16,40 +16,40 @@ import (
 //
 // Protocol and group names contain no NUL.
 const (
-	membershipPrefix  = "m/"
-	membershipVersion = 1
-	// maxMembership limits one group's metadata in bytes; the next constant limits a
+	groupMetadataPrefix  = "m/"
+	groupMetadataVersion = 1
+	// maxGroupMetadata limits one group's metadata in bytes; the next constant limits a
 	// listing.
-	maxMembership  = 9 << 20
-	maxMemberships = 10000
+	maxGroupMetadata = 9 << 20
+	maxListedGroups  = 10000
 )
 
-func membershipKey(by Office, tenant, group string) []byte {
-	return []byte(membershipPrefix + tenant + "\x00" + string(by.Protocol) + "\x00" + group)
+func groupMetadataKey(by FencingToken, tenant, group string) []byte {
+	return []byte(groupMetadataPrefix + tenant + "\x00" + string(by.Protocol) + "\x00" + group)
 }
 
 // errNoSpace means that the disk is too full for group metadata. Groups continue, and
 // the stored copy stays as it was.
-var errNoRoom = &kernel.Error{Code: kernel.CodePressure, Detail: "no disk space for consumer group metadata"}
+var errNoSpace = &kernel.Error{Code: kernel.CodePressure, Detail: "no disk space for consumer group metadata"}
 
 // GroupMetadata returns the metadata stored by earlier coordinators, or nil. Errors:
 // CodeFenced (stale coordinator), CodeCorrupt (unknown version).
-func (b *Broker) Membership(ctx context.Context, by Office, tenant, group string) ([]byte, error) {
-	if err := b.keeps(ctx, by, tenant, group); err != nil {
+func (b *Broker) GroupMetadata(ctx context.Context, by FencingToken, tenant, group string) ([]byte, error) {
+	if err := b.checkGroupAccess(ctx, by, tenant, group); err != nil {
 		return nil, err
 	}
-	value, err := b.durable.Get(membershipKey(by, tenant, group))
+	value, err := b.durable.Get(groupMetadataKey(by, tenant, group))
 	switch {
 	case err != nil || value == nil:
 		return nil, err
-	case len(value) == 0 || value[0] != membershipVersion:
+	case len(value) == 0 || value[0] != groupMetadataVersion:
 		return nil, kernel.Errorf(kernel.CodeCorrupt, KindGroup, group, "unknown version of consumer group metadata")
 	}
 	return value[1:], nil
 }
 
 // checkGroupAccess validates the names and the coordinator's fencing token.
-func (b *Broker) keeps(ctx context.Context, by Office, tenant, group string) error {
+func (b *Broker) checkGroupAccess(ctx context.Context, by FencingToken, tenant, group string) error {
 	if err := kernel.CheckName("group", group); err != nil {
 		return err
 	}
@@ -63,35 +63,35 @@ func (b *Broker) keeps(ctx context.Context, by Office, tenant, group string) err
 // PutGroupMetadata stores a group's metadata; nil deletes it. The write is either
 // visible to the next coordinator or fenced. Errors are those of GroupMetadata,
 // CodeTooLarge, CodePressure (disk full) and CodeUnknown.
-func (b *Broker) KeepMembership(ctx context.Context, by Office, tenant, group string, value []byte) error {
-	if len(value) > maxMembership {
-		return kernel.Errorf(kernel.CodeTooLarge, KindGroup, group, "consumer group metadata exceeds %d bytes", maxMembership)
+func (b *Broker) PutGroupMetadata(ctx context.Context, by FencingToken, tenant, group string, value []byte) error {
+	if len(value) > maxGroupMetadata {
+		return kernel.Errorf(kernel.CodeTooLarge, KindGroup, group, "consumer group metadata exceeds %d bytes", maxGroupMetadata)
 	}
-	if err := b.keeps(ctx, by, tenant, group); err != nil {
+	if err := b.checkGroupAccess(ctx, by, tenant, group); err != nil {
 		return err
 	}
 	if !b.durable.HasSpace(len(value)) {
-		return errNoRoom
+		return errNoSpace
 	}
-	e := placement.KV{Key: membershipKey(by, tenant, group)}
+	e := placement.KV{Key: groupMetadataKey(by, tenant, group)}
 	if value != nil {
-		e.Value = append([]byte{membershipVersion}, value...)
+		e.Value = append([]byte{groupMetadataVersion}, value...)
 	}
 	return b.putBy(ctx, by, tenant, group, []placement.KV{e})
 }
 
 // StoredGroups lists up to 10,000 groups with stored metadata that belong to this
 // coordinator.
-func (b *Broker) Memberships(ctx context.Context, by Office, tenant string) ([]string, error) {
+func (b *Broker) StoredGroups(ctx context.Context, by FencingToken, tenant string) ([]string, error) {
 	now, err := b.Coordinators(ctx, by.Protocol)
 	if err != nil {
 		return nil, err
 	}
-	prefix := membershipKey(by, tenant, "")
+	prefix := groupMetadataKey(by, tenant, "")
 	var names []string
 	err = b.durable.Iterate(prefix, func(key, _ []byte) error {
 		name := string(key[len(prefix):])
-		if len(names) < maxMemberships && now.check(by, tenant, name) == nil {
+		if len(names) < maxListedGroups && now.check(by, tenant, name) == nil {
 			names = append(names, name)
 		}
 		return nil

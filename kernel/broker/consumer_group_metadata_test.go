@@ -13,15 +13,15 @@ import (
 )
 
 // reappoint gives the only node a tenure, as if it had been away.
-func reappoint(t *testing.T, b *Broker, p kernel.Protocol, number uint64) Office {
+func reappoint(t *testing.T, b *Broker, p kernel.Protocol, packetID uint64) FencingToken {
 	t.Helper()
-	b.offices.mu.Lock()
-	defer b.offices.mu.Unlock()
-	next := Tenure{b.node.ID(), number}
-	must(t, b.appoint(soon(t), p, appendTenures(nil, number, []Tenure{next})))
-	of := b.offices.get(p)
-	of.loaded, of.last, of.list = true, number, []Tenure{next}
-	return Office{p, next}
+	b.coordinatorSets.mu.Lock()
+	defer b.coordinatorSets.mu.Unlock()
+	next := CoordinatorEpoch{b.node.ID(), packetID}
+	must(t, b.saveCoordinators(soon(t), p, appendTenures(nil, packetID, []CoordinatorEpoch{next})))
+	of := b.coordinatorSets.get(p)
+	of.loaded, of.last, of.list = true, packetID, []CoordinatorEpoch{next}
+	return FencingToken{p, next}
 }
 
 // TestMemberships: what a coordinator keeps of a group its successors read, at the next
@@ -29,45 +29,45 @@ func reappoint(t *testing.T, b *Broker, p kernel.Protocol, number uint64) Office
 // earlier tenure.
 func TestMemberships(t *testing.T) {
 	n, b := serveNode(t)
-	alone := Office{"kafka", Tenure{Node: n.ID()}}
-	read := func(by Office, want string) {
+	alone := FencingToken{"kafka", CoordinatorEpoch{Node: n.ID()}}
+	read := func(by FencingToken, want string) {
 		t.Helper()
-		value, err := b.Membership(soon(t), by, "/", "g")
+		value, err := b.GroupMetadata(soon(t), by, "/", "g")
 		if err != nil || string(value) != want || (value == nil) != (want == "") {
 			t.Errorf("%q %v, want %q", value, err, want)
 		}
 	}
 	read(alone, "")
-	must(t, b.KeepMembership(soon(t), alone, "/", "g", []byte("first")))
+	must(t, b.PutGroupMetadata(soon(t), alone, "/", "g", []byte("first")))
 	read(alone, "first")
 	b = serveAgain(t, n)
 	read(alone, "first")
 	later := reappoint(t, b, "kafka", 5)
 	read(later, "first")
-	must(t, b.KeepMembership(soon(t), later, "/", "g", []byte("second")))
-	for _, by := range []Office{alone, {"kafka", Tenure{n.ID(), 4}}, {"kafka", Tenure{"other", 5}}} {
-		wantCode(t, b.KeepMembership(soon(t), by, "/", "g", []byte("late")), kernel.CodeFenced)
-		wantCode(t, b.KeepMembership(soon(t), by, "/", "g", nil), kernel.CodeFenced)
-		if _, err := b.Membership(soon(t), by, "/", "g"); kernel.CodeOf(err) != kernel.CodeFenced {
+	must(t, b.PutGroupMetadata(soon(t), later, "/", "g", []byte("second")))
+	for _, by := range []FencingToken{alone, {"kafka", CoordinatorEpoch{n.ID(), 4}}, {"kafka", CoordinatorEpoch{"other", 5}}} {
+		wantCode(t, b.PutGroupMetadata(soon(t), by, "/", "g", []byte("late")), kernel.CodeFenced)
+		wantCode(t, b.PutGroupMetadata(soon(t), by, "/", "g", nil), kernel.CodeFenced)
+		if _, err := b.GroupMetadata(soon(t), by, "/", "g"); kernel.CodeOf(err) != kernel.CodeFenced {
 			t.Error(err)
 		}
 	}
 	read(later, "second")
 	for group, code := range map[string]kernel.Code{"": kernel.CodeInvalidName, "a\x00b": kernel.CodeInvalidName} {
-		wantCode(t, b.KeepMembership(soon(t), later, "/", group, nil), code)
+		wantCode(t, b.PutGroupMetadata(soon(t), later, "/", group, nil), code)
 	}
-	wantCode(t, b.KeepMembership(soon(t), later, "nowhere", "g", nil), kernel.CodeNotFound)
-	wantCode(t, b.KeepMembership(soon(t), later, "/", "g", make([]byte, maxMembership+1)), kernel.CodeTooLarge)
-	must(t, b.KeepMembership(soon(t), later, "/", "large", make([]byte, maxMembership)))
-	must(t, b.KeepMembership(soon(t), Office{"other", Tenure{Node: n.ID()}}, "/", "not kafka's", []byte("x")))
-	names, err := b.Memberships(soon(t), later, "/")
+	wantCode(t, b.PutGroupMetadata(soon(t), later, "nowhere", "g", nil), kernel.CodeNotFound)
+	wantCode(t, b.PutGroupMetadata(soon(t), later, "/", "g", make([]byte, maxGroupMetadata+1)), kernel.CodeTooLarge)
+	must(t, b.PutGroupMetadata(soon(t), later, "/", "large", make([]byte, maxGroupMetadata)))
+	must(t, b.PutGroupMetadata(soon(t), FencingToken{"other", CoordinatorEpoch{Node: n.ID()}}, "/", "not kafka's", []byte("x")))
+	names, err := b.StoredGroups(soon(t), later, "/")
 	if must(t, err); !slices.Equal(names, []string{"g", "large"}) {
 		t.Error(names)
 	}
-	must(t, b.KeepMembership(soon(t), later, "/", "g", nil))
+	must(t, b.PutGroupMetadata(soon(t), later, "/", "g", nil))
 	read(later, "")
-	must(t, b.durable.Put(soon(t), []placement.KV{{Key: membershipKey(later, "/", "g"), Value: []byte{9}}}))
-	_, err = b.Membership(soon(t), later, "/", "g")
+	must(t, b.durable.Put(soon(t), []placement.KV{{Key: groupMetadataKey(later, "/", "g"), Value: []byte{9}}}))
+	_, err = b.GroupMetadata(soon(t), later, "/", "g")
 	wantCode(t, err, kernel.CodeCorrupt)
 }
 
@@ -95,9 +95,9 @@ func TestNothingIsKeptAfterTheNextHasRead(t *testing.T) {
 		for i := range 4 {
 			work.Go(func() {
 				for n := 0; ctx.Err() == nil; n++ {
-					err := b.KeepMembership(ctx, before, "/", "g", fmt.Appendf(nil, "%d %d %d", before.Number, i, n))
+					err := b.PutGroupMetadata(ctx, before, "/", "g", fmt.Appendf(nil, "%d %d %d", before.Number, i, n))
 					if err == nil {
-						err = c.CommitOffsetsBy(ctx, before.Tenure, "g", []OffsetCommit{{Topic: topic, Offset: int64(1000*round) + int64(n)}})
+						err = c.CommitOffsetsBy(ctx, before.CoordinatorEpoch, "g", []OffsetCommit{{Topic: topic, Offset: int64(1000*round) + int64(n)}})
 					}
 					if kernel.CodeOf(err) == kernel.CodeFenced {
 						return
@@ -110,11 +110,11 @@ func TestNothingIsKeptAfterTheNextHasRead(t *testing.T) {
 			})
 		}
 		by = reappoint(t, b, "kafka", round)
-		first, err := b.Membership(ctx, by, "/", "g")
+		first, err := b.GroupMetadata(ctx, by, "/", "g")
 		must(t, err)
 		at := offset()
 		work.Wait()
-		last, err := b.Membership(ctx, by, "/", "g")
+		last, err := b.GroupMetadata(ctx, by, "/", "g")
 		if must(t, err); !bytes.Equal(first, last) || offset() != at {
 			t.Fatalf("round %d: %q and %d were read, and now there is %q and %d", round, first, at, last, offset())
 		}
@@ -125,9 +125,9 @@ func TestNothingIsKeptAfterTheNextHasRead(t *testing.T) {
 func TestAFacadeThatHasEndedKeepsNothing(t *testing.T) {
 	n, b := serveNode(t)
 	by := reappoint(t, b, "kafka", 1)
-	must(t, b.KeepMembership(soon(t), by, "/", "g", []byte("x")))
+	must(t, b.PutGroupMetadata(soon(t), by, "/", "g", []byte("x")))
 	serveAgain(t, n)
-	wantCode(t, b.KeepMembership(soon(t), by, "/", "g", []byte("late")), kernel.CodeUnavailable)
+	wantCode(t, b.PutGroupMetadata(soon(t), by, "/", "g", []byte("late")), kernel.CodeUnavailable)
 	_, err := b.durable.BeginPut(b.lead.Data+1, []placement.KV{{Key: []byte("x")}})
 	wantCode(t, err, kernel.CodeUnavailable)
 }

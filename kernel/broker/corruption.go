@@ -40,17 +40,17 @@ type damagedRange struct {
 
 // damages remembers the damaged ranges that have been met. Safe for concurrent use.
 type damages struct {
-	now    func() time.Time // nil = time.Now
-	passed atomic.Uint64    // reads that skipped a range
+	now     func() time.Time // nil = time.Now
+	skipped atomic.Uint64    // reads that skipped a range
 
-	mu   sync.Mutex
-	list []*damagedRange // oldest first
-	told time.Time       // last log line about a growing range
+	mu       sync.Mutex
+	list     []*damagedRange // oldest first
+	loggedAt time.Time       // last log line about a growing range
 }
 
 // record logs a corrupt range and reports whether consumers should skip it. sure means
 // that it was already retried.
-func (d *damages) met(log *zerolog.Logger, t *kernel.Topic, partition int32, bad placement.Damage, sure bool) (lost bool) {
+func (d *damages) record(log *zerolog.Logger, t *kernel.Topic, partition int32, bad placement.Damage, sure bool) (lost bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	now := time.Now()
@@ -63,15 +63,15 @@ func (d *damages) met(log *zerolog.Logger, t *kernel.Topic, partition int32, bad
 	if now.Sub(r.at) >= damagePause {
 		r.tries, r.at = r.tries+1, now
 	}
-	lose := sure || !fresh && r.wrong && bad.Wrong || r.tries >= damageTries
+	lose := sure || !fresh && r.wrong && bad.Permanent || r.tries >= damageTries
 	var text string
 	switch {
 	case lose && bad.Alone && !r.lost:
 		r.lost, text = true, "records lost to disk corruption; consumers will skip them"
 	case fresh:
 		text = "failed to read records because of disk corruption; will retry"
-	case grown && now.Sub(d.told) >= damagePause:
-		d.told, text = now, "more records lost to disk corruption"
+	case grown && now.Sub(d.loggedAt) >= damagePause:
+		d.loggedAt, text = now, "more records lost to disk corruption"
 	}
 	if text != "" {
 		log.Error().Str("topic", r.name).Stringer("topic_id", r.topic).Int32("partition", r.partition).Int64("first", r.first).Int64("last", r.last).Msg(text)
@@ -82,7 +82,7 @@ func (d *damages) met(log *zerolog.Logger, t *kernel.Topic, partition int32, bad
 // scrubbed records a scrub finding.
 func (b *Broker) scrubbed(topic kernel.TopicID, partition int32, bad placement.Damage) {
 	if t, ok := b.catalog.State().TopicByID(topic); ok {
-		b.damages.met(&b.log, t, partition, bad, true)
+		b.damages.record(&b.log, t, partition, bad, true)
 	}
 }
 
@@ -94,7 +94,7 @@ func (d *damages) find(t *kernel.Topic, partition int32, bad placement.Damage, n
 			return false
 		}
 		return r.last == bad.Last || r.lost && r.first <= bad.First && bad.Last <= r.last ||
-			r.lost && r.wrong && bad.Wrong && r.last+1 == bad.First
+			r.lost && r.wrong && bad.Permanent && r.last+1 == bad.First
 	})
 	if i >= 0 {
 		return d.list[i], false
@@ -102,7 +102,7 @@ func (d *damages) find(t *kernel.Topic, partition int32, bad placement.Damage, n
 	if len(d.list) == damagedRanges {
 		d.list = slices.Delete(d.list, 0, 1)
 	}
-	r = &damagedRange{topic: t.ID, name: t.Name, partition: partition, first: bad.First, last: bad.Last, wrong: bad.Wrong, tries: 1, at: now}
+	r = &damagedRange{topic: t.ID, name: t.Name, partition: partition, first: bad.First, last: bad.Last, wrong: bad.Permanent, tries: 1, at: now}
 	d.list = append(d.list, r)
 	return r, true
 }
@@ -115,5 +115,5 @@ func (d *damages) collect(ch chan<- prometheus.Metric) {
 		ch <- prometheus.MustNewConstMetric(descDamaged, prometheus.GaugeValue, float64(r.last-r.first+1),
 			r.topic.String(), strconv.Itoa(int(r.partition)), strconv.FormatInt(r.first, 10), strconv.FormatInt(r.last, 10))
 	}
-	ch <- prometheus.MustNewConstMetric(descPassed, prometheus.CounterValue, float64(d.passed.Load()))
+	ch <- prometheus.MustNewConstMetric(descPassed, prometheus.CounterValue, float64(d.skipped.Load()))
 }

@@ -31,7 +31,7 @@ func newDamaged() *damaged {
 // meets says that offsets cannot be read, and checks whether they are lost.
 func (d *damaged) meets(t *testing.T, topic *kernel.Topic, bad placement.Damage, lost bool) {
 	t.Helper()
-	if got := d.met(&d.log, topic, 2, bad, false); got != lost {
+	if got := d.record(&d.log, topic, 2, bad, false); got != lost {
 		t.Errorf("%+v: lost %v", bad, got)
 	}
 }
@@ -63,12 +63,12 @@ func TestDamagesAreNamed(t *testing.T) {
 // nothing is that another node may have, or that is of another topic.
 func TestDamageIsLost(t *testing.T) {
 	d, topic := newDamaged(), &kernel.Topic{ID: kernel.TopicID{1}, Name: "t"}
-	wrong := placement.Damage{First: 10, Last: 19, Wrong: true, Alone: true}
+	wrong := placement.Damage{First: 10, Last: 19, Permanent: true, Alone: true}
 	d.meets(t, topic, wrong, false)
 	d.meets(t, topic, wrong, true)
-	d.meets(t, topic, placement.Damage{First: 20, Last: 29, Wrong: true, Alone: true}, true)
-	d.meets(t, topic, placement.Damage{First: 12, Last: 19, Wrong: true, Alone: true}, true)
-	d.meets(t, topic, placement.Damage{First: 31, Last: 39, Wrong: true, Alone: true}, false)
+	d.meets(t, topic, placement.Damage{First: 20, Last: 29, Permanent: true, Alone: true}, true)
+	d.meets(t, topic, placement.Damage{First: 12, Last: 19, Permanent: true, Alone: true}, true)
+	d.meets(t, topic, placement.Damage{First: 31, Last: 39, Permanent: true, Alone: true}, false)
 	d.meets(t, &kernel.Topic{ID: kernel.TopicID{2}, Name: "t"}, wrong, false)
 	if r := d.list[0]; r.first != 10 || r.last != 29 {
 		t.Errorf("%+v", r)
@@ -82,7 +82,7 @@ func TestDamageIsLost(t *testing.T) {
 	}
 	d.meets(t, topic, placement.Damage{First: 60, Last: 69, Alone: true}, false) // has tries of its own
 
-	elsewhere := placement.Damage{First: 90, Last: 99, Wrong: true}
+	elsewhere := placement.Damage{First: 90, Last: 99, Permanent: true}
 	for range 5 {
 		d.meets(t, topic, elsewhere, false)
 		d.at = d.at.Add(damagePause)

@@ -16,15 +16,15 @@ import (
 )
 
 // deadLetterState tracks the republishing of dead letters within their tenant.
-type dead struct {
+type deadLetterState struct {
 	loaded chan struct{} // closed once tenants are loaded
 
-	buried atomic.Uint64 // dead letters accepted by a queue
-	kept   atomic.Uint64 // attempts that must be repeated
+	stored  atomic.Uint64 // dead letters accepted by a queue
+	retries atomic.Uint64 // attempts that must be repeated
 }
 
 // deadLetter routes and stores a batch of dead letters.
-func (b *Broker) deadLetter(f *placement.Burial) {
+func (b *Broker) deadLetter(f *placement.DeadLetterBatch) {
 	select {
 	case <-b.dead.loaded:
 	case <-b.ctx.Done():
@@ -39,29 +39,29 @@ func (b *Broker) deadLetter(f *placement.Burial) {
 		case !ok:
 			b.dropDeadLetter(f, i)
 		case b.alarms.InGracePeriod() && !f.Last: // the target's client may not have reattached
-			b.dead.keep(f, i)
+			b.dead.retry(f, i)
 		default:
-			t.bury(f, i)
+			t.deadLetter(f, i)
 		}
 	}
 }
 
 // dropDeadLetter discards a dead letter.
-func (b *Broker) dropDeadLetter(f *placement.Burial, i int) {
+func (b *Broker) dropDeadLetter(f *placement.DeadLetterBatch, i int) {
 	b.node.Discards.Add(kernel.DiscardDeadLetter, 1, f.Address.DiscardSource())
 	f.Done(i, false)
 }
 
 // retry schedules another attempt.
-func (d *dead) keep(f *placement.Burial, i int) {
-	d.kept.Add(1)
+func (d *deadLetterState) retry(f *placement.DeadLetterBatch, i int) {
+	d.retries.Add(1)
 	f.Done(i, true)
 }
 
 // unroutedDeadLetter handles a dead letter that matches no queue.
-func (b *Broker) unroutedDeadLetter(f *placement.Burial, i int) {
+func (b *Broker) unroutedDeadLetter(f *placement.DeadLetterBatch, i int) {
 	if f.Limits.AtLeastOnce && !f.Last {
-		b.dead.keep(f, i)
+		b.dead.retry(f, i)
 		return
 	}
 	b.dropDeadLetter(f, i)
@@ -76,7 +76,7 @@ func queueName(a kernel.GroupAddress) string {
 }
 
 // deadLetter routes and stores one dead letter.
-func (t *tenant) bury(f *placement.Burial, i int) {
+func (t *tenant) deadLetter(f *placement.DeadLetterBatch, i int) {
 	b := t.b
 	l := newLetter(f, &f.Letters[i], b.now().Unix(), b.tables)
 	m, ok := l.route(b, t.table.Load(), t.deadLetterSender(f.Address))
@@ -87,8 +87,8 @@ func (t *tenant) bury(f *placement.Burial, i int) {
 	topics := slices.DeleteFunc(slices.Clone(m.Topics), func(topic *route.Topic) bool {
 		return topic.Kind != kernel.Filter && kernel.DeathCycle(l.deaths, topic.Name)
 	})
-	if len(m.Live) > 0 && !f.Letters[i].Again {
-		t.show(m.Live, l)
+	if len(m.Live) > 0 && !f.Letters[i].Retry {
+		t.offerDeadLetter(m.Live, l)
 	}
 	switch {
 	case len(topics) > 0:
@@ -96,7 +96,7 @@ func (t *tenant) bury(f *placement.Burial, i int) {
 	case len(m.Topics) > 0: // every target would form a cycle
 		b.dropDeadLetter(f, i)
 	case len(m.Live) > 0:
-		b.dead.buried.Add(1)
+		b.dead.stored.Add(1)
 		f.Done(i, false)
 	default:
 		b.unroutedDeadLetter(f, i)
@@ -105,8 +105,8 @@ func (t *tenant) bury(f *placement.Burial, i int) {
 
 // offerDeadLetter delivers a dead letter to non-durable subscribers without waiting for
 // buffer space.
-func (t *tenant) show(live []*route.Live, l *letter) {
-	m := kernel.LiveMessage{Name: l.key, Record: &l.record}
+func (t *tenant) offerDeadLetter(live []*route.Subscription, l *letter) {
+	m := kernel.TransientMessage{Name: l.key, Record: &l.record}
 	if l.exchange != kernel.ExchangeDefault {
 		m.Name = kernel.NameOfKey(l.key)
 	}
@@ -130,7 +130,7 @@ type letter struct {
 // newLetter builds a dead letter: the record with a new address and history and without
 // its TTL. A configured dead-letter key replaces all routing keys. now is in Unix
 // seconds.
-func newLetter(f *placement.Burial, from *placement.Letter, now int64, tables Tables) *letter {
+func newLetter(f *placement.DeadLetterBatch, from *placement.DeadLetter, now int64, tables Tables) *letter {
 	v := from.Record
 	a := addressOf(v, f.Address.Topic)
 	l := &letter{exchange: f.Limits.DeadLetterExchange, key: a.key, table: a.table}
@@ -263,7 +263,7 @@ func (a *address) ttl(v *kernel.View) string {
 // index parts.
 type deadLetterCompletion struct {
 	b     *Broker
-	f     *placement.Burial
+	f     *placement.DeadLetterBatch
 	i     int
 	parts []deadLetterAppend
 
@@ -275,18 +275,18 @@ type deadLetterCompletion struct {
 
 // deadLetterAppend is one append of a dead letter.
 type deadLetterAppend struct {
-	leg    leg
+	leg    routeTarget
 	topics []*route.Topic
 }
 
 // store appends a dead letter to the targets that an earlier attempt did not reach.
 // At-least-once dead letters are appended to each target separately, so that a rejection
 // identifies its target.
-func (l *letter) store(b *Broker, f *placement.Burial, i int, topics []*route.Topic) {
+func (l *letter) store(b *Broker, f *placement.DeadLetterBatch, i int, topics []*route.Topic) {
 	reached := f.Letters[i].Reached
 	topics = slices.DeleteFunc(topics, func(t *route.Topic) bool { return slices.Contains(reached, t.ID) })
 	if len(topics) == 0 {
-		b.dead.buried.Add(1)
+		b.dead.stored.Add(1)
 		f.Done(i, false)
 		return
 	}
@@ -317,7 +317,7 @@ func (l *letter) store(b *Broker, f *placement.Burial, i int, topics []*route.To
 
 // add plans an append to topics that are in one placement group.
 func (c *deadLetterCompletion) add(topics []*route.Topic, key string) {
-	for _, to := range c.b.legs(topics, []byte(key)) {
+	for _, to := range c.b.targets(topics, []byte(key)) {
 		c.parts = append(c.parts, deadLetterAppend{to, topics})
 	}
 }
@@ -343,11 +343,11 @@ func (c *deadLetterCompletion) Completed(k uint64, res kernel.Result) {
 	switch {
 	case left > 0:
 	case again:
-		c.b.dead.keep(c.f, c.i)
+		c.b.dead.retry(c.f, c.i)
 	case lost:
 		c.b.dropDeadLetter(c.f, c.i)
 	default:
-		c.b.dead.buried.Add(1)
+		c.b.dead.stored.Add(1)
 		c.f.Done(c.i, false)
 	}
 }
@@ -366,7 +366,7 @@ func (t *tenant) flushDeadLetters(groups ...*group) {
 	ctx, cancel := context.WithTimeout(b.ctx, deadLetterWait)
 	defer cancel()
 	for _, g := range groups {
-		left := g.place.BuryAll(ctx, g.id)
+		left := g.dataGroup.FlushDeadLetters(ctx, g.id)
 		if left == 0 || b.ctx.Err() != nil { // the next start finishes the work
 			continue
 		}
@@ -379,12 +379,12 @@ func (t *tenant) flushDeadLetters(groups ...*group) {
 // awaitDeadLetters waits for a group's at-most-once dead letters, so that an if-empty
 // check does not count them.
 func (t *tenant) awaitDeadLetters(ctx context.Context, g *group) {
-	if l, ok := g.place.Limits(g.id); !ok || !l.DeadLetter || l.AtLeastOnce {
+	if l, ok := g.dataGroup.Limits(g.id); !ok || !l.DeadLetter || l.AtLeastOnce {
 		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, deadLetterWait)
 	defer cancel()
-	g.place.BuryAll(ctx, g.id)
+	g.dataGroup.FlushDeadLetters(ctx, g.id)
 }
 
 // groupsOf returns the groups on a topic.

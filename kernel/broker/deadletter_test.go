@@ -44,19 +44,19 @@ func atLeastOnce(exchange string, max int64) []kernel.Argument {
 // its dead letters, however it goes.
 func TestBurialBeforeDeletion(t *testing.T) {
 	const n = 1500
-	ways := map[string]func(t *testing.T, c *Conn, m *Member){
-		"delete": func(t *testing.T, c *Conn, m *Member) {
+	ways := map[string]func(t *testing.T, c *Conn, m *Consumer){
+		"delete": func(t *testing.T, c *Conn, m *Consumer) {
 			if _, err := c.DeleteQueue(soon(t), "q", false, false); err != nil {
 				t.Error(err)
 			}
 		},
-		"if-empty": func(t *testing.T, c *Conn, m *Member) {
+		"if-empty": func(t *testing.T, c *Conn, m *Consumer) {
 			if _, err := c.DeleteQueue(soon(t), "q", false, true); err != nil {
 				t.Error(err)
 			}
 		},
-		"auto-delete": func(t *testing.T, c *Conn, m *Member) { m.Leave() },
-		"exclusive":   func(t *testing.T, c *Conn, m *Member) { c.Close() },
+		"auto-delete": func(t *testing.T, c *Conn, m *Consumer) { m.Leave() },
+		"exclusive":   func(t *testing.T, c *Conn, m *Consumer) { c.Close() },
 	}
 	for way, drop := range ways {
 		t.Run(way, func(t *testing.T) {
@@ -74,9 +74,9 @@ func TestBurialBeforeDeletion(t *testing.T) {
 					t.Fatal(err)
 				}
 			}
-			m, in := consume(t, c, "q", kernel.MemberOptions{}, n)
+			m, in := consume(t, c, "q", kernel.ConsumerOptions{}, n)
 			in.wait(t, n)
-			m.Settle(kernel.Refuse, 0, 0, n-1)
+			m.Settle(kernel.Reject, 0, 0, n-1)
 			drop(t, c, m)
 			becomes(t, other, "dead", n, 0)
 		})
@@ -105,13 +105,13 @@ func TestDeadLetterOncePerTarget(t *testing.T) {
 	p := publisher(t, c)
 	p.exchange("", "full", "first")
 	p.exchange("", "q", "dies")
-	m, in := consume(t, c, "q", kernel.MemberOptions{}, 1)
+	m, in := consume(t, c, "q", kernel.ConsumerOptions{}, 1)
 	in.wait(t, 1)
-	m.Settle(kernel.Refuse, 0, 0, 0)
+	m.Settle(kernel.Reject, 0, 0, 0)
 	becomes(t, c, "free", 1, 0)
 	tick := time.NewTicker(5 * time.Millisecond)
 	defer tick.Stop()
-	for end := time.Now().Add(patience); b.dead.kept.Load() < 3; <-tick.C {
+	for end := time.Now().Add(patience); b.dead.retries.Load() < 3; <-tick.C {
 		if time.Now().After(end) {
 			t.Fatal("it is not tried again")
 		}
@@ -137,12 +137,12 @@ func TestDeadLettersTakeUpRoom(t *testing.T) {
 			c := connect(t, b)
 			declare(t, c, QueueSpec{Name: "q", Type: kernel.Quorum, Durable: true, Arguments: args})
 			p := publisher(t, c)
-			m, in := consume(t, c, "q", kernel.MemberOptions{}, 10*most) // more than it may have
+			m, in := consume(t, c, "q", kernel.ConsumerOptions{}, 10*most) // more than it may have
 			for i := range most {
 				p.exchange("", "q", fmt.Sprint(i))
 			}
 			in.wait(t, most)
-			m.Settle(kernel.Refuse, 0, 0, most-1)
+			m.Settle(kernel.Reject, 0, 0, most-1)
 			becomes(t, c, "q", 0, most)
 			p.next++
 			_, err := p.p.ToExchange("", "q", &kernel.Record{Value: []byte("x")}, kernel.PublishOptions{}, p.next)
@@ -181,8 +181,8 @@ func TestDeadLetterWithoutTables(t *testing.T) {
 	if _, err := p.p.ToExchange("", "q", r, kernel.PublishOptions{}, p.next); err != nil {
 		t.Fatal(err)
 	}
-	m, in := consume(t, c, "q", kernel.MemberOptions{}, 1)
+	m, in := consume(t, c, "q", kernel.ConsumerOptions{}, 1)
 	in.wait(t, 1)
-	m.Settle(kernel.Refuse, 0, 0, 0)
+	m.Settle(kernel.Reject, 0, 0, 0)
 	becomes(t, c, "dead", 1, 0)
 }

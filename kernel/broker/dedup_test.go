@@ -52,7 +52,7 @@ func TestDedupPerTarget(t *testing.T) {
 	}
 	q.named("1", "amq.topic", "a.b", "x")
 	q.next++
-	_, err := q.p.Identified(kernel.NewDedupID([]byte("1")), func() (int, error) {
+	_, err := q.p.WithDedupID(kernel.NewDedupID([]byte("1")), func() (int, error) {
 		return q.p.ToTopic("a/b", &kernel.Record{Key: []byte("a/b"), Value: []byte("x")}, q.next)
 	})
 	q.outcome("x", err)
@@ -71,7 +71,7 @@ func TestDedupPerTarget(t *testing.T) {
 	c = connect(t, b)
 	publisher(t, c).named("2", "amq.topic", "a.b", "y")
 	for _, name := range []string{"durable", "late"} {
-		_, in := consume(t, c, name, kernel.MemberOptions{}, 10)
+		_, in := consume(t, c, name, kernel.ConsumerOptions{}, 10)
 		if got := in.wait(t, 4); !slices.Equal(got, []string{"x", "y", "z", "z"}) {
 			t.Errorf("%s: %q", name, got)
 		}
@@ -82,7 +82,7 @@ func TestDedupPerTarget(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	a.Member.Credit(10)
+	a.Consumer.Credit(10)
 	if got := in.wait(t, 4); !slices.Equal(got, []string{"x", "y", "z", "z"}) {
 		t.Errorf("subscription: %q", got)
 	}
@@ -101,14 +101,14 @@ func TestDedupDeadLetter(t *testing.T) {
 	p := publisher(t, c)
 	p.named("1", "", "work", "x")
 	p.named("1", "", "retry", "y")
-	m, in := consume(t, c, "work", kernel.MemberOptions{}, 10)
+	m, in := consume(t, c, "work", kernel.ConsumerOptions{}, 10)
 	in.wait(t, 1)
-	m.Settle(kernel.Refuse, 0, 0, 0)
-	r, out := consume(t, c, "retry", kernel.MemberOptions{}, 10)
+	m.Settle(kernel.Reject, 0, 0, 0)
+	r, out := consume(t, c, "retry", kernel.ConsumerOptions{}, 10)
 	if got := out.wait(t, 2); !slices.Equal(got, []string{"y", "x"}) {
 		t.Fatalf("retry: %q", got)
 	}
-	r.Settle(kernel.Refuse, 0, 1, 1)
+	r.Settle(kernel.Reject, 0, 1, 1)
 	in.wait(t, 2)
 	p.named("1", "", "work", "x")
 	p.exchange("", "work", "end")
@@ -132,13 +132,13 @@ func TestDedupRetained(t *testing.T) {
 	r := &kernel.Record{Key: []byte("a"), Value: []byte("x")}
 	for i := range uint16(2) {
 		p.next++
-		_, err := p.p.Identified(id, func() (int, error) { return p.p.Retain("a", r, p.next) })
+		_, err := p.p.WithDedupID(id, func() (int, error) { return p.p.Retain("a", r, p.next) })
 		p.outcome("retained", err)
 		p.next++
-		_, err = p.p.Identified(id, func() (int, error) { return p.p.RetainOnce(s, i+1, "a", r, p.next) })
+		_, err = p.p.WithDedupID(id, func() (int, error) { return p.p.RetainQoS2(s, i+1, "a", r, p.next) })
 		p.outcome("retained once", err)
 		p.next++
-		_, err = p.p.Identified(id, func() (int, error) { return p.p.ToTopicOnce(s, i+10, "a", r, p.next) })
+		_, err = p.p.WithDedupID(id, func() (int, error) { return p.p.ToTopicQoS2(s, i+10, "a", r, p.next) })
 		p.outcome("once", err)
 	}
 	if n := b.retained.count(); n != 1 {

@@ -41,8 +41,8 @@ func snapshot(t *testing.T, b *Broker) string {
 		table.AllBindings(func(bd kernel.Binding) { add("binding", bd) })
 		tn.mu.Lock()
 		for _, g := range tn.groups {
-			limits, _ := g.place.Limits(g.id)
-			ready, held, _ := g.place.Count(g.id)
+			limits, _ := g.dataGroup.Limits(g.id)
+			ready, held, _ := g.dataGroup.Count(g.id)
 			add("group", fmt.Sprintf("%v %v %+v ready %d", g.spec.Address, g.spec.Owner, limits, ready+held))
 		}
 		for id, e := range tn.sessions {
@@ -50,7 +50,7 @@ func snapshot(t *testing.T, b *Broker) string {
 				add("subscription", fmt.Sprintf("%s %s %s %+v", tn.name, id, filter, sub.Subscription))
 			}
 			used, high, err := b.durable.Used(soon(t), kernel.SessionName(tn.name, id))
-			add("numbers", fmt.Sprint(tn.name, id, len(used), high, err, b.durable.Pins(kernel.SessionName(tn.name, id))))
+			add("numbers", fmt.Sprint(tn.name, id, len(used), high, err, b.durable.QoS2Deliveries(kernel.SessionName(tn.name, id))))
 		}
 		tn.mu.Unlock()
 	}
@@ -91,7 +91,7 @@ func fillTenant(t *testing.T, c *Conn) {
 	must(t, c.Bind(soon(t), kernel.Binding{Exchange: "h", Queue: "q", Arguments: []kernel.Argument{{Name: "n", Value: int64(1)}}}))
 	must(t, c.Bind(soon(t), kernel.Binding{Exchange: "amq.direct", Queue: "hash", Key: "k", ToExchange: true}))
 	bind(t, c, "hash", "q", "1")
-	s, _, err := c.AttachSession(soon(t), Attaching{ClientID: "client", Clean: true, Expiry: 1000 * time.Hour}, nil)
+	s, _, err := c.AttachSession(soon(t), AttachRequest{ClientID: "client", Clean: true, Expiry: 1000 * time.Hour}, nil)
 	must(t, err)
 	subscribe(t, s, "s/#", 2)
 	p := publisher(t, c)

@@ -46,7 +46,7 @@ func (c *Conn) DeclareExchange(ctx context.Context, x kernel.Exchange) error {
 	if err := c.allowAlternate(&x); err != nil {
 		return err
 	}
-	defer t.names.lock(claim{exchangeKey(x.Name), true})()
+	defer t.names.lock(lockRequest{exchangeKey(x.Name), true})()
 	if old, _, ok := t.table.Load().Exchange(x.Name); ok {
 		return sameExchange(&old, &x)
 	}
@@ -170,15 +170,15 @@ func (t *tenant) removeExchanges(gone []kernel.Exchange) {
 // lockExchangeFor locks an exchange for writing together with those that are
 // bound to it, which may go with their last binding.
 func (t *tenant) lockExchangeFor(name string) (unlock func()) {
-	return t.lockAll(func(table *route.Table) []claim {
-		claims := sourceClaims(table, table.BindingsTo(name))
-		return append(claims, claim{exchangeKey(name), true})
+	return t.lockAll(func(table *route.Table) []lockRequest {
+		locks := sourceLocks(table, table.BindingsTo(name))
+		return append(locks, lockRequest{exchangeKey(name), true})
 	})
 }
 
-// sourceClaims returns read locks for the bindings' source exchanges. Auto-delete
+// sourceLocks returns read locks for the bindings' source exchanges. Auto-delete
 // exchanges get write locks, recursively.
-func sourceClaims(table *route.Table, bindings []kernel.Binding) (claims []claim) {
+func sourceLocks(table *route.Table, bindings []kernel.Binding) (locks []lockRequest) {
 	seen := make(map[string]bool)
 	for len(bindings) > 0 {
 		var next []kernel.Binding
@@ -189,22 +189,22 @@ func sourceClaims(table *route.Table, bindings []kernel.Binding) (claims []claim
 			}
 			seen[name] = true
 			x, _, _ := table.Exchange(name)
-			claims = append(claims, claim{exchangeKey(name), x.AutoDelete})
+			locks = append(locks, lockRequest{exchangeKey(name), x.AutoDelete})
 			if x.AutoDelete {
 				next = append(next, table.BindingsTo(name)...)
 			}
 		}
 		bindings = next
 	}
-	return claims
+	return locks
 }
 
 // lockAll takes the locks that want computes, and retries if the set changed meanwhile.
-func (t *tenant) lockAll(want func(*route.Table) []claim) (unlock func()) {
+func (t *tenant) lockAll(want func(*route.Table) []lockRequest) (unlock func()) {
 	for {
-		claims := want(t.table.Load())
-		unlock = t.names.lock(slices.Clone(claims)...)
-		if covers(claims, want(t.table.Load())) {
+		locks := want(t.table.Load())
+		unlock = t.names.lock(slices.Clone(locks)...)
+		if covers(locks, want(t.table.Load())) {
 			return unlock
 		}
 		unlock()

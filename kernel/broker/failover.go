@@ -64,20 +64,20 @@ func (b *Broker) awaitGracePeriod(stop <-chan struct{}) {
 const (
 	// drainTimeout bounds how long connections wait for each other on a planned stop, and
 	// drainPoll is the polling interval.
-	partTime = 300 * time.Millisecond
-	partLook = 2 * time.Millisecond
+	drainTimeout = 300 * time.Millisecond
+	drainPoll    = 2 * time.Millisecond
 )
 
 // BeginDrain refuses new connections and asks those with a reattach token to leave. It
 // does not wait.
-func (b *Broker) Retire() {
+func (b *Broker) BeginDrain() {
 	b.mu.Lock()
 	if b.draining {
 		b.mu.Unlock()
 		return
 	}
 	b.draining = true
-	b.watcher.Go(b.part)
+	b.watcher.Go(b.drain)
 	conns := make([]*Conn, 0, len(b.tokens))
 	for _, c := range b.tokens {
 		conns = append(conns, c)
@@ -94,11 +94,11 @@ func (b *Broker) Retire() {
 // drain releases the leaving connections together, once all have their publish outcomes
 // and in-memory queues have delivered their messages, or after drainTimeout. Otherwise
 // late publishes would miss the exclusive queues of connections that left first.
-func (b *Broker) part() {
+func (b *Broker) drain() {
 	defer close(b.leaveReady)
-	late := time.NewTimer(partTime)
+	late := time.NewTimer(drainTimeout)
 	defer late.Stop()
-	tick := time.NewTicker(partLook)
+	tick := time.NewTicker(drainPoll)
 	defer tick.Stop()
 	for !b.allLeave() || b.volatileReady() {
 		select {
@@ -150,10 +150,10 @@ func (t *tenant) volatileReady() bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for _, g := range t.groups {
-		if g.place != t.b.volatile {
+		if g.dataGroup != t.b.volatile {
 			continue
 		}
-		if ready, _, members, _, _ := g.place.Stats(g.id); ready > 0 && members > 0 {
+		if ready, _, consumers, _, _ := g.dataGroup.Stats(g.id); ready > 0 && consumers > 0 {
 			return true
 		}
 	}

@@ -17,7 +17,7 @@ func TestPublishesWaitForClients(t *testing.T) {
 	proceed := gather(b)
 	c, told := connect(t, b), make(chan struct{}, 10)
 	c.WatchAlarms(func() { told <- struct{}{} })
-	if _, err := c.DeclareQueue(soon(t), QueueSpec{Name: "q", Exclusive: true, Again: true}); err != nil {
+	if _, err := c.DeclareQueue(soon(t), QueueSpec{Name: "q", Exclusive: true, Redeclare: true}); err != nil {
 		t.Fatal(err)
 	}
 	if err := c.Bind(soon(t), kernel.Binding{Exchange: kernel.ExchangeTopic, Queue: "q", Key: "a.b"}); err != nil {
@@ -93,7 +93,7 @@ func TestNobodyTakesTheQueueOfAClientThatIsNotBackYet(t *testing.T) {
 	if len(declared) > 0 {
 		t.Error("another connection does not wait")
 	}
-	if _, err := owner.DeclareQueue(soon(t), QueueSpec{Name: "q", Exclusive: true, Again: true}); err != nil {
+	if _, err := owner.DeclareQueue(soon(t), QueueSpec{Name: "q", Exclusive: true, Redeclare: true}); err != nil {
 		t.Error(err)
 	}
 	close(proceed)
@@ -117,7 +117,7 @@ func TestGatherIsBounded(t *testing.T) {
 	}
 	b = open(t, t.TempDir())
 	b.BeginGracePeriod(time.Hour, never)
-	b.Retire() // what waits is to have its outcome before
+	b.BeginDrain() // what waits is to have its outcome before
 	b.AwaitGracePeriod(context.Background())
 	b = open(t, t.TempDir())
 	b.BeginGracePeriod(time.Hour, never)
@@ -188,9 +188,9 @@ func TestClientsLeaveTogether(t *testing.T) {
 			}
 		})
 		declare(t, first, QueueSpec{Name: "mine", Exclusive: true})
-		_, in := consume(t, first, "mine", kernel.MemberOptions{AutoSettle: true}, 10)
+		_, in := consume(t, first, "mine", kernel.ConsumerOptions{AutoSettle: true}, 10)
 		if retired {
-			b.Retire() // Close may come much later
+			b.BeginDrain() // Close may come much later
 			if _, err := b.Connect(last.Identity(), kernel.ConnectionInfo{Protocol: "test"}, nil); kernel.CodeOf(err) != kernel.CodeUnavailable {
 				t.Error(err)
 			}
@@ -209,7 +209,7 @@ func TestPartingIsBounded(t *testing.T) {
 	stay := make(chan struct{})
 	leaver(t, b, func(*Conn) { <-stay })
 	c := leaver(t, b, func(*Conn) {})
-	b.Retire()
+	b.BeginDrain()
 	<-c.done
 	close(stay)
 	if err := b.Close(soon(t)); err != nil {
@@ -220,7 +220,7 @@ func TestPartingIsBounded(t *testing.T) {
 	asked := make(chan struct{})
 	c = leaver(t, b, func(*Conn) { close(asked) })
 	leaver(t, b, func(*Conn) { <-b.ctx.Done() })
-	b.Retire()
+	b.BeginDrain()
 	<-asked
 	b.leadershipLost()
 	<-c.done
@@ -243,7 +243,7 @@ func TestOnlyWhoComesBackParts(t *testing.T) {
 	}
 	stays, goes := connect(), connect()
 	c := leaver(t, b, func(*Conn) {})
-	b.Retire()
+	b.BeginDrain()
 	goes.Close()
 	<-c.done
 	b.mu.Lock()
@@ -269,7 +269,7 @@ func autoDeleted(t *testing.T, b *Broker) *Conn {
 	}
 	t.Cleanup(c.Close)
 	declare(t, c, QueueSpec{Name: "q", Durable: true, AutoDelete: true})
-	consume(t, c, "q", kernel.MemberOptions{}, 1)
+	consume(t, c, "q", kernel.ConsumerOptions{}, 1)
 	declare(t, c, QueueSpec{Name: "mine", Exclusive: true})
 	err = c.DeclareExchange(soon(t), kernel.Exchange{Name: "x", Type: kernel.Direct, AutoDelete: true, Durable: true})
 	if err == nil {
@@ -299,7 +299,7 @@ func TestAutoDeletedOutlastsTheLink(t *testing.T) {
 	t.Run("another facade comes", func(t *testing.T) {
 		n, b := serveNode(t)
 		c := autoDeleted(t, b)
-		b.Retire()
+		b.BeginDrain()
 		c.Close()
 		check(t, connect(t, serveAgain(t, n)), true)
 	})

@@ -57,7 +57,7 @@ type logReader struct {
 type logSource interface {
 	Bounds() (start, end int64)
 	Read(offset int64, maxBytes int, dst []byte) ([]byte, error)
-	Around(offset int64) (next int64)
+	SkipCorrupt(offset int64) (next int64)
 	Watch(offset int64, ready chan<- struct{}) (cancel func())
 }
 
@@ -175,7 +175,7 @@ func (l *logReader) readPart(part *LogPart, p logSource) (more bool) {
 	at := len(l.r.Data)
 	data, err := p.Read(part.Offset, max(room, 1), l.r.Data)
 	for err != nil && kernel.CodeOf(err) == kernel.CodeCorrupt {
-		next := p.Around(part.Offset)
+		next := p.SkipCorrupt(part.Offset)
 		if next <= part.Offset {
 			break
 		}
@@ -314,14 +314,14 @@ const SmallRead = 64 << 10
 
 // FetchReservation is one LogRead's share of the node's fetch memory. It is not safe for
 // concurrent use.
-type ReadRoom struct {
+type FetchReservation struct {
 	Of   *semaphore.Weighted // bytes
 	held int64
 }
 
 // Set resizes the reservation and returns the bytes that may be read. If memory is
 // exhausted it grants SmallRead rather than waiting for slow clients.
-func (r *ReadRoom) Set(bytes int) int {
+func (r *FetchReservation) Set(bytes int) int {
 	want := int64(bytes)
 	switch {
 	case want < r.held:
@@ -339,7 +339,7 @@ func (r *ReadRoom) Set(bytes int) int {
 // only if every partition has more data than the limits allow, so that a client never
 // mistakes the replica's end for the log's end; otherwise r is unchanged. Committed data
 // is immutable. The caller must authorize the read.
-func (n *Node) ReadReplica(r *LogRead) bool {
+func (n *Supervisor) ReadReplica(r *LogRead) bool {
 	parts := make([]logSource, len(r.Parts))
 	for i := range r.Parts {
 		p, err := n.Store.PartitionOf(r.Parts[i].Topic, r.Parts[i].Index)
@@ -373,28 +373,28 @@ func (n *Node) ReadReplica(r *LogRead) bool {
 // because the leader may have them.
 type replicated struct{ *placement.Partition }
 
-// Around implements logSource.
-func (replicated) Around(offset int64) int64 { return offset }
+// SkipCorrupt implements logSource.
+func (replicated) SkipCorrupt(offset int64) int64 { return offset }
 
 // Partition reads one partition for a connection, rechecking permission on each read.
 type Partition struct {
 	*placement.Partition
-	conn  *Conn
-	topic *kernel.Topic
-	asked atomic.Pointer[auth.Directory] // directory that last granted access
+	conn       *Conn
+	topic      *kernel.Topic
+	authorized atomic.Pointer[auth.Directory] // directory that last granted access
 }
 
 // allowed returns CodeAccessRefused if the user may no longer read the topic. It costs
 // one comparison while permissions are unchanged.
 func (p *Partition) allowed() error {
 	dir := p.conn.b.Directory()
-	if p.asked.Load() == dir {
+	if p.authorized.Load() == dir {
 		return nil
 	}
 	if err := p.conn.allow(kernel.Read, KindTopic, p.topic.Name); err != nil {
 		return err
 	}
-	p.asked.Store(dir)
+	p.authorized.Store(dir)
 	return nil
 }
 
@@ -409,12 +409,12 @@ func (p *Partition) Read(offset int64, maxBytes int, dst []byte) ([]byte, error)
 // SkipCorrupt returns the offset at which to continue after CodeCorrupt. That is past
 // the range once it is known to be lost; otherwise it is offset, and the client gets the
 // error. It also logs and counts the corruption.
-func (p *Partition) Around(offset int64) int64 {
-	bad, ok := p.Damaged(offset)
+func (p *Partition) SkipCorrupt(offset int64) int64 {
+	bad, ok := p.CheckCorrupt(offset)
 	b := p.conn.b
-	if !ok || !b.damages.met(&b.log, p.topic, p.Index(), bad, false) {
+	if !ok || !b.damages.record(&b.log, p.topic, p.Index(), bad, false) {
 		return offset
 	}
-	b.damages.passed.Add(1)
+	b.damages.skipped.Add(1)
 	return bad.Last + 1
 }

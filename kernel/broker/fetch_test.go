@@ -155,10 +155,10 @@ func TestReadLogsOfOthers(t *testing.T) {
 	r := &LogRead{MaxBytes: 1 << 20, Parts: []LogPart{{Topic: kt.ID, MaxBytes: 1 << 20}}}
 	must(t, c.ReadLogs(soon(t), r))
 	must(t, r.Parts[0].Err)
-	if acts := c.Acts(KindTopic, "log"); !acts.Has(kernel.Read) || acts.Has(kernel.Write) || acts.Has(kernel.Configure) {
+	if acts := c.Actions(KindTopic, "log"); !acts.Has(kernel.Read) || acts.Has(kernel.Write) || acts.Has(kernel.Configure) {
 		t.Errorf("acts %b", acts)
 	}
-	if acts := c.Acts(KindTopic, "other"); acts != 0 {
+	if acts := c.Actions(KindTopic, "other"); acts != 0 {
 		t.Errorf("acts %b", acts)
 	}
 	c = userOf(t, b, "writer", "", "log", "")

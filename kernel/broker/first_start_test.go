@@ -18,7 +18,7 @@ func TestAloneAfterAFirstStartThatFailed(t *testing.T) {
 	}
 	defer taken.Close()
 	dir := t.TempDir()
-	_, err = OpenNode(soon(t), Config{DataDir: dir, NodeID: "1", Cluster: node.Cluster{Listen: taken.Addr().String(), MultiNode: true}})
+	_, err = NewSupervisor(soon(t), Config{DataDir: dir, NodeID: "1", Cluster: node.Cluster{Listen: taken.Addr().String(), MultiNode: true}})
 	if !errors.Is(err, datadir.ErrCluster) {
 		t.Fatal(err)
 	}

@@ -197,7 +197,7 @@ func (in *inbox) Ended(reason error) {
 	in.note("(ended)")
 }
 
-func (in *inbox) Live(m *kernel.LiveMessage, handle uint64) bool {
+func (in *inbox) Offer(m *kernel.TransientMessage, handle uint64) bool {
 	in.mu.Lock()
 	defer in.mu.Unlock()
 	if in.room != nil && len(in.values) >= in.max {
@@ -207,10 +207,10 @@ func (in *inbox) Live(m *kernel.LiveMessage, handle uint64) bool {
 	return true
 }
 
-// Overflow implements kernel.LiveSubscriber.
+// Overflow implements kernel.TransientSubscriber.
 func (in *inbox) Overflow() {}
 
-func (in *inbox) Room() <-chan struct{} {
+func (in *inbox) Writable() <-chan struct{} {
 	in.mu.Lock()
 	defer in.mu.Unlock()
 	if in.room == nil || len(in.values) < in.max {
@@ -252,7 +252,7 @@ func declare(t testing.TB, c *Conn, q QueueSpec) QueueInfo {
 	return info
 }
 
-func consume(t testing.TB, c *Conn, name string, opt kernel.MemberOptions, credit int) (*Member, *inbox) {
+func consume(t testing.TB, c *Conn, name string, opt kernel.ConsumerOptions, credit int) (*Consumer, *inbox) {
 	t.Helper()
 	addr, err := c.Address(name)
 	if err != nil {

@@ -87,7 +87,7 @@ func (b *Broker) recordPurge(ctx context.Context, kt *kernel.Topic, g *group) {
 	if !ok || kt.Volatile || kt.Partitions > maxEnds {
 		return
 	}
-	if ready, _, _ := g.place.Count(g.id); ready == 0 {
+	if ready, _, _ := g.dataGroup.Count(g.id); ready == 0 {
 		return
 	}
 	ends := b.durable.Ends(kt.ID)
@@ -139,7 +139,7 @@ func (c *Conn) declared(q *QueueSpec) QueueInfo {
 			return info
 		}
 	}
-	return QueueInfo{Name: q.Name, Type: q.Type, Listed: !q.Durable}
+	return QueueInfo{Name: q.Name, Type: q.Type, Replicated: !q.Durable}
 }
 
 // created returns the response to a retried topic creation. A topic deleted since has no

@@ -151,11 +151,11 @@ func TestPurgedAgain(t *testing.T) {
 	purge(3, 1, 1)
 
 	// Dead letters come in order, so one of a purge would come before this one.
-	m, in := consume(t, c, "q", kernel.MemberOptions{}, 1)
+	m, in := consume(t, c, "q", kernel.ConsumerOptions{}, 1)
 	in.wait(t, 1)
-	m.Settle(kernel.Refuse, 0, 4, 4)
+	m.Settle(kernel.Reject, 0, 4, 4)
 	becomes(t, c, "q", 0, 0)
-	_, dead := consume(t, c, "dead", kernel.MemberOptions{}, 10)
+	_, dead := consume(t, c, "dead", kernel.ConsumerOptions{}, 10)
 	if got := dead.wait(t, 1); got[0] != "5" {
 		t.Errorf("the dead letter is of %q", got)
 	}

@@ -97,7 +97,7 @@ func (g *group) groupStatus(topic *route.Topic) GroupStatus {
 		Address: g.spec.Address, Owner: g.spec.Owner, Volatile: topic.Volatile,
 		Declared: g.declared() || g.spec.Address.IsOwn() && topic.Queue != nil,
 	}
-	s.Ready, s.Held, s.Members, s.Delivered, s.Settled = g.place.Stats(g.id)
+	s.Ready, s.Held, s.Members, s.Delivered, s.Settled = g.dataGroup.Stats(g.id)
 	return s
 }
 
@@ -125,7 +125,7 @@ func (b *Broker) Group(addr kernel.GroupAddress) (GroupStatus, []Progress, error
 	}
 	s := g.groupStatus(topic)
 	t.mu.Unlock()
-	progress, err := g.place.Progress(g.id)
+	progress, err := g.dataGroup.Progress(g.id)
 	return s, progress, err
 }
 
@@ -158,7 +158,7 @@ func (b *Broker) TopicStatuses(tenant string) []TopicStatus {
 
 // topicStatus describes a topic. tenant.mu is held.
 func (t *tenant) topicStatus(rt *route.Topic) TopicStatus {
-	s := TopicStatus{Topic: rt.Topic, Published: t.b.placeOf(rt.Volatile).Published(rt.ID)}
+	s := TopicStatus{Topic: rt.Topic, Published: t.b.storeOf(rt.Volatile).Published(rt.ID)}
 	if tp, ok := t.topics[rt.ID]; ok {
 		s.Groups = tp.groups.len()
 	}
@@ -186,7 +186,7 @@ func (b *Broker) TopicStatus(tenant, name string, kind kernel.TopicKind) (TopicS
 	t.mu.Unlock()
 	bounds := make([]PartitionBounds, 0, len(rt.Parts))
 	for _, id := range rt.Parts {
-		p, err := b.placeOf(rt.Volatile).Partition(placement.PartitionID(id))
+		p, err := b.storeOf(rt.Volatile).Partition(placement.PartitionID(id))
 		if err != nil {
 			return TopicStatus{}, nil, err
 		}
@@ -243,11 +243,11 @@ type Overview struct {
 	Exchanges   int
 	Queues      int
 	Connections int
-	Members     int
+	Consumers   int
 	Ready       int64
 	Held        int64
 	Protocols   map[kernel.Protocol]*Counters // clients connected to this node
-	Away        map[kernel.Protocol]*Counters // clients forwarded by other nodes, excluding fetches
+	Remote      map[kernel.Protocol]*Counters // clients forwarded by other nodes, excluding fetches
 	Syncs       uint64                        // fsyncs of the write-ahead log since start
 	LogBytes    uint64                        // bytes appended to it
 	DiskFree    int64                         // free bytes at the last check
@@ -259,7 +259,7 @@ type Overview struct {
 func (b *Broker) Overview() Overview {
 	wal := b.node.WAL.Stats()
 	o := Overview{
-		NodeID: b.node.Identity.Node, Version: b.node.cfg.Version, Started: b.node.started, Protocols: b.node.traffic.all(), Away: b.node.away.all(),
+		NodeID: b.node.Identity.Node, Version: b.node.cfg.Version, Started: b.node.started, Protocols: b.node.traffic.all(), Remote: b.node.remote.all(),
 		Syncs: uint64(wal.Syncs), LogBytes: uint64(wal.AppendedBytes),
 	}
 	o.DiskFree, o.DiskLow = b.durable.Disk()
@@ -274,8 +274,8 @@ func (b *Broker) Overview() Overview {
 			if kernel.IsReply(addr.Topic) {
 				continue
 			}
-			ready, held, members, _, _ := g.place.Stats(g.id)
-			o.Ready, o.Held, o.Members = o.Ready+ready, o.Held+held, o.Members+members
+			ready, held, consumers, _, _ := g.dataGroup.Stats(g.id)
+			o.Ready, o.Held, o.Consumers = o.Ready+ready, o.Held+held, o.Consumers+consumers
 			if !addr.IsSession() {
 				o.Queues++
 			}
@@ -313,8 +313,8 @@ func (g *group) status(topic *route.Topic) QueueStatus {
 	} else {
 		s.Info.Name = g.spec.Address.String()
 	}
-	s.Info.Ready, s.Info.Held, s.Info.Members, s.Delivered, s.Settled = g.place.Stats(g.id)
-	s.Published = g.place.Published(topic.ID)
+	s.Info.Ready, s.Info.Held, s.Info.Consumers, s.Delivered, s.Settled = g.dataGroup.Stats(g.id)
+	s.Published = g.dataGroup.Published(topic.ID)
 	return s
 }
 
@@ -325,7 +325,7 @@ type ConnectionStatus struct {
 	Info      kernel.ConnectionInfo
 	Connected time.Time
 	Closing   bool
-	Members   int // consumers and pull members
+	Consumers int // consumers and pull members
 	// Channels are those of a protocol that has several on one connection.
 	Channels []kernel.ChannelStatus
 }
@@ -375,7 +375,7 @@ func (b *Broker) findConnection(id kernel.ConnectionID) (*Conn, error) {
 func (c *Conn) status() ConnectionStatus {
 	s := ConnectionStatus{ID: c.id, Identity: c.identity, Info: c.about, Connected: c.since}
 	c.mu.Lock()
-	s.Closing, s.Members = c.closed, c.member.Len()
+	s.Closing, s.Consumers = c.closed, c.member.Len()
 	c.mu.Unlock()
 	if c.about.Channels != nil {
 		s.Channels = c.about.Channels.Channels()
@@ -384,7 +384,7 @@ func (c *Conn) status() ConnectionStatus {
 }
 
 // ConsumerStatus describes a consumer in listings.
-type MemberStatus struct {
+type ConsumerStatus struct {
 	Connection kernel.ConnectionID
 	Identity   kernel.Identity
 	Info       kernel.ConnectionInfo
@@ -397,27 +397,27 @@ type MemberStatus struct {
 }
 
 // Consumers lists the push consumers of all groups by connection and tag.
-func (b *Broker) Members() []MemberStatus {
+func (b *Broker) Consumers() []ConsumerStatus {
 	b.mu.Lock()
 	conns := b.connections()
 	b.mu.Unlock()
-	var list []MemberStatus
+	var list []ConsumerStatus
 	for _, c := range conns {
 		begin := len(list)
-		for _, m := range c.members() {
+		for _, m := range c.consumers() {
 			if !m.pull && m.m != nil && !kernel.IsReply(m.group.spec.Address.Topic) {
 				list = append(list, m.status())
 			}
 		}
-		slices.SortFunc(list[begin:], func(x, y MemberStatus) int {
+		slices.SortFunc(list[begin:], func(x, y ConsumerStatus) int {
 			return cmp.Or(cmp.Compare(x.Tag, y.Tag), cmp.Compare(x.Address.Topic, y.Address.Topic))
 		})
 	}
 	return list
 }
 
-func (m *Member) status() MemberStatus {
-	return MemberStatus{
+func (m *Consumer) status() ConsumerStatus {
+	return ConsumerStatus{
 		Connection: m.conn.id, Identity: m.conn.identity, Info: m.conn.about, Address: m.group.spec.Address,
 		Tag: m.about.Tag, Settles: m.settles, Exclusive: m.about.Exclusive, Channel: m.about.Channel, Prefetch: m.about.Prefetch,
 	}

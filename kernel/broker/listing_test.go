@@ -16,7 +16,7 @@ func TestListings(t *testing.T) {
 	for range 3 {
 		p.exchange("", "q", "x")
 	}
-	m, in := consume(t, c, "q", kernel.MemberOptions{Tag: "tag", Channel: 4, Prefetch: 2}, 2)
+	m, in := consume(t, c, "q", kernel.ConsumerOptions{Tag: "tag", Channel: 4, Prefetch: 2}, 2)
 	in.wait(t, 2)
 
 	if x, ok := b.Exchange("/", "amq.topic"); !ok || x.Type != kernel.Topics {
@@ -32,7 +32,7 @@ func TestListings(t *testing.T) {
 	if len(from) != 1 || len(to) != 1 || from[0].Key != "a.*" || to[0].Exchange != "amq.topic" {
 		t.Errorf("bindings: %v %v", from, to)
 	}
-	if q, ok := b.QueueStatus("/", "q"); !ok || q.Queue.Type != kernel.Quorum || q.Info.Members != 1 || q.Info.Name != "q" {
+	if q, ok := b.QueueStatus("/", "q"); !ok || q.Queue.Type != kernel.Quorum || q.Info.Consumers != 1 || q.Info.Name != "q" {
 		t.Errorf("queue: %+v %v", q, ok)
 	}
 	for _, missing := range []string{"none", "$share/", "$share/a/b"} {
@@ -40,10 +40,10 @@ func TestListings(t *testing.T) {
 			t.Errorf("there is a queue %q", missing)
 		}
 	}
-	members := b.Members()
-	if len(members) != 1 || members[0].Tag != "tag" || members[0].Connection != c.ID() || !members[0].Settles ||
-		members[0].Channel != 4 || members[0].Prefetch != 2 || !members[0].Address.IsOwn() {
-		t.Errorf("consumers: %+v", members)
+	consumers := b.Consumers()
+	if len(consumers) != 1 || consumers[0].Tag != "tag" || consumers[0].Connection != c.ID() || !consumers[0].Settles ||
+		consumers[0].Channel != 4 || consumers[0].Prefetch != 2 || !consumers[0].Address.IsOwn() {
+		t.Errorf("consumers: %+v", consumers)
 	}
 	m.Settle(kernel.Accept, 0, 0, 0)
 	addr := kernel.QueueAddress("/", "q")

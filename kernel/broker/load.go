@@ -58,7 +58,7 @@ func (b *Broker) load(admin access.Admin) error {
 		{"exchanges", l.awaitClaims}, {"queues", l.awaitConsumers},
 		{"retained messages", l.loadRetained}, {"keys", l.dropForeignKeys},
 		{"sessions", l.loadSessions}, {"leftovers", l.dropLeftovers},
-		{"numbers", l.dropNumbers}, {"offsets", l.dropOffsets},
+		{"numbers", l.dropOrphanedPacketIDs}, {"offsets", l.dropOffsets},
 	} {
 		if err := step.run(); err != nil {
 			return fmt.Errorf("load %s: %w", step.name, err)
@@ -86,7 +86,7 @@ func (l *loader) loadTopics() error {
 	var err error
 	l.state.Topics(func(t *kernel.Topic) {
 		if err == nil {
-			err = l.loadTopic(asPlaced(t))
+			err = l.loadTopic(withStorage(t))
 		}
 	})
 	return err
@@ -110,7 +110,7 @@ func (l *loader) loadTopic(kt *kernel.Topic) error {
 	rt := &route.Topic{Topic: kt, Parts: make([]uint64, kt.Partitions)}
 	have := l.topics[kt.ID].Partitions
 	if len(have) < int(kt.Partitions) {
-		made, _, err := l.b.place(l.ctx, kt, nil)
+		made, _, err := l.b.createInStore(l.ctx, kt, nil)
 		if err != nil {
 			return err
 		}
@@ -176,7 +176,7 @@ func (l *loader) loadGroup(spec catalog.Group) error {
 		}
 	} else {
 		var err error
-		if g, err = l.b.placeGroup(l.ctx, l.b.placeOf(topic.Volatile), topic.Topic, spec); err != nil {
+		if g, err = l.b.createGroupInStore(l.ctx, l.b.storeOf(topic.Volatile), topic.Topic, spec); err != nil {
 			return err
 		}
 	}
@@ -208,7 +208,7 @@ func (l *loader) loadBindings() error {
 }
 
 func (l *loader) loadRetained() error {
-	if err := l.settleKeys(); err != nil {
+	if err := l.awaitKV(); err != nil {
 		return err
 	}
 	l.b.backlogs.b = l.b
@@ -239,7 +239,7 @@ func (l *loader) loadSessions() error {
 		}
 		e.owner.set(r.Owner)
 		if _, known := l.b.Directory().User(r.Owner); r.Owner != "" && !known {
-			e.orphan, e.expiresAt = true, now // the node crashed while deleting the user
+			e.ownerDeleted, e.expiresAt = true, now // the node crashed while deleting the user
 		}
 		t.sessions[client] = e
 		return nil
@@ -299,13 +299,13 @@ func (l *loader) loadEpochs() error {
 
 // awaitKV waits until the KV state has caught up with the log. KV writes apply in order,
 // so completing one more is enough.
-func (l *loader) settleKeys() error {
+func (l *loader) awaitKV() error {
 	return l.b.durable.Put(l.ctx, []placement.KV{{Key: []byte("start")}})
 }
 
 // loadSubscription gives a session a subscription, with the group it reads.
 func (l *loader) loadSubscription(e *sessionEntry, kept session.Subscription) error {
-	sub, err := e.plan(kept.Subscription)
+	sub, err := e.newSubscription(kept.Subscription)
 	if err != nil {
 		l.b.log.Warn().Err(err).Str("session", e.id).Str("filter", kept.Filter).Msg("failed to restore a subscription; it will receive no messages")
 		return nil
@@ -372,10 +372,10 @@ func (l *loader) dropLeftovers() error {
 		t.mu.Unlock()
 		for _, g := range unused {
 			if l.b.failoverWait > 0 && l.auto(t, g) {
-				l.timers = append(l.timers, func() { l.b.after(l.b.failoverWait, func() { t.reap(g) }) })
+				l.timers = append(l.timers, func() { l.b.after(l.b.failoverWait, func() { t.deleteIdle(g) }) })
 				continue
 			}
-			t.reap(g)
+			t.deleteIdle(g)
 		}
 		var unread []*route.Topic
 		t.table.Load().AllTopics(func(rt *route.Topic) { unread = append(unread, rt) })

@@ -22,14 +22,14 @@ type nameLock struct {
 }
 
 // lockRequest names one lock and its mode.
-type claim struct {
+type lockRequest struct {
 	key   string
 	write bool
 }
 
 // lock acquires all locks in a global order. If a key occurs twice, the write mode wins.
-func (l *nameLocks) lock(claims ...claim) (unlock func()) {
-	slices.SortFunc(claims, func(a, b claim) int {
+func (l *nameLocks) lock(locks ...lockRequest) (unlock func()) {
+	slices.SortFunc(locks, func(a, b lockRequest) int {
 		if a.key == b.key && a.write != b.write {
 			if a.write {
 				return -1
@@ -38,13 +38,13 @@ func (l *nameLocks) lock(claims ...claim) (unlock func()) {
 		}
 		return cmp.Compare(a.key, b.key)
 	})
-	claims = slices.CompactFunc(claims, func(a, b claim) bool { return a.key == b.key })
-	held := make([]*nameLock, len(claims))
+	locks = slices.CompactFunc(locks, func(a, b lockRequest) bool { return a.key == b.key })
+	held := make([]*nameLock, len(locks))
 	l.mu.Lock()
 	if l.m == nil {
 		l.m = make(map[string]*nameLock)
 	}
-	for i, c := range claims {
+	for i, c := range locks {
 		n := l.m[c.key]
 		if n == nil {
 			n = &nameLock{}
@@ -54,18 +54,18 @@ func (l *nameLocks) lock(claims ...claim) (unlock func()) {
 		held[i] = n
 	}
 	l.mu.Unlock()
-	for i, c := range claims {
+	for i, c := range locks {
 		if c.write {
 			held[i].Lock()
 		} else {
 			held[i].RLock()
 		}
 	}
-	return func() { l.unlock(claims, held) }
+	return func() { l.unlock(locks, held) }
 }
 
-func (l *nameLocks) unlock(claims []claim, held []*nameLock) {
-	for i, c := range claims {
+func (l *nameLocks) unlock(locks []lockRequest, held []*nameLock) {
+	for i, c := range locks {
 		if c.write {
 			held[i].Unlock()
 		} else {
@@ -74,7 +74,7 @@ func (l *nameLocks) unlock(claims []claim, held []*nameLock) {
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	for i, c := range claims {
+	for i, c := range locks {
 		if held[i].refs--; held[i].refs == 0 {
 			delete(l.m, c.key)
 		}

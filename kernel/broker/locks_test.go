@@ -16,7 +16,7 @@ func TestNameLocks(t *testing.T) {
 		wg.Go(func() {
 			for i := range 200 {
 				a, b := (w+i)%3, (w+i*2+1)%3
-				unlock := l.lock(claim{fmt.Sprint(a), true}, claim{fmt.Sprint(b), false}, claim{fmt.Sprint(a), false})
+				unlock := l.lock(lockRequest{fmt.Sprint(a), true}, lockRequest{fmt.Sprint(b), false}, lockRequest{fmt.Sprint(a), false})
 				held[a]++ // the race detector looks on
 				unlock()
 			}
@@ -27,23 +27,23 @@ func TestNameLocks(t *testing.T) {
 		t.Errorf("%v, %d locks left", held, len(l.m))
 	}
 	// Readers share.
-	first := l.lock(claim{"x", false})
-	second := l.lock(claim{"x", false})
+	first := l.lock(lockRequest{"x", false})
+	second := l.lock(lockRequest{"x", false})
 	second()
 	first()
 }
 
 func TestCovers(t *testing.T) {
-	held := []claim{{"t", true}, {"x", false}}
+	held := []lockRequest{{"t", true}, {"x", false}}
 	for _, tc := range []struct {
-		want []claim
+		want []lockRequest
 		ok   bool
 	}{
 		{nil, true},
-		{[]claim{{"t", true}}, true},
-		{[]claim{{"t", false}, {"x", false}}, true},
-		{[]claim{{"x", true}}, false},
-		{[]claim{{"y", false}}, false},
+		{[]lockRequest{{"t", true}}, true},
+		{[]lockRequest{{"t", false}, {"x", false}}, true},
+		{[]lockRequest{{"x", true}}, false},
+		{[]lockRequest{{"y", false}}, false},
 	} {
 		if covers(held, tc.want) != tc.ok {
 			t.Errorf("covers %v: %v", tc.want, !tc.ok)

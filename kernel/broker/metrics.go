@@ -71,11 +71,11 @@ func (c collector) Collect(ch chan<- prometheus.Metric) {
 	gauge(descConnections, float64(o.Connections))
 	gauge(descQueues, float64(o.Queues))
 	gauge(descExchanges, float64(o.Exchanges))
-	gauge(descConsumers, float64(o.Members))
+	gauge(descConsumers, float64(o.Consumers))
 	gauge(descReady, float64(o.Ready))
 	gauge(descHeld, float64(o.Held))
-	count(descBuried, float64(c.b.dead.buried.Load()))
-	count(descKept, float64(c.b.dead.kept.Load()))
+	count(descBuried, float64(c.b.dead.stored.Load()))
+	count(descKept, float64(c.b.dead.retries.Load()))
 	logins := c.b.LoginStats()
 	count(descLoginsFailed, float64(logins.Failed.Load()))
 	count(descLoginsDelayed, float64(logins.Delayed.Load()))
@@ -212,13 +212,13 @@ func (t *traffic) all() map[kernel.Protocol]*Counters {
 }
 
 // Counters returns the counters of a protocol's clients whose sockets are at this node.
-func (n *Node) Counters(p kernel.Protocol) *Counters { return n.traffic.of(p) }
+func (n *Supervisor) Counters(p kernel.Protocol) *Counters { return n.traffic.of(p) }
 
 // countersOf returns a connection's counters. Forwarded clients are counted on their own
 // node, so the leader keeps them in a separate total.
-func (n *Node) countersOf(info *kernel.ConnectionInfo) *Counters {
+func (n *Supervisor) countersOf(info *kernel.ConnectionInfo) *Counters {
 	if info.Node != "" {
-		return n.away.of(info.Protocol)
+		return n.remote.of(info.Protocol)
 	}
 	return n.Counters(info.Protocol)
 }

@@ -74,9 +74,9 @@ func TestMetricsGoWithTheFacade(t *testing.T) {
 }
 
 // measured is a node with where its metrics are.
-func measured(t *testing.T) (*Node, *prometheus.Registry) {
+func measured(t *testing.T) (*Supervisor, *prometheus.Registry) {
 	reg := prometheus.NewRegistry()
-	n, err := OpenNode(soon(t), Config{DataDir: t.TempDir(), Logger: zerolog.Nop(), Registerer: reg})
+	n, err := NewSupervisor(soon(t), Config{DataDir: t.TempDir(), Logger: zerolog.Nop(), Registerer: reg})
 	if err != nil {
 		t.Fatal(err)
 	}

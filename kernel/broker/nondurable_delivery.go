@@ -12,7 +12,7 @@ import (
 // feed hands a message to live subscribers, on the publisher's goroutine. At a full
 // buffer an at-most-once delivery is discarded. For any other the publisher waits
 // briefly (see pauses), and a subscriber that is still full is disconnected.
-func (c *Conn) feed(list []*route.Live, m *kernel.LiveMessage) {
+func (c *Conn) feed(list []*route.Subscription, m *kernel.TransientMessage) {
 	for _, l := range list {
 		if l.Feed.Offer(m, l.Handle) {
 			continue
@@ -25,32 +25,32 @@ func (c *Conn) feed(list []*route.Live, m *kernel.LiveMessage) {
 }
 
 // mustDeliver reports whether both subscriber and publisher asked for reliable delivery.
-func mustDeliver(l *route.Live, m *kernel.LiveMessage) bool {
+func mustDeliver(l *route.Subscription, m *kernel.TransientMessage) bool {
 	return l.QoS > 0 && !atMostOnce(m.Record)
 }
 
 // feedFull waits for buffer space and delivers the message. It reports false if the wait
 // budget or the attempts run out.
-func (c *Conn) feedFull(l *route.Live, m *kernel.LiveMessage) bool {
+func (c *Conn) feedFull(l *route.Subscription, m *kernel.TransientMessage) bool {
 	begin := time.Now()
-	left := c.pauses.left(begin)
+	left := c.stalls.left(begin)
 	if left < freeWait {
 		return false
 	}
 	limit := time.NewTimer(left)
 	defer limit.Stop()
-	for range roomTries {
+	for range maxOfferAttempts {
 		select {
-		case <-l.Feed.To.Room():
+		case <-l.Feed.To.Writable():
 			if !l.Feed.Offer(m, l.Handle) {
 				continue
 			}
 			if now := time.Now(); now.Sub(begin) > freeWait {
-				c.pauses.spend(now.Sub(begin), now)
+				c.stalls.spend(now.Sub(begin), now)
 			}
 			return true
 		case now := <-limit.C:
-			c.pauses.spend(left, now)
+			c.stalls.spend(left, now)
 			return false
 		case <-c.stop:
 			return false
@@ -61,27 +61,27 @@ func (c *Conn) feedFull(l *route.Live, m *kernel.LiveMessage) bool {
 
 // maxOfferAttempts bounds retries when a subscriber signals space but still refuses the
 // message.
-const roomTries = 100
+const maxOfferAttempts = 100
 
 // stallTracker holds a publisher's remaining stallBudget, which refills over
 // stallRefill. The zero value is a full budget. It is safe for concurrent use.
-type pauses struct {
+type stallTracker struct {
 	mu    sync.Mutex
 	spent time.Duration
 	at    time.Time // when spent was last updated
 }
 
 // left returns the remaining budget.
-func (p *pauses) left(now time.Time) time.Duration {
+func (p *stallTracker) left(now time.Time) time.Duration {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.spent = max(0, p.spent-now.Sub(p.at)/(roomRest/stallBudget))
+	p.spent = max(0, p.spent-now.Sub(p.at)/(stallRefill/stallBudget))
 	p.at = now
 	return stallBudget - p.spent
 }
 
 // spend deducts a wait that ended now. The budget does not refill during a wait.
-func (p *pauses) spend(d time.Duration, now time.Time) {
+func (p *stallTracker) spend(d time.Duration, now time.Time) {
 	p.mu.Lock()
 	p.spent, p.at = p.spent+d, now
 	p.mu.Unlock()
@@ -103,7 +103,7 @@ var decompressor = &record.Decompressor{}
 
 // feedBatch hands the records of a batch to the live subscriptions to its
 // topic.
-func (c *Conn) feedBatch(list []*route.Live, name string, batch []byte) {
+func (c *Conn) feedBatch(list []*route.Subscription, name string, batch []byte) {
 	var it record.Iter
 	if err := it.Reset(batch, decompressor); err != nil {
 		c.b.node.Discards.Add(kernel.DiscardCorrupt, int64(record.Count(batch)), kernel.DiscardSource{Tenant: c.tenant.name, Topic: name, Err: err})
@@ -114,7 +114,7 @@ func (c *Conn) feedBatch(list []*route.Live, name string, batch []byte) {
 			continue
 		}
 		r := it.View().Record()
-		m := kernel.LiveMessage{Name: name, Record: &r, Origin: c.id}
+		m := kernel.TransientMessage{Name: name, Record: &r, Origin: c.id}
 		c.feed(list, &m)
 	}
 }

@@ -22,9 +22,9 @@ func TestRefusedIsCounted(t *testing.T) {
 }
 
 // slowFeed is what feed sees of a subscriber.
-func slowFeed(in *inbox) *route.Live {
+func slowFeed(in *inbox) *route.Subscription {
 	n := &Counters{}
-	return &route.Live{QoS: 1, Feed: &route.Feed{To: in, Out: &n.Out, OutBytes: &n.OutBytes, Discards: kernel.NewDiscards(zerolog.Nop())}}
+	return &route.Subscription{QoS: 1, Feed: &route.Feed{To: in, Out: &n.Out, OutBytes: &n.OutBytes, Discards: kernel.NewDiscards(zerolog.Nop())}}
 }
 
 // fullInbox is one with room for max messages.
@@ -44,10 +44,10 @@ func (in *inbox) drain() {
 }
 
 // feeder publishes to subscribers and says how long that took.
-func feeder(c *Conn, to ...*route.Live) func(headers ...kernel.Header) time.Duration {
+func feeder(c *Conn, to ...*route.Subscription) func(headers ...kernel.Header) time.Duration {
 	return func(headers ...kernel.Header) time.Duration {
 		begin := time.Now()
-		c.feed(to, &kernel.LiveMessage{Record: &kernel.Record{Headers: headers}})
+		c.feed(to, &kernel.TransientMessage{Record: &kernel.Record{Headers: headers}})
 		return time.Since(begin)
 	}
 }
@@ -74,7 +74,7 @@ func TestSlowLiveSubscriber(t *testing.T) {
 		if d := offer(); d != stallBudget-time.Second || !l.Feed.Overflowed() {
 			t.Errorf("waited %v, in all more or less than %v", d, stallBudget)
 		}
-		time.Sleep(roomRest)
+		time.Sleep(stallRefill)
 		in.drain() // a message after the gap must not be delivered, even with room
 		if d := offer(); d != 0 {
 			t.Errorf("waited %v for a slow one", d)
@@ -91,7 +91,7 @@ func TestSlowLiveSubscriber(t *testing.T) {
 func TestPublisherPatience(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := &Conn{stop: make(chan struct{})}
-		var stalled []*route.Live
+		var stalled []*route.Subscription
 		for range 20 {
 			stalled = append(stalled, slowFeed(fullInbox(0)))
 		}
@@ -103,10 +103,10 @@ func TestPublisherPatience(t *testing.T) {
 		if waited != stallBudget {
 			t.Errorf("20 stalled subscribers held up the publisher for %v", waited)
 		}
-		time.Sleep(roomRest / 2)
+		time.Sleep(stallRefill / 2)
 		offer = feeder(c, slowFeed(fullInbox(0)))
 		if d := offer(); d != stallBudget/2 {
-			t.Errorf("after %v of rest it waited %v", roomRest/2, d)
+			t.Errorf("after %v of rest it waited %v", stallRefill/2, d)
 		}
 
 		other := &Conn{stop: make(chan struct{})}

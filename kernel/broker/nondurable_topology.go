@@ -53,7 +53,7 @@ func (l *loader) awaitClaims() error {
 // claimExchange cancels an exchange's scheduled deletion, or waits for it to finish.
 func (t *tenant) claimExchange(name string) {
 	if _, waits := t.unclaimed.Load(name); waits {
-		defer t.names.lock(claim{exchangeKey(name), false})()
+		defer t.names.lock(lockRequest{exchangeKey(name), false})()
 		t.unclaimed.Delete(name)
 	}
 }
@@ -73,12 +73,12 @@ func (t *tenant) dropUnclaimed(name string) {
 // empty.
 
 // needsCatalog reports whether a new topic belongs in the catalog.
-func (b *Broker) lists(kt *kernel.Topic) bool {
+func (b *Broker) needsCatalog(kt *kernel.Topic) bool {
 	return !kt.Volatile || transient(kt) && (b.failoverWait > 0 || !b.node.Alone())
 }
 
-// listed reports whether the catalog has a topic.
-func (b *Broker) listed(kt *kernel.Topic) bool {
+// inCatalog reports whether the catalog has a topic.
+func (b *Broker) inCatalog(kt *kernel.Topic) bool {
 	if !kt.Volatile {
 		return true
 	}
@@ -98,7 +98,7 @@ func (l *loader) lost(kt *kernel.Topic) bool {
 }
 
 // withStorage sets the fields that the catalog derives from the data group ID.
-func asPlaced(kt *kernel.Topic) *kernel.Topic {
+func withStorage(kt *kernel.Topic) *kernel.Topic {
 	if !transient(kt) || kt.Placement != volatilePlacement {
 		return kt
 	}
@@ -131,6 +131,6 @@ func (t *tenant) reapUnclaimed(g *group) {
 	g.used = g.used || abandoned
 	t.mu.Unlock()
 	if abandoned {
-		t.reap(g)
+		t.deleteIdle(g)
 	}
 }

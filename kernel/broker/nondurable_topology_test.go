@@ -48,8 +48,8 @@ func TestAbandonedQueuesGo(t *testing.T) {
 		declare(t, c, QueueSpec{Name: name, AutoDelete: name != "plain"})
 	}
 	c = connect(t, serveAgain(t, n))
-	declare(t, c, QueueSpec{Name: "declared", AutoDelete: true, Again: true, Listed: true})
-	consume(t, c, "consumed", kernel.MemberOptions{}, 1)
+	declare(t, c, QueueSpec{Name: "declared", AutoDelete: true, Redeclare: true, Replicated: true})
+	consume(t, c, "consumed", kernel.ConsumerOptions{}, 1)
 	until(t, "the abandoned one is gone", func() bool { _, err := c.plainTopic("unused"); return err != nil })
 	c = connect(t, serveAgain(t, n))
 	for _, name := range kept {
@@ -57,7 +57,7 @@ func TestAbandonedQueuesGo(t *testing.T) {
 			t.Errorf("%s: %+v, %v", name, topic, err)
 		}
 	}
-	_, err := c.DeclareQueue(soon(t), QueueSpec{Name: "unused", AutoDelete: true, Again: true, Listed: true})
+	_, err := c.DeclareQueue(soon(t), QueueSpec{Name: "unused", AutoDelete: true, Redeclare: true, Replicated: true})
 	wantCode(t, err, kernel.CodeNotFound)
 }
 
@@ -79,16 +79,16 @@ func TestListedQueueWithOtherReaders(t *testing.T) {
 func TestListedQueueEndsWithASingleNode(t *testing.T) {
 	dir := t.TempDir()
 	b := open(t, dir)
-	b.failoverWait = relinkTime
+	b.failoverWait = reattachTimeout
 	c := connect(t, b)
-	if info, err := c.DeclareQueue(soon(t), QueueSpec{Name: "q"}); err != nil || !info.Listed {
+	if info, err := c.DeclareQueue(soon(t), QueueSpec{Name: "q"}); err != nil || !info.Replicated {
 		t.Fatalf("%+v, %v", info, err)
 	}
 	bind(t, c, "amq.fanout", "q", "")
 	c.Close()
 	shut(t, b)
 	b = open(t, dir)
-	if info, err := connect(t, b).DeclareQueue(soon(t), QueueSpec{Name: "q"}); err != nil || info.Listed || len(b.Bindings(kernel.DefaultTenant)) > 0 {
+	if info, err := connect(t, b).DeclareQueue(soon(t), QueueSpec{Name: "q"}); err != nil || info.Replicated || len(b.Bindings(kernel.DefaultTenant)) > 0 {
 		t.Errorf("%+v, %v, bindings %v", info, err, b.Bindings(kernel.DefaultTenant))
 	}
 }

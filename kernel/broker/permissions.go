@@ -15,7 +15,7 @@ const (
 )
 
 // cachedPermissions holds a user's permissions for one directory snapshot.
-type held struct {
+type cachedPermissions struct {
 	dir    *auth.Directory
 	rights *auth.Rights // nil if access was revoked
 }
@@ -26,7 +26,7 @@ func (c *Conn) rights() *auth.Rights {
 	if h := c.held.Load(); h != nil && h.dir == d {
 		return h.rights
 	}
-	h := &held{dir: d, rights: d.Rights(c.identity.User, c.tenant.name, c.about.ClientID)}
+	h := &cachedPermissions{dir: d, rights: d.Rights(c.identity.User, c.tenant.name, c.about.ClientID)}
 	if c.operator {
 		h.rights = d.AllRights()
 	}
@@ -57,7 +57,7 @@ func (c *Conn) MayAny(kind, name string) bool {
 }
 
 // Actions returns the actions that the user may perform on a resource.
-func (c *Conn) Acts(kind, name string) (acts kernel.Actions) {
+func (c *Conn) Actions(kind, name string) (acts kernel.Actions) {
 	for _, a := range []kernel.Action{kernel.Configure, kernel.Write, kernel.Read} {
 		if c.May(a, kind, name) {
 			acts = acts.With(a)
@@ -281,7 +281,7 @@ func (c *Conn) revoke() {
 		c.askToEnd(err)
 		return
 	}
-	for _, m := range c.members() {
+	for _, m := range c.consumers() {
 		if err := m.allowed(); err != nil {
 			m.end(err)
 		}
@@ -299,7 +299,7 @@ func (c *Conn) isClosed() bool {
 
 // allowed returns CodeAccessRefused if the member may not read any more. Those of
 // a session are the session's to check.
-func (m *Member) allowed() error {
+func (m *Consumer) allowed() error {
 	if m.about.Session != "" {
 		return nil
 	}
@@ -307,10 +307,10 @@ func (m *Member) allowed() error {
 }
 
 // end ends a membership from the broker's side.
-func (m *Member) end(reason error) {
+func (m *Consumer) end(reason error) {
 	m.m.Stop()
-	if m.tap != nil {
-		m.tap.Ended(reason)
+	if m.counter != nil {
+		m.counter.Ended(reason)
 	}
 	m.Leave()
 }
@@ -320,7 +320,7 @@ func (m *Member) end(reason error) {
 func (h *Session) revoke() {
 	h.s.mu.Lock()
 	defer h.s.mu.Unlock()
-	if h.over {
+	if h.detached {
 		return
 	}
 	for filter, f := range h.feeds {

@@ -19,7 +19,7 @@ import (
 const maxPolicies = 1000
 
 // policyConcurrency is the number of queues updated at once, so that they share commits.
-const policyWidth = 256
+const policyConcurrency = 256
 
 // policies holds one tenant's policies. The data group stores each queue's effective
 // limits, so startup can finish an update that a crash interrupted.
@@ -27,8 +27,8 @@ type policies struct {
 	change sync.Mutex // serializes changes, from commit until applied
 	// declaring is read-locked during a declare, so that a change sees every queue created
 	// under the old policies. It is acquired after name locks.
-	gate sync.RWMutex
-	set  atomic.Pointer[policy.Set] // stored with declaring and tenant.mu held
+	declaring sync.RWMutex
+	set       atomic.Pointer[policy.Set] // stored with declaring and tenant.mu held
 }
 
 // Policies lists the policies and operator policies of all tenants, by tenant
@@ -122,7 +122,7 @@ func (t *tenant) changePolicies(ctx context.Context, op catalog.Op, allowed func
 		return err
 	}
 	t.loadPolicies(t.b.catalog.State())
-	return t.followPolicies()
+	return t.applyPolicies()
 }
 
 // loadPolicies takes the policies from the catalog, and gives the exchanges their
@@ -134,8 +134,8 @@ func (t *tenant) loadPolicies(state *catalog.State) {
 			list = append(list, p)
 		}
 	})
-	t.policies.gate.Lock()
-	defer t.policies.gate.Unlock()
+	t.policies.declaring.Lock()
+	defer t.policies.declaring.Unlock()
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.policies.set.Store(policy.New(list))
@@ -154,11 +154,11 @@ func (t *tenant) withAlternate(tab *route.Table, exchange string) *route.Table {
 }
 
 // applyPolicies updates all queues to the current policies.
-func (t *tenant) followPolicies() error {
+func (t *tenant) applyPolicies() error {
 	t.mu.Lock()
 	groups := make([]*group, 0, len(t.groups))
 	for _, g := range t.groups {
-		if t.strays(g) {
+		if t.needsUpdate(g) {
 			groups = append(groups, g)
 		}
 	}
@@ -166,11 +166,11 @@ func (t *tenant) followPolicies() error {
 	slices.SortFunc(groups, func(x, y *group) int { return cmp.Compare(x.id, y.id) })
 	errs := make([]error, len(groups))
 	var wg sync.WaitGroup
-	slots := make(chan struct{}, policyWidth)
+	slots := make(chan struct{}, policyConcurrency)
 	for i, g := range groups {
 		slots <- struct{}{}
 		wg.Go(func() {
-			errs[i] = t.follow(g)
+			errs[i] = t.applyPolicy(g)
 			<-slots
 		})
 	}
@@ -180,12 +180,12 @@ func (t *tenant) followPolicies() error {
 
 // needsUpdate reports whether a group's settings differ from its declaration and
 // policies. tenant.mu must be held.
-func (t *tenant) strays(g *group) bool {
+func (t *tenant) needsUpdate(g *group) bool {
 	rt, ok := t.table.Load().TopicByID(g.spec.Topic)
 	if !ok {
 		return false
 	}
-	has, _ := g.place.Limits(g.id)
+	has, _ := g.dataGroup.Limits(g.id)
 	if !sameLimits(&has, t.b.limitsOf(rt.Topic, &g.spec)) {
 		return true
 	}
@@ -193,14 +193,14 @@ func (t *tenant) strays(g *group) bool {
 }
 
 // applyPolicy updates one group with its name locked.
-func (t *tenant) follow(g *group) error {
+func (t *tenant) applyPolicy(g *group) error {
 	t.mu.Lock()
 	addr := g.spec.Address
 	t.mu.Unlock()
-	defer t.names.lock(claim{topicLockKey(addr.Topic), false})()
+	defer t.names.lock(lockRequest{topicLockKey(addr.Topic), false})()
 	t.mu.Lock()
 	spec := g.spec
-	there := t.groups[addr] == g && t.strays(g)
+	there := t.groups[addr] == g && t.needsUpdate(g)
 	t.mu.Unlock()
 	rt, ok := t.table.Load().TopicByID(spec.Topic)
 	if !there || !ok {

@@ -49,7 +49,7 @@ func placed(t testing.TB, b *Broker, queue string) kernel.Limits {
 	if !ok {
 		t.Fatalf("no queue %s", queue)
 	}
-	l, _ := g.place.Limits(g.id)
+	l, _ := g.dataGroup.Limits(g.id)
 	return l
 }
 
@@ -80,7 +80,7 @@ func TestPolicyTrimsWhatIsThere(t *testing.T) {
 	dropPolicy(t, b, "trim")
 	p.exchange("", "orders", "11")
 	until(t, "nothing limits it", func() bool { return ready(b, "orders") == 4 })
-	_, in := consume(t, c, "orders", kernel.MemberOptions{}, 4)
+	_, in := consume(t, c, "orders", kernel.ConsumerOptions{}, 4)
 	if got := fmt.Sprint(in.wait(t, 4)); got != "[8 9 10 11]" {
 		t.Errorf("kept %s", got)
 	}
@@ -126,7 +126,7 @@ func TestPolicyReachesWhatComesLater(t *testing.T) {
 	if _, err := c.CreateTopic(soon(t), TopicSpec{Name: "log", Partitions: 1, Retention: kernel.RetainWeek}); err != nil {
 		t.Fatal(err)
 	}
-	consume(t, c, "$share/g/log", kernel.MemberOptions{Create: true}, 0)
+	consume(t, c, "$share/g/log", kernel.ConsumerOptions{Create: true}, 0)
 	if l := placed(t, b, "$share/g/log"); l != kernel.NoLimits() {
 		t.Errorf("a group of a topic: %+v", l)
 	}

@@ -21,10 +21,10 @@ type Publisher struct {
 	sent  uint64 // publishes that will report an outcome
 	cache routeCache
 	log   logRoute
-	live  kernel.LiveMessage // reused
-	keeps *keeping           // KV writes of the current publish, or nil
-	uses  *onces             // QoS 2 state of the current publish, or nil
-	use   *use
+	live  kernel.TransientMessage // reused
+	kv    *kvWrites               // KV writes of the current publish, or nil
+	qos2  *inboundQoS2            // QoS 2 state of the current publish, or nil
+	use   *packetIDUse
 	id    kernel.DedupID // deduplication ID of the current publish
 
 	dynamic dynamic
@@ -90,19 +90,19 @@ func (p *Publisher) toExchange(exchange, key string, r *kernel.Record, opt *kern
 			to = p.dynamic.toExchange(t.b, table, exchange, key, r, opt)
 		}
 	}
-	if p.reachesNobody(to) {
+	if p.isUnroutable(to) {
 		t.b.node.Discards.Add(kernel.DiscardUnroutable, 1, kernel.DiscardSource{Tenant: t.name, Exchange: exchange, Topic: key})
 	}
 	return p.send(to, r, token)
 }
 
-// reachesNobody reports whether the current publish is neither routed nor retained.
-func (p *Publisher) reachesNobody(to *plan) bool {
-	return to.matched == 0 && (p.keeps == nil || !p.keeps.retain)
+// isUnroutable reports whether the current publish is neither routed nor retained.
+func (p *Publisher) isUnroutable(to *resolvedRoute) bool {
+	return to.matched == 0 && (p.kv == nil || !p.kv.retain)
 }
 
 // WithDedupID applies id to the message that publish sends through this publisher.
-func (p *Publisher) Identified(id kernel.DedupID, publish func() (int, error)) (matched int, err error) {
+func (p *Publisher) WithDedupID(id kernel.DedupID, publish func() (int, error)) (matched int, err error) {
 	p.id = id
 	matched, err = publish()
 	p.id = kernel.DedupID{}
@@ -125,31 +125,31 @@ func (p *Publisher) ToTopic(name string, r *kernel.Record, token uint64) (matche
 	if to.dynamic {
 		to = p.dynamic.toName(p.conn.b, table, name, r)
 	}
-	if p.reachesNobody(to) {
+	if p.isUnroutable(to) {
 		p.conn.b.node.Discards.Add(kernel.DiscardNoSubscribers, 1, kernel.DiscardSource{})
 	}
 	return p.send(to, r, token)
 }
 
 // send stores a record in a route's targets and offers it to non-durable subscribers.
-func (p *Publisher) send(to *plan, r *kernel.Record, token uint64) (int, error) {
-	if p.keeps != nil {
+func (p *Publisher) send(to *resolvedRoute, r *kernel.Record, token uint64) (int, error) {
+	if p.kv != nil {
 		return p.sendKeyed(to, r, token)
 	}
-	legs := to.legs
+	targets := to.targets
 	if to.spread != nil && string(r.Key) != to.key {
-		legs = p.conn.b.legs(to.spread, r.Key)
+		targets = p.conn.b.targets(to.spread, r.Key)
 	}
-	if err := p.store(legs, r, token); err != nil {
+	if err := p.store(targets, r, token); err != nil {
 		return 0, err
 	}
 	p.conn.counters.Received(1, len(r.Value))
 	if len(to.live) > 0 {
-		p.live = kernel.LiveMessage{Name: to.name, Record: r, Origin: p.conn.id}
+		p.live = kernel.TransientMessage{Name: to.name, Record: r, Origin: p.conn.id}
 		p.conn.feed(to.live, &p.live)
-		p.live = kernel.LiveMessage{}
+		p.live = kernel.TransientMessage{}
 	}
-	if len(legs) == 0 {
+	if len(targets) == 0 {
 		done := p.outcome()
 		done.Completed(token, kernel.Result{Offset: -1})
 		done.Flush()
@@ -159,27 +159,27 @@ func (p *Publisher) send(to *plan, r *kernel.Record, token uint64) (int, error) 
 }
 
 // store appends to all legs, or to none if the first refuses.
-func (p *Publisher) store(legs []leg, r *kernel.Record, token uint64) error {
-	for i := range legs {
-		if err := legs[i].group.Wait(p.conn.stop); err != nil {
+func (p *Publisher) store(targets []routeTarget, r *kernel.Record, token uint64) error {
+	for i := range targets {
+		if err := targets[i].group.Wait(p.conn.stop); err != nil {
 			return err
 		}
 	}
 	switch {
-	case len(legs) == 0:
+	case len(targets) == 0:
 		return nil
-	case len(legs) == 1:
-		return p.append(&legs[0], r, p.outcome(), token)
+	case len(targets) == 1:
+		return p.append(&targets[0], r, p.outcome(), token)
 	}
-	if err := p.room(legs[1:], r); err != nil {
+	if err := p.checkCapacity(targets[1:], r); err != nil {
 		return err
 	}
-	return p.storeMany(legs, r, token)
+	return p.storeMany(targets, r, token)
 }
 
 // checkCapacity checks the later targets of an atomic publish before the first append.
-func (p *Publisher) room(later []leg, r *kernel.Record) error {
-	if p.uses == nil {
+func (p *Publisher) checkCapacity(later []routeTarget, r *kernel.Record) error {
+	if p.qos2 == nil {
 		return nil
 	}
 	for i := range later {
@@ -193,15 +193,15 @@ func (p *Publisher) room(later []leg, r *kernel.Record) error {
 // storeMany appends to several placement groups with one completion for all.
 // If the first refuses nothing has happened; if a later one does, the publish
 // completes with its error.
-func (p *Publisher) storeMany(legs []leg, r *kernel.Record, token uint64) error {
-	j := &join{sink: p.outcome(), token: token, left: len(legs)}
-	for i := range legs {
-		err := p.append(&legs[i], r, j, 0)
+func (p *Publisher) storeMany(targets []routeTarget, r *kernel.Record, token uint64) error {
+	j := &multiCompletion{sink: p.outcome(), token: token, left: len(targets)}
+	for i := range targets {
+		err := p.append(&targets[i], r, j, 0)
 		if err != nil && i == 0 {
 			return err
 		}
 		if err != nil {
-			for range legs[i:] {
+			for range targets[i:] {
 				j.Completed(0, kernel.Result{Err: err})
 			}
 			j.Flush()
@@ -226,9 +226,9 @@ func (c *Conn) provision(name string) error {
 		return nil
 	}
 	name = strings.Clone(name) // it may alias a network buffer
-	defer t.names.lock(claim{topicLockKey(name), true})()
-	t.policies.gate.RLock()
-	defer t.policies.gate.RUnlock()
+	defer t.names.lock(lockRequest{topicLockKey(name), true})()
+	t.policies.declaring.RLock()
+	defer t.policies.declaring.RUnlock()
 	if _, ok := t.table.Load().Topic(kernel.Plain, name); ok {
 		return nil
 	}
@@ -238,7 +238,7 @@ func (c *Conn) provision(name string) error {
 	}
 	ctx, cancel := b.changeContext()
 	defer cancel()
-	if _, _, err := t.makeTopic(ctx, kt, ownGroup(t.name, name)); kernel.CodeOf(err) == kernel.CodeLimit {
+	if _, _, err := t.createTopic(ctx, kt, ownGroup(t.name, name)); kernel.CodeOf(err) == kernel.CodeLimit {
 		return nil // like the limit of provisional queues
 	} else if err != nil {
 		return err
@@ -277,7 +277,7 @@ type logRoute struct {
 	topic  *kernel.Topic
 	err    error // it may not be written to
 	route  *route.Topic
-	live   []*route.Live
+	live   []*route.Subscription
 	linked []placement.PartitionID // of stored MQTT subscriptions
 }
 
@@ -311,7 +311,7 @@ func (p *Publisher) ToPartition(kt *kernel.Topic, partition int32, batch []byte,
 			return err
 		}
 	}
-	group := c.b.placeOf(rt.Volatile)
+	group := c.b.storeOf(rt.Volatile)
 	if err := group.Wait(c.stop); err != nil {
 		return err
 	}
@@ -333,22 +333,22 @@ func (p *Publisher) Close() { p.sink.close() }
 // sink wraps a publisher's Completion so that Close can stop the callbacks. It counts
 // outcomes for Settle.
 type sink struct {
-	heard   bool          // the publisher has or had a Completion
-	done    atomic.Uint64 // outcomes so far
-	waiting atomic.Bool   // Settle is waiting
-	wake    chan struct{} // capacity 1
+	confirms bool          // the publisher has or had a Completion
+	done     atomic.Uint64 // outcomes so far
+	waiting  atomic.Bool   // Settle is waiting
+	wake     chan struct{} // capacity 1
 
 	mu sync.Mutex
 	to kernel.Completion // nil once closed
 }
 
 func newSink(to kernel.Completion) *sink {
-	return &sink{heard: to != nil, to: to, wake: make(chan struct{}, 1)}
+	return &sink{confirms: to != nil, to: to, wake: make(chan struct{}, 1)}
 }
 
 // Completed implements kernel.Completion.
 func (s *sink) Completed(token uint64, res kernel.Result) {
-	if s.heard {
+	if s.confirms {
 		s.mu.Lock()
 		if s.to != nil {
 			s.to.Completed(token, res)
@@ -360,7 +360,7 @@ func (s *sink) Completed(token uint64, res kernel.Result) {
 
 // Flush implements kernel.Completion.
 func (s *sink) Flush() {
-	if s.heard {
+	if s.confirms {
 		s.mu.Lock()
 		if s.to != nil {
 			s.to.Flush()
@@ -404,7 +404,7 @@ func (s *sink) close() {
 }
 
 // multiCompletion completes after appends to several data groups, with the first error.
-type join struct {
+type multiCompletion struct {
 	sink  kernel.Completion
 	token uint64
 
@@ -414,7 +414,7 @@ type join struct {
 }
 
 // Completed implements kernel.Completion.
-func (j *join) Completed(_ uint64, res kernel.Result) {
+func (j *multiCompletion) Completed(_ uint64, res kernel.Result) {
 	j.mu.Lock()
 	j.left--
 	if j.err == nil {
@@ -428,4 +428,4 @@ func (j *join) Completed(_ uint64, res kernel.Result) {
 }
 
 // Flush implements kernel.Completion.
-func (j *join) Flush() { j.sink.Flush() }
+func (j *multiCompletion) Flush() { j.sink.Flush() }

@@ -17,124 +17,124 @@ import (
 //
 // It receives outcomes in place of the publisher's sink, because the duplicate may
 // arrive on a later connection.
-type onces struct {
+type inboundQoS2 struct {
 	b *Broker
 	// publishMu is held for a whole publish. The log treats a lower use count as a
 	// duplicate, and a takeover could otherwise reorder two appends.
-	turn sync.Mutex
+	publishMu sync.Mutex
 
-	mu     sync.Mutex
-	over   bool     // detached from the session
-	holder *Session // the attachment that may publish, or nil
-	name   string   // session name in the log; empty if not durable
-	next   uint64   // count of the next use
-	used   map[uint16]*use
-	doubt  bool // an outcome is unknown; reload from the log
-	told   []*sink
+	mu        sync.Mutex
+	retired   bool     // detached from the session
+	holder    *Session // the attachment that may publish, or nil
+	name      string   // session name in the log; empty if not durable
+	next      uint64   // count of the next use
+	used      map[uint16]*packetIDUse
+	uncertain bool // an outcome is unknown; reload from the log
+	told      []*sink
 }
 
 // packetIDUse is one publish under a packet ID.
-type use struct {
-	number  uint16
-	count   uint64
-	stored  bool // the log has it, or will
-	done    bool
-	unknown error // set if the outcome is unknown
-	matched int
-	first   asker
-	repeats []asker // duplicates waiting for the outcome
+type packetIDUse struct {
+	packetID   uint16
+	count      uint64
+	stored     bool // the log has it, or will
+	done       bool
+	unknown    error // set if the outcome is unknown
+	matched    int
+	first      waiter
+	duplicates []waiter // duplicates waiting for the outcome
 }
 
 // waiter is a publish awaiting its outcome. Every waiter must get one, because acks are
 // sent in order and a connection closes only after the last.
-type asker struct {
+type waiter struct {
 	to    *sink
 	token uint64
 }
 
 // loadInboundQoS2 loads a session's packet IDs from the log. durable selects whether new
 // IDs are logged, and present whether the logged ones belong to this session.
-func (e *sessionEntry) readOnces(ctx context.Context, durable, present bool) error {
+func (e *sessionEntry) loadInboundQoS2(ctx context.Context, durable, present bool) error {
 	g, name := e.t.b.durable, kernel.SessionName(e.t.name, e.id)
 	if !present {
-		if err := e.forgetNumbers(ctx); err != nil {
+		if err := e.dropPacketIDs(ctx); err != nil {
 			return err
 		}
-		e.retireOnces()
+		e.retireInboundQoS2()
 	}
 	if !durable {
 		name = ""
 	}
-	if e.onces != nil && !e.onces.doubted() {
+	if e.inbound != nil && !e.inbound.doubted() {
 		return nil
 	}
-	o := &onces{b: e.t.b, name: name, next: 1, used: make(map[uint16]*use)}
+	o := &inboundQoS2{b: e.t.b, name: name, next: 1, used: make(map[uint16]*packetIDUse)}
 	if durable && present {
 		used, high, err := g.Used(ctx, name)
 		if err != nil {
 			return err
 		}
-		for number, count := range used {
-			o.used[number] = &use{number: number, count: count, stored: true, done: true, matched: 1}
+		for packetID, count := range used {
+			o.used[packetID] = &packetIDUse{packetID: packetID, count: count, stored: true, done: true, matched: 1}
 		}
 		o.next = high + 1
 	}
-	e.retireOnces()
+	e.retireInboundQoS2()
 	e.t.b.packetIDs.Add(int64(len(o.used)))
-	e.onces = o
+	e.inbound = o
 	return nil
 }
 
 // adopt marks packet IDs that the previous leader knew as in use, up to the session
 // limit.
-func (o *onces) adopt(numbers []uint16) {
+func (o *inboundQoS2) adopt(packetIDs []uint16) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	for _, n := range numbers {
+	for _, n := range packetIDs {
 		if o.used[n] != nil || len(o.used) >= o.b.limits.PacketIDs {
 			continue
 		}
-		o.used[n] = &use{number: n, count: o.next, done: true, matched: 1}
+		o.used[n] = &packetIDUse{packetID: n, count: o.next, done: true, matched: 1}
 		o.next++
-		if !o.over {
+		if !o.retired {
 			o.b.packetIDs.Add(1)
 		}
 	}
 }
 
 // retireInboundQoS2 subtracts a session's packet IDs from the node's total.
-func (e *sessionEntry) retireOnces() {
-	o := e.onces
-	if e.onces = nil; o == nil {
+func (e *sessionEntry) retireInboundQoS2() {
+	o := e.inbound
+	if e.inbound = nil; o == nil {
 		return
 	}
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	if !o.over {
-		o.over = true
+	if !o.retired {
+		o.retired = true
 		o.b.packetIDs.Add(-int64(len(o.used)))
 	}
 }
 
 // checkLimits returns an error if no further packet ID may be used. mu must be held.
-func (o *onces) room(h *Session) error {
+func (o *inboundQoS2) checkLimits(h *Session) error {
 	switch limits := &o.b.limits; {
 	case len(o.used) >= limits.PacketIDs:
 		return kernel.Errorf(kernel.CodeLimit, "session", h.s.id, "too many QoS 2 publishes awaiting PUBREL in this session (limit %d)", len(o.used))
-	case o.b.packetIDs.Load() >= int64(limits.AllNumbers):
+	case o.b.packetIDs.Load() >= int64(limits.AllPacketIDs):
 		return kernel.Errorf(kernel.CodeLimit, "session", h.s.id, "too many QoS 2 publishes awaiting PUBREL on this node")
 	}
 	return nil
 }
 
-func (o *onces) doubted() bool {
+func (o *inboundQoS2) doubted() bool {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	return o.doubt
+	return o.uncertain
 }
 
 // hold sets the attachment that may publish; nil means none.
-func (o *onces) hold(h *Session) {
+func (o *inboundQoS2) hold(h *Session) {
 	o.mu.Lock()
 	o.holder = h
 	o.mu.Unlock()
@@ -142,29 +142,29 @@ func (o *onces) hold(h *Session) {
 
 // begin marks a packet ID as in use. For a duplicate u is nil, and the sink receives the
 // original's outcome.
-func (o *onces) begin(h *Session, number uint16, to *sink, token uint64) (u *use, matched int, err error) {
+func (o *inboundQoS2) begin(h *Session, packetID uint16, to *sink, token uint64) (u *packetIDUse, matched int, err error) {
 	o.mu.Lock()
 	if o.holder != h {
 		o.mu.Unlock()
 		return nil, 0, kernel.Errorf(kernel.CodeFenced, "session", h.s.id, "the session was taken over by another connection")
 	}
-	u = o.used[number]
+	u = o.used[packetID]
 	if u == nil {
-		if err := o.room(h); err != nil {
+		if err := o.checkLimits(h); err != nil {
 			o.mu.Unlock()
 			return nil, 0, err
 		}
-		u = &use{number: number, count: o.next, first: asker{to, token}}
+		u = &packetIDUse{packetID: packetID, count: o.next, first: waiter{to, token}}
 		o.next++
-		o.used[number] = u
-		if !o.over {
+		o.used[packetID] = u
+		if !o.retired {
 			o.b.packetIDs.Add(1)
 		}
 		o.mu.Unlock()
 		return u, 0, nil
 	}
 	if !u.done {
-		u.repeats = append(u.repeats, asker{to, token})
+		u.duplicates = append(u.duplicates, waiter{to, token})
 		o.mu.Unlock()
 		return nil, 1, nil
 	}
@@ -176,27 +176,27 @@ func (o *onces) begin(h *Session, number uint16, to *sink, token uint64) (u *use
 }
 
 // cancel frees the packet ID of a publish that was refused before any append.
-func (o *onces) cancel(u *use) {
+func (o *inboundQoS2) cancel(u *packetIDUse) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	o.drop(u)
 }
 
 // drop frees a packet ID if u is still its current use. mu must be held.
-func (o *onces) drop(u *use) {
-	if o.used[u.number] == u {
-		delete(o.used, u.number)
-		if !o.over {
+func (o *inboundQoS2) drop(u *packetIDUse) {
+	if o.used[u.packetID] == u {
+		delete(o.used, u.packetID)
+		if !o.retired {
 			o.b.packetIDs.Add(-1)
 		}
 	}
 }
 
 // key returns the completion token of this use.
-func (u *use) key() uint64 { return u.count<<16 | uint64(u.number) }
+func (u *packetIDUse) key() uint64 { return u.count<<16 | uint64(u.packetID) }
 
 // Completed implements kernel.Completion.
-func (o *onces) Completed(key uint64, res kernel.Result) {
+func (o *inboundQoS2) Completed(key uint64, res kernel.Result) {
 	o.mu.Lock()
 	u := o.used[uint16(key)]
 	if u == nil || u.key() != key {
@@ -207,21 +207,21 @@ func (o *onces) Completed(key uint64, res kernel.Result) {
 	switch {
 	case res.Err == nil:
 	case kernel.CodeOf(res.Err) == kernel.CodeUnknown:
-		o.doubt, u.unknown = true, res.Err // the next connection finds out
+		o.uncertain, u.unknown = true, res.Err // the next connection finds out
 	default:
 		o.drop(u)
 	}
-	repeats := u.repeats
-	u.repeats = nil
+	repeats := u.duplicates
+	u.duplicates = nil
 	o.mu.Unlock()
-	o.tell(u.first, res)
+	o.notify(u.first, res)
 	for _, a := range repeats {
-		o.tell(a, res)
+		o.notify(a, res)
 	}
 }
 
 // notify reports an outcome, which the next Flush sends.
-func (o *onces) tell(a asker, res kernel.Result) {
+func (o *inboundQoS2) notify(a waiter, res kernel.Result) {
 	a.to.Completed(a.token, res)
 	o.mu.Lock() // lock only now, or another goroutine's earlier Flush could replace this one's
 	defer o.mu.Unlock()
@@ -231,7 +231,7 @@ func (o *onces) tell(a asker, res kernel.Result) {
 }
 
 // Flush implements kernel.Completion.
-func (o *onces) Flush() {
+func (o *inboundQoS2) Flush() {
 	o.mu.Lock()
 	told := o.told
 	o.told = nil
@@ -244,11 +244,11 @@ func (o *onces) Flush() {
 // ToTopicQoS2 is ToTopic with exactly-once storage. Until Session.Release frees the
 // packet ID, a repeat on any connection only gets the first publish's outcome. Errors
 // include CodeFenced (session taken over) and CodeLimit (too many unreleased IDs).
-func (p *Publisher) ToTopicOnce(h *Session, number uint16, name string, r *kernel.Record, token uint64) (matched int, err error) {
-	o := h.onces
-	o.turn.Lock()
-	defer o.turn.Unlock()
-	u, matched, err := o.begin(h, number, p.sink, token)
+func (p *Publisher) ToTopicQoS2(h *Session, packetID uint16, name string, r *kernel.Record, token uint64) (matched int, err error) {
+	o := h.inbound
+	o.publishMu.Lock()
+	defer o.publishMu.Unlock()
+	u, matched, err := o.begin(h, packetID, p.sink, token)
 	if err != nil {
 		return 0, err
 	}
@@ -256,9 +256,9 @@ func (p *Publisher) ToTopicOnce(h *Session, number uint16, name string, r *kerne
 		p.sent++
 		return matched, nil
 	}
-	p.uses, p.use = o, u
+	p.qos2, p.use = o, u
 	matched, err = p.ToTopic(name, r, u.key())
-	p.uses, p.use = nil, nil
+	p.qos2, p.use = nil, nil
 	if err != nil {
 		o.cancel(u)
 		return 0, err
@@ -271,35 +271,35 @@ func (p *Publisher) ToTopicOnce(h *Session, number uint16, name string, r *kerne
 
 // outcome returns the Completion for the current publish.
 func (p *Publisher) outcome() kernel.Completion {
-	if p.uses != nil {
-		return p.uses
+	if p.qos2 != nil {
+		return p.qos2
 	}
 	return p.sink
 }
 
 // append appends the record of the publish under way to one leg.
-func (p *Publisher) append(l *leg, r *kernel.Record, done kernel.Completion, token uint64) error {
-	if p.uses == nil && p.id == (kernel.DedupID{}) {
+func (p *Publisher) append(l *routeTarget, r *kernel.Record, done kernel.Completion, token uint64) error {
+	if p.qos2 == nil && p.id == (kernel.DedupID{}) {
 		return l.group.Append(l.set, r, done, token)
 	}
-	return l.group.AppendOnce(l.set, r, p.once(l.group), done, token)
+	return l.group.AppendIdempotent(l.set, r, p.idempotencyKey(l.group), done, token)
 }
 
 // idempotencyKey returns the current publish's key in a data group.
-func (p *Publisher) once(g *placement.Group) kernel.Once {
-	if p.uses == nil || p.uses.name == "" || g != p.conn.b.durable {
-		return kernel.Once{ID: p.id, Whole: p.uses != nil}
+func (p *Publisher) idempotencyKey(g *placement.Group) kernel.IdempotencyKey {
+	if p.qos2 == nil || p.qos2.name == "" || g != p.conn.b.durable {
+		return kernel.IdempotencyKey{ID: p.id, Atomic: p.qos2 != nil}
 	}
 	p.use.stored = true // only the publisher's goroutine reads it before completion
-	return kernel.Once{Session: p.uses.name, Number: p.use.number, Count: p.use.count, ID: p.id}
+	return kernel.IdempotencyKey{Session: p.qos2.name, PacketID: p.use.packetID, Count: p.use.count, ID: p.id}
 }
 
 // Release frees packet IDs on PUBREL; it is idempotent. done is called exactly once,
 // possibly within the call, and must not block. It reports the IDs that were not in use,
 // after the release is durable. Errors: CodeFenced, CodeUnavailable, CodeUnknown.
-func (h *Session) Release(numbers []uint16, done func(unknown []uint16, err error)) {
-	o := h.onces
-	f := &freeing{onces: o, done: done}
+func (h *Session) Release(packetIDs []uint16, done func(unknown []uint16, err error)) {
+	o := h.inbound
+	f := &pendingRelease{onces: o, done: done}
 	var stored []uint16
 	o.mu.Lock()
 	if o.holder != h {
@@ -307,7 +307,7 @@ func (h *Session) Release(numbers []uint16, done func(unknown []uint16, err erro
 		done(nil, kernel.Errorf(kernel.CodeFenced, "session", h.s.id, "the session was taken over by another connection"))
 		return
 	}
-	for _, n := range numbers {
+	for _, n := range packetIDs {
 		u := o.used[n]
 		if u == nil || !u.done {
 			f.unknown = append(f.unknown, n)
@@ -324,21 +324,21 @@ func (h *Session) Release(numbers []uint16, done func(unknown []uint16, err erro
 		f.Completed(0, kernel.Result{})
 		return
 	}
-	if err := h.conn.b.durable.ReleaseOnce(name, stored, f, 0); err != nil {
+	if err := h.conn.b.durable.ReleasePacketIDs(name, stored, f, 0); err != nil {
 		done(nil, err)
 	}
 }
 
 // pendingRelease is a Release in progress.
-type freeing struct {
-	onces   *onces
-	uses    []*use
+type pendingRelease struct {
+	onces   *inboundQoS2
+	uses    []*packetIDUse
 	unknown []uint16
 	done    func([]uint16, error)
 }
 
 // Completed implements kernel.Completion.
-func (f *freeing) Completed(_ uint64, res kernel.Result) {
+func (f *pendingRelease) Completed(_ uint64, res kernel.Result) {
 	if res.Err == nil {
 		f.onces.mu.Lock()
 		for _, u := range f.uses {
@@ -350,10 +350,10 @@ func (f *freeing) Completed(_ uint64, res kernel.Result) {
 }
 
 // Flush implements kernel.Completion.
-func (f *freeing) Flush() {}
+func (f *pendingRelease) Flush() {}
 
 // dropOrphanedPacketIDs deletes packet IDs whose session was lost in a crash.
-func (l *loader) dropNumbers() error {
+func (l *loader) dropOrphanedPacketIDs() error {
 	for _, name := range l.b.durable.Sessions() { // the in-memory group starts empty
 		tenant, client, _ := strings.Cut(name, "\x00")
 		if t, ok := l.b.tenant(tenant); ok && t.sessions[client] != nil {

@@ -13,10 +13,10 @@ import (
 )
 
 // once publishes under a number of a session and waits for the outcome.
-func (p *pub) once(s *Session, number uint16, name, value string) int {
+func (p *pub) once(s *Session, packetID uint16, name, value string) int {
 	p.t.Helper()
 	p.next++
-	n, err := p.p.ToTopicOnce(s, number, name, &kernel.Record{Key: []byte(name), Value: []byte(value)}, p.next)
+	n, err := p.p.ToTopicQoS2(s, packetID, name, &kernel.Record{Key: []byte(name), Value: []byte(value)}, p.next)
 	if err != nil {
 		p.t.Fatalf("publish %s to %s: %v", value, name, err)
 	}
@@ -26,10 +26,10 @@ func (p *pub) once(s *Session, number uint16, name, value string) int {
 	return n
 }
 
-func (p *pub) release(s *Session, numbers ...uint16) (unknown []uint16) {
+func (p *pub) release(s *Session, packetIDs ...uint16) (unknown []uint16) {
 	p.t.Helper()
 	p.next++
-	s.Release(numbers, func(list []uint16, err error) {
+	s.Release(packetIDs, func(list []uint16, err error) {
 		unknown = list
 		p.done.Completed(p.next, kernel.Result{Err: err})
 		p.done.Flush()
@@ -98,7 +98,7 @@ func TestOncePerUse(t *testing.T) {
 	p.once(s, 1, "a/b", "5")
 	want := []string{"1", "2", "3", "4", "5"}
 	for _, q := range queues {
-		_, in := consume(t, c, q, kernel.MemberOptions{AutoSettle: true}, 100)
+		_, in := consume(t, c, q, kernel.ConsumerOptions{AutoSettle: true}, 100)
 		if got := in.wait(t, len(want)); !slices.Equal(got, want) {
 			t.Errorf("%s: %q", q, got)
 		}
@@ -109,7 +109,7 @@ func TestOncePerUse(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	a.Member.Credit(100)
+	a.Consumer.Credit(100)
 	if got := in.wait(t, len(want)); !slices.Equal(got, want) {
 		t.Errorf("filter: %q", got)
 	}
@@ -145,7 +145,7 @@ func TestOnceInMemory(t *testing.T) {
 	if n := p.once(s, 2, "q", "x"); n != 0 { // a repeat, whatever it says
 		t.Errorf("matched %d", n)
 	}
-	_, in := consume(t, c, "q", kernel.MemberOptions{AutoSettle: true}, 100)
+	_, in := consume(t, c, "q", kernel.ConsumerOptions{AutoSettle: true}, 100)
 	if got := in.wait(t, 2); !slices.Equal(got, []string{"1", "2"}) {
 		t.Errorf("%q", got)
 	}
@@ -153,7 +153,7 @@ func TestOnceInMemory(t *testing.T) {
 		t.Errorf("numbers of %q are in the log", names)
 	}
 	s.Detach(0)
-	if _, err := p.p.ToTopicOnce(s, 3, "q", &kernel.Record{}, 99); kernel.CodeOf(err) != kernel.CodeFenced {
+	if _, err := p.p.ToTopicQoS2(s, 3, "q", &kernel.Record{}, 99); kernel.CodeOf(err) != kernel.CodeFenced {
 		t.Errorf("published after the end of the session: %v", err)
 	}
 }
@@ -161,8 +161,8 @@ func TestOnceInMemory(t *testing.T) {
 // TestOnceWhileUnderWay: who repeats a message whose first publish is still under
 // way, on another connection, gets the outcome of that.
 func TestOnceWhileUnderWay(t *testing.T) {
-	o := &onces{b: &Broker{limits: Limits{}.withDefaults()}, next: 1, used: make(map[uint16]*use)}
-	h := &Session{s: &sessionEntry{id: "c"}, onces: o}
+	o := &inboundQoS2{b: &Broker{limits: Limits{}.withDefaults()}, next: 1, used: make(map[uint16]*packetIDUse)}
+	h := &Session{s: &sessionEntry{id: "c"}, inbound: o}
 	o.hold(h)
 	first, second := newOutcomes(), newOutcomes()
 	u, _, err := o.begin(h, 5, newSink(first), 1)
@@ -188,8 +188,8 @@ func TestOnceWhileUnderWay(t *testing.T) {
 			t.Fatalf("after %d: a repeat", c.code)
 		}
 		o.Completed(u.key(), kernel.Result{Err: &kernel.Error{Code: c.code}})
-		if o.doubt != c.doubt || (o.used[6] != nil) != c.doubt {
-			t.Errorf("code %d: doubt %v, used %v", c.code, o.doubt, o.used[6])
+		if o.uncertain != c.doubt || (o.used[6] != nil) != c.doubt {
+			t.Errorf("code %d: doubt %v, used %v", c.code, o.uncertain, o.used[6])
 		}
 	}
 	o.hold(nil)
@@ -215,7 +215,7 @@ func TestCleanStartThatFails(t *testing.T) {
 		ctx, cancel := context.WithCancel(soon(t))
 		cancel()
 		e.mu.Lock()
-		err = e.begin(ctx, &Attaching{Expiry: time.Hour}, 1, false, "guest")
+		err = e.begin(ctx, &AttachRequest{Expiry: time.Hour}, 1, false, "guest")
 		e.mu.Unlock()
 		if err == nil {
 			continue // the commit was faster
@@ -236,14 +236,14 @@ func TestCleanStartThatFails(t *testing.T) {
 // more when all sessions together have too many; what is released or discarded
 // makes room.
 func TestNumbersAreBounded(t *testing.T) {
-	b := open(t, t.TempDir(), func(c *Config) { c.Limits.PacketIDs, c.Limits.AllNumbers = 3, 5 })
+	b := open(t, t.TempDir(), func(c *Config) { c.Limits.PacketIDs, c.Limits.AllPacketIDs = 3, 5 })
 	c := connect(t, b)
 	declare(t, c, QueueSpec{Name: "q", Durable: true})
 	s, _ := attach(t, c, "a", false, time.Hour)
 	p := publisher(t, c)
-	full := func(s *Session, number uint16) {
+	full := func(s *Session, packetID uint16) {
 		t.Helper()
-		_, err := p.p.ToTopicOnce(s, number, "q", &kernel.Record{Key: []byte("q")}, 99)
+		_, err := p.p.ToTopicQoS2(s, packetID, "q", &kernel.Record{Key: []byte("q")}, 99)
 		wantCode(t, err, kernel.CodeLimit)
 	}
 	for n := range uint16(3) {
@@ -314,7 +314,7 @@ func TestRepeatOfAnUnknownOutcome(t *testing.T) {
 	_, b := serveNode(t)
 	c := connect(t, b)
 	s, _ := attach(t, c, "c", true, time.Hour)
-	o := s.onces
+	o := s.inbound
 	heard := &flushedOutcomes{before: o.Flush}
 	to := c.Publisher(heard).sink
 	u, _, err := o.begin(s, 7, to, 1)
@@ -337,12 +337,12 @@ func TestPublishesOfASessionTakeTurns(t *testing.T) {
 	c := connect(t, b)
 	s, _ := attach(t, c, "c", true, time.Hour)
 	heard := &flushedOutcomes{before: func() { // within the call, as nobody gets the message
-		if s.onces.turn.TryLock() {
-			s.onces.turn.Unlock()
+		if s.inbound.publishMu.TryLock() {
+			s.inbound.publishMu.Unlock()
 			t.Error("another publish could begin")
 		}
 	}}
-	if _, err := c.Publisher(heard).ToTopicOnce(s, 1, "nowhere", &kernel.Record{}, 1); err != nil || len(heard.got) != 1 {
+	if _, err := c.Publisher(heard).ToTopicQoS2(s, 1, "nowhere", &kernel.Record{}, 1); err != nil || len(heard.got) != 1 {
 		t.Errorf("%v, outcomes %v", err, heard.got)
 	}
 }

@@ -34,29 +34,29 @@ type QueueSpec struct {
 	// Redeclare means that the connection owns the name: it declared the queue at an
 	// earlier leader, or generated it with kernel.ReplyName. Reserved names are then
 	// allowed.
-	Again bool
+	Redeclare bool
 	// Replicated repeats the earlier QueueInfo.Replicated. Such a queue is not recreated:
 	// if it is missing, it was deleted (CodeNotFound).
-	Listed bool
+	Replicated bool
 }
 
 // QueueInfo is the state of a queue's group.
 type QueueInfo struct {
-	Name    string
-	Type    kernel.QueueType // Classic if undeclared
-	Ready   int64            // records available to members
-	Held    int64            // handed out, not settled
-	Members int              // consumers, pull members not counted
+	Name      string
+	Type      kernel.QueueType // Classic if undeclared
+	Ready     int64            // records available to members
+	Held      int64            // handed out, not settled
+	Consumers int              // consumers, pull members not counted
 	// Replicated means that a non-durable queue's definition and bindings survive
 	// failover.
-	Listed bool
+	Replicated bool
 }
 
 // DeclareQueue creates a queue or checks that the existing one is equivalent. It returns
 // CodePrecondition naming the difference, or CodeLocked for another connection's
 // exclusive queue. First-time declares wait out the failover grace period.
 func (c *Conn) DeclareQueue(ctx context.Context, q QueueSpec) (QueueInfo, error) {
-	if !q.Again {
+	if !q.Redeclare {
 		c.b.awaitGracePeriod(ctx.Done())
 	}
 	if err := c.begin(); err != nil {
@@ -69,7 +69,7 @@ func (c *Conn) DeclareQueue(ctx context.Context, q QueueSpec) (QueueInfo, error)
 		q.Retention = &kernel.Retention{} // unlimited, as in RabbitMQ
 	}
 	if q.Name == "" {
-		q.Name, q.Again = serverName(ctx), true
+		q.Name, q.Redeclare = serverName(ctx), true
 	}
 	if c.b.alreadyApplied(ctx) {
 		return c.declared(&q), nil
@@ -77,7 +77,7 @@ func (c *Conn) DeclareQueue(ctx context.Context, q QueueSpec) (QueueInfo, error)
 	if kernel.IsShare(q.Name) {
 		return c.declareShare(ctx, &q)
 	}
-	if err := c.checkQueueName(q.Name); err != nil && !q.Again {
+	if err := c.checkQueueName(q.Name); err != nil && !q.Redeclare {
 		return QueueInfo{}, err
 	}
 	if err := c.allow(kernel.Configure, KindQueue, q.Name); err != nil {
@@ -89,15 +89,15 @@ func (c *Conn) DeclareQueue(ctx context.Context, q QueueSpec) (QueueInfo, error)
 			return info, err
 		} // otherwise it is being deleted
 	}
-	if q.Listed {
+	if q.Replicated {
 		return QueueInfo{}, c.tenant.noQueue(q.Name)
 	}
 	if err := c.allowDeadLetters(&q); err != nil {
 		return QueueInfo{}, err
 	}
-	defer c.tenant.names.lock(claim{topicLockKey(q.Name), true})()
-	c.tenant.policies.gate.RLock()
-	defer c.tenant.policies.gate.RUnlock()
+	defer c.tenant.names.lock(lockRequest{topicLockKey(q.Name), true})()
+	c.tenant.policies.declaring.RLock()
+	defer c.tenant.policies.declaring.RUnlock()
 	topic, ok := c.tenant.table.Load().Topic(kernel.Plain, q.Name)
 	var err error
 	switch {
@@ -157,7 +157,7 @@ func (c *Conn) newQueue(ctx context.Context, q *QueueSpec) (*route.Topic, error)
 	}
 	cctx, cancel := c.b.changeFor(ctx)
 	defer cancel()
-	rt, _, err := c.tenant.makeTopic(cctx, kt, ownGroup(c.tenant.name, q.Name))
+	rt, _, err := c.tenant.createTopic(cctx, kt, ownGroup(c.tenant.name, q.Name))
 	return rt, err
 }
 
@@ -197,7 +197,7 @@ func (c *Conn) adoptTopic(ctx context.Context, topic *route.Topic, q *QueueSpec)
 	// Create the group no later than the declaration, which is unusable without it.
 	own := ownGroup(t.name, q.Name)
 	if g, ok := t.find(own.Address); !ok {
-		if _, err := t.makeGroup(inheritCall(ctx, cctx), topic.Topic, own, &next); err != nil {
+		if _, err := t.createGroup(inheritCall(ctx, cctx), topic.Topic, own, &next); err != nil {
 			return nil, err
 		}
 	} else if err := t.claimGroup(cctx, &next, g, nil); err != nil {
@@ -220,7 +220,7 @@ func (t *tenant) claimGroup(ctx context.Context, kt *kernel.Topic, g *group, kq 
 		}
 	}
 	if !g.spec.Owner {
-		if err := g.place.SetOwner(ctx, g.id, true); err != nil {
+		if err := g.dataGroup.SetOwner(ctx, g.id, true); err != nil {
 			return err
 		}
 	}
@@ -248,9 +248,9 @@ func (c *Conn) redeclare(topic *route.Topic, q *QueueSpec) (QueueInfo, error) {
 // permission. A missing queue is looked up again after the failover grace period.
 // Errors: CodeNotFound, CodeLocked, CodeAccessRefused.
 func (c *Conn) Queue(name string) (QueueInfo, error) {
-	gathers := c.b.alarms.InGracePeriod()
+	inGracePeriod := c.b.alarms.InGracePeriod()
 	info, err := c.asked(name)
-	if gathers && kernel.CodeOf(err) == kernel.CodeNotFound {
+	if inGracePeriod && kernel.CodeOf(err) == kernel.CodeNotFound {
 		c.b.awaitGracePeriod(c.stop)
 		return c.asked(name)
 	}
@@ -288,10 +288,10 @@ func (c *Conn) info(name string, addr kernel.GroupAddress) (QueueInfo, error) {
 	if !ok {
 		return QueueInfo{}, c.tenant.noQueue(name)
 	}
-	ready, held, members := g.place.Count(g.id)
+	ready, held, consumers := g.dataGroup.Count(g.id)
 	topic, ok := c.tenant.table.Load().Topic(addr.Kind, addr.Topic)
-	listed := ok && transient(topic.Topic) && c.b.listed(topic.Topic)
-	return QueueInfo{Name: name, Type: c.tenant.kind(g), Ready: ready, Held: held, Members: members, Listed: listed}, nil
+	listed := ok && transient(topic.Topic) && c.b.inCatalog(topic.Topic)
+	return QueueInfo{Name: name, Type: c.tenant.kind(g), Ready: ready, Held: held, Consumers: consumers, Replicated: listed}, nil
 }
 
 // declaration returns a group's queue declaration, or nil. t.mu must be held.
@@ -343,8 +343,8 @@ func (c *Conn) DeleteQueue(ctx context.Context, name string, ifUnused, ifEmpty b
 	if ifEmpty {
 		t.awaitDeadLetters(ctx, g)
 	}
-	ready, held, members := g.place.Count(g.id)
-	if ifUnused && members > 0 {
+	ready, held, consumers := g.dataGroup.Count(g.id)
+	if ifUnused && consumers > 0 {
 		return 0, kernel.Errorf(kernel.CodePrecondition, "queue", name, "queue '%s' in vhost '%s' in use", name, t.name)
 	}
 	if ifEmpty {
@@ -385,10 +385,10 @@ func (c *Conn) PurgeQueue(ctx context.Context, name string) (int64, error) {
 	defer cancel()
 	var n int64
 	if below := c.b.recordedPurge(ctx, topic.Topic); below != nil {
-		n, err = g.place.PurgeBelow(cctx, g.id, below)
+		n, err = g.dataGroup.PurgeBelow(cctx, g.id, below)
 	} else {
 		c.b.recordPurge(cctx, topic.Topic, g)
-		n, err = g.place.Purge(cctx, g.id)
+		n, err = g.dataGroup.Purge(cctx, g.id)
 	}
 	c.b.node.Discards.Add(kernel.DiscardPurged, n, addr.DiscardSource())
 	return n, c.audited("queue.purge", name, err)
@@ -465,13 +465,13 @@ func (c *Conn) declareShare(ctx context.Context, q *QueueSpec) (QueueInfo, error
 	if err := c.allow(kernel.Configure, KindQueue, q.Name); err != nil {
 		return QueueInfo{}, err
 	}
-	defer t.names.lock(claim{topicLockKey(addr.Topic), true})()
+	defer t.names.lock(lockRequest{topicLockKey(addr.Topic), true})()
 	addr = c.resolveQueue(addr)
 	if err := c.allowTopic(addr.Kind, addr.Topic); err != nil {
 		return QueueInfo{}, err
 	}
-	t.policies.gate.RLock()
-	defer t.policies.gate.RUnlock()
+	t.policies.declaring.RLock()
+	defer t.policies.declaring.RUnlock()
 	kq := c.queue(q)
 	ctx, cancel := c.b.changeFor(ctx)
 	defer cancel()
@@ -508,14 +508,14 @@ func (c *Conn) joinTopic(ctx context.Context, addr kernel.GroupAddress, spec cat
 		if !topic.Visible() {
 			return nil, t.hidden(addr.Topic)
 		}
-		return t.makeGroup(ctx, topic.Topic, spec, nil)
+		return t.createGroup(ctx, topic.Topic, spec, nil)
 	}
 	if err := checkTopicName(addr); err != nil {
 		return nil, err
 	}
 	kt := &kernel.Topic{Name: addr.Topic, Kind: addr.Kind, Partitions: 1, Retention: keep, Auto: true}
 	kt.Isolated = addr.Kind == kernel.Plain && c.isolates(addr.Topic)
-	_, groups, err := t.makeTopic(ctx, kt, spec)
+	_, groups, err := t.createTopic(ctx, kt, spec)
 	if err != nil {
 		return nil, err
 	}
@@ -640,8 +640,8 @@ func sameArgument(a, b *kernel.Argument) bool {
 	if a == nil || b == nil {
 		return a == b
 	}
-	if x, ok := number(a.Value); ok {
-		y, ok := number(b.Value)
+	if x, ok := packetID(a.Value); ok {
+		y, ok := packetID(b.Value)
 		return ok && x == y
 	}
 	if x, ok := a.Value.([]byte); ok {
@@ -654,7 +654,7 @@ func sameArgument(a, b *kernel.Argument) bool {
 	return a.Value == b.Value
 }
 
-func number(v any) (float64, bool) {
+func packetID(v any) (float64, bool) {
 	switch n := v.(type) {
 	case int64:
 		return float64(n), true
@@ -724,5 +724,5 @@ func (c *Conn) RewindGroup(ctx context.Context, name string, to kernel.Position)
 	}
 	cctx, cancel := c.b.changeContext()
 	defer cancel()
-	return g.place.Rewind(cctx, g.id, to)
+	return g.dataGroup.Rewind(cctx, g.id, to)
 }

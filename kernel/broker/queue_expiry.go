@@ -30,7 +30,7 @@ type expiryEntry struct {
 
 	// expirer.mu guards what follows.
 	at    time.Duration // next check
-	place int           // heap position from 1; 0 if absent
+	index int           // heap position from 1; 0 if absent
 	t     *tenant
 	g     *group
 }
@@ -54,34 +54,34 @@ func (t *tenant) expireAfter(g *group, d time.Duration) {
 	}
 	e.after.Store(int64(max(d, 0)))
 	e.touch(t.b)
-	t.b.expiry.plan(t, g)
+	t.b.expiry.schedule(t, g)
 }
 
 // unused is called when a group may have lost its last consumer. tenant.mu is
 // held.
 func (t *tenant) unused(g *group) {
-	if g.expiry.after.Load() > 0 && !g.read() && t.groups[g.spec.Address] == g {
+	if g.expiry.after.Load() > 0 && !g.hasConsumers() && t.groups[g.spec.Address] == g {
 		g.expiry.touch(t.b)
-		t.b.expiry.plan(t, g)
+		t.b.expiry.schedule(t, g)
 	}
 }
 
 // hasConsumers reports whether the group has consumers. tenant.mu must be held.
-func (g *group) read() bool { return g.members > 0 || g.holds > 0 }
+func (g *group) hasConsumers() bool { return g.consumers > 0 || g.holds > 0 }
 
 // schedule queues a check at the group's deadline. tenant.mu must be held.
-func (x *expirer) plan(t *tenant, g *group) {
+func (x *expirer) schedule(t *tenant, g *group) {
 	e := &g.expiry
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	e.t, e.g = t, g
 	e.at = e.due()
 	switch {
-	case e.after.Load() == 0 && e.place > 0:
-		heap.Remove(&x.waiting, e.place-1)
+	case e.after.Load() == 0 && e.index > 0:
+		heap.Remove(&x.waiting, e.index-1)
 	case e.after.Load() == 0:
-	case e.place > 0:
-		heap.Fix(&x.waiting, e.place-1)
+	case e.index > 0:
+		heap.Fix(&x.waiting, e.index-1)
 	default:
 		heap.Push(&x.waiting, e)
 	}
@@ -138,7 +138,7 @@ func (x *expirer) fire() {
 	x.arm()
 	x.mu.Unlock()
 	var wg sync.WaitGroup
-	slots := make(chan struct{}, sessionWidth)
+	slots := make(chan struct{}, sessionConcurrency)
 	for _, e := range due {
 		if !e.t.overdue(e.g) {
 			continue
@@ -157,11 +157,11 @@ func (t *tenant) overdue(g *group) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	e := &g.expiry
-	if e.after.Load() == 0 || g.read() || t.groups[g.spec.Address] != g {
+	if e.after.Load() == 0 || g.hasConsumers() || t.groups[g.spec.Address] != g {
 		return false // or it has consumers: see unused
 	}
 	if t.b.uptime() < e.due() {
-		t.b.expiry.plan(t, g)
+		t.b.expiry.schedule(t, g)
 		return false
 	}
 	return true
@@ -178,7 +178,7 @@ func (t *tenant) expire(g *group) {
 		return
 	}
 	if topic.Queue != nil && addr.IsOwn() {
-		t.leftover(topic.Name)
+		t.addTombstone(topic.Name)
 	}
 	if err := t.dropUnusedQueue(topic, g); err != nil && t.b.ctx.Err() == nil {
 		t.b.log.Error().Err(err).Stringer("group", addr).Msg("failed to delete an expired queue; will retry")
@@ -195,14 +195,14 @@ func (h expiryHeap) Len() int           { return len(h) }
 func (h expiryHeap) Less(i, j int) bool { return h[i].at < h[j].at }
 func (h expiryHeap) Swap(i, j int) {
 	h[i], h[j] = h[j], h[i]
-	h[i].place, h[j].place = i+1, j+1
+	h[i].index, h[j].index = i+1, j+1
 }
 
 // Push implements heap.Interface.
 func (h *expiryHeap) Push(v any) {
 	e := v.(*expiryEntry)
 	*h = append(*h, e)
-	e.place = len(*h)
+	e.index = len(*h)
 }
 
 // Pop implements heap.Interface.
@@ -211,6 +211,6 @@ func (h *expiryHeap) Pop() any {
 	e := (*h)[last]
 	(*h)[last] = nil
 	*h = slices.Delete(*h, last, last+1)
-	e.place = 0
+	e.index = 0
 	return e
 }

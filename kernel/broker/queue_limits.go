@@ -138,10 +138,10 @@ func (t *tenant) setLimits(ctx context.Context, g *group, l *kernel.Limits) erro
 	if l != nil {
 		want = *l
 	}
-	if has, _ := g.place.Limits(g.id); sameLimits(&has, l) {
+	if has, _ := g.dataGroup.Limits(g.id); sameLimits(&has, l) {
 		return nil
 	}
-	if err := g.place.SetLimits(ctx, g.id, want, t.b.catalog.Revision()); err != nil {
+	if err := g.dataGroup.SetLimits(ctx, g.id, want, t.b.catalog.Revision()); err != nil {
 		return err
 	}
 	t.mu.Lock()
@@ -160,7 +160,7 @@ func (t *tenant) setRetention(ctx context.Context, kt *kernel.Topic) error {
 	if has {
 		return nil
 	}
-	if err := t.b.placeOf(kt.Volatile).SetRetention(ctx, kt.ID, want, t.b.catalog.Revision()); err != nil {
+	if err := t.b.storeOf(kt.Volatile).SetRetention(ctx, kt.ID, want, t.b.catalog.Revision()); err != nil {
 		return err
 	}
 	t.mu.Lock()

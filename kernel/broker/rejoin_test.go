@@ -43,7 +43,7 @@ func TestRejoinAfterDamage(t *testing.T) {
 	was := peers[i].ID()
 	damage(t, files(t, filepath.Join(dirs[i], datadir.WALDir), ".wal")[0], 8<<10)
 	off := Config{DataDir: dirs[i], NodeID: fmt.Sprint(i + 1), Logger: zerolog.Nop(), Cluster: node.Cluster{Listen: at[i]}}
-	if _, err := OpenNode(soon(t), off); !errors.Is(err, datadir.ErrMember) || !errors.Is(err, wal.ErrCorrupt) {
+	if _, err := NewSupervisor(soon(t), off); !errors.Is(err, datadir.ErrMember) || !errors.Is(err, wal.ErrCorrupt) {
 		t.Fatalf("without rejoin: %v", err)
 	}
 	peers[i] = openPeer(t, dirs[i], fmt.Sprint(i+1), at[i], "") // by the addresses that it knows
@@ -72,7 +72,7 @@ func TestRejoinAfterDamage(t *testing.T) {
 	peers[i].end(t)
 	damage(t, files(t, filepath.Join(dirs[i], datadir.WALDir), ".wal")[0], 8<<10)
 	off.Cluster.Rejoin = true
-	if _, err := OpenNode(soon(t), off); !errors.Is(err, datadir.ErrRejoined) || !strings.Contains(err.Error(), filepath.Base(aside[0])) {
+	if _, err := NewSupervisor(soon(t), off); !errors.Is(err, datadir.ErrRejoined) || !strings.Contains(err.Error(), filepath.Base(aside[0])) {
 		t.Errorf("a second time: %v", err)
 	}
 	for j, p := range peers {
@@ -96,7 +96,7 @@ func TestRejoinNotForAMissingLog(t *testing.T) {
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), patience)
 	defer cancel()
-	_, err := OpenNode(ctx, Config{DataDir: dirs[1], NodeID: "2", Logger: zerolog.Nop(), Cluster: node.Cluster{Listen: at[1], Rejoin: true}})
+	_, err := NewSupervisor(ctx, Config{DataDir: dirs[1], NodeID: "2", Logger: zerolog.Nop(), Cluster: node.Cluster{Listen: at[1], Rejoin: true}})
 	if !errors.Is(err, datadir.ErrIncomplete) || !errors.Is(err, datadir.ErrMember) {
 		t.Errorf("%v", err)
 	}

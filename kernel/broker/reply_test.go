@@ -8,10 +8,10 @@ import (
 )
 
 // replyQueue declares a reply queue and consumes from it, as a front-end does.
-func replyQueue(t testing.TB, c *Conn) (string, *Member, *inbox) {
+func replyQueue(t testing.TB, c *Conn) (string, *Consumer, *inbox) {
 	t.Helper()
-	name := declare(t, c, QueueSpec{Name: kernel.ReplyName(), Exclusive: true, AutoDelete: true, Again: true}).Name
-	m, in := consume(t, c, name, kernel.MemberOptions{AutoSettle: true}, 10)
+	name := declare(t, c, QueueSpec{Name: kernel.ReplyName(), Exclusive: true, AutoDelete: true, Redeclare: true}).Name
+	m, in := consume(t, c, name, kernel.ConsumerOptions{AutoSettle: true}, 10)
 	return name, m, in
 }
 
@@ -36,7 +36,7 @@ func TestReplyQueueNeedsNoRight(t *testing.T) {
 	other := connect(t, b)
 	_, err = other.Queue(name)
 	wantCode(t, err, kernel.CodeLocked)
-	_, err = other.Join(soon(t), kernel.QueueAddress("/", name), kernel.MemberOptions{}, newInbox())
+	_, err = other.Join(soon(t), kernel.QueueAddress("/", name), kernel.ConsumerOptions{}, newInbox())
 	wantCode(t, err, kernel.CodeLocked)
 	_, err = other.DeleteQueue(soon(t), name, false, false)
 	wantCode(t, err, kernel.CodeLocked)
@@ -60,13 +60,13 @@ func TestReplyQueuesAreUnlisted(t *testing.T) {
 	c := connect(t, b)
 	name, _, _ := replyQueue(t, c)
 	after := b.Overview()
-	if after.Queues != before.Queues || after.Members != before.Members {
-		t.Errorf("%d queues and %d members before, %d and %d after", before.Queues, before.Members, after.Queues, after.Members)
+	if after.Queues != before.Queues || after.Consumers != before.Consumers {
+		t.Errorf("%d queues and %d members before, %d and %d after", before.Queues, before.Consumers, after.Queues, after.Consumers)
 	}
 	if _, ok := b.QueueStatus("/", name); ok {
 		t.Error("it has a status")
 	}
-	if n := len(b.QueueStatuses()) + len(b.Groups("/")) + len(b.TopicStatuses("/")) + len(b.Members()); n != 0 {
+	if n := len(b.QueueStatuses()) + len(b.Groups("/")) + len(b.TopicStatuses("/")) + len(b.Consumers()); n != 0 {
 		t.Errorf("%d things are listed", n)
 	}
 	c.tenant.mu.Lock()

@@ -56,7 +56,7 @@ func fillNode(t *testing.T, b *Broker) (OffsetCommit, int64) {
 	p.exchange("x", "a.b", "1")
 	p.exchange("amq.direct", "k", "2")
 	p.exchange("", "waiting", "w")
-	m, in := consume(t, c, "q", kernel.MemberOptions{}, 1)
+	m, in := consume(t, c, "q", kernel.ConsumerOptions{}, 1)
 	in.wait(t, 1)
 	m.Settle(kernel.Accept, 0, 0, 0)
 	kt, err := c.CreateTopic(soon(t), TopicSpec{Name: "log", Partitions: 2, Retention: kernel.RetainWeek})
@@ -124,7 +124,7 @@ func checkNode(t *testing.T, b *Broker, offset OffsetCommit, producer int64) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	a.Member.Credit(10)
+	a.Consumer.Credit(10)
 	if got := box.wait(t, 1); got[0] != "kept" {
 		t.Errorf("got %q", got)
 	}
@@ -169,7 +169,7 @@ func TestSessionExpiry(t *testing.T) {
 		if id != "ever" {
 			e := b.tenants.load()["/"].sessions[id]
 			e.mu.Lock()
-			e.stamp(soon(t)) // as its timer does after a minute
+			e.persistExpiry(soon(t)) // as its timer does after a minute
 			e.mu.Unlock()
 		}
 	}

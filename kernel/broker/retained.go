@@ -22,16 +22,16 @@ const (
 	// sweepBatch is the number of deletions per command.
 	sweepBatch = 512
 	// barrierWait bounds a subscriber's wait for in-flight retained publishes.
-	flightWait = 5 * time.Second
+	barrierWait = 5 * time.Second
 )
 
 // retained manages retained messages, which are KV state of the durable data group. The
 // indexes follow applied writes, so each topic has the value of its last publish in log
 // order.
 type retained struct {
-	b      *Broker
-	budget *retain.Budget
-	flight flights
+	b       *Broker
+	budget  *retain.Budget
+	barrier publishBarrier
 
 	mu      sync.RWMutex
 	tenants map[string]*retain.Index
@@ -66,12 +66,12 @@ func (s *retained) of(tenant string) *retain.Index {
 }
 
 // apply updates the indexes from KV writes in log order.
-func (s *retained) wrote(index uint64, written []placement.KV) {
+func (s *retained) apply(index uint64, written []placement.KV) {
 	if !s.follows.Load() {
 		return
 	}
 	for _, e := range written {
-		if !retain.Ours(e.Key) {
+		if !retain.IsKey(e.Key) {
 			continue
 		}
 		tenant, topic, err := retain.ParseKey(e.Key)
@@ -213,7 +213,7 @@ func (s *retained) sweepTenant(tenant string, x *retain.Index) (next int64, err 
 		cancel()
 		if err != nil {
 			for _, e := range list {
-				x.Again(e)
+				x.Retry(e)
 			}
 			return 0, err
 		}
@@ -222,23 +222,23 @@ func (s *retained) sweepTenant(tenant string, x *retain.Index) (next int64, err 
 }
 
 // kvWrites holds the KV writes that commit with a publish.
-type keeping struct {
-	retain bool // one of them retains the message
-	puts   []placement.KV
-	gen    uint64 // generation in the publish barrier
-	taken  bool   // a completion will follow
+type kvWrites struct {
+	retain   bool // one of them retains the message
+	puts     []placement.KV
+	gen      uint64 // generation in the publish barrier
+	accepted bool   // a completion will follow
 }
 
 // Retain is ToTopic that also replaces the topic's retained message; an empty payload
 // deletes it. The outcome follows when both are durable. It can also return
 // CodeInvalidName and CodeLimit.
 func (p *Publisher) Retain(name string, r *kernel.Record, token uint64) (matched int, err error) {
-	return p.keep(&keeping{retain: true}, func() (int, error) { return p.ToTopic(name, r, token) })
+	return p.withKV(&kvWrites{retain: true}, func() (int, error) { return p.ToTopic(name, r, token) })
 }
 
 // RetainQoS2 combines Retain and ToTopicQoS2.
-func (p *Publisher) RetainOnce(h *Session, number uint16, name string, r *kernel.Record, token uint64) (matched int, err error) {
-	return p.keep(&keeping{retain: true}, func() (int, error) { return p.ToTopicOnce(h, number, name, r, token) })
+func (p *Publisher) RetainQoS2(h *Session, packetID uint16, name string, r *kernel.Record, token uint64) (matched int, err error) {
+	return p.withKV(&kvWrites{retain: true}, func() (int, error) { return p.ToTopicQoS2(h, packetID, name, r, token) })
 }
 
 // RetainAt is ToExchange that also retains the message. Only amq.topic supports it
@@ -247,25 +247,25 @@ func (p *Publisher) RetainAt(exchange, key string, r *kernel.Record, opt kernel.
 	if exchange != kernel.ExchangeTopic {
 		return 0, kernel.Errorf(kernel.CodeInvalid, "exchange", exchange, "only messages to '%s' can be retained", kernel.ExchangeTopic)
 	}
-	return p.keep(&keeping{retain: true}, func() (int, error) { return p.ToExchange(exchange, key, r, opt, token) })
+	return p.withKV(&kvWrites{retain: true}, func() (int, error) { return p.ToExchange(exchange, key, r, opt, token) })
 }
 
 // withKV runs publish with KV writes attached.
-func (p *Publisher) keep(k *keeping, publish func() (int, error)) (matched int, err error) {
-	flight := &p.conn.b.retained.flight
-	k.gen = flight.begin() // before routing; see publishBarrier
-	p.keeps = k
+func (p *Publisher) withKV(k *kvWrites, publish func() (int, error)) (matched int, err error) {
+	barrier := &p.conn.b.retained.barrier
+	k.gen = barrier.begin() // before routing; see publishBarrier
+	p.kv = k
 	matched, err = publish()
-	p.keeps = nil
-	if !k.taken {
-		flight.end(k.gen)
+	p.kv = nil
+	if !k.accepted {
+		barrier.end(k.gen)
 	}
 	return matched, err
 }
 
 // sendKeyed is send of a publish with keyed writes.
-func (p *Publisher) sendKeyed(to *plan, r *kernel.Record, token uint64) (int, error) {
-	b, k := p.conn.b, p.keeps
+func (p *Publisher) sendKeyed(to *resolvedRoute, r *kernel.Record, token uint64) (int, error) {
+	b, k := p.conn.b, p.kv
 	puts := k.puts
 	if k.retain {
 		put, err := b.retained.put(p.conn.tenant.name, to.name, r)
@@ -274,35 +274,35 @@ func (p *Publisher) sendKeyed(to *plan, r *kernel.Record, token uint64) (int, er
 		}
 		puts = append(puts, put)
 	}
-	legs := to.legs
+	targets := to.targets
 	if to.spread != nil && string(r.Key) != to.key {
-		legs = b.legs(to.spread, r.Key)
+		targets = b.targets(to.spread, r.Key)
 	}
-	done := &retaining{to: p.outcome(), flight: &b.retained.flight, gen: k.gen}
-	if err := p.storeKeyed(legs, r, puts, done, token); err != nil {
+	done := &retainCompletion{to: p.outcome(), barrier: &b.retained.barrier, gen: k.gen}
+	if err := p.storeKeyed(targets, r, puts, done, token); err != nil {
 		return 0, err
 	}
-	k.taken = true
+	k.accepted = true
 	p.sent++
 	p.conn.counters.Received(1, len(r.Value))
 	if len(to.live) > 0 {
-		p.live = kernel.LiveMessage{Name: to.name, Record: r, Origin: p.conn.id}
+		p.live = kernel.TransientMessage{Name: to.name, Record: r, Origin: p.conn.id}
 		p.conn.feed(to.live, &p.live)
-		p.live = kernel.LiveMessage{}
+		p.live = kernel.TransientMessage{}
 	}
 	return to.matched, nil
 }
 
 // storeKeyed appends to all legs, and makes the keyed writes with the durable one;
 // without it there is an entry for them alone.
-func (p *Publisher) storeKeyed(legs []leg, r *kernel.Record, puts []placement.KV, done kernel.Completion, token uint64) error {
+func (p *Publisher) storeKeyed(targets []routeTarget, r *kernel.Record, puts []placement.KV, done kernel.Completion, token uint64) error {
 	durable := p.conn.b.durable
 	if err := durable.Wait(p.conn.stop); err != nil {
 		return err
 	}
 	var set *placement.TargetSet
-	var others []leg
-	for _, l := range legs {
+	var others []routeTarget
+	for _, l := range targets {
 		if l.group == durable {
 			set = l.set
 			continue
@@ -312,18 +312,18 @@ func (p *Publisher) storeKeyed(legs []leg, r *kernel.Record, puts []placement.KV
 		}
 		others = append(others, l)
 	}
-	var once kernel.Once
+	var once kernel.IdempotencyKey
 	if set != nil {
-		once = p.once(durable)
+		once = p.idempotencyKey(durable)
 	}
-	if err := p.room(others, r); err != nil {
+	if err := p.checkCapacity(others, r); err != nil {
 		return err
 	}
 	if len(others) == 0 {
-		return durable.AppendKeyed(set, r, puts, once, done, token)
+		return durable.AppendWithKV(set, r, puts, once, done, token)
 	}
-	j := &join{sink: done, token: token, left: 1 + len(others)}
-	if err := durable.AppendKeyed(set, r, puts, once, j, 0); err != nil {
+	j := &multiCompletion{sink: done, token: token, left: 1 + len(others)}
+	if err := durable.AppendWithKV(set, r, puts, once, j, 0); err != nil {
 		return err
 	}
 	for _, l := range others {
@@ -336,32 +336,32 @@ func (p *Publisher) storeKeyed(legs []leg, r *kernel.Record, puts []placement.KV
 }
 
 // retainCompletion removes a finished publish from the barrier.
-type retaining struct {
-	to     kernel.Completion
-	flight *flights
-	gen    uint64
+type retainCompletion struct {
+	to      kernel.Completion
+	barrier *publishBarrier
+	gen     uint64
 }
 
 // Completed implements kernel.Completion.
-func (d *retaining) Completed(token uint64, res kernel.Result) {
-	d.flight.end(d.gen)
+func (d *retainCompletion) Completed(token uint64, res kernel.Result) {
+	d.barrier.end(d.gen)
 	d.to.Completed(token, res)
 }
 
 // Flush implements kernel.Completion.
-func (d *retaining) Flush() { d.to.Flush() }
+func (d *retainCompletion) Flush() { d.to.Flush() }
 
 // publishBarrier counts in-flight retained publishes by generation. A new subscriber
 // starts a generation and waits for the earlier ones: they were routed without it, so it
 // must find them among the retained messages.
-type flights struct {
+type publishBarrier struct {
 	mu      sync.Mutex
 	gen     uint64
 	open    map[uint64]int
 	changed chan struct{} // closed when a generation ends; nil without waiters
 }
 
-func (f *flights) begin() (gen uint64) {
+func (f *publishBarrier) begin() (gen uint64) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.open == nil {
@@ -371,7 +371,7 @@ func (f *flights) begin() (gen uint64) {
 	return f.gen
 }
 
-func (f *flights) end(gen uint64) {
+func (f *publishBarrier) end(gen uint64) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.open[gen]--; f.open[gen] > 0 {
@@ -385,7 +385,7 @@ func (f *flights) end(gen uint64) {
 }
 
 // wait returns when all earlier publishes have completed.
-func (f *flights) wait(ctx context.Context) error {
+func (f *publishBarrier) wait(ctx context.Context) error {
 	f.mu.Lock()
 	last := f.gen
 	if len(f.open) > 0 {
@@ -408,7 +408,7 @@ func (f *flights) wait(ctx context.Context) error {
 	return nil
 }
 
-func (f *flights) anyUpTo(last uint64) bool {
+func (f *publishBarrier) anyUpTo(last uint64) bool {
 	for gen := range f.open {
 		if gen <= last {
 			return true
@@ -430,9 +430,9 @@ type Retained struct {
 // Retained opens a cursor for a non-shared filter. It first waits for publishes that
 // started before the subscription.
 func (h *Session) Retained(ctx context.Context, filter string) (*Retained, error) {
-	ctx, cancel := context.WithTimeout(ctx, flightWait)
+	ctx, cancel := context.WithTimeout(ctx, barrierWait)
 	defer cancel()
-	if err := h.conn.b.retained.flight.wait(ctx); err != nil && !errors.Is(err, context.DeadlineExceeded) {
+	if err := h.conn.b.retained.barrier.wait(ctx); err != nil && !errors.Is(err, context.DeadlineExceeded) {
 		return nil, err
 	}
 	return &Retained{tenant: h.conn.tenant, filter: retain.NewFilter(filter), more: true}, nil

@@ -113,7 +113,7 @@ func TestRetainedPowerLoss(t *testing.T) {
 	if err != nil || !present {
 		t.Fatal(present, err)
 	}
-	a.Member.Credit(100)
+	a.Consumer.Credit(100)
 	in.wait(t, 50)
 }
 

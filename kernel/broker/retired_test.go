@@ -14,7 +14,7 @@ func TestRetiredReplacesNobody(t *testing.T) {
 	info := kernel.ConnectionInfo{Protocol: "test", Token: "token"}
 	c, err := b.Connect(id, info, nil)
 	must(t, err)
-	b.Retire()
+	b.BeginDrain()
 	if _, err := b.Connect(id, info, nil); kernel.CodeOf(err) != kernel.CodeUnavailable {
 		t.Error(err)
 	}

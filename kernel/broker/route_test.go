@@ -239,7 +239,7 @@ func BenchmarkDynamic(b *testing.B) {
 		q := string(rune('a' + i))
 		declare(b, c, QueueSpec{Name: q})
 		bind(b, c, "x", q, "1")
-		m, err := c.Join(soon(b), kernel.QueueAddress("/", q), kernel.MemberOptions{AutoSettle: true}, sinkConsumer{})
+		m, err := c.Join(soon(b), kernel.QueueAddress("/", q), kernel.ConsumerOptions{AutoSettle: true}, sinkConsumer{})
 		if err != nil {
 			b.Fatal(err)
 		}

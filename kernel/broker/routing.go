@@ -14,9 +14,9 @@ import (
 )
 
 // resolvedRoute is the immutable result of routing one key against one table.
-type plan struct {
-	legs    []leg // one per data group
-	live    []*route.Live
+type resolvedRoute struct {
+	targets []routeTarget // one per data group
+	live    []*route.Subscription
 	key     string // routing key or topic name
 	name    string // topic name that live subscribers see
 	matched int
@@ -27,16 +27,16 @@ type plan struct {
 }
 
 // routeTarget is the part of a route in one data group.
-type leg struct {
+type routeTarget struct {
 	group *placement.Group
 	set   *placement.TargetSet
 }
 
 // compile builds a route from a match. key selects the partition unless the record has
 // its own key.
-func (b *Broker) compile(m route.Match, key, name string) *plan {
-	p := &plan{live: m.Live, key: key, name: name, matched: len(m.Topics) + len(m.Live), dynamic: m.Dynamic}
-	p.legs = b.legs(m.Topics, []byte(key))
+func (b *Broker) compile(m route.Match, key, name string) *resolvedRoute {
+	p := &resolvedRoute{live: m.Live, key: key, name: name, matched: len(m.Topics) + len(m.Live), dynamic: m.Dynamic}
+	p.targets = b.targets(m.Topics, []byte(key))
 	for _, t := range m.Topics {
 		if len(t.Parts) > 1 {
 			p.spread = m.Topics
@@ -47,7 +47,7 @@ func (b *Broker) compile(m route.Match, key, name string) *plan {
 
 // targets returns the target set in each data group. key selects the partition as Kafka
 // producers do.
-func (b *Broker) legs(topics []*route.Topic, key []byte) []leg {
+func (b *Broker) targets(topics []*route.Topic, key []byte) []routeTarget {
 	var durable, volatile []placement.PartitionID
 	for _, t := range topics {
 		id := placement.PartitionID(t.Parts[choose(key, len(t.Parts))])
@@ -57,14 +57,14 @@ func (b *Broker) legs(topics []*route.Topic, key []byte) []leg {
 			durable = append(durable, id)
 		}
 	}
-	legs := make([]leg, 0, 2)
+	targets := make([]routeTarget, 0, 2)
 	if len(durable) > 0 {
-		legs = append(legs, leg{b.durable, b.durable.Targets(durable...)})
+		targets = append(targets, routeTarget{b.durable, b.durable.Targets(durable...)})
 	}
 	if len(volatile) > 0 {
-		legs = append(legs, leg{b.volatile, b.volatile.Targets(volatile...)})
+		targets = append(targets, routeTarget{b.volatile, b.volatile.Targets(volatile...)})
 	}
-	return legs
+	return targets
 }
 
 // choose picks one of n partitions as Kafka's default partitioner does for a
@@ -117,7 +117,7 @@ const (
 )
 
 type cacheSlot struct {
-	plan          *plan
+	resolved      *resolvedRoute
 	exchange, key string
 	byName        bool
 }
@@ -135,7 +135,7 @@ func (c *routeCache) slot(table *route.Table, dir *auth.Directory, byName bool, 
 	}
 	hash := maphash.String(cacheSeed, key)
 	s := &c.slots[hash&uint64(len(c.slots)-1)]
-	if s.plan != nil && (s.key != key || s.exchange != exchange || s.byName != byName) {
+	if s.resolved != nil && (s.key != key || s.exchange != exchange || s.byName != byName) {
 		if n := len(c.slots); n < maxSlots {
 			c.slots = make([]cacheSlot, 2*n)
 			s = &c.slots[hash&uint64(2*n-1)]
@@ -146,35 +146,35 @@ func (c *routeCache) slot(table *route.Table, dir *auth.Directory, byName bool, 
 }
 
 // fill stores a route. It copies the strings, which may alias a network buffer.
-func (s *cacheSlot) fill(p *plan, byName bool, exchange, key string) {
-	*s = cacheSlot{plan: p, byName: byName, exchange: strings.Clone(exchange), key: strings.Clone(key)}
+func (s *cacheSlot) fill(p *resolvedRoute, byName bool, exchange, key string) {
+	*s = cacheSlot{resolved: p, byName: byName, exchange: strings.Clone(exchange), key: strings.Clone(key)}
 }
 
 // byKey returns the cached route for a publish to an exchange.
-func (p *Publisher) byKey(table *route.Table, exchange, key string) *plan {
+func (p *Publisher) byKey(table *route.Table, exchange, key string) *resolvedRoute {
 	s := p.cache.slot(table, p.conn.b.Directory(), false, exchange, key)
-	if s.plan == nil {
-		s.fill(p.conn.planKey(table, exchange, strings.Clone(key)), false, exchange, key)
+	if s.resolved == nil {
+		s.fill(p.conn.resolveKey(table, exchange, strings.Clone(key)), false, exchange, key)
 	}
-	return s.plan
+	return s.resolved
 }
 
 // resolveKey resolves a publish to an exchange. It checks permission before existence,
 // so that a refusal reveals nothing.
-func (c *Conn) planKey(table *route.Table, exchange, key string) *plan {
+func (c *Conn) resolveKey(table *route.Table, exchange, key string) *resolvedRoute {
 	if err := c.allow(kernel.Write, KindExchange, exchange); err != nil {
-		return &plan{err: err}
+		return &resolvedRoute{err: err}
 	}
 	if x, _, ok := table.Exchange(exchange); ok && x.Internal {
-		return &plan{err: kernel.Errorf(kernel.CodeAccessRefused, "exchange", exchange,
+		return &resolvedRoute{err: kernel.Errorf(kernel.CodeAccessRefused, "exchange", exchange,
 			"cannot publish to internal exchange '%s' in vhost '%s'", exchange, c.tenant.name)}
 	}
 	var m route.Match
 	if !table.Route(&m, exchange, &route.Message{Key: key, Sender: c.sender()}) {
-		return &plan{err: c.tenant.noExchange(exchange)}
+		return &resolvedRoute{err: c.tenant.noExchange(exchange)}
 	}
 	if err := c.allowKeys(table, exchange, key); err != nil {
-		return &plan{err: err}
+		return &resolvedRoute{err: err}
 	}
 	p := c.b.compile(m, key, nameAt(exchange, key))
 	p.noQueue = missesQueue(exchange, &m)
@@ -187,9 +187,9 @@ func missesQueue(exchange string, m *route.Match) bool {
 }
 
 // resolveName resolves a publish to an MQTT topic.
-func (c *Conn) planName(table *route.Table, name string) *plan {
+func (c *Conn) resolveName(table *route.Table, name string) *resolvedRoute {
 	if err := c.allowName(name); err != nil {
-		return &plan{err: err}
+		return &resolvedRoute{err: err}
 	}
 	var m route.Match
 	table.RouteName(&m, name, &route.Message{Sender: c.sender()})
@@ -197,13 +197,13 @@ func (c *Conn) planName(table *route.Table, name string) *plan {
 }
 
 // byName returns the cached route for a publish to an MQTT topic.
-func (p *Publisher) byName(table *route.Table, name string) *plan {
+func (p *Publisher) byName(table *route.Table, name string) *resolvedRoute {
 	s := p.cache.slot(table, p.conn.b.Directory(), true, "", name)
-	if s.plan == nil {
+	if s.resolved == nil {
 		name = strings.Clone(name)
-		s.fill(p.conn.planName(table, name), true, "", name)
+		s.fill(p.conn.resolveName(table, name), true, "", name)
 	}
-	return s.plan
+	return s.resolved
 }
 
 // dynamic resolves routes that depend on more than the routing key. It caches target
@@ -211,34 +211,34 @@ func (p *Publisher) byName(table *route.Table, name string) *plan {
 type dynamic struct {
 	msg   route.Message
 	match route.Match
-	to    plan // valid until the next call
+	to    resolvedRoute // valid until the next call
 	conn  *Conn
 
 	table *route.Table
-	known []dynamicPlan // hash table by topic set; length is a power of two
+	known []dynamicRoute // hash table by topic set; length is a power of two
 }
 
-type dynamicPlan struct {
-	topics []*route.Topic
-	plan   *plan
+type dynamicRoute struct {
+	topics   []*route.Topic
+	resolved *resolvedRoute
 }
 
 const dynamicSlots = 64
 
 // toExchange resolves a publish to an existing exchange. The result is valid until the
 // next call.
-func (d *dynamic) toExchange(b *Broker, table *route.Table, exchange, key string, r *kernel.Record, opt *kernel.PublishOptions) *plan {
+func (d *dynamic) toExchange(b *Broker, table *route.Table, exchange, key string, r *kernel.Record, opt *kernel.PublishOptions) *resolvedRoute {
 	d.begin(r)
 	d.msg.Key, d.msg.More, d.msg.Fields = key, opt.Keys, opt.Fields
 	table.Route(&d.match, exchange, &d.msg) // the exchange exists; see resolveKey
-	return d.plan(b, table, exchange, key)
+	return d.resolve(b, table, exchange, key)
 }
 
 // toName is toExchange for an MQTT topic name.
-func (d *dynamic) toName(b *Broker, table *route.Table, name string, r *kernel.Record) *plan {
+func (d *dynamic) toName(b *Broker, table *route.Table, name string, r *kernel.Record) *resolvedRoute {
 	d.begin(r)
 	table.RouteName(&d.match, name, &d.msg)
-	return d.plan(b, table, kernel.ExchangeDefault, name)
+	return d.resolve(b, table, kernel.ExchangeDefault, name)
 }
 
 func (d *dynamic) begin(r *kernel.Record) {
@@ -247,10 +247,10 @@ func (d *dynamic) begin(r *kernel.Record) {
 }
 
 // resolve builds the route from the current match.
-func (d *dynamic) plan(b *Broker, table *route.Table, exchange, key string) *plan {
+func (d *dynamic) resolve(b *Broker, table *route.Table, exchange, key string) *resolvedRoute {
 	d.msg.Release()
 	m := &d.match
-	d.to = plan{live: m.Live, key: key, matched: len(m.Topics) + len(m.Live), noQueue: missesQueue(exchange, m)}
+	d.to = resolvedRoute{live: m.Live, key: key, matched: len(m.Topics) + len(m.Live), noQueue: missesQueue(exchange, m)}
 	if len(m.Live) > 0 {
 		d.to.name = nameAt(exchange, key)
 	}
@@ -260,18 +260,18 @@ func (d *dynamic) plan(b *Broker, table *route.Table, exchange, key string) *pla
 	if d.table != table {
 		d.table = table
 		if d.known == nil {
-			d.known = make([]dynamicPlan, dynamicSlots)
+			d.known = make([]dynamicRoute, dynamicSlots)
 		}
 		clear(d.known)
 	}
 	at := &d.known[hashTopics(m.Topics)%dynamicSlots]
 	if !slices.Equal(at.topics, m.Topics) {
 		topics := slices.Clone(m.Topics)
-		*at = dynamicPlan{topics, b.compile(route.Match{Topics: topics}, "", "")}
+		*at = dynamicRoute{topics, b.compile(route.Match{Topics: topics}, "", "")}
 	}
-	d.to.legs, d.to.spread = at.plan.legs, at.plan.spread
+	d.to.targets, d.to.spread = at.resolved.targets, at.resolved.spread
 	if d.to.spread != nil {
-		d.to.legs = b.legs(d.to.spread, []byte(key))
+		d.to.targets = b.targets(d.to.spread, []byte(key))
 	}
 	return &d.to
 }

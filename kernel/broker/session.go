@@ -20,24 +20,24 @@ type Session struct {
 
 	epoch    uint64        // see Epoch
 	released chan struct{} // closed by Detach
-	onces    *onces        // shared with the entry
+	inbound  *inboundQoS2  // shared with the entry
 
-	over  bool                // guarded, like feeds, by the entry's mu
-	feeds map[string]*feeding // by filter
+	detached bool                         // guarded, like feeds, by the entry's mu
+	feeds    map[string]*subscriptionFeed // by filter
 }
 
 // subscriptionFeed is the message source of one attached subscription.
-type feeding struct {
-	member *Member
+type subscriptionFeed struct {
+	member *Consumer
 	// retired is the consumer of the replaced subscription. It gets no new deliveries but
 	// keeps its unacked ones.
-	retired *Member
-	live    *route.Live
-	to      kernel.Consumer // notified if the broker ends the feed
+	retired *Consumer
+	live    *route.Subscription
+	to      kernel.Receiver // notified if the broker ends the feed
 }
 
 // AttachRequest holds the parameters of AttachSession.
-type Attaching struct {
+type AttachRequest struct {
 	ClientID string
 	Clean    bool          // discard existing state
 	Expiry   time.Duration // session lifetime after Detach
@@ -48,14 +48,14 @@ type Attaching struct {
 	// PacketIDs returns the inbound QoS 2 IDs that got PUBREC but no PUBREL. It is used on
 	// resume, because only the previous leader knew those of in-memory publishes. It may
 	// be nil.
-	Numbers func() []uint16
+	PacketIDs func() []uint16
 }
 
 // AttachSession attaches c to a client ID's session, creating one if it is missing or
 // Clean is set. A current holder is notified through its taken callback and gets a few
 // seconds to Detach. Errors: CodeLocked (another user's session), CodeFenced (stale
 // Epoch).
-func (c *Conn) AttachSession(ctx context.Context, a Attaching, taken func()) (s *Session, present bool, err error) {
+func (c *Conn) AttachSession(ctx context.Context, a AttachRequest, taken func()) (s *Session, present bool, err error) {
 	if err := c.begin(); err != nil {
 		return nil, false, err
 	}
@@ -63,12 +63,12 @@ func (c *Conn) AttachSession(ctx context.Context, a Attaching, taken func()) (s 
 	if err := kernel.CheckName("session", a.ClientID); err != nil {
 		return nil, false, err
 	}
-	e, err := c.holdEntry(ctx, &a)
+	e, err := c.acquireEntry(ctx, &a)
 	if err != nil {
 		return nil, false, err
 	}
 	defer e.mu.Unlock()
-	present = !a.Clean && e.there(a.Epoch)
+	present = !a.Clean && e.isPresent(a.Epoch)
 	if !present && c.b.ended(&a) {
 		if e.fresh {
 			e.forget()
@@ -93,10 +93,10 @@ func (c *Conn) AttachSession(ctx context.Context, a Attaching, taken func()) (s 
 	c.b.attachments.note(epoch)
 	h := &Session{
 		s: e, conn: c, taken: taken, epoch: e.epoch, released: make(chan struct{}),
-		feeds: make(map[string]*feeding), onces: e.onces,
+		feeds: make(map[string]*subscriptionFeed), inbound: e.inbound,
 	}
 	e.holder = h
-	e.onces.hold(h)
+	e.inbound.hold(h)
 	c.mu.Lock()
 	c.attach.Add(h)
 	c.mu.Unlock()
@@ -104,7 +104,7 @@ func (c *Conn) AttachSession(ctx context.Context, a Attaching, taken func()) (s 
 }
 
 // acquireEntry returns a client ID's entry, locked and unattached.
-func (c *Conn) holdEntry(ctx context.Context, a *Attaching) (*sessionEntry, error) {
+func (c *Conn) acquireEntry(ctx context.Context, a *AttachRequest) (*sessionEntry, error) {
 	for waited := false; ; {
 		e, err := c.tenant.entry(a.ClientID)
 		if err != nil {
@@ -129,7 +129,7 @@ func (c *Conn) holdEntry(ctx context.Context, a *Attaching) (*sessionEntry, erro
 		}
 		e.mu.Unlock()
 		if !waited {
-			if err := c.awaitTurn(ctx, e); err != nil {
+			if err := c.throttleTakeover(ctx, e); err != nil {
 				return nil, err
 			}
 			waited = true
@@ -153,7 +153,7 @@ func (c *Conn) takeOver(ctx context.Context, h *Session) error {
 	select {
 	case <-h.released:
 	case <-limit.C:
-		h.detachAsAgreed()
+		h.detachDefault()
 	case <-ctx.Done():
 		return ctx.Err()
 	case <-c.stop:
@@ -171,7 +171,7 @@ func (h *Session) State() kernel.SessionState {
 
 // Attach feeds a subscription that the session already has (after a
 // reconnect). Parameters as for Subscribe. CodeNotFound if it has not.
-func (h *Session) Attach(ctx context.Context, sub kernel.Subscription, handle uint64, to kernel.Consumer, live kernel.LiveSubscriber) (*Attachment, error) {
+func (h *Session) Attach(ctx context.Context, sub kernel.Subscription, handle uint64, to kernel.Receiver, live kernel.TransientSubscriber) (*Attachment, error) {
 	if err := h.enter(); err != nil {
 		return nil, err
 	}
@@ -217,7 +217,7 @@ func (h *Session) Unsubscribe(ctx context.Context, filter string) (existed bool,
 }
 
 // mayAttach returns why a connection may not attach to a session. It is locked.
-func (c *Conn) mayAttach(e *sessionEntry, a *Attaching) error {
+func (c *Conn) mayAttach(e *sessionEntry, a *AttachRequest) error {
 	switch {
 	case e.holder != nil && e.holder.conn == c:
 		return kernel.Errorf(kernel.CodeNotAllowed, "session", e.id, "the session is already attached to this connection")
@@ -239,15 +239,15 @@ func (h *Session) Detach(expiry time.Duration) {
 	h.detach(expiry)
 }
 
-// detachAsAgreed is Detach with the expiry given at AttachSession.
-func (h *Session) detachAsAgreed() {
+// detachDefault is Detach with the expiry given at AttachSession.
+func (h *Session) detachDefault() {
 	h.s.mu.Lock()
 	defer h.s.mu.Unlock()
 	h.detach(h.s.expiry)
 }
 
 func (h *Session) detach(expiry time.Duration) {
-	if h.letGo() {
+	if h.endAttachment() {
 		h.s.leaveWill(h.conn, expiry)
 		close(h.released)
 		h.s.detached(expiry)
@@ -256,11 +256,11 @@ func (h *Session) detach(expiry time.Duration) {
 
 // endAttachment reports false if the attachment had already ended. The session must be
 // locked.
-func (h *Session) letGo() bool {
-	if h.over {
+func (h *Session) endAttachment() bool {
+	if h.detached {
 		return false
 	}
-	h.over = true
+	h.detached = true
 	for filter := range h.feeds {
 		h.stopFeeding(filter)
 	}
@@ -268,7 +268,7 @@ func (h *Session) letGo() bool {
 	h.conn.attach.Remove(h)
 	h.conn.mu.Unlock()
 	h.s.holder = nil
-	h.onces.hold(nil)
+	h.inbound.hold(nil)
 	return true
 }
 
@@ -278,7 +278,7 @@ func (h *Session) enter() error {
 		return err
 	}
 	h.s.mu.Lock()
-	if h.over {
+	if h.detached {
 		h.leave()
 		return kernel.Errorf(kernel.CodeFenced, "session", h.s.id, "the session was taken over by another connection")
 	}
@@ -291,7 +291,7 @@ func (h *Session) leave() {
 }
 
 // attach starts a subscription's feed, replacing any existing one.
-func (h *Session) attach(sub *subscription, handle uint64, to kernel.Consumer, live kernel.LiveSubscriber) (*Attachment, error) {
+func (h *Session) attach(sub *subscription, handle uint64, to kernel.Receiver, live kernel.TransientSubscriber) (*Attachment, error) {
 	a := &Attachment{Subscription: sub.Subscription.Subscription, Handle: handle}
 	filter, old := sub.Filter, h.feeds[sub.Filter]
 	if !sub.reads() {
@@ -299,24 +299,24 @@ func (h *Session) attach(sub *subscription, handle uint64, to kernel.Consumer, l
 		h.feeds[filter].to = to
 		return a, nil
 	}
-	opt := kernel.MemberOptions{AutoSettle: sub.QoS == 0, Session: h.s.id, Tag: filter}
+	opt := kernel.ConsumerOptions{AutoSettle: sub.QoS == 0, Session: h.s.id, Tag: filter}
 	m, err := h.conn.join(sub.addr, opt, false, to)
 	if err != nil {
 		return nil, err
 	}
-	next := &feeding{member: m, to: to}
+	next := &subscriptionFeed{member: m, to: to}
 	if old != nil && old.member != nil && old.member.settles {
 		old.member.Stop()
 		next.retired, old.member = old.member, nil
 	}
 	h.stopFeeding(filter)
 	h.feeds[filter] = next
-	a.Member = m
+	a.Consumer = m
 	return a, nil
 }
 
 // attachLive feeds a subscription from memory, in place of old.
-func (h *Session) attachLive(sub *subscription, handle uint64, live kernel.LiveSubscriber, old *feeding) {
+func (h *Session) attachLive(sub *subscription, handle uint64, live kernel.TransientSubscriber, old *subscriptionFeed) {
 	n := h.conn.counters
 	feed := &route.Feed{
 		To: live, Out: &n.Out, OutBytes: &n.OutBytes,
@@ -325,17 +325,17 @@ func (h *Session) attachLive(sub *subscription, handle uint64, live kernel.LiveS
 	t := h.conn.tenant
 	t.mu.Lock()
 	t.lives++
-	l := &route.Live{ID: t.lives, Filter: sub.Filter, QoS: sub.QoS, Handle: handle, Feed: feed, MayRead: h.conn.mayReadPlain}
+	l := &route.Subscription{ID: t.lives, Filter: sub.Filter, QoS: sub.QoS, Handle: handle, Feed: feed, MayRead: h.conn.mayReadPlain}
 	t.change(func(tab *route.Table) *route.Table {
 		if old != nil && old.live != nil {
-			tab = tab.DropLive(old.live)
+			tab = tab.DropSubscription(old.live)
 			old.live = nil
 		}
-		return tab.PutLive(l)
+		return tab.PutSubscription(l)
 	})
 	t.mu.Unlock()
 	h.stopFeeding(sub.Filter)
-	h.feeds[sub.Filter] = &feeding{live: l}
+	h.feeds[sub.Filter] = &subscriptionFeed{live: l}
 }
 
 // stopFeeding stops a filter's feed, if any.
@@ -345,7 +345,7 @@ func (h *Session) stopFeeding(filter string) {
 		return
 	}
 	delete(h.feeds, filter)
-	for _, m := range []*Member{f.member, f.retired} {
+	for _, m := range []*Consumer{f.member, f.retired} {
 		if m != nil {
 			m.Leave()
 		}
@@ -353,7 +353,7 @@ func (h *Session) stopFeeding(filter string) {
 	if f.live != nil {
 		t := h.conn.tenant
 		t.mu.Lock()
-		t.change(func(tab *route.Table) *route.Table { return tab.DropLive(f.live) })
+		t.change(func(tab *route.Table) *route.Table { return tab.DropSubscription(f.live) })
 		t.mu.Unlock()
 	}
 }

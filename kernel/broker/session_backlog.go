@@ -56,7 +56,7 @@ func (s *backlogs) sweep() {
 	for _, t := range s.b.tenants.load() {
 		t.mu.Lock()
 		for addr, g := range t.groups {
-			if addr.IsSession() && g.place == s.b.durable {
+			if addr.IsSession() && g.dataGroup == s.b.durable {
 				topics[g.spec.Topic] = append(topics[g.spec.Topic], g)
 			}
 		}

@@ -41,7 +41,7 @@ func TestSessionBacklog(t *testing.T) {
 			t.Fatal(err)
 		}
 		ready, held, _ := b.durable.Count(mustFind(t, b, id).id)
-		a.Member.Credit(1000)
+		a.Consumer.Credit(1000)
 		got := slices.Clone(in.wait(t, int(ready+held)))
 		s.Detach(kernel.SessionForever)
 		return got

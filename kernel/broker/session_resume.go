@@ -14,7 +14,7 @@ import (
 
 // reattachTimeout is how long a session waits for a client that may still be connected
 // to another node.
-const relinkTime = 10 * time.Second
+const reattachTimeout = 10 * time.Second
 
 // epochBits is the number of epoch bits that count attachments within a term.
 const epochBits = 40
@@ -35,7 +35,7 @@ func (h *Session) Suspend() {
 // One that is being attached now is suspended by Close.
 func (c *Conn) Suspend() {
 	c.mu.Lock()
-	c.goesOn = true
+	c.suspended = true
 	c.mu.Unlock()
 	for _, s := range c.sessions() {
 		s.Suspend()
@@ -43,28 +43,28 @@ func (c *Conn) Suspend() {
 }
 
 // release detaches or suspends the session when its connection closes.
-func (h *Session) release(goesOn bool) {
-	if goesOn {
+func (h *Session) release(resumes bool) {
+	if resumes {
 		h.Suspend()
 		return
 	}
-	h.detachAsAgreed()
+	h.detachDefault()
 }
 
 func (h *Session) suspend() {
-	if !h.letGo() {
+	if !h.endAttachment() {
 		return
 	}
-	h.s.adrift = true
+	h.s.suspended = true
 	close(h.released)
-	h.s.wake(h.conn.b.reattachWait, h.s.strand)
+	h.s.wake(h.conn.b.reattachWait, h.s.reattachExpired)
 }
 
 // reattachExpired detaches a session whose client did not return.
-func (e *sessionEntry) strand(context.Context) {
-	e.adrift = false
+func (e *sessionEntry) reattachExpired(context.Context) {
+	e.suspended = false
 	if e.will != nil && e.will.Delay <= 0 {
-		e.giveUp()
+		e.fenceAttachment()
 	}
 	e.leaveWill(nil, e.expiry)
 	e.detached(e.expiry)
@@ -73,7 +73,7 @@ func (e *sessionEntry) strand(context.Context) {
 // fenceAttachment fences the last attachment before its will is published. If the
 // client's node only stalled, the client would otherwise stay connected after its will,
 // and the will would be sent twice.
-func (e *sessionEntry) giveUp() {
+func (e *sessionEntry) fenceAttachment() {
 	if !e.durable || e.epoch == 0 {
 		return // the session ends, or has: see Broker.ended
 	}
@@ -110,14 +110,14 @@ func (a *attachments) seen(epoch uint64) bool {
 
 // ended reports whether a resuming attachment's session is missing because it ended.
 // Only a non-durable session from the previous leader is expected to be missing.
-func (b *Broker) ended(a *Attaching) bool {
+func (b *Broker) ended(a *AttachRequest) bool {
 	return a.Epoch != 0 && (a.Expiry > 0 || b.attachments.seen(a.Epoch))
 }
 
 // isPresent reports whether a connection finds existing session state. epoch is 0 for a
 // new connection, for which a non-durable session has ended. The session must be locked.
-func (e *sessionEntry) there(epoch uint64) bool {
-	if e.fresh || e.void || e.orphan || !e.durable && epoch == 0 {
+func (e *sessionEntry) isPresent(epoch uint64) bool {
+	if e.fresh || e.clearing || e.ownerDeleted || !e.durable && epoch == 0 {
 		return false
 	}
 	return e.expiresAt.IsZero() || e.t.b.now().Before(e.expiresAt)
@@ -136,13 +136,13 @@ func (b *Broker) due(wait time.Duration) time.Time {
 const takeoverBurst = 10
 
 // takeoverLimiter limits the rate of a session's takeovers.
-type turns struct {
+type takeoverLimiter struct {
 	limiter *rate.Limiter // nil until the first takeover
 }
 
 // take reserves a token and returns the wait. If that exceeds most, it reserves nothing
 // and ok is false.
-func (t *turns) take(perMinute int, now time.Time, most time.Duration) (wait time.Duration, ok bool) {
+func (t *takeoverLimiter) take(perMinute int, now time.Time, most time.Duration) (wait time.Duration, ok bool) {
 	if t.limiter == nil {
 		t.limiter = rate.NewLimiter(rate.Limit(perMinute)/60, takeoverBurst)
 	}
@@ -154,11 +154,11 @@ func (t *turns) take(perMinute int, now time.Time, most time.Duration) (wait tim
 	return wait, true
 }
 
-// awaitTurn waits until a connection may take over a session. The session is not
+// throttleTakeover waits until a connection may take over a session. The session is not
 // locked.
-func (c *Conn) awaitTurn(ctx context.Context, e *sessionEntry) error {
+func (c *Conn) throttleTakeover(ctx context.Context, e *sessionEntry) error {
 	e.mu.Lock()
-	wait, ok := e.turns.take(c.b.limits.Takeovers, c.b.now(), takeoverWait)
+	wait, ok := e.takeovers.take(c.b.limits.Takeovers, c.b.now(), takeoverWait)
 	e.mu.Unlock()
 	if !ok {
 		return kernel.Errorf(kernel.CodeLimit, "session", e.id, "too many session takeovers; several clients may be using the same client ID")

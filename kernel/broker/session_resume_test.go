@@ -13,14 +13,14 @@ import (
 )
 
 // serveNode opens a node that may serve again and again.
-func serveNode(t *testing.T) (*Node, *Broker) {
+func serveNode(t *testing.T) (*Supervisor, *Broker) {
 	t.Helper()
-	n, err := OpenNode(soon(t), Config{DataDir: t.TempDir()})
+	n, err := NewSupervisor(soon(t), Config{DataDir: t.TempDir()})
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() {
-		if b := n.facade.Load(); b != nil {
+		if b := n.active.Load(); b != nil {
 			shut(t, b)
 		}
 		if err := n.Close(); err != nil {
@@ -31,9 +31,9 @@ func serveNode(t *testing.T) (*Node, *Broker) {
 }
 
 // serveAgain ends the facade as if the process had, and makes the next one.
-func serveAgain(t *testing.T, n *Node) *Broker {
+func serveAgain(t *testing.T, n *Supervisor) *Broker {
 	t.Helper()
-	if b := n.facade.Load(); b != nil {
+	if b := n.active.Load(); b != nil {
 		for _, c := range b.connections() {
 			c.Suspend()
 		}
@@ -50,7 +50,7 @@ func serveAgain(t *testing.T, n *Node) *Broker {
 
 func goOn(t *testing.T, c *Conn, id string, epoch uint64, expiry time.Duration) (*Session, bool, error) {
 	t.Helper()
-	return c.AttachSession(soon(t), Attaching{ClientID: id, Epoch: epoch, Expiry: expiry}, nil)
+	return c.AttachSession(soon(t), AttachRequest{ClientID: id, Epoch: epoch, Expiry: expiry}, nil)
 }
 
 // TestUptimeIsOfTheProcess: who begins to serve again has been up all the while.
@@ -75,7 +75,7 @@ func TestEpochs(t *testing.T) {
 	}
 	other := connect(t, b)
 	told := make(chan struct{})
-	third, _, err := other.AttachSession(soon(t), Attaching{ClientID: "d", Clean: true, Expiry: time.Hour}, func() { close(told) })
+	third, _, err := other.AttachSession(soon(t), AttachRequest{ClientID: "d", Clean: true, Expiry: time.Hour}, func() { close(told) })
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -141,7 +141,7 @@ func TestSuspend(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		a.Member.Credit(10)
+		a.Consumer.Credit(10)
 		in.wait(t, 1)
 		s.Suspend()
 		s, present = attach(t, connect(t, w.b), "c", false, expiry)
@@ -237,8 +237,8 @@ func TestNumbersGoOn(t *testing.T) {
 		b = serveAgain(t, n)
 		c := connect(t, b)
 		declare(t, c, QueueSpec{Name: "q", Durable: true})
-		s, _, err := c.AttachSession(soon(t), Attaching{
-			ClientID: "c", Epoch: s.Epoch(), Expiry: expiry, Numbers: func() []uint16 { return []uint16{7} },
+		s, _, err := c.AttachSession(soon(t), AttachRequest{
+			ClientID: "c", Epoch: s.Epoch(), Expiry: expiry, PacketIDs: func() []uint16 { return []uint16{7} },
 		}, nil)
 		if err != nil {
 			t.Fatal(err)
@@ -250,7 +250,7 @@ func TestNumbersGoOn(t *testing.T) {
 		}
 		p.once(s, 7, "q", "next")
 		p.once(s, 8, "q", "other")
-		_, in := consume(t, c, "q", kernel.MemberOptions{AutoSettle: true}, 10)
+		_, in := consume(t, c, "q", kernel.ConsumerOptions{AutoSettle: true}, 10)
 		if got := in.wait(t, 2); !slices.Equal(got, []string{"next", "other"}) {
 			t.Errorf("expiry %v: %q", expiry, got)
 		}
@@ -342,7 +342,7 @@ func TestWhoWasGivenUpDoesNotGoOn(t *testing.T) {
 	until(t, "its delay runs", func() bool {
 		delayed.s.mu.Lock()
 		defer delayed.s.mu.Unlock()
-		return !delayed.s.adrift
+		return !delayed.s.suspended
 	})
 	if _, _, err := goOn(t, connect(t, b), "delayed", delayed.Epoch(), time.Hour); err != nil {
 		t.Errorf("one whose will is not due: %v", err)
@@ -388,7 +388,7 @@ func TestAnEndedSessionIsNotMadeAnew(t *testing.T) {
 }
 
 func TestTurns(t *testing.T) {
-	var u turns
+	var u takeoverLimiter
 	now := time.Unix(1000, 0)
 	for i := range takeoverBurst {
 		if wait, ok := u.take(30, now, 5*time.Second); wait != 0 || !ok {
@@ -440,10 +440,10 @@ func TestTakeoverStorm(t *testing.T) {
 				mu.Lock()
 				var present bool
 				var err error
-				h, present, err = c.AttachSession(soon(t), Attaching{ClientID: "c", Expiry: time.Hour}, taken)
+				h, present, err = c.AttachSession(soon(t), AttachRequest{ClientID: "c", Expiry: time.Hour}, taken)
 				if err == nil {
 					p := c.Publisher(newOutcomes())
-					_, err = p.ToTopicOnce(h, uint16(round+1), "q", &kernel.Record{Key: []byte("q")}, 1)
+					_, err = p.ToTopicQoS2(h, uint16(round+1), "q", &kernel.Record{Key: []byte("q")}, 1)
 				}
 				mu.Unlock()
 				if err != nil && kernel.CodeOf(err) != kernel.CodeFenced {
@@ -456,6 +456,6 @@ func TestTakeoverStorm(t *testing.T) {
 		})
 	}
 	wg.Wait()
-	_, in := consume(t, c, "q", kernel.MemberOptions{AutoSettle: true}, 1000)
+	_, in := consume(t, c, "q", kernel.ConsumerOptions{AutoSettle: true}, 1000)
 	in.wait(t, rounds)
 }

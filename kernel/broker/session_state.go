@@ -18,27 +18,27 @@ type sessionEntry struct {
 	t  *tenant
 	id string
 
-	mu        sync.Mutex // held while a change of the session commits
-	fresh     bool       // made by an AttachSession that has not succeeded yet
-	owner     ownerName  // the only user who may attach
-	orphan    bool       // the owner was deleted
-	void      bool       // partly deleted
-	gone      bool       // not in the tenant any more
-	durable   bool
-	expiry    time.Duration
-	expiresAt time.Time // while away; zero = never
-	stamped   bool      // expiresAt is written down
-	subs      map[string]*subscription
-	onces     *onces // nil until the first attach
-	kept      []byte // see Session.SetResumeState
-	epoch     uint64 // epoch of the last attachment; 0 if unknown
-	adrift    bool   // the client may still be connected to another node
-	turns     turns
-	holder    *Session
-	will      *will   // nil if none
-	owed      []*will // wills of earlier connections awaiting retry
-	timer     uint64  // timer generation, to ignore stale timers
-	stopTimer func()
+	mu           sync.Mutex // held while a change of the session commits
+	fresh        bool       // made by an AttachSession that has not succeeded yet
+	owner        ownerName  // the only user who may attach
+	ownerDeleted bool       // the owner was deleted
+	clearing     bool       // partly deleted
+	gone         bool       // not in the tenant any more
+	durable      bool
+	expiry       time.Duration
+	expiresAt    time.Time // while away; zero = never
+	stamped      bool      // expiresAt is written down
+	subs         map[string]*subscription
+	inbound      *inboundQoS2 // nil until the first attach
+	resumeState  []byte       // see Session.SetResumeState
+	epoch        uint64       // epoch of the last attachment; 0 if unknown
+	suspended    bool         // the client may still be connected to another node
+	takeovers    takeoverLimiter
+	holder       *Session
+	will         *will   // nil if none
+	pendingWills []*will // wills of earlier connections awaiting retry
+	timer        uint64  // timer generation, to ignore stale timers
+	stopTimer    func()
 }
 
 // entry returns the session of a client id, made if there is none.
@@ -59,35 +59,35 @@ func (t *tenant) entry(clientID string) (*sessionEntry, error) {
 // forget takes the session out of the tenant.
 func (e *sessionEntry) forget() {
 	e.gone = true
-	e.retireOnces()
+	e.retireInboundQoS2()
 	e.t.mu.Lock()
 	defer e.t.mu.Unlock()
 	delete(e.t.sessions, e.id)
 }
 
 // begin prepares the session for an attachment: as it is, or emptied.
-func (e *sessionEntry) begin(ctx context.Context, a *Attaching, epoch uint64, present bool, owner string) error {
+func (e *sessionEntry) begin(ctx context.Context, a *AttachRequest, epoch uint64, present bool, owner string) error {
 	changed, expiry := owner != e.owner.get(), a.Expiry
 	e.owner.set(owner)
-	if e.adrift && a.Epoch == 0 {
+	if e.suspended && a.Epoch == 0 {
 		e.leaveWill(nil, e.expiry) // another client: the connection before has ended
 	}
 	if err := e.resolveWill(ctx, present, a.Epoch != 0); err != nil {
 		return err
 	}
 	if !present && !e.fresh {
-		e.void = true // set even if clearing fails
+		e.clearing = true // set even if clearing fails
 		if err := e.clear(ctx); err != nil {
 			return err
 		}
-		e.fresh, e.void, e.durable = true, false, false
+		e.fresh, e.clearing, e.durable = true, false, false
 	}
 	durable := expiry > 0 || (present && e.durable)
-	if err := e.readOnces(ctx, durable, present); err != nil {
+	if err := e.loadInboundQoS2(ctx, durable, present); err != nil {
 		return err
 	}
-	if a.Epoch != 0 && a.Numbers != nil {
-		e.onces.adopt(a.Numbers())
+	if a.Epoch != 0 && a.PacketIDs != nil {
+		e.inbound.adopt(a.PacketIDs())
 	}
 	if durable && (!present || expiry != e.expiry || e.stamped || changed || a.Epoch == 0) {
 		if err := e.record(ctx, session.Record{Expiry: expiry}, e.fence(epoch)); err != nil {
@@ -95,7 +95,7 @@ func (e *sessionEntry) begin(ctx context.Context, a *Attaching, epoch uint64, pr
 		}
 	}
 	e.disarm()
-	e.orphan, e.adrift = false, false
+	e.ownerDeleted, e.suspended = false, false
 	e.fresh, e.durable, e.expiry = false, durable, expiry
 	e.expiresAt, e.stamped = time.Time{}, false
 	return nil
@@ -116,7 +116,7 @@ func (e *sessionEntry) state() kernel.SessionState {
 }
 
 // newSubscription chooses between a share group and in-memory delivery.
-func (e *sessionEntry) plan(sub kernel.Subscription) (*subscription, error) {
+func (e *sessionEntry) newSubscription(sub kernel.Subscription) (*subscription, error) {
 	next := &subscription{Subscription: session.Subscription{Subscription: sub}, create: true}
 	if kernel.IsShare(sub.Filter) {
 		addr, create, err := kernel.ParseShare(e.t.name, sub.Filter)
@@ -143,7 +143,7 @@ func (c *Conn) ensure(sub *subscription) error {
 	}
 	t := c.tenant
 	key := topicLockKey(sub.addr.Topic)
-	unlock := t.names.lock(claim{key, false})
+	unlock := t.names.lock(lockRequest{key, false})
 	defer func() { unlock() }()
 	g, ok := t.find(sub.addr)
 	if !ok && !sub.create {
@@ -151,7 +151,7 @@ func (c *Conn) ensure(sub *subscription) error {
 	}
 	if _, there := t.table.Load().Topic(sub.addr.Kind, sub.addr.Topic); !ok && (sub.share || !there) {
 		unlock()
-		unlock = t.names.lock(claim{key, true})
+		unlock = t.names.lock(lockRequest{key, true})
 		if sub.share && sub.fresh {
 			c.resolveSubscription(sub, nil) // the group may have been declared meanwhile
 		}
@@ -190,13 +190,13 @@ func (t *tenant) unhold(g *group) {
 // was one, stays.
 func (e *sessionEntry) undo(ctx context.Context, old, next *subscription) error {
 	if old != nil && old.addr != next.addr {
-		return errors.Join(e.saveAll(ctx, []making{{old: next, next: old}}), e.release(ctx, next))
+		return errors.Join(e.saveAll(ctx, []pendingSubscription{{old: next, next: old}}), e.release(ctx, next))
 	}
 	if old != nil {
 		if next.held != nil {
 			e.t.unhold(next.held)
 		}
-		return e.saveAll(ctx, []making{{old: next, next: old}})
+		return e.saveAll(ctx, []pendingSubscription{{old: next, next: old}})
 	}
 	return errors.Join(e.erase(ctx, next), e.release(ctx, next))
 }
@@ -219,14 +219,14 @@ func (e *sessionEntry) release(ctx context.Context, sub *subscription) error {
 		idle := t.idle(sub.held)
 		t.mu.Unlock()
 		if idle {
-			t.reap(sub.held)
+			t.deleteIdle(sub.held)
 		}
 		return nil
 	}
 	if !sub.Grouped {
 		return nil
 	}
-	unlock := t.names.lock(claim{topicLockKey(sub.addr.Topic), false})
+	unlock := t.names.lock(lockRequest{topicLockKey(sub.addr.Topic), false})
 	g, ok := t.find(sub.addr)
 	var err error
 	last := false
@@ -259,12 +259,12 @@ func (e *sessionEntry) clear(ctx context.Context) error {
 			return err
 		}
 		// A crash here orphans the packet IDs; the loader removes them.
-		if err := e.forgetNumbers(ctx); err != nil {
+		if err := e.dropPacketIDs(ctx); err != nil {
 			return err
 		}
 	}
 	var wg sync.WaitGroup
-	slots := make(chan struct{}, sessionWidth)
+	slots := make(chan struct{}, sessionConcurrency)
 	for _, sub := range e.subs {
 		slots <- struct{}{}
 		wg.Go(func() {
@@ -281,13 +281,13 @@ func (e *sessionEntry) clear(ctx context.Context) error {
 
 // sessionConcurrency is the number of groups created or deleted at once, so that they
 // share commits.
-const sessionWidth = 16
+const sessionConcurrency = 16
 
 // detached discards the session or starts its expiry timer.
 func (e *sessionEntry) detached(expiry time.Duration) {
 	ctx, cancel := e.t.b.changeContext()
 	defer cancel()
-	if !e.durable || expiry <= 0 || e.orphan {
+	if !e.durable || expiry <= 0 || e.ownerDeleted {
 		e.discard(ctx)
 		return
 	}
@@ -318,7 +318,7 @@ func (e *sessionEntry) discard(ctx context.Context) {
 func (e *sessionEntry) arm() {
 	soon := min(stampAfter, max(e.expiry/stampShare, stampSoonest))
 	if left := e.expiresAt.Sub(e.t.b.now()); left > soon && !e.stamped {
-		e.wake(soon, e.stamp)
+		e.wake(soon, e.persistExpiry)
 	} else {
 		e.wake(left, e.discard)
 	}
@@ -350,7 +350,7 @@ func (e *sessionEntry) disarm() {
 
 // persistExpiry stores the expiry time, so that a restart does not extend it, and sets
 // the timer.
-func (e *sessionEntry) stamp(ctx context.Context) {
+func (e *sessionEntry) persistExpiry(ctx context.Context) {
 	if err := e.record(ctx, session.Record{Expiry: e.expiry, ExpiresAt: e.expiresAt}); err == nil {
 		e.stamped = true
 	}
@@ -376,7 +376,7 @@ func (o *ownerName) get() string {
 // locked.
 func (c *Conn) allowSession(e *sessionEntry) error {
 	owner := e.owner.get()
-	if e.fresh || e.orphan || owner == "" || owner == c.identity.User || c.HasTag(kernel.TagAdministrator) {
+	if e.fresh || e.ownerDeleted || owner == "" || owner == c.identity.User || c.HasTag(kernel.TagAdministrator) {
 		return nil
 	}
 	return kernel.Errorf(kernel.CodeLocked, "session", e.id, "the session belongs to another user")
@@ -385,14 +385,14 @@ func (c *Conn) allowSession(e *sessionEntry) error {
 // dropUserSessions discards a deleted user's sessions, so that a new user of that name
 // does not inherit them. Attached sessions end with their connections. The access lock
 // is held.
-func (b *Broker) orphan(user string) {
+func (b *Broker) dropUserSessions(user string) {
 	ctx, cancel := b.changeContext()
 	defer cancel()
 	for _, t := range b.tenants.load() {
 		for _, e := range t.allSessions() {
 			e.mu.Lock()
 			if e.owner.get() == user && !e.gone && !e.fresh {
-				if e.orphan = true; e.holder == nil {
+				if e.ownerDeleted = true; e.holder == nil {
 					e.discard(ctx)
 				}
 			}

@@ -18,7 +18,7 @@ func TestSessionHasAnOwner(t *testing.T) {
 	alice, mallory := userOf(t, b, "alice", ".*", ".*", ".*"), userOf(t, b, "mallory", ".*", ".*", ".*")
 	refused := func(clean bool) {
 		t.Helper()
-		_, _, err := mallory.AttachSession(soon(t), Attaching{ClientID: "dev", Clean: clean, Expiry: time.Hour}, nil)
+		_, _, err := mallory.AttachSession(soon(t), AttachRequest{ClientID: "dev", Clean: clean, Expiry: time.Hour}, nil)
 		wantCode(t, err, kernel.CodeLocked)
 	}
 	s, _ := attach(t, alice, "dev", false, time.Hour)
@@ -48,7 +48,7 @@ func TestSessionHasAnOwner(t *testing.T) {
 		t.Error("an administrator did not get it")
 	}
 	s.Detach(time.Hour)
-	_, _, err := reconnect("alice").AttachSession(soon(t), Attaching{ClientID: "dev", Expiry: time.Hour}, nil)
+	_, _, err := reconnect("alice").AttachSession(soon(t), AttachRequest{ClientID: "dev", Expiry: time.Hour}, nil)
 	wantCode(t, err, kernel.CodeLocked)
 }
 
@@ -67,7 +67,7 @@ func TestSessionWithoutOwner(t *testing.T) {
 		t.Error("the session is not there")
 	}
 	s.Detach(time.Hour)
-	_, _, err := userOf(t, b, "mallory", ".*", ".*", ".*").AttachSession(soon(t), Attaching{ClientID: "old", Expiry: time.Hour}, nil)
+	_, _, err := userOf(t, b, "mallory", ".*", ".*", ".*").AttachSession(soon(t), AttachRequest{ClientID: "old", Expiry: time.Hour}, nil)
 	wantCode(t, err, kernel.CodeLocked)
 }
 
@@ -134,7 +134,7 @@ func TestWithheldBacklog(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		a.Member.Credit(10)
+		a.Consumer.Credit(10)
 		if got := in.wait(t, len(tc.want)); fmt.Sprint(got) != fmt.Sprint(tc.want) {
 			t.Errorf("%s: %v, want %v", tc.conn.identity.User, got, tc.want)
 		}

@@ -12,7 +12,7 @@ import (
 
 func attach(t testing.TB, c *Conn, id string, clean bool, expiry time.Duration) (*Session, bool) {
 	t.Helper()
-	s, present, err := c.AttachSession(soon(t), Attaching{ClientID: id, Clean: clean, Expiry: expiry}, nil)
+	s, present, err := c.AttachSession(soon(t), AttachRequest{ClientID: id, Clean: clean, Expiry: expiry}, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -26,8 +26,8 @@ func subscribe(t testing.TB, s *Session, filter string, qos byte) (*Attachment, 
 	if err != nil {
 		t.Fatalf("subscribe %s: %v", filter, err)
 	}
-	if a.Member != nil {
-		a.Member.Credit(100)
+	if a.Consumer != nil {
+		a.Consumer.Credit(100)
 	}
 	return a, in
 }
@@ -96,7 +96,7 @@ func TestDurableSession(t *testing.T) {
 	in.wait(t, 1) // not settled: it comes back
 	p.topic("plain/name", "x")
 	exact.wait(t, 1)
-	a.Member.Settle(kernel.Accept, 0, 0, 0)
+	a.Consumer.Settle(kernel.Accept, 0, 0, 0)
 	if n := p.exchange("amq.topic", "plain.name", "y"); n != 1 {
 		t.Errorf("a subscribed name is not reached by key: %d", n)
 	}
@@ -114,19 +114,19 @@ func TestDurableSession(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	a.Member.Credit(10)
+	a.Consumer.Credit(10)
 	if got := in.wait(t, 3); !slices.Equal(got, []string{"1", "2", "3"}) {
 		t.Errorf("got %q", got)
 	}
-	a.Member.Settle(kernel.Accept, 0, 0, 2)
+	a.Consumer.Settle(kernel.Accept, 0, 0, 2)
 	// Replacing it loses nothing: what is held stays with the old member.
 	p.topic("a/4", "4")
 	in.wait(t, 4)
 	b2, in2 := subscribe(t, s, "a/+", 1)
 	p.topic("a/5", "5")
 	in2.wait(t, 1)
-	a.Member.Settle(kernel.Accept, 0, in.offset["4"], in.offset["4"])
-	b2.Member.Settle(kernel.Accept, 0, in2.offset["5"], in2.offset["5"])
+	a.Consumer.Settle(kernel.Accept, 0, in.offset["4"], in.offset["4"])
+	b2.Consumer.Settle(kernel.Accept, 0, in2.offset["5"], in2.offset["5"])
 	if existed, err := s.Unsubscribe(soon(t), "a/+"); !existed || err != nil {
 		t.Error(existed, err)
 	}
@@ -205,11 +205,11 @@ func TestShareSubscriptions(t *testing.T) {
 	declare(t, c, QueueSpec{Name: "jobs", Durable: true})
 	subscribe(t, s2, "$share/jobs/jobs", 1)
 	subscribe(t, s2, "$queue/jobs", 1)
-	if info, _ := c.Queue("jobs"); info.Members != 2 {
+	if info, _ := c.Queue("jobs"); info.Consumers != 2 {
 		t.Errorf("%+v", info)
 	}
 	s2.Detach(0)
-	if info, err := c.Queue("jobs"); err != nil || info.Members != 0 {
+	if info, err := c.Queue("jobs"); err != nil || info.Consumers != 0 {
 		t.Errorf("%+v, %v", info, err)
 	}
 }
@@ -245,7 +245,7 @@ func TestTakeover(t *testing.T) {
 	first, second := connect(t, b), connect(t, b)
 	var s1 *Session
 	told := make(chan struct{})
-	s1, _, err := first.AttachSession(soon(t), Attaching{ClientID: "c", Clean: true, Expiry: time.Hour}, func() { close(told) })
+	s1, _, err := first.AttachSession(soon(t), AttachRequest{ClientID: "c", Clean: true, Expiry: time.Hour}, func() { close(told) })
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -314,7 +314,7 @@ func TestSubscribeAll(t *testing.T) {
 	}
 	before := b.node.WAL.Stats().Syncs
 	for i, r := range s.SubscribeAll(soon(t), specs) {
-		if r.Err != nil || r.Attachment.Member == nil || r.Attachment.Subscription.Filter != specs[i].Subscription.Filter {
+		if r.Err != nil || r.Attachment.Consumer == nil || r.Attachment.Subscription.Filter != specs[i].Subscription.Filter {
 			t.Fatalf("%d: %+v", i, r)
 		}
 	}
@@ -331,7 +331,7 @@ func TestSubscribeAll(t *testing.T) {
 			t.Errorf("%d: %+v, want code %d", i, r, want[i])
 		}
 	}
-	if mixed[0].Attachment.Member == mixed[3].Attachment.Member {
+	if mixed[0].Attachment.Consumer == mixed[3].Attachment.Consumer {
 		t.Error("a replaced subscription kept its member")
 	}
 	s.Detach(time.Hour)

@@ -81,7 +81,7 @@ func TestQueueType(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		m, err := c.Join(soon(t), addr, kernel.MemberOptions{Pull: true}, nil)
+		m, err := c.Join(soon(t), addr, kernel.ConsumerOptions{Pull: true}, nil)
 		if err != nil || m.Type() != tc.kind {
 			t.Errorf("a member of %s: %v, type %d", tc.name, err, m.Type())
 		}

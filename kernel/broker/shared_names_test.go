@@ -25,7 +25,7 @@ func TestSubscriptionSurvivesLosingReadOnQueue(t *testing.T) {
 	if err != nil {
 		t.Fatalf("resume the subscription: %v", err)
 	}
-	a.Member.Credit(10)
+	a.Consumer.Credit(10)
 	p.exchange("", "q", "queued while online")
 	p.topic("q", "mqtt")
 	if got, want := in.wait(t, 1), []string{"mqtt"}; !slices.Equal(got, want) {
@@ -40,7 +40,7 @@ func TestQueueDoesNotShortenLogTopic(t *testing.T) {
 		t.Fatal(err)
 	}
 	declare(t, c, QueueSpec{Name: "log", Durable: true, AutoDelete: true, Retention: &kernel.RetainUsed})
-	m, err := c.Join(soon(t), kernel.QueueAddress("/", "log"), kernel.MemberOptions{}, newInbox())
+	m, err := c.Join(soon(t), kernel.QueueAddress("/", "log"), kernel.ConsumerOptions{}, newInbox())
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -14,7 +14,7 @@ import (
 // and shared subscriptions, or otherwise in-memory delivery.
 type Attachment struct {
 	Subscription kernel.Subscription
-	Member       *Member
+	Consumer     *Consumer
 	// Handle identifies the subscription in Offer calls.
 	Handle uint64
 }
@@ -24,8 +24,8 @@ type Attachment struct {
 type SubscribeSpec struct {
 	Subscription kernel.Subscription
 	Handle       uint64
-	To           kernel.Consumer
-	Live         kernel.LiveSubscriber
+	To           kernel.Receiver
+	Live         kernel.TransientSubscriber
 }
 
 // Subscribed is the result of a SubscribeSpec: an Attachment or an error.
@@ -36,7 +36,7 @@ type Subscribed struct {
 }
 
 // Subscribe adds or replaces one subscription, as SubscribeAll does.
-func (h *Session) Subscribe(ctx context.Context, sub kernel.Subscription, handle uint64, to kernel.Consumer, live kernel.LiveSubscriber) (*Attachment, error) {
+func (h *Session) Subscribe(ctx context.Context, sub kernel.Subscription, handle uint64, to kernel.Receiver, live kernel.TransientSubscriber) (*Attachment, error) {
 	out := h.SubscribeAll(ctx, []SubscribeSpec{{sub, handle, to, live}})
 	return out[0].Attachment, out[0].Err
 }
@@ -87,19 +87,19 @@ func oneRound(specs []SubscribeSpec) int {
 }
 
 // pendingSubscription is a subscription being created.
-type making struct {
+type pendingSubscription struct {
 	old, next *subscription
 	err       error
 }
 
 // subscribe makes one round of subscriptions. The session is locked.
 func (h *Session) subscribe(specs []SubscribeSpec, out []Subscribed) {
-	round := make([]making, len(specs))
+	round := make([]pendingSubscription, len(specs))
 	added := 0
 	for i := range specs {
 		m, sub := &round[i], specs[i].Subscription
 		m.old = h.s.subs[sub.Filter]
-		m.next, m.err = h.s.plan(sub)
+		m.next, m.err = h.s.newSubscription(sub)
 		if m.err == nil {
 			m.next.fresh = true
 			h.conn.resolveSubscription(m.next, m.old)
@@ -153,7 +153,7 @@ func (h *Session) releaseReplaced(ctx context.Context, old, next *subscription) 
 		f.retired = nil
 	}
 	if g, ok := t.find(old.addr); ok && old.Grouped {
-		if ready, _, _ := g.place.Count(g.id); ready > 0 {
+		if ready, _, _ := g.dataGroup.Count(g.id); ready > 0 {
 			t.b.log.Warn().Str("client", h.s.id).Str("filter", old.Filter).Int64("messages", ready).
 				Msg("subscriber lost read permission on the queue or topic of the same name; its backlog is discarded")
 		}
@@ -166,9 +166,9 @@ func (h *Session) releaseReplaced(ctx context.Context, old, next *subscription) 
 
 // ensureAll makes the groups of a round side by side, so that they share
 // commits.
-func (h *Session) ensureAll(round []making) {
+func (h *Session) ensureAll(round []pendingSubscription) {
 	var wg sync.WaitGroup
-	slots := make(chan struct{}, sessionWidth)
+	slots := make(chan struct{}, sessionConcurrency)
 	for i := range round {
 		m := &round[i]
 		if m.err != nil || !m.next.reads() {
@@ -184,7 +184,7 @@ func (h *Session) ensureAll(round []making) {
 }
 
 // saveAll persists the subscriptions of a round that need it.
-func (e *sessionEntry) saveAll(ctx context.Context, round []making) error {
+func (e *sessionEntry) saveAll(ctx context.Context, round []pendingSubscription) error {
 	var records []placement.KV
 	for i := range round {
 		if m := &round[i]; m.err == nil && e.durable && (m.old == nil || m.old.Subscription != m.next.Subscription) {

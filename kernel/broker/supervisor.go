@@ -18,27 +18,27 @@ import (
 
 // Supervisor runs a new Broker for each term in which its node leads, and holds the
 // state that survives leader changes. It is safe for concurrent use.
-type Node struct {
+type Supervisor struct {
 	*node.Node
-	cfg      Config
-	log      zerolog.Logger
-	settings Settings
-	limits   Limits
-	now      func() time.Time
-	started  time.Time
-	traffic  traffic
-	away     traffic // clients of other nodes that this node serves
-	doorman  func() *NodeAdmin
+	cfg       Config
+	log       zerolog.Logger
+	settings  Settings
+	limits    Limits
+	now       func() time.Time
+	started   time.Time
+	traffic   traffic
+	remote    traffic // clients of other nodes that this node serves
+	nodeAdmin func() *NodeAdmin
 
-	facade atomic.Pointer[Broker] // the running or starting broker
+	active atomic.Pointer[Broker] // the running or starting broker
 	epochs atomic.Uint64          // session attachments so far; see nextEpoch
 	served atomic.Bool            // a broker has run before, so clients may reattach
 }
 
-// OpenNode opens the node on its data directory. A new node that joins a cluster
+// NewSupervisor opens the node on its data directory. A new node that joins a cluster
 // waits until it is admitted or ctx ends. Errors are those of node.Open.
-func OpenNode(ctx context.Context, cfg Config) (_ *Node, err error) {
-	n := &Node{cfg: cfg, log: cfg.Logger, settings: *DefaultSettings(), limits: cfg.Limits.withDefaults(), now: cfg.Now}
+func NewSupervisor(ctx context.Context, cfg Config) (_ *Supervisor, err error) {
+	n := &Supervisor{cfg: cfg, log: cfg.Logger, settings: *DefaultSettings(), limits: cfg.Limits.withDefaults(), now: cfg.Now}
 	if n.now == nil {
 		n.now = kernel.Now
 	}
@@ -47,15 +47,15 @@ func OpenNode(ctx context.Context, cfg Config) (_ *Node, err error) {
 	}
 	n.started = n.now()
 	discards := kernel.NewDiscards(n.log)
-	n.traffic.discards, n.away.discards = discards, discards
-	n.doorman = sync.OnceValue(func() *NodeAdmin { return &NodeAdmin{n, access.NewAuthenticator(n.settings.Logins, n.log)} })
+	n.traffic.discards, n.remote.discards = discards, discards
+	n.nodeAdmin = sync.OnceValue(func() *NodeAdmin { return &NodeAdmin{n, access.NewAuthenticator(n.settings.Logins, n.log)} })
 	limits := n.limits.Placement
 	limits.RetentionBudget = cmp.Or(limits.RetentionBudget, n.settings.RetentionBudget)
 	n.Node, err = node.Open(ctx, node.Config{
 		DataDir: cfg.DataDir, FS: cfg.FS, KV: cfg.KV, NodeID: cfg.NodeID, Version: cfg.Version, Cluster: cfg.Cluster,
 		Limits: limits, CacheBytes: n.limits.CacheBytes, Now: cfg.Now,
 		Logger: n.log, Registerer: cfg.Registerer, Traffic: &n.traffic, Discards: discards,
-		Serving:      func() bool { return n.facade.Load() != nil },
+		Serving:      func() bool { return n.active.Load() != nil },
 		OnLeadership: n.stopStale, OnFailure: n.failBroker, OnDeadLetters: n.bury, OnKV: n.onKV, OnCorruption: n.onCorruption,
 	})
 	if err != nil {
@@ -64,15 +64,15 @@ func OpenNode(ctx context.Context, cfg Config) (_ *Node, err error) {
 	return n, nil
 }
 
-func (n *Node) failBroker(err error) {
-	if b := n.facade.Load(); b != nil {
+func (n *Supervisor) failBroker(err error) {
+	if b := n.active.Load(); b != nil {
 		b.fail(err)
 	}
 }
 
 // GuestAccess reports whether guest has the default password, and whether local
 // clients without credentials get its permissions. It reads the local catalog replica.
-func (n *Node) GuestAccess() (defaultPassword, anonymous bool) {
+func (n *Supervisor) GuestAccess() (defaultPassword, anonymous bool) {
 	defaultPassword, hasPermissions := access.GuestAccess(n.Catalog.State())
 	return defaultPassword, hasPermissions && n.settings.Anonymous && n.settings.AnonymousUser == ""
 }
@@ -85,7 +85,7 @@ const startWait = 10 * time.Minute
 func Open(cfg Config) (*Broker, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), startWait)
 	defer cancel()
-	n, err := OpenNode(ctx, cfg)
+	n, err := NewSupervisor(ctx, cfg)
 	if err != nil {
 		return nil, err
 	}
@@ -100,7 +100,7 @@ func Open(cfg Config) (*Broker, error) {
 // Serve waits until this node leads and returns a fully loaded broker. The caller closes
 // it after Lost and before the next Serve. After an error the node may still lead, and
 // the caller may retry.
-func (n *Node) Serve(ctx context.Context) (*Broker, error) {
+func (n *Supervisor) Serve(ctx context.Context) (*Broker, error) {
 	for {
 		l, changed, err := n.Terms()
 		if err != nil {
@@ -126,13 +126,13 @@ func (n *Node) Serve(ctx context.Context) (*Broker, error) {
 }
 
 // serve starts the broker for a leadership term.
-func (n *Node) serve(ctx context.Context, l node.Terms) (*Broker, error) {
+func (n *Supervisor) serve(ctx context.Context, l node.Terms) (*Broker, error) {
 	b := newBroker(n, l)
 	if before := n.served.Swap(true); before || !n.Alone() {
-		b.failoverWait = relinkTime
+		b.failoverWait = reattachTimeout
 	}
 	stop := context.AfterFunc(ctx, b.cancel)
-	n.facade.Store(b)
+	n.active.Store(b)
 	if now, _, _ := n.Terms(); now != l { // later changes reach it through stopStale
 		b.leadershipLost()
 	}
@@ -141,7 +141,7 @@ func (n *Node) serve(ctx context.Context, l node.Terms) (*Broker, error) {
 		err = errors.Join(err, ctx.Err())
 	}
 	if err != nil {
-		n.facade.CompareAndSwap(b, nil)
+		n.active.CompareAndSwap(b, nil)
 		return nil, errors.Join(err, b.abandon())
 	}
 	return b, nil
@@ -149,8 +149,8 @@ func (n *Node) serve(ctx context.Context, l node.Terms) (*Broker, error) {
 
 // stopStale stops the broker if its terms are no longer current. The broker may be newer
 // than the change that caused this call.
-func (n *Node) stopStale() {
-	b := n.facade.Load()
+func (n *Supervisor) stopStale() {
+	b := n.active.Load()
 	if b == nil {
 		return // also while the node is still opening
 	}
@@ -160,8 +160,8 @@ func (n *Node) stopStale() {
 }
 
 // bury is placement.Config.Bury.
-func (n *Node) bury(f *placement.Burial) {
-	if b := n.facade.Load(); b != nil {
+func (n *Supervisor) bury(f *placement.DeadLetterBatch) {
+	if b := n.active.Load(); b != nil {
 		b.deadLetter(f)
 		return
 	}
@@ -171,15 +171,15 @@ func (n *Node) bury(f *placement.Burial) {
 }
 
 // onKV passes applied KV writes to the running broker.
-func (n *Node) onKV(index uint64, written []placement.KV) {
-	if b := n.facade.Load(); b != nil {
-		b.retained.wrote(index, written)
+func (n *Supervisor) onKV(index uint64, written []placement.KV) {
+	if b := n.active.Load(); b != nil {
+		b.retained.apply(index, written)
 	}
 }
 
 // onCorruption passes scrub findings to the running broker.
-func (n *Node) onCorruption(topic kernel.TopicID, partition int32, bad placement.Damage) {
-	if b := n.facade.Load(); b != nil {
+func (n *Supervisor) onCorruption(topic kernel.TopicID, partition int32, bad placement.Damage) {
+	if b := n.active.Load(); b != nil {
 		b.scrubbed(topic, partition, bad)
 	}
 }

@@ -14,8 +14,8 @@ func TestLateLeadershipNotification(t *testing.T) {
 		t.Fatal("broker of the current terms was stopped, want it running")
 	}
 	stale := newBroker(b.node, node.Terms{Catalog: b.lead.Catalog, Data: b.lead.Data + 1})
-	b.node.facade.Store(stale)
-	defer b.node.facade.Store(b)
+	b.node.active.Store(stale)
+	defer b.node.active.Store(b)
 	b.node.stopStale()
 	select {
 	case <-stale.Lost():

@@ -39,7 +39,7 @@ type tenant struct {
 	topics   map[kernel.TopicID]*topic
 	groups   map[kernel.GroupAddress]*group
 	sessions map[string]*sessionEntry
-	gone     goneList
+	gone     tombstones
 	waiting  int // provisional topics
 	dropped  bool
 	lives    uint64
@@ -55,14 +55,14 @@ type topic struct {
 // group is one share group on this node. tenant.mu guards the fields that
 // change.
 type group struct {
-	spec  catalog.Group // changes with a declaration
-	id    placement.GroupID
-	place *placement.Group
+	spec      catalog.Group // changes with a declaration
+	id        placement.GroupID
+	dataGroup *placement.Group
 
-	members int  // consumers, pull members not counted
-	used    bool // had a consumer
-	holds   int  // subscriptions that read it; they keep an automatic group alive
-	expiry  expiryEntry
+	consumers int  // consumers, pull members not counted
+	used      bool // had a consumer
+	holds     int  // subscriptions that read it; they keep an automatic group alive
+	expiry    expiryEntry
 
 	unclaimed atomic.Bool // see awaitConsumers
 }
@@ -73,8 +73,8 @@ func (g *group) declared() bool { return g.spec.Queue != nil }
 
 // newGroup is a group as it enters a tenant. The group of a session is held by
 // its one subscription, always.
-func newGroup(place *placement.Group, id placement.GroupID, spec catalog.Group) *group {
-	g := &group{spec: spec, id: id, place: place}
+func newGroup(dataGroup *placement.Group, id placement.GroupID, spec catalog.Group) *group {
+	g := &group{spec: spec, id: id, dataGroup: dataGroup}
 	if spec.Address.IsSession() {
 		g.holds = 1
 	}
@@ -151,7 +151,7 @@ func (t *tenant) addGroup(g *group) {
 	tp := t.topics[g.spec.Topic]
 	tp.groups.put(g)
 	t.groups[g.spec.Address] = g
-	if l, _ := g.place.Limits(g.id); l.Expires > 0 {
+	if l, _ := g.dataGroup.Limits(g.id); l.Expires > 0 {
 		t.expireAfter(g, l.Expires)
 	}
 	if g.holds > 0 {
@@ -211,23 +211,23 @@ func newTopicID() (id kernel.TopicID) {
 
 // tombstones remembers automatically deleted queues, so that late replies do not
 // recreate them. It is bounded and evicts the oldest.
-type goneList struct {
+type tombstones struct {
 	until map[string]time.Time
-	order []goneName
+	order []tombstone
 }
 
-type goneName struct {
+type tombstone struct {
 	name  string
 	until time.Time
 }
 
-func (l *goneList) add(name string, now time.Time) {
+func (l *tombstones) add(name string, now time.Time) {
 	if l.until == nil {
 		l.until = make(map[string]time.Time)
 	}
 	until := now.Add(tombstoneTTL)
 	l.until[name] = until
-	l.order = append(l.order, goneName{name, until})
+	l.order = append(l.order, tombstone{name, until})
 	for len(l.order) > 0 && (len(l.order) > maxTombstones || !now.Before(l.order[0].until)) {
 		first := l.order[0]
 		l.order = l.order[1:]
@@ -237,7 +237,7 @@ func (l *goneList) add(name string, now time.Time) {
 	}
 }
 
-func (l *goneList) has(name string, now time.Time) bool {
+func (l *tombstones) has(name string, now time.Time) bool {
 	until, ok := l.until[name]
 	return ok && now.Before(until)
 }
@@ -319,7 +319,7 @@ func (b *Broker) PutTenant(ctx context.Context, t kernel.Tenant) error {
 }
 
 // dropTimeout is how long a deleted tenant's connections get to close.
-const dropPatience = 5 * time.Second
+const dropTimeout = 5 * time.Second
 
 // DropTenant removes a tenant with everything in it: its connections are closed,
 // its topics, groups, exchanges, sessions, positions and permissions deleted.
@@ -370,7 +370,7 @@ func (b *Broker) emptyTenant(t *tenant) {
 	for _, c := range conns {
 		c.askToEnd(kernel.Errorf(kernel.CodeDropped, "tenant", t.name, "vhost '%s' is deleted", t.name))
 	}
-	limit := time.NewTimer(dropPatience)
+	limit := time.NewTimer(dropTimeout)
 	defer limit.Stop()
 	for _, c := range conns {
 		select {
@@ -389,7 +389,7 @@ func tenantKeys(tenant string) [][]byte {
 	return [][]byte{
 		session.SessionKey(tenant, ""), session.SubscriptionKey(tenant, "", "")[:len(session.SessionKey(tenant, ""))],
 		[]byte(offsetPrefix + tenant + "\x00"), retain.TenantPrefix(tenant), session.WillKey(tenant, ""), session.EpochKey(tenant, ""),
-		[]byte(membershipPrefix + tenant + "\x00"),
+		[]byte(groupMetadataPrefix + tenant + "\x00"),
 	}
 }
 
@@ -406,27 +406,27 @@ func (t *tenant) clear() error {
 		e.mu.Lock()
 		e.disarm()
 		e.forgetWill()
-		e.forgetOwed()
+		e.dropPendingWills()
 		e.gone = true
-		e.retireOnces()
+		e.retireInboundQoS2()
 		e.mu.Unlock()
 	}
 	var errs []error
 	for _, prefix := range tenantKeys(t.name) {
 		errs = append(errs, t.b.dropKeys(prefix, func([]byte) bool { return true }))
 	}
-	return errors.Join(append(errs, t.clearTopics(), t.clearNumbers())...)
+	return errors.Join(append(errs, t.clearTopics(), t.clearPacketIDs())...)
 }
 
 // clearPacketIDs deletes the QoS 2 state of all sessions concurrently.
-func (t *tenant) clearNumbers() error {
+func (t *tenant) clearPacketIDs() error {
 	ctx, cancel := t.b.changeContext()
 	defer cancel()
 	var mu sync.Mutex
 	var errs []error
 	var wg sync.WaitGroup
-	slots := make(chan struct{}, sessionWidth)
-	for _, g := range t.b.places() {
+	slots := make(chan struct{}, sessionConcurrency)
+	for _, g := range t.b.stores() {
 		for _, name := range g.Sessions() {
 			if !strings.HasPrefix(name, t.name+"\x00") {
 				continue
@@ -459,11 +459,11 @@ func (t *tenant) clearTopics() error {
 	defer cancel()
 	errs := make([]error, len(topics))
 	var wg sync.WaitGroup
-	slots := make(chan struct{}, sessionWidth)
+	slots := make(chan struct{}, sessionConcurrency)
 	for i, rt := range topics {
 		slots <- struct{}{}
 		wg.Go(func() {
-			errs[i] = t.b.placeOf(rt.Volatile).DropTopic(ctx, rt.ID, t.b.catalog.Revision())
+			errs[i] = t.b.storeOf(rt.Volatile).DropTopic(ctx, rt.ID, t.b.catalog.Revision())
 			<-slots
 		})
 	}

@@ -20,7 +20,7 @@ import (
 // agree. Only shutdown and changeWait stop it.
 
 // storeOf returns the data group that holds a topic.
-func (b *Broker) placeOf(volatile bool) *placement.Group {
+func (b *Broker) storeOf(volatile bool) *placement.Group {
 	if volatile {
 		return b.volatile
 	}
@@ -38,7 +38,7 @@ func (b *Broker) commit(ctx context.Context, ops ...catalog.Op) error {
 
 // createTopic creates a topic with its groups. The catalog and the data group commit
 // concurrently; after a crash, startup reconciles the data group with the catalog.
-func (t *tenant) makeTopic(ctx context.Context, kt *kernel.Topic, specs ...catalog.Group) (*route.Topic, []*group, error) {
+func (t *tenant) createTopic(ctx context.Context, kt *kernel.Topic, specs ...catalog.Group) (*route.Topic, []*group, error) {
 	b := t.b
 	if t.isDropped() {
 		return nil, nil, noTenant(t.name)
@@ -51,7 +51,7 @@ func (t *tenant) makeTopic(ctx context.Context, kt *kernel.Topic, specs ...catal
 		kt.Placement = volatilePlacement
 	}
 	var ops []catalog.Op
-	listed := b.lists(kt)
+	listed := b.needsCatalog(kt)
 	if listed {
 		ops = append(ops, catalog.PutTopic{Topic: *kt})
 	}
@@ -65,13 +65,13 @@ func (t *tenant) makeTopic(ctx context.Context, kt *kernel.Topic, specs ...catal
 	var groups []*group
 	err := both(
 		func() error { return b.commitCall(ctx, ops...) },
-		func() (err error) { rt, groups, err = b.place(ctx, kt, specs); return err },
+		func() (err error) { rt, groups, err = b.createInStore(ctx, kt, specs); return err },
 	)
 	if err != nil {
 		b.undoTopic(ctx, kt)
 		return nil, nil, err
 	}
-	if !t.enter(rt, groups) {
+	if !t.register(rt, groups) {
 		b.undoTopic(ctx, kt)
 		return nil, nil, noTenant(t.name)
 	}
@@ -79,7 +79,7 @@ func (t *tenant) makeTopic(ctx context.Context, kt *kernel.Topic, specs ...catal
 }
 
 // register adds a topic and its groups, unless the tenant is being deleted.
-func (t *tenant) enter(rt *route.Topic, groups []*group) bool {
+func (t *tenant) register(rt *route.Topic, groups []*group) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.dropped {
@@ -97,20 +97,20 @@ func (t *tenant) enter(rt *route.Topic, groups []*group) bool {
 func (b *Broker) undoTopic(ctx context.Context, kt *kernel.Topic) {
 	ctx, cancel := b.changeFor(ctx) // it may have ended
 	defer cancel()
-	if b.lists(kt) {
+	if b.needsCatalog(kt) {
 		_ = b.commitUndone(ctx, catalog.DropTopic{ID: kt.ID})
 	}
-	_ = b.placeOf(kt.Volatile).DropTopic(ctx, kt.ID, b.catalog.Revision())
+	_ = b.storeOf(kt.Volatile).DropTopic(ctx, kt.ID, b.catalog.Revision())
 }
 
 // createInStore creates a topic's partitions and groups in its data group.
-func (b *Broker) place(ctx context.Context, kt *kernel.Topic, specs []catalog.Group) (*route.Topic, []*group, error) {
-	place := b.placeOf(kt.Volatile)
+func (b *Broker) createInStore(ctx context.Context, kt *kernel.Topic, specs []catalog.Group) (*route.Topic, []*group, error) {
+	dataGroup := b.storeOf(kt.Volatile)
 	parts := make([]placement.PartitionSpec, kt.Partitions)
 	for i := range parts {
 		parts[i] = placement.PartitionSpec{Index: int32(i), Retention: b.retentionOf(kt)}
 	}
-	ids, err := place.CreatePartitions(ctx, kt.ID, parts, b.catalog.Revision())
+	ids, err := dataGroup.CreatePartitions(ctx, kt.ID, parts, b.catalog.Revision())
 	if err != nil {
 		return nil, nil, err
 	}
@@ -120,7 +120,7 @@ func (b *Broker) place(ctx context.Context, kt *kernel.Topic, specs []catalog.Gr
 	}
 	groups := make([]*group, len(specs))
 	for i, spec := range specs {
-		if groups[i], err = b.placeGroup(ctx, place, kt, spec); err != nil {
+		if groups[i], err = b.createGroupInStore(ctx, dataGroup, kt, spec); err != nil {
 			return nil, nil, err
 		}
 	}
@@ -128,20 +128,20 @@ func (b *Broker) place(ctx context.Context, kt *kernel.Topic, specs []catalog.Gr
 }
 
 // createGroupInStore creates a share group in its topic's data group.
-func (b *Broker) placeGroup(ctx context.Context, place *placement.Group, kt *kernel.Topic, spec catalog.Group) (*group, error) {
-	id, err := place.CreateGroup(ctx, placement.GroupSpec{
+func (b *Broker) createGroupInStore(ctx context.Context, dataGroup *placement.Group, kt *kernel.Topic, spec catalog.Group) (*group, error) {
+	id, err := dataGroup.CreateGroup(ctx, placement.GroupSpec{
 		Address: spec.Address, Topic: spec.Topic, Owner: spec.Owner, FromStart: spec.FromStart, Start: spec.Start,
 		AcquiredLimit: spec.AcquiredLimit, Limits: b.limitsOf(kt, &spec),
 	}, b.catalog.Revision())
 	if err != nil {
 		return nil, err
 	}
-	return newGroup(place, id, spec), nil
+	return newGroup(dataGroup, id, spec), nil
 }
 
 // createGroup creates a group on an existing topic. A non-nil next replaces the topic in
 // the same command.
-func (t *tenant) makeGroup(ctx context.Context, kt *kernel.Topic, spec catalog.Group, next *kernel.Topic) (*group, error) {
+func (t *tenant) createGroup(ctx context.Context, kt *kernel.Topic, spec catalog.Group, next *kernel.Topic) (*group, error) {
 	b := t.b
 	spec.Topic = kt.ID
 	var ops, undone []catalog.Op
@@ -158,7 +158,7 @@ func (t *tenant) makeGroup(ctx context.Context, kt *kernel.Topic, spec catalog.G
 	var g *group
 	err := both(
 		func() error { return b.commitCall(ctx, ops...) },
-		func() (err error) { g, err = b.placeGroup(ctx, b.placeOf(on.Volatile), on, spec); return err },
+		func() (err error) { g, err = b.createGroupInStore(ctx, b.storeOf(on.Volatile), on, spec); return err },
 	)
 	if err != nil {
 		if len(ops) > 0 {
@@ -204,7 +204,7 @@ func (t *tenant) dropTopicWith(ctx context.Context, kt *kernel.Topic, unused []k
 	b := t.b
 	t.flushDeadLetters(t.groupsOf(kt.ID)...)
 	var ops []catalog.Op
-	if b.listed(kt) {
+	if b.inCatalog(kt) {
 		ops = append(ops, catalog.DropTopic{ID: kt.ID})
 	}
 	if err := b.commitCall(ctx, append(ops, drops...)...); err != nil {
@@ -214,7 +214,7 @@ func (t *tenant) dropTopicWith(ctx context.Context, kt *kernel.Topic, unused []k
 	t.removeTopic(kt.ID)
 	t.removeExchanges(unused)
 	t.mu.Unlock()
-	return b.placeOf(kt.Volatile).DropTopic(ctx, kt.ID, b.catalog.Revision())
+	return b.storeOf(kt.Volatile).DropTopic(ctx, kt.ID, b.catalog.Revision())
 }
 
 // dropGroup waits for pending dead letters, then deletes a group but not its topic.
@@ -228,7 +228,7 @@ func (t *tenant) dropGroup(ctx context.Context, kt *kernel.Topic, g *group) erro
 	t.mu.Lock()
 	t.removeGroup(g)
 	t.mu.Unlock()
-	return g.place.DropGroup(ctx, g.id, t.b.catalog.Revision())
+	return g.dataGroup.DropGroup(ctx, g.id, t.b.catalog.Revision())
 }
 
 // updateTopic commits changed properties of a topic and enters them.
@@ -248,14 +248,14 @@ func (t *tenant) updateTopic(ctx context.Context, next *kernel.Topic) error {
 // bound to it: for reading, or for writing if they may go with their last
 // binding.
 func (t *tenant) lockTopicFor(name string) (unlock func()) {
-	return t.lockAll(func(table *route.Table) []claim {
-		claims := []claim{{key: topicLockKey(name), write: true}}
-		return append(claims, sourceClaims(table, table.BindingsOf(name))...)
+	return t.lockAll(func(table *route.Table) []lockRequest {
+		locks := []lockRequest{{key: topicLockKey(name), write: true}}
+		return append(locks, sourceLocks(table, table.BindingsOf(name))...)
 	})
 }
 
 // covers reports whether the held locks include the wanted ones.
-func covers(held, want []claim) bool {
+func covers(held, want []lockRequest) bool {
 	have := make(map[string]bool, len(held))
 	for _, c := range held {
 		have[c.key] = have[c.key] || c.write
@@ -337,7 +337,7 @@ func (t *tenant) dropEmptyQueue(ctx context.Context, topic *route.Topic, g *grou
 	// empty queue whose deletion was not confirmed.
 	ctx, cancel := t.b.changeFor(ctx)
 	defer cancel()
-	if err := g.place.DropEmpty(ctx, topic.ID, g.id, t.b.catalog.Revision()); err != nil {
+	if err := g.dataGroup.DropEmpty(ctx, topic.ID, g.id, t.b.catalog.Revision()); err != nil {
 		return err
 	}
 	err := t.dropQueue(ctx, topic, g)
@@ -361,7 +361,7 @@ func (t *tenant) undeclare(ctx context.Context, topic *route.Topic, auto bool) e
 		for _, bd := range t.table.Load().BindingsOf(topic.Name) {
 			ops = append(ops, catalog.DropBinding{Binding: catalog.Binding{Tenant: t.name, Binding: bd}})
 		}
-	} else if t.b.listed(topic.Topic) { // its other groups are not in the catalog
+	} else if t.b.inCatalog(topic.Topic) { // its other groups are not in the catalog
 		ops = append(ops, catalog.DropTopic{ID: topic.ID})
 	}
 	if err := t.b.commit(ctx, ops...); err != nil {

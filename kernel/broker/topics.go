@@ -39,14 +39,14 @@ func (c *Conn) CreateTopic(ctx context.Context, t TopicSpec) (*kernel.Topic, err
 	if t.Partitions < 1 || int(t.Partitions) > c.b.limits.Partitions {
 		return nil, kernel.Errorf(kernel.CodeInvalid, "topic", t.Name, "the number of partitions is not in 1..%d", c.b.limits.Partitions)
 	}
-	defer c.tenant.names.lock(claim{topicLockKey(t.Name), true})()
+	defer c.tenant.names.lock(lockRequest{topicLockKey(t.Name), true})()
 	if _, ok := c.tenant.table.Load().Topic(kernel.Plain, t.Name); ok {
 		return nil, topicExists(t.Name)
 	}
 	kt := &kernel.Topic{Name: t.Name, Partitions: t.Partitions, Retention: t.Retention, Log: true, Isolated: c.isolates(t.Name)}
 	cctx, cancel := c.b.changeFor(ctx)
 	defer cancel()
-	rt, _, err := c.tenant.makeTopic(cctx, kt)
+	rt, _, err := c.tenant.createTopic(cctx, kt)
 	if err != nil {
 		return nil, err
 	}
@@ -79,7 +79,7 @@ func isTemporary(kt *kernel.Topic) bool { return kt.Auto || !kt.ExpiresAt.IsZero
 // keepAsLog gives a temporary topic the lifetime and retention that it would
 // have if the log producer that now writes to it had come first.
 func (t *tenant) keepAsLog(name string) error {
-	defer t.names.lock(claim{topicLockKey(name), true})()
+	defer t.names.lock(lockRequest{topicLockKey(name), true})()
 	topic, ok := t.table.Load().Topic(kernel.Plain, name)
 	if !ok {
 		return noTopic(name)
@@ -140,7 +140,7 @@ func (c *Conn) DeleteTopic(ctx context.Context, name string) error {
 	if err := c.usable(topic); err != nil {
 		return err
 	}
-	if why := t.heldBack(topic.ID); why != "" {
+	if why := t.deleteBlocker(topic.ID); why != "" {
 		return kernel.Errorf(kernel.CodePrecondition, "topic", name, "%s", why)
 	}
 	cctx, cancel := c.b.changeFor(ctx)
@@ -154,7 +154,7 @@ func (c *Conn) DeleteTopic(ctx context.Context, name string) error {
 // deleteBlocker describes the owner group that prevents a topic's deletion, or returns
 // "". Any additional group does, because it would miss later publishes. The topic's own
 // group does while it has consumers or unsettled records. The topic's name lock is held.
-func (t *tenant) heldBack(id kernel.TopicID) string {
+func (t *tenant) deleteBlocker(id kernel.TopicID) string {
 	var own *group
 	t.mu.Lock()
 	for g := range t.topics[id].groups.all() {
@@ -167,13 +167,13 @@ func (t *tenant) heldBack(id kernel.TopicID) string {
 			own = g
 		}
 	}
-	read := own != nil && (own.members > 0 || own.holds > 0)
+	read := own != nil && (own.consumers > 0 || own.holds > 0)
 	t.mu.Unlock()
 	if read {
 		return "the topic is a queue with consumers"
 	}
 	if own != nil { // Stats may miss the latest publishes
-		if ready, held, _ := own.place.Count(own.id); ready+held > 0 {
+		if ready, held, _ := own.dataGroup.Count(own.id); ready+held > 0 {
 			return "the topic is a queue with unacknowledged messages"
 		}
 	}
@@ -247,7 +247,7 @@ func (c *Conn) Partition(t *kernel.Topic, index int32) (*Partition, error) {
 		return nil, err
 	}
 	var err error
-	p.Partition, err = c.b.placeOf(rt.Volatile).Partition(placement.PartitionID(rt.Parts[index]))
+	p.Partition, err = c.b.storeOf(rt.Volatile).Partition(placement.PartitionID(rt.Parts[index]))
 	return p, err
 }
 

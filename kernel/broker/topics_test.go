@@ -51,7 +51,7 @@ func TestDeleteTopicHeldBack(t *testing.T) {
 	s, _ = attach(t, connect(t, b), "reader", false, time.Hour)
 	gone("$share/news/news", s)
 	declare(t, c, QueueSpec{Name: "news", Durable: true})
-	m, in := consume(t, c, "news", kernel.MemberOptions{}, 10)
+	m, in := consume(t, c, "news", kernel.ConsumerOptions{}, 10)
 	refused("a queue that has consumers")
 	publisher(t, c).topic("news", "x")
 	in.wait(t, 1)
@@ -192,11 +192,11 @@ func TestStatus(t *testing.T) {
 	declare(t, c, QueueSpec{Name: "$share/g/q", Durable: true})
 	p := publisher(t, c)
 	p.exchange("", "q", "1")
-	m, in := consume(t, c, "q", kernel.MemberOptions{}, 1)
+	m, in := consume(t, c, "q", kernel.ConsumerOptions{}, 1)
 	in.wait(t, 1)
 	var o Overview
 	until(t, "what is held is counted", func() bool { o = b.Overview(); return o.Held > 0 })
-	if o.Queues != 3 || o.Connections != 1 || o.Members != 1 || o.Held != 1 || o.Ready != 1 || o.Exchanges != 6 || o.Syncs == 0 {
+	if o.Queues != 3 || o.Connections != 1 || o.Consumers != 1 || o.Held != 1 || o.Ready != 1 || o.Exchanges != 6 || o.Syncs == 0 {
 		t.Errorf("%+v", o)
 	}
 	names := []string{}
@@ -281,7 +281,7 @@ func TestDrain(t *testing.T) {
 		t.Fatal(err)
 	}
 	declare(t, stubborn, QueueSpec{Name: "q", Durable: true})
-	_, in := consume(t, stubborn, "q", kernel.MemberOptions{}, 1)
+	_, in := consume(t, stubborn, "q", kernel.ConsumerOptions{}, 1)
 	go func() {
 		<-asked
 		polite.Close()
@@ -348,7 +348,7 @@ func churn(t *testing.T, c *Conn, p *Publisher, w, i int) {
 		_, err = p.ToExchange(x.Name, "a.b", &kernel.Record{Value: []byte("v")}, kernel.PublishOptions{}, uint64(i*10+n))
 		check(err)
 	}
-	m, err := c.Join(ctx, kernel.QueueAddress("/", q), kernel.MemberOptions{AutoSettle: true}, newInbox())
+	m, err := c.Join(ctx, kernel.QueueAddress("/", q), kernel.ConsumerOptions{AutoSettle: true}, newInbox())
 	check(err)
 	if err == nil {
 		m.Credit(3)

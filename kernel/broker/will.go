@@ -18,8 +18,8 @@ import (
 const (
 	// willRetry is the delay before retrying a will; graceRetry applies during the
 	// failover grace period.
-	willRetry   = 5 * time.Second
-	gatherRetry = 100 * time.Millisecond
+	willRetry  = 5 * time.Second
+	graceRetry = 100 * time.Millisecond
 	// maxWillTries limits the attempts for a will that is only in memory.
 	maxWillTries = 50
 )
@@ -30,7 +30,7 @@ type will struct {
 	kernel.Will
 	identity kernel.Identity
 	protocol kernel.Protocol
-	kept     bool      // persisted in the KV state
+	stored   bool      // persisted in the KV state
 	key      []byte    // KV key, if stored
 	due      time.Time // zero while connected
 	stop     func()    // stops the timer; may be nil
@@ -54,11 +54,11 @@ func (h *Session) SetWill(ctx context.Context, w *kernel.Will) error {
 			return err
 		}
 	}
-	next := &will{Will: w.Clone(), identity: h.conn.identity, protocol: h.conn.about.Protocol, kept: h.s.durable, key: h.s.willKey()}
+	next := &will{Will: w.Clone(), identity: h.conn.identity, protocol: h.conn.about.Protocol, stored: h.s.durable, key: h.s.willKey()}
 	if h.s.will.same(next) {
 		return nil // already set by the resumed connection
 	}
-	if next.kept {
+	if next.stored {
 		cctx, cancel := h.conn.b.changeContext()
 		defer cancel()
 		if err := h.s.saveWill(cctx, next, h.s.moved(h.epoch)); err != nil {
@@ -82,7 +82,7 @@ func (h *Session) DropWill() error {
 
 // same reports whether w is not yet due and equals o.
 func (w *will) same(o *will) bool {
-	return w != nil && w.due.IsZero() && w.stop == nil && w.kept == o.kept && w.identity == o.identity &&
+	return w != nil && w.due.IsZero() && w.stop == nil && w.stored == o.stored && w.identity == o.identity &&
 		w.protocol == o.protocol && reflect.DeepEqual(w.Will, o.Will)
 }
 
@@ -97,7 +97,7 @@ func (w *will) record(key []byte) placement.KV {
 }
 
 // saveWill persists a will, and moves a pending one out of its way if moved is set.
-func (e *sessionEntry) saveWill(ctx context.Context, w *will, moved *moving) error {
+func (e *sessionEntry) saveWill(ctx context.Context, w *will, moved *willMove) error {
 	list := []placement.KV{w.record(w.key)}
 	if moved != nil {
 		list = append(list, moved.w.record(moved.key))
@@ -117,7 +117,7 @@ func (e *sessionEntry) dropWill(ctx context.Context) error {
 	if w == nil {
 		return nil
 	}
-	if w.kept {
+	if w.stored {
 		if err := e.t.b.durable.Put(ctx, []placement.KV{{Key: w.key}}); err != nil {
 			return err
 		}
@@ -143,9 +143,9 @@ func (w *will) disarm() {
 
 // resolveWill handles a waiting will on attach. It is dropped if the session resumes,
 // kept if the same connection resumes, and otherwise published.
-func (e *sessionEntry) resolveWill(ctx context.Context, goesOn, linked bool) error {
+func (e *sessionEntry) resolveWill(ctx context.Context, resumes, linked bool) error {
 	switch {
-	case !goesOn:
+	case !resumes:
 		e.publishWill(nil)
 	case !linked:
 		return e.dropWill(ctx)
@@ -185,14 +185,14 @@ func (e *sessionEntry) armWill(wait time.Duration) {
 		defer e.mu.Unlock()
 		if e.will == w && e.holder == nil {
 			w.stop = nil
-			e.giveUp()
+			e.fenceAttachment()
 			e.publishWill(nil)
 		}
 	})
 }
 
 // isTransient reports whether a retry may succeed.
-func isPassing(err error) bool {
+func isTransient(err error) bool {
 	switch kernel.CodeOf(err) {
 	case kernel.CodeUnavailable, kernel.CodeLimit, kernel.CodePressure, kernel.CodeUnknown:
 		return true
@@ -220,15 +220,15 @@ func (e *sessionEntry) sendWill(c *Conn, w *will) error {
 		r.Headers = append(slices.Clone(r.Headers), kernel.Header{Key: kernel.HeaderExpiresAt, Value: []byte(at)})
 	}
 	p := c.Publisher(willOutcome{b, e.id, w.Topic})
-	if !w.kept && !w.Retain {
+	if !w.stored && !w.Retain {
 		_, err := p.ToTopic(w.Topic, &r, 0)
 		return err
 	}
-	k := &keeping{retain: w.Retain}
-	if w.kept {
+	k := &kvWrites{retain: w.Retain}
+	if w.stored {
 		k.puts = []placement.KV{{Key: w.key}}
 	}
-	_, err := p.keep(k, func() (int, error) { return p.ToTopic(w.Topic, &r, 0) })
+	_, err := p.withKV(k, func() (int, error) { return p.ToTopic(w.Topic, &r, 0) })
 	return err
 }
 
@@ -279,15 +279,15 @@ func (l *loader) loadWills() error {
 			e = &sessionEntry{t: t, id: client, durable: true}
 			w.due = now
 		} else if w.overdue(now) {
-			e.owed = append(e.owed, w)
+			e.pendingWills = append(e.pendingWills, w)
 			l.timers = append(l.timers, func() {
 				e.mu.Lock()
 				defer e.mu.Unlock()
-				e.payLater(w, 0)
+				e.scheduleWill(w, 0)
 			})
 			return nil
 		} else if w.due.IsZero() {
-			e.adrift = l.b.failoverWait > 0
+			e.suspended = l.b.failoverWait > 0
 			w.due = now.Add(max(min(w.Delay, e.expiry), l.b.failoverWait))
 		}
 		list = append(list, found{e, w})
@@ -314,7 +314,7 @@ func wakeWill(tenant string, kept session.Will, key []byte) (*will, error) {
 	return &will{
 		Will:     kernel.Will{Topic: kept.Topic, Record: r, Expiry: kept.Expiry, Delay: kept.Delay, Retain: kept.Retain},
 		identity: kernel.Identity{User: kept.User, Tenant: tenant, Anonymous: kept.Anonymous},
-		protocol: kernel.Protocol(kept.Protocol), kept: true, key: key, due: kept.DueAt,
+		protocol: kernel.Protocol(kept.Protocol), stored: true, key: key, due: kept.DueAt,
 	}, nil
 }
 
@@ -332,25 +332,25 @@ func (e *sessionEntry) publishWill(c *Conn) {
 	}
 	w.disarm()
 	e.will = nil
-	e.owed = append(e.owed, w)
-	e.pay(c, w)
+	e.pendingWills = append(e.pendingWills, w)
+	e.tryPublishWill(c, w)
 }
 
 // tryPublishWill makes one attempt to publish a pending will. The session must be
 // locked.
-func (e *sessionEntry) pay(c *Conn, w *will) {
+func (e *sessionEntry) tryPublishWill(c *Conn, w *will) {
 	b := e.t.b
 	err := e.sendWill(c, w)
-	if err != nil && isPassing(err) && (w.kept || w.tries < maxWillTries) {
-		e.owe(w, err)
+	if err != nil && isTransient(err) && (w.stored || w.tries < maxWillTries) {
+		e.retryWill(w, err)
 		return // a persisted will is published by the next start at the latest
 	}
-	e.owed = slices.DeleteFunc(e.owed, func(o *will) bool { return o == w })
+	e.pendingWills = slices.DeleteFunc(e.pendingWills, func(o *will) bool { return o == w })
 	if err == nil {
 		return
 	}
 	b.node.Discards.Add(kernel.DiscardWill, 1, kernel.DiscardSource{Tenant: e.t.name, Client: e.id, Topic: w.Topic, Err: err})
-	if !w.kept {
+	if !w.stored {
 		return
 	}
 	ctx, cancel := b.changeContext()
@@ -361,15 +361,15 @@ func (e *sessionEntry) pay(c *Conn, w *will) {
 }
 
 // retryWill schedules another attempt, which the next leader takes over if necessary.
-func (e *sessionEntry) owe(w *will, why error) {
+func (e *sessionEntry) retryWill(w *will, why error) {
 	b := e.t.b
 	wait := willRetry
 	if b.alarms.InGracePeriod() {
-		wait = gatherRetry
+		wait = graceRetry
 	} else {
 		b.log.Warn().Err(why).Str("session", e.id).Str("topic", w.Topic).Msg("failed to publish a will; will retry")
 	}
-	if w.tries++; w.tries == 1 && w.kept { // otherwise the next leader would assume that the client is connected
+	if w.tries++; w.tries == 1 && w.stored { // otherwise the next leader would assume that the client is connected
 		w.due = b.now()
 		ctx, cancel := b.changeContext()
 		defer cancel()
@@ -377,20 +377,20 @@ func (e *sessionEntry) owe(w *will, why error) {
 			b.log.Warn().Err(err).Str("session", e.id).Msg("failed to persist a will's due time; a failover may delay it")
 		}
 	}
-	e.payLater(w, wait)
+	e.scheduleWill(w, wait)
 }
 
 // scheduleWill calls tryPublishWill after wait.
-func (e *sessionEntry) payLater(w *will, wait time.Duration) {
+func (e *sessionEntry) scheduleWill(w *will, wait time.Duration) {
 	if e.t.b.ctx.Err() != nil {
 		return
 	}
 	w.stop = e.t.b.after(wait, func() {
 		e.mu.Lock()
 		defer e.mu.Unlock()
-		if slices.Contains(e.owed, w) {
+		if slices.Contains(e.pendingWills, w) {
 			w.stop = nil
-			e.pay(nil, w)
+			e.tryPublishWill(nil, w)
 		}
 	})
 }
@@ -399,27 +399,27 @@ func (e *sessionEntry) payLater(w *will, wait time.Duration) {
 func (w *will) overdue(now time.Time) bool { return !w.due.IsZero() && !w.due.After(now) }
 
 // willMove moves a stored will to another key.
-type moving struct {
+type willMove struct {
 	w   *will
 	key []byte
 }
 
 // moved returns the move that frees the session's will key from a pending will, or nil.
 // The new key contains the epoch and cannot collide with a client ID.
-func (e *sessionEntry) moved(epoch uint64) *moving {
+func (e *sessionEntry) moved(epoch uint64) *willMove {
 	key := e.willKey()
-	for _, w := range e.owed {
-		if w.kept && bytes.Equal(w.key, key) {
-			return &moving{w, session.OwedWillKey(e.t.name, e.id, epoch)}
+	for _, w := range e.pendingWills {
+		if w.stored && bytes.Equal(w.key, key) {
+			return &willMove{w, session.PendingWillKey(e.t.name, e.id, epoch)}
 		}
 	}
 	return nil
 }
 
 // dropPendingWills cancels pending wills when their tenant is deleted.
-func (e *sessionEntry) forgetOwed() {
-	for _, w := range e.owed {
+func (e *sessionEntry) dropPendingWills() {
+	for _, w := range e.pendingWills {
 		w.disarm()
 	}
-	e.owed = nil
+	e.pendingWills = nil
 }

@@ -43,7 +43,7 @@ func (w *wills) client(id string, clean bool, expiry, delay time.Duration, value
 	w.t.Helper()
 	c := connect(w.t, w.b)
 	var s *Session
-	s, _, err := c.AttachSession(soon(w.t), Attaching{ClientID: id, Clean: clean, Expiry: expiry}, func() { go s.Detach(expiry) })
+	s, _, err := c.AttachSession(soon(w.t), AttachRequest{ClientID: id, Clean: clean, Expiry: expiry}, func() { go s.Detach(expiry) })
 	if err != nil {
 		w.t.Fatal(err)
 	}
@@ -168,7 +168,7 @@ func TestWillsOutliveTheNode(t *testing.T) {
 	if err != nil || !present {
 		t.Fatal(present, err)
 	}
-	a.Member.Credit(100)
+	a.Consumer.Credit(100)
 	got := in.wait(t, 2)
 	slices.Sort(got)
 	if !slices.Equal(got, []string{"2", "6"}) {
@@ -190,7 +190,7 @@ func TestWillsOutliveTheNode(t *testing.T) {
 	if a, err = keep.Attach(soon(t), kernel.Subscription{Filter: "will/#", QoS: 1}, 0, in, in); err != nil {
 		t.Fatal(err)
 	}
-	a.Member.Credit(100)
+	a.Consumer.Credit(100)
 	got = in.wait(t, 3) // two were not settled
 	slices.Sort(got)
 	if !slices.Equal(got, []string{"2", "3", "6"}) {
@@ -344,7 +344,7 @@ func TestOwedWillOutlivesTheNode(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		a.Member.Credit(100)
+		a.Consumer.Credit(100)
 		got := in.wait(t, 3)
 		slices.Sort(got)
 		if !slices.Equal(got, []string{"1", "2", "3"}) {

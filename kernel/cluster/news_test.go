@@ -141,7 +141,7 @@ func TestADeadlineOfWholeEndsNoConnection(t *testing.T) {
 	before := n.links.known(other.Raft, other.Address)
 	ctx, cancel := context.WithTimeout(t.Context(), 0)
 	defer cancel()
-	if n.Whole(ctx, placedGroup); before == nil || n.links.known(other.Raft, other.Address) != before {
+	if n.FullyReplicated(ctx, placedGroup); before == nil || n.links.known(other.Raft, other.Address) != before {
 		t.Error("the connection has not outlasted the deadline")
 	}
 }

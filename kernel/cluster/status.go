@@ -70,7 +70,7 @@ func (n *Node) status(since time.Time) kernel.ClusterStatus {
 // describe says what a member does, by what it has told (nil = nothing); votes are
 // those of each group by Raft name.
 func (n *Node) describe(m Member, info *Info, votes map[uint32]map[string]bool) kernel.ClusterNode {
-	out := kernel.ClusterNode{Name: m.Node, Address: m.Address, Draining: m.Draining, Version: m.Version, Fronts: m.Fronts}
+	out := kernel.ClusterNode{Name: m.Node, Address: m.Address, Draining: m.Draining, Version: m.Version, Listeners: m.Fronts}
 	if m.Self {
 		own := n.info()
 		info = &own
@@ -87,11 +87,11 @@ func (n *Node) describe(m Member, info *Info, votes map[uint32]map[string]bool) 
 	for i := range groups {
 		id := groups[i].ID
 		g := told[id]
-		rep := kernel.ClusterReplica{Group: id, Votes: votes[id][m.Raft], Whole: g.Whole, Applied: g.Applied, Leads: info != nil && g.Leader == m.Raft}
+		rep := kernel.ClusterReplica{Group: id, Votes: votes[id][m.Raft], FullyReplicated: g.Whole, Applied: g.Applied, Leads: info != nil && g.Leader == m.Raft}
 		if rep.Leads {
 			leads++
 		}
-		voter, whole = voter && rep.Votes, whole && rep.Whole
+		voter, whole = voter && rep.Votes, whole && rep.FullyReplicated
 		out.Replicas = append(out.Replicas, rep)
 	}
 	switch {
@@ -113,9 +113,9 @@ func (n *Node) describe(m Member, info *Info, votes map[uint32]map[string]bool) 
 	return out
 }
 
-// Whole returns the Raft names of the other replicas of a group that say that they are
+// FullyReplicated returns the Raft names of the other replicas of a group that say that they are
 // whole, asking them now, for a second at most. Implements placement.Census.
-func (n *Node) Whole(ctx context.Context, group uint32) []string {
+func (n *Node) FullyReplicated(ctx context.Context, group uint32) []string {
 	var mu sync.Mutex
 	var out []string
 	n.askAll(ctx, n.others(), func(raftID string) {

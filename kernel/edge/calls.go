@@ -60,8 +60,8 @@ func (c *Conn) DeclareQueue(ctx context.Context, q broker.QueueSpec) (info broke
 		if info, err = l.DeclareQueue(ctx, q); err != nil || q.Durable && !q.Exclusive {
 			return err
 		}
-		q.Name, q.Again = info.Name, true
-		return c.note(l, func(m *memory) bool { return m.queue(q, info.Listed) })
+		q.Name, q.Redeclare = info.Name, true
+		return c.note(l, func(m *memory) bool { return m.queue(q, info.Replicated) })
 	})
 	return info, err
 }

@@ -35,7 +35,7 @@ func (h *leaving) gone(ctx context.Context) error {
 	return ctx.Err()
 }
 
-func (l leavingLink) AttachSession(ctx context.Context, a broker.Attaching, taken func()) (Session, bool, error) {
+func (l leavingLink) AttachSession(ctx context.Context, a broker.AttachRequest, taken func()) (Session, bool, error) {
 	s, present, err := l.Link.AttachSession(ctx, a, taken)
 	return leavingSession{s, l.h}, present, err
 }
@@ -44,7 +44,7 @@ func (s leavingSession) Attach(ctx context.Context, _ broker.SubscribeSpec) (Ses
 	return nil, s.h.gone(ctx)
 }
 
-func (l leavingLink) Join(ctx context.Context, _ kernel.GroupAddress, _ kernel.MemberOptions, _ Pool, _ kernel.Consumer) (Member, error) {
+func (l leavingLink) Join(ctx context.Context, _ kernel.GroupAddress, _ kernel.ConsumerOptions, _ Pool, _ kernel.Receiver) (Member, error) {
 	return nil, l.h.gone(ctx)
 }
 
@@ -59,7 +59,7 @@ func TestNobodyHearsOfAnEndThatIsHis(t *testing.T) {
 		"member": func(w *world, c *Conn) *phone {
 			p := newPhone()
 			w.declare(c, newQueue)
-			_, err := c.Join(soon(t), kernel.QueueAddress("/", "q"), kernel.MemberOptions{}, nil, p)
+			_, err := c.Join(soon(t), kernel.QueueAddress("/", "q"), kernel.ConsumerOptions{}, nil, p)
 			must(t, err)
 			return p
 		},

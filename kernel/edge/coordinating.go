@@ -12,9 +12,9 @@ import (
 // are those of broker.Broker.
 type Coordinating interface {
 	Coordinators(ctx context.Context, p kernel.Protocol) (broker.Coordination, error)
-	Membership(ctx context.Context, by broker.Office, tenant, group string) ([]byte, error)
-	KeepMembership(ctx context.Context, by broker.Office, tenant, group string, value []byte) error
-	Memberships(ctx context.Context, by broker.Office, tenant string) ([]string, error)
+	GroupMetadata(ctx context.Context, by broker.FencingToken, tenant, group string) ([]byte, error)
+	PutGroupMetadata(ctx context.Context, by broker.FencingToken, tenant, group string, value []byte) error
+	StoredGroups(ctx context.Context, by broker.FencingToken, tenant string) ([]string, error)
 }
 
 // Coordinators is Coordinating.Coordinators.
@@ -22,17 +22,17 @@ func (e *Edge) Coordinators(ctx context.Context, p kernel.Protocol) (broker.Coor
 	return told(ctx, e, func(h *served) (broker.Coordination, error) { return h.Coordinators(ctx, p) })
 }
 
-// Membership is Coordinating.Membership.
-func (e *Edge) Membership(ctx context.Context, by broker.Office, tenant, group string) ([]byte, error) {
-	return told(ctx, e, func(h *served) ([]byte, error) { return h.Membership(ctx, by, tenant, group) })
+// GroupMetadata is Coordinating.Membership.
+func (e *Edge) GroupMetadata(ctx context.Context, by broker.FencingToken, tenant, group string) ([]byte, error) {
+	return told(ctx, e, func(h *served) ([]byte, error) { return h.GroupMetadata(ctx, by, tenant, group) })
 }
 
-// KeepMembership is Coordinating.KeepMembership. A host that is lost may have kept it.
-func (e *Edge) KeepMembership(ctx context.Context, by broker.Office, tenant, group string, value []byte) error {
-	return e.ask(ctx, func(h *served) error { return h.KeepMembership(ctx, by, tenant, group, value) })
+// PutGroupMetadata is Coordinating.PutGroupMetadata. A host that is lost may have kept it.
+func (e *Edge) PutGroupMetadata(ctx context.Context, by broker.FencingToken, tenant, group string, value []byte) error {
+	return e.ask(ctx, func(h *served) error { return h.PutGroupMetadata(ctx, by, tenant, group, value) })
 }
 
-// Memberships is Coordinating.Memberships.
-func (e *Edge) Memberships(ctx context.Context, by broker.Office, tenant string) ([]string, error) {
-	return told(ctx, e, func(h *served) ([]string, error) { return h.Memberships(ctx, by, tenant) })
+// StoredGroups is Coordinating.Memberships.
+func (e *Edge) StoredGroups(ctx context.Context, by broker.FencingToken, tenant string) ([]string, error) {
+	return told(ctx, e, func(h *served) ([]string, error) { return h.StoredGroups(ctx, by, tenant) })
 }

@@ -42,12 +42,12 @@ var newQueue = broker.QueueSpec{Name: "q", Durable: true}
 type world struct {
 	*Edge
 	t    testing.TB
-	node *broker.Node
+	node *broker.Supervisor
 	now  *broker.Broker
 }
 
 func newWorld(t testing.TB) *world {
-	n, err := broker.OpenNode(soon(t), broker.Config{DataDir: t.TempDir(), Logger: zerolog.Nop()})
+	n, err := broker.NewSupervisor(soon(t), broker.Config{DataDir: t.TempDir(), Logger: zerolog.Nop()})
 	must(t, err)
 	w := &world{Edge: New(Config{Counters: n.Counters, Logger: zerolog.Nop()}), t: t, node: n}
 	t.Cleanup(func() {
@@ -172,7 +172,7 @@ func (w *world) join(c *Conn, queue string, under Pool, r *reader) Member {
 	w.t.Helper()
 	addr, err := c.Address(queue)
 	must(w.t, err)
-	m, err := c.Join(soon(w.t), addr, kernel.MemberOptions{}, under, r)
+	m, err := c.Join(soon(w.t), addr, kernel.ConsumerOptions{}, under, r)
 	must(w.t, err)
 	return m
 }

@@ -54,9 +54,9 @@ type Link interface {
 	Unbind(ctx context.Context, b kernel.Binding) error
 
 	Address(name string) (kernel.GroupAddress, error)
-	// Join adds a member; opt.Pool is nil, and pool, which NewPool of the same link has
+	// Join adds a member; opt.Pool is nil, and pool, which NewSharedPrefetch of the same link has
 	// made, or nil, takes its place.
-	Join(ctx context.Context, addr kernel.GroupAddress, opt kernel.MemberOptions, pool Pool, to kernel.Consumer) (Member, error)
+	Join(ctx context.Context, addr kernel.GroupAddress, opt kernel.ConsumerOptions, pool Pool, to kernel.Receiver) (Member, error)
 	NewPool(limit int) Pool
 	Publisher(done kernel.Completion) Publisher
 }
@@ -76,9 +76,9 @@ type Member interface {
 	// offsets anew.
 	Volatile() bool
 	Credit(n int)
-	// Pool puts the member under a pool of its link; held is called once, while nothing
+	// SetSharedPrefetch puts the member under a pool of its link; held is called once, while nothing
 	// is handed out to it, and says how much it holds.
-	Pool(pool Pool, held func() int)
+	SetSharedPrefetch(pool Pool, held func() int)
 	Settle(o kernel.Outcome, partition int32, first, last int64)
 	Acquire(max int, fn func(batch []kernel.Delivery, ready int64)) error
 	Stop()

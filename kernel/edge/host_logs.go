@@ -29,7 +29,7 @@ type Logs interface {
 
 	// CommitOffsets commits what members of a group have asked its coordinator for:
 	// CodeFenced if that is another one (broker.Conn.Coordinates).
-	CommitOffsets(ctx context.Context, coordinator broker.Tenure, group string, commits []broker.OffsetCommit) error
+	CommitOffsets(ctx context.Context, coordinator broker.CoordinatorEpoch, group string, commits []broker.OffsetCommit) error
 	Offsets(ctx context.Context, group string) ([]broker.OffsetCommit, error)
 	OffsetGroups(ctx context.Context) ([]string, error)
 	DeleteOffsets(ctx context.Context, group string) error

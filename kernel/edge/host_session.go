@@ -14,7 +14,7 @@ type Sessions interface {
 	// AttachSession is broker.Conn.AttachSession. taken is called once at most, from
 	// any goroutine, when another connection wants the session: it is to be detached
 	// then. It is not called when the host is lost.
-	AttachSession(ctx context.Context, a broker.Attaching, taken func()) (s Session, present bool, err error)
+	AttachSession(ctx context.Context, a broker.AttachRequest, taken func()) (s Session, present bool, err error)
 }
 
 // Session is a session that a link holds (broker.Session). It ends with its link.
@@ -35,14 +35,14 @@ type Session interface {
 	RetainedAgain(name string, version uint64) (r kernel.Record, ok bool, err error)
 	SetWill(ctx context.Context, w *kernel.Will) error
 	DropWill() error
-	Pins(ctx context.Context) ([]broker.SessionPin, error)
-	PinNumber(id kernel.PinID, done kernel.Completion) error
-	Unpin(id kernel.PinID)
-	// Keep leaves a text with the session for the connection that takes it next, as
+	QoS2Deliveries(ctx context.Context) ([]broker.SessionDelivery, error)
+	ReservePacketID(id kernel.QoS2ID, done kernel.Completion) error
+	CompleteQoS2(id kernel.QoS2ID)
+	// SetResumeState leaves a text with the session for the connection that takes it next, as
 	// long as the host serves and the session lasts; Kept returns it, once. Before
 	// Detach.
-	Keep(b []byte)
-	Kept() ([]byte, error)
+	SetResumeState(b []byte)
+	TakeResumeState() ([]byte, error)
 	// Detach is broker.Session.Detach, Suspend broker.Session.Suspend. Both are
 	// idempotent; when they return no callback of a member or a feed is running or
 	// will come, but outcomes of pins, which may.
@@ -62,15 +62,15 @@ type Subscribed struct {
 type SessionMember interface {
 	Credit(n int)
 	Settle(o kernel.Outcome, partition int32, first, last int64)
-	Pin(id kernel.PinID, partition int32, offset int64)
-	Take(id kernel.PinID, partition int32, offset int64)
-	Refuse(id kernel.PinID, partition int32, offset int64)
-	Unpin(id kernel.PinID)
-	// Hold is broker.Member.Hold; of a host that is lost meanwhile nothing is held.
-	Hold(places []kernel.Place) []bool
+	BindQoS2(id kernel.QoS2ID, partition int32, offset int64)
+	AcceptQoS2(id kernel.QoS2ID, partition int32, offset int64)
+	RejectQoS2(id kernel.QoS2ID, partition int32, offset int64)
+	CompleteQoS2(id kernel.QoS2ID)
+	// Reacquire is broker.Member.Hold; of a host that is lost meanwhile nothing is held.
+	Reacquire(places []kernel.RecordID) []bool
 	// Read is broker.Member.Read. An error says that it is not known whether the record
 	// is there.
-	Read(p kernel.Place, fn func(*kernel.View)) (ok bool, err error)
+	Read(p kernel.RecordID, fn func(*kernel.View)) (ok bool, err error)
 }
 
 // Cursor reads what is retained (broker.Retained). For one goroutine.
@@ -82,10 +82,10 @@ type Cursor interface {
 // those of broker.Publisher.
 type SessionPublisher interface {
 	ToTopic(name string, r *kernel.Record, token uint64) (matched int, err error)
-	ToTopicOnce(s Session, number uint16, name string, r *kernel.Record, token uint64) (matched int, err error)
+	ToTopicQoS2(s Session, number uint16, name string, r *kernel.Record, token uint64) (matched int, err error)
 	Retain(name string, r *kernel.Record, token uint64) (matched int, err error)
-	RetainOnce(s Session, number uint16, name string, r *kernel.Record, token uint64) (matched int, err error)
-	Identified(id kernel.DedupID, publish func() (int, error)) (matched int, err error)
+	RetainQoS2(s Session, number uint16, name string, r *kernel.Record, token uint64) (matched int, err error)
+	WithDedupID(id kernel.DedupID, publish func() (int, error)) (matched int, err error)
 }
 
 // Matcher is a kernel.Completion that wants to know of publishes that had no target,

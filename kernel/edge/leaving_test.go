@@ -48,7 +48,7 @@ func (l *slackLink) Alarms() *alarm.Snapshot { return &alarm.Snapshot{} }
 func (l *slackLink) ID() kernel.ConnectionID { return 1 }
 
 // AttachSession waits for the end of ctx if somebody is to know that it does.
-func (l *slackLink) AttachSession(ctx context.Context, _ broker.Attaching, _ func()) (Session, bool, error) {
+func (l *slackLink) AttachSession(ctx context.Context, _ broker.AttachRequest, _ func()) (Session, bool, error) {
 	if l.host.attaching == nil {
 		return slackSession{}, true, nil
 	}
@@ -63,7 +63,7 @@ func (slackSession) Epoch() uint64              { return 1 }
 func (slackSession) State() kernel.SessionState { return kernel.SessionState{} }
 func (slackSession) Suspend()                   {}
 
-func (l *slackLink) Join(context.Context, kernel.GroupAddress, kernel.MemberOptions, Pool, kernel.Consumer) (Member, error) {
+func (l *slackLink) Join(context.Context, kernel.GroupAddress, kernel.ConsumerOptions, Pool, kernel.Receiver) (Member, error) {
 	return &slackMember{link: l}, nil
 }
 
@@ -159,7 +159,7 @@ func TestPublishesWhileLeaving(t *testing.T) {
 func TestAcquireAsItMoves(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		e, c, next := slacking(t)
-		m, err := c.Join(t.Context(), kernel.GroupAddress{}, kernel.MemberOptions{Pull: true}, nil, nil)
+		m, err := c.Join(t.Context(), kernel.GroupAddress{}, kernel.ConsumerOptions{Pull: true}, nil, nil)
 		must(t, err)
 		c.Publisher(newOutcomes()).(*publisher).bind() // whose outcomes do not come
 		first, _ := e.current()
@@ -181,7 +181,7 @@ func TestAcquireAsItMoves(t *testing.T) {
 func TestClosedWhileItIsRestored(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		e, c, next := slacking(t)
-		_, _, err := c.AttachSession(t.Context(), broker.Attaching{ClientID: "c"}, nil)
+		_, _, err := c.AttachSession(t.Context(), broker.AttachRequest{ClientID: "c"}, nil)
 		must(t, err)
 		next.attaching = make(chan struct{})
 		e.Set(next)

@@ -24,9 +24,9 @@ func (h localHost) Connect(id kernel.Identity, info kernel.ConnectionInfo, end f
 
 type localLink struct{ *broker.Conn }
 
-func (l localLink) Join(ctx context.Context, addr kernel.GroupAddress, opt kernel.MemberOptions, pool Pool, to kernel.Consumer) (Member, error) {
+func (l localLink) Join(ctx context.Context, addr kernel.GroupAddress, opt kernel.ConsumerOptions, pool Pool, to kernel.Receiver) (Member, error) {
 	if pool != nil {
-		opt.Pool = pool.(*kernel.Pool)
+		opt.SharedPrefetch = pool.(*kernel.SharedPrefetch)
 	}
 	m, err := l.Conn.Join(ctx, addr, opt, to)
 	if err != nil {
@@ -35,12 +35,14 @@ func (l localLink) Join(ctx context.Context, addr kernel.GroupAddress, opt kerne
 	return localMember{m}, nil
 }
 
-func (l localLink) NewPool(limit int) Pool { return kernel.NewPool(limit) }
+func (l localLink) NewPool(limit int) Pool { return kernel.NewSharedPrefetch(limit) }
 
 func (l localLink) Publisher(done kernel.Completion) Publisher {
 	return localPublisher{l.Conn.Publisher(done)}
 }
 
-type localMember struct{ *broker.Member }
+type localMember struct{ *broker.Consumer }
 
-func (m localMember) Pool(pool Pool, held func() int) { m.Member.Pool(pool.(*kernel.Pool), held) }
+func (m localMember) SetSharedPrefetch(pool Pool, held func() int) {
+	m.Consumer.SetSharedPrefetch(pool.(*kernel.SharedPrefetch), held)
+}

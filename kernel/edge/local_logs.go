@@ -8,7 +8,7 @@ import (
 )
 
 func (l localLink) May(_ context.Context, any kernel.Actions, kind, name string) (bool, error) {
-	return l.Conn.Acts(kind, name)&any != 0, nil
+	return l.Conn.Actions(kind, name)&any != 0, nil
 }
 
 func (l localLink) Topic(_ context.Context, name string, _ bool) (*kernel.Topic, error) {
@@ -21,7 +21,7 @@ func (l localLink) TopicByID(_ context.Context, id kernel.TopicID, _ bool) (*ker
 
 func (l localLink) Topics(context.Context) ([]*kernel.Topic, error) { return l.Conn.Topics(), nil }
 
-func (l localLink) CommitOffsets(ctx context.Context, coordinator broker.Tenure, group string, commits []broker.OffsetCommit) error {
+func (l localLink) CommitOffsets(ctx context.Context, coordinator broker.CoordinatorEpoch, group string, commits []broker.OffsetCommit) error {
 	return l.CommitOffsetsBy(ctx, coordinator, group, commits)
 }
 

@@ -16,7 +16,7 @@ func (h localHost) BeginScram(mechanism, tenant string, remote net.Addr) (Scram,
 	return s, true
 }
 
-func (l localLink) AttachSession(ctx context.Context, a broker.Attaching, taken func()) (Session, bool, error) {
+func (l localLink) AttachSession(ctx context.Context, a broker.AttachRequest, taken func()) (Session, bool, error) {
 	s, present, err := l.Conn.AttachSession(ctx, a, taken)
 	if err != nil {
 		return nil, false, err
@@ -27,12 +27,12 @@ func (l localLink) AttachSession(ctx context.Context, a broker.Attaching, taken 
 // localPublisher is broker.Publisher with the sessions of this package.
 type localPublisher struct{ *broker.Publisher }
 
-func (p localPublisher) ToTopicOnce(s Session, number uint16, name string, r *kernel.Record, token uint64) (int, error) {
-	return p.Publisher.ToTopicOnce(s.(localSession).Session, number, name, r, token)
+func (p localPublisher) ToTopicQoS2(s Session, number uint16, name string, r *kernel.Record, token uint64) (int, error) {
+	return p.Publisher.ToTopicQoS2(s.(localSession).Session, number, name, r, token)
 }
 
-func (p localPublisher) RetainOnce(s Session, number uint16, name string, r *kernel.Record, token uint64) (int, error) {
-	return p.Publisher.RetainOnce(s.(localSession).Session, number, name, r, token)
+func (p localPublisher) RetainQoS2(s Session, number uint16, name string, r *kernel.Record, token uint64) (int, error) {
+	return p.Publisher.RetainQoS2(s.(localSession).Session, number, name, r, token)
 }
 
 type localSession struct{ *broker.Session }
@@ -54,20 +54,20 @@ func (s localSession) Retained(ctx context.Context, filter string) (Cursor, erro
 	return s.Session.Retained(ctx, filter)
 }
 
-func (s localSession) Kept() ([]byte, error) { return s.Session.Kept(), nil }
+func (s localSession) TakeResumeState() ([]byte, error) { return s.Session.TakeResumeState(), nil }
 
 // localPlace is the member of an attachment, nil if that is a live feed.
 func localPlace(a *broker.Attachment, err error) (SessionMember, error) {
-	if err != nil || a.Member == nil {
+	if err != nil || a.Consumer == nil {
 		return nil, err
 	}
-	return localSessionMember{a.Member}, nil
+	return localSessionMember{a.Consumer}, nil
 }
 
-type localSessionMember struct{ *broker.Member }
+type localSessionMember struct{ *broker.Consumer }
 
-func (m localSessionMember) Read(p kernel.Place, fn func(*kernel.View)) (bool, error) {
-	return m.Member.Read(p, fn), nil
+func (m localSessionMember) Read(p kernel.RecordID, fn func(*kernel.View)) (bool, error) {
+	return m.Consumer.Read(p, fn), nil
 }
 
 var (

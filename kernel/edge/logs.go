@@ -88,7 +88,7 @@ func (c *Conn) LogOffsets(ctx context.Context, list []broker.LogQuery) ([]broker
 }
 
 // CommitOffsets is Logs.CommitOffsets.
-func (c *Conn) CommitOffsets(ctx context.Context, coordinator broker.Tenure, group string, commits []broker.OffsetCommit) error {
+func (c *Conn) CommitOffsets(ctx context.Context, coordinator broker.CoordinatorEpoch, group string, commits []broker.OffsetCommit) error {
 	return c.do(ctx, func(l *link) error { return l.CommitOffsets(ctx, coordinator, group, commits) })
 }
 

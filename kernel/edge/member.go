@@ -12,8 +12,8 @@ import (
 type member struct {
 	c    *Conn
 	addr kernel.GroupAddress
-	opt  kernel.MemberOptions
-	to   kernel.Consumer
+	opt  kernel.ConsumerOptions
+	to   kernel.Receiver
 	kind kernel.QueueType
 	// volatile is Member.Volatile.
 	volatile bool
@@ -29,7 +29,7 @@ type member struct {
 }
 
 // Join is broker.Conn.Join.
-func (c *Conn) Join(ctx context.Context, addr kernel.GroupAddress, opt kernel.MemberOptions, under Pool, to kernel.Consumer) (Member, error) {
+func (c *Conn) Join(ctx context.Context, addr kernel.GroupAddress, opt kernel.ConsumerOptions, under Pool, to kernel.Receiver) (Member, error) {
 	m := &member{c: c, addr: addr, opt: opt, to: to, ready: make(chan struct{})}
 	if under != nil {
 		m.pool = under.(*pool)
@@ -66,8 +66,8 @@ func (m *member) join(ctx context.Context, l *link) (Member, *pool, error) {
 			return nil, nil, errMoved
 		}
 	}
-	var to kernel.Consumer = tap{m}
-	if a, ok := m.to.(kernel.Admitter); ok {
+	var to kernel.Receiver = tap{m}
+	if a, ok := m.to.(kernel.FlowController); ok {
 		to = admitter{tap{m}, a}
 	}
 	in, err := l.Join(ctx, m.addr, m.opt, at, to)
@@ -199,7 +199,7 @@ func (t tap) Ended(reason error) {
 // admitter is a tap for a consumer that has a say.
 type admitter struct {
 	tap
-	to kernel.Admitter
+	to kernel.FlowController
 }
 
 // Admit implements kernel.Admitter.
@@ -221,8 +221,8 @@ func (m *member) Credit(n int) {
 	}
 }
 
-// Pool is broker.Member.Pool. held is called again if a host is lost meanwhile.
-func (m *member) Pool(under Pool, held func() int) {
+// SetSharedPrefetch is broker.Member.Pool. held is called again if a host is lost meanwhile.
+func (m *member) SetSharedPrefetch(under Pool, held func() int) {
 	p, counted := under.(*pool), 0
 	count := func() int {
 		n := held()
@@ -239,7 +239,7 @@ func (m *member) Pool(under Pool, held func() int) {
 		}
 		if in != nil {
 			if at := p.at(l); at != nil {
-				in.Pool(at, func() int {
+				in.SetSharedPrefetch(at, func() int {
 					n := count()
 					m.mu.Lock()
 					m.pool, done = p, true

@@ -110,7 +110,7 @@ func TestExclusiveMemberEndsWithHost(t *testing.T) {
 		readers[name] = newReader()
 		addr, err := c.Address(name)
 		must(t, err)
-		m, err := c.Join(soon(t), addr, kernel.MemberOptions{Exclusive: true}, nil, readers[name])
+		m, err := c.Join(soon(t), addr, kernel.ConsumerOptions{Exclusive: true}, nil, readers[name])
 		must(t, err)
 		m.Credit(1)
 		defer m.Leave()
@@ -127,7 +127,7 @@ func TestExclusiveMemberEndsWithHost(t *testing.T) {
 	readers[own].next(t)
 	addr, err := c.Address("q")
 	must(t, err)
-	other, err := w.conn().Join(soon(t), addr, kernel.MemberOptions{Exclusive: true}, nil, newReader())
+	other, err := w.conn().Join(soon(t), addr, kernel.ConsumerOptions{Exclusive: true}, nil, newReader())
 	must(t, err)
 	other.Leave()
 }

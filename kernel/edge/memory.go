@@ -45,7 +45,7 @@ func (m *memory) exchangeGone(name string) bool {
 }
 
 func (m *memory) queue(q broker.QueueSpec, listed bool) bool {
-	q.Listed = listed
+	q.Replicated = listed
 	if i := slices.IndexFunc(m.queues, func(o broker.QueueSpec) bool { return o.Name == q.Name }); i >= 0 {
 		m.queues[i] = q
 		return true
@@ -63,7 +63,7 @@ func (m *memory) hasQueue(name string) bool {
 
 // remakes reports whether a queue is made anew with the next link, whatever has become of it.
 func (m *memory) remakes(name string) bool {
-	return slices.ContainsFunc(m.queues, func(q broker.QueueSpec) bool { return q.Name == name && !q.Listed })
+	return slices.ContainsFunc(m.queues, func(q broker.QueueSpec) bool { return q.Name == name && !q.Replicated })
 }
 
 // owns reports whether a queue is exclusive to the connection.
@@ -137,8 +137,8 @@ func (c *Conn) redeclare(ctx context.Context, l *link) error {
 			return err
 		case err != nil:
 			c.dropped(err, func(m *memory) bool { return m.queueGone(q.Name) })
-		case !q.Listed || !info.Listed:
-			anew[q.Name] = info.Listed
+		case !q.Replicated || !info.Replicated:
+			anew[q.Name] = info.Replicated
 		}
 	}
 	for _, b := range m.bindings {
@@ -155,7 +155,7 @@ func (c *Conn) redeclare(ctx context.Context, l *link) error {
 	defer c.mu.Unlock()
 	for i, q := range c.memory.queues {
 		if listed, ok := anew[q.Name]; ok {
-			c.memory.queues[i].Listed = listed
+			c.memory.queues[i].Replicated = listed
 		}
 	}
 	return nil
@@ -165,7 +165,7 @@ func (c *Conn) redeclare(ctx context.Context, l *link) error {
 // consumes it, is unlisted and made anew: it may have gone as unused while this node was not heard.
 func (c *Conn) redeclareQueue(ctx context.Context, l *link, q *broker.QueueSpec) (broker.QueueInfo, error) {
 	info, err := l.DeclareQueue(ctx, *q)
-	if !q.Listed || kernel.CodeOf(err) != kernel.CodeNotFound {
+	if !q.Replicated || kernel.CodeOf(err) != kernel.CodeNotFound {
 		return info, err
 	}
 	c.mu.Lock()
@@ -177,7 +177,7 @@ func (c *Conn) redeclareQueue(ctx context.Context, l *link, q *broker.QueueSpec)
 	if !consumed {
 		return info, err
 	}
-	q.Listed = false
+	q.Replicated = false
 	return l.DeclareQueue(ctx, *q)
 }
 

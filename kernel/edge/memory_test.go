@@ -43,7 +43,7 @@ func TestListedQueueThatHasGone(t *testing.T) {
 		must(t, err)
 		must(t, c.Bind(soon(t), kernel.Binding{Exchange: "amq.fanout", Queue: name}))
 	}
-	_, err := c.Join(soon(t), kernel.QueueAddress("/", "consumed"), kernel.MemberOptions{}, nil, newReader())
+	_, err := c.Join(soon(t), kernel.QueueAddress("/", "consumed"), kernel.ConsumerOptions{}, nil, newReader())
 	must(t, err)
 	w.rest()
 	w.now, err = w.node.Serve(soon(t)) // which the edge does not know yet
@@ -57,7 +57,7 @@ func TestListedQueueThatHasGone(t *testing.T) {
 	}
 	w.Set(Local(w.now))
 	info, err := c.Queue("consumed")
-	if bound := w.now.Bindings("/"); err != nil || info.Members != 1 || len(bound) != 1 || bound[0].Queue != "consumed" {
+	if bound := w.now.Bindings("/"); err != nil || info.Consumers != 1 || len(bound) != 1 || bound[0].Queue != "consumed" {
 		t.Errorf("%+v, %v; bindings %+v", info, err, bound)
 	}
 }

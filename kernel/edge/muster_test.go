@@ -112,7 +112,7 @@ func TestNamesAreKeptForTheirOwners(t *testing.T) {
 		found <- err
 	}()
 	go func() {
-		_, err := thief.Join(soon(t), kernel.QueueAddress("/", "ours"), kernel.MemberOptions{}, nil, newReader())
+		_, err := thief.Join(soon(t), kernel.QueueAddress("/", "ours"), kernel.ConsumerOptions{}, nil, newReader())
 		joined <- err
 	}()
 	for range 1000 {

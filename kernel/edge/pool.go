@@ -17,7 +17,7 @@ type pool struct {
 	inner Pool
 }
 
-// NewPool is kernel.NewPool.
+// NewSharedPrefetch is kernel.NewSharedPrefetch.
 func (c *Conn) NewPool(limit int) Pool { return &pool{limit: limit} }
 
 // at returns the pool of a link, less what is in use; nil if there is a later link.
@@ -80,5 +80,5 @@ var (
 	_ Publisher = (*publisher)(nil)
 	_ Member    = (*member)(nil)
 	_ Pool      = (*pool)(nil)
-	_ Pool      = (*kernel.Pool)(nil)
+	_ Pool      = (*kernel.SharedPrefetch)(nil)
 )

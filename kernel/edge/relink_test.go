@@ -39,7 +39,7 @@ func (l hookedLink) DeclareQueue(ctx context.Context, q broker.QueueSpec) (broke
 	return info, err
 }
 
-func (l hookedLink) Join(ctx context.Context, addr kernel.GroupAddress, opt kernel.MemberOptions, under Pool, to kernel.Consumer) (Member, error) {
+func (l hookedLink) Join(ctx context.Context, addr kernel.GroupAddress, opt kernel.ConsumerOptions, under Pool, to kernel.Receiver) (Member, error) {
 	m, err := l.Link.Join(ctx, addr, opt, under, to)
 	if l.h.joined != nil {
 		l.h.joined()
@@ -107,7 +107,7 @@ func TestPooledAsItMoves(t *testing.T) {
 	h.joined = func() {
 		if under == nil {
 			under = c.NewPool(2)
-			m.Pool(under, func() int { return 0 })
+			m.SetSharedPrefetch(under, func() int { return 0 })
 		}
 	}
 	w.serveHooked(h)

@@ -26,7 +26,7 @@ type session struct {
 	turn  sync.Mutex          // held while it is attached, or detached, at a host
 
 	mu    sync.Mutex
-	how   broker.Attaching
+	how   broker.AttachRequest
 	on    *link   // what inner belongs to
 	inner Session // nil = there is none
 	over  bool    // it was given back, or is another's
@@ -41,7 +41,7 @@ type session struct {
 }
 
 // AttachSession is broker.Conn.AttachSession. A connection has one session at most.
-func (c *Conn) AttachSession(ctx context.Context, a broker.Attaching, taken func()) (Session, bool, error) {
+func (c *Conn) AttachSession(ctx context.Context, a broker.AttachRequest, taken func()) (Session, bool, error) {
 	s := &session{c: c, taken: taken, how: a, subs: make(map[string]*sessionMember)}
 	present, made := false, false
 	err := c.do(ctx, func(l *link) error {
@@ -174,17 +174,17 @@ func (s *session) DropWill() error {
 	})
 }
 
-// Keep is broker.Session.Keep.
-func (s *session) Keep(b []byte) {
+// SetResumeState is broker.Session.Keep.
+func (s *session) SetResumeState(b []byte) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.kept = b
 }
 
-// Kept is broker.Session.Kept.
-func (s *session) Kept() (b []byte, err error) {
+// TakeResumeState is broker.Session.Kept.
+func (s *session) TakeResumeState() (b []byte, err error) {
 	err = s.do(s.c.stop, func(_ *link, in Session) (err error) {
-		b, err = in.Kept()
+		b, err = in.TakeResumeState()
 		return err
 	})
 	return b, err
@@ -206,7 +206,7 @@ func (s *session) Detach(expiry time.Duration) {
 			return errMoved
 		}
 		if kept != nil {
-			in.Keep(kept)
+			in.SetResumeState(kept)
 		}
 		in.Detach(expiry)
 		s.end()

@@ -29,7 +29,7 @@ func (h silent) Connect(id kernel.Identity, info kernel.ConnectionInfo, end func
 	return silentLink{l}, nil
 }
 
-func (l silentLink) AttachSession(ctx context.Context, a broker.Attaching, taken func()) (Session, bool, error) {
+func (l silentLink) AttachSession(ctx context.Context, a broker.AttachRequest, taken func()) (Session, bool, error) {
 	s, present, err := l.Link.AttachSession(ctx, a, taken)
 	if err != nil {
 		return nil, false, err
@@ -47,8 +47,8 @@ func (s silentSession) Subscribe(ctx context.Context, specs []broker.SubscribeSp
 	return out
 }
 
-func (silentMember) Pin(kernel.PinID, int32, int64)  {}
-func (silentMember) Take(kernel.PinID, int32, int64) {}
+func (silentMember) BindQoS2(kernel.QoS2ID, int32, int64)   {}
+func (silentMember) AcceptQoS2(kernel.QoS2ID, int32, int64) {}
 
 // TestPinsAreDoneAgain: pins and takes that a host has lost are done at the next one; the
 // client hears of each once.
@@ -62,7 +62,7 @@ func TestPinsAreDoneAgain(t *testing.T) {
 	p := w.subscribe(s, "a", 2)
 	w.say(w.conn(), "a", "1", "2")
 	p.hears(t, "1", "2")
-	one, two := kernel.PinID{Number: 1, Count: 1}, kernel.PinID{Number: 2, Count: 2}
+	one, two := kernel.QoS2ID{PacketID: 1, Count: 1}, kernel.QoS2ID{PacketID: 2, Count: 2}
 	p.pin(t, "1", one)
 	w.move()
 	p.wait(t, "the first is pinned", func() bool { return p.pinned[1] == 1 })
@@ -70,13 +70,13 @@ func TestPinsAreDoneAgain(t *testing.T) {
 	p.wait(t, "the second is pinned", func() bool { return p.pinned[2] == 1 })
 	at := p.place(t, "1")
 	w.rest()
-	p.m.Take(one, at.Partition, at.Offset)
+	p.m.AcceptQoS2(one, at.Partition, at.Offset)
 	w.serve()
 	p.wait(t, "the first is taken", func() bool { return p.taken[1] == 1 })
 	w.move()
-	p.m.Unpin(one)
+	p.m.CompleteQoS2(one)
 	at = p.place(t, "2")
-	p.m.Refuse(two, at.Partition, at.Offset)
+	p.m.RejectQoS2(two, at.Partition, at.Offset)
 	w.pins(s, 0)
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -90,7 +90,7 @@ func TestPinsAreDoneAgain(t *testing.T) {
 func TestCleanSessionGoesOn(t *testing.T) {
 	eachTurn(t, func(t *testing.T, w *world, turn func()) {
 		c, pub := w.conn(), w.conn()
-		s, _ := w.session(c, broker.Attaching{ClientID: "c", Clean: true}, nil)
+		s, _ := w.session(c, broker.AttachRequest{ClientID: "c", Clean: true}, nil)
 		live, shared, two := w.subscribe(s, "a/#", 1), w.subscribe(s, "$share/g/b", 1), w.subscribe(s, "$share/g/c", 2)
 		must(t, s.SetWill(soon(t), &kernel.Will{Topic: "a/will", Record: kernel.Record{Value: []byte("gone")}}))
 		w.say(pub, "b", "1")
@@ -107,7 +107,7 @@ func TestCleanSessionGoesOn(t *testing.T) {
 		live.hears(t, "3")
 		w.say(pub, "c", "4")
 		two.hears(t, "2", "4")
-		watcher, _ := w.session(w.conn(), broker.Attaching{ClientID: "w", Clean: true}, nil)
+		watcher, _ := w.session(w.conn(), broker.AttachRequest{ClientID: "w", Clean: true}, nil)
 		wills := w.subscribe(watcher, "a/will", 0)
 		c.Close()
 		wills.hears(t, "gone")
@@ -118,12 +118,12 @@ func TestCleanSessionGoesOn(t *testing.T) {
 // while nobody serves leaves one, or takes its leave, at the next host.
 func TestNoWillOfTheLiving(t *testing.T) {
 	eachTurn(t, func(t *testing.T, w *world, turn func()) {
-		watcher, _ := w.session(w.conn(), broker.Attaching{ClientID: "w", Expiry: time.Hour}, nil)
+		watcher, _ := w.session(w.conn(), broker.AttachRequest{ClientID: "w", Expiry: time.Hour}, nil)
 		wills := w.subscribe(watcher, "will/#", 1)
 		leave := map[string]func(){}
 		for id, expiry := range map[string]time.Duration{"short": 0, "long": time.Hour, "polite": time.Hour} {
 			c := w.conn()
-			s, _ := w.session(c, broker.Attaching{ClientID: id, Clean: true, Expiry: expiry}, nil)
+			s, _ := w.session(c, broker.AttachRequest{ClientID: id, Clean: true, Expiry: expiry}, nil)
 			must(t, s.SetWill(soon(t), &kernel.Will{Topic: "will/" + id, Record: kernel.Record{Value: []byte(id)}}))
 			leave[id] = func() {
 				if id == "polite" {
@@ -201,21 +201,21 @@ func TestLostToAnother(t *testing.T) {
 	fast, err := b.Connect(kernel.Identity{User: "guest", Tenant: "/"}, kernel.ConnectionInfo{Protocol: "test"}, nil)
 	must(t, err)
 	defer fast.Close()
-	other, _, err := fast.AttachSession(soon(t), broker.Attaching{ClientID: "other", Expiry: time.Hour}, nil)
+	other, _, err := fast.AttachSession(soon(t), broker.AttachRequest{ClientID: "other", Expiry: time.Hour}, nil)
 	must(t, err)
 	q := newPhone()
 	a, err := other.Subscribe(soon(t), kernel.Subscription{Filter: "$share/g/a", QoS: 1}, 0, q, q)
 	must(t, err)
-	a.Member.Credit(1)
+	a.Consumer.Credit(1)
 	q.hears(t, "1")
 	w.Set(Local(b))
 	p.wait(t, "it is told", func() bool { return len(p.lost) > 0 })
-	if want := q.place(t, "1"); !slices.Equal(p.lost, []kernel.Place{want}) {
+	if want := q.place(t, "1"); !slices.Equal(p.lost, []kernel.RecordID{want}) {
 		t.Errorf("lost %v, want %v", p.lost, want)
 	}
 	p.settle(t, "1") // which is the other one's to settle
 	p.settle(t, "2")
-	a.Member.Settle(kernel.Accept, q.place(t, "1").Partition, q.place(t, "1").Offset, q.place(t, "1").Offset)
+	a.Consumer.Settle(kernel.Accept, q.place(t, "1").Partition, q.place(t, "1").Offset, q.place(t, "1").Offset)
 	w.say(w.conn(), "a", "3")
 	p.hears(t, "1", "2", "3")
 }
@@ -271,8 +271,8 @@ func TestOnceOverHosts(t *testing.T) {
 		once := func(number uint16, token uint64) {
 			t.Helper()
 			for ctx := soon(t); ; {
-				_, err := p.Identified(kernel.DedupID{}, func() (int, error) {
-					return p.ToTopicOnce(s, number, "a", &kernel.Record{Value: fmt.Append(nil, number)}, token)
+				_, err := p.WithDedupID(kernel.DedupID{}, func() (int, error) {
+					return p.ToTopicQoS2(s, number, "a", &kernel.Record{Value: fmt.Append(nil, number)}, token)
 				})
 				if kernel.CodeOf(err) == kernel.CodePressure && ctx.Err() == nil {
 					continue
@@ -300,12 +300,12 @@ func TestKeptText(t *testing.T) {
 	w.serve()
 	c := w.conn()
 	s, _ := w.session(c, kept, nil)
-	s.Keep([]byte("left"))
+	s.SetResumeState([]byte("left"))
 	s.Detach(time.Hour)
 	c.Close()
 	next, _ := w.session(w.conn(), kept, nil)
 	for _, want := range []string{"left", ""} {
-		if b, err := next.Kept(); string(b) != want || err != nil {
+		if b, err := next.TakeResumeState(); string(b) != want || err != nil {
 			t.Errorf("%q, %v", b, err)
 		}
 	}

@@ -143,7 +143,7 @@ func (t sessionTap) Deliver(batch []kernel.Delivery) {
 
 // Admit implements kernel.Admitter.
 func (t sessionTap) Admit(records, bytes int) bool {
-	a, ok := t.m.spec.To.(kernel.Admitter)
+	a, ok := t.m.spec.To.(kernel.FlowController)
 	return !ok || a.Admit(records, bytes)
 }
 
@@ -176,16 +176,16 @@ func (m *sessionMember) Settle(o kernel.Outcome, partition int32, first, last in
 	}
 }
 
-// Hold is broker.Member.Hold.
-func (m *sessionMember) Hold(places []kernel.Place) []bool {
+// Reacquire is broker.Member.Hold.
+func (m *sessionMember) Reacquire(places []kernel.RecordID) []bool {
 	if in := m.there(); in != nil {
-		return in.Hold(places)
+		return in.Reacquire(places)
 	}
 	return make([]bool, len(places))
 }
 
 // Read is broker.Member.Read. It does not wait for a host.
-func (m *sessionMember) Read(p kernel.Place, fn func(*kernel.View)) (bool, error) {
+func (m *sessionMember) Read(p kernel.RecordID, fn func(*kernel.View)) (bool, error) {
 	if in := m.there(); in != nil {
 		return in.Read(p, fn)
 	}

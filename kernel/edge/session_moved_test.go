@@ -33,7 +33,7 @@ func (h *overtaken) Connect(id kernel.Identity, info kernel.ConnectionInfo, end 
 	return overtakenLink{l, h, end}, err
 }
 
-func (l overtakenLink) AttachSession(ctx context.Context, a broker.Attaching, taken func()) (Session, bool, error) {
+func (l overtakenLink) AttachSession(ctx context.Context, a broker.AttachRequest, taken func()) (Session, bool, error) {
 	s, present, err := l.Link.AttachSession(ctx, a, taken)
 	return &overtakenSession{s, l}, present, err
 }
@@ -55,9 +55,9 @@ func (s overtakenSession) SetWill(ctx context.Context, w *kernel.Will) error {
 	return s.Session.SetWill(ctx, w)
 }
 
-func (s overtakenSession) PinNumber(id kernel.PinID, done kernel.Completion) error {
+func (s overtakenSession) ReservePacketID(id kernel.QoS2ID, done kernel.Completion) error {
 	s.turn()
-	return s.fail(s.Session.PinNumber(id, done))
+	return s.fail(s.Session.ReservePacketID(id, done))
 }
 
 func (s overtakenSession) Detach(expiry time.Duration) {
@@ -90,7 +90,7 @@ func TestSessionOvertakenByAMove(t *testing.T) {
 		},
 		"number": func(s Session) error {
 			done := newOutcomes()
-			return s.PinNumber(kernel.PinID{Number: 1, Count: 1}, done)
+			return s.ReservePacketID(kernel.QoS2ID{PacketID: 1, Count: 1}, done)
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -119,7 +119,7 @@ type overtakenPublisher struct {
 	overtakenLink
 }
 
-func (p overtakenPublisher) ToTopicOnce(Session, uint16, string, *kernel.Record, uint64) (int, error) {
+func (p overtakenPublisher) ToTopicQoS2(Session, uint16, string, *kernel.Record, uint64) (int, error) {
 	overtakenSession{nil, p.overtakenLink}.turn()
 	return 0, kernel.Errorf(kernel.CodeFenced, "session", "c", "the facade has suspended it")
 }
@@ -139,7 +139,7 @@ func TestPublishOvertakenByAMove(t *testing.T) {
 	p := c.Publisher(newOutcomes())
 	defer p.Close()
 	publish := func() error {
-		_, err := p.ToTopicOnce(s, 1, "a", &kernel.Record{Value: []byte("v")}, 1)
+		_, err := p.ToTopicQoS2(s, 1, "a", &kernel.Record{Value: []byte("v")}, 1)
 		return err
 	}
 	if err := publish(); kernel.CodeOf(err) != kernel.CodeFenced {
@@ -161,19 +161,19 @@ func TestPinsUntilTheyAreAskedFor(t *testing.T) {
 	p := w.subscribe(s, "a", 2)
 	w.say(pub, "a", "1")
 	p.hears(t, "1")
-	p.pin(t, "1", kernel.PinID{Number: 1, Count: 1})
+	p.pin(t, "1", kernel.QoS2ID{PacketID: 1, Count: 1})
 	p.wait(t, "it is pinned", func() bool { return p.pinned[1] == 1 })
 	s.Detach(kept.Expiry)
 	c.Close()
 	s, _ = w.session(w.conn(), kept, nil)
 	w.move()
-	pins, err := s.Pins(soon(t))
+	pins, err := s.QoS2Deliveries(soon(t))
 	must(t, err)
-	if len(pins) != 1 || pins[0].Number != 1 || pins[0].Taken {
+	if len(pins) != 1 || pins[0].PacketID != 1 || pins[0].Received {
 		t.Errorf("%+v", pins)
 	}
 	w.move()
-	if pins, err := s.Pins(soon(t)); len(pins) != 1 || err != nil {
+	if pins, err := s.QoS2Deliveries(soon(t)); len(pins) != 1 || err != nil {
 		t.Errorf("%+v, %v", pins, err)
 	}
 }
@@ -225,7 +225,7 @@ func (h *breaking) Connect(id kernel.Identity, info kernel.ConnectionInfo, end f
 	return breakingLink{l, h}, err
 }
 
-func (l breakingLink) AttachSession(ctx context.Context, a broker.Attaching, taken func()) (Session, bool, error) {
+func (l breakingLink) AttachSession(ctx context.Context, a broker.AttachRequest, taken func()) (Session, bool, error) {
 	s, present, err := l.Link.AttachSession(ctx, a, taken)
 	return &breakingSession{s, l.h}, present, err
 }
@@ -235,20 +235,20 @@ func (s *breakingSession) Attach(ctx context.Context, spec broker.SubscribeSpec)
 	return &breakingMember{m, s.h}, err
 }
 
-func (s *breakingSession) Pins(ctx context.Context) ([]broker.SessionPin, error) {
+func (s *breakingSession) QoS2Deliveries(ctx context.Context) ([]broker.SessionDelivery, error) {
 	if s.h.broken && !s.h.over {
 		s.h.over = true
 		return nil, errMoved
 	}
-	return s.Session.Pins(ctx)
+	return s.Session.QoS2Deliveries(ctx)
 }
 
-func (m *breakingMember) Hold(places []kernel.Place) []bool {
+func (m *breakingMember) Reacquire(places []kernel.RecordID) []bool {
 	if !m.h.broken {
 		m.h.broken = true
 		return make([]bool, len(places))
 	}
-	return m.SessionMember.Hold(places)
+	return m.SessionMember.Reacquire(places)
 }
 
 // TestNothingIsLostByABreak: a link that breaks as the client's messages are to be held does

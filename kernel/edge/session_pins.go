@@ -13,9 +13,9 @@ type flows map[uint16]*flow
 
 // flow is one use of a number.
 type flow struct {
-	id    kernel.PinID
+	id    kernel.QoS2ID
 	m     *sessionMember // whose record it is; nil: of an earlier connection, or none
-	place kernel.Place
+	place kernel.RecordID
 	stage flowStage
 	void  bool // no host has it any more: nothing is left to be settled
 }
@@ -37,84 +37,84 @@ func (f flows) of(m *sessionMember, number uint16, stage flowStage) *flow {
 	return nil
 }
 
-// Pin is broker.Member.Pin.
-func (m *sessionMember) Pin(id kernel.PinID, partition int32, offset int64) {
+// BindQoS2 is broker.Member.Pin.
+func (m *sessionMember) BindQoS2(id kernel.QoS2ID, partition int32, offset int64) {
 	s := m.s
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.flows == nil {
 		s.flows = make(flows)
 	}
-	s.flows[id.Number] = &flow{id: id, m: m, place: kernel.Place{Partition: partition, Offset: offset}}
+	s.flows[id.PacketID] = &flow{id: id, m: m, place: kernel.RecordID{Partition: partition, Offset: offset}}
 	if m.inner != nil {
-		m.inner.Pin(id, partition, offset)
+		m.inner.BindQoS2(id, partition, offset)
 	}
 }
 
-// Take is broker.Member.Take.
-func (m *sessionMember) Take(id kernel.PinID, partition int32, offset int64) {
+// AcceptQoS2 is broker.Member.Take.
+func (m *sessionMember) AcceptQoS2(id kernel.QoS2ID, partition int32, offset int64) {
 	s := m.s
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if f := s.flows[id.Number]; f != nil && f.id == id {
-		f.m, f.stage, f.place = m, taking, kernel.Place{Partition: partition, Offset: offset}
+	if f := s.flows[id.PacketID]; f != nil && f.id == id {
+		f.m, f.stage, f.place = m, taking, kernel.RecordID{Partition: partition, Offset: offset}
 		if f.void || m.inner == nil && s.inner != nil { // its subscription has gone
 			f.stage = took
-			s.c.e.spawn(func() { m.tellTaken([]uint16{id.Number}, nil) })
+			s.c.e.spawn(func() { m.tellTaken([]uint16{id.PacketID}, nil) })
 			return
 		}
 	}
 	if m.inner != nil {
-		m.inner.Take(id, partition, offset)
+		m.inner.AcceptQoS2(id, partition, offset)
 	}
 }
 
-// Refuse is broker.Member.Refuse.
-func (m *sessionMember) Refuse(id kernel.PinID, partition int32, offset int64) {
+// RejectQoS2 is broker.Member.Refuse.
+func (m *sessionMember) RejectQoS2(id kernel.QoS2ID, partition int32, offset int64) {
 	s := m.s
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.free(id)
 	if m.inner != nil {
-		m.inner.Refuse(id, partition, offset)
+		m.inner.RejectQoS2(id, partition, offset)
 	} else if s.inner != nil {
-		s.inner.Unpin(id)
+		s.inner.CompleteQoS2(id)
 	}
 }
 
-// Unpin is broker.Member.Unpin.
-func (m *sessionMember) Unpin(id kernel.PinID) {
+// CompleteQoS2 is broker.Member.Unpin.
+func (m *sessionMember) CompleteQoS2(id kernel.QoS2ID) {
 	s := m.s
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.free(id)
 	if m.inner != nil {
-		m.inner.Unpin(id)
+		m.inner.CompleteQoS2(id)
 	} else if s.inner != nil {
-		s.inner.Unpin(id)
+		s.inner.CompleteQoS2(id)
 	}
 }
 
-// Unpin is broker.Session.Unpin.
-func (s *session) Unpin(id kernel.PinID) {
+// CompleteQoS2 is broker.Session.Unpin.
+func (s *session) CompleteQoS2(id kernel.QoS2ID) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.free(id)
 	if s.inner != nil {
-		s.inner.Unpin(id)
+		s.inner.CompleteQoS2(id)
 	}
 }
 
 // free forgets a flow: if the host does not learn of it, its pin is one of nobody at the
 // next one. s.mu is held.
-func (s *session) free(id kernel.PinID) {
-	if f := s.flows[id.Number]; f != nil && f.id == id {
-		delete(s.flows, id.Number)
+func (s *session) free(id kernel.QoS2ID) {
+	if f := s.flows[id.PacketID]; f != nil && f.id == id {
+		delete(s.flows, id.PacketID)
 	}
 }
 
-// Pinned implements kernel.Pinner. What a host that stops has not done is done again.
-func (t sessionTap) Pinned(numbers []uint16, err error) {
+// Bound implements kernel.Pinner. What a host that stops has not done is done again.
+func (t sessionTap) Bound(numbers []uint16, err error) {
 	if kernel.Unserved(err) {
 		return
 	}
@@ -131,8 +131,8 @@ func (t sessionTap) Pinned(numbers []uint16, err error) {
 	t.m.tellPinned(numbers, err)
 }
 
-// Taken implements kernel.Pinner.
-func (t sessionTap) Taken(numbers []uint16, err error) {
+// Received implements kernel.Pinner.
+func (t sessionTap) Received(numbers []uint16, err error) {
 	if kernel.Unserved(err) {
 		return
 	}
@@ -149,21 +149,21 @@ func (t sessionTap) Taken(numbers []uint16, err error) {
 
 // tellPinned and tellTaken tell the front-end, if it pins. No mutex is held.
 func (m *sessionMember) tellPinned(numbers []uint16, err error) {
-	if to, ok := m.spec.To.(kernel.Pinner); ok {
-		to.Pinned(numbers, err)
+	if to, ok := m.spec.To.(kernel.QoS2Receiver); ok {
+		to.Bound(numbers, err)
 	}
 }
 
 func (m *sessionMember) tellTaken(numbers []uint16, err error) {
-	if to, ok := m.spec.To.(kernel.Pinner); ok {
-		to.Taken(numbers, err)
+	if to, ok := m.spec.To.(kernel.QoS2Receiver); ok {
+		to.Received(numbers, err)
 	}
 }
 
-// Pins is broker.Session.Pins.
-func (s *session) Pins(ctx context.Context) (list []broker.SessionPin, err error) {
+// QoS2Deliveries is broker.Session.Pins.
+func (s *session) QoS2Deliveries(ctx context.Context) (list []broker.SessionDelivery, err error) {
 	err = s.do(ctx, func(l *link, in Session) (err error) {
-		if list, err = in.Pins(ctx); err != nil {
+		if list, err = in.QoS2Deliveries(ctx); err != nil {
 			return err
 		}
 		return s.note(l, func() {
@@ -172,43 +172,43 @@ func (s *session) Pins(ctx context.Context) (list []broker.SessionPin, err error
 				s.flows = make(flows)
 			}
 			for _, p := range list {
-				f := &flow{id: p.PinID, stage: pinned, place: kernel.Place{Partition: p.Partition, Offset: p.Offset}}
-				if p.Taken {
+				f := &flow{id: p.QoS2ID, stage: pinned, place: kernel.RecordID{Partition: p.Partition, Offset: p.Offset}}
+				if p.Received {
 					f.stage = took
 				}
-				s.flows[p.Number] = f
+				s.flows[p.PacketID] = f
 			}
 		})
 	})
 	return list, err
 }
 
-// numbered is a PinNumber on its way.
+// numbered is a ReservePacketID on its way.
 type numbered struct {
 	s    *session
-	id   kernel.PinID
+	id   kernel.QoS2ID
 	done kernel.Completion
 }
 
-// PinNumber is broker.Session.PinNumber. If a host stops before it is done it is done at
+// ReservePacketID is broker.Session.ReservePacketID. If a host stops before it is done it is done at
 // the next one.
-func (s *session) PinNumber(id kernel.PinID, done kernel.Completion) error {
+func (s *session) ReservePacketID(id kernel.QoS2ID, done kernel.Completion) error {
 	n := &numbered{s, id, done}
 	s.mu.Lock()
 	if s.numbers == nil {
 		s.numbers = make(map[uint16]*numbered)
 	}
-	s.numbers[id.Number] = n
+	s.numbers[id.PacketID] = n
 	if s.flows == nil {
 		s.flows = make(flows)
 	}
-	s.flows[id.Number] = &flow{id: id, stage: took}
+	s.flows[id.PacketID] = &flow{id: id, stage: took}
 	in := s.inner
 	s.mu.Unlock()
 	if in == nil {
 		return nil
 	}
-	err := in.PinNumber(id, n)
+	err := in.ReservePacketID(id, n)
 	if kernel.Unserved(err) || kernel.CodeOf(err) == kernel.CodeFenced && kernel.Unserved(s.passed(in)) {
 		return nil
 	}
@@ -222,10 +222,10 @@ func (s *session) PinNumber(id kernel.PinID, done kernel.Completion) error {
 func (n *numbered) drop() bool {
 	n.s.mu.Lock()
 	defer n.s.mu.Unlock()
-	if n.s.numbers[n.id.Number] != n {
+	if n.s.numbers[n.id.PacketID] != n {
 		return false
 	}
-	delete(n.s.numbers, n.id.Number)
+	delete(n.s.numbers, n.id.PacketID)
 	return true
 }
 

@@ -27,19 +27,19 @@ func (p *publisher) named(publish func(Publisher, string, *kernel.Record, uint64
 	if p.ident == (kernel.DedupID{}) {
 		matched, err = publish(in, name, r, token)
 	} else {
-		matched, err = in.Identified(p.ident, func() (int, error) { return publish(in, name, r, token) })
+		matched, err = in.WithDedupID(p.ident, func() (int, error) { return publish(in, name, r, token) })
 	}
 	return matched, p.judge(err)
 }
 
-// ToTopicOnce is broker.Publisher.ToTopicOnce; s is of the same connection.
-func (p *publisher) ToTopicOnce(s Session, number uint16, name string, r *kernel.Record, token uint64) (int, error) {
-	return p.once(s, func(in SessionPublisher, at Session) (int, error) { return in.ToTopicOnce(at, number, name, r, token) })
+// ToTopicQoS2 is broker.Publisher.ToTopicQoS2; s is of the same connection.
+func (p *publisher) ToTopicQoS2(s Session, number uint16, name string, r *kernel.Record, token uint64) (int, error) {
+	return p.once(s, func(in SessionPublisher, at Session) (int, error) { return in.ToTopicQoS2(at, number, name, r, token) })
 }
 
-// RetainOnce is broker.Publisher.RetainOnce; s is of the same connection.
-func (p *publisher) RetainOnce(s Session, number uint16, name string, r *kernel.Record, token uint64) (int, error) {
-	return p.once(s, func(in SessionPublisher, at Session) (int, error) { return in.RetainOnce(at, number, name, r, token) })
+// RetainQoS2 is broker.Publisher.RetainQoS2; s is of the same connection.
+func (p *publisher) RetainQoS2(s Session, number uint16, name string, r *kernel.Record, token uint64) (int, error) {
+	return p.once(s, func(in SessionPublisher, at Session) (int, error) { return in.RetainQoS2(at, number, name, r, token) })
 }
 
 // once publishes under a number of a session.
@@ -58,7 +58,7 @@ func (p *publisher) once(s Session, publish func(SessionPublisher, Session) (int
 	if p.ident == (kernel.DedupID{}) {
 		matched, err = publish(in, at)
 	} else {
-		matched, err = in.Identified(p.ident, func() (int, error) { return publish(in, at) })
+		matched, err = in.WithDedupID(p.ident, func() (int, error) { return publish(in, at) })
 	}
 	if kernel.CodeOf(err) == kernel.CodeFenced {
 		return 0, passedBy(cmp.Or(own.passed(at), p.parted(), err))
@@ -83,8 +83,8 @@ func passedBy(err error) error {
 	return err
 }
 
-// Identified is broker.Publisher.Identified.
-func (p *publisher) Identified(id kernel.DedupID, publish func() (int, error)) (int, error) {
+// WithDedupID is broker.Publisher.Identified.
+func (p *publisher) WithDedupID(id kernel.DedupID, publish func() (int, error)) (int, error) {
 	p.ident = id
 	defer func() { p.ident = kernel.DedupID{} }()
 	return publish()

@@ -23,7 +23,7 @@ type relinking struct {
 	link  *link
 	in    Session
 	list  []*place
-	pins  []broker.SessionPin
+	pins  []broker.SessionDelivery
 	there bool // the host had the session: pins tells what is pinned
 	// told are what members are told when it is done.
 	told []telling
@@ -34,7 +34,7 @@ type place struct {
 	m    *sessionMember
 	in   SessionMember // nil: it is fed from memory
 	err  error         // the host refuses it
-	lost map[kernel.Place]struct{}
+	lost map[kernel.RecordID]struct{}
 }
 
 // telling is what a member hears of its pins.
@@ -87,7 +87,7 @@ func (r *relinking) run(ctx context.Context, will *kernel.Will) (err error) {
 		}
 	}
 	if r.there {
-		if r.pins, err = r.in.Pins(ctx); err != nil {
+		if r.pins, err = r.in.QoS2Deliveries(ctx); err != nil {
 			return inTime(ctx, err)
 		}
 	}
@@ -152,17 +152,17 @@ func (r *relinking) subscribe(ctx context.Context, list []*place) {
 // hold has a membership hold what the client has of it. Of a link that breaks nothing is
 // held, and nothing is another's for that.
 func (r *relinking) hold(ctx context.Context, p *place) error {
-	var places []kernel.Place
+	var places []kernel.RecordID
 	for m := p.m; m != nil; m = m.before {
 		places = append(places, r.held(m)...)
 	}
 	for part := range slices.Chunk(places, holdRun) {
-		for i, ok := range p.in.Hold(part) {
+		for i, ok := range p.in.Reacquire(part) {
 			if ok {
 				continue
 			}
 			if p.lost == nil {
-				p.lost = make(map[kernel.Place]struct{})
+				p.lost = make(map[kernel.RecordID]struct{})
 			}
 			p.lost[part[i]] = struct{}{}
 		}
@@ -170,10 +170,10 @@ func (r *relinking) hold(ctx context.Context, p *place) error {
 	if len(p.lost) == 0 {
 		return nil
 	}
-	if _, err := r.in.Pins(ctx); kernel.Unserved(err) {
+	if _, err := r.in.QoS2Deliveries(ctx); kernel.Unserved(err) {
 		return err
 	}
-	gone := make([]kernel.Place, 0, len(p.lost))
+	gone := make([]kernel.RecordID, 0, len(p.lost))
 	for at := range p.lost {
 		gone = append(gone, at)
 	}
@@ -187,7 +187,7 @@ func (r *relinking) hold(ctx context.Context, p *place) error {
 
 // held returns the places that a member is to hold: those that the client holds, and
 // those that it has settled since, or is to pin.
-func (r *relinking) held(m *sessionMember) (places []kernel.Place) {
+func (r *relinking) held(m *sessionMember) (places []kernel.RecordID) {
 	if to, ok := m.spec.To.(kernel.Holder); ok {
 		places = to.Holding() // before what follows, which it may become meanwhile
 	}
@@ -195,7 +195,7 @@ func (r *relinking) held(m *sessionMember) (places []kernel.Place) {
 	defer r.s.mu.Unlock()
 	for _, t := range m.settles {
 		for o := t.first; o <= t.last; o++ {
-			places = append(places, kernel.Place{Partition: t.partition, Offset: o})
+			places = append(places, kernel.RecordID{Partition: t.partition, Offset: o})
 		}
 	}
 	for _, f := range r.s.flows {
@@ -207,7 +207,7 @@ func (r *relinking) held(m *sessionMember) (places []kernel.Place) {
 }
 
 func (r *relinking) isPinned(f *flow) bool {
-	return slices.ContainsFunc(r.pins, func(p broker.SessionPin) bool { return p.PinID == f.id })
+	return slices.ContainsFunc(r.pins, func(p broker.SessionDelivery) bool { return p.QoS2ID == f.id })
 }
 
 // install takes the session into use at the host, and does there what was under way and
@@ -253,15 +253,15 @@ func (r *relinking) settle() {
 // repin compares what is pinned there with what the client knows. s.mu is held.
 func (r *relinking) repin() {
 	s := r.s
-	pins := make(map[uint16]broker.SessionPin, len(r.pins))
+	pins := make(map[uint16]broker.SessionDelivery, len(r.pins))
 	for _, p := range r.pins {
-		if f := s.flows[p.Number]; f == nil || f.id != p.PinID {
+		if f := s.flows[p.PacketID]; f == nil || f.id != p.QoS2ID {
 			if s.listed {
-				r.in.Unpin(p.PinID) // the client has ended it
+				r.in.CompleteQoS2(p.QoS2ID) // the client has ended it
 			}
 			continue
 		}
-		pins[p.Number] = p
+		pins[p.PacketID] = p
 	}
 	order := make([]*flow, 0, len(s.flows))
 	for _, f := range s.flows {
@@ -271,7 +271,7 @@ func (r *relinking) repin() {
 	told := make(map[*sessionMember]*telling)
 	var list []*telling // in their order
 	for _, f := range order {
-		if n := s.numbers[f.id.Number]; n != nil && n.id == f.id {
+		if n := s.numbers[f.id.PacketID]; n != nil && n.id == f.id {
 			r.renumber(n, pins)
 			continue
 		}
@@ -284,8 +284,8 @@ func (r *relinking) repin() {
 			told[f.m] = t
 			list = append(list, t)
 		}
-		p, ok := pins[f.id.Number]
-		r.redo(f, ok, p.Taken, t)
+		p, ok := pins[f.id.PacketID]
+		r.redo(f, ok, p.Received, t)
 	}
 	for _, t := range list {
 		r.told = append(r.told, *t)
@@ -294,7 +294,7 @@ func (r *relinking) repin() {
 
 // redo does what of a flow has not happened, and notes what has. s.mu is held.
 func (r *relinking) redo(f *flow, there, done bool, t *telling) {
-	number := f.id.Number
+	number := f.id.PacketID
 	switch f.stage {
 	case pinning:
 		switch {
@@ -304,11 +304,11 @@ func (r *relinking) redo(f *flow, there, done bool, t *telling) {
 		case f.m.inner == nil || r.isLost(f):
 			delete(r.s.flows, number)
 		default:
-			f.m.inner.Pin(f.id, f.place.Partition, f.place.Offset)
+			f.m.inner.BindQoS2(f.id, f.place.Partition, f.place.Offset)
 		}
 	case taking:
 		if there && !done && f.m.inner != nil {
-			f.m.inner.Take(f.id, f.place.Partition, f.place.Offset)
+			f.m.inner.AcceptQoS2(f.id, f.place.Partition, f.place.Offset)
 			return
 		}
 		f.stage = took
@@ -330,18 +330,18 @@ func (r *relinking) isLost(f *flow) bool {
 	return true // its subscription has gone
 }
 
-// renumber goes on with a PinNumber. s.mu is held.
-func (r *relinking) renumber(n *numbered, pins map[uint16]broker.SessionPin) {
-	if _, there := pins[n.id.Number]; there {
+// renumber goes on with a ReservePacketID. s.mu is held.
+func (r *relinking) renumber(n *numbered, pins map[uint16]broker.SessionDelivery) {
+	if _, there := pins[n.id.PacketID]; there {
 		r.s.c.e.spawn(func() {
-			n.Completed(uint64(n.id.Number), kernel.Result{})
+			n.Completed(uint64(n.id.PacketID), kernel.Result{})
 			n.Flush()
 		})
 		return
 	}
 	r.s.c.e.spawn(func() {
-		if err := r.in.PinNumber(n.id, n); err != nil {
-			n.Completed(uint64(n.id.Number), kernel.Result{Err: err})
+		if err := r.in.ReservePacketID(n.id, n); err != nil {
+			n.Completed(uint64(n.id.PacketID), kernel.Result{Err: err})
 			n.Flush()
 		}
 	})

@@ -59,17 +59,17 @@ func (w *world) lose(d *deaf) {
 type phone struct {
 	mu     sync.Mutex
 	m      SessionMember
-	hands  map[kernel.Place]string // by place: what it holds
-	pins   map[kernel.Place]bool   // not to be held: they are pinned, or asked to be
+	hands  map[kernel.RecordID]string // by place: what it holds
+	pins   map[kernel.RecordID]bool   // not to be held: they are pinned, or asked to be
 	heard  []string
 	pinned map[uint16]int
 	taken  map[uint16]int
-	lost   []kernel.Place
+	lost   []kernel.RecordID
 	wake   chan struct{}
 }
 
 func newPhone() *phone {
-	return &phone{hands: map[kernel.Place]string{}, pins: map[kernel.Place]bool{}, pinned: map[uint16]int{}, taken: map[uint16]int{}, wake: make(chan struct{}, 1)}
+	return &phone{hands: map[kernel.RecordID]string{}, pins: map[kernel.RecordID]bool{}, pinned: map[uint16]int{}, taken: map[uint16]int{}, wake: make(chan struct{}, 1)}
 }
 
 func (p *phone) note() {
@@ -84,7 +84,7 @@ func (p *phone) Deliver(batch []kernel.Delivery) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for _, d := range batch {
-		p.hands[kernel.Place{Partition: d.Partition, Offset: d.Offset}] = string(d.Record.Value)
+		p.hands[kernel.RecordID{Partition: d.Partition, Offset: d.Offset}] = string(d.Record.Value)
 		p.heard = append(p.heard, string(d.Record.Value))
 	}
 	p.note()
@@ -98,8 +98,8 @@ func (p *phone) Ended(reason error) {
 	p.note()
 }
 
-// Live implements kernel.LiveSubscriber.
-func (p *phone) Live(m *kernel.LiveMessage, _ uint64) bool {
+// Offer implements kernel.LiveSubscriber.
+func (p *phone) Offer(m *kernel.TransientMessage, _ uint64) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.heard = append(p.heard, string(m.Record.Value))
@@ -110,11 +110,11 @@ func (p *phone) Live(m *kernel.LiveMessage, _ uint64) bool {
 // Overflow implements kernel.LiveSubscriber.
 func (p *phone) Overflow() {}
 
-// Room implements kernel.LiveSubscriber.
-func (p *phone) Room() <-chan struct{} { c := make(chan struct{}); close(c); return c }
+// Writable implements kernel.LiveSubscriber.
+func (p *phone) Writable() <-chan struct{} { c := make(chan struct{}); close(c); return c }
 
 // Holding implements kernel.Holder.
-func (p *phone) Holding() (places []kernel.Place) {
+func (p *phone) Holding() (places []kernel.RecordID) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for at := range p.hands {
@@ -126,18 +126,18 @@ func (p *phone) Holding() (places []kernel.Place) {
 }
 
 // Lost implements kernel.Holder.
-func (p *phone) Lost(places []kernel.Place) {
+func (p *phone) Lost(places []kernel.RecordID) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.lost = append(p.lost, places...)
 	p.note()
 }
 
-// Pinned implements kernel.Pinner.
-func (p *phone) Pinned(numbers []uint16, err error) { p.count(p.pinned, numbers, err) }
+// Bound implements kernel.Pinner.
+func (p *phone) Bound(numbers []uint16, err error) { p.count(p.pinned, numbers, err) }
 
-// Taken implements kernel.Pinner.
-func (p *phone) Taken(numbers []uint16, err error) { p.count(p.taken, numbers, err) }
+// Received implements kernel.Pinner.
+func (p *phone) Received(numbers []uint16, err error) { p.count(p.taken, numbers, err) }
 
 func (p *phone) count(what map[uint16]int, numbers []uint16, err error) {
 	p.mu.Lock()
@@ -181,7 +181,7 @@ func (p *phone) hears(t testing.TB, want ...string) {
 }
 
 // place is where a message is.
-func (p *phone) place(t testing.TB, value string) kernel.Place {
+func (p *phone) place(t testing.TB, value string) kernel.RecordID {
 	t.Helper()
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -191,7 +191,7 @@ func (p *phone) place(t testing.TB, value string) kernel.Place {
 		}
 	}
 	t.Fatalf("%s is not there", value)
-	return kernel.Place{}
+	return kernel.RecordID{}
 }
 
 // settle accepts a message.
@@ -204,15 +204,15 @@ func (p *phone) settle(t testing.TB, value string) {
 }
 
 // pin pins a message.
-func (p *phone) pin(t testing.TB, value string, id kernel.PinID) {
+func (p *phone) pin(t testing.TB, value string, id kernel.QoS2ID) {
 	at := p.place(t, value)
 	p.mu.Lock()
 	p.pins[at] = true
 	p.mu.Unlock()
-	p.m.Pin(id, at.Partition, at.Offset)
+	p.m.BindQoS2(id, at.Partition, at.Offset)
 }
 
-func (w *world) session(c *Conn, a broker.Attaching, taken func()) (Session, bool) {
+func (w *world) session(c *Conn, a broker.AttachRequest, taken func()) (Session, bool) {
 	w.t.Helper()
 	s, present, err := c.AttachSession(soon(w.t), a, taken)
 	must(w.t, err)
@@ -280,7 +280,7 @@ func eachTurn(t *testing.T, test func(t *testing.T, w *world, turn func())) {
 	}
 }
 
-var kept = broker.Attaching{ClientID: "c", Expiry: time.Hour}
+var kept = broker.AttachRequest{ClientID: "c", Expiry: time.Hour}
 
 // TestSessionGoesOn: what the client holds when its host goes is not handed out again,
 // and is settled at the next one, also if it was acknowledged while nobody served; what
@@ -333,7 +333,7 @@ func TestSessionWhileNobodyServes(t *testing.T) {
 	done := newOutcomes()
 	q := c.Publisher(done)
 	defer q.Close()
-	_, err := q.ToTopicOnce(s, 7, "b", &kernel.Record{Value: []byte("once")}, 1)
+	_, err := q.ToTopicQoS2(s, 7, "b", &kernel.Record{Value: []byte("once")}, 1)
 	must(t, err)
 	must(t, q.Settle(soon(t)))
 	w.rest()
@@ -341,9 +341,9 @@ func TestSessionWhileNobodyServes(t *testing.T) {
 		t.Errorf("published while nobody serves: %v", err)
 	}
 	p.settle(t, "1")
-	p.pin(t, "2", kernel.PinID{Number: 2, Count: 1})
+	p.pin(t, "2", kernel.QoS2ID{PacketID: 2, Count: 1})
 	numbered := newOutcomes()
-	must(t, s.PinNumber(kernel.PinID{Number: 9, Count: 2}, numbered))
+	must(t, s.ReservePacketID(kernel.QoS2ID{PacketID: 9, Count: 2}, numbered))
 	released := make(chan error, 1)
 	s.Release([]uint16{7}, func(unknown []uint16, err error) {
 		if len(unknown) > 0 {
@@ -351,19 +351,19 @@ func TestSessionWhileNobodyServes(t *testing.T) {
 		}
 		released <- err
 	})
-	if _, err := p.m.Read(kernel.Place{}, nil); kernel.CodeOf(err) != kernel.CodeUnavailable {
+	if _, err := p.m.Read(kernel.RecordID{}, nil); kernel.CodeOf(err) != kernel.CodeUnavailable {
 		t.Errorf("read: %v", err)
 	}
 	w.serve()
 	must(t, <-released)
 	p.wait(t, "it is pinned", func() bool { return p.pinned[2] == 1 })
 	at := p.place(t, "2")
-	p.m.Take(kernel.PinID{Number: 2, Count: 1}, at.Partition, at.Offset)
+	p.m.AcceptQoS2(kernel.QoS2ID{PacketID: 2, Count: 1}, at.Partition, at.Offset)
 	p.wait(t, "it is taken", func() bool { return p.taken[2] == 1 })
 	w.pins(s, 2)
 	w.rest()
-	p.m.Unpin(kernel.PinID{Number: 2, Count: 1})
-	s.Unpin(kernel.PinID{Number: 9, Count: 2})
+	p.m.CompleteQoS2(kernel.QoS2ID{PacketID: 2, Count: 1})
+	s.CompleteQoS2(kernel.QoS2ID{PacketID: 9, Count: 2})
 	w.serve()
 	w.pins(s, 0)
 	p.hears(t, "1", "2", "3")
@@ -373,7 +373,7 @@ func TestSessionWhileNobodyServes(t *testing.T) {
 func (w *world) pins(s Session, n int) {
 	w.t.Helper()
 	for ctx := soon(w.t); ; {
-		list, err := s.Pins(ctx)
+		list, err := s.QoS2Deliveries(ctx)
 		must(w.t, err)
 		if len(list) == n {
 			return

@@ -199,7 +199,7 @@ func (c *session) memberCall(call uint64, m method, r *reader) answer {
 	case methodJoin:
 		pool := c.pools[r.Uint()]
 		addr, opt, consumes := r.address(), r.memberOptions(), r.flag()
-		opt.Pool = pool
+		opt.SharedPrefetch = pool
 		return func() (func([]byte) []byte, error) { return c.join(id, addr, opt, consumes) }
 	case methodPool:
 		pool, k := c.pools[r.Uint()], c.member(id)
@@ -236,9 +236,9 @@ func (c *session) remove(id uint64) *stub {
 	return k
 }
 
-func (c *session) join(id uint64, addr kernel.GroupAddress, opt kernel.MemberOptions, consumes bool) (func([]byte) []byte, error) {
+func (c *session) join(id uint64, addr kernel.GroupAddress, opt kernel.ConsumerOptions, consumes bool) (func([]byte) []byte, error) {
 	k := &stub{session: c, id: id, pull: opt.Pull}
-	var to kernel.Consumer
+	var to kernel.Receiver
 	if consumes {
 		to = k
 	}
@@ -262,10 +262,10 @@ func (c *session) join(id uint64, addr kernel.GroupAddress, opt kernel.MemberOpt
 
 // bind puts a member under a pool. What was handed out before it counts as held until the
 // client has said how much of that is.
-func (c *session) bind(call uint64, k *stub, pool *kernel.Pool) (func([]byte) []byte, error) {
+func (c *session) bind(call uint64, k *stub, pool *kernel.SharedPrefetch) (func([]byte) []byte, error) {
 	answered := false
 	if k != nil && pool != nil {
-		k.m.Pool(pool, func() int {
+		k.m.SetSharedPrefetch(pool, func() int {
 			c.out.mu.Lock()
 			defer c.out.mu.Unlock()
 			answered = true

@@ -24,7 +24,7 @@ func (c *session) logCall(call uint64, m method, r *reader) (do answer, waits bo
 	case methodActs:
 		kind, name := r.String(), r.String()
 		return func() (func([]byte) []byte, error) {
-			acts := c.conn.Acts(kind, name)
+			acts := c.conn.Actions(kind, name)
 			return func(b []byte) []byte { return append(b, byte(acts)) }, nil
 		}, false
 	case methodTopic:
@@ -98,7 +98,7 @@ func topicAnswer(do func() (*kernel.Topic, error)) answer {
 
 // readLogs reads logs, and answers with what was read.
 func (c *session) readLogs(call uint64, q *broker.LogRead) (func([]byte) []byte, error) {
-	s := &shelf{q: q, room: broker.ReadRoom{Of: c.server.reads}}
+	s := &shelf{q: q, room: broker.FetchReservation{Of: c.server.reads}}
 	defer s.admit(0)
 	q.MaxBytes, q.Admit = min(max(q.MaxBytes, 1), maxRead), s.admit
 	if err := c.conn.ReadLogs(c.ctx, q); err != nil {
@@ -115,7 +115,7 @@ func (c *session) readLogs(call uint64, q *broker.LogRead) (func([]byte) []byte,
 // that is used again. While it waits it has none.
 type shelf struct {
 	q    *broker.LogRead
-	room broker.ReadRoom
+	room broker.FetchReservation
 }
 
 // logBuffers are for what is read.

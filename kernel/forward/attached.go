@@ -29,14 +29,14 @@ type attached struct {
 }
 
 // AttachSession implements edge.Sessions. taken may not call the link's Close.
-func (l *link) AttachSession(ctx context.Context, a broker.Attaching, taken func()) (edge.Session, bool, error) {
+func (l *link) AttachSession(ctx context.Context, a broker.AttachRequest, taken func()) (edge.Session, bool, error) {
 	s := &attached{
 		link: l, taken: taken, gone: make(chan struct{}),
 		feeds: make(map[string]*member),
 	}
-	if a.Epoch != 0 && a.Numbers != nil {
-		numbers := a.Numbers() // with no mutex held
-		a.Numbers = func() []uint16 { return numbers }
+	if a.Epoch != 0 && a.PacketIDs != nil {
+		numbers := a.PacketIDs() // with no mutex held
+		a.PacketIDs = func() []uint16 { return numbers }
 	}
 	l.out.mu.Lock()
 	if l.attached != nil {
@@ -60,7 +60,7 @@ func (l *link) AttachSession(ctx context.Context, a broker.Attaching, taken func
 }
 
 // unwanted gives back a session that nobody waited for.
-func (l *link) unwanted(a *broker.Attaching) {
+func (l *link) unwanted(a *broker.AttachRequest) {
 	l.out.mu.Lock()
 	defer l.out.mu.Unlock()
 	if !l.broken {
@@ -205,7 +205,7 @@ func (a *attached) places(specs []broker.SubscribeSpec) []*member {
 	for i := range specs {
 		s := &specs[i]
 		m := &member{link: l, id: l.nextID(), to: s.To, auto: s.Subscription.QoS == 0, of: a}
-		m.large, _ = s.To.(kernel.Admitter)
+		m.large, _ = s.To.(kernel.FlowController)
 		if list[i] = m; a.over || l.broken {
 			continue
 		}

@@ -26,7 +26,7 @@ type subscriber struct {
 
 func newSubscriber() *subscriber { return &subscriber{inbox: newInbox()} }
 
-func (s *subscriber) Pinned(numbers []uint16, err error) {
+func (s *subscriber) Bound(numbers []uint16, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.pinned = append(s.pinned, numbers...); err != nil {
@@ -35,7 +35,7 @@ func (s *subscriber) Pinned(numbers []uint16, err error) {
 	s.note()
 }
 
-func (s *subscriber) Taken(numbers []uint16, err error) {
+func (s *subscriber) Received(numbers []uint16, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.taken = append(s.taken, numbers...); err != nil {
@@ -44,7 +44,7 @@ func (s *subscriber) Taken(numbers []uint16, err error) {
 	s.note()
 }
 
-func (s *subscriber) Live(m *kernel.LiveMessage, handle uint64) bool {
+func (s *subscriber) Offer(m *kernel.TransientMessage, handle uint64) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	defer s.note()
@@ -57,10 +57,10 @@ func (s *subscriber) Live(m *kernel.LiveMessage, handle uint64) bool {
 	return true
 }
 
-// Overflow implements kernel.LiveSubscriber.
+// Overflow implements kernel.TransientSubscriber.
 func (s *subscriber) Overflow() {}
 
-func (s *subscriber) Room() <-chan struct{} {
+func (s *subscriber) Writable() <-chan struct{} {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.shut == nil {
@@ -100,7 +100,7 @@ func tokened(token string) func(*kernel.ConnectionInfo) {
 func (c *client) link() *link { return c.Link.(*link) }
 
 // attach attaches a session.
-func (c *client) attach(a broker.Attaching, taken func()) (*attached, bool) {
+func (c *client) attach(a broker.AttachRequest, taken func()) (*attached, bool) {
 	c.t.Helper()
 	s, present, err := c.link().AttachSession(soon(c.t), a, taken)
 	if err != nil {
@@ -112,7 +112,7 @@ func (c *client) attach(a broker.Attaching, taken func()) (*attached, bool) {
 // kept is a session that is kept.
 func (c *client) kept(id string) *attached {
 	c.t.Helper()
-	s, _ := c.attach(broker.Attaching{ClientID: id, Expiry: time.Hour}, nil)
+	s, _ := c.attach(broker.AttachRequest{ClientID: id, Expiry: time.Hour}, nil)
 	return s
 }
 
@@ -146,14 +146,14 @@ func TestSession(t *testing.T) {
 	b := open(t)
 	n := serve(t, b)
 	c := n.connect(t, tokened("1"))
-	s, present := c.attach(broker.Attaching{ClientID: "c", Expiry: time.Hour}, nil)
+	s, present := c.attach(broker.AttachRequest{ClientID: "c", Expiry: time.Hour}, nil)
 	if present || s.Epoch() == 0 || s.State().ClientID != "c" || s.State().Expiry != time.Hour || c.link().ID() == 0 {
 		t.Errorf("present %v, epoch %d, %+v, id %d", present, s.Epoch(), s.State(), c.link().ID())
 	}
 	if id := b.Connections()[0].ID; id != c.link().ID() {
 		t.Errorf("connection %d is said to be %d", id, c.link().ID())
 	}
-	_, _, err := c.link().AttachSession(soon(t), broker.Attaching{ClientID: "d"}, nil)
+	_, _, err := c.link().AttachSession(soon(t), broker.AttachRequest{ClientID: "d"}, nil)
 	wantCode(t, err, kernel.CodeNotAllowed)
 	to := newSubscriber()
 	out := s.Subscribe(soon(t), []broker.SubscribeSpec{
@@ -189,7 +189,7 @@ func TestSession(t *testing.T) {
 	s.Detach(0)
 	s.Suspend()
 	wantCode(t, s.DropWill(), kernel.CodeFenced)
-	s, present = c.attach(broker.Attaching{ClientID: "c", Expiry: time.Hour}, nil)
+	s, present = c.attach(broker.AttachRequest{ClientID: "c", Expiry: time.Hour}, nil)
 	if list := s.State().Subscriptions; !present || len(list) != 2 {
 		t.Errorf("%v: %+v", present, list)
 	}
@@ -217,18 +217,18 @@ func TestTakeover(t *testing.T) {
 	var s *attached
 	var ready sync.WaitGroup
 	ready.Add(1)
-	s, _ = first.attach(broker.Attaching{ClientID: "c", Expiry: time.Hour}, func() {
+	s, _ = first.attach(broker.AttachRequest{ClientID: "c", Expiry: time.Hour}, func() {
 		told <- struct{}{}
 		ready.Wait()
 		s.Detach(time.Hour)
 	})
 	ready.Done()
 	epoch := s.Epoch()
-	s2, present := second.attach(broker.Attaching{ClientID: "c", Expiry: time.Hour}, nil)
+	s2, present := second.attach(broker.AttachRequest{ClientID: "c", Expiry: time.Hour}, nil)
 	if !present || s2.Epoch() <= epoch || len(told) != 1 {
 		t.Errorf("present %v, epochs %d, %d, told %d times", present, epoch, s2.Epoch(), len(told))
 	}
-	_, _, err := first.link().AttachSession(soon(t), broker.Attaching{ClientID: "c", Expiry: time.Hour, Epoch: epoch}, nil)
+	_, _, err := first.link().AttachSession(soon(t), broker.AttachRequest{ClientID: "c", Expiry: time.Hour, Epoch: epoch}, nil)
 	wantCode(t, err, kernel.CodeFenced)
 	s2.Detach(0)
 }

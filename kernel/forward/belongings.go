@@ -24,11 +24,11 @@ func (a *attached) Release(numbers []uint16, done func(unknown []uint16, err err
 		func(err error) { done(unknown, err) })
 }
 
-// PinNumber implements edge.Session. It waits while too many calls are under way. done
+// ReservePacketID implements edge.Session. It waits while too many calls are under way. done
 // hears all errors.
-func (a *attached) PinNumber(id kernel.PinID, done kernel.Completion) error {
+func (a *attached) ReservePacketID(id kernel.QoS2ID, done kernel.Completion) error {
 	a.ask(methodPinNumber, func(b []byte) []byte { return appendPinID(b, id) }, nil, func(err error) {
-		done.Completed(uint64(id.Number), kernel.Result{Offset: -1, Err: err})
+		done.Completed(uint64(id.PacketID), kernel.Result{Offset: -1, Err: err})
 		done.Flush()
 	})
 	return nil
@@ -42,8 +42,8 @@ func (a *attached) ask(m method, args func(b []byte) []byte, values func(r *read
 	}
 }
 
-// Pins implements edge.Session.
-func (a *attached) Pins(ctx context.Context) (list []broker.SessionPin, err error) {
+// QoS2Deliveries implements edge.Session.
+func (a *attached) QoS2Deliveries(ctx context.Context) (list []broker.SessionDelivery, err error) {
 	err = a.call(ctx, methodPins, nil, func(r *reader) { list = r.pins() })
 	if err != nil {
 		return nil, err
@@ -51,8 +51,8 @@ func (a *attached) Pins(ctx context.Context) (list []broker.SessionPin, err erro
 	return list, nil
 }
 
-// Unpin implements edge.Session.
-func (a *attached) Unpin(id kernel.PinID) {
+// CompleteQoS2 implements edge.Session.
+func (a *attached) CompleteQoS2(id kernel.QoS2ID) {
 	l := a.link
 	l.out.mu.Lock()
 	defer l.out.mu.Unlock()
@@ -64,15 +64,15 @@ func (a *attached) Unpin(id kernel.PinID) {
 	l.out.end(start)
 }
 
-// Keep implements edge.Session. More than 16 MiB are not kept.
-func (a *attached) Keep(b []byte) {
+// SetResumeState implements edge.Session. More than 16 MiB are not kept.
+func (a *attached) SetResumeState(b []byte) {
 	if len(b) <= maxKept {
 		_ = a.call(context.Background(), methodKeep, func(to []byte) []byte { return appendBytes(to, b) }, nil)
 	}
 }
 
-// Kept implements edge.Session.
-func (a *attached) Kept() (text []byte, err error) {
+// TakeResumeState implements edge.Session.
+func (a *attached) TakeResumeState() (text []byte, err error) {
 	err = a.call(context.Background(), methodKept, nil, func(r *reader) { text = slices.Clone(r.bytes()) })
 	return text, err
 }

@@ -45,12 +45,12 @@ func TestWill(t *testing.T) {
 	s = c.kept("c")
 	s.leave(t, "c", "2")
 	s.Suspend()
-	s, _ = c.attach(broker.Attaching{ClientID: "c", Expiry: time.Hour, Epoch: s.Epoch()}, nil)
+	s, _ = c.attach(broker.AttachRequest{ClientID: "c", Expiry: time.Hour, Epoch: s.Epoch()}, nil)
 	s.leave(t, "c", "3") // as a client that goes on does
 	n.near.Close()       // of c
 	wantCode(t, <-c.ended, kernel.CodeUnknown)
 	c = n.connect(t, tokened("1"))
-	s, _ = c.attach(broker.Attaching{ClientID: "c", Expiry: time.Hour, Epoch: s.Epoch()}, nil)
+	s, _ = c.attach(broker.AttachRequest{ClientID: "c", Expiry: time.Hour, Epoch: s.Epoch()}, nil)
 	s.leave(t, "c", "4")
 	n.near.Close()
 	wantCode(t, <-c.ended, kernel.CodeUnknown)

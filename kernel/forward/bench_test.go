@@ -11,7 +11,7 @@ import (
 
 // roads are the ways to a broker that are compared: in its process, through a stream in
 // memory, and from another node.
-func roads(b *testing.B, run func(b *testing.B, publisher func(kernel.Completion) edge.Publisher, join func(kernel.Consumer) settler)) {
+func roads(b *testing.B, run func(b *testing.B, publisher func(kernel.Completion) edge.Publisher, join func(kernel.Receiver) settler)) {
 	addr := kernel.QueueAddress("/", "q")
 	declare := func(br *broker.Broker) *broker.Conn {
 		c := direct(b, br)
@@ -21,12 +21,12 @@ func roads(b *testing.B, run func(b *testing.B, publisher func(kernel.Completion
 		return c
 	}
 	remote := func(b *testing.B, c *client) {
-		run(b, c.Publisher, func(to kernel.Consumer) settler { return c.join("q", kernel.MemberOptions{}, nil, to) })
+		run(b, c.Publisher, func(to kernel.Receiver) settler { return c.join("q", kernel.ConsumerOptions{}, nil, to) })
 	}
 	b.Run("direct", func(b *testing.B) {
 		c := declare(open(b))
-		run(b, func(done kernel.Completion) edge.Publisher { return plain{c.Publisher(done)} }, func(to kernel.Consumer) settler {
-			m, err := c.Join(soon(b), addr, kernel.MemberOptions{}, to)
+		run(b, func(done kernel.Completion) edge.Publisher { return plain{c.Publisher(done)} }, func(to kernel.Receiver) settler {
+			m, err := c.Join(soon(b), addr, kernel.ConsumerOptions{}, to)
 			if err != nil {
 				b.Fatal(err)
 			}
@@ -48,11 +48,11 @@ func roads(b *testing.B, run func(b *testing.B, publisher func(kernel.Completion
 // plain is a publisher without sessions.
 type plain struct{ *broker.Publisher }
 
-func (plain) ToTopicOnce(edge.Session, uint16, string, *kernel.Record, uint64) (int, error) {
+func (plain) ToTopicQoS2(edge.Session, uint16, string, *kernel.Record, uint64) (int, error) {
 	panic("not called")
 }
 
-func (plain) RetainOnce(edge.Session, uint16, string, *kernel.Record, uint64) (int, error) {
+func (plain) RetainQoS2(edge.Session, uint16, string, *kernel.Record, uint64) (int, error) {
 	panic("not called")
 }
 
@@ -85,7 +85,7 @@ func (a *acker) Ended(error) {}
 // BenchmarkPublish publishes to a queue in memory, with at most 1,000 messages without
 // outcome, while a consumer takes and settles them.
 func BenchmarkPublish(b *testing.B) {
-	roads(b, func(b *testing.B, publisher func(kernel.Completion) edge.Publisher, join func(kernel.Consumer) settler) {
+	roads(b, func(b *testing.B, publisher func(kernel.Completion) edge.Publisher, join func(kernel.Receiver) settler) {
 		a := &acker{want: b.N}
 		a.done.Add(1)
 		a.m = join(a)
@@ -113,7 +113,7 @@ func (w *ticket) Flush()                          {}
 
 // BenchmarkConfirm publishes one message after the outcome of the one before.
 func BenchmarkConfirm(b *testing.B) {
-	roads(b, func(b *testing.B, publisher func(kernel.Completion) edge.Publisher, _ func(kernel.Consumer) settler) {
+	roads(b, func(b *testing.B, publisher func(kernel.Completion) edge.Publisher, _ func(kernel.Receiver) settler) {
 		done := &ticket{free: make(chan struct{}, 1)}
 		p := publisher(done)
 		r := &kernel.Record{Key: []byte("q"), Value: make([]byte, 100), Timestamp: 1}
@@ -135,7 +135,7 @@ type counter struct {
 	done    chan struct{}
 }
 
-func (c *counter) Live(*kernel.LiveMessage, uint64) bool {
+func (c *counter) Offer(*kernel.TransientMessage, uint64) bool {
 	if c.n++; c.n == c.want {
 		close(c.done)
 	}

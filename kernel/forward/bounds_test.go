@@ -32,7 +32,7 @@ func TestSlowConsumer(t *testing.T) {
 	}
 	p.settle()
 	in := newInbox()
-	m := c.join("q", kernel.MemberOptions{}, nil, in)
+	m := c.join("q", kernel.ConsumerOptions{}, nil, in)
 	open := make(chan struct{})
 	n.near.gate.Store(&open)
 	m.Credit(60)
@@ -84,7 +84,7 @@ func TestPressure(t *testing.T) {
 		t.Error(err)
 	}
 	in := newInbox()
-	m := c.join("q", kernel.MemberOptions{}, nil, in)
+	m := c.join("q", kernel.ConsumerOptions{}, nil, in)
 	m.Credit(100)
 	in.wait(t, 1)
 	m.Settle(kernel.Accept, 0, 0, 0)

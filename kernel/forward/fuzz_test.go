@@ -108,8 +108,8 @@ func FuzzRecord(f *testing.F) {
 // FuzzState: what a session is, and its pins, are refused or read the same.
 func FuzzState(f *testing.F) {
 	state := kernel.SessionState{ClientID: "c", Expiry: 5, ExpiresAt: time.Unix(5, 6), Subscriptions: []kernel.Subscription{{Filter: "f", QoS: 1, Options: 2, Identifier: 3}}}
-	pin := kernel.Pin{PinID: kernel.PinID{Number: 1, Count: 2}, Taken: true, Group: kernel.GroupAddress{Group: "g"}, Partition: 3, Offset: 4}
-	f.Add(appendState(nil, &state), appendPins(nil, []broker.SessionPin{{Pin: pin, Filter: "f"}, {Pin: pin}}))
+	pin := kernel.QoS2Delivery{QoS2ID: kernel.QoS2ID{PacketID: 1, Count: 2}, Received: true, Group: kernel.GroupAddress{Group: "g"}, Partition: 3, Offset: 4}
+	f.Add(appendState(nil, &state), appendPins(nil, []broker.SessionDelivery{{QoS2Delivery: pin, Filter: "f"}, {QoS2Delivery: pin}}))
 	f.Fuzz(func(t *testing.T, a, b []byte) {
 		in := read(a)
 		if s := in.state(); in.Done() == nil {
@@ -134,7 +134,7 @@ func seeds() (list [][]byte) {
 	}
 	name := codec.AppendString(nil, "q")
 	join := appendAddress([]byte{9, 3}, &kernel.GroupAddress{Tenant: "/", Group: "q", Topic: "q"})
-	join = append(appendMemberOptions(join, &kernel.MemberOptions{Tag: "t"}), 1)
+	join = append(appendMemberOptions(join, &kernel.ConsumerOptions{Tag: "t"}), 1)
 	publish, _ := appendPublish(nil, &publish{publisher: 2, number: 1, key: "q"}, &kernel.Record{Value: []byte("v")}, &kernel.PublishOptions{}, nil)
 	once := named()
 	return [][]byte{
@@ -214,7 +214,7 @@ func FuzzSession(f *testing.F) {
 	n := &network{t: f, server: server}
 	f.Fuzz(func(t *testing.T, stream []byte) {
 		b := n.bare(t)
-		b.ask(attaching(broker.Attaching{ClientID: "fuzz"}))
+		b.ask(attaching(broker.AttachRequest{ClientID: "fuzz"}))
 		b.send(stream)
 		b.over()
 		_ = b.wait()

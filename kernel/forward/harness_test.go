@@ -217,7 +217,7 @@ func (c *client) declare(name string) {
 	}
 }
 
-func (c *client) join(name string, opt kernel.MemberOptions, pool edge.Pool, to kernel.Consumer) edge.Member {
+func (c *client) join(name string, opt kernel.ConsumerOptions, pool edge.Pool, to kernel.Receiver) edge.Member {
 	c.t.Helper()
 	addr, err := c.Address(name)
 	if err != nil {

@@ -31,7 +31,7 @@ type holding struct {
 }
 
 // attach attaches a session.
-func (c *session) attach(id uint64, a broker.Attaching) (func([]byte) []byte, error) {
+func (c *session) attach(id uint64, a broker.AttachRequest) (func([]byte) []byte, error) {
 	c.out.mu.Lock()
 	another := c.attaching || c.holding != nil
 	c.attaching = c.attaching || !another
@@ -157,7 +157,7 @@ func (h *holding) belongings(m method, r *reader) answer {
 		return func() (func([]byte) []byte, error) { return nil, h.s.DropWill() }
 	case methodPins:
 		return func() (func([]byte) []byte, error) {
-			list, err := h.s.Pins(h.c.ctx)
+			list, err := h.s.QoS2Deliveries(h.c.ctx)
 			return func(b []byte) []byte { return appendPins(b, list) }, err
 		}
 	case methodRetainedAgain:
@@ -176,10 +176,10 @@ func (h *holding) belongings(m method, r *reader) answer {
 		if len(text) > maxKept {
 			return nil
 		}
-		return func() (func([]byte) []byte, error) { h.s.Keep(text); return nil, nil }
+		return func() (func([]byte) []byte, error) { h.s.SetResumeState(text); return nil, nil }
 	case methodKept:
 		return func() (func([]byte) []byte, error) {
-			text := h.s.Kept()
+			text := h.s.TakeResumeState()
 			return func(b []byte) []byte { return appendBytes(b, text) }, nil
 		}
 	}
@@ -210,18 +210,18 @@ func (h *holding) release(call uint64, numbers []uint16) answer {
 }
 
 // pinNumber keeps a number in use. The result comes when that is known.
-func (h *holding) pinNumber(call uint64, id kernel.PinID) answer {
+func (h *holding) pinNumber(call uint64, id kernel.QoS2ID) answer {
 	return func() (func([]byte) []byte, error) {
 		h.c.begin()
 		n := &numbering{h.c, call}
-		if err := h.s.PinNumber(id, n); err != nil {
+		if err := h.s.ReservePacketID(id, n); err != nil {
 			n.Completed(0, kernel.Result{Err: err})
 		}
 		return nil, errAnswered
 	}
 }
 
-// numbering is a PinNumber on its way. It implements kernel.Completion.
+// numbering is a ReservePacketID on its way. It implements kernel.Completion.
 type numbering struct {
 	c    *session
 	call uint64

@@ -13,14 +13,14 @@ import (
 func TestCallsOfWhoLeaves(t *testing.T) {
 	n := serve(t, open(t))
 	asked := make(chan struct{})
-	_, _, err := n.connect(t).AttachSession(soon(t), broker.Attaching{ClientID: "c", Expiry: time.Hour}, func() { close(asked) })
+	_, _, err := n.connect(t).AttachSession(soon(t), broker.AttachRequest{ClientID: "c", Expiry: time.Hour}, func() { close(asked) })
 	if err != nil {
 		t.Fatal(err)
 	}
 	c := n.connect(t)
 	done := make(chan error, 1)
 	go func() {
-		_, _, err := c.AttachSession(soon(t), broker.Attaching{ClientID: "c", Expiry: time.Hour}, nil)
+		_, _, err := c.AttachSession(soon(t), broker.AttachRequest{ClientID: "c", Expiry: time.Hour}, nil)
 		done <- err
 	}()
 	<-asked

@@ -64,7 +64,7 @@ func TestCalls(t *testing.T) {
 		p.to("", "q", fmt.Sprint(i))
 	}
 	p.settle()
-	if info, err := c.Queue("q"); err != nil || info.Ready != 3 || info.Members != 0 {
+	if info, err := c.Queue("q"); err != nil || info.Ready != 3 || info.Consumers != 0 {
 		t.Errorf("%+v %v", info, err)
 	}
 	if _, err := c.DeleteQueue(ctx, "q", false, true); kernel.CodeOf(err) != kernel.CodePrecondition {
@@ -85,8 +85,8 @@ func TestCalls(t *testing.T) {
 	_, err = c.Address("$share/")
 	_, wrong = d.Address("$share/")
 	same("address", err, wrong)
-	_, err = c.Join(ctx, kernel.QueueAddress("/", "none"), kernel.MemberOptions{}, nil, newInbox())
-	_, wrong = d.Join(ctx, kernel.QueueAddress("/", "none"), kernel.MemberOptions{}, newInbox())
+	_, err = c.Join(ctx, kernel.QueueAddress("/", "none"), kernel.ConsumerOptions{}, nil, newInbox())
+	_, wrong = d.Join(ctx, kernel.QueueAddress("/", "none"), kernel.ConsumerOptions{}, newInbox())
 	same("join", err, wrong)
 	if !c.HasTag(kernel.TagAdministrator) || c.HasTag("none") {
 		t.Error("tags")

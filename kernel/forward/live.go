@@ -29,7 +29,7 @@ type live struct {
 
 // feed is a live subscriber.
 type feed struct {
-	to     kernel.LiveSubscriber
+	to     kernel.TransientSubscriber
 	handle uint64
 }
 
@@ -42,14 +42,14 @@ type liveFrame struct {
 // liveMessage is a message as it is carried. It aliases the body.
 type liveMessage struct {
 	feed    uint64
-	message kernel.LiveMessage
+	message kernel.TransientMessage
 	record  kernel.Record
 }
 
 func (m *liveMessage) read(body []byte) error {
 	r := read(body)
 	m.feed = r.Uint()
-	m.message = kernel.LiveMessage{Origin: kernel.ConnectionID(r.Uint()), Name: r.alias(), Record: &m.record}
+	m.message = kernel.TransientMessage{Origin: kernel.ConnectionID(r.Uint()), Name: r.alias(), Record: &m.record}
 	r.record(&m.record)
 	return r.done(kindLive)
 }
@@ -57,7 +57,7 @@ func (m *liveMessage) read(body []byte) error {
 // reset lets go of what m aliases.
 func (m *liveMessage) reset() {
 	clear(m.record.Headers)
-	m.message, m.record = kernel.LiveMessage{}, kernel.Record{Headers: m.record.Headers[:0]}
+	m.message, m.record = kernel.TransientMessage{}, kernel.Record{Headers: m.record.Headers[:0]}
 }
 
 // await returns when no live subscriber is being called.
@@ -112,7 +112,7 @@ func (l *link) offer(m *liveMessage) bool {
 		l.traffic.Discards.Add(kernel.DiscardDeleted, 1, kernel.DiscardSource{})
 		return true
 	}
-	if !f.to.Live(&m.message, f.handle) {
+	if !f.to.Offer(&m.message, f.handle) {
 		return false
 	}
 	l.traffic.Out.Add(1)
@@ -201,7 +201,7 @@ func (l *link) awaitRoom(id uint64) bool {
 		return true
 	}
 	select {
-	case <-f.to.Room():
+	case <-f.to.Writable():
 	case <-time.After(roomWait):
 		l.overflow(id)
 	case <-l.live.wake:

@@ -14,7 +14,7 @@ import (
 // brief is a session that ends with its connection: its subscriptions are live.
 func (c *client) brief(id string) *attached {
 	c.t.Helper()
-	s, _ := c.attach(broker.Attaching{ClientID: id}, nil)
+	s, _ := c.attach(broker.AttachRequest{ClientID: id}, nil)
 	return s
 }
 
@@ -60,7 +60,7 @@ type whole struct {
 	got kernel.Record
 }
 
-func (w *whole) Live(m *kernel.LiveMessage, _ uint64) bool {
+func (w *whole) Offer(m *kernel.TransientMessage, _ uint64) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	defer w.note()
@@ -127,7 +127,7 @@ func TestLiveBackPressure(t *testing.T) {
 	p.to("", "q", "v")
 	p.settle()
 	in := newInbox()
-	c.join("q", kernel.MemberOptions{}, nil, in).Credit(1)
+	c.join("q", kernel.ConsumerOptions{}, nil, in).Credit(1)
 	in.wait(t, 1)
 	far := n.only()
 	far.out.mu.Lock()

@@ -148,7 +148,7 @@ func (l *link) LogOffsets(ctx context.Context, list []broker.LogQuery) ([]broker
 }
 
 // CommitOffsets implements edge.Logs.
-func (l *link) CommitOffsets(ctx context.Context, coordinator broker.Tenure, group string, commits []broker.OffsetCommit) error {
+func (l *link) CommitOffsets(ctx context.Context, coordinator broker.CoordinatorEpoch, group string, commits []broker.OffsetCommit) error {
 	return l.call(ctx, methodCommitOffsets, func(b []byte) []byte {
 		return appendCommits(codec.AppendString(appendTenure(b, coordinator), group), commits)
 	}, nil, nil)

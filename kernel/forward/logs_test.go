@@ -344,7 +344,7 @@ func TestCommits(t *testing.T) {
 	}
 	kt := c.logTopic("log", 2)
 	commits := []broker.OffsetCommit{{Topic: kt.ID, Offset: 5, LeaderEpoch: -1, Metadata: "m"}, {Topic: kt.ID, Partition: 1, Offset: 1 << 40, LeaderEpoch: 3}}
-	wantCode(t, c.CommitOffsets(ctx, broker.Tenure{Node: nodes[0].Node, Number: 7}, "g", commits), kernel.CodeFenced)
+	wantCode(t, c.CommitOffsets(ctx, broker.CoordinatorEpoch{Node: nodes[0].Node, Number: 7}, "g", commits), kernel.CodeFenced)
 	if list, err := c.Offsets(ctx, "g"); err != nil || len(list) != 0 {
 		t.Error(list, err)
 	}

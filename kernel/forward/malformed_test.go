@@ -23,7 +23,7 @@ func called(id uint64, m method, args ...byte) []byte {
 }
 
 // attaching is the call, of number 1, that attaches a session.
-func attaching(a broker.Attaching) []byte {
+func attaching(a broker.AttachRequest) []byte {
 	return called(1, methodAttachSession, appendAttaching([]byte{50}, &a)...)
 }
 
@@ -113,7 +113,7 @@ func TestNoSession(t *testing.T) {
 		for _, before := range []bool{false, true} {
 			b := n.bare(t)
 			if before { // one that was given back
-				b.ask(attaching(broker.Attaching{ClientID: name}))
+				b.ask(attaching(broker.AttachRequest{ClientID: name}))
 				b.ask(called(2, methodDetach, 0, 0))
 			}
 			b.send(bad)
@@ -131,7 +131,7 @@ func TestMalformedSession(t *testing.T) {
 	c := n.connect(t, tokened("other"))
 	c.declare("q")
 	join := appendAddress([]byte{9, 0}, &kernel.GroupAddress{Tenant: "/", Group: "q", Topic: "q"})
-	join = append(appendMemberOptions(join, &kernel.MemberOptions{}), 1)
+	join = append(appendMemberOptions(join, &kernel.ConsumerOptions{}), 1)
 	for name, bad := range map[string][]byte{
 		"no method":               called(2, methodNewProducerID+1),
 		"an unknown cursor":       called(2, methodNext, 8, 0, 2, 2, 0),
@@ -145,7 +145,7 @@ func TestMalformedSession(t *testing.T) {
 		"a long text":             called(2, methodKeep, appendBytes(nil, make([]byte, maxKept+1))...),
 	} {
 		b := n.bare(t)
-		b.ask(attaching(broker.Attaching{ClientID: name}))
+		b.ask(attaching(broker.AttachRequest{ClientID: name}))
 		b.ask(called(3, methodJoin, join...))
 		if name == "two calls of a cursor" { // one of them is at work
 			bad = slices.Repeat(bad, 1000)
@@ -165,14 +165,14 @@ func TestMalformedSession(t *testing.T) {
 func TestWellFormedSession(t *testing.T) {
 	n := serve(t, open(t))
 	b := n.bare(t)
-	b.ask(attaching(broker.Attaching{ClientID: "c"}))
+	b.ask(attaching(broker.AttachRequest{ClientID: "c"}))
 	b.send(frame(kindPin, []byte{5, 1, 1, 0, 0}), frame(kindLetMember, []byte{5}), frame(kindLetCursor, []byte{5}), frame(kindUnpinNumber, []byte{1, 1}))
 	b.ask(called(2, methodSubscribe, 0, 1, 9, 1, 'a', 0, 0, 0))
 	b.ask(called(3, methodSubscribe, 1, 1, 10, 1, 'a', 0, 0, 0))
 	b.ask(called(4, methodRead, 9, 0, 0))
 	b.ask(called(5, methodHold, 9, 1, 0, 0))
 	b.ask(called(6, methodRelease, 1, 1))
-	b.ask(called(7, methodAttachSession, appendAttaching([]byte{50}, &broker.Attaching{ClientID: "d"})...))
+	b.ask(called(7, methodAttachSession, appendAttaching([]byte{50}, &broker.AttachRequest{ClientID: "d"})...))
 	b.ask(called(8, methodRetainedAgain, 1, 'a', 1))
 	b.ask(called(9, methodDetach, 0, 0))
 	b.send(frame(kindLeft, nil))

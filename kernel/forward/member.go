@@ -18,7 +18,7 @@ type pool struct {
 	id   uint64
 }
 
-// NewPool implements edge.Link.
+// NewSharedPrefetch implements edge.Link.
 func (l *link) NewPool(limit int) edge.Pool {
 	l.out.mu.Lock()
 	defer l.out.mu.Unlock()
@@ -53,9 +53,9 @@ type member struct {
 	kind     kernel.QueueType
 	volatile bool
 	auto     bool
-	to       kernel.Consumer // nil = none
-	large    kernel.Admitter // nil = it is not asked
-	of       *attached       // whose it is; nil = it has joined by itself
+	to       kernel.Receiver       // nil = none
+	large    kernel.FlowController // nil = it is not asked
+	of       *attached             // whose it is; nil = it has joined by itself
 
 	calls sync.Mutex // held while the consumer is called
 
@@ -70,9 +70,9 @@ type member struct {
 }
 
 // Join implements edge.Link.
-func (l *link) Join(ctx context.Context, addr kernel.GroupAddress, opt kernel.MemberOptions, under edge.Pool, to kernel.Consumer) (edge.Member, error) {
+func (l *link) Join(ctx context.Context, addr kernel.GroupAddress, opt kernel.ConsumerOptions, under edge.Pool, to kernel.Receiver) (edge.Member, error) {
 	m := &member{link: l, to: to, auto: opt.AutoSettle}
-	m.large, _ = to.(kernel.Admitter)
+	m.large, _ = to.(kernel.FlowController)
 	bound := uint64(0)
 	if under != nil {
 		p, mine := under.(*pool)
@@ -313,9 +313,9 @@ func (l *link) onEnded(r *reader) error {
 	return nil
 }
 
-// Pool implements edge.Member. The pool counts all that was ever handed out to the
+// SetSharedPrefetch implements edge.Member. The pool counts all that was ever handed out to the
 // member as held by it until held has been asked here, a moment later.
-func (m *member) Pool(under edge.Pool, held func() int) {
+func (m *member) SetSharedPrefetch(under edge.Pool, held func() int) {
 	p, mine := under.(*pool)
 	if !mine || p.link != m.link {
 		return
@@ -414,7 +414,7 @@ func (r *reader) settlement() (s settlement, err error) {
 	if err := r.done(kindSettle); err != nil {
 		return s, err
 	}
-	if o < 0 || o > int(kernel.Refuse) || n < 0 || s.first < 0 || s.first > math.MaxInt64-n {
+	if o < 0 || o > int(kernel.Reject) || n < 0 || s.first < 0 || s.first > math.MaxInt64-n {
 		return s, fmt.Errorf("%w: a settlement", errMalformed)
 	}
 	s.outcome, s.partition, s.last = kernel.Outcome(o), int32(part), s.first+n

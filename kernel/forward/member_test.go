@@ -26,18 +26,18 @@ func filled(t *testing.T, b *broker.Broker, n, size int) *client {
 func TestPrefetchIsExact(t *testing.T) {
 	c := filled(t, open(t), 100, 1)
 	in := newInbox()
-	m := c.join("q", kernel.MemberOptions{Tag: "tag"}, nil, in)
+	m := c.join("q", kernel.ConsumerOptions{Tag: "tag"}, nil, in)
 	if m.Type() != kernel.Classic {
 		t.Error(m.Type())
 	}
 	m.Credit(10)
 	in.wait(t, 10)
-	if info, _ := c.Queue("q"); info.Held != 10 || info.Ready != 90 || info.Members != 1 {
+	if info, _ := c.Queue("q"); info.Held != 10 || info.Ready != 90 || info.Consumers != 1 {
 		t.Errorf("%+v", info)
 	}
 	m.Settle(kernel.Accept, 0, 0, 4)
 	m.Settle(kernel.Release, 0, 5, 6)
-	m.Settle(kernel.Refuse, 0, 7, 7)
+	m.Settle(kernel.Reject, 0, 7, 7)
 	m.Credit(3)
 	got := in.wait(t, 13)
 	if got[10].Offset != 5 || !got[10].Redelivered || got[10].Acquired != 2 || got[12].Offset != 10 {
@@ -51,7 +51,7 @@ func TestPrefetchIsExact(t *testing.T) {
 	in.mu.Unlock()
 	m.Leave()
 	m.Leave()
-	if info, _ := c.Queue("q"); info.Held != 0 || info.Ready != 94 || info.Members != 0 {
+	if info, _ := c.Queue("q"); info.Held != 0 || info.Ready != 94 || info.Consumers != 0 {
 		t.Errorf("%+v", info)
 	}
 	if got := in.wait(t, n); len(got) != n {
@@ -83,7 +83,7 @@ func (k *moody) Deliver(batch []kernel.Delivery) {
 func TestTakenBackCredit(t *testing.T) {
 	c := filled(t, open(t), 200, 100)
 	k := &moody{inbox: newInbox(), t: t}
-	m := c.join("q", kernel.MemberOptions{}, nil, k)
+	m := c.join("q", kernel.ConsumerOptions{}, nil, k)
 	k.m = m
 	for n := 0; n < 200; {
 		k.mu.Lock()
@@ -137,7 +137,7 @@ func (k *picky) Deliver(batch []kernel.Delivery) {
 func TestAdmit(t *testing.T) {
 	c := filled(t, open(t), 30, 100<<10)
 	k := &picky{inbox: newInbox(), credit: 30}
-	m := c.join("q", kernel.MemberOptions{}, nil, k)
+	m := c.join("q", kernel.ConsumerOptions{}, nil, k)
 	k.m = m
 	m.Credit(30)
 	k.until(t, func() bool { return k.asked > 0 })
@@ -145,7 +145,7 @@ func TestAdmit(t *testing.T) {
 	p := publishing(t, c)
 	p.to("", "other", "v")
 	in := newInbox()
-	c.join("other", kernel.MemberOptions{}, nil, in).Credit(1)
+	c.join("other", kernel.ConsumerOptions{}, nil, in).Credit(1)
 	in.wait(t, 1)
 	k.mu.Lock()
 	if len(k.got) > 0 {
@@ -171,7 +171,7 @@ func TestAdmit(t *testing.T) {
 func TestUnwanted(t *testing.T) {
 	c := filled(t, open(t), 5, 100<<10)
 	k := &picky{inbox: newInbox(), credit: 5}
-	m := c.join("q", kernel.MemberOptions{}, nil, k)
+	m := c.join("q", kernel.ConsumerOptions{}, nil, k)
 	k.m = m
 	m.Credit(5)
 	k.until(t, func() bool { return k.asked > 0 })
@@ -184,14 +184,14 @@ func TestUnwanted(t *testing.T) {
 func TestPools(t *testing.T) {
 	c := filled(t, open(t), 100, 1)
 	before := newInbox()
-	first := c.join("q", kernel.MemberOptions{}, nil, before)
+	first := c.join("q", kernel.ConsumerOptions{}, nil, before)
 	first.Credit(3)
 	got := before.wait(t, 3)
 	first.Settle(kernel.Accept, 0, got[0].Offset, got[0].Offset) // before the pool: it is no unit of it
 	pool := c.NewPool(10)
-	first.Pool(pool, func() int { return 2 })
+	first.SetSharedPrefetch(pool, func() int { return 2 })
 	in := newInbox()
-	second := c.join("q", kernel.MemberOptions{}, pool, in)
+	second := c.join("q", kernel.ConsumerOptions{}, pool, in)
 	second.Credit(50)
 	first.Credit(1)
 	total := func() int {
@@ -210,7 +210,7 @@ func TestPools(t *testing.T) {
 	pool.Add(5)
 	pool.Put(6)
 	eventually(t, "one more", func() bool { return total() == 18 })
-	if _, err := c.Join(soon(t), kernel.QueueAddress("/", "q"), kernel.MemberOptions{}, &pool2{}, in); kernel.CodeOf(err) != kernel.CodeInternal {
+	if _, err := c.Join(soon(t), kernel.QueueAddress("/", "q"), kernel.ConsumerOptions{}, &pool2{}, in); kernel.CodeOf(err) != kernel.CodeInternal {
 		t.Error(err)
 	}
 	second.Leave()
@@ -226,7 +226,7 @@ func TestAcquire(t *testing.T) {
 	p.to("", "q", "small")
 	p.settle()
 	k := &picky{inbox: newInbox()}
-	m := c.join("q", kernel.MemberOptions{Pull: true}, nil, k)
+	m := c.join("q", kernel.ConsumerOptions{Pull: true}, nil, k)
 	k.m = m
 	called := 0
 	take := func(batch []kernel.Delivery, ready int64) {
@@ -239,7 +239,7 @@ func TestAcquire(t *testing.T) {
 	if err := m.Acquire(1, take); err != nil || called != 0 {
 		t.Fatal(err, called)
 	}
-	if info, _ := c.Queue("q"); info.Ready != 2 || info.Members != 0 {
+	if info, _ := c.Queue("q"); info.Ready != 2 || info.Consumers != 0 {
 		t.Errorf("%+v", info)
 	}
 	k.room = true

@@ -17,8 +17,8 @@ func (p *publisher) ToTopic(name string, r *kernel.Record, token uint64) (matche
 	return p.toTopic(publish{}, nil, name, r, token)
 }
 
-// ToTopicOnce implements edge.SessionPublisher.
-func (p *publisher) ToTopicOnce(s edge.Session, number uint16, name string, r *kernel.Record, token uint64) (matched int, err error) {
+// ToTopicQoS2 implements edge.SessionPublisher.
+func (p *publisher) ToTopicQoS2(s edge.Session, number uint16, name string, r *kernel.Record, token uint64) (matched int, err error) {
 	of, err := p.link.mine(s)
 	if err != nil {
 		return 0, err
@@ -31,8 +31,8 @@ func (p *publisher) Retain(name string, r *kernel.Record, token uint64) (matched
 	return p.toTopic(publish{retain: true}, nil, name, r, token)
 }
 
-// RetainOnce implements edge.SessionPublisher.
-func (p *publisher) RetainOnce(s edge.Session, number uint16, name string, r *kernel.Record, token uint64) (matched int, err error) {
+// RetainQoS2 implements edge.SessionPublisher.
+func (p *publisher) RetainQoS2(s edge.Session, number uint16, name string, r *kernel.Record, token uint64) (matched int, err error) {
 	of, err := p.link.mine(s)
 	if err != nil {
 		return 0, err
@@ -40,8 +40,8 @@ func (p *publisher) RetainOnce(s edge.Session, number uint16, name string, r *ke
 	return p.toTopic(publish{retain: true, once: true, use: number}, of, name, r, token)
 }
 
-// Identified implements edge.SessionPublisher.
-func (p *publisher) Identified(id kernel.DedupID, publish func() (int, error)) (matched int, err error) {
+// WithDedupID implements edge.SessionPublisher.
+func (p *publisher) WithDedupID(id kernel.DedupID, publish func() (int, error)) (matched int, err error) {
 	p.ident = id
 	defer func() { p.ident = kernel.DedupID{} }()
 	return publish()

@@ -52,7 +52,7 @@ func message(name, value string) *kernel.Record {
 func (p *naming) once(s edge.Session, number uint16, name, value string) {
 	p.t.Helper()
 	p.n++
-	if n, err := p.p.ToTopicOnce(s, number, name, message(name, value), p.n); n != 1 || err != nil {
+	if n, err := p.p.ToTopicQoS2(s, number, name, message(name, value), p.n); n != 1 || err != nil {
 		p.t.Fatal(n, err)
 	}
 }
@@ -121,13 +121,13 @@ func TestOnce(t *testing.T) {
 	to.wait(t, 2)
 	n.near.Close()
 	<-c.ended
-	_, err := p.p.ToTopicOnce(s, 3, "a", message("a", "3"), 9)
+	_, err := p.p.ToTopicQoS2(s, 3, "a", message("a", "3"), 9)
 	wantCode(t, err, kernel.CodeUnavailable)
 
 	c = n.connect(t, tokened("1"))
-	_, err = c.Publisher(nil).(edge.SessionPublisher).ToTopicOnce(s, 3, "a", message("a", "3"), 9)
+	_, err = c.Publisher(nil).(edge.SessionPublisher).ToTopicQoS2(s, 3, "a", message("a", "3"), 9)
 	wantCode(t, err, kernel.CodeInternal)
-	s, present := c.attach(broker.Attaching{ClientID: "c", Expiry: time.Hour, Epoch: s.Epoch()}, nil)
+	s, present := c.attach(broker.AttachRequest{ClientID: "c", Expiry: time.Hour, Epoch: s.Epoch()}, nil)
 	if !present {
 		t.Fatal("the session has gone")
 	}
@@ -152,7 +152,7 @@ func TestOnce(t *testing.T) {
 	release([]uint16{1}, 1)
 	p.once(s, 2, "a", "new")
 	p.n++
-	if _, err := p.p.RetainOnce(s, 1, "a", message("a", "retained"), p.n); err != nil {
+	if _, err := p.p.RetainQoS2(s, 1, "a", message("a", "retained"), p.n); err != nil {
 		t.Fatal(err)
 	}
 	p.wait()
@@ -165,7 +165,7 @@ func TestOnce(t *testing.T) {
 		t.Error(got)
 	}
 	s.Detach(time.Hour)
-	_, err = p.p.ToTopicOnce(s, 3, "a", message("a", "3"), 9)
+	_, err = p.p.ToTopicQoS2(s, 3, "a", message("a", "3"), 9)
 	wantCode(t, err, kernel.CodeFenced)
 	s.Release([]uint16{1}, func(_ []uint16, err error) { wantCode(t, err, kernel.CodeFenced) })
 }
@@ -179,7 +179,7 @@ func TestIdentified(t *testing.T) {
 	p := topics(t, c)
 	for range 3 {
 		p.n++
-		_, err := p.p.Identified(kernel.NewDedupID([]byte("id")), func() (int, error) {
+		_, err := p.p.WithDedupID(kernel.NewDedupID([]byte("id")), func() (int, error) {
 			return p.p.ToTopic("a", message("a", "v"), p.n)
 		})
 		if err != nil {

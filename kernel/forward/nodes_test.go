@@ -28,15 +28,15 @@ func freePort(t testing.TB) string {
 }
 
 // nodes opens a node that serves, and another one of its cluster.
-func nodes(t testing.TB, change ...func(*broker.Config)) (b *broker.Broker, first, second *broker.Node) {
+func nodes(t testing.TB, change ...func(*broker.Config)) (b *broker.Broker, first, second *broker.Supervisor) {
 	t.Helper()
 	at := freePort(t)
-	openNode := func(id, listen string, join ...string) *broker.Node {
+	openNode := func(id, listen string, join ...string) *broker.Supervisor {
 		cfg := broker.Config{DataDir: t.TempDir(), NodeID: id, Logger: zerolog.Nop(), Cluster: node.Cluster{Listen: listen, Join: join, Heartbeat: 4 * time.Second, Listeners: map[string]string{"kafka": "127.0.0.1:1"}}}
 		for _, fn := range change {
 			fn(&cfg)
 		}
-		n, err := broker.OpenNode(soon(t), cfg)
+		n, err := broker.NewSupervisor(soon(t), cfg)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -58,7 +58,7 @@ func nodes(t testing.TB, change ...func(*broker.Config)) (b *broker.Broker, firs
 			t.Error(err)
 		}
 		server.Close()
-		for _, n := range []*broker.Node{second, first} {
+		for _, n := range []*broker.Supervisor{second, first} {
 			if err := n.Close(); err != nil {
 				t.Error(err)
 			}
@@ -68,7 +68,7 @@ func nodes(t testing.TB, change ...func(*broker.Config)) (b *broker.Broker, firs
 }
 
 // across is a client of the second node.
-func across(t testing.TB, first, second *broker.Node) *client {
+func across(t testing.TB, first, second *broker.Supervisor) *client {
 	t.Helper()
 	c := &client{t: t, ended: make(chan error, 1)}
 	h := NewHost(second, first.ID())
@@ -115,7 +115,7 @@ func TestAcrossNodes(t *testing.T) {
 func exchange(t *testing.T, c *client, queue string, seed int) {
 	c.declare(queue)
 	in := newInbox()
-	m := c.join(queue, kernel.MemberOptions{}, nil, in)
+	m := c.join(queue, kernel.ConsumerOptions{}, nil, in)
 	rnd := rand.New(rand.NewPCG(1, uint64(seed)))
 	source := rand.NewChaCha8([32]byte{byte(seed)})
 	var sums [][32]byte

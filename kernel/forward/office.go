@@ -14,7 +14,7 @@ var _ edge.Coordinating = (*Host)(nil)
 
 // Coordinators implements edge.Coordinating.
 func (h *Host) Coordinators(ctx context.Context, p kernel.Protocol) (broker.Coordination, error) {
-	r, err := h.office(ctx, askCoordinators, broker.Office{Protocol: p}, "", "", nil)
+	r, err := h.office(ctx, askCoordinators, broker.FencingToken{Protocol: p}, "", "", nil)
 	if err != nil {
 		return broker.Coordination{}, err
 	}
@@ -26,14 +26,14 @@ func (h *Host) Coordinators(ctx context.Context, p kernel.Protocol) (broker.Coor
 }
 
 // office asks what a coordinator asks: in which office, of which group of which tenant.
-func (h *Host) office(ctx context.Context, what byte, by broker.Office, tenant, group string, value []byte) (*reader, error) {
-	b := codec.AppendString(appendTenure([]byte{what}, by.Tenure), string(by.Protocol))
+func (h *Host) office(ctx context.Context, what byte, by broker.FencingToken, tenant, group string, value []byte) (*reader, error) {
+	b := codec.AppendString(appendTenure([]byte{what}, by.CoordinatorEpoch), string(by.Protocol))
 	b = codec.AppendString(codec.AppendString(b, tenant), group)
 	return h.call(ctx, appendBytes(b, value))
 }
 
-// Membership implements edge.Coordinating.
-func (h *Host) Membership(ctx context.Context, by broker.Office, tenant, group string) ([]byte, error) {
+// GroupMetadata implements edge.Coordinating.
+func (h *Host) GroupMetadata(ctx context.Context, by broker.FencingToken, tenant, group string) ([]byte, error) {
 	r, err := h.office(ctx, askMembership, by, tenant, group, nil)
 	if err != nil {
 		return nil, err
@@ -42,8 +42,8 @@ func (h *Host) Membership(ctx context.Context, by broker.Office, tenant, group s
 	return value, either(nil, r.Done())
 }
 
-// KeepMembership implements edge.Coordinating.
-func (h *Host) KeepMembership(ctx context.Context, by broker.Office, tenant, group string, value []byte) error {
+// PutGroupMetadata implements edge.Coordinating.
+func (h *Host) PutGroupMetadata(ctx context.Context, by broker.FencingToken, tenant, group string, value []byte) error {
 	r, err := h.office(ctx, askKeepMembership, by, tenant, group, value)
 	if err != nil {
 		return err
@@ -51,8 +51,8 @@ func (h *Host) KeepMembership(ctx context.Context, by broker.Office, tenant, gro
 	return either(nil, r.Done())
 }
 
-// Memberships implements edge.Coordinating.
-func (h *Host) Memberships(ctx context.Context, by broker.Office, tenant string) ([]string, error) {
+// StoredGroups implements edge.Coordinating.
+func (h *Host) StoredGroups(ctx context.Context, by broker.FencingToken, tenant string) ([]string, error) {
 	r, err := h.office(ctx, askMemberships, by, tenant, "", nil)
 	if err != nil {
 		return nil, err
@@ -64,7 +64,7 @@ func (h *Host) Memberships(ctx context.Context, by broker.Office, tenant string)
 // answerOffice answers what a coordinator asks, which speaks for itself only.
 func (s *Server) answerOffice(ctx context.Context, from string, req []byte) ([]byte, error) {
 	r := read(req)
-	what, by := r.Byte(), broker.Office{Tenure: r.tenure(), Protocol: kernel.Protocol(r.String())}
+	what, by := r.Byte(), broker.FencingToken{CoordinatorEpoch: r.tenure(), Protocol: kernel.Protocol(r.String())}
 	tenant, group, value := r.String(), r.String(), r.bytes()
 	if err := r.Done(); err != nil || what != askCoordinators && by.Node != from {
 		return nil, fmt.Errorf("%w: a question of a coordinator: %w", errMalformed, err)
@@ -82,14 +82,14 @@ func (s *Server) answerOffice(ctx context.Context, from string, req []byte) ([]b
 			answer = codec.AppendUint(appendTenures(answer, c.Nodes), c.Last)
 		}
 	case askMembership:
-		if value, err = b.Membership(ctx, by, tenant, group); err == nil {
+		if value, err = b.GroupMetadata(ctx, by, tenant, group); err == nil {
 			answer = appendBytes(answer, value)
 		}
 	case askKeepMembership:
-		err = b.KeepMembership(ctx, by, tenant, group, value)
+		err = b.PutGroupMetadata(ctx, by, tenant, group, value)
 	default:
 		var names []string
-		if names, err = b.Memberships(ctx, by, tenant); err == nil {
+		if names, err = b.StoredGroups(ctx, by, tenant); err == nil {
 			answer = appendNames(answer, names)
 		}
 	}

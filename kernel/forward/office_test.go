@@ -32,29 +32,29 @@ func TestMembershipsOfAnotherNode(t *testing.T) {
 			theirs = name
 		}
 	}
-	by := broker.Office{Protocol: "kafka", Tenure: broker.Coordinator(now.Nodes, "/", group)}
-	if value, err := h.Membership(ctx, by, "/", group); value != nil || err != nil {
+	by := broker.FencingToken{Protocol: "kafka", CoordinatorEpoch: broker.Coordinator(now.Nodes, "/", group)}
+	if value, err := h.GroupMetadata(ctx, by, "/", group); value != nil || err != nil {
 		t.Errorf("%q %v", value, err)
 	}
 	large := bytes.Repeat([]byte("membership"), 9<<20/10)
 	for _, want := range [][]byte{[]byte("x"), {}, large} {
-		if err := h.KeepMembership(ctx, by, "/", group, want); err != nil {
+		if err := h.PutGroupMetadata(ctx, by, "/", group, want); err != nil {
 			t.Fatal(err)
 		}
-		if value, err := h.Membership(ctx, by, "/", group); err != nil || value == nil || !bytes.Equal(value, want) {
+		if value, err := h.GroupMetadata(ctx, by, "/", group); err != nil || value == nil || !bytes.Equal(value, want) {
 			t.Errorf("%d bytes %v, want %d", len(value), err, len(want))
 		}
 	}
-	if names, err := h.Memberships(ctx, by, "/"); err != nil || !slices.Equal(names, []string{group}) {
+	if names, err := h.StoredGroups(ctx, by, "/"); err != nil || !slices.Equal(names, []string{group}) {
 		t.Error(names, err)
 	}
-	wantCode(t, h.KeepMembership(ctx, by, "/", theirs, nil), kernel.CodeFenced)
-	other := broker.Office{Protocol: "kafka", Tenure: broker.Coordinator(now.Nodes, "/", theirs)}
-	wantCode(t, h.KeepMembership(ctx, other, "/", theirs, []byte("x")), kernel.CodeUnavailable)
-	if value, err := b.Membership(ctx, other, "/", theirs); value != nil || err != nil {
+	wantCode(t, h.PutGroupMetadata(ctx, by, "/", theirs, nil), kernel.CodeFenced)
+	other := broker.FencingToken{Protocol: "kafka", CoordinatorEpoch: broker.Coordinator(now.Nodes, "/", theirs)}
+	wantCode(t, h.PutGroupMetadata(ctx, other, "/", theirs, []byte("x")), kernel.CodeUnavailable)
+	if value, err := b.GroupMetadata(ctx, other, "/", theirs); value != nil || err != nil {
 		t.Errorf("what another node has kept: %q %v", value, err)
 	}
-	if err := h.KeepMembership(ctx, by, "/", group, nil); err != nil {
+	if err := h.PutGroupMetadata(ctx, by, "/", group, nil); err != nil {
 		t.Error(err)
 	}
 

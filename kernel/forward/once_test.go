@@ -168,7 +168,7 @@ func (c *onceCase) judge(t *testing.T, mine, other edge.Link) {
 // replicas, as on another node. What the first has done its clients do not hear.
 type lostHost struct {
 	t     *testing.T
-	node  *broker.Node
+	node  *broker.Supervisor
 	now   *broker.Broker
 	first *network // to the first facade
 	gone  atomic.Bool
@@ -178,7 +178,7 @@ func newLostHost(t *testing.T) *lostHost {
 	t.Helper()
 	h := &lostHost{t: t}
 	var err error
-	if h.node, err = broker.OpenNode(soon(t), broker.Config{DataDir: t.TempDir(), Logger: zerolog.Nop()}); err != nil {
+	if h.node, err = broker.NewSupervisor(soon(t), broker.Config{DataDir: t.TempDir(), Logger: zerolog.Nop()}); err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() {
@@ -321,7 +321,7 @@ func (h gathersOnDemand) Connect(id kernel.Identity, info kernel.ConnectionInfo,
 func TestRepeatedCallLooksAgainWhenAllAreBack(t *testing.T) {
 	h := newLostHost(t)
 	door, mine := edgeOf(t, h.now, NewHost(h.first, "1"))
-	q := broker.QueueSpec{Name: "q", Again: true}
+	q := broker.QueueSpec{Name: "q", Redeclare: true}
 	if _, err := serve(t, h.now).connect(t).DeclareQueue(soon(t), q); err != nil {
 		t.Fatal(err)
 	}

@@ -65,26 +65,26 @@ func (p *place) Settle(o kernel.Outcome, partition int32, first, last int64) {
 	p.m.Settle(o, partition, first, last)
 }
 
-// Pin implements edge.SessionMember.
-func (p *place) Pin(id kernel.PinID, partition int32, offset int64) {
-	p.m.pin(kindPin, id, kernel.Place{Partition: partition, Offset: offset})
+// BindQoS2 implements edge.SessionMember.
+func (p *place) BindQoS2(id kernel.QoS2ID, partition int32, offset int64) {
+	p.m.pin(kindPin, id, kernel.RecordID{Partition: partition, Offset: offset})
 }
 
-// Take implements edge.SessionMember.
-func (p *place) Take(id kernel.PinID, partition int32, offset int64) {
-	p.m.pin(kindTake, id, kernel.Place{Partition: partition, Offset: offset})
+// AcceptQoS2 implements edge.SessionMember.
+func (p *place) AcceptQoS2(id kernel.QoS2ID, partition int32, offset int64) {
+	p.m.pin(kindTake, id, kernel.RecordID{Partition: partition, Offset: offset})
 }
 
-// Refuse implements edge.SessionMember.
-func (p *place) Refuse(id kernel.PinID, partition int32, offset int64) {
-	p.m.pin(kindRefuse, id, kernel.Place{Partition: partition, Offset: offset})
+// RejectQoS2 implements edge.SessionMember.
+func (p *place) RejectQoS2(id kernel.QoS2ID, partition int32, offset int64) {
+	p.m.pin(kindRefuse, id, kernel.RecordID{Partition: partition, Offset: offset})
 }
 
-// Unpin implements edge.SessionMember.
-func (p *place) Unpin(id kernel.PinID) { p.m.pin(kindUnpin, id, kernel.Place{}) }
+// CompleteQoS2 implements edge.SessionMember.
+func (p *place) CompleteQoS2(id kernel.QoS2ID) { p.m.pin(kindUnpin, id, kernel.RecordID{}) }
 
 // pin sends a frame about a pin.
-func (m *member) pin(k kind, id kernel.PinID, at kernel.Place) {
+func (m *member) pin(k kind, id kernel.QoS2ID, at kernel.RecordID) {
 	l := m.link
 	l.out.mu.Lock()
 	defer l.out.mu.Unlock()
@@ -123,19 +123,19 @@ func (l *link) onPinned(k kind, r *reader) error {
 	if m == nil {
 		return nil
 	}
-	to, ok := m.to.(kernel.Pinner)
+	to, ok := m.to.(kernel.QoS2Receiver)
 	switch {
 	case !ok:
 	case k == kindPinned:
-		to.Pinned(l.pinned, reason)
+		to.Bound(l.pinned, reason)
 	default:
-		to.Taken(l.pinned, reason)
+		to.Received(l.pinned, reason)
 	}
 	return nil
 }
 
-// Hold implements edge.SessionMember.
-func (p *place) Hold(places []kernel.Place) []bool {
+// Reacquire implements edge.SessionMember.
+func (p *place) Reacquire(places []kernel.RecordID) []bool {
 	held := make([]bool, len(places))
 	err := p.m.of.call(context.Background(), methodHold, func(b []byte) []byte {
 		b = codec.AppendUint(codec.AppendUint(b, p.m.id), uint64(len(places)))
@@ -155,7 +155,7 @@ func (p *place) Hold(places []kernel.Place) []bool {
 }
 
 // Read implements edge.SessionMember. fn runs on a goroutine that must not be held up.
-func (p *place) Read(at kernel.Place, fn func(*kernel.View)) (ok bool, err error) {
+func (p *place) Read(at kernel.RecordID, fn func(*kernel.View)) (ok bool, err error) {
 	var wrong error
 	err = p.m.of.call(context.Background(), methodRead, func(b []byte) []byte {
 		return appendPlace(codec.AppendUint(b, p.m.id), at)

@@ -52,8 +52,8 @@ func (h *holding) subscribe(again bool, list []asked) (func([]byte) []byte, erro
 		out = h.s.SubscribeAll(h.c.ctx, specs)
 	}
 	for i := range out {
-		if a := out[i].Attachment; out[i].Err == nil && a.Member != nil {
-			stubs[i].m = a.Member
+		if a := out[i].Attachment; out[i].Err == nil && a.Consumer != nil {
+			stubs[i].m = a.Consumer
 			h.enter(stubs[i])
 		}
 	}
@@ -64,7 +64,7 @@ func (h *holding) subscribe(again bool, list []asked) (func([]byte) []byte, erro
 			switch {
 			case out[i].Err != nil:
 				became = becameNone
-			case out[i].Attachment.Member != nil:
+			case out[i].Attachment.Consumer != nil:
 				became = becameMember
 			}
 			b = append(codec.AppendFlags(b, out[i].Existed), became)
@@ -93,7 +93,7 @@ func (c *session) placeCall(call uint64, m method, r *reader) answer {
 		p := r.place()
 		return func() (func([]byte) []byte, error) { return c.readPlace(call, k, p) }
 	}
-	var places []kernel.Place
+	var places []kernel.RecordID
 	for range r.Count() {
 		if r.Err() != nil {
 			return nil
@@ -103,7 +103,7 @@ func (c *session) placeCall(call uint64, m method, r *reader) answer {
 	return func() (func([]byte) []byte, error) {
 		held := make([]bool, len(places))
 		if k != nil {
-			held = k.m.Hold(places)
+			held = k.m.Reacquire(places)
 		}
 		return func(b []byte) []byte {
 			for _, one := range held {
@@ -115,7 +115,7 @@ func (c *session) placeCall(call uint64, m method, r *reader) answer {
 }
 
 // readPlace reads one record for a member.
-func (c *session) readPlace(call uint64, k *stub, p kernel.Place) (func([]byte) []byte, error) {
+func (c *session) readPlace(call uint64, k *stub, p kernel.RecordID) (func([]byte) []byte, error) {
 	if k == nil {
 		return nil, kernel.Errorf(kernel.CodeDropped, "", "", "the member has left")
 	}
@@ -134,7 +134,7 @@ func (c *session) readPlace(call uint64, k *stub, p kernel.Place) (func([]byte) 
 // pin handles a frame about a pin of a member. Members that the client has let go of are
 // none of anybody's business.
 func (c *session) pin(k kind, r *reader) error {
-	member, id, p := r.Uint(), r.pinID(), kernel.Place{}
+	member, id, p := r.Uint(), r.pinID(), kernel.RecordID{}
 	if k != kindUnpin {
 		p = r.place()
 	}
@@ -154,22 +154,22 @@ func (c *session) pin(k kind, r *reader) error {
 	}
 	switch k {
 	case kindPin:
-		m.m.Pin(id, p.Partition, p.Offset)
+		m.m.BindQoS2(id, p.Partition, p.Offset)
 	case kindTake:
-		m.m.Take(id, p.Partition, p.Offset)
+		m.m.AcceptQoS2(id, p.Partition, p.Offset)
 	case kindRefuse:
-		m.m.Refuse(id, p.Partition, p.Offset)
+		m.m.RejectQoS2(id, p.Partition, p.Offset)
 	case kindUnpin:
-		m.m.Unpin(id)
+		m.m.CompleteQoS2(id)
 	}
 	return nil
 }
 
-// Pinned implements kernel.Pinner.
-func (m *stub) Pinned(numbers []uint16, err error) { m.pinned(kindPinned, numbers, err) }
+// Bound implements kernel.Pinner.
+func (m *stub) Bound(numbers []uint16, err error) { m.pinned(kindPinned, numbers, err) }
 
-// Taken implements kernel.Pinner.
-func (m *stub) Taken(numbers []uint16, err error) { m.pinned(kindTaken, numbers, err) }
+// Received implements kernel.Pinner.
+func (m *stub) Received(numbers []uint16, err error) { m.pinned(kindTaken, numbers, err) }
 
 func (m *stub) pinned(k kind, numbers []uint16, err error) {
 	o := &m.session.out

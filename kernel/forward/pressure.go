@@ -121,7 +121,7 @@ func (h *pressure) named(f *feeder, s *broker.Session) (pressed bool) {
 	if p.id == (kernel.DedupID{}) {
 		matched, err = p.toTopic(f.p, s)
 	} else {
-		matched, err = f.p.Identified(p.id, func() (int, error) { return p.toTopic(f.p, s) })
+		matched, err = f.p.WithDedupID(p.id, func() (int, error) { return p.toTopic(f.p, s) })
 	}
 	f.begun(p.number, matched, err)
 	if pressed = err != nil && kernel.CodeOf(err) == kernel.CodePressure && !p.known; err != nil && !pressed {
@@ -134,9 +134,9 @@ func (h *pressure) named(f *feeder, s *broker.Session) (pressed bool) {
 func (p *publish) toTopic(to *broker.Publisher, s *broker.Session) (matched int, err error) {
 	switch {
 	case p.once && p.retain:
-		return to.RetainOnce(s, p.use, p.key, &p.record, p.number)
+		return to.RetainQoS2(s, p.use, p.key, &p.record, p.number)
 	case p.once:
-		return to.ToTopicOnce(s, p.use, p.key, &p.record, p.number)
+		return to.ToTopicQoS2(s, p.use, p.key, &p.record, p.number)
 	case p.retain:
 		return to.Retain(p.key, &p.record, p.number)
 	}

@@ -69,7 +69,7 @@ func TestPublishAndConsume(t *testing.T) {
 	}
 	p.settle()
 	in := newInbox()
-	m := c.join("q", kernel.MemberOptions{}, nil, in)
+	m := c.join("q", kernel.ConsumerOptions{}, nil, in)
 	m.Credit(10)
 	for i, d := range in.wait(t, len(sent)) {
 		r := d.Record.Record()

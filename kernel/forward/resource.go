@@ -22,7 +22,7 @@ func (r *reader) exchange() (x kernel.Exchange) {
 
 func appendQueueSpec(b []byte, q *broker.QueueSpec) []byte {
 	b = append(codec.AppendString(b, q.Name), byte(q.Type))
-	b = codec.AppendFlags(b, q.Durable, q.Exclusive, q.AutoDelete, q.Again, q.Retention != nil, q.Listed)
+	b = codec.AppendFlags(b, q.Durable, q.Exclusive, q.AutoDelete, q.Redeclare, q.Retention != nil, q.Replicated)
 	if t := q.Retention; t != nil {
 		b = appendRetention(b, t)
 	}
@@ -34,7 +34,7 @@ func appendQueueSpec(b []byte, q *broker.QueueSpec) []byte {
 func (r *reader) queueSpec() (q broker.QueueSpec) {
 	q.Name, q.Type = r.String(), kernel.QueueType(r.Byte())
 	retention := false
-	r.Flags(&q.Durable, &q.Exclusive, &q.AutoDelete, &q.Again, &retention, &q.Listed)
+	r.Flags(&q.Durable, &q.Exclusive, &q.AutoDelete, &q.Redeclare, &retention, &q.Replicated)
 	if retention {
 		t := r.retention()
 		q.Retention = &t
@@ -46,16 +46,16 @@ func (r *reader) queueSpec() (q broker.QueueSpec) {
 
 func appendQueueInfo(b []byte, q *broker.QueueInfo) []byte {
 	b = append(codec.AppendString(b, q.Name), byte(q.Type))
-	b = codec.AppendInt(codec.AppendInt(codec.AppendInt(b, q.Ready), q.Held), int64(q.Members))
-	if q.Listed {
+	b = codec.AppendInt(codec.AppendInt(codec.AppendInt(b, q.Ready), q.Held), int64(q.Consumers))
+	if q.Replicated {
 		b = codec.AppendFlags(b, true)
 	}
 	return b
 }
 
 func (r *reader) queueInfo() broker.QueueInfo {
-	q := broker.QueueInfo{Name: r.String(), Type: kernel.QueueType(r.Byte()), Ready: r.Int(), Held: r.Int(), Members: r.int()}
-	q.Listed = len(r.B) > 0 && r.flag()
+	q := broker.QueueInfo{Name: r.String(), Type: kernel.QueueType(r.Byte()), Ready: r.Int(), Held: r.Int(), Consumers: r.int()}
+	q.Replicated = len(r.B) > 0 && r.flag()
 	return q
 }
 
@@ -82,13 +82,13 @@ func (r *reader) address() kernel.GroupAddress {
 }
 
 // appendMemberOptions appends all but the pool.
-func appendMemberOptions(b []byte, o *kernel.MemberOptions) []byte {
+func appendMemberOptions(b []byte, o *kernel.ConsumerOptions) []byte {
 	b = codec.AppendFlags(b, o.AutoSettle, o.Exclusive, o.Create, o.FromStart, o.Pull)
 	b = codec.AppendString(codec.AppendString(b, o.Session), o.Tag)
 	return codec.AppendInt(codec.AppendInt(b, int64(o.Channel)), int64(o.Prefetch))
 }
 
-func (r *reader) memberOptions() (o kernel.MemberOptions) {
+func (r *reader) memberOptions() (o kernel.ConsumerOptions) {
 	r.Flags(&o.AutoSettle, &o.Exclusive, &o.Create, &o.FromStart, &o.Pull)
 	o.Session, o.Tag = r.String(), r.String()
 	o.Channel, o.Prefetch = r.int(), r.int()

@@ -46,7 +46,7 @@ type session struct {
 
 	// the reader's
 	frames  frames
-	pools   map[uint64]*kernel.Pool
+	pools   map[uint64]*kernel.SharedPrefetch
 	relinks bool // the client may come back when the stream breaks
 
 	// guarded by out.mu
@@ -70,7 +70,7 @@ type session struct {
 
 func newSession(s Stream, live *atomic.Int64) *session {
 	c := &session{
-		stream: s, done: make(chan struct{}), pools: make(map[uint64]*kernel.Pool),
+		stream: s, done: make(chan struct{}), pools: make(map[uint64]*kernel.SharedPrefetch),
 		publishers: make(map[uint64]*feeder), members: make(map[uint64]*stub), flow: flow{total: live},
 	}
 	c.ctx, c.cancel = context.WithCancel(context.Background())
@@ -264,7 +264,7 @@ func (c *session) handle(k kind, body []byte) error {
 		if h == nil {
 			return errNoSession
 		}
-		h.s.Unpin(id)
+		h.s.CompleteQoS2(id)
 		return nil
 	case kindLiveTaken:
 		return c.taken(r)
@@ -332,7 +332,7 @@ func (c *session) pool(k kind, r *reader) error {
 		if p != nil || len(c.pools) >= maxPools {
 			return fmt.Errorf("%w: one pool too many", errMalformed)
 		}
-		c.pools[id] = kernel.NewPool(n)
+		c.pools[id] = kernel.NewSharedPrefetch(n)
 	case p == nil:
 	case k == kindPoolLimit:
 		p.SetLimit(n)

@@ -8,20 +8,20 @@ import (
 	"github.com/trivium-mq/trivium/metasvc/codec"
 )
 
-func appendAttaching(b []byte, a *broker.Attaching) []byte {
+func appendAttaching(b []byte, a *broker.AttachRequest) []byte {
 	b = codec.AppendFlags(codec.AppendString(b, a.ClientID), a.Clean)
 	b = codec.AppendUint(codec.AppendInt(b, int64(a.Expiry)), a.Epoch)
 	var numbers []uint16
-	if a.Epoch != 0 && a.Numbers != nil {
-		numbers = a.Numbers()
+	if a.Epoch != 0 && a.PacketIDs != nil {
+		numbers = a.PacketIDs()
 	}
 	return appendNumbers(b, numbers)
 }
 
-func (r *reader) attaching() broker.Attaching {
-	a := broker.Attaching{ClientID: r.String(), Clean: r.flag(), Expiry: time.Duration(r.Int()), Epoch: r.Uint()}
+func (r *reader) attaching() broker.AttachRequest {
+	a := broker.AttachRequest{ClientID: r.String(), Clean: r.flag(), Expiry: time.Duration(r.Int()), Epoch: r.Uint()}
 	numbers := r.numbers(nil)
-	a.Numbers = func() []uint16 { return numbers }
+	a.PacketIDs = func() []uint16 { return numbers }
 	return a
 }
 
@@ -60,18 +60,18 @@ func (r *reader) state() (s kernel.SessionState) {
 	return s
 }
 
-func appendPinID(b []byte, id kernel.PinID) []byte {
-	return codec.AppendUint(codec.AppendUint(b, uint64(id.Number)), id.Count)
+func appendPinID(b []byte, id kernel.QoS2ID) []byte {
+	return codec.AppendUint(codec.AppendUint(b, uint64(id.PacketID)), id.Count)
 }
 
-func (r *reader) pinID() kernel.PinID { return kernel.PinID{Number: r.number(), Count: r.Uint()} }
+func (r *reader) pinID() kernel.QoS2ID { return kernel.QoS2ID{PacketID: r.number(), Count: r.Uint()} }
 
-func appendPlace(b []byte, p kernel.Place) []byte {
+func appendPlace(b []byte, p kernel.RecordID) []byte {
 	return codec.AppendInt(codec.AppendInt(b, int64(p.Partition)), p.Offset)
 }
 
-func (r *reader) place() kernel.Place {
-	return kernel.Place{Partition: int32(r.int()), Offset: r.Int()}
+func (r *reader) place() kernel.RecordID {
+	return kernel.RecordID{Partition: int32(r.int()), Offset: r.Int()}
 }
 
 // reading is a group and the subscription that reads it: many pins have the same.
@@ -81,7 +81,7 @@ type reading struct {
 }
 
 // appendPins appends pins: what they are pinned in once each, and then them.
-func appendPins(b []byte, list []broker.SessionPin) []byte {
+func appendPins(b []byte, list []broker.SessionDelivery) []byte {
 	index := make(map[reading]int)
 	var all []reading
 	for i := range list {
@@ -99,13 +99,13 @@ func appendPins(b []byte, list []broker.SessionPin) []byte {
 	for i := range list {
 		p := &list[i]
 		b = codec.AppendUint(b, uint64(index[reading{p.Group, p.Filter}]))
-		b = codec.AppendFlags(appendPinID(b, p.PinID), p.Taken)
-		b = appendPlace(b, kernel.Place{Partition: p.Partition, Offset: p.Offset})
+		b = codec.AppendFlags(appendPinID(b, p.QoS2ID), p.Received)
+		b = appendPlace(b, kernel.RecordID{Partition: p.Partition, Offset: p.Offset})
 	}
 	return b
 }
 
-func (r *reader) pins() (list []broker.SessionPin) {
+func (r *reader) pins() (list []broker.SessionDelivery) {
 	var all []reading
 	for range r.Count() {
 		if r.Err() != nil {
@@ -119,8 +119,8 @@ func (r *reader) pins() (list []broker.SessionPin) {
 			r.Bytes(-1)
 			return nil
 		}
-		p := broker.SessionPin{Filter: all[at].filter}
-		p.Group, p.PinID, p.Taken = all[at].group, r.pinID(), r.flag()
+		p := broker.SessionDelivery{Filter: all[at].filter}
+		p.Group, p.QoS2ID, p.Received = all[at].group, r.pinID(), r.flag()
 		where := r.place()
 		p.Partition, p.Offset = where.Partition, where.Offset
 		list = append(list, p)

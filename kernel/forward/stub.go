@@ -19,7 +19,7 @@ const (
 type stub struct {
 	session *session
 	id      uint64
-	m       *broker.Member
+	m       *broker.Consumer
 	pull    bool
 	holding *holding // whose member it is; nil = it has joined by itself
 

@@ -90,11 +90,11 @@ func appendNames(b []byte, names []string) []byte {
 	return b
 }
 
-func appendTenure(b []byte, t broker.Tenure) []byte {
+func appendTenure(b []byte, t broker.CoordinatorEpoch) []byte {
 	return codec.AppendUint(codec.AppendString(b, t.Node), t.Number)
 }
 
-func appendTenures(b []byte, list []broker.Tenure) []byte {
+func appendTenures(b []byte, list []broker.CoordinatorEpoch) []byte {
 	b = codec.AppendUint(b, uint64(len(list)))
 	for _, t := range list {
 		b = appendTenure(b, t)
@@ -102,7 +102,9 @@ func appendTenures(b []byte, list []broker.Tenure) []byte {
 	return b
 }
 
-func (r *reader) tenure() broker.Tenure { return broker.Tenure{Node: r.String(), Number: r.Uint()} }
+func (r *reader) tenure() broker.CoordinatorEpoch {
+	return broker.CoordinatorEpoch{Node: r.String(), Number: r.Uint()}
+}
 
 // appendPlaceOf appends a partition of a topic.
 func appendPlaceOf(b []byte, id kernel.TopicID, index int32) []byte {

@@ -53,17 +53,17 @@ func moveQueues(t *testing.T, c *client) {
 		t.Error(unrouted, err)
 	}
 	in, auto := newInbox(), newInbox()
-	m := c.join("q", kernel.MemberOptions{}, nil, in)
+	m := c.join("q", kernel.ConsumerOptions{}, nil, in)
 	m.Credit(1)
 	d := in.wait(t, 1)[0]
 	m.Settle(kernel.Accept, d.Partition, d.Offset, d.Offset)
-	c.join("q", kernel.MemberOptions{AutoSettle: true}, nil, auto).Credit(1)
+	c.join("q", kernel.ConsumerOptions{AutoSettle: true}, nil, auto).Credit(1)
 	auto.wait(t, 1)
 }
 
 // moveSessions has a subscription that lives in memory get one message of four bytes.
 func moveSessions(t *testing.T, c *client, count *broker.Counters, from *broker.Conn) {
-	s, _, err := c.Link.(*edge.Conn).AttachSession(soon(t), broker.Attaching{ClientID: "c"}, nil)
+	s, _, err := c.Link.(*edge.Conn).AttachSession(soon(t), broker.AttachRequest{ClientID: "c"}, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -119,8 +119,8 @@ func TestTrafficIsCountedAtTheSocket(t *testing.T) {
 				if got := moved(b.Counters(p)); where == "there" && got != moved(&broker.Counters{}) {
 					t.Errorf("%s at the node that serves: %s", p, got)
 				}
-				if where == "there" && moved(b.Overview().Away[p]) != want {
-					t.Errorf("%s is served: %s, want %s", p, moved(b.Overview().Away[p]), want)
+				if where == "there" && moved(b.Overview().Remote[p]) != want {
+					t.Errorf("%s is served: %s, want %s", p, moved(b.Overview().Remote[p]), want)
 				}
 			}
 		})

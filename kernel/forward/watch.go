@@ -46,14 +46,14 @@ func (f *flow) add(n int) {
 }
 
 // watch is the live subscriber at the broker that stands for one at another node. It
-// implements kernel.LiveSubscriber.
+// implements kernel.TransientSubscriber.
 type watch struct {
 	session *session
 	id      uint64
 }
 
-// Live implements kernel.LiveSubscriber.
-func (w *watch) Live(m *kernel.LiveMessage, _ uint64) bool {
+// Offer implements kernel.TransientSubscriber.
+func (w *watch) Offer(m *kernel.TransientMessage, _ uint64) bool {
 	c, o := w.session, &w.session.out
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -77,8 +77,8 @@ func (w *watch) Live(m *kernel.LiveMessage, _ uint64) bool {
 	return true
 }
 
-// Room implements kernel.LiveSubscriber.
-func (w *watch) Room() <-chan struct{} {
+// Writable implements kernel.TransientSubscriber.
+func (w *watch) Writable() <-chan struct{} {
 	o := &w.session.out
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -88,7 +88,7 @@ func (w *watch) Room() <-chan struct{} {
 	return roomy
 }
 
-// Overflow implements kernel.LiveSubscriber.
+// Overflow implements kernel.TransientSubscriber.
 func (w *watch) Overflow() {
 	o := &w.session.out
 	o.mu.Lock()

@@ -11,7 +11,7 @@ import (
 // wackAt is a place that a device has acknowledged with QoS 1.
 type wackAt struct {
 	device, filter string
-	kernel.Place
+	kernel.RecordID
 }
 
 // wack is what has become of an acknowledgement. While nobody serves, the edge keeps it
@@ -36,7 +36,7 @@ func (t *truth) passes(l *wlink, device, filter string, partition int32, first, 
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for o := first; o <= last; o++ {
-		if a := t.acked[wackAt{device, filter, kernel.Place{Partition: partition, Offset: o}}]; a != nil && a.conn == l.name && a.link == nil {
+		if a := t.acked[wackAt{device, filter, kernel.RecordID{Partition: partition, Offset: o}}]; a != nil && a.conn == l.name && a.link == nil {
 			a.link = l
 		}
 	}
@@ -65,7 +65,7 @@ func (t *truth) answers(conn string) {
 	defer t.mu.Unlock()
 	for at, a := range t.acked {
 		if a.conn == conn && a.link == nil {
-			t.fail("%s has acknowledged %v of %s, and no host was told", conn, at.Place, at.filter)
+			t.fail("%s has acknowledged %v of %s, and no host was told", conn, at.RecordID, at.filter)
 		}
 	}
 }
@@ -91,7 +91,7 @@ type wheldMember struct {
 	filter string
 }
 
-func (l *wlink) AttachSession(ctx context.Context, a broker.Attaching, taken func()) (edge.Session, bool, error) {
+func (l *wlink) AttachSession(ctx context.Context, a broker.AttachRequest, taken func()) (edge.Session, bool, error) {
 	s, present, err := l.Link.AttachSession(ctx, a, taken)
 	if err != nil {
 		return nil, false, err
@@ -130,7 +130,7 @@ func (m *wheldMember) Settle(o kernel.Outcome, partition int32, first, last int6
 // heldPublisher is a publisher of a link that knows its sessions as they are.
 type heldPublisher struct{ edge.Publisher }
 
-// ToTopicOnce implements edge.SessionPublisher.
-func (p heldPublisher) ToTopicOnce(s edge.Session, number uint16, name string, r *kernel.Record, token uint64) (int, error) {
-	return p.Publisher.ToTopicOnce(s.(*wheld).Session, number, name, r, token)
+// ToTopicQoS2 implements edge.SessionPublisher.
+func (p heldPublisher) ToTopicQoS2(s edge.Session, number uint16, name string, r *kernel.Record, token uint64) (int, error) {
+	return p.Publisher.ToTopicQoS2(s.(*wheld).Session, number, name, r, token)
 }

@@ -105,7 +105,7 @@ func (k admitting) Admit(records, _ int) bool {
 }
 
 // join joins a queue; false if that is refused because somebody else excludes others.
-func (c *wclient) join(queue string, prefetch int, under *wpool, opt kernel.MemberOptions) (*wconsumer, bool) {
+func (c *wclient) join(queue string, prefetch int, under *wpool, opt kernel.ConsumerOptions) (*wconsumer, bool) {
 	opt.Tag = fmt.Sprintf("%s-%d", c.id, c.w.number())
 	opt.Pull = prefetch == 0
 	k := &wconsumer{
@@ -117,7 +117,7 @@ func (c *wclient) join(queue string, prefetch int, under *wpool, opt kernel.Memb
 	if !c.must(err) {
 		return nil, false
 	}
-	var to kernel.Consumer = k
+	var to kernel.Receiver = k
 	if prefetch > 0 && c.rnd.IntN(3) == 0 {
 		to = admitting{k}
 	}
@@ -165,7 +165,7 @@ func (c *wclient) consume(queues []string) {
 		if c.rnd.IntN(6) == 0 {
 			prefetch, at = 0, nil // it is pulled
 		}
-		k, ok := c.join(q, prefetch, at, kernel.MemberOptions{})
+		k, ok := c.join(q, prefetch, at, kernel.ConsumerOptions{})
 		if !ok {
 			return
 		}
@@ -226,7 +226,7 @@ func (c *wclient) settle(k *wconsumer) bool {
 	o := kernel.Accept
 	switch c.rnd.IntN(10) {
 	case 0:
-		o = kernel.Refuse
+		o = kernel.Reject
 	case 1, 2:
 		o = kernel.Release
 	}
@@ -286,7 +286,7 @@ func (c *wclient) leave(k *wconsumer, stops bool) {
 
 // takeAll takes all that is left of a queue.
 func (c *wclient) takeAll(queue string) {
-	k, ok := c.join(queue, 1000, nil, kernel.MemberOptions{})
+	k, ok := c.join(queue, 1000, nil, kernel.ConsumerOptions{})
 	if !ok {
 		return
 	}
@@ -329,7 +329,7 @@ func (w *world) locks(name, queue string) {
 				c.close()
 				c.connect(-1)
 			}
-			k, ok := c.join(queue, 1+c.rnd.IntN(5), nil, kernel.MemberOptions{Exclusive: true})
+			k, ok := c.join(queue, 1+c.rnd.IntN(5), nil, kernel.ConsumerOptions{Exclusive: true})
 			if ok {
 				c.keepLock(k)
 			}

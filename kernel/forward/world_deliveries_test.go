@@ -17,16 +17,16 @@ func (f *wfeed) Deliver(batch []kernel.Delivery) {
 	}
 	for i := range batch {
 		b := &batch[i]
-		at := kernel.Place{Partition: b.Partition, Offset: b.Offset}
+		at := kernel.RecordID{Partition: b.Partition, Offset: b.Offset}
 		name, _ := b.Record.Header("name")
 		s.d.hears(f, at, string(name), b.Redelivered)
 		if f.qos == 1 {
 			f.held = append(f.held, at)
 			continue
 		}
-		e := &wslot{id: kernel.PinID{Number: s.number(), Count: s.d.counts()}, f: f, at: at}
-		s.slots[e.id.Number] = e
-		f.m.Pin(e.id, at.Partition, at.Offset)
+		e := &wslot{id: kernel.QoS2ID{PacketID: s.number(), Count: s.d.counts()}, f: f, at: at}
+		s.slots[e.id.PacketID] = e
+		f.m.BindQoS2(e.id, at.Partition, at.Offset)
 	}
 	s.bounded(f)
 	s.note()
@@ -63,7 +63,7 @@ func (d *wdevice) counts() uint64 {
 }
 
 // hears notes what a device is handed. The front-end's mutex is held.
-func (d *wdevice) hears(f *wfeed, at kernel.Place, name string, again bool) {
+func (d *wdevice) hears(f *wfeed, at kernel.RecordID, name string, again bool) {
 	t := d.w.truth
 	t.hears(f.filter, name)
 	d.mu.Lock()
@@ -83,7 +83,7 @@ func (d *wdevice) hears(f *wfeed, at kernel.Place, name string, again bool) {
 	}
 	for _, e := range f.s.slots {
 		if e.f == f && e.at == at {
-			t.Failf("%s: %s comes again at %v, and is under way as %d", f.s.id, name, p, e.id.Number)
+			t.Failf("%s: %s comes again at %v, and is under way as %d", f.s.id, name, p, e.id.PacketID)
 		}
 	}
 	if f.qos == 1 {
@@ -96,13 +96,13 @@ func (d *wdevice) gets(e *wslot) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	name := d.names[wdplace{e.f.filter, e.at}]
-	if was, dup := d.rec[e.id.Number]; dup {
+	if was, dup := d.rec[e.id.PacketID]; dup {
 		if was != name {
-			d.w.truth.Failf("%s: %s comes as %d, which is %s", d.name, name, e.id.Number, was)
+			d.w.truth.Failf("%s: %s comes as %d, which is %s", d.name, name, e.id.PacketID, was)
 		}
 		return
 	}
-	d.rec[e.id.Number] = name
+	d.rec[e.id.PacketID] = name
 	if d.times[name]++; d.times[name] > 1 {
 		d.w.truth.Failf("%s: %s comes %d times with QoS 2", d.name, name, d.times[name])
 	}
@@ -114,28 +114,28 @@ func (f *wfeed) Ended(reason error) {
 	f.s.d.w.truth.Failf("%s: the subscription to %s ends: %v", f.s.id, f.filter, reason)
 }
 
-// Live implements kernel.LiveSubscriber.
-func (f *wfeed) Live(*kernel.LiveMessage, uint64) bool { return true }
+// Offer implements kernel.TransientSubscriber.
+func (f *wfeed) Offer(*kernel.TransientMessage, uint64) bool { return true }
 
-// Overflow implements kernel.LiveSubscriber.
+// Overflow implements kernel.TransientSubscriber.
 func (f *wfeed) Overflow() {}
 
-// Room implements kernel.LiveSubscriber.
-func (f *wfeed) Room() <-chan struct{} {
+// Writable implements kernel.TransientSubscriber.
+func (f *wfeed) Writable() <-chan struct{} {
 	c := make(chan struct{})
 	close(c)
 	return c
 }
 
 // Holding implements kernel.Holder.
-func (f *wfeed) Holding() []kernel.Place {
+func (f *wfeed) Holding() []kernel.RecordID {
 	f.s.mu.Lock()
 	defer f.s.mu.Unlock()
 	return slices.Clone(f.held)
 }
 
 // Lost implements kernel.Holder. Nobody else reads what this device does.
-func (f *wfeed) Lost(places []kernel.Place) {
+func (f *wfeed) Lost(places []kernel.RecordID) {
 	f.s.mu.Lock()
 	defer f.s.mu.Unlock()
 	for _, at := range places {
@@ -145,16 +145,16 @@ func (f *wfeed) Lost(places []kernel.Place) {
 	}
 }
 
-// Pinned implements kernel.Pinner.
-func (f *wfeed) Pinned(numbers []uint16, err error) {
+// Bound implements kernel.Pinner.
+func (f *wfeed) Bound(numbers []uint16, err error) {
 	f.told(numbers, err, sPinning, func(e *wslot) {
 		e.stage = sSent
 		f.s.d.gets(e)
 	})
 }
 
-// Taken implements kernel.Pinner.
-func (f *wfeed) Taken(numbers []uint16, err error) {
+// Received implements kernel.Pinner.
+func (f *wfeed) Received(numbers []uint16, err error) {
 	f.told(numbers, err, sTaking, func(e *wslot) { e.stage = sTaken })
 }
 
@@ -217,13 +217,13 @@ func (s *wsession) goOn() {
 		switch e.stage {
 		case sSent: // PUBREC
 			e.stage = sTaking
-			e.f.m.Take(e.id, e.at.Partition, e.at.Offset)
+			e.f.m.AcceptQoS2(e.id, e.at.Partition, e.at.Offset)
 		case sTaken: // PUBREL and PUBCOMP
 			s.d.mu.Lock()
 			delete(s.d.rec, n)
 			s.d.mu.Unlock()
 			delete(s.slots, n)
-			e.f.m.Unpin(e.id)
+			e.f.m.CompleteQoS2(e.id)
 			e.f.m.Credit(1)
 		}
 	}

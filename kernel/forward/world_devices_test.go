@@ -39,7 +39,7 @@ type wdevice struct {
 // wdplace is a place of a filter.
 type wdplace struct {
 	filter string
-	kernel.Place
+	kernel.RecordID
 }
 
 // wup is a QoS 2 publish on its way up.
@@ -76,9 +76,9 @@ type wsession struct {
 
 // wslot is a delivery with QoS 2 that is under way.
 type wslot struct {
-	id    kernel.PinID
+	id    kernel.QoS2ID
 	f     *wfeed
-	at    kernel.Place
+	at    kernel.RecordID
 	stage wstage
 }
 
@@ -97,7 +97,7 @@ type wfeed struct {
 	filter string
 	qos    byte
 	m      edge.SessionMember
-	held   []kernel.Place // QoS 1: not acknowledged; guarded by s.mu
+	held   []kernel.RecordID // QoS 1: not acknowledged; guarded by s.mu
 }
 
 // devices is the life of a device.
@@ -142,7 +142,7 @@ func (d *wdevice) attach(first bool) bool {
 	d.connect(-1)
 	s := &wsession{d: d, id: d.id, conn: d.conn, wake: make(chan struct{}, 1), feeds: make(map[string]*wfeed), slots: make(map[uint16]*wslot)}
 	d.does("attaches its session")
-	in, present, err := d.conn.AttachSession(context.Background(), broker.Attaching{ClientID: d.name, Expiry: time.Hour}, s.take)
+	in, present, err := d.conn.AttachSession(context.Background(), broker.AttachRequest{ClientID: d.name, Expiry: time.Hour}, s.take)
 	if !d.must(err) {
 		return false
 	}
@@ -203,7 +203,7 @@ func (s *wsession) denied() {
 	s.d.does("looks what its last connection may still do")
 	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 	defer cancel()
-	if _, err := s.s.Pins(ctx); err == nil {
+	if _, err := s.s.QoS2Deliveries(ctx); err == nil {
 		s.d.w.truth.Failf("%s has its session still, and so has %s", s.id, s.d.id)
 	}
 }
@@ -251,7 +251,7 @@ func (s *wsession) open(f *wfeed, m edge.SessionMember) {
 // resume goes on with what the last connection has left.
 func (s *wsession) resume() bool {
 	s.d.does("resumes its session")
-	pins, err := s.s.Pins(context.Background())
+	pins, err := s.s.QoS2Deliveries(context.Background())
 	if !s.d.must(err) {
 		return false
 	}
@@ -266,17 +266,17 @@ func (s *wsession) resume() bool {
 	}
 	s.mu.Lock()
 	for _, p := range pins {
-		e := &wslot{id: p.PinID, f: s.feeds[p.Filter], at: kernel.Place{Partition: p.Partition, Offset: p.Offset}, stage: sSent}
-		if p.Taken {
+		e := &wslot{id: p.QoS2ID, f: s.feeds[p.Filter], at: kernel.RecordID{Partition: p.Partition, Offset: p.Offset}, stage: sSent}
+		if p.Received {
 			e.stage = sTaken
 		}
 		if e.f == nil {
-			s.d.w.truth.Failf("%s: pin %d is of no subscription", s.id, p.Number)
+			s.d.w.truth.Failf("%s: pin %d is of no subscription", s.id, p.PacketID)
 			s.mu.Unlock()
 			return false
 		}
 		e.f.m = members[p.Filter]
-		s.slots[p.Number] = e
+		s.slots[p.PacketID] = e
 		if e.stage == sSent {
 			s.d.gets(e)
 		}
@@ -346,7 +346,7 @@ func (d *wdevice) last() {
 }
 
 var (
-	_ kernel.Pinner         = (*wfeed)(nil)
-	_ kernel.Holder         = (*wfeed)(nil)
-	_ kernel.LiveSubscriber = (*wfeed)(nil)
+	_ kernel.QoS2Receiver        = (*wfeed)(nil)
+	_ kernel.Holder              = (*wfeed)(nil)
+	_ kernel.TransientSubscriber = (*wfeed)(nil)
 )

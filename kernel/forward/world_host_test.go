@@ -72,7 +72,7 @@ func (l *wlink) Queue(name string) (broker.QueueInfo, error) {
 	return info, err
 }
 
-func (l *wlink) Join(ctx context.Context, addr kernel.GroupAddress, opt kernel.MemberOptions, pool edge.Pool, to kernel.Consumer) (edge.Member, error) {
+func (l *wlink) Join(ctx context.Context, addr kernel.GroupAddress, opt kernel.ConsumerOptions, pool edge.Pool, to kernel.Receiver) (edge.Member, error) {
 	m, err := l.Link.Join(ctx, addr, opt, pool, to)
 	if err != nil {
 		return nil, err
@@ -168,9 +168,9 @@ func (p *frailPublisher) ToTopic(name string, r *kernel.Record, token uint64) (i
 	return p.publish(token, false, func() (int, error) { return p.Publisher.ToTopic(name, r, token) })
 }
 
-// ToTopicOnce implements edge.SessionPublisher.
-func (p *frailPublisher) ToTopicOnce(s edge.Session, number uint16, name string, r *kernel.Record, token uint64) (int, error) {
-	return p.publish(token, false, func() (int, error) { return p.Publisher.ToTopicOnce(s, number, name, r, token) })
+// ToTopicQoS2 implements edge.SessionPublisher.
+func (p *frailPublisher) ToTopicQoS2(s edge.Session, number uint16, name string, r *kernel.Record, token uint64) (int, error) {
+	return p.publish(token, false, func() (int, error) { return p.Publisher.ToTopicQoS2(s, number, name, r, token) })
 }
 
 // Completed implements kernel.Completion.

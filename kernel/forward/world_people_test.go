@@ -131,7 +131,7 @@ func (k *wasker) prepare() bool {
 		return false
 	}
 	k.does("joins it")
-	m, err := k.conn.Join(ctx, addr, kernel.MemberOptions{AutoSettle: true, Exclusive: k.rnd.IntN(2) == 0}, nil, k)
+	m, err := k.conn.Join(ctx, addr, kernel.ConsumerOptions{AutoSettle: true, Exclusive: k.rnd.IntN(2) == 0}, nil, k)
 	if !k.must(err) {
 		return false
 	}

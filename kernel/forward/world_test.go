@@ -100,7 +100,7 @@ type world struct {
 	rnd    *rand.Rand // of the driver
 	truth  *truth
 	events wtrace
-	node   *broker.Node
+	node   *broker.Supervisor
 	now    *broker.Broker // nil = nobody serves
 	facade atomic.Pointer[broker.Broker]
 	server *Server
@@ -136,7 +136,7 @@ func newWorld(t *testing.T, seed int64) *world {
 	w.events.on = tracing != ""
 	w.rnd = w.rng(0)
 	log := zerolog.New(grumbler{w.truth}).Level(zerolog.ErrorLevel)
-	n, err := broker.OpenNode(context.Background(), broker.Config{DataDir: "/data", FS: w.events.disk(vfstest.NewMem()), Logger: log})
+	n, err := broker.NewSupervisor(context.Background(), broker.Config{DataDir: "/data", FS: w.events.disk(vfstest.NewMem()), Logger: log})
 	if err != nil {
 		t.Fatal(err)
 	}

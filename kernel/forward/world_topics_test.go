@@ -126,7 +126,7 @@ func (d *wdevice) publishUp() error {
 	d.does("publishes %s as %d", a.name, d.open.number)
 	r := &kernel.Record{Headers: []kernel.Header{{Key: "attempt", Value: []byte(a.name)}, {Key: kernel.HeaderQoS, Value: []byte("2")}}}
 	err := d.once(func(p edge.Publisher) (int, error) {
-		return p.ToTopicOnce(d.now.s, d.open.number, "up/x", r, 1)
+		return p.ToTopicQoS2(d.now.s, d.open.number, "up/x", r, 1)
 	})
 	d.w.truth.tells(a, fateOf(err))
 	return err
@@ -165,7 +165,7 @@ func (c *wclient) readWills() map[string]int {
 	if !c.must(err) {
 		return nil
 	}
-	m, err := c.conn.Join(context.Background(), addr, kernel.MemberOptions{Pull: true}, nil, nil)
+	m, err := c.conn.Join(context.Background(), addr, kernel.ConsumerOptions{Pull: true}, nil, nil)
 	if !c.must(err) {
 		return nil
 	}

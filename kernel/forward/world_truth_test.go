@@ -247,7 +247,7 @@ func (t *truth) member(p *wplace) {
 }
 
 // joined notes that a member has joined by a link.
-func (t *truth) joined(l *wlink, opt kernel.MemberOptions) {
+func (t *truth) joined(l *wlink, opt kernel.ConsumerOptions) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	p := t.members[opt.Tag]

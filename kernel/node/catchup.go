@@ -16,8 +16,8 @@ const (
 )
 
 var (
-	errNotAbreast = kernel.Errorf(kernel.CodeUnavailable, "", "", "the node is still catching up with the catalog; its user list may be incomplete")
-	errHearsay    = kernel.Errorf(kernel.CodeUnavailable, "", "", "wrong user name or password according to this node's catalog, which may be stale because the cluster has no leader")
+	errCatchingUp   = kernel.Errorf(kernel.CodeUnavailable, "", "", "the node is still catching up with the catalog; its user list may be incomplete")
+	errStaleCatalog = kernel.Errorf(kernel.CodeUnavailable, "", "", "wrong user name or password according to this node's catalog, which may be stale because the cluster has no leader")
 )
 
 // catchUp waits until the local catalog has applied everything committed before the node
@@ -49,7 +49,7 @@ func (n *Node) CaughtUp() error {
 	case <-n.caughtUp:
 		return nil
 	default:
-		return errNotAbreast
+		return errCatchingUp
 	}
 }
 
@@ -64,13 +64,13 @@ func (n *Node) AwaitCaughtUp(ctx context.Context) error {
 	case <-time.After(catchUpTimeout):
 	case <-ctx.Done():
 	}
-	return errNotAbreast
+	return errCatchingUp
 }
 
 // checkStale returns an error if the local user list may be stale.
 func (n *Node) CheckStale() error {
 	if _, leader := n.Catalog.Raft().Leader(); leader == "" {
-		return errHearsay
+		return errStaleCatalog
 	}
 	return n.CaughtUp()
 }

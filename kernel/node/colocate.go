@@ -82,11 +82,11 @@ func (n *Node) inContact(mine *raftgroup.Group, theirs string) bool {
 
 // yieldLeadership transfers leadership to the leader of the other group.
 func (n *Node) YieldLeadership(mine *raftgroup.Group, theirs string, tries int) {
-	patience := colocateAttempts
+	attempts := colocateAttempts
 	if n.Cluster.HandsBack(theirs) {
-		patience = SlowPeerAttempts
+		attempts = SlowPeerAttempts
 	}
-	if mine == n.Store.Raft() && tries <= patience {
+	if mine == n.Store.Raft() && tries <= attempts {
 		return // the catalog leader transfers first
 	}
 	ctx, cancel := context.WithTimeout(n.ctx, transferTimeout)

@@ -47,7 +47,7 @@ type Config struct {
 	OnFailure    func(error) // called when the replicas fail permanently
 
 	// Callbacks of the durable data group.
-	OnDeadLetters func(*placement.Burial)
+	OnDeadLetters func(*placement.DeadLetterBatch)
 	OnKV          func(index uint64, written []placement.KV)
 	OnCorruption  func(kernel.TopicID, int32, placement.Damage)
 }
@@ -87,13 +87,13 @@ type Node struct {
 	replicas                         // in the order of opening
 	walRef   atomic.Pointer[wal.WAL] // same as WAL, but safe to read during Open
 
-	caughtUp chan struct{} // closed when the catalog has caught up after startup
-	backupMu sync.Mutex    // held by the running backup
-	aligner  sync.WaitGroup
-	yield    func(context.Context) // see OnYield; may be nil
-	onClose  func()                // unregisters metrics
-	ctx      context.Context       // ends when Close begins
-	cancel   context.CancelFunc
+	caughtUp   chan struct{} // closed when the catalog has caught up after startup
+	backupMu   sync.Mutex    // held by the running backup
+	background sync.WaitGroup
+	yield      func(context.Context) // see OnYield; may be nil
+	onClose    func()                // unregisters metrics
+	ctx        context.Context       // ends when Close begins
+	cancel     context.CancelFunc
 
 	mu      sync.Mutex
 	terms   Terms
@@ -126,7 +126,7 @@ func Open(ctx context.Context, cfg Config) (*Node, error) {
 	}
 	if err != nil {
 		n.cancel()
-		n.aligner.Wait()
+		n.background.Wait()
 		return nil, errors.Join(n.advise(err), n.replicas.close())
 	}
 	return n, nil
@@ -222,7 +222,7 @@ func (n *Node) Close() error {
 	n.mu.Unlock()
 	n.cancel()
 	n.backupMu.Lock() // wait for a running backup and block new ones
-	n.aligner.Wait()
+	n.background.Wait()
 	if n.onClose != nil {
 		n.onClose()
 	}

@@ -93,7 +93,7 @@ func (n *Node) storeConfig(fsys vfs.FS, dir string, unit int64) placement.Config
 			Transport: n.transport(datadir.DataGroup), Source: n.source(), Timing: n.timing(),
 			KeepBytes: 1, // the log from the older checkpoint on is enough
 		},
-		Logger: n.log, Now: n.cfg.Now, Limits: limits, Bury: n.cfg.OnDeadLetters, Watch: n.cfg.OnKV, OnFailure: n.Fail,
+		Logger: n.log, Now: n.cfg.Now, Limits: limits, OnDeadLetters: n.cfg.OnDeadLetters, Watch: n.cfg.OnKV, OnFailure: n.Fail,
 		OnDisk: n.Alarms.SetDisk, OnDamage: n.cfg.OnCorruption, Hold: n.Alarms.PublishError, OnLead: n.onPlacement, Discards: n.Discards,
 	}
 }

@@ -80,7 +80,7 @@ func (n *Node) TransferLeadership(ctx context.Context) {
 		if leads, _ := g.Leader(); !leads || Voters(g) < 2 {
 			continue
 		}
-		err := errNoHeir
+		err := errNoCandidate
 		for len(to) > 0 && err != nil { // a node that fails the first transfer is not tried for the second
 			if err = g.TransferLeadershipTo(ctx, to[0]); err != nil {
 				to = to[1:]
@@ -111,7 +111,7 @@ const flushTime = 200 * time.Millisecond
 func (n *Node) commitPendingAcks(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, flushTime)
 	defer cancel()
-	n.Store.Flush(ctx)
+	n.Store.CommitAcks(ctx)
 }
 
 // transferTo moves leadership of both groups to one node.
@@ -137,7 +137,7 @@ func (n *Node) transferTo(ctx context.Context, to string) error {
 	return err
 }
 
-var errNoHeir = errors.New("no other node is known to be up")
+var errNoCandidate = errors.New("no other node is known to be up")
 
 // transferCandidates lists the voters that can lead, with lagging nodes and unhealthy
 // disks last.
@@ -293,7 +293,7 @@ func (n *Node) followClock(raftID string, ms int64) {
 
 // attach registers this node's replicas with the cluster.
 func (n *Node) attach() {
-	n.aligner.Go(n.catchUp)
+	n.background.Go(n.catchUp)
 	if n.Cluster == nil {
 		return
 	}
@@ -301,9 +301,9 @@ func (n *Node) attach() {
 		{ID: metasvc.CatalogGroup, Raft: n.Catalog.Raft(), Barrier: n.catalogBarrier},
 		{ID: datadir.DataGroup, Raft: n.Store.Raft(), Whole: n.eligible, Segment: func(id uint64) (cluster.Segment, int64, error) {
 			return n.Store.OpenSegment(id)
-		}, Barrier: n.Store.Seal, HandOver: n.transferTo},
+		}, Barrier: n.Store.Checkpoint, HandOver: n.transferTo},
 	}})
-	n.aligner.Go(n.colocateLeaders)
+	n.background.Go(n.colocateLeaders)
 }
 
 // eligible reports whether the leadership may be passed on to this node.
@@ -337,7 +337,7 @@ func (n *Node) barrier(ctx context.Context, group uint32) (uint64, error) {
 	case n.Cluster != nil:
 		return n.Cluster.Barrier(ctx, group)
 	case group == datadir.DataGroup:
-		return n.Store.Seal(ctx)
+		return n.Store.Checkpoint(ctx)
 	default:
 		return n.catalogBarrier(ctx)
 	}

@@ -9,7 +9,7 @@ import (
 // choosy admits one call only.
 type choosy struct {
 	*sink
-	m     *Member
+	m     *Consumer
 	asked int
 }
 
@@ -34,14 +34,14 @@ func TestRefusedBeforeHandOut(t *testing.T) {
 		}
 		done.wait(t, 5)
 		a, b := &choosy{sink: newSink()}, newSink()
-		a.m = join(t, g, id, kernel.MemberOptions{}, a)
+		a.m = join(t, g, id, kernel.ConsumerOptions{}, a)
 		a.m.Credit(3)
 		a.wait(t, 2)
 		settleDown(a.m)
 		if n := len(a.wait(t, 0)); n != 2 {
 			t.Errorf("%d records were handed over, 2 admitted", n)
 		}
-		join(t, g, id, kernel.MemberOptions{}, b).Credit(10)
+		join(t, g, id, kernel.ConsumerOptions{}, b).Credit(10)
 		for i, d := range b.wait(t, 3) {
 			if d.offset != int64(2+i) || d.failed != 0 {
 				t.Errorf("record %d is %+v", i, d)
@@ -75,7 +75,7 @@ func TestAcquireIsAdmitted(t *testing.T) {
 		}
 		done.wait(t, 2)
 		u := &unwilling{sink: newSink()}
-		m := join(t, g, id, kernel.MemberOptions{Pull: true}, u)
+		m := join(t, g, id, kernel.ConsumerOptions{Pull: true}, u)
 		take := func() (got []kernel.Delivery) {
 			t.Helper()
 			must(t, m.Acquire(1, func(batch []kernel.Delivery, _ int64) { got = append(got, batch...) }))

@@ -15,8 +15,8 @@ func (g *Group) Ends(id kernel.TopicID) map[PartitionID]int64 {
 	return ends
 }
 
-// SizeOffsets returns, for the partitions of a topic that hold more than keep
-// bytes, the offsets from which on they hold no more.
+// SizeOffsets returns, for each partition larger than keep bytes, the offset from which
+// it is within that size.
 func (g *Group) SizeOffsets(id kernel.TopicID, keep int64) (map[PartitionID]int64, error) {
 	var cuts map[PartitionID]int64
 	for _, p := range g.partitions(id) {
@@ -36,25 +36,24 @@ func (g *Group) SizeOffsets(id kernel.TopicID, keep int64) (map[PartitionID]int6
 }
 
 func (g *Group) partitions(id kernel.TopicID) []*partition {
-	t := g.machine.topic(id)
+	t := g.fsm.topic(id)
 	if t == nil {
 		return nil
 	}
-	g.machine.table.mu.RLock()
-	defer g.machine.table.mu.RUnlock()
+	g.fsm.table.mu.RLock()
+	defer g.fsm.table.mu.RUnlock()
 	return append([]*partition(nil), t.parts...)
 }
 
-// PurgeBelow archives what a group has ready below the given offsets and returns
-// how many records that were: CodeNotFound. Held records stay with their holders,
-// and nothing of it is dead-lettered, whatever the group's limits say.
+// PurgeBelow archives a group's ready records below the given offsets and returns their
+// number. In-flight records stay, and nothing is dead-lettered. Errors: CodeNotFound.
 func (g *Group) PurgeBelow(ctx context.Context, id GroupID, below map[PartitionID]int64) (int64, error) {
-	sh := g.machine.share(id)
+	sh := g.fsm.share(id)
 	if sh == nil {
 		return 0, noGroup(id)
 	}
 	var n int64
-	var settling bool // also by an earlier purge, whose outcome was not waited for
+	var settling bool // possibly from an earlier purge that was not awaited
 	err := error(errStopped)
 	s := sh.topic.shard
 	s.call(func() {
@@ -62,19 +61,19 @@ func (g *Group) PurgeBelow(ctx context.Context, id GroupID, below map[PartitionI
 			return
 		}
 		for _, w := range sh.windows {
-			settling = settling || w.Floor() < below[w.part.id] && w.Settling() > 0
+			settling = settling || w.AckFloor() < below[w.part.id] && w.Settling() > 0
 		}
 	})
 	if err != nil || n == 0 && !settling {
 		return 0, err
 	}
-	if _, err := g.do(ctx, barrierCommand()); err != nil { // behind the settlements
+	if _, err := g.do(ctx, barrierCommand()); err != nil { // ordered after the settlements
 		return 0, err
 	}
 	return n, nil
 }
 
-func (s *shard) purgeBelow(sh *share, below map[PartitionID]int64) (n int64, err error) {
+func (s *shard) purgeBelow(sh *shareGroup, below map[PartitionID]int64) (n int64, err error) {
 	if sh.gone {
 		return 0, noGroup(sh.id)
 	}
@@ -83,7 +82,7 @@ func (s *shard) purgeBelow(sh *share, below map[PartitionID]int64) (n int64, err
 	}
 	behind := false
 	for _, w := range sh.windows {
-		behind = behind || w.Floor() < below[w.part.id]
+		behind = behind || w.AckFloor() < below[w.part.id]
 	}
 	if !behind {
 		return 0, nil

@@ -17,24 +17,23 @@ import (
 	slog "github.com/trivium-mq/trivium/storage/log"
 )
 
-// backupPoll is how often it is looked whether a replica has come far enough.
+// backupPoll is the interval for checking whether the replica has caught up.
 const backupPoll = 20 * time.Millisecond
 
-// Backup is the newest checkpoint of a replica with all that belongs to it, which stays
-// until Close, and the log after it. It is for one goroutine.
+// Backup is a replica's newest checkpoint, its files and the log after it. The files are
+// kept until Close. It is not safe for concurrent use.
 type Backup struct {
 	Checkpoint checkpoint.Meta
-	// First and Last are the entries after the checkpoint that belong to the copy: keyed
-	// state may be ahead of it by as much. Last = First - 1: there are none.
+	// First and Last are the log entries to copy, because the KV state may be that far
+	// ahead of the checkpoint. Last is First-1 if there are none.
 	First, Last uint64
 	Files       []BackupFile
-	// Missing are segments, by their files' names, that are lost already: the node is
-	// alone, and nobody has them.
+	// Missing names the segment files that a single node has already lost.
 	Missing []string
 
 	group   *Group
 	hold    *hold
-	release func() // of the checkpoint
+	release func() // releases the checkpoint
 }
 
 // BackupFile is a file of a backup. Its content never changes.
@@ -45,18 +44,18 @@ type BackupFile struct {
 	segment uint64 // number, 0: none
 }
 
-// Seal makes a seal due at once, and returns an index of the log at or before which it
-// is, and all that was confirmed before. CodeUnavailable: the group does not lead.
-func (g *Group) Seal(ctx context.Context) (uint64, error) {
+// Checkpoint requests an immediate flush and returns a log index that covers it and
+// everything confirmed before. It returns CodeUnavailable on a follower.
+func (g *Group) Checkpoint(ctx context.Context) (uint64, error) {
 	if _, err := g.do(ctx, sealCommand()); err != nil {
 		return 0, err
 	}
 	return g.Raft().HandedIndex(), nil
 }
 
-// Backup waits until the replica has applied the log up to an index and has a checkpoint
-// of each seal there, and holds the newest one. CodeUnavailable: it lacks segments
-// that others have. CodePressure: there is no room for checkpoints.
+// Backup waits until the replica has applied and checkpointed the log up to index, and
+// protects the newest checkpoint. Errors: CodeUnavailable (segments missing),
+// CodePressure (no disk space).
 func (g *Group) Backup(ctx context.Context, index uint64) (*Backup, error) {
 	if g.sealer == nil {
 		return nil, kernel.Errorf(kernel.CodeNotAllowed, "", "", "a volatile group has nothing to back up")
@@ -88,7 +87,7 @@ func (g *Group) Backup(ctx context.Context, index uint64) (*Backup, error) {
 
 // list names the files.
 func (b *Backup) list() error {
-	dir, log := b.group.cfg.Dir, b.group.machine.shown.Load()
+	dir, log := b.group.cfg.Dir, b.group.fsm.logRef.Load()
 	add := func(segment uint64, name ...string) {
 		rel := path.Join(name...)
 		b.Files = append(b.Files, BackupFile{Name: rel, Path: path.Join(dir, rel), segment: segment})
@@ -112,15 +111,15 @@ func (b *Backup) list() error {
 			continue
 		}
 		if !b.group.alone() {
-			return kernel.Errorf(kernel.CodeUnavailable, "segment", slog.SegmentName(s.ID), "the node lacks it and is fetching it from another one: try again later, or at a node that has everything")
+			return kernel.Errorf(kernel.CodeUnavailable, "segment", slog.SegmentName(s.ID), "this node is still fetching the segment; retry later or back up another node")
 		}
 		b.Missing = append(b.Missing, slog.SegmentName(s.ID))
 	}
 	return nil
 }
 
-// Entries calls fn with the entries First to Last. It must come before the files are
-// copied: until it has returned the log is not cut.
+// Entries calls fn for the entries First to Last. Call it before copying files, because
+// the log cannot be truncated until it returns.
 func (b *Backup) Entries(fn func(*raft.Log) error) error {
 	err := b.group.Raft().Entries(b.First, b.Last, fn)
 	b.hold.mu.Lock()
@@ -129,20 +128,19 @@ func (b *Backup) Entries(fn func(*raft.Log) error) error {
 	return err
 }
 
-// Check reads a segment's file and compares it with what it should be. pace is called after every few hundred KiB
-// with how many bytes they were; an error of it ends the check. Of what is damaged on a
-// node that is alone there is nothing better to have: ErrDamagedSegment.
-// Elsewhere it is fetched from another node: CodeUnavailable. Other files are checked when they are read.
+// Check verifies a segment file; other files are verified when read. pace is called
+// every few hundred KiB and can abort the check. Corruption gives ErrCorruptSegment on a
+// single node, and CodeUnavailable in a cluster, which repairs it.
 func (b *Backup) Check(f BackupFile, pace func(bytes int) error) error {
 	if f.segment == 0 {
 		return nil
 	}
-	err := b.group.machine.shown.Load().CheckPaced(f.segment, pace)
+	err := b.group.fsm.logRef.Load().CheckPaced(f.segment, pace)
 	switch {
 	case err == nil || !errors.Is(err, slog.ErrDamaged):
 		return err
-	case b.group.puller.RepairSegment(f.segment, err):
-		return kernel.Errorf(kernel.CodeUnavailable, "segment", slog.SegmentName(f.segment), "it is damaged and is fetched from another node: try again later, or at another node")
+	case b.group.fetcher.RepairSegment(f.segment, err):
+		return kernel.Errorf(kernel.CodeUnavailable, "segment", slog.SegmentName(f.segment), "the segment is corrupt and is being repaired; retry later or back up another node")
 	}
 	return fmt.Errorf("%w: %w", ErrDamagedSegment, err)
 }
@@ -150,23 +148,23 @@ func (b *Backup) Check(f BackupFile, pace func(bytes int) error) error {
 // ErrDamagedSegment: see Backup.Check.
 var ErrDamagedSegment = errors.New("placement: a segment is damaged")
 
-// Close lets the files go.
+// Close releases the files.
 func (b *Backup) Close() {
 	b.release()
-	b.group.sealer.letGo(b.hold)
+	b.group.sealer.release(b.hold)
 }
 
-// hold keeps what a checkpoint needs from being removed.
+// hold protects a checkpoint's files from deletion.
 type hold struct {
 	state keptState
 
 	mu  sync.Mutex
-	log bool // also the log behind it
+	log bool // also protects the log after it
 }
 
-// hold holds the newest checkpoint.
+// hold protects the newest checkpoint.
 func (s *sealer) hold() (checkpoint.Meta, *hold, func(), error) {
-	s.mu.Lock() // no checkpoint after the next one is noted, and so none removes this one
+	s.mu.Lock() // prevents later checkpoints from deleting this one
 	defer s.mu.Unlock()
 	state := s.kept[len(s.kept)-1]
 	for _, m := range s.store.List() {
@@ -179,14 +177,14 @@ func (s *sealer) hold() (checkpoint.Meta, *hold, func(), error) {
 	return checkpoint.Meta{}, nil, nil, kernel.Errorf(kernel.CodeUnavailable, "", "", "there is no checkpoint yet: %v", fs.ErrNotExist)
 }
 
-func (s *sealer) letGo(h *hold) {
+func (s *sealer) release(h *hold) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.holds = slices.DeleteFunc(s.holds, func(o *hold) bool { return o == h })
 }
 
-// withHolds adds to the states that are kept those that are held, before them, and returns
-// where the log is to begin.
+// withHolds prepends the protected checkpoints to the retained ones and returns the
+// index from which the log is needed.
 func (s *sealer) withHolds(kept []keptState) (all []keptState, oldest uint64) {
 	oldest = kept[0].manifest.Index
 	s.mu.Lock()

@@ -23,7 +23,7 @@ func TestBackupHolds(t *testing.T) {
 	parts, _ := queue(t, g, 1, 1, kernel.RetainDay)
 	publish(t, g, g.Targets(parts...), 0, 100)
 	must(t, g.Put(soon(t), []KV{{Key: []byte("k"), Value: []byte("v")}}))
-	index, err := g.Seal(soon(t))
+	index, err := g.Checkpoint(soon(t))
 	must(t, err)
 	b, err := g.Backup(soon(t), index)
 	must(t, err)
@@ -33,7 +33,7 @@ func TestBackupHolds(t *testing.T) {
 		for i := range uint64(4) {
 			publish(t, g, g.Targets(parts...), 100*i, 100*i+100)
 			must(t, g.Put(soon(t), []KV{{Key: fmt.Append(nil, "k", i), Value: make([]byte, 4<<10)}}))
-			_, err := g.Seal(soon(t))
+			_, err := g.Checkpoint(soon(t))
 			must(t, err)
 			must(t, g.awaitSeal(soon(t)))
 		}

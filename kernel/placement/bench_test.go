@@ -17,7 +17,7 @@ type counter struct {
 	room chan struct{}
 	done atomic.Int64
 
-	member  *Member
+	member  *Consumer
 	got     atomic.Int64
 	want    int64
 	reached chan struct{}
@@ -46,7 +46,7 @@ func benchmark(b *testing.B, g *Group, publishers, window int) {
 	parts, id := queue(b, g, 1, 1, kernel.RetainUsed)
 	set := g.Targets(parts...)
 	consumer := &counter{want: int64(b.N), reached: make(chan struct{}, 1)}
-	consumer.member = join(b, g, id, kernel.MemberOptions{}, consumer)
+	consumer.member = join(b, g, id, kernel.ConsumerOptions{}, consumer)
 	consumer.member.Credit(1000)
 	value := make([]byte, 100)
 	b.ReportAllocs()
@@ -105,7 +105,7 @@ func BenchmarkManyQueues(b *testing.B) {
 		must(b, err)
 		gid := group(b, g, GroupSpec{Address: kernel.QueueAddress("/", fmt.Sprint(i)), Topic: id, FromStart: true, Owner: true})
 		c := &counter{want: 1 << 62}
-		c.member = join(b, g, gid, kernel.MemberOptions{}, c)
+		c.member = join(b, g, gid, kernel.ConsumerOptions{}, c)
 		c.member.Credit(100)
 		sets = append(sets, g.Targets(parts...))
 	}

@@ -22,7 +22,7 @@ const (
 	budgetMost  = 50 << 30 // bytes
 )
 
-// open takes the share of the volume of a group's directory if no number is given.
+// open derives the default budget from the size of the volume.
 func (b *budget) open(cfg *Config, bytes int64) {
 	if b.bytes = bytes; bytes > 0 {
 		return
@@ -33,8 +33,8 @@ func (b *budget) open(cfg *Config, bytes int64) {
 	}
 }
 
-// look selects the segments to evict from. segments are ordered oldest first.
-func (b *budget) look(segments []slog.SegmentStat, shards []*shard) {
+// update selects the segments to evict from. segments are ordered oldest first.
+func (b *budget) update(segments []slog.SegmentStat, shards []*shard) {
 	var live int64
 	for _, st := range segments {
 		live += st.LiveBytes
@@ -73,21 +73,21 @@ func (u *budgetUsage) add(p *partition, from, to int64) {
 	}
 }
 
-// keepWithin returns where a partition may begin at least to stay within its own
-// bound of bytes and the node's.
+// keepWithin returns the lowest start offset that satisfies the partition's size limit
+// and the node's budget.
 func (s *shard) keepWithin(p *partition, owned int64) int64 {
 	start := p.log.Start()
-	if cut := s.budget.cut.Load(); cut != nil && p.cut.retention.Evictable {
+	if cut := s.budget.cut.Load(); cut != nil && p.trim.retention.Evictable {
 		start = max(start, p.log.EndIn(*cut))
 	}
-	keep := p.cut.retention.Bytes
+	keep := p.trim.retention.Bytes
 	if keep <= 0 || p.log.Bytes() <= keep {
 		return start
 	}
-	if owned < p.log.End() { // what is not settled does not count
+	if owned < p.log.End() { // unsettled records do not count
 		keep += p.log.BytesFrom(owned)
 	}
-	if at, err := p.log.SizeOffset(keep); err == nil { // else what cannot be read goes by age
+	if at, err := p.log.SizeOffset(keep); err == nil { // unreadable records are deleted by age instead
 		start = max(start, at)
 	}
 	return start

@@ -52,7 +52,7 @@ func TestRetentionBytes(t *testing.T) {
 	free, err := g.CreatePartitions(soon(t), topicN(2), []PartitionSpec{{Retention: keep}}, 1)
 	must(t, err)
 	publishWide(t, g, g.Targets(parts[0], free[0]), 500)
-	p, q := g.machine.partition(parts[0]).log, g.machine.partition(free[0]).log
+	p, q := g.fsm.partition(parts[0]).log, g.fsm.partition(free[0]).log
 	eventually(t, g, "a topic without groups", func() bool { return q.BytesFrom(q.Start()) <= keep.Bytes })
 	if p.Start() != 0 {
 		t.Fatalf("unsettled records went: %d", p.Start())
@@ -68,7 +68,7 @@ func TestRetentionBytes(t *testing.T) {
 	n.close(g)
 	g = n.open()
 	defer n.close(g)
-	if got := g.machine.partition(parts[0]).retention; got != keep {
+	if got := g.fsm.partition(parts[0]).retention; got != keep {
 		t.Errorf("%+v", got)
 	}
 	consume(t, g, id, 200)
@@ -97,7 +97,7 @@ func TestRetentionBudget(t *testing.T) {
 		publishWide(t, g, g.Targets(third...), 600)
 		consume(t, g, old, 600)
 		consume(t, g, young, 600)
-		a, b := g.machine.partition(second[0]).log, g.machine.partition(third[0]).log
+		a, b := g.fsm.partition(second[0]).log, g.fsm.partition(third[0]).log
 		size := func() (bytes int64) {
 			names, err := fs.List(dir + "/p1/segments")
 			must(t, err)
@@ -111,7 +111,7 @@ func TestRetentionBudget(t *testing.T) {
 		// What is not sealed yet is not on the disk either: both have to have come so far.
 		eventually(t, g, "the disk", func() bool {
 			later := b.Start()
-			g.Flush(soon(t)) // each shard logs its part of one decision by itself
+			g.CommitAcks(soon(t)) // each shard logs its part of one decision by itself
 			if later > 0 && a.Start() < 500 {
 				t.Fatalf("start at %d and %d: the older records go first", a.Start(), later)
 			}
@@ -119,12 +119,12 @@ func TestRetentionBudget(t *testing.T) {
 		})
 		for range 3 { // what had just gone was counted once more, and as much went again
 			g.tick()
-			g.Flush(soon(t))
+			g.CommitAcks(soon(t))
 		}
 		if b.BytesFrom(b.Start()) < n.limits.RetentionBudget/2 {
 			t.Errorf("start at %d and %d: more has gone than had to", a.Start(), b.Start())
 		}
-		if s := g.machine.partition(first[0]).log.Start(); s != 0 {
+		if s := g.fsm.partition(first[0]).log.Start(); s != 0 {
 			t.Errorf("unsettled records went: %d", s)
 		}
 		n.close(g)
@@ -150,17 +150,17 @@ func TestBudgetEvictsOnlyDefaultHistory(t *testing.T) {
 	g = n.open()
 	defer n.close(g)
 	consume(t, g, id, 600)
-	history := g.machine.partition(parts[0]).log
+	history := g.fsm.partition(parts[0]).log
 	eventually(t, g, "eviction of the default history", func() bool { return history.Start() >= 250 })
 	for range 3 {
 		g.tick()
-		g.Flush(soon(t))
+		g.CommitAcks(soon(t))
 	}
 	if got, want := history.BytesFrom(history.Start()), n.limits.RetentionBudget/2; got < want {
 		t.Errorf("default history has %d bytes, want at least %d", got, want)
 	}
 	for id, r := range kept {
-		if start := g.machine.partition(id).log.Start(); start != 0 {
+		if start := g.fsm.partition(id).log.Start(); start != 0 {
 			t.Errorf("partition with retention %+v starts at %d, want 0", r, start)
 		}
 	}

@@ -14,22 +14,21 @@ import (
 	slog "github.com/trivium-mq/trivium/storage/log"
 )
 
-// A checkpoint's payload is the state of the machine and of all windows as of
-// a seal, the manifest of the log, and the files with the keyed state:
-// docs/formats/entry.md.
+// stateVersion is the version of a checkpoint's payload: the state machine, all windows,
+// the log manifest and the KV file list. See docs/formats/entry.md.
 const stateVersion = 4
 
-// capture is a seal on its way to a checkpoint.
-type capture struct {
+// pendingSnapshot is a flush whose checkpoint is not written yet.
+type pendingSnapshot struct {
 	index   uint64
-	bytes   int64 // of log since the seal before
+	bytes   int64 // log bytes since the previous flush
 	plan    *slog.Plan
-	machine *frozen
+	fsm     *fsmSnapshot
 	windows [][]windowState
-	merge   bool         // no checkpoint, only the plan
-	ids     []uint64     // of the segments to be merged
-	left    atomic.Int32 // who has not added its part yet
-	ready   func(*capture)
+	compact bool         // a segment compaction, without a checkpoint
+	ids     []uint64     // segments to compact
+	left    atomic.Int32 // contributors that have not added their part
+	ready   func(*pendingSnapshot)
 }
 
 // windowState is the durable layer of one window.
@@ -39,34 +38,34 @@ type windowState struct {
 	data  []byte
 }
 
-// seal freezes the state as of this place in the log. Each shard and the
-// completer add their part when they have come to the same place.
-func (m *machine) seal() {
+// beginFlush snapshots the state at this log index. Each shard and the completer add
+// their part on reaching the same index.
+func (m *fsm) beginFlush() {
 	bytes := m.sinceSeal.Swap(0)
 	m.nextSeal = m.sealBytes
 	if m.sealer == nil {
 		return
 	}
-	c := &capture{
-		index: m.entry.Index, bytes: bytes, plan: m.log.Capture(m.entry.Index), machine: m.freeze(),
+	c := &pendingSnapshot{
+		index: m.entry.Index, bytes: bytes, plan: m.log.Capture(m.entry.Index), fsm: m.snapshot(),
 		windows: make([][]windowState, len(m.shards)), ready: m.sealer.post,
 	}
 	c.left.Store(int32(len(m.shards)) + 1)
 	for _, s := range m.shards {
-		m.tell(s, event{kind: evCapture, capture: c})
+		m.emit(s, event{kind: evSnapshot, snapshot: c})
 	}
-	m.landed = append(m.landed, errand{call: c.added})
+	m.landed = append(m.landed, task{call: c.added})
 }
 
-// added is called by each contributor; the last one hands the capture on.
-func (c *capture) added() {
+// added is called by each contributor; the last one queues the snapshot.
+func (c *pendingSnapshot) added() {
 	if c.left.Add(-1) == 0 {
 		c.ready(c)
 	}
 }
 
-// capture adds the durable windows of a shard.
-func (s *shard) capture(c *capture) {
+// snapshot adds the shard's durable windows.
+func (s *shard) snapshot(c *pendingSnapshot) {
 	c.windows[s.index] = s.durable()
 	c.added()
 }
@@ -77,7 +76,7 @@ func (s *shard) durable() []windowState {
 	var list []windowState
 	var buf []byte
 	for _, t := range s.topics {
-		for _, sh := range t.lane.shares {
+		for _, sh := range t.state.shares {
 			for _, w := range sh.windows {
 				if cap(buf)-len(buf) < windowRoom {
 					buf = make([]byte, 0, windowChunk)
@@ -91,25 +90,24 @@ func (s *shard) durable() []windowState {
 	return list
 }
 
-// How windows are gathered: a large one may leave the slice for one of its own.
+// Buffer sizes for encoding windows. A large window may get its own slice.
 const (
 	windowChunk = 64 << 10
 	windowRoom  = 256
 )
 
-// write writes the checkpoint's payload, whose keyed state is in the files of the
-// chain. The plan has been installed.
-func (c *capture) write(w io.Writer, chain kvstate.Chain) error {
+// write writes the checkpoint payload. The segment must already be installed.
+func (c *pendingSnapshot) write(w io.Writer, chain kvstate.Chain) error {
 	manifest, err := c.plan.Manifest()
 	if err != nil {
 		return err
 	}
-	machine, log := c.machine.appendTo(nil), manifest.Append(nil)
-	begin := binary.AppendUvarint(nil, uint64(len(machine)))
+	fsm, log := c.fsm.appendTo(nil), manifest.Append(nil)
+	begin := binary.AppendUvarint(nil, uint64(len(fsm)))
 	middle, windows := entry.AppendBytes(nil, log), c.appendWindows(nil)
-	size := len(begin) + len(machine) + len(middle) + len(windows)
+	size := len(begin) + len(fsm) + len(middle) + len(windows)
 	begin = append(binary.AppendUvarint([]byte{stateVersion}, uint64(size)), begin...)
-	for _, b := range [][]byte{begin, machine, middle, windows, chain.AppendTo(nil)} {
+	for _, b := range [][]byte{begin, fsm, middle, windows, chain.AppendTo(nil)} {
 		if _, err := w.Write(b); err != nil {
 			return err
 		}
@@ -117,7 +115,7 @@ func (c *capture) write(w io.Writer, chain kvstate.Chain) error {
 	return nil
 }
 
-func (c *capture) appendWindows(b []byte) []byte {
+func (c *pendingSnapshot) appendWindows(b []byte) []byte {
 	all := slices.Concat(c.windows...)
 	slices.SortFunc(all, func(a, b windowState) int {
 		return cmp.Or(cmp.Compare(a.group, b.group), cmp.Compare(a.part, b.part))
@@ -136,10 +134,9 @@ func (c *capture) appendWindows(b []byte) []byte {
 }
 
 // appendTo encodes the machine's tables; equal machines give equal bytes.
-func (m *machine) appendTo(b []byte) []byte { return m.freeze().appendTo(b) }
+func (m *fsm) appendTo(b []byte) []byte { return m.snapshot().appendTo(b) }
 
-// Parts of the machine's state after the producers: a kind byte, numbered as the
-// commands are, and bytes. A checkpoint of an earlier release has none.
+// Optional sections that follow the producer state, each a kind byte and its content.
 const (
 	partLimits  = 10
 	partLedgers = 20
@@ -147,8 +144,8 @@ const (
 	partIDs     = 40
 )
 
-// decodeParts reads them.
-func (m *machine) decodeParts(d *entry.Decoder) {
+// decodeParts reads the optional sections.
+func (m *fsm) decodeParts(d *entry.Decoder) {
 	for len(d.B) > 0 && d.Err == nil {
 		kind := d.Byte()
 		part := &entry.Decoder{B: d.Bytes()}
@@ -156,32 +153,32 @@ func (m *machine) decodeParts(d *entry.Decoder) {
 		case partLimits:
 			m.decodeLimits(part)
 		case partLedgers:
-			m.ledgers.decode(part)
+			m.packetIDs.decode(part)
 		case partPins:
-			m.decodePins(part)
+			m.decodeQoS2(part)
 		case partIDs:
 			m.ids.Decode(part, func(id PartitionID) bool { return m.parts[id] != nil })
 		default:
-			d.Fail(fmt.Sprintf("part %d of the state", kind))
+			d.Fail(fmt.Sprintf("unknown checkpoint section %d", kind))
 		}
 		if part.Err != nil || len(part.B) > 0 {
-			d.Fail(fmt.Sprintf("malformed part %d of the state", kind))
+			d.Fail(fmt.Sprintf("malformed checkpoint section %d", kind))
 		}
 	}
 }
 
-// saved is a checkpoint's payload as read, without the keyed state.
-type saved struct {
-	machine  []byte
+// snapshotState is a decoded checkpoint payload, without the KV data.
+type snapshotState struct {
+	fsm      []byte
 	manifest *slog.Manifest
 	windows  []windowState
 
-	chain kvstate.Chain // else these files have it
+	chain kvstate.Chain // files that hold the KV data
 }
 
-func decodeSaved(b []byte) (*saved, error) {
+func decodeSnapshot(b []byte) (*snapshotState, error) {
 	d := entry.Decoder{B: b}
-	sv := &saved{machine: d.Bytes()}
+	sv := &snapshotState{fsm: d.Bytes()}
 	manifest := d.Bytes()
 	for n := d.Count(3); n > 0 && d.Err == nil; n-- {
 		sv.windows = append(sv.windows, windowState{GroupID(d.Uvarint()), PartitionID(d.Uvarint()), d.Bytes()})
@@ -199,14 +196,14 @@ func decodeSaved(b []byte) (*saved, error) {
 
 // restore fills an empty machine, whose log is open on the same manifest, and
 // tells the shards.
-func (m *machine) restore(sv *saved) error {
+func (m *fsm) restore(sv *snapshotState) error {
 	m.prop.skip()
-	if sv.machine == nil {
+	if sv.fsm == nil {
 		return nil // nothing was ever saved
 	}
 	m.table.mu.Lock()
 	defer m.table.mu.Unlock()
-	d := &entry.Decoder{B: sv.machine}
+	d := &entry.Decoder{B: sv.fsm}
 	m.time = d.Varint()
 	m.nextPartition, m.nextGroup = PartitionID(d.Uvarint()), GroupID(d.Uvarint())
 	for n := d.Count(16); n > 0 && d.Err == nil; n-- {
@@ -232,7 +229,7 @@ func (m *machine) restore(sv *saved) error {
 	return nil
 }
 
-func (m *machine) decodeTopic(d *entry.Decoder) {
+func (m *fsm) decodeTopic(d *entry.Decoder) {
 	t := &topic{id: d.TopicID(), revision: d.Uvarint()}
 	for n := d.Count(6); n > 0 && d.Err == nil; n-- {
 		id, spec := PartitionID(d.Uvarint()), PartitionSpec{Index: int32(d.Int(1<<31 - 1)), Retention: decodeRetention(d)}
@@ -240,7 +237,7 @@ func (m *machine) decodeTopic(d *entry.Decoder) {
 			t.shard = m.shards[uint64(id)%uint64(len(m.shards))]
 		}
 		if d.Err != nil || m.log.Partition(uint64(id)) == nil {
-			d.Fail("partition that the manifest does not have")
+			d.Fail("partition missing from the manifest")
 			return
 		}
 		p := m.addPartition(t, id, spec)

@@ -8,14 +8,13 @@ import (
 	"github.com/trivium-mq/trivium/storage/record"
 )
 
-// AppendKeyed is Append, with keyed writes in the same entry of the log: both
-// happen or neither, and the order of the writes to a key is that of the records.
-// When the completion comes, Get sees them. set may be nil: then there is nothing
-// but the writes, and r is not read. once is as for AppendOnce, if it names a session;
-// the writes are made for a repeat, too. A full target that rejects is left out as for
-// Append, and the writes are made; with once nothing at all happens. Errors as for
-// Append and Put.
-func (g *Group) AppendKeyed(set *TargetSet, r *kernel.Record, puts []KV, once kernel.Once, done kernel.Completion, token uint64) error {
+// AppendWithKV is Append with KV writes in the same log entry, so both happen or
+// neither, in record order. Get sees the writes when the completion runs. With a nil set
+// only the writes are made.
+//
+// The writes are also made for a duplicate, and when a full target rejects the record,
+// unless the key names a session. Errors are those of Append and Put.
+func (g *Group) AppendWithKV(set *TargetSet, r *kernel.Record, puts []KV, once kernel.IdempotencyKey, done kernel.Completion, token uint64) error {
 	if g.keyed.DB == nil {
 		return kvstate.ErrNoKeys
 	}
@@ -32,7 +31,7 @@ func (g *Group) AppendKeyed(set *TargetSet, r *kernel.Record, puts []KV, once ke
 	if err := g.keyed.DB.Room(size); err != nil {
 		return kernel.Errorf(kernel.CodeUnavailable, "", "", "%v", err)
 	}
-	return g.publish(&publication{set: set, r: r, once: once, command: putCommand(puts), done: done, token: token})
+	return g.publish(&publication{set: set, r: r, key: once, command: putCommand(puts), done: done, token: token})
 }
 
 // putSize checks the keys of keyed writes and returns their bytes.
@@ -60,8 +59,8 @@ func (g *Group) IterateAt(prefix []byte, fn func(key, value []byte, index uint64
 	})
 }
 
-// told tells who watches about keyed writes that have been made.
-func (g *Group) told(list []kvstate.Write) error {
+// notifyKV passes applied KV writes to Config.Watch.
+func (g *Group) notifyKV(list []kvstate.Write) error {
 	if g.cfg.Watch == nil {
 		return nil
 	}

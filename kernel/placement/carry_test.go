@@ -30,9 +30,9 @@ func TestAppendKeyed(t *testing.T) {
 	entries := g.metrics.Entries.Load()
 	for i := range uint64(count) {
 		value := binary.BigEndian.AppendUint64(nil, i)
-		must(t, g.AppendKeyed(set, numbered(i), []KV{{Key: key, Value: value}}, kernel.Once{}, a, i))
+		must(t, g.AppendWithKV(set, numbered(i), []KV{{Key: key, Value: value}}, kernel.IdempotencyKey{}, a, i))
 	}
-	must(t, g.AppendKeyed(nil, nil, []KV{{Key: []byte("alone"), Value: []byte("x")}}, kernel.Once{}, a, count))
+	must(t, g.AppendWithKV(nil, nil, []KV{{Key: []byte("alone"), Value: []byte("x")}}, kernel.IdempotencyKey{}, a, count))
 	for token, res := range a.wait(t, count+1) {
 		if want := int64(token); res.Err != nil || token < count && res.Offset != want || token == count && res.Offset != -1 {
 			t.Errorf("publish %d: %+v", token, res)
@@ -44,9 +44,9 @@ func TestAppendKeyed(t *testing.T) {
 	if len(told) != count+1 || told[count-1].value != string(binary.BigEndian.AppendUint64(nil, count-1)) {
 		t.Errorf("told %d times", len(told))
 	}
-	code(t, g.AppendKeyed(set, numbered(1), []KV{{}}, kernel.Once{}, a, 1000), kernel.CodeInvalid)
-	code(t, g.AppendKeyed(set, &kernel.Record{Value: make([]byte, 18<<20)}, []KV{{Key: key}}, kernel.Once{}, a, 1000), kernel.CodeTooLarge)
-	code(t, volatileGroup(t, Limits{}).AppendKeyed(nil, nil, []KV{{Key: key}}, kernel.Once{}, a, 1000), kernel.CodeNotAllowed)
+	code(t, g.AppendWithKV(set, numbered(1), []KV{{}}, kernel.IdempotencyKey{}, a, 1000), kernel.CodeInvalid)
+	code(t, g.AppendWithKV(set, &kernel.Record{Value: make([]byte, 18<<20)}, []KV{{Key: key}}, kernel.IdempotencyKey{}, a, 1000), kernel.CodeTooLarge)
+	code(t, volatileGroup(t, Limits{}).AppendWithKV(nil, nil, []KV{{Key: key}}, kernel.IdempotencyKey{}, a, 1000), kernel.CodeNotAllowed)
 	n.close(g)
 	must(t, n.kv.Clear(nil))
 	g = n.open()
@@ -56,10 +56,10 @@ func TestAppendKeyed(t *testing.T) {
 		t.Errorf("got %x, %v", value, err)
 	}
 	s := newSink()
-	m := join(t, g, id, kernel.MemberOptions{}, s)
+	m := join(t, g, id, kernel.ConsumerOptions{}, s)
 	m.Credit(2 * count)
-	if got := s.wait(t, count); got[count-1].number != count-1 {
-		t.Errorf("the last record is %d", got[count-1].number)
+	if got := s.wait(t, count); got[count-1].packetID != count-1 {
+		t.Errorf("the last record is %d", got[count-1].packetID)
 	}
 }
 

@@ -23,7 +23,7 @@ func newChanging(t *testing.T, owner bool) *changing {
 	must(t, g.Append(g.Targets(id), numbered(1), nil, 0))
 	g.commit(len(g.log.entries)-1, 1)
 	g.command(t, createGroupCommand(GroupSpec{Address: kernel.QueueAddress("/", "q"), Topic: topicN(1), Owner: owner, FromStart: !owner}, 1))
-	g.part, g.applied = g.machine.parts[id], len(g.log.entries)
+	g.part, g.applied = g.fsm.parts[id], len(g.log.entries)
 	g.now = g.now.Add(time.Minute)
 	return g
 }
@@ -78,7 +78,7 @@ func changesOfTopics() map[string]struct {
 		}},
 		"an owner": {false, func(g *changing) { g.change(setOwnerCommand(1, true), topicN(1)) }},
 		"moved": {true, func(g *changing) {
-			_, _, err := g.shards[0].rewind(g.machine.groups[1], map[int32]int64{})
+			_, _, err := g.shards[0].rewind(g.fsm.groups[1], map[int32]int64{})
 			must(g.t, err)
 		}},
 		"kept longer": {true, func(g *changing) { g.change(setRetentionCommand(topicN(1), kernel.RetainDay, 2), topicN(1)) }},
@@ -102,7 +102,7 @@ func TestTrimAfterChange(t *testing.T) {
 			}
 			g.change(topicCommand(cmdDropTopic, topicN(2), 1)) // something else
 			g.change(setRetentionCommand(topicN(1), kernel.Retention{Age: time.Second}, 3), topicN(1))
-			for id := range g.machine.groups {
+			for id := range g.fsm.groups {
 				g.change(dropGroupCommand(id, 1))
 			}
 			g.all()
@@ -124,9 +124,9 @@ func TestChangeAfterTrim(t *testing.T) {
 			if start := g.part.log.Start(); start != 1 {
 				t.Fatalf("the partition starts at %d, want 1", start)
 			}
-			for id, sh := range g.machine.groups {
-				if w := sh.windows[0]; w.Floor() != 1 || w.Unsettled(1) != 0 {
-					t.Errorf("group %d begins at %d", id, w.Floor())
+			for id, sh := range g.fsm.groups {
+				if w := sh.windows[0]; w.AckFloor() != 1 || w.Unsettled(1) != 0 {
+					t.Errorf("group %d begins at %d", id, w.AckFloor())
 				}
 			}
 		})
@@ -139,7 +139,7 @@ func TestChangesInOneStep(t *testing.T) {
 	g := newChanging(t, true)
 	changesOfTopics()["made"].make(g)
 	g.tick()
-	g.machine.Apply([]raftgroup.Entry{{Index: g.index + 1, Term: 1, Data: g.log.entries[g.applied].data}})
+	g.fsm.Apply([]raftgroup.Entry{{Index: g.index + 1, Term: 1, Data: g.log.entries[g.applied].data}})
 	g.index++
 	g.applied++
 	for g.out.step() {
@@ -154,7 +154,7 @@ func TestChangesInOneStep(t *testing.T) {
 // was empty.
 func TestDropEmptyOfMoved(t *testing.T) {
 	g := newChanging(t, true)
-	s, sh := g.shards[0], g.machine.groups[1]
+	s, sh := g.shards[0], g.fsm.groups[1]
 	_, _, err := s.rewind(sh, map[int32]int64{})
 	must(t, err)
 	_, err = s.dropEmpty(sh, 2)
@@ -181,7 +181,7 @@ func TestRefusedTrim(t *testing.T) {
 	if len(g.log.entries) != g.applied {
 		t.Fatal("the trim was repeated")
 	}
-	for range trimPatience {
+	for range trimRetryTicks {
 		g.sweep()
 	}
 	g.all()
@@ -197,7 +197,7 @@ func TestChangesEnd(t *testing.T) {
 		"refused": func(g *changing) { g.log.entries[g.applied].failed(raftgroup.ErrNotApplied); g.applied++ },
 		"given up": func(g *changing) {
 			g.log.entries[g.applied].failed(raftgroup.ErrUnknown)
-			g.now = g.now.Add(giveUpAfter)
+			g.now = g.now.Add(unknownTimeout)
 			g.tick()
 			g.applied++
 		},

@@ -13,15 +13,15 @@ import (
 	"github.com/trivium-mq/trivium/storage/record"
 )
 
-// Checksum is of what replicas that have applied the same entries have in common.
+// Checksum is equal on replicas that applied the same entries.
 type Checksum struct {
-	Index      uint64 // of the log, as of which it is
+	Index      uint64 // applied log index
 	Start, End int64  // offsets of the partition, 0 for the state
 	Records    uint64 // XXH64 of the batches from the one with Start to End, or of the tables and keyed state
 	Windows    uint64 // XXH64 of the durable windows of the share groups
 }
 
-// checksumTries is how often a partition is read again that was trimmed meanwhile.
+// checksumTries limits rereads of a partition that is trimmed during the checksum.
 const checksumTries = 10
 
 // Checksum reads a partition from begin to end, and returns the checksums of it and
@@ -41,11 +41,11 @@ func (g *Group) checksum(ctx context.Context, id PartitionID) (c Checksum, err e
 	if err != nil {
 		return c, err
 	}
-	p, m := part.p, g.machine
+	p, m := part.p, g.fsm
 	windows := make(chan uint64, 1)
 	m.mu.Lock()
 	c.Index, c.Start, c.End = m.index, p.log.Start(), p.log.End()
-	asked := p.topic.shard.ask(func() { windows <- windowSum(p.topic.lane.shares, p) })
+	asked := p.topic.shard.ask(func() { windows <- windowSum(p.topic.state.shares, p) })
 	m.mu.Unlock()
 	if !asked {
 		return c, errStopped
@@ -76,7 +76,7 @@ func (g *Group) checksum(ctx context.Context, id PartitionID) (c Checksum, err e
 // StateChecksum returns the checksums of the tables with the keyed state, and of all
 // windows, as of one place in the log.
 func (g *Group) StateChecksum(ctx context.Context) (c Checksum, err error) {
-	m := g.machine
+	m := g.fsm
 	keys := make(chan uint64, 1)
 	sums := make([]chan uint64, len(m.shards))
 	parts := make([][]windowState, len(m.shards))
@@ -90,14 +90,14 @@ func (g *Group) StateChecksum(ctx context.Context) (c Checksum, err error) {
 			sums[i] <- 0
 		})
 	}
-	m.out.box.post(errand{call: func() { keys <- g.keyed.Sum() }})
+	m.out.box.post(task{call: func() { keys <- g.keyed.Sum() }})
 	m.mu.Unlock()
 	for _, ch := range sums {
 		if _, err := receive(ctx, ch); err != nil {
 			return c, err
 		}
 	}
-	all := capture{windows: parts}
+	all := pendingSnapshot{windows: parts}
 	c.Windows = xxhash.Sum64(all.appendWindows(nil))
 	keyed, err := receive(ctx, keys)
 	c.Records = xxhash.Sum64(binary.BigEndian.AppendUint64(tables, keyed))
@@ -113,11 +113,10 @@ func receive(ctx context.Context, ch <-chan uint64) (uint64, error) {
 	}
 }
 
-// windowSum is that of the windows on a partition, in the order of the groups. Their
-// shard calls it.
-func windowSum(shares []*share, p *partition) uint64 {
+// windowSum checksums a partition's windows in group order. It runs on their shard.
+func windowSum(shares []*shareGroup, p *partition) uint64 {
 	shares = slices.Clone(shares)
-	slices.SortFunc(shares, func(a, b *share) int { return cmp.Compare(a.id, b.id) })
+	slices.SortFunc(shares, func(a, b *shareGroup) int { return cmp.Compare(a.id, b.id) })
 	var b []byte
 	for _, sh := range shares {
 		if w := sh.window(p.index); w != nil {

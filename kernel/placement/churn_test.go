@@ -180,7 +180,7 @@ func (c *churn) resolve() {
 
 // check compares what is there with what may be.
 func (c *churn) check() {
-	m := c.h.g.machine
+	m := c.h.g.fsm
 	got := churnState{}
 	for id, t := range m.topics {
 		for _, p := range t.parts {
@@ -217,12 +217,12 @@ func (c *churn) check() {
 
 // identify notes which number something has: always the same, and its alone.
 func (c *churn) identify(kind, name string, id uint64) {
-	number := fmt.Sprint(kind, id)
+	packetID := fmt.Sprint(kind, id)
 	if old, ok := c.ids[name]; ok && old != id {
 		c.h.failf("%s was number %d, is %d", name, old, id)
 	}
-	if old, ok := c.names[number]; ok && old != name {
+	if old, ok := c.names[packetID]; ok && old != name {
 		c.h.failf("%s %d was %s, is %s", kind, id, old, name)
 	}
-	c.ids[name], c.names[number] = id, name
+	c.ids[name], c.names[packetID] = id, name
 }

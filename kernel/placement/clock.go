@@ -7,12 +7,12 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 )
 
-// clock tells the time in the two ways that are needed. Setting the wall clock
-// moves neither while the process runs: times to live are counted by them.
+// clock provides wall and monotonic time. Neither follows changes of the system clock,
+// because TTLs depend on them.
 type clock struct {
 	now   func() time.Time
 	start time.Time
-	ahead *atomic.Int64 // ms that wall is ahead of it; nil: it is the process's clock
+	ahead *atomic.Int64 // wall offset in ms; nil uses the process clock
 }
 
 func newClock(now func() time.Time) clock {
@@ -30,8 +30,7 @@ func (c clock) wall() int64 {
 	return c.start.Add(c.now().Sub(c.start)).UnixMilli() + c.ahead.Load()
 }
 
-// notBefore moves wall forward to ms, if it is behind: the log knows that it was
-// as late as that.
+// notBefore advances wall to ms, a time already seen in the log.
 func (c clock) notBefore(ms int64) {
 	if c.ahead == nil {
 		kernel.NotBefore(ms)

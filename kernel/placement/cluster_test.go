@@ -24,11 +24,11 @@ func TestLeaderChange(t *testing.T) {
 	parts, id := queue(t, g, 1, 1, kernel.RetainDay)
 	publish(t, g, g.Targets(parts...), 0, 500)
 	s := newSink()
-	m := join(t, g, id, kernel.MemberOptions{}, s)
+	m := join(t, g, id, kernel.ConsumerOptions{}, s)
 	m.Credit(100)
 	s.wait(t, 100)
 	m.Settle(kernel.Accept, 0, 0, 49)
-	g.flush()
+	g.finish()
 	must(t, g.Put(soon(t), []KV{{Key: []byte("k"), Value: []byte("v")}}))
 
 	c.net.Isolate(c.peers[old].ID)
@@ -42,10 +42,10 @@ func TestLeaderChange(t *testing.T) {
 		t.Fatalf("key: %q, %v", v, err)
 	}
 	s2 := newSink()
-	m2 := join(t, lead, id, kernel.MemberOptions{}, s2)
+	m2 := join(t, lead, id, kernel.ConsumerOptions{}, s2)
 	m2.Credit(1000)
 	for i, d := range s2.wait(t, 450) {
-		if d.number != uint64(50+i) || i < 50 && !d.redelivered {
+		if d.packetID != uint64(50+i) || i < 50 && !d.redelivered {
 			t.Fatalf("delivery %d of the new leader: %+v", i, d)
 		}
 	}
@@ -71,10 +71,10 @@ func TestRestore(t *testing.T) {
 	g := n.open()
 	parts, id := queue(t, g, 1, 1, kernel.RetainDay)
 	must(t, g.Put(soon(t), []KV{{Key: []byte("k"), Value: []byte("v")}, {Key: []byte("gone"), Value: []byte("v")}}))
-	g.sealer.ask()
+	g.sealer.request()
 	awaitCheckpoint(t, g)
 	must(t, g.Put(soon(t), []KV{{Key: []byte("gone")}, {Key: []byte("l"), Value: []byte("w")}}))
-	g.sealer.ask()
+	g.sealer.request()
 	var records uint64
 	for g.Metrics().Checkpoints.Load() < 3 {
 		publish(t, g, g.Targets(parts...), records, records+100)
@@ -91,7 +91,7 @@ func TestRestore(t *testing.T) {
 	defer other.close(f)
 	oldParts, oldID := queue(t, f, 9, 1, kernel.RetainDay)
 	s := newSink()
-	m := join(t, f, oldID, kernel.MemberOptions{}, s)
+	m := join(t, f, oldID, kernel.ConsumerOptions{}, s)
 	old, err := f.Partition(oldParts[0])
 	must(t, err)
 	must(t, f.Put(soon(t), []KV{{Key: []byte("other"), Value: []byte("x")}}))
@@ -102,7 +102,7 @@ func TestRestore(t *testing.T) {
 	})
 	meta, r, err := store.Export(store.List()[0].ID()) // as it is sent
 	must(t, err)
-	must(t, f.machine.Restore(meta, r))
+	must(t, f.fsm.Restore(meta, r))
 	must(t, r.Close())
 	sameKeys(t, f, map[string]string{"k": "v", "l": "w"})
 	code(t, s.waitEnded(t), kernel.CodeUnavailable) // which is not to say that it was deleted
@@ -122,7 +122,7 @@ func TestRestore(t *testing.T) {
 	if ready, _, _, _, _ := f.Stats(id); ready == 0 {
 		t.Fatal("nothing is ready")
 	}
-	if err := f.machine.Restore(meta, &bad{}); err == nil {
+	if err := f.fsm.Restore(meta, &bad{}); err == nil {
 		t.Fatal("nonsense was restored")
 	}
 }

@@ -17,7 +17,7 @@ import (
 // Commands: the first byte of a command section's body. Their fields are in
 // docs/formats/entry.md.
 const (
-	cmdBarrier          = 1 // nothing: it shows that all before it is applied
+	cmdBarrier          = 1 // no effect; marks all earlier entries as applied
 	cmdCreatePartitions = 2
 	cmdDropTopic        = 3
 	cmdSetRetention     = 4
@@ -28,17 +28,17 @@ const (
 	cmdSeal             = 9
 	cmdCreateLimited    = 10
 	cmdSetLimits        = 11
-	cmdDropEmpty        = 12 // drop topic, unless something has come to it
+	cmdDropEmpty        = 12 // drop a topic if it is still empty
 	cmdMerge            = 15
 
-	cmdRelease = 20 // numbers of a session may be used again
-	cmdPins    = 21 // changes of pins
-	cmdForget  = 24 // all that is kept of a session's numbers goes
+	cmdRelease = 20 // free inbound QoS 2 packet IDs
+	cmdQoS2    = 21 // change outbound QoS 2 deliveries
+	cmdForget  = 24 // delete a session's QoS 2 state
 
-	cmdCreatePlaced = 26 // create group, with the offsets at which it begins
+	cmdCreateAt = 26 // create a group at given offsets
 )
 
-// What a command may hold. Larger numbers are refused before they are logged.
+// Command limits, checked before logging.
 const (
 	maxPartitions = 1 << 16 // in one topic
 	maxName       = 1 << 12 // bytes of a tenant, group or topic name
@@ -116,9 +116,8 @@ func dropGroupCommand(id GroupID, revision uint64) []byte {
 	return binary.AppendUvarint(binary.AppendUvarint([]byte{cmdDropGroup}, uint64(id)), revision)
 }
 
-// applyCommand applies one command. Every command may be applied again: the
-// second time it changes nothing and gives the same result.
-func (m *machine) applyCommand(body []byte) error {
+// applyCommand applies one command. All commands are idempotent.
+func (m *fsm) applyCommand(body []byte) error {
 	d := &entry.Decoder{B: body}
 	var res commandResult
 	switch kind := d.Byte(); kind {
@@ -147,14 +146,14 @@ func (m *machine) applyCommand(body []byte) error {
 		revision, spec := d.Uvarint(), decodeGroupSpec(d)
 		spec.Limits = decodeLimits(d)
 		res = m.makeGroup(d, spec, nil, revision)
-	case cmdCreatePlaced:
-		res = m.createPlaced(d)
+	case cmdCreateAt:
+		res = m.createAt(d)
 	case cmdSetLimits:
 		res = m.setLimits(d)
 	case cmdRelease:
 		m.release(d)
-	case cmdPins:
-		m.applyPins(d)
+	case cmdQoS2:
+		m.applyQoS2(d)
 	case cmdForget:
 		m.forget(d.String())
 	case cmdPut:
@@ -163,7 +162,7 @@ func (m *machine) applyCommand(body []byte) error {
 		m.merge(d)
 	case cmdSeal:
 		if m.sealDue = !midSeal; midSeal {
-			m.seal()
+			m.beginFlush()
 		}
 	default:
 		d.Fail(fmt.Sprintf("command kind %d", kind))
@@ -174,7 +173,7 @@ func (m *machine) applyCommand(body []byte) error {
 	return d.Err
 }
 
-func (m *machine) createPartitions(d *entry.Decoder) (res commandResult) {
+func (m *fsm) createPartitions(d *entry.Decoder) (res commandResult) {
 	id, revision := d.TopicID(), d.Uvarint()
 	n := d.Count(3)
 	specs := make([]PartitionSpec, 0, n)
@@ -207,38 +206,38 @@ func (m *machine) createPartitions(d *entry.Decoder) (res commandResult) {
 
 // addPartition makes a partition that begins at 0. The caller holds the
 // table's lock.
-func (m *machine) addPartition(t *topic, id PartitionID, s PartitionSpec) *partition {
+func (m *fsm) addPartition(t *topic, id PartitionID, s PartitionSpec) *partition {
 	lp, err := m.log.Create(uint64(id), 0)
 	if err != nil {
 		lp = m.log.Partition(uint64(id)) // restored from the checkpoint's manifest
 	}
 	p := &partition{id: id, index: s.Index, topic: t, log: lp, retention: s.Retention}
-	p.cut.retention = s.Retention
+	p.trim.retention = s.Retention
 	p.arrivals.last = untimed
 	m.parts[id] = p
 	i, _ := slices.BinarySearchFunc(t.parts, s.Index, func(p *partition, x int32) int { return cmp.Compare(p.index, x) })
 	t.parts = slices.Insert(t.parts, i, p)
-	m.tell(t.shard, event{kind: evPartition, part: p})
+	m.emit(t.shard, event{kind: evPartition, part: p})
 	return p
 }
 
 // addWindows gives the groups of a topic their windows on a new partition.
-func (m *machine) addWindows(p *partition) {
+func (m *fsm) addWindows(p *partition) {
 	for _, g := range p.topic.groups {
 		m.addWindow(g, p, sharegroup.New(p.log.Start()))
 	}
 }
 
-// addWindow gives a group its window on a partition. Until the shard knows
-// better, what is not settled counts as ready.
-func (m *machine) addWindow(g *share, p *partition, w *sharegroup.Window) {
+// addWindow creates a group's window on a partition. Unsettled records count as ready
+// until the shard updates it.
+func (m *fsm) addWindow(g *shareGroup, p *partition, w *sharegroup.Window) {
 	end := p.log.End()
 	g.stat.ready.Add(w.Unsettled(end))
 	g.stat.seen.Store(max(g.stat.seen.Load(), 0) + end)
-	m.tell(p.topic.shard, event{kind: evWindow, share: g, part: p, window: w})
+	m.emit(p.topic.shard, event{kind: evWindow, share: g, part: p, window: w})
 }
 
-func (m *machine) dropTopic(id kernel.TopicID) {
+func (m *fsm) dropTopic(id kernel.TopicID) {
 	t := m.topics[id]
 	if t == nil {
 		return
@@ -251,7 +250,7 @@ func (m *machine) dropTopic(id kernel.TopicID) {
 		delete(m.parts, p.id)
 	}
 	for _, g := range t.groups {
-		m.dropPins(g)
+		m.dropQoS2(g)
 		delete(m.groups, g.id)
 		delete(m.names, groupName{id, g.spec.Address})
 	}
@@ -265,12 +264,12 @@ func (m *machine) dropTopic(id kernel.TopicID) {
 		m.prop.forget(p.id)
 	}
 	for _, g := range groups {
-		m.tell(t.shard, event{kind: evDropped, share: g})
+		m.emit(t.shard, event{kind: evDropped, share: g})
 	}
-	m.tell(t.shard, event{kind: evTopicDropped, topic: t})
+	m.emit(t.shard, event{kind: evTopicDropped, topic: t})
 }
 
-func (m *machine) setRetention(d *entry.Decoder) (res commandResult) {
+func (m *fsm) setRetention(d *entry.Decoder) (res commandResult) {
 	id, revision := d.TopicID(), d.Uvarint()
 	r := m.present.retention(id, decodeRetention(d))
 	t := m.topics[id]
@@ -278,7 +277,7 @@ func (m *machine) setRetention(d *entry.Decoder) (res commandResult) {
 		return res
 	}
 	if t == nil {
-		res.err = kernel.Errorf(kernel.CodeNotFound, "topic", id.String(), "it is not in the placement group")
+		res.err = kernel.Errorf(kernel.CodeNotFound, "topic", id.String(), "not found in the data group")
 		return res
 	}
 	if revision < t.revision {
@@ -292,19 +291,19 @@ func (m *machine) setRetention(d *entry.Decoder) (res commandResult) {
 			p.age.reset(m.time) // append times were not recorded, so ages count from now
 		}
 		p.retention = r
-		m.tell(t.shard, event{kind: evRetention, part: p, retention: r})
+		m.emit(t.shard, event{kind: evRetention, part: p, retention: r})
 	}
 	return res
 }
 
-func (m *machine) createGroup(d *entry.Decoder) (res commandResult) {
+func (m *fsm) createGroup(d *entry.Decoder) (res commandResult) {
 	revision, spec := d.Uvarint(), decodeGroupSpec(d)
 	return m.makeGroup(d, spec, nil, revision)
 }
 
 // makeGroup makes a group that begins at offsets, if there are any, else as spec
 // says.
-func (m *machine) makeGroup(d *entry.Decoder, spec GroupSpec, offsets map[int32]int64, revision uint64) (res commandResult) {
+func (m *fsm) makeGroup(d *entry.Decoder, spec GroupSpec, offsets map[int32]int64, revision uint64) (res commandResult) {
 	t := m.topics[spec.Topic]
 	if d.Err != nil {
 		return res
@@ -337,16 +336,16 @@ func (m *machine) makeGroup(d *entry.Decoder, spec GroupSpec, offsets map[int32]
 
 // addGroup makes a share group without windows. The caller holds the table's
 // lock.
-func (m *machine) addGroup(t *topic, id GroupID, spec GroupSpec, revision uint64) *share {
-	g := newShare(id, t, spec, revision)
+func (m *fsm) addGroup(t *topic, id GroupID, spec GroupSpec, revision uint64) *shareGroup {
+	g := newShareGroup(id, t, spec, revision)
 	m.groups[id] = g
 	m.names[groupName{t.id, spec.Address}] = g
 	t.groups = addShare(t.groups, g)
-	m.tell(t.shard, event{kind: evGroup, share: g})
+	m.emit(t.shard, event{kind: evGroup, share: g})
 	return g
 }
 
-func (m *machine) setOwner(d *entry.Decoder) (res commandResult) {
+func (m *fsm) setOwner(d *entry.Decoder) (res commandResult) {
 	id, owner := GroupID(d.Uvarint()), d.Bool()
 	if d.Err != nil {
 		return res
@@ -359,23 +358,23 @@ func (m *machine) setOwner(d *entry.Decoder) (res commandResult) {
 	m.table.mu.Lock()
 	g.spec.Owner = owner
 	m.table.mu.Unlock()
-	m.tell(g.topic.shard, event{kind: evOwner, share: g, on: owner})
+	m.emit(g.topic.shard, event{kind: evOwner, share: g, on: owner})
 	return res
 }
 
-func (m *machine) dropGroup(id GroupID) {
+func (m *fsm) dropGroup(id GroupID) {
 	g := m.groups[id]
 	if g == nil {
 		return
 	}
-	m.dropPins(g)
+	m.dropQoS2(g)
 	m.table.mu.Lock()
 	delete(m.groups, id)
 	delete(m.names, groupName{g.topic.id, g.spec.Address})
 	g.topic.groups = removeShare(g.topic.groups, g)
 	m.table.mu.Unlock()
 	g.topic.measure(m.time)
-	m.tell(g.topic.shard, event{kind: evDropped, share: g})
+	m.emit(g.topic.shard, event{kind: evDropped, share: g})
 }
 
 func putCommand(entries []KV) []byte { return kvstate.AppendPuts([]byte{cmdPut}, entries) }

@@ -6,9 +6,8 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 )
 
-// do logs a command, which changes what holds back records of topics (see changes), and
-// waits for its result. A ctx that ends leaves the outcome unknown. Every command may be
-// repeated.
+// do logs a command and waits for its result; see changes for the topics argument. If
+// ctx ends, the outcome is unknown. Every command may be retried.
 func (g *Group) do(ctx context.Context, body []byte, topics ...kernel.TopicID) (commandResult, error) {
 	ch, err := g.prop.command(body, topics...)
 	if err != nil {
@@ -23,7 +22,7 @@ func result(ctx context.Context, ch <-chan commandResult) (commandResult, error)
 	case res := <-ch:
 		return res, res.err
 	case <-ctx.Done():
-		return commandResult{}, kernel.Errorf(kernel.CodeUnknown, "", "", "the outcome was not waited for: %v", ctx.Err())
+		return commandResult{}, kernel.Errorf(kernel.CodeUnknown, "", "", "stopped waiting for the commit; the outcome is unknown: %v", ctx.Err())
 	}
 }
 
@@ -32,14 +31,14 @@ func result(ctx context.Context, ch <-chan commandResult) (commandResult, error)
 // too low for a new topic.
 func (g *Group) CreatePartitions(ctx context.Context, topic kernel.TopicID, specs []PartitionSpec, revision uint64) ([]PartitionID, error) {
 	if len(specs) == 0 || len(specs) > maxPartitions {
-		return nil, kernel.Errorf(kernel.CodeInvalid, "topic", topic.String(), "it may have 1 to %d partitions", maxPartitions)
+		return nil, kernel.Errorf(kernel.CodeInvalid, "topic", topic.String(), "a topic must have 1 to %d partitions", maxPartitions)
 	}
 	for _, s := range specs {
 		if s.Index < 0 || s.Retention.Age < 0 || s.Retention.Bytes < 0 {
 			return nil, kernel.Errorf(kernel.CodeInvalid, "topic", topic.String(), "negative partition number or age")
 		}
 	}
-	if g.disk.refuses() && g.machine.topic(topic) == nil {
+	if g.disk.refuses() && g.fsm.topic(topic) == nil {
 		return nil, errLowDisk
 	}
 	res, err := g.do(ctx, createPartitionsCommand(topic, specs, revision))
@@ -74,12 +73,12 @@ func (g *Group) SetRetention(ctx context.Context, topic kernel.TopicID, r kernel
 func (g *Group) CreateGroup(ctx context.Context, spec GroupSpec, revision uint64) (GroupID, error) {
 	a := spec.Address
 	if len(a.Tenant) > maxName || len(a.Group) > maxName || len(a.Topic) > maxName {
-		return 0, kernel.Errorf(kernel.CodeInvalidName, "group", a.Group, "its name is too long")
+		return 0, kernel.Errorf(kernel.CodeInvalidName, "group", a.Group, "the group name is too long")
 	}
 	if spec.AcquiredLimit < 0 || spec.MaxAcquired < 0 {
-		return 0, kernel.Errorf(kernel.CodeInvalid, "group", a.Group, "its limits are not valid")
+		return 0, kernel.Errorf(kernel.CodeInvalid, "group", a.Group, "invalid group limits")
 	}
-	if g.disk.refuses() && !g.machine.hasGroup(spec.Topic, a) {
+	if g.disk.refuses() && !g.fsm.hasGroup(spec.Topic, a) {
 		return 0, errLowDisk
 	}
 	cmd, err := g.createCommand(spec, revision)
@@ -92,14 +91,14 @@ func (g *Group) CreateGroup(ctx context.Context, spec GroupSpec, revision uint64
 	}
 	id := GroupID(res.ids[0])
 	if spec.Limits != nil {
-		g.takenIn(id)
+		g.awaitShard(id)
 	}
 	return id, nil
 }
 
 // SetOwner changes whether a group holds back deletion: CodeNotFound.
 func (g *Group) SetOwner(ctx context.Context, id GroupID, owner bool) error {
-	sh := g.machine.share(id)
+	sh := g.fsm.share(id)
 	if sh == nil {
 		return noGroup(id)
 	}
@@ -114,10 +113,10 @@ func (g *Group) DropGroup(ctx context.Context, id GroupID, revision uint64) erro
 	return err
 }
 
-// Purge archives what a group has ready and returns how many records that
-// were: CodeNotFound. Held records stay with their holders.
+// Purge archives a group's ready records and returns their number. In-flight records
+// stay. Errors: CodeNotFound.
 func (g *Group) Purge(ctx context.Context, id GroupID) (int64, error) {
-	sh := g.machine.share(id)
+	sh := g.fsm.share(id)
 	if sh == nil {
 		return 0, noGroup(id)
 	}

@@ -12,50 +12,48 @@ import (
 	"github.com/trivium-mq/trivium/storage/vfs"
 )
 
-// errand is what the completer is asked to do: answer a flight, or run a
-// function in its place in the order.
-type errand struct {
-	flight *flight
-	call   func()
+// task is a work item of the completer: a resolved proposal or a function to run in
+// order.
+type task struct {
+	proposal *proposal
+	call     func()
 }
 
-// completer answers flights in the order in which they are resolved: it writes
-// the keyed state, runs publishers' completions, sends commands' results. One
-// goroutine steps it.
+// completer finishes resolved proposals in order: it writes KV state, runs publish
+// completions and sends command results. It runs on one goroutine.
 type completer struct {
-	box    mailbox[errand]
+	box    mailbox[task]
 	write  func([]kvstate.Write) error // keyed writes of entries, in their order
-	landed func([]*flight)
+	landed func([]*proposal)
 	failed func(error)
 	commit prometheus.Observer
 	clock  clock
-	manual bool // who waits for it has to step it
+	manual bool // callers step it themselves, as in tests
 
-	flush  []kernel.Completion // told something in this step
+	flush  []kernel.Completion // completions called in this step
 	marked map[kernel.Completion]struct{}
-	done   []*flight
+	done   []*proposal
 	writes []kvstate.Write
 }
 
-// maxKeyedWrite is how many bytes of keyed writes of several entries are written
-// together: one after the other they cost a commit each, which a start that
-// replays many has no time for.
+// maxKeyedWrite is the batch size in bytes for KV writes of several entries. One commit
+// per entry would make replay too slow.
 const maxKeyedWrite = 256 << 10
 
 func newCompleter(c clock, h prometheus.Observer) *completer {
-	return &completer{box: newMailbox[errand](), clock: c, commit: h, marked: make(map[kernel.Completion]struct{})}
+	return &completer{box: newMailbox[task](), clock: c, commit: h, marked: make(map[kernel.Completion]struct{})}
 }
 
-func (c *completer) post(flights ...*flight) {
+func (c *completer) post(flights ...*proposal) {
 	for _, f := range flights {
-		c.box.post(errand{flight: f})
+		c.box.post(task{proposal: f})
 	}
 }
 
-// run runs fn in its place in the order, and returns its result.
+// run runs fn in order with the proposals and returns its result.
 func (c *completer) run(fn func() error) error {
 	done := make(chan error, 1)
-	if !c.box.post(errand{call: func() { done <- fn() }}) {
+	if !c.box.post(task{call: func() { done <- fn() }}) {
 		return errStopped
 	}
 	for c.manual && c.step() {
@@ -64,16 +62,16 @@ func (c *completer) run(fn func() error) error {
 }
 
 // early answers the publishes of a flight that has not even been proposed.
-func (c *completer) early(f *flight) {
-	c.post(&flight{pend: slices.Clone(f.pend)})
+func (c *completer) early(f *proposal) {
+	c.post(&proposal{pend: slices.Clone(f.pend)})
 	f.pend = f.pend[:0]
 }
 
-// step answers all that has been posted and says whether that was anything.
+// step processes all queued tasks and reports whether there were any.
 func (c *completer) step() bool {
 	errands := c.box.take()
 	if len(errands) == 0 {
-		c.box.give(errands)
+		c.box.recycle(errands)
 		return false
 	}
 	now := c.clock.mono()
@@ -85,11 +83,11 @@ func (c *completer) step() bool {
 		}
 		n, err := c.writeKeyed(errands[i:])
 		for _, e := range errands[i : i+n] {
-			if err != nil && len(e.flight.keyed) > 0 {
-				e.flight.err = err
+			if err != nil && len(e.proposal.keyed) > 0 {
+				e.proposal.err = err
 			}
-			c.answer(e.flight, now)
-			c.done = append(c.done, e.flight)
+			c.answer(e.proposal, now)
+			c.done = append(c.done, e.proposal)
 		}
 		i += n
 	}
@@ -102,16 +100,16 @@ func (c *completer) step() bool {
 	c.landed(c.done)
 	clear(c.done)
 	c.done = c.done[:0]
-	c.box.give(errands)
+	c.box.recycle(errands)
 	return true
 }
 
-// writeKeyed does the keyed writes of the flights at the begin of the list, and
-// returns how many flights that are.
-func (c *completer) writeKeyed(list []errand) (n int, err error) {
+// writeKeyed applies the KV writes of the first proposals in the list and returns their
+// number.
+func (c *completer) writeKeyed(list []task) (n int, err error) {
 	size := 0
 	for n < len(list) && list[n].call == nil && size < maxKeyedWrite {
-		f := list[n].flight
+		f := list[n].proposal
 		n++
 		if len(f.keyed) == 0 {
 			continue
@@ -136,9 +134,9 @@ func (c *completer) writeKeyed(list []errand) (n int, err error) {
 	return n, kernel.Errorf(kernel.CodeUnknown, "", "", "keyed state: %v", err)
 }
 
-func (c *completer) answer(f *flight, now int64) {
-	if f.born != 0 && f.err == nil {
-		c.commit.Observe(time.Duration(now - f.born).Seconds())
+func (c *completer) answer(f *proposal, now int64) {
+	if f.proposedAt != 0 && f.err == nil {
+		c.commit.Observe(time.Duration(now - f.proposedAt).Seconds())
 	}
 	var last kernel.Completion
 	for i := range f.pend {
@@ -151,7 +149,7 @@ func (c *completer) answer(f *flight, now int64) {
 	}
 	for i, ch := range f.commands {
 		if ch == nil {
-			continue // a completion has been told
+			continue // reported through a completion
 		}
 		res := commandResult{err: f.err}
 		if f.err == nil {

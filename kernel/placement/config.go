@@ -16,55 +16,52 @@ import (
 	"github.com/trivium-mq/trivium/storage/wal"
 )
 
-// Config opens a placement group. A volatile group reads only Shards, Logger,
-// Now, Discards and Limits. What is passed in (WAL, KV, Cache) stays the caller's, and is
-// closed after the group.
+// Config configures a data group. An in-memory group uses only Shards, Logger, Now,
+// Discards and Limits. The caller owns WAL, KV and Cache and closes them after the
+// group.
 type Config struct {
 	ID    uint32 // number of its Raft group; 0 is the catalog's
 	FS    vfs.FS
-	Dir   string     // of its own: segments and checkpoints
-	WAL   *wal.Group // the node's log, group ID of it
+	Dir   string     // directory for segments and checkpoints
+	WAL   *wal.Group // this group's part of the node's WAL
 	KV    *kv.Store  // shared by the groups of a node; keys get a prefix
-	Cache *log.Cache // likewise; nil makes one
+	Cache *log.Cache // shared too; nil creates one
 	Raft  Raft
 
 	Shards int // goroutines for windows and dispatch; 0 = number of CPUs
 	Logger zerolog.Logger
 	Now    func() time.Time // nil = time.Now
-	// Boot tells this process's entries from those of others and of earlier
-	// ones; 0 = a random number.
+	// Boot identifies this process's log entries; 0 picks a random number.
 	Boot   uint64
 	Limits Limits
 	// Discards counts discarded records; nil = a counter of the group's own.
 	Discards *kernel.Discards
-	// Watch is told of keyed writes once Get sees them, in the order of the log and
-	// before their answers go out, with the index of their entry; also of those that
-	// are replayed. The slices are valid during the call, which must not block or
-	// call the group. May be nil.
+	// Watch receives KV writes, including replayed ones, in log order: after Get sees them
+	// and before they are confirmed. The slices are valid only during the call, which must
+	// not block or call the group. It may be nil.
 	Watch func(index uint64, written []KV)
-	// Bury is handed records that have died in groups with dead letters, on a
-	// goroutine of its own: it makes their dead letters and calls Done for each, on
-	// any goroutine. nil drops them.
-	Bury func(*Burial)
-	// OnDisk is told when the disk is found low, before the first publish is refused
-	// for it, and when it has room again, after the last one; free and floor are in
-	// bytes. It must not block, nor call the group. May be nil.
+	// OnDeadLetters publishes a batch of dead letters and calls Done for each, from any
+	// goroutine. It runs on its own goroutine. If nil, dead letters are dropped.
+	OnDeadLetters func(*DeadLetterBatch)
+	// OnDisk reports low disk space before the first refused publish, and recovery after
+	// the last. free and floor are bytes. It must not block or call the group, and may be
+	// nil.
 	OnDisk func(low bool, free, floor int64)
-	// OnDamage is told what the scrub finds that cannot be read, again each time.
-	// Records are lost to a reader who is alone. It must not block. May be nil.
+	// OnDamage reports each unreadable range that a scrub pass finds. It must not block,
+	// and may be nil.
 	OnDamage func(topic kernel.TopicID, partition int32, bad Damage)
 	// Hold returns an error while publishes are to be refused, for a reason outside
 	// the group. It is called for each, and must not block. May be nil.
 	Hold func() error
-	// OnLead is told who leads, one call after the other, when the group has begun or
-	// ceased to serve. It must not block. May be nil.
+	// OnLead reports leadership changes in order, after the group starts or stops serving.
+	// It must not block, and may be nil.
 	OnLead func(raftgroup.Leadership)
 	// OnFailure is called when the group cannot go on; the node should stop
 	// then. It must not call Close itself, which would wait for it. May be nil.
 	OnFailure func(error)
 }
 
-// Raft is what a durable group needs to take part in its Raft group.
+// Raft configures a durable group's Raft replica.
 type Raft struct {
 	NodeID    string
 	Bootstrap []raftgroup.Server
@@ -73,16 +70,16 @@ type Raft struct {
 	Source    Source
 	Timing    raftgroup.Timing
 	KeepBytes int64 // log kept before a checkpoint while there are no peers; 0 = 64 MiB
-	KeepPeers int64 // and while there are; 0 = 64 MiB
+	KeepPeers int64 // the same with peers; 0 = 64 MiB
 }
 
-// Limits bounds what a group keeps. Zero fields take their defaults.
+// Limits bounds a group's resources. Zero fields take their defaults.
 type Limits struct {
 	// RecordBytes is the largest record or batch: 16 MiB of payload, and room
 	// for its headers.
 	RecordBytes int
-	// InFlightBytes is how much may be on its way to the log before Wait holds
-	// publishers back, 16 MiB. At four times as much Append refuses.
+	// InFlightBytes is the uncommitted size at which Wait delays publishers (default 16
+	// MiB). Append fails at four times this.
 	InFlightBytes int64
 	// VolatileBytes bounds the records of a volatile group, 256 MiB, and
 	// VolatilePartitionBytes those of one partition of it, 64 MiB.
@@ -91,15 +88,15 @@ type Limits struct {
 	// SealBytes is how much log is replayed at most after a restart: a seal is
 	// due when that much has been applied since the last one, 64 MiB.
 	SealBytes int64
-	// DiskFloor is how much of the volume is kept for what frees space again, 192
-	// MiB, but at most a quarter of it: with less free, publishes are refused.
+	// DiskFloor is the free space below which publishes are refused, reserved for
+	// operations that free space. Default 192 MiB, at most a quarter of the volume.
 	DiskFloor int64
-	// ScrubEvery is how often the segments are read whole to find damage early, 0 =
-	// never; ScrubRate is how many bytes of them a second, 4 MiB.
+	// ScrubEvery is the interval between integrity checks; 0 disables them. ScrubRate is
+	// their read rate in bytes per second (default 4 MiB).
 	ScrubEvery time.Duration
 	ScrubRate  int64
-	// RetentionBudget is how many bytes of evictable records are kept in all, a fifth of
-	// the volume and at most 50 GiB. What is not settled may exceed it.
+	// RetentionBudget limits evictable records in bytes (default a fifth of the volume, at
+	// most 50 GiB). Unsettled records do not count.
 	RetentionBudget int64
 }
 

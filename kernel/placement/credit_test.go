@@ -7,7 +7,7 @@ import (
 )
 
 // settleDown waits until the member's shard has done what it was asked so far.
-func settleDown(m *Member) {
+func settleDown(m *Consumer) {
 	for range 3 {
 		m.shard.call(func() {})
 	}
@@ -15,7 +15,7 @@ func settleDown(m *Member) {
 
 func large(n uint64) *kernel.Record {
 	r := numbered(n)
-	r.Value = append(r.Value, make([]byte, handBytes*2/3)...)
+	r.Value = append(r.Value, make([]byte, deliverBytes*2/3)...)
 	return r
 }
 
@@ -32,7 +32,7 @@ func TestCreditTakenBackWhileDelivering(t *testing.T) {
 		}
 		done.wait(t, 8)
 		a, b := newSink(), newSink()
-		m := join(t, g, id, kernel.MemberOptions{}, a)
+		m := join(t, g, id, kernel.ConsumerOptions{}, a)
 		a.each = func(d kernel.Delivery) {
 			if d.Offset == 0 {
 				m.Credit(-8)
@@ -47,7 +47,7 @@ func TestCreditTakenBackWhileDelivering(t *testing.T) {
 		if n := len(a.wait(t, 0)); n != 3 {
 			t.Errorf("a credit of 3 brought %d records", n)
 		}
-		join(t, g, id, kernel.MemberOptions{}, b).Credit(10)
+		join(t, g, id, kernel.ConsumerOptions{}, b).Credit(10)
 		for i, d := range b.wait(t, 5) {
 			if d.offset != int64(3+i) {
 				t.Errorf("record %d is %+v", i, d)
@@ -62,7 +62,7 @@ func TestCreditTakenBackTooLate(t *testing.T) {
 		parts, id := queue(t, g, 1, 1, kernel.RetainDay)
 		publish(t, g, g.Targets(parts[0]), 0, 20)
 		a := newSink()
-		m := join(t, g, id, kernel.MemberOptions{}, a)
+		m := join(t, g, id, kernel.ConsumerOptions{}, a)
 		for _, step := range []struct{ credit, total int }{
 			{5, 5}, {-3, 5}, {2, 5}, {2, 6}, {-1, 6}, {-1, 6}, {12, 16}, {10, 20}, {-6, 20},
 		} {
@@ -89,13 +89,13 @@ func TestCreditTakenBackFromOthers(t *testing.T) {
 			Address: kernel.GroupAddress{Tenant: "/", Group: "g", Topic: "q1"}, Topic: topicN(1), FromStart: true,
 		})
 		sinks := []*sink{newSink(), newSink()}
-		members := []*Member{join(t, g, own, kernel.MemberOptions{}, sinks[0]), join(t, g, further, kernel.MemberOptions{}, sinks[1])}
+		consumers := []*Consumer{join(t, g, own, kernel.ConsumerOptions{}, sinks[0]), join(t, g, further, kernel.ConsumerOptions{}, sinks[1])}
 		for i, s := range sinks {
 			s.each = func(kernel.Delivery) {
 				s.each = nil
-				members[1-i].Credit(-1)
+				consumers[1-i].Credit(-1)
 			}
-			members[i].Credit(1)
+			consumers[i].Credit(1)
 		}
 		publish(t, g, g.Targets(parts[0]), 0, 1)
 		select {
@@ -104,7 +104,7 @@ func TestCreditTakenBackFromOthers(t *testing.T) {
 		case <-soon(t).Done():
 			t.Fatal("nothing comes")
 		}
-		settleDown(members[0])
+		settleDown(consumers[0])
 		late := 1
 		if len(sinks[1].wait(t, 0)) == 1 {
 			late = 0
@@ -112,7 +112,7 @@ func TestCreditTakenBackFromOthers(t *testing.T) {
 		if n := len(sinks[0].wait(t, 0)) + len(sinks[1].wait(t, 0)); n != 1 {
 			t.Fatalf("%d records with credit for one", n)
 		}
-		members[late].Credit(1)
+		consumers[late].Credit(1)
 		if d := sinks[late].wait(t, 1)[0]; d.redelivered || d.acquired != 1 {
 			t.Errorf("it comes late as %+v", d)
 		}

@@ -15,7 +15,7 @@ import (
 // returns how many records that took.
 func sealed(t *testing.T, g *Group, set *TargetSet, segments int) (count uint64) {
 	t.Helper()
-	for len(g.machine.log.Segments()) < segments {
+	for len(g.fsm.log.Segments()) < segments {
 		publish(t, g, set, count, count+10)
 		count += 10
 	}
@@ -58,12 +58,12 @@ func TestLostSegment(t *testing.T) {
 			defer n.close(g)
 			first, last := lostRange(t, g, parts[0])
 			a, b := newSink(), newSink()
-			ma, mb := join(t, g, id, kernel.MemberOptions{}, a), join(t, g, id, kernel.MemberOptions{}, b)
+			ma, mb := join(t, g, id, kernel.ConsumerOptions{}, a), join(t, g, id, kernel.ConsumerOptions{}, b)
 			a.each = func(d kernel.Delivery) { ma.Settle(kernel.Accept, 0, d.Offset, d.Offset); ma.Credit(1) }
 			b.each = func(d kernel.Delivery) { mb.Settle(kernel.Accept, 0, d.Offset, d.Offset); mb.Credit(7) }
 			ma.Credit(1)
 			mb.Credit(7)
-			shard := g.machine.share(id).topic.shard
+			shard := g.fsm.share(id).topic.shard
 			settled := func() bool {
 				ready, held, _ := g.Count(id)
 				return ready == 0 && held == 0
@@ -125,8 +125,8 @@ func TestBadRangesAreKept(t *testing.T) {
 	parts, id := queue(t, g, 1, 1, kernel.RetainDay)
 	publish(t, g, g.Targets(parts...), 0, 100)
 	s := newSink()
-	m := join(t, g, id, kernel.MemberOptions{}, s)
-	sh := g.machine.share(id)
+	m := join(t, g, id, kernel.ConsumerOptions{}, s)
+	sh := g.fsm.share(id)
 	sh.topic.shard.call(func() {
 		s, w := sh.topic.shard, sh.window(0)
 		for try := 1; try <= damageTries; try++ {
@@ -157,8 +157,8 @@ func TestWrongContentIsSkippedAtOnce(t *testing.T) {
 	defer n.close(g)
 	parts, id := queue(t, g, 1, 1, kernel.RetainDay)
 	publish(t, g, g.Targets(parts...), 0, 100)
-	m := join(t, g, id, kernel.MemberOptions{}, newSink())
-	sh := g.machine.share(id)
+	m := join(t, g, id, kernel.ConsumerOptions{}, newSink())
+	sh := g.fsm.share(id)
 	sh.topic.shard.call(func() {
 		cause := &slog.Damage{First: 10, Last: 19, Err: errors.New("flipped"), Wrong: true}
 		if next := sh.topic.shard.unreadable(sh, m, sh.window(0), 10, 14, cause, 0); next != 20 || sh.stalled {

@@ -9,152 +9,149 @@ import (
 	"github.com/trivium-mq/trivium/storage/record"
 )
 
-// Bounds of what dies in one group with dead letters: records that wait, and what
-// is on its way at the same time.
+// Per-group limits on waiting and in-flight dead letters.
 const (
-	maxGraves    = 1 << 16
-	burialLength = 256
-	burialBytes  = 1 << 20 // reached by the last record
+	maxGraves            = 1 << 16
+	burialLength         = 256
+	deadLetterBatchBytes = 1 << 20 // the last record may exceed it
 )
 
-// Letter is a record that has died.
-type Letter struct {
+// DeadLetter is a record to be dead-lettered.
+type DeadLetter struct {
 	Record *kernel.View // owned by the letter
 	Reason kernel.DeathReason
-	Again  bool // it was tried before
-	// Reached is what has the dead letter already. Who makes it adds what does,
-	// before Done: the next try has them.
+	Retry  bool // an earlier attempt failed
+	// Reached lists the topics that already have the dead letter. The publisher adds to it
+	// before Done, for the next attempt.
 	Reached []kernel.TopicID
 }
 
-// Burial is dead records of one group, whose dead letters are to be made safe.
-// Then, and not before, each is archived; a crash in between brings it again.
-type Burial struct {
+// DeadLetterBatch holds dead letters of one group. Each original is archived only after
+// its copy is stored, so a crash in between repeats it.
+type DeadLetterBatch struct {
 	Address kernel.GroupAddress
 	Limits  kernel.Limits
-	Letters []Letter
-	// Last says that the group is about to go: what nothing takes now is not kept
-	// for later.
+	Letters []DeadLetter
+	// Last means that the group is being deleted, so there is no retry.
 	Last bool
 
-	left   atomic.Int32
-	keep   []bool
-	graves []grave
-	over   func(*Burial)
+	left    atomic.Int32
+	keep    []bool
+	pending []pendingDeadLetter
+	over    func(*DeadLetterBatch)
 }
 
-// Done says that the dead letter of Letters[i] is safe, or given up; with keep,
-// that it has to be tried again later. It must be called exactly once for each,
-// from any goroutine.
-func (b *Burial) Done(i int, keep bool) {
+// Done reports that Letters[i] was stored or dropped or, with keep, must be retried.
+// Call it exactly once per letter, from any goroutine.
+func (b *DeadLetterBatch) Done(i int, keep bool) {
 	b.keep[i] = keep
 	if b.left.Add(-1) == 0 {
 		b.over(b)
 	}
 }
 
-func newBurial(sh *share, letters []Letter, graves []grave, over func(*Burial)) *Burial {
-	b := &Burial{Address: sh.spec.Address, Letters: letters, keep: make([]bool, len(letters)), graves: graves, over: over}
+func newDeadLetterBatch(sh *shareGroup, letters []DeadLetter, pending []pendingDeadLetter, over func(*DeadLetterBatch)) *DeadLetterBatch {
+	b := &DeadLetterBatch{Address: sh.spec.Address, Letters: letters, keep: make([]bool, len(letters)), pending: pending, over: over}
 	b.left.Store(int32(len(letters)))
 	return b
 }
 
 var deathReasons = [...]kernel.DeathReason{
-	sharegroup.Refused: kernel.DiedRejected, sharegroup.OverLimit: kernel.DiedLimit,
+	sharegroup.Rejected: kernel.DiedRejected, sharegroup.OverLimit: kernel.DiedLimit,
 	sharegroup.Expired: kernel.DiedExpired, sharegroup.MaxLen: kernel.DiedMaxLen,
 }
 
-// undertaker hands burials to who makes dead letters, on its own goroutine: it
-// may take its time.
-type undertaker struct {
-	box     mailbox[*Burial]
-	bury    func(*Burial)
-	refused atomic.Int64 // records that full queues refused, on their way
+// deadLetterWorker passes batches to Config.OnDeadLetters on its own goroutine, which
+// may block.
+type deadLetterWorker struct {
+	box     mailbox[*DeadLetterBatch]
+	bury    func(*DeadLetterBatch)
+	refused atomic.Int64 // in-flight dead letters of rejected publishes
 }
 
-// maxRefused bounds them.
+// maxRefused limits in-flight dead letters of rejected publishes.
 const maxRefused = 1024
 
-func newUndertaker(bury func(*Burial)) *undertaker {
+func newDeadLetterWorker(bury func(*DeadLetterBatch)) *deadLetterWorker {
 	if bury == nil {
-		bury = func(b *Burial) {
+		bury = func(b *DeadLetterBatch) {
 			for i := range b.Letters {
 				b.Done(i, false)
 			}
 		}
 	}
-	return &undertaker{box: newMailbox[*Burial](), bury: bury}
+	return &deadLetterWorker{box: newMailbox[*DeadLetterBatch](), bury: bury}
 }
 
-// step hands on all that has been posted and says whether that was anything.
-func (u *undertaker) step() bool {
+// step passes on all queued batches and reports whether there were any.
+func (u *deadLetterWorker) step() bool {
 	list := u.box.take()
 	for _, b := range list {
 		u.bury(b)
 	}
 	busy := len(list) > 0
-	u.box.give(list)
+	u.box.recycle(list)
 	return busy
 }
 
-// mourn takes in which records of a share have died.
-func (s *shard) mourn(sh *share, partition int32) {
+// collectDead queues a group's newly dead records.
+func (s *shard) collectDead(sh *shareGroup, partition int32) {
 	for _, d := range s.dead {
 		s.countFailed(sh, partition, d)
 		if sh.policy.DeadLetter {
-			sh.dig(grave{offset: d.Offset, partition: partition, reason: d.Reason})
+			sh.enqueueDeadLetter(pendingDeadLetter{offset: d.Offset, partition: partition, reason: d.Reason})
 		}
 	}
 }
 
-// funeral sends the next dead records of a share on their way, if none are.
-func (s *shard) funeral(sh *share) {
-	if sh.burial != nil || len(sh.graves) == 0 || s.finished || sh.resting {
+// sendDeadLetters starts the group's next batch unless one is in flight.
+func (s *shard) sendDeadLetters(sh *shareGroup) {
+	if sh.deadLetterBatch != nil || len(sh.deadLetters) == 0 || s.finished || sh.postponed {
 		return
 	}
-	if !sh.policy.DeadLetter { // not any more
-		s.countDiscarded(sh, kernel.DiscardDeadLetter, int64(len(sh.graves)))
-		s.archiveAll(sh, sh.graves)
-		sh.graves, sh.graveBytes = nil, 0
+	if !sh.policy.DeadLetter { // dead-lettering was turned off
+		s.countDiscarded(sh, kernel.DiscardDeadLetter, int64(len(sh.deadLetters)))
+		s.archiveAll(sh, sh.deadLetters)
+		sh.deadLetters, sh.deadLetterBytes = nil, 0
 		return
 	}
-	letters, graves := s.exhume(sh)
+	letters, pending := s.readDeadLetters(sh)
 	if len(letters) == 0 {
-		if len(sh.graves) == 0 {
-			s.postpone(sh) // there may be room again
+		if len(sh.deadLetters) == 0 {
+			s.postpone(sh) // delivery may resume
 		}
 		return
 	}
 	term := s.term
-	b := newBurial(sh, letters, graves, func(b *Burial) {
-		s.ask(func() { s.buried(sh, b, term) })
+	b := newDeadLetterBatch(sh, letters, pending, func(b *DeadLetterBatch) {
+		s.ask(func() { s.finishDeadLetters(sh, b, term) })
 	})
-	b.Limits, b.Last = sh.limits, len(sh.enders) > 0
-	sh.burial = b
+	b.Limits, b.Last = sh.limits, len(sh.deadLetterWaiters) > 0
+	sh.deadLetterBatch = b
 	if !s.under.box.post(b) {
-		sh.burial = nil
+		sh.deadLetterBatch = nil
 	}
 }
 
-// exhume reads the next dead records of a share. Those that are not there any
-// more are archived; one that cannot be read now ends the list, for a tick.
-func (s *shard) exhume(sh *share) (letters []Letter, graves []grave) {
+// readDeadLetters reads the next batch. Deleted records are archived; an unreadable one
+// ends the batch until the next tick.
+func (s *shard) readDeadLetters(sh *shareGroup) (letters []DeadLetter, pending []pendingDeadLetter) {
 	bytes, taken := 0, 0
-	for _, g := range sh.graves {
-		if len(letters) == burialLength || bytes >= burialBytes {
+	for _, g := range sh.deadLetters {
+		if len(letters) == burialLength || bytes >= deadLetterBatchBytes {
 			break
 		}
 		w := sh.window(g.partition)
 		if w == nil || w.Settled(g.offset) {
 			taken++
-			sh.graveBytes -= g.size
+			sh.deadLetterBytes -= g.size
 			continue
 		}
-		if w.look == nil {
-			w.look = w.part.log.Cursor()
+		if w.peekCursor == nil {
+			w.peekCursor = w.part.log.Cursor()
 		}
-		w.look.SeekTo(g.offset)
-		v, err := w.look.Next()
+		w.peekCursor.SeekTo(g.offset)
+		v, err := w.peekCursor.Next()
 		if err != nil {
 			if _, damaged := badEnd(err, g.offset); !damaged {
 				s.postpone(sh)
@@ -164,47 +161,47 @@ func (s *shard) exhume(sh *share) (letters []Letter, graves []grave) {
 		}
 		taken++
 		if err != nil || v == nil || v.Offset != g.offset {
-			sh.graveBytes -= g.size
-			s.archiveAll(sh, []grave{g})
+			sh.deadLetterBytes -= g.size
+			s.archiveAll(sh, []pendingDeadLetter{g})
 			continue
 		}
-		letters = append(letters, Letter{Record: v.Clone(), Reason: deathReasons[g.reason], Again: g.again, Reached: g.reached})
-		graves = append(graves, g)
+		letters = append(letters, DeadLetter{Record: v.Clone(), Reason: deathReasons[g.reason], Retry: g.retry, Reached: g.reached})
+		pending = append(pending, g)
 		bytes += v.Size
 	}
 	for _, w := range sh.windows {
-		w.rest()
+		w.releasePeek()
 	}
-	sh.graves = slices.Delete(sh.graves, 0, taken)
-	return letters, graves
+	sh.deadLetters = slices.Delete(sh.deadLetters, 0, taken)
+	return letters, pending
 }
 
-// buried archives the records whose dead letters are safe.
-func (s *shard) buried(sh *share, b *Burial, term uint64) {
-	if sh.gone || sh.group == nil || s.term != term || sh.burial != b {
+// finishDeadLetters archives the records whose dead letters are stored.
+func (s *shard) finishDeadLetters(sh *shareGroup, b *DeadLetterBatch, term uint64) {
+	if sh.gone || sh.group == nil || s.term != term || sh.deadLetterBatch != b {
 		return
 	}
-	sh.burial = nil
-	var again []grave
-	for i, g := range b.graves {
+	sh.deadLetterBatch = nil
+	var again []pendingDeadLetter
+	for i, g := range b.pending {
 		if b.keep[i] && !lostLetters {
-			g.again, g.reached = true, b.Letters[i].Reached
+			g.retry, g.reached = true, b.Letters[i].Reached
 			again = append(again, g)
 		} else {
-			sh.graveBytes -= g.size
-			s.archiveAll(sh, b.graves[i:i+1])
+			sh.deadLetterBytes -= g.size
+			s.archiveAll(sh, b.pending[i:i+1])
 		}
 	}
 	if len(again) > 0 {
-		sh.graves = append(again, sh.graves...)
-		if b.Last || len(sh.enders) == 0 { // else the last try comes now
+		sh.deadLetters = append(again, sh.deadLetters...)
+		if b.Last || len(sh.deadLetterWaiters) == 0 { // else the last try comes now
 			s.postpone(sh)
 		}
 	}
 	s.queue(sh)
 }
 
-func (s *shard) archiveAll(sh *share, list []grave) {
+func (s *shard) archiveAll(sh *shareGroup, list []pendingDeadLetter) {
 	for _, g := range list {
 		if w := sh.window(g.partition); w != nil {
 			w.Archive(g.offset, g.offset)
@@ -212,29 +209,29 @@ func (s *shard) archiveAll(sh *share, list []grave) {
 	}
 }
 
-// postpone lets burials of a share wait for the next tick.
-func (s *shard) postpone(sh *share) {
-	if !sh.resting {
-		sh.resting = true
-		s.mourners = append(s.mourners, sh)
+// postpone delays a group's dead letters until the next tick.
+func (s *shard) postpone(sh *shareGroup) {
+	if !sh.postponed {
+		sh.postponed = true
+		s.deadLetterRetries = append(s.deadLetterRetries, sh)
 	}
 }
 
-// remind tries again, at a tick, what could not be buried.
-func (s *shard) remind() {
-	for _, sh := range s.mourners {
-		sh.resting = false
+// retryDeadLetters retries postponed dead letters.
+func (s *shard) retryDeadLetters() {
+	for _, sh := range s.deadLetterRetries {
+		sh.postponed = false
 		if !sh.gone && sh.group != nil {
 			s.queue(sh)
 		}
 	}
-	clear(s.mourners)
-	s.mourners = s.mourners[:0]
+	clear(s.deadLetterRetries)
+	s.deadLetterRetries = s.deadLetterRetries[:0]
 }
 
-// buryRefused makes a dead letter of a record that a full queue has refused.
-// Nobody waits for it; with too many on their way it is dropped.
-func (g *Group) buryRefused(sh *share, r *kernel.Record) {
+// deadLetterRejected dead-letters a publish that a full queue rejected, without waiting.
+// It drops the record if too many are in flight.
+func (g *Group) deadLetterRejected(sh *shareGroup, r *kernel.Record) {
 	limits, ok := g.Limits(sh.id)
 	if !ok || !limits.DeadLetter {
 		return
@@ -244,14 +241,14 @@ func (g *Group) buryRefused(sh *share, r *kernel.Record) {
 		g.under.refused.Add(-1)
 		return
 	}
-	b := newBurial(sh, []Letter{{Record: viewOf(r), Reason: kernel.DiedMaxLen}}, nil, func(*Burial) { g.under.refused.Add(-1) })
+	b := newDeadLetterBatch(sh, []DeadLetter{{Record: viewOf(r), Reason: kernel.DiedMaxLen}}, nil, func(*DeadLetterBatch) { g.under.refused.Add(-1) })
 	b.Limits = limits
 	if !g.under.box.post(b) {
 		g.under.refused.Add(-1)
 	}
 }
 
-// viewOf returns a record as one that is stored, in memory of its own.
+// viewOf returns a copy of a record in stored form.
 func viewOf(r *kernel.Record) *kernel.View {
 	var b record.Builder
 	b.SetAttributes(record.AttrOwn)

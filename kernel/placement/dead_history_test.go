@@ -28,12 +28,12 @@ func (h *history) digTomb() bool {
 // burying is the completion of a dead letter in a history.
 type burying struct {
 	h *history
-	b *Burial
+	b *DeadLetterBatch
 	i int
 }
 
 // bury is Config.Bury: the copy first, then the record may be archived.
-func (h *history) bury(b *Burial) {
+func (h *history) bury(b *DeadLetterBatch) {
 	for i := range b.Letters {
 		if !h.last && h.rng.Intn(10) == 0 { // it is tried again
 			b.Done(i, true)
@@ -66,7 +66,7 @@ func (d *burying) Flush() {}
 // one shows in checkWindow; so no record is lost, and each is settled by a member,
 // in the tomb, or still in its group.
 func (h *history) checkTomb() {
-	p := h.g.machine.parts[h.tomb]
+	p := h.g.fsm.parts[h.tomb]
 	if p == nil {
 		return
 	}

@@ -8,48 +8,46 @@ import (
 	"github.com/trivium-mq/trivium/sharegroup"
 )
 
-// handBytes is about how much is handed to a consumer in one call: after it, the
-// consumer may have taken back the credit for the rest.
-const handBytes = 1 << 20
+// deliverBytes is the approximate size of one Deliver call. The consumer can withdraw
+// credit between calls.
+const deliverBytes = 1 << 20
 
-// give reads the records of a hand-out and calls the consumer, until all are
-// handed over or their credit was taken back. What turns out not to be there is
-// archived, and the member gets its credit back.
-func (s *shard) give(sh *share, m *Member, runs []sharegroup.Run, now int64) {
+// deliver reads assigned records and passes them to the consumer until done or credit is
+// withdrawn. Missing records are archived and their credit refunded.
+func (s *shard) deliver(sh *shareGroup, m *Consumer, runs []sharegroup.Run, now int64) {
 	for {
-		if sh.stalled && sh.patient { // what cannot be read now goes first
-			s.withhold(sh, m, runs, now)
+		if sh.stalled && sh.blocked { // the unreadable records must go first
+			s.cancelDelivery(sh, m, runs, now)
 			return
 		}
-		if runs = s.callOff(sh, m, runs, now); len(runs) == 0 {
+		if runs = s.cancelWithdrawn(sh, m, runs, now); len(runs) == 0 {
 			return
 		}
 		var part []sharegroup.Run
-		part, runs = s.read(sh, m, runs, handBytes, now)
+		part, runs = s.read(sh, m, runs, deliverBytes, now)
 		if len(s.batch) == 0 {
 			continue
 		}
-		if !s.certain() {
-			s.withhold(sh, m, s.unread(part), now)
-			s.withhold(sh, m, runs, now)
+		if !s.hasLease() {
+			s.cancelDelivery(sh, m, s.unread(part), now)
+			s.cancelDelivery(sh, m, runs, now)
 			s.queue(sh)
 			return
 		}
-		switch m.hand(s.batch, s.bytes) {
-		case handStopped: // just now
+		switch m.deliver(s.batch, s.bytes) {
+		case deliverStopped: // just now
 			s.settleRuns(sh, m, part, sharegroup.Release, now)
 			s.settleRuns(sh, m, runs, sharegroup.Release, now)
 			return
-		case handRefused:
+		case deliverDeferred:
 			runs = append(s.unread(part), runs...)
 		case handTaken:
-			s.handed(sh, m, part, now)
+			s.delivered(sh, m, part, now)
 		}
 	}
 }
 
-// unread returns the runs of what is in s.batch, which was read from part: what
-// turned out not to be there is not in them.
+// unread returns the runs of the records in s.batch, without the missing ones.
 func (s *shard) unread(part []sharegroup.Run) (runs []sharegroup.Run) {
 	batch := s.batch
 	for _, r := range part {
@@ -70,14 +68,14 @@ func (s *shard) unread(part []sharegroup.Run) (runs []sharegroup.Run) {
 	return runs
 }
 
-// callOff gives back the last of runs as far as the member has taken back its
-// credit, and returns the others.
-func (s *shard) callOff(sh *share, m *Member, runs []sharegroup.Run, now int64) []sharegroup.Run {
+// cancelWithdrawn requeues the last runs for which credit was withdrawn and returns the
+// rest.
+func (s *shard) cancelWithdrawn(sh *shareGroup, m *Consumer, runs []sharegroup.Run, now int64) []sharegroup.Run {
 	n := m.withdrawn(records(runs))
 	if n == 0 {
 		return runs
 	}
-	m.off += n
+	m.canceled += n
 	for n > 0 {
 		r := &runs[len(runs)-1]
 		back := *r
@@ -99,8 +97,8 @@ func records(runs []sharegroup.Run) (n int) {
 	return n
 }
 
-// handed accounts for the records in s.batch, which the member has got.
-func (s *shard) handed(sh *share, m *Member, runs []sharegroup.Run, now int64) {
+// delivered accounts for the records in s.batch.
+func (s *shard) delivered(sh *shareGroup, m *Consumer, runs []sharegroup.Run, now int64) {
 	n := uint64(len(s.batch))
 	m.got += len(s.batch)
 	sh.stat.delivered.Add(n)
@@ -112,16 +110,16 @@ func (s *shard) handed(sh *share, m *Member, runs []sharegroup.Run, now int64) {
 	}
 }
 
-func (s *shard) settleRuns(sh *share, m *Member, runs []sharegroup.Run, o sharegroup.Outcome, now int64) {
+func (s *shard) settleRuns(sh *shareGroup, m *Consumer, runs []sharegroup.Run, o sharegroup.Outcome, now int64) {
 	for _, r := range runs {
-		// What the member does not hold any more is none of our business.
-		sh.group.Settle(r.Partition, sharegroup.Ack{Member: m.id, First: r.First, Last: r.Last, Outcome: o}, now) //nolint:errcheck
+		// Records that the consumer no longer holds are ignored.
+		sh.group.Settle(r.Partition, sharegroup.Ack{Consumer: m.id, First: r.First, Last: r.Last, Outcome: o}, now) //nolint:errcheck
 	}
 }
 
-// read makes s.batch of the records in runs, up to limit bytes, and returns those
-// that it read and the others. They and the batch are valid until the next read.
-func (s *shard) read(sh *share, m *Member, runs []sharegroup.Run, limit int, now int64) (read, rest []sharegroup.Run) {
+// read fills s.batch from runs up to limit bytes and returns the read and remaining
+// runs. All are valid until the next read.
+func (s *shard) read(sh *shareGroup, m *Consumer, runs []sharegroup.Run, limit int, now int64) (read, rest []sharegroup.Run) {
 	clear(s.views)                                    // lets go of the last batch's bytes
 	s.views = slices.Grow(s.views[:0], records(runs)) // deliveries point into it: it must not move
 	s.batch = s.batch[:0]
@@ -131,7 +129,7 @@ func (s *shard) read(sh *share, m *Member, runs []sharegroup.Run, limit int, now
 		r := &runs[i]
 		next := s.readRun(sh, m, *r, &limit, now)
 		if next > r.Last {
-			if sh.stalled && sh.patient {
+			if sh.stalled && sh.blocked {
 				return runs[:i+1], runs[i+1:]
 			}
 			continue
@@ -145,7 +143,7 @@ func (s *shard) read(sh *share, m *Member, runs []sharegroup.Run, limit int, now
 
 // readRun appends the records of one run to s.batch, until limit bytes are used
 // up, and returns the offset after the last one it has dealt with.
-func (s *shard) readRun(sh *share, m *Member, r sharegroup.Run, limit *int, now int64) int64 {
+func (s *shard) readRun(sh *shareGroup, m *Consumer, r sharegroup.Run, limit *int, now int64) int64 {
 	next := r.First
 	if *limit <= 0 {
 		return next
@@ -186,9 +184,9 @@ func (s *shard) readRun(sh *share, m *Member, r sharegroup.Run, limit *int, now 
 	return next
 }
 
-// expire lets a record die that the member holds, without handing it over.
-func (s *shard) expire(sh *share, m *Member, w *window, offset int64, now int64) {
-	ack := sharegroup.Ack{Member: m.id, First: offset, Last: offset, Outcome: sharegroup.Refuse, Reason: sharegroup.Expired}
+// expire discards an acquired record as expired without delivering it.
+func (s *shard) expire(sh *shareGroup, m *Consumer, w *window, offset int64, now int64) {
+	ack := sharegroup.Ack{Consumer: m.id, First: offset, Last: offset, Outcome: sharegroup.Reject, Reason: sharegroup.Expired}
 	if res, err := w.Settle(ack, now); err != nil || res.Records == 0 {
 		return
 	}
@@ -199,9 +197,8 @@ func (s *shard) expire(sh *share, m *Member, w *window, offset int64, now int64)
 	}
 }
 
-// rest lets go of the bytes that cursors keep where there is nothing more to
-// read for now.
-func (s *shard) rest(sh *share) {
+// releaseBuffers frees the buffers of cursors at the end of the log.
+func (s *shard) releaseBuffers(sh *shareGroup) {
 	for _, w := range sh.windows {
 		if w.cursor != nil && w.cursor.Offset() >= w.known {
 			w.cursor.Release()
@@ -211,7 +208,7 @@ func (s *shard) rest(sh *share) {
 
 // acquisition is an Acquire call on its way.
 type acquisition struct {
-	member *Member
+	member *Consumer
 	max    int
 	fn     func([]kernel.Delivery, int64)
 	done   chan<- error
@@ -222,21 +219,21 @@ type acquisition struct {
 func (s *shard) acquire(a *acquisition) {
 	m := a.member
 	sh := m.share
-	if err := s.present(m); err != nil {
+	if err := s.checkConsumer(m); err != nil {
 		a.done <- err
 		return
 	}
-	if !s.certain() {
+	if !s.hasLease() {
 		s.held = append(s.held, a)
 		return
 	}
 	now := s.clock.mono()
 	s.touch(sh)
-	if sh.minded {
-		s.tend(sh)
+	if sh.enforced {
+		s.enforceLimits(sh)
 	}
 	var runs []sharegroup.Run
-	for s.batch = s.batch[:0]; len(s.batch) == 0 && !sh.stalled && sh.room() > 0; { // all of a hand-out may be expired, or holes
+	for s.batch = s.batch[:0]; len(s.batch) == 0 && !sh.stalled && sh.deadLetterCapacity() > 0; { // all acquired records may be expired or missing
 		var err error
 		if runs, err = sh.group.Acquire(m.id, a.max, now); err != nil {
 			a.done <- err
@@ -245,7 +242,7 @@ func (s *shard) acquire(a *acquisition) {
 		if len(runs) == 0 {
 			break
 		}
-		var rest []sharegroup.Run // of a share that is stalled
+		var rest []sharegroup.Run // left over if reading stalls
 		runs, rest = s.read(sh, m, runs, math.MaxInt, now)
 		s.settleRuns(sh, m, rest, sharegroup.Release, now)
 	}
@@ -254,7 +251,7 @@ func (s *shard) acquire(a *acquisition) {
 			s.settleRuns(sh, m, []sharegroup.Run{r}, sharegroup.Release, now)
 		}
 		s.queue(sh) // there may be others who want them
-		s.rest(sh)
+		s.releaseBuffers(sh)
 		a.done <- nil
 		return
 	}
@@ -262,22 +259,22 @@ func (s *shard) acquire(a *acquisition) {
 		sh.parked = append(sh.parked, a)
 		return
 	}
-	if sh.minded {
-		s.tend(sh) // the count must not include expired records that are now at the head
+	if sh.enforced {
+		s.enforceLimits(sh) // the count must not include expired records that are now at the head
 	}
-	if !s.certain() {
+	if !s.hasLease() {
 		s.settleRuns(sh, m, runs, sharegroup.Release, now)
 		s.held = append(s.held, a)
 		return
 	}
 	a.fn(s.batch, sh.group.Ready())
-	s.handed(sh, m, runs, now)
-	s.rest(sh)
+	s.delivered(sh, m, runs, now)
+	s.releaseBuffers(sh)
 	a.done <- nil
 }
 
 // retry serves parked Acquire calls again.
-func (s *shard) retry(sh *share) {
+func (s *shard) retry(sh *shareGroup) {
 	if len(sh.parked) == 0 || sh.waiting() {
 		return
 	}
@@ -288,12 +285,12 @@ func (s *shard) retry(sh *share) {
 	}
 }
 
-// present returns why the member may take nothing, or nil.
-func (s *shard) present(m *Member) error {
+// checkConsumer returns the reason a consumer cannot acquire, or nil.
+func (s *shard) checkConsumer(m *Consumer) error {
 	switch {
 	case m.share.gone:
-		return kernel.Errorf(kernel.CodeDropped, "group", m.share.spec.Address.Group, "it was deleted")
-	case m.share.members[m.id] != m:
+		return kernel.Errorf(kernel.CodeDropped, "group", m.share.spec.Address.Group, "the queue or group was deleted")
+	case m.share.consumers[m.id] != m:
 		return errNotLeading
 	case s.finished:
 		return errStopped

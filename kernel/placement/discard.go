@@ -7,7 +7,7 @@ import (
 
 // countDiscarded counts n records that a share will never deliver. Only the leader
 // counts, so that followers and log replay do not count them again.
-func (s *shard) countDiscarded(sh *share, reason kernel.DiscardReason, n int64) {
+func (s *shard) countDiscarded(sh *shareGroup, reason kernel.DiscardReason, n int64) {
 	if s.term != 0 && n > 0 {
 		s.discards.Add(reason, n, sh.spec.Address.DiscardSource())
 	}
@@ -15,7 +15,7 @@ func (s *shard) countDiscarded(sh *share, reason kernel.DiscardReason, n int64) 
 
 // countDead is countDiscarded for records that are dead-lettered instead if the
 // share has a dead-letter exchange.
-func (s *shard) countDead(sh *share, reason kernel.DiscardReason, n int64) {
+func (s *shard) countDead(sh *shareGroup, reason kernel.DiscardReason, n int64) {
 	if !sh.policy.DeadLetter {
 		s.countDiscarded(sh, reason, n)
 	}
@@ -23,12 +23,12 @@ func (s *shard) countDead(sh *share, reason kernel.DiscardReason, n int64) {
 
 // countFailed counts a record whose delivery failed for good. Records that expire
 // or overflow are counted in bulk where that happens.
-func (s *shard) countFailed(sh *share, partition int32, d sharegroup.Dead) {
+func (s *shard) countFailed(sh *shareGroup, partition int32, d sharegroup.Dead) {
 	switch {
 	case d.Reason == sharegroup.OverLimit:
 		s.countDead(sh, kernel.DiscardDeliveryLimit, 1)
-	case d.Reason != sharegroup.Refused:
-	case sh.orphans[kernel.Place{Partition: partition, Offset: d.Offset}] != nil:
+	case d.Reason != sharegroup.Rejected:
+	case sh.abandoned[kernel.RecordID{Partition: partition, Offset: d.Offset}] != nil:
 		s.countDead(sh, kernel.DiscardAbandoned, 1)
 	default:
 		s.countDead(sh, kernel.DiscardRejected, 1)
@@ -36,7 +36,7 @@ func (s *shard) countFailed(sh *share, partition int32, d sharegroup.Dead) {
 }
 
 // countDeleted counts the ready and in-flight records of a share that is being deleted.
-func (s *shard) countDeleted(sh *share) {
+func (s *shard) countDeleted(sh *shareGroup) {
 	sh.publish()
 	st := &sh.stat
 	appended := max(0, sh.topic.ends.Load()-st.seen.Load())
@@ -44,8 +44,8 @@ func (s *shard) countDeleted(sh *share) {
 }
 
 // countDiscarded counts n records of the entry being applied, on the node that proposed it.
-func (m *machine) countDiscarded(reason kernel.DiscardReason, n int64) {
-	if m.flight != nil {
+func (m *fsm) countDiscarded(reason kernel.DiscardReason, n int64) {
+	if m.proposal != nil {
 		m.discards.Add(reason, n, kernel.DiscardSource{})
 	}
 }

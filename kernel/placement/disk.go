@@ -7,117 +7,118 @@ import (
 	"github.com/rs/zerolog"
 )
 
-// disk watches how much room the volume of a durable group has. Publishers are
-// refused while it is low, so that seals, settlements, checkpoints and keyed
-// state, which free space or are small, find some. The zero disk is never low.
+// disk monitors free space on a durable group's volume. Publishes are refused while it
+// is low, which leaves space for flushes, acks, checkpoints and KV writes. The zero
+// value is never low.
 type disk struct {
-	mu     sync.Mutex // one turn at a time
+	mu     sync.Mutex // serializes checks
 	free   func() (int64, error)
 	floor  int64
 	logger zerolog.Logger
-	tell   func(low bool, free, floor int64) // may be nil
-	// cramped says that a file could not be made or written for want of room, however
-	// much is said to be free: there are quotas. nil: never.
-	cramped func() bool
-	leads   func() bool // only who leads refuses publishes; nil: always
-	low     atomic.Bool
-	telling sync.Mutex   // held from a change of low until it is told
-	deaf    atomic.Bool  // free has failed
-	room    atomic.Int64 // free bytes at the last look
-	seen    uint64       // bytes that the log had at the last look of wrote
+	notify func(low bool, free, floor int64) // may be nil
+	// writeFailed reports that a write ran out of space despite the reported free bytes,
+	// as with quotas. It may be nil.
+	writeFailed func() bool
+	leads       func() bool // only the leader refuses publishes; nil means always
+	low         atomic.Bool
+	notifyMu    sync.Mutex   // held from a change of low until notify returns
+	statFailed  atomic.Bool  // the free-space query failed
+	freeBytes   atomic.Int64 // free bytes at the last check
+	seen        uint64       // log size at the last check by wrote
 }
 
-// lookBytes is how much may be written between two looks.
-const lookBytes = 8 << 20
+// diskCheckBytes is the log growth that triggers a check.
+const diskCheckBytes = 8 << 20
 
 // open begins to watch the volume of a group's directory. floor is in bytes.
 func (d *disk) open(cfg Config, floor int64) {
-	d.logger, d.floor, d.tell = cfg.Logger, floor, cfg.OnDisk
+	d.logger, d.floor, d.notify = cfg.Logger, floor, cfg.OnDisk
 	d.free = func() (int64, error) { return cfg.FS.Free(cfg.Dir) }
 	if size, err := cfg.FS.Capacity(cfg.Dir); err == nil {
 		d.floor = min(floor, size/4)
 	}
-	d.look()
+	d.check()
 }
 
-// wrote looks at the volume if the log, which has had so many bytes by now, has
-// grown enough for that. One goroutine.
+// wrote checks free space if the log has grown by diskCheckBytes. Only one goroutine may
+// call it.
 func (d *disk) wrote(bytes uint64) {
-	if bytes-d.seen >= lookBytes {
+	if bytes-d.seen >= diskCheckBytes {
 		d.seen = bytes
-		d.look()
+		d.check()
 	}
 }
 
-// look looks at the volume: once a second, and after each seal. Any goroutine.
-func (d *disk) look() {
+// check updates the state from the volume, every second and after each flush. It is safe
+// for concurrent use.
+func (d *disk) check() {
 	if d.free == nil {
 		return
 	}
 	free, err := d.free()
 	if err != nil {
-		if !d.deaf.Swap(true) {
-			d.logger.Warn().Err(err).Msg("how much room the disk has is not known")
+		if !d.statFailed.Swap(true) {
+			d.logger.Warn().Err(err).Msg("failed to read free disk space; the disk alarm cannot trigger")
 		}
 		return
 	}
-	d.deaf.Store(false)
-	d.room.Store(free)
+	d.statFailed.Store(false)
+	d.freeBytes.Store(free)
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	cramped := d.cramped != nil && d.cramped()
+	cramped := d.writeFailed != nil && d.writeFailed()
 	switch {
 	case free < d.floor || cramped:
 		if !d.low.Load() {
 			d.change(true, free)
-			d.complain(free, cramped)
+			d.logLow(free, cramped)
 		}
-	case free-d.floor >= d.floor/8: // not at every file that comes and goes
+	case free-d.floor >= d.floor/8: // hysteresis
 		if d.low.Load() {
 			d.change(false, free)
-			d.logger.Info().Int64("free", free).Msg("the disk has room again")
+			d.logger.Info().Int64("free", free).Msg("disk alarm cleared")
 		}
 	}
 }
 
-// complain says what a low disk means. Of a node that does not lead it is for the leader
-// to decide, by how many there are.
-func (d *disk) complain(free int64, cramped bool) {
+// logLow logs the consequence of low disk space. For a follower's disk the leader
+// decides.
+func (d *disk) logLow(free int64, cramped bool) {
 	e, means := d.logger.Error(), "publishes are refused"
 	if d.leads != nil && !d.leads() {
-		e, means = d.logger.Warn(), "this node would refuse publishes if it led"
+		e, means = d.logger.Warn(), "this node would refuse publishes as leader"
 	}
-	e.Int64("free", free).Int64("floor", d.floor).Bool("cramped", cramped).Msg("the disk is low: " + means)
+	e.Int64("free", free).Int64("floor", d.floor).Bool("cramped", cramped).Msg("low disk space: " + means)
 }
 
-// led says so again of a node that leads from now on. It does not wait for a look.
+// led logs the alarm again when this node becomes leader.
 func (d *disk) led() {
 	if d.low.Load() {
-		d.complain(d.room.Load(), false)
+		d.logLow(d.freeBytes.Load(), false)
 	}
 }
 
-// change makes the disk low, or no longer, and tells so.
+// change sets the low state and notifies.
 func (d *disk) change(low bool, free int64) {
-	d.telling.Lock()
-	defer d.telling.Unlock()
+	d.notifyMu.Lock()
+	defer d.notifyMu.Unlock()
 	d.low.Store(low)
-	if d.tell != nil {
-		d.tell(low, free, d.floor)
+	if d.notify != nil {
+		d.notify(low, free, d.floor)
 	}
 }
 
-// refuses reports whether the disk is low, once that is told: who is refused finds the alarm on,
-// and who has heard of the alarm is refused.
+// refuses reports whether the disk is low, consistently with the alarm: a refused
+// publisher sees the alarm, and one that saw the alarm is refused.
 func (d *disk) refuses() bool {
 	if !d.low.Load() {
 		return false
 	}
-	d.telling.Lock()
-	defer d.telling.Unlock()
+	d.notifyMu.Lock()
+	defer d.notifyMu.Unlock()
 	return d.low.Load()
 }
 
-// Disk returns how many bytes of the volume were free at the last look, and below
-// how many publishes are refused; zeros if it is not known.
-func (g *Group) Disk() (free, floor int64) { return g.disk.room.Load(), g.disk.floor }
+// Disk returns the free bytes at the last check and the alarm threshold, or zeros if
+// unknown.
+func (g *Group) Disk() (free, floor int64) { return g.disk.freeBytes.Load(), g.disk.floor }

@@ -18,7 +18,7 @@ import (
 func consume(t *testing.T, g *Group, id GroupID, n int) {
 	t.Helper()
 	s := newSink()
-	m := join(t, g, id, kernel.MemberOptions{AutoSettle: true}, s)
+	m := join(t, g, id, kernel.ConsumerOptions{AutoSettle: true}, s)
 	m.Credit(n)
 	s.wait(t, n)
 	m.Leave()
@@ -208,7 +208,7 @@ func TestDiskIsLookedAt(t *testing.T) {
 	d.wrote(1 << 30) // no disk, nothing to look at
 	d.floor, d.seen = 100, 0
 	d.free = func() (int64, error) { looks++; return 0, nil }
-	for bytes := uint64(0); bytes <= 4*lookBytes; bytes += lookBytes / 4 {
+	for bytes := uint64(0); bytes <= 4*diskCheckBytes; bytes += diskCheckBytes / 4 {
 		d.wrote(bytes)
 	}
 	if looks != 4 || !d.low.Load() {
@@ -270,7 +270,7 @@ func TestLowDiskOfAFollower(t *testing.T) {
 	}
 	out.Reset()
 	fs.SetFree(1 << 30)
-	d.look()
+	d.check()
 	d.led()
 	if text := out.String(); !strings.Contains(text, "has room again") || strings.Contains(text, "refused") {
 		t.Errorf("with room: %s", text)
@@ -283,7 +283,7 @@ func TestWhoHearsOfALowDiskIsRefused(t *testing.T) {
 	d := &disk{floor: 100, logger: zerolog.Nop(), free: func() (int64, error) { return 99, nil }}
 	var told atomic.Bool
 	refused := make(chan bool)
-	d.tell = func(bool, int64, int64) {
+	d.notify = func(bool, int64, int64) {
 		if !d.low.Load() {
 			t.Error("it is told while publishes are taken")
 		}
@@ -291,7 +291,7 @@ func TestWhoHearsOfALowDiskIsRefused(t *testing.T) {
 		runtime.Gosched()
 		told.Store(true)
 	}
-	if d.look(); !<-refused {
+	if d.check(); !<-refused {
 		t.Error("a publish is taken, or refused before anybody is told why")
 	}
 }

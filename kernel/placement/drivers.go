@@ -16,9 +16,8 @@ const (
 	flushTimeout = 2 * time.Second
 )
 
-// drivers are the goroutines of a group: one per shard, the completer, the
-// sealer, the timer, and what a log needs. They only step what they are given.
-// A group without started drivers is stepped by its test.
+// drivers holds a group's goroutines, which only call step functions. Tests step a group
+// without starting them.
 type drivers struct {
 	wg      sync.WaitGroup
 	ctx     context.Context
@@ -43,15 +42,14 @@ func (d *drivers) start(g *Group) {
 	d.run(g.out.box.wake, g.out.step)
 	d.wg.Go(func() { d.time(g) })
 	if g.sealer != nil {
-		g.sealer.pause, g.puller.Pause = d.sleep, d.sleep
-		d.wg.Go(func() { d.pull(g.puller) })
-		d.wg.Go(func() { d.seal(g.sealer) })
+		g.sealer.pause, g.fetcher.Pause = d.sleep, d.sleep
+		d.wg.Go(func() { d.pull(g.fetcher) })
+		d.wg.Go(func() { d.flush(g.sealer) })
 		d.wg.Go(func() { newScrubber(g, d.sleep).run(g.limits.ScrubEvery) })
 	}
 }
 
-// run steps something whenever it is woken, until there is nothing to do, and
-// a last time at the end.
+// run calls a step function until idle on each wakeup, and once more at shutdown.
 func (d *drivers) run(wake <-chan struct{}, step func() bool) {
 	d.wg.Go(func() {
 		for {
@@ -92,8 +90,7 @@ func (d *drivers) shard(s *shard) {
 	}
 }
 
-// time tells the parts about time: settlements that have waited long enough,
-// and once a second everything else.
+// time drives the settlement delay and the one-second tick.
 func (d *drivers) time(g *Group) {
 	tick := beat.NewTicker(tickEvery)
 	defer tick.Stop()
@@ -119,16 +116,15 @@ func (d *drivers) time(g *Group) {
 	}
 }
 
-// Failed seals are tried again after a pause that doubles. The first few are
-// nothing to worry about.
+// Backoff for failed flushes. The first failures are not logged as errors.
 const (
 	sealRetry    = 5 * time.Millisecond
 	sealRetryMax = 5 * time.Second
 	sealComplain = 500 * time.Millisecond
 )
 
-// seal makes checkpoints as captures come.
-func (d *drivers) seal(s *sealer) {
+// flush writes checkpoints as snapshots arrive.
+func (d *drivers) flush(s *sealer) {
 	pause := sealRetry
 	retry := time.NewTimer(time.Hour)
 	retry.Stop()
@@ -145,7 +141,7 @@ func (d *drivers) seal(s *sealer) {
 			made := s.metrics.Checkpoints.Load()
 			more, err = s.step()
 			s.failing.Store(err != nil && pause >= sealComplain)
-			s.machine.prop.gate.open() // delayed publishers check the backlog again
+			s.fsm.prop.unblocked.broadcast() // delayed publishers check the backlog again
 			signal(s.stepped)
 			if err == nil {
 				if s.metrics.Checkpoints.Load() > made {
@@ -158,7 +154,7 @@ func (d *drivers) seal(s *sealer) {
 			}
 			if pause >= sealComplain {
 				s.metrics.SealFailures.Add(1)
-				s.logger.Error().Err(err).Msg("no checkpoint; it is tried again")
+				s.logger.Error().Err(err).Msg("failed to write a checkpoint; will retry")
 			}
 			retry.Reset(pause)
 			pause = min(2*pause, sealRetryMax)
@@ -175,7 +171,7 @@ const (
 // pull brings segments as they are found to be missing.
 func (d *drivers) pull(p *repair.Fetcher) {
 	pause := pullRetry
-	retry := time.NewTimer(0) // what is missing at the start
+	retry := time.NewTimer(0) // fetch segments missing at startup
 	defer retry.Stop()
 	for {
 		select {
@@ -190,15 +186,14 @@ func (d *drivers) pull(p *repair.Fetcher) {
 			continue
 		}
 		if pause > time.Second {
-			p.Logger.Warn().Err(err).Uint32("placement", p.Group).Msg("segments do not come from other replicas yet")
+			p.Logger.Warn().Err(err).Uint32("placement", p.Group).Msg("failed to fetch segments from other replicas; will retry")
 		}
 		retry.Reset(pause)
 		pause = min(2*pause, pullRetryMax)
 	}
 }
 
-// A write of keyed state that finds no room is tried again, and complained about,
-// this often.
+// Retry and logging intervals for KV writes on a full disk.
 const (
 	keyedRetry    = 200 * time.Millisecond
 	keyedComplain = int(30 * time.Second / keyedRetry)
@@ -207,7 +202,7 @@ const (
 // pause waits a moment; it returns false when the group stops.
 func (d *drivers) pause(g *Group, err error, tries int) bool {
 	if tries%keyedComplain == 0 {
-		g.cfg.Logger.Error().Err(err).Uint32("placement", g.cfg.ID).Msg("confirms wait until keyed state can be written")
+		g.cfg.Logger.Error().Err(err).Uint32("placement", g.cfg.ID).Msg("failed to write KV state; confirms are delayed until it succeeds")
 	}
 	wait := time.NewTimer(keyedRetry)
 	defer wait.Stop()
@@ -231,8 +226,8 @@ func (d *drivers) sleep(t time.Duration) bool {
 	}
 }
 
-// once runs fn on a goroutine that stop waits for.
-func (d *drivers) once(fn func()) {
+// spawn runs fn on a goroutine that stop waits for.
+func (d *drivers) spawn(fn func()) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if !d.stopped {
@@ -240,12 +235,12 @@ func (d *drivers) once(fn func()) {
 	}
 }
 
-// stop ends the goroutines, after the log has ended: what is in flight is
-// answered, memberships end, mailboxes refuse what comes.
+// stop ends the goroutines after the log has closed. In-flight proposals are answered,
+// consumers ended and mailboxes closed.
 func (d *drivers) stop(g *Group) {
 	g.prop.abandon()
 	for _, s := range g.shards {
-		s.ask(func() { s.unlead(errStopped) })
+		s.ask(func() { s.stepDown(errStopped) })
 		s.box.close()
 	}
 	g.out.box.close()
@@ -262,17 +257,17 @@ func (d *drivers) stop(g *Group) {
 // tick is called once a second.
 func (g *Group) tick() {
 	g.prop.tick()
-	g.keepUp()
-	g.disk.look()
+	g.checkMembership()
+	g.disk.check()
 	if g.sealer != nil {
-		g.budget.look(g.machine.shown.Load().Segments(), g.shards)
+		g.budget.update(g.fsm.logRef.Load().Segments(), g.shards)
 	}
 	switch {
 	case g.sealer == nil || g.leading.Load() == 0:
 	case g.disk.low.Load() && g.sealer.wasteful():
-		g.sealer.ask()
+		g.sealer.request()
 	default:
-		g.sealer.tend(g.clock.mono(), g.disk.room.Load(), g.disk.floor)
+		g.sealer.reclaim(g.clock.mono(), g.disk.freeBytes.Load(), g.disk.floor)
 	}
 	for _, s := range g.shards {
 		s.post([]event{{kind: evTick}})
@@ -290,7 +285,7 @@ type readiness struct {
 
 func (r *readiness) init(leads func() uint64) { r.ch, r.leads = make(chan struct{}), leads }
 
-// set says that the leadership of a term serves, or with 0 that none does.
+// set marks the group ready in term, or not ready for 0.
 func (r *readiness) set(term uint64) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -9,11 +9,11 @@ import (
 )
 
 var (
-	errNotEmpty = &kernel.Error{Code: kernel.CodePrecondition, Detail: "it is not empty"}
-	errChanging = &kernel.Error{Code: kernel.CodePrecondition, Detail: "its groups change"}
+	errNotEmpty = &kernel.Error{Code: kernel.CodePrecondition, Detail: "the queue is not empty"}
+	errChanging = &kernel.Error{Code: kernel.CodePrecondition, Detail: "the topic's groups are being changed; try again"}
 )
 
-// end is how far a partition had got.
+// end is a partition's end offset.
 type end struct {
 	partition PartitionID
 	offset    int64
@@ -23,12 +23,12 @@ type end struct {
 // and went in the meantime.
 const dropEmptyTries = 16
 
-// DropEmpty is DropTopic under the condition that a group of the topic has
-// neither records ready nor held: the log decides, so that what was published
-// before the topic goes is seen. CodePrecondition: it has.
+// DropEmpty deletes a topic if a given group has no ready or in-flight records, and
+// otherwise returns CodePrecondition. The check is repeated when the command applies, so
+// concurrent publishes are seen.
 func (g *Group) DropEmpty(ctx context.Context, topic kernel.TopicID, id GroupID, revision uint64) error {
 	for range dropEmptyTries {
-		sh := g.machine.share(id)
+		sh := g.fsm.share(id)
 		if sh == nil {
 			return noGroup(id)
 		}
@@ -40,7 +40,7 @@ func (g *Group) DropEmpty(ctx context.Context, topic kernel.TopicID, id GroupID,
 			if _, err = result(ctx, done); kernel.CodeOf(err) != kernel.CodePrecondition {
 				return err
 			}
-		case errChanging: // it may be moved back
+		case errChanging: // a rewind may be in flight
 			if _, err = g.do(ctx, barrierCommand()); err != nil {
 				return err
 			}
@@ -51,9 +51,8 @@ func (g *Group) DropEmpty(ctx context.Context, topic kernel.TopicID, id GroupID,
 	return errNotEmpty
 }
 
-// dropEmpty proposes to drop the topic of a share in which nothing is, and returns where
-// it is told what has come of it.
-func (s *shard) dropEmpty(sh *share, revision uint64) (<-chan commandResult, error) {
+// dropEmpty proposes the deletion if the group is empty and returns the result channel.
+func (s *shard) dropEmpty(sh *shareGroup, revision uint64) (<-chan commandResult, error) {
 	ends, empty := sh.emptyAt()
 	if !empty {
 		return nil, errNotEmpty
@@ -62,8 +61,8 @@ func (s *shard) dropEmpty(sh *share, revision uint64) (<-chan commandResult, err
 	return s.prop.unlessChanging(dropEmptyCommand(topic, ends, revision), topic)
 }
 
-// emptyAt says up to where there is nothing in the share. The shard calls it.
-func (s *share) emptyAt() ([]end, bool) {
+// emptyAt returns the end offsets at which the group is empty. It runs on the shard.
+func (s *shareGroup) emptyAt() ([]end, bool) {
 	if s.gone {
 		return nil, false
 	}
@@ -86,8 +85,8 @@ func dropEmptyCommand(topic kernel.TopicID, ends []end, revision uint64) []byte 
 	return b
 }
 
-// dropEmpty drops a topic, unless something came to it in the meantime.
-func (m *machine) dropEmpty(d *entry.Decoder) (res commandResult) {
+// dropEmpty deletes a topic unless records were appended meanwhile.
+func (m *fsm) dropEmpty(d *entry.Decoder) (res commandResult) {
 	id := d.TopicID()
 	d.Uvarint()
 	for n := d.Count(2); n > 0 && d.Err == nil; n-- {

@@ -10,7 +10,7 @@ import (
 func TestDropEmpty(t *testing.T) {
 	both(t, func(t *testing.T, g *Group) {
 		parts, id := queue(t, g, 1, 2, kernel.RetainDay)
-		sh := g.machine.share(id)
+		sh := g.fsm.share(id)
 		var ends []end
 		empty := false
 		look := func() { sh.topic.shard.call(func() { ends, empty = sh.emptyAt() }) }
@@ -24,7 +24,7 @@ func TestDropEmpty(t *testing.T) {
 		}
 		code(t, g.DropEmpty(soon(t), topicN(1), id, 9), kernel.CodePrecondition)
 		s := newSink()
-		m := join(t, g, id, kernel.MemberOptions{}, s)
+		m := join(t, g, id, kernel.ConsumerOptions{}, s)
 		m.Credit(1)
 		s.wait(t, 1)
 		code(t, g.DropEmpty(soon(t), topicN(1), id, 9), kernel.CodePrecondition) // it is held

@@ -68,10 +68,10 @@ func TestVersions(t *testing.T) {
 	if err := r.Reset(data); !errors.Is(err, entry.ErrFormat) {
 		t.Fatal(err)
 	}
-	if _, err := decodeSaved([]byte{stateVersion + 1, 0, 0, 0}); !errors.Is(err, entry.ErrFormat) {
+	if _, err := decodeSnapshot([]byte{stateVersion + 1, 0, 0, 0}); !errors.Is(err, entry.ErrFormat) {
 		t.Fatal(err)
 	}
-	if err := newStepped(t).machine.applyCommand([]byte{250}); !errors.Is(err, entry.ErrFormat) { // row 44 of the faults: refused, not skipped
+	if err := newStepped(t).fsm.applyCommand([]byte{250}); !errors.Is(err, entry.ErrFormat) { // row 44 of the faults: refused, not skipped
 		t.Fatalf("command of another version: %v", err)
 	}
 	if err := r.Reset(append(entry.Header{}.Append(nil), 250)); err != nil || r.Next() || !errors.Is(r.Err, entry.ErrFormat) {
@@ -95,7 +95,7 @@ func FuzzApply(f *testing.F) {
 	f.Add(entry.AppendCommandSection(h, setOwnerCommand(1, true)))
 	f.Add(entry.AppendCommandSection(entry.AppendTrimSection(h, 1, 1), sealCommand()))
 	f.Add(entry.AppendSettlementSection(h, 1, 1, []byte{1, 1, 0, 1, 0, 0, 0, 0, 0}))
-	f.Add(entry.AppendBatchSection(entry.AppendOnceSection(h, &kernel.Once{Session: "s", Number: 1, Count: 1}), []PartitionID{1}, b.Bytes()))
+	f.Add(entry.AppendBatchSection(entry.AppendOnceSection(h, &kernel.IdempotencyKey{Session: "s", PacketID: 1, Count: 1}), []PartitionID{1}, b.Bytes()))
 	f.Add(entry.AppendBatchSection(entry.AppendIDSection(h, kernel.NewDedupID([]byte("a"))), []PartitionID{1}, b.Bytes()))
 	f.Add(entry.AppendCommandSection(h, setRetentionCommand(topicN(1), kernel.Retention{Dedup: time.Second, Bytes: 1}, 1)))
 	f.Fuzz(func(t *testing.T, data []byte) {
@@ -111,27 +111,27 @@ func FuzzState(f *testing.F) {
 	s := newStepped(f)
 	s.topic(f, 2)
 	s.command(f, createGroupCommand(GroupSpec{Topic: topicN(1), FromStart: true}, 1))
-	state := entry.AppendBytes([]byte{stateVersion}, s.machine.appendTo(nil))
+	state := entry.AppendBytes([]byte{stateVersion}, s.fsm.appendTo(nil))
 	manifest := slog.Manifest{Partitions: []slog.PartitionMeta{{ID: 1}, {ID: 2}}}
 	state = entry.AppendBytes(state, manifest.Append(nil))
 	f.Add(append(state, 0))
 	f.Add(append(state, 1, 1, 1, 7, 1, 0, 0, 0, 0, 0, 0))
-	s.machine.ids.Seen(1, kernel.NewDedupID([]byte("a")), 1)
-	noted := entry.AppendBytes(nil, s.machine.appendTo(nil))
+	s.fsm.ids.Seen(1, kernel.NewDedupID([]byte("a")), 1)
+	noted := entry.AppendBytes(nil, s.fsm.appendTo(nil))
 	f.Add(append(entry.AppendBytes(noted, manifest.Append(nil)), 0))
 	f.Fuzz(func(t *testing.T, data []byte) {
-		sv, err := decodeSaved(data)
+		sv, err := decodeSnapshot(data)
 		if err != nil {
 			return
 		}
 		g := newGroup(Config{Shards: 1, Boot: 1})
-		g.machine.log = newVolatileLog()
+		g.fsm.log = newVolatileLog()
 		for _, p := range sv.manifest.Partitions {
-			if _, err := g.machine.log.Create(p.ID, p.Start); err != nil {
+			if _, err := g.fsm.log.Create(p.ID, p.Start); err != nil {
 				return
 			}
 		}
-		if g.machine.restore(sv) == nil {
+		if g.fsm.restore(sv) == nil {
 			for g.shards[0].step() {
 			}
 		}

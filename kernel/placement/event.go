@@ -5,8 +5,8 @@ import (
 	"github.com/trivium-mq/trivium/sharegroup"
 )
 
-// eventKind is what happened. The machine posts events in the order of the
-// log, so that a shard's durable state is the one as of its last event.
+// eventKind is the type of a shard event. Events arrive in log order, so a shard's
+// durable state is that of its last event.
 type eventKind uint8
 
 const (
@@ -21,11 +21,11 @@ const (
 	evDropped                           // share is gone
 	evTopicDropped                      // topic is gone, after its shares
 	evLead                              // leadership of term n begins
-	evUnlead                            // it is over
-	evCapture                           // add the durable windows to capture
-	evPinned                            // record n of part is pinned to session
-	evUnpinned                          // it is not any more
-	evForgotten                         // session has ended, and nothing is pinned to it any more
+	evUnlead                            // leadership ends
+	evSnapshot                          // add the durable windows to a snapshot
+	evBound                             // record n of part is bound to session
+	evUnbound                           // the record is no longer bound
+	evForgotten                         // the session ended and has no bound records
 	evTick                              // time passes
 	evCall                              // call runs
 	evLimits                            // share has other limits
@@ -37,7 +37,7 @@ const (
 type event struct {
 	kind      eventKind
 	on        bool
-	share     *share
+	share     *shareGroup
 	part      *partition
 	topic     *topic
 	n         int64
@@ -45,8 +45,8 @@ type event struct {
 	window    *sharegroup.Window
 	retention kernel.Retention
 	limits    *limitsChange
-	capture   *capture
+	snapshot  *pendingSnapshot
 	session   string
-	pin       kernel.PinID
+	pin       kernel.QoS2ID
 	call      func()
 }

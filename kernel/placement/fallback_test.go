@@ -52,7 +52,7 @@ func loaded(t *testing.T, fs vfs.FS, checkpoints uint64) (n *node, id GroupID, r
 		g = n.open()
 		keys["last"] += "x"
 		must(t, g.Put(soon(t), []KV{{Key: []byte("last"), Value: []byte(keys["last"])}}))
-		g.sealer.ask()
+		g.sealer.request()
 		awaitCheckpoint(t, g)
 	}
 	return n, id, records, keys
@@ -152,7 +152,7 @@ func TestKeyedDeltas(t *testing.T) {
 	put(0, keys, 'a')
 	checkpoint := func() kvstate.Chain {
 		made := g.Metrics().Checkpoints.Load()
-		g.sealer.ask()
+		g.sealer.request()
 		for g.Metrics().Checkpoints.Load() == made {
 			must(t, g.Put(soon(t), nil))
 		}

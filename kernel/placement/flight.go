@@ -4,50 +4,48 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 )
 
-// pending is a publish whose completion is owed.
+// pending is a publish awaiting its completion.
 type pending struct {
 	done  kernel.Completion
 	token uint64
 	batch int32 // index of its batch in the entry
-	delta int32 // of its record in the batch
+	delta int32 // index of its record in the batch
 }
 
-// batchResult is what the machine made of one batch.
+// batchResult is the result of applying one batch.
 type batchResult struct {
 	base int64 // offset of its first record, -1 if it has not exactly one target
 	err  error
 }
 
-// commandResult is what the machine made of one command.
+// commandResult is the result of applying one command.
 type commandResult struct {
 	ids []uint64
 	err error
 }
 
-// flight is what is to be answered when an entry is resolved: applied, or
-// certain not to be, or given up.
-type flight struct {
-	counter  uint64
-	term     uint64 // leadership that made its settlements
-	pend     []pending
-	commands []chan<- commandResult // capacity 1 each, in the order of the entry; nil: nobody asks
-	settles  []byte                 // its settlement sections, to repeat them
-	changes  []kernel.TopicID       // whose changes end with it
-	bytes    int64                  // held against the in-flight budget
-	guards   []guarded              // and against gates of full groups
-	born     int64                  // when it was proposed, in nanoseconds
+// proposal is an in-flight log entry with the callers that await its outcome.
+type proposal struct {
+	counter    uint64
+	term       uint64 // leadership that made its settlements
+	pend       []pending
+	commands   []chan<- commandResult // in entry order, capacity 1; nil if not awaited
+	settles    []byte                 // its settlement sections, to repeat them
+	changes    []kernel.TopicID       // whose changes end with it
+	bytes      int64                  // held against the in-flight budget
+	guards     []guarded              // amounts held against length limits
+	proposedAt int64                  // monotonic nanoseconds
 
-	// Set when the log does not know the outcome: any entry applied with a
-	// higher term than suspect shows that this one never will be. giveUp is
-	// when waiting for that ends, in nanoseconds.
-	unknown bool
-	suspect uint64
-	giveUp  int64
-	skipped bool // it may be in a checkpoint that was installed: that it is missing shows nothing
+	// unknown is set when Raft cannot tell the outcome. Applying any entry of a term above
+	// suspect proves that this one was lost. deadline ends the wait, in nanoseconds.
+	unknown  bool
+	suspect  uint64
+	deadline int64
+	skipped  bool // an installed checkpoint may contain it
 
 	// Set when it is resolved.
-	err      error // of everything in it
-	outdated bool  // commands in it were not done
+	err      error // applies to the whole entry
+	outdated bool  // its commands were skipped as stale
 	results  []batchResult
 	answers  []commandResult
 	keyed    [][]byte // keyed writes to be made before the answers go out
@@ -55,7 +53,7 @@ type flight struct {
 }
 
 // result returns the outcome of one publish.
-func (f *flight) result(p *pending) kernel.Result {
+func (f *proposal) result(p *pending) kernel.Result {
 	if f.err != nil {
 		return kernel.Result{Offset: -1, Err: f.err}
 	}
@@ -73,9 +71,8 @@ func (f *flight) result(p *pending) kernel.Result {
 	return kernel.Result{Offset: r.base + int64(p.delta)}
 }
 
-// reset empties the flight and keeps its slices, unless they have grown far
-// beyond the usual.
-func (f *flight) reset() {
+// reset empties the proposal, keeping slices of normal size.
+func (f *proposal) reset() {
 	const keep = 1 << 14
 	clear(f.pend) // lets go of the completions
 	clear(f.commands)
@@ -83,7 +80,7 @@ func (f *flight) reset() {
 	clear(f.answers)
 	clear(f.keyed)
 	old := *f
-	*f = flight{commands: old.commands[:0], answers: old.answers[:0], keyed: old.keyed[:0], changes: old.changes[:0]}
+	*f = proposal{commands: old.commands[:0], answers: old.answers[:0], keyed: old.keyed[:0], changes: old.changes[:0]}
 	if cap(old.pend) <= keep {
 		f.pend = old.pend[:0]
 	}

@@ -9,41 +9,40 @@ import (
 	"github.com/trivium-mq/trivium/kernel/placement/internal/entry"
 )
 
-// frozen is the machine's tables as of one place in the log. To copy them takes a
-// fraction of what their encoding does, and nothing is applied meanwhile: with
-// 100,000 topics the encoding took publishers most of a second.
-type frozen struct {
-	head   []byte // encoded: what comes before the topics
-	topics []frozenTopic
-	parts  []frozenPart // of the topics, one after the other
-	groups []frozenGroup
-	ages   []byte // encoded, of the parts
-	tail   []byte // encoded: what comes after the topics
+// fsmSnapshot is a copy of the tables at one log index. Copying blocks Apply far less
+// than encoding, which takes most of a second for 100,000 topics.
+type fsmSnapshot struct {
+	head   []byte // encoded data before the topics
+	topics []topicSnapshot
+	parts  []partitionSnapshot // partitions of all topics, in order
+	groups []groupSnapshot
+	ages   []byte // encoded time indexes
+	tail   []byte // encoded data after the topics
 	ids    []dedup.IDSnapshot
 }
 
-type frozenTopic struct {
+type topicSnapshot struct {
 	id           kernel.TopicID
 	revision     uint64
-	part, group  int // of them, the first
+	part, group  int // first indexes in the snapshot
 	parts, count int // how many parts and groups
 }
 
-type frozenPart struct {
+type partitionSnapshot struct {
 	id        PartitionID
 	index     int32
-	age       int // end in ages, which begins at that of the part before
+	age       int // end of this partition's data in ages
 	retention kernel.Retention
 }
 
-type frozenGroup struct {
-	share    *share // of whose spec only Owner and Limits ever change
+type groupSnapshot struct {
+	share    *shareGroup // only Owner and Limits of its spec can change
 	revision uint64
 	owner    bool
 }
 
-// spec is the spec of the group as it was, but for its limits.
-func (g *frozenGroup) spec() GroupSpec {
+// spec returns the group's spec at snapshot time, without limits.
+func (g *groupSnapshot) spec() GroupSpec {
 	s := &g.share.spec
 	return GroupSpec{
 		Address: s.Address, Topic: s.Topic, Owner: g.owner, FromStart: s.FromStart,
@@ -51,30 +50,30 @@ func (g *frozenGroup) spec() GroupSpec {
 	}
 }
 
-// freeze copies the tables. The machine's own goroutine calls it.
-func (m *machine) freeze() *frozen {
-	f := &frozen{
-		topics: make([]frozenTopic, 0, len(m.topics)),
-		parts:  make([]frozenPart, 0, len(m.parts)),
-		groups: make([]frozenGroup, 0, len(m.groups)),
+// snapshot copies the tables. It runs on the state machine's goroutine.
+func (m *fsm) snapshot() *fsmSnapshot {
+	f := &fsmSnapshot{
+		topics: make([]topicSnapshot, 0, len(m.topics)),
+		parts:  make([]partitionSnapshot, 0, len(m.parts)),
+		groups: make([]groupSnapshot, 0, len(m.groups)),
 		ages:   make([]byte, 0, 4*len(m.parts)),
 	}
 	f.head = binary.AppendVarint(f.head, m.time)
 	f.head = binary.AppendUvarint(f.head, uint64(m.nextPartition))
 	f.head = binary.AppendUvarint(f.head, uint64(m.nextGroup))
-	var limited []*share
+	var limited []*shareGroup
 	var timed []*partition
-	for _, t := range m.topics { // once: with 100,000 it is what publishers wait for
-		f.topics = append(f.topics, frozenTopic{t.id, t.revision, len(f.parts), len(f.groups), len(t.parts), len(t.groups)})
+	for _, t := range m.topics { // a single pass, because publishers wait for it
+		f.topics = append(f.topics, topicSnapshot{t.id, t.revision, len(f.parts), len(f.groups), len(t.parts), len(t.groups)})
 		for _, p := range t.parts {
 			f.ages = p.age.appendTo(f.ages)
-			f.parts = append(f.parts, frozenPart{p.id, p.index, len(f.ages), p.retention})
+			f.parts = append(f.parts, partitionSnapshot{p.id, p.index, len(f.ages), p.retention})
 			if p.hasTTL() || p.expiring > 0 {
 				timed = append(timed, p)
 			}
 		}
 		for _, g := range t.groups {
-			f.groups = append(f.groups, frozenGroup{g, g.revision, g.spec.Owner})
+			f.groups = append(f.groups, groupSnapshot{g, g.revision, g.spec.Owner})
 			if g.spec.Limits != nil {
 				limited = append(limited, g)
 			}
@@ -82,16 +81,16 @@ func (m *machine) freeze() *frozen {
 	}
 	f.tail = m.producers.AppendTo(f.tail)
 	f.tail = entry.AppendBytes(append(f.tail, partLimits), appendTimes(appendAllLimits(nil, limited), timed))
-	f.tail = entry.AppendBytes(append(f.tail, partLedgers), m.ledgers.appendTo(nil))
-	f.tail = entry.AppendBytes(append(f.tail, partPins), m.ledgers.appendPins(nil))
+	f.tail = entry.AppendBytes(append(f.tail, partLedgers), m.packetIDs.appendTo(nil))
+	f.tail = entry.AppendBytes(append(f.tail, partPins), m.packetIDs.appendQoS2(nil))
 	f.ids = m.ids.Snapshot()
 	return f
 }
 
 // appendTo encodes the tables; equal machines give equal bytes. It is for one
 // goroutine at a time, any.
-func (f *frozen) appendTo(b []byte) []byte {
-	slices.SortFunc(f.topics, func(a, b frozenTopic) int { return slices.Compare(a.id[:], b.id[:]) })
+func (f *fsmSnapshot) appendTo(b []byte) []byte {
+	slices.SortFunc(f.topics, func(a, b topicSnapshot) int { return slices.Compare(a.id[:], b.id[:]) })
 	b = slices.Grow(b, f.size())
 	b = append(b, f.head...)
 	b = binary.AppendUvarint(b, uint64(len(f.topics)))
@@ -105,9 +104,8 @@ func (f *frozen) appendTo(b []byte) []byte {
 	return b
 }
 
-// size is about how many bytes appendTo needs, rather more: to grow a large slice
-// bit by bit makes several times as much garbage.
-func (f *frozen) size() int {
+// size estimates the encoded size generously, to avoid regrowing a large slice.
+func (f *fsmSnapshot) size() int {
 	n := len(f.head) + len(f.ages) + len(f.tail) + 32*len(f.topics) + 32*len(f.parts) + 48*len(f.groups)
 	for i := range f.groups {
 		a := &f.groups[i].share.spec.Address
@@ -116,7 +114,7 @@ func (f *frozen) size() int {
 	return n
 }
 
-func (f *frozen) appendTopic(b []byte, t *frozenTopic) []byte {
+func (f *fsmSnapshot) appendTopic(b []byte, t *topicSnapshot) []byte {
 	b = append(b, t.id[:]...)
 	b = binary.AppendUvarint(b, t.revision)
 	b = binary.AppendUvarint(b, uint64(t.parts))

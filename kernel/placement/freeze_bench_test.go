@@ -20,6 +20,6 @@ func BenchmarkFreeze(b *testing.B) {
 	b.ReportAllocs()
 	b.ResetTimer()
 	for range b.N {
-		s.machine.freeze()
+		s.fsm.snapshot()
 	}
 }

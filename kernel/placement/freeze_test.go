@@ -21,13 +21,13 @@ func TestFrozen(t *testing.T) {
 			s.command(t, createGroupCommand(GroupSpec{Topic: topicN(byte(i + 1)), Address: a, Owner: k%2 == 0}, 1))
 		}
 	}
-	want := s.machine.appendTo(nil)
-	f := s.machine.freeze()
-	for id := range s.machine.groups {
+	want := s.fsm.appendTo(nil)
+	f := s.fsm.snapshot()
+	for id := range s.fsm.groups {
 		s.command(t, setOwnerCommand(id, false))
 	}
 	s.command(t, createPartitionsCommand(topicN(9), []PartitionSpec{{}}, 1))
-	if bytes.Equal(want, s.machine.appendTo(nil)) {
+	if bytes.Equal(want, s.fsm.appendTo(nil)) {
 		t.Fatal("nothing has changed")
 	}
 	for range 2 { // a checkpoint may be tried again

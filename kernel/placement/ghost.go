@@ -7,26 +7,26 @@ import (
 	"github.com/trivium-mq/trivium/sharegroup"
 )
 
-// ghosts are hand-outs to a member from before the group was moved: how many of each
-// record the member has not settled. It may have got the record again since, and
-// what it says first is about the older hand-out.
-type ghosts map[kernel.Place]uint32
+// staleDeliveries counts a consumer's unacked deliveries from before a rewind. If a
+// record was redelivered since, its first ack belongs to the older delivery.
+type staleDeliveries map[kernel.RecordID]uint32
 
-// haunt makes ghosts of what members hold of a window that is about to be moved.
-func (sh *share) haunt(w *window) {
-	at := kernel.Place{Partition: w.part.index}
+// markStale records all unacked deliveries before a rewind, so that a late ack cannot
+// settle a redelivery of the same offset.
+func (sh *shareGroup) markStale(w *window) {
+	at := kernel.RecordID{Partition: w.part.index}
 	var held []int64
-	for id := range sh.members {
+	for id := range sh.consumers {
 		if held = w.HeldBy(held[:0], id); len(held) == 0 {
 			continue
 		}
-		if sh.ghosts == nil {
-			sh.ghosts = make(map[sharegroup.MemberID]ghosts)
+		if sh.stale == nil {
+			sh.stale = make(map[sharegroup.ConsumerID]staleDeliveries)
 		}
-		g := sh.ghosts[id]
+		g := sh.stale[id]
 		if g == nil {
-			g = make(ghosts, len(held))
-			sh.ghosts[id] = g
+			g = make(staleDeliveries, len(held))
+			sh.stale[id] = g
 		}
 		for _, at.Offset = range held {
 			g[at]++
@@ -34,12 +34,11 @@ func (sh *share) haunt(w *window) {
 	}
 }
 
-// lay takes one ghost of each record of an ack away, and calls rest with what is
-// left of the range. It costs in the order of the range or of the ghosts, whichever
-// are fewer.
-func (g ghosts) lay(a *ack, rest func(*ack)) {
+// filterAcks consumes one stale delivery per acked record and calls rest with the
+// remaining ranges. Its cost is linear in the smaller of the range and the set.
+func (g staleDeliveries) filterAcks(a *ack, rest func(*ack)) {
 	var gone []int64
-	at := kernel.Place{Partition: a.partition}
+	at := kernel.RecordID{Partition: a.partition}
 	if a.last-a.first < int64(len(g)) {
 		for at.Offset = a.first; at.Offset <= a.last; at.Offset++ {
 			if g[at] > 0 {
@@ -69,14 +68,13 @@ func (g ghosts) lay(a *ack, rest func(*ack)) {
 	}
 }
 
-// ghost says whether what a member says of a record is about a hand-out from before
-// the group was moved, and takes that away.
-func (sh *share) ghost(m *Member, partition int32, offset int64) bool {
-	g := sh.ghosts[m.id]
+// takeStale consumes a stale delivery of the record and reports whether there was one.
+func (sh *shareGroup) takeStale(m *Consumer, partition int32, offset int64) bool {
+	g := sh.stale[m.id]
 	if len(g) == 0 {
 		return false
 	}
 	old := true
-	g.lay(&ack{first: offset, last: offset, partition: partition}, func(*ack) { old = false })
+	g.filterAcks(&ack{first: offset, last: offset, partition: partition}, func(*ack) { old = false })
 	return old
 }

@@ -8,75 +8,73 @@ import (
 	"github.com/trivium-mq/trivium/sharegroup"
 )
 
-// grave is a dead record that is archived when its dead letter is safe.
-type grave struct {
+// pendingDeadLetter is a record that is archived once its dead-letter copy is stored.
+type pendingDeadLetter struct {
 	offset    int64
 	partition int32
 	reason    sharegroup.Reason
-	again     bool             // its dead letter was tried
-	reached   []kernel.TopicID // and is there
-	size      int64            // payload, if that counts in its group
+	retry     bool             // an attempt has failed
+	reached   []kernel.TopicID // topics that have the copy
+	size      int64            // payload bytes, if the group limits them
 }
 
-// dig adds a dead record that waits for its dead letter.
-func (sh *share) dig(g grave) {
-	sh.weigh(&g)
-	sh.graves = append(sh.graves, g)
+// enqueueDeadLetter adds a record that awaits dead-lettering.
+func (sh *shareGroup) enqueueDeadLetter(g pendingDeadLetter) {
+	sh.accountBytes(&g)
+	sh.deadLetters = append(sh.deadLetters, g)
 }
 
-// weigh counts the bytes of a dead record, if they count.
-func (sh *share) weigh(g *grave) {
+// accountBytes adds a pending dead letter's size, if the group limits bytes.
+func (sh *shareGroup) accountBytes(g *pendingDeadLetter) {
 	g.size = 0
 	if w := sh.window(g.partition); w != nil && sh.limits.AtLeastOnce && sh.limits.MaxBytes >= 0 {
 		g.size = w.measured(max(g.offset+1, w.known)).size(g.offset, g.offset)
 	}
-	sh.graveBytes += g.size
+	sh.deadLetterBytes += g.size
 }
 
-// weighAll counts anew, by other limits.
-func (sh *share) weighAll() {
-	sh.graveBytes = 0
-	for i := range sh.graves {
-		sh.weigh(&sh.graves[i])
+// recountBytes recomputes the sizes after a limit change.
+func (sh *shareGroup) recountBytes() {
+	sh.deadLetterBytes = 0
+	for i := range sh.deadLetters {
+		sh.accountBytes(&sh.deadLetters[i])
 	}
-	if sh.burial != nil {
-		for i := range sh.burial.graves {
-			sh.weigh(&sh.burial.graves[i])
+	if sh.deadLetterBatch != nil {
+		for i := range sh.deadLetterBatch.pending {
+			sh.accountBytes(&sh.deadLetterBatch.pending[i])
 		}
 	}
 }
 
 // waitingDead is how many dead records wait for their dead letters.
-func (sh *share) waitingDead() int64 {
-	n := int64(len(sh.graves))
-	if sh.burial != nil {
-		n += int64(len(sh.burial.graves))
+func (sh *shareGroup) waitingDead() int64 {
+	n := int64(len(sh.deadLetters))
+	if sh.deadLetterBatch != nil {
+		n += int64(len(sh.deadLetterBatch.pending))
 	}
 	return n
 }
 
-// room is how many records may die now: what waits for its dead letter is
-// bounded. Without any, none are handed out: they could be refused.
-func (sh *share) room() int64 {
+// deadLetterCapacity returns how many more dead letters may be pending. At zero,
+// delivery pauses, because a consumer could reject more.
+func (sh *shareGroup) deadLetterCapacity() int64 {
 	if !sh.policy.DeadLetter {
 		return math.MaxInt64
 	}
 	return max(0, maxGraves-sh.waitingDead())
 }
 
-// BuryAll waits until every record that has died in a group so far has its dead
-// letter, before the group goes: what nothing takes any more is given up at
-// once. It returns how many records still wait when ctx ends, and are lost with
-// the group. A group that is not there, or that this node does not lead, has
-// none.
-func (g *Group) BuryAll(ctx context.Context, id GroupID) (left int64) {
-	sh := g.machine.share(id)
+// FlushDeadLetters waits for a group's pending dead letters before its deletion,
+// dropping those that no queue accepts. It returns the number still pending when ctx
+// ends, which is 0 for a missing group or on a follower.
+func (g *Group) FlushDeadLetters(ctx context.Context, id GroupID) (left int64) {
+	sh := g.fsm.share(id)
 	if sh == nil {
 		return 0
 	}
 	s := sh.topic.shard
 	over := make(chan struct{})
-	if !s.call(func() { s.bring(sh, over) }) {
+	if !s.call(func() { s.beginFinalDeadLetters(sh, over) }) {
 		return 0
 	}
 	if s.manual {
@@ -90,39 +88,39 @@ func (g *Group) BuryAll(ctx context.Context, id GroupID) (left int64) {
 	}
 	s.call(func() {
 		left = sh.waitingDead()
-		s.endOf(sh, over)
+		s.endFinalDeadLetters(sh, over)
 	})
 	return left
 }
 
-// bring begins the last burials of a share. over is closed when they are done.
-func (s *shard) bring(sh *share, over chan struct{}) {
+// beginFinalDeadLetters starts the last attempts and closes over when they finish.
+func (s *shard) beginFinalDeadLetters(sh *shareGroup, over chan struct{}) {
 	if sh.gone || sh.group == nil || s.finished {
 		close(over)
 		return
 	}
-	sh.enders = append(sh.enders, over)
-	sh.resting = false // what waits for the next tick is tried now
+	sh.deadLetterWaiters = append(sh.deadLetterWaiters, over)
+	sh.postponed = false // do not wait for the next tick
 	s.touch(sh)
 }
 
-// endOf forgets who waits for the last burials of a share.
-func (s *shard) endOf(sh *share, over chan struct{}) {
-	for i, c := range sh.enders {
+// endFinalDeadLetters removes a FlushDeadLetters waiter.
+func (s *shard) endFinalDeadLetters(sh *shareGroup, over chan struct{}) {
+	for i, c := range sh.deadLetterWaiters {
 		if c == over {
-			sh.enders = append(sh.enders[:i:i], sh.enders[i+1:]...)
+			sh.deadLetterWaiters = append(sh.deadLetterWaiters[:i:i], sh.deadLetterWaiters[i+1:]...)
 			return
 		}
 	}
 }
 
-// mourned tells those who wait for the last burials, if they are done.
-func (sh *share) mourned() {
-	if len(sh.enders) == 0 || sh.group != nil && sh.waitingDead() > 0 {
+// notifyDeadLettersDone wakes FlushDeadLetters if nothing is pending.
+func (sh *shareGroup) notifyDeadLettersDone() {
+	if len(sh.deadLetterWaiters) == 0 || sh.group != nil && sh.waitingDead() > 0 {
 		return
 	}
-	for _, c := range sh.enders {
+	for _, c := range sh.deadLetterWaiters {
 		close(c)
 	}
-	sh.enders = nil
+	sh.deadLetterWaiters = nil
 }

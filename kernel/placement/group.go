@@ -14,31 +14,30 @@ import (
 	slog "github.com/trivium-mq/trivium/storage/log"
 )
 
-// Group is one placement group on this node. Its methods are safe for
-// concurrent use. Those that wait must not be called from a Consumer, a
-// Completion or any other function that the group calls.
+// Group is this node's replica of a data group. It is safe for concurrent use. Methods
+// that wait must not be called from the group's callbacks.
 type Group struct {
 	cfg      Config
 	limits   Limits
 	clock    clock
 	volatile bool
 
-	metrics Metrics
-	prop    *proposer
-	out     *completer
-	under   *undertaker
-	machine *machine
-	shards  []*shard
-	sealer  *sealer
-	disk    disk
-	budget  budget
-	keyed   *kvstate.State
-	puller  *repair.Fetcher // nil: nothing is sealed
-	sent    repair.SentCheckpoints
-	turn    turn
-	sole    bool                            // as of the start, see alone
-	raft    atomic.Pointer[raftgroup.Group] // nil: not open yet, volatile, or a simulation
-	sets    setTable
+	metrics    Metrics
+	prop       *proposer
+	out        *completer
+	under      *deadLetterWorker
+	fsm        *fsm
+	shards     []*shard
+	sealer     *sealer
+	disk       disk
+	budget     budget
+	keyed      *kvstate.State
+	fetcher    *repair.Fetcher // nil for an in-memory group
+	sent       repair.SentCheckpoints
+	leadership leadershipState
+	sole       bool                            // sole member at startup; see alone
+	raft       atomic.Pointer[raftgroup.Group] // nil: not open yet, volatile, or a simulation
+	sets       setTable
 
 	leading atomic.Uint64 // term of the leadership, 0 = none; ready follows when the shards do
 	ready   readiness
@@ -58,7 +57,7 @@ func newGroup(cfg Config) *Group {
 	if cfg.Boot == 0 {
 		cfg.Boot = randomBoot()
 	}
-	g := &Group{cfg: cfg, limits: cfg.Limits.withDefaults(), clock: newClock(cfg.Now), under: newUndertaker(cfg.Bury)}
+	g := &Group{cfg: cfg, limits: cfg.Limits.withDefaults(), clock: newClock(cfg.Now), under: newDeadLetterWorker(cfg.OnDeadLetters)}
 	g.metrics.CommitTime = newCommitHistogram(cfg.ID)
 	g.out = newCompleter(g.clock, g.metrics.CommitTime)
 	g.prop = newProposer(cfg.Boot, g.limits.InFlightBytes, g.out, g.clock)
@@ -68,37 +67,36 @@ func newGroup(cfg Config) *Group {
 		s.log, s.under, s.discards = cfg.Logger, g.under, cfg.Discards
 		g.shards = append(g.shards, s)
 	}
-	g.machine = newMachine(g.shards, &g.metrics)
-	g.machine.discards = cfg.Discards
-	g.machine.prop, g.machine.out, g.machine.fail = g.prop, g.out, g.fail
-	g.machine.sealBytes, g.machine.nextSeal = g.limits.SealBytes, g.limits.SealBytes
+	g.fsm = newFSM(g.shards, &g.metrics)
+	g.fsm.discards = cfg.Discards
+	g.fsm.prop, g.fsm.out, g.fsm.fail = g.prop, g.out, g.fail
+	g.fsm.sealBytes, g.fsm.nextSeal = g.limits.SealBytes, g.limits.SealBytes
 	g.out.failed = g.fail
-	g.out.landed = func(flights []*flight) {
+	g.out.landed = func(flights []*proposal) {
 		g.changed(flights)
-		g.prop.landed(flights)
+		g.prop.completed(flights)
 		g.disk.wrote(g.metrics.Bytes.Load())
 	}
 	g.out.write = func(list []kvstate.Write) error {
 		if err := g.keyed.Write(list); err != nil {
 			return err
 		}
-		return g.told(list)
+		return g.notifyKV(list)
 	}
 	g.keyed = &kvstate.State{}
 	g.ready.init(g.leading.Load)
 	return g
 }
 
-// OpenVolatile opens a group that lives in memory: what is published to it is
-// confirmed when it is in memory, and gone when the process ends. Its topics
-// should have retention Delete; keyed state is refused.
+// OpenVolatile opens an in-memory group, which confirms without persisting and has no KV
+// state. Its topics should use retention Delete.
 func OpenVolatile(cfg Config) (*Group, error) {
 	g := newGroup(cfg)
 	g.volatile = true
-	g.machine.log = slog.NewVolatile()
-	g.machine.shown.Store(g.machine.log)
-	g.prop.room = g.volatileRoom
-	l := newMemLog(g.machine)
+	g.fsm.log = slog.NewVolatile()
+	g.fsm.logRef.Store(g.fsm.log)
+	g.prop.room = g.checkMemory
+	l := newMemLog(g.fsm)
 	g.prop.log = l
 	g.closing = l.Close
 	g.drivers.start(g)
@@ -107,8 +105,8 @@ func OpenVolatile(cfg Config) (*Group, error) {
 	return g, nil
 }
 
-func (g *Group) volatileRoom() error {
-	if g.machine.log.Bytes() > g.limits.VolatileBytes {
+func (g *Group) checkMemory() error {
+	if g.fsm.log.Bytes() > g.limits.VolatileBytes {
 		return errFull
 	}
 	return g.held()
@@ -117,14 +115,14 @@ func (g *Group) volatileRoom() error {
 // onLead begins to serve: everything committed before term has been applied.
 func (g *Group) onLead(term uint64) {
 	g.onUnlead()
-	g.machine.mu.Lock()
-	g.clock.notBefore(g.machine.time)
-	g.machine.mu.Unlock()
+	g.fsm.mu.Lock()
+	g.clock.notBefore(g.fsm.time)
+	g.fsm.mu.Unlock()
 	g.leading.Store(term)
 	g.disk.led()
 	g.prop.reached(term)
 	g.prop.lead(term)
-	// Others are told when the shards and the keyed state have come as far.
+	// Report readiness once the shards and the KV state have caught up.
 	left := new(atomic.Int32)
 	left.Store(int32(len(g.shards)) + 1)
 	come := func() {
@@ -135,7 +133,7 @@ func (g *Group) onLead(term uint64) {
 	for _, s := range g.shards {
 		s.post([]event{{kind: evLead, n: int64(term), call: come}})
 	}
-	g.out.box.post(errand{call: come})
+	g.out.box.post(task{call: come})
 }
 
 // onUnlead ends serving.
@@ -144,20 +142,20 @@ func (g *Group) onUnlead() {
 		return
 	}
 	g.ready.set(0)
-	g.prop.unlead()
+	g.prop.stepDown()
 	for _, s := range g.shards {
 		s.post([]event{{kind: evUnlead}})
 	}
 }
 
-// fail stops the group for good: it cannot follow its log.
+// fail stops the group permanently after a fatal error.
 func (g *Group) fail(err error) {
 	g.cfg.Logger.Error().Err(err).Uint32("placement", g.cfg.ID).Msg("placement group has failed")
 	g.leading.Store(0)
 	g.ready.set(0)
-	// The caller holds locks of the machine; whoever is told may close us.
-	g.drivers.once(func() {
-		g.prop.unlead()
+	// The caller holds state machine locks, and the callback may close the group.
+	g.drivers.spawn(func() {
+		g.prop.stepDown()
 		if g.cfg.OnFailure != nil {
 			g.cfg.OnFailure(err)
 		}
@@ -169,27 +167,26 @@ func (g *Group) fail(err error) {
 // Idempotent.
 func (g *Group) Close() {
 	g.close.Do(func() {
-		g.flush()
-		g.sealLast()
+		g.finish()
+		g.finalFlush()
 		g.ready.close()
 		g.prop.stop()
 		if err := g.closing(); err != nil {
-			g.cfg.Logger.Warn().Err(err).Uint32("placement", g.cfg.ID).Msg("closing the log")
+			g.cfg.Logger.Warn().Err(err).Uint32("placement", g.cfg.ID).Msg("failed to close the Raft log")
 		}
 		g.drivers.stop(g)
-		if err := g.machine.log.Close(); err != nil {
-			g.cfg.Logger.Warn().Err(err).Uint32("placement", g.cfg.ID).Msg("closing the segments")
+		if err := g.fsm.log.Close(); err != nil {
+			g.cfg.Logger.Warn().Err(err).Uint32("placement", g.cfg.ID).Msg("failed to close the segment files")
 		}
 	})
 }
 
-// flush ends hand-outs, and has what members have settled logged before the end,
-// and what was handed out.
-func (g *Group) flush() {
+// finish stops delivery and commits pending acks and delivery marks before shutdown.
+func (g *Group) finish() {
 	if g.leading.Load() == 0 {
 		return
 	}
-	for range 2 { // the second is served after all that was there at the first
+	for range 2 { // the second call follows all work queued at the first
 		for _, s := range g.shards {
 			s.call(s.finish)
 		}
@@ -199,14 +196,13 @@ func (g *Group) flush() {
 	g.commitSettled(ctx)
 }
 
-// Flush has what members have settled logged, and waits for that until ctx ends: before
-// the leadership is passed on, as what waits for company then would come again. Members
-// go on, also when the leadership stays.
-func (g *Group) Flush(ctx context.Context) {
+// CommitAcks commits pending acks and waits until done or ctx ends. Call it before a
+// leadership transfer to avoid redeliveries. Consumers keep running.
+func (g *Group) CommitAcks(ctx context.Context) {
 	if g.leading.Load() == 0 {
 		return
 	}
-	for range 2 { // as in flush
+	for range 2 { // as in finish
 		for _, s := range g.shards {
 			s.call(func() {})
 		}
@@ -214,10 +210,10 @@ func (g *Group) Flush(ctx context.Context) {
 	g.commitSettled(ctx)
 }
 
-// commitSettled sends what the shards have settled, and waits for its commit.
+// commitSettled proposes the shards' settlements and waits for the commit.
 func (g *Group) commitSettled(ctx context.Context) {
 	if _, err := g.do(ctx, barrierCommand()); err != nil {
-		g.cfg.Logger.Warn().Err(err).Uint32("placement", g.cfg.ID).Msg("what was settled last may come again")
+		g.cfg.Logger.Warn().Err(err).Uint32("placement", g.cfg.ID).Msg("failed to commit pending acks; messages may be redelivered")
 	}
 }
 
@@ -241,16 +237,16 @@ func (g *Group) Metrics() *Metrics { return &g.metrics }
 // within the call.
 func (g *Group) Append(set *TargetSet, r *kernel.Record, done kernel.Completion, token uint64) error {
 	if g.volatile {
-		if err := g.partitionRoom(set); err != nil {
+		if err := g.checkPartitionMemory(set); err != nil {
 			return err
 		}
 	}
 	return g.publish(&publication{set: set, r: r, done: done, token: token})
 }
 
-func (g *Group) partitionRoom(set *TargetSet) error {
+func (g *Group) checkPartitionMemory(set *TargetSet) error {
 	for _, id := range set.parts {
-		if p := g.machine.partition(id); p != nil && p.log.Bytes() > g.limits.VolatilePartitionBytes {
+		if p := g.fsm.partition(id); p != nil && p.log.Bytes() > g.limits.VolatilePartitionBytes {
 			return errFull
 		}
 	}
@@ -273,7 +269,7 @@ func (g *Group) AppendBatch(p PartitionID, batch []byte, done kernel.Completion,
 	var parts [2]PartitionID
 	set := g.Targets(append(append(parts[:0], p), also...)...)
 	if g.volatile {
-		if err := g.partitionRoom(set); err != nil {
+		if err := g.checkPartitionMemory(set); err != nil {
 			return err
 		}
 	}
@@ -286,15 +282,15 @@ func (g *Group) AppendBatch(p PartitionID, batch []byte, done kernel.Completion,
 func (g *Group) Wait(stop <-chan struct{}) error { return g.prop.wait(stop) }
 
 // Topics lists the topics in the group.
-func (g *Group) Topics() []TopicInfo { return g.machine.topicInfos() }
+func (g *Group) Topics() []TopicInfo { return g.fsm.topicInfos() }
 
 // Groups lists the share groups in the group.
-func (g *Group) Groups() []GroupInfo { return g.machine.groupInfos() }
+func (g *Group) Groups() []GroupInfo { return g.fsm.groupInfos() }
 
 // Published returns how many records were appended to a topic since the
 // process started (replayed ones included).
 func (g *Group) Published(id kernel.TopicID) uint64 {
-	if t := g.machine.topic(id); t != nil {
+	if t := g.fsm.topic(id); t != nil {
 		return t.published.Load()
 	}
 	return 0
@@ -304,8 +300,8 @@ func (g *Group) Published(id kernel.TopicID) uint64 {
 // members (pull members not counted), and how many records were handed out
 // and settled since the process started. Zeros if it does not exist. It is
 // cheap.
-func (g *Group) Stats(id GroupID) (ready, held int64, members int, delivered, settled uint64) {
-	sh := g.machine.share(id)
+func (g *Group) Stats(id GroupID) (ready, held int64, consumers int, delivered, settled uint64) {
+	sh := g.fsm.share(id)
 	if sh == nil {
 		return 0, 0, 0, 0, 0
 	}
@@ -317,19 +313,19 @@ func (g *Group) Stats(id GroupID) (ready, held int64, members int, delivered, se
 	return ready, st.held.Load(), int(st.consumers.Load()), st.delivered.Load(), st.settled.Load()
 }
 
-// Count is Stats without its haste: it asks the group's goroutine, so that all
-// publishes completed and settlements made before are counted.
-func (g *Group) Count(id GroupID) (ready, held int64, members int) {
-	sh := g.machine.share(id)
+// Count is an exact Stats. It asks the shard, so it includes all completed publishes and
+// earlier acks.
+func (g *Group) Count(id GroupID) (ready, held int64, consumers int) {
+	sh := g.fsm.share(id)
 	if sh == nil {
 		return 0, 0, 0
 	}
 	s := sh.topic.shard
-	s.call(func() { // what members have said before is taken in before
+	s.call(func() { // earlier acks are processed first
 		if !sh.gone {
 			sh.extend()
-			if s.touch(sh); sh.minded {
-				s.tend(sh)
+			if s.touch(sh); sh.enforced {
+				s.enforceLimits(sh)
 			}
 			sh.publish()
 		}
@@ -337,18 +333,17 @@ func (g *Group) Count(id GroupID) (ready, held int64, members int) {
 	return sh.stat.ready.Load(), sh.stat.held.Load(), int(sh.stat.consumers.Load())
 }
 
-// Join adds a member to a share group: CodeNotFound, CodeAccessRefused (one
-// side wants to be alone). Of opt it reads AutoSettle, Exclusive, Pull and
-// Tag. to may be nil with Pull.
-func (g *Group) Join(id GroupID, opt kernel.MemberOptions, to kernel.Consumer) (*Member, error) {
-	sh := g.machine.share(id)
+// Join adds a consumer to a share group. to may be nil for a pull consumer. Errors:
+// CodeNotFound, CodeAccessRefused (exclusive conflict).
+func (g *Group) Join(id GroupID, opt kernel.ConsumerOptions, to kernel.Receiver) (*Consumer, error) {
+	sh := g.fsm.share(id)
 	if sh == nil {
 		return nil, noGroup(id)
 	}
 	if to == nil && !opt.Pull {
-		return nil, kernel.Errorf(kernel.CodeInvalid, "group", sh.spec.Address.Group, "a member without consumer can only pull")
+		return nil, kernel.Errorf(kernel.CodeInvalid, "group", sh.spec.Address.Group, "a push consumer needs a receiver")
 	}
-	var m *Member
+	var m *Consumer
 	err := error(errStopped)
 	s := sh.topic.shard
 	s.call(func() { m, err = s.join(sh, opt, to) })
@@ -357,9 +352,9 @@ func (g *Group) Join(id GroupID, opt kernel.MemberOptions, to kernel.Consumer) (
 
 // Partition opens a partition for reading: CodeNotFound.
 func (g *Group) Partition(id PartitionID) (*Partition, error) {
-	p := g.machine.partition(id)
+	p := g.fsm.partition(id)
 	if p == nil {
-		return nil, kernel.Errorf(kernel.CodeNotFound, "partition", fmt.Sprint(id), "it is not in the placement group")
+		return nil, kernel.Errorf(kernel.CodeNotFound, "partition", fmt.Sprint(id), "not found in the data group")
 	}
 	return &Partition{p}, nil
 }

@@ -27,14 +27,14 @@ func TestPublishDeliverSettle(t *testing.T) {
 				t.Fatalf("publish %d: %+v", n, res)
 			}
 		}
-		if ready, held, members, _, _ := g.Stats(id); ready != 100 || held != 0 || members != 0 {
-			t.Fatalf("stats before joining: %d ready, %d held, %d members", ready, held, members)
+		if ready, held, consumers, _, _ := g.Stats(id); ready != 100 || held != 0 || consumers != 0 {
+			t.Fatalf("stats before joining: %d ready, %d held, %d members", ready, held, consumers)
 		}
 		s := newSink()
-		m := join(t, g, id, kernel.MemberOptions{}, s)
+		m := join(t, g, id, kernel.ConsumerOptions{}, s)
 		m.Credit(60)
 		for i, d := range s.wait(t, 60) {
-			if d.number != uint64(i) || d.offset != int64(i) || d.acquired != 1 || d.redelivered {
+			if d.packetID != uint64(i) || d.offset != int64(i) || d.acquired != 1 || d.redelivered {
 				t.Fatalf("delivery %d: %+v", i, d)
 			}
 		}
@@ -49,10 +49,10 @@ func TestPublishDeliverSettle(t *testing.T) {
 			t.Fatalf("stats at the end: %d ready, %d held, %d delivered, %d settled", ready, held, delivered, settled)
 		}
 		s2 := newSink()
-		m2 := join(t, g, id, kernel.MemberOptions{}, s2)
+		m2 := join(t, g, id, kernel.ConsumerOptions{}, s2)
 		m2.Credit(1000)
 		for i, d := range s2.wait(t, 50) {
-			if d.number != uint64(50+i) || d.acquired != 2 || !d.redelivered {
+			if d.packetID != uint64(50+i) || d.acquired != 2 || !d.redelivered {
 				t.Fatalf("after leaving: delivery %d: %+v", i, d)
 			}
 		}

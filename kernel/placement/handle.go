@@ -8,22 +8,22 @@ import (
 	"github.com/trivium-mq/trivium/sharegroup"
 )
 
-// lane is a topic as its shard sees it.
-type lane struct {
+// topicState is a shard's state for one topic.
+type topicState struct {
 	at     int // place in the shard's list
 	parts  []*partition
-	shares []*share
-	active []*share // those with members: only they hear of new records at once
+	shares []*shareGroup
+	active []*shareGroup // groups with consumers, which are notified of appends immediately
 }
 
-// handle takes in one event.
+// handle processes one event.
 func (s *shard) handle(e *event) {
 	switch e.kind {
 	case evExtended:
 		s.extended(e.part, e.n)
 	case evSettled:
 		if err := s.settled(e); err != nil {
-			s.log.Error().Err(err).Uint64("group", uint64(e.share.id)).Msg("a settlement in the log cannot be read")
+			s.log.Error().Err(err).Uint64("group", uint64(e.share.id)).Msg("failed to decode a settlement in the log; messages may be redelivered")
 		}
 	case evTrimmed:
 		s.trimmed(e.part, e.n)
@@ -37,10 +37,10 @@ func (s *shard) handle(e *event) {
 		e.share.owner = e.on
 		s.floorsMoved(e.share.topic)
 	case evRetention:
-		e.part.cut.retention = e.retention
+		e.part.trim.retention = e.retention
 		s.floorMoved(e.part)
 	case evLimits:
-		s.limited(e.share, e.limits)
+		s.applyLimits(e.share, e.limits)
 	case evDropped:
 		s.dropShare(e.share)
 	case evTopicDropped:
@@ -49,14 +49,14 @@ func (s *shard) handle(e *event) {
 		s.lead(uint64(e.n))
 		e.call()
 	case evUnlead:
-		s.unlead(errNotLeading)
-	case evCapture:
-		s.capture(e.capture)
-	case evPinned, evUnpinned, evForgotten:
-		s.pinEvent(e)
+		s.stepDown(errNotLeading)
+	case evSnapshot:
+		s.snapshot(e.snapshot)
+	case evBound, evUnbound, evForgotten:
+		s.onQoS2Event(e)
 	case evTick:
 		s.tick()
-	case evLease: // what it has kept up goes on in this step
+	case evLease: // paused deliveries resume in this step
 	case evCall:
 		e.call()
 	}
@@ -64,16 +64,16 @@ func (s *shard) handle(e *event) {
 
 // extended tells the active shares about new records.
 func (s *shard) extended(p *partition, expiring int64) {
-	if expiring > p.cut.expiring {
-		p.cut.expiring = expiring
-		for _, sh := range p.topic.lane.shares {
-			s.mind(sh)
+	if expiring > p.trim.expiring {
+		p.trim.expiring = expiring
+		for _, sh := range p.topic.state.shares {
+			s.updateEnforcement(sh)
 		}
 	}
-	for _, sh := range p.topic.lane.active {
+	for _, sh := range p.topic.state.active {
 		if w := sh.window(p.index); w != nil {
-			if sh.minded {
-				s.promise(sh, w, p.log.End())
+			if sh.enforced {
+				s.reserveForWaiting(sh, w, p.log.End())
 			}
 			w.extend()
 			s.queue(sh)
@@ -82,7 +82,7 @@ func (s *shard) extended(p *partition, expiring int64) {
 }
 
 func (s *shard) addPartition(p *partition) {
-	l := &p.topic.lane
+	l := &p.topic.state
 	if len(l.parts) == 0 {
 		l.at = len(s.topics)
 		s.topics = append(s.topics, p.topic)
@@ -94,42 +94,42 @@ func (s *shard) addPartition(p *partition) {
 func (s *shard) dropTopic(t *topic) {
 	last := len(s.topics) - 1
 	moved := s.topics[last]
-	s.topics[t.lane.at], moved.lane.at = moved, t.lane.at
+	s.topics[t.state.at], moved.state.at = moved, t.state.at
 	s.topics[last] = nil
 	s.topics = s.topics[:last]
-	t.lane = lane{}
+	t.state = topicState{}
 }
 
-func (s *shard) addShare(sh *share) {
+func (s *shard) addShare(sh *shareGroup) {
 	if s.ahead > 0 {
 		sh.policy.ReadAhead = s.ahead
 	}
-	sh.topic.lane.shares = addShare(sh.topic.lane.shares, sh)
+	sh.topic.state.shares = addShare(sh.topic.state.shares, sh)
 }
 
-func (s *shard) addWindow(sh *share, w *window) {
+func (s *shard) addWindow(sh *shareGroup, w *window) {
 	w.known = w.part.log.End()
 	sh.add(w)
 	if sh.group != nil {
 		sh.group.Lead(w.part.index, w.Window, s.term, w.known)
 	}
-	s.mind(sh)
+	s.updateEnforcement(sh)
 	s.guard(sh)
 	s.touch(sh)
 }
 
 // dropShare ends a share for good.
-func (s *shard) dropShare(sh *share) {
+func (s *shard) dropShare(sh *shareGroup) {
 	if sh.gone {
 		return
 	}
 	s.countDeleted(sh)
-	s.dismiss(sh, kernel.Errorf(kernel.CodeDropped, "group", sh.spec.Address.Group, "it was deleted"))
+	s.endConsumers(sh, kernel.Errorf(kernel.CodeDropped, "group", sh.spec.Address.Group, "the queue or group was deleted"))
 	sh.gone = true
-	sh.windows, sh.group, sh.graves, sh.burial = nil, nil, nil, nil
-	sh.mourned()
-	sh.vaults, sh.pinned, sh.orphans = nil, nil, nil
-	l := &sh.topic.lane
+	sh.windows, sh.group, sh.deadLetters, sh.deadLetterBatch = nil, nil, nil, nil
+	sh.notifyDeadLettersDone()
+	sh.sessionHolders, sh.bound, sh.abandoned = nil, nil, nil
+	l := &sh.topic.state
 	l.shares = removeShare(l.shares, sh)
 	s.floorsMoved(sh.topic)
 	sh.stat.ready.Store(0)
@@ -138,62 +138,62 @@ func (s *shard) dropShare(sh *share) {
 	sh.stat.consumers.Store(0)
 }
 
-// dismiss ends the memberships of a share.
-func (s *shard) dismiss(sh *share, reason error) {
-	ids := make([]sharegroup.MemberID, 0, len(sh.members))
-	for id := range sh.members {
+// endConsumers ends all consumers of a group.
+func (s *shard) endConsumers(sh *shareGroup, reason error) {
+	ids := make([]sharegroup.ConsumerID, 0, len(sh.consumers))
+	for id := range sh.consumers {
 		ids = append(ids, id)
 	}
 	slices.Sort(ids) // histories replay in the same order
 	for _, id := range ids {
-		s.unpool(sh.members[id])
-		sh.members[id].end(reason)
+		s.leavePrefetch(sh.consumers[id])
+		sh.consumers[id].end(reason)
 	}
 	for _, a := range sh.parked {
 		a.done <- reason
 	}
-	sh.members, sh.ghosts, sh.parked = nil, nil, nil
+	sh.consumers, sh.stale, sh.parked = nil, nil, nil
 	s.unguard(sh)
 	s.dues.remove(sh)
-	sh.minded = false
+	sh.enforced = false
 	s.deactivate(sh)
 }
 
-// enroll has a share hear of new records.
-func (s *shard) enroll(sh *share) {
+// subscribe notifies the group of future appends.
+func (s *shard) subscribe(sh *shareGroup) {
 	if !sh.active {
 		sh.active = true
-		sh.topic.lane.active = addShare(sh.topic.lane.active, sh)
+		sh.topic.state.active = addShare(sh.topic.state.active, sh)
 		sh.extend()
 	}
 }
 
-func (s *shard) deactivate(sh *share) {
+func (s *shard) deactivate(sh *shareGroup) {
 	sh.active = false
-	l := &sh.topic.lane
+	l := &sh.topic.state
 	l.active = removeShare(l.active, sh)
 }
 
-// lead begins to serve. Everything that earlier leaders have logged has been
-// applied. Groups that nobody uses stay as they are on a follower.
+// lead starts serving, after all earlier entries are applied. Unused groups stay in
+// follower state.
 func (s *shard) lead(term uint64) {
-	s.unlead(errNotLeading)
+	s.stepDown(errNotLeading)
 	s.term = term
 	for _, t := range s.topics {
-		for _, p := range t.lane.parts {
-			p.cut.asked = 0 // what an earlier leadership asked for may not have come about
+		for _, p := range t.state.parts {
+			p.trim.asked = 0 // an earlier term's trim may have been lost
 		}
 		s.floorsMoved(t)
-		for _, sh := range t.lane.shares {
-			s.mind(sh)
+		for _, sh := range t.state.shares {
+			s.updateEnforcement(sh)
 			s.guard(sh)
 		}
 	}
-	s.collect() // what groups have ready shows before others hear that this node leads
+	s.collect() // publish ready counts before announcing leadership
 }
 
-// activate makes the windows of a share lead.
-func (s *shard) activate(sh *share) {
+// activate switches a group's windows to leader state.
+func (s *shard) activate(sh *shareGroup) {
 	if sh.group != nil {
 		return
 	}
@@ -202,40 +202,40 @@ func (s *shard) activate(sh *share) {
 		w.known = w.part.log.End()
 		sh.group.Lead(w.part.index, w.Window, s.term, w.known)
 	}
-	s.repin(sh)
+	s.reacquireBound(sh)
 }
 
-// unlead drops the overlays, and ends all memberships.
-func (s *shard) unlead(reason error) {
+// stepDown drops all in-flight state and ends all consumers.
+func (s *shard) stepDown(reason error) {
 	if s.term == 0 {
 		return
 	}
 	s.term = 0
 	s.lapsed = false
 	s.section, s.urgent, s.cuts = s.section[:0], false, s.cuts[:0]
-	s.unlist()
-	s.commitPins() // in vain: those who wait are told
+	s.clearTrimQueue()
+	s.commitQoS2() // fails, which notifies the waiters
 	for _, t := range s.topics {
-		for _, sh := range t.lane.shares {
+		for _, sh := range t.state.shares {
 			if sh.group == nil {
 				continue
 			}
-			s.dismiss(sh, reason)
+			s.endConsumers(sh, reason)
 			for _, w := range sh.windows {
 				sh.group.Unlead(w.part.index)
-				w.promised = 0
+				w.reservedTo = 0
 			}
-			sh.group, sh.graves, sh.burial, sh.vaults = nil, nil, nil, nil
-			sh.graveBytes = 0
-			sh.mourned()
+			sh.group, sh.deadLetters, sh.deadLetterBatch, sh.sessionHolders = nil, nil, nil, nil
+			sh.deadLetterBytes = 0
+			sh.notifyDeadLettersDone()
 			s.touch(sh)
 		}
 	}
-	s.resume() // in vain: their memberships are over
+	s.resume() // fails the waiting acquires
 }
 
 // join adds a member.
-func (s *shard) join(sh *share, opt kernel.MemberOptions, to kernel.Consumer) (*Member, error) {
+func (s *shard) join(sh *shareGroup, opt kernel.ConsumerOptions, to kernel.Receiver) (*Consumer, error) {
 	if sh.gone {
 		return nil, noGroup(sh.id)
 	}
@@ -245,64 +245,64 @@ func (s *shard) join(sh *share, opt kernel.MemberOptions, to kernel.Consumer) (*
 	s.activate(sh)
 	id, err := sh.group.Join(sharegroup.Options{Exclusive: opt.Exclusive, Pull: opt.Pull})
 	if errors.Is(err, sharegroup.ErrExclusive) {
-		return nil, kernel.Errorf(kernel.CodeAccessRefused, "group", sh.spec.Address.Group, "an exclusive consumer is there, or one that does not let this one be exclusive")
+		return nil, kernel.Errorf(kernel.CodeAccessRefused, "group", sh.spec.Address.Group, "conflict with an exclusive consumer")
 	}
 	if err != nil {
 		return nil, kernel.Errorf(kernel.CodeInternal, "group", sh.spec.Address.Group, "%v", err)
 	}
-	m := &Member{share: sh, shard: s, id: id, to: to, auto: opt.AutoSettle, pull: opt.Pull, tag: opt.Tag}
+	m := &Consumer{share: sh, shard: s, id: id, to: to, auto: opt.AutoSettle, pull: opt.Pull, tag: opt.Tag}
 	if opt.Session != "" {
 		m.session = kernel.SessionName(sh.spec.Address.Tenant, opt.Session)
 	}
-	if sh.members == nil {
-		sh.members = make(map[sharegroup.MemberID]*Member)
+	if sh.consumers == nil {
+		sh.consumers = make(map[sharegroup.ConsumerID]*Consumer)
 	}
-	sh.members[id] = m
-	s.pool(m, opt.Pool)
-	s.enroll(sh)
+	sh.consumers[id] = m
+	s.joinPrefetch(m, opt.SharedPrefetch)
+	s.subscribe(sh)
 	s.queue(sh)
 	sh.publish() // Leave and Stats count it from now on
 	return m, nil
 }
 
-// leave removes a member. What it has said before counts.
-func (s *shard) leave(m *Member) {
+// leave removes a consumer after processing its queued acks.
+func (s *shard) leave(m *Consumer) {
 	sh := m.share
-	if sh.gone || sh.members[m.id] != m {
+	if sh.gone || sh.consumers[m.id] != m {
 		return
 	}
-	s.attend(m, s.clock.mono()) // it may have spoken since this step began
-	s.unpool(m)
+	s.processRequests(m, s.clock.mono()) // it may have acked since this step began
+	s.leavePrefetch(m)
 	sh.group.Leave(m.id, true) //nolint:errcheck // it is a member
-	delete(sh.members, m.id)
-	delete(sh.ghosts, m.id)
-	s.closeVault(sh, m.session, false)
-	if len(s.pins) > 0 {
+	delete(sh.consumers, m.id)
+	delete(sh.stale, m.id)
+	s.closeSessionHolder(sh, m.session, false)
+	if len(s.qos2Ops) > 0 {
 		s.collect() // its session may be forgotten next
 	}
-	if len(sh.members) == 0 && len(sh.vaults) > 0 {
+	if len(sh.consumers) == 0 && len(sh.sessionHolders) > 0 {
 		sh.group.Exact()
 	}
 	s.queue(sh)
 	sh.publish()
-	if len(sh.members) == 0 && !sh.minded {
+	if len(sh.consumers) == 0 && !sh.enforced {
 		s.deactivate(sh)
 	}
 }
 
-func (s *shard) stopMember(m *Member) {
-	if sh := m.share; !sh.gone && sh.members[m.id] == m {
-		s.attend(m, s.clock.mono())
-		s.unpool(m)
+func (s *shard) stopMember(m *Consumer) {
+	if sh := m.share; !sh.gone && sh.consumers[m.id] == m {
+		s.processRequests(m, s.clock.mono())
+		s.leavePrefetch(m)
 		sh.group.Stop(m.id) //nolint:errcheck // it is a member
 		s.queue(sh)
 		sh.publish()
 	}
 }
 
-// purge archives what a share has ready. When it returns that is with the
-// proposer: a barrier behind it tells when it is done.
-func (s *shard) purge(sh *share) (n int64, err error) {
+// purge archives a group's ready records and proposes the settlement. A following
+// barrier shows when it is applied.
+func (s *shard) purge(sh *shareGroup) (n int64, err error) {
 	if sh.gone {
 		return 0, noGroup(sh.id)
 	}
@@ -320,7 +320,7 @@ func (s *shard) purge(sh *share) (n int64, err error) {
 	return n, nil
 }
 
-// tick looks after what depends on time.
+// tick does periodic work.
 func (s *shard) tick() {
 	s.ticks++
 	for _, sh := range s.stalled {
@@ -331,7 +331,7 @@ func (s *shard) tick() {
 	}
 	clear(s.stalled)
 	s.stalled = s.stalled[:0]
-	s.remind()
-	s.calm()
+	s.retryDeadLetters()
+	s.lowerMarks()
 	s.sweep()
 }

@@ -28,7 +28,7 @@ type node struct {
 	limits Limits
 	keep   int64 // Raft.KeepBytes
 	now    func() time.Time
-	bury   func(*Burial)
+	bury   func(*DeadLetterBatch)
 	onDisk func(low bool, free, floor int64)
 
 	onDamage func(topic kernel.TopicID, partition int32, bad Damage)
@@ -67,7 +67,7 @@ func (n *node) tryOpen() (*Group, error) {
 	return Open(Config{
 		ID: 1, FS: n.fs, Dir: filepath.Join(n.dir, "p1"), WAL: n.wal.Group(1), KV: n.kv,
 		Raft:   Raft{NodeID: "n1", Bootstrap: []raftgroup.Server{{ID: "n1", Address: "n1"}}, KeepBytes: n.keep},
-		Shards: 2, Logger: zerolog.Nop(), Limits: n.limits, Now: n.now, Bury: n.bury, OnDisk: n.onDisk, OnDamage: n.onDamage,
+		Shards: 2, Logger: zerolog.Nop(), Limits: n.limits, Now: n.now, OnDeadLetters: n.bury, OnDisk: n.onDisk, OnDamage: n.onDamage,
 	})
 }
 
@@ -191,7 +191,7 @@ func (a *answers) wait(t testing.TB, n int) map[uint64]kernel.Result {
 
 // got is a delivery as it is kept.
 type got struct {
-	number      uint64
+	packetID    uint64
 	partition   int32
 	offset      int64
 	acquired    int32
@@ -273,7 +273,7 @@ func publish(t testing.TB, g *Group, set *TargetSet, from, to uint64) map[uint64
 	return a.wait(t, int(to-from))
 }
 
-func join(t testing.TB, g *Group, id GroupID, opt kernel.MemberOptions, to kernel.Consumer) *Member {
+func join(t testing.TB, g *Group, id GroupID, opt kernel.ConsumerOptions, to kernel.Receiver) *Consumer {
 	t.Helper()
 	m, err := g.Join(id, opt, to)
 	if err != nil {

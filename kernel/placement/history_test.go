@@ -169,7 +169,7 @@ func (h *history) open(disk vfs.FS) error {
 	for _, s := range g.shards {
 		s.manual = true
 	}
-	g.disk.cramped = nil // publishes go on beside a seal without room: there is more to get wrong
+	g.disk.writeFailed = nil // publishes go on beside a seal without room: there is more to get wrong
 	g.keyed.Dirty.Most = 1 + h.rng.Intn(6)
 	g.under.bury = h.bury
 	g.prop.delay = func() { h.delay = true }
@@ -398,7 +398,7 @@ func (h *history) act() {
 	case n < 73:
 		h.churn.act()
 	case n < 76:
-		if ids := chooseMerge(h.g.machine.log.Segments(), nil, int64(1+h.rng.Intn(8))<<10, 1<<40); len(ids) > 0 {
+		if ids := chooseMerge(h.g.fsm.log.Segments(), nil, int64(1+h.rng.Intn(8))<<10, 1<<40); len(ids) > 0 {
 			h.g.prop.command(mergeCommand(ids)) //nolint:errcheck // as for the seal
 		}
 	case n < 85:
@@ -435,7 +435,7 @@ func (h *history) settleDown() {
 		s.leave()
 	}
 	for i := range h.model.groups {
-		s := h.subscribeTo(i, kernel.MemberOptions{})
+		s := h.subscribeTo(i, kernel.ConsumerOptions{})
 		if s == nil {
 			return
 		}

@@ -41,13 +41,13 @@ type replica struct{ *Group }
 
 func newReplica() replica {
 	g := newGroup(Config{Shards: 1, Boot: 1})
-	g.machine.log = newVolatileLog()
-	g.machine.ids.MaxPerPartition = modelIDs
+	g.fsm.log = newVolatileLog()
+	g.fsm.ids.MaxPerPartition = modelIDs
 	return replica{g}
 }
 
 func (r replica) apply(index uint64, data []byte) {
-	r.machine.Apply([]raftgroup.Entry{{Index: index, Term: 1, Data: data}})
+	r.fsm.Apply([]raftgroup.Entry{{Index: index, Term: 1, Data: data}})
 	for r.shards[0].step() || r.out.step() {
 	}
 }
@@ -57,16 +57,16 @@ func (r replica) restored(t *testing.T) replica {
 	t.Helper()
 	other := newReplica()
 	var manifest slog.Manifest
-	for id := PartitionID(1); id < r.machine.nextPartition; id++ {
-		end := r.machine.parts[id].log.End()
+	for id := PartitionID(1); id < r.fsm.nextPartition; id++ {
+		end := r.fsm.parts[id].log.End()
 		manifest.Partitions = append(manifest.Partitions, slog.PartitionMeta{ID: uint64(id), Start: end, End: end})
-		_, err := other.machine.log.Create(uint64(id), end)
+		_, err := other.fsm.log.Create(uint64(id), end)
 		must(t, err)
 	}
-	state := entry.AppendBytes(nil, r.machine.appendTo(nil))
-	sv, err := decodeSaved(append(entry.AppendBytes(state, manifest.Append(nil)), 0))
+	state := entry.AppendBytes(nil, r.fsm.appendTo(nil))
+	sv, err := decodeSnapshot(append(entry.AppendBytes(state, manifest.Append(nil)), 0))
 	must(t, err)
-	must(t, other.machine.restore(sv))
+	must(t, other.fsm.restore(sv))
 	return other
 }
 
@@ -126,12 +126,12 @@ func (h *idHistory) check(t *testing.T) {
 	t.Helper()
 	for i, m := range h.models {
 		for _, g := range []replica{h.a, h.b} {
-			if end := g.machine.parts[PartitionID(i+1)].log.End(); end != m.stored {
+			if end := g.fsm.parts[PartitionID(i+1)].log.End(); end != m.stored {
 				t.Fatalf("partition %d has %d messages, want %d", i+1, end, m.stored)
 			}
 		}
 	}
-	if !bytes.Equal(h.a.machine.appendTo(nil), h.b.machine.appendTo(nil)) {
+	if !bytes.Equal(h.a.fsm.appendTo(nil), h.b.fsm.appendTo(nil)) {
 		t.Fatal("two replicas differ")
 	}
 }
@@ -166,7 +166,7 @@ func TestDedupModel(t *testing.T) {
 			}
 			h.check(t)
 		}
-		if n := h.a.metrics.Repeats.Load(); n < 20 {
+		if n := h.a.metrics.Duplicates.Load(); n < 20 {
 			t.Fatalf("%d repeats", n)
 		}
 	}

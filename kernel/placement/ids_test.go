@@ -13,14 +13,16 @@ import (
 	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
 )
 
-func named(id string) kernel.Once { return kernel.Once{ID: kernel.NewDedupID([]byte(id))} }
+func named(id string) kernel.IdempotencyKey {
+	return kernel.IdempotencyKey{ID: kernel.NewDedupID([]byte(id))}
+}
 
 // identified publishes records with ids and waits: they are all confirmed.
 func identified(t testing.TB, g *Group, set *TargetSet, ids ...string) {
 	t.Helper()
 	a := newAnswers()
 	for i, id := range ids {
-		must(t, g.AppendOnce(set, numbered(uint64(i)), named(id), a, uint64(i)))
+		must(t, g.AppendIdempotent(set, numbered(uint64(i)), named(id), a, uint64(i)))
 	}
 	for i, res := range a.wait(t, len(ids)) {
 		if res.Err != nil {
@@ -51,11 +53,11 @@ func TestDedup(t *testing.T) {
 		publish(t, g, all, 0, 3)
 		identified(t, g, all, "c")
 		wantEnds(t, g, parts, 6, 5)
-		if n := g.Metrics().Repeats.Load(); n != 3+1+2 {
+		if n := g.Metrics().Duplicates.Load(); n != 3+1+2 {
 			t.Errorf("%d repeats", n)
 		}
 		must(t, g.DropTopic(soon(t), topicN(1), 2))
-		if x := &g.machine.ids; x.Len != 0 || len(x.Snapshot()) != 0 {
+		if x := &g.fsm.ids; x.Len != 0 || len(x.Snapshot()) != 0 {
 			t.Errorf("%d ids of a topic that was dropped", x.Len)
 		}
 	})
@@ -103,10 +105,10 @@ func TestDedupInFlight(t *testing.T) {
 		s := newStepped(t)
 		part := s.topic(t, 1)[0]
 		a := newAnswers()
-		must(t, s.AppendOnce(s.Targets(part), numbered(1), named("a"), a, 1))
+		must(t, s.AppendIdempotent(s.Targets(part), numbered(1), named("a"), a, 1))
 		first := len(s.log.entries) - 1
 		s.log.entries[first].failed(raftgroup.ErrUnknown)
-		must(t, s.AppendOnce(s.Targets(part), numbered(2), named("a"), a, 2))
+		must(t, s.AppendIdempotent(s.Targets(part), numbered(2), named("a"), a, 2))
 		s.prop.settleTimeout()
 		if applied {
 			s.commit(first, 1)
@@ -115,7 +117,7 @@ func TestDedupInFlight(t *testing.T) {
 			s.commit(last, 1)
 		}
 		if !applied {
-			s.now = s.now.Add(giveUpAfter)
+			s.now = s.now.Add(unknownTimeout)
 			s.tick()
 			s.step()
 		}
@@ -188,13 +190,13 @@ func TestDedupWindow(t *testing.T) {
 // of a busy partition make no other forget its own.
 func TestDedupBounds(t *testing.T) {
 	s := newStepped(t)
-	x := &s.machine.ids
+	x := &s.fsm.ids
 	x.MaxPerPartition, x.MaxTotal = 100, 150
 	parts := s.topic(t, 3)
 	send := func(part PartitionID, id string, stored bool) {
 		t.Helper()
 		before := ends(t, s.Group, part)[0]
-		must(t, s.AppendOnce(s.Targets(part), numbered(1), named(id), newAnswers(), 1))
+		must(t, s.AppendIdempotent(s.Targets(part), numbered(1), named(id), newAnswers(), 1))
 		s.commit(len(s.log.entries)-1, 1)
 		if got := ends(t, s.Group, part)[0] > before; got != stored {
 			t.Fatalf("%s in partition %d: stored %v", id, part, got)
@@ -245,8 +247,8 @@ func TestDedupFullQueue(t *testing.T) {
 	identified(t, g, all, "b")
 	wantEnds(t, g, []PartitionID{part, others[0]}, 2, 1)
 	a := newAnswers()
-	must(t, g.AppendOnce(all, numbered(7), named("c"), a, 7))
-	must(t, g.AppendKeyed(only, numbered(8), []KV{{Key: []byte("k"), Value: []byte("v")}}, named("a"), a, 8))
+	must(t, g.AppendIdempotent(all, numbered(7), named("c"), a, 7))
+	must(t, g.AppendWithKV(only, numbered(8), []KV{{Key: []byte("k"), Value: []byte("v")}}, named("a"), a, 8))
 	if res := a.wait(t, 2); !IsQueueFull(res[7].Err) || res[8].Err != nil {
 		t.Fatalf("%+v", res)
 	}
@@ -266,8 +268,8 @@ func TestDedupBesideNumbers(t *testing.T) {
 	send := func(count uint64, id string, want int64) {
 		t.Helper()
 		once := named(id)
-		once.Session, once.Number, once.Count = "s", uint16(count), count
-		must(t, g.AppendOnce(g.Targets(parts...), numbered(1), once, a, uint64(len(a.results))))
+		once.Session, once.PacketID, once.Count = "s", uint16(count), count
+		must(t, g.AppendIdempotent(g.Targets(parts...), numbered(1), once, a, uint64(len(a.results))))
 		a.wait(t, len(a.results))
 		barrier(t, g)
 		wantEnds(t, g, parts, want)

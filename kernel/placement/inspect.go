@@ -15,9 +15,9 @@ import (
 	"github.com/trivium-mq/trivium/storage/vfs"
 )
 
-// Inspection is what the files of a stopped group hold: see Inspect.
+// Inspection is the result of Inspect.
 type Inspection struct {
-	Index    uint64  // of the newest checkpoint that is whole, 0 = there is none
+	Index    uint64  // newest intact checkpoint; 0 if none
 	Aside    []error // one for each checkpoint that is damaged
 	Segments []BadSegment
 }
@@ -26,7 +26,7 @@ type Inspection struct {
 type BadSegment struct {
 	File string
 	Err  error
-	Gone bool // nothing in it can be read; else a reader skips what is damaged
+	Gone bool // wholly unreadable; otherwise readers skip the corrupt parts
 	Lost []LostRange
 }
 
@@ -37,16 +37,16 @@ type LostRange struct {
 	First, Last int64
 }
 
-// Inspect reads the checkpoints and the keyed files below dir, where damaged ones
-// are set aside, and compares the segments below segments with what the newest
-// whole checkpoint says, without changing them. It is for a group that is stopped.
+// Inspect checks a stopped group. It reads the checkpoints and KV files under dir,
+// setting corrupt ones aside, and verifies the segments against the newest intact
+// checkpoint without changing them.
 func Inspect(fsys vfs.FS, dir, segments string) (*Inspection, error) {
 	store, err := checkpoint.Open(fsys, path.Join(dir, "checkpoints"))
 	if err != nil {
 		return nil, fmt.Errorf("placement: inspect: %w", err)
 	}
 	in := new(Inspection)
-	var sv *saved
+	var sv *snapshotState
 	for sv == nil {
 		meta, r, err := store.Latest()
 		if errors.Is(err, checkpoint.ErrNone) || errors.Is(err, checkpoint.ErrCorrupt) {
@@ -55,7 +55,7 @@ func Inspect(fsys vfs.FS, dir, segments string) (*Inspection, error) {
 		if err != nil {
 			return nil, fmt.Errorf("placement: inspect: %w", err)
 		}
-		s, rest, err := readSaved(r, meta.Size)
+		s, rest, err := readSnapshot(r, meta.Size)
 		if err == nil {
 			err = readKeys(fsys, path.Join(dir, "keys"), s, rest)
 		}
@@ -74,19 +74,19 @@ func Inspect(fsys vfs.FS, dir, segments string) (*Inspection, error) {
 	if sv == nil {
 		return in, nil
 	}
-	return in, in.lookAt(fsys, segments, sv)
+	return in, in.verifySegments(fsys, segments, sv)
 }
 
 // readKeys reads the keyed state of a checkpoint.
-func readKeys(fsys vfs.FS, dir string, sv *saved, rest *bufio.Reader) error {
+func readKeys(fsys vfs.FS, dir string, sv *snapshotState, rest *bufio.Reader) error {
 	if _, err := rest.Peek(1); !errors.Is(err, io.EOF) {
 		return err
 	}
 	return keyfile.ReadChain(fsys, dir, sv.chain, func(keyfile.Entry) error { return nil })
 }
 
-// lookAt verifies the segments that a checkpoint names.
-func (in *Inspection) lookAt(fsys vfs.FS, dir string, sv *saved) error {
+// verifySegments verifies the segments that a checkpoint names.
+func (in *Inspection) verifySegments(fsys vfs.FS, dir string, sv *snapshotState) error {
 	names, err := partitionNames(sv)
 	if err != nil {
 		return err
@@ -112,7 +112,7 @@ func (in *Inspection) lookAt(fsys vfs.FS, dir string, sv *saved) error {
 		}
 		in.Segments = append(in.Segments, *b)
 	}
-	for _, b := range bad { // what no other file has
+	for _, b := range bad { // offsets that no other file has
 		for _, p := range sv.manifest.Partitions {
 			at, ok := names[p.ID]
 			if !ok {
@@ -127,8 +127,8 @@ func (in *Inspection) lookAt(fsys vfs.FS, dir string, sv *saved) error {
 	return nil
 }
 
-// verify reads a segment file; nil: it is whole. The runs are those that can be
-// told.
+// verify reads a segment file and returns its decodable runs, with an error if it is
+// corrupt.
 func verify(fsys vfs.FS, name string, meta slog.SegmentMeta) (*BadSegment, []segment.Run) {
 	f, err := segment.Open(fsys, name)
 	if err != nil {
@@ -137,7 +137,7 @@ func verify(fsys vfs.FS, name string, meta slog.SegmentMeta) (*BadSegment, []seg
 	runs := f.TakeRuns()
 	err = f.Verify()
 	if err == nil && (f.Checksum() != meta.Checksum || f.Size() != meta.Size) {
-		err = fmt.Errorf("%w: another content than the checkpoint names", slog.ErrDamaged)
+		err = fmt.Errorf("%w: content differs from the checkpoint", slog.ErrDamaged)
 	}
 	if err = errors.Join(err, f.Close()); err != nil {
 		return &BadSegment{File: name, Err: err}, runs
@@ -168,10 +168,10 @@ func gaps(p slog.PartitionMeta, runs []segment.Run) (out [][2]int64) {
 	return out
 }
 
-// partitionNames tells what the partitions of a checkpoint are.
-func partitionNames(sv *saved) (map[uint64]LostRange, error) {
+// partitionNames maps a checkpoint's partition IDs to topics and indexes.
+func partitionNames(sv *snapshotState) (map[uint64]LostRange, error) {
 	names := make(map[uint64]LostRange)
-	if sv.machine == nil {
+	if sv.fsm == nil {
 		return names, nil
 	}
 	log := slog.NewVolatile()
@@ -181,7 +181,7 @@ func partitionNames(sv *saved) (map[uint64]LostRange, error) {
 		}
 	}
 	g := newGroup(Config{Shards: 1})
-	m := g.machine
+	m := g.fsm
 	m.log = log
 	if err := m.restore(sv); err != nil {
 		return nil, err

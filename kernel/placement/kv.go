@@ -109,8 +109,8 @@ func (g *Group) FirstKey(prefix, from []byte) ([]byte, error) {
 }
 
 // attachedFiles reads a checkpoint's payload and returns the files to send after it.
-func attachedFiles(k *kvstate.State, m checkpoint.Meta, payload io.Reader) ([]string, *saved, error) {
-	sv, rest, err := readSaved(payload, m.Size)
+func attachedFiles(k *kvstate.State, m checkpoint.Meta, payload io.Reader) ([]string, *snapshotState, error) {
+	sv, rest, err := readSnapshot(payload, m.Size)
 	if err != nil {
 		return nil, sv, err
 	}

@@ -7,22 +7,22 @@ import (
 )
 
 const (
-	// lastSealBytes of log since the last seal make a clean end seal once more: less
-	// is applied again at the next start in no time.
+	// lastSealBytes is the unflushed log size above which shutdown writes a checkpoint.
+	// Less than that replays quickly.
 	lastSealBytes = 1 << 20
-	// lastSealWait bounds how long the end waits for the checkpoint. One that is being
-	// written is finished.
+	// lastSealWait bounds shutdown's wait for the checkpoint. One already being written is
+	// finished.
 	lastSealWait = 3 * time.Second
 )
 
-// sealLast makes a checkpoint before a clean end if the next start would have much
-// log to apply otherwise. Without it nothing is lost: the log has it all.
-func (g *Group) sealLast() {
+// finalFlush writes a checkpoint at shutdown to shorten the next start. Durability does
+// not depend on it.
+func (g *Group) finalFlush() {
 	s := g.sealer
 	if s == nil || !g.drivers.started || g.leading.Load() == 0 || g.disk.low.Load() || s.full.Load() || s.behind() {
 		return
 	}
-	if g.machine.sinceSeal.Load() < lastSealBytes && !s.owes() {
+	if g.fsm.sinceSeal.Load() < lastSealBytes && !s.pending() {
 		return
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), lastSealWait)
@@ -32,20 +32,19 @@ func (g *Group) sealLast() {
 		err = g.awaitSeal(ctx)
 	}
 	if err != nil {
-		g.cfg.Logger.Warn().Err(err).Uint32("placement", g.cfg.ID).Msg("no checkpoint at the end: the next start takes longer")
+		g.cfg.Logger.Warn().Err(err).Uint32("placement", g.cfg.ID).Msg("failed to write a checkpoint at shutdown; the next start will take longer")
 	}
 }
 
-// awaitSeal waits until the checkpoints of all seals that have been applied are made,
-// or cannot be.
+// awaitSeal waits until all applied flushes have their checkpoints or have failed.
 func (g *Group) awaitSeal(ctx context.Context) error {
 	for _, s := range g.shards {
-		s.call(func() {}) // each adds its part before
+		s.call(func() {}) // each shard adds its part first
 	}
 	if err := g.out.run(func() error { return nil }); err != nil {
 		return err
 	}
-	for g.sealer.owes() {
+	for g.sealer.pending() {
 		select {
 		case <-g.sealer.stepped:
 		case <-ctx.Done():
@@ -58,9 +57,9 @@ func (g *Group) awaitSeal(ctx context.Context) error {
 	return nil
 }
 
-// owes says whether a checkpoint is on its way.
-func (s *sealer) owes() bool {
+// pending reports whether a checkpoint is in progress.
+func (s *sealer) pending() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return slices.ContainsFunc(s.queue, func(c *capture) bool { return !c.merge })
+	return slices.ContainsFunc(s.queue, func(c *pendingSnapshot) bool { return !c.compact })
 }

@@ -5,14 +5,13 @@ import (
 	"github.com/trivium-mq/trivium/sharegroup"
 )
 
-// A leader that was stopped for a while, or cut off, does not know that another one
-// may have been elected. So nothing is handed out but under a lease, which ends
-// before that can be. Its settlements are refused by their term in any case.
+// A paused or partitioned leader may not know that it was replaced. It therefore
+// delivers only under a lease that ends before another election can succeed. Its
+// settlements are rejected by term in any case.
 
-// certain says whether this node is the only leader now. Between the answer and
-// what is done upon it the process may be stopped: then others may hand out the same
-// records, marked redelivered.
-func (s *shard) certain() bool {
+// hasLease reports whether this node is certainly the only leader. A pause after the
+// check can still cause a duplicate delivery, marked redelivered.
+func (s *shard) hasLease() bool {
 	if s.lease == nil || noLease {
 		return true
 	}
@@ -33,15 +32,15 @@ func (g *Group) lease() int64 {
 	return 0
 }
 
-// withhold gives back what was to be handed out.
-func (s *shard) withhold(sh *share, m *Member, runs []sharegroup.Run, now int64) {
+// cancelDelivery requeues records that were about to be delivered.
+func (s *shard) cancelDelivery(sh *shareGroup, m *Consumer, runs []sharegroup.Run, now int64) {
 	s.settleRuns(sh, m, runs, sharegroup.Release, now)
 	if !m.pull {
 		sh.group.Grant(m.id, records(runs)) //nolint:errcheck // it is a member
 	}
 }
 
-// resume serves what has waited for the lease.
+// resume serves the acquires that waited for the lease.
 func (s *shard) resume() {
 	held := s.held
 	s.held = nil
@@ -50,8 +49,8 @@ func (s *shard) resume() {
 	}
 }
 
-// leased is told that the lease holds again.
-func (g *Group) leased() {
+// onLease is called when the lease is renewed after a lapse.
+func (g *Group) onLease() {
 	for _, s := range g.shards {
 		s.post([]event{{kind: evLease}})
 	}

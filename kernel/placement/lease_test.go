@@ -30,9 +30,9 @@ func TestNothingWithoutLease(t *testing.T) {
 	publish(t, g, g.Targets(parts...), 0, 100)
 
 	s := newSink()
-	m := join(t, g, id, kernel.MemberOptions{}, s)
+	m := join(t, g, id, kernel.ConsumerOptions{}, s)
 	m.Credit(50)
-	puller := join(t, g, id, kernel.MemberOptions{Pull: true}, nil)
+	puller := join(t, g, id, kernel.ConsumerOptions{Pull: true}, nil)
 	pulled := make(chan uint64, 10)
 	acquired := make(chan error, 1)
 	go func() {
@@ -42,7 +42,7 @@ func TestNothingWithoutLease(t *testing.T) {
 			}
 		})
 	}()
-	shard := g.machine.share(id).topic.shard
+	shard := g.fsm.share(id).topic.shard
 	waitFor(t, "the call to be held", func() (held bool) {
 		shard.call(func() { held = len(shard.held) == 1 })
 		return held
@@ -51,11 +51,11 @@ func TestNothingWithoutLease(t *testing.T) {
 		t.Fatalf("%d ready, %d held, %d delivered", ready, held, len(s.list))
 	}
 	until.Store(raftgroup.Forever)
-	g.leased()
+	g.onLease()
 	must(t, <-acquired)
 	first := <-pulled
 	for i, d := range s.wait(t, 50) {
-		if d.number == first || d.redelivered {
+		if d.packetID == first || d.redelivered {
 			t.Fatalf("delivery %d: %+v, and %d was pulled", i, d, first)
 		}
 	}

@@ -12,9 +12,9 @@ import (
 // outbound ones in flight. It is replicated state, so every replica detects the same
 // duplicates.
 type packetIDTable struct {
-	high uint64            // highest use count
-	used map[uint16]uint64 // current use count by packet ID
-	pins map[uint16]*pin   // by packet ID
+	high uint64                   // highest use count
+	used map[uint16]uint64        // current use count by packet ID
+	pins map[uint16]*qos2Delivery // by packet ID
 }
 
 // packetIDTables maps session names to their tables. A table lasts until its session is
@@ -42,9 +42,9 @@ func (ls packetIDTables) appendTo(b []byte) []byte {
 func (l *packetIDTable) appendTo(b []byte) []byte {
 	b = binary.AppendUvarint(b, l.high)
 	b = binary.AppendUvarint(b, uint64(len(l.used)))
-	for _, number := range slices.Sorted(maps.Keys(l.used)) {
-		b = binary.AppendUvarint(b, uint64(number))
-		b = binary.AppendUvarint(b, l.used[number])
+	for _, packetID := range slices.Sorted(maps.Keys(l.used)) {
+		b = binary.AppendUvarint(b, uint64(packetID))
+		b = binary.AppendUvarint(b, l.used[packetID])
 	}
 	return b
 }
@@ -59,7 +59,7 @@ func (ls packetIDTables) decode(d *entry.Decoder) {
 func (l *packetIDTable) decode(d *entry.Decoder) {
 	l.high = d.Uvarint()
 	for n := d.Count(2); n > 0 && d.Err == nil; n-- {
-		number := d.PacketID()
-		l.use(number, d.Uvarint())
+		packetID := d.PacketID()
+		l.use(packetID, d.Uvarint())
 	}
 }

@@ -13,23 +13,23 @@ import (
 	"github.com/trivium-mq/trivium/sharegroup"
 )
 
-// SetLimits replaces the limits of a share group, unless a call of a higher
-// revision was there before: CodeNotFound, CodeInvalid. What is beyond the new
-// limits goes at once; a new message TTL applies only to records appended later.
+// SetLimits replaces a group's limits unless a higher revision was applied. Excess
+// records are dropped immediately; a new TTL applies only to later records. Errors:
+// CodeNotFound, CodeInvalid.
 func (g *Group) SetLimits(ctx context.Context, id GroupID, l kernel.Limits, revision uint64) error {
 	if err := checkLimits(&l); err != nil {
 		return err
 	}
 	_, err := g.do(ctx, setLimitsCommand(id, &l, revision))
 	if err == nil {
-		g.takenIn(id)
+		g.awaitShard(id)
 	}
 	return err
 }
 
-// takenIn waits until the shard goes by what has been applied to a group.
-func (g *Group) takenIn(id GroupID) {
-	if sh := g.machine.share(id); sh != nil {
+// awaitShard waits until the group's shard has processed all applied changes.
+func (g *Group) awaitShard(id GroupID) {
+	if sh := g.fsm.share(id); sh != nil {
 		sh.topic.shard.call(func() {})
 	}
 }
@@ -37,9 +37,9 @@ func (g *Group) takenIn(id GroupID) {
 // Limits returns the limits of a group, false if it does not exist or none were
 // ever given.
 func (g *Group) Limits(id GroupID) (kernel.Limits, bool) {
-	g.machine.table.mu.RLock()
-	defer g.machine.table.mu.RUnlock()
-	if sh := g.machine.groups[id]; sh != nil && sh.spec.Limits != nil {
+	g.fsm.table.mu.RLock()
+	defer g.fsm.table.mu.RUnlock()
+	if sh := g.fsm.groups[id]; sh != nil && sh.spec.Limits != nil {
 		return *sh.spec.Limits, true
 	}
 	return kernel.NoLimits(), false
@@ -94,7 +94,7 @@ func decodeLimits(d *entry.Decoder) *kernel.Limits {
 }
 
 // setLimits is the machine's part of SetLimits.
-func (m *machine) setLimits(d *entry.Decoder) (res commandResult) {
+func (m *fsm) setLimits(d *entry.Decoder) (res commandResult) {
 	id, revision := GroupID(d.Uvarint()), d.Uvarint()
 	l := decodeLimits(d)
 	if d.Err != nil {
@@ -119,7 +119,7 @@ type limitsChange struct {
 }
 
 // limit gives a group its limits.
-func (m *machine) limit(g *share, l *kernel.Limits, revision uint64) {
+func (m *fsm) limit(g *shareGroup, l *kernel.Limits, revision uint64) {
 	if ttl := messageTTL(g.spec.Limits); ttl != l.MessageTTL {
 		g.ttlHistory = g.ttlHistory.closed(g.topic.parts, ttl)
 	}
@@ -127,12 +127,11 @@ func (m *machine) limit(g *share, l *kernel.Limits, revision uint64) {
 	g.spec.Limits, g.limited = l, revision
 	m.table.mu.Unlock()
 	g.topic.measure(m.time)
-	m.tell(g.topic.shard, event{kind: evLimits, share: g, limits: &limitsChange{l, g.ttlHistory}})
+	m.emit(g.topic.shard, event{kind: evLimits, share: g, limits: &limitsChange{l, g.ttlHistory}})
 }
 
-// measure decides what has to be known of the records of a topic: when they
-// came, if a group has a time to live, and how large they are, if one refuses
-// publishes by size.
+// measure enables append-time tracking if a group has a TTL, and size tracking if one
+// rejects publishes by size.
 func (t *topic) measure(now int64) {
 	var ttl timeScale
 	include := func(d time.Duration) {
@@ -166,7 +165,7 @@ func (t *topic) measure(now int64) {
 		}
 		p.ttl = ttl
 	}
-	t.tally.measure(t.parts, sized)
+	t.byteCounter.measure(t.parts, sized)
 }
 
 // untimed is the time of an arrivals index that is not maintained. It lies in the
@@ -177,7 +176,7 @@ const untimed = never / 2
 func (p *partition) hasTTL() bool { return p.ttl.marks > 0 }
 
 // setLimits applies limits to a share; nil means none.
-func (sh *share) setLimits(l *kernel.Limits) {
+func (sh *shareGroup) setLimits(l *kernel.Limits) {
 	sh.limits = kernel.NoLimits()
 	p := &sh.policy
 	p.Limit = sharegroup.Limit{}
@@ -194,8 +193,8 @@ func (sh *share) setLimits(l *kernel.Limits) {
 	p.DeadLetter, p.CountFailed = sh.limits.DeadLetter, sh.limits.CountReturns
 }
 
-// limited follows new limits.
-func (s *shard) limited(sh *share, change *limitsChange) {
+// applyLimits updates a group after a limit change.
+func (s *shard) applyLimits(sh *shareGroup, change *limitsChange) {
 	if sh.gone {
 		return
 	}
@@ -207,52 +206,51 @@ func (s *shard) limited(sh *share, change *limitsChange) {
 	for _, w := range sh.windows {
 		w.sizes = nil // made anew if they are needed
 	}
-	sh.weighAll()
-	s.mind(sh)
+	sh.recountBytes()
+	s.updateEnforcement(sh)
 	s.guard(sh)
 	s.queue(sh)
 }
 
-// bounded says whether somebody has to look after the share although nobody
-// takes from it.
-func (sh *share) bounded() bool {
+// bounded reports whether the group's limits need enforcing even without consumers.
+func (sh *shareGroup) bounded() bool {
 	l := &sh.limits
-	return l.MessageTTL >= 0 || l.MaxLength >= 0 || l.MaxBytes >= 0 || len(sh.orphans) > 0 ||
+	return l.MessageTTL >= 0 || l.MaxLength >= 0 || l.MaxBytes >= 0 || len(sh.abandoned) > 0 ||
 		slices.ContainsFunc(sh.windows, sh.mayExpire)
 }
 
-// mind looks after a share from now on, or no more, as is needed.
-func (s *shard) mind(sh *share) {
+// updateEnforcement starts or stops enforcing a group's limits.
+func (s *shard) updateEnforcement(sh *shareGroup) {
 	if s.term == 0 || sh.gone {
 		return
 	}
 	need := sh.bounded()
-	if need == sh.minded {
+	if need == sh.enforced {
 		return
 	}
-	if sh.minded = need; need {
+	if sh.enforced = need; need {
 		s.activate(sh)
-		s.enroll(sh)
+		s.subscribe(sh)
 		s.queue(sh)
 		return
 	}
 	s.dues.remove(sh)
-	if len(sh.members) == 0 {
+	if len(sh.consumers) == 0 {
 		s.deactivate(sh)
 	}
 }
 
-// tend holds a share to its limits, after members have had their turn.
-func (s *shard) tend(sh *share) {
+// enforceLimits applies length limits and TTLs after delivery.
+func (s *shard) enforceLimits(sh *shareGroup) {
 	if sh.group == nil || s.finished {
 		return
 	}
 	if sh.group.Demand() == 0 {
 		for _, w := range sh.windows {
-			w.promised = 0
+			w.reservedTo = 0
 		}
 	}
-	s.shorten(sh) // first, because it changes which record expires next
+	s.enforceLength(sh) // first, because it changes which record expires next
 	now, due := s.clock.wall(), int64(never)
 	for _, w := range sh.windows {
 		due = min(due, s.expireHead(sh, w, now))
@@ -260,9 +258,9 @@ func (s *shard) tend(sh *share) {
 	s.dues.set(sh, due)
 }
 
-// shorten drops the oldest records of a share that is too long. While members
-// are there who will take them, it is not.
-func (s *shard) shorten(sh *share) {
+// enforceLength drops the oldest records of an overlong queue. Records that waiting
+// consumers will take do not count.
+func (s *shard) enforceLength(sh *shareGroup) {
 	l := &sh.limits
 	if l.Overflow != kernel.DropHead || l.MaxLength < 0 && l.MaxBytes < 0 || sh.group.Demand() > 0 && !sh.stalled {
 		return
@@ -286,8 +284,8 @@ func (s *shard) shorten(sh *share) {
 	}
 }
 
-// dropOldest drops up to n records where most are.
-func (s *shard) dropOldest(sh *share, n int64) int64 {
+// dropOldest drops up to n records from the longest partition.
+func (s *shard) dropOldest(sh *shareGroup, n int64) int64 {
 	w := sh.longest()
 	if w == nil {
 		return 0
@@ -295,14 +293,14 @@ func (s *shard) dropOldest(sh *share, n int64) int64 {
 	return s.drop(sh, w, min(n, w.Ready()))
 }
 
-func (s *shard) drop(sh *share, w *window, n int64) int64 {
-	n = w.Bury(sharegroup.MaxOffset, min(n, sh.room()), sharegroup.MaxLen)
+func (s *shard) drop(sh *shareGroup, w *window, n int64) int64 {
+	n = w.EvictOldest(sharegroup.MaxOffset, min(n, sh.deadLetterCapacity()), sharegroup.MaxLen)
 	s.countDead(sh, kernel.DiscardMaxLength, n)
 	return n
 }
 
 // longest returns the window that has most ready, nil if none has anything.
-func (sh *share) longest() (longest *window) {
+func (sh *shareGroup) longest() (longest *window) {
 	most := int64(0)
 	for _, w := range sh.windows {
 		if n := w.Ready(); n > most {
@@ -312,11 +310,10 @@ func (sh *share) longest() (longest *window) {
 	return longest
 }
 
-// appendAllLimits and appendTimes encode what limits add to the machine's tables: of
-// the groups that have some, and of the partitions of which it is known when records
-// came, or that have records with an expiry.
-func appendAllLimits(b []byte, groups []*share) []byte {
-	slices.SortFunc(groups, func(a, b *share) int { return cmp.Compare(a.id, b.id) })
+// appendAllLimits encodes the limits of all groups that have any. appendTimes encodes
+// the partitions' time indexes and expiry marks.
+func appendAllLimits(b []byte, groups []*shareGroup) []byte {
+	slices.SortFunc(groups, func(a, b *shareGroup) int { return cmp.Compare(a.id, b.id) })
 	b = binary.AppendUvarint(b, uint64(len(groups)))
 	for _, g := range groups {
 		b = binary.AppendUvarint(b, uint64(g.id))
@@ -336,26 +333,26 @@ func appendTimes(b []byte, parts []*partition) []byte {
 	return b
 }
 
-// decodeLimits reads what they wrote. The caller holds the table's lock.
-func (m *machine) decodeLimits(d *entry.Decoder) {
+// decodeLimits reads the limits and time indexes. The caller holds the table's lock.
+func (m *fsm) decodeLimits(d *entry.Decoder) {
 	for n := d.Count(12); n > 0 && d.Err == nil; n-- {
 		g, revision, l := m.groups[GroupID(d.Uvarint())], d.Uvarint(), decodeLimits(d)
 		if g == nil || d.Err != nil {
-			d.Fail("limits of a group that is not there")
+			d.Fail("limits for an unknown group")
 			return
 		}
 		g.spec.Limits, g.limited, g.ttlHistory = l, revision, decodeTTLHistory(d)
-		m.tell(g.topic.shard, event{kind: evLimits, share: g, limits: &limitsChange{l, g.ttlHistory}})
+		m.emit(g.topic.shard, event{kind: evLimits, share: g, limits: &limitsChange{l, g.ttlHistory}})
 	}
 	for n := d.Count(4); n > 0 && d.Err == nil; n-- {
 		p, expiring := m.parts[PartitionID(d.Uvarint())], d.Offset()
 		if p == nil || d.Err != nil {
-			d.Fail("ages of a partition that is not there")
+			d.Fail("time index for an unknown partition")
 			return
 		}
 		p.expiring = expiring
 		p.arrivals.decode(d, ttlMarks)
-		m.tell(p.topic.shard, event{kind: evExtended, part: p, n: expiring})
+		m.emit(p.topic.shard, event{kind: evExtended, part: p, n: expiring})
 	}
 	for _, t := range m.topics {
 		t.measure(m.time)

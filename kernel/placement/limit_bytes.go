@@ -7,9 +7,8 @@ import (
 	"github.com/trivium-mq/trivium/storage/record"
 )
 
-// sizes knows the payload bytes of the records of a window, in a group whose
-// bytes are limited: 8 bytes for each record from the floor on. They are read
-// when they are first asked for, and as records come.
+// sizes holds cumulative payload sizes for a byte-limited window, 8 bytes per record
+// from the ack floor. It is filled on first use and as records arrive.
 type sizes struct {
 	base int64   // offset of the first
 	sums []int64 // sums[i] is the bytes of the records base..base+i
@@ -30,24 +29,24 @@ func (z *sizes) size(first, last int64) int64 { return z.to(last+1) - z.to(first
 // measured returns the sizes of the records below end.
 func (w *window) measured(end int64) *sizes {
 	if w.sizes == nil {
-		w.sizes = &sizes{base: w.Floor()}
+		w.sizes = &sizes{base: w.AckFloor()}
 	}
 	z := w.sizes
-	if gone := w.Floor() - z.base; gone > 1024 && gone > int64(len(z.sums))/2 {
+	if gone := w.AckFloor() - z.base; gone > 1024 && gone > int64(len(z.sums))/2 {
 		z.forget(min(gone, int64(len(z.sums))))
 	}
 	next := z.base + int64(len(z.sums))
 	if next >= end {
 		return z
 	}
-	if w.look == nil {
-		w.look = w.part.log.Cursor()
+	if w.peekCursor == nil {
+		w.peekCursor = w.part.log.Cursor()
 	}
 	sum := z.to(next)
 	for next < end {
-		w.look.SeekTo(next)
-		v, err := w.look.Next()
-		reach, size := end, int64(0) // what cannot be read has no size
+		w.peekCursor.SeekTo(next)
+		v, err := w.peekCursor.Next()
+		reach, size := end, int64(0) // unreadable records count as empty
 		switch {
 		case err != nil:
 			last, _ := badEnd(err, next)
@@ -65,7 +64,7 @@ func (w *window) measured(end int64) *sizes {
 			next++
 		}
 	}
-	w.rest()
+	w.releasePeek()
 	return z
 }
 
@@ -79,7 +78,7 @@ func (z *sizes) forget(n int64) {
 	z.base, z.sums = z.base+n, sums
 }
 
-// readyBytes returns the payload bytes of what is available in a window.
+// readyBytes returns the payload size of a window's available records.
 func (w *window) readyBytes() (n int64) {
 	if !w.Leading() {
 		return 0
@@ -91,7 +90,7 @@ func (w *window) readyBytes() (n int64) {
 	return n
 }
 
-func (sh *share) readyBytes() (n int64) {
+func (sh *shareGroup) readyBytes() (n int64) {
 	for _, w := range sh.windows {
 		n += w.readyBytes()
 	}
@@ -113,23 +112,23 @@ func (w *window) over(bytes int64) (n int64) {
 	return n
 }
 
-// tally counts the payload bytes appended to a topic since it was begun, while a
-// group refuses publishes by size.
-type tally struct {
+// byteCounter counts the payload bytes appended to a topic while one of its groups
+// rejects publishes by size.
+type byteCounter struct {
 	on    atomic.Bool
 	mu    sync.Mutex
 	bytes int64
 	scan  *scan // nil until it is on
 }
 
-// scan is what it takes to look at batches.
+// scan holds scratch state for decoding batches.
 type scan struct {
 	d  record.Decompressor
 	it record.Iter
 }
 
 // measure begins or ends the count.
-func (t *tally) measure(parts []*partition, on bool) {
+func (t *byteCounter) measure(parts []*partition, on bool) {
 	if t.on.Load() == on {
 		return
 	}
@@ -140,21 +139,21 @@ func (t *tally) measure(parts []*partition, on bool) {
 		t.scan = new(scan)
 	}
 	for _, p := range parts {
-		p.tallied = p.log.End()
+		p.counted = p.log.End()
 	}
 	t.on.Store(on)
 }
 
 // add counts a batch that ends at end.
-func (t *tally) add(p *partition, batch []byte, end int64) {
+func (t *byteCounter) add(p *partition, batch []byte, end int64) {
 	n := payload(batch, &t.scan.it, &t.scan.d)
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.bytes += n
-	p.tallied = end
+	p.counted = end
 }
 
-func (t *tally) load() int64 {
+func (t *byteCounter) load() int64 {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return t.bytes

@@ -9,19 +9,18 @@ import (
 )
 
 // errQueueFull is the outcome of a publish that a full queue refuses.
-var errQueueFull = &kernel.Error{Code: kernel.CodeLimit, Object: "queue", Detail: "a queue that the message was routed to is full and rejects it"}
+var errQueueFull = &kernel.Error{Code: kernel.CodeLimit, Object: "queue", Detail: "rejected by a full queue (x-max-length or x-max-length-bytes)"}
 
-// IsQueueFull says whether an outcome is the refusal of a full queue, and not of
-// a node that is short of something.
+// IsQueueFull reports whether err is a rejection by a full queue rather than a resource
+// alarm.
 func IsQueueFull(err error) bool { return err == error(errQueueFull) }
 
-// brim refuses publishes to a share that is full. The shard says how many records
-// of the topic are not ready any more, as of one moment; what has been appended
-// since, and what is on its way, counts as ready. So it errs on the safe side, by
-// no more than what is in flight, and not at all for a publisher that waits for
-// its confirms.
-type brim struct {
-	share       *share
+// maxLengthGuard rejects publishes to a full queue. The shard reports how many records
+// are no longer ready; all others, including uncommitted ones, count as ready. The
+// estimate is high by at most the in-flight amount, and exact for a publisher that waits
+// for confirms.
+type maxLengthGuard struct {
+	share       *shareGroup
 	max         int64 // records, negative is no bound
 	maxBytes    int64
 	deadLetters bool // a record that is refused is dead-lettered
@@ -31,49 +30,49 @@ type brim struct {
 	pending, pendingBytes int64 // accepted and not applied; under the proposer's mutex
 }
 
-// guarded is what a flight holds against a gate.
+// guarded is the amount that a proposal holds against a guard.
 type guarded struct {
-	gate  *brim
+	guard *maxLengthGuard
 	n     int64
 	bytes int64
 }
 
 // full says whether n records of so many bytes are too much. The proposer's mutex
 // is held.
-func (g *brim) full(n, bytes int64) bool {
+func (g *maxLengthGuard) full(n, bytes int64) bool {
 	t := g.share.topic
 	if g.max >= 0 && t.ends.Load()-g.gone.Load()+g.pending+n > g.max {
 		return true
 	}
-	return g.maxBytes >= 0 && t.tally.load()-g.goneBytes.Load()+g.pendingBytes+bytes > g.maxBytes
+	return g.maxBytes >= 0 && t.byteCounter.load()-g.goneBytes.Load()+g.pendingBytes+bytes > g.maxBytes
 }
 
-// guard makes, changes or removes the gate of a share, as its limits are.
-func (s *shard) guard(sh *share) {
+// guard creates, updates or removes a group's length guard.
+func (s *shard) guard(sh *shareGroup) {
 	l := &sh.limits
 	if s.term == 0 || sh.gone || sh.group == nil || l.Overflow == kernel.DropHead || l.MaxLength < 0 && l.MaxBytes < 0 {
 		s.unguard(sh)
 		return
 	}
-	old := sh.gate
-	sh.gate = &brim{
+	old := sh.guard
+	sh.guard = &maxLengthGuard{
 		share: sh, max: l.MaxLength, maxBytes: l.MaxBytes,
 		deadLetters: l.Overflow == kernel.RejectPublishDeadLetter && l.DeadLetter,
 	}
 	sh.extend()
-	sh.tell(sh.gate)
-	s.prop.guard(sh.topic.lane.parts, old, sh.gate)
+	sh.updateGuard(sh.guard)
+	s.prop.guard(sh.topic.state.parts, old, sh.guard)
 }
 
-func (s *shard) unguard(sh *share) {
-	if sh.gate != nil {
-		s.prop.guard(sh.topic.lane.parts, sh.gate, nil)
-		sh.gate = nil
+func (s *shard) unguard(sh *shareGroup) {
+	if sh.guard != nil {
+		s.prop.guard(sh.topic.state.parts, sh.guard, nil)
+		sh.guard = nil
 	}
 }
 
-// tell brings a gate up to date.
-func (sh *share) tell(g *brim) {
+// updateGuard reports the group's current counts to its guard.
+func (sh *shareGroup) updateGuard(g *maxLengthGuard) {
 	if sh.group == nil {
 		return
 	}
@@ -84,10 +83,10 @@ func (sh *share) tell(g *brim) {
 	ready := sh.group.Ready()
 	wanted := max(0, sh.group.Demand()-ready) // members will take so many more at once
 	dead := int64(0)
-	if sh.limits.AtLeastOnce { // they take up room until their dead letters are safe
+	if sh.limits.AtLeastOnce { // pending dead letters count until stored
 		dead = sh.waitingDead()
 	}
-	if sh.room() == 0 || dead > 0 && g.max >= 0 && dead >= g.max || g.maxBytes >= 0 && sh.graveBytes > 0 && sh.graveBytes >= g.maxBytes {
+	if sh.deadLetterCapacity() == 0 || dead > 0 && g.max >= 0 && dead >= g.max || g.maxBytes >= 0 && sh.deadLetterBytes > 0 && sh.deadLetterBytes >= g.maxBytes {
 		wanted = 0
 	}
 	g.gone.Store(ends - ready - dead + wanted)
@@ -98,13 +97,13 @@ func (sh *share) tell(g *brim) {
 
 // goneBytes returns how many of the bytes that the topic has counted are not
 // ready.
-func (sh *share) goneBytes(wanted bool) int64 {
-	t := &sh.topic.tally
+func (sh *shareGroup) goneBytes(wanted bool) int64 {
+	t := &sh.topic.byteCounter
 	t.mu.Lock()
 	gone := t.bytes
 	at := make([]int64, len(sh.windows))
 	for i, w := range sh.windows {
-		at[i] = w.part.tallied
+		at[i] = w.part.counted
 	}
 	t.mu.Unlock()
 	for i, w := range sh.windows {
@@ -114,12 +113,12 @@ func (sh *share) goneBytes(wanted bool) int64 {
 	if wanted {
 		gone += sh.limits.MaxBytes
 	}
-	return gone - sh.graveBytes
+	return gone - sh.deadLetterBytes
 }
 
-// guard replaces a gate of partitions by another one. What is in flight stays
-// with the old one's count: it is resolved soon.
-func (p *proposer) guard(parts []*partition, old, new *brim) {
+// guard replaces a guard on its partitions. In-flight amounts stay with the old one
+// until they resolve.
+func (p *proposer) guard(parts []*partition, old, new *maxLengthGuard) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if old != nil && new != nil {
@@ -127,24 +126,24 @@ func (p *proposer) guard(parts []*partition, old, new *brim) {
 	}
 	replace := func(list []guarded) {
 		for i := range list {
-			if list[i].gate == old && new != nil {
-				list[i].gate = new
+			if list[i].guard == old && new != nil {
+				list[i].guard = new
 			}
 		}
 	}
 	if old != nil {
-		for _, f := range p.flights {
+		for _, f := range p.proposals {
 			replace(f.guards)
 		}
 		for _, d := range append(p.full, p.open) {
-			replace(d.flight.guards)
+			replace(d.proposal.guards)
 		}
 	}
 	for _, part := range parts {
 		t := p.tailOf(part.id)
-		t.gates = slices.DeleteFunc(slices.Clone(t.gates), func(g *brim) bool { return g == old || g == new })
+		t.guards = slices.DeleteFunc(slices.Clone(t.guards), func(g *maxLengthGuard) bool { return g == old || g == new })
 		if new != nil {
-			t.gates = append(t.gates, new)
+			t.guards = append(t.guards, new)
 		}
 	}
 }
@@ -152,7 +151,7 @@ func (p *proposer) guard(parts []*partition, old, new *brim) {
 // refuses says whether a target of a set is full. The mutex is held.
 func (p *proposer) refuses(set *TargetSet, n, bytes int64) bool {
 	for _, t := range set.tails {
-		for _, g := range t.gates {
+		for _, g := range t.guards {
 			if g.full(n, bytes) {
 				return true
 			}
@@ -161,17 +160,16 @@ func (p *proposer) refuses(set *TargetSet, n, bytes int64) bool {
 	return false
 }
 
-// enter counts what has been accepted at the gates it came through. The mutex is
-// held.
-func (p *proposer) enter(set *TargetSet, f *flight, n, bytes int64) {
+// enter counts an accepted publish against its guards. The mutex must be held.
+func (p *proposer) enter(set *TargetSet, f *proposal, n, bytes int64) {
 	for _, t := range set.tails {
-		for _, g := range t.gates {
+		for _, g := range t.guards {
 			g.pending += n
 			g.pendingBytes += bytes
-			i := slices.IndexFunc(f.guards, func(x guarded) bool { return x.gate == g })
+			i := slices.IndexFunc(f.guards, func(x guarded) bool { return x.guard == g })
 			if i < 0 {
 				i = len(f.guards)
-				f.guards = append(f.guards, guarded{gate: g})
+				f.guards = append(f.guards, guarded{guard: g})
 			}
 			f.guards[i].n += n
 			f.guards[i].bytes += bytes
@@ -179,21 +177,21 @@ func (p *proposer) enter(set *TargetSet, f *flight, n, bytes int64) {
 	}
 }
 
-// release takes a flight that is resolved off its gates. The mutex is held.
-func (p *proposer) release(f *flight) {
+// release subtracts a resolved proposal from its guards. The mutex must be held.
+func (p *proposer) release(f *proposal) {
 	for _, x := range f.guards {
-		x.gate.pending -= x.n
-		x.gate.pendingBytes -= x.bytes
+		x.guard.pending -= x.n
+		x.guard.pendingBytes -= x.bytes
 	}
 	clear(f.guards)
 	f.guards = f.guards[:0]
 }
 
-// sizeOf returns what a ready batch counts at the gates of a set.
+// sizeOf returns the amount that an encoded batch counts against guards.
 func (p *proposer) sizeOf(set *TargetSet, raw []byte) (n, bytes int64) {
 	p.mu.Lock()
 	sized := slices.ContainsFunc(set.tails, func(t *tail) bool {
-		return slices.ContainsFunc(t.gates, func(g *brim) bool { return g.maxBytes >= 0 })
+		return slices.ContainsFunc(t.guards, func(g *maxLengthGuard) bool { return g.maxBytes >= 0 })
 	})
 	p.mu.Unlock()
 	if sized {
@@ -203,8 +201,8 @@ func (p *proposer) sizeOf(set *TargetSet, raw []byte) (n, bytes int64) {
 	return int64(record.Count(raw)), bytes
 }
 
-// appendPartly appends to the targets of a set that are not full. The outcome is
-// errQueueFull whatever becomes of that.
+// appendPartly appends to the targets that are not full. The outcome is always
+// errQueueFull.
 func (g *Group) appendPartly(p *publication) error {
 	for {
 		open, full := g.prop.split(p.set, int64(len(p.r.Value)))
@@ -216,7 +214,7 @@ func (g *Group) appendPartly(p *publication) error {
 		case len(open) > 0:
 			p.set = g.Targets(open...)
 		case p.command != nil:
-			p.set = nil // the writes are left
+			p.set = nil // only the KV writes remain
 		default:
 			if p.done != nil {
 				p.done.Completed(p.token, kernel.Result{Offset: -1})
@@ -230,9 +228,9 @@ func (g *Group) appendPartly(p *publication) error {
 	}
 }
 
-// Full returns the error of IsQueueFull if a target is full and rejects a record, as of
-// now, and makes its dead letters then: who has the record in several groups or in none
-// asks those to which it is appended last.
+// Full returns the IsQueueFull error, and dead-letters the record, if a target would
+// reject it now. An atomic publish calls it on later data groups before its first
+// append.
 func (g *Group) Full(set *TargetSet, r *kernel.Record) error {
 	_, full := g.prop.split(set, int64(len(r.Value)))
 	if len(full) == 0 {
@@ -243,32 +241,30 @@ func (g *Group) Full(set *TargetSet, r *kernel.Record) error {
 }
 
 // refused makes the dead letters of a record that full queues have refused.
-func (g *Group) refused(full []*brim, r *kernel.Record) {
+func (g *Group) refused(full []*maxLengthGuard, r *kernel.Record) {
 	for _, x := range full {
 		if x.deadLetters {
-			g.buryRefused(x.share, r)
+			g.deadLetterRejected(x.share, r)
 		}
 	}
 }
 
-// split returns which targets of a set have room for a record, and the gates of
-// those that have not.
-func (p *proposer) split(set *TargetSet, bytes int64) (open []PartitionID, full []*brim) {
+// split returns the targets with capacity and the guards of the full ones.
+func (p *proposer) split(set *TargetSet, bytes int64) (open []PartitionID, full []*maxLengthGuard) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for i, t := range set.tails {
-		at := slices.IndexFunc(t.gates, func(g *brim) bool { return g.full(1, bytes) })
+		at := slices.IndexFunc(t.guards, func(g *maxLengthGuard) bool { return g.full(1, bytes) })
 		if at < 0 {
 			open = append(open, set.parts[i])
 		} else {
-			full = append(full, t.gates[at])
+			full = append(full, t.guards[at])
 		}
 	}
 	return open, full
 }
 
-// overflowed is the completion of a publish that a full queue has refused: that
-// is its outcome, when the other queues have theirs.
+// overflowed reports errQueueFull once the other targets have completed.
 type overflowed struct {
 	to    kernel.Completion
 	token uint64

@@ -60,7 +60,7 @@ func comesTrue(ok func() bool) bool {
 	return true
 }
 
-func take(t testing.TB, m *Member, n int) (list []uint64) {
+func take(t testing.TB, m *Consumer, n int) (list []uint64) {
 	t.Helper()
 	must(t, m.Acquire(n, func(batch []kernel.Delivery, _ int64) {
 		for _, d := range batch {
@@ -96,7 +96,7 @@ func TestMessageTTLIsKept(t *testing.T) {
 	both(t, func(t *testing.T, g *Group) {
 		parts, id := queue(t, g, 1, 1, kernel.RetainDay)
 		s := newSink()
-		m := join(t, g, id, kernel.MemberOptions{}, s)
+		m := join(t, g, id, kernel.ConsumerOptions{}, s)
 		m.Credit(2)
 		const ttl = 50 * time.Millisecond
 		must(t, g.SetLimits(soon(t), id, *limited(func(l *kernel.Limits) { l.MessageTTL = ttl }), 2))
@@ -119,7 +119,7 @@ func TestHeldRecordsDoNotExpire(t *testing.T) {
 	both(t, func(t *testing.T, g *Group) {
 		parts, id := queue(t, g, 1, 1, kernel.RetainDay)
 		s := newSink()
-		join(t, g, id, kernel.MemberOptions{}, s).Credit(1)
+		join(t, g, id, kernel.ConsumerOptions{}, s).Credit(1)
 		must(t, g.SetLimits(soon(t), id, *limited(func(l *kernel.Limits) { l.MessageTTL = 50 * time.Millisecond }), 2))
 		publish(t, g, g.Targets(parts...), 0, 2)
 		s.wait(t, 1)
@@ -153,20 +153,20 @@ func TestTTLZero(t *testing.T) {
 			send(0)
 			readySoon(t, g, id, 0)
 			s := newSink()
-			m := join(t, g, id, kernel.MemberOptions{}, s)
+			m := join(t, g, id, kernel.ConsumerOptions{}, s)
 			m.Credit(2)
 			send(1)
 			send(2)
 			send(3) // beyond the credit
 			got := s.wait(t, 2)
-			if got[0].number != 1 || got[1].number != 2 {
+			if got[0].packetID != 1 || got[1].packetID != 2 {
 				t.Fatalf("got %+v", got)
 			}
 			readySoon(t, g, id, 0)
 			m.Settle(kernel.Release, 0, 1, 1)
 			m.Credit(1)
 			send(4)
-			if got := s.wait(t, 3); got[2].number != 4 {
+			if got := s.wait(t, 3); got[2].packetID != 4 {
 				t.Fatalf("got %+v", got)
 			}
 			if n := g.cfg.Discards.Count(kernel.DiscardExpired); n != 3 {
@@ -189,7 +189,7 @@ func TestOwnExpiryWithoutConsumer(t *testing.T) {
 		}
 		a.wait(t, 3)
 		readySoon(t, g, id, 2) // the third is behind the second
-		m := join(t, g, id, kernel.MemberOptions{Pull: true}, nil)
+		m := join(t, g, id, kernel.ConsumerOptions{Pull: true}, nil)
 		if got := take(t, m, 3); !slices.Equal(got, []uint64{1}) {
 			t.Fatalf("got %v", got)
 		}
@@ -226,7 +226,7 @@ func TestSetLimits(t *testing.T) {
 func TestDropHead(t *testing.T) {
 	both(t, func(t *testing.T, g *Group) {
 		part, id := limitedQueue(t, g, 1, limited(func(l *kernel.Limits) { l.MaxLength = 3 }))
-		m := join(t, g, id, kernel.MemberOptions{Pull: true}, nil)
+		m := join(t, g, id, kernel.ConsumerOptions{Pull: true}, nil)
 		publish(t, g, g.Targets(part), 0, 2)
 		if got := take(t, m, 2); len(got) != 2 {
 			t.Fatalf("got %v", got)
@@ -261,7 +261,7 @@ func TestMaxBytes(t *testing.T) {
 	n.close(g)
 	g = n.open()
 	publish(t, g, g.Targets(part), 10, 11)
-	m := join(t, g, id, kernel.MemberOptions{Pull: true}, nil)
+	m := join(t, g, id, kernel.ConsumerOptions{Pull: true}, nil)
 	if got := take(t, m, 10); !slices.Equal(got, []uint64{8, 9, 10}) {
 		t.Fatalf("got %v", got)
 	}
@@ -297,7 +297,7 @@ func TestRejectPublish(t *testing.T) {
 				if ready, _, _ := g.Count(other); ready != 1 {
 					t.Fatal("the other target has not got it")
 				}
-				m := join(t, g, id, kernel.MemberOptions{Pull: true}, nil)
+				m := join(t, g, id, kernel.ConsumerOptions{Pull: true}, nil)
 				if got := take(t, m, 10); !slices.Equal(got, []uint64{0, 1, 2}) {
 					t.Fatalf("got %v", got)
 				}
@@ -322,7 +322,7 @@ type cemetery struct {
 	stopped bool
 }
 
-func (c *cemetery) bury(b *Burial) {
+func (c *cemetery) bury(b *DeadLetterBatch) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for i, l := range b.Letters {
@@ -355,17 +355,17 @@ func (c *cemetery) wait(t testing.TB, want ...string) {
 // tried again.
 func TestDeadLetters(t *testing.T) {
 	c := &cemetery{refuse: 1}
-	g, err := OpenVolatile(Config{Shards: 2, Logger: zerolog.Nop(), Bury: c.bury})
+	g, err := OpenVolatile(Config{Shards: 2, Logger: zerolog.Nop(), OnDeadLetters: c.bury})
 	must(t, err)
 	t.Cleanup(g.Close)
 	part, id := limitedQueue(t, g, 1, limited(func(l *kernel.Limits) { l.MaxLength, l.DeadLetter, l.DeliveryLimit = 2, true, 0 }))
 	publish(t, g, g.Targets(part), 0, 3)
 	c.wait(t, "0 maxlen")
-	m := join(t, g, id, kernel.MemberOptions{Pull: true}, nil)
+	m := join(t, g, id, kernel.ConsumerOptions{Pull: true}, nil)
 	if got := take(t, m, 10); len(got) != 2 {
 		t.Fatalf("got %v", got)
 	}
-	m.Settle(kernel.Refuse, 0, 1, 1)
+	m.Settle(kernel.Reject, 0, 1, 1)
 	c.wait(t, "0 maxlen", "1 rejected")
 	m.Settle(kernel.Release, 0, 2, 2)
 	c.wait(t, "0 maxlen", "1 rejected", "2 delivery_limit")
@@ -406,7 +406,7 @@ func TestLimitsSurvive(t *testing.T) {
 	}
 	before, _, _ := g.Count(id)
 	pass(11 * time.Minute)
-	m := join(t, g, id, kernel.MemberOptions{Pull: true}, nil)
+	m := join(t, g, id, kernel.ConsumerOptions{Pull: true}, nil)
 	take(t, m, 0)
 	if ready, _, _ := g.Count(id); ready != before-10 {
 		t.Fatalf("%d of %d ready", ready, before)

@@ -16,39 +16,39 @@ import (
 	"github.com/trivium-mq/trivium/storage/record"
 )
 
-// machine is the replicated state machine: it reads nothing but the entries,
-// calls no adapter and does no I/O. mu is held during Apply, and by the sealer
-// when it installs a segment, which makes them one writer of the log.
-type machine struct {
-	mu    sync.Mutex
-	log   *slog.Log
-	shown atomic.Pointer[slog.Log] // log, for those who do not hold mu
+// fsm is the replicated state machine. It reads only log entries, calls no adapter and
+// does no I/O. Apply and the flusher's segment installation both hold mu, so the log has
+// one writer.
+type fsm struct {
+	mu     sync.Mutex
+	log    *slog.Log
+	logRef atomic.Pointer[slog.Log] // same as log, readable without mu
 	// open opens the log as of the last manifest; the others are of checkpoints
 	// that are kept.
 	open func(alone bool, kept ...*slog.Manifest) (*slog.Log, error)
-	// loadKeys replaces the keyed state by that of a checkpoint at index, of which
-	// the reader has what follows the state.
+	// loadKeys replaces the KV state with that of the checkpoint at index. rest is the
+	// remainder of its payload.
 	loadKeys func(chain kvstate.Chain, rest *bufio.Reader, index uint64) error
 	table
 
 	nextPartition PartitionID
 	nextGroup     GroupID
 	producers     dedup.Producers
-	ledgers       packetIDTables
+	packetIDs     packetIDTables
 	ids           dedup.IDTable
-	index         uint64 // of the entry applied last
+	index         uint64 // last applied index
 	term          uint64
-	time          int64 // of the entries, made monotonic
+	time          int64 // monotonic entry time
 	sinceSeal     atomic.Int64
 	nextSeal      int64
-	sealDue       bool // by a command of the entry that is being applied
+	sealDue       bool // requested by the current entry
 	mergeDue      []uint64
 
 	prop      *proposer
 	out       *completer
 	shards    []*shard
-	sealer    *sealer         // nil: nothing is sealed
-	puller    *repair.Fetcher // likewise
+	sealer    *sealer         // nil for an in-memory group
+	fetcher   *repair.Fetcher // nil for an in-memory group
 	sealBytes int64
 	metrics   *Metrics
 	discards  *kernel.Discards
@@ -56,19 +56,19 @@ type machine struct {
 	broken    bool
 	present   present
 
-	// Of the Apply that is running.
-	reader  entry.Reader
-	once    kernel.Once // of the next batch, see repeated
-	entry   raftgroup.Entry
-	body    *slog.Body
-	flight  *flight
-	touched []*partition
-	events  [][]event // by shard
-	landed  []errand
+	// State of the running Apply.
+	reader   entry.Reader
+	key      kernel.IdempotencyKey // idempotency key of the next batch
+	entry    raftgroup.Entry
+	body     *slog.Body
+	proposal *proposal
+	touched  []*partition
+	events   [][]event // by shard
+	landed   []task
 }
 
-func newMachine(shards []*shard, metrics *Metrics) *machine {
-	m := &machine{table: newTable(), nextPartition: 1, nextGroup: 1, shards: shards, metrics: metrics, ledgers: make(packetIDTables)}
+func newFSM(shards []*shard, metrics *Metrics) *fsm {
+	m := &fsm{table: newTable(), nextPartition: 1, nextGroup: 1, shards: shards, metrics: metrics, packetIDs: make(packetIDTables)}
 	m.producers.Init()
 	m.ids.Init(m.dedupWindow)
 	m.events = make([][]event, len(shards))
@@ -76,7 +76,7 @@ func newMachine(shards []*shard, metrics *Metrics) *machine {
 }
 
 // Apply applies committed entries: offsets are given here, and nowhere else.
-func (m *machine) Apply(entries []raftgroup.Entry) {
+func (m *fsm) Apply(entries []raftgroup.Entry) {
 	m.mu.Lock()
 	for i := range entries {
 		if m.broken {
@@ -84,9 +84,9 @@ func (m *machine) Apply(entries []raftgroup.Entry) {
 		}
 		if err := m.applyEntry(entries[i]); err != nil {
 			m.broken = true
-			if m.flight != nil { // nobody else answers it any more
-				m.flight.err = errUnknown
-				m.land()
+			if m.proposal != nil { // it would otherwise never complete
+				m.proposal.err = errUnknown
+				m.complete()
 			}
 			m.fail(fmt.Errorf("placement: apply entry %d: %w", entries[i].Index, err))
 		}
@@ -94,16 +94,16 @@ func (m *machine) Apply(entries []raftgroup.Entry) {
 	m.post()
 	seal := m.sealer != nil && m.sinceSeal.Load() >= m.nextSeal
 	if seal {
-		m.nextSeal += m.sealBytes / 4 // in case that the command gets lost
+		m.nextSeal += m.sealBytes / 4 // in case the command is lost
 	}
 	m.mu.Unlock()
 	if seal {
 		m.prop.command(sealCommand()) //nolint:errcheck // a later Apply asks again
 	}
-	m.prop.seal()
+	m.prop.sendDue()
 }
 
-func (m *machine) applyEntry(e raftgroup.Entry) error {
+func (m *fsm) applyEntry(e raftgroup.Entry) error {
 	r := &m.reader
 	if err := r.Reset(e.Data); err != nil {
 		return err
@@ -112,14 +112,14 @@ func (m *machine) applyEntry(e raftgroup.Entry) error {
 		m.term = e.Term
 		m.prop.reached(e.Term)
 	}
-	m.entry, m.index, m.body, m.flight = e, e.Index, nil, nil
+	m.entry, m.index, m.body, m.proposal = e, e.Index, nil, nil
 	m.time = max(m.time, r.Time)
 	if wallClock {
 		m.time = m.prop.clock.wall()
 	}
 	m.ids.Sweep(m.time)
 	if r.Boot == m.prop.boot {
-		m.flight = m.prop.applied(r.Counter)
+		m.proposal = m.prop.applied(r.Counter)
 	}
 	m.metrics.Entries.Add(1)
 	m.metrics.Bytes.Add(uint64(len(e.Data)))
@@ -132,12 +132,12 @@ func (m *machine) applyEntry(e raftgroup.Entry) error {
 	if r.Err != nil {
 		return r.Err
 	}
-	if m.flight != nil {
-		m.land()
+	if m.proposal != nil {
+		m.complete()
 	}
 	switch merge := m.mergeDue; {
 	case m.sealDue:
-		m.seal() // as of the whole entry: replay goes on with the next one
+		m.beginFlush() // after the whole entry, because replay resumes at the next
 	case merge != nil:
 		m.startMerge(merge)
 	}
@@ -145,37 +145,37 @@ func (m *machine) applyEntry(e raftgroup.Entry) error {
 	return nil
 }
 
-// land has the flight of the entry answered.
-func (m *machine) land() {
-	m.flight.index = m.entry.Index
-	m.landed = append(m.landed, errand{flight: m.flight})
-	m.flight = nil
+// complete queues the entry's proposal for the completer.
+func (m *fsm) complete() {
+	m.proposal.index = m.entry.Index
+	m.landed = append(m.landed, task{proposal: m.proposal})
+	m.proposal = nil
 }
 
-func (m *machine) applySection(s *entry.Section) error {
+func (m *fsm) applySection(s *entry.Section) error {
 	switch s.Kind {
 	case entry.SectionOnce:
-		s.Once.ID = m.once.ID
-		m.once = s.Once
-		return checkOnce(&s.Once)
+		s.Once.ID = m.key.ID
+		m.key = s.Once
+		return checkKey(&s.Once)
 	case entry.SectionID:
-		m.once.ID = s.Once.ID
+		m.key.ID = s.Once.ID
 	case entry.SectionBatch:
 		return m.applyBatch(s)
 	case entry.SectionSettlement:
 		if m.reader.Term != m.entry.Term && !staleSettlements {
-			return nil // made under another leadership: its overlay is gone
+			return nil // made in another term, whose in-flight state is gone
 		}
 		g, p := m.groups[s.Group], m.parts[s.Partition]
 		if g != nil && p != nil && p.topic == g.topic {
-			m.tell(g.topic.shard, event{kind: evSettled, share: g, part: p, data: s.Body})
+			m.emit(g.topic.shard, event{kind: evSettled, share: g, part: p, data: s.Body})
 		}
 	case entry.SectionTrim:
 		if p := m.parts[s.Partition]; p != nil && m.reader.Term == m.entry.Term {
 			p.log.Trim(s.Start)
 			p.age.trim(s.Start)
 			p.arrivals.trim(s.Start)
-			m.tell(p.topic.shard, event{kind: evTrimmed, part: p, n: p.log.Start()})
+			m.emit(p.topic.shard, event{kind: evTrimmed, part: p, n: p.log.Start()})
 		}
 	case entry.SectionCommand:
 		if m.outdated(s.Body) {
@@ -189,12 +189,12 @@ func (m *machine) applySection(s *entry.Section) error {
 
 // applyBatch gives a batch its offsets in each of its targets. Targets that do
 // not exist (any more) discard it.
-func (m *machine) applyBatch(s *entry.Section) error {
+func (m *fsm) applyBatch(s *entry.Section) error {
 	if err := checkBatch(s.Body); err != nil {
 		return fmt.Errorf("%w: %w", entry.ErrFormat, err)
 	}
 	res := batchResult{base: -1}
-	name := m.once.ID
+	name := m.key.ID
 	if m.repeated() {
 		s.Targets = s.Targets[:0]
 	}
@@ -223,8 +223,8 @@ func (m *machine) applyBatch(s *entry.Section) error {
 		}
 		m.link(p, base, s)
 	}
-	if m.flight != nil {
-		m.flight.results = append(m.flight.results, res)
+	if m.proposal != nil {
+		m.proposal.results = append(m.proposal.results, res)
 	}
 	return nil
 }
@@ -242,12 +242,12 @@ func checkBatch(b []byte) error {
 }
 
 // link puts a batch at the end of a partition.
-func (m *machine) link(p *partition, base int64, s *entry.Section) {
+func (m *fsm) link(p *partition, base int64, s *entry.Section) {
 	if m.body == nil {
 		m.body = m.log.NewBody(m.entry.Index, int32(m.entry.Term), m.entry.Data)
 	}
 	delta := record.LastOffsetDelta(s.Body)
-	if p.retention.Age > 0 { // first: who sees the records knows how young they are
+	if p.retention.Age > 0 { // before the records become visible
 		p.age.append(m.time, base, retentionScale(p.retention.Age))
 	}
 	if p.hasTTL() {
@@ -260,8 +260,8 @@ func (m *machine) link(p *partition, base int64, s *entry.Section) {
 	count := uint64(record.Count(s.Body))
 	p.topic.published.Add(count)
 	p.topic.ends.Add(int64(delta) + 1)
-	if p.topic.tally.on.Load() {
-		p.topic.tally.add(p, s.Body, base+int64(delta)+1)
+	if p.topic.byteCounter.on.Load() {
+		p.topic.byteCounter.add(p, s.Body, base+int64(delta)+1)
 	}
 	m.metrics.Records.Add(count)
 	if !p.touched {
@@ -270,21 +270,21 @@ func (m *machine) link(p *partition, base int64, s *entry.Section) {
 	}
 }
 
-// tell adds an event for a shard.
-func (m *machine) tell(s *shard, e event) {
+// emit adds an event for a shard.
+func (m *fsm) emit(s *shard, e event) {
 	m.events[s.index] = append(m.events[s.index], e)
 }
 
-// maxEvents is how large a list of events is kept for the next Apply: that of a start
-// has some for every topic.
+// maxEvents limits the event buffer kept between Apply calls. Startup creates events for
+// every topic.
 const maxEvents = 1 << 12
 
-// post hands each shard its events and the completer the flights, once per
+// post sends the events to the shards and the proposals to the completer, once per
 // Apply.
-func (m *machine) post() {
+func (m *fsm) post() {
 	for _, p := range m.touched {
 		p.touched = false
-		m.tell(p.topic.shard, event{kind: evExtended, part: p, n: p.expiring})
+		m.emit(p.topic.shard, event{kind: evExtended, part: p, n: p.expiring})
 	}
 	clear(m.touched)
 	m.touched = m.touched[:0]
@@ -298,22 +298,22 @@ func (m *machine) post() {
 	m.out.box.post(m.landed...)
 	clear(m.landed)
 	m.landed = m.landed[:0]
-	m.body, m.entry, m.flight = nil, raftgroup.Entry{}, nil
+	m.body, m.entry, m.proposal = nil, raftgroup.Entry{}, nil
 }
 
-// answer gives the result of a command to who waits for it.
-func (m *machine) answer(res commandResult) {
-	if m.flight != nil {
-		m.flight.answers = append(m.flight.answers, res)
+// answer records a command's result for its caller.
+func (m *fsm) answer(res commandResult) {
+	if m.proposal != nil {
+		m.proposal.answers = append(m.proposal.answers, res)
 	}
 }
 
-// writeKeyed has keyed state written before the entry's answers go out.
-func (m *machine) writeKeyed(puts []byte) {
-	f := m.flight
+// writeKeyed queues KV writes, which are applied before the entry completes.
+func (m *fsm) writeKeyed(puts []byte) {
+	f := m.proposal
 	if f == nil {
-		f = &flight{index: m.entry.Index}
-		m.landed = append(m.landed, errand{flight: f})
+		f = &proposal{index: m.entry.Index}
+		m.landed = append(m.landed, task{proposal: f})
 	}
 	f.keyed = append(f.keyed, puts)
 }

@@ -15,7 +15,7 @@ func TestUnreadableEntry(t *testing.T) {
 	g := newStepped(t)
 	part := g.topic(t, 1)[0]
 	failures := 0
-	g.machine.fail = func(error) { failures++ }
+	g.fsm.fail = func(error) { failures++ }
 	done := newAnswers()
 	for token := range uint64(2) {
 		must(t, g.Append(g.Targets(part), numbered(token), done, token))
@@ -25,7 +25,7 @@ func TestUnreadableEntry(t *testing.T) {
 		}
 		g.commit(n-1, 1)
 	}
-	g.machine.Apply([]raftgroup.Entry{{Index: 9, Term: 1, Data: []byte{0}}})
+	g.fsm.Apply([]raftgroup.Entry{{Index: 9, Term: 1, Data: []byte{0}}})
 	g.step()
 	got := done.wait(t, 2)
 	if got[0].Err != nil || kernel.CodeOf(got[1].Err) != kernel.CodeUnknown {

@@ -34,7 +34,7 @@ func (m *mailbox[T]) post(items ...T) bool {
 	return true
 }
 
-// take returns what has been posted. The slice is valid until give.
+// take returns the queued items. The slice is valid until recycle.
 func (m *mailbox[T]) take() []T {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -43,8 +43,8 @@ func (m *mailbox[T]) take() []T {
 	return items
 }
 
-// give returns a slice got from take for reuse.
-func (m *mailbox[T]) give(items []T) {
+// recycle returns a slice from take for reuse.
+func (m *mailbox[T]) recycle(items []T) {
 	const keep = 1 << 14
 	clear(items)
 	if cap(items) > keep {
@@ -55,7 +55,7 @@ func (m *mailbox[T]) give(items []T) {
 	m.mu.Unlock()
 }
 
-// close refuses what comes from now on. What is in the box can still be taken.
+// close rejects further posts. Queued items can still be taken.
 func (m *mailbox[T]) close() {
 	m.mu.Lock()
 	m.closed = true

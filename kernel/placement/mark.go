@@ -1,23 +1,23 @@
 package placement
 
-// watch notes that a share has reserved more than it has handed out. The ticks
-// look after it until its marks are exact.
-func (s *shard) watch(sh *share) {
+// watch tracks a group whose delivery mark is ahead of its deliveries, until ticks make
+// it exact.
+func (s *shard) watch(sh *shareGroup) {
 	if !sh.watched {
 		sh.watched = true
 		s.watched = append(s.watched, sh)
 	}
 }
 
-// calm makes the marks exact where hand-outs have become few.
-func (s *shard) calm() {
+// lowerMarks makes delivery marks exact where the rate has dropped.
+func (s *shard) lowerMarks() {
 	now := s.clock.mono()
 	list := s.watched
 	s.watched = s.watched[:0]
 	for _, sh := range list {
 		sh.watched = false
 		for _, w := range sh.windows {
-			if w.Calm(now); w.Ahead() {
+			if w.Decay(now); w.Ahead() {
 				s.watch(sh)
 				s.touch(sh)
 			}
@@ -26,17 +26,16 @@ func (s *shard) calm() {
 	clear(list[len(s.watched):])
 }
 
-// finish ends hand-outs before a planned end and makes all marks exact. What is to
-// be logged for that is with the proposer after the step.
+// finish stops delivery before a planned stop and proposes exact delivery marks.
 func (s *shard) finish() {
 	s.finished = true
-	for _, sh := range s.line {
+	for _, sh := range s.runQueue {
 		sh.queued = false
 	}
-	clear(s.line)
-	s.line = s.line[:0]
+	clear(s.runQueue)
+	s.runQueue = s.runQueue[:0]
 	for _, t := range s.topics {
-		for _, sh := range t.lane.shares {
+		for _, sh := range t.state.shares {
 			if sh.group != nil {
 				sh.group.Exact()
 				s.touch(sh)

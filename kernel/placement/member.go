@@ -7,42 +7,39 @@ import (
 	"github.com/trivium-mq/trivium/sharegroup"
 )
 
-// Member is one consumer's place in a share group. Its methods are safe for
-// concurrent use, but Acquire, Stop and Leave wait for the group's goroutine:
-// they must not be called from within a Deliver or Ended call or a function
-// given to Acquire, nor while holding a lock that one of these takes. Credit and
-// Settle may be called from anywhere.
-type Member struct {
-	share *share
+// Consumer is one consumer of a share group. It is safe for concurrent use. Acquire,
+// Stop and Leave wait for the shard, so they must not be called from Deliver, Ended or
+// an Acquire callback, or with a lock that those take. Credit and Settle may be called
+// from anywhere.
+type Consumer struct {
+	share *shareGroup
 	shard *shard
-	id    sharegroup.MemberID
-	to    kernel.Consumer
+	id    sharegroup.ConsumerID
+	to    kernel.Receiver
 	auto  bool
 	pull  bool
 	tag   string
-	// session is the name of the session that pins are tied to, empty if there is
-	// none.
+	// session names the session for QoS 2 deliveries; it may be empty.
 	session string
-	pooling
+	prefetchState
 
-	// busy is held while the consumer is called.
+	// busy is held while the receiver is called.
 	busy    sync.Mutex
 	stopped bool // no more calls
 
-	// mu guards what the shard has not seen yet. Credit below zero is what was
-	// taken back and could not be found at the group: it had been used already,
-	// for hand-outs under way or over.
+	// mu guards requests that the shard has not seen. Negative credit was withdrawn after
+	// the group had already used it.
 	mu     sync.Mutex
 	credit int
 	acks   []ack
 	spare  []ack
-	pins   []pinAct
+	pins   []qos2Request
 	queued bool // in the shard's mailbox
 
 	leaving sync.Once
 }
 
-// ack is the holder's word on a range of records.
+// ack is an acknowledgement of a range of records.
 type ack struct {
 	first, last int64
 	partition   int32
@@ -50,14 +47,12 @@ type ack struct {
 }
 
 // Tag returns the tag the member joined with.
-func (m *Member) Tag() string { return m.tag }
+func (m *Consumer) Tag() string { return m.tag }
 
-// Credit lets n more records be handed out. A negative n takes back credit that
-// was given before: hand-outs on their way to the consumer are called off as far
-// as it reaches; what was handed over nevertheless is made up for by the credit
-// that comes next. Taken back within Deliver, nothing beyond it follows that
-// call. Never blocks.
-func (m *Member) Credit(n int) {
+// Credit allows n more deliveries and never blocks. A negative n withdraws credit and
+// cancels deliveries in progress; any that still arrive are deducted from later credit.
+// A withdrawal inside Deliver takes effect before the next call.
+func (m *Consumer) Credit(n int) {
 	if n == 0 {
 		return
 	}
@@ -76,7 +71,7 @@ func (m *Member) Credit(n int) {
 
 // Settle settles the records first..last of a partition that the member holds;
 // any it does not hold are ignored. Never blocks.
-func (m *Member) Settle(o kernel.Outcome, partition int32, first, last int64) {
+func (m *Consumer) Settle(o kernel.Outcome, partition int32, first, last int64) {
 	if first > last {
 		return
 	}
@@ -99,8 +94,8 @@ func (a *ack) continues(o kernel.Outcome, partition int32, first int64) bool {
 	return a.last+1 == first && a.outcome == o && a.partition == partition
 }
 
-// fetch takes what has gathered. The acks are valid until the next fetch.
-func (m *Member) fetch() (credit int, acks []ack, pins []pinAct) {
+// fetch takes the queued requests. The acks are valid until the next fetch.
+func (m *Consumer) fetch() (credit int, acks []ack, pins []qos2Request) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	credit, acks, pins = m.credit, m.acks, m.pins
@@ -110,16 +105,16 @@ func (m *Member) fetch() (credit int, acks []ack, pins []pinAct) {
 	return credit, acks, pins
 }
 
-// owe notes that n of the credit taken back had been used.
-func (m *Member) owe(n int) {
+// addDebt records that n of the withdrawn credit was already used.
+func (m *Consumer) addDebt(n int) {
 	m.mu.Lock()
 	m.credit -= n
 	m.mu.Unlock()
 }
 
-// withdrawn returns how many of max hand-outs are not wanted any more, because
-// their credit was taken back after it was used for them. It counts as repaid.
-func (m *Member) withdrawn(max int) int {
+// withdrawn returns how many of max deliveries to cancel for withdrawn credit, and
+// clears that debt.
+func (m *Consumer) withdrawn(max int) int {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	n := min(max, -m.credit)
@@ -130,38 +125,37 @@ func (m *Member) withdrawn(max int) int {
 	return n
 }
 
-// handing is what came of offering records to a consumer.
-type handing uint8
+// deliverResult is the result of offering records to a receiver.
+type deliverResult uint8
 
 const (
-	handTaken   handing = iota
-	handRefused         // it has taken back the credit
-	handStopped
+	handTaken       deliverResult = iota
+	deliverDeferred               // the receiver withdrew its credit
+	deliverStopped
 )
 
-// hand calls the consumer with records of so many bytes, which one that admits
-// may refuse when they are large.
-func (m *Member) hand(batch []kernel.Delivery, bytes int) handing {
+// deliver calls the receiver, which may defer a large batch.
+func (m *Consumer) deliver(batch []kernel.Delivery, bytes int) deliverResult {
 	m.busy.Lock()
 	defer m.busy.Unlock()
 	if m.stopped {
-		return handStopped
+		return deliverStopped
 	}
 	if bytes >= kernel.LargeDelivery && !m.admits(len(batch), bytes) {
-		return handRefused
+		return deliverDeferred
 	}
 	m.to.Deliver(batch)
 	return handTaken
 }
 
-// admits asks a consumer that has a say.
-func (m *Member) admits(records, bytes int) bool {
-	a, ok := m.to.(kernel.Admitter)
+// admits consults the receiver if it is a kernel.FlowController.
+func (m *Consumer) admits(records, bytes int) bool {
+	a, ok := m.to.(kernel.FlowController)
 	return !ok || a.Admit(records, bytes)
 }
 
-// end tells the consumer that the membership is over, unless it has left.
-func (m *Member) end(reason error) {
+// end calls Ended unless the consumer has left.
+func (m *Consumer) end(reason error) {
 	m.busy.Lock()
 	defer m.busy.Unlock()
 	if m.stopped {
@@ -173,11 +167,10 @@ func (m *Member) end(reason error) {
 	}
 }
 
-// Acquire takes up to max records now, without credit, and passes them to fn
-// (perhaps none) with the number of records still ready. fn runs on the
-// group's goroutine; Acquire waits for it. Nothing is taken, and fn is not called,
-// if the member's consumer is a kernel.Admitter that does not admit them.
-func (m *Member) Acquire(max int, fn func(batch []kernel.Delivery, ready int64)) error {
+// Acquire takes up to max records without credit and passes them, with the remaining
+// ready count, to fn on the shard's goroutine. It waits for fn. If a
+// kernel.FlowController defers the records, none are taken and fn is not called.
+func (m *Consumer) Acquire(max int, fn func(batch []kernel.Delivery, ready int64)) error {
 	done := make(chan error, 1)
 	a := &acquisition{member: m, max: max, fn: fn, done: done}
 	if !m.shard.ask(func() { m.shard.acquire(a) }) {
@@ -186,20 +179,19 @@ func (m *Member) Acquire(max int, fn func(batch []kernel.Delivery, ready int64))
 	return m.shard.await(done)
 }
 
-// Stop ends hand-outs: after it returns no Deliver call is running or will
-// come. What the member holds stays held until settled or Leave.
-func (m *Member) Stop() {
+// Stop ends delivery: on return no Deliver call is running or will start. Unacked
+// records stay until Settle or Leave.
+func (m *Consumer) Stop() {
 	m.busy.Lock()
 	m.stopped = true
 	m.busy.Unlock()
 	m.shard.call(func() { m.shard.stopMember(m) })
 }
 
-// Leave ends the membership, gives back what it holds in place, counted as
-// failed, and returns how many members (pull members and stopped ones not
-// counted) the group still has. After it returns no Deliver call comes.
-// Idempotent; a second call returns the present count.
-func (m *Member) Leave() (remaining int) {
+// Leave removes the consumer, requeues its records as failed deliveries, and returns the
+// number of remaining active push consumers. No Deliver call follows. Leave is
+// idempotent.
+func (m *Consumer) Leave() (remaining int) {
 	m.leaving.Do(func() {
 		m.busy.Lock()
 		m.stopped = true

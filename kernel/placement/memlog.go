@@ -5,11 +5,10 @@ import (
 	"github.com/trivium-mq/trivium/storage/checkpoint"
 )
 
-// memLog is the log of a volatile group: what is proposed is committed, and
-// nothing is stored. One goroutine steps it, so that the machine has one
-// caller and entries gather while it works.
+// memLog is the log of an in-memory group: it commits immediately and stores nothing.
+// One goroutine applies entries, so they batch up under load.
 type memLog struct {
-	machine raftgroup.Machine
+	fsm     raftgroup.Machine
 	box     mailbox[[]byte]
 	index   uint64
 	entries []raftgroup.Entry
@@ -17,7 +16,7 @@ type memLog struct {
 }
 
 func newMemLog(m raftgroup.Machine) *memLog {
-	return &memLog{machine: m, box: newMailbox[[]byte](), ended: make(chan struct{})}
+	return &memLog{fsm: m, box: newMailbox[[]byte](), ended: make(chan struct{})}
 }
 
 // run steps the log until it is closed.
@@ -51,24 +50,24 @@ func (l *memLog) Propose(data []byte, failed func(error)) {
 	}
 }
 
-// step applies what has been proposed and says whether that was anything.
+// step applies the proposed entries and reports whether there were any.
 func (l *memLog) step() bool {
 	proposed := l.box.take()
 	for _, data := range proposed {
 		l.index++
 		l.entries = append(l.entries, raftgroup.Entry{Index: l.index, Term: memTerm, Data: data})
 	}
-	l.box.give(proposed)
+	l.box.recycle(proposed)
 	if len(l.entries) == 0 {
 		return false
 	}
-	l.machine.Apply(l.entries)
+	l.fsm.Apply(l.entries)
 	clear(l.entries)
 	l.entries = l.entries[:0]
 	return true
 }
 
-// Term is replicator.Term.
+// Candidacy implements replicator.
 func (l *memLog) Candidacy() uint64 { return memTerm }
 
 // CheckpointMeta is replicator.CheckpointMeta; nothing is ever sealed.
@@ -76,5 +75,5 @@ func (l *memLog) CheckpointMeta(index uint64) (checkpoint.Meta, error) {
 	return checkpoint.Meta{Index: index, Term: memTerm}, nil
 }
 
-// Cut is replicator.Cut.
-func (l *memLog) Cut(uint64) error { return nil }
+// TruncatePrefix implements replicator.
+func (l *memLog) TruncatePrefix(uint64) error { return nil }

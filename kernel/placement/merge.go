@@ -11,15 +11,14 @@ import (
 	"github.com/trivium-mq/trivium/storage/vfs"
 )
 
-// Merges rewrite segments in which little lives, and join small ones: decided by
-// the leader, one at a time, logged as a command that names the segments, and
-// carried out by the sealer of each replica in its turn. What they replace is
-// removed when both kept checkpoints are newer.
+// Segment compaction rewrites sparse segments and joins small ones. The leader logs one
+// compaction at a time, and each replica's flusher runs it in order. The inputs are
+// deleted once both retained checkpoints are newer.
 const (
-	mergeRate    = 32 << 20        // bytes a second while no seal waits
-	mergePatient = 2 * time.Minute // until one that was asked for counts as lost
-	mergeJoin    = 8               // small neighbours that are joined
-	maxMerge     = 64              // segments in one
+	mergeRate      = 32 << 20        // bytes a second while no seal waits
+	compactTimeout = 2 * time.Minute // after this a request counts as lost
+	mergeJoin      = 8               // small neighbours that are joined
+	maxMerge       = 64              // segments per compaction
 )
 
 func mergeCommand(ids []uint64) []byte {
@@ -30,9 +29,9 @@ func mergeCommand(ids []uint64) []byte {
 	return b
 }
 
-// merge begins a merge. An entry makes one file at most, which has its number: a
-// seal goes before, and the leader asks again.
-func (m *machine) merge(d *entry.Decoder) {
+// merge starts a compaction. An entry creates at most one file, so a flush in the same
+// entry wins and the leader retries.
+func (m *fsm) merge(d *entry.Decoder) {
 	ids := make([]uint64, 0, maxMerge)
 	for n := d.Int(maxMerge); n > 0 && d.Err == nil; n-- {
 		ids = append(ids, d.Uint64())
@@ -42,37 +41,36 @@ func (m *machine) merge(d *entry.Decoder) {
 	}
 }
 
-// startMerge freezes what is to be merged as of the entry.
-func (m *machine) startMerge(ids []uint64) {
+// startMerge plans a compaction at this entry.
+func (m *fsm) startMerge(ids []uint64) {
 	if m.sealer == nil {
 		return
 	}
-	c := &capture{index: m.entry.Index, merge: true, plan: m.log.Merge(m.entry.Index, ids...), ids: ids, ready: m.sealer.post}
-	// Seals before it come to the sealer when all have added their part to them;
-	// so does it, to stay behind.
+	c := &pendingSnapshot{index: m.entry.Index, compact: true, plan: m.log.Merge(m.entry.Index, ids...), ids: ids, ready: m.sealer.post}
+	// Pass through the shards like a flush does, to stay ordered after earlier flushes.
 	c.left.Store(int32(len(m.shards)) + 1)
 	for _, s := range m.shards {
-		m.tell(s, event{kind: evCall, call: c.added})
+		m.emit(s, event{kind: evCall, call: c.added})
 	}
-	m.landed = append(m.landed, errand{call: c.added})
+	m.landed = append(m.landed, task{call: c.added})
 }
 
 // merge carries out the merge at the front of the queue.
-func (s *sealer) merge(c *capture) (more bool, err error) {
-	defer s.looked()
+func (s *sealer) merge(c *pendingSnapshot) (more bool, err error) {
+	defer s.checkDisk()
 	err = c.plan.WritePaced(func(n int) error { return s.pace(n) })
-	m := s.machine
+	m := s.fsm
 	m.mu.Lock()
 	switch {
 	case err == nil:
 		err = m.log.Install(c.plan)
 	case !s.alone() && s.awaited(err):
 		m.mu.Unlock()
-		return false, nil // the puller wakes it
-	case s.hopeless(err):
+		return false, nil // the fetcher wakes the flusher
+	case s.isPermanent(err):
 		err = errors.Join(err, m.log.Abandon(c.plan))
 		m.mu.Unlock()
-		s.spoil(c, err)
+		s.exclude(c, err)
 		return s.finish(c), nil
 	}
 	m.mu.Unlock()
@@ -84,48 +82,47 @@ func (s *sealer) merge(c *capture) (more bool, err error) {
 }
 
 // finish ends a merge, and says whether there is more to do.
-func (s *sealer) finish(c *capture) (more bool) {
+func (s *sealer) finish(c *pendingSnapshot) (more bool) {
 	c.plan.Release()
 	more = s.pop(c)
 	s.merging.Store(0)
 	return more
 }
 
-// awaited says whether what a merge lacks comes from another replica. Seals wait
-// behind it: each replica merges what the others do.
+// awaited reports whether a compaction's missing input is being fetched. Flushes wait,
+// because all replicas must compact identically.
 func (s *sealer) awaited(err error) bool {
-	puller := s.machine.puller
+	puller := s.fsm.fetcher
 	if errors.Is(err, slog.ErrMissing) {
 		return puller.Recoverable()
 	}
 	return puller.Repair(err)
 }
 
-// hopeless tells errors of a merge that trying again does not help, or not soon.
-func (s *sealer) hopeless(err error) bool {
+// isPermanent reports whether retrying a compaction would not help soon.
+func (s *sealer) isPermanent(err error) bool {
 	return errors.Is(err, slog.ErrDamaged) || errors.Is(err, slog.ErrMissing) || errors.Is(err, slog.ErrNeighbours) ||
 		s.alone() && errors.Is(err, vfs.ErrNoSpace)
 }
 
-// spoil remembers the segments of a merge that met damage: they stay as they are,
-// so that their damage is still seen by those who read them.
-func (s *sealer) spoil(c *capture, err error) {
-	s.logger.Warn().Err(err).Uint64("index", c.index).Msg("segments are not merged")
+// exclude marks corrupt segments as not compactable, so that readers still see the
+// corruption.
+func (s *sealer) exclude(c *pendingSnapshot, err error) {
+	s.logger.Warn().Err(err).Uint64("index", c.index).Msg("failed to compact segments; their disk space is not reclaimed")
 	if errors.Is(err, vfs.ErrNoSpace) {
 		return
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.spoiled == nil {
-		s.spoiled = make(map[uint64]bool)
+	if s.excluded == nil {
+		s.excluded = make(map[uint64]bool)
 	}
 	for _, id := range c.ids {
-		s.spoiled[id] = true
+		s.excluded[id] = true
 	}
 }
 
-// pace waits after n bytes of a merge. Publishes are not
-// to feel it; when seals wait behind it, it hurries.
+// pace rate-limits compaction to protect publish latency, unless flushes are waiting.
 func (s *sealer) pace(n int) error {
 	s.metrics.MergedBytes.Add(uint64(n))
 	if s.pause == nil || s.waiting.Load() > 1 {
@@ -137,40 +134,39 @@ func (s *sealer) pace(n int) error {
 	return nil
 }
 
-// tend is called once a second on the leader: it asks for what gives disk space
-// back. free is what the volume has, floor what has to stay.
-func (s *sealer) tend(now, free, floor int64) {
+// reclaim requests flushes and compactions that free disk space. The leader calls it
+// every second with the free bytes and the alarm threshold.
+func (s *sealer) reclaim(now, free, floor int64) {
 	if s.waiting.Load() > 0 || s.full.Load() {
 		return
 	}
 	if s.held() {
-		s.ask()
+		s.request()
 		return
 	}
-	if asked := s.merging.Load(); asked > 0 && now-asked < int64(mergePatient) {
+	if asked := s.merging.Load(); asked > 0 && now-asked < int64(compactTimeout) {
 		return
 	}
 	if s.sending != nil && s.sending() {
 		return
 	}
 	s.mu.Lock()
-	ids := chooseMerge(s.machine.shown.Load().Segments(), s.spoiled, s.machine.sealBytes, max(free-floor, free/4))
+	ids := chooseMerge(s.fsm.logRef.Load().Segments(), s.excluded, s.fsm.sealBytes, max(free-floor, free/4))
 	s.mu.Unlock()
 	if len(ids) == 0 {
 		return
 	}
 	s.merging.Store(max(now, 1))
-	if _, err := s.machine.prop.command(mergeCommand(ids)); err != nil {
+	if _, err := s.fsm.prop.command(mergeCommand(ids)); err != nil {
 		s.merging.Store(0)
 	}
 }
 
-// held says whether another checkpoint would let much go: segments in which
-// nothing lives, and which only the checkpoints name. Somebody else may need
-// them: then it is not asked again before they are others.
+// held reports whether another checkpoint would free many dead segments. It does not ask
+// again for the same segments, which something else may be holding.
 func (s *sealer) held() bool {
 	var dead int64
-	for _, st := range s.machine.shown.Load().Segments() {
+	for _, st := range s.fsm.logRef.Load().Segments() {
 		if st.Runs == 0 && !st.Missing {
 			dead += st.Size
 		}
@@ -178,7 +174,7 @@ func (s *sealer) held() bool {
 	if dead != s.dead {
 		s.dead, s.asked = dead, 0
 	}
-	if dead < s.machine.sealBytes/2 || s.asked > 2*keptCheckpoints {
+	if dead < s.fsm.sealBytes/2 || s.asked > 2*keptCheckpoints {
 		return false
 	}
 	s.asked++
@@ -188,10 +184,9 @@ func (s *sealer) held() bool {
 // keptCheckpoints is how many checkpoints are kept.
 const keptCheckpoints = 2
 
-// chooseMerge returns the neighbours that are best merged, none if no merge is worth
-// its while: at most two units are written, and either more than that is freed, and
-// an eighth of a unit at least, or eight small segments become one. room is how much
-// may be written.
+// chooseMerge returns the adjacent segments most worth compacting, or none. It writes at
+// most two units and at most the given space, and must either join eight small segments
+// or free more than it writes and at least an eighth of a unit.
 func chooseMerge(list []slog.SegmentStat, spoiled map[uint64]bool, unit, room int64) []uint64 {
 	var best []uint64
 	var bestGain int64

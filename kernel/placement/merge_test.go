@@ -91,7 +91,7 @@ func TestMergeGivesBack(t *testing.T) {
 		a.wait(t, int(count+10+count/10+1))
 		sealsDone(t, g)
 	}
-	lp := g.machine.partition(stay[0]).log
+	lp := g.fsm.partition(stay[0]).log
 	cursor := lp.Cursor() // stands in a segment that will go
 	v, err := cursor.Next()
 	if err != nil || v == nil {
@@ -134,7 +134,7 @@ func TestMergeMeetsDamage(t *testing.T) {
 	sealed(t, g, g.Targets(parts...), 2)
 	n.close(g)
 	g = n.open()
-	list := g.machine.log.Segments()
+	list := g.fsm.log.Segments()
 	f, err := fs.OpenFile("data/p1/segments/" + slog.SegmentName(list[0].ID))
 	must(t, err)
 	var b [1]byte
@@ -149,14 +149,14 @@ func TestMergeMeetsDamage(t *testing.T) {
 		must(t, err) // one beside a seal does nothing
 		<-ch
 		g.sealer.mu.Lock()
-		spoiled := len(g.sealer.spoiled)
+		spoiled := len(g.sealer.excluded)
 		g.sealer.mu.Unlock()
 		if spoiled > 0 {
 			break
 		}
 		must(t, g.Put(ctx, nil))
 	}
-	if after := g.machine.log.Segments(); fmt.Sprint(after[:2]) != fmt.Sprint(list[:2]) || g.Metrics().Merges.Load() != 0 {
+	if after := g.fsm.log.Segments(); fmt.Sprint(after[:2]) != fmt.Sprint(list[:2]) || g.Metrics().Merges.Load() != 0 {
 		t.Fatalf("%v, were %v", after, list)
 	}
 	p, err := g.Partition(parts[0])
@@ -167,7 +167,7 @@ func TestMergeMeetsDamage(t *testing.T) {
 		t.Error("the records are gone")
 	}
 	made, ctx := g.Metrics().Checkpoints.Load(), soon(t) // seals go on
-	g.sealer.ask()
+	g.sealer.request()
 	for g.Metrics().Checkpoints.Load() == made {
 		must(t, g.Put(ctx, nil))
 	}

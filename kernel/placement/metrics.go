@@ -8,8 +8,8 @@ import (
 	"github.com/trivium-mq/trivium/kernel/placement/internal/repair"
 )
 
-// Metrics counts what a group did since it was opened. All fields are read
-// with Load at any time.
+// Metrics holds a group's counters since it was opened. They are safe for concurrent
+// use.
 type Metrics struct {
 	Repair repair.Metrics
 
@@ -24,11 +24,11 @@ type Metrics struct {
 	Merges       atomic.Uint64
 	MergedBytes  atomic.Uint64 // written by merges
 	Lapses       atomic.Uint64 // how often hand-outs have waited for the lease
-	ScrubPasses  atomic.Uint64 // of all segments
+	ScrubPasses  atomic.Uint64 // completed scrub passes
 	ScrubBytes   atomic.Uint64 // read by the scrub
 	ScrubDamaged atomic.Int64  // segments that the last pass, or the one under way, has found damaged
-	Repeats      atomic.Uint64 // records that a target had already, by their deduplication id
-	Refused      atomic.Uint64 // publishes refused because the node was short of something
+	Duplicates   atomic.Uint64 // records dropped by deduplication ID
+	Refused      atomic.Uint64 // publishes refused by a resource alarm
 }
 
 func newCommitHistogram(group uint32) prometheus.Histogram {

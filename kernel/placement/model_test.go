@@ -173,7 +173,7 @@ func (m *model) remember() {
 
 func (m *model) eachWindow(fn func(g *groupModel, w *window)) {
 	for _, g := range m.groups {
-		if sh := m.h.g.machine.groups[g.id]; sh != nil {
+		if sh := m.h.g.fsm.groups[g.id]; sh != nil {
 			for _, w := range sh.windows {
 				fn(g, w)
 			}
@@ -220,7 +220,7 @@ func (h *history) check() {
 		return
 	}
 	for _, id := range h.model.parts {
-		h.model.checkPartition(h.g.machine.parts[id])
+		h.model.checkPartition(h.g.fsm.parts[id])
 	}
 	h.model.eachWindow(h.model.checkWindow)
 	h.model.checkKeys()
@@ -283,7 +283,7 @@ func (m *model) checkPartition(p *partition) {
 // observe notes what has just been appended, before retention may take it.
 func (m *model) observe() {
 	for _, id := range m.parts {
-		p := m.h.g.machine.parts[id]
+		p := m.h.g.fsm.parts[id]
 		c := p.log.Cursor()
 		c.SeekTo(m.known[id])
 		for m.known[id] < p.log.End() {
@@ -341,7 +341,7 @@ func (m *model) trimmable(part PartitionID, offset int64) bool {
 		return false // kept for a day
 	}
 	for _, g := range m.groups {
-		if sh := m.h.g.machine.groups[g.id]; g.owner && sh.topic == m.h.g.machine.parts[part].topic && !g.acked[place{part, offset}] {
+		if sh := m.h.g.fsm.groups[g.id]; g.owner && sh.topic == m.h.g.fsm.parts[part].topic && !g.acked[place{part, offset}] {
 			return false
 		}
 	}
@@ -414,7 +414,7 @@ func (m *model) allSettled() {
 // purge archives what a group has ready.
 func (m *model) purge() {
 	g := m.groups[m.h.rng.Intn(len(m.groups))]
-	sh := m.h.g.machine.groups[g.id]
+	sh := m.h.g.fsm.groups[g.id]
 	s := sh.topic.shard
 	for s.step() { // what members have given back is back
 	}
@@ -449,7 +449,7 @@ func (m *model) dropTopic() {
 		return
 	}
 	end := &ending{}
-	if _, err := h.g.Join(GroupID(res.ids[0]), kernel.MemberOptions{}, end); err != nil {
+	if _, err := h.g.Join(GroupID(res.ids[0]), kernel.ConsumerOptions{}, end); err != nil {
 		h.failf("join: %v", err)
 	}
 	set := h.g.Targets(part)

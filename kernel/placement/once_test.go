@@ -10,11 +10,11 @@ import (
 )
 
 // once publishes records with the given uses of number 7 and waits.
-func once(t testing.TB, g *Group, set *TargetSet, session string, number uint16, counts ...uint64) {
+func once(t testing.TB, g *Group, set *TargetSet, session string, packetID uint16, counts ...uint64) {
 	t.Helper()
 	a := newAnswers()
 	for _, c := range counts {
-		must(t, g.AppendOnce(set, numbered(c), kernel.Once{Session: session, Number: number, Count: c}, a, c))
+		must(t, g.AppendIdempotent(set, numbered(c), kernel.IdempotencyKey{Session: session, PacketID: packetID, Count: c}, a, c))
 	}
 	for token, res := range a.wait(t, len(counts)) {
 		if res.Err != nil {
@@ -23,10 +23,10 @@ func once(t testing.TB, g *Group, set *TargetSet, session string, number uint16,
 	}
 }
 
-func release(t testing.TB, g *Group, session string, numbers ...uint16) {
+func release(t testing.TB, g *Group, session string, packetIDs ...uint16) {
 	t.Helper()
 	a := newAnswers()
-	must(t, g.ReleaseOnce(session, numbers, a, 1))
+	must(t, g.ReleasePacketIDs(session, packetIDs, a, 1))
 	if res := a.wait(t, 1)[1]; res.Err != nil {
 		t.Fatal(res.Err)
 	}
@@ -107,12 +107,12 @@ func TestOnceInFlight(t *testing.T) {
 	s := newStepped(t)
 	s.volatile = false
 	part := s.topic(t, 1)[0]
-	use := kernel.Once{Session: "s", Number: 1, Count: 1}
+	use := kernel.IdempotencyKey{Session: "s", PacketID: 1, Count: 1}
 	a := newAnswers()
-	must(t, s.AppendOnce(s.Targets(part), numbered(1), use, a, 1))
+	must(t, s.AppendIdempotent(s.Targets(part), numbered(1), use, a, 1))
 	first := len(s.log.entries) - 1
 	s.log.entries[first].failed(raftgroup.ErrUnknown)
-	must(t, s.AppendOnce(s.Targets(part), numbered(1), use, a, 2))
+	must(t, s.AppendIdempotent(s.Targets(part), numbered(1), use, a, 2))
 	s.prop.settleTimeout()
 	s.commit(first, 1) // it was committed after all
 	if last := len(s.log.entries) - 1; last > first {
@@ -136,7 +136,7 @@ func TestOnceKeepsOrder(t *testing.T) {
 	a := newAnswers()
 	for i := range uint64(300) {
 		if i%3 == 0 {
-			must(t, g.AppendOnce(g.Targets(ids...), numbered(i), kernel.Once{Session: "s", Number: uint16(i), Count: i + 1}, a, i))
+			must(t, g.AppendIdempotent(g.Targets(ids...), numbered(i), kernel.IdempotencyKey{Session: "s", PacketID: uint16(i), Count: i + 1}, a, i))
 		} else {
 			must(t, g.Append(g.Targets(ids...), numbered(i), a, i))
 		}
@@ -147,11 +147,11 @@ func TestOnceKeepsOrder(t *testing.T) {
 		}
 	}
 	to := newSink()
-	m := join(t, g, group, kernel.MemberOptions{AutoSettle: true}, to)
+	m := join(t, g, group, kernel.ConsumerOptions{AutoSettle: true}, to)
 	m.Credit(1000)
 	for i, d := range to.wait(t, 300) {
-		if d.number != uint64(i) {
-			t.Fatalf("record %d has number %d", i, d.number)
+		if d.packetID != uint64(i) {
+			t.Fatalf("record %d has number %d", i, d.packetID)
 		}
 	}
 }

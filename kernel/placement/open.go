@@ -14,9 +14,8 @@ import (
 	"github.com/trivium-mq/trivium/storage/wal"
 )
 
-// Open opens a durable group on the node's write-ahead log, from its newest
-// checkpoint. What the log has after that is applied in the background; the
-// group leads, if it does, when that is done: see WaitReady.
+// Open opens a durable group from its newest checkpoint. Later log entries are applied
+// in the background; see WaitReady.
 func Open(cfg Config) (*Group, error) {
 	g, store, meta, err := openState(cfg)
 	if err != nil {
@@ -26,18 +25,17 @@ func Open(cfg Config) (*Group, error) {
 		s.lease = g.lease
 	}
 	g.drivers.start(g)
-	// The log calls back as soon as it is open, before it can be told to the
-	// proposer: the callbacks wait for that.
+	// Raft may call back before the proposer has the log, so the callbacks wait.
 	wired := make(chan struct{})
 	rg, err := raftgroup.Open(raftgroup.Config{
 		Group: cfg.WAL, NodeID: cfg.Raft.NodeID, Checkpoints: store,
-		Machine: lateMachine{wired, g.machine}, Restored: meta.Index,
+		Machine: deferredFSM{wired, g.fsm}, Restored: meta.Index,
 		Bootstrap: cfg.Raft.Bootstrap, Transport: cfg.Raft.Transport, Timing: cfg.Raft.Timing,
 		KeepBytes: cfg.Raft.KeepBytes, KeepPeers: cfg.Raft.KeepPeers, Logger: cfg.Logger,
-		OnLease: g.leased, Mono: g.clock.mono,
+		OnLease: g.onLease, Mono: g.clock.mono,
 		Watch: func(l raftgroup.Leadership) {
 			<-wired
-			g.turned(l)
+			g.onLeadership(l)
 		},
 		OnFailure: g.fail,
 	})
@@ -47,11 +45,11 @@ func Open(cfg Config) (*Group, error) {
 		return nil, fmt.Errorf("placement: open group %d: %w", cfg.ID, err)
 	}
 	g.prop.log, g.sealer.log = rg, rg
-	g.puller.SetInstall(g.installer(rg))
+	g.fetcher.SetInstall(g.installer(rg))
 	g.raft.Store(rg)
 	g.closing = rg.Close
 	close(wired)
-	g.keepUp()
+	g.checkMembership()
 	return g, nil
 }
 
@@ -64,15 +62,15 @@ func openState(cfg Config) (*Group, *checkpoint.Store, checkpoint.Meta, error) {
 		return nil, nil, none, fmt.Errorf("placement: open group %d: %w", cfg.ID, err)
 	}
 	keys := kvstate.New(cfg.KV, cfg.ID, cfg.FS, cfg.Dir)
-	meta, sv, kept, err := loadSaved(store, keys)
+	meta, sv, kept, err := loadSnapshot(store, keys)
 	if err != nil {
 		return nil, nil, none, fmt.Errorf("placement: open group %d: %w", cfg.ID, err)
 	}
 	for _, damage := range store.Damage() {
-		cfg.Logger.Error().Err(damage).Msg("a damaged checkpoint is set aside")
+		cfg.Logger.Error().Err(damage).Msg("set a corrupt checkpoint aside; recovering from the previous one")
 	}
 	sole := cfg.Raft.Transport == nil || raftgroup.Sole(meta.Configuration, cfg.Raft.NodeID)
-	if err := reaches(cfg.WAL, meta.Index, len(store.Damage()) > 0, sole); err != nil {
+	if err := checkLogContinues(cfg.WAL, meta.Index, len(store.Damage()) > 0, sole); err != nil {
 		return nil, nil, none, fmt.Errorf("placement: open group %d: %w", cfg.ID, err)
 	}
 	if err := keys.Sweep(kvFiles(kept)); err != nil {
@@ -84,7 +82,7 @@ func openState(cfg Config) (*Group, *checkpoint.Store, checkpoint.Meta, error) {
 	for _, s := range g.shards {
 		s.ahead = readAhead
 	}
-	m := g.machine
+	m := g.fsm
 	m.loadKeys = keys.Load
 	m.open = func(alone bool, kept ...*slog.Manifest) (*slog.Log, error) {
 		newest := kept[len(kept)-1]
@@ -94,7 +92,7 @@ func openState(cfg Config) (*Group, *checkpoint.Store, checkpoint.Meta, error) {
 	if m.log, err = m.open(sole, manifests(kept)...); err != nil {
 		return nil, nil, none, fmt.Errorf("placement: open group %d: %w", cfg.ID, err)
 	}
-	m.shown.Store(m.log)
+	m.logRef.Store(m.log)
 	for _, missing := range m.log.Missing() {
 		text := "a segment file is missing or damaged: its records cannot be read"
 		if !sole && cfg.Raft.Source != nil {
@@ -103,36 +101,35 @@ func openState(cfg Config) (*Group, *checkpoint.Store, checkpoint.Meta, error) {
 		cfg.Logger.Error().Err(missing.Err).Str("segment", slog.SegmentName(missing.ID)).Msg(text)
 	}
 	for _, id := range m.log.Repaired() {
-		cfg.Logger.Error().Str("segment", slog.SegmentName(id)).Msg("a segment file was damaged and has been repaired: nothing is lost; see to the disk")
+		cfg.Logger.Error().Str("segment", slog.SegmentName(id)).Msg("repaired a corrupt segment file without data loss; check the disk")
 	}
 	g.sealer = &sealer{
-		machine: m, store: store, keys: keys, looked: g.disk.look, alone: g.alone, sending: g.sent.Any, clock: g.clock, metrics: &g.metrics,
+		fsm: m, store: store, keys: keys, checkDisk: g.disk.check, alone: g.alone, sending: g.sent.Any, clock: g.clock, metrics: &g.metrics,
 		logger: cfg.Logger, kept: kept, wake: make(chan struct{}, 1), stepped: make(chan struct{}, 1),
 	}
 	m.sealer, m.index = g.sealer, meta.Index
-	g.puller = repair.NewFetcher(cfg.ID, cfg.Raft.Source, segmentStore{m}, &g.metrics.Repair, cfg.Logger)
-	g.puller.Peers = func() bool { return !g.alone() }
-	g.puller.Serving = func() bool { return g.leading.Load() != 0 }
-	m.puller = g.puller
+	g.fetcher = repair.NewFetcher(cfg.ID, cfg.Raft.Source, segmentStore{m}, &g.metrics.Repair, cfg.Logger)
+	g.fetcher.Peers = func() bool { return !g.alone() }
+	g.fetcher.Serving = func() bool { return g.leading.Load() != 0 }
+	m.fetcher = g.fetcher
 	for _, s := range g.shards {
-		s.puller = g.puller
+		s.fetcher = g.fetcher
 	}
-	g.disk.cramped = func() bool { return cfg.WAL.MakeRoom() != nil || g.sealer.full.Load() }
+	g.disk.writeFailed = func() bool { return cfg.WAL.MakeRoom() != nil || g.sealer.full.Load() }
 	g.disk.leads = func() bool { return g.leading.Load() != 0 }
 	g.disk.open(cfg, g.limits.DiskFloor)
 	g.budget.open(&cfg, g.limits.RetentionBudget)
-	g.prop.room, g.prop.flushLags = g.durableRoom, g.flushLags
+	g.prop.room, g.prop.flushLags = g.checkDisk, g.flushLags
 	if err := m.restore(sv); err != nil {
 		return nil, nil, none, fmt.Errorf("placement: open group %d: checkpoint %s: %w", cfg.ID, meta.ID(), errors.Join(err, m.log.Close()))
 	}
 	return g, store, meta, nil
 }
 
-// reaches returns an error if the log does not go on from the checkpoint at
-// index (0: none), or has lost its end: a node that is alone has logged all that
-// it has a checkpoint of. It has to be known before the segments are opened, which
-// removes those that the checkpoint does not name, as the log makes them again.
-func reaches(log *wal.Group, index uint64, damaged, alone bool) error {
+// checkLogContinues returns an error if the log does not continue from the checkpoint at
+// index or, on a single node, ends before it. It must run before the segments are
+// opened, which deletes those that the checkpoint does not name.
+func checkLogContinues(log *wal.Group, index uint64, damaged, alone bool) error {
 	first, err := log.FirstIndex()
 	if err != nil {
 		return err
@@ -150,11 +147,11 @@ func reaches(log *wal.Group, index uint64, damaged, alone bool) error {
 	return nil
 }
 
-// durableRoom refuses publishes when the disk is low, or flushes have piled up
-// because they fail. Flushes that are only slow delay publishers: see flushLags.
-func (g *Group) durableRoom() error {
+// checkDisk refuses publishes when the disk is low or flushes keep failing. Slow flushes
+// only delay publishers; see flushLags.
+func (g *Group) checkDisk() error {
 	if !g.disk.low.Load() && g.cfg.WAL.Room() != nil {
-		g.disk.look() // at once: what is left of the log is for settlements
+		g.disk.check() // reserve the remaining log space for acks
 	}
 	if g.disk.refuses() {
 		g.metrics.Refused.Add(1)
@@ -172,21 +169,21 @@ func (g *Group) durableRoom() error {
 // flushLags reports whether publishers should wait for flushes to catch up.
 func (g *Group) flushLags() bool { return g.sealer.behind() && !g.sealer.failing.Load() }
 
-// lateMachine is a machine that is not called before it is wired.
-type lateMachine struct {
+// deferredFSM blocks calls until the group is fully constructed.
+type deferredFSM struct {
 	wired <-chan struct{}
-	*machine
+	*fsm
 }
 
-func (l lateMachine) Apply(entries []raftgroup.Entry) {
+func (l deferredFSM) Apply(entries []raftgroup.Entry) {
 	<-l.wired
-	l.machine.Apply(entries)
+	l.fsm.Apply(entries)
 }
 
 // Restore replaces the whole state by that of a checkpoint which the leader
 // has sent, since this node was too far behind.
-func (m *machine) Restore(meta checkpoint.Meta, r io.Reader) error {
-	sv, rest, err := readSaved(r, meta.Size)
+func (m *fsm) Restore(meta checkpoint.Meta, r io.Reader) error {
+	sv, rest, err := readSnapshot(r, meta.Size)
 	if err != nil {
 		return fmt.Errorf("placement: restore checkpoint %s: %w", meta.ID(), err)
 	}
@@ -201,23 +198,23 @@ func (m *machine) Restore(meta checkpoint.Meta, r io.Reader) error {
 	m.clear()
 	old := m.log
 	m.log, m.index, m.broken = log, meta.Index, false
-	m.shown.Store(log)
+	m.logRef.Store(log)
 	if err := errors.Join(keyErr, m.restore(sv)); err != nil {
 		m.broken = true // the old state is gone
 		return fmt.Errorf("placement: restore checkpoint %s: %w", meta.ID(), err)
 	}
-	m.puller.Notify()
+	m.fetcher.Notify()
 	if err := old.Close(); err != nil {
-		m.sealer.logger.Warn().Err(err).Msg("closing the replaced log")
+		m.sealer.logger.Warn().Err(err).Msg("failed to close the segment files replaced by a checkpoint")
 	}
 	return nil
 }
 
-// clear drops all there is, as if every topic had been dropped. Nobody is told that it
-// was: who has a membership or a partition still is sent to who leads.
-func (m *machine) clear() {
+// clear drops all state before a restore. Remaining consumers and readers are redirected
+// to the leader rather than told that their topic was deleted.
+func (m *fsm) clear() {
 	for _, s := range m.shards {
-		m.tell(s, event{kind: evUnlead})
+		m.emit(s, event{kind: evUnlead})
 	}
 	for _, p := range m.parts {
 		p.replaced.Store(true)
@@ -225,7 +222,7 @@ func (m *machine) clear() {
 	for id := range m.topics {
 		m.dropTopic(id)
 	}
-	clear(m.ledgers)
+	clear(m.packetIDs)
 	m.sinceSeal.Store(0)
 	m.nextSeal = m.sealBytes
 }

@@ -24,17 +24,17 @@ func TestOrphans(t *testing.T) {
 				part, id := limitedQueue(t, g, 1, limited(func(l *kernel.Limits) { l.DeadLetter = deadLetter }))
 				publish(t, g, g.Targets(part), 0, 6)
 				to := newPinner()
-				m := join(t, g, id, kernel.MemberOptions{Session: "c"}, to)
+				m := join(t, g, id, kernel.ConsumerOptions{Session: "c"}, to)
 				m.Credit(5)
 				to.sink.wait(t, 5)
 				for i := range uint16(4) {
-					m.Pin(pid(i), 0, int64(i))
+					m.BindQoS2(pid(i), 0, int64(i))
 				}
 				to.waitPins(t, 4, 0)
-				m.Take(pid(0), 0, 0)
+				m.AcceptQoS2(pid(0), 0, 0)
 				to.waitPins(t, 4, 1)
 				name := kernel.SessionName("/", "c")
-				must(t, g.Unpin(name, pid(1)))
+				must(t, g.CompleteQoS2(name, pid(1)))
 				m.Leave()
 				if away {
 					n.close(g)
@@ -43,7 +43,7 @@ func TestOrphans(t *testing.T) {
 				var other *sink
 				if !away {
 					other = newSink()
-					join(t, g, id, kernel.MemberOptions{AutoSettle: true}, other).Credit(100)
+					join(t, g, id, kernel.ConsumerOptions{AutoSettle: true}, other).Credit(100)
 					other.wait(t, 2)
 				}
 				must(t, g.ForgetSession(soon(t), name))
@@ -51,11 +51,11 @@ func TestOrphans(t *testing.T) {
 					dead.wait(t, "1 rejected", "2 rejected", "3 rejected")
 				}
 				for range 2 {
-					if !comesTrue(func() bool { return g.machine.orphans() == 0 }) {
+					if !comesTrue(func() bool { return g.fsm.orphans() == 0 }) {
 						t.Fatal("there are still orphans")
 					}
-					if len(g.Sessions()) > 0 || len(g.Pins(name)) > 0 {
-						t.Fatal(g.Sessions(), g.Pins(name))
+					if len(g.Sessions()) > 0 || len(g.QoS2Deliveries(name)) > 0 {
+						t.Fatal(g.Sessions(), g.QoS2Deliveries(name))
 					}
 					if away {
 						n.close(g)
@@ -64,15 +64,15 @@ func TestOrphans(t *testing.T) {
 				}
 				if other == nil {
 					other = newSink()
-					join(t, g, id, kernel.MemberOptions{AutoSettle: true}, other).Credit(100)
+					join(t, g, id, kernel.ConsumerOptions{AutoSettle: true}, other).Credit(100)
 				}
 				publish(t, g, g.Targets(part), 6, 7)
-				var numbers []uint64
+				var packetIDs []uint64
 				for _, d := range other.wait(t, 3) {
-					numbers = append(numbers, d.number)
+					packetIDs = append(packetIDs, d.packetID)
 				}
-				if !slices.Equal(numbers, []uint64{4, 5, 6}) {
-					t.Fatalf("others got %v", numbers)
+				if !slices.Equal(packetIDs, []uint64{4, 5, 6}) {
+					t.Fatalf("others got %v", packetIDs)
 				}
 				barrier(t, g)
 				if ready, held, _ := g.Count(id); ready != 0 || held != 0 {
@@ -93,11 +93,11 @@ func TestOrphansAfterACrash(t *testing.T) {
 		must(t, s.Append(s.Targets(part), numbered(i), nil, 0))
 		s.commit(len(s.log.entries)-1, 1)
 	}
-	s.command(t, appendPinRun([]byte{cmdPins}, "s", 1, appendPin(nil, pid(1), id, part, 0)))
+	s.command(t, appendPinRun([]byte{cmdQoS2}, "s", 1, appendBind(nil, pid(1), id, part, 0)))
 	s.command(t, entry.AppendString([]byte{cmdForget}, "s"))
 	s.step()
-	w := s.machine.groups[id].window(0)
-	if w.Settled(0) || s.machine.orphans() != 1 {
+	w := s.fsm.groups[id].window(0)
+	if w.Settled(0) || s.fsm.orphans() != 1 {
 		t.Fatal("the record is settled before that is committed")
 	}
 	s.onUnlead()
@@ -105,19 +105,19 @@ func TestOrphansAfterACrash(t *testing.T) {
 	s.log.term = 2
 	s.onLead(2)
 	to := newSink()
-	join(t, s.Group, id, kernel.MemberOptions{}, to).Credit(10)
+	join(t, s.Group, id, kernel.ConsumerOptions{}, to).Credit(10)
 	s.step()
-	if got := to.wait(t, 1); got[0].number != 1 {
+	if got := to.wait(t, 1); got[0].packetID != 1 {
 		t.Fatalf("got %+v", got)
 	}
 }
 
 // orphans counts what is not refused yet.
-func (m *machine) orphans() (n int) {
+func (m *fsm) orphans() (n int) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	for name, l := range m.ledgers {
-		if isOrphanage(name) {
+	for name, l := range m.packetIDs {
+		if isAbandonedName(name) {
 			n += len(l.pins)
 		}
 	}

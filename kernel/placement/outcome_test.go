@@ -145,7 +145,7 @@ func TestStaleTail(t *testing.T) {
 	must(t, err)
 	first, err := c.wals[lead].Group(1).FirstIndex()
 	must(t, err)
-	at := n.machine.shown.Load().OldestNeededIndex() - 1
+	at := n.fsm.logRef.Load().OldestNeededIndex() - 1
 	if last <= at || first <= common+1 {
 		t.Fatalf("the tail is %d to %d, the checkpoint is at %d, the log begins at %d: the test tests nothing", common+1, last, at, first)
 	}

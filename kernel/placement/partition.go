@@ -20,7 +20,7 @@ func (g *Group) PartitionOf(id kernel.TopicID, index int32) (*Partition, error) 
 			return &Partition{p}, nil
 		}
 	}
-	return nil, kernel.Errorf(kernel.CodeNotFound, "topic", id.String(), "the replica has no partition %d of it", index)
+	return nil, kernel.Errorf(kernel.CodeNotFound, "topic", id.String(), "partition %d is not on this replica", index)
 }
 
 // ID returns the partition's number.
@@ -41,21 +41,21 @@ func (p *Partition) Read(offset int64, maxBytes int, dst []byte) ([]byte, error)
 // Index returns the partition's number in its topic.
 func (p *Partition) Index() int32 { return p.p.index }
 
-// Damaged reads at offset once more and says what is damaged there; ok is false if
-// nothing is (any more).
-func (p *Partition) Damaged(offset int64) (d Damage, ok bool) {
+// CheckCorrupt rereads offset and returns the corrupt range; ok is false if it is
+// readable.
+func (p *Partition) CheckCorrupt(offset int64) (d Damage, ok bool) {
 	_, err := p.p.log.Read(offset, 1, nil)
 	if err == nil {
 		return d, false
 	}
-	d.First, d.Alone, d.Wrong = offset, p.p.log.Alone() || p.puller().Lost(err), wrong(err)
+	d.First, d.Alone, d.Permanent = offset, p.p.log.Alone() || p.puller().Lost(err), isPermanent(err)
 	d.Last, ok = badEnd(err, offset)
 	return d, ok
 }
 
-func (p *Partition) puller() *repair.Fetcher { return p.p.topic.shard.puller }
+func (p *Partition) puller() *repair.Fetcher { return p.p.topic.shard.fetcher }
 
-// translate makes a kernel error of one of the log.
+// translate converts a log error to a kernel error.
 func (p *Partition) translate(err error) error {
 	if err == nil {
 		return nil
@@ -80,9 +80,8 @@ func (p *Partition) translate(err error) error {
 	return kernel.Errorf(code, "partition", fmt.Sprint(p.p.id), "%v", err)
 }
 
-// TimeOffset returns the first offset whose record timestamp (ms) is at least
-// ts, with that timestamp, or the end and -1 when there is none. Errors are those of
-// Read: what is unknown because it cannot be read is not taken for absent.
+// TimeOffset returns the first record with a timestamp of at least ts (ms), or the end
+// offset and -1. Unreadable records give Read's errors rather than being skipped.
 func (p *Partition) TimeOffset(ts int64) (offset, timestamp int64, err error) {
 	offset, timestamp, err = p.p.log.TimeOffset(ts)
 	return offset, timestamp, p.translate(err)

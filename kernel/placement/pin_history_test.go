@@ -24,7 +24,7 @@ type pinsim struct {
 	stored map[uint64]bool // tokens whose publish was confirmed, or found to be
 	absent map[uint64]bool // tokens that are not there
 
-	m     *Member
+	m     *Consumer
 	held  []int64 // by m, and not pinned
 	pins  [simNumbers]simPin
 	order uint64
@@ -50,7 +50,7 @@ type simUse struct {
 
 type simPin struct {
 	state  simState
-	id     kernel.PinID
+	id     kernel.QoS2ID
 	offset int64
 }
 
@@ -95,10 +95,10 @@ func (p *pinsim) act() {
 	case 7:
 		if x := &p.pins[n]; x.state == simTaken && p.m != nil {
 			x.state = simEnding
-			p.m.Unpin(x.id)
+			p.m.CompleteQoS2(x.id)
 		}
 	case 8:
-		if x := &p.pins[n]; x.state == simIn && p.h.g.Unpin(simReader, x.id) == nil {
+		if x := &p.pins[n]; x.state == simIn && p.h.g.CompleteQoS2(simReader, x.id) == nil {
 			x.state = simEnding // it is refused
 		}
 	case 9:
@@ -121,7 +121,7 @@ func (p *pinsim) publish(n int) {
 		u.state, u.count, u.token = simBegun, p.count, p.token
 	case u.state == simIn && p.h.rng.Intn(2) == 0:
 		u.state = simEnding
-		if g.ReleaseOnce(simPublisher, []uint16{uint16(n)}, &simRelease{p, n, u.count}, 0) != nil {
+		if g.ReleasePacketIDs(simPublisher, []uint16{uint16(n)}, &simRelease{p, n, u.count}, 0) != nil {
 			u.state = simIn
 		}
 		return
@@ -129,13 +129,13 @@ func (p *pinsim) publish(n int) {
 		return
 	}
 	r, set := numbered(u.token), g.Targets(p.part)
-	once := kernel.Once{Session: simPublisher, Number: uint16(n), Count: u.count}
+	once := kernel.IdempotencyKey{Session: simPublisher, PacketID: uint16(n), Count: u.count}
 	done := &simStored{p: p, n: n, count: u.count, token: u.token}
 	if n%2 == 0 { // what is refused is done again
-		g.AppendOnce(set, r, once, done, 0) //nolint:errcheck
+		g.AppendIdempotent(set, r, once, done, 0) //nolint:errcheck
 	} else {
 		done.keyed = true
-		g.AppendKeyed(set, r, []KV{{Key: []byte{100 + byte(n)}, Value: binary.BigEndian.AppendUint64(nil, u.token)}}, once, done, 0) //nolint:errcheck
+		g.AppendWithKV(set, r, []KV{{Key: []byte{100 + byte(n)}, Value: binary.BigEndian.AppendUint64(nil, u.token)}}, once, done, 0) //nolint:errcheck
 	}
 }
 
@@ -180,7 +180,7 @@ func (d *simRelease) Flush() {}
 
 // join attaches the session that is pinned to.
 func (p *pinsim) join() {
-	m, err := p.h.g.Join(p.group, kernel.MemberOptions{Session: "c"}, (*simPinner)(p))
+	m, err := p.h.g.Join(p.group, kernel.ConsumerOptions{Session: "c"}, (*simPinner)(p))
 	if err != nil {
 		p.h.failf("join: %v", err)
 		return
@@ -206,9 +206,9 @@ func (p *pinsim) pin(n int) {
 		return
 	}
 	p.order++
-	*x = simPin{simBegun, kernel.PinID{Number: uint16(n), Count: p.order}, p.held[0]}
+	*x = simPin{simBegun, kernel.QoS2ID{PacketID: uint16(n), Count: p.order}, p.held[0]}
 	p.held = p.held[1:]
-	p.m.Pin(x.id, 0, x.offset)
+	p.m.BindQoS2(x.id, 0, x.offset)
 }
 
 func (p *pinsim) take(n int) {
@@ -218,11 +218,11 @@ func (p *pinsim) take(n int) {
 	}
 	if p.h.rng.Intn(4) == 0 {
 		x.state = simEnding
-		p.m.Refuse(x.id, 0, x.offset)
+		p.m.RejectQoS2(x.id, 0, x.offset)
 		return
 	}
 	x.state = simTaking
-	p.m.Take(x.id, 0, x.offset)
+	p.m.AcceptQoS2(x.id, 0, x.offset)
 }
 
 // forget ends the session, if all is known of it.
@@ -245,7 +245,7 @@ func (p *pinsim) forget() {
 
 // other reads as somebody else.
 func (p *pinsim) other(n int) {
-	m, err := p.h.g.Join(p.group, kernel.MemberOptions{AutoSettle: true}, (*simOther)(p))
+	m, err := p.h.g.Join(p.group, kernel.ConsumerOptions{AutoSettle: true}, (*simOther)(p))
 	if err != nil {
 		p.h.failf("join: %v", err)
 		return
@@ -265,9 +265,9 @@ func (s *simPinner) Deliver(batch []kernel.Delivery) {
 
 func (s *simPinner) Ended(error) {}
 
-func (s *simPinner) Pinned(numbers []uint16, err error) {
+func (s *simPinner) Bound(packetIDs []uint16, err error) {
 	p := (*pinsim)(s)
-	for _, n := range numbers {
+	for _, n := range packetIDs {
 		if x := &p.pins[n]; x.state == simBegun && err == nil {
 			x.state = simIn
 			p.mine[x.offset] = true
@@ -276,8 +276,8 @@ func (s *simPinner) Pinned(numbers []uint16, err error) {
 	}
 }
 
-func (s *simPinner) Taken(numbers []uint16, err error) {
-	for _, n := range numbers {
+func (s *simPinner) Received(packetIDs []uint16, err error) {
+	for _, n := range packetIDs {
 		if x := &s.pins[n]; x.state == simTaking && err == nil {
 			x.state = simTaken
 		}
@@ -304,12 +304,12 @@ func (p *pinsim) crash() { p.m, p.held = nil, nil }
 
 // check compares the node, which has nothing to do, with what is known.
 func (p *pinsim) check() {
-	part := p.h.g.machine.parts[p.part]
+	part := p.h.g.fsm.parts[p.part]
 	if part == nil {
 		return
 	}
-	p.checkUses(p.h.g.machine.ledgers[simPublisher])
-	p.checkPins(p.h.g.machine.ledgers[simReader])
+	p.checkUses(p.h.g.fsm.packetIDs[simPublisher])
+	p.checkPins(p.h.g.fsm.packetIDs[simReader])
 	p.checkStored(part)
 }
 
@@ -342,7 +342,7 @@ func (p *pinsim) checkUses(l *packetIDTable) {
 func (p *pinsim) checkPins(l *packetIDTable) {
 	for n := range p.pins {
 		x := &p.pins[n]
-		var is *pin
+		var is *qos2Delivery
 		if l != nil {
 			is = l.pins[uint16(n)]
 		}
@@ -409,7 +409,7 @@ func (p *pinsim) settleDown() {
 
 // nothingLeft: at the end all records are settled but those that are pinned.
 func (p *pinsim) nothingLeft() {
-	if n := p.h.g.machine.orphans(); n > 0 {
+	if n := p.h.g.fsm.orphans(); n > 0 {
 		p.h.failf("%d orphans are left", n)
 	}
 	pinned := make(map[int64]bool)
@@ -418,7 +418,7 @@ func (p *pinsim) nothingLeft() {
 			pinned[x.offset] = true
 		}
 	}
-	w := p.h.g.machine.groups[p.group].window(0)
+	w := p.h.g.fsm.groups[p.group].window(0)
 	for off := w.part.log.Start(); off < w.part.log.End(); off++ {
 		if w.Settled(off) == pinned[off] {
 			p.h.failf("record %d: pinned %v, settled %v", off, pinned[off], w.Settled(off))

@@ -24,12 +24,12 @@ type pinner struct {
 
 func newPinner() *pinner { return &pinner{sink: newSink(), changed: make(chan struct{}, 1)} }
 
-func (p *pinner) Pinned(numbers []uint16, err error) { p.note(&p.pinned, numbers, err) }
-func (p *pinner) Taken(numbers []uint16, err error)  { p.note(&p.taken, numbers, err) }
+func (p *pinner) Bound(packetIDs []uint16, err error)    { p.note(&p.pinned, packetIDs, err) }
+func (p *pinner) Received(packetIDs []uint16, err error) { p.note(&p.taken, packetIDs, err) }
 
-func (p *pinner) note(list *[]uint16, numbers []uint16, err error) {
+func (p *pinner) note(list *[]uint16, packetIDs []uint16, err error) {
 	p.mu.Lock()
-	*list = append(*list, numbers...)
+	*list = append(*list, packetIDs...)
 	if err != nil {
 		p.errs = append(p.errs, err)
 	}
@@ -55,8 +55,8 @@ func (p *pinner) waitPins(t testing.TB, pinned, taken int) {
 	}
 }
 
-func pid(number uint16) kernel.PinID {
-	return kernel.PinID{Number: number, Count: uint64(number) + 1000}
+func pid(packetID uint16) kernel.QoS2ID {
+	return kernel.QoS2ID{PacketID: packetID, Count: uint64(packetID) + 1000}
 }
 
 func barrier(t testing.TB, g *Group) {
@@ -82,29 +82,29 @@ func TestPins(t *testing.T) {
 			parts, id := queue(t, g, 1, 1, kernel.RetainDay)
 			publish(t, g, g.Targets(parts...), 0, 10)
 			to := newPinner()
-			m := join(t, g, id, kernel.MemberOptions{Session: "c"}, to)
+			m := join(t, g, id, kernel.ConsumerOptions{Session: "c"}, to)
 			m.Credit(6)
 			to.sink.wait(t, 6)
 			for i := range uint16(5) { // 0-4 are pinned, 5 is not
-				m.Pin(pid(100+i), 0, int64(i))
+				m.BindQoS2(pid(100+i), 0, int64(i))
 			}
-			m.Pin(pid(99), 0, 9) // not held
+			m.BindQoS2(pid(99), 0, 9) // not held
 			to.waitPins(t, 6, 0)
 			if len(to.errs) != 1 {
 				t.Fatal(to.errs)
 			}
-			m.Take(pid(101), 0, 1)
-			m.Take(pid(102), 0, 2)
-			m.Refuse(pid(103), 0, 3)
+			m.AcceptQoS2(pid(101), 0, 1)
+			m.AcceptQoS2(pid(102), 0, 2)
+			m.RejectQoS2(pid(103), 0, 3)
 			to.waitPins(t, 6, 2)
-			m.Unpin(pid(102))
+			m.CompleteQoS2(pid(102))
 			m.Leave()
 			barrier(t, g)
 
-			want := fmt.Sprint([]kernel.Pin{
-				{PinID: pid(100), Group: kernel.QueueAddress("/", "q1")},
-				{PinID: pid(101), Taken: true, Group: kernel.QueueAddress("/", "q1"), Offset: 1},
-				{PinID: pid(104), Group: kernel.QueueAddress("/", "q1"), Offset: 4},
+			want := fmt.Sprint([]kernel.QoS2Delivery{
+				{QoS2ID: pid(100), Group: kernel.QueueAddress("/", "q1")},
+				{QoS2ID: pid(101), Received: true, Group: kernel.QueueAddress("/", "q1"), Offset: 1},
+				{QoS2ID: pid(104), Group: kernel.QueueAddress("/", "q1"), Offset: 4},
 			})
 			name := kernel.SessionName("/", "c")
 			restart := func() {
@@ -116,18 +116,18 @@ func TestPins(t *testing.T) {
 				g = n.open()
 			}
 			for range 2 {
-				if got := fmt.Sprint(g.Pins(name)); got != want {
+				if got := fmt.Sprint(g.QoS2Deliveries(name)); got != want {
 					t.Fatalf("pins\n%s, want\n%s", got, want)
 				}
 				other := newSink() // somebody else
-				o := join(t, g, id, kernel.MemberOptions{}, other)
+				o := join(t, g, id, kernel.ConsumerOptions{}, other)
 				o.Credit(100)
-				var numbers []uint64
+				var packetIDs []uint64
 				for _, d := range other.wait(t, 5) {
-					numbers = append(numbers, d.number)
+					packetIDs = append(packetIDs, d.packetID)
 				}
-				if !slices.Equal(numbers, []uint64{5, 6, 7, 8, 9}) {
-					t.Fatal(numbers)
+				if !slices.Equal(packetIDs, []uint64{5, 6, 7, 8, 9}) {
+					t.Fatal(packetIDs)
 				}
 				if ready, held, _ := g.Count(id); ready != 0 || held != 7 {
 					t.Fatal(ready, held)
@@ -138,34 +138,34 @@ func TestPins(t *testing.T) {
 
 			// The session comes back, and goes on where it was.
 			to = newPinner()
-			m = join(t, g, id, kernel.MemberOptions{Session: "c"}, to)
+			m = join(t, g, id, kernel.ConsumerOptions{Session: "c"}, to)
 			var value uint64
-			if !m.Read(kernel.Place{Offset: 4}, func(v *kernel.View) { value = numberOf(v) }) || value != 4 {
+			if !m.Read(kernel.RecordID{Offset: 4}, func(v *kernel.View) { value = numberOf(v) }) || value != 4 {
 				t.Fatal(value)
 			}
-			if m.Read(kernel.Place{Offset: 10}, func(*kernel.View) {}) {
+			if m.Read(kernel.RecordID{Offset: 10}, func(*kernel.View) {}) {
 				t.Fatal("there is no such record")
 			}
-			m.Take(pid(104), 0, 4)
+			m.AcceptQoS2(pid(104), 0, 4)
 			to.waitPins(t, 0, 1)
-			m.Unpin(pid(104))
-			m.Unpin(pid(101))
+			m.CompleteQoS2(pid(104))
+			m.CompleteQoS2(pid(101))
 			m.Leave()
 			restart()
-			if got := g.Pins(name); len(got) != 1 || got[0].Number != 100 || got[0].Taken {
+			if got := g.QoS2Deliveries(name); len(got) != 1 || got[0].PacketID != 100 || got[0].Received {
 				t.Fatal(got)
 			}
 			other := newSink()
-			o := join(t, g, id, kernel.MemberOptions{AutoSettle: true}, other)
+			o := join(t, g, id, kernel.ConsumerOptions{AutoSettle: true}, other)
 			o.Credit(100)
 			other.wait(t, 5)
 			must(t, g.ForgetSession(soon(t), name))
 			barrier(t, g)
 			publish(t, g, g.Targets(parts...), 10, 11)
-			if last := other.wait(t, 6)[5]; last.number != 10 {
+			if last := other.wait(t, 6)[5]; last.packetID != 10 {
 				t.Fatalf("%+v", last)
 			}
-			if got := g.Pins(name); len(got) != 0 {
+			if got := g.QoS2Deliveries(name); len(got) != 0 {
 				t.Fatal(got)
 			}
 			o.Leave()
@@ -181,29 +181,29 @@ func TestPinsOfAGroupThatGoes(t *testing.T) {
 	parts, id := queue(t, g, 1, 1, kernel.RetainDay)
 	publish(t, g, g.Targets(parts...), 0, 3)
 	to := newPinner()
-	m := join(t, g, id, kernel.MemberOptions{Session: "c"}, to)
+	m := join(t, g, id, kernel.ConsumerOptions{Session: "c"}, to)
 	m.Credit(3)
 	to.sink.wait(t, 3)
-	m.Pin(pid(1), 0, 0)
-	m.Pin(pid(2), 0, 1)
+	m.BindQoS2(pid(1), 0, 0)
+	m.BindQoS2(pid(2), 0, 1)
 	to.waitPins(t, 2, 0)
 	must(t, g.DropTopic(soon(t), topicN(1), 2))
-	m.Pin(pid(3), 0, 2)
-	m.Take(pid(1), 0, 0)
+	m.BindQoS2(pid(3), 0, 2)
+	m.AcceptQoS2(pid(1), 0, 0)
 	to.waitPins(t, 3, 1)
-	m.Unpin(pid(1))
+	m.CompleteQoS2(pid(1))
 	barrier(t, g)
 	name := kernel.SessionName("/", "c")
 	for range 2 {
-		if got := g.Pins(name); len(got) != 1 || got[0].Number != 2 || !got[0].Taken {
+		if got := g.QoS2Deliveries(name); len(got) != 1 || got[0].PacketID != 2 || !got[0].Received {
 			t.Fatal(got)
 		}
 		n.close(g)
 		g = n.open()
 	}
-	must(t, g.Unpin(name, pid(2)))
+	must(t, g.CompleteQoS2(name, pid(2)))
 	barrier(t, g)
-	if got := g.Pins(name); len(got) > 0 {
+	if got := g.QoS2Deliveries(name); len(got) > 0 {
 		t.Fatal(got)
 	}
 }
@@ -217,15 +217,15 @@ func TestPinAfterDrop(t *testing.T) {
 	must(t, s.Append(s.Targets(part), numbered(1), nil, 0))
 	s.commit(len(s.log.entries)-1, 1)
 	to := newPinner()
-	m := join(t, s.Group, id, kernel.MemberOptions{Session: "c"}, to)
+	m := join(t, s.Group, id, kernel.ConsumerOptions{Session: "c"}, to)
 	m.Credit(1)
 	s.step()
 	_, err := s.prop.command(topicCommand(cmdDropTopic, topicN(1), 2))
 	must(t, err)
 	s.index++
-	s.machine.Apply([]raftgroup.Entry{{Index: s.index, Term: 1, Data: s.log.entries[len(s.log.entries)-1].data}})
+	s.fsm.Apply([]raftgroup.Entry{{Index: s.index, Term: 1, Data: s.log.entries[len(s.log.entries)-1].data}})
 	logged := len(s.log.entries)
-	m.Pin(pid(3), 0, 0)
+	m.BindQoS2(pid(3), 0, 0)
 	s.step()
 	if !slices.Equal(to.pinned, []uint16{3}) || len(to.errs) != 1 || len(s.log.entries) != logged {
 		t.Fatal(to.pinned, to.errs, len(s.log.entries)-logged)
@@ -241,10 +241,10 @@ func TestPinAndSettlementTogether(t *testing.T) {
 	must(t, s.Append(s.Targets(part), numbered(1), nil, 0))
 	s.commit(len(s.log.entries)-1, 1)
 	to := newPinner()
-	m := join(t, s.Group, id, kernel.MemberOptions{Session: "c"}, to)
+	m := join(t, s.Group, id, kernel.ConsumerOptions{Session: "c"}, to)
 	m.Credit(1)
 	s.step()
-	m.Pin(pid(7), 0, 0)
+	m.BindQoS2(pid(7), 0, 0)
 	s.step()
 	if len(to.pinned) > 0 {
 		t.Fatal("it is said to be pinned before that is committed")
@@ -253,7 +253,7 @@ func TestPinAndSettlementTogether(t *testing.T) {
 	if !slices.Equal(to.pinned, []uint16{7}) {
 		t.Fatal(to.pinned)
 	}
-	m.Take(pid(7), 0, 0)
+	m.AcceptQoS2(pid(7), 0, 0)
 	s.step()
 	var r entry.Reader
 	must(t, r.Reset(s.log.entries[len(s.log.entries)-1].data))
@@ -265,7 +265,7 @@ func TestPinAndSettlementTogether(t *testing.T) {
 		t.Fatal(kinds, to.taken)
 	}
 	s.commit(len(s.log.entries)-1, 1)
-	if w := s.machine.groups[id].window(0); !slices.Equal(to.taken, []uint16{7}) || w.Floor() != 1 {
-		t.Fatal(to.taken, w.Floor())
+	if w := s.fsm.groups[id].window(0); !slices.Equal(to.taken, []uint16{7}) || w.AckFloor() != 1 {
+		t.Fatal(to.taken, w.AckFloor())
 	}
 }

@@ -7,44 +7,40 @@ import (
 	"github.com/trivium-mq/trivium/sharegroup"
 )
 
-// A record that a member pins is passed to the vault of the member's session: a
-// member of the group that nobody pushes to and that stays when connections go. When
-// the group is served anew, after a restart or by another leader, the vaults take
-// their records before anybody else gets any.
+// A bound record moves to its session's holder: a pull consumer that survives
+// connections. After a restart or failover the holders reacquire their records before
+// any delivery.
 
-// pinAct is what a member wants of a record it has got.
-type pinAct struct {
+// qos2Request is a consumer's QoS 2 operation on a record.
+type qos2Request struct {
 	op        byte
-	refuse    bool // with opTake: the record is refused, and the number free
-	id        kernel.PinID
+	reject    bool // with opAccept: reject the record and free the packet ID
+	id        kernel.QoS2ID
 	partition int32
 	offset    int64
 }
 
-// Pin ties a record that the member holds to its session, under a number of the
-// session's: when the consumer, a kernel.Pinner, has heard of it the record is the
-// session's through any crash. Take settles it as accepted, and Refuse as refused,
-// which frees the number too; Unpin frees the number of one that is taken. Taken
-// is told of a Take only. The member must have joined with a Session. None of them
-// blocks.
-func (m *Member) Pin(id kernel.PinID, partition int32, offset int64) {
-	m.pinAct(pinAct{op: opPin, id: id, partition: partition, offset: offset})
+// BindQoS2 binds an acquired record to the consumer's session. The binding is durable
+// once kernel.QoS2Receiver.Bound is called. The consumer must have joined with a
+// Session. None of the QoS 2 methods blocks.
+func (m *Consumer) BindQoS2(id kernel.QoS2ID, partition int32, offset int64) {
+	m.pinAct(qos2Request{op: opBind, id: id, partition: partition, offset: offset})
 }
 
-// Take settles a pinned record: see Pin.
-func (m *Member) Take(id kernel.PinID, partition int32, offset int64) {
-	m.pinAct(pinAct{op: opTake, id: id, partition: partition, offset: offset})
+// AcceptQoS2 acks a bound record; Received is called when that is durable.
+func (m *Consumer) AcceptQoS2(id kernel.QoS2ID, partition int32, offset int64) {
+	m.pinAct(qos2Request{op: opAccept, id: id, partition: partition, offset: offset})
 }
 
-// Refuse refuses a pinned record for good: see Pin.
-func (m *Member) Refuse(id kernel.PinID, partition int32, offset int64) {
-	m.pinAct(pinAct{op: opTake, refuse: true, id: id, partition: partition, offset: offset})
+// RejectQoS2 rejects a bound record and frees its packet ID.
+func (m *Consumer) RejectQoS2(id kernel.QoS2ID, partition int32, offset int64) {
+	m.pinAct(qos2Request{op: opAccept, reject: true, id: id, partition: partition, offset: offset})
 }
 
-// Unpin frees the number of a pinned record that is taken: see Pin.
-func (m *Member) Unpin(id kernel.PinID) { m.pinAct(pinAct{op: opUnpin, id: id}) }
+// CompleteQoS2 frees the packet ID of an accepted record.
+func (m *Consumer) CompleteQoS2(id kernel.QoS2ID) { m.pinAct(qos2Request{op: opComplete, id: id}) }
 
-func (m *Member) pinAct(a pinAct) {
+func (m *Consumer) pinAct(a qos2Request) {
 	m.mu.Lock()
 	m.pins = append(m.pins, a)
 	enlist := !m.queued
@@ -55,18 +51,17 @@ func (m *Member) pinAct(a pinAct) {
 	}
 }
 
-// Hold makes the member hold records that the session held before, in place of
-// getting them handed out anew, where nobody else has got them meanwhile. It waits
-// for the group's goroutine, see Member.
-func (m *Member) Hold(places []kernel.Place) []bool {
+// Reacquire takes back records that the session held before, unless another consumer has
+// them. It waits for the shard.
+func (m *Consumer) Reacquire(places []kernel.RecordID) []bool {
 	held := make([]bool, len(places))
 	m.shard.call(func() {
 		sh := m.share
-		if sh.gone || sh.members[m.id] != m {
+		if sh.gone || sh.consumers[m.id] != m {
 			return
 		}
 		for i, p := range places {
-			held[i] = sh.group.Hold(m.id, p.Partition, p.Offset)
+			held[i] = sh.group.Reacquire(m.id, p.Partition, p.Offset)
 		}
 		m.shard.queue(sh)
 	})
@@ -75,7 +70,7 @@ func (m *Member) Hold(places []kernel.Place) []bool {
 
 // Read calls fn with one record of the group's topic, and reports whether it was
 // there. It waits for the group's goroutine, on which fn runs.
-func (m *Member) Read(p kernel.Place, fn func(*kernel.View)) (ok bool) {
+func (m *Consumer) Read(p kernel.RecordID, fn func(*kernel.View)) (ok bool) {
 	m.shard.call(func() {
 		w := m.share.window(p.Partition)
 		if m.share.gone || w == nil {
@@ -92,42 +87,42 @@ func (m *Member) Read(p kernel.Place, fn func(*kernel.View)) (ok bool) {
 	return ok
 }
 
-// pinWait is what a member is to be told when a command of changes is committed.
-type pinWait struct {
-	member        *Member
+// qos2Wait is a consumer's pending notification of a commit.
+type qos2Wait struct {
+	member        *Consumer
 	pinned, taken []uint16
-	offsets       []kernel.Place // of what is pinned
+	offsets       []kernel.RecordID // the bound records
 }
 
-// pin does what a member wants with pins.
-func (s *shard) pin(m *Member, acts []pinAct, now int64) {
+// handleQoS2 processes a consumer's QoS 2 requests.
+func (s *shard) handleQoS2(m *Consumer, acts []qos2Request, now int64) {
 	if m.session == "" || len(acts) == 0 || s.term == 0 {
 		return
 	}
-	// Members are heard before events, so the group may have gone although the
-	// shard has not seen that yet.
-	if m.share.group == nil || m.share.going.Load() {
-		s.pinOfNone(m, acts)
+	// Consumer requests precede events, so the group may be deleted without the shard
+	// knowing yet.
+	if m.share.group == nil || m.share.deleted.Load() {
+		s.handleQoS2Deleted(m, acts)
 		return
 	}
-	sh, wait := m.share, pinWait{member: m}
+	sh, wait := m.share, qos2Wait{member: m}
 	changes, n := s.changes[:0], 0
 	for i := range acts {
 		a := &acts[i]
 		switch a.op {
-		case opPin:
+		case opBind:
 			w := sh.window(a.partition)
-			if w == nil || sh.ghost(m, a.partition, a.offset) || !sh.group.Pass(m.id, s.vault(sh, m.session), a.partition, a.offset) {
-				m.tellPinned([]uint16{a.id.Number}, errNotHeld)
+			if w == nil || sh.takeStale(m, a.partition, a.offset) || !sh.group.Pass(m.id, s.sessionHolder(sh, m.session), a.partition, a.offset) {
+				m.notifyBound([]uint16{a.id.PacketID}, errNotHeld)
 				continue
 			}
-			changes = appendPin(changes, a.id, sh.id, w.part.id, a.offset)
-			wait.pinned = append(wait.pinned, a.id.Number)
-			wait.offsets = append(wait.offsets, kernel.Place{Partition: a.partition, Offset: a.offset})
-		case opTake:
-			changes = s.takePin(m, a, changes, &wait, now)
+			changes = appendBind(changes, a.id, sh.id, w.part.id, a.offset)
+			wait.pinned = append(wait.pinned, a.id.PacketID)
+			wait.offsets = append(wait.offsets, kernel.RecordID{Partition: a.partition, Offset: a.offset})
+		case opAccept:
+			changes = s.settleBound(m, a, changes, &wait, now)
 		default:
-			changes = appendPinOp(changes, opUnpin, a.id)
+			changes = appendPinOp(changes, opComplete, a.id)
 		}
 		n++
 	}
@@ -136,40 +131,40 @@ func (s *shard) pin(m *Member, acts []pinAct, now int64) {
 	if n == 0 {
 		return
 	}
-	s.pins = appendPinRun(s.pins, m.session, n, changes)
+	s.qos2Ops = appendPinRun(s.qos2Ops, m.session, n, changes)
 	if len(wait.pinned)+len(wait.taken) > 0 {
 		s.waits = append(s.waits, wait)
 	}
 }
 
-// pinOfNone is pin where the group has gone: its pins are taken with it.
-func (s *shard) pinOfNone(m *Member, acts []pinAct) {
+// handleQoS2Deleted processes requests for a deleted group, whose deliveries count as
+// received.
+func (s *shard) handleQoS2Deleted(m *Consumer, acts []qos2Request) {
 	for i := range acts {
 		a := &acts[i]
-		number := []uint16{a.id.Number}
-		switch to, _ := m.to.(kernel.Pinner); {
-		case a.op == opUnpin || a.refuse:
-			s.pins = appendPinRun(s.pins, m.session, 1, appendPinOp(nil, opUnpin, a.id))
+		packetID := []uint16{a.id.PacketID}
+		switch to, _ := m.to.(kernel.QoS2Receiver); {
+		case a.op == opComplete || a.reject:
+			s.qos2Ops = appendPinRun(s.qos2Ops, m.session, 1, appendPinOp(nil, opComplete, a.id))
 		case to == nil:
-		case a.op == opPin:
-			to.Pinned(number, errNotHeld)
+		case a.op == opBind:
+			to.Bound(packetID, errNotHeld)
 		default:
-			to.Taken(number, nil)
+			to.Received(packetID, nil)
 		}
 	}
 }
 
-// takePin settles a pinned record. One that is settled already was so by an earlier
-// connection.
-func (s *shard) takePin(m *Member, a *pinAct, changes []byte, wait *pinWait, now int64) []byte {
-	outcome, op := sharegroup.Accept, byte(opTake)
-	if a.refuse {
-		outcome, op = sharegroup.Refuse, opUnpin
+// settleBound settles a bound record, unless an earlier connection did.
+func (s *shard) settleBound(m *Consumer, a *qos2Request, changes []byte, wait *qos2Wait, now int64) []byte {
+	outcome, op := sharegroup.Accept, byte(opAccept)
+	if a.reject {
+		outcome, op = sharegroup.Reject, opComplete
 	} else {
-		wait.taken = append(wait.taken, a.id.Number)
+		wait.taken = append(wait.taken, a.id.PacketID)
 	}
 	res, err := m.share.group.Settle(a.partition, sharegroup.Ack{
-		Member: s.vault(m.share, m.session), First: a.offset, Last: a.offset, Outcome: outcome,
+		Consumer: s.sessionHolder(m.share, m.session), First: a.offset, Last: a.offset, Outcome: outcome,
 	}, now)
 	if err == nil {
 		m.share.stat.settled.Add(uint64(res.Records))
@@ -178,82 +173,81 @@ func (s *shard) takePin(m *Member, a *pinAct, changes []byte, wait *pinWait, now
 	return appendPinOp(changes, op, a.id)
 }
 
-// vault returns the member that holds what is pinned to a session.
-func (s *shard) vault(sh *share, session string) sharegroup.MemberID {
-	if id, ok := sh.vaults[session]; ok {
+// sessionHolder returns the consumer that holds a session's bound records.
+func (s *shard) sessionHolder(sh *shareGroup, session string) sharegroup.ConsumerID {
+	if id, ok := sh.sessionHolders[session]; ok {
 		return id
 	}
 	id, err := sh.group.Join(sharegroup.Options{Pull: true})
 	if err != nil {
-		return 0 // nobody: pulling members are always welcome
+		return 0 // unreachable: a pull consumer can always join
 	}
-	if sh.vaults == nil {
-		sh.vaults = make(map[string]sharegroup.MemberID)
+	if sh.sessionHolders == nil {
+		sh.sessionHolders = make(map[string]sharegroup.ConsumerID)
 	}
-	sh.vaults[session] = id
+	sh.sessionHolders[session] = id
 	return id
 }
 
-// closeVault ends the vault of a session that holds nothing, or for good.
-func (s *shard) closeVault(sh *share, session string, always bool) {
-	id, ok := sh.vaults[session]
+// closeSessionHolder removes a session's holder if it is empty or the session ended.
+func (s *shard) closeSessionHolder(sh *shareGroup, session string, always bool) {
+	id, ok := sh.sessionHolders[session]
 	if !ok || sh.group == nil || !always && sh.group.Held(id) > 0 {
 		return
 	}
-	delete(sh.vaults, session)
+	delete(sh.sessionHolders, session)
 	sh.group.Leave(id, true) //nolint:errcheck // it is a member
-	if len(sh.members) == 0 {
+	if len(sh.consumers) == 0 {
 		sh.group.Exact()
 	}
 	s.queue(sh)
 	s.touch(sh)
 }
 
-// repin has the vaults take their records under a new leadership.
-func (s *shard) repin(sh *share) {
-	sh.vaults = nil
-	for _, p := range placesOf(sh.pinned) {
-		sh.group.Hold(s.vault(sh, sh.pinned[p]), p.Partition, p.Offset)
+// reacquireBound gives bound records to their holders at the start of a term.
+func (s *shard) reacquireBound(sh *shareGroup) {
+	sh.sessionHolders = nil
+	for _, p := range sortedIDs(sh.bound) {
+		sh.group.Reacquire(s.sessionHolder(sh, sh.bound[p]), p.Partition, p.Offset)
 	}
-	s.refuseOrphans(sh)
+	s.rejectAllAbandoned(sh)
 }
 
-// pinEvent follows the machine.
-func (s *shard) pinEvent(e *event) {
+// onQoS2Event applies a binding event from the state machine.
+func (s *shard) onQoS2Event(e *event) {
 	sh := e.share
 	if e.kind == evForgotten {
 		if !sh.gone {
-			s.closeVault(sh, e.session, true)
+			s.closeSessionHolder(sh, e.session, true)
 		}
 		return
 	}
-	at := kernel.Place{Partition: e.part.index, Offset: e.n}
+	at := kernel.RecordID{Partition: e.part.index, Offset: e.n}
 	switch {
-	case e.kind == evUnpinned:
-		delete(sh.pinned, at)
-		if _, ok := sh.orphans[at]; ok {
-			delete(sh.orphans, at)
-			s.mind(sh)
+	case e.kind == evUnbound:
+		delete(sh.bound, at)
+		if _, ok := sh.abandoned[at]; ok {
+			delete(sh.abandoned, at)
+			s.updateEnforcement(sh)
 		}
-	case isOrphanage(e.session):
-		s.orphaned(sh, at, &orphan{name: e.session, id: e.pin})
+	case isAbandonedName(e.session):
+		s.onAbandoned(sh, at, &abandonedDelivery{name: e.session, id: e.pin})
 	default:
-		if sh.pinned == nil {
-			sh.pinned = make(map[kernel.Place]string)
+		if sh.bound == nil {
+			sh.bound = make(map[kernel.RecordID]string)
 		}
-		sh.pinned[at] = e.session
+		sh.bound[at] = e.session
 	}
 }
 
-// commitPins has the changes of this step logged, in one entry with the settlements
-// that belong to them.
-func (s *shard) commitPins() {
-	if len(s.pins) == 0 {
+// commitQoS2 proposes this step's QoS 2 changes in one entry with their settlements.
+func (s *shard) commitQoS2() {
+	if len(s.qos2Ops) == 0 {
 		return
 	}
-	body := append([]byte{cmdPins}, s.pins...)
-	s.pins = s.pins[:0]
-	f := &pinFlight{shard: s, waits: slices.Clone(s.waits)}
+	body := append([]byte{cmdQoS2}, s.qos2Ops...)
+	s.qos2Ops = s.qos2Ops[:0]
+	f := &qos2Proposal{shard: s, waits: slices.Clone(s.waits)}
 	clear(s.waits)
 	s.waits = s.waits[:0]
 	if err := s.prop.settleWith(s.term, s.section, body, f, len(f.waits) > 0 || s.urgent); err != nil {
@@ -263,52 +257,52 @@ func (s *shard) commitPins() {
 	s.section, s.urgent = s.section[:0], false
 }
 
-// pinFlight is a command of changes on its way.
-type pinFlight struct {
+// qos2Proposal is an in-flight cmdQoS2 command.
+type qos2Proposal struct {
 	shard *shard
-	waits []pinWait
+	waits []qos2Wait
 }
 
 // Completed implements kernel.Completion.
-func (f *pinFlight) Completed(_ uint64, res kernel.Result) {
+func (f *qos2Proposal) Completed(_ uint64, res kernel.Result) {
 	for i := range f.waits {
 		w := &f.waits[i]
 		if len(w.pinned) > 0 {
-			w.member.tellPinned(w.pinned, res.Err)
+			w.member.notifyBound(w.pinned, res.Err)
 		}
 		if len(w.taken) > 0 {
-			if to, ok := w.member.to.(kernel.Pinner); ok {
-				to.Taken(w.taken, res.Err)
+			if to, ok := w.member.to.(kernel.QoS2Receiver); ok {
+				to.Received(w.taken, res.Err)
 			}
 		}
 	}
 	if res.Err != nil {
-		f.shard.ask(func() { f.shard.undoPins(f.waits) })
+		f.shard.ask(func() { f.shard.undoBinds(f.waits) })
 	}
 }
 
 // Flush implements kernel.Completion.
-func (f *pinFlight) Flush() {}
+func (f *qos2Proposal) Flush() {}
 
-func (m *Member) tellPinned(numbers []uint16, err error) {
-	if to, ok := m.to.(kernel.Pinner); ok {
-		to.Pinned(numbers, err)
+func (m *Consumer) notifyBound(packetIDs []uint16, err error) {
+	if to, ok := m.to.(kernel.QoS2Receiver); ok {
+		to.Bound(packetIDs, err)
 	}
 }
 
-// undoPins gives back what could not be pinned, if it is still held.
-func (s *shard) undoPins(waits []pinWait) {
+// undoBinds requeues records that could not be bound.
+func (s *shard) undoBinds(waits []qos2Wait) {
 	for i := range waits {
 		w := &waits[i]
 		sh := w.member.share
-		id, ok := sh.vaults[w.member.session]
+		id, ok := sh.sessionHolders[w.member.session]
 		if sh.gone || sh.group == nil || !ok {
 			continue
 		}
 		for _, p := range w.offsets {
-			if _, pinned := sh.pinned[p]; !pinned {
+			if _, pinned := sh.bound[p]; !pinned {
 				sh.group.Settle(p.Partition, sharegroup.Ack{ //nolint:errcheck // what it does not hold is none of our business
-					Member: id, First: p.Offset, Last: p.Offset, Outcome: sharegroup.Release,
+					Consumer: id, First: p.Offset, Last: p.Offset, Outcome: sharegroup.Release,
 				}, s.clock.mono())
 			}
 		}
@@ -319,11 +313,11 @@ func (s *shard) undoPins(waits []pinWait) {
 // settleWith adds settlements and a command, in one entry.
 func (p *proposer) settleWith(term uint64, section, command []byte, done kernel.Completion, urgent bool) error {
 	p.mu.Lock()
-	if p.stopped || p.term == 0 || p.term != term { // 0: of a shard that has just ceased to lead
+	if p.stopped || p.term == 0 || p.term != term { // 0 if the shard just stepped down
 		p.mu.Unlock()
 		return errNotLeading
 	}
-	d := p.draftFor(len(section) + len(command))
+	d := p.entryFor(len(section) + len(command))
 	d.settles = append(d.settles, section...)
 	d.size += len(section)
 	hurry := d.urgent

@@ -10,8 +10,8 @@ import (
 	"github.com/trivium-mq/trivium/kernel/placement/internal/entry"
 )
 
-// createCommand returns the command that makes a group. Where it begins is looked
-// up here, by the leader: replicas apply offsets.
+// createCommand encodes a group creation. The leader resolves the start position, so
+// replicas apply plain offsets.
 func (g *Group) createCommand(spec GroupSpec, revision uint64) ([]byte, error) {
 	if spec.Limits != nil {
 		if err := checkLimits(spec.Limits); err != nil {
@@ -19,7 +19,7 @@ func (g *Group) createCommand(spec GroupSpec, revision uint64) ([]byte, error) {
 		}
 	}
 	switch spec.Start.Kind {
-	case kernel.AtStart, kernel.AtEnd: // which the machine knows to the record
+	case kernel.AtStart, kernel.AtEnd: // the state machine resolves these exactly
 		spec.FromStart, spec.Start.Kind = spec.Start.Kind == kernel.AtStart, 0
 	}
 	if spec.Start.Kind == 0 {
@@ -28,25 +28,24 @@ func (g *Group) createCommand(spec GroupSpec, revision uint64) ([]byte, error) {
 		}
 		return createLimitedCommand(spec, revision), nil
 	}
-	t := g.machine.table.topic(spec.Topic)
+	t := g.fsm.table.topic(spec.Topic)
 	if t == nil {
 		return nil, noTopic(spec.Address.Topic)
 	}
-	offsets, err := g.machine.positions(t, spec.Start)
+	offsets, err := g.fsm.positions(t, spec.Start)
 	if err != nil {
 		return nil, err
 	}
-	return createPlacedCommand(spec, offsets, revision), nil
+	return createAtCommand(spec, offsets, revision), nil
 }
 
 func noTopic(name string) error {
-	return kernel.Errorf(kernel.CodeNotFound, "topic", name, "it is not in the placement group")
+	return kernel.Errorf(kernel.CodeNotFound, "topic", name, "not found in the data group")
 }
 
-// createPlacedCommand makes a group that begins at the offsets of the partitions,
-// by their index.
-func createPlacedCommand(spec GroupSpec, offsets map[int32]int64, revision uint64) []byte {
-	b := binary.AppendUvarint([]byte{cmdCreatePlaced}, revision)
+// createAtCommand encodes the creation of a group at per-partition offsets.
+func createAtCommand(spec GroupSpec, offsets map[int32]int64, revision uint64) []byte {
+	b := binary.AppendUvarint([]byte{cmdCreateAt}, revision)
 	b = entry.AppendBool(appendGroupSpec(b, spec), spec.Limits != nil)
 	if spec.Limits != nil {
 		b = appendLimits(b, spec.Limits)
@@ -58,7 +57,7 @@ func createPlacedCommand(spec GroupSpec, offsets map[int32]int64, revision uint6
 	return b
 }
 
-func (m *machine) createPlaced(d *entry.Decoder) commandResult {
+func (m *fsm) createAt(d *entry.Decoder) commandResult {
 	revision, spec := d.Uvarint(), decodeGroupSpec(d)
 	if d.Bool() {
 		spec.Limits = decodeLimits(d)

@@ -11,11 +11,11 @@ import (
 // pooled is a member under a pool whose records are settled by the test.
 type pooled struct {
 	*sink
-	m    *Member
-	pool *kernel.Pool
+	m    *Consumer
+	pool *kernel.SharedPrefetch
 }
 
-func joinPool(t *testing.T, g *Group, n byte, records uint64, pool *kernel.Pool, credit int) (*pooled, *TargetSet) {
+func joinPool(t *testing.T, g *Group, n byte, records uint64, pool *kernel.SharedPrefetch, credit int) (*pooled, *TargetSet) {
 	t.Helper()
 	parts, id := queue(t, g, n, 1, kernel.RetainDay)
 	set := g.Targets(parts[0])
@@ -23,7 +23,7 @@ func joinPool(t *testing.T, g *Group, n byte, records uint64, pool *kernel.Pool,
 		publish(t, g, set, 0, records)
 	}
 	p := &pooled{sink: newSink(), pool: pool}
-	p.m = join(t, g, id, kernel.MemberOptions{Pool: pool}, p.sink)
+	p.m = join(t, g, id, kernel.ConsumerOptions{SharedPrefetch: pool}, p.sink)
 	p.m.Credit(credit)
 	return p, set
 }
@@ -44,23 +44,23 @@ func (p *pooled) exactly(t *testing.T, n int) {
 }
 
 // together waits for n records of all members.
-func together(t *testing.T, n int, members ...*pooled) {
+func together(t *testing.T, n int, consumers ...*pooled) {
 	t.Helper()
-	for _, p := range members {
+	for _, p := range consumers {
 		settleDown(p.m)
 	}
 	ctx, got := soon(t), 0
 	for {
 		got = 0
-		for _, p := range members {
+		for _, p := range consumers {
 			got += len(p.wait(t, 0))
 		}
 		if got >= n {
 			break
 		}
 		select {
-		case <-members[0].changed:
-		case <-members[1].changed:
+		case <-consumers[0].changed:
+		case <-consumers[1].changed:
 		case <-ctx.Done():
 			t.Fatalf("they have got %d records, want %d", got, n)
 		}
@@ -75,7 +75,7 @@ func together(t *testing.T, n int, members ...*pooled) {
 // next is another matter, see TestPoolTurns.)
 func TestPoolIsExact(t *testing.T) {
 	both(t, func(t *testing.T, g *Group) {
-		pool := kernel.NewPool(3)
+		pool := kernel.NewSharedPrefetch(3)
 		idle, set := joinPool(t, g, 1, 0, pool, 100)
 		busy, _ := joinPool(t, g, 2, 20, pool, 5)
 		busy.exactly(t, 3)
@@ -106,7 +106,7 @@ func TestPoolIsExact(t *testing.T) {
 // ones each may have to wait for its log meanwhile; then the other goes first.)
 func TestPoolTurns(t *testing.T) {
 	g := volatileGroup(t, Limits{})
-	pool := kernel.NewPool(1)
+	pool := kernel.NewSharedPrefetch(1)
 	pool.Add(1)
 	a, _ := joinPool(t, g, 1, 10, pool, 10)
 	settleDown(a.m)
@@ -126,9 +126,9 @@ func TestPoolLater(t *testing.T) {
 	both(t, func(t *testing.T, g *Group) {
 		a, _ := joinPool(t, g, 1, 10, nil, 4)
 		a.exactly(t, 4)
-		pool := kernel.NewPool(5)
+		pool := kernel.NewSharedPrefetch(5)
 		a.pool = pool
-		a.m.Pool(pool, func() int { return 4 })
+		a.m.SetSharedPrefetch(pool, func() int { return 4 })
 		a.m.Credit(6)
 		a.exactly(t, 5)
 		a.settle(0)
@@ -140,7 +140,7 @@ func TestPoolLater(t *testing.T) {
 // turn ahead does not keep the others waiting.
 func TestPoolGoesOn(t *testing.T) {
 	both(t, func(t *testing.T, g *Group) {
-		pool := kernel.NewPool(1)
+		pool := kernel.NewSharedPrefetch(1)
 		pool.Add(1)
 		var gone []*pooled
 		for n := byte(1); n <= 3; n++ {
@@ -166,14 +166,14 @@ func TestPoolGoesOn(t *testing.T) {
 func TestPoolUnderLoad(t *testing.T) {
 	const queues, each, limit = 4, 500, 7
 	both(t, func(t *testing.T, g *Group) {
-		pool := kernel.NewPool(limit)
+		pool := kernel.NewSharedPrefetch(limit)
 		var out, most atomic.Int64
 		var wg sync.WaitGroup
 		todo := make(chan func(), queues*each)
 		for n := byte(1); n <= queues; n++ {
 			parts, id := queue(t, g, n, 1, kernel.RetainDay)
 			s := newSink()
-			m := join(t, g, id, kernel.MemberOptions{Pool: pool}, s)
+			m := join(t, g, id, kernel.ConsumerOptions{SharedPrefetch: pool}, s)
 			s.each = func(d kernel.Delivery) {
 				if held := out.Add(1); held > most.Load() {
 					most.Store(held)

@@ -1,6 +1,6 @@
 package placement
 
-// Progress is how far a share group has come in one partition.
+// Progress is a share group's position in one partition.
 type Progress struct {
 	Partition  int32
 	Start, End int64 // of the partition: the first readable offset, the next to be given
@@ -8,10 +8,10 @@ type Progress struct {
 	Unsettled  int64 // records not settled
 }
 
-// Progress returns how far a share group has come, by partition: CodeNotFound.
-// It asks the group's goroutine.
+// Progress asks the shard for a group's position in each partition. Errors:
+// CodeNotFound.
 func (g *Group) Progress(id GroupID) ([]Progress, error) {
-	sh := g.machine.share(id)
+	sh := g.fsm.share(id)
 	if sh == nil {
 		return nil, noGroup(id)
 	}
@@ -25,7 +25,7 @@ func (g *Group) Progress(id GroupID) ([]Progress, error) {
 		for _, w := range sh.windows {
 			end := w.part.log.End()
 			list = append(list, Progress{
-				Partition: w.part.index, Start: w.part.log.Start(), End: end, Floor: w.Floor(), Unsettled: w.Unsettled(end),
+				Partition: w.part.index, Start: w.part.log.Start(), End: end, Floor: w.AckFloor(), Unsettled: w.Unsettled(end),
 			})
 		}
 	})

@@ -12,23 +12,23 @@ import (
 	"github.com/trivium-mq/trivium/metasvc/raftgroup"
 )
 
-// Shape of the entries. While an entry is in flight the next one gathers, and
-// only a large one is sent beside it.
+// Entry batching. While one entry is in flight the next is filled, and is sent
+// concurrently only if it is large.
 const (
-	entryTarget = 128 << 10 // bytes from which an entry is sent beside others
+	entryTarget = 128 << 10 // size at which an entry is sent concurrently
 	entryCap    = 512 << 10 // bytes from which no record is added
 	entriesMax  = 4         // in flight at the same time
 
-	settleCap   = 64 << 10              // bytes of settlements that do not wait for company
-	settleDelay = 10 * time.Millisecond // how long fewer do
+	settleCap   = 64 << 10              // settlement bytes that are sent without delay
+	settleDelay = 10 * time.Millisecond // batching delay for fewer settlements
 
-	pendingBytes = 48 // what a publish costs in memory beside its bytes
+	pendingBytes = 48 // memory overhead per publish
 
-	giveUpAfter = 10 * time.Second // when an outcome that stays unknown is answered so
+	unknownTimeout = 10 * time.Second // wait before reporting an unknown outcome
 )
 
-// proposer gathers records, settlements and commands in drafts and proposes
-// them. All state is under mu; it is a step function of its calls.
+// proposer batches records, settlements and commands into log entries. mu guards all
+// state.
 type proposer struct {
 	log   replicator
 	out   *completer
@@ -36,32 +36,32 @@ type proposer struct {
 	limit int64 // budget of bytes in flight
 	room  func() error
 	boot  uint64
-	// delay is called when settlements begin to wait for company.
+	// delay starts the settlement batching timer.
 	delay func()
 	// flushLags reports whether publishers should wait for the sealer.
 	flushLags func() bool
 
-	sealing sync.Mutex // held while drafts are taken, encoded and proposed, which keeps their order
-	mu      sync.Mutex
-	term    uint64 // 0 while not leading
-	came    uint64 // see reached
-	stopped bool
-	counter uint64
-	open    *draft
-	full    []*draft  // cannot be sent yet
-	flights []*flight // sent, not resolved
-	running int       // of them, those the log works on
-	waiting bool      // settleTimeout will be called
-	lapsed  bool      // settlements have waited long enough
-	bytes   atomic.Int64
-	gate    gate
+	sendMu      sync.Mutex // held from take to Propose, which preserves order
+	mu          sync.Mutex
+	term        uint64 // 0 while not leading
+	reachedTerm uint64 // see reached
+	stopped     bool
+	counter     uint64
+	open        *pendingEntry
+	full        []*pendingEntry // full entries waiting to be sent
+	proposals   []*proposal     // sent and unresolved
+	running     int             // proposals that Raft is still processing
+	waiting     bool            // settleTimeout will be called
+	lapsed      bool            // settlements have waited long enough
+	bytes       atomic.Int64
+	unblocked   notifier
 
 	tails   map[PartitionID]*tail
 	changes changes
 	batches []*batch // for reuse
 	kept    int      // bytes in them
-	drafts  []*draft
-	spare   []*flight
+	drafts  []*pendingEntry
+	spare   []*proposal
 }
 
 func newProposer(boot uint64, limit int64, out *completer, c clock) *proposer {
@@ -69,7 +69,7 @@ func newProposer(boot uint64, limit int64, out *completer, c clock) *proposer {
 	p.room = func() error { return nil }
 	p.delay = func() {}
 	p.flushLags = func() bool { return false }
-	p.open = p.newDraft()
+	p.open = p.newEntry()
 	return p
 }
 
@@ -86,8 +86,8 @@ func (p *proposer) appendBatch(set *TargetSet, first PartitionID, raw []byte, do
 		p.mu.Unlock()
 		return errQueueFull
 	}
-	d := p.draftFor(len(raw))
-	p.enter(set, d.flight, n, size)
+	d := p.entryFor(len(raw))
+	p.enter(set, d.proposal, n, size)
 	b := d.open(set, p.newBatch())
 	b.set = nil // nothing joins it
 	if i := slices.Index(b.targets, first); i > 0 {
@@ -96,11 +96,11 @@ func (p *proposer) appendBatch(set *TargetSet, first PartitionID, raw []byte, do
 	}
 	b.raw = append(b.raw, raw...)
 	p.added(d, len(raw))
-	d.owe(done, token, b, 0)
+	d.addCompletion(done, token, b, 0)
 	due := p.due()
 	p.mu.Unlock()
 	if due {
-		p.seal()
+		p.sendDue()
 	}
 	return nil
 }
@@ -118,54 +118,53 @@ func (p *proposer) admit() error {
 	return p.room()
 }
 
-// draftFor returns the open draft, a new one if the present one is full.
-func (p *proposer) draftFor(size int) *draft {
+// entryFor returns the open entry, or a new one if it is full.
+func (p *proposer) entryFor(size int) *pendingEntry {
 	if d := p.open; d.size+size > entryCap && !d.empty() {
 		p.full = append(p.full, d)
-		p.open = p.newDraft()
+		p.open = p.newEntry()
 	}
 	return p.open
 }
 
 // added accounts for something of size bytes that waits for its commit.
-func (p *proposer) added(d *draft, size int) {
+func (p *proposer) added(d *pendingEntry, size int) {
 	d.size += size
 	d.urgent = true
 	held := int64(size) + pendingBytes
-	d.flight.bytes += held
+	d.proposal.bytes += held
 	p.bytes.Add(held)
 }
 
-// settle adds a section of settlements made in term. Unless urgent it
-// waits a little for company.
+// settle adds settlements made in term. Unless urgent, they are delayed briefly for
+// batching.
 func (p *proposer) settle(term uint64, section []byte, urgent bool) {
 	p.mu.Lock()
 	if p.stopped || p.term == 0 || p.term != term {
-		p.mu.Unlock() // its leadership is over, and so is its overlay
+		p.mu.Unlock() // the term and its in-flight state are over
 		return
 	}
-	d := p.draftFor(len(section))
+	d := p.entryFor(len(section))
 	d.settles = append(d.settles, section...)
 	d.size += len(section)
 	d.urgent = d.urgent || urgent || len(d.settles) >= settleCap
 	p.leave(d)
 }
 
-// leave ends a step that has added to d what can wait a little for company, and lets go
-// of mu.
-func (p *proposer) leave(d *draft) {
+// leave unlocks mu after adding non-urgent content to d, and sends or schedules it.
+func (p *proposer) leave(d *pendingEntry) {
 	due := p.due()
-	wait := !due && !d.urgent && p.later() // also behind an entry in flight: its end does not make them due
+	wait := !due && !d.urgent && p.later() // also behind an in-flight entry, whose completion does not send them
 	p.mu.Unlock()
 	switch {
 	case due:
-		p.seal()
+		p.sendDue()
 	case wait:
 		p.delay()
 	}
 }
 
-// later says whether delay is to be called: it is not on its way already.
+// later reports whether the batching timer must be started.
 func (p *proposer) later() bool {
 	first := !p.waiting
 	p.waiting = true
@@ -177,11 +176,10 @@ func (p *proposer) settleTimeout() {
 	p.mu.Lock()
 	p.waiting, p.lapsed = false, !p.open.empty()
 	p.mu.Unlock()
-	p.seal()
+	p.sendDue()
 }
 
-// command adds a command, which changes what holds back records of topics (see changes),
-// and returns where its result will be sent.
+// command adds a command and returns its result channel; see changes for the topics.
 func (p *proposer) command(body []byte, topics ...kernel.TopicID) (<-chan commandResult, error) {
 	return p.commandIn(0, body, topics...)
 }
@@ -197,21 +195,21 @@ func (p *proposer) commandIn(term uint64, body []byte, topics ...kernel.TopicID)
 		p.mu.Unlock()
 		return nil, err
 	}
-	ch := p.request(p.draftFor(len(body)), body, topics...)
+	ch := p.request(p.entryFor(len(body)), body, topics...)
 	due := p.due()
 	p.mu.Unlock()
 	if due {
-		p.seal()
+		p.sendDue()
 	}
 	return ch, nil
 }
 
 // request adds a command to a draft. The caller holds mu.
-func (p *proposer) request(d *draft, body []byte, topics ...kernel.TopicID) <-chan commandResult {
+func (p *proposer) request(d *pendingEntry, body []byte, topics ...kernel.TopicID) <-chan commandResult {
 	ch := make(chan commandResult, 1)
 	d.commands = append(d.commands, body)
-	d.flight.commands = append(d.flight.commands, ch)
-	d.flight.changes = append(d.flight.changes, topics...)
+	d.proposal.commands = append(d.proposal.commands, ch)
+	d.proposal.changes = append(d.proposal.changes, topics...)
 	p.changes.begin(topics...)
 	p.added(d, len(body))
 	return ch
@@ -228,10 +226,10 @@ func (p *proposer) due() bool {
 	return p.running == 0 && !p.open.empty() && (p.open.urgent || p.lapsed)
 }
 
-// seal sends what is due.
-func (p *proposer) seal() {
-	p.sealing.Lock()
-	defer p.sealing.Unlock()
+// sendDue proposes the entries that are due.
+func (p *proposer) sendDue() {
+	p.sendMu.Lock()
+	defer p.sendMu.Unlock()
 	for {
 		p.mu.Lock()
 		if !p.due() {
@@ -239,35 +237,35 @@ func (p *proposer) seal() {
 			return
 		}
 		d := p.take()
-		h := entry.Header{Time: p.clock.wall(), Boot: p.boot, Counter: d.flight.counter, Term: d.flight.term}
+		h := entry.Header{Time: p.clock.wall(), Boot: p.boot, Counter: d.proposal.counter, Term: d.proposal.term}
 		p.mu.Unlock()
 		p.send(d, h)
 	}
 }
 
-// take moves the draft that is due into flight.
-func (p *proposer) take() *draft {
+// take marks the due entry as in flight and returns it.
+func (p *proposer) take() *pendingEntry {
 	d := p.open
 	if len(p.full) > 0 {
 		d = p.full[0]
 		p.full = slices.Delete(p.full, 0, 1)
 	} else {
-		p.open = p.newDraft()
+		p.open = p.newEntry()
 		p.lapsed = false
 	}
 	p.counter++
-	f := d.flight
-	f.counter, f.term, f.born = p.counter, p.term, p.clock.mono()
+	f := d.proposal
+	f.counter, f.term, f.proposedAt = p.counter, p.term, p.clock.mono()
 	f.settles = append(f.settles, d.settles...)
-	p.flights = append(p.flights, f)
+	p.proposals = append(p.proposals, f)
 	p.running++
 	return d
 }
 
-// send encodes and proposes a draft. The caller holds sealing.
-func (p *proposer) send(d *draft, h entry.Header) {
+// send encodes and proposes an entry. The caller holds sendMu.
+func (p *proposer) send(d *pendingEntry, h entry.Header) {
 	data := d.encode(h)
-	f := d.flight
+	f := d.proposal
 	if earlyReply {
 		p.out.early(f)
 	}
@@ -276,7 +274,7 @@ func (p *proposer) send(d *draft, h entry.Header) {
 	p.log.Propose(data, func(err error) { p.failed(counter, err) })
 }
 
-// failed is told that the log will not, or may not, apply an entry.
+// failed handles an entry that will not, or may not, be applied.
 func (p *proposer) failed(counter uint64, cause error) {
 	p.mu.Lock()
 	f := p.find(counter)
@@ -294,24 +292,23 @@ func (p *proposer) failed(counter uint64, cause error) {
 		p.remove(f)
 		p.release(f)
 		if f.term == p.term && len(f.settles) > 0 {
-			p.again(f)
+			p.retry(f)
 		}
 		f.err = errNotApplied
 		p.out.post(f)
 	} else {
-		f.unknown, f.suspect, f.giveUp = true, max(p.log.Candidacy(), f.term), p.clock.mono()+int64(giveUpAfter)
+		f.unknown, f.suspect, f.deadline = true, max(p.log.Candidacy(), f.term), p.clock.mono()+int64(unknownTimeout)
 	}
-	wait, came := p.later(), p.came
+	wait, came := p.later(), p.reachedTerm
 	p.mu.Unlock()
-	p.missing(came) // it may have been there before this call
+	p.missing(came) // the term may have been reached before this call
 	if wait {
-		p.delay() // what has gathered goes out after a pause; the caller may be inside Propose
+		p.delay() // send later, because the caller may be inside Propose
 	}
 }
 
-// applied is called by the machine for every entry of this process that it
-// applies. It returns the flight, nil if it was given up.
-func (p *proposer) applied(counter uint64) *flight {
+// applied returns the proposal of an entry from this process, or nil if it timed out.
+func (p *proposer) applied(counter uint64) *proposal {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	f := p.find(counter)
@@ -326,45 +323,45 @@ func (p *proposer) applied(counter uint64) *flight {
 	return f
 }
 
-// reached tells that everything before an entry or leadership of term has been
-// applied: entries of lower terms that are missing will never be.
+// reached records that all entries before term are applied, so missing ones of lower
+// terms are lost.
 func (p *proposer) reached(term uint64) {
 	p.mu.Lock()
-	p.came = max(p.came, term)
+	p.reachedTerm = max(p.reachedTerm, term)
 	p.mu.Unlock()
 	p.missing(term)
 }
 
-// missing answers what will never be applied, now that term was reached.
+// missing fails the proposals that can no longer be applied.
 func (p *proposer) missing(term uint64) {
-	p.resolve(func(f *flight) bool { return f.unknown && !f.skipped && f.suspect < term }, errNotApplied)
+	p.resolve(func(f *proposal) bool { return f.unknown && !f.skipped && f.suspect < term }, errNotApplied)
 }
 
-// skip tells that a checkpoint takes the place of entries that have not been applied. It
-// does not say which they were: what is in flight may be among them.
+// skip records that a checkpoint replaced unapplied entries, possibly including
+// in-flight ones.
 func (p *proposer) skip() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	for _, f := range p.flights {
+	for _, f := range p.proposals {
 		f.skipped = true
 	}
 }
 
-// tick answers what has been unknown for too long.
+// tick fails proposals whose outcome has been unknown for too long.
 func (p *proposer) tick() {
 	now := p.clock.mono()
-	p.resolve(func(f *flight) bool { return f.unknown && now >= f.giveUp }, errUnknown)
+	p.resolve(func(f *proposal) bool { return f.unknown && now >= f.deadline }, errUnknown)
 }
 
 // abandon answers everything in flight: the log has ended.
 func (p *proposer) abandon() {
-	p.resolve(func(*flight) bool { return true }, errUnknown)
+	p.resolve(func(*proposal) bool { return true }, errUnknown)
 }
 
-func (p *proposer) resolve(which func(*flight) bool, err *kernel.Error) {
-	var gone []*flight
+func (p *proposer) resolve(which func(*proposal) bool, err *kernel.Error) {
+	var gone []*proposal
 	p.mu.Lock()
-	p.flights = slices.DeleteFunc(p.flights, func(f *flight) bool {
+	p.proposals = slices.DeleteFunc(p.proposals, func(f *proposal) bool {
 		if !which(f) {
 			return false
 		}
@@ -380,8 +377,8 @@ func (p *proposer) resolve(which func(*flight) bool, err *kernel.Error) {
 	p.out.post(gone...)
 }
 
-func (p *proposer) find(counter uint64) *flight {
-	for _, f := range p.flights {
+func (p *proposer) find(counter uint64) *proposal {
+	for _, f := range p.proposals {
 		if f.counter == counter {
 			return f
 		}
@@ -389,11 +386,11 @@ func (p *proposer) find(counter uint64) *flight {
 	return nil
 }
 
-func (p *proposer) remove(f *flight) {
-	p.flights = slices.DeleteFunc(p.flights, func(x *flight) bool { return x == f })
+func (p *proposer) remove(f *proposal) {
+	p.proposals = slices.DeleteFunc(p.proposals, func(x *proposal) bool { return x == f })
 }
 
-// lead begins to accept, in a term of this node's leadership.
+// lead starts accepting proposals in term.
 func (p *proposer) lead(term uint64) {
 	p.mu.Lock()
 	if !p.stopped {
@@ -402,30 +399,30 @@ func (p *proposer) lead(term uint64) {
 	p.mu.Unlock()
 }
 
-// unlead ends accepting and refuses what has not been sent.
-func (p *proposer) unlead() { p.drop(errNotLeading, false) }
+// stepDown stops accepting and fails unsent entries.
+func (p *proposer) stepDown() { p.drop(errNotLeading, false) }
 
-// stop is unlead for ever.
+// stop is a permanent stepDown.
 func (p *proposer) stop() { p.drop(errStopped, true) }
 
 func (p *proposer) drop(err *kernel.Error, stop bool) {
 	// A draft on its way from take to Propose stays in order: it is sent first.
-	p.sealing.Lock()
-	defer p.sealing.Unlock()
+	p.sendMu.Lock()
+	defer p.sendMu.Unlock()
 	p.mu.Lock()
 	p.term, p.stopped = 0, p.stopped || stop
-	var gone []*flight
+	var gone []*proposal
 	for _, d := range append(p.full, p.open) {
-		d.flight.err = err
-		p.release(d.flight)
-		gone = append(gone, d.flight)
+		d.proposal.err = err
+		p.release(d.proposal)
+		gone = append(gone, d.proposal)
 	}
 	clear(p.full)
-	p.full, p.open = p.full[:0], p.newDraft()
+	p.full, p.open = p.full[:0], p.newEntry()
 	stopped := p.stopped
 	p.mu.Unlock()
 	p.out.post(gone...)
 	if stopped {
-		p.gate.open()
+		p.unblocked.broadcast()
 	}
 }

@@ -29,8 +29,8 @@ type fakeEntry struct {
 func (l *fakeLog) Propose(data []byte, failed func(error)) {
 	l.entries = append(l.entries, fakeEntry{data, failed})
 }
-func (l *fakeLog) Candidacy() uint64 { return l.term }
-func (l *fakeLog) Cut(uint64) error  { return nil }
+func (l *fakeLog) Candidacy() uint64           { return l.term }
+func (l *fakeLog) TruncatePrefix(uint64) error { return nil }
 func (l *fakeLog) CheckpointMeta(uint64) (checkpoint.Meta, error) {
 	return checkpoint.Meta{}, nil
 }
@@ -47,7 +47,7 @@ type stepped struct {
 func newStepped(t testing.TB) *stepped {
 	s := &stepped{log: &fakeLog{term: 1}, now: time.UnixMilli(1_700_000_000_000)}
 	g := newGroup(Config{Shards: 1, Boot: 7, Now: func() time.Time { return s.now }})
-	g.machine.log = newVolatileLog()
+	g.fsm.log = newVolatileLog()
 	g.prop.log = s.log
 	g.prop.delay = func() { s.delayed++ }
 	g.shards[0].manual = true
@@ -60,7 +60,7 @@ func newStepped(t testing.TB) *stepped {
 // commit applies the i-th entry proposed, in a term.
 func (s *stepped) commit(i int, term uint64) {
 	s.index++
-	s.machine.Apply([]raftgroup.Entry{{Index: s.index, Term: term, Data: s.log.entries[i].data}})
+	s.fsm.Apply([]raftgroup.Entry{{Index: s.index, Term: term, Data: s.log.entries[i].data}})
 	s.step()
 }
 
@@ -97,14 +97,14 @@ func TestOutcomes(t *testing.T) {
 	other := func(term uint64) act { // an entry of somebody else
 		return func(s *stepped, _ int) {
 			h := entry.Header{Boot: 99, Counter: 1, Term: term}
-			s.machine.Apply([]raftgroup.Entry{{Index: 100, Term: term, Data: entry.AppendCommandSection(h.Append(nil), barrierCommand())}})
+			s.fsm.Apply([]raftgroup.Entry{{Index: 100, Term: term, Data: entry.AppendCommandSection(h.Append(nil), barrierCommand())}})
 		}
 	}
-	later := func(s *stepped, _ int) { s.now = s.now.Add(giveUpAfter); s.tick() }
+	later := func(s *stepped, _ int) { s.now = s.now.Add(unknownTimeout); s.tick() }
 	lost := func(s *stepped, _ int) { s.onUnlead() }
 	lead := func(term uint64) act { return func(s *stepped, _ int) { s.onLead(term) } }
 	stood := func(term uint64) act { return func(s *stepped, _ int) { s.log.term = term } }
-	installed := func(s *stepped, _ int) { must(t, s.machine.restore(&saved{})) }
+	installed := func(s *stepped, _ int) { must(t, s.fsm.restore(&snapshotState{})) }
 	end := func(s *stepped, _ int) { s.prop.stop(); s.prop.abandon() }
 	const none = kernel.Code(255)
 	notApplied, unknown := fail(raftgroup.ErrNotApplied), fail(raftgroup.ErrUnknown)
@@ -222,7 +222,7 @@ func TestGroupCommit(t *testing.T) {
 		}
 		s.commit(base+i, 1)
 	}
-	p := s.machine.parts[1]
+	p := s.fsm.parts[1]
 	if p.log.End() != 1024 {
 		t.Fatalf("%d records", p.log.End())
 	}
@@ -242,7 +242,7 @@ func TestSettlementsWait(t *testing.T) {
 	must(t, s.Append(set, numbered(1), nil, 0))
 	s.commit(len(s.log.entries)-1, 1)
 	s.commit(len(s.log.entries)-1, 1)
-	m, err := s.Join(id, kernel.MemberOptions{}, newSink())
+	m, err := s.Join(id, kernel.ConsumerOptions{}, newSink())
 	must(t, err)
 	m.Credit(10)
 	s.step()
@@ -259,7 +259,7 @@ func TestSettlementsWait(t *testing.T) {
 	if len(s.log.entries) != before+1 {
 		t.Fatal("a settlement waits for ever")
 	}
-	w := s.machine.groups[id].windows[0]
+	w := s.fsm.groups[id].windows[0]
 	s.commit(before, 2) // logged under another term than it was made in
 	if w.Settled(0) {
 		t.Fatal("a settlement of an old leadership counts")
@@ -311,7 +311,7 @@ func TestOrder(t *testing.T) {
 			s.commit(next, 1)
 		}
 		for _, id := range parts {
-			if got := contents(t, s.machine.parts[id]); !slices.Equal(got, want[id]) {
+			if got := contents(t, s.fsm.parts[id]); !slices.Equal(got, want[id]) {
 				rt.Fatalf("partition %d: %v, want %v", id, got, want[id])
 			}
 		}
@@ -323,15 +323,15 @@ func TestOrder(t *testing.T) {
 	})
 }
 
-func contents(t testing.TB, p *partition) (numbers []uint64) {
+func contents(t testing.TB, p *partition) (packetIDs []uint64) {
 	c := p.log.Cursor()
 	for {
 		v, err := c.Next()
 		must(t, err)
 		if v == nil {
-			return numbers
+			return packetIDs
 		}
-		numbers = append(numbers, numberOf(v))
+		packetIDs = append(packetIDs, numberOf(v))
 	}
 }
 

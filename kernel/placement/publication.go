@@ -5,39 +5,39 @@ import (
 	"github.com/trivium-mq/trivium/storage/record"
 )
 
-// publication is a publish on its way into a draft: a record, what it is stored once
-// for, and keyed writes that go into the same entry.
+// publication is a record with its idempotency key and KV writes, to be added to one
+// entry.
 type publication struct {
 	set     *TargetSet // nil: there are only the writes
 	r       *kernel.Record
-	once    kernel.Once // if that is not zero
-	command []byte      // of the writes; nil = none
+	key     kernel.IdempotencyKey // may be zero
+	command []byte                // encoded KV writes, or nil
 	done    kernel.Completion
 	token   uint64
 }
 
-// publish is all kinds of appending one record.
+// publish implements all single-record appends.
 func (g *Group) publish(p *publication) error {
 	err := g.prop.append(p, g.limits.RecordBytes)
 	switch {
 	case err != error(errQueueFull):
 		return err
-	case p.once.Session == "" && !p.once.Whole:
+	case p.key.Session == "" && !p.key.Atomic:
 		return g.appendLacking(p)
 	}
-	// A refused use of a number leaves nothing behind: it may be used again.
+	// A rejected publish leaves its packet ID unused.
 	_, full := g.prop.split(p.set, int64(len(p.r.Value)))
 	g.refused(full, p.r)
 	return err
 }
 
-// appendLacking is appendPartly to the targets that do not have the message yet: those
-// that have it do not refuse it.
+// appendLacking is appendPartly, except that a full target that already has the message
+// does not reject it.
 func (g *Group) appendLacking(p *publication) error {
-	if p.once.ID == (kernel.DedupID{}) {
+	if p.key.ID == (kernel.DedupID{}) {
 		return g.appendPartly(p)
 	}
-	missing := g.machine.missingTargets(p.set, p.once.ID, g.prop.clock.wall())
+	missing := g.fsm.missingTargets(p.set, p.key.ID, g.prop.clock.wall())
 	switch {
 	case len(missing) > 0:
 		p.set = g.Targets(missing...)
@@ -46,7 +46,7 @@ func (g *Group) appendLacking(p *publication) error {
 		}
 		return g.appendPartly(p)
 	case p.command != nil:
-		p.set = nil // the writes are left
+		p.set = nil // only the KV writes remain
 		return g.prop.append(p, g.limits.RecordBytes)
 	}
 	if p.done != nil {
@@ -76,13 +76,13 @@ func (p *proposer) append(pub *publication, most int) error {
 		p.mu.Unlock()
 		return errQueueFull
 	}
-	d := p.draftFor(size)
+	d := p.entryFor(size)
 	if pub.set != nil {
-		p.carry(d, pub)
+		p.addRecord(d, pub)
 	}
 	if pub.command != nil {
 		if pub.set != nil {
-			d.post(pub.command, nil, 0) // the record's completion speaks for both
+			d.post(pub.command, nil, 0) // the record's completion covers both
 		} else {
 			d.post(pub.command, pub.done, pub.token)
 		}
@@ -91,16 +91,16 @@ func (p *proposer) append(pub *publication, most int) error {
 	due := p.due()
 	p.mu.Unlock()
 	if due {
-		p.seal()
+		p.sendDue()
 	}
 	return nil
 }
 
-// carry adds the record of a publish to a draft. One that is stored once is a batch
-// of its own, so that the machine can drop it alone. The caller holds mu.
-func (p *proposer) carry(d *draft, pub *publication) {
+// addRecord adds a record to an entry. An idempotent one gets its own batch so that it
+// can be dropped alone. The caller holds mu.
+func (p *proposer) addRecord(d *pendingEntry, pub *publication) {
 	var b *batch
-	once, extra := !pub.once.IsZero(), 0
+	once, extra := !pub.key.IsZero(), 0
 	if !once {
 		b = d.joinable(pub.set)
 	}
@@ -108,13 +108,13 @@ func (p *proposer) carry(d *draft, pub *publication) {
 		b = d.open(pub.set, p.newBatch())
 	}
 	if once {
-		b.set, b.once = nil, pub.once // nothing joins it
-		extra = onceSize(&b.once)
+		b.set, b.key = nil, pub.key // nothing joins it
+		extra = keySectionSize(&b.key)
 	}
 	before := b.builder.Size()
 	delta := b.builder.Append(pub.r)
 	b.expires(pub.r)
-	p.enter(pub.set, d.flight, 1, int64(len(pub.r.Value)))
+	p.enter(pub.set, d.proposal, 1, int64(len(pub.r.Value)))
 	p.added(d, b.builder.Size()-before+extra)
-	d.owe(pub.done, pub.token, b, delta)
+	d.addCompletion(pub.done, pub.token, b, delta)
 }

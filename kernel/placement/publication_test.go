@@ -17,14 +17,14 @@ var appends = []struct {
 }{
 	{"plain", false, (*Group).Append},
 	{"once", true, func(g *Group, set *TargetSet, r *kernel.Record, done kernel.Completion, token uint64) error {
-		return g.AppendOnce(set, r, kernel.Once{Session: "s", Number: uint16(token), Count: token + 1}, done, token)
+		return g.AppendIdempotent(set, r, kernel.IdempotencyKey{Session: "s", PacketID: uint16(token), Count: token + 1}, done, token)
 	}},
 	{"keyed", false, func(g *Group, set *TargetSet, r *kernel.Record, done kernel.Completion, token uint64) error {
-		return g.AppendKeyed(set, r, []KV{{Key: []byte("k"), Value: []byte{byte(token)}}}, kernel.Once{}, done, token)
+		return g.AppendWithKV(set, r, []KV{{Key: []byte("k"), Value: []byte{byte(token)}}}, kernel.IdempotencyKey{}, done, token)
 	}},
 	{"keyed once", true, func(g *Group, set *TargetSet, r *kernel.Record, done kernel.Completion, token uint64) error {
-		once := kernel.Once{Session: "s", Number: uint16(token), Count: token + 1}
-		return g.AppendKeyed(set, r, []KV{{Key: []byte("k"), Value: []byte{byte(token)}}}, once, done, token)
+		once := kernel.IdempotencyKey{Session: "s", PacketID: uint16(token), Count: token + 1}
+		return g.AppendWithKV(set, r, []KV{{Key: []byte("k"), Value: []byte{byte(token)}}}, once, done, token)
 	}},
 }
 

@@ -24,7 +24,7 @@ func (g *Group) Raft() *raftgroup.Group { return g.raft.Load() }
 
 // FullyReplicated reports whether this replica has every segment file. Reads of missing
 // segments return CodeUnavailable.
-func (g *Group) FullyReplicated() bool { return g.machine.shown.Load().Whole() }
+func (g *Group) FullyReplicated() bool { return g.fsm.logRef.Load().Whole() }
 
 // OpenSegment opens a segment file for sending to a peer. The file is not deleted until
 // it is closed. The error matches fs.ErrNotExist if this replica lacks it.
@@ -33,7 +33,7 @@ func (g *Group) OpenSegment(id uint64) (f SegmentFile, size int64, err error) {
 		return g.openCheckpoint()
 	}
 	g.sent.Touch(id, g.clock.mono())
-	r, release, err := g.machine.shown.Load().Send(id)
+	r, release, err := g.fsm.logRef.Load().Send(id)
 	if err != nil {
 		return nil, 0, err
 	}
@@ -81,7 +81,7 @@ func (g *Group) installer(rg *raftgroup.Group) func(io.Reader) error {
 func (g *Group) attached(m checkpoint.Meta, payload io.Reader) ([]string, error) {
 	names, sv, err := attachedFiles(g.keyed, m, payload)
 	if err == nil {
-		g.sent.Keep(sv.manifest, g.machine.shown.Load(), g.clock.mono())
+		g.sent.Keep(sv.manifest, g.fsm.logRef.Load(), g.clock.mono())
 	}
 	return names, err
 }
@@ -90,9 +90,9 @@ func (g *Group) attached(m checkpoint.Meta, payload io.Reader) ([]string, error)
 type Source = repair.Source
 
 // segmentStore implements repair.SegmentStore on the state machine.
-type segmentStore struct{ m *machine }
+type segmentStore struct{ m *fsm }
 
-func (s segmentStore) Log() *slog.Log { return s.m.shown.Load() }
+func (s segmentStore) Log() *slog.Log { return s.m.logRef.Load() }
 func (s segmentStore) Repaired()      { signal(s.m.sealer.wake) }
 
 func (s segmentStore) Adopt(l *slog.Log, id uint64) error {

@@ -38,7 +38,7 @@ func TestLaggingReplica(t *testing.T) {
 	must(t, g.Put(soon(t), []KV{{Key: []byte("k"), Value: []byte("v")}}))
 	publish(t, g, g.Targets(parts...), 0, 100)
 	s := newSink()
-	m := join(t, g, id, kernel.MemberOptions{}, s)
+	m := join(t, g, id, kernel.ConsumerOptions{}, s)
 	m.Credit(60)
 	s.wait(t, 60)
 	m.Settle(kernel.Accept, 0, 0, 39)
@@ -49,19 +49,19 @@ func TestLaggingReplica(t *testing.T) {
 	c.start(away)
 	late := c.nodes[away]
 	c.waitApplied(lead, other)
-	waitFor(t, "a checkpoint", func() bool { return late.machine.shown.Load().OldestNeededIndex() > 1 && !late.FullyReplicated() })
+	waitFor(t, "a checkpoint", func() bool { return late.fsm.logRef.Load().OldestNeededIndex() > 1 && !late.FullyReplicated() })
 	p, err := late.Partition(parts[0])
 	must(t, err)
 	_, err = p.Read(0, 1, nil)
 	code(t, err, kernel.CodeUnavailable)
-	missing := late.machine.shown.Load().Missing()
+	missing := late.fsm.logRef.Load().Missing()
 	if _, _, err := late.OpenSegment(missing[0].ID); !errors.Is(err, fs.ErrNotExist) {
 		t.Fatalf("a segment that is missing can be sent: %v", err)
 	}
 	if !c.nodes[lead].sent.Any() && !c.nodes[other].sent.Any() {
 		t.Fatal("nobody keeps what was sent")
 	}
-	if !late.puller.Urgent.Load() {
+	if !late.fetcher.Urgent.Load() {
 		t.Fatal("a reader waits, and nobody hurries")
 	}
 
@@ -113,16 +113,16 @@ func TestIncompleteReplicaHandsOver(t *testing.T) {
 	c.waitApplied(next, away)
 	c.pass(away)
 	s := newSink()
-	m := join(t, late, id, kernel.MemberOptions{}, s)
+	m := join(t, late, id, kernel.ConsumerOptions{}, s)
 	m.Credit(1000)
-	waitFor(t, "haste", late.puller.Urgent.Load)
+	waitFor(t, "haste", late.fetcher.Urgent.Load)
 	if _, _, _ = late.Count(id); len(s.list) > 0 || late.cfg.Discards.Count(kernel.DiscardCorrupt) > 0 {
 		t.Fatalf("%d delivered, %d lost", len(s.list), late.cfg.Discards.Count(kernel.DiscardCorrupt))
 	}
 	c.source.set(func() { c.source.block = false })
 	for i, d := range s.wait(t, 150) {
-		if d.number != uint64(i) {
-			t.Fatalf("delivery %d is %d", i, d.number)
+		if d.packetID != uint64(i) {
+			t.Fatalf("delivery %d is %d", i, d.packetID)
 		}
 	}
 	m.Leave()
@@ -164,17 +164,17 @@ func TestDamagedSegmentIsRefetched(t *testing.T) {
 	c.waitApplied(lead, (lead+1)%3, (lead+2)%3)
 	var had [3]uint64 // they may have lagged
 	for i, n := range c.nodes {
-		waitFor(t, "segments", func() bool { return len(n.machine.shown.Load().Segments()) >= 3 && n.FullyReplicated() })
+		waitFor(t, "segments", func() bool { return len(n.fsm.logRef.Load().Segments()) >= 3 && n.FullyReplicated() })
 		had[i] = n.Metrics().Repair.Pulled.Load()
 	}
-	segments := g.machine.shown.Load().Segments()
+	segments := g.fsm.logRef.Load().Segments()
 	c.damage(lead, segments[0].ID)
 	s := newSink()
-	m := join(t, g, id, kernel.MemberOptions{}, s)
+	m := join(t, g, id, kernel.ConsumerOptions{}, s)
 	m.Credit(100)
 	for i, d := range s.wait(t, 100) {
-		if d.number != uint64(i) {
-			t.Fatalf("delivery %d is %d", i, d.number)
+		if d.packetID != uint64(i) {
+			t.Fatalf("delivery %d is %d", i, d.packetID)
 		}
 	}
 	if g.cfg.Discards.Count(kernel.DiscardCorrupt) > 0 || g.Metrics().Repair.Pulled.Load() != had[lead]+1 {
@@ -212,7 +212,7 @@ func TestDamagedSegmentIsRefetched(t *testing.T) {
 		_, err := q.Read(at, 1, nil)
 		return kernel.CodeOf(err) == kernel.CodeCorrupt
 	})
-	if d, ok := q.Damaged(at); !ok || !d.Alone || !d.Wrong {
+	if d, ok := q.CheckCorrupt(at); !ok || !d.Alone || !d.Permanent {
 		t.Fatalf("%+v, %v", d, ok)
 	}
 	m.Leave()
@@ -244,11 +244,11 @@ func goneSegments(t *testing.T) bool {
 	c.start(away)
 	late := c.nodes[away]
 	waitFor(t, "a checkpoint", func() bool { return !late.FullyReplicated() })
-	missing := late.machine.shown.Load().Missing()
+	missing := late.fsm.logRef.Load().Missing()
 
 	g = c.nodes[lead]
 	s := newSink()
-	m := join(t, g, id, kernel.MemberOptions{AutoSettle: true}, s)
+	m := join(t, g, id, kernel.ConsumerOptions{AutoSettle: true}, s)
 	m.Credit(1 << 20)
 	p, err := g.Partition(parts[0])
 	must(t, err)

@@ -248,8 +248,8 @@ func (n *node3) Segment(_ context.Context, group uint32, id uint64, from int64) 
 	return nil, fs.ErrNotExist
 }
 
-// Whole is Census.Whole.
-func (n *node3) Whole(context.Context, uint32) (ids []string) {
+// FullyReplicated is Census.Whole.
+func (n *node3) FullyReplicated(context.Context, uint32) (ids []string) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.asked[n.self] = true

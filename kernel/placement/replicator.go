@@ -9,11 +9,10 @@ type replicator interface {
 	// machine applies it; else failed is called at most once, by Propose itself
 	// or later, with an error matching raftgroup.ErrNotApplied or ErrUnknown.
 	Propose(data []byte, failed func(error))
-	// Candidacy returns the last term in which this node may have appended what was
-	// proposed; that may be none.
+	// Candidacy returns the last term in which this node may have appended proposals.
 	Candidacy() uint64
-	// CheckpointMeta returns what belongs to a checkpoint as of index.
+	// CheckpointMeta returns the Raft metadata for a checkpoint at index.
 	CheckpointMeta(index uint64) (checkpoint.Meta, error)
-	// Cut says that a checkpoint as of index is safe.
-	Cut(index uint64) error
+	// TruncatePrefix allows deleting the log before the durable checkpoint at index.
+	TruncatePrefix(index uint64) error
 }

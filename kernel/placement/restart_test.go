@@ -18,7 +18,7 @@ func TestRestart(t *testing.T) {
 	parts, id := queue(t, g, 1, 1, kernel.RetainDay)
 	publish(t, g, g.Targets(parts...), 0, 100)
 	s := newSink()
-	m := join(t, g, id, kernel.MemberOptions{}, s)
+	m := join(t, g, id, kernel.ConsumerOptions{}, s)
 	m.Credit(10)
 	s.wait(t, 10)
 	m.Settle(kernel.Accept, 0, 0, 3)
@@ -29,7 +29,7 @@ func TestRestart(t *testing.T) {
 		t.Fatal("the consumer was not told")
 	}
 	code(t, g.Append(g.Targets(parts...), numbered(1), nil, 0), kernel.CodeUnavailable)
-	_, err := g.Join(id, kernel.MemberOptions{}, s)
+	_, err := g.Join(id, kernel.ConsumerOptions{}, s)
 	code(t, err, kernel.CodeUnavailable)
 	m.Leave()
 
@@ -39,15 +39,15 @@ func TestRestart(t *testing.T) {
 		t.Fatalf("%d ready", ready)
 	}
 	s = newSink()
-	m = join(t, g, id, kernel.MemberOptions{}, s)
+	m = join(t, g, id, kernel.ConsumerOptions{}, s)
 	m.Credit(1000)
 	want := []uint64{4, 5, 7, 8, 9, 10, 11}
 	for i, d := range s.wait(t, 95)[:len(want)] {
-		if d.number != want[i] || !d.redelivered && d.number < 10 {
+		if d.packetID != want[i] || !d.redelivered && d.packetID < 10 {
 			t.Fatalf("delivery %d: %+v", i, d)
 		}
 	}
-	if last := s.list[94]; last.number != 99 || last.redelivered {
+	if last := s.list[94]; last.packetID != 99 || last.redelivered {
 		t.Fatalf("a record that nobody can have seen: %+v", last)
 	}
 	m.Leave()
@@ -67,7 +67,7 @@ func TestRestartMarks(t *testing.T) {
 	parts, id := queue(t, g, 1, 1, kernel.RetainDay)
 	publish(t, g, g.Targets(parts...), 0, 10)
 	s := newSink()
-	m := join(t, g, id, kernel.MemberOptions{}, s)
+	m := join(t, g, id, kernel.ConsumerOptions{}, s)
 	m.Credit(3)
 	s.wait(t, 3)
 	image := fs.CrashClone(nil)
@@ -77,7 +77,7 @@ func TestRestartMarks(t *testing.T) {
 	// A consumer that could get much more, and leaves.
 	g = n.open()
 	s = newSink()
-	m = join(t, g, id, kernel.MemberOptions{}, s)
+	m = join(t, g, id, kernel.ConsumerOptions{}, s)
 	m.Credit(1000)
 	s.wait(t, 10)
 	m.Settle(kernel.Accept, 0, 0, 9)
@@ -99,7 +99,7 @@ func marks(t *testing.T, n *node, id GroupID, redelivered, all int) {
 	g := n.open()
 	defer n.close(g)
 	s := newSink()
-	m := join(t, g, id, kernel.MemberOptions{}, s)
+	m := join(t, g, id, kernel.ConsumerOptions{}, s)
 	defer m.Leave()
 	m.Credit(1000)
 	for i, d := range s.wait(t, all) {
@@ -117,7 +117,7 @@ func TestSealUnderLoad(t *testing.T) {
 	g := n.open()
 	parts, id := queue(t, g, 1, 1, kernel.RetainDay)
 	s := newSink()
-	m := join(t, g, id, kernel.MemberOptions{}, s)
+	m := join(t, g, id, kernel.ConsumerOptions{}, s)
 	s.each = func(d kernel.Delivery) {
 		if d.Offset%10 != 0 { // each tenth stays held
 			m.Settle(kernel.Accept, 0, d.Offset, d.Offset)
@@ -132,7 +132,7 @@ func TestSealUnderLoad(t *testing.T) {
 		publish(t, g, g.Targets(parts...), uint64(records), uint64(records+1000))
 	}
 	for i, d := range s.wait(t, records) {
-		if d.number != uint64(i) {
+		if d.packetID != uint64(i) {
 			t.Fatalf("delivery %d: %+v", i, d)
 		}
 	}
@@ -144,10 +144,10 @@ func TestSealUnderLoad(t *testing.T) {
 		t.Fatalf("%d ready", ready)
 	}
 	s = newSink()
-	m = join(t, g, id, kernel.MemberOptions{}, s)
+	m = join(t, g, id, kernel.ConsumerOptions{}, s)
 	m.Credit(1 << 20)
 	for i, d := range s.wait(t, records/10) {
-		if d.number != uint64(10*i) || !d.redelivered {
+		if d.packetID != uint64(10*i) || !d.redelivered {
 			t.Fatalf("delivery %d: %+v", i, d)
 		}
 	}
@@ -167,7 +167,7 @@ func TestRetentionUsed(t *testing.T) {
 		publish(t, g, g.Targets(parts...), 0, 2000)
 		take := func(id GroupID) {
 			s := newSink()
-			m := join(t, g, id, kernel.MemberOptions{}, s)
+			m := join(t, g, id, kernel.ConsumerOptions{}, s)
 			m.Credit(2000)
 			s.wait(t, 2000)
 			m.Settle(kernel.Accept, 0, 0, 1989)
@@ -210,7 +210,7 @@ func TestRetentionAge(t *testing.T) {
 		ms.Add(6 * time.Hour.Milliseconds())
 	}
 	s := newSink()
-	m := join(t, g, id, kernel.MemberOptions{}, s)
+	m := join(t, g, id, kernel.ConsumerOptions{}, s)
 	m.Credit(100)
 	s.wait(t, 100)
 	wait := func(part PartitionID, want int64) {
@@ -277,7 +277,7 @@ func TestVolatileIsBounded(t *testing.T) {
 	}
 	for i := range parts[:2] { // memory comes back
 		s := newSink()
-		m := join(t, g, ids[i], kernel.MemberOptions{}, s)
+		m := join(t, g, ids[i], kernel.ConsumerOptions{}, s)
 		m.Credit(1000)
 		ready, held, _, _, _ := g.Stats(ids[i])
 		s.wait(t, int(ready+held))
@@ -383,7 +383,7 @@ func TestCloseWhilePublishing(t *testing.T) {
 			g = volatileGroup(t, n.limits)
 		}
 		parts, id := queue(t, g, 1, 1, kernel.RetainDay)
-		m := join(t, g, id, kernel.MemberOptions{}, newSink())
+		m := join(t, g, id, kernel.ConsumerOptions{}, newSink())
 		m.Credit(1 << 30)
 		a := newAnswers()
 		var accepted atomic.Int64
@@ -452,11 +452,11 @@ func TestDamage(t *testing.T) {
 	g = n.open()
 	defer n.close(g)
 	s := newSink()
-	m := join(t, g, id, kernel.MemberOptions{}, s)
+	m := join(t, g, id, kernel.ConsumerOptions{}, s)
 	m.Credit(int(count))
 	for g.cfg.Discards.Count(kernel.DiscardCorrupt) == 0 { // each tick is a try
 		g.tick()
-		g.machine.share(id).topic.shard.call(func() {})
+		g.fsm.share(id).topic.shard.call(func() {})
 	}
 	s.until(t, func() bool { return uint64(len(s.list))+g.cfg.Discards.Count(kernel.DiscardCorrupt) >= count })
 	lost := g.cfg.Discards.Count(kernel.DiscardCorrupt)

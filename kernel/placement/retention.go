@@ -6,79 +6,76 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 )
 
-// How eagerly a topic that keeps nothing beyond use is trimmed: at once when so
-// many records are settled, or it holds so many bytes, and few groups are to be
-// asked; else at the next tick.
+// A topic without retention is trimmed immediately at these thresholds of settled
+// records or bytes, if it has few groups, and otherwise at the next tick.
 const (
 	trimRecords = 512
 	trimBytes   = 1 << 20
 	trimShares  = 8
 )
 
-// trimPatience is how many ticks it takes until a trim that has not come about is asked
-// for again: its entry may have been refused.
-const trimPatience = 10
+// trimRetryTicks is the wait before repeating a trim whose entry may have been lost.
+const trimRetryTicks = 10
 
-// lanePart is what the shard keeps of a partition for its retention.
-type lanePart struct {
+// trimState is a shard's retention state for one partition.
+type trimState struct {
 	retention kernel.Retention
 	asked     int64  // start that has been proposed
-	askedAt   uint64 // tick of the shard at which it was
-	listed    bool   // in the shard's list of partitions to look at
+	askedAt   uint64 // shard tick of that proposal
+	queued    bool   // queued for the next sweep
 	expiring  int64  // partition.expiring as of the shard
 }
 
 // floorMoved notes that more of a partition may be deleted.
 func (s *shard) floorMoved(p *partition) {
-	c := &p.cut
+	c := &p.trim
 	if s.term == 0 || c.retention == (kernel.Retention{}) {
 		return
 	}
-	if c.retention.Delete && len(p.topic.lane.shares) <= trimShares {
+	if c.retention.Delete && len(p.topic.state.shares) <= trimShares {
 		start := s.deletable(p)
 		if start-c.asked >= trimRecords || p.log.Bytes() >= trimBytes {
 			s.trim(p, start)
 			return
 		}
 	}
-	s.list(p)
+	s.queueTrim(p)
 }
 
-// list has the next tick look at a partition.
-func (s *shard) list(p *partition) {
-	if !p.cut.listed {
-		p.cut.listed = true
+// queueTrim schedules a partition for the next sweep.
+func (s *shard) queueTrim(p *partition) {
+	if !p.trim.queued {
+		p.trim.queued = true
 		s.trims = append(s.trims, p)
 	}
 }
 
 func (s *shard) floorsMoved(t *topic) {
-	for _, p := range t.lane.parts {
+	for _, p := range t.state.parts {
 		s.floorMoved(p)
 	}
 }
 
-// unlist forgets which partitions are to be looked at. It has to at the end of a
-// leadership: a checkpoint may put other partitions in their place, under their ids.
-func (s *shard) unlist() {
+// clearTrimQueue runs when a term ends, because a checkpoint may replace the partitions.
+func (s *shard) clearTrimQueue() {
 	for _, p := range s.trims {
-		p.cut.listed = false
+		p.trim.queued = false
 	}
 	clear(s.trims)
 	s.trims = s.trims[:0]
 }
 
-// sweep trims whatever may be trimmed.
+// sweep proposes all possible trims.
 func (s *shard) sweep() {
 	if s.term == 0 {
 		return
 	}
 	kept := s.trims[:0]
 	for _, p := range s.trims {
-		if len(p.topic.lane.parts) > 0 { // else it was dropped, with the groups that held it back
+		if len(p.topic.state.parts) > 0 { // else it was dropped, with the groups that held it back
 			s.trim(p, s.deletable(p))
 		}
-		if p.cut.listed = p.cut.asked > p.log.Start() && len(p.topic.lane.parts) > 0; p.cut.listed {
+		if p.trim.queued = p.trim.asked > p.log.Start() && len(p.topic.state.parts) > 0; p.trim.queued {
 			kept = append(kept, p)
 		}
 	}
@@ -89,8 +86,8 @@ func (s *shard) sweep() {
 		usage = &budgetUsage{segments: make(map[uint64]int64)}
 	}
 	for _, t := range s.topics {
-		for _, p := range t.lane.parts {
-			r := &p.cut.retention
+		for _, p := range t.state.parts {
+			r := &p.trim.retention
 			if p.log.Start() == p.log.End() {
 				continue
 			}
@@ -101,17 +98,16 @@ func (s *shard) sweep() {
 			start := s.deletable(p)
 			if s.trim(p, start); count {
 				_, owned := s.floors(p)
-				usage.add(p, max(start, p.cut.asked), owned)
+				usage.add(p, max(start, p.trim.asked), owned)
 			}
 		}
 	}
 	s.evictable.Store(usage)
 }
 
-// deletable returns the offset below which the retention of a partition lets
-// records go.
+// deletable returns the offset below which retention allows deletion.
 func (s *shard) deletable(p *partition) int64 {
-	r := p.cut.retention
+	r := p.trim.retention
 	start, end := p.log.Start(), p.log.End()
 	old := start
 	if r.Age > 0 {
@@ -131,19 +127,18 @@ func (s *shard) deletable(p *partition) int64 {
 	return min(max(start, min(old, owned)), end)
 }
 
-// floors returns the lowest floor of the owner groups (of all groups if none
-// is an owner), which is what a topic without retention may delete, and the
-// lowest of the owner groups alone. Without groups they are MaxInt64.
+// floors returns two lowest ack floors: that of the owner groups or, without owners, of
+// all groups; and that of the owners alone. Both are MaxInt64 without groups.
 func (s *shard) floors(p *partition) (used, owned int64) {
 	used, owned = math.MaxInt64, math.MaxInt64
-	for _, sh := range p.topic.lane.shares {
+	for _, sh := range p.topic.state.shares {
 		w := sh.window(p.index)
 		if w == nil {
 			continue
 		}
-		used = min(used, w.Floor())
+		used = min(used, w.AckFloor())
 		if sh.owner {
-			owned = min(owned, w.Floor())
+			owned = min(owned, w.AckFloor())
 		}
 	}
 	if owned < math.MaxInt64 {
@@ -154,19 +149,19 @@ func (s *shard) floors(p *partition) (used, owned int64) {
 
 // trim proposes that a partition starts at start.
 func (s *shard) trim(p *partition, start int64) {
-	c := &p.cut
-	if start <= p.log.Start() || start <= c.asked && s.ticks-c.askedAt < trimPatience {
+	c := &p.trim
+	if start <= p.log.Start() || start <= c.asked && s.ticks-c.askedAt < trimRetryTicks {
 		return
 	}
 	c.asked, c.askedAt = start, s.ticks
-	s.cuts = append(s.cuts, cut{p, start})
-	s.list(p) // until it has come about
+	s.cuts = append(s.cuts, trimRequest{p, start})
+	s.queueTrim(p) // until the trim is applied
 }
 
-// trimmed follows a trim of the log: what is gone counts as settled.
+// trimmed marks trimmed records as settled.
 func (s *shard) trimmed(p *partition, start int64) {
-	for _, sh := range p.topic.lane.shares {
-		if w := sh.window(p.index); w != nil && w.Floor() < start {
+	for _, sh := range p.topic.state.shares {
+		if w := sh.window(p.index); w != nil && w.AckFloor() < start {
 			s.countDiscarded(sh, kernel.DiscardRetention, w.Unsettled(start))
 			w.TrimTo(start)
 			s.touch(sh)

@@ -20,7 +20,7 @@ import (
 func TestRetentionOfFresh(t *testing.T) {
 	const wall = 1_700_000_000_000
 	g := newGroup(Config{Shards: 1, Logger: zerolog.Nop(), Now: func() time.Time { return time.UnixMilli(wall) }})
-	m, s := g.machine, g.shards[0]
+	m, s := g.fsm, g.shards[0]
 	m.log = slog.NewVolatile()
 	var b record.Builder
 	b.Append(numbered(1))
@@ -31,7 +31,7 @@ func TestRetentionOfFresh(t *testing.T) {
 		lp, err := m.log.Create(uint64(i), 0)
 		must(t, err)
 		p := &partition{id: PartitionID(i), topic: &topic{shard: s}, log: lp, retention: kernel.Retention{Age: time.Hour}}
-		p.cut.retention = p.retention
+		p.trim.retention = p.retention
 		m.time = 1
 		m.link(p, 0, &at)
 		m.time = wall
@@ -52,7 +52,7 @@ func TestRetentionOfFresh(t *testing.T) {
 func TestRetentionBegins(t *testing.T) {
 	const wall = 1_700_000_000_000
 	g := newGroup(Config{Shards: 1, Logger: zerolog.Nop(), Now: func() time.Time { return time.UnixMilli(wall) }})
-	m, s := g.machine, g.shards[0]
+	m, s := g.fsm, g.shards[0]
 	m.log, m.time = slog.NewVolatile(), wall-1000
 	must(t, m.applyCommand(createPartitionsCommand(topicN(1), []PartitionSpec{{}}, 1)))
 	p := m.parts[1]
@@ -110,10 +110,10 @@ func TestWhoHoldsWhatIsReplaced(t *testing.T) {
 	p, err := g.Partition(part)
 	must(t, err)
 	s := newSink()
-	_, err = g.shards[0].join(g.machine.groups[1], kernel.MemberOptions{}, s)
+	_, err = g.shards[0].join(g.fsm.groups[1], kernel.ConsumerOptions{}, s)
 	must(t, err)
-	g.machine.clear()
-	g.machine.post()
+	g.fsm.clear()
+	g.fsm.post()
 	g.step()
 	code(t, s.ended, kernel.CodeUnavailable)
 	_, err = p.Read(0, 1, nil)
@@ -135,9 +135,9 @@ func TestTrimOfAReplacedState(t *testing.T) {
 	g.step()
 	g.onUnlead()
 	g.step()
-	g.machine.clear()
-	g.machine.log = newVolatileLog()
-	g.machine.nextPartition, g.machine.nextGroup = 1, 1
+	g.fsm.clear()
+	g.fsm.log = newVolatileLog()
+	g.fsm.nextPartition, g.fsm.nextGroup = 1, 1
 	before := len(g.log.entries)
 	for i := range before { // the same again
 		g.commit(i, 1)

@@ -23,26 +23,26 @@ func (p *proposer) newBatch() *batch {
 	return new(batch)
 }
 
-func (p *proposer) newDraft() *draft {
-	var d *draft
+func (p *proposer) newEntry() *pendingEntry {
+	var d *pendingEntry
 	if n := len(p.drafts); n > 0 {
 		d = p.drafts[n-1]
 		p.drafts = p.drafts[:n-1]
 	} else {
-		d = new(draft)
+		d = new(pendingEntry)
 	}
 	if n := len(p.spare); n > 0 {
-		d.flight = p.spare[n-1]
+		d.proposal = p.spare[n-1]
 		p.spare = p.spare[:n-1]
 	} else {
-		d.flight = new(flight)
+		d.proposal = new(proposal)
 	}
 	d.size = entry.HeaderSize
 	return d
 }
 
 // recycle takes back a draft that has been encoded.
-func (p *proposer) recycle(d *draft) {
+func (p *proposer) recycle(d *pendingEntry) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for _, b := range d.batches {
@@ -58,14 +58,14 @@ func (p *proposer) recycle(d *draft) {
 	if cap(settles) > 2*settleCap {
 		settles = nil
 	}
-	*d = draft{batches: d.batches[:0], commands: d.commands[:0], settles: settles, trims: d.trims[:0]}
+	*d = pendingEntry{batches: d.batches[:0], commands: d.commands[:0], settles: settles, trims: d.trims[:0]}
 	if len(p.drafts) < keepDrafts {
 		p.drafts = append(p.drafts, d)
 	}
 }
 
-// landed takes back flights that have been answered, and their bytes.
-func (p *proposer) landed(flights []*flight) {
+// completed recycles finished proposals and releases their bytes.
+func (p *proposer) completed(flights []*proposal) {
 	var bytes int64
 	p.mu.Lock()
 	for _, f := range flights {
@@ -77,7 +77,7 @@ func (p *proposer) landed(flights []*flight) {
 	}
 	p.mu.Unlock()
 	if p.bytes.Add(-bytes) <= p.limit/2 {
-		p.gate.open()
+		p.unblocked.broadcast()
 	}
 }
 
@@ -112,7 +112,7 @@ func (p *proposer) wait(stop <-chan struct{}) error {
 	timer := time.NewTimer(maxPublishDelay)
 	defer timer.Stop()
 	for {
-		opened := p.gate.wait()
+		opened := p.unblocked.wait()
 		if !p.congested() {
 			return nil
 		}
@@ -127,19 +127,19 @@ func (p *proposer) wait(stop <-chan struct{}) error {
 		case <-stop:
 			return nil
 		case <-timer.C:
-			return nil // a slow disk: the publisher goes on slowly, within what Append takes
+			return nil // on a slow disk, continue up to Append's limit
 		}
 	}
 }
 
-// gate wakes any number of waiters at once.
-type gate struct {
+// notifier wakes all its waiters at once.
+type notifier struct {
 	mu sync.Mutex
-	ch chan struct{} // nil while nobody waits
+	ch chan struct{} // nil without waiters
 }
 
-// wait returns a channel that is closed at the next open.
-func (g *gate) wait() <-chan struct{} {
+// wait returns a channel that the next broadcast closes.
+func (g *notifier) wait() <-chan struct{} {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if g.ch == nil {
@@ -148,7 +148,7 @@ func (g *gate) wait() <-chan struct{} {
 	return g.ch
 }
 
-func (g *gate) open() {
+func (g *notifier) broadcast() {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if g.ch != nil {

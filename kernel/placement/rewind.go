@@ -7,17 +7,15 @@ import (
 	"github.com/trivium-mq/trivium/kernel/placement/internal/entry"
 )
 
-// Rewind moves a group to another place in every partition: what lies below is
-// settled, everything else is unsettled again, and forgotten is how often it had
-// failed. Members stay; what they hold is not theirs any more, and what they say
-// about it is ignored. It is durable when it returns. CodeNotFound; CodeUnavailable:
-// the group was moved by somebody else at the same time.
+// Rewind durably moves a group in every partition. Earlier records become settled, later
+// ones unsettled, and delivery counts reset. Consumers stay, but acks of in-flight
+// deliveries are ignored. Errors: CodeNotFound, CodeUnavailable (concurrent rewind).
 func (g *Group) Rewind(ctx context.Context, id GroupID, to kernel.Position) error {
-	sh := g.machine.share(id)
+	sh := g.fsm.share(id)
 	if sh == nil {
 		return noGroup(id)
 	}
-	offsets, err := g.machine.positions(sh.topic, to)
+	offsets, err := g.fsm.positions(sh.topic, to)
 	if err != nil {
 		return err
 	}
@@ -37,15 +35,15 @@ func (g *Group) Rewind(ctx context.Context, id GroupID, to kernel.Position) erro
 		err = nil
 		for i, w := range sh.windows {
 			if i < len(want) && w.seeks < want[i] {
-				err = kernel.Errorf(kernel.CodeUnavailable, "group", sh.spec.Address.Group, "it was moved by somebody else at the same time")
+				err = kernel.Errorf(kernel.CodeUnavailable, "group", sh.spec.Address.Group, "the group was rewound concurrently; try again")
 			}
 		}
 	})
 	return err
 }
 
-// positions are the offsets of a place in the partitions of a topic.
-func (m *machine) positions(t *topic, to kernel.Position) (map[int32]int64, error) {
+// positions resolves a position to an offset per partition.
+func (m *fsm) positions(t *topic, to kernel.Position) (map[int32]int64, error) {
 	m.table.mu.RLock()
 	parts := append([]*partition(nil), t.parts...)
 	m.table.mu.RUnlock()
@@ -72,10 +70,9 @@ func (m *machine) positions(t *topic, to kernel.Position) (map[int32]int64, erro
 	return out, nil
 }
 
-// rewind hands the moves of a share's windows to the proposer, behind all that
-// has been settled, and returns how often each window will have been moved when it is
-// told by moved.
-func (s *shard) rewind(sh *share, to map[int32]int64) (want []uint64, moved <-chan commandResult, err error) {
+// rewind proposes seeks after all pending settlements and returns each window's expected
+// seek count.
+func (s *shard) rewind(sh *shareGroup, to map[int32]int64) (want []uint64, moved <-chan commandResult, err error) {
 	if sh.gone {
 		return nil, nil, noGroup(sh.id)
 	}
@@ -91,9 +88,9 @@ func (s *shard) rewind(sh *share, to map[int32]int64) (want []uint64, moved <-ch
 		want = append(want, w.seeks+1)
 		at, ok := to[w.part.index]
 		if !ok {
-			at = w.part.log.Start() // made since
+			at = w.part.log.Start() // a partition created meanwhile
 		}
-		st, err := w.SeekTo(max(at, w.part.log.Start(), w.part.cut.asked)) // what lies below goes before
+		st, err := w.SeekTo(max(at, w.part.log.Start(), w.part.trim.asked)) // a proposed trim applies first
 		if err != nil {
 			return nil, nil, errNotLeading
 		}
@@ -104,8 +101,8 @@ func (s *shard) rewind(sh *share, to map[int32]int64) (want []uint64, moved <-ch
 	return want, moved, err
 }
 
-// sought follows a move of a window that has been applied.
-func (w *window) sought() {
+// onSeek updates a window after an applied seek.
+func (w *window) onSeek() {
 	w.seeks++
-	w.head, w.sizes, w.bad, w.promised = headMemo{}, nil, nil, 0
+	w.head, w.sizes, w.bad, w.reservedTo = headMemo{}, nil, nil, 0
 }

@@ -18,7 +18,7 @@ func TestSettleOfBeforeARewind(t *testing.T) {
 	parts, id := queue(t, g, 1, 1, kernel.RetainDay)
 	publish(t, g, g.Targets(parts...), 0, 6)
 	to := newSink()
-	m := join(t, g, id, kernel.MemberOptions{}, to)
+	m := join(t, g, id, kernel.ConsumerOptions{}, to)
 	m.Credit(100)
 	to.wait(t, 6)
 	m.Settle(kernel.Accept, 0, 0, 1) // 2-5 are held
@@ -61,18 +61,18 @@ func TestSettleOfBeforeARewind(t *testing.T) {
 func TestGhosts(t *testing.T) {
 	rng := rand.New(rand.NewSource(1))
 	for range 2000 {
-		g := ghosts{}
+		g := staleDeliveries{}
 		count := make(map[int64]uint32)
 		for range rng.Intn(12) {
 			off := rng.Int63n(20)
-			g[kernel.Place{Offset: off}]++
-			g[kernel.Place{Partition: 1, Offset: off}]++
+			g[kernel.RecordID{Offset: off}]++
+			g[kernel.RecordID{Partition: 1, Offset: off}]++
 			count[off]++
 		}
 		first := rng.Int63n(20)
 		a := ack{first: first, last: first + rng.Int63n(20)}
 		var got, want []int64
-		g.lay(&a, func(r *ack) {
+		g.filterAcks(&a, func(r *ack) {
 			for off := r.first; off <= r.last; off++ {
 				got = append(got, off)
 			}
@@ -88,8 +88,8 @@ func TestGhosts(t *testing.T) {
 			t.Fatalf("%d-%d: left %d, want %d", a.first, a.last, got, want)
 		}
 		for off := range int64(40) {
-			if g[kernel.Place{Offset: off}] != count[off] {
-				t.Fatalf("offset %d: %d ghosts, want %d", off, g[kernel.Place{Offset: off}], count[off])
+			if g[kernel.RecordID{Offset: off}] != count[off] {
+				t.Fatalf("offset %d: %d ghosts, want %d", off, g[kernel.RecordID{Offset: off}], count[off])
 			}
 		}
 	}

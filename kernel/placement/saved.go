@@ -14,7 +14,7 @@ import (
 	slog "github.com/trivium-mq/trivium/storage/log"
 )
 
-// keptState is what a checkpoint that is kept needs beside itself.
+// keptState lists the files that a retained checkpoint needs.
 type keptState struct {
 	manifest *slog.Manifest
 	chain    kvstate.Chain
@@ -28,22 +28,21 @@ func manifests(kept []keptState) []*slog.Manifest {
 	return out
 }
 
-// loadSaved reads the newest checkpoint that is whole, whose keyed state replaces
-// the present one, and what the one before it needs, to which a later start can
-// still fall back. Those that are damaged are set aside; without any the state is
-// empty, and whether the log has it all is for the caller to judge.
-func loadSaved(store *checkpoint.Store, keys *kvstate.State) (checkpoint.Meta, *saved, []keptState, error) {
+// loadSnapshot loads the newest intact checkpoint with its KV state, and the file list
+// of the previous one for fallback. Corrupt checkpoints are set aside. Without any, the
+// state is empty and the caller must check that the log is complete.
+func loadSnapshot(store *checkpoint.Store, keys *kvstate.State) (checkpoint.Meta, *snapshotState, []keptState, error) {
 	for {
 		meta, r, err := store.Latest()
 		if errors.Is(err, checkpoint.ErrNone) || errors.Is(err, checkpoint.ErrCorrupt) {
-			sv := &saved{manifest: &slog.Manifest{}}
+			sv := &snapshotState{manifest: &slog.Manifest{}}
 			kept := []keptState{{manifest: sv.manifest}}
 			return checkpoint.Meta{}, sv, kept, keys.Empty()
 		}
 		if err != nil {
 			return meta, nil, nil, err
 		}
-		sv, rest, err := readSaved(r, meta.Size)
+		sv, rest, err := readSnapshot(r, meta.Size)
 		if err == nil {
 			err = keys.Load(sv.chain, rest, meta.Index)
 		}
@@ -57,14 +56,14 @@ func loadSaved(store *checkpoint.Store, keys *kvstate.State) (checkpoint.Meta, *
 		if err != nil {
 			return meta, nil, nil, fmt.Errorf("checkpoint %s: %w", meta.ID(), err)
 		}
-		kept := append(olderSaved(store), keptState{sv.manifest, sv.chain})
+		kept := append(olderSnapshot(store), keptState{sv.manifest, sv.chain})
 		return meta, sv, kept, nil
 	}
 }
 
-// olderSaved reads what the checkpoint before the newest needs. If it cannot be
-// read it needs nothing: nobody will use it.
-func olderSaved(store *checkpoint.Store) []keptState {
+// olderSnapshot returns the files of the previous checkpoint, or none if it is
+// unreadable.
+func olderSnapshot(store *checkpoint.Store) []keptState {
 	list := store.List()
 	if len(list) < 2 {
 		return nil
@@ -74,16 +73,16 @@ func olderSaved(store *checkpoint.Store) []keptState {
 		return nil
 	}
 	defer r.Close()
-	sv, _, err := readSaved(r, meta.Size)
+	sv, _, err := readSnapshot(r, meta.Size)
 	if err != nil {
 		return nil
 	}
 	return []keptState{{sv.manifest, sv.chain}}
 }
 
-// readSaved reads the state at the begin of a payload of size bytes. The reader
-// it returns goes on with the keyed state, if it is there.
-func readSaved(r io.Reader, size int64) (*saved, *bufio.Reader, error) {
+// readSnapshot reads the state at the start of a payload. The returned reader continues
+// with any inline KV data.
+func readSnapshot(r io.Reader, size int64) (*snapshotState, *bufio.Reader, error) {
 	br := bufio.NewReaderSize(io.LimitReader(r, size), 64<<10)
 	version, err := br.ReadByte()
 	if err != nil {
@@ -96,7 +95,7 @@ func readSaved(r io.Reader, size int64) (*saved, *bufio.Reader, error) {
 	if err != nil {
 		return nil, nil, err
 	}
-	sv, err := decodeSaved(state)
+	sv, err := decodeSnapshot(state)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -104,7 +103,7 @@ func readSaved(r io.Reader, size int64) (*saved, *bufio.Reader, error) {
 	return sv, br, err
 }
 
-// readBytes reads what appendBytes has written.
+// readBytes reads a length-prefixed byte string.
 func readBytes(r *bufio.Reader, limit int64) ([]byte, error) {
 	n, err := binary.ReadUvarint(r)
 	if err != nil {

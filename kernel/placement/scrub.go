@@ -34,13 +34,13 @@ type scrubber struct {
 }
 
 func newScrubber(g *Group, sleep func(time.Duration) bool) *scrubber {
-	s := &scrubber{part: g.machine.partition, rate: g.limits.ScrubRate, sleep: sleep, metrics: &g.metrics, logger: g.cfg.Logger}
+	s := &scrubber{part: g.fsm.partition, rate: g.limits.ScrubRate, sleep: sleep, metrics: &g.metrics, logger: g.cfg.Logger}
 	s.log = func() *slog.Log { // installing a checkpoint replaces the log
-		g.machine.mu.Lock()
-		defer g.machine.mu.Unlock()
-		return g.machine.log
+		g.fsm.mu.Lock()
+		defer g.fsm.mu.Unlock()
+		return g.fsm.log
 	}
-	s.repair = g.puller.RepairSegment
+	s.repair = g.fetcher.RepairSegment
 	s.tell = func(p *partition, bad Damage) {
 		if g.cfg.OnDamage != nil {
 			g.cfg.OnDamage(p.topic.id, p.index, bad)
@@ -135,13 +135,13 @@ func (s *scrubber) segment(log *slog.Log, id uint64) (bad bool, err error) {
 // an empty range on success.
 func (s *scrubber) confirm(p *partition, d Damage) (Damage, error) {
 	for range scrubTries - 1 {
-		if d.Wrong {
+		if d.Permanent {
 			return d, nil
 		}
 		if !s.sleep(scrubRetry) {
 			return d, errScrubStopped
 		}
-		again, ok := (&Partition{p}).Damaged(d.First)
+		again, ok := (&Partition{p}).CheckCorrupt(d.First)
 		if !ok {
 			return Damage{First: 0, Last: -1}, nil
 		}

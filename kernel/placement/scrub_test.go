@@ -49,17 +49,17 @@ func TestScrubFindsDamage(t *testing.T) {
 	if read := m.ScrubBytes.Load(); len(s.found) > 0 || m.ScrubDamaged.Load() != 0 || read < 20<<10 || s.slept < time.Duration(read)*time.Second>>10-time.Millisecond {
 		t.Fatalf("%v, %d damaged, %d bytes in %v", s.found, m.ScrubDamaged.Load(), read, s.slept)
 	}
-	id := s.g.machine.log.Segments()[1].ID
+	id := s.g.fsm.log.Segments()[1].ID
 	f, err := s.fs.OpenFile("data/p1/segments/" + slog.SegmentName(id))
 	must(t, err)
 	_, err = f.WriteAt([]byte{0xff, 0xff}, 300)
 	must(t, errors.Join(err, f.Close()))
 	must(t, scrub.pass())
-	held := s.g.machine.log.Holds(id)[0]
+	held := s.g.fsm.log.Holds(id)[0]
 	if len(s.found) != 1 || m.ScrubDamaged.Load() != 1 || m.ScrubPasses.Load() != 2 {
 		t.Fatalf("%v, %d damaged", s.found, m.ScrubDamaged.Load())
 	}
-	if d := s.found[0]; !d.Wrong || !d.Alone || d.First < held.Base || d.Last >= held.End || d.Last < d.First {
+	if d := s.found[0]; !d.Permanent || !d.Alone || d.First < held.Base || d.Last >= held.End || d.Last < d.First {
 		t.Errorf("%+v of %d to %d", d, held.Base, held.End)
 	}
 }
@@ -75,9 +75,9 @@ func TestScrubTriesAgain(t *testing.T) {
 		t.Errorf("%v", s.found)
 	}
 	s.fs.Clear()
-	s.fs.Add(vfstest.Rule{Op: vfstest.OpRead, Name: slog.SegmentName(s.g.machine.log.Segments()[0].ID), Err: errors.New("the disk does not answer")})
+	s.fs.Add(vfstest.Rule{Op: vfstest.OpRead, Name: slog.SegmentName(s.g.fsm.log.Segments()[0].ID), Err: errors.New("the disk does not answer")})
 	must(t, scrub.pass())
-	if len(s.found) == 0 || s.found[0].Wrong {
+	if len(s.found) == 0 || s.found[0].Permanent {
 		t.Errorf("%v", s.found)
 	}
 }

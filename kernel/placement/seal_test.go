@@ -11,7 +11,7 @@ import (
 // inOneEntry has the commands that calls make logged in one entry, in order.
 func inOneEntry(t *testing.T, g *Group, calls ...func()) {
 	t.Helper()
-	g.prop.sealing.Lock()
+	g.prop.sendMu.Lock()
 	done := make(chan struct{})
 	for i, call := range calls {
 		go func() { call(); done <- struct{}{} }()
@@ -21,7 +21,7 @@ func inOneEntry(t *testing.T, g *Group, calls ...func()) {
 			g.prop.mu.Unlock()
 		}
 	}
-	g.prop.sealing.Unlock()
+	g.prop.sendMu.Unlock()
 	for range calls {
 		<-done
 	}

@@ -17,42 +17,41 @@ import (
 	"github.com/trivium-mq/trivium/storage/vfs"
 )
 
-// sealer turns captures into checkpoints: segment, install, files of keyed state,
-// checkpoint, log cut, in this order, so that a crash between any two leaves a
-// checkpoint with all it needs. It is stepped in the background, one capture
-// after the other.
+// sealer writes snapshots to disk one at a time, in the background. The order is
+// segment, install, KV files, checkpoint, log truncation, so that a crash at any point
+// leaves a complete checkpoint.
 type sealer struct {
-	machine *machine
-	log     replicator
-	store   *checkpoint.Store
-	keys    *kvstate.State
-	looked  func()      // after each step that has written: there is more or less room
-	sending func() bool // others come for what a checkpoint names; nil: never
-	alone   func() bool // no other node has to make the same segments
-	clock   clock
-	metrics *Metrics
-	logger  zerolog.Logger
-	again   bool        // a seal is to be asked for
-	full    atomic.Bool // the last one found no room
-	failing atomic.Bool // the last step failed, also after retries
+	fsm       *fsm
+	log       replicator
+	store     *checkpoint.Store
+	keys      *kvstate.State
+	checkDisk func()      // called after each write
+	sending   func() bool // peers are fetching a checkpoint's segments; may be nil
+	alone     func() bool // no other node has to make the same segments
+	clock     clock
+	metrics   *Metrics
+	logger    zerolog.Logger
+	again     bool        // a flush must be requested
+	full      atomic.Bool // the last flush ran out of space
+	failing   atomic.Bool // the last step failed, also after retries
 	// pause waits, in a merge; false: the group stops. nil: nothing waits.
 	pause   func(time.Duration) bool
 	merging atomic.Int64 // when the merge under way was asked for, 0 = none
-	dead    int64        // of tend: bytes that only checkpoints hold
-	asked   int          // checkpoints made to let them go
+	dead    int64        // bytes that only checkpoints refer to
+	asked   int          // checkpoints requested to free them
 
-	mu      sync.Mutex
-	kept    []keptState     // of the checkpoints that are kept, newest last
-	holds   []*hold         // further ones, for a while
-	spoiled map[uint64]bool // segments that cannot be merged
-	queue   []*capture
-	warned  bool          // about the length of queue, since it was last empty
-	waiting atomic.Int32  // length of queue
-	wake    chan struct{} // capacity 1
-	stepped chan struct{} // capacity 1: a step has ended
+	mu       sync.Mutex
+	kept     []keptState     // of the checkpoints that are kept, newest last
+	holds    []*hold         // checkpoints protected by backups
+	excluded map[uint64]bool // segments that cannot be compacted
+	queue    []*pendingSnapshot
+	warned   bool          // about the length of queue, since it was last empty
+	waiting  atomic.Int32  // length of queue
+	wake     chan struct{} // capacity 1
+	stepped  chan struct{} // capacity 1: a step has ended
 }
 
-func (s *sealer) post(c *capture) {
+func (s *sealer) post(c *pendingSnapshot) {
 	s.mu.Lock()
 	s.queue = append(s.queue, c)
 	s.waiting.Store(int32(len(s.queue)))
@@ -65,7 +64,7 @@ func (s *sealer) post(c *capture) {
 	signal(s.wake)
 }
 
-func (s *sealer) front() *capture {
+func (s *sealer) front() *pendingSnapshot {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if len(s.queue) == 0 {
@@ -74,33 +73,32 @@ func (s *sealer) front() *capture {
 	return s.queue[0]
 }
 
-// step makes the next checkpoint and says whether there was one to make. After
-// a failure the capture stays and is tried again at the next step, unless there
-// was no room for it.
+// step writes the next checkpoint and reports whether there was one. A failed snapshot
+// is retried at the next step, unless the disk was full.
 func (s *sealer) step() (more bool, err error) {
 	if s.again {
 		s.again = false
-		s.ask()
+		s.request()
 	}
 	c := s.front()
 	if c == nil {
 		return false, nil
 	}
-	if c.plan.GivenUp() { // it was on its way here when retake gave it up
-		if c.merge {
+	if c.plan.GivenUp() { // abandoned while it was being queued
+		if c.compact {
 			return s.finish(c), nil
 		}
 		c.plan.Release()
-		s.owe(c.bytes)
+		s.addUnflushed(c.bytes)
 		return s.pop(c), nil
 	}
-	if c.merge {
+	if c.compact {
 		return s.merge(c)
 	}
-	defer s.looked()
+	defer s.checkDisk()
 	if err := s.checkpoint(c); err != nil {
 		if s.alone() && errors.Is(err, vfs.ErrNoSpace) {
-			err = errors.Join(err, s.retake())
+			err = errors.Join(err, s.abandonAll())
 		}
 		return false, fmt.Errorf("placement: seal %d: %w", c.index, err)
 	}
@@ -110,8 +108,8 @@ func (s *sealer) step() (more bool, err error) {
 	return more, nil
 }
 
-// pop takes a capture off the queue and says whether there are more.
-func (s *sealer) pop(c *capture) (more bool) {
+// pop removes a snapshot from the queue and reports whether more remain.
+func (s *sealer) pop(c *pendingSnapshot) (more bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if len(s.queue) > 0 && s.queue[0] == c {
@@ -121,18 +119,17 @@ func (s *sealer) pop(c *capture) (more bool) {
 	return len(s.queue) > 0
 }
 
-// ask has a seal logged. If that fails, a later Apply asks again.
-func (s *sealer) ask() {
-	s.machine.prop.command(sealCommand()) //nolint:errcheck // see above
+// request proposes a flush. If that fails, a later Apply retries.
+func (s *sealer) request() {
+	s.fsm.prop.command(sealCommand()) //nolint:errcheck // see above
 }
 
-// retake gives up all captures, since the disk is full: most of what they hold
-// may be settled by the time there is room again, and is in the way until then.
-// The next step asks for a seal of what is still needed. What a capture has
-// installed already stays in the log, for that seal to name.
-func (s *sealer) retake() error {
-	m := s.machine
-	m.mu.Lock() // no capture comes up in between
+// abandonAll drops the pending snapshots on a full disk, because most of their records
+// may be settled before space returns. The next step requests a flush of the rest.
+// Installed segments stay for that flush.
+func (s *sealer) abandonAll() error {
+	m := s.fsm
+	m.mu.Lock() // blocks new snapshots
 	err := m.log.GiveUp()
 	s.mu.Lock()
 	queue := s.queue
@@ -146,48 +143,45 @@ func (s *sealer) retake() error {
 		bytes += c.bytes
 	}
 	s.merging.Store(0)
-	s.owe(bytes)
+	s.addUnflushed(bytes)
 	s.again = true
 	s.full.Store(true)
 	kept, _ := s.withHolds(s.keeps())
 	return errors.Join(err, m.log.Sweep(manifests(kept)...))
 }
 
-// owe counts log as not sealed that an abandoned capture had stood for. It is
-// this sealer that asks for the next seal.
-func (s *sealer) owe(bytes int64) {
-	m := s.machine
+// addUnflushed counts an abandoned snapshot's log as unflushed again.
+func (s *sealer) addUnflushed(bytes int64) {
+	m := s.fsm
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.nextSeal = m.sinceSeal.Add(bytes) + m.sealBytes/4
 }
 
-// wasteful says whether a seal would free space: there are segments in which
-// nothing lives, and only older checkpoints keep them, or much log of which little
-// is needed. After one without room this sealer asks for the next.
+// wasteful reports whether a flush would free space: dead segments held by old
+// checkpoints, or a long and mostly settled log.
 func (s *sealer) wasteful() bool {
 	if s.waiting.Load() > 0 || s.full.Load() {
 		return false
 	}
 	var dead int64
-	for _, st := range s.machine.shown.Load().Segments() {
+	for _, st := range s.fsm.logRef.Load().Segments() {
 		if st.Runs == 0 && !st.Missing {
 			dead += st.Size
 		}
 	}
-	log, needed := s.machine.sinceSeal.Load(), s.machine.shown.Load().HeadBytes()
-	return (dead > 0 || log >= s.machine.sealBytes/4) && dead+log > 2*needed
+	log, needed := s.fsm.sinceSeal.Load(), s.fsm.logRef.Load().HeadBytes()
+	return (dead > 0 || log >= s.fsm.sealBytes/4) && dead+log > 2*needed
 }
 
-func (s *sealer) checkpoint(c *capture) error {
+func (s *sealer) checkpoint(c *pendingSnapshot) error {
 	if err := c.plan.Write(); err != nil {
 		return err
 	}
 	if err := s.install(c.plan); err != nil {
 		return err
 	}
-	// The log may be about to learn that the machine has come this far; then
-	// the next try succeeds.
+	// Raft may not have recorded this index as applied yet; the retry then succeeds.
 	meta, err := s.log.CheckpointMeta(c.index)
 	if err != nil {
 		return err
@@ -211,9 +205,8 @@ func (s *sealer) checkpoint(c *capture) error {
 	return nil
 }
 
-// keep notes what a checkpoint just written needs, and returns what all that are
-// kept do.
-func (s *sealer) keep(c *capture, state keptState) []keptState {
+// keep records a new checkpoint's files and returns those of all retained checkpoints.
+func (s *sealer) keep(c *pendingSnapshot, state keptState) []keptState {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if len(s.queue) > 0 && s.queue[0] == c { // else another state was restored meanwhile
@@ -229,22 +222,21 @@ func (s *sealer) keeps() []keptState {
 	return slices.Clone(s.kept)
 }
 
-// clean removes what the checkpoints that are kept do not need. The log stays from
-// the older one on, so that a start can fall back to it. A failure costs nothing
-// but disk: the next time makes up.
+// clean deletes files that no retained checkpoint needs. The log is kept from the older
+// checkpoint, for fallback. Failures only cost disk space until the next call.
 func (s *sealer) clean(kept []keptState) {
 	kept, oldest := s.withHolds(kept)
-	if err := s.machine.shown.Load().Sweep(manifests(kept)...); err != nil {
-		s.logger.Warn().Err(err).Msg("old segment files stay")
+	if err := s.fsm.logRef.Load().Sweep(manifests(kept)...); err != nil {
+		s.logger.Warn().Err(err).Msg("failed to delete old segment files; will retry at the next checkpoint")
 	}
 	if err := s.keys.Sweep(kvFiles(kept)); err != nil {
-		s.logger.Warn().Err(err).Msg("old files of keyed state stay")
+		s.logger.Warn().Err(err).Msg("failed to delete old KV files; will retry at the next checkpoint")
 	}
 	if err := s.keys.PurgeTombstones(oldest); err != nil {
-		s.logger.Warn().Err(err).Msg("what is known of deleted keys stays")
+		s.logger.Warn().Err(err).Msg("failed to purge KV tombstones; will retry at the next checkpoint")
 	}
-	if err := s.log.Cut(oldest); err != nil {
-		s.logger.Warn().Err(err).Msg("the log was not cut")
+	if err := s.log.TruncatePrefix(oldest); err != nil {
+		s.logger.Warn().Err(err).Msg("failed to truncate the log; will retry at the next checkpoint")
 	}
 }
 
@@ -254,21 +246,21 @@ func (s *sealer) install(p *slog.Plan) error {
 	if _, err := p.Manifest(); err == nil {
 		return nil
 	}
-	s.machine.mu.Lock()
-	defer s.machine.mu.Unlock()
-	return s.machine.log.Install(p)
+	s.fsm.mu.Lock()
+	defer s.fsm.mu.Unlock()
+	return s.fsm.log.Install(p)
 }
 
 // behind reports whether too much of the log is waiting to be flushed.
 func (s *sealer) behind() bool {
-	return s.waiting.Load() > maxSeals || s.machine.sinceSeal.Load() > maxSeals*s.machine.sealBytes
+	return s.waiting.Load() > maxSeals || s.fsm.sinceSeal.Load() > maxSeals*s.fsm.sealBytes
 }
 
 // maxSeals is how many seals may wait for their checkpoint before publishers
 // are delayed.
 const maxSeals = 16
 
-// reset forgets the captures of a state that is gone.
+// reset drops the snapshots of a replaced state.
 func (s *sealer) reset(state keptState) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

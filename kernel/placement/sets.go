@@ -8,17 +8,16 @@ import (
 	"weak"
 )
 
-// setTable interns target sets, so that all who publish to the same
-// partitions fill the same batches. A set goes when nobody holds it.
+// setTable interns target sets, so that publishers to the same partitions share batches.
+// Unreferenced sets are collected.
 type setTable struct {
 	mu   sync.RWMutex
 	sets map[string]weak.Pointer[TargetSet]
 	one  map[PartitionID]weak.Pointer[TargetSet]
 }
 
-// Targets returns the interned set of the given partitions, for Append. It is
-// immutable. Partitions that do not exist (any more) discard what is sent to
-// them.
+// Targets returns the immutable, interned set of the partitions, for Append. Missing
+// partitions discard their records.
 func (g *Group) Targets(parts ...PartitionID) *TargetSet {
 	if len(parts) == 1 {
 		return g.sets.single(g.prop, parts[0])

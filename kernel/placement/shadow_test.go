@@ -66,9 +66,9 @@ func (r recorder) Apply(entries []raftgroup.Entry) {
 // them.
 func (h *history) replica() raftgroup.Machine {
 	if h.record == nil {
-		return h.g.machine
+		return h.g.fsm
 	}
-	return recorder{h.g.machine, h.record}
+	return recorder{h.g.fsm, h.record}
 }
 
 // look notes the state of the node, which has nothing to do, now and then.
@@ -81,21 +81,21 @@ func (r *recording) look(h *history) {
 		return
 	}
 	r.err = errors.Join(r.err, err)
-	if h.g.machine.index < r.entries[len(r.entries)-1].Index {
+	if h.g.fsm.index < r.entries[len(r.entries)-1].Index {
 		d.keys = 0 // after a start they may be ahead
 	}
-	r.digests[h.g.machine.index] = d
+	r.digests[h.g.fsm.index] = d
 }
 
 func digestOf(g *Group) (d digest, err error) {
-	all := capture{}
+	all := pendingSnapshot{}
 	for _, s := range g.shards {
 		all.windows = append(all.windows, s.durable())
 	}
-	d.tables, d.windows, d.keys = xxhash.Sum64(g.machine.appendTo(nil)), xxhash.Sum64(all.appendWindows(nil)), g.keyed.Sum()
+	d.tables, d.windows, d.keys = xxhash.Sum64(g.fsm.appendTo(nil)), xxhash.Sum64(all.appendWindows(nil)), g.keyed.Sum()
 	sum := xxhash.New()
-	for _, id := range slices.Sorted(maps.Keys(g.machine.parts)) {
-		p := g.machine.parts[id].log
+	for _, id := range slices.Sorted(maps.Keys(g.fsm.parts)) {
+		p := g.fsm.parts[id].log
 		_, _ = fmt.Fprintln(sum, id, p.Start(), p.End())
 		for at, end := p.Start(), p.End(); at < end; {
 			b, err := p.Read(at, 1, nil)
@@ -159,7 +159,7 @@ func (s *shadow) open() {
 		sh.manual = true
 	}
 	g.prop.log, g.sealer.log = s, s
-	g.under.bury = func(*Burial) { s.t.Error("a follower buries") }
+	g.under.bury = func(*DeadLetterBatch) { s.t.Error("a follower buries") }
 	s.g, s.store, s.base = g, store, meta.Index
 	s.next, _ = slices.BinarySearchFunc(s.record.entries, meta.Index+1, func(e raftgroup.Entry, index uint64) int { return int(e.Index) - int(index) })
 }
@@ -180,8 +180,8 @@ func (s *shadow) apply(n int) {
 		s.terms[e.Index] = e.Term
 	}
 	s.next += len(list)
-	s.g.machine.Apply(slices.Clone(list))
-	s.ahead = max(s.ahead, s.g.machine.index)
+	s.g.fsm.Apply(slices.Clone(list))
+	s.ahead = max(s.ahead, s.g.fsm.index)
 }
 
 // quiet has the shards and the keyed state come as far as the machine.
@@ -214,7 +214,7 @@ func (s *shadow) act() {
 	case n < 65:
 		s.seal()
 	case n < 75 && s.peer != nil:
-		_ = s.g.puller.Step(context.Background()) // it is broken off now and then
+		_ = s.g.fetcher.Step(context.Background()) // it is broken off now and then
 	case n < 76:
 		s.restart()
 	case n < 81 && s.peer != nil:
@@ -227,18 +227,18 @@ func (s *shadow) act() {
 // check compares with what the node of the history had made of it, if that is known
 // here.
 func (s *shadow) check() {
-	want, ok := s.record.digests[s.g.machine.index]
+	want, ok := s.record.digests[s.g.fsm.index]
 	if !ok || !s.g.FullyReplicated() {
 		return
 	}
 	s.quiet()
 	got, err := digestOf(s.g)
 	must(s.t, err)
-	if want.keys == 0 || s.g.machine.index < s.ahead {
+	if want.keys == 0 || s.g.fsm.index < s.ahead {
 		want.keys, got.keys = 0, 0
 	}
 	if got != want {
-		s.t.Fatalf("at %d of %d shards the state is %x, that of the node %x", s.g.machine.index, s.shards, got, want)
+		s.t.Fatalf("at %d of %d shards the state is %x, that of the node %x", s.g.fsm.index, s.shards, got, want)
 	}
 }
 
@@ -246,14 +246,14 @@ func (s *shadow) restart() {
 	if s.g.sent.Any() {
 		return // nobody else has what was sent
 	}
-	must(s.t, errors.Join(s.g.machine.log.Close(), s.wal.Close()))
+	must(s.t, errors.Join(s.g.fsm.log.Close(), s.wal.Close()))
 	s.open()
 }
 
 // restore takes the newest checkpoint of the peer, if it is newer than the own state.
 func (s *shadow) restore() {
 	list := s.peer.store.List()
-	if len(list) == 0 || list[0].Index <= s.g.machine.index {
+	if len(list) == 0 || list[0].Index <= s.g.fsm.index {
 		return
 	}
 	meta, r, err := s.peer.store.Export(list[0].ID())
@@ -265,7 +265,7 @@ func (s *shadow) restore() {
 	_, err = w.Write(payload)
 	must(s.t, errors.Join(err, w.Commit()))
 	s.quiet()
-	must(s.t, s.withCompleter(func() error { return s.g.machine.Restore(meta, bytes.NewReader(payload)) }))
+	must(s.t, s.withCompleter(func() error { return s.g.fsm.Restore(meta, bytes.NewReader(payload)) }))
 	group := s.wal.Group(1)
 	first, err := group.FirstIndex()
 	must(s.t, err)
@@ -319,8 +319,8 @@ func (s *shadow) CheckpointMeta(index uint64) (checkpoint.Meta, error) {
 	return checkpoint.Meta{Index: index, Term: s.terms[index]}, nil
 }
 
-// Cut is replicator.Cut.
-func (s *shadow) Cut(index uint64) error {
+// TruncatePrefix is replicator.Cut.
+func (s *shadow) TruncatePrefix(index uint64) error {
 	group := s.wal.Group(1)
 	first, err := group.FirstIndex()
 	if err != nil || first == 0 || index <= first {
@@ -334,7 +334,7 @@ func (s *shadow) finish() {
 	s.apply(len(s.record.entries))
 	for s.quiet(); ; s.quiet() {
 		before := s.g.metrics.Checkpoints.Load() + s.g.metrics.Merges.Load()
-		err := s.g.puller.Step(context.Background())
+		err := s.g.fetcher.Step(context.Background())
 		if errors.Is(err, fs.ErrNotExist) {
 			s.t.Fatalf("a segment is nowhere any more: %v", err)
 		}
@@ -347,7 +347,7 @@ func (s *shadow) finish() {
 
 // segments lists what lives.
 func (s *shadow) segments() (list []string) {
-	for _, st := range s.g.machine.log.Segments() {
+	for _, st := range s.g.fsm.log.Segments() {
 		if st.Runs > 0 {
 			list = append(list, fmt.Sprintf("%x %d %x", st.ID, st.Size, st.Checksum))
 		}
@@ -394,7 +394,7 @@ func TestReplicasAreEqual(t *testing.T) {
 		full += a.full + b.full
 		sent, pulls, digests, merges = sent+b.sent, pulls+b.pulls, digests+len(h.record.digests), merges+b.g.metrics.Merges.Load()
 		for _, s := range []*shadow{a, b} {
-			must(t, errors.Join(s.g.machine.log.Close(), s.wal.Close()))
+			must(t, errors.Join(s.g.fsm.log.Close(), s.wal.Close()))
 		}
 	}
 	t.Logf("%d checkpoints sent, %d answers, %d places compared, %d merges, %d seals without room", sent, pulls, digests, merges, full)

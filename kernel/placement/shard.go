@@ -14,16 +14,15 @@ import (
 	"github.com/trivium-mq/trivium/storage/record"
 )
 
-// Shape of a shard's steps.
+// Work limits per shard step.
 const (
 	pumpBudget = 256 // records handed out by one share before the next one's turn
 	pumpShares = 64  // shares served before the mailbox is looked at again
 )
 
-// shard owns the windows and dispatchers of the topics assigned to it: the
-// durable layer follows the events of the machine, the rest is there while
-// this node leads. One goroutine steps it, and is the only caller of the
-// consumers.
+// shard owns the windows and dispatch of its topics. Durable state follows state machine
+// events; the rest exists only on the leader. One goroutine steps it and calls all
+// receivers.
 type shard struct {
 	index   int
 	clock   clock
@@ -36,41 +35,41 @@ type shard struct {
 	ahead  int // policies' ReadAhead
 	manual bool
 
-	box postbox
+	box inbox
 
-	term     uint64 // 0 while not leading
-	topics   []*topic
-	line     []*share // with something to hand out, in turn
-	spare    []*share
-	touched  []*share
-	ticks    uint64
-	stalled  []*share     // whose records could not be read; the next tick tries again
-	trims    []*partition // whose floors have moved
-	watched  []*share     // that have reserved ahead
-	dues     dueHeap
-	under    *undertaker
-	mourners []*share // whose burials wait for the next tick
+	term              uint64 // 0 while not leading
+	topics            []*topic
+	runQueue          []*shareGroup // groups with records to deliver
+	spare             []*shareGroup
+	touched           []*shareGroup
+	ticks             uint64
+	stalled           []*shareGroup // whose records could not be read; the next tick tries again
+	trims             []*partition  // whose floors have moved
+	watched           []*shareGroup // that have reserved ahead
+	dues              dueHeap
+	under             *deadLetterWorker
+	deadLetterRetries []*shareGroup // groups whose dead letters wait for the next tick
 
-	pins    []byte    // changes of pins of this step, to be logged
-	waits   []pinWait // who is to be told when they are
-	changes []byte    // scratch of pin
+	qos2Ops []byte     // this step's QoS 2 operations
+	waits   []qos2Wait // consumers to notify of their commit
+	changes []byte     // scratch for handleQoS2
 
 	budget    *budget                     // of the node
 	evictable atomic.Pointer[budgetUsage] // as of the last sweep; nil unless budget.over
 
 	finished bool // nothing is handed out any more
 
-	puller *repair.Fetcher // nil: nothing is sealed
-	lease  func() int64    // see raftgroup.Group.Lease; nil: nobody else can lead
-	lapsed bool            // it had at the last look
-	held   []*acquisition  // wait for it
+	fetcher *repair.Fetcher // nil for an in-memory group
+	lease   func() int64    // see raftgroup.Group.Lease; nil without peers
+	lapsed  bool            // the lease had lapsed at the last check
+	held    []*acquisition  // acquires waiting for the lease
 
 	// Scratch of one step.
 	settlement sharegroup.Settlement
 	applied    sharegroup.Settlement
 	encoded    []byte
 	section    []byte
-	cuts       []cut // trims of this step
+	cuts       []trimRequest // trims of this step
 	urgent     bool
 	dead       []sharegroup.Dead
 	views      []record.View
@@ -83,32 +82,31 @@ type shard struct {
 func newShard(index int, c clock, p *proposer, m *Metrics) *shard {
 	return &shard{
 		index: index, clock: c, prop: p, metrics: m,
-		box: postbox{wake: make(chan struct{}, 1)},
+		box: inbox{wake: make(chan struct{}, 1)},
 	}
 }
 
-// postbox is a shard's mailbox: events, and members that have something to
-// say.
-type postbox struct {
-	mu      sync.Mutex
-	events  []event
-	members []*Member
-	spareE  []event
-	spareM  []*Member
-	closed  bool
-	wake    chan struct{} // capacity 1
+// inbox queues a shard's events and consumers with pending requests.
+type inbox struct {
+	mu        sync.Mutex
+	events    []event
+	consumers []*Consumer
+	spareE    []event
+	spareM    []*Consumer
+	closed    bool
+	wake      chan struct{} // capacity 1
 }
 
-func (b *postbox) add(events []event, m *Member) bool {
+func (b *inbox) add(events []event, m *Consumer) bool {
 	b.mu.Lock()
 	if b.closed {
 		b.mu.Unlock()
 		return false
 	}
-	was := len(b.events) + len(b.members)
+	was := len(b.events) + len(b.consumers)
 	b.events = append(b.events, events...)
 	if m != nil {
-		b.members = append(b.members, m)
+		b.consumers = append(b.consumers, m)
 	}
 	b.mu.Unlock()
 	if was == 0 {
@@ -117,30 +115,30 @@ func (b *postbox) add(events []event, m *Member) bool {
 	return true
 }
 
-func (b *postbox) take() ([]event, []*Member) {
+func (b *inbox) take() ([]event, []*Consumer) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	events, members := b.events, b.members
-	b.events, b.members = b.spareE[:0], b.spareM[:0]
+	events, consumers := b.events, b.consumers
+	b.events, b.consumers = b.spareE[:0], b.spareM[:0]
 	b.spareE, b.spareM = nil, nil
-	return events, members
+	return events, consumers
 }
 
-func (b *postbox) give(events []event, members []*Member) {
+func (b *inbox) give(events []event, consumers []*Consumer) {
 	const keep = 1 << 13
 	clear(events)
-	clear(members)
+	clear(consumers)
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if cap(events) <= keep {
 		b.spareE = events[:0]
 	}
-	if cap(members) <= keep {
-		b.spareM = members[:0]
+	if cap(consumers) <= keep {
+		b.spareM = consumers[:0]
 	}
 }
 
-func (b *postbox) close() {
+func (b *inbox) close() {
 	b.mu.Lock()
 	b.closed = true
 	b.mu.Unlock()
@@ -153,7 +151,7 @@ func (s *shard) post(events []event) {
 	}
 }
 
-func (s *shard) enlist(m *Member) { s.box.add(nil, m) }
+func (s *shard) enlist(m *Consumer) { s.box.add(nil, m) }
 
 // ask posts a function to be run by the shard; false if it has ended.
 func (s *shard) ask(fn func()) bool {
@@ -169,8 +167,8 @@ func (s *shard) call(fn func()) bool {
 	return s.await(done) == nil
 }
 
-// await waits for what an asked function sends. Without a goroutine of its
-// own the shard is stepped here.
+// await waits for a posted function's result. In tests without drivers it steps the
+// shard.
 func (s *shard) await(done <-chan error) error {
 	if s.manual {
 		for s.step() {
@@ -184,67 +182,65 @@ func (s *shard) await(done <-chan error) error {
 	return <-done
 }
 
-// step handles all that has been posted and serves the line for a while. It
-// returns false when there was nothing to do.
+// step processes the inbox and part of the run queue. It returns false if idle.
 func (s *shard) step() bool {
 	now := s.clock.mono()
-	busy := s.takeIn(now) || len(s.line) > 0 && !s.lapsed
-	busy = s.fallDue() || busy
+	busy := s.drainInbox(now) || len(s.runQueue) > 0 && !s.lapsed
+	busy = s.expireDue() || busy
 	s.serve(now)
 	s.collect()
 	return busy
 }
 
-// takeIn handles all that has been posted. It returns false when there was
-// nothing.
-func (s *shard) takeIn(now int64) bool {
-	events, members := s.box.take()
-	for _, m := range members { // first: what a member settles before it calls counts before
-		s.attend(m, now)
+// drainInbox processes all queued items and reports whether there were any.
+func (s *shard) drainInbox(now int64) bool {
+	events, consumers := s.box.take()
+	for _, m := range consumers { // first, so that acks precede the same consumer's calls
+		s.processRequests(m, now)
 	}
 	for i := range events {
 		s.handle(&events[i])
 	}
-	s.box.give(events, members)
-	return len(events)+len(members) > 0
+	s.box.give(events, consumers)
+	return len(events)+len(consumers) > 0
 }
 
 // touch notes that a share has changed in this step.
-func (s *shard) touch(sh *share) {
+func (s *shard) touch(sh *shareGroup) {
 	if !sh.touched {
 		sh.touched = true
 		s.touched = append(s.touched, sh)
 	}
 }
 
-// queue puts a share into the line.
-func (s *shard) queue(sh *share) {
+// queue adds a group to the run queue.
+func (s *shard) queue(sh *shareGroup) {
 	s.touch(sh)
 	if !sh.queued && !sh.stalled && sh.active && !s.finished {
 		sh.queued = true
-		s.line = append(s.line, sh)
+		s.runQueue = append(s.runQueue, sh)
 	}
 }
 
-// attend takes in what a member wants.
-func (s *shard) attend(m *Member, now int64) {
+// processRequests applies a consumer's queued credit and acks.
+func (s *shard) processRequests(m *Consumer, now int64) {
 	credit, acks, pins := m.fetch()
 	sh := m.share
-	if sh.gone || sh.members[m.id] != m {
-		s.pin(m, pins, now) // what it has begun goes on
-		s.unpool(m)
+	if sh.gone || sh.consumers[m.id] != m {
+		s.handleQoS2(m, pins, now) // finish started QoS 2 exchanges
+		s.leavePrefetch(m)
 		return
 	}
 	for i := range acks {
 		s.settle(m, &acks[i], now)
 	}
-	s.pin(m, pins, now)
+	s.handleQoS2(m, pins, now)
 	if m.units != nil {
 		s.credited(m, credit)
 		return
 	}
 	if left := sh.group.Credit(m.id) + credit; left < 0 {
-		m.owe(-left)
+		m.addDebt(-left)
 	}
 	if credit != 0 {
 		sh.group.Grant(m.id, credit) //nolint:errcheck // it is a member
@@ -252,28 +248,27 @@ func (s *shard) attend(m *Member, now int64) {
 	s.queue(sh)
 }
 
-// outcomes translates what the kernel calls them: a record given back counts
-// as failed.
+// outcomes maps kernel outcomes to sharegroup's. A requeue counts as a failure.
 var outcomes = [...]sharegroup.Outcome{
 	kernel.Accept:  sharegroup.Accept,
 	kernel.Release: sharegroup.Fail,
-	kernel.Refuse:  sharegroup.Refuse,
+	kernel.Reject:  sharegroup.Reject,
 }
 
-func (s *shard) settle(m *Member, a *ack, now int64) {
+func (s *shard) settle(m *Consumer, a *ack, now int64) {
 	if int(a.outcome) >= len(outcomes) {
 		return
 	}
-	if g := m.share.ghosts[m.id]; len(g) > 0 {
-		g.lay(a, func(rest *ack) { s.settleHeld(m, rest, now) })
+	if g := m.share.stale[m.id]; len(g) > 0 {
+		g.filterAcks(a, func(rest *ack) { s.settleHeld(m, rest, now) })
 		return
 	}
 	s.settleHeld(m, a, now)
 }
 
-func (s *shard) settleHeld(m *Member, a *ack, now int64) {
+func (s *shard) settleHeld(m *Consumer, a *ack, now int64) {
 	res, err := m.share.group.Settle(a.partition, sharegroup.Ack{
-		Member: m.id, First: a.first, Last: a.last, Outcome: outcomes[a.outcome],
+		Consumer: m.id, First: a.first, Last: a.last, Outcome: outcomes[a.outcome],
 	}, now)
 	if err == nil && a.outcome != kernel.Release {
 		m.share.stat.settled.Add(uint64(res.Records))
@@ -281,22 +276,22 @@ func (s *shard) settleHeld(m *Member, a *ack, now int64) {
 	}
 }
 
-// serve hands out records of the shares in line, each in turn.
+// serve delivers for the queued groups in round-robin order.
 func (s *shard) serve(now int64) {
-	line := s.line
-	if len(line) == 0 && len(s.held) == 0 || !s.certain() {
+	line := s.runQueue
+	if len(line) == 0 && len(s.held) == 0 || !s.hasLease() {
 		return
 	}
 	s.resume()
 	n := min(len(line), pumpShares)
-	s.line = append(s.spare[:0], line[n:]...)
+	s.runQueue = append(s.spare[:0], line[n:]...)
 	for _, sh := range line[:n] {
 		sh.queued = false
 		if sh.active {
 			s.pump(sh, now)
 		}
 		if s.recalled.Swap(false) {
-			s.takeIn(now) // before it is used for the next share
+			s.drainInbox(now) // apply withdrawn credit before the next group
 		}
 	}
 	clear(line)
@@ -304,19 +299,19 @@ func (s *shard) serve(now int64) {
 }
 
 // pump hands out records of one share.
-func (s *shard) pump(sh *share, now int64) {
-	if sh.room() == 0 { // it goes on when a burial is over
+func (s *shard) pump(sh *shareGroup, now int64) {
+	if sh.deadLetterCapacity() == 0 { // resumes when a dead-letter batch completes
 		s.touch(sh)
 		return
 	}
 	s.lend(sh)
 	outs, more := sh.group.Pump(now, pumpBudget)
 	for i := range outs {
-		s.give(sh, sh.members[outs[i].Member], outs[i].Runs, now)
+		s.deliver(sh, sh.consumers[outs[i].Consumer], outs[i].Runs, now)
 	}
 	s.repay(sh)
 	if len(outs) > 0 {
-		s.rest(sh)
+		s.releaseBuffers(sh)
 	}
 	if more {
 		s.queue(sh)
@@ -324,29 +319,28 @@ func (s *shard) pump(sh *share, now int64) {
 	s.touch(sh)
 }
 
-// collect gathers what the touched shares have to log, and publishes their
-// state.
+// collect proposes the changed groups' settlements and publishes their statistics.
 func (s *shard) collect() {
 	for _, sh := range s.touched {
 		sh.touched = false
 		if sh.gone {
 			continue
 		}
-		if sh.minded {
-			s.tend(sh)
+		if sh.enforced {
+			s.enforceLimits(sh)
 		}
 		if sh.group != nil && sh.group.IsDirty() {
-			s.gather(sh)
+			s.encodeSettlements(sh)
 		}
-		if len(sh.graves) > 0 {
-			s.funeral(sh)
+		if len(sh.deadLetters) > 0 {
+			s.sendDeadLetters(sh)
 		}
-		sh.mourned()
+		sh.notifyDeadLettersDone()
 		sh.publish()
 	}
 	clear(s.touched)
 	s.touched = s.touched[:0]
-	s.commitPins()
+	s.commitQoS2()
 	s.commitTrims()
 	if len(s.section) > 0 || s.urgent {
 		s.prop.settle(s.term, s.section, s.urgent)
@@ -354,13 +348,12 @@ func (s *shard) collect() {
 	}
 }
 
-// gather encodes the settlements of a share.
-func (s *shard) gather(sh *share) {
+// encodeSettlements encodes the settlements of a share.
+func (s *shard) encodeSettlements(sh *shareGroup) {
 	for w := range sh.group.Dirty() {
 		s.dead = w.TakeDead(s.dead[:0])
-		s.mourn(sh, w.Partition())
-		// The mark that hand-outs wait for may be in this settlement or in one
-		// that waits for company.
+		s.collectDead(sh, w.Partition())
+		// The mark that blocks delivery may be in this settlement or in a delayed one.
 		s.urgent = s.urgent || w.Blocked()
 		if !w.Take(&s.settlement) {
 			continue
@@ -389,15 +382,15 @@ func (s *shard) settled(e *event) error {
 	if err != nil {
 		return err
 	}
-	floor := w.Floor()
+	floor := w.AckFloor()
 	if st.Seek && st.Epoch == w.Epoch()+1 {
-		sh.haunt(w)
+		sh.markStale(w)
 	}
 	if w.Apply(st) && st.Seek {
-		w.sought()
+		w.onSeek()
 	}
-	s.endOrphans(sh, w)
-	if w.Floor() != floor {
+	s.endSettledAbandoned(sh, w)
+	if w.AckFloor() != floor {
 		s.floorMoved(w.part)
 	}
 	s.queue(sh)

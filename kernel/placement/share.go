@@ -10,58 +10,57 @@ import (
 	slog "github.com/trivium-mq/trivium/storage/log"
 )
 
-// readAhead is how far hand-outs of a durable group may be reserved ahead, so
-// that what was in flight at a crash comes back marked redelivered (see
-// sharegroup.Policy).
+// readAhead is how far the delivery mark may be reserved ahead, so that records in
+// flight at a crash are marked redelivered. See sharegroup.Policy.
 const readAhead = 4096
 
-// share is one share group. The machine writes revision and spec under the
-// table's lock; everything after that belongs to the shard.
-type share struct {
+// shareGroup is one share group. The state machine writes revision and spec under the
+// table's lock; the later fields belong to the shard.
+type shareGroup struct {
 	id         GroupID
 	topic      *topic
 	revision   uint64
 	limited    uint64 // revision of its limits
 	spec       GroupSpec
 	ttlHistory ttlHistory  // the machine's; the shard reads earlierTTLs
-	pins       int         // records pinned to sessions; the machine's too
-	going      atomic.Bool // the log has dropped it: set by the machine before anybody is told
+	boundCount int         // records bound to sessions; owned by the state machine
+	deleted    atomic.Bool // set by the state machine before any notification
 
 	limits      kernel.Limits
 	earlierTTLs ttlHistory
-	minded      bool // its limits are looked after, with or without members
+	enforced    bool // limits are enforced even without consumers
 	due         int64
 	dueAt       int // place in the shard's list of those with something to expire, from 1
-	gate        *brim
+	guard       *maxLengthGuard
 
-	graves     []grave         // dead, waiting for their dead letters
-	graveBytes int64           // of them and of those on their way
-	burial     *Burial         // on its way
-	resting    bool            // burials wait for the next tick
-	enders     []chan struct{} // closed when nothing waits any more; see BuryAll
+	deadLetters       []pendingDeadLetter // awaiting their dead-letter copies
+	deadLetterBytes   int64               // size of waiting and in-flight dead letters
+	deadLetterBatch   *DeadLetterBatch    // in flight
+	postponed         bool                // dead letters wait for the next tick
+	deadLetterWaiters []chan struct{}     // see FlushDeadLetters
 
-	owner   bool
-	policy  sharegroup.Policy
-	group   *sharegroup.Group // nil until somebody joins or purges under the present leadership
-	windows []*window         // by partition index
-	members map[sharegroup.MemberID]*Member
-	ghosts  map[sharegroup.MemberID]ghosts // of members that stayed when the group was moved
-	parked  []*acquisition
-	pinned  map[kernel.Place]string        // session that the record is pinned to
-	orphans map[kernel.Place]*orphan       // pinned to sessions that have ended
-	vaults  map[string]sharegroup.MemberID // by session; empty: of orphans
-	pooled  []*Member                      // those with a pool, in turn
-	active  bool                           // in its lane's list of shares that hear of new records
-	queued  bool                           // in the shard's line
-	touched bool                           // in the shard's list of what this step has touched
-	watched bool                           // in the shard's list of those that have reserved ahead
-	stalled bool                           // its records cannot be read now
-	patient bool                           // and what comes after them waits for them
-	gone    bool
-	stat    shareStat
+	owner          bool
+	policy         sharegroup.Policy
+	group          *sharegroup.Group // nil until the first join or purge of the term
+	windows        []*window         // by partition index
+	consumers      map[sharegroup.ConsumerID]*Consumer
+	stale          map[sharegroup.ConsumerID]staleDeliveries // deliveries from before a rewind
+	parked         []*acquisition
+	bound          map[kernel.RecordID]string             // session of each QoS 2 record
+	abandoned      map[kernel.RecordID]*abandonedDelivery // bound to ended sessions
+	sessionHolders map[string]sharegroup.ConsumerID       // by session; "" holds abandoned records
+	prefetchers    []*Consumer                            // consumers with a shared prefetch
+	active         bool                                   // notified of appends
+	queued         bool                                   // in the shard's run queue
+	touched        bool                                   // changed in this step
+	watched        bool                                   // in the shard's list of those that have reserved ahead
+	stalled        bool                                   // its records cannot be read now
+	blocked        bool                                   // later records wait for them
+	gone           bool
+	stat           shareStat
 }
 
-// shareStat is what others read of a share.
+// shareStat holds a group's statistics for other goroutines.
 type shareStat struct {
 	ready, held        atomic.Int64
 	seen               atomic.Int64 // sum of the ends that ready refers to, -1 before it is known
@@ -73,16 +72,16 @@ type shareStat struct {
 type window struct {
 	*sharegroup.Window
 	part   *partition
-	known  int64        // end of the partition as the window was told
+	known  int64        // partition end last passed to the window
 	cursor *slog.Cursor // nil until something is read
 
-	bad   []badRange // what could not be read, newest last
+	bad   []badRange // unreadable ranges, newest last
 	seeks uint64     // how often it has been moved since the process started
 
-	promised int64        // members who wait get the records below
-	look     *slog.Cursor // for looking at single records
-	head     headMemo
-	sizes    *sizes
+	reservedTo int64        // records below it are reserved for waiting consumers
+	peekCursor *slog.Cursor // for reading single records
+	head       headMemo
+	sizes      *sizes
 }
 
 // extend tells the window about everything that the partition holds by now.
@@ -91,8 +90,8 @@ func (w *window) extend() {
 	w.Extend(w.known)
 }
 
-func newShare(id GroupID, t *topic, spec GroupSpec, revision uint64) *share {
-	s := &share{id: id, topic: t, spec: spec, revision: revision, owner: spec.Owner}
+func newShareGroup(id GroupID, t *topic, spec GroupSpec, revision uint64) *shareGroup {
+	s := &shareGroup{id: id, topic: t, spec: spec, revision: revision, owner: spec.Owner}
 	s.stat.seen.Store(-1)
 	s.setLimits(spec.Limits)
 	s.policy.MaxAcquired = spec.MaxAcquired
@@ -100,7 +99,7 @@ func newShare(id GroupID, t *topic, spec GroupSpec, revision uint64) *share {
 }
 
 // window returns the window on a partition, or nil.
-func (s *share) window(index int32) *window {
+func (s *shareGroup) window(index int32) *window {
 	if len(s.windows) == 1 && s.windows[0].part.index == index {
 		return s.windows[0]
 	}
@@ -111,29 +110,29 @@ func (s *share) window(index int32) *window {
 	return s.windows[i]
 }
 
-func (s *share) search(index int32) (int, bool) {
+func (s *shareGroup) search(index int32) (int, bool) {
 	return slices.BinarySearchFunc(s.windows, index, func(w *window, x int32) int { return cmp.Compare(w.part.index, x) })
 }
 
-func (s *share) add(w *window) {
+func (s *shareGroup) add(w *window) {
 	i, _ := s.search(w.part.index)
 	s.windows = slices.Insert(s.windows, i, w)
 }
 
 // extend tells all windows.
-func (s *share) extend() {
+func (s *shareGroup) extend() {
 	for _, w := range s.windows {
 		w.extend()
 	}
 }
 
 // publish makes the state of the share visible to others.
-func (s *share) publish() {
+func (s *shareGroup) publish() {
 	var ready, held, seen int64
 	consumers := 0
 	if s.group != nil {
 		ready, held = s.group.Ready(), int64(s.group.InFlight())+s.waitingDead()
-		_, consumers = s.group.Members()
+		_, consumers = s.group.Consumers()
 	}
 	for _, w := range s.windows {
 		if !w.Leading() {
@@ -146,14 +145,14 @@ func (s *share) publish() {
 	s.stat.seen.Store(seen)
 	s.stat.held.Store(held)
 	s.stat.consumers.Store(int64(consumers))
-	if s.gate != nil {
-		s.tell(s.gate)
+	if s.guard != nil {
+		s.updateGuard(s.guard)
 	}
 }
 
-// reserving says whether hand-outs wait for a reservation in the log, and waiting
-// whether there is nothing that does not.
-func (s *share) reserving() bool {
+// reserving reports whether any delivery waits for a delivery mark to commit; waiting
+// reports whether all do.
+func (s *shareGroup) reserving() bool {
 	for _, w := range s.windows {
 		room := s.policy.MaxAcquired == 0 || w.InFlight() < s.policy.MaxAcquired
 		if room && w.Ready() > 0 && !w.HasAvailable() {
@@ -163,7 +162,7 @@ func (s *share) reserving() bool {
 	return false
 }
 
-func (s *share) waiting() bool {
+func (s *shareGroup) waiting() bool {
 	for _, w := range s.windows {
 		if w.HasAvailable() {
 			return false
@@ -173,12 +172,12 @@ func (s *share) waiting() bool {
 }
 
 // addShare and removeShare keep a list of shares in the order of their ids.
-func addShare(list []*share, s *share) []*share {
+func addShare(list []*shareGroup, s *shareGroup) []*shareGroup {
 	i, _ := searchShare(list, s)
 	return slices.Insert(list, i, s)
 }
 
-func removeShare(list []*share, s *share) []*share {
+func removeShare(list []*shareGroup, s *shareGroup) []*shareGroup {
 	i, ok := searchShare(list, s)
 	if !ok {
 		return list
@@ -186,6 +185,6 @@ func removeShare(list []*share, s *share) []*share {
 	return slices.Delete(list, i, i+1)
 }
 
-func searchShare(list []*share, s *share) (int, bool) {
-	return slices.BinarySearchFunc(list, s.id, func(x *share, id GroupID) int { return cmp.Compare(x.id, id) })
+func searchShare(list []*shareGroup, s *shareGroup) (int, bool) {
+	return slices.BinarySearchFunc(list, s.id, func(x *shareGroup, id GroupID) int { return cmp.Compare(x.id, id) })
 }

@@ -21,7 +21,7 @@ func TestMembersShare(t *testing.T) {
 	both(t, func(t *testing.T, g *Group) {
 		parts, id := queue(t, g, 1, 3, kernel.RetainDay)
 		a, b := newSink(), newSink()
-		ma, mb := join(t, g, id, kernel.MemberOptions{}, a), join(t, g, id, kernel.MemberOptions{}, b)
+		ma, mb := join(t, g, id, kernel.ConsumerOptions{}, a), join(t, g, id, kernel.ConsumerOptions{}, b)
 		ma.Credit(1000)
 		mb.Credit(1000)
 		for i, p := range parts {
@@ -47,13 +47,13 @@ func TestMembersShare(t *testing.T) {
 		}
 		seen := map[uint64]bool{}
 		for _, d := range append(a.list, b.list...) {
-			if seen[d.number] || d.partition != int32(d.number/100) || d.offset != int64(d.number%100) {
+			if seen[d.packetID] || d.partition != int32(d.packetID/100) || d.offset != int64(d.packetID%100) {
 				t.Fatalf("delivery %+v", d)
 			}
-			seen[d.number] = true
+			seen[d.packetID] = true
 		}
-		if _, _, members, _, _ := g.Stats(id); members != 2 {
-			t.Errorf("%d members", members)
+		if _, _, consumers, _, _ := g.Stats(id); consumers != 2 {
+			t.Errorf("%d members", consumers)
 		}
 		if left := ma.Leave(); left != 1 {
 			t.Errorf("%d members left", left)
@@ -68,28 +68,28 @@ func TestMembersShare(t *testing.T) {
 func TestExclusive(t *testing.T) {
 	g := volatileGroup(t, Limits{})
 	_, id := queue(t, g, 1, 1, kernel.RetainUsed)
-	m := join(t, g, id, kernel.MemberOptions{Exclusive: true}, newSink())
-	_, err := g.Join(id, kernel.MemberOptions{}, newSink())
+	m := join(t, g, id, kernel.ConsumerOptions{Exclusive: true}, newSink())
+	_, err := g.Join(id, kernel.ConsumerOptions{}, newSink())
 	code(t, err, kernel.CodeAccessRefused)
-	join(t, g, id, kernel.MemberOptions{Pull: true}, nil).Leave()
+	join(t, g, id, kernel.ConsumerOptions{Pull: true}, nil).Leave()
 	m.Leave()
-	m = join(t, g, id, kernel.MemberOptions{}, newSink())
-	_, err = g.Join(id, kernel.MemberOptions{Exclusive: true}, newSink())
+	m = join(t, g, id, kernel.ConsumerOptions{}, newSink())
+	_, err = g.Join(id, kernel.ConsumerOptions{Exclusive: true}, newSink())
 	code(t, err, kernel.CodeAccessRefused)
 	m.Leave()
-	_, err = g.Join(99, kernel.MemberOptions{}, newSink())
+	_, err = g.Join(99, kernel.ConsumerOptions{}, newSink())
 	code(t, err, kernel.CodeNotFound)
 }
 
 func TestAcquire(t *testing.T) {
 	both(t, func(t *testing.T, g *Group) {
 		parts, id := queue(t, g, 1, 1, kernel.RetainDay)
-		m := join(t, g, id, kernel.MemberOptions{Pull: true}, nil)
+		m := join(t, g, id, kernel.ConsumerOptions{Pull: true}, nil)
 		take := func(n int) (list []got, ready int64) {
 			t.Helper()
 			err := m.Acquire(n, func(batch []kernel.Delivery, r int64) {
 				for _, d := range batch {
-					list = append(list, got{number: numberOf(d.Record), offset: d.Offset, redelivered: d.Redelivered})
+					list = append(list, got{packetID: numberOf(d.Record), offset: d.Offset, redelivered: d.Redelivered})
 				}
 				ready = r
 			})
@@ -103,7 +103,7 @@ func TestAcquire(t *testing.T) {
 		}
 		publish(t, g, g.Targets(parts...), 0, 5)
 		list, ready := take(2)
-		if len(list) != 2 || list[1].number != 1 || ready != 3 {
+		if len(list) != 2 || list[1].packetID != 1 || ready != 3 {
 			t.Fatalf("%+v, %d ready", list, ready)
 		}
 		m.Settle(kernel.Accept, 0, 0, 0)
@@ -114,10 +114,10 @@ func TestAcquire(t *testing.T) {
 			more, ready = take(10)
 			list = append(list, more...)
 		}
-		if len(list) != 4 || list[0].number != 1 || !list[0].redelivered || list[1].redelivered || ready != 0 {
+		if len(list) != 4 || list[0].packetID != 1 || !list[0].redelivered || list[1].redelivered || ready != 0 {
 			t.Fatalf("%+v, %d ready", list, ready)
 		}
-		if _, _, members, _, _ := g.Stats(id); members != 0 {
+		if _, _, consumers, _, _ := g.Stats(id); consumers != 0 {
 			t.Errorf("a pull member counts")
 		}
 		m.Leave()
@@ -128,14 +128,14 @@ func TestStopKeepsWhatIsHeld(t *testing.T) {
 	both(t, func(t *testing.T, g *Group) {
 		parts, id := queue(t, g, 1, 1, kernel.RetainDay)
 		s := newSink()
-		m := join(t, g, id, kernel.MemberOptions{}, s)
+		m := join(t, g, id, kernel.ConsumerOptions{}, s)
 		m.Credit(100)
 		publish(t, g, g.Targets(parts...), 0, 10)
 		s.wait(t, 10)
 		m.Stop()
 		publish(t, g, g.Targets(parts...), 10, 20)
-		if ready, held, members, _, _ := g.Stats(id); held != 10 || members != 0 || ready != 10 {
-			t.Fatalf("%d ready, %d held, %d members", ready, held, members)
+		if ready, held, consumers, _, _ := g.Stats(id); held != 10 || consumers != 0 || ready != 10 {
+			t.Fatalf("%d ready, %d held, %d members", ready, held, consumers)
 		}
 		m.Settle(kernel.Accept, 0, 0, 4)
 		m.Leave()
@@ -152,7 +152,7 @@ func TestAutoSettle(t *testing.T) {
 	both(t, func(t *testing.T, g *Group) {
 		parts, id := queue(t, g, 1, 1, kernel.RetainDay)
 		s := newSink()
-		m := join(t, g, id, kernel.MemberOptions{AutoSettle: true}, s)
+		m := join(t, g, id, kernel.ConsumerOptions{AutoSettle: true}, s)
 		m.Credit(1 << 30)
 		publish(t, g, g.Targets(parts...), 0, 50)
 		s.wait(t, 50)
@@ -172,7 +172,7 @@ func TestFailedLimit(t *testing.T) {
 		})
 		publish(t, g, g.Targets(parts...), 0, 1)
 		s := newSink()
-		m := join(t, g, id, kernel.MemberOptions{}, s)
+		m := join(t, g, id, kernel.ConsumerOptions{}, s)
 		for i := range 3 {
 			m.Credit(1)
 			list := s.wait(t, i+1)
@@ -207,10 +207,10 @@ func TestExpiry(t *testing.T) {
 		}
 		a.wait(t, 10)
 		s := newSink()
-		m := join(t, g, id, kernel.MemberOptions{}, s)
+		m := join(t, g, id, kernel.ConsumerOptions{}, s)
 		m.Credit(5) // the credit spent on expired records comes back
 		for i, d := range s.wait(t, 5) {
-			if d.number != uint64(2*i+1) {
+			if d.packetID != uint64(2*i+1) {
 				t.Fatalf("delivery %d: %+v", i, d)
 			}
 		}
@@ -227,7 +227,7 @@ func TestPurge(t *testing.T) {
 		parts, id := queue(t, g, 1, 2, kernel.RetainDay)
 		publish(t, g, g.Targets(parts[0]), 0, 30)
 		s := newSink()
-		m := join(t, g, id, kernel.MemberOptions{}, s)
+		m := join(t, g, id, kernel.ConsumerOptions{}, s)
 		m.Credit(10)
 		s.wait(t, 10)
 		publish(t, g, g.Targets(parts[1]), 30, 50)
@@ -260,7 +260,7 @@ func TestDropWhileDelivering(t *testing.T) {
 			parts, id := queue(t, g, 1+i, 1, kernel.RetainDay)
 			set := g.Targets(parts...)
 			s := newSink()
-			m := join(t, g, id, kernel.MemberOptions{}, s)
+			m := join(t, g, id, kernel.ConsumerOptions{}, s)
 			m.Credit(1 << 20)
 			a := newAnswers()
 			for n := range uint64(2000) {
@@ -288,7 +288,7 @@ func TestDropWhileDelivering(t *testing.T) {
 			m.Settle(kernel.Accept, 0, 0, 100)
 			m.Credit(1)
 			m.Leave()
-			if _, err := g.Join(id, kernel.MemberOptions{}, s); kernel.CodeOf(err) != kernel.CodeNotFound {
+			if _, err := g.Join(id, kernel.ConsumerOptions{}, s); kernel.CodeOf(err) != kernel.CodeNotFound {
 				t.Fatalf("join of a dropped group: %v", err)
 			}
 		}
@@ -306,9 +306,9 @@ func TestGroupStartsAtEnd(t *testing.T) {
 		}
 		publish(t, g, g.Targets(parts...), 10, 20)
 		s := newSink()
-		m := join(t, g, id, kernel.MemberOptions{}, s)
+		m := join(t, g, id, kernel.ConsumerOptions{}, s)
 		m.Credit(100)
-		if d := s.wait(t, 10)[0]; d.number != 10 {
+		if d := s.wait(t, 10)[0]; d.packetID != 10 {
 			t.Fatalf("first delivery: %+v", d)
 		}
 		m.Leave()
@@ -340,10 +340,10 @@ func TestBatchFromOutside(t *testing.T) {
 		}
 		code(t, g.AppendBatch(parts[0], []byte("nonsense"), a, 4), kernel.CodeCorrupt)
 		s := newSink()
-		m := join(t, g, id, kernel.MemberOptions{}, s)
+		m := join(t, g, id, kernel.ConsumerOptions{}, s)
 		m.Credit(3)
 		list := s.wait(t, 3)
-		if len(list) != 3 || list[1].number != 1 || list[2].number != 6 || list[2].offset != 6 {
+		if len(list) != 3 || list[1].packetID != 1 || list[2].packetID != 6 || list[2].offset != 6 {
 			t.Fatalf("%+v", list)
 		}
 		m.Settle(kernel.Accept, 0, 0, 6)
@@ -378,7 +378,7 @@ func TestReaders(t *testing.T) {
 		}
 		data, err := p.Read(3, 1<<20, nil)
 		must(t, err)
-		var numbers []uint64
+		var packetIDs []uint64
 		for len(data) > 0 {
 			batch, rest, err := record.Split(data)
 			must(t, err)
@@ -388,12 +388,12 @@ func TestReaders(t *testing.T) {
 				if it.View().Offset != int64(numberOf(it.View())) {
 					t.Fatalf("offset %d has record %d", it.View().Offset, numberOf(it.View()))
 				}
-				numbers = append(numbers, numberOf(it.View()))
+				packetIDs = append(packetIDs, numberOf(it.View()))
 			}
 			data = rest
 		}
-		if n := len(numbers); n < 7 || numbers[n-1] != 9 {
-			t.Fatalf("read %v", numbers)
+		if n := len(packetIDs); n < 7 || packetIDs[n-1] != 9 {
+			t.Fatalf("read %v", packetIDs)
 		}
 		if off, ts, err := p.TimeOffset(1004); off != 4 || ts != 1004 || err != nil {
 			t.Fatalf("time 1004 is at %d, %d, %v", off, ts, err)
@@ -447,22 +447,22 @@ func TestManySharesOnOneTopic(t *testing.T) {
 	both(t, func(t *testing.T, g *Group) {
 		parts, _ := queue(t, g, 1, 1, kernel.RetainUsed)
 		sinks := make([]*sink, 50)
-		members := make([]*Member, 50)
+		consumers := make([]*Consumer, 50)
 		for i := range sinks {
 			id := group(t, g, GroupSpec{Address: kernel.SessionAddress("/", fmt.Sprint(i), kernel.Plain, "q1"), Topic: topicN(1), Owner: true})
 			sinks[i] = newSink()
-			members[i] = join(t, g, id, kernel.MemberOptions{}, sinks[i])
-			members[i].Credit(1000)
+			consumers[i] = join(t, g, id, kernel.ConsumerOptions{}, sinks[i])
+			consumers[i].Credit(1000)
 		}
 		publish(t, g, g.Targets(parts...), 0, 100)
 		for i, s := range sinks {
 			for k, d := range s.wait(t, 100) {
-				if d.number != uint64(k) {
+				if d.packetID != uint64(k) {
 					t.Fatalf("share %d, delivery %d: %+v", i, k, d)
 				}
 			}
-			members[i].Settle(kernel.Accept, 0, 0, 99)
-			members[i].Leave()
+			consumers[i].Settle(kernel.Accept, 0, 0, 99)
+			consumers[i].Leave()
 		}
 	})
 }

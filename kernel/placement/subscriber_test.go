@@ -10,8 +10,8 @@ import (
 type subscriber struct {
 	h     *history
 	group *groupModel
-	sh    *share
-	m     *Member
+	sh    *shareGroup
+	m     *Consumer
 	auto  bool
 	pull  bool
 	gone  bool
@@ -20,13 +20,13 @@ type subscriber struct {
 }
 
 func (h *history) subscribe() {
-	opt := kernel.MemberOptions{AutoSettle: h.rng.Intn(8) == 0}
+	opt := kernel.ConsumerOptions{AutoSettle: h.rng.Intn(8) == 0}
 	h.subscribeTo(h.rng.Intn(len(h.model.groups)), opt)
 }
 
-func (h *history) subscribeTo(i int, opt kernel.MemberOptions) *subscriber {
+func (h *history) subscribeTo(i int, opt kernel.ConsumerOptions) *subscriber {
 	g := h.model.groups[i]
-	s := &subscriber{h: h, group: g, sh: h.g.machine.groups[g.id], auto: opt.AutoSettle}
+	s := &subscriber{h: h, group: g, sh: h.g.fsm.groups[g.id], auto: opt.AutoSettle}
 	m, err := h.g.Join(g.id, opt, s)
 	if err != nil {
 		h.failf("join: %v", err)
@@ -113,12 +113,12 @@ func (s *subscriber) settle() {
 	case 0:
 		o = kernel.Release
 	case 1:
-		o = kernel.Refuse
+		o = kernel.Reject
 	}
 	from := s.h.rng.Intn(len(s.held))
 	n := 1 + s.h.rng.Intn(len(s.held)-from)
 	for _, at := range s.held[from : from+n] {
-		p := s.h.g.machine.parts[at.part]
+		p := s.h.g.fsm.parts[at.part]
 		if o != kernel.Release {
 			s.group.now[at] = true
 			s.group.acked[at] = s.group.acked[at] || o == kernel.Accept || !s.group.dying
@@ -133,7 +133,7 @@ func (s *subscriber) acceptAll() {
 	for _, at := range s.held {
 		s.group.acked[at], s.group.now[at] = true, true
 		delete(s.group.held, at)
-		s.m.Settle(kernel.Accept, s.h.g.machine.parts[at.part].index, at.offset, at.offset)
+		s.m.Settle(kernel.Accept, s.h.g.fsm.parts[at.part].index, at.offset, at.offset)
 	}
 	s.held = nil
 }

@@ -10,20 +10,20 @@ import (
 	slog "github.com/trivium-mq/trivium/storage/log"
 )
 
-// topic is a topic in the group. The machine writes it, under the table's lock
-// where others read; what is marked "shard" belongs to its shard.
+// topic is a topic in the data group. The state machine writes it under the table's
+// lock, except for the fields marked "shard".
 type topic struct {
 	id       kernel.TopicID
 	revision uint64
-	parts    []*partition // by index
-	groups   []*share     // by id
-	shard    *shard       // that owns its windows
+	parts    []*partition  // by index
+	groups   []*shareGroup // by id
+	shard    *shard        // that owns its windows
 
-	published atomic.Uint64 // records since the process started
-	ends      atomic.Int64  // sum of the ends of its partitions
-	tally     tally
+	published   atomic.Uint64 // records since the process started
+	ends        atomic.Int64  // sum of the ends of its partitions
+	byteCounter byteCounter
 
-	lane lane // shard
+	state topicState // shard
 }
 
 // partition is one partition of a topic.
@@ -33,28 +33,28 @@ type partition struct {
 	topic     *topic
 	log       *slog.Partition
 	retention kernel.Retention
-	touched   bool        // in the machine's list of what this Apply has appended to
-	replaced  atomic.Bool // a checkpoint came in its place: log is gone, the topic need not be
+	touched   bool        // appended to in this Apply
+	replaced  atomic.Bool // replaced by a checkpoint; the topic may still exist
 
 	age      timeIndex // maintained while retention.Age is set
 	arrivals timeIndex // maintained while a group has a message TTL
 	ttl      timeScale // of arrivals; zero if no group has a message TTL
 	expiring int64     // records with an expiry of their own lie below
-	tallied  int64     // the topic's tally has the records below; under its lock
-	cut      lanePart  // shard
+	counted  int64     // records below it are in the byte counter, whose lock guards this
+	trim     trimState // shard
 }
 
-// table is what is in the group. Only the machine changes it; it needs the
-// lock for that, and not for reading.
+// table holds the topics, partitions and share groups. Only the state machine changes
+// it, and so reads it without the lock.
 type table struct {
 	mu     sync.RWMutex
 	topics map[kernel.TopicID]*topic
 	parts  map[PartitionID]*partition
-	groups map[GroupID]*share
-	names  map[groupName]*share
+	groups map[GroupID]*shareGroup
+	names  map[groupName]*shareGroup
 }
 
-// groupName is what identifies a share group.
+// groupName identifies a share group.
 type groupName struct {
 	topic   kernel.TopicID
 	address kernel.GroupAddress
@@ -64,12 +64,12 @@ func newTable() table {
 	return table{
 		topics: make(map[kernel.TopicID]*topic),
 		parts:  make(map[PartitionID]*partition),
-		groups: make(map[GroupID]*share),
-		names:  make(map[groupName]*share),
+		groups: make(map[GroupID]*shareGroup),
+		names:  make(map[groupName]*shareGroup),
 	}
 }
 
-func (t *table) share(id GroupID) *share {
+func (t *table) share(id GroupID) *shareGroup {
 	t.mu.RLock()
 	defer t.mu.RUnlock()
 	return t.groups[id]

@@ -75,7 +75,7 @@ func TestTTLCountsFromAppend(t *testing.T) {
 				n.close(g)
 				g = n.open()
 			}
-			m := join(t, g, id, kernel.MemberOptions{Pull: true}, nil)
+			m := join(t, g, id, kernel.ConsumerOptions{Pull: true}, nil)
 			defer m.Leave()
 			take(t, m, 0)
 			if ready, _, _ := g.Count(id); ready != want {

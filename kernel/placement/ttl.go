@@ -9,25 +9,24 @@ import (
 	"github.com/trivium-mq/trivium/storage/record"
 )
 
-// never is a time that does not come, in milliseconds.
+// never is an infinitely distant time in milliseconds.
 const never = math.MaxInt64
 
 // expireSteps bounds how many records of one window are looked at in one step of
 // the shard.
 const expireSteps = 256
 
-// expireHead lets the oldest available records of a window die if their time is
-// over, and returns when that of the next one is. A younger record behind it
-// waits for its turn.
-func (s *shard) expireHead(sh *share, w *window, now int64) (due int64) {
+// expireHead expires records at the head of a window and returns the next expiry time.
+// Records behind the head wait until they reach it.
+func (s *shard) expireHead(sh *shareGroup, w *window, now int64) (due int64) {
 	if !sh.mayExpire(w) {
 		return never
 	}
 	reach := int64(sharegroup.MaxOffset)
-	if w.promised > w.Unread() {
+	if w.reservedTo > w.Unread() {
 		reach = w.Unread() // members are about to get the others
 	}
-	defer w.rest()
+	defer w.releasePeek()
 	for range expireSteps {
 		head, ok := w.Peek()
 		if !ok || head >= reach {
@@ -39,33 +38,33 @@ func (s *shard) expireHead(sh *share, w *window, now int64) (due int64) {
 			due = w.part.arrivals.at(head) + ttl.Milliseconds()
 			below = max(below, min(w.part.arrivals.before(now-ttl.Milliseconds()), end, reach))
 		}
-		if due > now && head < w.part.cut.expiring {
+		if due > now && head < w.part.trim.expiring {
 			due = min(due, w.expiry(head))
 		}
 		if due > now {
 			return due
 		}
 		if s.expireBelow(sh, w, below) == 0 {
-			return never // it goes on when there is room for the dead
+			return never // resumes when dead letters have drained
 		}
 	}
 	return now // it goes on in the next step
 }
 
-func (s *shard) expireBelow(sh *share, w *window, below int64) int64 {
-	n := w.Bury(below, sh.room(), sharegroup.Expired)
+func (s *shard) expireBelow(sh *shareGroup, w *window, below int64) int64 {
+	n := w.EvictOldest(below, sh.deadLetterCapacity(), sharegroup.Expired)
 	s.countDead(sh, kernel.DiscardExpired, n)
 	return n
 }
 
-// expiry returns when the time of a record is over that has one of its own.
+// expiry returns a record's per-message expiry time.
 func (w *window) expiry(offset int64) int64 {
 	if w.head.offset == offset && w.head.expires != 0 {
 		return w.head.expires
 	}
 	v := w.peek(offset)
 	if v == nil {
-		return never // hand-outs find out what is wrong
+		return never // delivery reports the error
 	}
 	w.head = headMemo{offset, expiryOf(v)}
 	return w.head.expires
@@ -80,25 +79,25 @@ type headMemo struct {
 // peek reads a record, nil if it is not there or cannot be read now. The view is
 // valid until the next peek.
 func (w *window) peek(offset int64) *record.View {
-	if w.look == nil {
-		w.look = w.part.log.Cursor()
+	if w.peekCursor == nil {
+		w.peekCursor = w.part.log.Cursor()
 	}
-	w.look.SeekTo(offset)
-	v, err := w.look.Next()
+	w.peekCursor.SeekTo(offset)
+	v, err := w.peekCursor.Next()
 	if err != nil || v == nil || v.Offset != offset {
 		return nil
 	}
 	return v
 }
 
-// rest lets go of the bytes that peek keeps.
-func (w *window) rest() {
-	if w.look != nil {
-		w.look.Release()
+// releasePeek frees the peek buffer.
+func (w *window) releasePeek() {
+	if w.peekCursor != nil {
+		w.peekCursor.Release()
 	}
 }
 
-// expiryOf returns when a record's own time is over.
+// expiryOf returns the expiry time in a record's header.
 func expiryOf(v *record.View) int64 {
 	if !v.IsOwn() || v.HeaderCount() == 0 {
 		return never
@@ -114,10 +113,9 @@ func expiryOf(v *record.View) int64 {
 	return max(at, 1)
 }
 
-// promise notes that members who wait take the records that have just come, as far
-// as their credit goes: they are handed out as soon as that is logged, whatever
-// their time to live.
-func (s *shard) promise(sh *share, w *window, end int64) {
+// reserveForWaiting exempts new records from expiry as far as waiting consumers have
+// credit. They are delivered once the delivery mark commits.
+func (s *shard) reserveForWaiting(sh *shareGroup, w *window, end int64) {
 	if sh.group.Demand() == 0 {
 		return
 	}
@@ -125,31 +123,31 @@ func (s *shard) promise(sh *share, w *window, end int64) {
 		s.expireHead(sh, w, s.clock.wall()) // they use up no credit
 	}
 	if spare := sh.group.Demand() - sh.group.Ready(); spare > 0 {
-		w.promised = max(w.promised, min(end, w.known+spare))
+		w.reservedTo = max(w.reservedTo, min(end, w.known+spare))
 	}
 }
 
-// ageLimit is what read goes by to find expired records in a run.
+// ageLimit holds the offsets by which read detects expired records.
 type ageLimit struct {
-	share   *share
-	window  *window
-	now     int64
-	end     int64 // below is valid for records up to here, which have the same TTL
-	below   int64 // those below have been there for too long
-	promise int64 // those below are handed out in any case
+	share      *shareGroup
+	window     *window
+	now        int64
+	end        int64 // below is valid for records up to here, which have the same TTL
+	below      int64 // records below it have expired
+	reservedTo int64 // records below it are delivered regardless
 }
 
-func (s *shard) ageLimit(sh *share, w *window, r *sharegroup.Run) (l ageLimit) {
+func (s *shard) ageLimit(sh *shareGroup, w *window, r *sharegroup.Run) (l ageLimit) {
 	l.share, l.window = sh, w
 	if r.Acquired == 1 {
-		l.promise = w.promised
+		l.reservedTo = w.reservedTo
 	}
 	return l
 }
 
-// expired says whether a record's time is over.
+// expired reports whether a record has expired.
 func (l *ageLimit) expired(s *shard, v *record.View) bool {
-	if v.Offset < l.promise {
+	if v.Offset < l.reservedTo {
 		return false
 	}
 	if v.Offset >= l.end {

@@ -6,7 +6,7 @@ import (
 )
 
 // dueHeap is the shares with something to expire, soonest first.
-type dueHeap struct{ list []*share }
+type dueHeap struct{ list []*shareGroup }
 
 // Len, Less, Swap, Push and Pop are heap.Interface.
 func (h *dueHeap) Len() int           { return len(h.list) }
@@ -16,7 +16,7 @@ func (h *dueHeap) Swap(i, j int) {
 	h.list[i].dueAt, h.list[j].dueAt = i+1, j+1
 }
 func (h *dueHeap) Push(x any) {
-	sh := x.(*share)
+	sh := x.(*shareGroup)
 	h.list = append(h.list, sh)
 	sh.dueAt = len(h.list)
 }
@@ -30,7 +30,7 @@ func (h *dueHeap) Pop() any {
 }
 
 // set says when a share is due, in milliseconds of the shard's clock.
-func (h *dueHeap) set(sh *share, due int64) {
+func (h *dueHeap) set(sh *shareGroup, due int64) {
 	switch {
 	case due == never:
 		h.remove(sh)
@@ -43,15 +43,15 @@ func (h *dueHeap) set(sh *share, due int64) {
 	}
 }
 
-func (h *dueHeap) remove(sh *share) {
+func (h *dueHeap) remove(sh *shareGroup) {
 	if sh.dueAt > 0 {
 		heap.Remove(h, sh.dueAt-1)
 	}
 }
 
-// fallDue has the shares tended whose time has come, and says whether there were
-// any.
-func (s *shard) fallDue() bool {
+// expireDue enforces the limits of groups whose deadline passed and reports whether
+// there were any.
+func (s *shard) expireDue() bool {
 	if len(s.dues.list) == 0 {
 		return false
 	}
@@ -65,7 +65,7 @@ func (s *shard) fallDue() bool {
 	return any
 }
 
-// nextDue returns how long nothing is due.
+// nextDue returns the time until the next expiry.
 func (s *shard) nextDue() (wait time.Duration, ok bool) {
 	if len(s.dues.list) == 0 {
 		return 0, false

@@ -77,7 +77,7 @@ func messageTTL(l *kernel.Limits) time.Duration {
 
 // ttlAt returns the group's TTL for the records from offset up to end; it is
 // negative if they have none.
-func (sh *share) ttlAt(w *window, offset int64) (ttl time.Duration, end int64) {
+func (sh *shareGroup) ttlAt(w *window, offset int64) (ttl time.Duration, end int64) {
 	for _, s := range sh.earlierTTLs {
 		if s.partition == w.part.id && offset < s.end {
 			return s.ttl, s.end
@@ -88,11 +88,11 @@ func (sh *share) ttlAt(w *window, offset int64) (ttl time.Duration, end int64) {
 
 // mayExpire reports whether unsettled records of a window can have a TTL, the
 // group's or their own.
-func (sh *share) mayExpire(w *window) bool {
+func (sh *shareGroup) mayExpire(w *window) bool {
 	for _, s := range sh.earlierTTLs {
-		if s.partition == w.part.id && s.ttl >= 0 && s.end > w.Floor() {
+		if s.partition == w.part.id && s.ttl >= 0 && s.end > w.AckFloor() {
 			return true
 		}
 	}
-	return sh.limits.MessageTTL >= 0 || w.part.cut.expiring > w.Floor()
+	return sh.limits.MessageTTL >= 0 || w.part.trim.expiring > w.AckFloor()
 }

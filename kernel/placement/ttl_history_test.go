@@ -31,7 +31,7 @@ func TestRecordsKeepTheirTTL(t *testing.T) {
 	n.close(g)
 	elapsed.Store(int64(10 * time.Minute))
 	g = n.open()
-	m := join(t, g, id, kernel.MemberOptions{Pull: true}, nil)
+	m := join(t, g, id, kernel.ConsumerOptions{Pull: true}, nil)
 	var got []uint64
 	for range 5 {
 		got = append(got, take(t, m, 5)...)
@@ -56,7 +56,7 @@ func TestManyTTLChangesKeepBacklog(t *testing.T) {
 		}
 		published := time.Now()
 		comesTrue(func() bool { return time.Since(published) > 20*time.Millisecond })
-		m := join(t, g, id, kernel.MemberOptions{Pull: true}, nil)
+		m := join(t, g, id, kernel.ConsumerOptions{Pull: true}, nil)
 		if got := take(t, m, 1); !slices.Equal(got, []uint64{0}) {
 			t.Fatalf("first record: got %v, want [0]", got)
 		}

@@ -9,54 +9,53 @@ import (
 	"github.com/trivium-mq/trivium/metasvc/raftgroup"
 )
 
-// Census is what a Source may be, too: it knows which other replicas are whole.
-type Census interface {
-	// Whole returns the Raft ids of the other replicas of a group that say of
-	// themselves that they are whole, asking them now.
-	Whole(ctx context.Context, group uint32) []string
+// ReplicaStatus is an optional extension of Source.
+type ReplicaStatus interface {
+	// FullyReplicated asks the peers and returns the Raft IDs of those that have every
+	// segment.
+	FullyReplicated(ctx context.Context, group uint32) []string
 }
 
-// handOverTime is how long a replica that is not whole looks for one that takes the
-// leadership from it.
-const handOverTime = 3 * time.Second
+// transferTimeout is how long an incomplete replica tries to transfer leadership.
+const transferTimeout = 3 * time.Second
 
-// turn is who leads, and what has been made of it.
-type turn struct {
+// leadershipState tracks the current leader.
+type leadershipState struct {
 	mu      sync.Mutex
 	present raftgroup.Leadership
 	passed  int64 // when the leadership was offered to all, 0 = never
 }
 
-// turned takes in who leads. A replica that is elected and is not whole hands the
-// leadership to one that is before it serves; if there is none, it serves, and what
-// it lacks is pulled before anything else.
-func (g *Group) turned(l raftgroup.Leadership) {
-	g.turn.mu.Lock()
-	defer g.turn.mu.Unlock()
-	g.turn.present = l
+// onLeadership handles a leader change. An elected replica that lacks segments first
+// tries to transfer leadership to a complete one; failing that, it serves and fetches
+// them urgently.
+func (g *Group) onLeadership(l raftgroup.Leadership) {
+	g.leadership.mu.Lock()
+	defer g.leadership.mu.Unlock()
+	g.leadership.present = l
 	if l.Leader && !g.FullyReplicated() && !g.alone() {
-		g.drivers.once(func() {
-			if !g.handOver() {
-				g.puller.Prioritize()
+		g.drivers.spawn(func() {
+			if !g.transferToComplete() {
+				g.fetcher.Prioritize()
 				g.serve(l)
 			}
 		})
 		return
 	}
-	g.take(l)
+	g.setLeader(l)
 }
 
-// serve is take, unless somebody else leads by now.
+// serve calls setLeader unless leadership has changed again.
 func (g *Group) serve(l raftgroup.Leadership) {
-	g.turn.mu.Lock()
-	defer g.turn.mu.Unlock()
-	if g.turn.present == l {
-		g.take(l)
+	g.leadership.mu.Lock()
+	defer g.leadership.mu.Unlock()
+	if g.leadership.present == l {
+		g.setLeader(l)
 	}
 }
 
-// take begins or ends serving. The caller holds the turn.
-func (g *Group) take(l raftgroup.Leadership) {
+// setLeader starts or stops serving. The caller holds the leadership lock.
+func (g *Group) setLeader(l raftgroup.Leadership) {
 	if l.Leader {
 		g.onLead(l.Term)
 	} else {
@@ -67,53 +66,52 @@ func (g *Group) take(l raftgroup.Leadership) {
 	}
 }
 
-// handOver gives the leadership to a voter that is whole, as far as anybody knows. It
-// returns false if this node leads on.
-func (g *Group) handOver() bool {
-	ctx, cancel := context.WithTimeout(g.drivers.ctx, handOverTime)
+// transferToComplete moves leadership to a fully replicated voter. It returns false if
+// this node still leads.
+func (g *Group) transferToComplete() bool {
+	ctx, cancel := context.WithTimeout(g.drivers.ctx, transferTimeout)
 	defer cancel()
 	rg := g.raft.Load()
 	log := g.cfg.Logger.With().Uint32("placement", g.cfg.ID).Logger()
-	for _, id := range g.heirs(ctx) {
+	for _, id := range g.transferCandidates(ctx) {
 		if g.FullyReplicated() {
-			return false // meanwhile
+			return false // the segments arrived meanwhile
 		}
 		err := rg.TransferLeadershipTo(ctx, id)
 		if err == nil {
-			log.Info().Str("to", id).Msg("segments are missing here: the leadership was handed over")
+			log.Info().Str("to", id).Msg("transferred leadership because this replica lacks segments")
 			return true
 		}
 		if leads, _ := rg.Leader(); !leads {
 			return true
 		}
-		log.Warn().Err(err).Str("to", id).Msg("the leadership was not taken over")
+		log.Warn().Err(err).Str("to", id).Msg("failed to transfer leadership to a complete replica")
 	}
-	log.Warn().Msg("segments are missing here and no other replica leads: they are pulled as they are asked for")
+	log.Warn().Msg("leading with missing segments because no other replica can; fetching them on demand")
 	return false
 }
 
-// heirs are the voters that may be whole. Where that is not known, it is all: whoever
-// is not hands over in its turn, and the second time round it leads.
-func (g *Group) heirs(ctx context.Context) []string {
+// transferCandidates returns the voters that may be fully replicated, or all if unknown.
+// An incomplete one transfers onward, and leads if elected a second time.
+func (g *Group) transferCandidates(ctx context.Context) []string {
 	var voters []string
 	for _, s := range g.raft.Load().Servers() {
 		if !s.Learner && s.ID != g.cfg.Raft.NodeID {
 			voters = append(voters, s.ID)
 		}
 	}
-	if c, ok := g.cfg.Raft.Source.(Census); ok {
-		whole := c.Whole(ctx, g.cfg.ID)
+	if c, ok := g.cfg.Raft.Source.(ReplicaStatus); ok {
+		whole := c.FullyReplicated(ctx, g.cfg.ID)
 		return slices.DeleteFunc(voters, func(id string) bool { return !slices.Contains(whole, id) })
 	}
-	if now := g.clock.mono(); g.turn.passed == 0 || now-g.turn.passed > int64(10*handOverTime) {
-		g.turn.passed = max(now, 1)
+	if now := g.clock.mono(); g.leadership.passed == 0 || now-g.leadership.passed > int64(10*transferTimeout) {
+		g.leadership.passed = max(now, 1)
 		return voters
 	}
 	return nil
 }
 
-// alone says whether there is no other replica: what is lost here is lost, and nobody
-// has to make the same segments.
+// alone reports whether this is the only replica.
 func (g *Group) alone() bool {
 	if rg := g.raft.Load(); rg != nil {
 		return rg.Alone()
@@ -121,16 +119,16 @@ func (g *Group) alone() bool {
 	return g.sole
 }
 
-// keepUp is called once a second: replicas come and go.
-func (g *Group) keepUp() {
-	if g.puller == nil {
+// checkMembership runs every second, because replicas are added and removed.
+func (g *Group) checkMembership() {
+	if g.fetcher == nil {
 		return
 	}
 	alone := g.alone()
-	log := g.machine.shown.Load()
+	log := g.fsm.logRef.Load()
 	log.SetAlone(alone)
 	if !alone && !log.Whole() {
-		g.puller.Notify()
+		g.fetcher.Notify()
 	}
 	g.sent.Expire(g.clock.mono())
 }

@@ -77,7 +77,7 @@ func (n *wlife) purge(g *wgroup) {
 	if g.dying {
 		return // what is purged has no dead letter
 	}
-	sh := n.g.machine.groups[g.id]
+	sh := n.g.fsm.groups[g.id]
 	sh.topic.shard.call(func() {
 		if term := sh.topic.shard.term; term != 0 {
 			g.purged[term] = true

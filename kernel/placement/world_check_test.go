@@ -93,7 +93,7 @@ func (w *world) stuck() string {
 			return "a replica that is not whole"
 		}
 		for _, g := range w.truth.groups {
-			for _, win := range l.g.machine.groups[g.id].windows {
+			for _, win := range l.g.fsm.groups[g.id].windows {
 				if win.Unsettled(win.part.log.End()) > 0 {
 					return "records that are not settled"
 				}
@@ -131,14 +131,14 @@ func (w *world) compare() {
 func (t *truth) check() {
 	g := t.w.nodes[0].life.g
 	for _, id := range t.parts {
-		t.checkPartition(g.machine.parts[id])
+		t.checkPartition(g.fsm.parts[id])
 	}
 	for _, x := range t.groups {
-		for _, w := range g.machine.groups[x.id].windows {
+		for _, w := range g.fsm.groups[x.id].windows {
 			t.checkWindow(x, w)
 		}
 	}
-	there := t.read(g.machine.parts[t.tomb])
+	there := t.read(g.fsm.parts[t.tomb])
 	for token := range t.tombed {
 		if !slices.Contains(there, token) {
 			t.w.failf("the dead letter of record %d was committed and is gone", token)

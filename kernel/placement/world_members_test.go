@@ -11,8 +11,8 @@ import (
 type wmember struct {
 	wconn
 	group *wgroup
-	m     *Member
-	sh    *share
+	m     *Consumer
+	sh    *shareGroup
 	auto  bool
 	ended bool
 	held  []wheld
@@ -67,7 +67,7 @@ func (s *wmember) join() bool {
 	now := *s
 	now.ended, now.held = false, nil
 	fresh := &now
-	m, err := s.life.g.Join(s.group.id, kernel.MemberOptions{AutoSettle: s.auto}, fresh)
+	m, err := s.life.g.Join(s.group.id, kernel.ConsumerOptions{AutoSettle: s.auto}, fresh)
 	if err != nil {
 		if kernel.CodeOf(err) != kernel.CodeUnavailable {
 			s.w.failf("join: %v", err)
@@ -101,7 +101,7 @@ func (s *wmember) Deliver(batch []kernel.Delivery) {
 }
 
 // handOut checks a record that is handed out, and takes note of it.
-func (g *wgroup) handOut(w *world, sh *share, d *kernel.Delivery) wheld {
+func (g *wgroup) handOut(w *world, sh *shareGroup, d *kernel.Delivery) wheld {
 	term := sh.topic.shard.term
 	at := place{sh.topic.part(d.Partition).id, d.Offset}
 	epoch := sh.window(d.Partition).Epoch()
@@ -146,7 +146,7 @@ func (s *wmember) settle() {
 	case 0:
 		o = kernel.Release
 	case 1:
-		o = kernel.Refuse
+		o = kernel.Reject
 	}
 	from := s.w.rng.Intn(len(s.held))
 	s.settleRun(o, from, 1+s.w.rng.Intn(len(s.held)-from))
@@ -161,6 +161,6 @@ func (s *wmember) settleRun(o kernel.Outcome, from, n int) {
 			s.w.seen.accepted++
 		}
 		s.group.say(at, s.term, o)
-		s.m.Settle(o, s.life.g.machine.parts[at.part].index, at.offset, at.offset)
+		s.m.Settle(o, s.life.g.fsm.parts[at.part].index, at.offset, at.offset)
 	}
 }

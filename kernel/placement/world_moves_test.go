@@ -19,7 +19,7 @@ func (n *wlife) move() {
 	if g.dying || g.pins || !n.serves() {
 		return // what is dead has a letter, and what is pinned a session
 	}
-	sh := n.g.machine.groups[g.id]
+	sh := n.g.fsm.groups[g.id]
 	to := make(map[int32]int64)
 	for _, p := range sh.topic.parts {
 		to[p.index] = n.w.rng.Int63n(p.log.End() + 1)

@@ -24,15 +24,15 @@ type wpinner struct {
 
 type wpin struct {
 	state simState
-	id    kernel.PinID
+	id    kernel.QoS2ID
 	at    place
 }
 
 // wlink is one membership of it.
 type wlink struct {
 	p      *wpinner
-	m      *Member
-	sh     *share
+	m      *Consumer
+	sh     *shareGroup
 	held   []place
 	synced bool
 	ended  bool
@@ -61,7 +61,7 @@ func (p *wpinner) here() bool {
 	}
 	if p.link == nil {
 		l := &wlink{p: p}
-		m, err := p.life.g.Join(p.g.id, kernel.MemberOptions{Session: "c"}, l)
+		m, err := p.life.g.Join(p.g.id, kernel.ConsumerOptions{Session: "c"}, l)
 		if err != nil {
 			p.leave()
 			return false
@@ -98,10 +98,10 @@ func (p *wpinner) told() bool {
 func (p *wpinner) sync() {
 	first := !p.link.synced
 	p.link.synced, p.final = true, p.w.last
-	l := p.life.g.machine.ledgers[simReader]
+	l := p.life.g.fsm.packetIDs[simReader]
 	for n := range p.pins {
 		x := &p.pins[n]
-		var is *pin
+		var is *qos2Delivery
 		if l != nil {
 			is = l.pins[uint16(n)]
 		}
@@ -114,7 +114,7 @@ func (p *wpinner) sync() {
 		case ours && !is.taken && p.g.settled[x.at] != 0 && !p.took[x.at]: // a settlement refused by the log is logged again, a pin is not
 			p.w.failf("offset %d is pinned to the session and settled", x.at.offset)
 		case !ours:
-			x.state, x.id = simFree, kernel.PinID{}
+			x.state, x.id = simFree, kernel.QoS2ID{}
 		case x.state == simEnding && !first: // it may not be on its way yet
 		case is.taken:
 			x.state = simTaken
@@ -161,9 +161,9 @@ func (p *wpinner) look() {
 func (p *wpinner) pin(n int) {
 	if x := &p.pins[n]; x.state == simFree && len(p.link.held) > 0 && p.wait == nil {
 		p.order++
-		*x = wpin{simBegun, kernel.PinID{Number: uint16(n), Count: p.order}, p.link.held[0]}
+		*x = wpin{simBegun, kernel.QoS2ID{PacketID: uint16(n), Count: p.order}, p.link.held[0]}
 		p.link.held = p.link.held[1:]
-		p.link.m.Pin(x.id, 0, x.at.offset)
+		p.link.m.BindQoS2(x.id, 0, x.at.offset)
 	}
 }
 
@@ -177,19 +177,19 @@ func (p *wpinner) take(n int, refuse bool) {
 	term := p.link.sh.topic.shard.term
 	if refuse {
 		x.state = simEnding
-		p.g.say(wheld{place: x.at}, term, kernel.Refuse)
-		p.link.m.Refuse(x.id, 0, x.at.offset)
+		p.g.say(wheld{place: x.at}, term, kernel.Reject)
+		p.link.m.RejectQoS2(x.id, 0, x.at.offset)
 		return
 	}
 	x.state = simTaking
 	p.g.say(wheld{place: x.at}, term, kernel.Accept)
-	p.link.m.Take(x.id, 0, x.at.offset)
+	p.link.m.AcceptQoS2(x.id, 0, x.at.offset)
 }
 
 func (p *wpinner) unpin(n int) {
 	if x := &p.pins[n]; x.state == simTaken {
 		x.state = simEnding
-		p.link.m.Unpin(x.id)
+		p.link.m.CompleteQoS2(x.id)
 	}
 }
 
@@ -222,9 +222,9 @@ func (l *wlink) Deliver(batch []kernel.Delivery) {
 
 func (l *wlink) Ended(error) { l.ended = true }
 
-// Pinned implements kernel.Pinner.
-func (l *wlink) Pinned(numbers []uint16, err error) {
-	for _, n := range numbers {
+// Bound implements kernel.Pinner.
+func (l *wlink) Bound(packetIDs []uint16, err error) {
+	for _, n := range packetIDs {
 		x := &l.p.pins[n]
 		switch {
 		case l.p.link != l || x.state != simBegun:
@@ -239,9 +239,9 @@ func (l *wlink) Pinned(numbers []uint16, err error) {
 	}
 }
 
-// Taken implements kernel.Pinner.
-func (l *wlink) Taken(numbers []uint16, err error) {
-	for _, n := range numbers {
+// Received implements kernel.Pinner.
+func (l *wlink) Received(packetIDs []uint16, err error) {
+	for _, n := range packetIDs {
 		x := &l.p.pins[n]
 		switch {
 		case l.p.link != l || x.state != simTaking:
@@ -271,7 +271,7 @@ func TestOutdatedPins(t *testing.T) {
 	l.g.prop.lead(l.raft.Term() - 1) // as if it did not know that it had been another leader's turn
 	var told error
 	done := wdone(func(res kernel.Result) { told = res.Err })
-	body := appendPinRun([]byte{cmdPins}, simReader, 1, appendPin(nil, kernel.PinID{Number: 1, Count: 1}, g.id, part, 0))
+	body := appendPinRun([]byte{cmdQoS2}, simReader, 1, appendBind(nil, kernel.QoS2ID{PacketID: 1, Count: 1}, g.id, part, 0))
 	must(t, l.g.prop.post(body, &done, 0))
 	for range 20 {
 		w.quiet()
@@ -280,7 +280,7 @@ func TestOutdatedPins(t *testing.T) {
 		t.Errorf("told %v", told)
 	}
 	for _, n := range w.nodes {
-		if pins := n.life.g.Pins(simReader); len(pins) > 0 {
+		if pins := n.life.g.QoS2Deliveries(simReader); len(pins) > 0 {
 			t.Errorf("node %d has pins: %v", n.i, pins)
 		}
 	}
@@ -299,7 +299,7 @@ func TestPinsAtTheEndOfATerm(t *testing.T) {
 	w.last = true
 	l := w.leader()
 	s := l.g.shards[0]
-	s.pins = appendPinRun(s.pins, simReader, 1, appendPinOp(nil, opTake, kernel.PinID{Number: 1, Count: 1}))
+	s.qos2Ops = appendPinRun(s.qos2Ops, simReader, 1, appendPinOp(nil, opAccept, kernel.QoS2ID{PacketID: 1, Count: 1}))
 	l.g.onUnlead()
 	s.step()
 	if open := l.g.prop.open; !open.empty() || len(open.commands) > 0 {

@@ -101,7 +101,7 @@ func (p *wnamer) publish(s *wsent) {
 	var id kernel.DedupID
 	id[0], id[1], id[2] = byte(s.token), byte(s.token>>8), 1
 	a := p.w.truth.try(s, p.life, p.count, nil)
-	a.begin(p.life.g.AppendOnce(p.life.g.Targets(s.parts...), numbered(s.token), kernel.Once{ID: id}, a, 0))
+	a.begin(p.life.g.AppendIdempotent(p.life.g.Targets(s.parts...), numbered(s.token), kernel.IdempotencyKey{ID: id}, a, 0))
 }
 
 // done brings all to a confirmation, and says whether it is there.
@@ -228,7 +228,7 @@ func (p *wsession) sync() bool {
 		return false
 	}
 	p.synced = p.life
-	l := p.life.g.machine.ledgers[simPublisher]
+	l := p.life.g.fsm.packetIDs[simPublisher]
 	if l == nil {
 		l = &packetIDTable{}
 	}
@@ -262,7 +262,7 @@ func (p *wsession) use(n int) {
 				u.s = nil
 			}
 		})
-		_ = p.life.g.ReleaseOnce(simPublisher, []uint16{uint16(n)}, &done, 0) // or the next time
+		_ = p.life.g.ReleasePacketIDs(simPublisher, []uint16{uint16(n)}, &done, 0) // or the next time
 		return
 	case u.s == nil && p.w.last, u.s != nil && u.sent:
 		return
@@ -281,8 +281,8 @@ func (p *wsession) use(n int) {
 			p.leave()
 		}
 	})
-	once := kernel.Once{Session: simPublisher, Number: uint16(n), Count: count}
-	a.begin(p.life.g.AppendOnce(p.life.g.Targets(s.parts...), numbered(s.token), once, a, 0))
+	once := kernel.IdempotencyKey{Session: simPublisher, PacketID: uint16(n), Count: count}
+	a.begin(p.life.g.AppendIdempotent(p.life.g.Targets(s.parts...), numbered(s.token), once, a, 0))
 }
 
 func (p *wsession) done() bool {
@@ -335,7 +335,7 @@ func (p *wkeys) act() {
 		}
 	})
 	n := len(p.puts[k])
-	err := p.life.g.AppendKeyed(nil, nil, []KV{{Key: []byte{byte(k)}, Value: []byte{byte(n), byte(n >> 8)}}}, kernel.Once{}, &done, 0)
+	err := p.life.g.AppendWithKV(nil, nil, []KV{{Key: []byte{byte(k)}, Value: []byte{byte(n), byte(n >> 8)}}}, kernel.IdempotencyKey{}, &done, 0)
 	if err != nil {
 		x.refused = true
 	}

@@ -186,7 +186,7 @@ func (w *world) act() {
 	case k < 46:
 		w.net.Advance(time.Duration(30+w.rng.Intn(300)) * time.Millisecond)
 		if w.rng.Intn(20) == 0 { // long enough to give up what is unknown
-			w.net.Advance(giveUpAfter)
+			w.net.Advance(unknownTimeout)
 		}
 	case k < 47:
 		c := w.clients[w.rng.Intn(len(w.clients))]
@@ -224,7 +224,7 @@ func (n *wlife) some(k int) {
 	case k < 96:
 		n.g.prop.command(sealCommand()) //nolint:errcheck // if it leads
 	case k < 97:
-		if ids := chooseMerge(n.g.machine.log.Segments(), nil, int64(1+n.w.rng.Intn(8))<<10, 1<<40); len(ids) > 0 && (!n.g.sent.Any() || n.w.rng.Intn(2) == 0) { // another leader may not know
+		if ids := chooseMerge(n.g.fsm.log.Segments(), nil, int64(1+n.w.rng.Intn(8))<<10, 1<<40); len(ids) > 0 && (!n.g.sent.Any() || n.w.rng.Intn(2) == 0) { // another leader may not know
 			n.g.prop.command(mergeCommand(ids)) //nolint:errcheck // as for the seal
 		}
 	case k < 99:
@@ -301,12 +301,12 @@ func (w *world) disturb(n *wnode) {
 // wburying is the completion of a dead letter.
 type wburying struct {
 	n *wlife
-	b *Burial
+	b *DeadLetterBatch
 	i int
 }
 
 // buryLetters is Config.Bury: the copy first, then the record may be archived.
-func (n *wlife) buryLetters(b *Burial) {
+func (n *wlife) buryLetters(b *DeadLetterBatch) {
 	for i := range b.Letters {
 		r := b.Letters[i].Record.Record()
 		if !n.w.last && n.w.rng.Intn(10) == 0 || n.g.Append(n.g.Targets(n.w.truth.tomb), &r, &wburying{n, b, i}, 0) != nil {

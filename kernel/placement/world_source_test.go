@@ -25,7 +25,7 @@ func (n *wlife) CheckpointMeta(index uint64) (checkpoint.Meta, error) {
 	return n.raft.CheckpointMeta(index)
 }
 
-func (n *wlife) Cut(index uint64) error { return n.raft.Cut(index) }
+func (n *wlife) TruncatePrefix(index uint64) error { return n.raft.TruncatePrefix(index) }
 
 // wmachine is the machine as Raft sees it, which sees to it that all replicas apply the
 // same.
@@ -35,13 +35,13 @@ func (m wmachine) Apply(entries []raftgroup.Entry) {
 	for _, e := range entries {
 		m.n.w.truth.applied(m.n, e)
 	}
-	m.n.g.machine.Apply(entries)
+	m.n.g.fsm.Apply(entries)
 }
 
 func (m wmachine) Restore(meta checkpoint.Meta, r io.Reader) error {
 	m.n.w.seen.installs++
 	clear(m.n.known)
-	return m.n.g.machine.Restore(meta, r)
+	return m.n.g.fsm.Restore(meta, r)
 }
 
 // install is what Group.installer returns.
@@ -55,7 +55,7 @@ func (n *wlife) install(r io.Reader) error {
 
 // pull lets the puller work. That nothing comes is no error.
 func (n *wlife) pull() {
-	_ = n.g.puller.Step(context.Background()) // it is called again
+	_ = n.g.fetcher.Step(context.Background()) // it is called again
 }
 
 var errApart = errors.New("nobody can be reached")

@@ -170,7 +170,7 @@ func (n *wlife) open() error {
 	}
 	cfg := Config{
 		ID: w.keyID + uint32(n.i), FS: n.fault, Dir: "p1", WAL: log.Group(1), KV: w.keys, Boot: w.boots,
-		Shards: 1 + n.i%3, Logger: zerolog.Nop(), Now: n.now, Limits: Limits{SealBytes: 4 << 10}, Bury: n.buryLetters,
+		Shards: 1 + n.i%3, Logger: zerolog.Nop(), Now: n.now, Limits: Limits{SealBytes: 4 << 10}, OnDeadLetters: n.buryLetters,
 	}
 	cfg.Raft.NodeID, cfg.Raft.Source = fmt.Sprint(n.i), n
 	cfg.Raft.Transport = func() (raft.Transport, error) { return nil, errors.New("there is none") }
@@ -180,14 +180,14 @@ func (n *wlife) open() error {
 	}
 	n.g, n.store = g, store
 	g.out.manual = true
-	g.disk.cramped = nil
+	g.disk.writeFailed = nil
 	g.keyed.Dirty.Most = 1 + w.rng.Intn(6)
 	g.prop.delay = func() { n.delay = true }
-	g.out.failed, g.machine.fail = n.failed, n.failed
-	g.machine.present.know(n.retentionOf)
+	g.out.failed, g.fsm.fail = n.failed, n.failed
+	g.fsm.present.know(n.retentionOf)
 	n.raft, err = w.net.Start(n.i, raftsim.SimConfig{
 		Log: log.Group(1), Checkpoints: store, Machine: wmachine{n}, Restored: meta, KeepBytes: 1,
-		Mono: g.clock.mono, Watch: n.turned, OnLease: g.leased,
+		Mono: g.clock.mono, Watch: n.turned, OnLease: g.onLease,
 	})
 	if err != nil {
 		return err
@@ -199,7 +199,7 @@ func (n *wlife) open() error {
 		w.seen.restored++
 	}
 	g.prop.log, g.sealer.log = n, n
-	g.puller.SetInstall(n.install)
+	g.fetcher.SetInstall(n.install)
 	return nil
 }
 
@@ -223,9 +223,9 @@ func (n *wlife) turned(l raftgroup.Leadership) {
 				return
 			}
 		}
-		n.g.puller.Prioritize()
+		n.g.fetcher.Prioritize()
 	}
-	n.g.take(l)
+	n.g.setLeader(l)
 }
 
 // keep serves if nobody has taken the leadership that was offered.
@@ -233,8 +233,8 @@ func (n *wlife) keep() {
 	if l := n.offered; l.Leader && !n.raft.Transferring() {
 		n.offered = raftgroup.Leadership{}
 		if n.raft.Leads() && n.raft.Term() == l.Term {
-			n.g.puller.Prioritize()
-			n.g.take(l)
+			n.g.fetcher.Prioritize()
+			n.g.setLeader(l)
 		}
 	}
 }
@@ -313,7 +313,7 @@ const wparts = 8
 
 func (n *wlife) seal() {
 	_, err := n.g.sealer.step()
-	if err != nil && n.left == nil && !errors.Is(err, vfs.ErrNoSpace) && n.g.FullyReplicated() && n.g.machine.puller != nil {
+	if err != nil && n.left == nil && !errors.Is(err, vfs.ErrNoSpace) && n.g.FullyReplicated() && n.g.fsm.fetcher != nil {
 		n.w.failf("node %d: seal: %v", n.i, err)
 	}
 }

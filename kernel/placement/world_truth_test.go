@@ -194,7 +194,7 @@ func (t *truth) settlement(group GroupID, part PartitionID, body []byte, l *raft
 	for _, span := range s.Archived {
 		for o := span.First; o <= span.Last; o++ {
 			if g.settled[place{part, o}] == 0 {
-				t.settle(g, place{part, o}, kernel.Refuse, l)
+				t.settle(g, place{part, o}, kernel.Reject, l)
 			}
 		}
 	}
@@ -233,11 +233,11 @@ func (t *truth) settle(g *wgroup, at place, o kernel.Outcome, l *raft.Log) {
 		t.w.failf("group %d, partition %d: offset %d is settled in term %d and was handed out in %d", g.id, at.part, at.offset, l.Term, g.handed[at])
 	case o == kernel.Accept && !said:
 		t.w.failf("group %d, partition %d: offset %d is accepted and no member of term %d has done it", g.id, at.part, at.offset, l.Term)
-	case o == kernel.Refuse && g.dying:
+	case o == kernel.Reject && g.dying:
 		if token, ok := t.content[at]; !ok || !t.tombed[token] {
 			t.w.failf("group %d: offset %d (record %d) is archived and has no dead letter", g.id, at.offset, token)
 		}
-	case o == kernel.Refuse && !said && !g.purged[l.Term] && at.offset >= t.starts[at.part]:
+	case o == kernel.Reject && !said && !g.purged[l.Term] && at.offset >= t.starts[at.part]:
 		t.w.failf("group %d, partition %d: offset %d is archived and nobody has done it", g.id, at.part, at.offset)
 	}
 	g.settled[at] = l.Index
@@ -246,7 +246,7 @@ func (t *truth) settle(g *wgroup, at place, o kernel.Outcome, l *raft.Log) {
 // observe looks at what a replica has appended.
 func (t *truth) observe(n *wlife) {
 	for _, id := range t.parts {
-		p := n.g.machine.parts[id]
+		p := n.g.fsm.parts[id]
 		if p == nil || n.known[id] >= p.log.End() {
 			continue
 		}

@@ -86,14 +86,14 @@ func (b *block) insert(i int, it *item) { b.at = slices.Insert(b.at, i, b.write(
 func (b *block) replace(i int, it *item) {
 	b.drop(i)
 	b.at[i] = b.write(it)
-	b.tidy()
+	b.compact()
 }
 
 // remove takes item i out.
 func (b *block) remove(i int) {
 	b.drop(i)
 	b.at = slices.Delete(b.at, i, i+1)
-	b.tidy()
+	b.compact()
 }
 
 func (b *block) drop(i int) {
@@ -102,7 +102,7 @@ func (b *block) drop(i int) {
 }
 
 // compact rewrites the block when half of it is garbage.
-func (b *block) tidy() {
+func (b *block) compact() {
 	if b.waste > 512 && b.waste > len(b.bytes)/2 {
 		*b = *b.part(0, len(b.at))
 	}

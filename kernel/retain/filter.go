@@ -36,8 +36,8 @@ const (
 	ended           // no further name matches
 )
 
-// look compares a name with the filter.
-func (f *Filter) look(name string) verdict {
+// match compares a name with the filter.
+func (f *Filter) match(name string) verdict {
 	if f.hidden && name != "" && name[0] == '$' {
 		f.target = append(f.target[:0], '$'+1)
 		return seek

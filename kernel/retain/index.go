@@ -16,7 +16,7 @@ const (
 	// maxKept is the largest message that an index keeps beside its name.
 	maxKept = 1 << 10
 	// maxScan limits the names that one Page call examines while it blocks writers.
-	maxLook = 4096
+	maxScan = 4096
 )
 
 // Budget limits the message bytes cached in indexes. Other messages are read from the KV
@@ -215,10 +215,10 @@ func (x *Index) Page(f *Filter, from string, max int, out []Found) (_ []Found, n
 	c.seek(from)
 	for looked := 0; c.valid(); looked++ {
 		name := c.name()
-		if max == 0 || looked == maxLook {
+		if max == 0 || looked == maxScan {
 			return out, name, true
 		}
-		switch f.look(name) {
+		switch f.match(name) {
 		case matches:
 			it := c.item()
 			out = append(out, found(&it))
@@ -360,7 +360,7 @@ func (x *Index) Expire(now int64, max int) (list []Expired, wait int64) {
 }
 
 // Retry makes Expire return a topic again after a failed deletion.
-func (x *Index) Again(e Expired) {
+func (x *Index) Retry(e Expired) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	if b, i, ok := x.find(e.Name); ok {

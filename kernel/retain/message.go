@@ -37,7 +37,7 @@ func Key(tenant, topic string) []byte {
 }
 
 // IsKey reports whether key belongs to a retained message.
-func Ours(key []byte) bool { return len(key) >= len(prefix) && string(key[:len(prefix)]) == prefix }
+func IsKey(key []byte) bool { return len(key) >= len(prefix) && string(key[:len(prefix)]) == prefix }
 
 // ParseKey takes apart what Key made.
 func ParseKey(key []byte) (tenant, topic string, err error) {

@@ -149,7 +149,7 @@ func TestIndexAgainstMap(t *testing.T) {
 // A page of a filter that matches little ends, so that writers get their turn.
 func TestPageLooksAtFewNames(t *testing.T) {
 	x := NewIndex(NewBudget(0))
-	const n = 3*maxLook + 7
+	const n = 3*maxScan + 7
 	for i := range n {
 		x.Put(fmt.Sprintf("%06d/x", i), value(0, ""), 1)
 	}

@@ -92,13 +92,13 @@ func (m *Message) fields() []kernel.Field {
 // once. It can be reused.
 type Match struct {
 	Topics []*Topic
-	Live   []*Live
+	Live   []*Subscription
 	// Dynamic says that the choice depends on more than the keys: all of the
 	// match has to be made with the whole message.
 	Dynamic bool
 
 	topics    set[*Topic]
-	live      set[*Live]
+	live      set[*Subscription]
 	exchanges set[*exchange]
 	work      []*exchange
 }
@@ -157,7 +157,7 @@ func (t *Table) RouteName(m *Match, name string, msg *Message) {
 	if e, ok := t.exchanges.Get(kernel.ExchangeTopic); ok {
 		m.exchanges.add(e) // its subscribers follow by the name
 		m.work = append(m.work, e)
-		t.spread(m, msg)
+		t.traverse(m, msg)
 	}
 	t.filtered(m, name, false)
 }
@@ -167,7 +167,7 @@ func (t *Table) RouteName(m *Match, name string, msg *Message) {
 func (t *Table) follow(m *Match, e *exchange, msg *Message) {
 	m.exchanges.add(e)
 	m.work = append(m.work, e)
-	t.spread(m, msg)
+	t.traverse(m, msg)
 	if m.Dynamic {
 		return
 	}
@@ -189,7 +189,7 @@ func (t *Table) follow(m *Match, e *exchange, msg *Message) {
 
 // traverse visits each exchange reachable from m.work once. One without a matching
 // binding continues at its alternate.
-func (t *Table) spread(m *Match, msg *Message) {
+func (t *Table) traverse(m *Match, msg *Message) {
 	matched := 0
 	take := func(b *edge) {
 		matched++
@@ -255,7 +255,7 @@ func (t *Table) subscribers(m *Match, name string, from Sender) {
 	if stored {
 		m.addTopic(linked)
 	}
-	live.Each(func(l *Live) {
+	live.Each(func(l *Subscription) {
 		if (l.MayRead == nil || l.MayRead(name)) && m.live.add(l) {
 			m.Live = append(m.Live, l)
 		}
@@ -282,7 +282,7 @@ func (t *Table) filtered(m *Match, name string, several bool) {
 			m.Topics = append(m.Topics, topic)
 		}
 	})
-	t.live.match(&filterGrammar, name, func(l *Live) {
+	t.live.match(&filterGrammar, name, func(l *Subscription) {
 		if several && m.live.add(l) || !several && !m.live.has(l) {
 			m.Live = append(m.Live, l)
 		}

@@ -14,11 +14,11 @@ import (
 type picks struct {
 	once  sync.Once
 	list  []*edge
-	races []race
+	races []weightClass
 }
 
 // weightClass holds the bindings of one weight.
-type race struct {
+type weightClass struct {
 	weight float64
 	seeds  []uint64
 	edges  []*edge
@@ -36,7 +36,7 @@ func (p *picks) make(e *exchange) {
 		if !ok {
 			i = len(p.races)
 			at[b.weight] = i
-			p.races = append(p.races, race{weight: float64(b.weight)})
+			p.races = append(p.races, weightClass{weight: float64(b.weight)})
 		}
 		r := &p.races[i]
 		r.seeds, r.edges = append(r.seeds, b.seed), append(r.edges, b)

@@ -9,7 +9,7 @@ import (
 
 // Feed is a session-less subscriber's end.
 type Feed struct {
-	To kernel.LiveSubscriber
+	To kernel.TransientSubscriber
 	// Out and OutBytes count the messages it took.
 	Out, OutBytes *atomic.Uint64
 	// Discards counts the others, on behalf of Tenant and Client.
@@ -20,8 +20,8 @@ type Feed struct {
 }
 
 // Offer hands the subscriber a message and reports whether it was taken.
-func (f *Feed) Offer(m *kernel.LiveMessage, handle uint64) bool {
-	if f.Overflowed() || !f.To.Live(m, handle) {
+func (f *Feed) Offer(m *kernel.TransientMessage, handle uint64) bool {
+	if f.Overflowed() || !f.To.Offer(m, handle) {
 		return false
 	}
 	f.Out.Add(1)
@@ -31,7 +31,7 @@ func (f *Feed) Offer(m *kernel.LiveMessage, handle uint64) bool {
 
 // Drop counts a message that was not taken. If the message had to be delivered at
 // least once, the subscriber is told to disconnect and is offered nothing more.
-func (f *Feed) Drop(m *kernel.LiveMessage, atLeastOnce bool) {
+func (f *Feed) Drop(m *kernel.TransientMessage, atLeastOnce bool) {
 	f.Discards.Add(kernel.DiscardSlowSubscriber, 1, kernel.DiscardSource{Tenant: f.Tenant, Client: f.Client, Topic: m.Name})
 	if atLeastOnce && !f.overflowed.Swap(true) {
 		f.To.Overflow()
@@ -42,7 +42,7 @@ func (f *Feed) Drop(m *kernel.LiveMessage, atLeastOnce bool) {
 func (f *Feed) Overflowed() bool { return f.overflowed.Load() }
 
 // Subscription is a non-durable subscription, fed from memory.
-type Live struct {
+type Subscription struct {
 	ID     uint64 // unique within the table
 	Filter string
 	QoS    byte
@@ -53,18 +53,18 @@ type Live struct {
 	MayRead func(name string) bool
 }
 
-// PutLive adds a live subscription.
-func (t *Table) PutLive(l *Live) *Table {
+// PutSubscription adds a live subscription.
+func (t *Table) PutSubscription(l *Subscription) *Table {
 	c := *t
 	c.live = c.live.put(&filterGrammar, l.Filter, l.id(), l)
 	return &c
 }
 
-// DropLive removes a live subscription.
-func (t *Table) DropLive(l *Live) *Table {
+// DropSubscription removes a live subscription.
+func (t *Table) DropSubscription(l *Subscription) *Table {
 	c := *t
 	c.live = c.live.delete(&filterGrammar, l.Filter, l.id())
 	return &c
 }
 
-func (l *Live) id() string { return strconv.FormatUint(l.ID, 36) }
+func (l *Subscription) id() string { return strconv.FormatUint(l.ID, 36) }

@@ -34,7 +34,7 @@ type Table struct {
 	linked    pmap.Map[*Topic] // by name
 	ids       pmap.Map[*Topic] // by UUID, all kinds
 	filters   trie[*Topic]
-	live      trie[*Live]
+	live      trie[*Subscription]
 	targets   pmap.Map[*edge] // all bindings, by target, exchange, ...
 	bindings  int
 }

@@ -16,11 +16,11 @@ type model struct {
 	exchanges map[string]kernel.Exchange
 	bindings  []kernel.Binding
 	topics    map[string]*Topic // "p" + name or "f" + filter
-	live      map[uint64]*Live
+	live      map[uint64]*Subscription
 }
 
 func newModel() *model {
-	m := &model{exchanges: make(map[string]kernel.Exchange), topics: make(map[string]*Topic), live: make(map[uint64]*Live)}
+	m := &model{exchanges: make(map[string]kernel.Exchange), topics: make(map[string]*Topic), live: make(map[uint64]*Subscription)}
 	for name, kind := range predeclared {
 		m.exchanges[name] = kernel.Exchange{Name: name, Type: kind}
 	}
@@ -272,8 +272,8 @@ func (tt *tableTest) unbind(t *rapid.T) {
 
 func (tt *tableTest) live(t *rapid.T) {
 	tt.nextLive++
-	l := &Live{ID: tt.nextLive, Filter: drawFilter.Draw(t, "f")}
-	tt.table, tt.model.live[l.ID] = tt.table.PutLive(l), l
+	l := &Subscription{ID: tt.nextLive, Filter: drawFilter.Draw(t, "f")}
+	tt.table, tt.model.live[l.ID] = tt.table.PutSubscription(l), l
 }
 
 func (tt *tableTest) unlive(t *rapid.T) {
@@ -281,7 +281,7 @@ func (tt *tableTest) unlive(t *rapid.T) {
 		t.Skip()
 	}
 	id := rapid.SampledFrom(slices.Sorted(maps.Keys(tt.model.live))).Draw(t, "live")
-	tt.table = tt.table.DropLive(tt.model.live[id])
+	tt.table = tt.table.DropSubscription(tt.model.live[id])
 	delete(tt.model.live, id)
 }
 

@@ -22,7 +22,7 @@ func WillKey(tenant, client string) []byte {
 
 // PendingWillKey is the key of a will that awaits publication after the session has set
 // another. It cannot collide with a client ID.
-func OwedWillKey(tenant, client string, epoch uint64) []byte {
+func PendingWillKey(tenant, client string, epoch uint64) []byte {
 	return WillKey(tenant, client+"\x00"+strconv.FormatUint(epoch, 16))
 }
 

@@ -75,7 +75,7 @@ func TestCutKeeps(t *testing.T) {
 	if files := n.wal.Stats().Files; files > 2 {
 		t.Errorf("%d files remain", files)
 	}
-	if err := n.group.Cut(meta.Index + 1); err == nil {
+	if err := n.group.TruncatePrefix(meta.Index + 1); err == nil {
 		t.Error("cut beyond the checkpoint")
 	}
 	n.close(t)

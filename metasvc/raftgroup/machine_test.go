@@ -243,7 +243,7 @@ func (n *node) checkpoint(t testing.TB) checkpoint.Meta {
 	}
 	err = n.store.Write(meta, func(w io.Writer) error { _, err := w.Write(state); return err })
 	if err == nil {
-		err = n.group.Cut(index)
+		err = n.group.TruncatePrefix(index)
 	}
 	if err != nil {
 		t.Fatal(err)

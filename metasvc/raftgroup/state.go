@@ -97,10 +97,10 @@ func (g *Group) CheckpointMeta(index uint64) (checkpoint.Meta, error) {
 	return checkpoint.Meta{Index: index, Term: term, Configuration: c.data, ConfigurationIndex: c.index}, nil
 }
 
-// Cut deletes the log that nobody needs any more after a checkpoint at index
+// TruncatePrefix deletes the log that nobody needs any more after a checkpoint at index
 // was written: it keeps the entry at index and at least Config.KeepBytes before
 // it. A smaller index than that of the checkpoint keeps more.
-func (g *Group) Cut(index uint64) error {
+func (g *Group) TruncatePrefix(index uint64) error {
 	if index > NewestCheckpoint(g.cfg.Checkpoints).Index {
 		return fmt.Errorf("raftgroup: cut to %d, but the newest checkpoint is at %d", index, NewestCheckpoint(g.cfg.Checkpoints).Index)
 	}

@@ -181,7 +181,7 @@ func checkAliveness(c *call) error {
 		if err := out.wait(c); err != nil {
 			return err
 		}
-		m, err := conn.Join(c.r.Context(), kernel.QueueAddress(c.args[0], alivenessQueue), kernel.MemberOptions{Pull: true, AutoSettle: true}, nil)
+		m, err := conn.Join(c.r.Context(), kernel.QueueAddress(c.args[0], alivenessQueue), kernel.ConsumerOptions{Pull: true, AutoSettle: true}, nil)
 		if err != nil {
 			return err
 		}

@@ -233,11 +233,11 @@ type clusterNodeInfo struct {
 }
 
 type clusterReplicaInfo struct {
-	Group   uint32 `json:"group"`
-	Leads   bool   `json:"leads"`
-	Votes   bool   `json:"votes"`
-	Whole   bool   `json:"whole"`
-	Applied uint64 `json:"applied"`
+	Group           uint32 `json:"group"`
+	Leads           bool   `json:"leads"`
+	Votes           bool   `json:"votes"`
+	FullyReplicated bool   `json:"whole"`
+	Applied         uint64 `json:"applied"`
 }
 
 type clusterGroupInfo struct {
@@ -254,7 +254,7 @@ func clusterStatus(c *clusterCall) error {
 	out := clusterInfo{Cluster: s.Cluster, Node: s.Node, Refused: s.Refused, Nodes: []clusterNodeInfo{}, Groups: []clusterGroupInfo{}}
 	for _, n := range s.Nodes {
 		info := clusterNodeInfo{Name: n.Name, State: n.State, Address: n.Address, Draining: n.Draining, Low: n.Low, Slow: n.Slow, Version: n.Version,
-			Fronts: n.Fronts, Leads: []uint32{}, Replicas: []clusterReplicaInfo{}}
+			Fronts: n.Listeners, Leads: []uint32{}, Replicas: []clusterReplicaInfo{}}
 		for _, r := range n.Replicas {
 			info.Replicas = append(info.Replicas, clusterReplicaInfo(r))
 			if r.Leads {

@@ -30,7 +30,7 @@ func (f *fakeCluster) Login(_ context.Context, user, password string, remote net
 
 func (f *fakeCluster) Status() kernel.ClusterStatus {
 	return kernel.ClusterStatus{Cluster: "c", Node: "2", Nodes: []kernel.ClusterNode{
-		{Name: "1", State: kernel.NodeServing, Replicas: []kernel.ClusterReplica{{Group: 1, Leads: true, Votes: true, Whole: true, Applied: 7}}},
+		{Name: "1", State: kernel.NodeServing, Replicas: []kernel.ClusterReplica{{Group: 1, Leads: true, Votes: true, FullyReplicated: true, Applied: 7}}},
 	}, Groups: []kernel.ClusterGroup{{Group: 1, Leader: "1", Voters: []string{"1"}}}}
 }
 

@@ -38,7 +38,7 @@ type channelRef struct {
 	User       string `json:"user"`
 }
 
-func (s *Server) consumerInfo(m *broker.MemberStatus) consumerInfo {
+func (s *Server) consumerInfo(m *broker.ConsumerStatus) consumerInfo {
 	info := consumerInfo{
 		Tag: m.Tag, Queue: resourceName{groupName(m.Address), m.Address.Tenant}, AckRequired: m.Settles, Exclusive: m.Exclusive,
 		Prefetch: m.Prefetch, Active: true, Activity: "up", Arguments: map[string]any{},
@@ -81,15 +81,15 @@ func hostPort(a net.Addr) (host string, port int) {
 
 // listConsumers is GET /api/consumers and GET /api/consumers/{vhost}.
 func listConsumers(c *call) error {
-	rows := []broker.MemberStatus{}
-	for _, m := range c.s.node.Members() {
+	rows := []broker.ConsumerStatus{}
+	for _, m := range c.s.node.Consumers() {
 		if len(c.args) == 1 && m.Address.Tenant != c.args[0] || !c.sees(m.Identity.User, m.Address.Tenant) {
 			continue
 		}
 		rows = append(rows, m)
 	}
-	return list(c, rows, func(m *broker.MemberStatus) string { return groupName(m.Address) },
-		func(m *broker.MemberStatus) any { return c.s.consumerInfo(m) })
+	return list(c, rows, func(m *broker.ConsumerStatus) string { return groupName(m.Address) },
+		func(m *broker.ConsumerStatus) any { return c.s.consumerInfo(m) })
 }
 
 // sees reports whether the user may see what belongs to a client's connection:

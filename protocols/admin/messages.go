@@ -127,7 +127,7 @@ var ackModes = map[string]struct {
 	again   bool
 }{
 	"ack_requeue_true": {kernel.Release, true}, "reject_requeue_true": {kernel.Release, true},
-	"ack_requeue_false": {kernel.Accept, false}, "reject_requeue_false": {kernel.Refuse, false},
+	"ack_requeue_false": {kernel.Accept, false}, "reject_requeue_false": {kernel.Reject, false},
 }
 
 const (
@@ -190,7 +190,7 @@ func getMessages(c *call) error {
 	}
 	list := []message{}
 	err := c.within(c.args[0], func(conn *broker.Conn) error {
-		m, err := conn.Join(c.r.Context(), q.Address, kernel.MemberOptions{Pull: true}, nil)
+		m, err := conn.Join(c.r.Context(), q.Address, kernel.ConsumerOptions{Pull: true}, nil)
 		if err != nil {
 			return err
 		}
@@ -209,7 +209,7 @@ func getMessages(c *call) error {
 
 // take takes messages, one by one, so that what does not fit the answer is not
 // touched.
-func (c *call) take(m *broker.Member, b *getBody, topic string) ([]message, error) {
+func (c *call) take(m *broker.Consumer, b *getBody, topic string) ([]message, error) {
 	list, bytes := []message{}, 0
 	for len(list) < int(*b.Count) && bytes < maxGetBytes {
 		before := len(list)

@@ -43,7 +43,7 @@ type Listings interface {
 
 	Connections() []broker.ConnectionStatus
 	Connection(id kernel.ConnectionID) (broker.ConnectionStatus, error)
-	Members() []broker.MemberStatus
+	Consumers() []broker.ConsumerStatus
 }
 
 // Directory is who there is and what he may do.

@@ -101,7 +101,7 @@ func getOverview(c *call) error {
 	before, current := from.all, all
 	if c.is(forMonitor) {
 		out.ChurnRates = churn{ConnectionCreated: opened, ConnectionClosed: closed}
-		out.ObjectTotals = objects{Connections: o.Connections, Consumers: o.Members, Exchanges: o.Exchanges, Queues: o.Queues}
+		out.ObjectTotals = objects{Connections: o.Connections, Consumers: o.Consumers, Exchanges: o.Exchanges, Queues: o.Queues}
 		out.Listeners, out.Contexts = s.listeners(name)
 	} else {
 		out.ObjectTotals, before, current = c.visibleTotals(queues, &from)
@@ -129,7 +129,7 @@ func (c *call) visibleTotals(queues []broker.QueueStatus, from *sample) (total o
 			continue
 		}
 		total.Queues++
-		total.Consumers += q.Info.Members
+		total.Consumers += q.Info.Consumers
 		was, sampled := from.queues[q.Address]
 		if !sampled {
 			was = countsOf(q) // a new queue has no rate yet
@@ -164,7 +164,7 @@ func (s *Server) listeners(node string) ([]listenerInfo, []contextInfo) {
 // totals sums the protocols up, of all clients that the node serves.
 func totals(o *broker.Overview) (all counts, opened, closed uint64) {
 	all.ready, all.held = o.Ready, o.Held
-	for _, where := range []map[kernel.Protocol]*broker.Counters{o.Protocols, o.Away} {
+	for _, where := range []map[kernel.Protocol]*broker.Counters{o.Protocols, o.Remote} {
 		for _, c := range where {
 			all.published += c.In.Load()
 			all.delivered += c.Out.Load()

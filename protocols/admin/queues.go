@@ -84,7 +84,7 @@ func getQueue(c *call) error {
 	}
 	d := c.s.describer(nil)
 	out := queueDetails{queueInfo: d.describe(&q), Consumers: []consumerInfo{}, Deliveries: []struct{}{}, Incoming: []struct{}{}}
-	for _, m := range c.s.node.Members() {
+	for _, m := range c.s.node.Consumers() {
 		if m.Address == q.Address {
 			out.Consumers = append(out.Consumers, c.s.consumerInfo(&m))
 		}
@@ -200,7 +200,7 @@ func (d *describer) describe(q *broker.QueueStatus) queueInfo {
 func (s *Server) queueInfo(q *broker.QueueStatus, node string) queueInfo {
 	info := queueInfo{
 		Name: queueName(q), VHost: q.Address.Tenant, Type: "classic", Node: node, State: "running",
-		Durable: !q.Volatile, Consumers: q.Info.Members, Arguments: map[string]any{},
+		Durable: !q.Volatile, Consumers: q.Info.Consumers, Arguments: map[string]any{},
 	}
 	p := s.node.QueuePolicies(q)
 	info.Policy, info.OperatorPol = policyName(p.Policy), policyName(p.Operator)

@@ -42,9 +42,9 @@ func (n *fakeNode) Login(_ context.Context, user, password string, remote net.Ad
 	return &kernel.User{Name: user, Tags: []string{kernel.TagAdministrator}}, nil
 }
 
-func (n *fakeNode) MayEnter(kernel.Identity) error { return nil }
-func (n *fakeNode) Members() []broker.MemberStatus { return nil }
-func (n *fakeNode) Tenants() []kernel.Tenant       { return []kernel.Tenant{{Name: "/"}, {Name: "other"}} }
+func (n *fakeNode) MayEnter(kernel.Identity) error     { return nil }
+func (n *fakeNode) Consumers() []broker.ConsumerStatus { return nil }
+func (n *fakeNode) Tenants() []kernel.Tenant           { return []kernel.Tenant{{Name: "/"}, {Name: "other"}} }
 
 func (n *fakeNode) QueuePolicies(*broker.QueueStatus) broker.QueuePolicies {
 	return broker.QueuePolicies{}
@@ -71,7 +71,7 @@ func (n *fakeNode) CurrentAlarms() *alarm.Snapshot { return &n.alarms }
 
 func (n *fakeNode) Overview() broker.Overview {
 	return broker.Overview{
-		NodeID: "1", Version: "0.1.0", Started: time.Now().Add(-time.Minute), Exchanges: 5, Queues: 3, Connections: 2, Members: 4,
+		NodeID: "1", Version: "0.1.0", Started: time.Now().Add(-time.Minute), Exchanges: 5, Queues: 3, Connections: 2, Consumers: 4,
 		Ready: 7, Held: 1, Protocols: map[kernel.Protocol]*broker.Counters{"amqp": &n.counters},
 	}
 }
@@ -81,7 +81,7 @@ func (n *fakeNode) QueueStatuses() []broker.QueueStatus {
 		{Address: kernel.QueueAddress("/", "a"), Queue: &kernel.Queue{AutoDelete: true, Exclusive: true}, Volatile: true},
 		{Address: kernel.QueueAddress("/", "b/c"), Queue: &kernel.Queue{Type: kernel.Quorum, Durable: true, Arguments: []kernel.Argument{
 			{Name: "x-queue-type", Value: "quorum"}, {Name: "x-raw", Value: kernel.Raw("\x01")},
-		}}, Info: broker.QueueInfo{Ready: 5, Held: 2, Members: 1}, Published: n.published, Delivered: 3, Settled: 1},
+		}}, Info: broker.QueueInfo{Ready: 5, Held: 2, Consumers: 1}, Published: n.published, Delivered: 3, Settled: 1},
 		{Address: kernel.GroupAddress{Tenant: "other", Group: "workers", Topic: "s/#", Kind: kernel.Filter}},
 	}
 }

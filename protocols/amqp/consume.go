@@ -304,7 +304,7 @@ func (ch *channel) share(limit int) {
 	}
 	o.mu.Unlock()
 	for _, k := range all {
-		k.m.Pool(ch.pool, func() int {
+		k.m.SetSharedPrefetch(ch.pool, func() int {
 			o.mu.Lock()
 			defer o.mu.Unlock()
 			k.pooled = true // this goroutine waits meanwhile
@@ -346,7 +346,7 @@ func (ch *channel) onConsume(m *wire.BasicConsume) error {
 		return err
 	}
 	k := &consumer{ch: ch, tag: tag, noAck: m.NoAck, prefetch: ch.prefetch, average: assumedBytes}
-	opt := kernel.MemberOptions{AutoSettle: m.NoAck, Exclusive: m.Exclusive, Tag: tag, Channel: int(ch.id), Prefetch: ch.prefetch}
+	opt := kernel.ConsumerOptions{AutoSettle: m.NoAck, Exclusive: m.Exclusive, Tag: tag, Channel: int(ch.id), Prefetch: ch.prefetch}
 	var under pool
 	if !m.NoAck {
 		under, k.pooled = ch.pool, ch.pool != nil
@@ -381,7 +381,7 @@ func (ch *channel) notOnStream(what, name string) error {
 }
 
 // join makes k a member of a queue's group.
-func (ch *channel) join(k *consumer, queue string, opt kernel.MemberOptions, under pool) error {
+func (ch *channel) join(k *consumer, queue string, opt kernel.ConsumerOptions, under pool) error {
 	addr, err := ch.c.link.Address(queue)
 	if err != nil {
 		return ch.c.refused(err)

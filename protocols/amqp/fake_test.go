@@ -52,8 +52,8 @@ type fakeQueue struct {
 
 type fakeMember struct {
 	q      *fakeQueue
-	opt    kernel.MemberOptions
-	to     kernel.Consumer
+	opt    kernel.ConsumerOptions
+	to     kernel.Receiver
 	credit int
 	back   atomic.Int64 // credit taken back and not booked yet
 	holds  map[int64]bool
@@ -180,7 +180,7 @@ func (l *fakeLink) Queue(name string) (broker.QueueInfo, error) {
 	if err != nil {
 		return broker.QueueInfo{}, err
 	}
-	return broker.QueueInfo{Name: name, Ready: int64(len(q.ready)), Members: len(q.members)}, nil
+	return broker.QueueInfo{Name: name, Ready: int64(len(q.ready)), Consumers: len(q.members)}, nil
 }
 
 func (l *fakeLink) DeleteQueue(_ context.Context, name string, _, _ bool) (int64, error) {
@@ -231,7 +231,7 @@ func (l *fakeLink) Address(name string) (kernel.GroupAddress, error) {
 	return kernel.QueueAddress("/", name), nil
 }
 
-func (l *fakeLink) Join(_ context.Context, addr kernel.GroupAddress, opt kernel.MemberOptions, _ pool, to kernel.Consumer) (member, error) {
+func (l *fakeLink) Join(_ context.Context, addr kernel.GroupAddress, opt kernel.ConsumerOptions, _ pool, to kernel.Receiver) (member, error) {
 	l.n.mu.Lock()
 	defer l.n.mu.Unlock()
 	q, err := l.find(addr.Topic)
@@ -339,7 +339,7 @@ func (q *fakeQueue) pump() {
 		}
 		tried = 0
 		one := m.hand()
-		if size := one[0].Record.Size; size >= kernel.LargeDelivery && !m.to.(kernel.Admitter).Admit(1, size) {
+		if size := one[0].Record.Size; size >= kernel.LargeDelivery && !m.to.(kernel.FlowController).Admit(1, size) {
 			delete(m.holds, one[0].Offset)
 			q.ready = slices.Insert(q.ready, 0, one[0].Offset)
 			continue
@@ -368,9 +368,9 @@ func (m *fakeMember) Type() kernel.QueueType { return kernel.Classic }
 
 func (m *fakeMember) Volatile() bool { return false }
 
-func (m *fakeMember) Pool(pool, func() int) {}
+func (m *fakeMember) SetSharedPrefetch(pool, func() int) {}
 
-func (l *fakeLink) NewPool(limit int) pool { return kernel.NewPool(limit) }
+func (l *fakeLink) NewPool(limit int) pool { return kernel.NewSharedPrefetch(limit) }
 
 func (m *fakeMember) Credit(n int) {
 	if n < 0 { // perhaps within Deliver
@@ -420,7 +420,7 @@ func (m *fakeMember) Acquire(max int, fn func([]kernel.Delivery, int64)) error {
 	}
 	at := m.q.ready[0]
 	one := m.hand()
-	if size := one[0].Record.Size; size >= kernel.LargeDelivery && !m.to.(kernel.Admitter).Admit(1, size) {
+	if size := one[0].Record.Size; size >= kernel.LargeDelivery && !m.to.(kernel.FlowController).Admit(1, size) {
 		delete(m.holds, at)
 		m.q.ready = slices.Insert(m.q.ready, 0, at)
 		return nil

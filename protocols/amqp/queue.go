@@ -57,7 +57,7 @@ func (ch *channel) onQueueDeclare(m *wire.QueueDeclare) error {
 func (ch *channel) declared(noWait bool, name string, info broker.QueueInfo) {
 	ch.lastQueue = name
 	ch.answer(noWait, &wire.QueueDeclareOk{
-		Queue: name, MessageCount: count32(info.Ready), ConsumerCount: uint32(info.Members),
+		Queue: name, MessageCount: count32(info.Ready), ConsumerCount: uint32(info.Consumers),
 	})
 }
 

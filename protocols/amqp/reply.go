@@ -35,12 +35,12 @@ func (ch *channel) onConsumeReplies(m *wire.BasicConsume) error {
 		return faultf(wire.PreconditionFailed, "reply consumer already set")
 	}
 	// Again: the name is a reserved one, and nobody else's.
-	spec := broker.QueueSpec{Name: kernel.ReplyName(), Exclusive: true, AutoDelete: true, Again: true}
+	spec := broker.QueueSpec{Name: kernel.ReplyName(), Exclusive: true, AutoDelete: true, Redeclare: true}
 	if _, err := ch.c.link.DeclareQueue(ch.c.ctx, spec); err != nil {
 		return ch.c.refused(err)
 	}
 	k := &consumer{ch: ch, tag: tag, noAck: true, average: assumedBytes}
-	opt := kernel.MemberOptions{AutoSettle: true, Tag: tag, Channel: int(ch.id)}
+	opt := kernel.ConsumerOptions{AutoSettle: true, Tag: tag, Channel: int(ch.id)}
 	if err := ch.join(k, spec.Name, opt, nil); err != nil {
 		_, _ = ch.c.link.DeleteQueue(ch.c.ctx, spec.Name, false, false)
 		return err
@@ -83,7 +83,7 @@ func (ch *channel) onDeclareReplies(m *wire.QueueDeclare, name string) error {
 			return ch.c.refused(err)
 		}
 	}
-	ch.declared(m.NoWait, name, broker.QueueInfo{Members: 1})
+	ch.declared(m.NoWait, name, broker.QueueInfo{Consumers: 1})
 	return nil
 }
 

@@ -21,7 +21,7 @@ func giveBack(requeue bool) kernel.Outcome {
 	if requeue {
 		return kernel.Release
 	}
-	return kernel.Refuse
+	return kernel.Reject
 }
 
 // settle settles one delivery, or with multiple all up to it.

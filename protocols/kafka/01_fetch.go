@@ -59,7 +59,7 @@ type fetch struct {
 	parts       []fetchPart // of all topics, in order
 	read        broker.LogRead
 
-	room broker.ReadRoom // of the node's memory for fetches
+	room broker.FetchReservation // of the node's memory for fetches
 }
 
 type fetchTopic struct {

@@ -31,16 +31,16 @@ type coordinators struct {
 	srv *Server
 
 	mu    sync.Mutex
-	nodes []broker.Tenure
-	own   broker.Tenure // this node's among them, the zero one if there is none
-	last  uint64        // the highest number that was given, 0 if it is not known
+	nodes []broker.CoordinatorEpoch
+	own   broker.CoordinatorEpoch // this node's among them, the zero one if there is none
+	last  uint64                  // the highest number that was given, 0 if it is not known
 	at    time.Time
 	stale chan struct{} // capacity 1: the view is to be taken anew
 }
 
 // view returns the nodes, as of not longer ago than age; when nobody serves, as they were
 // told last, for a while.
-func (k *coordinators) view(ctx context.Context, age time.Duration) ([]broker.Tenure, error) {
+func (k *coordinators) view(ctx context.Context, age time.Duration) ([]broker.CoordinatorEpoch, error) {
 	k.mu.Lock()
 	nodes, at := k.nodes, k.at
 	k.mu.Unlock()
@@ -69,7 +69,7 @@ func (k *coordinators) view(ctx context.Context, age time.Duration) ([]broker.Te
 // meanwhile: they end here, before anything is committed in it, and are loaded anew. So they do if
 // a tenure of another node went by unseen. k.mu is held.
 func (k *coordinators) take(now broker.Coordination, asked time.Time) {
-	var own broker.Tenure
+	var own broker.CoordinatorEpoch
 	begun := uint64(0) // since the last view
 	for _, t := range now.Nodes {
 		if t.Node == k.srv.cfg.Node {
@@ -86,7 +86,7 @@ func (k *coordinators) take(now broker.Coordination, asked time.Time) {
 }
 
 // tenure is this node's, as far as it knows.
-func (k *coordinators) tenure() broker.Tenure {
+func (k *coordinators) tenure() broker.CoordinatorEpoch {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	return k.own

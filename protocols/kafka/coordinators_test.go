@@ -19,15 +19,15 @@ func twoNodes(cfg *Config) {
 }
 
 // tenures are those of nodes.
-func tenures(nodes ...string) (list []broker.Tenure) {
+func tenures(nodes ...string) (list []broker.CoordinatorEpoch) {
 	for i, n := range nodes {
-		list = append(list, broker.Tenure{Node: n, Number: uint64(i)})
+		list = append(list, broker.CoordinatorEpoch{Node: n, Number: uint64(i)})
 	}
 	return list
 }
 
 // groupOf returns a name that a node coordinates, of the given ones.
-func groupOf(nodes []broker.Tenure, node string) string {
+func groupOf(nodes []broker.CoordinatorEpoch, node string) string {
 	for i := 0; ; i++ {
 		if name := fmt.Sprint("group-", i); broker.Coordinator(nodes, "/", name).Node == node {
 			return name
@@ -129,14 +129,14 @@ func TestGroupsGoToTheirCoordinator(t *testing.T) {
 // knows nothing of what has become of its groups.
 func TestANewTenureBeginsWithoutGroups(t *testing.T) {
 	n := newFake()
-	n.nodes = []broker.Tenure{{Node: "3-a", Number: 1}}
+	n.nodes = []broker.CoordinatorEpoch{{Node: "3-a", Number: 1}}
 	addr, s := start(t, n, twoNodes)
 	p := dial(t, addr)
 	if joined := ask[*kmsg.JoinGroupResponse](p, joinRequest("g")); joined.ErrorCode != 0 || s.views.tenure().Number != 1 {
 		t.Fatalf("error %d, %v", joined.ErrorCode, s.views.tenure())
 	}
 	n.mu.Lock()
-	n.nodes = []broker.Tenure{{Node: "3-a", Number: 2}}
+	n.nodes = []broker.CoordinatorEpoch{{Node: "3-a", Number: 2}}
 	n.mu.Unlock()
 	s.views.overtaken()
 	until(testContext(t), t, "the new tenure", func() bool { return s.views.tenure().Number == 2 })

@@ -70,7 +70,7 @@ func (l *fakeLog) Read(offset int64, maxBytes int, dst []byte) ([]byte, error) {
 	return dst, nil
 }
 
-func (l *fakeLog) Around(offset int64) int64 {
+func (l *fakeLog) SkipCorrupt(offset int64) int64 {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return max(offset, l.lost)

@@ -30,8 +30,8 @@ type fakeNode struct {
 	refuse    error // of every batch
 	lookup    error // of every topic that is looked for
 	settings  broker.Settings
-	nodes     []broker.Tenure // that coordinate groups; nil = the only one
-	last      uint64          // see broker.Coordination
+	nodes     []broker.CoordinatorEpoch // that coordinate groups; nil = the only one
+	last      uint64                    // see broker.Coordination
 	kept      map[string][]byte
 	keeping   error         // of all that is about memberships
 	hold      chan struct{} // if set, publishes complete when it is closed
@@ -66,18 +66,18 @@ func (n *fakeNode) Coordinators(context.Context, kernel.Protocol) (broker.Coordi
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if n.nodes == nil {
-		return broker.Coordination{Nodes: []broker.Tenure{{}}}, nil
+		return broker.Coordination{Nodes: []broker.CoordinatorEpoch{{}}}, nil
 	}
 	return broker.Coordination{Nodes: n.nodes, Last: n.last}, nil
 }
 
-func (n *fakeNode) Membership(_ context.Context, by broker.Office, tenant, group string) ([]byte, error) {
+func (n *fakeNode) GroupMetadata(_ context.Context, by broker.FencingToken, tenant, group string) ([]byte, error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	return n.kept[tenant+" "+group], n.fenced(by, tenant, group)
 }
 
-func (n *fakeNode) KeepMembership(_ context.Context, by broker.Office, tenant, group string, value []byte) error {
+func (n *fakeNode) PutGroupMetadata(_ context.Context, by broker.FencingToken, tenant, group string, value []byte) error {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if err := n.fenced(by, tenant, group); err != nil {
@@ -91,7 +91,7 @@ func (n *fakeNode) KeepMembership(_ context.Context, by broker.Office, tenant, g
 	return nil
 }
 
-func (n *fakeNode) Memberships(_ context.Context, by broker.Office, tenant string) (names []string, _ error) {
+func (n *fakeNode) StoredGroups(_ context.Context, by broker.FencingToken, tenant string) (names []string, _ error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	for key := range n.kept {
@@ -103,11 +103,11 @@ func (n *fakeNode) Memberships(_ context.Context, by broker.Office, tenant strin
 }
 
 // fenced is as of the kernel. n.mu is held.
-func (n *fakeNode) fenced(by broker.Office, tenant, group string) error {
+func (n *fakeNode) fenced(by broker.FencingToken, tenant, group string) error {
 	if n.keeping != nil {
 		return n.keeping
 	}
-	if n.nodes != nil && broker.Coordinator(n.nodes, tenant, group) != by.Tenure {
+	if n.nodes != nil && broker.Coordinator(n.nodes, tenant, group) != by.CoordinatorEpoch {
 		return kernel.Errorf(kernel.CodeFenced, "group", group, "another one")
 	}
 	return nil
@@ -285,7 +285,7 @@ func (c *fakeClient) readPart(p *broker.LogPart, r *broker.LogRead) (enough bool
 		return p.Offset < p.End
 	}
 	r.Data, p.Err = l.Read(p.Offset, max(room, 1), r.Data)
-	if next := l.Around(p.Offset); kernel.CodeOf(p.Err) == kernel.CodeCorrupt && next > p.Offset {
+	if next := l.SkipCorrupt(p.Offset); kernel.CodeOf(p.Err) == kernel.CodeCorrupt && next > p.Offset {
 		p.Offset = next
 		r.Data, p.Err = l.Read(p.Offset, max(room, 1), r.Data)
 	}
@@ -331,7 +331,7 @@ func (c *fakeClient) LogOffsets(_ context.Context, list []broker.LogQuery) ([]br
 
 func (c *fakeClient) Publisher(done kernel.Completion) publisher { return &fakePublisher{c, done} }
 
-func (c *fakeClient) CommitOffsets(_ context.Context, _ broker.Tenure, group string, commits []broker.OffsetCommit) error {
+func (c *fakeClient) CommitOffsets(_ context.Context, _ broker.CoordinatorEpoch, group string, commits []broker.OffsetCommit) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, o := range commits {

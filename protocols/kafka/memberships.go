@@ -12,15 +12,15 @@ import (
 // memberships is where the groups of this node are kept (group.Store): at the node that serves.
 type memberships struct{ srv *Server }
 
-func (m memberships) office(tenure uint64) broker.Office {
-	return broker.Office{Protocol: protocol, Tenure: broker.Tenure{Node: m.srv.cfg.Node, Number: tenure}}
+func (m memberships) office(tenure uint64) broker.FencingToken {
+	return broker.FencingToken{Protocol: protocol, CoordinatorEpoch: broker.CoordinatorEpoch{Node: m.srv.cfg.Node, Number: tenure}}
 }
 
 // Load implements group.Store.
 func (m memberships) Load(ctx context.Context, tenure uint64, key group.Key) ([]byte, group.Error) {
 	ctx, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
-	value, err := m.srv.node.Membership(ctx, m.office(tenure), key.Tenant, key.Group)
+	value, err := m.srv.node.GroupMetadata(ctx, m.office(tenure), key.Tenant, key.Group)
 	if kernel.CodeOf(err) == kernel.CodeCorrupt {
 		return []byte{}, group.OK // there is one, which nobody can read
 	}
@@ -29,7 +29,7 @@ func (m memberships) Load(ctx context.Context, tenure uint64, key group.Key) ([]
 
 // Keep implements group.Store.
 func (m memberships) Keep(ctx context.Context, tenure uint64, key group.Key, value []byte) group.Error {
-	return m.outcome(m.srv.node.KeepMembership(ctx, m.office(tenure), key.Tenant, key.Group, value))
+	return m.outcome(m.srv.node.PutGroupMetadata(ctx, m.office(tenure), key.Tenant, key.Group, value))
 }
 
 // outcome is what an error says about a group.
@@ -68,7 +68,7 @@ func (c *conn) loadAll() error {
 		return err
 	}
 	tenant := c.client.Identity().Tenant
-	names, err := s.node.Memberships(ctx, memberships{s}.office(s.views.tenure().Number), tenant)
+	names, err := s.node.StoredGroups(ctx, memberships{s}.office(s.views.tenure().Number), tenant)
 	if err != nil {
 		return err
 	}

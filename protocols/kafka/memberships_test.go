@@ -109,11 +109,11 @@ func TestMembershipsThatCannotBeTold(t *testing.T) {
 // the groups.
 func TestAMissedTenureLoads(t *testing.T) {
 	n := newFake()
-	n.nodes, n.last = []broker.Tenure{{Node: "3-a", Number: 1}}, 1
+	n.nodes, n.last = []broker.CoordinatorEpoch{{Node: "3-a", Number: 1}}, 1
 	addr, s := start(t, n, twoNodes)
 	p := dial(t, addr)
 	as := settled(t, p, "g")
-	look := func(last uint64, nodes ...broker.Tenure) {
+	look := func(last uint64, nodes ...broker.CoordinatorEpoch) {
 		n.mu.Lock()
 		n.nodes, n.last = nodes, last
 		n.mu.Unlock()
@@ -122,15 +122,15 @@ func TestAMissedTenureLoads(t *testing.T) {
 		}
 	}
 	here := func() bool { _, ok := s.groups.Describe(groupKeyOf("g")); return ok }
-	other := broker.Tenure{Node: "9-z", Number: 2}
-	for other.Node = "9-z"; broker.Coordinator([]broker.Tenure{{Node: "3-a"}, other}, "/", "g").Node != "3-a"; {
+	other := broker.CoordinatorEpoch{Node: "9-z", Number: 2}
+	for other.Node = "9-z"; broker.Coordinator([]broker.CoordinatorEpoch{{Node: "3-a"}, other}, "/", "g").Node != "3-a"; {
 		other.Node += "z"
 	}
-	look(2, broker.Tenure{Node: "3-a", Number: 1}, other)
+	look(2, broker.CoordinatorEpoch{Node: "3-a", Number: 1}, other)
 	if !here() {
 		t.Error("the group has gone though nothing was missed")
 	}
-	look(3, broker.Tenure{Node: "3-a", Number: 1}, other)
+	look(3, broker.CoordinatorEpoch{Node: "3-a", Number: 1}, other)
 	if here() {
 		t.Error("the group is here though a tenure was missed")
 	}

@@ -197,4 +197,4 @@ func (s *sender) paged(st *stream) {
 	st.reserved = 0
 }
 
-var _ kernel.Admitter = (*feed)(nil)
+var _ kernel.FlowController = (*feed)(nil)

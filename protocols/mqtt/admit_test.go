@@ -108,7 +108,7 @@ func TestLargeLiveMessagesWaitForRoom(t *testing.T) {
 		}
 		reader.wantMessage()
 		last := fmt.Sprint("c", clients-1)
-		room := r.member(last, "x").feed.Room()
+		room := r.member(last, "x").feed.Writable()
 		for _, p := range peers[:taken] {
 			p.wantMessage()
 		}

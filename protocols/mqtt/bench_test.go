@@ -42,7 +42,7 @@ func (d *doneAtOnce) ToTopic(_ string, _ *kernel.Record, token uint64) (int, err
 	return 1, nil
 }
 
-func (d *doneAtOnce) ToTopicOnce(_ session, _ uint16, name string, r *kernel.Record, token uint64) (int, error) {
+func (d *doneAtOnce) ToTopicQoS2(_ session, _ uint16, name string, r *kernel.Record, token uint64) (int, error) {
 	return d.ToTopic(name, r, token)
 }
 
@@ -50,11 +50,11 @@ func (d *doneAtOnce) Retain(name string, rec *kernel.Record, token uint64) (int,
 	return d.ToTopic(name, rec, token)
 }
 
-func (d *doneAtOnce) RetainOnce(_ session, _ uint16, name string, rec *kernel.Record, token uint64) (int, error) {
+func (d *doneAtOnce) RetainQoS2(_ session, _ uint16, name string, rec *kernel.Record, token uint64) (int, error) {
 	return d.ToTopic(name, rec, token)
 }
 
-func (d *doneAtOnce) Identified(_ kernel.DedupID, publish func() (int, error)) (int, error) {
+func (d *doneAtOnce) WithDedupID(_ kernel.DedupID, publish func() (int, error)) (int, error) {
 	return publish()
 }
 
@@ -156,9 +156,9 @@ func BenchmarkFanOut(b *testing.B) {
 	r := rec("sensors/room/1/temp", string(make([]byte, 128)), "mq.qos", "0", "content-type", "text/plain", "k", "v")
 	b.ReportAllocs()
 	for b.Loop() {
-		lm := kernel.LiveMessage{Name: "sensors/room/1/temp", Record: &r}
+		lm := kernel.TransientMessage{Name: "sensors/room/1/temp", Record: &r}
 		for _, f := range feeds {
-			f.Live(&lm, 0)
+			f.Offer(&lm, 0)
 		}
 	}
 	b.ReportMetric(float64(b.Elapsed().Nanoseconds())/float64(b.N)/100, "ns/subscriber")

@@ -40,7 +40,7 @@ func TestExpiryByTheClockOfTheProcess(t *testing.T) {
 	m.deliver(t, 1, false, s.records[1])
 	m.commit(t, 1)
 	left(p, 2, false)
-	s.pins = []sessionPin{{Pin: kernel.Pin{PinID: kernel.PinID{Number: 2, Count: 2}, Offset: 1}, Filter: "t"}}
+	s.pins = []sessionPin{{QoS2Delivery: kernel.QoS2Delivery{QoS2ID: kernel.QoS2ID{PacketID: 2, Count: 2}, Offset: 1}, Filter: "t"}}
 	_ = p.c.Close()
 	<-s.detached
 	p = r.durable("a", 10)

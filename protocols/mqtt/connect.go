@@ -167,7 +167,7 @@ func (c *conn) accept(req *wire.ConnectRequest) error {
 		return fault(wire.ServerUnavailable, "the client has given up")
 	}
 	taken := func() { c.end(wire.SessionTakenOver, "session taken over", nil) }
-	attaching := broker.Attaching{ClientID: c.clientID, Clean: req.Clean, Expiry: c.expiry, Numbers: c.acks.unreleased}
+	attaching := broker.AttachRequest{ClientID: c.clientID, Clean: req.Clean, Expiry: c.expiry, PacketIDs: c.acks.unreleased}
 	session, present, err := client.AttachSession(c.ctx, attaching, taken)
 	if err != nil {
 		return err

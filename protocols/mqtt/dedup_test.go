@@ -15,7 +15,7 @@ type idPublisher struct {
 	id kernel.DedupID
 }
 
-func (p *idPublisher) Identified(id kernel.DedupID, publish func() (int, error)) (int, error) {
+func (p *idPublisher) WithDedupID(id kernel.DedupID, publish func() (int, error)) (int, error) {
 	p.id = id
 	return publish()
 }

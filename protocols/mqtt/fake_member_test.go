@@ -37,25 +37,25 @@ func (m *fakeMember) Credit(n int) {
 
 func (m *fakeMember) Settle(o kernel.Outcome, partition int32, first, last int64) {
 	m.mu.Lock()
-	m.settled = append(m.settled, settlement{refuse: o == kernel.Refuse, partition: partition, first: first, last: last})
+	m.settled = append(m.settled, settlement{refuse: o == kernel.Reject, partition: partition, first: first, last: last})
 	m.mu.Unlock()
 	m.note()
 }
 
-func (m *fakeMember) act(what string, id kernel.PinID, offset int64) {
+func (m *fakeMember) act(what string, id kernel.QoS2ID, offset int64) {
 	m.mu.Lock()
-	m.acts = append(m.acts, fmt.Sprintf("%s %d@%d", what, id.Number, offset))
+	m.acts = append(m.acts, fmt.Sprintf("%s %d@%d", what, id.PacketID, offset))
 	m.mu.Unlock()
 	m.note()
 }
 
-func (m *fakeMember) Pin(id kernel.PinID, _ int32, offset int64)    { m.act("pin", id, offset) }
-func (m *fakeMember) Take(id kernel.PinID, _ int32, offset int64)   { m.act("take", id, offset) }
-func (m *fakeMember) Refuse(id kernel.PinID, _ int32, offset int64) { m.act("refuse", id, offset) }
-func (m *fakeMember) Unpin(id kernel.PinID)                         { m.act("unpin", id, -1) }
+func (m *fakeMember) BindQoS2(id kernel.QoS2ID, _ int32, offset int64)   { m.act("pin", id, offset) }
+func (m *fakeMember) AcceptQoS2(id kernel.QoS2ID, _ int32, offset int64) { m.act("take", id, offset) }
+func (m *fakeMember) RejectQoS2(id kernel.QoS2ID, _ int32, offset int64) { m.act("refuse", id, offset) }
+func (m *fakeMember) CompleteQoS2(id kernel.QoS2ID)                      { m.act("unpin", id, -1) }
 
-// Hold takes what Read would find.
-func (m *fakeMember) Hold(places []kernel.Place) []bool {
+// Reacquire takes what Read would find.
+func (m *fakeMember) Reacquire(places []kernel.RecordID) []bool {
 	held := make([]bool, len(places))
 	for i, p := range places {
 		_, held[i] = m.session.records[p.Offset]
@@ -63,7 +63,7 @@ func (m *fakeMember) Hold(places []kernel.Place) []bool {
 	return held
 }
 
-func (m *fakeMember) Read(p kernel.Place, fn func(*kernel.View)) (bool, error) {
+func (m *fakeMember) Read(p kernel.RecordID, fn func(*kernel.View)) (bool, error) {
 	r, ok := m.session.records[p.Offset]
 	if ok {
 		var b record.Builder

@@ -104,23 +104,23 @@ func (s *fakeSession) Release(numbers []uint16, done func([]uint16, error)) {
 	done(unknown, nil)
 }
 
-func (s *fakeSession) Pins(context.Context) ([]sessionPin, error) {
+func (s *fakeSession) QoS2Deliveries(context.Context) ([]sessionPin, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return slices.Clone(s.pins), nil
 }
 
-func (s *fakeSession) Unpin(id kernel.PinID) {
+func (s *fakeSession) CompleteQoS2(id kernel.QoS2ID) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.pins = slices.DeleteFunc(s.pins, func(p sessionPin) bool { return p.PinID == id })
+	s.pins = slices.DeleteFunc(s.pins, func(p sessionPin) bool { return p.QoS2ID == id })
 }
 
-func (s *fakeSession) PinNumber(id kernel.PinID, done kernel.Completion) error {
+func (s *fakeSession) ReservePacketID(id kernel.QoS2ID, done kernel.Completion) error {
 	s.mu.Lock()
-	s.pins = append(s.pins, sessionPin{Pin: kernel.Pin{PinID: id, Taken: true}})
+	s.pins = append(s.pins, sessionPin{QoS2Delivery: kernel.QoS2Delivery{QoS2ID: id, Received: true}})
 	s.mu.Unlock()
-	done.Completed(uint64(id.Number), kernel.Result{})
+	done.Completed(uint64(id.PacketID), kernel.Result{})
 	done.Flush()
 	return nil
 }
@@ -138,9 +138,9 @@ func (s *fakeSession) RetainedAgain(name string, version uint64) (kernel.Record,
 	return kernel.Record{}, false, nil
 }
 
-func (s *fakeSession) Keep(b []byte) { s.kept = b }
+func (s *fakeSession) SetResumeState(b []byte) { s.kept = b }
 
-func (s *fakeSession) Kept() ([]byte, error) { return s.kept, nil }
+func (s *fakeSession) TakeResumeState() ([]byte, error) { return s.kept, nil }
 
 func (s *fakeSession) Detach(expiry time.Duration) {
 	s.node.mu.Lock()

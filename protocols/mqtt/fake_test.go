@@ -113,7 +113,7 @@ func (c *fakeClient) Publisher(done kernel.Completion) publisher {
 	return &fakePublisher{client: c, done: done}
 }
 
-func (c *fakeClient) AttachSession(_ context.Context, a broker.Attaching, taken func()) (session, bool, error) {
+func (c *fakeClient) AttachSession(_ context.Context, a broker.AttachRequest, taken func()) (session, bool, error) {
 	id, clean, expiry := a.ClientID, a.Clean, a.Expiry
 	n := c.node
 	n.mu.Lock()
@@ -155,11 +155,11 @@ func (p *fakePublisher) Retain(name string, r *kernel.Record, token uint64) (int
 	return p.publish(name, r, token, true)
 }
 
-func (p *fakePublisher) RetainOnce(s session, number uint16, name string, r *kernel.Record, token uint64) (int, error) {
-	return p.ToTopicOnce(s, number, name, r, token)
+func (p *fakePublisher) RetainQoS2(s session, number uint16, name string, r *kernel.Record, token uint64) (int, error) {
+	return p.ToTopicQoS2(s, number, name, r, token)
 }
 
-func (p *fakePublisher) Identified(_ kernel.DedupID, publish func() (int, error)) (int, error) {
+func (p *fakePublisher) WithDedupID(_ kernel.DedupID, publish func() (int, error)) (int, error) {
 	return publish()
 }
 
@@ -184,7 +184,7 @@ func (p *fakePublisher) publish(name string, r *kernel.Record, token uint64, kep
 	return 1, nil
 }
 
-func (p *fakePublisher) ToTopicOnce(s session, number uint16, name string, r *kernel.Record, token uint64) (int, error) {
+func (p *fakePublisher) ToTopicQoS2(s session, number uint16, name string, r *kernel.Record, token uint64) (int, error) {
 	fs := s.(*fakeSession)
 	fs.mu.Lock()
 	again := fs.numbers[number]

@@ -79,8 +79,8 @@ func (f *feed) Ended(reason error) {
 	f.conn.end(code, "subscription "+f.filter+" ended: "+explain(reason), reason)
 }
 
-// Live implements kernel.LiveSubscriber.
-func (f *feed) Live(m *kernel.LiveMessage, _ uint64) bool {
+// Offer implements kernel.LiveSubscriber.
+func (f *feed) Offer(m *kernel.TransientMessage, _ uint64) bool {
 	if f.noLocal && m.Origin == f.conn.client.ID() {
 		return true
 	}
@@ -97,8 +97,8 @@ func (f *feed) Live(m *kernel.LiveMessage, _ uint64) bool {
 	return s.live(f, m)
 }
 
-// Room implements kernel.LiveSubscriber.
-func (f *feed) Room() <-chan struct{} {
+// Writable implements kernel.LiveSubscriber.
+func (f *feed) Writable() <-chan struct{} {
 	s := &f.conn.out
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -26,7 +26,7 @@ const (
 func (s *sender) pin(f *feed, id uint16, fr frame, expires int64) {
 	s.holdBack(id, fr, expires)
 	e := s.win.at(id)
-	f.member.Pin(e.pinID(), e.partition, e.offset)
+	f.member.BindQoS2(e.pinID(), e.partition, e.offset)
 }
 
 // holdBack keeps a frame until its pin is noted.
@@ -40,8 +40,8 @@ func (s *sender) holdBack(id uint16, fr frame, expires int64) {
 	s.pinBytes += len(fr.bytes)
 }
 
-// Pinned implements kernel.Pinner: the PUBLISH packets go out.
-func (f *feed) Pinned(numbers []uint16, err error) {
+// Bound implements kernel.Pinner: the PUBLISH packets go out.
+func (f *feed) Bound(numbers []uint16, err error) {
 	now := kernel.Millis()
 	s := &f.conn.out
 	s.mu.Lock()
@@ -66,8 +66,8 @@ func (f *feed) Pinned(numbers []uint16, err error) {
 	}
 }
 
-// Taken implements kernel.Pinner: the PUBRELs go out.
-func (f *feed) Taken(numbers []uint16, err error) {
+// Received implements kernel.Pinner: the PUBRELs go out.
+func (f *feed) Received(numbers []uint16, err error) {
 	if err != nil {
 		f.conn.end(reasonOf(err), "a delivery could not be settled", err)
 		return
@@ -128,12 +128,12 @@ func (c *conn) took(d *slot, refused bool) {
 	m := d.feed.member
 	switch {
 	case m == nil && d.pinned && refused:
-		c.session.Unpin(d.pinID())
+		c.session.CompleteQoS2(d.pinID())
 	case m == nil, !d.pinned: // fed from memory, or retained, or settled
 	case refused:
-		m.Refuse(d.pinID(), d.partition, d.offset)
+		m.RejectQoS2(d.pinID(), d.partition, d.offset)
 	default:
-		m.Take(d.pinID(), d.partition, d.offset)
+		m.AcceptQoS2(d.pinID(), d.partition, d.offset)
 	}
 	if refused {
 		c.freed()
@@ -159,9 +159,9 @@ func (c *conn) pubcomp(body []byte) error {
 	switch {
 	case !d.pinned:
 	case d.feed == nil, d.feed.member == nil:
-		c.session.Unpin(d.pinID())
+		c.session.CompleteQoS2(d.pinID())
 	default:
-		d.feed.member.Unpin(d.pinID())
+		d.feed.member.CompleteQoS2(d.pinID())
 	}
 	c.freed()
 	return nil
@@ -177,4 +177,4 @@ func (c *conn) freed() {
 	}
 }
 
-func (s *slot) pinID() kernel.PinID { return kernel.PinID{Number: s.id, Count: s.count} }
+func (s *slot) pinID() kernel.QoS2ID { return kernel.QoS2ID{PacketID: s.id, Count: s.count} }

@@ -34,10 +34,10 @@ func (m *fakeMember) commit(t testing.TB, n int) {
 		}
 	}
 	if len(pinned) > 0 {
-		m.feed.Pinned(pinned, nil)
+		m.feed.Bound(pinned, nil)
 	}
 	if len(taken) > 0 {
-		m.feed.Taken(taken, nil)
+		m.feed.Received(taken, nil)
 	}
 }
 
@@ -114,7 +114,7 @@ func TestQoS2InMemory(t *testing.T) {
 		m.wait(t, "it is settled", func() bool { return slices.Equal(m.settled, []settlement{{first: 5, last: 5}}) })
 		p.ack(wire.Pubcomp, 1, wire.Success)
 		live := rec("u", "live", "mq.qos", "2")
-		r.member("a", "u").feed.Live(&kernel.LiveMessage{Name: "u", Record: &live}, 0)
+		r.member("a", "u").feed.Offer(&kernel.TransientMessage{Name: "u", Record: &live}, 0)
 		p.wantPublish("live", 2, 2, false)
 		p.ack(wire.Pubrec, 2, wire.Success)
 		p.wantAck(wire.Pubrel, 2, wire.Success)
@@ -174,9 +174,9 @@ func TestResume(t *testing.T) {
 	p.wantAck(wire.Pubrel, 4, wire.Success)
 	delete(s.records, 2) // settled
 	s.pins = []sessionPin{
-		{Pin: kernel.Pin{PinID: kernel.PinID{Number: 2, Count: 2}, Offset: 1}, Filter: "t"},
-		{Pin: kernel.Pin{PinID: kernel.PinID{Number: 4, Count: 4}, Offset: 3, Taken: true}, Filter: "t"},
-		{Pin: kernel.Pin{PinID: kernel.PinID{Number: 77, Count: 6}, Offset: 9}}, // its group has gone
+		{QoS2Delivery: kernel.QoS2Delivery{QoS2ID: kernel.QoS2ID{PacketID: 2, Count: 2}, Offset: 1}, Filter: "t"},
+		{QoS2Delivery: kernel.QoS2Delivery{QoS2ID: kernel.QoS2ID{PacketID: 4, Count: 4}, Offset: 3, Received: true}, Filter: "t"},
+		{QoS2Delivery: kernel.QoS2Delivery{QoS2ID: kernel.QoS2ID{PacketID: 77, Count: 6}, Offset: 9}}, // its group has gone
 	}
 	req := v5("a")
 	req.SessionExpiry, req.ReceiveMaximum = 1000, 4

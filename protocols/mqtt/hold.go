@@ -150,19 +150,19 @@ var errNobody error = edge.ErrUnlinked
 
 // Holding implements kernel.Holder: what is on its way to the client, or was
 // acknowledged by it and not handed on.
-func (f *feed) Holding() []kernel.Place {
+func (f *feed) Holding() []kernel.RecordID {
 	s := &f.conn.out
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	var places []kernel.Place
+	var places []kernel.RecordID
 	for i := range s.win.slots {
 		if e := &s.win.slots[i]; e.feed == f && e.id != 0 && !e.pinned && (e.stage == sent || e.stage == due) {
-			places = append(places, kernel.Place{Partition: e.partition, Offset: e.offset})
+			places = append(places, kernel.RecordID{Partition: e.partition, Offset: e.offset})
 		}
 	}
 	for _, p := range s.win.parked[s.win.parkedHead:] {
 		if p.feed == f {
-			places = append(places, kernel.Place{Partition: p.partition, Offset: p.offset})
+			places = append(places, kernel.RecordID{Partition: p.partition, Offset: p.offset})
 		}
 	}
 	runs := append(s.settles[:len(s.settles):len(s.settles)], s.acked)
@@ -171,20 +171,20 @@ func (f *feed) Holding() []kernel.Place {
 			continue
 		}
 		for o := r.first; o <= r.last; o++ {
-			places = append(places, kernel.Place{Partition: r.partition, Offset: o})
+			places = append(places, kernel.RecordID{Partition: r.partition, Offset: o})
 		}
 	}
 	return places
 }
 
 // Lost implements kernel.Holder: what has not gone out is not sent.
-func (f *feed) Lost(places []kernel.Place) {
-	lost := make(map[kernel.Place]struct{}, len(places))
+func (f *feed) Lost(places []kernel.RecordID) {
+	lost := make(map[kernel.RecordID]struct{}, len(places))
 	for _, p := range places {
 		lost[p] = struct{}{}
 	}
 	is := func(partition int32, offset int64) bool {
-		_, ok := lost[kernel.Place{Partition: partition, Offset: offset}]
+		_, ok := lost[kernel.RecordID{Partition: partition, Offset: offset}]
 		return ok
 	}
 	s := &f.conn.out

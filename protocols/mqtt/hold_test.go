@@ -12,7 +12,7 @@ import (
 	"github.com/trivium-mq/trivium/protocols/mqtt/wire"
 )
 
-func offsets(places []kernel.Place) (out []int64) {
+func offsets(places []kernel.RecordID) (out []int64) {
 	for _, p := range places {
 		out = append(out, p.Offset)
 	}
@@ -46,7 +46,7 @@ func TestHolding(t *testing.T) {
 	if got := two.feed.Holding(); len(got) != 0 {
 		t.Errorf("it holds %v", got)
 	}
-	two.feed.Lost([]kernel.Place{{Offset: 20}})
+	two.feed.Lost([]kernel.RecordID{{Offset: 20}})
 	two.commit(t, 2)
 	if m := p.wantMessage(); string(m.Payload) != "4" {
 		t.Errorf("got %q", m.Payload)

@@ -27,7 +27,7 @@ type client interface {
 	ID() kernel.ConnectionID
 	Counters() *broker.Counters
 	Publisher(done kernel.Completion) publisher
-	AttachSession(ctx context.Context, a broker.Attaching, taken func()) (session, bool, error)
+	AttachSession(ctx context.Context, a broker.AttachRequest, taken func()) (session, bool, error)
 	// Linked reports whether somebody serves it. The function given to WatchAlarms is
 	// told when that changes.
 	Linked() bool
@@ -44,7 +44,7 @@ type publisher interface {
 // What a connection has of its session.
 type (
 	session    = edge.Session
-	sessionPin = broker.SessionPin
+	sessionPin = broker.SessionDelivery
 	subscribed = edge.Subscribed
 	member     = edge.SessionMember
 	cursor     = edge.Cursor

@@ -7,7 +7,7 @@ import (
 
 // shared holds the encoded forms of one live message, so that many subscribers
 // cost one encoding for each (version, QoS, retain, identifier). It is kept in
-// LiveMessage.Frame. The first subscriber encodes straight into its buffer:
+// TransientMessage.Frame. The first subscriber encodes straight into its buffer:
 // most messages have one.
 type shared struct {
 	qos     byte
@@ -24,12 +24,12 @@ type form struct {
 	frame
 }
 
-// seenOnce stands in LiveMessage.Frame after the first subscriber.
+// seenOnce stands in TransientMessage.Frame after the first subscriber.
 var seenOnce = new(shared)
 
 // live takes a message for a session-less subscription. It returns false when
 // a QoS 1 message finds the buffer full; QoS 0 messages are dropped then.
-func (s *sender) live(f *feed, lm *kernel.LiveMessage) bool {
+func (s *sender) live(f *feed, lm *kernel.TransientMessage) bool {
 	now := lm.Record.Timestamp
 	sh, _ := lm.Frame.(*shared)
 	if sh == nil {
@@ -65,7 +65,7 @@ func (s *sender) live(f *feed, lm *kernel.LiveMessage) bool {
 	return true
 }
 
-func (s *sender) liveFirst(f *feed, lm *kernel.LiveMessage) bool {
+func (s *sender) liveFirst(f *feed, lm *kernel.TransientMessage) bool {
 	m := &s.msg
 	m.fromRecord(lm.Record, lm.Name, s.version == wire.V5)
 	fr := s.frameOf(f, m)
@@ -97,7 +97,7 @@ func (s *sender) liveFirst(f *feed, lm *kernel.LiveMessage) bool {
 }
 
 // share takes the message apart for sharing.
-func (s *sender) share(lm *kernel.LiveMessage) *shared {
+func (s *sender) share(lm *kernel.TransientMessage) *shared {
 	m := &s.msg
 	m.fromRecord(lm.Record, lm.Name, false)
 	return &shared{qos: m.qos, retain: m.retain, expires: m.expires}
@@ -105,7 +105,7 @@ func (s *sender) share(lm *kernel.LiveMessage) *shared {
 
 // form returns the encoded form for a feed, encoding it if it is the first to
 // need it.
-func (s *sender) form(sh *shared, f *feed, lm *kernel.LiveMessage) *form {
+func (s *sender) form(sh *shared, f *feed, lm *kernel.TransientMessage) *form {
 	want := form{version: s.version, qos: min(f.qos, sh.qos), retain: sh.retain && f.asRetained}
 	if s.version == wire.V5 {
 		want.identifier = f.identifier

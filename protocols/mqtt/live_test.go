@@ -10,10 +10,10 @@ import (
 	"github.com/trivium-mq/trivium/protocols/mqtt/wire"
 )
 
-func live(t *testing.T, r *rig, id, filter string, origin kernel.ConnectionID, rc kernel.Record) (*kernel.LiveMessage, bool) {
+func live(t *testing.T, r *rig, id, filter string, origin kernel.ConnectionID, rc kernel.Record) (*kernel.TransientMessage, bool) {
 	t.Helper()
-	lm := &kernel.LiveMessage{Name: string(rc.Key), Record: &rc, Origin: origin}
-	return lm, r.member(id, filter).feed.Live(lm, 0)
+	lm := &kernel.TransientMessage{Name: string(rc.Key), Record: &rc, Origin: origin}
+	return lm, r.member(id, filter).feed.Offer(lm, 0)
 }
 
 func TestLive(t *testing.T) {
@@ -56,9 +56,9 @@ func TestLiveShared(t *testing.T) {
 	}
 	for range 3 {
 		rc := rec("x", "hello", "mq.qos", "1", "k", "v", "mq.expires-at", fmt.Sprint(time.Now().UnixMilli()+5000))
-		lm := &kernel.LiveMessage{Name: "x", Record: &rc}
+		lm := &kernel.TransientMessage{Name: "x", Record: &rc}
 		for i := range peers {
-			if !r.member(fmt.Sprint(i), "x").feed.Live(lm, 0) {
+			if !r.member(fmt.Sprint(i), "x").feed.Offer(lm, 0) {
 				t.Fatal("not taken")
 			}
 		}
@@ -120,7 +120,7 @@ func TestLiveSlow(t *testing.T) {
 	if taken < 50 || taken > 130 {
 		t.Errorf("%d taken", taken)
 	}
-	room := r.member("a", "x").feed.Room()
+	room := r.member("a", "x").feed.Writable()
 	select {
 	case <-room:
 		t.Error("room at once")

@@ -57,7 +57,7 @@ func (s *sender) settleRun() {
 	}
 	outcome := kernel.Accept
 	if r.refuse {
-		outcome = kernel.Refuse
+		outcome = kernel.Reject
 	}
 	r.feed.member.Settle(outcome, r.partition, r.first, r.last)
 	*r = settlement{}

@@ -110,7 +110,7 @@ func (c *conn) sendNow(topic string, m *wire.Message, token uint64) (matched int
 	if len(c.in.id) == 0 {
 		return c.hand(topic, m, token)
 	}
-	return c.publisher.Identified(kernel.NewDedupID(c.in.id), func() (int, error) { return c.hand(topic, m, token) })
+	return c.publisher.WithDedupID(kernel.NewDedupID(c.in.id), func() (int, error) { return c.hand(topic, m, token) })
 }
 
 // hand hands it to the kernel.
@@ -119,9 +119,9 @@ func (c *conn) hand(topic string, m *wire.Message, token uint64) (matched int, e
 	case reservedTopic(topic):
 		return 0, kernel.Errorf(kernel.CodeInvalidName, "topic", topic, "the name is reserved")
 	case m.QoS == 2 && m.Retain:
-		return c.publisher.RetainOnce(c.session, m.ID, topic, &c.in.rec, token)
+		return c.publisher.RetainQoS2(c.session, m.ID, topic, &c.in.rec, token)
 	case m.QoS == 2:
-		return c.publisher.ToTopicOnce(c.session, m.ID, topic, &c.in.rec, token)
+		return c.publisher.ToTopicQoS2(c.session, m.ID, topic, &c.in.rec, token)
 	case m.QoS == 1 && c.acks.inUse(m.ID):
 		return 0, errInUse
 	case m.Retain:

@@ -32,7 +32,7 @@ func (c *conn) keep() {
 		}
 	}
 	s.mu.Unlock()
-	c.session.Keep(k.append(nil))
+	c.session.SetResumeState(k.append(nil))
 }
 
 // abandon refuses the QoS 2 deliveries of a session that ends with its connection and
@@ -59,7 +59,7 @@ func (c *conn) abandon() {
 // again what it had under way. A subscription that cannot be attached (its queue has
 // been deleted, permission withdrawn) is left out; it stays in the session.
 func (c *conn) resume() error {
-	pins, err := c.session.Pins(c.ctx)
+	pins, err := c.session.QoS2Deliveries(c.ctx)
 	if err != nil {
 		return err
 	}
@@ -80,7 +80,7 @@ func (c *conn) resume() error {
 		return err
 	}
 	for _, p := range pins {
-		if !slices.ContainsFunc(slots, func(d slot) bool { return d.id == p.Number }) {
+		if !slices.ContainsFunc(slots, func(d slot) bool { return d.id == p.PacketID }) {
 			slots = append(slots, c.pinned(p))
 		}
 	}
@@ -107,7 +107,7 @@ func (c *conn) resume() error {
 // hold gets back the QoS 1 deliveries that the connection before has left, as far as
 // nobody else has got them, and those of what is retained.
 func (c *conn) hold(pins []sessionPin) (slots []slot, err error) {
-	text, err := c.session.Kept()
+	text, err := c.session.TakeResumeState()
 	if err != nil {
 		return nil, err
 	}
@@ -129,11 +129,11 @@ func (c *conn) hold(pins []sessionPin) (slots []slot, err error) {
 		}
 	}
 	for f, list := range byFeed {
-		places := make([]kernel.Place, len(list))
+		places := make([]kernel.RecordID, len(list))
 		for i, d := range list {
-			places[i] = kernel.Place{Partition: d.partition, Offset: d.offset}
+			places[i] = kernel.RecordID{Partition: d.partition, Offset: d.offset}
 		}
-		for i, held := range f.member.Hold(places) {
+		for i, held := range f.member.Reacquire(places) {
 			if d := list[i]; held {
 				d.feed, d.stage = f, due
 				slots = append(slots, d)
@@ -147,10 +147,10 @@ func (c *conn) hold(pins []sessionPin) (slots []slot, err error) {
 // to be sent any more: PUBREL ends it, whether the client has the message or not.
 func (c *conn) pinned(p sessionPin) slot {
 	d := slot{
-		feed: c.feeds[p.Filter], id: p.Number, count: p.Count, qos: 2, pinned: true,
+		feed: c.feeds[p.Filter], id: p.PacketID, count: p.Count, qos: 2, pinned: true,
 		partition: p.Partition, offset: p.Offset, stage: due,
 	}
-	if p.Taken || p.Filter == "" || d.feed == nil || d.feed.member == nil {
+	if p.Received || p.Filter == "" || d.feed == nil || d.feed.member == nil {
 		d.stage = taken
 	}
 	if d.feed != nil && d.feed.member == nil {
@@ -182,7 +182,7 @@ func (c *conn) resend() {
 			continue
 		}
 		wait := false
-		ok, err := d.feed.member.Read(kernel.Place{Partition: d.partition, Offset: d.offset}, func(v *kernel.View) {
+		ok, err := d.feed.member.Read(kernel.RecordID{Partition: d.partition, Offset: d.offset}, func(v *kernel.View) {
 			wait = !s.again(&d, v)
 		})
 		switch {
@@ -269,5 +269,5 @@ func (s *sender) skip(d *slot) {
 		return
 	}
 	s.win.at(d.id).stage = taking
-	d.feed.member.Take(d.pinID(), d.partition, d.offset)
+	d.feed.member.AcceptQoS2(d.pinID(), d.partition, d.offset)
 }

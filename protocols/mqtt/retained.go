@@ -27,7 +27,7 @@ type stream struct {
 	page   []kernel.Retained // read, from at on not sent
 	at     int
 	more   bool
-	pins   []kernel.PinID // of QoS 2 deliveries, to be noted when sender.mu is free
+	pins   []kernel.QoS2ID // of QoS 2 deliveries, to be noted when sender.mu is free
 	// reserved are the bytes booked for the large ones in page.
 	reserved int
 }

@@ -31,7 +31,7 @@ func (w *window) keep(id uint16, r *kernel.Retained) {
 // pinNumbers has the identifiers of QoS 2 deliveries noted that wait for it.
 func (c *conn) pinNumbers(st *stream) error {
 	for _, id := range st.pins {
-		if err := c.session.PinNumber(id, numbered{st.feed}); err != nil {
+		if err := c.session.ReservePacketID(id, numbered{st.feed}); err != nil {
 			return err
 		}
 	}
@@ -44,7 +44,7 @@ type numbered struct{ *feed }
 
 // Completed implements kernel.Completion.
 func (n numbered) Completed(token uint64, res kernel.Result) {
-	n.Pinned([]uint16{uint16(token)}, res.Err)
+	n.Bound([]uint16{uint16(token)}, res.Err)
 }
 
 // Flush implements kernel.Completion.
@@ -73,7 +73,7 @@ func (k *keptRetained) slotOf(c *conn) slot {
 func (k *remains) hold(c *conn, pins []sessionPin) (slots []slot) {
 	counts := make(map[uint16]uint64)
 	for _, p := range pins {
-		counts[p.Number] = p.Count
+		counts[p.PacketID] = p.Count
 	}
 	for i := range k.retained {
 		r := &k.retained[i]

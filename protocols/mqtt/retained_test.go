@@ -236,7 +236,7 @@ func TestRetainedOvertaken(t *testing.T) {
 	p.subscribe(wire.Filter{Name: "#", QoS: 1})
 	first := p.wantMessage()
 	fresh := kept("c", "new", "1").Record
-	r.member("c", "#").feed.Live(&kernel.LiveMessage{Name: "c", Record: &fresh}, 0) // waits for the window
+	r.member("c", "#").feed.Offer(&kernel.TransientMessage{Name: "c", Record: &fresh}, 0) // waits for the window
 	var got []string
 	for id := first.ID; len(got) < 3; {
 		p.send(ackPacket(wire.V5, id))

@@ -132,7 +132,7 @@ func (n *process) reach(ctx context.Context, leader string) {
 // lasting has all that goes to a node end with ctx: it may hang, and nothing else would
 // break what leads there.
 type lasting struct {
-	*broker.Node
+	*broker.Supervisor
 	ctx context.Context
 }
 
@@ -141,7 +141,7 @@ func (l lasting) OpenClient(ctx context.Context, raftID string) (forward.Stream,
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer context.AfterFunc(l.ctx, cancel)()
-	s, err := l.Node.OpenClient(ctx, raftID)
+	s, err := l.Supervisor.OpenClient(ctx, raftID)
 	if err != nil {
 		return nil, err
 	}
@@ -153,7 +153,7 @@ func (l lasting) CallLogin(ctx context.Context, raftID string, req []byte) ([]by
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer context.AfterFunc(l.ctx, cancel)()
-	answer, err := l.Node.CallLogin(ctx, raftID, req)
+	answer, err := l.Supervisor.CallLogin(ctx, raftID, req)
 	if err != nil && l.ctx.Err() != nil { // that is no refusal: the next one is asked
 		return nil, kernel.Errorf(kernel.CodeUnavailable, "", "", "the node that was asked serves no more")
 	}

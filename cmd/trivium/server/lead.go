@@ -80,7 +80,7 @@ func (n *process) leadOnce(first chan<- error) error {
 // hand it passes the leadership on to another node.
 func (n *process) endService(ctx context.Context, hand bool) error {
 	if s := n.edge.get(); s != nil {
-		s.broker.Retire() // before the clients of this node leave it
+		s.broker.BeginDrain() // before the clients of this node leave it
 	}
 	s := n.edge.take()
 	if s == nil {

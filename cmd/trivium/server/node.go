@@ -41,7 +41,7 @@ type process struct {
 	config   *config.Config
 	memory   config.Memory // its shares worked out
 	log      zerolog.Logger
-	replicas *broker.Node
+	replicas *broker.Supervisor
 	sockets  *sockets
 	fronts   []front
 	registry *prometheus.Registry
@@ -85,7 +85,7 @@ func openNode(ctx context.Context, loaded *config.Loaded, memory int64, log zero
 		&frontMetrics{n.fronts, n.sockets.certificates})
 	n.gate = n.newGate()
 	n.acceptFronts("http") // a node that waits to be let in is alive, and not ready
-	n.replicas, err = broker.OpenNode(ctx, broker.Config{
+	n.replicas, err = broker.NewSupervisor(ctx, broker.Config{
 		Limits:  n.limits(memory),
 		DataDir: c.Node.Data, NodeID: strconv.Itoa(c.Node.ID), Version: Version, Logger: log,
 		Registerer: n.registry, Cluster: n.cluster(loaded.Several()), Settings: c.Settings(), Tables: amqp.Tables{},

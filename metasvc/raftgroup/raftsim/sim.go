@@ -115,5 +115,7 @@ func (s *Sim) CheckpointMeta(index uint64) (checkpoint.Meta, error) {
 	return checkpoint.Meta{Index: index, Term: term, Configuration: simConfiguration, ConfigurationIndex: 1}, nil
 }
 
-// Cut is as Group.Cut.
-func (s *Sim) Cut(index uint64) error { return raftgroup.TruncatePrefix(s.log, index, s.keep) }
+// TruncatePrefix is as Group.Cut.
+func (s *Sim) TruncatePrefix(index uint64) error {
+	return raftgroup.TruncatePrefix(s.log, index, s.keep)
+}

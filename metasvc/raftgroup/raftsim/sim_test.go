@@ -76,7 +76,7 @@ func simLife(rng *rand.Rand, disk *vfstest.MemFS, confirmed map[string]bool) (le
 			err = store.Write(meta, func(w io.Writer) error { _, err := w.Write(state); return err })
 		}
 		if err == nil {
-			err = s.Cut(index)
+			err = s.TruncatePrefix(index)
 		}
 		if err != nil {
 			return left, err

@@ -147,7 +147,7 @@ func (w *simWorld) checkpoint(n *simTally) {
 		err = n.store.Write(meta, func(w io.Writer) error { _, err := w.Write(state); return err })
 	}
 	if err == nil {
-		err = n.node.Cut(index)
+		err = n.node.TruncatePrefix(index)
 	}
 	if err != nil && n.left == nil {
 		w.err = err

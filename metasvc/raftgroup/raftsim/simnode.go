@@ -396,8 +396,8 @@ func (n *SimNode) CheckpointMeta(index uint64) (checkpoint.Meta, error) {
 	return checkpoint.Meta{Index: index, Term: term, Configuration: n.net.configuration(), ConfigurationIndex: 1}, nil
 }
 
-// Cut is as Group's.
-func (n *SimNode) Cut(index uint64) error {
+// TruncatePrefix is as Group's.
+func (n *SimNode) TruncatePrefix(index uint64) error {
 	return raftgroup.TruncatePrefix(n.cfg.Log, index, n.cfg.KeepBytes)
 }
 

@@ -153,11 +153,13 @@ func (d *Decoder) DedupID() (id kernel.DedupID) {
 func (d *Decoder) PacketID() uint16 { return uint16(d.Int(1<<16 - 1)) }
 
 // once reads what appendOnceSection wrote after the kind byte.
-func (d *Decoder) once() kernel.Once {
-	return kernel.Once{Session: d.String(), Number: d.PacketID(), Count: d.Uvarint()}
+func (d *Decoder) once() kernel.IdempotencyKey {
+	return kernel.IdempotencyKey{Session: d.String(), PacketID: d.PacketID(), Count: d.Uvarint()}
 }
 
-func (d *Decoder) PinID() kernel.PinID { return kernel.PinID{Number: d.PacketID(), Count: d.Uvarint()} }
+func (d *Decoder) PinID() kernel.QoS2ID {
+	return kernel.QoS2ID{PacketID: d.PacketID(), Count: d.Uvarint()}
+}
 
 // cutOff makes the end of the bytes a matter of the format.
 func Truncated(err error) error {

@@ -76,13 +76,13 @@ func AppendCommandSection(dst, body []byte) []byte {
 // aliases the entry, and Targets the Reader's buffer.
 type Section struct {
 	Kind      byte
-	Targets   []PartitionID // batch
-	Group     GroupID       // settlement
-	Partition PartitionID   // settlement, trim
-	Start     int64         // trim
-	Once      kernel.Once   // once, id
-	Body      []byte        // batch, settlement, command
-	Off       int           // position of body in the entry
+	Targets   []PartitionID         // batch
+	Group     GroupID               // settlement
+	Partition PartitionID           // settlement, trim
+	Start     int64                 // trim
+	Once      kernel.IdempotencyKey // once, id
+	Body      []byte                // batch, settlement, command
+	Off       int                   // position of body in the entry
 }
 
 // entryReader walks the sections of an entry.
@@ -154,8 +154,8 @@ func AppendIDSection(dst []byte, id kernel.DedupID) []byte {
 const IDSize = 1 + len(kernel.DedupID{})
 
 // appendOnceSection says which use of a number the batch that follows is.
-func AppendOnceSection(dst []byte, o *kernel.Once) []byte {
+func AppendOnceSection(dst []byte, o *kernel.IdempotencyKey) []byte {
 	dst = AppendString(append(dst, SectionOnce), o.Session)
-	dst = binary.AppendUvarint(dst, uint64(o.Number))
+	dst = binary.AppendUvarint(dst, uint64(o.PacketID))
 	return binary.AppendUvarint(dst, o.Count)
 }
