@@ -4,11 +4,14 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+
+	"github.com/trivium-mq/trivium/integration/slow"
 )
 
 // TestDeathsAreBounded: what is remembered of a record's deaths is bounded, and a
 // circle that is too long to be remembered is one all the same.
 func TestDeathsAreBounded(t *testing.T) {
+	slow.Skip(t)
 	for _, name := range []string{"q%d", strings.Repeat("n", 200) + "%d"} {
 		var list []Death
 		die := func(i int, reason DeathReason) {

@@ -11,6 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/trivium-mq/trivium/integration/harness"
+	"github.com/trivium-mq/trivium/integration/slow"
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/access"
 	"github.com/trivium-mq/trivium/kernel/broker"
@@ -217,6 +218,7 @@ func TestRestart(t *testing.T) {
 
 // TestAdmin: the administrator of the configuration takes guest's place.
 func TestAdmin(t *testing.T) {
+	slow.Skip(t)
 	dir := t.TempDir()
 	admin := access.Admin{User: "root", Password: "secret"}
 	set := func(cfg *broker.Config) { cfg.Admin = admin }

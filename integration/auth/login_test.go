@@ -162,6 +162,7 @@ c.channel(); c.close(); print("ok")`
 // TestCertificates: a client certificate is the user: with EXTERNAL in AMQP,
 // without credentials in MQTT and Kafka.
 func TestCertificates(t *testing.T) {
+	slow.Skip(t)
 	a := harness.NewAuthority(t)
 	b, at := harness.StartSecure(t, a, "--tls-client-auth", "request", "--access-anonymous=false")
 	trivium := func(args ...string) {
@@ -221,6 +222,7 @@ func TestCertificates(t *testing.T) {
 // TestAdministratorOfConfiguration: by flag, variable and file, with what
 // hash-password prints; then there is no guest.
 func TestAdministratorOfConfiguration(t *testing.T) {
+	slow.Skip(t)
 	password := filepath.Join(t.TempDir(), "password")
 	must(t, os.WriteFile(password, []byte("hidden\n"), 0o600))
 	hash := strings.TrimSpace(harness.Client(t, time.Minute, "sh", "-c", harness.Binary(t)+" hash-password < "+password))

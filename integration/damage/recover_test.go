@@ -12,6 +12,7 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/trivium-mq/trivium/integration/harness"
+	"github.com/trivium-mq/trivium/integration/slow"
 )
 
 var says = harness.Says
@@ -120,6 +121,7 @@ func TestRecoverLog(t *testing.T) {
 // TestRecoverCatalogOfTheLog: damage where the log has the catalog costs nothing that
 // its checkpoint has, also on a node that was never stopped cleanly.
 func TestRecoverCatalogOfTheLog(t *testing.T) {
+	slow.Skip(t)
 	const count = 50
 	b := filling(t, count)
 	_, ch := b.DialAMQP(t)
@@ -167,6 +169,7 @@ func TestRecoverWithoutLog(t *testing.T) {
 // TestRecoverKeyedState: damaged files of keyed state make their checkpoint useless,
 // and with the only one everything of the placement group is lost; queues stay.
 func TestRecoverKeyedState(t *testing.T) {
+	slow.Skip(t)
 	b := harness.Start(t)
 	_, ch := b.DialAMQP(t)
 	harness.Declare(t, ch, "q")
@@ -196,6 +199,7 @@ func TestRecoverKeyedState(t *testing.T) {
 // nothing. Another version is refused by the node and by `recover`, which change
 // nothing.
 func TestRecoverVersion(t *testing.T) {
+	slow.Skip(t)
 	const count = 20
 	b := filled(t, count)
 	log := files(t, b, "wal/*.wal")[0]

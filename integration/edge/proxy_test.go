@@ -11,6 +11,7 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/trivium-mq/trivium/integration/harness"
+	"github.com/trivium-mq/trivium/integration/slow"
 )
 
 // behind dials with a PROXY header first, as a load balancer does.
@@ -35,6 +36,7 @@ const (
 // TestProxiedAddressIsTheClients: guest may come from the loopback only, and
 // where a client comes from is what the header says.
 func TestProxiedAddressIsTheClients(t *testing.T) {
+	slow.Skip(t)
 	b := harness.Start(t, "--proxy-trusted", "127.0.0.0/8", "--amqp-proxy-protocol", "required", "--mqtt-proxy-protocol", "optional")
 	for _, test := range []struct {
 		name, header string

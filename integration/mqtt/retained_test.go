@@ -166,6 +166,7 @@ func TestRetainHandling(t *testing.T) {
 // 3.3.2-4 to -6, -15 to -20: the properties, in their order, and what remains of the
 // expiry.
 func TestRetainedProperties(t *testing.T) {
+	slow.Skip(t)
 	both(t, func(t *testing.T, at harness.Addresses) {
 		topic := name("r")
 		section := wire.AppendFlag(nil, wire.PropPayloadFormat, 1)

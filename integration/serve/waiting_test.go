@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/integration/harness"
+	"github.com/trivium-mq/trivium/integration/slow"
 )
 
 // TestSIGTERMEndsANodeThatWaitsToBeLetIn: a node whose seeds do not let it in stops at
@@ -38,6 +39,7 @@ func TestSIGTERMEndsANodeThatWaitsToBeLetIn(t *testing.T) {
 // TestANodeThatWaitsToBeLetInIsAlive: it answers what is asked of its health and its
 // metrics, and refuses the rest in time.
 func TestANodeThatWaitsToBeLetInIsAlive(t *testing.T) {
+	slow.Skip(t)
 	web, err := harness.FreeAddress()
 	harness.Must(t, err)
 	cmd := exec.CommandContext(t.Context(), harness.Binary(t),

@@ -188,6 +188,7 @@ func TestRecoverMember(t *testing.T) {
 // TestRecoverNoLog: without its log a node has what its checkpoints have: also a
 // small catalog has one after a clean stop.
 func TestRecoverNoLog(t *testing.T) {
+	slow.Skip(t)
 	dir := recoverable(t, 3000)
 	for _, name := range files(t, filepath.Join(dir, "wal"), ".wal") {
 		if err := os.Remove(name); err != nil {
@@ -300,6 +301,7 @@ func TestRecoverIdentity(t *testing.T) {
 // TestRecoverNothing: without damage nothing is done, and nothing while the node
 // runs.
 func TestRecoverNothing(t *testing.T) {
+	slow.Skip(t)
 	dir := recoverable(t, 2500)
 	before := fingerprint(t, dir)
 	found, err := datadir.Recover(vfs.OS(), dir, "1", true, time.Now())

@@ -15,6 +15,7 @@ import (
 
 	"github.com/rs/zerolog"
 
+	"github.com/trivium-mq/trivium/integration/slow"
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/datadir"
 	"github.com/trivium-mq/trivium/kernel/node"
@@ -268,6 +269,7 @@ func TestIncompleteDirectory(t *testing.T) {
 // TestFirstStartInterrupted: a first start that was cut short at any file system
 // operation is made up for by the next.
 func TestFirstStartInterrupted(t *testing.T) {
+	slow.Skip(t)
 	power := errors.New("power lost")
 	for after := range 40 {
 		disk := vfstest.NewMem()

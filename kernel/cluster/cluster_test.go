@@ -14,6 +14,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	slowtest "github.com/trivium-mq/trivium/integration/slow"
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/metasvc"
 	"github.com/trivium-mq/trivium/metasvc/raftgroup"
@@ -416,6 +417,7 @@ func TestDrain(t *testing.T) {
 
 // TestRemoveKeepsAMajority: what would stop the cluster is refused.
 func TestRemoveKeepsAMajority(t *testing.T) {
+	slowtest.Skip(t)
 	list := three(t)
 	list[2].stop()
 	// Also before it is missed.

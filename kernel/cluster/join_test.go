@@ -9,6 +9,7 @@ import (
 
 	"github.com/rs/zerolog"
 
+	slowtest "github.com/trivium-mq/trivium/integration/slow"
 	"github.com/trivium-mq/trivium/metasvc/transport"
 )
 
@@ -30,6 +31,7 @@ func lonely(t *testing.T, id string, seeds func(own string) []string) *Node {
 // TestFirstSeedFounds: the first one of the list founds when no other one is a member;
 // the others wait, and so does the first one when there is a cluster.
 func TestFirstSeedFounds(t *testing.T) {
+	slowtest.Skip(t)
 	const nobody = "127.0.0.1:1"
 	third := lonely(t, "6", func(own string) []string { return []string{nobody, own} })
 	first := lonely(t, "1", func(own string) []string { return []string{own, third.Self().Address, nobody} })

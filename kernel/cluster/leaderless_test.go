@@ -5,12 +5,14 @@ import (
 	"testing"
 	"time"
 
+	slowtest "github.com/trivium-mq/trivium/integration/slow"
 	"github.com/trivium-mq/trivium/kernel"
 )
 
 // TestOperateWithoutAMajority: an operator who asks a node that is alone hears soon why
 // nothing can be done, also with force.
 func TestOperateWithoutAMajority(t *testing.T) {
+	slowtest.Skip(t)
 	all := three(t)
 	for _, m := range all[1:] {
 		m.stop()

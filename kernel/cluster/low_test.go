@@ -4,6 +4,7 @@ import (
 	"slices"
 	"testing"
 
+	slowtest "github.com/trivium-mq/trivium/integration/slow"
 	"github.com/trivium-mq/trivium/kernel"
 )
 
@@ -28,6 +29,7 @@ func TestStatusTellsOfALowDisk(t *testing.T) {
 // TestALowLeaderHandsOver: for a leader whose disk is low all publishes are refused, though
 // the others have room. One of those leads in its place; while all are low nobody moves.
 func TestALowLeaderHandsOver(t *testing.T) {
+	slowtest.Skip(t)
 	list := three(t)
 	leader := func() *member { return leading(list) }
 	var first *member
@@ -52,6 +54,7 @@ func TestALowLeaderHandsOver(t *testing.T) {
 // TestASlowLeaderHandsOver: what is published at a leader whose syncs take seconds waits for
 // them, though the others' do not. It leads on rather than one whose disk is low.
 func TestASlowLeaderHandsOver(t *testing.T) {
+	slowtest.Skip(t)
 	list := three(t)
 	var first *member
 	until(t, "somebody leads", func() bool { first = leading(list); return first != nil })
@@ -83,6 +86,7 @@ func TestASlowLeaderHandsOver(t *testing.T) {
 
 // TestHeirsWithFitDisksComeFirst: a drain does not go by way of a node that hands over again.
 func TestHeirsWithFitDisksComeFirst(t *testing.T) {
+	slowtest.Skip(t)
 	list := three(t)
 	n := list[0].node
 	for _, pair := range [][2]*member{{list[1], list[2]}, {list[2], list[1]}} {

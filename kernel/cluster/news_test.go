@@ -5,12 +5,14 @@ import (
 	"testing"
 	"time"
 
+	slowtest "github.com/trivium-mq/trivium/integration/slow"
 	"github.com/trivium-mq/trivium/kernel"
 )
 
 // TestANewLeaderIsKnownAtOnce: all nodes say who serves as soon as that changes, and not only
 // when they exchange next how they are.
 func TestANewLeaderIsKnownAtOnce(t *testing.T) {
+	slowtest.Skip(t)
 	list := three(t)
 	until(t, "somebody leads", func() bool { return leading(list) != nil })
 	serves := func(m *member, of string) bool {

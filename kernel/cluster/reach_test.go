@@ -5,6 +5,8 @@ import (
 	"sync"
 	"testing"
 	"time"
+
+	slowtest "github.com/trivium-mq/trivium/integration/slow"
 )
 
 // door is a listener that can be shut, as by a firewall: its node still reaches the others.
@@ -40,6 +42,7 @@ func (d *door) shut() {
 // TestALeaderThatIsNotReachedHandsOver: Raft has no fault to find with a leader to which nobody
 // can connect, but the clients of the others do not get to it. It gives both groups away.
 func TestALeaderThatIsNotReachedHandsOver(t *testing.T) {
+	slowtest.Skip(t)
 	list := three(t)
 	var first *member
 	until(t, "a leader reaches all", func() bool { first = leading(list); return first != nil && first.node.reached() == 2 })

@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	slowtest "github.com/trivium-mq/trivium/integration/slow"
 	"github.com/trivium-mq/trivium/metasvc/transport"
 )
 
@@ -38,6 +39,7 @@ func TestRejoin(t *testing.T) {
 // TestRejoinFounder: so does the one that has founded the cluster, though it is the first
 // of its list: it founds no second one.
 func TestRejoinFounder(t *testing.T) {
+	slowtest.Skip(t)
 	list := three(t)
 	first := list[0]
 	first.stop()
@@ -51,6 +53,7 @@ func TestRejoinFounder(t *testing.T) {
 // TestRejoinWaitsForMajority: while the others are no majority, what the node was is no
 // less a voter than before, and the node waits; it goes on when they are one.
 func TestRejoinWaitsForMajority(t *testing.T) {
+	slowtest.Skip(t)
 	list := three(t)
 	was, down := list[2], list[1]
 	was.stop()
@@ -86,6 +89,7 @@ func TestRejoinWaitsForMajority(t *testing.T) {
 // TestRejoinWaitsForData: while none of the others has all data, what the node was is not
 // removed: what it has set aside may be the last copy.
 func TestRejoinWaitsForData(t *testing.T) {
+	slowtest.Skip(t)
 	list := three(t)
 	was := list[2]
 	was.stop()

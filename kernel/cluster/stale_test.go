@@ -3,6 +3,7 @@ package cluster
 import (
 	"testing"
 
+	slowtest "github.com/trivium-mq/trivium/integration/slow"
 	"github.com/trivium-mq/trivium/metasvc/transport"
 )
 
@@ -11,6 +12,7 @@ import (
 // not tell the new one that its directory is a stranger's, which would stop it; whom the
 // leader does not know it refuses.
 func TestStaleCatalogRefusesNobodyAnew(t *testing.T) {
+	slowtest.Skip(t)
 	list := three(t)
 	anew := list[1].node.Self()
 	anew.Incarnation = NewIncarnation()

@@ -9,12 +9,14 @@ import (
 	"testing"
 	"time"
 
+	"github.com/trivium-mq/trivium/integration/slow"
 	"github.com/trivium-mq/trivium/kernel"
 )
 
 // TestCut: when the stream breaks each publish has one outcome, unknown at worst, what is
 // asked fails, and the end is told once, after that.
 func TestCut(t *testing.T) {
+	slow.Skip(t)
 	for round := range 20 {
 		b := open(t)
 		n := serve(t, b)

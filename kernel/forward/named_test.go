@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/trivium-mq/trivium/integration/slow"
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/alarm"
 	"github.com/trivium-mq/trivium/kernel/broker"
@@ -216,6 +217,7 @@ func TestRefusedPublish(t *testing.T) {
 // node with all others, in order; those whose client knows of the alarm are refused, and
 // hold up nobody.
 func TestTopicsUnderPressure(t *testing.T) {
+	slow.Skip(t)
 	debug.FreeOSMemory()
 	n := serve(t, open(t, func(c *broker.Config) { c.Limits.MemoryBytes = 1 << 30 }))
 	c := n.connect(t, tokened("1"))
