@@ -10,6 +10,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/placement/internal/entry"
 	"github.com/trivium-mq/trivium/metasvc/raftgroup"
+	"github.com/trivium-mq/trivium/storage/record"
 )
 
 // Entry batching. While one entry is in flight the next is filled, and is sent
@@ -424,5 +425,269 @@ func (p *proposer) drop(err *kernel.Error, stop bool) {
 	p.out.post(gone...)
 	if stopped {
 		p.unblocked.broadcast()
+	}
+}
+
+// publication is a record with its idempotency key and KV writes, to be added to one
+// entry.
+type publication struct {
+	set     *TargetSet // nil: there are only the writes
+	r       *kernel.Record
+	key     kernel.IdempotencyKey // may be zero
+	command []byte                // encoded KV writes, or nil
+	done    kernel.Completion
+	token   uint64
+}
+
+// publish implements all single-record appends.
+func (g *Group) publish(p *publication) error {
+	err := g.prop.append(p, g.limits.RecordBytes)
+	switch {
+	case err != error(errQueueFull):
+		return err
+	case p.key.Session == "" && !p.key.Atomic:
+		return g.appendLacking(p)
+	}
+	// A rejected publish leaves its packet ID unused.
+	_, full := g.prop.split(p.set, int64(len(p.r.Value)))
+	g.refused(full, p.r)
+	return err
+}
+
+// appendLacking is appendPartly, except that a full target that already has the message
+// does not reject it.
+func (g *Group) appendLacking(p *publication) error {
+	if p.key.ID == (kernel.DedupID{}) {
+		return g.appendPartly(p)
+	}
+	missing := g.fsm.missingTargets(p.set, p.key.ID, g.prop.clock.wall())
+	switch {
+	case len(missing) > 0:
+		p.set = g.Targets(missing...)
+		if err := g.prop.append(p, g.limits.RecordBytes); err != error(errQueueFull) {
+			return err
+		}
+		return g.appendPartly(p)
+	case p.command != nil:
+		p.set = nil // only the KV writes remain
+		return g.prop.append(p, g.limits.RecordBytes)
+	}
+	if p.done != nil {
+		p.done.Completed(p.token, kernel.Result{Offset: -1})
+		p.done.Flush()
+	}
+	return nil
+}
+
+// append adds a publish to the open draft. errQueueFull: a target is full, and
+// nothing has been added.
+func (p *proposer) append(pub *publication, most int) error {
+	size := len(pub.command)
+	if pub.set != nil {
+		n := record.EncodedSize(pub.r)
+		if n > most {
+			return errTooLarge
+		}
+		size += n
+	}
+	p.mu.Lock()
+	if err := p.admit(); err != nil {
+		p.mu.Unlock()
+		return err
+	}
+	if pub.set != nil && p.refuses(pub.set, 1, int64(len(pub.r.Value))) {
+		p.mu.Unlock()
+		return errQueueFull
+	}
+	d := p.entryFor(size)
+	if pub.set != nil {
+		p.addRecord(d, pub)
+	}
+	if pub.command != nil {
+		if pub.set != nil {
+			d.post(pub.command, nil, 0) // the record's completion covers both
+		} else {
+			d.post(pub.command, pub.done, pub.token)
+		}
+		p.added(d, len(pub.command))
+	}
+	due := p.due()
+	p.mu.Unlock()
+	if due {
+		p.sendDue()
+	}
+	return nil
+}
+
+// addRecord adds a record to an entry. An idempotent one gets its own batch so that it
+// can be dropped alone. The caller holds mu.
+func (p *proposer) addRecord(d *pendingEntry, pub *publication) {
+	var b *batch
+	once, extra := !pub.key.IsZero(), 0
+	if !once {
+		b = d.joinable(pub.set)
+	}
+	if b == nil {
+		b = d.open(pub.set, p.newBatch())
+	}
+	if once {
+		b.set, b.key = nil, pub.key // nothing joins it
+		extra = keySectionSize(&b.key)
+	}
+	before := b.builder.Size()
+	delta := b.builder.Append(pub.r)
+	b.expires(pub.r)
+	p.enter(pub.set, d.proposal, 1, int64(len(pub.r.Value)))
+	p.added(d, b.builder.Size()-before+extra)
+	d.addCompletion(pub.done, pub.token, b, delta)
+}
+
+// How much a proposer keeps for reuse.
+const (
+	keepBatches = 4 << 20 // bytes
+	keepDrafts  = 8
+)
+
+func (p *proposer) newBatch() *batch {
+	if n := len(p.batches); n > 0 {
+		b := p.batches[n-1]
+		p.batches = p.batches[:n-1]
+		p.kept -= b.kept
+		return b
+	}
+	return new(batch)
+}
+
+func (p *proposer) newEntry() *pendingEntry {
+	var d *pendingEntry
+	if n := len(p.drafts); n > 0 {
+		d = p.drafts[n-1]
+		p.drafts = p.drafts[:n-1]
+	} else {
+		d = new(pendingEntry)
+	}
+	if n := len(p.spare); n > 0 {
+		d.proposal = p.spare[n-1]
+		p.spare = p.spare[:n-1]
+	} else {
+		d.proposal = new(proposal)
+	}
+	d.size = entry.HeaderSize
+	return d
+}
+
+// recycle takes back a draft that has been encoded.
+func (p *proposer) recycle(d *pendingEntry) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for _, b := range d.batches {
+		b.set, b.draft, b.targets = nil, nil, nil
+		if b.kept = max(b.builder.Size(), cap(b.raw)); p.kept+b.kept <= keepBatches {
+			p.kept += b.kept
+			p.batches = append(p.batches, b)
+		}
+	}
+	clear(d.batches)
+	clear(d.commands)
+	settles := d.settles[:0]
+	if cap(settles) > 2*settleCap {
+		settles = nil
+	}
+	*d = pendingEntry{batches: d.batches[:0], commands: d.commands[:0], settles: settles, trims: d.trims[:0]}
+	if len(p.drafts) < keepDrafts {
+		p.drafts = append(p.drafts, d)
+	}
+}
+
+// completed recycles finished proposals and releases their bytes.
+func (p *proposer) completed(flights []*proposal) {
+	var bytes int64
+	p.mu.Lock()
+	for _, f := range flights {
+		bytes += f.bytes
+		f.reset()
+		if len(p.spare) < keepDrafts {
+			p.spare = append(p.spare, f)
+		}
+	}
+	p.mu.Unlock()
+	if p.bytes.Add(-bytes) <= p.limit/2 {
+		p.unblocked.broadcast()
+	}
+}
+
+// tailOf returns the tail of a partition. The caller holds mu.
+func (p *proposer) tailOf(id PartitionID) *tail {
+	t := p.tails[id]
+	if t == nil {
+		t = new(tail)
+		p.tails[id] = t
+	}
+	return t
+}
+
+// forget drops the tail of a partition that is gone.
+func (p *proposer) forget(id PartitionID) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	delete(p.tails, id)
+}
+
+// maxPublishDelay bounds one wait, so that the publisher's connection still gets
+// to read acks and heartbeats.
+const maxPublishDelay = 2 * time.Second
+
+func (p *proposer) congested() bool { return p.bytes.Load() > p.limit || p.flushLags() }
+
+// wait is Group.Wait.
+func (p *proposer) wait(stop <-chan struct{}) error {
+	if !p.congested() {
+		return nil
+	}
+	timer := time.NewTimer(maxPublishDelay)
+	defer timer.Stop()
+	for {
+		opened := p.unblocked.wait()
+		if !p.congested() {
+			return nil
+		}
+		p.mu.Lock()
+		stopped := p.stopped
+		p.mu.Unlock()
+		if stopped {
+			return errStopped
+		}
+		select {
+		case <-opened:
+		case <-stop:
+			return nil
+		case <-timer.C:
+			return nil // on a slow disk, continue up to Append's limit
+		}
+	}
+}
+
+// notifier wakes all its waiters at once.
+type notifier struct {
+	mu sync.Mutex
+	ch chan struct{} // nil without waiters
+}
+
+// wait returns a channel that the next broadcast closes.
+func (g *notifier) wait() <-chan struct{} {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if g.ch == nil {
+		g.ch = make(chan struct{})
+	}
+	return g.ch
+}
+
+func (g *notifier) broadcast() {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if g.ch != nil {
+		close(g.ch)
+		g.ch = nil
 	}
 }

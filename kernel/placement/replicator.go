@@ -1,6 +1,9 @@
 package placement
 
-import "github.com/trivium-mq/trivium/storage/checkpoint"
+import (
+	"github.com/trivium-mq/trivium/metasvc/raftgroup"
+	"github.com/trivium-mq/trivium/storage/checkpoint"
+)
 
 // replicator is the log under a group. A raftgroup.Group is one, memLog is the
 // other.
@@ -16,3 +19,76 @@ type replicator interface {
 	// TruncatePrefix allows deleting the log before the durable checkpoint at index.
 	TruncatePrefix(index uint64) error
 }
+
+// memLog is the log of an in-memory group: it commits immediately and stores nothing.
+// One goroutine applies entries, so they batch up under load.
+type memLog struct {
+	fsm     raftgroup.Machine
+	box     mailbox[[]byte]
+	index   uint64
+	entries []raftgroup.Entry
+	ended   chan struct{}
+}
+
+func newMemLog(m raftgroup.Machine) *memLog {
+	return &memLog{fsm: m, box: newMailbox[[]byte](), ended: make(chan struct{})}
+}
+
+// run steps the log until it is closed.
+func (l *memLog) run() {
+	defer close(l.ended)
+	for range l.box.wake {
+		for l.step() {
+		}
+		if l.box.isClosed() {
+			for l.step() {
+			}
+			return
+		}
+	}
+}
+
+// Close ends run, after everything proposed has been applied.
+func (l *memLog) Close() error {
+	l.box.close()
+	<-l.ended
+	return nil
+}
+
+// memTerm is the only term of a memLog.
+const memTerm = 1
+
+// Propose is replicator.Propose.
+func (l *memLog) Propose(data []byte, failed func(error)) {
+	if !l.box.post(data) {
+		failed(raftgroup.ErrNotApplied)
+	}
+}
+
+// step applies the proposed entries and reports whether there were any.
+func (l *memLog) step() bool {
+	proposed := l.box.take()
+	for _, data := range proposed {
+		l.index++
+		l.entries = append(l.entries, raftgroup.Entry{Index: l.index, Term: memTerm, Data: data})
+	}
+	l.box.recycle(proposed)
+	if len(l.entries) == 0 {
+		return false
+	}
+	l.fsm.Apply(l.entries)
+	clear(l.entries)
+	l.entries = l.entries[:0]
+	return true
+}
+
+// Candidacy implements replicator.
+func (l *memLog) Candidacy() uint64 { return memTerm }
+
+// CheckpointMeta is replicator.CheckpointMeta; nothing is ever sealed.
+func (l *memLog) CheckpointMeta(index uint64) (checkpoint.Meta, error) {
+	return checkpoint.Meta{Index: index, Term: memTerm}, nil
+}
+
+// TruncatePrefix implements replicator.
+func (l *memLog) TruncatePrefix(uint64) error { return nil }

@@ -2,8 +2,11 @@ package placement
 
 import (
 	"math"
+	"sync/atomic"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/placement/internal/entry"
+	slog "github.com/trivium-mq/trivium/storage/log"
 )
 
 // A topic without retention is trimmed immediately at these thresholds of settled
@@ -167,4 +170,234 @@ func (s *shard) trimmed(p *partition, start int64) {
 			s.touch(sh)
 		}
 	}
+}
+
+// budget bounds the default replay history of all queues of a node: the settled
+// records of partitions whose retention is Evictable. Beyond it, those in the
+// oldest segments are deleted. No other record counts or is deleted. The leader
+// decides once a second and the shards propose the trims.
+type budget struct {
+	bytes int64                           // 0 = no bound
+	over  atomic.Bool                     // the whole log exceeds bytes, so the shards measure their usage
+	cut   atomic.Pointer[map[uint64]bool] // segments whose evictable records are deleted
+}
+
+// The default budget is a share of the volume, with an upper bound.
+const (
+	budgetShare = 5        // a fifth
+	budgetMost  = 50 << 30 // bytes
+)
+
+// open derives the default budget from the size of the volume.
+func (b *budget) open(cfg *Config, bytes int64) {
+	if b.bytes = bytes; bytes > 0 {
+		return
+	}
+	b.bytes = budgetMost
+	if size, err := cfg.FS.Capacity(cfg.Dir); err == nil {
+		b.bytes = min(budgetMost, size/budgetShare)
+	}
+}
+
+// update selects the segments to evict from. segments are ordered oldest first.
+func (b *budget) update(segments []slog.SegmentStat, shards []*shard) {
+	var live int64
+	for _, st := range segments {
+		live += st.LiveBytes
+	}
+	b.over.Store(b.bytes > 0 && live > b.bytes)
+	evictable, excess := make([]int64, len(segments)), -b.bytes
+	for _, s := range shards {
+		if usage := s.evictable.Load(); usage != nil {
+			for i, st := range segments {
+				evictable[i] += usage.segments[st.ID]
+				excess += usage.segments[st.ID]
+			}
+		}
+	}
+	if !b.over.Load() || excess <= 0 {
+		b.cut.Store(nil)
+		return
+	}
+	cut := make(map[uint64]bool)
+	for i := 0; i < len(segments) && excess > 0; i++ {
+		cut[segments[i].ID] = true
+		excess -= evictable[i]
+	}
+	b.cut.Store(&cut)
+}
+
+// budgetUsage is the size in bytes of one shard's evictable records in segments.
+type budgetUsage struct {
+	segments map[uint64]int64 // by segment id
+}
+
+// add counts the records of p in [from, to).
+func (u *budgetUsage) add(p *partition, from, to int64) {
+	for id, bytes := range p.log.SegmentBytes(from, to) {
+		u.segments[id] += bytes
+	}
+}
+
+// keepWithin returns the lowest start offset that satisfies the partition's size limit
+// and the node's budget.
+func (s *shard) keepWithin(p *partition, owned int64) int64 {
+	start := p.log.Start()
+	if cut := s.budget.cut.Load(); cut != nil && p.trim.retention.Evictable {
+		start = max(start, p.log.EndIn(*cut))
+	}
+	keep := p.trim.retention.Bytes
+	if keep <= 0 || p.log.Bytes() <= keep {
+		return start
+	}
+	if owned < p.log.End() { // unsettled records do not count
+		keep += p.log.BytesFrom(owned)
+	}
+	if at, err := p.log.SizeOffset(keep); err == nil { // unreadable records are deleted by age instead
+		start = max(start, at)
+	}
+	return start
+}
+
+// A leader decides trims from its shard's state. An in-flight change can invalidate that
+// decision: a new, rewound or newly owning group needs old records, and so does a longer
+// retention. The proposer therefore tracks such changes until the shard has seen them or
+// they fail, and proposes no trim of that topic meanwhile. One proposer orders all trims
+// and changes of a term, so replicas need no check.
+
+// changes counts the in-flight changes per topic. The proposer owns it.
+type changes map[kernel.TopicID]int
+
+func (c changes) begin(topics ...kernel.TopicID) {
+	for _, id := range topics {
+		c[id]++
+	}
+}
+
+func (c changes) end(id kernel.TopicID) {
+	if c[id]--; c[id] <= 0 {
+		delete(c, id)
+	}
+}
+
+// changed is called by a topic's shard when a change has been applied or has failed.
+func (p *proposer) changed(id kernel.TopicID) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.changes.end(id)
+}
+
+// changed ends the changes of resolved proposals in their shards, which have already
+// received the events.
+func (g *Group) changed(flights []*proposal) {
+	for _, f := range flights {
+		for _, id := range f.changes {
+			t := g.fsm.topic(id)
+			if t == nil || !t.shard.ask(func() { t.shard.changed(id) }) {
+				g.prop.changed(id)
+			}
+		}
+	}
+}
+
+// changed ends a change. Trims of this step may have been decided before it came.
+func (s *shard) changed(id kernel.TopicID) {
+	s.commitTrims()
+	s.prop.changed(id)
+}
+
+// move proposes window seeks made in term and returns the result channel.
+func (p *proposer) move(term uint64, section []byte, topic kernel.TopicID) (<-chan commandResult, error) {
+	p.mu.Lock()
+	if p.stopped || p.term == 0 || p.term != term {
+		p.mu.Unlock()
+		return nil, errNotLeading
+	}
+	barrier := barrierCommand()
+	d := p.entryFor(len(section) + len(barrier))
+	d.settles = append(d.settles, section...)
+	d.size += len(section)
+	ch := p.request(d, barrier, topic)
+	due := p.due()
+	p.mu.Unlock()
+	if due {
+		p.sendDue()
+	}
+	return ch, nil
+}
+
+// unlessChanging proposes a shard's command, or returns errChanging while changes of the
+// topic are in flight.
+func (p *proposer) unlessChanging(body []byte, topic kernel.TopicID) (<-chan commandResult, error) {
+	p.mu.Lock()
+	changing := p.changes[topic] > 0
+	p.mu.Unlock()
+	if changing { // otherwise the shard has seen all seeks, since only it makes them
+		return nil, errChanging
+	}
+	return p.command(body)
+}
+
+// trimRequest is a trim to be logged.
+type trimRequest struct {
+	part  *partition
+	start int64
+}
+
+// trim proposes trims decided in term. It returns those whose topics are changing, which
+// must be decided again. It does not modify its argument.
+func (p *proposer) trim(term uint64, cuts []trimRequest) (left []trimRequest) {
+	p.mu.Lock()
+	if p.stopped || p.term == 0 || p.term != term {
+		p.mu.Unlock() // its leadership is over
+		return nil
+	}
+	d := p.entryFor(len(cuts) * entry.TrimSectionSize)
+	before := len(d.trims)
+	for _, c := range cuts {
+		if p.changes[c.part.topic.id] > 0 && !staleTrims {
+			left = append(left, c)
+			continue
+		}
+		d.trims = entry.AppendTrimSection(d.trims, c.part.id, c.start)
+	}
+	d.size += len(d.trims) - before
+	p.leave(d)
+	return left
+}
+
+// retry adds a rejected proposal's settlements to the open entry. Trims are dropped,
+// because changes may have overtaken them.
+func (p *proposer) retry(f *proposal) {
+	d := p.entryFor(len(f.settles))
+	d.settles = append(d.settles, f.settles...)
+	d.size += len(f.settles)
+	d.proposal.changes = append(d.proposal.changes, f.changes...) // seeks are settlements
+	f.changes = f.changes[:0]
+}
+
+// belowEnd reports whether the group may start before the log end.
+func (s *GroupSpec) belowEnd() bool {
+	return s.FromStart && s.Start.Kind == 0 || s.Start.Kind != 0 && s.Start.Kind != kernel.AtEnd
+}
+
+// changing lists the topics that a new group changes.
+func (s *GroupSpec) changing() []kernel.TopicID {
+	if !s.belowEnd() {
+		return nil // any trim is below its start
+	}
+	return []kernel.TopicID{s.Topic}
+}
+
+// commitTrims proposes the trims of this step.
+func (s *shard) commitTrims() {
+	if len(s.cuts) == 0 {
+		return
+	}
+	for _, c := range s.prop.trim(s.term, s.cuts) {
+		c.part.trim.asked = 0
+		s.queueTrim(c.part)
+	}
+	clear(s.cuts)
+	s.cuts = s.cuts[:0]
 }

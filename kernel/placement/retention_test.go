@@ -1,7 +1,9 @@
 package placement
 
 import (
+	"context"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -12,6 +14,8 @@ import (
 	"github.com/trivium-mq/trivium/metasvc/raftgroup"
 	slog "github.com/trivium-mq/trivium/storage/log"
 	"github.com/trivium-mq/trivium/storage/record"
+	"github.com/trivium-mq/trivium/storage/vfs"
+	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
 )
 
 // TestRetentionOfFresh: what is appended to a partition that had been idle for
@@ -152,5 +156,373 @@ func TestTrimOfAReplacedState(t *testing.T) {
 	}
 	if len(g.log.entries) > before {
 		t.Error("a record was to go that an owner group has not settled")
+	}
+}
+
+func wide(k uint64) *kernel.Record {
+	r := numbered(k)
+	r.Key = make([]byte, 1000)
+	return r
+}
+
+func publishWide(t *testing.T, g *Group, set *TargetSet, n int) {
+	t.Helper()
+	a := newAnswers()
+	for k := range uint64(n) {
+		must(t, g.Append(set, wide(k), a, k))
+		if k%10 == 9 {
+			a.wait(t, int(k+1))
+			sealsDone(t, g) // else a busy machine refuses publishes
+		}
+	}
+	a.wait(t, n)
+}
+
+// eventually ticks until ok.
+func eventually(t *testing.T, g *Group, what string, ok func() bool) {
+	t.Helper()
+	for ctx := soon(t); !ok(); {
+		g.tick()
+		if err := g.Put(ctx, nil); err != nil {
+			t.Fatalf("%s: %v", what, context.Cause(ctx))
+		}
+	}
+}
+
+// TestRetentionBytes: what is settled stays up to so many bytes, what is not settled
+// stays whatever it takes, also after a restart.
+func TestRetentionBytes(t *testing.T) {
+	n := newNode(t, vfstest.NewMem(), "data")
+	n.limits.SealBytes = 64 << 10
+	g := n.open()
+	keep := kernel.Retention{Age: kernel.RetainDay.Age, Bytes: 100 << 10}
+	parts, id := queue(t, g, 1, 1, keep)
+	free, err := g.CreatePartitions(soon(t), topicN(2), []PartitionSpec{{Retention: keep}}, 1)
+	must(t, err)
+	publishWide(t, g, g.Targets(parts[0], free[0]), 500)
+	p, q := g.fsm.partition(parts[0]).log, g.fsm.partition(free[0]).log
+	eventually(t, g, "a topic without groups", func() bool { return q.BytesFrom(q.Start()) <= keep.Bytes })
+	if p.Start() != 0 {
+		t.Fatalf("unsettled records went: %d", p.Start())
+	}
+	consume(t, g, id, 300)
+	eventually(t, g, "a queue", func() bool { return p.Start() > 150 })
+	if ready, _, _ := g.Count(id); ready != 200 || p.Start() > 300 {
+		t.Fatalf("%d ready, starts at %d", ready, p.Start())
+	}
+	if settled := p.BytesFrom(p.Start()) - p.BytesFrom(300); settled < keep.Bytes/2 || settled > keep.Bytes*5/4 {
+		t.Errorf("%d settled bytes stay", settled)
+	}
+	n.close(g)
+	g = n.open()
+	defer n.close(g)
+	if got := g.fsm.partition(parts[0]).retention; got != keep {
+		t.Errorf("%+v", got)
+	}
+	consume(t, g, id, 200)
+}
+
+// TestRetentionBudget: all that is settled on the node stays within a budget, the
+// oldest goes first and leaves the disk, and an unsettled backlog may exceed it.
+func TestRetentionBudget(t *testing.T) {
+	for _, real := range []bool{false, true} {
+		fs, dir := vfs.FS(vfstest.NewMem()), "data"
+		if real {
+			fs, dir = vfs.OS(), t.TempDir()
+		}
+		n := newNode(t, fs, dir)
+		n.limits.SealBytes, n.limits.RetentionBudget = 64<<10, 256<<10
+		var later atomic.Int64 // seconds: what is older has to be so by the clock
+		n.now = func() time.Time { return time.Now().Add(time.Duration(later.Load()) * time.Second) }
+		g := n.open()
+		first, _ := queue(t, g, 1, 1, kernel.RetainDay) // older, and nobody reads it
+		publishWide(t, g, g.Targets(first...), 100)
+		later.Add(1)
+		second, old := queue(t, g, 2, 1, kernel.RetainDay)
+		publishWide(t, g, g.Targets(second...), 600)
+		later.Add(1)
+		third, young := queue(t, g, 3, 1, kernel.RetainDay)
+		publishWide(t, g, g.Targets(third...), 600)
+		consume(t, g, old, 600)
+		consume(t, g, young, 600)
+		a, b := g.fsm.partition(second[0]).log, g.fsm.partition(third[0]).log
+		size := func() (bytes int64) {
+			names, err := fs.List(dir + "/p1/segments")
+			must(t, err)
+			for _, name := range names {
+				if n, err := fs.Size(dir + "/p1/segments/" + name); err == nil {
+					bytes += n
+				}
+			}
+			return bytes
+		}
+		// What is not sealed yet is not on the disk either: both have to have come so far.
+		eventually(t, g, "the disk", func() bool {
+			later := b.Start()
+			g.CommitAcks(soon(t)) // each shard logs its part of one decision by itself
+			if later > 0 && a.Start() < 500 {
+				t.Fatalf("start at %d and %d: the older records go first", a.Start(), later)
+			}
+			return size() < 640<<10 && a.Start() >= 500 && b.Start() >= 100
+		})
+		for range 3 { // what had just gone was counted once more, and as much went again
+			g.tick()
+			g.CommitAcks(soon(t))
+		}
+		if b.BytesFrom(b.Start()) < n.limits.RetentionBudget/2 {
+			t.Errorf("start at %d and %d: more has gone than had to", a.Start(), b.Start())
+		}
+		if s := g.fsm.partition(first[0]).log.Start(); s != 0 {
+			t.Errorf("unsettled records went: %d", s)
+		}
+		n.close(g)
+	}
+}
+
+// TestBudgetEvictsOnlyDefaultHistory: records under any other retention are neither
+// deleted nor counted, although they are older and exceed the budget.
+func TestBudgetEvictsOnlyDefaultHistory(t *testing.T) {
+	n := newNode(t, vfstest.NewMem(), "data")
+	n.limits.SealBytes, n.limits.RetentionBudget = 64<<10, 256<<10
+	g := n.open()
+	kept := map[PartitionID]kernel.Retention{}
+	for i, r := range []kernel.Retention{{}, kernel.RetainWeek, {Age: kernel.RetainDay.Age, Bytes: kernel.RetainDay.Bytes}} {
+		parts, id := queue(t, g, byte(i+2), 1, r)
+		publishWide(t, g, g.Targets(parts...), 300)
+		consume(t, g, id, 300)
+		kept[parts[0]] = r
+	}
+	parts, id := queue(t, g, 1, 1, kernel.RetainDay)
+	publishWide(t, g, g.Targets(parts...), 600)
+	n.close(g)
+	g = n.open()
+	defer n.close(g)
+	consume(t, g, id, 600)
+	history := g.fsm.partition(parts[0]).log
+	eventually(t, g, "eviction of the default history", func() bool { return history.Start() >= 250 })
+	for range 3 {
+		g.tick()
+		g.CommitAcks(soon(t))
+	}
+	if got, want := history.BytesFrom(history.Start()), n.limits.RetentionBudget/2; got < want {
+		t.Errorf("default history has %d bytes, want at least %d", got, want)
+	}
+	for id, r := range kept {
+		if start := g.fsm.partition(id).log.Start(); start != 0 {
+			t.Errorf("partition with retention %+v starts at %d, want 0", r, start)
+		}
+	}
+}
+
+// changing is a topic of one record that is too old, on a group that is stepped.
+type changing struct {
+	*stepped
+	t       *testing.T
+	part    *partition
+	applied int // entries
+}
+
+func newChanging(t *testing.T, owner bool) *changing {
+	g := &changing{stepped: newStepped(t), t: t}
+	id := g.topic(t, 1)[0]
+	g.command(t, setRetentionCommand(topicN(1), kernel.Retention{Age: time.Second}, 1))
+	must(t, g.Append(g.Targets(id), numbered(1), nil, 0))
+	g.commit(len(g.log.entries)-1, 1)
+	g.command(t, createGroupCommand(GroupSpec{Address: kernel.QueueAddress("/", "q"), Topic: topicN(1), Owner: owner, FromStart: !owner}, 1))
+	g.part, g.applied = g.fsm.parts[id], len(g.log.entries)
+	g.now = g.now.Add(time.Minute)
+	return g
+}
+
+// change proposes something. It is told of by no other entry that is in flight.
+func (g *changing) change(body []byte, topics ...kernel.TopicID) {
+	g.t.Helper()
+	_, err := g.prop.command(body, topics...)
+	must(g.t, err)
+}
+
+// sweep lets time pass.
+func (g *changing) sweep() {
+	g.tick()
+	g.step()
+	g.prop.settleTimeout()
+}
+
+// all applies everything that is proposed, and what that brings.
+func (g *changing) all() {
+	for range 3 {
+		for g.applied < len(g.log.entries) {
+			g.commit(g.applied, g.log.term)
+			g.applied++
+		}
+		g.sweep()
+	}
+}
+
+// changesOfTopics are the ways in which records come to be held back.
+func changesOfTopics() map[string]struct {
+	owner bool // of the group that is there; it has settled the record
+	make  func(g *changing)
+} {
+	spec := GroupSpec{Address: kernel.QueueAddress("/", "new"), Topic: topicN(1), Owner: true, FromStart: true}
+	at := spec
+	at.FromStart, at.Start = false, kernel.Position{Kind: kernel.AtOffset}
+	type way = struct {
+		owner bool
+		make  func(g *changing)
+	}
+	return map[string]way{
+		"made": {true, func(g *changing) {
+			body, err := g.createCommand(spec, 1)
+			must(g.t, err)
+			g.change(body, spec.changing()...)
+		}},
+		"made at an offset": {true, func(g *changing) {
+			body, err := g.createCommand(at, 1)
+			must(g.t, err)
+			g.change(body, at.changing()...)
+		}},
+		"an owner": {false, func(g *changing) { g.change(setOwnerCommand(1, true), topicN(1)) }},
+		"moved": {true, func(g *changing) {
+			_, _, err := g.shards[0].rewind(g.fsm.groups[1], map[int32]int64{})
+			must(g.t, err)
+		}},
+		"kept longer": {true, func(g *changing) { g.change(setRetentionCommand(topicN(1), kernel.RetainDay, 2), topicN(1)) }},
+	}
+}
+
+// TestTrimAfterChange: what a change of a topic holds back is not trimmed by a decision
+// that knew nothing of the change, whichever of the two the log has first; and when nothing
+// holds it back any more it is trimmed.
+func TestTrimAfterChange(t *testing.T) {
+	for name, way := range changesOfTopics() {
+		t.Run(name, func(t *testing.T) {
+			g := newChanging(t, way.owner)
+			way.make(g)
+			for range 3 {
+				g.sweep() // the shard knows of nothing
+			}
+			g.all()
+			if start := g.part.log.Start(); start != 0 {
+				t.Fatalf("the partition starts at %d, and the record is held back", start)
+			}
+			g.change(topicCommand(cmdDropTopic, topicN(2), 1)) // something else
+			g.change(setRetentionCommand(topicN(1), kernel.Retention{Age: time.Second}, 3), topicN(1))
+			for id := range g.fsm.groups {
+				g.change(dropGroupCommand(id, 1))
+			}
+			g.all()
+			if start := g.part.log.Start(); start != 1 {
+				t.Fatalf("the partition starts at %d, and nothing holds the record back", start)
+			}
+		})
+	}
+}
+
+// TestChangeAfterTrim: a change that comes after a trim finds the partition trimmed.
+func TestChangeAfterTrim(t *testing.T) {
+	for name, way := range changesOfTopics() {
+		t.Run(name, func(t *testing.T) {
+			g := newChanging(t, way.owner)
+			g.sweep()
+			way.make(g)
+			g.all()
+			if start := g.part.log.Start(); start != 1 {
+				t.Fatalf("the partition starts at %d, want 1", start)
+			}
+			for id, sh := range g.fsm.groups {
+				if w := sh.windows[0]; w.AckFloor() != 1 || w.Unsettled(1) != 0 {
+					t.Errorf("group %d begins at %d", id, w.AckFloor())
+				}
+			}
+		})
+	}
+}
+
+// TestChangesInOneStep: a shard that is told in one step that time has passed, of a change,
+// and that it is over, trims nothing that the change holds back.
+func TestChangesInOneStep(t *testing.T) {
+	g := newChanging(t, true)
+	changesOfTopics()["made"].make(g)
+	g.tick()
+	g.fsm.Apply([]raftgroup.Entry{{Index: g.index + 1, Term: 1, Data: g.log.entries[g.applied].data}})
+	g.index++
+	g.applied++
+	for g.out.step() {
+	}
+	g.all()
+	if start := g.part.log.Start(); start != 0 {
+		t.Errorf("the partition starts at %d, and the record is held back", start)
+	}
+}
+
+// TestDropEmptyOfMoved: a queue that is about to be moved back is not dropped because it
+// was empty.
+func TestDropEmptyOfMoved(t *testing.T) {
+	g := newChanging(t, true)
+	s, sh := g.shards[0], g.fsm.groups[1]
+	_, _, err := s.rewind(sh, map[int32]int64{})
+	must(t, err)
+	_, err = s.dropEmpty(sh, 2)
+	if err != errChanging {
+		t.Fatalf("%v, want %v", err, errChanging)
+	}
+	g.all()
+	if _, err = s.dropEmpty(sh, 2); err != errNotEmpty {
+		t.Errorf("%v, want %v", err, errNotEmpty)
+	}
+}
+
+// TestRefusedTrim: a trim whose entry was refused is not proposed again as it was, since
+// the topic may have changed, but decided again after a while.
+func TestRefusedTrim(t *testing.T) {
+	g := newChanging(t, true)
+	g.sweep()
+	if g.applied++; len(g.log.entries) != g.applied {
+		t.Fatal("no trim was asked for")
+	}
+	g.log.entries[g.applied-1].failed(raftgroup.ErrNotApplied)
+	g.step()
+	g.prop.settleTimeout()
+	if len(g.log.entries) != g.applied {
+		t.Fatal("the trim was repeated")
+	}
+	for range trimRetryTicks {
+		g.sweep()
+	}
+	g.all()
+	if start := g.part.log.Start(); start != 1 {
+		t.Errorf("the partition starts at %d, want 1", start)
+	}
+}
+
+// TestChangesEnd: whatever becomes of a change, it is not waited for for ever.
+func TestChangesEnd(t *testing.T) {
+	for name, end := range map[string]func(g *changing){
+		"applied": func(g *changing) { g.all() },
+		"refused": func(g *changing) { g.log.entries[g.applied].failed(raftgroup.ErrNotApplied); g.applied++ },
+		"given up": func(g *changing) {
+			g.log.entries[g.applied].failed(raftgroup.ErrUnknown)
+			g.now = g.now.Add(unknownTimeout)
+			g.tick()
+			g.applied++
+		},
+		"never sent":         func(g *changing) { g.onUnlead(); g.onLead(2); g.all() },
+		"of another leading": func(g *changing) { g.log.entries[g.applied].failed(raftgroup.ErrUnknown); g.onUnlead(); g.onLead(2) },
+	} {
+		for change, way := range changesOfTopics() {
+			t.Run(name+", "+change, func(t *testing.T) {
+				g := newChanging(t, way.owner)
+				way.make(g)
+				way.make(g) // behind it, in another draft
+				end(g)
+				g.step()
+				g.prop.settleTimeout()
+				g.all()
+				if len(g.prop.changes) > 0 {
+					t.Errorf("%v are waited for", g.prop.changes)
+				}
+			})
+		}
 	}
 }

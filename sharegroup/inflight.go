@@ -1,6 +1,8 @@
 package sharegroup
 
-import "math"
+import (
+	"math"
+)
 
 // inFlight is the leader-only delivery state. An unsettled record below next without a
 // slot is settling: its settlement is pending or proposed, or it awaits its dead letter.

@@ -1,0 +1,359 @@
+package placement
+
+import (
+	"context"
+	"encoding/binary"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/placement/internal/entry"
+)
+
+// do logs a command and waits for its result; see changes for the topics argument. If
+// ctx ends, the outcome is unknown. Every command may be retried.
+func (g *Group) do(ctx context.Context, body []byte, topics ...kernel.TopicID) (commandResult, error) {
+	ch, err := g.prop.command(body, topics...)
+	if err != nil {
+		return commandResult{}, err
+	}
+	return result(ctx, ch)
+}
+
+// result waits for the result of a command.
+func result(ctx context.Context, ch <-chan commandResult) (commandResult, error) {
+	select {
+	case res := <-ch:
+		return res, res.err
+	case <-ctx.Done():
+		return commandResult{}, kernel.Errorf(kernel.CodeUnknown, "", "", "stopped waiting for the commit; the outcome is unknown: %v", ctx.Err())
+	}
+}
+
+// CreatePartitions makes the partitions of a topic that do not exist yet and
+// returns the ids of all those asked for, in their order. CodeLimit: the disk is
+// too low for a new topic.
+func (g *Group) CreatePartitions(ctx context.Context, topic kernel.TopicID, specs []PartitionSpec, revision uint64) ([]PartitionID, error) {
+	if len(specs) == 0 || len(specs) > maxPartitions {
+		return nil, kernel.Errorf(kernel.CodeInvalid, "topic", topic.String(), "a topic must have 1 to %d partitions", maxPartitions)
+	}
+	for _, s := range specs {
+		if s.Index < 0 || s.Retention.Age < 0 || s.Retention.Bytes < 0 {
+			return nil, kernel.Errorf(kernel.CodeInvalid, "topic", topic.String(), "negative partition number or age")
+		}
+	}
+	if g.disk.refuses() && g.fsm.topic(topic) == nil {
+		return nil, errLowDisk
+	}
+	res, err := g.do(ctx, createPartitionsCommand(topic, specs, revision))
+	if err != nil {
+		return nil, err
+	}
+	ids := make([]PartitionID, len(res.ids))
+	for i, id := range res.ids {
+		ids[i] = PartitionID(id)
+	}
+	return ids, nil
+}
+
+// DropTopic removes a topic with its groups. Members get Ended, readers
+// CodeDropped; late publishes to it are acknowledged and discarded. A missing
+// one is no error.
+func (g *Group) DropTopic(ctx context.Context, topic kernel.TopicID, revision uint64) error {
+	_, err := g.do(ctx, topicCommand(cmdDropTopic, topic, revision))
+	return err
+}
+
+// SetRetention replaces the retention of all partitions of a topic, unless a
+// command of a higher revision was there before.
+func (g *Group) SetRetention(ctx context.Context, topic kernel.TopicID, r kernel.Retention, revision uint64) error {
+	_, err := g.do(ctx, setRetentionCommand(topic, r, revision), topic)
+	return err
+}
+
+// CreateGroup makes a share group, or returns the id of the one that has the
+// same address on the same topic, whatever its other properties. CodeNotFound:
+// the topic is not here. CodeLimit: the disk is too low for a new one.
+func (g *Group) CreateGroup(ctx context.Context, spec GroupSpec, revision uint64) (GroupID, error) {
+	a := spec.Address
+	if len(a.Tenant) > maxName || len(a.Group) > maxName || len(a.Topic) > maxName {
+		return 0, kernel.Errorf(kernel.CodeInvalidName, "group", a.Group, "the group name is too long")
+	}
+	if spec.AcquiredLimit < 0 || spec.MaxAcquired < 0 {
+		return 0, kernel.Errorf(kernel.CodeInvalid, "group", a.Group, "invalid group limits")
+	}
+	if g.disk.refuses() && !g.fsm.hasGroup(spec.Topic, a) {
+		return 0, errLowDisk
+	}
+	cmd, err := g.createCommand(spec, revision)
+	if err != nil {
+		return 0, err
+	}
+	res, err := g.do(ctx, cmd, spec.changing()...)
+	if err != nil {
+		return 0, err
+	}
+	id := GroupID(res.ids[0])
+	if spec.Limits != nil {
+		g.awaitShard(id)
+	}
+	return id, nil
+}
+
+// SetOwner changes whether a group holds back deletion: CodeNotFound.
+func (g *Group) SetOwner(ctx context.Context, id GroupID, owner bool) error {
+	sh := g.fsm.share(id)
+	if sh == nil {
+		return noGroup(id)
+	}
+	_, err := g.do(ctx, setOwnerCommand(id, owner), sh.topic.id)
+	return err
+}
+
+// DropGroup removes a share group. Its members get Ended. A missing one is no
+// error.
+func (g *Group) DropGroup(ctx context.Context, id GroupID, revision uint64) error {
+	_, err := g.do(ctx, dropGroupCommand(id, revision))
+	return err
+}
+
+// Purge archives a group's ready records and returns their number. In-flight records
+// stay. Errors: CodeNotFound.
+func (g *Group) Purge(ctx context.Context, id GroupID) (int64, error) {
+	sh := g.fsm.share(id)
+	if sh == nil {
+		return 0, noGroup(id)
+	}
+	var n int64
+	err := error(errStopped)
+	s := sh.topic.shard
+	s.call(func() {
+		n, err = s.purge(sh)
+	})
+	if err != nil {
+		return 0, err
+	}
+	// The settlements were proposed before this barrier, so they are applied
+	// when it is.
+	if _, err := g.do(ctx, barrierCommand()); err != nil {
+		return 0, err
+	}
+	return n, nil
+}
+
+var (
+	errNotEmpty = &kernel.Error{Code: kernel.CodePrecondition, Detail: "the queue is not empty"}
+	errChanging = &kernel.Error{Code: kernel.CodePrecondition, Detail: "the topic's groups are being changed; try again"}
+)
+
+// end is a partition's end offset.
+type end struct {
+	partition PartitionID
+	offset    int64
+}
+
+// dropEmptyTries bounds how often DropEmpty begins again because records came
+// and went in the meantime.
+const dropEmptyTries = 16
+
+// DropEmpty deletes a topic if a given group has no ready or in-flight records, and
+// otherwise returns CodePrecondition. The check is repeated when the command applies, so
+// concurrent publishes are seen.
+func (g *Group) DropEmpty(ctx context.Context, topic kernel.TopicID, id GroupID, revision uint64) error {
+	for range dropEmptyTries {
+		sh := g.fsm.share(id)
+		if sh == nil {
+			return noGroup(id)
+		}
+		var done <-chan commandResult
+		err := error(errStopped)
+		sh.topic.shard.call(func() { done, err = sh.topic.shard.dropEmpty(sh, revision) })
+		switch err {
+		case nil:
+			if _, err = result(ctx, done); kernel.CodeOf(err) != kernel.CodePrecondition {
+				return err
+			}
+		case errChanging: // a rewind may be in flight
+			if _, err = g.do(ctx, barrierCommand()); err != nil {
+				return err
+			}
+		default:
+			return err
+		}
+	}
+	return errNotEmpty
+}
+
+// dropEmpty proposes the deletion if the group is empty and returns the result channel.
+func (s *shard) dropEmpty(sh *shareGroup, revision uint64) (<-chan commandResult, error) {
+	ends, empty := sh.emptyAt()
+	if !empty {
+		return nil, errNotEmpty
+	}
+	topic := sh.topic.id
+	return s.prop.unlessChanging(dropEmptyCommand(topic, ends, revision), topic)
+}
+
+// emptyAt returns the end offsets at which the group is empty. It runs on the shard.
+func (s *shareGroup) emptyAt() ([]end, bool) {
+	if s.gone {
+		return nil, false
+	}
+	s.extend()
+	s.publish()
+	ends := make([]end, len(s.windows))
+	for i, w := range s.windows {
+		ends[i] = end{w.part.id, w.known}
+	}
+	return ends, s.stat.ready.Load()+s.stat.held.Load() == 0
+}
+
+func dropEmptyCommand(topic kernel.TopicID, ends []end, revision uint64) []byte {
+	b := topicCommand(cmdDropEmpty, topic, revision)
+	b = binary.AppendUvarint(b, uint64(len(ends)))
+	for _, e := range ends {
+		b = binary.AppendUvarint(b, uint64(e.partition))
+		b = binary.AppendUvarint(b, uint64(e.offset))
+	}
+	return b
+}
+
+// dropEmpty deletes a topic unless records were appended meanwhile.
+func (m *fsm) dropEmpty(d *entry.Decoder) (res commandResult) {
+	id := d.TopicID()
+	d.Uvarint()
+	for n := d.Count(2); n > 0 && d.Err == nil; n-- {
+		p := m.parts[PartitionID(d.Uvarint())]
+		if offset := d.Offset(); p != nil && p.topic.id == id && p.log.End() != offset {
+			res.err = errNotEmpty
+		}
+	}
+	if d.Err == nil && res.err == nil {
+		m.dropTopic(id)
+	}
+	return res
+}
+
+// Ends returns the end of each partition of a topic, nil if it is not there.
+func (g *Group) Ends(id kernel.TopicID) map[PartitionID]int64 {
+	ends := make(map[PartitionID]int64)
+	for _, p := range g.partitions(id) {
+		ends[p.id] = p.log.End()
+	}
+	return ends
+}
+
+// SizeOffsets returns, for each partition larger than keep bytes, the offset from which
+// it is within that size.
+func (g *Group) SizeOffsets(id kernel.TopicID, keep int64) (map[PartitionID]int64, error) {
+	var cuts map[PartitionID]int64
+	for _, p := range g.partitions(id) {
+		if p.log.Bytes() <= keep {
+			continue
+		}
+		cut, err := p.log.SizeOffset(keep)
+		if err != nil {
+			return cuts, kernel.Errorf(kernel.CodeInternal, "topic", id.String(), "%v", err)
+		}
+		if cuts == nil {
+			cuts = make(map[PartitionID]int64)
+		}
+		cuts[p.id] = cut
+	}
+	return cuts, nil
+}
+
+func (g *Group) partitions(id kernel.TopicID) []*partition {
+	t := g.fsm.topic(id)
+	if t == nil {
+		return nil
+	}
+	g.fsm.table.mu.RLock()
+	defer g.fsm.table.mu.RUnlock()
+	return append([]*partition(nil), t.parts...)
+}
+
+// PurgeBelow archives a group's ready records below the given offsets and returns their
+// number. In-flight records stay, and nothing is dead-lettered. Errors: CodeNotFound.
+func (g *Group) PurgeBelow(ctx context.Context, id GroupID, below map[PartitionID]int64) (int64, error) {
+	sh := g.fsm.share(id)
+	if sh == nil {
+		return 0, noGroup(id)
+	}
+	var n int64
+	var settling bool // possibly from an earlier purge that was not awaited
+	err := error(errStopped)
+	s := sh.topic.shard
+	s.call(func() {
+		if n, err = s.purgeBelow(sh, below); err != nil {
+			return
+		}
+		for _, w := range sh.windows {
+			settling = settling || w.AckFloor() < below[w.part.id] && w.Settling() > 0
+		}
+	})
+	if err != nil || n == 0 && !settling {
+		return 0, err
+	}
+	if _, err := g.do(ctx, barrierCommand()); err != nil { // ordered after the settlements
+		return 0, err
+	}
+	return n, nil
+}
+
+func (s *shard) purgeBelow(sh *shareGroup, below map[PartitionID]int64) (n int64, err error) {
+	if sh.gone {
+		return 0, noGroup(sh.id)
+	}
+	if s.term == 0 {
+		return 0, errNotLeading
+	}
+	behind := false
+	for _, w := range sh.windows {
+		behind = behind || w.AckFloor() < below[w.part.id]
+	}
+	if !behind {
+		return 0, nil
+	}
+	s.activate(sh)
+	sh.extend()
+	for _, w := range sh.windows {
+		n += w.PurgeBelow(below[w.part.id])
+	}
+	s.touch(sh)
+	s.collect()
+	return n, nil
+}
+
+// Progress is a share group's position in one partition.
+type Progress struct {
+	Partition  int32
+	Start, End int64 // of the partition: the first readable offset, the next to be given
+	Floor      int64 // everything below is settled
+	Unsettled  int64 // records not settled
+}
+
+// Progress asks the shard for a group's position in each partition. Errors:
+// CodeNotFound.
+func (g *Group) Progress(id GroupID) ([]Progress, error) {
+	sh := g.fsm.share(id)
+	if sh == nil {
+		return nil, noGroup(id)
+	}
+	var list []Progress
+	err := error(noGroup(id))
+	sh.topic.shard.call(func() {
+		if sh.gone {
+			return
+		}
+		err, list = nil, make([]Progress, 0, len(sh.windows))
+		for _, w := range sh.windows {
+			end := w.part.log.End()
+			list = append(list, Progress{
+				Partition: w.part.index, Start: w.part.log.Start(), End: end, Floor: w.AckFloor(), Unsettled: w.Unsettled(end),
+			})
+		}
+	})
+	if err != nil {
+		return nil, err
+	}
+	return list, nil
+}

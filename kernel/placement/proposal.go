@@ -1,0 +1,326 @@
+package placement
+
+import (
+	"encoding/binary"
+	"runtime"
+	"slices"
+	"sync"
+	"weak"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/placement/internal/entry"
+	"github.com/trivium-mq/trivium/storage/record"
+)
+
+// pending is a publish awaiting its completion.
+type pending struct {
+	done  kernel.Completion
+	token uint64
+	batch int32 // index of its batch in the entry
+	delta int32 // index of its record in the batch
+}
+
+// batchResult is the result of applying one batch.
+type batchResult struct {
+	base int64 // offset of its first record, -1 if it has not exactly one target
+	err  error
+}
+
+// commandResult is the result of applying one command.
+type commandResult struct {
+	ids []uint64
+	err error
+}
+
+// proposal is an in-flight log entry with the callers that await its outcome.
+type proposal struct {
+	counter    uint64
+	term       uint64 // leadership that made its settlements
+	pend       []pending
+	commands   []chan<- commandResult // in entry order, capacity 1; nil if not awaited
+	settles    []byte                 // its settlement sections, to repeat them
+	changes    []kernel.TopicID       // whose changes end with it
+	bytes      int64                  // held against the in-flight budget
+	guards     []guarded              // amounts held against length limits
+	proposedAt int64                  // monotonic nanoseconds
+
+	// unknown is set when Raft cannot tell the outcome. Applying any entry of a term above
+	// suspect proves that this one was lost. deadline ends the wait, in nanoseconds.
+	unknown  bool
+	suspect  uint64
+	deadline int64
+	skipped  bool // an installed checkpoint may contain it
+
+	// Set when it is resolved.
+	err      error // applies to the whole entry
+	outdated bool  // its commands were skipped as stale
+	results  []batchResult
+	answers  []commandResult
+	keyed    [][]byte // keyed writes to be made before the answers go out
+	index    uint64   // log index of the entry
+}
+
+// result returns the outcome of one publish.
+func (f *proposal) result(p *pending) kernel.Result {
+	if f.err != nil {
+		return kernel.Result{Offset: -1, Err: f.err}
+	}
+	switch {
+	case int(p.batch) < len(f.results):
+	case f.outdated:
+		return kernel.Result{Offset: -1, Err: errUnknown}
+	default:
+		return kernel.Result{Offset: -1}
+	}
+	r := f.results[p.batch]
+	if r.err != nil || r.base < 0 {
+		return kernel.Result{Offset: -1, Err: r.err}
+	}
+	return kernel.Result{Offset: r.base + int64(p.delta)}
+}
+
+// reset empties the proposal, keeping slices of normal size.
+func (f *proposal) reset() {
+	const keep = 1 << 14
+	clear(f.pend) // lets go of the completions
+	clear(f.commands)
+	clear(f.results)
+	clear(f.answers)
+	clear(f.keyed)
+	old := *f
+	*f = proposal{commands: old.commands[:0], answers: old.answers[:0], keyed: old.keyed[:0], changes: old.changes[:0]}
+	if cap(old.pend) <= keep {
+		f.pend = old.pend[:0]
+	}
+	if cap(old.settles) <= 4*keep {
+		f.settles = old.settles[:0]
+	}
+	if cap(old.results) <= keep {
+		f.results = old.results[:0]
+	}
+}
+
+// TargetSet is a set of partitions that a record is written to once.
+type TargetSet struct {
+	parts []PartitionID
+	// Guarded by the proposer's mutex.
+	tails []*tail
+	batch *batch // opened last for this set
+}
+
+// Partitions returns the partitions of the set. The caller does not change
+// the slice.
+func (s *TargetSet) Partitions() []PartitionID { return s.parts }
+
+// tail is a partition's newest batch in the open entry. A record may join only a batch
+// that is the newest in all its partitions, which preserves arrival order.
+type tail struct {
+	newest *batch
+	guards []*maxLengthGuard // length limits that reject publishes
+}
+
+// batch is one record batch of a pending entry.
+type batch struct {
+	builder record.Builder
+	raw     []byte // a pre-encoded batch, if not empty
+	targets []PartitionID
+	set     *TargetSet // whose records may join; nil for a ready batch
+	draft   *pendingEntry
+	index   int32                 // position in the entry
+	key     kernel.IdempotencyKey // idempotency key, if any
+	kept    int                   // bytes it holds while it waits for reuse
+
+	expiring bool // a record has an expiry of its own
+}
+
+// pendingEntry is a log entry being filled. The proposer owns it.
+type pendingEntry struct {
+	batches  []*batch
+	trims    []byte // trim sections
+	settles  []byte // settlement sections
+	commands [][]byte
+	size     int  // bytes of the entry so far, roughly
+	urgent   bool // a caller is waiting for the commit
+	proposal *proposal
+}
+
+func (d *pendingEntry) empty() bool {
+	return len(d.batches) == 0 && len(d.trims) == 0 && len(d.settles) == 0 && len(d.commands) == 0
+}
+
+// open adds a batch for a set.
+func (d *pendingEntry) open(set *TargetSet, b *batch) *batch {
+	b.set, b.targets, b.draft, b.index = set, set.parts, d, int32(len(d.batches))
+	b.builder.Reset()
+	b.builder.SetAttributes(record.AttrOwn)
+	b.expiring = false
+	b.raw, b.key = b.raw[:0], kernel.IdempotencyKey{}
+	d.batches = append(d.batches, b)
+	d.size += entry.BatchSectionSize(len(set.parts), record.HeaderSize)
+	set.batch = b
+	for _, t := range set.tails {
+		t.newest = b
+	}
+	return b
+}
+
+// joinable returns the batch of set that the next record may join, or nil.
+func (d *pendingEntry) joinable(set *TargetSet) *batch {
+	b := set.batch
+	if b == nil || b.set != set || b.draft != d {
+		return nil
+	}
+	for _, t := range set.tails {
+		if t.newest != b {
+			return nil
+		}
+	}
+	return b
+}
+
+// expires marks a batch that gets a record with an expiry of its own.
+func (b *batch) expires(r *kernel.Record) {
+	if b.expiring {
+		return
+	}
+	for i := range r.Headers {
+		if r.Headers[i].Key == kernel.HeaderExpiresAt {
+			b.expiring = true
+			b.builder.SetAttributes(record.AttrOwn | record.AttrExpiring)
+			return
+		}
+	}
+}
+
+// addCompletion registers a completion for a record of b.
+func (d *pendingEntry) addCompletion(done kernel.Completion, token uint64, b *batch, delta int32) {
+	if done != nil {
+		d.proposal.pend = append(d.proposal.pend, pending{done, token, b.index, delta})
+	}
+}
+
+// encode makes the entry. The slice is new: the log keeps it.
+func (d *pendingEntry) encode(h entry.Header) []byte {
+	size := entry.HeaderSize + len(d.trims) + len(d.settles)
+	for _, b := range d.batches {
+		size += entry.BatchSectionSize(len(b.targets), b.size())
+		size += keySectionSize(&b.key)
+	}
+	for _, c := range d.commands {
+		size += 1 + 5 + len(c)
+	}
+	data := h.Append(make([]byte, 0, size))
+	for _, b := range d.batches {
+		if b.key.Session != "" {
+			data = entry.AppendOnceSection(data, &b.key)
+		}
+		if b.key.ID != (kernel.DedupID{}) {
+			data = entry.AppendIDSection(data, b.key.ID)
+		}
+		data = entry.AppendBatchSection(data, b.targets, b.bytes())
+	}
+	data = append(data, d.trims...) // before any seeks in the settlements
+	data = append(data, d.settles...)
+	for _, c := range d.commands {
+		data = entry.AppendCommandSection(data, c)
+	}
+	return data
+}
+
+func (b *batch) size() int {
+	if len(b.raw) > 0 {
+		return len(b.raw)
+	}
+	return b.builder.Size()
+}
+
+func (b *batch) bytes() []byte {
+	if len(b.raw) > 0 {
+		return b.raw
+	}
+	return b.builder.Bytes()
+}
+
+// setTable interns target sets, so that publishers to the same partitions share batches.
+// Unreferenced sets are collected.
+type setTable struct {
+	mu   sync.RWMutex
+	sets map[string]weak.Pointer[TargetSet]
+	one  map[PartitionID]weak.Pointer[TargetSet]
+}
+
+// Targets returns the immutable, interned set of the partitions, for Append. Missing
+// partitions discard their records.
+func (g *Group) Targets(parts ...PartitionID) *TargetSet {
+	if len(parts) == 1 {
+		return g.sets.single(g.prop, parts[0])
+	}
+	parts = slices.Clone(parts)
+	slices.Sort(parts)
+	parts = slices.Compact(parts)
+	key := make([]byte, 0, 8*len(parts))
+	for _, p := range parts {
+		key = binary.BigEndian.AppendUint64(key, uint64(p))
+	}
+	t := &g.sets
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if s := t.sets[string(key)].Value(); s != nil {
+		return s
+	}
+	s := g.prop.newSet(parts)
+	if t.sets == nil {
+		t.sets = make(map[string]weak.Pointer[TargetSet])
+	}
+	t.sets[string(key)] = weak.Make(s)
+	runtime.AddCleanup(s, t.cleanSet, string(key))
+	return s
+}
+
+// single is Targets of one partition.
+func (t *setTable) single(p *proposer, id PartitionID) *TargetSet {
+	t.mu.RLock()
+	s := t.one[id].Value()
+	t.mu.RUnlock()
+	if s != nil {
+		return s
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if s := t.one[id].Value(); s != nil {
+		return s
+	}
+	s = p.newSet([]PartitionID{id})
+	if t.one == nil {
+		t.one = make(map[PartitionID]weak.Pointer[TargetSet])
+	}
+	t.one[id] = weak.Make(s)
+	runtime.AddCleanup(s, t.cleanOne, id)
+	return s
+}
+
+func (t *setTable) cleanSet(key string) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.sets[key].Value() == nil { // else it was made anew
+		delete(t.sets, key)
+	}
+}
+
+func (t *setTable) cleanOne(id PartitionID) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.one[id].Value() == nil {
+		delete(t.one, id)
+	}
+}
+
+func (p *proposer) newSet(parts []PartitionID) *TargetSet {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	s := &TargetSet{parts: parts}
+	for _, id := range parts {
+		s.tails = append(s.tails, p.tailOf(id))
+	}
+	return s
+}
