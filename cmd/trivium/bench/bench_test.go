@@ -17,11 +17,11 @@ func TestHistogramQuantiles(t *testing.T) {
 		}
 	}
 	if h.max() != 1000 {
-		t.Errorf("max is %v ms", h.max())
+		t.Errorf("max is %v ms, want 1000", h.max())
 	}
 }
 
-func TestLedgerFindsLostAndDuplicates(t *testing.T) {
+func TestLostAndDuplicateMessagesAreCounted(t *testing.T) {
 	l := newLedger(2)
 	for _, seq := range []uint64{0, 1, 3, 3, 200} {
 		l.receive(0, seq)
@@ -29,11 +29,11 @@ func TestLedgerFindsLostAndDuplicates(t *testing.T) {
 	l.receive(1, 0)
 	l.receive(7, 0) // no such publisher
 	received, duplicates, lost := l.result([]uint64{5, 2})
-	if received != 6 || duplicates != 1 || lost != 3 { // 2 and 4 of the first, 1 of the second
-		t.Errorf("received %d, duplicates %d, lost %d", received, duplicates, lost)
+	if received != 6 || duplicates != 1 || lost != 3 { // publisher 0 lost messages 2 and 4; publisher 1 lost message 1
+		t.Errorf("got %d received, %d duplicates, %d lost; want 6, 1, 3", received, duplicates, lost)
 	}
 	if l.total() != 5 {
-		t.Errorf("total %d", l.total())
+		t.Errorf("got %d distinct messages, want 5", l.total())
 	}
 }
 
@@ -41,23 +41,23 @@ func TestWindowConfirmsInAnyOrder(t *testing.T) {
 	var h histogram
 	w := newWindow(4, &h)
 	if seq, n := w.take(10); seq != 0 || n != 4 {
-		t.Fatalf("took %d from %d", n, seq)
+		t.Fatalf("empty window: got %d slots from sequence %d, want 4 from 0", n, seq)
 	}
 	w.confirm(2, false)
-	w.confirm(2, false) // again: not counted twice
+	w.confirm(2, false) // a duplicate confirm must not be counted
 	w.confirm(1, true)
 	if seq, n := w.take(10); seq != 4 || n != 3 {
-		t.Fatalf("took %d from %d", n, seq)
+		t.Fatalf("after 3 confirms: got %d slots from sequence %d, want 3 from 4", n, seq)
 	}
 	if p, c := w.counts(); p != 7 || c != 3 {
-		t.Errorf("published %d, confirmed %d", p, c)
+		t.Errorf("got %d published, %d confirmed; want 7, 3", p, c)
 	}
 	w.close(errors.New("gone"))
 	if _, n := w.take(1); n != 0 {
-		t.Error("a closed window gave a place")
+		t.Errorf("closed window: got %d slots, want 0", n)
 	}
 	if w.drain() == nil {
-		t.Error("drain did not say that confirms are missing")
+		t.Error("drain succeeded with unconfirmed messages, want an error")
 	}
 }
 
@@ -65,9 +65,9 @@ func TestMessageHeaderRoundTrip(t *testing.T) {
 	p := make([]byte, headerSize)
 	stamp(p, 3, 1<<33, 99)
 	if pub, seq, sent, err := parse(p); pub != 3 || seq != 1<<33 || sent != 99 || err != nil {
-		t.Errorf("got %d %d %d %v", pub, seq, sent, err)
+		t.Errorf("parse: got publisher %d, sequence %d, timestamp %d, error %v; want 3, 1<<33, 99, nil", pub, seq, sent, err)
 	}
 	if _, _, _, err := parse([]byte("somebody else's message")); err == nil {
-		t.Error("a foreign message was taken for ours")
+		t.Error("parse accepted a message without a benchmark header, want an error")
 	}
 }

@@ -18,11 +18,11 @@ const queues = `[{"name":"orders","vhost":"/","type":"quorum","durable":true,"me
 {"name":"odd\u001b[31m","vhost":"a/b","type":"classic","durable":false,"messages_ready":12345678901,"messages_unacknowledged":0,
 "consumers":0,"policy":"p","arguments":{}}]`
 
-// asked is a request as a node saw it.
+// asked records an HTTP request received by the fake node.
 type asked struct{ method, path, body, user, reason string }
 
-// run runs a command line against a node that answers everything with status
-// and answer.
+// run executes a command line against a fake node that replies to every request
+// with status and answer. It returns the requests and the command's output.
 func run(t *testing.T, status int, answer, input string, args ...string) (got []asked, out string, err error) {
 	t.Helper()
 	node := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -106,17 +106,17 @@ a/b     odd?[31m  classic  false    12345678901  0        0          p
 	} {
 		_, out, err := run(t, 200, queues, "", "queue", "list", "-o", format)
 		if err != nil || out != want {
-			t.Errorf("%s: %v\n%s\nwant\n%s", format, err, out, want)
+			t.Errorf("queue list -o %s: got error %v, output\n%s\nwant\n%s", format, err, out, want)
 		}
 	}
 	for format, want := range map[string]string{"table": "NAME  TAGS\n", "json": "[]\n", "yaml": "[]\n"} {
 		if _, out, err := run(t, 200, "[]", "", "user", "list", "-o", format); err != nil || out != want {
-			t.Errorf("nothing as %s: %v %q", format, err, out)
+			t.Errorf("empty user list as %s: got %q, error %v; want %q", format, out, err, want)
 		}
 	}
 }
 
-// TestRequests: what a command line asks the node for.
+// TestRequests checks the HTTP request that each command sends.
 func TestRequests(t *testing.T) {
 	for line, want := range map[string]asked{
 		"queue list":                      {"GET", "/api/queues", "", "", ""},
@@ -152,12 +152,12 @@ func TestRequests(t *testing.T) {
 		answer := "[]"
 		got, _, err := run(t, 200, answer, `{"queues":[]}`, strings.Fields(line)...)
 		if err != nil || len(got) != 1 {
-			t.Errorf("%s: %v, asked %v", line, err, got)
+			t.Errorf("%s: got requests %v, error %v; want one request and no error", line, got, err)
 			continue
 		}
 		want.user = "guest:guest"
 		if got[0] != want {
-			t.Errorf("%s asks\n%+v, want\n%+v", line, got[0], want)
+			t.Errorf("%s: got request\n%+v, want\n%+v", line, got[0], want)
 		}
 	}
 }
@@ -165,18 +165,18 @@ func TestRequests(t *testing.T) {
 func TestUserCommands(t *testing.T) {
 	got, _, err := run(t, 404, `{"error":"Object Not Found","reason":"Not Found"}`, "", "user", "password", "u", "p")
 	if err == nil || len(got) != 1 {
-		t.Errorf("a password for nobody: %v %v", err, got)
+		t.Errorf("password change for an unknown user: got requests %v, error %v; want one lookup and an error", got, err)
 	}
 	got, _, err = run(t, 200, `{"name":"u","tags":["a","b"]}`, "from input\r\n", "user", "password", "u")
 	if err != nil || len(got) != 2 || got[1].body != `{"password":"from input","tags":["a","b"]}` {
-		t.Errorf("a password on standard input: %v %v", err, got)
+		t.Errorf("password from standard input: got requests %v, error %v; want a lookup, then an update with the trimmed password and the existing tags", got, err)
 	}
 	got, _, err = run(t, 200, `{}`, "", "user", "tags", "u", "monitoring", "x")
 	if err != nil || len(got) != 2 || got[1].body != `{"keep_password":true,"tags":["monitoring","x"]}` {
-		t.Errorf("tags: %v %v", err, got)
+		t.Errorf("user tags: got requests %v, error %v; want a lookup, then an update with the new tags and keep_password", got, err)
 	}
 	if _, _, err = run(t, 200, `{}`, "", "user", "add", "u", "p"); err == nil {
-		t.Error("a user that exists was added")
+		t.Error("adding an existing user succeeded, want an error")
 	}
 }
 
@@ -184,11 +184,11 @@ func TestBindingDelete(t *testing.T) {
 	found := `[{"routing_key":"k","properties_key":"k"},{"routing_key":"other","properties_key":"other"}]`
 	got, _, err := run(t, 200, found, "", "binding", "delete", "x", "q", "--key", "k")
 	if err != nil || len(got) != 2 || got[1].path != "/api/bindings/%2F/e/x/q/q/k" {
-		t.Errorf("%v %v", err, got)
+		t.Errorf("binding delete --key k: got requests %v, error %v; want a lookup, then a request for binding k", got, err)
 	}
 	for _, several := range []string{`[]`, `[{"routing_key":"k","properties_key":"k"},{"routing_key":"k","properties_key":"k~x"}]`} {
 		if got, _, err := run(t, 200, several, "", "binding", "delete", "x", "q", "--key", "k"); err == nil || len(got) != 1 {
-			t.Errorf("%s: %v %v", several, err, got)
+			t.Errorf("binding delete without a unique match in %s: got requests %v, error %v; want one lookup and an error", several, got, err)
 		}
 	}
 }
@@ -196,7 +196,7 @@ func TestBindingDelete(t *testing.T) {
 func TestErrors(t *testing.T) {
 	_, _, err := run(t, 400, `{"error":"bad_request","reason":"why not"}`, "", "queue", "declare", "q")
 	if r, ok := errors.AsType[*refused](err); !ok || r.Error() != "why not" || r.status != 400 {
-		t.Errorf("refused: %v", err)
+		t.Errorf("rejected request: got error %v, want status 400 with the server's reason", err)
 	}
 	for _, line := range []string{
 		"queue", "queue nothing", "queue declare", "queue declare a b", "queue list --bogus", "queue list -o xml", "queue declare q --argument x",
@@ -205,7 +205,7 @@ func TestErrors(t *testing.T) {
 	} {
 		got, _, err := run(t, 200, "[]", "", strings.Fields(line)...)
 		if _, ok := errors.AsType[UsageError](err); !ok || len(got) > 0 {
-			t.Errorf("%q: %v, asked %v", line, err, got)
+			t.Errorf("%q: got requests %v, error %v; want a usage error and no request", line, got, err)
 		}
 	}
 	for _, args := range [][]string{
@@ -215,18 +215,19 @@ func TestErrors(t *testing.T) {
 	} {
 		got, _, err := run(t, 404, "{}", "", args...)
 		if _, ok := errors.AsType[UsageError](err); !ok || len(slices.DeleteFunc(got, func(a asked) bool { return a.method == "GET" })) > 0 {
-			t.Errorf("%q: %v, asked %v", args, err, got)
+			t.Errorf("%q: got requests %v, error %v; want a usage error and only GET requests", args, got, err)
 		}
 	}
 	gone := httptest.NewServer(nil)
 	gone.Close()
 	_, err = execute("", "queue", "list", "--url", gone.URL)
 	if _, ok := errors.AsType[ConnectError](err); !ok {
-		t.Errorf("nobody there: %v", err)
+		t.Errorf("unreachable node: got error %v, want a ConnectError", err)
 	}
 }
 
-// TestCredentials: flags before the environment before guest.
+// TestCredentials checks that flags override environment variables, which
+// override the default guest login.
 func TestCredentials(t *testing.T) {
 	for _, c := range []struct{ envUser, envPassword, line, want string }{
 		{"", "", "queue list", "guest:guest"},
@@ -239,12 +240,12 @@ func TestCredentials(t *testing.T) {
 		t.Setenv(envPassword, c.envPassword)
 		got, _, err := run(t, 200, "[]", "", strings.Fields(c.line)...)
 		if err != nil || len(got) != 1 || got[0].user != c.want {
-			t.Errorf("%+v: %v %v", c, err, got)
+			t.Errorf("%+v: got requests %v, error %v; want one request with credentials %s", c, got, err, c.want)
 		}
 	}
 }
 
-func TestWhatIsNotThereIsNamed(t *testing.T) {
+func TestNotFoundErrorNamesResource(t *testing.T) {
 	notFound := `{"error":"Object Not Found","reason":"Not Found"}`
 	for _, c := range []struct{ answer, line, want string }{
 		{notFound, "queue delete a/b", "there is no such thing: queue 'a/b' in tenant '/'"},

@@ -23,7 +23,7 @@ const twoNodes = `{"cluster":"c","node":"1","nodes":[
 func TestClusterStatus(t *testing.T) {
 	got, out, err := run(t, 200, twoNodes, "", "cluster", "status")
 	if err != nil || len(got) != 1 || got[0].method != "GET" || got[0].path != "/api/cluster" {
-		t.Fatalf("%+v %v", got, err)
+		t.Fatalf("cluster status: got requests %+v, error %v; want one GET /api/cluster", got, err)
 	}
 	want := `cluster c, as node 1 sees it
 
@@ -36,26 +36,26 @@ GROUP  LEADER  TERM  COMMIT  VOTERS  LEARNERS
 1      1       4     99      1       2
 `
 	if out != want {
-		t.Errorf("%s", out)
+		t.Errorf("cluster status: got\n%s\nwant\n%s", out, want)
 	}
 	if _, out, err = run(t, 200, twoNodes, "", "cluster", "status", "-o", "json"); err != nil || !strings.Contains(out, `"state": "standby"`) {
-		t.Errorf("%s %v", out, err)
+		t.Errorf("cluster status -o json: got %s, error %v; want JSON with the state of node 2", out, err)
 	}
 }
 
-// TestClusterStatusWithoutMajority: a node that is left alone may look well; the status
-// says that nothing goes on, and fails, in every format.
-func TestClusterStatusWithoutMajority(t *testing.T) {
+// TestClusterStatusWithoutQuorum checks that cluster status prints the nodes and
+// then fails if quorum is lost, even though the queried node is healthy.
+func TestClusterStatusWithoutQuorum(t *testing.T) {
 	const left = `{"cluster":"c","node":"3","nodes":[{"name":"1","state":"unreachable"},{"name":"2","state":"%s"},{"name":"3","state":"standby"}],
 "groups":[{"group":0,"leader":"","voters":["1","2","3"]},{"group":1,"leader":"","voters":["1","2","3"]}]}`
 	for state, good := range map[string]bool{"unreachable": false, "refused": false, "catching up": true} {
 		for _, format := range []string{"table", "json"} {
 			_, out, err := run(t, 200, fmt.Sprintf(left, state), "", "cluster", "status", "-o", format)
 			if !strings.Contains(out, "standby") || (err == nil) != good || isUsage(err) {
-				t.Errorf("node 2 is %s, as %s: %v\n%s", state, format, err, out)
+				t.Errorf("cluster status -o %s with node 2 %s: got output %q, error %v; want the node list, success = %t and no usage error", format, state, out, err, good)
 			}
 			if err != nil && !strings.Contains(err.Error(), "no majority: of the 3 nodes that vote in group 0 node 3 reaches 1") {
-				t.Errorf("it says %v", err)
+				t.Errorf("cluster status: got error %q, want it to report 1 of 3 voters reachable in group 0", err)
 			}
 		}
 	}
@@ -75,25 +75,25 @@ func TestClusterCommands(t *testing.T) {
 	} {
 		got, _, err := run(t, 200, `{"leader":"1"}`, "", append([]string{"cluster"}, tt.args...)...)
 		if tt.want.user = "guest:guest"; err != nil || len(got) != 1 || got[0] != tt.want {
-			t.Errorf("%v: %+v %v", tt.args, got, err)
+			t.Errorf("cluster %v: got requests %+v, error %v; want only %+v", tt.args, got, err, tt.want)
 		}
 	}
 	if got, _, err := run(t, 200, "", "", "cluster", "move", "x", "2"); err == nil || len(got) > 0 {
-		t.Errorf("a group without number: %+v %v", got, err)
+		t.Errorf("cluster move with a non-numeric group: got requests %+v, error %v; want an error and no request", got, err)
 	}
-	// It waits for what the node says.
+	// With --wait, the command polls the node until the change has taken effect.
 	serving := strings.Replace(twoNodes, `"node":"1"`, `"node":"trivium@1"`, 1)
 	if got, _, err := run(t, 200, serving, "", "cluster", "drain", "2", "--wait"); err != nil || len(got) != 4 {
-		t.Errorf("%+v %v", got, err)
+		t.Errorf("cluster drain --wait: got requests %+v, error %v; want 4 requests and no error", got, err)
 	}
 	if got, _, err := run(t, 200, serving, "", "cluster", "move", "0", "1", "--wait"); err != nil || len(got) != 3 || got[1].path != "/api/cluster" || got[2].path != "/api/overview" {
-		t.Errorf("%+v %v", got, err)
+		t.Errorf("cluster move --wait: got requests %+v, error %v; want the move, then /api/cluster and /api/overview", got, err)
 	}
 }
 
-// TestClusterChangesAreTold: every command that changes the cluster says what it has done
-// and how long that took, in every format.
-func TestClusterChangesAreTold(t *testing.T) {
+// TestClusterChangesAreReported checks that each command that changes the cluster
+// prints its result and duration, as text and as JSON.
+func TestClusterChangesAreReported(t *testing.T) {
 	serving := strings.Replace(twoNodes, `{"cluster":"c","node":"1"`, `{"leader":"1","cluster":"c","node":"trivium@1"`, 1)
 	for _, tt := range []struct{ args, line, json string }{
 		{"remove 2", "node 2 is removed", `"node": "2", "removed": true`},
@@ -108,32 +108,33 @@ func TestClusterChangesAreTold(t *testing.T) {
 		args := append([]string{"cluster"}, strings.Fields(tt.args)...)
 		_, out, err := run(t, 200, serving, "", args...)
 		if err != nil || !regexp.MustCompile(`^`+tt.line+`, \d+\.\d\d s\n$`).MatchString(out) {
-			t.Errorf("%s: %q %v", tt.args, out, err)
+			t.Errorf("cluster %s: got %q, error %v; want %q and a duration", tt.args, out, err, tt.line)
 		}
 		_, out, err = run(t, 200, serving, "", append(args, "-o", "json")...)
 		out = regexp.MustCompile(`"seconds": [0-9.e-]+`).ReplaceAllString(strings.Join(strings.Fields(out), " "), `"seconds": S`)
 		if want := tt.json; err != nil || out != "{ "+want+" }" && out != "{ "+want+`, "seconds": S }` {
-			t.Errorf("%s as JSON: %s %v", tt.args, out, err)
+			t.Errorf("cluster %s -o json: got %s, error %v; want fields %s", tt.args, out, err, want)
 		}
 	}
 	if _, out, err := run(t, 409, `{"error":"precondition","reason":"it is to be drained"}`, "", "cluster", "move", "1", "2"); err == nil || out != "" {
-		t.Errorf("what was refused is told as done: %q %v", out, err)
+		t.Errorf("rejected cluster move: got output %q, error %v; want an error and no output", out, err)
 	}
 }
 
-// TestDrainWithNobodyElse: a node that nobody can take over from is not waited for, and not
-// drained either.
-func TestDrainWithNobodyElse(t *testing.T) {
+// TestDrainWithoutFailoverTarget checks that drain --wait fails immediately, without
+// draining the node, if no other node can become leader.
+func TestDrainWithoutFailoverTarget(t *testing.T) {
 	alone := `{"cluster":"c","node":"1","nodes":[{"name":"1","state":"serving","draining":false,"leads":[0,1],"replicas":[]}],"groups":[]}`
 	for answer, want := range map[string]string{alone: "the cluster has no other node", twoNodes: "all others are drained"} {
 		got, _, err := run(t, 200, answer, "", "cluster", "drain", "1", "--wait")
 		if err == nil || !strings.Contains(err.Error(), want) || len(got) != 1 || got[0].method != "GET" {
-			t.Errorf("%+v %v, want %s", got, err, want)
+			t.Errorf("cluster drain --wait: got requests %+v, error %v; want one GET and an error containing %q", got, err, want)
 		}
 	}
 }
 
-// TestCerts: what it makes is what a node takes, for itself only; the authority stays.
+// TestCerts checks that a generated certificate is valid only for its own node
+// and that renewal keeps the CA.
 func TestCerts(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "certs")
 	if _, err := execute("", "cluster", "certs", "--out", dir, "1=10.0.0.1,node1.example", "2"); err != nil {
@@ -145,24 +146,24 @@ func TestCerts(t *testing.T) {
 		t.Error(err)
 	}
 	if err := one.Check("2"); err == nil {
-		t.Error("the certificate of node 1 is that of node 2")
+		t.Error("the certificate of node 1 was accepted for node 2, want an error")
 	}
 	mixed := cluster.TLS{CA: one.CA, Cert: one.Cert, Key: file("2-key.pem")}
 	if err := mixed.Check("1"); err == nil || !strings.Contains(err.Error(), mixed.Cert) || !strings.Contains(err.Error(), mixed.Key) {
-		t.Errorf("a key of another certificate: %v", err)
+		t.Errorf("mismatched certificate and key: got error %v, want one that names both files", err)
 	}
 	raw, _ := os.ReadFile(file("1.pem"))
 	block, _ := pem.Decode(raw)
 	if leaf, err := x509.ParseCertificate(block.Bytes); err != nil || leaf.VerifyHostname("node1.example") != nil || leaf.VerifyHostname("10.0.0.1") != nil {
-		t.Error("the hosts are missing", err)
+		t.Errorf("the certificate of node 1 is not valid for both node1.example and 10.0.0.1 (parse error: %v)", err)
 	}
 	for _, key := range []string{"ca-key.pem", "1-key.pem"} {
 		if info, err := os.Stat(file(key)); err != nil || info.Mode().Perm() != 0o600 {
-			t.Errorf("%s: %v %v", key, info, err)
+			t.Errorf("stat %s: got %v, error %v; want mode 0600", key, info, err)
 		}
 	}
 	if _, err := execute("", "cluster", "certs", "--out", dir, "3", "1"); !isUsage(err) {
-		t.Errorf("a certificate was replaced: %v", err)
+		t.Errorf("replacing a certificate without --renew: got error %v, want a usage error", err)
 	}
 	before, _ := os.ReadFile(file("ca.pem"))
 	if _, err := execute("", "cluster", "certs", "--out", dir, "--renew", "3", "1"); err != nil {
@@ -170,28 +171,28 @@ func TestCerts(t *testing.T) {
 	}
 	after, _ := os.ReadFile(file("ca.pem"))
 	if string(before) != string(after) {
-		t.Error("the authority was replaced")
+		t.Error("--renew replaced the CA certificate, want it unchanged")
 	}
 	if err := (cluster.TLS{CA: file("ca.pem"), Cert: file("3.pem"), Key: file("3-key.pem")}).Check("3"); err != nil {
 		t.Error(err)
 	}
 	for _, args := range [][]string{{"1"}, {"--out", dir}, {"--out", dir, "a/b"}, {"--out", dir, "node4"}, {"--out", dir, "04"}, {"--out", dir, "4="}, {"--out", dir, "4", "4"}, {"--out", dir, "--days", "0", "4"}} {
 		if _, err := execute("", append([]string{"cluster", "certs"}, args...)...); !isUsage(err) {
-			t.Errorf("%v: %v", args, err)
+			t.Errorf("cluster certs %v: got error %v, want a usage error", args, err)
 		}
 	}
 }
 
-// TestRenewNeedsTheAuthority: in a directory that has none, nothing can be renewed: nodes
-// would refuse what another authority has signed. Nothing is made there.
-func TestRenewNeedsTheAuthority(t *testing.T) {
+// TestRenewRequiresCA checks that --renew fails and creates no files if the CA is
+// missing. Existing nodes would reject certificates signed by a new CA.
+func TestRenewRequiresCA(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "wrong")
 	_, err := execute("", "cluster", "certs", "--out", dir, "--renew", "1")
 	if !isUsage(err) || !strings.Contains(err.Error(), filepath.Join(dir, "ca.pem")) {
-		t.Error(err)
+		t.Errorf("--renew without a CA: got error %v, want a usage error with the path of ca.pem", err)
 	}
 	if _, err := os.Stat(dir); !errors.Is(err, os.ErrNotExist) {
-		t.Error("the directory was made", err)
+		t.Errorf("stat of the output directory: got error %v, want %v", err, os.ErrNotExist)
 	}
 }
 

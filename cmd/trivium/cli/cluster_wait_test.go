@@ -11,8 +11,9 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 )
 
-// changing is a node of whose cluster the overview is, one after the other, what is given,
-// the last for ever; "" is that nobody serves.
+// changing starts a fake node whose /api/overview reports the given leaders in
+// order, repeating the last; "" means no leader. It returns a counter of the
+// overview requests.
 func changing(t *testing.T, overviews ...string) (asked *int) {
 	asked = new(int)
 	node := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -32,7 +33,8 @@ func changing(t *testing.T, overviews ...string) (asked *int) {
 	return asked
 }
 
-// TestRebalanceJustAfterAMove: the node that is asked may name who led a moment before.
+// TestRebalanceJustAfterAMove checks that rebalance --wait retries if the first
+// response names the previous leader.
 func TestRebalanceJustAfterAMove(t *testing.T) {
 	defer func(before time.Duration) { otherTime = before }(otherTime)
 	otherTime = 0
@@ -51,33 +53,35 @@ func TestRebalanceJustAfterAMove(t *testing.T) {
 	t.Cleanup(node.Close)
 	t.Setenv(envURL, node.URL)
 	if out, err := execute("", "cluster", "rebalance", "--wait"); err != nil || !strings.Contains(out, "node 1 serves") || asked != 2 {
-		t.Errorf("%s %v after %d", out, err, asked)
+		t.Errorf("cluster rebalance --wait: got %q, error %v after %d rebalance requests; want leader 1 after 2", out, err, asked)
 	}
 }
 
-// TestWaitingForANodeThatServes: who leads all groups does not serve yet, and may never do.
-func TestWaitingForANodeThatServes(t *testing.T) {
+// TestWaitForActiveLeader checks that --wait returns only when the new leader
+// serves clients, and fails if another node does so instead.
+func TestWaitForActiveLeader(t *testing.T) {
 	defer func(before time.Duration) { otherTime = before }(otherTime)
 	for _, command := range []string{"move 1 1", "rebalance"} {
 		asked := changing(t, "2", "", "", "1")
 		if out, err := execute("", append(append([]string{"cluster"}, strings.Fields(command)...), "--wait")...); err != nil || !strings.Contains(out, "node 1 serves") || *asked != 4 {
-			t.Errorf("%s: %s %v after %d", command, out, err, *asked)
+			t.Errorf("cluster %s --wait: got %q, error %v after %d polls; want leader 1 after 4", command, out, err, *asked)
 		}
 		otherTime = 0
 		changing(t, "", "2")
 		if out, err := execute("", append(append([]string{"cluster"}, strings.Fields(command)...), "--wait")...); err == nil || err.Error() != "node 1 does not serve: node 2 does" {
-			t.Errorf("%s: %s %v", command, out, err)
+			t.Errorf("cluster %s --wait: got %q, error %v; want an error that names node 2 as leader", command, out, err)
 		}
 		otherTime = 10 * time.Second
 	}
 	asked := changing(t, "", "2", "1")
 	if out, err := execute("", "cluster", "drain", "2", "--wait"); err != nil || *asked != 3 {
-		t.Errorf("%s %v after %d", out, err, *asked)
+		t.Errorf("cluster drain --wait: got %q, error %v after %d polls; want success after 3", out, err, *asked)
 	}
 }
 
-// TestWhatStatusWaitsFor: a learner is waited for only where its vote is missing.
-func TestWhatStatusWaitsFor(t *testing.T) {
+// TestStatusWaitCondition checks which node states end cluster status --wait.
+// The command waits for a learner only if the cluster needs it as a voter.
+func TestStatusWaitCondition(t *testing.T) {
 	for states, want := range map[string]bool{
 		"serving":                             true,
 		"serving,standby,standby":             true,
@@ -92,7 +96,7 @@ func TestWhatStatusWaitsFor(t *testing.T) {
 			s.Nodes = append(s.Nodes, nodeInfo{State: kernel.NodeState(state)})
 		}
 		if s.whole() != want {
-			t.Errorf("%s: want %v", states, want)
+			t.Errorf("node states %s: got ready = %t, want %t", states, !want, want)
 		}
 	}
 }

@@ -9,7 +9,7 @@ func TestClusterSettings(t *testing.T) {
 	for _, tt := range []struct {
 		name string
 		args []string
-		want string // of the problem, "" = none
+		want string // prefix of the first problem; empty if the flags are valid
 	}{
 		{"the default", nil, ""},
 		{"on the loopback", []string{"--cluster", "127.0.0.2:7420", "--join", "127.0.0.1:7420,127.0.0.3:7420"}, ""},
@@ -17,19 +17,19 @@ func TestClusterSettings(t *testing.T) {
 		{"join turns the listener on", []string{"--join", "127.0.0.2:7420"}, ""},
 		{"advertise without listener", []string{"--advertise", "127.0.0.1:7420"}, "cluster.listen: must be set"},
 		{"no port", []string{"--join", "127.0.0.1"}, `cluster.join: "127.0.0.1" is no host:port`},
-		{"any host", []string{"--join", "0.0.0.0:7420"}, `cluster.join: "0.0.0.0:7420" is a wildcard address`},
-		{"advertised as any host", []string{"--cluster", "127.0.0.1:7420", "--advertise", "[::]:7420"}, `cluster.advertise: "[::]:7420" is a wildcard address: it cannot be advertised`},
-		{"advertised badly", []string{"--cluster", "127.0.0.1:7420", "--advertise", "h:0"}, `cluster.advertise: "h:0" has no valid port`},
-		{"beyond the loopback", []string{"--cluster", "10.0.0.1:7420"}, "cluster.listen: 10.0.0.1:7420 is beyond the loopback"},
-		{"advertised beyond the loopback", []string{"--cluster", "127.0.0.1:7420", "--advertise", "10.0.0.1:7420"}, "cluster.advertise: 10.0.0.1:7420 is beyond the loopback"},
-		{"everywhere", []string{"--cluster", ":7420"}, "cluster.listen: :7420 is no address"},
-		{"half a certificate", []string{"--cluster", "127.0.0.1:7420", "--cluster-ca", "x"}, "cluster.cert: cluster.ca"},
+		{"wildcard join address", []string{"--join", "0.0.0.0:7420"}, `cluster.join: "0.0.0.0:7420" is a wildcard address`},
+		{"wildcard advertised address", []string{"--cluster", "127.0.0.1:7420", "--advertise", "[::]:7420"}, `cluster.advertise: "[::]:7420" is a wildcard address: it cannot be advertised`},
+		{"invalid advertised port", []string{"--cluster", "127.0.0.1:7420", "--advertise", "h:0"}, `cluster.advertise: "h:0" has no valid port`},
+		{"non-loopback listener", []string{"--cluster", "10.0.0.1:7420"}, "cluster.listen: 10.0.0.1:7420 is beyond the loopback"},
+		{"non-loopback advertised address", []string{"--cluster", "127.0.0.1:7420", "--advertise", "10.0.0.1:7420"}, "cluster.advertise: 10.0.0.1:7420 is beyond the loopback"},
+		{"wildcard listener", []string{"--cluster", ":7420"}, "cluster.listen: :7420 is no address"},
+		{"CA without certificate", []string{"--cluster", "127.0.0.1:7420", "--cluster-ca", "x"}, "cluster.cert: cluster.ca"},
 		{"no such files", []string{"--cluster", "127.0.0.1:7420", "--cluster-ca", "x", "--cluster-cert", "y", "--cluster-key", "z"}, "cluster.cert: "},
-		{"too quick", []string{"--cluster-heartbeat", "1ms"}, "cluster.heartbeat: "},
+		{"heartbeat too short", []string{"--cluster-heartbeat", "1ms"}, "cluster.heartbeat: "},
 	} {
 		_, problems := load(t, "", nil, tt.args)
 		if tt.want == "" && len(problems) > 0 || tt.want != "" && (len(problems) == 0 || !strings.HasPrefix(problems[0].String(), tt.want)) {
-			t.Errorf("%s: %v", tt.name, problems)
+			t.Errorf("%s: got problems %v, want prefix %q (empty means none)", tt.name, problems, tt.want)
 		}
 	}
 }

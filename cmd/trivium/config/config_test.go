@@ -14,7 +14,7 @@ import (
 	"github.com/spf13/pflag"
 )
 
-// load loads a file's text with variables and flags.
+// load builds a configuration from YAML text, environment variables and flags.
 func load(t *testing.T, text string, env, args []string) (*Loaded, Problems) {
 	t.Helper()
 	if text != "" {
@@ -40,7 +40,7 @@ func load(t *testing.T, text string, env, args []string) (*Loaded, Problems) {
 
 func (l *Loaded) where(name string) string { return filepath.Base(l.byName[name].Where) }
 
-func TestDefaultsAreRight(t *testing.T) {
+func TestDefaults(t *testing.T) {
 	l, problems := load(t, "", nil, nil)
 	if len(problems) > 0 {
 		t.Fatal(problems)
@@ -49,7 +49,7 @@ func TestDefaultsAreRight(t *testing.T) {
 	if c.Node.ID != 1 || c.Node.Data != "./data" || c.AMQP.Listen != "127.0.0.1:5672" || c.MQTT.Listen != "127.0.0.1:1883" ||
 		c.Kafka.Listen != "127.0.0.1:9092" || c.HTTP.Listen != "127.0.0.1:15672" || !c.Cluster.Listen.Off() ||
 		!c.AMQP.TLSListen.Off() || !c.Access.Anonymous || c.Log.Level != "info" {
-		t.Errorf("%+v", c)
+		t.Errorf("got defaults %+v; want node 1, ./data, standard ports on loopback, no cluster or AMQP TLS listener, anonymous access and log level info", c)
 	}
 }
 
@@ -74,10 +74,10 @@ tls:
 	c := l.Config
 	if c.Node.ID != 7 || c.Node.Data != "/b" || c.AMQP.Listen != "127.0.0.1:3" || c.MQTT.Listen != "off" || c.MQTT.WSPath != "/x" ||
 		c.Topics.AutoCreate || c.Access.Anonymous || c.Node.DrainTimeout.Seconds() != 2 {
-		t.Errorf("%+v", c)
+		t.Errorf("got configuration %+v, want flags to override the environment and the environment to override the file", c)
 	}
 	if !slices.Equal(c.MQTT.WSOrigins, []string{"https://a.example.com", "https://b.example.com"}) || len(c.Proxy.Trusted) != 2 {
-		t.Errorf("lists: %v %v", c.MQTT.WSOrigins, c.Proxy.Trusted)
+		t.Errorf("got mqtt.ws_origins %v and proxy.trusted %v, want the two entries of each from the file", c.MQTT.WSOrigins, c.Proxy.Trusted)
 	}
 	for name, want := range map[string]string{
 		"node.id": "trivium.yaml:2", "mqtt.listen": "trivium.yaml:6", "node.data": "TRIVIUM_NODE_DATA", "amqp.listen": "--amqp", "kafka.listen": "default",
@@ -88,8 +88,9 @@ tls:
 	}
 }
 
-// TestProblemsAreAllTold: each with its place, at one go.
-func TestProblemsAreAllTold(t *testing.T) {
+// TestAllProblemsAreReported checks that one Load reports every invalid setting
+// with the file line, variable or flag that set it.
+func TestAllProblemsAreReported(t *testing.T) {
 	_, problems := load(t, `amqp:
   lisen: 127.0.0.1:1
   listen: 5672
@@ -119,18 +120,18 @@ proxy:
 	}
 	for _, w := range want {
 		if !slices.ContainsFunc(got, func(g string) bool { return strings.Contains(strings.Join(strings.Fields(g), " "), w) }) {
-			t.Errorf("not told: %s", w)
+			t.Errorf("no reported problem contains %q", w)
 		}
 	}
 	if len(got) != len(want) {
 		t.Errorf("%d problems, want %d:\n%s", len(got), len(want), strings.Join(got, "\n"))
 	}
 	if line := problems.Error(); strings.Contains(line, "\n") || !strings.Contains(line, "15 more") {
-		t.Errorf("%q", line)
+		t.Errorf("got error %q, want a single line that mentions 15 more problems", line)
 	}
 }
 
-func TestWhatDoesNotGoTogether(t *testing.T) {
+func TestConflictingSettings(t *testing.T) {
 	dir := t.TempDir()
 	junk := filepath.Join(dir, "junk.pem")
 	if err := os.WriteFile(junk, []byte("junk"), 0o600); err != nil {
@@ -138,7 +139,7 @@ func TestWhatDoesNotGoTogether(t *testing.T) {
 	}
 	for _, test := range []struct {
 		args []string
-		want string // "" = nothing
+		want string // substring of the first problem; empty if the flags are valid
 	}{
 		{[]string{"--mqtt", "127.0.0.1:5672"}, "mqtt.listen: 127.0.0.1:5672 is taken by amqp.listen"},
 		{[]string{"--mqtt", "0.0.0.0:5672"}, "mqtt.listen: 0.0.0.0:5672 is taken by amqp.listen"},
@@ -164,7 +165,8 @@ func TestWhatDoesNotGoTogether(t *testing.T) {
 	}
 }
 
-// TestShow: what is shown is a file that sets the same, but for secrets.
+// TestShow checks that the printed configuration masks secrets and otherwise
+// loads back to the same values.
 func TestShow(t *testing.T) {
 	l, problems := load(t, "", []string{"TRIVIUM_ADMIN_PASSWORD=hush", "TRIVIUM_ADMIN_USER=root"}, []string{"--mqtt-ws-origins", "https://a.example.com,*", "--amqp-heartbeat", "90s"})
 	if len(problems) > 0 {
@@ -179,19 +181,19 @@ func TestShow(t *testing.T) {
 	}
 	for _, out := range []string{yaml.String(), text.String()} {
 		if strings.Contains(out, "hush") || !strings.Contains(out, "********") || !strings.Contains(out, "TRIVIUM_ADMIN_PASSWORD") {
-			t.Errorf("a secret: %s", out)
+			t.Errorf("got output %s, want the password masked and its source named", out)
 		}
 	}
 	again, problems := load(t, yaml.String(), nil, nil)
 	if len(problems) > 0 {
-		t.Fatalf("%v\n%s", problems, &yaml)
+		t.Fatalf("failed to load the printed configuration: %v\n%s", problems, &yaml)
 	}
 	for _, s := range l.Settings {
 		if got := again.byName[s.Name].Value(); got != s.Value() {
-			t.Errorf("%s: %q, shown as %q", s.Name, s.Value(), got)
+			t.Errorf("%s after a round trip: got %q, want %q", s.Name, got, s.Value())
 		}
 		if again.byName[s.Name].Origin != FromFile {
-			t.Errorf("%s is not shown", s.Name)
+			t.Errorf("%s is missing from the printed configuration", s.Name)
 		}
 	}
 	var parsed map[string]map[string]struct {
@@ -202,10 +204,10 @@ func TestShow(t *testing.T) {
 		t.Fatal(err)
 	}
 	if v := parsed["amqp"]["heartbeat"]; v.Value != "1m30s" || v.From != FromFlag {
-		t.Errorf("heartbeat %+v", v)
+		t.Errorf("amqp.heartbeat in JSON: got %+v, want 1m30s from a flag", v)
 	}
 	if v, ok := parsed["proxy"]["trusted"].Value.([]any); !ok || len(v) != 0 {
-		t.Errorf("an empty list: %+v", parsed["proxy"]["trusted"])
+		t.Errorf("proxy.trusted in JSON: got %+v, want an empty array", parsed["proxy"]["trusted"])
 	}
 }
 
@@ -213,22 +215,22 @@ func TestBytes(t *testing.T) {
 	for text, want := range map[string]string{"0": "0", "1024": "1KiB", "64MiB": "64MiB", "1 GiB": "1GiB", "1500": "1500", "12B": "12"} {
 		var b Bytes
 		if err := b.UnmarshalText([]byte(text)); err != nil {
-			t.Errorf("%s: %v", text, err)
+			t.Errorf("failed to parse size %q: %v", text, err)
 		}
 		if got, _ := b.MarshalText(); string(got) != want {
-			t.Errorf("%s: %s", text, got)
+			t.Errorf("size %q after a round trip: got %q, want %q", text, got, want)
 		}
 	}
 	for _, text := range []string{"", "-1", "1MB", "9999999TiB", "x"} {
 		var b Bytes
 		if err := b.UnmarshalText([]byte(text)); err == nil {
-			t.Errorf("%q is %d", text, b)
+			t.Errorf("size %q parsed as %d, want an error", text, b)
 		}
 	}
 }
 
-// TestSizesAndDurationsHaveUnits: all settings of bytes or seconds take units, and plain
-// numbers, and say what is wrong with anything else.
+// TestSizesAndDurationsHaveUnits checks that every size and duration setting
+// accepts numbers with and without a unit, and rejects other values.
 func TestSizesAndDurationsHaveUnits(t *testing.T) {
 	sizes, durations := 0, 0
 	for _, s := range newLoaded().Settings {
@@ -244,58 +246,59 @@ func TestSizesAndDurationsHaveUnits(t *testing.T) {
 			bad = append(bad, "1 day", "5S", "1MiB", "9223372037")
 		case int:
 			if strings.Contains(s.About, "bytes") || strings.Contains(s.About, "seconds") {
-				t.Errorf("%s takes a plain number only: %s", s.Name, s.About)
+				t.Errorf("%s (%q) has type int, want Bytes or time.Duration", s.Name, s.About)
 			}
 		}
 		if len(good) == 0 {
 			continue
 		}
-		s.lo, s.hi = "", "" // what the bounds are is not what this is about
+		s.lo, s.hi = "", "" // test parsing only, without range checks
 		for text, want := range good {
 			l, problems := load(t, "", []string{s.Env + "=" + text}, nil)
 			if got := l.byName[s.Name].Value(); got != want && len(problems) == 0 {
-				t.Errorf("%s=%s is %s", s.Env, text, got)
+				t.Errorf("%s=%s: got %s, want %s", s.Env, text, got, want)
 			}
 			if err := s.set(text, FromFlag, "--"+s.Flag); err != nil || s.Value() != want {
-				t.Errorf("--%s %s: %s %v", s.Flag, text, s.Value(), err)
+				t.Errorf("--%s %s: got %s, error %v; want %s", s.Flag, text, s.Value(), err, want)
 			}
 		}
 		for _, text := range bad {
 			_, problems := load(t, "", nil, []string{"--" + s.Flag, text})
 			if len(problems) != 1 || !strings.HasPrefix(problems[0].String(), s.Name+": ") {
-				t.Errorf("--%s %s: %v", s.Flag, text, problems)
+				t.Errorf("--%s %s: got problems %v, want one for %s", s.Flag, text, problems, s.Name)
 			}
 		}
 	}
 	if sizes == 0 || durations == 0 {
-		t.Errorf("%d sizes and %d durations", sizes, durations)
+		t.Errorf("found %d size and %d duration settings, want at least one of each", sizes, durations)
 	}
 }
 
-// TestWhatIsToldInSecondsIsWhole: heartbeats and keep alives have no fractions on the wire.
-func TestWhatIsToldInSecondsIsWhole(t *testing.T) {
+// TestSizeAndDurationValidation checks range errors, and that the AMQP heartbeat and
+// MQTT keep alive are whole seconds, as both protocols require.
+func TestSizeAndDurationValidation(t *testing.T) {
 	l, problems := load(t, "mqtt: {max_keep_alive: 90, max_packet: 65536}\namqp: {heartbeat: 1m, frame_max: 64KiB}\nbacklog: {bytes: 1GiB}\n", nil, nil)
 	if c := l.Config; len(problems) > 0 || c.MQTT.MaxKeepAlive != 90*time.Second || c.MQTT.MaxPacket != 1<<16 || c.AMQP.FrameMax != 1<<16 || c.Backlog.Bytes != 1<<30 {
-		t.Errorf("%+v %v", c, problems)
+		t.Errorf("got configuration %+v, problems %v; want the values from the file and no problems", c, problems)
 	}
 	for _, setting := range []string{"amqp.heartbeat", "mqtt.max_keep_alive"} {
 		_, problems := load(t, "", nil, []string{"--" + l.byName[setting].Flag, "1500ms"})
 		if len(problems) != 1 || !strings.HasPrefix(problems[0].String(), setting+": 1.5s is no whole number of seconds") {
-			t.Errorf("%v", problems)
+			t.Errorf("%s = 1500ms: got problems %v, want one about fractional seconds", setting, problems)
 		}
 	}
 	if _, problems := load(t, "", nil, []string{"--mqtt-max-keep-alive", "20h"}); len(problems) != 1 || !strings.Contains(problems[0].Text, "20h is not between 0s and 65535s") {
-		t.Errorf("%v", problems)
+		t.Errorf("--mqtt-max-keep-alive 20h: got problems %v, want one with the range 0s to 65535s", problems)
 	}
 	if _, problems := load(t, "", nil, []string{"--disk-low", "1KiB"}); len(problems) != 1 || !strings.Contains(problems[0].Text, "1KiB is less than 1MiB") {
-		t.Errorf("%v", problems)
+		t.Errorf("--disk-low 1KiB: got problems %v, want one with the minimum 1MiB", problems)
 	}
 }
 
 var update = flag.Bool("update", false, "write the table of settings into docs/operations.md")
 
-// TestSettingsAreDocumented: the table in docs/operations.md is this one.
-// go test ./cmd/trivium/config -update writes it.
+// TestSettingsAreDocumented checks that the documented settings match the code.
+// Run go test ./cmd/trivium/config -update to regenerate the table.
 func TestSettingsAreDocumented(t *testing.T) {
 	const begin, end = "<!-- settings: written by go test ./cmd/trivium/config -update -->\n", "<!-- end of settings -->"
 	path := filepath.Join("..", "..", "..", "docs", "operations.md")
@@ -306,25 +309,25 @@ func TestSettingsAreDocumented(t *testing.T) {
 	head, rest, ok := strings.Cut(string(page), begin)
 	table, tail, closed := strings.Cut(rest, end)
 	if !ok || !closed {
-		t.Fatal("docs/operations.md has no place for the table")
+		t.Fatalf("%s lacks the markers around the settings table", path)
 	}
 	if table == Table() {
 		return
 	}
 	if !*update {
-		t.Fatal("the table of settings in docs/operations.md is old: go test ./cmd/trivium/config -update")
+		t.Fatalf("the settings table in %s is out of date; run go test ./cmd/trivium/config -update", path)
 	}
 	if err := os.WriteFile(path, []byte(head+begin+Table()+end+tail), 0o644); err != nil {
 		t.Fatal(err)
 	}
 }
 
-// TestWebOrigins: what no browser sends as an origin is a problem, and not a page that
-// may never connect.
+// TestWebOrigins checks that mqtt.ws_origins rejects values that can never match
+// a browser's Origin header.
 func TestWebOrigins(t *testing.T) {
 	for _, good := range []string{"*", "null", "https://app.example.com", "http://localhost:8080", "https://[::1]:8443", "https://a.example.com/", "capacitor://localhost"} {
 		if _, problems := load(t, "", nil, []string{"--mqtt-ws-origins", good}); len(problems) > 0 {
-			t.Errorf("%s: %v", good, problems)
+			t.Errorf("origin %q: got problems %v, want none", good, problems)
 		}
 	}
 	for _, bad := range []string{
@@ -333,7 +336,7 @@ func TestWebOrigins(t *testing.T) {
 	} {
 		_, problems := load(t, "", nil, []string{"--mqtt-ws-origins", bad})
 		if len(problems) != 1 || problems[0].Setting != "mqtt.ws_origins" || !strings.Contains(problems[0].Text, bad) {
-			t.Errorf("%s: %v", bad, problems)
+			t.Errorf("origin %q: got problems %v, want one for mqtt.ws_origins that quotes the value", bad, problems)
 		}
 	}
 }

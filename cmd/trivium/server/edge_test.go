@@ -9,9 +9,9 @@ import (
 	"time"
 )
 
-// TestDialsAreFew: of many clients at a time only some are asked for at the node that
-// serves, the others wait their turn, and those that it does not take ask less and less.
-func TestDialsAreFew(t *testing.T) {
+// TestConcurrentDialLimit checks that concurrent dials to the leader are limited
+// and that a queued dial can be canceled.
+func TestConcurrentDialLimit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var e exchange
 		e.init()
@@ -42,7 +42,7 @@ func TestDialsAreFew(t *testing.T) {
 			}
 		}
 		if most != edgeDials {
-			t.Errorf("%d at a time", most)
+			t.Errorf("got a peak of %d concurrent dials, want %d", most, edgeDials)
 		}
 	})
 	var e exchange
@@ -53,6 +53,6 @@ func TestDialsAreFew(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	if _, err := e.dial(ctx, nil); !errors.Is(err, context.Canceled) {
-		t.Error(err)
+		t.Errorf("canceled dial: got error %v, want %v", err, context.Canceled)
 	}
 }

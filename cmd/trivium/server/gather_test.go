@@ -12,9 +12,9 @@ import (
 	"github.com/trivium-mq/trivium/kernel/edge"
 )
 
-// TestHereInWhichLeadership: the connections of a node are back only in the leadership that
-// it is asked about; a node without any holds up nobody.
-func TestHereInWhichLeadership(t *testing.T) {
+// TestReattachedPerEpoch checks that a node reports its connections as reattached
+// only for the current leader epoch. A node without connections always does.
+func TestReattachedPerEpoch(t *testing.T) {
 	b, err := broker.Open(broker.Config{DataDir: t.TempDir(), Logger: zerolog.Nop()})
 	if err != nil {
 		t.Fatal(err)
@@ -27,7 +27,7 @@ func TestHereInWhichLeadership(t *testing.T) {
 		}
 	}()
 	if !d.here(1) {
-		t.Error("there is nobody to wait for")
+		t.Error("node without connections: got reattached = false, want true")
 	}
 	d.Set(edge.Local(b))
 	d.epoch.Store(2)
@@ -38,17 +38,17 @@ func TestHereInWhichLeadership(t *testing.T) {
 	}
 	defer c.Close()
 	if d.here(1) || !d.here(2) || d.here(3) {
-		t.Error(d.here(1), d.here(2), d.here(3))
+		t.Errorf("reattached in epochs 1, 2, 3: got %t, %t, %t; want false, true, false", d.here(1), d.here(2), d.here(3))
 	}
 }
 
-// TestUntil: a question is asked until the answer is yes, or nobody waits for it.
+// TestUntil checks that polling stops when the condition holds or the context is canceled.
 func TestUntil(t *testing.T) {
 	asked := 0
 	until(t.Context(), func() bool { asked++; return asked == 3 })
 	ctx, cancel := context.WithCancel(t.Context())
 	until(ctx, func() bool { cancel(); return false })
 	if asked != 3 {
-		t.Error(asked)
+		t.Errorf("condition was polled %d times, want 3", asked)
 	}
 }
