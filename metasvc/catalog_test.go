@@ -65,7 +65,7 @@ func TestCatalog(t *testing.T) {
 				t.Error(err)
 			}
 			if _, ok := c.State().Exchange("/", fmt.Sprintf("x%d", i)); !ok {
-				t.Error("Do returned before the state shows it")
+				t.Error("Do returned before the change was visible in State")
 			}
 		})
 	}
@@ -73,24 +73,24 @@ func TestCatalog(t *testing.T) {
 	changed := exchange(0)
 	changed.Exchange.Type = kernel.Fanout
 	if _, err := c.Do(soon(t), changed); kernel.CodeOf(err) != kernel.CodeExists {
-		t.Errorf("got %v", err)
+		t.Errorf("conflicting exchange: got %v, want CodeExists", err)
 	}
 	stop()
 
-	// What was answered is there after a power loss.
+	// Acknowledged commands survive a power loss.
 	c, stop = open(t, fs.CrashClone(nil))
 	n := 0
 	c.State().Exchanges(func(*kernel.Exchange) { n++ })
 	if n != 200 {
-		t.Errorf("%d of 200 exchanges", n)
+		t.Errorf("got %d exchanges after the crash, want 200", n)
 	}
 	stop()
 	if _, err := c.Do(soon(t), exchange(1)); kernel.CodeOf(err) != kernel.CodeUnavailable {
-		t.Errorf("after Close: %v", err)
+		t.Errorf("Do after Close: got %v, want CodeUnavailable", err)
 	}
 }
 
-// TestCheckpoint checks that the catalog starts from a checkpoint with the log
+// TestCheckpoint checks that the catalog recovers from a checkpoint and the log entries
 // after it.
 func TestCheckpoint(t *testing.T) {
 	fs := vfstest.NewMem()
@@ -110,8 +110,8 @@ func TestCheckpoint(t *testing.T) {
 	stop()
 	c, stop = open(t, fs)
 	defer stop()
-	if len(c.store.List()) != 2 { // one more when it was closed
-		t.Errorf("checkpoints %v", c.store.List())
+	if len(c.store.List()) != 2 { // Close wrote the second one
+		t.Errorf("checkpoints = %v, want 2", c.store.List())
 	}
 	n := 0
 	c.State().Exchanges(func(*kernel.Exchange) { n++ })
@@ -119,12 +119,12 @@ func TestCheckpoint(t *testing.T) {
 		t.Errorf("%d exchanges at revision %d, want 11 at %d", n, c.State().Revision(), before)
 	}
 	if res, err := c.Do(soon(t), catalog.TakeProducers{Count: 5}); err != nil || res.Producers != 5 {
-		t.Errorf("%+v, %v", res, err)
+		t.Errorf("producer ID allocation = %+v, %v; want first ID 5", res, err)
 	}
 }
 
-// TestCheckpointAtClose checks that a small catalog has a checkpoint after a clean
-// stop, and that without news there is no other one.
+// TestCheckpointAtClose checks that Close writes a checkpoint only if the catalog has
+// changed.
 func TestCheckpointAtClose(t *testing.T) {
 	fs := vfstest.NewMem()
 	c, stop := open(t, fs)
@@ -135,17 +135,17 @@ func TestCheckpointAtClose(t *testing.T) {
 	for range 2 {
 		c, stop = open(t, fs)
 		if n := len(c.store.List()); n != 1 {
-			t.Errorf("%d checkpoints", n)
+			t.Errorf("got %d checkpoints, want 1", n)
 		}
 		if _, ok := c.State().Exchange("/", "x1"); !ok {
-			t.Error("the exchange is gone")
+			t.Error("the exchange is missing after a restart")
 		}
 		stop()
 	}
 }
 
-// TestSmallCheckpoint: a small catalog that has changed has a checkpoint soon, without
-// a clean stop; one that has not changed gets no other.
+// TestSmallCheckpoint checks that a small catalog is checkpointed soon after a change
+// and not again while it is idle.
 func TestSmallCheckpoint(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, stop := open(t, vfstest.NewMem())
@@ -153,26 +153,27 @@ func TestSmallCheckpoint(t *testing.T) {
 		if _, err := c.Do(t.Context(), exchange(1)); err != nil {
 			t.Fatal(err)
 		}
-		time.Sleep(2*checkpointSoon + time.Second) // in the bubble
+		time.Sleep(2*checkpointSoon + time.Second) // synctest fake time
 		list := c.store.List()
 		if len(list) != 1 || list[0].Index != c.view.Load().index {
-			t.Fatalf("%+v, the catalog is at %d", list, c.view.Load().index)
+			t.Fatalf("checkpoints = %+v, want one at index %d", list, c.view.Load().index)
 		}
 		time.Sleep(10 * checkpointSoon)
 		if again := c.store.List(); len(again) != 1 || again[0].Index != list[0].Index {
-			t.Errorf("%+v", again)
+			t.Errorf("checkpoints after an idle period = %+v, want them unchanged", again)
 		}
 	})
 }
 
-// TestDueCheckpoint checks that enough commands bring one about.
-func TestDueCheckpoint(t *testing.T) {
+// TestLogGrowthTriggersCheckpoint checks that a checkpoint is written once enough
+// commands have been logged.
+func TestLogGrowthTriggersCheckpoint(t *testing.T) {
 	c, stop := open(t, vfstest.NewMem())
 	defer stop()
 	big := exchange(0)
 	for i := 0; len(c.store.List()) == 0; i++ {
 		if i == 1000 {
-			t.Fatal("no checkpoint")
+			t.Fatal("no checkpoint after 1000 commands")
 		}
 		big.Exchange.Name = fmt.Sprintf("%01000d-%d", 0, i)
 		ops := make([]catalog.Op, 20)
@@ -199,9 +200,9 @@ func TestUnreadableEntry(t *testing.T) {
 		t.Fatal("OnFailure was not called")
 	}
 	if _, err := c.Do(soon(t), exchange(1)); err == nil {
-		t.Error("a failed catalog takes commands")
+		t.Error("Do succeeded on a failed catalog")
 	}
 	if c.Ready() == nil {
-		t.Error("a failed catalog is ready")
+		t.Error("Ready returned nil on a failed catalog")
 	}
 }

@@ -7,8 +7,8 @@ import (
 	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
 )
 
-// TestChecksum: it is that of the state, whichever way a node has come to it, and another
-// one after each command that changes something.
+// TestChecksum checks that every change alters the checksum and that log replay and
+// checkpoint restore yield the same checksum.
 func TestChecksum(t *testing.T) {
 	sums := map[uint64]bool{}
 	sum := func(c *Catalog) (uint64, uint64) {
@@ -30,7 +30,7 @@ func TestChecksum(t *testing.T) {
 		sums[s] = true
 	}
 	if len(sums) != len(ops) {
-		t.Errorf("%d checksums after %d changes", len(sums), len(ops))
+		t.Errorf("got %d distinct checksums, want %d", len(sums), len(ops))
 	}
 	index, last := sum(c)
 	replayed, stopReplayed := open(t, fs.CrashClone(nil)) // from the log

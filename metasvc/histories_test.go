@@ -20,13 +20,13 @@ import (
 	"github.com/trivium-mq/trivium/storage/wal"
 )
 
-// simulation is one history of three catalogs on a simulated Raft, network and disks.
-// The same seed does the same.
+// simulation runs three catalogs on simulated Raft, network and disks. It is
+// deterministic for a given seed.
 type simulation struct {
 	rng   *rand.Rand
 	net   *raftsim.SimNet
 	nodes []*simNode
-	asked []*asked
+	asked []*clientRequest
 	boots uint64
 	last  bool
 	err   error
@@ -38,18 +38,18 @@ type simNode struct {
 	s     *simulation
 	i     int
 	disk  *vfstest.MemFS
-	left  *vfstest.MemFS // set once the power is gone
+	left  *vfstest.MemFS // disk contents after a power loss; nil before
 	fault *vfstest.Fault
-	c     *Catalog // nil: it is down
+	c     *Catalog // nil while the node is down
 	log   *raftsim.SimNode
 }
 
-// asked is a command of a client, and what became of it.
-type asked struct {
+// clientRequest is a client command and its outcome.
+type clientRequest struct {
 	node   *Catalog
 	topic  kernel.Topic
-	call   catalog.Call // that makes the topic
-	count  int64        // of producer ids; 0: it makes the topic
+	call   catalog.Call // idempotency key of the topic creation
+	count  int64        // producer IDs to allocate; 0 creates the topic instead
 	result <-chan outcome
 	got    *outcome
 }
@@ -108,7 +108,8 @@ func (n *simNode) crash() {
 	n.disk, n.left, n.c, n.log = n.left, nil, nil, nil
 }
 
-// alive starts and ends processes, and says whether this one runs.
+// alive crashes the node after a power loss, may restart it, and reports whether it is
+// running.
 func (n *simNode) alive() bool {
 	if n.left != nil {
 		n.crash()
@@ -119,11 +120,11 @@ func (n *simNode) alive() bool {
 	return n.c != nil && n.left == nil && n.log.Awake()
 }
 
-// ask has a client make a topic, of which several have the same name, or take producer
-// ids.
+// ask submits a command that allocates producer IDs or creates a topic. Topic names
+// collide on purpose.
 func (n *simNode) ask() {
 	s := n.s
-	a := &asked{node: n.c}
+	a := &clientRequest{node: n.c}
 	var ops []catalog.Op
 	if s.rng.Intn(4) == 0 {
 		a.count = 1 + s.rng.Int63n(10)
@@ -135,14 +136,14 @@ func (n *simNode) ask() {
 	}
 	var err error
 	if _, a.result, err = n.c.begin(ops); err != nil {
-		s.failf("node %d: %v", n.i, err)
+		s.failf("node %d: submit command: %v", n.i, err)
 		return
 	}
 	s.asked = append(s.asked, a)
 }
 
-// answers takes in what clients were told, and compares it with the state of who told
-// them.
+// answers collects results and checks each success against the state of the node that
+// returned it.
 func (s *simulation) answers() {
 	for _, a := range s.asked {
 		if a.got != nil {
@@ -166,21 +167,21 @@ func (s *simulation) answers() {
 	}
 }
 
-// check: what was confirmed is so, what was refused is not, and the call that has made it is
-// remembered with it.
-func (s *simulation) check(a *asked, state *catalog.State) {
+// check verifies that a confirmed topic exists, that a rejected one does not, and that
+// the idempotency record exists exactly when the topic does.
+func (s *simulation) check(a *clientRequest, state *catalog.State) {
 	if a.count > 0 || a.got == nil {
 		return
 	}
 	_, there := state.TopicByID(a.topic.ID)
 	if (state.Done(a.call) > 0) != there {
-		s.failf("topic %s (%x) is there: %v, and its call is done: %v", a.topic.Name, a.topic.ID[:2], there, !there)
+		s.failf("topic %s (%x): exists = %v, but call recorded = %v", a.topic.Name, a.topic.ID[:2], there, !there)
 	}
 	switch code := kernel.CodeOf(a.got.err); {
 	case a.got.err == nil && !there:
-		s.failf("topic %s (%x) was confirmed and is not there", a.topic.Name, a.topic.ID[:2])
+		s.failf("topic %s (%x) was confirmed but does not exist", a.topic.Name, a.topic.ID[:2])
 	case a.got.err != nil && code != kernel.CodeUnknown && there:
-		s.failf("topic %s (%x) was refused and is there: %v", a.topic.Name, a.topic.ID[:2], a.got.err)
+		s.failf("topic %s (%x) exists but was rejected: %v", a.topic.Name, a.topic.ID[:2], a.got.err)
 	}
 }
 
@@ -196,7 +197,7 @@ func (s *simulation) act() {
 	}
 	switch {
 	case k < 45:
-		_, _ = n.log.Step(1 + s.rng.Intn(8)) // its disk says when it has failed
+		_, _ = n.log.Step(1 + s.rng.Intn(8)) // the fault hook records disk failures
 	case k < 55:
 		n.log.Call()
 	case k < 80:
@@ -221,13 +222,13 @@ func (s *simulation) act() {
 	s.answers()
 }
 
-// settleDown heals everything, and compares the replicas.
+// settleDown clears all faults, lets the replicas converge and compares them.
 func (s *simulation) settleDown() {
 	s.last = true
 	s.net.Heal()
 	for _, n := range s.nodes {
 		if n.left != nil {
-			n.crash() // or it would go on, on a disk that it has lost
+			n.crash() // the node must not keep running after a power loss
 		}
 		n.fault.Clear()
 	}
@@ -249,13 +250,13 @@ func (s *simulation) settleDown() {
 			return
 		}
 		if err := n.c.State().Write(&b); err != nil {
-			s.failf("node %d: %v", i, err)
+			s.failf("node %d: write snapshot: %v", i, err)
 		}
 		if i == 0 {
 			first = b
 		}
 		if !bytes.Equal(first.Bytes(), b.Bytes()) {
-			s.failf("node %d is at revision %d and differs from the first one at %d", i, n.c.Revision(), s.nodes[0].c.Revision())
+			s.failf("node %d at revision %d differs from node 0 at revision %d", i, n.c.Revision(), s.nodes[0].c.Revision())
 		}
 	}
 	state := s.nodes[0].c.State()
@@ -267,12 +268,12 @@ func (s *simulation) settleDown() {
 			continue
 		}
 		if revisions[a.got.res.Revision] {
-			s.failf("revision %d was told twice", a.got.res.Revision)
+			s.failf("revision %d was returned twice", a.got.res.Revision)
 		}
 		revisions[a.got.res.Revision] = true
 		for id := range a.count {
 			if id += a.got.res.Producers; taken[id] {
-				s.failf("producer id %d was given twice", id)
+				s.failf("producer ID %d was allocated twice", id)
 			} else {
 				taken[id] = true
 			}
@@ -304,7 +305,7 @@ func (s *simulation) run() error {
 	return s.err
 }
 
-// sum is of all that clients were told.
+// sum returns a hash of all results returned to clients.
 func (s *simulation) sum() uint64 {
 	h := fnv.New64a()
 	for _, a := range s.asked {
@@ -315,9 +316,9 @@ func (s *simulation) sum() uint64 {
 	return h.Sum64()
 }
 
-// TestCatalogHistories: what three catalogs have confirmed they have, all three alike,
-// whatever happens to nodes, disks and the network. TRIVIUM_HISTORIES says how many
-// histories, TRIVIUM_SEED with which to begin.
+// TestCatalogHistories checks that three catalogs converge and keep every confirmed
+// command under node, disk and network faults. TRIVIUM_HISTORIES sets the number of
+// histories and TRIVIUM_SEED the first seed.
 func TestCatalogHistories(t *testing.T) {
 	setting := func(name string, def int64) int64 {
 		if n, err := strconv.ParseInt(os.Getenv(name), 10, 64); err == nil {
@@ -338,13 +339,13 @@ func TestCatalogHistories(t *testing.T) {
 		}
 		if seed%50 == 0 {
 			if again := newSimulation(seed); again.run() != nil || again.sum() != s.sum() {
-				t.Fatalf("seed %d does not replay", seed)
+				t.Fatalf("seed %d is not deterministic", seed)
 			}
 		}
 		confirmed, unknown, refused, installs = confirmed+s.confirmed, unknown+s.unknown, refused+s.refused, installs+s.net.Installs
 	}
 	t.Logf("%d confirmed, %d unknown, %d refused, %d checkpoints sent", confirmed, unknown, refused, installs)
 	if n >= 300 && (confirmed < 5*int(n) || unknown < int(n)/20 || refused < int(n)/20 || installs < int(n)/20) {
-		t.Error("that is too little")
+		t.Error("the histories covered too few outcomes or checkpoint installs; see the counts above")
 	}
 }

@@ -2,9 +2,9 @@ package cluster
 
 import "testing"
 
-// TestWhoIsBehind: a member that answers and votes, but lacks much of the log, is not
-// taken for one that can stand in for another.
-func TestWhoIsBehind(t *testing.T) {
+// TestLaggingVoterIsNotCaughtUp checks that a reachable voter does not count as caught
+// up while it lacks much of the log.
+func TestLaggingVoterIsNotCaughtUp(t *testing.T) {
 	w := newWitness(nil)
 	w.Acknowledged(1, "b", 4, 9000, true)
 	p := w.of[witnessKey{1, "b"}]
@@ -15,14 +15,14 @@ func TestWhoIsBehind(t *testing.T) {
 		{4, 9000, true},
 		{4, 9000 + nearEnough, true},
 		{4, 9001 + nearEnough, false},
-		{5, 9000, false}, // of this term it has taken nothing yet
+		{5, 9000, false}, // no entry acknowledged in this term yet
 	} {
 		if got := p.near(c.term, c.last); got != c.near {
-			t.Errorf("term %d, log up to %d: near %v", c.term, c.last, got)
+			t.Errorf("term %d, last index %d: caught up = %v, want %v", c.term, c.last, got, c.near)
 		}
 	}
 	w.Acknowledged(1, "b", 5, 9000, true)
 	if p = w.of[witnessKey{1, "b"}]; !p.near(5, 9100) {
-		t.Error("it has taken the log of the new term")
+		t.Error("voter is not caught up after acknowledging entries of the new term")
 	}
 }

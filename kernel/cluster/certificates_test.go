@@ -22,13 +22,13 @@ import (
 	"github.com/trivium-mq/trivium/metasvc/transport"
 )
 
-// testAuthority signs the certificates of nodes.
+// testAuthority is a CA that signs node certificates.
 type testAuthority struct {
 	t    *testing.T
 	dir  string
 	cert *x509.Certificate
 	key  *ecdsa.PrivateKey
-	life time.Duration // of what it signs, 0 = an hour
+	life time.Duration // validity of signed certificates; 0 means one hour
 }
 
 func newAuthority(t *testing.T) *testAuthority {
@@ -70,7 +70,7 @@ func (a *testAuthority) write(name, kind string, der []byte) string {
 	return file
 }
 
-// node makes the files of a node.
+// node writes a certificate and key for the given node ID.
 func (a *testAuthority) node(id string) *TLS {
 	key := a.newKey()
 	der := a.sign(&x509.Certificate{Subject: pkix.Name{CommonName: "x"}, DNSNames: []string{CertificateName(id)},
@@ -84,12 +84,13 @@ func (a *testAuthority) node(id string) *TLS {
 
 func (a *testAuthority) change(c *Config) { c.TLS = a.node(c.Identity.Node) }
 
-// TestSecureTunnel: with TLS a tunnel is like one without.
+// TestSecureTunnel runs the tunnel test over TLS.
 func TestSecureTunnel(t *testing.T) { testTunnel(t, newAuthority(t).change) }
 
-// TestCertificatesOfOthers: a node without a certificate of the cluster, and one with
-// that of another node, are refused, whoever dials.
-func TestCertificatesOfOthers(t *testing.T) {
+// TestInvalidPeerCertificatesAreRejected checks that a connection fails in both
+// directions if the peer has no certificate from the cluster's CA or presents another
+// node's certificate.
+func TestInvalidPeerCertificatesAreRejected(t *testing.T) {
 	ours, theirs := newAuthority(t), newAuthority(t)
 	a := startNode(t, "1", ours.change)
 	reach := func(from, to *Node) error {
@@ -103,38 +104,38 @@ func TestCertificatesOfOthers(t *testing.T) {
 		t.Fatal(err)
 	}
 	foreign, plain := startNode(t, "2", theirs.change), startNode(t, "2", nil)
-	for name, b := range map[string]*Node{"of another authority": foreign, "without": plain} {
+	for name, b := range map[string]*Node{"from another CA": foreign, "without": plain} {
 		if reach(a, b) == nil || reach(b, a) == nil {
-			t.Errorf("%s: accepted", name)
+			t.Errorf("peer certificate (%s): connection succeeded, want it rejected", name)
 		}
 	}
 	if err := reach(plain, a); err == nil || !strings.Contains(err.Error(), a.Self().Address+": the connection was closed without an answer, as by a node that has certificates") {
-		t.Errorf("without, among those that have some: %v", err)
+		t.Errorf("plaintext dial to a TLS node: got %v, want a hint that the peer uses TLS", err)
 	}
 	if err := reach(foreign, a); err == nil || !strings.Contains(err.Error(), "TLS with "+a.Self().Address) {
-		t.Errorf("of another authority: %v", err)
+		t.Errorf("dial with a certificate from another CA: got %v, want a TLS error", err)
 	}
-	// It has the certificate of node 3, and says that it is node 2.
+	// The impostor has the certificate of node 3 but claims to be node 2.
 	impostor := startNode(t, "3", ours.change)
 	impostor.settle(func(i *Identity) { i.Node = "2" })
 	for _, err := range []error{reach(impostor, a), reach(a, impostor)} {
 		if r, ok := errors.AsType[*Refusal](err); !ok || r.Code != transport.CodeCertificate {
-			t.Errorf("an impostor: %v", err)
+			t.Errorf("connection with an impostor: got %v, want CodeCertificate", err)
 		}
 	}
 	if err := theirs.node("2").Check("3"); err == nil {
-		t.Error("a node starts with the certificate of another one")
+		t.Error("Check accepted another node's certificate")
 	}
 	mixed := ours.node("2")
 	mixed.CA = filepath.Join(theirs.dir, "ca.pem")
 	if err := mixed.Check("2"); err == nil {
-		t.Error("a node starts with a certificate of another authority")
+		t.Error("Check accepted a certificate from another CA")
 	}
 }
 
-// TestCertificatesAreReadAgain: new files count without a restart, and files that do
-// not fit together do not.
-func TestCertificatesAreReadAgain(t *testing.T) {
+// TestCertificateReload checks that renewed certificates take effect without a restart
+// and that a certificate that does not match its key is ignored.
+func TestCertificateReload(t *testing.T) {
 	ours := newAuthority(t)
 	k, err := openKeys(*ours.node("1"), "1")
 	if err != nil {
@@ -145,18 +146,18 @@ func TestCertificatesAreReadAgain(t *testing.T) {
 	k.read = time.Time{}
 	renewed, _ := k.current()
 	if renewed == old {
-		t.Error("the new certificate does not count")
+		t.Error("the renewed certificate was not loaded")
 	}
 	ours.write("1.pem", "CERTIFICATE", ours.cert.Raw)
 	k.read = time.Time{}
 	if now, _ := k.current(); now != renewed {
-		t.Error("a certificate without its key counts")
+		t.Error("a certificate that does not match its key was loaded")
 	}
 }
 
-// TestCertificatesOfNoUseAreNotTaken: files that a node would not start with do not
-// replace those that it runs with, and the log says so.
-func TestCertificatesOfNoUseAreNotTaken(t *testing.T) {
+// TestCertificateReloadRejectsInvalidFiles checks that a reload logs and ignores files
+// that would be rejected at startup.
+func TestCertificateReloadRejectsInvalidFiles(t *testing.T) {
 	ours, theirs := newAuthority(t), newAuthority(t)
 	k, err := openKeys(*ours.node("1"), "1")
 	if err != nil {
@@ -169,30 +170,30 @@ func TestCertificatesOfNoUseAreNotTaken(t *testing.T) {
 	ours.life = -time.Minute
 	expired := *ours.node("2")
 	ours.life = 0
-	for name, files := range map[string]TLS{"expired": expired, "of another node": *ours.node("3"), "of another authority": {CA: files.CA, Cert: theirs.node("1").Cert, Key: filepath.Join(theirs.dir, "1-key.pem")}} {
+	for name, files := range map[string]TLS{"expired": expired, "wrong node": *ours.node("3"), "wrong CA": {CA: files.CA, Cert: theirs.node("1").Cert, Key: filepath.Join(theirs.dir, "1-key.pem")}} {
 		k.files, k.read, k.said = files, time.Time{}, time.Time{}
 		if name == "expired" {
 			k.node = "2"
 		}
 		log.Reset()
 		if now, _ := k.current(); now != good {
-			t.Errorf("%s: taken", name)
+			t.Errorf("%s: the invalid certificate was loaded", name)
 		}
 		if !strings.Contains(log.String(), "of no use") {
-			t.Errorf("%s: the log says %q", name, &log)
+			t.Errorf("%s: log = %q, want a report of the invalid certificate", name, &log)
 		}
 		k.node = "1"
 	}
 	k.files, k.read = files, time.Time{}
 	ours.node("1")
 	if now, _ := k.current(); now == good {
-		t.Error("a good one is not taken any more")
+		t.Error("a valid certificate was not loaded after a failed reload")
 	}
 }
 
-// TestExpiryIsTold: a certificate that ends soon is warned of once a day, and what has
-// ended is an error; the new one is good again.
-func TestExpiryIsTold(t *testing.T) {
+// TestCertificateExpiryIsLogged checks that a certificate near expiry logs one warning
+// per day, that an expired one logs an error, and that renewal resets the warning.
+func TestCertificateExpiryIsLogged(t *testing.T) {
 	ours := newAuthority(t)
 	ours.life = expiryWarning + time.Hour
 	k, err := openKeys(*ours.node("1"), "1")
@@ -204,7 +205,7 @@ func TestExpiryIsTold(t *testing.T) {
 	n := &Node{keys: k}
 	until, ok := n.CertificateExpiry()
 	if left := time.Until(until); !ok || left > ours.life || left < ours.life-time.Minute {
-		t.Errorf("it ends at %v, %v", until, ok)
+		t.Errorf("CertificateExpiry() = %v, %v; want the certificate's NotAfter, true", until, ok)
 	}
 	for _, tc := range []struct {
 		before time.Duration
@@ -221,7 +222,7 @@ func TestExpiryIsTold(t *testing.T) {
 		log.Reset()
 		k.warn(until.Add(-tc.before))
 		if got := log.String(); (got == "") != (tc.text == "") || !strings.Contains(got, tc.text) {
-			t.Errorf("%v before its end the log says %q", tc.before, got)
+			t.Errorf("unexpected log output %v before expiry: %q", tc.before, got)
 		}
 	}
 }

@@ -12,7 +12,7 @@ import (
 	"github.com/trivium-mq/trivium/metasvc/transport"
 )
 
-// echo serves clients: what one sends comes back until it sends nothing.
+// echo is a client handler that echoes messages until it receives an empty one.
 type echo struct{ from chan string }
 
 func (e *echo) ServeClient(from string, s Stream) error {
@@ -43,8 +43,8 @@ func clientNodes(t *testing.T, change func(*Config)) (a, b *Node, e *echo) {
 	return a, b, e
 }
 
-// TestClientStream: messages of any size up to the limit go both ways, and either end ends
-// the stream.
+// TestClientStream checks that messages up to the size limit pass in both directions and
+// that either side can close the stream.
 func TestClientStream(t *testing.T) {
 	t.Run("plain", func(t *testing.T) { testClientStream(t, nil) })
 	t.Run("TLS", func(t *testing.T) { testClientStream(t, newAuthority(t).change) })
@@ -62,21 +62,21 @@ func testClientStream(t *testing.T, change func(*Config)) {
 			t.Fatal(err)
 		}
 		if got, err := s.Recv(); err != nil || !bytes.Equal(got, sent[:n]) {
-			t.Fatalf("%d bytes of %d, %v", len(got), n, err)
+			t.Fatalf("echo returned %d bytes, want the %d bytes sent (error: %v)", len(got), n, err)
 		}
 	}
 	if from := <-e.from; from != "1" {
-		t.Error(from)
+		t.Errorf("stream came from node %q, want 1", from)
 	}
 	if err := s.Send(nil); err != nil {
 		t.Error(err)
 	}
 	if _, err := s.Recv(); err != io.EOF {
-		t.Errorf("at the end: %v", err)
+		t.Errorf("Recv after the handler returned: got %v, want EOF", err)
 	}
 	s.Close()
 	if got, err := a.CallLogin(t.Context(), "2", []byte("x")); err != nil || string(got) != "1 asks x" {
-		t.Errorf("%q %v", got, err)
+		t.Errorf("CallLogin() = %q, %v; want the echoed request", got, err)
 	}
 	s, err = a.OpenClient(t.Context(), "2")
 	if err != nil {
@@ -84,7 +84,7 @@ func testClientStream(t *testing.T, change func(*Config)) {
 	}
 	s.Close()
 	if _, err := s.Recv(); err == nil || err == io.EOF {
-		t.Errorf("of a stream that was closed here: %v", err)
+		t.Errorf("Recv after Close: got %v, want an error other than EOF", err)
 	}
 	if s, err = a.OpenClient(t.Context(), "2"); err != nil {
 		t.Fatal(err)
@@ -93,19 +93,19 @@ func testClientStream(t *testing.T, change func(*Config)) {
 		t.Error(err)
 	}
 	if _, err := s.Recv(); err == nil || err == io.EOF {
-		t.Errorf("of a stream of a node that is closed: %v", err)
+		t.Errorf("Recv after the peer stopped: got %v, want an error other than EOF", err)
 	}
 	s.Close()
 	if _, err := a.OpenClient(t.Context(), "2"); err == nil {
-		t.Error("a stream to a node that has gone")
+		t.Error("OpenClient to a stopped node succeeded")
 	}
 }
 
-// TestClientStreamsAreApart: many clients share a connection, and one that takes nothing
-// holds nobody up.
-func TestClientStreamsAreApart(t *testing.T) {
+// TestClientStreamsAreIndependent checks that streams share one connection and that a
+// client that does not read blocks no other stream.
+func TestClientStreamsAreIndependent(t *testing.T) {
 	a, _, _ := clientNodes(t, nil)
-	for range 20 { // more than the window of the connection
+	for range 20 { // enough to exceed the connection's flow-control window
 		s, err := a.OpenClient(t.Context(), "2")
 		if err != nil {
 			t.Fatal(err)
@@ -145,12 +145,13 @@ func TestClientStreamsAreApart(t *testing.T) {
 	}
 	work.Wait()
 	if n := len(a.clients.links.list); n != 1 {
-		t.Errorf("%d connections", n)
+		t.Errorf("got %d connections, want 1", n)
 	}
 }
 
-// TestClosedStream: the end that serves can end a stream that nobody sends on.
-func TestClosedStream(t *testing.T) {
+// TestServerClosesIdleStream checks that the handler can close a stream while it is
+// blocked in Recv.
+func TestServerClosesIdleStream(t *testing.T) {
 	a, b, _ := clientNodes(t, nil)
 	b.OnClients(&closer{})
 	s, err := a.OpenClient(t.Context(), "2")
@@ -177,8 +178,9 @@ func (*closer) ServeClient(_ string, s Stream) error {
 	return err
 }
 
-// TestClientsOfStrangers: only members bring clients, and only where somebody serves them.
-func TestClientsOfStrangers(t *testing.T) {
+// TestClientStreamRequiresMemberAndHandler checks that only cluster members can open
+// client streams, and only to nodes with a client handler.
+func TestClientStreamRequiresMemberAndHandler(t *testing.T) {
 	a, b, _ := clientNodes(t, nil)
 	stranger := startNode(t, "3", func(c *Config) { c.Identity.Cluster = "another" })
 	_, _, err := stranger.mux.Dial(t.Context(), b.Self().Address, transport.Hello{Kind: transport.KindClient, To: "2"})
@@ -193,16 +195,16 @@ func TestClientsOfStrangers(t *testing.T) {
 		_, err = s.Recv()
 	}
 	if err == nil || err == io.EOF {
-		t.Error("a node that serves no clients takes one")
+		t.Error("a node without a client handler accepted a stream")
 	}
 	if _, err := a.CallLogin(t.Context(), "4", nil); err == nil {
-		t.Error("a node that serves no clients answers a login")
+		t.Error("a node without a client handler answered a login")
 	}
 }
 
-// TestNobodyWaitsForANodeThatHangs: a call ends with its context, also for whom the connection
-// is being made. A node that begins to serve holds publishes back while it asks.
-func TestNobodyWaitsForANodeThatHangs(t *testing.T) {
+// TestCallToHungNodeHonorsContext checks that a call returns when its context expires,
+// even while dialing. A new leader blocks publishes during such calls.
+func TestCallToHungNodeHonorsContext(t *testing.T) {
 	hung := listen(t, "")
 	defer hung.Close()
 	a := startNode(t, "1", nil)
@@ -217,6 +219,6 @@ func TestNobodyWaitsForANodeThatHangs(t *testing.T) {
 	a.clients.mu.Lock()
 	defer a.clients.mu.Unlock()
 	if len(a.clients.dials) != 1 {
-		t.Error("it has waited until the connection was given up")
+		t.Error("the call waited for the dial to fail instead of returning at its deadline")
 	}
 }

@@ -24,39 +24,39 @@ import (
 	"github.com/trivium-mq/trivium/storage/wal"
 )
 
-// placedGroup is the second Raft group of the test's nodes.
+// placedGroup is the Raft group ID of the data group.
 const placedGroup = 1
 
-// toy is a machine that counts.
-type toy struct {
+// countingFSM counts applied entries.
+type countingFSM struct {
 	mu    sync.Mutex
 	count int
 }
 
-func (m *toy) Apply(entries []raftgroup.Entry) {
+func (m *countingFSM) Apply(entries []raftgroup.Entry) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.count += len(entries)
 }
 
-func (m *toy) Restore(checkpoint.Meta, io.Reader) error { return nil }
+func (m *countingFSM) Restore(checkpoint.Meta, io.Reader) error { return nil }
 
-func (m *toy) applied() int {
+func (m *countingFSM) applied() int {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.count
 }
 
-// dir is a node's data directory, with what its node file says.
+// dir is a node's data directory and the identity stored in it.
 type dir struct {
 	disk     *vfstest.MemFS
 	identity Identity
 	founder  bool
 	tls      *TLS
 	former   *Former
-	lacks    atomic.Bool // segments of the placement group
-	low      atomic.Bool // on disk
-	slow     atomic.Bool // the disk
+	lacks    atomic.Bool // the data group is missing segments
+	low      atomic.Bool // disk space is low
+	slow     atomic.Bool // the disk is slow
 }
 
 func newDir(node string) *dir {
@@ -65,27 +65,27 @@ func newDir(node string) *dir {
 	return d
 }
 
-// copied is what a copy of the directory is.
+// copied returns a copy of the directory as a crash would leave it.
 func (d *dir) copied() *dir {
 	return &dir{disk: d.disk.CrashClone(rand.New(rand.NewSource(1))), identity: d.identity}
 }
 
 // member is a running node with its groups.
 type member struct {
-	t       *testing.T
-	dir     *dir
-	node    *Node
-	door    *door
-	wal     *wal.WAL
-	catalog *metasvc.Catalog
-	placed  *raftgroup.Group
-	toy     *toy
-	refused chan *Refusal
-	stopped bool
+	t        *testing.T
+	dir      *dir
+	node     *Node
+	listener *firewallListener
+	wal      *wal.WAL
+	catalog  *metasvc.Catalog
+	placed   *raftgroup.Group
+	fsm      *countingFSM
+	refused  chan *Refusal
+	stopped  bool
 }
 
-// listen listens at an address; "" is any whose port the system does not give to
-// connections, so that a node that was stopped finds it free when it is back.
+// listen listens on address. If address is empty, it picks a port below the ephemeral
+// range, so that the port is still free when a stopped node restarts.
 func listen(t *testing.T, address string) net.Listener {
 	t.Helper()
 	for range 100 {
@@ -105,13 +105,13 @@ func listen(t *testing.T, address string) net.Listener {
 	return nil
 }
 
-// start runs a node on a directory; address "" is any. The error is that of Join or
-// Announce.
+// start runs a node on d and returns the error from Join or Announce. An empty address
+// selects a free port.
 func start(t *testing.T, d *dir, address string, seeds ...string) (*member, error) {
 	t.Helper()
-	l := &door{Listener: listen(t, address)}
+	l := &firewallListener{Listener: listen(t, address)}
 	var err error
-	m := &member{t: t, dir: d, door: l, toy: &toy{}, refused: make(chan *Refusal, 1)}
+	m := &member{t: t, dir: d, listener: l, fsm: &countingFSM{}, refused: make(chan *Refusal, 1)}
 	m.node, err = Open(Config{
 		Identity: d.identity, Listener: l, Seeds: seeds, FS: d.disk, Dir: "", Fronts: map[string]string{"kafka": "k" + d.identity.Node},
 		Secret: []byte("secret"), Version: "1", TLS: d.tls, Former: d.former, Logger: testLog(d.identity.Node), OnRefused: func(r *Refusal) { m.refused <- r }, Low: d.low.Load, Slow: d.slow.Load,
@@ -127,7 +127,7 @@ func start(t *testing.T, d *dir, address string, seeds ...string) (*member, erro
 	return m, nil
 }
 
-// enter joins or announces the node, or founds the cluster.
+// enter announces an existing member, bootstraps a cluster or joins one.
 func (m *member) enter(founds bool) error {
 	d := m.dir
 	switch {
@@ -144,7 +144,7 @@ func (m *member) enter(founds bool) error {
 	if err == nil {
 		d.identity.Cluster = w.Cluster
 		if string(w.Secret) != "secret" {
-			m.t.Errorf("the secret is %q", w.Secret)
+			m.t.Errorf("join response has secret %q, want the cluster's secret", w.Secret)
 		}
 	}
 	return err
@@ -159,7 +159,7 @@ func (m *member) open() {
 	}
 	var bootstrap []raftgroup.Server
 	if d.founder {
-		bootstrap = []raftgroup.Server{{ID: d.identity.Raft, Address: d.identity.Raft}} // as directories from before have it
+		bootstrap = []raftgroup.Server{{ID: d.identity.Raft, Address: d.identity.Raft}} // the reconciler sets the real address later
 	}
 	timing := raftgroup.Timing{Heartbeat: 300 * time.Millisecond, Lease: 250 * time.Millisecond, Commit: 20 * time.Millisecond}
 	m.catalog, err = metasvc.Open(metasvc.Config{WAL: m.wal, FS: d.disk, Dir: "catalog", NodeID: d.identity.Raft, Bootstrap: bootstrap,
@@ -171,7 +171,7 @@ func (m *member) open() {
 	if err != nil {
 		t.Fatal(err)
 	}
-	m.placed, err = raftgroup.Open(raftgroup.Config{Group: m.wal.Group(placedGroup), NodeID: d.identity.Raft, Checkpoints: store, Machine: m.toy,
+	m.placed, err = raftgroup.Open(raftgroup.Config{Group: m.wal.Group(placedGroup), NodeID: d.identity.Raft, Checkpoints: store, Machine: m.fsm,
 		Bootstrap: bootstrap, Transport: func() (raft.Transport, error) { return m.node.Transport(placedGroup) }, Timing: timing, Logger: testLog(d.identity.Node)})
 	if err != nil {
 		t.Fatal(err)
@@ -179,7 +179,7 @@ func (m *member) open() {
 	m.node.Attach(Replicas{Catalog: m.catalog, Groups: []Group{{ID: metasvc.CatalogGroup, Raft: m.catalog.Raft()}, {ID: placedGroup, Raft: m.placed, Whole: func() bool { return !d.lacks.Load() }}}})
 }
 
-// stop ends the node, as a process ends.
+// stop shuts the node down. It is idempotent.
 func (m *member) stop() {
 	if m.stopped {
 		return
@@ -197,17 +197,16 @@ func (m *member) stop() {
 
 func (m *member) address() string { return m.node.Self().Address }
 
-// propose has the placement group's leader log something, and returns when it is
-// applied there.
+// propose proposes an entry to the data group and waits until the leader applies it.
 func propose(t *testing.T, members ...*member) {
 	t.Helper()
-	until(t, "a leader takes an entry", func() bool {
+	until(t, "the leader applies an entry", func() bool {
 		for _, m := range members {
 			if leads, _ := m.placed.Leader(); leads {
-				before := m.toy.applied()
+				before := m.fsm.applied()
 				failed := make(chan error, 1)
 				m.placed.Propose([]byte("x"), func(err error) { failed <- err })
-				for m.toy.applied() == before {
+				for m.fsm.applied() == before {
 					select {
 					case <-failed:
 						return false
@@ -221,7 +220,7 @@ func propose(t *testing.T, members ...*member) {
 	})
 }
 
-// until waits for a condition.
+// until polls fn until it returns true, and fails the test after a minute.
 func until(t *testing.T, what string, fn func() bool) {
 	t.Helper()
 	tick := time.NewTicker(20 * time.Millisecond)
@@ -232,12 +231,13 @@ func until(t *testing.T, what string, fn func() bool) {
 		case <-tick.C:
 		case <-late:
 			dumpStacks()
-			t.Fatalf("never: %s", what)
+			t.Fatalf("timed out waiting for condition: %s", what)
 		}
 	}
 }
 
-// votes reports whether exactly these nodes vote, in both groups, as each of them has it.
+// votes reports whether every given member sees exactly the given members as the voters
+// of both groups.
 func votes(members ...*member) bool {
 	for _, m := range members {
 		for _, g := range []*raftgroup.Group{m.catalog.Raft(), m.placed} {
@@ -261,8 +261,8 @@ func votes(members ...*member) bool {
 	return true
 }
 
-// three starts a cluster of three nodes that all vote.
-func three(t *testing.T) []*member {
+// startThreeNodes starts a cluster and waits until it has three voters.
+func startThreeNodes(t *testing.T) []*member {
 	t.Helper()
 	first, err := start(t, newDir("1"), "")
 	if err != nil {
@@ -279,7 +279,7 @@ func three(t *testing.T) []*member {
 	defer func() {
 		if !votes(list...) {
 			for _, m := range list {
-				t.Logf("%+v", m.node.Status())
+				t.Logf("node status: %+v", m.node.Status())
 			}
 		}
 	}()
@@ -291,19 +291,20 @@ func refusedWith(t *testing.T, err error, code transport.Code) {
 	t.Helper()
 	r, ok := errors.AsType[*Refusal](err)
 	if !ok || r.Code != code || !Final(err) {
-		t.Errorf("refused with %v, not code %d", err, code)
+		t.Errorf("got error %v, want a permanent refusal with code %d", err, code)
 	}
 }
 
-// TestThreeNodes: two nodes join a third and vote; who is removed is told so and stays
-// out; a wiped directory is not taken for the node that it was.
+// TestThreeNodes checks that joining nodes become voters, that a removed node is
+// notified and cannot return, and that a wiped directory cannot pose as an existing
+// member.
 func TestThreeNodes(t *testing.T) {
-	list := three(t)
+	list := startThreeNodes(t)
 	propose(t, list...)
-	until(t, "all have it", func() bool {
-		return list[0].toy.applied() >= 1 && list[1].toy.applied() >= 1 && list[2].toy.applied() >= 1
+	until(t, "all nodes apply the entry", func() bool {
+		return list[0].fsm.applied() >= 1 && list[1].fsm.applied() >= 1 && list[2].fsm.applied() >= 1
 	})
-	until(t, "all know all addresses", func() bool {
+	until(t, "all nodes know all addresses", func() bool {
 		for _, m := range list {
 			members := m.node.Members()
 			if len(members) != 3 {
@@ -317,18 +318,18 @@ func TestThreeNodes(t *testing.T) {
 		}
 		return true
 	})
-	// A wiped directory under the id of a member.
+	// A wiped directory cannot use the ID of a member.
 	list[2].stop()
 	_, err := start(t, newDir("3"), "", list[0].address())
 	refusedWith(t, err, transport.CodeIncarnation)
-	// The directory itself is welcome, at another address, too.
+	// The original directory is accepted, even at a new address.
 	again, err := start(t, list[2].dir, "")
 	if err != nil {
 		t.Fatal(err)
 	}
 	list[2] = again
 	propose(t, list...)
-	until(t, "the node is back", func() bool { return list[2].toy.applied() >= 2 })
+	until(t, "the restarted node catches up", func() bool { return list[2].fsm.applied() >= 2 })
 
 	if err := list[1].node.Remove(t.Context(), "3", false); err != nil {
 		t.Fatal(err)
@@ -337,18 +338,18 @@ func TestThreeNodes(t *testing.T) {
 	select {
 	case r := <-list[2].refused:
 		if r.Code != transport.CodeRemoved {
-			t.Errorf("%+v", r)
+			t.Errorf("refusal = %+v, want CodeRemoved", r)
 		}
 	case <-time.After(time.Minute):
-		t.Error("a removed node is not told")
+		t.Error("the removed node was not notified")
 	}
 	if s := list[2].node.Status(); s.Refused == "" {
-		t.Errorf("%+v", s)
+		t.Errorf("status of the removed node = %+v, want Refused to be set", s)
 	}
 	list[2].stop()
 	_, err = start(t, list[2].dir, "", list[0].address())
 	refusedWith(t, err, transport.CodeRemoved)
-	// With an empty directory it joins under its old id.
+	// The removed node can reuse its ID with an empty directory.
 	fresh, err := start(t, newDir("3"), "", list[1].address())
 	if err != nil {
 		t.Fatal(err)
@@ -356,7 +357,7 @@ func TestThreeNodes(t *testing.T) {
 	until(t, "three voters again", func() bool { return votes(list[0], list[1], fresh) })
 }
 
-// TestThreeSecureNodes: the same with certificates.
+// TestThreeSecureNodes checks that three nodes form a cluster over TLS.
 func TestThreeSecureNodes(t *testing.T) {
 	ca := newAuthority(t)
 	var list []*member
@@ -374,14 +375,14 @@ func TestThreeSecureNodes(t *testing.T) {
 	propose(t, list...)
 }
 
-// TestCopiedDirectory: a copy of a directory whose original runs is refused, and the
-// original goes on; so is a directory of another cluster.
+// TestCopiedDirectory checks that a copy of a running node's directory is rejected
+// without affecting the original, and that a directory from another cluster is rejected.
 func TestCopiedDirectory(t *testing.T) {
-	list := three(t)
+	list := startThreeNodes(t)
 	_, err := start(t, list[1].dir.copied(), "", list[0].address())
 	refusedWith(t, err, transport.CodeTwin)
 	propose(t, list...)
-	until(t, "the original has it", func() bool { return list[1].toy.applied() >= 1 })
+	until(t, "the original node applies the entry", func() bool { return list[1].fsm.applied() >= 1 })
 
 	stranger := newDir("4")
 	stranger.identity.Cluster = "another"
@@ -389,9 +390,10 @@ func TestCopiedDirectory(t *testing.T) {
 	refusedWith(t, err, transport.CodeCluster)
 }
 
-// TestDrain: who is to be drained leads nothing any more, and again when that is undone.
+// TestDrain checks that a drained node gives up leadership and can lead again once the
+// drain is undone.
 func TestDrain(t *testing.T) {
-	list := three(t)
+	list := startThreeNodes(t)
 	var leader string
 	find := func() string {
 		for _, m := range list {
@@ -401,30 +403,30 @@ func TestDrain(t *testing.T) {
 		}
 		return ""
 	}
-	until(t, "somebody leads", func() bool { leader = find(); return leader != "" })
+	until(t, "a leader is elected", func() bool { leader = find(); return leader != "" })
 	if err := list[1].node.Drain(t.Context(), leader, false); err != nil {
 		t.Fatal(err)
 	}
-	until(t, "another one leads", func() bool { now := find(); return now != "" && now != leader })
-	until(t, "nothing moves to a node that is drained", func() bool {
+	until(t, "another node leads", func() bool { now := find(); return now != "" && now != leader })
+	until(t, "a transfer to the drained node is rejected", func() bool {
 		return kernel.CodeOf(list[2].node.Move(t.Context(), placedGroup, leader)) == kernel.CodePrecondition
 	})
 	if err := list[2].node.Drain(t.Context(), leader, true); err != nil {
 		t.Fatal(err)
 	}
-	until(t, "the leadership comes back", func() bool { return list[0].node.Move(t.Context(), placedGroup, leader) == nil && find() == leader })
+	until(t, "leadership returns to the node", func() bool { return list[0].node.Move(t.Context(), placedGroup, leader) == nil && find() == leader })
 }
 
-// TestRemoveKeepsAMajority: what would stop the cluster is refused.
-func TestRemoveKeepsAMajority(t *testing.T) {
+// TestRemovePreservesQuorum checks that a removal that would lose quorum is rejected.
+func TestRemovePreservesQuorum(t *testing.T) {
 	slowtest.Skip(t)
-	list := three(t)
+	list := startThreeNodes(t)
 	list[2].stop()
-	// Also before it is missed.
+	// The removal is rejected even before the failure is detected.
 	if err := list[0].node.Remove(t.Context(), "2", true); kernel.CodeOf(err) != kernel.CodePrecondition {
-		t.Errorf("one of two that are left was removed by force: %v", err)
+		t.Errorf("forced removal of one of two running nodes: got %v, want CodePrecondition", err)
 	}
-	until(t, "the others have noticed", func() bool {
+	until(t, "node 3 is reported unreachable", func() bool {
 		for _, m := range list[:2] {
 			for _, one := range m.node.Members() {
 				if one.Node == "3" && one.Reachable {
@@ -435,18 +437,19 @@ func TestRemoveKeepsAMajority(t *testing.T) {
 		return true
 	})
 	if err := list[0].node.Remove(t.Context(), "2", false); kernel.CodeOf(err) != kernel.CodePrecondition {
-		t.Errorf("one of two that are left was removed: %v", err)
+		t.Errorf("removal of one of two running nodes: got %v, want CodePrecondition", err)
 	}
-	// Force changes nothing: the one that would be left could not confirm it with the dead one.
+	// Force does not help: the remaining node could not commit the change without the
+	// failed one.
 	if err := list[0].node.Remove(t.Context(), "2", true); kernel.CodeOf(err) != kernel.CodePrecondition {
-		t.Errorf("one of two that are left was removed by force: %v", err)
+		t.Errorf("forced removal of one of two running nodes: got %v, want CodePrecondition", err)
 	}
 	if err := list[0].node.Remove(t.Context(), "9", false); kernel.CodeOf(err) != kernel.CodeNotFound {
 		t.Error(err)
 	}
-	until(t, "the dead one goes", func() bool { return list[0].node.Remove(t.Context(), "3", false) == nil })
+	until(t, "the failed node is removed", func() bool { return list[0].node.Remove(t.Context(), "3", false) == nil })
 	until(t, "two voters", func() bool { return votes(list[0], list[1]) })
-	// And the one that leads.
+	// The leader can remove itself.
 	for _, m := range list[:2] {
 		if leads, _ := m.placed.Leader(); leads {
 			if err := m.node.Remove(t.Context(), m.dir.identity.Node, false); err != nil {

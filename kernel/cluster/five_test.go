@@ -6,8 +6,8 @@ import (
 	"testing"
 )
 
-// TestFiveNodes: three of five vote on data, all in the catalog; when one of the three is
-// removed another one takes its place.
+// TestFiveNodes checks that the catalog has five voters and the data group three, and
+// that a removed data group voter is replaced.
 func TestFiveNodes(t *testing.T) {
 	first, err := start(t, newDir("1"), "")
 	if err != nil {
@@ -22,7 +22,7 @@ func TestFiveNodes(t *testing.T) {
 		list = append(list, m)
 	}
 	voters := func(m *member, group int) []string { return m.node.Status().Groups[group].Voters }
-	until(t, "five voters in the catalog, three of data", func() bool {
+	until(t, "five catalog voters and three data group voters", func() bool {
 		for _, m := range list {
 			if len(voters(m, 0)) != 5 || len(voters(m, 1)) != 3 {
 				return false
@@ -36,7 +36,7 @@ func TestFiveNodes(t *testing.T) {
 		t.Fatal(err)
 	}
 	rest := slices.Delete(slices.Clone(list), at, at+1)
-	until(t, "another one votes", func() bool {
+	until(t, "the removed voter is replaced", func() bool {
 		for _, m := range rest {
 			if len(voters(m, 0)) != 4 || len(voters(m, 1)) != 3 || slices.Contains(voters(m, 1), gone) {
 				return false

@@ -6,18 +6,18 @@ import (
 	"github.com/trivium-mq/trivium/metasvc/transport"
 )
 
-// TestSeedThatHasFoundedAnew: the first node of the list has lost its disk and founded
-// another cluster when it was alone. The members of the old one start all the same and
-// elect a leader; one whose seeds are all of another cluster does not.
-func TestSeedThatHasFoundedAnew(t *testing.T) {
-	list := three(t)
+// TestSeedBootstrappedAnotherCluster checks that members still start and elect a leader
+// after the first seed lost its disk and bootstrapped a new cluster. A member whose
+// seeds all belong to another cluster fails to start.
+func TestSeedBootstrappedAnotherCluster(t *testing.T) {
+	list := startThreeNodes(t)
 	first := list[0].address()
 	for _, m := range list {
 		m.stop()
 	}
-	anew := newDir("1")
-	anew.identity.Cluster, anew.identity.Raft, anew.founder = "another", "1", true
-	if _, err := start(t, anew, first); err != nil {
+	replacement := newDir("1")
+	replacement.identity.Cluster, replacement.identity.Raft, replacement.founder = "another", "1", true
+	if _, err := start(t, replacement, first); err != nil {
 		t.Fatal(err)
 	}
 	second, err := start(t, list[1].dir, list[1].address(), first, list[2].address())
@@ -28,7 +28,7 @@ func TestSeedThatHasFoundedAnew(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	until(t, "one of them leads", func() bool {
+	until(t, "a member of the original cluster leads", func() bool {
 		two, _ := second.catalog.Raft().Leader()
 		three, _ := third.catalog.Raft().Leader()
 		return two || three

@@ -13,8 +13,9 @@ import (
 	"github.com/trivium-mq/trivium/metasvc/transport"
 )
 
-// lonely opens a node of no cluster with its own address as a seed.
-func lonely(t *testing.T, id string, seeds func(own string) []string) *Node {
+// openUnjoined opens a node that belongs to no cluster. seeds builds the seed list from
+// the node's own address.
+func openUnjoined(t *testing.T, id string, seeds func(own string) []string) *Node {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -28,58 +29,59 @@ func lonely(t *testing.T, id string, seeds func(own string) []string) *Node {
 	return n
 }
 
-// TestFirstSeedFounds: the first one of the list founds when no other one is a member;
-// the others wait, and so does the first one when there is a cluster.
-func TestFirstSeedFounds(t *testing.T) {
+// TestFirstSeedBootstraps checks that only the first seed bootstraps a cluster, and only
+// if no other seed already belongs to one.
+func TestFirstSeedBootstraps(t *testing.T) {
 	slowtest.Skip(t)
 	const nobody = "127.0.0.1:1"
-	third := lonely(t, "6", func(own string) []string { return []string{nobody, own} })
-	first := lonely(t, "1", func(own string) []string { return []string{own, third.Self().Address, nobody} })
-	second := lonely(t, "2", func(own string) []string { return []string{first.Self().Address, own} })
+	third := openUnjoined(t, "6", func(own string) []string { return []string{nobody, own} })
+	first := openUnjoined(t, "1", func(own string) []string { return []string{own, third.Self().Address, nobody} })
+	second := openUnjoined(t, "2", func(own string) []string { return []string{first.Self().Address, own} })
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
 	defer cancel()
 	if _, err := second.Join(ctx); !errors.Is(err, context.DeadlineExceeded) {
-		t.Errorf("the second one: %v", err)
+		t.Errorf("Join on the second seed: got %v, want DeadlineExceeded", err)
 	}
 	if _, err := first.Join(t.Context()); !errors.Is(err, ErrFounds) {
-		t.Errorf("the first one: %v", err)
+		t.Errorf("Join on the first seed: got %v, want the request to bootstrap", err)
 	}
-	// Nobody answers: they may be a cluster that is down.
-	wiped := lonely(t, "7", func(own string) []string { return []string{own, nobody, "127.0.0.1:2"} })
+	// Unreachable seeds may belong to a cluster that is down.
+	wiped := openUnjoined(t, "7", func(own string) []string { return []string{own, nobody, "127.0.0.1:2"} })
 	ctx, cancel = context.WithTimeout(t.Context(), foundAfter+time.Second)
 	defer cancel()
 	if _, err := wiped.Join(ctx); !errors.Is(err, context.DeadlineExceeded) {
-		t.Errorf("the first one without the others: %v", err)
+		t.Errorf("Join on the first seed with the others down: got %v, want DeadlineExceeded", err)
 	}
-	alone := lonely(t, "3", func(own string) []string { return []string{own} })
+	alone := openUnjoined(t, "3", func(own string) []string { return []string{own} })
 	if _, err := alone.Join(t.Context()); !errors.Is(err, ErrFounds) {
-		t.Errorf("the only one: %v", err)
+		t.Errorf("Join on the only seed: got %v, want the request to bootstrap", err)
 	}
 	member, err := start(t, newDir("4"), "")
 	if err != nil {
 		t.Fatal(err)
 	}
-	late := lonely(t, "5", func(own string) []string { return []string{own, member.address()} })
+	late := openUnjoined(t, "5", func(own string) []string { return []string{own, member.address()} })
 	w, err := late.Join(t.Context())
 	if err != nil || w.Cluster != "cluster" || late.Self().Cluster != "cluster" {
-		t.Errorf("there is a cluster, and the first one of the list: %+v %v", w, err)
+		t.Errorf("Join on the first seed = %+v, %v; want it to join the existing cluster", w, err)
 	}
 }
 
-// TestJoinAtAWrongAddress: who cannot be reached where it says it is is not let in.
-func TestJoinAtAWrongAddress(t *testing.T) {
+// TestJoinWithUnreachableAddress checks that a node cannot join unless its advertised
+// address is reachable.
+func TestJoinWithUnreachableAddress(t *testing.T) {
 	member, err := start(t, newDir("1"), "")
 	if err != nil {
 		t.Fatal(err)
 	}
-	until(t, "it leads", func() bool { leads, _ := member.catalog.Raft().Leader(); return leads })
-	n := lonely(t, "2", func(string) []string { return []string{member.address()} })
+	until(t, "the first node leads the catalog", func() bool { leads, _ := member.catalog.Raft().Leader(); return leads })
+	n := openUnjoined(t, "2", func(string) []string { return []string{member.address()} })
 	n.settle(func(i *Identity) { i.Address = "127.0.0.1:1" })
 	_, _, err = n.askOne(t.Context(), member.address())
 	if r, ok := errors.AsType[*Refusal](err); !ok || r.Code != transport.CodeUnreachable {
 		t.Error(err)
 	}
 	if len(member.node.Members()) > 1 {
-		t.Error("it is a member")
+		t.Error("the unreachable node became a member")
 	}
 }

@@ -7,10 +7,10 @@ import (
 	"github.com/trivium-mq/trivium/metasvc/transport"
 )
 
-// TestLeaveLeadingSplit: of two nodes one leads the catalog and the other one the data;
-// that one is removed. It leaves before it is told that it is no member: else it would
-// stop, and the other one had no majority for its removal.
-func TestLeaveLeadingSplit(t *testing.T) {
+// TestRemoveWithSplitLeadership checks that the data group leader of a two-node cluster
+// can be removed while the other node leads the catalog. It must leave the Raft groups
+// before it is notified; otherwise it would stop and the removal would have no quorum.
+func TestRemoveWithSplitLeadership(t *testing.T) {
 	a, err := start(t, newDir("1"), "")
 	if err != nil {
 		t.Fatal(err)
@@ -21,7 +21,7 @@ func TestLeaveLeadingSplit(t *testing.T) {
 	}
 	until(t, "two voters", func() bool { return votes(a, b) })
 	lead := func(m *member, of func(*member) *raftgroup.Group) {
-		until(t, "a leadership moves", func() bool {
+		until(t, "leadership is transferred", func() bool {
 			for _, other := range []*member{a, b} {
 				if leads, _ := of(other).Leader(); leads && other != m {
 					_ = of(other).TransferLeadershipTo(t.Context(), m.dir.identity.Raft)
@@ -37,16 +37,16 @@ func TestLeaveLeadingSplit(t *testing.T) {
 		t.Fatal(err)
 	}
 	if r := <-a.refused; r.Code != transport.CodeRemoved {
-		t.Errorf("%+v", r)
+		t.Errorf("refusal = %+v, want CodeRemoved", r)
 	}
 	a.stop()
 	until(t, "one voter", func() bool { return votes(b) })
 	propose(t, b)
 }
 
-// TestLeaveLastOther: a node whose last fellow was removed does not remember it: it is a
-// node of its own, that may be recovered as such, also after a restart.
-func TestLeaveLastOther(t *testing.T) {
+// TestRemoveLastPeer checks that removing the last peer empties the peer cache, so that
+// the node restarts, and can be recovered, as a single node.
+func TestRemoveLastPeer(t *testing.T) {
 	a, err := start(t, newDir("1"), "")
 	if err != nil {
 		t.Fatal(err)
@@ -56,12 +56,12 @@ func TestLeaveLastOther(t *testing.T) {
 		t.Fatal(err)
 	}
 	until(t, "two voters", func() bool { return votes(a, b) })
-	until(t, "the other one is written down", func() bool { return len(Others(a.dir.disk, "")) == 1 })
+	until(t, "the peer is in the peer cache", func() bool { return len(Others(a.dir.disk, "")) == 1 })
 	if err := a.node.Remove(t.Context(), "2", false); err != nil {
 		t.Fatal(err)
 	}
 	b.stop()
-	until(t, "nobody is written down", func() bool { return len(Others(a.dir.disk, "")) == 0 })
+	until(t, "the peer cache is empty", func() bool { return len(Others(a.dir.disk, "")) == 0 })
 	a.stop()
 	again, err := start(t, a.dir, "")
 	if err != nil {

@@ -15,7 +15,7 @@ func testLog(node string) zerolog.Logger {
 	return zerolog.New(zerolog.ConsoleWriter{Out: os.Stderr, NoColor: true, TimeFormat: "05.000"}).With().Timestamp().Str("self", node).Logger()
 }
 
-// dumpStacks tells where everybody waits, if CLUSTER_TEST_LOG is set.
+// dumpStacks prints all goroutine stacks if CLUSTER_TEST_LOG is set.
 func dumpStacks() {
 	if os.Getenv("CLUSTER_TEST_LOG") != "" {
 		b := make([]byte, 4<<20)

@@ -9,12 +9,12 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 )
 
-// TestANewLeaderIsKnownAtOnce: all nodes say who serves as soon as that changes, and not only
-// when they exchange next how they are.
-func TestANewLeaderIsKnownAtOnce(t *testing.T) {
+// TestLeaderChangePropagatesImmediately checks that all nodes learn of a new leader
+// without waiting for the next status heartbeat.
+func TestLeaderChangePropagatesImmediately(t *testing.T) {
 	slowtest.Skip(t)
-	list := three(t)
-	until(t, "somebody leads", func() bool { return leading(list) != nil })
+	list := startThreeNodes(t)
+	until(t, "a leader is elected", func() bool { return leading(list) != nil })
 	serves := func(m *member, of string) bool {
 		for _, n := range m.node.Known().Nodes {
 			for _, r := range n.Replicas {
@@ -30,44 +30,45 @@ func TestANewLeaderIsKnownAtOnce(t *testing.T) {
 	for i := range moves {
 		next := list[i%len(list)]
 		name := next.dir.identity.Node
-		until(t, "the leadership moves", func() bool {
+		until(t, "leadership is transferred", func() bool {
 			return next.node.Move(t.Context(), placedGroup, name) == nil && leading(list) == next
 		})
 		begin := time.Now()
 		for _, m := range list {
-			until(t, "every node knows", func() bool { return serves(m, name) })
+			until(t, "every node knows the new leader", func() bool { return serves(m, name) })
 		}
 		took += time.Since(begin)
 	}
-	t.Logf("a move is known after %v, on average", (took / moves).Round(time.Millisecond))
-	if took > moves*meetEvery*3/10 { // half of meetEvery, if nobody told it
-		t.Error("that is too late")
+	t.Logf("mean time to propagate a leader change: %v", (took / moves).Round(time.Millisecond))
+	if took > moves*meetEvery*3/10 { // heartbeats alone would average half an interval
+		t.Error("mean propagation time exceeds 0.3 status heartbeat intervals")
 	}
 }
 
-// TestRebalanceRightAfterAMove: a node that was not asked to move anything goes by who leads
-// now, and not by what it has heard before.
-func TestRebalanceRightAfterAMove(t *testing.T) {
-	list := three(t)
-	until(t, "somebody leads", func() bool { return leading(list) != nil })
+// TestRebalanceAfterTransfer checks that Rebalance uses the current leader rather than
+// cached status on a node that did not request the transfer.
+func TestRebalanceAfterTransfer(t *testing.T) {
+	list := startThreeNodes(t)
+	until(t, "a leader is elected", func() bool { return leading(list) != nil })
 	for i := range 6 {
 		next, other := list[i%3], list[(i+1)%3]
 		name := next.dir.identity.Node
-		until(t, "the leadership moves", func() bool {
+		until(t, "leadership is transferred", func() bool {
 			return next.node.Move(t.Context(), placedGroup, name) == nil && leading(list) == next
 		})
 		if serves, err := other.node.Rebalance(t.Context()); err != nil || serves != name {
-			t.Errorf("after a move to %s: %s, %v", name, serves, err)
+			t.Errorf("Rebalance after a transfer to node %s = %s, %v; want that node", name, serves, err)
 		}
 		if leading(list) != next {
-			t.Error("it has moved on")
+			t.Error("Rebalance moved leadership again")
 		}
 	}
 }
 
-// TestRebalanceRightAfterALoss: what a node has told before it was lost is not who leads now.
-func TestRebalanceRightAfterALoss(t *testing.T) {
-	list := three(t)
+// TestRebalanceAfterFailover checks that Rebalance ignores the cached status of a failed
+// leader.
+func TestRebalanceAfterFailover(t *testing.T) {
+	list := startThreeNodes(t)
 	gone, left := list[0], list[1:]
 	until(t, "the first node leads", func() bool {
 		return gone.node.Move(t.Context(), placedGroup, "1") == nil && leading(list) == gone
@@ -75,19 +76,20 @@ func TestRebalanceRightAfterALoss(t *testing.T) {
 	left[0].node.meetNow()
 	gone.stop()
 	var next *member
-	until(t, "another one leads", func() bool { next = leading(left); return next != nil })
+	until(t, "another node leads", func() bool { next = leading(left); return next != nil })
 	if serves, err := left[0].node.Rebalance(t.Context()); err != nil || serves == "1" {
-		t.Errorf("%s leads: %s, %v", next.dir.identity.Node, serves, err)
+		t.Errorf("with leader %s, Rebalance() = %s, %v; want a running node", next.dir.identity.Node, serves, err)
 	}
 }
 
-// TestMoveToWhoHasJustBecomeWhole: the leader does not refuse by what it was told a moment ago.
-func TestMoveToWhoHasJustBecomeWhole(t *testing.T) {
-	list := three(t)
+// TestTransferToNewlyReplicatedNode checks that stale status does not block a transfer
+// to a node that has just become fully replicated.
+func TestTransferToNewlyReplicatedNode(t *testing.T) {
+	list := startThreeNodes(t)
 	first, next := list[0].node, list[1]
-	until(t, "the first one leads", func() bool { return first.Move(t.Context(), placedGroup, first.Self().Node) == nil })
+	until(t, "the first node leads", func() bool { return first.Move(t.Context(), placedGroup, first.Self().Node) == nil })
 	next.dir.lacks.Store(true)
-	until(t, "it is told", func() bool {
+	until(t, "the leader learns that the target is missing segments", func() bool {
 		i := first.fresh(next.dir.identity.Raft)
 		return i != nil && !i.whole(placedGroup)
 	})
@@ -97,53 +99,55 @@ func TestMoveToWhoHasJustBecomeWhole(t *testing.T) {
 	}
 }
 
-// TestStatusRightAfterAStop: a node stood by for up to a second after its end, and whoever
-// restarts one after the other stopped the next.
-func TestStatusRightAfterAStop(t *testing.T) {
-	list := three(t)
+// TestStatusAfterNodeStops checks that Status reports a stopped node as unreachable
+// immediately. A rolling restart relies on this before it stops the next node.
+func TestStatusAfterNodeStops(t *testing.T) {
+	list := startThreeNodes(t)
 	n := list[0].node
-	until(t, "it is reached", func() bool { return n.Status().Nodes[2].State != kernel.NodeUnreachable })
+	until(t, "node 3 is reachable", func() bool { return n.Status().Nodes[2].State != kernel.NodeUnreachable })
 	list[2].stop()
 	if state := n.Status().Nodes[2].State; state != kernel.NodeUnreachable {
-		t.Errorf("it is %s", state)
+		t.Errorf("state of the stopped node = %s, want unreachable", state)
 	}
 }
 
-// TestRebalanceBeforeTheElection: the node that was lost was chosen, as no other one led yet.
-func TestRebalanceBeforeTheElection(t *testing.T) {
-	list := three(t)
+// TestRebalanceBeforeElection checks that Rebalance does not choose the failed leader
+// while no successor has been elected.
+func TestRebalanceBeforeElection(t *testing.T) {
+	list := startThreeNodes(t)
 	gone, asked := list[0], list[1].node
 	until(t, "the first node leads", func() bool { return gone.node.Move(t.Context(), placedGroup, "1") == nil && leading(list) == gone })
 	asked.meetNow()
 	gone.stop()
 	if serves, err := asked.Rebalance(t.Context()); err != nil || serves == "1" {
-		t.Errorf("%s, %v", serves, err)
+		t.Errorf("Rebalance() = %s, %v; want a running node", serves, err)
 	}
 }
 
-// TestWhoGivesUpEndsNoConnection: as Status does with a member that is slow, while segments are
-// pulled from it.
-func TestWhoGivesUpEndsNoConnection(t *testing.T) {
-	list := three(t)
+// TestCanceledCallKeepsConnection checks that canceling a call, as Status does with a
+// slow member, leaves the shared connection open for segment transfers.
+func TestCanceledCallKeepsConnection(t *testing.T) {
+	list := startThreeNodes(t)
 	n, other := list[0].node, list[1].node.Self()
 	n.meetNow()
 	before := n.links.known(other.Raft, other.Address)
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	if n.exchange(ctx, other.Raft, other.Address) == nil || before == nil || n.links.known(other.Raft, other.Address) != before {
-		t.Error("the connection has not outlasted a call that was given up")
+		t.Error("want the canceled call to fail and its connection to stay open")
 	}
 }
 
-// TestADeadlineOfWholeEndsNoConnection: who asks that lacks segments, and pulls them on it.
-func TestADeadlineOfWholeEndsNoConnection(t *testing.T) {
-	list := three(t)
+// TestFullyReplicatedTimeoutKeepsConnection checks that a timeout of FullyReplicated
+// leaves the connection open, since the caller fetches missing segments over it.
+func TestFullyReplicatedTimeoutKeepsConnection(t *testing.T) {
+	list := startThreeNodes(t)
 	n, other := list[0].node, list[1].node.Self()
 	n.meetNow()
 	before := n.links.known(other.Raft, other.Address)
 	ctx, cancel := context.WithTimeout(t.Context(), 0)
 	defer cancel()
 	if n.FullyReplicated(ctx, placedGroup); before == nil || n.links.known(other.Raft, other.Address) != before {
-		t.Error("the connection has not outlasted the deadline")
+		t.Error("the connection did not survive the call's timeout")
 	}
 }

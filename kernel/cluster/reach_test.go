@@ -9,15 +9,16 @@ import (
 	slowtest "github.com/trivium-mq/trivium/integration/slow"
 )
 
-// door is a listener that can be shut, as by a firewall: its node still reaches the others.
-type door struct {
+// firewallListener can drop all inbound connections. Outbound connections of its node
+// are unaffected.
+type firewallListener struct {
 	net.Listener
 	mu     sync.Mutex
 	isShut bool
 	conns  []net.Conn
 }
 
-func (d *door) Accept() (net.Conn, error) {
+func (d *firewallListener) Accept() (net.Conn, error) {
 	c, err := d.Listener.Accept()
 	if err != nil {
 		return nil, err
@@ -30,7 +31,7 @@ func (d *door) Accept() (net.Conn, error) {
 	return c, nil
 }
 
-func (d *door) shut() {
+func (d *firewallListener) shut() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.isShut = true
@@ -39,40 +40,42 @@ func (d *door) shut() {
 	}
 }
 
-// TestALeaderThatIsNotReachedHandsOver: Raft has no fault to find with a leader to which nobody
-// can connect, but the clients of the others do not get to it. It gives both groups away.
-func TestALeaderThatIsNotReachedHandsOver(t *testing.T) {
+// TestUnreachableLeaderTransfersLeadership checks that a leader that accepts no inbound
+// connections transfers both groups. Raft considers it healthy, but clients on other
+// nodes cannot reach it.
+func TestUnreachableLeaderTransfersLeadership(t *testing.T) {
 	slowtest.Skip(t)
-	list := three(t)
+	list := startThreeNodes(t)
 	var first *member
-	until(t, "a leader reaches all", func() bool { first = leading(list); return first != nil && first.node.reached() == 2 })
-	first.door.shut()
-	until(t, "another one leads", func() bool { now := leading(list); return now != nil && now != first })
-	until(t, "it does not keep the catalog", func() bool { leads, _ := first.catalog.Raft().Leader(); return !leads })
+	until(t, "the leader reaches both peers", func() bool { first = leading(list); return first != nil && first.node.reached() == 2 })
+	first.listener.shut()
+	until(t, "another node leads", func() bool { now := leading(list); return now != nil && now != first })
+	until(t, "the unreachable node does not lead the catalog", func() bool { leads, _ := first.catalog.Raft().Leader(); return !leads })
 	propose(t, list...)
 }
 
-// TestWhoMayBridge: no leadership goes to a voter that would hand it back, and the catalog's
-// does not leave that of the placement group.
-func TestWhoMayBridge(t *testing.T) {
-	list := three(t)
+// TestConnectivityTransferEligibility checks that leadership never goes to a voter that
+// would transfer it back, and that catalog leadership stays with the data group leader.
+func TestConnectivityTransferEligibility(t *testing.T) {
+	list := startThreeNodes(t)
 	n, other := list[0].node, list[1].node.Self()
 	catalog, placed := &n.replicas.Load().Groups[0], &n.replicas.Load().Groups[1]
 	fit := &Info{Raft: other.Raft}
-	until(t, "a fit voter may have the data, and not the catalog alone", func() bool {
+	until(t, "a healthy voter is eligible for the data group but not for the catalog alone", func() bool {
 		return n.Move(t.Context(), placedGroup, n.Self().Node) == nil && n.mayBridge(placed, fit) && !n.mayBridge(catalog, fit)
 	})
 	if n.mayBridge(placed, &Info{Raft: other.Raft, Slow: true}) {
-		t.Error("one whose disk is worse may")
+		t.Error("a voter with a slow disk is eligible for the data group")
 	}
-	until(t, "a drained one may have the catalog that is apart, and not the data", func() bool {
+	until(t, "with split leadership, a drained voter is eligible for the catalog only", func() bool {
 		return n.Drain(t.Context(), other.Node, false) == nil && n.Move(t.Context(), placedGroup, list[2].node.Self().Node) == nil &&
 			!n.mayBridge(placed, fit) && n.mayBridge(catalog, fit)
 	})
 }
 
-// TestOutreachHasToLast: a voter that only learns later that a member has gone gets nothing.
-func TestOutreachHasToLast(t *testing.T) {
+// TestTransferCandidateMustBeStable checks that a voter must stay better connected for
+// some time to receive leadership. It may just be slower to detect a failed member.
+func TestTransferCandidateMustBeStable(t *testing.T) {
 	var o outreach
 	begin := time.Now()
 	for _, step := range []struct {
@@ -89,14 +92,15 @@ func TestOutreachHasToLast(t *testing.T) {
 		{"3", 6 * outreachTime, true},
 	} {
 		if got := o.lasts(step.raft, begin.Add(step.told)); got != step.want {
-			t.Errorf("%+v: %v", step, got)
+			t.Errorf("step %+v: got %v", step, got)
 		}
 	}
 }
 
-// TestHeirsWhileAVoterComesAndGoes: what a node has told may be withdrawn between two looks.
-func TestHeirsWhileAVoterComesAndGoes(t *testing.T) {
-	list := three(t)
+// TestTransferCandidatesWithFlappingVoter checks that candidate selection tolerates a
+// peer status that disappears between two reads.
+func TestTransferCandidatesWithFlappingVoter(t *testing.T) {
+	list := startThreeNodes(t)
 	n, other := list[0].node, list[1].node.Self().Raft
 	var flapping sync.WaitGroup
 	defer flapping.Wait()

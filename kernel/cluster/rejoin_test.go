@@ -10,7 +10,7 @@ import (
 	"github.com/trivium-mq/trivium/metasvc/transport"
 )
 
-// rejoin has a member's node come in place of it, with an empty directory.
+// rejoin starts a node with an empty directory that replaces the member stored in was.
 func rejoin(t *testing.T, was *dir, address string, seeds ...string) (*member, error) {
 	t.Helper()
 	d := newDir(was.identity.Node)
@@ -18,10 +18,10 @@ func rejoin(t *testing.T, was *dir, address string, seeds ...string) (*member, e
 	return start(t, d, address, seeds...)
 }
 
-// TestRejoin: a member that has lost what it held comes back under a new name, without
-// anybody's help; what it was never comes back.
+// TestRejoin checks that a member that lost its data rejoins automatically under a new
+// Raft name and that its old identity is rejected afterwards.
 func TestRejoin(t *testing.T) {
-	list := three(t)
+	list := startThreeNodes(t)
 	propose(t, list...)
 	was := list[2]
 	was.stop()
@@ -30,17 +30,17 @@ func TestRejoin(t *testing.T) {
 		t.Fatal(err)
 	}
 	until(t, "three voters again", func() bool { return votes(list[0], list[1], again) })
-	until(t, "the node has it all", func() bool { return again.toy.applied() >= 1 })
+	until(t, "the node catches up", func() bool { return again.fsm.applied() >= 1 })
 	_, err = start(t, was.dir, "", list[0].address())
 	refusedWith(t, err, transport.CodeRemoved)
 	propose(t, list[0], list[1], again)
 }
 
-// TestRejoinFounder: so does the one that has founded the cluster, though it is the first
-// of its list: it founds no second one.
-func TestRejoinFounder(t *testing.T) {
+// TestRejoinBootstrapNode checks that the bootstrap node rejoins instead of creating a
+// second cluster, although it is the first seed.
+func TestRejoinBootstrapNode(t *testing.T) {
 	slowtest.Skip(t)
-	list := three(t)
+	list := startThreeNodes(t)
 	first := list[0]
 	first.stop()
 	again, err := rejoin(t, first.dir, first.address(), first.address(), list[1].address(), list[2].address())
@@ -50,11 +50,11 @@ func TestRejoinFounder(t *testing.T) {
 	until(t, "three voters again", func() bool { return votes(again, list[1], list[2]) })
 }
 
-// TestRejoinWaitsForMajority: while the others are no majority, what the node was is no
-// less a voter than before, and the node waits; it goes on when they are one.
-func TestRejoinWaitsForMajority(t *testing.T) {
+// TestRejoinWaitsForQuorum checks that a rejoin waits, and the old identity stays a
+// voter, until the other nodes have quorum.
+func TestRejoinWaitsForQuorum(t *testing.T) {
 	slowtest.Skip(t)
-	list := three(t)
+	list := startThreeNodes(t)
 	was, down := list[2], list[1]
 	was.stop()
 	down.stop()
@@ -66,15 +66,15 @@ func TestRejoinWaitsForMajority(t *testing.T) {
 		again, err = rejoin(t, was.dir, address, list[0].address(), down.address())
 		done <- err
 	}()
-	until(t, "the node listens", func() bool { return asked(address) })
-	until(t, "nobody leads", func() bool { _, leader := list[0].catalog.Raft().Leader(); return leader == "" })
+	until(t, "the node listens", func() bool { return isListening(address) })
+	until(t, "the catalog has no leader", func() bool { _, leader := list[0].catalog.Raft().Leader(); return leader == "" })
 	select {
 	case err := <-done:
-		t.Fatalf("it is in without a majority: %v", err)
+		t.Fatalf("rejoin returned %v without quorum, want it to wait", err)
 	case <-time.After(3 * joinPause):
 	}
 	if !list[0].node.inGroups(was.dir.identity.Raft) {
-		t.Error("what it was has no vote any more")
+		t.Error("the old identity was removed from the Raft groups too early")
 	}
 	back, err := start(t, down.dir, down.address())
 	if err != nil {
@@ -86,17 +86,17 @@ func TestRejoinWaitsForMajority(t *testing.T) {
 	until(t, "three voters again", func() bool { return votes(list[0], back, again) })
 }
 
-// TestRejoinWaitsForData: while none of the others has all data, what the node was is not
-// removed: what it has set aside may be the last copy.
+// TestRejoinWaitsForData checks that the old identity is not removed until another node
+// is fully replicated. Its quarantined data may be the last copy.
 func TestRejoinWaitsForData(t *testing.T) {
 	slowtest.Skip(t)
-	list := three(t)
+	list := startThreeNodes(t)
 	was := list[2]
 	was.stop()
 	for _, m := range list[:2] {
 		m.dir.lacks.Store(true)
 	}
-	until(t, "the others know that of each other", func() bool {
+	until(t, "both peers know that the other is missing segments", func() bool {
 		for i, m := range list[:2] {
 			if info := m.node.fresh(list[1-i].dir.identity.Raft); info == nil || info.whole(placedGroup) {
 				return false
@@ -112,14 +112,14 @@ func TestRejoinWaitsForData(t *testing.T) {
 		again, err = rejoin(t, was.dir, address, seed)
 		done <- err
 	}()
-	until(t, "the node listens", func() bool { return asked(address) })
+	until(t, "the node listens", func() bool { return isListening(address) })
 	select {
 	case err := <-done:
-		t.Fatalf("it is in, and nobody has all data: %v", err)
+		t.Fatalf("rejoin returned %v with no fully replicated peer, want it to wait", err)
 	case <-time.After(3 * joinPause):
 	}
 	if !list[0].node.inGroups(was.dir.identity.Raft) {
-		t.Error("what it was has no vote any more")
+		t.Error("the old identity was removed from the Raft groups too early")
 	}
 	list[1].dir.lacks.Store(false)
 	if err := <-done; err != nil {
@@ -129,8 +129,8 @@ func TestRejoinWaitsForData(t *testing.T) {
 	until(t, "three voters again", func() bool { return votes(list[0], list[1], again) })
 }
 
-// asked reports whether somebody listens at an address.
-func asked(address string) bool {
+// isListening reports whether address accepts connections.
+func isListening(address string) bool {
 	c, err := net.DialTimeout("tcp", address, time.Second)
 	if err == nil {
 		_ = c.Close()
@@ -138,18 +138,20 @@ func asked(address string) bool {
 	return err == nil
 }
 
-// TestRejoinTwin: a copy of a directory whose original runs does not put that out.
-func TestRejoinTwin(t *testing.T) {
-	list := three(t)
+// TestRejoinDuplicateNode checks that a rejoin from a copied directory does not evict
+// the running original.
+func TestRejoinDuplicateNode(t *testing.T) {
+	list := startThreeNodes(t)
 	_, err := rejoin(t, list[2].dir, "", list[0].address())
 	refusedWith(t, err, transport.CodeTwin)
 	propose(t, list...)
 	until(t, "three voters", func() bool { return votes(list...) })
 }
 
-// TestRejoinAnotherCluster: what is damaged in one cluster does not join another one.
+// TestRejoinAnotherCluster checks that a node recovering from corruption does not join a
+// different cluster.
 func TestRejoinAnotherCluster(t *testing.T) {
-	list := three(t)
+	list := startThreeNodes(t)
 	d := newDir("4")
 	d.former = &Former{Raft: "4", Incarnation: "x", Cluster: "another"}
 	l, err := net.Listen("tcp", "127.0.0.1:0")
@@ -161,15 +163,15 @@ func TestRejoinAnotherCluster(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer n.Close()
-	until(t, "the leader refuses it", func() bool {
+	until(t, "the leader rejects the join", func() bool {
 		_, err = n.askToJoin(t.Context(), []string{list[0].address()})
 		r, ok := errors.AsType[*Refusal](err)
 		return ok && r.Code == transport.CodeCluster
 	})
 	if n.final(err) {
-		t.Error("it does not wait for its own cluster")
+		t.Error("the refusal is permanent, want the node to keep waiting for its own cluster")
 	}
 	if len(list[0].node.Members()) != 3 {
-		t.Error("it is a member")
+		t.Error("the node joined the wrong cluster")
 	}
 }

@@ -10,27 +10,27 @@ import (
 	"google.golang.org/grpc"
 )
 
-// pinned is a segment that tells when it is closed.
-type pinned struct {
+// notifyingSegment signals on a channel when it is closed.
+type notifyingSegment struct {
 	*bytes.Reader
 	closed chan<- struct{}
 }
 
-func (p pinned) Close() error {
+func (p notifyingSegment) Close() error {
 	p.closed <- struct{}{}
 	return nil
 }
 
-// TestSegmentIsLetGo: a segment that is sent is closed at its end, beyond it, and when
-// nobody reads on.
-func TestSegmentIsLetGo(t *testing.T) {
-	list := three(t)
+// TestSentSegmentIsClosed checks that the sender closes a segment after a full read,
+// after a read at or past its end, and when the receiver stops early.
+func TestSentSegmentIsClosed(t *testing.T) {
+	list := startThreeNodes(t)
 	content := make([]byte, 8<<20)
 	closed := make(chan struct{}, 1)
 	r := *list[1].node.replicas.Load()
 	r.Groups = slices.Clone(r.Groups)
 	r.Groups[1].Segment = func(uint64) (Segment, int64, error) {
-		return pinned{bytes.NewReader(content), closed}, int64(len(content)), nil
+		return notifyingSegment{bytes.NewReader(content), closed}, int64(len(content)), nil
 	}
 	list[1].node.replicas.Store(&r)
 	for _, from := range []int64{0, int64(len(content)), int64(len(content)) + 1, 5} {
@@ -44,7 +44,7 @@ func TestSegmentIsLetGo(t *testing.T) {
 			var b []byte
 			b, err = io.ReadAll(s)
 			if want := max(int64(len(content))-from, 0); int64(len(b)) != want {
-				t.Errorf("%d bytes from %d on, not %d", len(b), from, want)
+				t.Errorf("read %d bytes from offset %d, want %d", len(b), from, want)
 			}
 		}
 		if err != nil {
@@ -55,16 +55,16 @@ func TestSegmentIsLetGo(t *testing.T) {
 	}
 }
 
-// TestSegmentsThatAreNotTakenMakeRoom: who asks for segments and does not read them has
-// no place for ever, while others need what only this node has.
-func TestSegmentsThatAreNotTakenMakeRoom(t *testing.T) {
-	list := three(t)
+// TestStalledSegmentStreamsTimeOut checks that unread segment streams release their
+// slots, so that other nodes can still fetch segments.
+func TestStalledSegmentStreamsTimeOut(t *testing.T) {
+	list := startThreeNodes(t)
 	content := make([]byte, 8<<20)
 	closed := make(chan struct{}, 1024)
 	r := *list[1].node.replicas.Load()
 	r.Groups = slices.Clone(r.Groups)
 	r.Groups[1].Segment = func(uint64) (Segment, int64, error) {
-		return pinned{bytes.NewReader(content), closed}, int64(len(content)), nil
+		return notifyingSegment{bytes.NewReader(content), closed}, int64(len(content)), nil
 	}
 	list[1].node.stall = 200 * time.Millisecond
 	list[1].node.replicas.Store(&r)
@@ -85,8 +85,8 @@ func TestSegmentsThatAreNotTakenMakeRoom(t *testing.T) {
 	for range maxSegmentStreams {
 		<-closed
 	}
-	var got int64 // on a busy machine it is gone on with, as its users do
-	until(t, "another one gets it", func() bool {
+	var got int64 // resume offset: on a busy machine this stream may time out too
+	until(t, "another node fetches the whole segment", func() bool {
 		s, err := list[0].node.Segment(t.Context(), placedGroup, 7, got)
 		if err != nil {
 			return false

@@ -16,7 +16,7 @@ type file struct{ *bytes.Reader }
 
 func (file) Close() error { return nil }
 
-// holds gives a node segments, by number.
+// holds makes the node serve the given segments, indexed by ID.
 func (m *member) holds(segments map[uint64][]byte, opened *atomic.Int32) {
 	r := *m.node.replicas.Load()
 	r.Groups = slices.Clone(r.Groups)
@@ -31,10 +31,11 @@ func (m *member) holds(segments map[uint64][]byte, opened *atomic.Int32) {
 	m.node.replicas.Store(&r)
 }
 
-// TestSegmentFromOthers: a segment comes from whoever has it, from an offset on, from
-// another node at each call; that none has it is known when all have said so.
-func TestSegmentFromOthers(t *testing.T) {
-	list := three(t)
+// TestFetchSegmentFromPeers checks that a segment is fetched from any offset, that calls
+// rotate among the peers that have it, and that ErrNotExist is returned only if every
+// peer reports it missing.
+func TestFetchSegmentFromPeers(t *testing.T) {
+	list := startThreeNodes(t)
 	content := bytes.Repeat([]byte("0123456789"), 60_000)
 	var opened [3]atomic.Int32
 	list[0].holds(nil, &opened[0])
@@ -51,7 +52,7 @@ func TestSegmentFromOthers(t *testing.T) {
 	for range 4 {
 		for _, from := range []int64{0, 300_001, int64(len(content))} {
 			if b, err := get(1, from); err != nil || !bytes.Equal(b, content[from:]) {
-				t.Fatalf("%d bytes from %d on: %v", len(b), from, err)
+				t.Fatalf("read %d bytes from offset %d (error: %v), want the rest of the segment", len(b), from, err)
 			}
 		}
 	}
@@ -61,13 +62,13 @@ func TestSegmentFromOthers(t *testing.T) {
 		}
 	}
 	if opened[1].Load() != 14 || opened[2].Load() != 2 {
-		t.Fatalf("%d and %d answers", opened[1].Load(), opened[2].Load())
+		t.Fatalf("peers served %d and %d requests, want 14 and 2", opened[1].Load(), opened[2].Load())
 	}
 	if _, err := get(3, 0); !errors.Is(err, ErrNoSegment) || !errors.Is(err, fs.ErrNotExist) {
-		t.Fatalf("what nobody has: %v", err)
+		t.Fatalf("segment missing on all peers: got %v, want ErrNoSegment and ErrNotExist", err)
 	}
 	list[2].stop()
 	if _, err := get(3, 0); !errors.Is(err, ErrNoSegment) || errors.Is(err, fs.ErrNotExist) {
-		t.Fatalf("what nobody has that can be asked: %v", err)
+		t.Fatalf("segment missing with one peer down: got %v, want ErrNoSegment without ErrNotExist", err)
 	}
 }

@@ -7,13 +7,13 @@ import (
 	"github.com/trivium-mq/trivium/metasvc/transport"
 )
 
-// TestSetBackDirectory: a node whose directory is an older copy does not vote with what
-// it has left.
-func TestSetBackDirectory(t *testing.T) {
-	list := three(t)
+// TestRolledBackFollower checks that a follower is rejected if it restarts from an older
+// copy of its directory.
+func TestRolledBackFollower(t *testing.T) {
+	list := startThreeNodes(t)
 	propose(t, list...)
-	until(t, "all have it", func() bool { return list[1].toy.applied() >= 1 && list[2].toy.applied() >= 1 })
-	for i, m := range list { // a follower, then the leader
+	until(t, "all nodes apply the entry", func() bool { return list[1].fsm.applied() >= 1 && list[2].fsm.applied() >= 1 })
+	for i, m := range list { // use the first follower
 		leads, _ := m.placed.Leader()
 		if leads {
 			continue
@@ -22,20 +22,21 @@ func TestSetBackDirectory(t *testing.T) {
 		for range 5 {
 			propose(t, list...)
 		}
-		until(t, "the node has confirmed it", func() bool { return m.toy.applied() >= 6 })
+		until(t, "the follower applies all entries", func() bool { return m.fsm.applied() >= 6 })
 		m.stop()
-		refusedBack(t, old, "", list[(i+1)%3].address())
+		wantRollbackRefusal(t, old, "", list[(i+1)%3].address())
 		return
 	}
 }
 
-// TestSetBackLeader: what a follower got from its leader is what that one must have.
-func TestSetBackLeader(t *testing.T) {
-	list := three(t)
+// TestRolledBackLeader checks that followers reject a former leader that no longer has
+// the entries it sent them.
+func TestRolledBackLeader(t *testing.T) {
+	list := startThreeNodes(t)
 	propose(t, list...)
 	var lead *member
 	var old *dir
-	until(t, "a leader stays and is known", func() bool { // a busy machine may depose it
+	until(t, "all followers record the entries of a stable leader", func() bool { // a busy machine may cause an election
 		if lead = placedLeader(list); lead == nil {
 			return false
 		}
@@ -44,11 +45,11 @@ func TestSetBackLeader(t *testing.T) {
 		for range 5 {
 			propose(t, list...)
 		}
-		all, index := lead.toy.applied(), lead.placed.CommitIndex()
+		all, index := lead.fsm.applied(), lead.placed.CommitIndex()
 		known := func(m *member) bool {
 			m.node.seen.mu.Lock()
 			defer m.node.seen.mu.Unlock()
-			return m == lead || m.toy.applied() >= all && m.placed.CommitIndex() >= index &&
+			return m == lead || m.fsm.applied() >= all && m.placed.CommitIndex() >= index &&
 				m.node.seen.of[witnessKey{placedGroup, lead.dir.identity.Raft}].led == term
 		}
 		for placedLeader(list) == lead && lead.placed.Term() == term {
@@ -66,10 +67,10 @@ func TestSetBackLeader(t *testing.T) {
 		}
 	}
 	lead.stop()
-	refusedBack(t, old, "", seeds...)
+	wantRollbackRefusal(t, old, "", seeds...)
 }
 
-// placedLeader returns who leads the placement group, nil if nobody does.
+// placedLeader returns the leader of the data group, or nil.
 func placedLeader(list []*member) *member {
 	for _, m := range list {
 		if leads, _ := m.placed.Leader(); leads {
@@ -79,21 +80,21 @@ func placedLeader(list []*member) *member {
 	return nil
 }
 
-// TestSetBackWhileAllWereStopped: what was promised is known after the others have
-// stopped, too.
-func TestSetBackWhileAllWereStopped(t *testing.T) {
-	list := three(t)
+// TestRollbackDetectedAfterFullRestart checks that peer high-water marks survive a
+// restart of the whole cluster.
+func TestRollbackDetectedAfterFullRestart(t *testing.T) {
+	list := startThreeNodes(t)
 	propose(t, list...)
-	until(t, "all have it", func() bool { return list[1].toy.applied() >= 1 && list[2].toy.applied() >= 1 })
+	until(t, "all nodes apply the entry", func() bool { return list[1].fsm.applied() >= 1 && list[2].fsm.applied() >= 1 })
 	old := list[2].dir.copied()
 	for range 5 {
 		propose(t, list...)
 	}
 	for _, m := range list {
-		until(t, "all have all", func() bool { return m.toy.applied() >= 6 })
+		until(t, "all nodes apply all entries", func() bool { return m.fsm.applied() >= 6 })
 		key := witnessKey{placedGroup, list[2].dir.identity.Raft}
 		if leads, _ := list[0].placed.Leader(); m == list[0] && leads {
-			until(t, "the leader knows it", func() bool {
+			until(t, "the leader records the follower's high-water mark", func() bool {
 				m.node.seen.mu.Lock()
 				defer m.node.seen.mu.Unlock()
 				return m.node.seen.of[key].floor >= m.placed.CommitIndex()
@@ -110,19 +111,19 @@ func TestSetBackWhileAllWereStopped(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	refusedBack(t, old, addresses[2], addresses...)
+	wantRollbackRefusal(t, old, addresses[2], addresses...)
 }
 
-// refusedBack starts a node on an older image of its directory, which the others mind: at
-// once or a moment later.
-func refusedBack(t *testing.T, old *dir, listen string, seeds ...string) {
+// wantRollbackRefusal starts a node on an older copy of its directory and expects
+// CodeRolledBack, during startup or shortly after.
+func wantRollbackRefusal(t *testing.T, old *dir, listen string, seeds ...string) {
 	t.Helper()
 	back, err := start(t, old, listen, seeds...)
 	if err == nil {
 		select {
 		case err = <-back.refused:
 		case <-time.After(time.Minute):
-			t.Fatal("nobody minds")
+			t.Fatal("no peer detected the rollback")
 		}
 	}
 	refusedWith(t, err, transport.CodeRolledBack)

@@ -9,9 +9,9 @@ import (
 	"github.com/trivium-mq/trivium/metasvc/transport"
 )
 
-// TestHandshakesTakeTurns: handshakes that compute wait for each other; those that wait for the
-// other side, for ever maybe, are in nobody's way, and none keeps its place.
-func TestHandshakesTakeTurns(t *testing.T) {
+// TestHandshakeLimiter checks that handshakes blocked on a peer hold no limiter slot and
+// that all slots are eventually released.
+func TestHandshakeLimiter(t *testing.T) {
 	ours := newAuthority(t)
 	a, b := startNode(t, "1", ours.change), startNode(t, "2", ours.change)
 	know(t, a, b)
@@ -42,20 +42,21 @@ func TestHandshakesTakeTurns(t *testing.T) {
 		})
 	}
 	stranger := tls.Client(half, &tls.Config{InsecureSkipVerify: true})
-	if err := stranger.Handshake(); err == nil { // TLS 1.3: the refusal comes with the first read
+	if err := stranger.Handshake(); err == nil { // TLS 1.3 reports the rejection on the first read
 		_, err = stranger.Read(make([]byte, 1))
 		if err == nil {
-			t.Error("without a certificate")
+			t.Error("a client without a certificate was accepted")
 		}
 	}
 	work.Wait()
-	for name, places := range map[string]shakes{"who dials": a.keys.outgoing, "who accepts": b.keys.incoming} {
-		until(t, name+" has all places back", func() bool { return len(places) == 0 })
+	for name, places := range map[string]shakes{"the dialing node": a.keys.outgoing, "the accepting node": b.keys.incoming} {
+		until(t, name+" releases all handshake slots", func() bool { return len(places) == 0 })
 	}
 }
 
-// TestShakingGivesItsPlaceBack: whatever comes first, the end or a place.
-func TestShakingGivesItsPlaceBack(t *testing.T) {
+// TestHandshakeReleasesSlotOnClose checks that a slot is released whether it was
+// acquired before or after Close.
+func TestHandshakeReleasesSlotOnClose(t *testing.T) {
 	places := make(shakes, 1)
 	here, there := net.Pipe()
 	defer there.Close()
@@ -65,17 +66,17 @@ func TestShakingGivesItsPlaceBack(t *testing.T) {
 	s.rest()
 	s.compute()
 	if err := s.Close(); err != nil || len(places) != 0 {
-		t.Errorf("closed: %v, %d places taken", err, len(places))
+		t.Errorf("Close() = %v with %d slots held, want nil and 0", err, len(places))
 	}
-	s.compute() // had waited for it until now
+	s.compute() // as if it had been waiting for a slot during Close
 	if len(places) != 0 {
-		t.Error("a place is taken after the end")
+		t.Error("a slot is held after Close")
 	}
 }
 
-// TestTunnelsAreDialledInTurns: a crowd of clients waits, and those to another node do not
-// wait for it.
-func TestTunnelsAreDialledInTurns(t *testing.T) {
+// TestTunnelDialLimitIsPerNode checks that dials over the limit wait without delaying
+// dials to other nodes.
+func TestTunnelDialLimitIsPerNode(t *testing.T) {
 	all := newTunnels()
 	var ends []func()
 	for range maxTunnelDials {
@@ -100,7 +101,7 @@ func TestTunnelsAreDialledInTurns(t *testing.T) {
 	}()
 	select {
 	case <-next:
-		t.Error("one more")
+		t.Error("a dial over the limit did not wait")
 	default:
 	}
 	for _, end := range ends {

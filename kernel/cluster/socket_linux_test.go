@@ -8,8 +8,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// silenceOf is what limitSilence has set.
-func silenceOf(t *testing.T, c net.Conn) (d time.Duration) {
+// userTimeoutOf returns the TCP_USER_TIMEOUT of c.
+func userTimeoutOf(t *testing.T, c net.Conn) (d time.Duration) {
 	t.Helper()
 	raw, err := c.(*net.TCPConn).SyscallConn()
 	if err != nil {
@@ -28,18 +28,18 @@ func silenceOf(t *testing.T, c net.Conn) (d time.Duration) {
 	return d
 }
 
-// TestTunnelsWait: a client that does not read, or that is not read from during an alarm,
-// keeps its connection by way of another node; what nodes say to each other has to
-// be acknowledged in time.
-func TestTunnelsWait(t *testing.T) {
+// TestTunnelsHaveNoUserTimeout checks that the TCP user timeout applies to all cluster
+// connections except tunnels. A proxied client must stay connected while it does not
+// read or is blocked by an alarm.
+func TestTunnelsHaveNoUserTimeout(t *testing.T) {
 	for name, change := range map[string]func(*Config){"plain": nil, "TLS": newAuthority(t).change} {
 		t.Run(name, func(t *testing.T) {
 			a, b := startNode(t, "1", change), startNode(t, "2", change)
 			know(t, a, b)
 			near, far := tunnelBetween(t, a, b)
 			for _, c := range []net.Conn{near, far} {
-				if d := silenceOf(t, c.(*tunnel).socket()); d != 0 {
-					t.Errorf("a tunnel ends when %v is waited", d)
+				if d := userTimeoutOf(t, c.(*tunnel).socket()); d != 0 {
+					t.Errorf("TCP user timeout of a tunnel = %v, want 0", d)
 				}
 				_ = c.Close()
 			}
@@ -51,7 +51,7 @@ func TestTunnelsWait(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer c.Close()
-	if d := silenceOf(t, c); d != silence {
-		t.Errorf("other connections end after %v, not %v", d, silence)
+	if d := userTimeoutOf(t, c); d != silence {
+		t.Errorf("TCP user timeout of a cluster connection = %v, want %v", d, silence)
 	}
 }

@@ -7,23 +7,22 @@ import (
 	"github.com/trivium-mq/trivium/metasvc/transport"
 )
 
-// TestStaleCatalogRefusesNobodyAnew: a member that was away while another one was removed
-// and joined again under its number knows only the old one when it comes back. It must
-// not tell the new one that its directory is a stranger's, which would stop it; whom the
-// leader does not know it refuses.
-func TestStaleCatalogRefusesNobodyAnew(t *testing.T) {
+// TestStaleCatalogAcceptsRejoinedNode checks that only the leader rejects an unknown
+// incarnation. A follower may have missed that the node was removed and rejoined under
+// the same ID, and its refusal would stop that node.
+func TestStaleCatalogAcceptsRejoinedNode(t *testing.T) {
 	slowtest.Skip(t)
-	list := three(t)
-	anew := list[1].node.Self()
-	anew.Incarnation = NewIncarnation()
-	anew.Raft, anew.Boot = RaftName("2", anew.Incarnation), anew.Boot+1
+	list := startThreeNodes(t)
+	replacement := list[1].node.Self()
+	replacement.Incarnation = NewIncarnation()
+	replacement.Raft, replacement.Boot = RaftName("2", replacement.Incarnation), replacement.Boot+1
 	until(t, "the first node leads", func() bool { leads, _ := list[0].catalog.Raft().Leader(); return leads })
-	refusedWith(t, list[0].node.belongs(anew), transport.CodeIncarnation)
-	if err := list[2].node.belongs(anew); err != nil {
-		t.Errorf("a follower, whose catalog may be old: %v", err)
+	refusedWith(t, list[0].node.belongs(replacement), transport.CodeIncarnation)
+	if err := list[2].node.belongs(replacement); err != nil {
+		t.Errorf("follower rejected an unknown incarnation: %v", err)
 	}
-	// In fact: the third one has a checkpoint with the old one, and crashes when the new
-	// one leads.
+	// End to end: node 3 has a checkpoint with the old incarnation and crashes while the
+	// new one leads.
 	list[2].stop()
 	back, err := start(t, list[2].dir, list[2].address())
 	if err != nil {
@@ -39,8 +38,8 @@ func TestStaleCatalogRefusesNobodyAnew(t *testing.T) {
 		t.Fatal(err)
 	}
 	until(t, "three voters again", func() bool { return votes(list[0], second, back) })
-	until(t, "the new one leads", func() bool {
-		for _, m := range []*member{list[0], back} { // a busy machine may have had another one elected
+	until(t, "the rejoined node leads", func() bool {
+		for _, m := range []*member{list[0], back} { // on a busy machine either node may be the leader
 			_ = m.catalog.Raft().TransferLeadershipTo(t.Context(), second.node.Self().Raft)
 		}
 		leads, _ := second.catalog.Raft().Leader()
@@ -52,7 +51,7 @@ func TestStaleCatalogRefusesNobodyAnew(t *testing.T) {
 		t.Fatal(err)
 	}
 	propose(t, second, list[0], back)
-	until(t, "it follows the new one", func() bool {
+	until(t, "the restarted node has a leader and applies the removal", func() bool {
 		_, leader := back.catalog.Raft().Leader()
 		return leader != "" && back.catalog.State().Removed(list[1].node.Self().Raft)
 	})

@@ -15,7 +15,7 @@ import (
 	"github.com/trivium-mq/trivium/metasvc/transport"
 )
 
-// startNode opens a node on the loopback that belongs to a cluster.
+// startNode opens a cluster member on a loopback address.
 func startNode(t *testing.T, id string, change func(*Config)) *Node {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
@@ -34,7 +34,7 @@ func startNode(t *testing.T, id string, change func(*Config)) *Node {
 	return n
 }
 
-// know makes nodes know each other's address.
+// know adds the nodes to each other's peer caches.
 func know(t *testing.T, nodes ...*Node) {
 	t.Helper()
 	for _, n := range nodes {
@@ -60,7 +60,7 @@ func tunnelBetween(t *testing.T, a, b *Node) (near, far net.Conn) {
 	}
 	far, meta, err := b.AcceptTunnel()
 	if err != nil || string(meta) != "meta" {
-		t.Fatalf("%q %v", meta, err)
+		t.Fatalf("AcceptTunnel returned metadata %q, error %v; want meta, nil", meta, err)
 	}
 	return near, far
 }
@@ -71,7 +71,7 @@ func testTunnel(t *testing.T, change func(*Config)) {
 	a, b := startNode(t, "1", change), startNode(t, "2", change)
 	know(t, a, b)
 	near, far := tunnelBetween(t, a, b)
-	// A write that runs into its deadline is gone on with where it stopped.
+	// A write that times out can be resumed where it stopped.
 	sent := make([]byte, 16<<20)
 	_, _ = rand.Read(sent)
 	done := 0
@@ -79,7 +79,7 @@ func testTunnel(t *testing.T, change func(*Config)) {
 		_ = far.SetWriteDeadline(time.Now().Add(50 * time.Millisecond))
 		n, err := far.Write(sent[done:])
 		if done += n; !errors.Is(err, os.ErrDeadlineExceeded) {
-			t.Fatalf("%d bytes written to somebody who does not read: %v", n, err)
+			t.Fatalf("Write to a peer that does not read = %d, %v; want a timeout", n, err)
 		}
 	}
 	rest := make(chan error, 1)
@@ -90,7 +90,7 @@ func testTunnel(t *testing.T, change func(*Config)) {
 	}()
 	got, err := io.ReadAll(near)
 	if err != nil || !bytes.Equal(got, sent) {
-		t.Errorf("%d bytes, %v", len(got), err)
+		t.Errorf("read %d bytes (error: %v), want the 16 MiB sent", len(got), err)
 	}
 	if err := <-rest; err != nil {
 		t.Error(err)
@@ -98,8 +98,7 @@ func testTunnel(t *testing.T, change func(*Config)) {
 	_ = near.Close()
 }
 
-// TestCloseEndsTunnels: nothing of a node is left after its Close.
-// TestTunnelHalfClosed: who has said the last word can still be answered.
+// TestTunnelHalfClosed checks that a tunnel can still receive after CloseWrite.
 func TestTunnelHalfClosed(t *testing.T) {
 	t.Run("plain", func(t *testing.T) { testTunnelHalfClosed(t, nil) })
 	t.Run("TLS", func(t *testing.T) { testTunnelHalfClosed(t, newAuthority(t).change) })
@@ -119,7 +118,7 @@ func testTunnelHalfClosed(t *testing.T, change func(*Config)) {
 			t.Fatal(err)
 		}
 		if b, err := io.ReadAll(to); string(b) != "last words" || err != nil {
-			t.Errorf("%q %v", b, err)
+			t.Errorf("ReadAll() = %q, %v; want the data written before CloseWrite", b, err)
 		}
 	}
 	if err := far.Close(); err != nil && !errors.Is(err, net.ErrClosed) {
@@ -135,10 +134,10 @@ func TestCloseEndsTunnels(t *testing.T) {
 		t.Error(err)
 	}
 	if _, err := near.Read(make([]byte, 1)); err == nil {
-		t.Error("a tunnel survives the node")
+		t.Error("Read on the dialing end succeeded after the peer closed")
 	}
 	if _, err := far.Read(make([]byte, 1)); err == nil {
-		t.Error("a tunnel survives its node")
+		t.Error("Read on the accepting end succeeded after its node closed")
 	}
 	if _, _, err := b.AcceptTunnel(); !errors.Is(err, net.ErrClosed) {
 		t.Error(err)
@@ -146,8 +145,9 @@ func TestCloseEndsTunnels(t *testing.T) {
 	_ = near.Close()
 }
 
-// TestHelloOfStrangers: each of these is refused with its reason.
-func TestHelloOfStrangers(t *testing.T) {
+// TestHelloRefusalCodes checks that each kind of invalid peer is refused with its own
+// code.
+func TestHelloRefusalCodes(t *testing.T) {
 	a := startNode(t, "1", nil)
 	for _, tt := range []struct {
 		name string
@@ -156,21 +156,21 @@ func TestHelloOfStrangers(t *testing.T) {
 		code transport.Code
 	}{
 		{"another cluster", func(i *Identity) { i.Cluster = "d" }, "1", transport.CodeCluster},
-		{"meant for another one", func(*Identity) {}, "3", transport.CodeTarget},
-		{"of no cluster", func(i *Identity) { i.Cluster = "" }, "1", transport.CodeStarting},
+		{"wrong target node", func(*Identity) {}, "3", transport.CodeTarget},
+		{"not yet joined", func(i *Identity) { i.Cluster = "" }, "1", transport.CodeStarting},
 		{"the same node", func(i *Identity) { i.Node, i.Raft, i.Incarnation = "1", "1", "1" }, "1", transport.CodeTwin},
 	} {
 		b := startNode(t, "2", func(c *Config) { tt.from(&c.Identity) })
 		_, _, err := b.mux.Dial(t.Context(), a.Self().Address, transport.Hello{Kind: transport.KindTunnel, To: tt.to})
 		if r, ok := errors.AsType[*Refusal](err); !ok || r.Code != tt.code {
-			t.Errorf("%s: %v", tt.name, err)
+			t.Errorf("%s: got %v, want a refusal with code %d", tt.name, err, tt.code)
 		}
 	}
 }
 
-// TestLiveTwin: a copy of a directory whose original runs is refused by a third node;
-// once the original is gone the copy is that node.
-func TestLiveTwin(t *testing.T) {
+// TestDuplicateNode checks that a peer rejects a copy of a running node and accepts the
+// copy once the original has stopped.
+func TestDuplicateNode(t *testing.T) {
 	watch, original := startNode(t, "1", nil), startNode(t, "2", nil)
 	know(t, watch, original)
 	hello := func(n *Node) error {
@@ -186,16 +186,16 @@ func TestLiveTwin(t *testing.T) {
 	twin := startNode(t, "2", nil)
 	r, ok := errors.AsType[*Refusal](hello(twin))
 	if !ok || r.Code != transport.CodeTwin || r.From != "1" || !Final(r) {
-		t.Errorf("%+v", r)
+		t.Errorf("refusal = %+v, want a permanent duplicate-node refusal from node 1", r)
 	}
 	if err := hello(original); err != nil {
-		t.Errorf("the original: %v", err)
+		t.Errorf("hello from the original failed: %v", err)
 	}
 	if err := original.Close(); err != nil {
 		t.Fatal(err)
 	}
 	if err := hello(twin); err != nil {
-		t.Errorf("the copy, when the original is gone: %v", err)
+		t.Errorf("hello from the copy failed after the original stopped: %v", err)
 	}
 }
 

@@ -7,8 +7,7 @@ import (
 	"github.com/trivium-mq/trivium/metasvc/raftgroup"
 )
 
-// TestNextChange: what a leader changes about the members of its group, one thing at a
-// time.
+// TestNextChange checks which single membership change the leader makes next.
 func TestNextChange(t *testing.T) {
 	voter := func(id string) raftgroup.Server { return raftgroup.Server{ID: id, Address: "at-" + id} }
 	learner := func(id string) raftgroup.Server {
@@ -23,28 +22,28 @@ func TestNextChange(t *testing.T) {
 		have    servers
 		want    change
 	}{
-		{"a node alone", []string{"1"}, "", "", servers{{ID: "1", Address: "1"}}, change{}},
+		{"single node", []string{"1"}, "", "", servers{{ID: "1", Address: "1"}}, change{}},
 		{"addresses first", []string{"1", "2"}, "", "", servers{{ID: "1", Address: "1"}}, change{put, voter("1")}},
-		{"a new one learns", []string{"1", "2"}, "", "", servers{voter("1")}, change{put, learner("2")}},
-		{"all learn before one votes", []string{"1", "2", "3"}, "", "", servers{voter("1"), learner("2")}, change{put, learner("3")}},
-		{"one that has caught up votes", []string{"1", "2"}, "", "", servers{voter("1"), learner("2")}, change{put, voter("2")}},
-		{"one that has not does not", []string{"1", "2", "3"}, "", "2", servers{voter("1"), learner("2"), learner("3")}, change{put, voter("3")}},
-		{"not more than three", []string{"1", "2", "3", "4"}, "", "", servers{voter("1"), voter("2"), voter("3"), learner("4")}, change{}},
-		{"one who votes has moved", []string{"1", "2"}, "", "", servers{voter("1"), {ID: "2", Address: "old"}}, change{put, voter("2")}},
-		{"one who learns has moved", []string{"1", "2"}, "", "", servers{voter("1"), {ID: "2", Address: "old", Learner: true}}, change{put, learner("2")}},
-		{"who was removed goes first", []string{"1", "3"}, "2", "", servers{voter("1"), voter("2"), learner("3")}, change{remove, voter("2")}},
-		{"a learner goes", []string{"1"}, "2", "", servers{voter("1"), learner("2")}, change{remove, learner("2")}},
-		{"a leader hands over before", []string{"2", "3"}, "1", "", servers{voter("1"), voter("2"), voter("3")}, change{giveUp, voter("1")}},
+		{"new node becomes a learner", []string{"1", "2"}, "", "", servers{voter("1")}, change{put, learner("2")}},
+		{"learners are added before any promotion", []string{"1", "2", "3"}, "", "", servers{voter("1"), learner("2")}, change{put, learner("3")}},
+		{"caught-up learner is promoted", []string{"1", "2"}, "", "", servers{voter("1"), learner("2")}, change{put, voter("2")}},
+		{"lagging learner is skipped", []string{"1", "2", "3"}, "", "2", servers{voter("1"), learner("2"), learner("3")}, change{put, voter("3")}},
+		{"at most three voters", []string{"1", "2", "3", "4"}, "", "", servers{voter("1"), voter("2"), voter("3"), learner("4")}, change{}},
+		{"voter changed address", []string{"1", "2"}, "", "", servers{voter("1"), {ID: "2", Address: "old"}}, change{put, voter("2")}},
+		{"learner changed address", []string{"1", "2"}, "", "", servers{voter("1"), {ID: "2", Address: "old", Learner: true}}, change{put, learner("2")}},
+		{"removal precedes promotion", []string{"1", "3"}, "2", "", servers{voter("1"), voter("2"), learner("3")}, change{remove, voter("2")}},
+		{"learner is removed", []string{"1"}, "2", "", servers{voter("1"), learner("2")}, change{remove, learner("2")}},
+		{"removed leader transfers leadership first", []string{"2", "3"}, "1", "", servers{voter("1"), voter("2"), voter("3")}, change{giveUp, voter("1")}},
 		{"the last voter stays", []string{"2"}, "1", "2", servers{voter("1"), learner("2")}, change{}},
-		{"until another one votes", []string{"2"}, "1", "", servers{voter("1"), learner("2")}, change{put, voter("2")}},
-		{"nobody goes because nobody knows him", []string{"1"}, "", "", servers{voter("1"), voter("x")}, change{}},
+		{"successor of the last voter is promoted", []string{"2"}, "1", "", servers{voter("1"), learner("2")}, change{put, voter("2")}},
+		{"unknown server is kept", []string{"1"}, "", "", servers{voter("1"), voter("x")}, change{}},
 	} {
 		w := wanted{self: "1", maxVoters: 3, removed: func(id string) bool { return id == tt.removed }, ready: func(id string) bool { return id != tt.unready }}
 		for _, id := range tt.nodes {
 			w.nodes = append(w.nodes, &catalog.Node{ID: id, Raft: id, Address: "at-" + id})
 		}
 		if got := w.next(tt.have); got != tt.want {
-			t.Errorf("%s: %+v", tt.name, got)
+			t.Errorf("%s: got change %+v, want %+v", tt.name, got, tt.want)
 		}
 	}
 }

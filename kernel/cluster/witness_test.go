@@ -2,10 +2,10 @@ package cluster
 
 import "testing"
 
-// TestPromisesOutrunWhatIsTold: a node tells how far its log goes, and has promised
-// more by the time that this is heard. Only a process that was not looked at before can
-// have a directory that was set back.
-func TestPromisesOutrunWhatIsTold(t *testing.T) {
+// TestDelayedStatusIsNotRollback checks that a status report overtaken by later
+// acknowledgements is not mistaken for a rollback. Only a process that has not been
+// checked yet can have a rolled-back directory.
+func TestDelayedStatusIsNotRollback(t *testing.T) {
 	n := &Node{met: newAcquaintances()}
 	n.seen = newWitness(n)
 	n.replicas.Store(&Replicas{})
@@ -18,27 +18,28 @@ func TestPromisesOutrunWhatIsTold(t *testing.T) {
 		t.Fatal(err)
 	}
 	if !n.met.get("2-a").checked {
-		t.Fatal("the node was not looked at")
+		t.Fatal("the peer was not checked for rollback")
 	}
 	n.seen.Acknowledged(1, "2-a", 5, 11, true)
 	if err := n.told(who, info); err != nil {
-		t.Errorf("what was told before the promise counts against it: %v", err)
+		t.Errorf("a delayed status was treated as a rollback: %v", err)
 	}
 }
 
-// TestTermThatWasNotStored: a node whose disk fails answers heartbeats in a term that it
-// could not store. It has promised nothing with that, and comes back without the term.
-func TestTermThatWasNotStored(t *testing.T) {
+// TestHeartbeatDoesNotRaiseTermWatermark checks that heartbeat responses do not raise a
+// peer's recorded term. A peer with a failing disk may answer in a term it could not
+// persist, and restart without it.
+func TestHeartbeatDoesNotRaiseTermWatermark(t *testing.T) {
 	w := newWitness(&Node{})
 	key := witnessKey{1, "2-a"}
 	w.Acknowledged(1, "2-a", 4, 10, true)
 	w.Acknowledged(1, "2-a", 5, 10, false)
 	if p := w.of[key]; p.term != 4 {
-		t.Errorf("a promise of term %d", p.term)
+		t.Errorf("recorded term = %d, want 4", p.term)
 	}
 	w.Acknowledged(1, "2-a", 5, 11, true)
 	w.Voted(1, "2-a", 6)
 	if p := w.of[key]; p.term != 6 || p.index != 11 {
-		t.Errorf("%+v", p)
+		t.Errorf("high-water mark = %+v, want term 6, index 11", p)
 	}
 }

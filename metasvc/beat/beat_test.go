@@ -8,7 +8,8 @@ import (
 
 const period = 100 * time.Millisecond
 
-// TestHold: who comes before a beat waits for it, who comes just after it does not.
+// TestHold checks that Hold waits for the next tick unless the last one has only just
+// passed.
 func TestHold(t *testing.T) {
 	base := time.Unix(1000, 0)
 	for after, want := range map[time.Duration]time.Duration{
@@ -16,20 +17,20 @@ func TestHold(t *testing.T) {
 		60 * time.Millisecond: 40 * time.Millisecond, period - 1: 1, period: 0,
 	} {
 		if got := Hold(base.Add(after), period); got != want {
-			t.Errorf("%v after a beat one waits for %v, not %v", after, got, want)
+			t.Errorf("Hold at %v after a tick = %v, want %v", after, got, want)
 		}
 	}
 }
 
-// TestTickersTickTogether: whenever they were started, tickers tick at the same instants, and
-// those of a longer period at some of them.
-func TestTickersTickTogether(t *testing.T) {
+// TestTickersAreAligned checks that tickers fire at multiples of their period regardless
+// of when they were started.
+func TestTickersAreAligned(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var at [3][]int64
 		var tickers [3]*Ticker
 		for i, p := range []time.Duration{period, period, 2 * period} {
 			tickers[i] = NewTicker(p)
-			time.Sleep(37 * time.Millisecond) // the clock of the bubble
+			time.Sleep(37 * time.Millisecond) // synctest fake time
 		}
 		for len(at[2]) < 5 {
 			select {
@@ -44,10 +45,10 @@ func TestTickersTickTogether(t *testing.T) {
 		for i, beats := range at {
 			for k, at := range beats {
 				if at%int64(period) != 0 {
-					t.Errorf("ticker %d ticks %v after a beat", i, time.Duration(at%int64(period)))
+					t.Errorf("ticker %d fired %v after a period boundary, want 0", i, time.Duration(at%int64(period)))
 				}
 				if k > 0 && time.Duration(at-beats[k-1]) != tickers[i].period {
-					t.Errorf("ticker %d ticks after %v", i, time.Duration(at-beats[k-1]))
+					t.Errorf("ticker %d fired after %v, want one period", i, time.Duration(at-beats[k-1]))
 				}
 			}
 		}
@@ -60,12 +61,12 @@ func TestTickersTickTogether(t *testing.T) {
 		}
 		time.Sleep(10 * period)
 		if len(tickers[0].C) > 0 {
-			t.Error("it ticks after its end")
+			t.Error("ticker fired after Stop")
 		}
 	})
 }
 
-// TestTickIsDropped: who is busy finds one tick, not all that have been.
+// TestTickIsDropped checks that at most one tick is buffered for a slow receiver.
 func TestTickIsDropped(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		x := NewTicker(period)
@@ -74,7 +75,7 @@ func TestTickIsDropped(t *testing.T) {
 		<-x.C
 		select {
 		case <-x.C:
-			t.Error("ticks have piled up")
+			t.Error("more than one tick was buffered")
 		default:
 		}
 	})

@@ -10,11 +10,12 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 )
 
-// TestAccess checks that what belongs to a tenant or a user goes with it.
+// TestAccess checks that deleting a tenant or user also deletes the objects that belong
+// to it.
 func TestAccess(t *testing.T) {
 	s := &State{}
 	if !s.Unclaimed() {
-		t.Error("a new catalog is claimed")
+		t.Error("a new catalog reports that it is initialized")
 	}
 	s = apply(t, s, PutTenant{kernel.Tenant{Name: "/"}}, PutTenant{kernel.Tenant{Name: "/b"}}, PutUser{kernel.User{Name: "u"}}, PutUser{kernel.User{Name: "v"}})
 	_, _, err := s.Apply([]Op{PutPermission{kernel.Permission{Tenant: "none", User: "u"}}})
@@ -38,22 +39,22 @@ func TestAccess(t *testing.T) {
 		return p, tp, rest
 	}
 	if p, tp, rest := counts(apply(t, s, DropUser{"u"})); p != 2 || tp != 2 || rest != 4 {
-		t.Errorf("after the user: %d, %d, %d", p, tp, rest)
+		t.Errorf("after DropUser: %d permissions, %d topic permissions, %d other objects; want 2, 2, 4", p, tp, rest)
 	}
 	// "/" is a prefix of "/b", which stays.
 	after := apply(t, s, DropTenant{"/"}, DropTenant{"/"})
 	if p, tp, rest := counts(after); p != 2 || tp != 2 || rest != 0 {
-		t.Errorf("after the tenant: %d, %d, %d", p, tp, rest)
+		t.Errorf("after DropTenant: %d permissions, %d topic permissions, %d other objects; want 2, 2, 0", p, tp, rest)
 	}
 	if _, ok := after.Permission("/b", "v"); !ok {
-		t.Error("the other tenant's permissions have gone")
+		t.Error("DropTenant deleted another tenant's permissions")
 	}
 	if after.sources.Len() != 0 || after.names.Len() != 0 {
-		t.Error("leftovers in the other direction")
+		t.Error("DropTenant left entries in the reverse indexes")
 	}
 }
 
-// accessOps draws ops of access.go.
+// accessOps generates tenant, user and permission operations.
 func accessOps(t *rapid.T) []Op {
 	name := rapid.SampledFrom([]string{"a", "b", "é/"})
 	text := rapid.SampledFrom([]string{"", ".*", "^a$"})
@@ -92,7 +93,7 @@ func accessOps(t *rapid.T) []Op {
 	return list
 }
 
-// TestAccessReplay is TestReplay for the ops of access.go.
+// TestAccessReplay is TestReplay for tenant, user and permission operations.
 func TestAccessReplay(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		s := &State{}
@@ -113,7 +114,7 @@ func TestAccessReplay(t *testing.T) {
 			t.Fatal(err)
 		}
 		if err := restored.Write(&b); err != nil || !bytes.Equal(a.Bytes(), b.Bytes()) {
-			t.Fatalf("a snapshot changed on its way: %v", err)
+			t.Fatalf("snapshot differs after a round trip (error: %v)", err)
 		}
 	})
 }

@@ -43,7 +43,7 @@ func TestTopics(t *testing.T) {
 	s = apply(t, s, queueTopic(1, "q")) // repeated
 	_, _, err := s.Apply([]Op{queueTopic(2, "q")})
 	wantCode(t, err, kernel.CodeExists)
-	// A filter of that name is another one.
+	// A filter with the same name is a separate topic.
 	filter := queueTopic(3, "q")
 	filter.Topic.Kind = kernel.Filter
 	s = apply(t, s, filter, PutGroup{Group{Address: kernel.QueueAddress("/", "q"), Topic: kernel.TopicID{1}}},
@@ -58,13 +58,13 @@ func TestTopics(t *testing.T) {
 	s.Groups(func(*Group) { n += 10 })
 	s.Bindings(func(*Binding) { n += 100 })
 	if n != 1 {
-		t.Errorf("left over: %d", n)
+		t.Errorf("after DropTopic: topics + 10*groups + 100*bindings = %d, want 1", n)
 	}
 	if _, ok := before.Group(kernel.TopicID{1}, "other"); !ok {
-		t.Error("an old snapshot has changed")
+		t.Error("DropTopic modified an earlier state")
 	}
 	if s.Revision() != 4 {
-		t.Errorf("revision %d", s.Revision())
+		t.Errorf("revision = %d, want 4", s.Revision())
 	}
 }
 
@@ -87,21 +87,21 @@ func TestBindings(t *testing.T) {
 		return n
 	}
 	if n := count(s); n != 3 {
-		t.Errorf("%d bindings", n)
+		t.Errorf("got %d bindings, want 3", n)
 	}
 	if n := count(apply(t, s, DropBinding{with}, DropBinding{with})); n != 2 {
-		t.Errorf("%d bindings", n)
+		t.Errorf("got %d bindings after DropBinding, want 2", n)
 	}
 	if n := count(apply(t, s, DropTopic{kernel.TopicID{1}})); n != 1 {
-		t.Errorf("%d bindings", n)
+		t.Errorf("got %d bindings after DropTopic, want 1", n)
 	}
 	if n := count(apply(t, s, DropExchange{"/", "x"})); n != 0 {
-		t.Errorf("%d bindings", n)
+		t.Errorf("got %d bindings after DropExchange, want 0", n)
 	}
-	// All or nothing.
+	// A command is atomic.
 	next, res, err := s.Apply([]Op{DropExchange{"/", "x"}, PutBinding{binding("x", "q", "k")}})
 	if next != s || err == nil || res.Revision != s.Revision() {
-		t.Errorf("a refused command changed something: %v", err)
+		t.Errorf("invalid command: got error %v, want a failure that leaves the state unchanged", err)
 	}
 }
 
@@ -109,11 +109,11 @@ func TestProducers(t *testing.T) {
 	s, res, _ := (&State{}).Apply([]Op{TakeProducers{10}})
 	_, res2, _ := s.Apply([]Op{TakeProducers{10}})
 	if res.Producers != 0 || res2.Producers != 10 {
-		t.Error(res, res2)
+		t.Errorf("first producer IDs = %d, %d; want 0, 10", res.Producers, res2.Producers)
 	}
 }
 
-// ops draws commands that mostly succeed.
+// ops generates operations, most of which succeed.
 func ops(t *rapid.T) []Op {
 	name := rapid.SampledFrom([]string{"a", "b", "c/d", "é"})
 	args := rapid.SampledFrom([][]kernel.Argument{nil, {
@@ -168,8 +168,8 @@ func ops(t *rapid.T) []Op {
 	return list
 }
 
-// TestReplay checks that commands survive their encoding, that a state survives
-// a snapshot, and that both lead to the same.
+// TestReplay checks that applying commands directly, applying them after encoding, and
+// restoring a snapshot all produce the same state.
 func TestReplay(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		direct, decoded := &State{}, &State{}
@@ -202,7 +202,7 @@ func TestReplay(t *testing.T) {
 		}
 		n := rapid.IntRange(0, a.Len()-1).Draw(t, "cut")
 		if _, err := Read(bytes.NewReader(a.Bytes()[:n])); !errors.Is(err, codec.ErrCorrupt) {
-			t.Fatalf("a snapshot cut to %d bytes: %v", n, err)
+			t.Fatalf("snapshot truncated to %d bytes: got %v, want ErrCorrupt", n, err)
 		}
 	})
 }
@@ -212,15 +212,15 @@ func TestVersions(t *testing.T) {
 	b := cmd.Append(nil)
 	// Fixed bytes: version, boot, seq, count, op, two strings.
 	if got := hex.EncodeToString(b); got != "01010201"+"02"+"012f"+"0178" {
-		t.Errorf("encoding %s", got)
+		t.Errorf("encoding = %s, want 0101020102012f0178", got)
 	}
 	b[0] = Version + 1
 	if _, err := DecodeCommand(b); !errors.Is(err, ErrVersion) {
-		t.Errorf("wrong version: %v", err)
+		t.Errorf("unknown command version: got %v, want ErrVersion", err)
 	}
 	b[0], b[4] = Version, 99
 	if _, err := DecodeCommand(b); !errors.Is(err, ErrVersion) {
-		t.Errorf("unknown op: %v", err)
+		t.Errorf("unknown op: got %v, want ErrVersion", err)
 	}
 	var snap bytes.Buffer
 	if err := (&State{}).Write(&snap); err != nil {
@@ -228,7 +228,7 @@ func TestVersions(t *testing.T) {
 	}
 	snap.Bytes()[4] = Version + 1
 	if _, err := Read(&snap); !errors.Is(err, ErrVersion) {
-		t.Errorf("wrong version of a snapshot: %v", err)
+		t.Errorf("unknown snapshot version: got %v, want ErrVersion", err)
 	}
 }
 
@@ -252,7 +252,7 @@ func FuzzDecodeCommand(f *testing.F) {
 		}
 		again, err := DecodeCommand(cmd.Append(nil))
 		if err != nil || !bytes.Equal(again.Append(nil), cmd.Append(nil)) {
-			t.Fatalf("%+v, %v, want %+v", again, err, cmd)
+			t.Fatalf("round trip = %+v, %v; want %+v", again, err, cmd)
 		}
 	})
 }

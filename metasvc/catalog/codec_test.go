@@ -14,7 +14,7 @@ func TestTransientExchange(t *testing.T) {
 		op := PutExchange{kernel.Exchange{Tenant: "/", Name: "x", Type: kernel.Fanout, AutoDelete: true, Arguments: args}}
 		b := op.append([]byte{byte(op.kind())})
 		if got, err := readOp(&codec.Reader{B: b}); err != nil || !reflect.DeepEqual(got, op) {
-			t.Errorf("%+v, %v, want %+v", got, err, op)
+			t.Errorf("round trip = %+v, %v; want %+v", got, err, op)
 		}
 	}
 }

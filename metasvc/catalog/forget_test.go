@@ -5,8 +5,8 @@ import (
 	"testing"
 )
 
-// TestForgetNodes: a command from the log forgets members and removed nodes and nothing
-// else, so that every name is free.
+// TestForgetNodes checks that ForgetNodes clears both members and removed nodes, so that
+// every name can be reused.
 func TestForgetNodes(t *testing.T) {
 	s := with(t, &State{}, PutNode{Node{ID: "1", Raft: "1"}}, PutNode{Node{ID: "2", Raft: "2-x"}}, DropNode{"1"})
 	logged := Command{Ops: []Op{ForgetNodes{}}}
@@ -15,9 +15,9 @@ func TestForgetNodes(t *testing.T) {
 		t.Fatal(err)
 	}
 	s = with(t, s, cmd.Ops...)
-	s.Nodes(func(n *Node) { t.Errorf("%+v is left", n) })
+	s.Nodes(func(n *Node) { t.Errorf("node %+v remains after ForgetNodes", n) })
 	if s.Removed("1") {
-		t.Error("a removed node is remembered")
+		t.Error("node 1 is still marked removed after ForgetNodes")
 	}
 	s = with(t, s, PutNode{Node{ID: "1", Raft: "1"}})
 	var file bytes.Buffer

@@ -11,7 +11,7 @@ import (
 
 func with(t *testing.T, s *State, ops ...Op) *State {
 	t.Helper()
-	for i, op := range ops { // over the encoding, as from the log
+	for i, op := range ops { // encode and decode, as the log does
 		cmd := Command{Ops: []Op{op}}
 		back, err := DecodeCommand(cmd.Append(nil))
 		if err != nil {
@@ -29,12 +29,12 @@ func with(t *testing.T, s *State, ops ...Op) *State {
 func refused(t *testing.T, s *State, code kernel.Code, op Op) {
 	t.Helper()
 	if next, _, err := s.Apply([]Op{op}); next != s || kernel.CodeOf(err) != code {
-		t.Errorf("%T: %v", op, err)
+		t.Errorf("%T: got %v, want code %d and an unchanged state", op, err, code)
 	}
 }
 
-// TestNodes: a member's id belongs to one data directory, and a removed one never
-// comes back.
+// TestNodes checks that a node ID is bound to one data directory and that a removed
+// incarnation cannot return.
 func TestNodes(t *testing.T) {
 	one := Node{ID: "1", Raft: "1", Incarnation: "aaaa", Address: "h:1", Version: "1", Fronts: []Front{{"amqp", "h:5672"}, {"kafka", "h:9092"}}}
 	s := with(t, &State{}, PutNode{one}, DrainNode{"1", true})
@@ -43,7 +43,7 @@ func TestNodes(t *testing.T) {
 	s = with(t, s, PutNode{moved})
 	moved.Draining = true
 	if n, _ := s.Node("1"); !reflect.DeepEqual(*n, moved) {
-		t.Errorf("%+v", n)
+		t.Errorf("node = %+v, want the new address with Draining preserved", n)
 	}
 	other := one
 	other.Raft, other.Incarnation = "1-bbbb", "bbbb"
@@ -53,7 +53,7 @@ func TestNodes(t *testing.T) {
 	refused(t, s, kernel.CodeNotAllowed, PutNode{one})
 	s = with(t, s, PutNode{other})
 	if n, ok := s.Node("1"); !ok || n.Raft != "1-bbbb" || !s.Removed("1") || s.Removed("1-bbbb") {
-		t.Errorf("%+v", n)
+		t.Errorf("node = %+v, want 1-bbbb with only the old incarnation marked removed", n)
 	}
 }
 
@@ -70,15 +70,16 @@ func TestNodesSurviveASnapshot(t *testing.T) {
 		t.Fatal(err)
 	}
 	if n, ok := back.Node("2"); !ok || !n.Draining || !n.Leaving || !back.Removed("3-x") {
-		t.Errorf("%+v %v", n, ok)
+		t.Errorf("restored node 2 = %+v, %v; want it draining and leaving, and 3-x removed", n, ok)
 	}
 	var again bytes.Buffer
 	if err := back.Write(&again); err != nil || !bytes.Equal(first, again.Bytes()) {
-		t.Error("a state that is read is written otherwise", err)
+		t.Error("snapshot differs after a round trip; error:", err)
 	}
 }
 
-// TestRemovedNodesAreBounded: the oldest ones are forgotten.
+// TestRemovedNodesAreBounded checks that the oldest records of removed nodes are
+// evicted.
 func TestRemovedNodesAreBounded(t *testing.T) {
 	s := &State{}
 	for i := range maxRemoved + 2 {
@@ -86,7 +87,7 @@ func TestRemovedNodesAreBounded(t *testing.T) {
 		s = with(t, s, PutNode{Node{ID: id, Raft: id}}, DropNode{id})
 	}
 	if s.removed.Len() != maxRemoved || s.Removed("1") || !s.Removed("2") || !s.Removed(fmt.Sprint(maxRemoved+1)) {
-		t.Error(s.removed.Len())
+		t.Errorf("got %d removed nodes, want the newest %d", s.removed.Len(), maxRemoved)
 	}
 }
 

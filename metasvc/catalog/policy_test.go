@@ -27,22 +27,22 @@ func TestPoliciesSurviveASnapshot(t *testing.T) {
 	for _, want := range []kernel.Policy{own, operator} {
 		got, ok := s.Policy("/", want.Operator, "p")
 		if !ok || got.Priority != -3 || got.Pattern != "^a" || len(got.Definition) != 2 || got.Definition[0] != limit[0] || got.Operator != want.Operator {
-			t.Errorf("operator %v: %+v", want.Operator, got)
+			t.Errorf("restored policy (operator: %v) = %+v, want it unchanged", want.Operator, got)
 		}
 	}
 	if s, _, err = s.Apply([]Op{DropPolicy{Tenant: "/", Name: "p"}}); err != nil {
 		t.Fatal(err)
 	}
 	if _, ok := s.Policy("/", false, "p"); ok {
-		t.Error("it is still there")
+		t.Error("the policy exists after DropPolicy")
 	}
 	if _, ok := s.Policy("/", true, "p"); !ok {
-		t.Error("the operator policy went too")
+		t.Error("DropPolicy also deleted the operator policy of the same name")
 	}
 	if s, _, _ = s.Apply([]Op{DropTenant{"/"}}); s.policies.Len() != 0 {
-		t.Error("policies outlive their tenant")
+		t.Error("policies remain after DropTenant")
 	}
 	if _, _, err = s.Apply([]Op{PutPolicy{own}}); kernel.CodeOf(err) != kernel.CodeNotFound {
-		t.Errorf("without tenant: %v", err)
+		t.Errorf("PutPolicy for a missing tenant: got %v, want CodeNotFound", err)
 	}
 }

@@ -20,14 +20,14 @@ func TestRoundTrip(t *testing.T) {
 	b = AppendArguments(b, args)
 	r := &Reader{B: b}
 	if u, i, s := r.Uint(), r.Int(), r.String(); u != 1<<64-1 || i != -5 || s != "text" {
-		t.Error(u, i, s)
+		t.Errorf("decoded %d, %d, %q; want MaxUint64, -5, text", u, i, s)
 	}
 	var x, y, z bool
 	if r.Flags(&x, &y, &z); !x || y || !z {
-		t.Error(x, y, z)
+		t.Errorf("flags = %v, %v, %v; want true, false, true", x, y, z)
 	}
 	if got := r.Arguments(); !reflect.DeepEqual(got, args) {
-		t.Errorf("got %v", got)
+		t.Errorf("decoded arguments = %v, want those encoded", got)
 	}
 	if err := r.Done(); err != nil {
 		t.Error(err)
@@ -45,7 +45,7 @@ func TestHostile(t *testing.T) {
 			r := &Reader{B: b}
 			read(r)
 			if err := r.Done(); !errors.Is(err, ErrCorrupt) {
-				t.Errorf("%s of %x: %v", name, b, err)
+				t.Errorf("reading %s from %x: got %v, want ErrCorrupt", name, b, err)
 			}
 		}
 	}

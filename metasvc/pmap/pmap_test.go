@@ -11,7 +11,7 @@ import (
 	"pgregory.net/rapid"
 )
 
-// TestMap compares with a built-in map, in all snapshots of a history.
+// TestMap compares every version of a Map with a built-in map after random operations.
 func TestMap(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		type snapshot struct {
@@ -60,12 +60,12 @@ func check(t *rapid.T, m Map[int], want map[string]int, prefix string) {
 	}
 	m.Each(func(int) { values = append(values, "") })
 	if len(values) != len(want) {
-		t.Fatalf("Each calls %d times", len(values))
+		t.Fatalf("Each made %d calls, want one per entry", len(values))
 	}
 	under := 0
 	for k, v := range want {
 		if g, ok := m.Get(k); !ok || g != v || !m.Has(k) {
-			t.Fatalf("%q is %d, %v, want %d", k, g, ok, v)
+			t.Fatalf("Get(%q) = %d, %v; want %d", k, g, ok, v)
 		}
 		if strings.HasPrefix(k, prefix) {
 			under++
@@ -74,12 +74,12 @@ func check(t *rapid.T, m Map[int], want map[string]int, prefix string) {
 	n := 0
 	m.Walk(prefix, func(k string, _ int) bool { n++; return strings.HasPrefix(k, prefix) })
 	if n != under || m.HasPrefix(prefix) != (under > 0) {
-		t.Fatalf("%d under %q, want %d", n, prefix, under)
+		t.Fatalf("got %d keys with prefix %q, want %d", n, prefix, under)
 	}
 }
 
-// TestMapIsBalanced: thousands of entries, put in order or at random and deleted
-// again, keep nodes of few entries at one depth, and old maps as they were.
+// TestMapIsBalanced checks that inserts and deletes in any order keep node sizes bounded
+// and all leaves at one depth, and do not modify earlier versions.
 func TestMapIsBalanced(t *testing.T) {
 	for _, order := range []string{"ascending", "descending", "random"} {
 		t.Run(order, func(t *testing.T) {
@@ -98,35 +98,35 @@ func TestMapIsBalanced(t *testing.T) {
 			for i, k := range keys {
 				m = m.Put(k, i)
 			}
-			whole(t, m, len(keys))
+			checkInvariants(t, m, len(keys))
 			if order == "ascending" && leaves(m.root) > len(keys)/(most-1)+1 {
-				t.Errorf("%d leaves for %d keys that came in order", leaves(m.root), len(keys))
+				t.Errorf("got %d leaves for %d ascending keys, want densely packed leaves", leaves(m.root), len(keys))
 			}
 			full := m
 			rng.Shuffle(len(keys), func(i, j int) { keys[i], keys[j] = keys[j], keys[i] })
 			for n, k := range keys {
 				if m = m.Delete(k); m.Has(k) {
-					t.Fatalf("%s is still there", k)
+					t.Fatalf("key %s exists after Delete", k)
 				}
 				if n%500 == 0 {
-					whole(t, m, len(keys)-n-1)
+					checkInvariants(t, m, len(keys)-n-1)
 				}
 			}
-			whole(t, full, len(keys))
+			checkInvariants(t, full, len(keys))
 			if m.root != nil || m.Len() != 0 {
-				t.Fatalf("%d left", m.Len())
+				t.Fatalf("Len() = %d after deleting all keys, want 0 and a nil root", m.Len())
 			}
 		})
 	}
 }
 
-// whole checks the shape of a map and that its keys ascend.
-func whole(t *testing.T, m Map[int], want int) {
+// checkInvariants checks the size, key order and tree shape of m.
+func checkInvariants(t *testing.T, m Map[int], want int) {
 	t.Helper()
 	last, n := "", 0
 	m.Walk("", func(k string, _ int) bool {
 		if k <= last {
-			t.Fatalf("%q after %q", k, last)
+			t.Fatalf("Walk returned %q after %q, want ascending order", k, last)
 		}
 		last, n = k, n+1
 		return true
@@ -137,7 +137,7 @@ func whole(t *testing.T, m Map[int], want int) {
 	depths := make(map[int]bool)
 	shape(t, m.root, 0, depths)
 	if len(depths) > 1 {
-		t.Fatalf("leaves at depths %v", depths)
+		t.Fatalf("leaves at depths %v, want a single depth", depths)
 	}
 }
 
@@ -146,7 +146,7 @@ func shape(t *testing.T, n *node[int], depth int, depths map[int]bool) {
 		return
 	}
 	if len(n.items) == 0 || len(n.items) > most || n.kids != nil && len(n.kids) != len(n.items)+1 {
-		t.Fatalf("a node of %d items and %d children", len(n.items), len(n.kids))
+		t.Fatalf("invalid node with %d items and %d children", len(n.items), len(n.kids))
 	}
 	if n.kids == nil {
 		depths[depth] = true

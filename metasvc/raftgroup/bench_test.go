@@ -13,7 +13,7 @@ import (
 	"github.com/trivium-mq/trivium/storage/wal"
 )
 
-// release is a machine that only counts what is outstanding.
+// release is an FSM that frees one in-flight slot per applied entry.
 type release chan struct{}
 
 func (r release) Apply(entries []Entry) {
@@ -23,7 +23,7 @@ func (r release) Apply(entries []Entry) {
 }
 func (r release) Restore(checkpoint.Meta, io.Reader) error { return errors.ErrUnsupported }
 
-// BenchmarkPropose is one voter on the real disk.
+// BenchmarkPropose measures proposals to a single voter on a real disk.
 func BenchmarkPropose(b *testing.B) {
 	for _, size := range []int{1 << 10, 64 << 10, 256 << 10} {
 		b.Run(fmt.Sprintf("size=%dKiB", size>>10), func(b *testing.B) {
@@ -57,7 +57,7 @@ func BenchmarkPropose(b *testing.B) {
 			for b.Loop() {
 				outstanding <- struct{}{}
 				g.Propose(data, func(err error) { b.Error(err) })
-				if g.fsm.applied.Load()%512 == 0 { // give space back
+				if g.fsm.applied.Load()%512 == 0 { // reclaim disk space
 					if first, _ := w.Group(1).FirstIndex(); g.AppliedIndex() > first+512 {
 						if err := w.Group(1).DeleteRange(first, g.AppliedIndex()-256); err != nil {
 							b.Fatal(err)

@@ -11,10 +11,9 @@ import (
 	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
 )
 
-// TestChaos cuts connections, transfers leadership, kills nodes with what a
-// power loss leaves of their disks, checkpoints and cuts logs, while commands
-// are proposed to whoever leads. In the end all machines are equal, and hold
-// every command that was applied anywhere.
+// TestChaos proposes commands during random partitions, power losses, checkpoints and
+// log compactions. All FSMs must converge and contain every command that any node
+// applied.
 func TestChaos(t *testing.T) {
 	slow.Skip(t)
 	rng := rand.New(rand.NewSource(time.Now().UnixNano()))
@@ -33,7 +32,7 @@ func TestChaos(t *testing.T) {
 				data := fmt.Sprintf("%d-%d-%d", round, i, k)
 				n.group.Propose(append([]byte(data), make([]byte, rng.Intn(500))...), func(err error) {
 					if !errors.Is(err, ErrNotApplied) && !errors.Is(err, ErrUnknown) {
-						t.Errorf("outcome %v", err)
+						t.Errorf("proposal failed with %v, want ErrNotApplied or ErrUnknown", err)
 					}
 				})
 			}
@@ -53,14 +52,14 @@ func TestChaos(t *testing.T) {
 	c.nodes[lead].propose(t, "last", 10, 10)
 	c.waitEqual(t, c.leader(t, 0, 1, 2), 0, 1, 2)
 	if _, count, _ := c.nodes[lead].machine.state(); count < uint64(len(confirmed)) {
-		t.Errorf("%d commands, %d had been applied", count, len(confirmed))
+		t.Errorf("final state has %d commands, want at least the %d applied earlier", count, len(confirmed))
 	}
 	for _, n := range c.nodes {
 		n.close(t)
 	}
 }
 
-// disturb does one random thing to one random node.
+// disturb applies a random fault, repair or checkpoint to a random node.
 func (c *cluster) disturb(t *testing.T, rng *rand.Rand) {
 	i := rng.Intn(3)
 	n := c.nodes[i]

@@ -16,8 +16,8 @@ import (
 	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
 )
 
-// TestLaggingFollower: a follower that was away for longer than the log reaches
-// back gets a checkpoint, and then goes on from the log.
+// TestLaggingFollower checks that a follower behind the start of the leader's log
+// installs a checkpoint and then resumes log replication.
 func TestLaggingFollower(t *testing.T) { synctest.Test(t, testLaggingFollower) }
 
 func testLaggingFollower(t *testing.T) {
@@ -35,15 +35,15 @@ func testLaggingFollower(t *testing.T) {
 		meta := c.nodes[lead].checkpoint(t)
 		c.nodes[other].checkpoint(t)
 		if first, _ := c.nodes[lead].wal.Group(7).FirstIndex(); first < meta.Index-1 {
-			t.Fatalf("log begins at %d, checkpoint at %d", first, meta.Index)
+			t.Fatalf("log starts at %d, want it compacted up to the checkpoint at %d", first, meta.Index)
 		}
 		c.start(t, away, disk)
 		c.nodes[lead].propose(t, fmt.Sprint("after", round), 20, 500)
 		c.waitEqual(t, lead, away, other)
 		if got := c.nodes[away].store.List()[0].Index; got < meta.Index {
-			t.Errorf("checkpoint of the follower is at %d, not %d", got, meta.Index)
+			t.Errorf("follower's checkpoint index = %d, want at least %d", got, meta.Index)
 		}
-		// It counts for the majority again.
+		// The follower counts toward quorum again.
 		c.net.Isolate(c.nodes[other].id)
 		c.nodes[lead].propose(t, fmt.Sprint("majority", round), 20, 500)
 		c.net.Rejoin(c.nodes[other].id)
@@ -54,8 +54,8 @@ func testLaggingFollower(t *testing.T) {
 	}
 }
 
-// TestStaleTail is the livelock of hashicorp/raft #697: a follower with a tail
-// of its own that was never committed gets a checkpoint inside that tail.
+// TestStaleTail covers the livelock of hashicorp/raft #697: a follower receives a
+// checkpoint whose index lies within its uncommitted log tail.
 func TestStaleTail(t *testing.T) { synctest.Test(t, testStaleTail) }
 
 func testStaleTail(t *testing.T) {
@@ -65,7 +65,7 @@ func testStaleTail(t *testing.T) {
 	a, b := (old+1)%3, (old+2)%3
 	c.waitEqual(t, old, a, b)
 
-	// The leader is cut off and appends what nobody else gets.
+	// The isolated leader appends entries that are never replicated.
 	c.net.Isolate(c.nodes[old].id)
 	failed := make(chan error, 200)
 	for i := range 100 {
@@ -74,7 +74,7 @@ func testStaleTail(t *testing.T) {
 	lead := c.leader(t, a, b)
 	for range 100 {
 		if err := <-failed; !errors.Is(err, ErrUnknown) && !errors.Is(err, ErrNotApplied) {
-			t.Errorf("stale proposal: %v", err)
+			t.Errorf("stale proposal: got %v, want ErrUnknown or ErrNotApplied", err)
 		}
 	}
 	c.nodes[lead].propose(t, "new", 30, 100)
@@ -82,14 +82,14 @@ func testStaleTail(t *testing.T) {
 	c.nodes[a].checkpoint(t)
 	c.nodes[b].checkpoint(t)
 	if last, _ := c.nodes[old].wal.Group(7).LastIndex(); last <= c.nodes[lead].store.List()[0].Index {
-		t.Fatalf("the tail ends at %d, before the checkpoint", last)
+		t.Fatalf("stale tail ends at %d, want it to extend past the checkpoint", last)
 	}
 	c.net.Rejoin(c.nodes[old].id)
 	lead = c.leader(t, a, b)
 	c.nodes[lead].propose(t, "end", 10, 100)
 	c.waitEqual(t, lead, a, b, old)
 	if c.nodes[old].machine.restores == 0 {
-		t.Error("no checkpoint was installed: the test tests nothing")
+		t.Error("no checkpoint was installed, so the scenario was not exercised")
 	}
 	for _, n := range c.nodes {
 		n.close(t)
@@ -101,7 +101,7 @@ func TestTransferAndMembers(t *testing.T) { synctest.Test(t, testTransferAndMemb
 func testTransferAndMembers(t *testing.T) {
 	c := newCluster(t, nodeOptions{})
 	lead := c.leader(t, 0, 1, 2)
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	ctx, cancel := context.WithTimeout(context.Background(), waitTimeout)
 	defer cancel()
 	if err := c.nodes[lead].group.TransferLeadership(ctx); err != nil {
 		t.Fatal(err)
@@ -109,30 +109,30 @@ func testTransferAndMembers(t *testing.T) {
 	next := c.leader(t, (lead+1)%3, (lead+2)%3)
 	c.nodes[next].propose(t, "x", 5, 10)
 	if err := c.nodes[lead].group.VerifyLeader(ctx); !errors.Is(err, ErrNotLeader) {
-		t.Errorf("old leader verified: %v", err)
+		t.Errorf("VerifyLeader on the old leader: got %v, want ErrNotLeader", err)
 	}
 	if err := c.nodes[next].group.DemoteServer(ctx, c.nodes[lead].id); err != nil {
 		t.Fatal(err)
 	}
 	for _, s := range c.nodes[next].group.Servers() {
 		if s.Learner != (s.ID == c.nodes[lead].id) {
-			t.Errorf("member %+v", s)
+			t.Errorf("server = %+v, want only the old leader to be a learner", s)
 		}
 	}
 	c.nodes[next].propose(t, "y", 5, 10)
 	meta := c.nodes[next].checkpoint(t)
 	if meta.ConfigurationIndex <= 1 {
-		t.Errorf("checkpoint has the configuration at %d", meta.ConfigurationIndex)
+		t.Errorf("checkpoint's configuration index = %d, want more than 1", meta.ConfigurationIndex)
 	}
 	for _, n := range c.nodes {
 		n.close(t)
 	}
 }
 
-// TestCloseWithoutMajority: what is on its way gets an outcome.
-func TestCloseWithoutMajority(t *testing.T) { synctest.Test(t, testCloseWithoutMajority) }
+// TestCloseWithoutQuorum checks that Close fails all in-flight proposals.
+func TestCloseWithoutQuorum(t *testing.T) { synctest.Test(t, testCloseWithoutQuorum) }
 
-func testCloseWithoutMajority(t *testing.T) {
+func testCloseWithoutQuorum(t *testing.T) {
 	c := newCluster(t, nodeOptions{})
 	lead := c.leader(t, 0, 1, 2)
 	c.net.Isolate(c.nodes[lead].id)
@@ -143,14 +143,14 @@ func testCloseWithoutMajority(t *testing.T) {
 	c.nodes[lead].close(t)
 	for range 10 {
 		if err := <-failed; !errors.Is(err, ErrUnknown) && !errors.Is(err, ErrNotApplied) {
-			t.Errorf("outcome %v", err)
+			t.Errorf("proposal failed with %v, want ErrUnknown or ErrNotApplied", err)
 		}
 	}
 	c.nodes[(lead+1)%3].close(t)
 	c.nodes[(lead+2)%3].close(t)
 }
 
-// TestOverTCP is the lagging follower over real connections.
+// TestOverTCP runs the lagging follower scenario over TCP.
 func TestOverTCP(t *testing.T) {
 	var muxes [3]*transport.Mux
 	var opts [3]nodeOptions

@@ -12,8 +12,8 @@ import (
 	"github.com/trivium-mq/trivium/storage/wal"
 )
 
-// TestIsolate: a stopped member of three becomes the only one, in a later term, behind all that
-// its log holds; a second time changes nothing of that; a group that has nothing refuses.
+// TestIsolate checks that Isolate makes a stopped member the only voter by appending to
+// its log in a higher term, that it can be repeated, and that it rejects an empty group.
 func TestIsolate(t *testing.T) {
 	w, err := wal.Open(vfstest.NewMem(), "wal", wal.Options{FileSize: 64 << 10, NoAhead: true})
 	if err != nil {
@@ -22,7 +22,7 @@ func TestIsolate(t *testing.T) {
 	defer w.Close()
 	g := w.Group(1)
 	if _, err := Isolate(g, checkpoint.Meta{}, "3"); !errors.Is(err, ErrCorrupt) {
-		t.Errorf("an empty group: %v", err)
+		t.Errorf("Isolate on an empty group: got %v, want ErrCorrupt", err)
 	}
 	three := raft.EncodeConfiguration(raft.Configuration{Servers: []raft.Server{{ID: "1"}, {ID: "2-a"}, {ID: "3-b"}}})
 	at := checkpoint.Meta{Index: 7, Term: 2, Configuration: three}
@@ -30,15 +30,15 @@ func TestIsolate(t *testing.T) {
 		t.Fatal(err)
 	}
 	if names, err := Members(g, at); err != nil || !slices.Equal(names, []string{"1", "2-a", "3-b"}) {
-		t.Errorf("%v, %v", names, err)
+		t.Errorf("Members() = %v, %v; want [1 2-a 3-b]", names, err)
 	}
 	for i := range uint64(2) {
 		meta, err := Isolate(g, at, "3", []byte("c"))
 		if err != nil || meta.Index != 11+2*i || meta.Term != 6+i || !Sole(meta.Configuration, "3") {
-			t.Fatalf("%+v, %v", meta, err)
+			t.Fatalf("Isolate() = %+v, %v; want two more entries, the next term and 3 as the only voter", meta, err)
 		}
 		if names, err := Members(g, at); err != nil || !slices.Equal(names, []string{"3"}) {
-			t.Errorf("%v, %v", names, err)
+			t.Errorf("Members() = %v, %v; want [3]", names, err)
 		}
 	}
 	var all []string
@@ -47,9 +47,9 @@ func TestIsolate(t *testing.T) {
 		return nil
 	})
 	if err != nil || !slices.Equal(all, []string{"b", "c", "c"}) {
-		t.Errorf("%v, %v", all, err)
+		t.Errorf("commands after index 8 = %v, %v; want [b c c]", all, err)
 	}
 	if index, last, term, err := End(g, at); err != nil || index != 13 || last != 7 || term != 7 {
-		t.Errorf("%d, %d, %d, %v", index, last, term, err)
+		t.Errorf("End() = %d, %d, %d, %v; want 13, 7, 7, nil", index, last, term, err)
 	}
 }

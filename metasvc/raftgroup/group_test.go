@@ -17,7 +17,7 @@ import (
 
 func TestSingleVoter(t *testing.T) {
 	disk := vfstest.NewMem()
-	slow := nodeOptions{timing: Timing{Heartbeat: time.Hour}} // who is alone waits for nobody
+	slow := nodeOptions{timing: Timing{Heartbeat: time.Hour}} // a single voter must not wait for a timeout
 	n := startNode(t, "a", disk, slow)
 	first := n.waitLeader(t)
 	n.propose(t, "x", 200, 100)
@@ -33,10 +33,10 @@ func TestSingleVoter(t *testing.T) {
 	n = startNode(t, "a", disk, slow)
 	second := n.waitLeader(t)
 	if second.Term <= first.Term {
-		t.Errorf("term %d after %d", second.Term, first.Term)
+		t.Errorf("term after restart = %d, want more than %d", second.Term, first.Term)
 	}
 	if i, c, s := n.machine.state(); i != index || c != count || s != sum {
-		t.Errorf("replayed to %d %d %x, not %d %d %x", i, c, s, index, count, sum)
+		t.Errorf("replayed index, count, hash = %d %d %x, want %d %d %x", i, c, s, index, count, sum)
 	}
 	meta := n.checkpoint(t)
 	n.propose(t, "y", 50, 100)
@@ -46,23 +46,23 @@ func TestSingleVoter(t *testing.T) {
 	n = startNode(t, "a", disk, slow)
 	n.waitLeader(t)
 	if i, c, s := n.machine.state(); i != index || c != count || s != sum {
-		t.Errorf("restored to %d %d %x, not %d %d %x", i, c, s, index, count, sum)
+		t.Errorf("restored index, count, hash = %d %d %x, want %d %d %x", i, c, s, index, count, sum)
 	}
 	if n.machine.restores != 1 || meta.Index == 0 || meta.ConfigurationIndex != 1 {
-		t.Errorf("restores %d, checkpoint %+v", n.machine.restores, meta)
+		t.Errorf("got %d restores from checkpoint %+v, want 1 with configuration index 1", n.machine.restores, meta)
 	}
 	n.close(t)
 	if err := n.group.Close(); !errors.Is(err, ErrClosed) {
-		t.Errorf("second close: %v", err)
+		t.Errorf("second Close: got %v, want ErrClosed", err)
 	}
 	failed := make(chan error, 1)
 	n.group.Propose(nil, func(err error) { failed <- err })
 	if err := <-failed; !errors.Is(err, ErrNotApplied) {
-		t.Errorf("propose after close: %v", err)
+		t.Errorf("Propose after Close: got %v, want ErrNotApplied", err)
 	}
 }
 
-func TestCutKeeps(t *testing.T) {
+func TestTruncatePrefixKeepsTrailingBytes(t *testing.T) {
 	n := startNode(t, "a", vfstest.NewMem(), nodeOptions{keep: 10 << 10, fileSize: 16 << 10})
 	n.waitLeader(t)
 	n.propose(t, "x", 100, 1000)
@@ -70,38 +70,38 @@ func TestCutKeeps(t *testing.T) {
 	first, _ := n.wal.Group(7).FirstIndex()
 	kept := n.wal.Group(7).Bytes(first, meta.Index)
 	if kept < 10<<10 || kept > 12<<10 {
-		t.Errorf("kept %d bytes from %d to %d", kept, first, meta.Index)
+		t.Errorf("kept %d bytes from index %d to %d, want 10 to 12 KiB", kept, first, meta.Index)
 	}
 	if files := n.wal.Stats().Files; files > 2 {
-		t.Errorf("%d files remain", files)
+		t.Errorf("%d WAL files remain, want at most 2", files)
 	}
 	if err := n.group.TruncatePrefix(meta.Index + 1); err == nil {
-		t.Error("cut beyond the checkpoint")
+		t.Error("TruncatePrefix beyond the checkpoint succeeded")
 	}
 	n.close(t)
 }
 
-// TestReconcile is about the places where a crash may come between writing a
-// checkpoint, installing one, and cutting or emptying the log.
+// TestReconcile covers each crash point between writing or installing a checkpoint and
+// compacting or clearing the log.
 func TestReconcile(t *testing.T) {
 	tests := []struct {
 		name        string
-		first, last uint64 // of the log, in term 2
-		index, term uint64 // of the checkpoint
+		first, last uint64 // log range, all in term 2
+		index, term uint64 // checkpoint position
 		wantFirst   uint64
 		corrupt     bool
 	}{
 		{name: "fresh"},
 		{name: "no checkpoint yet", first: 1, last: 9, wantFirst: 1},
-		{name: "checkpoint written, not cut", first: 1, last: 9, index: 7, term: 2, wantFirst: 1},
+		{name: "checkpoint written, log not compacted", first: 1, last: 9, index: 7, term: 2, wantFirst: 1},
 		{name: "cut", first: 5, last: 9, index: 7, term: 2, wantFirst: 5},
 		{name: "checkpoint at the end", first: 5, last: 7, index: 7, term: 2, wantFirst: 5},
 		{name: "installed, log not emptied: ends before", first: 1, last: 6, index: 7, term: 3},
 		{name: "installed, log not emptied: stale tail", first: 1, last: 9, index: 7, term: 3},
 		{name: "installed, log emptied", index: 7, term: 3},
-		{name: "installed, log goes on", first: 8, last: 9, index: 7, term: 1, wantFirst: 8},
+		{name: "installed, log continues", first: 8, last: 9, index: 7, term: 1, wantFirst: 8},
 		{name: "gap", first: 9, last: 9, index: 7, term: 2, corrupt: true},
-		{name: "begin is missing", first: 2, last: 9, corrupt: true},
+		{name: "start of log missing", first: 2, last: 9, corrupt: true},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
@@ -118,10 +118,10 @@ func TestReconcile(t *testing.T) {
 			}
 			err = ReconcileLog(g, checkpoint.Meta{Index: tt.index, Term: tt.term})
 			if errors.Is(err, ErrCorrupt) != tt.corrupt || (err != nil && !tt.corrupt) {
-				t.Fatalf("error %v", err)
+				t.Fatalf("ReconcileLog() = %v, want ErrCorrupt for a corrupt log and nil otherwise", err)
 			}
 			if first, _ := g.FirstIndex(); !tt.corrupt && first != tt.wantFirst {
-				t.Errorf("log begins at %d, not %d", first, tt.wantFirst)
+				t.Errorf("first index = %d, want %d", first, tt.wantFirst)
 			}
 		})
 	}
@@ -139,14 +139,15 @@ func TestOpenRefusesWrongState(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer w.Close()
-	_, err = Open(Config{Group: w.Group(7), NodeID: "a", Checkpoints: n.store, Machine: newTally(), Restored: meta.Index - 1})
+	_, err = Open(Config{Group: w.Group(7), NodeID: "a", Checkpoints: n.store, Machine: newHashFSM(), Restored: meta.Index - 1})
 	if err == nil {
-		t.Error("opened with a machine that is not at the checkpoint")
+		t.Error("Open succeeded with an FSM that is behind the checkpoint")
 	}
 }
 
-// TestBootstrapAgain: the crash comes between the two writes of a bootstrap.
-func TestBootstrapAgain(t *testing.T) {
+// TestInterruptedBootstrap checks that a group starts after a crash between the two
+// writes of a bootstrap.
+func TestInterruptedBootstrap(t *testing.T) {
 	disk := vfstest.NewMem()
 	w, err := wal.Open(disk, "a/wal", wal.Options{})
 	if err != nil {
@@ -163,8 +164,8 @@ func TestBootstrapAgain(t *testing.T) {
 	n.close(t)
 }
 
-// TestFailedSync: nothing is confirmed after a failed sync, the error is final,
-// and the process neither panics nor hangs.
+// TestFailedSync checks that a sync failure is permanent, that no command is applied
+// after it, and that the process neither panics nor hangs.
 func TestFailedSync(t *testing.T) {
 	disk := vfstest.NewMem()
 	fault := vfstest.NewFault(disk)
@@ -177,14 +178,14 @@ func TestFailedSync(t *testing.T) {
 	for range 3 {
 		n.group.Propose([]byte("lost"), func(err error) { failed <- err })
 		if err := <-failed; !errors.Is(err, ErrUnknown) && !errors.Is(err, ErrNotApplied) {
-			t.Errorf("failed with %v", err)
+			t.Errorf("proposal failed with %v, want ErrUnknown or ErrNotApplied", err)
 		}
 	}
 	if !errors.Is(n.wal.Err(), wal.ErrFailed) {
-		t.Errorf("log: %v", n.wal.Err())
+		t.Errorf("WAL error = %v, want ErrFailed", n.wal.Err())
 	}
 	if err := n.group.VerifyLeader(context.Background()); err == nil {
-		t.Error("still leads")
+		t.Error("VerifyLeader succeeded after the sync failure")
 	}
 	n.close(t)
 	if i, c, s := n.machine.state(); i != index || c != count || s != sum {
@@ -194,13 +195,13 @@ func TestFailedSync(t *testing.T) {
 	n = startNode(t, "a", disk.CrashClone(nil), nodeOptions{})
 	n.waitLeader(t)
 	if _, c, _ := n.machine.state(); c != count {
-		t.Errorf("%d commands, not %d", c, count)
+		t.Errorf("got %d commands after restart, want %d", c, count)
 	}
 	n.close(t)
 }
 
-// TestFullDisk: proposals are refused as not applied, and go on once there is
-// space again, without a restart.
+// TestFullDisk checks that proposals fail with ErrNotApplied on a full disk and succeed
+// without a restart once space is freed.
 func TestFullDisk(t *testing.T) {
 	disk := vfstest.NewMem()
 	n := startNode(t, "a", disk, nodeOptions{fileSize: 64 << 10, timing: fastTiming})
@@ -220,7 +221,7 @@ func TestFullDisk(t *testing.T) {
 		n.machine.mu.Unlock()
 	}
 	if err := <-failed; !errors.Is(err, ErrNotApplied) || !errors.Is(err, vfs.ErrNoSpace) {
-		t.Fatalf("full disk: %v", err)
+		t.Fatalf("proposal on a full disk: got %v, want ErrNotApplied and ErrNoSpace", err)
 	}
 	disk.SetFree(-1)
 	n.waitLeader(t)
@@ -231,8 +232,8 @@ func TestFullDisk(t *testing.T) {
 	n.close(t)
 }
 
-// TestCheckpointWhileApplying: what a machine captures in Apply may become a
-// checkpoint before that call has returned.
+// TestCheckpointWhileApplying checks that state captured during Apply can be
+// checkpointed before Apply returns.
 func TestCheckpointWhileApplying(t *testing.T) {
 	n := startNode(t, "a", vfstest.NewMem(), nodeOptions{})
 	n.waitLeader(t)
@@ -240,10 +241,10 @@ func TestCheckpointWhileApplying(t *testing.T) {
 	n.machine.during = func(index uint64) {
 		meta, err := n.group.CheckpointMeta(index)
 		if err != nil || meta.Index != index || meta.Term == 0 || meta.ConfigurationIndex != 1 {
-			t.Errorf("at %d: %+v, %v", index, meta, err)
+			t.Errorf("CheckpointMeta(%d) = %+v, %v; want that index, a term and configuration index 1", index, meta, err)
 		}
 		if _, err := n.group.CheckpointMeta(index + 100); err == nil {
-			t.Error("a checkpoint of what is not there yet")
+			t.Error("CheckpointMeta succeeded for an unapplied index")
 		}
 	}
 	n.machine.mu.Unlock()

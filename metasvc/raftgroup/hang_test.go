@@ -13,15 +13,16 @@ import (
 	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
 )
 
-// TestLeaderWhoseDiskHangs: heartbeats need no disk, and those of a leader whose disk hangs
-// would keep the others from electing somebody else. A sync that is only slow ends nothing.
-func TestLeaderWhoseDiskHangs(t *testing.T) {
+// TestLeaderDiskStall checks that a leader with a stalled disk stops sending heartbeats,
+// which would otherwise prevent an election. A merely slow sync must not cause a
+// failover.
+func TestLeaderDiskStall(t *testing.T) {
 	for name, op := range map[string]vfstest.Op{"write": vfstest.OpWrite, "sync": vfstest.OpSync} {
-		t.Run(name, func(t *testing.T) { synctest.Test(t, func(t *testing.T) { testLeaderWhoseDiskHangs(t, op) }) })
+		t.Run(name, func(t *testing.T) { synctest.Test(t, func(t *testing.T) { testLeaderDiskStall(t, op) }) })
 	}
 }
 
-func testLeaderWhoseDiskHangs(t *testing.T, op vfstest.Op) {
+func testLeaderDiskStall(t *testing.T, op vfstest.Op) {
 	var hung atomic.Pointer[node]
 	proceed := make(chan struct{}, 1)
 	c := newCluster(t, nodeOptions{disk: func(id string, fs vfs.FS) vfs.FS {
@@ -39,23 +40,23 @@ func testLeaderWhoseDiskHangs(t *testing.T, op vfstest.Op) {
 	hung.Store(old)
 	failed := make(chan error, 2)
 	old.group.Propose([]byte("slow"), func(err error) { failed <- err })
-	time.Sleep(hangFactor * fastTiming.Heartbeat / 2) // of the bubble
+	time.Sleep(hangFactor * fastTiming.Heartbeat / 2) // synctest fake time
 	if leads, _ := old.group.Leader(); !leads {
-		t.Error("a slow sync has ended the leadership")
+		t.Error("the leader stepped down after a slow sync")
 	}
 	proceed <- struct{}{}
-	old.machine.waitFor(t, "what was slow", func() bool { return old.machine.seen["slow"] != 0 })
+	old.machine.waitFor(t, "the slow proposal", func() bool { return old.machine.seen["slow"] != 0 })
 
 	old.group.Propose([]byte("hangs"), func(err error) { failed <- err })
 	next := c.leader(t, others...)
 	if leads, _ := old.group.Leader(); leads || old.group.Leadership().Leader {
-		t.Error("two lead")
+		t.Error("the stalled node still reports leadership after the failover")
 	}
 	c.nodes[next].propose(t, "after", 5, 10)
 	hung.Store(nil)
 	proceed <- struct{}{}
 	if err := <-failed; !errors.Is(err, ErrUnknown) {
-		t.Errorf("what was under way: %v", err)
+		t.Errorf("in-flight proposal: got %v, want ErrUnknown", err)
 	}
 	c.waitEqual(t, next, (next+1)%3, (next+2)%3)
 	for _, n := range c.nodes {
@@ -63,8 +64,9 @@ func testLeaderWhoseDiskHangs(t *testing.T, op vfstest.Op) {
 	}
 }
 
-// TestDiskHangsAtTheFirstWriteOfALeader: that one was never announced, and its heartbeats went on.
-func TestDiskHangsAtTheFirstWriteOfALeader(t *testing.T) {
+// TestDiskStallOnFirstLeaderWrite checks that a stall also causes a failover before the
+// new leader has been announced.
+func TestDiskStallOnFirstLeaderWrite(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var hung atomic.Pointer[node]
 		proceed := make(chan struct{})
@@ -83,16 +85,16 @@ func TestDiskHangsAtTheFirstWriteOfALeader(t *testing.T) {
 		c.nodes[next].propose(t, "after", 5, 10)
 		close(proceed)
 		c.waitEqual(t, next, second)
-		c.move(t, next, second) // it is silent no more
+		c.move(t, next, second) // the recovered node can lead again
 		c.nodes[c.leader(t, second)].propose(t, "again", 5, 10)
 		c.close(t)
 	})
 }
 
-// TestHungDiskAlone: the only voter waits for its disk, and leads on: nobody else could.
-func TestHungDiskAlone(t *testing.T) { synctest.Test(t, testHungDiskAlone) }
+// TestSingleVoterDiskStall checks that a single voter stays leader during a disk stall.
+func TestSingleVoterDiskStall(t *testing.T) { synctest.Test(t, testSingleVoterDiskStall) }
 
-func testHungDiskAlone(t *testing.T) {
+func testSingleVoterDiskStall(t *testing.T) {
 	var hangs atomic.Bool
 	proceed := make(chan struct{})
 	n := startNode(t, "a", vfstest.NewFault(vfstest.NewMem(), vfstest.Rule{Op: vfstest.OpSync, Name: "*.wal", Before: func(vfstest.Op, string) {
@@ -102,13 +104,13 @@ func testHungDiskAlone(t *testing.T) {
 	}}), nodeOptions{timing: fastTiming})
 	n.waitLeader(t)
 	hangs.Store(true)
-	n.group.Propose([]byte("hangs"), func(err error) { t.Errorf("it comes to nothing: %v", err) })
-	time.Sleep(3 * hangFactor * fastTiming.Heartbeat) // of the bubble
+	n.group.Propose([]byte("hangs"), func(err error) { t.Errorf("proposal failed: %v", err) })
+	time.Sleep(3 * hangFactor * fastTiming.Heartbeat) // synctest fake time
 	hangs.Store(false)
 	close(proceed)
-	n.machine.waitFor(t, "what hung", func() bool { return n.machine.seen["hangs"] != 0 })
+	n.machine.waitFor(t, "the stalled proposal", func() bool { return n.machine.seen["hangs"] != 0 })
 	if leads, _ := n.group.Leader(); !leads {
-		t.Error("nobody leads")
+		t.Error("the single voter stepped down")
 	}
 	n.close(t)
 }

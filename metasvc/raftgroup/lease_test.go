@@ -20,42 +20,43 @@ func voters(ids ...string) (c raft.Configuration) {
 	return c
 }
 
-// TestLease: a lease goes on from before the message was sent that a majority has
-// accepted in the term, and not while the leadership is given away.
+// TestLease checks that the lease runs from the send time of the latest message that a
+// quorum acknowledged in the current term, and is suspended during a leadership
+// transfer.
 func TestLease(t *testing.T) {
 	now, renewals := int64(1000), 0
 	l := NewLease(&Config{NodeID: "a", Timing: Timing{Lease: 100}, Mono: func() int64 { return now }, OnLease: func() { renewals++ }})
 	is := func(want int64) {
 		t.Helper()
 		if got := l.Until.Load(); got != want {
-			t.Fatalf("the lease goes until %d, want %d", got, want)
+			t.Fatalf("lease expiry = %d, want %d", got, want)
 		}
 	}
 	l.Acked("b", 7, 990)
-	is(0) // nobody leads
+	is(0) // not the leader yet
 	l.Begin(7, voters("a", "b", "c"))
 	is(1090)
 	l.Acked("c", 6, 1000)
 	l.Acked("b", 7, 980)
-	is(1090) // of another term, and late
+	is(1090) // acks from another term and late acks are ignored
 	l.Acked("c", 7, 995)
 	is(1095)
 	l.configure(voters("a", "b", "c", "d", "e"))
-	is(1090) // two others are needed
+	is(1090) // quorum now needs two peers
 	l.configure(voters("a"))
 	is(Forever)
 	c := voters("a", "b", "c")
 	c.Servers[2].Suffrage = raft.Nonvoter
 	l.configure(c)
 	is(1090)
-	l.configure(voters("b", "c", "d")) // it leads on until it is out
+	l.configure(voters("b", "c", "d")) // the node leads until its removal commits
 	is(1090)
 	l.configure(voters("a", "b", "c"))
 	renewals = 0
 	now = 1095
 	l.Acked("b", 7, 1094)
-	if now = 1300; renewals != 1 { // it had ended just then
-		t.Fatalf("%d renewals", renewals)
+	if now = 1300; renewals != 1 { // the lease had just expired
+		t.Fatalf("got %d renewals, want 1", renewals)
 	}
 	l.Suspend()
 	is(0)
@@ -66,14 +67,14 @@ func TestLease(t *testing.T) {
 	l.Acked("c", 7, 1300)
 	is(1400)
 	if renewals != 2 {
-		t.Fatalf("%d renewals", renewals)
+		t.Fatalf("got %d renewals, want 2", renewals)
 	}
 	l.Begin(0, raft.Configuration{})
 	is(0)
 }
 
-// TestLeaseEnds: the lease of a leader that is cut off ends before another one can
-// be elected, and there is none after a transfer.
+// TestLeaseEnds checks that an isolated leader's lease expires before another leader is
+// elected and that a transfer revokes the lease.
 func TestLeaseEnds(t *testing.T) { synctest.Test(t, testLeaseEnds) }
 
 func testLeaseEnds(t *testing.T) {
@@ -86,40 +87,40 @@ func testLeaseEnds(t *testing.T) {
 	others := []int{(lead + 1) % 3, (lead + 2) % 3}
 	next := c.leader(t, others...)
 	if held(g) {
-		t.Fatal("the old leader has a lease while another one leads")
+		t.Fatal("the old leader holds a lease while another node leads")
 	}
 	c.net.Rejoin(c.nodes[lead].id)
 	g = c.nodes[next].group
-	await(t, "a lease of the new leader", func() bool { return held(g) })
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	await(t, "the new leader's lease", func() bool { return held(g) })
+	ctx, cancel := context.WithTimeout(context.Background(), waitTimeout)
 	defer cancel()
 	await(t, "a transfer", func() bool {
 		return c.nodes[next].group.TransferLeadershipTo(ctx, c.nodes[lead].id) == nil
 	})
 	if held(g) {
-		t.Fatal("there is a lease after a transfer")
+		t.Fatal("the old leader holds a lease after the transfer")
 	}
 	c.nodes[c.leader(t, lead)].propose(t, "x", 3, 10)
 	if err := g.TransferLeadershipTo(ctx, "nobody"); err == nil {
-		t.Fatal("nobody got the leadership")
+		t.Fatal("transfer to an unknown server succeeded")
 	}
 	for _, n := range c.nodes {
 		n.close(t)
 	}
 }
 
-// TestLeaseAlone: who is the only voter has a lease without an end.
-func TestLeaseAlone(t *testing.T) {
+// TestSingleVoterLease checks that the lease of a single voter never expires.
+func TestSingleVoterLease(t *testing.T) {
 	n := startNode(t, "a", vfstest.NewMem(), nodeOptions{})
 	n.waitLeader(t)
 	if n.group.Lease() != Forever || !n.group.Alone() || !n.group.MayVote() {
-		t.Fatalf("lease %d, alone %v, votes: %v", n.group.Lease(), n.group.Alone(), n.group.MayVote())
+		t.Fatalf("lease = %d, single voter = %v, may vote = %v; want Forever, true, true", n.group.Lease(), n.group.Alone(), n.group.MayVote())
 	}
 	n.close(t)
 }
 
-// TestNoVoteAfterStart: a node that has just been started votes for nobody until the
-// lease must be over of whom it may have heard of before, and says that it does not.
+// TestNoVoteAfterStart checks that a restarted node does not vote until any lease it
+// supported before the restart has expired.
 func TestNoVoteAfterStart(t *testing.T) {
 	log, err := wal.Open(vfstest.NewMem(), "wal", wal.Options{})
 	if err != nil {
@@ -129,21 +130,21 @@ func TestNoVoteAfterStart(t *testing.T) {
 	s := &store{Group: log.Group(7), now: func() int64 { return now }}
 	s.quiet.Store(100)
 	if err := s.SetUint64([]byte(keyVoteTerm), 3); !errors.Is(err, errQuiet) || s.mayVote() {
-		t.Fatalf("a vote is stored: %v", err)
+		t.Fatalf("storing a vote right after startup: got %v, want voting to be blocked", err)
 	}
 	if err := s.SetUint64([]byte(KeyCurrentTerm), 3); err != nil {
 		t.Fatal(err)
 	}
 	if now = 100; !s.mayVote() {
-		t.Error("it votes no more")
+		t.Error("voting is still blocked after the lease period")
 	}
 	if err := errors.Join(s.SetUint64([]byte(keyVoteTerm), 3), s.Set([]byte("LastVoteCand"), []byte("b")), log.Close()); err != nil {
 		t.Fatal(err)
 	}
 }
 
-// TestCandidacy: the last term in which a node may have appended proposals is that of its
-// last vote for itself, whoever was elected since.
+// TestCandidacy checks that Candidacy returns the term of the node's last vote for
+// itself, which is the last term in which it may have appended proposals.
 func TestCandidacy(t *testing.T) {
 	log, err := wal.Open(vfstest.NewMem(), "wal", wal.Options{})
 	if err != nil {
@@ -158,7 +159,7 @@ func TestCandidacy(t *testing.T) {
 		err := errors.Join(g.store.SetUint64([]byte(KeyCurrentTerm), vote.term),
 			g.store.SetUint64([]byte(keyVoteTerm), vote.term), g.store.Set([]byte(keyVoteFor), []byte(vote.whom)))
 		if got := g.Candidacy(); err != nil || got != vote.want {
-			t.Errorf("after the vote for %s in term %d: %d, want %d (%v)", vote.whom, vote.term, got, vote.want, err)
+			t.Errorf("after voting for %s in term %d: Candidacy() = %d, want %d (error: %v)", vote.whom, vote.term, got, vote.want, err)
 		}
 	}
 	if err := log.Close(); err != nil {
@@ -170,12 +171,12 @@ func await(t testing.TB, what string, ok func() bool) {
 	t.Helper()
 	tick := time.NewTicker(5 * time.Millisecond)
 	defer tick.Stop()
-	deadline := time.After(patience)
+	deadline := time.After(waitTimeout)
 	for !ok() {
 		select {
 		case <-tick.C:
 		case <-deadline:
-			t.Fatalf("there is no %s", what)
+			t.Fatalf("timed out waiting for %s", what)
 		}
 	}
 }

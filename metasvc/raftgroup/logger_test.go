@@ -10,9 +10,9 @@ import (
 	"github.com/rs/zerolog"
 )
 
-// TestOrdinaryOperationIsNoWarning: nodes that join, stop and take over leave neither
-// warnings nor errors of the library; what is serious stays so, whatever the level that is logged.
-func TestOrdinaryOperationIsNoWarning(t *testing.T) {
+// TestRaftLogLevels checks that hashicorp/raft messages about routine joins, stops and
+// elections are logged below warning level, while serious ones keep their level.
+func TestRaftLogLevels(t *testing.T) {
 	down := errors.New("connection refused")
 	for _, tc := range []struct {
 		severe bool
@@ -42,12 +42,12 @@ func TestOrdinaryOperationIsNoWarning(t *testing.T) {
 			l.Warn(tc.msg, args...)
 		}
 		if got := out.String(); !strings.Contains(got, `"level":"`+tc.want+`"`) || !strings.Contains(got, tc.msg) {
-			t.Errorf("%s (%v): %s, want %s", tc.msg, tc.err, got, tc.want)
+			t.Errorf("%s (%v): logged %s, want level %s", tc.msg, tc.err, got, tc.want)
 		}
 		out.Reset()
 		l = newLogger(zerolog.New(&out).Level(zerolog.WarnLevel))
 		if l.Warn(tc.msg, args...); (out.Len() == 0) != (tc.want == "info" || tc.want == "debug") {
-			t.Errorf("%s at level warn: %q", tc.msg, &out)
+			t.Errorf("%s at level warn: logged %q, want output only for warnings and errors", tc.msg, &out)
 		}
 	}
 }

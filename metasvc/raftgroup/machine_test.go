@@ -20,8 +20,8 @@ import (
 	"github.com/trivium-mq/trivium/storage/wal"
 )
 
-// tally is a machine whose state is a hash over all commands in order.
-type tally struct {
+// hashFSM is an FSM whose state is a hash of all commands in order.
+type hashFSM struct {
 	mu       sync.Mutex
 	cond     *sync.Cond
 	index    uint64
@@ -33,18 +33,18 @@ type tally struct {
 	during   func(index uint64) // called in Apply, if set
 }
 
-func newTally() *tally {
-	m := &tally{seen: map[string]uint64{}}
+func newHashFSM() *hashFSM {
+	m := &hashFSM{seen: map[string]uint64{}}
 	m.cond = sync.NewCond(&m.mu)
 	return m
 }
 
-func (m *tally) Apply(entries []Entry) {
+func (m *hashFSM) Apply(entries []Entry) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	for _, e := range entries {
 		if e.Index <= m.index {
-			m.errs = append(m.errs, fmt.Errorf("entry %d after %d", e.Index, m.index))
+			m.errs = append(m.errs, fmt.Errorf("entry %d applied after entry %d", e.Index, m.index))
 		}
 		h := fnv.New64a()
 		_ = binary.Write(h, binary.LittleEndian, []uint64{m.sum, e.Index, e.Term})
@@ -59,7 +59,7 @@ func (m *tally) Apply(entries []Entry) {
 	m.cond.Broadcast()
 }
 
-func (m *tally) encode() (index uint64, state []byte) {
+func (m *hashFSM) encode() (index uint64, state []byte) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	for _, v := range []uint64{m.index, m.count, m.sum} {
@@ -68,13 +68,13 @@ func (m *tally) encode() (index uint64, state []byte) {
 	return m.index, state
 }
 
-func (m *tally) Restore(meta checkpoint.Meta, r io.Reader) error {
+func (m *hashFSM) Restore(meta checkpoint.Meta, r io.Reader) error {
 	b, err := io.ReadAll(r)
 	if err != nil {
 		return err
 	}
 	if len(b) != 24 || int64(len(b)) != meta.Size {
-		return fmt.Errorf("state of %d bytes, size %d", len(b), meta.Size)
+		return fmt.Errorf("read %d bytes of state with declared size %d, want 24", len(b), meta.Size)
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -83,36 +83,36 @@ func (m *tally) Restore(meta checkpoint.Meta, r io.Reader) error {
 	m.sum = binary.LittleEndian.Uint64(b[16:])
 	m.restores++
 	if m.index != meta.Index {
-		return fmt.Errorf("state as of %d in checkpoint %d", m.index, meta.Index)
+		return fmt.Errorf("restored index = %d, want checkpoint index %d", m.index, meta.Index)
 	}
 	m.cond.Broadcast()
 	return nil
 }
 
 // waitFor waits until the condition holds.
-func (m *tally) waitFor(t testing.TB, what string, cond func() bool) {
+func (m *hashFSM) waitFor(t testing.TB, what string, cond func() bool) {
 	t.Helper()
-	timer := time.AfterFunc(patience, m.cond.Broadcast)
+	timer := time.AfterFunc(waitTimeout, m.cond.Broadcast)
 	defer timer.Stop()
 	start := time.Now()
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	for !cond() {
-		if time.Since(start) >= patience {
-			t.Fatalf("waiting for %s: index %d count %d", what, m.index, m.count)
+		if time.Since(start) >= waitTimeout {
+			t.Fatalf("timed out waiting for %s at index %d, count %d", what, m.index, m.count)
 		}
 		m.cond.Wait()
 	}
 }
 
-func (m *tally) state() (index, count, sum uint64) {
+func (m *hashFSM) state() (index, count, sum uint64) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.index, m.count, m.sum
 }
 
-// patience is for what must come; nothing waits for all of it unless a test fails.
-const patience = time.Minute
+// waitTimeout bounds waits for expected events. Only a failing test reaches it.
+const waitTimeout = time.Minute
 
 // node is one member with its disk.
 type node struct {
@@ -120,19 +120,19 @@ type node struct {
 	fs      vfs.FS
 	wal     *wal.WAL
 	store   *checkpoint.Store
-	machine *tally
+	machine *hashFSM
 	group   *Group
 	watch   chan Leadership
 }
 
-// nodeOptions are what tests vary.
+// nodeOptions configures a test node.
 type nodeOptions struct {
 	servers   []Server
 	transport func() (raft.Transport, error)
 	keep      int64
 	timing    Timing
 	fileSize  int64
-	disk      func(id string, fs vfs.FS) vfs.FS // nil = as it is
+	disk      func(id string, fs vfs.FS) vfs.FS // optional file system wrapper
 }
 
 func startNode(t testing.TB, id string, fs vfs.FS, o nodeOptions) *node {
@@ -146,7 +146,7 @@ func startNode(t testing.TB, id string, fs vfs.FS, o nodeOptions) *node {
 
 func openNode(t testing.TB, id string, fs vfs.FS, o nodeOptions) (*node, error) {
 	t.Helper()
-	n := &node{id: id, fs: fs, machine: newTally(), watch: make(chan Leadership, 100)}
+	n := &node{id: id, fs: fs, machine: newHashFSM(), watch: make(chan Leadership, 100)}
 	var err error
 	if n.wal, err = wal.Open(fs, id+"/wal", wal.Options{FileSize: o.fileSize, TailCacheBytes: 64 << 10}); err != nil {
 		return nil, err
@@ -193,7 +193,7 @@ func (n *node) close(t testing.TB) {
 	}
 }
 
-// waitLeader waits until the node is told that it leads.
+// waitLeader waits until Watch reports that the node is the leader.
 func (n *node) waitLeader(t testing.TB) Leadership {
 	t.Helper()
 	for {
@@ -202,14 +202,14 @@ func (n *node) waitLeader(t testing.TB) Leadership {
 			if l.Leader {
 				return l
 			}
-		case <-time.After(patience):
-			t.Fatalf("%s does not lead: %+v", n.id, n.group.Stats())
+		case <-time.After(waitTimeout):
+			t.Fatalf("%s did not become leader: %+v", n.id, n.group.Stats())
 		}
 	}
 }
 
-// propose proposes n commands, with a few outstanding, and waits until all are
-// applied here.
+// propose proposes count commands, a few at a time, and waits until this node has
+// applied them.
 func (n *node) propose(t testing.TB, prefix string, count, size int) {
 	t.Helper()
 	slots := make(chan struct{}, 4)
@@ -233,7 +233,7 @@ func (n *node) propose(t testing.TB, prefix string, count, size int) {
 	}
 }
 
-// checkpoint writes one of the present state and cuts the log.
+// checkpoint writes a checkpoint of the current state and compacts the log.
 func (n *node) checkpoint(t testing.TB) checkpoint.Meta {
 	t.Helper()
 	index, state := n.machine.encode()
@@ -251,7 +251,7 @@ func (n *node) checkpoint(t testing.TB) checkpoint.Meta {
 	return meta
 }
 
-// cluster is three nodes on a network in memory.
+// cluster is three nodes on an in-memory network.
 type cluster struct {
 	net   *memnet.Memory
 	nodes [3]*node
@@ -289,7 +289,7 @@ func (c *cluster) start(t testing.TB, i int, fs vfs.FS) {
 // leader waits for one of the given nodes to lead.
 func (c *cluster) leader(t testing.TB, among ...int) int {
 	t.Helper()
-	deadline := time.After(patience)
+	deadline := time.After(waitTimeout)
 	tick := time.NewTicker(5 * time.Millisecond)
 	defer tick.Stop()
 	for {
@@ -301,7 +301,7 @@ func (c *cluster) leader(t testing.TB, among ...int) int {
 		select {
 		case <-tick.C:
 		case <-deadline:
-			t.Fatal("no leader")
+			t.Fatal("timed out waiting for a leader")
 		}
 	}
 }
@@ -314,10 +314,10 @@ func (c *cluster) waitEqual(t testing.TB, among ...int) {
 		m := c.nodes[i].machine
 		m.waitFor(t, fmt.Sprintf("n%d to reach %d", i, index), func() bool { return m.index >= index })
 		if gotIndex, _, got := m.state(); gotIndex != index || got != sum {
-			t.Errorf("n%d is at %d with %x, not at %d with %x", i, gotIndex, got, index, sum)
+			t.Errorf("n%d has index %d, hash %x; want %d, %x", i, gotIndex, got, index, sum)
 		}
 	}
 }
 
-// testLevel shows the messages of the library when a test is debugged.
+// testLevel is the log level of test nodes. Lower it to debug a test.
 const testLevel = zerolog.Disabled

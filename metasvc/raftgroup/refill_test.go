@@ -11,9 +11,10 @@ import (
 	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
 )
 
-// TestCatchingUpOnSmallEntries: it took a sync for each sixteen, half a minute for the log of
-// five minutes. This also holds the library to going on behind what was added to its request.
-func TestCatchingUpOnSmallEntries(t *testing.T) {
+// TestCatchUpBatchesSmallEntries checks that a lagging follower needs far fewer syncs
+// than one per 16 entries. It also verifies that hashicorp/raft resumes after the
+// entries added to its request.
+func TestCatchUpBatchesSmallEntries(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var syncs atomic.Int64
 		c := newCluster(t, nodeOptions{disk: func(_ string, fs vfs.FS) vfs.FS {
@@ -27,13 +28,13 @@ func TestCatchingUpOnSmallEntries(t *testing.T) {
 		c.net.Rejoin(c.nodes[away].id)
 		c.waitEqual(t, lead, away)
 		if n := syncs.Load(); n > 4000/refillEntries+12 {
-			t.Errorf("%d syncs", n)
+			t.Errorf("catching up took %d syncs, want about one per full catch-up batch", n)
 		}
 		c.close(t)
 	})
 }
 
-func TestBoundsOfARefill(t *testing.T) {
+func TestCatchUpBatchLimits(t *testing.T) {
 	n := startNode(t, "a", vfstest.NewMem(), nodeOptions{timing: fastTiming})
 	defer n.close(t)
 	n.waitLeader(t)
@@ -59,14 +60,15 @@ func TestBoundsOfARefill(t *testing.T) {
 			}
 		}
 		if g.refill(&req, refillEntries); len(req.Entries) != c.want {
-			t.Errorf("%s: %d entries, not %d", name, len(req.Entries), c.want)
+			t.Errorf("%s: got %d entries, want %d", name, len(req.Entries), c.want)
 		}
 	}
 }
 
-// TestRefillsAreEarned: a member that applies slowly answered no heartbeat for a second, and one
-// with a tail of its own was sent a megabyte for each entry of that.
-func TestRefillsAreEarned(t *testing.T) {
+// TestCatchUpBatchGrowth checks that batches grow only after fast, successful appends.
+// Large batches would delay a slow follower's heartbeat responses and be resent for
+// every conflicting entry of a divergent one.
+func TestCatchUpBatchGrowth(t *testing.T) {
 	_, s := newFaulty(new(uint64))
 	for name, c := range map[string][2]int{
 		"quick":   {s.room(16, true, 0), 32},
@@ -75,7 +77,7 @@ func TestRefillsAreEarned(t *testing.T) {
 		"refused": {s.room(64, false, 0), 0},
 	} {
 		if c[0] != c[1] {
-			t.Errorf("%s: %d entries, not %d", name, c[0], c[1])
+			t.Errorf("%s: got %d entries, want %d", name, c[0], c[1])
 		}
 	}
 }

@@ -8,12 +8,11 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// TestHeartbeatsGoOutTogether: heartbeats of several groups to several members, each with a
-// clock of its own, go out at the same instants; no member waits for one much longer
-// than the library's longest pause.
-func TestHeartbeatsGoOutTogether(t *testing.T) { synctest.Test(t, testHeartbeatsGoOutTogether) }
+// TestHeartbeatsAreCoalesced checks that independently timed heartbeats are sent at the
+// same instants, with gaps not much longer than hashicorp/raft's longest interval.
+func TestHeartbeatsAreCoalesced(t *testing.T) { synctest.Test(t, testHeartbeatsAreCoalesced) }
 
-func testHeartbeatsGoOutTogether(t *testing.T) {
+func testHeartbeatsAreCoalesced(t *testing.T) {
 	var at [4][]time.Time
 	done := make(chan struct{})
 	for i := range at {
@@ -23,8 +22,8 @@ func testHeartbeatsGoOutTogether(t *testing.T) {
 		go func() {
 			defer func() { done <- struct{}{} }()
 			for k := range 20 {
-				time.Sleep(period/2 + time.Duration(17*i+31*k)*time.Millisecond%(period/2)) // as the library does
-				_ = s.send(lifeSign)
+				time.Sleep(period/2 + time.Duration(17*i+31*k)*time.Millisecond%(period/2)) // jitter, as in hashicorp/raft
+				_ = s.send(heartbeatRequest)
 				at[i] = append(at[i], time.Now())
 			}
 		}()
@@ -37,27 +36,28 @@ func testHeartbeatsGoOutTogether(t *testing.T) {
 		for k, now := range member {
 			instants[now] = true
 			if k > 0 && now.Sub(member[k-1]) > time.Second/beatPart*6/5 {
-				t.Errorf("%v without a heartbeat", now.Sub(member[k-1]))
+				t.Errorf("gap between heartbeats = %v, want at most 1.2 periods", now.Sub(member[k-1]))
 			}
 		}
 	}
-	if len(instants) > 30 { // 20, and the first ones
-		t.Errorf("80 heartbeats at %d instants", len(instants))
+	if len(instants) > 30 { // 20, plus the unaligned first heartbeats
+		t.Errorf("80 heartbeats were sent at %d instants, want at most 30", len(instants))
 	}
 }
 
-// TestReleasedHeartbeatsGoOut: who stops does not wait for a beat.
-func TestReleasedHeartbeatsGoOut(t *testing.T) {
+// TestShutdownReleasesHeartbeats checks that shutdown does not wait for the next tick to
+// send a delayed heartbeat.
+func TestShutdownReleasesHeartbeats(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		last := uint64(0)
 		_, s := newFaulty(&last)
-		_ = s.send(lifeSign)
+		_ = s.send(heartbeatRequest)
 		time.Sleep(s.period / 2)
 		begin := time.Now()
 		go func() {
-			_ = s.send(lifeSign)
+			_ = s.send(heartbeatRequest)
 			if d := time.Since(begin); d != 0 {
-				t.Errorf("it was held for %v", d)
+				t.Errorf("heartbeat was delayed by %v, want 0", d)
 			}
 		}()
 		synctest.Wait()
@@ -65,9 +65,10 @@ func TestReleasedHeartbeatsGoOut(t *testing.T) {
 	})
 }
 
-// TestNobodyIsQuietWithWhoIsSlow: heartbeats to a member that takes its time are not held, and
-// what a pipeline says is said again: where answers are late, each one counts.
-func TestNobodyIsQuietWithWhoIsSlow(t *testing.T) {
+// TestNoQuiescenceForSlowFollower checks that heartbeats to a slow follower are not
+// delayed and repeated appends are not suppressed, because the leader needs every
+// response.
+func TestNoQuiescenceForSlowFollower(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		last := uint64(0)
 		f, s := newFaulty(&last)
@@ -76,29 +77,31 @@ func TestNobodyIsQuietWithWhoIsSlow(t *testing.T) {
 			t.Fatal(err)
 		}
 		f.takes = s.period / 3
-		_ = s.send(lifeSign)
+		_ = s.send(heartbeatRequest)
 		time.Sleep(s.period/2 - f.takes)
 		for range 3 {
 			begin := time.Now()
-			if _ = s.send(lifeSign); time.Since(begin) != f.takes {
-				t.Errorf("a heartbeat took %v", time.Since(begin))
+			if _ = s.send(heartbeatRequest); time.Since(begin) != f.takes {
+				t.Errorf("heartbeat took %v, want only the follower's response time", time.Since(begin))
 			}
 			before := f.sent
 			if _, _ = p.AppendEntries(&raft.AppendEntriesRequest{Term: 1, LeaderCommitIndex: 1}, nil); f.sent == before {
-				t.Error("the pipeline is quiet")
+				t.Error("an append to a slow follower was suppressed")
 			}
 		}
 	})
 }
 
-// TestPipelineDoesNotRepeatItself: what says nothing new is left out, but not for long, and
-// not if the member may have been started anew since.
-func TestPipelineDoesNotRepeatItself(t *testing.T) { synctest.Test(t, testPipelineDoesNotRepeatItself) }
+// TestPipelineSuppressesIdleAppends checks that redundant empty appends are suppressed
+// for a limited time, and only while the follower is known not to have restarted.
+func TestPipelineSuppressesIdleAppends(t *testing.T) {
+	synctest.Test(t, testPipelineSuppressesIdleAppends)
+}
 
-func testPipelineDoesNotRepeatItself(t *testing.T) {
+func testPipelineSuppressesIdleAppends(t *testing.T) {
 	last := uint64(100)
 	f, s := newFaulty(&last)
-	_ = s.send(lifeSign)
+	_ = s.send(heartbeatRequest)
 	if err := s.send(entries(99, 1)); err != nil {
 		t.Fatal(err)
 	}
@@ -114,16 +117,16 @@ func testPipelineDoesNotRepeatItself(t *testing.T) {
 		req  *raft.AppendEntriesRequest
 		goes bool
 	}{
-		{"the first", empty(99), true},
-		{"the same", empty(99), false},
-		{"a later commit", empty(100), true},
-		{"the same once more", empty(100), false},
+		{"first append", empty(99), true},
+		{"repeated append", empty(99), false},
+		{"higher commit index", empty(100), true},
+		{"repeated commit index", empty(100), false},
 		{"an entry", entries(100, 1), true},
 		{"another entry", entries(101, 1), true},
 	} {
 		before := f.sent
 		if _, err := p.AppendEntries(c.req, nil); err != nil || f.sent > before != c.goes {
-			t.Errorf("%s: sent %t, %v", c.what, f.sent > before, err)
+			t.Errorf("%s: unexpected result: sent = %t, error = %v", c.what, f.sent > before, err)
 		}
 	}
 	said := func() bool {
@@ -132,29 +135,28 @@ func testPipelineDoesNotRepeatItself(t *testing.T) {
 		return f.sent > before
 	}
 	if said() {
-		t.Error("what went with an entry is said again")
+		t.Error("a commit index already sent with an entry was sent again")
 	}
 	time.Sleep(quietTime)
 	if !said() || said() {
-		t.Error("after a while it is to be said once")
+		t.Error("want exactly one empty append after the suppression period")
 	}
 	f.away = true
-	_ = s.send(lifeSign)
+	_ = s.send(heartbeatRequest)
 	f.away = false
 	for range 2 {
 		if !said() {
-			t.Error("to who is not reached it is to be said")
+			t.Error("an append to an unreachable follower was suppressed")
 		}
 	}
-	_ = s.send(lifeSign)
+	_ = s.send(heartbeatRequest)
 	if said() {
-		t.Error("it was said since, and heard")
+		t.Error("a redundant append was sent after the follower became reachable")
 	}
 }
 
-// TestRestartedMemberLearnsTheCommit: nothing is published, and the leader would have nothing
-// new to say; a member that was restarted, too quickly for a heartbeat to miss it or not, knows
-// soon what is committed.
+// TestRestartedMemberLearnsTheCommit checks that a restarted follower of an idle group
+// soon learns the commit index, whether or not a heartbeat failed while it was down.
 func TestRestartedMemberLearnsTheCommit(t *testing.T) {
 	synctest.Test(t, testRestartedMemberLearnsTheCommit)
 }
@@ -173,7 +175,7 @@ func testRestartedMemberLearnsTheCommit(t *testing.T) {
 		begin := time.Now()
 		c.waitEqual(t, lead, away)
 		if d := time.Since(begin); d > 2*quietTime {
-			t.Errorf("away for %v, it is where the leader is %v after its start", gone, d)
+			t.Errorf("after %v of downtime, catching up took %v, want at most two suppression periods", gone, d)
 		}
 	}
 	for _, n := range c.nodes {

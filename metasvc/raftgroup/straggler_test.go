@@ -9,7 +9,7 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// faulty is a transport whose peers are away or not.
+// faulty is a transport whose peers can be made slow or unreachable.
 type faulty struct {
 	raft.Transport
 	raft.WithPreVote
@@ -20,7 +20,7 @@ type faulty struct {
 
 func (f *faulty) AppendEntries(_ raft.ServerID, _ raft.ServerAddress, req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
 	f.sent++
-	time.Sleep(f.takes) // of a bubble
+	time.Sleep(f.takes) // synctest fake time
 	if f.away {
 		return errors.New("no route")
 	}
@@ -53,24 +53,25 @@ func entries(after uint64, n int) *raft.AppendEntriesRequest {
 	return &raft.AppendEntriesRequest{Term: 1, PrevLogEntry: after, Entries: make([]*raft.Log, n), LeaderCommitIndex: 1}
 }
 
-var lifeSign = &raft.AppendEntriesRequest{Term: 1}
+var heartbeatRequest = &raft.AppendEntriesRequest{Term: 1}
 
 func (s *stragglers) send(req *raft.AppendEntriesRequest) error {
 	return s.AppendEntries("b", "b", req, &raft.AppendEntriesResponse{})
 }
 
-// TestStragglerGetsNoPipeline: a member that is behind is sent the log message by message,
-// which goes on by itself, and one that falls behind in a pipeline leaves it.
-func TestStragglerGetsNoPipeline(t *testing.T) {
+// TestLaggingFollowerIsNotPipelined checks that a lagging follower uses synchronous
+// appends, which continue without new proposals, and that a follower leaves the pipeline
+// when it falls behind.
+func TestLaggingFollowerIsNotPipelined(t *testing.T) {
 	last := uint64(5000)
 	_, s := newFaulty(&last)
 	if err := s.send(entries(100, 16)); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := s.AppendEntriesPipeline("b", "b"); !errors.Is(err, raft.ErrPipelineReplicationNotSupported) {
-		t.Fatalf("a pipeline for a member at 116 of 5000: %v", err)
+		t.Fatalf("pipeline for a follower at 116 of 5000: got %v, want ErrPipelineReplicationNotSupported", err)
 	}
-	if err := s.send(lifeSign); err != nil { // says nothing of the log
+	if err := s.send(heartbeatRequest); err != nil { // a heartbeat carries no log position
 		t.Fatal(err)
 	}
 	if err := s.send(entries(4970, 16)); err != nil {
@@ -78,7 +79,7 @@ func TestStragglerGetsNoPipeline(t *testing.T) {
 	}
 	p, err := s.AppendEntriesPipeline("b", "b")
 	if err != nil {
-		t.Fatalf("no pipeline for a member at 4986 of 5000: %v", err)
+		t.Fatalf("pipeline for a follower at 4986 of 5000 failed: %v", err)
 	}
 	for _, c := range []struct {
 		after, last uint64
@@ -87,50 +88,52 @@ func TestStragglerGetsNoPipeline(t *testing.T) {
 	}{{4986, 5000, 14, false}, {5000, 5100, 16, false}, {5016, 5200, 16, true}, {5016, 9000, 3, false}} {
 		last = c.last
 		if _, err := p.AppendEntries(entries(c.after, c.n), nil); errors.Is(err, errBehind) != c.behind {
-			t.Errorf("%d entries after %d of %d: %v", c.n, c.after, c.last, err)
+			t.Errorf("append of %d entries after index %d of %d: got %v, want an error only for a lagging follower", c.n, c.after, c.last, err)
 		}
 	}
 }
 
-// TestMessagesWaitForWhoIsAway: what is sent to a member that is away goes out when a
-// heartbeat has got through, not after a pause that has grown meanwhile.
-func TestMessagesWaitForWhoIsAway(t *testing.T) { synctest.Test(t, testMessagesWaitForWhoIsAway) }
+// TestAppendsWaitForUnreachableFollower checks that an append to an unreachable follower
+// is sent as soon as a heartbeat succeeds, rather than after exponential backoff.
+func TestAppendsWaitForUnreachableFollower(t *testing.T) {
+	synctest.Test(t, testAppendsWaitForUnreachableFollower)
+}
 
-func testMessagesWaitForWhoIsAway(t *testing.T) {
+func testAppendsWaitForUnreachableFollower(t *testing.T) {
 	last := uint64(100)
 	f, s := newFaulty(&last)
 	f.away = true
 	if s.send(entries(1, 1)) == nil {
-		t.Fatal("it is away")
+		t.Fatal("append to an unreachable follower succeeded")
 	}
 	begin := time.Now()
 	if err := s.send(entries(1, 1)); !errors.Is(err, errAway) || time.Since(begin) != awayTime || f.sent != 1 {
-		t.Fatalf("after %v, %d sent: %v", time.Since(begin), f.sent, err)
+		t.Fatalf("append returned after %v with %d requests sent and error %v; want a timeout with 1 sent", time.Since(begin), f.sent, err)
 	}
 	got := make(chan error, 1)
 	go func() { got <- s.send(entries(1, 1)) }()
 	synctest.Wait()
-	if s.send(lifeSign) == nil {
-		t.Fatal("it is away")
+	if s.send(heartbeatRequest) == nil {
+		t.Fatal("heartbeat to an unreachable follower succeeded")
 	}
 	f.away = false
-	if err := s.send(lifeSign); err != nil {
+	if err := s.send(heartbeatRequest); err != nil {
 		t.Fatal(err)
 	}
 	if err := <-got; err != nil || f.sent != 4 {
-		t.Fatalf("%d sent: %v", f.sent, err)
+		t.Fatalf("got %d requests sent and error %v, want 4 and nil", f.sent, err)
 	}
 
 	f.away = true
-	_ = s.send(lifeSign)
+	_ = s.send(heartbeatRequest)
 	go func() { got <- s.send(entries(2, 1)) }()
 	synctest.Wait()
 	s.release(true)
 	if err := <-got; !errors.Is(err, errAway) {
-		t.Fatalf("who stops waits: %v", err)
+		t.Fatalf("waiting append at shutdown: got %v, want the unreachable error", err)
 	}
-	_ = s.send(lifeSign)
+	_ = s.send(heartbeatRequest)
 	if err := s.send(entries(2, 1)); errors.Is(err, errAway) {
-		t.Fatal("after the end somebody waits")
+		t.Fatal("an append waited for the follower after shutdown")
 	}
 }

@@ -13,11 +13,11 @@ import (
 	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
 )
 
-// unanswered is a transport on which the answer to a transfer comes late.
+// unanswered is a transport that delays the response to TimeoutNow.
 type unanswered struct {
 	*raft.InmemTransport
 	answer <-chan struct{}
-	lost   bool // else it is done at once
+	lost   bool // drop the request instead of delivering it
 }
 
 func (u unanswered) TimeoutNow(id raft.ServerID, to raft.ServerAddress, req *raft.TimeoutNowRequest, resp *raft.TimeoutNowResponse) error {
@@ -28,13 +28,14 @@ func (u unanswered) TimeoutNow(id raft.ServerID, to raft.ServerAddress, req *raf
 	return u.InmemTransport.TimeoutNow(id, to, req, resp)
 }
 
-// unanswering starts three nodes on that; the answers come when the channel is closed.
+// unanswering starts three nodes whose TimeoutNow calls block until the returned channel
+// is closed.
 func unanswering(t *testing.T, lost bool) (*cluster, chan struct{}) {
 	answer := make(chan struct{})
 	return wired(t, fastTiming, func(w *raft.InmemTransport) raft.Transport { return unanswered{w, answer, lost} }), answer
 }
 
-// wired starts three nodes with something before their transports.
+// wired starts three nodes whose transports are wrapped by before.
 func wired(t *testing.T, timing Timing, before func(*raft.InmemTransport) raft.Transport) *cluster {
 	var wires [3]*raft.InmemTransport
 	var servers []Server
@@ -54,7 +55,7 @@ func wired(t *testing.T, timing Timing, before func(*raft.InmemTransport) raft.T
 	return c
 }
 
-// move passes the leadership on, and waits until the library of that node has it.
+// move transfers leadership and waits until the target is in the Raft leader state.
 func (c *cluster) move(t *testing.T, from, to int) {
 	t.Helper()
 	await(t, "election", func() bool {
@@ -70,7 +71,8 @@ func (c *cluster) close(t *testing.T) {
 	}
 }
 
-// electedAgain has a node elected whose transfer is still under way, until the channel is closed.
+// electedAgain re-elects a node whose earlier transfer stays in flight until the
+// returned channel is closed.
 func electedAgain(t *testing.T) (c *cluster, first int, answer chan struct{}) {
 	c, answer = unanswering(t, false)
 	first = c.leader(t, 0, 1, 2)
@@ -83,8 +85,8 @@ func electedAgain(t *testing.T) (c *cluster, first int, answer chan struct{}) {
 	return c, first, answer
 }
 
-// TestElectedWhileAnOldTransferHangs: the library refuses the barrier of such a leader. It kept
-// the others from electing, and was never announced.
+// TestElectedWhileAnOldTransferHangs checks that a re-elected leader is announced once
+// its earlier transfer ends. Until then hashicorp/raft rejects its barrier.
 func TestElectedWhileAnOldTransferHangs(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, first, answer := electedAgain(t)
@@ -95,7 +97,8 @@ func TestElectedWhileAnOldTransferHangs(t *testing.T) {
 	})
 }
 
-// TestElectedWhileAnOldTransferNeverEnds: such a node fails, and the others go on.
+// TestElectedWhileAnOldTransferNeverEnds checks that a re-elected leader with a stuck
+// transfer stops its group, so that the other nodes can elect a leader.
 func TestElectedWhileAnOldTransferNeverEnds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, first, answer := electedAgain(t)
@@ -103,53 +106,55 @@ func TestElectedWhileAnOldTransferNeverEnds(t *testing.T) {
 		close(answer)
 		synctest.Wait()
 		if err := c.nodes[first].group.Barrier(t.Context()); !errors.Is(err, ErrClosed) {
-			t.Errorf("its group goes on: %v", err)
+			t.Errorf("Barrier on the stuck node: got %v, want ErrClosed", err)
 		}
 		c.close(t)
 	})
 }
 
-// TestTransferWithoutAnAnswer: commands were refused until the transport had given up.
-func TestTransferWithoutAnAnswer(t *testing.T) {
+// TestUnansweredTransfer checks that the leader accepts commands after an unanswered
+// transfer without waiting for the transport timeout.
+func TestUnansweredTransfer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, answer := unanswering(t, true)
 		g := c.nodes[c.leader(t, 0, 1, 2)].group
 		if err := g.TransferLeadership(t.Context()); !errors.Is(err, ErrUnknown) {
-			t.Errorf("the transfer: %v", err)
+			t.Errorf("TransferLeadership: got %v, want ErrUnknown", err)
 		}
-		await(t, "a command", func() bool { return g.Barrier(t.Context()) == nil })
+		await(t, "a successful barrier", func() bool { return g.Barrier(t.Context()) == nil })
 		close(answer)
 		c.close(t)
 	})
 }
 
-// TestTransfersToWhoIsAway: after the second one the leader took no command for a minute, and
-// none ever again if it lost the leadership in that time.
-func TestTransfersToWhoIsAway(t *testing.T) {
+// TestTransferToUnreachableFollower checks that repeated transfers to an unreachable
+// follower fail without blocking commands.
+func TestTransferToUnreachableFollower(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, nodeOptions{})
 		first := c.leader(t, 0, 1, 2)
 		leader, away := c.nodes[first], c.nodes[(first+1)%3]
 		c.net.Isolate(away.id)
 		leader.propose(t, "x", 5, 10)
-		time.Sleep(fastTiming.Heartbeat) // of the bubble
+		time.Sleep(fastTiming.Heartbeat) // synctest fake time
 		for range 3 {
 			if err := leader.group.TransferLeadershipTo(t.Context(), away.id); !errors.Is(err, ErrNotApplied) {
-				t.Errorf("a transfer: %v", err)
+				t.Errorf("transfer to an unreachable follower: got %v, want ErrNotApplied", err)
 			}
 			if err := leader.group.Barrier(t.Context()); err != nil {
-				t.Errorf("a command: %v", err)
+				t.Errorf("Barrier after the rejected transfer failed: %v", err)
 			}
 		}
 		if err := leader.group.TransferLeadership(t.Context()); err != nil {
-			t.Errorf("to anybody: %v", err)
+			t.Errorf("transfer to any follower failed: %v", err)
 		}
 		c.leader(t, (first+2)%3)
 		c.close(t)
 	})
 }
 
-// stalling is a transport on which a member gets heartbeats and no log.
+// stalling is a transport that delivers heartbeats to one follower but blocks its
+// appends.
 type stalling struct {
 	*raft.InmemTransport
 	who   *atomic.Value
@@ -167,9 +172,10 @@ func (stalling) AppendEntriesPipeline(raft.ServerID, raft.ServerAddress) (raft.A
 	return nil, raft.ErrPipelineReplicationNotSupported
 }
 
-// TestTransfersToWhoHasJustStalled: it seems to keep up for longer than a transfer takes. It gets
-// no second one, and none that is for anybody.
-func TestTransfersToWhoHasJustStalled(t *testing.T) {
+// TestTransferToStalledFollower checks that a follower that has just stalled, and still
+// appears caught up, gets no second transfer attempt and is not chosen for an untargeted
+// transfer.
+func TestTransferToStalledFollower(t *testing.T) {
 	for _, tries := range []int{0, 2} {
 		synctest.Test(t, func(t *testing.T) {
 			who, until := new(atomic.Value), make(chan struct{})
@@ -184,7 +190,7 @@ func TestTransfersToWhoHasJustStalled(t *testing.T) {
 				synctest.Wait()
 			}
 			if err := leader.group.TransferLeadership(t.Context()); err != nil {
-				t.Errorf("after %d tries: %v", tries, err)
+				t.Errorf("transfer to any follower failed after %d attempts at the stalled one: %v", tries, err)
 			}
 			close(until)
 			c.close(t)

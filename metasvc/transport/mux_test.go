@@ -36,7 +36,7 @@ func startMux(t *testing.T, change func(*MuxConfig)) *Mux {
 			t.Error(err)
 		}
 		if err := m.Close(); !errors.Is(err, ErrClosed) {
-			t.Errorf("second close: %v", err)
+			t.Errorf("second Close: got %v, want ErrClosed", err)
 		}
 	})
 	return m
@@ -49,7 +49,7 @@ func answer(t *testing.T, trans raft.Transport, resp any) {
 	case rpc := <-trans.Consumer():
 		rpc.Respond(resp, nil)
 	case <-time.After(30 * time.Second):
-		t.Error("no call arrives")
+		t.Error("timed out waiting for an RPC")
 	}
 }
 
@@ -66,10 +66,10 @@ func TestMuxGroups(t *testing.T) {
 			t.Fatal(err)
 		}
 		if _, err := b.Group(id); err == nil {
-			t.Error("two transports of one group")
+			t.Error("opening a second transport for the same group succeeded")
 		}
 		if _, ok := client.(raft.WithPreVote); !ok {
-			t.Error("no pre-vote")
+			t.Error("the transport does not implement raft.WithPreVote")
 		}
 		done := make(chan struct{})
 		go func() {
@@ -78,28 +78,29 @@ func TestMuxGroups(t *testing.T) {
 		}()
 		var resp raft.RequestVoteResponse
 		if err := client.RequestVote("b", to, &raft.RequestVoteRequest{}, &resp); err != nil || resp.Term != uint64(id) {
-			t.Errorf("group %d: %+v %v", id, resp, err)
+			t.Errorf("group %d: RequestVote() = %+v, %v; want the response of that group", id, resp, err)
 		}
 		<-done
 	}
 }
 
-// TestMuxHeartbeat: also a heartbeat goes to the main loop.
+// TestMuxHeartbeat checks that heartbeats go through the Raft main loop rather than the
+// fast path.
 func TestMuxHeartbeat(t *testing.T) {
 	a, b := startMux(t, nil), startMux(t, nil)
 	client, _ := a.Group(1)
 	server, _ := b.Group(1)
-	server.SetHeartbeatHandler(func(raft.RPC) { t.Error("fast path taken") })
+	server.SetHeartbeatHandler(func(raft.RPC) { t.Error("the heartbeat fast-path handler was called") })
 	go answer(t, server, &raft.AppendEntriesResponse{Success: true})
 	req := raft.AppendEntriesRequest{RPCHeader: raft.RPCHeader{Addr: []byte("a")}, Term: 3}
 	var resp raft.AppendEntriesResponse
 	if err := client.AppendEntries("b", raft.ServerAddress(b.cfg.Advertise), &req, &resp); err != nil || !resp.Success {
-		t.Errorf("heartbeat: %+v %v", resp, err)
+		t.Errorf("heartbeat response = %+v, %v; want success", resp, err)
 	}
 }
 
-// TestMuxCloseGroup: closing a transport ends its connections in use, and makes
-// way for the next one.
+// TestMuxCloseGroup checks that closing a group's transport closes its active
+// connections and allows the group to be reopened.
 func TestMuxCloseGroup(t *testing.T) {
 	a, b := startMux(t, nil), startMux(t, nil)
 	client, _ := a.Group(1)
@@ -113,15 +114,15 @@ func TestMuxCloseGroup(t *testing.T) {
 		t.Error(err)
 	}
 	if err := <-result; err == nil {
-		t.Error("a call survived its transport")
+		t.Error("an in-flight RPC succeeded after its transport closed")
 	}
 	if _, err := a.Group(1); err != nil {
 		t.Error(err)
 	}
 }
 
-// TestMuxKinds: a connection of another kind arrives with what was said first, and
-// nothing of it is read on the way.
+// TestMuxKinds checks that a non-Raft connection is accepted with its hello and that the
+// mux consumes none of its payload.
 func TestMuxKinds(t *testing.T) {
 	a := startMux(t, func(c *MuxConfig) { c.Self = func() Identity { return Identity{Node: "1", Raft: "1-aa", Boot: 7} } })
 	b := startMux(t, func(c *MuxConfig) { c.Self = func() Identity { return Identity{Node: "2", Address: "there"} } })
@@ -131,7 +132,7 @@ func TestMuxKinds(t *testing.T) {
 	}
 	defer c.Close()
 	if who.Node != "2" || who.Address != "there" {
-		t.Errorf("answered by %+v", who)
+		t.Errorf("peer identity = %+v, want node 2 and its address", who)
 	}
 	if _, err := c.Write([]byte("bytes")); err != nil {
 		t.Fatal(err)
@@ -143,15 +144,16 @@ func TestMuxKinds(t *testing.T) {
 	defer nc.Close()
 	h := nc.(*Conn).Hello
 	if h.From.Raft != "1-aa" || h.From.Boot != 7 || h.To != "2" || string(h.Meta) != "meta" {
-		t.Errorf("hello %+v", h)
+		t.Errorf("received hello = %+v, want the one sent", h)
 	}
 	got := make([]byte, 5)
 	if _, err := io.ReadFull(nc, got); err != nil || string(got) != "bytes" {
-		t.Errorf("%q %v", got, err)
+		t.Errorf("read %q, %v; want the payload sent", got, err)
 	}
 }
 
-// TestMuxRefuses: what is not wanted gets a reason, and what is no hello is closed.
+// TestMuxRefuses checks that a refused hello is answered with a reason and that a
+// malformed hello closes the connection.
 func TestMuxRefuses(t *testing.T) {
 	var refuse atomic.Bool
 	m := startMux(t, func(c *MuxConfig) {
@@ -179,7 +181,7 @@ func TestMuxRefuses(t *testing.T) {
 		refuse.Store(tt.refuse)
 		_, _, err := other.Dial(t.Context(), m.cfg.Advertise, tt.hello)
 		if r, ok := errors.AsType[*Refusal](err); !ok || r.Code != tt.code || r.Reason == "" {
-			t.Errorf("%s: %v", tt.name, err)
+			t.Errorf("%s: got %v, want a refusal with code %d and a reason", tt.name, err, tt.code)
 		}
 	}
 	for _, bytes := range []string{"RFT1\x00\x00\x00\x01", "PRI * HTTP/2.0\r\n", helloMagic + "\xff\xff", helloMagic + "\x00\x02\x01\x01"} {
@@ -192,14 +194,14 @@ func TestMuxRefuses(t *testing.T) {
 		}
 		_ = c.SetReadDeadline(time.Now().Add(10 * time.Second))
 		if _, err := c.Read(make([]byte, 1)); err == nil || errors.Is(err, os.ErrDeadlineExceeded) {
-			t.Errorf("%q: %v", bytes, err)
+			t.Errorf("Read after sending %q: got %v, want a closed connection", bytes, err)
 		}
 		c.Close()
 	}
 }
 
-// TestMuxBelievesNobody: an answer that does not verify ends the connection.
-func TestMuxBelievesNobody(t *testing.T) {
+// TestMuxVerifiesPeer checks that Dial fails if Verify rejects the peer's response.
+func TestMuxVerifiesPeer(t *testing.T) {
 	impostor := errors.New("impostor")
 	a := startMux(t, func(c *MuxConfig) {
 		c.Verify = func(context.Context, net.Conn, Hello, Identity, *Refusal) error { return impostor }
@@ -210,8 +212,7 @@ func TestMuxBelievesNobody(t *testing.T) {
 	}
 }
 
-// FuzzHello: nothing that is read as a hello is read in two ways, or allocates more
-// than its bounds.
+// FuzzHello checks that every hello that decodes is unchanged by another round trip.
 func FuzzHello(f *testing.F) {
 	var seed bytes.Buffer
 	_ = writeHello(&seed, Hello{Kind: KindTunnel, Group: 3, From: Identity{Cluster: "c", Node: "1", Raft: "1", Boot: 9}, To: "2", Meta: []byte("m")})
@@ -226,7 +227,7 @@ func FuzzHello(f *testing.F) {
 			t.Fatal(err)
 		}
 		if h2, err := readHello(&again); err != nil || !reflect.DeepEqual(h, h2) {
-			t.Errorf("%+v, then %+v: %v", h, h2, err)
+			t.Errorf("hello %+v became %+v after a round trip (error: %v)", h, h2, err)
 		}
 	})
 }
@@ -255,7 +256,7 @@ func testMemoryCut(t *testing.T) {
 	}
 	net.Cut("a", "b")
 	if err := call(); err == nil {
-		t.Error("cut, but connected")
+		t.Error("an RPC succeeded across a partition")
 	}
 	net.Heal("a", "b")
 	if err := call(); err != nil {

@@ -6,9 +6,9 @@ import (
 	"testing"
 )
 
-// TestSilentConnectionsGiveWay: however many connections say nothing, a node that does
-// speak gets in, and those that came last may still.
-func TestSilentConnectionsGiveWay(t *testing.T) {
+// TestIdleConnectionsAreEvicted checks that connections that send no hello are evicted
+// oldest first and cannot lock out a real peer.
+func TestIdleConnectionsAreEvicted(t *testing.T) {
 	a, b := startMux(t, nil), startMux(t, nil)
 	const places = 8
 	b.fresh.mu.Lock()
@@ -39,22 +39,22 @@ func TestSilentConnectionsGiveWay(t *testing.T) {
 		}
 		_ = c.Close()
 	}
-	for _, c := range silent[:2*places] { // no timeout: they are closed at once
+	for _, c := range silent[:2*places] { // closed by eviction, not by a timeout
 		if _, err := c.Read(make([]byte, 1)); err == nil {
-			t.Error("bytes for one that is silent")
+			t.Error("Read on an evicted connection succeeded")
 		}
 	}
 	if err := writeHello(silent[3*places-1], Hello{Kind: KindRPC}); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := readAnswer(silent[3*places-1]); err != nil {
-		t.Errorf("the last one: %v", err)
+		t.Errorf("handshake on the newest connection failed: %v", err)
 	}
 }
 
-// TestNewcomersThatHaveProvedStay: nobody who says nothing takes the place of a node, and
-// who has lost it learns so.
-func TestNewcomersThatHaveProvedStay(t *testing.T) {
+// TestAuthenticatedHandshakesAreNotEvicted checks that only unauthenticated connections
+// are evicted and that an evicted connection gets an error.
+func TestAuthenticatedHandshakesAreNotEvicted(t *testing.T) {
 	n := newNewcomers(2)
 	conn := func() net.Conn {
 		c, other := net.Pipe()
@@ -63,21 +63,21 @@ func TestNewcomersThatHaveProvedStay(t *testing.T) {
 	}
 	a, b, c, d := conn(), conn(), conn(), conn()
 	if !n.add(a) || !n.add(b) || n.proved(a) != nil {
-		t.Fatal("no place for two")
+		t.Fatal("failed to admit two connections with a limit of two")
 	}
 	if !n.add(c) || !errors.Is(n.proved(b), net.ErrClosed) || n.proved(a) != nil {
-		t.Error("not the silent one gave way")
+		t.Error("want only the unauthenticated connection to be evicted")
 	}
 	if n.proved(c) != nil || n.add(d) {
-		t.Error("a node gave way")
+		t.Error("an authenticated connection was evicted")
 	}
 	n.remove(b)
 	n.remove(a)
 	if !n.add(d) || n.silent.Len() != 1 || len(n.all) != 2 {
-		t.Error("no place after one has gone")
+		t.Error("removing a connection did not free its slot")
 	}
 	n.close()
 	if n.add(conn()) {
-		t.Error("let in after the end")
+		t.Error("a connection was admitted after close")
 	}
 }

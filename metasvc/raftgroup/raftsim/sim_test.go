@@ -17,9 +17,9 @@ import (
 	"github.com/trivium-mq/trivium/storage/wal"
 )
 
-// simLife runs a Sim on disk until the power fails at a random disk operation,
-// with proposals, steps, checkpoints and cuts, and returns what is left.
-func simLife(rng *rand.Rand, disk *vfstest.MemFS, confirmed map[string]bool) (left *vfstest.MemFS, err error) {
+// runUntilCrash runs random proposals, steps, checkpoints and compactions on a Sim until
+// power fails at a random disk operation. It returns the surviving disk contents.
+func runUntilCrash(rng *rand.Rand, disk *vfstest.MemFS, confirmed map[string]bool) (left *vfstest.MemFS, err error) {
 	fault := vfstest.NewFault(disk)
 	countdown := 20 + rng.Intn(150)
 	fault.Add(vfstest.Rule{Before: func(vfstest.Op, string) {
@@ -52,7 +52,7 @@ func simLife(rng *rand.Rand, disk *vfstest.MemFS, confirmed map[string]bool) (le
 		return left, err
 	}
 	if m.count < uint64(len(confirmed)) && left == nil {
-		return nil, fmt.Errorf("%d commands, %d were confirmed", m.count, len(confirmed))
+		return nil, fmt.Errorf("recovered %d commands, want at least the %d confirmed", m.count, len(confirmed))
 	}
 	for left == nil {
 		data := fmt.Sprintf("%d/%d", s.Term(), s.LastIndex())
@@ -90,22 +90,22 @@ func TestSimCrash(t *testing.T) {
 		rng := rand.New(rand.NewSource(seed))
 		disk, confirmed := vfstest.NewMem(), map[string]bool{}
 		for life := range 5 {
-			left, err := simLife(rng, disk, confirmed)
+			left, err := runUntilCrash(rng, disk, confirmed)
 			if left == nil {
-				t.Fatalf("seed %d life %d: %v", seed, life, err)
+				t.Fatalf("seed %d, run %d: %v", seed, life, err)
 			}
 			disk = left
 		}
 	}
 }
 
-// TestSimReplays: the same seed gives the same bytes.
-func TestSimReplays(t *testing.T) {
+// TestSimIsDeterministic checks that the same seed produces the same disk contents.
+func TestSimIsDeterministic(t *testing.T) {
 	run := func() []byte {
 		rng := rand.New(rand.NewSource(42))
 		disk := vfstest.NewMem()
 		for range 3 {
-			left, err := simLife(rng, disk, map[string]bool{})
+			left, err := runUntilCrash(rng, disk, map[string]bool{})
 			if left == nil {
 				t.Fatal(err)
 			}
@@ -138,7 +138,7 @@ func TestSimReplays(t *testing.T) {
 	}
 }
 
-// countingFSM is a machine whose state is a hash over all commands in order.
+// countingFSM is an FSM whose state is a hash of all commands in order.
 type countingFSM struct {
 	mu       sync.Mutex
 	cond     *sync.Cond
@@ -162,7 +162,7 @@ func (m *countingFSM) Apply(entries []raftgroup.Entry) {
 	defer m.mu.Unlock()
 	for _, e := range entries {
 		if e.Index <= m.index {
-			m.errs = append(m.errs, fmt.Errorf("entry %d after %d", e.Index, m.index))
+			m.errs = append(m.errs, fmt.Errorf("entry %d applied after entry %d", e.Index, m.index))
 		}
 		h := fnv.New64a()
 		_ = binary.Write(h, binary.LittleEndian, []uint64{m.sum, e.Index, e.Term})
@@ -192,7 +192,7 @@ func (m *countingFSM) Restore(meta checkpoint.Meta, r io.Reader) error {
 		return err
 	}
 	if len(b) != 24 || int64(len(b)) != meta.Size {
-		return fmt.Errorf("state of %d bytes, size %d", len(b), meta.Size)
+		return fmt.Errorf("read %d bytes of state with declared size %d, want 24", len(b), meta.Size)
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -201,7 +201,7 @@ func (m *countingFSM) Restore(meta checkpoint.Meta, r io.Reader) error {
 	m.sum = binary.LittleEndian.Uint64(b[16:])
 	m.restores++
 	if m.index != meta.Index {
-		return fmt.Errorf("state as of %d in checkpoint %d", m.index, meta.Index)
+		return fmt.Errorf("restored index = %d, want checkpoint index %d", m.index, meta.Index)
 	}
 	m.cond.Broadcast()
 	return nil

@@ -16,12 +16,12 @@ import (
 	"github.com/trivium-mq/trivium/storage/wal"
 )
 
-// simTally is a replica of a simulated group with the machine of these tests.
-type simTally struct {
+// simReplica is a member of a simulated group that runs a countingFSM.
+type simReplica struct {
 	disk    *vfstest.MemFS
 	fault   *vfstest.Fault
-	left    *vfstest.MemFS // set when the power has failed
-	node    *SimNode       // nil: it is down
+	left    *vfstest.MemFS // disk contents after a power loss; nil before
+	node    *SimNode       // nil while the node is down
 	machine *countingFSM
 	store   *checkpoint.Store
 }
@@ -29,11 +29,11 @@ type simTally struct {
 type simWorld struct {
 	rng       *rand.Rand
 	net       *SimNet
-	nodes     []*simTally
+	nodes     []*simReplica
 	committed map[uint64]string
-	failed    map[string]bool // certainly not in the log
+	failed    map[string]bool // proposals that failed with ErrNotApplied
 	proposed  int
-	last      bool // nothing more goes wrong
+	last      bool // final phase: no more faults are injected
 	err       error
 }
 
@@ -43,11 +43,11 @@ func newSimWorld(seed int64, size int) *simWorld {
 	w.net = NewSimNet(w.rng, ids...)
 	w.net.Seen = func(l *raft.Log) {
 		if w.committed[l.Index] = string(l.Data); w.failed[string(l.Data)] {
-			w.err = fmt.Errorf("%s was refused and is committed", l.Data)
+			w.err = fmt.Errorf("proposal %s failed with ErrNotApplied but was committed", l.Data)
 		}
 	}
 	for range ids {
-		w.nodes = append(w.nodes, &simTally{disk: vfstest.NewMem()})
+		w.nodes = append(w.nodes, &simReplica{disk: vfstest.NewMem()})
 	}
 	return w
 }
@@ -93,7 +93,7 @@ func (w *simWorld) crash(i int) {
 	n.disk, n.left, n.node = n.left, nil, nil
 }
 
-// act does one thing at random with one node.
+// act performs one random action on node i.
 func (w *simWorld) act(i int) {
 	n := w.nodes[i]
 	if n.left != nil || n.node != nil && w.rng.Intn(60) == 0 {
@@ -116,7 +116,7 @@ func (w *simWorld) act(i int) {
 			}
 		})
 	case k < 12:
-		_, _ = n.node.Step(1 + w.rng.Intn(5)) // the disk says when it has failed
+		_, _ = n.node.Step(1 + w.rng.Intn(5)) // the fault hook records disk failures
 	case k < 15:
 		n.node.Call()
 	case k < 16:
@@ -137,7 +137,7 @@ func (w *simWorld) revive(i int) {
 	}
 }
 
-func (w *simWorld) checkpoint(n *simTally) {
+func (w *simWorld) checkpoint(n *simReplica) {
 	index, state := n.machine.encode()
 	if index == 0 {
 		return
@@ -188,26 +188,26 @@ func (w *simWorld) run() error {
 	return w.same()
 }
 
-// same compares the replicas, at the end.
+// same checks that the replicas converged and applied only committed entries.
 func (w *simWorld) same() error {
 	errs := []error{w.err}
 	first := w.nodes[0].machine
 	for i, n := range w.nodes {
 		errs = append(errs, n.machine.errs...)
 		if index, _, sum := n.machine.state(); n.node == nil || index != first.index || sum != first.sum {
-			errs = append(errs, fmt.Errorf("node %d is at %d (%x), the first one at %d (%x)", i, index, sum, first.index, first.sum))
+			errs = append(errs, fmt.Errorf("node %d has index %d (hash %x), node 0 has %d (%x)", i, index, sum, first.index, first.sum))
 		}
 		for data, at := range n.machine.seen {
 			if w.committed[at] != data {
-				errs = append(errs, fmt.Errorf("node %d has applied %s at %d, committed is %s", i, data, at, w.committed[at]))
+				errs = append(errs, fmt.Errorf("node %d applied %s at index %d, want the committed entry %s", i, data, at, w.committed[at]))
 			}
 		}
 	}
 	return errors.Join(errs...)
 }
 
-// TestSimNet: replicas that crash, sleep and lose messages come to the same state, and
-// nobody ever applies what was not committed.
+// TestSimNet checks that replicas converge and apply only committed entries despite
+// crashes, pauses and message loss.
 func TestSimNet(t *testing.T) {
 	var all SimNet
 	for seed := range int64(300) {
@@ -221,8 +221,8 @@ func TestSimNet(t *testing.T) {
 		all.Transfers += w.net.Transfers
 		all.committed += w.net.committed
 	}
-	t.Logf("%d elections, %d ends of logs cut off, %d checkpoints sent, %d transfers, %d entries", all.Elections, all.Truncations, all.Installs, all.Transfers, all.committed)
+	t.Logf("%d elections, %d log truncations, %d checkpoints sent, %d transfers, %d entries", all.Elections, all.Truncations, all.Installs, all.Transfers, all.committed)
 	if all.Elections < 1000 || all.Truncations < 30 || all.Installs < 50 || all.Transfers < 100 {
-		t.Error("that is too little")
+		t.Error("want at least 1000 elections, 30 truncations, 50 checkpoints sent and 100 transfers")
 	}
 }

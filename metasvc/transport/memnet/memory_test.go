@@ -8,12 +8,13 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// TestPipelineToANodeThatCloses: what was still to be answered fails, and nothing panics.
+// TestPipelineToANodeThatCloses checks that pending appends fail without a panic when
+// the target closes.
 func TestPipelineToANodeThatCloses(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := NewMemory(time.Minute)
 		from, to := m.Join("a"), m.Join("b")
-		m.Join("a") // the former one is disconnected no more, as for a moment in any Close
+		m.Join("a") // replaces from, so that Close does not disconnect it; every Close has this window
 		p, err := from.AppendEntriesPipeline("b", "b")
 		if err != nil {
 			t.Fatal(err)
@@ -27,7 +28,7 @@ func TestPipelineToANodeThatCloses(t *testing.T) {
 			t.Fatal(err)
 		}
 		if err := f.Error(); err != raft.ErrTransportShutdown {
-			t.Errorf("it has ended with %v", err)
+			t.Errorf("pending append: got %v, want ErrTransportShutdown", err)
 		}
 	})
 }
