@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-// commit logs and applies what a window has gathered.
+// commit takes and applies all pending settlements of w.
 func commit(w *Window, s *Settlement) {
 	for w.Take(s) {
 		w.Apply(s)
@@ -129,7 +129,7 @@ func BenchmarkStuckHead(b *testing.B) {
 	}
 }
 
-// BenchmarkGiveBack gives one record back and hands it out again, over and over.
+// BenchmarkRequeue repeatedly requeues and reacquires one record.
 func BenchmarkGiveBack(b *testing.B) {
 	w := New(0)
 	w.Lead(1, 1<<40, Policy{CountFailed: true})
@@ -145,8 +145,8 @@ func BenchmarkGiveBack(b *testing.B) {
 	}
 }
 
-// BenchmarkMillion acquires a million records, gives all back, acquires them
-// again and accepts them; ns/op is for all of that.
+// BenchmarkMillion acquires a million records, requeues them, acquires them again and
+// accepts them. One op is the whole cycle.
 func BenchmarkMillion(b *testing.B) {
 	const n = 1 << 20
 	var s Settlement
@@ -169,11 +169,11 @@ func BenchmarkMillion(b *testing.B) {
 	}
 }
 
-// BenchmarkThreeMembers pumps records to three consumers in turn, which accept
+// BenchmarkThreeConsumers assigns records round-robin to three consumers, which accept
 // them one by one; ns/op is per record.
 func BenchmarkThreeMembers(b *testing.B) { benchmarkGroup(b, 3) }
 
-// BenchmarkOneMember is BenchmarkThreeMembers with one.
+// BenchmarkOneConsumer is BenchmarkThreeConsumers with a single consumer.
 func BenchmarkOneMember(b *testing.B) { benchmarkGroup(b, 1) }
 
 func benchmarkGroup(b *testing.B, byID int) {

@@ -13,13 +13,14 @@ type place struct {
 	offset    int64
 }
 
-// crowd drives a Group as a driver would, and keeps book of who holds what.
+// groupModel applies random operations to a Group and tracks which consumer should hold
+// each record.
 type crowd struct {
 	t       *rapid.T
 	g       *Group
 	ends    map[int32]int64
 	holder  map[place]ConsumerID
-	done    map[place]bool // accepted or auto-accepted
+	done    map[place]bool // accepted, auto-accepted or rejected
 	credit  map[ConsumerID]int
 	options map[ConsumerID]Options
 	stopped map[ConsumerID]bool
@@ -78,7 +79,7 @@ func (c *crowd) join(t *rapid.T) {
 	refuse := !opt.Pull && (exclusive || opt.Exclusive && consumers > 0)
 	id, err := c.g.Join(opt)
 	if (err != nil) != refuse {
-		t.Fatalf("join %+v: %v, want refusal %v", opt, err, refuse)
+		t.Fatalf("Join(%+v) = %v, want failure: %v", opt, err, refuse)
 	}
 	if err == nil {
 		c.options[id] = opt
@@ -106,7 +107,7 @@ func (c *crowd) got(id ConsumerID, runs []Run) (n int) {
 		for o := r.First; o <= r.Last; o++ {
 			at := place{r.Partition, o}
 			if c.holder[at] != 0 || c.done[at] {
-				c.t.Fatalf("%v handed out to %d while held by %d", at, id, c.holder[at])
+				c.t.Fatalf("record %v assigned to consumer %d, but it is settled or held by consumer %d", at, id, c.holder[at])
 			}
 			if c.options[id].Auto {
 				c.done[at] = true
@@ -129,16 +130,16 @@ func (c *crowd) pump(t *rapid.T) {
 		opt := c.options[out.Consumer]
 		switch {
 		case n == 0, seen[out.Consumer], n > c.credit[out.Consumer]:
-			t.Fatalf("hand-out of %d to %d with credit %d, %v", n, out.Consumer, c.credit[out.Consumer], seen)
+			t.Fatalf("Pump assigned %d records to consumer %d with credit %d (already assigned: %v), want one non-empty assignment within the credit", n, out.Consumer, c.credit[out.Consumer], seen)
 		case opt.Pull, c.stopped[out.Consumer], opt.Auto != out.Auto:
-			t.Fatalf("pushed to %+v", opt)
+			t.Fatalf("Pump assigned records to a consumer with options %+v, want an active push consumer with a matching Auto flag", opt)
 		}
 		seen[out.Consumer] = true
 		c.credit[out.Consumer] -= n
 		total += n
 	}
 	if total > budget || more && total != budget {
-		t.Fatalf("%d of a budget of %d, more %v", total, budget, more)
+		t.Fatalf("Pump assigned %d records with budget %d, more = %v; want at most the budget, and more only if it is used up", total, budget, more)
 	}
 	if more {
 		return
@@ -146,7 +147,7 @@ func (c *crowd) pump(t *rapid.T) {
 	for id, credit := range c.credit {
 		for w := range c.g.Windows() {
 			if credit > 0 && !c.stopped[id] && !c.options[id].Pull && w.HasAvailable() {
-				t.Fatalf("member %d has credit and partition %d records, but no more", id, w.Partition())
+				t.Fatalf("Pump stopped although consumer %d has credit and partition %d has available records", id, w.Partition())
 			}
 		}
 	}
@@ -166,7 +167,7 @@ func (c *crowd) pull(t *rapid.T) {
 		runs, err = c.g.Acquire(id, n, c.now)
 	}
 	if got := c.got(id, runs); err != nil || got > n || got > 0 && c.stopped[id] {
-		t.Fatalf("pulled %d of %d: %v", got, n, err)
+		t.Fatalf("pulled %d records, want at most %d (0 for a stopped consumer); error: %v", got, n, err)
 	}
 }
 
@@ -221,14 +222,14 @@ func (c *crowd) gone(id ConsumerID) {
 		}
 	}
 	if n, err := c.g.Leave(id, true); err != nil || n != want {
-		c.t.Fatalf("leave gave back %d, %v; want %d", n, err, want)
+		c.t.Fatalf("Leave = %d, %v; want %d requeued records", n, err, want)
 	}
 	delete(c.options, id)
 	delete(c.credit, id)
 	delete(c.stopped, id)
 }
 
-// expire lets every timed lock end.
+// expire advances the clock until every timed lock has expired.
 func (c *crowd) expire(t *rapid.T) {
 	c.now += 10
 	want := 0
@@ -240,7 +241,7 @@ func (c *crowd) expire(t *rapid.T) {
 	}
 	if want > 0 {
 		if at, ok := c.g.NextDeadline(); !ok || at > c.now {
-			t.Fatalf("deadline %d %v at %d", at, ok, c.now)
+			t.Fatalf("NextDeadline = %d, %v; want a deadline no later than %d", at, ok, c.now)
 		}
 	}
 	if n := c.g.Expire(c.now); n != want {
@@ -248,7 +249,8 @@ func (c *crowd) expire(t *rapid.T) {
 	}
 }
 
-// calm has marks lowered at any moment: nobody may be stuck for it.
+// decay lowers the delivery marks at an arbitrary time, which must not stall any
+// consumer.
 func (c *crowd) calm(t *rapid.T) {
 	if rapid.Bool().Draw(t, "exact") {
 		c.g.Exact()
@@ -259,7 +261,7 @@ func (c *crowd) calm(t *rapid.T) {
 	}
 }
 
-// log takes and applies what is to be logged.
+// log takes and applies all pending settlements.
 func (c *crowd) log(t *rapid.T) {
 	var s Settlement
 	for w := range c.g.Dirty() {
@@ -269,11 +271,11 @@ func (c *crowd) log(t *rapid.T) {
 		w.TakeDead(nil)
 	}
 	if c.g.IsDirty() {
-		t.Fatalf("still dirty")
+		t.Fatalf("group is still dirty after all settlements were applied")
 	}
 	for w := range c.g.Windows() {
 		if w.Pending() {
-			t.Fatalf("pending but not listed")
+			t.Fatalf("a window has a pending settlement, but Dirty did not list it")
 		}
 	}
 }
@@ -311,7 +313,7 @@ func (c *crowd) check() {
 	}
 }
 
-// finish lets a last member take everything: nothing may be lost.
+// finish drains the group with one new consumer to check that no record was lost.
 func (c *crowd) finish() {
 	for id := range c.options {
 		c.gone(id)
@@ -322,8 +324,8 @@ func (c *crowd) finish() {
 	}
 	c.options[id] = Options{}
 	for rounds := 0; c.g.Ready() > 0; rounds++ {
-		if rounds > 20_000 { // MaxAcquired may allow one record a round
-			c.t.Fatalf("%d records stuck", c.g.Ready())
+		if rounds > 20_000 { // MaxAcquired may allow only one record per round
+			c.t.Fatalf("%d ready records were never delivered", c.g.Ready())
 		}
 		_ = c.g.Grant(id, 10)
 		c.credit[id] += 10
@@ -340,12 +342,12 @@ func (c *crowd) finish() {
 	c.log(c.t)
 	for w := range c.g.Windows() {
 		if w.AckFloor() != c.ends[w.Partition()] {
-			c.t.Fatalf("floor %d, want %d", w.AckFloor(), c.ends[w.Partition()])
+			c.t.Fatalf("AckFloor = %d, want %d", w.AckFloor(), c.ends[w.Partition()])
 		}
 	}
 }
 
-// offsets lists what a member got, for table tests.
+// offsets formats the offsets in runs, with the suffix "r" on redeliveries.
 func offsets(runs []Run) string {
 	s := ""
 	for _, r := range runs {

@@ -8,7 +8,7 @@ import (
 	"github.com/trivium-mq/trivium/integration/slow"
 )
 
-// newGroup returns a group with one window of end records that leads.
+// newGroup returns a group that leads one partition with offsets [0, end).
 func newGroup(t *testing.T, p Policy, end int64) (*Group, *Window) {
 	t.Helper()
 	g, w := NewGroup(p), New(0)
@@ -36,7 +36,7 @@ func wantPump(t *testing.T, g *Group, budget int, more bool, want ...string) {
 		got = append(got, offsets(o.Runs))
 	}
 	if !slices.Equal(got, want) || more != gotMore {
-		t.Fatalf("pump gave %q, more %v; want %q, %v", got, gotMore, want, more)
+		t.Fatalf("Pump = %q, more %v; want %q, %v", got, gotMore, want, more)
 	}
 }
 
@@ -54,7 +54,7 @@ func TestEqualConsumersAlternate(t *testing.T) {
 	join(t, g, Options{}, 10)
 	join(t, g, Options{}, 10)
 	wantPump(t, g, 3, true, "0 2 ", "1 ")
-	wantPump(t, g, 100, false, "3 5 ", "4 ") // the turn is kept across steps
+	wantPump(t, g, 100, false, "3 5 ", "4 ") // the round-robin position is kept between calls
 }
 
 func TestCreditIsExact(t *testing.T) {
@@ -66,7 +66,7 @@ func TestCreditIsExact(t *testing.T) {
 		t.Fatal(err)
 	}
 	wantPump(t, g, 100, false, "4 ")
-	mustSettle(t, w, a, 0, 9, Accept) // settling gives no credit: the edge does
+	mustSettle(t, w, a, 0, 9, Accept) // settling does not restore credit; the caller must grant it
 	wantPump(t, g, 100, false)
 }
 
@@ -79,7 +79,7 @@ func TestGivenBackComesFirstLowestFirst(t *testing.T) {
 	join(t, g, Options{}, 4)
 	wantPump(t, g, 100, false, "1r 3r 5 6 ")
 	if n, err := g.Leave(a, true); n != 3 || err != nil {
-		t.Fatalf("leave: %d, %v", n, err)
+		t.Fatalf("Leave = %d, %v; want 3, nil", n, err)
 	}
 	join(t, g, Options{}, 4)
 	wantPump(t, g, 100, false, "0r 2r 4r 7 ")
@@ -89,19 +89,19 @@ func TestExclusive(t *testing.T) {
 	g, _ := newGroup(t, Policy{}, 10)
 	a := join(t, g, Options{}, 0)
 	if _, err := g.Join(Options{Exclusive: true}); !errors.Is(err, ErrExclusive) {
-		t.Fatalf("beside another: %v", err)
+		t.Fatalf("exclusive Join of a group with a consumer = %v, want ErrExclusive", err)
 	}
 	if err := g.Stop(a); err != nil {
 		t.Fatal(err)
 	}
 	b := join(t, g, Options{Exclusive: true}, 1)
 	if _, err := g.Join(Options{}); !errors.Is(err, ErrExclusive) {
-		t.Fatalf("beside an exclusive one: %v", err)
+		t.Fatalf("Join of a group with an exclusive consumer = %v, want ErrExclusive", err)
 	}
 	pull := join(t, g, Options{Pull: true}, 5)
 	wantPump(t, g, 100, false, "0 ")
 	if runs, err := g.Acquire(pull, 1, 0); err != nil || offsets(runs) != "1 " {
-		t.Fatalf("pull: %v, %v", runs, err)
+		t.Fatalf("Acquire = %v, %v; want offset 1", runs, err)
 	}
 	if _, err := g.Leave(b, false); err != nil {
 		t.Fatal(err)
@@ -117,11 +117,11 @@ func TestStoppedKeepsWhatItHolds(t *testing.T) {
 	_ = g.Stop(a)
 	wantPump(t, g, 100, false)
 	if all, consumers := g.Consumers(); all != 1 || consumers != 0 {
-		t.Fatalf("members %d, consumers %d", all, consumers)
+		t.Fatalf("Consumers = %d, %d; want 1 in total, 0 active", all, consumers)
 	}
 	mustSettle(t, w, a, 0, 1, Accept)
 	if g.Held(a) != 0 || g.InFlight() != 0 {
-		t.Fatalf("held %d", g.Held(a))
+		t.Fatalf("Held = %d after accepting all records, want 0 and none in flight", g.Held(a))
 	}
 }
 
@@ -137,11 +137,11 @@ func TestPartitionsShareTheBudget(t *testing.T) {
 		got[r.Partition] += r.Len()
 	}
 	if len(outs) != 1 || !more || got[0] != quantum || got[1] != quantum || got[2] != quantum {
-		t.Fatalf("%v, more %v", got, more)
+		t.Fatalf("records per partition = %v, more = %v; want one quantum each in one assignment, and more", got, more)
 	}
 	g.Unlead(1)
 	if g.Window(1) != nil || g.Ready() != 2*(1000-quantum) {
-		t.Fatalf("ready %d", g.Ready())
+		t.Fatalf("Ready = %d after Unlead(1), want only the records of partitions 0 and 2", g.Ready())
 	}
 }
 
@@ -152,7 +152,7 @@ func TestHoleGivesCreditBack(t *testing.T) {
 	w.Hole(1, 4)
 	wantPump(t, g, 100, false, "5 6 ")
 	if _, err := w.Settle(Ack{Consumer: a, First: 1, Last: 2, Outcome: Accept}, 0); !errors.Is(err, ErrStale) {
-		t.Fatalf("settling a hole: %v", err)
+		t.Fatalf("Settle of a hole = %v, want ErrStale", err)
 	}
 }
 
@@ -161,26 +161,26 @@ func TestGreedyPullLeavesRoom(t *testing.T) {
 	a := join(t, g, Options{Pull: true}, 0)
 	b := join(t, g, Options{Pull: true}, 0)
 	if runs, _ := g.Acquire(a, 500, 0); runs[0].Len() != 50 {
-		t.Fatalf("first got %d", runs[0].Len())
+		t.Fatalf("first consumer acquired %d records, want 50", runs[0].Len())
 	}
 	if runs, _ := g.AcquireFrom(b, 0, 500, 0); runs[0].Len() != 25 {
-		t.Fatalf("second got %d", runs[0].Len())
+		t.Fatalf("second consumer acquired %d records, want 25", runs[0].Len())
 	}
 }
 
-// With reservations nothing is handed out before deliveryMark is applied, and exactly
-// what was handed out comes back marked.
+// With ReadAhead, a record is delivered only after a delivery mark that covers it is
+// applied. The next leader flags exactly those records as redelivered.
 func TestReadAheadMarksAfterCrash(t *testing.T) {
 	g, w := newGroup(t, Policy{ReadAhead: 10}, 100)
 	join(t, g, Options{}, 2)
 	join(t, g, Options{}, 3)
 	wantPump(t, g, 100, false)
 	if !w.Urgent() || !g.IsDirty() {
-		t.Fatal("nothing urgent")
+		t.Fatal("consumers wait for a reservation, but the window is not urgent and dirty")
 	}
 	var s Settlement
 	if !w.Take(&s) || s.DeliveryMark != 5 || w.Urgent() || w.Pending() {
-		t.Fatalf("readTo %d", s.DeliveryMark)
+		t.Fatalf("DeliveryMark = %d, want 5 and nothing else pending", s.DeliveryMark)
 	}
 	w.Apply(&s)
 	wantPump(t, g, 100, false, "0 2 ", "1 3 4 ")
@@ -194,18 +194,18 @@ func TestReadAheadMarksAfterCrash(t *testing.T) {
 	}
 }
 
-// A reservation covers what is there, not what the credit would allow.
+// A reservation covers only existing records, even if there is more credit.
 func TestReserveReady(t *testing.T) {
 	g, w := newGroup(t, Policy{ReadAhead: 100}, 3)
 	join(t, g, Options{}, 1000)
 	wantPump(t, g, 100, false)
 	var s Settlement
 	if !w.Take(&s) || s.DeliveryMark != 3 {
-		t.Fatalf("readTo %d", s.DeliveryMark)
+		t.Fatalf("DeliveryMark = %d, want 3", s.DeliveryMark)
 	}
 }
 
-// Pulls that wait together cost one reservation.
+// Pulls that wait at the same time share one reservation.
 func TestPullsWaitTogether(t *testing.T) {
 	g, w := newGroup(t, Policy{ReadAhead: 100}, 100)
 	var s Settlement
@@ -221,12 +221,12 @@ func TestPullsWaitTogether(t *testing.T) {
 		pull("")
 	}
 	if !w.Take(&s) || s.DeliveryMark != 3 {
-		t.Fatalf("readTo %d", s.DeliveryMark)
+		t.Fatalf("DeliveryMark = %d, want 3", s.DeliveryMark)
 	}
-	pull("") // it comes when that is on its way
+	pull("") // arrives while the first reservation is in flight
 	var more Settlement
 	if !w.Take(&more) || more.DeliveryMark != 4 {
-		t.Fatalf("readTo %d", more.DeliveryMark)
+		t.Fatalf("second DeliveryMark = %d, want 4", more.DeliveryMark)
 	}
 	w.Apply(&more)
 	w.Apply(&s)
@@ -234,9 +234,9 @@ func TestPullsWaitTogether(t *testing.T) {
 		pull(want)
 	}
 	if w.Pending() {
-		t.Fatal("there is something to log")
+		t.Fatal("a settlement is pending after all pulls were satisfied")
 	}
-	// One who gets something does not wait for more.
+	// A partly satisfied pull does not request another reservation.
 	if _, err := g.Settle(0, Ack{Consumer: id, First: 2, Last: 2, Outcome: Release}, 0); err != nil {
 		t.Fatal(err)
 	}
@@ -245,8 +245,8 @@ func TestPullsWaitTogether(t *testing.T) {
 	}
 }
 
-// Many waits in quick succession make the window reserve ahead; when the group is
-// quiet, or has no member any more, the mark becomes exact again.
+// Frequent waits make the window reserve ahead. The delivery mark becomes exact again
+// when the group is idle or its last consumer leaves.
 func TestReservePace(t *testing.T) {
 	slow.Skip(t)
 	const every = int64(1_000_000)
@@ -278,12 +278,12 @@ func TestReservePace(t *testing.T) {
 	}
 	for range 100 {
 		if waits := one(10 * quickly); waits != 1 || w.Ahead() {
-			t.Fatalf("%d waits at a low rate, mark at %d of %d", waits, w.DeliveryMark(), w.o.delivered)
+			t.Fatalf("at a low rate: %d waits, delivery mark %d; want 1 wait, mark %d", waits, w.DeliveryMark(), w.o.delivered)
 		}
 	}
 	for i := range patience {
 		if one(every); w.Ahead() {
-			t.Fatalf("ahead after %d waits", i)
+			t.Fatalf("window reserved ahead after only %d waits", i)
 		}
 	}
 	waits := 0
@@ -291,43 +291,43 @@ func TestReservePace(t *testing.T) {
 		waits += one(every)
 	}
 	if waits > 1 || !w.Ahead() {
-		t.Fatalf("%d waits under load", waits)
+		t.Fatalf("%d waits under load, want at most 1 and a reservation ahead", waits)
 	}
 	w.Decay(now)
 	for range 1000 {
 		one(every)
 	}
 	if w.Decay(now); w.Pending() {
-		t.Fatal("calm under load")
+		t.Fatal("Decay lowered the delivery mark under load")
 	}
 	now += int64(1e9)
 	if w.Decay(now); !w.Take(&s) || s.DeliveryMark != w.o.delivered || w.Ahead() {
-		t.Fatalf("quiet, and the mark at %d of %d", s.DeliveryMark, w.o.delivered)
+		t.Fatalf("delivery mark of an idle group = %d, want %d", s.DeliveryMark, w.o.delivered)
 	}
 	w.Apply(&s)
 	if waits := one(10 * quickly); waits != 1 || w.Ahead() {
-		t.Fatalf("%d waits, mark at %d of %d", waits, w.DeliveryMark(), w.o.delivered)
+		t.Fatalf("after an idle period: %d waits, delivery mark %d; want 1 wait, mark %d", waits, w.DeliveryMark(), w.o.delivered)
 	}
 
 	for range 100 {
 		one(every)
 	}
 	if _, err := g.Leave(id, true); err != nil || !w.Take(&s) || s.DeliveryMark != w.o.delivered {
-		t.Fatalf("nobody there, and the mark at %d of %d: %v", s.DeliveryMark, w.o.delivered, err)
+		t.Fatalf("delivery mark after the last consumer left = %d, want %d; error: %v", s.DeliveryMark, w.o.delivered, err)
 	}
-	// Before that is applied nothing is handed out under the old mark.
+	// The old mark must not be used while the lowered one is in flight.
 	id = join(t, g, Options{}, 1)
 	wantPump(t, g, 100, false)
 	var reserve Settlement
 	if !w.Urgent() || !w.Take(&reserve) {
-		t.Fatal("nobody waits")
+		t.Fatal("the new consumer did not cause an urgent reservation")
 	}
 	w.Apply(&reserve)
-	if w.Apply(&s); w.DeliveryMark() != reserve.DeliveryMark { // they may overtake each other
-		t.Fatalf("the mark is at %d, below %d", w.DeliveryMark(), reserve.DeliveryMark)
+	if w.Apply(&s); w.DeliveryMark() != reserve.DeliveryMark { // settlements may be applied out of order
+		t.Fatalf("DeliveryMark = %d, want %d", w.DeliveryMark(), reserve.DeliveryMark)
 	}
 	if outs, _ := g.Pump(now, 100); len(outs) != 1 {
-		t.Fatal("nothing handed out")
+		t.Fatal("Pump assigned no record after the reservation was applied")
 	}
 }
 

@@ -6,7 +6,7 @@ import (
 	"pgregory.net/rapid"
 )
 
-// hold hands a record to a member by its offset.
+// reacquire assigns the record at a random offset to a consumer.
 func (c *crowd) hold(t *rapid.T) {
 	id, ok := c.member(t)
 	if !ok || c.options[id].Auto || c.options[id].Lock > 0 {
@@ -16,14 +16,14 @@ func (c *crowd) hold(t *rapid.T) {
 	at.offset = rapid.Int64Range(0, c.ends[at.partition]+2).Draw(t, "offset")
 	want := at.offset < c.ends[at.partition] && !c.done[at] && c.holder[at] == 0
 	if got := c.g.Reacquire(id, at.partition, at.offset); got != want {
-		t.Fatalf("hold %v: %v, want %v", at, got, want)
+		t.Fatalf("Reacquire(%v) = %v, want %v", at, got, want)
 	}
 	if want {
 		c.holder[at] = id
 	}
 }
 
-// pass gives a record from one member to another.
+// pass transfers a record from one consumer to another.
 func (c *crowd) pass(t *rapid.T) {
 	to, ok := c.member(t)
 	if !ok || c.options[to].Auto || c.options[to].Lock > 0 {
@@ -31,10 +31,10 @@ func (c *crowd) pass(t *rapid.T) {
 	}
 	for at, from := range c.lowest() {
 		if !c.g.Pass(from, to, at.partition, at.offset) {
-			t.Fatalf("%v was not passed from %d to %d", at, from, to)
+			t.Fatalf("Pass of record %v from consumer %d to %d failed", at, from, to)
 		}
 		if from != to && c.g.Pass(from, to, at.partition, at.offset) {
-			t.Fatalf("%v was passed twice", at)
+			t.Fatalf("second Pass of record %v from the same consumer succeeded", at)
 		}
 		c.holder[at] = to
 	}
@@ -54,8 +54,8 @@ func (c *crowd) lowest() map[place]ConsumerID {
 	return map[place]ConsumerID{*low: c.holder[*low]}
 }
 
-// TestHold: a record is taken by its offset before others get any, what lies before
-// it goes out in order, and the holder keeps it when the one it came from leaves.
+// Reacquire assigns a record by offset, and the records it skips are still delivered in
+// order. A record transferred with Pass stays in flight when its previous holder leaves.
 func TestHold(t *testing.T) {
 	g := NewGroup(Policy{})
 	w := New(10)
@@ -64,12 +64,12 @@ func TestHold(t *testing.T) {
 	keep, _ := g.Join(Options{Pull: true})
 	for _, offset := range []int64{50, 12} {
 		if !g.Reacquire(keep, 3, offset) || g.Reacquire(a, 3, offset) {
-			t.Fatalf("%d", offset)
+			t.Fatalf("Reacquire(%d) must succeed for the first consumer and fail for the second", offset)
 		}
 	}
 	for _, offset := range []int64{9, 100} {
 		if g.Reacquire(keep, 3, offset) {
-			t.Fatalf("%d is not there", offset)
+			t.Fatalf("Reacquire(%d) succeeded for an offset outside the window", offset)
 		}
 	}
 	if w.InFlight() != 2 || w.Ready() != 88 {
@@ -89,7 +89,7 @@ func TestHold(t *testing.T) {
 						next++
 					}
 					if o != next || r.Redelivered != (o < 50) {
-						t.Fatalf("%+v, want %d", r, next)
+						t.Fatalf("got run %+v, want offset %d next, redelivered only below 50", r, next)
 					}
 					next++
 				}

@@ -5,11 +5,11 @@ import (
 	"slices"
 )
 
-// model is a window that is slow and obviously right: one entry per offset.
+// model is a simple reference implementation of Window, with one entry per offset.
 type model struct {
 	policy Policy
 
-	// durable
+	// Replicated state.
 	settled      map[int64]bool
 	failed       map[int64]uint16
 	deliveryMark int64
@@ -17,21 +17,21 @@ type model struct {
 	term         uint64
 	epoch        uint32
 
-	// overlay
+	// In-flight state, on the leader only.
 	recs        map[int64]*modelRec // every offset below end
 	end         int64
 	again       int64
 	handed      int64
-	lowering    uint64 // number of the last lowering taken
-	base        int64  // and to where
+	lowering    uint64 // sequence number of the last proposed lowering of the delivery mark
+	base        int64  // delivery mark of that lowering
 	leaderTerm  uint64
 	acquisition uint64
 	locks       map[ConsumerID]int64
-	accepted    map[int64]bool // gathered since the last Take
+	accepted    map[int64]bool // accepted since the last Take
 	archived    map[int64]bool
 	failing     map[int64]uint16
 	dead        []Dead
-	dying       map[int64]bool // dead, waiting for Archive
+	dying       map[int64]bool // dead letters waiting for Archive
 }
 
 type modelState int
@@ -40,8 +40,8 @@ const (
 	unread modelState = iota
 	back
 	held
-	closing // a hole not yet stepped over
-	gone    // settled, or on the way there
+	closing // a hole that delivery has not reached yet
+	gone    // settled, or the settlement is pending
 )
 
 type modelRec struct {
@@ -184,7 +184,8 @@ func (m *model) acquire(t Taker, n int, now int64) (outs []modelOut) {
 	return outs
 }
 
-// covered is where hand-outs end until a settlement says more.
+// covered returns the offset below which records may be delivered without a new
+// reservation.
 func (m *model) covered() int64 {
 	if m.lowering > m.lowered {
 		return min(m.deliveryMark, m.base)
@@ -192,8 +193,8 @@ func (m *model) covered() int64 {
 	return m.deliveryMark
 }
 
-// exact is the lowest mark under which nothing that may have been seen comes back
-// unmarked.
+// exact returns the lowest delivery mark that covers every record that may have been
+// delivered.
 func (m *model) exact() int64 { return max(m.again, m.handed) }
 
 func (m *model) mark(s *Settlement) {
@@ -326,7 +327,7 @@ func (m *model) hole(first, last int64) {
 
 func (m *model) purge() int64 { return m.purgeBelow(m.end) }
 
-// purgeBelow is Window.PurgeBelow.
+// purgeBelow models Window.PurgeBelow.
 func (m *model) purgeBelow(below int64) (n int64) {
 	for o := int64(0); o < min(below, m.end); o++ {
 		r := m.recs[o]
@@ -343,7 +344,7 @@ func (m *model) purgeBelow(below int64) (n int64) {
 	return n
 }
 
-// buryOldest is Window.Bury.
+// evictOldest models Window.EvictOldest.
 func (m *model) buryOldest(below, most int64, why Reason) (n int64) {
 	for _, state := range []modelState{back, unread} {
 		for ; n < most; n++ {
@@ -367,7 +368,7 @@ func (m *model) buryOldest(below, most int64, why Reason) (n int64) {
 	return n
 }
 
-// available lists what is there to be handed out, in order.
+// available returns the offsets that are ready for delivery, in order.
 func (m *model) available() (list []int64) {
 	for o := int64(0); o < m.end; o++ {
 		if s := m.recs[o].state; s == back || s == unread {
@@ -433,7 +434,8 @@ func (m *model) apply(s *Settlement) bool {
 	return true
 }
 
-// take checks a settlement against what has been gathered, and begins anew.
+// take compares s with the model's pending changes and clears them. It describes the
+// first mismatch, or returns "".
 func (m *model) take(s *Settlement) string {
 	got := map[int64]bool{}
 	for _, sp := range s.Accepted {
@@ -442,20 +444,20 @@ func (m *model) take(s *Settlement) string {
 		}
 	}
 	if !maps.Equal(got, m.accepted) {
-		return "accepted differ"
+		return "accepted offsets differ from the model"
 	}
 	got = map[int64]bool{}
 	for _, sp := range s.Archived {
 		for o := sp.First; o <= sp.Last; o++ {
 			got[o] = true
 			if !m.archived[o] && m.recs[o].state != gone {
-				return "archived what is not gone"
+				return "settlement archives an unsettled record"
 			}
 		}
 	}
 	for o := range m.archived {
 		if !got[o] {
-			return "archived missing"
+			return "settlement lacks an archived record"
 		}
 	}
 	counts := map[int64]uint16{}
@@ -463,14 +465,14 @@ func (m *model) take(s *Settlement) string {
 		counts[f.Offset] = f.Count
 	}
 	if !maps.Equal(counts, m.failing) || len(counts) != len(s.Failed) {
-		return "failed counts differ"
+		return "failure counts differ from the model"
 	}
 	m.gather()
 	if s.Lowered > m.lowering {
 		m.lowering, m.base = s.Lowered, s.DeliveryMark
 	}
 	if s.Lowered < m.lowering || m.policy.ReadAhead > 0 && s.DeliveryMark < m.exact() {
-		return "mark below what was handed out"
+		return "delivery mark is stale or does not cover all delivered records"
 	}
 	return ""
 }

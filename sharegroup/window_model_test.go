@@ -21,7 +21,7 @@ type history struct {
 	strict  bool
 	flights []Settlement // taken, not applied
 	applied []Settlement
-	everOut map[int64]bool // handed out, by any leader
+	everOut map[int64]bool // offsets delivered by any leader
 }
 
 func drawPolicy(t *rapid.T) Policy {
@@ -104,7 +104,7 @@ func (h *history) acquire(t *rapid.T) {
 		for o := r.First; o <= r.Last; o++ {
 			flat = append(flat, modelOut{o, r.Acquired, r.Failed, r.Redelivered})
 			if h.strict && h.everOut[o] && !r.Redelivered {
-				t.Fatalf("offset %d was handed out before and is not marked", o)
+				t.Fatalf("offset %d was delivered before, but is not flagged as redelivered", o)
 			}
 			h.everOut[o] = true
 		}
@@ -113,7 +113,7 @@ func (h *history) acquire(t *rapid.T) {
 		t.Fatalf("acquired %v, want %v", flat, want)
 	}
 	if len(got) > 0 && !could && !taker.Auto {
-		t.Fatalf("HasAvailable was false")
+		t.Fatalf("Acquire returned records although HasAvailable was false")
 	}
 }
 
@@ -138,7 +138,7 @@ func (h *history) settle(t *rapid.T) {
 	h.ack(a)
 }
 
-// settleInOrder accepts what a member holds, lowest first.
+// settleInOrder accepts a prefix of the records that a consumer holds.
 func (h *history) settleInOrder(t *rapid.T) {
 	id := drawMember.Draw(t, "m")
 	if list := h.m.heldBy(id); len(list) > 0 {
@@ -151,7 +151,7 @@ func (h *history) ack(a Ack) {
 	want := h.m.settle(a, h.now)
 	got, err := h.w.Settle(a, h.now)
 	if got.Records != want || (err == nil) != (want > 0) {
-		h.t.Fatalf("%+v: %d records, %v; want %d", a, got.Records, err, want)
+		h.t.Fatalf("Settle(%+v) = %d records, %v; want %d", a, got.Records, err, want)
 	}
 }
 
@@ -194,7 +194,7 @@ func (h *history) purgeBelow(t *rapid.T) {
 	}
 }
 
-// buryOldest expires records, or drops those beyond a length.
+// evictOldest evicts records as a TTL or a length limit would.
 func (h *history) buryOldest(t *rapid.T) {
 	below := rapid.Int64Range(0, h.end+5).Draw(t, "below")
 	most := rapid.Int64Range(0, 70).Draw(t, "most")
@@ -204,11 +204,11 @@ func (h *history) buryOldest(t *rapid.T) {
 	why := rapid.SampledFrom([]Reason{Expired, MaxLen}).Draw(t, "why")
 	got, want := h.w.EvictOldest(below, most, why), h.m.buryOldest(below, most, why)
 	if got != want {
-		t.Fatalf("buried %d, want %d", got, want)
+		t.Fatalf("EvictOldest = %d, want %d", got, want)
 	}
 }
 
-// policy changes what may change while the window leads.
+// policy changes the policy, except ReadAhead, which is fixed while the window leads.
 func (h *history) policy(t *rapid.T) {
 	if rapid.IntRange(0, 4).Draw(t, "rarely") > 0 {
 		return
@@ -242,10 +242,10 @@ func (h *history) take(t *rapid.T) {
 	pending := h.w.Pending()
 	var s Settlement
 	if h.w.Take(&s) != pending {
-		t.Fatalf("Pending said %v", pending)
+		t.Fatalf("Take disagrees with Pending, which returned %v", pending)
 	}
 	if !pending && len(h.m.accepted)+len(h.m.archived)+len(h.m.failing) > 0 {
-		t.Fatalf("nothing to take")
+		t.Fatalf("Pending = false, but the model has pending changes")
 	}
 	if !pending {
 		return
@@ -260,7 +260,7 @@ func (h *history) take(t *rapid.T) {
 	h.flights = append(h.flights, back)
 }
 
-// apply commits any of the settlements in flight: re-proposals change the order.
+// apply commits a random in-flight settlement, since retried proposals can be reordered.
 func (h *history) apply(t *rapid.T) {
 	if n := len(h.flights); n > 0 {
 		i := rapid.IntRange(0, min(n-1, 2)).Draw(t, "which")
@@ -282,22 +282,23 @@ func (h *history) applyAgain(t *rapid.T) {
 func (h *history) commit(s Settlement) {
 	want := h.m.apply(&s)
 	if a, b := h.w.Apply(&s), h.f.Apply(&s); a != want || b != want {
-		h.t.Fatalf("apply %+v: %v and %v, want %v", s, a, b, want)
+		h.t.Fatalf("Apply(%+v) = %v on the leader and %v on the follower, want %v", s, a, b, want)
 	}
 	h.applied = append(h.applied, s)
 }
 
-// bury takes the dead and declares some of the dead letters safe.
+// deadLetter takes the dead records and archives some of them, as if their dead letters
+// had been persisted.
 func (h *history) bury(t *rapid.T) {
 	got := h.w.TakeDead(nil)
 	if !slices.Equal(got, h.m.dead) {
-		t.Fatalf("dead %v, want %v", got, h.m.dead)
+		t.Fatalf("TakeDead = %v, want %v", got, h.m.dead)
 	}
 	h.m.dead = nil
 	for _, o := range slices.Sorted(maps.Keys(h.m.dying)) {
 		if rapid.Bool().Draw(t, "safe") {
 			h.w.Archive(o, o)
-			if !h.m.settled[o] { // by a trim
+			if !h.m.settled[o] { // a trim may have settled it
 				h.m.archived[o] = true
 			}
 			delete(h.m.dying, o)
@@ -305,7 +306,7 @@ func (h *history) bury(t *rapid.T) {
 	}
 }
 
-// exact asks for an exact mark, whatever is going on.
+// exact requests an exact delivery mark at an arbitrary time.
 func (h *history) exact(*rapid.T) { h.w.Exact() }
 
 func (h *history) calm(t *rapid.T) {
@@ -313,9 +314,9 @@ func (h *history) calm(t *rapid.T) {
 	h.w.Decay(h.now)
 }
 
-// stop is a planned end: the mark becomes exact, whatever is in flight and in
-// whatever order that is applied, and the next leader marks exactly what may have
-// been seen.
+// stop simulates a graceful shutdown. The delivery mark must become exact in whatever
+// order the in-flight settlements are applied, so that the next leader flags only
+// records that may have been delivered.
 func (h *history) stop(t *rapid.T) {
 	if !h.strict || rapid.IntRange(0, 2).Draw(t, "rarely") > 0 {
 		return
@@ -328,7 +329,7 @@ func (h *history) stop(t *rapid.T) {
 		h.apply(t)
 	}
 	if h.w.DeliveryMark() != want {
-		t.Fatalf("stopped at mark %d, want %d", h.w.DeliveryMark(), want)
+		t.Fatalf("DeliveryMark after a graceful stop = %d, want %d", h.w.DeliveryMark(), want)
 	}
 	if rapid.Bool().Draw(t, "change") {
 		h.w.Unlead()
@@ -337,7 +338,8 @@ func (h *history) stop(t *rapid.T) {
 	}
 }
 
-// crash makes the follower the leader. Some of what was in flight gets there.
+// crash fails over to the follower. Only a prefix of the in-flight settlements is
+// committed.
 func (h *history) crash(t *rapid.T) {
 	if rapid.IntRange(0, 2).Draw(t, "rarely") > 0 {
 		return
@@ -356,7 +358,7 @@ func (h *history) snapshot(t *rapid.T) {
 	b := h.f.AppendTo(nil)
 	f, rest, err := Decode(append(slices.Clone(b), 7))
 	if err != nil || len(rest) != 1 {
-		t.Fatalf("decode: %v, %d bytes left", err, len(rest))
+		t.Fatalf("Decode returned error %v and %d remaining bytes, want nil and 1", err, len(rest))
 	}
 	h.f = f
 }
@@ -364,15 +366,15 @@ func (h *history) snapshot(t *rapid.T) {
 func (h *history) check() {
 	t, w, m := h.t, h.w, h.m
 	if a, b := w.AppendTo(nil), h.f.AppendTo(nil); !bytes.Equal(a, b) {
-		t.Fatalf("replicas differ")
+		t.Fatalf("leader and follower state differ")
 	}
 	if w.AckFloor() != m.floor() || w.DeliveryMark() != m.deliveryMark {
-		t.Fatalf("floor %d readTo %d, want %d %d", w.AckFloor(), w.DeliveryMark(), m.floor(), m.deliveryMark)
+		t.Fatalf("AckFloor, DeliveryMark = %d, %d; want %d, %d", w.AckFloor(), w.DeliveryMark(), m.floor(), m.deliveryMark)
 	}
 	unsettled, settling := int64(0), int64(0)
 	for o := int64(0); o < h.end; o++ {
 		if w.Settled(o) != m.settled[o] || w.Failed(o) != int(m.failed[o]) {
-			t.Fatalf("offset %d: settled %v failed %d", o, w.Settled(o), w.Failed(o))
+			t.Fatalf("offset %d: Settled = %v, Failed = %d, which differs from the model", o, w.Settled(o), w.Failed(o))
 		}
 		if !m.settled[o] {
 			unsettled++
@@ -382,11 +384,11 @@ func (h *history) check() {
 		}
 	}
 	if w.Unsettled(h.end) != unsettled || w.Settling() != settling {
-		t.Fatalf("unsettled %d settling %d, want %d %d", w.Unsettled(h.end), w.Settling(), unsettled, settling)
+		t.Fatalf("Unsettled, Settling = %d, %d; want %d, %d", w.Unsettled(h.end), w.Settling(), unsettled, settling)
 	}
 	ready := m.count(unread) + m.count(back)
 	if w.Ready() != int64(ready) || w.InFlight() != m.count(held) {
-		t.Fatalf("ready %d in flight %d, want %d %d", w.Ready(), w.InFlight(), ready, m.count(held))
+		t.Fatalf("Ready, InFlight = %d, %d; want %d, %d", w.Ready(), w.InFlight(), ready, m.count(held))
 	}
 	var list []int64
 	for sp := range w.Available() {
@@ -399,17 +401,18 @@ func (h *history) check() {
 	}
 	at, ok := w.NextDeadline()
 	if wantAt, want := m.nextDeadline(); ok != want || ok && at != wantAt {
-		t.Fatalf("deadline %d %v, want %d %v", at, ok, wantAt, want)
+		t.Fatalf("NextDeadline = %d, %v; want %d, %v", at, ok, wantAt, want)
 	}
 	for id := ConsumerID(1); id <= 3; id++ {
 		if w.Held(id) != len(m.heldBy(id)) {
-			t.Fatalf("member %d holds %d, want %d", id, w.Held(id), len(m.heldBy(id)))
+			t.Fatalf("consumer %d holds %d records, want %d", id, w.Held(id), len(m.heldBy(id)))
 		}
 	}
 	h.checkMemory()
 }
 
-// checkMemory holds the footprint against what is in flight or out of order.
+// checkMemory checks that the footprint is bounded by the number of records in flight or
+// settled out of order.
 func (h *history) checkMemory() {
 	f := h.w.Footprint()
 	tracked := h.m.count(held) + h.m.count(back)
@@ -430,13 +433,13 @@ func (h *history) checkMemory() {
 	}
 	switch {
 	case f.Slots != tracked, f.Pages > tracked:
-		h.t.Fatalf("%+v for %d tracked records", f, tracked)
+		h.t.Fatalf("Footprint = %+v, want %d slots and at most as many pages", f, tracked)
 	case f.Spans > outOfOrder, f.Logged > 4*tracked+4*slack, f.Locks > 4*tracked+slack+1:
-		h.t.Fatalf("%+v for %d tracked, %d out of order", f, tracked, outOfOrder)
+		h.t.Fatalf("Footprint = %+v, too large for %d tracked and %d out-of-order records", f, tracked, outOfOrder)
 	}
 }
 
-// drain accepts everything: nothing may be lost.
+// drain accepts all remaining records to check that none was lost.
 func (h *history) drain() {
 	h.m.policy = Policy{ReadAhead: h.m.policy.ReadAhead}
 	for _, s := range h.flights {
@@ -447,7 +450,7 @@ func (h *history) drain() {
 	h.lead()
 	for rounds := 0; h.w.AckFloor() < h.end; rounds++ {
 		if rounds > 1000 {
-			h.t.Fatalf("floor stuck at %d of %d: %+v", h.w.AckFloor(), h.end, h.w.Footprint())
+			h.t.Fatalf("ack floor stuck at %d, want %d; footprint %+v", h.w.AckFloor(), h.end, h.w.Footprint())
 		}
 		for _, r := range h.w.Acquire(nil, Taker{Consumer: 9}, 50, h.now) {
 			h.m.acquire(Taker{Consumer: 9}, r.Len(), h.now)
@@ -458,6 +461,6 @@ func (h *history) drain() {
 		h.check()
 	}
 	if f := h.w.Footprint(); f.Slots+f.Pages+f.Spans+f.Failed+f.Locks+f.Pending > 0 {
-		h.t.Fatalf("left over: %+v", f)
+		h.t.Fatalf("Footprint after draining = %+v, want empty", f)
 	}
 }

@@ -32,20 +32,20 @@ func TestLimitOnFailed(t *testing.T) {
 	for i, want := range []string{"0 ", "0r ", "0r "} {
 		runs := wantAcquire(t, w, 1, 1, want)
 		if runs[0].Acquired != uint16(i+1) || runs[0].Failed != uint16(i) {
-			t.Fatalf("hand-out %d: %+v", i, runs[0])
+			t.Fatalf("after %d failures got run %+v, want that many failures and one more acquisition", i, runs[0])
 		}
 		mustSettle(t, w, 1, 0, 0, Fail)
 	}
 	if dead := w.TakeDead(nil); !slices.Equal(dead, []Dead{{0, 3, 3, OverLimit}}) {
-		t.Fatalf("dead: %v", dead)
+		t.Fatalf("TakeDead = %v, want offset 0 over the limit after 3 failures", dead)
 	}
 	wantAcquire(t, w, 1, 1, "1 ")
-	for range 5 { // nack does not count
+	for range 5 { // Release does not count as a failure
 		mustSettle(t, w, 1, 1, 1, Release)
 		wantAcquire(t, w, 1, 1, "1r ")
 	}
 	if dead := w.TakeDead(nil); len(dead) > 0 {
-		t.Fatalf("dead: %v", dead)
+		t.Fatalf("TakeDead after releases = %v, want none", dead)
 	}
 }
 
@@ -59,11 +59,12 @@ func TestLimitOnAcquired(t *testing.T) {
 	wantAcquire(t, w, 1, 1, "1 ")
 	var s Settlement
 	if !w.Take(&s) || !slices.Equal(s.Archived, []Span{{0, 0}}) {
-		t.Fatalf("%+v", s)
+		t.Fatalf("settlement = %+v, want offset 0 archived", s)
 	}
 }
 
-// A record that reached the limit under an earlier leader is not handed out.
+// A record that reached the delivery limit under an earlier leader is not delivered
+// again.
 func TestLimitSurvivesTheLeader(t *testing.T) {
 	w := lead(3, Policy{Limit: Limit{OnFailed, 1}, DeadLetter: true})
 	for range 2 {
@@ -72,18 +73,18 @@ func TestLimitSurvivesTheLeader(t *testing.T) {
 		commit(w, new(Settlement))
 	}
 	if w.AckFloor() != 0 || w.Failed(0) != 2 || w.Settling() != 1 {
-		t.Fatalf("floor %d failed %d settling %d", w.AckFloor(), w.Failed(0), w.Settling())
+		t.Fatalf("AckFloor, Failed, Settling = %d, %d, %d; want 0, 2, 1", w.AckFloor(), w.Failed(0), w.Settling())
 	}
-	w.Unlead() // the dead letter was not safe
+	w.Unlead() // before the dead letter was persisted
 	w.Lead(2, 3, Policy{Limit: Limit{OnFailed, 1}, DeadLetter: true})
 	wantAcquire(t, w, 1, 1, "1 ")
 	if dead := w.TakeDead(nil); !slices.Equal(dead, []Dead{{0, 2, 2, OverLimit}}) {
-		t.Fatalf("dead: %v", dead)
+		t.Fatalf("TakeDead = %v, want offset 0 over the limit after 2 failures", dead)
 	}
-	w.Archive(0, 1) // 1 is held and stays
+	w.Archive(0, 1) // offset 1 is in flight and is not archived
 	commit(w, new(Settlement))
 	if w.AckFloor() != 1 || w.InFlight() != 1 {
-		t.Fatalf("floor %d in flight %d", w.AckFloor(), w.InFlight())
+		t.Fatalf("AckFloor, InFlight = %d, %d; want 1, 1", w.AckFloor(), w.InFlight())
 	}
 }
 
@@ -93,20 +94,20 @@ func TestStaleSettles(t *testing.T) {
 	mustSettle(t, w, 1, 0, 0, Release)
 	wantAcquire(t, w, 1, 1, "0r ")
 	for name, a := range map[string]Ack{
-		"other member":     {Consumer: 2, First: 0, Last: 1, Outcome: Accept},
+		"other consumer":   {Consumer: 2, First: 0, Last: 1, Outcome: Accept},
 		"other term":       {Consumer: 1, First: 0, Last: 1, Outcome: Accept, Term: 2},
-		"earlier hand-out": {Consumer: 1, First: 0, Last: 0, Outcome: Accept, Acquisition: first},
-		"not handed out":   {Consumer: 1, First: 5, Last: 6, Outcome: Accept},
+		"earlier delivery": {Consumer: 1, First: 0, Last: 0, Outcome: Accept, Acquisition: first},
+		"not delivered":    {Consumer: 1, First: 5, Last: 6, Outcome: Accept},
 		"exact":            {Consumer: 1, First: 0, Last: 2, Outcome: Accept, Exact: true},
-		"upside down":      {Consumer: 1, First: 1, Last: 0, Outcome: Accept},
+		"reversed range":   {Consumer: 1, First: 1, Last: 0, Outcome: Accept},
 		"negative":         {Consumer: 1, First: math.MinInt64, Last: -1, Outcome: Accept},
 	} {
 		if _, err := w.Settle(a, 0); !errors.Is(err, ErrStale) {
-			t.Errorf("%s: %v", name, err)
+			t.Errorf("%s: Settle = %v, want ErrStale", name, err)
 		}
 	}
 	if s := mustSettle(t, w, 1, math.MinInt64, math.MaxInt64, Accept); s.Records != 2 || s.Ticket == 0 {
-		t.Fatalf("%+v", s)
+		t.Fatalf("Settle of all offsets = %+v, want 2 records and a ticket", s)
 	}
 	w.Unlead()
 	if _, err := w.Settle(Ack{Consumer: 1, Outcome: Accept}, 0); !errors.Is(err, ErrNotLeader) {
@@ -121,20 +122,20 @@ func TestTimedLock(t *testing.T) {
 		t.Fatal(err)
 	}
 	if n := w.Expire(129); n != 0 {
-		t.Fatalf("expired %d too early", n)
+		t.Fatalf("Expire(129) = %d, want 0", n)
 	}
 	if n := w.Expire(130); n != 1 {
-		t.Fatalf("expired %d", n)
+		t.Fatalf("Expire(130) = %d, want 1", n)
 	}
 	if at, ok := w.NextDeadline(); !ok || at != 150 {
-		t.Fatalf("deadline %d %v", at, ok)
+		t.Fatalf("NextDeadline = %d, %v; want 150, true", at, ok)
 	}
 	runs := wantAcquire(t, w, 2, 5, "0r ")
 	if runs[0].Failed != 1 {
-		t.Fatalf("%+v", runs)
+		t.Fatalf("runs after the lock expired = %+v, want Failed = 1", runs)
 	}
-	if n := w.Expire(1000); n != 1 { // member 2 has no timer
-		t.Fatalf("expired %d", n)
+	if n := w.Expire(1000); n != 1 { // consumer 2 has no lock timeout
+		t.Fatalf("Expire(1000) = %d, want 1", n)
 	}
 }
 
@@ -147,7 +148,7 @@ func TestRenewingForEverNeedsNoMemory(t *testing.T) {
 		}
 	}
 	if f := w.Footprint(); f.Locks > 5+slack {
-		t.Fatalf("%+v", f)
+		t.Fatalf("Footprint = %+v, want Locks not to grow with renewals", f)
 	}
 }
 
@@ -158,13 +159,13 @@ func TestStuckRecordStallsNobody(t *testing.T) {
 	for w.Ready() > 0 {
 		runs := w.Acquire(nil, Taker{Consumer: 2}, 9, 0)
 		if len(runs) != 1 {
-			t.Fatalf("%v", runs)
+			t.Fatalf("Acquire = %v, want one run", runs)
 		}
 		mustSettle(t, w, 2, runs[0].First, runs[0].Last, Accept)
 		commit(w, &s)
 	}
 	if f := w.Footprint(); f.Slots != 1 || f.Pages != 1 || f.Spans != 1 || w.AckFloor() != 0 {
-		t.Fatalf("%+v floor %d", f, w.AckFloor())
+		t.Fatalf("Footprint = %+v, AckFloor = %d; want one slot, page and span, and ack floor 0", f, w.AckFloor())
 	}
 }
 
@@ -185,51 +186,51 @@ func TestSeekVoidsWhatIsOnItsWay(t *testing.T) {
 		want bool
 	}{{&early, true}, {&seek, true}, {&late, false}, {&seek, false}, {&early, false}} {
 		if w.Apply(c.s) != c.want {
-			t.Fatalf("apply %d: want %v", i, c.want)
+			t.Fatalf("Apply of settlement %d did not return %v", i, c.want)
 		}
 	}
 	if w.AckFloor() != 2 || w.InFlight() != 0 {
-		t.Fatalf("floor %d in flight %d", w.AckFloor(), w.InFlight())
+		t.Fatalf("AckFloor, InFlight = %d, %d; want 2, 0", w.AckFloor(), w.InFlight())
 	}
 	wantAcquire(t, w, 1, 8, "2r 3r 4r 5r 6 7 8 9 ")
 }
 
-// A purge up to an offset takes what is unread and what was given back, as few
-// ranges; what is held stays, and nothing of it is dead, whatever the policy.
+// PurgeBelow archives unread and requeued records as a few ranges. It keeps records in
+// flight and creates no dead letters, regardless of the policy.
 func TestPurgeBelowBuriesNothing(t *testing.T) {
 	const end, below = 2_000_000, 1_500_000
 	w := lead(end, Policy{DeadLetter: true})
 	w.Acquire(nil, Taker{Consumer: 1}, 100, 0)
 	mustSettle(t, w, 1, 10, 69, Release)
 	if n := w.PurgeBelow(40); n != 30 || w.Ready() != end-100+30 || w.InFlight() != 40 {
-		t.Fatalf("purged %d, %d ready, %d held", n, w.Ready(), w.InFlight())
+		t.Fatalf("PurgeBelow(40) = %d, leaving %d ready and %d in flight; want 30, 1999930, 40", n, w.Ready(), w.InFlight())
 	}
 	if n := w.PurgeBelow(below); n != below-100+30 || w.Ready() != end-below || w.InFlight() != 40 {
-		t.Fatalf("purged %d, %d ready, %d held", n, w.Ready(), w.InFlight())
+		t.Fatalf("second PurgeBelow = %d, leaving %d ready and %d in flight; want 1499930, 500000, 40", n, w.Ready(), w.InFlight())
 	}
 	if n := w.PurgeBelow(below); n != 0 {
-		t.Fatalf("purged %d again", n)
+		t.Fatalf("repeated PurgeBelow = %d, want 0", n)
 	}
 	if dead := w.TakeDead(nil); len(dead) > 0 {
-		t.Fatalf("%d dead, first %v", len(dead), dead[0])
+		t.Fatalf("got %d dead records (first: %v), want none", len(dead), dead[0])
 	}
 	var s Settlement
 	want := []Span{{10, 69}, {100, below - 1}}
 	if !w.Take(&s) || !slices.Equal(s.Archived, want) || len(s.Accepted)+len(s.Failed) > 0 {
 		t.Fatalf("archived %v, want %v", s.Archived, want)
 	}
-	f := New(0) // a replica
+	f := New(0) // a follower
 	if !w.Apply(&s) || !f.Apply(&s) || !bytes.Equal(w.AppendTo(nil), f.AppendTo(nil)) {
-		t.Fatal("replicas differ")
+		t.Fatal("Apply failed, or leader and follower state differ")
 	}
 	wantAcquire(t, w, 2, 2, "1500000 1500001 ")
 	mustSettle(t, w, 1, 0, 99, Accept)
 	if commit(w, &s); w.AckFloor() != below {
-		t.Fatalf("floor %d", w.AckFloor())
+		t.Fatalf("AckFloor = %d, want 1500000", w.AckFloor())
 	}
 }
 
-// Memory follows what is in flight also when a burst is over.
+// The memory used for a burst is released when its records are settled.
 func TestMemoryShrinks(t *testing.T) {
 	const n = 100_000
 	w := lead(n+1, Policy{})
@@ -241,13 +242,13 @@ func TestMemoryShrinks(t *testing.T) {
 	commit(w, new(Settlement))
 	f := w.Footprint()
 	if f.Slots != 1 || f.Pages != 1 || f.Spans > 1 || f.Logged > 4+slack || f.Locks > 4+slack {
-		t.Fatalf("%+v", f)
+		t.Fatalf("Footprint = %+v, want that of one record in flight", f)
 	}
 	if c := cap(w.o.holders[1].log); c > keepCap {
-		t.Fatalf("log keeps %d", c)
+		t.Fatalf("capacity of the consumer's log = %d, want at most keepCap", c)
 	}
 	if c := cap(w.o.locks); c > keepCap {
-		t.Fatalf("locks keep %d", c)
+		t.Fatalf("capacity of the lock heap = %d, want at most keepCap", c)
 	}
 }
 
@@ -284,16 +285,16 @@ func TestSpanSetAgainstMap(t *testing.T) {
 		spans, count, prev := 0, int64(0), int64(-2)
 		for sp := range s.all() {
 			if sp.First <= prev+1 || sp.Last < sp.First {
-				t.Fatalf("span %v after %d", sp, prev)
+				t.Fatalf("span %v is empty or not separated from the previous span, which ends at %d", sp, prev)
 			}
 			spans, count, prev = spans+1, count+sp.Len(), sp.Last
 		}
 		if spans != s.spans || count != s.count || count != int64(len(in)) {
-			t.Fatalf("%d spans of %d, want %d of %d", spans, count, s.spans, len(in))
+			t.Fatalf("got %d spans with %d offsets, want %d with %d", spans, count, s.spans, len(in))
 		}
 		for o := int64(0); o < 3800; o += 7 {
 			if s.contains(o) != in[o] {
-				t.Fatalf("contains %d", o)
+				t.Fatalf("contains(%d) differs from the model", o)
 			}
 		}
 	})
@@ -307,7 +308,7 @@ func TestSpanSetBlocks(t *testing.T) {
 	in := make([]bool, n)
 	for i, o := range rnd.Perm(n) {
 		if s.add(int64(o), int64(o)) != 1 {
-			t.Fatalf("%d was there", o)
+			t.Fatalf("add(%d) did not add exactly one offset", o)
 		}
 		in[o] = true
 		if i%4999 != 0 {
@@ -315,7 +316,7 @@ func TestSpanSetBlocks(t *testing.T) {
 		}
 		for o := range in {
 			if s.contains(int64(o)) != in[o] {
-				t.Fatalf("after %d: contains %d", i, o)
+				t.Fatalf("step %d: contains(%d) differs from the model", i, o)
 			}
 		}
 		for o := int64(0); o < n; o += 997 {
@@ -326,12 +327,12 @@ func TestSpanSetBlocks(t *testing.T) {
 				}
 			}
 			if got := s.countFrom(o); got != want {
-				t.Fatalf("from %d: %d, want %d", o, got, want)
+				t.Fatalf("countFrom(%d) = %d, want %d", o, got, want)
 			}
 		}
 	}
 	if sp, _ := s.front(); s.spans != 1 || len(s.blocks) != 1 || sp != (Span{0, n - 1}) {
-		t.Fatalf("%d spans in %d blocks", s.spans, len(s.blocks))
+		t.Fatalf("got %d spans in %d blocks, want one span of all offsets in one block", s.spans, len(s.blocks))
 	}
 }
 
@@ -348,11 +349,11 @@ func TestDecodeRefuses(t *testing.T) {
 		"high offset":    {2, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 1, 5, 0, 0, 0, 0, 0},
 	} {
 		if _, _, err := Decode(b); !errors.Is(err, ErrFormat) {
-			t.Errorf("%s: %v", name, err)
+			t.Errorf("%s: Decode = %v, want ErrFormat", name, err)
 		}
 	}
 	if _, err := DecodeSettlement([]byte{1}, new(Settlement)); !errors.Is(err, ErrFormat) {
-		t.Errorf("settlement version: %v", err)
+		t.Errorf("DecodeSettlement with an unsupported version = %v, want ErrFormat", err)
 	}
 }
 
@@ -368,7 +369,7 @@ func FuzzDecode(f *testing.F) {
 		}
 		again, _, err := Decode(w.AppendTo(nil))
 		if err != nil || !bytes.Equal(again.AppendTo(nil), w.AppendTo(nil)) || len(rest) >= len(b) {
-			t.Fatalf("%v", err)
+			t.Fatalf("window does not round-trip; error: %v", err)
 		}
 		w.Lead(1<<63, w.DeliveryMark(), Policy{})
 		w.Acquire(nil, Taker{Consumer: 1}, 100, 0)
@@ -385,7 +386,7 @@ func FuzzDecodeSettlement(f *testing.F) {
 		}
 		enc := s.AppendTo(nil)
 		if _, err := DecodeSettlement(enc, &again); err != nil || !bytes.Equal(enc, again.AppendTo(nil)) {
-			t.Fatalf("%v", err)
+			t.Fatalf("settlement does not round-trip; error: %v", err)
 		}
 		w := lead(1000, Policy{})
 		w.Acquire(nil, Taker{Consumer: 1}, 100, 0)

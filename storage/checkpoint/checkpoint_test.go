@@ -52,7 +52,7 @@ func write(s *Store, index uint64) error {
 	})
 }
 
-// latest reads the newest checkpoint and checks that it is whole.
+// latest verifies the newest checkpoint and returns its index, or 0 if there is none.
 func latest(t testing.TB, s *Store) uint64 {
 	t.Helper()
 	m, r, err := s.Latest()
@@ -65,7 +65,7 @@ func latest(t testing.TB, s *Store) uint64 {
 	want := meta(m.Index)
 	if !bytes.Equal(b, state(m.Index)) || int64(len(b)) != m.Size || m.Term != want.Term ||
 		!bytes.Equal(m.Configuration, want.Configuration) || m.ConfigurationIndex != want.ConfigurationIndex {
-		t.Errorf("checkpoint %d is not what was written", m.Index)
+		t.Errorf("checkpoint %d differs from the one written", m.Index)
 	}
 	return m.Index
 }
@@ -82,7 +82,7 @@ func TestWriteAndKeep(t *testing.T) {
 	disk := vfstest.NewMem()
 	s := open(t, disk)
 	if got := latest(t, s); got != 0 {
-		t.Fatalf("latest of nothing is %d", got)
+		t.Fatalf("latest index of an empty store = %d, want 0", got)
 	}
 	release := func() {}
 	for i, want := range [][]uint64{{7}, {8, 7}, {20, 8}, {21, 20, 8}, {30, 21, 8}} {
@@ -91,27 +91,28 @@ func TestWriteAndKeep(t *testing.T) {
 			release = s.Pin(meta(8).ID())
 		}
 		if got := indexes(s); !slices.Equal(got, want) {
-			t.Errorf("after %d writes: %v, not %v", i+1, got, want)
+			t.Errorf("checkpoints after %d writes = %v, want %v", i+1, got, want)
 		}
 		if got := latest(t, s); got != want[0] {
-			t.Errorf("latest %d, not %d", got, want[0])
+			t.Errorf("latest index = %d, want %d", got, want[0])
 		}
 		if got := indexes(open(t, disk)); !slices.Equal(got, want) {
-			t.Errorf("reopened: %v, not %v", got, want)
+			t.Errorf("checkpoints after reopening = %v, want %v", got, want)
 		}
 	}
 	release()
 	release()
-	must(t, write(s, 30)) // again, over the old one
+	must(t, write(s, 30)) // overwrites the existing checkpoint
 	if got := indexes(s); !slices.Equal(got, []uint64{30, 21}) {
-		t.Errorf("unpinned: %v", got)
+		t.Errorf("checkpoints after unpinning = %v, want [30 21]", got)
 	}
 	if _, _, err := s.Read(meta(8).ID()); !errors.Is(err, fs.ErrNotExist) {
-		t.Errorf("read a removed one: %v", err)
+		t.Errorf("Read of a removed checkpoint = %v, want ErrNotExist", err)
 	}
 }
 
-// TestReaderOutlivesFile: a checkpoint on its way to a follower may be replaced.
+// An open checkpoint stays readable after its removal, for example while it is sent to a
+// follower.
 func TestReaderOutlivesFile(t *testing.T) {
 	s := open(t, vfstest.NewMem())
 	must(t, write(s, 5))
@@ -123,7 +124,7 @@ func TestReaderOutlivesFile(t *testing.T) {
 	b, err := io.ReadAll(r)
 	must(t, errors.Join(err, r.Close()))
 	if !bytes.Equal(b, state(5)) {
-		t.Error("content changed")
+		t.Error("payload of an open checkpoint changed after its removal")
 	}
 }
 
@@ -133,22 +134,23 @@ func TestFailedFill(t *testing.T) {
 	must(t, write(s, 3))
 	cause := errors.New("cause")
 	if err := s.Write(meta(4), func(w io.Writer) error { _, _ = w.Write([]byte("x")); return cause }); !errors.Is(err, cause) {
-		t.Errorf("error %v", err)
+		t.Errorf("Write = %v, want the callback's error", err)
 	}
 	disk.SetFree(100)
 	if err := write(s, 5); !errors.Is(err, vfs.ErrNoSpace) {
-		t.Errorf("full disk: %v", err)
+		t.Errorf("Write on a full disk = %v, want ErrNoSpace", err)
 	}
 	disk.SetFree(-1)
 	names, err := disk.List("c")
 	must(t, err)
 	if len(names) != 1 || latest(t, s) != 3 {
-		t.Errorf("left behind: %v", names)
+		t.Errorf("files after failed writes = %v, want only checkpoint 3", names)
 	}
 	must(t, write(s, 6))
 }
 
-// TestDamage flips each byte of the newest checkpoint: it is never used.
+// TestCorruption corrupts each byte of the newest checkpoint in turn. The store must
+// fall back to the previous checkpoint.
 func TestDamage(t *testing.T) {
 	disk := vfstest.NewMem()
 	s := open(t, disk)
@@ -166,23 +168,23 @@ func TestDamage(t *testing.T) {
 		}
 		must(t, err)
 		if got := latest(t, s); got != 7 {
-			t.Errorf("byte %d: latest is %d", off, got)
+			t.Errorf("byte %d corrupt: latest index = %d, want 7", off, got)
 		}
 		if d := s.Damage(); len(d) != 1 || !errors.Is(d[0], ErrCorrupt) || strings.Count(d[0].Error(), suffix) != 1 {
-			t.Errorf("byte %d: damage %v", off, d)
+			t.Errorf("byte %d corrupt: reported errors = %v, want one ErrCorrupt that names the file once", off, d)
 		}
 		if got := indexes(s); !slices.Equal(got, []uint64{7}) {
-			t.Errorf("byte %d: list %v", off, got)
+			t.Errorf("byte %d corrupt: checkpoints = %v, want [7]", off, got)
 		}
 	}
 	flip(t, disk, name, 100)
 	flip(t, disk, "c/"+meta(7).ID()+suffix, 50)
 	if _, _, err := open(t, disk).Latest(); !errors.Is(err, ErrCorrupt) || errors.Is(err, ErrNone) {
-		t.Errorf("all damaged: %v", err)
+		t.Errorf("Latest with all checkpoints corrupt = %v, want ErrCorrupt and not ErrNone", err)
 	}
-	// That must not look like a fresh start the next time.
+	// The next Open must not mistake the store for an empty one.
 	if _, _, err := open(t, disk).Latest(); !errors.Is(err, ErrCorrupt) {
-		t.Errorf("all damaged, reopened: %v", err)
+		t.Errorf("Latest after reopening = %v, want ErrCorrupt", err)
 	}
 }
 
@@ -214,20 +216,20 @@ func TestVersion(t *testing.T) {
 	_, err = f.WriteAt(head, 0)
 	must(t, err)
 	if _, err := Open(disk, "c"); !errors.Is(err, ErrVersion) {
-		t.Errorf("wrong version: %v", err)
+		t.Errorf("Open with an unsupported version = %v, want ErrVersion", err)
 	}
 	head[4] = version
 	binary.LittleEndian.PutUint32(head[headerSize-4:], headerSum(head[:headerSize+n]))
-	head[4] = version + 1 // the byte is damaged
+	head[4] = version + 1 // no longer matches the checksum
 	_, err = f.WriteAt(head, 0)
 	must(t, err)
 	if s, err := Open(disk, "c"); err != nil || len(s.Damage()) != 1 || !errors.Is(s.Damage()[0], ErrCorrupt) {
-		t.Errorf("damaged version byte: %v", err)
+		t.Errorf("Open with a corrupt version byte = %v, want success and one reported ErrCorrupt", err)
 	}
 }
 
-// TestCrash: at every disk operation the power may fail; the newest checkpoint
-// whose Write returned is there, or the one that was being written.
+// TestCrash simulates a power loss at every disk operation. Recovery must find the last
+// completed checkpoint or the one that was being written.
 func TestCrash(t *testing.T) {
 	for seed := range int64(10) {
 		for at := 1; ; at++ {
@@ -255,20 +257,20 @@ func TestCrash(t *testing.T) {
 			}
 			got := latest(t, open(t, left))
 			if got != done && got != done+1 {
-				t.Fatalf("seed %d, operation %d: latest %d, written %d", seed, at, got, done)
+				t.Fatalf("seed %d, operation %d: latest index = %d, want %d or the next", seed, at, got, done)
 			}
 			names, err := left.List("c")
 			must(t, err)
 			for _, name := range names {
 				if strings.HasSuffix(name, tmpSuffix) || strings.HasSuffix(name, damagedSuffix) {
-					t.Errorf("seed %d, operation %d: %s", seed, at, name)
+					t.Errorf("seed %d, operation %d: temporary or corrupt file %s remains after recovery", seed, at, name)
 				}
 			}
 		}
 	}
 }
 
-// FuzzOpen: no bytes of a file make it panic.
+// FuzzOpen checks that arbitrary file contents do not cause a panic.
 func FuzzOpen(f *testing.F) {
 	disk := vfstest.NewMem()
 	must(f, write(open(f, disk), 1))

@@ -9,8 +9,8 @@ import (
 	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
 )
 
-// TestSend: a checkpoint with the files that belong to it comes to another store as it
-// is, read in any pieces; one that is cut or changed does not.
+// Send and Receive copy a checkpoint and its attached files to another store. Receive
+// rejects a truncated stream or a corrupt header.
 func TestSend(t *testing.T) {
 	fs := vfstest.NewMem()
 	s, err := Open(fs, "c")
@@ -18,7 +18,7 @@ func TestSend(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, err := s.Send(); !errors.Is(err, ErrNone) {
-		t.Fatalf("nothing was sent: %v", err)
+		t.Fatalf("Send on an empty store = %v, want ErrNone", err)
 	}
 	f, err := fs.Create("beside")
 	if err != nil {
@@ -69,16 +69,16 @@ func TestSend(t *testing.T) {
 	defer r.Close()
 	b, err := io.ReadAll(r)
 	if err != nil || string(b) != string(payload)+"beside" || got.ID() != meta.ID() || got.ConfigurationIndex != 5 || string(got.Configuration) != "who is in it" {
-		t.Fatalf("%+v, %d bytes, %v", got, len(b), err)
+		t.Fatalf("received checkpoint = %+v, %d bytes, %v; want the sent metadata, payload and attachment", got, len(b), err)
 	}
 	for _, n := range []int{0, 7, 20, headerSize + 9, len(all) - 1} {
 		if _, err := other.Receive(bytes.NewReader(all[:n])); err == nil {
-			t.Fatalf("%d bytes of it were taken", n)
+			t.Fatalf("Receive accepted a stream truncated to %d bytes", n)
 		}
 	}
 	all[8+headerSize] ^= 1
 	if _, err := other.Receive(bytes.NewReader(all)); !errors.Is(err, ErrCorrupt) {
-		t.Fatalf("another configuration: %v", err)
+		t.Fatalf("Receive with a corrupt configuration = %v, want ErrCorrupt", err)
 	}
 	if names, _ := fs.List("d"); len(names) != 1 {
 		t.Fatal(names)

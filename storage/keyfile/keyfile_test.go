@@ -29,7 +29,7 @@ func sample(n int) []Entry {
 	return out
 }
 
-// readAll reads a file from bytes.
+// readAll decodes a key file from r and calls fn for each entry.
 func readAll(r io.Reader, m Meta, fn func(Entry) error) error {
 	in := NewReader(r, m)
 	for {
@@ -82,7 +82,7 @@ func TestRoundTrip(t *testing.T) {
 		fs := newDir(t)
 		want := sample(n)
 		m := write(t, fs, Delta, want)
-		left := fs.CrashClone(nil) // what a power loss leaves has it
+		left := fs.CrashClone(nil) // a finished file survives a power loss
 		i := 0
 		err := readFile(left, "d", m, func(e Entry) error {
 			if w := want[i]; !bytes.Equal(e.Key, w.Key) || !bytes.Equal(e.Value, w.Value) || e.Index != w.Index || e.Deleted != w.Deleted {
@@ -92,12 +92,12 @@ func TestRoundTrip(t *testing.T) {
 			return nil
 		})
 		if err != nil || i != len(want) {
-			t.Fatalf("%d of %d entries: %v", i, len(want), err)
+			t.Fatalf("read %d entries, want %d; error: %v", i, len(want), err)
 		}
 	}
 }
 
-// TestDamage: whatever byte is changed, and wherever the file is cut, it is refused.
+// A file is rejected if any byte is corrupt or if it is truncated.
 func TestDamage(t *testing.T) {
 	fs := newDir(t)
 	m := write(t, fs, Base, sample(40))
@@ -116,34 +116,34 @@ func TestDamage(t *testing.T) {
 		bad[at] ^= 0x10
 		err := readAll(bytes.NewReader(bad), m, none)
 		if !errors.Is(err, ErrDamaged) {
-			t.Fatalf("byte %d changed: %v", at, err)
+			t.Fatalf("read with byte %d changed = %v, want a corruption error", at, err)
 		}
 		if err := readAll(bytes.NewReader(all[:at]), m, none); !errors.Is(err, ErrDamaged) {
-			t.Fatalf("cut at %d: %v", at, err)
+			t.Fatalf("read of a file truncated at %d = %v, want a corruption error", at, err)
 		}
 	}
 	bad := bytes.Clone(all)
-	bad[7]++ // and the sum is that of the other version
+	bad[7]++ // another version, with a valid checksum
 	binary.BigEndian.PutUint32(bad[28:], crc32.Checksum(bad[:28], castagnoli))
 	if err := readAll(bytes.NewReader(bad), m, none); !errors.Is(err, ErrVersion) {
-		t.Fatalf("another version: %v", err)
+		t.Fatalf("read with an unsupported version = %v, want ErrVersion", err)
 	}
 	bad = bytes.Clone(all)
 	bad[7]++
 	if err := readAll(bytes.NewReader(bad), m, none); !errors.Is(err, ErrDamaged) {
-		t.Fatalf("a damaged version byte: %v", err)
+		t.Fatalf("read with a corrupt version byte = %v, want a corruption error", err)
 	}
 	if err := readFile(fs, "d", Meta{Kind: Delta, Index: 77, Size: 1}, none); !errors.Is(err, ErrDamaged) {
-		t.Fatalf("a missing file: %v", err)
+		t.Fatalf("read of a missing file = %v, want a corruption error", err)
 	}
 	other := m
 	other.Sum++
 	if err := readFile(fs, "d", other, none); !errors.Is(err, ErrDamaged) {
-		t.Fatalf("another file: %v", err)
+		t.Fatalf("read with a different expected checksum = %v, want a corruption error", err)
 	}
 }
 
-// TestFailedWrite: nothing stays of a file that could not be written.
+// A failed write leaves no file behind.
 func TestFailedWrite(t *testing.T) {
 	for _, rule := range []vfstest.Rule{{Op: vfstest.OpWrite, After: 2, Err: vfs.ErrNoSpace}, {Op: vfstest.OpSync, Err: vfs.ErrNoSpace}, {Op: vfstest.OpRename, Err: vfs.ErrNoSpace}} {
 		mem := newDir(t)
@@ -162,7 +162,7 @@ func TestFailedWrite(t *testing.T) {
 			t.Fatal(abort)
 		}
 		if names, _ := mem.List("d"); !errors.Is(err, vfs.ErrNoSpace) || len(names) > 0 {
-			t.Fatalf("%v left %v", err, names)
+			t.Fatalf("write returned %v and left files %v, want ErrNoSpace and none", err, names)
 		}
 	}
 }
@@ -184,13 +184,13 @@ func FuzzRead(f *testing.F) {
 		m.Size = int64(len(b))
 		err := readAll(bytes.NewReader(b), m, func(Entry) error { return nil })
 		if err == nil && !bytes.Equal(b, all) {
-			t.Fatal("other bytes were taken")
+			t.Fatal("a modified file was read without an error")
 		}
 	})
 }
 
-// TestChain: of a key the newest file that names it counts, and deleted ones are
-// not there, against a map.
+// TestChain compares ReadChain with a map: the newest entry of a key wins, and deleted
+// keys are omitted.
 func TestChain(t *testing.T) {
 	rng := rand.New(rand.NewSource(1))
 	for round := range 50 {
@@ -229,19 +229,19 @@ func TestChain(t *testing.T) {
 		got, last := map[string]string{}, ""
 		err := ReadChain(fs, "d", chain, func(e Entry) error {
 			if string(e.Key) <= last {
-				t.Fatalf("%q after %q", e.Key, last)
+				t.Fatalf("got key %q after %q, want ascending order", e.Key, last)
 			}
 			last = string(e.Key)
 			got[last] = string(e.Value)
 			return nil
 		})
 		if err != nil || !maps.Equal(got, want) {
-			t.Fatalf("%v: %d keys, want %d", err, len(got), len(want))
+			t.Fatalf("ReadChain differs from the model (error %v): got %d keys, want %d", err, len(got), len(want))
 		}
 	}
 }
 
-// TestUnsorted: keys out of order are damage: the reader merges by them.
+// Unsorted keys count as corruption, because ReadChain merges files by key.
 func TestUnsorted(t *testing.T) {
 	fs := newDir(t)
 	m := write(t, fs, Base, []Entry{{Key: []byte("b")}, {Key: []byte("a")}})

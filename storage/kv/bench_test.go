@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-// BenchmarkIterate reads 100,000 small values, as checkpoints and starts do.
+// BenchmarkIterate reads 100,000 small values, as a checkpoint or startup does.
 func BenchmarkIterate(b *testing.B) {
 	s, err := Open(b.TempDir(), nil)
 	if err != nil {

@@ -2,8 +2,8 @@ package kv
 
 import "testing"
 
-// TestKnown: a batch that says what it knows of its keys compares what it must: a
-// write that had been done before stays older than what came after it.
+// The Batch.Known and Batch.Undeleted hints must not let a replayed write overwrite a
+// newer value.
 func TestKnown(t *testing.T) {
 	s, err := OpenMemory()
 	if err != nil {
@@ -21,7 +21,7 @@ func TestKnown(t *testing.T) {
 		t.Helper()
 		value, index, ok, err := s.Get(key)
 		if err != nil || ok != there || string(value) != want || index != at {
-			t.Fatalf("%q at %d, %v, %v; want %q at %d, %v", value, index, ok, err, want, at, there)
+			t.Fatalf("Get = %q at index %d, %v, %v; want %q at index %d, %v", value, index, ok, err, want, at, there)
 		}
 	}
 	b := &Batch{Known: 5, Undeleted: true}
@@ -30,10 +30,10 @@ func TestKnown(t *testing.T) {
 	check("nine", 9, true)
 	b.Reset()
 	if b.Known != 0 || b.Undeleted {
-		t.Fatal("Reset keeps what is known")
+		t.Fatal("Reset did not clear Known and Undeleted")
 	}
 	b.Known, b.Undeleted = 9, true
-	b.Put(key, []byte("seven"), 7) // again, as a replay does it
+	b.Put(key, []byte("seven"), 7) // an older write, as in log replay
 	commit(b)
 	check("nine", 9, true)
 	b.Reset()

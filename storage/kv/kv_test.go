@@ -44,12 +44,12 @@ func want(t rapid.TB, s *Store, key, value string, index uint64) {
 	must(t, err)
 	if value == "" {
 		if ok {
-			t.Fatalf("%s: %q of %d, want none", key, v, at)
+			t.Fatalf("Get(%s) = %q at index %d, want not found", key, v, at)
 		}
 		return
 	}
 	if !ok || string(v) != value || at != index {
-		t.Fatalf("%s: %q of %d (%v), want %q of %d", key, v, at, ok, value, index)
+		t.Fatalf("Get(%s) = %q at index %d (found: %v), want %q at index %d", key, v, at, ok, value, index)
 	}
 }
 
@@ -109,7 +109,7 @@ func TestIterate(t *testing.T) {
 	}
 }
 
-// A log applied again from any point ends in the same state.
+// Replaying the log from any index produces the same state.
 func TestReplay(t *testing.T) {
 	s := memory(t)
 	run := 0
@@ -148,17 +148,18 @@ func TestReplay(t *testing.T) {
 			return nil
 		}))
 		if len(got) != len(model) {
-			t.Fatalf("got %v, want %v", got, model)
+			t.Fatalf("state after replay = %v, want %v", got, model)
 		}
 		for k, v := range model {
 			if got[string(key(k))] != v {
-				t.Fatalf("%d: %q, want %q", k, got[string(key(k))], v)
+				t.Fatalf("key %d after replay = %q, want %q", k, got[string(key(k))], v)
 			}
 		}
 	})
 }
 
-// A store has what this process wrote, and nothing of one before it.
+// A batch may exceed one transaction. Open discards the previous contents of the
+// directory, even if they are corrupt.
 func TestLargeValuesAndReopen(t *testing.T) {
 	dir := t.TempDir()
 	s, err := Open(dir, nil)
@@ -185,7 +186,7 @@ func TestLargeValuesAndReopen(t *testing.T) {
 	must(t, err)
 	n = 0
 	if must(t, s.Iterate(nil, count)); n != 0 {
-		t.Errorf("%d keys of another process", n)
+		t.Errorf("reopened store has %d keys, want 0", n)
 	}
 	must(t, s.Close())
 	must(t, os.WriteFile(filepath.Join(dir, "MANIFEST"), []byte("nonsense"), 0o600))
@@ -204,12 +205,12 @@ func TestClear(t *testing.T) {
 	must(t, s.Clear([]byte("a/")))
 	want(t, s, "a/04", "", 0)
 	want(t, s, "b/04", "v", 7)
-	must(t, s.Put([]byte("a/03"), []byte("w"), 1)) // not even a deletion is known
+	must(t, s.Put([]byte("a/03"), []byte("w"), 1)) // Clear also removed the tombstone
 	want(t, s, "a/03", "w", 1)
 }
 
-// TestNoRoom: with little space left writes are refused before anything is
-// touched, and may be repeated later; the store closes, and is not opened.
+// When disk space is low, writes fail without effect and can be retried. Close still
+// succeeds, but Open fails.
 func TestNoRoom(t *testing.T) {
 	dir := t.TempDir()
 	room := int64(Room + 1<<20)
@@ -221,7 +222,7 @@ func TestNoRoom(t *testing.T) {
 	var b Batch
 	b.Put([]byte("k"), make([]byte, 100), 2)
 	if err := s.Commit(&b); !errors.Is(err, vfs.ErrNoSpace) {
-		t.Fatalf("commit: %v", err)
+		t.Fatalf("Commit = %v, want ErrNoSpace", err)
 	}
 	want(t, s, "k", "v", 1)
 	room = Room + 1<<20
@@ -229,11 +230,11 @@ func TestNoRoom(t *testing.T) {
 	want(t, s, "k", string(make([]byte, 100)), 2)
 	room = 0
 	if err := s.Clear(nil); !errors.Is(err, vfs.ErrNoSpace) {
-		t.Errorf("clear: %v", err)
+		t.Errorf("Clear = %v, want ErrNoSpace", err)
 	}
 	must(t, s.Close())
 	if _, err := Open(dir, free); !errors.Is(err, vfs.ErrNoSpace) {
-		t.Errorf("open: %v", err)
+		t.Errorf("Open = %v, want ErrNoSpace", err)
 	}
 }
 
@@ -252,15 +253,14 @@ func TestMemory(t *testing.T) {
 		must(t, s.Put(fmt.Appendf(nil, "%d", i), make([]byte, 100), 1))
 	}
 	if grew := int64(heap()) - int64(before); grew > 30<<20 {
-		t.Errorf("an idle store takes %d bytes", grew)
+		t.Errorf("an idle store uses %d bytes of heap, want at most 30 MiB", grew)
 	} else {
-		t.Logf("%d KiB", grew>>10)
+		t.Logf("an idle store uses %d KiB of heap", grew>>10)
 	}
 	must(t, s.Close())
 }
 
-// TestCloseWithoutFiles: a store whose directory has gone does not keep the node from
-// stopping.
+// Close times out instead of blocking shutdown if the store's directory was removed.
 func TestCloseWithoutFiles(t *testing.T) {
 	closeTime = 300 * time.Millisecond
 	defer func() { closeTime = 10 * time.Second }()
@@ -270,6 +270,6 @@ func TestCloseWithoutFiles(t *testing.T) {
 	must(t, s.Put([]byte("a"), []byte("b"), 1))
 	must(t, os.RemoveAll(dir))
 	if err := s.Close(); !errors.Is(err, ErrNotClosed) {
-		t.Errorf("close: %v", err)
+		t.Errorf("Close = %v, want ErrNotClosed", err)
 	}
 }

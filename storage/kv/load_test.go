@@ -8,8 +8,8 @@ import (
 	"github.com/trivium-mq/trivium/storage/vfs"
 )
 
-// TestLoad: what is loaded is there, in an empty store on disk, in one in memory
-// and beside the keys of others, and may be changed afterwards.
+// TestLoad bulk-loads an empty disk store, a non-empty one and an in-memory one. The
+// loaded keys must be readable and writable.
 func TestLoad(t *testing.T) {
 	disk, err := Open(t.TempDir(), nil)
 	must(t, err)
@@ -24,12 +24,12 @@ func TestLoad(t *testing.T) {
 		l, err := s.Load(1<<20, true)
 		must(t, err)
 		if (l.stream != nil) != (i == 0) {
-			t.Errorf("store %d: streamed %v", i, l.stream != nil)
+			t.Errorf("store %d: streaming load = %v, want true only for the empty disk store", i, l.stream != nil)
 		}
 		for k := range n {
 			must(t, l.Put(key(k), fmt.Append(nil, k), uint64(k+10)))
 		}
-		must(t, l.Put([]byte("q"), make([]byte, 100<<10), 7)) // in the value log
+		must(t, l.Put([]byte("q"), make([]byte, 100<<10), 7)) // a large value
 		must(t, l.Finish())
 		must(t, s.Put(key(3), []byte("older"), 12))
 		must(t, s.Put(key(4), []byte("newer"), 1<<20))
@@ -37,22 +37,22 @@ func TestLoad(t *testing.T) {
 		seen := 0
 		must(t, s.Iterate([]byte("p/"), func(_, _ []byte, _ uint64) error { seen++; return nil }))
 		if seen != n-1 {
-			t.Errorf("store %d: %d keys", i, seen)
+			t.Errorf("store %d has %d keys, want 4999", i, seen)
 		}
 		for k, want := range map[int]string{3: "3", 4: "newer", 4999: "4999"} {
 			if v, _, _, err := s.Get(key(k)); err != nil || string(v) != want {
-				t.Errorf("store %d: key %d is %q, %v", i, k, v, err)
+				t.Errorf("store %d: key %d = %q, %v; want the value with the highest index", i, k, v, err)
 			}
 		}
 		if v, at, ok, err := s.Get([]byte("q")); err != nil || !ok || at != 7 || len(v) != 100<<10 {
-			t.Errorf("store %d: large value of %d bytes, %v", i, len(v), err)
+			t.Errorf("store %d: large value has %d bytes, error %v; want 100 KiB at index 7", i, len(v), err)
 		}
 		must(t, s.Close())
 	}
 }
 
-// TestLoadIsStrict: a sorted load takes no other order; one without room is
-// refused; one that was given up leaves a store that works.
+// Load fails when disk space is low, a sorted load rejects unsorted keys, and the store
+// is usable after Abort.
 func TestLoadIsStrict(t *testing.T) {
 	free := int64(1 << 40)
 	s, err := Open(t.TempDir(), func() (int64, error) { return free, nil })
@@ -80,7 +80,7 @@ func TestLoadIsStrict(t *testing.T) {
 	}
 }
 
-// TestChanged: what was written or deleted after an index, in order.
+// Changed lists the keys written or deleted after an index, in key order.
 func TestChanged(t *testing.T) {
 	s, err := OpenMemory()
 	must(t, err)
@@ -90,7 +90,7 @@ func TestChanged(t *testing.T) {
 	}
 	must(t, s.Delete([]byte("k2"), 20))
 	must(t, s.Put([]byte("k1"), []byte("new"), 21))
-	must(t, s.Delete([]byte("k9"), 5)) // too old
+	must(t, s.Delete([]byte("k9"), 5)) // ignored: older than the stored value
 	must(t, s.Put([]byte("l"), []byte("other"), 30))
 	var got []string
 	must(t, s.Changed([]byte("k"), 8, func(key, value []byte, index uint64, deleted bool) error {
@@ -98,6 +98,6 @@ func TestChanged(t *testing.T) {
 		return nil
 	}))
 	if want := "[k1=new@21 false k2=@20 true k8=old@9 false k9=old@10 false]"; fmt.Sprint(got) != want {
-		t.Errorf("%v, want %s", got, want)
+		t.Errorf("Changed = %v, want %s", got, want)
 	}
 }

@@ -98,7 +98,7 @@ func TestIdlePartitionIsSmall(t *testing.T) {
 	each := int64(after.HeapAlloc-before.HeapAlloc) / n
 	t.Logf("%d bytes for an idle partition", each)
 	if each > 400 {
-		t.Errorf("an idle partition takes %d bytes", each)
+		t.Errorf("an idle partition uses %d bytes, want at most 400", each)
 	}
 	runtime.KeepAlive(f)
 }

@@ -32,8 +32,8 @@ func flip(t *testing.T, fs vfs.FS, name string, pos int64) {
 	}
 }
 
-// around reads with both readers, going on behind damage as a server does,
-// and returns what is left; both must agree on it.
+// readSkippingCorruption reads p with both Read and a Cursor, which must agree. It
+// returns the readable records and the corrupt ranges that it skipped.
 func around(t *testing.T, p *Partition) (got []rec, lost []Damage) {
 	t.Helper()
 	for from := p.Start(); from < p.End(); {
@@ -41,7 +41,7 @@ func around(t *testing.T, p *Partition) (got []rec, lost []Damage) {
 		var d *Damage
 		if errors.As(err, &d) {
 			if !errors.Is(err, ErrDamaged) || from < d.First || from > d.Last {
-				t.Fatalf("read at %d: %v", from, err)
+				t.Fatalf("Read(%d) = %v, want a corruption error that covers the offset", from, err)
 			}
 			lost = append(lost, *d)
 			from = d.Last + 1
@@ -69,7 +69,7 @@ func around(t *testing.T, p *Partition) (got []rec, lost []Damage) {
 		var d *Damage
 		if errors.As(err, &d) {
 			if _, again := c.Next(); !errors.As(again, &d) {
-				t.Fatalf("damage was stepped over: %v", again)
+				t.Fatalf("second Next at a corrupt range = %v, want the corruption error again", again)
 			}
 			c.SeekTo(d.Last + 1)
 			continue
@@ -139,7 +139,7 @@ func TestDamage(t *testing.T) {
 			}
 			got, lost := around(t, p)
 			if len(lost) != 1 || lost[0].First != c.first || lost[0].Last != c.last {
-				t.Fatalf("lost %v, want %d to %d", lost, c.first, c.last)
+				t.Fatalf("corrupt ranges = %v, want only offsets %d to %d", lost, c.first, c.last)
 			}
 			var want []rec
 			for i := range n {
@@ -151,13 +151,13 @@ func TestDamage(t *testing.T) {
 			}
 			equal(t, got, want)
 			if err := f.log.Check(m.Segments[0].ID); !errors.Is(err, ErrDamaged) {
-				t.Fatalf("check: %v", err)
+				t.Fatalf("Check = %v, want a corruption error", err)
 			}
 		})
 	}
 }
 
-// A compressed batch of valid CRC with rubbish inside is damage too.
+// A batch with a valid CRC but undecodable records is reported as corrupt.
 func TestDamagedContent(t *testing.T) {
 	f := newFixture(t, 0)
 	p := f.create(1)
@@ -195,8 +195,8 @@ func TestDamagedContent(t *testing.T) {
 	}
 }
 
-// A segment that is missing or damaged as a whole: readers are told to come
-// back, the rest is served, and after Adopt all is there.
+// Reads from a missing or unreadable segment return ErrMissing, while other segments
+// stay readable. Adopt makes the restored segment available.
 func TestMissingSegment(t *testing.T) {
 	f := newFixture(t, 0)
 	p, q := f.create(1), f.create(2)
@@ -229,22 +229,22 @@ func TestMissingSegment(t *testing.T) {
 		missing := g.log.Missing()
 		if len(missing) != 1 || missing[0].ID != m.Segments[1].ID ||
 			!errors.Is(missing[0].Err, fs.ErrNotExist) && !errors.Is(missing[0].Err, ErrDamaged) {
-			t.Fatalf("%s: missing %v", how, missing)
+			t.Fatalf("%s: Missing = %v, want only the second segment", how, missing)
 		}
 		p, q = g.log.Partition(1), g.log.Partition(2)
 		var gap *Gap
 		if _, err := p.Read(4, 100, nil); !errors.Is(err, ErrMissing) || !errors.As(err, &gap) || *gap != (Gap{4, 5}) {
-			t.Fatalf("read: %v", err)
+			t.Fatalf("Read(4) = %v, want ErrMissing for offsets 4 to 5", err)
 		}
 		c := q.Cursor()
 		if _, err := c.Next(); !errors.Is(err, ErrMissing) {
-			t.Fatalf("next: %v", err)
+			t.Fatalf("Next = %v, want ErrMissing", err)
 		}
 		if raw, err := p.Read(6, 100, nil); err != nil || record.BaseOffset(raw) != 6 {
-			t.Fatalf("what is there: %v", err)
+			t.Fatalf("Read(6) did not return the batch after the gap; error: %v", err)
 		}
 		if raw, err := p.Read(0, 10000, nil); err != nil || record.LastOffset(raw) != 2 {
-			t.Fatalf("up to the gap: %v", err)
+			t.Fatalf("Read(0) did not return the batch before the gap; error: %v", err)
 		}
 		if err := writeFile(g.fs, name, saved); err != nil {
 			t.Fatal(err)
@@ -256,12 +256,12 @@ func TestMissingSegment(t *testing.T) {
 		if v, err := c.Next(); err != nil || string(v.Value) != "q/0" {
 			t.Fatal(v, err)
 		}
-		if err := g.log.Adopt(missing[0].ID); err != nil { // an exchange for the same
-			t.Fatalf("adopted twice: %v", err)
+		if err := g.log.Adopt(missing[0].ID); err != nil { // replaces the segment with itself
+			t.Fatalf("second Adopt failed: %v", err)
 		}
 		equal(t, scan(t, q, 0), numbered("q", 3, 0))
 		if err := g.log.Adopt(999); !errors.Is(err, fs.ErrNotExist) {
-			t.Fatalf("what nobody knows was adopted: %v", err)
+			t.Fatalf("Adopt of an unknown segment = %v, want ErrNotExist", err)
 		}
 		if err := g.log.Close(); err != nil {
 			t.Fatal(err)
@@ -269,7 +269,7 @@ func TestMissingSegment(t *testing.T) {
 	}
 }
 
-// A segment given up for good is a hole, also after the next start.
+// A discarded segment leaves a hole in the offsets, also after a restart.
 func TestDiscard(t *testing.T) {
 	f := newFixture(t, 0)
 	p := f.create(1)
@@ -287,7 +287,7 @@ func TestDiscard(t *testing.T) {
 	want := append(numbered("a", 2, 0), numbered("c", 2, 4)...)
 	g := open(t, f.fs, f.wal, 0, m)
 	if err := g.log.Discard(m.Segments[0].ID); !errors.Is(err, fs.ErrNotExist) {
-		t.Fatalf("a whole segment was discarded: %v", err)
+		t.Fatalf("Discard of an intact segment = %v, want ErrNotExist", err)
 	}
 	if err := g.log.Discard(lost); err != nil {
 		t.Fatal(err)
@@ -304,8 +304,8 @@ func TestDiscard(t *testing.T) {
 	}
 }
 
-// TestAlone: where no other node has a copy, a missing segment is damage, and
-// readers go on behind it.
+// If there is no replica to fetch it from, a missing segment is reported as corruption
+// so that readers can skip it.
 func TestAlone(t *testing.T) {
 	f := newFixture(t, 0)
 	p := f.create(1)
@@ -326,11 +326,11 @@ func TestAlone(t *testing.T) {
 	got, lost := around(t, p)
 	equal(t, got, append(numbered("a", 2, 0), numbered("c", 2, 4)...))
 	if len(lost) != 2 || lost[0].First != 2 || lost[0].Last != 3 || lost[1].First != 6 || lost[1].Last != 7 {
-		t.Fatalf("lost: %+v", lost)
+		t.Fatalf("corrupt ranges = %+v, want offsets 2-3 and 6-7", lost)
 	}
 	for ts, want := range map[int64]int64{1: 1, 2: 4, 11: 4, 21: 5, 30: 8} {
 		if at, _, err := p.TimeOffset(ts); at != want || err != nil {
-			t.Errorf("time %d: offset %d (%v), want %d", ts, at, err, want)
+			t.Errorf("TimeOffset(%d) = %d, %v; want %d", ts, at, err, want)
 		}
 	}
 	if err := l.Close(); err != nil {
@@ -338,7 +338,7 @@ func TestAlone(t *testing.T) {
 	}
 }
 
-// TestRefused: a segment that may not be opened is not a lost one.
+// A permission error on a segment fails Open; the segment is not treated as lost.
 func TestRefused(t *testing.T) {
 	f := newFixture(t, 0)
 	f.publish(batch("a", 2, 0), f.create(1))
@@ -348,12 +348,11 @@ func TestRefused(t *testing.T) {
 	}
 	disk := vfstest.NewFault(f.fs, vfstest.Rule{Op: vfstest.OpOpen, Name: "*.seg", Err: fs.ErrPermission})
 	if _, err := Open(disk, dir, Options{Source: f.wal, Alone: true}, m); !errors.Is(err, fs.ErrPermission) {
-		t.Fatalf("opened: %v", err)
+		t.Fatalf("Open = %v, want ErrPermission", err)
 	}
 }
 
-// TestRepair: a segment whose ends alone are damaged loses nothing, and is whole
-// again on the disk.
+// Open repairs a corrupt segment header or footer on disk without losing records.
 func TestRepair(t *testing.T) {
 	for _, pos := range []int64{2, 7, -5, -20, -60} { // magic, version, the footer's magic, crc and positions
 		f := newFixture(t, 0)
@@ -371,13 +370,13 @@ func TestRepair(t *testing.T) {
 		g := open(t, f.fs, f.wal, 0, m)
 		equal(t, scan(t, g.log.Partition(1), 0), numbered("a", 3, 0))
 		if got := g.log.Repaired(); len(got) != 1 || got[0] != seg.ID {
-			t.Errorf("repaired at %d: %v", pos, got)
+			t.Errorf("byte %d corrupt: Repaired = %v, want the one segment", pos, got)
 		}
 		if err := errors.Join(g.log.Check(seg.ID), g.log.Close()); err != nil {
 			t.Fatal(err)
 		}
 		if g = open(t, f.fs, f.wal, 0, m); len(g.log.Repaired()) != 0 {
-			t.Errorf("repaired at %d again", pos)
+			t.Errorf("byte %d corrupt: the second Open repaired the segment again", pos)
 		}
 	}
 }

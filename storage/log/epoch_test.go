@@ -9,7 +9,8 @@ import (
 func TestEpochEnd(t *testing.T) {
 	f := newFixture(t, 0)
 	p := f.create(1)
-	// Epoch of each batch of two records; a seal after each marked one.
+	// The leader epoch of each two-record batch, and the batches that are followed by a
+	// flush.
 	epochs := []int32{2, 2, 2, 3, 3, 5, 5, 5, 5, 6, 8, 8}
 	seals := map[int]bool{1: true, 4: true, 8: true}
 	check := func(start int64) {
@@ -23,7 +24,7 @@ func TestEpochEnd(t *testing.T) {
 			}
 			got, at, err := p.EpochEnd(e)
 			if err != nil || got != found || at != end {
-				t.Errorf("start %d, epoch %d: %d ends at %d (%v), want %d at %d", start, e, got, at, err, found, end)
+				t.Errorf("start %d: EpochEnd(%d) = %d, %d, %v; want %d, %d", start, e, got, at, err, found, end)
 			}
 		}
 	}

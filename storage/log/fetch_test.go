@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-// raw is the bytes of a segment's file.
+// raw returns the contents of a segment file.
 func raw(t *testing.T, l *Log, id uint64) []byte {
 	t.Helper()
 	r, done, err := l.Send(id)
@@ -21,8 +21,8 @@ func raw(t *testing.T, l *Log, id uint64) []byte {
 	return b
 }
 
-// TestFetch: a fetch that is broken off, by a restart too, goes on where it was; what
-// is not the segment begins anew; what nobody knows is not begun.
+// An interrupted fetch resumes at its offset, even after a restart. A fetch of corrupt
+// data restarts from zero, and a fetch of an unknown segment fails.
 func TestFetch(t *testing.T) {
 	f := newFixture(t, 0)
 	p := f.create(1)
@@ -35,7 +35,7 @@ func TestFetch(t *testing.T) {
 	}
 	g := open(t, f.fs, f.wal, 0, m)
 	if g.log.Whole() {
-		t.Fatal("whole without its segment")
+		t.Fatal("log reports that it is fully replicated although a segment is missing")
 	}
 	part, err := g.log.Fetch(id)
 	if err != nil {
@@ -51,22 +51,22 @@ func TestFetch(t *testing.T) {
 	g = open(t, f.fs, f.wal, 0, m)
 	part, err = g.log.Fetch(id)
 	if err != nil || part.Offset() != 1000 || part.Size() != int64(len(bytes)) {
-		t.Fatalf("goes on at %d: %v", part.Offset(), err)
+		t.Fatalf("resumed fetch starts at %d, want 1000; error: %v", part.Offset(), err)
 	}
 	wrong := append([]byte(nil), bytes[1000:]...)
 	wrong[50] ^= 1
 	if _, err := part.Write(append(wrong, 0)); !errors.Is(err, ErrDamaged) {
-		t.Fatalf("too many bytes: %v", err)
+		t.Fatalf("Write beyond the segment size = %v, want a corruption error", err)
 	}
 	if _, err := part.Write(wrong); err != nil {
 		t.Fatal(err)
 	}
 	if err := part.Finish(); !errors.Is(err, ErrDamaged) {
-		t.Fatalf("damage was taken: %v", err)
+		t.Fatalf("Finish with corrupt data = %v, want a corruption error", err)
 	}
 	part, err = g.log.Fetch(id)
 	if err != nil || part.Offset() != 0 {
-		t.Fatalf("begins anew at %d: %v", part.Offset(), err)
+		t.Fatalf("fetch after corruption starts at %d, want 0; error: %v", part.Offset(), err)
 	}
 	if _, err = part.Write(bytes); err != nil {
 		t.Fatal(err)
@@ -76,15 +76,15 @@ func TestFetch(t *testing.T) {
 	}
 	equal(t, scan(t, g.log.Partition(1), 0), numbered("a", 300, 0))
 	if _, err := g.log.Fetch(12345); !errors.Is(err, fs.ErrNotExist) {
-		t.Fatalf("a fetch of nothing: %v", err)
+		t.Fatalf("Fetch of an unknown segment = %v, want ErrNotExist", err)
 	}
 	if names, _ := g.fs.List(dir); len(names) != 1 || !g.log.Whole() {
 		t.Fatal(names)
 	}
 }
 
-// TestCursorAcrossArrival: a cursor that stands before the records of a missing segment
-// does not step over them when the segment comes.
+// A cursor positioned just before a missing segment does not skip its records when the
+// segment is restored.
 func TestCursorAcrossArrival(t *testing.T) {
 	f := newFixture(t, 0)
 	p := f.create(1)
@@ -120,17 +120,16 @@ func TestCursorAcrossArrival(t *testing.T) {
 	for {
 		v, err := c.Next()
 		if errors.Is(err, ErrMissing) {
-			continue // as of when the cursor came to its batch; it looks again
+			continue // the cursor's snapshot was stale; the next call refreshes it
 		}
 		if err != nil || v == nil || v.Offset != 10 {
-			t.Fatalf("after 9 comes %+v (%v)", v, err)
+			t.Fatalf("Next = %+v, %v; want offset 10", v, err)
 		}
 		return
 	}
 }
 
-// TestFetchAgain: a damaged range of a segment that readers have open is whole after
-// a fetch, and a reader goes on.
+// Fetching a corrupt segment again repairs it while a cursor is reading it.
 func TestFetchAgain(t *testing.T) {
 	f := newFixture(t, 0)
 	p := f.create(1)
@@ -146,7 +145,7 @@ func TestFetchAgain(t *testing.T) {
 	}
 	flip(t, f.fs, f.log.path(id), int64(len(bytes))/2+40)
 	if _, lost := around(t, p); len(lost) == 0 {
-		t.Fatal("no damage")
+		t.Fatal("reading the corrupt segment reported no corruption")
 	}
 	for range 19 {
 		if _, err := c.Next(); err != nil {
@@ -164,7 +163,7 @@ func TestFetchAgain(t *testing.T) {
 		t.Fatal(err)
 	}
 	if got, lost := around(t, p); len(lost) > 0 || len(got) != 200 {
-		t.Fatalf("%d records, lost %v", len(got), lost)
+		t.Fatalf("after the repair: %d records, corrupt ranges %v; want 200 and none", len(got), lost)
 	}
 	for range 180 {
 		if v, err := c.Next(); err != nil || v == nil {
@@ -186,7 +185,7 @@ func TestFetchAgain(t *testing.T) {
 		t.Fatal(err)
 	}
 	if err := f.log.Adopt(id); !errors.Is(err, fs.ErrNotExist) {
-		t.Fatalf("what was swept was adopted: %v", err)
+		t.Fatalf("Adopt of a segment removed by Sweep = %v, want ErrNotExist", err)
 	}
 	if names, _ := f.fs.List(dir); len(names) != 0 {
 		t.Fatal(names)

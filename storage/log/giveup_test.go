@@ -8,8 +8,8 @@ import (
 	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
 )
 
-// TestGiveUp: the seal after plans that were given up takes what is still needed
-// of theirs and no more, whether they were written or not.
+// After plans are aborted, written or not, the next flush includes exactly those of
+// their records that have not been trimmed.
 func TestGiveUp(t *testing.T) {
 	f := newFixture(t, 0)
 	p, q := f.create(1), f.create(2)
@@ -30,21 +30,21 @@ func TestGiveUp(t *testing.T) {
 	}
 	for _, plan := range []*Plan{first, second} {
 		if err := plan.Write(); !plan.GivenUp() || !errors.Is(err, ErrOrder) {
-			t.Fatalf("write: %v", err)
+			t.Fatalf("Write of an aborted plan = %v, want ErrOrder and the plan marked as aborted", err)
 		}
 		if err := f.log.Install(plan); !errors.Is(err, ErrOrder) {
-			t.Fatalf("install: %v", err)
+			t.Fatalf("Install of an aborted plan = %v, want ErrOrder", err)
 		}
 		plan.Release()
 	}
 	if names, _ := f.fs.List(dir); len(names) != 1 {
-		t.Fatalf("files: %v", names)
+		t.Fatalf("files after the abort = %v, want only the first segment", names)
 	}
 	want := append(append(append(numbered("old", 2, 0), numbered("a", 2, 2)...), numbered("b", 2, 4)...), numbered("c", 2, 6)...)
 	equal(t, scan(t, p, 0), want)
 	m := f.seal()
 	if n := f.log.HeadBytes(); len(m.Segments) != 2 || n != 0 {
-		t.Fatalf("%d segments, %d bytes in heads", len(m.Segments), n)
+		t.Fatalf("got %d segments and %d unflushed bytes, want 2 and 0", len(m.Segments), n)
 	}
 	equal(t, scan(t, p, 0), want)
 	f.wal.cut(f.log.OldestNeededIndex())
@@ -54,12 +54,12 @@ func TestGiveUp(t *testing.T) {
 	g := open(t, f.fs, f.wal, 0, m)
 	equal(t, scan(t, g.log.Partition(1), 0), want)
 	if start, end := g.log.Partition(2).Start(), g.log.Partition(2).End(); start != 4 || end != 4 {
-		t.Fatalf("partition 2: [%d, %d)", start, end)
+		t.Fatalf("partition 2 covers [%d, %d), want [4, 4)", start, end)
 	}
 }
 
-// TestGiveUpWithoutRoom: a seal that found no room finds it when nothing of what
-// it had captured is needed any more.
+// On a full disk, a flush succeeds once the failed plan is aborted and all its records
+// are trimmed.
 func TestGiveUpWithoutRoom(t *testing.T) {
 	f := newFixture(t, 0)
 	f.log.fs = vfstest.NewFault(f.fs, vfstest.Rule{Op: vfstest.OpWrite, Name: "*.tmp", Err: vfs.ErrNoSpace})
@@ -67,7 +67,7 @@ func TestGiveUpWithoutRoom(t *testing.T) {
 	f.publish(batch("a", 2, 0), p)
 	plan := f.log.Capture(f.wal.append([]byte("seal")))
 	if err := plan.Write(); !errors.Is(err, vfs.ErrNoSpace) {
-		t.Fatalf("write: %v", err)
+		t.Fatalf("Write = %v, want ErrNoSpace", err)
 	}
 	if err := f.log.GiveUp(); err != nil {
 		t.Fatal(err)
@@ -75,6 +75,6 @@ func TestGiveUpWithoutRoom(t *testing.T) {
 	plan.Release()
 	p.Trim(2)
 	if m := f.seal(); len(m.Segments) != 0 {
-		t.Fatalf("%+v", m)
+		t.Fatalf("manifest = %+v, want no segments", m)
 	}
 }

@@ -13,7 +13,7 @@ import (
 	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
 )
 
-// wal is a Source: log entries by index, of which a prefix may be cut.
+// wal is an in-memory Source that supports prefix truncation.
 type wal struct {
 	mu      sync.Mutex
 	entries map[uint64][]byte
@@ -50,7 +50,7 @@ func (w *wal) Data(index uint64) ([]byte, error) {
 	return nil, errors.New("log not found")
 }
 
-// batch makes n records whose values say where they come from.
+// batch builds a batch of n records with the values "label/0", "label/1" and so on.
 func batch(label string, n int, ts int64) []byte {
 	var b record.Builder
 	for i := range n {
@@ -59,7 +59,7 @@ func batch(label string, n int, ts int64) []byte {
 	return b.Finish(nil)
 }
 
-// fixture is a log with its WAL, written as the state machine does.
+// fixture is a Log and its WAL, driven the way the Raft state machine drives them.
 type fixture struct {
 	t   testing.TB
 	fs  vfs.FS
@@ -91,8 +91,8 @@ func (f *fixture) create(id uint64) *Partition {
 	return p
 }
 
-// publish appends an entry that holds some bytes of ours and one batch, which
-// goes to all the partitions.
+// publish appends a WAL entry with a short prefix and batch b, and links the batch into
+// each partition.
 func (f *fixture) publish(b []byte, parts ...*Partition) {
 	data := append([]byte("entry:"), b...)
 	index := f.wal.append(data)
@@ -107,7 +107,7 @@ func link(l *Log, index uint64, data []byte, parts ...*Partition) {
 	}
 }
 
-// seal runs a seal command through to its manifest.
+// flush writes the unflushed records to a segment and returns the new manifest.
 func (f *fixture) seal() *Manifest {
 	f.t.Helper()
 	plan := f.log.Capture(f.wal.append([]byte("seal")))
@@ -169,7 +169,7 @@ func fetch(t testing.TB, p *Partition, from int64, maxBytes int) []rec {
 				t.Fatal(err)
 			}
 			if record.LeaderEpoch(b) != 3 {
-				t.Fatalf("leader epoch %d", record.LeaderEpoch(b))
+				t.Fatalf("leader epoch = %d, want 3", record.LeaderEpoch(b))
 			}
 			var it record.Iter
 			if err := it.Reset(b, nil); err != nil {
@@ -226,11 +226,11 @@ func TestHeadThenSegment(t *testing.T) {
 	}
 	check()
 	if f.log.HeadBytes() == 0 {
-		t.Fatal("no head bytes")
+		t.Fatal("HeadBytes = 0 before the flush, want more")
 	}
 	f.seal()
 	if f.log.HeadBytes() != 0 || f.log.OldestNeededIndex() != f.wal.last+1 {
-		t.Fatalf("head %d bytes, oldest needed %d of %d", f.log.HeadBytes(), f.log.OldestNeededIndex(), f.wal.last)
+		t.Fatalf("after the flush: HeadBytes = %d, oldest needed index = %d; want 0 and the index after %d", f.log.HeadBytes(), f.log.OldestNeededIndex(), f.wal.last)
 	}
 	f.wal.cut(f.log.OldestNeededIndex())
 	check()
@@ -246,23 +246,23 @@ func TestOutOfRangeAndDrop(t *testing.T) {
 	p.Trim(2)
 	for _, off := range []int64{-1, 1, 5} {
 		if _, err := p.Read(off, 100, nil); !errors.Is(err, ErrOutOfRange) {
-			t.Errorf("offset %d: %v", off, err)
+			t.Errorf("Read(%d) = %v, want ErrOutOfRange", off, err)
 		}
 	}
 	if out, err := p.Read(4, 100, []byte("x")); err != nil || string(out) != "x" {
-		t.Errorf("at the end: %q %v", out, err)
+		t.Errorf("Read at the end = %q, %v; want the buffer unchanged", out, err)
 	}
 	equal(t, scan(t, p, 0), numbered("a", 4, 0)[2:])
 	c := p.Cursor()
 	f.log.Drop(1)
 	if _, err := p.Read(3, 100, nil); !errors.Is(err, ErrDropped) {
-		t.Errorf("read: %v", err)
+		t.Errorf("Read after Drop = %v, want ErrDropped", err)
 	}
 	if _, err := c.Next(); !errors.Is(err, ErrDropped) {
-		t.Errorf("next: %v", err)
+		t.Errorf("Next after Drop = %v, want ErrDropped", err)
 	}
 	if f.log.Partition(1) != nil || f.log.HeadBytes() != 0 || f.log.cache.Bytes() != 0 {
-		t.Errorf("dropped partition left %d head bytes, %d cached", f.log.HeadBytes(), f.log.cache.Bytes())
+		t.Errorf("after Drop: %d head bytes, %d cached bytes; want none and the partition removed", f.log.HeadBytes(), f.log.cache.Bytes())
 	}
 }
 
@@ -280,39 +280,39 @@ func TestWatch(t *testing.T) {
 	ch := make(chan struct{}, 1)
 	p.Watch(0, ch)
 	if fired(ch) {
-		t.Fatal("fired with nothing to read")
+		t.Fatal("watch fired on an empty partition")
 	}
 	f.publish(batch("a", 3, 0), p)
 	if !fired(ch) {
-		t.Fatal("append did not fire")
+		t.Fatal("watch did not fire on append")
 	}
 	f.publish(batch("a", 1, 0), p)
 	if fired(ch) {
-		t.Fatal("fired twice")
+		t.Fatal("watch fired twice")
 	}
 	p.Watch(2, ch)
 	if !fired(ch) {
-		t.Fatal("something to read: not fired at once")
+		t.Fatal("watch of an existing offset did not fire immediately")
 	}
 	p.Watch(10, ch)
 	f.publish(batch("a", 1, 0), p)
 	if fired(ch) {
-		t.Fatal("fired before its offset")
+		t.Fatal("watch fired before its offset was appended")
 	}
 	p.Trim(1)
 	if !fired(ch) {
-		t.Fatal("trim did not fire")
+		t.Fatal("watch did not fire on Trim")
 	}
 	p.Watch(10, ch)
 	p.Unwatch(ch)
 	f.publish(batch("a", 20, 0), p)
 	if fired(ch) || p.watches != nil {
-		t.Fatal("fired after Unwatch")
+		t.Fatal("watch fired or is still registered after Unwatch")
 	}
 	p.Watch(100, ch)
 	f.log.Drop(1)
 	if !fired(ch) {
-		t.Fatal("drop did not fire")
+		t.Fatal("watch did not fire on Drop")
 	}
 	p.Watch(100, ch)
 	if !fired(ch) {
@@ -320,8 +320,8 @@ func TestWatch(t *testing.T) {
 	}
 }
 
-// A batch with many targets is in the segment once, and each run finds it at
-// its own offset.
+// A batch linked into many partitions is stored once per segment, and each partition
+// reads it at its own offset.
 func TestSharedBatch(t *testing.T) {
 	f := newFixture(t, 0)
 	var parts []*Partition
@@ -334,7 +334,7 @@ func TestSharedBatch(t *testing.T) {
 	f.publish(big, parts...)
 	m := f.seal()
 	if size := m.Segments[0].Size; size > int64(len(big))+50*300 {
-		t.Fatalf("segment of %d bytes for a batch of %d", size, len(big))
+		t.Fatalf("segment has %d bytes, want about one copy of the %d-byte batch", size, len(big))
 	}
 	for id, p := range parts {
 		want := append(numbered("own", 1+id%3, 0), numbered("shared", 500, int64(1+id%3))...)
@@ -343,8 +343,8 @@ func TestSharedBatch(t *testing.T) {
 	}
 }
 
-// Bodies come back from the WAL, and a cursor with an old snapshot finds its
-// place again after seal and cut.
+// Evicted bodies are read back from the WAL. An open cursor keeps its position across a
+// flush and WAL truncation.
 func TestEviction(t *testing.T) {
 	f := newFixture(t, 2000)
 	p := f.create(1)
@@ -355,11 +355,11 @@ func TestEviction(t *testing.T) {
 		want = append(want, numbered(label, 3, int64(3*i))...)
 	}
 	if got := f.log.cache.Bytes(); got > 2000 {
-		t.Fatalf("cache holds %d bytes", got)
+		t.Fatalf("cache holds %d bytes, want at most 2000", got)
 	}
 	equal(t, scan(t, p, 0), want)
 	if f.wal.reads == 0 {
-		t.Fatal("nothing was evicted")
+		t.Fatal("no WAL reads, want reads of evicted bodies")
 	}
 	c := p.Cursor()
 	for range 10 {
@@ -372,11 +372,11 @@ func TestEviction(t *testing.T) {
 	for i := 10; i < len(want); i++ {
 		v, err := c.Next()
 		if err != nil || v == nil || v.Offset != want[i].offset || string(v.Value) != want[i].value {
-			t.Fatalf("record %d: %v, %v", i, v, err)
+			t.Fatalf("record %d after the flush: Next = %v, %v; want the published record", i, v, err)
 		}
 	}
 	if v, err := c.Next(); v != nil || err != nil {
-		t.Fatalf("at the end: %v, %v", v, err)
+		t.Fatalf("Next at the end = %v, %v; want nil, nil", v, err)
 	}
 }
 
@@ -391,7 +391,7 @@ func TestVolatile(t *testing.T) {
 	link(l, 0, data, p, q)
 	link(l, 0, data, p)
 	if l.Bytes() != int64(2*len(data)) {
-		t.Fatalf("%d bytes", l.Bytes())
+		t.Fatalf("Bytes = %d, want the size of two bodies", l.Bytes())
 	}
 	c := q.Cursor()
 	c.SeekTo(4)
@@ -401,11 +401,11 @@ func TestVolatile(t *testing.T) {
 	}
 	p.Trim(10)
 	if l.Bytes() != int64(2*len(data)) {
-		t.Fatalf("shared body freed: %d bytes", l.Bytes())
+		t.Fatalf("Bytes = %d after trimming one partition, want the shared body retained", l.Bytes())
 	}
 	q.Trim(10)
 	if l.Bytes() != int64(len(data)) {
-		t.Fatalf("%d bytes", l.Bytes())
+		t.Fatalf("Bytes = %d after trimming both partitions, want the size of one body", l.Bytes())
 	}
 	if v, err = c.Next(); err != nil || string(v.Value) != "x/5" {
 		t.Fatal(v, err) // the cursor holds the batch
@@ -413,15 +413,15 @@ func TestVolatile(t *testing.T) {
 	equal(t, scan(t, p, 0), numbered("x", 10, 10))
 	l.Drop(1)
 	if l.Bytes() != 0 || l.HeadBytes() != 0 {
-		t.Fatalf("%d bytes, %d in heads", l.Bytes(), l.HeadBytes())
+		t.Fatalf("Bytes, HeadBytes after Drop = %d, %d; want 0, 0", l.Bytes(), l.HeadBytes())
 	}
 	l.Drop(2)
 	if len(l.parts) != 0 || len(l.dirty) != 0 {
-		t.Errorf("%d partitions and %d dirty ones are still known", len(l.parts), len(l.dirty))
+		t.Errorf("log tracks %d partitions and %d dirty ones after Drop, want none", len(l.parts), len(l.dirty))
 	}
 }
 
-// Control batches and compaction holes are stepped over.
+// A cursor skips control batches and holes left by compaction.
 func TestCursorHoles(t *testing.T) {
 	f := newFixture(t, 0)
 	p := f.create(1)
@@ -437,7 +437,7 @@ func TestCursorHoles(t *testing.T) {
 		c := p.Cursor()
 		c.SeekTo(2)
 		if v, err := c.Next(); v != nil || err != nil || c.Offset() != 3 {
-			t.Fatalf("%v %v, offset %d", v, err, c.Offset())
+			t.Fatalf("Next at a control batch = %v, %v, offset %d; want nil, nil, offset 3", v, err, c.Offset())
 		}
 		f.seal()
 	}
@@ -461,14 +461,14 @@ func TestLinkBelowEndPanics(t *testing.T) {
 	f.publish(batch("a", 2, 0), p)
 	defer func() {
 		if recover() == nil {
-			t.Fatal("no panic")
+			t.Fatal("Link below the end offset did not panic")
 		}
 	}()
 	body := f.log.NewBody(9, 0, make([]byte, 100))
 	p.Link(1, body, 0, 100, 0, 0)
 }
 
-// reseal gives a changed batch another codec, its length and its CRC.
+// fixHeader sets the codec of a modified batch and recomputes its length and CRC.
 func reseal(b []byte, codec record.Codec) []byte {
 	binary.BigEndian.PutUint16(b[21:], uint16(codec))
 	binary.BigEndian.PutUint32(b[8:], uint32(len(b)-12))

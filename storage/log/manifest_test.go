@@ -12,21 +12,21 @@ func TestManifestCodec(t *testing.T) {
 	b := m.Append(nil)
 	got, rest, err := DecodeManifest(append(b, "rest"...))
 	if err != nil || fmt.Sprint(got) != fmt.Sprint(m) || string(rest) != "rest" {
-		t.Fatalf("%v %q %v", got, rest, err)
+		t.Fatalf("DecodeManifest = %v, %q, %v; want the original manifest and the trailing bytes", got, rest, err)
 	}
 	for cut := range b {
 		if _, _, err := DecodeManifest(b[:cut]); !errors.Is(err, ErrManifest) {
-			t.Fatalf("cut at %d: %v", cut, err)
+			t.Fatalf("DecodeManifest of the first %d bytes = %v, want ErrManifest", cut, err)
 		}
 	}
 	b[0]++
 	if _, _, err := DecodeManifest(b); !errors.Is(err, ErrManifest) {
-		t.Fatalf("version: %v", err)
+		t.Fatalf("DecodeManifest with an unsupported version = %v, want ErrManifest", err)
 	}
 	b[0]--
 	binary.BigEndian.PutUint32(b[9:], 1<<31)
 	if _, _, err := DecodeManifest(b); !errors.Is(err, ErrManifest) {
-		t.Fatalf("huge count: %v", err)
+		t.Fatalf("DecodeManifest with a huge count = %v, want ErrManifest", err)
 	}
 }
 
@@ -39,7 +39,7 @@ func FuzzManifest(f *testing.F) {
 			return
 		}
 		if again := m.Append(nil); string(again)+string(rest) != string(b) {
-			t.Fatalf("%x became %x", b, again)
+			t.Fatalf("manifest %x was re-encoded as %x", b, again)
 		}
 	})
 }

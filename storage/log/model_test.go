@@ -17,16 +17,15 @@ import (
 	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
 )
 
-// machine is a state machine in small: it applies entries of its own log to
-// the log under test and to a model, writes checkpoints and starts again from
-// them.
+// machine is a minimal state machine. It applies WAL entries to both the Log under test
+// and a model, writes checkpoints and restarts from them.
 type machine struct {
 	t      rapid.TB
 	fs     vfs.FS
 	wal    *wal
 	log    *Log
 	cache  int64
-	plan   *Plan // a seal not yet installed
+	plan   *Plan // captured but not yet installed
 	kept   []*Manifest
 	model  map[uint64]*modelPart
 	closed bool
@@ -35,10 +34,11 @@ type machine struct {
 type modelPart struct {
 	start, end int64
 	recs       []rec
-	times      []int64 // of recs
+	times      []int64 // timestamps of recs
 }
 
-// Entries: kind, number of targets, targets, then a batch or an offset.
+// Command kinds. An entry holds the kind, the number of partitions, their IDs and the
+// command's payload.
 const (
 	cmdCreate = iota
 	cmdDrop
@@ -100,7 +100,7 @@ func (m *machine) merge(index uint64, ids []byte) *Plan {
 	return m.log.Merge(index, segments...)
 }
 
-// neighbours draws a few segments that follow one another.
+// neighbours returns the encoded IDs of a few random adjacent segments.
 func (m *machine) neighbours(rng *rand.Rand) []byte {
 	var ids []byte
 	segments := m.log.Segments()
@@ -147,8 +147,8 @@ func (m *machine) applyModel(data []byte) {
 // checkpointFile holds the last manifest.
 const checkpointFile = "data/checkpoint"
 
-// finishSeal takes a captured plan through segment, checkpoint and log cut.
-// An error closes the machine, as a node stops.
+// finishFlush writes the pending plan and a checkpoint, then truncates the WAL. An error
+// stops the machine, as it would stop a node.
 func (m *machine) finishSeal() {
 	if err := m.trySeal(); err != nil {
 		m.closed = true
@@ -198,7 +198,7 @@ func writeFile(fs vfs.FS, name string, data []byte) error {
 	return fs.SyncDir("data")
 }
 
-// start opens the log from the last checkpoint and applies what came after.
+// start opens the log from the last checkpoint and replays the later WAL entries.
 func (m *machine) start() {
 	m.closed, m.plan = false, nil
 	manifest := &Manifest{}
@@ -218,11 +218,11 @@ func (m *machine) start() {
 		m.t.Fatal(err)
 	}
 	if missing := l.Missing(); len(missing) > 0 {
-		m.t.Fatalf("missing after restart: %v\n%v", missing, m.fs)
+		m.t.Fatalf("segments missing after restart: %v\n%v", missing, m.fs)
 	}
 	m.log, m.kept = l, []*Manifest{manifest}
 	if m.wal.first > manifest.Index+1 {
-		m.t.Fatalf("log begins at %d, checkpoint is of %d", m.wal.first, manifest.Index)
+		m.t.Fatalf("WAL starts at index %d, leaving a gap after the checkpoint at %d", m.wal.first, manifest.Index)
 	}
 	for index := manifest.Index + 1; index <= m.wal.last && !m.closed; index++ {
 		m.apply(index, m.wal.entries[index])
@@ -234,7 +234,7 @@ func (m *machine) check(rng *rand.Rand) {
 	for id, want := range m.model {
 		p := m.log.Partition(id)
 		if p == nil {
-			m.t.Fatalf("partition %d is gone", id)
+			m.t.Fatalf("partition %d is missing", id)
 		}
 		if p.Start() != want.start || p.End() != want.end {
 			m.t.Fatalf("partition %d: [%d,%d), want [%d,%d)", id, p.Start(), p.End(), want.start, want.end)
@@ -255,14 +255,14 @@ func (m *machine) check(rng *rand.Rand) {
 			}
 		}
 		if v, err := c.Next(); v != nil || err != nil {
-			m.t.Fatalf("partition %d beyond the end: %v %v", id, v, err)
+			m.t.Fatalf("partition %d: Next at the end = %v, %v; want nil, nil", id, v, err)
 		}
 		m.checkRead(p, want, from)
 		m.checkTime(p, want, rng)
 	}
 }
 
-// checkTime looks for times as a scan of all records would.
+// checkTime compares TimeOffset with a linear scan of the model.
 func (m *machine) checkTime(p *Partition, want *modelPart, rng *rand.Rand) {
 	for range 4 {
 		ts := rng.Int63n(times + 20)
@@ -271,12 +271,12 @@ func (m *machine) checkTime(p *Partition, want *modelPart, rng *rand.Rand) {
 			offset, timestamp = want.recs[i].offset, want.times[i]
 		}
 		if at, found, err := p.TimeOffset(ts); at != offset || found != timestamp || err != nil {
-			m.t.Fatalf("time %d: offset %d at %d, %v, want %d at %d", ts, at, found, err, offset, timestamp)
+			m.t.Fatalf("TimeOffset(%d) = %d, %d, %v; want %d, %d", ts, at, found, err, offset, timestamp)
 		}
 	}
 }
 
-// times is how many times batches begin at, in no order.
+// times is the upper bound of the batches' first timestamps, which are unordered.
 const times = 500
 
 func (m *machine) checkRead(p *Partition, want *modelPart, from int64) {
@@ -285,7 +285,7 @@ func (m *machine) checkRead(p *Partition, want *modelPart, from int64) {
 		m.t.Fatal(err)
 	}
 	if (len(raw) == 0) != (from == want.end) {
-		m.t.Fatalf("read at %d of %d: %d bytes", from, want.end, len(raw))
+		m.t.Fatalf("Read(%d) with end offset %d returned %d bytes, want 0 exactly at the end", from, want.end, len(raw))
 	}
 	for len(raw) > 0 {
 		b, rest, err := record.Split(raw)
@@ -293,7 +293,7 @@ func (m *machine) checkRead(p *Partition, want *modelPart, from int64) {
 			m.t.Fatal(err)
 		}
 		if record.BaseOffset(b) > from || record.LastOffset(b) < from {
-			m.t.Fatalf("batch [%d,%d] does not hold %d", record.BaseOffset(b), record.LastOffset(b), from)
+			m.t.Fatalf("Read returned batch [%d,%d], want one that contains offset %d", record.BaseOffset(b), record.LastOffset(b), from)
 		}
 		from, raw = record.LastOffset(b)+1, rest
 	}
@@ -336,7 +336,7 @@ func (m *machine) step(rng *rand.Rand, next *byte) {
 		m.propose(cmdTrim, []byte{ids[rng.Intn(len(ids))]}, []byte{byte(rng.Intn(12))})
 	case kind == 5 && rng.Intn(2) == 0:
 		if m.plan != nil {
-			m.finishSeal() // what it makes may be merged
+			m.finishSeal() // so that its segment can be compacted
 		}
 		if !m.closed {
 			m.propose(cmdMerge, nil, m.neighbours(rng))
@@ -355,8 +355,8 @@ func (m *machine) step(rng *rand.Rand, next *byte) {
 	}
 }
 
-// Any run of commands, with a cache that forgets nearly everything, reads as
-// the model says, before and after restarts.
+// TestModel runs random commands and restarts with a tiny cache, and compares all reads
+// with the model.
 func TestModel(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		rng := rand.New(rand.NewSource(rapid.Int64().Draw(t, "seed")))
@@ -379,8 +379,8 @@ func TestModel(t *testing.T) {
 	})
 }
 
-// A power loss at every single operation on the disk, during segment,
-// checkpoint, cut and sweep, leaves the old state or the new one.
+// TestCrashEverywhere simulates a power loss at each disk operation of a flush,
+// checkpoint and sweep. The recovered log must match the model.
 func TestCrashEverywhere(t *testing.T) {
 	for story := range int64(3) {
 		t.Run(fmt.Sprint("story=", story), func(t *testing.T) { crashEverywhere(t, story) })
@@ -396,7 +396,7 @@ func crashEverywhere(t *testing.T, story int64) {
 		fault := vfstest.NewFault(mem, vfstest.Rule{After: crash, Err: errors.New("power loss"), Short: rng.Intn(600)})
 		m.fs, m.log.fs = fault, fault
 		var next byte
-		script := rand.New(rand.NewSource(story)) // the same every time
+		script := rand.New(rand.NewSource(story)) // the same commands for every crash point
 		for range 120 {
 			if m.closed {
 				break
@@ -405,7 +405,7 @@ func crashEverywhere(t *testing.T, story int64) {
 		}
 		if !m.closed {
 			if crash < 50 {
-				t.Fatalf("the story has only %d disk operations", crash)
+				t.Fatalf("the scenario has only %d disk operations, want at least 50", crash)
 			}
 			t.Logf("%d crashes survived", crash)
 			return
@@ -417,7 +417,7 @@ func crashEverywhere(t *testing.T, story int64) {
 		m.finishSeal()
 		m.check(rng)
 		if m.closed {
-			t.Fatal("cannot seal after the crash")
+			t.Fatal("flush failed after crash recovery")
 		}
 	}
 }
@@ -469,14 +469,14 @@ func TestDeterministic(t *testing.T) {
 		switch data[0] {
 		case cmdSeal:
 			plans = append(plans, l.Capture(index))
-		case cmdMerge: // what it merges may not be installed yet
+		case cmdMerge: // its source segments may not be installed yet
 			plans = append(plans, second.merge(index, data[2:]))
 			merges++
 		default:
 			second.apply(index, data)
 		}
 		if len(plans) == 3 {
-			install() // late, and several at once
+			install() // later than the first replica, and several plans at once
 		}
 	}
 	install()
@@ -485,10 +485,10 @@ func TestDeterministic(t *testing.T) {
 	for _, m := range manifests {
 		found = found || m.Index == want.Index
 		if m.Index == want.Index && fmt.Sprint(m) != fmt.Sprint(want) {
-			t.Fatalf("replicas differ:\n%v\n%v", m, want)
+			t.Fatalf("manifests of the replicas differ:\n%v\n%v", m, want)
 		}
 	}
 	if len(want.Segments) == 0 || merges == 0 || !found {
-		t.Fatal("nothing was compared")
+		t.Fatal("the scenario produced no segments, no compaction or no manifest to compare")
 	}
 }

@@ -11,8 +11,8 @@ import (
 	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
 )
 
-// Readers of all kinds run while the writer publishes, trims, seals, cuts and
-// sweeps. Each must see every record once, in order, with its own value.
+// Readers run while the writer publishes, flushes, truncates the WAL and sweeps.
+// Sequential readers must see every record once, in order.
 func TestConcurrentReaders(t *testing.T) {
 	f := open(t, vfstest.NewMem(), newWAL(), 20_000, &Manifest{})
 	parts := []*Partition{f.create(0), f.create(1)}
@@ -41,11 +41,11 @@ func TestConcurrentReaders(t *testing.T) {
 	}
 	m := f.seal()
 	if err := f.log.Sweep(m); err != nil || len(f.log.Segments()) != 0 {
-		t.Fatalf("%v, %v left", err, f.log.Segments())
+		t.Fatalf("Sweep returned %v and left segments %v, want nil and none", err, f.log.Segments())
 	}
 }
 
-// follow waits and reads with a cursor.
+// follow tails p with a cursor.
 func follow(t *testing.T, p *Partition, total int64) {
 	c, ch := p.Cursor(), make(chan struct{}, 1)
 	for at := int64(0); at < total; {
@@ -60,14 +60,14 @@ func follow(t *testing.T, p *Partition, total int64) {
 			continue
 		}
 		if v.Offset != at || string(v.Value) != fmt.Sprintf("%d/0", at) {
-			t.Errorf("offset %d: %q at %d", at, v.Value, v.Offset)
+			t.Errorf("want record %d, got value %q at offset %d", at, v.Value, v.Offset)
 			return
 		}
 		at++
 	}
 }
 
-// followFetch waits and reads with Read.
+// followFetch tails p with Read.
 func followFetch(t *testing.T, p *Partition, total int64) {
 	ch := make(chan struct{}, 1)
 	var buf []byte
@@ -84,7 +84,7 @@ func followFetch(t *testing.T, p *Partition, total int64) {
 		for rest := buf; len(rest) > 0; {
 			var b []byte
 			if b, rest, err = record.Split(rest); err != nil || record.CheckCRC(b) != nil || record.BaseOffset(b) != at {
-				t.Errorf("at %d: batch of %d, %v", at, record.BaseOffset(b), err)
+				t.Errorf("want a valid batch at offset %d, got base offset %d, error %v", at, record.BaseOffset(b), err)
 				return
 			}
 			at = record.LastOffset(b) + 1
@@ -92,7 +92,7 @@ func followFetch(t *testing.T, p *Partition, total int64) {
 	}
 }
 
-// wander seeks about and trims nothing, until all is there.
+// seekRandomly reads at random offsets until p has total records.
 func wander(t *testing.T, p *Partition, seed, total int64) {
 	rng := rand.New(rand.NewSource(seed))
 	c := p.Cursor()
@@ -105,7 +105,7 @@ func wander(t *testing.T, p *Partition, seed, total int64) {
 			return
 		}
 		if v != nil && (v.Offset != at || string(v.Value) != fmt.Sprintf("%d/0", at)) {
-			t.Errorf("offset %d: %q at %d", at, v.Value, v.Offset)
+			t.Errorf("want record %d, got value %q at offset %d", at, v.Value, v.Offset)
 			return
 		}
 		if _, _, err := p.TimeOffset(0); err != nil {

@@ -9,7 +9,7 @@ import (
 	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
 )
 
-// A full disk fails the write, not the log, and the plan can be written again.
+// A full disk fails Plan.Write, but the log stays usable and the write can be retried.
 func TestFullDisk(t *testing.T) {
 	mem := vfstest.NewMem()
 	fault := vfstest.NewFault(mem)
@@ -25,7 +25,7 @@ func TestFullDisk(t *testing.T) {
 		t.Fatal(err)
 	}
 	if names, _ := mem.List(dir); len(names) != 0 {
-		t.Fatalf("left behind: %v", names)
+		t.Fatalf("files after the failed write = %v, want none", names)
 	}
 	f.publish(batch("b", 3, 0), p)
 	fault.Clear()
@@ -46,7 +46,7 @@ func TestFullDisk(t *testing.T) {
 	}
 }
 
-// Sweep removes a dead segment only when no checkpoint and no peer needs it.
+// Sweep removes a fully trimmed segment only when no checkpoint and no peer needs it.
 func TestSweep(t *testing.T) {
 	f := newFixture(t, 0)
 	p := f.create(1)
@@ -56,7 +56,7 @@ func TestSweep(t *testing.T) {
 	f.publish(batch("b", 3, 0), p)
 	m2 := f.seal()
 	if len(m2.Segments) != 1 {
-		t.Fatalf("the dead segment is named: %v", m2)
+		t.Fatalf("manifest = %v, want it to omit the fully trimmed segment", m2)
 	}
 	files := func() int {
 		names, err := f.fs.List(dir)
@@ -72,23 +72,24 @@ func TestSweep(t *testing.T) {
 	}
 	for i, step := range []func(){func() {}, release, done} {
 		if err := f.log.Sweep(m2); err != nil || files() != 2 {
-			t.Fatalf("step %d: %d files, %v", i, files(), err)
+			t.Fatalf("step %d: Sweep of a segment in use left %d files, want 2; error: %v", i, files(), err)
 		}
 		step()
 	}
 	if err := f.log.Sweep(m1, m2); err != nil || files() != 2 {
-		t.Fatalf("named: %d files, %v", files(), err)
+		t.Fatalf("Sweep with both manifests left %d files, want 2; error: %v", files(), err)
 	}
 	if err := f.log.Sweep(m2); err != nil || files() != 1 {
-		t.Fatalf("at last: %d files, %v", files(), err)
+		t.Fatalf("Sweep with only the newer manifest left %d files, want 1; error: %v", files(), err)
 	}
 	if stats := f.log.Segments(); len(stats) != 1 || stats[0].Runs != 1 {
 		t.Fatal(stats)
 	}
 }
 
-// A merge keeps what lives, once, and the sources go with the next sweep. One
-// that meets damage is given up and nothing has changed.
+// Segment compaction keeps one copy of each retained batch, and the next Sweep removes
+// the source segments. A compaction that finds corruption can be abandoned without
+// changing the log.
 func TestMerge(t *testing.T) {
 	f := newFixture(t, 0)
 	p, q, r := f.create(1), f.create(2), f.create(3)
@@ -136,7 +137,7 @@ func TestMerge(t *testing.T) {
 		t.Fatal(m)
 	}
 	if size := m.Segments[1].Size; size > int64(2*len(shared)+2000) {
-		t.Fatalf("%d bytes: shared batches were stored twice", size)
+		t.Fatalf("compacted segment has %d bytes, want each shared batch stored only once", size)
 	}
 	plan.Release()
 	if err := f.log.Sweep(m); err != nil || len(f.log.Segments()) != 3 {
@@ -164,8 +165,8 @@ func TestMerge(t *testing.T) {
 	}
 }
 
-// A start from the newest checkpoint leaves the older one's segments in place
-// until a sweep that no longer names it.
+// Open keeps the segments of an older checkpoint until Sweep is called without its
+// manifest.
 func TestOpenKeepsOlderCheckpoint(t *testing.T) {
 	f := newFixture(t, 0)
 	p := f.create(1)
@@ -189,13 +190,13 @@ func TestOpenKeepsOlderCheckpoint(t *testing.T) {
 			t.Fatal(err)
 		}
 		if names, _ := f.fs.List(dir); len(names) != c.files {
-			t.Fatalf("%v, want %d files", names, c.files)
+			t.Fatalf("files after Sweep = %v, want %d", names, c.files)
 		}
 	}
 	if err := l.Close(); err != nil {
 		t.Fatal(err)
 	}
-	g := open(t, f.fs, f.wal, 0, m1) // a file that only m2 names is removed
+	g := open(t, f.fs, f.wal, 0, m1) // removes the file that only m2 references
 	if names, _ := f.fs.List(dir); len(names) != 0 || len(g.log.Missing()) != 1 {
 		t.Fatal(names, g.log.Missing())
 	}

@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-// TestCarried: a view that was carried is equal in all that it tells.
+// A View keeps all its fields when it is encoded for another node and decoded.
 func TestCarried(t *testing.T) {
 	for _, r := range []Record{
 		{},
@@ -23,27 +23,27 @@ func TestCarried(t *testing.T) {
 		it.View().Offset = 1<<40 + 7
 		wire := it.View().AppendCarried([]byte("before"))
 		if n := len(wire) - len("before"); n > it.View().CarriedSize() {
-			t.Errorf("%d bytes, more than %d", n, it.View().CarriedSize())
+			t.Errorf("encoded view has %d bytes, want at most %d", n, it.View().CarriedSize())
 		}
 		var got View
 		rest, err := got.ReadCarried(append(wire, "behind"...)[len("before"):])
 		if err != nil || string(rest) != "behind" {
-			t.Fatalf("%q left, %v", rest, err)
+			t.Fatalf("decoding left %q, error %v; want only the trailing bytes", rest, err)
 		}
 		want := *it.View()
 		if !reflect.DeepEqual(got.Record(), want.Record()) || got.Offset != want.Offset || got.Size != want.Size ||
 			got.IsOwn() != want.IsOwn() || got.ProducerID != want.ProducerID || got.HeaderCount() != want.HeaderCount() {
-			t.Errorf("%+v became %+v", want, got)
+			t.Errorf("view %+v was decoded as %+v", want, got)
 		}
 		for n := range min(len(wire)-len("before"), 100) {
 			if _, err := got.ReadCarried(wire[len("before"):][:n]); err == nil {
-				t.Errorf("%d bytes of it are a view", n)
+				t.Errorf("decoding accepted a view truncated to %d bytes", n)
 			}
 		}
 	}
 }
 
-// FuzzCarried: no bytes make it panic, and what is read is written the same.
+// Arbitrary input must not cause a panic, and a decoded View must round-trip.
 func FuzzCarried(f *testing.F) {
 	v := View{Key: []byte("k"), Value: []byte("v"), headerCount: 1, headers: []byte{2, 'a', 1}}
 	f.Add(v.AppendCarried(nil))
@@ -53,7 +53,7 @@ func FuzzCarried(f *testing.F) {
 			return
 		}
 		if _, err := again.ReadCarried(v.AppendCarried(nil)); err != nil || !reflect.DeepEqual(v, again) {
-			t.Errorf("%+v became %+v: %v", v, again, err)
+			t.Errorf("view %+v was decoded as %+v; error: %v", v, again, err)
 		}
 	})
 }

@@ -81,18 +81,19 @@ func TestCodecs(t *testing.T) {
 			for i, got := range walkAll(t, batch) {
 				sameRecord(t, got, sample()[i])
 			}
-			// Cut and damaged input is an error, never a panic.
+			// Truncated input must return an error, not panic.
 			for cut := range len(batch) - HeaderSize {
 				b := seal(bytes.Clone(batch[:HeaderSize+cut]))
 				if err := ValidateRecords(b, nil); err == nil {
-					t.Fatalf("cut at %d accepted", cut)
+					t.Fatalf("ValidateRecords accepted a record section truncated to %d bytes", cut)
 				}
 			}
 		})
 	}
 }
 
-// What is inside is not looked at by Validate, but a count that cannot be is.
+// Validate does not decompress, so it rejects only impossible record counts.
+// ValidateRecords rejects every wrong count.
 func TestCompressedCountLies(t *testing.T) {
 	plain := build(t, sample()...)
 	b := recompress(plain, Lz4, compress(t, Lz4, plain[HeaderSize:]))
@@ -104,10 +105,10 @@ func TestCompressedCountLies(t *testing.T) {
 		binary.BigEndian.PutUint32(b[posLastDelta:], uint32(c.count-1))
 		seal(b)
 		if err := Validate(b); (err == nil) != c.valid || err != nil && !errors.Is(err, ErrInvalid) {
-			t.Errorf("%d records: %v", c.count, err)
+			t.Errorf("count %d: Validate = %v, want ErrInvalid only for an impossible count", c.count, err)
 		}
 		if err := ValidateRecords(b, nil); (err == nil) != c.validWhole || err != nil && !errors.Is(err, ErrInvalid) {
-			t.Errorf("%d records, looking inside: %v", c.count, err)
+			t.Errorf("count %d: ValidateRecords = %v, want ErrInvalid unless the count is 3", c.count, err)
 		}
 	}
 }
@@ -123,14 +124,14 @@ func TestBombs(t *testing.T) {
 			_, err := d.Decompress(c, src)
 			runtime.ReadMemStats(&after)
 			if !errors.Is(err, ErrTooLarge) {
-				t.Fatalf("got %v", err)
+				t.Fatalf("Decompress = %v, want ErrTooLarge", err)
 			}
-			// All buffers of the doubling together, and a decoder's window.
+			// The bound allows for a doubling output buffer and the decoder's window.
 			if got := after.TotalAlloc - before.TotalAlloc; got > 40<<20 {
-				t.Fatalf("allocated %d bytes", got)
+				t.Fatalf("Decompress allocated %d bytes, want at most 40 MiB", got)
 			}
 			if out, err := d.Decompress(c, compress(t, c, zeros[:8<<20])); c != Snappy && (err != nil && !errors.Is(err, ErrTooLarge) || err == nil && len(out) != 8<<20) {
-				t.Fatalf("at the limit: %d bytes, %v", len(out), err)
+				t.Fatalf("Decompress at the limit = %d bytes, %v; want 8 MiB or ErrTooLarge", len(out), err)
 			}
 		})
 	}
@@ -140,14 +141,15 @@ func TestRatio(t *testing.T) {
 	d := &Decompressor{Ratio: 100}
 	src := compress(t, Zstd, make([]byte, 5<<20))
 	if _, err := d.Decompress(Zstd, src); !errors.Is(err, ErrTooLarge) {
-		t.Fatalf("%d bytes to 5 MiB: %v", len(src), err)
+		t.Fatalf("Decompress of %d bytes to 5 MiB = %v, want ErrTooLarge", len(src), err)
 	}
 	if out, err := d.Decompress(Zstd, compress(t, Zstd, make([]byte, 4<<20))); err != nil || len(out) != 4<<20 {
-		t.Fatalf("below the floor: %v", err)
+		t.Fatalf("Decompress did not return 4 MiB, which is exempt from the ratio limit; error: %v", err)
 	}
 }
 
-// A snappy block that states a size it cannot have allocates nothing.
+// A snappy block that declares an impossible size is rejected before the output is
+// allocated.
 func TestSnappyLies(t *testing.T) {
 	lie := binary.AppendUvarint(nil, 60<<20)
 	lie = append(lie, 0, 'x')
@@ -161,6 +163,6 @@ func TestSnappyLies(t *testing.T) {
 		}
 	}).AllocedBytesPerOp()
 	if allocs > 4096 {
-		t.Fatalf("%d bytes allocated", allocs)
+		t.Fatalf("Decompress allocated %d bytes, want at most 4096", allocs)
 	}
 }

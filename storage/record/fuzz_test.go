@@ -2,8 +2,8 @@ package record
 
 import "testing"
 
-// FuzzBatch feeds hostile bytes to everything that parses: no panic, and what
-// passes ValidateRecords can be walked whole, headers included.
+// FuzzBatch checks that no parser panics, and that all records and headers of a batch
+// that passes ValidateRecords can be read.
 func FuzzBatch(f *testing.F) {
 	plain := build(f, sample()...)
 	f.Add(plain)
@@ -14,7 +14,7 @@ func FuzzBatch(f *testing.F) {
 	f.Add([]byte{})
 	d := &Decompressor{MaxBytes: 1 << 20}
 	f.Fuzz(func(t *testing.T, b []byte) {
-		if len(b) >= HeaderSize { // reach the parsers behind the CRC
+		if len(b) >= HeaderSize { // let the input pass the magic and CRC checks
 			b[posMagic] = Magic
 			seal(b)
 		}
@@ -39,7 +39,7 @@ func FuzzBatch(f *testing.F) {
 			_ = v.Record()
 		}
 		if valid && (it.Err() != nil || n != int(Count(b))) {
-			t.Fatalf("%d of %d records: %v", n, Count(b), it.Err())
+			t.Fatalf("read %d records, want %d; error: %v", n, Count(b), it.Err())
 		}
 		_ = it.Reset(b, d)
 		it.SkipTo(BaseOffset(b) + 1)

@@ -18,13 +18,13 @@ func build(t testing.TB, recs ...Record) []byte {
 	var b Builder
 	for i := range recs {
 		if got := b.Append(&recs[i]); int(got) != i {
-			t.Fatalf("delta %d for record %d", got, i)
+			t.Fatalf("Append returned offset delta %d, want %d", got, i)
 		}
 	}
 	return b.Finish(nil)
 }
 
-// seal repairs length and CRC after a test changed a batch.
+// fixHeader recomputes the length and CRC of a modified batch.
 func seal(batch []byte) []byte {
 	binary.BigEndian.PutUint32(batch[posLength:], uint32(len(batch)-lengthOverhead))
 	binary.BigEndian.PutUint32(batch[posCRC:], crc32.Checksum(batch[posAttributes:], castagnoli))
@@ -69,12 +69,12 @@ func walkAll(t rapid.TB, batch []byte) []Record {
 	return out
 }
 
-// The bytes of one record, worked out by hand from the protocol guide.
+// The expected bytes are derived from the Kafka protocol guide.
 func TestKnownBytes(t *testing.T) {
 	batch := build(t, Record{Key: []byte("k"), Value: nil, Timestamp: 0x0102, Headers: []Header{{"h", []byte("v")}}})
 	want := []byte{
 		0, 0, 0, 0, 0, 0, 0, 0, // base offset
-		0, 0, 0, 0x3d, // length: 49 after it, 12 of record
+		0, 0, 0, 0x3d, // length: 49 header bytes and 12 record bytes
 		0, 0, 0, 0, // leader epoch
 		2,          // magic
 		0, 0, 0, 0, // CRC, below
@@ -105,14 +105,14 @@ func TestRoundTrip(t *testing.T) {
 	}
 	if Count(batch) != 3 || LastOffsetDelta(batch) != 2 || FirstTimestamp(batch) != recs[0].Timestamp ||
 		MaxTimestamp(batch) != recs[1].Timestamp || ProducerID(batch) != -1 || BaseSequence(batch) != -1 || ProducerEpoch(batch) != -1 {
-		t.Fatalf("header: %x", batch[:HeaderSize])
+		t.Fatalf("batch header %x does not match the appended records", batch[:HeaderSize])
 	}
 	for i, got := range walkAll(t, batch) {
 		sameRecord(t, got, recs[i])
 	}
 	Stamp(batch, 1000, 7)
 	if err := CheckCRC(batch); err != nil {
-		t.Fatalf("stamping broke the CRC: %v", err)
+		t.Fatalf("CheckCRC after Stamp: %v", err)
 	}
 	var it Iter
 	if err := it.Reset(batch, nil); err != nil {
@@ -120,15 +120,15 @@ func TestRoundTrip(t *testing.T) {
 	}
 	it.SkipTo(1001)
 	if !it.Next() || it.View().Offset != 1001 || LeaderEpoch(batch) != 7 {
-		t.Fatalf("offset %d, epoch %d", it.View().Offset, LeaderEpoch(batch))
+		t.Fatalf("offset, leader epoch = %d, %d; want 1001, 7", it.View().Offset, LeaderEpoch(batch))
 	}
 	it.SkipTo(5000)
 	if it.Next() || it.Err() != nil {
-		t.Fatalf("past the end: %v", it.Err())
+		t.Fatalf("Next past the end returned a record or an error: %v", it.Err())
 	}
 }
 
-// Our batches are read by franz-go's decoder, and its encoding by ours.
+// franz-go's decoder reads the batches that Builder produces.
 func TestAgainstKmsg(t *testing.T) {
 	recs := sample()
 	batch := build(t, recs...)
@@ -137,7 +137,7 @@ func TestAgainstKmsg(t *testing.T) {
 		t.Fatal(err)
 	}
 	if rb.NumRecords != 3 || rb.Magic != 2 || int(rb.Length) != len(batch)-12 {
-		t.Fatalf("%+v", rb)
+		t.Fatalf("kmsg decoded %+v, want 3 records, magic 2 and the batch's length", rb)
 	}
 	r := kbin.Reader{Src: rb.Records}
 	for i := range recs {
@@ -152,11 +152,11 @@ func TestAgainstKmsg(t *testing.T) {
 		}
 		sameRecord(t, got, recs[i])
 		if int(kr.OffsetDelta) != i {
-			t.Fatalf("offset delta %d", kr.OffsetDelta)
+			t.Fatalf("offset delta = %d, want the record's position", kr.OffsetDelta)
 		}
 	}
 	if len(r.Src) != 0 {
-		t.Fatalf("%d bytes left", len(r.Src))
+		t.Fatalf("%d bytes follow the last record, want 0", len(r.Src))
 	}
 }
 
@@ -175,10 +175,10 @@ func TestValidate(t *testing.T) {
 		change func([]byte) []byte
 		want   error
 	}{
-		{"as built", func(b []byte) []byte { return b }, nil},
+		{"unmodified", func(b []byte) []byte { return b }, nil},
 		{"empty", func(b []byte) []byte { return nil }, ErrCorrupt},
-		{"cut header", func(b []byte) []byte { return b[:40] }, ErrCorrupt},
-		{"cut body", func(b []byte) []byte { return b[:len(b)-1] }, ErrCorrupt},
+		{"truncated header", func(b []byte) []byte { return b[:40] }, ErrCorrupt},
+		{"truncated body", func(b []byte) []byte { return b[:len(b)-1] }, ErrCorrupt},
 		{"bit flip", func(b []byte) []byte { b[len(b)-1] ^= 1; return b }, ErrCorrupt},
 		{"crc flip", func(b []byte) []byte { b[posCRC] ^= 1; return b }, ErrCorrupt},
 		{"magic 1", func(b []byte) []byte { b[posMagic] = 1; return b }, ErrMagic},
@@ -192,13 +192,13 @@ func TestValidate(t *testing.T) {
 		{"count -1", put32(posCount, -1), ErrInvalid},
 		{"count too high", put32(posCount, 4), ErrInvalid},
 		{"last delta", put32(posLastDelta, 5), ErrInvalid},
-		{"both lie high", func(b []byte) []byte { put32(posCount, 4)(b); return put32(posLastDelta, 3)(b) }, ErrInvalid},
-		{"both lie low", func(b []byte) []byte { put32(posCount, 2)(b); return put32(posLastDelta, 1)(b) }, ErrInvalid},
+		{"count and last delta too high", func(b []byte) []byte { put32(posCount, 4)(b); return put32(posLastDelta, 3)(b) }, ErrInvalid},
+		{"count and last delta too low", func(b []byte) []byte { put32(posCount, 2)(b); return put32(posLastDelta, 1)(b) }, ErrInvalid},
 		{"huge count", func(b []byte) []byte { put32(posCount, 1<<30)(b); return put32(posLastDelta, 1<<30-1)(b) }, ErrInvalid},
 		{"control", attr(AttrControl), ErrInvalid},
 		{"log append time", attr(AttrLogAppendTime), ErrInvalid},
-		{"the broker's own mark", attr(AttrOwn), ErrInvalid},
-		{"the broker's mark of expiring records", attr(AttrExpiring), ErrInvalid},
+		{"internal attribute AttrOwn", attr(AttrOwn), ErrInvalid},
+		{"internal attribute AttrExpiring", attr(AttrExpiring), ErrInvalid},
 		{"codec 7", attr(7), ErrInvalid},
 		{"transactional without id", attr(AttrTransactional), ErrInvalid},
 		{"id without sequence", func(b []byte) []byte { clear(b[posProducerID : posProducerID+8]); return seal(b) }, ErrInvalid},
@@ -213,23 +213,24 @@ func TestValidate(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			b := c.change(build(t, sample()...))
 			if err := Validate(b); !is(err, c.want) {
-				t.Fatalf("got %v, want %v", err, c.want)
+				t.Fatalf("Validate = %v, want %v", err, c.want)
 			}
 			if err := ValidateRecords(b, nil); !is(err, c.want) {
-				t.Fatalf("records: got %v, want %v", err, c.want)
+				t.Fatalf("ValidateRecords = %v, want %v", err, c.want)
 			}
 		})
 	}
 }
 
-// TestHeaderLimit: a compressed batch holds more headers than anybody wants to read.
+// Validate limits the headers per record, because a small compressed batch could
+// otherwise hold a huge number of them.
 func TestHeaderLimit(t *testing.T) {
 	for n, want := range map[int]error{MaxHeaders: nil, MaxHeaders + 1: ErrInvalid} {
 		var b Builder
 		b.Reset()
 		b.Append(&Record{Headers: make([]Header, n)})
 		if err := Validate(b.Finish(nil)); !errors.Is(err, want) {
-			t.Errorf("%d headers: %v, want %v", n, err, want)
+			t.Errorf("Validate with %d headers = %v, want %v", n, err, want)
 		}
 	}
 }
@@ -241,7 +242,7 @@ func TestBuilderProducerAndAttributes(t *testing.T) {
 	b.Append(&Record{Value: []byte("x")})
 	batch := b.Bytes()
 	if ProducerID(batch) != 77 || ProducerEpoch(batch) != 3 || BaseSequence(batch) != 40 || Attributes(batch) != AttrTransactional {
-		t.Fatalf("%x", batch)
+		t.Fatalf("batch = %x, want producer 77, epoch 3, sequence 40 and only AttrTransactional", batch)
 	}
 	if err := Validate(batch); err != nil {
 		t.Fatal(err)
@@ -252,11 +253,11 @@ func TestBuilderProducerAndAttributes(t *testing.T) {
 	}
 	b.Append(&Record{})
 	if ProducerID(b.Bytes()) != -1 {
-		t.Fatal("producer survives Reset")
+		t.Fatal("Reset did not clear the producer ID")
 	}
 }
 
-// Compaction keeps offsets: records move with their deltas, the end stays.
+// A compacted batch keeps the offsets of its remaining records and its last offset.
 func TestAppendViewKeepsOffsets(t *testing.T) {
 	src := build(t, sample()...)
 	Stamp(src, 10, 0)
@@ -274,7 +275,7 @@ func TestAppendViewKeepsOffsets(t *testing.T) {
 	out := b.Finish(nil)
 	Stamp(out, 10, 0)
 	if Count(out) != 1 || LastOffset(out) != 12 {
-		t.Fatalf("count %d last %d", Count(out), LastOffset(out))
+		t.Fatalf("Count, LastOffset = %d, %d; want 1, 12", Count(out), LastOffset(out))
 	}
 	got := walkAll(t, out)
 	sameRecord(t, got[0], sample()[1])
@@ -287,16 +288,16 @@ func TestViewHeaders(t *testing.T) {
 	}
 	v := it.View()
 	if val, ok := v.Header("a"); !ok || string(val) != "1" {
-		t.Fatalf("a: %q %v", val, ok)
+		t.Fatalf("Header(a) = %q, %v; want 1, true", val, ok)
 	}
 	if val, ok := v.Header("b"); !ok || val != nil {
-		t.Fatalf("b: %q %v", val, ok)
+		t.Fatalf("Header(b) = %q, %v; want nil, true", val, ok)
 	}
 	if val, ok := v.Header(""); !ok || val == nil || len(val) != 0 {
-		t.Fatalf("empty: %q %v", val, ok)
+		t.Fatalf("Header with an empty key = %q, %v; want an empty non-nil value, true", val, ok)
 	}
 	if _, ok := v.Header("c"); ok || v.HeaderCount() != 3 {
-		t.Fatal("c found")
+		t.Fatal("Header found the absent key c, or HeaderCount is not 3")
 	}
 }
 
@@ -322,7 +323,7 @@ func TestProperty(t *testing.T) {
 			before := b.Size()
 			b.Append(&recs[i])
 			if grew := b.Size() - before; grew > EncodedSize(&recs[i]) {
-				t.Fatalf("EncodedSize %d, grew %d", EncodedSize(&recs[i]), grew)
+				t.Fatalf("EncodedSize = %d, but Append added %d bytes", EncodedSize(&recs[i]), grew)
 			}
 		}
 		batch := b.Bytes()
@@ -341,13 +342,13 @@ func TestVarint(t *testing.T) {
 		var b [10]byte
 		n := putVarint(b[:], v)
 		if n != varintLen(v) {
-			t.Errorf("%d: wrote %d, length %d", v, n, varintLen(v))
+			t.Errorf("putVarint(%d) wrote %d bytes, want %d", v, n, varintLen(v))
 		}
 		if got, pos := varint(b[:n], 0); got != v || pos != n {
-			t.Errorf("%d: got %d at %d", v, got, pos)
+			t.Errorf("varint %d was decoded as %d from %d bytes", v, got, pos)
 		}
 		if _, pos := varint(b[:n-1], 0); pos != -1 {
-			t.Errorf("%d: cut varint accepted", v)
+			t.Errorf("truncated encoding of %d was accepted", v)
 		}
 	}
 	if _, pos := varint(bytes.Repeat([]byte{0xff}, 11), 0); pos != -1 {

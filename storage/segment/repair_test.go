@@ -8,8 +8,8 @@ import (
 	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
 )
 
-// TestRepair: any damage to the header or the footer is undone, byte for byte;
-// any other is left alone.
+// Repair restores a corrupt header or footer exactly. It leaves a file with any other
+// corruption unchanged.
 func TestRepair(t *testing.T) {
 	fs := vfstest.NewMem()
 	size, sum := build(t, fs)
@@ -28,10 +28,10 @@ func TestRepair(t *testing.T) {
 		err := Repair(fs, name, 77, size, sum)
 		if ends := pos < HeaderSize || pos >= size-FooterSize; ends {
 			if got := raw(t, fs); err != nil || !bytes.Equal(got, whole) {
-				t.Errorf("at %d: not repaired: %v", pos, err)
+				t.Errorf("byte %d corrupt: Repair did not restore the file; error: %v", pos, err)
 			}
 		} else if got := raw(t, fs); !errors.Is(err, ErrDamaged) || !bytes.Equal(got, damaged) {
-			t.Errorf("at %d: %v", pos, err)
+			t.Errorf("byte %d corrupt: Repair = %v, want a corruption error and the file unchanged", pos, err)
 		}
 	}
 	if _, err := file.WriteAt(whole, 0); err != nil {
@@ -39,7 +39,7 @@ func TestRepair(t *testing.T) {
 	}
 	for _, err := range []error{Repair(fs, name, 78, size, sum), Repair(fs, name, 77, size+1, sum), Repair(fs, name, 77, size, sum+1)} {
 		if !errors.Is(err, ErrDamaged) || !bytes.Equal(raw(t, fs), whole) {
-			t.Errorf("another segment: %v", err)
+			t.Errorf("Repair with a wrong ID, size or checksum = %v, want a corruption error and the file unchanged", err)
 		}
 	}
 }

@@ -107,14 +107,14 @@ func TestRoundTrip(t *testing.T) {
 		t.Fatal(err)
 	}
 	if f.ID() != 77 || f.Size() != size || f.Checksum() != sum || f.Verify() != nil {
-		t.Fatalf("%d %d %x %v", f.ID(), f.Size(), f.Checksum(), f.Verify())
+		t.Fatalf("ID, Size, Checksum, Verify = %d, %d, %x, %v; want the writer's values and no error", f.ID(), f.Size(), f.Checksum(), f.Verify())
 	}
 	runs := f.TakeRuns()
 	if r := runs[0]; r.Base != 0 || r.End != 2992 || r.MaxTime != 299 || r.Entries != 300 {
-		t.Fatalf("%+v", r)
+		t.Fatalf("first run = %+v, want offsets [0, 2992), MaxTime 299 and 300 entries", r)
 	}
 	if len(runs) != 2 || runs[0].Partition != 3 || runs[1].Partition != 9 || f.TakeRuns() != nil || f.Pages(&runs[0]) != 3 {
-		t.Fatalf("%+v", runs)
+		t.Fatalf("TakeRuns = %+v, want partitions 3 (3 index pages) and 9, returned only once", runs)
 	}
 	for _, r := range runs {
 		n := 0
@@ -141,11 +141,11 @@ func TestRoundTrip(t *testing.T) {
 	}
 	again := vfstest.NewMem()
 	if size2, sum2 := build(t, again); size2 != size || sum2 != sum || !bytes.Equal(raw(t, fs), raw(t, again)) {
-		t.Fatal("the same calls wrote another file")
+		t.Fatal("writing the same input twice produced different files")
 	}
 	sent, err := io.ReadAll(f.Reader())
 	if err != nil || !bytes.Equal(sent, raw(t, fs)) {
-		t.Fatal("Reader differs", err)
+		t.Fatal("Reader did not return the file's contents; error:", err)
 	}
 }
 
@@ -159,15 +159,15 @@ func TestWrongVersion(t *testing.T) {
 	}
 }
 
-// Any cut, and any flipped bit outside of batches and index pages, is found
-// on opening; any flipped bit at all by Verify.
+// Open detects truncation, and bit flips outside the batches and index pages. Verify
+// detects all other bit flips.
 func TestDamageIsFound(t *testing.T) {
 	fs := vfstest.NewMem()
 	build(t, fs)
 	whole := raw(t, fs)
 	for cut := 0; cut < len(whole); cut += 1 + cut%97 + cut/50 {
 		if _, err := Open(with(t, whole[:cut]), name); !errors.Is(err, ErrDamaged) {
-			t.Fatalf("cut at %d: %v", cut, err)
+			t.Fatalf("Open of a file truncated at %d = %v, want a corruption error", cut, err)
 		}
 	}
 	f, err := Open(fs, name)
@@ -184,7 +184,7 @@ func TestDamageIsFound(t *testing.T) {
 		g, err := Open(with(t, b), name)
 		if table {
 			if !errors.Is(err, ErrDamaged) && !errors.Is(err, ErrVersion) {
-				t.Fatalf("flip at %d: %v", pos, err)
+				t.Fatalf("byte %d corrupt: Open = %v, want a corruption or version error", pos, err)
 			}
 			continue
 		}
@@ -192,12 +192,12 @@ func TestDamageIsFound(t *testing.T) {
 			t.Fatal(err)
 		}
 		if err := g.Verify(); !errors.Is(err, ErrDamaged) {
-			t.Fatalf("flip at %d: %v", pos, err)
+			t.Fatalf("byte %d corrupt: Verify = %v, want a corruption error", pos, err)
 		}
 	}
 }
 
-// A damaged batch among several: those before it are returned.
+// Batches returns the batches that precede a corrupt one.
 func TestBatchesUpToDamage(t *testing.T) {
 	fs := vfstest.NewMem()
 	build(t, fs)
@@ -230,12 +230,11 @@ func TestBatchesUpToDamage(t *testing.T) {
 		t.Fatal(err)
 	}
 	if int64(len(out)) != entries[3].Pos-entries[0].Pos {
-		t.Fatalf("%d bytes", len(out))
+		t.Fatalf("Batches returned %d bytes, want the first three batches", len(out))
 	}
 }
 
-// FuzzOpen reads a file of hostile bytes with good CRCs: errors, no panic and
-// no allocation beyond the size of the file.
+// FuzzOpen checks that reading an arbitrary file with valid CRCs does not panic.
 func FuzzOpen(f *testing.F) {
 	fs := vfstest.NewMem()
 	build(f, fs)

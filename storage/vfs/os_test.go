@@ -12,7 +12,7 @@ func TestErrorKinds(t *testing.T) {
 		syscall.ENOSPC: ErrNoSpace, syscall.EDQUOT: ErrNoSpace, syscall.EMFILE: ErrNoFiles, syscall.ENFILE: ErrNoFiles,
 	} {
 		if got := osError(&fs.PathError{Op: "open", Path: "f", Err: err}); !errors.Is(got, want) || !errors.Is(got, err) {
-			t.Errorf("%v: %v", err, got)
+			t.Errorf("osError(%v) = %v, want it to match both the vfs error and the errno", err, got)
 		}
 	}
 }

@@ -14,9 +14,9 @@ import (
 	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
 )
 
-var errCrash = errors.New("power is off")
+var errCrash = errors.New("simulated power loss")
 
-// model is what the log has promised about one group.
+// model is the state of one group that the WAL has acknowledged as durable.
 type model struct {
 	first, next uint64
 	logs        map[uint64]*raft.Log
@@ -45,7 +45,7 @@ func (m *model) append(l *raft.Log) {
 	m.next++
 }
 
-// diff compares a recovered group with one state that is allowed.
+// diff returns an error if the recovered group g differs from m.
 func (m *model) diff(g *Group) error {
 	first, _ := g.FirstIndex()
 	last, _ := g.LastIndex()
@@ -54,7 +54,7 @@ func (m *model) diff(g *Group) error {
 		wantFirst, wantLast = 0, 0
 	}
 	if first != wantFirst || last != wantLast {
-		return fmt.Errorf("group %d holds %d..%d, not %d..%d", g.id, first, last, wantFirst, wantLast)
+		return fmt.Errorf("group %d holds entries %d..%d, want %d..%d", g.id, first, last, wantFirst, wantLast)
 	}
 	for i := m.first; i < m.next; i++ {
 		var l raft.Log
@@ -64,16 +64,16 @@ func (m *model) diff(g *Group) error {
 		w := m.logs[i]
 		if l.Index != i || l.Term != w.Term || l.Type != w.Type || !bytes.Equal(l.Data, w.Data) ||
 			!bytes.Equal(l.Extensions, w.Extensions) || !l.AppendedAt.Equal(w.AppendedAt) {
-			return fmt.Errorf("group %d entry %d differs", g.id, i)
+			return fmt.Errorf("group %d entry %d differs from the one written", g.id, i)
 		}
 	}
 	for k, v := range m.kv {
 		if got, err := g.Get([]byte(k)); err != nil || string(got) != v {
-			return fmt.Errorf("group %d key %s: %q %v, not %q", g.id, k, got, err, v)
+			return fmt.Errorf("group %d: Get(%s) = %q, %v; want %q", g.id, k, got, err, v)
 		}
 	}
 	if len(g.kv) != len(m.kv) {
-		return fmt.Errorf("group %d has %d keys, not %d", g.id, len(g.kv), len(m.kv))
+		return fmt.Errorf("group %d has %d keys, want %d", g.id, len(g.kv), len(m.kv))
 	}
 	return nil
 }
@@ -83,8 +83,8 @@ type history struct {
 	rng    *rand.Rand
 	wal    *WAL
 	models map[uint32]*model
-	// allowed are the states in which an interrupted operation may have left
-	// its group, besides the one before it.
+	// group is the target of the current operation. If a crash interrupts it, the group
+	// must recover to its previous state or to one in allowed.
 	group   uint32
 	allowed []*model
 	left    *vfstest.MemFS // the disk after the power has failed
@@ -110,7 +110,7 @@ func (h *history) logs(from uint64, n int) []*raft.Log {
 	return logs
 }
 
-// step does one operation; an error is a crash.
+// step runs one random operation, which may fail only because of the simulated crash.
 func (h *history) step() error {
 	id := uint32(1 + h.rng.Intn(historyGroups))
 	if h.rng.Intn(3) > 0 {
@@ -140,7 +140,7 @@ func (h *history) step() error {
 	case k < 16 && m.first < m.next:
 		from := m.first + uint64(h.rng.Int63n(int64(m.next-m.first)))
 		if from == m.first {
-			after.first = m.next // everything goes
+			after.first = m.next // the whole log is deleted
 		} else {
 			after.next = from
 		}
@@ -167,7 +167,7 @@ func (h *history) step() error {
 	return err
 }
 
-// check compares what was recovered, and makes it the state from now on.
+// check verifies the recovered state and adopts it as the new model.
 func (h *history) check() error {
 	for id := uint32(1); id <= historyGroups; id++ {
 		g := h.wal.Group(id)
@@ -185,8 +185,8 @@ func (h *history) check() error {
 	return nil
 }
 
-// life runs a log on disk until a random disk operation at which the power
-// fails, and returns what is left of the disk.
+// runUntilCrash uses the WAL until the power fails at a random disk operation, and
+// returns the disk as it is after the crash.
 func (h *history) life(disk *vfstest.MemFS, keepAll bool) (*vfstest.MemFS, error) {
 	h.left = nil
 	countdown := 1 + h.rng.Intn(120)
@@ -210,7 +210,7 @@ func (h *history) life(disk *vfstest.MemFS, keepAll bool) (*vfstest.MemFS, error
 	}
 	h.wal = w
 	err = h.check()
-	if h.left != nil { // it failed during the check
+	if h.left != nil { // the power failed during the check
 		_ = w.Close()
 		return h.left, nil
 	}
@@ -227,7 +227,7 @@ func (h *history) life(disk *vfstest.MemFS, keepAll bool) (*vfstest.MemFS, error
 	return h.left, nil
 }
 
-// crashHistory is a sequence of lives of one disk.
+// crashHistory runs several cycles of crash and recovery on one disk.
 func crashHistory(seed int64) error {
 	h := &history{rng: rand.New(rand.NewSource(seed)), models: map[uint32]*model{}}
 	for id := uint32(1); id <= historyGroups; id++ {
@@ -237,7 +237,7 @@ func crashHistory(seed int64) error {
 	for life := range 6 {
 		left, err := h.life(disk, life%3 == 2)
 		if err != nil {
-			return fmt.Errorf("life %d: %w\n%s", life, err, disk)
+			return fmt.Errorf("crash cycle %d: %w\n%s", life, err, disk)
 		}
 		disk = left
 	}
@@ -249,9 +249,8 @@ func crashHistory(seed int64) error {
 	return errors.Join(h.check(), w.Close())
 }
 
-// TestCrash crashes hundreds of logs at random disk operations. What an append
-// has returned is there afterwards, nothing is invented, and the log goes on
-// from its last valid entry.
+// TestCrash simulates power losses at random disk operations. The recovered log must
+// hold every acknowledged entry and no unwritten one, and accept further appends.
 func TestCrash(t *testing.T) {
 	n := int64(600)
 	if testing.Short() {

@@ -14,7 +14,7 @@ func TestFailureIsFinal(t *testing.T) {
 	for _, rule := range []vfstest.Rule{
 		{Op: vfstest.OpSync, Times: 1, Err: io.ErrUnexpectedEOF},
 		{Op: vfstest.OpWrite, Times: 1, Err: io.ErrUnexpectedEOF, Short: 100},
-		{Op: vfstest.OpSync, Times: 1, Err: errors.Join(vfs.ErrNoSpace, io.ErrUnexpectedEOF)}, // not the harmless kind
+		{Op: vfstest.OpSync, Times: 1, Err: errors.Join(vfs.ErrNoSpace, io.ErrUnexpectedEOF)}, // ErrNoSpace from a sync is fatal too
 	} {
 		disk := vfstest.NewMem()
 		fault := vfstest.NewFault(disk)
@@ -24,26 +24,26 @@ func TestFailureIsFinal(t *testing.T) {
 		must(t, g.StoreLogs(entries(1, 3, 100)))
 		fault.Add(rule)
 		if err := g.StoreLogs(entries(4, 5, 100)); !errors.Is(err, ErrFailed) || !errors.Is(err, io.ErrUnexpectedEOF) {
-			t.Errorf("append: %v", err)
+			t.Errorf("StoreLogs = %v, want ErrFailed wrapping the I/O error", err)
 		}
 		if err := g.StoreLogs(entries(4, 4, 100)); !errors.Is(err, ErrFailed) {
-			t.Errorf("next append: %v", err)
+			t.Errorf("StoreLogs after the failure = %v, want ErrFailed", err)
 		}
 		if err := g.Set([]byte("k"), nil); !errors.Is(err, ErrFailed) {
-			t.Errorf("set: %v", err)
+			t.Errorf("Set after the failure = %v, want ErrFailed", err)
 		}
 		if !errors.Is(told, ErrFailed) || !errors.Is(w.Err(), ErrFailed) {
-			t.Errorf("told %v, Err %v", told, w.Err())
+			t.Errorf("OnFailure received %v and Err = %v, want ErrFailed for both", told, w.Err())
 		}
 		if got := bounds(g); got != [2]uint64{1, 3} {
-			t.Errorf("holds %v", got)
+			t.Errorf("index range = %v, want [1 3]", got)
 		}
 		_ = w.Close()
 	}
 }
 
-// TestFullDisk: entries are refused before anything is written; votes and cuts
-// still get through; and with space again everything goes on.
+// On a full disk, appends fail before writing anything, while votes and prefix
+// truncation still succeed. Appends resume when space is available.
 func TestFullDisk(t *testing.T) {
 	disk := vfstest.NewMem()
 	w := openTest(t, disk, Options{FileSize: 16 << 10})
@@ -57,23 +57,22 @@ func TestFullDisk(t *testing.T) {
 	}
 	next--
 	if !errors.Is(err, vfs.ErrNoSpace) || errors.Is(err, ErrFailed) || w.Err() != nil {
-		t.Fatalf("full: %v", err)
+		t.Fatalf("StoreLogs on a full disk = %v, want a non-fatal ErrNoSpace", err)
 	}
 	must(t, g.SetUint64([]byte("CurrentTerm"), 7))
 	must(t, g.DeleteRange(1, next-2))
 	if err := g.StoreLogs(entries(next, next, 1000)); !errors.Is(err, vfs.ErrNoSpace) {
-		t.Errorf("still full: %v", err)
+		t.Errorf("second StoreLogs on a full disk = %v, want ErrNoSpace", err)
 	}
 	disk.SetFree(1 << 20)
 	must(t, g.StoreLogs(entries(next, next+20, 1000)))
 	must(t, g.DeleteRange(1, next+19))
 	if n := w.Stats().Files; n > 2 {
-		t.Errorf("%d files remain", n)
+		t.Errorf("%d files remain, want at most 2", n)
 	}
 }
 
-// TestNoFileDescriptor: a lack of file descriptors refuses entries as a full disk
-// does, and when there are some again everything goes on.
+// Running out of file descriptors fails appends only temporarily, like a full disk.
 func TestNoFileDescriptor(t *testing.T) {
 	disk := vfstest.NewMem()
 	fault := vfstest.NewFault(disk)
@@ -91,7 +90,7 @@ func TestNoFileDescriptor(t *testing.T) {
 		}
 		next--
 		if !errors.Is(err, vfs.ErrNoFiles) || errors.Is(err, ErrFailed) || w.Err() != nil {
-			t.Fatalf("no file: %v, %v", err, w.Err())
+			t.Fatalf("StoreLogs = %v and Err = %v, want a non-fatal ErrNoFiles and nil", err, w.Err())
 		}
 		must(t, g.SetUint64([]byte("CurrentTerm"), 7))
 		fault.Clear()
@@ -101,25 +100,24 @@ func TestNoFileDescriptor(t *testing.T) {
 	must(t, w.Close())
 	w = openTest(t, disk, Options{FileSize: 16 << 10})
 	if got := bounds(w.Group(1)); got != want {
-		t.Errorf("holds %v, not %v", got, want)
+		t.Errorf("index range after reopening = %v, want %v", got, want)
 	}
 	must(t, w.Close())
 }
 
-// TestMissingLog: where a log must be, none is made; not at the second try either.
+// With MustExist, Open fails on a missing log and does not create one.
 func TestMissingLog(t *testing.T) {
 	disk := vfstest.NewMem()
 	for range 2 {
 		if _, err := Open(disk, "wal", Options{MustExist: true}); !errors.Is(err, ErrMissing) {
-			t.Fatalf("opened: %v", err)
+			t.Fatalf("Open = %v, want ErrMissing", err)
 		}
 	}
 	must(t, openTest(t, disk, Options{}).Close())
 	must(t, openTest(t, disk, Options{MustExist: true}).Close())
 }
 
-// TestIdleGroup: a few entries of an idle group do not keep the files of a busy
-// one.
+// A few entries of an idle group do not prevent the deletion of old files.
 func TestIdleGroup(t *testing.T) {
 	disk := vfstest.NewMem()
 	w := openTest(t, disk, Options{FileSize: 16 << 10, TailCacheBytes: 1})
@@ -134,22 +132,22 @@ func TestIdleGroup(t *testing.T) {
 		if i%50 == 0 {
 			must(t, busy.DeleteRange(1, i-10))
 			if n := w.Stats().Files; n > pinnedFiles+1 {
-				t.Fatalf("%d files at %d", n, i)
+				t.Fatalf("%d files at index %d, want at most pinnedFiles+1", n, i)
 			}
 		}
 	}
 	for range 2 {
 		if got := bounds(idle); got != [2]uint64{1, 5} {
-			t.Fatalf("idle group holds %v", got)
+			t.Fatalf("index range of the idle group = %v, want [1 5]", got)
 		}
 		for i := uint64(1); i <= 5; i++ {
 			data, err := idle.Data(i)
 			if err != nil || !bytes.Equal(data, entries(i, i, 50)[0].Data) {
-				t.Errorf("entry %d: %v", i, err)
+				t.Errorf("entry %d differs from the one written; error: %v", i, err)
 			}
 		}
 		if v, err := idle.Get([]byte("vote")); err != nil || string(v) != "x" {
-			t.Errorf("vote %q %v", v, err)
+			t.Errorf("Get(vote) = %q, %v; want x", v, err)
 		}
 		must(t, w.Close())
 		w = openTest(t, disk, Options{FileSize: 16 << 10})
@@ -159,14 +157,13 @@ func TestIdleGroup(t *testing.T) {
 	must(t, w.Close())
 	w = openTest(t, disk, Options{})
 	if got := bounds(w.Group(1)); got != [2]uint64{} {
-		t.Errorf("dropped group holds %v", got)
+		t.Errorf("index range of the dropped group = %v, want empty", got)
 	}
 	must(t, w.Close())
 }
 
-// TestPageCache: after a crash of the process alone, unsynced frames are read
-// back from the page cache. Whoever relies on them may do so: they are durable
-// when Open returns.
+// After a process crash, recovery can read unsynced frames from the page cache. Open
+// must make them durable before it returns.
 func TestPageCache(t *testing.T) {
 	disk := vfstest.NewMem()
 	fault := vfstest.NewFault(disk)
@@ -179,16 +176,16 @@ func TestPageCache(t *testing.T) {
 	_ = w.Close()
 	w = openTest(t, disk, Options{})
 	if got := bounds(w.Group(1)); got != [2]uint64{1, 5} {
-		t.Fatalf("read back %v", got)
+		t.Fatalf("index range after a process crash = %v, want [1 5]", got)
 	}
 	w = openTest(t, disk.CrashClone(nil), Options{})
 	if got := bounds(w.Group(1)); got != [2]uint64{1, 5} {
-		t.Errorf("after a power loss %v", got)
+		t.Errorf("index range after a power loss = %v, want [1 5]", got)
 	}
 }
 
-// TestRoom: that the next file cannot be made is known while half of the present
-// one is left, and ends, by trying again, when there is room.
+// A failure to preallocate the next file is reported while half of the current file is
+// still free. A successful retry clears the error.
 func TestRoom(t *testing.T) {
 	disk := vfstest.NewMem()
 	fault := vfstest.NewFault(disk)
@@ -202,13 +199,13 @@ func TestRoom(t *testing.T) {
 	}
 	w.ahead.Wait()
 	if err := w.MakeRoom(); !errors.Is(err, vfs.ErrNoSpace) {
-		t.Fatalf("half full: %v", err)
+		t.Fatalf("space check with a half-full file = %v, want ErrNoSpace", err)
 	}
-	must(t, g.StoreLogs(entries(next, next, 1000))) // the other half is there
+	must(t, g.StoreLogs(entries(next, next, 1000))) // the current file still has space
 	w.ahead.Wait()
 	fault.Clear()
 	if err := w.MakeRoom(); !errors.Is(err, vfs.ErrNoSpace) {
-		t.Fatalf("before another try: %v", err)
+		t.Fatalf("space check before the retry finished = %v, want ErrNoSpace", err)
 	}
 	w.ahead.Wait()
 	must(t, w.MakeRoom())

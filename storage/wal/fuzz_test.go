@@ -9,8 +9,8 @@ import (
 	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
 )
 
-// nonsense makes a file body of frames whose checksums are right, but whose
-// content is up to the fuzzer: 12 bytes for each.
+// fuzzFrames builds a file body of frames with valid checksums, one from every 12 bytes
+// of b.
 func nonsense(b []byte) []byte {
 	var body []byte
 	for ; len(b) >= 12; b = b[12:] {
@@ -29,9 +29,8 @@ func nonsense(b []byte) []byte {
 	return body
 }
 
-// FuzzRecover opens a log with arbitrary bytes, or with arbitrary frames, behind
-// a valid header: there may be an error, but no panic, and what opens can be
-// read and appended to.
+// FuzzRecover opens a log with arbitrary bytes or frames after a valid header. Open may
+// fail but must not panic, and a log that opens must support reads and appends.
 func FuzzRecover(f *testing.F) {
 	disk := vfstest.NewMem()
 	w := openTest(f, disk, Options{FileSize: 4 << 10, Rand: bytes.NewReader(make([]byte, 100))})
@@ -87,7 +86,7 @@ func FuzzRecover(f *testing.F) {
 	})
 }
 
-// FuzzFrame: a frame that decodes encodes to the same bytes.
+// FuzzFrame checks that a decoded frame header encodes to the same bytes.
 func FuzzFrame(f *testing.F) {
 	b := make([]byte, frameHeaderSize)
 	(&frame{kind: kindEntry, index: 5, term: 6, length: 7, group: 8, time: 9}).put(b, 10)
@@ -100,7 +99,7 @@ func FuzzFrame(f *testing.F) {
 		out := make([]byte, frameHeaderSize)
 		h.put(out, salt)
 		if !bytes.Equal(out, b[:frameHeaderSize]) {
-			t.Errorf("%x became %x", b[:frameHeaderSize], out)
+			t.Errorf("frame header %x was re-encoded as %x", b[:frameHeaderSize], out)
 		}
 		kv := map[string][]byte{}
 		_ = readPairs(b, kv)

@@ -8,8 +8,8 @@ import (
 	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
 )
 
-// TestSalvage damages a log anywhere; afterwards it opens, holds a prefix of
-// what it held, and the loss names the groups.
+// TestSalvage corrupts a log at random positions. After Salvage the log must open and
+// hold a prefix of its entries, and the loss must be reported.
 func TestSalvage(t *testing.T) {
 	opts := Options{FileSize: 4 << 10, NoAhead: true}
 	disk := vfstest.NewMem()
@@ -19,7 +19,7 @@ func TestSalvage(t *testing.T) {
 	}
 	must(t, w.Close())
 	if loss, err := Salvage(disk, "wal", nil, opts); err != nil || loss.File != "" || len(loss.Groups) != 0 {
-		t.Errorf("of a sound log: %+v %v", loss, err)
+		t.Errorf("Salvage of an intact log = %+v, %v; want no loss", loss, err)
 	}
 	names, err := disk.List("wal")
 	must(t, err)
@@ -45,32 +45,31 @@ func TestSalvage(t *testing.T) {
 		}
 		loss, err := Salvage(clone, "wal", nil, opts)
 		if err != nil {
-			t.Fatalf("%s: %v", name, err)
+			t.Fatalf("Salvage with %s corrupt: %v", name, err)
 		}
 		if damaged != (loss.File != "") {
-			t.Errorf("%s: damaged %v, loss %+v", name, damaged, loss)
+			t.Errorf("%s: Open detected corruption: %v, but Salvage reported %+v", name, damaged, loss)
 		}
 		w = openTest(t, clone, opts)
 		for id := uint32(1); id <= 2; id++ {
 			b := bounds(w.Group(id))
 			for i := uint64(1); i <= b[1]; i++ {
 				if data, err := w.Group(id).Data(i); err != nil || data[0] != byte(i) {
-					t.Errorf("group %d entry %d: %v", id, i, err)
+					t.Errorf("group %d entry %d differs from the one written; error: %v", id, i, err)
 				}
 			}
 		}
 		for _, g := range loss.Groups {
 			if g.Last > g.Seen && g.Seen != 0 {
-				t.Errorf("loss %+v", g)
+				t.Errorf("group loss = %+v, want Last <= Seen", g)
 			}
 		}
 		must(t, w.Close())
 	}
 }
 
-// copied makes a log of many files in which an idle group's entries have been
-// written again behind those of a busy one, which begins behind a checkpoint at
-// busyBase.
+// logWithCopies builds a multi-file log in which the entries of idle group 1 were copied
+// to a later file. Busy group 2 has a checkpoint at busyBase.
 func copied(t *testing.T, opts Options) *vfstest.MemFS {
 	t.Helper()
 	disk := vfstest.NewMem()
@@ -84,7 +83,7 @@ func copied(t *testing.T, opts Options) *vfstest.MemFS {
 		}
 	}
 	if w.files[0].seq == 1 {
-		t.Fatal("the first file is still there: nothing has been copied")
+		t.Fatal("the first file still exists, so the idle group's entries were not copied")
 	}
 	must(t, w.Close())
 	return disk
@@ -92,9 +91,9 @@ func copied(t *testing.T, opts Options) *vfstest.MemFS {
 
 const busyBase = 30
 
-// TestSalvageCopies: damage to any one file of a log with copies leaves a log that
-// opens, in which what is not in that file is, as far as it goes on from the
-// checkpoint; what is not is named.
+// TestSalvageCopies corrupts or removes each file of a log with copied entries. Salvage
+// must keep the intact entries that follow the checkpoint without a gap, and report the
+// rest as lost.
 func TestSalvageCopies(t *testing.T) {
 	opts := Options{FileSize: 4 << 10, NoAhead: true}
 	disk := copied(t, opts)
@@ -125,46 +124,46 @@ func TestSalvageCopies(t *testing.T) {
 			}
 			loss, err := Salvage(clone, "wal", base, opts)
 			if err != nil {
-				t.Fatalf("%s at %d: %v", name, at, err)
+				t.Fatalf("%s corrupt at %d: Salvage: %v", name, at, err)
 			}
 			w := openTest(t, clone, opts)
 			last := [3]uint64{0, 5, 60}
 			for _, g := range loss.Groups {
 				if g.Seen > last[g.Group] || g.Last >= g.Seen {
-					t.Errorf("%s at %d: %+v", name, at, loss)
+					t.Errorf("%s corrupt at %d: loss = %+v, want Last < Seen <= the last index written", name, at, loss)
 				}
 				last[g.Group] = g.Last
 			}
 			b := bounds(w.Group(2))
 			if loss.File != "" && (b[0] > busyBase+1 || b[1] != 0 && b[1] != last[2] || b[1] == 0 && last[2] != busyBase) {
-				t.Errorf("%s at %d: group 2 has %v, %+v", name, at, b, loss)
+				t.Errorf("%s corrupt at %d: index range of group 2 = %v, inconsistent with its checkpoint or loss %+v", name, at, b, loss)
 			}
 			for id := uint32(1); id <= 2; id++ {
 				b := bounds(w.Group(id))
 				for i := b[0]; i > 0 && i <= b[1]; i++ {
 					if data, err := w.Group(id).Data(i); err != nil || data[0] != byte(i) {
-						t.Errorf("%s at %d: group %d entry %d: %v", name, at, id, i, err)
+						t.Errorf("%s corrupt at %d: group %d entry %d differs from the one written; error: %v", name, at, id, i, err)
 					}
 				}
 			}
 			if b := bounds(w.Group(1)); b[0] == 1 && b[1] == 5 {
 				idle++
 				if term, err := w.Group(1).GetUint64([]byte("CurrentTerm")); err != nil || term != 3 {
-					t.Errorf("%s at %d: term %d, %v", name, at, term, err)
+					t.Errorf("%s corrupt at %d: CurrentTerm = %d, %v; want 3", name, at, term, err)
 				}
 			}
-			// It goes on as a log does.
+			// The salvaged log accepts and persists new entries.
 			next := max(bounds(w.Group(2))[1], busyBase) + 1
 			must(t, w.Group(2).StoreLogs(entries(next, next+20, 400)))
 			must(t, w.Close())
 			w = openTest(t, clone, opts)
 			if b := bounds(w.Group(2)); b[1] != next+20 {
-				t.Errorf("%s at %d: %v after more", name, at, b)
+				t.Errorf("%s corrupt at %d: index range = %v, want it to end with the new entries", name, at, b)
 			}
 			must(t, w.Close())
 		}
 	}
 	if idle < 7*(len(names)-3) {
-		t.Errorf("the idle group is whole only %d times", idle)
+		t.Errorf("the idle group survived only %d cases, want it lost only with the files that hold its entries", idle)
 	}
 }

@@ -8,8 +8,8 @@ import (
 	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
 )
 
-// TestSlowWrites: a disk is slow whose syncs take long again and again, also while one hangs;
-// one that took long once is not.
+// Slow reports repeated slow syncs, counting one still in progress. A single slow sync
+// is ignored.
 func TestSlowSyncs(t *testing.T) {
 	var now, step atomic.Int64 // step is how long a sync takes
 	w := openTest(t, vfstest.NewFault(vfstest.NewMem(), vfstest.Rule{Op: vfstest.OpSync, Name: "*.wal", Before: func(vfstest.Op, string) { now.Add(step.Load()) }}),
@@ -24,30 +24,30 @@ func TestSlowSyncs(t *testing.T) {
 	is := func(slow bool, why string) {
 		t.Helper()
 		if w.Slow(time.Minute) != slow {
-			t.Errorf("%s: slow: %v", why, !slow)
+			t.Errorf("%s: Slow = %v, want the opposite", why, !slow)
 		}
 	}
 	is(false, "new")
 	write(time.Second)
-	is(false, "a hiccup")
+	is(false, "one slow sync")
 	write(time.Second - 1)
-	is(false, "almost slow")
+	is(false, "sync just below the threshold")
 	write(2 * time.Second)
 	is(true, "two")
 	if w.Writing() != 0 {
-		t.Error("a sync is under way")
+		t.Error("Writing is nonzero with no sync in progress")
 	}
 	now.Add(int64(time.Minute))
 	is(false, "a minute later")
 	write(time.Second)
-	is(false, "another hiccup")
+	is(false, "another isolated slow sync")
 	begun := now.Load()
 	step.Store(int64(5 * time.Second))
 	w.fs.(*vfstest.Fault).Add(vfstest.Rule{Op: vfstest.OpSync, Name: "*.wal", Before: func(vfstest.Op, string) {
 		if got := w.Writing(); got != time.Duration(now.Load()-begun) || got < 5*time.Second {
-			t.Errorf("the sync has been under way for %v", got)
+			t.Errorf("Writing = %v, want the time since the sync began (at least 5s)", got)
 		}
-		is(true, "a second one is under way")
+		is(true, "second slow sync in progress")
 	}})
 	last++
 	must(t, w.Group(1).StoreLogs(entries(last, last, 10)))

@@ -48,19 +48,19 @@ func bounds(g *Group) [2]uint64 {
 	return [2]uint64{first, last}
 }
 
-// TestExactErrors: hashicorp/raft compares these.
+// hashicorp/raft compares these errors by identity or text, so they must not be wrapped.
 func TestExactErrors(t *testing.T) {
 	w := openTest(t, vfstest.NewMem(), Options{})
 	defer w.Close()
 	g := w.Group(1)
 	if err := g.GetLog(1, &raft.Log{}); err != raft.ErrLogNotFound { //nolint:errorlint // exact
-		t.Errorf("GetLog: %v", err)
+		t.Errorf("GetLog = %v, want raft.ErrLogNotFound", err)
 	}
 	if _, err := g.Get([]byte("k")); err == nil || err.Error() != "not found" {
-		t.Errorf("Get: %v", err)
+		t.Errorf("Get = %v, want \"not found\"", err)
 	}
 	if _, err := g.GetUint64([]byte("k")); err == nil || err.Error() != "not found" {
-		t.Errorf("GetUint64: %v", err)
+		t.Errorf("GetUint64 = %v, want \"not found\"", err)
 	}
 }
 
@@ -68,7 +68,7 @@ func TestLog(t *testing.T) {
 	disk := vfstest.NewMem()
 	w := openTest(t, disk, Options{TailCacheBytes: 1000})
 	g := w.Group(3)
-	must(t, g.StoreLogs(entries(5, 20, 100))) // an empty log begins anywhere
+	must(t, g.StoreLogs(entries(5, 20, 100))) // an empty log may start at any index
 	steps := []struct {
 		name   string
 		do     func() error
@@ -85,27 +85,27 @@ func TestLog(t *testing.T) {
 		{"suffix", func() error { return g.DeleteRange(18, 20) }, false, [2]uint64{8, 17}},
 		{"append", func() error { return g.StoreLogs(entries(18, 19, 10)) }, false, [2]uint64{8, 19}},
 		{"all", func() error { return g.DeleteRange(8, 19) }, false, [2]uint64{0, 0}},
-		{"begin again", func() error { return g.StoreLogs(entries(3, 4, 10)) }, false, [2]uint64{3, 4}},
-		{"to zero", func() error { return g.StoreLogs(entries(0, 0, 10)) }, true, [2]uint64{3, 4}},
+		{"append to the emptied log", func() error { return g.StoreLogs(entries(3, 4, 10)) }, false, [2]uint64{3, 4}},
+		{"index zero", func() error { return g.StoreLogs(entries(0, 0, 10)) }, true, [2]uint64{3, 4}},
 	}
 	for _, s := range steps {
 		if err := s.do(); (err != nil) != s.fails {
 			t.Errorf("%s: %v", s.name, err)
 		}
 		if got := bounds(g); got != s.expect {
-			t.Errorf("%s: %v, not %v", s.name, got, s.expect)
+			t.Errorf("%s: index range = %v, want %v", s.name, got, s.expect)
 		}
 		must(t, w.Close())
 		w = openTest(t, disk, Options{TailCacheBytes: 1000})
 		g = w.Group(3)
 		if got := bounds(g); got != s.expect {
-			t.Errorf("%s, reopened: %v, not %v", s.name, got, s.expect)
+			t.Errorf("%s: index range after reopening = %v, want %v", s.name, got, s.expect)
 		}
 	}
 	must(t, w.Close())
 }
 
-// TestTailCache: the newest entries are served from memory, as they are.
+// The newest entries are served from memory without copying.
 func TestTailCache(t *testing.T) {
 	disk := vfstest.NewMem()
 	fault := vfstest.NewFault(disk)
@@ -119,26 +119,27 @@ func TestTailCache(t *testing.T) {
 		data, err := g.Data(i)
 		must(t, err)
 		if &data[0] != &logs[i-1].Data[0] {
-			t.Errorf("entry %d was copied", i)
+			t.Errorf("entry %d was copied, want the cached slice", i)
 		}
 	}
 	if _, err := g.Data(20); err == nil {
-		t.Error("entry 20 is in memory")
+		t.Error("entry 20 was served from the cache, want a disk read")
 	}
 	fault.Clear()
 	if data, err := g.Data(20); err != nil || !bytes.Equal(data, logs[19].Data) {
-		t.Errorf("entry 20: %v", err)
+		t.Errorf("entry 20 differs from the one written; error: %v", err)
 	}
 	if got, want := g.Bytes(11, 20), 10*frameSize(1000, 0); got != want {
-		t.Errorf("Bytes %d, not %d", got, want)
+		t.Errorf("Bytes(11, 20) = %d, want %d", got, want)
 	}
 	if got, want := g.Bytes(0, 99), 30*frameSize(1000, 0); got != want {
-		t.Errorf("Bytes %d, not %d", got, want)
+		t.Errorf("Bytes(0, 99) = %d, want %d", got, want)
 	}
 }
 
-// TestDamage flips a byte at every place of a synced log: it is found, or, at
-// the end of the log, where no later frame proves anything, cut off.
+// TestCorruption flips bits throughout a synced log. Open must not lose entries
+// silently, except in the last write: corruption there looks like a torn write and is
+// truncated.
 func TestDamage(t *testing.T) {
 	disk := vfstest.NewMem()
 	w := openTest(t, disk, Options{FileSize: 4 << 10, Rand: rand.New(rand.NewSource(1))})
@@ -149,7 +150,7 @@ func TestDamage(t *testing.T) {
 	lastEnd := w.cur.end - frameSize(400, 0)
 	lastFile := w.cur.name
 	if w.Stats().Files < 2 {
-		t.Fatal("one file only")
+		t.Fatal("log has one file, want at least 2")
 	}
 	must(t, w.Close())
 	names, err := disk.List("wal")
@@ -171,7 +172,7 @@ func TestDamage(t *testing.T) {
 			w, err := Open(clone, "wal", Options{FileSize: 4 << 10, NoAhead: true})
 			if err != nil {
 				if !errors.Is(err, ErrCorrupt) && !errors.Is(err, ErrVersion) {
-					t.Fatalf("%s at %d: %v", name, off, err)
+					t.Fatalf("%s corrupt at %d: Open = %v, want ErrCorrupt or ErrVersion", name, off, err)
 				}
 				continue
 			}
@@ -182,14 +183,14 @@ func TestDamage(t *testing.T) {
 				must(t, err)
 			}
 			if last != 12 && !atEnd {
-				t.Errorf("%s at %d: entries after %d vanished without an error", name, off, last)
+				t.Errorf("%s corrupt at %d: entries after %d were lost without an error", name, off, last)
 			}
 			must(t, w.Close())
 		}
 	}
 }
 
-// TestBitRot: damage that comes while the log is open is found by the read.
+// A read detects corruption that occurred after Open.
 func TestBitRot(t *testing.T) {
 	disk := vfstest.NewMem()
 	w := openTest(t, disk, Options{TailCacheBytes: 1})
@@ -201,7 +202,7 @@ func TestBitRot(t *testing.T) {
 	_, err = f.WriteAt([]byte("rot"), fileHeaderSize+frameSize(0, 0)+frameHeaderSize+100)
 	must(t, err)
 	if _, err := g.Data(1); !errors.Is(err, ErrCorrupt) {
-		t.Errorf("damaged entry: %v", err)
+		t.Errorf("Data of a corrupt entry = %v, want ErrCorrupt", err)
 	}
 	if _, err := g.Data(2); err != nil {
 		t.Error(err)
@@ -219,7 +220,7 @@ func TestMissingFile(t *testing.T) {
 		clone := disk.CrashClone(nil)
 		must(t, clone.Remove(fileName("wal", seq)))
 		if _, err := Open(clone, "wal", Options{}); !errors.Is(err, ErrCorrupt) {
-			t.Errorf("without file %d: %v", seq, err)
+			t.Errorf("Open without file %d = %v, want ErrCorrupt", seq, err)
 		}
 	}
 }
@@ -232,7 +233,7 @@ func TestVersion(t *testing.T) {
 	_, err = f.WriteAt([]byte{fileVersion + 1}, 4)
 	must(t, err)
 	if _, err := Open(disk, "wal", Options{}); !errors.Is(err, ErrCorrupt) {
-		t.Errorf("damaged version byte: %v", err)
+		t.Errorf("Open with a corrupt version byte = %v, want ErrCorrupt", err)
 	}
 	head := make([]byte, fileHeaderSize)
 	_, err = f.ReadAt(head, 0)
@@ -241,7 +242,7 @@ func TestVersion(t *testing.T) {
 	_, err = f.WriteAt(head, 0)
 	must(t, err)
 	if _, err := Open(disk, "wal", Options{}); !errors.Is(err, ErrVersion) {
-		t.Errorf("wrong version: %v", err)
+		t.Errorf("Open with an unsupported version = %v, want ErrVersion", err)
 	}
 }
 
@@ -249,13 +250,13 @@ func TestLock(t *testing.T) {
 	disk := vfstest.NewMem()
 	w := openTest(t, disk, Options{})
 	if _, err := Open(disk, "wal", Options{}); !errors.Is(err, vfs.ErrLocked) {
-		t.Errorf("second open: %v", err)
+		t.Errorf("second Open = %v, want ErrLocked", err)
 	}
 	must(t, w.Close())
 	must(t, openTest(t, disk, Options{}).Close())
 }
 
-// TestVote: the term of a vote becomes durable together with the candidate.
+// The term and the candidate of a vote are persisted atomically.
 func TestVote(t *testing.T) {
 	disk := vfstest.NewMem()
 	w := openTest(t, disk, Options{})
@@ -265,22 +266,22 @@ func TestVote(t *testing.T) {
 	syncs := w.Stats().Syncs
 	must(t, g.SetUint64([]byte(keyVoteTerm), 4))
 	if got := w.Stats().Syncs; got != syncs {
-		t.Error("the term alone was written")
+		t.Error("the vote's term was synced without its candidate")
 	}
 	reopened := openTest(t, disk.CrashClone(nil), Options{})
 	if term, err := reopened.Group(1).GetUint64([]byte(keyVoteTerm)); err != nil || term != 3 {
-		t.Errorf("half a vote: term %d %v", term, err)
+		t.Errorf("vote term after an incomplete vote = %d, %v; want 3", term, err)
 	}
 	must(t, g.Set([]byte(keyVoteCandidate), []byte("b")))
 	reopened = openTest(t, disk.CrashClone(nil), Options{})
 	if term, err := reopened.Group(1).GetUint64([]byte(keyVoteTerm)); err != nil || term != 4 {
-		t.Errorf("whole vote: term %d %v", term, err)
+		t.Errorf("vote term after a complete vote = %d, %v; want 4", term, err)
 	}
 	must(t, w.Close())
 }
 
-// TestSkipSync: a power loss takes acknowledged entries from the end, but the
-// log opens, without a hole.
+// With SkipSync, a power loss may drop the newest acknowledged entries, but the log
+// opens and has no gaps.
 func TestSkipSync(t *testing.T) {
 	for seed := range int64(100) {
 		rng := rand.New(rand.NewSource(seed))
@@ -305,15 +306,15 @@ func TestSkipSync(t *testing.T) {
 				must(t, err)
 			}
 			if b[1] > last[id] {
-				t.Errorf("seed %d: entry %d was never written", seed, b[1])
+				t.Errorf("seed %d: recovered entry %d, which was never written", seed, b[1])
 			}
 		}
 		must(t, w.Close())
 	}
 }
 
-// TestConcurrent: many groups append and cut at once, on files made ahead; the
-// power fails in the middle.
+// Many groups append and truncate concurrently, with background preallocation. A power
+// loss midway must not lose acknowledged entries.
 func TestConcurrent(t *testing.T) {
 	disk := vfstest.NewMem()
 	w, err := Open(disk, "wal", Options{FileSize: 32 << 10, TailCacheBytes: 4 << 10})
@@ -349,17 +350,17 @@ func TestConcurrent(t *testing.T) {
 				}
 				var l raft.Log
 				if err := g.GetLog(3+3*i, &l); err != nil || l.Index != 3+3*i {
-					t.Errorf("read back: %v", err)
+					t.Errorf("GetLog did not return the entry just appended; error: %v", err)
 				}
 			}
 		})
 	}
 	wg.Wait()
 	s := w.Stats()
-	// Nobody need have written for others: where there is one processor they come one by one.
+	// Group commit is not guaranteed: on one CPU, every call may need its own sync.
 	const calls, files = groups*rounds + groups*rounds/10, 20
 	if s.Syncs > calls+files {
-		t.Errorf("%d syncs for %d appends and deletions in fewer than %d files", s.Syncs, calls, files)
+		t.Errorf("got %d syncs, want at most one for each of %d calls and %d files", s.Syncs, calls, files)
 	}
 	must(t, w.Close())
 	for _, d := range []*vfstest.MemFS{left, disk.CrashClone(nil)} {
@@ -371,11 +372,11 @@ func TestConcurrent(t *testing.T) {
 			}
 			b := bounds(w.Group(id))
 			if b[1] < want {
-				t.Errorf("group %d ends at %d, %d was confirmed", id, b[1], want)
+				t.Errorf("group %d ends at index %d, want at least the acknowledged %d", id, b[1], want)
 			}
 			for i := b[0]; i > 0 && i <= b[1]; i++ {
 				if data, err := w.Group(id).Data(i); err != nil || len(data) != 300 || data[0] != byte(i) {
-					t.Errorf("group %d entry %d: %v", id, i, err)
+					t.Errorf("group %d entry %d differs from the one written; error: %v", id, i, err)
 				}
 			}
 		}
@@ -390,17 +391,17 @@ func TestGroupsAndClose(t *testing.T) {
 	must(t, w.Group(2).SetUint64([]byte("x"), 1))
 	must(t, w.Close())
 	if err := w.Close(); !errors.Is(err, ErrClosed) {
-		t.Errorf("second close: %v", err)
+		t.Errorf("second Close = %v, want ErrClosed", err)
 	}
 	if err := w.Group(9).StoreLogs(entries(2, 2, 1)); !errors.Is(err, ErrClosed) {
-		t.Errorf("append after close: %v", err)
+		t.Errorf("StoreLogs after Close = %v, want ErrClosed", err)
 	}
 	w = openTest(t, disk, Options{})
 	if got := w.Groups(); !slices.Equal(got, []uint32{2, 9}) {
-		t.Errorf("groups %v", got)
+		t.Errorf("Groups = %v, want [2 9]", got)
 	}
 	if r := w.Recovery(); r.Files != 1 || r.Entries != 1 || len(r.Truncations) != 0 {
-		t.Errorf("recovery %+v", r)
+		t.Errorf("Recovery = %+v, want 1 file, 1 entry and no truncations", r)
 	}
 	must(t, w.Close())
 }

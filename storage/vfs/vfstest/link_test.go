@@ -9,8 +9,7 @@ import (
 	"github.com/trivium-mq/trivium/storage/vfs"
 )
 
-// TestLink: a second name of a file stays when the first one goes, and another file
-// system than the real one has none.
+// A hard link survives the removal of the original name. MemFS does not support links.
 func TestLink(t *testing.T) {
 	dir := t.TempDir()
 	from, to := filepath.Join(dir, "from"), filepath.Join(dir, "to")
@@ -24,12 +23,12 @@ func TestLink(t *testing.T) {
 		t.Fatal(err)
 	}
 	if b, err := os.ReadFile(to); err != nil || string(b) != "content" {
-		t.Errorf("%q, %v", b, err)
+		t.Errorf("linked file = %q, %v; want the original content", b, err)
 	}
 	if err := vfs.Link(vfs.OS(), from, to); !errors.Is(err, os.ErrNotExist) {
-		t.Errorf("a missing file: %v", err)
+		t.Errorf("Link of a missing file = %v, want ErrNotExist", err)
 	}
 	if err := vfs.Link(NewMem(), "a", "b"); !errors.Is(err, errors.ErrUnsupported) {
-		t.Errorf("in memory: %v", err)
+		t.Errorf("Link on MemFS = %v, want ErrUnsupported", err)
 	}
 }

@@ -12,8 +12,8 @@ import (
 	"github.com/trivium-mq/trivium/storage/vfs"
 )
 
-// TestUnsynced: a process sees what it does, and the next one what a power loss
-// leaves: both as MemFS has it, after any operations.
+// TestUnsynced compares Unsynced with MemFS under random operations. A process sees all
+// its own writes; after a restart only synced data remains.
 func TestUnsynced(t *testing.T) {
 	for seed := range int64(300) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
@@ -21,15 +21,15 @@ func TestUnsynced(t *testing.T) {
 			disk, model := NewMem(), NewMem()
 			must(t, disk.MkdirAll("d"))
 			must(t, model.MkdirAll("d"))
-			for range 4 { // lives of the process
+			for range 4 { // process restarts
 				u := NewUnsynced(disk)
 				for range 60 {
 					if rng.Intn(10) == 0 {
-						same(t, "while it runs", u, model)
+						same(t, "before the kill", u, model)
 					}
 					step(t, rng, u, model)
 				}
-				same(t, "while it runs", u, model)
+				same(t, "before the kill", u, model)
 				model = model.CrashClone(nil)
 				same(t, "after a kill", NewUnsynced(disk), model)
 			}
@@ -60,7 +60,7 @@ func step(t *testing.T, rng *rand.Rand, u *Unsynced, model *MemFS) {
 		results = append(results, err)
 	}
 	if (results[0] == nil) != (results[1] == nil) || errors.Is(results[0], fs.ErrNotExist) != errors.Is(results[1], fs.ErrNotExist) {
-		t.Fatalf("kind %d of %s: %v, and in the model %v", kind, from, results[0], results[1])
+		t.Fatalf("operation %d on %s = %v, want %v", kind, from, results[0], results[1])
 	}
 }
 
@@ -88,11 +88,11 @@ func same(t *testing.T, when string, u vfs.FS, model vfs.FS) {
 	want, err := model.List("d")
 	must(t, err)
 	if !slices.Equal(got, want) {
-		t.Fatalf("%s: %v, not %v", when, got, want)
+		t.Fatalf("%s: List = %v, want %v", when, got, want)
 	}
 	for _, name := range want {
 		if read(t, u, "d/"+name) != read(t, model, "d/"+name) {
-			t.Fatalf("%s: %s differs", when, name)
+			t.Fatalf("%s: content of %s differs from the model", when, name)
 		}
 	}
 }
