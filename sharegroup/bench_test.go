@@ -130,7 +130,7 @@ func BenchmarkStuckHead(b *testing.B) {
 }
 
 // BenchmarkRequeue repeatedly requeues and reacquires one record.
-func BenchmarkGiveBack(b *testing.B) {
+func BenchmarkRequeue(b *testing.B) {
 	w := New(0)
 	w.Lead(1, 1<<40, Policy{CountFailed: true})
 	runs := make([]Run, 0, 16)
@@ -156,7 +156,7 @@ func BenchmarkMillion(b *testing.B) {
 		w.Lead(1, n, Policy{})
 		w.Acquire(nil, Taker{Consumer: 1}, n, 0)
 		if got := w.ReleaseAll(1, true); got != n {
-			b.Fatal(got)
+			b.Fatalf("ReleaseAll = %d, want all records", got)
 		}
 		w.Acquire(nil, Taker{Consumer: 1}, n, 0)
 		if _, err := w.Settle(Ack{Consumer: 1, First: 0, Last: n, Outcome: Accept}, 0); err != nil {
@@ -164,23 +164,23 @@ func BenchmarkMillion(b *testing.B) {
 		}
 		commit(w, &s)
 		if w.AckFloor() != n {
-			b.Fatal(w.AckFloor())
+			b.Fatalf("AckFloor = %d, want the end offset", w.AckFloor())
 		}
 	}
 }
 
 // BenchmarkThreeConsumers assigns records round-robin to three consumers, which accept
 // them one by one; ns/op is per record.
-func BenchmarkThreeMembers(b *testing.B) { benchmarkGroup(b, 3) }
+func BenchmarkThreeConsumers(b *testing.B) { benchmarkGroup(b, 3) }
 
 // BenchmarkOneConsumer is BenchmarkThreeConsumers with a single consumer.
-func BenchmarkOneMember(b *testing.B) { benchmarkGroup(b, 1) }
+func BenchmarkOneConsumer(b *testing.B) { benchmarkGroup(b, 1) }
 
-func benchmarkGroup(b *testing.B, byID int) {
+func benchmarkGroup(b *testing.B, consumers int) {
 	g := NewGroup(Policy{})
 	w := New(0)
 	g.Lead(0, w, 1, 0)
-	for range byID {
+	for range consumers {
 		id, err := g.Join(Options{})
 		if err != nil {
 			b.Fatal(err)

@@ -8,33 +8,33 @@ import (
 	"pgregory.net/rapid"
 )
 
-type place struct {
+type position struct {
 	partition int32
 	offset    int64
 }
 
 // groupModel applies random operations to a Group and tracks which consumer should hold
 // each record.
-type crowd struct {
+type groupModel struct {
 	t       *rapid.T
 	g       *Group
 	ends    map[int32]int64
-	holder  map[place]ConsumerID
-	done    map[place]bool // accepted, auto-accepted or rejected
+	holder  map[position]ConsumerID
+	done    map[position]bool // accepted, auto-accepted or rejected
 	credit  map[ConsumerID]int
 	options map[ConsumerID]Options
 	stopped map[ConsumerID]bool
 	now     int64
 }
 
-func TestGroupAgainstBook(t *testing.T) {
+func TestGroupAgainstModel(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		p := Policy{
 			MaxAcquired: rapid.SampledFrom([]int{0, 0, 1, 20}).Draw(t, "maxAcquired"),
 			ReadAhead:   rapid.SampledFrom([]int{0, 0, 10}).Draw(t, "readAhead"),
 		}
-		c := &crowd{
-			t: t, g: NewGroup(p), ends: map[int32]int64{}, holder: map[place]ConsumerID{}, done: map[place]bool{},
+		c := &groupModel{
+			t: t, g: NewGroup(p), ends: map[int32]int64{}, holder: map[position]ConsumerID{}, done: map[position]bool{},
 			credit: map[ConsumerID]int{}, options: map[ConsumerID]Options{}, stopped: map[ConsumerID]bool{},
 		}
 		for i := range rapid.Int32Range(1, 3).Draw(t, "partitions") {
@@ -43,14 +43,14 @@ func TestGroupAgainstBook(t *testing.T) {
 		}
 		t.Repeat(map[string]func(*rapid.T){
 			"": func(t *rapid.T) { c.t = t; c.check() }, "join": c.join, "grant": c.grant, "grant2": c.grant, "extend": c.extend,
-			"settle": c.settle, "stop": c.stop, "leave": c.leave, "pump": c.pump, "pull": c.pull, "expire": c.expire, "log": c.log, "calm": c.calm,
-			"hold": c.hold, "pass": c.pass,
+			"settle": c.settle, "stop": c.stop, "leave": c.leave, "pump": c.pump, "pull": c.pull, "expire": c.expire, "log": c.log, "decay": c.decay,
+			"reacquire": c.reacquire, "pass": c.pass,
 		})
 		c.finish()
 	})
 }
 
-func (c *crowd) member(t *rapid.T) (ConsumerID, bool) {
+func (c *groupModel) drawConsumer(t *rapid.T) (ConsumerID, bool) {
 	var ids []ConsumerID
 	for id := range c.options {
 		ids = append(ids, id)
@@ -59,10 +59,10 @@ func (c *crowd) member(t *rapid.T) (ConsumerID, bool) {
 		return 0, false
 	}
 	slices.Sort(ids)
-	return rapid.SampledFrom(ids).Draw(t, "member"), true
+	return rapid.SampledFrom(ids).Draw(t, "consumer"), true
 }
 
-func (c *crowd) join(t *rapid.T) {
+func (c *groupModel) join(t *rapid.T) {
 	opt := Options{
 		Lock:      rapid.SampledFrom([]int64{0, 0, 10}).Draw(t, "lock"),
 		Auto:      rapid.IntRange(0, 4).Draw(t, "auto") == 0,
@@ -86,8 +86,8 @@ func (c *crowd) join(t *rapid.T) {
 	}
 }
 
-func (c *crowd) grant(t *rapid.T) {
-	if id, ok := c.member(t); ok {
+func (c *groupModel) grant(t *rapid.T) {
+	if id, ok := c.drawConsumer(t); ok {
 		n := rapid.IntRange(-3, 30).Draw(t, "n")
 		if err := c.g.Grant(id, n); err != nil {
 			t.Fatal(err)
@@ -96,16 +96,16 @@ func (c *crowd) grant(t *rapid.T) {
 	}
 }
 
-func (c *crowd) extend(t *rapid.T) {
+func (c *groupModel) extend(t *rapid.T) {
 	p := rapid.Int32Range(0, int32(len(c.ends)-1)).Draw(t, "partition")
 	c.ends[p] += rapid.Int64Range(1, 100).Draw(t, "n")
 	c.g.Window(p).Extend(c.ends[p])
 }
 
-func (c *crowd) got(id ConsumerID, runs []Run) (n int) {
+func (c *groupModel) got(id ConsumerID, runs []Run) (n int) {
 	for _, r := range runs {
 		for o := r.First; o <= r.Last; o++ {
-			at := place{r.Partition, o}
+			at := position{r.Partition, o}
 			if c.holder[at] != 0 || c.done[at] {
 				c.t.Fatalf("record %v assigned to consumer %d, but it is settled or held by consumer %d", at, id, c.holder[at])
 			}
@@ -120,7 +120,7 @@ func (c *crowd) got(id ConsumerID, runs []Run) (n int) {
 	return n
 }
 
-func (c *crowd) pump(t *rapid.T) {
+func (c *groupModel) pump(t *rapid.T) {
 	budget := rapid.IntRange(1, 200).Draw(t, "budget")
 	outs, more := c.g.Pump(c.now, budget)
 	total := 0
@@ -153,8 +153,8 @@ func (c *crowd) pump(t *rapid.T) {
 	}
 }
 
-func (c *crowd) pull(t *rapid.T) {
-	id, ok := c.member(t)
+func (c *groupModel) pull(t *rapid.T) {
+	id, ok := c.drawConsumer(t)
 	if !ok {
 		return
 	}
@@ -171,15 +171,15 @@ func (c *crowd) pull(t *rapid.T) {
 	}
 }
 
-func (c *crowd) settle(t *rapid.T) {
-	var held []place
+func (c *groupModel) settle(t *rapid.T) {
+	var held []position
 	for at := range c.holder {
 		held = append(held, at)
 	}
 	if len(held) == 0 {
 		return
 	}
-	slices.SortFunc(held, func(a, b place) int {
+	slices.SortFunc(held, func(a, b position) int {
 		return compare(int64(a.partition)<<32+a.offset, int64(b.partition)<<32+b.offset)
 	})
 	at := rapid.SampledFrom(held).Draw(t, "at")
@@ -187,7 +187,7 @@ func (c *crowd) settle(t *rapid.T) {
 	a.Outcome = rapid.SampledFrom([]Outcome{Accept, Accept, Release, Reject}).Draw(t, "outcome")
 	n := 0
 	for o := a.First; o <= a.Last; o++ {
-		if at := (place{at.partition, o}); c.holder[at] == a.Consumer {
+		if at := (position{at.partition, o}); c.holder[at] == a.Consumer {
 			delete(c.holder, at)
 			c.done[at] = a.Outcome != Release
 			n++
@@ -198,8 +198,8 @@ func (c *crowd) settle(t *rapid.T) {
 	}
 }
 
-func (c *crowd) stop(t *rapid.T) {
-	if id, ok := c.member(t); ok {
+func (c *groupModel) stop(t *rapid.T) {
+	if id, ok := c.drawConsumer(t); ok {
 		if err := c.g.Stop(id); err != nil {
 			t.Fatal(err)
 		}
@@ -207,13 +207,13 @@ func (c *crowd) stop(t *rapid.T) {
 	}
 }
 
-func (c *crowd) leave(t *rapid.T) {
-	if id, ok := c.member(t); ok {
-		c.gone(id)
+func (c *groupModel) leave(t *rapid.T) {
+	if id, ok := c.drawConsumer(t); ok {
+		c.remove(id)
 	}
 }
 
-func (c *crowd) gone(id ConsumerID) {
+func (c *groupModel) remove(id ConsumerID) {
 	want := 0
 	for at, h := range c.holder {
 		if h == id {
@@ -230,7 +230,7 @@ func (c *crowd) gone(id ConsumerID) {
 }
 
 // expire advances the clock until every timed lock has expired.
-func (c *crowd) expire(t *rapid.T) {
+func (c *groupModel) expire(t *rapid.T) {
 	c.now += 10
 	want := 0
 	for at, id := range c.holder {
@@ -251,7 +251,7 @@ func (c *crowd) expire(t *rapid.T) {
 
 // decay lowers the delivery marks at an arbitrary time, which must not stall any
 // consumer.
-func (c *crowd) calm(t *rapid.T) {
+func (c *groupModel) decay(t *rapid.T) {
 	if rapid.Bool().Draw(t, "exact") {
 		c.g.Exact()
 		return
@@ -262,7 +262,7 @@ func (c *crowd) calm(t *rapid.T) {
 }
 
 // log takes and applies all pending settlements.
-func (c *crowd) log(t *rapid.T) {
+func (c *groupModel) log(t *rapid.T) {
 	var s Settlement
 	for w := range c.g.Dirty() {
 		for w.Take(&s) {
@@ -280,7 +280,7 @@ func (c *crowd) log(t *rapid.T) {
 	}
 }
 
-func (c *crowd) check() {
+func (c *groupModel) check() {
 	if c.g.InFlight() != len(c.holder) {
 		c.t.Fatalf("in flight %d, want %d", c.g.InFlight(), len(c.holder))
 	}
@@ -314,9 +314,9 @@ func (c *crowd) check() {
 }
 
 // finish drains the group with one new consumer to check that no record was lost.
-func (c *crowd) finish() {
+func (c *groupModel) finish() {
 	for id := range c.options {
-		c.gone(id)
+		c.remove(id)
 	}
 	id, err := c.g.Join(Options{})
 	if err != nil {

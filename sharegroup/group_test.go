@@ -70,7 +70,7 @@ func TestCreditIsExact(t *testing.T) {
 	wantPump(t, g, 100, false)
 }
 
-func TestGivenBackComesFirstLowestFirst(t *testing.T) {
+func TestRequeuedRecordsAreDeliveredFirstInOrder(t *testing.T) {
 	g, w := newGroup(t, Policy{}, 10)
 	a := join(t, g, Options{}, 5)
 	wantPump(t, g, 100, false, "0 1 2 3 4 ")
@@ -109,7 +109,7 @@ func TestExclusive(t *testing.T) {
 	join(t, g, Options{}, 0)
 }
 
-func TestStoppedKeepsWhatItHolds(t *testing.T) {
+func TestStoppedConsumerKeepsDeliveries(t *testing.T) {
 	g, w := newGroup(t, Policy{}, 4)
 	a := join(t, g, Options{}, 2)
 	wantPump(t, g, 100, false, "0 1 ")
@@ -145,7 +145,7 @@ func TestPartitionsShareTheBudget(t *testing.T) {
 	}
 }
 
-func TestHoleGivesCreditBack(t *testing.T) {
+func TestHoleRestoresCredit(t *testing.T) {
 	g, w := newGroup(t, Policy{}, 10)
 	a := join(t, g, Options{}, 3)
 	wantPump(t, g, 100, false, "0 1 2 ")
@@ -156,7 +156,7 @@ func TestHoleGivesCreditBack(t *testing.T) {
 	}
 }
 
-func TestGreedyPullLeavesRoom(t *testing.T) {
+func TestLargePullLeavesCapacityForOthers(t *testing.T) {
 	g, _ := newGroup(t, Policy{MaxAcquired: 100}, 1000)
 	a := join(t, g, Options{Pull: true}, 0)
 	b := join(t, g, Options{Pull: true}, 0)
@@ -190,7 +190,7 @@ func TestReadAheadMarksAfterCrash(t *testing.T) {
 	}
 	next.Lead(2, 100, Policy{})
 	if got := offsets(next.Acquire(nil, Taker{Consumer: 1}, 7, 0)); got != "0r 1r 2r 3r 4r 5 6 " {
-		t.Fatal(got)
+		t.Fatalf("new leader delivered %q, want offsets 0 to 6 with only 0 to 4 redelivered", got)
 	}
 }
 
@@ -206,7 +206,7 @@ func TestReserveReady(t *testing.T) {
 }
 
 // Pulls that wait at the same time share one reservation.
-func TestPullsWaitTogether(t *testing.T) {
+func TestWaitingPullsShareReservation(t *testing.T) {
 	g, w := newGroup(t, Policy{ReadAhead: 100}, 100)
 	var s Settlement
 	id := join(t, g, Options{Pull: true}, 0)
@@ -214,7 +214,7 @@ func TestPullsWaitTogether(t *testing.T) {
 		t.Helper()
 		runs, err := g.Acquire(id, 1, 0)
 		if err != nil || offsets(runs) != want {
-			t.Fatalf("%s, %v; want %s", offsets(runs), err, want)
+			t.Fatalf("Acquire = %q, %v; want %q", offsets(runs), err, want)
 		}
 	}
 	for range 3 {
@@ -241,13 +241,13 @@ func TestPullsWaitTogether(t *testing.T) {
 		t.Fatal(err)
 	}
 	if runs, _ := g.Acquire(id, 10, 0); offsets(runs) != "2r " || w.Pending() {
-		t.Fatalf("%s, pending %v", offsets(runs), w.Pending())
+		t.Fatalf("Acquire = %q, Pending = %v; want only offset 2, redelivered, and nothing pending", offsets(runs), w.Pending())
 	}
 }
 
 // Frequent waits make the window reserve ahead. The delivery mark becomes exact again
 // when the group is idle or its last consumer leaves.
-func TestReservePace(t *testing.T) {
+func TestReservationAdaptsToRate(t *testing.T) {
 	slow.Skip(t)
 	const every = int64(1_000_000)
 	var s Settlement
@@ -331,20 +331,20 @@ func TestReservePace(t *testing.T) {
 	}
 }
 
-func TestUnknownMembers(t *testing.T) {
+func TestUnknownConsumer(t *testing.T) {
 	g, _ := newGroup(t, Policy{}, 1)
 	_, leave := g.Leave(7, true)
 	_, pull := g.Acquire(7, 1, 0)
 	_, from := g.AcquireFrom(7, 0, 1, 0)
 	for _, err := range []error{g.Grant(7, 1), g.Stop(7), leave, pull, from} {
 		if !errors.Is(err, ErrNoConsumer) {
-			t.Fatal(err)
+			t.Fatalf("call with an unknown consumer = %v, want ErrNoConsumer", err)
 		}
 	}
 	if _, err := g.Settle(3, Ack{}, 0); !errors.Is(err, ErrNotLeader) {
-		t.Fatal(err)
+		t.Fatalf("Settle = %v, want ErrNotLeader", err)
 	}
 	if _, err := g.Settle(0, Ack{Consumer: 7, Outcome: Accept}, 0); !errors.Is(err, ErrStale) {
-		t.Fatal(err)
+		t.Fatalf("Settle = %v, want ErrStale", err)
 	}
 }

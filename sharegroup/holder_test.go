@@ -7,12 +7,12 @@ import (
 )
 
 // reacquire assigns the record at a random offset to a consumer.
-func (c *crowd) hold(t *rapid.T) {
-	id, ok := c.member(t)
+func (c *groupModel) reacquire(t *rapid.T) {
+	id, ok := c.drawConsumer(t)
 	if !ok || c.options[id].Auto || c.options[id].Lock > 0 {
 		return
 	}
-	at := place{partition: rapid.Int32Range(0, int32(len(c.ends)-1)).Draw(t, "partition")}
+	at := position{partition: rapid.Int32Range(0, int32(len(c.ends)-1)).Draw(t, "partition")}
 	at.offset = rapid.Int64Range(0, c.ends[at.partition]+2).Draw(t, "offset")
 	want := at.offset < c.ends[at.partition] && !c.done[at] && c.holder[at] == 0
 	if got := c.g.Reacquire(id, at.partition, at.offset); got != want {
@@ -24,8 +24,8 @@ func (c *crowd) hold(t *rapid.T) {
 }
 
 // pass transfers a record from one consumer to another.
-func (c *crowd) pass(t *rapid.T) {
-	to, ok := c.member(t)
+func (c *groupModel) pass(t *rapid.T) {
+	to, ok := c.drawConsumer(t)
 	if !ok || c.options[to].Auto || c.options[to].Lock > 0 {
 		return
 	}
@@ -41,22 +41,22 @@ func (c *crowd) pass(t *rapid.T) {
 }
 
 // lowest returns the first record that is held, with its holder.
-func (c *crowd) lowest() map[place]ConsumerID {
-	var low *place
+func (c *groupModel) lowest() map[position]ConsumerID {
+	var low *position
 	for at := range c.holder {
 		if low == nil || at.partition < low.partition || at.partition == low.partition && at.offset < low.offset {
-			low = &place{at.partition, at.offset}
+			low = &position{at.partition, at.offset}
 		}
 	}
 	if low == nil {
 		return nil
 	}
-	return map[place]ConsumerID{*low: c.holder[*low]}
+	return map[position]ConsumerID{*low: c.holder[*low]}
 }
 
 // Reacquire assigns a record by offset, and the records it skips are still delivered in
 // order. A record transferred with Pass stays in flight when its previous holder leaves.
-func TestHold(t *testing.T) {
+func TestReacquireAndPass(t *testing.T) {
 	g := NewGroup(Policy{})
 	w := New(10)
 	g.Lead(3, w, 1, 100)
@@ -73,7 +73,7 @@ func TestHold(t *testing.T) {
 		}
 	}
 	if w.InFlight() != 2 || w.Ready() != 88 {
-		t.Fatal(w.InFlight(), w.Ready())
+		t.Fatalf("InFlight, Ready = %d, %d; want 2, 88", w.InFlight(), w.Ready())
 	}
 	if err := g.Grant(a, 1000); err != nil {
 		t.Fatal(err)
@@ -97,15 +97,15 @@ func TestHold(t *testing.T) {
 		}
 	}
 	if next != 100 || !g.Pass(a, keep, 3, 20) || g.Pass(a, keep, 3, 12) {
-		t.Fatal(next)
+		t.Fatalf("delivered up to offset %d, want 100, and Pass to succeed only for the holder", next)
 	}
 	if n, err := g.Leave(a, true); n != 87 || err != nil {
-		t.Fatal(n, err)
+		t.Fatalf("Leave = %d, %v; want 87, nil", n, err)
 	}
 	if g.Held(keep) != 3 || w.Ready() != 87 {
-		t.Fatal(g.Held(keep), w.Ready())
+		t.Fatalf("Held, Ready = %d, %d; want 3, 87", g.Held(keep), w.Ready())
 	}
 	if res, err := g.Settle(3, Ack{Consumer: keep, First: 0, Last: 99, Outcome: Accept}, 0); res.Records != 3 || err != nil {
-		t.Fatal(res, err)
+		t.Fatalf("Settle = %+v, %v; want 3 records", res, err)
 	}
 }

@@ -21,7 +21,7 @@ type model struct {
 	recs        map[int64]*modelRec // every offset below end
 	end         int64
 	again       int64
-	handed      int64
+	delivered   int64
 	lowering    uint64 // sequence number of the last proposed lowering of the delivery mark
 	base        int64  // delivery mark of that lowering
 	leaderTerm  uint64
@@ -46,7 +46,7 @@ const (
 
 type modelRec struct {
 	state       modelState
-	member      ConsumerID
+	consumer    ConsumerID
 	acquisition uint64
 	acquired    uint16
 	failed      uint16
@@ -57,7 +57,7 @@ func newModel() *model {
 	return &model{settled: map[int64]bool{}, failed: map[int64]uint16{}}
 }
 
-func (m *model) floor() int64 {
+func (m *model) ackFloor() int64 {
 	f := int64(0)
 	for m.settled[f] {
 		f++
@@ -67,7 +67,7 @@ func (m *model) floor() int64 {
 
 func (m *model) lead(term uint64, end int64, p Policy) {
 	m.policy, m.leaderTerm, m.end = p, term, end
-	m.again, m.handed, m.acquisition = m.deliveryMark, 0, 0
+	m.again, m.delivered, m.acquisition = m.deliveryMark, 0, 0
 	m.lowering = m.lowered
 	m.locks = map[ConsumerID]int64{}
 	m.reopen()
@@ -75,14 +75,14 @@ func (m *model) lead(term uint64, end int64, p Policy) {
 
 func (m *model) reopen() {
 	m.recs = map[int64]*modelRec{}
-	m.gather()
+	m.resetPending()
 	m.dead, m.dying = nil, map[int64]bool{}
 	end := m.end
 	m.end = 0
 	m.extend(end)
 }
 
-func (m *model) gather() {
+func (m *model) resetPending() {
 	m.accepted, m.archived, m.failing = map[int64]bool{}, map[int64]bool{}, map[int64]uint16{}
 }
 
@@ -158,12 +158,12 @@ func (m *model) acquire(t Taker, n int, now int64) (outs []modelOut) {
 			}
 		}
 		r := m.recs[o]
-		m.handed = max(m.handed, o+1)
+		m.delivered = max(m.delivered, o+1)
 		if !given {
 			r.acquired = r.failed
 		}
 		if (given || r.failed > 0) && m.policy.over(r.acquired, r.failed) {
-			m.bury(o, OverLimit)
+			m.markDead(o, OverLimit)
 			m.step()
 			continue
 		}
@@ -174,7 +174,7 @@ func (m *model) acquire(t Taker, n int, now int64) (outs []modelOut) {
 			r.state = gone
 			m.accepted[o] = true
 		} else {
-			r.state, r.member, r.acquisition, r.deadline = held, t.Consumer, m.acquisition, 0
+			r.state, r.consumer, r.acquisition, r.deadline = held, t.Consumer, m.acquisition, 0
 			if t.Lock > 0 {
 				r.deadline = now + t.Lock
 			}
@@ -195,7 +195,7 @@ func (m *model) covered() int64 {
 
 // exact returns the lowest delivery mark that covers every record that may have been
 // delivered.
-func (m *model) exact() int64 { return max(m.again, m.handed) }
+func (m *model) exact() int64 { return max(m.again, m.delivered) }
 
 func (m *model) mark(s *Settlement) {
 	if s.Lowered > m.lowered {
@@ -205,7 +205,7 @@ func (m *model) mark(s *Settlement) {
 	}
 }
 
-func (m *model) bury(o int64, why Reason) {
+func (m *model) markDead(o int64, why Reason) {
 	r := m.recs[o]
 	m.dead = append(m.dead, Dead{o, r.acquired, r.failed, why})
 	r.state = gone
@@ -216,14 +216,14 @@ func (m *model) bury(o int64, why Reason) {
 	}
 }
 
-func (m *model) giveBack(o int64, counted bool) {
+func (m *model) requeue(o int64, counted bool) {
 	r := m.recs[o]
 	if counted && m.policy.counts() {
 		r.failed++
 		m.failing[o] = r.failed
 	}
 	if m.policy.over(r.acquired, r.failed) {
-		m.bury(o, OverLimit)
+		m.markDead(o, OverLimit)
 	} else {
 		r.state = back
 	}
@@ -236,7 +236,7 @@ func (m *model) settle(a Ack, now int64) (n int) {
 	var hit []int64
 	for o := a.First; o <= a.Last; o++ {
 		r := m.recs[o]
-		if r != nil && r.state == held && r.member == a.Consumer && (a.Acquisition == 0 || r.acquisition <= a.Acquisition) {
+		if r != nil && r.state == held && r.consumer == a.Consumer && (a.Acquisition == 0 || r.acquisition <= a.Acquisition) {
 			hit = append(hit, o)
 		}
 	}
@@ -253,9 +253,9 @@ func (m *model) settle(a Ack, now int64) (n int) {
 			r.state = gone
 			m.archived[o] = true
 		case Reject:
-			m.bury(o, Rejected)
+			m.markDead(o, Rejected)
 		case Release, Fail:
-			m.giveBack(o, a.Outcome == Fail)
+			m.requeue(o, a.Outcome == Fail)
 		case Renew:
 			if lock := m.locks[a.Consumer]; lock > 0 {
 				r.deadline = now + lock
@@ -267,7 +267,7 @@ func (m *model) settle(a Ack, now int64) (n int) {
 
 func (m *model) heldBy(id ConsumerID) (list []int64) {
 	for o, r := range m.recs {
-		if r.state == held && r.member == id {
+		if r.state == held && r.consumer == id {
 			list = append(list, o)
 		}
 	}
@@ -278,7 +278,7 @@ func (m *model) heldBy(id ConsumerID) (list []int64) {
 func (m *model) releaseAll(id ConsumerID, counted bool) int {
 	list := m.heldBy(id)
 	for _, o := range list {
-		m.giveBack(o, counted)
+		m.requeue(o, counted)
 	}
 	return len(list)
 }
@@ -297,7 +297,7 @@ func (m *model) expire(now int64) int {
 		return 1
 	})
 	for _, d := range due {
-		m.giveBack(d.offset, true)
+		m.requeue(d.offset, true)
 	}
 	return len(due)
 }
@@ -345,7 +345,7 @@ func (m *model) purgeBelow(below int64) (n int64) {
 }
 
 // evictOldest models Window.EvictOldest.
-func (m *model) buryOldest(below, most int64, why Reason) (n int64) {
+func (m *model) evictOldest(below, most int64, why Reason) (n int64) {
 	for _, state := range []modelState{back, unread} {
 		for ; n < most; n++ {
 			o, ok := m.lowest(state)
@@ -357,7 +357,7 @@ func (m *model) buryOldest(below, most int64, why Reason) (n int64) {
 				r.acquired = r.failed
 			}
 			if m.policy.DeadLetter {
-				m.bury(o, why)
+				m.markDead(o, why)
 			} else {
 				r.state = gone
 				m.archived[o] = true
@@ -410,7 +410,7 @@ func (m *model) apply(s *Settlement) bool {
 		for o := int64(0); o < s.SeekTo; o++ {
 			m.settled[o] = true
 		}
-		m.again = max(m.again, m.handed, m.deliveryMark)
+		m.again = max(m.again, m.delivered, m.deliveryMark)
 		m.lowering = m.lowered
 		m.reopen()
 		return true
@@ -467,7 +467,7 @@ func (m *model) take(s *Settlement) string {
 	if !maps.Equal(counts, m.failing) || len(counts) != len(s.Failed) {
 		return "failure counts differ from the model"
 	}
-	m.gather()
+	m.resetPending()
 	if s.Lowered > m.lowering {
 		m.lowering, m.base = s.Lowered, s.DeliveryMark
 	}

@@ -12,16 +12,16 @@ import (
 
 // history runs a window, a follower and the model through the same events.
 type history struct {
-	t       *rapid.T
-	w, f    *Window
-	m       *model
-	now     int64
-	end     int64
-	term    uint64
-	strict  bool
-	flights []Settlement // taken, not applied
-	applied []Settlement
-	everOut map[int64]bool // offsets delivered by any leader
+	t        *rapid.T
+	w, f     *Window
+	m        *model
+	now      int64
+	end      int64
+	term     uint64
+	strict   bool
+	proposed []Settlement // taken, not applied
+	applied  []Settlement
+	everOut  map[int64]bool // offsets delivered by any leader
 }
 
 func drawPolicy(t *rapid.T) Policy {
@@ -43,31 +43,31 @@ func TestWindowAgainstModel(t *testing.T) {
 		h.strict = h.m.policy.ReadAhead > 0
 		h.lead()
 		t.Repeat(map[string]func(*rapid.T){
-			"":         func(t *rapid.T) { h.t = t; h.check() },
-			"extend":   h.extend,
-			"acquire":  h.acquire,
-			"acquire2": h.acquire,
-			"settle":   h.settle,
-			"settle2":  h.settle,
-			"settleIn": h.settleInOrder,
-			"leave":    h.leave,
-			"expire":   h.expire,
-			"hole":     h.hole,
-			"purge":    h.purge,
-			"purgeOld": h.purgeBelow,
-			"oldest":   h.buryOldest,
-			"policy":   h.policy,
-			"trim":     h.trim,
-			"seek":     h.seek,
-			"take":     h.take,
-			"apply":    h.apply,
-			"again":    h.applyAgain,
-			"bury":     h.bury,
-			"exact":    h.exact,
-			"calm":     h.calm,
-			"stop":     h.stop,
-			"crash":    h.crash,
-			"snapshot": h.snapshot,
+			"":           func(t *rapid.T) { h.t = t; h.check() },
+			"extend":     h.extend,
+			"acquire":    h.acquire,
+			"acquire2":   h.acquire,
+			"settle":     h.settle,
+			"settle2":    h.settle,
+			"settleIn":   h.settleInOrder,
+			"leave":      h.leave,
+			"expire":     h.expire,
+			"hole":       h.hole,
+			"purge":      h.purge,
+			"purgeOld":   h.purgeBelow,
+			"oldest":     h.evictOldest,
+			"policy":     h.policy,
+			"trim":       h.trim,
+			"seek":       h.seek,
+			"take":       h.take,
+			"apply":      h.apply,
+			"again":      h.applyAgain,
+			"deadLetter": h.deadLetter,
+			"exact":      h.exact,
+			"decay":      h.decay,
+			"stop":       h.stop,
+			"crash":      h.crash,
+			"snapshot":   h.snapshot,
 		})
 		h.drain()
 	})
@@ -85,10 +85,10 @@ func (h *history) extend(t *rapid.T) {
 	h.m.extend(h.end)
 }
 
-var drawMember = rapid.Custom(func(t *rapid.T) ConsumerID { return ConsumerID(rapid.IntRange(1, 3).Draw(t, "member")) })
+var drawConsumer = rapid.Custom(func(t *rapid.T) ConsumerID { return ConsumerID(rapid.IntRange(1, 3).Draw(t, "consumer")) })
 
 func (h *history) acquire(t *rapid.T) {
-	taker := Taker{Consumer: drawMember.Draw(t, "m")}
+	taker := Taker{Consumer: drawConsumer.Draw(t, "m")}
 	switch taker.Consumer {
 	case 2:
 		taker.Lock = rapid.Int64Range(1, 30).Draw(t, "lock")
@@ -122,7 +122,7 @@ func (h *history) settle(t *rapid.T) {
 		return
 	}
 	a := Ack{
-		Consumer: drawMember.Draw(t, "m"),
+		Consumer: drawConsumer.Draw(t, "m"),
 		First:    rapid.Int64Range(0, h.end-1).Draw(t, "first"),
 		Outcome:  Outcome(rapid.IntRange(int(Accept), int(Renew)).Draw(t, "outcome")),
 		Exact:    rapid.IntRange(0, 3).Draw(t, "exact") == 0,
@@ -140,7 +140,7 @@ func (h *history) settle(t *rapid.T) {
 
 // settleInOrder accepts a prefix of the records that a consumer holds.
 func (h *history) settleInOrder(t *rapid.T) {
-	id := drawMember.Draw(t, "m")
+	id := drawConsumer.Draw(t, "m")
 	if list := h.m.heldBy(id); len(list) > 0 {
 		k := rapid.IntRange(0, len(list)-1).Draw(t, "k")
 		h.ack(Ack{Consumer: id, First: list[0], Last: list[k], Outcome: Accept})
@@ -156,7 +156,7 @@ func (h *history) ack(a Ack) {
 }
 
 func (h *history) leave(t *rapid.T) {
-	id, counted := drawMember.Draw(t, "m"), rapid.Bool().Draw(t, "counted")
+	id, counted := drawConsumer.Draw(t, "m"), rapid.Bool().Draw(t, "counted")
 	if got, want := h.w.ReleaseAll(id, counted), h.m.releaseAll(id, counted); got != want {
 		t.Fatalf("released %d, want %d", got, want)
 	}
@@ -195,14 +195,14 @@ func (h *history) purgeBelow(t *rapid.T) {
 }
 
 // evictOldest evicts records as a TTL or a length limit would.
-func (h *history) buryOldest(t *rapid.T) {
+func (h *history) evictOldest(t *rapid.T) {
 	below := rapid.Int64Range(0, h.end+5).Draw(t, "below")
 	most := rapid.Int64Range(0, 70).Draw(t, "most")
 	if most == 70 {
 		most = math.MaxInt64
 	}
 	why := rapid.SampledFrom([]Reason{Expired, MaxLen}).Draw(t, "why")
-	got, want := h.w.EvictOldest(below, most, why), h.m.buryOldest(below, most, why)
+	got, want := h.w.EvictOldest(below, most, why), h.m.evictOldest(below, most, why)
 	if got != want {
 		t.Fatalf("EvictOldest = %d, want %d", got, want)
 	}
@@ -220,7 +220,7 @@ func (h *history) policy(t *rapid.T) {
 }
 
 func (h *history) trim(t *rapid.T) {
-	start := h.m.floor() + rapid.Int64Range(-3, 40).Draw(t, "start")
+	start := h.m.ackFloor() + rapid.Int64Range(-3, 40).Draw(t, "start")
 	h.end = max(h.end, start)
 	h.w.TrimTo(start)
 	h.f.TrimTo(start)
@@ -235,7 +235,7 @@ func (h *history) seek(t *rapid.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	h.flights = append(h.flights, s)
+	h.proposed = append(h.proposed, s)
 }
 
 func (h *history) take(t *rapid.T) {
@@ -257,15 +257,15 @@ func (h *history) take(t *rapid.T) {
 	if rest, err := DecodeSettlement(s.AppendTo(nil), &back); err != nil || len(rest) > 0 {
 		t.Fatalf("decode: %v", err)
 	}
-	h.flights = append(h.flights, back)
+	h.proposed = append(h.proposed, back)
 }
 
 // apply commits a random in-flight settlement, since retried proposals can be reordered.
 func (h *history) apply(t *rapid.T) {
-	if n := len(h.flights); n > 0 {
+	if n := len(h.proposed); n > 0 {
 		i := rapid.IntRange(0, min(n-1, 2)).Draw(t, "which")
-		s := h.flights[i]
-		h.flights = slices.Delete(h.flights, i, i+1)
+		s := h.proposed[i]
+		h.proposed = slices.Delete(h.proposed, i, i+1)
 		h.commit(s)
 	}
 }
@@ -289,7 +289,7 @@ func (h *history) commit(s Settlement) {
 
 // deadLetter takes the dead records and archives some of them, as if their dead letters
 // had been persisted.
-func (h *history) bury(t *rapid.T) {
+func (h *history) deadLetter(t *rapid.T) {
 	got := h.w.TakeDead(nil)
 	if !slices.Equal(got, h.m.dead) {
 		t.Fatalf("TakeDead = %v, want %v", got, h.m.dead)
@@ -309,7 +309,7 @@ func (h *history) bury(t *rapid.T) {
 // exact requests an exact delivery mark at an arbitrary time.
 func (h *history) exact(*rapid.T) { h.w.Exact() }
 
-func (h *history) calm(t *rapid.T) {
+func (h *history) decay(t *rapid.T) {
 	h.now += rapid.SampledFrom([]int64{0, 1, quickly, 100 * quickly}).Draw(t, "dt")
 	h.w.Decay(h.now)
 }
@@ -321,11 +321,11 @@ func (h *history) stop(t *rapid.T) {
 	if !h.strict || rapid.IntRange(0, 2).Draw(t, "rarely") > 0 {
 		return
 	}
-	h.flights = slices.DeleteFunc(h.flights, func(s Settlement) bool { return s.Seek })
+	h.proposed = slices.DeleteFunc(h.proposed, func(s Settlement) bool { return s.Seek })
 	h.w.Exact()
 	h.take(t)
 	want := h.m.exact()
-	for len(h.flights) > 0 {
+	for len(h.proposed) > 0 {
 		h.apply(t)
 	}
 	if h.w.DeliveryMark() != want {
@@ -344,11 +344,11 @@ func (h *history) crash(t *rapid.T) {
 	if rapid.IntRange(0, 2).Draw(t, "rarely") > 0 {
 		return
 	}
-	for range rapid.IntRange(0, len(h.flights)).Draw(t, "committed") {
-		h.commit(h.flights[0])
-		h.flights = h.flights[1:]
+	for range rapid.IntRange(0, len(h.proposed)).Draw(t, "committed") {
+		h.commit(h.proposed[0])
+		h.proposed = h.proposed[1:]
 	}
-	h.flights = nil
+	h.proposed = nil
 	h.w.Unlead()
 	h.w, h.f = h.f, h.w
 	h.lead()
@@ -368,8 +368,8 @@ func (h *history) check() {
 	if a, b := w.AppendTo(nil), h.f.AppendTo(nil); !bytes.Equal(a, b) {
 		t.Fatalf("leader and follower state differ")
 	}
-	if w.AckFloor() != m.floor() || w.DeliveryMark() != m.deliveryMark {
-		t.Fatalf("AckFloor, DeliveryMark = %d, %d; want %d, %d", w.AckFloor(), w.DeliveryMark(), m.floor(), m.deliveryMark)
+	if w.AckFloor() != m.ackFloor() || w.DeliveryMark() != m.deliveryMark {
+		t.Fatalf("AckFloor, DeliveryMark = %d, %d; want %d, %d", w.AckFloor(), w.DeliveryMark(), m.ackFloor(), m.deliveryMark)
 	}
 	unsettled, settling := int64(0), int64(0)
 	for o := int64(0); o < h.end; o++ {
@@ -417,7 +417,7 @@ func (h *history) checkMemory() {
 	f := h.w.Footprint()
 	tracked := h.m.count(held) + h.m.count(back)
 	outOfOrder := tracked + h.m.count(closing)
-	for o := h.m.floor(); o < h.end; o++ {
+	for o := h.m.ackFloor(); o < h.end; o++ {
 		if h.m.settled[o] {
 			outOfOrder++
 		}
@@ -442,10 +442,10 @@ func (h *history) checkMemory() {
 // drain accepts all remaining records to check that none was lost.
 func (h *history) drain() {
 	h.m.policy = Policy{ReadAhead: h.m.policy.ReadAhead}
-	for _, s := range h.flights {
+	for _, s := range h.proposed {
 		h.commit(s)
 	}
-	h.flights = nil
+	h.proposed = nil
 	h.w.Unlead()
 	h.lead()
 	for rounds := 0; h.w.AckFloor() < h.end; rounds++ {

@@ -65,7 +65,7 @@ func TestLimitOnAcquired(t *testing.T) {
 
 // A record that reached the delivery limit under an earlier leader is not delivered
 // again.
-func TestLimitSurvivesTheLeader(t *testing.T) {
+func TestDeliveryLimitSurvivesFailover(t *testing.T) {
 	w := lead(3, Policy{Limit: Limit{OnFailed, 1}, DeadLetter: true})
 	for range 2 {
 		wantAcquire(t, w, 1, 1, map[bool]string{true: "0 ", false: "0r "}[w.InFlight() == 0 && w.Failed(0) == 0])
@@ -111,7 +111,7 @@ func TestStaleSettles(t *testing.T) {
 	}
 	w.Unlead()
 	if _, err := w.Settle(Ack{Consumer: 1, Outcome: Accept}, 0); !errors.Is(err, ErrNotLeader) {
-		t.Fatal(err)
+		t.Fatalf("Settle = %v, want ErrNotLeader", err)
 	}
 }
 
@@ -139,12 +139,12 @@ func TestTimedLock(t *testing.T) {
 	}
 }
 
-func TestRenewingForEverNeedsNoMemory(t *testing.T) {
+func TestLockRenewalUsesBoundedMemory(t *testing.T) {
 	w := lead(1, Policy{})
 	w.Acquire(nil, Taker{Consumer: 1, Lock: 30}, 1, 0)
 	for now := range int64(10_000) {
 		if s, err := w.Settle(Ack{Consumer: 1, Outcome: Renew}, now); err != nil || s.Ticket != 0 {
-			t.Fatal(s, err)
+			t.Fatalf("renewal = %+v, %v; want no ticket and no error", s, err)
 		}
 	}
 	if f := w.Footprint(); f.Locks > 5+slack {
@@ -152,7 +152,7 @@ func TestRenewingForEverNeedsNoMemory(t *testing.T) {
 	}
 }
 
-func TestStuckRecordStallsNobody(t *testing.T) {
+func TestUnackedRecordDoesNotBlockOthers(t *testing.T) {
 	w := lead(1_000_000, Policy{MaxAcquired: 10})
 	wantAcquire(t, w, 1, 1, "0 ")
 	var s Settlement
@@ -169,7 +169,7 @@ func TestStuckRecordStallsNobody(t *testing.T) {
 	}
 }
 
-func TestSeekVoidsWhatIsOnItsWay(t *testing.T) {
+func TestSeekInvalidatesInFlightSettlements(t *testing.T) {
 	w := lead(10, Policy{})
 	wantAcquire(t, w, 1, 6, "0 1 2 3 4 5 ")
 	var early, late Settlement
@@ -197,7 +197,7 @@ func TestSeekVoidsWhatIsOnItsWay(t *testing.T) {
 
 // PurgeBelow archives unread and requeued records as a few ranges. It keeps records in
 // flight and creates no dead letters, regardless of the policy.
-func TestPurgeBelowBuriesNothing(t *testing.T) {
+func TestPurgeBelowDoesNotDeadLetter(t *testing.T) {
 	const end, below = 2_000_000, 1_500_000
 	w := lead(end, Policy{DeadLetter: true})
 	w.Acquire(nil, Taker{Consumer: 1}, 100, 0)
@@ -336,7 +336,7 @@ func TestSpanSetBlocks(t *testing.T) {
 	}
 }
 
-func TestDecodeRefuses(t *testing.T) {
+func TestDecodeRejectsInvalidInput(t *testing.T) {
 	w := New(5)
 	for name, b := range map[string][]byte{
 		"empty":          {},

@@ -128,7 +128,7 @@ func TestReaderOutlivesFile(t *testing.T) {
 	}
 }
 
-func TestFailedFill(t *testing.T) {
+func TestFailedWrite(t *testing.T) {
 	disk := vfstest.NewMem()
 	s := open(t, disk)
 	must(t, write(s, 3))
@@ -151,7 +151,7 @@ func TestFailedFill(t *testing.T) {
 
 // TestCorruption corrupts each byte of the newest checkpoint in turn. The store must
 // fall back to the previous checkpoint.
-func TestDamage(t *testing.T) {
+func TestCorruption(t *testing.T) {
 	disk := vfstest.NewMem()
 	s := open(t, disk)
 	must(t, write(s, 7))

@@ -41,11 +41,11 @@ func TestSend(t *testing.T) {
 	for at := 0; at < len(all); at += 999 {
 		n, err := sent.ReadAt(all[at:min(at+999, len(all))], int64(at))
 		if n < min(999, len(all)-at) && err != nil {
-			t.Fatal(n, err)
+			t.Fatalf("ReadAt = %d, %v; want a full read", n, err)
 		}
 	}
 	if n, err := sent.ReadAt(make([]byte, 10), sent.Size()-4); n != 4 || err != io.EOF {
-		t.Fatal(n, err)
+		t.Fatalf("ReadAt across the end = %d, %v; want 4, EOF", n, err)
 	}
 	if err := sent.Close(); err != nil {
 		t.Fatal(err)
@@ -81,6 +81,6 @@ func TestSend(t *testing.T) {
 		t.Fatalf("Receive with a corrupt configuration = %v, want ErrCorrupt", err)
 	}
 	if names, _ := fs.List("d"); len(names) != 1 {
-		t.Fatal(names)
+		t.Fatalf("files after failed transfers = %v, want one", names)
 	}
 }

@@ -98,7 +98,7 @@ func TestRoundTrip(t *testing.T) {
 }
 
 // A file is rejected if any byte is corrupt or if it is truncated.
-func TestDamage(t *testing.T) {
+func TestCorruption(t *testing.T) {
 	fs := newDir(t)
 	m := write(t, fs, Base, sample(40))
 	name := path.Join("d", m.Name())
@@ -246,6 +246,6 @@ func TestUnsorted(t *testing.T) {
 	fs := newDir(t)
 	m := write(t, fs, Base, []Entry{{Key: []byte("b")}, {Key: []byte("a")}})
 	if err := ReadChain(fs, "d", []Meta{m}, func(Entry) error { return nil }); !errors.Is(err, ErrDamaged) {
-		t.Fatal(err)
+		t.Fatalf("ReadChain = %v, want a corruption error", err)
 	}
 }

@@ -30,7 +30,7 @@ func BenchmarkIterate(b *testing.B) {
 		n := 0
 		err := s.Iterate(nil, func(_, _ []byte, _ uint64) error { n++; return nil })
 		if err != nil || n != 100_000 {
-			b.Fatal(n, err)
+			b.Fatalf("Iterate visited %d keys, want 100000; error: %v", n, err)
 		}
 	}
 }

@@ -4,7 +4,7 @@ import "testing"
 
 // The Batch.Known and Batch.Undeleted hints must not let a replayed write overwrite a
 // newer value.
-func TestKnown(t *testing.T) {
+func TestBatchHintsPreserveIndexOrder(t *testing.T) {
 	s, err := OpenMemory()
 	if err != nil {
 		t.Fatal(err)

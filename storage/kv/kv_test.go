@@ -91,7 +91,7 @@ func TestIterate(t *testing.T) {
 		return nil
 	}))
 	if len(got) != 19 || got[0] != "a/00=0@1" || got[3] != "a/04=4@5" {
-		t.Fatal(got)
+		t.Fatalf("Iterate = %v, want a/00 to a/19 without a/03", got)
 	}
 	n := 0
 	must(t, s.Iterate(nil, func(_, _ []byte, _ uint64) error {
@@ -101,11 +101,11 @@ func TestIterate(t *testing.T) {
 		return nil
 	}))
 	if n != 5 {
-		t.Fatal(n)
+		t.Fatalf("Iterate visited %d keys, want it to stop after 5", n)
 	}
 	bad := errors.New("bad")
 	if err := s.Iterate(nil, func(_, _ []byte, _ uint64) error { return bad }); !errors.Is(err, bad) {
-		t.Fatal(err)
+		t.Fatalf("Iterate = %v, want the callback's error", err)
 	}
 }
 
@@ -177,7 +177,7 @@ func TestLargeValuesAndReopen(t *testing.T) {
 	count := func(_, _ []byte, _ uint64) error { n++; return nil }
 	must(t, s.Iterate(nil, count))
 	if n != 20_030 {
-		t.Fatal(n)
+		t.Fatalf("store has %d keys, want 20030", n)
 	}
 	want(t, s, "large/29", string(large), 5)
 	must(t, s.Close())
@@ -211,24 +211,24 @@ func TestClear(t *testing.T) {
 
 // When disk space is low, writes fail without effect and can be retried. Close still
 // succeeds, but Open fails.
-func TestNoRoom(t *testing.T) {
+func TestLowDiskSpace(t *testing.T) {
 	dir := t.TempDir()
-	room := int64(Room + 1<<20)
-	free := func() (int64, error) { return room, nil }
+	available := int64(Room + 1<<20)
+	free := func() (int64, error) { return available, nil }
 	s, err := Open(dir, free)
 	must(t, err)
 	must(t, s.Put([]byte("k"), []byte("v"), 1))
-	room = Room + 100
+	available = Room + 100
 	var b Batch
 	b.Put([]byte("k"), make([]byte, 100), 2)
 	if err := s.Commit(&b); !errors.Is(err, vfs.ErrNoSpace) {
 		t.Fatalf("Commit = %v, want ErrNoSpace", err)
 	}
 	want(t, s, "k", "v", 1)
-	room = Room + 1<<20
+	available = Room + 1<<20
 	must(t, s.Commit(&b))
 	want(t, s, "k", string(make([]byte, 100)), 2)
-	room = 0
+	available = 0
 	if err := s.Clear(nil); !errors.Is(err, vfs.ErrNoSpace) {
 		t.Errorf("Clear = %v, want ErrNoSpace", err)
 	}

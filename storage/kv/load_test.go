@@ -53,30 +53,30 @@ func TestLoad(t *testing.T) {
 
 // Load fails when disk space is low, a sorted load rejects unsorted keys, and the store
 // is usable after Abort.
-func TestLoadIsStrict(t *testing.T) {
+func TestLoadErrors(t *testing.T) {
 	free := int64(1 << 40)
 	s, err := Open(t.TempDir(), func() (int64, error) { return free, nil })
 	must(t, err)
 	defer s.Close()
 	free = Room + 1<<20
 	if _, err := s.Load(8<<20, true); !errors.Is(err, vfs.ErrNoSpace) {
-		t.Fatal(err)
+		t.Fatalf("Load = %v, want vfs.ErrNoSpace", err)
 	}
 	free = 1 << 40
 	l, err := s.Load(0, true)
 	must(t, err)
 	must(t, l.Put([]byte("b"), nil, 1))
 	if err := l.Put([]byte("a"), nil, 1); !errors.Is(err, ErrUnsorted) {
-		t.Fatal(err)
+		t.Fatalf("Put = %v, want ErrUnsorted", err)
 	}
 	if err := l.Delete([]byte("c")); !errors.Is(err, ErrUnsorted) {
-		t.Fatal(err)
+		t.Fatalf("Delete = %v, want ErrUnsorted", err)
 	}
 	must(t, l.Abort())
 	must(t, s.Clear(nil))
 	must(t, s.Put([]byte("a"), []byte("1"), 1))
 	if v, _, ok, err := s.Get([]byte("a")); err != nil || !ok || string(v) != "1" {
-		t.Fatal(v, ok, err)
+		t.Fatalf("Get after Abort = %q, %v, %v; want 1", v, ok, err)
 	}
 }
 

@@ -18,16 +18,16 @@ func payload(n int) []byte {
 
 func BenchmarkCursor(b *testing.B) {
 	for _, per := range []int{1, 100} {
-		for _, sealed := range []bool{false, true} {
-			b.Run(fmt.Sprintf("per=%d/sealed=%v", per, sealed), func(b *testing.B) {
+		for _, flushed := range []bool{false, true} {
+			b.Run(fmt.Sprintf("per=%d/flushed=%v", per, flushed), func(b *testing.B) {
 				f := newFixture(b, 256<<20)
 				p := f.create(1)
 				data := payload(per)
 				for p.End() < 20_000 {
 					f.publish(data, p)
 				}
-				if sealed {
-					f.seal()
+				if flushed {
+					f.flush()
 				}
 				c := p.Cursor()
 				b.ReportAllocs()
@@ -60,16 +60,16 @@ func BenchmarkLinkTrim(b *testing.B) {
 }
 
 func BenchmarkRead(b *testing.B) {
-	for _, sealed := range []bool{false, true} {
-		b.Run(fmt.Sprint("sealed=", sealed), func(b *testing.B) {
+	for _, flushed := range []bool{false, true} {
+		b.Run(fmt.Sprint("flushed=", flushed), func(b *testing.B) {
 			f := newFixture(b, 0)
 			p := f.create(1)
 			data := payload(10)
 			for p.End() < 10_000 {
 				f.publish(data, p)
 			}
-			if sealed {
-				f.seal()
+			if flushed {
+				f.flush()
 			}
 			var buf []byte
 			b.ReportAllocs()

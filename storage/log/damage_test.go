@@ -34,7 +34,7 @@ func flip(t *testing.T, fs vfs.FS, name string, pos int64) {
 
 // readSkippingCorruption reads p with both Read and a Cursor, which must agree. It
 // returns the readable records and the corrupt ranges that it skipped.
-func around(t *testing.T, p *Partition) (got []rec, lost []Damage) {
+func readSkippingCorruption(t *testing.T, p *Partition) (got []rec, lost []Damage) {
 	t.Helper()
 	for from := p.Start(); from < p.End(); {
 		raw, err := p.Read(from, 1000, nil)
@@ -86,7 +86,7 @@ func around(t *testing.T, p *Partition) (got []rec, lost []Damage) {
 	return got, lost
 }
 
-func TestDamage(t *testing.T) {
+func TestCorruption(t *testing.T) {
 	const n = 1000 // batches of 2: 8 index pages
 	build := func() (*fixture, *Partition, *Manifest, segment.Run, []segment.Entry) {
 		f := newFixture(t, 0)
@@ -94,7 +94,7 @@ func TestDamage(t *testing.T) {
 		for i := range n {
 			f.publish(batch(fmt.Sprint(i), 2, 0), p)
 		}
-		m := f.seal()
+		m := f.flush()
 		seg, err := segment.Open(f.fs, f.log.path(m.Segments[0].ID))
 		if err != nil {
 			t.Fatal(err)
@@ -137,7 +137,7 @@ func TestDamage(t *testing.T) {
 			for _, pos := range c.pos(run, entries) {
 				flip(t, f.fs, f.log.path(m.Segments[0].ID), pos)
 			}
-			got, lost := around(t, p)
+			got, lost := readSkippingCorruption(t, p)
 			if len(lost) != 1 || lost[0].First != c.first || lost[0].Last != c.last {
 				t.Fatalf("corrupt ranges = %v, want only offsets %d to %d", lost, c.first, c.last)
 			}
@@ -158,16 +158,16 @@ func TestDamage(t *testing.T) {
 }
 
 // A batch with a valid CRC but undecodable records is reported as corrupt.
-func TestDamagedContent(t *testing.T) {
+func TestCorruptRecordsWithValidCRC(t *testing.T) {
 	f := newFixture(t, 0)
 	p := f.create(1)
 	f.publish(batch("a", 2, 0), p)
 	bad := batch("b", 2, 0)
-	bad = reseal(append(bad[:record.HeaderSize], "rubbish"...), record.Zstd)
+	bad = fixHeader(append(bad[:record.HeaderSize], "rubbish"...), record.Zstd)
 	f.publish(bad, p)
 	lie := batch("c", 2, 0)
 	lie[record.HeaderSize] = 0x7e // the first record's length
-	f.publish(reseal(lie, record.None), p)
+	f.publish(fixHeader(lie, record.None), p)
 	f.publish(batch("d", 2, 0), p)
 	want := append(numbered("a", 2, 0), numbered("d", 2, 6)...)
 	for range 2 {
@@ -183,15 +183,15 @@ func TestDamagedContent(t *testing.T) {
 				continue
 			}
 			if err != nil || v == nil {
-				t.Fatal(v, err)
+				t.Fatalf("Next = %v, %v; want a record", v, err)
 			}
 			got = append(got, rec{v.Offset, string(v.Value)})
 		}
 		equal(t, got, want)
 		if fmt.Sprint(lost) != "[2-3 4-5]" {
-			t.Fatal(lost)
+			t.Fatalf("corrupt ranges = %v, want [2-3 4-5]", lost)
 		}
-		f.seal()
+		f.flush()
 	}
 }
 
@@ -201,18 +201,18 @@ func TestMissingSegment(t *testing.T) {
 	f := newFixture(t, 0)
 	p, q := f.create(1), f.create(2)
 	f.publish(batch("a", 3, 0), p)
-	f.seal()
+	f.flush()
 	f.publish(batch("b", 3, 0), p)
 	f.publish(batch("q", 3, 0), q)
-	m := f.seal()
+	m := f.flush()
 	f.publish(batch("c", 3, 0), p)
-	m3 := f.seal()
+	m3 := f.flush()
 	if err := f.log.Close(); err != nil {
 		t.Fatal(err)
 	}
 	name := f.log.path(m.Segments[1].ID)
 	size, _ := f.fs.Size(name)
-	for _, how := range []string{"removed", "damaged"} {
+	for _, how := range []string{"removed", "corrupt"} {
 		saved := make([]byte, size)
 		file, _ := f.fs.Open(name)
 		if _, err := file.ReadAt(saved, 0); err != nil {
@@ -254,7 +254,7 @@ func TestMissingSegment(t *testing.T) {
 		}
 		equal(t, scan(t, p, 0), append(append(numbered("a", 3, 0), numbered("b", 3, 3)...), numbered("c", 3, 6)...))
 		if v, err := c.Next(); err != nil || string(v.Value) != "q/0" {
-			t.Fatal(v, err)
+			t.Fatalf("Next after Adopt = %v, %v; want q/0", v, err)
 		}
 		if err := g.log.Adopt(missing[0].ID); err != nil { // replaces the segment with itself
 			t.Fatalf("second Adopt failed: %v", err)
@@ -276,7 +276,7 @@ func TestDiscard(t *testing.T) {
 	var m *Manifest
 	for _, label := range []string{"a", "b", "c"} {
 		f.publish(batch(label, 2, 0), p)
-		m = f.seal()
+		m = f.flush()
 	}
 	lost := m.Segments[1].ID
 	if err := f.log.Close(); err != nil {
@@ -293,26 +293,26 @@ func TestDiscard(t *testing.T) {
 		t.Fatal(err)
 	}
 	equal(t, scan(t, g.log.Partition(1), 0), want)
-	m = g.seal()
+	m = g.flush()
 	if err := g.log.Close(); err != nil || len(m.Segments) != 2 {
-		t.Fatal(m, err)
+		t.Fatalf("manifest = %v, Close = %v; want 2 segments and nil", m, err)
 	}
 	g = open(t, f.fs, f.wal, 0, m)
 	equal(t, scan(t, g.log.Partition(1), 0), want)
 	if names, _ := f.fs.List(dir); len(names) != 3 || len(g.log.Missing()) != 0 {
-		t.Fatal(names, g.log.Missing())
+		t.Fatalf("files = %v, Missing = %v; want 3 files and none missing", names, g.log.Missing())
 	}
 }
 
 // If there is no replica to fetch it from, a missing segment is reported as corruption
 // so that readers can skip it.
-func TestAlone(t *testing.T) {
+func TestMissingSegmentWithoutReplicas(t *testing.T) {
 	f := newFixture(t, 0)
 	p := f.create(1)
 	var m *Manifest
 	for i, label := range []string{"a", "b", "c", "d"} {
 		f.publish(batch(label, 2, int64(10*i)), p)
-		m = f.seal()
+		m = f.flush()
 	}
 	if err := errors.Join(f.log.Close(), f.fs.Remove(f.log.path(m.Segments[1].ID))); err != nil {
 		t.Fatal(err)
@@ -323,7 +323,7 @@ func TestAlone(t *testing.T) {
 		t.Fatal(err)
 	}
 	p = l.Partition(1)
-	got, lost := around(t, p)
+	got, lost := readSkippingCorruption(t, p)
 	equal(t, got, append(numbered("a", 2, 0), numbered("c", 2, 4)...))
 	if len(lost) != 2 || lost[0].First != 2 || lost[0].Last != 3 || lost[1].First != 6 || lost[1].Last != 7 {
 		t.Fatalf("corrupt ranges = %+v, want offsets 2-3 and 6-7", lost)
@@ -339,10 +339,10 @@ func TestAlone(t *testing.T) {
 }
 
 // A permission error on a segment fails Open; the segment is not treated as lost.
-func TestRefused(t *testing.T) {
+func TestSegmentPermissionError(t *testing.T) {
 	f := newFixture(t, 0)
 	f.publish(batch("a", 2, 0), f.create(1))
-	m := f.seal()
+	m := f.flush()
 	if err := f.log.Close(); err != nil {
 		t.Fatal(err)
 	}
@@ -358,7 +358,7 @@ func TestRepair(t *testing.T) {
 		f := newFixture(t, 0)
 		p := f.create(1)
 		f.publish(batch("a", 3, 0), p)
-		m := f.seal()
+		m := f.flush()
 		seg := m.Segments[0]
 		if err := f.log.Close(); err != nil {
 			t.Fatal(err)

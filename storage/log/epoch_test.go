@@ -12,7 +12,7 @@ func TestEpochEnd(t *testing.T) {
 	// The leader epoch of each two-record batch, and the batches that are followed by a
 	// flush.
 	epochs := []int32{2, 2, 2, 3, 3, 5, 5, 5, 5, 6, 8, 8}
-	seals := map[int]bool{1: true, 4: true, 8: true}
+	flushes := map[int]bool{1: true, 4: true, 8: true}
 	check := func(start int64) {
 		t.Helper()
 		for e := int32(0); e < 10; e++ {
@@ -34,8 +34,8 @@ func TestEpochEnd(t *testing.T) {
 		data := append([]byte("entry:"), b...)
 		body := f.log.NewBody(f.wal.append(data), epoch, data)
 		p.Link(p.End(), body, 6, len(b), record.LastOffsetDelta(b), 0)
-		if seals[i] {
-			f.seal()
+		if flushes[i] {
+			f.flush()
 		}
 		check(0)
 	}

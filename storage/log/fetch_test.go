@@ -27,7 +27,7 @@ func TestFetch(t *testing.T) {
 	f := newFixture(t, 0)
 	p := f.create(1)
 	f.publish(batch("a", 300, 0), p)
-	m := f.seal()
+	m := f.flush()
 	id := m.Segments[0].ID
 	bytes := raw(t, f.log, id)
 	if err := errors.Join(f.log.Close(), f.fs.Remove(f.log.path(id))); err != nil {
@@ -79,21 +79,21 @@ func TestFetch(t *testing.T) {
 		t.Fatalf("Fetch of an unknown segment = %v, want ErrNotExist", err)
 	}
 	if names, _ := g.fs.List(dir); len(names) != 1 || !g.log.Whole() {
-		t.Fatal(names)
+		t.Fatalf("files after the fetch = %v, want one and a fully replicated log", names)
 	}
 }
 
 // A cursor positioned just before a missing segment does not skip its records when the
 // segment is restored.
-func TestCursorAcrossArrival(t *testing.T) {
+func TestCursorReadsRestoredSegment(t *testing.T) {
 	f := newFixture(t, 0)
 	p := f.create(1)
 	f.publish(batch("a", 10, 0), p)
-	f.seal()
+	f.flush()
 	f.publish(batch("b", 10, 0), p)
-	f.seal()
+	f.flush()
 	f.publish(batch("c", 10, 0), p)
-	m := f.seal()
+	m := f.flush()
 	id := m.Segments[1].ID
 	bytes := raw(t, f.log, id)
 	if err := errors.Join(f.log.Close(), f.fs.Remove(f.log.path(id))); err != nil {
@@ -130,13 +130,13 @@ func TestCursorAcrossArrival(t *testing.T) {
 }
 
 // Fetching a corrupt segment again repairs it while a cursor is reading it.
-func TestFetchAgain(t *testing.T) {
+func TestFetchRepairsOpenSegment(t *testing.T) {
 	f := newFixture(t, 0)
 	p := f.create(1)
 	for range 20 {
 		f.publish(batch("a", 10, 0), p)
 	}
-	m := f.seal()
+	m := f.flush()
 	id := m.Segments[0].ID
 	bytes := raw(t, f.log, id)
 	c := p.Cursor()
@@ -144,7 +144,7 @@ func TestFetchAgain(t *testing.T) {
 		t.Fatal(err)
 	}
 	flip(t, f.fs, f.log.path(id), int64(len(bytes))/2+40)
-	if _, lost := around(t, p); len(lost) == 0 {
+	if _, lost := readSkippingCorruption(t, p); len(lost) == 0 {
 		t.Fatal("reading the corrupt segment reported no corruption")
 	}
 	for range 19 {
@@ -162,12 +162,12 @@ func TestFetchAgain(t *testing.T) {
 	if err := errors.Join(part.Finish(), f.log.Adopt(id)); err != nil {
 		t.Fatal(err)
 	}
-	if got, lost := around(t, p); len(lost) > 0 || len(got) != 200 {
+	if got, lost := readSkippingCorruption(t, p); len(lost) > 0 || len(got) != 200 {
 		t.Fatalf("after the repair: %d records, corrupt ranges %v; want 200 and none", len(got), lost)
 	}
 	for range 180 {
 		if v, err := c.Next(); err != nil || v == nil {
-			t.Fatal(v, err)
+			t.Fatalf("Next after the repair = %v, %v; want a record", v, err)
 		}
 	}
 	f.log.Drop(1)
@@ -188,6 +188,6 @@ func TestFetchAgain(t *testing.T) {
 		t.Fatalf("Adopt of a segment removed by Sweep = %v, want ErrNotExist", err)
 	}
 	if names, _ := f.fs.List(dir); len(names) != 0 {
-		t.Fatal(names)
+		t.Fatalf("files after Sweep = %v, want none", names)
 	}
 }

@@ -10,11 +10,11 @@ import (
 
 // After plans are aborted, written or not, the next flush includes exactly those of
 // their records that have not been trimmed.
-func TestGiveUp(t *testing.T) {
+func TestAbortPlans(t *testing.T) {
 	f := newFixture(t, 0)
 	p, q := f.create(1), f.create(2)
 	f.publish(batch("old", 2, 0), p, q)
-	f.seal()
+	f.flush()
 	f.publish(batch("a", 2, 0), p)
 	f.publish(batch("a", 2, 0), q)
 	first := f.log.Capture(f.wal.append([]byte("seal")))
@@ -42,7 +42,7 @@ func TestGiveUp(t *testing.T) {
 	}
 	want := append(append(append(numbered("old", 2, 0), numbered("a", 2, 2)...), numbered("b", 2, 4)...), numbered("c", 2, 6)...)
 	equal(t, scan(t, p, 0), want)
-	m := f.seal()
+	m := f.flush()
 	if n := f.log.HeadBytes(); len(m.Segments) != 2 || n != 0 {
 		t.Fatalf("got %d segments and %d unflushed bytes, want 2 and 0", len(m.Segments), n)
 	}
@@ -60,7 +60,7 @@ func TestGiveUp(t *testing.T) {
 
 // On a full disk, a flush succeeds once the failed plan is aborted and all its records
 // are trimmed.
-func TestGiveUpWithoutRoom(t *testing.T) {
+func TestAbortPlansOnFullDisk(t *testing.T) {
 	f := newFixture(t, 0)
 	f.log.fs = vfstest.NewFault(f.fs, vfstest.Rule{Op: vfstest.OpWrite, Name: "*.tmp", Err: vfs.ErrNoSpace})
 	p := f.create(1)
@@ -74,7 +74,7 @@ func TestGiveUpWithoutRoom(t *testing.T) {
 	}
 	plan.Release()
 	p.Trim(2)
-	if m := f.seal(); len(m.Segments) != 0 {
+	if m := f.flush(); len(m.Segments) != 0 {
 		t.Fatalf("manifest = %+v, want no segments", m)
 	}
 }

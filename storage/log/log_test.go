@@ -108,7 +108,7 @@ func link(l *Log, index uint64, data []byte, parts ...*Partition) {
 }
 
 // flush writes the unflushed records to a segment and returns the new manifest.
-func (f *fixture) seal() *Manifest {
+func (f *fixture) flush() *Manifest {
 	f.t.Helper()
 	plan := f.log.Capture(f.wal.append([]byte("seal")))
 	if err := plan.Write(); err != nil {
@@ -228,7 +228,7 @@ func TestHeadThenSegment(t *testing.T) {
 	if f.log.HeadBytes() == 0 {
 		t.Fatal("HeadBytes = 0 before the flush, want more")
 	}
-	f.seal()
+	f.flush()
 	if f.log.HeadBytes() != 0 || f.log.OldestNeededIndex() != f.wal.last+1 {
 		t.Fatalf("after the flush: HeadBytes = %d, oldest needed index = %d; want 0 and the index after %d", f.log.HeadBytes(), f.log.OldestNeededIndex(), f.wal.last)
 	}
@@ -332,7 +332,7 @@ func TestSharedBatch(t *testing.T) {
 	}
 	big := batch("shared", 500, 0)
 	f.publish(big, parts...)
-	m := f.seal()
+	m := f.flush()
 	if size := m.Segments[0].Size; size > int64(len(big))+50*300 {
 		t.Fatalf("segment has %d bytes, want about one copy of the %d-byte batch", size, len(big))
 	}
@@ -367,7 +367,7 @@ func TestEviction(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	f.seal()
+	f.flush()
 	f.wal.cut(f.log.OldestNeededIndex())
 	for i := 10; i < len(want); i++ {
 		v, err := c.Next()
@@ -397,7 +397,7 @@ func TestVolatile(t *testing.T) {
 	c.SeekTo(4)
 	v, err := c.Next()
 	if err != nil || string(v.Value) != "x/4" {
-		t.Fatal(v, err)
+		t.Fatalf("Next = %v, %v; want x/4", v, err)
 	}
 	p.Trim(10)
 	if l.Bytes() != int64(2*len(data)) {
@@ -408,7 +408,7 @@ func TestVolatile(t *testing.T) {
 		t.Fatalf("Bytes = %d after trimming both partitions, want the size of one body", l.Bytes())
 	}
 	if v, err = c.Next(); err != nil || string(v.Value) != "x/5" {
-		t.Fatal(v, err) // the cursor holds the batch
+		t.Fatalf("Next after Trim = %v, %v; want x/5", v, err) // the cursor holds the batch
 	}
 	equal(t, scan(t, p, 0), numbered("x", 10, 10))
 	l.Drop(1)
@@ -439,7 +439,7 @@ func TestCursorHoles(t *testing.T) {
 		if v, err := c.Next(); v != nil || err != nil || c.Offset() != 3 {
 			t.Fatalf("Next at a control batch = %v, %v, offset %d; want nil, nil, offset 3", v, err, c.Offset())
 		}
-		f.seal()
+		f.flush()
 	}
 	f.publish(batch("z", 1, 0), p)
 	equal(t, scan(t, p, 1), []rec{{1, "a/1"}, {3, "z/0"}})
@@ -451,7 +451,7 @@ func TestCursorHoles(t *testing.T) {
 		equal(t, scan(t, p, 3), []rec{{3, "z/0"}, {100, "h/0"}, {101, "h/1"}})
 		equal(t, scan(t, p, 50), []rec{{100, "h/0"}, {101, "h/1"}})
 		equal(t, fetch(t, p, 50, 1), []rec{{100, "h/0"}, {101, "h/1"}})
-		f.seal()
+		f.flush()
 	}
 }
 
@@ -469,7 +469,7 @@ func TestLinkBelowEndPanics(t *testing.T) {
 }
 
 // fixHeader sets the codec of a modified batch and recomputes its length and CRC.
-func reseal(b []byte, codec record.Codec) []byte {
+func fixHeader(b []byte, codec record.Codec) []byte {
 	binary.BigEndian.PutUint16(b[21:], uint16(codec))
 	binary.BigEndian.PutUint32(b[8:], uint32(len(b)-12))
 	binary.BigEndian.PutUint32(b[17:], crc32.Checksum(b[21:], crc32.MakeTable(crc32.Castagnoli)))

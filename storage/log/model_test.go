@@ -44,8 +44,8 @@ const (
 	cmdDrop
 	cmdPublish
 	cmdTrim
-	cmdSeal
-	cmdMerge
+	cmdFlush
+	cmdCompact
 )
 
 func (m *machine) propose(kind byte, targets []byte, rest []byte) {
@@ -75,24 +75,24 @@ func (m *machine) apply(index uint64, data []byte) {
 	case cmdTrim:
 		p := m.log.Partition(uint64(targets[0]))
 		p.Trim(p.Start() + int64(rest[0]))
-	case cmdSeal:
+	case cmdFlush:
 		if m.plan != nil {
-			m.finishSeal()
+			m.finishFlush()
 		}
 		if !m.closed {
 			m.plan = m.log.Capture(index)
 		}
-	case cmdMerge:
+	case cmdCompact:
 		if m.plan != nil {
-			m.finishSeal()
+			m.finishFlush()
 		}
 		if !m.closed {
-			m.plan = m.merge(index, rest)
+			m.plan = m.compact(index, rest)
 		}
 	}
 }
 
-func (m *machine) merge(index uint64, ids []byte) *Plan {
+func (m *machine) compact(index uint64, ids []byte) *Plan {
 	var segments []uint64
 	for ; len(ids) > 0; ids = ids[8:] {
 		segments = append(segments, binary.BigEndian.Uint64(ids))
@@ -149,13 +149,13 @@ const checkpointFile = "data/checkpoint"
 
 // finishFlush writes the pending plan and a checkpoint, then truncates the WAL. An error
 // stops the machine, as it would stop a node.
-func (m *machine) finishSeal() {
-	if err := m.trySeal(); err != nil {
+func (m *machine) finishFlush() {
+	if err := m.tryFlush(); err != nil {
 		m.closed = true
 	}
 }
 
-func (m *machine) trySeal() error {
+func (m *machine) tryFlush() error {
 	plan := m.plan
 	m.plan = nil
 	if err := plan.Write(); err != nil {
@@ -310,7 +310,7 @@ func values(index uint64, n int, packed bool) []byte {
 
 func packBatch(b []byte) []byte {
 	out := append(bytes.Clone(b[:record.HeaderSize]), s2.EncodeSnappy(nil, b[record.HeaderSize:])...)
-	return reseal(out, record.Snappy)
+	return fixHeader(out, record.Snappy)
 }
 
 func (m *machine) ids() []byte {
@@ -336,15 +336,15 @@ func (m *machine) step(rng *rand.Rand, next *byte) {
 		m.propose(cmdTrim, []byte{ids[rng.Intn(len(ids))]}, []byte{byte(rng.Intn(12))})
 	case kind == 5 && rng.Intn(2) == 0:
 		if m.plan != nil {
-			m.finishSeal() // so that its segment can be compacted
+			m.finishFlush() // so that its segment can be compacted
 		}
 		if !m.closed {
-			m.propose(cmdMerge, nil, m.neighbours(rng))
+			m.propose(cmdCompact, nil, m.neighbours(rng))
 		}
 	case kind <= 6:
-		m.propose(cmdSeal, nil, nil)
+		m.propose(cmdFlush, nil, nil)
 	case kind <= 8 && m.plan != nil:
-		m.finishSeal()
+		m.finishFlush()
 	default:
 		rng.Shuffle(len(ids), func(i, j int) { ids[i], ids[j] = ids[j], ids[i] })
 		n := 1 + rng.Intn(len(ids))
@@ -383,7 +383,7 @@ func TestModel(t *testing.T) {
 // checkpoint and sweep. The recovered log must match the model.
 func TestCrashEverywhere(t *testing.T) {
 	for story := range int64(3) {
-		t.Run(fmt.Sprint("story=", story), func(t *testing.T) { crashEverywhere(t, story) })
+		t.Run(fmt.Sprint("scenario=", story), func(t *testing.T) { crashEverywhere(t, story) })
 	}
 }
 
@@ -413,8 +413,8 @@ func crashEverywhere(t *testing.T, story int64) {
 		m.fs = mem.CrashClone(rng)
 		m.start()
 		m.check(rng)
-		m.propose(cmdSeal, nil, nil)
-		m.finishSeal()
+		m.propose(cmdFlush, nil, nil)
+		m.finishFlush()
 		m.check(rng)
 		if m.closed {
 			t.Fatal("flush failed after crash recovery")
@@ -467,10 +467,10 @@ func TestDeterministic(t *testing.T) {
 	for i, data := range story {
 		index := uint64(i + 1)
 		switch data[0] {
-		case cmdSeal:
+		case cmdFlush:
 			plans = append(plans, l.Capture(index))
-		case cmdMerge: // its source segments may not be installed yet
-			plans = append(plans, second.merge(index, data[2:]))
+		case cmdCompact: // its source segments may not be installed yet
+			plans = append(plans, second.compact(index, data[2:]))
 			merges++
 		default:
 			second.apply(index, data)

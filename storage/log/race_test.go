@@ -21,14 +21,14 @@ func TestConcurrentReaders(t *testing.T) {
 	for i, p := range parts {
 		wg.Go(func() { follow(t, p, total) })
 		wg.Go(func() { followFetch(t, p, total) })
-		wg.Go(func() { wander(t, p, int64(i), total) })
+		wg.Go(func() { seekRandomly(t, p, int64(i), total) })
 	}
 	rng := rand.New(rand.NewSource(1))
 	n := 0
 	for ; n < total; n++ {
 		f.publish(batch(fmt.Sprint(n), 1, 0), parts...)
 		if rng.Intn(40) == 0 {
-			m := f.seal()
+			m := f.flush()
 			f.wal.cut(m.Index + 1)
 			if err := f.log.Sweep(m); err != nil {
 				t.Error(err)
@@ -39,7 +39,7 @@ func TestConcurrentReaders(t *testing.T) {
 	for _, p := range parts {
 		p.Trim(total)
 	}
-	m := f.seal()
+	m := f.flush()
 	if err := f.log.Sweep(m); err != nil || len(f.log.Segments()) != 0 {
 		t.Fatalf("Sweep returned %v and left segments %v, want nil and none", err, f.log.Segments())
 	}
@@ -93,7 +93,7 @@ func followFetch(t *testing.T, p *Partition, total int64) {
 }
 
 // seekRandomly reads at random offsets until p has total records.
-func wander(t *testing.T, p *Partition, seed, total int64) {
+func seekRandomly(t *testing.T, p *Partition, seed, total int64) {
 	rng := rand.New(rand.NewSource(seed))
 	c := p.Cursor()
 	for p.End() < total {

@@ -8,7 +8,7 @@ func TestTimeAndSizeOffset(t *testing.T) {
 	for i := range 10 {
 		f.publish(batch("b", 3, int64(100*i)), p) // times 100i, 100i+1, 100i+2
 		if i == 4 {
-			f.seal()
+			f.flush()
 		}
 	}
 	for _, c := range []struct{ ts, offset, found int64 }{
@@ -16,22 +16,22 @@ func TestTimeAndSizeOffset(t *testing.T) {
 	} {
 		off, ts, err := p.TimeOffset(c.ts)
 		if err != nil || off != c.offset || ts != c.found {
-			t.Errorf("time %d: offset %d at %d, %v", c.ts, off, ts, err)
+			t.Errorf("TimeOffset(%d) = %d, %d, %v; want %d, %d", c.ts, off, ts, err, c.offset, c.found)
 		}
 	}
 	one := int64(len(batch("b", 3, 0)))
 	if p.Bytes() != 10*one {
-		t.Errorf("%d bytes, want %d", p.Bytes(), 10*one)
+		t.Errorf("Bytes = %d, want %d", p.Bytes(), 10*one)
 	}
 	for _, c := range []struct{ keep, offset int64 }{
 		{0, 30}, {one - 1, 30}, {one, 27}, {5 * one, 15}, {6*one + 1, 12}, {10*one - 1, 3}, {10 * one, 0},
 	} {
 		if off, err := p.SizeOffset(c.keep); err != nil || off != c.offset {
-			t.Errorf("keep %d: offset %d, %v", c.keep, off, err)
+			t.Errorf("SizeOffset(%d) = %d, %v; want %d", c.keep, off, err, c.offset)
 		}
 	}
 	p.Trim(20)
 	if off, ts, err := p.TimeOffset(0); err != nil || off != 20 || ts != 602 {
-		t.Errorf("after trim: %d at %d, %v", off, ts, err)
+		t.Errorf("TimeOffset(0) after Trim = %d, %d, %v; want 20, 602", off, ts, err)
 	}
 }

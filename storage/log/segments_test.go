@@ -19,10 +19,10 @@ func TestFullDisk(t *testing.T) {
 	plan := f.log.Capture(f.wal.append(nil))
 	fault.Add(vfstest.Rule{Op: vfstest.OpWrite, Err: vfs.ErrNoSpace})
 	if err := plan.Write(); !errors.Is(err, vfs.ErrNoSpace) {
-		t.Fatal(err)
+		t.Fatalf("Write = %v, want vfs.ErrNoSpace", err)
 	}
 	if err := f.log.Install(plan); !errors.Is(err, ErrOrder) {
-		t.Fatal(err)
+		t.Fatalf("Install = %v, want ErrOrder", err)
 	}
 	if names, _ := mem.List(dir); len(names) != 0 {
 		t.Fatalf("files after the failed write = %v, want none", names)
@@ -34,7 +34,7 @@ func TestFullDisk(t *testing.T) {
 		t.Fatal(err)
 	}
 	if err := f.log.Install(later); !errors.Is(err, ErrOrder) {
-		t.Fatal(err)
+		t.Fatalf("Install = %v, want ErrOrder", err)
 	}
 	if err := errors.Join(f.log.Install(plan), f.log.Install(later)); err != nil {
 		t.Fatal(err)
@@ -42,7 +42,7 @@ func TestFullDisk(t *testing.T) {
 	equal(t, scan(t, p, 0), append(numbered("a", 3, 0), numbered("b", 3, 3)...))
 	m, _ := later.Manifest()
 	if len(m.Segments) != 2 || m.Partitions[0].End != 6 {
-		t.Fatal(m)
+		t.Fatalf("manifest = %v, want 2 segments and end offset 6", m)
 	}
 }
 
@@ -51,10 +51,10 @@ func TestSweep(t *testing.T) {
 	f := newFixture(t, 0)
 	p := f.create(1)
 	f.publish(batch("a", 3, 0), p)
-	m1 := f.seal()
+	m1 := f.flush()
 	p.Trim(3)
 	f.publish(batch("b", 3, 0), p)
-	m2 := f.seal()
+	m2 := f.flush()
 	if len(m2.Segments) != 1 {
 		t.Fatalf("manifest = %v, want it to omit the fully trimmed segment", m2)
 	}
@@ -83,14 +83,14 @@ func TestSweep(t *testing.T) {
 		t.Fatalf("Sweep with only the newer manifest left %d files, want 1; error: %v", files(), err)
 	}
 	if stats := f.log.Segments(); len(stats) != 1 || stats[0].Runs != 1 {
-		t.Fatal(stats)
+		t.Fatalf("Segments = %v, want one segment with one run", stats)
 	}
 }
 
 // Segment compaction keeps one copy of each retained batch, and the next Sweep removes
 // the source segments. A compaction that finds corruption can be abandoned without
 // changing the log.
-func TestMerge(t *testing.T) {
+func TestCompactSegments(t *testing.T) {
 	f := newFixture(t, 0)
 	p, q, r := f.create(1), f.create(2), f.create(3)
 	shared := batch("shared", 200, 0)
@@ -99,7 +99,7 @@ func TestMerge(t *testing.T) {
 		f.publish(batch(fmt.Sprint("p", i), 3, 0), p)
 		f.publish(shared, q, r, p)
 		want = append(append(want, numbered(fmt.Sprint("p", i), 3, int64(203*i))...), numbered("shared", 200, int64(203*i+3))...)
-		f.seal()
+		f.flush()
 	}
 	p.Trim(204)
 	f.log.Drop(2)
@@ -107,20 +107,20 @@ func TestMerge(t *testing.T) {
 	id := func(i int) uint64 { return segments[i].ID }
 	apart := f.log.Merge(100, id(0), id(2))
 	if err := apart.Write(); !errors.Is(err, ErrNeighbours) {
-		t.Fatal(err)
+		t.Fatalf("Write = %v, want ErrNeighbours", err)
 	}
 	if err := f.log.Abandon(apart); err != nil {
 		t.Fatal(err)
 	}
 	apart.Release()
 	if err := f.log.Install(&Plan{log: f.log}); !errors.Is(err, ErrOrder) {
-		t.Fatal(err)
+		t.Fatalf("Install = %v, want ErrOrder", err)
 	}
 	index := f.wal.append(nil)
 	plan := f.log.Merge(index, id(1), id(2), 12345)
 	early := f.log.Merge(index+1, id(0), index)
 	if err := early.Write(); !errors.Is(err, ErrOrder) {
-		t.Fatal(err)
+		t.Fatalf("Write = %v, want ErrOrder", err)
 	}
 	if err := f.log.Abandon(early); err != nil {
 		t.Fatal(err)
@@ -130,38 +130,38 @@ func TestMerge(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, err := plan.Manifest(); !errors.Is(err, ErrOrder) {
-		t.Fatal(err)
+		t.Fatalf("Manifest = %v, want ErrOrder", err)
 	}
-	m := f.seal()
+	m := f.flush()
 	if len(m.Segments) != 3 || m.Segments[0].ID != id(0) || m.Segments[1].ID != index || m.Segments[2].ID != id(3) {
-		t.Fatal(m)
+		t.Fatalf("manifest = %v, want the compacted segment between the first and the last", m)
 	}
 	if size := m.Segments[1].Size; size > int64(2*len(shared)+2000) {
 		t.Fatalf("compacted segment has %d bytes, want each shared batch stored only once", size)
 	}
 	plan.Release()
 	if err := f.log.Sweep(m); err != nil || len(f.log.Segments()) != 3 {
-		t.Fatal(err, f.log.Segments())
+		t.Fatalf("Sweep returned %v and left segments %v, want nil and 3 segments", err, f.log.Segments())
 	}
 	equal(t, scan(t, p, 204), want[204:])
 	equal(t, fetch(t, p, 204, 1<<20), want[204:])
 	got := scan(t, r, 190)
 	if len(got) != 610 || got[10] != (rec{200, "shared/0"}) {
-		t.Fatal(len(got), got[:11])
+		t.Fatalf("read %d records starting with %v, want 610 with shared/0 at offset 200", len(got), got[:11])
 	}
 
 	flip(t, f.fs, f.log.path(id(3)), 300)
 	bad := f.log.Merge(f.wal.append(nil), index, id(3))
 	later := f.log.Capture(f.wal.append(nil))
 	if err := bad.Write(); !errors.Is(err, ErrDamaged) {
-		t.Fatal(err)
+		t.Fatalf("Write = %v, want a corruption error", err)
 	}
 	if err := errors.Join(f.log.Abandon(bad), later.Write(), f.log.Install(later)); err != nil {
 		t.Fatal(err)
 	}
 	bad.Release()
 	if m2, err := later.Manifest(); err != nil || fmt.Sprint(m2.Segments) != fmt.Sprint(m.Segments) {
-		t.Fatal(m2, err)
+		t.Fatalf("Manifest after a failed compaction = %v, %v; want the segments unchanged", m2, err)
 	}
 }
 
@@ -171,10 +171,10 @@ func TestOpenKeepsOlderCheckpoint(t *testing.T) {
 	f := newFixture(t, 0)
 	p := f.create(1)
 	f.publish(batch("a", 3, 0), p)
-	m1 := f.seal()
+	m1 := f.flush()
 	p.Trim(3)
 	f.publish(batch("b", 3, 0), p)
-	m2 := f.seal()
+	m2 := f.flush()
 	if err := f.log.Close(); err != nil {
 		t.Fatal(err)
 	}
@@ -198,6 +198,6 @@ func TestOpenKeepsOlderCheckpoint(t *testing.T) {
 	}
 	g := open(t, f.fs, f.wal, 0, m1) // removes the file that only m2 references
 	if names, _ := f.fs.List(dir); len(names) != 0 || len(g.log.Missing()) != 1 {
-		t.Fatal(names, g.log.Missing())
+		t.Fatalf("files = %v, Missing = %v; want no files and one missing segment", names, g.log.Missing())
 	}
 }

@@ -7,7 +7,7 @@ import (
 )
 
 // A View keeps all its fields when it is encoded for another node and decoded.
-func TestCarried(t *testing.T) {
+func TestViewEncodingRoundTrip(t *testing.T) {
 	for _, r := range []Record{
 		{},
 		{Key: []byte{}, Value: []byte{}, Timestamp: -5},

@@ -60,7 +60,7 @@ func xerialFrame(src []byte, block int) []byte {
 func recompress(batch []byte, c Codec, section []byte) []byte {
 	out := append(bytes.Clone(batch[:HeaderSize]), section...)
 	binary.BigEndian.PutUint16(out[posAttributes:], uint16(c))
-	return seal(out)
+	return fixHeader(out)
 }
 
 func TestCodecs(t *testing.T) {
@@ -83,7 +83,7 @@ func TestCodecs(t *testing.T) {
 			}
 			// Truncated input must return an error, not panic.
 			for cut := range len(batch) - HeaderSize {
-				b := seal(bytes.Clone(batch[:HeaderSize+cut]))
+				b := fixHeader(bytes.Clone(batch[:HeaderSize+cut]))
 				if err := ValidateRecords(b, nil); err == nil {
 					t.Fatalf("ValidateRecords accepted a record section truncated to %d bytes", cut)
 				}
@@ -94,7 +94,7 @@ func TestCodecs(t *testing.T) {
 
 // Validate does not decompress, so it rejects only impossible record counts.
 // ValidateRecords rejects every wrong count.
-func TestCompressedCountLies(t *testing.T) {
+func TestCompressedBatchWithWrongCount(t *testing.T) {
 	plain := build(t, sample()...)
 	b := recompress(plain, Lz4, compress(t, Lz4, plain[HeaderSize:]))
 	for _, c := range []struct {
@@ -103,7 +103,7 @@ func TestCompressedCountLies(t *testing.T) {
 	}{{3, true, true}, {4, true, false}, {2, true, false}, {1 << 30, false, false}} {
 		binary.BigEndian.PutUint32(b[posCount:], uint32(c.count))
 		binary.BigEndian.PutUint32(b[posLastDelta:], uint32(c.count-1))
-		seal(b)
+		fixHeader(b)
 		if err := Validate(b); (err == nil) != c.valid || err != nil && !errors.Is(err, ErrInvalid) {
 			t.Errorf("count %d: Validate = %v, want ErrInvalid only for an impossible count", c.count, err)
 		}
@@ -113,7 +113,7 @@ func TestCompressedCountLies(t *testing.T) {
 	}
 }
 
-func TestBombs(t *testing.T) {
+func TestDecompressionBombs(t *testing.T) {
 	zeros := make([]byte, 32<<20)
 	d := &Decompressor{MaxBytes: 8 << 20}
 	for _, c := range []Codec{Gzip, Snappy, Lz4, Zstd} {
@@ -150,11 +150,11 @@ func TestRatio(t *testing.T) {
 
 // A snappy block that declares an impossible size is rejected before the output is
 // allocated.
-func TestSnappyLies(t *testing.T) {
+func TestSnappyWithImpossibleSize(t *testing.T) {
 	lie := binary.AppendUvarint(nil, 60<<20)
 	lie = append(lie, 0, 'x')
 	if _, err := new(Decompressor).Decompress(Snappy, lie); err == nil {
-		t.Fatal("accepted")
+		t.Fatal("Decompress accepted an impossible declared size")
 	}
 	allocs := testing.Benchmark(func(b *testing.B) {
 		b.ReportAllocs()

@@ -16,7 +16,7 @@ func FuzzBatch(f *testing.F) {
 	f.Fuzz(func(t *testing.T, b []byte) {
 		if len(b) >= HeaderSize { // let the input pass the magic and CRC checks
 			b[posMagic] = Magic
-			seal(b)
+			fixHeader(b)
 		}
 		valid := ValidateRecords(b, d) == nil
 		var it Iter

@@ -25,7 +25,7 @@ func build(t testing.TB, recs ...Record) []byte {
 }
 
 // fixHeader recomputes the length and CRC of a modified batch.
-func seal(batch []byte) []byte {
+func fixHeader(batch []byte) []byte {
 	binary.BigEndian.PutUint32(batch[posLength:], uint32(len(batch)-lengthOverhead))
 	binary.BigEndian.PutUint32(batch[posCRC:], crc32.Checksum(batch[posAttributes:], castagnoli))
 	return batch
@@ -162,13 +162,16 @@ func TestAgainstKmsg(t *testing.T) {
 
 func TestValidate(t *testing.T) {
 	put32 := func(pos int, v int32) func([]byte) []byte {
-		return func(b []byte) []byte { binary.BigEndian.PutUint32(b[pos:], uint32(v)); return seal(b) }
+		return func(b []byte) []byte { binary.BigEndian.PutUint32(b[pos:], uint32(v)); return fixHeader(b) }
 	}
 	attr := func(bits int16) func([]byte) []byte {
-		return func(b []byte) []byte { binary.BigEndian.PutUint16(b[posAttributes:], uint16(bits)); return seal(b) }
+		return func(b []byte) []byte {
+			binary.BigEndian.PutUint16(b[posAttributes:], uint16(bits))
+			return fixHeader(b)
+		}
 	}
 	record := func(at int, v byte) func([]byte) []byte {
-		return func(b []byte) []byte { b[HeaderSize+at] = v; return seal(b) }
+		return func(b []byte) []byte { b[HeaderSize+at] = v; return fixHeader(b) }
 	}
 	cases := []struct {
 		name   string
@@ -201,7 +204,7 @@ func TestValidate(t *testing.T) {
 		{"internal attribute AttrExpiring", attr(AttrExpiring), ErrInvalid},
 		{"codec 7", attr(7), ErrInvalid},
 		{"transactional without id", attr(AttrTransactional), ErrInvalid},
-		{"id without sequence", func(b []byte) []byte { clear(b[posProducerID : posProducerID+8]); return seal(b) }, ErrInvalid},
+		{"id without sequence", func(b []byte) []byte { clear(b[posProducerID : posProducerID+8]); return fixHeader(b) }, ErrInvalid},
 		{"record length", record(0, 0xfe), ErrInvalid},
 		{"record offset delta", record(3, 2), ErrInvalid},
 		{"key length", record(4, 0x7f), ErrInvalid},
@@ -399,7 +402,7 @@ func BenchmarkValidate(b *testing.B) {
 	b.ReportAllocs()
 	for b.Loop() {
 		if Validate(batch) != nil {
-			b.Fatal()
+			b.Fatal("Validate rejected a valid batch")
 		}
 	}
 }

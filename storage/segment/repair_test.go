@@ -20,9 +20,9 @@ func TestRepair(t *testing.T) {
 	}
 	defer file.Close()
 	for _, pos := range []int64{0, 7, 9, 31, 32, size / 2, size - FooterSize - 1, size - FooterSize, size - 30, size - 1} {
-		damaged := bytes.Clone(whole)
-		damaged[pos] ^= 4
-		if _, err := file.WriteAt(damaged, 0); err != nil {
+		corrupt := bytes.Clone(whole)
+		corrupt[pos] ^= 4
+		if _, err := file.WriteAt(corrupt, 0); err != nil {
 			t.Fatal(err)
 		}
 		err := Repair(fs, name, 77, size, sum)
@@ -30,7 +30,7 @@ func TestRepair(t *testing.T) {
 			if got := raw(t, fs); err != nil || !bytes.Equal(got, whole) {
 				t.Errorf("byte %d corrupt: Repair did not restore the file; error: %v", pos, err)
 			}
-		} else if got := raw(t, fs); !errors.Is(err, ErrDamaged) || !bytes.Equal(got, damaged) {
+		} else if got := raw(t, fs); !errors.Is(err, ErrDamaged) || !bytes.Equal(got, corrupt) {
 			t.Errorf("byte %d corrupt: Repair = %v, want a corruption error and the file unchanged", pos, err)
 		}
 	}

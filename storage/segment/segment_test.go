@@ -126,7 +126,7 @@ func TestRoundTrip(t *testing.T) {
 			for i := range PageLen(page) {
 				e, err := f.PageEntry(&r, page, i)
 				if err != nil || e.Base != PageBase(page, i) {
-					t.Fatal(e, err)
+					t.Fatalf("PageEntry = %v, %v; want the base offset that PageBase returns", e, err)
 				}
 				b, err := f.Batches([]byte("before"), e)
 				if err != nil || !bytes.HasPrefix(b, []byte("before")) || record.BaseOffset(b[6:]) != e.Base || record.CheckCRC(b[6:]) != nil {
@@ -136,7 +136,7 @@ func TestRoundTrip(t *testing.T) {
 			}
 		}
 		if n != int(r.Entries) {
-			t.Fatal(n)
+			t.Fatalf("index pages hold %d entries, want Run.Entries", n)
 		}
 	}
 	again := vfstest.NewMem()
@@ -155,13 +155,13 @@ func TestWrongVersion(t *testing.T) {
 	b := raw(t, fs)
 	b[len(headMagic)]++
 	if _, err := Open(with(t, b), name); !errors.Is(err, ErrVersion) {
-		t.Fatal(err)
+		t.Fatalf("Open = %v, want ErrVersion", err)
 	}
 }
 
 // Open detects truncation, and bit flips outside the batches and index pages. Verify
 // detects all other bit flips.
-func TestDamageIsFound(t *testing.T) {
+func TestCorruptionIsDetected(t *testing.T) {
 	fs := vfstest.NewMem()
 	build(t, fs)
 	whole := raw(t, fs)
@@ -198,7 +198,7 @@ func TestDamageIsFound(t *testing.T) {
 }
 
 // Batches returns the batches that precede a corrupt one.
-func TestBatchesUpToDamage(t *testing.T) {
+func TestBatchesStopsAtCorruption(t *testing.T) {
 	fs := vfstest.NewMem()
 	build(t, fs)
 	b := raw(t, fs)
@@ -227,7 +227,7 @@ func TestBatchesUpToDamage(t *testing.T) {
 	out, err := g.Batches(nil, entries...)
 	var d *Damage
 	if !errors.As(err, &d) || d.First != 30 || d.Last != 31 || d.Pos != entries[3].Pos || !errors.Is(err, record.ErrCorrupt) {
-		t.Fatal(err)
+		t.Fatalf("Batches = %v, want corruption at offsets 30 to 31", err)
 	}
 	if int64(len(out)) != entries[3].Pos-entries[0].Pos {
 		t.Fatalf("Batches returned %d bytes, want the first three batches", len(out))

@@ -187,7 +187,7 @@ func (h *history) check() error {
 
 // runUntilCrash uses the WAL until the power fails at a random disk operation, and
 // returns the disk as it is after the crash.
-func (h *history) life(disk *vfstest.MemFS, keepAll bool) (*vfstest.MemFS, error) {
+func (h *history) runUntilCrash(disk *vfstest.MemFS, keepAll bool) (*vfstest.MemFS, error) {
 	h.left = nil
 	countdown := 1 + h.rng.Intn(120)
 	fault := vfstest.NewFault(disk)
@@ -235,7 +235,7 @@ func crashHistory(seed int64) error {
 	}
 	disk := vfstest.NewMem()
 	for life := range 6 {
-		left, err := h.life(disk, life%3 == 2)
+		left, err := h.runUntilCrash(disk, life%3 == 2)
 		if err != nil {
 			return fmt.Errorf("crash cycle %d: %w\n%s", life, err, disk)
 		}

@@ -18,8 +18,8 @@ func TestFailureIsFinal(t *testing.T) {
 	} {
 		disk := vfstest.NewMem()
 		fault := vfstest.NewFault(disk)
-		var told error
-		w := openTest(t, fault, Options{OnFailure: func(err error) { told = err }})
+		var reported error
+		w := openTest(t, fault, Options{OnFailure: func(err error) { reported = err }})
 		g := w.Group(1)
 		must(t, g.StoreLogs(entries(1, 3, 100)))
 		fault.Add(rule)
@@ -32,8 +32,8 @@ func TestFailureIsFinal(t *testing.T) {
 		if err := g.Set([]byte("k"), nil); !errors.Is(err, ErrFailed) {
 			t.Errorf("Set after the failure = %v, want ErrFailed", err)
 		}
-		if !errors.Is(told, ErrFailed) || !errors.Is(w.Err(), ErrFailed) {
-			t.Errorf("OnFailure received %v and Err = %v, want ErrFailed for both", told, w.Err())
+		if !errors.Is(reported, ErrFailed) || !errors.Is(w.Err(), ErrFailed) {
+			t.Errorf("OnFailure received %v and Err = %v, want ErrFailed for both", reported, w.Err())
 		}
 		if got := bounds(g); got != [2]uint64{1, 3} {
 			t.Errorf("index range = %v, want [1 3]", got)
@@ -171,7 +171,7 @@ func TestPageCache(t *testing.T) {
 	must(t, w.Group(1).StoreLogs(entries(1, 3, 100)))
 	fault.Add(vfstest.Rule{Op: vfstest.OpSync, Err: io.ErrUnexpectedEOF})
 	if err := w.Group(1).StoreLogs(entries(4, 5, 100)); !errors.Is(err, ErrFailed) {
-		t.Fatal(err)
+		t.Fatalf("StoreLogs = %v, want ErrFailed", err)
 	}
 	_ = w.Close()
 	w = openTest(t, disk, Options{})
@@ -186,7 +186,7 @@ func TestPageCache(t *testing.T) {
 
 // A failure to preallocate the next file is reported while half of the current file is
 // still free. A successful retry clears the error.
-func TestRoom(t *testing.T) {
+func TestPreallocationFailureIsReportedEarly(t *testing.T) {
 	disk := vfstest.NewMem()
 	fault := vfstest.NewFault(disk)
 	w, err := Open(fault, "wal", Options{FileSize: 16 << 10})

@@ -11,7 +11,7 @@ import (
 
 // fuzzFrames builds a file body of frames with valid checksums, one from every 12 bytes
 // of b.
-func nonsense(b []byte) []byte {
+func fuzzFrames(b []byte) []byte {
 	var body []byte
 	for ; len(b) >= 12; b = b[12:] {
 		data := b[8:12][:b[7]%5]
@@ -59,7 +59,7 @@ func FuzzRecover(f *testing.F) {
 	f.Add(program([12]byte{kindRoll, 0, 0, 0, 0, 1}, [12]byte{kindState, 0, 1, 2, 0, 0, 0, 251}), true)
 	f.Fuzz(func(t *testing.T, body []byte, frames bool) {
 		if frames {
-			body = nonsense(body)
+			body = fuzzFrames(body)
 		}
 		disk := vfstest.NewMem()
 		must(t, disk.MkdirAll("wal"))

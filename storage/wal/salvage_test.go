@@ -37,18 +37,18 @@ func TestSalvage(t *testing.T) {
 		if errors.Is(err, ErrVersion) {
 			continue
 		}
-		damaged := errors.Is(err, ErrCorrupt)
+		corrupt := errors.Is(err, ErrCorrupt)
 		if err == nil {
 			must(t, w.Close())
-		} else if !damaged {
+		} else if !corrupt {
 			t.Fatal(err)
 		}
 		loss, err := Salvage(clone, "wal", nil, opts)
 		if err != nil {
 			t.Fatalf("Salvage with %s corrupt: %v", name, err)
 		}
-		if damaged != (loss.File != "") {
-			t.Errorf("%s: Open detected corruption: %v, but Salvage reported %+v", name, damaged, loss)
+		if corrupt != (loss.File != "") {
+			t.Errorf("%s: Open detected corruption: %v, but Salvage reported %+v", name, corrupt, loss)
 		}
 		w = openTest(t, clone, opts)
 		for id := uint32(1); id <= 2; id++ {
@@ -70,7 +70,7 @@ func TestSalvage(t *testing.T) {
 
 // logWithCopies builds a multi-file log in which the entries of idle group 1 were copied
 // to a later file. Busy group 2 has a checkpoint at busyBase.
-func copied(t *testing.T, opts Options) *vfstest.MemFS {
+func logWithCopies(t *testing.T, opts Options) *vfstest.MemFS {
 	t.Helper()
 	disk := vfstest.NewMem()
 	w := openTest(t, disk, opts)
@@ -96,7 +96,7 @@ const busyBase = 30
 // rest as lost.
 func TestSalvageCopies(t *testing.T) {
 	opts := Options{FileSize: 4 << 10, NoAhead: true}
-	disk := copied(t, opts)
+	disk := logWithCopies(t, opts)
 	names, err := disk.List("wal")
 	must(t, err)
 	base := map[uint32]uint64{2: busyBase}

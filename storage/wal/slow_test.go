@@ -24,7 +24,7 @@ func TestSlowSyncs(t *testing.T) {
 	is := func(slow bool, why string) {
 		t.Helper()
 		if w.Slow(time.Minute) != slow {
-			t.Errorf("%s: Slow = %v, want the opposite", why, !slow)
+			t.Errorf("%s: Slow = %v, want %v", why, !slow, slow)
 		}
 	}
 	is(false, "new")
@@ -33,7 +33,7 @@ func TestSlowSyncs(t *testing.T) {
 	write(time.Second - 1)
 	is(false, "sync just below the threshold")
 	write(2 * time.Second)
-	is(true, "two")
+	is(true, "two slow syncs")
 	if w.Writing() != 0 {
 		t.Error("Writing is nonzero with no sync in progress")
 	}

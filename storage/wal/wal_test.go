@@ -90,7 +90,7 @@ func TestLog(t *testing.T) {
 	}
 	for _, s := range steps {
 		if err := s.do(); (err != nil) != s.fails {
-			t.Errorf("%s: %v", s.name, err)
+			t.Errorf("%s: error = %v, want failure: %v", s.name, err, s.fails)
 		}
 		if got := bounds(g); got != s.expect {
 			t.Errorf("%s: index range = %v, want %v", s.name, got, s.expect)
@@ -140,7 +140,7 @@ func TestTailCache(t *testing.T) {
 // TestCorruption flips bits throughout a synced log. Open must not lose entries
 // silently, except in the last write: corruption there looks like a torn write and is
 // truncated.
-func TestDamage(t *testing.T) {
+func TestCorruption(t *testing.T) {
 	disk := vfstest.NewMem()
 	w := openTest(t, disk, Options{FileSize: 4 << 10, Rand: rand.New(rand.NewSource(1))})
 	g := w.Group(1)
