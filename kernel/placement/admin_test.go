@@ -8,7 +8,8 @@ import (
 	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
 )
 
-// TestDropEmpty: what came to a topic after it was found empty keeps it.
+// TestDropEmpty checks that a record appended after the emptiness check prevents the
+// topic's deletion.
 func TestDropEmpty(t *testing.T) {
 	both(t, func(t *testing.T, g *Group) {
 		parts, id := queue(t, g, 1, 2, kernel.RetainDay)
@@ -20,7 +21,7 @@ func TestDropEmpty(t *testing.T) {
 			t.Fatal(ends, empty)
 		}
 		publish(t, g, g.Targets(parts[1]), 0, 1)
-		for range 2 { // a command may come twice
+		for range 2 { // a command may be applied twice
 			_, err := g.do(soon(t), dropEmptyCommand(topicN(1), ends, 9))
 			code(t, err, kernel.CodePrecondition)
 		}
@@ -29,7 +30,7 @@ func TestDropEmpty(t *testing.T) {
 		m := join(t, g, id, kernel.ConsumerOptions{}, s)
 		m.Credit(1)
 		s.wait(t, 1)
-		code(t, g.DropEmpty(soon(t), topicN(1), id, 9), kernel.CodePrecondition) // it is held
+		code(t, g.DropEmpty(soon(t), topicN(1), id, 9), kernel.CodePrecondition) // the record is unacked
 		m.Settle(kernel.Accept, s.list[0].partition, 0, 0)
 		must(t, g.DropEmpty(soon(t), topicN(1), id, 9))
 		s.waitEnded(t)
@@ -39,8 +40,8 @@ func TestDropEmpty(t *testing.T) {
 	})
 }
 
-// TestRepeatedPurgeWaitsForTheLog: a purge that finds nothing ready, as an earlier one is still
-// on its way into the log, is not done before that one is.
+// TestRepeatedPurgeWaitsForTheLog checks that a purge that finds nothing ready does not
+// succeed while an earlier purge is still uncommitted.
 func TestRepeatedPurgeWaitsForTheLog(t *testing.T) {
 	fs := vfstest.NewFault(vfstest.NewMem())
 	n := newNode(t, fs, "/data")
@@ -59,7 +60,7 @@ func TestRepeatedPurgeWaitsForTheLog(t *testing.T) {
 	close(stalled)
 	code(t, first, kernel.CodeUnknown)
 	if second == nil {
-		t.Error("it is told to be done while nothing of it is written")
+		t.Error("second purge succeeded before the first was persisted, want an error")
 	}
 	if _, err := g.PurgeBelow(soon(t), id, ends); err != nil {
 		t.Error(err)

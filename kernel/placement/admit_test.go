@@ -6,7 +6,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 )
 
-// choosy admits one call only.
+// choosy is a receiver that admits only the first batch.
 type choosy struct {
 	*sink
 	m     *Consumer
@@ -17,13 +17,13 @@ func (c *choosy) Admit(records, bytes int) bool {
 	if c.asked++; c.asked == 1 {
 		return true
 	}
-	c.m.Credit(-1) // all that is left of 3, two came at once
+	c.m.Credit(-1) // revoke the last of 3 credits; the first batch used two
 	return false
 }
 
-// TestRefusedBeforeHandOut: what a consumer does not admit goes to others in its
-// order, not counted as failed, and the credit taken back is not used later.
-func TestRefusedBeforeHandOut(t *testing.T) {
+// TestUnadmittedRecordsGoToOtherConsumers checks that records a consumer does not admit
+// keep their order and failure count, and that revoked credit is not used later.
+func TestUnadmittedRecordsGoToOtherConsumers(t *testing.T) {
 	parts := func(t *testing.T, g *Group) {
 		ps, id := queue(t, g, 1, 1, kernel.RetainDay)
 		set, done := g.Targets(ps[0]), newAnswers()
@@ -39,19 +39,19 @@ func TestRefusedBeforeHandOut(t *testing.T) {
 		a.wait(t, 2)
 		settleDown(a.m)
 		if n := len(a.wait(t, 0)); n != 2 {
-			t.Errorf("%d records were handed over, 2 admitted", n)
+			t.Errorf("got %d deliveries, want the 2 admitted", n)
 		}
 		join(t, g, id, kernel.ConsumerOptions{}, b).Credit(10)
 		for i, d := range b.wait(t, 3) {
 			if d.offset != int64(2+i) || d.failed != 0 {
-				t.Errorf("record %d is %+v", i, d)
+				t.Errorf("delivery %d = %+v, want consecutive offsets from 2 and no failures", i, d)
 			}
 		}
 	}
 	both(t, parts)
 }
 
-// unwilling admits nothing at first.
+// unwilling is a receiver that declines the first batch.
 type unwilling struct {
 	*sink
 	asked int
@@ -62,8 +62,8 @@ func (u *unwilling) Admit(records, bytes int) bool {
 	return u.asked > 1
 }
 
-// TestAcquireIsAdmitted: what the consumer of a pull member does not admit is not
-// taken, nor counted as failed, and goes to who asks next.
+// TestAcquireIsAdmitted checks that a record a pull consumer does not admit stays ready
+// and does not count as a failed delivery.
 func TestAcquireIsAdmitted(t *testing.T) {
 	both(t, func(t *testing.T, g *Group) {
 		ps, id := queue(t, g, 1, 1, kernel.RetainDay)
@@ -82,14 +82,14 @@ func TestAcquireIsAdmitted(t *testing.T) {
 			return got
 		}
 		if got := take(); got != nil {
-			t.Errorf("%+v was taken", got)
+			t.Errorf("declined Acquire returned %+v, want nothing", got)
 		}
 		if r, h, _ := g.Count(id); r != 2 || h != 0 {
-			t.Errorf("%d ready, %d held", r, h)
+			t.Errorf("got %d ready and %d unacked, want 2 and 0", r, h)
 		}
 		for i := range int64(2) {
 			if got := take(); len(got) != 1 || got[0].Offset != i || got[0].Failed != 0 {
-				t.Errorf("%+v, want record %d", got, i)
+				t.Errorf("Acquire returned %+v, want record %d with no failures", got, i)
 			}
 		}
 	})

@@ -12,9 +12,9 @@ import (
 	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
 )
 
-// TestBackupHolds: what a backup names stays while the group goes on and nothing else
-// needs it, with the log behind it until that is read; and goes when it is let go.
-func TestBackupHolds(t *testing.T) {
+// TestBackupRetainsFiles checks that an open backup keeps its files and unread log
+// entries from being deleted, and that Close releases the files.
+func TestBackupRetainsFiles(t *testing.T) {
 	disk := vfstest.NewMem()
 	n := newNode(t, disk, "data")
 	n.limits.SealBytes, n.keep = 8<<10, 1
@@ -28,7 +28,7 @@ func TestBackupHolds(t *testing.T) {
 	b, err := g.Backup(soon(t), index)
 	must(t, err)
 	must(t, g.DropTopic(soon(t), topicN(1), 1))
-	rounds := func() { // each key file and segment of old is needed by nobody else then
+	rounds := func() { // makes all earlier key files and segments obsolete
 		parts, _ := queue(t, g, 2, 1, kernel.RetainDay)
 		for i := range uint64(4) {
 			publish(t, g, g.Targets(parts...), 100*i, 100*i+100)
@@ -43,31 +43,31 @@ func TestBackupHolds(t *testing.T) {
 	next := b.First
 	must(t, b.Entries(func(l *raft.Log) error {
 		if l.Index != next {
-			t.Errorf("entry %d, want %d", l.Index, next)
+			t.Errorf("backup entry index = %d, want %d", l.Index, next)
 		}
 		next++
 		return nil
 	}))
 	if next != b.Last+1 || b.Last < index || b.Checkpoint.Index > index {
-		t.Errorf("entries to %d, want %d; checkpoint %d, seal before %d", next-1, b.Last, b.Checkpoint.Index, index)
+		t.Errorf("last entry = %d, want %d; checkpoint index = %d, want the range between them to include %d", next-1, b.Last, b.Checkpoint.Index, index)
 	}
 	rounds()
 	kinds := map[bool]int{}
 	for _, f := range b.Files {
 		if _, err := disk.Size(f.Path); err != nil {
-			t.Errorf("%s: %v", f.Name, err)
+			t.Errorf("file %s of an open backup: %v", f.Name, err)
 		}
 		must(t, b.Check(f, nil))
 		kinds[f.segment != 0]++
 	}
 	if kinds[true] == 0 || kinds[false] < 2 {
-		t.Errorf("it has only %+v", b.Files)
+		t.Errorf("backup files = %+v, want a segment and at least 2 other files", b.Files)
 	}
 	b.Close()
 	rounds()
 	for _, f := range b.Files {
 		if _, err := disk.Size(f.Path); !errors.Is(err, fs.ErrNotExist) {
-			t.Errorf("%s is left: %v", f.Name, err)
+			t.Errorf("file %s after Close: got error %v, want ErrNotExist", f.Name, err)
 		}
 	}
 }

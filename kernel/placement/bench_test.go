@@ -11,8 +11,8 @@ import (
 	"github.com/trivium-mq/trivium/storage/vfs"
 )
 
-// counter is a publisher's end with at most window publishes outstanding, and
-// a consumer that settles what it gets and grants the credit again.
+// counter is both a publish completion that bounds the publishes in flight and a
+// receiver that acks each delivery and renews its credit.
 type counter struct {
 	room chan struct{}
 	done atomic.Int64
@@ -124,7 +124,7 @@ func BenchmarkManyQueues(b *testing.B) {
 	b.StopTimer()
 }
 
-// BenchmarkIdleQueue measures the memory of a queue that nobody uses.
+// BenchmarkIdleQueue measures the memory of an idle queue.
 func BenchmarkIdleQueue(b *testing.B) {
 	g := volatileGroup(b, Limits{})
 	var before, after runtime.MemStats
@@ -142,8 +142,8 @@ func BenchmarkIdleQueue(b *testing.B) {
 	b.ReportMetric(float64(after.HeapAlloc-before.HeapAlloc)/float64(b.N), "heap-B/queue")
 }
 
-// BenchmarkLonePublish is the latency of one publish at a time.
-func BenchmarkLonePublish(b *testing.B) {
+// BenchmarkSinglePublish measures latency with one publish in flight.
+func BenchmarkSinglePublish(b *testing.B) {
 	n := newNode(b, vfs.OS(), b.TempDir())
 	g := n.open()
 	defer n.close(g)

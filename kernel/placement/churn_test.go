@@ -9,33 +9,33 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 )
 
-// churn changes topics and groups of its own in a history, by several commands
-// that are logged in one entry, with a seal somewhere among them. What is there
-// after a crash is what was there before the entry or after all of it.
+// churn creates, changes and drops its own topics and share groups during a history. It
+// logs several commands, usually including a flush, in one entry, and checks that the
+// entry is atomic across a crash.
 type churn struct {
 	h        *history
-	topics   int // ever made, which names the next one
+	topics   int // topics created so far; numbers the next one
 	groups   int
 	revision uint64
-	now      churnState // as it is known to be
-	then     churnState // what the entry on its way makes of it
+	now      churnState // confirmed state
+	then     churnState // state once the in-flight entry is applied
 	entry    []<-chan commandResult
-	ids      map[string]uint64 // by name; an id is never given again
-	names    map[string]string // the other way around
+	ids      map[string]uint64 // by name; IDs are never reused
+	names    map[string]string // inverse of ids
 }
 
-// churnState is topics by number. It prints in order.
+// churnState maps topic numbers to topics. It prints in sorted order.
 type churnState map[int]churnTopic
 
 type churnTopic struct {
 	parts     int
 	retention kernel.Retention
-	groups    map[string]bool // by name: is it an owner
+	groups    map[string]bool // owner flag by group name
 }
 
 const (
-	churnMark = 200 // in the ids of its topics
-	churnMost = 6   // topics at a time
+	churnMark = 200 // last byte of churn's topic IDs
+	churnMost = 6   // maximum number of topics
 )
 
 func newChurn(h *history) *churn {
@@ -53,15 +53,15 @@ func (s churnState) clone() churnState {
 	return c
 }
 
-// act logs one entry and waits for its end, or that of the power.
+// act proposes one entry and runs until it is applied or power is lost.
 func (c *churn) act() {
 	h := c.h
 	if h.g.prop.running == 0 {
-		c.command(barrierCommand()) // what follows gathers behind it
+		c.command(barrierCommand()) // the next commands are batched while this one is in flight
 	}
 	c.then, c.entry = c.now.clone(), nil
 	n := 2 + h.rng.Intn(5)
-	seal := h.rng.Intn(n + 2) // at times none
+	seal := h.rng.Intn(n + 2) // n or more means no flush
 	for i := range n {
 		if i == seal {
 			c.entry = append(c.entry, c.command(sealCommand()))
@@ -83,8 +83,8 @@ func (c *churn) command(body []byte) <-chan commandResult {
 	return ch
 }
 
-// draw makes one command, and changes then by it; nil if what it made is no
-// command, or is not one of its own.
+// draw returns a random command and applies it to c.then. It returns nil if it issued a
+// publish or KV write instead.
 func (c *churn) draw() []byte {
 	h := c.h
 	c.revision++
@@ -138,7 +138,7 @@ func (c *churn) create() []byte {
 	return createPartitionsCommand(churnID(c.topics), specs, c.revision)
 }
 
-// changeGroup changes or drops a group whose number is known.
+// changeGroup changes or drops a group whose ID is known.
 func (c *churn) changeGroup(n int) []byte {
 	groups := c.then[n].groups
 	for _, name := range slices.Sorted(maps.Keys(groups)) {
@@ -160,7 +160,7 @@ func (c *churn) groupName(id kernel.TopicID, name string) string {
 	return fmt.Sprintf("group %v/%s", id, name)
 }
 
-// resolve takes the answers to the entry on its way, if they have come.
+// resolve consumes the results of the in-flight entry, if available.
 func (c *churn) resolve() {
 	if c.then == nil {
 		return
@@ -172,13 +172,13 @@ func (c *churn) resolve() {
 				c.h.failf("churn: %v", res.err)
 			}
 		default:
-			return // the next check finds out
+			return // the next check determines the outcome
 		}
 	}
 	c.now, c.then, c.entry = c.then, nil, nil
 }
 
-// check compares what is there with what may be.
+// check verifies that the FSM has the state from before or after the in-flight entry.
 func (c *churn) check() {
 	m := c.h.g.fsm
 	got := churnState{}
@@ -199,7 +199,7 @@ func (c *churn) check() {
 		for _, g := range t.groups {
 			ct.groups[g.spec.Address.Group] = g.spec.Owner
 			if len(g.windows) != len(t.parts) {
-				c.h.failf("churn: group %d has %d windows on %d partitions", g.id, len(g.windows), len(t.parts))
+				c.h.failf("churn: group %d has %d windows, want %d (one per partition)", g.id, len(g.windows), len(t.parts))
 			}
 		}
 		got[int(id[0])<<8|int(id[1])] = ct
@@ -210,19 +210,19 @@ func (c *churn) check() {
 	case c.then != nil && is == fmt.Sprint(c.then):
 		c.now = c.then
 	default:
-		c.h.failf("churn: is %s, was %v, may be %v", is, c.now, c.then)
+		c.h.failf("churn: state = %s, want %v or %v", is, c.now, c.then)
 	}
 	c.then, c.entry = nil, nil
 }
 
-// identify notes which number something has: always the same, and its alone.
+// identify records an object's ID and checks that it is stable and unique.
 func (c *churn) identify(kind, name string, id uint64) {
 	packetID := fmt.Sprint(kind, id)
 	if old, ok := c.ids[name]; ok && old != id {
-		c.h.failf("%s was number %d, is %d", name, old, id)
+		c.h.failf("ID of %s changed from %d to %d", name, old, id)
 	}
 	if old, ok := c.names[packetID]; ok && old != name {
-		c.h.failf("%s %d was %s, is %s", kind, id, old, name)
+		c.h.failf("%s ID %d of %s was reused for %s", kind, id, old, name)
 	}
 	c.ids[name], c.names[packetID] = id, name
 }

@@ -13,8 +13,8 @@ import (
 	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
 )
 
-// TestLeaderChange: a new leader has what was confirmed, hands out again what
-// was in flight, marked, and not what was settled.
+// TestLeaderChange checks that a new leader has all confirmed records and redelivers
+// only the unacked ones, with the redelivered flag.
 func TestLeaderChange(t *testing.T) {
 	slow.Skip(t)
 	c := newCluster(t, Limits{SealBytes: 8 << 10})
@@ -34,37 +34,37 @@ func TestLeaderChange(t *testing.T) {
 	c.net.Isolate(c.peers[old].ID)
 	a := newAnswers()
 	set := g.Targets(parts...)
-	must(t, g.Append(set, numbered(9999), a, 1)) // nobody else gets it
+	must(t, g.Append(set, numbered(9999), a, 1)) // never replicated
 	others := []int{(old + 1) % 3, (old + 2) % 3}
 	lead := c.nodes[c.leader(others...)]
 	code(t, s.waitEnded(t), kernel.CodeUnavailable)
 	if v, err := lead.Get([]byte("k")); err != nil || string(v) != "v" {
-		t.Fatalf("key: %q, %v", v, err)
+		t.Fatalf("Get on the new leader = %q, %v, want v", v, err)
 	}
 	s2 := newSink()
 	m2 := join(t, lead, id, kernel.ConsumerOptions{}, s2)
 	m2.Credit(1000)
 	for i, d := range s2.wait(t, 450) {
 		if d.packetID != uint64(50+i) || i < 50 && !d.redelivered {
-			t.Fatalf("delivery %d of the new leader: %+v", i, d)
+			t.Fatalf("delivery %d after failover = %+v, want records from 50 in order, the first 50 redelivered", i, d)
 		}
 	}
 	publish(t, lead, lead.Targets(parts...), 500, 510)
 	c.net.Rejoin(c.peers[old].ID)
 	if res := a.wait(t, 1)[1]; kernel.CodeOf(res.Err) != kernel.CodeUnavailable {
-		t.Fatalf("what the old leader could not commit is answered %+v", res)
+		t.Fatalf("uncommitted publish on the old leader = %+v, want CodeUnavailable", res)
 	}
 	p, err := g.Partition(parts[0])
 	must(t, err)
 	ready := make(chan struct{}, 1)
-	cancel := p.Watch(509, ready) // it follows
+	cancel := p.Watch(509, ready) // the old leader catches up as a follower
 	defer cancel()
 	<-ready
 	m2.Leave()
 }
 
-// TestRestore: a machine that takes a checkpoint has the state of the one that
-// made it, and says so where a segment is missing.
+// TestRestore checks that an FSM restored from another node's checkpoint has that node's
+// state and reports missing segments as unavailable.
 func TestRestore(t *testing.T) {
 	n := newNode(t, vfstest.NewMem(), "data")
 	n.limits.SealBytes = 64 << 10
@@ -100,12 +100,12 @@ func TestRestore(t *testing.T) {
 		names, _, err := attachedFiles(from, m, payload)
 		return names, err
 	})
-	meta, r, err := store.Export(store.List()[0].ID()) // as it is sent
+	meta, r, err := store.Export(store.List()[0].ID()) // the form sent to a follower
 	must(t, err)
 	must(t, f.fsm.Restore(meta, r))
 	must(t, r.Close())
 	sameKeys(t, f, map[string]string{"k": "v", "l": "w"})
-	code(t, s.waitEnded(t), kernel.CodeUnavailable) // which is not to say that it was deleted
+	code(t, s.waitEnded(t), kernel.CodeUnavailable) // not CodeDropped: the queue was not deleted
 	m.Leave()
 	_, err = old.Read(0, 1, nil)
 	code(t, err, kernel.CodeUnavailable)
@@ -115,15 +115,15 @@ func TestRestore(t *testing.T) {
 	p, err := f.Partition(parts[0])
 	must(t, err)
 	if _, end := p.Bounds(); end == 0 {
-		t.Fatal("the partition is empty")
+		t.Fatal("restored partition is empty, want records")
 	}
 	_, err = p.Read(0, 1, nil)
-	code(t, err, kernel.CodeUnavailable) // the segment has not come yet
+	code(t, err, kernel.CodeUnavailable) // the segment has not been fetched yet
 	if ready, _, _, _, _ := f.Stats(id); ready == 0 {
-		t.Fatal("nothing is ready")
+		t.Fatal("restored group has no ready records, want some")
 	}
 	if err := f.fsm.Restore(meta, &bad{}); err == nil {
-		t.Fatal("nonsense was restored")
+		t.Fatal("Restore from a failing reader succeeded, want an error")
 	}
 }
 

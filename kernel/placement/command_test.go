@@ -7,9 +7,9 @@ import (
 	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
 )
 
-// TestGroupBeginsAt: a group begins where it was asked to, in each partition, and stays
-// there over a restart; one that is there is not moved.
-func TestGroupBeginsAt(t *testing.T) {
+// TestGroupStartPosition checks that a share group starts at the requested position in
+// each partition, and that neither a restart nor a repeated create moves it.
+func TestGroupStartPosition(t *testing.T) {
 	n := newNode(t, vfstest.NewMem(), "data")
 	g := n.open()
 	parts, _ := queue(t, g, 1, 2, kernel.RetainDay)

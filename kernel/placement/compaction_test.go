@@ -12,8 +12,8 @@ import (
 	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
 )
 
-// TestChooseMerge: what is worth a merge.
-func TestChooseMerge(t *testing.T) {
+// TestChooseSegmentsToCompact checks which segments qualify for compaction.
+func TestChooseSegmentsToCompact(t *testing.T) {
 	seg := func(id uint64, size, live int64) slog.SegmentStat {
 		st := slog.SegmentStat{SegmentMeta: slog.SegmentMeta{ID: id, Size: size}, LiveBytes: live, Runs: 1}
 		if live == 0 {
@@ -34,23 +34,23 @@ func TestChooseMerge(t *testing.T) {
 		want    string
 	}{
 		{nil, nil, 1000, "[]"},
-		{[]slog.SegmentStat{seg(1, 100, 90), seg(2, 100, 80)}, nil, 1000, "[]"},                   // mostly alive
-		{[]slog.SegmentStat{seg(1, 100, 10), seg(2, 100, 20)}, nil, 1000, "[1 2]"},                // mostly dead
-		{[]slog.SegmentStat{seg(1, 100, 10), seg(2, 100, 0), seg(3, 90, 20)}, nil, 1000, "[1 3]"}, // a dead one between
-		{[]slog.SegmentStat{seg(1, 100, 10), seg(2, 100, 20)}, nil, 15, "[1]"},                    // little room
+		{[]slog.SegmentStat{seg(1, 100, 90), seg(2, 100, 80)}, nil, 1000, "[]"},                   // mostly live data
+		{[]slog.SegmentStat{seg(1, 100, 10), seg(2, 100, 20)}, nil, 1000, "[1 2]"},                // mostly deleted data
+		{[]slog.SegmentStat{seg(1, 100, 10), seg(2, 100, 0), seg(3, 90, 20)}, nil, 1000, "[1 3]"}, // an empty segment in between
+		{[]slog.SegmentStat{seg(1, 100, 10), seg(2, 100, 20)}, nil, 15, "[1]"},                    // little free space
 		{[]slog.SegmentStat{seg(1, 100, 10), seg(2, 100, 20)}, map[uint64]bool{1: true}, 1000, "[2]"},
-		{[]slog.SegmentStat{seg(1, 10, 2)}, nil, 1000, "[]"}, // too little
+		{[]slog.SegmentStat{seg(1, 10, 2)}, nil, 1000, "[]"}, // too little to reclaim
 		{small, nil, 1000, "[0 1 2 3 4 5 6 7]"},
 		{small[:7], nil, 1000, "[]"},
 		{missing, nil, 1000, "[]"},
 	} {
 		if got := fmt.Sprint(chooseMerge(c.list, c.spoiled, 100, c.room)); got != c.want {
-			t.Errorf("case %d: %s, want %s", i, got, c.want)
+			t.Errorf("case %d: chose segments %s, want %s", i, got, c.want)
 		}
 	}
 }
 
-// files returns how many segments there are, and their bytes.
+// files returns the number and total size of the segment files.
 func files(t *testing.T, fs vfs.FS) (n int, bytes int64) {
 	t.Helper()
 	names, err := fs.List("data/p1/segments")
@@ -66,10 +66,10 @@ func files(t *testing.T, fs vfs.FS) (n int, bytes int64) {
 	return n, bytes
 }
 
-// TestMergeGivesBack: one queue is consumed, the other is not. What the first had
-// leaves the disk although it lies between what stays; readers in the middle of it
-// go on, and it all holds after a restart.
-func TestMergeGivesBack(t *testing.T) {
+// TestCompactionReclaimsSpace interleaves two queues and consumes one. Compaction must
+// free its disk space, and the other queue must stay readable through an open cursor and
+// after a restart.
+func TestCompactionReclaimsSpace(t *testing.T) {
 	fs := vfstest.NewMem()
 	n := newNode(t, fs, "data")
 	n.limits.SealBytes = 64 << 10
@@ -92,7 +92,7 @@ func TestMergeGivesBack(t *testing.T) {
 		sealsDone(t, g)
 	}
 	lp := g.fsm.partition(stay[0]).log
-	cursor := lp.Cursor() // stands in a segment that will go
+	cursor := lp.Cursor() // positioned in a segment that compaction replaces
 	v, err := cursor.Next()
 	if err != nil || v == nil {
 		t.Fatal(v, err)
@@ -107,13 +107,13 @@ func TestMergeGivesBack(t *testing.T) {
 		}
 		if try == 1<<15 {
 			n, after := files(t, fs)
-			t.Fatalf("%d files of %d bytes, were %d bytes; %d merges", n, after, before, g.Metrics().Merges.Load())
+			t.Fatalf("got %d files of %d bytes, want at most 3 and under a tenth of %d bytes (%d compactions)", n, after, before, g.Metrics().Merges.Load())
 		}
 	}
 	for k := uint64(10); k < count; k += 10 {
 		v, err := cursor.Next()
 		if err != nil || v == nil || numberOf(&kernel.View{Value: v.Value}) != k {
-			t.Fatalf("record %d: %+v, %v", k, v, err)
+			t.Fatalf("cursor did not return record %d after compaction: got %+v, %v", k, v, err)
 		}
 	}
 	n.close(g)
@@ -122,9 +122,9 @@ func TestMergeGivesBack(t *testing.T) {
 	consume(t, g, other, int(count/10))
 }
 
-// TestMergeMeetsDamage: a segment that cannot be read whole is not merged. It stays,
-// and its records are lost loudly, not in silence.
-func TestMergeMeetsDamage(t *testing.T) {
+// TestCompactionSkipsCorruptSegment checks that a corrupt segment is left in place, so
+// that reads report the corruption instead of silently missing records.
+func TestCompactionSkipsCorruptSegment(t *testing.T) {
 	fs := vfstest.NewMem()
 	n := newNode(t, fs, "data")
 	n.limits.SealBytes = 64 << 10
@@ -146,7 +146,7 @@ func TestMergeMeetsDamage(t *testing.T) {
 	must(t, f.Close())
 	for ctx := soon(t); ; {
 		ch, err := g.prop.command(mergeCommand([]uint64{list[0].ID, list[1].ID}))
-		must(t, err) // one beside a seal does nothing
+		must(t, err) // retried, because compaction is a no-op during a flush
 		<-ch
 		g.sealer.mu.Lock()
 		spoiled := len(g.sealer.excluded)
@@ -157,16 +157,16 @@ func TestMergeMeetsDamage(t *testing.T) {
 		must(t, g.Put(ctx, nil))
 	}
 	if after := g.fsm.log.Segments(); fmt.Sprint(after[:2]) != fmt.Sprint(list[:2]) || g.Metrics().Merges.Load() != 0 {
-		t.Fatalf("%v, were %v", after, list)
+		t.Fatalf("segments = %v, want %v and no compaction", after, list)
 	}
 	p, err := g.Partition(parts[0])
 	must(t, err)
 	_, err = p.Read(0, 1, nil)
 	code(t, err, kernel.CodeCorrupt)
 	if ready, _, _ := g.Count(id); ready == 0 {
-		t.Error("the records are gone")
+		t.Error("no records are ready after the failed compaction, want some")
 	}
-	made, ctx := g.Metrics().Checkpoints.Load(), soon(t) // seals go on
+	made, ctx := g.Metrics().Checkpoints.Load(), soon(t) // flushes still work
 	g.sealer.request()
 	for g.Metrics().Checkpoints.Load() == made {
 		must(t, g.Put(ctx, nil))

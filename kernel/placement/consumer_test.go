@@ -8,7 +8,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 )
 
-// pooled is a member under a pool whose records are settled by the test.
+// pooled is a consumer with a shared prefetch limit. The test acks its deliveries.
 type pooled struct {
 	*sink
 	m    *Consumer
@@ -28,7 +28,7 @@ func joinPool(t *testing.T, g *Group, n byte, records uint64, pool *kernel.Share
 	return p, set
 }
 
-// settle settles the record at an offset.
+// settle acks the record at offset and frees its prefetch slot.
 func (p *pooled) settle(offset int64) {
 	p.m.Settle(kernel.Accept, 0, offset, offset)
 	p.pool.Put(1)
@@ -39,11 +39,11 @@ func (p *pooled) exactly(t *testing.T, n int) {
 	p.wait(t, n)
 	settleDown(p.m)
 	if got := len(p.wait(t, 0)); got != n {
-		t.Errorf("it has got %d records, want %d", got, n)
+		t.Errorf("consumer got %d records, want %d", got, n)
 	}
 }
 
-// together waits for n records of all members.
+// together waits until the consumers have received n records in total.
 func together(t *testing.T, n int, consumers ...*pooled) {
 	t.Helper()
 	for _, p := range consumers {
@@ -62,18 +62,17 @@ func together(t *testing.T, n int, consumers ...*pooled) {
 		case <-consumers[0].changed:
 		case <-consumers[1].changed:
 		case <-ctx.Done():
-			t.Fatalf("they have got %d records, want %d", got, n)
+			t.Fatalf("timed out with %d records delivered, want %d", got, n)
 		}
 	}
 	if got != n {
-		t.Errorf("they have got %d records, want %d", got, n)
+		t.Errorf("consumers got %d records in total, want %d", got, n)
 	}
 }
 
-// TestPoolIsExact: members under a pool hold as much as it has and no more, and
-// one with nothing to hand out keeps none of it from the others. (Whose turn is
-// next is another matter, see TestPoolTurns.)
-func TestPoolIsExact(t *testing.T) {
+// TestSharedPrefetchIsExact checks that consumers fill the shared limit without
+// exceeding it and that an idle consumer reserves none of it.
+func TestSharedPrefetchIsExact(t *testing.T) {
 	both(t, func(t *testing.T, g *Group) {
 		pool := kernel.NewSharedPrefetch(3)
 		idle, set := joinPool(t, g, 1, 0, pool, 100)
@@ -102,9 +101,10 @@ func TestPoolIsExact(t *testing.T) {
 	})
 }
 
-// TestPoolTurns: with one unit, two full queues are served in turn. (Of durable
-// ones each may have to wait for its log meanwhile; then the other goes first.)
-func TestPoolTurns(t *testing.T) {
+// TestSharedPrefetchIsFair checks that two full queues alternate under a limit of 1. The
+// queues are in memory because a durable one can lose its turn while waiting for the
+// log.
+func TestSharedPrefetchIsFair(t *testing.T) {
 	g := volatileGroup(t, Limits{})
 	pool := kernel.NewSharedPrefetch(1)
 	pool.Add(1)
@@ -121,8 +121,9 @@ func TestPoolTurns(t *testing.T) {
 	}
 }
 
-// TestPoolLater: a member that holds records already comes under a pool.
-func TestPoolLater(t *testing.T) {
+// TestSharedPrefetchSetLater applies the limit to a consumer that already has unacked
+// deliveries.
+func TestSharedPrefetchSetLater(t *testing.T) {
 	both(t, func(t *testing.T, g *Group) {
 		a, _ := joinPool(t, g, 1, 10, nil, 4)
 		a.exactly(t, 4)
@@ -136,9 +137,9 @@ func TestPoolLater(t *testing.T) {
 	})
 }
 
-// TestPoolGoesOn: a member that leaves, is stopped or loses its group with its
-// turn ahead does not keep the others waiting.
-func TestPoolGoesOn(t *testing.T) {
+// TestSharedPrefetchSkipsEndedConsumers checks that a waiting consumer that leaves,
+// stops or loses its group does not block the others.
+func TestSharedPrefetchSkipsEndedConsumers(t *testing.T) {
 	both(t, func(t *testing.T, g *Group) {
 		pool := kernel.NewSharedPrefetch(1)
 		pool.Add(1)
@@ -161,9 +162,9 @@ func TestPoolGoesOn(t *testing.T) {
 	})
 }
 
-// TestPoolUnderLoad: however many groups deliver at once, the limit holds and
-// everything arrives.
-func TestPoolUnderLoad(t *testing.T) {
+// TestSharedPrefetchUnderLoad checks that the limit holds and all records arrive when
+// several groups deliver concurrently.
+func TestSharedPrefetchUnderLoad(t *testing.T) {
 	const queues, each, limit = 4, 500, 7
 	both(t, func(t *testing.T, g *Group) {
 		pool := kernel.NewSharedPrefetch(limit)
@@ -179,7 +180,7 @@ func TestPoolUnderLoad(t *testing.T) {
 					most.Store(held)
 				}
 				if d.Redelivered {
-					t.Error("something was handed out twice")
+					t.Error("got a redelivery, want none")
 				}
 				offset := d.Offset
 				todo <- func() {
@@ -205,7 +206,7 @@ func TestPoolUnderLoad(t *testing.T) {
 		close(todo)
 		<-done
 		if most.Load() > limit {
-			t.Errorf("%d were held at once, the limit is %d", most.Load(), limit)
+			t.Errorf("peak unacked deliveries = %d, want at most %d", most.Load(), limit)
 		}
 	})
 }

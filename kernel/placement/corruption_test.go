@@ -11,8 +11,8 @@ import (
 	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
 )
 
-// sealed publishes records in bunches until there are so many segments, and
-// returns how many records that took.
+// sealed publishes until the log has the given number of segments and returns the number
+// of records published.
 func sealed(t *testing.T, g *Group, set *TargetSet, segments int) (count uint64) {
 	t.Helper()
 	for len(g.fsm.log.Segments()) < segments {
@@ -22,7 +22,7 @@ func sealed(t *testing.T, g *Group, set *TargetSet, segments int) (count uint64)
 	return count
 }
 
-// breakSegment makes a segment file of the log useless, or removes it.
+// breakSegment corrupts or removes a segment file.
 func breakSegment(t *testing.T, fs vfs.FS, name string, remove bool) {
 	t.Helper()
 	if remove {
@@ -37,9 +37,9 @@ func breakSegment(t *testing.T, fs vfs.FS, name string, remove bool) {
 	must(t, errors.Join(err, f.Close()))
 }
 
-// TestLostSegment: on a node that is alone, what was in a damaged or missing
-// segment is skipped after three tries, counted, and told to readers; the rest
-// is served, whatever the prefetch is.
+// TestLostSegment checks that a single node skips and counts the records of a corrupt or
+// missing segment and reports them to readers. All other records are delivered at any
+// prefetch.
 func TestLostSegment(t *testing.T) {
 	for how, remove := range map[string]bool{"missing": true, "damaged": false} {
 		t.Run(how, func(t *testing.T) {
@@ -71,7 +71,7 @@ func TestLostSegment(t *testing.T) {
 			ticks := 0
 			for ; !settled(); ticks++ {
 				if ticks == 1<<20 {
-					t.Fatal("the queue stalls")
+					t.Fatal("queue did not drain")
 				}
 				if g.cfg.Discards.Count(kernel.DiscardCorrupt) == 0 {
 					g.tick()
@@ -80,19 +80,19 @@ func TestLostSegment(t *testing.T) {
 			}
 			lost := g.cfg.Discards.Count(kernel.DiscardCorrupt)
 			if want := uint64(last - first + 1); lost != want {
-				t.Errorf("%d counted as lost, want %d", lost, want)
+				t.Errorf("corrupt discards = %d, want %d", lost, want)
 			}
 			ma.Leave()
 			mb.Leave()
 			if got := uint64(len(a.list) + len(b.list)); got+lost != count {
-				t.Errorf("%d handed out, %d lost, of %d", got, lost, count)
+				t.Errorf("got %d delivered and %d lost, want %d in total", got, lost, count)
 			}
 		})
 	}
 }
 
-// lostRange reads a partition as a Kafka reader does, around what it cannot
-// read, and returns which offsets that was.
+// lostRange reads a partition like a Kafka consumer and returns the range of corrupt
+// offsets.
 func lostRange(t *testing.T, g *Group, id PartitionID) (first, last int64) {
 	t.Helper()
 	p, err := g.Partition(id)
@@ -113,14 +113,14 @@ func lostRange(t *testing.T, g *Group, id PartitionID) (first, last int64) {
 		at++
 	}
 	if first <= 0 || last >= end-1 {
-		t.Fatalf("offsets %d to %d of %d are lost", first, last, end)
+		t.Fatalf("corrupt offsets = %d to %d, want a range in the middle of the %d records", first, last, end)
 	}
 	return first, last
 }
 
-// TestBadRangesAreKept: hand-outs that fail in turn in different ranges do not
-// take each other's tries away, and tries within one tick count once.
-func TestBadRangesAreKept(t *testing.T) {
+// TestReadRetriesCountPerRange checks that each unreadable range has its own retry count
+// and that attempts within one tick count once.
+func TestReadRetriesCountPerRange(t *testing.T) {
 	g := volatileGroup(t, Limits{})
 	parts, id := queue(t, g, 1, 1, kernel.RetainDay)
 	publish(t, g, g.Targets(parts...), 0, 100)
@@ -136,22 +136,22 @@ func TestBadRangesAreKept(t *testing.T) {
 					cause := &slog.Damage{First: r[0], Last: r[1], Err: errors.New("flipped")}
 					next := s.unreadable(sh, m, w, r[0], r[1]-5, cause, 0)
 					if want := r[1] - 4; try < damageTries && next != want {
-						t.Errorf("try %d: goes on at %d, want %d", try, next, want)
+						t.Errorf("attempt %d: next offset = %d, want %d", try, next, want)
 					} else if try == damageTries && next != r[1]+1 {
-						t.Errorf("the last try: goes on at %d, want %d", next, r[1]+1)
+						t.Errorf("last attempt: next offset = %d, want %d", next, r[1]+1)
 					}
 				}
 			}
 		}
 	})
 	if lost := g.cfg.Discards.Count(kernel.DiscardCorrupt); lost != 20 {
-		t.Errorf("%d records are lost, want 20", lost)
+		t.Errorf("corrupt discards = %d, want 20", lost)
 	}
 }
 
-// TestWrongContentIsSkippedAtOnce: another try would read the same, so the consumer
-// does not wait for it.
-func TestWrongContentIsSkippedAtOnce(t *testing.T) {
+// TestPermanentCorruptionIsNotRetried checks that invalid content is skipped
+// immediately, since a retry would read the same bytes.
+func TestPermanentCorruptionIsNotRetried(t *testing.T) {
 	n := newNode(t, vfstest.NewMem(), "data")
 	g := n.open()
 	defer n.close(g)
@@ -162,10 +162,10 @@ func TestWrongContentIsSkippedAtOnce(t *testing.T) {
 	sh.topic.shard.call(func() {
 		cause := &slog.Damage{First: 10, Last: 19, Err: errors.New("flipped"), Wrong: true}
 		if next := sh.topic.shard.unreadable(sh, m, sh.window(0), 10, 14, cause, 0); next != 20 || sh.stalled {
-			t.Errorf("goes on at %d, stalled %v", next, sh.stalled)
+			t.Errorf("next offset = %d, stalled = %v, want 20 and false", next, sh.stalled)
 		}
 	})
 	if lost := g.cfg.Discards.Count(kernel.DiscardCorrupt); lost != 10 {
-		t.Errorf("%d records are lost, want 10", lost)
+		t.Errorf("corrupt discards = %d, want 10", lost)
 	}
 }

@@ -19,8 +19,8 @@ func setting(name string, def int64) int64 {
 	return def
 }
 
-// TestHistories plays seeded histories with power losses on a simulated disk
-// and log. TRIVIUM_HISTORIES says how many, TRIVIUM_SEED with which to begin.
+// TestHistories runs seeded histories with power losses on a simulated disk and log.
+// TRIVIUM_HISTORIES sets their number and TRIVIUM_SEED the first seed.
 func TestHistories(t *testing.T) {
 	keys, err := kv.OpenMemory()
 	if err != nil {
@@ -40,25 +40,25 @@ func TestHistories(t *testing.T) {
 		if err != nil {
 			t.Fatalf("TRIVIUM_SEED=%d TRIVIUM_HISTORIES=1: %v\n%s", seed, err, h.disk)
 		}
-		if seed%50 == 0 { // the same seed does the same, byte for byte
+		if seed%50 == 0 { // check that the run is deterministic
 			again := newHistory(seed, keys)
 			again.keyID |= 1 << 31
 			if err := again.run(); err != nil || again.trace.Sum64() != h.trace.Sum64() {
-				t.Fatalf("seed %d does not replay: %x, then %x (%v)", seed, h.trace.Sum64(), again.trace.Sum64(), err)
+				t.Fatalf("seed %d is not deterministic: trace %x, then %x (%v)", seed, h.trace.Sum64(), again.trace.Sum64(), err)
 			}
 		}
 	}
-	t.Logf("%+v", all)
+	t.Logf("coverage: %+v", all)
 	if n >= 500 && (all.inOpen == 0 || all.inLog == 0 || all.inSeal == 0 || all.full == 0 || all.restored < int(n)/10 ||
 		all.checkpoints < uint64(n) || all.delivered < 10*uint64(n) || all.settled < 5*uint64(n) || all.buried < int(n) ||
 		all.once < int(n) || all.pinned < int(n)/10 || all.orphans < int(n)/50 ||
 		all.repeats < int(n) || all.beside < int(n)) {
-		t.Errorf("the histories do not go where they should: %+v", all)
+		t.Errorf("coverage counters are below their minimums: %+v", all)
 	}
 }
 
-// TestHistoriesCatch shows that the histories notice a log that does not sync, a
-// proposer that answers before the commit, and a seal in the middle of an entry.
+// TestHistoriesCatch checks that the histories detect three mutants: a log that does not
+// sync, a confirm before the commit, and a flush in the middle of an entry.
 func TestHistoriesCatch(t *testing.T) {
 	slow.Skip(t)
 	for _, tag := range []string{"trivium_nosync", "trivium_earlyreply", "trivium_midseal"} {
@@ -66,7 +66,7 @@ func TestHistoriesCatch(t *testing.T) {
 		cmd.Env = append(os.Environ(), "TRIVIUM_HISTORIES=500", "TRIVIUM_SEED=1")
 		out, err := cmd.CombinedOutput()
 		if err == nil || !bytes.Contains(out, []byte("--- FAIL: TestHistories")) {
-			t.Errorf("with %s the histories should fail: %v\n%s", tag, err, out)
+			t.Errorf("histories did not detect mutant %s: %v\n%s", tag, err, out)
 		}
 	}
 }

@@ -6,7 +6,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 )
 
-// settleDown waits until the member's shard has done what it was asked so far.
+// settleDown waits until the consumer's shard has processed all pending requests.
 func settleDown(m *Consumer) {
 	for range 3 {
 		m.shard.call(func() {})
@@ -19,9 +19,9 @@ func large(n uint64) *kernel.Record {
 	return r
 }
 
-// TestCreditTakenBackWhileDelivering: a consumer that finds messages larger than
-// it thought gets no more than one call's worth of them, and others get the rest.
-func TestCreditTakenBackWhileDelivering(t *testing.T) {
+// TestCreditRevokedDuringDelivery checks that credit revoked from within Deliver takes
+// effect before the next batch and that other consumers get the remaining records.
+func TestCreditRevokedDuringDelivery(t *testing.T) {
 	both(t, func(t *testing.T, g *Group) {
 		parts, id := queue(t, g, 1, 1, kernel.RetainDay)
 		set, done := g.Targets(parts[0]), newAnswers()
@@ -45,19 +45,19 @@ func TestCreditTakenBackWhileDelivering(t *testing.T) {
 		a.wait(t, 3)
 		settleDown(m)
 		if n := len(a.wait(t, 0)); n != 3 {
-			t.Errorf("a credit of 3 brought %d records", n)
+			t.Errorf("got %d records with a credit of 3, want 3", n)
 		}
 		join(t, g, id, kernel.ConsumerOptions{}, b).Credit(10)
 		for i, d := range b.wait(t, 5) {
 			if d.offset != int64(3+i) {
-				t.Errorf("record %d is %+v", i, d)
+				t.Errorf("delivery %d = %+v, want consecutive offsets from 3", i, d)
 			}
 		}
 	})
 }
 
-// TestCreditTakenBackTooLate: what was used already is made up for later.
-func TestCreditTakenBackTooLate(t *testing.T) {
+// TestCreditRevokedAfterUse checks that revoking spent credit reduces later grants.
+func TestCreditRevokedAfterUse(t *testing.T) {
 	both(t, func(t *testing.T, g *Group) {
 		parts, id := queue(t, g, 1, 1, kernel.RetainDay)
 		publish(t, g, g.Targets(parts[0]), 0, 20)
@@ -69,20 +69,20 @@ func TestCreditTakenBackTooLate(t *testing.T) {
 			m.Credit(step.credit)
 			settleDown(m)
 			if n := len(a.wait(t, step.total)); n != step.total {
-				t.Fatalf("credit %+d: %d records in all, want %d", step.credit, n, step.total)
+				t.Fatalf("after credit %+d: got %d records in total, want %d", step.credit, n, step.total)
 			}
 		}
-		publish(t, g, g.Targets(parts[0]), 20, 21) // there was credit for 20 of 26, less 6
+		publish(t, g, g.Targets(parts[0]), 20, 21) // the 6 unused credits were revoked
 		settleDown(m)
 		if n := len(a.wait(t, 0)); n != 20 {
-			t.Errorf("%d records", n)
+			t.Errorf("got %d records, want 20", n)
 		}
 	})
 }
 
-// TestCreditTakenBackFromOthers: when the first of two shares uses up what both
-// had credit for, the other's record is not even marked as handed out.
-func TestCreditTakenBackFromOthers(t *testing.T) {
+// TestCreditRevokedByOtherConsumer has a delivery in one share group revoke the credit
+// of a consumer in another. The second group's record must not be marked as delivered.
+func TestCreditRevokedByOtherConsumer(t *testing.T) {
 	both(t, func(t *testing.T, g *Group) {
 		parts, own := queue(t, g, 1, 1, kernel.RetainDay)
 		further := group(t, g, GroupSpec{
@@ -102,7 +102,7 @@ func TestCreditTakenBackFromOthers(t *testing.T) {
 		case <-sinks[0].changed:
 		case <-sinks[1].changed:
 		case <-soon(t).Done():
-			t.Fatal("nothing comes")
+			t.Fatal("timed out waiting for a delivery")
 		}
 		settleDown(consumers[0])
 		late := 1
@@ -110,11 +110,11 @@ func TestCreditTakenBackFromOthers(t *testing.T) {
 			late = 0
 		}
 		if n := len(sinks[0].wait(t, 0)) + len(sinks[1].wait(t, 0)); n != 1 {
-			t.Fatalf("%d records with credit for one", n)
+			t.Fatalf("got %d records, want 1", n)
 		}
 		consumers[late].Credit(1)
 		if d := sinks[late].wait(t, 1)[0]; d.redelivered || d.acquired != 1 {
-			t.Errorf("it comes late as %+v", d)
+			t.Errorf("deferred delivery = %+v, want a first delivery", d)
 		}
 	})
 }

@@ -6,8 +6,8 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 )
 
-// simLimited is the topic of a history whose group has limits: its records die of
-// all reasons, and their dead letters go to a partition of its own, the tomb.
+// simLimited is the index in simTopics of the topic whose group has limits. Its dead
+// letters go to a separate partition, history.tomb.
 const simLimited = 3
 
 func simLimits() *kernel.Limits {
@@ -16,7 +16,7 @@ func simLimits() *kernel.Limits {
 	return &l
 }
 
-// digTomb makes the partition that dead letters go to.
+// digTomb creates the dead-letter partition.
 func (h *history) digTomb() bool {
 	res, ok := h.do(createPartitionsCommand(topicN(90), []PartitionSpec{{Retention: kernel.RetainDay}}, 1))
 	if ok {
@@ -25,17 +25,18 @@ func (h *history) digTomb() bool {
 	return ok
 }
 
-// burying is the completion of a dead letter in a history.
+// burying is the completion of a dead-letter publish in a history.
 type burying struct {
 	h *history
 	b *DeadLetterBatch
 	i int
 }
 
-// bury is Config.Bury: the copy first, then the record may be archived.
+// bury implements Config.OnDeadLetters. A record may be archived only after its dead
+// letter is stored.
 func (h *history) bury(b *DeadLetterBatch) {
 	for i := range b.Letters {
-		if !h.last && h.rng.Intn(10) == 0 { // it is tried again
+		if !h.last && h.rng.Intn(10) == 0 { // force a retry
 			b.Done(i, true)
 			continue
 		}
@@ -52,7 +53,7 @@ func (d *burying) Completed(_ uint64, res kernel.Result) {
 		h.seen.buried++
 		h.buried[numberOf(v)] = true
 		for _, g := range h.model.groupList {
-			if g.dying { // from here on it may be settled, and not before
+			if g.dying { // only now may the record be settled
 				g.acked[place{h.limited, v.Offset}] = true
 			}
 		}
@@ -62,9 +63,8 @@ func (d *burying) Completed(_ uint64, res kernel.Result) {
 
 func (d *burying) Flush() {}
 
-// checkTomb: a dead letter that was confirmed is there. What is archived without
-// one shows in checkWindow; so no record is lost, and each is settled by a member,
-// in the tomb, or still in its group.
+// checkTomb checks that every confirmed dead letter is stored. checkWindow detects
+// records archived without one, so together they show that no record is lost.
 func (h *history) checkTomb() {
 	p := h.g.fsm.parts[h.tomb]
 	if p == nil {
@@ -78,7 +78,7 @@ func (h *history) checkTomb() {
 			return
 		}
 		if err != nil {
-			h.failf("tomb: %v", err)
+			h.failf("read dead-letter partition: %v", err)
 			return
 		}
 		if v == nil {
@@ -88,7 +88,7 @@ func (h *history) checkTomb() {
 	}
 	for n := range h.buried {
 		if !there[n] {
-			h.failf("the dead letter of record %d was confirmed and is gone", n)
+			h.failf("confirmed dead letter of record %d is missing", n)
 		}
 	}
 }

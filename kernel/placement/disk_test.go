@@ -14,7 +14,7 @@ import (
 	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
 )
 
-// consume takes n records off a group and settles them.
+// consume receives and acks n records of a share group.
 func consume(t *testing.T, g *Group, id GroupID, n int) {
 	t.Helper()
 	s := newSink()
@@ -24,7 +24,8 @@ func consume(t *testing.T, g *Group, id GroupID, n int) {
 	m.Leave()
 }
 
-// offer publishes like publish, until the disk is low, and returns the next number.
+// offer is like publish but stops at the first backpressure error. It returns the next
+// record number.
 func offer(t *testing.T, g *Group, set *TargetSet, from, to uint64) uint64 {
 	t.Helper()
 	a, next := newAnswers(), from
@@ -40,7 +41,7 @@ func offer(t *testing.T, g *Group, set *TargetSet, from, to uint64) uint64 {
 	return next
 }
 
-// publishPatiently publishes like publish, and waits while the disk is low.
+// publishPatiently is like publish but retries on backpressure.
 func publishPatiently(t *testing.T, g *Group, set *TargetSet, from, to uint64) {
 	t.Helper()
 	for ctx := soon(t); from < to; {
@@ -49,10 +50,10 @@ func publishPatiently(t *testing.T, g *Group, set *TargetSet, from, to uint64) {
 	}
 }
 
-// TestSealIsRetaken: a seal that finds no room on the disk is not tried for ever
-// with what it once captured. When consumers have settled everything, the next
-// one needs no room; publishing goes on, also after a restart.
-func TestSealIsRetaken(t *testing.T) {
+// TestFailedFlushTakesNewSnapshot checks that a flush that hits a full disk is retried
+// with current state. Once all records are acked it needs no segment, and publishing
+// resumes, also after a restart.
+func TestFailedFlushTakesNewSnapshot(t *testing.T) {
 	fs := vfstest.NewFault(vfstest.NewMem(), vfstest.Rule{Op: vfstest.OpWrite, Name: "*.seg.tmp", Err: vfs.ErrNoSpace})
 	n := newNode(t, fs, "data")
 	n.limits.SealBytes = 8 << 10
@@ -61,10 +62,10 @@ func TestSealIsRetaken(t *testing.T) {
 	count := uint64(0)
 	for full := false; !full; {
 		next := offer(t, g, g.Targets(parts...), count, count+10)
-		count, full = next, next < count+10 // it is refused since the seal has failed
+		count, full = next, next < count+10 // publishes are rejected once the flush has failed
 	}
 	consume(t, g, id, int(count))
-	awaitCheckpoint(t, g) // while a segment still could not be written
+	awaitCheckpoint(t, g) // segment writes are still failing
 	fs.Clear()
 	publishPatiently(t, g, g.Targets(parts...), count, count+10)
 	n.close(g)
@@ -78,9 +79,9 @@ func TestSealIsRetaken(t *testing.T) {
 	consume(t, g, id, 20)
 }
 
-// TestSealFindsRoom: a seal that was given up comes again when there is room, with
-// all that is still needed.
-func TestSealFindsRoom(t *testing.T) {
+// TestFlushRetriesAfterDiskFull checks that an abandoned flush is repeated without
+// losing records once space is available.
+func TestFlushRetriesAfterDiskFull(t *testing.T) {
 	fs := vfstest.NewFault(vfstest.NewMem(), vfstest.Rule{Op: vfstest.OpWrite, Name: "*.seg.tmp", Times: 2, Err: vfs.ErrNoSpace})
 	n := newNode(t, fs, "data")
 	n.limits.SealBytes = 8 << 10
@@ -99,7 +100,7 @@ func TestSealFindsRoom(t *testing.T) {
 
 const floor = 1 << 20
 
-// lowNode is a node on a disk that has room, and a floor that tests can reach.
+// lowNode returns a node with ample free space and a small free-space limit.
 func lowNode(t *testing.T) (*node, *vfstest.MemFS) {
 	fs := vfstest.NewMem()
 	fs.SetFree(256 << 20)
@@ -108,8 +109,8 @@ func lowNode(t *testing.T) (*node, *vfstest.MemFS) {
 	return n, fs
 }
 
-// TestLowDisk: publishers and what makes new things are refused before the disk
-// is full; what frees space goes on; it ends by itself.
+// TestLowDisk checks that low disk space blocks publishes and creates, allows operations
+// that free space, and clears automatically.
 func TestLowDisk(t *testing.T) {
 	n, fs := lowNode(t)
 	g := n.open()
@@ -129,15 +130,15 @@ func TestLowDisk(t *testing.T) {
 		code(t, err, kernel.CodePressure)
 	}
 	refused()
-	queue(t, g, 1, 1, kernel.RetainUsed) // is there
+	queue(t, g, 1, 1, kernel.RetainUsed) // already exists
 	consume(t, g, id, 10)
 	if purged, err := g.Purge(soon(t), id); purged != 10 || err != nil {
-		t.Errorf("purged %d: %v", purged, err)
+		t.Errorf("Purge = %d, %v, want 10", purged, err)
 	}
 	must(t, g.DropTopic(soon(t), topicN(2), 1))
 	must(t, g.Put(soon(t), []KV{{Key: []byte("k"), Value: []byte("v")}}))
 
-	fs.SetFree(floor) // not yet: it would be low again with the next file
+	fs.SetFree(floor) // hysteresis: reaching the limit does not clear the alarm
 	g.tick()
 	refused()
 	fs.SetFree(2 * floor)
@@ -150,11 +151,11 @@ func TestLowDisk(t *testing.T) {
 	fs.SetFree(floor + floor/16)
 	n.limits.DiskFloor = 2 * floor
 	g = n.open()
-	code(t, g.Append(g.Targets(parts...), numbered(1), nil, 0), kernel.CodePressure) // from the start
+	code(t, g.Append(g.Targets(parts...), numbered(1), nil, 0), kernel.CodePressure) // the alarm is active at startup
 	consume(t, g, id, 10)
 }
 
-// smallVolume is a disk of a given size.
+// smallVolume is a file system with a fixed capacity.
 type smallVolume struct {
 	vfs.FS
 	size int64
@@ -162,8 +163,9 @@ type smallVolume struct {
 
 func (v smallVolume) Capacity(string) (int64, error) { return v.size, nil }
 
-// TestFloorOfSmallDisk: on a small volume the floor is a quarter of it.
-func TestFloorOfSmallDisk(t *testing.T) {
+// TestDiskLimitOnSmallVolume checks that the free-space limit is capped at a quarter of
+// the volume.
+func TestDiskLimitOnSmallVolume(t *testing.T) {
 	n, fs := lowNode(t)
 	n.fs = smallVolume{fs, 2 * floor}
 	g := n.open()
@@ -177,8 +179,8 @@ func TestFloorOfSmallDisk(t *testing.T) {
 	code(t, g.Append(g.Targets(parts...), numbered(1), nil, 0), kernel.CodePressure)
 }
 
-// TestLowDiskIsFreed: while the disk is low, what has been settled leaves it,
-// although nothing is published that would make a seal due.
+// TestLowDiskIsFreed checks that acked records are deleted while disk space is low,
+// although no publish triggers a flush.
 func TestLowDiskIsFreed(t *testing.T) {
 	n, fs := lowNode(t)
 	g := n.open()
@@ -189,38 +191,38 @@ func TestLowDiskIsFreed(t *testing.T) {
 	consume(t, g, id, int(count))
 	for try := 0; ; try++ {
 		g.tick()
-		must(t, g.Put(soon(t), []KV{{Key: []byte("k")}})) // behind what the tick has asked for
+		must(t, g.Put(soon(t), []KV{{Key: []byte("k")}})) // waits for the tick's proposals
 		names, err := fs.List("data/p1/segments")
 		must(t, err)
 		if len(names) == 0 {
 			return
 		}
 		if try == 1<<14 {
-			t.Fatalf("segments stay: %v", names)
+			t.Fatalf("remaining segments = %v, want none", names)
 		}
 	}
 }
 
-// TestDiskIsLookedAt: a burst is noticed before the next second.
-func TestDiskIsLookedAt(t *testing.T) {
+// TestWritesTriggerDiskCheck checks that a burst of writes checks free space without
+// waiting for a tick.
+func TestWritesTriggerDiskCheck(t *testing.T) {
 	var d disk
 	looks := 0
-	d.wrote(1 << 30) // no disk, nothing to look at
+	d.wrote(1 << 30) // no-op without a disk
 	d.floor, d.seen = 100, 0
 	d.free = func() (int64, error) { looks++; return 0, nil }
 	for bytes := uint64(0); bytes <= 4*diskCheckBytes; bytes += diskCheckBytes / 4 {
 		d.wrote(bytes)
 	}
 	if looks != 4 || !d.low.Load() {
-		t.Errorf("looked %d times, low: %v", looks, d.low.Load())
+		t.Errorf("got %d free-space checks, low = %v, want 4 and true", looks, d.low.Load())
 	}
 }
 
-// TestNoRoomForTheLog: publishes are refused as soon as the next file of the log
-// cannot be made, although the disk is said to have room, as with a quota; what was
-// published is handed out and settled in the rest of the present one, and it ends by
-// itself.
-func TestNoRoomForTheLog(t *testing.T) {
+// TestWALPreallocationFails simulates a quota: the disk reports free space but the next
+// WAL file cannot be created. Publishes are rejected, acks use the rest of the current
+// file, and the alarm clears automatically.
+func TestWALPreallocationFails(t *testing.T) {
 	fs := vfstest.NewFault(vfstest.NewMem(), vfstest.Rule{Op: vfstest.OpPreallocate, Name: "*.wal", After: 1, Err: vfs.ErrNoSpace})
 	n := newNode(t, fs, "data")
 	told := make(chan bool, 10)
@@ -239,59 +241,59 @@ func TestNoRoomForTheLog(t *testing.T) {
 		a.wait(t, int(count))
 	}
 	if low := <-told; !low {
-		t.Error("told that there is room")
+		t.Error("OnDisk reported low = false, want true")
 	}
 	consume(t, g, id, int(count))
 	fs.Clear()
 	eventually(t, g, "room", func() bool { return !g.disk.low.Load() })
 	if low := <-told; low {
-		t.Error("told that there is no room")
+		t.Error("OnDisk reported low = true after recovery, want false")
 	}
 	publish(t, g, set, count, count+10)
 	consume(t, g, id, 10)
 }
 
-// TestLowDiskOfAFollower: only the node that leads refuses publishes, and says so; one that
-// is low already says it when it leads.
-func TestLowDiskOfAFollower(t *testing.T) {
+// TestLowDiskOnFollower checks that low disk space is logged as a warning on a follower
+// and as an error once the node becomes leader.
+func TestLowDiskOnFollower(t *testing.T) {
 	fs, leads := vfstest.NewMem(), false
 	fs.SetFree(1 << 20)
 	var out bytes.Buffer
 	d := &disk{leads: func() bool { return leads }}
 	d.open(Config{FS: fs, Logger: zerolog.New(&out)}, 2<<20)
 	if text := out.String(); !strings.Contains(text, `"level":"warn"`) || !strings.Contains(text, "would refuse publishes if it led") {
-		t.Errorf("a follower: %s", text)
+		t.Errorf("follower logged %s, want a low-disk warning", text)
 	}
 	out.Reset()
 	leads = true
 	d.led()
 	if text := out.String(); !strings.Contains(text, `"level":"error"`) || !strings.Contains(text, "the disk is low: publishes are refused") {
-		t.Errorf("the leader: %s", text)
+		t.Errorf("leader logged %s, want a low-disk error", text)
 	}
 	out.Reset()
 	fs.SetFree(1 << 30)
 	d.check()
 	d.led()
 	if text := out.String(); !strings.Contains(text, "has room again") || strings.Contains(text, "refused") {
-		t.Errorf("with room: %s", text)
+		t.Errorf("logged %s after space was freed, want only the recovery message", text)
 	}
 }
 
-// TestWhoHearsOfALowDiskIsRefused: the alarm was told first, and on a busy machine publishes that
-// were sent after connection.blocked were still taken.
-func TestWhoHearsOfALowDiskIsRefused(t *testing.T) {
+// TestDiskAlarmAndRejectionAreAtomic checks that no publish is accepted after the alarm
+// (connection.blocked) is raised and none is rejected before.
+func TestDiskAlarmAndRejectionAreAtomic(t *testing.T) {
 	d := &disk{floor: 100, logger: zerolog.Nop(), free: func() (int64, error) { return 99, nil }}
 	var told atomic.Bool
 	refused := make(chan bool)
 	d.notify = func(bool, int64, int64) {
 		if !d.low.Load() {
-			t.Error("it is told while publishes are taken")
+			t.Error("alarm was raised while publishes were still accepted")
 		}
 		go func() { refused <- d.refuses() && told.Load() }()
 		runtime.Gosched()
 		told.Store(true)
 	}
 	if d.check(); !<-refused {
-		t.Error("a publish is taken, or refused before anybody is told why")
+		t.Error("publish was accepted, or rejected before the alarm was raised")
 	}
 }

@@ -24,25 +24,25 @@ func TestEntryRoundTrip(t *testing.T) {
 	var r entry.Reader
 	must(t, r.Reset(data))
 	if r.Header != h {
-		t.Fatalf("%+v", r.Header)
+		t.Fatalf("decoded header %+v differs from the encoded one", r.Header)
 	}
 	var bodies []string
 	for r.Next() {
 		if r.Body != nil && !bytes.Equal(data[r.Off:r.Off+len(r.Body)], r.Body) {
-			t.Fatalf("section %d is said to be at %d", r.Kind, r.Off)
+			t.Fatalf("body of section kind %d is not at its reported offset %d", r.Kind, r.Off)
 		}
 		switch r.Kind {
 		case entry.SectionBatch:
 			if len(r.Targets) != 2 || r.Targets[1] != 300 {
-				t.Fatalf("%+v", r.Targets)
+				t.Fatalf("batch targets = %+v, want [1 300]", r.Targets)
 			}
 		case entry.SectionSettlement:
 			if r.Group != 7 || r.Partition != 300 {
-				t.Fatalf("%+v", r.Section)
+				t.Fatalf("settlement section = %+v, want group 7, partition 300", r.Section)
 			}
 		case entry.SectionTrim:
 			if r.Partition != 300 || r.Start != 1<<40 {
-				t.Fatalf("%+v", r.Section)
+				t.Fatalf("trim section = %+v, want partition 300, start 1<<40", r.Section)
 			}
 		}
 		bodies = append(bodies, string(r.Body))
@@ -55,12 +55,12 @@ func TestEntryRoundTrip(t *testing.T) {
 		for r.Next() {
 		}
 		if must == nil && r.Err == nil && n < entry.HeaderSize {
-			t.Fatalf("%d bytes are an entry", n)
+			t.Fatalf("entry truncated to %d bytes was decoded, want an error", n)
 		}
 	}
 }
 
-// TestVersions: another version of an entry or a state is refused.
+// TestVersions checks that entries and snapshots in an unknown format are rejected.
 func TestVersions(t *testing.T) {
 	data := entry.Header{}.Append(nil)
 	data[0]++
@@ -71,16 +71,16 @@ func TestVersions(t *testing.T) {
 	if _, err := decodeSnapshot([]byte{stateVersion + 1, 0, 0, 0}); !errors.Is(err, entry.ErrFormat) {
 		t.Fatal(err)
 	}
-	if err := newStepped(t).fsm.applyCommand([]byte{250}); !errors.Is(err, entry.ErrFormat) { // row 44 of the faults: refused, not skipped
-		t.Fatalf("command of another version: %v", err)
+	if err := newStepped(t).fsm.applyCommand([]byte{250}); !errors.Is(err, entry.ErrFormat) { // an unknown command must not be skipped
+		t.Fatalf("unknown command: got %v, want ErrFormat", err)
 	}
 	if err := r.Reset(append(entry.Header{}.Append(nil), 250)); err != nil || r.Next() || !errors.Is(r.Err, entry.ErrFormat) {
-		t.Fatalf("section of another version: %v, %v", err, r.Err)
+		t.Fatalf("unknown section: Reset = %v, Err = %v, want nil and ErrFormat", err, r.Err)
 	}
 }
 
-// FuzzApply feeds a machine what no leader ever wrote: it may refuse it, and
-// must not panic or allocate without bound.
+// FuzzApply applies arbitrary entries. The FSM may reject them but must not panic or
+// allocate without bound.
 func FuzzApply(f *testing.F) {
 	h := entry.Header{Time: 5, Boot: 1, Counter: 1, Term: 1}.Append(nil)
 	var b record.Builder

@@ -15,7 +15,7 @@ import (
 	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
 )
 
-// spoil writes over the middle of a file.
+// spoil overwrites the middle of a file.
 func spoil(t *testing.T, fs vfs.FS, name string) {
 	t.Helper()
 	f, err := fs.OpenFile(name)
@@ -27,7 +27,8 @@ func spoil(t *testing.T, fs vfs.FS, name string) {
 	must(t, f.Close())
 }
 
-// loaded is a node whose group has made some checkpoints, with queue and keys.
+// loaded returns a stopped node with a queue, KV state and at least the given number of
+// checkpoints.
 func loaded(t *testing.T, fs vfs.FS, checkpoints uint64) (n *node, id GroupID, records int, keys map[string]string) {
 	n = newNode(t, fs, "data")
 	n.limits.SealBytes, n.keep = 8<<10, 1
@@ -43,7 +44,7 @@ func loaded(t *testing.T, fs vfs.FS, checkpoints uint64) (n *node, id GroupID, r
 		keys[key] = value
 		sealsDone(t, g)
 	}
-	distinct := func() bool { // the newest checkpoint names a file that the other does not
+	distinct := func() bool { // whether a key file belongs only to the newest checkpoint
 		kept := g.sealer.keeps()
 		older, newest := kept[0].chain, kept[1].chain
 		return len(newest) > 0 && !slices.Contains(older, newest[len(newest)-1])
@@ -70,10 +71,9 @@ func sameKeys(t *testing.T, g *Group, want map[string]string) {
 	}
 }
 
-// TestFallback: when the newest checkpoint, or a file of keyed state that only it
-// names, is damaged, the group starts from the one before with nothing lost, and
-// goes on.
-func TestFallback(t *testing.T) {
+// TestCheckpointFallback corrupts the newest checkpoint, or a key file that only it
+// references. The group must recover from the previous checkpoint without loss.
+func TestCheckpointFallback(t *testing.T) {
 	for _, what := range []string{"checkpoints", "keys"} {
 		fs := vfstest.NewMem()
 		n, id, records, keys := loaded(t, fs, 3)
@@ -87,7 +87,7 @@ func TestFallback(t *testing.T) {
 		set, err := fs.List("data/p1/checkpoints")
 		must(t, err)
 		if !slices.ContainsFunc(set, func(s string) bool { return strings.HasSuffix(s, ".damaged") }) {
-			t.Fatalf("%s: nothing was damaged: %v", what, set)
+			t.Fatalf("corrupt %s: checkpoint files = %v, want one marked as corrupt", what, set)
 		}
 		sameKeys(t, g, keys)
 		consume(t, g, id, records)
@@ -102,11 +102,10 @@ func TestFallback(t *testing.T) {
 	}
 }
 
-// TestDamagedCheckpoints: when both checkpoints are damaged and the log does not
-// go back to its begin, the group does not open, however often that is tried, and
-// leaves alone what may be rescued: the newest segments are the only copy of their
-// records.
-func TestDamagedCheckpoints(t *testing.T) {
+// TestAllCheckpointsCorrupt checks that Open keeps failing when both checkpoints are
+// corrupt and the log is truncated. It must delete no files, since segments may hold the
+// only copy of their records.
+func TestAllCheckpointsCorrupt(t *testing.T) {
 	fs := vfstest.NewMem()
 	n, _, _, _ := loaded(t, fs, 4)
 	list := func(dir string) []string {
@@ -120,21 +119,21 @@ func TestDamagedCheckpoints(t *testing.T) {
 	}
 	for range 2 {
 		if _, err := n.tryOpen(); err == nil {
-			t.Fatal("it opened")
+			t.Fatal("Open with corrupt checkpoints succeeded, want an error")
 		}
 		must(t, n.wal.Close())
 	}
 	if after := list("segments"); !slices.Equal(segments, after) {
-		t.Fatalf("of the segments %q there are %q", segments, after)
+		t.Fatalf("failed Open changed the segments from %q to %q", segments, after)
 	}
 	if after := list("keys"); !slices.Equal(keys, after) {
-		t.Fatalf("of the keyed state %q there is %q", keys, after)
+		t.Fatalf("failed Open changed the key files from %q to %q", keys, after)
 	}
 }
 
-// TestKeyedDeltas: a checkpoint writes what has changed; what the files take in all
-// stays in proportion to the keys; none stays that no checkpoint names.
-func TestKeyedDeltas(t *testing.T) {
+// TestKVDeltas checks that a checkpoint writes only changed keys, that total file size
+// stays proportional to the data, and that unreferenced files are deleted.
+func TestKVDeltas(t *testing.T) {
 	const keys, size = 2000, 200
 	fs := vfstest.NewMem()
 	n := newNode(t, fs, "data")
@@ -162,10 +161,10 @@ func TestKeyedDeltas(t *testing.T) {
 	}
 	base := checkpoint()
 	if len(base) != 1 || base[0].Kind != keyfile.Base || base[0].Size < keys*size {
-		t.Fatalf("%+v", base)
+		t.Fatalf("first chain = %+v, want one base file with all keys", base)
 	}
 	if again := checkpoint(); len(again) != 1 || again[0] != base[0] {
-		t.Fatalf("nothing has changed: %+v, then %+v", base, again)
+		t.Fatalf("chain changed from %+v to %+v without any write", base, again)
 	}
 	var written int64
 	bases := 0
@@ -183,19 +182,19 @@ func TestKeyedDeltas(t *testing.T) {
 		if last.Kind == keyfile.Base {
 			bases++
 		} else if last.Size > 2*100*size {
-			t.Fatalf("a delta of %d bytes for 100 keys", last.Size)
+			t.Fatalf("delta for 100 keys has %d bytes, want at most twice their size", last.Size)
 		}
 		if all := chain.Size(); all > 3*base[0].Size {
-			t.Fatalf("%d bytes for %d keys of %d", all, keys, size)
+			t.Fatalf("chain has %d bytes for %d values of %d bytes, want at most 3 times the base", all, keys, size)
 		}
 	}
 	if net := int64(rounds * 100 * size); written > 3*net || bases == 0 {
-		t.Errorf("%d bytes written for %d, %d bases", written, net, bases)
+		t.Errorf("wrote %d bytes for %d bytes of updates with %d bases, want amplification of at most 3 and a new base", written, net, bases)
 	}
 	names, err := fs.List("data/p1/keys")
 	must(t, err)
 	if len(names) > kvstate.MaxChain {
-		t.Errorf("files stay: %v", names)
+		t.Errorf("key files = %v, want at most MaxChain", names)
 	}
 	n.close(g)
 	must(t, n.kv.Clear(nil))

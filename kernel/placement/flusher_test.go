@@ -9,9 +9,8 @@ import (
 	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
 )
 
-// TestCleanStopLeavesNothingToReplay: a clean end makes a checkpoint of all there
-// is, so that the next start applies next to nothing of the log; after a crash it
-// applies it all, and comes to the same.
+// TestCleanStopLeavesNothingToReplay checks that Close writes a checkpoint, so the next
+// start replays almost nothing. After a crash the full log is replayed instead.
 func TestCleanStopLeavesNothingToReplay(t *testing.T) {
 	fs := vfstest.NewMem()
 	n := newNode(t, fs, "data")
@@ -28,30 +27,30 @@ func TestCleanStopLeavesNothingToReplay(t *testing.T) {
 	s.wait(t, 10)
 	m.Settle(kernel.Accept, 0, 0, 3)
 	if made := g.Metrics().Checkpoints.Load(); made != 0 {
-		t.Fatalf("%d checkpoints before the end", made)
+		t.Fatalf("checkpoints before Close = %d, want 0", made)
 	}
 	crashed := newNode(t, fs.CrashClone(nil), "data")
 	n.close(g)
 	if made := g.Metrics().Checkpoints.Load(); made != 1 {
-		t.Fatalf("%d checkpoints at the end", made)
+		t.Fatalf("checkpoints after Close = %d, want 1", made)
 	}
 
 	g = n.open()
 	if applied := g.Metrics().Bytes.Load(); applied > 1<<10 {
-		t.Errorf("%d entries of %d bytes are applied again", g.Metrics().Entries.Load(), applied)
+		t.Errorf("replayed %d entries of %d bytes after a clean stop, want at most 1 KiB", g.Metrics().Entries.Load(), applied)
 	}
 	holds(t, g, id, 96, value)
 	n.close(g)
 	if made := g.Metrics().Checkpoints.Load(); made != 0 {
-		t.Errorf("%d checkpoints of nothing", made)
+		t.Errorf("idle group wrote %d checkpoints, want 0", made)
 	}
 
 	g = crashed.open()
 	defer crashed.close(g)
 	if applied := g.Metrics().Bytes.Load(); applied < 2*lastSealBytes {
-		t.Errorf("%d bytes are applied again", applied)
+		t.Errorf("replayed only %d bytes after a crash, want the full log", applied)
 	}
-	holds(t, g, id, 100, value) // what was settled last had not been logged
+	holds(t, g, id, 100, value) // the last acks were not committed
 }
 
 func holds(t *testing.T, g *Group, id GroupID, want int64, value []byte) {
@@ -60,13 +59,13 @@ func holds(t *testing.T, g *Group, id GroupID, want int64, value []byte) {
 		t.Errorf("%d ready, want %d", ready, want)
 	}
 	if v, err := g.Get([]byte("k/0")); err != nil || !bytes.Equal(v, value) {
-		t.Errorf("a key has %d bytes, %v", len(v), err)
+		t.Errorf("Get(k/0) = %d bytes, %v, want the value written", len(v), err)
 	}
 }
 
-// TestFlushLogsWhatWasSettled: what was settled before Flush is in the log after it, and
-// members go on.
-func TestFlushLogsWhatWasSettled(t *testing.T) {
+// TestCommitAcks checks that CommitAcks persists earlier acks and that delivery
+// continues.
+func TestCommitAcks(t *testing.T) {
 	fs := vfstest.NewMem()
 	n := newNode(t, fs, "data")
 	g := n.open()

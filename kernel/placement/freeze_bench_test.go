@@ -7,9 +7,9 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 )
 
-// BenchmarkFreeze: what publishers wait for at a seal, with 100,000 topics of one
-// group each.
-func BenchmarkFreeze(b *testing.B) {
+// BenchmarkSnapshot measures how long a flush blocks publishers, with 100,000 topics of
+// one share group each.
+func BenchmarkSnapshot(b *testing.B) {
 	s := newStepped(b)
 	for i := range 100_000 {
 		id := kernel.TopicID{byte(i * 77), byte(i >> 8), byte(i >> 16), byte(i), 15: byte(i)}

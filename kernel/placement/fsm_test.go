@@ -9,8 +9,8 @@ import (
 	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
 )
 
-// TestUnreadableEntry: a machine that cannot follow its log stops there, and
-// whoever waits for that entry learns that its outcome is unknown, once.
+// TestUnreadableEntry checks that the FSM fails once at an entry it cannot decode and
+// that the entry's publisher gets CodeUnknown.
 func TestUnreadableEntry(t *testing.T) {
 	g := newStepped(t)
 	part := g.topic(t, 1)[0]
@@ -21,7 +21,7 @@ func TestUnreadableEntry(t *testing.T) {
 		must(t, g.Append(g.Targets(part), numbered(token), done, token))
 		n := len(g.log.entries)
 		if token == 1 {
-			g.log.entries[n-1].data = append(g.log.entries[n-1].data, 99) // no such section
+			g.log.entries[n-1].data = append(g.log.entries[n-1].data, 99) // unknown section kind
 		}
 		g.commit(n-1, 1)
 	}
@@ -29,27 +29,27 @@ func TestUnreadableEntry(t *testing.T) {
 	g.step()
 	got := done.wait(t, 2)
 	if got[0].Err != nil || kernel.CodeOf(got[1].Err) != kernel.CodeUnknown {
-		t.Errorf("%+v", got)
+		t.Errorf("publish results = %+v, want success, then CodeUnknown", got)
 	}
 	if failures != 1 {
-		t.Errorf("%d failures", failures)
+		t.Errorf("FSM reported %d failures, want 1", failures)
 	}
 }
 
-// TestKeyedWriteFails: after keyed state could not be written there is no
-// checkpoint, which would take it for written.
-func TestKeyedWriteFails(t *testing.T) {
+// TestKVWriteFails checks that a failed KV write prevents checkpoints, which would omit
+// the write.
+func TestKVWriteFails(t *testing.T) {
 	n := newNode(t, vfstest.NewMem(), "data")
 	g := n.open()
 	defer n.close(g)
 	must(t, g.Put(soon(t), []KV{{Key: []byte("k"), Value: []byte("1")}}))
 	_, err := g.keyed.Save(1)
 	must(t, err)
-	code(t, g.Put(soon(t), []KV{{Key: []byte("k"), Value: make([]byte, 2<<20)}}), kernel.CodeUnknown) // more than the store takes
+	code(t, g.Put(soon(t), []KV{{Key: []byte("k"), Value: make([]byte, 2<<20)}}), kernel.CodeUnknown) // exceeds the store's value limit
 	if _, err := g.keyed.Save(2); err == nil {
-		t.Error("a checkpoint could be made")
+		t.Error("Save succeeded after a failed write, want an error")
 	}
 	if err := g.keyed.Write([]kvstate.Write{{Index: 1 << 40}}); err == nil {
-		t.Error("it goes on writing")
+		t.Error("Write succeeded after a failed write, want an error")
 	}
 }

@@ -18,7 +18,7 @@ import (
 	"github.com/trivium-mq/trivium/storage/wal"
 )
 
-// node is a data directory with what several openings of a group share.
+// node holds the data directory and settings that survive reopening a group.
 type node struct {
 	t      testing.TB
 	fs     vfs.FS
@@ -102,7 +102,7 @@ func volatileGroup(t testing.TB, limits Limits) *Group {
 	return g
 }
 
-// queue makes a topic of parts partitions with its own group.
+// queue creates a topic with parts partitions and its owner share group.
 func queue(t testing.TB, g *Group, n byte, parts int, r kernel.Retention) ([]PartitionID, GroupID) {
 	t.Helper()
 	specs := make([]PartitionSpec, parts)
@@ -127,14 +127,14 @@ func group(t testing.TB, g *Group, spec GroupSpec) GroupID {
 
 func topicN(n byte) kernel.TopicID { return kernel.TopicID{15: n} }
 
-// record makes a record that carries a number.
+// numbered returns a record whose value is n.
 func numbered(n uint64) *kernel.Record {
 	return &kernel.Record{Value: binary.BigEndian.AppendUint64(nil, n), Timestamp: 1000 + int64(n)}
 }
 
 func numberOf(v *kernel.View) uint64 { return binary.BigEndian.Uint64(v.Value) }
 
-// answers collects completions.
+// answers collects publish results.
 type answers struct {
 	mu      sync.Mutex
 	results map[uint64]kernel.Result
@@ -164,7 +164,7 @@ func (a *answers) Flush() {
 	signal(a.changed)
 }
 
-// wait waits for n answers and returns them.
+// wait waits for n results and returns them by token.
 func (a *answers) wait(t testing.TB, n int) map[uint64]kernel.Result {
 	t.Helper()
 	ctx := soon(t)
@@ -178,18 +178,18 @@ func (a *answers) wait(t testing.TB, n int) map[uint64]kernel.Result {
 		select {
 		case <-a.changed:
 		case <-ctx.Done():
-			t.Fatalf("%d of %d publishes were answered", len(a.results), n)
+			t.Fatalf("timed out with %d publishes completed, want %d", len(a.results), n)
 		}
 	}
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if a.twice > 0 {
-		t.Fatalf("%d publishes were answered twice", a.twice)
+		t.Fatalf("%d publishes completed twice", a.twice)
 	}
 	return a.results
 }
 
-// got is a delivery as it is kept.
+// got is a recorded delivery.
 type got struct {
 	packetID    uint64
 	partition   int32
@@ -199,7 +199,7 @@ type got struct {
 	redelivered bool
 }
 
-// sink is a consumer that keeps what it gets.
+// sink is a receiver that records its deliveries.
 type sink struct {
 	mu      sync.Mutex
 	list    []got
@@ -229,7 +229,7 @@ func (s *sink) Ended(reason error) {
 	signal(s.changed)
 }
 
-// wait waits for n deliveries in all and returns them.
+// wait waits for n deliveries in total and returns them.
 func (s *sink) wait(t testing.TB, n int) []got {
 	t.Helper()
 	s.until(t, func() bool { return len(s.list) >= n })
@@ -257,7 +257,7 @@ func (s *sink) until(t testing.TB, ok func() bool) {
 		select {
 		case <-s.changed:
 		case <-ctx.Done():
-			t.Fatalf("the consumer has got %d records, ended: %v", len(s.list), s.ended)
+			t.Fatalf("timed out waiting on the consumer: %d records received, end reason %v", len(s.list), s.ended)
 		}
 	}
 }

@@ -19,44 +19,43 @@ import (
 	"github.com/trivium-mq/trivium/storage/wal"
 )
 
-// history is one run of the real group on a simulated log and disk, without a
-// goroutine: the same seed does the same, byte for byte. The node loses its
-// power now and then, also in the middle of an operation on the disk, and is
-// opened again on what that may have left.
+// history is one deterministic, single-threaded run of a real Group on a simulated log
+// and disk. The node loses power at random, also during disk operations, and restarts
+// from the crash image.
 type history struct {
 	rng   *rand.Rand
 	trace hash.Hash64
 	now   time.Time
 	keys  *kv.Store
-	keyID uint32 // prefix of the keys of this life
+	keyID uint32 // KV prefix of the current boot
 	boot  uint64
 
 	disk *vfstest.MemFS
-	left *vfstest.MemFS // set once the power is gone
+	left *vfstest.MemFS // crash image; set when power is lost
 	wal  *wal.WAL
 	log  *raftsim.Sim
 	g    *Group
 	sets []*TargetSet
 	life int
 
-	record *recording // nil: nobody looks
+	record *recording // nil unless entries are recorded
 
 	model model
 	churn *churn
 	pins  *pinsim
 	seen  seen
 	subs  []*subscriber
-	delay bool // settlements wait
+	delay bool // the settlement timer is pending
 
 	tomb, limited PartitionID
-	last          bool            // the history settles down
+	last          bool            // final phase: no more faults
 	buried        map[uint64]bool // records whose dead letters were confirmed
 	err           error
 }
 
 var errPower = errors.New("power lost")
 
-// simLog is the log as the group sees it.
+// simLog wraps the simulated log and adds proposals to the trace.
 type simLog struct {
 	*raftsim.Sim
 	h *history
@@ -90,11 +89,11 @@ func (h *history) note(values ...int) {
 
 func (h *history) failf(format string, args ...any) {
 	if h.err == nil {
-		h.err = fmt.Errorf("life %d: "+format, append([]any{h.life}, args...)...)
+		h.err = fmt.Errorf("boot %d: "+format, append([]any{h.life}, args...)...)
 	}
 }
 
-// run plays the history to its end and returns the first thing that was wrong.
+// run runs the history and returns the first violation.
 func (h *history) run() error {
 	lives := 2 + h.rng.Intn(3)
 	for h.life = 1; h.life <= lives && h.err == nil; h.life++ {
@@ -117,8 +116,8 @@ func (h *history) run() error {
 	return h.err
 }
 
-// start opens the node. With armed it may lose its power while it does, or at
-// any operation on the disk later.
+// start opens the node. If armed is set, power may fail at any disk operation, including
+// during startup.
 func (h *history) start(armed bool) bool {
 	h.boot++
 	h.left, h.delay = nil, false
@@ -169,7 +168,7 @@ func (h *history) open(disk vfs.FS) error {
 	for _, s := range g.shards {
 		s.manual = true
 	}
-	g.disk.writeFailed = nil // publishes go on beside a seal without room: there is more to get wrong
+	g.disk.writeFailed = nil // keep accepting publishes while flushes fail, to reach more states
 	g.keyed.Dirty.Most = 1 + h.rng.Intn(6)
 	g.under.bury = h.bury
 	g.prop.delay = func() { h.delay = true }
@@ -181,14 +180,14 @@ func (h *history) open(disk vfs.FS) error {
 	if meta.Index > 0 {
 		h.seen.restored++
 	}
-	if _, err := h.log.Step(); err != nil { // what the log has
+	if _, err := h.log.Step(); err != nil { // replay the log
 		return err
 	}
 	g.onLead(h.log.Term())
 	return nil
 }
 
-// step lets one part of the node work and says whether it had work.
+// step runs one component of the node and reports whether it had work.
 func (h *history) step(part int) bool {
 	switch part {
 	case 0:
@@ -211,13 +210,14 @@ func (h *history) step(part int) bool {
 		case errors.Is(err, vfs.ErrNoSpace):
 			h.seen.full++
 		case err != nil:
-			h.failf("seal: %v", err)
+			h.failf("flush: %v", err)
 		}
 		return false
 	}
 }
 
-// powerIn counts the powers lost in what is done before its result is called.
+// powerIn returns a function that increments n if power was lost since the call to
+// powerIn.
 func (h *history) powerIn(n *int) func() {
 	before := h.left
 	return func() {
@@ -227,18 +227,18 @@ func (h *history) powerIn(n *int) func() {
 	}
 }
 
-// seen counts what histories have come across, so that a test that no longer
-// tests shows.
+// seen holds coverage counters, which show whether the histories still reach the
+// intended cases.
 type seen struct {
-	inOpen, inLog, inSeal int // power lost there
+	inOpen, inLog, inSeal int // power losses by phase
 	restored              int // starts from a checkpoint
-	full                  int // seals without room
+	full                  int // flushes that hit a full disk
 	checkpoints           uint64
 	merges                uint64
 	delivered, settled    uint64
 	buried                int // dead letters confirmed
 	once, pinned, orphans int
-	repeats, beside       int // of messages with an id: after the first was answered, and before
+	repeats, beside       int // publishes repeated after, and before, the first one completed
 }
 
 func (s *seen) add(o seen) {
@@ -266,8 +266,8 @@ func (h *history) count() {
 	h.seen.settled += h.g.metrics.Settled.Load()
 }
 
-// quiet lets everything work until nothing is left to do. It returns false
-// when the power went.
+// quiet runs all components until they are idle. It returns false after a power loss or
+// a violation.
 func (h *history) quiet() bool {
 	for busy := true; busy && h.left == nil && h.err == nil; {
 		busy = false
@@ -286,7 +286,7 @@ func (h *history) quiet() bool {
 	return h.left == nil && h.err == nil
 }
 
-// do runs a command to its end.
+// do proposes a command and steps the node until it completes.
 func (h *history) do(body []byte) (commandResult, bool) {
 	ch, err := h.g.prop.command(body)
 	if err != nil {
@@ -308,7 +308,7 @@ func (h *history) do(body []byte) (commandResult, bool) {
 	return commandResult{}, false
 }
 
-// topics of a history: partitions by topic, and how they keep records.
+// simTopics describes the topics of a history.
 var simTopics = []struct {
 	parts     int
 	retention kernel.Retention
@@ -320,7 +320,7 @@ var simTopics = []struct {
 	{1, kernel.RetainDay, 1}, // with limits and dead letters, see simLimits
 }
 
-// prepare makes the topics and groups, as a facade does after every start.
+// prepare creates the topics and groups, as the broker does after every start.
 func (h *history) prepare() bool {
 	if !h.digTomb() || !h.pins.prepare() {
 		return false
@@ -365,7 +365,7 @@ func (h *history) prepare() bool {
 	return h.quiet()
 }
 
-// act does one thing at random.
+// act performs one random action.
 func (h *history) act() {
 	h.now = h.now.Add(time.Duration(h.rng.Intn(20)) * time.Millisecond)
 	switch n := h.rng.Intn(100); {
@@ -410,14 +410,14 @@ func (h *history) act() {
 	}
 }
 
-// crash takes the power and leaves what is on the disk.
+// crash cuts the power and replaces the disk with its crash image.
 func (h *history) crash() {
 	if h.left == nil {
 		h.left = h.disk.CrashClone(h.rng)
 	}
 	if h.g != nil {
 		h.count()
-		h.g.out.step() // what was posted may have been on the wire already
+		h.g.out.step() // queued confirms may already have reached clients
 		h.model.remember()
 		h.churn.resolve()
 	}
@@ -427,7 +427,7 @@ func (h *history) crash() {
 	h.note(-1, h.life)
 }
 
-// settleDown consumes what is left and checks that nothing is missing.
+// settleDown consumes the remaining records and checks that none is missing.
 func (h *history) settleDown() {
 	h.last = true
 	h.quiet()
@@ -444,7 +444,7 @@ func (h *history) settleDown() {
 	h.pins.settleDown()
 	for range 4 {
 		h.quiet()
-		h.g.tick() // what could not be buried is tried again
+		h.g.tick() // retries failed dead letters
 	}
 	h.quiet()
 	h.check()

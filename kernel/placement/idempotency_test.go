@@ -9,7 +9,8 @@ import (
 	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
 )
 
-// once publishes records with the given uses of number 7 and waits.
+// once publishes one QoS 2 record for each use count of packetID and waits for the
+// confirms.
 func once(t testing.TB, g *Group, set *TargetSet, session string, packetID uint16, counts ...uint64) {
 	t.Helper()
 	a := newAnswers()
@@ -18,7 +19,7 @@ func once(t testing.TB, g *Group, set *TargetSet, session string, packetID uint1
 	}
 	for token, res := range a.wait(t, len(counts)) {
 		if res.Err != nil {
-			t.Fatalf("use %d: %v", token, res.Err)
+			t.Fatalf("publish with use count %d: %v", token, res.Err)
 		}
 	}
 }
@@ -32,7 +33,7 @@ func release(t testing.TB, g *Group, session string, packetIDs ...uint16) {
 	}
 }
 
-// ends returns where partitions end.
+// ends returns the end offsets of the partitions.
 func ends(t testing.TB, g *Group, parts ...PartitionID) (list []int64) {
 	t.Helper()
 	for _, id := range parts {
@@ -44,9 +45,9 @@ func ends(t testing.TB, g *Group, parts ...PartitionID) (list []int64) {
 	return list
 }
 
-// TestOnceDropsRepeats: a record is stored once in all its targets per use of its
-// number, through restarts from the log and from a checkpoint.
-func TestOnceDropsRepeats(t *testing.T) {
+// TestIdempotentAppendDropsDuplicates checks that every target stores one record per use
+// of a packet ID, across restarts from the log and from a checkpoint.
+func TestIdempotentAppendDropsDuplicates(t *testing.T) {
 	n := newNode(t, vfstest.NewMem(), "data")
 	g := n.open()
 	ids, _ := queue(t, g, 1, 2, kernel.RetainDay)
@@ -68,13 +69,13 @@ func TestOnceDropsRepeats(t *testing.T) {
 	const s = "/\x00client"
 	once(t, g, g.Targets(ids...), s, 7, 1)
 	want(1)
-	once(t, g, g.Targets(ids...), s, 7, 1) // again
+	once(t, g, g.Targets(ids...), s, 7, 1) // duplicate
 	want(1)
 	reopen(false)
 	once(t, g, g.Targets(ids...), s, 7, 1)
 	want(1)
 	reopen(true)
-	once(t, g, g.Targets(ids[0]), s, 7, 1) // another route does not matter
+	once(t, g, g.Targets(ids[0]), s, 7, 1) // still a duplicate with different targets
 	want(1)
 	used, high, err := g.Used(soon(t), s)
 	if err != nil || len(used) != 1 || used[7] != 1 || high != 1 {
@@ -82,7 +83,7 @@ func TestOnceDropsRepeats(t *testing.T) {
 	}
 	release(t, g, s, 7, 9)
 	release(t, g, s, 7)
-	once(t, g, g.Targets(ids...), s, 7, 1) // it was on its way for long
+	once(t, g, g.Targets(ids...), s, 7, 1) // delayed duplicate that arrives after the release
 	want(1)
 	once(t, g, g.Targets(ids...), s, 7, 2)
 	once(t, g, g.Targets(ids...), s, 8, 3)
@@ -96,14 +97,14 @@ func TestOnceDropsRepeats(t *testing.T) {
 	must(t, g.ForgetSession(soon(t), s))
 	reopen(true)
 	if got := g.Sessions(); len(got) != 1 || got[0] != "/\x00other" {
-		t.Fatalf("%q", got)
+		t.Fatalf("Sessions = %q, want only the other session", got)
 	}
 	n.close(g)
 }
 
-// TestOnceInFlight: a repeat that is proposed while the first is still under way
-// is dropped, also if the outcome of the first is not known to its publisher.
-func TestOnceInFlight(t *testing.T) {
+// TestIdempotentAppendInFlight checks that a duplicate is dropped when the original is
+// still in flight with an unknown outcome.
+func TestIdempotentAppendInFlight(t *testing.T) {
 	s := newStepped(t)
 	s.volatile = false
 	part := s.topic(t, 1)[0]
@@ -114,21 +115,21 @@ func TestOnceInFlight(t *testing.T) {
 	s.log.entries[first].failed(raftgroup.ErrUnknown)
 	must(t, s.AppendIdempotent(s.Targets(part), numbered(1), use, a, 2))
 	s.prop.settleTimeout()
-	s.commit(first, 1) // it was committed after all
+	s.commit(first, 1) // the original commits after all
 	if last := len(s.log.entries) - 1; last > first {
 		s.commit(last, 1)
 	}
 	if got := a.wait(t, 2); got[1].Err != nil || got[2].Err != nil {
-		t.Fatalf("%+v", got)
+		t.Fatalf("publish results = %+v, want both to succeed", got)
 	}
 	if got := ends(t, s.Group, part); got[0] != 1 {
-		t.Fatalf("%d records", got[0])
+		t.Fatalf("partition has %d records, want 1", got[0])
 	}
 }
 
-// TestOnceKeepsOrder: records stored once and others to the same partitions keep
-// the order in which they were published.
-func TestOnceKeepsOrder(t *testing.T) {
+// TestIdempotentAppendKeepsOrder checks that interleaved idempotent and plain publishes
+// keep their order.
+func TestIdempotentAppendKeepsOrder(t *testing.T) {
 	n := newNode(t, vfstest.NewMem(), "data")
 	g := n.open()
 	defer func() { n.close(g) }()
@@ -143,7 +144,7 @@ func TestOnceKeepsOrder(t *testing.T) {
 	}
 	for token, res := range a.wait(t, 300) {
 		if res.Err != nil || res.Offset != int64(token) {
-			t.Fatalf("%d: %+v", token, res)
+			t.Fatalf("publish %d = %+v, want success at that offset", token, res)
 		}
 	}
 	to := newSink()
@@ -151,7 +152,7 @@ func TestOnceKeepsOrder(t *testing.T) {
 	m.Credit(1000)
 	for i, d := range to.wait(t, 300) {
 		if d.packetID != uint64(i) {
-			t.Fatalf("record %d has number %d", i, d.packetID)
+			t.Fatalf("delivery %d is record %d, want publish order", i, d.packetID)
 		}
 	}
 }

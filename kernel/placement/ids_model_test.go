@@ -14,14 +14,14 @@ import (
 	"github.com/trivium-mq/trivium/storage/record"
 )
 
-// idModel is what one partition knows of ids, the plain way.
+// idModel is a reference model of one partition's deduplication state.
 type idModel struct {
-	keep   int64 // ms
+	keep   int64 // deduplication window in ms
 	list   []dedup.TimedID
 	stored int64
 }
 
-const modelIDs = 20 // bound of a partition
+const modelIDs = 20 // maximum IDs per partition
 
 func (m *idModel) publish(id kernel.DedupID, now int64) {
 	for _, n := range m.list {
@@ -36,7 +36,7 @@ func (m *idModel) publish(id kernel.DedupID, now int64) {
 	}
 }
 
-// replica is a machine that a test feeds entries.
+// replica is an FSM to which the test applies entries directly.
 type replica struct{ *Group }
 
 func newReplica() replica {
@@ -52,7 +52,7 @@ func (r replica) apply(index uint64, data []byte) {
 	}
 }
 
-// restored is another machine, made of a checkpoint of r.
+// restored returns a new replica restored from a snapshot of r.
 func (r replica) restored(t *testing.T) replica {
 	t.Helper()
 	other := newReplica()
@@ -70,13 +70,13 @@ func (r replica) restored(t *testing.T) replica {
 	return other
 }
 
-// idHistory is entries at random, for two replicas and the model.
+// idHistory applies random entries to two replicas and the model.
 type idHistory struct {
 	rng    *rand.Rand
 	a, b   replica
-	models []*idModel // by partition, from 1 on
+	models []*idModel // indexed by partition ID - 1
 	index  uint64
-	clock  int64 // goes back at times
+	clock  int64 // may step backwards
 	latest int64
 }
 
@@ -88,7 +88,7 @@ func (h *idHistory) entry(sections []byte) {
 	h.b.apply(h.index, data)
 }
 
-// publish makes an entry with several messages, with ids of a few.
+// publish applies an entry of several messages with IDs drawn from a small set.
 func (h *idHistory) publish() {
 	h.clock += int64(h.rng.Intn(150)) - 40
 	now := max(h.latest, h.clock)
@@ -109,8 +109,8 @@ func (h *idHistory) publish() {
 	h.entry(sections)
 }
 
-// shorten gives a partition a shorter window: of ids that are too old for a window it is not
-// said when they go, so none gets longer.
+// shorten shrinks a partition's deduplication window. Windows never grow here, because
+// the time at which expired IDs are evicted is unspecified.
 func (h *idHistory) shorten() {
 	i := h.rng.Intn(len(h.models))
 	m := h.models[i]
@@ -132,13 +132,13 @@ func (h *idHistory) check(t *testing.T) {
 		}
 	}
 	if !bytes.Equal(h.a.fsm.appendTo(nil), h.b.fsm.appendTo(nil)) {
-		t.Fatal("two replicas differ")
+		t.Fatal("encoded states of the two replicas differ")
 	}
 }
 
-// TestDedupModel compares the machine with a model, with windows that get shorter, clocks
-// that go back and ids that come again; and replicas with each other, of which one is
-// made of a checkpoint from time to time: equal ones give equal bytes.
+// TestDedupModel compares the FSM with a model under shrinking windows, backward clock
+// steps and repeated IDs. A second replica, occasionally restored from a snapshot, must
+// encode to the same bytes.
 func TestDedupModel(t *testing.T) {
 	seeds := int64(100)
 	if testing.Short() {
@@ -167,7 +167,7 @@ func TestDedupModel(t *testing.T) {
 			h.check(t)
 		}
 		if n := h.a.metrics.Duplicates.Load(); n < 20 {
-			t.Fatalf("%d repeats", n)
+			t.Fatalf("history had %d duplicates, want at least 20", n)
 		}
 	}
 }

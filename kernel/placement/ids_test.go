@@ -17,7 +17,7 @@ func named(id string) kernel.IdempotencyKey {
 	return kernel.IdempotencyKey{ID: kernel.NewDedupID([]byte(id))}
 }
 
-// identified publishes records with ids and waits: they are all confirmed.
+// identified publishes one record per deduplication ID and waits for the confirms.
 func identified(t testing.TB, g *Group, set *TargetSet, ids ...string) {
 	t.Helper()
 	a := newAnswers()
@@ -26,7 +26,7 @@ func identified(t testing.TB, g *Group, set *TargetSet, ids ...string) {
 	}
 	for i, res := range a.wait(t, len(ids)) {
 		if res.Err != nil {
-			t.Fatalf("id %s: %v", ids[i], res.Err)
+			t.Fatalf("publish with ID %s: %v", ids[i], res.Err)
 		}
 	}
 }
@@ -38,33 +38,34 @@ func wantEnds(t testing.TB, g *Group, parts []PartitionID, want ...int64) {
 	}
 }
 
-// TestDedup: each target stores a message with an id once, whoever repeats it; what
-// has no id is not affected.
+// TestDedup checks that each target stores a message ID once and that messages without
+// an ID are unaffected.
 func TestDedup(t *testing.T) {
 	both(t, func(t *testing.T, g *Group) {
 		parts, _ := queue(t, g, 1, 2, kernel.RetainDay)
 		all, first := g.Targets(parts...), g.Targets(parts[0])
 		identified(t, g, first, "a")
-		identified(t, g, first, "a", "b", "a", "b") // in one open batch, too
+		identified(t, g, first, "a", "b", "a", "b") // duplicates within one batch
 		wantEnds(t, g, parts, 2, 0)
-		identified(t, g, all, "a") // one of them has it
+		identified(t, g, all, "a") // a duplicate for the first target only
 		identified(t, g, all, "a")
 		wantEnds(t, g, parts, 2, 1)
 		publish(t, g, all, 0, 3)
 		identified(t, g, all, "c")
 		wantEnds(t, g, parts, 6, 5)
 		if n := g.Metrics().Duplicates.Load(); n != 3+1+2 {
-			t.Errorf("%d repeats", n)
+			t.Errorf("duplicates = %d, want 6", n)
 		}
 		must(t, g.DropTopic(soon(t), topicN(1), 2))
 		if x := &g.fsm.ids; x.Len != 0 || len(x.Snapshot()) != 0 {
-			t.Errorf("%d ids of a topic that was dropped", x.Len)
+			t.Errorf("%d IDs remain after DropTopic, want empty deduplication state", x.Len)
 		}
 	})
 }
 
-// TestDedupSurvives: ids outlive the process, by the log and by a checkpoint.
-func TestDedupSurvives(t *testing.T) {
+// TestDedupSurvivesRestart checks that IDs are recovered from the log and from a
+// checkpoint.
+func TestDedupSurvivesRestart(t *testing.T) {
 	n := newNode(t, vfstest.NewMem(), "data")
 	g := n.open()
 	parts, _ := queue(t, g, 1, 1, kernel.RetainDay)
@@ -82,7 +83,8 @@ func TestDedupSurvives(t *testing.T) {
 	n.close(g)
 }
 
-// TestDedupFailover: a new leader recognises what the one before it has confirmed.
+// TestDedupFailover checks that a new leader recognises IDs confirmed by the previous
+// one.
 func TestDedupFailover(t *testing.T) {
 	slow.Skip(t)
 	c := newCluster(t, Limits{})
@@ -97,9 +99,8 @@ func TestDedupFailover(t *testing.T) {
 	wantEnds(t, lead, parts, 2)
 }
 
-// TestDedupInFlight: a repeat that is proposed while the first is still under way is
-// dropped, also if the outcome of the first is not known to its publisher; and it is
-// stored if the first was not.
+// TestDedupInFlight retries a publish whose outcome is unknown. The retry must be stored
+// only if the original was not.
 func TestDedupInFlight(t *testing.T) {
 	for _, applied := range []bool{true, false} {
 		s := newStepped(t)
@@ -123,15 +124,14 @@ func TestDedupInFlight(t *testing.T) {
 		}
 		got := a.wait(t, 2)
 		if got[2].Err != nil || (got[1].Err == nil) != applied {
-			t.Fatalf("%+v", got)
+			t.Fatalf("publish results = %+v, want the retry to succeed, and the original only if applied", got)
 		}
 		wantEnds(t, s.Group, []PartitionID{part}, 1)
 	}
 }
 
-// TestDedupWindow: an id is forgotten when its window is over, by the times of the
-// entries, which do not go back; a repeat does not lengthen it. The window is that of the
-// partition.
+// TestDedupWindow checks that an ID expires after the partition's window, measured in
+// monotonic entry time, and that a duplicate does not extend the window.
 func TestDedupWindow(t *testing.T) {
 	var mu sync.Mutex
 	now := time.UnixMilli(1_700_000_000_000)
@@ -154,10 +154,10 @@ func TestDedupWindow(t *testing.T) {
 	send(0, true)
 	send(kernel.DefaultDedup-time.Millisecond, false)
 	send(time.Millisecond, false)
-	send(time.Millisecond, true) // counted from the first
+	send(time.Millisecond, true) // the window starts at the first publish
 	n.close(g)
 	mu.Lock()
-	now = now.Add(-time.Hour) // the clock was set back while it was down
+	now = now.Add(-time.Hour) // the clock is set back while the node is down
 	mu.Unlock()
 	g = n.open()
 	send(0, false)
@@ -179,15 +179,15 @@ func TestDedupWindow(t *testing.T) {
 	must(t, err)
 	n.close(g)
 	g = n.open()
-	send(0, true) // off as before
+	send(0, true) // deduplication is still disabled
 	keep(0, 4)
 	send(kernel.DefaultDedup+time.Millisecond, true)
 	send(0, false)
 	n.close(g)
 }
 
-// TestDedupBounds: of a partition, and of all, only so many ids are remembered; those
-// of a busy partition make no other forget its own.
+// TestDedupBounds checks the per-partition and total limits on IDs, and that a busy
+// partition does not evict the IDs of others.
 func TestDedupBounds(t *testing.T) {
 	s := newStepped(t)
 	x := &s.fsm.ids
@@ -199,37 +199,37 @@ func TestDedupBounds(t *testing.T) {
 		must(t, s.AppendIdempotent(s.Targets(part), numbered(1), named(id), newAnswers(), 1))
 		s.commit(len(s.log.entries)-1, 1)
 		if got := ends(t, s.Group, part)[0] > before; got != stored {
-			t.Fatalf("%s in partition %d: stored %v", id, part, got)
+			t.Fatalf("ID %s in partition %d: stored = %v, want the opposite", id, part, got)
 		}
 	}
 	for i := range 101 {
 		send(parts[0], fmt.Sprint(i), true)
 	}
 	send(parts[0], "1", false)
-	send(parts[0], "0", true)  // was the oldest
-	send(parts[0], "1", true)  // as it is now
-	send(parts[0], "3", false) // "2" was
+	send(parts[0], "0", true)  // evicted as the oldest
+	send(parts[0], "1", true)  // evicted by the previous publish
+	send(parts[0], "3", false) // the previous publish evicted only "2"
 	for i := range 60 {
 		send(parts[1], fmt.Sprint(i), true)
 	}
-	send(parts[1], "9", true) // ten too many
+	send(parts[1], "9", true) // the total limit evicted ten IDs
 	send(parts[1], "12", false)
 	send(parts[0], "3", false)
-	send(parts[2], "0", true) // one has to give way
+	send(parts[2], "0", true) // evicts an ID of another partition
 	if x.Len != 150 || len(parts) != 3 {
-		t.Fatalf("%d ids", x.Len)
+		t.Fatalf("got %d IDs, want 150", x.Len)
 	}
 	s.now = s.now.Add(kernel.DefaultDedup + time.Second)
-	for range 20 { // whatever comes
+	for range 20 { // any entry evicts expired IDs
 		s.command(t, barrierCommand())
 	}
 	if x.Len != 0 || len(x.Snapshot()) != 0 {
-		t.Fatalf("%d ids are remembered for ever", x.Len)
+		t.Fatalf("%d IDs remain after the window, want empty deduplication state", x.Len)
 	}
 }
 
-// TestDedupFullQueue: a full queue that has the message does not refuse its repeat, nor
-// is there a dead letter of it.
+// TestDedupFullQueue checks that a full queue neither rejects nor dead-letters a
+// duplicate of a message it has stored.
 func TestDedupFullQueue(t *testing.T) {
 	n := newNode(t, vfstest.NewMem(), "data")
 	var c cemetery
@@ -250,17 +250,18 @@ func TestDedupFullQueue(t *testing.T) {
 	must(t, g.AppendIdempotent(all, numbered(7), named("c"), a, 7))
 	must(t, g.AppendWithKV(only, numbered(8), []KV{{Key: []byte("k"), Value: []byte("v")}}, named("a"), a, 8))
 	if res := a.wait(t, 2); !IsQueueFull(res[7].Err) || res[8].Err != nil {
-		t.Fatalf("%+v", res)
+		t.Fatalf("publish results = %+v, want queue full for 7 and success for 8", res)
 	}
 	if v, err := g.Get([]byte("k")); err != nil || string(v) != "v" {
-		t.Errorf("key: %q, %v", v, err)
+		t.Errorf("Get(k) = %q, %v, want v", v, err)
 	}
 	wantEnds(t, g, []PartitionID{part, others[0]}, 2, 2)
 	c.wait(t, "7 maxlen")
 }
 
-// TestDedupBesideNumbers: a message with a number and an id is a repeat by either.
-func TestDedupBesideNumbers(t *testing.T) {
+// TestDedupWithPacketID checks that either the packet ID or the deduplication ID
+// identifies a duplicate.
+func TestDedupWithPacketID(t *testing.T) {
 	n := newNode(t, vfstest.NewMem(), "data")
 	g := n.open()
 	parts, _ := queue(t, g, 1, 1, kernel.RetainDay)

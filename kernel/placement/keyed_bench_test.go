@@ -13,10 +13,10 @@ import (
 	"github.com/trivium-mq/trivium/storage/vfs"
 )
 
-// BenchmarkKeyedStart is what keyed state costs with a million keys of 40 bytes
-// with values of 200 on a real disk: the base, a delta of 1,000 keys and one of
-// more than are remembered, and loading them into an empty store at a start.
-func BenchmarkKeyedStart(b *testing.B) {
+// BenchmarkKVStart uses a million 40-byte keys with 200-byte values on a real disk. It
+// times the base file, a delta of 1,000 keys, a delta that overflows the dirty set, and
+// loading at startup.
+func BenchmarkKVStart(b *testing.B) {
 	const keys = 1_000_000
 	for range b.N {
 		cfg := Config{ID: 1, FS: vfs.OS(), Dir: b.TempDir()}
@@ -74,7 +74,7 @@ func BenchmarkKeyedStart(b *testing.B) {
 		b.ReportMetric(time.Since(begin).Seconds(), "start-s")
 		n := 0
 		if err := cfg.KV.Iterate(k.Prefix, func(_, _ []byte, _ uint64) error { n++; return nil }); err != nil || n != keys {
-			b.Fatalf("%d keys: %v", n, err)
+			b.Fatalf("loaded %d keys (error %v), want 1000000", n, err)
 		}
 		if err := cfg.KV.Close(); err != nil {
 			b.Fatal(err)

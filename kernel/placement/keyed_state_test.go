@@ -11,7 +11,7 @@ import (
 	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
 )
 
-func TestKeyedState(t *testing.T) {
+func TestKVState(t *testing.T) {
 	n := newNode(t, vfstest.NewMem(), "data")
 	g := n.open()
 	defer n.close(g)
@@ -33,9 +33,9 @@ func TestKeyedState(t *testing.T) {
 	code(t, v.Put(soon(t), []KV{{Key: []byte("x")}}), kernel.CodeNotAllowed)
 }
 
-// TestKeyedStateForgets: that a key was deleted is remembered for as long as the
-// log may be applied again from before that, and no longer.
-func TestKeyedStateForgets(t *testing.T) {
+// TestKVTombstonesArePurged checks that a tombstone is kept only while the log can be
+// replayed from before the deletion.
+func TestKVTombstonesArePurged(t *testing.T) {
 	n := newNode(t, vfstest.NewMem(), "data")
 	n.limits.SealBytes = 8 << 10
 	g := n.open()
@@ -44,26 +44,26 @@ func TestKeyedStateForgets(t *testing.T) {
 	key := []byte("k")
 	must(t, g.Put(soon(t), []KV{{Key: key, Value: []byte("new")}}))
 	must(t, g.Put(soon(t), []KV{{Key: key}}))
-	again := func() []byte { // as replay would
+	again := func() []byte { // simulates replay of an older write
 		must(t, n.kv.Put(g.keyed.Key(key), []byte("old"), 1))
 		value, err := g.Get(key)
 		must(t, err)
 		return value
 	}
 	if got := again(); got != nil {
-		t.Fatalf("%q has come back", got)
+		t.Fatalf("deleted key = %q after replay, want nil", got)
 	}
 	for i := uint64(0); g.Metrics().Checkpoints.Load() < 3; i += 10 {
 		publish(t, g, g.Targets(parts...), i, i+10)
 	}
 	if got := again(); got == nil {
-		t.Error("the key is remembered after it was deleted three checkpoints ago")
+		t.Error("tombstone still exists after three checkpoints")
 	}
 }
 
-// TestKeyedStateIsRebuilt: checkpoint and log bring all of the keyed state back,
-// and nothing else, whatever the store holds at the start.
-func TestKeyedStateIsRebuilt(t *testing.T) {
+// TestKVStateIsRebuilt checks that the checkpoint and log restore the exact KV state,
+// regardless of the store's contents at startup.
+func TestKVStateIsRebuilt(t *testing.T) {
 	n := newNode(t, vfstest.NewMem(), "data")
 	n.limits.SealBytes = 8 << 10
 	g := n.open()
@@ -96,14 +96,14 @@ func TestKeyedStateIsRebuilt(t *testing.T) {
 			return nil
 		}))
 		if want := "[changed=2 kept=1 late=1]"; fmt.Sprint(got) != want {
-			t.Errorf("%v, want %s", got, want)
+			t.Errorf("KV state = %v, want %s", got, want)
 		}
 	}
-	must(t, n.kv.Clear(nil)) // as if the folder was lost
+	must(t, n.kv.Clear(nil)) // simulate a lost directory
 	g = n.open()
 	check(g)
 	n.close(g)
-	must(t, n.kv.Put(g.keyed.Key([]byte("invented")), []byte("x"), 1<<40)) // or damaged
+	must(t, n.kv.Put(g.keyed.Key([]byte("invented")), []byte("x"), 1<<40)) // simulate corruption
 	must(t, n.kv.Put(g.keyed.Key([]byte("kept")), []byte("wrong"), 1<<40))
 	must(t, n.kv.Delete(g.keyed.Key([]byte("late")), 1<<40))
 	g = n.open()
@@ -111,9 +111,9 @@ func TestKeyedStateIsRebuilt(t *testing.T) {
 	check(g)
 }
 
-// TestKeyedStateWaitsForRoom: what is in the log and finds no room in the store
-// is not answered, and neither is what comes after it; then everything is.
-func TestKeyedStateWaitsForRoom(t *testing.T) {
+// TestKVWriteWaitsForDiskSpace checks that a committed KV write, and all commands after
+// it, complete only once the store has disk space.
+func TestKVWriteWaitsForDiskSpace(t *testing.T) {
 	full := int64(1)
 	var free, looks atomic.Int64
 	free.Store(1 << 40)
@@ -129,16 +129,16 @@ func TestKeyedStateWaitsForRoom(t *testing.T) {
 	must(t, g.Put(soon(t), []KV{{Key: []byte("k"), Value: []byte("1")}}))
 	free.Store(full)
 	code(t, g.Put(soon(t), []KV{{Key: []byte("k"), Value: []byte("2")}}), kernel.CodeUnavailable)
-	// The room may go while one is on its way.
+	// Bypass the check in Put, as if the disk filled with the write in flight.
 	first, err := g.prop.command(putCommand([]KV{{Key: []byte("k"), Value: []byte("3")}}))
 	must(t, err)
 	second, err := g.prop.command(barrierCommand())
 	must(t, err)
-	for before := looks.Load(); looks.Load() < before+2; { // it has been refused
+	for before := looks.Load(); looks.Load() < before+2; { // wait for a failed write attempt
 		runtime.Gosched()
 	}
 	if len(first)+len(second) > 0 {
-		t.Fatal("answered before it was written")
+		t.Fatal("command completed before the KV write was stored")
 	}
 	free.Store(1 << 40)
 	for _, ch := range []<-chan commandResult{first, second} {
@@ -148,20 +148,20 @@ func TestKeyedStateWaitsForRoom(t *testing.T) {
 	}
 	value, err := g.Get([]byte("k"))
 	if must(t, err); string(value) != "3" {
-		t.Errorf("%q", value)
+		t.Errorf("Get(k) = %q, want 3", value)
 	}
 
-	free.Store(full) // a stop does not wait for room; the log has it
+	free.Store(full) // Close does not wait for space; the write is in the log
 	third, err := g.prop.command(putCommand([]KV{{Key: []byte("k"), Value: []byte("4")}}))
 	must(t, err)
 	n.close(g)
 	if res := <-third; res.err == nil {
-		t.Error("confirmed without being written")
+		t.Error("KV write on a full disk succeeded, want an error")
 	}
 	free.Store(1 << 40)
 	g = n.open()
 	defer n.close(g)
 	if value, err := g.Get([]byte("k")); err != nil || string(value) != "4" {
-		t.Errorf("%q, %v", value, err)
+		t.Errorf("Get(k) after restart = %q, %v, want 4", value, err)
 	}
 }

@@ -9,9 +9,9 @@ import (
 	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
 )
 
-// TestAppendKeyed: a publish and its keyed write are one entry; the value is that
-// of the last publish in the order of the log, also after a restart.
-func TestAppendKeyed(t *testing.T) {
+// TestAppendWithKV checks that a publish and its KV write share an entry and that the
+// last write in log order wins, also after a restart.
+func TestAppendWithKV(t *testing.T) {
 	n := newNode(t, vfstest.NewMem(), "data")
 	g := n.open()
 	parts, id := queue(t, g, 1, 1, kernel.Retention{})
@@ -35,14 +35,14 @@ func TestAppendKeyed(t *testing.T) {
 	must(t, g.AppendWithKV(nil, nil, []KV{{Key: []byte("alone"), Value: []byte("x")}}, kernel.IdempotencyKey{}, a, count))
 	for token, res := range a.wait(t, count+1) {
 		if want := int64(token); res.Err != nil || token < count && res.Offset != want || token == count && res.Offset != -1 {
-			t.Errorf("publish %d: %+v", token, res)
+			t.Errorf("publish %d = %+v, want success at that offset (-1 without a record)", token, res)
 		}
 	}
 	if made := g.metrics.Entries.Load() - entries; made > count/2 {
-		t.Errorf("%d entries for %d publishes", made, count)
+		t.Errorf("got %d entries for %d publishes, want at most half as many", made, count)
 	}
 	if len(told) != count+1 || told[count-1].value != string(binary.BigEndian.AppendUint64(nil, count-1)) {
-		t.Errorf("told %d times", len(told))
+		t.Errorf("Watch saw %d writes, want 101 in publish order", len(told))
 	}
 	code(t, g.AppendWithKV(set, numbered(1), []KV{{}}, kernel.IdempotencyKey{}, a, 1000), kernel.CodeInvalid)
 	code(t, g.AppendWithKV(set, &kernel.Record{Value: make([]byte, 18<<20)}, []KV{{Key: key}}, kernel.IdempotencyKey{}, a, 1000), kernel.CodeTooLarge)
@@ -53,18 +53,18 @@ func TestAppendKeyed(t *testing.T) {
 	defer n.close(g)
 	value, err := g.Get(key)
 	if err != nil || !bytes.Equal(value, binary.BigEndian.AppendUint64(nil, count-1)) {
-		t.Errorf("got %x, %v", value, err)
+		t.Errorf("Get(k) after restart = %x, %v, want the last value written", value, err)
 	}
 	s := newSink()
 	m := join(t, g, id, kernel.ConsumerOptions{}, s)
 	m.Credit(2 * count)
 	if got := s.wait(t, count); got[count-1].packetID != count-1 {
-		t.Errorf("the last record is %d", got[count-1].packetID)
+		t.Errorf("last record = %d, want 99", got[count-1].packetID)
 	}
 }
 
-// TestDeleteUpTo: a deletion that is decided by what was read does not hit what
-// was written meanwhile.
+// TestDeleteUpTo checks that a conditional delete leaves a value written after the given
+// index.
 func TestDeleteUpTo(t *testing.T) {
 	n := newNode(t, vfstest.NewMem(), "data")
 	g := n.open()
@@ -79,7 +79,7 @@ func TestDeleteUpTo(t *testing.T) {
 	want := func(want string) {
 		t.Helper()
 		if v, err := g.Get(key); err != nil || string(v) != want {
-			t.Errorf("got %q, %v, want %q", v, err, want)
+			t.Errorf("Get(k) = %q, %v, want %q", v, err, want)
 		}
 	}
 	first := put(KV{Key: key, Value: []byte("old")})

@@ -10,7 +10,7 @@ import (
 	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
 )
 
-// withLease has a group's lease end at until.
+// withLease makes the group's leader lease expire at until.
 func withLease(t *testing.T, g *Group, until *atomic.Int64) {
 	t.Helper()
 	for _, s := range g.shards {
@@ -18,9 +18,9 @@ func withLease(t *testing.T, g *Group, until *atomic.Int64) {
 	}
 }
 
-// TestNothingWithoutLease: a leader whose lease has lapsed hands out nothing, and
-// goes on when it holds again.
-func TestNothingWithoutLease(t *testing.T) {
+// TestNoDeliveryWithoutLease checks that a leader stops delivering when its lease
+// expires and resumes on renewal.
+func TestNoDeliveryWithoutLease(t *testing.T) {
 	n := newNode(t, vfstest.NewMem(), "data")
 	g := n.open()
 	defer n.close(g)
@@ -43,12 +43,12 @@ func TestNothingWithoutLease(t *testing.T) {
 		})
 	}()
 	shard := g.fsm.share(id).topic.shard
-	waitFor(t, "the call to be held", func() (held bool) {
+	waitFor(t, "Acquire to block", func() (held bool) {
 		shard.call(func() { held = len(shard.held) == 1 })
 		return held
 	})
 	if ready, held, _ := g.Count(id); ready != 100 || held != 0 || len(s.list) != 0 {
-		t.Fatalf("%d ready, %d held, %d delivered", ready, held, len(s.list))
+		t.Fatalf("without a lease: %d ready, %d unacked, %d delivered, want 100, 0, 0", ready, held, len(s.list))
 	}
 	until.Store(raftgroup.Forever)
 	g.onLease()
@@ -56,20 +56,20 @@ func TestNothingWithoutLease(t *testing.T) {
 	first := <-pulled
 	for i, d := range s.wait(t, 50) {
 		if d.packetID == first || d.redelivered {
-			t.Fatalf("delivery %d: %+v, and %d was pulled", i, d, first)
+			t.Fatalf("delivery %d = %+v, want a first delivery other than pulled record %d", i, d, first)
 		}
 	}
 
-	// It ends between the reading of a batch and its hand-out.
+	// The lease expires while the consumer is active.
 	until.Store(0)
 	m.Credit(10)
 	if _, held, _ := g.Count(id); held != 51 {
-		t.Fatalf("%d are held", held)
+		t.Fatalf("unacked after lease expiry = %d, want 51", held)
 	}
 	go func() {
-		acquired <- puller.Acquire(1, func([]kernel.Delivery, int64) { t.Error("a record was acquired") })
+		acquired <- puller.Acquire(1, func([]kernel.Delivery, int64) { t.Error("Acquire delivered without a lease") })
 	}()
-	waitFor(t, "the call to be held", func() (held bool) {
+	waitFor(t, "Acquire to block", func() (held bool) {
 		shard.call(func() { held = len(shard.held) == 1 })
 		return held
 	})
@@ -78,7 +78,7 @@ func TestNothingWithoutLease(t *testing.T) {
 	code(t, s.waitEnded(t), kernel.CodeUnavailable)
 }
 
-// waitFor waits until something is true.
+// waitFor polls ok until it returns true and fails the test on timeout.
 func waitFor(t testing.TB, what string, ok func() bool) {
 	t.Helper()
 	ctx := soon(t)
@@ -88,7 +88,7 @@ func waitFor(t testing.TB, what string, ok func() bool) {
 		select {
 		case <-tick.C:
 		case <-ctx.Done():
-			t.Fatalf("waited in vain for %s", what)
+			t.Fatalf("timed out waiting for %s", what)
 		}
 	}
 }

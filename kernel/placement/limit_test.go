@@ -14,14 +14,14 @@ import (
 	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
 )
 
-// limited changes what NoLimits returns.
+// limited returns NoLimits modified by change.
 func limited(change func(*kernel.Limits)) *kernel.Limits {
 	l := kernel.NoLimits()
 	change(&l)
 	return &l
 }
 
-// limitedQueue is queue with limits.
+// limitedQueue creates a single-partition queue with limits.
 func limitedQueue(t testing.TB, g *Group, n byte, l *kernel.Limits) (PartitionID, GroupID) {
 	t.Helper()
 	ids, err := g.CreatePartitions(soon(t), topicN(n), []PartitionSpec{{Retention: kernel.RetainDay}}, 1)
@@ -40,7 +40,8 @@ func readySoon(t testing.TB, g *Group, id GroupID, n int64) {
 	}
 }
 
-// sealsDone waits until no seal is under way: publishes are refused when those are behind.
+// sealsDone waits for pending flushes, so that a flush backlog does not affect later
+// publishes.
 func sealsDone(t testing.TB, g *Group) {
 	t.Helper()
 	for ctx := soon(t); g.sealer.waiting.Load() != 0; {
@@ -48,7 +49,7 @@ func sealsDone(t testing.TB, g *Group) {
 	}
 }
 
-// comesTrue waits for a condition, at most a minute.
+// comesTrue reports whether ok returns true within a minute.
 func comesTrue(ok func() bool) bool {
 	tick := time.NewTicker(time.Millisecond)
 	defer tick.Stop()
@@ -70,29 +71,29 @@ func take(t testing.TB, m *Consumer, n int) (list []uint64) {
 	return list
 }
 
-// TestMessageTTL: records of a queue with a time to live go without a consumer,
-// when their time comes, and not before.
+// TestMessageTTL checks that records expire after the queue's TTL, and not earlier,
+// without a consumer.
 func TestMessageTTL(t *testing.T) {
 	both(t, func(t *testing.T, g *Group) {
 		part, id := limitedQueue(t, g, 1, limited(func(l *kernel.Limits) { l.MessageTTL = 300 * time.Millisecond }))
 		begin := time.Now()
 		publish(t, g, g.Targets(part), 0, 10)
 		if ready, _, _ := g.Count(id); ready != 10 && time.Since(begin) < 290*time.Millisecond {
-			t.Fatalf("%d ready at once", ready)
+			t.Fatalf("ready before the TTL = %d, want 10", ready)
 		}
 		readySoon(t, g, id, 0)
 		if d := time.Since(begin); d < 290*time.Millisecond {
-			t.Errorf("they went after %v", d)
+			t.Errorf("records expired after %v, want about 300ms", d)
 		}
 		if n := g.cfg.Discards.Count(kernel.DiscardExpired); n != 10 {
-			t.Errorf("%d expired", n)
+			t.Errorf("expired = %d, want 10", n)
 		}
 	})
 }
 
-// TestMessageTTLIsKept: a record that comes back does not get a new time. One whose
-// time has come meanwhile goes, although a member waits for it.
-func TestMessageTTLIsKept(t *testing.T) {
+// TestRequeueKeepsTTL checks that a record requeued after its TTL expires, even if a
+// consumer has credit.
+func TestRequeueKeepsTTL(t *testing.T) {
 	both(t, func(t *testing.T, g *Group) {
 		parts, id := queue(t, g, 1, 1, kernel.RetainDay)
 		s := newSink()
@@ -102,20 +103,20 @@ func TestMessageTTLIsKept(t *testing.T) {
 		must(t, g.SetLimits(soon(t), id, *limited(func(l *kernel.Limits) { l.MessageTTL = ttl }), 2))
 		publish(t, g, g.Targets(parts...), 0, 1)
 		s.wait(t, 1)
-		came := time.Now() // and before
+		came := time.Now() // no earlier than the append time
 		comesTrue(func() bool { return time.Since(came) > 2*ttl })
 		m.Settle(kernel.Release, 0, 0, 0)
 		if !comesTrue(func() bool { return g.cfg.Discards.Count(kernel.DiscardExpired) > 0 }) {
-			t.Error("it did not expire")
+			t.Error("requeued record did not expire")
 		}
 		if n := len(s.wait(t, 1)); n != 1 {
-			t.Errorf("handed out %d times", n)
+			t.Errorf("record was delivered %d times, want 1", n)
 		}
 	})
 }
 
-// TestHeldRecordsDoNotExpire: what a member holds is its own.
-func TestHeldRecordsDoNotExpire(t *testing.T) {
+// TestUnackedRecordsDoNotExpire checks that the TTL applies only to ready records.
+func TestUnackedRecordsDoNotExpire(t *testing.T) {
 	both(t, func(t *testing.T, g *Group) {
 		parts, id := queue(t, g, 1, 1, kernel.RetainDay)
 		s := newSink()
@@ -125,13 +126,13 @@ func TestHeldRecordsDoNotExpire(t *testing.T) {
 		s.wait(t, 1)
 		readySoon(t, g, id, 0)
 		if _, held, _ := g.Count(id); held != 1 || g.cfg.Discards.Count(kernel.DiscardExpired) != 1 {
-			t.Errorf("%d held, %d expired", held, g.cfg.Discards.Count(kernel.DiscardExpired))
+			t.Errorf("got %d unacked and %d expired, want 1 and 1", held, g.cfg.Discards.Count(kernel.DiscardExpired))
 		}
 	})
 }
 
-// TestTTLZero: with a time to live of 0 a record goes to a consumer that waits, or
-// not at all; and one that comes back has expired.
+// TestTTLZero checks that a record with a TTL of 0 is delivered only to a waiting
+// consumer and expires when requeued.
 func TestTTLZero(t *testing.T) {
 	for _, own := range []bool{false, true} {
 		both(t, func(t *testing.T, g *Group) {
@@ -160,25 +161,25 @@ func TestTTLZero(t *testing.T) {
 			send(3) // beyond the credit
 			got := s.wait(t, 2)
 			if got[0].packetID != 1 || got[1].packetID != 2 {
-				t.Fatalf("got %+v", got)
+				t.Fatalf("deliveries = %+v, want records 1 and 2", got)
 			}
 			readySoon(t, g, id, 0)
 			m.Settle(kernel.Release, 0, 1, 1)
 			m.Credit(1)
 			send(4)
 			if got := s.wait(t, 3); got[2].packetID != 4 {
-				t.Fatalf("got %+v", got)
+				t.Fatalf("deliveries = %+v, want record 4 third", got)
 			}
 			if n := g.cfg.Discards.Count(kernel.DiscardExpired); n != 3 {
-				t.Errorf("%d expired, want 0, 3 and 1", n)
+				t.Errorf("expired = %d, want 3 (records 0, 3 and 1)", n)
 			}
 		})
 	}
 }
 
-// TestOwnExpiryWithoutConsumer: a record's own time counts in a group without
-// limits and without members, and only at the head.
-func TestOwnExpiryWithoutConsumer(t *testing.T) {
+// TestPerMessageTTLWithoutConsumer checks that per-message expiry works without limits
+// or consumers, and only at the head of the queue.
+func TestPerMessageTTLWithoutConsumer(t *testing.T) {
 	both(t, func(t *testing.T, g *Group) {
 		parts, id := queue(t, g, 1, 1, kernel.RetainDay)
 		a := newAnswers()
@@ -188,31 +189,31 @@ func TestOwnExpiryWithoutConsumer(t *testing.T) {
 			must(t, g.Append(g.Targets(parts...), r, a, uint64(n)))
 		}
 		a.wait(t, 3)
-		readySoon(t, g, id, 2) // the third is behind the second
+		readySoon(t, g, id, 2) // the expired third record is not at the head
 		m := join(t, g, id, kernel.ConsumerOptions{Pull: true}, nil)
 		if got := take(t, m, 3); !slices.Equal(got, []uint64{1}) {
-			t.Fatalf("got %v", got)
+			t.Fatalf("acquired %v, want [1]", got)
 		}
 	})
 }
 
-// TestSetLimits: limits change while records are there, at the higher revision.
+// TestSetLimits changes the limits of a non-empty queue. The highest revision wins.
 func TestSetLimits(t *testing.T) {
 	both(t, func(t *testing.T, g *Group) {
 		parts, id := queue(t, g, 1, 1, kernel.RetainDay)
 		publish(t, g, g.Targets(parts...), 0, 10)
 		must(t, g.SetLimits(soon(t), id, *limited(func(l *kernel.Limits) { l.MaxLength = 4 }), 7))
 		if ready, _, _ := g.Count(id); ready != 4 {
-			t.Fatalf("%d ready", ready)
+			t.Fatalf("ready = %d, want 4", ready)
 		}
 		must(t, g.SetLimits(soon(t), id, *limited(func(l *kernel.Limits) { l.MaxLength = 1 }), 6))
 		if ready, _, _ := g.Count(id); ready != 4 {
-			t.Fatalf("%d ready after an older change", ready)
+			t.Fatalf("ready after a stale revision = %d, want 4", ready)
 		}
 		must(t, g.SetLimits(soon(t), id, kernel.NoLimits(), 8))
 		publish(t, g, g.Targets(parts...), 10, 20)
 		if ready, _, _ := g.Count(id); ready != 14 {
-			t.Fatalf("%d ready without limits", ready)
+			t.Fatalf("ready without limits = %d, want 14", ready)
 		}
 		must(t, g.SetLimits(soon(t), id, *limited(func(l *kernel.Limits) { l.MessageTTL = 0 }), 9))
 		if ready, _, _ := g.Count(id); ready != 14 {
@@ -222,55 +223,56 @@ func TestSetLimits(t *testing.T) {
 	})
 }
 
-// TestDropHead: the oldest ready records make room; held ones do not count.
+// TestDropHead checks that overflow drops the oldest ready records and that unacked
+// records do not count towards the limit.
 func TestDropHead(t *testing.T) {
 	both(t, func(t *testing.T, g *Group) {
 		part, id := limitedQueue(t, g, 1, limited(func(l *kernel.Limits) { l.MaxLength = 3 }))
 		m := join(t, g, id, kernel.ConsumerOptions{Pull: true}, nil)
 		publish(t, g, g.Targets(part), 0, 2)
 		if got := take(t, m, 2); len(got) != 2 {
-			t.Fatalf("got %v", got)
+			t.Fatalf("acquired %v, want 2 records", got)
 		}
 		publish(t, g, g.Targets(part), 2, 10)
 		if ready, held, _ := g.Count(id); ready != 3 || held != 2 {
-			t.Fatalf("%d ready, %d held", ready, held)
+			t.Fatalf("got %d ready and %d unacked, want 3 and 2", ready, held)
 		}
-		m.Settle(kernel.Release, 0, 0, 1) // the oldest: they go
+		m.Settle(kernel.Release, 0, 0, 1) // these are the oldest, so they are dropped
 		if ready, _, _ := g.Count(id); ready != 3 {
-			t.Fatalf("%d ready", ready)
+			t.Fatalf("ready after requeue = %d, want 3", ready)
 		}
 		if got := take(t, m, 10); !slices.Equal(got, []uint64{7, 8, 9}) {
-			t.Fatalf("got %v", got)
+			t.Fatalf("acquired %v, want [7 8 9]", got)
 		}
 		if n := g.cfg.Discards.Count(kernel.DiscardMaxLength); n != 7 {
-			t.Errorf("%d dropped", n)
+			t.Errorf("max-length discards = %d, want 7", n)
 		}
 	})
 }
 
-// TestMaxBytes: payload bytes of ready records, dropped from the oldest on, and
-// counted anew after a restart.
+// TestMaxBytes checks that the limit on ready payload bytes drops the oldest records,
+// also after a restart.
 func TestMaxBytes(t *testing.T) {
 	n := newNode(t, vfstest.NewMem(), "data")
 	g := n.open()
 	part, id := limitedQueue(t, g, 1, limited(func(l *kernel.Limits) { l.MaxBytes = 30 }))
 	publish(t, g, g.Targets(part), 0, 10) // 8 bytes each
 	if ready, _, _ := g.Count(id); ready != 3 {
-		t.Fatalf("%d ready", ready)
+		t.Fatalf("ready = %d, want 3", ready)
 	}
 	n.close(g)
 	g = n.open()
 	publish(t, g, g.Targets(part), 10, 11)
 	m := join(t, g, id, kernel.ConsumerOptions{Pull: true}, nil)
 	if got := take(t, m, 10); !slices.Equal(got, []uint64{8, 9, 10}) {
-		t.Fatalf("got %v", got)
+		t.Fatalf("acquired %v, want [8 9 10]", got)
 	}
 	m.Leave()
 	n.close(g)
 }
 
-// TestRejectPublish: exact for a publisher that waits, and the other targets of a
-// publish keep it.
+// TestRejectPublish checks that the limit is exact for a synchronous publisher and that
+// other targets still store a rejected publish.
 func TestRejectPublish(t *testing.T) {
 	for name, l := range map[string]*kernel.Limits{
 		"count": limited(func(l *kernel.Limits) { l.MaxLength, l.Overflow = 3, kernel.RejectPublish }),
@@ -288,23 +290,23 @@ func TestRejectPublish(t *testing.T) {
 				only := g.Targets(part)
 				for n := range uint64(6) {
 					if err := send(n, only); (err == nil) != (n < 3) || err != nil && !IsQueueFull(err) {
-						t.Fatalf("publish %d: %v", n, err)
+						t.Fatalf("publish %d = %v, want success below 3, then queue full", n, err)
 					}
 				}
 				if err := send(6, g.Targets(part, others[0])); !IsQueueFull(err) {
-					t.Fatalf("publish to both: %v", err)
+					t.Fatalf("publish to both queues = %v, want queue full", err)
 				}
 				if ready, _, _ := g.Count(other); ready != 1 {
-					t.Fatal("the other target has not got it")
+					t.Fatal("queue without a limit did not store the record")
 				}
 				m := join(t, g, id, kernel.ConsumerOptions{Pull: true}, nil)
 				if got := take(t, m, 10); !slices.Equal(got, []uint64{0, 1, 2}) {
-					t.Fatalf("got %v", got)
+					t.Fatalf("acquired %v, want [0 1 2]", got)
 				}
-				g.Count(id)                        // what was taken shows
-				for n := uint64(10); n < 14; n++ { // held ones do not count
+				g.Count(id)                        // waits for the shard to update the length
+				for n := uint64(10); n < 14; n++ { // unacked records do not count
 					if err := send(n, only); (err == nil) != (n < 13) {
-						t.Fatalf("publish %d: %v", n, err)
+						t.Fatalf("publish %d = %v, want success only below 13", n, err)
 					}
 				}
 			})
@@ -312,13 +314,13 @@ func TestRejectPublish(t *testing.T) {
 	}
 }
 
-// cemetery keeps dead letters.
+// cemetery records dead letters.
 type cemetery struct {
 	mu      sync.Mutex
 	letters []string
-	refuse  int // so many times they are to be tried again
-	// stopped: the group was closed meanwhile. A letter whose copy was there, and not yet the
-	// news of that, comes again.
+	refuse  int // number of attempts to fail
+	// stopped tolerates consecutive duplicates. A dead letter is repeated if the group
+	// closed before its source record was settled.
 	stopped bool
 }
 
@@ -351,8 +353,8 @@ func (c *cemetery) wait(t testing.TB, want ...string) {
 	}
 }
 
-// TestDeadLetters: every way to die has its reason, and what cannot be buried is
-// tried again.
+// TestDeadLetters checks each dead-letter reason and the retry of a failed dead-letter
+// publish.
 func TestDeadLetters(t *testing.T) {
 	c := &cemetery{refuse: 1}
 	g, err := OpenVolatile(Config{Shards: 2, Logger: zerolog.Nop(), OnDeadLetters: c.bury})
@@ -363,7 +365,7 @@ func TestDeadLetters(t *testing.T) {
 	c.wait(t, "0 maxlen")
 	m := join(t, g, id, kernel.ConsumerOptions{Pull: true}, nil)
 	if got := take(t, m, 10); len(got) != 2 {
-		t.Fatalf("got %v", got)
+		t.Fatalf("acquired %v, want 2 records", got)
 	}
 	m.Settle(kernel.Reject, 0, 1, 1)
 	c.wait(t, "0 maxlen", "1 rejected")
@@ -376,14 +378,14 @@ func TestDeadLetters(t *testing.T) {
 		l.MaxLength, l.Overflow, l.DeadLetter = 0, kernel.RejectPublishDeadLetter, true
 	}), 3))
 	if res := publish(t, g, g.Targets(part), 4, 5); !IsQueueFull(res[4].Err) {
-		t.Fatalf("published: %v", res[4].Err)
+		t.Fatalf("publish = %v, want queue full", res[4].Err)
 	}
 	c.wait(t, "0 maxlen", "1 rejected", "2 delivery_limit", "3 expired", "4 maxlen")
 	readySoon(t, g, id, 0)
 }
 
-// TestLimitsSurvive: limits and ages are in the checkpoint.
-func TestLimitsSurvive(t *testing.T) {
+// TestLimitsSurviveRestart checks that checkpoints include limits and append times.
+func TestLimitsSurviveRestart(t *testing.T) {
 	now := time.UnixMilli(1_700_000_000_000)
 	var mu sync.Mutex
 	n := newNode(t, vfstest.NewMem(), "data")
@@ -402,42 +404,40 @@ func TestLimitsSurvive(t *testing.T) {
 	pass(20 * time.Minute)
 	g = n.open()
 	if l, ok := g.Limits(id); !ok || l.MessageTTL != time.Hour {
-		t.Fatalf("limits %+v", l)
+		t.Fatalf("limits after restart = %+v, want a TTL of 1h", l)
 	}
 	before, _, _ := g.Count(id)
 	pass(11 * time.Minute)
 	m := join(t, g, id, kernel.ConsumerOptions{Pull: true}, nil)
 	take(t, m, 0)
 	if ready, _, _ := g.Count(id); ready != before-10 {
-		t.Fatalf("%d of %d ready", ready, before)
+		t.Fatalf("ready = %d, want 10 fewer than %d", ready, before)
 	}
 	m.Leave()
 	n.close(g)
 }
 
-// TestClockSteps is row 11 of the faults: a wall clock that is set forward lets
-// nothing expire, and one that was set back while the node was down brings
-// nothing back.
+// TestClockSteps checks that the group's clock advances with monotonic time and never
+// falls behind the log, so wall-clock steps do not affect expiry.
 func TestClockSteps(t *testing.T) {
 	now := time.Now()
 	stepped := now.Add(time.Hour) // keeps the monotonic reading of now plus an hour
 	c := newClock(func() time.Time { return now })
 	before := c.wall()
-	// A step of the wall clock changes the wall part of a time only: Sub does not
-	// see it.
+	// A wall-clock step does not change the monotonic reading that Sub uses.
 	if d := now.Round(0).Sub(now); d != 0 {
 		t.Fatal(d)
 	}
 	now = now.Add(time.Second)
 	if d := c.wall() - before; d != 1000 {
-		t.Errorf("a second later it is %d ms later", d)
+		t.Errorf("clock advanced by %d ms, want 1000", d)
 	}
 	c.notBefore(stepped.UnixMilli())
 	if c.wall() != stepped.UnixMilli() {
-		t.Error("it is behind the log")
+		t.Error("notBefore did not advance the clock to the log's time")
 	}
 	now = now.Add(time.Second)
 	if c.wall() != stepped.UnixMilli()+1000 {
-		t.Error("it stands still")
+		t.Error("clock did not advance by 1s after notBefore")
 	}
 }

@@ -2,13 +2,12 @@ package placement
 
 import "github.com/trivium-mq/trivium/kernel"
 
-// namer is the publisher whose messages have ids: it publishes them again, sure or not
-// of what became of them, so that their order is not that of the tokens.
+// namer is the publisher that uses deduplication IDs. It repeats messages regardless of
+// their outcome, so they may be stored out of token order.
 const namer = 4
 
-// publishNamed publishes a message with an id, or one of the last again: the model
-// sees to it that no partition has a record twice (checkPartition), and that one which was
-// confirmed is there.
+// publishNamed publishes a new message with an ID or repeats a recent one.
+// checkPartition verifies that none is stored twice and no confirmed one is lost.
 func (m *model) publishNamed(parts []PartitionID) {
 	var s *sent
 	if n := len(m.named); n > 0 && m.h.rng.Intn(3) > 0 {
@@ -31,8 +30,8 @@ func (m *model) publishNamed(parts []PartitionID) {
 	}
 }
 
-// namedOutcome is the outcome of one of the publishes of a message with an id: it is there
-// when one of them was confirmed, and may be there when one of them was not.
+// namedOutcome is the completion of one attempt to publish a message with an ID. The
+// message must be stored if any attempt was confirmed, and may be stored otherwise.
 type namedOutcome struct {
 	m    *model
 	s    *sent
@@ -42,7 +41,7 @@ type namedOutcome struct {
 // Completed implements kernel.Completion.
 func (o *namedOutcome) Completed(_ uint64, res kernel.Result) {
 	if o.told {
-		o.m.h.failf("a publish of %d is answered twice", o.s.token)
+		o.m.h.failf("publish of record %d completed twice", o.s.token)
 	}
 	o.told = true
 	o.m.h.note(int(o.s.token), int(res.Offset), int(kernel.CodeOf(res.Err)))

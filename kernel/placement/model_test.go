@@ -8,7 +8,7 @@ import (
 	"github.com/trivium-mq/trivium/storage/record"
 )
 
-// model is what a history knows to be true.
+// model is the expected state of a history.
 type model struct {
 	h      *history
 	parts  []PartitionID
@@ -18,11 +18,11 @@ type model struct {
 	sent      map[uint64]*sent // by token
 	content   map[place]uint64 // token at an offset; never changes
 	sequences map[PartitionID]int32
-	retry     []*sent // batches of the producer whose outcome is unknown
-	named     []*sent // messages with an id
+	retry     []*sent // producer batches with an unknown outcome
+	named     []*sent // messages with a deduplication ID
 
 	drops     int
-	known     map[PartitionID]int64 // how far content goes
+	known     map[PartitionID]int64 // next offset to record in content
 	puts      map[byte][]*put
 	groupList []*groupModel
 }
@@ -35,7 +35,7 @@ type place struct {
 // sent is one publish.
 type sent struct {
 	token     uint64
-	publisher int // 0..2; 3 is the idempotent producer, 4 has ids
+	publisher int // 0-2 are plain, 3 is the idempotent producer, 4 is namer
 	parts     []PartitionID
 	sequence  int32
 	answered  bool
@@ -48,15 +48,15 @@ type put struct {
 	confirmed bool
 }
 
-// groupModel is what is known of a share group.
+// groupModel is the expected state of a share group.
 type groupModel struct {
 	id        GroupID
 	owner     bool
-	dying     bool           // what is refused or too old is dead-lettered, and settled only then
-	delivered map[place]bool // ever
+	dying     bool           // rejected and expired records are settled only after dead-lettering
+	delivered map[place]bool // in any boot
 	held      map[place]*subscriber
-	acked     map[place]bool // by its holder, ever
-	now       map[place]bool // acked in this life
+	acked     map[place]bool // by its consumer, in any boot
+	now       map[place]bool // acked since the last restart
 	settled   map[place]bool // durably, before the last crash
 }
 
@@ -80,11 +80,11 @@ func (m *model) addGroup(id GroupID, owner bool) *groupModel {
 	return g
 }
 
-// Completed makes the model every publisher's completion.
+// Completed implements kernel.Completion for all publishers.
 func (m *model) Completed(token uint64, res kernel.Result) {
 	s := m.sent[token]
 	if s.answered {
-		m.h.failf("publish %d is answered twice", token)
+		m.h.failf("publish %d completed twice", token)
 	}
 	s.answered, s.result = true, res
 	m.h.note(int(token), int(res.Offset), int(kernel.CodeOf(res.Err)))
@@ -115,8 +115,8 @@ func (m *model) newSent(publisher int, parts []PartitionID) *sent {
 	return s
 }
 
-// publishBatch sends the next batch of an idempotent producer to one
-// partition, or one whose outcome is unknown again.
+// publishBatch sends the idempotent producer's next batch, or retries one with an
+// unknown outcome.
 func (m *model) publishBatch() {
 	part := m.parts[0]
 	open := 0
@@ -126,7 +126,7 @@ func (m *model) publishBatch() {
 		}
 	}
 	if open >= dedup.ProducerBatches {
-		return // clients have no more in flight
+		return // Kafka clients have the same in-flight limit
 	}
 	var s *sent
 	if len(m.retry) > 0 {
@@ -150,7 +150,7 @@ func (m *model) put() {
 	key, value := byte(m.h.rng.Intn(simKeys)), byte(max(m.h.rng.Intn(256)-64, 0))
 	entry := KV{Key: []byte{key}, Value: []byte{value}}
 	if value == 0 {
-		entry.Value = nil // deletes it
+		entry.Value = nil // deletes the key
 	}
 	ch, err := m.h.g.prop.command(putCommand([]KV{entry}))
 	if err != nil {
@@ -160,7 +160,7 @@ func (m *model) put() {
 	m.puts[key] = append(m.puts[key], &put{value: value, done: ch})
 }
 
-// remember looks at the dying node: what it has settled durably must stay so.
+// remember records the committed settlements before a crash. They must survive it.
 func (m *model) remember() {
 	m.eachWindow(func(g *groupModel, w *window) {
 		for off := int64(0); off < w.part.log.End(); off++ {
@@ -181,8 +181,8 @@ func (m *model) eachWindow(fn func(g *groupModel, w *window)) {
 	}
 }
 
-// crash forgets what a crash makes unknown. Keys may be lost: checkpoint and log
-// have them.
+// crash discards the model's volatile state. It may also discard the KV store, which the
+// checkpoint and log must rebuild.
 func (m *model) crash() {
 	m.retry = nil
 	for token := range m.next {
@@ -190,7 +190,7 @@ func (m *model) crash() {
 			m.retry = append(m.retry, s)
 		}
 	}
-	clear(m.known) // it is all looked at again
+	clear(m.known) // verify all offsets again
 	for _, g := range m.groupList {
 		clear(g.held)
 		clear(g.now)
@@ -202,7 +202,7 @@ func (m *model) crash() {
 		}
 	}
 	if m.h.rng.Intn(2) == 0 {
-		m.h.keyID++ // an empty store; else one with more than the log has
+		m.h.keyID++ // start with an empty KV store instead of one that may be ahead of the log
 	}
 }
 
@@ -214,7 +214,7 @@ func (p *put) poll() {
 	}
 }
 
-// check compares the node, which has nothing to do, with what is known.
+// check compares the idle node with the model.
 func (h *history) check() {
 	if h.left != nil || h.err != nil {
 		return
@@ -229,8 +229,8 @@ func (h *history) check() {
 	h.pins.check()
 }
 
-// checkPartition: all confirmed records are there, none is invented, none
-// twice, each publisher's in order, and an offset keeps its record.
+// checkPartition checks that no confirmed record is missing, no record is unexpected or
+// duplicated, each publisher's order is kept, and no offset changes its record.
 func (m *model) checkPartition(p *partition) {
 	h := m.h
 	seen := make(map[uint64]bool)
@@ -241,7 +241,7 @@ func (m *model) checkPartition(p *partition) {
 	for {
 		v, err := c.Next()
 		if h.left != nil {
-			return // the power went while we were looking
+			return // power was lost during the read
 		}
 		if err != nil {
 			h.failf("partition %d: read: %v", p.id, err)
@@ -258,11 +258,11 @@ func (m *model) checkPartition(p *partition) {
 		m.checkContent(p.id, v.Offset, token)
 		s := m.sent[token]
 		if s == nil || !slices.Contains(s.parts, p.id) {
-			h.failf("partition %d: record %d was not sent there", p.id, token)
+			h.failf("partition %d: record %d was not published to this partition", p.id, token)
 			return
 		}
 		if seen[token] {
-			h.failf("partition %d: record %d is there twice", p.id, token)
+			h.failf("partition %d: record %d is stored twice", p.id, token)
 		}
 		seen[token] = true
 		if int64(token) <= last[s.publisher] && s.publisher != namer {
@@ -271,7 +271,7 @@ func (m *model) checkPartition(p *partition) {
 		last[s.publisher] = int64(token)
 	}
 	if next != end {
-		h.failf("partition %d: ends at %d, records to %d", p.id, end, next)
+		h.failf("partition %d: end offset is %d, but records end at %d", p.id, end, next)
 	}
 	for token := range m.next {
 		if s := m.sent[token]; slices.Contains(s.parts, p.id) {
@@ -280,7 +280,7 @@ func (m *model) checkPartition(p *partition) {
 	}
 }
 
-// observe notes what has just been appended, before retention may take it.
+// observe records new appends before retention can delete them.
 func (m *model) observe() {
 	for _, id := range m.parts {
 		p := m.h.g.fsm.parts[id]
@@ -316,13 +316,13 @@ func (m *model) checkSent(p *partition, s *sent, there bool, start int64) {
 		}
 		m.h.failf("partition %d: confirmed record %d is missing (start %d, end %d)", p.id, s.token, start, p.log.End())
 	case s.result.Err == nil && s.result.Offset >= 0 && m.content[place{p.id, s.result.Offset}] != s.token:
-		m.h.failf("partition %d: record %d was confirmed at %d", p.id, s.token, s.result.Offset)
+		m.h.failf("partition %d: record %d is not at its confirmed offset %d", p.id, s.token, s.result.Offset)
 	case s.result.Err != nil && kernel.CodeOf(s.result.Err) != kernel.CodeUnknown && there:
-		m.h.failf("partition %d: refused record %d is there: %v", p.id, s.token, s.result.Err)
+		m.h.failf("partition %d: record %d is stored although its publish failed: %v", p.id, s.token, s.result.Err)
 	}
 }
 
-// offsetOf returns where a record is or was.
+// offsetOf returns a record's offset, even if the record has been deleted.
 func (m *model) offsetOf(part PartitionID, token uint64) (int64, bool) {
 	if s := m.sent[token]; s.answered && s.result.Err == nil && s.result.Offset >= 0 && len(s.parts) == 1 {
 		return s.result.Offset, true
@@ -335,7 +335,8 @@ func (m *model) offsetOf(part PartitionID, token uint64) (int64, bool) {
 	return 0, false
 }
 
-// trimmable says whether a record may be gone: its owners have settled it.
+// trimmable reports whether retention may delete a record, which requires all owner
+// groups to have settled it.
 func (m *model) trimmable(part PartitionID, offset int64) bool {
 	if part == m.parts[0] {
 		return false // kept for a day
@@ -348,25 +349,25 @@ func (m *model) trimmable(part PartitionID, offset int64) bool {
 	return true
 }
 
-// checkWindow: what was settled durably is, and nothing else than what was
-// acked or trimmed.
+// checkWindow checks that committed settlements persist and that only acked or trimmed
+// records are settled.
 func (m *model) checkWindow(g *groupModel, w *window) {
 	for off := int64(0); off < w.part.log.End(); off++ {
 		at := place{w.part.id, off}
 		settled := w.Settled(off)
 		if g.settled[at] && !settled {
-			m.h.failf("group %d, partition %d: offset %d was settled before the crash", g.id, w.part.id, off)
+			m.h.failf("group %d, partition %d: committed settlement of offset %d was lost in a crash", g.id, w.part.id, off)
 		}
 		if settled && !g.acked[at] && off >= w.part.log.Start() {
-			m.h.failf("group %d, partition %d: offset %d is settled and nobody did it", g.id, w.part.id, off)
+			m.h.failf("group %d, partition %d: offset %d is settled but was never acked", g.id, w.part.id, off)
 		}
 	}
 }
 
-// simKeys is how many keys of the keyed state a history uses.
+// simKeys is the number of KV keys in a history.
 const simKeys = 12
 
-// checkKeys: a key has the value confirmed last, or a later one.
+// checkKeys checks that each key has the last confirmed value or a later one.
 func (m *model) checkKeys() {
 	for key := range byte(simKeys) {
 		value, err := m.h.g.Get([]byte{key})
@@ -384,25 +385,25 @@ func (m *model) checkKeys() {
 		}
 		confirmed := slices.ContainsFunc(list, func(p *put) bool { return p.confirmed })
 		if !ok && (confirmed || value != nil) {
-			m.h.failf("key %d: has %v, which is older than what was confirmed or invented", key, value)
+			m.h.failf("key %d = %v, want the last confirmed value or a later one", key, value)
 		}
 	}
 }
 
-// nothingLeft: at the end, when everything has been handed out, each confirmed
-// record was acked or handed out to every group that was there for it.
+// nothingLeft checks at the end of a history that every record is acked or in flight in
+// each of its groups.
 func (m *model) nothingLeft() {
 	m.eachWindow(func(g *groupModel, w *window) {
 		for off := w.part.log.Start(); off < w.part.log.End(); off++ {
 			at := place{w.part.id, off}
 			if g.held[at] == nil && !g.acked[at] {
-				m.h.failf("group %d, partition %d: offset %d was never handed out", g.id, w.part.id, off)
+				m.h.failf("group %d, partition %d: offset %d was never delivered", g.id, w.part.id, off)
 			}
 		}
 	})
 }
 
-// allSettled: what is accepted gets settled, without anything else to push it.
+// allSettled checks that all acks are committed without further traffic.
 func (m *model) allSettled() {
 	m.eachWindow(func(g *groupModel, w *window) {
 		if n := w.Unsettled(w.part.log.End()); n != 0 {
@@ -411,12 +412,12 @@ func (m *model) allSettled() {
 	})
 }
 
-// purge archives what a group has ready.
+// purge archives the ready records of a random group.
 func (m *model) purge() {
 	g := m.groups[m.h.rng.Intn(len(m.groups))]
 	sh := m.h.g.fsm.groups[g.id]
 	s := sh.topic.shard
-	for s.step() { // what members have given back is back
+	for s.step() { // process pending requeues
 	}
 	s.call(func() {
 		m.eachWindow(func(of *groupModel, w *window) {
@@ -432,8 +433,8 @@ func (m *model) purge() {
 	})
 }
 
-// dropTopic drops a topic that only this is done to, or publishes to it late: it
-// is confirmed, and never seen in the topic that is made next.
+// dropTopic creates and drops a temporary topic. Publishes before and after the drop
+// must be confirmed, and the later one must not be stored.
 func (m *model) dropTopic() {
 	h := m.h
 	id := topicN(100)
@@ -464,14 +465,14 @@ func (m *model) dropTopic() {
 		return
 	}
 	if !before.answered || !after.answered || before.result.Err != nil || after.result.Err != nil || after.result.Offset != -1 {
-		h.failf("publishes around a drop: %+v, %+v", before.result, after.result)
+		h.failf("publishes before and after DropTopic = %+v, %+v, want both confirmed, the second at offset -1", before.result, after.result)
 	}
 	if kernel.CodeOf(end.reason) != kernel.CodeDropped {
-		h.failf("a member of a dropped group was told %v", end.reason)
+		h.failf("consumer of a dropped group ended with %v, want CodeDropped", end.reason)
 	}
 }
 
-// ending is a consumer that only waits for its end.
+// ending is a receiver that records only its end reason.
 type ending struct{ reason error }
 
 func (e *ending) Deliver([]kernel.Delivery) {}

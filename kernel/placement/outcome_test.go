@@ -34,10 +34,9 @@ func numbersIn(t *testing.T, g *Group, id PartitionID) map[uint64]int {
 	return count
 }
 
-// TestOutcomesWhenTheLeaderChanges: what was confirmed is there once, what was refused
-// is not there, whatever was on its way when the leadership went; what may be either is
-// answered so.
-func TestOutcomesWhenTheLeaderChanges(t *testing.T) {
+// TestPublishOutcomesAcrossFailover checks that a confirmed publish is stored once, a
+// rejected one is not stored, and any other completes with CodeUnknown.
+func TestPublishOutcomesAcrossFailover(t *testing.T) {
 	slow.Skip(t)
 	c := newCluster(t, Limits{SealBytes: 4 << 20})
 	defer c.close()
@@ -52,7 +51,7 @@ func TestOutcomesWhenTheLeaderChanges(t *testing.T) {
 		from := next
 		go func() {
 			defer close(stopped)
-			tick := time.NewTicker(time.Millisecond) // else there are millions
+			tick := time.NewTicker(time.Millisecond) // limits the publish rate
 			defer tick.Stop()
 			for {
 				select {
@@ -88,7 +87,7 @@ func TestOutcomesWhenTheLeaderChanges(t *testing.T) {
 		}
 		close(stop)
 		<-stopped
-		publish(t, c.nodes[lead], c.nodes[lead].Targets(parts...), 1<<32+uint64(round), 1<<32+uint64(round)+1) // shows what came before
+		publish(t, c.nodes[lead], c.nodes[lead].Targets(parts...), 1<<32+uint64(round), 1<<32+uint64(round)+1) // a commit in the new term resolves earlier publishes
 	}
 	results := answered.wait(t, int(next))
 	c.sameState(lead, (lead+1)%3, (lead+2)%3)
@@ -98,21 +97,21 @@ func TestOutcomesWhenTheLeaderChanges(t *testing.T) {
 		err := results[n].Err
 		switch {
 		case err == nil && there[n] != 1:
-			t.Fatalf("record %d was confirmed and is there %d times", n, there[n])
+			t.Fatalf("confirmed record %d is stored %d times, want 1", n, there[n])
 		case kernel.CodeOf(err) == kernel.CodeUnavailable && there[n] != 0:
-			t.Fatalf("record %d was refused and is there %d times", n, there[n])
+			t.Fatalf("rejected record %d is stored %d times, want 0", n, there[n])
 		case err != nil && kernel.CodeOf(err) != kernel.CodeUnavailable && kernel.CodeOf(err) != kernel.CodeUnknown:
-			t.Fatalf("record %d: %v", n, err)
+			t.Fatalf("publish %d = %v, want success, CodeUnavailable or CodeUnknown", n, err)
 		case there[n] > 1:
-			t.Fatalf("record %d is there %d times", n, there[n])
+			t.Fatalf("record %d is stored %d times, want at most 1", n, there[n])
 		}
 		outcomes[fmt.Sprint(kernel.CodeOf(err))]++
 	}
 	t.Log(outcomes)
 }
 
-// TestStaleTail is the livelock of hashicorp/raft #697: a leader that was cut off has a
-// tail that nobody else got, and is sent a checkpoint inside of it.
+// TestStaleTail covers the livelock of hashicorp/raft #697: an isolated leader has an
+// unreplicated log tail and then receives a checkpoint whose index lies within it.
 func TestStaleTail(t *testing.T) {
 	slow.Skip(t)
 	c := newCluster(t, Limits{SealBytes: 16 << 10})
@@ -124,7 +123,7 @@ func TestStaleTail(t *testing.T) {
 	others := []int{(old + 1) % 3, (old + 2) % 3}
 	c.waitApplied(old, others[0], others[1])
 
-	// Entries that nobody else gets, more than the others make meanwhile.
+	// Append more unreplicated entries than the majority will commit.
 	common := g.Raft().AppliedIndex()
 	c.net.Isolate(c.peers[old].ID)
 	for i := range 400 {
@@ -147,13 +146,13 @@ func TestStaleTail(t *testing.T) {
 	must(t, err)
 	at := n.fsm.logRef.Load().OldestNeededIndex() - 1
 	if last <= at || first <= common+1 {
-		t.Fatalf("the tail is %d to %d, the checkpoint is at %d, the log begins at %d: the test tests nothing", common+1, last, at, first)
+		t.Fatalf("setup: stale tail is %d to %d, checkpoint at %d, leader's log starts at %d; want the tail to span the checkpoint and the log truncated past its start", common+1, last, at, first)
 	}
 	c.net.Rejoin(c.peers[old].ID)
 	lead = c.leader()
 	publish(t, c.nodes[lead], c.nodes[lead].Targets(parts...), 1<<32, 1<<32+10)
 	c.sameState(lead, (lead+1)%3, (lead+2)%3)
-	// It counts for the majority again.
+	// The old leader counts towards the quorum again.
 	other := (lead + 1) % 3
 	if other == old {
 		other = (lead + 2) % 3
@@ -164,7 +163,7 @@ func TestStaleTail(t *testing.T) {
 	c.sameState(lead, (lead+1)%3, (lead+2)%3)
 }
 
-// nonsense is an entry that must never be applied.
+// nonsense returns an invalid entry that must never be applied.
 func nonsense(i int) []byte { return []byte(fmt.Sprint("nonsense", i)) }
 
 // wideNumbered is numbered with a large value.

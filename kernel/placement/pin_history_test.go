@@ -7,12 +7,11 @@ import (
 	"github.com/trivium-mq/trivium/kernel/placement/internal/entry"
 )
 
-// simNumbers is how many numbers the sessions of a history use.
+// simNumbers is the number of packet IDs per simulated session.
 const simNumbers = 6
 
-// pinsim is two sessions of a history: the client of one publishes records that are
-// stored once, to the other one records of a group are pinned, which others read,
-// too.
+// pinsim simulates two QoS 2 sessions in a history. One publishes; the other consumes
+// from a share group that also has ordinary consumers.
 type pinsim struct {
 	h     *history
 	part  PartitionID
@@ -21,31 +20,31 @@ type pinsim struct {
 	uses   [simNumbers]simUse
 	count  uint64
 	token  uint64
-	stored map[uint64]bool // tokens whose publish was confirmed, or found to be
-	absent map[uint64]bool // tokens that are not there
+	stored map[uint64]bool // tokens known to be stored
+	absent map[uint64]bool // tokens known not to be stored
 
 	m     *Consumer
-	held  []int64 // by m, and not pinned
+	held  []int64 // delivered to m but not bound to a packet ID
 	pins  [simNumbers]simPin
 	order uint64
-	mine  map[int64]bool // pinned once: nobody is handed them again
+	mine  map[int64]bool // offsets ever bound to the session; never redelivered
 }
 
 type simState int
 
 const (
 	simFree  simState = iota
-	simBegun          // a use, or a pin, that is not confirmed
+	simBegun          // publish or bind not yet confirmed
 	simIn             // confirmed
 	simTaking
 	simTaken
-	simEnding // is to become free; not confirmed
+	simEnding // release not yet confirmed
 )
 
 type simUse struct {
 	state        simState
 	count, token uint64
-	kept         uint64 // token of the last keyed write that was confirmed
+	kept         uint64 // token of the last confirmed KV write
 }
 
 type simPin struct {
@@ -63,7 +62,7 @@ func newPinsim(h *history) *pinsim {
 	return &pinsim{h: h, stored: map[uint64]bool{}, absent: map[uint64]bool{}, mine: map[int64]bool{}}
 }
 
-// prepare makes the topic and the group.
+// prepare creates the topic and the group.
 func (p *pinsim) prepare() bool {
 	res, ok := p.h.do(createPartitionsCommand(topicN(91), []PartitionSpec{{Retention: kernel.RetainDay}}, 1))
 	if !ok {
@@ -99,7 +98,7 @@ func (p *pinsim) act() {
 		}
 	case 8:
 		if x := &p.pins[n]; x.state == simIn && p.h.g.CompleteQoS2(simReader, x.id) == nil {
-			x.state = simEnding // it is refused
+			x.state = simEnding // completing before PUBREC rejects the record
 		}
 	case 9:
 		p.leave()
@@ -111,7 +110,7 @@ func (p *pinsim) act() {
 	}
 }
 
-// publish begins a use of a number, repeats the publish, or releases the number.
+// publish starts or repeats a publish with packet ID n, or releases the ID.
 func (p *pinsim) publish(n int) {
 	u, g := &p.uses[n], p.h.g
 	switch {
@@ -131,7 +130,7 @@ func (p *pinsim) publish(n int) {
 	r, set := numbered(u.token), g.Targets(p.part)
 	once := kernel.IdempotencyKey{Session: simPublisher, PacketID: uint16(n), Count: u.count}
 	done := &simStored{p: p, n: n, count: u.count, token: u.token}
-	if n%2 == 0 { // what is refused is done again
+	if n%2 == 0 { // errors are ignored because the publish is retried
 		g.AppendIdempotent(set, r, once, done, 0) //nolint:errcheck
 	} else {
 		done.keyed = true
@@ -149,7 +148,7 @@ type simStored struct {
 
 func (d *simStored) Completed(_ uint64, res kernel.Result) {
 	if res.Err != nil {
-		return // the next life, or the next repeat, tells
+		return // a restart or retry resolves the outcome
 	}
 	d.p.stored[d.token] = true
 	u := &d.p.uses[d.n]
@@ -178,7 +177,7 @@ func (d *simRelease) Completed(_ uint64, res kernel.Result) {
 
 func (d *simRelease) Flush() {}
 
-// join attaches the session that is pinned to.
+// join attaches the consuming session.
 func (p *pinsim) join() {
 	m, err := p.h.g.Join(p.group, kernel.ConsumerOptions{Session: "c"}, (*simPinner)(p))
 	if err != nil {
@@ -225,7 +224,7 @@ func (p *pinsim) take(n int) {
 	p.m.AcceptQoS2(x.id, 0, x.offset)
 }
 
-// forget ends the session, if all is known of it.
+// forget ends the consuming session unless a bind or accept is in flight.
 func (p *pinsim) forget() {
 	for i := range p.pins {
 		if s := p.pins[i].state; s == simBegun || s == simTaking {
@@ -243,7 +242,7 @@ func (p *pinsim) forget() {
 	}
 }
 
-// other reads as somebody else.
+// other adds an ordinary consumer with credit n.
 func (p *pinsim) other(n int) {
 	m, err := p.h.g.Join(p.group, kernel.ConsumerOptions{AutoSettle: true}, (*simOther)(p))
 	if err != nil {
@@ -289,20 +288,20 @@ type simOther pinsim
 func (s *simOther) Deliver(batch []kernel.Delivery) { (*pinsim)(s).handed(batch) }
 func (s *simOther) Ended(error)                     {}
 
-// handed checks what somebody gets: nothing that was ever known to be pinned.
+// handed checks that no delivered record was ever bound to the QoS 2 session.
 func (p *pinsim) handed(batch []kernel.Delivery) {
 	for _, d := range batch {
 		p.h.note(int(d.Offset))
 		if p.mine[d.Offset] {
-			p.h.failf("the pinned record %d is handed out again", d.Offset)
+			p.h.failf("record %d was redelivered after being bound to a QoS 2 session", d.Offset)
 		}
 	}
 }
 
-// crash forgets what goes with the process.
+// crash discards the volatile state.
 func (p *pinsim) crash() { p.m, p.held = nil, nil }
 
-// check compares the node, which has nothing to do, with what is known.
+// check compares the idle node with the model.
 func (p *pinsim) check() {
 	part := p.h.g.fsm.parts[p.part]
 	if part == nil {
@@ -322,9 +321,9 @@ func (p *pinsim) checkUses(l *packetIDTable) {
 		}
 		switch {
 		case u.state == simFree && count != 0:
-			p.h.failf("number %d was released and is in use", n)
+			p.h.failf("packet ID %d is in use after its release", n)
 		case u.state == simIn && count != u.count:
-			p.h.failf("number %d was in its use %d and is in %d", n, u.count, count)
+			p.h.failf("packet ID %d: want use count %d, got %d", n, u.count, count)
 		case u.state == simEnding && count == 0:
 			u.state = simFree
 		case u.state == simEnding:
@@ -347,15 +346,15 @@ func (p *pinsim) checkPins(l *packetIDTable) {
 			is = l.pins[uint16(n)]
 		}
 		if is != nil && (is.Count != x.id.Count || is.offset != x.offset) {
-			p.h.failf("number %d is pinned to %d for the %d. time", n, is.offset, is.Count)
+			p.h.failf("packet ID %d has an unexpected binding: offset %d, use count %d", n, is.offset, is.Count)
 		}
 		switch {
 		case x.state == simFree && is != nil:
-			p.h.failf("number %d is free and pinned", n)
+			p.h.failf("packet ID %d is bound, want free", n)
 		case x.state == simIn && (is == nil || is.taken):
-			p.h.failf("number %d is not pinned any more", n)
+			p.h.failf("packet ID %d is no longer awaiting PUBREC", n)
 		case x.state == simTaken && (is == nil || !is.taken):
-			p.h.failf("that number %d is taken is lost", n)
+			p.h.failf("packet ID %d lost its committed PUBREC", n)
 		case is == nil:
 			x.state = simFree
 		case is.taken:
@@ -384,7 +383,7 @@ func (p *pinsim) checkStored(part *partition) {
 		}
 		token := numberOf(v)
 		if there[token] || p.absent[token] {
-			p.h.failf("record %d is there twice, or once too often", token)
+			p.h.failf("record %d is duplicated, or stored without its packet ID", token)
 		}
 		there[token] = true
 	}
@@ -401,16 +400,16 @@ func (p *pinsim) checkStored(part *partition) {
 	}
 }
 
-// settleDown has others take what they may have.
+// settleDown lets an ordinary consumer drain the group.
 func (p *pinsim) settleDown() {
 	p.leave()
 	p.other(1 << 20)
 }
 
-// nothingLeft: at the end all records are settled but those that are pinned.
+// nothingLeft checks that only records awaiting PUBREC are unsettled at the end.
 func (p *pinsim) nothingLeft() {
 	if n := p.h.g.fsm.orphans(); n > 0 {
-		p.h.failf("%d orphans are left", n)
+		p.h.failf("%d abandoned QoS 2 deliveries remain, want 0", n)
 	}
 	pinned := make(map[int64]bool)
 	for i := range p.pins {
@@ -421,7 +420,7 @@ func (p *pinsim) nothingLeft() {
 	w := p.h.g.fsm.groups[p.group].window(0)
 	for off := w.part.log.Start(); off < w.part.log.End(); off++ {
 		if w.Settled(off) == pinned[off] {
-			p.h.failf("record %d: pinned %v, settled %v", off, pinned[off], w.Settled(off))
+			p.h.failf("record %d: bound = %v, settled = %v, want exactly one", off, pinned[off], w.Settled(off))
 		}
 	}
 }
