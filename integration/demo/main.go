@@ -68,7 +68,7 @@ func run(ctx context.Context, bin string, count int) (err error) {
 	if err := replay(ctx, b.kafka, count); err != nil {
 		return fmt.Errorf("over Kafka: %w", err)
 	}
-	fmt.Println("\nOne log, three protocols: what AMQP has acked, Kafka still replays.")
+	fmt.Println("\nOne log, three protocols: Kafka can still replay the messages acked over AMQP.")
 	return nil
 }
 
@@ -116,8 +116,7 @@ func start(ctx context.Context, bin, dir string) (*broker, error) {
 	}
 }
 
-// drain reads the broker's log to its end and closes ready at the line that
-// says so.
+// drain reads the broker's log until EOF and closes ready when startup completes.
 func (b *broker) drain(r io.Reader, ready chan struct{}) {
 	defer close(b.drained)
 	for lines := bufio.NewScanner(r); lines.Scan(); {
@@ -149,7 +148,7 @@ func freeAddress(addr string) string {
 	return l.Addr().String()
 }
 
-// declare makes the queue and binds it to what sensors publish.
+// declare creates the queue and binds it to the sensor topics.
 func declare(addr string) (*amqp.Connection, *amqp.Channel, error) {
 	conn, err := amqp.Dial("amqp://guest:guest@" + addr + "/")
 	if err != nil {

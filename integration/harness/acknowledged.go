@@ -7,16 +7,15 @@ import (
 	"github.com/eclipse/paho.golang/paho/session/state"
 )
 
-// Acknowledged is the session of a client for MQTT 5 (paho.ClientConfig's Session)
-// that passes a message on when its acknowledgement has been written. With handlers,
-// which are called before that, a client that takes a message and disconnects may not
-// have acknowledged it, and gets it again when it comes back.
+// AckedSession is a paho.ClientConfig Session that forwards each MQTT 5 message after
+// its ack is written. Ordinary handlers run before the ack, so a test that disconnects
+// right after receiving could see a redelivery.
 type Acknowledged struct {
 	session.SessionManager
 	to chan<- *paho.Publish
 }
 
-// NewAcknowledged returns an empty session that passes messages on to a channel.
+// NewAckedSession returns an empty session that sends acked messages to a channel.
 func NewAcknowledged(to chan<- *paho.Publish) *Acknowledged {
 	return &Acknowledged{SessionManager: state.NewInMemory(), to: to}
 }

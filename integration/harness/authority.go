@@ -17,10 +17,9 @@ import (
 	"time"
 )
 
-// Authority issues the certificates of a test. Its files are in a folder of the
-// test's own.
+// Authority is a certificate authority that writes its files to a temporary directory.
 type Authority struct {
-	CA string // file with its own certificate, PEM
+	CA string // path of the CA certificate, PEM
 
 	t    testing.TB
 	dir  string
@@ -29,7 +28,7 @@ type Authority struct {
 	next atomic.Int64
 }
 
-// NewAuthority makes an authority.
+// NewAuthority creates a self-signed CA.
 func NewAuthority(t testing.TB) *Authority {
 	t.Helper()
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
@@ -42,8 +41,8 @@ func NewAuthority(t testing.TB) *Authority {
 	return a
 }
 
-// validity is how long certificates are valid, to either side: longer than a
-// test runs and than a clock is set forward or back, and than nodes warn of.
+// validity extends into both the past and the future. It exceeds any test duration,
+// injected clock step and the broker's expiry warning period.
 const validity = 30 * 24 * time.Hour
 
 func (a *Authority) sign(template *x509.Certificate, key *ecdsa.PrivateKey) *x509.Certificate {
@@ -61,7 +60,7 @@ func (a *Authority) sign(template *x509.Certificate, key *ecdsa.PrivateKey) *x50
 	return cert
 }
 
-// write replaces a file at one go.
+// write replaces a PEM file atomically.
 func (a *Authority) write(name, kind string, der []byte) string {
 	a.t.Helper()
 	path := filepath.Join(a.dir, name)
@@ -80,8 +79,8 @@ func (a *Authority) issue(file string, template *x509.Certificate) (cert, key st
 	return a.write(file+".pem", "CERTIFICATE", public.Raw), a.write(file+".key", "PRIVATE KEY", der)
 }
 
-// Server writes a certificate for localhost and 127.0.0.1 with this common name,
-// in place of the one before.
+// Server writes a certificate for localhost and 127.0.0.1 with the given common name,
+// replacing the previous one.
 func (a *Authority) Server(name string) (cert, key string) {
 	a.t.Helper()
 	return a.issue("server", &x509.Certificate{
@@ -98,8 +97,8 @@ func (a *Authority) ClientFiles(name string) (cert, key string) {
 	})
 }
 
-// Node writes the certificate of a node of a cluster, which is client and server:
-// its common name says which.
+// Node writes a client and server certificate whose common name identifies a cluster
+// node.
 func (a *Authority) Node(id, host string) (cert, key string) {
 	a.t.Helper()
 	return a.issue("node-"+id, &x509.Certificate{
@@ -109,8 +108,8 @@ func (a *Authority) Node(id, host string) (cert, key string) {
 	})
 }
 
-// Trust is the configuration of clients that trust the authority, with
-// certificates of these names.
+// Trust returns a client configuration that trusts the CA and has a client certificate
+// for each name.
 func (a *Authority) Trust(names ...string) *tls.Config {
 	a.t.Helper()
 	c := &tls.Config{RootCAs: x509.NewCertPool(), ServerName: "localhost"}
@@ -123,10 +122,11 @@ func (a *Authority) Trust(names ...string) *tls.Config {
 	return c
 }
 
-// Secure are a node's further listeners: those with TLS, and WebSocket.
+// Secure holds the addresses of a node's TLS and WebSocket listeners.
 type Secure struct{ AMQP, MQTT, Kafka, HTTP, WS, WSS string }
 
-// StartSecure is Start with all further listeners, and a certificate from a.
+// StartSecure is like Start but also enables the TLS and WebSocket listeners, with a
+// certificate from a.
 func StartSecure(t testing.TB, a *Authority, args ...string) (*Broker, Secure) {
 	t.Helper()
 	var at Secure

@@ -31,8 +31,7 @@ var binary = sync.OnceValues(func() (string, error) {
 	if err != nil {
 		return "", err
 	}
-	// Others may build, or run, the same file at this moment: it is replaced
-	// whole, never written to.
+	// Other test processes may be building or running this file, so replace it atomically.
 	path := filepath.Join(root, "bin", "trivium.test")
 	fresh := fmt.Sprintf("%s.%d", path, os.Getpid())
 	defer os.Remove(fresh)
@@ -44,7 +43,7 @@ var binary = sync.OnceValues(func() (string, error) {
 	return path, os.Rename(fresh, path)
 })
 
-// moduleRoot is the folder with go.mod that the tests run in or below.
+// moduleRoot returns the nearest enclosing directory that contains go.mod.
 func moduleRoot() (string, error) {
 	dir, err := os.Getwd()
 	if err != nil {
@@ -62,8 +61,7 @@ func moduleRoot() (string, error) {
 	}
 }
 
-// Command runs a command of the binary, for as long as patience lasts, and returns what it
-// says and its exit code.
+// Command runs a trivium subcommand and returns its combined output and exit code.
 func Command(t testing.TB, patience time.Duration, args ...string) (string, int) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), patience)
@@ -79,8 +77,8 @@ func Command(t testing.TB, patience time.Duration, args ...string) (string, int)
 	return out.String(), cmd.ProcessState.ExitCode()
 }
 
-// Says runs a command of the binary, which must end with a code and say all of want. It
-// returns what it says.
+// ExpectOutput runs a trivium subcommand, checks its exit code and that its output
+// contains every string in want, and returns the output.
 func Says(t testing.TB, code int, args []string, want ...string) string {
 	t.Helper()
 	out, got := Command(t, 6*Patience, args...)
@@ -89,7 +87,7 @@ func Says(t testing.TB, code int, args []string, want ...string) string {
 	}
 	for _, w := range want {
 		if !strings.Contains(out, w) {
-			t.Errorf("%v: says nothing of %q:\n%s", args, w, out)
+			t.Errorf("%v: output does not contain %q:\n%s", args, w, out)
 		}
 	}
 	return out

@@ -14,7 +14,7 @@ import (
 const (
 	startTimeout = 60 * time.Second
 	stopTimeout  = 20 * time.Second
-	dumpTimeout  = 3 * time.Second // for the stacks of a process that does not end
+	dumpTimeout  = 3 * time.Second // time for a hung process to dump its stacks
 )
 
 // Addresses are where a node listens, host:port each. Its methods open clients.
@@ -71,9 +71,9 @@ func (b *Broker) Stop() int {
 	return code
 }
 
-// Shared runs the tests of a package beside one broker, whose addresses it
-// stores in at before, and returns the exit code: that of the tests, or 1 if
-// the broker did not end well. For TestMain.
+// Shared is called from TestMain to run a package's tests against one broker, whose
+// addresses it stores in at. It returns the tests' exit code, or 1 if the broker did not
+// shut down cleanly.
 func Shared(m *testing.M, at *Addresses) int {
 	code, err := besideShared(m, at)
 	if err != nil {
@@ -125,16 +125,16 @@ func freeAddresses() (at Addresses, err error) {
 	return at, nil
 }
 
-// process is the binary as it runs, one life after the other.
+// process is a restartable broker process.
 type process struct {
 	bin  string
 	args []string
-	env  []string       // nil: that of the test
-	tee  io.WriteCloser // gets all that it writes and is closed at its end; nil: none
+	env  []string       // nil inherits the test's environment
+	tee  io.WriteCloser // optional copy of the output; closed on exit
 	cmd  *exec.Cmd
 	out  *output
 	done chan struct{} // closed when the process has ended
-	err  error         // of Wait, once done
+	err  error         // result of Wait, valid after done is closed
 }
 
 // start starts the binary and waits until it is ready.
@@ -180,8 +180,8 @@ func (p *process) kill() {
 	<-p.done
 }
 
-// terminate ends the process with SIGTERM and returns its exit code; with
-// SIGKILL and an error if it does not end, after it has written what its goroutines do.
+// terminate sends SIGTERM and returns the exit code. If the process hangs, terminate
+// triggers a goroutine dump, kills it and returns an error.
 func (p *process) terminate() (code int, err error) {
 	_ = p.cmd.Process.Signal(syscall.SIGTERM)
 	timer := time.NewTimer(stopTimeout)
@@ -203,7 +203,7 @@ func (p *process) terminate() (code int, err error) {
 // PID is the process id.
 func (p *process) PID() int { return p.cmd.Process.Pid }
 
-// Output is what the process has written so far (its end, if it is much).
+// Output returns the tail of the process's stdout and stderr.
 func (p *process) Output() string {
 	if p.out == nil {
 		return ""

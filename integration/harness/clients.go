@@ -16,11 +16,11 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-// Those that begin with Open return errors, for clients that outlive a broker;
-// those that begin with Dial fail the test, and end what they open with it.
+// The Open methods return errors, for tests that expect broker failures. The Dial
+// methods fail the test on error and close the client during cleanup.
 
-// OpenAMQP connects as guest and opens a channel. Closing the socket ends the
-// connection without a goodbye.
+// OpenAMQP connects as guest and opens a channel. Closing socket drops the connection
+// without connection.close.
 func (a Addresses) OpenAMQP() (conn *amqp.Connection, ch *amqp.Channel, socket net.Conn, err error) {
 	conn, err = amqp.DialConfig("amqp://guest:guest@"+a.AMQP+"/", amqp.Config{
 		Dial: func(network, addr string) (c net.Conn, err error) {
@@ -58,18 +58,18 @@ func Declare(t testing.TB, ch *amqp.Channel, queue string, keys ...string) {
 	}
 }
 
-// Confirmed publishes on a channel in confirm mode and waits for the confirm.
+// PublishConfirmed publishes on a channel in confirm mode and waits for the confirm.
 func Confirmed(t testing.TB, ch *amqp.Channel, exchange, key string, p amqp.Publishing) {
 	t.Helper()
 	c, err := ch.PublishWithDeferredConfirm(exchange, key, false, false, p)
 	Must(t, err)
 	if !c.Wait() {
-		t.Fatal("not confirmed")
+		t.Fatal("publish was not confirmed")
 	}
 }
 
-// OpenMQTT connects a client for MQTT 3.1.1 that does not reconnect. Closing the
-// socket ends the connection without a goodbye.
+// OpenMQTT connects an MQTT 3.1.1 client that does not reconnect. Closing socket drops
+// the connection without DISCONNECT.
 func (a Addresses) OpenMQTT(id string, set ...func(*mqtt.ClientOptions)) (c mqtt.Client, socket net.Conn, err error) {
 	o := mqtt.NewClientOptions().AddBroker("tcp://" + a.MQTT).SetClientID(id).SetProtocolVersion(4).SetAutoReconnect(false)
 	o.SetCustomOpenConnectionFn(func(*url.URL, mqtt.ClientOptions) (c net.Conn, err error) {
@@ -96,7 +96,7 @@ func (a Addresses) DialMQTT(t testing.TB, id string, set ...func(*mqtt.ClientOpt
 	return c
 }
 
-// Done waits for what an MQTT client does, which must succeed.
+// WaitToken waits for an MQTT operation and fails the test if it fails.
 func Done(t testing.TB, tok mqtt.Token) {
 	t.Helper()
 	Must(t, done(tok))
@@ -109,7 +109,8 @@ func done(tok mqtt.Token) error {
 	return tok.Error()
 }
 
-// OpenKafka makes a client that looks again soon for topics that others make.
+// OpenKafka returns a client that refreshes metadata quickly, so that it finds new
+// topics.
 func (a Addresses) OpenKafka(opts ...kgo.Opt) (*kgo.Client, error) {
 	c, err := kgo.NewClient(append([]kgo.Opt{
 		kgo.SeedBrokers(a.Kafka), kgo.MetadataMinAge(10 * time.Millisecond), kgo.AllowAutoTopicCreation(), kgo.FetchMaxWait(2 * time.Second),
@@ -120,7 +121,7 @@ func (a Addresses) OpenKafka(opts ...kgo.Opt) (*kgo.Client, error) {
 	return c, nil
 }
 
-// DialKafka is OpenKafka for one test.
+// DialKafka is like OpenKafka but closes the client during cleanup.
 func (a Addresses) DialKafka(t testing.TB, opts ...kgo.Opt) *kgo.Client {
 	t.Helper()
 	c, err := a.OpenKafka(opts...)
@@ -129,7 +130,7 @@ func (a Addresses) DialKafka(t testing.TB, opts ...kgo.Opt) *kgo.Client {
 	return c
 }
 
-// Records polls until there are as many records as wanted.
+// Records polls until it has at least want records.
 func Records(ctx context.Context, c *kgo.Client, want int) ([]*kgo.Record, error) {
 	var got []*kgo.Record
 	for len(got) < want {
@@ -142,9 +143,9 @@ func Records(ctx context.Context, c *kgo.Client, want int) ([]*kgo.Record, error
 	return got, nil
 }
 
-// Refused has a Kafka client take a node that refuses connections for one that does not
-// answer: kgo ends a member's session, and gives up its partitions, if it happens to ask such a node who
-// coordinates the group. Other clients try again.
+// RetryRefusedDials reports refused connections to kgo as timeouts. Unlike other
+// clients, kgo ends its group session and revokes its partitions if the connection for
+// FindCoordinator is refused.
 func Refused() kgo.Opt {
 	return kgo.Dialer(func(ctx context.Context, network, addr string) (net.Conn, error) {
 		c, err := new(net.Dialer).DialContext(ctx, network, addr)

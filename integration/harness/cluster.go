@@ -15,31 +15,31 @@ import (
 	"github.com/trivium-mq/trivium/integration/slow"
 )
 
-// The user whom every node of a cluster knows. In a network of its own guest
-// would be refused, as guest comes from the loopback only.
+// Credentials of the cluster administrator. The guest user is limited to loopback and
+// cannot log in across network namespaces.
 const (
 	ClusterUser     = "operator"
 	ClusterPassword = "chaos"
 )
 
-// ClusterConfig says what cluster a test wants.
+// ClusterConfig configures StartCluster.
 type ClusterConfig struct {
 	Nodes   int
 	Network bool     // each node in a namespace of its own, so that links can be cut; needs root
-	Faults  bool     // FaultyBinary
-	Lose    bool     // with Faults: what is not synced is lost with a kill
+	Faults  bool     // run FaultyBinary
+	Lose    bool     // with Faults, a kill discards unsynced writes
 	Guest   bool     // guest is the administrator, not ClusterUser; not with Network
-	Args    []string // further arguments of every node
-	Binary  string   // that nodes begin with; "" = that of the other tests
+	Args    []string // extra arguments for every node
+	Binary  string   // initial binary; empty selects the default
 }
 
-// Cluster is some nodes that form a cluster, each a process of its own.
+// Cluster is a cluster with one process per node.
 type Cluster struct {
 	Nodes []*Node  // Nodes[i] has the id i+1
 	Net   *Network // nil without ClusterConfig.Network; a node's host is its id
 
 	t         testing.TB
-	sockets   string // folder of the sockets for faults: short, as such names must be
+	sockets   string // directory of the fault injection sockets; Unix socket paths must be short
 	config    ClusterConfig
 	binary    string
 	authority *Authority
@@ -49,20 +49,20 @@ type Cluster struct {
 type Node struct {
 	Addresses
 	ID      int
-	Peers   string // where other nodes reach it, host:port
+	Peers   string // cluster listener, host:port
 	Dir     string // data directory
-	Removed bool   // from the cluster, for good
-	Founder bool   // it is started without --join, as the first one was, from the next Run on
-	Binary  string // that it runs, from the next Run on
-	Logs    string // file with all that it has written, of all its lives
+	Removed bool   // permanently removed from the cluster
+	Founder bool   // omit --join from the next Run on
+	Binary  string // binary for the next Run
+	Logs    string // log file, appended to across restarts
 
 	cluster *Cluster
-	began   atomic.Bool // it has run once
+	began   atomic.Bool // started at least once
 	mu      sync.Mutex
 	process
 }
 
-// SpareNodes is how many nodes can be added to a network of its own.
+// SpareNodes is the number of nodes that can be added to a cluster with a Network.
 const SpareNodes = 3
 
 // StartCluster starts a cluster, waits until every node says that it is ready,
@@ -91,12 +91,12 @@ func StartCluster(t testing.TB, config ClusterConfig) *Cluster {
 		c.add()
 	}
 	t.Cleanup(c.end)
-	Must(t, c.Nodes[0].Run()) // founds the cluster that the others join
+	Must(t, c.Nodes[0].Run()) // bootstraps the cluster
 	Must(t, c.each(c.Nodes[1:], (*Node).Run))
 	return c
 }
 
-// Add starts a further node, which joins.
+// Add starts a new node and joins it to the cluster.
 func (c *Cluster) Add() *Node {
 	c.t.Helper()
 	n := c.add()
@@ -104,8 +104,8 @@ func (c *Cluster) Add() *Node {
 	return n
 }
 
-// Twin makes a node with the id of another one and places of its own, which does
-// not count as one of the cluster; Run starts it.
+// Duplicate returns an unstarted node with n's ID but its own addresses and data
+// directory. It is not added to c.Nodes.
 func (c *Cluster) Twin(n *Node) *Node {
 	c.t.Helper()
 	twin := &Node{ID: n.ID, Dir: c.t.TempDir(), Binary: n.Binary, Logs: filepath.Join(c.logs(), fmt.Sprintf("twin-%d.log", n.ID)), cluster: c}
@@ -122,8 +122,7 @@ func (c *Cluster) add() *Node {
 	return n
 }
 
-// logs is a folder for logs: TRIVIUM_LOGS, kept after the test, or one
-// that goes with it.
+// logs returns the log directory, which is temporary unless TRIVIUM_LOGS is set.
 func (c *Cluster) logs() string {
 	dir := os.Getenv("TRIVIUM_LOGS")
 	if dir == "" {
@@ -134,7 +133,7 @@ func (c *Cluster) logs() string {
 	return dir
 }
 
-// place gives the node its addresses.
+// assignAddresses chooses the node's listener addresses.
 func (n *Node) place() error {
 	if net := n.cluster.Net; net != nil {
 		host := net.Host(n.ID) + ":"
@@ -157,7 +156,7 @@ func (n *Node) Run() error {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	argv := serveArguments(n.Addresses, n.Dir)
-	if n.ID != 1 || n.began.Load() { // without a number the first one founds at once
+	if n.ID != 1 || n.began.Load() { // without an ID, the first node bootstraps immediately
 		argv = append(argv, "--node-id", strconv.Itoa(n.ID))
 	}
 	argv = append(argv, n.peerArguments()...)
@@ -166,7 +165,7 @@ func (n *Node) Run() error {
 		argv = n.cluster.Net.Command(n.ID, argv...)
 	}
 	n.bin, n.args = argv[0], argv[1:]
-	n.env = slices.DeleteFunc(os.Environ(), func(kv string) bool { return strings.HasPrefix(kv, "TRIVIUM_") }) // the tests' own
+	n.env = slices.DeleteFunc(os.Environ(), func(kv string) bool { return strings.HasPrefix(kv, "TRIVIUM_") }) // these variables configure the tests
 	user, password := n.login()
 	n.env = append(n.env, "TRIVIUM_ADMIN_USER="+user, "TRIVIUM_ADMIN_PASSWORD="+password)
 	if n.cluster.config.Faults {
@@ -187,7 +186,7 @@ func (n *Node) Run() error {
 	return nil
 }
 
-// login is the administrator of the cluster.
+// login returns the administrator's credentials.
 func (n *Node) login() (user, password string) {
 	if n.cluster.config.Guest {
 		return "guest", "guest"
@@ -195,8 +194,8 @@ func (n *Node) login() (user, password string) {
 	return ClusterUser, ClusterPassword
 }
 
-// peerArguments are those that make the node one of a cluster; the last --cluster
-// counts.
+// peerArguments returns the node's cluster flags. A later --cluster flag overrides the
+// one returned here.
 func (n *Node) peerArguments() (argv []string) {
 	if n.cluster.config.Nodes == 1 {
 		return nil
@@ -232,16 +231,16 @@ func (n *Node) Stop() (code int, err error) {
 	return n.terminate()
 }
 
-// Pause stops the process as it stands (SIGSTOP), until Continue.
+// Pause suspends the process with SIGSTOP.
 func (n *Node) Pause() error { return n.cmd.Process.Signal(syscall.SIGSTOP) }
 
-// Continue lets a paused process go on.
+// Continue resumes a paused process.
 func (n *Node) Continue() error { return n.cmd.Process.Signal(syscall.SIGCONT) }
 
-// Ended is closed when the present process has ended.
+// Ended returns a channel that is closed when the current process exits.
 func (n *Node) Ended() <-chan struct{} { return n.done }
 
-// each does something with several nodes at once and joins the errors.
+// each calls do concurrently for all nodes and returns the first error.
 func (c *Cluster) each(nodes []*Node, do func(*Node) error) error {
 	errs := make([]error, len(nodes))
 	var all sync.WaitGroup
@@ -257,10 +256,10 @@ func (c *Cluster) each(nodes []*Node, do func(*Node) error) error {
 	return nil
 }
 
-// RunAll starts the nodes side by side.
+// RunAll starts the nodes concurrently.
 func (c *Cluster) RunAll(nodes ...*Node) error { return c.each(nodes, (*Node).Run) }
 
-// end kills all nodes and shows what they wrote if the test has failed.
+// end kills all nodes and logs their output if the test failed.
 func (c *Cluster) end() {
 	for _, n := range c.Nodes {
 		n.Kill()

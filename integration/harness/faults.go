@@ -15,14 +15,14 @@ import (
 	"time"
 )
 
-// FaultsVariable tells a binary with faults where to take orders, LoseVariable
-// that what is not synced is lost when it is killed. Other binaries know neither.
+// Environment variables read only by FaultyBinary. FaultsVariable is the path of the
+// fault injection socket. LoseVariable makes a kill discard unsynced writes.
 const (
 	FaultsVariable = "FAULTY_TRIVIUM"
 	LoseVariable   = "FAULTY_TRIVIUM_LOSE"
 )
 
-// Rule is a fault of a node's files; see vfs.Rule. Clear removes all.
+// Rule describes a file system fault for InjectFault.
 type Rule struct {
 	Op    string        `json:"op"` // sync, write, preallocate, ...
 	Name  string        `json:"name,omitempty"`
@@ -32,8 +32,8 @@ type Rule struct {
 	Delay time.Duration `json:"delay,omitempty"`
 }
 
-// FaultyBinary returns a binary that takes orders to break its own files and
-// clock, built once by each test process.
+// FaultyBinary returns a binary that supports file system and clock fault injection.
+// Each test process builds it once.
 func FaultyBinary(t testing.TB) string {
 	t.Helper()
 	path, err := faultyBinary()
@@ -66,9 +66,8 @@ var faultyBinary = sync.OnceValues(func() (string, error) {
 	return path, os.Rename(fresh, path)
 })
 
-// steppedTime writes a copy of package time whose Now is ahead by what was last
-// given to TriviumStep, and leaves the monotonic clock alone: what a step of the
-// machine's clock does. It returns the overlay for go build.
+// steppedTime returns a go build overlay in which time.Now is offset by the last value
+// passed to TriviumStep. As in a real clock step, the monotonic clock is unaffected.
 func steppedTime(dir string) (overlay string, err error) {
 	goroot, err := exec.Command("go", "env", "GOROOT").Output()
 	if err != nil {
@@ -82,7 +81,7 @@ func steppedTime(dir string) (overlay string, err error) {
 	const reading = "func Now() Time {\n\tsec, nsec, mono := runtimeNow()\n"
 	changed := strings.Replace(string(source), reading, reading+"\tsec += triviumStep.Load()\n", 1)
 	if changed == string(source) {
-		return "", errors.New("this Go's time.Now is not as expected: the clock cannot be set")
+		return "", errors.New("cannot inject clock steps: unexpected source of time.Now in this Go version")
 	}
 	added := "package time\n\nimport \"sync/atomic\"\n\nvar triviumStep atomic.Int64\n\n" +
 		"// TriviumStep sets the clock of the process ahead, in whole seconds.\n" +
@@ -101,13 +100,14 @@ func steppedTime(dir string) (overlay string, err error) {
 	return overlay, os.WriteFile(overlay, b, 0o644)
 }
 
-// faults is the socket that the node takes orders from.
+// faults returns the path of the node's fault injection socket.
 func (n *Node) faults() string { return filepath.Join(n.cluster.sockets, fmt.Sprintf("%d.sock", n.ID)) }
 
-// Break adds a fault of the node's files.
+// InjectFault adds a file system fault.
 func (n *Node) Break(r Rule) error { return n.order(r) }
 
-// Fill makes the node's volume look full, and writes to it fail.
+// FillDisk makes the node's volume report no free space and fail allocations with
+// ENOSPC.
 func (n *Node) Fill() error {
 	if err := n.order(map[string]any{"full": true}); err != nil {
 		return err
@@ -120,10 +120,10 @@ func (n *Node) Fill() error {
 	return nil
 }
 
-// Mend removes all faults of the node's files.
+// ClearFaults removes all file system faults.
 func (n *Node) Mend() error { return n.order(map[string]any{"clear": true}) }
 
-// Step sets the node's clock ahead of the machine's, or behind it.
+// StepClock sets the offset of the node's wall clock, which may be negative.
 func (n *Node) Step(ahead time.Duration) error {
 	return n.order(map[string]any{"clock": true, "step": ahead})
 }
@@ -131,7 +131,7 @@ func (n *Node) Step(ahead time.Duration) error {
 func (n *Node) order(o any) error {
 	c, err := net.DialTimeout("unix", n.faults(), Patience)
 	if err != nil {
-		return fmt.Errorf("node %d takes no orders: %w", n.ID, err)
+		return fmt.Errorf("connect to fault injection socket of node %d: %w", n.ID, err)
 	}
 	defer c.Close()
 	if err := c.SetDeadline(time.Now().Add(Patience)); err != nil {
@@ -142,7 +142,7 @@ func (n *Node) order(o any) error {
 	}
 	answer, err := bufio.NewReader(c).ReadString('\n')
 	if answer = strings.TrimSpace(answer); err != nil || answer != "ok" {
-		return fmt.Errorf("node %d on a fault: %q %w", n.ID, answer, err)
+		return fmt.Errorf("inject fault on node %d: response %q: %w", n.ID, answer, err)
 	}
 	return nil
 }

@@ -9,8 +9,8 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 )
 
-// TestFaultyBinary: a node with faults obeys: its clock is set, its syncs fail,
-// and what it has confirmed outlives a kill that loses what was not synced.
+// TestFaultyBinary checks clock steps, fsync failures, and that confirmed messages
+// survive a kill that discards unsynced writes.
 func TestFaultyBinary(t *testing.T) {
 	if os.Getenv("TRIVIUM_NEMESES") == "" {
 		t.Skip("make test-cluster runs this: it builds another binary")
@@ -27,13 +27,13 @@ func TestFaultyBinary(t *testing.T) {
 	ch = openOperator(t, n)
 	d, ok, err := ch.Get("q", true)
 	if err != nil || !ok || string(d.Body) != "kept" {
-		t.Fatalf("after the kill: %q, %v, %v", d.Body, ok, err)
+		t.Fatalf("basic.get after kill = %q, %v, %v; want the confirmed message", d.Body, ok, err)
 	}
 	Must(t, n.Break(Rule{Op: "sync", Name: "*.wal", Error: "EIO"}))
 	ctx, cancel := context.WithTimeout(t.Context(), Patience)
 	defer cancel()
 	if sent, err := ch.PublishWithDeferredConfirmWithContext(ctx, "", "q", false, false, amqp.Publishing{Body: []byte("lost")}); err == nil && sent.Wait() {
-		t.Error("confirmed although no sync succeeds")
+		t.Error("publish was confirmed although fsync fails")
 	}
 	n.Kill()
 	Must(t, n.Run())
@@ -45,7 +45,7 @@ func TestFaultyBinary(t *testing.T) {
 			break
 		}
 		if string(d.Body) == "lost" {
-			t.Error("what was never synced came")
+			t.Error("unsynced message survived the kill")
 		}
 	}
 }

@@ -14,8 +14,8 @@ import (
 // Python is Debian's interpreter, which sees Debian's modules.
 const Python = "/usr/bin/python3"
 
-// Missing reports a client that could not be installed: the test is skipped
-// loudly, and fails in CI.
+// Missing skips the test because a client is not installed. In CI it fails the test
+// instead.
 func Missing(t testing.TB, client string) {
 	t.Helper()
 	if os.Getenv("CI") != "" {
@@ -24,8 +24,8 @@ func Missing(t testing.TB, client string) {
 	t.Skipf("client %s is not installed (make clients)", client)
 }
 
-// Client runs a foreign client from the integration/clients folder with args
-// and returns its standard output. It fails the test when the client fails.
+// Client runs an external program in integration/clients and returns its standard
+// output. It fails the test if the program fails.
 func Client(t testing.TB, timeout time.Duration, argv ...string) string {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), timeout)
@@ -71,7 +71,7 @@ func NeedPython(t testing.TB, module string) {
 	}
 }
 
-// skipForeignIfShort makes `make test` independent of what is installed.
+// skipExternalIfShort keeps `make test` independent of installed programs.
 func skipForeignIfShort(t testing.TB) {
 	t.Helper()
 	if testing.Short() {

@@ -1,7 +1,6 @@
-// Package harness starts the real binary for black-box tests: on free loopback
-// ports, with a data directory of its own, and waits for it to say that it is
-// ready. Tests drive it with real client libraries over real sockets; the ones
-// that most tests need are opened here.
+// Package harness runs the real binary for black-box tests, on free loopback ports and
+// with a temporary data directory. It also provides clusters, fault injection and
+// helpers for the common client libraries.
 package harness
 
 import (
@@ -12,8 +11,8 @@ import (
 	"time"
 )
 
-// Patience is how long a test waits for what should come soon: long, because the
-// machine that runs the tests has other work. A test that passes does not use it up.
+// Timeout bounds the wait for an expected event. It is long to tolerate busy machines;
+// passing tests do not reach it.
 const Patience = 20 * time.Second
 
 // Must fails the test on an error.
@@ -24,8 +23,8 @@ func Must(t testing.TB, err error) {
 	}
 }
 
-// Receive takes one value from a channel, and fails the test when the channel is
-// closed or nothing comes.
+// Receive returns the next value from a channel. It fails the test if the channel is
+// closed or Timeout expires.
 func Receive[T any](t testing.TB, from <-chan T) T {
 	t.Helper()
 	timer := time.NewTimer(Patience)
@@ -37,7 +36,7 @@ func Receive[T any](t testing.TB, from <-chan T) T {
 		}
 		return v
 	case <-timer.C:
-		t.Fatal("nothing came")
+		t.Fatal("timed out receiving from channel")
 	}
 	panic("unreachable")
 }
@@ -53,7 +52,7 @@ func Wait(t testing.TB, timeout time.Duration, what string, cond func() bool) {
 	for !cond() {
 		select {
 		case <-deadline.C:
-			t.Fatalf("after %v still not: %s", timeout, what)
+			t.Fatalf("timed out after %v waiting for: %s", timeout, what)
 		case <-tick.C:
 		}
 	}
@@ -61,7 +60,7 @@ func Wait(t testing.TB, timeout time.Duration, what string, cond func() bool) {
 
 var names atomic.Uint64
 
-// Name makes a name that no other test has, not even of another run.
+// Name returns a name that is unique across tests and test processes.
 func Name(kind string) string {
 	return fmt.Sprintf("%s-%d-%d", kind, os.Getpid(), names.Add(1))
 }

@@ -32,7 +32,7 @@ func InProcess(t testing.TB, limits mqtt.Limits) Addresses {
 		ctx, cancel := context.WithTimeout(context.Background(), Patience)
 		defer cancel()
 		if err := errors.Join(server.Shutdown(ctx), <-served, b.Close(ctx)); err != nil {
-			t.Errorf("end of the node: %v", err)
+			t.Errorf("shut down node: %v", err)
 		}
 	})
 	return Addresses{MQTT: l.Addr().String()}

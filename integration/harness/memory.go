@@ -7,8 +7,8 @@ import (
 	"strings"
 )
 
-// Memory returns the resident memory of the process and its highest value since
-// Run or ForgetPeak, in bytes. ok is false where the system does not tell.
+// Memory returns the current resident memory and its peak since Run or ResetPeak, in
+// bytes. ok is false if the OS does not report them.
 func (b *Broker) Memory() (now, peak int64, ok bool) {
 	status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", b.PID()))
 	if err != nil {
@@ -20,14 +20,14 @@ func (b *Broker) Memory() (now, peak int64, ok bool) {
 		if len(words) == 0 {
 			return 0
 		}
-		v, _ = strconv.ParseInt(words[0], 10, 64) // 0 stands for "not told"
+		v, _ = strconv.ParseInt(words[0], 10, 64) // 0 means unavailable
 		return v << 10
 	}
 	now, peak = field("VmRSS"), field("VmHWM")
 	return now, peak, now > 0 && peak > 0
 }
 
-// ForgetPeak makes the present memory the highest.
+// ResetPeak resets the peak resident memory to the current value.
 func (b *Broker) ForgetPeak() {
-	_ = os.WriteFile(fmt.Sprintf("/proc/%d/clear_refs", b.PID()), []byte("5"), 0) // else the peak is that since Run
+	_ = os.WriteFile(fmt.Sprintf("/proc/%d/clear_refs", b.PID()), []byte("5"), 0) // on failure the peak since Run remains
 }

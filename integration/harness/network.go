@@ -8,20 +8,19 @@ import (
 	"time"
 )
 
-// Link is what becomes of the packets from one host to another. The zero value
-// lets them through.
+// Link describes the faults applied to packets from one host to another. The zero value
+// applies none.
 type Link struct {
-	Cut   bool          // all are lost
+	Cut   bool          // drop all packets
 	Loss  float64       // share of packets lost, 0 to 1
-	Delay time.Duration // each is held for so long; order is kept
+	Delay time.Duration // added latency; order is preserved
 }
 
-// Network connects network namespaces, one a node, by a switch that runs in the
-// test's own process: every packet between two hosts passes it, so links can be
-// cut one way or both ways, delayed and made lossy with nothing but TUN devices.
-// Host 0 is the test itself, whose sockets need no namespace.
+// Network connects one network namespace per node through TUN devices and an in-process
+// switch, which can drop or delay packets in each direction. Host 0 is the test process
+// and needs no namespace.
 type Network struct {
-	prefix string // of addresses, with its last dot
+	prefix string // address prefix, including the trailing dot
 	ports  []*port
 	lost   atomic.Int64
 
@@ -51,8 +50,8 @@ type packet struct {
 // Host returns the address of a host.
 func (n *Network) Host(host int) string { return fmt.Sprintf("%s%d", n.prefix, host+1) }
 
-// Set says what becomes of packets from one host to another from now on; what is
-// held back already is still delivered.
+// Set configures the link from one host to another. Packets that are already delayed
+// stay queued.
 func (n *Network) Set(from, to int, l Link) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -65,14 +64,14 @@ func (n *Network) Both(a, b int, l Link) {
 	n.Set(b, a, l)
 }
 
-// Heal makes all links whole.
+// Heal removes all link faults.
 func (n *Network) Heal() {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	clear(n.links)
 }
 
-// Lost is how many packets did not arrive because of a link.
+// Lost returns the number of packets dropped by link faults.
 func (n *Network) Lost() int64 { return n.lost.Load() }
 
 func (n *Network) link(from, to int) Link {
@@ -115,7 +114,7 @@ func (n *Network) forward(from int, b []byte) {
 			n.lost.Add(1)
 		}
 	default:
-		_, _ = n.ports[to].dev.Write(b) // a full queue or a device that goes loses packets, as networks do
+		_, _ = n.ports[to].dev.Write(b) // a full queue or closed device drops the packet
 	}
 }
 

@@ -16,9 +16,8 @@ import (
 
 var networks atomic.Int64
 
-// NewNetwork makes a network of so many nodes (hosts 1 to nodes), and takes it
-// apart with the test. It skips the test, and says why, where the process may
-// not make network namespaces.
+// NewNetwork creates a network with hosts 1 to nodes and removes it during cleanup. It
+// skips the test if the process cannot create network namespaces.
 func NewNetwork(t testing.TB, nodes int) *Network {
 	t.Helper()
 	if err := mayMakeNetworks(); err != nil {
@@ -62,7 +61,7 @@ func NewNetwork(t testing.TB, nodes int) *Network {
 	return n
 }
 
-// Command makes a command run on a host.
+// Command wraps argv so that it runs in the host's namespace.
 func (n *Network) Command(host int, argv ...string) []string {
 	if n.ports[host].space == "" {
 		return argv
@@ -70,7 +69,7 @@ func (n *Network) Command(host int, argv ...string) []string {
 	return append([]string{"ip", "netns", "exec", n.ports[host].space}, argv...)
 }
 
-// plug makes a host's device, and its namespace unless it is the test's own.
+// attachHost creates a host's TUN device and, except for host 0, its namespace.
 func (n *Network) plug(p *port, host int, name string) error {
 	dev := name + "h" + strconv.Itoa(host)
 	f, err := openTUN(dev)
@@ -105,7 +104,7 @@ func run(commands ...string) error {
 	return nil
 }
 
-// openTUN makes a TUN device that goes when the file is closed.
+// openTUN creates a TUN device that is removed when the file is closed.
 func openTUN(name string) (*os.File, error) {
 	fd, err := unix.Open("/dev/net/tun", unix.O_RDWR|unix.O_NONBLOCK|unix.O_CLOEXEC, 0)
 	if err != nil {
@@ -144,7 +143,7 @@ func mayMakeNetworks() error {
 
 var spaceName = regexp.MustCompile(`(?m)^tv(\d+)n\d+h\d+`)
 
-// dropStaleSpaces deletes namespaces of test processes that were killed.
+// deleteStaleNamespaces deletes namespaces left by killed test processes.
 func dropStaleSpaces() {
 	out, err := exec.Command("ip", "netns", "list").Output()
 	if err != nil {

@@ -7,7 +7,7 @@ import "testing"
 // NewNetwork skips the test: there are no network namespaces here.
 func NewNetwork(t testing.TB, _ int) *Network {
 	t.Helper()
-	t.Skip("SKIPPED: network namespaces are Linux's")
+	t.Skip("SKIPPED: network namespaces require Linux")
 	return nil
 }
 

@@ -12,8 +12,8 @@ import (
 	"github.com/trivium-mq/trivium/integration/slow"
 )
 
-// TestNetwork: the switch lets through, cuts one way, holds back and heals. The
-// nodes are this test's own binary as an echo server.
+// TestNetwork checks forwarding, delay, one-way partitions and healing. The hosts run
+// this test binary as an echo server.
 func TestNetwork(t *testing.T) {
 	slow.Skip(t)
 	if at := os.Getenv("HARNESS_ECHO"); at != "" {
@@ -53,9 +53,9 @@ func TestNetwork(t *testing.T) {
 	begin := time.Now()
 	Must(t, ask(Patience))
 	if took := time.Since(begin); took < 100*time.Millisecond || took > time.Second {
-		t.Errorf("an answer that is held for 100 ms came after %v", took)
+		t.Errorf("round trip over a delayed link took %v, want 100ms to 1s", took)
 	}
-	n.Set(1, 0, Link{Cut: true}) // what the node sends; it still receives
+	n.Set(1, 0, Link{Cut: true}) // outbound only; the node still receives
 	if ask(300*time.Millisecond) == nil {
 		t.Error("an answer came over a link that is cut")
 	}
@@ -63,7 +63,7 @@ func TestNetwork(t *testing.T) {
 		t.Error("no packet was lost")
 	}
 	n.Heal()
-	Must(t, ask(Patience)) // the answer of before, when TCP sends it again
+	Must(t, ask(Patience)) // TCP retransmits the previous response
 }
 
 func echo(at string) {

@@ -5,8 +5,7 @@ import (
 	"syscall"
 )
 
-// dieWithParent makes the process end with this one, also when this one panics
-// or is killed and no cleanup runs.
+// dieWithParent kills the child when the test process exits, even if no cleanup runs.
 func dieWithParent(cmd *exec.Cmd) {
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 }

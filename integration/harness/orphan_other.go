@@ -4,6 +4,5 @@ package harness
 
 import "os/exec"
 
-// dieWithParent does nothing where the system cannot: there only a test that
-// ends by itself ends its broker.
+// dieWithParent is a no-op on this OS, so only test cleanup stops the child.
 func dieWithParent(*exec.Cmd) {}

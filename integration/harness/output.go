@@ -5,7 +5,7 @@ import (
 	"sync"
 )
 
-// readyLine is what the binary says when every listener accepts.
+// readyLine is logged once all listeners accept connections.
 const readyLine = "Server startup complete"
 
 // output keeps the end of what a process writes and notices the ready line.

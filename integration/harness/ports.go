@@ -11,16 +11,15 @@ import (
 	"syscall"
 )
 
-// Ports of nodes are below those that the system gives to connections: a node that is
-// down for a moment finds its own free when it comes back.
+// Node ports are below the ephemeral range, so that outgoing connections cannot take
+// them during a restart.
 const (
 	firstPort = 10000
 	lastPort  = 32000
 )
 
-// reserved are the ports that this process has got. It keeps a lock on a file for each
-// until it ends: other test processes run beside it, and what a port is for may not be
-// listening yet, or not just now.
+// reserved holds a file lock for each allocated port until the process exits. This stops
+// concurrent test processes from taking a port that is temporarily unbound.
 var reserved struct {
 	sync.Mutex
 	locks []*os.File
@@ -51,7 +50,7 @@ func freeAddress() (string, error) {
 	return "", fmt.Errorf("no free port from %d to %d", firstPort, lastPort)
 }
 
-// unused reports whether nobody listens there.
+// unused reports whether the port can be bound.
 func unused(port string) bool {
 	l, err := net.Listen("tcp", "127.0.0.1:"+port)
 	if err != nil {
@@ -60,5 +59,5 @@ func unused(port string) bool {
 	return l.Close() == nil
 }
 
-// FreeAddress is a loopback address for a program that is no broker.
+// FreeAddress reserves a loopback address for a program other than the broker.
 func FreeAddress() (string, error) { return freeAddress() }

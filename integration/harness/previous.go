@@ -10,7 +10,7 @@ import (
 	"testing"
 )
 
-// PreviousVersion is what the binary that Previous builds calls itself.
+// PreviousVersion is the version reported by the binary that Previous builds.
 const PreviousVersion = "previous"
 
 // Previous builds the newest release tagged before the current commit. It skips
@@ -37,7 +37,7 @@ func Previous(t testing.TB) (binary, commit string) {
 		t.Fatalf("unpack commit %s: %v", commit, err)
 	}
 	binary = filepath.Join(dir, "trivium.previous")
-	// As make builds it, so that go's cache has most of it.
+	// Use the Makefile's flags to share its build cache.
 	build := exec.Command("go", "build", "-trimpath", "-ldflags", "-s -w -X github.com/trivium-mq/trivium/cmd/trivium/server.Version="+PreviousVersion, "-o", binary, "./cmd/trivium")
 	build.Dir, build.Env = dir, append(os.Environ(), "CGO_ENABLED=0")
 	if out, err := build.CombinedOutput(); err != nil {
@@ -46,7 +46,7 @@ func Previous(t testing.TB) (binary, commit string) {
 	return binary, commit
 }
 
-// unpack has tar make files of what a command writes.
+// unpack extracts the tar output of archive into dir.
 func unpack(archive *exec.Cmd, dir string) error {
 	tar := exec.Command("tar", "-x", "-C", dir)
 	var said strings.Builder

@@ -12,24 +12,24 @@ import (
 	"github.com/trivium-mq/trivium/kernel/edge"
 )
 
-// Server is a front-end that lasts as long as the process.
+// Server is a protocol front-end that keeps running across failovers.
 type Server interface {
 	Serve(l net.Listener) error
 	Shutdown(ctx context.Context) error
 }
 
-// Stage is a node in the test's own process whose facade comes and goes behind a server
-// that stays, as that of a cluster's node does when another one begins to serve.
+// FailoverNode is an in-process node that simulates failover by stopping and starting
+// the broker behind a running front-end.
 type Stage struct {
 	Door *edge.Edge
 
 	t    testing.TB
 	node *broker.Supervisor
-	now  *broker.Broker // nil = nobody serves
+	now  *broker.Broker // nil while there is no leader
 }
 
-// NewStage opens a stage with the server that open makes, which serves, and returns the
-// address of its listener. It ends with the test.
+// NewFailoverNode starts a leader with the front-end that open returns, and returns its
+// listener address. The node stops during cleanup.
 func NewStage(t testing.TB, open func(*edge.Edge) Server) (s *Stage, addr string) {
 	t.Helper()
 	n, err := broker.NewSupervisor(context.Background(), broker.Config{DataDir: t.TempDir(), Logger: zerolog.Nop()})
@@ -54,7 +54,7 @@ func NewStage(t testing.TB, open func(*edge.Edge) Server) (s *Stage, addr string
 	return s, l.Addr().String()
 }
 
-// Serve has a new facade serve.
+// Lead starts a new broker, as if the node had won an election.
 func (s *Stage) Serve() {
 	s.t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), Patience)
@@ -65,7 +65,7 @@ func (s *Stage) Serve() {
 	s.Door.Set(edge.Local(b))
 }
 
-// Rest ends the facade, if there is one: nobody serves.
+// StepDown closes the current broker, if any, leaving no leader.
 func (s *Stage) Rest() {
 	s.t.Helper()
 	if s.now == nil {

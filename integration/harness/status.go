@@ -12,7 +12,7 @@ import (
 	"time"
 )
 
-// Status is what a node says of its cluster: GET /api/cluster.
+// Status is the response of GET /api/cluster.
 type Status struct {
 	Nodes []StatusNode `json:"nodes"`
 }
@@ -31,8 +31,8 @@ type StatusNode struct {
 	} `json:"replicas"`
 }
 
-// Checksum is of a partition at one node, of the rest of its placement group, or of the
-// catalog: GET /api/cluster/checksums.
+// Checksum is an entry of GET /api/cluster/checksums. It covers a partition, the
+// remaining state of a data group, or the catalog.
 type Checksum struct {
 	Catalog   bool   `json:"catalog"`
 	Vhost     string `json:"vhost"`
@@ -53,7 +53,7 @@ const (
 
 var statusClient = &http.Client{Timeout: 10 * time.Second}
 
-// ask is a request to the node's HTTP API; out may be nil.
+// request calls the node's HTTP API and decodes the response into out, which may be nil.
 func (n *Node) ask(method, path string, body []byte, out any) error {
 	req, err := http.NewRequest(method, "http://"+n.HTTP+path, bytes.NewReader(body))
 	if err != nil {
@@ -78,36 +78,36 @@ func (n *Node) ask(method, path string, body []byte, out any) error {
 	return json.Unmarshal(b, out)
 }
 
-// Get asks the node's HTTP API.
+// Get decodes the JSON response of an HTTP API path into out.
 func (n *Node) Get(path string, out any) error { return n.ask(http.MethodGet, path, nil, out) }
 
-// Status asks a node.
+// Status returns the node's view of the cluster.
 func (n *Node) Status() (s Status, err error) {
 	err = n.ask(http.MethodGet, "/api/cluster", nil, &s)
 	return s, err
 }
 
-// Drain makes the node hand over what it leads, when another one is asked.
+// Drain asks the node to transfer its leadership to another node.
 func (n *Node) Drain() error {
 	return n.ask(http.MethodPut, "/api/cluster/nodes/"+strconv.Itoa(n.ID)+"/drain", nil, nil)
 }
 
-// Undrain takes Drain back.
+// Undrain reverses Drain.
 func (n *Node) Undrain() error {
 	return n.ask(http.MethodDelete, "/api/cluster/nodes/"+strconv.Itoa(n.ID)+"/drain", nil, nil)
 }
 
-// Lead has the node take over what another one leads.
+// Lead transfers leadership to the node.
 func (n *Node) Lead() error {
 	return n.ask(http.MethodPut, "/api/cluster/groups/1/leader", fmt.Appendf(nil, `{"node": "%d"}`, n.ID), nil)
 }
 
-// Forget removes a node from the cluster, asked of this one.
+// RemoveNode asks n to remove another node from the cluster.
 func (n *Node) Forget(gone *Node) error {
 	return n.ask(http.MethodDelete, "/api/cluster/nodes/"+strconv.Itoa(gone.ID), nil, nil)
 }
 
-// eventually tries again until there is no error, and returns the last one.
+// eventually retries until try succeeds. On timeout it returns the last error.
 func eventually(patience time.Duration, try func() error) error {
 	deadline := time.Now().Add(patience)
 	tick := time.NewTicker(50 * time.Millisecond)
@@ -124,7 +124,7 @@ func eventually(patience time.Duration, try func() error) error {
 	}
 }
 
-// Leader waits until the nodes that can be asked agree who serves.
+// Leader waits until all reachable nodes agree on the leader.
 func (c *Cluster) Leader(patience time.Duration) (leader *Node, err error) {
 	if c.config.Nodes == 1 {
 		return c.Nodes[0], nil
@@ -134,41 +134,41 @@ func (c *Cluster) Leader(patience time.Duration) (leader *Node, err error) {
 		for _, n := range c.Nodes {
 			s, err := n.Status()
 			if err != nil {
-				continue // it may be the one that is broken
+				continue // the node may be down
 			}
 			for _, m := range s.Nodes {
 				if id, _ := strconv.Atoi(m.Name); m.State == serving && id > 0 && id <= len(c.Nodes) {
 					if leader != nil && leader != c.Nodes[id-1] {
-						return fmt.Errorf("nodes disagree: %d or %d serves", leader.ID, id)
+						return fmt.Errorf("nodes disagree on the leader: %d or %d", leader.ID, id)
 					}
 					leader = c.Nodes[id-1]
 				}
 			}
 		}
 		if leader == nil {
-			return errors.New("nobody serves")
+			return errors.New("no leader")
 		}
 		return nil
 	})
 	return leader, err
 }
 
-// NextLeader waits until another node than the last one serves.
+// NextLeader waits for a leader other than last.
 func (c *Cluster) NextLeader(last *Node, patience time.Duration) (leader *Node, err error) {
 	err = eventually(patience, func() error {
 		if leader, err = c.Leader(0); err == nil && leader == last {
-			err = fmt.Errorf("node %d still serves", last.ID)
+			err = fmt.Errorf("node %d is still the leader", last.ID)
 		}
 		return err
 	})
 	return leader, err
 }
 
-// Whole waits until every node that runs says that all nodes that run are voters,
-// reachable and whole, and that one serves.
+// WaitHealthy waits until there is a leader and every member reports all members as
+// reachable, fully replicated voters.
 func (c *Cluster) Whole(patience time.Duration) error {
 	if c.config.Nodes == 1 {
-		return nil // ready is all there is
+		return nil // a single node is healthy once it is ready
 	}
 	return eventually(patience, func() error {
 		for _, n := range c.Nodes {
@@ -180,7 +180,7 @@ func (c *Cluster) Whole(patience time.Duration) error {
 				return err
 			}
 			if err := c.wholeBy(s); err != nil {
-				return fmt.Errorf("node %d says: %w", n.ID, err)
+				return fmt.Errorf("status from node %d: %w", n.ID, err)
 			}
 		}
 		_, err := c.Leader(0)
@@ -206,13 +206,13 @@ func (c *Cluster) wholeBy(s Status) error {
 		}
 	}
 	if len(bad) > 0 || len(s.Nodes) != want {
-		return fmt.Errorf("%d of %d nodes, not whole: %s", len(s.Nodes), want, strings.Join(bad, "; "))
+		return fmt.Errorf("%d of %d nodes listed, unhealthy: %s", len(s.Nodes), want, strings.Join(bad, "; "))
 	}
 	return nil
 }
 
-// same reports whether two nodes agree: of the catalog as of the same place in its log.
-// That of partitions goes on without changing them.
+// same compares checksums. Only the catalog must be at the same log index, because the
+// data log can advance without changing a partition.
 func (s Checksum) same(other Checksum) bool {
 	if !s.Catalog {
 		s.Index, other.Index = 0, 0
@@ -220,8 +220,8 @@ func (s Checksum) same(other Checksum) bool {
 	return s == other
 }
 
-// SameChecksums waits until all nodes tell the same checksums of the catalog and of all
-// partitions: nobody may publish or declare meanwhile.
+// SameChecksums waits until all nodes report the same catalog and partition checksums.
+// Clients must not publish or declare meanwhile.
 func (c *Cluster) SameChecksums(patience time.Duration) error {
 	if c.config.Nodes == 1 {
 		return nil
@@ -251,7 +251,7 @@ func (c *Cluster) SameChecksums(patience time.Duration) error {
 			}
 		}
 		if len(first) < 3 || !first[0].Catalog || first[0].Index == 0 {
-			return errors.New("there is no catalog, or there are no partitions")
+			return errors.New("catalog or partition checksums are missing")
 		}
 		return nil
 	})
