@@ -20,12 +20,12 @@ func TestDeadLetterByHeaders(t *testing.T) {
 	must(t, ch.QueueBind(two, "", x, false, amqp091.Table{"x-match": "all", "n": int32(2)}))
 	must(t, ch.QueueBind(died, "", x, false, amqp091.Table{"x-match": "all-with-x", "x-first-death-reason": "expired"}))
 	from := limitedQueue(t, ch, amqp091.Table{"x-message-ttl": int32(30), "x-dead-letter-exchange": x})
-	harness.Confirmed(t, ch, "", from, amqp091.Publishing{Body: []byte("typed"), Headers: amqp091.Table{"n": int64(1), "ok": true, "x-first-death-reason": "forged"}})
+	harness.PublishConfirmed(t, ch, "", from, amqp091.Publishing{Body: []byte("typed"), Headers: amqp091.Table{"n": int64(1), "ok": true, "x-first-death-reason": "forged"}})
 	if d := getSoon(t, ch, one); string(d.Body) != "typed" || d.Headers["n"] != int64(1) || d.Headers["ok"] != true || d.Headers["x-first-death-reason"] != "expired" {
 		t.Errorf("%+v", d)
 	}
 	getSoon(t, ch, died)
-	harness.Confirmed(t, ch, "", from, amqp091.Publishing{Body: []byte("text"), Headers: amqp091.Table{"n": "1", "ok": true}})
+	harness.PublishConfirmed(t, ch, "", from, amqp091.Publishing{Body: []byte("text"), Headers: amqp091.Table{"n": "1", "ok": true}})
 	getSoon(t, ch, died) // it was routed, and the text is no number
 	if n := count(t, ch, one) + count(t, ch, two); n != 0 {
 		t.Errorf("%d more messages", n)
@@ -49,8 +49,8 @@ func TestDeadLetterByHash(t *testing.T) {
 			const messages = 40
 			for i := range messages {
 				key := fmt.Sprint("key", i)
-				harness.Confirmed(t, ch, x, key, amqp091.Publishing{})
-				harness.Confirmed(t, ch, x+"in", key, amqp091.Publishing{})
+				harness.PublishConfirmed(t, ch, x, key, amqp091.Publishing{})
+				harness.PublishConfirmed(t, ch, x+"in", key, amqp091.Publishing{})
 			}
 			until(t, "all messages", func() bool { return count(t, ch, a)+count(t, ch, b) == 2*messages })
 			want := count(t, ch, a)
@@ -78,7 +78,7 @@ func TestDeadLetterKeys(t *testing.T) {
 	}
 	must(t, ch.QueueBind(a, from, x, false, nil))
 	keys := amqp091.Table{"CC": []any{"a", "b"}, "BCC": []any{"secret"}, "n": int32(7)}
-	harness.Confirmed(t, ch, "", from, amqp091.Publishing{Body: []byte("kept"), Headers: keys})
+	harness.PublishConfirmed(t, ch, "", from, amqp091.Publishing{Body: []byte("kept"), Headers: keys})
 	for _, queue := range []string{a, b} {
 		d := getSoon(t, ch, queue)
 		if got, want := deaths(d), fmt.Sprintf("%s expired 1  [%s a b];", from, from); got != want || d.RoutingKey != from {
@@ -88,7 +88,7 @@ func TestDeadLetterKeys(t *testing.T) {
 			t.Errorf("headers %s", got)
 		}
 	}
-	harness.Confirmed(t, ch, "", over, amqp091.Publishing{Body: []byte("replaced"), Headers: keys})
+	harness.PublishConfirmed(t, ch, "", over, amqp091.Publishing{Body: []byte("replaced"), Headers: keys})
 	d := getSoon(t, ch, c)
 	if got, want := deaths(d), fmt.Sprintf("%s expired 1  [%s a b];", over, over); got != want || d.RoutingKey != "c" {
 		t.Errorf("%q with key %q, want %q", got, d.RoutingKey, want)

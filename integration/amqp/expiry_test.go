@@ -89,7 +89,7 @@ func TestUnusedQueuesExpire(t *testing.T) {
 	for _, n := range unused {
 		goneUnasked(t, confirming(t), n)
 	}
-	harness.Confirmed(t, ch, "", used, amqp091.Publishing{Body: []byte("to whom it is kept for")})
+	harness.PublishConfirmed(t, ch, "", used, amqp091.Publishing{Body: []byte("to whom it is kept for")})
 	harness.Receive(t, got)
 	must(t, ch.Cancel("tag", false))
 	goneUnasked(t, ch, used)

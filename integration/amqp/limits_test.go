@@ -63,7 +63,7 @@ func TestDeadLetterHops(t *testing.T) {
 	d := limitedQueue(t, ch, nil)
 	must(t, ch.QueueBind(b, "", x1, false, nil))
 	must(t, ch.QueueBind(d, "final", x2, false, nil))
-	harness.Confirmed(t, ch, "", a, amqp091.Publishing{
+	harness.PublishConfirmed(t, ch, "", a, amqp091.Publishing{
 		Body: []byte("one"), ContentType: "text/plain", MessageId: "m1", Priority: 3, Expiration: "60000", DeliveryMode: 2,
 		Headers: amqp091.Table{"k": int32(1), "s": "x", "x-death": "forged", "x-first-death-queue": "forged"},
 	})
@@ -102,10 +102,10 @@ func TestDeadLetterHops(t *testing.T) {
 func TestDeadLetterCycle(t *testing.T) {
 	ch := confirming(t)
 	q := limitedQueue(t, ch, amqp091.Table{"x-message-ttl": int32(30), "x-dead-letter-exchange": ""})
-	harness.Confirmed(t, ch, "", q, amqp091.Publishing{Body: []byte("round")})
+	harness.PublishConfirmed(t, ch, "", q, amqp091.Publishing{Body: []byte("round")})
 	until(t, "its end", func() bool { return count(t, ch, q) == 0 })
 	later := limitedQueue(t, ch, amqp091.Table{"x-message-ttl": int32(150)})
-	harness.Confirmed(t, ch, "", later, amqp091.Publishing{})
+	harness.PublishConfirmed(t, ch, "", later, amqp091.Publishing{})
 	until(t, "the time in which it would have come back", func() bool { return count(t, ch, later) == 0 })
 	if n := count(t, ch, q); n != 0 {
 		t.Errorf("%d messages", n)
@@ -115,7 +115,7 @@ func TestDeadLetterCycle(t *testing.T) {
 	must(t, err)
 	_, err = ch.QueueDeclare(wait, true, false, false, false, amqp091.Table{"x-message-ttl": int32(20), "x-dead-letter-exchange": "", "x-dead-letter-routing-key": work})
 	must(t, err)
-	harness.Confirmed(t, ch, "", work, amqp091.Publishing{Body: []byte("again")})
+	harness.PublishConfirmed(t, ch, "", work, amqp091.Publishing{Body: []byte("again")})
 	for round := range 4 {
 		var d amqp091.Delivery
 		until(t, "the message again", func() bool {
@@ -141,7 +141,7 @@ func TestPoisonMessage(t *testing.T) {
 	ch := confirming(t)
 	dead := limitedQueue(t, ch, nil)
 	q := limitedQueue(t, ch, amqp091.Table{"x-queue-type": "quorum", "x-dead-letter-exchange": "", "x-dead-letter-routing-key": dead})
-	harness.Confirmed(t, ch, "", q, amqp091.Publishing{Body: []byte("poison")})
+	harness.PublishConfirmed(t, ch, "", q, amqp091.Publishing{Body: []byte("poison")})
 	n := 0
 	for count(t, ch, dead) == 0 {
 		d, ok, err := ch.Get(q, false)
@@ -213,7 +213,7 @@ func TestTimeToLive(t *testing.T) {
 	ch := confirming(t)
 	q := limitedQueue(t, ch, amqp091.Table{"x-message-ttl": int32(60000)})
 	begin := time.Now()
-	harness.Confirmed(t, ch, "", q, amqp091.Publishing{Body: []byte("short"), Expiration: "200"})
+	harness.PublishConfirmed(t, ch, "", q, amqp091.Publishing{Body: []byte("short"), Expiration: "200"})
 	if count(t, ch, q) != 1 && time.Since(begin) < 190*time.Millisecond {
 		t.Error("it went at once")
 	}
@@ -222,13 +222,13 @@ func TestTimeToLive(t *testing.T) {
 		t.Errorf("it went after %v", d)
 	}
 	now := limitedQueue(t, ch, amqp091.Table{"x-message-ttl": int32(0)})
-	harness.Confirmed(t, ch, "", now, amqp091.Publishing{Body: []byte("nobody waits")})
+	harness.PublishConfirmed(t, ch, "", now, amqp091.Publishing{Body: []byte("nobody waits")})
 	if n := count(t, ch, now); n != 0 {
 		t.Errorf("%d ready", n)
 	}
 	got, err := ch.Consume(now, "", true, false, false, false, nil)
 	must(t, err)
-	harness.Confirmed(t, ch, "", now, amqp091.Publishing{Body: []byte("somebody waits")})
+	harness.PublishConfirmed(t, ch, "", now, amqp091.Publishing{Body: []byte("somebody waits")})
 	if d := harness.Receive(t, got); string(d.Body) != "somebody waits" {
 		t.Errorf("got %s", d.Body)
 	}

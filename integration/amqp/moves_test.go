@@ -16,7 +16,7 @@ import (
 
 // stage is a node whose facade comes and goes behind an AMQP server that stays.
 type stage struct {
-	*harness.Stage
+	*harness.FailoverNode
 	t    *testing.T
 	addr string
 }
@@ -24,7 +24,7 @@ type stage struct {
 func newStage(t *testing.T) *stage {
 	t.Helper()
 	s := &stage{t: t}
-	s.Stage, s.addr = harness.NewStage(t, func(door *edge.Edge) harness.Server {
+	s.FailoverNode, s.addr = harness.NewFailoverNode(t, func(door *edge.Edge) harness.Server {
 		return front.NewServer(front.Config{Edge: door, Logger: zerolog.Nop(), BlockedBuffer: 64 << 10})
 	})
 	return s
@@ -85,7 +85,7 @@ func TestMovesFailNoPublish(t *testing.T) {
 					unacked = 0
 				}
 			case want = <-wanted:
-			case <-time.After(harness.Patience):
+			case <-time.After(harness.Timeout):
 				t.Errorf("%d of %d were consumed", len(bodies), want)
 				seen <- bodies
 				return
@@ -94,8 +94,8 @@ func TestMovesFailNoPublish(t *testing.T) {
 		seen <- bodies
 	}()
 	for range 20 {
-		s.Rest()
-		s.Serve()
+		s.StepDown()
+		s.Lead()
 	}
 	close(over)
 	n := <-published
@@ -107,7 +107,7 @@ func TestMovesFailNoPublish(t *testing.T) {
 			}
 		case reason := <-closed:
 			t.Fatalf("the connection has ended: %v", reason)
-		case <-time.After(harness.Patience):
+		case <-time.After(harness.Timeout):
 			t.Fatalf("%d of %d were confirmed", i, n)
 		}
 	}
@@ -129,7 +129,7 @@ func TestNobodyServesAMQP(t *testing.T) {
 	ch, other := channel(t, c), channel(t, s.dial())
 	harness.Declare(t, ch, "q")
 	harness.Must(t, ch.Confirm(false))
-	s.Rest()
+	s.StepDown()
 	confirm, err := ch.PublishWithDeferredConfirm("", "q", false, false, amqp.Publishing{Body: []byte("1")})
 	harness.Must(t, err)
 	if b := <-blocked; !b.Active || b.Reason != "low on nodes" {
@@ -140,7 +140,7 @@ func TestNobodyServesAMQP(t *testing.T) {
 		_, err := other.QueueDeclare("later", true, false, false, false, nil)
 		declared <- err
 	}()
-	s.Serve()
+	s.Lead()
 	if !confirm.Wait() {
 		t.Error("the publish was refused")
 	}
@@ -185,7 +185,7 @@ func TestNoAckOverMoves(t *testing.T) {
 				if name != "noack" {
 					harness.Must(t, d.Ack(false))
 				}
-			case <-time.After(harness.Patience):
+			case <-time.After(harness.Timeout):
 				t.Fatalf("%s: nothing comes", name)
 			}
 		}
@@ -197,7 +197,7 @@ func TestNoAckOverMoves(t *testing.T) {
 		// In order behind the acknowledgements, which the next facade may otherwise not have.
 		_, err = shared.QueueDeclarePassive("a", true, false, false, false, nil)
 		harness.Must(t, err)
-		s.Rest()
-		s.Serve()
+		s.StepDown()
+		s.Lead()
 	}
 }

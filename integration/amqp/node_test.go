@@ -39,13 +39,13 @@ func ownOnly(t *testing.T) {
 var (
 	must      = harness.Must
 	name      = harness.Name
-	confirmed = harness.Confirmed
+	confirmed = harness.PublishConfirmed
 )
 
 // until polls a condition that another party brings about.
 func until(t testing.TB, what string, ok func() bool) {
 	t.Helper()
-	harness.Wait(t, harness.Patience, what, ok)
+	harness.Wait(t, harness.Timeout, what, ok)
 }
 
 // newChannel is a channel on a connection of its own.

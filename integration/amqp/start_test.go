@@ -76,7 +76,7 @@ func TestStartOffsetRefused(t *testing.T) {
 	must(t, err)
 	client := shared.DialMQTT(t, name("client"))
 	made := "$share/" + name("group") + "/" + q
-	harness.Done(t, client.Subscribe(made, 1, nil))
+	harness.WaitToken(t, client.Subscribe(made, 1, nil))
 	share := "$share/" + name("group") + "/" + q
 	for _, tc := range []struct {
 		queue string

@@ -110,7 +110,7 @@ func (m mechanism) Response() string  { return m.response }
 
 func (n *node) dialSASL(t *testing.T, auth ...amqp.Authentication) error {
 	t.Helper()
-	c, err := amqp.DialConfig("amqp://"+n.AMQP+"/", amqp.Config{SASL: auth, Dial: amqp.DefaultDial(harness.Patience)})
+	c, err := amqp.DialConfig("amqp://"+n.AMQP+"/", amqp.Config{SASL: auth, Dial: amqp.DefaultDial(harness.Timeout)})
 	if err == nil {
 		t.Cleanup(func() { _ = c.Close() })
 	}
@@ -173,7 +173,7 @@ func TestCertificates(t *testing.T) {
 	trivium("permission", "set", "device", ".*", ".*", ".*")
 	external := func(names ...string) error {
 		c, err := amqp.DialConfig("amqps://"+at.AMQP+"/", amqp.Config{
-			TLSClientConfig: a.Trust(names...), SASL: []amqp.Authentication{&amqp.ExternalAuth{}}, Dial: amqp.DefaultDial(harness.Patience),
+			TLSClientConfig: a.Trust(names...), SASL: []amqp.Authentication{&amqp.ExternalAuth{}}, Dial: amqp.DefaultDial(harness.Timeout),
 		})
 		if err == nil {
 			_ = c.Close()
@@ -192,7 +192,7 @@ func TestCertificates(t *testing.T) {
 			SetProtocolVersion(4).SetTLSConfig(a.Trust(names...)).SetUsername(user).SetPassword(password)
 		c := paho3.NewClient(o)
 		tok := c.Connect()
-		tok.WaitTimeout(harness.Patience)
+		tok.WaitTimeout(harness.Timeout)
 		c.Disconnect(0)
 		return tok.(*paho3.ConnectToken).ReturnCode()
 	}

@@ -21,10 +21,10 @@ type raw5 struct {
 
 func (n *node) raw5(t *testing.T) *raw5 {
 	t.Helper()
-	conn, err := net.DialTimeout("tcp", n.MQTT, harness.Patience)
+	conn, err := net.DialTimeout("tcp", n.MQTT, harness.Timeout)
 	must(t, err)
 	t.Cleanup(func() { _ = conn.Close() })
-	must(t, conn.SetDeadline(time.Now().Add(2*harness.Patience)))
+	must(t, conn.SetDeadline(time.Now().Add(2*harness.Timeout)))
 	return &raw5{t, conn, wire.NewReader(conn, 64<<10)}
 }
 

@@ -64,7 +64,7 @@ func start(t testing.TB, dir string, change ...func(*broker.Config)) *node {
 			return
 		}
 		stopped = true
-		ctx, cancel := context.WithTimeout(context.Background(), harness.Patience)
+		ctx, cancel := context.WithTimeout(context.Background(), harness.Timeout)
 		defer cancel()
 		var errs []error
 		for _, s := range servers {
@@ -84,7 +84,7 @@ func must(t testing.TB, err error) {
 }
 
 func soon(t testing.TB) context.Context {
-	ctx, cancel := context.WithTimeout(context.Background(), harness.Patience)
+	ctx, cancel := context.WithTimeout(context.Background(), harness.Timeout)
 	t.Cleanup(cancel)
 	return ctx
 }

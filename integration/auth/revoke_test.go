@@ -18,7 +18,7 @@ func within[T any](t testing.TB, c <-chan T, what string) (v T) {
 	t.Helper()
 	select {
 	case v = <-c:
-	case <-time.After(harness.Patience):
+	case <-time.After(harness.Timeout):
 		t.Fatalf("%s did not come", what)
 	}
 	return v
@@ -137,7 +137,7 @@ func TestRefusedPublish311(t *testing.T) {
 	n.grant(t, "/", "u", "", "", ".*")
 	lost := make(chan error, 1)
 	c := n.open311(t, "c", "u", func(err error) { lost <- err })
-	harness.Done(t, c.Publish("a", 0, false, "m")) // dropped
+	harness.WaitToken(t, c.Publish("a", 0, false, "m")) // dropped
 	c.Publish("a", 1, false, "m")
 	within(t, lost, "the end of the connection")
 }

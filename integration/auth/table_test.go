@@ -273,11 +273,11 @@ func actMQTT5(t *testing.T, c *mqtt5, r row) int {
 func actMQTT3(t *testing.T, n *node, i int, r row) int {
 	c := n.open311(t, fmt.Sprint("table3-", i), r.user, func(error) {})
 	if r.act == "publish" {
-		harness.Done(t, c.Publish(r.name, 1, false, "m"))
+		harness.WaitToken(t, c.Publish(r.name, 1, false, "m"))
 		return 0
 	}
 	token := c.Subscribe(r.name, 1, nil)
-	token.WaitTimeout(harness.Patience)
+	token.WaitTimeout(harness.Timeout)
 	codes, ok := token.(interface{ Result() map[string]byte })
 	if !ok {
 		t.Fatal("no result")

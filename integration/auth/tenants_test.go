@@ -41,7 +41,7 @@ func (n *node) round(t *testing.T, tenant, user string) {
 	}
 	_, err = m.Publish(soon(t), &paho.Publish{Topic: "a/b", QoS: 2, Retain: true, Payload: []byte("at " + tenant)})
 	must(t, err)
-	harness.Wait(t, harness.Patience, "the message", func() bool {
+	harness.Wait(t, harness.Timeout, "the message", func() bool {
 		d, ok, err := ch.Get("bound", true)
 		must(t, err)
 		if ok && string(d.Body) != "at "+tenant {

@@ -15,13 +15,13 @@ import (
 func lostMajority(t *testing.T) (cluster *harness.Cluster, left *harness.Node, want counts) {
 	t.Helper()
 	cluster = harness.StartCluster(t, harness.ClusterConfig{Nodes: 3})
-	must(t, cluster.Whole(3*harness.Patience))
+	must(t, cluster.WaitHealthy(3*harness.Timeout))
 	guest(t, cluster.Nodes[0])
 	prepare(t, cluster.Nodes[0].Addresses)
 	c := enlist(t, cluster.Nodes[0].Addresses)
 	c.reach(t, 200)
 	c.dismiss()
-	must(t, cluster.SameChecksums(harness.Patience)) // node 3 has it all
+	must(t, cluster.SameChecksums(harness.Timeout)) // node 3 has it all
 	for _, n := range cluster.Nodes {
 		n.Kill()
 		n.Removed = n.ID != 3
@@ -55,8 +55,8 @@ func TestRecoverAlone(t *testing.T) {
 		t.Errorf("a lost node came back: %v", err)
 	}
 	fresh := cluster.Add()
-	must(t, cluster.Whole(3*harness.Patience))
-	must(t, cluster.SameChecksums(harness.Patience))
+	must(t, cluster.WaitHealthy(3*harness.Timeout))
+	must(t, cluster.SameChecksums(harness.Timeout))
 	_, ch := fresh.DialAMQP(t)
 	harness.Declare(t, ch, "new")
 	code, err := left.Stop()
@@ -64,7 +64,7 @@ func TestRecoverAlone(t *testing.T) {
 		t.Errorf("exit code %d, %v", code, err)
 	}
 	must(t, left.Run())
-	must(t, cluster.Whole(3*harness.Patience))
+	must(t, cluster.WaitHealthy(3*harness.Timeout))
 }
 
 // TestRecoverAloneDamaged: a last node whose log is damaged, too, goes on with what was
@@ -104,7 +104,7 @@ func TestRecoverAloneOfASingleNode(t *testing.T) {
 // by any, and other nodes join the one that is made of it.
 func TestBackupOfAnyMember(t *testing.T) {
 	cluster := harness.StartCluster(t, harness.ClusterConfig{Nodes: 3})
-	must(t, cluster.Whole(3*harness.Patience))
+	must(t, cluster.WaitHealthy(3*harness.Timeout))
 	guest(t, cluster.Nodes[0])
 	prepare(t, cluster.Nodes[0].Addresses)
 	c := enlist(t, cluster.Nodes[0].Addresses)
@@ -130,7 +130,7 @@ func TestBackupOfAnyMember(t *testing.T) {
 	says(t, 0, []string{"restore", "--from", backups[2], "--data", first.Dir, "--node-id", "1"}, "founds cluster")
 	must(t, first.Run())
 	cluster.Add()
-	must(t, cluster.Whole(3*harness.Patience))
-	must(t, cluster.SameChecksums(harness.Patience))
+	must(t, cluster.WaitHealthy(3*harness.Timeout))
+	must(t, cluster.SameChecksums(harness.Timeout))
 	holds(t, first.Addresses, confirmed[2])
 }

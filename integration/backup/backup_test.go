@@ -123,7 +123,7 @@ func TestBackupInterrupted(t *testing.T) {
 		dir = filepath.Join(t.TempDir(), "backup")
 		cmd := command(t, "backup", "--url", "http://"+b.HTTP, "--to", dir, "--rate", "4KiB")
 		must(t, cmd.Start())
-		harness.Wait(t, harness.Patience, "the backup begins", func() bool {
+		harness.Wait(t, harness.Timeout, "the backup begins", func() bool {
 			list, err := os.ReadDir(filepath.Join(dir, "wal"))
 			return err == nil && len(list) > 0
 		})
@@ -134,7 +134,7 @@ func TestBackupInterrupted(t *testing.T) {
 	}
 	dir, gone := begin()
 	gone()
-	harness.Wait(t, harness.Patience, "nothing is left of it", func() bool {
+	harness.Wait(t, harness.Timeout, "nothing is left of it", func() bool {
 		list, err := os.ReadDir(dir)
 		return err == nil && len(list) == 0
 	})

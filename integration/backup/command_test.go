@@ -14,7 +14,7 @@ import (
 
 var (
 	must = harness.Must
-	says = harness.Says
+	says = harness.ExpectOutput
 )
 
 // command is a command of the binary that is not waited for.

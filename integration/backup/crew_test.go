@@ -56,7 +56,7 @@ func prepare(t *testing.T, at harness.Addresses) {
 	_, err := ch.QueueDeclare(queue, true, false, false, false, nil)
 	must(t, err)
 	c := at.DialMQTT(t, session, func(o *mqtt.ClientOptions) { o.SetCleanSession(false) })
-	harness.Done(t, c.Subscribe("away/#", 1, func(mqtt.Client, mqtt.Message) {}))
+	harness.WaitToken(t, c.Subscribe("away/#", 1, func(mqtt.Client, mqtt.Message) {}))
 	c.Disconnect(100)
 }
 
@@ -81,7 +81,7 @@ func enlist(t *testing.T, at harness.Addresses) *crew {
 	c.publish(t, &c.mqtt, func(i int64) error {
 		for name, keep := range map[string]bool{"away/x": false, fmt.Sprintf("retained/%d", i%retained): true} {
 			tok := m.Publish(name, 1, keep, body(i))
-			if !tok.WaitTimeout(harness.Patience) || tok.Error() != nil {
+			if !tok.WaitTimeout(harness.Timeout) || tok.Error() != nil {
 				return fmt.Errorf("publish %d to %s: %w", i, name, tok.Error())
 			}
 		}
@@ -131,7 +131,7 @@ func (c *crew) confirmed() counts { return counts{c.amqp.Load(), c.mqtt.Load(), 
 func (c *crew) reach(t *testing.T, more int64) counts {
 	t.Helper()
 	was := c.confirmed()
-	harness.Wait(t, 3*harness.Patience, "messages are confirmed", func() bool {
+	harness.Wait(t, 3*harness.Timeout, "messages are confirmed", func() bool {
 		now := c.confirmed()
 		return now.amqp >= was.amqp+more && now.mqtt >= was.mqtt+more && now.kafka >= was.kafka+more
 	})

@@ -27,7 +27,7 @@ func holds(t *testing.T, at harness.Addresses, want counts) {
 // holdsLog reads a topic from its start over Kafka.
 func holdsLog(t *testing.T, at harness.Addresses, name string, want int64) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), 3*harness.Patience)
+	ctx, cancel := context.WithTimeout(t.Context(), 3*harness.Timeout)
 	defer cancel()
 	c := at.DialKafka(t, kgo.ConsumeTopics(name), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()))
 	must(t, c.ProduceSync(ctx, &kgo.Record{Topic: name, Value: []byte("last")}).FirstErr())
@@ -54,7 +54,7 @@ func holdsQueue(t *testing.T, at harness.Addresses, want int64) {
 	t.Helper()
 	_, ch := at.DialAMQP(t)
 	must(t, ch.Confirm(false))
-	harness.Confirmed(t, ch, "", queue, amqp.Publishing{DeliveryMode: amqp.Persistent, Body: []byte("end")})
+	harness.PublishConfirmed(t, ch, "", queue, amqp.Publishing{DeliveryMode: amqp.Persistent, Body: []byte("end")})
 	list, err := ch.Consume(queue, "", false, false, false, false, nil)
 	must(t, err)
 	for next := int64(0); ; {
@@ -83,7 +83,7 @@ func holdsSession(t *testing.T, at harness.Addresses, want int64) {
 		o.SetCleanSession(false)
 		o.SetDefaultPublishHandler(func(_ mqtt.Client, m mqtt.Message) { got <- m.Payload() })
 	})
-	harness.Done(t, c.Publish("away/x", 1, false, "end"))
+	harness.WaitToken(t, c.Publish("away/x", 1, false, "end"))
 	for next := int64(0); ; next++ {
 		b := harness.Receive(t, got)
 		if string(b) == "end" {
@@ -104,7 +104,7 @@ func holdsRetained(t *testing.T, at harness.Addresses, want int64) {
 	t.Helper()
 	got := make(chan mqtt.Message, 2*retained)
 	c := at.DialMQTT(t, harness.Name("reader"))
-	harness.Done(t, c.Subscribe("retained/+", 1, func(_ mqtt.Client, m mqtt.Message) { got <- m }))
+	harness.WaitToken(t, c.Subscribe("retained/+", 1, func(_ mqtt.Client, m mqtt.Message) { got <- m }))
 	for range min(retained, want) {
 		m := harness.Receive(t, got)
 		var name int64
@@ -116,9 +116,9 @@ func holdsRetained(t *testing.T, at harness.Addresses, want int64) {
 			t.Errorf("%s is message %d, and %d was confirmed", m.Topic(), n, least)
 		}
 	}
-	harness.Done(t, c.Publish("retained/0", 1, true, "replaced"))
+	harness.WaitToken(t, c.Publish("retained/0", 1, true, "replaced"))
 	again := make(chan string, 1)
-	harness.Done(t, at.DialMQTT(t, harness.Name("reader")).Subscribe("retained/0", 1, func(_ mqtt.Client, m mqtt.Message) { again <- string(m.Payload()) }))
+	harness.WaitToken(t, at.DialMQTT(t, harness.Name("reader")).Subscribe("retained/0", 1, func(_ mqtt.Client, m mqtt.Message) { again <- string(m.Payload()) }))
 	if s := harness.Receive(t, again); s != "replaced" {
 		t.Errorf("what is retained anew is %.20q", s)
 	}

@@ -40,7 +40,7 @@ func TestAbandonedConnect(t *testing.T) {
 	wantRaw(t, device, accepted)
 
 	harness.Must(t, hangs.Continue())
-	harness.Must(t, abandoned.SetReadDeadline(time.Now().Add(harness.Patience)))
+	harness.Must(t, abandoned.SetReadDeadline(time.Now().Add(harness.Timeout)))
 	wantRaw(t, abandoned, unavailable)
 	wantRaw(t, patient, accepted)
 	h.has("work/late/2", 1)

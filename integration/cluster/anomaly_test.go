@@ -18,7 +18,7 @@ import (
 // it what they have not synced. Nothing that was confirmed is among it.
 func TestJ1PowerLossOfAll(t *testing.T) {
 	full(t)
-	a := newArena(t, harness.ClusterConfig{Nodes: 3, Faults: true, Lose: true}, 11)
+	a := newArena(t, harness.ClusterConfig{Nodes: 3, Faults: true, LoseUnsynced: true}, 11)
 	for range 3 {
 		a.strike(nemesis{"power loss of all", func(a *arena) { a.kill(a.nodes()...) }})
 	}
@@ -29,7 +29,7 @@ func TestJ1PowerLossOfAll(t *testing.T) {
 // the third; then that one comes back and the links change.
 func TestJ5CrashAndPartition(t *testing.T) {
 	full(t)
-	a := newArena(t, harness.ClusterConfig{Nodes: 3, Network: true, Faults: true, Lose: true}, 12)
+	a := newArena(t, harness.ClusterConfig{Nodes: 3, Network: true, Faults: true, LoseUnsynced: true}, 12)
 	for range 2 {
 		a.strike(nemesis{"power loss in a partition", func(a *arena) {
 			leader := a.leader()
@@ -54,7 +54,7 @@ func TestJ5CrashAndPartition(t *testing.T) {
 // followers, back without it, have all that was confirmed.
 func TestJ11LastReplicaStanding(t *testing.T) {
 	full(t)
-	a := newArena(t, harness.ClusterConfig{Nodes: 3, Faults: true, Lose: true}, 13)
+	a := newArena(t, harness.ClusterConfig{Nodes: 3, Faults: true, LoseUnsynced: true}, 13)
 	a.strike(nemesis{"the last one standing falls", func(a *arena) {
 		leader := a.leader()
 		var others []*harness.Node
@@ -105,7 +105,7 @@ func TestJ14SomebodyLeads(t *testing.T) {
 // clients of all others as soon as that has been answered, and gone likewise.
 func TestJ16DeclareIsSeenEverywhere(t *testing.T) {
 	c := harness.StartCluster(t, harness.ClusterConfig{Nodes: 3})
-	harness.Must(t, c.Whole(healed))
+	harness.Must(t, c.WaitHealthy(healed))
 	var conns []*connection
 	for _, n := range c.Nodes {
 		conn, err := dialAMQP(n)
@@ -122,7 +122,7 @@ func TestJ16DeclareIsSeenEverywhere(t *testing.T) {
 			harness.Must(t, err)
 		}
 		harness.Must(t, conns[(i+1)%3].ch.Publish("amq.topic", name, true, false, amqp.Publishing{Body: []byte(name)}))
-		harness.Wait(t, harness.Patience, "the message is there", func() bool {
+		harness.Wait(t, harness.Timeout, "the message is there", func() bool {
 			d, ok, err := conns[(i+2)%3].ch.Get(name, true)
 			harness.Must(t, err)
 			return ok && string(d.Body) == name
@@ -151,7 +151,7 @@ func TestRow42PoisonAcrossNodes(t *testing.T) {
 	harness.Must(t, err)
 	harness.Declare(t, conn.ch, "dead")
 	harness.Must(t, conn.ch.Confirm(false))
-	harness.Confirmed(t, conn.ch, "", "poison", amqp.Publishing{Body: []byte("bad"), DeliveryMode: amqp.Persistent})
+	harness.PublishConfirmed(t, conn.ch, "", "poison", amqp.Publishing{Body: []byte("bad"), DeliveryMode: amqp.Persistent})
 	conn.close()
 	given := 0
 	for round := range 3 {
@@ -171,7 +171,7 @@ func TestRow42PoisonAcrossNodes(t *testing.T) {
 	conn, err = dialAMQP(a.follower())
 	harness.Must(t, err)
 	defer conn.close()
-	harness.Wait(t, harness.Patience, "the dead letter", func() bool {
+	harness.Wait(t, harness.Timeout, "the dead letter", func() bool {
 		d, ok, err := conn.ch.Get("dead", true)
 		harness.Must(t, err)
 		return ok && string(d.Body) == "bad"

@@ -56,7 +56,7 @@ func newArena(t *testing.T, config harness.ClusterConfig, seed uint64) *arena {
 // and has all that was committed.
 func (a *arena) whole() {
 	a.t.Helper()
-	if err := a.c.Whole(healed); err != nil {
+	if err := a.c.WaitHealthy(healed); err != nil {
 		a.t.Error(err)
 	}
 }

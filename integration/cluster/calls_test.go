@@ -44,7 +44,7 @@ type calls struct {
 func newCalls(t *testing.T) *calls {
 	t.Helper()
 	k := &calls{t: t, c: harness.StartCluster(t, harness.ClusterConfig{Nodes: 3}), terms: 1, over: make(chan struct{})}
-	harness.Must(t, k.c.Whole(healed))
+	harness.Must(t, k.c.WaitHealthy(healed))
 	k.asking, k.stop = context.WithCancel(context.Background())
 	t.Cleanup(k.stop)
 	return k
@@ -223,7 +223,7 @@ func TestCallsOverMoves(t *testing.T) {
 		last, err := k.c.Leader(healed)
 		harness.Must(t, err)
 		k.lead(k.c.Nodes[last.ID%len(k.c.Nodes)], last)
-		harness.Must(t, k.c.Whole(healed))
+		harness.Must(t, k.c.WaitHealthy(healed))
 	}
 	k.judge()
 }
@@ -238,7 +238,7 @@ func TestRepliesOverMoves(t *testing.T) {
 		last, err := k.c.Leader(healed)
 		harness.Must(t, err)
 		k.lead(k.c.Nodes[last.ID%len(k.c.Nodes)], last)
-		harness.Must(t, k.c.Whole(healed))
+		harness.Must(t, k.c.WaitHealthy(healed))
 	}
 	k.judge()
 }
@@ -257,7 +257,7 @@ func TestCallsOverRestarts(t *testing.T) {
 		}
 		next := k.follows(first)
 		harness.Must(t, first.Run())
-		harness.Must(t, k.c.Whole(healed))
+		harness.Must(t, k.c.WaitHealthy(healed))
 		k.lead(first, next)
 	}
 	k.judge()

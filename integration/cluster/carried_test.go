@@ -16,10 +16,10 @@ import (
 // dialRaw connects to an address, for a time.
 func dialRaw(t *testing.T, addr string, hello string) net.Conn {
 	t.Helper()
-	c, err := net.DialTimeout("tcp", addr, harness.Patience)
+	c, err := net.DialTimeout("tcp", addr, harness.Timeout)
 	harness.Must(t, err)
 	t.Cleanup(func() { _ = c.Close() })
-	harness.Must(t, c.SetDeadline(time.Now().Add(2*harness.Patience)))
+	harness.Must(t, c.SetDeadline(time.Now().Add(2*harness.Timeout)))
 	_, err = io.WriteString(c, hello)
 	harness.Must(t, err)
 	return c
@@ -77,7 +77,7 @@ func TestEndedConnectionsLeave(t *testing.T) {
 					t.Fatalf("node %d keeps a client that talks nonsense", n.ID)
 				}
 				// A connection that is gone answers what is sent with a reset.
-				harness.Must(t, conn.SetDeadline(time.Now().Add(harness.Patience)))
+				harness.Must(t, conn.SetDeadline(time.Now().Add(harness.Timeout)))
 				for err = nil; err == nil; pause(t.Context(), 50*time.Millisecond) {
 					_, err = conn.Write([]byte{0})
 				}
@@ -97,7 +97,7 @@ func TestListenersOff(t *testing.T) {
 	harness.Must(t, err)
 	quiet.AMQP, quiet.MQTT, quiet.Kafka = "off", "off", "off"
 	harness.Must(t, quiet.Run())
-	harness.Must(t, c.Whole(healed))
+	harness.Must(t, c.WaitHealthy(healed))
 	harness.Must(t, quiet.Lead())
 	for _, client := range []struct{ addr, hello string }{
 		{edge.AMQP, "AMQP\x00\x00\x09\x01"},

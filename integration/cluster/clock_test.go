@@ -35,11 +35,11 @@ func TestRow11Clocks(t *testing.T) {
 	kept := 0
 	expire := func(when string) {
 		t.Helper()
-		harness.Confirmed(t, c.ch, "", "long", amqp.Publishing{DeliveryMode: amqp.Persistent})
-		harness.Confirmed(t, c.ch, "", "own", amqp.Publishing{DeliveryMode: amqp.Persistent, Expiration: "600000"})
-		harness.Confirmed(t, c.ch, "", "short", amqp.Publishing{DeliveryMode: amqp.Persistent})
+		harness.PublishConfirmed(t, c.ch, "", "long", amqp.Publishing{DeliveryMode: amqp.Persistent})
+		harness.PublishConfirmed(t, c.ch, "", "own", amqp.Publishing{DeliveryMode: amqp.Persistent, Expiration: "600000"})
+		harness.PublishConfirmed(t, c.ch, "", "short", amqp.Publishing{DeliveryMode: amqp.Persistent})
 		kept++
-		harness.Wait(t, harness.Patience, when+": what lives for a second goes", func() bool { return count("short") == 0 })
+		harness.Wait(t, harness.Timeout, when+": what lives for a second goes", func() bool { return count("short") == 0 })
 		if long, own := count("long"), count("own"); long != kept || own != kept {
 			t.Errorf("%s: %d and %d of %d messages are left", when, long, own, kept)
 		}
@@ -47,7 +47,7 @@ func TestRow11Clocks(t *testing.T) {
 	expire("before")
 	for _, step := range []time.Duration{time.Hour, -time.Hour} {
 		n := a.leader()
-		a.must(n.Step(step), "set the clock of node %d", n.ID)
+		a.must(n.StepClock(step), "set the clock of node %d", n.ID)
 		expire("at a node whose clock was set by " + step.String())
 		a.serveFrom(a.follower())
 		a.whole()
@@ -55,7 +55,7 @@ func TestRow11Clocks(t *testing.T) {
 		a.serveFrom(n)
 		a.whole()
 		expire("back at the node whose clock was set")
-		a.must(n.Step(0), "set the clock of node %d back", n.ID)
+		a.must(n.StepClock(0), "set the clock of node %d back", n.ID)
 		expire("at a node whose clock was set back")
 	}
 }

@@ -30,7 +30,7 @@ func command(t *testing.T, n *harness.Node, line string) (out string, code int) 
 func TestClusterCommands(t *testing.T) {
 	full(t)
 	c := harness.StartCluster(t, harness.ClusterConfig{Nodes: 3})
-	harness.Must(t, c.Whole(healed))
+	harness.Must(t, c.WaitHealthy(healed))
 	want := func(n *harness.Node, line string, code int, text string) {
 		t.Helper()
 		if out, got := command(t, n, line); got != code || !strings.Contains(out, text) {
@@ -56,7 +56,7 @@ func TestClusterCommands(t *testing.T) {
 	}
 	want(first, fmt.Sprintf("cluster move 1 %d --wait", first.ID), 1, "drained")
 	want(third, fmt.Sprintf("cluster drain %d --undo", first.ID), 0, "may lead again")
-	harness.Must(t, c.Whole(healed))
+	harness.Must(t, c.WaitHealthy(healed))
 	for _, n := range []*harness.Node{second, third, first} { // whoever is asked
 		want(third, fmt.Sprintf("cluster move 1 %d --wait", n.ID), 0, "serves")
 		serves(n)
@@ -77,7 +77,7 @@ func TestClusterCommands(t *testing.T) {
 	}
 	want(third, "cluster status", 3, "")
 	want(second, fmt.Sprintf("cluster remove %d", third.ID), 1, "")
-	harness.Must(t, c.Whole(healed))
+	harness.Must(t, c.WaitHealthy(healed))
 	second.Kill()
 	harness.Wait(t, healed, "the last node knows that it is alone", func() bool {
 		out, code := command(t, first, "cluster status")
@@ -127,6 +127,6 @@ func TestRemoveRightAfterAKill(t *testing.T) {
 	gone, asked := a.leader(), a.follower()
 	gone.Kill()
 	gone.Removed = true
-	harness.Must(t, asked.Forget(gone))
+	harness.Must(t, asked.RemoveNode(gone))
 	a.servedAt(asked)
 }

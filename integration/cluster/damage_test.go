@@ -131,7 +131,7 @@ func damaged(t *testing.T, ending string, do func(name string)) {
 	const records = 700
 	a := quiet(t, records)
 	n := a.follower()
-	harness.Wait(t, harness.Patience, "there is a file "+ending, func() bool { return len(files(t, n, ending)) > 0 })
+	harness.Wait(t, harness.Timeout, "there is a file "+ending, func() bool { return len(files(t, n, ending)) > 0 })
 	n.Kill()
 	for _, name := range files(t, n, ending) {
 		do(name)
@@ -166,7 +166,7 @@ func TestJ4DamagedCheckpoints(t *testing.T) {
 	const records = 700
 	a := quiet(t, records)
 	n := a.follower()
-	harness.Wait(t, harness.Patience, "there is a checkpoint of the messages", func() bool { return len(checkpoints(t, n)) > 0 })
+	harness.Wait(t, harness.Timeout, "there is a checkpoint of the messages", func() bool { return len(checkpoints(t, n)) > 0 })
 	n.Kill()
 	for _, name := range files(t, n, ".ckpt") {
 		flip(t, name)
@@ -286,7 +286,7 @@ func TestDamagedMemberWaits(t *testing.T) {
 	flip(t, files(t, n, ".wal")[0])
 	ready := make(chan error, 1)
 	go func() { ready <- n.Run() }()
-	harness.Wait(t, harness.Patience, "the node says that it waits", func() bool {
+	harness.Wait(t, harness.Timeout, "the node says that it waits", func() bool {
 		log, err := os.ReadFile(n.Logs)
 		return err == nil && strings.Contains(string(log), "not let into the cluster yet")
 	})
@@ -327,7 +327,7 @@ func TestRow12Twin(t *testing.T) {
 	if code != 0 || err != nil {
 		t.Fatal(code, err)
 	}
-	twin := a.c.Twin(n)
+	twin := a.c.Duplicate(n)
 	if out, err := exec.Command("cp", "-a", n.Dir+"/.", twin.Dir).CombinedOutput(); err != nil {
 		t.Fatalf("copy: %v: %s", err, out)
 	}
@@ -365,7 +365,7 @@ func TestRow13OlderImage(t *testing.T) {
 		t.Fatalf("copy: %v: %s", err, out)
 	}
 	_ = n.Run() // it may be told only after it has begun
-	harness.Wait(t, harness.Patience, "the node is told that it was set back", func() bool {
+	harness.Wait(t, harness.Timeout, "the node is told that it was set back", func() bool {
 		return strings.Contains(n.Output(), "it was set back")
 	})
 	<-n.Ended()
@@ -375,7 +375,7 @@ func TestRow13OlderImage(t *testing.T) {
 	a.must(third.Run(), "start the one that was not there")
 	readBulk(t, third, 40)
 	n.Removed = true
-	a.must(a.nodes()[0].Forget(n), "remove the node that was set back")
+	a.must(a.nodes()[0].RemoveNode(n), "remove the node that was set back")
 	a.c.Add()
 	a.whole()
 	readBulk(t, a.leader(), 40)
@@ -396,7 +396,7 @@ func TestJ7Replace(t *testing.T) {
 		lost.Kill()
 		lost.Removed = true
 		a.l.moves(healed)
-		a.must(a.nodes()[0].Forget(lost), "remove node %d", lost.ID)
+		a.must(a.nodes()[0].RemoveNode(lost), "remove node %d", lost.ID)
 		a.l.replace(lost, a.c.Add())
 		a.whole()
 		a.l.moves(healed)

@@ -35,9 +35,9 @@ var ofDisks = []nemesis{
 
 // broken adds a fault for a while.
 func (a *arena) broken(n *harness.Node, r harness.Rule) {
-	a.must(n.Break(r), "break node %d", n.ID)
+	a.must(n.InjectFault(r), "break node %d", n.ID)
 	a.hold(4 * time.Second)
-	a.must(n.Mend(), "mend node %d", n.ID)
+	a.must(n.ClearFaults(), "mend node %d", n.ID)
 }
 
 // outdone adds a fault of the leader's disk that others, if there are any, are to lead in its
@@ -48,17 +48,17 @@ func (a *arena) outdone(r harness.Rule) {
 		a.broken(n, r)
 		return
 	}
-	a.must(n.Break(r), "break node %d", n.ID)
+	a.must(n.InjectFault(r), "break node %d", n.ID)
 	_, err := a.c.NextLeader(n, healed)
 	a.must(err, "in place of a leader whose disk is slow")
 	a.hold(2 * time.Second)
-	a.must(n.Mend(), "mend node %d", n.ID)
+	a.must(n.ClearFaults(), "mend node %d", n.ID)
 }
 
 // failed lets one sync of the log fail: the node must not go on as if it had not.
 // It is started again as a supervisor would.
 func (a *arena) failed(n *harness.Node) {
-	a.must(n.Break(harness.Rule{Op: "sync", Name: "*.wal", Times: 1, Error: "EIO"}), "break node %d", n.ID)
+	a.must(n.InjectFault(harness.Rule{Op: "sync", Name: "*.wal", Times: 1, Error: "EIO"}), "break node %d", n.ID)
 	select {
 	case <-n.Ended():
 	case <-time.After(healed):
@@ -70,13 +70,13 @@ func (a *arena) failed(n *harness.Node) {
 }
 
 func (a *arena) full(n *harness.Node) {
-	a.must(n.Fill(), "fill the disk of node %d", n.ID)
+	a.must(n.FillDisk(), "fill the disk of node %d", n.ID)
 	a.hold(4 * time.Second)
-	a.must(n.Mend(), "mend node %d", n.ID)
+	a.must(n.ClearFaults(), "mend node %d", n.ID)
 }
 
 func (a *arena) clock(n *harness.Node, ahead time.Duration) {
-	a.must(n.Step(ahead), "set the clock of node %d", n.ID)
+	a.must(n.StepClock(ahead), "set the clock of node %d", n.ID)
 	a.hold(4 * time.Second)
-	a.must(n.Step(0), "set the clock of node %d back", n.ID)
+	a.must(n.StepClock(0), "set the clock of node %d back", n.ID)
 }

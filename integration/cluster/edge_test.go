@@ -84,7 +84,7 @@ func TestConnectionsShowTheirNode(t *testing.T) {
 // others again when it is back, on the connections that they have.
 func TestClientsOfLeaderCutOff(t *testing.T) {
 	c := harness.StartCluster(t, harness.ClusterConfig{Nodes: 3, Network: true})
-	harness.Must(t, c.Whole(healed))
+	harness.Must(t, c.WaitHealthy(healed))
 	last, err := c.Leader(healed)
 	harness.Must(t, err)
 	heard, unheard, idle := openAMQP(t, last, true), openAMQP(t, last, false), openAMQP(t, last, true)

@@ -17,7 +17,7 @@ import (
 // one node is theirs for the clients of all others, too.
 func TestEveryNodeIsTheSameBroker(t *testing.T) {
 	c := harness.StartCluster(t, harness.ClusterConfig{Nodes: 3})
-	harness.Must(t, c.Whole(healed))
+	harness.Must(t, c.WaitHealthy(healed))
 	for i, n := range c.Nodes {
 		other := c.Nodes[(i+1)%3]
 		exclusiveElsewhere(t, n, other)
@@ -51,7 +51,7 @@ func exclusiveElsewhere(t *testing.T, n, elsewhere *harness.Node) {
 		_, _, err := ch.Get(q.Name, true)
 		return err
 	})
-	harness.Confirmed(t, theirs.ch, "", q.Name, amqp.Publishing{Body: []byte("an answer")})
+	harness.PublishConfirmed(t, theirs.ch, "", q.Name, amqp.Publishing{Body: []byte("an answer")})
 	if d, ok, err := mine.ch.Get(q.Name, true); err != nil || !ok || string(d.Body) != "an answer" {
 		t.Errorf("node %d: %q, %v, %v", n.ID, d.Body, ok, err)
 	}
@@ -73,7 +73,7 @@ func prefetchElsewhere(t *testing.T, n, elsewhere *harness.Node) {
 	harness.Declare(t, p.ch, queue)
 	ready := func(want int) {
 		t.Helper()
-		harness.Wait(t, harness.Patience, fmt.Sprint(want, " messages are ready"), func() bool {
+		harness.Wait(t, harness.Timeout, fmt.Sprint(want, " messages are ready"), func() bool {
 			q, err := p.ch.QueueDeclarePassive(queue, true, false, false, false, nil)
 			harness.Must(t, err)
 			return q.Messages == want
@@ -89,7 +89,7 @@ func prefetchElsewhere(t *testing.T, n, elsewhere *harness.Node) {
 	}
 	three, two := consumer(n, 3), consumer(elsewhere, 2)
 	for range 20 {
-		harness.Confirmed(t, p.ch, "", queue, amqp.Publishing{DeliveryMode: amqp.Persistent})
+		harness.PublishConfirmed(t, p.ch, "", queue, amqp.Publishing{DeliveryMode: amqp.Persistent})
 	}
 	ready(15)
 	var held amqp.Delivery
@@ -178,7 +178,7 @@ func epochsEverywhere(t *testing.T, c *harness.Cluster) {
 	}
 	was, before := told(-1)
 	next := c.Nodes[int(was)%3]
-	harness.Must(t, c.Whole(healed))
+	harness.Must(t, c.WaitHealthy(healed))
 	harness.Must(t, next.Lead())
 	leader, after := told(before)
 	t.Logf("led by node %d in epoch %d, then by node %d in epoch %d", was, before, leader, after)

@@ -16,14 +16,14 @@ func TestRow12WipedFounder(t *testing.T) {
 	a := quiet(t, 20)
 	n := a.c.Nodes[0]
 	n.Kill()
-	n.Founder = true
+	n.Bootstrap = true
 	harness.Must(t, os.RemoveAll(n.Dir))
 	for range 2 {
 		if err := n.Run(); err == nil || !strings.Contains(err.Error(), "is a member with another data directory") {
 			t.Fatalf("it is not refused: %v", err)
 		}
 	}
-	harness.Must(t, a.leader().Forget(n))
+	harness.Must(t, a.leader().RemoveNode(n))
 	harness.Must(t, n.Run())
 	a.whole()
 	readBulk(t, n, 20)

@@ -333,7 +333,7 @@ func TestKafkaCoordinatorDies(t *testing.T) {
 	t.Logf("another coordinator after %v, the group goes on after %v", found.Round(time.Millisecond), took.Round(time.Millisecond))
 	s.keeps(group)
 	harness.Must(t, dies.Run())
-	harness.Must(t, k.c.Whole(healed))
+	harness.Must(t, k.c.WaitHealthy(healed))
 	harness.Wait(t, healed, "all nodes coordinate groups", func() bool { return k.coordinate(k.c.Nodes...) })
 	if now := k.coordinator(group); now != dies {
 		t.Errorf("node %d coordinates the group, not node %d as before", now.ID, dies.ID)

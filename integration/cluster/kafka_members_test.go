@@ -23,7 +23,7 @@ func unmoved(t *testing.T, watched *atomic.Bool) []kgo.Opt {
 			}
 		}
 	}
-	return []kgo.Opt{kgo.OnPartitionsRevoked(gone("to give up")), kgo.OnPartitionsLost(gone("lost")), kgo.SessionTimeout(30 * time.Second), harness.Refused()}
+	return []kgo.Opt{kgo.OnPartitionsRevoked(gone("to give up")), kgo.OnPartitionsLost(gone("lost")), kgo.SessionTimeout(30 * time.Second), harness.RetryRefusedDials()}
 }
 
 // reached waits until the nodes answer the client, which may not have noticed yet that it has lost its
@@ -82,7 +82,7 @@ func TestKafkaMembersStay(t *testing.T) {
 	back := func(n *harness.Node) func() {
 		return func() {
 			harness.Must(t, n.Run())
-			harness.Must(t, k.c.Whole(healed))
+			harness.Must(t, k.c.WaitHealthy(healed))
 			k.reached(k.c.Nodes...)
 			harness.Wait(t, healed, "all nodes coordinate groups", func() bool { return k.coordinate(k.c.Nodes...) })
 		}

@@ -54,7 +54,7 @@ func exchange[R kmsg.Response](w *wire, q kmsg.Request, version int16) R {
 	w.t.Helper()
 	q.SetVersion(version)
 	w.last++
-	harness.Must(w.t, w.conn.SetDeadline(time.Now().Add(harness.Patience)))
+	harness.Must(w.t, w.conn.SetDeadline(time.Now().Add(harness.Timeout)))
 	_, err := w.conn.Write(kmsg.NewRequestFormatter().AppendRequest(nil, q, w.last))
 	harness.Must(w.t, err)
 	head := make([]byte, 8)
@@ -230,7 +230,7 @@ func TestForeignProducersOverKills(t *testing.T) {
 	full(t)
 	harness.NeedPython(t, "confluent_kafka")
 	c := harness.StartCluster(t, harness.ClusterConfig{Nodes: 3})
-	harness.Must(t, c.Whole(healed))
+	harness.Must(t, c.WaitHealthy(healed))
 	var seeds []string
 	for _, n := range c.Nodes {
 		seeds = append(seeds, n.Kafka)
@@ -324,7 +324,7 @@ func (k *kafkaNodes) goesOn(happens func(*stream)) {
 		s.keeps("readers")
 		happens(s)
 		begin := time.Now()
-		harness.Must(k.t, k.c.Whole(healed))
+		harness.Must(k.t, k.c.WaitHealthy(healed))
 		s.moves()
 		k.t.Logf("all is well %v later", time.Since(begin).Round(time.Millisecond))
 	}
@@ -353,7 +353,7 @@ func (k *kafkaNodes) move(group string, round int) {
 	if drained {
 		harness.Must(k.t, last.Undrain())
 	}
-	harness.Must(k.t, k.c.Whole(healed))
+	harness.Must(k.t, k.c.WaitHealthy(healed))
 }
 
 // generations are who the members are, and in which generation.

@@ -37,7 +37,7 @@ func startKafkaNodes(t *testing.T, config harness.ClusterConfig) *kafkaNodes {
 	ctx, cancel := context.WithTimeout(context.Background(), 4*healed)
 	t.Cleanup(cancel)
 	k.ctx = ctx
-	harness.Must(t, k.c.Whole(healed))
+	harness.Must(t, k.c.WaitHealthy(healed))
 	k.cl = k.client(k.c.Nodes)
 	k.adm = kadm.NewClient(k.cl)
 	harness.Wait(t, healed, "groups are coordinated by all nodes", func() bool { return k.coordinate(k.c.Nodes...) })

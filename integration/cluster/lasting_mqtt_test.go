@@ -242,7 +242,7 @@ func (s *speaker) speakV5(ctx context.Context) {
 // publisher, and with QoS 2 once.
 func TestMQTTOutlastsTheLeader(t *testing.T) {
 	c := harness.StartCluster(t, harness.ClusterConfig{Nodes: 3})
-	harness.Must(t, c.Whole(healed))
+	harness.Must(t, c.WaitHealthy(healed))
 	ctx, stop := context.WithCancel(context.Background())
 	defer stop()
 	var hearers []*hearer
@@ -274,7 +274,7 @@ func TestMQTTOutlastsTheLeader(t *testing.T) {
 		harness.Must(t, err)
 		all()
 		harness.Must(t, leader.Undrain())
-		harness.Must(t, c.Whole(healed))
+		harness.Must(t, c.WaitHealthy(healed))
 	}
 	leader, err := c.Leader(healed)
 	harness.Must(t, err)
@@ -320,7 +320,7 @@ func TestMQTTOutlastsTheLeader(t *testing.T) {
 // back.
 func TestNoMajorityHoldsMQTT(t *testing.T) {
 	c := harness.StartCluster(t, harness.ClusterConfig{Nodes: 3})
-	harness.Must(t, c.Whole(healed))
+	harness.Must(t, c.WaitHealthy(healed))
 	last := c.Nodes[0]
 	five, old := hearV5(t, last), hear311(t, last)
 	ctx, stop := context.WithCancel(context.Background())

@@ -152,7 +152,7 @@ func (k *lasting) hears(event string) {
 // publish confirmed; and when it is killed, those of the other nodes do.
 func TestConnectionsOutlastTheLeader(t *testing.T) {
 	c := harness.StartCluster(t, harness.ClusterConfig{Nodes: 3})
-	harness.Must(t, c.Whole(healed))
+	harness.Must(t, c.WaitHealthy(healed))
 	ctx, stop := context.WithCancel(context.Background())
 	defer stop()
 	var seen sync.Map
@@ -244,7 +244,7 @@ func consumed(t *testing.T, clients []*lasting, seen *sync.Map) {
 // and what was confirmed before is consumed then.
 func TestNoMajorityBlocks(t *testing.T) {
 	c := harness.StartCluster(t, harness.ClusterConfig{Nodes: 3})
-	harness.Must(t, c.Whole(healed))
+	harness.Must(t, c.WaitHealthy(healed))
 	var seen sync.Map
 	last := c.Nodes[0]
 	k := newLasting(t, last, &seen)
@@ -283,7 +283,7 @@ func TestNoMajorityBlocks(t *testing.T) {
 // answer, ends when it is told to.
 func TestStopWithoutMajority(t *testing.T) {
 	c := harness.StartCluster(t, harness.ClusterConfig{Nodes: 3})
-	harness.Must(t, c.Whole(healed))
+	harness.Must(t, c.WaitHealthy(healed))
 	last := c.Nodes[0]
 	conn, err := dialAMQP(last)
 	harness.Must(t, err)

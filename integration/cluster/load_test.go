@@ -79,7 +79,7 @@ func (l *load) prepare() {
 		harness.Must(l.t, err)
 	}
 	harness.Must(l.t, c.ch.Confirm(false))
-	harness.Confirmed(l.t, c.ch, "", lockQueue, tokenRecord(history.Token{}))
+	harness.PublishConfirmed(l.t, c.ch, "", lockQueue, tokenRecord(history.Token{}))
 }
 
 // start starts the clients.

@@ -35,7 +35,7 @@ func TestLinks(t *testing.T) {
 // that are wrong, each once.
 func TestDisks(t *testing.T) {
 	full(t)
-	a := newArena(t, harness.ClusterConfig{Nodes: 3, Faults: true, Lose: true}, 3)
+	a := newArena(t, harness.ClusterConfig{Nodes: 3, Faults: true, LoseUnsynced: true}, 3)
 	for _, n := range ofDisks {
 		a.strike(n)
 	}
@@ -67,7 +67,7 @@ func TestChaos(t *testing.T) {
 	for round := uint64(0); time.Since(begin) < time.Duration(minutes*float64(time.Minute)); round++ {
 		if !t.Run(strconv.FormatUint(s+round, 10), func(t *testing.T) {
 			t.Logf("replay with TRIVIUM_SEED=%d", s+round)
-			a := newArena(t, harness.ClusterConfig{Nodes: 3, Network: true, Faults: true, Lose: (s+round)%2 == 1}, s+round)
+			a := newArena(t, harness.ClusterConfig{Nodes: 3, Network: true, Faults: true, LoseUnsynced: (s+round)%2 == 1}, s+round)
 			rng, end := rand.New(rand.NewPCG(s+round, 7)), time.Now().Add(5*time.Minute)
 			for time.Now().Before(end) && !t.Failed() {
 				a.strike(all[rng.IntN(len(all))])

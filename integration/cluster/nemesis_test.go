@@ -54,7 +54,7 @@ func (a *arena) replace() {
 	lost.Kill()
 	lost.Removed = true
 	a.hold(time.Second)
-	a.must(a.nodes()[0].Forget(lost), "remove node %d", lost.ID)
+	a.must(a.nodes()[0].RemoveNode(lost), "remove node %d", lost.ID)
 	a.l.replace(lost, a.c.Add())
 }
 

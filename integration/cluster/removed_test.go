@@ -17,7 +17,7 @@ func TestRemovedNodeStops(t *testing.T) {
 	if gone == leader {
 		gone = c.Nodes[1]
 	}
-	harness.Must(t, leader.Forget(gone))
+	harness.Must(t, leader.RemoveNode(gone))
 	select {
 	case <-gone.Ended():
 	case <-time.After(healed):

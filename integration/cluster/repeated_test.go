@@ -20,7 +20,7 @@ func connectRaw(t *testing.T, n *harness.Node, id string) *net.TCPConn {
 	conn, err := net.Dial("tcp", n.MQTT)
 	harness.Must(t, err)
 	t.Cleanup(func() { conn.Close() })
-	harness.Must(t, conn.SetDeadline(time.Now().Add(harness.Patience)))
+	harness.Must(t, conn.SetDeadline(time.Now().Add(harness.Timeout)))
 	flags := "\xc0"
 	if id == "" {
 		flags = "\xc2"

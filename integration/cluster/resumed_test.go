@@ -67,7 +67,7 @@ func (a *arena) answersAfterPause(n *harness.Node) {
 		harness.Must(a.t, list[i].c.ch.Confirm(false))
 		running.Go(func() { list[i].run(ctx, a.t) })
 	}
-	harness.Wait(a.t, harness.Patience, "load", func() bool {
+	harness.Wait(a.t, harness.Timeout, "load", func() bool {
 		return !slices.ContainsFunc(list, func(w *waiter) bool { return w.had.Load() < 100 })
 	})
 	harness.Must(a.t, n.Pause())

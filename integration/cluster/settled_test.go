@@ -54,7 +54,7 @@ func (a *arena) settlesAll(n *harness.Node, queue string) {
 	deliveries, err := c.ch.Consume(queue, "", false, false, false, false, nil)
 	harness.Must(a.t, err)
 	for i := range 20 {
-		harness.Confirmed(a.t, c.ch, "", queue, amqp.Publishing{Body: fmt.Append(nil, i), DeliveryMode: amqp.Persistent})
+		harness.PublishConfirmed(a.t, c.ch, "", queue, amqp.Publishing{Body: fmt.Append(nil, i), DeliveryMode: amqp.Persistent})
 	}
 	for range 20 {
 		harness.Must(a.t, harness.Receive(a.t, deliveries).Ack(false))

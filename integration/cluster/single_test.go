@@ -18,12 +18,12 @@ func TestLoadOnOneNode(t *testing.T) {
 	l.prepare()
 	l.start()
 	for range 3 {
-		l.moves(harness.Patience)
+		l.moves(harness.Timeout)
 		pause(context.Background(), time.Second)
 		c.Nodes[0].Kill()
 		harness.Must(t, c.Nodes[0].Run())
 	}
-	l.moves(harness.Patience)
+	l.moves(harness.Timeout)
 	l.settle(30 * time.Second)
 	l.check()
 }
@@ -31,7 +31,7 @@ func TestLoadOnOneNode(t *testing.T) {
 // TestDisksOnOneNode: the nemeses of disks and clocks that one node survives by itself.
 func TestDisksOnOneNode(t *testing.T) {
 	full(t)
-	a := newArena(t, harness.ClusterConfig{Nodes: 1, Faults: true, Lose: true}, 4)
+	a := newArena(t, harness.ClusterConfig{Nodes: 1, Faults: true, LoseUnsynced: true}, 4)
 	for _, n := range ofDisks {
 		if strings.Contains(n.name, "leader") || strings.Contains(n.name, "all") {
 			a.strike(n)

@@ -107,7 +107,7 @@ func (a *arena) staleHolder(p parting, exclusive bool) {
 	mine, err := first.ch.Consume(queue, "", false, exclusive, false, false, nil)
 	harness.Must(a.t, err)
 	for i := range 2 {
-		harness.Confirmed(a.t, second.ch, "", queue, amqp.Publishing{Body: fmt.Append(nil, i), DeliveryMode: amqp.Persistent})
+		harness.PublishConfirmed(a.t, second.ch, "", queue, amqp.Publishing{Body: fmt.Append(nil, i), DeliveryMode: amqp.Persistent})
 	}
 	old := []amqp.Delivery{harness.Receive(a.t, mine), harness.Receive(a.t, mine)}
 	var theirs <-chan amqp.Delivery
@@ -135,7 +135,7 @@ func (a *arena) staleHolder(p parting, exclusive bool) {
 		mine = nil // closed, as its consumer was cancelled
 	}
 	a.comeAgain(mine, theirs)
-	harness.Wait(a.t, harness.Patience, "all is settled", func() bool {
+	harness.Wait(a.t, harness.Timeout, "all is settled", func() bool {
 		q, err := second.ch.QueueDeclarePassive(queue, true, false, false, false, nil)
 		return err == nil && q.Messages == 0
 	})

@@ -183,7 +183,7 @@ func (s *streamer) moves() {
 func TestStepDownRefusesNoMQTTPublish(t *testing.T) {
 	full(t)
 	c := harness.StartCluster(t, harness.ClusterConfig{Nodes: 3})
-	harness.Must(t, c.Whole(healed))
+	harness.Must(t, c.WaitHealthy(healed))
 	leader, err := c.Leader(healed)
 	harness.Must(t, err)
 	q := openAMQP(t, leader, false)
@@ -210,7 +210,7 @@ func TestStepDownRefusesNoMQTTPublish(t *testing.T) {
 	all()
 	loseMajority(t, c)
 	all()
-	harness.Must(t, c.Whole(healed))
+	harness.Must(t, c.WaitHealthy(healed))
 	leader, err = c.Leader(healed)
 	harness.Must(t, err)
 	harness.Must(t, leader.Pause())

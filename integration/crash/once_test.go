@@ -351,7 +351,7 @@ func TestExactlyOnce(t *testing.T) {
 // come back to any node.
 func TestExactlyOnceOnThreeNodes(t *testing.T) {
 	c := harness.StartCluster(t, harness.ClusterConfig{Nodes: 3, Guest: true})
-	harness.Must(t, c.Whole(30*time.Second))
+	harness.Must(t, c.WaitHealthy(30*time.Second))
 	exactlyOnce(t, func() harness.Addresses { return c.Nodes[rand.IntN(3)].Addresses }, func() {
 		n, err := c.Leader(30 * time.Second)
 		harness.Must(t, err)
@@ -359,7 +359,7 @@ func TestExactlyOnceOnThreeNodes(t *testing.T) {
 		_, err = c.NextLeader(n, 30*time.Second)
 		harness.Must(t, err)
 		harness.Must(t, n.Run())
-		harness.Must(t, c.Whole(30*time.Second))
+		harness.Must(t, c.WaitHealthy(30*time.Second))
 	})
 }
 
@@ -398,7 +398,7 @@ func exactlyOnce(t *testing.T, at func() harness.Addresses, kill func()) {
 		clients.Go(func() { r.run(ctx, 20, r.serve) })
 		select {
 		case <-r.reached:
-		case <-time.After(harness.Patience):
+		case <-time.After(harness.Timeout):
 			t.Fatal("no SUBACK")
 		}
 	}

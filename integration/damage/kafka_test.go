@@ -97,7 +97,7 @@ func TestConsumersPassDamage(t *testing.T) {
 	b.Run() // which knows nothing of the damage
 	t.Run("confluent", func(t *testing.T) {
 		harness.NeedPython(t, "confluent_kafka")
-		out := harness.Client(t, 3*harness.Patience, harness.Python, "confluent_damage.py", b.Kafka, fmt.Sprint(count-1))
+		out := harness.Client(t, 3*harness.Timeout, harness.Python, "confluent_damage.py", b.Kafka, fmt.Sprint(count-1))
 		var got []int64
 		for _, f := range strings.Fields(out) {
 			var n int64
@@ -114,7 +114,7 @@ func TestConsumersPassDamage(t *testing.T) {
 // of, and may go on after.
 func offsets(t *testing.T, c *kgo.Client, want int) (got []int64) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), 3*harness.Patience)
+	ctx, cancel := context.WithTimeout(context.Background(), 3*harness.Timeout)
 	defer cancel()
 	for len(got) < want {
 		records, err := harness.Records(ctx, c, want-len(got))
@@ -149,7 +149,7 @@ func rest(t *testing.T, count int, got []int64) {
 func damagedTopicID(t *testing.T, b *harness.Broker) string {
 	t.Helper()
 	const field = "topic=log topic_id="
-	harness.Wait(t, harness.Patience, "a log line with "+field, func() bool { return strings.Contains(b.Output(), field) })
+	harness.Wait(t, harness.Timeout, "a log line with "+field, func() bool { return strings.Contains(b.Output(), field) })
 	_, rest, _ := strings.Cut(b.Output(), field)
 	return strings.Fields(rest)[0]
 }

@@ -15,7 +15,7 @@ import (
 	"github.com/trivium-mq/trivium/integration/slow"
 )
 
-var says = harness.Says
+var says = harness.ExpectOutput
 
 // refuses checks that a node does not start on the directory, and says what to do.
 func refuses(t *testing.T, b *harness.Broker, want ...string) {
@@ -65,7 +65,7 @@ func filling(t *testing.T, count int) *harness.Broker {
 	harness.Declare(t, ch, "q")
 	harness.Must(t, ch.Confirm(false))
 	for i := range count {
-		harness.Confirmed(t, ch, "", "q", amqp.Publishing{Body: numbered(i, false), DeliveryMode: amqp.Persistent})
+		harness.PublishConfirmed(t, ch, "", "q", amqp.Publishing{Body: numbered(i, false), DeliveryMode: amqp.Persistent})
 	}
 	return b
 }
@@ -90,7 +90,7 @@ func held(t *testing.T, b *harness.Broker) (count int) {
 		}
 	}
 	must(t, ch.Confirm(false))
-	harness.Confirmed(t, ch, "", "q", amqp.Publishing{Body: []byte("after"), DeliveryMode: amqp.Persistent})
+	harness.PublishConfirmed(t, ch, "", "q", amqp.Publishing{Body: []byte("after"), DeliveryMode: amqp.Persistent})
 	if body, ok := next(); !ok || body != "after" {
 		t.Errorf("after the recovery: %q, %v", body, ok)
 	}
@@ -126,7 +126,7 @@ func TestRecoverCatalogOfTheLog(t *testing.T) {
 	b := filling(t, count)
 	_, ch := b.DialAMQP(t)
 	harness.Declare(t, ch, "declared-last")
-	harness.Wait(t, 3*harness.Patience, "a checkpoint of the catalog", func() bool {
+	harness.Wait(t, 3*harness.Timeout, "a checkpoint of the catalog", func() bool {
 		list, err := filepath.Glob(filepath.Join(b.Dir, "catalog", "*.ckpt"))
 		must(t, err)
 		for _, name := range list {
@@ -174,9 +174,9 @@ func TestRecoverKeyedState(t *testing.T) {
 	_, ch := b.DialAMQP(t)
 	harness.Declare(t, ch, "q")
 	c := b.DialMQTT(t, harness.Name("keeper"))
-	harness.Done(t, c.Publish("kept", 1, true, strings.Repeat("retained ", 100)))
+	harness.WaitToken(t, c.Publish("kept", 1, true, strings.Repeat("retained ", 100)))
 	sealed(t, b, "log")
-	harness.Wait(t, harness.Patience, "a checkpoint", func() bool {
+	harness.Wait(t, harness.Timeout, "a checkpoint", func() bool {
 		list, err := filepath.Glob(filepath.Join(b.Dir, "placement-1", "checkpoints", "*.ckpt"))
 		must(t, err)
 		return len(list) > 0

@@ -19,7 +19,7 @@ func TestScrub(t *testing.T) {
 	b := harness.Start(t, "--storage-scrub-interval", "1s", "--storage-scrub-rate", "1GiB")
 	sealed(t, b, "log")
 	const pass = `trivium_log_scrub_passes_total{placement="durable"} `
-	harness.Wait(t, harness.Patience, "a pass", func() bool {
+	harness.Wait(t, harness.Timeout, "a pass", func() bool {
 		text := metrics(t, b)
 		return strings.Contains(text, pass) && !strings.Contains(text, pass+"0") && !strings.Contains(text, `trivium_log_scrub_bytes_total{placement="durable"} 0`)
 	})
@@ -33,7 +33,7 @@ func TestScrub(t *testing.T) {
 	}
 
 	b.Run()
-	harness.Wait(t, harness.Patience, "the damage to be found", func() bool {
+	harness.Wait(t, harness.Timeout, "the damage to be found", func() bool {
 		return strings.Contains(metrics(t, b), `trivium_log_scrub_damaged_segments{placement="durable"} 1`) &&
 			strings.Contains(metrics(t, b), `trivium_log_damaged_records{first="40"`)
 	})

@@ -20,7 +20,7 @@ import (
 
 // dialAMQPS connects as guest over TLS.
 func dialAMQPS(addr string, config *tls.Config) (*amqp.Connection, error) {
-	return amqp.DialConfig("amqps://guest:guest@"+addr+"/", amqp.Config{TLSClientConfig: config, Dial: amqp.DefaultDial(harness.Patience)})
+	return amqp.DialConfig("amqps://guest:guest@"+addr+"/", amqp.Config{TLSClientConfig: config, Dial: amqp.DefaultDial(harness.Timeout)})
 }
 
 // dialMQTT connects without credentials.
@@ -31,7 +31,7 @@ func dialMQTT(url, id string, config *tls.Config, set ...func(*mqtt.ClientOption
 	}
 	c := mqtt.NewClient(o)
 	tok := c.Connect()
-	if !tok.WaitTimeout(harness.Patience) {
+	if !tok.WaitTimeout(harness.Timeout) {
 		return nil, fmt.Errorf("no answer from %s", url)
 	}
 	return c, tok.Error()
@@ -55,7 +55,7 @@ func TestClientsOverEveryListener(t *testing.T) {
 			queue := harness.Name("tls")
 			harness.Declare(t, ch, queue)
 			for _, body := range []string{"", "small", large} {
-				harness.Confirmed(t, ch, "", queue, amqp.Publishing{DeliveryMode: 2, Body: []byte(body)})
+				harness.PublishConfirmed(t, ch, "", queue, amqp.Publishing{DeliveryMode: 2, Body: []byte(body)})
 				if d, ok, err := ch.Get(queue, true); !ok || err != nil || string(d.Body) != body {
 					t.Errorf("%d bytes: got %d, %v %v", len(body), len(d.Body), ok, err)
 				}
@@ -71,9 +71,9 @@ func TestClientsOverEveryListener(t *testing.T) {
 			defer c.Disconnect(0)
 			got := make(chan string, 3)
 			topic := harness.Name("web")
-			harness.Done(t, c.Subscribe(topic, 1, func(_ mqtt.Client, m mqtt.Message) { got <- string(m.Payload()) }))
+			harness.WaitToken(t, c.Subscribe(topic, 1, func(_ mqtt.Client, m mqtt.Message) { got <- string(m.Payload()) }))
 			for _, body := range []string{"", "small", large} {
-				harness.Done(t, c.Publish(topic, 1, false, body))
+				harness.WaitToken(t, c.Publish(topic, 1, false, body))
 				if received := harness.Receive(t, got); received != body {
 					t.Errorf("%d bytes: got %d", len(body), len(received))
 				}
@@ -117,7 +117,7 @@ func kafkaOverTLS(t *testing.T, a *harness.Authority, at harness.Secure, large s
 	c, err := harness.Addresses{Kafka: at.Kafka}.OpenKafka(kgo.DialTLSConfig(a.Trust()), kgo.ConsumeTopics("kafka-tls"))
 	harness.Must(t, err)
 	defer c.Close()
-	ctx, cancel := context.WithTimeout(t.Context(), harness.Patience)
+	ctx, cancel := context.WithTimeout(t.Context(), harness.Timeout)
 	defer cancel()
 	for _, body := range []string{"small", large} {
 		harness.Must(t, c.ProduceSync(ctx, &kgo.Record{Topic: "kafka-tls", Value: []byte(body)}).FirstErr())

@@ -44,10 +44,10 @@ func metric(t *testing.T, addr, name string) float64 {
 
 func dial(t *testing.T, addr string) net.Conn {
 	t.Helper()
-	c, err := net.DialTimeout("tcp", addr, harness.Patience)
+	c, err := net.DialTimeout("tcp", addr, harness.Timeout)
 	harness.Must(t, err)
 	t.Cleanup(func() { _ = c.Close() })
-	harness.Must(t, c.SetDeadline(time.Now().Add(2*harness.Patience)))
+	harness.Must(t, c.SetDeadline(time.Now().Add(2*harness.Timeout)))
 	return c
 }
 
@@ -91,7 +91,7 @@ func TestRow24ForeignBytes(t *testing.T) {
 			}
 		}
 	}
-	harness.Wait(t, harness.Patience, "all connections to be closed", func() bool {
+	harness.Wait(t, harness.Timeout, "all connections to be closed", func() bool {
 		return metric(t, b.HTTP, `trivium_listener_connections{listener="amqp/ssl"}`) == 0
 	})
 	if out := b.Output(); hasWarnings(out) {
@@ -130,7 +130,7 @@ func TestRow25SlowLoris(t *testing.T) {
 	if err := g.Wait(); err != nil {
 		t.Error(err)
 	}
-	harness.Wait(t, harness.Patience, "the goroutines to go", func() bool { return metric(t, b.HTTP, "go_goroutines") <= before+5 })
+	harness.Wait(t, harness.Timeout, "the goroutines to go", func() bool { return metric(t, b.HTTP, "go_goroutines") <= before+5 })
 }
 
 // loris sends a start and then a byte at a time until it is closed.
@@ -215,7 +215,7 @@ func TestRow27Storm(t *testing.T) {
 	for c := range served {
 		_ = c.Close()
 	}
-	harness.Wait(t, harness.Patience, "the places to come back", func() bool {
+	harness.Wait(t, harness.Timeout, "the places to come back", func() bool {
 		c, err := dialMQTT("ssl://"+at.MQTT, "", config)
 		if err == nil {
 			c.Disconnect(0)
@@ -237,8 +237,8 @@ func TestOneAddressLocksNobodyOut(t *testing.T) {
 			}
 		}
 	}
-	client := net.Dialer{LocalAddr: &net.TCPAddr{IP: net.IPv4(127, 0, 0, 2)}, Timeout: harness.Patience}
-	web := http.Client{Transport: &http.Transport{DialContext: client.DialContext}, Timeout: harness.Patience}
+	client := net.Dialer{LocalAddr: &net.TCPAddr{IP: net.IPv4(127, 0, 0, 2)}, Timeout: harness.Timeout}
+	web := http.Client{Transport: &http.Transport{DialContext: client.DialContext}, Timeout: harness.Timeout}
 	defer web.CloseIdleConnections()
 	resp, err := web.Get("http://" + b.HTTP + "/health/ready")
 	harness.Must(t, err)
@@ -249,7 +249,7 @@ func TestOneAddressLocksNobodyOut(t *testing.T) {
 	c, err := client.Dial("tcp", b.MQTT)
 	harness.Must(t, err)
 	defer func() { _ = c.Close() }()
-	harness.Must(t, c.SetDeadline(time.Now().Add(harness.Patience)))
+	harness.Must(t, c.SetDeadline(time.Now().Add(harness.Timeout)))
 	_, err = io.WriteString(c, "\x10\x0c\x00\x04MQTT\x04\x02\x00\x3c\x00\x00")
 	harness.Must(t, err)
 	answer := make([]byte, 4)

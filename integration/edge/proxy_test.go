@@ -17,7 +17,7 @@ import (
 // behind dials with a PROXY header first, as a load balancer does.
 func behind(header string) func(network, addr string) (net.Conn, error) {
 	return func(network, addr string) (net.Conn, error) {
-		c, err := amqp.DefaultDial(harness.Patience)(network, addr)
+		c, err := amqp.DefaultDial(harness.Timeout)(network, addr)
 		if err != nil {
 			return nil, err
 		}
@@ -56,7 +56,7 @@ func TestProxiedAddressIsTheClients(t *testing.T) {
 				return behind(test.header)("tcp", u.Host)
 			}))
 		tok := c.Connect()
-		tok.WaitTimeout(harness.Patience)
+		tok.WaitTimeout(harness.Timeout)
 		if want := test.ok || test.header == ""; (tok.Error() == nil) != want {
 			t.Errorf("MQTT %s: %v", test.name, tok.Error())
 		}

@@ -41,7 +41,7 @@ func amqpClient(addr string, config *tls.Config, i int) (client, error) {
 		if err != nil {
 			return err
 		}
-		ctx, cancel := context.WithTimeout(context.Background(), harness.Patience)
+		ctx, cancel := context.WithTimeout(context.Background(), harness.Timeout)
 		defer cancel()
 		if ok, err := confirm.WaitContext(ctx); !ok || err != nil {
 			return fmt.Errorf("confirmed %v: %w", ok, err)
@@ -66,7 +66,7 @@ func mqttClient(url string, config *tls.Config, i int) (client, error) {
 		default:
 		}
 		tok := c.Publish("crowd", 1, false, "x")
-		if !tok.WaitTimeout(harness.Patience) {
+		if !tok.WaitTimeout(harness.Timeout) {
 			return fmt.Errorf("no PUBACK")
 		}
 		return tok.Error()
@@ -83,7 +83,7 @@ func kafkaClient(addr string, config *tls.Config) (client, error) {
 	}
 	request := []byte{0, 0, 0, 18, 0, 3, 0, 0, 0, 0, 0, 7, 0, 0, 0, 0, 0, 1, 0, 2, 'n', 'o'}
 	use := func() error {
-		if err := c.SetDeadline(time.Now().Add(harness.Patience)); err != nil {
+		if err := c.SetDeadline(time.Now().Add(harness.Timeout)); err != nil {
 			return err
 		}
 		if _, err := c.Write(request); err != nil {
@@ -188,16 +188,16 @@ func TestCertificatesReplacedUnder1000Connections(t *testing.T) {
 	}()
 	a.Server("second")
 	for _, addr := range []string{at.AMQP, at.MQTT, at.Kafka, at.HTTP, at.WSS} {
-		harness.Wait(t, harness.Patience, "the second certificate", func() bool { return shown(addr, a.Trust()) == "second" })
+		harness.Wait(t, harness.Timeout, "the second certificate", func() bool { return shown(addr, a.Trust()) == "second" })
 	}
 	cert, _ := a.Server("third")
 	process, err := os.FindProcess(b.PID())
 	harness.Must(t, err)
 	harness.Must(t, process.Signal(syscall.SIGHUP))
-	harness.Wait(t, harness.Patience, "the third certificate", func() bool { return shown(at.AMQP, a.Trust()) == "third" })
+	harness.Wait(t, harness.Timeout, "the third certificate", func() bool { return shown(at.AMQP, a.Trust()) == "third" })
 
 	harness.Must(t, os.WriteFile(cert, []byte("no certificate"), 0o600))
-	harness.Wait(t, harness.Patience, "a line about the bad certificate", func() bool {
+	harness.Wait(t, harness.Timeout, "a line about the bad certificate", func() bool {
 		return strings.Contains(b.Output(), "ERR the TLS certificate stays as it is")
 	})
 	if name := shown(at.MQTT, a.Trust()); name != "third" {

@@ -28,7 +28,7 @@ func web(t *testing.T, at harness.Secure) *websocket.Conn {
 	c, _, err := dialer.DialContext(t.Context(), "ws://"+at.WS+"/mqtt", nil)
 	harness.Must(t, err)
 	t.Cleanup(func() { _ = c.Close() })
-	harness.Must(t, c.SetReadDeadline(time.Now().Add(harness.Patience)))
+	harness.Must(t, c.SetReadDeadline(time.Now().Add(harness.Timeout)))
 	return c
 }
 

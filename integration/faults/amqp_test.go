@@ -24,10 +24,10 @@ type raw struct {
 
 func (s *stand) rawDial() *raw {
 	s.t.Helper()
-	nc, err := net.DialTimeout("tcp", s.AMQP, harness.Patience)
+	nc, err := net.DialTimeout("tcp", s.AMQP, harness.Timeout)
 	must(s.t, err)
 	s.t.Cleanup(func() { _ = nc.Close() })
-	must(s.t, nc.SetDeadline(time.Now().Add(6*harness.Patience)))
+	must(s.t, nc.SetDeadline(time.Now().Add(6*harness.Timeout)))
 	r := &raw{t: s.t, nc: nc, frames: wire.NewFrameReader(nc, frameMax)}
 	r.bytes([]byte(wire.ProtocolHeader))
 	want[wire.ConnectionStart](r)

@@ -28,10 +28,10 @@ type producer struct {
 
 func (s *stand) producer() *producer {
 	s.t.Helper()
-	nc, err := net.DialTimeout("tcp", s.Kafka, harness.Patience)
+	nc, err := net.DialTimeout("tcp", s.Kafka, harness.Timeout)
 	must(s.t, err)
 	s.t.Cleanup(func() { _ = nc.Close() })
-	must(s.t, nc.SetDeadline(time.Now().Add(6*harness.Patience)))
+	must(s.t, nc.SetDeadline(time.Now().Add(6*harness.Timeout)))
 	return &producer{t: s.t, nc: nc}
 }
 

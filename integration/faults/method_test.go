@@ -180,7 +180,7 @@ func TestRow43Cycles(t *testing.T) {
 	must(t, ch.ExchangeDeclare("own", "direct", true, false, false, false, amqp.Table{"alternate-exchange": "own"}))
 	must(t, ch.QueueBind("q", "k", "that", false, nil))
 	for i, to := range []string{name(0), name(3), "this"} {
-		harness.Confirmed(t, ch, to, "k", amqp.Publishing{Body: fmt.Append(nil, i)})
+		harness.PublishConfirmed(t, ch, to, "k", amqp.Publishing{Body: fmt.Append(nil, i)})
 	}
 	returns := ch.NotifyReturn(make(chan amqp.Return, 2))
 	for _, to := range []string{"this", "own"} { // nowhere to go: returned, and confirmed

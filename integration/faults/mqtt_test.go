@@ -27,10 +27,10 @@ type device struct {
 
 func (s *stand) device(version byte) *device {
 	s.t.Helper()
-	c, err := net.DialTimeout("tcp", s.MQTT, harness.Patience)
+	c, err := net.DialTimeout("tcp", s.MQTT, harness.Timeout)
 	must(s.t, err)
 	s.t.Cleanup(func() { _ = c.Close() })
-	must(s.t, c.SetDeadline(time.Now().Add(6*harness.Patience)))
+	must(s.t, c.SetDeadline(time.Now().Add(6*harness.Timeout)))
 	return &device{t: s.t, c: c, rd: wire.NewReader(c, 32<<20), version: version}
 }
 

@@ -26,7 +26,7 @@ func TestRow28HalfOpen(t *testing.T) {
 	must(t, ch.Confirm(false))
 	harness.Declare(t, ch, "held")
 	for i := range 10 {
-		harness.Confirmed(t, ch, "", "held", amqp.Publishing{Body: []byte(strconv.Itoa(i))})
+		harness.PublishConfirmed(t, ch, "", "held", amqp.Publishing{Body: []byte(strconv.Itoa(i))})
 	}
 	watch := s.connected(wire.ConnectRequest{Version: wire.V5, ClientID: "watch", SessionExpiry: 60})
 	watch.subscribe(wire.Filter{Name: "wills", QoS: 1})
@@ -35,7 +35,7 @@ func TestRow28HalfOpen(t *testing.T) {
 	gone := s.rawOpen(1)
 	gone.send(1, &amqpwire.BasicConsume{Queue: "held"})
 	want[amqpwire.BasicConsumeOk](gone)
-	harness.Wait(t, harness.Patience, "all to be held", func() bool { return s.count("held") == 0 })
+	harness.Wait(t, harness.Timeout, "all to be held", func() bool { return s.count("held") == 0 })
 	req := fresh(wire.V5)
 	req.KeepAlive = 1
 	req.Will = &wire.Will{Topic: "wills", Payload: []byte("gone"), QoS: 1}

@@ -47,10 +47,10 @@ func newStand(t *testing.T, growth int64, args ...string) *stand {
 	harness.Declare(t, ch, kept)
 	must(t, ch.Confirm(false))
 	for i := range keptSize {
-		harness.Confirmed(t, ch, "", kept, amqp.Publishing{DeliveryMode: 2, Body: []byte(strconv.Itoa(i))})
+		harness.PublishConfirmed(t, ch, "", kept, amqp.Publishing{DeliveryMode: 2, Body: []byte(strconv.Itoa(i))})
 	}
 	p := newPair(t, s.Addresses)
-	s.ForgetPeak()
+	s.ResetPeak()
 	before, _, measured := s.Memory()
 	t.Cleanup(func() {
 		_, peak, _ := s.Memory()
@@ -146,7 +146,7 @@ func (p *pair) turn(out *amqp.Channel, queue string, deliveries <-chan amqp.Deli
 	if err != nil {
 		return err
 	}
-	late := time.NewTimer(2 * harness.Patience)
+	late := time.NewTimer(2 * harness.Timeout)
 	defer late.Stop()
 	select {
 	case <-c.Done():

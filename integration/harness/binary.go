@@ -62,9 +62,9 @@ func moduleRoot() (string, error) {
 }
 
 // Command runs a trivium subcommand and returns its combined output and exit code.
-func Command(t testing.TB, patience time.Duration, args ...string) (string, int) {
+func Command(t testing.TB, timeout time.Duration, args ...string) (string, int) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), timeout)
 	defer cancel()
 	var out bytes.Buffer
 	cmd := exec.CommandContext(ctx, Binary(t), args...)
@@ -79,9 +79,9 @@ func Command(t testing.TB, patience time.Duration, args ...string) (string, int)
 
 // ExpectOutput runs a trivium subcommand, checks its exit code and that its output
 // contains every string in want, and returns the output.
-func Says(t testing.TB, code int, args []string, want ...string) string {
+func ExpectOutput(t testing.TB, code int, args []string, want ...string) string {
 	t.Helper()
-	out, got := Command(t, 6*Patience, args...)
+	out, got := Command(t, 6*Timeout, args...)
 	if got != code {
 		t.Fatalf("%v: exit code %d, want %d\n%s", args, got, code, out)
 	}

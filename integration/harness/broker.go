@@ -75,7 +75,7 @@ func (b *Broker) Stop() int {
 // addresses it stores in at. It returns the tests' exit code, or 1 if the broker did not
 // shut down cleanly.
 func Shared(m *testing.M, at *Addresses) int {
-	code, err := besideShared(m, at)
+	code, err := runWithSharedBroker(m, at)
 	if err != nil {
 		fmt.Fprintln(os.Stderr, err)
 		return max(code, 1)
@@ -83,7 +83,7 @@ func Shared(m *testing.M, at *Addresses) int {
 	return code
 }
 
-func besideShared(m *testing.M, at *Addresses) (code int, err error) {
+func runWithSharedBroker(m *testing.M, at *Addresses) (code int, err error) {
 	dir, err := os.MkdirTemp("", "trivium-shared-")
 	if err != nil {
 		return 0, err

@@ -24,7 +24,7 @@ import (
 func (a Addresses) OpenAMQP() (conn *amqp.Connection, ch *amqp.Channel, socket net.Conn, err error) {
 	conn, err = amqp.DialConfig("amqp://guest:guest@"+a.AMQP+"/", amqp.Config{
 		Dial: func(network, addr string) (c net.Conn, err error) {
-			c, err = amqp.DefaultDial(Patience)(network, addr)
+			c, err = amqp.DefaultDial(Timeout)(network, addr)
 			socket = c
 			return c, err
 		},
@@ -59,7 +59,7 @@ func Declare(t testing.TB, ch *amqp.Channel, queue string, keys ...string) {
 }
 
 // PublishConfirmed publishes on a channel in confirm mode and waits for the confirm.
-func Confirmed(t testing.TB, ch *amqp.Channel, exchange, key string, p amqp.Publishing) {
+func PublishConfirmed(t testing.TB, ch *amqp.Channel, exchange, key string, p amqp.Publishing) {
 	t.Helper()
 	c, err := ch.PublishWithDeferredConfirm(exchange, key, false, false, p)
 	Must(t, err)
@@ -73,7 +73,7 @@ func Confirmed(t testing.TB, ch *amqp.Channel, exchange, key string, p amqp.Publ
 func (a Addresses) OpenMQTT(id string, set ...func(*mqtt.ClientOptions)) (c mqtt.Client, socket net.Conn, err error) {
 	o := mqtt.NewClientOptions().AddBroker("tcp://" + a.MQTT).SetClientID(id).SetProtocolVersion(4).SetAutoReconnect(false)
 	o.SetCustomOpenConnectionFn(func(*url.URL, mqtt.ClientOptions) (c net.Conn, err error) {
-		c, err = net.DialTimeout("tcp", a.MQTT, Patience)
+		c, err = net.DialTimeout("tcp", a.MQTT, Timeout)
 		socket = c
 		return c, err
 	})
@@ -97,14 +97,14 @@ func (a Addresses) DialMQTT(t testing.TB, id string, set ...func(*mqtt.ClientOpt
 }
 
 // WaitToken waits for an MQTT operation and fails the test if it fails.
-func Done(t testing.TB, tok mqtt.Token) {
+func WaitToken(t testing.TB, tok mqtt.Token) {
 	t.Helper()
 	Must(t, done(tok))
 }
 
 func done(tok mqtt.Token) error {
-	if !tok.WaitTimeout(Patience) {
-		return fmt.Errorf("no answer within %v", Patience)
+	if !tok.WaitTimeout(Timeout) {
+		return fmt.Errorf("no answer within %v", Timeout)
 	}
 	return tok.Error()
 }
@@ -146,7 +146,7 @@ func Records(ctx context.Context, c *kgo.Client, want int) ([]*kgo.Record, error
 // RetryRefusedDials reports refused connections to kgo as timeouts. Unlike other
 // clients, kgo ends its group session and revokes its partitions if the connection for
 // FindCoordinator is refused.
-func Refused() kgo.Opt {
+func RetryRefusedDials() kgo.Opt {
 	return kgo.Dialer(func(ctx context.Context, network, addr string) (net.Conn, error) {
 		c, err := new(net.Dialer).DialContext(ctx, network, addr)
 		if errors.Is(err, syscall.ECONNREFUSED) {

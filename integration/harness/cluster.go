@@ -24,13 +24,13 @@ const (
 
 // ClusterConfig configures StartCluster.
 type ClusterConfig struct {
-	Nodes   int
-	Network bool     // each node in a namespace of its own, so that links can be cut; needs root
-	Faults  bool     // run FaultyBinary
-	Lose    bool     // with Faults, a kill discards unsynced writes
-	Guest   bool     // guest is the administrator, not ClusterUser; not with Network
-	Args    []string // extra arguments for every node
-	Binary  string   // initial binary; empty selects the default
+	Nodes        int
+	Network      bool     // each node in a namespace of its own, so that links can be cut; needs root
+	Faults       bool     // run FaultyBinary
+	LoseUnsynced bool     // with Faults, a kill discards unsynced writes
+	Guest        bool     // guest is the administrator, not ClusterUser; not with Network
+	Args         []string // extra arguments for every node
+	Binary       string   // initial binary; empty selects the default
 }
 
 // Cluster is a cluster with one process per node.
@@ -48,13 +48,13 @@ type Cluster struct {
 // Node is one process of a cluster, running, paused, killed or stopped.
 type Node struct {
 	Addresses
-	ID      int
-	Peers   string // cluster listener, host:port
-	Dir     string // data directory
-	Removed bool   // permanently removed from the cluster
-	Founder bool   // omit --join from the next Run on
-	Binary  string // binary for the next Run
-	Logs    string // log file, appended to across restarts
+	ID        int
+	Peers     string // cluster listener, host:port
+	Dir       string // data directory
+	Removed   bool   // permanently removed from the cluster
+	Bootstrap bool   // omit --join from the next Run on
+	Binary    string // binary for the next Run
+	Logs      string // log file, appended to across restarts
 
 	cluster *Cluster
 	began   atomic.Bool // started at least once
@@ -106,10 +106,10 @@ func (c *Cluster) Add() *Node {
 
 // Duplicate returns an unstarted node with n's ID but its own addresses and data
 // directory. It is not added to c.Nodes.
-func (c *Cluster) Twin(n *Node) *Node {
+func (c *Cluster) Duplicate(n *Node) *Node {
 	c.t.Helper()
 	twin := &Node{ID: n.ID, Dir: c.t.TempDir(), Binary: n.Binary, Logs: filepath.Join(c.logs(), fmt.Sprintf("twin-%d.log", n.ID)), cluster: c}
-	Must(c.t, twin.place())
+	Must(c.t, twin.assignAddresses())
 	c.t.Cleanup(twin.Kill)
 	return twin
 }
@@ -117,7 +117,7 @@ func (c *Cluster) Twin(n *Node) *Node {
 func (c *Cluster) add() *Node {
 	n := &Node{ID: len(c.Nodes) + 1, Dir: c.t.TempDir(), Binary: c.binary, cluster: c}
 	n.Logs = filepath.Join(c.logs(), fmt.Sprintf("node-%d.log", n.ID))
-	Must(c.t, n.place())
+	Must(c.t, n.assignAddresses())
 	c.Nodes = append(c.Nodes, n)
 	return n
 }
@@ -134,7 +134,7 @@ func (c *Cluster) logs() string {
 }
 
 // assignAddresses chooses the node's listener addresses.
-func (n *Node) place() error {
+func (n *Node) assignAddresses() error {
 	if net := n.cluster.Net; net != nil {
 		host := net.Host(n.ID) + ":"
 		n.Addresses = Addresses{AMQP: host + "5672", MQTT: host + "1883", Kafka: host + "9092", HTTP: host + "15672"}
@@ -171,7 +171,7 @@ func (n *Node) Run() error {
 	if n.cluster.config.Faults {
 		n.env = append(n.env, FaultsVariable+"="+n.faults())
 	}
-	if n.cluster.config.Lose {
+	if n.cluster.config.LoseUnsynced {
 		n.env = append(n.env, LoseVariable+"=1")
 	}
 	log, err := os.OpenFile(n.Logs, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o644)
@@ -211,7 +211,7 @@ func (n *Node) peerArguments() (argv []string) {
 			seeds = append(seeds, other.Peers)
 		}
 	}
-	if len(seeds) > 0 && !n.Founder {
+	if len(seeds) > 0 && !n.Bootstrap {
 		argv = append(argv, "--join", strings.Join(seeds, ","))
 	}
 	return argv

@@ -104,16 +104,16 @@ func steppedTime(dir string) (overlay string, err error) {
 func (n *Node) faults() string { return filepath.Join(n.cluster.sockets, fmt.Sprintf("%d.sock", n.ID)) }
 
 // InjectFault adds a file system fault.
-func (n *Node) Break(r Rule) error { return n.order(r) }
+func (n *Node) InjectFault(r Rule) error { return n.sendFaultCommand(r) }
 
 // FillDisk makes the node's volume report no free space and fail allocations with
 // ENOSPC.
-func (n *Node) Fill() error {
-	if err := n.order(map[string]any{"full": true}); err != nil {
+func (n *Node) FillDisk() error {
+	if err := n.sendFaultCommand(map[string]any{"full": true}); err != nil {
 		return err
 	}
 	for _, op := range []string{"create", "preallocate"} {
-		if err := n.Break(Rule{Op: op, Error: "ENOSPC"}); err != nil {
+		if err := n.InjectFault(Rule{Op: op, Error: "ENOSPC"}); err != nil {
 			return err
 		}
 	}
@@ -121,20 +121,20 @@ func (n *Node) Fill() error {
 }
 
 // ClearFaults removes all file system faults.
-func (n *Node) Mend() error { return n.order(map[string]any{"clear": true}) }
+func (n *Node) ClearFaults() error { return n.sendFaultCommand(map[string]any{"clear": true}) }
 
 // StepClock sets the offset of the node's wall clock, which may be negative.
-func (n *Node) Step(ahead time.Duration) error {
-	return n.order(map[string]any{"clock": true, "step": ahead})
+func (n *Node) StepClock(ahead time.Duration) error {
+	return n.sendFaultCommand(map[string]any{"clock": true, "step": ahead})
 }
 
-func (n *Node) order(o any) error {
-	c, err := net.DialTimeout("unix", n.faults(), Patience)
+func (n *Node) sendFaultCommand(o any) error {
+	c, err := net.DialTimeout("unix", n.faults(), Timeout)
 	if err != nil {
 		return fmt.Errorf("connect to fault injection socket of node %d: %w", n.ID, err)
 	}
 	defer c.Close()
-	if err := c.SetDeadline(time.Now().Add(Patience)); err != nil {
+	if err := c.SetDeadline(time.Now().Add(Timeout)); err != nil {
 		return err
 	}
 	if err := json.NewEncoder(c).Encode(o); err != nil {

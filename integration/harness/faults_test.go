@@ -15,13 +15,13 @@ func TestFaultyBinary(t *testing.T) {
 	if os.Getenv("TRIVIUM_NEMESES") == "" {
 		t.Skip("make test-cluster runs this: it builds another binary")
 	}
-	c := StartCluster(t, ClusterConfig{Nodes: 1, Faults: true, Lose: true})
+	c := StartCluster(t, ClusterConfig{Nodes: 1, Faults: true, LoseUnsynced: true})
 	n := c.Nodes[0]
 	ch := openOperator(t, n)
 	Declare(t, ch, "q")
-	Confirmed(t, ch, "", "q", amqp.Publishing{Body: []byte("kept")})
-	Must(t, n.Step(time.Hour))
-	Must(t, n.Step(0))
+	PublishConfirmed(t, ch, "", "q", amqp.Publishing{Body: []byte("kept")})
+	Must(t, n.StepClock(time.Hour))
+	Must(t, n.StepClock(0))
 	n.Kill()
 	Must(t, n.Run())
 	ch = openOperator(t, n)
@@ -29,8 +29,8 @@ func TestFaultyBinary(t *testing.T) {
 	if err != nil || !ok || string(d.Body) != "kept" {
 		t.Fatalf("basic.get after kill = %q, %v, %v; want the confirmed message", d.Body, ok, err)
 	}
-	Must(t, n.Break(Rule{Op: "sync", Name: "*.wal", Error: "EIO"}))
-	ctx, cancel := context.WithTimeout(t.Context(), Patience)
+	Must(t, n.InjectFault(Rule{Op: "sync", Name: "*.wal", Error: "EIO"}))
+	ctx, cancel := context.WithTimeout(t.Context(), Timeout)
 	defer cancel()
 	if sent, err := ch.PublishWithDeferredConfirmWithContext(ctx, "", "q", false, false, amqp.Publishing{Body: []byte("lost")}); err == nil && sent.Wait() {
 		t.Error("publish was confirmed although fsync fails")

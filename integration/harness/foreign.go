@@ -45,7 +45,7 @@ func Client(t testing.TB, timeout time.Duration, argv ...string) string {
 // NeedProgram fails or skips unless the programs are installed.
 func NeedProgram(t testing.TB, programs ...string) {
 	t.Helper()
-	skipForeignIfShort(t)
+	skipExternalIfShort(t)
 	for _, p := range programs {
 		if _, err := exec.LookPath(p); err != nil {
 			Missing(t, p)
@@ -65,14 +65,14 @@ func NeedNode(t testing.TB, pkg string) {
 // NeedPython fails or skips unless the Debian Python module is installed.
 func NeedPython(t testing.TB, module string) {
 	t.Helper()
-	skipForeignIfShort(t)
+	skipExternalIfShort(t)
 	if err := exec.Command(Python, "-c", "import "+module).Run(); err != nil {
 		Missing(t, "python3 "+module)
 	}
 }
 
 // skipExternalIfShort keeps `make test` independent of installed programs.
-func skipForeignIfShort(t testing.TB) {
+func skipExternalIfShort(t testing.TB) {
 	t.Helper()
 	if testing.Short() {
 		t.Skip("needs a Python, Node.js or C program; make test-full runs it")

@@ -13,7 +13,7 @@ import (
 
 // Timeout bounds the wait for an expected event. It is long to tolerate busy machines;
 // passing tests do not reach it.
-const Patience = 20 * time.Second
+const Timeout = 20 * time.Second
 
 // Must fails the test on an error.
 func Must(t testing.TB, err error) {
@@ -27,7 +27,7 @@ func Must(t testing.TB, err error) {
 // closed or Timeout expires.
 func Receive[T any](t testing.TB, from <-chan T) T {
 	t.Helper()
-	timer := time.NewTimer(Patience)
+	timer := time.NewTimer(Timeout)
 	defer timer.Stop()
 	select {
 	case v, ok := <-from:

@@ -29,7 +29,7 @@ func InProcess(t testing.TB, limits mqtt.Limits) Addresses {
 	server, served := mqtt.NewServer(mqtt.Config{Edge: edge.Of(b), Logger: log, Limits: limits}), make(chan error, 1)
 	go func() { served <- server.Serve(l) }()
 	t.Cleanup(func() {
-		ctx, cancel := context.WithTimeout(context.Background(), Patience)
+		ctx, cancel := context.WithTimeout(context.Background(), Timeout)
 		defer cancel()
 		if err := errors.Join(server.Shutdown(ctx), <-served, b.Close(ctx)); err != nil {
 			t.Errorf("shut down node: %v", err)

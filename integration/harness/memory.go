@@ -28,6 +28,6 @@ func (b *Broker) Memory() (now, peak int64, ok bool) {
 }
 
 // ResetPeak resets the peak resident memory to the current value.
-func (b *Broker) ForgetPeak() {
+func (b *Broker) ResetPeak() {
 	_ = os.WriteFile(fmt.Sprintf("/proc/%d/clear_refs", b.PID()), []byte("5"), 0) // on failure the peak since Run remains
 }

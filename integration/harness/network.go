@@ -30,9 +30,9 @@ type Network struct {
 
 // port is one host's end of the switch.
 type port struct {
-	space string // name of the namespace; "" is the test's own
-	dev   device
-	late  []chan packet // delayed packets by their sender
+	namespace string // name of the namespace; "" is the test's own
+	dev       device
+	late      []chan packet // delayed packets by their sender
 }
 
 // device is a TUN device: a read returns one IP packet, and a write takes one.

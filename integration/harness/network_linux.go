@@ -23,7 +23,7 @@ func NewNetwork(t testing.TB, nodes int) *Network {
 	if err := mayMakeNetworks(); err != nil {
 		t.Skipf("SKIPPED: network namespaces are not possible here: %v (root, iproute2 and /dev/net/tun are needed)", err)
 	}
-	dropStaleSpaces()
+	deleteStaleNamespaces()
 	number := int(networks.Add(1))
 	name := fmt.Sprintf("tv%dn%d", os.Getpid(), number)
 	n := &Network{
@@ -38,8 +38,8 @@ func NewNetwork(t testing.TB, nodes int) *Network {
 			if p.dev != nil {
 				_ = p.dev.Close()
 			}
-			if p.space != "" {
-				_ = exec.Command("ip", "netns", "del", p.space).Run() // the next run tries again
+			if p.namespace != "" {
+				_ = exec.Command("ip", "netns", "del", p.namespace).Run() // the next run tries again
 			}
 		}
 		pumps.Wait()
@@ -50,7 +50,7 @@ func NewNetwork(t testing.TB, nodes int) *Network {
 		for range nodes + 1 {
 			p.late = append(p.late, make(chan packet, maxHeld))
 		}
-		Must(t, n.plug(p, host, name))
+		Must(t, n.attachHost(p, host, name))
 	}
 	for host := range n.ports {
 		pumps.Go(func() { n.pump(host) })
@@ -63,14 +63,14 @@ func NewNetwork(t testing.TB, nodes int) *Network {
 
 // Command wraps argv so that it runs in the host's namespace.
 func (n *Network) Command(host int, argv ...string) []string {
-	if n.ports[host].space == "" {
+	if n.ports[host].namespace == "" {
 		return argv
 	}
-	return append([]string{"ip", "netns", "exec", n.ports[host].space}, argv...)
+	return append([]string{"ip", "netns", "exec", n.ports[host].namespace}, argv...)
 }
 
 // attachHost creates a host's TUN device and, except for host 0, its namespace.
-func (n *Network) plug(p *port, host int, name string) error {
+func (n *Network) attachHost(p *port, host int, name string) error {
 	dev := name + "h" + strconv.Itoa(host)
 	f, err := openTUN(dev)
 	if err != nil {
@@ -83,7 +83,7 @@ func (n *Network) plug(p *port, host int, name string) error {
 	if err := run("ip netns add " + dev); err != nil {
 		return err
 	}
-	p.space = dev
+	p.namespace = dev
 	inside := "ip -n " + dev + " "
 	return run(
 		"ip link set dev "+dev+" netns "+dev,
@@ -134,17 +134,17 @@ func mayMakeNetworks() error {
 		return err
 	}
 	_ = f.Close()
-	space := fmt.Sprintf("tv%dn0h0", os.Getpid())
-	if err := run("ip netns add " + space); err != nil {
+	namespace := fmt.Sprintf("tv%dn0h0", os.Getpid())
+	if err := run("ip netns add " + namespace); err != nil {
 		return err
 	}
-	return run("ip netns del " + space)
+	return run("ip netns del " + namespace)
 }
 
 var spaceName = regexp.MustCompile(`(?m)^tv(\d+)n\d+h\d+`)
 
 // deleteStaleNamespaces deletes namespaces left by killed test processes.
-func dropStaleSpaces() {
+func deleteStaleNamespaces() {
 	out, err := exec.Command("ip", "netns", "list").Output()
 	if err != nil {
 		return

@@ -33,25 +33,25 @@ func TestNetwork(t *testing.T) {
 		})
 	}
 	var c net.Conn
-	Wait(t, Patience, "the node accepts", func() (ok bool) {
+	Wait(t, Timeout, "the node accepts", func() (ok bool) {
 		var err error
 		c, err = net.DialTimeout("tcp", n.Host(1)+":7", time.Second)
 		return err == nil
 	})
 	defer c.Close()
 	rd := bufio.NewReader(c)
-	ask := func(patience time.Duration) error {
-		Must(t, c.SetDeadline(time.Now().Add(patience)))
+	ask := func(timeout time.Duration) error {
+		Must(t, c.SetDeadline(time.Now().Add(timeout)))
 		if _, err := fmt.Fprintln(c, "hello"); err != nil {
 			return err
 		}
 		_, err := rd.ReadString('\n')
 		return err
 	}
-	Must(t, ask(Patience))
+	Must(t, ask(Timeout))
 	n.Set(1, 0, Link{Delay: 100 * time.Millisecond})
 	begin := time.Now()
-	Must(t, ask(Patience))
+	Must(t, ask(Timeout))
 	if took := time.Since(begin); took < 100*time.Millisecond || took > time.Second {
 		t.Errorf("round trip over a delayed link took %v, want 100ms to 1s", took)
 	}
@@ -63,7 +63,7 @@ func TestNetwork(t *testing.T) {
 		t.Error("no packet was lost")
 	}
 	n.Heal()
-	Must(t, ask(Patience)) // TCP retransmits the previous response
+	Must(t, ask(Timeout)) // TCP retransmits the previous response
 }
 
 func echo(at string) {

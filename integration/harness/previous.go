@@ -49,8 +49,8 @@ func Previous(t testing.TB) (binary, commit string) {
 // unpack extracts the tar output of archive into dir.
 func unpack(archive *exec.Cmd, dir string) error {
 	tar := exec.Command("tar", "-x", "-C", dir)
-	var said strings.Builder
-	archive.Stderr, tar.Stderr = &said, &said
+	var stderr strings.Builder
+	archive.Stderr, tar.Stderr = &stderr, &stderr
 	pipe, err := archive.StdoutPipe()
 	if err != nil {
 		return err
@@ -61,7 +61,7 @@ func unpack(archive *exec.Cmd, dir string) error {
 	}
 	err = tar.Run()
 	if err := errors.Join(err, archive.Wait()); err != nil {
-		return fmt.Errorf("%w: %s", err, said.String())
+		return fmt.Errorf("%w: %s", err, stderr.String())
 	}
 	return nil
 }

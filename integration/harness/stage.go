@@ -20,8 +20,8 @@ type Server interface {
 
 // FailoverNode is an in-process node that simulates failover by stopping and starting
 // the broker behind a running front-end.
-type Stage struct {
-	Door *edge.Edge
+type FailoverNode struct {
+	Gateway *edge.Edge
 
 	t    testing.TB
 	node *broker.Supervisor
@@ -30,48 +30,48 @@ type Stage struct {
 
 // NewFailoverNode starts a leader with the front-end that open returns, and returns its
 // listener address. The node stops during cleanup.
-func NewStage(t testing.TB, open func(*edge.Edge) Server) (s *Stage, addr string) {
+func NewFailoverNode(t testing.TB, open func(*edge.Edge) Server) (s *FailoverNode, addr string) {
 	t.Helper()
 	n, err := broker.NewSupervisor(context.Background(), broker.Config{DataDir: t.TempDir(), Logger: zerolog.Nop()})
 	Must(t, err)
-	s = &Stage{Door: edge.New(edge.Config{Counters: n.Counters, Logger: zerolog.Nop()}), t: t, node: n}
-	server := open(s.Door)
+	s = &FailoverNode{Gateway: edge.New(edge.Config{Counters: n.Counters, Logger: zerolog.Nop()}), t: t, node: n}
+	server := open(s.Gateway)
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	Must(t, err)
 	served := make(chan error, 1)
 	go func() { served <- server.Serve(l) }()
 	t.Cleanup(func() {
-		ctx, cancel := context.WithTimeout(context.Background(), Patience)
+		ctx, cancel := context.WithTimeout(context.Background(), Timeout)
 		defer cancel()
-		s.Door.Shut(errors.New("shutdown"))
+		s.Gateway.Shut(errors.New("shutdown"))
 		Must(t, server.Shutdown(ctx))
 		Must(t, <-served)
-		s.Rest()
-		s.Door.Close()
+		s.StepDown()
+		s.Gateway.Close()
 		Must(t, n.Close())
 	})
-	s.Serve()
+	s.Lead()
 	return s, l.Addr().String()
 }
 
 // Lead starts a new broker, as if the node had won an election.
-func (s *Stage) Serve() {
+func (s *FailoverNode) Lead() {
 	s.t.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), Patience)
+	ctx, cancel := context.WithTimeout(context.Background(), Timeout)
 	defer cancel()
 	b, err := s.node.Serve(ctx)
 	Must(s.t, err)
 	s.now = b
-	s.Door.Set(edge.Local(b))
+	s.Gateway.Set(edge.Local(b))
 }
 
 // StepDown closes the current broker, if any, leaving no leader.
-func (s *Stage) Rest() {
+func (s *FailoverNode) StepDown() {
 	s.t.Helper()
 	if s.now == nil {
 		return
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), Patience)
+	ctx, cancel := context.WithTimeout(context.Background(), Timeout)
 	defer cancel()
 	Must(s.t, s.now.Close(ctx))
 	s.now = nil

@@ -54,7 +54,7 @@ const (
 var statusClient = &http.Client{Timeout: 10 * time.Second}
 
 // request calls the node's HTTP API and decodes the response into out, which may be nil.
-func (n *Node) ask(method, path string, body []byte, out any) error {
+func (n *Node) request(method, path string, body []byte, out any) error {
 	req, err := http.NewRequest(method, "http://"+n.HTTP+path, bytes.NewReader(body))
 	if err != nil {
 		return err
@@ -79,37 +79,37 @@ func (n *Node) ask(method, path string, body []byte, out any) error {
 }
 
 // Get decodes the JSON response of an HTTP API path into out.
-func (n *Node) Get(path string, out any) error { return n.ask(http.MethodGet, path, nil, out) }
+func (n *Node) Get(path string, out any) error { return n.request(http.MethodGet, path, nil, out) }
 
 // Status returns the node's view of the cluster.
 func (n *Node) Status() (s Status, err error) {
-	err = n.ask(http.MethodGet, "/api/cluster", nil, &s)
+	err = n.request(http.MethodGet, "/api/cluster", nil, &s)
 	return s, err
 }
 
 // Drain asks the node to transfer its leadership to another node.
 func (n *Node) Drain() error {
-	return n.ask(http.MethodPut, "/api/cluster/nodes/"+strconv.Itoa(n.ID)+"/drain", nil, nil)
+	return n.request(http.MethodPut, "/api/cluster/nodes/"+strconv.Itoa(n.ID)+"/drain", nil, nil)
 }
 
 // Undrain reverses Drain.
 func (n *Node) Undrain() error {
-	return n.ask(http.MethodDelete, "/api/cluster/nodes/"+strconv.Itoa(n.ID)+"/drain", nil, nil)
+	return n.request(http.MethodDelete, "/api/cluster/nodes/"+strconv.Itoa(n.ID)+"/drain", nil, nil)
 }
 
 // Lead transfers leadership to the node.
 func (n *Node) Lead() error {
-	return n.ask(http.MethodPut, "/api/cluster/groups/1/leader", fmt.Appendf(nil, `{"node": "%d"}`, n.ID), nil)
+	return n.request(http.MethodPut, "/api/cluster/groups/1/leader", fmt.Appendf(nil, `{"node": "%d"}`, n.ID), nil)
 }
 
 // RemoveNode asks n to remove another node from the cluster.
-func (n *Node) Forget(gone *Node) error {
-	return n.ask(http.MethodDelete, "/api/cluster/nodes/"+strconv.Itoa(gone.ID), nil, nil)
+func (n *Node) RemoveNode(gone *Node) error {
+	return n.request(http.MethodDelete, "/api/cluster/nodes/"+strconv.Itoa(gone.ID), nil, nil)
 }
 
 // eventually retries until try succeeds. On timeout it returns the last error.
-func eventually(patience time.Duration, try func() error) error {
-	deadline := time.Now().Add(patience)
+func eventually(timeout time.Duration, try func() error) error {
+	deadline := time.Now().Add(timeout)
 	tick := time.NewTicker(50 * time.Millisecond)
 	defer tick.Stop()
 	for {
@@ -118,18 +118,18 @@ func eventually(patience time.Duration, try func() error) error {
 			return nil
 		}
 		if time.Now().After(deadline) {
-			return fmt.Errorf("after %v: %w", patience, err)
+			return fmt.Errorf("after %v: %w", timeout, err)
 		}
 		<-tick.C
 	}
 }
 
 // Leader waits until all reachable nodes agree on the leader.
-func (c *Cluster) Leader(patience time.Duration) (leader *Node, err error) {
+func (c *Cluster) Leader(timeout time.Duration) (leader *Node, err error) {
 	if c.config.Nodes == 1 {
 		return c.Nodes[0], nil
 	}
-	err = eventually(patience, func() error {
+	err = eventually(timeout, func() error {
 		leader = nil
 		for _, n := range c.Nodes {
 			s, err := n.Status()
@@ -154,8 +154,8 @@ func (c *Cluster) Leader(patience time.Duration) (leader *Node, err error) {
 }
 
 // NextLeader waits for a leader other than last.
-func (c *Cluster) NextLeader(last *Node, patience time.Duration) (leader *Node, err error) {
-	err = eventually(patience, func() error {
+func (c *Cluster) NextLeader(last *Node, timeout time.Duration) (leader *Node, err error) {
+	err = eventually(timeout, func() error {
 		if leader, err = c.Leader(0); err == nil && leader == last {
 			err = fmt.Errorf("node %d is still the leader", last.ID)
 		}
@@ -166,11 +166,11 @@ func (c *Cluster) NextLeader(last *Node, patience time.Duration) (leader *Node, 
 
 // WaitHealthy waits until there is a leader and every member reports all members as
 // reachable, fully replicated voters.
-func (c *Cluster) Whole(patience time.Duration) error {
+func (c *Cluster) WaitHealthy(timeout time.Duration) error {
 	if c.config.Nodes == 1 {
 		return nil // a single node is healthy once it is ready
 	}
-	return eventually(patience, func() error {
+	return eventually(timeout, func() error {
 		for _, n := range c.Nodes {
 			if n.Removed {
 				continue
@@ -179,7 +179,7 @@ func (c *Cluster) Whole(patience time.Duration) error {
 			if err != nil {
 				return err
 			}
-			if err := c.wholeBy(s); err != nil {
+			if err := c.checkHealthy(s); err != nil {
 				return fmt.Errorf("status from node %d: %w", n.ID, err)
 			}
 		}
@@ -188,7 +188,7 @@ func (c *Cluster) Whole(patience time.Duration) error {
 	})
 }
 
-func (c *Cluster) wholeBy(s Status) error {
+func (c *Cluster) checkHealthy(s Status) error {
 	var bad []string
 	want := 0
 	for _, n := range c.Nodes {
@@ -222,11 +222,11 @@ func (s Checksum) same(other Checksum) bool {
 
 // SameChecksums waits until all nodes report the same catalog and partition checksums.
 // Clients must not publish or declare meanwhile.
-func (c *Cluster) SameChecksums(patience time.Duration) error {
+func (c *Cluster) SameChecksums(timeout time.Duration) error {
 	if c.config.Nodes == 1 {
 		return nil
 	}
-	return eventually(patience, func() error {
+	return eventually(timeout, func() error {
 		var first []Checksum
 		for _, n := range c.Nodes {
 			if n.Removed {
@@ -235,7 +235,7 @@ func (c *Cluster) SameChecksums(patience time.Duration) error {
 			var sums struct {
 				Checksums []Checksum `json:"checksums"`
 			}
-			if err := n.ask(http.MethodGet, "/api/cluster/checksums", nil, &sums); err != nil {
+			if err := n.request(http.MethodGet, "/api/cluster/checksums", nil, &sums); err != nil {
 				return err
 			}
 			if first == nil {

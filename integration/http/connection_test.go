@@ -72,7 +72,7 @@ func TestConnections(t *testing.T) {
 	if reason == nil || reason.Code != amqp.ConnectionForced || !strings.Contains(reason.Reason, "maintenance at noon") {
 		t.Errorf("the client was told %v", reason)
 	}
-	harness.Wait(t, harness.Patience, "the connection is gone", func() bool {
+	harness.Wait(t, harness.Timeout, "the connection is gone", func() bool {
 		status, _ := g.ask(t, "GET", at, "")
 		return status == 404
 	})

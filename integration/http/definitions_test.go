@@ -26,7 +26,7 @@ func TestImportFromThePeer(t *testing.T) {
 	ch, err := conn.Channel()
 	harness.Must(t, err)
 	harness.Must(t, ch.Publish("orders", "order.new", false, false, amqp.Publishing{Body: []byte("routed")}))
-	harness.Wait(t, harness.Patience, "the binding routes", func() bool {
+	harness.Wait(t, harness.Timeout, "the binding routes", func() bool {
 		d, ok, err := ch.Get("incoming", true)
 		return err == nil && ok && string(d.Body) == "routed"
 	})

@@ -28,7 +28,7 @@ func TestPublishWaitsForClients(t *testing.T) {
 	served := make(chan error, 1)
 	go func() { served <- server.Serve(l) }()
 	t.Cleanup(func() {
-		ctx, cancel := context.WithTimeout(context.Background(), harness.Patience)
+		ctx, cancel := context.WithTimeout(context.Background(), harness.Timeout)
 		defer cancel()
 		harness.Must(t, server.Shutdown(ctx))
 		harness.Must(t, <-served)

@@ -19,7 +19,7 @@ func fill(t testing.TB, ch *amqp.Channel, queue string, n int, args amqp.Table) 
 	_, err := ch.QueueDeclare(queue, true, false, false, false, args)
 	harness.Must(t, err)
 	for i := range n {
-		harness.Confirmed(t, ch, "", queue, amqp.Publishing{Body: []byte(fmt.Sprint(i))})
+		harness.PublishConfirmed(t, ch, "", queue, amqp.Publishing{Body: []byte(fmt.Sprint(i))})
 	}
 }
 
@@ -46,7 +46,7 @@ func TestPolicies(t *testing.T) {
 	fill(t, ch, "orders.q", 10, amqp.Table{"x-queue-type": "quorum"})
 	becomes := func(queue string, n int) {
 		t.Helper()
-		harness.Wait(t, harness.Patience, fmt.Sprintf("%s has %d messages", queue, n), func() bool { return depth(t, ch, queue) == n })
+		harness.Wait(t, harness.Timeout, fmt.Sprintf("%s has %d messages", queue, n), func() bool { return depth(t, ch, queue) == n })
 	}
 	if status, _ := g.ask(t, "PUT", "/api/policies/%2F/trim",
 		`{"pattern":"^orders","apply-to":"queues","priority":"1","definition":{"max-length":4,"dead-letter-exchange":"","dead-letter-routing-key":"dead","ha-mode":"all"}}`); status != 201 {
@@ -74,7 +74,7 @@ func TestPolicies(t *testing.T) {
 	b.Kill()
 	b.Run()
 	ch = open()
-	harness.Confirmed(t, ch, "", "orders", amqp.Publishing{Body: []byte("after the kill")})
+	harness.PublishConfirmed(t, ch, "", "orders", amqp.Publishing{Body: []byte("after the kill")})
 	becomes("orders", 2)
 	dead, err := ch.Consume("dead", "", true, false, false, false, nil)
 	harness.Must(t, err)
@@ -179,7 +179,7 @@ func TestAlternateExchangeByPolicy(t *testing.T) {
 	harness.Must(t, ch.QueueBind(q, "", rest, false, nil))
 	path := "/api/policies/%2F/" + url.PathEscape(x)
 	g.must(t, "PUT", path, fmt.Sprintf(`{"pattern":"^%s$","apply-to":"exchanges","definition":{"alternate-exchange":%q}}`, x, rest))
-	harness.Confirmed(t, ch, x, "nobody's", amqp.Publishing{Body: []byte("kept")})
+	harness.PublishConfirmed(t, ch, x, "nobody's", amqp.Publishing{Body: []byte("kept")})
 	if n := depth(t, ch, q); n != 1 {
 		t.Errorf("%d messages", n)
 	}
@@ -187,7 +187,7 @@ func TestAlternateExchangeByPolicy(t *testing.T) {
 		t.Errorf("%v", info)
 	}
 	g.must(t, "DELETE", path, "")
-	harness.Confirmed(t, ch, x, "nobody's", amqp.Publishing{Body: []byte("lost")})
+	harness.PublishConfirmed(t, ch, x, "nobody's", amqp.Publishing{Body: []byte("lost")})
 	if n := depth(t, ch, q); n != 1 {
 		t.Errorf("%d messages after the end of the policy", n)
 	}

@@ -21,7 +21,7 @@ func TestQueuesAreTopics(t *testing.T) {
 	_, err := ch.QueueDeclare("mine", false, false, true, false, nil)
 	must(t, err)
 	must(t, ch.Confirm(false))
-	harness.Confirmed(t, ch, "", "plant/1", amqp091.Publishing{Body: []byte("over AMQP")})
+	harness.PublishConfirmed(t, ch, "", "plant/1", amqp091.Publishing{Body: []byte("over AMQP")})
 	adm := admin(t, shared)
 	topics, err := adm.ListTopics(ctx)
 	if err != nil || !topics.Has("plant_x2F1") || topics.Has("mine") {
@@ -53,7 +53,7 @@ func TestSubscriptionOutlivesTopic(t *testing.T) {
 	ctx := limited(t)
 	session := func(o *mqtt.ClientOptions) { o.SetCleanSession(false) }
 	sub := shared.DialMQTT(t, "outlives", session)
-	harness.Done(t, sub.Subscribe("outlived", 1, nil))
+	harness.WaitToken(t, sub.Subscribe("outlived", 1, nil))
 	sub.Disconnect(100)
 	adm := admin(t, shared)
 	_, err := adm.CreateTopic(ctx, 3, 1, nil, "outlived")
@@ -68,5 +68,5 @@ func TestSubscriptionOutlivesTopic(t *testing.T) {
 	if text := harness.Receive(t, got); text != "next" {
 		t.Errorf("got %q", text)
 	}
-	harness.Done(t, sub.Unsubscribe("outlived"))
+	harness.WaitToken(t, sub.Unsubscribe("outlived"))
 }

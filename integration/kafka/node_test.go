@@ -14,7 +14,7 @@ import (
 )
 
 // patience is for tests that wait for rebalances and foreign clients.
-const patience = 3 * harness.Patience
+const patience = 3 * harness.Timeout
 
 // shared is the node that most tests use together, with names of their own.
 var shared harness.Addresses

@@ -100,7 +100,7 @@ func newLasting(t *testing.T, b *harness.Broker, topic string) *lasting {
 	}
 	m.cl = b.DialKafka(t, kgo.ConsumerGroup("franz-go"), kgo.ConsumeTopics(topic), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()),
 		kgo.HeartbeatInterval(300*time.Millisecond), kgo.SessionTimeout(45*time.Second), kgo.AutoCommitInterval(200*time.Millisecond),
-		kgo.OnPartitionsLost(gone), kgo.OnPartitionsRevoked(gone), harness.Refused())
+		kgo.OnPartitionsLost(gone), kgo.OnPartitionsRevoked(gone), harness.RetryRefusedDials())
 	return m
 }
 

@@ -19,7 +19,7 @@ func identifiedMQTT(t *testing.T, addr, topic string, qos byte, ids ...string) {
 	t.Helper()
 	conn, err := net.Dial("tcp", addr)
 	harness.Must(t, err)
-	ctx, cancel := context.WithTimeout(t.Context(), harness.Patience)
+	ctx, cancel := context.WithTimeout(t.Context(), harness.Timeout)
 	defer cancel()
 	c := paho.NewClient(paho.ClientConfig{Conn: conn})
 	_, err = c.Connect(ctx, &paho.Connect{ClientID: harness.Name("writer"), CleanStart: true, KeepAlive: 60})
@@ -47,12 +47,12 @@ func TestDeduplicationAcrossProtocols(t *testing.T) {
 		harness.Must(t, ch.Confirm(false))
 		harness.Declare(t, ch, "work")
 		for _, id := range []any{int32(42), "42", int64(42), "a"} {
-			harness.Confirmed(t, ch, "", "work", amqp.Publishing{Body: []byte("amqp"), Headers: amqp.Table{dedupID: id}})
+			harness.PublishConfirmed(t, ch, "", "work", amqp.Publishing{Body: []byte("amqp"), Headers: amqp.Table{dedupID: id}})
 		}
 		for qos := byte(1); qos <= 2; qos++ {
 			identifiedMQTT(t, b.MQTT, "work", qos, "42", "m", "m", "a")
 		}
-		harness.Confirmed(t, ch, "", "work", amqp.Publishing{Body: []byte("amqp"), Headers: amqp.Table{dedupID: "m"}})
+		harness.PublishConfirmed(t, ch, "", "work", amqp.Publishing{Body: []byte("amqp"), Headers: amqp.Table{dedupID: "m"}})
 		if n := ready(t, ch, "work"); n != 3 {
 			t.Fatalf("%d messages, want 3", n)
 		}
@@ -75,9 +75,9 @@ func TestDeduplicationAcrossProtocols(t *testing.T) {
 			t.Errorf("%q with headers %v, want %+v", d.Body, d.Headers, want)
 		}
 	}
-	harness.Confirmed(t, ch, "", "work", amqp.Publishing{Body: []byte("amqp"), Headers: amqp.Table{dedupID: "m"}})
+	harness.PublishConfirmed(t, ch, "", "work", amqp.Publishing{Body: []byte("amqp"), Headers: amqp.Table{dedupID: "m"}})
 	for range 2 { // what has no id is no repeat
-		harness.Confirmed(t, ch, "", "work", amqp.Publishing{Body: []byte("amqp")})
+		harness.PublishConfirmed(t, ch, "", "work", amqp.Publishing{Body: []byte("amqp")})
 	}
 	if n := ready(t, ch, "work"); n != 2 {
 		t.Errorf("%d messages, want 2", n)
@@ -92,7 +92,7 @@ func TestDeduplicationWindow(t *testing.T) {
 	_, err := ch.QueueDeclare("off", true, false, false, false, amqp.Table{"x-deduplication-window": int32(0)})
 	harness.Must(t, err)
 	for range 2 {
-		harness.Confirmed(t, ch, "", "off", amqp.Publishing{Headers: amqp.Table{dedupID: "a"}})
+		harness.PublishConfirmed(t, ch, "", "off", amqp.Publishing{Headers: amqp.Table{dedupID: "a"}})
 	}
 	if n := ready(t, ch, "off"); n != 2 {
 		t.Errorf("%d messages, want 2", n)

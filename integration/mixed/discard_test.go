@@ -20,14 +20,14 @@ func TestDiscardsAreCountedByReason(t *testing.T) {
 	discarded := func(reason, named string) {
 		t.Helper()
 		want[reason]++
-		harness.Wait(t, harness.Patience, "a discard for "+reason, func() bool { return b.Discards(t)[reason] >= want[reason] })
+		harness.Wait(t, harness.Timeout, "a discard for "+reason, func() bool { return b.Discards(t)[reason] >= want[reason] })
 		if got := b.Discards(t); !maps.Equal(got, want) {
 			t.Fatalf("discards: got %v, want %v", got, want)
 		}
 		if named != "" {
 			warnings++
 			line := regexp.MustCompile("discarded messages.*" + named)
-			harness.Wait(t, harness.Patience, "a warning naming "+named, func() bool { return line.MatchString(b.Output()) })
+			harness.Wait(t, harness.Timeout, "a warning naming "+named, func() bool { return line.MatchString(b.Output()) })
 		}
 		if got := strings.Count(b.Output(), "discarded messages"); got != warnings {
 			t.Fatalf("warnings: got %d, want %d:\n%s", got, warnings, b.Output())
@@ -74,9 +74,9 @@ func TestDiscardsAreCountedByReason(t *testing.T) {
 	discarded("publish_failed", "127.0.0.1")
 
 	device := b.DialMQTT(t, "sensor-7")
-	harness.Done(t, device.Publish("kept/a", 1, true, "x")) // not a discard
-	harness.Done(t, device.Publish("nobody/listens", 1, false, "x"))
+	harness.WaitToken(t, device.Publish("kept/a", 1, true, "x")) // not a discard
+	harness.WaitToken(t, device.Publish("nobody/listens", 1, false, "x"))
 	discarded("no_subscribers", "")
-	harness.Done(t, device.Publish("$share/g/t", 0, false, "x"))
+	harness.WaitToken(t, device.Publish("$share/g/t", 0, false, "x"))
 	discarded("publish_failed", "sensor-7")
 }

@@ -20,7 +20,7 @@ func sessionV5(t *testing.T, addr, id string, clean bool) (*paho.Client, <-chan 
 	conn, err := net.Dial("tcp", addr)
 	harness.Must(t, err)
 	got := make(chan *paho.Publish, 10)
-	c := paho.NewClient(paho.ClientConfig{Conn: conn, Session: harness.NewAcknowledged(got)})
+	c := paho.NewClient(paho.ClientConfig{Conn: conn, Session: harness.NewAckedSession(got)})
 	expiry := uint32(600)
 	_, err = c.Connect(within(t), &paho.Connect{
 		ClientID: id, CleanStart: clean, KeepAlive: 60, Properties: &paho.ConnectProperties{SessionExpiryInterval: &expiry},
@@ -30,7 +30,7 @@ func sessionV5(t *testing.T, addr, id string, clean bool) (*paho.Client, <-chan 
 }
 
 func within(t *testing.T) context.Context {
-	ctx, cancel := context.WithTimeout(context.Background(), harness.Patience)
+	ctx, cancel := context.WithTimeout(context.Background(), harness.Timeout)
 	t.Cleanup(cancel)
 	return ctx
 }
@@ -39,7 +39,7 @@ func within(t *testing.T) context.Context {
 func wait(t *testing.T, d time.Duration) {
 	t.Helper()
 	end := time.Now().Add(d)
-	harness.Wait(t, harness.Patience, "the time", func() bool { return time.Now().After(end) })
+	harness.Wait(t, harness.Timeout, "the time", func() bool { return time.Now().After(end) })
 }
 
 // TestExpirationToMessageExpiry: MQTT 3.3.2-6. What is published over AMQP with an
@@ -54,7 +54,7 @@ func TestExpirationToMessageExpiry(t *testing.T) {
 	harness.Must(t, err)
 	send := func(body, expiration string) {
 		t.Helper()
-		harness.Confirmed(t, ch, "amq.topic", "a.b", amqp.Publishing{Body: []byte(body), Expiration: expiration, DeliveryMode: 2})
+		harness.PublishConfirmed(t, ch, "amq.topic", "a.b", amqp.Publishing{Body: []byte(body), Expiration: expiration, DeliveryMode: 2})
 	}
 	check := func(body string, least, most uint32) {
 		t.Helper()
@@ -141,7 +141,7 @@ func TestExpirationAcrossHops(t *testing.T) {
 	harness.Must(t, err)
 	wait(t, 2*time.Second)
 	d := get(t, ch, "q")
-	harness.Confirmed(t, ch, "amq.topic", "out.x", amqp.Publishing{Body: d.Body, Expiration: d.Expiration})
+	harness.PublishConfirmed(t, ch, "amq.topic", "out.x", amqp.Publishing{Body: d.Body, Expiration: d.Expiration})
 	p := harness.Receive(t, got)
 	if left := p.Properties.MessageExpiry; left == nil || *left > 98 || *left < 80 {
 		t.Errorf("%v s remain of 100, after 2", left)

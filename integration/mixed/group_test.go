@@ -119,7 +119,7 @@ func consumeMQTT(t *testing.T, b *harness.Broker, address string, y *tally) {
 func subscribe(t *testing.T, c mqtt.Client, filter string) {
 	t.Helper()
 	tok := c.Subscribe(filter, 1, nil)
-	harness.Done(t, tok)
+	harness.WaitToken(t, tok)
 	if code := tok.(*mqtt.SubscribeToken).Result()[filter]; code > 1 {
 		t.Fatalf("subscribe %s: SUBACK 0x%02x", filter, code)
 	}
@@ -316,7 +316,7 @@ func TestMQTTToAMQPProperties(t *testing.T) {
 	b := harness.Start(t)
 	_, ch := b.DialAMQP(t)
 	harness.Declare(t, ch, "rooms", "room.*.temp")
-	harness.Done(t, b.DialMQTT(t, "sensor").Publish("room/7/temp", 1, false, "21.5"))
+	harness.WaitToken(t, b.DialMQTT(t, "sensor").Publish("room/7/temp", 1, false, "21.5"))
 	d, ok, err := ch.Get("rooms", true)
 	if err != nil || !ok {
 		t.Fatalf("get: %v %v", ok, err)

@@ -24,7 +24,7 @@ func TestDirectReplyToAcrossProtocols(t *testing.T) {
 	_, err = c.Subscribe(within(t), &paho.Subscribe{Subscriptions: []paho.SubscribeOptions{{Topic: "$queue/calls", QoS: 1}}})
 	harness.Must(t, err)
 	harness.Must(t, ch.Confirm(false))
-	harness.Confirmed(t, ch, "", "calls", amqp.Publishing{ReplyTo: "amq.rabbitmq.reply-to", CorrelationId: "c"})
+	harness.PublishConfirmed(t, ch, "", "calls", amqp.Publishing{ReplyTo: "amq.rabbitmq.reply-to", CorrelationId: "c"})
 
 	name := harness.Receive(t, got).Properties.User.Get("reply-to")
 	if !strings.HasPrefix(name, "amq.rabbitmq.reply-to.") {
@@ -32,7 +32,7 @@ func TestDirectReplyToAcrossProtocols(t *testing.T) {
 	}
 	_, err = c.Publish(within(t), &paho.Publish{Topic: name, QoS: 1, Payload: []byte("over MQTT")})
 	harness.Must(t, err)
-	harness.Confirmed(t, ch, "", name, amqp.Publishing{Body: []byte("over AMQP")})
+	harness.PublishConfirmed(t, ch, "", name, amqp.Publishing{Body: []byte("over AMQP")})
 	if d := harness.Receive(t, answers); string(d.Body) != "over AMQP" {
 		t.Errorf("%s", d.Body)
 	}

@@ -45,7 +45,7 @@ func TestKafkaProducersCannotForgeProperties(t *testing.T) {
 	c := b.DialMQTT(t, "reader", func(o *mqtt.ClientOptions) {
 		o.SetDefaultPublishHandler(func(_ mqtt.Client, m mqtt.Message) { got <- m })
 	})
-	harness.Done(t, c.Subscribe("$queue/forged", 1, nil))
+	harness.WaitToken(t, c.Subscribe("$queue/forged", 1, nil))
 	if m := harness.Receive(t, got); m.Topic() != "forged" || string(m.Payload()) != "body" {
 		t.Errorf("MQTT got %s %s", m.Topic(), m.Payload())
 	}

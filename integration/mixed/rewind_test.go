@@ -15,7 +15,7 @@ import (
 func rewound(t *testing.T, b *harness.Broker, group, to string) string {
 	t.Helper()
 	line := fmt.Sprintf("'%s' group rewind '%s' '%s' --url http://%s 2>&1; echo exit $?", harness.Binary(t), group, to, b.HTTP)
-	return harness.Client(t, harness.Patience, "sh", "-c", line)
+	return harness.Client(t, harness.Timeout, "sh", "-c", line)
 }
 
 // takeAll takes and acknowledges what a queue has.
@@ -47,9 +47,9 @@ func TestGroupRewind(t *testing.T) {
 	for i := range 10 {
 		if i == 5 { // the clock stands between those before and those after
 			mark = time.Now().Add(3 * time.Millisecond)
-			harness.Wait(t, harness.Patience, "the clock", func() bool { return time.Since(mark) > 3*time.Millisecond })
+			harness.Wait(t, harness.Timeout, "the clock", func() bool { return time.Since(mark) > 3*time.Millisecond })
 		}
-		harness.Confirmed(t, ch, "", "jobs", amqp.Publishing{Body: fmt.Appendf(nil, "m%d", i), DeliveryMode: amqp.Persistent})
+		harness.PublishConfirmed(t, ch, "", "jobs", amqp.Publishing{Body: fmt.Appendf(nil, "m%d", i), DeliveryMode: amqp.Persistent})
 	}
 	const all = "m0 m1 m2 m3 m4 m5 m6 m7 m8 m9"
 	if got := takeAll(t, b, "jobs"); got != all {

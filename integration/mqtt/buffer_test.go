@@ -19,7 +19,7 @@ func onNodeAndFollower(t *testing.T, test func(t *testing.T, pub, sub harness.Ad
 	t.Run("follower", func(t *testing.T) {
 		slow.Skip(t)
 		c := harness.StartCluster(t, harness.ClusterConfig{Nodes: 3, Guest: true, Args: args})
-		leader, err := c.Leader(harness.Patience)
+		leader, err := c.Leader(harness.Timeout)
 		must(t, err)
 		test(t, leader.Addresses, c.Nodes[leader.ID%3].Addresses)
 	})
@@ -81,7 +81,7 @@ func TestOverflowDisconnectsReliableSubscriber(t *testing.T) {
 			wantPadded(t, sub.message(), i)
 		}
 		sub.wantEnd(wire.QuotaExceeded)
-		harness.Wait(t, harness.Patience, "the buffered messages to be counted", func() bool {
+		harness.Wait(t, harness.Timeout, "the buffered messages to be counted", func() bool {
 			return subAt.Discards(t)["slow_subscriber"] >= 1<<20/8000
 		})
 	}, "--mqtt-subscriber-buffer", "1MiB")

@@ -71,7 +71,7 @@ func TestClientsCutOffLoseNothing(t *testing.T) {
 		}
 	}
 	// From here: publishing takes as long as the disk does.
-	defer time.AfterFunc(2*harness.Patience, func() { late.Store(true) }).Stop()
+	defer time.AfterFunc(2*harness.Timeout, func() { late.Store(true) }).Stop()
 	clients.Wait()
 	if !all() {
 		t.Errorf("acknowledged: share %d, session %d of %d", len(acked["share"]), len(acked["session"]), total)

@@ -19,14 +19,14 @@ import (
 
 // stage is a node whose facade comes and goes behind an MQTT server that stays.
 type stage struct {
-	*harness.Stage
+	*harness.FailoverNode
 	at harness.Addresses
 }
 
 func newStage(t *testing.T, limits front.Limits) *stage {
 	t.Helper()
 	s := &stage{}
-	s.Stage, s.at.MQTT = harness.NewStage(t, func(door *edge.Edge) harness.Server {
+	s.FailoverNode, s.at.MQTT = harness.NewFailoverNode(t, func(door *edge.Edge) harness.Server {
 		return front.NewServer(front.Config{Edge: door, Logger: zerolog.Nop(), Limits: limits})
 	})
 	return s
@@ -86,7 +86,7 @@ func drainer(p *peer, want <-chan int) {
 			default:
 			}
 		}
-		_ = p.c.SetReadDeadline(time.Now().Add(harness.Patience))
+		_ = p.c.SetReadDeadline(time.Now().Add(harness.Timeout))
 		first, body, ok, err := p.rd.Take()
 		if err != nil {
 			p.t.Error(err)
@@ -171,15 +171,15 @@ func TestMovesFailNoMQTTPublish(t *testing.T) {
 	}
 	for range 20 {
 		tick := time.NewTicker(time.Millisecond)
-		for limit, n := time.Now().Add(harness.Patience), progress.Load()+400; progress.Load() < n; <-tick.C {
+		for limit, n := time.Now().Add(harness.Timeout), progress.Load()+400; progress.Load() < n; <-tick.C {
 			if time.Now().After(limit) {
 				t.Error("nothing is confirmed any more")
 				break
 			}
 		}
 		tick.Stop()
-		s.Rest()
-		s.Serve()
+		s.StepDown()
+		s.Lead()
 	}
 	close(over)
 	publishing.Wait()
@@ -194,7 +194,7 @@ func TestNobodyServesMQTT(t *testing.T) {
 	s := newStage(t, front.Limits{ConnectTimeout: 500 * time.Millisecond})
 	c, other, old, oldest := open(t, s.at, v5("c")), open(t, s.at, v5("o")), open(t, s.at, clean(wire.V311)), open(t, s.at, clean(wire.V311))
 	c.subscribe(wire.Filter{Name: "t", QoS: 1})
-	s.Rest()
+	s.StepDown()
 	for _, p := range []*peer{c, old} {
 		p.quiet()
 	}
@@ -207,13 +207,13 @@ func TestNobodyServesMQTT(t *testing.T) {
 	if _, a := connect(t, s.at, clean(wire.V311)); a.Code != 3 {
 		t.Errorf("CONNACK %d", a.Code)
 	}
-	s.Serve()
+	s.Lead()
 	if id, code, _ := wire.ParseAck(wire.Puback, wire.V5, c.want(wire.Puback)); id != 1 || code != 0 {
 		t.Errorf("%d: 0x%02x", id, code)
 	}
 	c.wantMessages(true, "waits")
 	c.quiet()
-	s.Rest()
+	s.StepDown()
 	begin := time.Now()
 	old.send(packet(wire.V311, 1, 1, "t", "refused"))
 	oldest.send(packet(wire.V311, 0, 0, "u", "dropped"))
@@ -238,7 +238,7 @@ func TestNobodyServesMQTT(t *testing.T) {
 	if _, codes, err := wire.ParseSuback(wire.Suback, wire.V5, other.want(wire.Suback)); err != nil || wire.Code(codes[0]) != wire.QuotaExceeded {
 		t.Errorf("%x, %v", codes, err)
 	}
-	s.Serve()
+	s.Lead()
 	for c.publish("t", "again") == wire.QuotaExceeded {
 	}
 	c.wantMessages(true, "again")

@@ -25,11 +25,11 @@ func TestPaho311(t *testing.T) {
 		})
 	}
 	c := client(id, false)
-	harness.Done(t, c.Subscribe(topic+"/#", 2, nil))
+	harness.WaitToken(t, c.Subscribe(topic+"/#", 2, nil))
 	pub := client(name("paho"), true)
 	defer pub.Disconnect(100)
 	for i := range 200 {
-		harness.Done(t, pub.Publish(topic+"/x", byte(i%2), false, fmt.Sprint(i)))
+		harness.WaitToken(t, pub.Publish(topic+"/x", byte(i%2), false, fmt.Sprint(i)))
 	}
 	for i := range 200 {
 		m := harness.Receive(t, messages)
@@ -39,7 +39,7 @@ func TestPaho311(t *testing.T) {
 	}
 	c.Disconnect(100)
 	for i := range 50 {
-		harness.Done(t, pub.Publish(topic+"/x", 1, false, fmt.Sprint("away ", i)))
+		harness.WaitToken(t, pub.Publish(topic+"/x", 1, false, fmt.Sprint("away ", i)))
 	}
 	c = client(id, false)
 	for i := range 50 {
@@ -51,14 +51,14 @@ func TestPaho311(t *testing.T) {
 			t.Fatalf("%d: %s", i, m.Payload())
 		}
 	}
-	harness.Done(t, c.Unsubscribe(topic+"/#"))
+	harness.WaitToken(t, c.Unsubscribe(topic+"/#"))
 	c.Disconnect(100)
 }
 
 // The Eclipse client for 5: capabilities, properties, shared subscriptions.
 func TestPaho5(t *testing.T) {
 	topic := name("t")
-	ctx, cancel := context.WithTimeout(context.Background(), harness.Patience)
+	ctx, cancel := context.WithTimeout(context.Background(), harness.Timeout)
 	defer cancel()
 	messages := make(chan *paho.Publish, 1000)
 	client := func(cp *paho.Connect) (*paho.Client, *paho.Connack) {

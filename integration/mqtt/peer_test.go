@@ -59,7 +59,7 @@ func open(t testing.TB, at harness.Addresses, req wire.ConnectRequest) *peer {
 
 func (p *peer) send(b []byte) {
 	p.t.Helper()
-	_ = p.c.SetWriteDeadline(time.Now().Add(harness.Patience))
+	_ = p.c.SetWriteDeadline(time.Now().Add(harness.Timeout))
 	if _, err := p.c.Write(b); err != nil {
 		p.t.Fatalf("write: %v", err)
 	}
@@ -68,7 +68,7 @@ func (p *peer) send(b []byte) {
 // next returns the next packet; first is 0 at the end of the connection.
 func (p *peer) next() (first byte, body []byte) {
 	p.t.Helper()
-	_ = p.c.SetReadDeadline(time.Now().Add(harness.Patience))
+	_ = p.c.SetReadDeadline(time.Now().Add(harness.Timeout))
 	for {
 		first, body, ok, err := p.rd.Take()
 		must(p.t, err)

@@ -33,7 +33,7 @@ func reference(t *testing.T) harness.Addresses {
 		_ = cmd.Process.Kill()
 		_ = cmd.Wait()
 	})
-	harness.Wait(t, harness.Patience, "mosquitto listens", func() bool {
+	harness.Wait(t, harness.Timeout, "mosquitto listens", func() bool {
 		c, err := net.Dial("tcp", addr)
 		if err != nil {
 			return false
@@ -190,7 +190,7 @@ func TestRetainedProperties(t *testing.T) {
 			t.Errorf("%q", s)
 		}
 		left := time.Now().Add(1500 * time.Millisecond)
-		harness.Wait(t, harness.Patience, "it is over", func() bool { return time.Now().After(left) })
+		harness.Wait(t, harness.Timeout, "it is over", func() bool { return time.Now().After(left) })
 		q = open(t, at, clean(wire.V5))
 		q.subscribe(wire.Filter{Name: topic + "/+", QoS: 1})
 		m = q.message()
@@ -208,12 +208,12 @@ func TestRetainedOverAMQP(t *testing.T) {
 	base := name("amqp")
 	_, ch := shared.DialAMQP(t)
 	must(t, ch.Confirm(false))
-	harness.Confirmed(t, ch, "amq.topic", base+".a", amqp.Publishing{
+	harness.PublishConfirmed(t, ch, "amq.topic", base+".a", amqp.Publishing{
 		Body: []byte("1"), DeliveryMode: 2, ContentType: "text/x", Headers: amqp.Table{"x-mqtt-retain": true, "k": "v"},
 	})
-	harness.Confirmed(t, ch, "amq.topic", base+".b", amqp.Publishing{Body: []byte("2"), Headers: amqp.Table{"x-mqtt-retain": "true"}})
-	harness.Confirmed(t, ch, "amq.topic", base+".c", amqp.Publishing{Body: []byte("3"), Headers: amqp.Table{"x-mqtt-retain": false}})
-	harness.Confirmed(t, ch, "amq.topic", base+".b", amqp.Publishing{Headers: amqp.Table{"x-mqtt-retain": true}})
+	harness.PublishConfirmed(t, ch, "amq.topic", base+".b", amqp.Publishing{Body: []byte("2"), Headers: amqp.Table{"x-mqtt-retain": "true"}})
+	harness.PublishConfirmed(t, ch, "amq.topic", base+".c", amqp.Publishing{Body: []byte("3"), Headers: amqp.Table{"x-mqtt-retain": false}})
+	harness.PublishConfirmed(t, ch, "amq.topic", base+".b", amqp.Publishing{Headers: amqp.Table{"x-mqtt-retain": true}})
 	p := open(t, shared, clean(wire.V5))
 	p.subscribe(wire.Filter{Name: base + "/+", QoS: 1})
 	m := p.wantMessages(true, "1")[0]

@@ -201,7 +201,7 @@ func TestMQTTAcksDoNotDeleteKafkaRecords(t *testing.T) {
 			harness.Must(t, full.produce(t, name, body))
 		}
 		equal(t, "subscription "+prefix+name, s.await(t, want...), want...)
-		harness.Done(t, s.Unsubscribe(prefix+name))
+		harness.WaitToken(t, s.Unsubscribe(prefix+name))
 
 		equal(t, "records of "+name, full.fetch(t, name), want...)
 		if got := retention(t, name); got != week {

@@ -29,7 +29,7 @@ var shared harness.Addresses
 func TestMain(m *testing.M) { os.Exit(harness.Shared(m, &shared)) }
 
 func limited(t *testing.T) context.Context {
-	ctx, cancel := context.WithTimeout(t.Context(), harness.Patience)
+	ctx, cancel := context.WithTimeout(t.Context(), harness.Timeout)
 	t.Cleanup(cancel)
 	return ctx
 }
@@ -198,7 +198,7 @@ func (s *session) dial(t *testing.T) {
 func (s *session) subscribe(t *testing.T, filter string) (granted bool) {
 	t.Helper()
 	token := s.Subscribe(filter, 1, nil)
-	harness.Done(t, token)
+	harness.WaitToken(t, token)
 	for _, code := range token.(*mqtt.SubscribeToken).Result() {
 		granted = code < 0x80
 	}
@@ -215,7 +215,7 @@ func (s *session) received() []string {
 func (s *session) await(t *testing.T, bodies ...string) []string {
 	t.Helper()
 	for _, body := range bodies {
-		harness.Wait(t, harness.Patience, s.id+" has received "+body, func() bool {
+		harness.Wait(t, harness.Timeout, s.id+" has received "+body, func() bool {
 			if !s.IsConnectionOpen() {
 				t.Fatalf("%s was disconnected, want it to receive %q", s.id, body)
 			}
@@ -228,7 +228,7 @@ func (s *session) await(t *testing.T, bodies ...string) []string {
 // publish publishes over MQTT with QoS 1, which must succeed.
 func (u user) publish(t *testing.T, name, body string) {
 	t.Helper()
-	harness.Done(t, u.connect(t, harness.Name("publisher"), true).Publish(name, 1, false, body))
+	harness.WaitToken(t, u.connect(t, harness.Name("publisher"), true).Publish(name, 1, false, body))
 }
 
 func equal(t *testing.T, what string, got []string, want ...string) {

@@ -67,7 +67,7 @@ func TestVariablesMatchOneLiteralLevel(t *testing.T) {
 	// MQTT 3.1.1 refuses a publish by closing the connection.
 	intruder := d1.connect(t, "intruder", true)
 	intruder.Publish("dev/d1.x/cmd", 1, false, "forged")
-	harness.Wait(t, harness.Patience, "d1 is disconnected", func() bool { return !intruder.IsConnectionOpen() })
+	harness.Wait(t, harness.Timeout, "d1 is disconnected", func() bool { return !intruder.IsConnectionOpen() })
 	d1x.publish(t, "dev/d1.x/cmd", "own")
 	equal(t, "messages for d1.x", owner.await(t, "own"), "own")
 }

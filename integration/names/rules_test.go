@@ -187,7 +187,7 @@ func (s *scenario) checkSubscriber(t *testing.T) {
 		}
 	}
 	want.check(t, "the subscriber", s.session.received())
-	harness.Done(t, s.session.Unsubscribe(s.filter))
+	harness.WaitToken(t, s.session.Unsubscribe(s.filter))
 
 	for _, a := range s.actors {
 		late := a.connect(t, harness.Name("late"), true)

@@ -56,11 +56,11 @@ func onSmallVolume(t *testing.T, n *harness.Node, size string) {
 func TestEveryNodeTellsOfItsOwnDisk(t *testing.T) {
 	slow.Skip(t)
 	c := harness.StartCluster(t, harness.ClusterConfig{Nodes: 3, Guest: true, Args: []string{"--disk-low", "48MiB"}})
-	harness.Must(t, c.Whole(3*harness.Patience))
-	low, err := c.Leader(3 * harness.Patience)
+	harness.Must(t, c.WaitHealthy(3*harness.Timeout))
+	low, err := c.Leader(3 * harness.Timeout)
 	harness.Must(t, err)
 	onSmallVolume(t, low, "300m")
-	harness.Must(t, c.Whole(3*harness.Patience))
+	harness.Must(t, c.WaitHealthy(3*harness.Timeout))
 	const local, all = "/api/health/checks/local-alarms", "/api/health/checks/alarms"
 	row := fmt.Sprintf("/api/nodes/trivium@%d", low.ID)
 	checks := func() string { // what is wrong, "" = nothing
@@ -100,15 +100,15 @@ func TestEveryNodeTellsOfItsOwnDisk(t *testing.T) {
 			t.Log(wrong)
 		}
 	})
-	harness.Wait(t, 3*harness.Patience, "all tell of the disk", told)
+	harness.Wait(t, 3*harness.Timeout, "all tell of the disk", told)
 	full := fill(t, low.Dir, 0)
-	harness.Wait(t, harness.Patience, "the figures of now", func() bool {
+	harness.Wait(t, harness.Timeout, "the figures of now", func() bool {
 		_, body := ask(t, low, local)
 		return strings.Contains(body, `"0 MiB of the disk are free`)
 	})
 	full()
 	empty()
-	harness.Wait(t, 3*harness.Patience, "the end of the alarm", func() bool {
+	harness.Wait(t, 3*harness.Timeout, "the end of the alarm", func() bool {
 		for _, n := range c.Nodes {
 			if status, _ := ask(t, n, all); status != http.StatusOK {
 				return false

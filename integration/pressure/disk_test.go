@@ -37,7 +37,7 @@ func TestRow6DiskFull(t *testing.T) {
 	t.Cleanup(b.Kill) // before the clients take their leave, for which a held publisher waits
 
 	empty := fill(t, dir, 20<<20)
-	harness.Wait(t, harness.Patience, "the alarm", func() bool { return alarmed(t, b.Addresses) })
+	harness.Wait(t, harness.Timeout, "the alarm", func() bool { return alarmed(t, b.Addresses) })
 	if got := harness.Receive(t, p.blocked); !got.Active || got.Reason != "low on disk" {
 		t.Errorf("told %+v", got)
 	}
@@ -57,7 +57,7 @@ func TestRow6DiskFull(t *testing.T) {
 
 	full()
 	empty()
-	harness.Wait(t, 3*harness.Patience, "the end of the alarm", func() bool { return !alarmed(t, b.Addresses) })
+	harness.Wait(t, 3*harness.Timeout, "the end of the alarm", func() bool { return !alarmed(t, b.Addresses) })
 	confirmed(t, held)
 	if got := harness.Receive(t, p.blocked); got.Active {
 		t.Errorf("told %+v", got)
@@ -94,7 +94,7 @@ func TestBlockedWorker(t *testing.T) {
 	from, err := ch.Consume("in", "", false, false, false, false, nil)
 	harness.Must(t, err)
 	empty := fill(t, dir, 20<<20)
-	harness.Wait(t, harness.Patience, "the alarm", func() bool { return alarmed(t, b.Addresses) })
+	harness.Wait(t, harness.Timeout, "the alarm", func() bool { return alarmed(t, b.Addresses) })
 	w := &producer{ch: ch}
 	var results []*amqp.DeferredConfirmation
 	for range 10 {
@@ -102,7 +102,7 @@ func TestBlockedWorker(t *testing.T) {
 		drain(t, from, 1)
 	}
 	_, other := b.DialAMQP(t)
-	harness.Wait(t, harness.Patience, "the acknowledgements", func() bool {
+	harness.Wait(t, harness.Timeout, "the acknowledgements", func() bool {
 		q, err := other.QueueDeclarePassive("in", true, false, false, false, nil)
 		harness.Must(t, err)
 		return q.Messages <= 5
@@ -119,8 +119,8 @@ func TestBlockedWorker(t *testing.T) {
 		t.Errorf("closed with %v", err)
 	}
 	empty()
-	harness.Wait(t, 3*harness.Patience, "the end of the alarm", func() bool { return !alarmed(t, b.Addresses) })
-	harness.Wait(t, harness.Patience, "what the worker held", func() bool {
+	harness.Wait(t, 3*harness.Timeout, "the end of the alarm", func() bool { return !alarmed(t, b.Addresses) })
+	harness.Wait(t, harness.Timeout, "what the worker held", func() bool {
 		q, err := other.QueueDeclarePassive("in", true, false, false, false, nil)
 		harness.Must(t, err)
 		return q.Messages == 10

@@ -67,7 +67,7 @@ func (n *faulty) serve(t *testing.T, addr *string, s server) {
 
 func (n *faulty) end(t *testing.T) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), harness.Patience)
+	ctx, cancel := context.WithTimeout(context.Background(), harness.Timeout)
 	defer cancel()
 	// A node that has failed cannot close its log in order.
 	for _, s := range n.servers {

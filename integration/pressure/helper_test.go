@@ -88,7 +88,7 @@ func (p *producer) publish(t *testing.T, queue string, body []byte) *amqp.Deferr
 
 func confirmed(t *testing.T, c *amqp.DeferredConfirmation) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), 3*harness.Patience)
+	ctx, cancel := context.WithTimeout(context.Background(), 3*harness.Timeout)
 	defer cancel()
 	if ok, err := c.WaitContext(ctx); err != nil || !ok {
 		t.Fatalf("confirmed %v: %v", ok, err)
@@ -111,7 +111,7 @@ func dialV5(t *testing.T, at harness.Addresses) *paho.Client {
 	conn, err := net.Dial("tcp", at.MQTT)
 	harness.Must(t, err)
 	c := paho.NewClient(paho.ClientConfig{Conn: conn})
-	ctx, cancel := context.WithTimeout(context.Background(), harness.Patience)
+	ctx, cancel := context.WithTimeout(context.Background(), harness.Timeout)
 	defer cancel()
 	_, err = c.Connect(ctx, &paho.Connect{ClientID: harness.Name("v5"), CleanStart: true, KeepAlive: 60})
 	harness.Must(t, err)
@@ -122,7 +122,7 @@ func dialV5(t *testing.T, at harness.Addresses) *paho.Client {
 // publishV5 returns the reason code of the PUBACK or PUBREC.
 func publishV5(t *testing.T, c *paho.Client, topic string, qos byte) byte {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), harness.Patience)
+	ctx, cancel := context.WithTimeout(context.Background(), harness.Timeout)
 	defer cancel()
 	resp, err := c.Publish(ctx, &paho.Publish{Topic: topic, QoS: qos, Payload: []byte("m"), Retain: qos == 2})
 	if resp == nil {
@@ -137,7 +137,7 @@ func refusedV4(t *testing.T, at harness.Addresses, topic string) {
 	t.Helper()
 	c := at.DialMQTT(t, harness.Name("v4"))
 	tok := c.Publish(topic, 1, false, "m")
-	harness.Wait(t, harness.Patience, "the end of the MQTT 3.1.1 connection", func() bool { return !c.IsConnectionOpen() })
+	harness.Wait(t, harness.Timeout, "the end of the MQTT 3.1.1 connection", func() bool { return !c.IsConnectionOpen() })
 	select {
 	case <-tok.Done():
 		if tok.Error() == nil {
@@ -151,7 +151,7 @@ func refusedV4(t *testing.T, at harness.Addresses, topic string) {
 func refusedKafka(t *testing.T, at harness.Addresses, topic string) {
 	t.Helper()
 	c := at.DialKafka(t, kgo.DefaultProduceTopic(topic), kgo.RecordRetries(0), kgo.DisableIdempotentWrite(), kgo.RequiredAcks(kgo.LeaderAck()))
-	ctx, cancel := context.WithTimeout(context.Background(), 2*harness.Patience)
+	ctx, cancel := context.WithTimeout(context.Background(), 2*harness.Timeout)
 	defer cancel()
 	if err := c.ProduceSync(ctx, kgo.StringRecord("m")).FirstErr(); !errors.Is(err, kerr.KafkaStorageError) {
 		t.Errorf("Kafka: %v, want %v", err, kerr.KafkaStorageError)
@@ -177,7 +177,7 @@ func drain(t *testing.T, from <-chan amqp.Delivery, n int) {
 				t.Fatalf("the consumer has ended after %d of %d", i, n)
 			}
 			harness.Must(t, d.Ack(false))
-		case <-time.After(harness.Patience):
+		case <-time.After(harness.Timeout):
 			t.Fatalf("nothing came after %d of %d", i, n)
 		}
 	}

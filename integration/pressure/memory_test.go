@@ -77,7 +77,7 @@ func TestRow45MemoryAlarm(t *testing.T) {
 	}
 	confirmed(t, held)
 	harness.Must(t, harness.Receive(t, patient))
-	harness.Wait(t, harness.Patience, "the end of the alarm", func() bool { return !alarmed(t, b.Addresses) })
+	harness.Wait(t, harness.Timeout, "the end of the alarm", func() bool { return !alarmed(t, b.Addresses) })
 }
 
 // resident returns the resident memory of a process in bytes.

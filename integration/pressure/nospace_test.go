@@ -85,7 +85,7 @@ func outOfSpace(t *testing.T, n *faulty, rule vfstest.Rule) (all []*amqp091.Defe
 	unconfirmed(t, held)
 
 	n.fault.Clear()
-	harness.Wait(t, 3*harness.Patience, "the end of the alarm", func() bool { return !n.broker.Alarms().Any() })
+	harness.Wait(t, 3*harness.Timeout, "the end of the alarm", func() bool { return !n.broker.Alarms().Any() })
 	confirmed(t, held)
 	if got := harness.Receive(t, p.blocked); got.Active {
 		t.Errorf("told %+v", got)
@@ -107,7 +107,7 @@ func outOfSpace(t *testing.T, n *faulty, rule vfstest.Rule) (all []*amqp091.Defe
 func flood(t *testing.T, n *faulty, p *producer) (all []*amqp091.DeferredConfirmation) {
 	t.Helper()
 	const window = 16
-	for end := time.Now().Add(3 * harness.Patience); !n.broker.Alarms().Any(); {
+	for end := time.Now().Add(3 * harness.Timeout); !n.broker.Alarms().Any(); {
 		if time.Now().After(end) {
 			t.Fatalf("no alarm after %d messages", len(all))
 		}
@@ -115,7 +115,7 @@ func flood(t *testing.T, n *faulty, p *producer) (all []*amqp091.DeferredConfirm
 		binary.BigEndian.PutUint64(body, uint64(len(all)))
 		all = append(all, p.publish(t, "flood", body))
 		if i := len(all) - window; i >= 0 {
-			harness.Wait(t, harness.Patience, "a confirm or an alarm", func() bool {
+			harness.Wait(t, harness.Timeout, "a confirm or an alarm", func() bool {
 				select {
 				case <-all[i].Done():
 					return true

@@ -68,7 +68,7 @@ func TestRetentionIsAContract(t *testing.T) {
 		harness.Must(t, offsets.Error())
 		return offsets[topic][0].Offset
 	}
-	harness.Wait(t, harness.Patience, "eviction of the default history", func() bool { return start("default") == 1 })
+	harness.Wait(t, harness.Timeout, "eviction of the default history", func() bool { return start("default") == 1 })
 	for _, topic := range kept {
 		if got := start(topic); got != 0 {
 			t.Errorf("%s starts at offset %d, want 0", topic, got)

@@ -85,7 +85,7 @@ func TestStalledSubscribersOfLargeMessages(t *testing.T) {
 	body := bytes.Repeat([]byte{7}, size)
 	publisher := b.DialMQTT(t, "publisher")
 	for i := range 4 {
-		harness.Done(t, publisher.Publish(fmt.Sprint("kept/", i), 1, true, body))
+		harness.WaitToken(t, publisher.Publish(fmt.Sprint("kept/", i), 1, true, body))
 	}
 	d := &dozers{at: b.Addresses, seen: make(map[string]map[uint64]int)}
 	ctx, cancel := context.WithCancel(context.Background())
@@ -116,9 +116,9 @@ func TestStalledSubscribersOfLargeMessages(t *testing.T) {
 	var peak int64
 	for i := range messages {
 		binary.BigEndian.PutUint64(body, uint64(i))
-		harness.Confirmed(t, ch, "", "large", amqp.Publishing{Body: body, DeliveryMode: amqp.Persistent})
+		harness.PublishConfirmed(t, ch, "", "large", amqp.Publishing{Body: body, DeliveryMode: amqp.Persistent})
 		if i%8 == 0 {
-			harness.Done(t, publisher.Publish("live", 1, false, body))
+			harness.WaitToken(t, publisher.Publish("live", 1, false, body))
 		}
 		peak = max(peak, resident(t, b.PID()))
 	}
@@ -130,6 +130,6 @@ func TestStalledSubscribersOfLargeMessages(t *testing.T) {
 	d.gate.Unlock()
 	shut = false
 	begin := time.Now()
-	harness.Wait(t, 6*harness.Patience, "all large messages", func() bool { return d.got("large") == messages })
+	harness.Wait(t, 6*harness.Timeout, "all large messages", func() bool { return d.got("large") == messages })
 	t.Logf("all large messages after %v", time.Since(begin))
 }

@@ -127,7 +127,7 @@ func TestStalledConsumersOfLargeMessages(t *testing.T) {
 	var peak int64
 	for i := range messages {
 		binary.BigEndian.PutUint64(body, uint64(i))
-		harness.Confirmed(t, ch, "", "large", amqp.Publishing{Body: body, DeliveryMode: amqp.Persistent})
+		harness.PublishConfirmed(t, ch, "", "large", amqp.Publishing{Body: body, DeliveryMode: amqp.Persistent})
 		peak = max(peak, resident(t, b.PID()))
 	}
 	peak = max(peak, smallOnes(t, b), resident(t, b.PID()))
@@ -138,7 +138,7 @@ func TestStalledConsumersOfLargeMessages(t *testing.T) {
 	s.gate.Unlock()
 	shut = false
 	begin := time.Now()
-	harness.Wait(t, 6*harness.Patience, "all large messages", func() bool {
+	harness.Wait(t, 6*harness.Timeout, "all large messages", func() bool {
 		peak = max(peak, resident(t, b.PID()))
 		return s.got() == messages
 	})
@@ -154,7 +154,7 @@ func smallOnes(t *testing.T, b *harness.Broker) (peak int64) {
 	from, err := ch.Consume("small", "", false, false, false, false, nil)
 	harness.Must(t, err)
 	for range 200 {
-		harness.Confirmed(t, ch, "", "small", amqp.Publishing{Body: make([]byte, 4000)})
+		harness.PublishConfirmed(t, ch, "", "small", amqp.Publishing{Body: make([]byte, 4000)})
 		drain(t, from, 1)
 		peak = max(peak, resident(t, b.PID()))
 	}

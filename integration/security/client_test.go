@@ -54,7 +54,7 @@ func (c client) addUser(t *testing.T, name, tag, tenant string) client {
 // expectLog waits for a log line that contains all parts.
 func expectLog(t *testing.T, output func() string, parts ...string) {
 	t.Helper()
-	harness.Wait(t, harness.Patience, "a log line with "+strings.Join(parts, ", "), func() bool {
+	harness.Wait(t, harness.Timeout, "a log line with "+strings.Join(parts, ", "), func() bool {
 		for line := range strings.Lines(output()) {
 			if !slices.ContainsFunc(parts, func(p string) bool { return !strings.Contains(line, p) }) {
 				return true

@@ -81,9 +81,9 @@ func TestConfiguredAdminDisablesGuest(t *testing.T) {
 	expectLog(t, b.Output, "WRN", "without credentials")
 	persistent := func(o *mqtt.ClientOptions) { o.SetCleanSession(false) }
 	device := b.DialMQTT(t, "device", persistent)
-	harness.Done(t, device.Subscribe("door/cmd", 1, nil))
+	harness.WaitToken(t, device.Subscribe("door/cmd", 1, nil))
 	device.Disconnect(1000)
-	harness.Done(t, b.DialMQTT(t, "sender").Publish("door/cmd", 1, false, "open"))
+	harness.WaitToken(t, b.DialMQTT(t, "sender").Publish("door/cmd", 1, false, "open"))
 
 	root := restartWithAdmin(b)
 	expectLog(t, b.Output, "WRN", "disabled user guest")
@@ -182,7 +182,7 @@ func TestOverviewHidesOtherTenants(t *testing.T) {
 	_, ch := b.DialAMQP(t)
 	harness.Declare(t, ch, "hidden")
 	harness.Must(t, ch.Confirm(false))
-	harness.Confirmed(t, ch, "", "hidden", amqp.Publishing{})
+	harness.PublishConfirmed(t, ch, "", "hidden", amqp.Publishing{})
 	_, err := ch.Consume("hidden", "", false, false, false, false, nil)
 	harness.Must(t, err)
 
@@ -213,13 +213,13 @@ func startCluster(t *testing.T) *harness.Cluster {
 		t.Skip("starts a cluster")
 	}
 	c := harness.StartCluster(t, harness.ClusterConfig{Nodes: 3, Guest: true, Args: []string{"--cluster-heartbeat", "2s"}})
-	harness.Must(t, c.Whole(harness.Patience))
+	harness.Must(t, c.WaitHealthy(harness.Timeout))
 	return c
 }
 
 func TestOriginCheckAndAuditThroughFollower(t *testing.T) {
 	c := startCluster(t)
-	leader, err := c.Leader(harness.Patience)
+	leader, err := c.Leader(harness.Timeout)
 	harness.Must(t, err)
 	follower := c.Nodes[leader.ID%len(c.Nodes)]
 	g := guest(follower.Addresses)
@@ -240,7 +240,7 @@ func TestMemberRefusesToStartWithoutClusterPort(t *testing.T) {
 	c := startCluster(t)
 	for _, n := range c.Nodes[:2] { // the founder and a node that joined
 		n.Kill()
-		ctx, cancel := context.WithTimeout(t.Context(), harness.Patience)
+		ctx, cancel := context.WithTimeout(t.Context(), harness.Timeout)
 		cmd := exec.CommandContext(ctx, n.Binary, "serve", "--data", n.Dir, "--node-id", strconv.Itoa(n.ID),
 			"--amqp", "off", "--mqtt", "off", "--kafka", "off", "--http", "off")
 		out, err := cmd.CombinedOutput()
@@ -250,5 +250,5 @@ func TestMemberRefusesToStartWithoutClusterPort(t *testing.T) {
 		}
 	}
 	harness.Must(t, c.RunAll(c.Nodes[:2]...))
-	harness.Must(t, c.Whole(harness.Patience))
+	harness.Must(t, c.WaitHealthy(harness.Timeout))
 }

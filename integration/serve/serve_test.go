@@ -28,7 +28,7 @@ import (
 // contains want.
 func refused(t *testing.T, env []string, want string, args ...string) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), harness.Patience) // if it is not refused
+	ctx, cancel := context.WithTimeout(t.Context(), harness.Timeout) // if it is not refused
 	defer cancel()
 	cmd := exec.CommandContext(ctx, harness.Binary(t), args...)
 	cmd.Dir = t.TempDir()
@@ -112,7 +112,7 @@ func TestSIGTERMDrains(t *testing.T) {
 	harness.Declare(t, ch, "held")
 	harness.Must(t, ch.Confirm(false))
 	for _, body := range []string{"a", "b", "c"} {
-		harness.Confirmed(t, ch, "", "held", amqp.Publishing{DeliveryMode: 2, Body: []byte(body)})
+		harness.PublishConfirmed(t, ch, "", "held", amqp.Publishing{DeliveryMode: 2, Body: []byte(body)})
 	}
 	deliveries, err := ch.Consume("held", "", false, false, false, false, nil)
 	harness.Must(t, err)
@@ -198,7 +198,7 @@ func TestMetricsCountEveryProtocol(t *testing.T) {
 	harness.Declare(t, ch, "depth")
 	harness.Must(t, ch.Confirm(false))
 	for range 5 {
-		harness.Confirmed(t, ch, "", "depth", amqp.Publishing{DeliveryMode: 2})
+		harness.PublishConfirmed(t, ch, "", "depth", amqp.Publishing{DeliveryMode: 2})
 	}
 	if _, ok, err := ch.Get("depth", true); !ok || err != nil {
 		t.Fatal(ok, err)

@@ -23,7 +23,7 @@ func TestSIGTERMEndsANodeThatWaitsToBeLetIn(t *testing.T) {
 	stderr, err := cmd.StderrPipe()
 	harness.Must(t, err)
 	harness.Must(t, cmd.Start())
-	defer time.AfterFunc(harness.Patience, func() { _ = cmd.Process.Kill() }).Stop()
+	defer time.AfterFunc(harness.Timeout, func() { _ = cmd.Process.Kill() }).Stop()
 	var said []string
 	for lines := bufio.NewScanner(stderr); lines.Scan(); {
 		said = append(said, lines.Text())
@@ -53,7 +53,7 @@ func TestANodeThatWaitsToBeLetInIsAlive(t *testing.T) {
 			break
 		}
 	}
-	client := &http.Client{Timeout: harness.Patience}
+	client := &http.Client{Timeout: harness.Timeout}
 	for path, want := range map[string]int{
 		"/health/live": 200, "/health/ready": 503, "/metrics": 200, "/api/cluster": 503, "/api/overview": 503, "/": 503,
 	} {

@@ -117,7 +117,7 @@ func dirSize(dir string) (size float64) {
 
 func metric(t *testing.T, b *harness.Broker, name string) float64 {
 	t.Helper()
-	client := http.Client{Timeout: harness.Patience}
+	client := http.Client{Timeout: harness.Timeout}
 	resp, err := client.Get("http://guest:guest@" + b.HTTP + "/metrics")
 	harness.Must(t, err)
 	defer resp.Body.Close()

@@ -40,7 +40,7 @@ func (w *workload) run(round int) {
 
 func (w *workload) retained(round int) {
 	retain := func(topic string, size int) {
-		harness.Done(w.t, w.publisher.Publish(topic, 1, true, w.payload[:size]))
+		harness.WaitToken(w.t, w.publisher.Publish(topic, 1, true, w.payload[:size]))
 	}
 	sizes := []int{20, 1 << 10, 30 << 10, 100 << 10}
 	retain("retained/overwritten", len(w.payload))
@@ -62,11 +62,11 @@ func (w *workload) sessions(round int) {
 		harness.Must(t, err)
 		return c
 	}
-	wait := uint(harness.Patience.Milliseconds())
+	wait := uint(harness.Timeout.Milliseconds())
 	c, topic := connect(round, false), fmt.Sprint("session/", round)
-	harness.Done(t, c.SubscribeMultiple(map[string]byte{topic: 1, topic + "/+": 1}, nil))
+	harness.WaitToken(t, c.SubscribeMultiple(map[string]byte{topic: 1, topic + "/+": 1}, nil))
 	c.Disconnect(wait)
-	harness.Done(t, w.publisher.Publish(topic, 1, false, message))
+	harness.WaitToken(t, w.publisher.Publish(topic, 1, false, message))
 	if round < lifetime {
 		return
 	}
@@ -92,7 +92,7 @@ func (w *workload) queues(round int) {
 	deliveries, err := ch.Consume(name, "", false, false, false, false, nil)
 	harness.Must(t, err)
 	for range 2 {
-		harness.Confirmed(t, ch, "amq.topic", name, amqp.Publishing{DeliveryMode: amqp.Persistent, Body: w.payload[:16<<10]})
+		harness.PublishConfirmed(t, ch, "amq.topic", name, amqp.Publishing{DeliveryMode: amqp.Persistent, Body: w.payload[:16<<10]})
 	}
 	harness.Must(t, harness.Receive(t, deliveries).Ack(false))
 	harness.Receive(t, deliveries)
@@ -108,13 +108,13 @@ func (w *workload) connections(round int) {
 	t, id := w.t, fmt.Sprint("device-", round)
 	c, socket, err := w.broker.OpenMQTT(id, func(o *mqtt.ClientOptions) { o.SetWill("will/"+id, "offline", 1, false) })
 	harness.Must(t, err)
-	harness.Done(t, c.Subscribe(id+"/#", 1, nil))
+	harness.WaitToken(t, c.Subscribe(id+"/#", 1, nil))
 	harness.Must(t, socket.Close())
 
 	kafka, err := w.broker.OpenKafka()
 	harness.Must(t, err)
 	defer kafka.Close()
-	ctx, cancel := context.WithTimeout(t.Context(), harness.Patience)
+	ctx, cancel := context.WithTimeout(t.Context(), harness.Timeout)
 	defer cancel()
 	harness.Must(t, kafka.Ping(ctx))
 }
