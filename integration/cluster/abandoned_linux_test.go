@@ -8,14 +8,14 @@ import (
 	"github.com/trivium-mq/trivium/integration/harness"
 )
 
-// TestAbandonedConnect: a client has tried a node that hangs, given up, and connected to another one.
-// When the first woke up it took the session away, and with a clean start what was confirmed for it.
+// TestAbandonedConnect checks that a paused node, once resumed, does not take over a
+// session for a CONNECT that the client has abandoned.
 func TestAbandonedConnect(t *testing.T) {
 	a := newQuiet(t, harness.ClusterConfig{Nodes: 3})
 	serves, hangs := a.leader(), a.follower()
 	accepted, unavailable := rawPacket(0x20, "\x00\x00"), rawPacket(0x20, "\x00\x03")
 	h := hear311(t, serves)
-	hasty := func(id, topic string) { // who only does not wait is served
+	hasty := func(id, topic string) { // a client that merely does not wait for CONNACK is served
 		conn := connectRaw(t, hangs, id)
 		_, err := io.WriteString(conn, rawPacket(0x34, rawText(topic)+"\x00\x01"+"0"))
 		harness.Must(t, err)

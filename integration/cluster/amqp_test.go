@@ -15,8 +15,7 @@ const window = 50
 // retry is how long clients wait before they connect again.
 const retry = 100 * time.Millisecond
 
-// publishAMQP publishes with confirms, on one connection after the other. What was
-// not confirmed is published again.
+// publishAMQP publishes with confirms, reconnecting and retrying unconfirmed messages.
 func (l *load) publishAMQP(ctx context.Context, c *client) {
 	for ctx.Err() == nil {
 		conn, err := dialAMQP(c.node())
@@ -39,9 +38,9 @@ type inFlight struct {
 	outcome func(history.Outcome)
 }
 
-// publishOn publishes until the connection ends, or long enough.
+// publishOn publishes a random number of messages on one connection.
 func (l *load) publishOn(ctx context.Context, c *client, conn *connection) {
-	// While nobody serves the connection stays, and the window is full.
+	// Without a leader the connection stays open with a full window.
 	defer context.AfterFunc(ctx, func() { time.AfterFunc(10*time.Second, conn.close) })()
 	again := c.pending
 	c.pending = nil
@@ -73,7 +72,7 @@ func (l *load) publishOn(ctx context.Context, c *client, conn *connection) {
 		outcome := l.work.Publish(payload, c.name, c.epoch, n2seq(n))
 		confirm, err := conn.ch.PublishWithDeferredConfirm("", "work", false, false, amqp.Publishing{Body: []byte(payload), DeliveryMode: amqp.Persistent})
 		if err != nil {
-			outcome(history.Unknown) // some of it may be on its way
+			outcome(history.Unknown) // the message may have been sent
 			again = append(again, payload)
 			break
 		}
@@ -89,10 +88,10 @@ func (l *load) publishOn(ctx context.Context, c *client, conn *connection) {
 	}
 }
 
-// n2seq makes a number that grows of one that falls.
+// n2seq turns a countdown into an increasing sequence number.
 func n2seq(n int) int { return -n }
 
-// consumerAMQP consumes with acknowledgements; now and then it gives something back.
+// consumerAMQP acks deliveries and occasionally requeues one.
 func (l *load) consumerAMQP(topic *history.Topic, group, queue string) func(context.Context, *client) {
 	return func(ctx context.Context, c *client) {
 		for ctx.Err() == nil {
@@ -131,7 +130,7 @@ func (l *load) consumeOn(ctx context.Context, c *client, conn *connection, topic
 		case <-ctx.Done():
 			return nil
 		case <-long.C:
-			conn.close() // with messages in hand, which come back
+			conn.close() // requeues unacked messages
 			return nil
 		case d, ok := <-deliveries:
 			if !ok {

@@ -11,11 +11,9 @@ import (
 	"github.com/trivium-mq/trivium/integration/harness"
 )
 
-// The tests of this file are named after anomalies that others have found in other
-// systems; docs/testing.md has the list.
+// These tests reproduce anomalies found in other systems; see docs/testing.md.
 
-// TestJ1PowerLossOfAll: all nodes lose their power at once, again and again, and with
-// it what they have not synced. Nothing that was confirmed is among it.
+// Repeated power loss on all nodes loses no confirmed message.
 func TestJ1PowerLossOfAll(t *testing.T) {
 	full(t)
 	a := newArena(t, harness.ClusterConfig{Nodes: 3, Faults: true, LoseUnsynced: true}, 11)
@@ -49,9 +47,8 @@ func TestJ5CrashAndPartition(t *testing.T) {
 	a.judge()
 }
 
-// TestJ11LastReplicaStanding: the followers go one after the other, the leader stays
-// alone and loses its power. It has confirmed nothing that only it had, and the
-// followers, back without it, have all that was confirmed.
+// An isolated leader confirms nothing, so the followers have every confirmed message
+// when they restart without it.
 func TestJ11LastReplicaStanding(t *testing.T) {
 	full(t)
 	a := newArena(t, harness.ClusterConfig{Nodes: 3, Faults: true, LoseUnsynced: true}, 13)
@@ -78,8 +75,7 @@ func TestJ11LastReplicaStanding(t *testing.T) {
 	a.judge()
 }
 
-// TestJ14SomebodyLeads: nodes that are started in any order, some of them killed in
-// the middle of it, have a leader in the end, each time.
+// A leader is elected regardless of the order in which nodes start and crash.
 func TestJ14SomebodyLeads(t *testing.T) {
 	full(t)
 	a := &arena{t: t, c: harness.StartCluster(t, harness.ClusterConfig{Nodes: 3}), rng: rand.New(rand.NewPCG(14, 0))}
@@ -101,8 +97,7 @@ func TestJ14SomebodyLeads(t *testing.T) {
 	}
 }
 
-// TestJ16DeclareIsSeenEverywhere: what was declared by way of one node is there for
-// clients of all others as soon as that has been answered, and gone likewise.
+// A completed declare or delete is immediately visible on every node.
 func TestJ16DeclareIsSeenEverywhere(t *testing.T) {
 	c := harness.StartCluster(t, harness.ClusterConfig{Nodes: 3})
 	harness.Must(t, c.WaitHealthy(healed))
@@ -136,9 +131,7 @@ func TestJ16DeclareIsSeenEverywhere(t *testing.T) {
 	}
 }
 
-// TestRow42PoisonAcrossNodes: a message that every consumer gives back is dead after
-// as many returns as the queue allows, although the leader changes in between: the
-// count is in the log.
+// The delivery count is replicated, so the delivery limit holds across a failover.
 func TestRow42PoisonAcrossNodes(t *testing.T) {
 	full(t)
 	a := &arena{t: t, c: harness.StartCluster(t, harness.ClusterConfig{Nodes: 3}), rng: rand.New(rand.NewPCG(42, 0))}
@@ -157,7 +150,7 @@ func TestRow42PoisonAcrossNodes(t *testing.T) {
 	for round := range 3 {
 		given += a.giveBack("poison", 2)
 		if round == 1 {
-			pause(t.Context(), 200*time.Millisecond) // returns wait 10 ms for company on their way to the log
+			pause(t.Context(), 200*time.Millisecond) // requeues are batched for 10 ms before they are committed
 			leader := a.leader()
 			leader.Kill()
 			a.must(leader.Run(), "start")
@@ -178,8 +171,8 @@ func TestRow42PoisonAcrossNodes(t *testing.T) {
 	})
 }
 
-// giveBack takes a message and gives it back, up to n times, over one connection to
-// any node, and returns how often it came.
+// requeue gets and requeues a message up to n times and returns the number of
+// deliveries.
 func (a *arena) giveBack(queue string, n int) (given int) {
 	a.t.Helper()
 	conn, err := dialAMQP(a.c.Nodes[a.rng.IntN(3)])
@@ -192,7 +185,7 @@ func (a *arena) giveBack(queue string, n int) (given int) {
 			return given
 		}
 		harness.Must(a.t, d.Reject(true))
-		_, err = conn.ch.QueueDeclarePassive(queue, true, false, false, false, nil) // it is back before the next
+		_, err = conn.ch.QueueDeclarePassive(queue, true, false, false, false, nil) // wait for the requeue
 		harness.Must(a.t, err)
 	}
 	return given

@@ -12,11 +12,10 @@ import (
 	"github.com/trivium-mq/trivium/integration/harness"
 )
 
-// healed is how long a cluster may take until it serves every client again, once
-// nothing is broken any more.
+// recoveryTimeout bounds the time to serve all clients again after a fault ends.
 const healed = 30 * time.Second
 
-// full skips the test unless all nemeses are wanted.
+// requireNemeses skips the test unless the full fault suite is enabled.
 func full(t testing.TB) {
 	t.Helper()
 	if os.Getenv("TRIVIUM_NEMESES") == "" && os.Getenv("TRIVIUM_CHAOS") == "" {
@@ -24,7 +23,7 @@ func full(t testing.TB) {
 	}
 }
 
-// arena is a cluster under load that nemeses work on.
+// testCluster is a cluster with an optional client workload.
 type arena struct {
 	t   *testing.T
 	c   *harness.Cluster
@@ -32,7 +31,7 @@ type arena struct {
 	rng *rand.Rand
 }
 
-// newQuiet starts a cluster without clients, and waits until it is whole.
+// newIdleCluster starts a cluster without clients and waits until it is healthy.
 func newQuiet(t *testing.T, config harness.ClusterConfig) *arena {
 	t.Helper()
 	a := &arena{t: t, c: harness.StartCluster(t, config), rng: rand.New(rand.NewPCG(1, 1))}
@@ -52,8 +51,7 @@ func newArena(t *testing.T, config harness.ClusterConfig, seed uint64) *arena {
 	return a
 }
 
-// whole waits until the cluster is whole: every node serves or passes clients on,
-// and has all that was committed.
+// waitHealthy waits for a leader and full replication.
 func (a *arena) whole() {
 	a.t.Helper()
 	if err := a.c.WaitHealthy(healed); err != nil {
@@ -61,8 +59,8 @@ func (a *arena) whole() {
 	}
 }
 
-// strike lets a nemesis work, and waits until all clients get on again. After the
-// first that something is wrong with, others do nothing: they would hide it.
+// inject runs a nemesis and waits until all clients make progress. It does nothing after
+// a test failure, to keep the cause visible.
 func (a *arena) strike(n nemesis) {
 	a.t.Helper()
 	if a.t.Failed() {
@@ -79,7 +77,7 @@ func (a *arena) strike(n nemesis) {
 		(time.Since(begin) - broken).Seconds(), after.Confirmed-before.Confirmed, after.Unknown-before.Unknown)
 }
 
-// judge ends the load and checks everything.
+// verify stops the workload and checks its history and the replica checksums.
 func (a *arena) judge() {
 	a.t.Helper()
 	a.l.settle(60 * time.Second)
@@ -94,12 +92,12 @@ func (a *arena) nodes() []*harness.Node {
 	return slices.DeleteFunc(slices.Clone(a.c.Nodes), func(n *harness.Node) bool { return n.Removed })
 }
 
-// hold lets time pass: at least d, at most half as long again.
+// hold waits for a random time between d and 1.5*d.
 func (a *arena) hold(d time.Duration) {
 	pause(context.Background(), d+time.Duration(a.rng.Int64N(int64(d)/2)))
 }
 
-// leader is the node that serves; the first one if nobody says so in time.
+// leader returns the leader. On timeout it fails the test and returns the first node.
 func (a *arena) leader() *harness.Node {
 	a.t.Helper()
 	n, err := a.c.Leader(healed)
@@ -110,13 +108,13 @@ func (a *arena) leader() *harness.Node {
 	return n
 }
 
-// follower is one that does not serve.
+// follower returns a random follower.
 func (a *arena) follower() *harness.Node {
 	others := a.without(a.leader())
 	return others[a.rng.IntN(len(others))]
 }
 
-// must fails the test, and goes on: the judge still has its say.
+// must reports an error without stopping the test, so that verify still runs.
 func (a *arena) must(err error, what string, args ...any) {
 	a.t.Helper()
 	if err != nil {
@@ -124,13 +122,12 @@ func (a *arena) must(err error, what string, args ...any) {
 	}
 }
 
-// without are the nodes but one.
+// without returns all nodes except n.
 func (a *arena) without(n *harness.Node) []*harness.Node {
 	return slices.DeleteFunc(a.nodes(), func(other *harness.Node) bool { return other == n })
 }
 
-// servedAt waits until a new client of each of the nodes has had a confirm, while whatever is
-// broken stays so.
+// waitAvailable waits until a publish is confirmed through each of the nodes.
 func (a *arena) servedAt(nodes ...*harness.Node) {
 	a.t.Helper()
 	begin := time.Now()

@@ -16,28 +16,28 @@ import (
 )
 
 const (
-	// planned is how many planned moves TestCallsOverMoves makes.
+	// leaderTransfers is the number of transfers in the RPC tests.
 	planned = 6
-	// answerTime is how long an answer may take, a move included.
+	// answerTime bounds a response, including a leader transfer.
 	answerTime = 10 * time.Second
 )
 
-// calls are clients of all nodes that ask each other. Whatever they use is in the memory
-// of the node that serves only: the queues of those who answer, and those for answers.
+// rpcWorkload runs RPC clients and servers over non-durable queues, which exist only in
+// the leader's memory.
 type calls struct {
 	t       *testing.T
 	c       *harness.Cluster
-	asked   sync.Map     // ids of the requests that have come to who answers them
+	asked   sync.Map     // IDs of requests that reached a server
 	done    atomic.Int64 // calls that were answered
-	terms   int          // how often a node was to begin to serve so far
-	direct  bool         // answers come by direct reply-to, not through queues of those who ask
+	terms   int          // expected number of leadership terms
+	direct  bool         // use direct reply-to instead of reply queues
 	stop    context.CancelFunc
 	asking  context.Context
 	waiting sync.WaitGroup
-	over    chan struct{} // closed when nobody asks any more
+	over    chan struct{} // closed when all callers have stopped
 
 	mu    sync.Mutex
-	wrong []string // what was lost
+	wrong []string // failures
 }
 
 // newCalls starts a cluster.
@@ -50,15 +50,15 @@ func newCalls(t *testing.T) *calls {
 	return k
 }
 
-// blame notes what was lost.
+// recordFailure saves a failure for verify.
 func (k *calls) blame(format string, args ...any) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	k.wrong = append(k.wrong, fmt.Sprintf(format, args...))
 }
 
-// unplanned reports whether a node has begun to serve that was not told to: a machine that
-// is too busy for heartbeats makes nodes elect another one, and what is in memory goes.
+// unplanned reports whether there was an unexpected election. A busy machine can cause
+// one, and it loses in-memory messages.
 func (k *calls) unplanned() bool {
 	begun := 0
 	for _, n := range k.c.Nodes {
@@ -69,7 +69,7 @@ func (k *calls) unplanned() bool {
 	return begun > k.terms
 }
 
-// judge ends the calls and says what was lost.
+// verify stops the callers and reports failures.
 func (k *calls) judge() {
 	k.t.Helper()
 	k.stop()
@@ -86,7 +86,7 @@ func (k *calls) judge() {
 	k.t.Logf("%d calls were answered", k.done.Load())
 }
 
-// serve answers what comes to a queue that only this connection uses.
+// serve replies to requests on an exclusive queue.
 func (k *calls) serve(n *harness.Node, queue string) {
 	k.t.Helper()
 	c := k.dial(n)
@@ -120,7 +120,7 @@ func (k *calls) dial(n *harness.Node) *connection {
 	return c
 }
 
-// ask calls one queue after the other, one call at a time, until judge.
+// ask calls each queue in turn, one request at a time, until verify.
 func (k *calls) ask(n *harness.Node, name string, queues []string) {
 	k.t.Helper()
 	c := k.dial(n)
@@ -143,7 +143,7 @@ func (k *calls) ask(n *harness.Node, name string, queues []string) {
 			}
 			if !k.answered(answers, id) {
 				_, came := k.asked.Load(id)
-				k.blame("%s of node %d to %s has no answer (it has come there: %v)", id, n.ID, to, came)
+				k.blame("no reply to %s from node %d to %s (request delivered: %v)", id, n.ID, to, came)
 			}
 		}
 	})
@@ -163,7 +163,7 @@ func (k *calls) answered(answers <-chan amqp.Delivery, id string) bool {
 				k.done.Add(1)
 				return true
 			}
-			k.blame("%s came once more, or late", a.CorrelationId)
+			k.blame("duplicate or late reply %s", a.CorrelationId)
 		case <-late.C:
 			return false
 		}
@@ -195,7 +195,7 @@ func (k *calls) moves() {
 	})
 }
 
-// lead has a node serve in the place of another one.
+// lead transfers leadership from last to n.
 func (k *calls) lead(n, last *harness.Node) {
 	k.t.Helper()
 	k.terms++
@@ -203,7 +203,7 @@ func (k *calls) lead(n, last *harness.Node) {
 	k.follows(last)
 }
 
-// follows waits until another node than the last one serves, and calls are answered.
+// waitNextLeader waits for a leader other than last and for calls to resume.
 func (k *calls) follows(last *harness.Node) *harness.Node {
 	k.t.Helper()
 	begin := time.Now()
@@ -214,8 +214,7 @@ func (k *calls) follows(last *harness.Node) *harness.Node {
 	return next
 }
 
-// TestCallsOverMoves: clients of all nodes call each other through queues in memory only
-// while nodes take over from each other as planned. Every call is answered.
+// RPCs over non-durable queues are all answered during leader transfers.
 func TestCallsOverMoves(t *testing.T) {
 	k := newCalls(t)
 	k.start(k.c.Nodes)
@@ -228,8 +227,7 @@ func TestCallsOverMoves(t *testing.T) {
 	k.judge()
 }
 
-// TestRepliesOverMoves: as TestCallsOverMoves, with direct reply-to. Every call is
-// answered, once.
+// RPCs over direct reply-to are answered exactly once during leader transfers.
 func TestRepliesOverMoves(t *testing.T) {
 	k := newCalls(t)
 	k.direct = true
@@ -243,8 +241,7 @@ func TestRepliesOverMoves(t *testing.T) {
 	k.judge()
 }
 
-// TestCallsOverRestarts: clients of two nodes call each other, as in TestCallsOverMoves,
-// while the third one, which serves, is stopped and started. Every call is answered.
+// RPCs between followers are all answered while the leader restarts gracefully.
 func TestCallsOverRestarts(t *testing.T) {
 	full(t)
 	k := newCalls(t)

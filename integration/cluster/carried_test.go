@@ -32,8 +32,7 @@ func connectPacket(id string) string {
 	return string([]byte{0x10, byte(len(rest))}) + rest
 }
 
-// TestLastWords: a client that goes on sending learns why its connection ends, by
-// whatever node it is connected.
+// A client that keeps sending still receives the disconnect reason, on any node.
 func TestLastWords(t *testing.T) {
 	c := harness.StartCluster(t, harness.ClusterConfig{Nodes: 3})
 	flood := []byte("\x30\xc4\x3e\x00\x01f\x00" + strings.Repeat("x", 8000)) // PUBLISH with QoS 0
@@ -55,7 +54,7 @@ func TestLastWords(t *testing.T) {
 			second := dialRaw(t, n.MQTT, connectPacket(id))
 			said, err := io.ReadAll(first)
 			if !strings.Contains(string(said), "session taken over") {
-				t.Errorf("node %d: %q %v", n.ID, said[max(len(said)-100, 0):], err)
+				t.Errorf("node %d: last bytes = %q, %v; want a session takeover DISCONNECT", n.ID, said[max(len(said)-100, 0):], err)
 			}
 			_, _ = first.Close(), second.Close()
 			<-flooding
@@ -63,8 +62,8 @@ func TestLastWords(t *testing.T) {
 	}
 }
 
-// TestEndedConnectionsLeave: a client that stays when its connection has been ended
-// takes no place for long, by whatever node it is connected.
+// Every node closes the socket of a terminated connection even if the client keeps it
+// open.
 func TestEndedConnectionsLeave(t *testing.T) {
 	c := harness.StartCluster(t, harness.ClusterConfig{Nodes: 3})
 	for _, n := range c.Nodes {
@@ -74,7 +73,7 @@ func TestEndedConnectionsLeave(t *testing.T) {
 				conn := dialRaw(t, addr, strings.Repeat("\xff", 100))
 				_, err := io.Copy(io.Discard, conn)
 				if errors.Is(err, os.ErrDeadlineExceeded) {
-					t.Fatalf("node %d keeps a client that talks nonsense", n.ID)
+					t.Fatalf("node %d did not disconnect a client that sent garbage", n.ID)
 				}
 				// A connection that is gone answers what is sent with a reset.
 				harness.Must(t, conn.SetDeadline(time.Now().Add(harness.Timeout)))

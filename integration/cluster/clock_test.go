@@ -10,9 +10,8 @@ import (
 	"github.com/trivium-mq/trivium/integration/harness"
 )
 
-// TestRow11Clocks: the clock of the node that serves is set an hour ahead, and an hour
-// behind, and another node takes over meanwhile. What lives for ten minutes stays, what
-// lives for a second goes, whenever it was published and whoever serves.
+// Message TTLs are unaffected by one-hour clock steps on the leader, also across leader
+// transfers.
 func TestRow11Clocks(t *testing.T) {
 	full(t)
 	a := &arena{t: t, c: harness.StartCluster(t, harness.ClusterConfig{Nodes: 3, Faults: true}), rng: rand.New(rand.NewPCG(11, 1))}
@@ -39,7 +38,7 @@ func TestRow11Clocks(t *testing.T) {
 		harness.PublishConfirmed(t, c.ch, "", "own", amqp.Publishing{DeliveryMode: amqp.Persistent, Expiration: "600000"})
 		harness.PublishConfirmed(t, c.ch, "", "short", amqp.Publishing{DeliveryMode: amqp.Persistent})
 		kept++
-		harness.Wait(t, harness.Timeout, when+": what lives for a second goes", func() bool { return count("short") == 0 })
+		harness.Wait(t, harness.Timeout, when+": messages with a 1s TTL expire", func() bool { return count("short") == 0 })
 		if long, own := count("long"), count("own"); long != kept || own != kept {
 			t.Errorf("%s: %d and %d of %d messages are left", when, long, own, kept)
 		}

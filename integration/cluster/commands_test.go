@@ -25,8 +25,8 @@ func command(t *testing.T, n *harness.Node, line string) (out string, code int) 
 	return string(said), cmd.ProcessState.ExitCode()
 }
 
-// TestClusterCommands: what the commands say of a real cluster, and their exit codes. A
-// command that waits has waited: what it was to do is done when it is over.
+// TestClusterCommands checks the output and exit codes of the cluster commands, and that
+// --wait blocks until completion.
 func TestClusterCommands(t *testing.T) {
 	full(t)
 	c := harness.StartCluster(t, harness.ClusterConfig{Nodes: 3})
@@ -57,7 +57,7 @@ func TestClusterCommands(t *testing.T) {
 	want(first, fmt.Sprintf("cluster move 1 %d --wait", first.ID), 1, "drained")
 	want(third, fmt.Sprintf("cluster drain %d --undo", first.ID), 0, "may lead again")
 	harness.Must(t, c.WaitHealthy(healed))
-	for _, n := range []*harness.Node{second, third, first} { // whoever is asked
+	for _, n := range []*harness.Node{second, third, first} { // any node accepts the command
 		want(third, fmt.Sprintf("cluster move 1 %d --wait", n.ID), 0, "serves")
 		serves(n)
 	}
@@ -102,8 +102,7 @@ func drained(s harness.Status, n *harness.Node) bool {
 	return false
 }
 
-// TestMoveToANodeThatHangs: it is refused, and clients are served on. They waited for up to
-// ten seconds.
+// A transfer to a hung node is refused without interrupting clients.
 func TestMoveToANodeThatHangs(t *testing.T) {
 	full(t)
 	a := newArena(t, harness.ClusterConfig{Nodes: 3}, 1)
@@ -120,7 +119,7 @@ func TestMoveToANodeThatHangs(t *testing.T) {
 	a.judge()
 }
 
-// TestRemoveRightAfterAKill: the node that is asked still takes the lost one for the leader.
+// A killed leader can be removed through a node that still considers it the leader.
 func TestRemoveRightAfterAKill(t *testing.T) {
 	full(t)
 	a := newQuiet(t, harness.ClusterConfig{Nodes: 3})

@@ -67,8 +67,8 @@ func readBulk(t *testing.T, n *harness.Node, want int) {
 	}
 }
 
-// quiet is a cluster without load, with so many records in the topic bulk: enough
-// for segments, if it is some hundred.
+// newBulkCluster returns an idle cluster with records in the bulk topic. A few hundred
+// are enough to create segments.
 func quiet(t *testing.T, records int) *arena {
 	t.Helper()
 	full(t)
@@ -77,7 +77,7 @@ func quiet(t *testing.T, records int) *arena {
 	return a
 }
 
-// files are those of a node's folder with this ending, wherever they are.
+// files lists a node's files with the given extension, recursively.
 func files(t *testing.T, n *harness.Node, ending string) (names []string) {
 	t.Helper()
 	harness.Must(t, filepath.WalkDir(n.Dir, func(path string, d os.DirEntry, err error) error {
@@ -90,8 +90,8 @@ func files(t *testing.T, n *harness.Node, ending string) (names []string) {
 	return names
 }
 
-// serveFrom makes a node the one that serves. One that has just started does not vote
-// for a moment, not for itself either, and the leadership goes elsewhere then.
+// serveFrom transfers leadership to n. It retries because a node does not vote right
+// after starting.
 func (a *arena) serveFrom(n *harness.Node) {
 	a.t.Helper()
 	for until := time.Now().Add(healed); ; {
@@ -124,8 +124,8 @@ func flip(t *testing.T, name string) {
 	harness.Must(t, os.WriteFile(name, b, 0o600))
 }
 
-// damaged stops a follower, damages what do damages, starts it, makes it serve, and
-// reads all from it.
+// testCorruptFiles corrupts a follower's files with do, restarts it as leader and
+// verifies all records.
 func damaged(t *testing.T, ending string, do func(name string)) {
 	t.Helper()
 	const records = 700
@@ -145,8 +145,7 @@ func damaged(t *testing.T, ending string, do func(name string)) {
 	}
 }
 
-// TestJ2BitFlipInSegments: a bit has changed in every segment of one node. It gets
-// them again from the others, and never serves anything else than what was sent.
+// A node repairs corrupt segments from its peers and never serves corrupt records.
 func TestJ2BitFlipInSegments(t *testing.T) {
 	damaged(t, ".seg", func(name string) { flip(t, name) })
 }
@@ -160,8 +159,7 @@ func TestJ3TruncatedSegments(t *testing.T) {
 	})
 }
 
-// TestJ4DamagedCheckpoints: a bit has changed in every checkpoint of one node. It
-// decides nothing by them: no queue goes, here or elsewhere. It joins again by itself.
+// A node with corrupt checkpoints rejoins automatically, and no queue is lost.
 func TestJ4DamagedCheckpoints(t *testing.T) {
 	const records = 700
 	a := quiet(t, records)
@@ -180,14 +178,14 @@ func TestJ4DamagedCheckpoints(t *testing.T) {
 	a.rejoined(n, records)
 }
 
-// checkpoints are those of a node's placement group, behind which its log is cut.
+// checkpoints lists the checkpoint files of a node's data group.
 func checkpoints(t *testing.T, n *harness.Node) []string {
 	t.Helper()
 	return slices.DeleteFunc(files(t, n, ".ckpt"), func(name string) bool { return !strings.Contains(name, "placement-") })
 }
 
-// TestRow3DamagedLog: a bit has changed in the middle of one node's write-ahead log,
-// behind it is more. The node joins again by itself, and never leads with a hole.
+// A node with corruption in the middle of its WAL rejoins automatically and never leads
+// with a gap.
 func TestRow3DamagedLog(t *testing.T) {
 	const records = 100
 	a := quiet(t, records)
@@ -198,8 +196,8 @@ func TestRow3DamagedLog(t *testing.T) {
 	a.rejoined(n, records)
 }
 
-// rejoined checks that a node has joined again because of damage: it has all again, and
-// what was damaged lies beside.
+// rejoined checks that a node has recovered all records and quarantined its corrupt
+// files.
 func (a *arena) rejoined(n *harness.Node, records int) {
 	a.t.Helper()
 	a.hasAll(n, records)
@@ -221,7 +219,7 @@ func (a *arena) hasAll(n *harness.Node, records int) {
 	}
 }
 
-// asides are the directories with what was damaged at a node.
+// quarantineDirs lists the directories that hold a node's corrupt files.
 func asides(t *testing.T, n *harness.Node) []string {
 	t.Helper()
 	names, err := filepath.Glob(filepath.Join(n.Dir, "damaged-*"))
@@ -229,9 +227,8 @@ func asides(t *testing.T, n *harness.Node) []string {
 	return names
 }
 
-// TestDamagedMemberUnderLoad: a member whose log is damaged comes back by itself under
-// load, and so does the one that has founded the cluster; nothing that was confirmed is
-// lost, though the other two change meanwhile.
+// Each member in turn recovers from a corrupt WAL under load, without losing confirmed
+// messages.
 func TestDamagedMemberUnderLoad(t *testing.T) {
 	full(t)
 	a := newArena(t, harness.ClusterConfig{Nodes: 3}, 22)
@@ -258,7 +255,7 @@ func (a *arena) flipLog(n *harness.Node) {
 	}
 	a.must(n.Run(), "start node %d with a damaged log", n.ID)
 	a.whole()
-	for _, aside := range asides(a.t, n) { // else it would not do the same again
+	for _, aside := range asides(a.t, n) { // an existing quarantine directory prevents the next automatic rejoin
 		a.must(os.RemoveAll(aside), "remove what node %d has set aside", n.ID)
 	}
 }
@@ -274,8 +271,7 @@ func (a *arena) flipSegments(n *harness.Node) {
 	a.t.Logf("node %d: %d segments are damaged", n.ID, len(segments))
 }
 
-// TestDamagedMemberWaits: while the others are no majority, a member with damage waits,
-// says so, and changes nothing; it comes back when another one does.
+// A corrupt member leaves its files untouched and waits until its peers have a quorum.
 func TestDamagedMemberWaits(t *testing.T) {
 	const records = 100
 	a := quiet(t, records)
@@ -293,20 +289,18 @@ func TestDamagedMemberWaits(t *testing.T) {
 	a.hold(2 * time.Second)
 	select {
 	case err := <-ready:
-		t.Errorf("it does not wait: %v", err)
+		t.Errorf("node did not wait for a quorum: %v", err)
 	default:
 	}
 	if len(asides(t, n)) > 0 || len(files(t, n, ".wal")) == 0 {
-		t.Error("something has changed")
+		t.Error("node moved its files without a quorum")
 	}
 	a.must(down.Run(), "start the other one")
 	a.must(<-ready, "start with a damaged log")
 	a.rejoined(n, records)
 }
 
-// TestRow12WipedNode: a node whose data directory has gone may not come back under
-// its old identity as if nothing had been; with a new one it is a learner first, and
-// nothing that was confirmed is lost.
+// A node with a wiped data directory cannot rejoin under its old ID.
 func TestRow12WipedNode(t *testing.T) {
 	a := quiet(t, 20)
 	n := a.follower()
@@ -319,7 +313,7 @@ func TestRow12WipedNode(t *testing.T) {
 	readBulk(t, a.leader(), 20)
 }
 
-// TestRow12Twin: a copy of a data directory does not run beside its original.
+// A copy of a data directory is refused while the original is running.
 func TestRow12Twin(t *testing.T) {
 	a := quiet(t, 20)
 	n := a.follower()
@@ -340,9 +334,8 @@ func TestRow12Twin(t *testing.T) {
 	readBulk(t, n, 20)
 }
 
-// TestRow13OlderImage: a node whose disk is put back to how it was some time ago
-// has forgotten what it has acknowledged. Another one remembers, so it gets no vote:
-// what was confirmed since is there although nobody else has it.
+// Peers detect and refuse a node whose disk was rolled back, so messages confirmed since
+// then survive.
 func TestRow13OlderImage(t *testing.T) {
 	a := quiet(t, 20)
 	n := a.follower()
@@ -357,15 +350,15 @@ func TestRow13OlderImage(t *testing.T) {
 	a.whole()
 	leader := a.leader()
 	third := a.neither(n, leader)
-	third.Kill() // so that what follows is at the leader and n only
+	third.Kill() // only the leader and n get the following records
 	produceBulk(t, []*harness.Node{leader, n}, 20, 40)
 	n.Kill()
 	harness.Must(t, os.RemoveAll(n.Dir))
 	if out, err := exec.Command("cp", "-a", image, n.Dir).CombinedOutput(); err != nil {
 		t.Fatalf("copy: %v: %s", err, out)
 	}
-	_ = n.Run() // it may be told only after it has begun
-	harness.Wait(t, harness.Timeout, "the node is told that it was set back", func() bool {
+	_ = n.Run() // the rollback may be detected after startup
+	harness.Wait(t, harness.Timeout, "rollback is detected", func() bool {
 		return strings.Contains(n.Output(), "it was set back")
 	})
 	<-n.Ended()
@@ -387,8 +380,7 @@ func (a *arena) neither(x, y *harness.Node) *harness.Node {
 	return a.c.Nodes[i]
 }
 
-// TestJ7Replace: a node is lost, removed, and another one takes its place, under
-// load; then the other two are lost one after the other, and nothing with them.
+// Replacing all three nodes in turn under load loses no messages.
 func TestJ7Replace(t *testing.T) {
 	full(t)
 	a := newArena(t, harness.ClusterConfig{Nodes: 3}, 7)

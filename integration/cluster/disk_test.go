@@ -14,8 +14,8 @@ var ofDisks = []nemesis{
 	{"syncs of seconds at the leader", func(a *arena) {
 		a.outdone(harness.Rule{Op: "sync", Name: "*.wal", Delay: 2 * time.Second})
 	}},
-	// Clients of that node hear nothing until its disk goes on; what they had settled comes
-	// again then. That has to be within grace, of which the judge makes allowance.
+	// The node's clients stall until the fsync returns, and their acks may be lost. The
+	// delay must be shorter than the grace period that the checker allows.
 	{"a sync hangs at the leader", func(a *arena) {
 		a.outdone(harness.Rule{Op: "sync", Name: "*.wal", Delay: grace - 3*time.Second, Times: 1})
 	}},
@@ -37,11 +37,11 @@ var ofDisks = []nemesis{
 func (a *arena) broken(n *harness.Node, r harness.Rule) {
 	a.must(n.InjectFault(r), "break node %d", n.ID)
 	a.hold(4 * time.Second)
-	a.must(n.ClearFaults(), "mend node %d", n.ID)
+	a.must(n.ClearFaults(), "clear faults of node %d", n.ID)
 }
 
-// outdone adds a fault of the leader's disk that others, if there are any, are to lead in its
-// place for.
+// degradeLeaderDisk injects a disk fault on the leader and expects a failover if there
+// are other nodes.
 func (a *arena) outdone(r harness.Rule) {
 	n := a.leader()
 	if len(a.nodes()) == 1 {
@@ -50,13 +50,12 @@ func (a *arena) outdone(r harness.Rule) {
 	}
 	a.must(n.InjectFault(r), "break node %d", n.ID)
 	_, err := a.c.NextLeader(n, healed)
-	a.must(err, "in place of a leader whose disk is slow")
+	a.must(err, "failover from a slow disk")
 	a.hold(2 * time.Second)
-	a.must(n.ClearFaults(), "mend node %d", n.ID)
+	a.must(n.ClearFaults(), "clear faults of node %d", n.ID)
 }
 
-// failed lets one sync of the log fail: the node must not go on as if it had not.
-// It is started again as a supervisor would.
+// failSync fails one WAL fsync, expects the node to exit, and restarts it.
 func (a *arena) failed(n *harness.Node) {
 	a.must(n.InjectFault(harness.Rule{Op: "sync", Name: "*.wal", Times: 1, Error: "EIO"}), "break node %d", n.ID)
 	select {
@@ -72,7 +71,7 @@ func (a *arena) failed(n *harness.Node) {
 func (a *arena) full(n *harness.Node) {
 	a.must(n.FillDisk(), "fill the disk of node %d", n.ID)
 	a.hold(4 * time.Second)
-	a.must(n.ClearFaults(), "mend node %d", n.ID)
+	a.must(n.ClearFaults(), "clear faults of node %d", n.ID)
 }
 
 func (a *arena) clock(n *harness.Node, ahead time.Duration) {

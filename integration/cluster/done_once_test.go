@@ -10,9 +10,8 @@ import (
 	"github.com/trivium-mq/trivium/integration/harness"
 )
 
-// TestDeclarationsTakeEffectOnce: a client of a follower deletes a queue (declares one),
-// and the answer is lost on its way to the follower. Somebody else sees what was done and
-// undoes it. When the follower hears again, it must not do it once more.
+// A follower that retries a declare or delete after a lost response must not reapply it
+// once another client has undone it.
 func TestDeclarationsTakeEffectOnce(t *testing.T) {
 	full(t)
 	a := onceArena(t, 19)
@@ -30,9 +29,8 @@ func TestDeclarationsTakeEffectOnce(t *testing.T) {
 	}
 }
 
-// TestDeclarationsTakeEffectOnceOverAKill: the same, and the node that has done it is killed before
-// the follower hears of it. Somebody else undoes it at the node that serves next, before
-// the follower is back.
+// A retried declare or delete is not reapplied after the leader that applied it is
+// killed.
 func TestDeclarationsTakeEffectOnceOverAKill(t *testing.T) {
 	full(t)
 	a := onceArena(t, 20)
@@ -49,7 +47,7 @@ func TestDeclarationsTakeEffectOnceOverAKill(t *testing.T) {
 		o.undo() // waits until one of the two serves
 		select {
 		case err := <-o.done:
-			t.Fatalf("deletes %v: it was answered by nobody: %v", deletes, err)
+			t.Fatalf("delete=%v: operation completed on a partitioned node: %v", deletes, err)
 		default:
 		}
 		a.c.Net.Heal()
@@ -64,7 +62,7 @@ func onceArena(t *testing.T, seed uint64) *arena {
 	return a
 }
 
-// once is a declaration, or a deletion, and what somebody else makes of it.
+// retriedOp is a declare or delete that a second client undoes.
 type once struct {
 	t            *testing.T
 	deletes      bool
@@ -73,7 +71,7 @@ type once struct {
 	done         chan error
 }
 
-// once prepares that by way of two nodes.
+// newRetriedOp connects the two clients.
 func (a *arena) once(deletes bool, mine, theirs *harness.Node) *once {
 	o := &once{t: a.t, deletes: deletes, queue: harness.Name("once"), mine: staying(a.t, mine), theirs: staying(a.t, theirs), done: make(chan error, 1)}
 	if deletes {
@@ -83,7 +81,7 @@ func (a *arena) once(deletes bool, mine, theirs *harness.Node) *once {
 	return o
 }
 
-// begin has it done, which is not answered.
+// begin starts the operation and waits for its effect, but not its response.
 func (o *once) begin() {
 	go func() {
 		var err error
@@ -109,7 +107,8 @@ func (o *once) there() bool {
 	return err == nil
 }
 
-// undo has somebody else undo it. What is declared again gets a message.
+// undo reverses the operation from the second client. A redeclared queue gets one
+// message.
 func (o *once) undo() {
 	o.t.Helper()
 	if !o.deletes {
@@ -126,14 +125,14 @@ func (o *once) undo() {
 	}
 }
 
-// judge waits for the answer, and looks whether it is still undone.
+// verify waits for the response and checks that the operation was not reapplied.
 func (o *once) judge() {
 	o.t.Helper()
 	if err := <-o.done; err != nil {
 		o.t.Errorf("deletes %v: %v", o.deletes, err)
 	}
 	if o.there() != o.deletes {
-		o.t.Errorf("deletes %v: it was done twice; what somebody else has done in between is undone", o.deletes)
+		o.t.Errorf("delete=%v: operation was applied twice", o.deletes)
 		return
 	}
 	if !o.deletes {

@@ -25,8 +25,7 @@ func openAMQP(t *testing.T, n *harness.Node, confirm bool) *connection {
 	return c
 }
 
-// TestMistakesAtEveryNode: a publish that is not taken closes its channel, by whatever
-// node the client is connected, and what it has published after it is not done.
+// On every node, a failed publish closes the channel and later publishes are discarded.
 func TestMistakesAtEveryNode(t *testing.T) {
 	c := harness.StartCluster(t, harness.ClusterConfig{Nodes: 3})
 	for _, n := range c.Nodes {
@@ -79,9 +78,8 @@ func TestConnectionsShowTheirNode(t *testing.T) {
 	}
 }
 
-// TestClientsOfLeaderCutOff: a node that served and is cut off from the others nacks what
-// its clients have published, closes those that would not hear of it, and serves the
-// others again when it is back, on the connections that they have.
+// A partitioned leader nacks in-flight publishes and disconnects publishers without
+// confirms. Other connections resume when the partition heals.
 func TestClientsOfLeaderCutOff(t *testing.T) {
 	c := harness.StartCluster(t, harness.ClusterConfig{Nodes: 3, Network: true})
 	harness.Must(t, c.WaitHealthy(healed))
@@ -123,7 +121,7 @@ func TestClientsOfLeaderCutOff(t *testing.T) {
 	if e := harness.Receive(t, unheard.closed); e == nil || e.Code != amqp.ConnectionForced || !strings.Contains(e.Reason, "may be lost") {
 		t.Errorf("closed with %v", e)
 	}
-	held := publish(heard, "", "q") // until somebody serves whom the node can reach
+	held := publish(heard, "", "q") // blocks until the node can reach a leader
 	next, err := c.NextLeader(last, healed)
 	harness.Must(t, err)
 	if !confirmed(publish(openAMQP(t, next, true), "", "q")) {

@@ -13,8 +13,7 @@ import (
 	"github.com/trivium-mq/trivium/integration/harness"
 )
 
-// TestEveryNodeIsTheSameBroker: what belongs to a connection, a consumer or a client of
-// one node is theirs for the clients of all others, too.
+// Exclusivity, prefetch, MQTT client IDs and leader epochs apply across all nodes.
 func TestEveryNodeIsTheSameBroker(t *testing.T) {
 	c := harness.StartCluster(t, harness.ClusterConfig{Nodes: 3})
 	harness.Must(t, c.WaitHealthy(healed))
@@ -27,7 +26,7 @@ func TestEveryNodeIsTheSameBroker(t *testing.T) {
 	epochsEverywhere(t, c)
 }
 
-// refusedWith does something over a channel of its own, which has to end with a code.
+// refusedWith runs do on a new channel and expects the given error code.
 func refusedWith(t *testing.T, c *connection, code int, do func(*amqp.Channel) error) {
 	t.Helper()
 	ch, err := c.conn.Channel()
@@ -37,7 +36,7 @@ func refusedWith(t *testing.T, c *connection, code int, do func(*amqp.Channel) e
 	}
 }
 
-// exclusiveElsewhere: a queue of a connection, and a consumer that wants to be alone.
+// exclusiveElsewhere checks exclusive queues and consumers from another node.
 func exclusiveElsewhere(t *testing.T, n, elsewhere *harness.Node) {
 	t.Helper()
 	mine, theirs := openAMQP(t, n, false), openAMQP(t, elsewhere, true)
@@ -65,7 +64,7 @@ func exclusiveElsewhere(t *testing.T, n, elsewhere *harness.Node) {
 	})
 }
 
-// prefetchElsewhere: consumers of two nodes on one queue hold what they may, and no more.
+// prefetchElsewhere checks the prefetch limits of consumers on two nodes.
 func prefetchElsewhere(t *testing.T, n, elsewhere *harness.Node) {
 	t.Helper()
 	queue := harness.Name("prefetch")
@@ -107,8 +106,7 @@ func prefetchElsewhere(t *testing.T, n, elsewhere *harness.Node) {
 	}
 }
 
-// takeoverElsewhere: an MQTT client that connects by way of another node has its id, and
-// gets what is published by way of any.
+// takeoverElsewhere checks MQTT session takeover from another node.
 func takeoverElsewhere(t *testing.T, n, elsewhere *harness.Node) {
 	t.Helper()
 	id, said := harness.Name("client"), make(chan byte, 1)

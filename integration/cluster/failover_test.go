@@ -15,14 +15,12 @@ import (
 )
 
 const (
-	// failoverTime is how long publishers wait at most when the node that serves is
-	// killed, drainTime when it is drained.
+	// Maximum publish interruption when the leader is killed or drained.
 	failoverTime = 3 * time.Second
 	drainTime    = 2 * time.Second
 )
 
-// TestThreeNodes: what is published over each protocol by any node is consumed by
-// any other, also when the node that serves is killed in between.
+// Messages of all protocols flow between all nodes and survive a leader crash.
 func TestThreeNodes(t *testing.T) {
 	a := newArena(t, harness.ClusterConfig{Nodes: 3}, seed(t))
 	leader := a.leader()
@@ -51,8 +49,7 @@ func TestFailoverTime(t *testing.T) {
 	a.judge()
 }
 
-// TestDrainTime: a node that serves is drained, and publishers are confirmed again
-// within two seconds; nothing is unknown for longer.
+// Confirms resume within two seconds of draining the leader.
 func TestDrainTime(t *testing.T) {
 	full(t)
 	a := newArena(t, harness.ClusterConfig{Nodes: 3}, 6)
@@ -81,7 +78,7 @@ func confirmed(t *testing.T, nodes []*harness.Node, begin time.Time) time.Durati
 		}
 		pause(context.Background(), 10*time.Millisecond)
 	}
-	t.Errorf("nobody confirmed within %v", healed)
+	t.Errorf("no node confirmed within %v", healed)
 	return time.Since(begin)
 }
 
@@ -118,8 +115,7 @@ func report(t *testing.T, what string, took []time.Duration, most time.Duration)
 	}
 }
 
-// deaf is the socket of a client that may stop to look at what comes, as one does that has no
-// thread for it.
+// pausableConn simulates a client that stops reading its socket.
 type deaf struct {
 	net.Conn
 	busy sync.RWMutex
@@ -132,8 +128,8 @@ func (d *deaf) Read(b []byte) (int, error) {
 	return n, err
 }
 
-// TestStopWaitsForNoIdleClient: a node that stops hands over although an AMQP client does not
-// answer connection.close. Until then Kafka's clients are sent to a listener that is closed.
+// A stopping leader transfers leadership without waiting for connection.close-ok. Kafka
+// clients would otherwise be directed to a closed listener.
 func TestStopWaitsForNoIdleClient(t *testing.T) {
 	a := quiet(t, 1)
 	n := a.leader()
@@ -164,6 +160,6 @@ func TestStopWaitsForNoIdleClient(t *testing.T) {
 		return other.Get("/api/overview", &said) == nil && said.Node != fmt.Sprint("trivium@", n.ID)
 	})
 	if _, err := openAMQP(t, other, false).ch.QueueDeclarePassive("its", true, true, false, false, nil); err == nil {
-		t.Error("an auto-delete queue has outlasted its only consumer")
+		t.Error("auto-delete queue survived its only consumer")
 	}
 }

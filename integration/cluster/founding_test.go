@@ -9,9 +9,8 @@ import (
 	"github.com/trivium-mq/trivium/integration/harness"
 )
 
-// TestRow12WipedFounder: the first node, which was never told whom to join, loses its disk and
-// is started as ever. It founds no second cluster, however often it is started, and is a member
-// again once it has been removed.
+// A wiped bootstrap node does not create a second cluster, and can rejoin after being
+// removed.
 func TestRow12WipedFounder(t *testing.T) {
 	a := quiet(t, 20)
 	n := a.c.Nodes[0]
@@ -29,8 +28,8 @@ func TestRow12WipedFounder(t *testing.T) {
 	readBulk(t, n, 20)
 }
 
-// TestReadyNodesOutlastTheFirst: as soon as three new nodes have said that they are ready any
-// of them may be lost. A fourth is ready without a vote.
+// A new cluster tolerates a node failure as soon as three nodes are ready. A fourth node
+// becomes ready as a non-voter.
 func TestReadyNodesOutlastTheFirst(t *testing.T) {
 	c := harness.StartCluster(t, harness.ClusterConfig{Nodes: 3})
 	ready := func(n *harness.Node) {

@@ -18,7 +18,7 @@ import (
 	"github.com/trivium-mq/trivium/integration/harness"
 )
 
-// commitAt commits an offset of partition 0 in no member's name, by way of a node.
+// commitAt commits an offset for partition 0 through n, without a member ID.
 func (k *kafkaNodes) commitAt(n *harness.Node, group, topic string, id [16]byte, offset int64) int16 {
 	k.t.Helper()
 	q := kmsg.NewPtrOffsetCommitRequest()
@@ -30,7 +30,7 @@ func (k *kafkaNodes) commitAt(n *harness.Node, group, topic string, id [16]byte,
 	return askKafka[*kmsg.OffsetCommitResponse](k, n, q).Topics[0].Partitions[0].ErrorCode
 }
 
-// committedAt is what is committed of partition 0, by way of a node.
+// committedAt fetches the committed offset of partition 0 from n.
 func (k *kafkaNodes) committedAt(n *harness.Node, group, topic string, id [16]byte) (offset int64) {
 	k.t.Helper()
 	q := kmsg.NewPtrOffsetFetchRequest()
@@ -46,8 +46,7 @@ func (k *kafkaNodes) committedAt(n *harness.Node, group, topic string, id [16]by
 	return g.Topics[0].Partitions[0].Offset
 }
 
-// misdirected asks a node everything that is a coordinator's to answer, and returns the
-// codes, by request.
+// misdirected sends each coordinator request to n and returns the error codes.
 func (k *kafkaNodes) misdirected(n *harness.Node, group, topic string, id [16]byte) map[string]int16 {
 	k.t.Helper()
 	join := kmsg.NewPtrJoinGroupRequest()
@@ -77,8 +76,8 @@ func (k *kafkaNodes) misdirected(n *harness.Node, group, topic string, id [16]by
 	}
 }
 
-// TestKafkaCoordinators: what is about a group is answered by the node that coordinates
-// it, and by no other one; what is committed there can be read at all.
+// Only a group's coordinator handles its requests, but every node returns its committed
+// offsets.
 func TestKafkaCoordinators(t *testing.T) {
 	k := startKafkaNodes(t, harness.ClusterConfig{Nodes: 3})
 	id := k.topic(k.c.Nodes[0], "t", 1)
@@ -102,18 +101,17 @@ func TestKafkaCoordinators(t *testing.T) {
 	}
 }
 
-// stream is numbers that an idempotent producer writes to partitions, and those who read
-// them: each partition has a row of its own.
+// stream produces and verifies one sequence of numbers per partition.
 type stream struct {
 	k     *kafkaNodes
 	topic string
 	wrote []atomic.Int64 // by partition: how many are acknowledged
 
 	mu   sync.Mutex
-	next []int64 // by partition: the number that is to come
-	kept []int64 // by partition: what was committed at some time
-	back int     // how many came that had come before
-	once bool    // what has come before may not come again: no member leaves the group
+	next []int64 // by partition: next expected number
+	kept []int64 // by partition: committed offset
+	back int     // number of redeliveries
+	once bool    // forbid redeliveries, because no member leaves
 }
 
 func newStream(k *kafkaNodes, topic string, partitions int32) *stream {
@@ -122,7 +120,7 @@ func newStream(k *kafkaNodes, topic string, partitions int32) *stream {
 	return &stream{k: k, topic: topic, wrote: make([]atomic.Int64, partitions), next: make([]int64, partitions), kept: make([]int64, partitions)}
 }
 
-// write produces until ctx ends, and waits for what is under way.
+// write produces until ctx is done and then flushes.
 func (s *stream) write(ctx context.Context, producer *kgo.Client) {
 	tick := time.NewTicker(time.Millisecond)
 	defer tick.Stop()
@@ -143,7 +141,7 @@ func (s *stream) write(ctx context.Context, producer *kgo.Client) {
 	within, cancel := context.WithTimeout(context.Background(), 2*healed)
 	defer cancel()
 	if err := producer.Flush(within); err != nil {
-		s.k.t.Errorf("what is under way has no outcome: %v", err)
+		s.k.t.Errorf("flush producer: %v", err)
 	}
 }
 
@@ -161,8 +159,8 @@ func (s *stream) read(ctx context.Context, reader *kgo.Client) {
 	}
 }
 
-// came notes a record: its number is the next one, or one that has come before to a
-// member whose commits were late.
+// checkRecord accepts the next record in sequence or the redelivery of an uncommitted
+// one.
 func (s *stream) came(r *kgo.Record) {
 	var n int64
 	if _, err := fmt.Sscan(string(r.Value), &n); err != nil || n != r.Offset {
@@ -182,8 +180,8 @@ func (s *stream) came(r *kgo.Record) {
 	}
 }
 
-// keeps waits until a group has committed something of every partition: nobody may read
-// that again.
+// waitCommitted waits for a committed offset on every partition. Earlier records must
+// not be redelivered.
 func (s *stream) keeps(group string) {
 	s.k.t.Helper()
 	harness.Wait(s.k.t, healed, "offsets are committed", func() bool {
@@ -204,7 +202,7 @@ func (s *stream) keeps(group string) {
 	})
 }
 
-// all is how many have come.
+// all returns the number of records consumed.
 func (s *stream) all() (n int64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -214,7 +212,7 @@ func (s *stream) all() (n int64) {
 	return n
 }
 
-// moves waits until more has come of every partition.
+// waitProgress waits for more records on every partition.
 func (s *stream) moves() {
 	s.k.t.Helper()
 	s.mu.Lock()
@@ -232,7 +230,7 @@ func (s *stream) moves() {
 	})
 }
 
-// complete waits until all that was acknowledged has come.
+// complete waits until all acknowledged records are consumed.
 func (s *stream) complete() {
 	s.k.t.Helper()
 	harness.Wait(s.k.t, healed, "all that was acknowledged has come", func() bool {
@@ -284,10 +282,8 @@ func (s *stream) drained(group string, from *harness.Node) {
 	settles(s.k.c.Nodes)
 }
 
-// TestKafkaCoordinatorDies: a node that does not serve is killed, and another one
-// coordinates its group within a while: it goes on from what it has committed, and nothing
-// is lost. When the node is back all nodes coordinate groups again; and when it is drained
-// the group moves, and back.
+// When a coordinator is killed or drained, its group resumes from the committed offsets
+// on another node, and later moves back.
 func TestKafkaCoordinatorDies(t *testing.T) {
 	full(t)
 	k := startKafkaNodes(t, harness.ClusterConfig{Nodes: 3})

@@ -11,8 +11,7 @@ import (
 	"github.com/trivium-mq/trivium/integration/harness"
 )
 
-// TestForeignKafkaAtEveryNode: clients that are made of librdkafka find all they need by
-// any node that they are told of, and groups whose coordinator is any of them.
+// librdkafka clients can bootstrap from any node and use any coordinator.
 func TestForeignKafkaAtEveryNode(t *testing.T) {
 	full(t)
 	harness.NeedPython(t, "confluent_kafka")

@@ -31,10 +31,9 @@ func (w *wire) produceOne(topic string, id [16]byte) (code int16, took time.Dura
 	return code, time.Since(begin)
 }
 
-// TestNoMajorityHoldsKafka: when two of three nodes are gone Kafka clients of the third keep
-// their connections, unless nobody knows what has become of a batch; all that they ask for is
-// refused, soon and so that they ask again, and goes on when one is back. Who connects
-// meanwhile is not told that he may not.
+// Without a quorum, Kafka requests fail promptly with retriable errors, and new clients
+// get no authentication error. A connection closes only after a batch with an unknown
+// outcome.
 func TestNoMajorityHoldsKafka(t *testing.T) {
 	full(t)
 	k := startKafkaNodes(t, harness.ClusterConfig{Nodes: 3})
@@ -54,7 +53,7 @@ func TestNoMajorityHoldsKafka(t *testing.T) {
 		switch {
 		case code == 0 || !kerr.IsRetriable(kerr.ErrorForCode(code)):
 			t.Errorf("produced: %v", kerr.ErrorForCode(code))
-		case took > 2*answerTime: // what was under way has an outcome that nobody knows for ten seconds
+		case took > 2*answerTime: // an in-flight batch times out after ten seconds
 			t.Errorf("%v after %v", kerr.ErrorForCode(code), took)
 		default:
 			t.Logf("produced: %v after %v", kerr.ErrorForCode(code), took.Round(time.Millisecond))
@@ -73,7 +72,7 @@ func TestNoMajorityHoldsKafka(t *testing.T) {
 	code := exchange[*kmsg.InitProducerIDResponse](w, fresh, 4).ErrorCode
 	t.Logf("producer id: %v after %v", kerr.ErrorForCode(code), time.Since(begin).Round(time.Millisecond))
 	if code == 0 || !kerr.IsRetriable(kerr.ErrorForCode(code)) {
-		t.Error("that is final")
+		t.Error("InitProducerID did not return a retriable error")
 	}
 	began := make(chan error, 1)
 	c := k.client(k.c.Nodes[:1], kgo.RequestTimeoutOverhead(answerTime), kgo.RetryTimeout(0))
@@ -89,6 +88,6 @@ func TestNoMajorityHoldsKafka(t *testing.T) {
 		return code == 0
 	})
 	if err := harness.Receive(t, began); err != nil {
-		t.Errorf("who connected meanwhile: %v", err)
+		t.Errorf("produce from a client that connected without a quorum: %v", err)
 	}
 }

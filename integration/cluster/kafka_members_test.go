@@ -13,8 +13,7 @@ import (
 	"github.com/trivium-mq/trivium/integration/harness"
 )
 
-// unmoved has a member fail the test when it is told to give up partitions while it is
-// watched.
+// failOnRevoke fails the test if a member loses partitions while watched is set.
 func unmoved(t *testing.T, watched *atomic.Bool) []kgo.Opt {
 	gone := func(how string) func(context.Context, *kgo.Client, map[string][]int32) {
 		return func(_ context.Context, _ *kgo.Client, what map[string][]int32) {
@@ -38,10 +37,8 @@ func (k *kafkaNodes) reached(nodes ...*harness.Node) {
 	}
 }
 
-// TestKafkaMembersStay: members of a group go on in their generation, with the partitions that
-// they have, and commit, whatever becomes of the node that coordinates it, and of the one that
-// serves: they are killed, come back, are drained. A member that dies together with the
-// coordinator is missed when its session is over.
+// Group members keep their generation and partitions when the coordinator or leader is
+// killed, restarted or drained.
 func TestKafkaMembersStay(t *testing.T) {
 	full(t)
 	k := startKafkaNodes(t, harness.ClusterConfig{Nodes: 3})
@@ -120,8 +117,8 @@ func TestKafkaMembersStay(t *testing.T) {
 	reads.Wait()
 }
 
-// TestKafkaMemberDiesWithTheCoordinator: the group has its place in it until the session is
-// over, and then the others have its partitions.
+// A member that dies with its coordinator keeps its partitions until its session times
+// out.
 func TestKafkaMemberDiesWithTheCoordinator(t *testing.T) {
 	full(t)
 	k := startKafkaNodes(t, harness.ClusterConfig{Nodes: 3})
@@ -131,7 +128,7 @@ func TestKafkaMemberDiesWithTheCoordinator(t *testing.T) {
 	defer end()
 	var reads sync.WaitGroup
 	stays := s.member(group)
-	dies := s.member(group, kgo.InstanceID("dies")) // so that it does not say when it leaves
+	dies := s.member(group, kgo.InstanceID("dies")) // static members send no LeaveGroup
 	reads.Go(func() { s.read(reading, stays) })
 	reads.Go(func() {
 		for !dies.PollFetches(reading).IsClientClosed() && reading.Err() == nil {

@@ -76,8 +76,7 @@ func exchange[R kmsg.Response](w *wire, q kmsg.Request, version int16) R {
 	return answer.(R)
 }
 
-// look asks for versions, and for what there is: the topic has a leader and so many
-// partitions.
+// checkMetadata checks the ApiVersions and Metadata responses.
 func (w *wire) look(topic string, partitions int) {
 	w.t.Helper()
 	versions := kmsg.NewPtrApiVersionsRequest()
@@ -93,8 +92,8 @@ func (w *wire) look(topic string, partitions int) {
 	}
 }
 
-// lasts has a client's connections fail the test when a node ends one. Those that the
-// client ends do not count: kgo does, when it gives up a fetch.
+// failOnDisconnect fails the test if a node closes a connection. kgo itself may close
+// one to cancel a fetch.
 func lasts(t *testing.T, name string) kgo.Opt {
 	return kgo.Dialer(func(ctx context.Context, network, addr string) (net.Conn, error) {
 		c, err := new(net.Dialer).DialContext(ctx, network, addr)
@@ -129,9 +128,8 @@ func (c *lastingConn) Read(b []byte) (int, error) {
 	return n, err
 }
 
-// TestKafkaOverPlannedMoves: while nodes take over from each other as planned an
-// idempotent producer and a group of readers go on, on the connections that they have:
-// nothing is lost, doubled or out of order, and no rebalance begins.
+// Leader transfers cause no disconnect, rebalance, loss, duplication or reordering for
+// Kafka clients.
 func TestKafkaOverPlannedMoves(t *testing.T) {
 	k := startKafkaNodes(t, harness.ClusterConfig{Nodes: 3})
 	s := newStream(k, "stream", 6)
@@ -180,8 +178,7 @@ func TestKafkaOverPlannedMoves(t *testing.T) {
 	reads.Wait()
 }
 
-// TestForeignKafkaOverPlannedMoves: as TestKafkaOverPlannedMoves, with clients that are made
-// of librdkafka.
+// Leader transfers do not disturb librdkafka clients.
 func TestForeignKafkaOverPlannedMoves(t *testing.T) {
 	full(t)
 	harness.NeedPython(t, "confluent_kafka")
@@ -206,9 +203,8 @@ func TestForeignKafkaOverPlannedMoves(t *testing.T) {
 	t.Log(out)
 }
 
-// TestKafkaOverKills: while the node that serves is killed, again and again, an idempotent
-// producer and a group of readers go on by way of the others: nothing is lost, and nothing
-// is doubled or out of order in the log.
+// Repeated leader crashes cause no loss, duplication or reordering for an idempotent
+// producer.
 func TestKafkaOverKills(t *testing.T) {
 	full(t)
 	k := startKafkaNodes(t, harness.ClusterConfig{Nodes: 3})
@@ -223,9 +219,8 @@ func TestKafkaOverKills(t *testing.T) {
 	})
 }
 
-// TestForeignProducersOverKills: idempotent producers that are made of librdkafka have
-// batches under way when the node that serves is killed, or hangs: none of them gives up
-// because of what was stored behind one that was not.
+// Idempotent librdkafka producers get no fatal sequence error when the leader crashes or
+// hangs with batches in flight.
 func TestForeignProducersOverKills(t *testing.T) {
 	full(t)
 	harness.NeedPython(t, "confluent_kafka")
@@ -273,8 +268,7 @@ func TestForeignProducersOverKills(t *testing.T) {
 	t.Log(out)
 }
 
-// TestKafkaOverCuts: as TestKafkaOverKills, with a node that clients reach and other nodes
-// do not: the one that serves, and one that does not.
+// Kafka clients recover when a leader or follower is partitioned from its peers.
 func TestKafkaOverCuts(t *testing.T) {
 	full(t)
 	k := startKafkaNodes(t, harness.ClusterConfig{Nodes: 3, Network: true})
@@ -302,7 +296,7 @@ func TestKafkaOverCuts(t *testing.T) {
 	})
 }
 
-// goesOn has a producer and a group of readers work while something happens, several times.
+// runWithFault injects a fault three times while a producer and a consumer group run.
 func (k *kafkaNodes) goesOn(happens func(*stream)) {
 	k.t.Helper()
 	s := newStream(k, "stream", 6)
@@ -335,8 +329,7 @@ func (k *kafkaNodes) goesOn(happens func(*stream)) {
 	reads.Wait()
 }
 
-// move has another node serve: the present one is drained for it if that leaves it to
-// others to coordinate the group, every other time.
+// move changes the leader. Odd rounds drain it, unless it coordinates the group.
 func (k *kafkaNodes) move(group string, round int) {
 	k.t.Helper()
 	last, err := k.c.Leader(healed)
@@ -356,7 +349,7 @@ func (k *kafkaNodes) move(group string, round int) {
 	harness.Must(k.t, k.c.WaitHealthy(healed))
 }
 
-// generations are who the members are, and in which generation.
+// generations formats the members' IDs and generations.
 func generations(members []*kgo.Client) (out string) {
 	for _, m := range members {
 		id, generation := m.GroupMetadata()

@@ -18,8 +18,7 @@ import (
 	"github.com/trivium-mq/trivium/storage/record"
 )
 
-// kafkaNodes is a cluster with a Kafka client that knows all of its nodes, and asks those
-// that it is told to ask.
+// kafkaNodes is a cluster with a Kafka client that can address individual nodes.
 type kafkaNodes struct {
 	t   *testing.T
 	c   *harness.Cluster
@@ -32,7 +31,7 @@ type kafkaNodes struct {
 
 func startKafkaNodes(t *testing.T, config harness.ClusterConfig) *kafkaNodes {
 	t.Helper()
-	config.Args = append(config.Args, "--kafka-leaders", "spread") // the longer way
+	config.Args = append(config.Args, "--kafka-leaders", "spread") // exercises forwarding
 	k := &kafkaNodes{t: t, c: harness.StartCluster(t, config)}
 	ctx, cancel := context.WithTimeout(context.Background(), 4*healed)
 	t.Cleanup(cancel)
@@ -56,7 +55,7 @@ func (k *kafkaNodes) client(nodes []*harness.Node, opts ...kgo.Opt) *kgo.Client 
 // at is the broker at a node.
 func (k *kafkaNodes) at(n *harness.Node) *kgo.Broker { return k.cl.Broker(n.ID) }
 
-// askKafka asks a broker, and nobody else, and fails the test unless it answers.
+// askKafka sends a request to one node and returns the response.
 func askKafka[R kmsg.Response](k *kafkaNodes, n *harness.Node, q kmsg.Request) R {
 	k.t.Helper()
 	answer, err := k.at(n).Request(k.ctx, q)
@@ -66,7 +65,7 @@ func askKafka[R kmsg.Response](k *kafkaNodes, n *harness.Node, q kmsg.Request) R
 	return answer.(R)
 }
 
-// named are groups of one row of names.
+// groupNames returns count group names.
 func named(count int) (names []string) {
 	for i := range count {
 		names = append(names, fmt.Sprint("group-", i))
@@ -88,8 +87,8 @@ func (k *kafkaNodes) coordinators(n *harness.Node, groups ...string) map[string]
 	return out
 }
 
-// coordinate reports whether the nodes, and no other ones, coordinate groups, and each of
-// them says the same of all groups.
+// coordinate reports whether exactly these nodes are coordinators and agree on the
+// assignment.
 func (k *kafkaNodes) coordinate(nodes ...*harness.Node) bool {
 	k.t.Helper()
 	groups := named(30)
@@ -185,7 +184,7 @@ func (k *kafkaNodes) readAt(n *harness.Node, topic string, id [16]byte, partitio
 	return lines
 }
 
-// offsetAt asks a node for an offset of a partition by a time, or one of Kafka's points.
+// offsetAt sends ListOffsets to n.
 func (k *kafkaNodes) offsetAt(n *harness.Node, topic string, partition int32, ts int64) (offset int64) {
 	k.t.Helper()
 	q := kmsg.NewPtrListOffsetsRequest()
@@ -201,15 +200,14 @@ func (k *kafkaNodes) offsetAt(n *harness.Node, topic string, partition int32, ts
 	return answer.Offset
 }
 
-// Kafka's points in a log.
+// Special ListOffsets timestamps.
 const (
 	latest   = -1
 	earliest = -2
 	newest   = -3
 )
 
-// TestKafkaAtEveryNode: every node takes every request for every partition and says the
-// same of all; partitions are led, and groups coordinated, by all nodes.
+// Every node handles requests for every partition, with consistent results.
 func TestKafkaAtEveryNode(t *testing.T) {
 	k := startKafkaNodes(t, harness.ClusterConfig{Nodes: 3})
 	for _, test := range []struct {
@@ -295,7 +293,7 @@ func (k *kafkaNodes) topicLife() {
 	}
 }
 
-// freshEnds: what one node has acknowledged is before the end at every other one at once.
+// freshEnds checks that an acknowledged record is immediately visible on other nodes.
 func (k *kafkaNodes) freshEnds() {
 	const topic = "ends"
 	id := k.topic(k.c.Nodes[0], topic, 1)
@@ -313,7 +311,7 @@ func (k *kafkaNodes) freshEnds() {
 	}
 }
 
-// groupAdmin: who administers groups sees those of all nodes.
+// groupAdmin lists, describes and deletes groups through every node.
 func (k *kafkaNodes) groupAdmin() {
 	k.topic(k.c.Nodes[0], "admin", 1)
 	groups := named(12)

@@ -51,7 +51,7 @@ func (l *load) produceOn(ctx context.Context, c *client, producer *kgo.Client) {
 	for seq := 0; ctx.Err() == nil && len(failed) == 0; {
 		<-tick.C
 		if producer.BufferedProduceRecords() >= 4*window {
-			continue // Produce would wait, and for ever if nobody serves: what was sent once does not time out
+			continue // without a leader Produce would block forever, as sent records do not time out
 		}
 		payload := c.payload()
 		outcome := l.events.Publish(payload, c.name, c.epoch, seq)

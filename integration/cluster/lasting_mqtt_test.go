@@ -18,7 +18,7 @@ import (
 	"github.com/trivium-mq/trivium/integration/harness"
 )
 
-// hearer is an MQTT client of one node that has a session and never connects again.
+// mqttSubscriber has a persistent session and never reconnects.
 type hearer struct {
 	t      *testing.T
 	name   string
@@ -30,16 +30,16 @@ type hearer struct {
 	last  map[string]int          // by topic: the last number that has come
 	seen  map[string]map[int]bool // all of them
 	again int                     // that came with QoS 1 more than once
-	loose bool                    // publishers have lost connections: see hear
+	loose bool                    // publishers may have reconnected; see record
 }
 
 func newHearer(t *testing.T, n *harness.Node, version string) *hearer {
 	return &hearer{t: t, name: fmt.Sprintf("hearer-%s-%d", version, n.ID), node: n, last: map[string]int{}, seen: map[string]map[int]bool{}}
 }
 
-// hear notes a message: those of a publisher come in their order, with QoS 2 once. A
-// publisher of version 3.1.1 that has lost its connection is let off: its library then
-// publishes again what it has released, and what is new in between.
+// record checks per-publisher order and that QoS 2 messages arrive once. The QoS 2 check
+// is relaxed after a reconnect, because the 3.1.1 client library resends released
+// messages.
 func (h *hearer) hear(topic string, payload []byte) {
 	var n int
 	if _, err := fmt.Sscan(string(payload), &n); err != nil {
@@ -86,7 +86,7 @@ func (h *hearer) has(topic string, n int) {
 	}
 }
 
-// hearV5 is a hearer of version 5, with QoS 2.
+// subscribeV5 starts an MQTT 5 subscriber with QoS 2.
 func hearV5(t *testing.T, n *harness.Node) *hearer {
 	t.Helper()
 	h := newHearer(t, n, "v5")
@@ -128,7 +128,7 @@ func done(t *testing.T, token mqtt311.Token) {
 	harness.Must(t, token.Error())
 }
 
-// hear311 is a hearer of version 3.1.1, with QoS 2.
+// subscribe311 starts an MQTT 3.1.1 subscriber with QoS 2.
 func hear311(t *testing.T, n *harness.Node) *hearer {
 	t.Helper()
 	h := newHearer(t, n, "v311")
@@ -146,8 +146,8 @@ type speaker struct {
 	t      *testing.T
 	node   *harness.Node
 	topic  string
-	mayEnd atomic.Bool // the node that serves is killed: what was under way has no outcome
-	gone   atomic.Bool // its own node is
+	mayEnd atomic.Bool // the leader is killed, so a disconnect is allowed
+	gone   atomic.Bool // the publisher's node is killed
 	count  atomic.Int64
 }
 
@@ -161,7 +161,7 @@ func (s *speaker) moves() {
 	}
 }
 
-// speak311 publishes with QoS 2, twenty at a time; the client repeats what has no outcome.
+// publish311 publishes with QoS 2 and twenty messages in flight.
 func (s *speaker) speak311(ctx context.Context) {
 	o := options311(s.node, s.topic).SetMaxReconnectInterval(200 * time.Millisecond)
 	o.SetConnectionLostHandler(func(_ mqtt311.Client, err error) {
@@ -202,8 +202,7 @@ func (s *speaker) speak311(ctx context.Context) {
 	waiting.Wait()
 }
 
-// speakV5 publishes with QoS 1, one after the other, and repeats what is refused or has
-// no outcome.
+// publishV5 publishes sequentially with QoS 1 and retries failures.
 func (s *speaker) speakV5(ctx context.Context) {
 	for n := 0; ctx.Err() == nil && !s.gone.Load(); {
 		c, broken, err := dialMQTT(ctx, s.node, s.topic, nil)
@@ -235,11 +234,9 @@ func (s *speaker) speakV5(ctx context.Context) {
 	}
 }
 
-// TestMQTTOutlastsTheLeader: MQTT clients of all nodes keep their connections when the
-// node that serves is drained, or another one is asked to lead, with every publish
-// confirmed. When it is killed, clients of the other nodes that have nothing under way
-// keep theirs. Nothing that was confirmed is missing, all comes in the order of its
-// publisher, and with QoS 2 once.
+// MQTT connections survive drains and leader transfers. Those on followers also survive
+// a leader crash if no publish is in flight. Acked messages arrive in order, and exactly
+// once with QoS 2.
 func TestMQTTOutlastsTheLeader(t *testing.T) {
 	c := harness.StartCluster(t, harness.ClusterConfig{Nodes: 3})
 	harness.Must(t, c.WaitHealthy(healed))
@@ -315,9 +312,8 @@ func TestMQTTOutlastsTheLeader(t *testing.T) {
 	}
 }
 
-// TestNoMajorityHoldsMQTT: when two of three nodes are gone MQTT clients of the third keep
-// their connections; what they publish is refused after a while, and goes on when one is
-// back.
+// Without a quorum, MQTT clients stay connected and their publishes are refused until it
+// returns.
 func TestNoMajorityHoldsMQTT(t *testing.T) {
 	c := harness.StartCluster(t, harness.ClusterConfig{Nodes: 3})
 	harness.Must(t, c.WaitHealthy(healed))
@@ -341,9 +337,9 @@ func TestNoMajorityHoldsMQTT(t *testing.T) {
 	for _, n := range c.Nodes[1:] {
 		n.Kill()
 	}
-	// What is published before the node has noticed is under way when it loses its
-	// leadership: then the connection would end, as nobody knows what has become of it.
-	harness.Wait(t, healed, "the node serves nobody", func() bool { return servesNobody(t, last) })
+	// Wait for the step-down. An earlier publish would have an unknown outcome, which
+	// closes the connection.
+	harness.Wait(t, healed, "node reports not ready", func() bool { return servesNobody(t, last) })
 	for until := time.Now().Add(healed); ; {
 		err := publish(1)
 		if errors.Is(err, errRefused) {
@@ -371,7 +367,7 @@ func TestNoMajorityHoldsMQTT(t *testing.T) {
 	}
 }
 
-// servesNobody reports whether a node says so.
+// notReady reports whether the node's readiness check returns 503.
 func servesNobody(t *testing.T, n *harness.Node) bool {
 	t.Helper()
 	answer, err := http.Get("http://" + n.HTTP + "/health/ready")

@@ -14,8 +14,8 @@ import (
 	"github.com/trivium-mq/trivium/integration/harness"
 )
 
-// lasting is a client of one node that never connects again: it publishes with
-// confirms, consumes, and hears of events through a queue of its own.
+// amqpClient publishes with confirms and consumes a shared and an exclusive queue. It
+// never reconnects.
 type lasting struct {
 	t      *testing.T
 	node   *harness.Node
@@ -147,9 +147,8 @@ func (k *lasting) hears(event string) {
 	}
 }
 
-// TestConnectionsOutlastTheLeader: AMQP clients of all nodes keep their connections,
-// consumers and queues of their own when the node that serves is drained, with every
-// publish confirmed; and when it is killed, those of the other nodes do.
+// AMQP connections, consumers and exclusive queues survive a leader drain without nacks.
+// Those on followers also survive a leader crash.
 func TestConnectionsOutlastTheLeader(t *testing.T) {
 	c := harness.StartCluster(t, harness.ClusterConfig{Nodes: 3})
 	harness.Must(t, c.WaitHealthy(healed))
@@ -239,9 +238,8 @@ func consumed(t *testing.T, clients []*lasting, seen *sync.Map) {
 	}
 }
 
-// TestNoMajorityBlocks: when two of three nodes are gone AMQP clients of the third are
-// blocked, not closed; what they have published meanwhile is confirmed when one is back,
-// and what was confirmed before is consumed then.
+// Without a quorum, AMQP connections are blocked rather than closed, and resume without
+// loss.
 func TestNoMajorityBlocks(t *testing.T) {
 	c := harness.StartCluster(t, harness.ClusterConfig{Nodes: 3})
 	harness.Must(t, c.WaitHealthy(healed))
@@ -266,7 +264,7 @@ func TestNoMajorityBlocks(t *testing.T) {
 		case reason := <-k.closed:
 			t.Fatalf("the connection has ended: %v", reason)
 		case <-timeout:
-			t.Fatal("the client is not told")
+			t.Fatal("no connection.blocked received")
 		}
 		break
 	}
@@ -279,8 +277,7 @@ func TestNoMajorityBlocks(t *testing.T) {
 	consumed(t, []*lasting{k}, &seen)
 }
 
-// TestStopWithoutMajority: a node that waits for others, with a client that waits for an
-// answer, ends when it is told to.
+// A node without a quorum stops promptly, even with a request pending.
 func TestStopWithoutMajority(t *testing.T) {
 	c := harness.StartCluster(t, harness.ClusterConfig{Nodes: 3})
 	harness.Must(t, c.WaitHealthy(healed))
@@ -302,7 +299,7 @@ func TestStopWithoutMajority(t *testing.T) {
 				continue
 			}
 		case <-timeout:
-			t.Fatal("the client is not told that nobody serves")
+			t.Fatal("no connection.blocked received")
 		}
 		break
 	}
@@ -316,9 +313,9 @@ func TestStopWithoutMajority(t *testing.T) {
 		t.Errorf("exit code %d, %v", code, err)
 	}
 	if took := time.Since(begin); took > 10*time.Second {
-		t.Errorf("it took %v", took)
+		t.Errorf("shutdown took %v, want at most 10s", took)
 	}
 	if err := <-asked; err == nil {
-		t.Error("there was an answer")
+		t.Error("declare succeeded without a quorum")
 	}
 }

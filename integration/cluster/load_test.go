@@ -18,20 +18,16 @@ import (
 	"github.com/trivium-mq/trivium/integration/harness"
 )
 
-// grace is how long clients may be left in the belief that a connection lives
-// which has gone: heartbeats of both sides, and of the tunnel between nodes.
+// grace bounds the time to detect a dead connection, including the hop between nodes.
 const grace = 15 * time.Second
 
 // pace is how often a publisher publishes.
 const pace = 5 * time.Millisecond
 
-// load is clients of all protocols on all nodes, and the history of what they see.
-//
-//	work    published over AMQP and MQTT; consumed by group work (AMQP and MQTT
-//	        members on one backlog) and, once more, by group audit
-//	events  published over Kafka by idempotent producers; consumed by group events
-//	once    published over AMQP and MQTT with ids, again and again until it is
-//	        confirmed; consumed by group once
+// load runs clients of all protocols and records their history. Its topics are:
+//   - work: published over AMQP and MQTT, consumed by groups work and audit
+//   - events: published by idempotent Kafka producers
+//   - once: published with deduplication IDs and retried until confirmed
 type load struct {
 	t       testing.TB
 	seed    uint64
@@ -118,7 +114,7 @@ type client struct {
 	rng     *rand.Rand
 	epoch   int
 	seq     int
-	done    *atomic.Int64 // what it has achieved
+	done    *atomic.Int64 // completed operations
 	pending []string      // payloads that may be missing, to be published again
 }
 
@@ -138,8 +134,8 @@ func (c *client) node() *harness.Node {
 	return nodes[c.rng.IntN(len(nodes))]
 }
 
-// lifetime is how long a consumer keeps a connection. Some last much longer than grace:
-// of theirs alone the judge knows that what they have settled must not come again.
+// lifetime returns how long a consumer stays connected. Some must exceed grace, or the
+// checker could not detect lost acks.
 func (c *client) lifetime() time.Duration {
 	if c.rng.IntN(3) == 0 {
 		return 4 * grace
@@ -167,7 +163,7 @@ func (c *client) payload() string {
 	return fmt.Sprintf("%s/%d/%d %s", c.name, c.epoch, c.seq, strings.Repeat("x", c.rng.IntN(300)))
 }
 
-// settle stops the publishers, lets the consumers take what is left, and stops them.
+// settle stops the publishers, and then the consumers once the backlog is empty.
 func (l *load) settle(patience time.Duration) {
 	l.t.Helper()
 	l.stop()
@@ -203,7 +199,7 @@ func (l *load) check() {
 		kinds := map[string]int{}
 		for _, v := range found {
 			if kinds[v.Kind]++; kinds[v.Kind] <= 5 {
-				v.Payload, _, _ = strings.Cut(v.Payload, " ") // without what fills it
+				v.Payload, _, _ = strings.Cut(v.Payload, " ") // strip the padding
 				l.t.Errorf("%s: %v", topic.Name, v)
 			}
 		}

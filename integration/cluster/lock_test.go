@@ -14,18 +14,16 @@ import (
 	"github.com/trivium-mq/trivium/integration/cluster/history"
 )
 
-// The lock is the exclusive consumer of a queue, and the records in that queue are its
-// fencing tokens: each is a number, and to whom it was given. The holder is handed the
-// first record that is not settled, publishes the next number in its own name, with a
-// deduplication id that is the number, and settles the one in hand. What is handed to it
-// then is that number, and if it is in its own name it is its token, else it goes on to
-// the next. So a number is in the log once, and only a holder who was handed the one
-// before writes it: tokens grow from holder to holder, also when a settlement was lost
-// and a number comes again. Nothing but the lock keeps two from having tokens at a time.
+// lockQueue implements a lock, held by its exclusive consumer. Its records are fencing
+// tokens: a number and an owner.
+//
+// The holder receives the first unacked record, publishes the next number under its own
+// name with that number as deduplication ID, and acks. It repeats this until it receives
+// its own record. Each number is thus stored once, and tokens increase even if an ack is
+// lost. Only consumer exclusivity prevents two simultaneous holders.
 const lockQueue = "lock"
 
-// remembered is for how long the queues of messages with ids know these, in
-// milliseconds: longer than clocks are set ahead, as that is what counts it.
+// dedupWindowArgs sets a deduplication window longer than any injected clock step.
 var remembered = amqp.Table{"x-deduplication-window": int64(6 * time.Hour / time.Millisecond)}
 
 // locks is what the lockers of a load have in common.
@@ -33,29 +31,29 @@ type locks struct {
 	fence history.Fence // what the lock protects
 
 	mu    sync.Mutex
-	hands map[int64]string   // who was handed a record last
-	stale map[int64]struct{} // records that somebody has settled who did not hold them any more
-	after int                // how often that was
-	again int                // how often a record came again after that, as it has to
+	hands map[int64]string   // latest receiver of each record
+	stale map[int64]struct{} // records acked by a former holder
+	after int                // number of stale acks
+	again int                // redeliveries after a stale ack
 }
 
 func newLocks() *locks { return &locks{hands: map[int64]string{}, stale: map[int64]struct{}{}} }
 
-// handed notes who has a record now.
+// handed records the current receiver of a record.
 func (s *locks) handed(number int64, who string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.hands[number] = who
 }
 
-// elsewhere reports whether a record has been handed to somebody else after who.
+// elsewhere reports whether the record was since delivered to another client.
 func (s *locks) elsewhere(number int64, who string) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.hands[number] != who
 }
 
-// settled notes that a former holder has settled a record that somebody else has.
+// settled records a stale ack.
 func (s *locks) settled(number int64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -63,7 +61,7 @@ func (s *locks) settled(number int64) {
 	s.after++
 }
 
-// wasSettled reports whether that has happened to a record.
+// wasSettled reports whether the record had a stale ack.
 func (s *locks) wasSettled(number int64) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -133,7 +131,7 @@ func (l *load) lock(ctx context.Context, c *client) {
 			h.settleLate(ctx)
 		}
 		conn.close()
-		if err != nil { // else it has released what it had
+		if err != nil { // on success the lock was already released
 			h.gone()
 			h.write()
 			pause(ctx, retry)
@@ -147,7 +145,7 @@ type holder struct {
 	client *client
 	conn   *connection
 	who    string
-	lived  time.Time // when it began what it had the last answer to
+	lived  time.Time // start of the last answered request
 
 	ch         *amqp.Channel
 	deliveries <-chan amqp.Delivery
@@ -159,8 +157,7 @@ type holder struct {
 	token      int64         // 0: none
 }
 
-// errCancelled says that the broker has ended the consumer, as it does when another node
-// serves.
+// errCancelled reports a basic.cancel from the broker, as sent on failover.
 var errCancelled = errors.New("the consumer was cancelled")
 
 // gone notes, once, that the lock is lost.
@@ -223,8 +220,7 @@ func (h *holder) acquire() (denied bool, err error) {
 	return false, nil
 }
 
-// take goes on from record to record until it has one of its own, and shows that to what
-// the lock protects.
+// take advances to a token of its own and registers it with the fence.
 func (h *holder) take() error {
 	h.grants++
 	name := fmt.Sprintf("%s/%d", h.who, h.grants)
@@ -244,7 +240,7 @@ func (h *holder) take() error {
 	return err
 }
 
-// taken shows a token that has come to what the lock protects.
+// taken registers a token with the fence.
 func (h *holder) taken(t history.Token, took func(history.Answer)) {
 	h.token = t.Number
 	if h.load.locks.fence.Take(t.Number, t.Owner) {
@@ -254,9 +250,8 @@ func (h *holder) taken(t history.Token, took func(history.Answer)) {
 	}
 }
 
-// next waits for the record that the broker hands to the holder.
-// If none comes although the broker says, again and again, that it holds the lock, they
-// have gone: somebody has settled one before there was a next.
+// next waits for a delivery. If none arrives while the lock is held, a record was
+// wrongly acked and the test fails.
 func (h *holder) next() (t history.Token, err error) {
 	for range 3 {
 		late := time.NewTimer(healed / 2)
@@ -295,8 +290,8 @@ func (h *holder) ended() error {
 	return errCancelled
 }
 
-// tried waits for a moment, in which whoever held the record before may settle it, and
-// gives it back: it has to come again.
+// tried gives the former holder time to send a stale ack, then requeues the record and
+// expects a redelivery.
 func (h *holder) tried(got history.Token) (history.Token, error) {
 	if h.client.rng.IntN(4) == 0 {
 		return got, nil
@@ -341,7 +336,7 @@ func (h *holder) advance(next history.Token) error {
 	return h.hand.Ack(false)
 }
 
-// prove asks for an answer over the channel that holds.
+// prove verifies with a round trip that the lock is still held.
 func (h *holder) prove() error {
 	proof, begin := h.load.objects.BeginWith(lockQueue, h.who, history.Prove, h.token), time.Now()
 	_, err := h.ch.QueueDeclarePassive(lockQueue, true, false, false, false, nil)
@@ -385,8 +380,8 @@ func (h *holder) release() error {
 	return nil
 }
 
-// settleLate settles the record in hand once somebody else has it, over the channel that
-// has held it: that must change nothing.
+// settleLate acks a record after its redelivery to another client. The ack must have no
+// effect.
 func (h *holder) settleLate(ctx context.Context) {
 	if h.number < 0 {
 		return

@@ -46,8 +46,7 @@ func logIn(t *testing.T, n *harness.Node) (method, code uint16) {
 	return binary.BigEndian.Uint16(answer[2:]), binary.BigEndian.Uint16(answer[4:])
 }
 
-// TestLoginsWhileTheLeaderHangs: what was asked of that node is asked of the next one. AMQP
-// clients were told that their password is wrong.
+// A login sent to a hung leader is retried on the next leader.
 func TestLoginsWhileTheLeaderHangs(t *testing.T) {
 	full(t)
 	a := newQuiet(t, harness.ClusterConfig{Nodes: 3})
@@ -77,7 +76,7 @@ func TestLoginsWhileTheLeaderHangs(t *testing.T) {
 	}
 }
 
-// TestLoginWithoutAMajority: the client hears in time that the fault is the server's.
+// Without a quorum a login fails promptly with a server error.
 func TestLoginWithoutAMajority(t *testing.T) {
 	full(t)
 	a := newQuiet(t, harness.ClusterConfig{Nodes: 3})

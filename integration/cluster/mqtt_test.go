@@ -49,7 +49,7 @@ func dialMQTT(ctx context.Context, n *harness.Node, id string, set func(*paho.Cl
 	return c, gone, nil
 }
 
-// leave ends a connection without waiting for anybody.
+// leave disconnects and ignores errors.
 func leave(c *paho.Client) { _ = c.Disconnect(&paho.Disconnect{}) }
 
 // publishMQTT publishes with QoS 1, one after the other, to the topic of the queue.

@@ -8,7 +8,7 @@ import (
 	"github.com/trivium-mq/trivium/integration/harness"
 )
 
-// nemesis breaks something for a while, and mends it.
+// nemesis injects a fault and later removes it.
 type nemesis struct {
 	name string
 	run  func(*arena)
@@ -31,21 +31,20 @@ var ofProcesses = []nemesis{
 	{"drain the leader", (*arena).drain},
 }
 
-// ofTime take long, or nodes for good; they are for TestChaos.
+// longFaults are slow or permanent, and run only in TestChaos.
 var ofTime = []nemesis{
 	{"pause the leader long", func(a *arena) { a.pauseNode(a.leader(), 60*time.Second) }},
 	{"replace a node", (*arena).replace},
 }
 
-// ofBits change a bit of what a node has on its disk while it is down; they are for
-// TestChaos, each has a test of its own.
+// corruptionFaults flip bits in the files of a stopped node.
 var ofBits = []nemesis{
 	{"a bit of a follower's log", func(a *arena) { a.flipLog(a.follower()) }},
 	{"a bit of the leader's log", func(a *arena) { a.flipLog(a.leader()) }},
 	{"bits of a follower's segments", func(a *arena) { a.flipSegments(a.follower()) }},
 }
 
-// replace kills a node, removes it and adds another one, if the network has room.
+// replace swaps a node for a new one if the network has a spare host.
 func (a *arena) replace() {
 	if len(a.c.Nodes) == 3+harness.SpareNodes {
 		return
@@ -62,10 +61,10 @@ func (a *arena) replace() {
 var ofLinks = []nemesis{
 	{"cut the leader off", func(a *arena) { a.cutOff(a.leader(), true, true) }},
 	{"cut a follower off", func(a *arena) { a.cutOff(a.follower(), true, true) }},
-	{"leader is not heard", func(a *arena) { a.cutOff(a.leader(), true, false) }},
-	{"leader hears nobody", func(a *arena) { a.cutOff(a.leader(), false, true) }},
-	{"follower is not heard", func(a *arena) { a.cutOff(a.follower(), true, false) }},
-	{"follower hears nobody", func(a *arena) { a.cutOff(a.follower(), false, true) }},
+	{"drop packets from the leader", func(a *arena) { a.cutOff(a.leader(), true, false) }},
+	{"drop packets to the leader", func(a *arena) { a.cutOff(a.leader(), false, true) }},
+	{"drop packets from a follower", func(a *arena) { a.cutOff(a.follower(), true, false) }},
+	{"drop packets to a follower", func(a *arena) { a.cutOff(a.follower(), false, true) }},
 	{"ring: one link is cut", (*arena).ring},
 	{"all are cut", func(a *arena) {
 		a.links(func(from, to int) harness.Link { return harness.Link{Cut: true} })
@@ -121,7 +120,7 @@ func (a *arena) drain() {
 	a.must(n.Undrain(), "undo the drain of node %d", n.ID)
 }
 
-// links sets all links between nodes for a while, in which the clients of some have to be served.
+// links applies link faults for a while and checks that the served nodes stay available.
 func (a *arena) links(link func(from, to int) harness.Link, served ...*harness.Node) {
 	for _, from := range a.nodes() {
 		for _, to := range a.nodes() {
@@ -135,7 +134,7 @@ func (a *arena) links(link func(from, to int) harness.Link, served ...*harness.N
 	a.c.Net.Heal()
 }
 
-// cutOff loses what a node sends to the others, what they send to it, or both.
+// cutOff drops a node's outbound or inbound peer traffic, or both.
 func (a *arena) cutOff(n *harness.Node, sends, receives bool) {
 	a.links(func(from, to int) harness.Link {
 		return harness.Link{Cut: sends && from == n.ID || receives && to == n.ID}

@@ -31,7 +31,7 @@ func (l *load) publishOnce(ctx context.Context, c *client) {
 		r.connect(ctx, last)
 	}
 	if len(c.pending) > 0 {
-		l.t.Errorf("once: %s has %d messages that nobody confirms", c.name, len(c.pending))
+		l.t.Errorf("once: %s has %d unconfirmed messages", c.name, len(c.pending))
 	}
 }
 
@@ -42,8 +42,7 @@ type repeater struct {
 	sent   []string // that was confirmed, the newest ones
 }
 
-// connect publishes over one connection: new messages until fresh ends, and what is not
-// confirmed until ctx does.
+// connect publishes new messages until fresh is done and retries until ctx is done.
 func (r *repeater) connect(fresh, ctx context.Context) {
 	r.client.epoch++
 	over := r.overAMQP
@@ -55,8 +54,8 @@ func (r *repeater) connect(fresh, ctx context.Context) {
 	}
 }
 
-// payload chooses what is published next: first of all what is not confirmed. There is
-// nothing any more once that is confirmed and fresh has ended.
+// payload returns the next payload, retries first. It returns false when none is pending
+// and fresh is done.
 func (r *repeater) payload(fresh context.Context) (string, bool) {
 	c := r.client
 	switch {
@@ -72,7 +71,7 @@ func (r *repeater) payload(fresh context.Context) (string, bool) {
 	return c.payload(), true
 }
 
-// confirmed remembers some of what is confirmed, to be repeated now and then.
+// confirmed keeps a sample of confirmed payloads to resend as duplicates.
 func (r *repeater) confirmed(payload string) {
 	if r.client.done.Add(1); len(r.sent) < window {
 		r.sent = append(r.sent, payload)

@@ -7,8 +7,7 @@ import (
 	"github.com/trivium-mq/trivium/integration/harness"
 )
 
-// TestRemovedNodeStops: a node that is removed while it runs stops with the exit code of
-// what cannot be mended by starting it again, and so does every later start.
+// A node that is removed while running exits with code 2, which marks a permanent error.
 func TestRemovedNodeStops(t *testing.T) {
 	c := harness.StartCluster(t, harness.ClusterConfig{Nodes: 3})
 	leader, err := c.Leader(healed)

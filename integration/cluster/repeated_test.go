@@ -30,7 +30,7 @@ func connectRaw(t *testing.T, n *harness.Node, id string) *net.TCPConn {
 	return conn.(*net.TCPConn)
 }
 
-// wantRaw reads what is to come next.
+// wantRaw checks the next bytes received.
 func wantRaw(t *testing.T, conn net.Conn, want string) {
 	t.Helper()
 	got := make([]byte, len(want))
@@ -39,11 +39,11 @@ func wantRaw(t *testing.T, conn net.Conn, want string) {
 	}
 }
 
-// TestQoS2RepeatedBeforeItsAnswer: Paho does that on one connection, when it resumes a session while
-// it publishes. Each gets its PUBREC (4.3.3); the first had none, nor had anything behind it.
+// Each duplicate of an unanswered QoS 2 PUBLISH gets a PUBREC (MQTT 4.3.3). Paho sends
+// such duplicates when it resumes a session.
 func TestQoS2RepeatedBeforeItsAnswer(t *testing.T) {
 	a := newQuiet(t, harness.ClusterConfig{Nodes: 3})
-	h := hear311(t, a.leader()) // it minds what comes twice
+	h := hear311(t, a.leader()) // fails on duplicates
 	for topic, n := range map[string]*harness.Node{"work/near/2": a.leader(), "work/far/2": a.follower()} {
 		conn := connectRaw(t, n, topic)
 		first, second := rawText(topic)+"\x00\x01"+"0", rawText(topic)+"\x00\x02"+"1"
@@ -55,8 +55,8 @@ func TestQoS2RepeatedBeforeItsAnswer(t *testing.T) {
 	}
 }
 
-// TestQoS2RepeatedBeforeItsRelease: on the way to the node that serves the PUBREL overtook the
-// repeat, which was then taken for a new message.
+// A forwarded PUBREL must not overtake a duplicate PUBLISH, which would then be stored
+// again.
 func TestQoS2RepeatedBeforeItsRelease(t *testing.T) {
 	const topic, count = "work/far/2", 200
 	a := newQuiet(t, harness.ClusterConfig{Nodes: 3})

@@ -22,16 +22,15 @@ import (
 
 const (
 	restQueues, restTopics, restPartitions = 5000, 10, 100
-	// restTime is how long nothing happens, restCPU how much of a core that may take.
+	// Length of the idle period, and the allowed fraction of a core.
 	restTime = 15 * time.Second
 	restCPU  = 0.05
 	// restartTime is how long a node may take to be ready again.
 	restartTime = 20 * time.Second
 )
 
-// TestManyQueuesAtRest: a cluster of 5,000 queues and 1,000 partitions takes next to no
-// time while nothing happens, writes for all of them into one log of each node, and has
-// a node that was killed back soon.
+// A cluster with 5,000 queues and 1,000 partitions shares fsyncs, uses little CPU when
+// idle and restarts quickly.
 func TestManyQueuesAtRest(t *testing.T) {
 	full(t)
 	if _, err := os.Stat("/proc/self/stat"); err != nil {
@@ -50,16 +49,16 @@ func TestManyQueuesAtRest(t *testing.T) {
 	made := metric(t, leader, "trivium_wal_syncs_total") - before
 	t.Logf("%.0f syncs for %d messages to as many queues", made, restQueues)
 	if made > restQueues/5 {
-		t.Error("the queues do not share them")
+		t.Error("fsyncs are not batched across queues")
 	}
 	a.whole()
-	pause(t.Context(), 5*time.Second) // what has been said is written
+	pause(t.Context(), 5*time.Second) // let pending writes finish
 	used := make([]time.Duration, 3)
 	for i, n := range a.c.Nodes {
 		used[i] = cpuTime(t, n)
 	}
 	begin = time.Now()
-	pause(t.Context(), restTime) // what is measured is that nothing happens
+	pause(t.Context(), restTime) // measure idle CPU
 	took := time.Since(begin)
 	for i, n := range a.c.Nodes {
 		share := float64(cpuTime(t, n)-used[i]) / float64(took)

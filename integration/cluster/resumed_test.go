@@ -37,10 +37,8 @@ func (w *waiter) run(ctx context.Context, t *testing.T) {
 	}
 }
 
-// TestResumedNodeAnswers: the node that serves stops for seconds while others elect
-// another one, and goes on. What its clients had published has its answer soon after, and
-// does not wait for the next change of the leader: an entry that was proposed before and
-// is missing when one of the next leader is applied will never come.
+// A paused leader that resumes after a failover promptly resolves its pending publishes.
+// A proposal still missing when an entry of the next term is applied can never commit.
 func TestResumedNodeAnswers(t *testing.T) {
 	full(t)
 	a := &arena{t: t, c: harness.StartCluster(t, harness.ClusterConfig{Nodes: 3}), rng: rand.New(rand.NewPCG(17, 1))}
@@ -59,7 +57,7 @@ func (a *arena) answersAfterPause(n *harness.Node) {
 	list := make([]*waiter, 6)
 	for i := range list {
 		at := n
-		if i >= 3 { // somebody gives the next leader something to do
+		if i >= 3 { // make the next leader append entries
 			at = a.others(n)[0]
 		}
 		list[i] = &waiter{c: staying(a.t, at), queue: harness.Name("resumed")}

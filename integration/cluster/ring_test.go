@@ -7,9 +7,7 @@ import (
 	"github.com/trivium-mq/trivium/integration/harness"
 )
 
-// TestElectionsInARing: two nodes do not reach each other, and the third, which reaches both,
-// is killed again and again, so that all have to elect. Whoever is elected in each group, the
-// clients of all nodes are served while the link stays cut.
+// With one link cut, all nodes stay available after repeated elections.
 func TestElectionsInARing(t *testing.T) {
 	full(t)
 	a := newArena(t, harness.ClusterConfig{Nodes: 3, Network: true}, 11)
@@ -23,8 +21,7 @@ func TestElectionsInARing(t *testing.T) {
 	a.judge()
 }
 
-// TestElectionsInARingWithADrain: the third is drained, and may not serve. The leaders meet all
-// the same, by way of it.
+// The two Raft leaders are co-located even if the only fully connected node is drained.
 func TestElectionsInARingWithADrain(t *testing.T) {
 	full(t)
 	a := newQuiet(t, harness.ClusterConfig{Nodes: 3, Network: true})
@@ -36,8 +33,8 @@ func TestElectionsInARingWithADrain(t *testing.T) {
 	}
 }
 
-// TestElectionsInARingOfFour: each node reaches two others, so none reaches more than a leader
-// does. Two leaders that do not reach each other meet all the same.
+// The two Raft leaders are co-located even if no node has better connectivity than they
+// do.
 func TestElectionsInARingOfFour(t *testing.T) {
 	full(t)
 	a := newQuiet(t, harness.ClusterConfig{Nodes: 3, Network: true})

@@ -1,6 +1,5 @@
-// Package cluster runs three nodes, breaks them, their disks and the links between
-// them in every way that is listed in nemesis_test.go, and checks what clients of
-// all protocols were promised.
+// Package cluster injects process, disk and network faults into a three-node cluster and
+// checks the delivery guarantees of all protocols.
 package cluster
 
 import (

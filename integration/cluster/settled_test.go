@@ -10,9 +10,8 @@ import (
 	"github.com/trivium-mq/trivium/integration/harness"
 )
 
-// TestSettledBeforeAPlannedChange: what a client has acknowledged before it closed its
-// connection does not come again when another node takes over as planned, however soon:
-// what still waits in the leader for company on its way to the log goes there first.
+// The leader commits batched acks before a planned transfer, so acked messages are not
+// redelivered.
 func TestSettledBeforeAPlannedChange(t *testing.T) {
 	a := &arena{t: t, c: harness.StartCluster(t, harness.ClusterConfig{Nodes: 3}), rng: rand.New(rand.NewPCG(17, 0))}
 	a.whole()

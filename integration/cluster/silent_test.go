@@ -9,8 +9,7 @@ import (
 	"github.com/trivium-mq/trivium/integration/harness"
 )
 
-// TestWhatASilentNodeHoldsComesAgain: after ten seconds. It took all of grace, and so did messages
-// whose acknowledgements were lost in a link that is cut.
+// Messages in flight on an unresponsive node are redelivered after ten seconds.
 func TestWhatASilentNodeHoldsComesAgain(t *testing.T) {
 	full(t)
 	a := newQuiet(t, harness.ClusterConfig{Nodes: 3})
@@ -33,9 +32,9 @@ func TestWhatASilentNodeHoldsComesAgain(t *testing.T) {
 	select {
 	case d := <-second:
 		if !d.Redelivered {
-			t.Error("it is not marked")
+			t.Error("redelivered flag is not set")
 		}
 	case <-time.After(grace - 3*time.Second):
-		t.Error("it has not come again")
+		t.Error("message was not redelivered")
 	}
 }

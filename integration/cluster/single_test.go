@@ -9,8 +9,7 @@ import (
 	"github.com/trivium-mq/trivium/integration/harness"
 )
 
-// TestLoadOnOneNode: the clients and the judge beside a node that is killed a few
-// times: what holds for a cluster holds for one node.
+// The cluster workload also passes on a single node that is killed repeatedly.
 func TestLoadOnOneNode(t *testing.T) {
 	full(t)
 	c := harness.StartCluster(t, harness.ClusterConfig{Nodes: 1})

@@ -7,9 +7,8 @@ import (
 	"github.com/trivium-mq/trivium/integration/harness"
 )
 
-// TestASlowLeaderIsRelievedOnce: a leader whose syncs take seconds has handed the data over, kept
-// the catalog, and got the data back; nobody served for twenty seconds. When the node learns of what
-// depends on where in a sync it is, so there are several rounds.
+// A leader with slow fsyncs transfers both Raft groups and does not get one back.
+// Several delays cover different timings.
 func TestASlowLeaderIsRelievedOnce(t *testing.T) {
 	full(t)
 	for round, delay := range []time.Duration{1500 * time.Millisecond, 2 * time.Second, 3 * time.Second} {
@@ -19,10 +18,10 @@ func TestASlowLeaderIsRelievedOnce(t *testing.T) {
 			a.must(slow.InjectFault(harness.Rule{Op: "sync", Name: "*.wal", Delay: delay}), "break node %d", slow.ID)
 			// Two syncs show that it is slow, and each of two groups may wait for two.
 			_, err := a.c.NextLeader(slow, 6*delay+3*time.Second)
-			a.must(err, "in place of a leader whose disk is slow")
+			a.must(err, "failover from a slow disk")
 			t.Logf("another node serves after %.1f s", time.Since(begin).Seconds())
 			a.servedAt(a.without(slow)...)
-			a.must(slow.ClearFaults(), "mend node %d", slow.ID)
+			a.must(slow.ClearFaults(), "clear faults of node %d", slow.ID)
 			a.whole()
 			a.judge()
 		})

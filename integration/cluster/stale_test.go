@@ -11,8 +11,7 @@ import (
 	"github.com/trivium-mq/trivium/integration/harness"
 )
 
-// parting is a way in which a consumer is parted from the node that serves, while its
-// connection to its own node lives on.
+// isolation separates a consumer from the leader while its connection stays open.
 type parting struct {
 	name string
 	at   func(*arena) *harness.Node // where the consumer is
@@ -42,10 +41,8 @@ func cut(name string, at func(*arena) *harness.Node) parting {
 	}
 }
 
-// TestStaleHolderSettlesNothing: a consumer holds two records, and is parted from the
-// node that serves; another one, by way of another node, gets what it held. What the
-// first one settles then, while it is parted and afterwards, changes nothing: the second
-// one gives both back, and both come again.
+// Acks from an isolated consumer have no effect once its messages are redelivered to
+// another consumer.
 func TestStaleHolderSettlesNothing(t *testing.T) {
 	full(t)
 	for _, p := range []parting{
@@ -80,7 +77,7 @@ func stale(t *testing.T, config harness.ClusterConfig, p parting) {
 	})
 }
 
-// staying opens a connection that outlasts a node that hangs.
+// dialLongHeartbeat opens a connection that survives a paused node.
 func staying(t *testing.T, n *harness.Node) *connection {
 	t.Helper()
 	conn, err := amqp.DialConfig("amqp://"+harness.ClusterUser+":"+harness.ClusterPassword+"@"+n.AMQP+"/", amqp.Config{
@@ -95,8 +92,8 @@ func staying(t *testing.T, n *harness.Node) *connection {
 	return c
 }
 
-// staleHolder plays it once. A consumer that is not exclusive is there together with
-// the second one, and may itself get again what that one gives back.
+// staleHolder runs the scenario once. Without exclusivity either consumer may receive
+// the requeued messages.
 func (a *arena) staleHolder(p parting, exclusive bool) {
 	a.t.Helper()
 	queue := harness.Name("stale")
@@ -171,7 +168,7 @@ func (a *arena) takesOver(c *connection, queue string, exclusive bool) (d <-chan
 	return d
 }
 
-// comeAgain takes what was given back, by whichever consumer gets it, and settles it.
+// expectRedelivery receives and acks both requeued messages.
 func (a *arena) comeAgain(mine, theirs <-chan amqp.Delivery) {
 	a.t.Helper()
 	late := time.NewTimer(healed)
@@ -183,7 +180,7 @@ func (a *arena) comeAgain(mine, theirs <-chan amqp.Delivery) {
 		case d = <-mine:
 		case d = <-theirs:
 		case <-late.C:
-			a.t.Fatalf("what the second one has given back does not come again: of two only %v", came)
+			a.t.Fatalf("redelivered %v, want both requeued messages", came)
 		}
 		if d.Acknowledger == nil {
 			a.t.Fatal("a consumer has ended")

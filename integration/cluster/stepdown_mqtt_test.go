@@ -20,9 +20,8 @@ import (
 // windowOf is how many publishes a streamer has under way.
 const windowOf = 20
 
-// streamer is an MQTT 5 client that publishes numbers, many at a time, as common libraries
-// do: what has an answer is done, whatever that says, and what has none is sent again
-// by the next connection of the session.
+// streamer is a pipelining MQTT 5 publisher. Like common libraries, it treats any ack as
+// success and resends unacked messages after reconnecting.
 type streamer struct {
 	t     *testing.T
 	node  *harness.Node
@@ -93,7 +92,7 @@ func (s *streamer) connection(ctx context.Context) error {
 	}
 }
 
-// appendTo appends what is to be sent of a publish.
+// appendTo appends the PUBLISH or PUBREL for p.
 func (s *streamer) appendTo(b []byte, p *streamed, again bool) []byte {
 	if p.released {
 		return packet.AppendAck(b, packet.Pubrel, packet.V5, p.id, packet.Success)
@@ -175,11 +174,9 @@ func (s *streamer) moves() {
 	harness.Wait(s.t, healed, s.topic+" goes on", func() bool { return s.count.Load() > from+2*windowOf })
 }
 
-// TestStepDownRefusesNoMQTTPublish: the node that serves loses its majority for a moment, and
-// then hangs until another one serves. No publish of QoS 1 or 2 is refused, also of clients
-// of that node: what waits is published by whoever serves next, and where something was under
-// way the connection ends, so that the client, which takes every answer for a success, repeats
-// it. All that was answered is stored, with QoS 2 once.
+// A step-down never refuses QoS 1 or 2 publishes. Queued ones go to the next leader;
+// in-flight ones close the connection so that the client resends. Every acked message is
+// stored, exactly once with QoS 2.
 func TestStepDownRefusesNoMQTTPublish(t *testing.T) {
 	full(t)
 	c := harness.StartCluster(t, harness.ClusterConfig{Nodes: 3})
@@ -234,7 +231,7 @@ func TestStepDownRefusesNoMQTTPublish(t *testing.T) {
 	checkStreams(t, c.Nodes[0], list)
 }
 
-// loseMajority stops all other nodes until the one that serves does so no more.
+// loseMajority pauses the followers until the leader steps down.
 func loseMajority(t *testing.T, c *harness.Cluster) {
 	t.Helper()
 	leader, err := c.Leader(healed)
@@ -243,7 +240,7 @@ func loseMajority(t *testing.T, c *harness.Cluster) {
 	for _, n := range others {
 		harness.Must(t, n.Pause())
 	}
-	harness.Wait(t, healed, "the node serves nobody", func() bool { return servesNobody(t, leader) })
+	harness.Wait(t, healed, "node reports not ready", func() bool { return servesNobody(t, leader) })
 	for _, n := range others {
 		harness.Must(t, n.Continue())
 	}

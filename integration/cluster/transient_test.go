@@ -9,9 +9,8 @@ import (
 	"github.com/trivium-mq/trivium/integration/harness"
 )
 
-// TestTransientExchangesOutlastTheLeader: an exchange that is not durable, as many libraries declare
-// them by default, keeps its bindings over a drain and a kill, although who has declared it has
-// gone. What another connection has taken away does not come back.
+// A non-durable exchange keeps its current bindings across a drain and a crash, even
+// after its declarer disconnects.
 func TestTransientExchangesOutlastTheLeader(t *testing.T) {
 	a := newQuiet(t, harness.ClusterConfig{Nodes: 3})
 	first := a.leader()
@@ -51,9 +50,8 @@ func TestTransientExchangesOutlastTheLeader(t *testing.T) {
 	check(2)
 }
 
-// TestTransientQueuesOutlastTheLeader: queues that are not durable, as many libraries declare them by
-// default, are after a drain and a kill as all connections together have left them. They were as each
-// one remembered: confirmed publishes missed a binding, and what was deleted came back.
+// Non-durable queues keep the declarations, bindings and deletions of all connections
+// across a drain and a crash.
 func TestTransientQueuesOutlastTheLeader(t *testing.T) {
 	a := newQuiet(t, harness.ClusterConfig{Nodes: 3})
 	first := a.leader()

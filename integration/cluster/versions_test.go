@@ -16,14 +16,12 @@ import (
 // mixed is how long a cluster of two versions runs under load with one leader.
 const mixed = 2 * time.Second
 
-// behind is how many records of bulk go by while a node is away: the log that it lacks is
-// cut, and it gets a checkpoint of the other version.
+// behind is enough bulk records to make a stopped node catch up from a checkpoint.
 const behind = 400
 
-// TestMixedVersions: three nodes of an earlier version are upgraded one by one under load.
-// While versions are mixed each of them leads; one node goes back to the earlier one, and
-// gets a checkpoint that the present one has made. Clients only connect again: nothing is
-// declared anew, nothing that was confirmed is lost, and in the end all nodes hold the same.
+// TestMixedVersions runs a rolling upgrade and one downgrade under load, with both
+// versions leading. No declaration or confirmed message is lost, and the replicas
+// converge.
 func TestMixedVersions(t *testing.T) {
 	full(t)
 	previous, commit := harness.Previous(t)
@@ -54,8 +52,7 @@ func TestMixedVersions(t *testing.T) {
 // tried is how long a node that is asked to lead may take until it is asked again.
 const tried = 3 * time.Second
 
-// lead has a node serve, again if another one is elected meanwhile, as on a busy machine,
-// or because this one has just started and may not vote yet.
+// lead transfers leadership to n, retrying if another node is elected.
 func (a *arena) lead(n *harness.Node) {
 	a.t.Helper()
 	harness.Wait(a.t, healed, fmt.Sprintf("node %d serves", n.ID), func() bool {
@@ -111,9 +108,9 @@ func (a *arena) mixed(earlier int) {
 	a.hold(mixed)
 }
 
-// back has a node go back to the earlier version, after it was away for so long that it
-// gets a checkpoint that the present one has made. A version that does not read what is
-// on the disk has to say so; then the node goes on with the present one.
+// downgrade restarts a lagging node on the previous version, so that it receives a
+// new-format checkpoint. If that version refuses the data clearly, the node continues on
+// the current one.
 func (a *arena) back(n *harness.Node, previous, present, commit string) {
 	a.t.Helper()
 	leader := a.neither(n, n)
@@ -150,10 +147,8 @@ func (a *arena) others(but *harness.Node) (list []*harness.Node) {
 	return list
 }
 
-// settings makes use of much that the catalog and the log have entries for: queues with
-// limits, times and dead letters, bindings, records that die, purges and deletions. A
-// connection may be lost on the way, as clients of nodes of two versions may be asked to
-// come again; then it begins anew under other names.
+// exerciseFeatures writes many kinds of catalog and log entries. After a disconnect it
+// retries with new names.
 func (a *arena) settings(name string) {
 	a.t.Helper()
 	var err error

@@ -9,10 +9,8 @@ import (
 
 // Rules are what is promised to the clients of a topic.
 type Rules struct {
-	// Grace is how long an acceptance may take from the client to the log while
-	// its connection lives, and how long a connection may outlive its leader. After
-	// that, a settled message must not come again, and nobody else may get a
-	// message that is held.
+	// Grace bounds the time to commit an ack and to detect a dead connection. After it, an
+	// acked or in-flight message must not be redelivered.
 	Grace time.Duration
 
 	// Once says that producers are idempotent: a message is in the log once at
@@ -30,7 +28,7 @@ type Violation struct {
 // String implements fmt.Stringer.
 func (v Violation) String() string { return v.Kind + " " + v.Payload + ": " + v.Detail }
 
-// Check judges the history. The log must have been replayed.
+// Check returns all violations. Replayed must be called first.
 func (t *Topic) Check(r Rules) []Violation {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -124,7 +122,7 @@ func (c *checker) pair(payload string, a, b *Holding) {
 		c.add("twice", payload, "%s: %s has it since %s and is connected until %s, delivered to %s at %s",
 			a.Group, a.Member, clock(a.Begin), clock(alive), b.Member, clock(b.Begin))
 	}
-	// Of two on their way through different nodes the second may arrive first.
+	// Deliveries through different nodes may arrive out of order.
 	crossed := a.Marked && b.Begin.Before(a.Begin.Add(c.rules.Grace))
 	if !b.Marked && a.Member != b.Member && !crossed {
 		c.add("unmarked", payload, "%s: to %s at %s (marked: %v), again to %s at %s, not marked as redelivered",
@@ -161,7 +159,7 @@ func (c *checker) connections(t *Topic) {
 	for offset, payload := range t.log {
 		m := t.messages[payload]
 		if m == nil || len(m.attempts) != 1 || c.first[payload] != offset {
-			continue // attempts on several connections: nobody knows which one this is
+			continue // cannot tell which attempt was stored
 		}
 		a := m.attempts[0]
 		by := connection{a.Producer, a.Epoch}

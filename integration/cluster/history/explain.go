@@ -12,16 +12,14 @@ import (
 const (
 	// explainTime bounds the search for the longest order that explains something.
 	explainTime = 20 * time.Second
-	// around is how much of the history before the operation that nothing explains is told
-	// at least.
+	// around is the minimum history printed before the failing operation.
 	around = 3 * time.Second
-	// told is how many operations are told at most, the last ones.
+	// maxExplained limits the number of operations printed.
 	told = 200
 )
 
-// explain says where the operations on an object begin to make no sense: the one to end
-// first of those that the longest order leaves out, and what happened around it. Those
-// in that order have an asterisk.
+// explain prints the first operation that cannot be linearized, with its context.
+// Asterisks mark the longest valid order.
 func (o *Objects) explain(model porcupine.Model, ops []porcupine.Operation) string {
 	_, info := porcupine.CheckOperationsVerbose(model, ops, explainTime)
 	ordered := map[int]bool{}
@@ -56,7 +54,7 @@ func (o *Objects) explain(model porcupine.Model, ops []porcupine.Operation) stri
 		}
 	}
 	slices.SortFunc(near, func(a, b int) int { return int(ops[a].Call - ops[b].Call) })
-	lines := []string{"no order has room for " + o.tell(ops[first])}
+	lines := []string{"cannot linearize " + o.tell(ops[first])}
 	for _, i := range near[max(0, len(near)-told):] {
 		mark := "  "
 		if ordered[i] {

@@ -5,17 +5,15 @@ import (
 	"sync"
 )
 
-// Fence stands for what a lock protects. It goes by fencing tokens: it refuses whoever
-// comes with a lower one than it has seen, as that one holds the lock no longer. It
-// knows nothing of the lock. Its methods may be called concurrently.
+// Fence models a resource that rejects stale fencing tokens. It is safe for concurrent
+// use.
 type Fence struct {
 	mu      sync.Mutex
 	highest int64
 	owners  map[int64]string
 }
 
-// Take shows it the token of a new holder, before he writes anything. It reports whether
-// that is above all that it has seen.
+// Take registers a new holder's token and reports whether it is the highest so far.
 func (f *Fence) Take(token int64, who string) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -42,8 +40,8 @@ type Token struct {
 	Owner  string
 }
 
-// Tokens compares what was taken with the log of a lock's queue, from its first record
-// on: numbers from 0 on, each once, and taken by its owner if by anybody.
+// Tokens checks that the log has consecutive tokens from 0 and that only their owners
+// took them.
 func (f *Fence) Tokens(log []Token) (wrong []string) {
 	f.mu.Lock()
 	defer f.mu.Unlock()

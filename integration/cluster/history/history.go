@@ -1,7 +1,5 @@
-// Package history records what the clients of a test saw of a cluster, and judges
-// it: nothing confirmed is lost, nothing is invented, nothing comes twice that was
-// certain, logs keep order, and what was settled stays settled. It knows no
-// protocol and talks to nobody.
+// Package history records client operations and checks them for loss, phantom messages,
+// duplicates, reordering and redelivery after an ack. It is protocol-independent.
 package history
 
 import (
@@ -82,7 +80,7 @@ func (t *Topic) Publish(payload, producer string, epoch, seq int) func(Outcome) 
 	}
 }
 
-// Deliver notes a delivery and returns what its consumer tells of it later.
+// Deliver records a delivery and returns a handle for recording its outcome.
 func (t *Topic) Deliver(payload, group, member string, marked bool) *Delivery {
 	t.mu.Lock()
 	defer t.mu.Unlock()

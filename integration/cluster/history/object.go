@@ -18,7 +18,7 @@ const (
 	Release Verb = "release"
 	Take    Verb = "take"  // the holder's fencing token, which is shown to what the lock protects
 	Prove   Verb = "prove" // an answer to the holder, who has taken a token, over the connection that holds
-	Write   Verb = "write" // to what the lock protects, with a token, by whoever has one
+	Write   Verb = "write" // write to the fenced resource
 	Drop    Verb = "drop"  // the holder's connection has gone
 
 	Declare Verb = "declare"
@@ -32,23 +32,19 @@ type Answer string
 // Answers. No answer is NoAnswer: done or not.
 const (
 	Done     Answer = "done"
-	Denied   Answer = "denied" // of Acquire: somebody has it; of Look: it is not there; of Take and Write: a later token was taken
+	Denied   Answer = "denied" // Acquire: lock is held; Look: not found; Take, Write: stale token
 	NoAnswer Answer = "no answer"
 )
 
-// lasting is how long after its begin something without an answer may still take
-// effect: longer than any connection or leader that is gone for its client can live.
+// maxEffectDelay bounds how long an unanswered operation may still take effect.
 const lasting = 15 * time.Second
 
 // askTime is how soon a client that is at a node asks it for something.
 const askTime = time.Second
 
-// Objects is a history of operations on named objects, which must be linearizable:
-// each operation takes effect at one moment between its begin and its end. For locks
-// that is fencing: whoever got an answer as the holder was the holder, so nobody
-// hears so after somebody else has it; each token is above all that were taken before, the
-// holder with the last one is never refused, and whoever has an older one always is.
-// Its methods may be called concurrently.
+// Objects is a history of operations on locks and queues that must be linearizable. A
+// lock has one holder at a time, its tokens increase, and only the latest token is
+// accepted. Objects is safe for concurrent use.
 type Objects struct {
 	begin time.Time
 
@@ -96,8 +92,8 @@ func (o *Objects) add(in action, out Answer, call, end time.Duration) {
 	o.ops = append(o.ops, porcupine.Operation{Input: in, Output: out, Call: int64(call), Return: int64(end)})
 }
 
-// Slept notes that a node has done nothing since then, and goes on now. What clients had under
-// way at that time, and have given up since, may have waited at it, and still take effect.
+// Slept records a node pause that ends now. Unanswered operations in flight when it
+// began may still take effect.
 func (o *Objects) Slept(since time.Time) {
 	from, until := int64(since.Sub(o.begin)), int64(time.Since(o.begin)+lasting)
 	o.mu.Lock()
@@ -199,7 +195,7 @@ func next(was object, a action, answer Answer) []any {
 	}
 }
 
-// fenced is next for what is done with a token.
+// fenced is next for operations that carry a token.
 func fenced(was object, a action, answer Answer) []any {
 	holds, possible := was.holder == a.who, false
 	switch {

@@ -109,8 +109,7 @@ func TestObjects(t *testing.T) {
 	}
 }
 
-// TestObjectsOfANodeThatSlept: what was under way at a node that was stopped may take effect
-// when it goes on, however late that is; what was given up before or asked for later may not.
+// Only operations in flight when a node was paused may take effect after it resumes.
 func TestObjectsOfANodeThatSlept(t *testing.T) {
 	second := func(n float64) time.Duration { return time.Duration(n * float64(time.Second)) }
 	for what, c := range map[string]struct {
@@ -133,7 +132,7 @@ func TestObjectsOfANodeThatSlept(t *testing.T) {
 	}
 }
 
-// TestObjectsExplained: what is wrong is told with the operation that begins it.
+// A failure report names the first operation that cannot be linearized.
 func TestObjectsExplained(t *testing.T) {
 	o := NewObjects()
 	for i, e := range []event{
@@ -146,7 +145,7 @@ func TestObjectsExplained(t *testing.T) {
 		}
 	}
 	wrong, _ := o.Check(time.Minute)
-	if len(wrong) != 1 || !strings.Contains(wrong[0], "no order has room for "+o.tell(o.ops[3])) || !strings.Contains(wrong[0], "\n* "+o.tell(o.ops[1])) {
+	if len(wrong) != 1 || !strings.Contains(wrong[0], "cannot linearize "+o.tell(o.ops[3])) || !strings.Contains(wrong[0], "\n* "+o.tell(o.ops[1])) {
 		t.Errorf("%q", wrong)
 	}
 }
