@@ -74,7 +74,7 @@ func fill(t *testing.T, ch *amqp091.Channel, q string, n int) {
 }
 
 // What comes back goes to its place, by whatever way it came back.
-func TestGivenBackInPlace(t *testing.T) {
+func TestRequeueKeepsOrder(t *testing.T) {
 	for how, back := range map[string]func(c *amqp091.Connection, ch *amqp091.Channel, first, last amqp091.Delivery) error{
 		"nack multiple": func(_ *amqp091.Connection, _ *amqp091.Channel, _, last amqp091.Delivery) error {
 			return last.Nack(true, true)
@@ -175,7 +175,7 @@ func TestCancelKeepsTheUnacked(t *testing.T) {
 	}
 }
 
-func TestConsumerIsToldOfDeletedQueue(t *testing.T) {
+func TestQueueDeleteCancelsConsumer(t *testing.T) {
 	c, ch := shared.DialAMQP(t)
 	q := newQueue(t, ch)
 	fill(t, ch, q, 1)

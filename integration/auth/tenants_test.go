@@ -63,9 +63,9 @@ func (n *node) round(t *testing.T, tenant, user string) {
 	must(t, conn.Close())
 }
 
-// TestTenantsDoNotMeet: the same names in two tenants are different things, over
+// TestTenantIsolation: the same names in two tenants are different things, over
 // all protocols; the same client id is two sessions.
-func TestTenantsDoNotMeet(t *testing.T) {
+func TestTenantIsolation(t *testing.T) {
 	dir := t.TempDir()
 	n := start(t, dir)
 	n.user(t, "u")

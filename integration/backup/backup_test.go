@@ -60,9 +60,9 @@ func TestBackupOfARestoredNode(t *testing.T) {
 	holds(t, restored(t, from).Addresses, want)
 }
 
-// TestBackupDamaged: whatever byte of a backup is changed, and whatever file is missing, it
+// TestCorruptBackup: whatever byte of a backup is changed, and whatever file is missing, it
 // is refused, and nothing is left where it was to be restored to.
-func TestBackupDamaged(t *testing.T) {
+func TestCorruptBackup(t *testing.T) {
 	b := harness.Start(t)
 	prepare(t, b.Addresses)
 	c := enlist(t, b.Addresses)

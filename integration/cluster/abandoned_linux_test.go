@@ -11,10 +11,10 @@ import (
 // TestAbandonedConnect checks that a paused node, once resumed, does not take over a
 // session for a CONNECT that the client has abandoned.
 func TestAbandonedConnect(t *testing.T) {
-	a := newQuiet(t, harness.ClusterConfig{Nodes: 3})
+	a := newIdleCluster(t, harness.ClusterConfig{Nodes: 3})
 	serves, hangs := a.leader(), a.follower()
 	accepted, unavailable := rawPacket(0x20, "\x00\x00"), rawPacket(0x20, "\x00\x03")
-	h := hear311(t, serves)
+	h := subscribe311(t, serves)
 	hasty := func(id, topic string) { // a client that merely does not wait for CONNACK is served
 		conn := connectRaw(t, hangs, id)
 		_, err := io.WriteString(conn, rawPacket(0x34, rawText(topic)+"\x00\x01"+"0"))
@@ -25,7 +25,7 @@ func TestAbandonedConnect(t *testing.T) {
 	h.has("work/early/2", 1)
 
 	harness.Must(t, hangs.Pause())
-	harness.Wait(t, healed, "the node is missed", func() bool {
+	harness.Wait(t, recoveryTimeout, "the node is missed", func() bool {
 		s, err := serves.Status()
 		return err == nil && s.Nodes[hangs.ID-1].State == "unreachable"
 	})

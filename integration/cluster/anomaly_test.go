@@ -15,21 +15,21 @@ import (
 
 // Repeated power loss on all nodes loses no confirmed message.
 func TestJ1PowerLossOfAll(t *testing.T) {
-	full(t)
-	a := newArena(t, harness.ClusterConfig{Nodes: 3, Faults: true, LoseUnsynced: true}, 11)
+	requireNemeses(t)
+	a := newLoadedCluster(t, harness.ClusterConfig{Nodes: 3, Faults: true, LoseUnsynced: true}, 11)
 	for range 3 {
-		a.strike(nemesis{"power loss of all", func(a *arena) { a.kill(a.nodes()...) }})
+		a.inject(nemesis{"power loss of all", func(a *testCluster) { a.kill(a.nodes()...) }})
 	}
-	a.judge()
+	a.verify()
 }
 
 // TestJ5CrashAndPartition: one node loses its power while another one cannot reach
 // the third; then that one comes back and the links change.
 func TestJ5CrashAndPartition(t *testing.T) {
-	full(t)
-	a := newArena(t, harness.ClusterConfig{Nodes: 3, Network: true, Faults: true, LoseUnsynced: true}, 12)
+	requireNemeses(t)
+	a := newLoadedCluster(t, harness.ClusterConfig{Nodes: 3, Network: true, Faults: true, LoseUnsynced: true}, 12)
 	for range 2 {
-		a.strike(nemesis{"power loss in a partition", func(a *arena) {
+		a.inject(nemesis{"power loss in a partition", func(a *testCluster) {
 			leader := a.leader()
 			lost := a.follower()
 			third := a.neither(leader, lost)
@@ -44,15 +44,15 @@ func TestJ5CrashAndPartition(t *testing.T) {
 			a.c.Net.Heal()
 		}})
 	}
-	a.judge()
+	a.verify()
 }
 
 // An isolated leader confirms nothing, so the followers have every confirmed message
 // when they restart without it.
 func TestJ11LastReplicaStanding(t *testing.T) {
-	full(t)
-	a := newArena(t, harness.ClusterConfig{Nodes: 3, Faults: true, LoseUnsynced: true}, 13)
-	a.strike(nemesis{"the last one standing falls", func(a *arena) {
+	requireNemeses(t)
+	a := newLoadedCluster(t, harness.ClusterConfig{Nodes: 3, Faults: true, LoseUnsynced: true}, 13)
+	a.inject(nemesis{"the last one standing falls", func(a *testCluster) {
 		leader := a.leader()
 		var others []*harness.Node
 		for _, n := range a.c.Nodes {
@@ -69,17 +69,17 @@ func TestJ11LastReplicaStanding(t *testing.T) {
 		}
 		leader.Kill()
 		a.must(a.c.RunAll(others...), "start the followers")
-		a.l.moves(healed)
+		a.l.waitProgress(recoveryTimeout)
 		a.must(leader.Run(), "start the leader")
 	}})
-	a.judge()
+	a.verify()
 }
 
 // A leader is elected regardless of the order in which nodes start and crash.
-func TestJ14SomebodyLeads(t *testing.T) {
-	full(t)
-	a := &arena{t: t, c: harness.StartCluster(t, harness.ClusterConfig{Nodes: 3}), rng: rand.New(rand.NewPCG(14, 0))}
-	a.whole()
+func TestJ14LeaderIsElected(t *testing.T) {
+	requireNemeses(t)
+	a := &testCluster{t: t, c: harness.StartCluster(t, harness.ClusterConfig{Nodes: 3}), rng: rand.New(rand.NewPCG(14, 0))}
+	a.waitHealthy()
 	for range 5 {
 		for _, n := range a.c.Nodes {
 			n.Kill()
@@ -93,14 +93,14 @@ func TestJ14SomebodyLeads(t *testing.T) {
 			n.Kill() // one of them again
 			a.must(n.Run(), "start again")
 		}
-		a.whole()
+		a.waitHealthy()
 	}
 }
 
 // A completed declare or delete is immediately visible on every node.
 func TestJ16DeclareIsSeenEverywhere(t *testing.T) {
 	c := harness.StartCluster(t, harness.ClusterConfig{Nodes: 3})
-	harness.Must(t, c.WaitHealthy(healed))
+	harness.Must(t, c.WaitHealthy(recoveryTimeout))
 	var conns []*connection
 	for _, n := range c.Nodes {
 		conn, err := dialAMQP(n)
@@ -133,9 +133,9 @@ func TestJ16DeclareIsSeenEverywhere(t *testing.T) {
 
 // The delivery count is replicated, so the delivery limit holds across a failover.
 func TestRow42PoisonAcrossNodes(t *testing.T) {
-	full(t)
-	a := &arena{t: t, c: harness.StartCluster(t, harness.ClusterConfig{Nodes: 3}), rng: rand.New(rand.NewPCG(42, 0))}
-	a.whole()
+	requireNemeses(t)
+	a := &testCluster{t: t, c: harness.StartCluster(t, harness.ClusterConfig{Nodes: 3}), rng: rand.New(rand.NewPCG(42, 0))}
+	a.waitHealthy()
 	conn, err := dialAMQP(a.c.Nodes[0])
 	harness.Must(t, err)
 	_, err = conn.ch.QueueDeclare("poison", true, false, false, false, amqp.Table{
@@ -148,16 +148,16 @@ func TestRow42PoisonAcrossNodes(t *testing.T) {
 	conn.close()
 	given := 0
 	for round := range 3 {
-		given += a.giveBack("poison", 2)
+		given += a.requeue("poison", 2)
 		if round == 1 {
 			pause(t.Context(), 200*time.Millisecond) // requeues are batched for 10 ms before they are committed
 			leader := a.leader()
 			leader.Kill()
 			a.must(leader.Run(), "start")
-			a.whole()
+			a.waitHealthy()
 		}
 	}
-	given += a.giveBack("poison", 10)
+	given += a.requeue("poison", 10)
 	if given != 7 {
 		t.Errorf("delivered %d times, want 7", given)
 	}
@@ -173,7 +173,7 @@ func TestRow42PoisonAcrossNodes(t *testing.T) {
 
 // requeue gets and requeues a message up to n times and returns the number of
 // deliveries.
-func (a *arena) giveBack(queue string, n int) (given int) {
+func (a *testCluster) requeue(queue string, n int) (given int) {
 	a.t.Helper()
 	conn, err := dialAMQP(a.c.Nodes[a.rng.IntN(3)])
 	harness.Must(a.t, err)

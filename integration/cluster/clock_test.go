@@ -13,9 +13,9 @@ import (
 // Message TTLs are unaffected by one-hour clock steps on the leader, also across leader
 // transfers.
 func TestRow11Clocks(t *testing.T) {
-	full(t)
-	a := &arena{t: t, c: harness.StartCluster(t, harness.ClusterConfig{Nodes: 3, Faults: true}), rng: rand.New(rand.NewPCG(11, 1))}
-	a.whole()
+	requireNemeses(t)
+	a := &testCluster{t: t, c: harness.StartCluster(t, harness.ClusterConfig{Nodes: 3, Faults: true}), rng: rand.New(rand.NewPCG(11, 1))}
+	a.waitHealthy()
 	c := openAMQP(t, a.leader(), true)
 	declare := func(queue string, ttl int) {
 		t.Helper()
@@ -49,10 +49,10 @@ func TestRow11Clocks(t *testing.T) {
 		a.must(n.StepClock(step), "set the clock of node %d", n.ID)
 		expire("at a node whose clock was set by " + step.String())
 		a.serveFrom(a.follower())
-		a.whole()
+		a.waitHealthy()
 		expire("at another node")
 		a.serveFrom(n)
-		a.whole()
+		a.waitHealthy()
 		expire("back at the node whose clock was set")
 		a.must(n.StepClock(0), "set the clock of node %d back", n.ID)
 		expire("at a node whose clock was set back")

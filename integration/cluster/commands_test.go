@@ -28,9 +28,9 @@ func command(t *testing.T, n *harness.Node, line string) (out string, code int) 
 // TestClusterCommands checks the output and exit codes of the cluster commands, and that
 // --wait blocks until completion.
 func TestClusterCommands(t *testing.T) {
-	full(t)
+	requireNemeses(t)
 	c := harness.StartCluster(t, harness.ClusterConfig{Nodes: 3})
-	harness.Must(t, c.WaitHealthy(healed))
+	harness.Must(t, c.WaitHealthy(recoveryTimeout))
 	want := func(n *harness.Node, line string, code int, text string) {
 		t.Helper()
 		if out, got := command(t, n, line); got != code || !strings.Contains(out, text) {
@@ -39,11 +39,11 @@ func TestClusterCommands(t *testing.T) {
 	}
 	serves := func(n *harness.Node) {
 		t.Helper()
-		if leader, err := c.Leader(healed); err != nil || leader != n {
+		if leader, err := c.Leader(recoveryTimeout); err != nil || leader != n {
 			t.Errorf("node %d does not serve: %v", n.ID, err)
 		}
 	}
-	first, err := c.Leader(healed)
+	first, err := c.Leader(recoveryTimeout)
 	harness.Must(t, err)
 	second, third := c.Nodes[first.ID%3], c.Nodes[(first.ID+1)%3]
 	for _, n := range c.Nodes {
@@ -56,7 +56,7 @@ func TestClusterCommands(t *testing.T) {
 	}
 	want(first, fmt.Sprintf("cluster move 1 %d --wait", first.ID), 1, "drained")
 	want(third, fmt.Sprintf("cluster drain %d --undo", first.ID), 0, "may lead again")
-	harness.Must(t, c.WaitHealthy(healed))
+	harness.Must(t, c.WaitHealthy(recoveryTimeout))
 	for _, n := range []*harness.Node{second, third, first} { // any node accepts the command
 		want(third, fmt.Sprintf("cluster move 1 %d --wait", n.ID), 0, "serves")
 		serves(n)
@@ -72,14 +72,14 @@ func TestClusterCommands(t *testing.T) {
 	third.Removed = true
 	select {
 	case <-third.Ended():
-	case <-time.After(healed):
+	case <-time.After(recoveryTimeout):
 		t.Error("a removed node still runs")
 	}
 	want(third, "cluster status", 3, "")
 	want(second, fmt.Sprintf("cluster remove %d", third.ID), 1, "")
-	harness.Must(t, c.WaitHealthy(healed))
+	harness.Must(t, c.WaitHealthy(recoveryTimeout))
 	second.Kill()
-	harness.Wait(t, healed, "the last node knows that it is alone", func() bool {
+	harness.Wait(t, recoveryTimeout, "the last node knows that it is alone", func() bool {
 		out, code := command(t, first, "cluster status")
 		return code == 1 && strings.Contains(out, "no majority")
 	})
@@ -104,8 +104,8 @@ func drained(s harness.Status, n *harness.Node) bool {
 
 // A transfer to a hung node is refused without interrupting clients.
 func TestMoveToANodeThatHangs(t *testing.T) {
-	full(t)
-	a := newArena(t, harness.ClusterConfig{Nodes: 3}, 1)
+	requireNemeses(t)
+	a := newLoadedCluster(t, harness.ClusterConfig{Nodes: 3}, 1)
 	leader, hung := a.leader(), a.follower()
 	harness.Must(t, hung.Pause())
 	if out, code := command(t, leader, fmt.Sprint("cluster move 1 ", hung.ID)); code != 1 {
@@ -115,17 +115,37 @@ func TestMoveToANodeThatHangs(t *testing.T) {
 		t.Errorf("a client has waited %v", took)
 	}
 	harness.Must(t, hung.Continue())
-	a.whole()
-	a.judge()
+	a.waitHealthy()
+	a.verify()
 }
 
 // A killed leader can be removed through a node that still considers it the leader.
 func TestRemoveRightAfterAKill(t *testing.T) {
-	full(t)
-	a := newQuiet(t, harness.ClusterConfig{Nodes: 3})
+	requireNemeses(t)
+	a := newIdleCluster(t, harness.ClusterConfig{Nodes: 3})
 	gone, asked := a.leader(), a.follower()
 	gone.Kill()
 	gone.Removed = true
 	harness.Must(t, asked.RemoveNode(gone))
-	a.servedAt(asked)
+	a.waitAvailable(asked)
+}
+
+// A node that is removed while running exits with code 2, which marks a permanent error.
+func TestRemovedNodeStops(t *testing.T) {
+	c := harness.StartCluster(t, harness.ClusterConfig{Nodes: 3})
+	leader, err := c.Leader(recoveryTimeout)
+	harness.Must(t, err)
+	gone := c.Nodes[0]
+	if gone == leader {
+		gone = c.Nodes[1]
+	}
+	harness.Must(t, leader.RemoveNode(gone))
+	select {
+	case <-gone.Ended():
+	case <-time.After(recoveryTimeout):
+		t.Fatal("the removed node still runs")
+	}
+	if code, err := gone.Stop(); code != 2 || err != nil {
+		t.Errorf("exit code %d, %v", code, err)
+	}
 }

@@ -3,9 +3,11 @@ package cluster
 import (
 	"context"
 	"fmt"
+	"math/rand/v2"
 	"net"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -22,20 +24,20 @@ const (
 
 // Messages of all protocols flow between all nodes and survive a leader crash.
 func TestThreeNodes(t *testing.T) {
-	a := newArena(t, harness.ClusterConfig{Nodes: 3}, seed(t))
+	a := newLoadedCluster(t, harness.ClusterConfig{Nodes: 3}, seed(t))
 	leader := a.leader()
 	leader.Kill()
-	a.l.moves(healed)
+	a.l.waitProgress(recoveryTimeout)
 	a.must(leader.Run(), "start again")
-	a.whole()
-	a.judge()
+	a.waitHealthy()
+	a.verify()
 }
 
 // TestFailoverTime: under load the leader is killed twenty times; each time an AMQP
 // publisher gets its next confirm within three seconds.
 func TestFailoverTime(t *testing.T) {
-	full(t)
-	a := newArena(t, harness.ClusterConfig{Nodes: 3}, 5)
+	requireNemeses(t)
+	a := newLoadedCluster(t, harness.ClusterConfig{Nodes: 3}, 5)
 	var took []time.Duration
 	for range 20 {
 		n := a.leader()
@@ -43,42 +45,42 @@ func TestFailoverTime(t *testing.T) {
 		n.Kill()
 		took = append(took, confirmed(t, a.c.Nodes, begin))
 		a.must(n.Run(), "start again")
-		a.whole()
+		a.waitHealthy()
 	}
 	report(t, "kill of the leader to the next confirm", took, failoverTime)
-	a.judge()
+	a.verify()
 }
 
 // Confirms resume within two seconds of draining the leader.
 func TestDrainTime(t *testing.T) {
-	full(t)
-	a := newArena(t, harness.ClusterConfig{Nodes: 3}, 6)
+	requireNemeses(t)
+	a := newLoadedCluster(t, harness.ClusterConfig{Nodes: 3}, 6)
 	var took []time.Duration
 	for range 5 {
 		n := a.leader()
 		begin := time.Now()
 		a.must(n.Drain(), "drain")
-		_, err := a.c.NextLeader(n, healed)
+		_, err := a.c.NextLeader(n, recoveryTimeout)
 		a.must(err, "after the drain")
 		took = append(took, confirmed(t, a.c.Nodes, begin))
 		a.must(n.Undrain(), "undo the drain")
-		a.whole()
+		a.waitHealthy()
 	}
 	report(t, "drain of the leader to the next confirm", took, drainTime)
-	a.judge()
+	a.verify()
 }
 
 // confirmed tries the nodes in turn, each for a short time, until one confirms, and
 // returns how long that took since begin.
 func confirmed(t *testing.T, nodes []*harness.Node, begin time.Time) time.Duration {
 	t.Helper()
-	for i := 0; time.Since(begin) < healed; i++ {
+	for i := 0; time.Since(begin) < recoveryTimeout; i++ {
 		if confirmedBy(nodes[i%len(nodes)]) {
 			return time.Since(begin)
 		}
 		pause(context.Background(), 10*time.Millisecond)
 	}
-	t.Errorf("no node confirmed within %v", healed)
+	t.Errorf("no node confirmed within %v", recoveryTimeout)
 	return time.Since(begin)
 }
 
@@ -116,12 +118,12 @@ func report(t *testing.T, what string, took []time.Duration, most time.Duration)
 }
 
 // pausableConn simulates a client that stops reading its socket.
-type deaf struct {
+type pausableConn struct {
 	net.Conn
 	busy sync.RWMutex
 }
 
-func (d *deaf) Read(b []byte) (int, error) {
+func (d *pausableConn) Read(b []byte) (int, error) {
 	n, err := d.Conn.Read(b)
 	d.busy.RLock()
 	defer d.busy.RUnlock()
@@ -131,12 +133,12 @@ func (d *deaf) Read(b []byte) (int, error) {
 // A stopping leader transfers leadership without waiting for connection.close-ok. Kafka
 // clients would otherwise be directed to a closed listener.
 func TestStopWaitsForNoIdleClient(t *testing.T) {
-	a := quiet(t, 1)
+	a := newBulkCluster(t, 1)
 	n := a.leader()
 	socket, err := net.Dial("tcp", n.AMQP)
 	harness.Must(t, err)
 	defer socket.Close()
-	idle := &deaf{Conn: socket}
+	idle := &pausableConn{Conn: socket}
 	conn, err := amqp.Open(idle, amqp.Config{Vhost: "/", SASL: []amqp.Authentication{&amqp.PlainAuth{Username: harness.ClusterUser, Password: harness.ClusterPassword}}})
 	harness.Must(t, err)
 	ch, err := conn.Channel()
@@ -161,5 +163,93 @@ func TestStopWaitsForNoIdleClient(t *testing.T) {
 	})
 	if _, err := openAMQP(t, other, false).ch.QueueDeclarePassive("its", true, true, false, false, nil); err == nil {
 		t.Error("auto-delete queue survived its only consumer")
+	}
+}
+
+// waiter publishes one message after the other, and says since when it waits for an answer.
+type waiter struct {
+	c     *connection
+	queue string
+	since atomic.Int64 // Unix nanoseconds
+	had   atomic.Int64 // answers
+}
+
+func (w *waiter) run(ctx context.Context, t *testing.T) {
+	for ctx.Err() == nil {
+		w.since.Store(time.Now().UnixNano())
+		one, err := w.c.ch.PublishWithDeferredConfirm("", w.queue, false, false, amqp.Publishing{Body: []byte("m"), DeliveryMode: amqp.Persistent})
+		if err != nil {
+			t.Errorf("publish: %v", err)
+			return
+		}
+		if _, err = one.WaitContext(ctx); err != nil { // an ack or a nack is as good
+			return
+		}
+		w.had.Add(1)
+	}
+}
+
+// A paused leader that resumes after a failover promptly resolves its pending publishes.
+// A proposal still missing when an entry of the next term is applied can never commit.
+func TestResumedNodeAnswers(t *testing.T) {
+	requireNemeses(t)
+	a := &testCluster{t: t, c: harness.StartCluster(t, harness.ClusterConfig{Nodes: 3}), rng: rand.New(rand.NewPCG(17, 1))}
+	a.waitHealthy()
+	for range 3 {
+		a.answersAfterPause(a.leader())
+	}
+}
+
+// answersAfterPause stops a node under load and lets it go on.
+func (a *testCluster) answersAfterPause(n *harness.Node) {
+	a.t.Helper()
+	ctx, cancel := context.WithCancel(a.t.Context())
+	defer cancel()
+	var running sync.WaitGroup
+	list := make([]*waiter, 6)
+	for i := range list {
+		at := n
+		if i >= 3 { // make the next leader append entries
+			at = a.others(n)[0]
+		}
+		list[i] = &waiter{c: dialLongHeartbeat(a.t, at), queue: harness.Name("resumed")}
+		harness.Declare(a.t, list[i].c.ch, list[i].queue)
+		harness.Must(a.t, list[i].c.ch.Confirm(false))
+		running.Go(func() { list[i].run(ctx, a.t) })
+	}
+	harness.Wait(a.t, harness.Timeout, "load", func() bool {
+		return !slices.ContainsFunc(list, func(w *waiter) bool { return w.had.Load() < 100 })
+	})
+	harness.Must(a.t, n.Pause())
+	a.hold(5 * time.Second)
+	harness.Must(a.t, n.Continue())
+	gone := time.Now()
+	harness.Wait(a.t, 5*time.Second, "an answer for all that was published before", func() bool {
+		return !slices.ContainsFunc(list, func(w *waiter) bool { return w.since.Load() < gone.UnixNano() })
+	})
+	a.t.Logf("all has its answer %v after the node went on", time.Since(gone).Round(time.Millisecond))
+	cancel()
+	running.Wait()
+	a.waitHealthy()
+}
+
+// A leader with slow fsyncs transfers both Raft groups and does not get one back.
+// Several delays cover different timings.
+func TestSlowLeaderFailsOverOnce(t *testing.T) {
+	requireNemeses(t)
+	for round, delay := range []time.Duration{1500 * time.Millisecond, 2 * time.Second, 3 * time.Second} {
+		t.Run(delay.String(), func(t *testing.T) {
+			a := newLoadedCluster(t, harness.ClusterConfig{Nodes: 3, Faults: true}, uint64(round))
+			slow, begin := a.leader(), time.Now()
+			a.must(slow.InjectFault(harness.Rule{Op: "sync", Name: "*.wal", Delay: delay}), "break node %d", slow.ID)
+			// Two syncs show that it is slow, and each of two groups may wait for two.
+			_, err := a.c.NextLeader(slow, 6*delay+3*time.Second)
+			a.must(err, "failover from a slow disk")
+			t.Logf("another node serves after %.1f s", time.Since(begin).Seconds())
+			a.waitAvailable(a.without(slow)...)
+			a.must(slow.ClearFaults(), "clear faults of node %d", slow.ID)
+			a.waitHealthy()
+			a.verify()
+		})
 	}
 }

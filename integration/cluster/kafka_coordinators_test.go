@@ -81,7 +81,7 @@ func (k *kafkaNodes) misdirected(n *harness.Node, group, topic string, id [16]by
 func TestKafkaCoordinators(t *testing.T) {
 	k := startKafkaNodes(t, harness.ClusterConfig{Nodes: 3})
 	id := k.topic(k.c.Nodes[0], "t", 1)
-	for i, group := range named(9) {
+	for i, group := range groupNames(9) {
 		coordinator := k.coordinator(group)
 		for _, n := range k.others(coordinator) {
 			for request, code := range k.misdirected(n, group, "t", id) {
@@ -138,7 +138,7 @@ func (s *stream) write(ctx context.Context, producer *kgo.Client) {
 		})
 		<-tick.C
 	}
-	within, cancel := context.WithTimeout(context.Background(), 2*healed)
+	within, cancel := context.WithTimeout(context.Background(), 2*recoveryTimeout)
 	defer cancel()
 	if err := producer.Flush(within); err != nil {
 		s.k.t.Errorf("flush producer: %v", err)
@@ -149,7 +149,7 @@ func (s *stream) write(ctx context.Context, producer *kgo.Client) {
 func (s *stream) read(ctx context.Context, reader *kgo.Client) {
 	for ctx.Err() == nil {
 		fetches := reader.PollFetches(ctx)
-		fetches.EachRecord(s.came)
+		fetches.EachRecord(s.checkRecord)
 		reader.AllowRebalance()
 		fetches.EachError(func(topic string, partition int32, err error) {
 			if _, left := errors.AsType[*kgo.ErrGroupSession](err); ctx.Err() == nil && (s.once || !left) {
@@ -161,7 +161,7 @@ func (s *stream) read(ctx context.Context, reader *kgo.Client) {
 
 // checkRecord accepts the next record in sequence or the redelivery of an uncommitted
 // one.
-func (s *stream) came(r *kgo.Record) {
+func (s *stream) checkRecord(r *kgo.Record) {
 	var n int64
 	if _, err := fmt.Sscan(string(r.Value), &n); err != nil || n != r.Offset {
 		s.k.t.Errorf("partition %d: %q at %d", r.Partition, r.Value, r.Offset)
@@ -182,9 +182,9 @@ func (s *stream) came(r *kgo.Record) {
 
 // waitCommitted waits for a committed offset on every partition. Earlier records must
 // not be redelivered.
-func (s *stream) keeps(group string) {
+func (s *stream) waitCommitted(group string) {
 	s.k.t.Helper()
-	harness.Wait(s.k.t, healed, "offsets are committed", func() bool {
+	harness.Wait(s.k.t, recoveryTimeout, "offsets are committed", func() bool {
 		offsets, err := s.k.adm.FetchOffsets(s.k.ctx, group)
 		if err != nil || offsets.Error() != nil {
 			return false
@@ -213,12 +213,12 @@ func (s *stream) all() (n int64) {
 }
 
 // waitProgress waits for more records on every partition.
-func (s *stream) moves() {
+func (s *stream) waitProgress() {
 	s.k.t.Helper()
 	s.mu.Lock()
 	before := slices.Clone(s.next)
 	s.mu.Unlock()
-	harness.Wait(s.k.t, healed, "every partition is written and read", func() bool {
+	harness.Wait(s.k.t, recoveryTimeout, "every partition is written and read", func() bool {
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		for i, next := range s.next {
@@ -233,7 +233,7 @@ func (s *stream) moves() {
 // complete waits until all acknowledged records are consumed.
 func (s *stream) complete() {
 	s.k.t.Helper()
-	harness.Wait(s.k.t, healed, "all that was acknowledged has come", func() bool {
+	harness.Wait(s.k.t, recoveryTimeout, "all that was acknowledged has come", func() bool {
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		for i := range s.wrote {
@@ -258,7 +258,7 @@ func (s *stream) member(group string, opts ...kgo.Opt) *kgo.Client {
 // shared waits until so many members share all partitions.
 func (s *stream) shared(group string, members int) {
 	s.k.t.Helper()
-	harness.Wait(s.k.t, healed, fmt.Sprintf("%d members share the partitions", members), func() bool {
+	harness.Wait(s.k.t, recoveryTimeout, fmt.Sprintf("%d members share the partitions", members), func() bool {
 		groups, err := s.k.adm.DescribeGroups(s.k.ctx, group)
 		g := groups[group]
 		return err == nil && g.Err == nil && g.State == "Stable" && len(g.Members) == members && len(g.AssignedPartitions()[s.topic]) == len(s.wrote)
@@ -270,14 +270,14 @@ func (s *stream) drained(group string, from *harness.Node) {
 	s.k.t.Helper()
 	settles := func(nodes []*harness.Node) {
 		s.k.t.Helper()
-		harness.Wait(s.k.t, healed, "so many nodes coordinate groups", func() bool { return s.k.coordinate(nodes...) })
-		s.moves()
+		harness.Wait(s.k.t, recoveryTimeout, "so many nodes coordinate groups", func() bool { return s.k.coordinate(nodes...) })
+		s.waitProgress()
 		s.shared(group, 3)
 	}
-	s.keeps(group)
+	s.waitCommitted(group)
 	harness.Must(s.k.t, from.Drain())
 	settles(s.k.others(from))
-	s.keeps(group)
+	s.waitCommitted(group)
 	harness.Must(s.k.t, from.Undrain())
 	settles(s.k.c.Nodes)
 }
@@ -285,13 +285,13 @@ func (s *stream) drained(group string, from *harness.Node) {
 // When a coordinator is killed or drained, its group resumes from the committed offsets
 // on another node, and later moves back.
 func TestKafkaCoordinatorDies(t *testing.T) {
-	full(t)
+	requireNemeses(t)
 	k := startKafkaNodes(t, harness.ClusterConfig{Nodes: 3})
 	s := newStream(k, "stream", 6)
-	leader, err := k.c.Leader(healed)
+	leader, err := k.c.Leader(recoveryTimeout)
 	harness.Must(t, err)
 	group := ""
-	for _, g := range named(30) {
+	for _, g := range groupNames(30) {
 		if k.coordinator(g) != leader {
 			group = g
 			break
@@ -310,8 +310,8 @@ func TestKafkaCoordinatorDies(t *testing.T) {
 		readers.Go(func() { s.read(reading, m) })
 	}
 	s.shared(group, 3)
-	s.moves()
-	s.keeps(group)
+	s.waitProgress()
+	s.waitCommitted(group)
 	dies.Kill()
 	begin := time.Now()
 	left := k.others(dies)
@@ -320,22 +320,22 @@ func TestKafkaCoordinatorDies(t *testing.T) {
 		return now[group] > 0 && now[group] != int32(dies.ID) && maps.Equal(now, k.coordinators(left[1], group))
 	})
 	found := time.Since(begin)
-	s.moves()
+	s.waitProgress()
 	took := time.Since(begin)
 	s.shared(group, 3)
 	if took > 20*time.Second {
 		t.Errorf("the group goes on after %v", took)
 	}
 	t.Logf("another coordinator after %v, the group goes on after %v", found.Round(time.Millisecond), took.Round(time.Millisecond))
-	s.keeps(group)
+	s.waitCommitted(group)
 	harness.Must(t, dies.Run())
-	harness.Must(t, k.c.WaitHealthy(healed))
-	harness.Wait(t, healed, "all nodes coordinate groups", func() bool { return k.coordinate(k.c.Nodes...) })
+	harness.Must(t, k.c.WaitHealthy(recoveryTimeout))
+	harness.Wait(t, recoveryTimeout, "all nodes coordinate groups", func() bool { return k.coordinate(k.c.Nodes...) })
 	if now := k.coordinator(group); now != dies {
 		t.Errorf("node %d coordinates the group, not node %d as before", now.ID, dies.ID)
 	}
 	s.shared(group, 3)
-	s.moves()
+	s.waitProgress()
 	s.drained(group, dies)
 	stop()
 	writing.Wait()

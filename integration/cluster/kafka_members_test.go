@@ -14,7 +14,7 @@ import (
 )
 
 // failOnRevoke fails the test if a member loses partitions while watched is set.
-func unmoved(t *testing.T, watched *atomic.Bool) []kgo.Opt {
+func failOnRevoke(t *testing.T, watched *atomic.Bool) []kgo.Opt {
 	gone := func(how string) func(context.Context, *kgo.Client, map[string][]int32) {
 		return func(_ context.Context, _ *kgo.Client, what map[string][]int32) {
 			if watched.Load() {
@@ -30,7 +30,7 @@ func unmoved(t *testing.T, watched *atomic.Bool) []kgo.Opt {
 func (k *kafkaNodes) reached(nodes ...*harness.Node) {
 	k.t.Helper()
 	for _, n := range nodes {
-		harness.Wait(k.t, healed, "the node answers", func() bool {
+		harness.Wait(k.t, recoveryTimeout, "the node answers", func() bool {
 			_, err := k.at(n).Request(k.ctx, kmsg.NewPtrMetadataRequest())
 			return err == nil
 		})
@@ -40,7 +40,7 @@ func (k *kafkaNodes) reached(nodes ...*harness.Node) {
 // Group members keep their generation and partitions when the coordinator or leader is
 // killed, restarted or drained.
 func TestKafkaMembersStay(t *testing.T) {
-	full(t)
+	requireNemeses(t)
 	k := startKafkaNodes(t, harness.ClusterConfig{Nodes: 3})
 	s := newStream(k, "stream", 6)
 	s.once = true
@@ -53,24 +53,24 @@ func TestKafkaMembersStay(t *testing.T) {
 	var members []*kgo.Client
 	var watched atomic.Bool
 	for range 3 {
-		m := s.member(group, unmoved(t, &watched)...)
+		m := s.member(group, failOnRevoke(t, &watched)...)
 		members = append(members, m)
 		reads.Go(func() { s.read(reading, m) })
 	}
 	s.shared(group, 3)
 	producer := k.client(k.c.Nodes, kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.ProducerLinger(time.Millisecond))
 	writing.Go(func() { s.write(ctx, producer) })
-	s.moves()
-	s.keeps(group)
+	s.waitProgress()
+	s.waitCommitted(group)
 	begun := generations(members)
 	watched.Store(true)
 	goesOn := func(what string, happens func()) {
 		t.Helper()
 		begin := time.Now()
 		happens()
-		s.keeps(group)
+		s.waitCommitted(group)
 		commits := time.Since(begin)
-		s.moves()
+		s.waitProgress()
 		t.Logf("%s: it commits again after %v, all is read after %v", what, commits.Round(time.Millisecond), time.Since(begin).Round(time.Millisecond))
 		if now := generations(members); now != begun {
 			t.Errorf("%s: the group is at %s, was at %s", what, now, begun)
@@ -79,14 +79,14 @@ func TestKafkaMembersStay(t *testing.T) {
 	back := func(n *harness.Node) func() {
 		return func() {
 			harness.Must(t, n.Run())
-			harness.Must(t, k.c.WaitHealthy(healed))
+			harness.Must(t, k.c.WaitHealthy(recoveryTimeout))
 			k.reached(k.c.Nodes...)
-			harness.Wait(t, healed, "all nodes coordinate groups", func() bool { return k.coordinate(k.c.Nodes...) })
+			harness.Wait(t, recoveryTimeout, "all nodes coordinate groups", func() bool { return k.coordinate(k.c.Nodes...) })
 		}
 	}
 	for _, serves := range []bool{false, true} {
 		dies := k.coordinator(group)
-		leader, err := k.c.Leader(healed)
+		leader, err := k.c.Leader(recoveryTimeout)
 		harness.Must(t, err)
 		if (leader == dies) != serves {
 			to := dies
@@ -94,7 +94,7 @@ func TestKafkaMembersStay(t *testing.T) {
 				to = k.others(dies)[0]
 			}
 			harness.Must(t, to.Lead())
-			_, err = k.c.NextLeader(leader, healed)
+			_, err = k.c.NextLeader(leader, recoveryTimeout)
 			harness.Must(t, err)
 		}
 		goesOn("the coordinator is killed", dies.Kill)
@@ -103,11 +103,11 @@ func TestKafkaMembersStay(t *testing.T) {
 	drained := k.coordinator(group)
 	goesOn("the coordinator is drained", func() {
 		harness.Must(t, drained.Drain())
-		harness.Wait(t, healed, "the others coordinate groups", func() bool { return k.coordinate(k.others(drained)...) })
+		harness.Wait(t, recoveryTimeout, "the others coordinate groups", func() bool { return k.coordinate(k.others(drained)...) })
 	})
 	goesOn("it coordinates again", func() {
 		harness.Must(t, drained.Undrain())
-		harness.Wait(t, healed, "all nodes coordinate groups", func() bool { return k.coordinate(k.c.Nodes...) })
+		harness.Wait(t, recoveryTimeout, "all nodes coordinate groups", func() bool { return k.coordinate(k.c.Nodes...) })
 	})
 	stop()
 	writing.Wait()
@@ -120,7 +120,7 @@ func TestKafkaMembersStay(t *testing.T) {
 // A member that dies with its coordinator keeps its partitions until its session times
 // out.
 func TestKafkaMemberDiesWithTheCoordinator(t *testing.T) {
-	full(t)
+	requireNemeses(t)
 	k := startKafkaNodes(t, harness.ClusterConfig{Nodes: 3})
 	s := newStream(k, "stream", 6)
 	const group = "readers"

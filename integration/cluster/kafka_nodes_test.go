@@ -33,13 +33,13 @@ func startKafkaNodes(t *testing.T, config harness.ClusterConfig) *kafkaNodes {
 	t.Helper()
 	config.Args = append(config.Args, "--kafka-leaders", "spread") // exercises forwarding
 	k := &kafkaNodes{t: t, c: harness.StartCluster(t, config)}
-	ctx, cancel := context.WithTimeout(context.Background(), 4*healed)
+	ctx, cancel := context.WithTimeout(context.Background(), 4*recoveryTimeout)
 	t.Cleanup(cancel)
 	k.ctx = ctx
-	harness.Must(t, k.c.WaitHealthy(healed))
+	harness.Must(t, k.c.WaitHealthy(recoveryTimeout))
 	k.cl = k.client(k.c.Nodes)
 	k.adm = kadm.NewClient(k.cl)
-	harness.Wait(t, healed, "groups are coordinated by all nodes", func() bool { return k.coordinate(k.c.Nodes...) })
+	harness.Wait(t, recoveryTimeout, "groups are coordinated by all nodes", func() bool { return k.coordinate(k.c.Nodes...) })
 	return k
 }
 
@@ -66,7 +66,7 @@ func askKafka[R kmsg.Response](k *kafkaNodes, n *harness.Node, q kmsg.Request) R
 }
 
 // groupNames returns count group names.
-func named(count int) (names []string) {
+func groupNames(count int) (names []string) {
 	for i := range count {
 		names = append(names, fmt.Sprint("group-", i))
 	}
@@ -91,7 +91,7 @@ func (k *kafkaNodes) coordinators(n *harness.Node, groups ...string) map[string]
 // assignment.
 func (k *kafkaNodes) coordinate(nodes ...*harness.Node) bool {
 	k.t.Helper()
-	groups := named(30)
+	groups := groupNames(30)
 	first, some := k.coordinators(nodes[0], groups...), map[int32]bool{}
 	for _, node := range first {
 		some[node] = true
@@ -314,7 +314,7 @@ func (k *kafkaNodes) freshEnds() {
 // groupAdmin lists, describes and deletes groups through every node.
 func (k *kafkaNodes) groupAdmin() {
 	k.topic(k.c.Nodes[0], "admin", 1)
-	groups := named(12)
+	groups := groupNames(12)
 	for _, group := range groups {
 		offsets := kadm.Offsets{}
 		offsets.AddOffset("admin", 0, 7, -1)

@@ -71,7 +71,7 @@ func (l *load) prepare() {
 		harness.Must(l.t, err)
 	}
 	for _, q := range []string{"once", lockQueue} {
-		_, err := c.ch.QueueDeclare(q, true, false, false, false, remembered)
+		_, err := c.ch.QueueDeclare(q, true, false, false, false, dedupWindowArgs)
 		harness.Must(l.t, err)
 	}
 	harness.Must(l.t, c.ch.Confirm(false))
@@ -164,11 +164,11 @@ func (c *client) payload() string {
 }
 
 // settle stops the publishers, and then the consumers once the backlog is empty.
-func (l *load) settle(patience time.Duration) {
+func (l *load) settle(timeout time.Duration) {
 	l.t.Helper()
 	l.stop()
 	l.publishers.Wait()
-	deadline := time.Now().Add(patience)
+	deadline := time.Now().Add(timeout)
 	for _, topic := range l.topics() {
 		for _, group := range groups[topic.Name] {
 			left := topic.Undelivered(group)
@@ -225,10 +225,10 @@ func (l *load) achieved() map[string]int64 {
 	return out
 }
 
-// moves waits until every client does something again.
-func (l *load) moves(patience time.Duration) {
+// waitProgress waits until every client does something again.
+func (l *load) waitProgress(timeout time.Duration) {
 	l.t.Helper()
-	before, deadline := l.achieved(), time.Now().Add(patience)
+	before, deadline := l.achieved(), time.Now().Add(timeout)
 	for {
 		var stuck []string
 		for name, n := range l.achieved() {
@@ -240,7 +240,7 @@ func (l *load) moves(patience time.Duration) {
 			return
 		}
 		if time.Now().After(deadline) {
-			l.t.Errorf("after %v stuck: %v", patience, stuck)
+			l.t.Errorf("after %v stuck: %v", timeout, stuck)
 			return
 		}
 		pause(context.Background(), 20*time.Millisecond)

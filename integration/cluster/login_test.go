@@ -48,10 +48,10 @@ func logIn(t *testing.T, n *harness.Node) (method, code uint16) {
 
 // A login sent to a hung leader is retried on the next leader.
 func TestLoginsWhileTheLeaderHangs(t *testing.T) {
-	full(t)
-	a := newQuiet(t, harness.ClusterConfig{Nodes: 3})
+	requireNemeses(t)
+	a := newIdleCluster(t, harness.ClusterConfig{Nodes: 3})
 	leader, at := a.leader(), a.follower()
-	a.servedAt(at)
+	a.waitAvailable(at)
 	harness.Must(t, leader.Pause())
 	defer func() { a.must(leader.Continue(), "continue") }()
 	var clients sync.WaitGroup
@@ -66,7 +66,7 @@ func TestLoginsWhileTheLeaderHangs(t *testing.T) {
 		c, err := kafkaClient([]*harness.Node{at})
 		if a.must(err, "Kafka"); err == nil {
 			defer c.Close()
-			ctx, cancel := context.WithTimeout(t.Context(), healed)
+			ctx, cancel := context.WithTimeout(t.Context(), recoveryTimeout)
 			defer cancel()
 			a.must(c.Ping(ctx), "Kafka")
 		}
@@ -78,8 +78,8 @@ func TestLoginsWhileTheLeaderHangs(t *testing.T) {
 
 // Without a quorum a login fails promptly with a server error.
 func TestLoginWithoutAMajority(t *testing.T) {
-	full(t)
-	a := newQuiet(t, harness.ClusterConfig{Nodes: 3})
+	requireNemeses(t)
+	a := newIdleCluster(t, harness.ClusterConfig{Nodes: 3})
 	last := a.follower()
 	for _, n := range a.without(last) {
 		n.Kill()

@@ -11,41 +11,41 @@ import (
 // nemesis injects a fault and later removes it.
 type nemesis struct {
 	name string
-	run  func(*arena)
+	run  func(*testCluster)
 }
 
-// ofProcesses are kills, pauses and restarts.
-var ofProcesses = []nemesis{
-	{"kill the leader", func(a *arena) { a.kill(a.leader()) }},
-	{"kill a follower", func(a *arena) { a.kill(a.follower()) }},
-	{"kill all", func(a *arena) { a.kill(a.nodes()...) }},
-	{"kill a majority", func(a *arena) { a.kill(a.leader(), a.follower()) }},
-	{"restart one by one", (*arena).roll},
-	{"pause the leader", func(a *arena) { a.pauseNode(a.leader(), 5*time.Second) }},
-	{"pause a follower", func(a *arena) { a.pauseNode(a.follower(), 5*time.Second) }},
-	{"pause the leader often", func(a *arena) {
+// processFaults are kills, pauses and restarts.
+var processFaults = []nemesis{
+	{"kill the leader", func(a *testCluster) { a.kill(a.leader()) }},
+	{"kill a follower", func(a *testCluster) { a.kill(a.follower()) }},
+	{"kill all", func(a *testCluster) { a.kill(a.nodes()...) }},
+	{"kill a majority", func(a *testCluster) { a.kill(a.leader(), a.follower()) }},
+	{"restart one by one", (*testCluster).roll},
+	{"pause the leader", func(a *testCluster) { a.pauseNode(a.leader(), 5*time.Second) }},
+	{"pause a follower", func(a *testCluster) { a.pauseNode(a.follower(), 5*time.Second) }},
+	{"pause the leader often", func(a *testCluster) {
 		for range 4 {
 			a.pauseNode(a.leader(), 300*time.Millisecond)
 		}
 	}},
-	{"drain the leader", (*arena).drain},
+	{"drain the leader", (*testCluster).drain},
 }
 
 // longFaults are slow or permanent, and run only in TestChaos.
-var ofTime = []nemesis{
-	{"pause the leader long", func(a *arena) { a.pauseNode(a.leader(), 60*time.Second) }},
-	{"replace a node", (*arena).replace},
+var longFaults = []nemesis{
+	{"pause the leader long", func(a *testCluster) { a.pauseNode(a.leader(), 60*time.Second) }},
+	{"replace a node", (*testCluster).replace},
 }
 
 // corruptionFaults flip bits in the files of a stopped node.
-var ofBits = []nemesis{
-	{"a bit of a follower's log", func(a *arena) { a.flipLog(a.follower()) }},
-	{"a bit of the leader's log", func(a *arena) { a.flipLog(a.leader()) }},
-	{"bits of a follower's segments", func(a *arena) { a.flipSegments(a.follower()) }},
+var corruptionFaults = []nemesis{
+	{"a bit of a follower's log", func(a *testCluster) { a.flipLog(a.follower()) }},
+	{"a bit of the leader's log", func(a *testCluster) { a.flipLog(a.leader()) }},
+	{"bits of a follower's segments", func(a *testCluster) { a.flipSegments(a.follower()) }},
 }
 
 // replace swaps a node for a new one if the network has a spare host.
-func (a *arena) replace() {
+func (a *testCluster) replace() {
 	if len(a.c.Nodes) == 3+harness.SpareNodes {
 		return
 	}
@@ -57,29 +57,29 @@ func (a *arena) replace() {
 	a.l.replace(lost, a.c.Add())
 }
 
-// ofLinks cut, delay and lose packets between nodes; clients reach all of them.
-var ofLinks = []nemesis{
-	{"cut the leader off", func(a *arena) { a.cutOff(a.leader(), true, true) }},
-	{"cut a follower off", func(a *arena) { a.cutOff(a.follower(), true, true) }},
-	{"drop packets from the leader", func(a *arena) { a.cutOff(a.leader(), true, false) }},
-	{"drop packets to the leader", func(a *arena) { a.cutOff(a.leader(), false, true) }},
-	{"drop packets from a follower", func(a *arena) { a.cutOff(a.follower(), true, false) }},
-	{"drop packets to a follower", func(a *arena) { a.cutOff(a.follower(), false, true) }},
-	{"ring: one link is cut", (*arena).ring},
-	{"all are cut", func(a *arena) {
+// networkFaults cut, delay and lose packets between nodes; clients reach all of them.
+var networkFaults = []nemesis{
+	{"cut the leader off", func(a *testCluster) { a.cutOff(a.leader(), true, true) }},
+	{"cut a follower off", func(a *testCluster) { a.cutOff(a.follower(), true, true) }},
+	{"drop packets from the leader", func(a *testCluster) { a.cutOff(a.leader(), true, false) }},
+	{"drop packets to the leader", func(a *testCluster) { a.cutOff(a.leader(), false, true) }},
+	{"drop packets from a follower", func(a *testCluster) { a.cutOff(a.follower(), true, false) }},
+	{"drop packets to a follower", func(a *testCluster) { a.cutOff(a.follower(), false, true) }},
+	{"ring: one link is cut", (*testCluster).ring},
+	{"all are cut", func(a *testCluster) {
 		a.links(func(from, to int) harness.Link { return harness.Link{Cut: true} })
 	}},
-	{"links come and go", (*arena).flap},
-	{"slow links", func(a *arena) {
+	{"links come and go", (*testCluster).flap},
+	{"slow links", func(a *testCluster) {
 		a.links(func(from, to int) harness.Link { return harness.Link{Delay: 30 * time.Millisecond} }, a.nodes()...)
 	}},
-	{"lossy links", func(a *arena) {
+	{"lossy links", func(a *testCluster) {
 		a.links(func(from, to int) harness.Link { return harness.Link{Loss: 0.03} }, a.nodes()...)
 	}},
 }
 
 // kill kills nodes at once and starts them again after a while.
-func (a *arena) kill(nodes ...*harness.Node) {
+func (a *testCluster) kill(nodes ...*harness.Node) {
 	nodes = slices.Compact(nodes)
 	var all sync.WaitGroup
 	for _, n := range nodes {
@@ -91,7 +91,7 @@ func (a *arena) kill(nodes ...*harness.Node) {
 }
 
 // roll stops and starts the nodes in turn, as for an upgrade.
-func (a *arena) roll() {
+func (a *testCluster) roll() {
 	for _, n := range a.nodes() {
 		code, err := n.Stop()
 		a.must(err, "stop node %d", n.ID)
@@ -99,11 +99,11 @@ func (a *arena) roll() {
 			a.t.Errorf("node %d ended with %d", n.ID, code)
 		}
 		a.must(n.Run(), "start node %d", n.ID)
-		a.whole()
+		a.waitHealthy()
 	}
 }
 
-func (a *arena) pauseNode(n *harness.Node, d time.Duration) {
+func (a *testCluster) pauseNode(n *harness.Node, d time.Duration) {
 	a.must(n.Pause(), "pause node %d", n.ID)
 	since := time.Now()
 	a.hold(d)
@@ -111,17 +111,17 @@ func (a *arena) pauseNode(n *harness.Node, d time.Duration) {
 	a.l.objects.Slept(since)
 }
 
-func (a *arena) drain() {
+func (a *testCluster) drain() {
 	n := a.leader()
 	a.must(n.Drain(), "drain node %d", n.ID)
-	_, err := a.c.NextLeader(n, healed)
+	_, err := a.c.NextLeader(n, recoveryTimeout)
 	a.must(err, "after the drain")
 	a.hold(2 * time.Second)
 	a.must(n.Undrain(), "undo the drain of node %d", n.ID)
 }
 
 // links applies link faults for a while and checks that the served nodes stay available.
-func (a *arena) links(link func(from, to int) harness.Link, served ...*harness.Node) {
+func (a *testCluster) links(link func(from, to int) harness.Link, served ...*harness.Node) {
 	for _, from := range a.nodes() {
 		for _, to := range a.nodes() {
 			if from != to {
@@ -130,19 +130,19 @@ func (a *arena) links(link func(from, to int) harness.Link, served ...*harness.N
 		}
 	}
 	a.hold(5 * time.Second)
-	a.servedAt(served...)
+	a.waitAvailable(served...)
 	a.c.Net.Heal()
 }
 
 // cutOff drops a node's outbound or inbound peer traffic, or both.
-func (a *arena) cutOff(n *harness.Node, sends, receives bool) {
+func (a *testCluster) cutOff(n *harness.Node, sends, receives bool) {
 	a.links(func(from, to int) harness.Link {
 		return harness.Link{Cut: sends && from == n.ID || receives && to == n.ID}
 	}, a.without(n)...)
 }
 
 // ring cuts one link, so that each node still reaches a majority, but not the same.
-func (a *arena) ring() {
+func (a *testCluster) ring() {
 	x := a.leader()
 	y := a.follower()
 	a.links(func(from, to int) harness.Link {
@@ -151,7 +151,7 @@ func (a *arena) ring() {
 }
 
 // flap cuts random links one way, again and again.
-func (a *arena) flap() {
+func (a *testCluster) flap() {
 	nodes := a.nodes()
 	for range 10 {
 		from, to := nodes[a.rng.IntN(len(nodes))], nodes[a.rng.IntN(len(nodes))]
@@ -162,4 +162,78 @@ func (a *arena) flap() {
 		}
 	}
 	a.c.Net.Heal()
+}
+
+// diskFaults break files and clocks; they need builds with faults.
+var diskFaults = []nemesis{
+	{"slow syncs at the leader", func(a *testCluster) {
+		a.broken(a.leader(), harness.Rule{Op: "sync", Name: "*.wal", Delay: 400 * time.Millisecond})
+	}},
+	{"syncs of seconds at the leader", func(a *testCluster) {
+		a.degradeLeaderDisk(harness.Rule{Op: "sync", Name: "*.wal", Delay: 2 * time.Second})
+	}},
+	// The node's clients stall until the fsync returns, and their acks may be lost. The
+	// delay must be shorter than the grace period that the checker allows.
+	{"a sync hangs at the leader", func(a *testCluster) {
+		a.degradeLeaderDisk(harness.Rule{Op: "sync", Name: "*.wal", Delay: grace - 3*time.Second, Times: 1})
+	}},
+	{"slow syncs at a follower", func(a *testCluster) {
+		a.broken(a.follower(), harness.Rule{Op: "sync", Name: "*.wal", Delay: 2 * time.Second})
+	}},
+	{"a sync fails at the leader", func(a *testCluster) { a.failSync(a.leader()) }},
+	{"a sync fails at a follower", func(a *testCluster) { a.failSync(a.follower()) }},
+	{"full disk at the leader", func(a *testCluster) { a.full(a.leader()) }},
+	{"full disk at a follower", func(a *testCluster) { a.full(a.follower()) }},
+	{"power loss of all", func(a *testCluster) { a.kill(a.nodes()...) }},
+	{"power loss of the leader", func(a *testCluster) { a.kill(a.leader()) }},
+	{"leader's clock ahead", func(a *testCluster) { a.clock(a.leader(), time.Hour) }},
+	{"leader's clock behind", func(a *testCluster) { a.clock(a.leader(), -time.Hour) }},
+	{"follower's clock ahead", func(a *testCluster) { a.clock(a.follower(), time.Hour) }},
+}
+
+// broken adds a fault for a while.
+func (a *testCluster) broken(n *harness.Node, r harness.Rule) {
+	a.must(n.InjectFault(r), "break node %d", n.ID)
+	a.hold(4 * time.Second)
+	a.must(n.ClearFaults(), "clear faults of node %d", n.ID)
+}
+
+// degradeLeaderDisk injects a disk fault on the leader and expects a failover if there
+// are other nodes.
+func (a *testCluster) degradeLeaderDisk(r harness.Rule) {
+	n := a.leader()
+	if len(a.nodes()) == 1 {
+		a.broken(n, r)
+		return
+	}
+	a.must(n.InjectFault(r), "break node %d", n.ID)
+	_, err := a.c.NextLeader(n, recoveryTimeout)
+	a.must(err, "failover from a slow disk")
+	a.hold(2 * time.Second)
+	a.must(n.ClearFaults(), "clear faults of node %d", n.ID)
+}
+
+// failSync fails one WAL fsync, expects the node to exit, and restarts it.
+func (a *testCluster) failSync(n *harness.Node) {
+	a.must(n.InjectFault(harness.Rule{Op: "sync", Name: "*.wal", Times: 1, Error: "EIO"}), "break node %d", n.ID)
+	select {
+	case <-n.Ended():
+	case <-time.After(recoveryTimeout):
+		a.t.Errorf("node %d goes on although a sync has failed", n.ID)
+	}
+	a.hold(2 * time.Second)
+	n.Kill()
+	a.must(n.Run(), "start node %d after a sync had failed", n.ID)
+}
+
+func (a *testCluster) full(n *harness.Node) {
+	a.must(n.FillDisk(), "fill the disk of node %d", n.ID)
+	a.hold(4 * time.Second)
+	a.must(n.ClearFaults(), "clear faults of node %d", n.ID)
+}
+
+func (a *testCluster) clock(n *harness.Node, ahead time.Duration) {
+	a.must(n.StepClock(ahead), "set the clock of node %d", n.ID)
+	a.hold(4 * time.Second)
+	a.must(n.StepClock(0), "set the clock of node %d back", n.ID)
 }

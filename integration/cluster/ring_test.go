@@ -9,54 +9,54 @@ import (
 
 // With one link cut, all nodes stay available after repeated elections.
 func TestElectionsInARing(t *testing.T) {
-	full(t)
-	a := newArena(t, harness.ClusterConfig{Nodes: 3, Network: true}, 11)
+	requireNemeses(t)
+	a := newLoadedCluster(t, harness.ClusterConfig{Nodes: 3, Network: true}, 11)
 	middle := a.inRing()
 	for range 5 {
 		a.kill(middle)
-		a.servedAt(a.nodes()...)
+		a.waitAvailable(a.nodes()...)
 	}
 	a.c.Net.Heal()
-	a.whole()
-	a.judge()
+	a.waitHealthy()
+	a.verify()
 }
 
 // The two Raft leaders are co-located even if the only fully connected node is drained.
 func TestElectionsInARingWithADrain(t *testing.T) {
-	full(t)
-	a := newQuiet(t, harness.ClusterConfig{Nodes: 3, Network: true})
+	requireNemeses(t)
+	a := newIdleCluster(t, harness.ClusterConfig{Nodes: 3, Network: true})
 	middle := a.inRing()
 	harness.Must(t, middle.Drain())
 	for range 5 {
 		a.kill(middle)
-		a.servedAt(middle)
+		a.waitAvailable(middle)
 	}
 }
 
 // The two Raft leaders are co-located even if no node has better connectivity than they
 // do.
 func TestElectionsInARingOfFour(t *testing.T) {
-	full(t)
-	a := newQuiet(t, harness.ClusterConfig{Nodes: 3, Network: true})
+	requireNemeses(t)
+	a := newIdleCluster(t, harness.ClusterConfig{Nodes: 3, Network: true})
 	middle := a.leader()
 	ends := a.without(middle)
 	learner := a.c.Add()
 	for range 8 { // in some of the elections each end gets a group
-		harness.Wait(t, healed, "the middle one leads", func() bool { return middle.Lead() == nil })
-		a.servedAt(a.nodes()...)
+		harness.Wait(t, recoveryTimeout, "the middle one leads", func() bool { return middle.Lead() == nil })
+		a.waitAvailable(a.nodes()...)
 		pause(t.Context(), 2*time.Second) // the logs of the ends become equal
 		a.c.Net.Both(ends[0].ID, ends[1].ID, harness.Link{Cut: true})
 		a.c.Net.Both(middle.ID, learner.ID, harness.Link{Cut: true})
 		harness.Must(t, middle.Pause())
 		pause(t.Context(), 2*time.Second)
 		harness.Must(t, middle.Continue())
-		a.servedAt(middle)
+		a.waitAvailable(middle)
 		a.c.Net.Heal()
 	}
 }
 
 // inRing cuts the link between the followers, and returns the node that still reaches all.
-func (a *arena) inRing() *harness.Node {
+func (a *testCluster) inRing() *harness.Node {
 	middle := a.leader()
 	ends := a.without(middle)
 	a.c.Net.Both(ends[0].ID, ends[1].ID, harness.Link{Cut: true})

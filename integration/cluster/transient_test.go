@@ -11,8 +11,8 @@ import (
 
 // A non-durable exchange keeps its current bindings across a drain and a crash, even
 // after its declarer disconnects.
-func TestTransientExchangesOutlastTheLeader(t *testing.T) {
-	a := newQuiet(t, harness.ClusterConfig{Nodes: 3})
+func TestTransientExchangesSurviveFailover(t *testing.T) {
+	a := newIdleCluster(t, harness.ClusterConfig{Nodes: 3})
 	first := a.leader()
 	gone, stays := openAMQP(t, first, false), openAMQP(t, first, true)
 	for name, c := range map[string]*connection{"kept": gone, "unbound": stays} {
@@ -28,7 +28,7 @@ func TestTransientExchangesOutlastTheLeader(t *testing.T) {
 		t.Helper()
 		for name, want := range map[string]int{"kept": published, "unbound": 0} {
 			harness.Must(t, stays.ch.ExchangeDeclare(name, "fanout", false, false, false, false, nil))
-			harness.Wait(t, healed, "a confirm", func() bool {
+			harness.Wait(t, recoveryTimeout, "a confirm", func() bool {
 				confirm, err := stays.ch.PublishWithDeferredConfirm(name, "", false, false, amqp.Publishing{})
 				harness.Must(t, err)
 				return confirm.Wait()
@@ -40,20 +40,20 @@ func TestTransientExchangesOutlastTheLeader(t *testing.T) {
 		}
 	}
 	harness.Must(t, first.Drain())
-	second, err := a.c.NextLeader(first, healed)
+	second, err := a.c.NextLeader(first, recoveryTimeout)
 	harness.Must(t, err)
 	check(1)
 	harness.Must(t, first.Undrain())
 	second.Kill()
-	_, err = a.c.NextLeader(second, healed)
+	_, err = a.c.NextLeader(second, recoveryTimeout)
 	harness.Must(t, err)
 	check(2)
 }
 
 // Non-durable queues keep the declarations, bindings and deletions of all connections
 // across a drain and a crash.
-func TestTransientQueuesOutlastTheLeader(t *testing.T) {
-	a := newQuiet(t, harness.ClusterConfig{Nodes: 3})
+func TestTransientQueuesSurviveFailover(t *testing.T) {
+	a := newIdleCluster(t, harness.ClusterConfig{Nodes: 3})
 	first := a.leader()
 	gone, stays := openAMQP(t, a.follower(), false), openAMQP(t, first, true)
 	declare := func(c *connection, name string, durable bool) {
@@ -76,7 +76,7 @@ func TestTransientQueuesOutlastTheLeader(t *testing.T) {
 
 	check := func() {
 		t.Helper()
-		harness.Wait(t, healed, "a confirm", func() bool {
+		harness.Wait(t, recoveryTimeout, "a confirm", func() bool {
 			confirm, err := stays.ch.PublishWithDeferredConfirm("amq.fanout", "", false, false, amqp.Publishing{})
 			harness.Must(t, err)
 			return confirm.Wait()
@@ -94,12 +94,12 @@ func TestTransientQueuesOutlastTheLeader(t *testing.T) {
 		}
 	}
 	harness.Must(t, first.Drain())
-	second, err := a.c.NextLeader(first, healed)
+	second, err := a.c.NextLeader(first, recoveryTimeout)
 	harness.Must(t, err)
 	check()
 	harness.Must(t, first.Undrain())
 	second.Kill()
-	_, err = a.c.NextLeader(second, healed)
+	_, err = a.c.NextLeader(second, recoveryTimeout)
 	harness.Must(t, err)
 	check()
 }

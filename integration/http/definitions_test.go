@@ -11,10 +11,10 @@ import (
 	"github.com/trivium-mq/trivium/integration/harness"
 )
 
-// TestImportFromThePeer: what RabbitMQ 3.10.8 has exported is there after the
+// TestImportFromRabbitMQ: what RabbitMQ 3.10.8 has exported is there after the
 // import, users can log in with their passwords, and our own export of it can be
 // imported by another node.
-func TestImportFromThePeer(t *testing.T) {
+func TestImportFromRabbitMQ(t *testing.T) {
 	raw, err := os.ReadFile("testdata/rabbitmq.json")
 	harness.Must(t, err)
 	b := harness.Start(t)

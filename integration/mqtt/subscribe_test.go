@@ -181,7 +181,7 @@ func TestQueueAddress(t *testing.T) {
 }
 
 // 3.10.4: what is under way when a client unsubscribes may still be acknowledged.
-func TestUnsubscribeUnderWay(t *testing.T) {
+func TestUnsubscribeWithMessagesInFlight(t *testing.T) {
 	topic := name("t")
 	p := open(t, shared, v5(name("c")))
 	p.subscribe(wire.Filter{Name: topic, QoS: 1})

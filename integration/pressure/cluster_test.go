@@ -51,9 +51,9 @@ func onSmallVolume(t *testing.T, n *harness.Node, size string) {
 	harness.Must(t, n.Run())
 }
 
-// TestEveryNodeTellsOfItsOwnDisk: whoever serves, the node whose disk is full says so, with
+// TestDiskAlarmIsPerNode: whoever serves, the node whose disk is full says so, with
 // the figures of now, the others do not, and all say that there is one in the cluster.
-func TestEveryNodeTellsOfItsOwnDisk(t *testing.T) {
+func TestDiskAlarmIsPerNode(t *testing.T) {
 	slow.Skip(t)
 	c := harness.StartCluster(t, harness.ClusterConfig{Nodes: 3, Guest: true, Args: []string{"--disk-low", "48MiB"}})
 	harness.Must(t, c.WaitHealthy(3*harness.Timeout))

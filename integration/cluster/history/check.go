@@ -134,17 +134,17 @@ func (c *checker) pair(payload string, a, b *Holding) {
 // the higher offset.
 func (c *checker) realTime(t *Topic) {
 	var latest time.Time // begin of any message at a lower offset
-	var who string
+	var client string
 	for offset, payload := range t.log {
 		m := t.messages[payload]
 		if m == nil || len(m.attempts) == 0 || c.first[payload] != offset {
 			continue
 		}
 		if a := m.confirmed(); a != nil && a.End.Before(latest) {
-			c.add("order", payload, "at %d, confirmed at %s, behind %s, whose publishing began at %s", offset, clock(a.End), who, clock(latest))
+			c.add("order", payload, "at %d, confirmed at %s, behind %s, whose publishing began at %s", offset, clock(a.End), client, clock(latest))
 		}
 		if begin := m.attempts[0].Begin; begin.After(latest) {
-			latest, who = begin, payload
+			latest, client = begin, payload
 		}
 	}
 }

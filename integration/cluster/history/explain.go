@@ -15,7 +15,7 @@ const (
 	// around is the minimum history printed before the failing operation.
 	around = 3 * time.Second
 	// maxExplained limits the number of operations printed.
-	told = 200
+	maxExplained = 200
 )
 
 // explain prints the first operation that cannot be linearized, with its context.
@@ -54,20 +54,20 @@ func (o *Objects) explain(model porcupine.Model, ops []porcupine.Operation) stri
 		}
 	}
 	slices.SortFunc(near, func(a, b int) int { return int(ops[a].Call - ops[b].Call) })
-	lines := []string{"cannot linearize " + o.tell(ops[first])}
-	for _, i := range near[max(0, len(near)-told):] {
+	lines := []string{"cannot linearize " + o.format(ops[first])}
+	for _, i := range near[max(0, len(near)-maxExplained):] {
 		mark := "  "
 		if ordered[i] {
 			mark = "* "
 		}
-		lines = append(lines, mark+o.tell(ops[i]))
+		lines = append(lines, mark+o.format(ops[i]))
 	}
 	return strings.Join(lines, "\n")
 }
 
-// tell writes an operation with the times of day of its begin and its end.
-func (o *Objects) tell(op porcupine.Operation) string {
+// format writes an operation with the times of day of its begin and its end.
+func (o *Objects) format(op porcupine.Operation) string {
 	a := op.Input.(action)
 	at := func(t int64) string { return clock(o.begin.Add(time.Duration(t))) }
-	return fmt.Sprintf("%s to %s: %s %s %d: %s", at(op.Call), at(op.Return), a.who, a.verb, a.token, op.Output)
+	return fmt.Sprintf("%s to %s: %s %s %d: %s", at(op.Call), at(op.Return), a.client, a.verb, a.token, op.Output)
 }

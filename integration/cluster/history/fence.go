@@ -14,7 +14,7 @@ type Fence struct {
 }
 
 // Take registers a new holder's token and reports whether it is the highest so far.
-func (f *Fence) Take(token int64, who string) bool {
+func (f *Fence) Take(token int64, client string) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if token <= f.highest {
@@ -23,7 +23,7 @@ func (f *Fence) Take(token int64, who string) bool {
 	if f.owners == nil {
 		f.owners = map[int64]string{}
 	}
-	f.highest, f.owners[token] = token, who
+	f.highest, f.owners[token] = token, client
 	return true
 }
 
@@ -50,11 +50,11 @@ func (f *Fence) Tokens(log []Token) (wrong []string) {
 			return append(wrong, fmt.Sprintf("the log has number %d at %d", t.Number, i)) // and so on behind it
 		}
 	}
-	for number, who := range f.owners {
+	for number, client := range f.owners {
 		if number >= int64(len(log)) {
-			wrong = append(wrong, fmt.Sprintf("%s has taken %d, which the log has not", who, number))
-		} else if owner := log[number].Owner; owner != who {
-			wrong = append(wrong, fmt.Sprintf("%s has taken %d, which was given to %s", who, number, owner))
+			wrong = append(wrong, fmt.Sprintf("%s has taken %d, which the log has not", client, number))
+		} else if owner := log[number].Owner; owner != client {
+			wrong = append(wrong, fmt.Sprintf("%s has taken %d, which was given to %s", client, number, owner))
 		}
 	}
 	return wrong

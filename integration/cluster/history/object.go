@@ -37,7 +37,7 @@ const (
 )
 
 // maxEffectDelay bounds how long an unanswered operation may still take effect.
-const lasting = 15 * time.Second
+const maxEffectDelay = 15 * time.Second
 
 // askTime is how soon a client that is at a node asks it for something.
 const askTime = time.Second
@@ -57,27 +57,27 @@ func NewObjects() *Objects { return &Objects{begin: time.Now()} }
 
 // action is the input of an operation.
 type action struct {
-	object, who string
-	verb        Verb
-	token       int64 // of Take, Prove and Write
+	object, client string
+	verb           Verb
+	token          int64 // of Take, Prove and Write
 }
 
 // Begin notes that a client begins something; the function returned notes the
 // answer, once. who is a client during one connection.
-func (o *Objects) Begin(object, who string, v Verb) func(Answer) {
-	return o.BeginWith(object, who, v, 0)
+func (o *Objects) Begin(object, client string, v Verb) func(Answer) {
+	return o.BeginWith(object, client, v, 0)
 }
 
 // BeginWith is Begin of something that is done with a token of a lock.
-func (o *Objects) BeginWith(object, who string, v Verb, token int64) func(Answer) {
+func (o *Objects) BeginWith(object, client string, v Verb, token int64) func(Answer) {
 	call := time.Since(o.begin)
-	return func(a Answer) { o.add(action{object, who, v, token}, a, call, time.Since(o.begin)) }
+	return func(a Answer) { o.add(action{object, client, v, token}, a, call, time.Since(o.begin)) }
 }
 
 // Gone notes that a client's connection, which held or asked for an object, has
 // ended at some time since it was last known to live.
-func (o *Objects) Gone(object, who string, lived time.Time) {
-	o.add(action{object: object, who: who, verb: Drop}, NoAnswer, lived.Sub(o.begin), time.Since(o.begin))
+func (o *Objects) Gone(object, client string, lived time.Time) {
+	o.add(action{object: object, client: client, verb: Drop}, NoAnswer, lived.Sub(o.begin), time.Since(o.begin))
 }
 
 func (o *Objects) add(in action, out Answer, call, end time.Duration) {
@@ -85,7 +85,7 @@ func (o *Objects) add(in action, out Answer, call, end time.Duration) {
 		if in.verb == Take || in.verb == Prove || in.verb == Write || in.verb == Look {
 			return // it has changed nothing, and says nothing
 		}
-		end += lasting
+		end += maxEffectDelay
 	}
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -95,7 +95,7 @@ func (o *Objects) add(in action, out Answer, call, end time.Duration) {
 // Slept records a node pause that ends now. Unanswered operations in flight when it
 // began may still take effect.
 func (o *Objects) Slept(since time.Time) {
-	from, until := int64(since.Sub(o.begin)), int64(time.Since(o.begin)+lasting)
+	from, until := int64(since.Sub(o.begin)), int64(time.Since(o.begin)+maxEffectDelay)
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	for i := range o.ops {
@@ -173,16 +173,16 @@ func next(was object, a action, answer Answer) []any {
 		if was.holder != "" {
 			return only(false)
 		}
-		return set(a.who)
+		return set(a.client)
 	case Release:
-		if was.holder != a.who {
+		if was.holder != a.client {
 			return only(false)
 		}
 		return set("")
 	case Take, Prove, Write:
 		return fenced(was, a, answer)
 	case Drop:
-		if was.holder == a.who {
+		if was.holder == a.client {
 			return []any{object{"", was.token}}
 		}
 		return []any{was}
@@ -197,7 +197,7 @@ func next(was object, a action, answer Answer) []any {
 
 // fenced is next for operations that carry a token.
 func fenced(was object, a action, answer Answer) []any {
-	holds, possible := was.holder == a.who, false
+	holds, possible := was.holder == a.client, false
 	switch {
 	case answer == Denied: // by what the lock protects, which a later holder has been at
 		possible = a.token < was.token && !holds

@@ -7,7 +7,7 @@ import (
 )
 
 type event struct {
-	who       string
+	client    string
 	verb      Verb
 	answer    Answer
 	call, end float64 // seconds
@@ -100,7 +100,7 @@ func TestObjects(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			o := NewObjects()
 			for _, e := range c.events {
-				o.add(action{"x", e.who, e.verb, e.token}, e.answer, time.Duration(e.call*1e9), time.Duration(e.end*1e9))
+				o.add(action{"x", e.client, e.verb, e.token}, e.answer, time.Duration(e.call*1e9), time.Duration(e.end*1e9))
 			}
 			if wrong, undecided := o.Check(time.Minute); undecided || (len(wrong) > 0) != c.wrong {
 				t.Errorf("wrong %v, undecided %v", wrong, undecided)
@@ -122,9 +122,9 @@ func TestObjectsOfANodeThatSlept(t *testing.T) {
 		"later":       {call: 30, end: 31, wrong: true},
 	} {
 		o := &Objects{begin: time.Now().Add(-second(100))}
-		o.add(action{object: "x", who: "a", verb: Declare}, NoAnswer, second(c.call), second(c.end))
-		o.add(action{object: "x", who: "b", verb: Look}, Denied, second(90), second(91))
-		o.add(action{object: "x", who: "b", verb: Look}, Done, second(101), second(102))
+		o.add(action{object: "x", client: "a", verb: Declare}, NoAnswer, second(c.call), second(c.end))
+		o.add(action{object: "x", client: "b", verb: Look}, Denied, second(90), second(91))
+		o.add(action{object: "x", client: "b", verb: Look}, Done, second(101), second(102))
 		o.Slept(o.begin.Add(second(20)))
 		if wrong, _ := o.Check(time.Minute); len(wrong) > 0 != c.wrong {
 			t.Errorf("%s: %q", what, wrong)
@@ -139,13 +139,13 @@ func TestObjectsExplained(t *testing.T) {
 		{"a", Acquire, Done, 1, 2, 0}, {"a", Take, Done, 2, 3, 7}, {"b", Acquire, Denied, 3, 4, 0},
 		{"b", Acquire, Done, 5, 6, 0}, {"a", Release, Done, 7, 8, 0},
 	} {
-		o.add(action{"x", e.who, e.verb, e.token}, e.answer, time.Duration(e.call*1e9), time.Duration(e.end*1e9))
+		o.add(action{"x", e.client, e.verb, e.token}, e.answer, time.Duration(e.call*1e9), time.Duration(e.end*1e9))
 		if wrong, _ := o.Check(time.Minute); (len(wrong) == 1) != (i >= 3) {
 			t.Errorf("step %d: %q", i, wrong)
 		}
 	}
 	wrong, _ := o.Check(time.Minute)
-	if len(wrong) != 1 || !strings.Contains(wrong[0], "cannot linearize "+o.tell(o.ops[3])) || !strings.Contains(wrong[0], "\n* "+o.tell(o.ops[1])) {
+	if len(wrong) != 1 || !strings.Contains(wrong[0], "cannot linearize "+o.format(o.ops[3])) || !strings.Contains(wrong[0], "\n* "+o.format(o.ops[1])) {
 		t.Errorf("%q", wrong)
 	}
 }

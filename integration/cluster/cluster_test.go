@@ -1,0 +1,139 @@
+package cluster
+
+import (
+	"context"
+	"fmt"
+	"math/rand/v2"
+	"os"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/trivium-mq/trivium/integration/harness"
+)
+
+// recoveryTimeout bounds the time to serve all clients again after a fault ends.
+const recoveryTimeout = 30 * time.Second
+
+// requireNemeses skips the test unless the full fault suite is enabled.
+func requireNemeses(t testing.TB) {
+	t.Helper()
+	if os.Getenv("TRIVIUM_NEMESES") == "" && os.Getenv("TRIVIUM_CHAOS") == "" {
+		t.Skip("make test-cluster or make chaos runs this")
+	}
+}
+
+// testCluster is a cluster with an optional client workload.
+type testCluster struct {
+	t   *testing.T
+	c   *harness.Cluster
+	l   *load
+	rng *rand.Rand
+}
+
+// newIdleCluster starts a cluster without clients and waits until it is healthy.
+func newIdleCluster(t *testing.T, config harness.ClusterConfig) *testCluster {
+	t.Helper()
+	a := &testCluster{t: t, c: harness.StartCluster(t, config), rng: rand.New(rand.NewPCG(1, 1))}
+	a.waitHealthy()
+	return a
+}
+
+// newLoadedCluster starts a cluster and its clients.
+func newLoadedCluster(t *testing.T, config harness.ClusterConfig, seed uint64) *testCluster {
+	t.Helper()
+	a := &testCluster{t: t, c: harness.StartCluster(t, config), rng: rand.New(rand.NewPCG(seed, 0))}
+	a.waitHealthy()
+	a.l = newLoad(t, a.c.Nodes, seed)
+	a.l.prepare()
+	a.l.start()
+	a.l.waitProgress(recoveryTimeout)
+	return a
+}
+
+// waitHealthy waits for a leader and full replication.
+func (a *testCluster) waitHealthy() {
+	a.t.Helper()
+	if err := a.c.WaitHealthy(recoveryTimeout); err != nil {
+		a.t.Error(err)
+	}
+}
+
+// inject runs a nemesis and waits until all clients make progress. It does nothing after
+// a test failure, to keep the cause visible.
+func (a *testCluster) inject(n nemesis) {
+	a.t.Helper()
+	if a.t.Failed() {
+		a.t.Logf("%-24s not run", n.name)
+		return
+	}
+	begin, before := time.Now(), a.l.work.Counts()
+	n.run(a)
+	broken := time.Since(begin)
+	a.waitHealthy()
+	a.l.waitProgress(recoveryTimeout)
+	after := a.l.work.Counts()
+	a.t.Logf("%-24s %6.1f s, healed after %4.1f s; %d confirmed, %d unknown", n.name, broken.Seconds(),
+		(time.Since(begin) - broken).Seconds(), after.Confirmed-before.Confirmed, after.Unknown-before.Unknown)
+}
+
+// verify stops the workload and checks its history and the replica checksums.
+func (a *testCluster) verify() {
+	a.t.Helper()
+	a.l.settle(60 * time.Second)
+	a.l.check()
+	if err := a.c.SameChecksums(recoveryTimeout); err != nil {
+		a.t.Error(err)
+	}
+}
+
+// nodes are those that have not been removed.
+func (a *testCluster) nodes() []*harness.Node {
+	return slices.DeleteFunc(slices.Clone(a.c.Nodes), func(n *harness.Node) bool { return n.Removed })
+}
+
+// hold waits for a random time between d and 1.5*d.
+func (a *testCluster) hold(d time.Duration) {
+	pause(context.Background(), d+time.Duration(a.rng.Int64N(int64(d)/2)))
+}
+
+// leader returns the leader. On timeout it fails the test and returns the first node.
+func (a *testCluster) leader() *harness.Node {
+	a.t.Helper()
+	n, err := a.c.Leader(recoveryTimeout)
+	if err != nil {
+		a.t.Error(err)
+		return a.nodes()[0]
+	}
+	return n
+}
+
+// follower returns a random follower.
+func (a *testCluster) follower() *harness.Node {
+	others := a.without(a.leader())
+	return others[a.rng.IntN(len(others))]
+}
+
+// must reports an error without stopping the test, so that verify still runs.
+func (a *testCluster) must(err error, what string, args ...any) {
+	a.t.Helper()
+	if err != nil {
+		a.t.Errorf("%s: %v", fmt.Sprintf(what, args...), err)
+	}
+}
+
+// without returns all nodes except n.
+func (a *testCluster) without(n *harness.Node) []*harness.Node {
+	return slices.DeleteFunc(a.nodes(), func(other *harness.Node) bool { return other == n })
+}
+
+// waitAvailable waits until a publish is confirmed through each of the nodes.
+func (a *testCluster) waitAvailable(nodes ...*harness.Node) {
+	a.t.Helper()
+	begin := time.Now()
+	for _, n := range nodes {
+		if took := confirmed(a.t, []*harness.Node{n}, begin); took > time.Second {
+			a.t.Logf("a client of node %d has waited %.1f s", n.ID, took.Seconds())
+		}
+	}
+}

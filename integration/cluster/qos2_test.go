@@ -1,0 +1,77 @@
+package cluster
+
+import (
+	"io"
+	"net"
+	"strconv"
+	"testing"
+	"time"
+
+	"github.com/trivium-mq/trivium/integration/harness"
+)
+
+// rawText and rawPacket encode short ones of MQTT.
+func rawText(s string) string                  { return string([]byte{0, byte(len(s))}) + s }
+func rawPacket(first byte, body string) string { return string([]byte{first, byte(len(body))}) + body }
+
+// connectRaw sends the CONNECT of MQTT 3.1.1 and waits for nothing. With an id the session is kept.
+func connectRaw(t *testing.T, n *harness.Node, id string) *net.TCPConn {
+	t.Helper()
+	conn, err := net.Dial("tcp", n.MQTT)
+	harness.Must(t, err)
+	t.Cleanup(func() { conn.Close() })
+	harness.Must(t, conn.SetDeadline(time.Now().Add(harness.Timeout)))
+	flags := "\xc0"
+	if id == "" {
+		flags = "\xc2"
+	}
+	_, err = io.WriteString(conn, rawPacket(0x10, rawText("MQTT")+"\x04"+flags+"\x00\x00"+rawText(id)+rawText(harness.ClusterUser)+rawText(harness.ClusterPassword)))
+	harness.Must(t, err)
+	return conn.(*net.TCPConn)
+}
+
+// wantRaw checks the next bytes received.
+func wantRaw(t *testing.T, conn net.Conn, want string) {
+	t.Helper()
+	got := make([]byte, len(want))
+	if _, err := io.ReadFull(conn, got); err != nil || string(got) != want {
+		t.Fatalf("from %v: % x, want % x: %v", conn.RemoteAddr(), got, want, err)
+	}
+}
+
+// Each duplicate of an unanswered QoS 2 PUBLISH gets a PUBREC (MQTT 4.3.3). Paho sends
+// such duplicates when it resumes a session.
+func TestQoS2RepeatedBeforeItsAnswer(t *testing.T) {
+	a := newIdleCluster(t, harness.ClusterConfig{Nodes: 3})
+	h := subscribe311(t, a.leader()) // fails on duplicates
+	for topic, n := range map[string]*harness.Node{"work/near/2": a.leader(), "work/far/2": a.follower()} {
+		conn := connectRaw(t, n, topic)
+		first, second := rawText(topic)+"\x00\x01"+"0", rawText(topic)+"\x00\x02"+"1"
+		_, err := io.WriteString(conn, rawPacket(0x34, first)+rawPacket(0x3c, first)+rawPacket(0x3c, first)+rawPacket(0x34, second))
+		harness.Must(t, err)
+		one := rawPacket(0x50, "\x00\x01")
+		wantRaw(t, conn, rawPacket(0x20, "\x00\x00")+one+one+one+rawPacket(0x50, "\x00\x02"))
+		h.has(topic, 2)
+	}
+}
+
+// A forwarded PUBREL must not overtake a duplicate PUBLISH, which would then be stored
+// again.
+func TestQoS2RepeatedBeforeItsRelease(t *testing.T) {
+	const topic, count = "work/far/2", 200
+	a := newIdleCluster(t, harness.ClusterConfig{Nodes: 3})
+	h := subscribe311(t, a.leader())
+	conn := connectRaw(t, a.follower(), "") // a session that is not kept: its releases wait for no log
+	wantRaw(t, conn, rawPacket(0x20, "\x00\x00"))
+	for n := range count {
+		id := string([]byte{1, byte(n)})
+		message := rawText(topic) + id + strconv.Itoa(n)
+		_, err := io.WriteString(conn, rawPacket(0x34, message))
+		harness.Must(t, err)
+		wantRaw(t, conn, rawPacket(0x50, id))
+		_, err = io.WriteString(conn, rawPacket(0x3c, message)+rawPacket(0x62, id))
+		harness.Must(t, err)
+		wantRaw(t, conn, rawPacket(0x50, id)+rawPacket(0x70, id))
+	}
+	h.has(topic, count)
+}
