@@ -18,7 +18,7 @@ func TestDropEmpty(t *testing.T) {
 		empty := false
 		look := func() { sh.topic.shard.call(func() { ends, empty = sh.emptyAt() }) }
 		if look(); !empty || len(ends) != 2 {
-			t.Fatal(ends, empty)
+			t.Fatalf("emptyAt = %v, %v, want 2 end offsets and true", ends, empty)
 		}
 		publish(t, g, g.Targets(parts[1]), 0, 1)
 		for range 2 { // a command may be applied twice

@@ -95,7 +95,7 @@ func TestCompactionReclaimsSpace(t *testing.T) {
 	cursor := lp.Cursor() // positioned in a segment that compaction replaces
 	v, err := cursor.Next()
 	if err != nil || v == nil {
-		t.Fatal(v, err)
+		t.Fatalf("Next = %v, %v, want a record", v, err)
 	}
 	_, before := files(t, fs)
 	consume(t, g, id, int(count))

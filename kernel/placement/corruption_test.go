@@ -41,7 +41,7 @@ func breakSegment(t *testing.T, fs vfs.FS, name string, remove bool) {
 // missing segment and reports them to readers. All other records are delivered at any
 // prefetch.
 func TestLostSegment(t *testing.T) {
-	for how, remove := range map[string]bool{"missing": true, "damaged": false} {
+	for how, remove := range map[string]bool{"missing": true, "corrupt": false} {
 		t.Run(how, func(t *testing.T) {
 			fs := vfstest.NewMem()
 			n := newNode(t, fs, "data")

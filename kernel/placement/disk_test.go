@@ -245,7 +245,7 @@ func TestWALPreallocationFails(t *testing.T) {
 	}
 	consume(t, g, id, int(count))
 	fs.Clear()
-	eventually(t, g, "room", func() bool { return !g.disk.low.Load() })
+	eventually(t, g, "the disk alarm to clear", func() bool { return !g.disk.low.Load() })
 	if low := <-told; low {
 		t.Error("OnDisk reported low = true after recovery, want false")
 	}

@@ -48,7 +48,7 @@ func TestEntryRoundTrip(t *testing.T) {
 		bodies = append(bodies, string(r.Body))
 	}
 	if r.Err != nil || len(bodies) != 4 || bodies[3] != "command" {
-		t.Fatal(bodies, r.Err)
+		t.Fatalf("section bodies = %q, %v, want 4 with the command last", bodies, r.Err)
 	}
 	for n := range len(data) {
 		must := r.Reset(data[:n])

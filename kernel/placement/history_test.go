@@ -390,7 +390,7 @@ func (h *history) act() {
 	case n < 66:
 		h.model.put()
 	case n < 68:
-		h.g.prop.command(sealCommand()) //nolint:errcheck // the model does not care
+		h.g.prop.command(sealCommand()) //nolint:errcheck // the model allows either outcome
 	case n < 69:
 		h.model.dropTopic()
 	case n < 70:
@@ -399,7 +399,7 @@ func (h *history) act() {
 		h.churn.act()
 	case n < 76:
 		if ids := chooseMerge(h.g.fsm.log.Segments(), nil, int64(1+h.rng.Intn(8))<<10, 1<<40); len(ids) > 0 {
-			h.g.prop.command(mergeCommand(ids)) //nolint:errcheck // as for the seal
+			h.g.prop.command(mergeCommand(ids)) //nolint:errcheck // the model allows either outcome
 		}
 	case n < 85:
 		h.pins.act()

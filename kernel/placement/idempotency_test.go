@@ -79,7 +79,7 @@ func TestIdempotentAppendDropsDuplicates(t *testing.T) {
 	want(1)
 	used, high, err := g.Used(soon(t), s)
 	if err != nil || len(used) != 1 || used[7] != 1 || high != 1 {
-		t.Fatal(used, high, err)
+		t.Fatalf("Used = %v, %d, %v, want map[7:1], 1", used, high, err)
 	}
 	release(t, g, s, 7, 9)
 	release(t, g, s, 7)
@@ -91,7 +91,7 @@ func TestIdempotentAppendDropsDuplicates(t *testing.T) {
 	want(4)
 	reopen(true)
 	if used, high, err = g.Used(soon(t), s); err != nil || len(used) != 2 || used[7] != 2 || used[8] != 3 || high != 3 {
-		t.Fatal(used, high, err)
+		t.Fatalf("Used = %v, %d, %v, want map[7:2 8:3], 3", used, high, err)
 	}
 	must(t, g.ForgetSession(soon(t), s))
 	must(t, g.ForgetSession(soon(t), s))

@@ -25,7 +25,7 @@ func TestKVState(t *testing.T) {
 		return nil
 	}))
 	if got := fmt.Sprint(list); got != "[k/0=0 k/1=1 k/3=three k/4=4]" {
-		t.Fatal(got)
+		t.Fatalf("Iterate = %s, want [k/0=0 k/1=1 k/3=three k/4=4]", got)
 	}
 	code(t, g.Put(soon(t), []KV{{Value: []byte("x")}}), kernel.CodeInvalid)
 	code(t, g.Put(soon(t), []KV{{Key: []byte("x"), Value: make([]byte, 17<<20)}}), kernel.CodeTooLarge)

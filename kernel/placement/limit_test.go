@@ -426,7 +426,7 @@ func TestClockSteps(t *testing.T) {
 	before := c.wall()
 	// A wall-clock step does not change the monotonic reading that Sub uses.
 	if d := now.Round(0).Sub(now); d != 0 {
-		t.Fatal(d)
+		t.Fatalf("stripping the monotonic reading moved the time by %v, want 0", d)
 	}
 	now = now.Add(time.Second)
 	if d := c.wall() - before; d != 1000 {

@@ -455,7 +455,7 @@ func (m *model) dropTopic() {
 	}
 	set := h.g.Targets(part)
 	before := m.newSent(0, nil)
-	h.g.Append(set, numbered(before.token), m, before.token) //nolint:errcheck // shows in the answer
+	h.g.Append(set, numbered(before.token), m, before.token) //nolint:errcheck // the result is checked below
 	if _, ok = h.do(topicCommand(cmdDropTopic, id, 2)); !ok {
 		return
 	}

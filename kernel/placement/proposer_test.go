@@ -17,7 +17,7 @@ import (
 	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
 )
 
-// fakeLog is a log whose outcomes a test decides.
+// fakeLog records proposals and lets the test decide their outcomes.
 type fakeLog struct {
 	term    uint64
 	entries []fakeEntry
@@ -37,7 +37,7 @@ func (l *fakeLog) CheckpointMeta(uint64) (checkpoint.Meta, error) {
 	return checkpoint.Meta{}, nil
 }
 
-// stepped is a volatile group that a test steps, on a fakeLog.
+// stepped is a volatile group on a fakeLog that the test steps manually.
 type stepped struct {
 	*Group
 	log     *fakeLog
@@ -59,7 +59,7 @@ func newStepped(t testing.TB) *stepped {
 	return s
 }
 
-// commit applies the i-th entry proposed, in a term.
+// commit applies the i-th proposed entry in the given term.
 func (s *stepped) commit(i int, term uint64) {
 	s.index++
 	s.fsm.Apply([]raftgroup.Entry{{Index: s.index, Term: term, Data: s.log.entries[i].data}})
@@ -71,7 +71,7 @@ func (s *stepped) step() {
 	}
 }
 
-// command proposes one and applies it in the present term.
+// command proposes a command and applies it in the current term.
 func (s *stepped) command(t testing.TB, body []byte) commandResult {
 	t.Helper()
 	ch, err := s.prop.command(body)
@@ -96,7 +96,7 @@ func TestOutcomes(t *testing.T) {
 	type act func(s *stepped, i int)
 	fail := func(err error) act { return func(s *stepped, i int) { s.log.entries[i].failed(err) } }
 	commit := func(term uint64) act { return func(s *stepped, i int) { s.commit(i, term) } }
-	other := func(term uint64) act { // an entry of somebody else
+	other := func(term uint64) act { // applies an entry from another node
 		return func(s *stepped, _ int) {
 			h := entry.Header{Boot: 99, Counter: 1, Term: term}
 			s.fsm.Apply([]raftgroup.Entry{{Index: 100, Term: term, Data: entry.AppendCommandSection(h.Append(nil), barrierCommand())}})
@@ -112,30 +112,30 @@ func TestOutcomes(t *testing.T) {
 	notApplied, unknown := fail(raftgroup.ErrNotApplied), fail(raftgroup.ErrUnknown)
 	for name, c := range map[string]struct {
 		acts []act
-		want kernel.Code // CodeInternal: success; none: no answer yet
+		want kernel.Code // CodeInternal means success; none means still pending
 	}{
-		"committed":                          {[]act{commit(1)}, kernel.CodeInternal},
-		"refused":                            {[]act{notApplied}, kernel.CodeUnavailable},
-		"unknown":                            {[]act{unknown}, none},
-		"unknown for too long":               {[]act{unknown, later}, kernel.CodeUnknown},
-		"not known to be unknown":            {[]act{later}, none},
-		"unknown, then committed":            {[]act{unknown, commit(1)}, kernel.CodeInternal},
-		"unknown, lost, then committed":      {[]act{unknown, lost, commit(1)}, kernel.CodeInternal},
-		"committed, then unknown":            {[]act{commit(1), unknown, later}, kernel.CodeInternal},
-		"given up, then committed":           {[]act{unknown, later, commit(1)}, kernel.CodeUnknown},
-		"unknown, a later term goes on":      {[]act{unknown, lost, other(2)}, kernel.CodeUnavailable},
-		"a later term goes on, then unknown": {[]act{lost, other(2), unknown}, kernel.CodeUnavailable},
-		"proposed again in a later term, which goes on, then unknown": {[]act{lost, stood(2), other(2), unknown}, none},
-		"unknown, a checkpoint comes instead, a later term goes on":   {[]act{unknown, lost, installed, other(2)}, none},
-		"the same, for too long":                                      {[]act{unknown, lost, installed, other(2), later}, kernel.CodeUnknown},
-		"a checkpoint comes before it is known to be unknown":         {[]act{lost, installed, unknown, other(2)}, none},
-		"a checkpoint comes, then it is committed":                    {[]act{unknown, lost, installed, commit(1)}, kernel.CodeInternal},
-		"a checkpoint comes, then it is refused":                      {[]act{lost, installed, notApplied}, kernel.CodeUnavailable},
-		"unknown, this term goes on":                                  {[]act{unknown, other(1)}, none},
-		"unknown, we lead again":                                      {[]act{unknown, lost, lead(2)}, kernel.CodeUnavailable},
-		"we lead again without an outcome":                            {[]act{lost, lead(2)}, none},
-		"the end":                                                     {[]act{end}, kernel.CodeUnknown},
-		"the end after a commit":                                      {[]act{commit(1), end}, kernel.CodeInternal},
+		"committed":                           {[]act{commit(1)}, kernel.CodeInternal},
+		"refused":                             {[]act{notApplied}, kernel.CodeUnavailable},
+		"unknown":                             {[]act{unknown}, none},
+		"unknown, timeout":                    {[]act{unknown, later}, kernel.CodeUnknown},
+		"no outcome, timeout":                 {[]act{later}, none},
+		"unknown, then committed":             {[]act{unknown, commit(1)}, kernel.CodeInternal},
+		"unknown, leadership lost, committed": {[]act{unknown, lost, commit(1)}, kernel.CodeInternal},
+		"committed, then unknown":             {[]act{commit(1), unknown, later}, kernel.CodeInternal},
+		"timeout, then committed":             {[]act{unknown, later, commit(1)}, kernel.CodeUnknown},
+		"unknown, later term commits":         {[]act{unknown, lost, other(2)}, kernel.CodeUnavailable},
+		"later term commits, then unknown":    {[]act{lost, other(2), unknown}, kernel.CodeUnavailable},
+		"candidate in a later term, that term commits, unknown":      {[]act{lost, stood(2), other(2), unknown}, none},
+		"unknown, checkpoint installed, later term commits":          {[]act{unknown, lost, installed, other(2)}, none},
+		"unknown, checkpoint installed, later term commits, timeout": {[]act{unknown, lost, installed, other(2), later}, kernel.CodeUnknown},
+		"checkpoint installed, then unknown":                         {[]act{lost, installed, unknown, other(2)}, none},
+		"checkpoint installed, then committed":                       {[]act{unknown, lost, installed, commit(1)}, kernel.CodeInternal},
+		"checkpoint installed, then refused":                         {[]act{lost, installed, notApplied}, kernel.CodeUnavailable},
+		"unknown, same term commits":                                 {[]act{unknown, other(1)}, none},
+		"unknown, re-elected":                                        {[]act{unknown, lost, lead(2)}, kernel.CodeUnavailable},
+		"no outcome, re-elected":                                     {[]act{lost, lead(2)}, none},
+		"shutdown":                                                   {[]act{end}, kernel.CodeUnknown},
+		"committed, then shutdown":                                   {[]act{commit(1), end}, kernel.CodeInternal},
 	} {
 		t.Run(name, func(t *testing.T) {
 			s := newStepped(t)
@@ -150,21 +150,21 @@ func TestOutcomes(t *testing.T) {
 			res, answered := a.results[0]
 			switch {
 			case answered != (c.want != none):
-				t.Fatalf("answered: %v, %+v", answered, res)
+				t.Fatalf("publish completed = %v (%+v), want the opposite", answered, res)
 			case !answered:
 			case kernel.CodeOf(res.Err) != c.want || (res.Err == nil) != (c.want == kernel.CodeInternal) || res.Err == nil && res.Offset != 0:
-				t.Fatalf("%+v", res)
+				t.Fatalf("publish result = %+v, want code %d (CodeInternal means success at offset 0)", res, c.want)
 			}
 			if a.twice > 0 {
-				t.Fatal("answered twice")
+				t.Fatal("publish completed twice")
 			}
 		})
 	}
 }
 
-// TestUnsent: what waits behind the entries in flight is refused for certain
-// when the leadership ends.
-func TestUnsent(t *testing.T) {
+// TestUnsentPublishesFailOnStepDown checks that publishes not yet proposed fail with
+// CodeUnavailable when leadership is lost.
+func TestUnsentPublishesFailOnStepDown(t *testing.T) {
 	s := newStepped(t)
 	set := s.Targets(s.topic(t, 1)...)
 	a := newAnswers()
@@ -174,20 +174,20 @@ func TestUnsent(t *testing.T) {
 	s.onUnlead()
 	s.step()
 	if len(a.results) != 2 || kernel.CodeOf(a.results[1].Err) != kernel.CodeUnavailable {
-		t.Fatalf("%+v", a.results)
+		t.Fatalf("publish results = %+v, want CodeUnavailable for the 2 unsent", a.results)
 	}
 	code(t, s.Append(set, numbered(9), a, 9), kernel.CodeUnavailable)
 	if s.prop.bytes.Load() == 0 {
-		t.Fatal("nothing is in flight")
+		t.Fatal("in-flight bytes = 0, want the first publish counted")
 	}
 	s.commit(len(s.log.entries)-1, 1)
 	if n := s.prop.bytes.Load(); n != 0 {
-		t.Fatalf("%d bytes are in flight for ever", n)
+		t.Fatalf("in-flight bytes after commit = %d, want 0", n)
 	}
 }
 
-// TestGroupCommit: one entry at once, the next gathers meanwhile; large ones go
-// side by side, four at most.
+// TestGroupCommit checks that the first publish is proposed immediately, later ones are
+// batched behind it, and up to four full entries are pipelined.
 func TestGroupCommit(t *testing.T) {
 	s := newStepped(t)
 	set := s.Targets(s.topic(t, 1)...)
@@ -220,23 +220,24 @@ func TestGroupCommit(t *testing.T) {
 	sent(5)
 	for i := 1; i < len(s.log.entries)-base; i++ {
 		if n := len(s.log.entries[base+i].data); n > entryCap+1000 {
-			t.Fatalf("entry %d has %d bytes", i, n)
+			t.Fatalf("entry %d has %d bytes, want at most entryCap+1000", i, n)
 		}
 		s.commit(base+i, 1)
 	}
 	p := s.fsm.parts[1]
 	if p.log.End() != 1024 {
-		t.Fatalf("%d records", p.log.End())
+		t.Fatalf("partition has %d records, want 1024", p.log.End())
 	}
-	add(2 << 20) // larger than an entry: it gets one of its own
+	add(2 << 20) // an oversized record gets its own entry
 	s.commit(len(s.log.entries)-1, 1)
 	if p.log.End() != 1025 {
-		t.Fatalf("%d records", p.log.End())
+		t.Fatalf("partition has %d records, want 1025", p.log.End())
 	}
 }
 
-// TestSettlementsWait: they go with a publish, or after the delay.
-func TestSettlementsWait(t *testing.T) {
+// TestSettlementsAreBatched checks that settlements are proposed with the next publish
+// or after a delay.
+func TestSettlementsAreBatched(t *testing.T) {
 	s := newStepped(t)
 	set := s.Targets(s.topic(t, 1)...)
 	id := GroupID(s.command(t, createGroupCommand(GroupSpec{Topic: topicN(1), FromStart: true}, 1)).ids[0])
@@ -248,43 +249,43 @@ func TestSettlementsWait(t *testing.T) {
 	must(t, err)
 	m.Credit(10)
 	s.step()
-	if s.delayed != 1 { // what was handed out is to be noted, some time
-		t.Fatalf("%d delays", s.delayed)
+	if s.delayed != 1 { // deliveries are persisted lazily
+		t.Fatalf("settlement timer started %d times, want 1", s.delayed)
 	}
 	before := len(s.log.entries)
 	m.Settle(kernel.Accept, 0, 0, 0)
 	s.step()
 	if len(s.log.entries) != before {
-		t.Fatal("a settlement did not wait")
+		t.Fatal("settlement was proposed before the delay")
 	}
 	s.prop.settleTimeout()
 	if len(s.log.entries) != before+1 {
-		t.Fatal("a settlement waits for ever")
+		t.Fatal("settlement was not proposed after the delay")
 	}
 	w := s.fsm.groups[id].windows[0]
-	s.commit(before, 2) // logged under another term than it was made in
+	s.commit(before, 2) // committed in a later term than it was created in
 	if w.Settled(0) {
-		t.Fatal("a settlement of an old leadership counts")
+		t.Fatal("settlement from an earlier term was applied")
 	}
 	m.Settle(kernel.Accept, 0, 1, 1)
 	s.step()
 	must(t, s.Append(set, numbered(2), nil, 0))
 	if len(s.log.entries) != before+2 {
-		t.Fatal("a publish did not take the settlement along")
+		t.Fatal("publish and pending settlement were not proposed as one entry")
 	}
 	s.log.entries[before+1].failed(raftgroup.ErrNotApplied)
 	s.prop.settleTimeout()
 	if len(s.log.entries) != before+3 {
-		t.Fatal("a settlement that was not applied is not proposed again")
+		t.Fatal("unapplied settlement was not proposed again")
 	}
 	s.commit(before+2, 1)
 	if !w.Settled(1) || w.part.log.End() != 2 {
-		t.Fatalf("settled: %v, %d records", w.Settled(1), w.part.log.End())
+		t.Fatalf("settled = %v with %d records, want true and 2", w.Settled(1), w.part.log.End())
 	}
 }
 
-// TestOrder: whatever sets records are published to, each partition has them
-// in the order of the calls.
+// TestOrder checks that every partition stores records in call order, for any mix of
+// target sets.
 func TestOrder(t *testing.T) {
 	rapid.Check(t, func(rt *rapid.T) {
 		s := newStepped(t)
@@ -342,24 +343,24 @@ func TestTargetsAreInterned(t *testing.T) {
 	a, b := s.Targets(3, 1, 2), s.Targets(1, 2, 3, 2)
 	one, same := s.Targets(1), s.Targets(1)
 	if a != b || one != same || one == s.Targets(2) {
-		t.Fatal("equal sets are not one")
+		t.Fatal("Targets must return the same pointer exactly for equal sets")
 	}
 	if fmt.Sprint(a.Partitions()) != "[1 2 3]" {
-		t.Fatal(a.Partitions())
+		t.Fatalf("Partitions = %v, want [1 2 3]", a.Partitions())
 	}
 }
 
-// TestBatchesAreShared: records of one set gather in one batch.
+// TestBatchesAreShared checks that consecutive records for one target set share a batch.
 func TestBatchesAreShared(t *testing.T) {
 	s := newStepped(t)
 	parts := s.topic(t, 2)
 	both, one := s.Targets(parts...), s.Targets(parts[0])
-	must(t, s.Append(both, numbered(0), nil, 0)) // goes out alone
+	must(t, s.Append(both, numbered(0), nil, 0)) // proposed immediately
 	for n := range uint64(10) {
 		must(t, s.Append(both, numbered(n), nil, 0))
 	}
 	must(t, s.Append(one, numbered(10), nil, 0))
-	must(t, s.Append(both, numbered(11), nil, 0)) // not into its first batch
+	must(t, s.Append(both, numbered(11), nil, 0)) // needs a new batch to keep the order
 	must(t, s.Append(s.Targets(parts[1]), numbered(12), nil, 0))
 	s.commit(len(s.log.entries)-1, 1)
 	var r entry.Reader
@@ -369,11 +370,11 @@ func TestBatchesAreShared(t *testing.T) {
 		counts = append(counts, fmt.Sprint(record.Count(r.Body), r.Targets))
 	}
 	if got := fmt.Sprint(counts); got != "[10 [1 2] 1 [1] 1 [1 2] 1 [2]]" || r.Err != nil {
-		t.Fatal(got, r.Err)
+		t.Fatalf("batch sizes and targets = %s, %v, want [10 [1 2] 1 [1] 1 [1 2] 1 [2]]", got, r.Err)
 	}
 }
 
-// appends are the ways in which one record is appended.
+// appends lists the methods that append a single record.
 var appends = []struct {
 	name string
 	once bool
@@ -383,19 +384,19 @@ var appends = []struct {
 	{"once", true, func(g *Group, set *TargetSet, r *kernel.Record, done kernel.Completion, token uint64) error {
 		return g.AppendIdempotent(set, r, kernel.IdempotencyKey{Session: "s", PacketID: uint16(token), Count: token + 1}, done, token)
 	}},
-	{"keyed", false, func(g *Group, set *TargetSet, r *kernel.Record, done kernel.Completion, token uint64) error {
+	{"KV", false, func(g *Group, set *TargetSet, r *kernel.Record, done kernel.Completion, token uint64) error {
 		return g.AppendWithKV(set, r, []KV{{Key: []byte("k"), Value: []byte{byte(token)}}}, kernel.IdempotencyKey{}, done, token)
 	}},
-	{"keyed once", true, func(g *Group, set *TargetSet, r *kernel.Record, done kernel.Completion, token uint64) error {
+	{"KV once", true, func(g *Group, set *TargetSet, r *kernel.Record, done kernel.Completion, token uint64) error {
 		once := kernel.IdempotencyKey{Session: "s", PacketID: uint16(token), Count: token + 1}
 		return g.AppendWithKV(set, r, []KV{{Key: []byte("k"), Value: []byte{byte(token)}}}, once, done, token)
 	}},
 }
 
-// TestEveryAppendMeetsFullQueues: however a record is published a full queue
-// rejects it, and makes its dead letter; other queues get it, unless it is to be
-// stored once: that happens everywhere or nowhere.
-func TestEveryAppendMeetsFullQueues(t *testing.T) {
+// TestEveryAppendRespectsMaxLength checks that a full queue rejects and dead-letters a
+// record from any append method. Other targets store it, except for a QoS 2 publish,
+// which is all or nothing.
+func TestEveryAppendRespectsMaxLength(t *testing.T) {
 	for _, way := range appends {
 		t.Run(way.name, func(t *testing.T) {
 			n, dead := newNode(t, vfstest.NewMem(), "data"), &cemetery{}
@@ -413,10 +414,10 @@ func TestEveryAppendMeetsFullQueues(t *testing.T) {
 				if err == nil {
 					err = a.wait(t, 1)[i].Err
 				} else if !way.once || !IsQueueFull(err) {
-					t.Fatalf("publish %d is refused with %v", i, err)
+					t.Fatalf("publish %d failed synchronously: %v", i, err)
 				}
 				if (err == nil) != (i < 2) || err != nil && !IsQueueFull(err) {
-					t.Fatalf("publish %d: %v", i, err)
+					t.Fatalf("publish %d = %v, want success below 2, then queue full", i, err)
 				}
 			}
 			dead.wait(t, "2 maxlen")
@@ -429,14 +430,14 @@ func TestEveryAppendMeetsFullQueues(t *testing.T) {
 				return
 			}
 			if v, err := g.Get([]byte("k")); err != nil || int64(v[0]) != want-1 {
-				t.Fatalf("the key has %v, %v", v, err)
+				t.Fatalf("Get(k) = %v, %v, want the value of the last stored publish", v, err)
 			}
 		})
 	}
 }
 
-// TestEveryAppendExpires: however a record with a time of its own is published it
-// leaves a queue that nobody reads when that is over.
+// TestEveryAppendExpires checks that per-message expiry works without a consumer for
+// every append method.
 func TestEveryAppendExpires(t *testing.T) {
 	for _, way := range appends {
 		t.Run(way.name, func(t *testing.T) {
@@ -453,7 +454,7 @@ func TestEveryAppendExpires(t *testing.T) {
 			}
 			readySoon(t, g, id, 0)
 			if n := g.cfg.Discards.Count(kernel.DiscardExpired); n != 1 {
-				t.Fatalf("%d expired", n)
+				t.Fatalf("expired = %d, want 1", n)
 			}
 		})
 	}

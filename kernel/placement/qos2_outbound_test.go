@@ -10,12 +10,12 @@ import (
 	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
 )
 
-// TestOrphans: what is pinned to a session that ends goes to nobody else: it is
-// dead-lettered, or archived. So it is where the number is freed before the record is
-// taken. What the session's member held without a pin is given back.
-func TestOrphans(t *testing.T) {
+// TestAbandonedQoS2Deliveries checks that a QoS 2 delivery is dead-lettered or archived,
+// never redelivered, if its session ends or its packet ID is freed before PUBREC.
+// Deliveries without a packet ID are requeued.
+func TestAbandonedQoS2Deliveries(t *testing.T) {
 	for _, deadLetter := range []bool{false, true} {
-		for _, away := range []bool{false, true} { // nobody is there when the session ends
+		for _, away := range []bool{false, true} { // away: no consumer is attached when the session ends
 			t.Run(fmt.Sprint("deadLetter=", deadLetter, ",away=", away), func(t *testing.T) {
 				n, dead := newNode(t, vfstest.NewMem(), "data"), &cemetery{stopped: away}
 				n.bury = dead.bury
@@ -52,10 +52,10 @@ func TestOrphans(t *testing.T) {
 				}
 				for range 2 {
 					if !comesTrue(func() bool { return g.fsm.orphans() == 0 }) {
-						t.Fatal("there are still orphans")
+						t.Fatal("timed out waiting for abandoned deliveries to be rejected")
 					}
 					if len(g.Sessions()) > 0 || len(g.QoS2Deliveries(name)) > 0 {
-						t.Fatal(g.Sessions(), g.QoS2Deliveries(name))
+						t.Fatalf("got sessions %q and QoS 2 deliveries %v, want none", g.Sessions(), g.QoS2Deliveries(name))
 					}
 					if away {
 						n.close(g)
@@ -72,20 +72,20 @@ func TestOrphans(t *testing.T) {
 					packetIDs = append(packetIDs, d.packetID)
 				}
 				if !slices.Equal(packetIDs, []uint64{4, 5, 6}) {
-					t.Fatalf("others got %v", packetIDs)
+					t.Fatalf("other consumer got %v, want [4 5 6]", packetIDs)
 				}
 				barrier(t, g)
 				if ready, held, _ := g.Count(id); ready != 0 || held != 0 {
-					t.Fatal(ready, held)
+					t.Fatalf("got %d ready and %d unacked, want 0 and 0", ready, held)
 				}
 			})
 		}
 	}
 }
 
-// TestOrphansAfterACrash: an entry that ends a session is the last one of a life. In
-// the next one its records are refused before anybody gets any.
-func TestOrphansAfterACrash(t *testing.T) {
+// TestAbandonedQoS2DeliveriesAfterFailover ends a session in the last entry of a term.
+// The next leader must reject the session's records before it delivers any.
+func TestAbandonedQoS2DeliveriesAfterFailover(t *testing.T) {
 	s := newStepped(t)
 	part := s.topic(t, 1)[0]
 	id := GroupID(s.command(t, createGroupCommand(GroupSpec{Topic: topicN(1), FromStart: true}, 1)).ids[0])
@@ -98,7 +98,7 @@ func TestOrphansAfterACrash(t *testing.T) {
 	s.step()
 	w := s.fsm.groups[id].window(0)
 	if w.Settled(0) || s.fsm.orphans() != 1 {
-		t.Fatal("the record is settled before that is committed")
+		t.Fatal("abandoned delivery was settled before its rejection was committed")
 	}
 	s.onUnlead()
 	s.step()
@@ -108,11 +108,11 @@ func TestOrphansAfterACrash(t *testing.T) {
 	join(t, s.Group, id, kernel.ConsumerOptions{}, to).Credit(10)
 	s.step()
 	if got := to.wait(t, 1); got[0].packetID != 1 {
-		t.Fatalf("got %+v", got)
+		t.Fatalf("deliveries = %+v, want record 1 first", got)
 	}
 }
 
-// orphans counts what is not refused yet.
+// orphans counts the abandoned QoS 2 deliveries that are not yet rejected.
 func (m *fsm) orphans() (n int) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

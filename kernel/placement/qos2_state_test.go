@@ -12,7 +12,7 @@ import (
 	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
 )
 
-// pinner is a sink that pins.
+// pinner is a sink that also records QoS 2 callbacks.
 type pinner struct {
 	*sink
 	mu      sync.Mutex
@@ -50,7 +50,7 @@ func (p *pinner) waitPins(t testing.TB, pinned, taken int) {
 		select {
 		case <-p.changed:
 		case <-ctx.Done():
-			t.Fatalf("pinned %d, taken %d", p.pinned, p.taken)
+			t.Fatalf("timed out waiting for QoS 2 callbacks: bound %d, received %d", p.pinned, p.taken)
 		}
 	}
 }
@@ -61,7 +61,7 @@ func pid(packetID uint16) kernel.QoS2ID {
 
 func barrier(t testing.TB, g *Group) {
 	t.Helper()
-	for range 2 { // the second is served after all that was there at the first
+	for range 2 { // the second call runs after all work pending at the first
 		for _, s := range g.shards {
 			s.call(func() {})
 		}
@@ -70,12 +70,12 @@ func barrier(t testing.TB, g *Group) {
 	must(t, err)
 }
 
-// TestPins: what is pinned to a session stays with it while others work off the
-// rest, when its member leaves, and when the node restarts, from the log and from a
-// checkpoint; what is taken is settled; what is left goes with the session.
-func TestPins(t *testing.T) {
+// TestQoS2Deliveries checks that a bound record stays with its session across Leave and
+// restarts, from the log and from a checkpoint, while other consumers get the rest.
+// PUBREC settles it; ending the session discards it.
+func TestQoS2Deliveries(t *testing.T) {
 	for _, seal := range []bool{false, true} {
-		t.Run(fmt.Sprint("seal=", seal), func(t *testing.T) {
+		t.Run(fmt.Sprint("flush=", seal), func(t *testing.T) {
 			n := newNode(t, vfstest.NewMem(), "data")
 			g := n.open()
 			defer func() { n.close(g) }()
@@ -85,13 +85,13 @@ func TestPins(t *testing.T) {
 			m := join(t, g, id, kernel.ConsumerOptions{Session: "c"}, to)
 			m.Credit(6)
 			to.sink.wait(t, 6)
-			for i := range uint16(5) { // 0-4 are pinned, 5 is not
+			for i := range uint16(5) { // bind 0-4 but not 5
 				m.BindQoS2(pid(100+i), 0, int64(i))
 			}
-			m.BindQoS2(pid(99), 0, 9) // not held
+			m.BindQoS2(pid(99), 0, 9) // not delivered to m
 			to.waitPins(t, 6, 0)
 			if len(to.errs) != 1 {
-				t.Fatal(to.errs)
+				t.Fatalf("bind errors = %v, want one", to.errs)
 			}
 			m.AcceptQoS2(pid(101), 0, 1)
 			m.AcceptQoS2(pid(102), 0, 2)
@@ -117,9 +117,9 @@ func TestPins(t *testing.T) {
 			}
 			for range 2 {
 				if got := fmt.Sprint(g.QoS2Deliveries(name)); got != want {
-					t.Fatalf("pins\n%s, want\n%s", got, want)
+					t.Fatalf("QoS2Deliveries =\n%s, want\n%s", got, want)
 				}
-				other := newSink() // somebody else
+				other := newSink() // a consumer outside the session
 				o := join(t, g, id, kernel.ConsumerOptions{}, other)
 				o.Credit(100)
 				var packetIDs []uint64
@@ -127,24 +127,24 @@ func TestPins(t *testing.T) {
 					packetIDs = append(packetIDs, d.packetID)
 				}
 				if !slices.Equal(packetIDs, []uint64{5, 6, 7, 8, 9}) {
-					t.Fatal(packetIDs)
+					t.Fatalf("other consumer got %v, want [5 6 7 8 9]", packetIDs)
 				}
 				if ready, held, _ := g.Count(id); ready != 0 || held != 7 {
-					t.Fatal(ready, held)
+					t.Fatalf("got %d ready and %d unacked, want 0 and 7", ready, held)
 				}
 				o.Leave()
 				restart()
 			}
 
-			// The session comes back, and goes on where it was.
+			// The session resumes.
 			to = newPinner()
 			m = join(t, g, id, kernel.ConsumerOptions{Session: "c"}, to)
 			var value uint64
 			if !m.Read(kernel.RecordID{Offset: 4}, func(v *kernel.View) { value = numberOf(v) }) || value != 4 {
-				t.Fatal(value)
+				t.Fatalf("Read at offset 4 = record %d, want 4", value)
 			}
 			if m.Read(kernel.RecordID{Offset: 10}, func(*kernel.View) {}) {
-				t.Fatal("there is no such record")
+				t.Fatal("Read past the end offset succeeded")
 			}
 			m.AcceptQoS2(pid(104), 0, 4)
 			to.waitPins(t, 0, 1)
@@ -153,7 +153,7 @@ func TestPins(t *testing.T) {
 			m.Leave()
 			restart()
 			if got := g.QoS2Deliveries(name); len(got) != 1 || got[0].PacketID != 100 || got[0].Received {
-				t.Fatal(got)
+				t.Fatalf("QoS2Deliveries = %v, want only packet ID 100, not received", got)
 			}
 			other := newSink()
 			o := join(t, g, id, kernel.ConsumerOptions{AutoSettle: true}, other)
@@ -163,18 +163,19 @@ func TestPins(t *testing.T) {
 			barrier(t, g)
 			publish(t, g, g.Targets(parts...), 10, 11)
 			if last := other.wait(t, 6)[5]; last.packetID != 10 {
-				t.Fatalf("%+v", last)
+				t.Fatalf("last delivery = %+v, want record 10", last)
 			}
 			if got := g.QoS2Deliveries(name); len(got) != 0 {
-				t.Fatal(got)
+				t.Fatalf("QoS2Deliveries after ForgetSession = %v, want none", got)
 			}
 			o.Leave()
 		})
 	}
 }
 
-// TestPinsOfAGroupThatGoes: the numbers stay in use, as taken, until they are freed.
-func TestPinsOfAGroupThatGoes(t *testing.T) {
+// TestQoS2DeliveriesOfDroppedGroup checks that packet IDs stay in use, marked as
+// received, until they are completed.
+func TestQoS2DeliveriesOfDroppedGroup(t *testing.T) {
 	n := newNode(t, vfstest.NewMem(), "data")
 	g := n.open()
 	defer func() { n.close(g) }()
@@ -196,7 +197,7 @@ func TestPinsOfAGroupThatGoes(t *testing.T) {
 	name := kernel.SessionName("/", "c")
 	for range 2 {
 		if got := g.QoS2Deliveries(name); len(got) != 1 || got[0].PacketID != 2 || !got[0].Received {
-			t.Fatal(got)
+			t.Fatalf("QoS2Deliveries = %v, want only packet ID 2, received", got)
 		}
 		n.close(g)
 		g = n.open()
@@ -204,13 +205,13 @@ func TestPinsOfAGroupThatGoes(t *testing.T) {
 	must(t, g.CompleteQoS2(name, pid(2)))
 	barrier(t, g)
 	if got := g.QoS2Deliveries(name); len(got) > 0 {
-		t.Fatal(got)
+		t.Fatalf("QoS2Deliveries after CompleteQoS2 = %v, want none", got)
 	}
 }
 
-// TestPinAfterDrop: whoever has heard that the topic has gone gets nothing pinned, also
-// when the shard takes in the drop and the pin in one step.
-func TestPinAfterDrop(t *testing.T) {
+// TestBindQoS2AfterDrop checks that a bind after DropTopic fails, even if the shard
+// handles both in one step.
+func TestBindQoS2AfterDrop(t *testing.T) {
 	s := newStepped(t)
 	part := s.topic(t, 1)[0]
 	id := GroupID(s.command(t, createGroupCommand(GroupSpec{Topic: topicN(1), FromStart: true}, 1)).ids[0])
@@ -228,13 +229,13 @@ func TestPinAfterDrop(t *testing.T) {
 	m.BindQoS2(pid(3), 0, 0)
 	s.step()
 	if !slices.Equal(to.pinned, []uint16{3}) || len(to.errs) != 1 || len(s.log.entries) != logged {
-		t.Fatal(to.pinned, to.errs, len(s.log.entries)-logged)
+		t.Fatalf("got bind results for %v, errors %v and %d new entries, want [3], one error and 0", to.pinned, to.errs, len(s.log.entries)-logged)
 	}
 }
 
-// TestPinAndSettlementTogether: a record is settled in the entry that says that it
-// is taken.
-func TestPinAndSettlementTogether(t *testing.T) {
+// TestAcceptQoS2IsAtomic checks that PUBREC and the record's settlement are logged in
+// one entry.
+func TestAcceptQoS2IsAtomic(t *testing.T) {
 	s := newStepped(t)
 	part := s.topic(t, 1)[0]
 	id := GroupID(s.command(t, createGroupCommand(GroupSpec{Topic: topicN(1), FromStart: true}, 1)).ids[0])
@@ -247,11 +248,11 @@ func TestPinAndSettlementTogether(t *testing.T) {
 	m.BindQoS2(pid(7), 0, 0)
 	s.step()
 	if len(to.pinned) > 0 {
-		t.Fatal("it is said to be pinned before that is committed")
+		t.Fatal("Bound was called before the commit")
 	}
 	s.commit(len(s.log.entries)-1, 1)
 	if !slices.Equal(to.pinned, []uint16{7}) {
-		t.Fatal(to.pinned)
+		t.Fatalf("bound packet IDs = %v, want [7]", to.pinned)
 	}
 	m.AcceptQoS2(pid(7), 0, 0)
 	s.step()
@@ -262,10 +263,10 @@ func TestPinAndSettlementTogether(t *testing.T) {
 		kinds = append(kinds, r.Kind)
 	}
 	if !slices.Equal(kinds, []byte{entry.SectionSettlement, entry.SectionCommand}) || len(to.taken) > 0 {
-		t.Fatal(kinds, to.taken)
+		t.Fatalf("got section kinds %v and received IDs %v, want a settlement, a command and no IDs", kinds, to.taken)
 	}
 	s.commit(len(s.log.entries)-1, 1)
 	if w := s.fsm.groups[id].window(0); !slices.Equal(to.taken, []uint16{7}) || w.AckFloor() != 1 {
-		t.Fatal(to.taken, w.AckFloor())
+		t.Fatalf("got received IDs %v and ack floor %d, want [7] and 1", to.taken, w.AckFloor())
 	}
 }

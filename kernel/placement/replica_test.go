@@ -11,8 +11,8 @@ import (
 	slog "github.com/trivium-mq/trivium/storage/log"
 )
 
-// lag stops a follower, has the leader seal and cut its log until that one needs a
-// checkpoint, and returns which nodes are what.
+// lag stops a follower and publishes until the leader has truncated its log, so that the
+// follower needs a checkpoint. It returns the node indexes.
 func (c *cluster) lag(parts []PartitionID, records uint64) (lead, away, other int) {
 	c.t.Helper()
 	lead = c.leader()
@@ -26,9 +26,8 @@ func (c *cluster) lag(parts []PartitionID, records uint64) (lead, away, other in
 	return lead, away, other
 }
 
-// TestLaggingReplica: a replica that was away for long gets a checkpoint, answers that
-// records are not there yet, pulls the segments although each answer breaks off, and
-// has in the end what the others have.
+// TestLaggingReplica checks that a lagging follower installs a checkpoint, reports
+// missing records as unavailable, resumes interrupted segment fetches and converges.
 func TestLaggingReplica(t *testing.T) {
 	slow.Skip(t)
 	c := newCluster(t, Limits{SealBytes: 16 << 10})
@@ -56,13 +55,13 @@ func TestLaggingReplica(t *testing.T) {
 	code(t, err, kernel.CodeUnavailable)
 	missing := late.fsm.logRef.Load().Missing()
 	if _, _, err := late.OpenSegment(missing[0].ID); !errors.Is(err, fs.ErrNotExist) {
-		t.Fatalf("a segment that is missing can be sent: %v", err)
+		t.Fatalf("OpenSegment of a missing segment = %v, want ErrNotExist", err)
 	}
 	if !c.nodes[lead].sent.Any() && !c.nodes[other].sent.Any() {
-		t.Fatal("nobody keeps what was sent")
+		t.Fatal("no peer retains the segments of the sent checkpoint")
 	}
 	if !late.fetcher.Urgent.Load() {
-		t.Fatal("a reader waits, and nobody hurries")
+		t.Fatal("read of a missing segment did not prioritize the fetch")
 	}
 
 	c.source.set(func() { c.source.block, c.source.cut = false, 5000 })
@@ -76,21 +75,21 @@ func TestLaggingReplica(t *testing.T) {
 		}
 	})
 	if n := late.Metrics().Repair.Pulled.Load(); resumed == 0 || n < uint64(len(missing)) {
-		t.Fatalf("%d of %d segments have come, %d answers went on where one was broken off", n, len(missing), resumed)
+		t.Fatalf("fetched %d of %d segments with %d resumed transfers, want all and at least 1", n, len(missing), resumed)
 	}
 	if v, err := late.Get([]byte("k")); err != nil || string(v) != "v" {
-		t.Fatalf("key: %q, %v", v, err)
+		t.Fatalf("Get(k) = %q, %v, want v", v, err)
 	}
-	p, err = late.Partition(parts[0]) // another checkpoint may have come meanwhile
+	p, err = late.Partition(parts[0]) // a newer checkpoint may have invalidated the handle
 	must(t, err)
 	_, err = p.Read(0, 1, nil)
 	must(t, err)
 }
 
-// TestIncompleteReplicaHandsOver: a replica that is elected while it lacks segments
-// has another one lead. Where there is none, it leads, and says which records have to
-// wait.
-func TestIncompleteReplicaHandsOver(t *testing.T) {
+// TestIncompleteReplicaTransfersLeadership elects a replica that lacks segments. It must
+// transfer leadership or, if no peer is fully replicated, lead and delay the affected
+// deliveries.
+func TestIncompleteReplicaTransfersLeadership(t *testing.T) {
 	slow.Skip(t)
 	c := newCluster(t, Limits{SealBytes: 16 << 10})
 	defer c.close()
@@ -105,39 +104,39 @@ func TestIncompleteReplicaHandsOver(t *testing.T) {
 	c.elect(away)
 	next := c.leader(lead, other)
 	if late.Ready() == nil {
-		t.Fatal("the replica that lacks segments serves")
+		t.Fatal("replica with missing segments is ready as leader")
 	}
 
-	// Nobody else can lead: the others are told not to be whole.
+	// No peer reports being fully replicated, so the replica must lead.
 	c.source.set(func() { c.source.none = true })
 	c.waitApplied(next, away)
 	c.pass(away)
 	s := newSink()
 	m := join(t, late, id, kernel.ConsumerOptions{}, s)
 	m.Credit(1000)
-	waitFor(t, "haste", late.fetcher.Urgent.Load)
+	waitFor(t, "the fetch to be prioritized", late.fetcher.Urgent.Load)
 	if _, _, _ = late.Count(id); len(s.list) > 0 || late.cfg.Discards.Count(kernel.DiscardCorrupt) > 0 {
-		t.Fatalf("%d delivered, %d lost", len(s.list), late.cfg.Discards.Count(kernel.DiscardCorrupt))
+		t.Fatalf("with segments missing: %d delivered, %d lost, want 0 and 0", len(s.list), late.cfg.Discards.Count(kernel.DiscardCorrupt))
 	}
 	c.source.set(func() { c.source.block = false })
 	for i, d := range s.wait(t, 150) {
 		if d.packetID != uint64(i) {
-			t.Fatalf("delivery %d is %d", i, d.packetID)
+			t.Fatalf("delivery %d is record %d, want publish order", i, d.packetID)
 		}
 	}
 	m.Leave()
 }
 
-// damage flips bytes in the middle of a replica's segment.
+// damage corrupts a segment of replica i.
 func (c *cluster) damage(i int, id uint64) {
 	c.t.Helper()
 	f, err := c.disks[i].OpenFile("data/" + c.peers[i].ID + "/segments/" + slog.SegmentName(id))
 	must(c.t, err)
-	_, err = f.WriteAt(bytes.Repeat([]byte{0xff}, 64), 300) // more than what no checksum covers
+	_, err = f.WriteAt(bytes.Repeat([]byte{0xff}, 64), 300) // longer than any region without a checksum
 	must(c.t, errors.Join(err, f.Close()))
 }
 
-// unread returns the first offset that cannot be read, and why.
+// unread returns the first unreadable offset and its error.
 func unread(p *Partition) (at int64, err error) {
 	for _, end := p.Bounds(); at < end; at++ {
 		if _, err := p.Read(at, 1, nil); err != nil {
@@ -147,9 +146,9 @@ func unread(p *Partition) (at int64, err error) {
 	return at, nil
 }
 
-// TestDamagedSegmentIsRefetched: damage that a consumer, a reader or the scrub meets
-// is mended from another replica, and loses nothing.
-func TestDamagedSegmentIsRefetched(t *testing.T) {
+// TestCorruptSegmentIsRefetched checks that corruption found by a consumer, a reader or
+// the scrubber is repaired from a peer without loss.
+func TestCorruptSegmentIsRefetched(t *testing.T) {
 	c := newCluster(t, Limits{SealBytes: 16 << 10})
 	defer c.close()
 	lead := c.leader()
@@ -162,7 +161,7 @@ func TestDamagedSegmentIsRefetched(t *testing.T) {
 		sealsDone(t, g)
 	}
 	c.waitApplied(lead, (lead+1)%3, (lead+2)%3)
-	var had [3]uint64 // they may have lagged
+	var had [3]uint64 // segments already fetched because of lag
 	for i, n := range c.nodes {
 		waitFor(t, "segments", func() bool { return len(n.fsm.logRef.Load().Segments()) >= 3 && n.FullyReplicated() })
 		had[i] = n.Metrics().Repair.Pulled.Load()
@@ -174,11 +173,11 @@ func TestDamagedSegmentIsRefetched(t *testing.T) {
 	m.Credit(100)
 	for i, d := range s.wait(t, 100) {
 		if d.packetID != uint64(i) {
-			t.Fatalf("delivery %d is %d", i, d.packetID)
+			t.Fatalf("delivery %d is record %d, want publish order", i, d.packetID)
 		}
 	}
 	if g.cfg.Discards.Count(kernel.DiscardCorrupt) > 0 || g.Metrics().Repair.Pulled.Load() != had[lead]+1 {
-		t.Fatalf("%d lost, %d pulled", g.cfg.Discards.Count(kernel.DiscardCorrupt), g.Metrics().Repair.Pulled.Load())
+		t.Fatalf("got %d records lost and %d segments fetched in total, want no loss and one new fetch", g.cfg.Discards.Count(kernel.DiscardCorrupt), g.Metrics().Repair.Pulled.Load())
 	}
 
 	follower := (lead + 1) % 3
@@ -198,7 +197,7 @@ func TestDamagedSegmentIsRefetched(t *testing.T) {
 	_, err = p.Read(at, 1, nil)
 	must(t, err)
 
-	// What nobody has whole is lost, and said to be.
+	// A segment that is corrupt on all replicas is reported as lost.
 	third := c.nodes[(lead+2)%3]
 	for i := range c.nodes {
 		c.damage(i, segments[0].ID)
@@ -208,32 +207,31 @@ func TestDamagedSegmentIsRefetched(t *testing.T) {
 	must(t, err)
 	at, err = unread(q)
 	code(t, err, kernel.CodeUnavailable)
-	waitFor(t, "the news that it is lost", func() bool {
+	waitFor(t, "Read to return CodeCorrupt", func() bool {
 		_, err := q.Read(at, 1, nil)
 		return kernel.CodeOf(err) == kernel.CodeCorrupt
 	})
 	if d, ok := q.CheckCorrupt(at); !ok || !d.Alone || !d.Permanent {
-		t.Fatalf("%+v, %v", d, ok)
+		t.Fatalf("CheckCorrupt = %+v, %v, want permanent corruption with no other copy", d, ok)
 	}
 	m.Leave()
 }
 
-// TestGoneSegments: a replica that lacks segments which nobody has any more, as nothing
-// lives in them and whoever sent the checkpoint has forgotten, takes the checkpoint of
-// another one instead.
-func TestGoneSegments(t *testing.T) {
+// TestMissingSegmentsDeletedOnPeers checks that a replica installs a newer checkpoint
+// when all peers have deleted the segments it lacks.
+func TestMissingSegmentsDeletedOnPeers(t *testing.T) {
 	slow.Skip(t)
 	for range 5 {
 		if goneSegments(t) {
 			return
 		}
-		t.Log("the replica was told in time that it needs them no more")
+		t.Log("replica caught up without a new checkpoint; retrying")
 	}
-	t.Fatal("no checkpoint was taken: the test tests nothing")
+	t.Fatal("setup: no attempt made the replica install a new checkpoint")
 }
 
-// goneSegments reports whether the replica had to take a checkpoint: on a busy machine it
-// may apply what lets the segments go just before it asks for them.
+// goneSegments reports whether the replica needed a new checkpoint. On a busy machine it
+// may apply the segments' deletion before it requests them.
 func goneSegments(t *testing.T) bool {
 	c := newCluster(t, Limits{SealBytes: 16 << 10})
 	defer c.close()
@@ -267,9 +265,9 @@ func goneSegments(t *testing.T) bool {
 		}
 		return true
 	}
-	waitFor(t, "the segments to go", gone)
+	waitFor(t, "peers to delete the segments", gone)
 	if start, _ := p.Bounds(); start == 0 || late.FullyReplicated() {
-		t.Fatal("nothing has gone")
+		t.Fatal("setup: want a trimmed partition and a replica with missing segments")
 	}
 	c.source.set(func() { c.source.block = false })
 	c.sameState(lead, away, other)

@@ -21,7 +21,7 @@ import (
 	"github.com/trivium-mq/trivium/storage/wal"
 )
 
-// cluster is three replicas of a group in one process, each with a disk in memory.
+// cluster runs three replicas of a group in one process, on in-memory disks.
 type cluster struct {
 	t      testing.TB
 	net    *memnet.Memory
@@ -30,7 +30,7 @@ type cluster struct {
 	disks  []*vfstest.Fault
 	keys   []*kv.Store
 	wals   []*wal.WAL
-	nodes  []*Group // nil: it is down
+	nodes  []*Group // nil while a node is down
 	source source
 }
 
@@ -52,7 +52,7 @@ func newCluster(t testing.TB, limits Limits) *cluster {
 	return c
 }
 
-// start starts a replica on its disk. The numbers of shards and the clocks differ.
+// start starts replica i. Replicas differ in shard count and clock.
 func (c *cluster) start(i int) {
 	c.t.Helper()
 	id, disk := c.peers[i].ID, c.disks[i]
@@ -73,10 +73,10 @@ func (c *cluster) start(i int) {
 	c.wals[i], c.nodes[i] = log, g
 }
 
-// testLevel shows what groups log when a test is debugged.
+// testLevel is the replicas' log level. Change it to debug a test.
 const testLevel = zerolog.Disabled
 
-// stop ends a replica.
+// stop closes replica i.
 func (c *cluster) stop(i int) {
 	c.t.Helper()
 	c.source.mu.Lock()
@@ -87,7 +87,7 @@ func (c *cluster) stop(i int) {
 	must(c.t, c.wals[i].Close())
 }
 
-// leader waits for one of the given nodes to serve.
+// leader waits until one of the given nodes is ready as leader.
 func (c *cluster) leader(among ...int) int {
 	c.t.Helper()
 	if len(among) == 0 {
@@ -108,12 +108,12 @@ func (c *cluster) leader(among ...int) int {
 	case i := <-found:
 		return i
 	case <-ctx.Done():
-		c.t.Fatal("nobody leads")
+		c.t.Fatal("timed out waiting for a leader")
 		return 0
 	}
 }
 
-// pass gives the leadership to a node, again if a busy machine has let it go elsewhere.
+// pass transfers leadership to a node and retries if another node wins.
 func (c *cluster) pass(to int) {
 	c.t.Helper()
 	waitFor(c.t, fmt.Sprintf("node %d to lead", to), func() bool {
@@ -125,8 +125,9 @@ func (c *cluster) pass(to int) {
 	})
 }
 
-// elect has a replica that lacks segments elected, which shows in its asking who is whole. One
-// transfer may come to nothing: after a checkpoint its library starts anew, and does not vote at once.
+// elect transfers leadership to a replica that lacks segments, until that replica asks
+// for fully replicated peers. A transfer can fail because Raft restarts after a
+// checkpoint install and cannot vote immediately.
 func (c *cluster) elect(i int) {
 	c.t.Helper()
 	waitFor(c.t, fmt.Sprintf("node %d to be elected", i), func() (elected bool) {
@@ -147,7 +148,7 @@ func (c *cluster) close() {
 	}
 }
 
-// waitApplied waits until the nodes have applied what the first one has by now.
+// waitApplied waits until all nodes reach the first node's applied index.
 func (c *cluster) waitApplied(nodes ...int) {
 	c.t.Helper()
 	want := c.nodes[nodes[0]].Raft().AppliedIndex()
@@ -156,13 +157,12 @@ func (c *cluster) waitApplied(nodes ...int) {
 	}
 }
 
-// sameState compares the replicas, when nothing is under way any more: their tables,
-// keyed state and windows, and the records of all partitions.
+// sameState waits until the replicas have equal tables, KV state, windows and records.
 func (c *cluster) sameState(nodes ...int) {
 	c.t.Helper()
 	sums := func(i int) (list []Checksum) {
 		g := c.nodes[i]
-		waitFor(c.t, fmt.Sprintf("node %d to be whole", i), g.FullyReplicated) // a checkpoint just installed lacks its segments
+		waitFor(c.t, fmt.Sprintf("node %d to be fully replicated", i), g.FullyReplicated) // a checkpoint just installed lacks its segments
 		state, err := g.StateChecksum(soon(c.t))
 		must(c.t, err)
 		list = append(list, state)
@@ -183,7 +183,7 @@ func (c *cluster) sameState(nodes ...int) {
 			c.t.Logf("replicas:\n%s\n%s", want, got)
 		}
 	}()
-	waitFor(c.t, "equal replicas", func() bool { // the leader may log something of its own meanwhile
+	waitFor(c.t, "equal replicas", func() bool { // the leader may still append entries
 		c.waitApplied(nodes...)
 		want = fmt.Sprintf("%+v", sums(nodes[0]))
 		for _, i := range nodes[1:] {
@@ -195,17 +195,17 @@ func (c *cluster) sameState(nodes ...int) {
 	})
 }
 
-// source is where the replicas pull segments from.
+// source serves segment fetches between replicas and injects faults.
 type source struct {
 	c *cluster
 
 	mu      sync.Mutex
-	block   bool    // nothing comes
-	nowhere bool    // nobody has it
-	none    bool    // nobody says to be whole
-	asked   [3]bool // who has asked who is whole
-	cut     int64   // each answer breaks off after so many bytes, 0 = none does
-	from    []int64 // where answers began
+	block   bool    // fetches fail
+	nowhere bool    // fetches return ErrNotExist
+	none    bool    // no peer reports being fully replicated
+	asked   [3]bool // nodes that have called FullyReplicated
+	cut     int64   // bytes after which a transfer is cut off; 0 means no limit
+	from    []int64 // start offsets of the transfers
 }
 
 func (s *source) set(fn func()) {
@@ -214,7 +214,7 @@ func (s *source) set(fn func()) {
 	fn()
 }
 
-// node3 is the source of one of the replicas.
+// node3 is one replica's view of source.
 type node3 struct {
 	*source
 	self int
@@ -248,7 +248,7 @@ func (n *node3) Segment(_ context.Context, group uint32, id uint64, from int64) 
 	return nil, fs.ErrNotExist
 }
 
-// FullyReplicated is Census.Whole.
+// FullyReplicated returns the peers that have all segments.
 func (n *node3) FullyReplicated(context.Context, uint32) (ids []string) {
 	n.mu.Lock()
 	defer n.mu.Unlock()

@@ -26,7 +26,7 @@ func TestRestart(t *testing.T) {
 	must(t, g.Put(soon(t), []KV{{Key: []byte("a"), Value: []byte("1")}, {Key: []byte("b"), Value: []byte{}}}))
 	n.close(g)
 	if s.waitEnded(t) == nil {
-		t.Fatal("the consumer was not told")
+		t.Fatal("consumer did not end with an error on Close")
 	}
 	code(t, g.Append(g.Targets(parts...), numbered(1), nil, 0), kernel.CodeUnavailable)
 	_, err := g.Join(id, kernel.ConsumerOptions{}, s)
@@ -36,7 +36,7 @@ func TestRestart(t *testing.T) {
 	g = n.open()
 	defer n.close(g)
 	if ready, _, _, _, _ := g.Stats(id); ready != 95 {
-		t.Fatalf("%d ready", ready)
+		t.Fatalf("ready after restart = %d, want 95", ready)
 	}
 	s = newSink()
 	m = join(t, g, id, kernel.ConsumerOptions{}, s)
@@ -44,23 +44,23 @@ func TestRestart(t *testing.T) {
 	want := []uint64{4, 5, 7, 8, 9, 10, 11}
 	for i, d := range s.wait(t, 95)[:len(want)] {
 		if d.packetID != want[i] || !d.redelivered && d.packetID < 10 {
-			t.Fatalf("delivery %d: %+v", i, d)
+			t.Fatalf("delivery %d = %+v, want unacked records in order, redelivered below 10", i, d)
 		}
 	}
 	if last := s.list[94]; last.packetID != 99 || last.redelivered {
-		t.Fatalf("a record that nobody can have seen: %+v", last)
+		t.Fatalf("last delivery = %+v, want record 99, not redelivered", last)
 	}
 	m.Leave()
 	for key, want := range map[string][]byte{"a": []byte("1"), "b": {}, "c": nil} {
 		if v, err := g.Get([]byte(key)); err != nil || !bytes.Equal(v, want) || (v == nil) != (want == nil) {
-			t.Fatalf("key %s: %q, %v", key, v, err)
+			t.Fatalf("Get(%s) = %q, %v, want %q", key, v, err, want)
 		}
 	}
 }
 
-// TestRestartMarks: after a crash exactly what a consumer got is redelivered, and
-// after a clean end too, whatever was reserved.
-func TestRestartMarks(t *testing.T) {
+// TestRedeliveredFlagAfterRestart checks that exactly the delivered records are flagged
+// after a crash or a clean stop, regardless of how many were reserved.
+func TestRedeliveredFlagAfterRestart(t *testing.T) {
 	fs := vfstest.NewMem()
 	n := newNode(t, fs, "data")
 	g := n.open()
@@ -74,7 +74,7 @@ func TestRestartMarks(t *testing.T) {
 	n.close(g)
 	marks(t, newNode(t, image, "data"), id, 3, 10)
 
-	// A consumer that could get much more, and leaves.
+	// A consumer leaves with unused credit.
 	g = n.open()
 	s = newSink()
 	m = join(t, g, id, kernel.ConsumerOptions{}, s)
@@ -82,7 +82,7 @@ func TestRestartMarks(t *testing.T) {
 	s.wait(t, 10)
 	m.Settle(kernel.Accept, 0, 0, 9)
 	s.each = func(d kernel.Delivery) { m.Settle(kernel.Accept, 0, d.Offset, d.Offset) }
-	for i := range uint64(100) { // one after the other: hand-outs wait, until they do not any more
+	for i := range uint64(100) { // one at a time, until the reservation runs ahead of delivery
 		publish(t, g, g.Targets(parts...), 10+i, 11+i)
 		s.wait(t, 11+int(i))
 	}
@@ -92,8 +92,8 @@ func TestRestartMarks(t *testing.T) {
 	marks(t, n, id, 0, 10)
 }
 
-// marks opens a node's group again and takes what a share group has left: the
-// first are redelivered, no others are.
+// marks reopens the group, consumes all records and checks that only the first
+// redelivered of them have the flag.
 func marks(t *testing.T, n *node, id GroupID, redelivered, all int) {
 	t.Helper()
 	g := n.open()
@@ -104,14 +104,14 @@ func marks(t *testing.T, n *node, id GroupID, redelivered, all int) {
 	m.Credit(1000)
 	for i, d := range s.wait(t, all) {
 		if d.redelivered != (i < redelivered) {
-			t.Errorf("delivery %d of %d: %+v, want %d marked", i, all, d, redelivered)
+			t.Errorf("delivery %d of %d = %+v, want only the first %d redelivered", i, all, d, redelivered)
 		}
 	}
 }
 
-// TestSealUnderLoad makes many checkpoints while records come and go, and
-// opens the group again from the last.
-func TestSealUnderLoad(t *testing.T) {
+// TestFlushUnderLoad writes checkpoints while publishing and consuming, then restarts
+// from the last one.
+func TestFlushUnderLoad(t *testing.T) {
 	n := newNode(t, vfstest.NewMem(), "data")
 	n.limits.SealBytes = 64 << 10
 	g := n.open()
@@ -119,7 +119,7 @@ func TestSealUnderLoad(t *testing.T) {
 	s := newSink()
 	m := join(t, g, id, kernel.ConsumerOptions{}, s)
 	s.each = func(d kernel.Delivery) {
-		if d.Offset%10 != 0 { // each tenth stays held
+		if d.Offset%10 != 0 { // every tenth record stays unacked
 			m.Settle(kernel.Accept, 0, d.Offset, d.Offset)
 		}
 	}
@@ -127,13 +127,13 @@ func TestSealUnderLoad(t *testing.T) {
 	records := 0
 	for ctx := soon(t); g.Metrics().Checkpoints.Load() < 3; records += 1000 {
 		if ctx.Err() != nil {
-			t.Fatalf("%d checkpoints", g.Metrics().Checkpoints.Load())
+			t.Fatalf("timed out with %d checkpoints, want 3", g.Metrics().Checkpoints.Load())
 		}
 		publish(t, g, g.Targets(parts...), uint64(records), uint64(records+1000))
 	}
 	for i, d := range s.wait(t, records) {
 		if d.packetID != uint64(i) {
-			t.Fatalf("delivery %d: %+v", i, d)
+			t.Fatalf("delivery %d = %+v, want publish order", i, d)
 		}
 	}
 	n.close(g)
@@ -141,25 +141,26 @@ func TestSealUnderLoad(t *testing.T) {
 	g = n.open()
 	defer n.close(g)
 	if ready, _, _, _, _ := g.Stats(id); ready != int64(records/10) {
-		t.Fatalf("%d ready", ready)
+		t.Fatalf("ready after restart = %d, want a tenth of the records", ready)
 	}
 	s = newSink()
 	m = join(t, g, id, kernel.ConsumerOptions{}, s)
 	m.Credit(1 << 20)
 	for i, d := range s.wait(t, records/10) {
 		if d.packetID != uint64(10*i) || !d.redelivered {
-			t.Fatalf("delivery %d: %+v", i, d)
+			t.Fatalf("delivery %d = %+v, want every tenth record, redelivered", i, d)
 		}
 	}
 	m.Leave()
 	p, err := g.Partition(parts[0])
 	must(t, err)
 	if start, end := p.Bounds(); start != 0 || end != int64(records) {
-		t.Fatalf("%d to %d", start, end)
+		t.Fatalf("bounds = %d to %d, want all published records", start, end)
 	}
 }
 
-// TestRetentionUsed: what is settled goes, and not before.
+// TestRetentionUsed checks that records are deleted only once all owner groups have
+// settled them.
 func TestRetentionUsed(t *testing.T) {
 	both(t, func(t *testing.T, g *Group) {
 		parts, id := queue(t, g, 1, 1, kernel.RetainUsed)
@@ -180,21 +181,22 @@ func TestRetentionUsed(t *testing.T) {
 		take(id)
 		g.tick()
 		if start, _ := p.Bounds(); start != 0 {
-			t.Fatalf("records went before the other group had them: %d", start)
+			t.Fatalf("start offset before the second group acked = %d, want 0", start)
 		}
 		take(other)
 		select {
 		case <-moved:
 		case <-soon(t).Done():
-			t.Fatal("nothing was deleted")
+			t.Fatal("timed out waiting for a trim")
 		}
 		if start, end := p.Bounds(); start != 1990 || end != 2000 {
-			t.Fatalf("%d to %d", start, end)
+			t.Fatalf("bounds = %d to %d, want 1990 to 2000", start, end)
 		}
 	})
 }
 
-// TestRetentionAge: what is settled stays for its time; what is not, stays.
+// TestRetentionAge checks that settled records are kept for the retention age and
+// unsettled ones indefinitely.
 func TestRetentionAge(t *testing.T) {
 	n := newNode(t, vfstest.NewMem(), "data")
 	var ms atomic.Int64
@@ -229,7 +231,7 @@ func TestRetentionAge(t *testing.T) {
 			case <-moved:
 			case <-soon(t).Done():
 				start, _ := p.Bounds()
-				t.Fatalf("starts at %d, want %d", start, want)
+				t.Fatalf("start offset = %d, want %d", start, want)
 			}
 			cancel()
 		}
@@ -238,7 +240,7 @@ func TestRetentionAge(t *testing.T) {
 	p, err := g.Partition(parts[0])
 	must(t, err)
 	if start, _ := p.Bounds(); start != 0 {
-		t.Fatalf("unsettled records went: %d", start)
+		t.Fatalf("start offset with unsettled records = %d, want 0", start)
 	}
 	m.Settle(kernel.Accept, 0, 0, 99)
 	m.Leave()
@@ -257,7 +259,7 @@ func TestVolatileIsBounded(t *testing.T) {
 			}
 			a.wait(t, int(n)+1)
 			if n > 10000 {
-				t.Fatal("no end of it")
+				t.Fatal("memory limit was not reached after 10000 records")
 			}
 		}
 	}
@@ -269,13 +271,13 @@ func TestVolatileIsBounded(t *testing.T) {
 	}
 	n := fill(g.Targets(parts[0]...), a, 0)
 	if n < 60 || n > 70 {
-		t.Fatalf("%d records of 1 KB in a queue of 64 KiB", n)
+		t.Fatalf("64 KiB queue accepted %d records of 1 KB, want 60 to 70", n)
 	}
 	n += fill(g.Targets(parts[1]...), a, n)
 	if more := fill(g.Targets(parts[2]...), a, n); n+more < 100 || n+more > 135 {
-		t.Fatalf("%d records of 1 KB in 128 KiB", n+more)
+		t.Fatalf("128 KiB group accepted %d records of 1 KB, want 100 to 135", n+more)
 	}
-	for i := range parts[:2] { // memory comes back
+	for i := range parts[:2] { // consuming frees the memory
 		s := newSink()
 		m := join(t, g, ids[i], kernel.ConsumerOptions{}, s)
 		m.Credit(1000)
@@ -291,7 +293,7 @@ func TestVolatileIsBounded(t *testing.T) {
 	defer p.Watch(end, moved)()
 	g.tick()
 	<-moved
-	waitFor(t, "the memory", func() bool { // which comes back a moment after that
+	waitFor(t, "memory to be freed", func() bool { // this happens shortly after the trim
 		return g.Append(g.Targets(parts[0]...), numbered(0), nil, 0) == nil
 	})
 }
@@ -329,7 +331,7 @@ func TestProducer(t *testing.T) {
 	}
 	ok(0, 0, 2, 0)
 	ok(0, 2, 3, 2)
-	ok(0, 0, 2, 0) // again
+	ok(0, 0, 2, 0) // duplicate
 	ok(0, 2, 3, 2)
 	code(t, send(0, 6, 1).Err, kernel.CodeSequenceGap)
 	ok(1, 0, 1, 5)
@@ -342,7 +344,7 @@ func TestProducer(t *testing.T) {
 	ok(1, 1, 1, 6)
 }
 
-// Further targets of a batch take it exactly when its own partition does.
+// Additional targets store a batch exactly when its primary partition does.
 func TestProducerWithFurtherTarget(t *testing.T) {
 	n := newNode(t, vfstest.NewMem(), "data")
 	g := n.open()
@@ -371,7 +373,7 @@ func TestProducerWithFurtherTarget(t *testing.T) {
 	}
 }
 
-// TestCloseWhilePublishing: every publish that was accepted is answered once.
+// TestCloseWhilePublishing checks that every accepted publish completes exactly once.
 func TestCloseWhilePublishing(t *testing.T) {
 	for round := range 6 {
 		var g *Group
@@ -414,7 +416,7 @@ func TestCloseWhilePublishing(t *testing.T) {
 		wg.Wait()
 		res := a.wait(t, int(accepted.Load()))
 		if len(res) != int(accepted.Load()) {
-			t.Fatalf("%d publishes were accepted, %d answered", accepted.Load(), len(res))
+			t.Fatalf("%d publishes were accepted but %d completed", accepted.Load(), len(res))
 		}
 		g.Close()
 		m.Leave()
@@ -423,9 +425,9 @@ func TestCloseWhilePublishing(t *testing.T) {
 	}
 }
 
-// TestDamage: records that are lost to the disk are skipped in the end, after
-// the disk had its chances, and their neighbours are handed out.
-func TestDamage(t *testing.T) {
+// TestCorruptRecordsAreSkipped checks that corrupt records are eventually skipped and
+// the surrounding records are delivered.
+func TestCorruptRecordsAreSkipped(t *testing.T) {
 	fs := vfstest.NewMem()
 	n := newNode(t, fs, "data")
 	n.limits.SealBytes = 8 << 10
@@ -454,18 +456,18 @@ func TestDamage(t *testing.T) {
 	s := newSink()
 	m := join(t, g, id, kernel.ConsumerOptions{}, s)
 	m.Credit(int(count))
-	for g.cfg.Discards.Count(kernel.DiscardCorrupt) == 0 { // each tick is a try
+	for g.cfg.Discards.Count(kernel.DiscardCorrupt) == 0 { // each tick retries the read
 		g.tick()
 		g.fsm.share(id).topic.shard.call(func() {})
 	}
 	s.until(t, func() bool { return uint64(len(s.list))+g.cfg.Discards.Count(kernel.DiscardCorrupt) >= count })
 	lost := g.cfg.Discards.Count(kernel.DiscardCorrupt)
 	if lost == 0 || lost > 20 || uint64(len(s.list))+lost != count {
-		t.Fatalf("%d of %d handed out, %d lost", len(s.list), count, lost)
+		t.Fatalf("%d of %d delivered and %d lost, want 1 to 20 lost and the rest delivered", len(s.list), count, lost)
 	}
 	m.Settle(kernel.Accept, 0, 0, int64(count))
 	m.Leave()
 	if ready, held, _ := g.Count(id); ready != 0 || held != 0 {
-		t.Fatalf("%d ready, %d held", ready, held)
+		t.Fatalf("got %d ready and %d unacked, want 0 and 0", ready, held)
 	}
 }

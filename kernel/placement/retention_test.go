@@ -18,10 +18,10 @@ import (
 	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
 )
 
-// TestRetentionOfFresh: what is appended to a partition that had been idle for
-// longer than its retention is never taken for old, however the shard that
-// decides and the machine that appends run side by side.
-func TestRetentionOfFresh(t *testing.T) {
+// TestRetentionKeepsNewRecords races the retention check against an append to a
+// partition that was idle for longer than its retention. The new record must never be
+// deletable.
+func TestRetentionKeepsNewRecords(t *testing.T) {
 	const wall = 1_700_000_000_000
 	g := newGroup(Config{Shards: 1, Logger: zerolog.Nop(), Now: func() time.Time { return time.UnixMilli(wall) }})
 	m, s := g.fsm, g.shards[0]
@@ -51,9 +51,9 @@ func TestRetentionOfFresh(t *testing.T) {
 	}
 }
 
-// TestRetentionBegins: records from before a topic had a retention by age stay
-// for that long from then on.
-func TestRetentionBegins(t *testing.T) {
+// TestRetentionAgeStartsWhenSet checks that existing records age from the time at which
+// age-based retention is enabled.
+func TestRetentionAgeStartsWhenSet(t *testing.T) {
 	const wall = 1_700_000_000_000
 	g := newGroup(Config{Shards: 1, Logger: zerolog.Nop(), Now: func() time.Time { return time.UnixMilli(wall) }})
 	m, s := g.fsm, g.shards[0]
@@ -69,17 +69,17 @@ func TestRetentionBegins(t *testing.T) {
 	s.step()
 	s.clock.now = func() time.Time { return time.UnixMilli(wall - 1) }
 	if start := s.deletable(p); start != 0 {
-		t.Errorf("before its time the partition may start at %d", start)
+		t.Errorf("deletable offset before the retention age = %d, want 0", start)
 	}
 	s.clock.now = func() time.Time { return time.UnixMilli(wall) }
 	if start := s.deletable(p); start != 1 {
-		t.Errorf("after its time the partition may start at %d, want 1", start)
+		t.Errorf("deletable offset at the retention age = %d, want 1", start)
 	}
 }
 
-// TestTrimAskedAgain: a trim that went with a leadership is asked for by the
-// next one, though nothing else happens to the partition.
-func TestTrimAskedAgain(t *testing.T) {
+// TestTrimRetriedAfterFailover checks that a trim lost in a leader change is proposed
+// again, even for an idle partition.
+func TestTrimRetriedAfterFailover(t *testing.T) {
 	g := newStepped(t)
 	part := g.topic(t, 1)[0]
 	g.command(t, setRetentionCommand(topicN(1), kernel.RetainUsed, 1))
@@ -94,20 +94,20 @@ func TestTrimAskedAgain(t *testing.T) {
 	}
 	before := len(g.log.entries)
 	if trims() != before+1 {
-		t.Fatal("no trim was asked for")
+		t.Fatal("no trim was proposed")
 	}
 	g.log.entries[before].failed(raftgroup.ErrUnknown)
 	g.onUnlead()
 	g.onLead(3) // the entry is lost
 	g.step()
 	if trims() != before+2 {
-		t.Error("the trim was not asked for again")
+		t.Error("trim was not proposed again")
 	}
 }
 
-// TestWhoHoldsWhatIsReplaced: a membership that outlives the arrival of a checkpoint, and
-// a partition that somebody has opened, are sent to who leads. Nothing was deleted.
-func TestWhoHoldsWhatIsReplaced(t *testing.T) {
+// TestHandlesAfterCheckpointInstall checks that existing consumers and partition handles
+// get CodeUnavailable, not CodeDropped, when a checkpoint replaces the state.
+func TestHandlesAfterCheckpointInstall(t *testing.T) {
 	g := newStepped(t)
 	part := g.topic(t, 1)[0]
 	g.command(t, createGroupCommand(GroupSpec{Address: kernel.QueueAddress("/", "q"), Topic: topicN(1), Owner: true, FromStart: true}, 1))
@@ -124,10 +124,9 @@ func TestWhoHoldsWhatIsReplaced(t *testing.T) {
 	code(t, err, kernel.CodeUnavailable)
 }
 
-// TestTrimOfAReplacedState: a node that has led, and has got a checkpoint since, trims
-// nothing by what it had before: its partitions have no groups any more that hold them
-// back.
-func TestTrimOfAReplacedState(t *testing.T) {
+// TestTrimAfterCheckpointInstall checks that a former leader does not trim based on
+// replaced partition objects, which no longer have owner groups.
+func TestTrimAfterCheckpointInstall(t *testing.T) {
 	g := newStepped(t)
 	part := g.topic(t, 1)[0]
 	g.command(t, setRetentionCommand(topicN(1), kernel.Retention{Age: time.Second}, 1))
@@ -135,7 +134,7 @@ func TestTrimOfAReplacedState(t *testing.T) {
 	must(t, g.Append(g.Targets(part), numbered(1), nil, 0))
 	g.commit(len(g.log.entries)-1, 1)
 	g.onUnlead()
-	g.onLead(2) // it looks at all partitions soon
+	g.onLead(2) // schedules a retention check of all partitions
 	g.step()
 	g.onUnlead()
 	g.step()
@@ -143,7 +142,7 @@ func TestTrimOfAReplacedState(t *testing.T) {
 	g.fsm.log = newVolatileLog()
 	g.fsm.nextPartition, g.fsm.nextGroup = 1, 1
 	before := len(g.log.entries)
-	for i := range before { // the same again
+	for i := range before { // rebuild the same state
 		g.commit(i, 1)
 	}
 	g.now = g.now.Add(time.Minute)
@@ -155,7 +154,7 @@ func TestTrimOfAReplacedState(t *testing.T) {
 		g.prop.settleTimeout()
 	}
 	if len(g.log.entries) > before {
-		t.Error("a record was to go that an owner group has not settled")
+		t.Error("trim was proposed for a record that an owner group has not settled")
 	}
 }
 
@@ -172,25 +171,25 @@ func publishWide(t *testing.T, g *Group, set *TargetSet, n int) {
 		must(t, g.Append(set, wide(k), a, k))
 		if k%10 == 9 {
 			a.wait(t, int(k+1))
-			sealsDone(t, g) // else a busy machine refuses publishes
+			sealsDone(t, g) // avoids backpressure on a busy machine
 		}
 	}
 	a.wait(t, n)
 }
 
-// eventually ticks until ok.
+// eventually ticks the group until ok returns true.
 func eventually(t *testing.T, g *Group, what string, ok func() bool) {
 	t.Helper()
 	for ctx := soon(t); !ok(); {
 		g.tick()
 		if err := g.Put(ctx, nil); err != nil {
-			t.Fatalf("%s: %v", what, context.Cause(ctx))
+			t.Fatalf("waiting for %s: %v", what, context.Cause(ctx))
 		}
 	}
 }
 
-// TestRetentionBytes: what is settled stays up to so many bytes, what is not settled
-// stays whatever it takes, also after a restart.
+// TestRetentionBytes checks that the byte limit applies only to settled records and
+// survives a restart.
 func TestRetentionBytes(t *testing.T) {
 	n := newNode(t, vfstest.NewMem(), "data")
 	n.limits.SealBytes = 64 << 10
@@ -201,29 +200,29 @@ func TestRetentionBytes(t *testing.T) {
 	must(t, err)
 	publishWide(t, g, g.Targets(parts[0], free[0]), 500)
 	p, q := g.fsm.partition(parts[0]).log, g.fsm.partition(free[0]).log
-	eventually(t, g, "a topic without groups", func() bool { return q.BytesFrom(q.Start()) <= keep.Bytes })
+	eventually(t, g, "a trim of the topic without groups", func() bool { return q.BytesFrom(q.Start()) <= keep.Bytes })
 	if p.Start() != 0 {
-		t.Fatalf("unsettled records went: %d", p.Start())
+		t.Fatalf("start offset with unsettled records = %d, want 0", p.Start())
 	}
 	consume(t, g, id, 300)
-	eventually(t, g, "a queue", func() bool { return p.Start() > 150 })
+	eventually(t, g, "a trim of the queue", func() bool { return p.Start() > 150 })
 	if ready, _, _ := g.Count(id); ready != 200 || p.Start() > 300 {
-		t.Fatalf("%d ready, starts at %d", ready, p.Start())
+		t.Fatalf("got %d ready and start offset %d, want 200 and at most 300", ready, p.Start())
 	}
 	if settled := p.BytesFrom(p.Start()) - p.BytesFrom(300); settled < keep.Bytes/2 || settled > keep.Bytes*5/4 {
-		t.Errorf("%d settled bytes stay", settled)
+		t.Errorf("retained %d settled bytes, want 50 to 125 KiB", settled)
 	}
 	n.close(g)
 	g = n.open()
 	defer n.close(g)
 	if got := g.fsm.partition(parts[0]).retention; got != keep {
-		t.Errorf("%+v", got)
+		t.Errorf("retention changed to %+v after restart", got)
 	}
 	consume(t, g, id, 200)
 }
 
-// TestRetentionBudget: all that is settled on the node stays within a budget, the
-// oldest goes first and leaves the disk, and an unsettled backlog may exceed it.
+// TestRetentionBudget checks that the node-wide budget deletes the oldest settled
+// records from disk first and never deletes unsettled ones.
 func TestRetentionBudget(t *testing.T) {
 	for _, real := range []bool{false, true} {
 		fs, dir := vfs.FS(vfstest.NewMem()), "data"
@@ -232,10 +231,10 @@ func TestRetentionBudget(t *testing.T) {
 		}
 		n := newNode(t, fs, dir)
 		n.limits.SealBytes, n.limits.RetentionBudget = 64<<10, 256<<10
-		var later atomic.Int64 // seconds: what is older has to be so by the clock
+		var later atomic.Int64 // clock offset in seconds; gives the queues distinct ages
 		n.now = func() time.Time { return time.Now().Add(time.Duration(later.Load()) * time.Second) }
 		g := n.open()
-		first, _ := queue(t, g, 1, 1, kernel.RetainDay) // older, and nobody reads it
+		first, _ := queue(t, g, 1, 1, kernel.RetainDay) // oldest and never consumed
 		publishWide(t, g, g.Targets(first...), 100)
 		later.Add(1)
 		second, old := queue(t, g, 2, 1, kernel.RetainDay)
@@ -256,24 +255,24 @@ func TestRetentionBudget(t *testing.T) {
 			}
 			return bytes
 		}
-		// What is not sealed yet is not on the disk either: both have to have come so far.
-		eventually(t, g, "the disk", func() bool {
+		// Unflushed records are not in segments, so check the offsets as well as the size.
+		eventually(t, g, "disk usage to drop", func() bool {
 			later := b.Start()
-			g.CommitAcks(soon(t)) // each shard logs its part of one decision by itself
+			g.CommitAcks(soon(t)) // each shard proposes its trims separately
 			if later > 0 && a.Start() < 500 {
-				t.Fatalf("start at %d and %d: the older records go first", a.Start(), later)
+				t.Fatalf("start offsets = %d and %d, want the older queue trimmed first", a.Start(), later)
 			}
 			return size() < 640<<10 && a.Start() >= 500 && b.Start() >= 100
 		})
-		for range 3 { // what had just gone was counted once more, and as much went again
+		for range 3 { // further ticks must not count deleted bytes again
 			g.tick()
 			g.CommitAcks(soon(t))
 		}
 		if b.BytesFrom(b.Start()) < n.limits.RetentionBudget/2 {
-			t.Errorf("start at %d and %d: more has gone than had to", a.Start(), b.Start())
+			t.Errorf("start offsets = %d and %d, want at least half the budget retained", a.Start(), b.Start())
 		}
 		if s := g.fsm.partition(first[0]).log.Start(); s != 0 {
-			t.Errorf("unsettled records went: %d", s)
+			t.Errorf("start offset with unsettled records = %d, want 0", s)
 		}
 		n.close(g)
 	}
@@ -314,12 +313,12 @@ func TestBudgetEvictsOnlyDefaultHistory(t *testing.T) {
 	}
 }
 
-// changing is a topic of one record that is too old, on a group that is stepped.
+// changing is a stepped group whose topic has one record past its retention age.
 type changing struct {
 	*stepped
 	t       *testing.T
 	part    *partition
-	applied int // entries
+	applied int // number of entries applied
 }
 
 func newChanging(t *testing.T, owner bool) *changing {
@@ -334,21 +333,21 @@ func newChanging(t *testing.T, owner bool) *changing {
 	return g
 }
 
-// change proposes something. It is told of by no other entry that is in flight.
+// change proposes a command that changes the given topics, without applying it.
 func (g *changing) change(body []byte, topics ...kernel.TopicID) {
 	g.t.Helper()
 	_, err := g.prop.command(body, topics...)
 	must(g.t, err)
 }
 
-// sweep lets time pass.
+// sweep runs one tick and proposes any resulting trims.
 func (g *changing) sweep() {
 	g.tick()
 	g.step()
 	g.prop.settleTimeout()
 }
 
-// all applies everything that is proposed, and what that brings.
+// all applies all proposed entries and those they trigger.
 func (g *changing) all() {
 	for range 3 {
 		for g.applied < len(g.log.entries) {
@@ -359,9 +358,9 @@ func (g *changing) all() {
 	}
 }
 
-// changesOfTopics are the ways in which records come to be held back.
+// changesOfTopics returns the changes that protect a record from retention.
 func changesOfTopics() map[string]struct {
-	owner bool // of the group that is there; it has settled the record
+	owner bool // the existing group is an owner and has settled the record
 	make  func(g *changing)
 } {
 	spec := GroupSpec{Address: kernel.QueueAddress("/", "new"), Topic: topicN(1), Owner: true, FromStart: true}
@@ -377,49 +376,49 @@ func changesOfTopics() map[string]struct {
 			must(g.t, err)
 			g.change(body, spec.changing()...)
 		}},
-		"made at an offset": {true, func(g *changing) {
+		"created at an offset": {true, func(g *changing) {
 			body, err := g.createCommand(at, 1)
 			must(g.t, err)
 			g.change(body, at.changing()...)
 		}},
-		"an owner": {false, func(g *changing) { g.change(setOwnerCommand(1, true), topicN(1)) }},
+		"becomes owner": {false, func(g *changing) { g.change(setOwnerCommand(1, true), topicN(1)) }},
 		"moved": {true, func(g *changing) {
 			_, _, err := g.shards[0].rewind(g.fsm.groups[1], map[int32]int64{})
 			must(g.t, err)
 		}},
-		"kept longer": {true, func(g *changing) { g.change(setRetentionCommand(topicN(1), kernel.RetainDay, 2), topicN(1)) }},
+		"retention extended": {true, func(g *changing) { g.change(setRetentionCommand(topicN(1), kernel.RetainDay, 2), topicN(1)) }},
 	}
 }
 
-// TestTrimAfterChange: what a change of a topic holds back is not trimmed by a decision
-// that knew nothing of the change, whichever of the two the log has first; and when nothing
-// holds it back any more it is trimmed.
+// TestTrimAfterChange checks that a record protected by an in-flight change is not
+// trimmed, and that it is trimmed once the protection is removed.
 func TestTrimAfterChange(t *testing.T) {
 	for name, way := range changesOfTopics() {
 		t.Run(name, func(t *testing.T) {
 			g := newChanging(t, way.owner)
 			way.make(g)
 			for range 3 {
-				g.sweep() // the shard knows of nothing
+				g.sweep() // the change is not applied yet
 			}
 			g.all()
 			if start := g.part.log.Start(); start != 0 {
-				t.Fatalf("the partition starts at %d, and the record is held back", start)
+				t.Fatalf("start offset with a protected record = %d, want 0", start)
 			}
-			g.change(topicCommand(cmdDropTopic, topicN(2), 1)) // something else
+			g.change(topicCommand(cmdDropTopic, topicN(2), 1)) // unrelated command
 			g.change(setRetentionCommand(topicN(1), kernel.Retention{Age: time.Second}, 3), topicN(1))
 			for id := range g.fsm.groups {
 				g.change(dropGroupCommand(id, 1))
 			}
 			g.all()
 			if start := g.part.log.Start(); start != 1 {
-				t.Fatalf("the partition starts at %d, and nothing holds the record back", start)
+				t.Fatalf("start offset after removing the protection = %d, want 1", start)
 			}
 		})
 	}
 }
 
-// TestChangeAfterTrim: a change that comes after a trim finds the partition trimmed.
+// TestChangeAfterTrim checks that a change logged after a trim sees the new start
+// offset.
 func TestChangeAfterTrim(t *testing.T) {
 	for name, way := range changesOfTopics() {
 		t.Run(name, func(t *testing.T) {
@@ -432,15 +431,15 @@ func TestChangeAfterTrim(t *testing.T) {
 			}
 			for id, sh := range g.fsm.groups {
 				if w := sh.windows[0]; w.AckFloor() != 1 || w.Unsettled(1) != 0 {
-					t.Errorf("group %d begins at %d", id, w.AckFloor())
+					t.Errorf("group %d: ack floor = %d, want 1 and nothing unsettled", id, w.AckFloor())
 				}
 			}
 		})
 	}
 }
 
-// TestChangesInOneStep: a shard that is told in one step that time has passed, of a change,
-// and that it is over, trims nothing that the change holds back.
+// TestChangesInOneStep gives a shard a tick, a change and the change's completion in one
+// step. The protected record must not be trimmed.
 func TestChangesInOneStep(t *testing.T) {
 	g := newChanging(t, true)
 	changesOfTopics()["made"].make(g)
@@ -452,40 +451,40 @@ func TestChangesInOneStep(t *testing.T) {
 	}
 	g.all()
 	if start := g.part.log.Start(); start != 0 {
-		t.Errorf("the partition starts at %d, and the record is held back", start)
+		t.Errorf("start offset with a protected record = %d, want 0", start)
 	}
 }
 
-// TestDropEmptyOfMoved: a queue that is about to be moved back is not dropped because it
-// was empty.
-func TestDropEmptyOfMoved(t *testing.T) {
+// TestDropEmptyDuringRewind checks that a queue with a rewind in flight is not dropped
+// as empty.
+func TestDropEmptyDuringRewind(t *testing.T) {
 	g := newChanging(t, true)
 	s, sh := g.shards[0], g.fsm.groups[1]
 	_, _, err := s.rewind(sh, map[int32]int64{})
 	must(t, err)
 	_, err = s.dropEmpty(sh, 2)
 	if err != errChanging {
-		t.Fatalf("%v, want %v", err, errChanging)
+		t.Fatalf("dropEmpty during rewind = %v, want %v", err, errChanging)
 	}
 	g.all()
 	if _, err = s.dropEmpty(sh, 2); err != errNotEmpty {
-		t.Errorf("%v, want %v", err, errNotEmpty)
+		t.Errorf("dropEmpty after rewind = %v, want %v", err, errNotEmpty)
 	}
 }
 
-// TestRefusedTrim: a trim whose entry was refused is not proposed again as it was, since
-// the topic may have changed, but decided again after a while.
-func TestRefusedTrim(t *testing.T) {
+// TestUnappliedTrimIsRecomputed checks that a failed trim is recomputed after a delay
+// instead of resent, since the topic may have changed.
+func TestUnappliedTrimIsRecomputed(t *testing.T) {
 	g := newChanging(t, true)
 	g.sweep()
 	if g.applied++; len(g.log.entries) != g.applied {
-		t.Fatal("no trim was asked for")
+		t.Fatal("no trim was proposed")
 	}
 	g.log.entries[g.applied-1].failed(raftgroup.ErrNotApplied)
 	g.step()
 	g.prop.settleTimeout()
 	if len(g.log.entries) != g.applied {
-		t.Fatal("the trim was repeated")
+		t.Fatal("failed trim was resent immediately")
 	}
 	for range trimRetryTicks {
 		g.sweep()
@@ -496,31 +495,32 @@ func TestRefusedTrim(t *testing.T) {
 	}
 }
 
-// TestChangesEnd: whatever becomes of a change, it is not waited for for ever.
-func TestChangesEnd(t *testing.T) {
+// TestPendingChangesAreCleared checks that every outcome of a change removes it from the
+// pending set.
+func TestPendingChangesAreCleared(t *testing.T) {
 	for name, end := range map[string]func(g *changing){
 		"applied": func(g *changing) { g.all() },
 		"refused": func(g *changing) { g.log.entries[g.applied].failed(raftgroup.ErrNotApplied); g.applied++ },
-		"given up": func(g *changing) {
+		"timed out": func(g *changing) {
 			g.log.entries[g.applied].failed(raftgroup.ErrUnknown)
 			g.now = g.now.Add(unknownTimeout)
 			g.tick()
 			g.applied++
 		},
-		"never sent":         func(g *changing) { g.onUnlead(); g.onLead(2); g.all() },
-		"of another leading": func(g *changing) { g.log.entries[g.applied].failed(raftgroup.ErrUnknown); g.onUnlead(); g.onLead(2) },
+		"never sent":   func(g *changing) { g.onUnlead(); g.onLead(2); g.all() },
+		"earlier term": func(g *changing) { g.log.entries[g.applied].failed(raftgroup.ErrUnknown); g.onUnlead(); g.onLead(2) },
 	} {
 		for change, way := range changesOfTopics() {
 			t.Run(name+", "+change, func(t *testing.T) {
 				g := newChanging(t, way.owner)
 				way.make(g)
-				way.make(g) // behind it, in another draft
+				way.make(g) // goes into the next entry
 				end(g)
 				g.step()
 				g.prop.settleTimeout()
 				g.all()
 				if len(g.prop.changes) > 0 {
-					t.Errorf("%v are waited for", g.prop.changes)
+					t.Errorf("pending changes = %v, want none", g.prop.changes)
 				}
 			})
 		}

@@ -9,9 +9,9 @@ import (
 	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
 )
 
-// TestSettleOfBeforeARewind: what a member says of a record that it had got before the
-// group was moved does not settle the record that it has got again since.
-func TestSettleOfBeforeARewind(t *testing.T) {
+// TestStaleAckAfterRewind checks that the ack of a delivery from before a rewind does
+// not settle the record's redelivery.
+func TestStaleAckAfterRewind(t *testing.T) {
 	n := newNode(t, vfstest.NewMem(), "data")
 	g := n.open()
 	defer func() { n.close(g) }()
@@ -21,12 +21,12 @@ func TestSettleOfBeforeARewind(t *testing.T) {
 	m := join(t, g, id, kernel.ConsumerOptions{}, to)
 	m.Credit(100)
 	to.wait(t, 6)
-	m.Settle(kernel.Accept, 0, 0, 1) // 2-5 are held
+	m.Settle(kernel.Accept, 0, 0, 1) // 2-5 stay unacked
 	want := func(step string, ready, held int64) {
 		t.Helper()
 		barrier(t, g)
 		if r, h, _ := g.Count(id); r != ready || h != held {
-			t.Fatalf("%s: %d ready, %d held, want %d and %d", step, r, h, ready, held)
+			t.Fatalf("%s: %d ready, %d unacked, want %d and %d", step, r, h, ready, held)
 		}
 	}
 	want("before", 0, 4)
@@ -34,31 +34,31 @@ func TestSettleOfBeforeARewind(t *testing.T) {
 	to.wait(t, 12)
 	want("moved", 0, 6)
 	m.Settle(kernel.Accept, 0, 2, 3)
-	want("old ones accepted", 0, 6)
+	want("stale deliveries acked", 0, 6)
 	m.Settle(kernel.Release, 0, 4, 4)
-	want("an old one given back", 0, 6)
-	m.Settle(kernel.Accept, 0, 0, 3) // new ones
-	want("new ones accepted", 0, 2)
-	m.Settle(kernel.Accept, 0, 4, 5) // 4 is new, 5 old
-	want("one of each", 0, 1)
+	want("stale delivery released", 0, 6)
+	m.Settle(kernel.Accept, 0, 0, 3) // current deliveries
+	want("current deliveries acked", 0, 2)
+	m.Settle(kernel.Accept, 0, 4, 5) // 4 is current, 5 is stale
+	want("one current and one stale delivery acked", 0, 1)
 	m.Settle(kernel.Accept, 0, 5, 5)
-	want("the last", 0, 0)
+	want("last delivery acked", 0, 0)
 
-	// Moved twice, nothing settled: two old ones of each.
+	// Three rewinds without acks leave two stale deliveries per record.
 	for i := range 3 {
 		must(t, g.Rewind(soon(t), id, kernel.Position{Kind: kernel.AtStart}))
 		to.wait(t, 18+6*i)
 	}
 	m.Settle(kernel.Accept, 0, 0, 5)
 	m.Settle(kernel.Accept, 0, 0, 5)
-	want("the old ones of two moves", 0, 6)
+	want("stale deliveries of two rewinds acked", 0, 6)
 	m.Settle(kernel.Accept, 0, 0, 5)
 	want("all", 0, 0)
 	m.Leave()
 }
 
-// TestGhosts compares lay with a count for each offset.
-func TestGhosts(t *testing.T) {
+// TestStaleDeliveries compares filterAcks with a per-offset counter.
+func TestStaleDeliveries(t *testing.T) {
 	rng := rand.New(rand.NewSource(1))
 	for range 2000 {
 		g := staleDeliveries{}
@@ -85,11 +85,11 @@ func TestGhosts(t *testing.T) {
 			}
 		}
 		if fmt.Sprint(got) != fmt.Sprint(want) {
-			t.Fatalf("%d-%d: left %d, want %d", a.first, a.last, got, want)
+			t.Fatalf("filterAcks(%d-%d) = %d, want %d", a.first, a.last, got, want)
 		}
 		for off := range int64(40) {
 			if g[kernel.RecordID{Offset: off}] != count[off] {
-				t.Fatalf("offset %d: %d ghosts, want %d", off, g[kernel.RecordID{Offset: off}], count[off])
+				t.Fatalf("offset %d: %d stale deliveries, want %d", off, g[kernel.RecordID{Offset: off}], count[off])
 			}
 		}
 	}

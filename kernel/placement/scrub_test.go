@@ -11,7 +11,7 @@ import (
 	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
 )
 
-// scrubbed is a group with three segments, the scrubber of which the test steps.
+// scrubbed is a group with three segments whose scrubber the test runs manually.
 type scrubbed struct {
 	g     *Group
 	fs    *vfstest.Fault
@@ -26,7 +26,7 @@ func newScrubbed(t *testing.T) (s *scrubbed, n *node, scrub *scrubber) {
 	n.limits.SealBytes = 8 << 10
 	n.onDamage = func(id kernel.TopicID, partition int32, bad Damage) {
 		if id != topicN(1) || partition != 0 {
-			t.Errorf("damage of %v, %d", id, partition)
+			t.Errorf("corruption reported for topic %v, partition %d, want topic 1, partition 0", id, partition)
 		}
 		s.mu.Lock()
 		defer s.mu.Unlock()
@@ -38,16 +38,16 @@ func newScrubbed(t *testing.T) (s *scrubbed, n *node, scrub *scrubber) {
 	return s, n, newScrubber(s.g, func(d time.Duration) bool { s.slept += d; return true })
 }
 
-// TestScrubFindsDamage: the scrub names the records that are damaged in a segment,
-// and nothing while all is whole; it takes the time that its rate allows.
-func TestScrubFindsDamage(t *testing.T) {
+// TestScrubFindsCorruption checks that the scrubber reports only corrupt ranges and
+// respects its rate limit.
+func TestScrubFindsCorruption(t *testing.T) {
 	s, n, scrub := newScrubbed(t)
 	defer n.close(s.g)
 	scrub.rate = 1 << 10
 	must(t, scrub.pass())
 	m := s.g.Metrics()
 	if read := m.ScrubBytes.Load(); len(s.found) > 0 || m.ScrubDamaged.Load() != 0 || read < 20<<10 || s.slept < time.Duration(read)*time.Second>>10-time.Millisecond {
-		t.Fatalf("%v, %d damaged, %d bytes in %v", s.found, m.ScrubDamaged.Load(), read, s.slept)
+		t.Fatalf("clean pass: reports %v, %d corrupt segments, %d bytes in %v; want no corruption and at least 20 KiB at 1 KiB/s", s.found, m.ScrubDamaged.Load(), read, s.slept)
 	}
 	id := s.g.fsm.log.Segments()[1].ID
 	f, err := s.fs.OpenFile("data/p1/segments/" + slog.SegmentName(id))
@@ -57,32 +57,33 @@ func TestScrubFindsDamage(t *testing.T) {
 	must(t, scrub.pass())
 	held := s.g.fsm.log.Holds(id)[0]
 	if len(s.found) != 1 || m.ScrubDamaged.Load() != 1 || m.ScrubPasses.Load() != 2 {
-		t.Fatalf("%v, %d damaged", s.found, m.ScrubDamaged.Load())
+		t.Fatalf("got reports %v and %d corrupt segments, want one of each after 2 passes", s.found, m.ScrubDamaged.Load())
 	}
 	if d := s.found[0]; !d.Permanent || !d.Alone || d.First < held.Base || d.Last >= held.End || d.Last < d.First {
-		t.Errorf("%+v of %d to %d", d, held.Base, held.End)
+		t.Errorf("report = %+v, want permanent corruption with no other copy within %d to %d", d, held.Base, held.End)
 	}
 }
 
-// TestScrubTriesAgain: what the disk cannot read once is not damage.
-func TestScrubTriesAgain(t *testing.T) {
+// TestScrubRetriesReads checks that a transient read error is not reported as
+// corruption.
+func TestScrubRetriesReads(t *testing.T) {
 	s, n, scrub := newScrubbed(t)
 	defer n.close(s.g)
-	s.fs.Add(vfstest.Rule{Op: vfstest.OpRead, Name: "*.seg", After: 6, Times: 2, Err: errors.New("the disk does not answer")})
+	s.fs.Add(vfstest.Rule{Op: vfstest.OpRead, Name: "*.seg", After: 6, Times: 2, Err: errors.New("injected read error")})
 	must(t, scrub.pass())
 	must(t, scrub.pass())
 	if len(s.found) > 0 {
-		t.Errorf("%v", s.found)
+		t.Errorf("reports after transient errors = %v, want none", s.found)
 	}
 	s.fs.Clear()
-	s.fs.Add(vfstest.Rule{Op: vfstest.OpRead, Name: slog.SegmentName(s.g.fsm.log.Segments()[0].ID), Err: errors.New("the disk does not answer")})
+	s.fs.Add(vfstest.Rule{Op: vfstest.OpRead, Name: slog.SegmentName(s.g.fsm.log.Segments()[0].ID), Err: errors.New("injected read error")})
 	must(t, scrub.pass())
 	if len(s.found) == 0 || s.found[0].Permanent {
-		t.Errorf("%v", s.found)
+		t.Errorf("reports after repeated errors = %v, want a non-permanent one", s.found)
 	}
 }
 
-// TestScrubStops: a group that is closed does not wait for a pass.
+// TestScrubStops checks that Close interrupts a scrub pass.
 func TestScrubStops(t *testing.T) {
 	n := newNode(t, vfstest.NewMem(), "data")
 	n.limits.SealBytes, n.limits.ScrubEvery, n.limits.ScrubRate = 8<<10, time.Millisecond, 1
@@ -91,11 +92,11 @@ func TestScrubStops(t *testing.T) {
 	sealed(t, g, g.Targets(parts...), 2)
 	tick := time.NewTicker(time.Millisecond)
 	defer tick.Stop()
-	for ctx := soon(t); g.Metrics().ScrubBytes.Load() == 0; <-tick.C { // and then it waits for hours
+	for ctx := soon(t); g.Metrics().ScrubBytes.Load() == 0; <-tick.C { // at 1 byte/s the pass then takes hours
 		must(t, ctx.Err())
 	}
 	n.close(g)
 	if n := g.Metrics().ScrubPasses.Load(); n > 1 {
-		t.Errorf("%d passes", n)
+		t.Errorf("scrub passes = %d, want at most 1", n)
 	}
 }

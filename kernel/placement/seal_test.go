@@ -8,14 +8,14 @@ import (
 	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
 )
 
-// inOneEntry has the commands that calls make logged in one entry, in order.
+// inOneEntry runs calls so that their commands are logged in one entry, in order.
 func inOneEntry(t *testing.T, g *Group, calls ...func()) {
 	t.Helper()
 	g.prop.sendMu.Lock()
 	done := make(chan struct{})
 	for i, call := range calls {
 		go func() { call(); done <- struct{}{} }()
-		for gathered := 0; gathered <= i; { // the next call comes behind it
+		for gathered := 0; gathered <= i; { // wait until the command is queued
 			g.prop.mu.Lock()
 			gathered = len(g.prop.open.commands)
 			g.prop.mu.Unlock()
@@ -27,10 +27,10 @@ func inOneEntry(t *testing.T, g *Group, calls ...func()) {
 	}
 }
 
-// TestSealCapturesTheWholeEntry: what follows a seal in its own entry is in the
-// checkpoint, since replay begins with the next entry. Else partition numbers
-// shift, and records come back in other topics.
-func TestSealCapturesTheWholeEntry(t *testing.T) {
+// TestFlushIncludesEntireEntry checks that a checkpoint includes the commands after the
+// flush in the same entry. Replay starts at the next entry, so omitting them would shift
+// partition IDs and put records in the wrong topics.
+func TestFlushIncludesEntireEntry(t *testing.T) {
 	n := newNode(t, vfstest.NewMem(), "data")
 	g := n.open()
 	queue(t, g, 1, 1, kernel.RetainDay)
@@ -68,10 +68,10 @@ func TestSealCapturesTheWholeEntry(t *testing.T) {
 	}
 	fourth, _ := queue(t, g, 4, 1, kernel.RetainDay)
 	if fourth[0] <= third[0] {
-		t.Errorf("partition number %d was given again", fourth[0])
+		t.Errorf("partition ID %d was reused", fourth[0])
 	}
 	if v, err := g.Get([]byte("k")); err != nil || string(v) != "v" {
-		t.Errorf("keyed state: %q %v", v, err)
+		t.Errorf("Get(k) = %q, %v, want v", v, err)
 	}
 }
 

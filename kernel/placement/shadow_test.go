@@ -28,8 +28,7 @@ import (
 	"github.com/trivium-mq/trivium/storage/wal"
 )
 
-// recording is what a history has committed, and what its node had made of it at some
-// places in the log.
+// recording holds a history's committed entries and state digests at some indexes.
 type recording struct {
 	entries []raftgroup.Entry
 	digests map[uint64]digest
@@ -37,12 +36,12 @@ type recording struct {
 	err     error
 }
 
-// digest is the state of a replica as of one index.
+// digest hashes a replica's state at one index.
 type digest struct {
 	tables, windows, keys, records uint64
 }
 
-// recorder notes what a machine applies. After a crash entries are applied again.
+// recorder records the entries an FSM applies and checks that replayed entries match.
 type recorder struct {
 	raftgroup.Machine
 	record *recording
@@ -56,14 +55,13 @@ func (r recorder) Apply(entries []raftgroup.Entry) {
 		case !found && i == len(known.entries):
 			known.entries = append(known.entries, raftgroup.Entry{Index: e.Index, Term: e.Term, Data: bytes.Clone(e.Data)})
 		case !found || known.entries[i].Term != e.Term || !bytes.Equal(known.entries[i].Data, e.Data):
-			known.err = fmt.Errorf("entry %d was applied and is another one now", e.Index)
+			known.err = fmt.Errorf("entry %d differs on replay", e.Index)
 		}
 	}
 	r.Machine.Apply(entries)
 }
 
-// replica is the machine of a history, whose entries are recorded if somebody wants
-// them.
+// replica returns the history's FSM, wrapped in a recorder if recording is enabled.
 func (h *history) replica() raftgroup.Machine {
 	if h.record == nil {
 		return h.g.fsm
@@ -71,18 +69,18 @@ func (h *history) replica() raftgroup.Machine {
 	return recorder{h.g.fsm, h.record}
 }
 
-// look notes the state of the node, which has nothing to do, now and then.
+// look occasionally records a digest of the idle node.
 func (r *recording) look(h *history) {
 	if len(r.entries) == 0 || r.rng.Intn(3) > 0 {
 		return
 	}
 	d, err := digestOf(h.g)
-	if h.left != nil { // the power went
+	if h.left != nil { // power was lost
 		return
 	}
 	r.err = errors.Join(r.err, err)
 	if h.g.fsm.index < r.entries[len(r.entries)-1].Index {
-		d.keys = 0 // after a start they may be ahead
+		d.keys = 0 // KV state may be ahead of the FSM after a restart
 	}
 	r.digests[h.g.fsm.index] = d
 }
@@ -113,9 +111,9 @@ func digestOf(g *Group) (d digest, err error) {
 	return d, nil
 }
 
-// shadow is a replica that follows a history: another number of shards, another clock,
-// its parts work when they like. It restarts now and then, or gets a checkpoint of
-// another replica, whose segments it pulls bit by bit.
+// shadow is a follower that replays a recorded history with its own shard count, clock
+// and scheduling. At random it restarts, or installs a peer's checkpoint and fetches the
+// segments in pieces.
 type shadow struct {
 	t      *testing.T
 	rng    *rand.Rand
@@ -123,25 +121,25 @@ type shadow struct {
 	keys   *kv.Store
 	id     uint32
 	shards int
-	peer   *shadow // to get checkpoints from; nil: none
+	peer   *shadow // source of checkpoints; may be nil
 	disk   *vfstest.MemFS
 	wal    *wal.WAL
 	store  *checkpoint.Store
 	g      *Group
 	terms  map[uint64]uint64
-	base   uint64 // index before the log
-	ahead  uint64 // up to which keys may have been written
-	next   int    // in the record
+	base   uint64 // index before the first log entry
+	ahead  uint64 // highest index the KV state may include
+	next   int    // position in record.entries
 	pulls  int
-	full   int // seals without room
-	sent   int // checkpoints taken from the peer
+	full   int // flushes that hit a full disk
+	sent   int // checkpoints installed from the peer
 }
 
 func (s *shadow) open() {
 	s.t.Helper()
 	now := func() time.Time { return time.UnixMilli(int64(s.rng.Intn(1 << 40))) }
 	disk := vfstest.NewFault(s.disk)
-	if s.rng.Intn(2) == 0 { // of one node only
+	if s.rng.Intn(2) == 0 { // only this replica's disk fills up
 		disk.Add(vfstest.Rule{Op: vfstest.OpWrite, Name: "*.seg.tmp", After: s.rng.Intn(6), Times: 1 + s.rng.Intn(3), Err: vfs.ErrNoSpace})
 	}
 	log, err := wal.Open(disk, "wal", wal.Options{FileSize: 16 << 10, NoAhead: true, Rand: s.rng, Now: now})
@@ -149,7 +147,7 @@ func (s *shadow) open() {
 	s.wal = log
 	cfg := Config{ID: s.id, FS: disk, Dir: "p1", WAL: log.Group(1), KV: s.keys, Boot: 1 << 40, Shards: s.shards,
 		Logger: zerolog.Nop(), Now: now, Limits: Limits{SealBytes: 3 << 10}}
-	cfg.Raft.Transport = func() (raft.Transport, error) { return nil, nil } // it has peers
+	cfg.Raft.Transport = func() (raft.Transport, error) { return nil, nil } // marks the group as replicated
 	if s.peer != nil {
 		cfg.Raft.Source = s
 	}
@@ -159,7 +157,7 @@ func (s *shadow) open() {
 		sh.manual = true
 	}
 	g.prop.log, g.sealer.log = s, s
-	g.under.bury = func(*DeadLetterBatch) { s.t.Error("a follower buries") }
+	g.under.bury = func(*DeadLetterBatch) { s.t.Error("follower published dead letters") }
 	s.g, s.store, s.base = g, store, meta.Index
 	s.next, _ = slices.BinarySearchFunc(s.record.entries, meta.Index+1, func(e raftgroup.Entry, index uint64) int { return int(e.Index) - int(index) })
 }
@@ -184,7 +182,7 @@ func (s *shadow) apply(n int) {
 	s.ahead = max(s.ahead, s.g.fsm.index)
 }
 
-// quiet has the shards and the keyed state come as far as the machine.
+// quiet lets the shards and KV state catch up with the FSM.
 func (s *shadow) quiet() {
 	for busy := true; busy; {
 		busy = s.g.out.step()
@@ -202,7 +200,7 @@ func (s *shadow) seal() {
 	}
 }
 
-// act does one thing at random.
+// act performs one random action.
 func (s *shadow) act() {
 	switch n := s.rng.Intn(100); {
 	case n < 30:
@@ -214,7 +212,7 @@ func (s *shadow) act() {
 	case n < 65:
 		s.seal()
 	case n < 75 && s.peer != nil:
-		_ = s.g.fetcher.Step(context.Background()) // it is broken off now and then
+		_ = s.g.fetcher.Step(context.Background()) // transfers are interrupted on purpose
 	case n < 76:
 		s.restart()
 	case n < 81 && s.peer != nil:
@@ -224,8 +222,7 @@ func (s *shadow) act() {
 	}
 }
 
-// check compares with what the node of the history had made of it, if that is known
-// here.
+// check compares the state with the recorded digest at this index, if there is one.
 func (s *shadow) check() {
 	want, ok := s.record.digests[s.g.fsm.index]
 	if !ok || !s.g.FullyReplicated() {
@@ -238,19 +235,19 @@ func (s *shadow) check() {
 		want.keys, got.keys = 0, 0
 	}
 	if got != want {
-		s.t.Fatalf("at %d of %d shards the state is %x, that of the node %x", s.g.fsm.index, s.shards, got, want)
+		s.t.Fatalf("index %d with %d shards: digest = %x, want %x", s.g.fsm.index, s.shards, got, want)
 	}
 }
 
 func (s *shadow) restart() {
 	if s.g.sent.Any() {
-		return // nobody else has what was sent
+		return // a restart could delete segments the other replica still needs
 	}
 	must(s.t, errors.Join(s.g.fsm.log.Close(), s.wal.Close()))
 	s.open()
 }
 
-// restore takes the newest checkpoint of the peer, if it is newer than the own state.
+// restore installs the peer's newest checkpoint if it is ahead of this replica.
 func (s *shadow) restore() {
 	list := s.peer.store.List()
 	if len(list) == 0 || list[0].Index <= s.g.fsm.index {
@@ -279,7 +276,7 @@ func (s *shadow) restore() {
 	s.sent++
 }
 
-// withCompleter runs what waits for the completer.
+// withCompleter steps the completer until fn returns.
 func (s *shadow) withCompleter(fn func() error) error {
 	done := make(chan error, 1)
 	go func() { done <- fn() }()
@@ -294,7 +291,7 @@ func (s *shadow) withCompleter(fn func() error) error {
 	}
 }
 
-// Segment is Source.Segment.
+// Segment reads a segment from the peer and truncates it at random.
 func (s *shadow) Segment(_ context.Context, _ uint32, id uint64, from int64) (io.ReadCloser, error) {
 	f, size, err := s.peer.g.OpenSegment(id)
 	if err != nil {
@@ -308,18 +305,18 @@ func (s *shadow) Segment(_ context.Context, _ uint32, id uint64, from int64) (io
 	return &answer{io.NewSectionReader(f, from, length), f}, nil
 }
 
-// Propose is replicator.Propose: a follower proposes nothing.
+// Propose implements replicator. It always fails on a follower.
 func (s *shadow) Propose(_ []byte, failed func(error)) { failed(raftgroup.ErrNotApplied) }
 
-// Candidacy is replicator.Candidacy.
+// Candidacy implements replicator.
 func (s *shadow) Candidacy() uint64 { return 0 }
 
-// CheckpointMeta is replicator.CheckpointMeta.
+// CheckpointMeta implements replicator.
 func (s *shadow) CheckpointMeta(index uint64) (checkpoint.Meta, error) {
 	return checkpoint.Meta{Index: index, Term: s.terms[index]}, nil
 }
 
-// TruncatePrefix is replicator.Cut.
+// TruncatePrefix implements replicator.
 func (s *shadow) TruncatePrefix(index uint64) error {
 	group := s.wal.Group(1)
 	first, err := group.FirstIndex()
@@ -329,14 +326,14 @@ func (s *shadow) TruncatePrefix(index uint64) error {
 	return group.DeleteRange(first, index-1)
 }
 
-// finish brings all to its end: everything applied, sealed and pulled.
+// finish applies the remaining entries and completes all flushes and fetches.
 func (s *shadow) finish() {
 	s.apply(len(s.record.entries))
 	for s.quiet(); ; s.quiet() {
 		before := s.g.metrics.Checkpoints.Load() + s.g.metrics.Merges.Load()
 		err := s.g.fetcher.Step(context.Background())
 		if errors.Is(err, fs.ErrNotExist) {
-			s.t.Fatalf("a segment is nowhere any more: %v", err)
+			s.t.Fatalf("peer no longer has a required segment: %v", err)
 		}
 		s.seal()
 		if s.g.sealer.front() == nil && s.g.FullyReplicated() && before == s.g.metrics.Checkpoints.Load()+s.g.metrics.Merges.Load() {
@@ -345,7 +342,7 @@ func (s *shadow) finish() {
 	}
 }
 
-// segments lists what lives.
+// segments lists the segments with live records.
 func (s *shadow) segments() (list []string) {
 	for _, st := range s.g.fsm.log.Segments() {
 		if st.Runs > 0 {
@@ -355,9 +352,9 @@ func (s *shadow) segments() (list []string) {
 	return list
 }
 
-// TestReplicasAreEqual: replicas with other numbers of shards and other clocks, that
-// restart, and get checkpoints and pull segments at any time, come to the same state at
-// each place in the log, and to the same segment files.
+// TestReplicasAreEqual checks that replicas reach the same state at each index and the
+// same segment files, despite different shard counts, clocks, restarts and checkpoint
+// installs.
 func TestReplicasAreEqual(t *testing.T) {
 	slow.Skip(t)
 	keys, err := kv.OpenMemory()
@@ -376,7 +373,7 @@ func TestReplicasAreEqual(t *testing.T) {
 		a := newShadow(t, h, seed, 1, nil)
 		b := newShadow(t, h, seed, 3, a)
 		for a.next < len(h.record.entries) || b.next < len(h.record.entries) {
-			for range 1 + b.rng.Intn(60) { // they are far apart now and then
+			for range 1 + b.rng.Intn(60) { // lets the replicas drift apart
 				a.act()
 			}
 			for range 1 + b.rng.Intn(40) {
@@ -389,7 +386,7 @@ func TestReplicasAreEqual(t *testing.T) {
 		b.check()
 		one, two := a.segments(), b.segments()
 		if !slices.Equal(one, two) {
-			t.Fatalf("TRIVIUM_SEED=%d: segments %v and %v", seed, one, two)
+			t.Fatalf("TRIVIUM_SEED=%d: replicas have different segments: %v and %v", seed, one, two)
 		}
 		full += a.full + b.full
 		sent, pulls, digests, merges = sent+b.sent, pulls+b.pulls, digests+len(h.record.digests), merges+b.g.metrics.Merges.Load()
@@ -397,9 +394,9 @@ func TestReplicasAreEqual(t *testing.T) {
 			must(t, errors.Join(s.g.fsm.log.Close(), s.wal.Close()))
 		}
 	}
-	t.Logf("%d checkpoints sent, %d answers, %d places compared, %d merges, %d seals without room", sent, pulls, digests, merges, full)
+	t.Logf("%d checkpoints sent, %d fetches, %d digests, %d compactions, %d flushes on a full disk", sent, pulls, digests, merges, full)
 	if n >= 30 && (sent < int(n)/8 || pulls < int(n) || digests < 3*int(n) || merges == 0 || full < int(n)/4) {
-		t.Error("that is too little")
+		t.Error("coverage counters are below their minimums")
 	}
 }
 

@@ -17,7 +17,7 @@ func code(t *testing.T, err error, want kernel.Code) {
 	}
 }
 
-func TestMembersShare(t *testing.T) {
+func TestConsumersShareRecords(t *testing.T) {
 	both(t, func(t *testing.T, g *Group) {
 		parts, id := queue(t, g, 1, 3, kernel.RetainDay)
 		a, b := newSink(), newSink()
@@ -39,28 +39,28 @@ func TestMembersShare(t *testing.T) {
 			case <-a.changed:
 			case <-b.changed:
 			case <-soon(t).Done():
-				t.Fatalf("%d of 300 records came", total())
+				t.Fatalf("timed out with %d deliveries, want 300", total())
 			}
 		}
 		if len(a.list) < 100 || len(b.list) < 100 {
-			t.Errorf("uneven: %d and %d", len(a.list), len(b.list))
+			t.Errorf("consumers got %d and %d records, want at least 100 each", len(a.list), len(b.list))
 		}
 		seen := map[uint64]bool{}
 		for _, d := range append(a.list, b.list...) {
 			if seen[d.packetID] || d.partition != int32(d.packetID/100) || d.offset != int64(d.packetID%100) {
-				t.Fatalf("delivery %+v", d)
+				t.Fatalf("delivery %+v is a duplicate or has the wrong partition or offset", d)
 			}
 			seen[d.packetID] = true
 		}
 		if _, _, consumers, _, _ := g.Stats(id); consumers != 2 {
-			t.Errorf("%d members", consumers)
+			t.Errorf("consumers = %d, want 2", consumers)
 		}
 		if left := ma.Leave(); left != 1 {
-			t.Errorf("%d members left", left)
+			t.Errorf("Leave = %d remaining consumers, want 1", left)
 		}
-		b.until(t, func() bool { return len(b.list) == 300 }) // what a held goes to b
+		b.until(t, func() bool { return len(b.list) == 300 }) // b receives a's unacked records
 		if left := mb.Leave(); left != 0 {
-			t.Errorf("%d members left", left)
+			t.Errorf("Leave = %d remaining consumers, want 0", left)
 		}
 	})
 }
@@ -99,32 +99,32 @@ func TestAcquire(t *testing.T) {
 			return list, ready
 		}
 		if list, ready := take(5); len(list) != 0 || ready != 0 {
-			t.Fatalf("of nothing: %v, %d", list, ready)
+			t.Fatalf("Acquire on an empty queue = %v, %d ready, want nothing", list, ready)
 		}
 		publish(t, g, g.Targets(parts...), 0, 5)
 		list, ready := take(2)
 		if len(list) != 2 || list[1].packetID != 1 || ready != 3 {
-			t.Fatalf("%+v, %d ready", list, ready)
+			t.Fatalf("Acquire = %+v, %d ready, want records 0 and 1, 3 ready", list, ready)
 		}
 		m.Settle(kernel.Accept, 0, 0, 0)
 		m.Settle(kernel.Release, 0, 1, 1)
 		list, ready = take(10)
-		if len(list) == 1 { // the others wait for a reservation: that is no reason to wait
+		if len(list) == 1 { // Acquire returns early if the other records are not reserved yet
 			var more []got
 			more, ready = take(10)
 			list = append(list, more...)
 		}
 		if len(list) != 4 || list[0].packetID != 1 || !list[0].redelivered || list[1].redelivered || ready != 0 {
-			t.Fatalf("%+v, %d ready", list, ready)
+			t.Fatalf("Acquire = %+v, %d ready, want redelivered record 1 and 3 new ones, 0 ready", list, ready)
 		}
 		if _, _, consumers, _, _ := g.Stats(id); consumers != 0 {
-			t.Errorf("a pull member counts")
+			t.Errorf("Stats counts a pull consumer, want 0 consumers")
 		}
 		m.Leave()
 	})
 }
 
-func TestStopKeepsWhatIsHeld(t *testing.T) {
+func TestStopKeepsUnackedDeliveries(t *testing.T) {
 	both(t, func(t *testing.T, g *Group) {
 		parts, id := queue(t, g, 1, 1, kernel.RetainDay)
 		s := newSink()
@@ -135,7 +135,7 @@ func TestStopKeepsWhatIsHeld(t *testing.T) {
 		m.Stop()
 		publish(t, g, g.Targets(parts...), 10, 20)
 		if ready, held, consumers, _, _ := g.Stats(id); held != 10 || consumers != 0 || ready != 10 {
-			t.Fatalf("%d ready, %d held, %d members", ready, held, consumers)
+			t.Fatalf("after Stop: %d ready, %d unacked, %d consumers, want 10, 10, 0", ready, held, consumers)
 		}
 		m.Settle(kernel.Accept, 0, 0, 4)
 		m.Leave()
@@ -143,7 +143,7 @@ func TestStopKeepsWhatIsHeld(t *testing.T) {
 		n := len(s.list)
 		s.mu.Unlock()
 		if ready, held, _, _, _ := g.Stats(id); n != 10 || held != 0 || ready != 15 {
-			t.Fatalf("%d deliveries, %d ready, %d held", n, ready, held)
+			t.Fatalf("after Leave: %d deliveries, %d ready, %d unacked, want 10, 15, 0", n, ready, held)
 		}
 	})
 }
@@ -158,12 +158,12 @@ func TestAutoSettle(t *testing.T) {
 		s.wait(t, 50)
 		m.Leave()
 		if ready, held, _, _, settled := g.Stats(id); ready != 0 || held != 0 || settled != 50 {
-			t.Fatalf("%d ready, %d held, %d settled", ready, held, settled)
+			t.Fatalf("got %d ready, %d unacked, %d settled, want 0, 0, 50", ready, held, settled)
 		}
 	})
 }
 
-func TestFailedLimit(t *testing.T) {
+func TestDeliveryLimit(t *testing.T) {
 	both(t, func(t *testing.T, g *Group) {
 		parts, _ := queue(t, g, 1, 1, kernel.RetainDay)
 		id := group(t, g, GroupSpec{
@@ -177,14 +177,14 @@ func TestFailedLimit(t *testing.T) {
 			m.Credit(1)
 			list := s.wait(t, i+1)
 			if d := list[i]; d.failed != int32(i) || d.acquired != int32(i)+1 {
-				t.Fatalf("hand-out %d: %+v", i, d)
+				t.Fatalf("delivery %d = %+v, want each earlier delivery counted as failed", i, d)
 			}
 			m.Settle(kernel.Release, 0, 0, 0)
 		}
 		m.Leave()
-		eventually(t, g, "the death is counted", func() bool { return g.cfg.Discards.Count(kernel.DiscardDeliveryLimit) > 0 })
+		eventually(t, g, "the delivery-limit discard", func() bool { return g.cfg.Discards.Count(kernel.DiscardDeliveryLimit) > 0 })
 		if ready, held, _, _, _ := g.Stats(id); ready != 0 || held != 0 || g.cfg.Discards.Count(kernel.DiscardDeliveryLimit) != 1 {
-			t.Fatalf("%d ready, %d held, %d dead", ready, held, g.cfg.Discards.Count(kernel.DiscardDeliveryLimit))
+			t.Fatalf("got %d ready, %d unacked, %d discarded, want 0, 0, 1", ready, held, g.cfg.Discards.Count(kernel.DiscardDeliveryLimit))
 		}
 	})
 }
@@ -208,16 +208,16 @@ func TestExpiry(t *testing.T) {
 		a.wait(t, 10)
 		s := newSink()
 		m := join(t, g, id, kernel.ConsumerOptions{}, s)
-		m.Credit(5) // the credit spent on expired records comes back
+		m.Credit(5) // expired records use no credit
 		for i, d := range s.wait(t, 5) {
 			if d.packetID != uint64(2*i+1) {
-				t.Fatalf("delivery %d: %+v", i, d)
+				t.Fatalf("delivery %d = %+v, want odd records in order", i, d)
 			}
 		}
 		m.Settle(kernel.Accept, 0, 0, 9)
 		m.Leave()
 		if ready, _, _, _, _ := g.Stats(id); ready != 0 || g.cfg.Discards.Count(kernel.DiscardExpired) != 5 {
-			t.Fatalf("%d ready, %d expired", ready, g.cfg.Discards.Count(kernel.DiscardExpired))
+			t.Fatalf("got %d ready and %d expired, want 0 and 5", ready, g.cfg.Discards.Count(kernel.DiscardExpired))
 		}
 	})
 }
@@ -233,14 +233,14 @@ func TestPurge(t *testing.T) {
 		publish(t, g, g.Targets(parts[1]), 30, 50)
 		n, err := g.Purge(soon(t), id)
 		if err != nil || n != 40 {
-			t.Fatalf("purged %d, %v", n, err)
+			t.Fatalf("Purge = %d, %v, want 40", n, err)
 		}
 		if ready, held, _, _, _ := g.Stats(id); ready != 0 || held != 10 {
-			t.Fatalf("%d ready, %d held", ready, held)
+			t.Fatalf("got %d ready and %d unacked, want 0 and 10", ready, held)
 		}
-		m.Leave() // gives its ten back
+		m.Leave() // requeues ten records
 		if n, err := g.Purge(soon(t), id); err != nil || n != 10 {
-			t.Fatalf("purged %d, %v", n, err)
+			t.Fatalf("Purge = %d, %v, want 10", n, err)
 		}
 		_, err = g.Purge(soon(t), 99)
 		code(t, err, kernel.CodeNotFound)
@@ -249,7 +249,7 @@ func TestPurge(t *testing.T) {
 			t.Fatal(err)
 		}
 		if start, end := p.Bounds(); start != 0 || end != 30 {
-			t.Fatalf("the records have gone: %d to %d", start, end)
+			t.Fatalf("bounds after Purge = %d to %d, want 0 to 30", start, end)
 		}
 	})
 }
@@ -289,7 +289,7 @@ func TestDropWhileDelivering(t *testing.T) {
 			m.Credit(1)
 			m.Leave()
 			if _, err := g.Join(id, kernel.ConsumerOptions{}, s); kernel.CodeOf(err) != kernel.CodeNotFound {
-				t.Fatalf("join of a dropped group: %v", err)
+				t.Fatalf("Join of a dropped group = %v, want CodeNotFound", err)
 			}
 		}
 	})
@@ -302,14 +302,14 @@ func TestGroupStartsAtEnd(t *testing.T) {
 		spec := GroupSpec{Address: kernel.GroupAddress{Tenant: "/", Group: "late", Topic: "q1"}, Topic: topicN(1)}
 		id := group(t, g, spec)
 		if again := group(t, g, spec); again != id {
-			t.Fatalf("made twice: %d and %d", id, again)
+			t.Fatalf("repeated CreateGroup returned IDs %d and %d, want the same", id, again)
 		}
 		publish(t, g, g.Targets(parts...), 10, 20)
 		s := newSink()
 		m := join(t, g, id, kernel.ConsumerOptions{}, s)
 		m.Credit(100)
 		if d := s.wait(t, 10)[0]; d.packetID != 10 {
-			t.Fatalf("first delivery: %+v", d)
+			t.Fatalf("first delivery = %+v, want record 10", d)
 		}
 		m.Leave()
 		spec.Topic = topicN(77)
@@ -318,9 +318,9 @@ func TestGroupStartsAtEnd(t *testing.T) {
 	})
 }
 
-// TestBatchFromOutside stores a ready batch with a hole in it and a marker
-// behind it, which no member sees.
-func TestBatchFromOutside(t *testing.T) {
+// TestBatchWithGapAndControlRecord checks that consumers skip offset gaps and control
+// records in pre-encoded batches.
+func TestBatchWithGapAndControlRecord(t *testing.T) {
 	both(t, func(t *testing.T, g *Group) {
 		parts, id := queue(t, g, 1, 1, kernel.RetainDay)
 		a := newAnswers()
@@ -336,7 +336,7 @@ func TestBatchFromOutside(t *testing.T) {
 		must(t, g.Append(g.Targets(parts...), numbered(6), a, 3))
 		res := a.wait(t, 3)
 		if res[1].Offset != 0 || res[2].Offset != 5 || res[3].Offset != 6 {
-			t.Fatalf("%+v", res)
+			t.Fatalf("publish results = %+v, want offsets 0, 5 and 6", res)
 		}
 		code(t, g.AppendBatch(parts[0], []byte("nonsense"), a, 4), kernel.CodeCorrupt)
 		s := newSink()
@@ -344,12 +344,12 @@ func TestBatchFromOutside(t *testing.T) {
 		m.Credit(3)
 		list := s.wait(t, 3)
 		if len(list) != 3 || list[1].packetID != 1 || list[2].packetID != 6 || list[2].offset != 6 {
-			t.Fatalf("%+v", list)
+			t.Fatalf("deliveries = %+v, want records 0, 1 and 6", list)
 		}
 		m.Settle(kernel.Accept, 0, 0, 6)
 		m.Leave()
 		if ready, held, _, _, _ := g.Stats(id); ready != 0 || held != 0 {
-			t.Fatalf("%d ready, %d held", ready, held)
+			t.Fatalf("got %d ready and %d unacked, want 0 and 0", ready, held)
 		}
 	})
 }
@@ -374,7 +374,7 @@ func TestReaders(t *testing.T) {
 		<-ready
 		cancel()
 		if start, end := p.Bounds(); start != 0 || end != 10 {
-			t.Fatalf("%d to %d", start, end)
+			t.Fatalf("bounds = %d to %d, want 0 to 10", start, end)
 		}
 		data, err := p.Read(3, 1<<20, nil)
 		must(t, err)
@@ -386,20 +386,20 @@ func TestReaders(t *testing.T) {
 			must(t, it.Reset(batch, nil))
 			for it.Next() {
 				if it.View().Offset != int64(numberOf(it.View())) {
-					t.Fatalf("offset %d has record %d", it.View().Offset, numberOf(it.View()))
+					t.Fatalf("offset %d has record %d, want them equal", it.View().Offset, numberOf(it.View()))
 				}
 				packetIDs = append(packetIDs, numberOf(it.View()))
 			}
 			data = rest
 		}
 		if n := len(packetIDs); n < 7 || packetIDs[n-1] != 9 {
-			t.Fatalf("read %v", packetIDs)
+			t.Fatalf("read records %v, want at least 3 to 9", packetIDs)
 		}
 		if off, ts, err := p.TimeOffset(1004); off != 4 || ts != 1004 || err != nil {
-			t.Fatalf("time 1004 is at %d, %d, %v", off, ts, err)
+			t.Fatalf("TimeOffset(1004) = %d, %d, %v, want 4, 1004", off, ts, err)
 		}
 		if off, ts, err := p.TimeOffset(5000); off != 10 || ts != -1 || err != nil {
-			t.Fatal("time 5000 is somewhere")
+			t.Fatal("TimeOffset(5000) did not return offset 10 and timestamp -1")
 		}
 		_, err = p.Read(11, 1, nil)
 		code(t, err, kernel.CodeOutOfRange)
@@ -418,18 +418,18 @@ func TestListings(t *testing.T) {
 			queue(t, g, i, int(i)+1, kernel.RetainUsed)
 		}
 		must(t, g.SetRetention(soon(t), topicN(2), kernel.RetainDay, 5))
-		must(t, g.SetRetention(soon(t), topicN(2), kernel.RetainWeek, 4)) // overtaken
+		must(t, g.SetRetention(soon(t), topicN(2), kernel.RetainWeek, 4)) // stale revision
 		topics, groups := g.Topics(), g.Groups()
 		if len(topics) != 3 || len(groups) != 3 {
-			t.Fatalf("%d topics, %d groups", len(topics), len(groups))
+			t.Fatalf("got %d topics and %d groups, want 3 and 3", len(topics), len(groups))
 		}
 		if tp := topics[2]; tp.ID != topicN(2) || len(tp.Partitions) != 3 || tp.Revision != 5 ||
 			tp.Partitions[2].Index != 2 || tp.Partitions[2].Retention != kernel.RetainDay {
-			t.Fatalf("%+v", tp)
+			t.Fatalf("topic = %+v, want topic 2 at revision 5 with 3 partitions and RetainDay", tp)
 		}
 		must(t, g.SetOwner(soon(t), groups[1].ID, false))
 		if gr := g.Groups()[1]; gr.Spec.Owner || gr.Spec.Address != kernel.QueueAddress("/", "q1") {
-			t.Fatalf("%+v", gr)
+			t.Fatalf("group = %+v, want q1, not an owner", gr)
 		}
 		code(t, g.SetOwner(soon(t), 99, true), kernel.CodeNotFound)
 		must(t, g.DropGroup(soon(t), groups[1].ID, 2))
@@ -437,13 +437,13 @@ func TestListings(t *testing.T) {
 		must(t, g.DropTopic(soon(t), topicN(0), 2))
 		must(t, g.DropTopic(soon(t), topicN(0), 2))
 		if topics, groups := g.Topics(), g.Groups(); len(topics) != 2 || len(groups) != 1 {
-			t.Fatalf("%d topics, %d groups", len(topics), len(groups))
+			t.Fatalf("got %d topics and %d groups, want 2 and 1", len(topics), len(groups))
 		}
 		code(t, g.SetRetention(soon(t), topicN(0), kernel.RetainDay, 9), kernel.CodeNotFound)
 	})
 }
 
-func TestManySharesOnOneTopic(t *testing.T) {
+func TestManyShareGroupsOnOneTopic(t *testing.T) {
 	both(t, func(t *testing.T, g *Group) {
 		parts, _ := queue(t, g, 1, 1, kernel.RetainUsed)
 		sinks := make([]*sink, 50)
@@ -458,7 +458,7 @@ func TestManySharesOnOneTopic(t *testing.T) {
 		for i, s := range sinks {
 			for k, d := range s.wait(t, 100) {
 				if d.packetID != uint64(k) {
-					t.Fatalf("share %d, delivery %d: %+v", i, k, d)
+					t.Fatalf("group %d: delivery %d = %+v, want publish order", i, k, d)
 				}
 			}
 			consumers[i].Settle(kernel.Accept, 0, 0, 99)

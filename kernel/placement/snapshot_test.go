@@ -9,9 +9,9 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 )
 
-// TestFrozen: what is encoded later is the state as of the freeze, whatever has
-// been applied since, and another machine reads it as the same.
-func TestFrozen(t *testing.T) {
+// TestSnapshotIsImmutable checks that entries applied after a snapshot do not change its
+// encoding.
+func TestSnapshotIsImmutable(t *testing.T) {
 	s := newStepped(t)
 	age := kernel.Retention{Age: time.Hour}
 	for i := range 5 {
@@ -28,14 +28,14 @@ func TestFrozen(t *testing.T) {
 	}
 	s.command(t, createPartitionsCommand(topicN(9), []PartitionSpec{{}}, 1))
 	if bytes.Equal(want, s.fsm.appendTo(nil)) {
-		t.Fatal("nothing has changed")
+		t.Fatal("setup: the commands did not change the FSM")
 	}
-	for range 2 { // a checkpoint may be tried again
+	for range 2 { // a checkpoint may be retried
 		if !bytes.Equal(want, f.appendTo(nil)) {
-			t.Fatal("it is not as of the freeze")
+			t.Fatal("encoded snapshot differs from the state at which it was taken")
 		}
 	}
 	if room := f.size(); room < len(want) || room > 4*len(want) {
-		t.Errorf("%d bytes are expected for %d", room, len(want))
+		t.Errorf("size estimate = %d, want 1 to 4 times %d", room, len(want))
 	}
 }

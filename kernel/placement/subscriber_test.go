@@ -6,7 +6,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 )
 
-// subscriber is a member of a group in a history.
+// subscriber is a consumer in a history.
 type subscriber struct {
 	h     *history
 	group *groupModel
@@ -15,7 +15,7 @@ type subscriber struct {
 	auto  bool
 	pull  bool
 	gone  bool
-	wait  chan error // an Acquire is on its way
+	wait  chan error // set while an Acquire is pending
 	held  []place
 }
 
@@ -37,13 +37,13 @@ func (h *history) subscribeTo(i int, opt kernel.ConsumerOptions) *subscriber {
 	return s
 }
 
-func (s *subscriber) Ended(err error) { s.h.failf("a membership has ended: %v", err) }
+func (s *subscriber) Ended(err error) { s.h.failf("consumer ended unexpectedly: %v", err) }
 
-// Deliver checks what is handed out.
+// Deliver checks each delivery against the model.
 func (s *subscriber) Deliver(batch []kernel.Delivery) {
 	h, g := s.h, s.group
 	if s.gone {
-		h.failf("group %d: a member that has left gets records", g.id)
+		h.failf("group %d: delivery after Leave", g.id)
 	}
 	for _, d := range batch {
 		part := s.sh.topic.part(d.Partition).id
@@ -52,11 +52,11 @@ func (s *subscriber) Deliver(batch []kernel.Delivery) {
 		h.model.checkContent(part, d.Offset, numberOf(d.Record))
 		switch {
 		case g.held[at] != nil:
-			h.failf("group %d, partition %d: offset %d is handed out to two members", g.id, part, d.Offset)
+			h.failf("group %d, partition %d: offset %d was delivered to two consumers", g.id, part, d.Offset)
 		case g.now[at], g.settled[at]:
-			h.failf("group %d, partition %d: offset %d is handed out after it was settled", g.id, part, d.Offset)
+			h.failf("group %d, partition %d: offset %d was delivered after it was settled", g.id, part, d.Offset)
 		case g.delivered[at] && !d.Redelivered:
-			h.failf("group %d, partition %d: offset %d comes again and is not marked", g.id, part, d.Offset)
+			h.failf("group %d, partition %d: redelivery of offset %d lacks the redelivered flag", g.id, part, d.Offset)
 		}
 		g.delivered[at] = true
 		if s.auto {
@@ -84,7 +84,7 @@ func (s *subscriber) act() {
 	}
 }
 
-// acquire pulls a few records, and settles some; Acquire itself would wait.
+// acquire pulls or settles a few records. It bypasses Acquire, which would block.
 func (s *subscriber) acquire() {
 	if s.wait != nil {
 		select {
@@ -103,7 +103,7 @@ func (s *subscriber) acquire() {
 	s.m.shard.ask(func() { s.m.shard.acquire(a) })
 }
 
-// settle settles a run of what the member holds.
+// settle settles a random range of the unacked deliveries.
 func (s *subscriber) settle() {
 	if len(s.held) == 0 {
 		return

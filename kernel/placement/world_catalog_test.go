@@ -7,10 +7,8 @@ import (
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 )
 
-// hear has the catalog of a node apply its commands up to a revision, as far as there are
-// any. Every node gets them all in the same order, and when it gets them: what one of them
-// knows when it applies an entry of the group, another one does not know yet, or knows
-// better.
+// hear applies catalog commands on this node up to revision. Nodes do so at different
+// times, so they apply the same data entry with different catalog states.
 func (n *wlife) hear(revision int) {
 	for k := int(n.knows.Revision()); k < min(revision, len(n.w.catalog)); k++ {
 		next, _, err := n.knows.Apply([]catalog.Op{n.w.catalog[k]})
@@ -25,13 +23,13 @@ func (n *wlife) hear(revision int) {
 	}
 }
 
-// declare has the catalog changed by a facade: it knows all that was before.
+// declare appends a catalog command and brings this node's catalog up to date.
 func (n *wlife) declare(op catalog.Op) {
 	n.w.catalog = append(n.w.catalog, op)
 	n.hear(len(n.w.catalog))
 }
 
-// retentionOf is what the node knows of a topic at the moment.
+// retentionOf returns a topic's retention from this node's catalog.
 func (n *wlife) retentionOf(id kernel.TopicID) (kernel.Retention, bool) {
 	t, ok := n.knows.TopicByID(id)
 	if !ok {
@@ -40,9 +38,8 @@ func (n *wlife) retentionOf(id kernel.TopicID) (kernel.Retention, bool) {
 	return t.Retention, true
 }
 
-// churn makes, changes or drops what nobody looks at, but for the comparison of the
-// replicas; or purges a group. The catalog is told first, then the group gets what the
-// catalog of this node says, as from a facade.
+// churn purges a group, or creates, changes or drops a topic that only the replica
+// comparison checks. Like the broker, it updates the catalog before the data group.
 func (n *wlife) churn() {
 	if !n.serves() {
 		return
@@ -69,19 +66,19 @@ func (n *wlife) churn() {
 		n.purge(n.w.truth.groups[n.w.rng.Intn(len(n.w.truth.groups))])
 		return
 	}
-	n.g.prop.command(body) //nolint:errcheck // if it leads
+	n.g.prop.command(body) //nolint:errcheck // fails without leadership
 }
 
-// purge has a group archive all that it has.
+// purge archives the ready records of g.
 func (n *wlife) purge(g *wgroup) {
 	if g.dying {
-		return // what is purged has no dead letter
+		return // the model expects a dead letter, and a purge creates none
 	}
 	sh := n.g.fsm.groups[g.id]
 	sh.topic.shard.call(func() {
 		if term := sh.topic.shard.term; term != 0 {
 			g.purged[term] = true
-			sh.topic.shard.purge(sh) //nolint:errcheck // it leads
+			sh.topic.shard.purge(sh) //nolint:errcheck // fails without leadership
 		}
 	})
 }

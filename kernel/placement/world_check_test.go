@@ -8,8 +8,8 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 )
 
-// settleDown has everything heal, the clients come to their end, and what is left
-// consumed. Then nothing is missing, and all replicas are equal.
+// settleDown clears all faults, lets the clients finish and drains the groups. It then
+// checks that no record is missing and the replicas are equal.
 func (w *world) settleDown() {
 	w.last = true
 	w.net.Heal()
@@ -20,7 +20,7 @@ func (w *world) settleDown() {
 			n.start()
 		}
 	}
-	w.net.Advance(400 * time.Millisecond) // who sleeps wakes
+	w.net.Advance(400 * time.Millisecond) // lets paused nodes resume
 	for _, c := range w.clients {
 		if l := c.at(); l != nil {
 			c.leave()
@@ -59,7 +59,7 @@ func (w *world) settleDown() {
 	}
 }
 
-// drain accepts all that there is.
+// drain rejoins if necessary and acks all deliveries.
 func (s *wmember) drain() {
 	switch {
 	case s.ended && s.life != nil:
@@ -74,10 +74,10 @@ func (s *wmember) drain() {
 	}
 }
 
-// done says whether there is nothing left to do.
+// done reports whether the cluster has converged.
 func (w *world) done() bool { return w.stuck() == "" }
 
-// stuck says what is to be waited for.
+// stuck describes the outstanding work, or returns "" if there is none.
 func (w *world) stuck() string {
 	for _, c := range w.clients {
 		if p, ok := c.(interface{ done() bool }); ok && !p.done() {
@@ -88,14 +88,14 @@ func (w *world) stuck() string {
 		l := n.life
 		switch {
 		case l == nil || l.raft.Behind() || l.raft.AppliedIndex() != w.nodes[0].life.raft.AppliedIndex():
-			return "a replica that is behind"
+			return "a replica is lagging"
 		case !l.g.FullyReplicated():
-			return "a replica that is not whole"
+			return "a replica lacks segments"
 		}
 		for _, g := range w.truth.groups {
 			for _, win := range l.g.fsm.groups[g.id].windows {
 				if win.Unsettled(win.part.log.End()) > 0 {
-					return "records that are not settled"
+					return "records are unsettled"
 				}
 			}
 		}
@@ -103,7 +103,7 @@ func (w *world) stuck() string {
 	return ""
 }
 
-// compare sees that all replicas are equal.
+// compare checks that all replicas are equal.
 func (w *world) compare() {
 	var want digest
 	for i, n := range w.nodes {
@@ -116,7 +116,7 @@ func (w *world) compare() {
 			want = got
 		}
 		if got != want {
-			w.failf("node %d is %x, the first one %x", i, got, want)
+			w.failf("node %d: digest = %x, want %x as on node 0", i, got, want)
 		}
 		w.note(int(got.tables), int(got.windows), int(got.keys), int(got.records))
 		for _, c := range w.clients {
@@ -127,7 +127,7 @@ func (w *world) compare() {
 	}
 }
 
-// check looks at what is there in the end.
+// check verifies the final state.
 func (t *truth) check() {
 	g := t.w.nodes[0].life.g
 	for _, id := range t.parts {
@@ -141,7 +141,7 @@ func (t *truth) check() {
 	there := t.read(g.fsm.parts[t.tomb])
 	for token := range t.tombed {
 		if !slices.Contains(there, token) {
-			t.w.failf("the dead letter of record %d was committed and is gone", token)
+			t.w.failf("committed dead letter of record %d is missing", token)
 		}
 	}
 }
@@ -162,8 +162,8 @@ func (t *truth) read(p *partition) (tokens []uint64) {
 	}
 }
 
-// checkPartition: what was confirmed is there, once, in the order of each connection, and
-// not before what was confirmed before it was sent.
+// checkPartition checks that each confirmed record is stored once, in connection order,
+// and after all records that were confirmed before it was sent.
 func (t *truth) checkPartition(p *partition) {
 	t.read(p)
 	places := make(map[uint64]int64)
@@ -172,16 +172,16 @@ func (t *truth) checkPartition(p *partition) {
 	for o := range p.log.End() {
 		token, ok := t.content[place{p.id, o}]
 		if !ok {
-			t.w.failf("partition %d: nobody has seen offset %d", p.id, o)
+			t.w.failf("partition %d: offset %d was never observed", p.id, o)
 			return
 		}
 		s := t.sent[token]
 		if old, ok := places[token]; ok {
-			t.w.failf("partition %d: record %d is at %d and %d", p.id, token, old, o)
+			t.w.failf("partition %d: record %d is stored twice, at %d and %d", p.id, token, old, o)
 		}
 		places[token] = o
 		if s.confirmed > 0 && s.confirmed < began {
-			t.w.failf("partition %d: record %d was confirmed before one was sent that is before it", p.id, token)
+			t.w.failf("partition %d: record %d is stored after a record sent later than its confirm", p.id, token)
 		}
 		began = max(began, s.began)
 		if len(s.tries) == 1 {
@@ -201,23 +201,23 @@ func (t *truth) checkPartition(p *partition) {
 	t.checkStart(p)
 }
 
-// checkWindow: what counts as settled was settled by an entry of the leader who had
-// handed it out, see settle.
+// checkWindow checks that the window has exactly the settlements that truth.settle and
+// truth.moved recorded.
 func (t *truth) checkWindow(g *wgroup, w *window) {
 	for o := w.part.log.Start(); o < w.part.log.End(); o++ {
 		if w.Settled(o) != (g.settled[place{w.part.id, o}] != 0) {
-			t.w.failf("group %d, partition %d: offset %d is settled: %v", g.id, w.part.id, o, w.Settled(o))
+			t.w.failf("group %d, partition %d: Settled(%d) = %v, want the opposite", g.id, w.part.id, o, w.Settled(o))
 		}
 	}
 }
 
-// checkStart: nothing has gone that somebody who always holds it back has not settled. Of
-// the others see trim.
+// checkStart checks that permanent owner groups have settled all trimmed records. trim
+// covers groups whose owner flag changes.
 func (t *truth) checkStart(p *partition) {
 	for _, g := range t.groups {
 		for o := int64(0); g.owner && !g.turns && g.topic == p.topic.id && o < p.log.Start(); o++ {
 			if g.settled[place{p.id, o}] == 0 {
-				t.w.failf("partition %d: offset %d has gone, group %d has not settled it", p.id, o, g.id)
+				t.w.failf("partition %d: offset %d was trimmed before group %d settled it", p.id, o, g.id)
 			}
 		}
 	}

@@ -11,9 +11,9 @@ import (
 	"github.com/trivium-mq/trivium/storage/kv"
 )
 
-// TestClusterHistories plays seeded histories of three or five replicas on simulated
-// networks, disks and clocks. TRIVIUM_HISTORIES says how many, TRIVIUM_SEED with which to
-// begin.
+// TestClusterHistories runs seeded histories of three or five replicas on simulated
+// networks, disks and clocks. TRIVIUM_HISTORIES sets their number and TRIVIUM_SEED the
+// first seed.
 func TestClusterHistories(t *testing.T) {
 	keys, err := kv.OpenMemory()
 	if err != nil {
@@ -32,20 +32,20 @@ func TestClusterHistories(t *testing.T) {
 			t.Fatal(err)
 		}
 		all.add(&w.seen)
-		if seed%50 == 0 { // the same seed does the same, byte for byte
+		if seed%50 == 0 { // check that the run is deterministic
 			again, err := runWorld(seed, keys, 1)
 			if err != nil || again.trace.Sum64() != w.trace.Sum64() {
-				t.Fatalf("seed %d does not replay: %x, then %x (%v)", seed, w.trace.Sum64(), again.trace.Sum64(), err)
+				t.Fatalf("seed %d is not deterministic: trace %x, then %x (%v)", seed, w.trace.Sum64(), again.trace.Sum64(), err)
 			}
 		}
 	}
-	t.Logf("%+v", all)
+	t.Logf("coverage: %+v", all)
 	if n >= 500 && !all.enough(int(n)) {
-		t.Errorf("the histories do not go where they should: %+v", all)
+		t.Errorf("coverage counters are below their minimums: %+v", all)
 	}
 }
 
-// enough says whether n histories have met what they are for.
+// enough reports whether n histories reached the minimum coverage.
 func (s *wseen) enough(n int) bool {
 	return s.crashes > 3*n && s.powers > n/10 && s.blackouts > n/3 && s.sleeps > n/2 && s.restored > n && s.installs > n/100 &&
 		s.elections > 2*n && s.truncations > n/10 && s.transfers > n/10 && s.unknown > n/200 && s.confirmed > 10*n && s.accepted > 20*n &&
@@ -65,8 +65,8 @@ func (s *wseen) add(o *wseen) {
 	}
 }
 
-// TestClusterHistoriesCatch shows that the histories notice bugs: each is planted, and
-// found within some seeds.
+// TestClusterHistoriesCatch checks that the histories detect each mutant within 1000
+// seeds.
 func TestClusterHistoriesCatch(t *testing.T) {
 	slow.Skip(t)
 	for _, build := range []struct {
@@ -78,14 +78,14 @@ func TestClusterHistoriesCatch(t *testing.T) {
 	} {
 		bin := filepath.Join(t.TempDir(), "placement.test")
 		if out, err := exec.Command("go", "test", "-c", "-tags", build.tag, "-o", bin, ".").CombinedOutput(); err != nil {
-			t.Fatalf("%v\n%s", err, out)
+			t.Fatalf("build mutant: %v\n%s", err, out)
 		}
 		for _, plant := range build.plants {
 			cmd := exec.Command(bin, "-test.run", "^TestClusterHistories$")
 			cmd.Env = append(os.Environ(), "TRIVIUM_HISTORIES=1000", "TRIVIUM_SEED=1", "TRIVIUM_PLANT="+plant)
 			out, err := cmd.CombinedOutput()
 			if err == nil || !bytes.Contains(out, []byte("--- FAIL: TestClusterHistories")) {
-				t.Errorf("with %s %s the histories should fail: %v\n%s", build.tag, plant, err, out)
+				t.Errorf("histories did not detect mutant %s %s: %v\n%s", build.tag, plant, err, out)
 				continue
 			}
 			t.Logf("%s %s: %s", build.tag, plant, bytes.SplitN(out, []byte("\n"), 3)[1])

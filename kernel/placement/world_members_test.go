@@ -6,8 +6,8 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 )
 
-// wmember is a consumer. Its group lives as long as the world; it comes again as another
-// member, wherever it is served.
+// wmember is a simulated consumer that rejoins its group on the leader after a
+// disconnect.
 type wmember struct {
 	wconn
 	group *wgroup
@@ -25,10 +25,10 @@ func (w *world) subscribe(g *wgroup, auto bool) *wmember {
 	return s
 }
 
-// at is where it is. One that has left its node is not there any more.
+// at returns the connected process, or nil.
 func (s *wmember) at() *wlife { return s.life }
 
-// leave is the end of a connection: what it holds is given back, if its node still runs.
+// leave disconnects. The node requeues unacked deliveries if it is still running.
 func (s *wmember) leave() {
 	s.ended = true
 	for i := range s.held {
@@ -63,7 +63,7 @@ func (s *wmember) join() bool {
 	if !s.connect() {
 		return false
 	}
-	// Each membership is another consumer to the node.
+	// Each Join gets its own receiver.
 	now := *s
 	now.ended, now.held = false, nil
 	fresh := &now
@@ -83,10 +83,10 @@ func (s *wmember) join() bool {
 
 func (s *wmember) Ended(error) { s.ended = true }
 
-// Deliver checks what is handed out.
+// Deliver checks each delivery against the model.
 func (s *wmember) Deliver(batch []kernel.Delivery) {
 	if s.m != nil && s.life == nil {
-		s.w.failf("group %d: a member that has left gets records", s.group.id)
+		s.w.failf("group %d: delivery after Leave", s.group.id)
 	}
 	for i := range batch {
 		at := s.group.handOut(s.w, s.sh, &batch[i])
@@ -100,7 +100,7 @@ func (s *wmember) Deliver(batch []kernel.Delivery) {
 	}
 }
 
-// handOut checks a record that is handed out, and takes note of it.
+// handOut checks and records a delivery.
 func (g *wgroup) handOut(w *world, sh *shareGroup, d *kernel.Delivery) wheld {
 	term := sh.topic.shard.term
 	at := place{sh.topic.part(d.Partition).id, d.Offset}
@@ -111,20 +111,20 @@ func (g *wgroup) handOut(w *world, sh *shareGroup, d *kernel.Delivery) wheld {
 	w.truth.is(at, numberOf(d.Record))
 	switch {
 	case g.handed[at] > term:
-		w.failf("group %d, partition %d: offset %d is handed out by the leader of %d after that of %d", g.id, at.part, at.offset, term, g.handed[at])
+		w.failf("group %d, partition %d: offset %d was delivered in term %d after a delivery in term %d", g.id, at.part, at.offset, term, g.handed[at])
 	case g.held[at] != nil && g.handed[at] == term && g.heldIn[at] == epoch:
-		w.failf("group %d, partition %d: offset %d is handed out to two members", g.id, at.part, at.offset)
-	case g.settled[at] != 0 && g.epochs[at.part] == epoch: // else the leader has not seen the move yet
-		w.failf("group %d, partition %d: offset %d is handed out in term %d and was settled at %d", g.id, at.part, at.offset, term, g.settled[at])
+		w.failf("group %d, partition %d: offset %d was delivered to two consumers", g.id, at.part, at.offset)
+	case g.settled[at] != 0 && g.epochs[at.part] == epoch: // epochs differ until the leader applies a rewind
+		w.failf("group %d, partition %d: offset %d was delivered in term %d after its settlement at index %d", g.id, at.part, at.offset, term, g.settled[at])
 	case g.pinned[at]:
-		w.failf("group %d, partition %d: offset %d is handed out, and pinned", g.id, at.part, at.offset)
+		w.failf("group %d, partition %d: offset %d was delivered while bound to a QoS 2 session", g.id, at.part, at.offset)
 	case slices.ContainsFunc(said, func(x wordlet) bool { return x.term == term && x.epoch == epoch && x.outcome != kernel.Release }):
-		w.failf("group %d, partition %d: offset %d is handed out again after it was settled", g.id, at.part, at.offset)
+		w.failf("group %d, partition %d: offset %d was redelivered after it was settled", g.id, at.part, at.offset)
 	case g.delivered[at] && !d.Redelivered:
-		w.failf("group %d, partition %d: offset %d comes again and is not marked", g.id, at.part, at.offset)
+		w.failf("group %d, partition %d: redelivery of offset %d lacks the redelivered flag", g.id, at.part, at.offset)
 	}
 	if slices.ContainsFunc(said, func(x wordlet) bool { return x.outcome == kernel.Accept }) {
-		w.seen.pairs++ // it was accepted under another leader, in vain
+		w.seen.pairs++ // an earlier ack was lost in a failover or undone by a rewind
 	}
 	g.delivered[at], g.handed[at] = true, term
 	return wheld{at, epoch}
@@ -136,7 +136,8 @@ func (g *wgroup) say(at wheld, term uint64, o kernel.Outcome) {
 	g.said[at.place] = append(g.said[at.place], wordlet{term, at.epoch, o})
 }
 
-// settle settles a run of what the member takes itself to hold.
+// settle settles a random range of the consumer's unacked deliveries, which may be
+// stale.
 func (s *wmember) settle() {
 	if len(s.held) == 0 {
 		return

@@ -6,18 +6,18 @@ import (
 	"github.com/trivium-mq/trivium/sharegroup"
 )
 
-// wheld is a hand-out that a member holds: of a record, after so many moves of its group.
+// wheld is an unacked delivery with the group's rewind epoch at delivery time.
 type wheld struct {
 	place
 	epoch uint32
 }
 
-// move has a group begin again somewhere.
+// move rewinds a random group to random offsets.
 func (n *wlife) move() {
 	t := &n.w.truth
 	g := t.groups[n.w.rng.Intn(len(t.groups))]
 	if g.dying || g.pins || !n.serves() {
-		return // what is dead has a letter, and what is pinned a session
+		return // the model cannot rewind dead letters or QoS 2 deliveries
 	}
 	sh := n.g.fsm.groups[g.id]
 	to := make(map[int32]int64)
@@ -27,21 +27,21 @@ func (n *wlife) move() {
 	s := sh.topic.shard
 	s.call(func() {
 		if s.term != 0 {
-			_, _, _ = s.rewind(sh, to) // that it leads on is another matter
+			_, _, _ = s.rewind(sh, to) // fails if leadership was lost
 		}
 	})
 }
 
-// moved takes in that a group was moved, by an entry that counts: what lies below is
-// settled, and nothing else is.
+// moved records a committed rewind, after which exactly the offsets below the target are
+// settled.
 func (t *truth) moved(g *wgroup, part PartitionID, s *sharegroup.Settlement, index uint64) {
 	if s.Epoch != g.epochs[part]+1 {
-		return // another move was before it
+		return // another rewind committed first
 	}
 	t.w.seen.moves++
 	g.epochs[part] = s.Epoch
 	if s.SeekTo < t.starts[part] {
-		t.w.failf("group %d, partition %d: it is moved to %d, and the partition starts at %d", g.id, part, s.SeekTo, t.starts[part])
+		t.w.failf("group %d, partition %d: rewind to %d is below start offset %d", g.id, part, s.SeekTo, t.starts[part])
 	}
 	for at := range g.settled {
 		if at.part == part && at.offset >= s.SeekTo {
@@ -55,8 +55,8 @@ func (t *truth) moved(g *wgroup, part PartitionID, s *sharegroup.Settlement, ind
 	}
 }
 
-// oldest makes the i-th of what a member holds the oldest of its record: that is what the
-// member is taken to speak of first.
+// oldest swaps the oldest delivery of the same record into held[i] and returns it,
+// because an ack applies to the oldest delivery first.
 func (s *wmember) oldest(i int) *wheld {
 	at := &s.held[i]
 	if j := slices.IndexFunc(s.held, func(x wheld) bool { return x.place == at.place }); j < i {
@@ -65,7 +65,7 @@ func (s *wmember) oldest(i int) *wheld {
 	return at
 }
 
-// release forgets that a member holds a record, if it is the one that does.
+// release clears the record's holder if it is c in the same epoch.
 func (g *wgroup) release(c client, at *wheld) {
 	if g.held[at.place] == c && g.heldIn[at.place] == at.epoch {
 		delete(g.held, at.place)

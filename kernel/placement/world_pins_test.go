@@ -8,18 +8,17 @@ import (
 	"github.com/trivium-mq/trivium/storage/kv"
 )
 
-// wpinner is a session that takes with QoS 2: what it is handed it pins, then takes, then
-// lets go of. When it comes again it is told, behind all that was under way, what is
-// pinned to it.
+// wpinner is a QoS 2 consumer session that binds, accepts and completes deliveries.
+// After a reconnect it waits for a barrier and reloads its in-flight state.
 type wpinner struct {
 	wconn
 	g     *wgroup
-	link  *wlink // nil: it is not there
+	link  *wlink // nil while disconnected
 	wait  <-chan commandResult
 	pins  [4]wpin
 	order uint64
-	took  map[place]bool // it has said so
-	final bool           // it was told after everything had healed
+	took  map[place]bool // records it has accepted or rejected
+	final bool           // state was reloaded after all faults were cleared
 }
 
 type wpin struct {
@@ -28,7 +27,7 @@ type wpin struct {
 	at    place
 }
 
-// wlink is one membership of it.
+// wlink is one connection of a wpinner.
 type wlink struct {
 	p      *wpinner
 	m      *Consumer
@@ -51,7 +50,7 @@ func (p *wpinner) leave() {
 	}
 }
 
-// here makes sure that it is there, and has been told.
+// here connects if necessary and reports whether the session's state is loaded.
 func (p *wpinner) here() bool {
 	if p.link != nil && (p.link.ended || !p.life.serves()) {
 		p.leave()
@@ -72,7 +71,7 @@ func (p *wpinner) here() bool {
 	return p.told()
 }
 
-// ask is what told waits for.
+// ask proposes the barrier that told polls.
 func (p *wpinner) ask() {
 	if p.wait == nil {
 		p.wait, _ = p.life.g.prop.command(barrierCommand())
@@ -94,7 +93,7 @@ func (p *wpinner) told() bool {
 	return p.link.synced
 }
 
-// sync compares what is pinned with what is known.
+// sync compares the node's QoS 2 deliveries with the session's.
 func (p *wpinner) sync() {
 	first := !p.link.synced
 	p.link.synced, p.final = true, p.w.last
@@ -108,14 +107,14 @@ func (p *wpinner) sync() {
 		ours := is != nil && is.Count == x.id.Count
 		switch {
 		case is != nil && !ours, x.state == simFree && ours:
-			p.w.failf("number %d of the session is pinned to %d, count %d", n, is.offset, is.Count)
+			p.w.failf("packet ID %d has an unexpected binding: offset %d, use count %d", n, is.offset, is.Count)
 		case x.state == simIn && (!ours || is.taken), x.state == simTaken && (!ours || !is.taken), x.state == simTaking && !ours:
-			p.w.failf("number %d of the session is not pinned to offset %d any more", n, x.at.offset)
-		case ours && !is.taken && p.g.settled[x.at] != 0 && !p.took[x.at]: // a settlement refused by the log is logged again, a pin is not
-			p.w.failf("offset %d is pinned to the session and settled", x.at.offset)
+			p.w.failf("packet ID %d lost its QoS 2 state for offset %d", n, x.at.offset)
+		case ours && !is.taken && p.g.settled[x.at] != 0 && !p.took[x.at]: // a failed settlement is proposed again, a QoS 2 command is not
+			p.w.failf("offset %d is settled while awaiting PUBREC", x.at.offset)
 		case !ours:
 			x.state, x.id = simFree, kernel.QoS2ID{}
-		case x.state == simEnding && !first: // it may not be on its way yet
+		case x.state == simEnding && !first: // the completion may not be proposed yet
 		case is.taken:
 			x.state = simTaken
 		default:
@@ -126,7 +125,7 @@ func (p *wpinner) sync() {
 }
 
 func (p *wpinner) act() {
-	for range 4 { // there is much to do for one record
+	for range 4 { // each record takes several steps
 		if p.here() {
 			p.some()
 		}
@@ -151,7 +150,7 @@ func (p *wpinner) some() {
 	}
 }
 
-// look asks what is pinned, if nothing is on its way.
+// look reloads the QoS 2 state unless a bind or accept is in flight.
 func (p *wpinner) look() {
 	if !slices.ContainsFunc(p.pins[:], func(x wpin) bool { return x.state == simBegun || x.state == simTaking }) {
 		p.ask()
@@ -193,7 +192,7 @@ func (p *wpinner) unpin(n int) {
 	}
 }
 
-// done brings all to its end.
+// done advances all open deliveries and reports whether they are complete.
 func (p *wpinner) done() bool {
 	if p.final && !slices.ContainsFunc(p.pins[:], func(x wpin) bool { return x.state != simFree }) {
 		p.leave()
@@ -211,7 +210,7 @@ func (p *wpinner) done() bool {
 
 func (l *wlink) Deliver(batch []kernel.Delivery) {
 	if l.p.link != l && l.m != nil {
-		l.p.w.failf("a session that has left gets records")
+		l.p.w.failf("QoS 2 session got a delivery after Leave")
 	}
 	for i := range batch {
 		at := l.p.g.handOut(l.p.w, l.sh, &batch[i])
@@ -222,7 +221,7 @@ func (l *wlink) Deliver(batch []kernel.Delivery) {
 
 func (l *wlink) Ended(error) { l.ended = true }
 
-// Bound implements kernel.Pinner.
+// Bound receives the results of BindQoS2.
 func (l *wlink) Bound(packetIDs []uint16, err error) {
 	for _, n := range packetIDs {
 		x := &l.p.pins[n]
@@ -234,12 +233,12 @@ func (l *wlink) Bound(packetIDs []uint16, err error) {
 			l.p.w.seen.pinned++
 		default:
 			delete(l.p.g.held, x.at)
-			l.ended = true // it comes again, and looks
+			l.ended = true // reconnect and reload the state
 		}
 	}
 }
 
-// Received implements kernel.Pinner.
+// Received receives the results of AcceptQoS2.
 func (l *wlink) Received(packetIDs []uint16, err error) {
 	for _, n := range packetIDs {
 		x := &l.p.pins[n]
@@ -253,10 +252,9 @@ func (l *wlink) Received(packetIDs []uint16, err error) {
 	}
 }
 
-// TestOutdatedPins: a pin that was meant for another term, and comes to the log late, is
-// refused as a settlement is: somebody else may hold the record. Its client is told that
-// the outcome is unknown.
-func TestOutdatedPins(t *testing.T) {
+// TestBindQoS2FromStaleTerm checks that a bind committed in a later term is ignored,
+// since another consumer may hold the record. The caller gets CodeUnknown.
+func TestBindQoS2FromStaleTerm(t *testing.T) {
 	keys, err := kv.OpenMemory()
 	must(t, err)
 	defer keys.Close()
@@ -268,7 +266,7 @@ func TestOutdatedPins(t *testing.T) {
 	l := w.leader()
 	g := w.truth.groups[len(w.truth.groups)-1]
 	part := w.truth.parts[len(w.truth.parts)-1]
-	l.g.prop.lead(l.raft.Term() - 1) // as if it did not know that it had been another leader's turn
+	l.g.prop.lead(l.raft.Term() - 1) // as if the proposer had missed a leader change
 	var told error
 	done := wdone(func(res kernel.Result) { told = res.Err })
 	body := appendPinRun([]byte{cmdQoS2}, simReader, 1, appendBind(nil, kernel.QoS2ID{PacketID: 1, Count: 1}, g.id, part, 0))
@@ -277,18 +275,18 @@ func TestOutdatedPins(t *testing.T) {
 		w.quiet()
 	}
 	if kernel.CodeOf(told) != kernel.CodeUnknown || told == nil {
-		t.Errorf("told %v", told)
+		t.Errorf("stale bind = %v, want CodeUnknown", told)
 	}
 	for _, n := range w.nodes {
 		if pins := n.life.g.QoS2Deliveries(simReader); len(pins) > 0 {
-			t.Errorf("node %d has pins: %v", n.i, pins)
+			t.Errorf("node %d: QoS 2 deliveries = %v, want none", n.i, pins)
 		}
 	}
 }
 
-// TestPinsAtTheEndOfATerm: what a shard had to log of pins when it ceased to lead is not
-// kept for the next time that the node leads, without the settlements that belong to it.
-func TestPinsAtTheEndOfATerm(t *testing.T) {
+// TestQoS2CommandsDiscardedOnStepDown checks that pending QoS 2 commands are not carried
+// into the next term, where they would lack their settlements.
+func TestQoS2CommandsDiscardedOnStepDown(t *testing.T) {
 	keys, err := kv.OpenMemory()
 	must(t, err)
 	defer keys.Close()
@@ -303,6 +301,6 @@ func TestPinsAtTheEndOfATerm(t *testing.T) {
 	l.g.onUnlead()
 	s.step()
 	if open := l.g.prop.open; !open.empty() || len(open.commands) > 0 {
-		t.Errorf("%d commands wait for the next term", len(open.commands))
+		t.Errorf("open entry has %d commands after step-down, want it empty", len(open.commands))
 	}
 }

@@ -8,7 +8,7 @@ import (
 	"github.com/trivium-mq/trivium/storage/record"
 )
 
-// wconn is a client's connection. It counts those it has had.
+// wconn is a client's connection. The count pointer identifies each new connection.
 type wconn struct {
 	w     *world
 	life  *wlife
@@ -17,10 +17,10 @@ type wconn struct {
 
 func (c *wconn) at() *wlife { return c.life }
 
-// connect makes sure of a connection to a node that serves, or is taken to.
+// connect tries to connect to a node that considers itself the leader.
 func (c *wconn) connect() bool {
 	if c.life != nil && (c.life.gone || !c.life.serves()) {
-		c.leave() // who does not lead any more cuts its clients off
+		c.leave() // a former leader disconnects its clients
 	}
 	for range 3 {
 		if n := c.w.nodes[c.w.rng.Intn(len(c.w.nodes))]; c.life == nil && n.serves() {
@@ -32,7 +32,7 @@ func (c *wconn) connect() bool {
 
 func (c *wconn) leave() { c.life = nil }
 
-// wplain publishes and never repeats anything.
+// wplain is a publisher that never retries.
 type wplain struct{ wconn }
 
 func (p *wplain) act() {
@@ -50,7 +50,7 @@ func (p *wplain) act() {
 	}
 }
 
-// begin takes in what the call has said: an error means that nothing has happened.
+// begin handles the return value of an append. An error means that nothing was proposed.
 func (a *attempt) begin(err error) {
 	if err == nil {
 		return
@@ -73,15 +73,15 @@ func (t *truth) someParts() []PartitionID {
 	}
 }
 
-// wnamer publishes messages with an id, again and again until they are confirmed, and
-// sometimes after that.
+// wnamer publishes messages with deduplication IDs and repeats them until they are
+// confirmed, and sometimes afterwards.
 type wnamer struct {
 	wconn
 	list []*wsent
 }
 
 func (p *wnamer) act() {
-	if p.w.jumps || !p.connect() { // ids are remembered for a time
+	if p.w.jumps || !p.connect() { // large clock skew would expire the IDs
 		return
 	}
 	var s *wsent
@@ -104,7 +104,7 @@ func (p *wnamer) publish(s *wsent) {
 	a.begin(p.life.g.AppendIdempotent(p.life.g.Targets(s.parts...), numbered(s.token), kernel.IdempotencyKey{ID: id}, a, 0))
 }
 
-// done brings all to a confirmation, and says whether it is there.
+// done retries unconfirmed messages and reports whether all are confirmed.
 func (p *wnamer) done() bool {
 	for _, s := range p.list {
 		if s.confirmed == 0 && p.connect() {
@@ -114,8 +114,8 @@ func (p *wnamer) done() bool {
 	return !slices.ContainsFunc(p.list, func(s *wsent) bool { return s.confirmed == 0 })
 }
 
-// wproducer is an idempotent producer: at most five batches on their way, and all again,
-// in order, when one of them failed or the connection is gone.
+// wproducer is an idempotent producer with at most five batches in flight. It resends
+// all of them in order after an error or a disconnect.
 type wproducer struct {
 	wconn
 	next  int32
@@ -142,7 +142,7 @@ func (p *wproducer) act() {
 	}
 	most := dedup.ProducerBatches
 	if p.first {
-		most = 1 // the log takes the first batch it sees of a producer, as Kafka does
+		most = 1 // like Kafka, the log accepts any first sequence from a new producer
 	}
 	if len(p.open) < most && !p.again && !p.w.last {
 		b := &wbatch{p.w.truth.newSent(p.w.truth.parts[0]), p.next}
@@ -180,19 +180,18 @@ func (p *wproducer) done() bool {
 	return len(p.open) == 0
 }
 
-// wsession publishes with QoS 2: a number, until that is confirmed; then it is released.
-// When it comes again it is told, behind all that was under way, which of its numbers are
-// in use (Group.Used).
+// wsession is a QoS 2 publisher that releases each packet ID after the confirm. After a
+// reconnect it waits for a barrier and reloads the IDs in use, like Group.Used.
 type wsession struct {
 	wconn
-	synced *wlife // where it has been told
+	synced *wlife // process from which the IDs were loaded
 	wait   <-chan commandResult
 	count  uint64
 	uses   [4]wuse
 }
 
 type wuse struct {
-	s      *wsent // nil: the number is free
+	s      *wsent // nil if the packet ID is free
 	count  uint64
 	stored bool
 	sent   bool // in this connection
@@ -206,7 +205,7 @@ func (p *wsession) act() {
 	}
 }
 
-// sync connects and asks for the numbers in use.
+// sync connects and loads the packet IDs in use.
 func (p *wsession) sync() bool {
 	if p.life != nil && !p.life.serves() {
 		p.leave()
@@ -240,12 +239,12 @@ func (p *wsession) sync() bool {
 		case u.s == nil:
 		case u.stored:
 			if !used {
-				u.s = nil // it was released
+				u.s = nil // the release was committed
 			}
 		case used && count == u.count:
 			u.stored = true
 			if p.w.truth.confirm(u.s); !p.w.truth.tokens[u.s.token] {
-				p.w.failf("number %d is in use, its record %d is not committed", n, u.s.token)
+				p.w.failf("packet ID %d is in use but its record %d is not committed", n, u.s.token)
 			}
 		}
 	}
@@ -262,7 +261,7 @@ func (p *wsession) use(n int) {
 				u.s = nil
 			}
 		})
-		_ = p.life.g.ReleasePacketIDs(simPublisher, []uint16{uint16(n)}, &done, 0) // or the next time
+		_ = p.life.g.ReleasePacketIDs(simPublisher, []uint16{uint16(n)}, &done, 0) // retried on failure
 		return
 	case u.s == nil && p.w.last, u.s != nil && u.sent:
 		return
@@ -298,20 +297,20 @@ func (p *wsession) done() bool {
 	return free
 }
 
-// wdone is a completion.
+// wdone adapts a function to kernel.Completion.
 type wdone func(kernel.Result)
 
 func (d *wdone) Completed(_ uint64, res kernel.Result) { (*d)(res) }
 func (d *wdone) Flush()                                {}
 
-// wkeys writes keyed state.
+// wkeys is a client that writes KV state.
 type wkeys struct {
 	wconn
 	puts [4][]*wput
 }
 
-// wput is a write of a value that no other has. A value read may be that of a write that
-// was not over before another one began that was confirmed.
+// wput is a write of a unique value. The value is stale if another confirmed write began
+// after this one was confirmed.
 type wput struct {
 	began, confirmed int
 	refused          bool
@@ -341,7 +340,7 @@ func (p *wkeys) act() {
 	}
 }
 
-// check compares a replica with what was confirmed.
+// check compares a replica's KV state with the confirmed writes.
 func (p *wkeys) check(n *wlife) {
 	for k, puts := range p.puts {
 		value, err := n.g.Get([]byte{byte(k)})
@@ -349,7 +348,7 @@ func (p *wkeys) check(n *wlife) {
 			p.w.failf("get: %v", err)
 			return
 		}
-		is := 0 // nothing
+		is := 0 // 0 means the key is absent
 		if len(value) == 2 {
 			is = int(value[0]) | int(value[1])<<8
 		}

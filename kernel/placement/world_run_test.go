@@ -10,8 +10,7 @@ import (
 	"github.com/trivium-mq/trivium/storage/kv"
 )
 
-// runWorld plays the history of a seed, and returns it and the first thing that was
-// wrong.
+// runWorld runs the history for seed and returns it with the first violation.
 func runWorld(seed int64, keys *kv.Store, life uint32) (*world, error) {
 	w := newWorld(seed, keys)
 	w.keyID |= life << 31
@@ -39,7 +38,7 @@ func runWorld(seed int64, keys *kv.Store, life uint32) (*world, error) {
 
 func (w *world) over() bool { return w.err != nil || w.net.Broken != "" }
 
-// setUp starts the nodes, makes what clients use, and lets the clients come.
+// setUp starts the nodes and creates the topics, groups and clients.
 func (w *world) setUp() bool {
 	w.last = true
 	for _, n := range w.nodes {
@@ -63,7 +62,7 @@ func (w *world) setUp() bool {
 	return true
 }
 
-// make makes the topics and groups, as a facade does.
+// make creates the topics and groups, as the broker does.
 func (w *world) make(l *wlife) bool {
 	t := &w.truth
 	do := func(body []byte) []uint64 {
@@ -83,7 +82,7 @@ func (w *world) make(l *wlife) bool {
 				w.quiet()
 			}
 		}
-		w.failf("a command is not answered")
+		w.failf("command did not complete")
 		return nil
 	}
 	ids := do(createPartitionsCommand(topicN(90), []PartitionSpec{{Retention: kernel.RetainDay}}, 1))
@@ -127,7 +126,7 @@ func (w *world) make(l *wlife) bool {
 	return w.err == nil
 }
 
-// leader waits for a node that serves, while nothing fails.
+// leader runs the cluster until a leader is ready.
 func (w *world) leader() *wlife {
 	for range 400 {
 		w.quiet()
@@ -140,11 +139,11 @@ func (w *world) leader() *wlife {
 			return nil
 		}
 	}
-	w.failf("nobody leads")
+	w.failf("no leader was elected")
 	return nil
 }
 
-// quiet lets all nodes work until none has anything to do, and some time pass.
+// quiet advances time and runs all nodes until they are idle.
 func (w *world) quiet() {
 	w.net.Advance(10 * time.Millisecond)
 	for _, n := range w.nodes {
@@ -152,7 +151,7 @@ func (w *world) quiet() {
 	}
 }
 
-// calm lets a node work until it has nothing to do before some time passes.
+// calm runs a node until it is idle, without advancing time.
 func (w *world) calm(n *wnode) {
 	settled := 0
 	for busy := true; busy && n.alive() && n.life.raft.Awake() && !w.over(); {
@@ -170,7 +169,7 @@ func (w *world) calm(n *wnode) {
 	}
 }
 
-// act does one thing at random.
+// act performs one random action.
 func (w *world) act() {
 	n := w.nodes[w.rng.Intn(len(w.nodes))]
 	runs := n.alive() && n.life.raft.Awake()
@@ -185,7 +184,7 @@ func (w *world) act() {
 		}
 	case k < 46:
 		w.net.Advance(time.Duration(30+w.rng.Intn(300)) * time.Millisecond)
-		if w.rng.Intn(20) == 0 { // long enough to give up what is unknown
+		if w.rng.Intn(20) == 0 { // time out proposals with an unknown outcome
 			w.net.Advance(unknownTimeout)
 		}
 	case k < 47:
@@ -205,13 +204,13 @@ func (w *world) act() {
 		w.calm(n)
 	default:
 		if w.absence > 12 && w.rng.Intn(2) == 0 {
-			k = 95 + w.rng.Intn(3) // seals and merges
+			k = 95 + w.rng.Intn(3) // favour flushes, compactions and fetches
 		}
 		n.life.some(k)
 	}
 }
 
-// some is what a node does now and then.
+// some performs the background action selected by k.
 func (n *wlife) some(k int) {
 	switch {
 	case k < 93:
@@ -222,10 +221,10 @@ func (n *wlife) some(k int) {
 			n.g.prop.settleTimeout()
 		}
 	case k < 96:
-		n.g.prop.command(sealCommand()) //nolint:errcheck // if it leads
+		n.g.prop.command(sealCommand()) //nolint:errcheck // fails without leadership
 	case k < 97:
-		if ids := chooseMerge(n.g.fsm.log.Segments(), nil, int64(1+n.w.rng.Intn(8))<<10, 1<<40); len(ids) > 0 && (!n.g.sent.Any() || n.w.rng.Intn(2) == 0) { // another leader may not know
-			n.g.prop.command(mergeCommand(ids)) //nolint:errcheck // as for the seal
+		if ids := chooseMerge(n.g.fsm.log.Segments(), nil, int64(1+n.w.rng.Intn(8))<<10, 1<<40); len(ids) > 0 && (!n.g.sent.Any() || n.w.rng.Intn(2) == 0) { // a new leader may not know that a follower needs these segments
+			n.g.prop.command(mergeCommand(ids)) //nolint:errcheck // the model allows either outcome
 		}
 	case k < 99:
 		n.pull()
@@ -242,7 +241,7 @@ func (n *wlife) some(k int) {
 	}
 }
 
-// turnOwner has a group begin to hold records back, or cease to.
+// turnOwner sets or clears the owner flag of a random group.
 func (n *wlife) turnOwner() {
 	var turning []*wgroup
 	for _, g := range n.w.truth.groups {
@@ -252,11 +251,11 @@ func (n *wlife) turnOwner() {
 	}
 	g := turning[n.w.rng.Intn(len(turning))]
 	if n.serves() {
-		n.g.prop.command(setOwnerCommand(g.id, n.w.rng.Intn(2) == 0), g.topic) //nolint:errcheck // if it leads
+		n.g.prop.command(setOwnerCommand(g.id, n.w.rng.Intn(2) == 0), g.topic) //nolint:errcheck // fails without leadership
 	}
 }
 
-// disturb is what goes wrong.
+// disturb injects a random fault or heals the network.
 func (w *world) disturb(n *wnode) {
 	other := w.nodes[w.rng.Intn(len(w.nodes))]
 	switch k := w.rng.Intn(20); {
@@ -271,7 +270,7 @@ func (w *world) disturb(n *wnode) {
 				n.crash()
 			}
 		}
-	case k < 7: // it is alone
+	case k < 7: // isolate the node
 		for i := range w.nodes {
 			w.net.Link(n.i, i).Cut, w.net.Link(i, n.i).Cut = true, true
 		}
@@ -286,7 +285,7 @@ func (w *world) disturb(n *wnode) {
 			n.life.raft.Transfer(other.i)
 		}
 	default:
-		for _, o := range w.nodes { // a leader does not know when it wakes that it is none
+		for _, o := range w.nodes { // prefer pausing a leader, which resumes unaware that it was replaced
 			if o.life != nil && o.life.raft.Leads() && w.rng.Intn(2) == 0 {
 				n = o
 			}
@@ -298,14 +297,15 @@ func (w *world) disturb(n *wnode) {
 	}
 }
 
-// wburying is the completion of a dead letter.
+// wburying is the completion of a dead-letter publish.
 type wburying struct {
 	n *wlife
 	b *DeadLetterBatch
 	i int
 }
 
-// buryLetters is Config.Bury: the copy first, then the record may be archived.
+// buryLetters implements Config.OnDeadLetters. A record may be archived only after its
+// dead letter is stored.
 func (n *wlife) buryLetters(b *DeadLetterBatch) {
 	for i := range b.Letters {
 		r := b.Letters[i].Record.Record()
@@ -324,4 +324,4 @@ func (d *wburying) Completed(_ uint64, res kernel.Result) {
 
 func (d *wburying) Flush() {}
 
-var errUnsettled = errors.New("it does not settle down")
+var errUnsettled = errors.New("cluster did not converge")

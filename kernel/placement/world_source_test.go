@@ -11,7 +11,7 @@ import (
 	"github.com/trivium-mq/trivium/storage/checkpoint"
 )
 
-// Propose, Candidacy, CheckpointMeta and Cut are replicator.
+// Propose, Candidacy, CheckpointMeta and TruncatePrefix implement replicator.
 
 func (n *wlife) Propose(data []byte, failed func(error)) {
 	n.w.note(n.i, len(data))
@@ -27,8 +27,7 @@ func (n *wlife) CheckpointMeta(index uint64) (checkpoint.Meta, error) {
 
 func (n *wlife) TruncatePrefix(index uint64) error { return n.raft.TruncatePrefix(index) }
 
-// wmachine is the machine as Raft sees it, which sees to it that all replicas apply the
-// same.
+// wmachine wraps the FSM and checks that all replicas apply the same entries.
 type wmachine struct{ n *wlife }
 
 func (m wmachine) Apply(entries []raftgroup.Entry) {
@@ -44,7 +43,7 @@ func (m wmachine) Restore(meta checkpoint.Meta, r io.Reader) error {
 	return m.n.g.fsm.Restore(meta, r)
 }
 
-// install is what Group.installer returns.
+// install installs a checkpoint received from a peer.
 func (n *wlife) install(r io.Reader) error {
 	w, err := n.store.Receive(r)
 	if err != nil {
@@ -53,15 +52,15 @@ func (n *wlife) install(r io.Reader) error {
 	return n.raft.Install(w)
 }
 
-// pull lets the puller work. That nothing comes is no error.
+// pull runs one step of the segment fetcher.
 func (n *wlife) pull() {
-	_ = n.g.fetcher.Step(context.Background()) // it is called again
+	_ = n.g.fetcher.Step(context.Background()) // retried by a later call
 }
 
-var errApart = errors.New("nobody can be reached")
+var errApart = errors.New("peer unreachable")
 
-// Segment is Source.Segment: it comes from another node, and breaks off now and then.
-// That nobody has it is known when all have said so.
+// Segment reads a segment from a peer and truncates it at random. It returns ErrNotExist
+// only if every peer does.
 func (n *wlife) Segment(_ context.Context, _ uint32, id uint64, from int64) (io.ReadCloser, error) {
 	all := true
 	for k := range n.w.nodes {

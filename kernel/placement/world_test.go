@@ -22,13 +22,11 @@ import (
 	"github.com/trivium-mq/trivium/storage/wal"
 )
 
-// world is one history of a cluster: real groups on a simulated Raft, network, disks
-// and clocks, and clients that lose their connections and come again elsewhere. Nothing
-// runs but what the seed says, in its order.
+// world is one deterministic cluster history: real Groups on simulated Raft, network,
+// disks and clocks, with clients that reconnect after failures.
 //
-// Not in it, because they are goroutines or outside of this package: the facade, the
-// protocols, sessions, and handing over by a replica that is not whole (of which the
-// outcome is simulated: somebody whole takes over, or it serves).
+// It excludes the broker, protocols and sessions. Leadership transfer by a replica with
+// missing segments needs a goroutine, so only its outcome is simulated.
 type world struct {
 	rng     *rand.Rand
 	trace   hash.Hash64
@@ -36,26 +34,26 @@ type world struct {
 	keyID   uint32
 	net     *raftsim.SimNet
 	nodes   []*wnode
-	last    bool // the history settles down: nothing fails any more
+	last    bool // final phase: no more faults
 	jumps   bool // wall clocks are hours apart
-	absence int  // how long nodes are away
+	absence int  // a stopped node restarts with probability 1/absence per turn
 	boots   uint64
 	err     error
 
-	catalog []catalog.Op // its commands, see hear
+	catalog []catalog.Op // catalog log; see hear
 	truth   truth
 	clients []client
 	seen    wseen
 }
 
-// client is somebody with a connection to a node.
+// client is a simulated client of one node.
 type client interface {
 	act()
-	leave() // it loses its connection
+	leave() // disconnects
 	at() *wlife
 }
 
-// wseen counts what histories have come across.
+// wseen holds the coverage counters of cluster histories.
 type wseen struct {
 	crashes, powers, blackouts, sleeps, restored, installs, elections, truncations, transfers int
 	unknown, refused, confirmed, delivered, accepted, late, again, buried, pinned, stored     int
@@ -67,7 +65,7 @@ type wnode struct {
 	w    *world
 	i    int
 	disk *vfstest.MemFS
-	life *wlife // nil: it is down
+	life *wlife // nil while the node is down
 	// knew is the catalog as of a checkpoint.
 	knew *catalog.State
 }
@@ -76,18 +74,18 @@ type wnode struct {
 type wlife struct {
 	*wnode
 	fault *vfstest.Fault
-	left  *vfstest.MemFS // set once the power is gone
+	left  *vfstest.MemFS // crash image; set when power is lost
 	raft  *raftsim.SimNode
 	g     *Group
 	store *checkpoint.Store
-	delay bool // settlements wait
+	delay bool // the settlement timer is pending
 	began time.Duration
-	rate  int64 // of the clock, in thousandths
+	rate  int64 // clock speed in thousandths
 	wall  time.Time
-	known map[PartitionID]int64 // how far records were looked at
-	knows *catalog.State        // the catalog of this node, now
+	known map[PartitionID]int64 // next offset to observe
+	knows *catalog.State        // this node's current catalog
 	gone  bool
-	// offered is a leadership that somebody else is to take.
+	// offered is the leadership being transferred to a peer.
 	offered raftgroup.Leadership
 }
 
@@ -119,13 +117,12 @@ func (w *world) failf(format string, args ...any) {
 	}
 }
 
-// now is the clock of the process: another rate, another time of day.
+// now returns the process's clock, which has its own drift and skew.
 func (n *wlife) now() time.Time {
 	return n.wall.Add((n.w.net.Now() - n.began) * time.Duration(n.rate) / 1000)
 }
 
-// start runs a node. It may lose its power while it does, or at any operation on the
-// disk later.
+// start starts a node. Power may fail at any disk operation, including during startup.
 func (n *wnode) start() {
 	w := n.w
 	w.boots++
@@ -150,7 +147,7 @@ func (n *wnode) start() {
 	}
 }
 
-// arm has the power fail at some operation on the disk, perhaps.
+// arm schedules a power loss at a random disk operation in half of the calls.
 func (n *wlife) arm() {
 	if n.w.rng.Intn(2) == 0 {
 		n.fault.Add(vfstest.Rule{After: n.w.rng.Intn(800), Err: errPower, Before: func(vfstest.Op, string) {
@@ -173,7 +170,7 @@ func (n *wlife) open() error {
 		Shards: 1 + n.i%3, Logger: zerolog.Nop(), Now: n.now, Limits: Limits{SealBytes: 4 << 10}, OnDeadLetters: n.buryLetters,
 	}
 	cfg.Raft.NodeID, cfg.Raft.Source = fmt.Sprint(n.i), n
-	cfg.Raft.Transport = func() (raft.Transport, error) { return nil, errors.New("there is none") }
+	cfg.Raft.Transport = func() (raft.Transport, error) { return nil, errors.New("no transport in the simulation") }
 	g, store, meta, err := openState(cfg)
 	if err != nil {
 		return err
@@ -203,15 +200,15 @@ func (n *wlife) open() error {
 	return nil
 }
 
-// failed is told that the group cannot go on.
+// failed handles a fatal group error, which is expected only after a power loss.
 func (n *wlife) failed(err error) {
 	if n.left == nil {
 		n.w.failf("node %d has failed: %v", n.i, err)
 	}
 }
 
-// turned is Group.turned without its goroutine: who is elected and is not whole gives
-// the leadership to somebody who is, or serves.
+// turned handles a leadership change synchronously. A new leader with missing segments
+// may transfer leadership to a fully replicated peer.
 func (n *wlife) turned(l raftgroup.Leadership) {
 	n.offered = raftgroup.Leadership{}
 	n.w.note(n.i, int(l.Term))
@@ -228,7 +225,7 @@ func (n *wlife) turned(l raftgroup.Leadership) {
 	n.g.setLeader(l)
 }
 
-// keep serves if nobody has taken the leadership that was offered.
+// keep assumes leadership if the transfer failed.
 func (n *wlife) keep() {
 	if l := n.offered; l.Leader && !n.raft.Transferring() {
 		n.offered = raftgroup.Leadership{}
@@ -239,7 +236,7 @@ func (n *wlife) keep() {
 	}
 }
 
-// crash ends the process with the power of the node.
+// crash cuts the node's power.
 func (n *wnode) crash() {
 	l := n.life
 	n.w.seen.crashes++
@@ -259,7 +256,7 @@ func (n *wnode) crash() {
 	}
 	n.w.note(-1, n.i)
 	if n.w.rng.Intn(2) == 0 {
-		n.w.keyID += 8 // an empty store; else one with more than the log has
+		n.w.keyID += 8 // start with an empty KV store instead of one that may be ahead of the log
 	}
 }
 
@@ -270,7 +267,7 @@ func (w *world) count(l *wlife) {
 	w.seen.pulled += int(l.g.metrics.Repair.Pulled.Load())
 }
 
-// alive ends processes whose power has gone, and says whether this one still runs.
+// alive reports whether the node is running, after crashing it if it has lost power.
 func (n *wnode) alive() bool {
 	if n.life != nil && n.life.left != nil {
 		n.crash()
@@ -278,12 +275,12 @@ func (n *wnode) alive() bool {
 	return n.life != nil
 }
 
-// serves says whether clients are served here.
+// serves reports whether the node is ready as leader.
 func (n *wnode) serves() bool {
 	return n.life != nil && n.life.left == nil && n.life.g.Ready() == nil
 }
 
-// step lets one part of the process work and says whether it had work.
+// step runs one component of the process and reports whether it had work.
 func (n *wlife) step(part int) (busy bool) {
 	switch part {
 	case 0:
@@ -308,12 +305,12 @@ func (n *wlife) step(part int) (busy bool) {
 	}
 }
 
-// wparts is how many parts step knows; the last ones are the shards.
+// wparts is the number of components for step. The last ones are shards.
 const wparts = 8
 
 func (n *wlife) seal() {
 	_, err := n.g.sealer.step()
 	if err != nil && n.left == nil && !errors.Is(err, vfs.ErrNoSpace) && n.g.FullyReplicated() && n.g.fsm.fetcher != nil {
-		n.w.failf("node %d: seal: %v", n.i, err)
+		n.w.failf("node %d: flush: %v", n.i, err)
 	}
 }

@@ -13,19 +13,19 @@ import (
 	"github.com/trivium-mq/trivium/storage/record"
 )
 
-// truth is what is known for certain in a world: what was committed, what clients were
-// told. All that happens is compared with it at once.
+// truth is the model of a world: the committed entries and the results clients received.
+// Each event is checked against it immediately.
 type truth struct {
 	w       *world
-	events  int               // ordinal of what happens
-	entries map[uint64]uint64 // committed: hash by index
-	tokens  map[uint64]bool   // of the records in them
-	tombed  map[uint64]bool   // whose dead letters are in them
+	events  int               // logical clock
+	entries map[uint64]uint64 // hashes of committed entries by index
+	tokens  map[uint64]bool   // committed records
+	tombed  map[uint64]bool   // records with a committed dead letter
 	sent    []*wsent          // by token
 	content map[place]uint64  // token at an offset
 	parts   []PartitionID
 	topics  map[PartitionID]kernel.TopicID
-	starts  map[PartitionID]int64 // as of what is committed
+	starts  map[PartitionID]int64 // committed start offsets
 	tomb    PartitionID
 	groups  []*wgroup
 	byID    map[GroupID]*wgroup
@@ -36,8 +36,8 @@ type wsent struct {
 	token     uint64
 	parts     []PartitionID
 	tries     []*attempt
-	began     int // events
-	confirmed int // events; 0 = never
+	began     int // logical time of the first attempt
+	confirmed int // logical time of the first confirm; 0 if none
 }
 
 // attempt is one publish of a message.
@@ -45,31 +45,31 @@ type attempt struct {
 	t        *truth
 	s        *wsent
 	boot     uint64
-	conn     *int // the connection
+	conn     *int // identifies the connection
 	answered bool
 	refused  bool // certainly not in the log
 	then     func(kernel.Result)
 }
 
-// wgroup is what is known of a share group.
+// wgroup is the expected state of a share group.
 type wgroup struct {
 	id           GroupID
 	owner, dying bool
-	turns        bool // it is an owner at times
-	pins         bool // for a session
+	turns        bool // the owner flag changes during the history
+	pins         bool // has a QoS 2 consumer session
 	epochs       map[PartitionID]uint32
 	topic        kernel.TopicID
 	delivered    map[place]bool
-	handed       map[place]uint64    // the highest term of a leader who has handed it out
-	held         map[place]client    // in that term
-	heldIn       map[place]uint32    // after so many moves
-	pinned       map[place]bool      // to a session: nobody else gets it
-	said         map[place][]wordlet // what members have said of it
+	handed       map[place]uint64    // highest term in which the record was delivered
+	held         map[place]client    // its consumer in that term
+	heldIn       map[place]uint32    // rewind epoch of that delivery
+	pinned       map[place]bool      // bound to the QoS 2 session
+	said         map[place][]wordlet // outcomes sent by consumers
 	settled      map[place]uint64    // index of the entry that settled it
-	purged       map[uint64]bool     // terms
+	purged       map[uint64]bool     // terms with a purge
 }
 
-// wordlet is an outcome that a member has given, in the term of its leader.
+// wordlet is an outcome sent by a consumer, with its term and rewind epoch.
 type wordlet struct {
 	term    uint64
 	epoch   uint32
@@ -104,14 +104,14 @@ func entryHash(term uint64, data []byte) uint64 {
 	return h.Sum64()
 }
 
-// applied sees that a replica applies what was committed.
+// applied checks that a replica applies the committed entry.
 func (t *truth) applied(n *wlife, e raftgroup.Entry) {
 	if h, ok := t.entries[e.Index]; !ok || h != entryHash(e.Term, e.Data) {
-		t.w.failf("node %d applies something else at %d than was committed (%v)", n.i, e.Index, ok)
+		t.w.failf("node %d: applied entry %d does not match the committed log (index committed: %v)", n.i, e.Index, ok)
 	}
 }
 
-// committed takes in an entry that a majority has. From here on it is there for ever.
+// committed records an entry that a quorum has stored.
 func (t *truth) committed(l *raft.Log) {
 	if l.Type != raft.LogCommand {
 		return
@@ -159,12 +159,12 @@ func (t *truth) batch(r *entry.Reader) {
 			continue
 		}
 		if token >= uint64(len(t.sent)) {
-			continue // nobody looks at it
+			continue // not tracked by the model
 		}
 		t.tokens[token] = true
 		tries := t.sent[token].tries
 		if !slices.ContainsFunc(tries, func(a *attempt) bool { return a.boot == r.Boot && !a.refused }) {
-			t.w.failf("record %d was refused, and is committed", token)
+			t.w.failf("record %d was committed although its publish was rejected", token)
 		}
 	}
 }
@@ -184,7 +184,7 @@ func (t *truth) settlement(group GroupID, part PartitionID, body []byte, l *raft
 		return
 	}
 	if s.Epoch != g.epochs[part] {
-		return // of before a move
+		return // predates a rewind
 	}
 	for _, span := range s.Accepted {
 		for o := span.First; o <= span.Last; o++ {
@@ -200,20 +200,20 @@ func (t *truth) settlement(group GroupID, part PartitionID, body []byte, l *raft
 	}
 }
 
-// trim takes in that a partition begins elsewhere: nothing goes that a group holds back
-// which is an owner at this place in the log.
+// trim records a new start offset and checks that all current owner groups have settled
+// the trimmed records.
 func (t *truth) trim(part PartitionID, start int64) {
 	for _, g := range t.groups {
 		for o := t.starts[part]; g.owner && g.topic == t.topics[part] && o < start; o++ {
 			if g.settled[place{part, o}] == 0 {
-				t.w.failf("partition %d: offset %d goes, group %d has not settled it", part, o, g.id)
+				t.w.failf("partition %d: offset %d was trimmed before group %d settled it", part, o, g.id)
 			}
 		}
 	}
 	t.starts[part] = max(t.starts[part], start)
 }
 
-// command takes in which groups are owners.
+// command tracks changes of the owner flag.
 func (t *truth) command(body []byte) {
 	if d := (&entry.Decoder{B: body}); d.Byte() == cmdSetOwner {
 		id, owner := GroupID(d.Uvarint()), d.Bool()
@@ -222,28 +222,28 @@ func (t *truth) command(body []byte) {
 	}
 }
 
-// settle takes in that a record was settled: by who held it last, and nobody else; or
-// its dead letter is safe.
+// settle records a settlement and checks that the record's last consumer, a purge, a
+// trim or a committed dead letter justifies it.
 func (t *truth) settle(g *wgroup, at place, o kernel.Outcome, l *raft.Log) {
 	said := slices.Contains(g.said[at], wordlet{l.Term, g.epochs[at.part], o})
 	switch {
 	case g.settled[at] != 0:
-		t.w.failf("group %d, partition %d: offset %d was settled at %d and is at %d", g.id, at.part, at.offset, g.settled[at], l.Index)
+		t.w.failf("group %d, partition %d: offset %d was settled twice, at indexes %d and %d", g.id, at.part, at.offset, g.settled[at], l.Index)
 	case g.handed[at] > l.Term:
-		t.w.failf("group %d, partition %d: offset %d is settled in term %d and was handed out in %d", g.id, at.part, at.offset, l.Term, g.handed[at])
+		t.w.failf("group %d, partition %d: offset %d was settled in term %d but delivered in later term %d", g.id, at.part, at.offset, l.Term, g.handed[at])
 	case o == kernel.Accept && !said:
-		t.w.failf("group %d, partition %d: offset %d is accepted and no member of term %d has done it", g.id, at.part, at.offset, l.Term)
+		t.w.failf("group %d, partition %d: offset %d is accepted but no consumer acked it in term %d", g.id, at.part, at.offset, l.Term)
 	case o == kernel.Reject && g.dying:
 		if token, ok := t.content[at]; !ok || !t.tombed[token] {
 			t.w.failf("group %d: offset %d (record %d) is archived and has no dead letter", g.id, at.offset, token)
 		}
 	case o == kernel.Reject && !said && !g.purged[l.Term] && at.offset >= t.starts[at.part]:
-		t.w.failf("group %d, partition %d: offset %d is archived and nobody has done it", g.id, at.part, at.offset)
+		t.w.failf("group %d, partition %d: offset %d is archived without a reject, purge or trim", g.id, at.part, at.offset)
 	}
 	g.settled[at] = l.Index
 }
 
-// observe looks at what a replica has appended.
+// observe records a replica's new appends.
 func (t *truth) observe(n *wlife) {
 	for _, id := range t.parts {
 		p := n.g.fsm.parts[id]
@@ -255,7 +255,7 @@ func (t *truth) observe(n *wlife) {
 		for {
 			v, err := c.Next()
 			if v == nil || err != nil {
-				break // some segments are missing, or the power is
+				break // end of log, missing segment or power loss
 			}
 			at := place{id, v.Offset}
 			t.is(at, numberOf(v))
@@ -264,10 +264,10 @@ func (t *truth) observe(n *wlife) {
 	}
 }
 
-// is takes note of which record is at an offset, for ever.
+// is records the token at an offset and checks that it never changes.
 func (t *truth) is(at place, token uint64) {
 	if old, ok := t.content[at]; ok && old != token {
-		t.w.failf("partition %d: offset %d is record %d, and %d", at.part, at.offset, old, token)
+		t.w.failf("partition %d: offset %d changed from record %d to %d", at.part, at.offset, old, token)
 	}
 	t.content[at] = token
 }
@@ -278,19 +278,19 @@ func (t *truth) newSent(parts ...PartitionID) *wsent {
 	return s
 }
 
-// try makes the completion of a publish at a node.
+// try returns the completion for a new attempt to publish s on n.
 func (t *truth) try(s *wsent, n *wlife, conn *int, then func(kernel.Result)) *attempt {
 	a := &attempt{t: t, s: s, boot: n.g.prop.boot, conn: conn, then: then}
 	s.tries = append(s.tries, a)
 	return a
 }
 
-// Completed is what a publisher is told.
+// Completed checks a publish result against the model.
 func (a *attempt) Completed(_ uint64, res kernel.Result) {
 	w := a.t.w
 	w.note(int(a.s.token), int(res.Offset), int(kernel.CodeOf(res.Err)))
 	if a.answered {
-		w.failf("a publish of record %d is answered twice", a.s.token)
+		w.failf("publish of record %d completed twice", a.s.token)
 	}
 	a.answered = true
 	switch code := kernel.CodeOf(res.Err); {
@@ -318,7 +318,7 @@ func (a *attempt) Completed(_ uint64, res kernel.Result) {
 
 func (a *attempt) Flush() {}
 
-// confirm notes that a publisher knows that a message is there.
+// confirm records the time of a message's first confirm.
 func (t *truth) confirm(s *wsent) {
 	if s.confirmed == 0 {
 		s.confirmed = t.event()

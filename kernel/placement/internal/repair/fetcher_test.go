@@ -7,9 +7,9 @@ import (
 	"time"
 )
 
-// TestPullsArePaced: what is pulled takes no more of disk and network in a second than is
-// said, less while the node serves; not if somebody waits for it.
-func TestPullsArePaced(t *testing.T) {
+// TestFetchIsRateLimited checks that fetches are rate limited, more strictly on the leader,
+// unless a reader is waiting.
+func TestFetchIsRateLimited(t *testing.T) {
 	var waited time.Duration
 	serves, goesOn := true, true
 	p := &Fetcher{Serving: func() bool { return serves }, Pause: func(d time.Duration) bool {
@@ -27,18 +27,18 @@ func TestPullsArePaced(t *testing.T) {
 		return waited
 	}
 	if d := second(pullServing); d < 999*time.Millisecond || d > time.Second {
-		t.Errorf("while it serves %d bytes take %v", pullServing, d)
+		t.Errorf("leader: %d bytes took %v, want 1s", pullServing, d)
 	}
 	serves = false
 	if d := second(pullIdle); d < 999*time.Millisecond || d > time.Second {
-		t.Errorf("while it does not %d bytes take %v", pullIdle, d)
+		t.Errorf("follower: %d bytes took %v, want 1s", pullIdle, d)
 	}
 	p.Urgent.Store(true)
 	if d := second(pullIdle); d != 0 {
-		t.Errorf("while somebody waits they take %v", d)
+		t.Errorf("urgent fetch paused for %v, want 0", d)
 	}
 	p.Urgent.Store(false)
 	if goesOn = false; !errors.Is(p.pace(pullChunk), context.Canceled) {
-		t.Error("it does not stop")
+		t.Error("pace did not return context.Canceled after an interrupted pause")
 	}
 }
