@@ -261,20 +261,20 @@ func TestLowDiskOnFollower(t *testing.T) {
 	var out bytes.Buffer
 	d := &disk{leads: func() bool { return leads }}
 	d.open(Config{FS: fs, Logger: zerolog.New(&out)}, 2<<20)
-	if text := out.String(); !strings.Contains(text, `"level":"warn"`) || !strings.Contains(text, "would refuse publishes if it led") {
+	if text := out.String(); !strings.Contains(text, `"level":"warn"`) || !strings.Contains(text, "would refuse publishes as leader") {
 		t.Errorf("follower logged %s, want a low-disk warning", text)
 	}
 	out.Reset()
 	leads = true
 	d.led()
-	if text := out.String(); !strings.Contains(text, `"level":"error"`) || !strings.Contains(text, "the disk is low: publishes are refused") {
+	if text := out.String(); !strings.Contains(text, `"level":"error"`) || !strings.Contains(text, "low disk space: publishes are refused") {
 		t.Errorf("leader logged %s, want a low-disk error", text)
 	}
 	out.Reset()
 	fs.SetFree(1 << 30)
 	d.check()
 	d.led()
-	if text := out.String(); !strings.Contains(text, "has room again") || strings.Contains(text, "refused") {
+	if text := out.String(); !strings.Contains(text, "disk alarm cleared") || strings.Contains(text, "refused") {
 		t.Errorf("logged %s after space was freed, want only the recovery message", text)
 	}
 }
