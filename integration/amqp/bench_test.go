@@ -7,7 +7,7 @@ import (
 	"github.com/trivium-mq/trivium/protocols/amqp/wire"
 )
 
-// lean is a client that costs little, so that a benchmark shows the server.
+// lean is a minimal client, so that benchmarks measure the server.
 type lean struct {
 	b      testing.TB
 	nc     net.Conn

@@ -9,8 +9,7 @@ import (
 	"github.com/trivium-mq/trivium/integration/harness"
 )
 
-// TestDeadLetterByHeaders: an exchange that chooses by typed headers sees those
-// of the message that died, and how it died.
+// A headers exchange routes dead letters by their typed headers and death reason.
 func TestDeadLetterByHeaders(t *testing.T) {
 	ch := confirming(t)
 	x := name("dlx")
@@ -32,8 +31,8 @@ func TestDeadLetterByHeaders(t *testing.T) {
 	}
 }
 
-// TestDeadLetterByHash: dead letters are spread as publishes are; an exchange that
-// chooses at random hands each on once.
+// A hash exchange distributes dead letters like publishes; a random exchange routes each
+// once.
 func TestDeadLetterByHash(t *testing.T) {
 	for _, kind := range []string{"x-consistent-hash", "x-random"} {
 		t.Run(kind, func(t *testing.T) {
@@ -64,8 +63,8 @@ func TestDeadLetterByHash(t *testing.T) {
 	}
 }
 
-// TestDeadLetterKeys: dead letters go by all the keys of their message, those of
-// CC too; a key for dead letters takes the place of all of them.
+// Dead letters keep all routing keys, including CC, unless x-dead-letter-routing-key
+// replaces them.
 func TestDeadLetterKeys(t *testing.T) {
 	ch := confirming(t)
 	x := name("dlx")

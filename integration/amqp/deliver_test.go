@@ -73,7 +73,7 @@ func fill(t *testing.T, ch *amqp091.Channel, q string, n int) {
 	}
 }
 
-// What comes back goes to its place, by whatever way it came back.
+// Requeued messages return to their original position.
 func TestRequeueKeepsOrder(t *testing.T) {
 	for how, back := range map[string]func(c *amqp091.Connection, ch *amqp091.Channel, first, last amqp091.Delivery) error{
 		"nack multiple": func(_ *amqp091.Connection, _ *amqp091.Channel, _, last amqp091.Delivery) error {
@@ -134,7 +134,7 @@ func TestPrefetchIsPerConsumer(t *testing.T) {
 	fill(t, ch, q, 50)
 	var feeds []<-chan amqp091.Delivery
 	for _, n := range []int{1, 7} {
-		must(t, ch.Qos(n, 0, false)) // holds for consumers to come
+		must(t, ch.Qos(n, 0, false)) // applies to future consumers
 		d, err := ch.Consume(q, "", false, false, false, false, nil)
 		must(t, err)
 		feeds = append(feeds, d)
@@ -155,7 +155,7 @@ func TestCancelKeepsTheUnacked(t *testing.T) {
 	var held []amqp091.Delivery
 	held = append(held, harness.Receive(t, deliveries))
 	must(t, ch.Cancel("c", false))
-	for d := range deliveries { // the library closes it after what came before cancel-ok
+	for d := range deliveries { // the library closes it after the deliveries that precede cancel-ok
 		held = append(held, d)
 	}
 	if len(held) != 3 || count(t, ch, q) != 7 {
@@ -209,7 +209,7 @@ func TestAutoAckSettlesAtOnce(t *testing.T) {
 	}
 }
 
-// A group beside the queue's own reads the same records.
+// A second share group reads the same records as the queue.
 func TestShareAddress(t *testing.T) {
 	ownOnly(t)
 	ch := newChannel(t)

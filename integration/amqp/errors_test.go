@@ -11,9 +11,7 @@ import (
 	"github.com/trivium-mq/trivium/integration/harness"
 )
 
-// world is what a row of the table acts on: a queue and an exchange that are
-// there, one that is exclusive to another connection, and names that nothing
-// has.
+// fixture holds the existing, exclusive and missing names that the table uses.
 type world struct {
 	t                         *testing.T
 	c                         *amqp091.Connection
@@ -22,9 +20,8 @@ type world struct {
 	locked, internal, missing string
 }
 
-// refusal is one thing that is refused. Texts are RabbitMQ's, but for those
-// rows whose own says that ours differs, and why. $q, $x, $l, $i and $m stand
-// for the names of the world.
+// refusal is an operation and its expected error. The text is RabbitMQ's unless own
+// overrides it. $q, $x, $l, $i and $m expand to the fixture's names.
 type refusal struct {
 	name string
 	do   func(w *world) error
@@ -201,7 +198,7 @@ var refusals = []refusal{
 	{name: "expiration too far away", do: publishing(serverNamed, theQueue, amqp091.Publishing{Expiration: "4294967296000"}), code: 406, text: "invalid expiration '4294967296000': {value_too_large,4294967296000}"},
 	{name: "delivery mode 3", do: publishing(serverNamed, theQueue, amqp091.Publishing{DeliveryMode: 3}), code: 406, text: "invalid message: {delivery_mode_unknown,3}"},
 	{name: "delivery mode 255", do: publishing(serverNamed, theQueue, amqp091.Publishing{DeliveryMode: 255}), code: 406, text: "invalid message: {delivery_mode_unknown,255}"},
-	{name: "somebody else's user id", do: publishing(serverNamed, theQueue, amqp091.Publishing{UserId: "root"}),
+	{name: "another user's ID", do: publishing(serverNamed, theQueue, amqp091.Publishing{UserId: "root"}),
 		code: 406, text: "user_id property set to 'root' but authenticated user was 'guest'"},
 	{name: "reply-to without consumer", do: publishing(serverNamed, theQueue, amqp091.Publishing{ReplyTo: "amq.rabbitmq.reply-to"}),
 		code: 406, text: "fast reply consumer does not exist"},
@@ -260,7 +257,7 @@ var refusals = []refusal{
 	}), code: 406, text: "fast reply consumer does not exist"},
 	{name: "reply-to without consumer to a missing exchange", do: publishing(theMissing, theQueue, amqp091.Publishing{ReplyTo: replyTo}),
 		code: 404, text: "no exchange '$m' in vhost '/'"},
-	{name: "a reply queue that nobody has", do: func(w *world) error {
+	{name: "unknown reply queue", do: func(w *world) error {
 		_, err := w.ch.QueueDeclare(replyTo+".x", false, false, true, false, nil)
 		return err
 	}, code: 404, text: "no queue 'amq.rabbitmq.reply-to.x' in vhost '/'"},

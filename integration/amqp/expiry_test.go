@@ -12,8 +12,7 @@ import (
 	"github.com/trivium-mq/trivium/integration/slow"
 )
 
-// there reports whether a queue exists. On a connection of its own, since asking
-// is a use of the queue.
+// queueExists checks on a separate connection. The check counts as use of the queue.
 func there(t testing.TB, queue string) bool {
 	t.Helper()
 	_, err := newChannel(t).QueueDeclarePassive(queue, false, false, false, false, nil)
@@ -24,8 +23,8 @@ func there(t testing.TB, queue string) bool {
 	return true
 }
 
-// goneUnasked waits until a queue is gone without asking for it: a message to a
-// queue that is not there comes back.
+// waitExpired detects a queue's deletion by a returned publish, which does not count as
+// use.
 func goneUnasked(t testing.TB, ch *amqp091.Channel, queue string) {
 	t.Helper()
 	back := ch.NotifyReturn(make(chan amqp091.Return, 1000))
@@ -62,7 +61,7 @@ func TestExpiresArgument(t *testing.T) {
 	}
 }
 
-// TestUnusedQueuesExpire: of all kinds, and not while they have a consumer.
+// Queues of every type expire, but not while they have a consumer.
 func TestUnusedQueuesExpire(t *testing.T) {
 	slow.Skip(t)
 	ownOnly(t) // RabbitMQ closes a channel that publishes just as a queue goes
@@ -94,12 +93,11 @@ func TestUnusedQueuesExpire(t *testing.T) {
 	must(t, ch.Cancel("tag", false))
 	goneUnasked(t, ch, used)
 	if there(t, used) {
-		t.Error("a late message made it anew")
+		t.Error("a late publish recreated the queue")
 	}
 }
 
-// TestExpiryAfterKill: queues that were being unused when the node died expire
-// when it is back, however it ended.
+// Unused queues still expire after a restart or crash.
 func TestExpiryAfterKill(t *testing.T) {
 	slow.Skip(t)
 	ownOnly(t)

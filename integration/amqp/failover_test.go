@@ -14,7 +14,7 @@ import (
 	front "github.com/trivium-mq/trivium/protocols/amqp"
 )
 
-// stage is a node whose facade comes and goes behind an AMQP server that stays.
+// failoverNode restarts the broker behind a running AMQP server.
 type stage struct {
 	*harness.FailoverNode
 	t    *testing.T
@@ -38,9 +38,7 @@ func (s *stage) dial() *amqp.Connection {
 	return c
 }
 
-// TestLeaderTransferFailsNoPublish: the facade moves twenty times under a client that publishes
-// and consumes without a pause; its connection stays, every publish is confirmed, and
-// what it consumes with a prefetch is all there.
+// Twenty leader transfers under load cause no disconnect, nack or message loss.
 func TestLeaderTransferFailsNoPublish(t *testing.T) {
 	slow.Skip(t)
 	s := newStage(t)
@@ -118,9 +116,8 @@ func TestLeaderTransferFailsNoPublish(t *testing.T) {
 	t.Logf("%d messages", n)
 }
 
-// TestAMQPWithoutLeader: while no node serves a client keeps its connection: it is told
-// with connection.blocked once it publishes, what it publishes is confirmed later, and
-// what it asks is answered later.
+// Without a leader a publisher gets connection.blocked. Its publishes and requests
+// complete once there is one.
 func TestAMQPWithoutLeader(t *testing.T) {
 	slow.Skip(t)
 	s := newStage(t)
@@ -154,8 +151,7 @@ func TestAMQPWithoutLeader(t *testing.T) {
 	}
 }
 
-// TestNoAckDuringLeaderTransfers: a consumer without acknowledgements, basic.get and a prefetch of
-// the channel go on at the next facade.
+// No-ack consumers, basic.get and channel prefetch keep working on the next leader.
 func TestNoAckDuringLeaderTransfers(t *testing.T) {
 	slow.Skip(t)
 	s := newStage(t)
@@ -194,7 +190,7 @@ func TestNoAckDuringLeaderTransfers(t *testing.T) {
 			t.Errorf("get: %q, %v, %v", d.Body, ok, err)
 		}
 		harness.Must(t, d.Ack(false))
-		// In order behind the acknowledgements, which the next facade may otherwise not have.
+		// Ensure that the acks are processed before the leader changes.
 		_, err = shared.QueueDeclarePassive("a", true, false, false, false, nil)
 		harness.Must(t, err)
 		s.StepDown()

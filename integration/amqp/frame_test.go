@@ -10,8 +10,8 @@ import (
 	"github.com/trivium-mq/trivium/integration/harness"
 )
 
-// TestHeadersLargerThanFrames: a header frame cannot be split. Whatever was
-// published, a client gets the message and no frame that it must refuse.
+// A header frame cannot be split, but deliveries must still respect the client's
+// frame-max.
 func TestHeadersLargerThanFrames(t *testing.T) {
 	ownOnly(t)
 	_, ch := shared.DialAMQP(t)

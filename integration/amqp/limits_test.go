@@ -97,8 +97,8 @@ func TestDeadLetterHops(t *testing.T) {
 	}
 }
 
-// TestDeadLetterCycle is row 43 of the faults: a message that expires into its own
-// queue is dropped; one that was refused on the way goes round.
+// A message that expires into its own queue is dropped. A cycle that includes a
+// rejection continues (fault table row 43).
 func TestDeadLetterCycle(t *testing.T) {
 	ch := confirming(t)
 	q := limitedQueue(t, ch, amqp091.Table{"x-message-ttl": int32(30), "x-dead-letter-exchange": ""})
@@ -135,8 +135,7 @@ func TestDeadLetterCycle(t *testing.T) {
 	}
 }
 
-// TestPoisonMessage is row 42 of the faults: what crashes every consumer is dead
-// after 20 redeliveries.
+// A poison message is dead-lettered after 20 redeliveries (fault table row 42).
 func TestPoisonMessage(t *testing.T) {
 	ch := confirming(t)
 	dead := limitedQueue(t, ch, nil)
@@ -207,8 +206,8 @@ func TestOverflow(t *testing.T) {
 	}
 }
 
-// TestTimeToLive: of the queue and of the message, the shorter one; 0 is now or
-// never.
+// The shorter of queue and message TTL applies. A TTL of 0 allows only immediate
+// delivery.
 func TestTimeToLive(t *testing.T) {
 	ch := confirming(t)
 	q := limitedQueue(t, ch, amqp091.Table{"x-message-ttl": int32(60000)})
@@ -234,7 +233,7 @@ func TestTimeToLive(t *testing.T) {
 	}
 }
 
-// TestLimitArguments: what RabbitMQ 3.10 says about arguments that are wrong.
+// Invalid limit arguments get the same errors as in RabbitMQ 3.10.
 func TestLimitArguments(t *testing.T) {
 	for want, args := range map[string]amqp091.Table{
 		"': {value_negative,-1}":               {"x-message-ttl": int32(-1)},

@@ -28,7 +28,7 @@ func TestMain(m *testing.M) {
 	os.Exit(harness.Shared(m, &shared))
 }
 
-// ownOnly skips what other brokers do differently on purpose.
+// ownOnly skips a test of Trivium-specific behavior on other brokers.
 func ownOnly(t *testing.T) {
 	t.Helper()
 	if external {
@@ -42,7 +42,7 @@ var (
 	confirmed = harness.PublishConfirmed
 )
 
-// until polls a condition that another party brings about.
+// until polls until the condition holds.
 func until(t testing.TB, what string, ok func() bool) {
 	t.Helper()
 	harness.Wait(t, harness.Timeout, what, ok)

@@ -7,9 +7,8 @@ import (
 	amqp091 "github.com/rabbitmq/amqp091-go"
 )
 
-// TestPublishIsSeen: what a channel does next finds what it has published
-// before, with and without confirms, in queues of every kind. Clients do such
-// things all the time: put, size, get.
+// A channel's operations see its earlier publishes, with or without confirms, for every
+// queue type.
 func TestPublishIsSeen(t *testing.T) {
 	type queue struct {
 		durable bool
@@ -81,8 +80,7 @@ func seen(t *testing.T, ch *amqp091.Channel, n string, declare func() amqp091.Qu
 	}
 }
 
-// TestClosedInOrder: after a close in order everything published is there, and
-// after a channel was closed with an error, too.
+// Earlier publishes are stored after a graceful close or a channel error.
 func TestClosedInOrder(t *testing.T) {
 	watch := newChannel(t)
 	for how, end := range map[string]func(c *amqp091.Connection, ch *amqp091.Channel){

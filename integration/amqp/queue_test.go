@@ -108,7 +108,7 @@ func TestArgumentsRefused(t *testing.T) {
 	}
 }
 
-// What closes the connection needs one of its own.
+// Each connection error needs a new connection.
 func TestNotImplemented(t *testing.T) {
 	ownOnly(t)
 	for what, do := range map[string]func(ch *amqp091.Channel) error{
@@ -157,10 +157,10 @@ func TestAutoDelete(t *testing.T) {
 	}
 	must(t, ch.Cancel("two", false))
 	until(t, "the end of the queue", func() bool { return gone(t, c, n) })
-	must(t, ch.Cancel("none", false)) // what the server sent before has come when this is answered
+	must(t, ch.Cancel("none", false)) // round trip to receive all earlier frames
 	select {
 	case tag := <-told:
-		t.Errorf("told of the end of %q, which the client itself had cancelled", tag)
+		t.Errorf("got basic.cancel for %q, which the client had cancelled", tag)
 	default:
 	}
 
@@ -241,8 +241,8 @@ func TestBindingsRoute(t *testing.T) {
 	}
 }
 
-// A publish to the default exchange makes the queue, and the first declaration
-// settles what it is.
+// A publish to the default exchange creates the queue. The first declare sets its
+// properties.
 func TestQueueMadeByPublish(t *testing.T) {
 	ownOnly(t)
 	conn, ch := shared.DialAMQP(t)
@@ -271,7 +271,7 @@ func TestExpiration(t *testing.T) {
 	q := newQueue(t, ch)
 	confirmed(t, ch, "", q, amqp091.Publishing{Expiration: "1", Body: []byte("gone")})
 	confirmed(t, ch, "", q, amqp091.Publishing{Expiration: "600000", Body: []byte("stays")})
-	<-time.After(10 * time.Millisecond) // the time itself is what is tested
+	<-time.After(10 * time.Millisecond) // the test depends on elapsed time
 	m, ok, err := ch.Get(q, true)
 	if err != nil || !ok || string(m.Body) != "stays" || m.Expiration != "600000" {
 		t.Errorf("%s %q, %v", m.Body, m.Expiration, err)

@@ -9,8 +9,7 @@ import (
 	"github.com/trivium-mq/trivium/integration/harness"
 )
 
-// TestDeliveryCount: a message of a quorum queue says how often it came back,
-// whatever its publisher wrote there; of other queues it does not.
+// Only quorum queues set x-delivery-count, overriding the publisher's value.
 func TestDeliveryCount(t *testing.T) {
 	for _, kind := range []string{"quorum", "classic"} {
 		ch := newChannel(t)
@@ -34,7 +33,7 @@ func TestDeliveryCount(t *testing.T) {
 	}
 }
 
-// TestStreamRefusals: what a stream does not do in RabbitMQ it does not do here.
+// Streams refuse the same operations as in RabbitMQ.
 func TestStreamRefusals(t *testing.T) {
 	for what, tc := range map[string]struct {
 		code int
@@ -99,8 +98,8 @@ func TestQueueNames(t *testing.T) {
 	}
 }
 
-// TestShareAddressIsNoTarget: a declared share address gets what is published
-// to its topic; the default exchange does not know its name.
+// A share address receives its topic's messages but is not bound to the default
+// exchange.
 func TestShareAddressIsNoTarget(t *testing.T) {
 	ownOnly(t)
 	ch := newChannel(t)

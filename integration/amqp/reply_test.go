@@ -13,7 +13,7 @@ import (
 
 const replyTo = "amq.rabbitmq.reply-to"
 
-// replyName begins to consume answers and returns where they go.
+// replyName starts a direct reply-to consumer and returns its address.
 func replyName(t testing.TB, ch *amqp091.Channel) (string, <-chan amqp091.Delivery) {
 	t.Helper()
 	answers, err := ch.Consume(replyTo, "", true, false, false, false, nil)
@@ -37,7 +37,7 @@ func listens(t testing.TB, queue string) bool {
 	return err == nil
 }
 
-// returned publishes and reports whether nobody was there to get it.
+// returned publishes and reports whether the message was returned as unroutable.
 func returned(t testing.TB, ch *amqp091.Channel, key string) bool {
 	t.Helper()
 	back := ch.NotifyReturn(make(chan amqp091.Return, 1))
@@ -52,8 +52,8 @@ func returned(t testing.TB, ch *amqp091.Channel, key string) bool {
 	}
 }
 
-// TestReplyTo: answers of other connections come in order, with or without confirms, to
-// the channel that asked, and nothing is left of a name that was given up.
+// Replies reach the requesting channel in order. A reply address disappears with its
+// consumer.
 func TestReplyTo(t *testing.T) {
 	for what, end := range map[string]func(ch *amqp091.Channel, tag string) error{
 		"cancel":        func(ch *amqp091.Channel, tag string) error { return ch.Cancel(tag, false) },
@@ -87,7 +87,7 @@ func TestReplyTo(t *testing.T) {
 				must(t, end(ch, tag))
 				until(t, "the end of the reply queue", func() bool { return !listens(t, name) })
 				if !returned(t, server, name) {
-					t.Error("an answer to nobody was taken")
+					t.Error("reply without a consumer was not returned")
 				}
 				if listens(t, name) { // nor is it made by that
 					t.Error("it is there again")
@@ -122,8 +122,7 @@ func TestReplyToIsRouted(t *testing.T) {
 	}
 }
 
-// TestReturnedRequest: what comes back of a request that nobody gets has the name that was
-// put in.
+// A returned request carries the rewritten reply-to address.
 func TestReturnedRequest(t *testing.T) {
 	ch := newChannel(t)
 	name, _ := replyName(t, ch)

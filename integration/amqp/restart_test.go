@@ -9,7 +9,7 @@ import (
 	"github.com/trivium-mq/trivium/integration/harness"
 )
 
-// Confirmed messages, queues, bindings and what was acked outlive the node.
+// Confirmed messages, queues, bindings and acks survive a restart.
 func TestRestart(t *testing.T) {
 	ownOnly(t)
 	b := harness.Start(t)
@@ -55,8 +55,7 @@ func TestRestart(t *testing.T) {
 	}
 }
 
-// Redelivered are the messages that a consumer got, however the node ended, and no
-// others.
+// After a restart or crash, only previously delivered messages are marked redelivered.
 func TestRestartMarks(t *testing.T) {
 	ownOnly(t)
 	b := harness.Start(t)

@@ -83,8 +83,7 @@ func made(t *testing.T, ch *amqp091.Channel, kind string, a args) string {
 	return x
 }
 
-// TestExchangeBindings: a cycle of exchanges hands a message on once, and
-// unbinding takes the way away.
+// A cycle of exchange bindings routes a message once, and unbinding removes the route.
 func TestExchangeBindings(t *testing.T) {
 	ch := newChannel(t)
 	must(t, ch.Confirm(false))
@@ -107,8 +106,7 @@ func TestExchangeBindings(t *testing.T) {
 	}
 }
 
-// TestAlternateExchange: what nothing takes goes on, around a circle only once,
-// and counts as routed.
+// Unroutable messages go to the alternate exchange, once per cycle, and count as routed.
 func TestAlternateExchange(t *testing.T) {
 	ch := newChannel(t)
 	must(t, ch.Confirm(false))
@@ -166,8 +164,7 @@ func TestCopies(t *testing.T) {
 	}
 }
 
-// TestPrefetchOfChannel: the consumers of a channel hold no more together than
-// its prefetch, whichever queue is full.
+// Channel prefetch limits the total across all of the channel's consumers.
 func TestPrefetchOfChannel(t *testing.T) {
 	ch := newChannel(t)
 	empty, full := newQueue(t, ch), newQueue(t, ch)

@@ -11,8 +11,8 @@ import (
 	"github.com/trivium-mq/trivium/integration/harness"
 )
 
-// TestStartOffset: a further group of a topic begins where its declaration says; what
-// was settled before for the queue is there for it.
+// A new share group starts at its declared offset and sees records that the queue has
+// acked.
 func TestStartOffset(t *testing.T) {
 	ownOnly(t)
 	b := harness.Start(t)
@@ -65,8 +65,7 @@ func TestStartOffset(t *testing.T) {
 	}
 }
 
-// TestStartOffsetRefused: what cannot be, and what differs from the group that is
-// there, is 406.
+// An invalid or inequivalent start offset gets error 406.
 func TestStartOffsetRefused(t *testing.T) {
 	ownOnly(t)
 	c, ch := shared.DialAMQP(t)
@@ -103,8 +102,8 @@ func TestStartOffsetRefused(t *testing.T) {
 	}
 }
 
-// TestRetentionBytes: of what is settled as many bytes stay as the declaration says;
-// other values are 406, and so is another one in a further declaration.
+// Acked records are retained up to the declared size. Invalid or inequivalent values get
+// error 406.
 func TestRetentionBytes(t *testing.T) {
 	ownOnly(t)
 	c, ch := shared.DialAMQP(t)

@@ -13,8 +13,8 @@ import (
 	"github.com/trivium-mq/trivium/integration/slow"
 )
 
-// Consumers whose connections are cut again and again, in the middle of
-// deliveries, lose nothing: every confirmed message is acked by somebody.
+// No confirmed message is lost when consumer connections drop repeatedly during
+// delivery.
 func TestConnectionsCut(t *testing.T) {
 	slow.Skip(t)
 	const total, workers = 5000, 6
@@ -52,9 +52,8 @@ func TestConnectionsCut(t *testing.T) {
 	all.Wait()
 }
 
-// cutConsumer consumes for a while, acks what it gets, and then cuts its
-// connection with deliveries under way. An ack counts once the server has
-// answered something sent after it.
+// cutConsumer consumes and then drops its connection with deliveries in flight. An ack
+// counts only after a later round trip.
 func cutConsumer(t *testing.T, q string, acked func(uint32)) {
 	c, ch, socket, err := shared.OpenAMQP()
 	if err != nil {
@@ -95,7 +94,7 @@ func cutConsumer(t *testing.T, q string, acked func(uint32)) {
 	}
 }
 
-// A client that stopped reading does not hold up the end of the node.
+// A client that stopped reading does not delay shutdown.
 func TestShutdownOfStuckClients(t *testing.T) {
 	slow.Skip(t)
 	ownOnly(t)

@@ -16,8 +16,8 @@ import (
 
 const module = "github.com/trivium-mq/trivium/"
 
-// walls lists, per folder prefix, the only folders of ours it may import. The
-// longest matching prefix counts. Test files may import more.
+// allowedImports maps a directory prefix to the module directories it may import. The
+// longest prefix wins. Test files are exempt.
 var walls = []struct {
 	folder  string
 	imports []string
@@ -38,8 +38,8 @@ var walls = []struct {
 	{"integration", []string{"integration", "cmd", "protocols", "kernel", "metasvc", "sharegroup", "storage"}},
 }
 
-// nounsOnly are the folders that may use the kernel's nouns and facade, but none
-// of its parts: to them the folders in exact are open without their sub-packages.
+// publicKernelOnly lists directories that may import the packages in exact, but not
+// their subpackages.
 var (
 	nounsOnly = []string{"metasvc", "protocols"}
 	exact     = map[string]bool{"kernel": true, "kernel/broker": true, "kernel/edge": true, "protocols/listener": true}
@@ -140,7 +140,7 @@ func TestPackageNamesSayWhatTheyHold(t *testing.T) {
 	for _, s := range sources(t) {
 		for _, bad := range forbiddenNames {
 			if s.file.Name.Name == bad {
-				t.Errorf("%s: package %s says nothing about what it holds", s.path, bad)
+				t.Errorf("%s: package name %s is too generic", s.path, bad)
 			}
 		}
 	}

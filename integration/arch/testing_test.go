@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-// TestNamedTestsExist: docs/testing.md names no test that has gone.
+// Every test named in docs/testing.md exists.
 func TestNamedTestsExist(t *testing.T) {
 	root := filepath.Join("..", "..")
 	page, err := os.ReadFile(filepath.Join(root, "docs", "testing.md"))

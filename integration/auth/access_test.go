@@ -21,7 +21,7 @@ func specOf(name string, password *string) access.UserSpec {
 	return access.UserSpec{Name: name, Password: password}
 }
 
-// TestAccess: who may enter which tenant, over all protocols.
+// Tenant access is enforced in all protocols.
 func TestAccess(t *testing.T) {
 	n := start(t, t.TempDir())
 	must(t, n.PutTenant(soon(t), kernel.Tenant{Name: "other"}))
@@ -56,7 +56,7 @@ func TestAccess(t *testing.T) {
 	}
 }
 
-// TestListing: metadata lists what a user has any right to.
+// Metadata lists the topics on which the user has any permission.
 func TestListing(t *testing.T) {
 	n := start(t, t.TempDir())
 	setUp(t, n)
@@ -73,8 +73,8 @@ func TestListing(t *testing.T) {
 	}
 }
 
-// TestExactName: a publish over MQTT goes into a queue of that name only with the
-// right to write to it, and otherwise where it goes without.
+// An MQTT publish reaches the queue of the same name only with write permission. Other
+// routes are unaffected.
 func TestExactName(t *testing.T) {
 	n := start(t, t.TempDir())
 	_, ch := n.DialAMQP(t)
@@ -104,8 +104,7 @@ func TestExactName(t *testing.T) {
 	}
 }
 
-// TestProvision: a publish to the default exchange makes the queue only with the
-// right to configure it.
+// Creating a queue by publishing requires configure permission.
 func TestProvision(t *testing.T) {
 	n := start(t, t.TempDir())
 	n.user(t, "u")
@@ -151,8 +150,7 @@ func TestClientID(t *testing.T) {
 	}
 }
 
-// TestRestart: users, tenants and what is in them are there after a restart, and
-// what was dropped is not.
+// Creation and deletion of users, tenants and their resources survive a restart.
 func TestRestart(t *testing.T) {
 	dir := t.TempDir()
 	n := start(t, dir)

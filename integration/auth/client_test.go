@@ -69,7 +69,7 @@ func (c *clients) kafka(user string) *kgo.Client {
 	return c.kfk[user]
 }
 
-// mqtt5 is a client for MQTT 5 that keeps what it has got and acknowledged.
+// mqtt5 is an MQTT 5 client that collects acked messages.
 type mqtt5 struct {
 	*paho.Client
 	messages chan *paho.Publish

@@ -26,7 +26,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/broker"
 )
 
-// mechanisms are those of Kafka clients, by what librdkafka and kafkajs call them.
+// mechanisms lists the SASL mechanisms by their librdkafka and KafkaJS names.
 var mechanisms = []struct {
 	name, js string
 	of       func(user, password string) sasl.Mechanism
@@ -36,7 +36,7 @@ var mechanisms = []struct {
 	{"SCRAM-SHA-512", "scram-sha-512", func(u, p string) sasl.Mechanism { return scram.Auth{User: u, Pass: p}.AsSha512Mechanism() }},
 }
 
-// closed is a node that takes nobody without credentials, with the user "u,=".
+// closed starts a node without anonymous access and with the user "u,=".
 func closed(t *testing.T) *node {
 	t.Helper()
 	settings := broker.DefaultSettings()
@@ -117,7 +117,7 @@ func (n *node) dialSASL(t *testing.T, auth ...amqp.Authentication) error {
 	return err
 }
 
-// TestAMQPMechanisms: what is spoken, offered and refused.
+// TestAMQPMechanisms checks which SASL mechanisms are offered, accepted and refused.
 func TestAMQPMechanisms(t *testing.T) {
 	n := closed(t)
 	must(t, n.dialSASL(t, &amqp.AMQPlainAuth{Username: "u,=", Password: "u,="}))
@@ -219,8 +219,8 @@ func TestCertificates(t *testing.T) {
 	}
 }
 
-// TestAdministratorOfConfiguration: by flag, variable and file, with what
-// hash-password prints; then there is no guest.
+// An administrator configured by flag, environment or file replaces guest. The output of
+// hash-password is accepted.
 func TestAdministratorOfConfiguration(t *testing.T) {
 	slow.Skip(t)
 	password := filepath.Join(t.TempDir(), "password")
@@ -250,9 +250,8 @@ func TestAdministratorOfConfiguration(t *testing.T) {
 	}
 }
 
-// TestRow26CredentialBruteForce: semantics row 26. Guesses become slow, then the
-// address is refused by every protocol, whoever was there before comes in, and
-// the right password does from elsewhere.
+// Failed logins are throttled and then block the address in all protocols. Previously
+// authenticated clients and other addresses can still log in.
 func TestRow26CredentialBruteForce(t *testing.T) {
 	slow.Skip(t)
 	settings := broker.DefaultSettings()

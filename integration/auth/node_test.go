@@ -89,7 +89,7 @@ func soon(t testing.TB) context.Context {
 	return ctx
 }
 
-// user makes a user, whose password is his name.
+// user creates a user whose password equals its name.
 func (n *node) user(t testing.TB, name string) {
 	t.Helper()
 	must(t, n.PutUser(soon(t), access.UserSpec{Name: name, Password: &name}))

@@ -10,8 +10,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 )
 
-// resume connects a user for MQTT 5 with a session that is kept, and changes the
-// CONNECT before.
+// resume connects a persistent MQTT 5 session with an optionally modified CONNECT.
 func (n *node) resume(t testing.TB, id, user, password string, change ...func(*paho.Connect)) (c *mqtt5, ack *paho.Connack) {
 	t.Helper()
 	conn, err := net.Dial("tcp", n.MQTT)
@@ -48,8 +47,8 @@ func publish5(t testing.TB, c *mqtt5, topic, text string, qos byte) {
 	must(t, err)
 }
 
-// TestRevokeWhileAway: what the user of a session may read no longer he does not
-// get when he comes back, of no level; with the right the backlog comes back.
+// A resumed session gets no messages that its user may no longer read. Restoring the
+// permission restores the backlog.
 func TestRevokeWhileAway(t *testing.T) {
 	n := start(t, t.TempDir())
 	n.user(t, "u")
@@ -89,8 +88,7 @@ func TestRevokeWhileAway(t *testing.T) {
 	}
 }
 
-// TestRefusedPublishes: without the right a publish of every kind is refused with
-// 0x87 and leaves nothing.
+// Unauthorized publishes get 0x87 and have no effect.
 func TestRefusedPublishes(t *testing.T) {
 	n := start(t, t.TempDir())
 	n.user(t, "u")
@@ -100,7 +98,7 @@ func TestRefusedPublishes(t *testing.T) {
 	c := n.dialMQTT(t, "c", "u")
 	for qos := byte(1); qos <= 2; qos++ {
 		for _, retain := range []bool{false, true} {
-			for range 2 { // the number is free again
+			for range 2 { // the packet ID is free again
 				ack, err := c.Publish(soon(t), &paho.Publish{Topic: "a", QoS: qos, Retain: retain, Payload: []byte("refused")})
 				if ack == nil || ack.ReasonCode != refusedMQTT5 {
 					t.Errorf("QoS %d, retain %v: %+v, %v", qos, retain, ack, err)

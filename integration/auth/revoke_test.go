@@ -13,7 +13,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 )
 
-// within returns what comes from a channel, or fails the test.
+// within receives from a channel or fails the test on timeout.
 func within[T any](t testing.TB, c <-chan T, what string) (v T) {
 	t.Helper()
 	select {
@@ -24,8 +24,8 @@ func within[T any](t testing.TB, c <-chan T, what string) (v T) {
 	return v
 }
 
-// TestRevokeAMQP withdraws rights from an open connection: reading ends with
-// basic.cancel, publishing with 403 at the next one, access with the connection.
+// Revoking read permission cancels consumers, revoking write fails the next publish with
+// 403, and revoking tenant access closes the connection.
 func TestRevokeAMQP(t *testing.T) {
 	n := start(t, t.TempDir())
 	n.user(t, "u")
@@ -42,7 +42,7 @@ func TestRevokeAMQP(t *testing.T) {
 	must(t, ch.Publish("", "r", false, false, amqp.Publishing{Body: []byte("1")}))
 	within(t, deliveries, "a delivery")
 
-	// A changed password leaves the connection alone, and so do equal rights.
+	// A new password or unchanged permissions do not affect the connection.
 	other := "other"
 	must(t, n.PutUser(soon(t), specOf("u", &other)))
 	n.grant(t, "/", "u", ".*", ".*", "^r$")
@@ -70,9 +70,8 @@ func TestRevokeAMQP(t *testing.T) {
 	}
 }
 
-// TestRevokeMQTT withdraws rights from open connections: with a subscription
-// that he may not have any more the client is disconnected with 0x87, stored or
-// live.
+// Revoking permission for a durable or non-durable subscription disconnects the client
+// with 0x87.
 func TestRevokeMQTT(t *testing.T) {
 	n := start(t, t.TempDir())
 	for _, tc := range []struct {
@@ -142,8 +141,7 @@ func TestRefusedPublish311(t *testing.T) {
 	within(t, lost, "the end of the connection")
 }
 
-// TestRevokeKafka withdraws rights between the requests of one connection, and
-// then the user.
+// TestRevokeKafka revokes permissions between requests and then deletes the user.
 func TestRevokeKafka(t *testing.T) {
 	n := start(t, t.TempDir())
 	n.user(t, "u")
@@ -167,7 +165,7 @@ func TestRevokeKafka(t *testing.T) {
 		t.Errorf("produce: %d", code)
 	}
 	must(t, n.DropUser(soon(t), "u"))
-	// His connection is closed; a request that comes before that is refused.
+	// Requests are refused until the connection closes.
 	for ctx := soon(t); ; {
 		resp, err := c.Broker(1).Request(ctx, fetchRequest(t, n, "t", 0))
 		must(t, ctx.Err())
@@ -180,8 +178,7 @@ func TestRevokeKafka(t *testing.T) {
 	}
 }
 
-// TestRevokeWaitingFetch: what is appended after the right is withdrawn does not
-// reach a fetch that has been waiting since before.
+// A waiting fetch does not get records appended after its permission is revoked.
 func TestRevokeWaitingFetch(t *testing.T) {
 	n := start(t, t.TempDir())
 	n.user(t, "u")
@@ -212,8 +209,7 @@ func TestRevokeWaitingFetch(t *testing.T) {
 	}
 }
 
-// TestLaterQueue: a subscription to a name which later becomes somebody's queue
-// stays, even if its user may not read that queue.
+// A subscription survives the creation of a same-named queue that its user cannot read.
 func TestLaterQueue(t *testing.T) {
 	n := start(t, t.TempDir())
 	n.user(t, "u")

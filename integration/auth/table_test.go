@@ -27,15 +27,14 @@ const (
 	missingTopic = 3
 )
 
-// row is one act of one user, and the code it gets; 0 is success.
+// row is a user's operation and its expected code; 0 is success.
 type row struct {
 	protocol, user, act, name, key string
 	want                           int
 }
 
-// The users: conf may make x-*, wr write to it, rd read from it, each nothing
-// else; topical may all, but at amq.topic own.* only; none has a row that
-// allows nothing.
+// conf, wr and rd have only configure, write and read permission on x-*. topical has all
+// permissions but is limited to own.* on amq.topic. none has empty permissions.
 var rows = []row{
 	{"amqp", "conf", "declare exchange", "x-new", "", 0},
 	{"amqp", "conf", "declare exchange", "y-new", "", refusedAMQP},
@@ -51,7 +50,7 @@ var rows = []row{
 	{"amqp", "conf", "declare queue", "", "", refusedAMQP}, // amq.gen-...
 	{"amqp", "rd", "declare queue", "x-q", "", refusedAMQP},
 	{"amqp", "topical", "declare queue", "", "", 0},
-	{"amqp", "conf", "declare dead letters", "x-dl", "x-ex", refusedAMQP}, // reads not from the queue
+	{"amqp", "conf", "declare dead letters", "x-dl", "x-ex", refusedAMQP}, // no read permission on the queue
 	{"amqp", "topical", "declare dead letters", "x-dl", "x-ex", 0},
 	{"amqp", "wr", "passive queue", "x-q", "", 0},
 	{"amqp", "none", "passive queue", "x-q", "", refusedAMQP},
@@ -59,7 +58,7 @@ var rows = []row{
 	{"amqp", "rd", "delete queue", "x-q2", "", refusedAMQP},
 	{"amqp", "conf", "delete queue", "x-q2", "", 0},
 	{"amqp", "conf", "bind", "x-q", "k", refusedAMQP},
-	{"amqp", "wr", "bind", "x-q", "k", refusedAMQP}, // reads not from the exchange
+	{"amqp", "wr", "bind", "x-q", "k", refusedAMQP}, // no read permission on the exchange
 	{"amqp", "rd", "bind", "x-q", "k", refusedAMQP},
 	{"amqp", "both", "bind", "x-q", "k", 0},
 	{"amqp", "both", "unbind", "x-q", "k", 0},
@@ -71,7 +70,7 @@ var rows = []row{
 	{"amqp", "rd", "publish", "x-ex", "k", refusedAMQP},
 	{"amqp", "wr", "publish", "x-missing", "k", missingAMQP},
 	{"amqp", "rd", "publish", "x-missing", "k", refusedAMQP}, // right before existence
-	{"amqp", "wr", "publish", "", "x-q", 0},                  // amq.default is among his
+	{"amqp", "wr", "publish", "", "x-q", 0},                  // the user may use amq.default
 	{"amqp", "conf", "publish", "", "x-q", refusedAMQP},
 	{"amqp", "topical", "publish", "amq.topic", "own.a", 0},
 	{"amqp", "topical", "publish", "amq.topic", "other.a", refusedAMQP},
@@ -97,8 +96,8 @@ var rows = []row{
 	{"mqtt5", "topical", "subscribe", "own/#", "", 0},
 	{"mqtt5", "topical", "subscribe", "+/a", "", refusedMQTT5},
 	{"mqtt5", "topical", "subscribe", "#", "", refusedMQTT5},
-	{"mqtt5", "rd", "subscribe", "x-q", "", 0}, // a queue, which he may read
-	{"mqtt5", "rd", "subscribe", "y-q", "", 0}, // and one that he may not: the MQTT topic only
+	{"mqtt5", "rd", "subscribe", "x-q", "", 0}, // a readable queue
+	{"mqtt5", "rd", "subscribe", "y-q", "", 0}, // an unreadable queue: only the MQTT topic applies
 	{"mqtt5", "rd", "subscribe", "$queue/x-q", "", 0},
 	{"mqtt5", "rd", "subscribe", "$queue/y-q", "", refusedMQTT5},
 	{"mqtt5", "rd", "subscribe", "$share/x-q/x-q", "", 0},
@@ -139,7 +138,7 @@ var rows = []row{
 	{"kafka", "rd", "broker config", "1", "", refusedNode},
 }
 
-// setUp makes the users and what the rows act on.
+// setUp creates the users and resources for the table.
 func setUp(t *testing.T, n *node) {
 	t.Helper()
 	for user, p := range map[string][3]string{
@@ -161,8 +160,8 @@ func setUp(t *testing.T, n *node) {
 	}
 }
 
-// TestTable acts as every row says, and checks that a refusal hits that act
-// alone: the next row of the user goes over the same connection.
+// TestTable reuses each user's connection, to check that a refusal affects only one
+// operation.
 func TestTable(t *testing.T) {
 	n := start(t, t.TempDir())
 	setUp(t, n)
@@ -364,7 +363,7 @@ func fetchRequest(t *testing.T, n *node, topic string, offset int64) *kmsg.Fetch
 	return req
 }
 
-// topicID returns the id of a topic, whoever may see it.
+// topicID returns a topic's ID regardless of permissions.
 func topicID(t *testing.T, n *node, name string) [16]byte {
 	t.Helper()
 	s, _, err := n.TopicStatus("/", name, kernel.Plain)

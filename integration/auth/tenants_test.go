@@ -107,8 +107,7 @@ func TestTenantIsolation(t *testing.T) {
 	}
 }
 
-// TestTenantDroppedUnderClients: those connected to it are told and cut off, other
-// tenants go on, and one of the same name begins with nothing.
+// Deleting a tenant disconnects only its clients. A recreated tenant is empty.
 func TestTenantDroppedUnderClients(t *testing.T) {
 	n := start(t, t.TempDir())
 	n.user(t, "u")

@@ -10,9 +10,8 @@ import (
 	"github.com/trivium-mq/trivium/integration/slow"
 )
 
-// TestBackupUnderLoad: while clients publish over all protocols a backup is made, twice.
-// A node that is restored from either has all that was confirmed before it, over all
-// protocols, with session, retained messages and committed offsets, and goes on from there.
+// A backup taken under load restores to a working node with all previously confirmed
+// messages, sessions, retained messages and committed offsets.
 func TestBackupUnderLoad(t *testing.T) {
 	slow.Skip(t)
 	b := harness.Start(t)
@@ -26,7 +25,7 @@ func TestBackupUnderLoad(t *testing.T) {
 	commit(t, b.Addresses, 200)
 	then := c.confirmed()
 	second := backupOf(t, b.HTTP)
-	c.reach(t, 50) // nobody was held up
+	c.reach(t, 50) // the backup did not stall publishers
 	c.dismiss()
 	b.Kill()
 	for i, from := range []string{first, second} {
@@ -60,8 +59,8 @@ func TestBackupOfARestoredNode(t *testing.T) {
 	holds(t, restored(t, from).Addresses, want)
 }
 
-// TestCorruptBackup: whatever byte of a backup is changed, and whatever file is missing, it
-// is refused, and nothing is left where it was to be restored to.
+// Restore refuses a backup with a changed byte or a missing file, and leaves no partial
+// output.
 func TestCorruptBackup(t *testing.T) {
 	b := harness.Start(t)
 	prepare(t, b.Addresses)
@@ -110,8 +109,8 @@ func TestBackupRefused(t *testing.T) {
 	says(t, 1, []string{"restore", "--from", t.TempDir(), "--data", filepath.Join(t.TempDir(), "d")}, "interrupted")
 }
 
-// TestBackupInterrupted: what a kill leaves of a backup is known as such; and a node that does not end by itself when
-// whoever asked has gone removes what there is.
+// A backup interrupted by a crash is recognized as incomplete. If the client
+// disconnects, the node removes the partial backup.
 func TestBackupInterrupted(t *testing.T) {
 	slow.Skip(t)
 	b := harness.Start(t)

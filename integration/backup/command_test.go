@@ -1,5 +1,4 @@
-// Package backup copies nodes while clients of all protocols publish, and makes new
-// nodes of the copies and of what is left of a cluster.
+// Package backup tests online backup, restore and recovery from quorum loss.
 package backup
 
 import (
@@ -31,7 +30,7 @@ func backupOf(t *testing.T, http string, more ...string) (dir string) {
 	return dir
 }
 
-// restored starts a node on what is restored from a backup.
+// restored restores a backup and starts a node on it.
 func restored(t *testing.T, from string, args ...string) *harness.Broker {
 	t.Helper()
 	dir := filepath.Join(t.TempDir(), "data")

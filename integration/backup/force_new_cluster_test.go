@@ -10,8 +10,8 @@ import (
 	"github.com/trivium-mq/trivium/integration/harness"
 )
 
-// lostMajority is a cluster of which node 3 is left, stopped, with all that the crew
-// has confirmed.
+// lostMajority returns a cluster in which only node 3 remains, stopped, with all
+// confirmed messages.
 func lostMajority(t *testing.T) (cluster *harness.Cluster, left *harness.Node, want counts) {
 	t.Helper()
 	cluster = harness.StartCluster(t, harness.ClusterConfig{Nodes: 3})
@@ -29,7 +29,7 @@ func lostMajority(t *testing.T) (cluster *harness.Cluster, left *harness.Node, w
 	return cluster, cluster.Nodes[2], c.confirmed()
 }
 
-// guest makes the user that the crew is.
+// guest creates the workload's user.
 func guest(t *testing.T, n *harness.Node) {
 	t.Helper()
 	for _, args := range [][]string{{"user", "add", "guest", "guest", "--tags", "administrator"}, {"permission", "set", "guest", ".*", ".*", ".*"}} {
@@ -37,8 +37,8 @@ func guest(t *testing.T, n *harness.Node) {
 	}
 }
 
-// TestForceNewCluster: a cluster loses two of three nodes for good. The third one goes on
-// alone with all that it has, the lost ones are refused, and a fresh node joins.
+// After two of three nodes are lost, the survivor forms a new cluster with its data. Old
+// members are refused and a new node can join.
 func TestForceNewCluster(t *testing.T) {
 	cluster, left, want := lostMajority(t)
 	says(t, 2, []string{"recover", "--data", left.Dir, "--alone"}, "--yes")
@@ -67,8 +67,8 @@ func TestForceNewCluster(t *testing.T) {
 	must(t, cluster.WaitHealthy(3*harness.Timeout))
 }
 
-// TestForceNewClusterWithCorruption: a last node whose log is damaged, too, goes on with what was
-// before the damage, if that is asked for.
+// On request, a survivor with a corrupt log continues with the entries before the
+// corruption.
 func TestForceNewClusterWithCorruption(t *testing.T) {
 	_, left, _ := lostMajority(t)
 	log := filepath.Join(left.Dir, "wal", "0000000000000001.wal")
@@ -86,7 +86,7 @@ func TestForceNewClusterWithCorruption(t *testing.T) {
 	holds(t, left.Addresses, counts{150, 150, 150})
 }
 
-// TestForceNewClusterOnSingleNode: it is the only one already, and stays as it is.
+// Forcing a new cluster leaves a single node unchanged.
 func TestForceNewClusterOnSingleNode(t *testing.T) {
 	b := harness.Start(t)
 	prepare(t, b.Addresses)
@@ -100,8 +100,7 @@ func TestForceNewClusterOnSingleNode(t *testing.T) {
 	holds(t, b.Addresses, c.confirmed())
 }
 
-// TestBackupOfAnyMember: each node of a cluster gives a backup with all that was confirmed
-// by any, and other nodes join the one that is made of it.
+// A backup from any member has all confirmed messages and can bootstrap a new cluster.
 func TestBackupOfAnyMember(t *testing.T) {
 	cluster := harness.StartCluster(t, harness.ClusterConfig{Nodes: 3})
 	must(t, cluster.WaitHealthy(3*harness.Timeout))

@@ -13,8 +13,8 @@ import (
 	"github.com/trivium-mq/trivium/integration/harness"
 )
 
-// holds checks that a node has at least all that was confirmed, over each protocol, each
-// message once and in order, and that it takes and gives more.
+// checkState verifies that a node has every confirmed message once and in order, and
+// accepts new traffic.
 func holds(t *testing.T, at harness.Addresses, want counts) {
 	t.Helper()
 	holdsLog(t, at, topic, want.kafka)
@@ -24,7 +24,7 @@ func holds(t *testing.T, at harness.Addresses, want counts) {
 	holdsRetained(t, at, want.mqtt)
 }
 
-// holdsLog reads a topic from its start over Kafka.
+// checkLog reads a topic from the start over Kafka.
 func holdsLog(t *testing.T, at harness.Addresses, name string, want int64) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 3*harness.Timeout)
@@ -49,7 +49,7 @@ func holdsLog(t *testing.T, at harness.Addresses, name string, want int64) {
 	}
 }
 
-// holdsQueue takes all that the queue has.
+// checkQueue consumes and verifies the queue.
 func holdsQueue(t *testing.T, at harness.Addresses, want int64) {
 	t.Helper()
 	_, ch := at.DialAMQP(t)
@@ -75,7 +75,7 @@ func holdsQueue(t *testing.T, at harness.Addresses, want int64) {
 	}
 }
 
-// holdsSession comes back as the MQTT client that was away.
+// checkSession resumes the offline MQTT session.
 func holdsSession(t *testing.T, at harness.Addresses, want int64) {
 	t.Helper()
 	got := make(chan []byte, 1024)
@@ -98,8 +98,7 @@ func holdsSession(t *testing.T, at harness.Addresses, want int64) {
 	}
 }
 
-// holdsRetained checks that the retained messages are no older than what was confirmed
-// last, and that one can be replaced.
+// checkRetained verifies that retained messages are current and replaceable.
 func holdsRetained(t *testing.T, at harness.Addresses, want int64) {
 	t.Helper()
 	got := make(chan mqtt.Message, 2*retained)
@@ -120,7 +119,7 @@ func holdsRetained(t *testing.T, at harness.Addresses, want int64) {
 	again := make(chan string, 1)
 	harness.WaitToken(t, at.DialMQTT(t, harness.Name("reader")).Subscribe("retained/0", 1, func(_ mqtt.Client, m mqtt.Message) { again <- string(m.Payload()) }))
 	if s := harness.Receive(t, again); s != "replaced" {
-		t.Errorf("what is retained anew is %.20q", s)
+		t.Errorf("retained message after replacement = %.20q", s)
 	}
 }
 
@@ -133,7 +132,7 @@ func commit(t *testing.T, at harness.Addresses, offset int64) {
 	must(t, adm.CommitAllOffsets(t.Context(), readers, o))
 }
 
-// committed checks what the group has committed.
+// committed checks the group's committed offset.
 func committed(t *testing.T, at harness.Addresses, want int64) {
 	t.Helper()
 	list, err := kadm.NewClient(at.DialKafka(t)).FetchOffsets(t.Context(), readers)

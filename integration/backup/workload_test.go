@@ -16,7 +16,7 @@ import (
 	"github.com/trivium-mq/trivium/integration/harness"
 )
 
-// Names of what the crew uses.
+// Resource names used by the workload.
 const (
 	queue    = "queue"
 	topic    = "topic"
@@ -26,8 +26,7 @@ const (
 	filler   = 2 << 10
 )
 
-// crew publishes numbered messages over all protocols, one after the other in each,
-// and knows how many of them are confirmed.
+// workload publishes numbered messages over each protocol and counts the confirms.
 type crew struct {
 	amqp, mqtt, kafka atomic.Int64
 
@@ -38,7 +37,7 @@ type crew struct {
 // body is message i.
 func body(i int64) []byte { return fmt.Appendf(nil, "%d %s", i, strings.Repeat(".", filler)) }
 
-// number is that of a message.
+// number returns a message's sequence number.
 func number(b []byte) int64 {
 	text, _, _ := strings.Cut(string(b), " ")
 	n, err := strconv.ParseInt(text, 10, 64)
@@ -48,8 +47,7 @@ func number(b []byte) int64 {
 	return n
 }
 
-// prepare declares what the crew publishes to: a queue, a topic, and an MQTT session
-// that is away.
+// prepare creates a queue, a topic and an offline MQTT session.
 func prepare(t *testing.T, at harness.Addresses) {
 	t.Helper()
 	_, ch := at.DialAMQP(t)

@@ -1,5 +1,4 @@
-// Package bench runs `trivium bench` against the real binary: the yardstick
-// itself must measure right.
+// Package bench checks the results that `trivium bench` reports.
 package bench
 
 import (
@@ -12,8 +11,8 @@ import (
 	"github.com/trivium-mq/trivium/integration/slow"
 )
 
-// TestEveryScenario: each scenario publishes what it is told, confirms all,
-// loses and duplicates nothing, and says so in JSON.
+// Each scenario reports in JSON that all requested messages were confirmed, without loss
+// or duplicates.
 func TestEveryScenario(t *testing.T) {
 	slow.Skip(t)
 	const messages = 20_000

@@ -1,5 +1,5 @@
-// Package corruption breaks files of a stopped node and tests what its clients see then,
-// and what `trivium recover` says and does.
+// Package corruption corrupts a stopped node's files and tests client behavior and
+// `trivium recover`.
 package corruption
 
 import (
@@ -33,7 +33,7 @@ func files(t *testing.T, b *harness.Broker, pattern string) []string {
 	return list
 }
 
-// flip changes a byte of a file; at is its place, negative: in the middle.
+// flip changes the byte at offset at, or the middle byte if at is negative.
 func flip(t *testing.T, name string, at int64) {
 	t.Helper()
 	f, err := os.OpenFile(name, os.O_RDWR, 0)
@@ -52,7 +52,7 @@ func flip(t *testing.T, name string, at int64) {
 	must(t, err)
 }
 
-// flipAt changes the byte behind the first place of a file that says marker.
+// flipAt changes the byte after the first occurrence of marker.
 func flipAt(t *testing.T, name, marker string) {
 	t.Helper()
 	data, err := os.ReadFile(name)
@@ -73,8 +73,8 @@ func numbered(i int, filler bool) []byte {
 	return body
 }
 
-// sealed fills a topic over Kafka, one batch per record, until there is a segment, and
-// returns how many records that took.
+// produceUntilFlushed produces single-record batches until a segment exists and returns
+// their count.
 func sealed(t *testing.T, b *harness.Broker, topic string) (count int) {
 	t.Helper()
 	c := b.DialKafka(t, kgo.DefaultProduceTopic(topic), kgo.ProducerBatchCompression(kgo.NoCompression()))
@@ -93,7 +93,7 @@ func sealed(t *testing.T, b *harness.Broker, topic string) (count int) {
 	}
 }
 
-// metrics is what the node tells of itself.
+// metrics returns the node's /metrics page.
 func metrics(t *testing.T, b *harness.Broker) string {
 	t.Helper()
 	resp, err := http.Get("http://" + b.HTTP + "/metrics")
@@ -104,7 +104,7 @@ func metrics(t *testing.T, b *harness.Broker) string {
 	return string(body)
 }
 
-// shows checks that the metrics have lines that begin so.
+// shows checks for metric lines with the given prefixes.
 func shows(t *testing.T, b *harness.Broker, lines ...string) {
 	t.Helper()
 	text := metrics(t, b)

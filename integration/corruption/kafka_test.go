@@ -17,11 +17,10 @@ import (
 	"github.com/trivium-mq/trivium/integration/slow"
 )
 
-// The records that are damaged: neighbours, and one for itself.
+// The corrupt records include adjacent ones and an isolated one.
 var lost = []int{10, 11, 12, 40}
 
-// damagedLog is a node with a topic "log" of so many records, of which some are
-// damaged in the segment.
+// corruptLog starts a node whose topic "log" has corrupt records in a segment.
 func damagedLog(t *testing.T) (b *harness.Broker, count int) {
 	b = harness.Start(t)
 	count = sealed(t, b, "log")
@@ -36,7 +35,7 @@ func damagedLog(t *testing.T) (b *harness.Broker, count int) {
 	return b, count
 }
 
-// fetch asks for the topic once, as a client does that does nothing by itself.
+// fetch sends one Fetch request without retries.
 func fetch(t *testing.T, c *kgo.Client, offset int64) (code int16, first int64) {
 	t.Helper()
 	req := kmsg.NewPtrFetchRequest()
@@ -57,9 +56,8 @@ func fetch(t *testing.T, c *kgo.Client, offset int64) (code int16, first int64) 
 	return 0, batch.FirstOffset
 }
 
-// TestFetchAroundCorruption: records that are damaged in a segment are an error for the
-// first fetch; the next one, and consumers, get what is behind them. Log and metrics
-// name what is lost.
+// The first fetch of a corrupt record fails and later reads skip it. Logs and metrics
+// report the loss.
 func TestFetchAroundCorruption(t *testing.T) {
 	slow.Skip(t)
 	b, count := damagedLog(t)
@@ -82,8 +80,7 @@ func TestFetchAroundCorruption(t *testing.T) {
 	}
 }
 
-// TestConsumersSkipCorruption: real clients that meet damage for the first time go on
-// behind it.
+// Real clients continue past corruption that they are the first to hit.
 func TestConsumersSkipCorruption(t *testing.T) {
 	slow.Skip(t)
 	b, count := damagedLog(t)
@@ -94,7 +91,7 @@ func TestConsumersSkipCorruption(t *testing.T) {
 	if code := b.Stop(); code != 0 {
 		t.Fatalf("exit code %d", code)
 	}
-	b.Run() // which knows nothing of the damage
+	b.Run() // the node has not detected the corruption yet
 	t.Run("confluent", func(t *testing.T) {
 		harness.NeedPython(t, "confluent_kafka")
 		out := harness.Client(t, 3*harness.Timeout, harness.Python, "confluent_corruption.py", b.Kafka, fmt.Sprint(count-1))
@@ -110,8 +107,7 @@ func TestConsumersSkipCorruption(t *testing.T) {
 	})
 }
 
-// offsets consumes so many records. An error of damage is one that a consumer is told
-// of, and may go on after.
+// offsets consumes records, tolerating corruption errors.
 func offsets(t *testing.T, c *kgo.Client, want int) (got []int64) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), 3*harness.Timeout)
@@ -145,7 +141,7 @@ func rest(t *testing.T, count int, got []int64) {
 	}
 }
 
-// damagedTopicID returns the ID that the broker's log gives for the damaged topic.
+// corruptTopicID returns the ID that the broker logs for the corrupt topic.
 func damagedTopicID(t *testing.T, b *harness.Broker) string {
 	t.Helper()
 	const field = "topic=log topic_id="

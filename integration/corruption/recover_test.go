@@ -17,14 +17,14 @@ import (
 
 var says = harness.ExpectOutput
 
-// refuses checks that a node does not start on the directory, and says what to do.
+// refuses checks that startup fails with recovery instructions.
 func refuses(t *testing.T, b *harness.Broker, want ...string) {
 	t.Helper()
 	says(t, 1, []string{"serve", "--data", b.Dir, "--amqp", "off", "--mqtt", "off", "--kafka", "off", "--http", "off", "--cluster", "off"}, want...)
 }
 
-// recovers checks that `recover` names what is lost, changes nothing by that, and makes
-// the directory one that the node starts on.
+// recovers checks that a dry run of `recover` reports the loss without changes, and that
+// a real run makes the directory usable.
 func recovers(t *testing.T, b *harness.Broker, lost ...string) string {
 	t.Helper()
 	check := says(t, 1, []string{"recover", "--data", b.Dir, "--check"}, lost...)
@@ -57,7 +57,7 @@ func filled(t *testing.T, count int) *harness.Broker {
 	return b
 }
 
-// filling is filled while it runs.
+// filling is like filled but leaves the node running.
 func filling(t *testing.T, count int) *harness.Broker {
 	t.Helper()
 	b := harness.Start(t)
@@ -70,8 +70,7 @@ func filling(t *testing.T, count int) *harness.Broker {
 	return b
 }
 
-// held takes all that queue "q" has, which must be the first messages in order, and
-// checks that the node takes and gives more.
+// held checks that queue "q" holds a prefix of the messages and accepts new ones.
 func held(t *testing.T, b *harness.Broker) (count int) {
 	t.Helper()
 	_, ch := b.DialAMQP(t)
@@ -97,8 +96,8 @@ func held(t *testing.T, b *harness.Broker) (count int) {
 	return count
 }
 
-// TestRecoverLog: a node does not start on a log that is damaged in its middle. After
-// `recover`, which names what is lost, it has what was before, and serves.
+// Mid-log corruption prevents startup. `recover` reports the loss and keeps the earlier
+// entries.
 func TestRecoverLog(t *testing.T) {
 	const count, bad = 200, 120
 	b := filled(t, count)
@@ -118,8 +117,7 @@ func TestRecoverLog(t *testing.T) {
 	b.Run()
 }
 
-// TestRecoverCatalogOfTheLog: damage where the log has the catalog costs nothing that
-// its checkpoint has, also on a node that was never stopped cleanly.
+// Corrupt catalog entries lose no checkpointed state, even without a clean shutdown.
 func TestRecoverCatalogOfTheLog(t *testing.T) {
 	slow.Skip(t)
 	const count = 50
@@ -152,8 +150,7 @@ func TestRecoverCatalogOfTheLog(t *testing.T) {
 	}
 }
 
-// TestRecoverWithoutLog: a log that has gone is refused and named, and what the
-// checkpoints have is served.
+// A missing log prevents startup. Recovery keeps the checkpointed state.
 func TestRecoverWithoutLog(t *testing.T) {
 	b := filled(t, 10)
 	for _, name := range files(t, b, "wal/*.wal") {
@@ -166,8 +163,8 @@ func TestRecoverWithoutLog(t *testing.T) {
 	}
 }
 
-// TestRecoverKVState: damaged files of keyed state make their checkpoint useless,
-// and with the only one everything of the placement group is lost; queues stay.
+// Corrupt KV files invalidate their checkpoint. If it is the only one, the data group is
+// lost but queue definitions remain.
 func TestRecoverKVState(t *testing.T) {
 	slow.Skip(t)
 	b := harness.Start(t)
@@ -195,9 +192,8 @@ func TestRecoverKVState(t *testing.T) {
 	}
 }
 
-// TestRecoverVersion: a damaged version byte is told from another version, and costs
-// nothing. Another version is refused by the node and by `recover`, which change
-// nothing.
+// A corrupt version byte is recovered without loss. Startup and `recover` refuse an
+// unsupported version without changing files.
 func TestRecoverVersion(t *testing.T) {
 	slow.Skip(t)
 	const count = 20
@@ -228,8 +224,7 @@ func TestRecoverVersion(t *testing.T) {
 	}
 }
 
-// TestRecoverOfOtherDirectories: a path that is mistaken is neither damaged nor made a
-// data directory.
+// `recover` leaves a path that is not a data directory untouched.
 func TestRecoverOfOtherDirectories(t *testing.T) {
 	dir := t.TempDir()
 	for _, how := range []string{"--check", "--accept-loss"} {

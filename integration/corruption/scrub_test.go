@@ -12,8 +12,8 @@ import (
 	"github.com/trivium-mq/trivium/integration/slow"
 )
 
-// TestScrub: what is damaged in a segment is found although nobody reads it, and named
-// by log and metrics; a consumer that comes then is served around it without an error.
+// The scrub finds and reports corruption in unread segments. Later consumers skip it
+// without an error.
 func TestScrub(t *testing.T) {
 	slow.Skip(t)
 	b := harness.Start(t, "--storage-scrub-interval", "1s", "--storage-scrub-rate", "1GiB")
@@ -33,7 +33,7 @@ func TestScrub(t *testing.T) {
 	}
 
 	b.Run()
-	harness.Wait(t, harness.Timeout, "the damage to be found", func() bool {
+	harness.Wait(t, harness.Timeout, "corruption to be detected", func() bool {
 		return strings.Contains(metrics(t, b), `trivium_log_scrub_damaged_segments{placement="durable"} 1`) &&
 			strings.Contains(metrics(t, b), `trivium_log_damaged_records{first="40"`)
 	})

@@ -26,8 +26,7 @@ func prepare(t *testing.T, b *harness.Broker) {
 	harness.Must(t, err)
 }
 
-// sent is a message that waits for its confirm: done is closed when it is known,
-// and ok then tells whether it is one.
+// sent is a pending publish. After done is closed, ok reports whether it was confirmed.
 type sent struct {
 	body string
 	at   time.Time
@@ -121,8 +120,7 @@ func consumeAMQP(ctx context.Context, b *harness.Broker, h *history) {
 	}
 }
 
-// consumeRest consumes the queue to its end: what was confirmed and never acked
-// must still come.
+// consumeRest drains the queue. Every confirmed, unacked message must arrive.
 func consumeRest(t *testing.T, b *harness.Broker, h *history) {
 	t.Helper()
 	ctx, cancel := context.WithCancel(t.Context())

@@ -13,15 +13,16 @@ import (
 	"github.com/trivium-mq/trivium/integration/slow"
 )
 
-// retrier publishes messages with ids, and again after a crash what it is not sure of.
+// retrier publishes with deduplication IDs and resends unconfirmed messages after a
+// crash.
 type retrier struct {
 	next      int
 	unsure    []string // not confirmed
 	confirmed []string
 }
 
-// publish runs until the connection or ctx ends. It begins with what it is not sure of,
-// and with some of what it could be.
+// publish runs until the connection or ctx ends. It first resends all unconfirmed and
+// some confirmed messages.
 func (r *retrier) publish(ctx context.Context, b *harness.Broker) {
 	conn, ch, _, err := b.OpenAMQP()
 	if err != nil {
@@ -76,8 +77,7 @@ func (r *retrier) publish(ctx context.Context, b *harness.Broker) {
 	}
 }
 
-// TestRetriesAreStoredOnce: a publisher that gives its messages ids, and publishes again
-// after each kill -9 what it has no confirm of, has each of them stored once.
+// Messages with deduplication IDs are stored once despite retries after SIGKILL.
 func TestRetriesAreStoredOnce(t *testing.T) {
 	slow.Skip(t)
 	s := seed()

@@ -1,4 +1,4 @@
-// Package crash kills the real broker under load and checks what it promised.
+// Package crash kills the broker under load and checks its durability guarantees.
 package crash
 
 import (
@@ -16,17 +16,17 @@ import (
 	"github.com/trivium-mq/trivium/integration/slow"
 )
 
-// history is what the clients of one topic know.
+// history records the client operations on one topic.
 type history struct {
 	mu        sync.Mutex
 	published map[string]bool
 	confirmed map[string]bool
 	acked     map[string]time.Time // when its ack was sent
-	settled   map[string]bool      // acked long before the end of a life
+	settled   map[string]bool      // acked well before a crash
 	returned  []string             // settled, and delivered again
 	begun     time.Time            // this life
 	killed    time.Time            // the last kill
-	slowest   time.Duration        // that a publish of this life has waited for its confirm
+	slowest   time.Duration        // longest confirm latency since the restart
 }
 
 func newHistory() *history {
@@ -68,8 +68,8 @@ func (h *history) wait(d time.Duration) {
 	h.slowest = max(h.slowest, d)
 }
 
-// restart begins a life. Acks are logged within a second, and later by as much as
-// confirms were late: then the machine had no time for the node.
+// restart records a broker restart. Acks must persist within a second, plus the worst
+// confirm latency to allow for a busy machine.
 func (h *history) restart() {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -122,9 +122,8 @@ func seed() uint64 {
 	return uint64(time.Now().UnixNano())
 }
 
-// TestKillUnderLoad: kill -9 under full confirmed load over three protocols,
-// again and again on one data directory. Nothing confirmed is missing, nothing
-// is invented, old acks do not come back.
+// Repeated SIGKILL under load in three protocols loses no confirmed message or old ack,
+// and creates no phantom messages.
 func TestKillUnderLoad(t *testing.T) {
 	slow.Skip(t)
 	s := seed()

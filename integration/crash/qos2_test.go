@@ -76,8 +76,8 @@ func (l *link) next() (first byte, body []byte, err error) {
 	}
 }
 
-// farewell is what a DISCONNECT means: a node that stops or leads no more says so, and that
-// a session was taken over by its own next connection.
+// disconnectError classifies a DISCONNECT. Shutdown, step-down and takeover by the
+// client's next connection are expected.
 func farewell(body []byte) error {
 	if len(body) > 0 {
 		switch wire.Code(body[0]) {
@@ -88,8 +88,7 @@ func farewell(body []byte) error {
 	return fmt.Errorf("DISCONNECT % x", body)
 }
 
-// endpoint is what both kinds of client have: a process that may lose its connection
-// at any time, and a state that it does not lose.
+// endpoint holds client state that survives reconnects.
 type endpoint struct {
 	t       testing.TB
 	at      func() harness.Addresses // of a node, perhaps another one each time
@@ -103,7 +102,7 @@ type endpoint struct {
 	reached chan struct{}
 }
 
-// cut closes the connection without a word.
+// cut closes the socket without DISCONNECT.
 func (e *endpoint) cut() {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -157,8 +156,8 @@ func pause(ctx context.Context, d time.Duration) {
 	}
 }
 
-// sender publishes numbers with QoS 2. What it keeps is what the standard has a
-// client keep.
+// sender publishes numbers with QoS 2 and keeps the session state that the spec
+// requires.
 type sender struct {
 	endpoint
 	next    int
@@ -198,7 +197,7 @@ func (s *sender) serve(l *link) error {
 	}
 	for {
 		for len(s.flights) < 30 && !s.enough.Load() && (s.next < ahead || s.next-ahead < s.arrived()) {
-			if s.last++; s.last > 100 { // identifiers come around all the time
+			if s.last++; s.last > 100 { // packet IDs are reused constantly
 				s.last = 1
 			}
 			if slices.ContainsFunc(s.flights, func(f flight) bool { return f.id == s.last }) {
@@ -433,7 +432,7 @@ func exactlyOnce(t *testing.T, at func() harness.Addresses, kill func()) {
 			break
 		}
 	}
-	pause(ctx, 300*time.Millisecond) // for what may come twice
+	pause(ctx, 300*time.Millisecond) // wait for possible duplicates
 	t.Logf("%d messages", most)
 	for name, c := range map[string]*tally{"private": private, "group": group} {
 		if n := c.len(); n != most {

@@ -34,7 +34,7 @@ func (s *stand) rawDial() *raw {
 	return r
 }
 
-// rawOpen brings a connection to where methods can be sent; channel 1 is open.
+// rawOpen completes the handshake and opens channel 1.
 func (s *stand) rawOpen(heartbeat uint16) *raw {
 	s.t.Helper()
 	r := s.rawDial()
@@ -120,7 +120,7 @@ func (r *raw) channelClosed(code uint16, text string) {
 	want[wire.ChannelOpenOk](r)
 }
 
-// refusal is what a client sends on its open connection, and what it is told.
+// refusal is an invalid input and its expected error.
 type refusal struct {
 	name string
 	send []byte
@@ -142,7 +142,7 @@ func (s *stand) refused(code uint16, cases ...refusal) {
 	}
 }
 
-// frame makes a frame of anything.
+// frame encodes a frame without validation.
 func frame(kind byte, channel uint16, payload []byte) []byte {
 	b := []byte{kind, byte(channel >> 8), byte(channel), 0, 0, 0, 0}
 	binary.BigEndian.PutUint32(b[3:], uint32(len(payload)))

@@ -1,7 +1,6 @@
-// Package faults feeds a node what no honest client sends, and clients that no
-// longer listen: one test for each such row of the list in docs/testing.md.
-// Every row is tried on the real binary, beside a pair of clients that publishes
-// with confirms and consumes all the time.
+// Package faults tests malformed input and unresponsive clients, with one test per row
+// of the fault table in docs/testing.md. A healthy publisher and consumer run alongside
+// each test.
 package faults
 
 import (
@@ -21,24 +20,23 @@ import (
 var must = harness.Must
 
 const (
-	kept     = "kept" // queue with what was confirmed before the fault
+	kept     = "kept" // queue of messages confirmed before the fault
 	keptSize = 20
-	// calmly is the longest that the pair beside may wait for a message: long,
-	// because the machine that runs the tests has other work.
+	// maxHealthyLatency bounds the healthy clients' wait for a message. It allows for a
+	// busy machine.
 	calmly = 5 * time.Second
 	fewest = 10 // messages of the pair beside a short test
 )
 
-// stand is a node with messages that were confirmed, and a pair of clients.
+// fixture is a node with confirmed messages and a healthy client pair.
 type stand struct {
 	*harness.Broker
 	t *testing.T
 }
 
-// newStand starts a node. At the end of the test it checks that the pair was
-// served all the time, that the node grew by no more than so many bytes at any
-// moment, that it did not complain of itself, and that all that was confirmed
-// is still there after a kill.
+// newFixture starts a node. Cleanup checks that the healthy clients were served, memory
+// growth stayed within the limit, no errors were logged, and confirmed messages survive
+// a kill.
 func newStand(t *testing.T, growth int64, args ...string) *stand {
 	t.Helper()
 	slow.Skip(t)
@@ -69,7 +67,7 @@ func newStand(t *testing.T, growth int64, args ...string) *stand {
 	return s
 }
 
-// complains: the faults of clients are no errors of the node's.
+// checkNoErrorLogs verifies that client errors are not logged as broker errors.
 func (s *stand) complains() {
 	s.t.Helper()
 	if out := s.Output(); strings.Contains(out, "panic") || strings.Contains(out, " ERR ") {
@@ -77,7 +75,7 @@ func (s *stand) complains() {
 	}
 }
 
-// still checks what a queue holds: the numbers below n in order.
+// still checks that a queue holds the numbers below n, in order.
 func (s *stand) still(queue string, n int) {
 	s.t.Helper()
 	_, ch := s.DialAMQP(s.t)

@@ -9,8 +9,7 @@ import (
 	"github.com/trivium-mq/trivium/protocols/amqp/wire"
 )
 
-// TestRow14BadFrameEnd: a frame without its end octet means that the rhythm is
-// lost: nothing after it is read.
+// A missing frame-end octet closes the connection without processing further input.
 func TestRow14BadFrameEnd(t *testing.T) {
 	s := newStand(t, 32<<20)
 	open := method(&wire.QueueDeclare{Queue: "never"})
@@ -24,9 +23,7 @@ func TestRow14BadFrameEnd(t *testing.T) {
 	}
 }
 
-// TestRow15FrameTooLarge: the size is judged before anything is allocated, before
-// the login by a limit of its own; what is announced and does not come costs no
-// more than the largest frame.
+// Frame size is checked before allocation, with a separate limit before login.
 func TestRow15FrameTooLarge(t *testing.T) {
 	s := newStand(t, 64<<20)
 	claim := func(size uint32) []byte { return binary.BigEndian.AppendUint32([]byte{1, 0, 0}, size) }
@@ -46,7 +43,7 @@ func TestRow15FrameTooLarge(t *testing.T) {
 		s.rawDial().bytes(claim(8000))
 		s.rawOpen(0).bytes(claim(frameMax - 8))
 	}
-	// The eight octets of a frame's own may come on top, as in RabbitMQ.
+	// As in RabbitMQ, the eight framing octets may exceed the limit.
 	r := s.rawOpen(0)
 	r.send(1, &wire.QueueDeclare{Queue: "slack"})
 	want[wire.QueueDeclareOk](r)
@@ -76,7 +73,7 @@ func TestRow16UnreadableFrames(t *testing.T) {
 	}
 }
 
-// TestRow17UnexpectedFrames: frames in an order that means nothing.
+// Out-of-order frames are refused.
 func TestRow17UnexpectedFrames(t *testing.T) {
 	s := newStand(t, 32<<20)
 	const noMethod = "expected method frame, got non method frame instead"
@@ -96,7 +93,7 @@ func TestRow17UnexpectedFrames(t *testing.T) {
 	}
 }
 
-// TestRow18AnnouncedBodies: what a content header announces is not allocated.
+// The body size in a content header is not preallocated.
 func TestRow18AnnouncedBodies(t *testing.T) {
 	s := newStand(t, 64<<20)
 	for _, size := range []uint64{1<<29 + 1, 1 << 31, 1 << 32, 1<<63 - 1, 1 << 63, 1<<64 - 1} {
@@ -115,7 +112,7 @@ func TestRow18AnnouncedBodies(t *testing.T) {
 		silent = append(silent, r)
 	}
 	r := s.rawOpen(0)
-	const size = 16<<20 + 1 // one more than the largest message: skipped, and told
+	const size = 16<<20 + 1 // one byte over the limit: skipped with an error
 	r.bytes(join(publish, header(60, 1, size, 0)))
 	for rest := size; rest > 0; rest -= min(rest, frameMax-8) {
 		r.bytes(frame(3, 1, make([]byte, min(rest, frameMax-8))))
@@ -131,8 +128,7 @@ func TestRow18AnnouncedBodies(t *testing.T) {
 	}
 }
 
-// TestRow19BodyFrames: more body than announced, and body frames of nothing
-// without end.
+// Oversized bodies and endless empty body frames are refused.
 func TestRow19BodyFrames(t *testing.T) {
 	s := newStand(t, 32<<20)
 	s.refused(501,

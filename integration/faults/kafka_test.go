@@ -100,7 +100,7 @@ func batch(values ...string) []byte {
 	return b.Finish(nil)
 }
 
-// reseal makes a changed batch's length and checksum right again.
+// fixBatchHeader recomputes a modified batch's length and checksum.
 func reseal(b []byte) []byte {
 	binary.BigEndian.PutUint32(b[8:], uint32(len(b)-12))
 	binary.BigEndian.PutUint32(b[17:], crc32.Checksum(b[21:], crc32.MakeTable(crc32.Castagnoli)))
@@ -125,8 +125,7 @@ func (p *producer) produce(topic string, acks int16, batch []byte) kmsg.ProduceR
 	return resp.Topics[0].Partitions[0]
 }
 
-// TestRow36FrameLengths: lengths that cannot be end the connection without an
-// answer; what is announced and does not come costs nothing.
+// Invalid frame lengths close the connection. Announced lengths are not preallocated.
 func TestRow36FrameLengths(t *testing.T) {
 	s := newStand(t, 64<<20)
 	for _, size := range []uint32{0, 1<<32 - 1, 1 << 31, 100<<20 + 1, 1<<31 - 1, 3} {
@@ -143,9 +142,8 @@ func TestRow36FrameLengths(t *testing.T) {
 	}
 }
 
-// TestRow37Counts: counts and lengths that the bytes that follow cannot hold end
-// the connection, and cost nothing; a large request that is in order costs a bounded
-// amount; tags from the future are skipped.
+// Counts that exceed the request size close the connection. Large valid requests use
+// bounded memory, and unknown tags are skipped.
 func TestRow37Counts(t *testing.T) {
 	s := newStand(t, 256<<20)
 	large := func(key, version int16, head []byte, count, size int) []byte { // a count and a body of zeros
@@ -224,8 +222,7 @@ func TestRow38UnknownRequests(t *testing.T) {
 	}
 }
 
-// TestRow39Batches: what is wrong with a batch is told by its code, and nothing of
-// it is stored.
+// An invalid batch gets a specific error code and is not stored.
 func TestRow39Batches(t *testing.T) {
 	s := newStand(t, 96<<20)
 	end := s.log("batches")
@@ -297,10 +294,8 @@ func pack(t *testing.T, codec record.Codec, content []byte, times int) []byte {
 	return reseal(b)
 }
 
-// TestRow40Bombs: what grows without end when it is decompressed is stopped at the
-// limit, from many clients at once; what holds more headers than anybody could read
-// is refused. (A WebSocket has no compression here: TestFramesRefused and TestUpgrade
-// in protocols/listener.)
+// Concurrent decompression bombs and records with too many headers are refused with
+// bounded memory. WebSocket compression is not supported, so it needs no case.
 func TestRow40Bombs(t *testing.T) {
 	s := newStand(t, 768<<20) // two at a time are unpacked, whatever the number of clients
 	end := s.log("bombs")

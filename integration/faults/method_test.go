@@ -97,9 +97,8 @@ func nested(depth int, arrays bool) wire.Table {
 	return wire.Table{{Name: "k", Value: v}}
 }
 
-// TestRow23FieldTables: tables that are too deep, or cut, or of unknown types,
-// end the connection; many and equal keys are none of our business, and cost
-// what they take on the wire and little more.
+// Field tables that are too deep, truncated or of unknown type close the connection.
+// Numerous or duplicate keys are accepted with memory proportional to their wire size.
 func TestRow23FieldTables(t *testing.T) {
 	s := newStand(t, 128<<20)
 	arguments := func(table []byte) []byte { // queue.declare with these
@@ -126,7 +125,7 @@ func TestRow23FieldTables(t *testing.T) {
 	many := bytes.Repeat([]byte{0, 'V'}, 65_000) // as many as fit into a frame
 	for range 20 {
 		r := s.rawOpen(0)
-		for range 2 { // more would measure what the log keeps in memory
+		for range 2 { // a larger count would measure the log cache
 			r.bytes(join(method(&wire.BasicPublish{RoutingKey: "many"}), header(60, 1, 0, headersFlag, sized(string(many))...)))
 		}
 		r.send(1, &wire.BasicQos{})

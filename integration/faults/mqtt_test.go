@@ -105,8 +105,7 @@ func (d *device) subscribe(filters ...wire.Filter) {
 	d.want(wire.Suback)
 }
 
-// malformed is what a device sends, for one version or for both, and the reason
-// it is disconnected with.
+// malformed is an invalid packet and its expected disconnect reason.
 type malformed struct {
 	name string
 	only byte
@@ -156,8 +155,7 @@ func topic(name string) func(byte) []byte {
 	return func(v byte) []byte { return packet(v, 0, 0, name, "x") }
 }
 
-// TestRow30Lengths: lengths that cannot be, that are not minimal, and that are
-// larger than may be, before and after CONNECT.
+// Invalid, non-minimal and oversized lengths are refused before and after CONNECT.
 func TestRow30Lengths(t *testing.T) {
 	s := newStand(t, 64<<20)
 	s.ends(
@@ -181,7 +179,7 @@ func TestRow30Lengths(t *testing.T) {
 	}
 }
 
-// TestRow31Publish: PUBLISH packets that mean nothing.
+// Malformed PUBLISH packets are refused.
 func TestRow31Publish(t *testing.T) {
 	s := newStand(t, 32<<20)
 	flags := func(set byte, qos byte, id uint16) func(byte) []byte {
@@ -208,8 +206,7 @@ func TestRow31Publish(t *testing.T) {
 	)
 }
 
-// TestRow32Subscribe: SUBSCRIBE and UNSUBSCRIBE packets that mean nothing, or too
-// much.
+// Malformed or oversized SUBSCRIBE and UNSUBSCRIBE packets are refused.
 func TestRow32Subscribe(t *testing.T) {
 	s := newStand(t, 64<<20)
 	to := func(filters ...wire.Filter) func(byte) []byte {
@@ -236,7 +233,7 @@ func TestRow32Subscribe(t *testing.T) {
 	)...)
 }
 
-// TestRow33Properties: properties that do not belong there, twice, and by the million.
+// TestRow33Properties sends misplaced, duplicate and very numerous properties.
 func TestRow33Properties(t *testing.T) {
 	s := newStand(t, 96<<20)
 	with := func(properties ...byte) func(byte) []byte {
@@ -288,8 +285,7 @@ func TestRow33Properties(t *testing.T) {
 	}
 }
 
-// TestRow34ReceiveMaximum: more QoS 2 flows than agreed end the connection; what
-// was acknowledged before is there.
+// Exceeding Receive Maximum closes the connection without losing acked messages.
 func TestRow34ReceiveMaximum(t *testing.T) {
 	s := newStand(t, 64<<20)
 	d := s.device(wire.V5)

@@ -17,9 +17,8 @@ import (
 	"github.com/trivium-mq/trivium/protocols/mqtt/wire"
 )
 
-// TestRow28HalfOpen: a peer that has gone without a word is noticed after two missed
-// heartbeats (AMQP) or one and a half keep alives (MQTT); what it held goes to
-// others, and its will is published. The sockets stay open and silent.
+// A silent peer is detected after two AMQP heartbeats or 1.5 MQTT keep-alives. Its
+// messages are redelivered and its will is published.
 func TestRow28HalfOpen(t *testing.T) {
 	s := newStand(t, 32<<20)
 	_, ch := s.DialAMQP(t)
@@ -61,9 +60,8 @@ func TestRow28HalfOpen(t *testing.T) {
 	gone.gone()
 }
 
-// TestRow29SlowReaders: readers whose windows are shut cost a bounded amount each,
-// whatever their prefetch, and lose nothing but QoS 0 messages, which are counted;
-// those that read get all of a long log at the same time.
+// Stalled readers use bounded memory and do not block others. They lose only QoS 0
+// messages, which are counted.
 func TestRow29SlowReaders(t *testing.T) {
 	const batches, each, size, readers = 100, 15, 64 << 10, 13 // 96 MB, each reader wants all of it
 	const messages = batches * each
@@ -97,7 +95,7 @@ func TestRow29SlowReaders(t *testing.T) {
 	if n := end(); n != messages {
 		t.Errorf("%d messages", n)
 	}
-	for range readers { // and fetches whose answers nobody reads
+	for range readers { // fetches whose responses are never read
 		c := s.producer()
 		must(t, c.nc.(*net.TCPConn).SetReadBuffer(4096))
 		for i := range 16 {

@@ -70,7 +70,7 @@ func TestConnections(t *testing.T) {
 	}
 	reason := harness.Receive(t, closed)
 	if reason == nil || reason.Code != amqp.ConnectionForced || !strings.Contains(reason.Reason, "maintenance at noon") {
-		t.Errorf("the client was told %v", reason)
+		t.Errorf("unexpected close reason: %v", reason)
 	}
 	harness.Wait(t, harness.Timeout, "the connection is gone", func() bool {
 		status, _ := g.ask(t, "GET", at, "")

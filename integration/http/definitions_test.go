@@ -11,9 +11,8 @@ import (
 	"github.com/trivium-mq/trivium/integration/harness"
 )
 
-// TestImportFromRabbitMQ: what RabbitMQ 3.10.8 has exported is there after the
-// import, users can log in with their passwords, and our own export of it can be
-// imported by another node.
+// Definitions from RabbitMQ 3.10.8 import with working passwords, and can be exported to
+// another node.
 func TestImportFromRabbitMQ(t *testing.T) {
 	raw, err := os.ReadFile("testdata/rabbitmq.json")
 	harness.Must(t, err)
@@ -35,7 +34,7 @@ func TestImportFromRabbitMQ(t *testing.T) {
 		t.Error("any password is good")
 	}
 	exported := g.must(t, "GET", "/api/definitions", "")
-	g.must(t, "POST", "/api/definitions", exported) // what is there already is no error
+	g.must(t, "POST", "/api/definitions", exported) // importing again is not an error
 
 	other := harness.Start(t)
 	o := guest(other.Addresses)
@@ -52,7 +51,7 @@ func TestImportFromRabbitMQ(t *testing.T) {
 	if n := len(x["bindings"].([]any)); n != 3 {
 		t.Errorf("%d bindings", n)
 	}
-	// What is durable outlives a restart.
+	// Durable definitions survive a restart.
 	o.must(t, "DELETE", "/api/queues/shop/fleeting", "")
 	again = o.must(t, "GET", "/api/definitions", "")
 	if code := other.Stop(); code != 0 {
@@ -64,7 +63,7 @@ func TestImportFromRabbitMQ(t *testing.T) {
 	}
 }
 
-// TestImportIsAllOrNothing: nothing changes if something cannot be had.
+// An import with an invalid definition changes nothing.
 func TestImportIsAllOrNothing(t *testing.T) {
 	g := guest(shared)
 	for name, bad := range map[string]string{

@@ -16,9 +16,8 @@ import (
 	"github.com/trivium-mq/trivium/protocols/amqp"
 )
 
-// TestPublishWaitsForClients: a node that has just begun to serve, and waits for the
-// clients of others, has no alarm; a message that is published over HTTP waits as well,
-// and is taken then.
+// An HTTP publish waits for the failover grace period, which is not reported as an
+// alarm.
 func TestPublishWaitsForClients(t *testing.T) {
 	b, err := broker.Open(broker.Config{DataDir: t.TempDir(), Logger: zerolog.Nop()})
 	harness.Must(t, err)

@@ -17,7 +17,7 @@ var shared harness.Addresses
 
 func TestMain(m *testing.M) { os.Exit(harness.Shared(m, &shared)) }
 
-// user asks the API in one user's name.
+// user calls the API with one user's credentials.
 type user struct{ base, name, password string }
 
 func guest(at harness.Addresses) user { return user{"http://" + at.HTTP, "guest", "guest"} }
@@ -52,7 +52,7 @@ func (u user) must(t testing.TB, method, path, body string) string {
 	return answer
 }
 
-// get decodes what is at a path.
+// get decodes the response for a path.
 func get[T any](t testing.TB, u user, path string) (v T) {
 	t.Helper()
 	harness.Must(t, json.Unmarshal([]byte(u.must(t, "GET", path, "")), &v))

@@ -32,8 +32,7 @@ func take(t *testing.T, queue, mode string, count int, more string) (list []mess
 	return list
 }
 
-// What is published over HTTP arrives at an AMQP client with its properties, and
-// the other way round.
+// Properties are preserved between HTTP and AMQP in both directions.
 func TestMessagesOfBothFrontEnds(t *testing.T) {
 	g := guest(shared)
 	g.must(t, "PUT", "/api/queues/%2F/both", `{"durable":true}`)
@@ -110,8 +109,7 @@ func TestGet(t *testing.T) {
 	}
 }
 
-// TestPublishWithFurtherKeys: CC, BCC and typed headers route what is published
-// over HTTP as they do over AMQP.
+// HTTP publishes are routed by CC, BCC and typed headers as in AMQP.
 func TestPublishWithFurtherKeys(t *testing.T) {
 	g := guest(shared)
 	_, ch := shared.DialAMQP(t)

@@ -30,7 +30,7 @@ func depth(t testing.TB, ch *amqp.Channel, queue string) int {
 	return q.Messages
 }
 
-// TestPolicies: policies over HTTP rule a queue that is there, also after a kill.
+// Policies apply to existing queues and survive a crash.
 func TestPolicies(t *testing.T) {
 	b := harness.Start(t)
 	g := guest(b.Addresses)
@@ -78,7 +78,7 @@ func TestPolicies(t *testing.T) {
 	becomes("orders", 2)
 	dead, err := ch.Consume("dead", "", true, false, false, false, nil)
 	harness.Must(t, err)
-	for d := harness.Receive(t, dead); string(d.Body) != "8"; d = harness.Receive(t, dead) { // the kill may have made some twice
+	for d := harness.Receive(t, dead); string(d.Body) != "8"; d = harness.Receive(t, dead) { // the crash may have caused duplicates
 		continue
 	}
 	for _, path := range []string{"/api/policies/%2F/trim", "/api/operator-policies/%2F/bound"} {
@@ -94,7 +94,7 @@ func TestPolicies(t *testing.T) {
 	becomes("orders", 7)
 }
 
-// TestPoliciesRefused: what RabbitMQ refuses too.
+// Invalid policies are refused as in RabbitMQ.
 func TestPoliciesRefused(t *testing.T) {
 	g := guest(shared)
 	for body, reason := range map[string]string{

@@ -4,7 +4,7 @@ import (
 	"testing"
 )
 
-// TestTags: what each of RabbitMQ's tags may do.
+// TestTags checks the permissions of each RabbitMQ user tag.
 func TestTags(t *testing.T) {
 	g := guest(shared)
 	g.must(t, "PUT", "/api/vhosts/tags", "")

@@ -12,8 +12,7 @@ import (
 	"github.com/trivium-mq/trivium/integration/slow"
 )
 
-// Members come and go while records flow; no committed record is lost, and
-// what is seen twice is only what was not committed.
+// Rebalances lose no records and redeliver only uncommitted ones.
 func TestGroupRebalance(t *testing.T) {
 	slow.Skip(t)
 	ctx, adm := limited(t), admin(t, shared)
@@ -122,7 +121,7 @@ func TestStaticMember(t *testing.T) {
 	one, two := member("one"), member("two")
 	defer one.Close()
 	before := stable()
-	two.Close() // a static member does not say goodbye
+	two.Close() // a static member sends no LeaveGroup
 	again := member("two")
 	defer again.Close()
 	until(t, "it has a new member id", func() bool { return stable()["two"] != before["two"] })

@@ -200,7 +200,7 @@ func publishMany(ctx context.Context, cl *kgo.Client, p, count int) error {
 	return cl.ProduceSync(ctx, records...).FirstErr()
 }
 
-// A topic made again under its name is another topic.
+// A recreated topic is distinct from the deleted one.
 func TestDeleteAndRecreate(t *testing.T) {
 	ctx, adm := limited(t), admin(t, shared)
 	producer := shared.DialKafka(t)

@@ -13,7 +13,7 @@ import (
 	"github.com/trivium-mq/trivium/integration/harness"
 )
 
-// patience is for tests that wait for rebalances and foreign clients.
+// longTimeout allows for rebalances and external clients.
 const patience = 3 * harness.Timeout
 
 // shared is the node that most tests use together, with names of their own.

@@ -12,8 +12,7 @@ import (
 	"github.com/trivium-mq/trivium/integration/harness"
 )
 
-// Queues that are made over AMQP are seen under Kafka names, but for exclusive
-// ones, and what either side stores the other reads.
+// Non-exclusive AMQP queues are Kafka topics, readable and writable over both protocols.
 func TestQueuesAreTopics(t *testing.T) {
 	ctx := limited(t)
 	_, ch := shared.DialAMQP(t)

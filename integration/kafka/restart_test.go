@@ -17,9 +17,8 @@ import (
 	"github.com/trivium-mq/trivium/integration/slow"
 )
 
-// TestMembersOutliveTheBroker: the broker is killed, and started again; and stopped, and started
-// again. Members of groups go on with the partitions that they have, in their generation: franz-go,
-// librdkafka and kafkajs.
+// franz-go, librdkafka and KafkaJS members keep their generation and partitions across a
+// crash and a restart.
 func TestMembersOutliveTheBroker(t *testing.T) {
 	slow.Skip(t)
 	harness.NeedPython(t, "confluent_kafka")
@@ -85,7 +84,7 @@ func TestMembersOutliveTheBroker(t *testing.T) {
 	clients.Wait()
 }
 
-// lasting is a member that reads.
+// groupMember is a consuming group member.
 type lasting struct {
 	cl      *kgo.Client
 	watched atomic.Bool // it may lose nothing
@@ -110,7 +109,7 @@ func (m *lasting) read(ctx context.Context) {
 	}
 }
 
-// writes has one record more in each partition, by a client that is connected anew.
+// writes appends one record to each partition, using a new client.
 func writes(t *testing.T, b *harness.Broker, topic string, partitions int32, value string) {
 	t.Helper()
 	cl := b.DialKafka(t, kgo.RecordPartitioner(kgo.ManualPartitioner()))

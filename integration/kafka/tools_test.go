@@ -9,8 +9,7 @@ import (
 	"github.com/trivium-mq/trivium/integration/harness"
 )
 
-// kcat is librdkafka 2.0: the old client whose traps reference the low
-// minimum versions.
+// kcat uses librdkafka 2.0, which needs the low minimum API versions.
 func TestKcatGroupListAndLogin(t *testing.T) {
 	t.Parallel()
 	const kcat = "kcat"
@@ -46,8 +45,8 @@ func TestKcatGroupListAndLogin(t *testing.T) {
 	})
 }
 
-// A transactional producer is told at once why it cannot work: librdkafka asked
-// again after other codes until it timed out.
+// A transactional producer fails immediately. With other error codes librdkafka retries
+// until it times out.
 func TestKcatTransactionsAreRefused(t *testing.T) {
 	t.Parallel()
 	const kcat = "kcat"

@@ -20,8 +20,7 @@ import (
 	"github.com/trivium-mq/trivium/integration/slow"
 )
 
-// client is one connection of the crowd; use does something over it that the
-// broker answers.
+// client is a connection whose use function makes one round trip.
 type client struct {
 	use   func() error
 	close func()

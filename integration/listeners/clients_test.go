@@ -1,5 +1,5 @@
-// Package listeners tests what is around the protocols: TLS, WebSocket, the PROXY
-// protocol, limits on connections, the configuration.
+// Package listeners tests TLS, WebSocket, the PROXY protocol, connection limits and
+// configuration.
 package listeners
 
 import (
@@ -129,8 +129,7 @@ func kafkaOverTLS(t *testing.T, a *harness.Authority, at harness.Secure, large s
 	}
 }
 
-// TestClientCertificateRequired: without one, or with one of another authority,
-// nobody gets in, whatever the protocol.
+// Every protocol refuses a missing or untrusted client certificate.
 func TestClientCertificateRequired(t *testing.T) {
 	a, stranger := harness.NewAuthority(t), harness.NewAuthority(t)
 	_, at := harness.StartSecure(t, a, "--tls-client-auth", "require")

@@ -41,7 +41,7 @@ func TestConfigCheck(t *testing.T) {
 		"amqp.tls_listen: needs tls.cert and tls.key (" + file + ":3)",
 	} {
 		if !strings.Contains(out, want+"\n") {
-			t.Errorf("not told: %s", want)
+			t.Errorf("output lacks the expected error: %s", want)
 		}
 	}
 	if code != 1 || strings.Count(out, "\n") != 6 || !strings.Contains(complaints, "problems with the configuration: 6") {
@@ -52,8 +52,7 @@ func TestConfigCheck(t *testing.T) {
 	}
 }
 
-// TestAccessSettings: the configured administrator is there in place of guest,
-// and nobody without credentials gets in.
+// The configured administrator replaces guest, and anonymous clients are refused.
 func TestAccessSettings(t *testing.T) {
 	t.Setenv("TRIVIUM_ADMIN_USER", "root")
 	t.Setenv("TRIVIUM_ADMIN_PASSWORD", "hush")

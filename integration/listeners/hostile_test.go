@@ -60,8 +60,7 @@ func rest(c net.Conn) (string, error) {
 	return string(b), nil // a reset is an end, too
 }
 
-// TestRow24ForeignBytes: whoever speaks something else on the AMQP port is told
-// what is spoken there and closed; nobody's scan is worth a warning.
+// Non-AMQP input gets the AMQP protocol header and a close, without a logged warning.
 func TestRow24ForeignBytes(t *testing.T) {
 	a := harness.NewAuthority(t)
 	b, at := harness.StartSecure(t, a)
@@ -99,9 +98,7 @@ func TestRow24ForeignBytes(t *testing.T) {
 	}
 }
 
-// TestRow25SlowLoris: who does not come to the point is closed after the
-// handshake timeout, however the bytes drip, and leaves nothing behind; others
-// are served meanwhile.
+// Slow handshakes time out without leaking resources or affecting other clients.
 func TestRow25SlowLoris(t *testing.T) {
 	slow.Skip(t)
 	a := harness.NewAuthority(t)
@@ -157,13 +154,13 @@ func loris(c net.Conn, what, start string, timeout time.Duration) error {
 	}
 }
 
-// TestRow27Storm: thousands connect at once; the limits hold, those that are
-// connected are served meanwhile, and all places come back.
+// A connection storm respects the limits, does not stall connected clients and leaks no
+// slots.
 func TestRow27Storm(t *testing.T) {
 	slow.Skip(t)
 	a := harness.NewAuthority(t)
 	const clients = 3000
-	// Those that are served do not log in, and keep their places for as long as this takes.
+	// Accepted clients do not log in, so they hold their slots until this timeout.
 	b, at := harness.StartSecure(t, a, "--connections-unknown-per-client", "0", "--mqtt-max-connections", "500",
 		"--connections-handshake-timeout", "5m")
 	calm, err := amqpClient(at.AMQP, a.Trust(), 0)
@@ -224,8 +221,7 @@ func TestRow27Storm(t *testing.T) {
 	})
 }
 
-// TestOneAddressCannotLockOutOthers: with few connections to be had, an address that
-// never logs in leaves places for the clients and the health checks of others.
+// Unauthenticated connections from one address cannot exhaust the connection limit.
 func TestOneAddressCannotLockOutOthers(t *testing.T) {
 	const places = 40
 	b := harness.Start(t, "--connections-max", strconv.Itoa(places))

@@ -33,8 +33,7 @@ const (
 	lone   = "\r\n\r\n\x00\r\nQUIT\n\x20\x00\x00\x00" // LOCAL: a health check
 )
 
-// TestProxiedAddressIsTheClients: guest may come from the loopback only, and
-// where a client comes from is what the header says.
+// The loopback restriction on guest uses the address in the PROXY header.
 func TestProxiedAddressIsTheClients(t *testing.T) {
 	slow.Skip(t)
 	b := harness.Start(t, "--proxy-trusted", "127.0.0.0/8", "--amqp-proxy-protocol", "required", "--mqtt-proxy-protocol", "optional")

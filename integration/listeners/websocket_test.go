@@ -124,8 +124,8 @@ func TestWebSocketRefusals(t *testing.T) {
 	}
 }
 
-// TestDrainOverTLSAndWebSocket: clients are told over these, too, and the
-// process ends in time though they do not go.
+// Shutdown notifies TLS and WebSocket clients, and completes even if they stay
+// connected.
 func TestDrainOverTLSAndWebSocket(t *testing.T) {
 	slow.Skip(t)
 	a := harness.NewAuthority(t)
@@ -146,6 +146,6 @@ func TestDrainOverTLSAndWebSocket(t *testing.T) {
 	}
 	got, err := stream(c, 1<<20)
 	if len(got) < 3 || got[0] != 0xe0 || got[2] != 0x8b || !websocket.IsCloseError(err, websocket.CloseNormalClosure) {
-		t.Errorf("told %x, %v, want DISCONNECT 0x8B and 1000", got, err)
+		t.Errorf("got %x, %v, want DISCONNECT 0x8B and 1000", got, err)
 	}
 }

@@ -15,9 +15,8 @@ import (
 	"github.com/trivium-mq/trivium/integration/harness"
 )
 
-// TestDeadLetterAcrossProtocols: what an AMQP member refuses, what an MQTT 5
-// member refuses with a reason code, and what comes back too often all end in the
-// same queue, with their history, and it reads the same over AMQP and Kafka.
+// Messages rejected over AMQP or MQTT 5, or over the delivery limit, reach the same
+// dead-letter queue. AMQP and Kafka show the same death history.
 func TestDeadLetterAcrossProtocols(t *testing.T) {
 	b := harness.Start(t)
 	_, ch := b.DialAMQP(t)

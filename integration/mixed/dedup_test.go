@@ -36,9 +36,8 @@ func identifiedMQTT(t *testing.T, addr, topic string, qos byte, ids ...string) {
 	harness.Must(t, c.Disconnect(&paho.Disconnect{}))
 }
 
-// TestDeduplicationAcrossProtocols: a message that is published again with its id, over
-// AMQP or MQTT, by whomever, is confirmed and not stored again; also after a kill -9 and
-// after a stop.
+// A duplicate from any AMQP or MQTT client is confirmed but not stored, also after a
+// crash or restart.
 func TestDeduplicationAcrossProtocols(t *testing.T) {
 	b := harness.Start(t)
 	again := func() *amqp.Channel {
@@ -76,7 +75,7 @@ func TestDeduplicationAcrossProtocols(t *testing.T) {
 		}
 	}
 	harness.PublishConfirmed(t, ch, "", "work", amqp.Publishing{Body: []byte("amqp"), Headers: amqp.Table{dedupID: "m"}})
-	for range 2 { // what has no id is no repeat
+	for range 2 { // messages without an ID are not deduplicated
 		harness.PublishConfirmed(t, ch, "", "work", amqp.Publishing{Body: []byte("amqp")})
 	}
 	if n := ready(t, ch, "work"); n != 2 {
@@ -84,7 +83,7 @@ func TestDeduplicationAcrossProtocols(t *testing.T) {
 	}
 }
 
-// TestDeduplicationWindow: x-deduplication-window 0 is off; what is no time is refused.
+// x-deduplication-window 0 disables deduplication, and invalid durations are refused.
 func TestDeduplicationWindow(t *testing.T) {
 	b := harness.Start(t)
 	conn, ch := b.DialAMQP(t)

@@ -13,8 +13,7 @@ import (
 	"github.com/trivium-mq/trivium/integration/harness"
 )
 
-// sessionV5 connects with MQTT 5 as a client whose session is kept, and passes on what
-// has come and is acknowledged.
+// sessionV5 connects a persistent MQTT 5 session and forwards acked messages.
 func sessionV5(t *testing.T, addr, id string, clean bool) (*paho.Client, <-chan *paho.Publish) {
 	t.Helper()
 	conn, err := net.Dial("tcp", addr)
@@ -42,9 +41,8 @@ func wait(t *testing.T, d time.Duration) {
 	harness.Wait(t, harness.Timeout, "the time", func() bool { return time.Now().After(end) })
 }
 
-// TestExpirationToMessageExpiry: MQTT 3.3.2-6. What is published over AMQP with an
-// expiration comes to an MQTT 5 session with the time that remains, and not at all when
-// it is over.
+// An AMQP expiration becomes the remaining MQTT Message Expiry Interval. Expired
+// messages are not delivered (3.3.2-6).
 func TestExpirationToMessageExpiry(t *testing.T) {
 	b := harness.Start(t)
 	_, ch := b.DialAMQP(t)
@@ -83,9 +81,8 @@ func TestExpirationToMessageExpiry(t *testing.T) {
 	check("last", 0, 0)
 }
 
-// TestMessageExpiryToExpiration: what is published over MQTT 5 with a Message Expiry
-// Interval comes over AMQP with the milliseconds that remain, and is dead-lettered as
-// expired when they are over.
+// An MQTT Message Expiry Interval becomes the remaining AMQP expiration. Expired
+// messages are dead-lettered.
 func TestMessageExpiryToExpiration(t *testing.T) {
 	b := harness.Start(t)
 	_, ch := b.DialAMQP(t)

@@ -1,5 +1,4 @@
-// Package mixed tests what only a broker with one share group for all protocols
-// can do: members of different protocols working off one backlog.
+// Package mixed tests clients of different protocols sharing topics and share groups.
 package mixed
 
 import (
@@ -20,15 +19,15 @@ import (
 
 const queue = "orders"
 
-// tally counts, per message, how often it was settled, and per member how many.
+// ackCounter counts acks per message and per consumer.
 type tally struct {
 	mu       sync.Mutex
 	settled  map[string]int
 	byMember map[string]int
 	total    atomic.Int64
 
-	// With members set, one that has settled a quarter of so many messages waits until
-	// each of them has settled its least: how fast a client is, is not what is tested.
+	// If members is set, a consumer pauses after a quarter of the messages until all have
+	// acked their minimum. This makes the test independent of client speed.
 	members, of, least int
 	even               *sync.Cond
 }
@@ -51,7 +50,7 @@ func (y *tally) settle(member, body string) {
 	y.even.Broadcast()
 }
 
-// uneven reports whether some member has not settled its least.
+// uneven reports whether a consumer is below its minimum.
 func (y *tally) uneven() bool {
 	if len(y.byMember) < y.members {
 		return true
@@ -101,7 +100,7 @@ func consumeAMQP(t *testing.T, ch *amqp.Channel, prefetch int, y *tally, member 
 	}()
 }
 
-// byHand makes a client hand messages to got, which acks them or does not.
+// byHand enables manual acks and passes messages to got.
 func byHand(got mqtt.MessageHandler) func(*mqtt.ClientOptions) {
 	return func(o *mqtt.ClientOptions) { o.SetAutoAckDisabled(true).SetDefaultPublishHandler(got) }
 }
@@ -310,8 +309,7 @@ func TestSecondGroupIsIndependent(t *testing.T) {
 	audit.exactlyOnce(t, n)
 }
 
-// TestMQTTToAMQPProperties: what docs/properties.md says about crossing from
-// MQTT to AMQP and Kafka, and from AMQP to MQTT.
+// TestMQTTToAMQPProperties checks the documented property mappings between protocols.
 func TestMQTTToAMQPProperties(t *testing.T) {
 	b := harness.Start(t)
 	_, ch := b.DialAMQP(t)

@@ -12,8 +12,7 @@ import (
 	"github.com/trivium-mq/trivium/integration/harness"
 )
 
-// TestDirectReplyToAcrossProtocols: who reads a request over MQTT or Kafka sees the name
-// that the requester's answers go to; as a topic it is not to be reached.
+// MQTT and Kafka consumers see the direct reply-to address but cannot use it as a topic.
 func TestDirectReplyToAcrossProtocols(t *testing.T) {
 	b := harness.Start(t)
 	_, ch := b.DialAMQP(t)

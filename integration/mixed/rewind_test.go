@@ -11,14 +11,14 @@ import (
 	"github.com/trivium-mq/trivium/integration/harness"
 )
 
-// rewound runs `trivium group rewind` and returns what it says, and its exit code last.
+// rewound runs `trivium group rewind` and returns its output followed by its exit code.
 func rewound(t *testing.T, b *harness.Broker, group, to string) string {
 	t.Helper()
 	line := fmt.Sprintf("'%s' group rewind '%s' '%s' --url http://%s 2>&1; echo exit $?", harness.Binary(t), group, to, b.HTTP)
 	return harness.Client(t, harness.Timeout, "sh", "-c", line)
 }
 
-// takeAll takes and acknowledges what a queue has.
+// takeAll consumes and acks all messages in a queue.
 func takeAll(t *testing.T, b *harness.Broker, queue string) string {
 	t.Helper()
 	_, ch := b.DialAMQP(t)
@@ -35,9 +35,8 @@ func takeAll(t *testing.T, b *harness.Broker, queue string) string {
 	}
 }
 
-// TestGroupRewind: messages that AMQP consumers have acknowledged come again after a
-// rewind to an offset or a time, also after a crash, and only those; a consumer that
-// is there goes on from there.
+// A rewind to an offset or time redelivers exactly the messages from that point, also to
+// active consumers and after a crash.
 func TestGroupRewind(t *testing.T) {
 	b := harness.Start(t)
 	_, ch := b.DialAMQP(t)
@@ -45,7 +44,7 @@ func TestGroupRewind(t *testing.T) {
 	harness.Must(t, ch.Confirm(false))
 	var mark time.Time
 	for i := range 10 {
-		if i == 5 { // the clock stands between those before and those after
+		if i == 5 { // separate the timestamps of earlier and later messages
 			mark = time.Now().Add(3 * time.Millisecond)
 			harness.Wait(t, harness.Timeout, "the clock", func() bool { return time.Since(mark) > 3*time.Millisecond })
 		}

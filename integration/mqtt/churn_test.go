@@ -15,9 +15,8 @@ import (
 	"github.com/trivium-mq/trivium/protocols/mqtt/wire"
 )
 
-// Members of a shared subscription and the clients of a session that are cut
-// off again and again, with messages unacknowledged: each message is
-// acknowledged by somebody in the end, and the session sees them in order.
+// Shared subscribers and a persistent session lose no messages when their connections
+// drop repeatedly. The session receives them in order.
 func TestClientsCutOffLoseNothing(t *testing.T) {
 	slow.Skip(t)
 	const total = 3000

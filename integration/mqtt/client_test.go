@@ -12,7 +12,7 @@ import (
 	"github.com/trivium-mq/trivium/protocols/mqtt/wire"
 )
 
-// peer is a client that speaks packets, so that tests decide about each one.
+// peer is a packet-level MQTT client.
 type peer struct {
 	t       testing.TB
 	c       net.Conn
@@ -93,7 +93,7 @@ func (p *peer) want(pt byte) []byte {
 	return body
 }
 
-// wantEnd wants the end of the connection, in version 5 with a DISCONNECT.
+// wantEnd expects the connection to close, after a DISCONNECT in MQTT 5.
 func (p *peer) wantEnd(code wire.Code) {
 	p.t.Helper()
 	if p.version == wire.V5 && code != 0 {
@@ -107,7 +107,7 @@ func (p *peer) wantEnd(code wire.Code) {
 	}
 }
 
-// quiet wants nothing but the answer to a ping to come.
+// quiet checks with a ping that no packet is pending.
 func (p *peer) quiet() {
 	p.t.Helper()
 	p.send(wire.AppendPingreq(nil))

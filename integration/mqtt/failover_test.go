@@ -17,7 +17,7 @@ import (
 	"github.com/trivium-mq/trivium/protocols/mqtt/wire"
 )
 
-// stage is a node whose facade comes and goes behind an MQTT server that stays.
+// failoverNode restarts the broker behind a running MQTT server.
 type stage struct {
 	*harness.FailoverNode
 	at harness.Addresses
@@ -32,8 +32,8 @@ func newStage(t *testing.T, limits front.Limits) *stage {
 	return s
 }
 
-// pump publishes with one QoS, so many at a time, until over is closed, and returns how
-// many were confirmed; each must be.
+// pump publishes until over is closed and returns the count. Every publish must be
+// acked.
 func pump(p *peer, qos byte, topic string, over <-chan struct{}, progress *atomic.Int64) int {
 	const window = 20
 	waits, done, n := map[uint16]bool{}, 0, 0
@@ -74,8 +74,7 @@ func pump(p *peer, qos byte, topic string, over <-chan struct{}, progress *atomi
 	}
 }
 
-// drainer takes all that comes, acknowledging it, until it has got so many different
-// messages as want says.
+// drainer acks messages until it has received want distinct ones.
 func drainer(p *peer, want <-chan int) {
 	seen, missing, most := map[string]int{}, -1, -1
 	for missing < 0 || len(seen) < missing {
@@ -137,9 +136,8 @@ func drainer(p *peer, want <-chan int) {
 	}
 }
 
-// TestLeaderTransferFailsNoMQTTPublish: the facade moves twenty times under clients of both
-// versions that publish and consume without a pause; their connections stay, every
-// publish is confirmed, and each message comes in its order, with QoS 2 once.
+// Twenty leader transfers under load cause no disconnect, failed publish, reordering or
+// QoS 2 duplicate.
 func TestLeaderTransferFailsNoMQTTPublish(t *testing.T) {
 	slow.Skip(t)
 	s := newStage(t, front.Limits{})
@@ -186,9 +184,8 @@ func TestLeaderTransferFailsNoMQTTPublish(t *testing.T) {
 	consuming.Wait()
 }
 
-// TestMQTTWithoutLeader: while no node serves clients keep their connections: pings are
-// answered, and what is published or asked waits, and is refused after some seconds as
-// far as the version knows how.
+// Without a leader, clients stay connected and pings are answered. Requests wait a few
+// seconds and are then refused if the protocol version allows it.
 func TestMQTTWithoutLeader(t *testing.T) {
 	slow.Skip(t)
 	s := newStage(t, front.Limits{ConnectTimeout: 500 * time.Millisecond})

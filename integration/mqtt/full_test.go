@@ -10,10 +10,9 @@ import (
 	"github.com/trivium-mq/trivium/protocols/mqtt/wire"
 )
 
-// TestFullQueueAmongOthers: a queue that is full and rejects is left out of a publish
-// with QoS 1, which is answered with 0x97 and may come twice to the others when it is
-// published again. With QoS 2 nobody gets it, retained or not (4.3.3): the client may
-// publish it again, and everybody has it once.
+// If one target queue is full, a QoS 1 publish gets 0x97 but reaches the other targets.
+// A QoS 2 publish reaches none and is not retained, so a retry causes no duplicate
+// (4.3.3).
 func TestFullQueueAmongOthers(t *testing.T) {
 	for _, kept := range []bool{true, false} {
 		for _, durable := range []bool{true, false} {

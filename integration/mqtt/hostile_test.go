@@ -14,7 +14,7 @@ import (
 	"github.com/trivium-mq/trivium/protocols/mqtt/wire"
 )
 
-// heap is what is in use in this process, with the node in it.
+// heap returns the heap in use, including the in-process node.
 func heap() int64 {
 	runtime.GC()
 	var m runtime.MemStats
@@ -22,8 +22,8 @@ func heap() int64 {
 	return int64(m.HeapAlloc)
 }
 
-// Lengths that are announced and never come cost nothing, before CONNECT and
-// after it, and nobody else notices.
+// An announced packet length allocates no memory until the data arrives, before or after
+// CONNECT.
 func TestAnnouncedLengths(t *testing.T) {
 	n := harness.InProcess(t, mqtt.Limits{})
 	topic := name("t")
@@ -72,8 +72,7 @@ func TestGarbageEndsItsConnectionOnly(t *testing.T) {
 	sub.wantMessages(true, "x")
 }
 
-// A subscriber that does not read costs a bounded amount, whether it reads from
-// memory or from the log, and holds nobody up.
+// A stalled subscriber uses bounded memory and does not block other clients.
 func TestSubscriberThatDoesNotRead(t *testing.T) {
 	slow.Skip(t)
 	n := harness.InProcess(t, mqtt.Limits{})
@@ -91,7 +90,7 @@ func TestSubscriberThatDoesNotRead(t *testing.T) {
 		pub.publish(topic, payload)
 		good.wantMessages(true, payload)
 	}
-	// What the log keeps of it in its cache is not ours: 30 MB were published.
+	// Allow for the log cache: 30 MB were published.
 	if grown := heap() - before; grown > 100<<20 {
 		t.Errorf("heap grew by %d bytes", grown)
 	}

@@ -47,8 +47,8 @@ func TestPubackOrder(t *testing.T) {
 	}
 }
 
-// 3.3.2-4, -15 to -20: properties are forwarded unaltered, user properties in
-// order, to live, durable and shared subscriptions.
+// 3.3.2-4, -15 to -20: non-durable, durable and shared subscriptions get properties
+// unaltered, with user properties in order.
 func TestPropertiesForwarded(t *testing.T) {
 	topic := name("t")
 	live := open(t, shared, clean(wire.V5))
@@ -78,7 +78,7 @@ func TestPropertiesForwarded(t *testing.T) {
 	}
 }
 
-// 3.3.2-5, -6: expired messages are not delivered; others carry what remains.
+// 3.3.2-5, -6: expired messages are not delivered; others carry the remaining interval.
 func TestMessageExpiry(t *testing.T) {
 	topic := name("t")
 	req := v5(name("away"))
@@ -90,7 +90,7 @@ func TestMessageExpiry(t *testing.T) {
 	pub.publish(topic, "short", wire.AppendFour(nil, wire.PropMessageExpiry, 1)...)
 	pub.publish(topic, "long", wire.AppendFour(nil, wire.PropMessageExpiry, 100)...)
 	pub.publish(topic, "ever")
-	<-time.After(time.Until(begin.Add(1100 * time.Millisecond))) // the time itself is what is tested
+	<-time.After(time.Until(begin.Add(1100 * time.Millisecond))) // the test depends on elapsed time
 	p = open(t, shared, req)
 	ms := p.wantMessages(true, "long", "ever")
 	wantRemains(t, ms[0], 100, begin)
@@ -193,7 +193,7 @@ func TestReceiveMaximumExceeded(t *testing.T) {
 	}
 }
 
-// What is not supported is refused as docs/mqtt.md says.
+// Unsupported features are refused as documented.
 func TestNotSupported(t *testing.T) {
 	for _, version := range []byte{wire.V311, wire.V5} {
 		p := open(t, shared, clean(version))
@@ -226,7 +226,7 @@ func TestAcrossAMQP(t *testing.T) {
 		ContentType: "text/x", CorrelationId: "c", ReplyTo: "rpc", MessageId: "7", DeliveryMode: 2,
 		Headers: amqp091.Table{"k": "v"}, Body: []byte("from amqp"),
 	}))
-	for range 2 { // through the queue, and live
+	for range 2 { // through the queue and a non-durable subscription
 		m := p.wantMessages(true, "from amqp")[0]
 		got := props(t, m)
 		for _, want := range []string{"3:text/x", "9:c", "reply-to=rpc", "message-id=7", "k=v"} {
@@ -249,8 +249,8 @@ func TestAcrossAMQP(t *testing.T) {
 	}
 }
 
-// Messages up to the maximum packet size pass, live and through the log, among
-// small ones and in order.
+// Messages up to the maximum packet size arrive in order on durable and non-durable
+// subscriptions.
 func TestLargeMessages(t *testing.T) {
 	topic := name("t")
 	live, durable := open(t, shared, clean(wire.V5)), open(t, shared, v5(name("c")))

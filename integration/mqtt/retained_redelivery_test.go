@@ -7,9 +7,8 @@ import (
 	"github.com/trivium-mq/trivium/protocols/mqtt/wire"
 )
 
-// TestRetainedRedelivery: 3.8.4, 4.4.0-1. What is retained comes to a session that is
-// kept at the lower of both QoS, up to 2, and unacknowledged again with its identifier
-// and DUP; a flow of QoS 2 goes on where it was.
+// 3.8.4, 4.4.0-1: a retained message is sent at the lower QoS and redelivered with the
+// same packet ID and DUP. A QoS 2 flow resumes at its last step.
 func TestRetainedRedelivery(t *testing.T) {
 	both(t, func(t *testing.T, at harness.Addresses) {
 		base := name("again")
@@ -78,8 +77,7 @@ func TestRetainedRedelivery(t *testing.T) {
 	})
 }
 
-// TestRetainedChangedMeanwhile: what is retained no more is not sent again; the flow
-// ends, and the new message comes as any other.
+// A replaced retained message is not redelivered; its replacement arrives normally.
 func TestRetainedChangedMeanwhile(t *testing.T) {
 	base := name("changed")
 	p := open(t, shared, clean(wire.V5))

@@ -18,7 +18,7 @@ import (
 	"github.com/trivium-mq/trivium/protocols/mqtt/wire"
 )
 
-// reference starts mosquitto, to which the same scripts are put.
+// reference starts Mosquitto as the reference broker.
 func reference(t *testing.T) harness.Addresses {
 	t.Helper()
 	harness.NeedProgram(t, "mosquitto")
@@ -43,13 +43,13 @@ func reference(t *testing.T) harness.Addresses {
 	return harness.Addresses{MQTT: addr}
 }
 
-// both puts a script to our broker and to mosquitto: what it wants is what both do.
+// both runs a test against Trivium and Mosquitto.
 func both(t *testing.T, script func(t *testing.T, at harness.Addresses)) {
 	t.Run("trivium", func(t *testing.T) { script(t, shared) })
 	t.Run("mosquitto", func(t *testing.T) { script(t, reference(t)) })
 }
 
-// retain publishes a retained message and waits until it is.
+// retain publishes a retained message and waits for the ack.
 func (p *peer) retain(qos byte, topic, payload string, props ...byte) {
 	p.t.Helper()
 	b := packet(p.version, qos, uint16(qos), topic, payload, props...)
@@ -94,7 +94,7 @@ func (p *peer) wantArrive(want ...string) {
 	p.quiet()
 }
 
-// 3.3.1.3: what is retained, replaced, removed and shown, with both versions.
+// 3.3.1.3: storing, replacing and deleting retained messages in both versions.
 func TestRetained(t *testing.T) {
 	both(t, func(t *testing.T, at harness.Addresses) {
 		for _, version := range []byte{wire.V311, wire.V5} {
@@ -111,7 +111,7 @@ func TestRetained(t *testing.T) {
 			p.retain(1, base+"/gone", "")
 			p.publish(base+"/b", "passes") // 3.3.1-8
 			p.retain(0, "$x/"+base, "hidden")
-			// 3.3.1-9: what comes by an established subscription has no RETAIN.
+			// 3.3.1-9: RETAIN is cleared for established subscriptions.
 			live.wantArrive(base+"/a=0 0", base+"/b=1 1", base+"/b=old 1", base+"/b=passes 1", base+"/c/d=2 1", base+"/gone= 1", base+"/gone=x 1", base+"=top 1")
 
 			q := open(t, at, clean(version))
@@ -221,7 +221,7 @@ func TestRetainedOverAMQP(t *testing.T) {
 		t.Errorf("%+v %q", m, s)
 	}
 	p.quiet()
-	// And a retained one shows so over AMQP.
+	// AMQP consumers also see the retain flag.
 	queue := name("queue")
 	harness.Declare(t, ch, queue, base+".*")
 	open(t, shared, clean(wire.V5)).retain(1, base+"/d", "4")
@@ -267,7 +267,7 @@ func TestWillRules(t *testing.T) {
 		p.send(wire.AppendDisconnect(nil, wire.V5, wire.DisconnectWithWill, ""))
 		p.wantEnd(0)
 		shown("code4", "5")
-		// The delay: cancelled by a session that goes on, ended by one that does not.
+		// Resuming the session cancels a delayed will; ending the session publishes it.
 		_ = client("delay", true, 100, 100, "6").c.Close()
 		client("delay", false, 100, 100, "").bye()
 		_ = client("delay", false, 100, 100, "7").c.Close()
@@ -318,8 +318,7 @@ func (p *peer) wantFresh(topics ...string) {
 	}
 }
 
-// TestRetainedSurvivesKill: what has its PUBACK is retained after kill -9, and after
-// a checkpoint; and what was removed stays so.
+// Acked updates and deletions of retained messages survive SIGKILL and checkpoints.
 func TestRetainedSurvivesKill(t *testing.T) {
 	n := harness.Start(t)
 	p := open(t, n.Addresses, clean(wire.V5))
@@ -349,8 +348,7 @@ func TestRetainedSurvivesKill(t *testing.T) {
 	}
 }
 
-// TestWillsSurviveKill: after kill -9 the will of a session that is kept is
-// published, with its delay, once.
+// After SIGKILL, a persistent session's will is published once, after its delay.
 func TestWillsSurviveKill(t *testing.T) {
 	slow.Skip(t)
 	n := harness.Start(t)

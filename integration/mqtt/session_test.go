@@ -44,7 +44,7 @@ func TestPasswordsAreChecked(t *testing.T) {
 	}
 }
 
-// 3.1.2.11, 4.1: sessions in both versions: present or not, what is kept.
+// 3.1.2.11, 4.1: Session Present and session state in both versions.
 func TestSessionKept(t *testing.T) {
 	for _, version := range []byte{wire.V311, wire.V5} {
 		id, topic := name("kept"), name("t")
@@ -124,8 +124,8 @@ func TestTakeover(t *testing.T) {
 	}
 }
 
-// 4.4.0-1, 4.6.0-1: what was not acknowledged comes again, on reconnect only,
-// in order and with DUP.
+// 4.4.0-1, 4.6.0-1: unacked messages are resent only on reconnect, in order and with
+// DUP.
 func TestRedelivery(t *testing.T) {
 	req := v5(name("again"))
 	req.ReceiveMaximum = 10
@@ -156,8 +156,8 @@ func TestRedelivery(t *testing.T) {
 	p.quiet()
 }
 
-// 3.3.1.1: what may have been sent before has DUP, also when the node was killed
-// or stopped in between; what certainly was not has none.
+// 3.3.1.1: after a restart or crash, DUP is set only on messages that may have been
+// sent.
 func TestRedeliveryAfterRestart(t *testing.T) {
 	b := harness.Start(t)
 	for name, restart := range map[string]func(){"killed": b.Kill, "stopped": func() { b.Stop() }} {
@@ -252,8 +252,8 @@ func TestKeepAlive(t *testing.T) {
 	watch.wantMessages(true, "gone")
 }
 
-// 3.1.3.2: the will with all its properties, on a lost connection, not after a
-// normal DISCONNECT, after one with code 4; live and for a session that is away.
+// 3.1.3.2: a lost connection or DISCONNECT 0x04 publishes the will with its properties,
+// also to offline sessions. A normal DISCONNECT does not.
 func TestWill(t *testing.T) {
 	topic := name("will")
 	away := v5(name("away"))

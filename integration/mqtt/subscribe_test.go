@@ -14,7 +14,7 @@ import (
 
 func splitWords(s string) []string { return strings.Fields(s) }
 
-// 4.7: which filters match which names, for live and for durable subscriptions.
+// 4.7: filter matching for durable and non-durable subscriptions.
 func TestFiltersMatchNames(t *testing.T) {
 	root := name("f")
 	cases := map[string]string{ // filter: names it matches
@@ -81,7 +81,7 @@ func TestResubscribe(t *testing.T) {
 	p.quiet()
 }
 
-// 3.8.3-3: No Local, live and durable.
+// 3.8.3-3: No Local for durable and non-durable subscriptions.
 func TestNoLocal(t *testing.T) {
 	topic := name("t")
 	for _, req := range []wire.ConnectRequest{clean(wire.V5), v5(name("c"))} {
@@ -94,8 +94,8 @@ func TestNoLocal(t *testing.T) {
 	}
 }
 
-// 4.8.2: each message of a shared subscription goes to one member; unacknowledged
-// ones go to another member when theirs goes; a refused one to nobody.
+// 4.8.2: each message goes to one shared subscriber. It is redelivered if that
+// subscriber disconnects, but not if it rejects the message.
 func TestSharedSubscription(t *testing.T) {
 	topic := name("t")
 	var members []*peer
@@ -153,7 +153,7 @@ func TestSharedSubscription(t *testing.T) {
 	members[2].quiet()
 }
 
-// $queue/q joins the group of a queue that is there, and never makes one.
+// $queue/q consumes from an existing queue and never creates one.
 func TestQueueAddress(t *testing.T) {
 	queue := name("queue")
 	p := open(t, shared, v5(name("c")))
@@ -180,7 +180,7 @@ func TestQueueAddress(t *testing.T) {
 	p.wantEnd(wire.AdministrativeAction)
 }
 
-// 3.10.4: what is under way when a client unsubscribes may still be acknowledged.
+// 3.10.4: in-flight messages can be acked after UNSUBSCRIBE.
 func TestUnsubscribeWithMessagesInFlight(t *testing.T) {
 	topic := name("t")
 	p := open(t, shared, v5(name("c")))

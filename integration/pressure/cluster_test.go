@@ -51,8 +51,8 @@ func onSmallVolume(t *testing.T, n *harness.Node, size string) {
 	harness.Must(t, n.Run())
 }
 
-// TestDiskAlarmIsPerNode: whoever serves, the node whose disk is full says so, with
-// the figures of now, the others do not, and all say that there is one in the cluster.
+// Only the node with a full disk reports a local alarm, with current figures. All nodes
+// report the cluster alarm.
 func TestDiskAlarmIsPerNode(t *testing.T) {
 	slow.Skip(t)
 	c := harness.StartCluster(t, harness.ClusterConfig{Nodes: 3, Guest: true, Args: []string{"--disk-low", "48MiB"}})
@@ -63,7 +63,7 @@ func TestDiskAlarmIsPerNode(t *testing.T) {
 	harness.Must(t, c.WaitHealthy(3*harness.Timeout))
 	const local, all = "/api/health/checks/local-alarms", "/api/health/checks/alarms"
 	row := fmt.Sprintf("/api/nodes/trivium@%d", low.ID)
-	checks := func() string { // what is wrong, "" = nothing
+	checks := func() string { // describes the mismatch, or is empty
 		for _, n := range c.Nodes {
 			status, body := ask(t, n, local)
 			if status == http.StatusServiceUnavailable != (n == low) {

@@ -11,10 +11,8 @@ import (
 	"github.com/trivium-mq/trivium/integration/slow"
 )
 
-// TestRow6DiskFull: on a disk that is low, and then full to the last byte,
-// publishers are held or refused over all protocols, consumers drain the backlog,
-// purges and deletions work, and when there is room again all goes on without a
-// restart.
+// On a low or full disk, publishers are blocked or refused while consumes, purges and
+// deletes work. Publishing resumes without a restart once space is free.
 func TestRow6DiskFull(t *testing.T) {
 	slow.Skip(t)
 	dir := smallVolume(t, "300m")
@@ -34,12 +32,12 @@ func TestRow6DiskFull(t *testing.T) {
 	kafka := b.DialKafka(t, kgo.DefaultProduceTopic("log"))
 	harness.Must(t, kafka.ProduceSync(context.Background(), kgo.StringRecord("before")).FirstErr())
 	v5 := dialV5(t, b.Addresses)
-	t.Cleanup(b.Kill) // before the clients take their leave, for which a held publisher waits
+	t.Cleanup(b.Kill) // must run first, because a blocked publisher cannot close
 
 	empty := fill(t, dir, 20<<20)
 	harness.Wait(t, harness.Timeout, "the alarm", func() bool { return alarmed(t, b.Addresses) })
 	if got := harness.Receive(t, p.blocked); !got.Active || got.Reason != "low on disk" {
-		t.Errorf("told %+v", got)
+		t.Errorf("unexpected blocked notification: %+v", got)
 	}
 	held := p.publish(t, "purged", []byte("held"))
 	for qos := byte(1); qos <= 2; qos++ {
@@ -60,7 +58,7 @@ func TestRow6DiskFull(t *testing.T) {
 	harness.Wait(t, 3*harness.Timeout, "the end of the alarm", func() bool { return !alarmed(t, b.Addresses) })
 	confirmed(t, held)
 	if got := harness.Receive(t, p.blocked); got.Active {
-		t.Errorf("told %+v", got)
+		t.Errorf("unexpected blocked notification: %+v", got)
 	}
 	harness.Must(t, harness.Receive(t, patient))
 	if code := publishV5(t, v5, "log", 1); code >= 0x80 {
@@ -74,9 +72,8 @@ func TestRow6DiskFull(t *testing.T) {
 	}
 }
 
-// TestBlockedWorker: a connection that consumes as well as it publishes is read
-// during an alarm, so that its acknowledgements count; if it publishes on and on it
-// is closed, and what it held goes back.
+// A blocked connection can still ack. If it keeps publishing, it is closed and its
+// deliveries are requeued.
 func TestBlockedWorker(t *testing.T) {
 	slow.Skip(t)
 	dir := smallVolume(t, "300m")
@@ -120,7 +117,7 @@ func TestBlockedWorker(t *testing.T) {
 	}
 	empty()
 	harness.Wait(t, 3*harness.Timeout, "the end of the alarm", func() bool { return !alarmed(t, b.Addresses) })
-	harness.Wait(t, harness.Timeout, "what the worker held", func() bool {
+	harness.Wait(t, harness.Timeout, "the worker's deliveries are requeued", func() bool {
 		q, err := other.QueueDeclarePassive("in", true, false, false, false, nil)
 		harness.Must(t, err)
 		return q.Messages == 10

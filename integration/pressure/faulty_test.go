@@ -37,7 +37,7 @@ type server interface {
 	Shutdown(context.Context) error
 }
 
-// openFaulty opens a node with that much log between two seals, 0 for the usual.
+// openFaulty opens a node with the given bytes between flushes; 0 selects the default.
 func openFaulty(t *testing.T, dir string, sealBytes int64) (n *faulty, end func()) {
 	t.Helper()
 	log := zerolog.New(os.Stderr).Level(zerolog.Disabled)

@@ -1,6 +1,5 @@
-// Package pressure tests a node that is short of disk, memory or a fast disk: what
-// its clients see, and that it recovers without a restart. The names carry rows of
-// the failure table that the project works from.
+// Package pressure tests client behavior and recovery under low disk space, low memory
+// and slow disks. Row numbers refer to the fault table in docs/testing.md.
 package pressure
 
 import (
@@ -37,8 +36,7 @@ func smallVolume(t *testing.T, size string) string {
 	return dir
 }
 
-// fill leaves so many bytes of the volume free, and returns what gives the rest
-// back.
+// fill leaves the given number of bytes free and returns a function that frees the rest.
 func fill(t *testing.T, dir string, free int64) (empty func()) {
 	t.Helper()
 	name := filepath.Join(dir, harness.Name("filler"))
@@ -131,8 +129,8 @@ func publishV5(t *testing.T, c *paho.Client, topic string, qos byte) byte {
 	return resp.ReasonCode
 }
 
-// refusedV4 checks that a client of MQTT 3.1.1, which cannot be told no, loses its
-// connection by a publish with QoS 1.
+// refusedV4 checks that a QoS 1 publish disconnects an MQTT 3.1.1 client, as that
+// version has no negative ack.
 func refusedV4(t *testing.T, at harness.Addresses, topic string) {
 	t.Helper()
 	c := at.DialMQTT(t, harness.Name("v4"))
@@ -158,7 +156,7 @@ func refusedKafka(t *testing.T, at harness.Addresses, topic string) {
 	}
 }
 
-// patientKafka produces with a client that tries again, and returns its outcome.
+// retryingKafka produces with retries and returns the result.
 func patientKafka(t *testing.T, at harness.Addresses, topic string) <-chan error {
 	t.Helper()
 	c := at.DialKafka(t, kgo.DefaultProduceTopic(topic))

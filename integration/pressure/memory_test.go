@@ -24,7 +24,7 @@ func TestRow45MemoryAlarm(t *testing.T) {
 	harness.Must(t, err)
 	harness.Declare(t, p.ch, "bound", "a.b")
 	v5 := dialV5(t, b.Addresses)
-	t.Cleanup(b.Kill) // before the clients take their leave, for which a held publisher waits
+	t.Cleanup(b.Kill) // must run first, because a blocked publisher cannot close
 	const most = 1000 // MiB
 	body := make([]byte, 1<<20)
 	var sent []*amqp.DeferredConfirmation
@@ -34,7 +34,7 @@ func TestRow45MemoryAlarm(t *testing.T) {
 		case got := <-p.blocked:
 			told = true
 			if !got.Active || got.Reason != "low on memory" {
-				t.Errorf("told %+v", got)
+				t.Errorf("unexpected blocked notification: %+v", got)
 			}
 		default:
 		}
@@ -44,7 +44,7 @@ func TestRow45MemoryAlarm(t *testing.T) {
 			case got := <-p.blocked:
 				told = true
 				if !got.Active {
-					t.Errorf("told %+v", got)
+					t.Errorf("unexpected blocked notification: %+v", got)
 				}
 			}
 		}
@@ -73,7 +73,7 @@ func TestRow45MemoryAlarm(t *testing.T) {
 	harness.Must(t, err)
 	drain(t, from, len(sent)+1) // the last ones are stored when the alarm has ended
 	if got := harness.Receive(t, p.blocked); got.Active {
-		t.Errorf("told %+v", got)
+		t.Errorf("unexpected blocked notification: %+v", got)
 	}
 	confirmed(t, held)
 	harness.Must(t, harness.Receive(t, patient))

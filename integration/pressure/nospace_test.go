@@ -15,15 +15,13 @@ import (
 	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
 )
 
-// TestRow6NoSpace: where a file finds no room although the volume is said to have
-// some, as with a quota, publishers are held or refused over all protocols,
-// consumers drain, and when there is room all goes on without a restart. What was
-// confirmed is there, also after one.
+// ENOSPC despite reported free space, as with a quota, blocks or refuses publishers
+// until writes succeed again. Consumers continue and no confirmed message is lost.
 func TestRow6NoSpace(t *testing.T) {
 	slow.Skip(t)
 	for name, c := range map[string]struct {
 		rule  vfstest.Rule
-		seals int64 // bytes between two seals
+		seals int64 // bytes between flushes
 	}{
 		"next file of the log": {vfstest.Rule{Op: vfstest.OpPreallocate, Name: "*.wal"}, 0},
 		"segment":              {vfstest.Rule{Op: vfstest.OpWrite, Name: "*.seg.tmp"}, 1 << 20},
@@ -49,8 +47,8 @@ func TestRow6NoSpace(t *testing.T) {
 	}
 }
 
-// outOfSpace floods a node until a rule makes its disk full, looks at its clients,
-// gives the room back, and returns all publishes.
+// outOfSpace publishes until an injected ENOSPC, checks the clients, clears the fault
+// and returns all publishes.
 func outOfSpace(t *testing.T, n *faulty, rule vfstest.Rule) (all []*amqp091.DeferredConfirmation) {
 	const backlog = 300
 	p := newProducer(t, n.at)
@@ -70,7 +68,7 @@ func outOfSpace(t *testing.T, n *faulty, rule vfstest.Rule) (all []*amqp091.Defe
 	n.fault.Add(rule)
 	all = flood(t, n, p)
 	if got := harness.Receive(t, p.blocked); !got.Active || got.Reason != "low on disk" {
-		t.Errorf("told %+v", got)
+		t.Errorf("unexpected blocked notification: %+v", got)
 	}
 	held := p.publish(t, "purged", []byte("held"))
 	for qos := byte(1); qos <= 2; qos++ {
@@ -88,7 +86,7 @@ func outOfSpace(t *testing.T, n *faulty, rule vfstest.Rule) (all []*amqp091.Defe
 	harness.Wait(t, 3*harness.Timeout, "the end of the alarm", func() bool { return !n.broker.Alarms().Any() })
 	confirmed(t, held)
 	if got := harness.Receive(t, p.blocked); got.Active {
-		t.Errorf("told %+v", got)
+		t.Errorf("unexpected blocked notification: %+v", got)
 	}
 	harness.Must(t, harness.Receive(t, patient))
 	if code := publishV5(t, v5, "log", 1); code >= 0x80 {

@@ -18,7 +18,7 @@ import (
 	"github.com/trivium-mq/trivium/integration/slow"
 )
 
-// dozers are MQTT subscribers that stop to read all at once.
+// stalledSubscribers are MQTT subscribers whose reads can be paused together.
 type dozers struct {
 	at   harness.Addresses
 	gate sync.RWMutex
@@ -28,7 +28,7 @@ type dozers struct {
 	seen map[string]map[uint64]int // messages, by topic and number
 }
 
-// subscribe opens one connection and keeps it open, anew when it is cut off.
+// subscribe runs one subscriber and reconnects when it is disconnected.
 func (d *dozers) subscribe(ctx context.Context, id, filter string, ready func()) {
 	for ctx.Err() == nil {
 		lost := make(chan struct{})
@@ -71,13 +71,12 @@ func (d *dozers) got(topic string) int {
 	return len(d.seen[topic])
 }
 
-// TestStalledSubscribersOfLargeMessages: many MQTT clients that do not read take no
-// more than the node's budget, whether what is large comes from a queue, from
-// memory or from what is retained; everything in the queue arrives once they read.
+// Stalled subscribers of large queued, non-durable or retained messages stay within the
+// memory budget. Queued messages arrive once they resume.
 func TestStalledSubscribersOfLargeMessages(t *testing.T) {
 	slow.Skip(t)
 	const clients, messages, size, bound = 50, 40, 8 << 20, 1 << 30 // clients of each kind
-	b := harness.Start(t, "--memory-limit", "1GiB")                 // an 8th of it is for what waits for MQTT clients
+	b := harness.Start(t, "--memory-limit", "1GiB")                 // one eighth is for MQTT output buffers
 	_, ch := b.DialAMQP(t)
 	harness.Declare(t, ch, "large")
 	harness.Declare(t, ch, "small")
@@ -123,7 +122,7 @@ func TestStalledSubscribersOfLargeMessages(t *testing.T) {
 		peak = max(peak, resident(t, b.PID()))
 	}
 	peak = max(peak, smallOnes(t, b), resident(t, b.PID()))
-	t.Logf("at most %d MiB were resident while nobody read", peak>>20)
+	t.Logf("peak RSS with stalled subscribers: %d MiB", peak>>20)
 	if peak > bound {
 		t.Errorf("%d MiB are resident while %d clients do not read", peak>>20, 3*clients)
 	}

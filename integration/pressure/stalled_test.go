@@ -16,7 +16,7 @@ import (
 	"github.com/trivium-mq/trivium/integration/slow"
 )
 
-// valve is a socket that its client reads only while it is open.
+// pausableConn is a socket whose reads can be paused.
 type valve struct {
 	net.Conn
 	open *sync.RWMutex // write-locked while it is shut
@@ -29,7 +29,7 @@ func (v valve) Read(b []byte) (int, error) {
 	return conn.Read(b)
 }
 
-// sleepers are consumers of one queue that stop to read all at once.
+// stalledConsumers are AMQP consumers whose reads can be paused together.
 type sleepers struct {
 	at    harness.Addresses
 	queue string
@@ -41,8 +41,7 @@ type sleepers struct {
 	cut  atomic.Int32
 }
 
-// consume opens one connection and acknowledges what comes, with a new connection
-// when it is cut off.
+// consume acks deliveries and reconnects when it is disconnected.
 func (s *sleepers) consume(ctx context.Context, ready func()) {
 	for ctx.Err() == nil {
 		if err := s.once(ctx, ready); err != nil && ctx.Err() == nil {
@@ -93,14 +92,12 @@ func (s *sleepers) got() int {
 	return len(s.seen)
 }
 
-// TestStalledConsumersOfLargeMessages: many consumers whose clients do not read
-// take no more than the node's budget, however large their messages are and
-// although they had credit before any message was there; others go on, and
-// everything arrives once they read.
+// Stalled consumers with unused credit stay within the memory budget and do not block
+// others. All messages arrive once they resume.
 func TestStalledConsumersOfLargeMessages(t *testing.T) {
 	slow.Skip(t)
 	const clients, messages, size, bound = 150, 160, 8 << 20, 1 << 30
-	b := harness.Start(t, "--memory-limit", "1GiB") // an 8th of it is for what waits for AMQP clients
+	b := harness.Start(t, "--memory-limit", "1GiB") // one eighth is for AMQP output buffers
 	_, ch := b.DialAMQP(t)
 	harness.Declare(t, ch, "large")
 	harness.Declare(t, ch, "small")
@@ -131,7 +128,7 @@ func TestStalledConsumersOfLargeMessages(t *testing.T) {
 		peak = max(peak, resident(t, b.PID()))
 	}
 	peak = max(peak, smallOnes(t, b), resident(t, b.PID()))
-	t.Logf("at most %d MiB were resident while nobody read, %d were cut off", peak>>20, s.cut.Load())
+	t.Logf("peak RSS with stalled consumers: %d MiB; %d disconnected", peak>>20, s.cut.Load())
 	if peak > bound {
 		t.Errorf("%d MiB are resident while %d consumers do not read", peak>>20, clients)
 	}

@@ -12,9 +12,8 @@ import (
 	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
 )
 
-// TestRow5SyncFails: a sync that fails once is not tried again. What waits for its
-// confirm does not get one, the node serves no more, and after a restart what was
-// confirmed before is there.
+// A failed fsync is not retried: the node stops without confirming pending publishes.
+// Confirmed messages survive the restart.
 func TestRow5SyncFails(t *testing.T) {
 	slow.Skip(t)
 	dir := t.TempDir()
@@ -48,8 +47,7 @@ func TestRow5SyncFails(t *testing.T) {
 	}
 }
 
-// TestRow7SlowSync: with syncs that take two seconds confirms are late, and nothing
-// else: heartbeats of one second are kept, and no connection ends.
+// Two-second fsyncs delay confirms but not heartbeats.
 func TestRow7SlowSync(t *testing.T) {
 	slow.Skip(t)
 	n, end := openFaulty(t, t.TempDir(), 0)
@@ -63,7 +61,7 @@ func TestRow7SlowSync(t *testing.T) {
 	n.fault.Add(vfstest.Rule{Op: vfstest.OpSync, Name: "*.wal", Delay: delay})
 	begin := time.Now()
 	var all []*amqp091.DeferredConfirmation
-	for range 12 { // some syncs; not so many bytes that the client, which then cannot send heartbeats either, is held back
+	for range 12 { // enough for several fsyncs, without blocking the client's heartbeats
 		all = append(all, p.publish(t, "q", make([]byte, 1<<20)))
 	}
 	for _, c := range all {

@@ -1,5 +1,4 @@
-// Package roundtrip drives foreign clients, in the languages their users write,
-// against the real binary.
+// Package roundtrip runs Python, Node.js and C clients against the real binary.
 package roundtrip
 
 import (

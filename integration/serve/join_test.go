@@ -15,8 +15,7 @@ import (
 	"github.com/trivium-mq/trivium/integration/slow"
 )
 
-// TestSIGTERMStopsJoiningNode: a node whose seeds do not let it in stops at
-// the first signal, as one that serves does.
+// A node that is waiting to join stops on the first SIGTERM.
 func TestSIGTERMStopsJoiningNode(t *testing.T) {
 	cmd := exec.CommandContext(t.Context(), harness.Binary(t), quiet(t, "--node-id", "2", "--cluster", "127.0.0.1:0", "--join", "127.0.0.1:1")...)
 	cmd.Env = os.Environ()
@@ -36,8 +35,7 @@ func TestSIGTERMStopsJoiningNode(t *testing.T) {
 	}
 }
 
-// TestJoiningNodeIsLive: it answers what is asked of its health and its
-// metrics, and refuses the rest in time.
+// A joining node serves health checks and metrics, and promptly refuses other requests.
 func TestJoiningNodeIsLive(t *testing.T) {
 	slow.Skip(t)
 	web, err := harness.FreeAddress()

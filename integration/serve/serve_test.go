@@ -1,4 +1,4 @@
-// Package serve tests the command line and the life of the process.
+// Package serve tests the command line, startup and shutdown.
 package serve
 
 import (
@@ -88,8 +88,7 @@ func TestUsageErrorsAreOneLineAndExitCode2(t *testing.T) {
 	})
 }
 
-// TestVersion: the version is told in both ways, with exit code 0, and so is the help
-// without a command.
+// Both forms of the version command, and help without a command, exit with code 0.
 func TestVersion(t *testing.T) {
 	var told []string
 	for _, args := range [][]string{{"version"}, {"--version"}, {}} {
@@ -102,9 +101,8 @@ func TestVersion(t *testing.T) {
 	}
 }
 
-// TestSIGTERMDrains: with clients of every protocol connected and holding
-// messages, SIGTERM ends the process with 0 within 10 s, and what was held is
-// there again afterwards, in order.
+// SIGTERM exits with code 0 within 10 s with clients connected. Unacked messages are
+// redelivered in order after a restart.
 func TestSIGTERMDrains(t *testing.T) {
 	b := harness.Start(t)
 	conn, ch := b.DialAMQP(t)
@@ -140,7 +138,7 @@ func TestSIGTERMDrains(t *testing.T) {
 			t.Errorf("AMQP connection closed with %v, want 320", e)
 		}
 	case <-time.After(5 * time.Second):
-		t.Error("the AMQP client was not told")
+		t.Error("AMQP client got no connection.close")
 	}
 	select {
 	case <-lost:
@@ -191,7 +189,7 @@ func get(t *testing.T, b *harness.Broker, path string, status int) []byte {
 	return body
 }
 
-// TestMetricsCountEveryProtocol: /metrics and /api show what went through.
+// /metrics and /api count the traffic of every protocol.
 func TestMetricsCountEveryProtocol(t *testing.T) {
 	b := harness.Start(t)
 	_, ch := b.DialAMQP(t)
@@ -232,7 +230,7 @@ func TestMetricsCountEveryProtocol(t *testing.T) {
 	}
 }
 
-// TestSecondSignalEndsAtOnce: a second SIGTERM does not wait for anybody.
+// A second SIGTERM exits without draining.
 func TestSecondSignalEndsAtOnce(t *testing.T) {
 	b := harness.Start(t)
 	p, err := os.FindProcess(b.PID())

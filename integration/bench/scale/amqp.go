@@ -126,7 +126,7 @@ func amqpBacklog(o *options) error {
 	})
 }
 
-// manyQueues: durable queues that nothing happens in.
+// manyQueues measures idle durable queues.
 func manyQueues(o *options) error {
 	return withNode(o, func(n *node) error {
 		conn, ch, err := openAMQP(n)

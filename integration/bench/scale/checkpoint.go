@@ -7,8 +7,8 @@ import (
 	"time"
 )
 
-// checkpoints: what publishers wait for at most while checkpoints with many
-// sessions and retained messages are made beside them.
+// checkpoints measures worst-case publish latency during checkpoints of many sessions
+// and retained messages.
 func checkpoints(o *options) error {
 	return withNode(o, func(n *node) error {
 		for i := range o.sessions {

@@ -44,7 +44,7 @@ func idleConnections(o *options) error {
 		say("idle: connect and subscribe", "%d, %.0f/s", o.idle, float64(o.idle)/took.Seconds())
 		say("idle: RSS", "%d MiB, %.1f KiB a connection", n.status("VmRSS")>>20, float64(more)/1024/float64(o.idle))
 		cpu := n.cpu()
-		time.Sleep(10 * time.Second) // what is measured is that nothing happens
+		time.Sleep(10 * time.Second) // measure idle resource use
 		say("idle: CPU in 10 s", "%d ms", (n.cpu() - cpu).Milliseconds())
 		beside, err := fill(n, "busy", 300_000)
 		if err != nil {

@@ -1,9 +1,5 @@
-// Command scale measures what a broker takes that keeps much: memory, open
-// files, CPU time and restarts with large backlogs, many queues, many
-// connections, many retained messages and sessions. It runs the real binary in a
-// directory of its own.
-//
-//	go run ./integration/bench/scale -bin bin/trivium [-messages N] [SCENARIO...]
+// Command scale measures the broker's memory, open files, CPU time and restart time with
+// large backlogs and many queues, connections, retained messages and sessions.
 package main
 
 import (

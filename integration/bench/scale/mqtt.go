@@ -10,7 +10,7 @@ import (
 	"time"
 )
 
-// mqttConn is one MQTT 3.1.1 connection, with as little around it as there can be.
+// mqttConn is a minimal MQTT 3.1.1 client.
 type mqttConn struct {
 	net.Conn
 	r   *bufio.Reader

@@ -24,7 +24,7 @@ type node struct {
 	sampled                 sampler
 }
 
-// started is what the process says when it can serve.
+// started is the broker's startup log line.
 const started = "Server startup complete"
 
 func newNode(o *options) (*node, error) {
@@ -149,7 +149,7 @@ func (n *node) cpu() time.Duration {
 	return time.Duration(user+sys) * 10 * time.Millisecond
 }
 
-// sampler notes the highest RSS, looked at each second.
+// sampler tracks peak RSS, sampled every second.
 type sampler struct {
 	mu   sync.Mutex
 	pid  int
@@ -193,7 +193,7 @@ func (s *sampler) end() {
 	}
 }
 
-// phase says what the highest RSS has been since the last call.
+// phase reports the peak RSS since the last call.
 func (n *node) phase(what string) {
 	n.sampled.look()
 	n.sampled.mu.Lock()
