@@ -13,7 +13,7 @@ import (
 )
 
 // queueExists checks on a separate connection. The check counts as use of the queue.
-func there(t testing.TB, queue string) bool {
+func queueExists(t testing.TB, queue string) bool {
 	t.Helper()
 	_, err := newChannel(t).QueueDeclarePassive(queue, false, false, false, false, nil)
 	if e, ok := err.(*amqp091.Error); ok && e.Code == 404 {
@@ -25,7 +25,7 @@ func there(t testing.TB, queue string) bool {
 
 // waitExpired detects a queue's deletion by a returned publish, which does not count as
 // use.
-func goneUnasked(t testing.TB, ch *amqp091.Channel, queue string) {
+func waitExpired(t testing.TB, ch *amqp091.Channel, queue string) {
 	t.Helper()
 	back := ch.NotifyReturn(make(chan amqp091.Return, 1000))
 	until(t, queue+" is gone", func() bool {
@@ -86,13 +86,13 @@ func TestUnusedQueuesExpire(t *testing.T) {
 		unused = append(unused, n)
 	}
 	for _, n := range unused {
-		goneUnasked(t, confirming(t), n)
+		waitExpired(t, confirming(t), n)
 	}
 	harness.PublishConfirmed(t, ch, "", used, amqp091.Publishing{Body: []byte("to whom it is kept for")})
 	harness.Receive(t, got)
 	must(t, ch.Cancel("tag", false))
-	goneUnasked(t, ch, used)
-	if there(t, used) {
+	waitExpired(t, ch, used)
+	if queueExists(t, used) {
 		t.Error("a late publish recreated the queue")
 	}
 }
@@ -111,7 +111,7 @@ func TestExpiryAfterKill(t *testing.T) {
 	b.Run()
 	_, ch = b.DialAMQP(t)
 	must(t, ch.Confirm(false))
-	goneUnasked(t, ch, "q")
+	waitExpired(t, ch, "q")
 	_, err = ch.QueueDeclarePassive("kept", true, false, false, false, nil)
 	must(t, err)
 }

@@ -15,22 +15,22 @@ import (
 )
 
 // failoverNode restarts the broker behind a running AMQP server.
-type stage struct {
+type failoverNode struct {
 	*harness.FailoverNode
 	t    *testing.T
 	addr string
 }
 
-func newStage(t *testing.T) *stage {
+func newFailoverNode(t *testing.T) *failoverNode {
 	t.Helper()
-	s := &stage{t: t}
+	s := &failoverNode{t: t}
 	s.FailoverNode, s.addr = harness.NewFailoverNode(t, func(door *edge.Edge) harness.Server {
 		return front.NewServer(front.Config{Edge: door, Logger: zerolog.Nop(), BlockedBuffer: 64 << 10})
 	})
 	return s
 }
 
-func (s *stage) dial() *amqp.Connection {
+func (s *failoverNode) dial() *amqp.Connection {
 	s.t.Helper()
 	c, err := amqp.Dial("amqp://guest:guest@" + s.addr)
 	harness.Must(s.t, err)
@@ -41,7 +41,7 @@ func (s *stage) dial() *amqp.Connection {
 // Twenty leader transfers under load cause no disconnect, nack or message loss.
 func TestLeaderTransferFailsNoPublish(t *testing.T) {
 	slow.Skip(t)
-	s := newStage(t)
+	s := newFailoverNode(t)
 	c := s.dial()
 	closed := c.NotifyClose(make(chan *amqp.Error, 1))
 	pub, con := channel(t, c), channel(t, c)
@@ -120,7 +120,7 @@ func TestLeaderTransferFailsNoPublish(t *testing.T) {
 // complete once there is one.
 func TestAMQPWithoutLeader(t *testing.T) {
 	slow.Skip(t)
-	s := newStage(t)
+	s := newFailoverNode(t)
 	c := s.dial()
 	blocked := c.NotifyBlocked(make(chan amqp.Blocking, 10))
 	ch, other := channel(t, c), channel(t, s.dial())
@@ -154,7 +154,7 @@ func TestAMQPWithoutLeader(t *testing.T) {
 // No-ack consumers, basic.get and channel prefetch keep working on the next leader.
 func TestNoAckDuringLeaderTransfers(t *testing.T) {
 	slow.Skip(t)
-	s := newStage(t)
+	s := newFailoverNode(t)
 	c := s.dial()
 	ch, shared := channel(t, c), channel(t, c)
 	for _, q := range []string{"noack", "get", "a", "b"} {

@@ -18,7 +18,7 @@ const module = "github.com/trivium-mq/trivium/"
 
 // allowedImports maps a directory prefix to the module directories it may import. The
 // longest prefix wins. Test files are exempt.
-var walls = []struct {
+var allowedImports = []struct {
 	folder  string
 	imports []string
 }{
@@ -41,8 +41,8 @@ var walls = []struct {
 // publicKernelOnly lists directories that may import the packages in exact, but not
 // their subpackages.
 var (
-	nounsOnly = []string{"metasvc", "protocols"}
-	exact     = map[string]bool{"kernel": true, "kernel/broker": true, "kernel/edge": true, "protocols/listener": true}
+	publicKernelOnly = []string{"metasvc", "protocols"}
+	exact            = map[string]bool{"kernel": true, "kernel/broker": true, "kernel/edge": true, "protocols/listener": true}
 )
 
 var forbiddenNames = []string{"common", "util", "utils", "helper", "helpers", "types", "interfaces", "pkg"}
@@ -95,13 +95,13 @@ func under(folder, prefix string) bool {
 func allowed(folder, imported string) bool {
 	var best []string
 	longest := -1
-	for _, w := range walls {
+	for _, w := range allowedImports {
 		if under(folder, w.folder) && len(w.folder) > longest {
 			best, longest = w.imports, len(w.folder)
 		}
 	}
 	for _, a := range best {
-		strict := exact[a] && slices.ContainsFunc(nounsOnly, func(f string) bool { return under(folder, f) })
+		strict := exact[a] && slices.ContainsFunc(publicKernelOnly, func(f string) bool { return under(folder, f) })
 		if imported == a || !strict && under(imported, a) {
 			return true
 		}
@@ -127,7 +127,7 @@ func TestImportsPointOneWay(t *testing.T) {
 func TestEveryDirectoryHasImportRules(t *testing.T) {
 	for _, s := range sources(t) {
 		known := false
-		for _, w := range walls {
+		for _, w := range allowedImports {
 			known = known || under(s.folder, w.folder)
 		}
 		if !known {

@@ -26,14 +26,14 @@ func TestBackupUnderLoad(t *testing.T) {
 	then := c.confirmed()
 	second := backupOf(t, b.HTTP)
 	c.reach(t, 50) // the backup did not stall publishers
-	c.dismiss()
+	c.shutdown()
 	b.Kill()
 	for i, from := range []string{first, second} {
 		n := restored(t, from)
 		committed(t, n.Addresses, int64(100*(i+1)))
 		commit(t, n.Addresses, 7)
 		committed(t, n.Addresses, 7)
-		holds(t, n.Addresses, []counts{was, then}[i])
+		checkState(t, n.Addresses, []counts{was, then}[i])
 		n.Stop()
 		n.Run()
 		committed(t, n.Addresses, 7)
@@ -47,7 +47,7 @@ func TestBackupOfARestoredNode(t *testing.T) {
 	prepare(t, b.Addresses)
 	c := enlist(t, b.Addresses)
 	c.reach(t, 50)
-	c.dismiss()
+	c.shutdown()
 	want := c.confirmed()
 	from := backupOf(t, b.HTTP)
 	b.Kill()
@@ -56,7 +56,7 @@ func TestBackupOfARestoredNode(t *testing.T) {
 		from = backupOf(t, n.HTTP)
 		n.Kill()
 	}
-	holds(t, restored(t, from).Addresses, want)
+	checkState(t, restored(t, from).Addresses, want)
 }
 
 // Restore refuses a backup with a changed byte or a missing file, and leaves no partial
@@ -66,7 +66,7 @@ func TestCorruptBackup(t *testing.T) {
 	prepare(t, b.Addresses)
 	c := enlist(t, b.Addresses)
 	c.reach(t, 50)
-	c.dismiss()
+	c.shutdown()
 	from := backupOf(t, b.HTTP)
 	folders := map[string]bool{}
 	for _, name := range filesOf(t, from) {
@@ -117,7 +117,7 @@ func TestBackupInterrupted(t *testing.T) {
 	prepare(t, b.Addresses)
 	c := enlist(t, b.Addresses)
 	c.reach(t, 200)
-	c.dismiss()
+	c.shutdown()
 	begin := func() (dir string, gone func()) {
 		dir = filepath.Join(t.TempDir(), "backup")
 		cmd := command(t, "backup", "--url", "http://"+b.HTTP, "--to", dir, "--rate", "4KiB")
@@ -145,5 +145,5 @@ func TestBackupInterrupted(t *testing.T) {
 		t.Error(out)
 	}
 	b.Run()
-	holds(t, b.Addresses, c.confirmed())
+	checkState(t, b.Addresses, c.confirmed())
 }

@@ -20,7 +20,7 @@ func lostMajority(t *testing.T) (cluster *harness.Cluster, left *harness.Node, w
 	prepare(t, cluster.Nodes[0].Addresses)
 	c := enlist(t, cluster.Nodes[0].Addresses)
 	c.reach(t, 200)
-	c.dismiss()
+	c.shutdown()
 	must(t, cluster.SameChecksums(harness.Timeout)) // node 3 has it all
 	for _, n := range cluster.Nodes {
 		n.Kill()
@@ -49,7 +49,7 @@ func TestForceNewCluster(t *testing.T) {
 	}
 	says(t, 2, []string{"recover", "--data", left.Dir, "--alone", "--yes"}, "already")
 	must(t, left.Run())
-	holds(t, left.Addresses, want)
+	checkState(t, left.Addresses, want)
 	old := cluster.Nodes[0]
 	if err := old.Run(); err == nil || !strings.Contains(err.Error(), "belongs to cluster") {
 		t.Errorf("a lost node came back: %v", err)
@@ -83,7 +83,7 @@ func TestForceNewClusterWithCorruption(t *testing.T) {
 	says(t, 1, []string{"recover", "--data", left.Dir, "--alone", "--yes"}, "damaged", "--accept-loss")
 	says(t, 0, []string{"recover", "--data", left.Dir, "--alone", "--accept-loss", "--yes"}, "damaged at", "messages and sessions: entries", "lost+", "is the only one")
 	must(t, left.Run())
-	holds(t, left.Addresses, counts{150, 150, 150})
+	checkState(t, left.Addresses, counts{150, 150, 150})
 }
 
 // Forcing a new cluster leaves a single node unchanged.
@@ -92,12 +92,12 @@ func TestForceNewClusterOnSingleNode(t *testing.T) {
 	prepare(t, b.Addresses)
 	c := enlist(t, b.Addresses)
 	c.reach(t, 20)
-	c.dismiss()
+	c.shutdown()
 	says(t, 2, []string{"recover", "--data", b.Dir, "--alone", "--yes"}, "in use")
 	b.Stop()
 	says(t, 2, []string{"recover", "--data", b.Dir, "--alone", "--yes"}, "already")
 	b.Run()
-	holds(t, b.Addresses, c.confirmed())
+	checkState(t, b.Addresses, c.confirmed())
 }
 
 // A backup from any member has all confirmed messages and can bootstrap a new cluster.
@@ -114,14 +114,14 @@ func TestBackupOfAnyMember(t *testing.T) {
 		backups = append(backups, backupOf(t, n.HTTP))
 	}
 	c.reach(t, 20)
-	c.dismiss()
+	c.shutdown()
 	for _, n := range cluster.Nodes {
 		n.Kill()
 		n.Removed = true
 	}
 	for i, from := range backups[:2] {
 		b := restored(t, from)
-		holds(t, b.Addresses, confirmed[i])
+		checkState(t, b.Addresses, confirmed[i])
 		b.Kill()
 	}
 	first := cluster.Nodes[0]
@@ -131,5 +131,5 @@ func TestBackupOfAnyMember(t *testing.T) {
 	cluster.Add()
 	must(t, cluster.WaitHealthy(3*harness.Timeout))
 	must(t, cluster.SameChecksums(harness.Timeout))
-	holds(t, first.Addresses, confirmed[2])
+	checkState(t, first.Addresses, confirmed[2])
 }

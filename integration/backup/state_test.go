@@ -15,17 +15,17 @@ import (
 
 // checkState verifies that a node has every confirmed message once and in order, and
 // accepts new traffic.
-func holds(t *testing.T, at harness.Addresses, want counts) {
+func checkState(t *testing.T, at harness.Addresses, want counts) {
 	t.Helper()
-	holdsLog(t, at, topic, want.kafka)
-	holdsLog(t, at, queue, want.amqp) // the queue's messages, read over Kafka
-	holdsQueue(t, at, want.amqp)
-	holdsSession(t, at, want.mqtt)
-	holdsRetained(t, at, want.mqtt)
+	checkLog(t, at, topic, want.kafka)
+	checkLog(t, at, queue, want.amqp) // the queue's messages, read over Kafka
+	checkQueue(t, at, want.amqp)
+	checkSession(t, at, want.mqtt)
+	checkRetained(t, at, want.mqtt)
 }
 
 // checkLog reads a topic from the start over Kafka.
-func holdsLog(t *testing.T, at harness.Addresses, name string, want int64) {
+func checkLog(t *testing.T, at harness.Addresses, name string, want int64) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 3*harness.Timeout)
 	defer cancel()
@@ -50,7 +50,7 @@ func holdsLog(t *testing.T, at harness.Addresses, name string, want int64) {
 }
 
 // checkQueue consumes and verifies the queue.
-func holdsQueue(t *testing.T, at harness.Addresses, want int64) {
+func checkQueue(t *testing.T, at harness.Addresses, want int64) {
 	t.Helper()
 	_, ch := at.DialAMQP(t)
 	must(t, ch.Confirm(false))
@@ -76,7 +76,7 @@ func holdsQueue(t *testing.T, at harness.Addresses, want int64) {
 }
 
 // checkSession resumes the offline MQTT session.
-func holdsSession(t *testing.T, at harness.Addresses, want int64) {
+func checkSession(t *testing.T, at harness.Addresses, want int64) {
 	t.Helper()
 	got := make(chan []byte, 1024)
 	c := at.DialMQTT(t, session, func(o *mqtt.ClientOptions) {
@@ -99,7 +99,7 @@ func holdsSession(t *testing.T, at harness.Addresses, want int64) {
 }
 
 // checkRetained verifies that retained messages are current and replaceable.
-func holdsRetained(t *testing.T, at harness.Addresses, want int64) {
+func checkRetained(t *testing.T, at harness.Addresses, want int64) {
 	t.Helper()
 	got := make(chan mqtt.Message, 2*retained)
 	c := at.DialMQTT(t, harness.Name("reader"))

@@ -27,7 +27,7 @@ const (
 )
 
 // workload publishes numbered messages over each protocol and counts the confirms.
-type crew struct {
+type workload struct {
 	amqp, mqtt, kafka atomic.Int64
 
 	stop chan struct{}
@@ -59,9 +59,9 @@ func prepare(t *testing.T, at harness.Addresses) {
 }
 
 // enlist starts a crew.
-func enlist(t *testing.T, at harness.Addresses) *crew {
+func enlist(t *testing.T, at harness.Addresses) *workload {
 	t.Helper()
-	c := &crew{stop: make(chan struct{})}
+	c := &workload{stop: make(chan struct{})}
 	_, ch := at.DialAMQP(t)
 	must(t, ch.Confirm(false))
 	m := at.DialMQTT(t, harness.Name("publisher"))
@@ -88,12 +88,12 @@ func enlist(t *testing.T, at harness.Addresses) *crew {
 	c.publish(t, &c.kafka, func(i int64) error {
 		return k.ProduceSync(context.Background(), &kgo.Record{Value: body(i)}).FirstErr()
 	})
-	t.Cleanup(c.dismiss)
+	t.Cleanup(c.shutdown)
 	return c
 }
 
 // publish calls send with the next number, again and again.
-func (c *crew) publish(t *testing.T, confirmed *atomic.Int64, send func(int64) error) {
+func (c *workload) publish(t *testing.T, confirmed *atomic.Int64, send func(int64) error) {
 	c.work.Go(func() {
 		for i := int64(0); ; i++ {
 			select {
@@ -110,8 +110,8 @@ func (c *crew) publish(t *testing.T, confirmed *atomic.Int64, send func(int64) e
 	})
 }
 
-// dismiss ends the work. Idempotent.
-func (c *crew) dismiss() {
+// shutdown ends the work. Idempotent.
+func (c *workload) shutdown() {
 	select {
 	case <-c.stop:
 	default:
@@ -123,10 +123,10 @@ func (c *crew) dismiss() {
 // counts are how many messages are confirmed.
 type counts struct{ amqp, mqtt, kafka int64 }
 
-func (c *crew) confirmed() counts { return counts{c.amqp.Load(), c.mqtt.Load(), c.kafka.Load()} }
+func (c *workload) confirmed() counts { return counts{c.amqp.Load(), c.mqtt.Load(), c.kafka.Load()} }
 
 // reach waits until so many more messages are confirmed in each protocol.
-func (c *crew) reach(t *testing.T, more int64) counts {
+func (c *workload) reach(t *testing.T, more int64) counts {
 	t.Helper()
 	was := c.confirmed()
 	harness.Wait(t, 3*harness.Timeout, "messages are confirmed", func() bool {

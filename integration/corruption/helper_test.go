@@ -75,7 +75,7 @@ func numbered(i int, filler bool) []byte {
 
 // produceUntilFlushed produces single-record batches until a segment exists and returns
 // their count.
-func sealed(t *testing.T, b *harness.Broker, topic string) (count int) {
+func produceUntilFlushed(t *testing.T, b *harness.Broker, topic string) (count int) {
 	t.Helper()
 	c := b.DialKafka(t, kgo.DefaultProduceTopic(topic), kgo.ProducerBatchCompression(kgo.NoCompression()))
 	for {

@@ -21,9 +21,9 @@ import (
 var lost = []int{10, 11, 12, 40}
 
 // corruptLog starts a node whose topic "log" has corrupt records in a segment.
-func damagedLog(t *testing.T) (b *harness.Broker, count int) {
+func corruptLog(t *testing.T) (b *harness.Broker, count int) {
 	b = harness.Start(t)
-	count = sealed(t, b, "log")
+	count = produceUntilFlushed(t, b, "log")
 	if code := b.Stop(); code != 0 {
 		t.Fatalf("exit code %d", code)
 	}
@@ -60,7 +60,7 @@ func fetch(t *testing.T, c *kgo.Client, offset int64) (code int16, first int64) 
 // report the loss.
 func TestFetchAroundCorruption(t *testing.T) {
 	slow.Skip(t)
-	b, count := damagedLog(t)
+	b, count := corruptLog(t)
 	c := b.DialKafka(t, kgo.MaxVersions(kversion.V2_8_0())) // topics by name
 	for i, want := range []struct {
 		offset int64
@@ -73,8 +73,8 @@ func TestFetchAroundCorruption(t *testing.T) {
 	}
 	reader := b.DialKafka(t, kgo.ConsumeTopics("log"), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()))
 	rest(t, count, offsets(t, reader, count-len(lost)))
-	shows(t, b, `trivium_log_damaged_records{first="10",last="12",partition="0",topic_id="`+damagedTopicID(t, b)+`"} 3`,
-		`trivium_log_damaged_records{first="40",last="40",partition="0",topic_id="`+damagedTopicID(t, b)+`"} 1`, "trivium_log_reads_around_damage_total")
+	shows(t, b, `trivium_log_damaged_records{first="10",last="12",partition="0",topic_id="`+corruptTopicID(t, b)+`"} 3`,
+		`trivium_log_damaged_records{first="40",last="40",partition="0",topic_id="`+corruptTopicID(t, b)+`"} 1`, "trivium_log_reads_around_damage_total")
 	if out := b.Output(); !strings.Contains(out, "records are lost to damage on disk") {
 		t.Errorf("the log says nothing:\n%s", out)
 	}
@@ -83,7 +83,7 @@ func TestFetchAroundCorruption(t *testing.T) {
 // Real clients continue past corruption that they are the first to hit.
 func TestConsumersSkipCorruption(t *testing.T) {
 	slow.Skip(t)
-	b, count := damagedLog(t)
+	b, count := corruptLog(t)
 	t.Run("franz-go", func(t *testing.T) {
 		reader := b.DialKafka(t, kgo.ConsumeTopics("log"), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()))
 		rest(t, count, offsets(t, reader, count-len(lost)))
@@ -142,7 +142,7 @@ func rest(t *testing.T, count int, got []int64) {
 }
 
 // corruptTopicID returns the ID that the broker logs for the corrupt topic.
-func damagedTopicID(t *testing.T, b *harness.Broker) string {
+func corruptTopicID(t *testing.T, b *harness.Broker) string {
 	t.Helper()
 	const field = "topic=log topic_id="
 	harness.Wait(t, harness.Timeout, "a log line with "+field, func() bool { return strings.Contains(b.Output(), field) })

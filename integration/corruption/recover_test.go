@@ -172,7 +172,7 @@ func TestRecoverKVState(t *testing.T) {
 	harness.Declare(t, ch, "q")
 	c := b.DialMQTT(t, harness.Name("keeper"))
 	harness.WaitToken(t, c.Publish("kept", 1, true, strings.Repeat("retained ", 100)))
-	sealed(t, b, "log")
+	produceUntilFlushed(t, b, "log")
 	harness.Wait(t, harness.Timeout, "a checkpoint", func() bool {
 		list, err := filepath.Glob(filepath.Join(b.Dir, "placement-1", "checkpoints", "*.ckpt"))
 		must(t, err)

@@ -17,7 +17,7 @@ import (
 func TestScrub(t *testing.T) {
 	slow.Skip(t)
 	b := harness.Start(t, "--storage-scrub-interval", "1s", "--storage-scrub-rate", "1GiB")
-	sealed(t, b, "log")
+	produceUntilFlushed(t, b, "log")
 	const pass = `trivium_log_scrub_passes_total{placement="durable"} `
 	harness.Wait(t, harness.Timeout, "a pass", func() bool {
 		text := metrics(t, b)
@@ -37,8 +37,8 @@ func TestScrub(t *testing.T) {
 		return strings.Contains(metrics(t, b), `trivium_log_scrub_damaged_segments{placement="durable"} 1`) &&
 			strings.Contains(metrics(t, b), `trivium_log_damaged_records{first="40"`)
 	})
-	shows(t, b, `trivium_log_damaged_records{first="10",last="12",partition="0",topic_id="`+damagedTopicID(t, b)+`"} 3`,
-		`trivium_log_damaged_records{first="40",last="40",partition="0",topic_id="`+damagedTopicID(t, b)+`"} 1`)
+	shows(t, b, `trivium_log_damaged_records{first="10",last="12",partition="0",topic_id="`+corruptTopicID(t, b)+`"} 3`,
+		`trivium_log_damaged_records{first="40",last="40",partition="0",topic_id="`+corruptTopicID(t, b)+`"} 1`)
 	for _, want := range []string{"the scrub has found a damaged segment", "records are lost to damage on disk"} {
 		if out := b.Output(); !strings.Contains(out, want) {
 			t.Errorf("the log lacks %q:\n%s", want, out)

@@ -62,7 +62,7 @@ func (l *link) next() (first byte, body []byte, err error) {
 	for {
 		first, body, ok, err := l.rd.Take()
 		if err == nil && ok && first>>4 == wire.Disconnect {
-			err = farewell(body)
+			err = disconnectError(body)
 		}
 		if err != nil || ok {
 			return first, body, err
@@ -78,7 +78,7 @@ func (l *link) next() (first byte, body []byte, err error) {
 
 // disconnectError classifies a DISCONNECT. Shutdown, step-down and takeover by the
 // client's next connection are expected.
-func farewell(body []byte) error {
+func disconnectError(body []byte) error {
 	if len(body) > 0 {
 		switch wire.Code(body[0]) {
 		case wire.ServerShuttingDown, wire.SessionTakenOver, wire.ServerUnavailable, wire.UnspecifiedError: // the last two: an outcome that is not known

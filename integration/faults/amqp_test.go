@@ -22,7 +22,7 @@ type raw struct {
 	frames *wire.FrameReader
 }
 
-func (s *stand) rawDial() *raw {
+func (s *fixture) rawDial() *raw {
 	s.t.Helper()
 	nc, err := net.DialTimeout("tcp", s.AMQP, harness.Timeout)
 	must(s.t, err)
@@ -35,7 +35,7 @@ func (s *stand) rawDial() *raw {
 }
 
 // rawOpen completes the handshake and opens channel 1.
-func (s *stand) rawOpen(heartbeat uint16) *raw {
+func (s *fixture) rawOpen(heartbeat uint16) *raw {
 	s.t.Helper()
 	r := s.rawDial()
 	r.send(0, &wire.ConnectionStartOk{Mechanism: "PLAIN", Response: "\x00guest\x00guest", Locale: "en_US"})
@@ -129,7 +129,7 @@ type refusal struct {
 
 // refused sends each on a connection of its own, followed by a good publish that
 // must not be read any more.
-func (s *stand) refused(code uint16, cases ...refusal) {
+func (s *fixture) refused(code uint16, cases ...refusal) {
 	s.t.Helper()
 	after := publishTo(kept, 1, "after the fault")
 	for _, c := range cases {

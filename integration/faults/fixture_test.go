@@ -24,12 +24,12 @@ const (
 	keptSize = 20
 	// maxHealthyLatency bounds the healthy clients' wait for a message. It allows for a
 	// busy machine.
-	calmly = 5 * time.Second
-	fewest = 10 // messages of the pair beside a short test
+	maxHealthyLatency = 5 * time.Second
+	fewest            = 10 // messages of the pair beside a short test
 )
 
 // fixture is a node with confirmed messages and a healthy client pair.
-type stand struct {
+type fixture struct {
 	*harness.Broker
 	t *testing.T
 }
@@ -37,10 +37,10 @@ type stand struct {
 // newFixture starts a node. Cleanup checks that the healthy clients were served, memory
 // growth stayed within the limit, no errors were logged, and confirmed messages survive
 // a kill.
-func newStand(t *testing.T, growth int64, args ...string) *stand {
+func newFixture(t *testing.T, growth int64, args ...string) *fixture {
 	t.Helper()
 	slow.Skip(t)
-	s := &stand{Broker: harness.Start(t, args...), t: t}
+	s := &fixture{Broker: harness.Start(t, args...), t: t}
 	_, ch := s.DialAMQP(t)
 	harness.Declare(t, ch, kept)
 	must(t, ch.Confirm(false))
@@ -59,7 +59,7 @@ func newStand(t *testing.T, growth int64, args ...string) *stand {
 				t.Errorf("memory grew by %d bytes, more than %d", grown, growth)
 			}
 		}
-		s.complains()
+		s.checkNoErrorLogs()
 		s.Kill()
 		s.Run()
 		s.still(kept, keptSize)
@@ -68,7 +68,7 @@ func newStand(t *testing.T, growth int64, args ...string) *stand {
 }
 
 // checkNoErrorLogs verifies that client errors are not logged as broker errors.
-func (s *stand) complains() {
+func (s *fixture) checkNoErrorLogs() {
 	s.t.Helper()
 	if out := s.Output(); strings.Contains(out, "panic") || strings.Contains(out, " ERR ") {
 		s.t.Errorf("the node complains:\n%s", out)
@@ -76,7 +76,7 @@ func (s *stand) complains() {
 }
 
 // still checks that a queue holds the numbers below n, in order.
-func (s *stand) still(queue string, n int) {
+func (s *fixture) still(queue string, n int) {
 	s.t.Helper()
 	_, ch := s.DialAMQP(s.t)
 	for i := range n {
@@ -91,7 +91,7 @@ func (s *stand) still(queue string, n int) {
 }
 
 // count is how many messages are ready.
-func (s *stand) count(queue string) int {
+func (s *fixture) count(queue string) int {
 	s.t.Helper()
 	_, ch := s.DialAMQP(s.t)
 	q, err := ch.QueueDeclarePassive(queue, true, false, false, false, nil)
@@ -172,7 +172,7 @@ func (p *pair) finish(t *testing.T) {
 	if p.err != nil {
 		t.Errorf("the pair beside: message %d: %v", p.n, p.err)
 	}
-	if p.slowest > calmly {
+	if p.slowest > maxHealthyLatency {
 		t.Errorf("the pair beside waited %v", p.slowest)
 	}
 }

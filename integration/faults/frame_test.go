@@ -11,7 +11,7 @@ import (
 
 // A missing frame-end octet closes the connection without processing further input.
 func TestRow14BadFrameEnd(t *testing.T) {
-	s := newStand(t, 32<<20)
+	s := newFixture(t, 32<<20)
 	open := method(&wire.QueueDeclare{Queue: "never"})
 	for _, end := range []byte{0, 0xCF, 'A'} {
 		send := bytes.Clone(open)
@@ -25,7 +25,7 @@ func TestRow14BadFrameEnd(t *testing.T) {
 
 // Frame size is checked before allocation, with a separate limit before login.
 func TestRow15FrameTooLarge(t *testing.T) {
-	s := newStand(t, 64<<20)
+	s := newFixture(t, 64<<20)
 	claim := func(size uint32) []byte { return binary.BigEndian.AppendUint32([]byte{1, 0, 0}, size) }
 	for _, size := range []uint32{8193, 1 << 20, 1<<31 - 1, 1<<32 - 1} {
 		r := s.rawDial()
@@ -54,7 +54,7 @@ func TestRow15FrameTooLarge(t *testing.T) {
 
 // TestRow16UnreadableFrames: frames and methods that cannot be decoded.
 func TestRow16UnreadableFrames(t *testing.T) {
-	s := newStand(t, 32<<20)
+	s := newFixture(t, 32<<20)
 	s.refused(501,
 		refusal{"type 4", frame(4, 1, nil), "unknown_frame"},
 		refusal{"type 255", frame(255, 0, []byte("x")), "unknown_frame"},
@@ -75,7 +75,7 @@ func TestRow16UnreadableFrames(t *testing.T) {
 
 // Out-of-order frames are refused.
 func TestRow17UnexpectedFrames(t *testing.T) {
-	s := newStand(t, 32<<20)
+	s := newFixture(t, 32<<20)
 	const noMethod = "expected method frame, got non method frame instead"
 	s.refused(505,
 		refusal{"heartbeat on a channel", frame(8, 1, nil), ""},
@@ -95,7 +95,7 @@ func TestRow17UnexpectedFrames(t *testing.T) {
 
 // The body size in a content header is not preallocated.
 func TestRow18AnnouncedBodies(t *testing.T) {
-	s := newStand(t, 64<<20)
+	s := newFixture(t, 64<<20)
 	for _, size := range []uint64{1<<29 + 1, 1 << 31, 1 << 32, 1<<63 - 1, 1 << 63, 1<<64 - 1} {
 		s.refused(501, refusal{fmt.Sprint(size, " bytes"), join(publish, header(60, 1, size, 0)), "the limit is 536870912"})
 	}
@@ -130,7 +130,7 @@ func TestRow18AnnouncedBodies(t *testing.T) {
 
 // Oversized bodies and endless empty body frames are refused.
 func TestRow19BodyFrames(t *testing.T) {
-	s := newStand(t, 32<<20)
+	s := newFixture(t, 32<<20)
 	s.refused(501,
 		refusal{"one byte more", join(publish, header(60, 1, 3, 0), frame(3, 1, []byte("four"))), "longer than the 3 bytes"},
 		refusal{"in the second frame", join(publish, header(60, 1, 3, 0), frame(3, 1, []byte("fo")), frame(3, 1, []byte("ur"))), "longer than the 3 bytes"},

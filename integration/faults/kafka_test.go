@@ -26,7 +26,7 @@ type producer struct {
 	nc net.Conn
 }
 
-func (s *stand) producer() *producer {
+func (s *fixture) producer() *producer {
 	s.t.Helper()
 	nc, err := net.DialTimeout("tcp", s.Kafka, harness.Timeout)
 	must(s.t, err)
@@ -76,7 +76,7 @@ func request(key, version int16, body ...byte) []byte {
 }
 
 // log makes a topic and tells how many records are in it at the end of the test.
-func (s *stand) log(name string) func() int64 {
+func (s *fixture) log(name string) func() int64 {
 	s.t.Helper()
 	admin := kadm.NewClient(s.DialKafka(s.t))
 	_, err := admin.CreateTopic(s.t.Context(), 1, 1, nil, name)
@@ -101,7 +101,7 @@ func batch(values ...string) []byte {
 }
 
 // fixBatchHeader recomputes a modified batch's length and checksum.
-func reseal(b []byte) []byte {
+func fixBatchHeader(b []byte) []byte {
 	binary.BigEndian.PutUint32(b[8:], uint32(len(b)-12))
 	binary.BigEndian.PutUint32(b[17:], crc32.Checksum(b[21:], crc32.MakeTable(crc32.Castagnoli)))
 	return b
@@ -127,7 +127,7 @@ func (p *producer) produce(topic string, acks int16, batch []byte) kmsg.ProduceR
 
 // Invalid frame lengths close the connection. Announced lengths are not preallocated.
 func TestRow36FrameLengths(t *testing.T) {
-	s := newStand(t, 64<<20)
+	s := newFixture(t, 64<<20)
 	for _, size := range []uint32{0, 1<<32 - 1, 1 << 31, 100<<20 + 1, 1<<31 - 1, 3} {
 		p := s.producer()
 		p.send(append(binary.BigEndian.AppendUint32(nil, size), 0, 0, 0))
@@ -145,7 +145,7 @@ func TestRow36FrameLengths(t *testing.T) {
 // Counts that exceed the request size close the connection. Large valid requests use
 // bounded memory, and unknown tags are skipped.
 func TestRow37Counts(t *testing.T) {
-	s := newStand(t, 256<<20)
+	s := newFixture(t, 256<<20)
 	large := func(key, version int16, head []byte, count, size int) []byte { // a count and a body of zeros
 		return request(key, version, append(binary.BigEndian.AppendUint32(head, uint32(count)), make([]byte, size)...)...)
 	}
@@ -204,7 +204,7 @@ func TestRow37Counts(t *testing.T) {
 // TestRow38UnknownRequests: only ApiVersions has an answer for versions that are
 // not served, in version 0 (KIP-511).
 func TestRow38UnknownRequests(t *testing.T) {
-	s := newStand(t, 32<<20)
+	s := newFixture(t, 32<<20)
 	for _, version := range []int16{5, 99, 32767} {
 		p := s.producer()
 		p.send(request(18, version, 0xff, 0xff, 0xff))
@@ -224,13 +224,13 @@ func TestRow38UnknownRequests(t *testing.T) {
 
 // An invalid batch gets a specific error code and is not stored.
 func TestRow39Batches(t *testing.T) {
-	s := newStand(t, 96<<20)
+	s := newFixture(t, 96<<20)
 	end := s.log("batches")
 	p := s.producer()
 	change := func(fn func(b []byte)) []byte {
 		b := batch("one", "two")
 		fn(b)
-		return reseal(b)
+		return fixBatchHeader(b)
 	}
 	broken := batch("one")
 	broken[len(broken)-1] ^= 1
@@ -291,13 +291,13 @@ func pack(t *testing.T, codec record.Codec, content []byte, times int) []byte {
 	must(t, w.Close())
 	b := append(batch("x")[:record.HeaderSize], packed.Bytes()...)
 	b[22] = b[22]&^7 | byte(codec)
-	return reseal(b)
+	return fixBatchHeader(b)
 }
 
 // Concurrent decompression bombs and records with too many headers are refused with
 // bounded memory. WebSocket compression is not supported, so it needs no case.
 func TestRow40Bombs(t *testing.T) {
-	s := newStand(t, 768<<20) // two at a time are unpacked, whatever the number of clients
+	s := newFixture(t, 768<<20) // two at a time are unpacked, whatever the number of clients
 	end := s.log("bombs")
 	zeros := make([]byte, 1<<20)
 	many := binary.AppendVarint(nil, 60<<20+30) // one record, thirty million headers

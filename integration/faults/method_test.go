@@ -14,7 +14,7 @@ import (
 
 // TestRow20UnknownMethods: class and method are named in the answer.
 func TestRow20UnknownMethods(t *testing.T) {
-	s := newStand(t, 32<<20)
+	s := newFixture(t, 32<<20)
 	s.refused(540,
 		refusal{"method", frame(1, 1, []byte{0, 60, 0, 99}), "unknown method 60.99"},
 		refusal{"class", frame(1, 1, []byte{0xff, 0xff, 0xff, 0xff}), "unknown method 65535.65535"},
@@ -32,7 +32,7 @@ func TestRow20UnknownMethods(t *testing.T) {
 
 // TestRow21ChannelState: channels that are not open, and one that is.
 func TestRow21ChannelState(t *testing.T) {
-	s := newStand(t, 32<<20)
+	s := newFixture(t, 32<<20)
 	s.refused(504,
 		refusal{"method on a channel never opened", wire.AppendMethod(nil, 2, &wire.BasicQos{}), "expected 'channel.open'"},
 		refusal{"header on a channel never opened", header(60, 2, 0, 0), ""},
@@ -50,7 +50,7 @@ func TestRow21ChannelState(t *testing.T) {
 // TestRow22ChannelNumbers: no channel above the limit, and nothing allocated for
 // those that are not open.
 func TestRow22ChannelNumbers(t *testing.T) {
-	s := newStand(t, 128<<20)
+	s := newFixture(t, 128<<20)
 	s.refused(530,
 		refusal{"one too high", wire.AppendMethod(nil, 2048, &wire.ChannelOpen{}), "channel_max (2047)"},
 		refusal{"highest", wire.AppendMethod(nil, 65535, &wire.ChannelOpen{}), "channel_max (2047)"},
@@ -100,7 +100,7 @@ func nested(depth int, arrays bool) wire.Table {
 // Field tables that are too deep, truncated or of unknown type close the connection.
 // Numerous or duplicate keys are accepted with memory proportional to their wire size.
 func TestRow23FieldTables(t *testing.T) {
-	s := newStand(t, 128<<20)
+	s := newFixture(t, 128<<20)
 	arguments := func(table []byte) []byte { // queue.declare with these
 		b := append([]byte{0, 50, 0, 10, 0, 0, 1, 'q', 0}, table...)
 		return frame(1, 1, b)
@@ -139,7 +139,7 @@ func TestRow23FieldTables(t *testing.T) {
 // TestRow23HeadersComeBack: headers as deep as may be, and equal keys, are
 // delivered as they were published.
 func TestRow23HeadersComeBack(t *testing.T) {
-	s := newStand(t, 32<<20)
+	s := newFixture(t, 32<<20)
 	_, ch := s.DialAMQP(t)
 	harness.Declare(t, ch, "q")
 	for name, table := range map[string]wire.Table{
@@ -160,7 +160,7 @@ func TestRow23HeadersComeBack(t *testing.T) {
 // TestRow43Cycles: exchanges bound in a circle, and exchanges that are each
 // other's alternate, take each message once.
 func TestRow43Cycles(t *testing.T) {
-	s := newStand(t, 64<<20)
+	s := newFixture(t, 64<<20)
 	_, ch := s.DialAMQP(t)
 	must(t, ch.Confirm(false))
 	harness.Declare(t, ch, "q")

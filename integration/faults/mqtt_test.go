@@ -25,7 +25,7 @@ type device struct {
 	version byte
 }
 
-func (s *stand) device(version byte) *device {
+func (s *fixture) device(version byte) *device {
 	s.t.Helper()
 	c, err := net.DialTimeout("tcp", s.MQTT, harness.Timeout)
 	must(s.t, err)
@@ -35,7 +35,7 @@ func (s *stand) device(version byte) *device {
 }
 
 // connected is a device with a session of its own.
-func (s *stand) connected(req wire.ConnectRequest) *device {
+func (s *fixture) connected(req wire.ConnectRequest) *device {
 	s.t.Helper()
 	d := s.device(req.Version)
 	d.send(req.Append(nil))
@@ -115,7 +115,7 @@ type malformed struct {
 
 // ends sends each on a connection of its own, followed by a good publish that must
 // not be read any more.
-func (s *stand) ends(cases ...malformed) {
+func (s *fixture) ends(cases ...malformed) {
 	s.t.Helper()
 	watch := s.connected(fresh(wire.V5))
 	watch.subscribe(wire.Filter{Name: "#", QoS: 0})
@@ -157,7 +157,7 @@ func topic(name string) func(byte) []byte {
 
 // Invalid, non-minimal and oversized lengths are refused before and after CONNECT.
 func TestRow30Lengths(t *testing.T) {
-	s := newStand(t, 64<<20)
+	s := newFixture(t, 64<<20)
 	s.ends(
 		malformed{"five bytes", 0, fixed(0x30, 0xFF, 0xFF, 0xFF, 0xFF, 1), wire.MalformedPacket},
 		malformed{"five bytes with the highest bit", 0, fixed(0x30, 0x80, 0x80, 0x80, 0x80, 0x80), wire.MalformedPacket},
@@ -181,7 +181,7 @@ func TestRow30Lengths(t *testing.T) {
 
 // Malformed PUBLISH packets are refused.
 func TestRow31Publish(t *testing.T) {
-	s := newStand(t, 32<<20)
+	s := newFixture(t, 32<<20)
 	flags := func(set byte, qos byte, id uint16) func(byte) []byte {
 		return func(v byte) []byte { b := packet(v, qos, id, "t", "x"); b[0] |= set; return b }
 	}
@@ -208,7 +208,7 @@ func TestRow31Publish(t *testing.T) {
 
 // Malformed or oversized SUBSCRIBE and UNSUBSCRIBE packets are refused.
 func TestRow32Subscribe(t *testing.T) {
-	s := newStand(t, 64<<20)
+	s := newFixture(t, 64<<20)
 	to := func(filters ...wire.Filter) func(byte) []byte {
 		return func(v byte) []byte { return (&wire.SubscribeRequest{ID: 1, Filters: filters}).Append(nil, v) }
 	}
@@ -235,7 +235,7 @@ func TestRow32Subscribe(t *testing.T) {
 
 // TestRow33Properties sends misplaced, duplicate and very numerous properties.
 func TestRow33Properties(t *testing.T) {
-	s := newStand(t, 96<<20)
+	s := newFixture(t, 96<<20)
 	with := func(properties ...byte) func(byte) []byte {
 		return func(v byte) []byte { return packet(v, 0, 0, "t", "x", properties...) }
 	}
@@ -287,7 +287,7 @@ func TestRow33Properties(t *testing.T) {
 
 // Exceeding Receive Maximum closes the connection without losing acked messages.
 func TestRow34ReceiveMaximum(t *testing.T) {
-	s := newStand(t, 64<<20)
+	s := newFixture(t, 64<<20)
 	d := s.device(wire.V5)
 	req := fresh(wire.V5)
 	d.send(req.Append(nil))
@@ -331,7 +331,7 @@ func (d *device) message(payload string) {
 // TestTextIsKept: a byte order mark is a character like others (1.5.4-3), names are
 // not normalised (4.7.3-4), and lengths inside a packet are minimal, too (1.5.5-1).
 func TestTextIsKept(t *testing.T) {
-	s := newStand(t, 32<<20)
+	s := newFixture(t, 32<<20)
 	names := []string{"\ufeffbom", "a\ufeff/b", "/a", "a", "a//b", "\u00c5", "A\u030a"}
 	d := s.connected(fresh(wire.V5))
 	d.subscribe(wire.Filter{Name: "#", QoS: 0})

@@ -20,7 +20,7 @@ import (
 // A silent peer is detected after two AMQP heartbeats or 1.5 MQTT keep-alives. Its
 // messages are redelivered and its will is published.
 func TestRow28HalfOpen(t *testing.T) {
-	s := newStand(t, 32<<20)
+	s := newFixture(t, 32<<20)
 	_, ch := s.DialAMQP(t)
 	must(t, ch.Confirm(false))
 	harness.Declare(t, ch, "held")
@@ -65,7 +65,7 @@ func TestRow28HalfOpen(t *testing.T) {
 func TestRow29SlowReaders(t *testing.T) {
 	const batches, each, size, readers = 100, 15, 64 << 10, 13 // 96 MB, each reader wants all of it
 	const messages = batches * each
-	s := newStand(t, 640<<20, "--mqtt-subscriber-buffer", "1MiB") // answers to fetches alone may take 256 MiB
+	s := newFixture(t, 640<<20, "--mqtt-subscriber-buffer", "1MiB") // answers to fetches alone may take 256 MiB
 	end := s.log("long")
 	var groups []*raw
 	for i := range readers { // a group each, without acknowledgement and without prefetch

@@ -14,7 +14,7 @@ import (
 )
 
 // longTimeout allows for rebalances and external clients.
-const patience = 3 * harness.Timeout
+const longTimeout = 3 * harness.Timeout
 
 // shared is the node that most tests use together, with names of their own.
 var shared harness.Addresses
@@ -25,7 +25,7 @@ var must = harness.Must
 
 // limited is a context for one test.
 func limited(t *testing.T) context.Context {
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), longTimeout)
 	t.Cleanup(cancel)
 	return ctx
 }
@@ -52,5 +52,5 @@ func produce(ctx context.Context, t *testing.T, cl *kgo.Client, records ...*kgo.
 // until waits for a condition that the node reaches by itself.
 func until(t *testing.T, what string, ok func() bool) {
 	t.Helper()
-	harness.Wait(t, patience, what, ok)
+	harness.Wait(t, longTimeout, what, ok)
 }

@@ -34,7 +34,7 @@ func TestMembersOutliveTheBroker(t *testing.T) {
 		"kafkajs":   {"node", "kafkajs_restart.js", b.Kafka, topic, fmt.Sprint(partitions)},
 	} {
 		clients.Go(func() {
-			if out := harness.Client(t, patience, argv...); !strings.HasPrefix(out, "ok ") {
+			if out := harness.Client(t, longTimeout, argv...); !strings.HasPrefix(out, "ok ") {
 				t.Errorf("%s says %q", group, out)
 			}
 		})
@@ -85,13 +85,13 @@ func TestMembersOutliveTheBroker(t *testing.T) {
 }
 
 // groupMember is a consuming group member.
-type lasting struct {
+type groupMember struct {
 	cl      *kgo.Client
 	watched atomic.Bool // it may lose nothing
 }
 
-func newLasting(t *testing.T, b *harness.Broker, topic string) *lasting {
-	m := &lasting{}
+func newLasting(t *testing.T, b *harness.Broker, topic string) *groupMember {
+	m := &groupMember{}
 	gone := func(_ context.Context, _ *kgo.Client, what map[string][]int32) {
 		if m.watched.Load() && len(what) > 0 {
 			t.Errorf("franz-go has lost %v", what)
@@ -103,7 +103,7 @@ func newLasting(t *testing.T, b *harness.Broker, topic string) *lasting {
 	return m
 }
 
-func (m *lasting) read(ctx context.Context) {
+func (m *groupMember) read(ctx context.Context) {
 	for ctx.Err() == nil {
 		m.cl.PollFetches(ctx)
 	}

@@ -62,13 +62,13 @@ func TestKcatTransactionsAreRefused(t *testing.T) {
 func TestConfluentPython(t *testing.T) {
 	t.Parallel()
 	harness.NeedPython(t, "confluent_kafka")
-	wantOK(t, harness.Client(t, patience, harness.Python, script(t, "confluent.py"), shared.Kafka))
+	wantOK(t, harness.Client(t, longTimeout, harness.Python, script(t, "confluent.py"), shared.Kafka))
 }
 
 func TestKafkaJS(t *testing.T) {
 	t.Parallel()
 	harness.NeedNode(t, "kafkajs")
-	wantOK(t, harness.Client(t, patience, "node", script(t, "kafkajs.js"), shared.Kafka))
+	wantOK(t, harness.Client(t, longTimeout, "node", script(t, "kafkajs.js"), shared.Kafka))
 }
 
 func script(t *testing.T, name string) string {

@@ -103,8 +103,8 @@ func kafkaClient(addr string, config *tls.Config) (client, error) {
 	return client{use, func() { c.Close() }}, use()
 }
 
-// crowd connects n clients with TLS, of all protocols in turn.
-func crowd(t *testing.T, at harness.Secure, config *tls.Config, n int) []client {
+// dialClients connects n clients with TLS, of all protocols in turn.
+func dialClients(t *testing.T, at harness.Secure, config *tls.Config, n int) []client {
 	t.Helper()
 	all := make([]client, n)
 	var g errgroup.Group
@@ -151,8 +151,8 @@ func useAll(all []client) error {
 	return g.Wait()
 }
 
-// shown is the common name of the certificate that a listener shows.
-func shown(addr string, config *tls.Config) string {
+// serverCommonName is the common name of the certificate that a listener shows.
+func serverCommonName(addr string, config *tls.Config) string {
 	c, err := tls.Dial("tcp", addr, config)
 	if err != nil {
 		return err.Error()
@@ -167,7 +167,7 @@ func TestCertificatesReplacedUnder1000Connections(t *testing.T) {
 	slow.Skip(t)
 	a := harness.NewAuthority(t)
 	b, at := harness.StartSecure(t, a)
-	all := crowd(t, at, a.Trust(), 1000)
+	all := dialClients(t, at, a.Trust(), 1000)
 	harness.Must(t, useAll(all))
 
 	traffic, stop := make(chan error, 1), make(chan struct{})
@@ -187,19 +187,19 @@ func TestCertificatesReplacedUnder1000Connections(t *testing.T) {
 	}()
 	a.Server("second")
 	for _, addr := range []string{at.AMQP, at.MQTT, at.Kafka, at.HTTP, at.WSS} {
-		harness.Wait(t, harness.Timeout, "the second certificate", func() bool { return shown(addr, a.Trust()) == "second" })
+		harness.Wait(t, harness.Timeout, "the second certificate", func() bool { return serverCommonName(addr, a.Trust()) == "second" })
 	}
 	cert, _ := a.Server("third")
 	process, err := os.FindProcess(b.PID())
 	harness.Must(t, err)
 	harness.Must(t, process.Signal(syscall.SIGHUP))
-	harness.Wait(t, harness.Timeout, "the third certificate", func() bool { return shown(at.AMQP, a.Trust()) == "third" })
+	harness.Wait(t, harness.Timeout, "the third certificate", func() bool { return serverCommonName(at.AMQP, a.Trust()) == "third" })
 
 	harness.Must(t, os.WriteFile(cert, []byte("no certificate"), 0o600))
 	harness.Wait(t, harness.Timeout, "a line about the bad certificate", func() bool {
 		return strings.Contains(b.Output(), "ERR the TLS certificate stays as it is")
 	})
-	if name := shown(at.MQTT, a.Trust()); name != "third" {
+	if name := serverCommonName(at.MQTT, a.Trust()); name != "third" {
 		t.Errorf("after a bad certificate: %s", name)
 	}
 	close(stop)

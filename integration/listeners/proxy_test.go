@@ -14,8 +14,8 @@ import (
 	"github.com/trivium-mq/trivium/integration/slow"
 )
 
-// behind dials with a PROXY header first, as a load balancer does.
-func behind(header string) func(network, addr string) (net.Conn, error) {
+// dialProxied dials with a PROXY header first, as a load balancer does.
+func dialProxied(header string) func(network, addr string) (net.Conn, error) {
 	return func(network, addr string) (net.Conn, error) {
 		c, err := amqp.DefaultDial(harness.Timeout)(network, addr)
 		if err != nil {
@@ -43,7 +43,7 @@ func TestProxiedAddressIsTheClients(t *testing.T) {
 	}{
 		{"v1 from the loopback", nearV1, true}, {"v2 LOCAL", lone, true}, {"v1 from afar", farV1, false}, {"v2 from afar", farV2, false}, {"no header", "", false},
 	} {
-		conn, err := amqp.DialConfig("amqp://guest:guest@"+b.AMQP+"/", amqp.Config{Dial: behind(test.header)})
+		conn, err := amqp.DialConfig("amqp://guest:guest@"+b.AMQP+"/", amqp.Config{Dial: dialProxied(test.header)})
 		if (err == nil) != test.ok {
 			t.Errorf("AMQP %s: %v", test.name, err)
 		}
@@ -52,7 +52,7 @@ func TestProxiedAddressIsTheClients(t *testing.T) {
 		}
 		c := mqtt.NewClient(mqtt.NewClientOptions().AddBroker("tcp://" + b.MQTT).SetAutoReconnect(false).SetProtocolVersion(4).
 			SetCustomOpenConnectionFn(func(u *url.URL, _ mqtt.ClientOptions) (net.Conn, error) {
-				return behind(test.header)("tcp", u.Host)
+				return dialProxied(test.header)("tcp", u.Host)
 			}))
 		tok := c.Connect()
 		tok.WaitTimeout(harness.Timeout)
@@ -70,7 +70,7 @@ func TestProxiedAddressIsTheClients(t *testing.T) {
 func TestProxyBeforeTLS(t *testing.T) {
 	a := harness.NewAuthority(t)
 	_, at := harness.StartSecure(t, a, "--proxy-trusted", "127.0.0.1", "--amqp-proxy-protocol", "required")
-	conn, err := amqp.DialConfig("amqps://guest:guest@"+at.AMQP+"/", amqp.Config{TLSClientConfig: a.Trust(), Dial: behind(nearV1)})
+	conn, err := amqp.DialConfig("amqps://guest:guest@"+at.AMQP+"/", amqp.Config{TLSClientConfig: a.Trust(), Dial: dialProxied(nearV1)})
 	harness.Must(t, err)
 	harness.Must(t, conn.Close())
 }

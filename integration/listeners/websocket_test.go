@@ -130,7 +130,7 @@ func TestDrainOverTLSAndWebSocket(t *testing.T) {
 	slow.Skip(t)
 	a := harness.NewAuthority(t)
 	b, at := harness.StartSecure(t, a, "--node-drain-timeout", "2s")
-	all := crowd(t, at, a.Trust(), 40)
+	all := dialClients(t, at, a.Trust(), 40)
 	harness.Must(t, useAll(all))
 	_ = dial(t, at.AMQP) // in the midst of a handshake
 	c := web(t, at)

@@ -20,7 +20,7 @@ import (
 const queue = "orders"
 
 // ackCounter counts acks per message and per consumer.
-type tally struct {
+type ackCounter struct {
 	mu       sync.Mutex
 	settled  map[string]int
 	byMember map[string]int
@@ -32,13 +32,13 @@ type tally struct {
 	even               *sync.Cond
 }
 
-func newTally() *tally {
-	y := &tally{settled: map[string]int{}, byMember: map[string]int{}}
+func newAckCounter() *ackCounter {
+	y := &ackCounter{settled: map[string]int{}, byMember: map[string]int{}}
 	y.even = sync.NewCond(&y.mu)
 	return y
 }
 
-func (y *tally) settle(member, body string) {
+func (y *ackCounter) settle(member, body string) {
 	y.mu.Lock()
 	defer y.mu.Unlock()
 	for y.byMember[member] >= y.of/4 && y.uneven() {
@@ -51,7 +51,7 @@ func (y *tally) settle(member, body string) {
 }
 
 // uneven reports whether a consumer is below its minimum.
-func (y *tally) uneven() bool {
+func (y *ackCounter) uneven() bool {
 	if len(y.byMember) < y.members {
 		return true
 	}
@@ -64,7 +64,7 @@ func (y *tally) uneven() bool {
 }
 
 // exactlyOnce fails unless every expected message was settled once.
-func (y *tally) exactlyOnce(t *testing.T, want int) {
+func (y *ackCounter) exactlyOnce(t *testing.T, want int) {
 	t.Helper()
 	y.mu.Lock()
 	defer y.mu.Unlock()
@@ -87,7 +87,7 @@ func declareQueue(t *testing.T, ch *amqp.Channel) {
 
 // consumeAMQP joins the queue over AMQP with the given prefetch and settles all
 // it gets until the channel closes.
-func consumeAMQP(t *testing.T, ch *amqp.Channel, prefetch int, y *tally, member string) {
+func consumeAMQP(t *testing.T, ch *amqp.Channel, prefetch int, y *ackCounter, member string) {
 	t.Helper()
 	harness.Must(t, ch.Qos(prefetch, 0, false))
 	deliveries, err := ch.Consume(queue, member, false, false, false, false, nil)
@@ -106,7 +106,7 @@ func byHand(got mqtt.MessageHandler) func(*mqtt.ClientOptions) {
 }
 
 // consumeMQTT joins through a share address and settles all it gets.
-func consumeMQTT(t *testing.T, b *harness.Broker, address string, y *tally) {
+func consumeMQTT(t *testing.T, b *harness.Broker, address string, y *ackCounter) {
 	t.Helper()
 	c := b.DialMQTT(t, "member-"+address[1:6], byHand(func(_ mqtt.Client, m mqtt.Message) {
 		y.settle(address, string(m.Payload()))
@@ -220,7 +220,7 @@ func TestOneGroupAcrossProtocols(t *testing.T) {
 	b := harness.Start(t)
 	_, ch := b.DialAMQP(t)
 	declareQueue(t, ch)
-	y := newTally()
+	y := newAckCounter()
 	y.members, y.of, y.least = 3, n, n*15/100
 	consumeMQTT(t, b, "$share/"+queue+"/"+queue, y)
 	consumeMQTT(t, b, "$queue/"+queue, y)
@@ -284,7 +284,7 @@ func TestKilledMemberLosesNothing(t *testing.T) {
 	publishThirds(t, b, n)
 	harness.Wait(t, 20*time.Second, "the dead members hold messages", func() bool { return holding.Load() >= 100 && heldMQTT.Load() >= 10 })
 
-	y := newTally()
+	y := newAckCounter()
 	consumeAMQP(t, ch, 100, y, "amqp")
 	_ = socket.Close()
 	_ = socketMQTT.Close()
@@ -299,9 +299,9 @@ func TestSecondGroupIsIndependent(t *testing.T) {
 	b := harness.Start(t)
 	_, ch := b.DialAMQP(t)
 	declareQueue(t, ch)
-	audit := newTally()
+	audit := newAckCounter()
 	consumeMQTT(t, b, "$share/audit/"+queue, audit)
-	own := newTally()
+	own := newAckCounter()
 	consumeAMQP(t, ch, 100, own, "amqp")
 	publishThirds(t, b, n)
 	harness.Wait(t, 20*time.Second, "both groups have settled all", func() bool { return own.total.Load() >= n && audit.total.Load() >= n })

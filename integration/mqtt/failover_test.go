@@ -18,14 +18,14 @@ import (
 )
 
 // failoverNode restarts the broker behind a running MQTT server.
-type stage struct {
+type failoverNode struct {
 	*harness.FailoverNode
 	at harness.Addresses
 }
 
-func newStage(t *testing.T, limits front.Limits) *stage {
+func newFailoverNode(t *testing.T, limits front.Limits) *failoverNode {
 	t.Helper()
-	s := &stage{}
+	s := &failoverNode{}
 	s.FailoverNode, s.at.MQTT = harness.NewFailoverNode(t, func(door *edge.Edge) harness.Server {
 		return front.NewServer(front.Config{Edge: door, Logger: zerolog.Nop(), Limits: limits})
 	})
@@ -140,7 +140,7 @@ func drainer(p *peer, want <-chan int) {
 // QoS 2 duplicate.
 func TestLeaderTransferFailsNoMQTTPublish(t *testing.T) {
 	slow.Skip(t)
-	s := newStage(t, front.Limits{})
+	s := newFailoverNode(t, front.Limits{})
 	over := make(chan struct{})
 	var progress atomic.Int64
 	var publishing, consuming sync.WaitGroup
@@ -188,7 +188,7 @@ func TestLeaderTransferFailsNoMQTTPublish(t *testing.T) {
 // seconds and are then refused if the protocol version allows it.
 func TestMQTTWithoutLeader(t *testing.T) {
 	slow.Skip(t)
-	s := newStage(t, front.Limits{ConnectTimeout: 500 * time.Millisecond})
+	s := newFailoverNode(t, front.Limits{ConnectTimeout: 500 * time.Millisecond})
 	c, other, old, oldest := open(t, s.at, v5("c")), open(t, s.at, v5("o")), open(t, s.at, clean(wire.V311)), open(t, s.at, clean(wire.V311))
 	c.subscribe(wire.Filter{Name: "t", QoS: 1})
 	s.StepDown()

@@ -47,7 +47,7 @@ func TestRow6DiskFull(t *testing.T) {
 	}
 	refusedV4(t, b.Addresses, "log")
 	refusedKafka(t, b.Addresses, "log")
-	patient := patientKafka(t, b.Addresses, "log")
+	patient := retryingKafka(t, b.Addresses, "log")
 
 	full := fill(t, dir, 0)
 	ch := drainAll(t, b.Addresses, backlog)

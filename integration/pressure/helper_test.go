@@ -157,7 +157,7 @@ func refusedKafka(t *testing.T, at harness.Addresses, topic string) {
 }
 
 // retryingKafka produces with retries and returns the result.
-func patientKafka(t *testing.T, at harness.Addresses, topic string) <-chan error {
+func retryingKafka(t *testing.T, at harness.Addresses, topic string) <-chan error {
 	t.Helper()
 	c := at.DialKafka(t, kgo.DefaultProduceTopic(topic))
 	out := make(chan error, 1)

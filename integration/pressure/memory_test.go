@@ -64,7 +64,7 @@ func TestRow45MemoryAlarm(t *testing.T) {
 	}
 	refusedV4(t, b.Addresses, "a/b")
 	refusedKafka(t, b.Addresses, "log")
-	patient := patientKafka(t, b.Addresses, "log")
+	patient := retryingKafka(t, b.Addresses, "log")
 	unconfirmed(t, held)
 
 	_, ch := b.DialAMQP(t)

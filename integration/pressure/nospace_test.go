@@ -78,7 +78,7 @@ func outOfSpace(t *testing.T, n *faulty, rule vfstest.Rule) (all []*amqp091.Defe
 	}
 	refusedV4(t, n.at, "log")
 	refusedKafka(t, n.at, "log")
-	patient := patientKafka(t, n.at, "log")
+	patient := retryingKafka(t, n.at, "log")
 	drainAll(t, n.at, backlog)
 	unconfirmed(t, held)
 

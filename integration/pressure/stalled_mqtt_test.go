@@ -19,7 +19,7 @@ import (
 )
 
 // stalledSubscribers are MQTT subscribers whose reads can be paused together.
-type dozers struct {
+type stalledSubscribers struct {
 	at   harness.Addresses
 	gate sync.RWMutex
 	ends sync.WaitGroup
@@ -29,7 +29,7 @@ type dozers struct {
 }
 
 // subscribe runs one subscriber and reconnects when it is disconnected.
-func (d *dozers) subscribe(ctx context.Context, id, filter string, ready func()) {
+func (d *stalledSubscribers) subscribe(ctx context.Context, id, filter string, ready func()) {
 	for ctx.Err() == nil {
 		lost := make(chan struct{})
 		c, _, err := d.at.OpenMQTT(id, func(o *mqtt.ClientOptions) {
@@ -39,7 +39,7 @@ func (d *dozers) subscribe(ctx context.Context, id, filter string, ready func())
 				if err == nil {
 					err = nc.(*net.TCPConn).SetReadBuffer(64 << 10)
 				}
-				return valve{nc, &d.gate}, err
+				return pausableConn{nc, &d.gate}, err
 			})
 		})
 		if err != nil {
@@ -56,7 +56,7 @@ func (d *dozers) subscribe(ctx context.Context, id, filter string, ready func())
 	}
 }
 
-func (d *dozers) note(_ mqtt.Client, m mqtt.Message) {
+func (d *stalledSubscribers) note(_ mqtt.Client, m mqtt.Message) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if d.seen[m.Topic()] == nil {
@@ -65,7 +65,7 @@ func (d *dozers) note(_ mqtt.Client, m mqtt.Message) {
 	d.seen[m.Topic()][binary.BigEndian.Uint64(m.Payload())]++
 }
 
-func (d *dozers) got(topic string) int {
+func (d *stalledSubscribers) got(topic string) int {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	return len(d.seen[topic])
@@ -86,7 +86,7 @@ func TestStalledSubscribersOfLargeMessages(t *testing.T) {
 	for i := range 4 {
 		harness.WaitToken(t, publisher.Publish(fmt.Sprint("kept/", i), 1, true, body))
 	}
-	d := &dozers{at: b.Addresses, seen: make(map[string]map[uint64]int)}
+	d := &stalledSubscribers{at: b.Addresses, seen: make(map[string]map[uint64]int)}
 	ctx, cancel := context.WithCancel(context.Background())
 	defer d.ends.Wait()
 	defer cancel()

@@ -17,12 +17,12 @@ import (
 )
 
 // pausableConn is a socket whose reads can be paused.
-type valve struct {
+type pausableConn struct {
 	net.Conn
 	open *sync.RWMutex // write-locked while it is shut
 }
 
-func (v valve) Read(b []byte) (int, error) {
+func (v pausableConn) Read(b []byte) (int, error) {
 	v.open.RLock()
 	conn := v.Conn // the gate is open
 	v.open.RUnlock()
@@ -30,7 +30,7 @@ func (v valve) Read(b []byte) (int, error) {
 }
 
 // stalledConsumers are AMQP consumers whose reads can be paused together.
-type sleepers struct {
+type stalledConsumers struct {
 	at    harness.Addresses
 	queue string
 	gate  sync.RWMutex
@@ -42,7 +42,7 @@ type sleepers struct {
 }
 
 // consume acks deliveries and reconnects when it is disconnected.
-func (s *sleepers) consume(ctx context.Context, ready func()) {
+func (s *stalledConsumers) consume(ctx context.Context, ready func()) {
 	for ctx.Err() == nil {
 		if err := s.once(ctx, ready); err != nil && ctx.Err() == nil {
 			s.cut.Add(1)
@@ -51,14 +51,14 @@ func (s *sleepers) consume(ctx context.Context, ready func()) {
 	}
 }
 
-func (s *sleepers) once(ctx context.Context, ready func()) error {
+func (s *stalledConsumers) once(ctx context.Context, ready func()) error {
 	conn, err := amqp.DialConfig("amqp://guest:guest@"+s.at.AMQP, amqp.Config{Heartbeat: 10 * time.Minute,
 		Dial: func(network, addr string) (net.Conn, error) {
 			nc, err := net.Dial(network, addr)
 			if err == nil {
 				err = nc.(*net.TCPConn).SetReadBuffer(64 << 10)
 			}
-			return valve{nc, &s.gate}, err
+			return pausableConn{nc, &s.gate}, err
 		}})
 	if err != nil {
 		return err
@@ -86,7 +86,7 @@ func (s *sleepers) once(ctx context.Context, ready func()) error {
 	return net.ErrClosed
 }
 
-func (s *sleepers) got() int {
+func (s *stalledConsumers) got() int {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return len(s.seen)
@@ -102,7 +102,7 @@ func TestStalledConsumersOfLargeMessages(t *testing.T) {
 	harness.Declare(t, ch, "large")
 	harness.Declare(t, ch, "small")
 	harness.Must(t, ch.Confirm(false))
-	s := &sleepers{at: b.Addresses, queue: "large", seen: make(map[uint64]int)}
+	s := &stalledConsumers{at: b.Addresses, queue: "large", seen: make(map[uint64]int)}
 	ctx, cancel := context.WithCancel(context.Background())
 	defer s.ends.Wait()
 	defer cancel()
