@@ -1,7 +1,7 @@
 #!/bin/sh
-# Runs every fuzz target of the tree for the given time each (default 1m). An input is made
-# smaller for five seconds at most: the usual minute may be all that there is, and what it
-# executes is counted at its end only, so a busy machine would show "execs: 0".
+# Runs each fuzz target for the given time (default 1m). Minimization is limited to
+# five seconds: the default minute could use up the whole run, and its executions are
+# counted only at the end, so a busy machine would report "execs: 0".
 set -eu
 time=${1:-1m}
 for file in $(git ls-files '*_test.go' | xargs grep -l '^func Fuzz'); do

@@ -21,7 +21,7 @@ func TestDeadLetterByHeaders(t *testing.T) {
 	from := limitedQueue(t, ch, amqp091.Table{"x-message-ttl": int32(30), "x-dead-letter-exchange": x})
 	harness.PublishConfirmed(t, ch, "", from, amqp091.Publishing{Body: []byte("typed"), Headers: amqp091.Table{"n": int64(1), "ok": true, "x-first-death-reason": "forged"}})
 	if d := getSoon(t, ch, one); string(d.Body) != "typed" || d.Headers["n"] != int64(1) || d.Headers["ok"] != true || d.Headers["x-first-death-reason"] != "expired" {
-		t.Errorf("%+v", d)
+		t.Errorf("unexpected dead letter: %+v", d)
 	}
 	getSoon(t, ch, died)
 	harness.PublishConfirmed(t, ch, "", from, amqp091.Publishing{Body: []byte("text"), Headers: amqp091.Table{"n": "1", "ok": true}})
@@ -84,7 +84,7 @@ func TestDeadLetterKeys(t *testing.T) {
 			t.Errorf("%q with key %q, want %q", got, d.RoutingKey, want)
 		}
 		if got := fmt.Sprint(d.Headers["CC"], d.Headers["BCC"], d.Headers["n"]); got != "[a b] <nil> 7" {
-			t.Errorf("headers %s", got)
+			t.Errorf("CC, BCC, n = %s, want [a b] <nil> 7", got)
 		}
 	}
 	harness.PublishConfirmed(t, ch, "", over, amqp091.Publishing{Body: []byte("replaced"), Headers: keys})
@@ -93,7 +93,7 @@ func TestDeadLetterKeys(t *testing.T) {
 		t.Errorf("%q with key %q, want %q", got, d.RoutingKey, want)
 	}
 	if got := fmt.Sprint(d.Headers["CC"], d.Headers["n"]); got != "<nil> 7" {
-		t.Errorf("headers %s", got)
+		t.Errorf("CC, n = %s, want <nil> 7", got)
 	}
 	if n := count(t, ch, a) + count(t, ch, b); n != 0 {
 		t.Errorf("%d messages went by their old keys", n)

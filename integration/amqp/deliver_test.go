@@ -35,7 +35,7 @@ func TestSharedBacklog(t *testing.T) {
 			for d := range deliveries {
 				n := binary.BigEndian.Uint32(d.Body)
 				if int(n) < last {
-					t.Errorf("%d after %d", n, last)
+					t.Errorf("out of order: message %d after %d", n, last)
 				}
 				last = int(n)
 				mu.Lock()
@@ -119,7 +119,7 @@ func TestRejectedDoesNotComeBack(t *testing.T) {
 	for i := range 3 {
 		m, ok, err := ch.Get(q, false)
 		if err != nil || !ok || int(m.MessageCount) != 2-i {
-			t.Fatalf("%+v, %v", m, err)
+			t.Fatalf("basic.get = %+v, %v; want a message with the remaining count", m, err)
 		}
 		must(t, m.Reject(false))
 	}
@@ -162,7 +162,7 @@ func TestCancelKeepsTheUnacked(t *testing.T) {
 		t.Fatalf("%d held, %d ready", len(held), count(t, ch, q))
 	}
 	if got, err := ch.QueueDeclarePassive(q, true, false, false, false, nil); err != nil || got.Consumers != 0 {
-		t.Errorf("%+v, %v", got, err)
+		t.Errorf("queue = %+v, %v; want no consumers", got, err)
 	}
 	if _, err := newChannel(t).Consume(q, "other", true, true, false, false, nil); err != nil {
 		t.Errorf("it still counts as a consumer: %v", err)
@@ -200,7 +200,7 @@ func TestAutoAckSettlesAtOnce(t *testing.T) {
 	must(t, err)
 	for i := range 100 {
 		if d := harness.Receive(t, deliveries); d.Body[0] != byte(i) {
-			t.Fatalf("%d: %v", i, d.Body)
+			t.Fatalf("delivery %d has wrong body %v", i, d.Body)
 		}
 	}
 	must(t, ch.Close())
@@ -223,7 +223,7 @@ func TestShareAddress(t *testing.T) {
 	for i := range 3 {
 		a, o := harness.Receive(t, audit), harness.Receive(t, own)
 		if a.Body[0] != byte(i) || o.Body[0] != byte(i) {
-			t.Errorf("%v, %v", a.Body, o.Body)
+			t.Errorf("groups got %v and %v, want the same next message", a.Body, o.Body)
 		}
 		must(t, a.Ack(false))
 	}

@@ -50,14 +50,14 @@ func TestExpiresArgument(t *testing.T) {
 	}
 	_, err := newChannel(t).QueueDeclare(name("q"), true, false, false, false, amqp091.Table{"x-queue-type": "stream", "x-expires": int32(5)})
 	if e, ok := err.(*amqp091.Error); !ok || !strings.HasSuffix(e.Reason, "' of queue type rabbit_stream_queue") {
-		t.Errorf("stream: %v", err)
+		t.Errorf("declare stream = %v, want an invalid argument error", err)
 	}
 	q := name("q")
 	_, err = newChannel(t).QueueDeclare(q, true, false, false, false, amqp091.Table{"x-expires": int32(60000)})
 	must(t, err)
 	_, err = newChannel(t).QueueDeclare(q, true, false, false, false, amqp091.Table{"x-expires": int32(5)})
 	if e, ok := err.(*amqp091.Error); !ok || !strings.HasSuffix(e.Reason, "received '5' but current is '60000'") {
-		t.Errorf("redeclare: %v", err)
+		t.Errorf("redeclare = %v, want an inequivalent argument error", err)
 	}
 }
 

@@ -62,7 +62,7 @@ func TestLeaderTransferFailsNoPublish(t *testing.T) {
 			default:
 			}
 			if err := pub.Publish("", "q", true, false, amqp.Publishing{DeliveryMode: amqp.Persistent, Body: fmt.Append(nil, i)}); err != nil {
-				t.Errorf("%d: %v", i, err)
+				t.Errorf("publish %d: %v", i, err)
 				published <- i
 				return
 			}
@@ -130,7 +130,7 @@ func TestAMQPWithoutLeader(t *testing.T) {
 	confirm, err := ch.PublishWithDeferredConfirm("", "q", false, false, amqp.Publishing{Body: []byte("1")})
 	harness.Must(t, err)
 	if b := <-blocked; !b.Active || b.Reason != "low on nodes" {
-		t.Errorf("%+v", b)
+		t.Errorf("notification = %+v, want blocked for lack of a leader", b)
 	}
 	declared := make(chan error, 1)
 	go func() {
@@ -143,11 +143,11 @@ func TestAMQPWithoutLeader(t *testing.T) {
 	}
 	harness.Must(t, <-declared)
 	if b := <-blocked; b.Active {
-		t.Errorf("%+v", b)
+		t.Errorf("notification = %+v, want unblocked", b)
 	}
 	d, ok, err := ch.Get("q", true)
 	if err != nil || !ok || string(d.Body) != "1" {
-		t.Errorf("%q, %v, %v", d.Body, ok, err)
+		t.Errorf("basic.get = %q, %v, %v; want message 1", d.Body, ok, err)
 	}
 }
 

@@ -86,7 +86,7 @@ func TestDeadLetterHops(t *testing.T) {
 	h := last.Headers
 	if string(last.Body) != "one" || last.ContentType != "text/plain" || last.MessageId != "m1" || last.Priority != 3 || last.DeliveryMode != 2 ||
 		h["k"] != int32(1) || h["s"] != "x" || last.Exchange != x2 || last.RoutingKey != "final" {
-		t.Errorf("%+v", last)
+		t.Errorf("dead letter has wrong properties: %+v", last)
 	}
 	if h["x-first-death-queue"] != a || h["x-first-death-reason"] != "expired" || h["x-first-death-exchange"] != "" ||
 		h["x-last-death-queue"] != b || h["x-last-death-reason"] != "rejected" || h["x-last-death-exchange"] != x1 {
@@ -108,7 +108,7 @@ func TestDeadLetterCycle(t *testing.T) {
 	harness.PublishConfirmed(t, ch, "", later, amqp091.Publishing{})
 	until(t, "the time in which it would have come back", func() bool { return count(t, ch, later) == 0 })
 	if n := count(t, ch, q); n != 0 {
-		t.Errorf("%d messages", n)
+		t.Errorf("queue has %d messages, want 0", n)
 	}
 	wait, work := name("wait"), name("work")
 	_, err := ch.QueueDeclare(work, true, false, false, false, amqp091.Table{"x-dead-letter-exchange": "", "x-dead-letter-routing-key": wait})
@@ -223,13 +223,13 @@ func TestTimeToLive(t *testing.T) {
 	now := limitedQueue(t, ch, amqp091.Table{"x-message-ttl": int32(0)})
 	harness.PublishConfirmed(t, ch, "", now, amqp091.Publishing{Body: []byte("nobody waits")})
 	if n := count(t, ch, now); n != 0 {
-		t.Errorf("%d ready", n)
+		t.Errorf("queue has %d messages, want 0", n)
 	}
 	got, err := ch.Consume(now, "", true, false, false, false, nil)
 	must(t, err)
 	harness.PublishConfirmed(t, ch, "", now, amqp091.Publishing{Body: []byte("somebody waits")})
 	if d := harness.Receive(t, got); string(d.Body) != "somebody waits" {
-		t.Errorf("got %s", d.Body)
+		t.Errorf("got %s, want the message published after consuming", d.Body)
 	}
 }
 
@@ -258,6 +258,6 @@ func TestLimitArguments(t *testing.T) {
 	must(t, err)
 	_, err = ch.QueueDeclare(q, true, false, false, false, amqp091.Table{"x-message-ttl": int32(20)})
 	if e, ok := err.(*amqp091.Error); !ok || !strings.HasSuffix(e.Reason, "received '20' but current is '10'") {
-		t.Errorf("redeclare: %v", err)
+		t.Errorf("redeclare = %v, want an inequivalent argument error", err)
 	}
 }

@@ -15,7 +15,7 @@ func TestServerNamedQueue(t *testing.T) {
 	q, err := ch.QueueDeclare("", false, false, true, false, nil)
 	must(t, err)
 	if len(q.Name) < 20 || q.Name[:8] != "amq.gen-" {
-		t.Errorf("named %q", q.Name)
+		t.Errorf("queue name = %q, want amq.gen-...", q.Name)
 	}
 	must(t, ch.QueueBind("", "", "amq.direct", false, nil)) // "" is the queue declared last, as key too
 	send(t, ch, "amq.direct", q.Name, "a")
@@ -90,20 +90,20 @@ func TestArgumentsRefused(t *testing.T) {
 		_, err := ch.QueueDeclare(n, true, false, false, false, args{arg: v})
 		want := fmt.Sprintf("PRECONDITION_FAILED - invalid arg '%s' for queue '%s' in vhost '/': the argument is not supported yet", arg, n)
 		if e, ok := err.(*amqp091.Error); !ok || e.Code != 406 || e.Reason != want {
-			t.Errorf("%v", err)
+			t.Errorf("declare = %v, want 406 naming the argument", err)
 		}
 	}
 	for _, v := range []any{"soon", int32(-1), true, "-3h", ""} {
 		_, err := channel(t, c).QueueDeclare(name("queue"), true, false, false, false, args{"x-retention": v})
 		if e, ok := err.(*amqp091.Error); !ok || e.Code != 406 {
-			t.Errorf("x-retention %v: %v", v, err)
+			t.Errorf("x-retention %v: got %v, want 406", v, err)
 		}
 	}
 	for _, arg := range []string{"x-priority", "x-stream-offset", "x-consumer-timeout"} {
 		ch := channel(t, c)
 		_, err := ch.Consume(newQueue(t, ch), "", false, false, false, false, args{arg: int32(1)})
 		if e, ok := err.(*amqp091.Error); !ok || e.Code != 406 {
-			t.Errorf("%s: %v", arg, err)
+			t.Errorf("argument %s: got %v, want 406", arg, err)
 		}
 	}
 }
@@ -116,7 +116,7 @@ func TestNotImplemented(t *testing.T) {
 	} {
 		err := do(newChannel(t))
 		if e, ok := err.(*amqp091.Error); !ok || e.Code != 540 || len(e.Reason) < len(what) || e.Reason[18:18+len(what)] != what {
-			t.Errorf("%s: %v", what, err)
+			t.Errorf("%s: got %v, want 540", what, err)
 		}
 	}
 }
@@ -145,7 +145,7 @@ func TestAutoDelete(t *testing.T) {
 	}
 	must(t, ch.Confirm(false))
 	confirmed(t, ch, "", n, amqp091.Publishing{Body: []byte("a")})
-	told := ch.NotifyCancel(make(chan string, 2))
+	cancels := ch.NotifyCancel(make(chan string, 2))
 	for _, tag := range []string{"one", "two"} {
 		_, err = ch.Consume(n, tag, false, false, false, false, nil)
 		must(t, err)
@@ -159,7 +159,7 @@ func TestAutoDelete(t *testing.T) {
 	until(t, "the end of the queue", func() bool { return gone(t, c, n) })
 	must(t, ch.Cancel("none", false)) // round trip to receive all earlier frames
 	select {
-	case tag := <-told:
+	case tag := <-cancels:
 		t.Errorf("got basic.cancel for %q, which the client had cancelled", tag)
 	default:
 	}
@@ -188,10 +188,10 @@ func TestCountsOfReadyAndConsumers(t *testing.T) {
 	last := harness.Receive(t, d)
 	got, err := ch.QueueDeclare(q, true, false, false, false, nil)
 	if err != nil || got.Messages != 3 || got.Consumers != 1 {
-		t.Errorf("%+v, %v", got, err)
+		t.Errorf("queue = %+v, %v; want 3 messages and 1 consumer", got, err)
 	}
 	if n, err := ch.QueuePurge(q, false); n != 3 || err != nil {
-		t.Errorf("purged %d, %v", n, err)
+		t.Errorf("purge = %d, %v; want 3", n, err)
 	}
 	must(t, last.Nack(true, true)) // unacked ones are not purged
 	if m := harness.Receive(t, d); !m.Redelivered {
@@ -228,7 +228,7 @@ func TestBindingsRoute(t *testing.T) {
 	}
 	confirmed(t, ch, fan, "any", amqp091.Publishing{})
 	if a, s := count(t, ch, all), count(t, ch, some); a != 6 || s != 3 {
-		t.Errorf("%d and %d", a, s)
+		t.Errorf("queues have %d and %d messages, want 6 and 3", a, s)
 	}
 	must(t, ch.QueueUnbind(some, "a.*.c", topic, nil))
 	confirmed(t, ch, topic, "a.b.c", amqp091.Publishing{})
@@ -237,7 +237,7 @@ func TestBindingsRoute(t *testing.T) {
 	}
 	m, ok, err := ch.Get(some, true)
 	if err != nil || !ok || m.Exchange != topic || m.RoutingKey != "a.b.c" {
-		t.Errorf("%+v, %v", m, err)
+		t.Errorf("basic.get = %+v, %v; want the original exchange and key", m, err)
 	}
 }
 
@@ -251,7 +251,7 @@ func TestQueueMadeByPublish(t *testing.T) {
 	confirmed(t, ch, "", n, amqp091.Publishing{Body: []byte("first")})
 	q, err := ch.QueueDeclare(n, true, false, false, false, args{"x-queue-type": "quorum"})
 	if err != nil || q.Messages != 1 {
-		t.Errorf("%+v, %v", q, err)
+		t.Errorf("queue = %+v, %v; want 1 message", q, err)
 	}
 	n = name("mandatory")
 	returns := ch.NotifyReturn(make(chan amqp091.Return, 1))
@@ -274,7 +274,7 @@ func TestExpiration(t *testing.T) {
 	<-time.After(10 * time.Millisecond) // the test depends on elapsed time
 	m, ok, err := ch.Get(q, true)
 	if err != nil || !ok || string(m.Body) != "stays" || m.Expiration != "600000" {
-		t.Errorf("%s %q, %v", m.Body, m.Expiration, err)
+		t.Errorf("basic.get = %s %q, %v; want the unexpired message", m.Body, m.Expiration, err)
 	}
 	if _, ok, err := ch.Get(q, true); ok || err != nil {
 		t.Error("a second one", err)

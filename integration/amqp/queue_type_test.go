@@ -26,7 +26,7 @@ func TestDeliveryCount(t *testing.T) {
 				want = nil
 			}
 			if d.Headers["x-delivery-count"] != want || d.Headers["a"] != int32(1) || d.Headers["b"] != "text" || d.Redelivered != (i > 0) {
-				t.Errorf("%s, delivery %d: %v", kind, i, d.Headers)
+				t.Errorf("%s, delivery %d: wrong redelivered flag or headers %v", kind, i, d.Headers)
 			}
 			must(t, d.Nack(false, true))
 		}
@@ -64,7 +64,7 @@ func TestStreamRefusals(t *testing.T) {
 		must(t, err)
 		err = tc.do(ch, q)
 		if e, ok := err.(*amqp091.Error); !ok || e.Code != tc.code || e.Reason != reason(tc.code)+fmt.Sprintf(tc.text, q) {
-			t.Errorf("%s: %v", what, err)
+			t.Errorf("%s: wrong error %v", what, err)
 		}
 	}
 	ch := newChannel(t)
@@ -90,11 +90,11 @@ func TestQueueNames(t *testing.T) {
 	c, ch := shared.DialAMQP(t)
 	n := name("a")
 	if q, err := ch.QueueDeclare(n+"\r\n\u00e9", true, false, false, false, nil); err != nil || q.Name != n+"\u00e9" {
-		t.Errorf("%q, %v", q.Name, err)
+		t.Errorf("queue name = %q, %v; want CR and LF removed", q.Name, err)
 	}
 	_, err := channel(t, c).QueueDeclare("a\x00b", true, false, false, false, nil)
 	if e, ok := err.(*amqp091.Error); !ok || e.Code != 406 || e.Reason != "PRECONDITION_FAILED - queue 'a\x00b' in vhost '/': queue name holds a NUL character" {
-		t.Errorf("%v", err)
+		t.Errorf("declare with NUL = %v, want 406", err)
 	}
 }
 
@@ -123,6 +123,6 @@ func TestShareAddressIsNoTarget(t *testing.T) {
 	}
 	confirmed(t, ch, "", topic, amqp091.Publishing{Body: []byte("here")})
 	if d, ok, err := ch.Get(group, true); err != nil || !ok || string(d.Body) != "here" {
-		t.Errorf("%q, %v, %v", d.Body, ok, err)
+		t.Errorf("basic.get = %q, %v, %v; want the topic's message", d.Body, ok, err)
 	}
 }

@@ -29,7 +29,7 @@ func listens(t testing.TB, queue string) bool {
 	t.Helper()
 	q, err := newChannel(t).QueueDeclarePassive(queue, false, false, false, false, nil)
 	if err == nil && (q.Name != queue || q.Messages != 0 || q.Consumers != 1) {
-		t.Errorf("%+v", q)
+		t.Errorf("reply queue = %+v, want 0 messages and 1 consumer", q)
 	}
 	if e, ok := err.(*amqp091.Error); err != nil && (!ok || e.Code != 404) {
 		t.Error(err)
@@ -75,14 +75,14 @@ func TestReplyTo(t *testing.T) {
 				for i := range 20 {
 					d := harness.Receive(t, answers)
 					if tag = d.ConsumerTag; d.CorrelationId != fmt.Sprint(i) || d.RoutingKey != name || d.Exchange != "" || d.Redelivered {
-						t.Fatalf("%d: %+v", i, d)
+						t.Fatalf("unexpected reply %d: %+v", i, d)
 					}
 				}
 				if !strings.HasPrefix(name, replyTo+".") || !listens(t, name) || !listens(t, replyTo) {
 					t.Errorf("%s is not there", name)
 				}
 				if _, err := channel(t, connectionOf(t)).QueueDelete(name, false, false, false); err != nil || !listens(t, name) {
-					t.Errorf("deleted: %v", err)
+					t.Errorf("deleting a reply queue was not a no-op: %v", err)
 				}
 				must(t, end(ch, tag))
 				until(t, "the end of the reply queue", func() bool { return !listens(t, name) })
@@ -113,11 +113,11 @@ func TestReplyToIsRouted(t *testing.T) {
 		t.Error("it was returned")
 	}
 	if d := harness.Receive(t, answers); string(d.Body) != "mandatory" {
-		t.Errorf("%+v", d)
+		t.Errorf("got %+v, want the mandatory reply", d)
 	}
-	for _, nobody := range []string{replyTo, replyTo + ".x"} {
-		if !returned(t, newChannel(t), nobody) {
-			t.Errorf("%s: it was not returned", nobody)
+	for _, unknown := range []string{replyTo, replyTo + ".x"} {
+		if !returned(t, newChannel(t), unknown) {
+			t.Errorf("%s: it was not returned", unknown)
 		}
 	}
 }

@@ -36,7 +36,7 @@ func TestRestart(t *testing.T) {
 		t.Errorf("exit code %d", code)
 	}
 	if e := harness.Receive(t, closed); e.Code != 320 || e.Reason != "CONNECTION_FORCED - broker forced connection closure with reason 'shutdown'" {
-		t.Errorf("%v", e)
+		t.Errorf("close reason = %v, want 320 shutdown", e)
 	}
 
 	b.Run()

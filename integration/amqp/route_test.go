@@ -102,7 +102,7 @@ func TestExchangeBindings(t *testing.T) {
 	must(t, ch.ExchangeUnbind(b, "k.#", a, false, nil))
 	confirmed(t, ch, a, "k.1", amqp091.Publishing{})
 	if n := count(t, ch, q); n != 2 {
-		t.Errorf("%d messages", n)
+		t.Errorf("queue has %d messages, want 2", n)
 	}
 }
 
@@ -156,7 +156,7 @@ func TestCopies(t *testing.T) {
 		m, ok, err := ch.Get(q, true)
 		must(t, err)
 		if _, seen := m.Headers["BCC"]; !ok || seen || m.Headers["CC"] == nil || m.Headers["n"] != int32(1) {
-			t.Errorf("%s: %v, %v", q, ok, m.Headers)
+			t.Errorf("%s: found %v, headers %v; want CC and n but no BCC", q, ok, m.Headers)
 		}
 		if n := count(t, ch, q); n != 0 {
 			t.Errorf("%s has %d more", q, n)
@@ -197,6 +197,6 @@ func TestPrefetchOfChannel(t *testing.T) {
 	send(t, ch, "", empty, "first")
 	must(t, held[7].Ack(false))
 	if m := harness.Receive(t, in); string(m.Body) != "first" {
-		t.Errorf("got %q", m.Body)
+		t.Errorf("body = %q, want first", m.Body)
 	}
 }

@@ -85,7 +85,7 @@ func TestExactName(t *testing.T) {
 		n.grant(t, "/", tc.user, "", tc.write, "")
 		c := n.dialMQTT(t, tc.user, tc.user)
 		if got := actMQTT5(t, c, row{act: "publish", name: "a/b"}); got != 0 {
-			t.Errorf("%s: 0x%02x", tc.user, got)
+			t.Errorf("publish as %s = 0x%02x, want success", tc.user, got)
 		}
 	}
 	for queue, want := range map[string]int{"a/b": 1, "bound": 2} {
@@ -116,7 +116,7 @@ func TestProvision(t *testing.T) {
 	}
 	_, admin := n.DialAMQP(t)
 	if q, err := admin.QueueDeclarePassive("mine", true, false, false, false, nil); err != nil || q.Messages != 1 {
-		t.Errorf("%d messages, %v", q.Messages, err)
+		t.Errorf("queue has %d messages, %v; want 1", q.Messages, err)
 	}
 	if _, err := admin.QueueDeclarePassive("theirs", true, false, false, false, nil); amqpCode(t, err) != missingAMQP {
 		t.Errorf("a queue was made: %v", err)
@@ -145,7 +145,7 @@ func TestClientID(t *testing.T) {
 		{"subscribe", "c.1/#", 0}, {"subscribe", "u/#", refusedMQTT5},
 	} {
 		if got := actMQTT5(t, c, row{act: tc.act, name: tc.name}); got != tc.want {
-			t.Errorf("%s %s: 0x%02x", tc.act, tc.name, got)
+			t.Errorf("%s %s: wrong reason code 0x%02x", tc.act, tc.name, got)
 		}
 	}
 }
@@ -188,7 +188,7 @@ func TestRestart(t *testing.T) {
 			t.Errorf("a dropped user: %v", err)
 		}
 		if tenant, err := n.Tenant("keep"); err != nil || tenant.Description != "d" || len(tenant.Tags) != 1 {
-			t.Errorf("%+v, %v", tenant, err)
+			t.Errorf("tenant = %+v, %v; want its description and tag kept", tenant, err)
 		}
 		n.stop()
 		n = start(t, dir)
@@ -198,7 +198,7 @@ func TestRestart(t *testing.T) {
 	ch, err := conn.Channel()
 	must(t, err)
 	if d, ok, err := ch.Get("q", true); err != nil || !ok || string(d.Body) != "m" {
-		t.Errorf("%v, %v", ok, err)
+		t.Errorf("basic.get = %v, %v; want the stored message", ok, err)
 	}
 	// A tenant of the same name is another one.
 	must(t, n.PutTenant(soon(t), kernel.Tenant{Name: "drop"}))
@@ -222,13 +222,13 @@ func TestAdmin(t *testing.T) {
 	set := func(cfg *broker.Config) { cfg.Admin = admin }
 	n := start(t, dir, set)
 	if _, err := n.openAMQP(t, "guest", "guest", "/"); amqpCode(t, err) != 403 {
-		t.Errorf("guest: %v", err)
+		t.Errorf("guest login = %v, want 403", err)
 	}
 	_, err := n.openAMQP(t, "root", "secret", "/")
 	must(t, err)
 	u, err := n.User("root")
 	if must(t, err); !u.HasTag(kernel.TagAdministrator) || len(u.Scram) != 2 {
-		t.Errorf("%+v", u)
+		t.Errorf("user = %+v, want an administrator with two SCRAM credentials", u)
 	}
 	n.stop()
 	admin = access.Admin{User: "root", PasswordHash: "kI3GCqW5JLMJa4iX1lo7X4D6XbYqlLgxIs30+P6tENUV2POR"}

@@ -103,7 +103,7 @@ func (n *node) dialMQTT(t testing.TB, id, user string) *mqtt5 {
 	t.Helper()
 	c, reason := n.openMQTT(t, id, user, user)
 	if reason != 0 {
-		t.Fatalf("CONNACK 0x%02x", reason)
+		t.Fatalf("CONNACK 0x%02x, want success", reason)
 	}
 	return c
 }

@@ -70,7 +70,7 @@ func TestKafkaMechanisms(t *testing.T) {
 			}
 			for _, user := range []string{"u,=", "nobody", "none:u,="} {
 				if err := n.ask(t, m.of(user, user)); user != "u,=" && !errors.Is(err, kerr.SaslAuthenticationFailed) {
-					t.Errorf("%s: %v", user, err)
+					t.Errorf("login as %s = %v, want SASL_AUTHENTICATION_FAILED", user, err)
 				}
 			}
 			if err := n.ask(t, m.of("u,=", "wrong")); !errors.Is(err, kerr.SaslAuthenticationFailed) {
@@ -134,7 +134,7 @@ func TestAMQPMechanisms(t *testing.T) {
 	} {
 		err := n.dialSASL(t, m)
 		if m.code == 0 && !errors.Is(err, amqp.ErrSASL) || m.code != 0 && amqpCode(t, err) != m.code {
-			t.Errorf("%s %q: %v", m.name, m.response, err)
+			t.Errorf("mechanism %s, response %q: wrong error %v", m.name, m.response, err)
 		}
 	}
 	t.Run("pika", func(t *testing.T) {
@@ -266,13 +266,13 @@ func TestRow26CredentialBruteForce(t *testing.T) {
 	begun := time.Now()
 	for range 4 {
 		if _, err := n.openAMQP(t, "u", "wrong", "/"); amqpCode(t, err) != 403 {
-			t.Fatalf("AMQP: %v", err)
+			t.Fatalf("AMQP login = %v, want 403", err)
 		}
 		if _, reason := n.openMQTT(t, "x", "u", "wrong"); reason != 0x86 {
-			t.Fatalf("MQTT: 0x%02x", reason)
+			t.Fatalf("CONNACK 0x%02x, want 0x86", reason)
 		}
 		if err := n.ask(t, scram.Auth{User: "u", Pass: "wrong"}.AsSha256Mechanism()); !errors.Is(err, kerr.SaslAuthenticationFailed) {
-			t.Fatalf("Kafka: %v", err)
+			t.Fatalf("Kafka login = %v, want SASL_AUTHENTICATION_FAILED", err)
 		}
 	}
 	if took := time.Since(begun); took < 12*50*time.Millisecond+250*time.Millisecond+8*500*time.Millisecond {

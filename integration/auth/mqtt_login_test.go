@@ -55,7 +55,7 @@ func (c *raw5) connect(method string, session sasl.Session, data []byte) *wire.C
 	c.send(req.Append(nil))
 	kind, body := c.answer(method, session)
 	if kind != wire.Connack {
-		c.t.Fatalf("packet %d", kind)
+		c.t.Fatalf("packet type %d, want CONNACK", kind)
 	}
 	a, err := wire.ParseConnack(wire.V5, body)
 	must(c.t, err)
@@ -123,7 +123,7 @@ func TestMQTTEnhancedAuthentication(t *testing.T) {
 			}
 			kind, body, s := again("u,=")
 			if kind != wire.Auth {
-				t.Fatalf("packet %d", kind)
+				t.Fatalf("packet type %d, want AUTH", kind)
 			}
 			proof, _ := wire.ParseAuth(body)
 			if done, _, err := s.Challenge(proof.Data); !done || err != nil || proof.Code != wire.Success {
@@ -131,7 +131,7 @@ func TestMQTTEnhancedAuthentication(t *testing.T) {
 			}
 			c.send([]byte{wire.Pingreq << 4, 0})
 			if kind, _ := c.next(); kind != wire.Pingresp {
-				t.Errorf("packet %d", kind)
+				t.Errorf("packet type %d, want PINGRESP", kind)
 			}
 			if kind, body, _ = again("v"); kind != wire.Disconnect || body[0] != byte(wire.NotAuthorized) {
 				t.Errorf("as another user: packet %d, % x", kind, body)
@@ -151,7 +151,7 @@ func TestMQTTEnhancedAuthentication(t *testing.T) {
 		t.Errorf("another method: 0x%02x", byte(a.Code))
 	}
 	if a := n.raw5(t).connect(m.name, nil, []byte("x")); a.Code != wire.NotAuthorized {
-		t.Errorf("nonsense: 0x%02x", byte(a.Code))
+		t.Errorf("invalid auth data: CONNACK 0x%02x, want Not Authorized", byte(a.Code))
 	}
 	for name, tc := range map[string]struct {
 		auth wire.AuthExchange
@@ -165,7 +165,7 @@ func TestMQTTEnhancedAuthentication(t *testing.T) {
 		c := n.raw5(t)
 		s, msg := begin(m.of, "u,=", "u,=")
 		if a := c.connect(m.name, s, msg); a.Code != 0 {
-			t.Fatalf("CONNACK 0x%02x", byte(a.Code))
+			t.Fatalf("CONNACK 0x%02x, want success", byte(a.Code))
 		}
 		c.send(tc.auth.Append(nil))
 		t.Log(name)

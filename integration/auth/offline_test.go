@@ -68,12 +68,12 @@ func TestRevokeWhileAway(t *testing.T) {
 		t.Error("the session has gone")
 	}
 	if m := within(t, c.messages, "a message"); string(m.Payload) != "allowed" {
-		t.Errorf("got %s", m.Payload)
+		t.Errorf("payload = %s, want allowed", m.Payload)
 	}
 	publish5(t, other, "a/1", "more", 1)
 	publish5(t, other, "b", "last", 1)
 	if m := within(t, c.messages, "the last message"); string(m.Payload) != "last" {
-		t.Errorf("got %s", m.Payload)
+		t.Errorf("unexpected message %s", m.Payload)
 	}
 	must(t, c.Disconnect(&paho.Disconnect{}))
 
@@ -84,7 +84,7 @@ func TestRevokeWhileAway(t *testing.T) {
 		got[string(within(t, c.messages, "the backlog").Payload)]++
 	}
 	if got["kept from him"] != 2 || got["more"] != 2 {
-		t.Errorf("got %v", got)
+		t.Errorf("got %v, want two copies of each message", got)
 	}
 }
 
@@ -110,11 +110,11 @@ func TestRefusedPublishes(t *testing.T) {
 		p.WillMessage = &paho.WillMessage{Topic: "a", QoS: 1, Retain: true, Payload: []byte("will")}
 	})
 	if ack.ReasonCode != refusedMQTT5 { // at once, rather than lost at the end
-		t.Errorf("a will that he may not publish: CONNACK 0x%02x", ack.ReasonCode)
+		t.Errorf("unauthorized will: CONNACK 0x%02x", ack.ReasonCode)
 	}
 	publish5(t, watcher, "b", "allowed", 2)
 	if m := within(t, watcher.messages, "a message"); string(m.Payload) != "allowed" {
-		t.Errorf("got %s", m.Payload)
+		t.Errorf("payload = %s, want allowed", m.Payload)
 	}
 	late := n.dialMQTT(t, "late", "guest")
 	subscribe5(t, late, "a", 1)

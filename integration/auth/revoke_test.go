@@ -51,13 +51,13 @@ func TestRevokeAMQP(t *testing.T) {
 	}
 	must(t, ch.Publish("", "r", false, false, amqp.Publishing{Body: []byte("2")}))
 	if d := within(t, deliveries, "a delivery"); string(d.Body) != "2" {
-		t.Errorf("got %s", d.Body)
+		t.Errorf("body = %s, want 2", d.Body)
 	}
 
 	n.grant(t, "/", "u", ".*", "^q$", "^r$")
 	pub := c.channel("u")
 	if code := amqpCode(t, publishAMQP(pub, "", "r")); code != refusedAMQP {
-		t.Errorf("publish: %d", code)
+		t.Errorf("publish = %d, want ACCESS_REFUSED", code)
 	}
 
 	closed := c.amqp["u"].NotifyClose(make(chan *amqp.Error, 1))
@@ -100,7 +100,7 @@ func TestRevokeMQTT(t *testing.T) {
 			}
 			tc.withdraw(user)
 			if d := within(t, c.goodbye, "DISCONNECT"); d.ReasonCode != refusedMQTT5 {
-				t.Errorf("reason 0x%02x", d.ReasonCode)
+				t.Errorf("DISCONNECT 0x%02x, want Not Authorized", d.ReasonCode)
 			}
 			_, err := bystander.Publish(soon(t), &paho.Publish{Topic: "a/b", QoS: 1, Payload: []byte("m")})
 			must(t, err)
@@ -155,14 +155,14 @@ func TestRevokeKafka(t *testing.T) {
 		return resp.(*kmsg.FetchResponse).Topics[0].Partitions[0].ErrorCode
 	}
 	if code := fetch(); code != 0 {
-		t.Errorf("fetch: %d", code)
+		t.Errorf("fetch error code = %d, want 0", code)
 	}
 	n.grant(t, "/", "u", ".*", "^other$", "^other$")
 	if code := fetch(); code != refusedTopic {
-		t.Errorf("fetch: %d", code)
+		t.Errorf("fetch = %d, want TOPIC_AUTHORIZATION_FAILED", code)
 	}
 	if code := kafkaCode(t, c.ProduceSync(soon(t), &kgo.Record{Topic: "t", Value: []byte("2")}).FirstErr()); code != refusedTopic {
-		t.Errorf("produce: %d", code)
+		t.Errorf("produce = %d, want TOPIC_AUTHORIZATION_FAILED", code)
 	}
 	must(t, n.DropUser(soon(t), "u"))
 	// Requests are refused until the connection closes.
@@ -205,7 +205,7 @@ func TestRevokeWaitingFetch(t *testing.T) {
 	guest := n.openKafka(t, "guest", "guest")
 	must(t, guest.ProduceSync(soon(t), &kgo.Record{Topic: "t", Value: []byte("2")}).FirstErr())
 	if code := within(t, got, "the answer"); code != refusedTopic {
-		t.Errorf("code %d", code)
+		t.Errorf("fetch = %d, want TOPIC_AUTHORIZATION_FAILED", code)
 	}
 }
 

@@ -33,7 +33,7 @@ func (n *node) round(t *testing.T, tenant, user string) {
 	must(t, k.ProduceSync(soon(t), &kgo.Record{Topic: "work", Value: []byte("of " + tenant)}).FirstErr())
 	m, reason := n.openMQTT(t, "client", tenant+":"+user, user)
 	if reason != 0 {
-		t.Fatalf("CONNACK 0x%02x", reason)
+		t.Fatalf("CONNACK 0x%02x, want success", reason)
 	}
 	subscribe5(t, m, "$queue/work", 1)
 	if got := within(t, m.messages, "the record"); string(got.Payload) != "of "+tenant {
@@ -132,13 +132,13 @@ func TestTenantDroppedUnderClients(t *testing.T) {
 		t.Errorf("connection.close: %v", e)
 	}
 	if d := within(t, session.goodbye, "DISCONNECT"); d.ReasonCode < 0x80 {
-		t.Errorf("DISCONNECT 0x%02x", d.ReasonCode)
+		t.Errorf("DISCONNECT 0x%02x, want an error code", d.ReasonCode)
 	}
 	if err := n.openKafka(t, "doomed:u", "u").Ping(soon(t)); err == nil { // (producing, it would try for ever)
 		t.Error("a login to a tenant that is gone")
 	}
 	if _, reason := n.openMQTT(t, "x", "doomed:u", "u"); reason < 0x80 {
-		t.Errorf("CONNACK 0x%02x", reason)
+		t.Errorf("CONNACK 0x%02x, want an error code", reason)
 	}
 	if _, err := n.openAMQP(t, "u", "u", "doomed"); amqpCode(t, err) != amqp.NotAllowed {
 		t.Errorf("connection.open: %v", err)
@@ -156,6 +156,6 @@ func TestTenantDroppedUnderClients(t *testing.T) {
 		t.Errorf("%s outlived the tenant", m.Payload)
 	}
 	if list := n.Tenants(); len(list) != 3 {
-		t.Errorf("%+v", list)
+		t.Errorf("tenants = %+v, want 3", list)
 	}
 }

@@ -16,7 +16,7 @@ func TestBackupUnderLoad(t *testing.T) {
 	slow.Skip(t)
 	b := harness.Start(t)
 	prepare(t, b.Addresses)
-	c := enlist(t, b.Addresses)
+	c := startWorkload(t, b.Addresses)
 	c.reach(t, 300)
 	commit(t, b.Addresses, 100)
 	was := c.confirmed()
@@ -45,7 +45,7 @@ func TestBackupUnderLoad(t *testing.T) {
 func TestBackupOfARestoredNode(t *testing.T) {
 	b := harness.Start(t)
 	prepare(t, b.Addresses)
-	c := enlist(t, b.Addresses)
+	c := startWorkload(t, b.Addresses)
 	c.reach(t, 50)
 	c.shutdown()
 	want := c.confirmed()
@@ -64,7 +64,7 @@ func TestBackupOfARestoredNode(t *testing.T) {
 func TestCorruptBackup(t *testing.T) {
 	b := harness.Start(t)
 	prepare(t, b.Addresses)
-	c := enlist(t, b.Addresses)
+	c := startWorkload(t, b.Addresses)
 	c.reach(t, 50)
 	c.shutdown()
 	from := backupOf(t, b.HTTP)
@@ -80,7 +80,7 @@ func TestCorruptBackup(t *testing.T) {
 				flip(t, filepath.Join(bad, name))
 			}
 			to := filepath.Join(t.TempDir(), "data")
-			says(t, 1, []string{"restore", "--from", bad, "--data", to}, "no backup that can be restored", filepath.Base(name))
+			expectOutput(t, 1, []string{"restore", "--from", bad, "--data", to}, "no backup that can be restored", filepath.Base(name))
 			if left, err := os.ReadDir(to); err == nil && len(left) > 0 {
 				t.Errorf("%s: %v is left", name, left)
 			}
@@ -99,14 +99,14 @@ func TestBackupRefused(t *testing.T) {
 	b := harness.Start(t)
 	url := []string{"backup", "--url", "http://" + b.HTTP, "--to"}
 	from := backupOf(t, b.HTTP)
-	says(t, 1, append(url, from), "not empty")
-	says(t, 1, append(url, filepath.Join(b.Dir, "backup")), "data directory")
-	says(t, 2, append(url, "relative"), "absolute")
-	says(t, 2, url[:3], "--to")
-	says(t, 1, append(url, filepath.Join(t.TempDir(), "b"), "--user", "guest", "--password", "wrong"), "Login failed")
-	says(t, 2, []string{"restore", "--from", from, "--data", b.Dir}, "not empty")
-	says(t, 2, []string{"restore"}, "--from")
-	says(t, 1, []string{"restore", "--from", t.TempDir(), "--data", filepath.Join(t.TempDir(), "d")}, "interrupted")
+	expectOutput(t, 1, append(url, from), "not empty")
+	expectOutput(t, 1, append(url, filepath.Join(b.Dir, "backup")), "data directory")
+	expectOutput(t, 2, append(url, "relative"), "absolute")
+	expectOutput(t, 2, url[:3], "--to")
+	expectOutput(t, 1, append(url, filepath.Join(t.TempDir(), "b"), "--user", "guest", "--password", "wrong"), "Login failed")
+	expectOutput(t, 2, []string{"restore", "--from", from, "--data", b.Dir}, "not empty")
+	expectOutput(t, 2, []string{"restore"}, "--from")
+	expectOutput(t, 1, []string{"restore", "--from", t.TempDir(), "--data", filepath.Join(t.TempDir(), "d")}, "interrupted")
 }
 
 // A backup interrupted by a crash is recognized as incomplete. If the client
@@ -115,7 +115,7 @@ func TestBackupInterrupted(t *testing.T) {
 	slow.Skip(t)
 	b := harness.Start(t)
 	prepare(t, b.Addresses)
-	c := enlist(t, b.Addresses)
+	c := startWorkload(t, b.Addresses)
 	c.reach(t, 200)
 	c.shutdown()
 	begin := func() (dir string, gone func()) {
@@ -140,7 +140,7 @@ func TestBackupInterrupted(t *testing.T) {
 	dir, gone = begin()
 	b.Kill()
 	gone()
-	out := says(t, 1, []string{"restore", "--from", dir, "--data", filepath.Join(t.TempDir(), "data")}, "interrupted")
+	out := expectOutput(t, 1, []string{"restore", "--from", dir, "--data", filepath.Join(t.TempDir(), "data")}, "interrupted")
 	if strings.Contains(out, "panic") {
 		t.Error(out)
 	}

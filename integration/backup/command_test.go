@@ -12,8 +12,8 @@ import (
 )
 
 var (
-	must = harness.Must
-	says = harness.ExpectOutput
+	must         = harness.Must
+	expectOutput = harness.ExpectOutput
 )
 
 // command is a command of the binary that is not waited for.
@@ -26,7 +26,7 @@ func command(t *testing.T, args ...string) *exec.Cmd {
 func backupOf(t *testing.T, http string, more ...string) (dir string) {
 	t.Helper()
 	dir = filepath.Join(t.TempDir(), "backup")
-	says(t, 0, append([]string{"backup", "--url", "http://" + http, "--to", dir, "--rate", "0"}, more...), dir)
+	expectOutput(t, 0, append([]string{"backup", "--url", "http://" + http, "--to", dir, "--rate", "0"}, more...), dir)
 	return dir
 }
 
@@ -34,7 +34,7 @@ func backupOf(t *testing.T, http string, more ...string) (dir string) {
 func restored(t *testing.T, from string, args ...string) *harness.Broker {
 	t.Helper()
 	dir := filepath.Join(t.TempDir(), "data")
-	says(t, 0, []string{"restore", "--from", from, "--data", dir}, "founds cluster")
+	expectOutput(t, 0, []string{"restore", "--from", from, "--data", dir}, "founds cluster")
 	return harness.Start(t, append([]string{"--data", dir}, args...)...)
 }
 

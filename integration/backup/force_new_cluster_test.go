@@ -18,7 +18,7 @@ func lostMajority(t *testing.T) (cluster *harness.Cluster, left *harness.Node, w
 	must(t, cluster.WaitHealthy(3*harness.Timeout))
 	guest(t, cluster.Nodes[0])
 	prepare(t, cluster.Nodes[0].Addresses)
-	c := enlist(t, cluster.Nodes[0].Addresses)
+	c := startWorkload(t, cluster.Nodes[0].Addresses)
 	c.reach(t, 200)
 	c.shutdown()
 	must(t, cluster.SameChecksums(harness.Timeout)) // node 3 has it all
@@ -33,7 +33,7 @@ func lostMajority(t *testing.T) (cluster *harness.Cluster, left *harness.Node, w
 func guest(t *testing.T, n *harness.Node) {
 	t.Helper()
 	for _, args := range [][]string{{"user", "add", "guest", "guest", "--tags", "administrator"}, {"permission", "set", "guest", ".*", ".*", ".*"}} {
-		says(t, 0, append(args, "--url", "http://"+n.HTTP, "--user", harness.ClusterUser, "--password", harness.ClusterPassword))
+		expectOutput(t, 0, append(args, "--url", "http://"+n.HTTP, "--user", harness.ClusterUser, "--password", harness.ClusterPassword))
 	}
 }
 
@@ -41,13 +41,13 @@ func guest(t *testing.T, n *harness.Node) {
 // members are refused and a new node can join.
 func TestForceNewCluster(t *testing.T) {
 	cluster, left, want := lostMajority(t)
-	says(t, 2, []string{"recover", "--data", left.Dir, "--alone"}, "--yes")
-	says(t, 2, []string{"recover", "--data", left.Dir, "--alone", "--check"}, "--alone")
-	out := says(t, 0, []string{"recover", "--data", left.Dir, "--alone", "--yes"}, "node 3 is the only one of a new cluster", "is lost", "never be started again")
+	expectOutput(t, 2, []string{"recover", "--data", left.Dir, "--alone"}, "--yes")
+	expectOutput(t, 2, []string{"recover", "--data", left.Dir, "--alone", "--check"}, "--alone")
+	out := expectOutput(t, 0, []string{"recover", "--data", left.Dir, "--alone", "--yes"}, "node 3 is the only one of a new cluster", "is lost", "never be started again")
 	if !strings.Contains(out, "with 1, 2-") {
 		t.Errorf("the others are not named:\n%s", out)
 	}
-	says(t, 2, []string{"recover", "--data", left.Dir, "--alone", "--yes"}, "already")
+	expectOutput(t, 2, []string{"recover", "--data", left.Dir, "--alone", "--yes"}, "already")
 	must(t, left.Run())
 	checkState(t, left.Addresses, want)
 	old := cluster.Nodes[0]
@@ -80,8 +80,8 @@ func TestForceNewClusterWithCorruption(t *testing.T) {
 	}
 	data[at] ^= 1
 	must(t, os.WriteFile(log, data, 0o600))
-	says(t, 1, []string{"recover", "--data", left.Dir, "--alone", "--yes"}, "damaged", "--accept-loss")
-	says(t, 0, []string{"recover", "--data", left.Dir, "--alone", "--accept-loss", "--yes"}, "damaged at", "messages and sessions: entries", "lost+", "is the only one")
+	expectOutput(t, 1, []string{"recover", "--data", left.Dir, "--alone", "--yes"}, "damaged", "--accept-loss")
+	expectOutput(t, 0, []string{"recover", "--data", left.Dir, "--alone", "--accept-loss", "--yes"}, "damaged at", "messages and sessions: entries", "lost+", "is the only one")
 	must(t, left.Run())
 	checkState(t, left.Addresses, counts{150, 150, 150})
 }
@@ -90,12 +90,12 @@ func TestForceNewClusterWithCorruption(t *testing.T) {
 func TestForceNewClusterOnSingleNode(t *testing.T) {
 	b := harness.Start(t)
 	prepare(t, b.Addresses)
-	c := enlist(t, b.Addresses)
+	c := startWorkload(t, b.Addresses)
 	c.reach(t, 20)
 	c.shutdown()
-	says(t, 2, []string{"recover", "--data", b.Dir, "--alone", "--yes"}, "in use")
+	expectOutput(t, 2, []string{"recover", "--data", b.Dir, "--alone", "--yes"}, "in use")
 	b.Stop()
-	says(t, 2, []string{"recover", "--data", b.Dir, "--alone", "--yes"}, "already")
+	expectOutput(t, 2, []string{"recover", "--data", b.Dir, "--alone", "--yes"}, "already")
 	b.Run()
 	checkState(t, b.Addresses, c.confirmed())
 }
@@ -106,7 +106,7 @@ func TestBackupOfAnyMember(t *testing.T) {
 	must(t, cluster.WaitHealthy(3*harness.Timeout))
 	guest(t, cluster.Nodes[0])
 	prepare(t, cluster.Nodes[0].Addresses)
-	c := enlist(t, cluster.Nodes[0].Addresses)
+	c := startWorkload(t, cluster.Nodes[0].Addresses)
 	var backups []string
 	var confirmed []counts
 	for _, n := range cluster.Nodes {
@@ -126,7 +126,7 @@ func TestBackupOfAnyMember(t *testing.T) {
 	}
 	first := cluster.Nodes[0]
 	first.Dir, first.Removed = filepath.Join(t.TempDir(), "data"), false
-	says(t, 0, []string{"restore", "--from", backups[2], "--data", first.Dir, "--node-id", "1"}, "founds cluster")
+	expectOutput(t, 0, []string{"restore", "--from", backups[2], "--data", first.Dir, "--node-id", "1"}, "founds cluster")
 	must(t, first.Run())
 	cluster.Add()
 	must(t, cluster.WaitHealthy(3*harness.Timeout))

@@ -58,8 +58,8 @@ func prepare(t *testing.T, at harness.Addresses) {
 	c.Disconnect(100)
 }
 
-// enlist starts a crew.
-func enlist(t *testing.T, at harness.Addresses) *workload {
+// startWorkload starts the publishers.
+func startWorkload(t *testing.T, at harness.Addresses) *workload {
 	t.Helper()
 	c := &workload{stop: make(chan struct{})}
 	_, ch := at.DialAMQP(t)

@@ -1,4 +1,4 @@
-// Asks and answers over AMQP by direct reply-to. Args: host:port count.
+// Runs RPCs over AMQP by direct reply-to. Args: host:port count.
 const amqp = require("amqplib");
 const assert = require("assert");
 

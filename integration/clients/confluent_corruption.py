@@ -1,4 +1,4 @@
-"""Reads topic "log" from its start up to an offset, over damage. Args: host:port last."""
+"""Reads topic "log" from its start up to an offset, skipping corruption. Args: host:port last."""
 import sys
 import time
 from confluent_kafka import Consumer, KafkaError

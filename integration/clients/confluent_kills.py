@@ -1,4 +1,4 @@
-"""Idempotent producers with small batches, many of them under way, for a time: none gives up,
+"""Idempotent producers with small batches, many of them in flight, for a time: none gives up,
 and every number is in the log once and in order.
 Args: host:port,... user password topic... partitions seconds."""
 import sys

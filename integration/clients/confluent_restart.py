@@ -1,4 +1,4 @@
-"""A member of a group that goes on while its broker is killed and started again: its partitions are not
+"""A group member that continues while its broker is killed and started again: its partitions are not
 taken from it. Args: host:port topic partitions. It ends when every partition has said "end"."""
 import sys
 from confluent_kafka import Consumer, KafkaException

@@ -1,10 +1,10 @@
-// A member of a group that goes on while its broker is killed and started again: it joins once.
+// A group member that continues while its broker is killed and started again: it joins once.
 // Args: host:port topic partitions. It ends when every partition has said "end".
 const { Kafka, logLevel } = require("kafkajs");
 const assert = require("assert");
 
 // kafkajs forgets a broker that closes the connection of a fetch. If that was its only one, and a
-// heartbeat is due before it is back, it gives up and joins anew, whatever the broker remembers.
+// heartbeat is due before it is back, it gives up and rejoins, whatever the broker remembers.
 require("kafkajs/src/cluster").prototype.removeBroker = () => {};
 
 async function main(addr, topic, partitions) {

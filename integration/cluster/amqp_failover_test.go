@@ -83,7 +83,7 @@ func (k *amqpClient) listen() {
 	}()
 }
 
-// publish publishes until ctx ends, with a hundred messages under way, and waits for
+// publish publishes until ctx ends, with a hundred messages in flight, and waits for
 // their outcomes.
 func (k *amqpClient) publish(ctx context.Context) {
 	var waiting sync.WaitGroup

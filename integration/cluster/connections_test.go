@@ -104,7 +104,7 @@ func TestListenersOff(t *testing.T) {
 		{edge.Kafka, "\x00\x00\x00\x0a\x00\x12\x00\x00\x00\x00\x00\x01\xff\xff"}, // ApiVersions
 	} {
 		if _, err := io.ReadFull(dialRaw(t, client.addr, client.hello), make([]byte, 4)); err != nil {
-			t.Errorf("%q: %v", client.hello, err)
+			t.Errorf("no response to handshake %q: %v", client.hello, err)
 		}
 	}
 	if leader, err := c.Leader(recoveryTimeout); err != nil || leader != quiet {

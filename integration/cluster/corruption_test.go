@@ -48,12 +48,12 @@ func produceBulk(t *testing.T, nodes []*harness.Node, from, to int) {
 	harness.Must(t, c.Flush(ctx))
 }
 
-// readBulk reads the topic by way of a node, and compares every byte.
+// readBulk reads the topic through a node, and compares every byte.
 func readBulk(t *testing.T, n *harness.Node, want int) {
 	t.Helper()
 	log, err := replay(n, "bulk")
 	if err != nil {
-		t.Errorf("replay by way of node %d: %v", n.ID, err)
+		t.Errorf("replay through node %d: %v", n.ID, err)
 		return
 	}
 	if len(log) != want {
@@ -136,7 +136,7 @@ func testCorruptFiles(t *testing.T, ending string, do func(name string)) {
 	for _, name := range files(t, n, ending) {
 		do(name)
 	}
-	a.must(n.Run(), "start with damage")
+	a.must(n.Run(), "start with corrupt files")
 	a.waitHealthy()
 	a.serveFrom(n)
 	readBulk(t, n, records)
@@ -169,7 +169,7 @@ func TestJ4CorruptCheckpoints(t *testing.T) {
 	for _, name := range files(t, n, ".ckpt") {
 		flip(t, name)
 	}
-	a.must(n.Run(), "start with damaged checkpoints")
+	a.must(n.Run(), "start with corrupt checkpoints")
 	a.hasAll(n, records)
 	if len(quarantineDirs(t, n)) == 0 && strings.Contains(n.Output(), "a damaged checkpoint is set aside") {
 		t.Log("its log still began where no checkpoint is needed")
@@ -192,7 +192,7 @@ func TestRow3CorruptLog(t *testing.T) {
 	n := a.follower()
 	n.Kill()
 	flip(t, files(t, n, ".wal")[0])
-	a.must(n.Run(), "start with a damaged log")
+	a.must(n.Run(), "start with a corrupt log")
 	a.rejoined(n, records)
 }
 
@@ -236,7 +236,7 @@ func TestCorruptMemberUnderLoad(t *testing.T) {
 	for _, n := range slices.Clone(a.c.Nodes) {
 		n.Kill()
 		flip(t, files(t, n, ".wal")[0])
-		a.must(n.Run(), "start node %d with a damaged log", n.ID)
+		a.must(n.Run(), "start node %d with a corrupt log", n.ID)
 		a.waitHealthy()
 		a.l.waitProgress(recoveryTimeout)
 		if len(quarantineDirs(t, n)) != 1 {
@@ -247,28 +247,28 @@ func TestCorruptMemberUnderLoad(t *testing.T) {
 	a.verify()
 }
 
-// flipLog damages the log of a member in the middle: it joins again by itself.
+// flipLog corrupts the log of a member in the middle: it joins again by itself.
 func (a *testCluster) flipLog(n *harness.Node) {
 	n.Kill()
 	if log := files(a.t, n, ".wal"); len(log) > 0 {
 		flip(a.t, log[0])
 	}
-	a.must(n.Run(), "start node %d with a damaged log", n.ID)
+	a.must(n.Run(), "start node %d with a corrupt log", n.ID)
 	a.waitHealthy()
 	for _, aside := range quarantineDirs(a.t, n) { // an existing quarantine directory prevents the next automatic rejoin
 		a.must(os.RemoveAll(aside), "remove what node %d has set aside", n.ID)
 	}
 }
 
-// flipSegments damages all segments that a member has.
+// flipSegments corrupts all segments that a member has.
 func (a *testCluster) flipSegments(n *harness.Node) {
 	n.Kill()
 	segments := files(a.t, n, ".seg")
 	for _, name := range segments {
 		flip(a.t, name)
 	}
-	a.must(n.Run(), "start node %d with damaged segments", n.ID)
-	a.t.Logf("node %d: %d segments are damaged", n.ID, len(segments))
+	a.must(n.Run(), "start node %d with corrupt segments", n.ID)
+	a.t.Logf("node %d: %d segments are corrupt", n.ID, len(segments))
 }
 
 // A corrupt member leaves its files untouched and waits until its peers have a quorum.
@@ -296,7 +296,7 @@ func TestCorruptMemberWaitsForQuorum(t *testing.T) {
 		t.Error("node moved its files without a quorum")
 	}
 	a.must(down.Run(), "start the other one")
-	a.must(<-ready, "start with a damaged log")
+	a.must(<-ready, "start with a corrupt log")
 	a.rejoined(n, records)
 }
 

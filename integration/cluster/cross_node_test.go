@@ -52,7 +52,7 @@ func exclusiveElsewhere(t *testing.T, n, elsewhere *harness.Node) {
 	})
 	harness.PublishConfirmed(t, theirs.ch, "", q.Name, amqp.Publishing{Body: []byte("an answer")})
 	if d, ok, err := mine.ch.Get(q.Name, true); err != nil || !ok || string(d.Body) != "an answer" {
-		t.Errorf("node %d: %q, %v, %v", n.ID, d.Body, ok, err)
+		t.Errorf("node %d: basic.get = %q, %v, %v; want the published message", n.ID, d.Body, ok, err)
 	}
 	alone := harness.Name("alone")
 	harness.Declare(t, mine.ch, alone)
@@ -137,7 +137,7 @@ func takeoverElsewhere(t *testing.T, n, elsewhere *harness.Node) {
 	_, err = p.Publish(ctx, &paho.Publish{Topic: id, QoS: 1, Payload: []byte("to all")})
 	harness.Must(t, err)
 	if got := harness.Receive(t, came); got != "to all" {
-		t.Errorf("node %d: %q", elsewhere.ID, got)
+		t.Errorf("node %d: unexpected payload %q", elsewhere.ID, got)
 	}
 }
 
@@ -151,7 +151,7 @@ func epochsEverywhere(t *testing.T, c *harness.Cluster) {
 	defer k.Close()
 	_, err = kadm.NewClient(k).CreateTopic(t.Context(), 1, 1, nil, topic)
 	harness.Must(t, err)
-	told := func(last int32) (leader, epoch int32) {
+	waitEpoch := func(last int32) (leader, epoch int32) {
 		t.Helper()
 		for i, n := range c.Nodes {
 			one, err := kafkaClient([]*harness.Node{n})
@@ -174,11 +174,11 @@ func epochsEverywhere(t *testing.T, c *harness.Cluster) {
 		}
 		return leader, epoch
 	}
-	was, before := told(-1)
+	was, before := waitEpoch(-1)
 	next := c.Nodes[int(was)%3]
 	harness.Must(t, c.WaitHealthy(recoveryTimeout))
 	harness.Must(t, next.Lead())
-	leader, after := told(before)
+	leader, after := waitEpoch(before)
 	t.Logf("led by node %d in epoch %d, then by node %d in epoch %d", was, before, leader, after)
 	if int(leader) != next.ID {
 		t.Errorf("node %d leads, not node %d", leader, next.ID)

@@ -84,7 +84,7 @@ func confirmed(t *testing.T, nodes []*harness.Node, begin time.Time) time.Durati
 	return time.Since(begin)
 }
 
-// confirmedBy publishes once by way of a node.
+// confirmedBy publishes once through a node.
 func confirmedBy(n *harness.Node) bool {
 	conn, err := dialAMQP(n)
 	if err != nil {

@@ -42,7 +42,7 @@ func TestPublishErrorClosesChannel(t *testing.T) {
 			_ = to("")
 			e := harness.Receive(t, closed)
 			if e == nil || e.Code != amqp.NotFound || !strings.Contains(e.Reason, "no exchange 'missing' in vhost '/'") {
-				t.Errorf("node %d: %v", n.ID, e)
+				t.Errorf("node %d: channel error = %v, want 404", n.ID, e)
 			}
 			ch, err := conn.conn.Channel()
 			harness.Must(t, err)
@@ -135,7 +135,7 @@ func TestClientsOfLeaderCutOff(t *testing.T) {
 	for !confirmed(publish(idle, "amq.direct", "key")) && time.Now().Before(until) {
 	}
 	if q, err := idle.ch.QueueDeclarePassive(mine.Name, false, false, true, false, nil); err != nil || q.Messages < 1 {
-		t.Errorf("%d messages, %v", q.Messages, err)
+		t.Errorf("exclusive queue has %d messages, %v; want at least 1", q.Messages, err)
 	}
 	for _, conn := range []*connection{heard, idle} {
 		if conn.conn.IsClosed() {

@@ -88,7 +88,7 @@ func (w *wire) checkMetadata(topic string, partitions int) {
 	metadata.Topics = []kmsg.MetadataRequestTopic{{Topic: &topic}}
 	answer := exchange[*kmsg.MetadataResponse](w, metadata, 12)
 	if len(answer.Brokers) != 3 || len(answer.Topics) != 1 || answer.Topics[0].ErrorCode != 0 || len(answer.Topics[0].Partitions) != partitions {
-		w.t.Errorf("node %d: %+v", w.node.ID, answer)
+		w.t.Errorf("node %d: unexpected metadata %+v", w.node.ID, answer)
 	}
 }
 

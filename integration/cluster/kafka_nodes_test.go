@@ -133,7 +133,7 @@ func (k *kafkaNodes) topic(n *harness.Node, name string, partitions int32) (id [
 	return answer.TopicID
 }
 
-// produceAt stores a batch by way of a node.
+// produceAt stores a batch through a node.
 func (k *kafkaNodes) produceAt(n *harness.Node, topic string, id [16]byte, partition int32, records ...record.Record) kmsg.ProduceResponseTopicPartition {
 	k.t.Helper()
 	var b record.Builder
@@ -153,7 +153,7 @@ func (k *kafkaNodes) produceAt(n *harness.Node, topic string, id [16]byte, parti
 // fetchWait is how long a fetch waits at the end of a log, in milliseconds.
 const fetchWait = 200
 
-// fetchAt reads once by way of a node.
+// fetchAt reads once through a node.
 func (k *kafkaNodes) fetchAt(n *harness.Node, topic string, id [16]byte, partition int32, offset int64) kgo.FetchPartition {
 	k.t.Helper()
 	q := kmsg.NewPtrFetchRequest()
@@ -167,7 +167,7 @@ func (k *kafkaNodes) fetchAt(n *harness.Node, topic string, id [16]byte, partiti
 	return out
 }
 
-// readAt reads from an offset to an end by way of a node: values by offset, one a line.
+// readAt reads from an offset to an end through a node: values by offset, one a line.
 func (k *kafkaNodes) readAt(n *harness.Node, topic string, id [16]byte, partition int32, offset, end int64) []string {
 	k.t.Helper()
 	var lines []string
@@ -355,7 +355,7 @@ func (k *kafkaNodes) groupAdmin() {
 	}
 }
 
-// longLog: a log of several MB, and its tail, are the same by way of every node.
+// longLog: a log of several MB, and its tail, are the same through every node.
 func (k *kafkaNodes) longLog() {
 	const topic, count, size = "long", 6000, 1024
 	id := k.topic(k.c.Nodes[0], topic, 1)

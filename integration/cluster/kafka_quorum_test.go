@@ -52,9 +52,9 @@ func TestNoMajorityHoldsKafka(t *testing.T) {
 		code, took := w.produceOne("t", id)
 		switch {
 		case code == 0 || !kerr.IsRetriable(kerr.ErrorForCode(code)):
-			t.Errorf("produced: %v", kerr.ErrorForCode(code))
+			t.Errorf("produce = %v, want a retriable error", kerr.ErrorForCode(code))
 		case took > 2*answerTime: // an in-flight batch times out after ten seconds
-			t.Errorf("%v after %v", kerr.ErrorForCode(code), took)
+			t.Errorf("produce error %v came too late: %v", kerr.ErrorForCode(code), took)
 		default:
 			t.Logf("produced: %v after %v", kerr.ErrorForCode(code), took.Round(time.Millisecond))
 		}
@@ -80,7 +80,7 @@ func TestNoMajorityHoldsKafka(t *testing.T) {
 	metadata, topic := kmsg.NewPtrMetadataRequest(), "t"
 	metadata.Topics = []kmsg.MetadataRequestTopic{{Topic: &topic}}
 	if answer := exchange[*kmsg.MetadataResponse](w, metadata, 12).Topics[0].ErrorCode; answer == 0 || !kerr.IsRetriable(kerr.ErrorForCode(answer)) {
-		t.Errorf("metadata: %v", kerr.ErrorForCode(answer))
+		t.Errorf("metadata = %v, want a retriable error", kerr.ErrorForCode(answer))
 	}
 	harness.Must(t, k.c.Nodes[1].Run())
 	harness.Wait(t, recoveryTimeout, "it goes on", func() bool {

@@ -31,7 +31,7 @@ func TestLibrdkafkaAtEveryNode(t *testing.T) {
 	}
 }
 
-// kcatAt has kcat produce and read as a group, with one node as the only one it is told of.
+// kcatAt has kcat produce and read as a group, with one node as its bootstrap server.
 func kcatAt(t *testing.T, k *kafkaNodes, n *harness.Node) {
 	t.Helper()
 	topic := fmt.Sprint("kcat-", n.ID)

@@ -18,7 +18,7 @@ const dedupID = "x-deduplication-id"
 const repeats = 20
 
 // publishOnce publishes messages with ids, and each again under its id until it is
-// confirmed, by way of any node, over AMQP or MQTT. It does not end before all are, so
+// confirmed, through any node, over AMQP or MQTT. It does not end before all are, so
 // each has to be in the log exactly once.
 func (l *load) publishOnce(ctx context.Context, c *client) {
 	r := &repeater{load: l, client: c}

@@ -43,7 +43,7 @@ func newMQTTSubscriber(t *testing.T, n *harness.Node, version string) *mqttSubsc
 func (h *mqttSubscriber) record(topic string, payload []byte) {
 	var n int
 	if _, err := fmt.Sscan(string(payload), &n); err != nil {
-		h.t.Errorf("%s: %q", h.name, payload)
+		h.t.Errorf("%s: payload %q is not a number", h.name, payload)
 	}
 	h.mu.Lock()
 	defer h.mu.Unlock()

@@ -17,7 +17,7 @@ import (
 	packet "github.com/trivium-mq/trivium/protocols/mqtt/wire"
 )
 
-// windowOf is how many publishes a streamer has under way.
+// windowOf is how many publishes a streamer has in flight.
 const windowOf = 20
 
 // streamer is a pipelining MQTT 5 publisher. Like common libraries, it treats any ack as
@@ -226,7 +226,7 @@ func TestStepDownRefusesNoMQTTPublish(t *testing.T) {
 		ended += s.ended["DISCONNECT 0x80"]
 	}
 	if ended == 0 {
-		t.Error("nothing was under way")
+		t.Error("nothing was in flight")
 	}
 	checkStreams(t, c.Nodes[0], list)
 }

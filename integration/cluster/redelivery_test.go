@@ -220,7 +220,7 @@ func TestSettledBeforeAPlannedChange(t *testing.T) {
 		change(leader)
 		c := openAMQP(t, a.leader(), false)
 		if d, ok, err := c.ch.Get(queue, true); ok || err != nil {
-			t.Errorf("change %d: acknowledged by way of node %d, and still there: %q, %v", i, at.ID, d.Body, err)
+			t.Errorf("change %d: acknowledged through node %d, and still there: %q, %v", i, at.ID, d.Body, err)
 		}
 		a.waitHealthy()
 	}

@@ -104,8 +104,8 @@ func metrics(t *testing.T, b *harness.Broker) string {
 	return string(body)
 }
 
-// shows checks for metric lines with the given prefixes.
-func shows(t *testing.T, b *harness.Broker, lines ...string) {
+// expectMetrics checks for metric lines with the given prefixes.
+func expectMetrics(t *testing.T, b *harness.Broker, lines ...string) {
 	t.Helper()
 	text := metrics(t, b)
 	for _, line := range lines {

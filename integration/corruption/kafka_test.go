@@ -73,7 +73,7 @@ func TestFetchAroundCorruption(t *testing.T) {
 	}
 	reader := b.DialKafka(t, kgo.ConsumeTopics("log"), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()))
 	rest(t, count, offsets(t, reader, count-len(lost)))
-	shows(t, b, `trivium_log_damaged_records{first="10",last="12",partition="0",topic_id="`+corruptTopicID(t, b)+`"} 3`,
+	expectMetrics(t, b, `trivium_log_damaged_records{first="10",last="12",partition="0",topic_id="`+corruptTopicID(t, b)+`"} 3`,
 		`trivium_log_damaged_records{first="40",last="40",partition="0",topic_id="`+corruptTopicID(t, b)+`"} 1`, "trivium_log_reads_around_damage_total")
 	if out := b.Output(); !strings.Contains(out, "records are lost to damage on disk") {
 		t.Errorf("the log says nothing:\n%s", out)

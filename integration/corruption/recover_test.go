@@ -15,25 +15,25 @@ import (
 	"github.com/trivium-mq/trivium/integration/slow"
 )
 
-var says = harness.ExpectOutput
+var expectOutput = harness.ExpectOutput
 
-// refuses checks that startup fails with recovery instructions.
-func refuses(t *testing.T, b *harness.Broker, want ...string) {
+// expectStartRefused checks that startup fails with recovery instructions.
+func expectStartRefused(t *testing.T, b *harness.Broker, want ...string) {
 	t.Helper()
-	says(t, 1, []string{"serve", "--data", b.Dir, "--amqp", "off", "--mqtt", "off", "--kafka", "off", "--http", "off", "--cluster", "off"}, want...)
+	expectOutput(t, 1, []string{"serve", "--data", b.Dir, "--amqp", "off", "--mqtt", "off", "--kafka", "off", "--http", "off", "--cluster", "off"}, want...)
 }
 
 // recovers checks that a dry run of `recover` reports the loss without changes, and that
 // a real run makes the directory usable.
 func recovers(t *testing.T, b *harness.Broker, lost ...string) string {
 	t.Helper()
-	check := says(t, 1, []string{"recover", "--data", b.Dir, "--check"}, lost...)
-	says(t, 2, []string{"recover", "--data", b.Dir}, "one of --check, --accept-loss and --alone")
-	says(t, 0, []string{"recover", "--data", b.Dir, "--accept-loss"}, append(lost, "can be started on", "lost+")...)
+	check := expectOutput(t, 1, []string{"recover", "--data", b.Dir, "--check"}, lost...)
+	expectOutput(t, 2, []string{"recover", "--data", b.Dir}, "one of --check, --accept-loss and --alone")
+	expectOutput(t, 0, []string{"recover", "--data", b.Dir, "--accept-loss"}, append(lost, "can be started on", "lost+")...)
 	aside, err := filepath.Glob(filepath.Join(b.Dir, "lost+*", "report.txt"))
 	must(t, err)
 	if len(aside) != 1 {
-		t.Fatalf("reports: %v", aside)
+		t.Fatalf("recovery reports = %v, want one", aside)
 	}
 	report, err := os.ReadFile(aside[0])
 	must(t, err)
@@ -42,7 +42,7 @@ func recovers(t *testing.T, b *harness.Broker, lost ...string) string {
 			t.Errorf("the report lacks %q:\n%s", l, report)
 		}
 	}
-	says(t, 0, []string{"recover", "--data", b.Dir, "--check"}, "no damage found")
+	expectOutput(t, 0, []string{"recover", "--data", b.Dir, "--check"}, "no damage found")
 	b.Run()
 	return check
 }
@@ -103,7 +103,7 @@ func TestRecoverLog(t *testing.T) {
 	b := filled(t, count)
 	log := files(t, b, "wal/*.wal")
 	flipAt(t, log[0], string(numbered(bad, false)))
-	refuses(t, b, filepath.Base(log[0]), "damaged", "trivium recover --check")
+	expectStartRefused(t, b, filepath.Base(log[0]), "damaged", "trivium recover --check")
 	out := recovers(t, b, filepath.Base(log[0]), "messages and sessions: entries ")
 	if strings.Contains(out, "catalog (") {
 		t.Errorf("the catalog has lost something:\n%s", out)
@@ -139,7 +139,7 @@ func TestRecoverCatalogOfTheLog(t *testing.T) {
 	b.Kill()
 	log := files(t, b, "wal/*.wal")[0]
 	flipAt(t, log, "declared-last")
-	refuses(t, b, "trivium recover --check")
+	expectStartRefused(t, b, "trivium recover --check")
 	recovers(t, b, filepath.Base(log))
 	if n := held(t, b); n != count {
 		t.Errorf("%d messages are left, want %d", n, count)
@@ -156,10 +156,10 @@ func TestRecoverWithoutLog(t *testing.T) {
 	for _, name := range files(t, b, "wal/*.wal") {
 		must(t, os.Remove(name))
 	}
-	refuses(t, b, "trivium recover --check")
+	expectStartRefused(t, b, "trivium recover --check")
 	recovers(t, b, "there is no write-ahead log", "messages and sessions: everything")
 	if n := held(t, b); n != 0 {
-		t.Errorf("%d messages", n)
+		t.Errorf("queue has %d messages, want 0", n)
 	}
 }
 
@@ -185,10 +185,10 @@ func TestRecoverKVState(t *testing.T) {
 	for _, name := range list {
 		flip(t, name, -1)
 	}
-	refuses(t, b, "trivium recover --check")
+	expectStartRefused(t, b, "trivium recover --check")
 	recovers(t, b, "messages and sessions: everything")
 	if n := held(t, b); n != 0 {
-		t.Errorf("%d messages", n)
+		t.Errorf("queue has %d messages, want 0", n)
 	}
 }
 
@@ -200,7 +200,7 @@ func TestRecoverVersion(t *testing.T) {
 	b := filled(t, count)
 	log := files(t, b, "wal/*.wal")[0]
 	flip(t, log, 4)
-	refuses(t, b, filepath.Base(log), "trivium recover --check")
+	expectStartRefused(t, b, filepath.Base(log), "trivium recover --check")
 	recovers(t, b, filepath.Base(log))
 	if n := held(t, b); n != count {
 		t.Errorf("%d messages are left, want %d", n, count)
@@ -215,9 +215,9 @@ func TestRecoverVersion(t *testing.T) {
 	data[4]++
 	binary.LittleEndian.PutUint32(data[20:], crc32.Checksum(data[:20], crc32.MakeTable(crc32.Castagnoli)))
 	must(t, os.WriteFile(log, data, 0o600))
-	refuses(t, b, filepath.Base(log), "version")
+	expectStartRefused(t, b, filepath.Base(log), "version")
 	for _, how := range []string{"--check", "--accept-loss"} {
-		says(t, 1, []string{"recover", "--data", b.Dir, how}, filepath.Base(log), "version")
+		expectOutput(t, 1, []string{"recover", "--data", b.Dir, how}, filepath.Base(log), "version")
 	}
 	if after, err := os.ReadFile(log); err != nil || !bytes.Equal(after, data) {
 		t.Errorf("the log of another version was changed: %v", err)
@@ -228,8 +228,8 @@ func TestRecoverVersion(t *testing.T) {
 func TestRecoverOfOtherDirectories(t *testing.T) {
 	dir := t.TempDir()
 	for _, how := range []string{"--check", "--accept-loss"} {
-		says(t, 2, []string{"recover", "--data", dir, how}, "not the data directory of a node")
-		says(t, 2, []string{"recover", "--data", filepath.Join(dir, "none"), how}, "no such file or directory")
+		expectOutput(t, 2, []string{"recover", "--data", dir, how}, "not the data directory of a node")
+		expectOutput(t, 2, []string{"recover", "--data", filepath.Join(dir, "none"), how}, "no such file or directory")
 	}
 	left, err := os.ReadDir(dir)
 	must(t, err)

@@ -239,7 +239,7 @@ func (s *sender) answer(l *link, pt byte, body []byte) error {
 	i := slices.IndexFunc(s.flights, func(f flight) bool { return f.id == id })
 	switch {
 	case i < 0:
-		return fmt.Errorf("acknowledgement of %d, which is not under way", id)
+		return fmt.Errorf("acknowledgement of %d, which is not in flight", id)
 	case pt == wire.Pubcomp:
 		s.flights = slices.Delete(s.flights, i, i+1)
 		return nil

@@ -69,7 +69,7 @@ func TestRow16UnreadableFrames(t *testing.T) {
 		refusal{"heartbeat with content", frame(8, 0, []byte{1}), ""},
 	)
 	if n := s.count(kept); n != keptSize {
-		t.Errorf("%d messages", n)
+		t.Errorf("queue length changed to %d", n)
 	}
 }
 
@@ -89,7 +89,7 @@ func TestRow17UnexpectedFrames(t *testing.T) {
 		refusal{"content on channel 0", frame(2, 0, []byte{0, 60}), ""},
 	)
 	if n := s.count(kept); n != keptSize {
-		t.Errorf("%d messages", n)
+		t.Errorf("queue length changed to %d", n)
 	}
 }
 
@@ -140,6 +140,6 @@ func TestRow19BodyFrames(t *testing.T) {
 	empty := method(&wire.BasicPublish{RoutingKey: "empty"})
 	s.refused(505, refusal{"body of an empty content", join(empty, header(60, 1, 0, 0), frame(3, 1, nil)), "expected method frame"})
 	if n := s.count(kept); n != keptSize {
-		t.Errorf("%d messages", n)
+		t.Errorf("unexpected queue length %d", n)
 	}
 }

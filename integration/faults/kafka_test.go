@@ -62,7 +62,7 @@ func (p *producer) closed() {
 		p.t.Error("the connection was not closed")
 	}
 	if len(b) > 0 {
-		p.t.Errorf("answered % x", b)
+		p.t.Errorf("got % x, want a close without a response", b)
 	}
 }
 
@@ -210,7 +210,7 @@ func TestRow38UnknownRequests(t *testing.T) {
 		p.send(request(18, version, 0xff, 0xff, 0xff))
 		resp := kmsg.NewPtrApiVersionsResponse()
 		if err := resp.ReadFrom(p.answer()); err != nil || resp.ErrorCode != 35 || len(resp.ApiKeys) == 0 {
-			t.Errorf("version %d: %+v, %v", version, resp, err)
+			t.Errorf("ApiVersions v%d = %+v, %v; want error 35 with API keys", version, resp, err)
 		}
 		p.send(request(18, 0)) // and it goes on
 		p.answer()

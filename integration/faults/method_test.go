@@ -132,7 +132,7 @@ func TestRow23FieldTables(t *testing.T) {
 		want[wire.BasicQosOk](r)
 	}
 	if n := s.count(kept); n != keptSize {
-		t.Errorf("%d messages", n)
+		t.Errorf("queue length changed to %d", n)
 	}
 }
 

@@ -89,11 +89,11 @@ func TestRow29SlowReaders(t *testing.T) {
 			values[j] = string(binary.BigEndian.AppendUint64(nil, uint64(i*each+j))) + strings.Repeat("x", size)
 		}
 		if got := p.produce("long", -1, batch(values...)); got.ErrorCode != 0 {
-			t.Fatalf("error %d", got.ErrorCode)
+			t.Fatalf("produce error code = %d, want 0", got.ErrorCode)
 		}
 	}
 	if n := end(); n != messages {
-		t.Errorf("%d messages", n)
+		t.Errorf("log has %d records, want all that were produced", n)
 	}
 	for range readers { // fetches whose responses are never read
 		c := s.producer()

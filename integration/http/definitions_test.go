@@ -49,7 +49,7 @@ func TestImportFromRabbitMQ(t *testing.T) {
 		}
 	}
 	if n := len(x["bindings"].([]any)); n != 3 {
-		t.Errorf("%d bindings", n)
+		t.Errorf("%d bindings, want 3", n)
 	}
 	// Durable definitions survive a restart.
 	o.must(t, "DELETE", "/api/queues/shop/fleeting", "")
@@ -88,7 +88,7 @@ func TestImportIsAllOrNothing(t *testing.T) {
 		"global setting": `{"vhosts":[{"name":"half"}],"global_parameters":[{"name":"mqtt_port_to_vhost_mapping","value":{}}]}`,
 	} {
 		if status, answer := g.ask(t, "POST", "/api/definitions", bad); status != 400 {
-			t.Errorf("%s: %d %s", name, status, answer)
+			t.Errorf("import %s = %d %s, want 400", name, status, answer)
 		}
 		if status, _ := g.ask(t, "GET", "/api/vhosts/half", ""); status != 404 {
 			t.Errorf("%s: the tenant was made", name)

@@ -127,7 +127,7 @@ func TestPublishWithFurtherKeys(t *testing.T) {
 			t.Fatal(queue, ok, err)
 		}
 		if d.Headers["BCC"] != nil {
-			t.Errorf("%s: %v", queue, d.Headers)
+			t.Errorf("%s: headers = %v, want no BCC", queue, d.Headers)
 		}
 	}
 }

@@ -62,13 +62,13 @@ func TestPolicies(t *testing.T) {
 	q := get[object](t, g, "/api/queues/%2F/orders")
 	effective := object{"dead-letter-exchange": "", "dead-letter-routing-key": "dead", "ha-mode": "all", "max-length": 2.0}
 	if q["policy"] != "trim" || q["operator_policy"] != "bound" || !reflect.DeepEqual(q["effective_policy_definition"], effective) {
-		t.Errorf("%v, %v, %v", q["policy"], q["operator_policy"], q["effective_policy_definition"])
+		t.Errorf("wrong policy %v, operator policy %v or effective definition %v", q["policy"], q["operator_policy"], q["effective_policy_definition"])
 	}
 	want := object{"vhost": "/", "name": "trim", "pattern": "^orders", "apply-to": "queues", "priority": 1.0,
 		"definition": object{"max-length": 4.0, "dead-letter-exchange": "", "dead-letter-routing-key": "dead", "ha-mode": "all"}}
 	for _, path := range []string{"/api/policies", "/api/policies/%2F"} {
 		if got := get[[]object](t, g, path); len(got) != 1 || !reflect.DeepEqual(got[0], want) {
-			t.Errorf("%s: %v", path, got)
+			t.Errorf("GET %s: unexpected policies %v", path, got)
 		}
 	}
 	b.Kill()
@@ -115,7 +115,7 @@ func TestPoliciesRefused(t *testing.T) {
 	} {
 		status, answer := g.ask(t, "PUT", "/api/policies/%2F/bad", body)
 		if status != 400 || !strings.Contains(answer, reason) {
-			t.Errorf("%s: %d %s", body, status, answer)
+			t.Errorf("policy %s: got %d %s, want 400 with the reason", body, status, answer)
 		}
 	}
 	if status, answer := g.ask(t, "PUT", "/api/operator-policies/%2F/bad", `{"pattern":"^x","definition":{"dead-letter-exchange":"x"}}`); status != 400 {
@@ -125,7 +125,7 @@ func TestPoliciesRefused(t *testing.T) {
 		t.Errorf("no such tenant: %d", status)
 	}
 	if list := get[[]object](t, g, "/api/policies"); len(list) != 0 {
-		t.Errorf("%v", list)
+		t.Errorf("policies = %v, want none", list)
 	}
 }
 
@@ -140,7 +140,7 @@ func TestPoliciesInDefinitions(t *testing.T) {
 		"permissions":[{"user":"guest","vhost":"shop","configure":".*","write":".*","read":".*"}]}`)
 	q := get[object](t, g, "/api/queues/shop/o")
 	if want := (object{"max-length": 3.0, "expires": 3600000.0, "ha-mode": "exactly", "ha-params": 2.0}); !reflect.DeepEqual(q["effective_policy_definition"], want) {
-		t.Errorf("%v", q["effective_policy_definition"])
+		t.Errorf("wrong effective policy definition %v", q["effective_policy_definition"])
 	}
 	other := guest(harness.Start(t).Addresses)
 	exported := g.must(t, "GET", "/api/definitions", "")
@@ -158,7 +158,7 @@ func TestPoliciesInDefinitions(t *testing.T) {
 	g.must(t, "POST", "/api/definitions/copy", g.must(t, "GET", "/api/definitions/shop", ""))
 	for _, kind := range []string{"policies", "operator-policies"} {
 		if list := get[[]object](t, g, "/api/"+kind+"/copy"); len(list) != 1 || list[0]["vhost"] != "copy" {
-			t.Errorf("%s: %v", kind, list)
+			t.Errorf("%s = %v, want one in vhost copy", kind, list)
 		}
 	}
 	g.must(t, "DELETE", "/api/vhosts/copy", "")
@@ -181,10 +181,10 @@ func TestAlternateExchangeByPolicy(t *testing.T) {
 	g.must(t, "PUT", path, fmt.Sprintf(`{"pattern":"^%s$","apply-to":"exchanges","definition":{"alternate-exchange":%q}}`, x, rest))
 	harness.PublishConfirmed(t, ch, x, "nobody's", amqp.Publishing{Body: []byte("kept")})
 	if n := depth(t, ch, q); n != 1 {
-		t.Errorf("%d messages", n)
+		t.Errorf("queue has %d messages, want 1", n)
 	}
 	if info := get[object](t, g, "/api/exchanges/%2F/"+x); info["policy"] != x {
-		t.Errorf("%v", info)
+		t.Errorf("exchange %v does not show its policy", info)
 	}
 	g.must(t, "DELETE", path, "")
 	harness.PublishConfirmed(t, ch, x, "nobody's", amqp.Publishing{Body: []byte("lost")})

@@ -126,11 +126,11 @@ func TestResponsesMatchRabbitMQ(t *testing.T) {
 		{"guest", "DELETE", "/api/users/peer-u1", "", 204, ""},
 	} {
 		status, body := as[c.as].ask(t, c.method, c.path, c.body)
-		fields, keyed := strings.CutPrefix(c.want, "+")
+		fields, fieldsOnly := strings.CutPrefix(c.want, "+")
 		switch {
 		case status != c.status:
 			t.Errorf("%s %s %s as %s: %d %s, want %d", c.method, c.path, c.body, c.as, status, body, c.status)
-		case keyed:
+		case fieldsOnly:
 			hasFields(t, c.path, body, strings.Fields(fields))
 		case !strings.Contains(body, c.want):
 			t.Errorf("%s %s %s as %s: %s, want %s", c.method, c.path, c.body, c.as, body, c.want)

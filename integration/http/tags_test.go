@@ -26,7 +26,7 @@ func TestTags(t *testing.T) {
 		{"GET", "/api/permissions", "", 200, 401, 401, 401, 401},
 		{"GET", "/api/definitions", "", 200, 401, 401, 401, 401},
 		{"GET", "/api/parameters", "", 200, 401, 200, 401, 401},
-		{"GET", "/api/queues/%2F", "", 200, 200, 401, 401, 401}, // not his tenant
+		{"GET", "/api/queues/%2F", "", 200, 200, 401, 401, 401}, // no access to this tenant
 		{"PUT", "/api/queues/%2F/mine", "{}", 401, 401, 401, 401, 401},
 		{"GET", "/api/queues/tags", "", 200, 200, 200, 200, 401},
 		{"PUT", "/api/queues/tags/other", "{}", 401, 401, 401, 401, 401}, // not permitted

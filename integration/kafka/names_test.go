@@ -65,7 +65,7 @@ func TestSubscriptionOutlivesTopic(t *testing.T) {
 		o.SetDefaultPublishHandler(func(_ mqtt.Client, m mqtt.Message) { got <- string(m.Payload()) })
 	})
 	if text := harness.Receive(t, got); text != "next" {
-		t.Errorf("got %q", text)
+		t.Errorf("payload = %q, want next", text)
 	}
 	harness.WaitToken(t, sub.Unsubscribe("outlived"))
 }

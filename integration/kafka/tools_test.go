@@ -55,7 +55,7 @@ func TestKcatTransactionsAreRefused(t *testing.T) {
 	cmd.Stdin = strings.NewReader("one\n")
 	out, err := cmd.CombinedOutput()
 	if err == nil || !strings.Contains(string(out), "Fatal error") || !strings.Contains(string(out), "transactions are not supported") {
-		t.Errorf("%v\n%s", err, out)
+		t.Errorf("kcat = %v, want a fatal error about transactions\n%s", err, out)
 	}
 }
 

@@ -87,7 +87,7 @@ func TestClientsOverEveryListener(t *testing.T) {
 		harness.Must(t, err)
 		defer resp.Body.Close()
 		if resp.StatusCode != 200 {
-			t.Errorf("status %d", resp.StatusCode)
+			t.Errorf("HTTP status %d, want 200", resp.StatusCode)
 		}
 	})
 	t.Run("mqtt.js", func(t *testing.T) {

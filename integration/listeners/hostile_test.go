@@ -74,7 +74,7 @@ func TestRow24ForeignBytes(t *testing.T) {
 		harness.Must(t, err)
 		harness.Must(t, c.(*net.TCPConn).CloseWrite())
 		if got, err := rest(c); err != nil || got != header {
-			t.Errorf("%s: answered %q, %v", name, got, err)
+			t.Errorf("%s: got %q, %v; want the AMQP header", name, got, err)
 		}
 	}
 	for name, addr := range map[string]string{
@@ -201,7 +201,7 @@ func TestRow27Storm(t *testing.T) {
 		t.Errorf("%d of %d were served, the limit is 500", n, clients)
 	}
 	if refused := metric(t, b.HTTP, `trivium_listener_refused_total{listener="mqtt/ssl"}`); refused != clients-500 {
-		t.Errorf("%v refused", refused)
+		t.Errorf("%v connections refused, want all but 500", refused)
 	}
 	if slowest > 3*time.Second {
 		t.Errorf("a confirm took %v", slowest)

@@ -142,7 +142,7 @@ func TestDrainOverTLSAndWebSocket(t *testing.T) {
 		t.Errorf("exit code %d", code)
 	}
 	if took := time.Since(begin); took > 12*time.Second {
-		t.Errorf("took %v", took)
+		t.Errorf("shutdown took %v, want at most 12s", took)
 	}
 	got, err := stream(c, 1<<20)
 	if len(got) < 3 || got[0] != 0xe0 || got[2] != 0x8b || !websocket.IsCloseError(err, websocket.CloseNormalClosure) {

@@ -57,7 +57,7 @@ func TestDeadLetterAcrossProtocols(t *testing.T) {
 		x := deaths[0].(amqp.Table)
 		if x["reason"] != w.reason || x["queue"] != "work" || x["count"] != int64(1) || x["exchange"] != w.exchange ||
 			fmt.Sprint(x["routing-keys"]) != "["+w.key+"]" || d.Headers["x-first-death-reason"] != w.reason || d.Headers["x-last-death-queue"] != "work" {
-			t.Errorf("%s: %v", w.body, d.Headers)
+			t.Errorf("dead letter %s has wrong headers %v", w.body, d.Headers)
 		}
 		if _, ok := x["time"].(time.Time); !ok {
 			t.Errorf("%s: time is %T", w.body, x["time"])

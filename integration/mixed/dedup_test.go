@@ -101,7 +101,7 @@ func TestDeduplicationWindow(t *testing.T) {
 		harness.Must(t, err)
 		_, err = ch.QueueDeclare("wrong", true, false, false, false, amqp.Table{"x-deduplication-window": wrong})
 		if e, ok := err.(*amqp.Error); !ok || e.Code != amqp.PreconditionFailed {
-			t.Errorf("%v: %v", wrong, err)
+			t.Errorf("window %v: got %v, want 406", wrong, err)
 		}
 	}
 }

@@ -119,7 +119,7 @@ func TestMessageExpiryToExpiration(t *testing.T) {
 	check("last", 0, 0)
 	d := get(t, ch, "dead")
 	if string(d.Body) != "short" || d.Headers["x-first-death-reason"] != "expired" || d.Expiration != "" {
-		t.Errorf("%s, %v, expiration %q", d.Body, d.Headers, d.Expiration)
+		t.Errorf("got %s, %v, expiration %q; want an expired dead letter without expiration", d.Body, d.Headers, d.Expiration)
 	}
 }
 

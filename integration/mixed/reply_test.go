@@ -33,7 +33,7 @@ func TestDirectReplyToAcrossProtocols(t *testing.T) {
 	harness.Must(t, err)
 	harness.PublishConfirmed(t, ch, "", name, amqp.Publishing{Body: []byte("over AMQP")})
 	if d := harness.Receive(t, answers); string(d.Body) != "over AMQP" {
-		t.Errorf("%s", d.Body)
+		t.Errorf("reply = %s, want the one sent over AMQP", d.Body)
 	}
 
 	k := b.DialKafka(t, kgo.ConsumeTopics("calls"), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()))

@@ -66,7 +66,7 @@ func TestClientsCutOffLoseNothing(t *testing.T) {
 	pub := open(t, shared, clean(wire.V5))
 	for n := range total {
 		if code := pub.publish(topic, strconv.Itoa(n)); code != 0 {
-			t.Fatalf("PUBACK 0x%02x", code)
+			t.Fatalf("PUBACK 0x%02x, want success", code)
 		}
 	}
 	// From here: publishing takes as long as the disk does.
@@ -100,7 +100,7 @@ func life(t *testing.T, req wire.ConnectRequest, share, kind string, rnd *rand.R
 			return
 		}
 		if kind == "session" && n <= last {
-			t.Errorf("%d after %d", n, last)
+			t.Errorf("out of order: message %d after %d", n, last)
 		}
 		last = n
 		if kind == "session" || rnd.IntN(3) > 0 {

@@ -52,7 +52,7 @@ func open(t testing.TB, at harness.Addresses, req wire.ConnectRequest) *peer {
 	t.Helper()
 	p, a := connect(t, at, req)
 	if a.Code != wire.Success {
-		t.Fatalf("CONNACK 0x%02x %s", a.Code, a.Reason)
+		t.Fatalf("CONNACK 0x%02x %s, want success", a.Code, a.Reason)
 	}
 	return p
 }

@@ -199,14 +199,14 @@ func TestMQTTWithoutLeader(t *testing.T) {
 	c.quiet() // although it is held up
 	oldest.send(packet(wire.V311, 0, 0, "u", "waits too"))
 	if _, a := connect(t, s.at, v5("new")); a.Code != wire.ServerUnavailable {
-		t.Errorf("CONNACK 0x%02x", a.Code)
+		t.Errorf("CONNACK 0x%02x, want Server Unavailable", a.Code)
 	}
 	if _, a := connect(t, s.at, clean(wire.V311)); a.Code != 3 {
-		t.Errorf("CONNACK %d", a.Code)
+		t.Errorf("CONNACK %d, want 3", a.Code)
 	}
 	s.Lead()
 	if id, code, _ := wire.ParseAck(wire.Puback, wire.V5, c.want(wire.Puback)); id != 1 || code != 0 {
-		t.Errorf("%d: 0x%02x", id, code)
+		t.Errorf("PUBACK %d 0x%02x, want ID 1 and success", id, code)
 	}
 	c.wantMessages(true, "waits")
 	c.quiet()
@@ -216,7 +216,7 @@ func TestMQTTWithoutLeader(t *testing.T) {
 	oldest.send(packet(wire.V311, 0, 0, "u", "dropped"))
 	other.send((&wire.SubscribeRequest{ID: 7, Filters: []wire.Filter{{Name: "x", QoS: 1}}}).Append(nil, wire.V5))
 	if code := c.publish("t", "refused"); code != wire.QuotaExceeded {
-		t.Errorf("PUBACK 0x%02x", code)
+		t.Errorf("PUBACK 0x%02x, want Quota Exceeded", code)
 	}
 	if took := time.Since(begin); took < 2*time.Second || took > 20*time.Second {
 		t.Errorf("it took %v", took)
@@ -224,7 +224,7 @@ func TestMQTTWithoutLeader(t *testing.T) {
 	begin = time.Now()
 	c.send(packet(wire.V5, 2, 3, "t", "refused"))
 	if id, code, _ := wire.ParseAck(wire.Pubrec, wire.V5, c.want(wire.Pubrec)); id != 3 || code != wire.QuotaExceeded {
-		t.Errorf("%d: 0x%02x", id, code)
+		t.Errorf("PUBREC %d 0x%02x, want ID 3 and Quota Exceeded", id, code)
 	}
 	if took := time.Since(begin); took > 2*time.Second {
 		t.Errorf("the next one took %v", took)
@@ -233,7 +233,7 @@ func TestMQTTWithoutLeader(t *testing.T) {
 	oldest.quiet()
 	old.wantEnd(0)
 	if _, codes, err := wire.ParseSuback(wire.Suback, wire.V5, other.want(wire.Suback)); err != nil || wire.Code(codes[0]) != wire.QuotaExceeded {
-		t.Errorf("%x, %v", codes, err)
+		t.Errorf("SUBACK %x, %v; want Quota Exceeded", codes, err)
 	}
 	s.Lead()
 	for c.publish("t", "again") == wire.QuotaExceeded {

@@ -53,7 +53,7 @@ func testFullQueue(t *testing.T, p *peer, durable bool) {
 	}
 	wantCounts("room", 1, 1)
 	if code := p.publish(topic, "2"); code != wire.QuotaExceeded {
-		t.Errorf("PUBACK 0x%02x", code)
+		t.Errorf("PUBACK 0x%02x, want Quota Exceeded", code)
 	}
 	wantCounts("QoS 1", 1, 2)
 	pubrec := func(retain byte) wire.Code {
@@ -67,7 +67,7 @@ func testFullQueue(t *testing.T, p *peer, durable bool) {
 	}
 	for retain := range byte(2) {
 		if code := pubrec(retain); code != wire.QuotaExceeded {
-			t.Errorf("PUBREC 0x%02x", code)
+			t.Errorf("PUBREC 0x%02x, want Quota Exceeded", code)
 		}
 		wantCounts(fmt.Sprint("QoS 2, retain ", retain), 1, 2)
 	}
@@ -78,7 +78,7 @@ func testFullQueue(t *testing.T, p *peer, durable bool) {
 	_, err = ch.QueuePurge(full, false)
 	must(t, err)
 	if code := pubrec(0); code != wire.Success {
-		t.Errorf("PUBREC 0x%02x", code)
+		t.Errorf("PUBREC 0x%02x, want success", code)
 	}
 	p.ack(wire.Pubrel, 5, wire.Success)
 	p.want(wire.Pubcomp)

@@ -34,7 +34,7 @@ func TestPaho311(t *testing.T) {
 	for i := range 200 {
 		m := harness.Receive(t, messages)
 		if string(m.Payload()) != fmt.Sprint(i) || m.Qos() != byte(i%2) {
-			t.Fatalf("%d: %s QoS %d", i, m.Payload(), m.Qos())
+			t.Fatalf("message %d: wrong payload %s or QoS %d", i, m.Payload(), m.Qos())
 		}
 	}
 	c.Disconnect(100)
@@ -48,7 +48,7 @@ func TestPaho311(t *testing.T) {
 			m = harness.Receive(t, messages)
 		}
 		if string(m.Payload()) != fmt.Sprint("away ", i) {
-			t.Fatalf("%d: %s", i, m.Payload())
+			t.Fatalf("offline message %d has wrong payload %s", i, m.Payload())
 		}
 	}
 	harness.WaitToken(t, c.Unsubscribe(topic+"/#"))
@@ -74,13 +74,13 @@ func TestPaho5(t *testing.T) {
 		UsernameFlag: true, Username: "guest", PasswordFlag: true, Password: []byte("guest")})
 	if p := a.Properties; p.MaximumQoS != nil || !p.RetainAvailable || !p.SharedSubAvailable || !p.WildcardSubAvailable ||
 		!p.SubIDAvailable || *p.ReceiveMaximum != 4096 || *p.MaximumPacketSize != 16<<20 || *p.TopicAliasMaximum != 64 {
-		t.Errorf("%+v", p)
+		t.Errorf("unexpected CONNACK properties: %+v", p)
 	}
 	s, err := c.Subscribe(ctx, &paho.Subscribe{Properties: &paho.SubscribeProperties{SubscriptionIdentifier: new(9)},
 		Subscriptions: []paho.SubscribeOptions{{Topic: topic, QoS: 2}, {Topic: "$share/g/" + topic, QoS: 1}}})
 	must(t, err)
 	if s.Reasons[0] != 2 || s.Reasons[1] != 1 {
-		t.Errorf("%v", s.Reasons)
+		t.Errorf("SUBACK %v, want [2 1]", s.Reasons)
 	}
 	props := &paho.PublishProperties{ContentType: "text/x", CorrelationData: []byte{1}, ResponseTopic: "re",
 		User: paho.UserProperties{{Key: "b", Value: "1"}, {Key: "a", Value: "2"}}}
@@ -88,18 +88,18 @@ func TestPaho5(t *testing.T) {
 	r, err := pub.Publish(ctx, &paho.Publish{Topic: topic, QoS: 1, Payload: []byte("x"), Properties: props})
 	must(t, err)
 	if r.ReasonCode != 0 {
-		t.Errorf("PUBACK 0x%02x", r.ReasonCode)
+		t.Errorf("PUBACK 0x%02x, want success", r.ReasonCode)
 	}
 	for range 2 {
 		m := harness.Receive(t, messages)
 		p := m.Properties
 		if m.Topic != topic || m.QoS != 1 || p.ContentType != "text/x" || p.ResponseTopic != "re" || len(p.User) != 2 ||
 			p.User[0].Key != "b" || *p.SubscriptionIdentifier != 9 {
-			t.Errorf("%+v %+v", m, p)
+			t.Errorf("unexpected message %+v with properties %+v", m, p)
 		}
 	}
 	if r, err = pub.Publish(ctx, &paho.Publish{Topic: name("nobody"), QoS: 1}); err != nil || r.ReasonCode != 0x10 {
-		t.Errorf("%+v %v", r, err)
+		t.Errorf("PUBACK %+v, %v; want No Matching Subscribers", r, err)
 	}
 	must(t, c.Disconnect(&paho.Disconnect{}))
 	must(t, pub.Disconnect(&paho.Disconnect{}))

@@ -73,7 +73,7 @@ func TestPropertiesForwarded(t *testing.T) {
 	const shown = "1:1 3:text/x 8:re/ply 9:\xff\x00 b=1 a=2 b=1 content-type=mine message-id=7 ="
 	for p, want := range map[*peer]string{live: shown, durable: shown + " 11:5", wild: shown, share: shown, old: ""} {
 		if m := p.wantMessages(true, "p")[0]; props(t, m) != want || string(m.Topic) != topic || m.Dup || m.Retain {
-			t.Errorf("%+v\n%q", m, props(t, m))
+			t.Errorf("message changed in transit: %+v\n%q", m, props(t, m))
 		}
 	}
 }
@@ -95,7 +95,7 @@ func TestMessageExpiry(t *testing.T) {
 	ms := p.wantMessages(true, "long", "ever")
 	wantRemains(t, ms[0], 100, begin)
 	if got := props(t, ms[1]); got != "" {
-		t.Errorf("%q", got)
+		t.Errorf("properties = %q, want none", got)
 	}
 }
 
@@ -123,7 +123,7 @@ func TestTopicAlias(t *testing.T) {
 	pub.publish("", "4", alias...)
 	for i, m := range sub.wantMessages(true, "1", "2", "3", "4") {
 		if want := []string{a, a, b, b}[i]; string(m.Topic) != want || props(t, m) != "" {
-			t.Errorf("%d: %s %q", i, m.Topic, props(t, m))
+			t.Errorf("message %d: wrong topic %s or properties %q", i, m.Topic, props(t, m))
 		}
 	}
 	pub = open(t, shared, clean(wire.V5))
@@ -198,18 +198,18 @@ func TestNotSupported(t *testing.T) {
 	for _, version := range []byte{wire.V311, wire.V5} {
 		p := open(t, shared, clean(version))
 		if got := p.subscribe(wire.Filter{Name: name("t"), QoS: 2}); !slices.Equal(got, []byte{2}) {
-			t.Errorf("granted % x", got)
+			t.Errorf("SUBACK % x, want 02", got)
 		}
 	}
 	p := open(t, shared, clean(wire.V5))
 	for _, reserved := range []string{"$share/g/t", "$queue/q", "$SYS/x", "$session/c"} {
 		if code := p.publish(reserved, "x"); code != wire.TopicNameInvalid {
-			t.Errorf("%s: 0x%02x", reserved, code)
+			t.Errorf("publish to %s = 0x%02x, want Topic Name Invalid", reserved, code)
 		}
 	}
 	p.send(wire.AppendAck(nil, wire.Pubrel, wire.V5, 5, wire.Success))
 	if id, code, err := wire.ParseAck(wire.Pubcomp, wire.V5, p.want(wire.Pubcomp)); id != 5 || code != wire.PacketIDNotFound || err != nil {
-		t.Errorf("PUBCOMP %d 0x%02x %v", id, code, err)
+		t.Errorf("PUBCOMP %d 0x%02x, %v; want ID 5 not found", id, code, err)
 	}
 }
 
@@ -220,7 +220,7 @@ func TestAcrossAMQP(t *testing.T) {
 	harness.Declare(t, ch, queue, topic+".*")
 	p := open(t, shared, clean(wire.V5))
 	if got := p.subscribe(wire.Filter{Name: "$queue/" + queue, QoS: 1}, wire.Filter{Name: topic + "/+", QoS: 1}); !slices.Equal(got, []byte{1, 1}) {
-		t.Fatalf("% x", got)
+		t.Fatalf("SUBACK % x, want 01 01", got)
 	}
 	must(t, ch.Publish("amq.topic", topic+".x", false, false, amqp091.Publishing{
 		ContentType: "text/x", CorrelationId: "c", ReplyTo: "rpc", MessageId: "7", DeliveryMode: 2,
@@ -235,7 +235,7 @@ func TestAcrossAMQP(t *testing.T) {
 			}
 		}
 		if string(m.Topic) != topic+"/x" || m.QoS != 1 {
-			t.Errorf("%+v", m)
+			t.Errorf("message has wrong topic or QoS: %+v", m)
 		}
 	}
 	p.unsubscribe("$queue/" + queue)
@@ -245,7 +245,7 @@ func TestAcrossAMQP(t *testing.T) {
 	must(t, err)
 	d := harness.Receive(t, deliveries)
 	if string(d.Body) != "from mqtt" || d.RoutingKey != topic+".y" || d.Exchange != "amq.topic" || d.ContentType != "text/y" || d.Headers["k"] != "v" {
-		t.Errorf("%+v", d)
+		t.Errorf("AMQP delivery does not match the MQTT publish: %+v", d)
 	}
 }
 

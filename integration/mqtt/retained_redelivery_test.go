@@ -54,11 +54,11 @@ func TestRetainedRedelivery(t *testing.T) {
 					delete(left, string(m.Payload))
 				case wire.Pubrel:
 					if i, _, _ := wire.ParseAck(wire.Pubrel, wire.V5, body); i != ids["/acked"] {
-						t.Errorf("PUBREL %d", i)
+						t.Errorf("PUBREL for unexpected ID %d", i)
 					}
 					delete(left, "pubrel")
 				default:
-					t.Fatalf("packet %d", first>>4)
+					t.Fatalf("unexpected packet type %d", first>>4)
 				}
 			}
 			q.quiet()
@@ -102,7 +102,7 @@ func TestRetainedChangedMeanwhile(t *testing.T) {
 		switch first, body := q.next(); first >> 4 {
 		case wire.Publish:
 			if m := q.parse(first, body); m.Retain || string(m.Payload) == "old" {
-				t.Errorf("%+v", m)
+				t.Errorf("got %+v, want the new message without RETAIN", m)
 			} else {
 				q.puback(m, wire.Success)
 			}
@@ -112,7 +112,7 @@ func TestRetainedChangedMeanwhile(t *testing.T) {
 			released[n] = true
 			q.ack(wire.Pubcomp, n, wire.PacketIDNotFound)
 		default:
-			t.Fatalf("packet %d", first>>4)
+			t.Fatalf("unexpected packet type %d", first>>4)
 		}
 	}
 	if !released[ids[base+"/2"]] || !released[ids[base+"/gone"]] {
@@ -131,7 +131,7 @@ func TestRetainedFlowSurvivesKill(t *testing.T) {
 	q.subscribe(wire.Filter{Name: "kept", QoS: 2})
 	m := q.message()
 	if m.QoS != 2 || !m.Retain {
-		t.Fatalf("%+v", m)
+		t.Fatalf("got %+v, want a retained QoS 2 message", m)
 	}
 	n.Kill()
 	n.Run()

@@ -187,7 +187,7 @@ func TestRetainedProperties(t *testing.T) {
 			return strings.Compare(a[strings.IndexAny(a, ":=")-1:][:1], b[strings.IndexAny(b, ":=")-1:][:1])
 		})
 		if s := strings.Join(got, " "); s != "1:1 3:text/x 8:re 9:c a=2 b=1 b=3" {
-			t.Errorf("%q", s)
+			t.Errorf("retained properties changed: %q", s)
 		}
 		left := time.Now().Add(1500 * time.Millisecond)
 		harness.Wait(t, harness.Timeout, "it is over", func() bool { return time.Now().After(left) })
@@ -195,7 +195,7 @@ func TestRetainedProperties(t *testing.T) {
 		q.subscribe(wire.Filter{Name: topic + "/+", QoS: 1})
 		m = q.message()
 		if string(m.Topic) != topic+"/long" {
-			t.Errorf("got %s", m.Topic)
+			t.Errorf("got %s, want the unexpired message", m.Topic)
 		}
 		wantRemains(t, m, 100, begin)
 		q.puback(m, wire.Success)
@@ -218,7 +218,7 @@ func TestRetainedOverAMQP(t *testing.T) {
 	p.subscribe(wire.Filter{Name: base + "/+", QoS: 1})
 	m := p.wantMessages(true, "1")[0]
 	if s := props(t, m); string(m.Topic) != base+"/a" || !m.Retain || m.QoS != 1 || s != "3:text/x k=v" {
-		t.Errorf("%+v %q", m, s)
+		t.Errorf("unexpected retained message %+v with properties %q", m, s)
 	}
 	p.quiet()
 	// AMQP consumers also see the retain flag.
@@ -232,7 +232,7 @@ func TestRetainedOverAMQP(t *testing.T) {
 			continue
 		}
 		if d.Headers["x-mqtt-retain"] != true || string(d.Body) != "4" {
-			t.Errorf("%+v", d)
+			t.Errorf("got %+v, want message 4 with x-mqtt-retain", d)
 		}
 		break
 	}
@@ -307,13 +307,13 @@ func (p *peer) wantFresh(topics ...string) {
 		if i := slices.Index(topics, string(m.Topic)); i >= 0 {
 			topics = slices.Delete(topics, i, i+1)
 		} else if !m.Dup {
-			p.t.Errorf("got %s", m.Topic)
+			p.t.Errorf("unexpected message on %s without DUP", m.Topic)
 		}
 	}
 	p.send(wire.AppendPingreq(nil))
 	for first, body := p.next(); first>>4 != wire.Pingresp; first, body = p.next() {
 		if first&8 == 0 {
-			p.t.Errorf("got % x", body)
+			p.t.Errorf("unexpected packet % x without DUP", body)
 		}
 	}
 }

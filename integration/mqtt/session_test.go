@@ -14,13 +14,13 @@ import (
 func TestEmptyClientID(t *testing.T) {
 	_, a := connect(t, shared, wire.ConnectRequest{Version: wire.V5})
 	if a.Code != 0 || a.AssignedClientID == "" {
-		t.Errorf("%+v", a)
+		t.Errorf("CONNACK %+v, want an assigned client ID", a)
 	}
 	if _, a = connect(t, shared, wire.ConnectRequest{Version: wire.V311, Clean: true}); a.Code != 0 {
-		t.Errorf("%+v", a)
+		t.Errorf("CONNACK %+v, want success", a)
 	}
 	if _, a = connect(t, shared, wire.ConnectRequest{Version: wire.V311}); a.Code != 2 {
-		t.Errorf("%+v", a)
+		t.Errorf("CONNACK %+v, want code 2", a)
 	}
 }
 
@@ -39,7 +39,7 @@ func TestPasswordsAreChecked(t *testing.T) {
 		req := clean(c.version)
 		req.HasUser, req.User, req.HasPassword, req.Password = true, c.user, true, []byte(c.password)
 		if _, a := connect(t, shared, req); a.Code != c.want {
-			t.Errorf("%d %s: %+v", c.version, c.user, a)
+			t.Errorf("version %d, user %s: unexpected CONNACK %+v", c.version, c.user, a)
 		}
 	}
 }
@@ -78,7 +78,7 @@ func TestSessionKept(t *testing.T) {
 			}
 		}
 		if got[topic] != 2 || got[topic+"/x"] != 50 {
-			t.Errorf("%v", got)
+			t.Errorf("counts by topic = %v, want 2 and 50", got)
 		}
 		p.quiet()
 		p.bye()
@@ -278,7 +278,7 @@ func TestWill(t *testing.T) {
 	willed().bye()
 	_ = willed().c.Close()
 	if m := watch.wantMessages(true, "gone")[0]; props(t, m) != shown || m.Retain || m.QoS != 1 {
-		t.Errorf("%+v %q", m, props(t, m))
+		t.Errorf("unexpected will %+v with properties %q", m, props(t, m))
 	}
 	q := willed()
 	q.send(wire.AppendDisconnect(nil, wire.V5, wire.DisconnectWithWill, ""))
@@ -292,7 +292,7 @@ func TestWill(t *testing.T) {
 	p = open(t, shared, away)
 	for range 3 {
 		if m := p.wantMessages(true, "gone")[0]; props(t, m) != shown {
-			t.Errorf("%q", props(t, m))
+			t.Errorf("will properties changed: %q", props(t, m))
 		}
 	}
 	p.quiet()

@@ -55,13 +55,13 @@ func TestResubscribe(t *testing.T) {
 	p := open(t, shared, v5(name("c")))
 	got := p.subscribeID(1, wire.Filter{Name: topic, QoS: 1}, wire.Filter{Name: topic + "/#", QoS: 0}, wire.Filter{Name: "$queue/" + name("none"), QoS: 1})
 	if !slices.Equal(got, []byte{1, 0, 0x80}) {
-		t.Errorf("% x", got)
+		t.Errorf("SUBACK % x, want 01 00 80", got)
 	}
 	pub := open(t, shared, clean(wire.V5))
 	pub.publish(topic, "1")
 	a, b := p.message(), p.message() // overlapping: a copy for each
 	if string(a.Payload) != "1" || string(b.Payload) != "1" || a.QoS+b.QoS != 1 {
-		t.Errorf("%+v %+v", a, b)
+		t.Errorf("got %+v and %+v, want one copy each at QoS 0 and 1", a, b)
 	}
 	held := a
 	if b.QoS == 1 {
@@ -71,11 +71,11 @@ func TestResubscribe(t *testing.T) {
 	p.subscribeID(2, wire.Filter{Name: topic, QoS: 1})
 	pub.publish(topic, "2")
 	if m := p.wantMessages(true, "2")[0]; props(t, m) != "11:2" {
-		t.Errorf("%q", props(t, m))
+		t.Errorf("properties = %q, want subscription ID 2", props(t, m))
 	}
 	p.puback(held, wire.Success) // of the replaced subscription
 	if got := p.unsubscribe(topic, topic); !slices.Equal(got, []byte{0, 0x11}) {
-		t.Errorf("% x", got)
+		t.Errorf("UNSUBACK % x, want 00 11", got)
 	}
 	pub.publish(topic, "3")
 	p.quiet()
@@ -106,14 +106,14 @@ func TestSharedSubscription(t *testing.T) {
 		}
 		m := open(t, shared, req)
 		if got := m.subscribe(wire.Filter{Name: "$share/workers/" + topic + "/#", QoS: 1}); !slices.Equal(got, []byte{1}) {
-			t.Fatalf("% x", got)
+			t.Fatalf("SUBACK % x, want 01", got)
 		}
 		members = append(members, m)
 	}
 	pub := open(t, shared, clean(wire.V5))
 	for _, s := range series(0, 30) {
 		if code := pub.publish(topic+"/x", s); code != 0 {
-			t.Fatalf("PUBACK 0x%02x", code)
+			t.Fatalf("PUBACK 0x%02x, want success", code)
 		}
 	}
 	seen := map[string]int{}
@@ -147,7 +147,7 @@ func TestSharedSubscription(t *testing.T) {
 		}
 	}
 	if len(again) != 10 {
-		t.Errorf("%v again", again)
+		t.Errorf("redelivered %v, want 10 messages", again)
 	}
 	members[1].quiet()
 	members[2].quiet()
@@ -160,7 +160,7 @@ func TestQueueAddress(t *testing.T) {
 	p.send((&wire.SubscribeRequest{ID: 1, Filters: []wire.Filter{{Name: "$queue/" + queue, QoS: 1}}}).Append(nil, wire.V5))
 	body := p.want(wire.Suback)
 	if !strings.Contains(string(body), queue) || body[len(body)-1] != 0x80 {
-		t.Errorf("SUBACK %q", body)
+		t.Errorf("SUBACK %q, want 0x80 naming the queue", body)
 	}
 	_, ch := shared.DialAMQP(t)
 	harness.Declare(t, ch, queue)
@@ -168,11 +168,11 @@ func TestQueueAddress(t *testing.T) {
 		must(t, ch.Publish("", queue, false, false, amqp091.Publishing{Body: fmt.Append(nil, i), DeliveryMode: 2}))
 	}
 	if got := p.subscribe(wire.Filter{Name: "$queue/" + queue, QoS: 1}); !slices.Equal(got, []byte{1}) {
-		t.Fatalf("% x", got)
+		t.Fatalf("SUBACK % x, want 01", got)
 	}
 	for _, m := range p.wantMessages(true, series(0, 20)...) {
 		if string(m.Topic) != queue {
-			t.Errorf("topic %s", m.Topic)
+			t.Errorf("topic = %s, want the queue name", m.Topic)
 		}
 	}
 	_, err := ch.QueueDelete(queue, false, false, false)
@@ -188,7 +188,7 @@ func TestUnsubscribeWithMessagesInFlight(t *testing.T) {
 	open(t, shared, clean(wire.V5)).publish(topic, "1")
 	m := p.wantMessages(false, "1")[0]
 	if got := p.unsubscribe(topic); !slices.Equal(got, []byte{0}) {
-		t.Errorf("% x", got)
+		t.Errorf("UNSUBACK % x, want 00", got)
 	}
 	p.puback(m, wire.Success)
 	p.quiet()

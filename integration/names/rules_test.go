@@ -13,7 +13,7 @@ import (
 	"github.com/trivium-mq/trivium/integration/harness"
 )
 
-// An actor is a user and its rights on the names under test.
+// An actor is a user and its permissions on the names under test.
 type actor struct {
 	user
 	mqtt   bool // may publish and subscribe to the MQTT topic
@@ -43,7 +43,7 @@ func (s step) String() string { return string(s.by.user) + ":" + string(s.use) }
 //
 //  1. With full permissions, one name reaches the same data from all protocols.
 //  2. No action of its own lets a user write or read an MQTT topic, or a queue or
-//     Kafka topic, on which it has no rights.
+//     Kafka topic, on which it has no permissions.
 //  3. Delivery from MQTT to MQTT depends on MQTT permissions alone.
 //  4. No use disconnects another client, locks it out or shortens its retention.
 //

@@ -91,7 +91,7 @@ func TestDiskAlarmIsPerNode(t *testing.T) {
 	}
 	empty := fill(t, low.Dir, 20<<20)
 	wrong := ""
-	told := func() bool {
+	notified := func() bool {
 		wrong = checks()
 		return wrong == ""
 	}
@@ -100,7 +100,7 @@ func TestDiskAlarmIsPerNode(t *testing.T) {
 			t.Log(wrong)
 		}
 	})
-	harness.Wait(t, 3*harness.Timeout, "all tell of the disk", told)
+	harness.Wait(t, 3*harness.Timeout, "all nodes report the disk alarm", notified)
 	full := fill(t, low.Dir, 0)
 	harness.Wait(t, harness.Timeout, "the figures of now", func() bool {
 		_, body := ask(t, low, local)

@@ -38,13 +38,13 @@ type server interface {
 }
 
 // openFaulty opens a node with the given bytes between flushes; 0 selects the default.
-func openFaulty(t *testing.T, dir string, sealBytes int64) (n *faulty, end func()) {
+func openFaulty(t *testing.T, dir string, flushBytes int64) (n *faulty, end func()) {
 	t.Helper()
 	log := zerolog.New(os.Stderr).Level(zerolog.Disabled)
 	n = &faulty{fault: vfstest.NewFault(vfs.OS()), served: make(chan error, 3)}
 	var err error
 	n.broker, err = broker.Open(broker.Config{DataDir: dir, FS: n.fault, Logger: log, Version: "test",
-		Limits: broker.Limits{Placement: placement.Limits{SealBytes: sealBytes}}})
+		Limits: broker.Limits{Placement: placement.Limits{SealBytes: flushBytes}}})
 	harness.Must(t, err)
 	k, err := kafka.NewServer(edge.Of(n.broker), kafka.Config{NodeID: 1, Node: n.broker.NodeID(), ClusterID: "test", Log: log})
 	harness.Must(t, err)

@@ -28,21 +28,21 @@ func TestRow45MemoryAlarm(t *testing.T) {
 	const most = 1000 // MiB
 	body := make([]byte, 1<<20)
 	var sent []*amqp.DeferredConfirmation
-	for told := false; !told && len(sent) < most; {
+	for notified := false; !notified && len(sent) < most; {
 		sent = append(sent, p.publish(t, "flood", body))
 		select {
 		case got := <-p.blocked:
-			told = true
+			notified = true
 			if !got.Active || got.Reason != "low on memory" {
 				t.Errorf("unexpected blocked notification: %+v", got)
 			}
 		default:
 		}
-		if n := len(sent) - 2; n >= 0 && !told { // as a client that waits for its confirms
+		if n := len(sent) - 2; n >= 0 && !notified { // as a client that waits for its confirms
 			select {
 			case <-sent[n].Done():
 			case got := <-p.blocked:
-				told = true
+				notified = true
 				if !got.Active {
 					t.Errorf("unexpected blocked notification: %+v", got)
 				}
@@ -60,7 +60,7 @@ func TestRow45MemoryAlarm(t *testing.T) {
 	}
 	held := p.publish(t, "flood", []byte("held"))
 	if code := publishV5(t, v5, "a/b", 1); code != 0x97 {
-		t.Errorf("MQTT 5: %#x", code)
+		t.Errorf("PUBACK %#x, want 0x97", code)
 	}
 	refusedV4(t, b.Addresses, "a/b")
 	refusedKafka(t, b.Addresses, "log")

@@ -20,8 +20,8 @@ import (
 func TestRow6NoSpace(t *testing.T) {
 	slow.Skip(t)
 	for name, c := range map[string]struct {
-		rule  vfstest.Rule
-		seals int64 // bytes between flushes
+		rule       vfstest.Rule
+		flushBytes int64 // bytes between flushes
 	}{
 		"next file of the log": {vfstest.Rule{Op: vfstest.OpPreallocate, Name: "*.wal"}, 0},
 		"segment":              {vfstest.Rule{Op: vfstest.OpWrite, Name: "*.seg.tmp"}, 1 << 20},
@@ -30,12 +30,12 @@ func TestRow6NoSpace(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			dir := t.TempDir()
-			n, end := openFaulty(t, dir, c.seals)
+			n, end := openFaulty(t, dir, c.flushBytes)
 			c.rule.Err = vfs.ErrNoSpace
 			all := outOfSpace(t, n, c.rule)
 			end()
 
-			n, end = openFaulty(t, dir, c.seals)
+			n, end = openFaulty(t, dir, c.flushBytes)
 			defer end()
 			found := bodies(t, n.at, "flood")
 			for i, confirm := range all {
@@ -136,7 +136,7 @@ func drainAll(t *testing.T, at harness.Addresses, backlog int) *amqp091.Channel 
 	harness.Must(t, err)
 	drain(t, from, backlog)
 	if n, err := ch.QueuePurge("purged", false); err != nil || n != 1 {
-		t.Errorf("purged %d: %v", n, err)
+		t.Errorf("purge = %d, %v; want 1", n, err)
 	}
 	if _, err := ch.QueueDelete("dropped", false, false, false); err != nil {
 		t.Error(err)

@@ -90,14 +90,14 @@ func TestUsageErrorsAreOneLineAndExitCode2(t *testing.T) {
 
 // Both forms of the version command, and help without a command, exit with code 0.
 func TestVersion(t *testing.T) {
-	var told []string
+	var outputs []string
 	for _, args := range [][]string{{"version"}, {"--version"}, {}} {
 		out, err := exec.Command(harness.Binary(t), args...).Output()
 		harness.Must(t, err)
-		told = append(told, string(out))
+		outputs = append(outputs, string(out))
 	}
-	if told[0] != told[1] || !strings.HasPrefix(told[0], "trivium version ") || !strings.Contains(told[2], "serve") {
-		t.Errorf("%q", told)
+	if outputs[0] != outputs[1] || !strings.HasPrefix(outputs[0], "trivium version ") || !strings.Contains(outputs[2], "serve") {
+		t.Errorf("outputs = %q, want two equal version lines and the help", outputs)
 	}
 }
 
@@ -130,7 +130,7 @@ func TestSIGTERMDrains(t *testing.T) {
 		t.Errorf("exit code %d\n%s", code, b.Output())
 	}
 	if took := time.Since(began); took > 10*time.Second {
-		t.Errorf("took %v", took)
+		t.Errorf("shutdown was too slow: %v", took)
 	}
 	select {
 	case e := <-closed:

@@ -47,7 +47,7 @@ func checkpoints(o *options) error {
 		if err := sub.subscribe("load"); err != nil {
 			return err
 		}
-		const bytes, size = 300 << 20, 10 << 10 // some four seals
+		const bytes, size = 300 << 20, 10 << 10 // about four flushes
 		var done atomic.Bool
 		var work sync.WaitGroup
 		work.Go(func() { _ = sub.drain(bytes / size) })

@@ -62,11 +62,11 @@ func (n *node) start() (time.Duration, error) {
 	ready, ended := make(chan struct{}), make(chan struct{})
 	go func() {
 		defer close(ended)
-		told := false
+		signaled := false
 		for s := bufio.NewScanner(pipe); s.Scan(); {
 			fmt.Fprintln(n.log, s.Text())
-			if !told && strings.Contains(s.Text(), started) {
-				told = true
+			if !signaled && strings.Contains(s.Text(), started) {
+				signaled = true
 				close(ready)
 			}
 		}

@@ -154,7 +154,7 @@ func TestRecorder(t *testing.T) {
 	done(Unknown) // too late to matter
 	topic.Publish("b", "p", 0, 1)(Refused)
 	topic.Publish("c", "p", 0, 2)(Unknown)
-	topic.Publish("d", "p", 0, 3) // still on its way
+	topic.Publish("d", "p", 0, 3) // still in flight
 	if left := topic.Undelivered("g"); !slices.Equal(left, []string{"a"}) {
 		t.Errorf("undelivered: %v", left)
 	}

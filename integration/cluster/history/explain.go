@@ -43,7 +43,7 @@ func (o *Objects) explain(model porcupine.Model, ops []porcupine.Operation) stri
 		return "nothing is left out"
 	}
 	near, from := []int(nil), ops[first].Call-int64(around)
-	for _, op := range ops { // what was under way then may have taken effect long before
+	for _, op := range ops { // operations in flight then may have taken effect long before
 		if op.Call <= ops[first].Return && op.Return >= ops[first].Call {
 			from = min(from, op.Call)
 		}

@@ -26,10 +26,10 @@ func TestTokensOfALog(t *testing.T) {
 		want int
 	}{
 		"as taken":                 {[]Token{{0, ""}, {1, "a"}, {2, "c"}, {3, "b"}}, 0},
-		"one that nobody took":     {[]Token{{0, ""}, {1, "a"}, {2, "c"}, {3, "b"}, {4, "c"}}, 0},
+		"unused token":             {[]Token{{0, ""}, {1, "a"}, {2, "c"}, {3, "b"}, {4, "c"}}, 0},
 		"a number that is missing": {[]Token{{0, ""}, {1, "a"}, {3, "b"}}, 1},
 		"a number twice":           {[]Token{{0, ""}, {1, "a"}, {1, "c"}, {2, "c"}, {3, "b"}}, 1},
-		"of somebody else":         {[]Token{{0, ""}, {1, "c"}, {2, "c"}, {3, "b"}}, 1},
+		"wrong owner":              {[]Token{{0, ""}, {1, "c"}, {2, "c"}, {3, "b"}}, 1},
 		"the end is lost":          {[]Token{{0, ""}, {1, "a"}}, 1},
 		"all is lost":              {nil, 2},
 	} {

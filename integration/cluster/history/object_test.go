@@ -78,7 +78,7 @@ func TestObjects(t *testing.T) {
 			{"a", Acquire, Done, 1, 2, 0}, {"a", Drop, NoAnswer, 2, 30, 0}, {"b", Acquire, Done, 6, 7, 0},
 			{"b", Take, Done, 7, 8, 2}, {"a", Take, Denied, 3, 9, 1},
 		}},
-		"a former holder proves with his token": {events: []event{
+		"a former holder proves with its token": {events: []event{
 			{"a", Acquire, Done, 1, 2, 0}, {"a", Take, Done, 2, 3, 1}, {"a", Drop, NoAnswer, 3, 30, 0},
 			{"b", Acquire, Done, 4, 5, 0}, {"b", Take, Done, 5, 6, 2}, {"a", Prove, Done, 7, 8, 1},
 		}, wrong: true},
@@ -116,7 +116,7 @@ func TestObjectsOfANodeThatSlept(t *testing.T) {
 		call, end float64
 		wrong     bool
 	}{
-		"under way":   {call: 19.9, end: 25},
+		"in flight":   {call: 19.9, end: 25},
 		"sent to it":  {call: 20.1, end: 25},
 		"long before": {call: 3, end: 4, wrong: true},
 		"later":       {call: 30, end: 31, wrong: true},
