@@ -124,7 +124,7 @@ func TestRejectedDoesNotComeBack(t *testing.T) {
 		must(t, m.Reject(false))
 	}
 	if _, ok, err := ch.Get(q, true); ok || err != nil {
-		t.Error("a refused one came back", err)
+		t.Error("rejected message was redelivered", err)
 	}
 }
 
@@ -165,7 +165,7 @@ func TestCancelKeepsTheUnacked(t *testing.T) {
 		t.Errorf("queue = %+v, %v; want no consumers", got, err)
 	}
 	if _, err := newChannel(t).Consume(q, "other", true, true, false, false, nil); err != nil {
-		t.Errorf("it still counts as a consumer: %v", err)
+		t.Errorf("cancelled consumer blocks an exclusive consumer: %v", err)
 	}
 	must(t, held[2].Ack(true)) // unacked ones are still the client's to settle
 	must(t, ch.Cancel("c", false))
@@ -205,7 +205,7 @@ func TestAutoAckSettlesAtOnce(t *testing.T) {
 	}
 	must(t, ch.Close())
 	if n := count(t, newChannel(t), q); n != 0 {
-		t.Errorf("%d came back", n)
+		t.Errorf("%d auto-acked messages were requeued", n)
 	}
 }
 
@@ -245,7 +245,7 @@ func TestLargeMessages(t *testing.T) {
 		}
 		d := harness.Receive(t, deliveries)
 		if !bytes.Equal(d.Body, body) {
-			t.Errorf("%d bytes came back as %d", n, len(d.Body))
+			t.Errorf("body changed: sent %d bytes, received %d", n, len(d.Body))
 		}
 		must(t, d.Ack(false))
 	}

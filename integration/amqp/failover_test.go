@@ -182,7 +182,7 @@ func TestNoAckDuringLeaderTransfers(t *testing.T) {
 					harness.Must(t, d.Ack(false))
 				}
 			case <-time.After(harness.Timeout):
-				t.Fatalf("%s: nothing comes", name)
+				t.Fatalf("%s: timed out waiting for a delivery", name)
 			}
 		}
 		d, ok, err := ch.Get("get", false)

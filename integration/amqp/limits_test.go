@@ -214,11 +214,11 @@ func TestTimeToLive(t *testing.T) {
 	begin := time.Now()
 	harness.PublishConfirmed(t, ch, "", q, amqp091.Publishing{Body: []byte("short"), Expiration: "200"})
 	if count(t, ch, q) != 1 && time.Since(begin) < 190*time.Millisecond {
-		t.Error("it went at once")
+		t.Error("message expired before its TTL")
 	}
 	until(t, "its end", func() bool { return count(t, ch, q) == 0 })
 	if d := time.Since(begin); d < 190*time.Millisecond {
-		t.Errorf("it went after %v", d)
+		t.Errorf("message expired after %v, want 200ms", d)
 	}
 	now := limitedQueue(t, ch, amqp091.Table{"x-message-ttl": int32(0)})
 	harness.PublishConfirmed(t, ch, "", now, amqp091.Publishing{Body: []byte("nobody waits")})

@@ -67,7 +67,7 @@ func seen(t *testing.T, ch *amqp091.Channel, n string, declare func() amqp091.Qu
 	}
 	put(30)
 	if again := declare(); again.Messages != 30 {
-		t.Errorf("declared again it has %d messages", again.Messages)
+		t.Errorf("redeclared queue has %d messages, want 30", again.Messages)
 	}
 	if deleted, err := ch.QueueDelete(n, false, false, false); err != nil || deleted != 30 {
 		t.Errorf("deleted with %d, %v", deleted, err)
@@ -76,7 +76,7 @@ func seen(t *testing.T, ch *amqp091.Channel, n string, declare func() amqp091.Qu
 	put(1)
 	_, err := ch.QueueDelete(n, false, true, false)
 	if e, ok := err.(*amqp091.Error); !ok || e.Code != 406 {
-		t.Errorf("a queue that is not empty: %v", err)
+		t.Errorf("delete non-empty queue with if-empty = %v, want 406", err)
 	}
 }
 

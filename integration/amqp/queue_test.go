@@ -129,7 +129,7 @@ func TestExclusiveQueue(t *testing.T) {
 	must(t, err)
 	must(t, ch.Close())
 	if _, err := channel(t, c).QueueDeclarePassive(n, true, false, true, false, nil); err != nil {
-		t.Errorf("it went with its channel: %v", err)
+		t.Errorf("exclusive queue was deleted with its channel: %v", err)
 	}
 	must(t, c.Close())
 	until(t, "the end of the queue", func() bool { return gone(t, other, n) })
@@ -141,7 +141,7 @@ func TestAutoDelete(t *testing.T) {
 	_, err := ch.QueueDeclare(n, true, true, false, false, nil)
 	must(t, err)
 	if gone(t, c, n) {
-		t.Fatal("it went without ever having had a consumer")
+		t.Fatal("auto-delete queue was deleted before its first consumer")
 	}
 	must(t, ch.Confirm(false))
 	confirmed(t, ch, "", n, amqp091.Publishing{Body: []byte("a")})
@@ -153,7 +153,7 @@ func TestAutoDelete(t *testing.T) {
 	until(t, "the delivery", func() bool { return count(t, ch, n) == 0 }) // never acked
 	must(t, ch.Cancel("one", false))
 	if gone(t, c, n) {
-		t.Fatal("it went before its last consumer")
+		t.Fatal("auto-delete queue was deleted while it had a consumer")
 	}
 	must(t, ch.Cancel("two", false))
 	until(t, "the end of the queue", func() bool { return gone(t, c, n) })
@@ -204,7 +204,7 @@ func TestCountsOfReadyAndConsumers(t *testing.T) {
 		t.Errorf("deleted with %d, %v", n, err)
 	}
 	if n, err := ch.QueueDelete(q, false, false, false); n != 0 || err != nil {
-		t.Errorf("a missing one: %d, %v", n, err)
+		t.Errorf("delete missing queue = %d, %v; want 0, nil", n, err)
 	}
 	must(t, ch.ExchangeDelete(name("missing"), false, false))
 	q = newQueue(t, ch)
@@ -277,6 +277,6 @@ func TestExpiration(t *testing.T) {
 		t.Errorf("basic.get = %s %q, %v; want the unexpired message", m.Body, m.Expiration, err)
 	}
 	if _, ok, err := ch.Get(q, true); ok || err != nil {
-		t.Error("a second one", err)
+		t.Error("expired message was delivered", err)
 	}
 }

@@ -42,7 +42,7 @@ func returned(t testing.TB, ch *amqp091.Channel, key string) bool {
 	t.Helper()
 	back := ch.NotifyReturn(make(chan amqp091.Return, 1))
 	must(t, ch.PublishWithContext(context.Background(), "", key, true, false, amqp091.Publishing{Body: []byte("mandatory")}))
-	_, err := ch.QueueDeclare("", false, true, true, false, nil) // it comes before the answer
+	_, err := ch.QueueDeclare("", false, true, true, false, nil) // basic.return precedes the response
 	must(t, err)
 	select {
 	case r := <-back:
@@ -79,7 +79,7 @@ func TestReplyTo(t *testing.T) {
 					}
 				}
 				if !strings.HasPrefix(name, replyTo+".") || !listens(t, name) || !listens(t, replyTo) {
-					t.Errorf("%s is not there", name)
+					t.Errorf("reply queue %s not found", name)
 				}
 				if _, err := channel(t, connectionOf(t)).QueueDelete(name, false, false, false); err != nil || !listens(t, name) {
 					t.Errorf("deleting a reply queue was not a no-op: %v", err)
@@ -90,7 +90,7 @@ func TestReplyTo(t *testing.T) {
 					t.Error("reply without a consumer was not returned")
 				}
 				if listens(t, name) { // nor is it made by that
-					t.Error("it is there again")
+					t.Error("old reply queue exists again")
 				}
 			})
 		}
@@ -110,14 +110,14 @@ func TestReplyToIsRouted(t *testing.T) {
 	ownOnly(t)
 	name, answers := replyName(t, newChannel(t))
 	if returned(t, newChannel(t), name) {
-		t.Error("it was returned")
+		t.Error("routable reply was returned")
 	}
 	if d := harness.Receive(t, answers); string(d.Body) != "mandatory" {
 		t.Errorf("got %+v, want the mandatory reply", d)
 	}
 	for _, unknown := range []string{replyTo, replyTo + ".x"} {
 		if !returned(t, newChannel(t), unknown) {
-			t.Errorf("%s: it was not returned", unknown)
+			t.Errorf("reply to %s was not returned", unknown)
 		}
 	}
 }

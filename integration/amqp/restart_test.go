@@ -42,7 +42,7 @@ func TestRestart(t *testing.T) {
 	b.Run()
 	c, ch := b.DialAMQP(t)
 	if !gone(t, c, "volatile") {
-		t.Error("a queue that is not durable is there")
+		t.Error("non-durable queue survived the restart")
 	}
 	must(t, ch.Confirm(false))
 	confirmed(t, ch, "amq.direct", "k", amqp091.Publishing{Body: []byte("100")})
@@ -113,7 +113,7 @@ func TestRestartMarks(t *testing.T) {
 	marked(t, b, "left", 0)
 }
 
-// marked takes the ten messages of a queue, of which the first so many are
+// marked consumes ten messages and checks that only the expected prefix is marked
 // redelivered.
 func marked(t *testing.T, b *harness.Broker, queue string, want int) {
 	t.Helper()

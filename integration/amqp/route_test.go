@@ -126,7 +126,7 @@ func TestAlternateExchange(t *testing.T) {
 	must(t, ch.QueueBind(q, "k", y, false, nil))
 	publish()
 	if n := count(t, ch, q); n != 1 || len(back) > 0 {
-		t.Errorf("%d messages, %d came back", n, len(back))
+		t.Errorf("%d messages queued and %d returned, want 1 and 0", n, len(back))
 	}
 }
 
@@ -185,14 +185,14 @@ func TestPrefetchOfChannel(t *testing.T) {
 		held = append(held, harness.Receive(t, in))
 	}
 	if n := count(t, ch, full); n != 7 || len(in) > 0 {
-		t.Errorf("%d left, %d came too many", n, len(in))
+		t.Errorf("%d ready and %d beyond the prefetch, want 7 and 0", n, len(in))
 	}
 	for i := range 7 {
 		must(t, held[i].Ack(false))
 		held = append(held, harness.Receive(t, in))
 	}
 	if n := count(t, ch, full); n != 0 || len(in) > 0 {
-		t.Errorf("%d left, %d came too many", n, len(in))
+		t.Errorf("%d ready and %d beyond the prefetch, want 0 and 0", n, len(in))
 	}
 	send(t, ch, "", empty, "first")
 	must(t, held[7].Ack(false))

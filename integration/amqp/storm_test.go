@@ -113,6 +113,6 @@ func TestShutdownOfStuckClients(t *testing.T) {
 		t.Errorf("exit code %d", code)
 	}
 	if took := time.Since(began); took > 8*time.Second {
-		t.Errorf("it took %v", took)
+		t.Errorf("shutdown took %v, want at most 8s", took)
 	}
 }

@@ -210,7 +210,7 @@ func TestRestart(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, err := ch.QueueDeclarePassive("q", true, false, false, false, nil); amqpCode(t, err) != missingAMQP {
-		t.Errorf("its queue came back: %v", err)
+		t.Errorf("queue of the deleted tenant reappeared: %v", err)
 	}
 }
 
@@ -254,7 +254,7 @@ func TestAnonymous(t *testing.T) {
 		return err
 	}
 	if err := ask(); err == nil {
-		t.Error("there is no such user yet")
+		t.Error("anonymous request succeeded before its user existed")
 	}
 	must(t, n.PutUser(soon(t), access.UserSpec{Name: "nobody"}))
 	n.grant(t, "/", "nobody", "", "", ".*")

@@ -62,7 +62,7 @@ func (c *raw5) connect(method string, session sasl.Session, data []byte) *wire.C
 	return a
 }
 
-// answer answers challenges, and returns what comes after them.
+// answer responds to AUTH challenges and returns the following packet.
 func (c *raw5) answer(method string, session sasl.Session) (kind byte, body []byte) {
 	c.t.Helper()
 	for {

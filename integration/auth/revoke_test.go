@@ -19,7 +19,7 @@ func within[T any](t testing.TB, c <-chan T, what string) (v T) {
 	select {
 	case v = <-c:
 	case <-time.After(harness.Timeout):
-		t.Fatalf("%s did not come", what)
+		t.Fatalf("timed out waiting for %s", what)
 	}
 	return v
 }
@@ -63,10 +63,10 @@ func TestRevokeAMQP(t *testing.T) {
 	closed := c.amqp["u"].NotifyClose(make(chan *amqp.Error, 1))
 	must(t, n.DropPermission(soon(t), "/", "u"))
 	if e := within(t, closed, "connection.close"); e == nil {
-		t.Error("it closed without a reason")
+		t.Error("connection closed without a reason")
 	}
 	if _, err := n.openAMQP(t, "u", "other", "/"); amqpCode(t, err) != 530 && amqpCode(t, err) != 403 {
-		t.Errorf("it opened again: %v", err)
+		t.Errorf("login after revocation = %v, want 530 or 403", err)
 	}
 }
 
@@ -173,7 +173,7 @@ func TestRevokeKafka(t *testing.T) {
 			break
 		}
 		if code := resp.(*kmsg.FetchResponse).Topics[0].Partitions[0].ErrorCode; code != refusedTopic {
-			t.Fatalf("a user that is gone fetches: %d", code)
+			t.Fatalf("fetch by a deleted user = %d, want TOPIC_AUTHORIZATION_FAILED", code)
 		}
 	}
 }
@@ -197,7 +197,7 @@ func TestRevokeWaitingFetch(t *testing.T) {
 		}
 		p := resp.(*kmsg.FetchResponse).Topics[0].Partitions[0]
 		if len(p.RecordBatches) > 0 {
-			t.Error("records came")
+			t.Error("fetch returned records after revocation")
 		}
 		got <- p.ErrorCode
 	}()

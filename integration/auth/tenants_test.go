@@ -135,7 +135,7 @@ func TestTenantDroppedUnderClients(t *testing.T) {
 		t.Errorf("DISCONNECT 0x%02x, want an error code", d.ReasonCode)
 	}
 	if err := n.openKafka(t, "doomed:u", "u").Ping(soon(t)); err == nil { // (producing, it would try for ever)
-		t.Error("a login to a tenant that is gone")
+		t.Error("login to a deleted tenant succeeded")
 	}
 	if _, reason := n.openMQTT(t, "x", "doomed:u", "u"); reason < 0x80 {
 		t.Errorf("CONNACK 0x%02x, want an error code", reason)

@@ -52,7 +52,7 @@ func TestForceNewCluster(t *testing.T) {
 	checkState(t, left.Addresses, want)
 	old := cluster.Nodes[0]
 	if err := old.Run(); err == nil || !strings.Contains(err.Error(), "belongs to cluster") {
-		t.Errorf("a lost node came back: %v", err)
+		t.Errorf("former member was not refused: %v", err)
 	}
 	fresh := cluster.Add()
 	must(t, cluster.WaitHealthy(3*harness.Timeout))

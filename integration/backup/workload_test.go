@@ -125,7 +125,7 @@ type counts struct{ amqp, mqtt, kafka int64 }
 
 func (c *workload) confirmed() counts { return counts{c.amqp.Load(), c.mqtt.Load(), c.kafka.Load()} }
 
-// reach waits until so many more messages are confirmed in each protocol.
+// reach waits for more confirms in each protocol.
 func (c *workload) reach(t *testing.T, more int64) counts {
 	t.Helper()
 	was := c.confirmed()

@@ -211,7 +211,7 @@ func TestAMQPSurvivesFailover(t *testing.T) {
 	for _, k := range left {
 		unknown += k.nacked.Load()
 	}
-	t.Logf("%d publishes had an unknown outcome when the node that served was killed", unknown)
+	t.Logf("%d publishes had an unknown outcome when the leader was killed", unknown)
 	consumed(t, clients, &seen)
 }
 

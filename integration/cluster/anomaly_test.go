@@ -65,7 +65,7 @@ func TestJ11LastReplicaStanding(t *testing.T) {
 		before := a.l.work.Counts().Confirmed
 		a.hold(2 * time.Second)
 		if now := a.l.work.Counts().Confirmed; now > before {
-			a.t.Errorf("one node of three has confirmed %d messages", now-before)
+			a.t.Errorf("leader confirmed %d messages without a quorum", now-before)
 		}
 		leader.Kill()
 		a.must(a.c.RunAll(others...), "start the followers")

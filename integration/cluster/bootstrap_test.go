@@ -19,7 +19,7 @@ func TestRow12WipedBootstrapNode(t *testing.T) {
 	harness.Must(t, os.RemoveAll(n.Dir))
 	for range 2 {
 		if err := n.Run(); err == nil || !strings.Contains(err.Error(), "is a member with another data directory") {
-			t.Fatalf("it is not refused: %v", err)
+			t.Fatalf("wiped node was not refused: %v", err)
 		}
 	}
 	harness.Must(t, a.leader().RemoveNode(n))

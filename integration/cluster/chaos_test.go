@@ -31,8 +31,7 @@ func TestLinks(t *testing.T) {
 	a.verify()
 }
 
-// TestDisks: disks that fail, are slow, full or lose what was not synced, and clocks
-// that are wrong, each once.
+// TestDisks injects each disk and clock fault once.
 func TestDisks(t *testing.T) {
 	requireNemeses(t)
 	a := newLoadedCluster(t, harness.ClusterConfig{Nodes: 3, Faults: true, LoseUnsynced: true}, 3)
@@ -54,9 +53,8 @@ func TestBits(t *testing.T) {
 	a.verify()
 }
 
-// TestChaos: all nemeses in random order for TRIVIUM_CHAOS minutes, in rounds of
-// five minutes with a new cluster each; every second one loses with a kill what
-// was not synced.
+// TestChaos injects random faults for TRIVIUM_CHAOS minutes, with a new cluster every
+// five. In alternate rounds a kill discards unsynced writes.
 func TestChaos(t *testing.T) {
 	minutes, err := strconv.ParseFloat(os.Getenv("TRIVIUM_CHAOS"), 64)
 	if err != nil {

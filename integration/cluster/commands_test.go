@@ -40,7 +40,7 @@ func TestClusterCommands(t *testing.T) {
 	serves := func(n *harness.Node) {
 		t.Helper()
 		if leader, err := c.Leader(recoveryTimeout); err != nil || leader != n {
-			t.Errorf("node %d does not serve: %v", n.ID, err)
+			t.Errorf("node %d is not the leader: %v", n.ID, err)
 		}
 	}
 	first, err := c.Leader(recoveryTimeout)

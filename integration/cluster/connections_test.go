@@ -75,7 +75,7 @@ func TestTerminatedConnectionsAreClosed(t *testing.T) {
 				if errors.Is(err, os.ErrDeadlineExceeded) {
 					t.Fatalf("node %d did not disconnect a client that sent garbage", n.ID)
 				}
-				// A connection that is gone answers what is sent with a reset.
+				// Writing to a closed socket causes a reset.
 				harness.Must(t, conn.SetDeadline(time.Now().Add(harness.Timeout)))
 				for err = nil; err == nil; pause(t.Context(), 50*time.Millisecond) {
 					_, err = conn.Write([]byte{0})
@@ -108,6 +108,6 @@ func TestListenersOff(t *testing.T) {
 		}
 	}
 	if leader, err := c.Leader(recoveryTimeout); err != nil || leader != quiet {
-		t.Errorf("the node without listeners does not serve: %v", err)
+		t.Errorf("node without listeners is not the leader: %v", err)
 	}
 }

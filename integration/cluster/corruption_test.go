@@ -100,7 +100,7 @@ func (a *testCluster) serveFrom(n *harness.Node) {
 			return
 		}
 		if time.Now().After(until) {
-			a.t.Errorf("node %d serves, not node %d", leader.ID, n.ID)
+			a.t.Errorf("leader = %d, want %d", leader.ID, n.ID)
 			return
 		}
 		a.must(n.Lead(), "move the lead to node %d", n.ID)
@@ -363,7 +363,7 @@ func TestRow13OlderImage(t *testing.T) {
 	})
 	<-n.Ended()
 	if code, _ := n.Stop(); code != 2 {
-		t.Errorf("it ends with exit code %d", code)
+		t.Errorf("exit code = %d, want 2", code)
 	}
 	a.must(third.Run(), "start the one that was not there")
 	readBulk(t, third, 40)

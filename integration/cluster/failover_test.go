@@ -166,7 +166,7 @@ func TestStopWaitsForNoIdleClient(t *testing.T) {
 	}
 }
 
-// waiter publishes one message after the other, and says since when it waits for an answer.
+// waiter publishes sequentially and records when the pending publish began.
 type waiter struct {
 	c     *connection
 	queue string
@@ -200,7 +200,7 @@ func TestResumedNodeAnswers(t *testing.T) {
 	}
 }
 
-// answersAfterPause stops a node under load and lets it go on.
+// answersAfterPause pauses and resumes a node under load.
 func (a *testCluster) answersAfterPause(n *harness.Node) {
 	a.t.Helper()
 	ctx, cancel := context.WithCancel(a.t.Context())
@@ -245,7 +245,7 @@ func TestSlowLeaderFailsOverOnce(t *testing.T) {
 			// Two syncs show that it is slow, and each of two groups may wait for two.
 			_, err := a.c.NextLeader(slow, 6*delay+3*time.Second)
 			a.must(err, "failover from a slow disk")
-			t.Logf("another node serves after %.1f s", time.Since(begin).Seconds())
+			t.Logf("failover took %.1f s", time.Since(begin).Seconds())
 			a.waitAvailable(a.without(slow)...)
 			a.must(slow.ClearFaults(), "clear faults of node %d", slow.ID)
 			a.waitHealthy()

@@ -64,7 +64,7 @@ func TestManyQueuesAtRest(t *testing.T) {
 		share := float64(cpuTime(t, n)-used[i]) / float64(took)
 		t.Logf("node %d takes %.1f %% of a core at rest", n.ID, 100*share)
 		if share > restCPU {
-			t.Errorf("that is more than %.0f %%", 100*restCPU)
+			t.Errorf("idle CPU exceeds %.0f %%", 100*restCPU)
 		}
 	}
 	for _, n := range []*harness.Node{a.follower(), a.leader()} {
@@ -74,7 +74,7 @@ func TestManyQueuesAtRest(t *testing.T) {
 		took := time.Since(begin)
 		t.Logf("node %d is ready after %v", n.ID, took.Round(time.Millisecond))
 		if took > restartTime {
-			t.Errorf("that is more than %v", restartTime)
+			t.Errorf("restart took more than %v", restartTime)
 		}
 		a.waitHealthy()
 	}
@@ -82,7 +82,7 @@ func TestManyQueuesAtRest(t *testing.T) {
 
 func restQueue(i int) string { return fmt.Sprintf("rest-%04d", i) }
 
-// declareMany declares the queues, by clients of all nodes side by side.
+// declareMany declares the queues concurrently through all nodes.
 func declareMany(t *testing.T, nodes []*harness.Node) {
 	t.Helper()
 	const clients = 15

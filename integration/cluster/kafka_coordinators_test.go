@@ -172,11 +172,11 @@ func (s *stream) checkRecord(r *kgo.Record) {
 	case n == *next:
 		*next++
 	case n < s.kept[r.Partition]:
-		s.k.t.Errorf("partition %d: %d came again, which was committed: up to %d", r.Partition, n, s.kept[r.Partition])
+		s.k.t.Errorf("partition %d: record %d redelivered below committed offset %d", r.Partition, n, s.kept[r.Partition])
 	case n < *next && !s.once:
 		s.back++
 	default:
-		s.k.t.Errorf("partition %d: %d came, not %d", r.Partition, n, *next)
+		s.k.t.Errorf("partition %d: got record %d, want %d", r.Partition, n, *next)
 	}
 }
 
@@ -255,7 +255,7 @@ func (s *stream) member(group string, opts ...kgo.Opt) *kgo.Client {
 	}, opts...)...)
 }
 
-// shared waits until so many members share all partitions.
+// shared waits until the group is stable with all partitions assigned.
 func (s *stream) shared(group string, members int) {
 	s.k.t.Helper()
 	harness.Wait(s.k.t, recoveryTimeout, fmt.Sprintf("%d members share the partitions", members), func() bool {
@@ -324,9 +324,9 @@ func TestKafkaCoordinatorDies(t *testing.T) {
 	took := time.Since(begin)
 	s.shared(group, 3)
 	if took > 20*time.Second {
-		t.Errorf("the group goes on after %v", took)
+		t.Errorf("group resumed after %v, want at most 20s", took)
 	}
-	t.Logf("another coordinator after %v, the group goes on after %v", found.Round(time.Millisecond), took.Round(time.Millisecond))
+	t.Logf("new coordinator after %v, group resumed after %v", found.Round(time.Millisecond), took.Round(time.Millisecond))
 	s.waitCommitted(group)
 	harness.Must(t, dies.Run())
 	harness.Must(t, k.c.WaitHealthy(recoveryTimeout))

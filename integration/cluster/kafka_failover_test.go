@@ -214,7 +214,7 @@ func TestKafkaOverKills(t *testing.T) {
 		begin := time.Now()
 		leader.Kill()
 		s.waitProgress()
-		t.Logf("all goes on %v after node %d was killed", time.Since(begin).Round(time.Millisecond), leader.ID)
+		t.Logf("traffic resumed %v after node %d was killed", time.Since(begin).Round(time.Millisecond), leader.ID)
 		harness.Must(t, leader.Run())
 	})
 }

@@ -11,7 +11,7 @@ import (
 	"github.com/trivium-mq/trivium/integration/cluster/history"
 )
 
-// answered says whether an error is an answer of the broker to the channel.
+// answered reports whether err is a broker error with the given code.
 func answered(err error, code int) bool {
 	e, ok := errors.AsType[*amqp.Error](err)
 	return ok && e.Server && e.Code == code

@@ -14,7 +14,7 @@ import (
 // dedupID is the header with the id by which a message that is published again is known.
 const dedupID = "x-deduplication-id"
 
-// repeats is how many publishes come before one that repeats what was confirmed.
+// About one in repeats publishes resends a confirmed message.
 const repeats = 20
 
 // publishOnce publishes messages with ids, and each again under its id until it is

@@ -28,8 +28,7 @@ func kafkaClient(nodes []*harness.Node, opts ...kgo.Opt) (*kgo.Client, error) {
 	}, opts...)...)
 }
 
-// produceKafka produces with acks=all as an idempotent producer, which goes on as
-// the same one through all connections, until its sequence is lost.
+// produceKafka runs an idempotent acks=all producer and replaces it after a failure.
 func (l *load) produceKafka(ctx context.Context, c *client) {
 	for ctx.Err() == nil {
 		c.epoch++

@@ -26,9 +26,9 @@ const lockQueue = "lock"
 // dedupWindowArgs sets a deduplication window longer than any injected clock step.
 var dedupWindowArgs = amqp.Table{"x-deduplication-window": int64(6 * time.Hour / time.Millisecond)}
 
-// locks is what the lockers of a load have in common.
+// locks is the state shared by the lock clients.
 type locks struct {
-	fence history.Fence // what the lock protects
+	fence history.Fence // the protected resource
 
 	mu    sync.Mutex
 	hands map[int64]string   // latest receiver of each record
@@ -351,7 +351,7 @@ func (h *holder) prove() error {
 	return nil
 }
 
-// write writes to what the lock protects, whether the lock is held or not.
+// write writes to the fence, whether or not the lock is held.
 func (h *holder) write() {
 	if h.token == 0 {
 		return

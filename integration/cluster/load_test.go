@@ -60,7 +60,7 @@ func newLoad(t testing.TB, nodes []*harness.Node, seed uint64) *load {
 // topics are those with a history.
 func (l *load) topics() []*history.Topic { return []*history.Topic{l.work, l.events, l.once} }
 
-// prepare declares what the clients use.
+// prepare declares the queues and publishes the first lock token.
 func (l *load) prepare() {
 	l.t.Helper()
 	c, err := dialAMQP(l.nodes()[0])

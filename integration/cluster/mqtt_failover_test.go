@@ -69,7 +69,7 @@ func (h *mqttSubscriber) lost(reason any) {
 	}
 }
 
-// has waits until so many messages of a topic have come.
+// has waits for n messages of a topic.
 func (h *mqttSubscriber) has(topic string, n int) {
 	h.t.Helper()
 	for until := time.Now().Add(recoveryTimeout); ; pause(context.Background(), 20*time.Millisecond) {
@@ -119,11 +119,11 @@ func options311(n *harness.Node, id string) *mqtt311.ClientOptions {
 		SetKeepAlive(10 * time.Second).SetPingTimeout(10 * time.Second).SetStore(mqtt311.NewOrderedMemoryStore())
 }
 
-// done waits for the end of what a client of version 3.1.1 does.
+// done waits for an MQTT 3.1.1 operation to succeed.
 func done(t *testing.T, token mqtt311.Token) {
 	t.Helper()
 	if !token.WaitTimeout(recoveryTimeout) {
-		t.Fatal("there is no answer")
+		t.Fatal("MQTT operation timed out")
 	}
 	harness.Must(t, token.Error())
 }
@@ -191,7 +191,7 @@ func (s *mqttPublisher) publish311(ctx context.Context) {
 			switch err := token.Error(); {
 			case s.gone.Load():
 			case s.mayEnd.Load() && errors.Is(err, net.ErrClosed):
-				s.count.Add(1) // the library was writing it as it closed its socket; it repeats it, so it has to come
+				s.count.Add(1) // the library resends a write that failed on close, so the message must arrive
 			case err != nil:
 				s.t.Errorf("%s: %d: %v", s.topic, n, err)
 			default:
@@ -346,7 +346,7 @@ func TestNoMajorityHoldsMQTT(t *testing.T) {
 			break
 		}
 		if err == nil || time.Now().After(until) {
-			t.Fatalf("it is not refused: %v", err)
+			t.Fatalf("publish without a quorum was not refused: %v", err)
 		}
 	}
 	if isClosed(broken) {

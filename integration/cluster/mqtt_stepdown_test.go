@@ -104,7 +104,7 @@ func (s *streamer) appendTo(b []byte, p *streamed, again bool) []byte {
 	return append(b, whole...)
 }
 
-// read takes in what has come, and returns the answers to it.
+// read processes incoming packets and returns the responses to send.
 func (s *streamer) read(conn net.Conn, rd *packet.Reader) (out []byte, err error) {
 	if err := conn.SetReadDeadline(time.Now().Add(recoveryTimeout)); err != nil {
 		return nil, err
@@ -248,7 +248,7 @@ func loseMajority(t *testing.T, c *harness.Cluster) {
 	harness.Must(t, err)
 }
 
-// checkStreams looks for what was answered in the queue.
+// checkStreams verifies that the queue holds every acked message.
 func checkStreams(t *testing.T, n *harness.Node, list []*streamer) {
 	t.Helper()
 	c := openAMQP(t, n, false)
@@ -270,7 +270,7 @@ func checkStreams(t *testing.T, n *harness.Node, list []*streamer) {
 	for _, s := range list {
 		for _, i := range s.answered {
 			if n := stored[s.topic][i]; n == 0 || n > 1 && s.qos == 2 {
-				t.Errorf("%s: %d, which was answered, is there %d times", s.topic, i, n)
+				t.Errorf("%s: acked message %d is stored %d times", s.topic, i, n)
 			}
 		}
 	}

@@ -219,7 +219,7 @@ func (a *testCluster) failSync(n *harness.Node) {
 	select {
 	case <-n.Ended():
 	case <-time.After(recoveryTimeout):
-		a.t.Errorf("node %d goes on although a sync has failed", n.ID)
+		a.t.Errorf("node %d kept running after a failed fsync", n.ID)
 	}
 	a.hold(2 * time.Second)
 	n.Kill()

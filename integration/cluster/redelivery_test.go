@@ -19,7 +19,7 @@ type isolation struct {
 	join func(*testCluster, *harness.Node)
 }
 
-// hangs stops the process of a node, and lets it go on.
+// hangs isolates a node by pausing it.
 func hangs(name string, at func(*testCluster) *harness.Node) isolation {
 	return isolation{
 		name, at,
@@ -58,8 +58,7 @@ func TestStaleHolderSettlesNothing(t *testing.T) {
 	}
 }
 
-// TestStaleHolderCutOff is the same with nodes that are cut off: they go on to serve
-// their clients as far as they can.
+// Stale acks also have no effect when the consumer's node is partitioned.
 func TestStaleHolderCutOff(t *testing.T) {
 	requireNemeses(t)
 	for _, p := range []isolation{cut("the leader is cut off", (*testCluster).leader), cut("a follower is cut off", (*testCluster).follower)} {
@@ -123,7 +122,7 @@ func (a *testCluster) staleHolder(p isolation, exclusive bool) {
 	a.waitHealthy()
 	harness.Must(a.t, old[1].Ack(false))
 	if _, err := first.ch.QueueDeclarePassive(queue, true, false, false, false, nil); err != nil {
-		a.t.Errorf("the channel of the first one has gone: %v", err) // else its settlements have been seen
+		a.t.Errorf("stale ack closed the channel: %v", err) // else its settlements have been seen
 	}
 	for _, d := range held {
 		harness.Must(a.t, d.Nack(false, true))
@@ -142,9 +141,9 @@ func (a *testCluster) staleHolder(p isolation, exclusive bool) {
 	third := dialLongHeartbeat(a.t, a.leader())
 	defer third.close()
 	if d, ok, err := third.ch.Get(queue, false); ok || err != nil {
-		a.t.Errorf("settled, and still there: %q, %v", d.Body, err)
+		a.t.Errorf("acked message is still queued: %q, %v", d.Body, err)
 	}
-	a.t.Logf("exclusive: %v; the second one has what the first one held after %v", exclusive, took.Round(time.Millisecond))
+	a.t.Logf("exclusive=%v: redelivery took %v", exclusive, took.Round(time.Millisecond))
 }
 
 // takesOver makes a client a consumer, as soon as it may be.

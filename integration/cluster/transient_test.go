@@ -90,7 +90,7 @@ func TestTransientQueuesSurviveFailover(t *testing.T) {
 		defer asks.close()
 		_, err := asks.ch.QueueDeclarePassive("deleted", false, false, false, false, nil)
 		if e, ok := errors.AsType[*amqp.Error](err); !ok || e.Code != amqp.NotFound {
-			t.Fatalf("the queue that was deleted: %v", err)
+			t.Fatalf("passive declare of deleted queue = %v, want 404", err)
 		}
 	}
 	harness.Must(t, first.Drain())

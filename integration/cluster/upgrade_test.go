@@ -65,8 +65,7 @@ func (a *testCluster) lead(n *harness.Node) {
 	})
 }
 
-// change stops a node, after what it leads has been handed over, and starts it with
-// another binary.
+// change drains a node and restarts it with another binary.
 func (a *testCluster) change(n *harness.Node, binary string) {
 	a.t.Helper()
 	a.halt(n)
@@ -93,8 +92,8 @@ func (a *testCluster) resume(n *harness.Node) {
 	a.must(n.Undrain(), "undo the drain of node %d", n.ID)
 }
 
-// mixed waits until the cluster says that it is mixed, with so many nodes of the earlier
-// version, and lets it run like that.
+// mixed waits for the given number of previous-version nodes and then lets the workload
+// run.
 func (a *testCluster) mixed(earlier int) {
 	a.t.Helper()
 	harness.Wait(a.t, recoveryTimeout, "versions are mixed", func() bool {
@@ -114,16 +113,16 @@ func (a *testCluster) mixed(earlier int) {
 func (a *testCluster) downgrade(n *harness.Node, previous, present, commit string) {
 	a.t.Helper()
 	leader := a.neither(n, n)
-	a.change(leader, present) // so that it makes what the earlier one reads
+	a.change(leader, present) // the current version must write the checkpoint
 	a.halt(n)
 	a.lead(leader)
 	produceBulk(a.t, a.others(n), 0, behind)
 	n.Binary = previous
 	if err := n.Run(); err != nil {
 		if !strings.Contains(err.Error(), "version") || strings.Contains(err.Error(), "panic") {
-			a.t.Errorf("commit %.12s neither starts nor says that it does not know a version: %v", commit, err)
+			a.t.Errorf("commit %.12s failed without a version error: %v", commit, err)
 		}
-		a.t.Logf("commit %.12s refuses what the present one has written: %.300v", commit, err)
+		a.t.Logf("commit %.12s refuses the current data format: %.300v", commit, err)
 		n.Binary = present
 		a.must(n.Run(), "start node %d again", n.ID)
 	}

@@ -76,7 +76,7 @@ func TestFetchAroundCorruption(t *testing.T) {
 	expectMetrics(t, b, `trivium_log_damaged_records{first="10",last="12",partition="0",topic_id="`+corruptTopicID(t, b)+`"} 3`,
 		`trivium_log_damaged_records{first="40",last="40",partition="0",topic_id="`+corruptTopicID(t, b)+`"} 1`, "trivium_log_reads_around_damage_total")
 	if out := b.Output(); !strings.Contains(out, "records are lost to damage on disk") {
-		t.Errorf("the log says nothing:\n%s", out)
+		t.Errorf("log does not report the lost records:\n%s", out)
 	}
 }
 
@@ -127,7 +127,7 @@ func offsets(t *testing.T, c *kgo.Client, want int) (got []int64) {
 	return got
 }
 
-// rest checks that all offsets but the lost ones have come, in order.
+// rest checks that all offsets except the lost ones arrived in order.
 func rest(t *testing.T, count int, got []int64) {
 	t.Helper()
 	var want []int64

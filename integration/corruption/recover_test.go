@@ -47,7 +47,7 @@ func recovers(t *testing.T, b *harness.Broker, lost ...string) string {
 	return check
 }
 
-// filled is a node that was stopped, with so many confirmed messages in queue "q".
+// filled returns a stopped node with confirmed messages in queue "q".
 func filled(t *testing.T, count int) *harness.Broker {
 	t.Helper()
 	b := filling(t, count)

@@ -16,7 +16,7 @@ import (
 
 const outstanding = 500
 
-// prepare declares what the clients use.
+// prepare declares the clients' resources.
 func prepare(t *testing.T, b *harness.Broker) {
 	t.Helper()
 	_, ch := b.DialAMQP(t)

@@ -103,7 +103,7 @@ func (h *history) check(t *testing.T, topic string, log map[string]int) {
 		}
 	}
 	if len(h.returned) > 0 {
-		t.Errorf("%s: %d acks sent long before a kill came back, e.g. %s", topic, len(h.returned), h.returned[0])
+		t.Errorf("%s: %d messages acked long before a kill were redelivered, e.g. %s", topic, len(h.returned), h.returned[0])
 	}
 	t.Logf("%s: %d published, %d confirmed, %d acked, %d in the log; %d missing, %d invented", topic, len(h.published), len(h.confirmed), len(h.acked), len(log), missing, invented)
 }

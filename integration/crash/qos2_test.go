@@ -137,7 +137,7 @@ func (e *endpoint) run(ctx context.Context, receiveMaximum uint16, serve func(*l
 
 var errGone = errors.New("gone before an acknowledgement")
 
-// expected says that a connection ended as they do here.
+// expected reports whether err is a disconnect that the test can cause.
 func expected(err error) bool {
 	for _, e := range []error{errGone, io.EOF, net.ErrClosed, syscall.ECONNRESET, syscall.EPIPE} {
 		if errors.Is(err, e) {

@@ -124,7 +124,7 @@ func TestRow18AnnouncedBodies(t *testing.T) {
 		_ = r.nc.Close()
 	}
 	if n := s.count(kept); n != keptSize {
-		t.Errorf("%d messages: a part of one was taken for one", n)
+		t.Errorf("queue has %d messages: a partial message was stored", n)
 	}
 }
 

@@ -212,7 +212,7 @@ func TestRow38UnknownRequests(t *testing.T) {
 		if err := resp.ReadFrom(p.answer()); err != nil || resp.ErrorCode != 35 || len(resp.ApiKeys) == 0 {
 			t.Errorf("ApiVersions v%d = %+v, %v; want error 35 with API keys", version, resp, err)
 		}
-		p.send(request(18, 0)) // and it goes on
+		p.send(request(18, 0)) // the connection stays usable
 		p.answer()
 	}
 	for _, b := range [][]byte{request(999, 0), request(-1, 0), request(24, 0), request(3, 99), request(0, 2), request(18, -1), request(76, 1), request(78, 1)} {
@@ -265,7 +265,7 @@ func TestRow39Batches(t *testing.T) {
 		t.Errorf("%d records were stored", n)
 	}
 	if got := p.produce("batches", -1, batch("good")); got.ErrorCode != 0 || got.BaseOffset != 0 {
-		t.Errorf("a good one afterwards: %+v", got)
+		t.Errorf("produce valid batch = %+v, want success at offset 0", got)
 	}
 }
 

@@ -69,7 +69,7 @@ func (d *device) next() (first byte, body []byte) {
 		}
 		if _, err := d.rd.Fill(); err != nil {
 			if ne, ok := err.(net.Error); ok && ne.Timeout() {
-				d.t.Fatal("nothing came")
+				d.t.Fatal("timed out waiting for a packet")
 			}
 			return 0, nil
 		}

@@ -103,7 +103,7 @@ func TestRow29SlowReaders(t *testing.T) {
 		}
 	}
 	if s.Discards(t)["slow_subscriber"] == 0 {
-		t.Error("no QoS 0 message was dropped, and the buffers are not that large")
+		t.Error("no QoS 0 message was counted as dropped")
 	}
 	last := make(chan error)
 	for _, r := range groups { // all at once, from the beginning

@@ -60,7 +60,7 @@ func TestMessagesOfBothFrontEnds(t *testing.T) {
 		t.Errorf("over HTTP: %+v", got)
 	}
 	if got := take(t, "both", "ack_requeue_false", 10, noPayloadChange); len(got) != 0 {
-		t.Errorf("it is still there: %+v", got)
+		t.Errorf("acked message is still queued: %+v", got)
 	}
 }
 

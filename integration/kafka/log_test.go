@@ -98,7 +98,7 @@ func TestRestart(t *testing.T) {
 	produce(ctx, t, more, &kgo.Record{Topic: "kept", Partition: 1, Value: []byte("new")})
 	second := b.DialKafka(t, member...)
 	if got := consume(ctx, t, second, 1); len(got) != 1 || string(got[0].Value) != "new" || got[0].Offset != 30 {
-		t.Errorf("after the restart the group goes on with %+v", got)
+		t.Errorf("group resumed with %+v, want offset 30", got)
 	}
 	if got := consume(ctx, t, b.DialKafka(t, kgo.ConsumeTopics("kept")), 91); len(got) != 91 {
 		t.Errorf("%d records from the beginning", len(got))

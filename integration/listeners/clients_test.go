@@ -125,7 +125,7 @@ func kafkaOverTLS(t *testing.T, a *harness.Authority, at harness.Secure, large s
 	records, err := harness.Records(ctx, c, 2)
 	harness.Must(t, err)
 	if string(records[0].Value) != "small" || string(records[1].Value) != large {
-		t.Error("other records came back")
+		t.Error("consumed records differ from those produced")
 	}
 }
 

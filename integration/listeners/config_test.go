@@ -62,7 +62,7 @@ func TestAccessSettings(t *testing.T) {
 	harness.Must(t, conn.Close())
 	if conn, err := amqp.Dial("amqp://guest:guest@" + b.AMQP + "/"); err == nil {
 		conn.Close()
-		t.Error("guest is there")
+		t.Error("guest can still log in")
 	}
 	if c, err := dialMQTT("tcp://"+b.MQTT, "", nil); err == nil {
 		c.Disconnect(0)

@@ -144,7 +144,7 @@ func loris(c net.Conn, what, start string, timeout time.Duration) error {
 	for {
 		select {
 		case <-tick.C:
-			_, _ = c.Write([]byte{'x'}) // the read says when it is over
+			_, _ = c.Write([]byte{'x'}) // the read detects the close
 		case err := <-closed:
 			if took := time.Since(begin); err != nil || took > 2*timeout+10*time.Second {
 				return fmt.Errorf("%s: closed after %v, %v", what, took, err)

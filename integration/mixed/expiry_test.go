@@ -123,8 +123,7 @@ func TestMessageExpiryToExpiration(t *testing.T) {
 	}
 }
 
-// TestExpirationAcrossHops: over MQTT to AMQP, from there over AMQP to MQTT, the
-// time goes on.
+// The remaining TTL keeps decreasing from MQTT to AMQP and back.
 func TestExpirationAcrossHops(t *testing.T) {
 	b := harness.Start(t)
 	_, ch := b.DialAMQP(t)

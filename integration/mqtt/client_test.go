@@ -77,7 +77,7 @@ func (p *peer) next() (first byte, body []byte) {
 		}
 		if _, err := p.rd.Fill(); err != nil {
 			if ne, ok := err.(net.Error); ok && ne.Timeout() {
-				p.t.Fatal("nothing came")
+				p.t.Fatal("timed out waiting for a packet")
 			}
 			return 0, nil
 		}

@@ -117,7 +117,7 @@ func drainer(p *peer, want <-chan int) {
 			var n int
 			if _, err := fmt.Sscan(payload, &n); err == nil && seen[payload] == 1 {
 				if n < most {
-					p.t.Errorf("%d came after %d", n, most)
+					p.t.Errorf("out of order: message %d after %d", n, most)
 				}
 				most = max(most, n)
 			}
@@ -219,7 +219,7 @@ func TestMQTTWithoutLeader(t *testing.T) {
 		t.Errorf("PUBACK 0x%02x, want Quota Exceeded", code)
 	}
 	if took := time.Since(begin); took < 2*time.Second || took > 20*time.Second {
-		t.Errorf("it took %v", took)
+		t.Errorf("unexpected delay before the refusal: %v", took)
 	}
 	begin = time.Now()
 	c.send(packet(wire.V5, 2, 3, "t", "refused"))
@@ -227,7 +227,7 @@ func TestMQTTWithoutLeader(t *testing.T) {
 		t.Errorf("PUBREC %d 0x%02x, want ID 3 and Quota Exceeded", id, code)
 	}
 	if took := time.Since(begin); took > 2*time.Second {
-		t.Errorf("the next one took %v", took)
+		t.Errorf("second refusal took %v, want at most 2s", took)
 	}
 	c.quiet()
 	oldest.quiet()

@@ -103,7 +103,7 @@ func TestDisconnectShortensExpiry(t *testing.T) {
 	}
 }
 
-// 3.1.4-3: takeover tells the old connection and keeps the session.
+// 3.1.4-3: takeover sends DISCONNECT to the old connection and keeps the session.
 func TestTakeover(t *testing.T) {
 	req := v5(name("taken"))
 	topic := name("t")
@@ -317,8 +317,7 @@ func TestWillDelay(t *testing.T) {
 	watch.quiet()
 }
 
-// 3.1.2-24: a packet larger than the client takes is not sent, and the flow
-// goes on as if it had been.
+// 3.1.2-24: a packet over the client's maximum size is discarded and treated as sent.
 func TestMaximumPacketSizeOut(t *testing.T) {
 	topic := name("t")
 	req := v5(name("small"))

@@ -28,7 +28,7 @@ func ask(t *testing.T, n *harness.Node, path string) (status int, body string) {
 	return resp.StatusCode, string(raw)
 }
 
-// onSmallVolume has a node go on with its data on a volume of its own.
+// onSmallVolume moves a node's data to a small volume.
 func onSmallVolume(t *testing.T, n *harness.Node, size string) {
 	t.Helper()
 	n.Kill()

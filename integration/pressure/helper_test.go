@@ -21,7 +21,7 @@ import (
 	"github.com/trivium-mq/trivium/integration/harness"
 )
 
-// smallVolume mounts a file system in memory of so many MiB, or skips the test.
+// smallVolume mounts a tmpfs of the given size in MiB, or skips the test.
 func smallVolume(t *testing.T, size string) string {
 	t.Helper()
 	dir := t.TempDir()
@@ -165,7 +165,7 @@ func retryingKafka(t *testing.T, at harness.Addresses, topic string) <-chan erro
 	return out
 }
 
-// drain takes and acknowledges so many messages.
+// drain consumes and acks n messages.
 func drain(t *testing.T, from <-chan amqp.Delivery, n int) {
 	t.Helper()
 	for i := range n {
@@ -176,7 +176,7 @@ func drain(t *testing.T, from <-chan amqp.Delivery, n int) {
 			}
 			harness.Must(t, d.Ack(false))
 		case <-time.After(harness.Timeout):
-			t.Fatalf("nothing came after %d of %d", i, n)
+			t.Fatalf("timed out after %d of %d deliveries", i, n)
 		}
 	}
 }

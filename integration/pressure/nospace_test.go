@@ -126,8 +126,8 @@ func flood(t *testing.T, n *faulty, p *producer) (all []*amqp091.DeferredConfirm
 	return all
 }
 
-// drainAll takes what is in the queues, over AMQP and Kafka, and purges and deletes. It
-// returns the channel that did.
+// drainAll checks that consuming, purging and deleting work, and returns the channel it
+// used.
 func drainAll(t *testing.T, at harness.Addresses, backlog int) *amqp091.Channel {
 	t.Helper()
 	_, ch := at.DialAMQP(t)

@@ -34,7 +34,7 @@ func TestRow5SyncFails(t *testing.T) {
 		t.Error("confirmed although the sync has failed")
 	}
 	if n.broker.Ready() == nil {
-		t.Error("the node says that it serves")
+		t.Error("node reports ready after a failed fsync")
 	}
 	end()
 

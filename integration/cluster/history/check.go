@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// Rules are what is promised to the clients of a topic.
+// Rules configures the guarantees that Check verifies.
 type Rules struct {
 	// Grace bounds the time to commit an ack and to detect a dead connection. After it, an
 	// acked or in-flight message must not be redelivered.
@@ -88,13 +88,13 @@ func (c *checker) stored(payload string, m *message) {
 	case len(m.attempts) == 0 && len(m.held) > 0 && n == 0:
 		c.add("invented", payload, "delivered to %s, never published", m.held[0].Member)
 	case len(m.held) > 0 && n == 0:
-		// Delivered means committed: what was delivered is in the log for good.
+		// Only committed messages may be delivered.
 		c.add("lost", payload, "delivered to %s at %s, not in the log", m.held[0].Member, clock(m.held[0].Begin))
 	}
 }
 
-// held: within a group a settled message does not come again, one member has it
-// at a time, and a second delivery is marked.
+// held checks that a group delivers a message to one consumer at a time, marks
+// redeliveries and stops after an ack.
 func (c *checker) held(payload string, m *message) {
 	held := slices.Clone(m.held)
 	slices.SortStableFunc(held, func(a, b *Holding) int { return a.Begin.Compare(b.Begin) })
@@ -149,7 +149,7 @@ func (c *checker) realTime(t *Topic) {
 	}
 }
 
-// connections: what one producer sent over one connection is in the order sent.
+// connections checks that each connection's messages are stored in publish order.
 func (c *checker) connections(t *Topic) {
 	type connection struct {
 		producer string

@@ -146,7 +146,7 @@ func TestCheck(t *testing.T) {
 	}
 }
 
-// TestRecorder: what clients tell arrives in the history.
+// Recorded operations appear in the history's counts.
 func TestRecorder(t *testing.T) {
 	topic := NewTopic("t")
 	done := topic.Publish("a", "p", 0, 0)

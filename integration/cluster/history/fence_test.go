@@ -2,7 +2,7 @@ package history
 
 import "testing"
 
-// TestFence: what a lock protects takes a token once, and no earlier one any more.
+// A fence accepts each token once and rejects older ones.
 func TestFence(t *testing.T) {
 	f := &Fence{}
 	for i, c := range []struct{ got, want bool }{

@@ -110,7 +110,7 @@ func (d *Delivery) note(at *time.Time) {
 	}
 }
 
-// Replayed takes what the log holds in the end, from its first offset on.
+// Replayed sets the final contents of the log.
 func (t *Topic) Replayed(log []string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -8,7 +8,7 @@ import (
 	"github.com/anishathalye/porcupine"
 )
 
-// Verb is what a client does to an object.
+// Verb is an operation type.
 type Verb string
 
 // Verbs of locks (an exclusive consumer of a queue) and of names (a queue that is
@@ -16,8 +16,8 @@ type Verb string
 const (
 	Acquire Verb = "acquire"
 	Release Verb = "release"
-	Take    Verb = "take"  // the holder's fencing token, which is shown to what the lock protects
-	Prove   Verb = "prove" // an answer to the holder, who has taken a token, over the connection that holds
+	Take    Verb = "take"  // register a token with the fence
+	Prove   Verb = "prove" // round trip on the lock holder's connection
 	Write   Verb = "write" // write to the fenced resource
 	Drop    Verb = "drop"  // the holder's connection has gone
 
@@ -26,7 +26,7 @@ const (
 	Look    Verb = "look"
 )
 
-// Answer is what came of it.
+// Answer is the result of an operation.
 type Answer string
 
 // Answers. No answer is NoAnswer: done or not.
@@ -62,8 +62,8 @@ type action struct {
 	token          int64 // of Take, Prove and Write
 }
 
-// Begin notes that a client begins something; the function returned notes the
-// answer, once. who is a client during one connection.
+// Begin records the start of an operation. Call the returned function once with its
+// result. client identifies one connection.
 func (o *Objects) Begin(object, client string, v Verb) func(Answer) {
 	return o.BeginWith(object, client, v, 0)
 }
@@ -83,7 +83,7 @@ func (o *Objects) Gone(object, client string, lived time.Time) {
 func (o *Objects) add(in action, out Answer, call, end time.Duration) {
 	if out == NoAnswer {
 		if in.verb == Take || in.verb == Prove || in.verb == Write || in.verb == Look {
-			return // it has changed nothing, and says nothing
+			return // no effect and no information
 		}
 		end += maxEffectDelay
 	}
@@ -113,8 +113,8 @@ func (o *Objects) Len() int {
 	return len(o.ops)
 }
 
-// Check reports the objects whose history no order of operations explains.
-// Undecided says that the time was too short to know of some.
+// Check returns the objects whose history is not linearizable. undecided reports that a
+// check timed out.
 func (o *Objects) Check(timeout time.Duration) (wrong []string, undecided bool) {
 	o.mu.Lock()
 	ops := append([]porcupine.Operation(nil), o.ops...)
@@ -199,7 +199,7 @@ func next(was object, a action, answer Answer) []any {
 func fenced(was object, a action, answer Answer) []any {
 	holds, possible := was.holder == a.client, false
 	switch {
-	case answer == Denied: // by what the lock protects, which a later holder has been at
+	case answer == Denied: // the fence has seen a later token
 		possible = a.token < was.token && !holds
 	case a.verb == Take:
 		if a.token > was.token {
