@@ -117,7 +117,7 @@ func (c *completer) writeKeyed(list []task) (n int, err error) {
 		for _, put := range f.keyed {
 			size += len(put)
 		}
-		c.writes = append(c.writes, kvstate.Write{f.index, f.keyed})
+		c.writes = append(c.writes, kvstate.Write{Index: f.index, Puts: f.keyed})
 	}
 	if len(c.writes) == 0 {
 		return n, nil

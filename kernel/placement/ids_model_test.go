@@ -31,7 +31,7 @@ func (m *idModel) publish(id kernel.DedupID, now int64) {
 	}
 	m.stored++
 	if m.keep > 0 {
-		m.list = append(m.list, dedup.TimedID{id, now})
+		m.list = append(m.list, dedup.TimedID{Id: id, Time: now})
 		m.list = m.list[max(0, len(m.list)-modelIDs):]
 	}
 }

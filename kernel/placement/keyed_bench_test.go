@@ -37,7 +37,7 @@ func BenchmarkKVStart(b *testing.B) {
 					}
 					list = append(list, KV{Key: key, Value: value})
 				}
-				if err := k.Write([]kvstate.Write{{index, [][]byte{putCommand(list)[1:]}}}); err != nil {
+				if err := k.Write([]kvstate.Write{{Index: index, Puts: [][]byte{putCommand(list)[1:]}}}); err != nil {
 					b.Fatal(err)
 				}
 			}
