@@ -24,10 +24,10 @@ type StatusNode struct {
 	Draining bool   `json:"draining"`
 	Version  string `json:"version"`
 	Replicas []struct {
-		Group uint32 `json:"group"`
-		Leads bool   `json:"leads"`
-		Votes bool   `json:"votes"`
-		Whole bool   `json:"whole"`
+		Group           uint32 `json:"group"`
+		Leads           bool   `json:"leader"`
+		Votes           bool   `json:"voter"`
+		FullyReplicated bool   `json:"fully_replicated"`
 	} `json:"replicas"`
 }
 
@@ -42,7 +42,7 @@ type Checksum struct {
 	Start     int64  `json:"start"`
 	End       int64  `json:"end"`
 	Records   string `json:"records"`
-	Windows   string `json:"windows"`
+	Windows   string `json:"share_groups"`
 }
 
 // States of nodes.
@@ -199,7 +199,7 @@ func (c *Cluster) checkHealthy(s Status) error {
 	for _, m := range s.Nodes {
 		good := len(m.Replicas) == 2 && (m.State == serving || m.State == standby)
 		for _, r := range m.Replicas {
-			good = good && r.Votes && r.Whole
+			good = good && r.Votes && r.FullyReplicated
 		}
 		if !good {
 			bad = append(bad, fmt.Sprintf("%+v", m))

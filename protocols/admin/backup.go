@@ -11,8 +11,8 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 )
 
-// Archive makes backups of the node that is asked, whether it serves or not.
-type Archive interface {
+// Backups makes backups of the node that is asked, whether it serves or not.
+type Backups interface {
 	Login(ctx context.Context, user, password string, remote net.Addr) (*kernel.User, error)
 	// Backup returns when the backup is complete, or has failed; see package broker.
 	Backup(ctx context.Context, order kernel.BackupRequest) (kernel.BackupReport, error)
@@ -28,12 +28,12 @@ type backupOrder struct {
 type backupInfo struct {
 	Directory string    `json:"directory"`
 	Node      string    `json:"node"`
-	Begun     time.Time `json:"begun"`
+	Begun     time.Time `json:"started_at"`
 	Seconds   float64   `json:"seconds"`
 	Files     int       `json:"files"`
 	Bytes     int64     `json:"bytes"`
 	Linked    int64     `json:"linked_bytes"`
-	Damaged   []string  `json:"damaged"`
+	Damaged   []string  `json:"corrupt_segments"`
 }
 
 // isBackup reports whether a request is for a backup, and so for the node that was asked.
@@ -44,7 +44,7 @@ func isBackup(r *http.Request) bool {
 
 // backup is POST /api/backup, for administrators. It is answered when the backup is
 // complete; a client that goes before ends it.
-func backup(archive Archive, w http.ResponseWriter, r *http.Request) error {
+func backup(archive Backups, w http.ResponseWriter, r *http.Request) error {
 	if r.Method != http.MethodPost {
 		return &refusal{http.StatusMethodNotAllowed, "method_not_allowed", r.Method + " does not work here"}
 	}

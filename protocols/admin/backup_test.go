@@ -31,9 +31,9 @@ func (f *fakeArchive) Backup(ctx context.Context, order kernel.BackupRequest) (k
 // TestBackupResource: a node is asked for a backup by administrators only, whether it serves or not.
 func TestBackupResource(t *testing.T) {
 	f := &fakeArchive{}
-	g := NewGate(GateConfig{
+	g := NewGateway(GatewayConfig{
 		Ready:   func() error { return kernel.Errorf(kernel.CodeUnavailable, "", "", "no leader") },
-		Archive: func() Archive { return f }, Log: zerolog.Nop(),
+		Backups: func() Backups { return f }, Log: zerolog.Nop(),
 	})
 	node := httptest.NewUnstartedServer(http.HandlerFunc(g.route))
 	node.Config.ConnContext = g.http.ConnContext

@@ -71,7 +71,7 @@ func checkAlarms(c *call) error {
 const localAlarms = "There are alarms in effect on the node"
 
 // checkLocalAlarms is GET /api/health/checks/local-alarms at the node that serves: its
-// own. Another one answers by itself, see Gate.
+// own. Another one answers by itself, see Gateway.
 func checkLocalAlarms(c *call) error {
 	if on := alarmsOf(c.s.name(), c.s.node.CurrentAlarms()); len(on) > 0 {
 		return c.checkResult(localAlarms, map[string]any{"alarms": on})

@@ -69,13 +69,13 @@ func isCluster(r *http.Request) bool {
 }
 
 // clusterAPI answers what is about the cluster.
-func (g *Gate) clusterAPI(w http.ResponseWriter, r *http.Request, of Cluster) {
+func (g *Gateway) clusterAPI(w http.ResponseWriter, r *http.Request, of Cluster) {
 	g.answerError(w, r, serveCluster(&clusterCall{cluster: of, w: w, r: r}))
 }
 
 // answerError answers a request that the gate itself could not do; nil: it has been
 // answered.
-func (g *Gate) answerError(w http.ResponseWriter, r *http.Request, err error) {
+func (g *Gateway) answerError(w http.ResponseWriter, r *http.Request, err error) {
 	if err == nil {
 		return
 	}
@@ -234,9 +234,9 @@ type clusterNodeInfo struct {
 
 type clusterReplicaInfo struct {
 	Group           uint32 `json:"group"`
-	Leads           bool   `json:"leads"`
-	Votes           bool   `json:"votes"`
-	FullyReplicated bool   `json:"whole"`
+	Leads           bool   `json:"leader"`
+	Votes           bool   `json:"voter"`
+	FullyReplicated bool   `json:"fully_replicated"`
 	Applied         uint64 `json:"applied"`
 }
 

@@ -17,7 +17,7 @@ type checksumInfo struct {
 	Start     int64  `json:"start"`
 	End       int64  `json:"end"`
 	Records   string `json:"records"`
-	Windows   string `json:"windows"`
+	Windows   string `json:"share_groups"`
 }
 
 // clusterChecksums is GET /api/cluster/checksums: what the asked node's replicas

@@ -68,7 +68,7 @@ func (f *fakeCluster) Rebalance(context.Context) (string, error) { return "1", n
 // to those who may ask.
 func TestClusterResources(t *testing.T) {
 	f := &fakeCluster{}
-	g := NewGate(GateConfig{
+	g := NewGateway(GatewayConfig{
 		Ready:   func() error { return kernel.Errorf(kernel.CodeUnavailable, "", "", "no leader") },
 		Cluster: func() Cluster { return f }, Gatherer: prometheus.NewRegistry(), Log: zerolog.Nop(),
 	})
@@ -99,7 +99,7 @@ func TestClusterResources(t *testing.T) {
 		{"administrator", "PUT", "cluster/groups/1/leader", `{"node":"2"}`, 204, "", "move 2"},
 		{"administrator", "PUT", "cluster/groups/1/leader", `{}`, 400, "", ""},
 		{"administrator", "PUT", "cluster/groups/x/leader", `{"node":"2"}`, 400, "", ""},
-		{"administrator", "GET", "cluster/checksums", "", 200, `{"vhost":"/","topic":"q","partition":3,"index":0,"start":0,"end":9,"records":"000000000000000a","windows":"000000000000000b"}`, ""},
+		{"administrator", "GET", "cluster/checksums", "", 200, `{"vhost":"/","topic":"q","partition":3,"index":0,"start":0,"end":9,"records":"000000000000000a","share_groups":"000000000000000b"}`, ""},
 		{"administrator", "GET", "cluster/checksums", "", 200, `{"catalog":true,"vhost":"","topic":"","partition":0,"index":5,`, ""},
 		{"monitoring", "GET", "cluster/checksums", "", 401, "", ""},
 		{"administrator", "POST", "cluster/rebalance", "", 200, `"leader":"1"`, ""},

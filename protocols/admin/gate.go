@@ -19,8 +19,8 @@ import (
 // forwardWait bounds the wait for the first bytes of the answer of another node.
 const forwardWait = 30 * time.Second
 
-// GateConfig is what a Gate is made with.
-type GateConfig struct {
+// GatewayConfig is what a Gateway is made with.
+type GatewayConfig struct {
 	// Ready returns nil when the node serves clients, itself or through another
 	// node, else why not.
 	Ready func() error
@@ -33,8 +33,8 @@ type GateConfig struct {
 	// Cluster returns who answers what is about the cluster, nil while nobody can; a nil
 	// function: never.
 	Cluster func() Cluster
-	// Archive returns who makes backups of the node; a nil function: nobody.
-	Archive func() Archive
+	// Backups returns who makes backups of the node; a nil function: nobody.
+	Backups func() Backups
 	// Local returns who says how the node itself is; a nil function: whoever serves.
 	Local func() Local
 	// Gatherer is where /metrics comes from; nil is an empty page.
@@ -42,23 +42,23 @@ type GateConfig struct {
 	Log      zerolog.Logger
 }
 
-// Gate is the HTTP server of a node: it answers itself what concerns the node alone,
+// Gateway is the HTTP server of a node: it answers itself what concerns the node alone,
 // health and metrics, and what any node can say of the cluster, and has all else answered by the Server of the node that
 // serves, which may be another. Safe for concurrent use.
-type Gate struct {
-	cfg     GateConfig
+type Gateway struct {
+	cfg     GatewayConfig
 	http    *http.Server
 	local   *http.ServeMux
 	proxy   *httputil.ReverseProxy
 	serving atomic.Pointer[Server]
 }
 
-// NewGate returns a gate behind which nobody serves yet.
-func NewGate(cfg GateConfig) *Gate {
+// NewGateway returns a gate behind which nobody serves yet.
+func NewGateway(cfg GatewayConfig) *Gateway {
 	if cfg.Gatherer == nil {
 		cfg.Gatherer = prometheus.NewRegistry()
 	}
-	g := &Gate{cfg: cfg, local: http.NewServeMux()}
+	g := &Gateway{cfg: cfg, local: http.NewServeMux()}
 	g.local.HandleFunc("GET /health/live", live)
 	g.local.HandleFunc("GET /health/ready", g.ready)
 	g.local.HandleFunc("GET /health", g.ready)
@@ -83,11 +83,11 @@ func NewGate(cfg GateConfig) *Gate {
 }
 
 // Serving says who answers from now on; nil: another node, if any.
-func (g *Gate) Serving(s *Server) { g.serving.Store(s) }
+func (g *Gateway) SetServer(s *Server) { g.serving.Store(s) }
 
 // Serve serves connections from l until Shutdown, then returns nil; else it
 // returns why accepting ended.
-func (g *Gate) Serve(l net.Listener) error {
+func (g *Gateway) Serve(l net.Listener) error {
 	if err := g.http.Serve(callers{l}); err != nil && !errors.Is(err, http.ErrServerClosed) {
 		return fmt.Errorf("http listener %s: %w", l.Addr(), err)
 	}
@@ -96,16 +96,16 @@ func (g *Gate) Serve(l net.Listener) error {
 
 // Shutdown stops accepting and waits up to 2 seconds for the requests under
 // way; then, or when ctx is done first, they are cut and an error is returned.
-func (g *Gate) Shutdown(ctx context.Context) error { return shutdown(ctx, g.http) }
+func (g *Gateway) Shutdown(ctx context.Context) error { return shutdown(ctx, g.http) }
 
 // route keeps ServeMux away from paths below /api, which it would redirect.
-func (g *Gate) route(w http.ResponseWriter, r *http.Request) {
+func (g *Gateway) route(w http.ResponseWriter, r *http.Request) {
 	if isAPI(r) {
 		if !g.opened(w, r) {
 			return
 		}
-		if g.cfg.Archive != nil && isBackup(r) {
-			g.answerError(w, r, backup(g.cfg.Archive(), w, r))
+		if g.cfg.Backups != nil && isBackup(r) {
+			g.answerError(w, r, backup(g.cfg.Backups(), w, r))
 			return
 		}
 		if g.cfg.Local != nil && g.serving.Load() == nil && isLocalAlarms(r) {
@@ -129,7 +129,7 @@ const openWait = 5 * time.Second
 
 // opened waits until the node is open; if that takes too long it answers the request, and
 // returns false.
-func (g *Gate) opened(w http.ResponseWriter, r *http.Request) bool {
+func (g *Gateway) opened(w http.ResponseWriter, r *http.Request) bool {
 	if g.cfg.Opened == nil {
 		return true
 	}
@@ -146,7 +146,7 @@ func (g *Gate) opened(w http.ResponseWriter, r *http.Request) bool {
 }
 
 // hand has a request answered by the node that serves.
-func (g *Gate) hand(w http.ResponseWriter, r *http.Request) {
+func (g *Gateway) hand(w http.ResponseWriter, r *http.Request) {
 	if s := g.serving.Load(); s != nil {
 		s.handler.ServeHTTP(w, r)
 		return
@@ -180,7 +180,7 @@ func (b *watchedBody) Read(p []byte) (int, error) {
 	return n, err
 }
 
-func (g *Gate) dial(ctx context.Context, _, _ string) (net.Conn, error) {
+func (g *Gateway) dial(ctx context.Context, _, _ string) (net.Conn, error) {
 	c, ok := ctx.Value(callerKey{}).(*caller)
 	if !ok {
 		return nil, errors.New("a request without a connection")
@@ -198,7 +198,7 @@ func forwarded(r *http.Response) error {
 	return nil
 }
 
-func (g *Gate) unreachable(w http.ResponseWriter, r *http.Request, err error) {
+func (g *Gateway) unreachable(w http.ResponseWriter, r *http.Request, err error) {
 	if body, ok := r.Context().Value(bodyKey{}).(*watchedBody); ok {
 		if failed := body.failed.Load(); failed != nil {
 			g.answerError(w, r, unread(*failed, largeBody))
@@ -213,7 +213,7 @@ func (g *Gate) unreachable(w http.ResponseWriter, r *http.Request, err error) {
 }
 
 // ready says whether clients of the node are served; else 503 and why not.
-func (g *Gate) ready(w http.ResponseWriter, _ *http.Request) {
+func (g *Gateway) ready(w http.ResponseWriter, _ *http.Request) {
 	if err := g.cfg.Ready(); err != nil {
 		answer(w, http.StatusServiceUnavailable, health{Status: "failed", Reason: err.Error()})
 		return

@@ -16,10 +16,10 @@ import (
 )
 
 // gateOn serves a gate on a port of its own until the test ends.
-func gateOn(t *testing.T, cfg GateConfig) (g *Gate, url string) {
+func gateOn(t *testing.T, cfg GatewayConfig) (g *Gateway, url string) {
 	t.Helper()
 	cfg.Log = zerolog.Nop()
-	g = NewGate(cfg)
+	g = NewGateway(cfg)
 	l, err := listener.Listen("127.0.0.1:0", listener.Options{})
 	if err != nil {
 		t.Fatal(err)
@@ -62,11 +62,11 @@ func read(t *testing.T, url string) (status int, body string) {
 // does, but for its own health; when nobody serves it says so.
 func TestGateForwards(t *testing.T) {
 	away := errors.New("no node leads")
-	serving, there := gateOn(t, GateConfig{Ready: func() error { return nil }})
-	serving.Serving(NewServer(&fakeNode{}, Config{Log: zerolog.Nop()}))
+	serving, there := gateOn(t, GatewayConfig{Ready: func() error { return nil }})
+	serving.SetServer(NewServer(&fakeNode{}, Config{Log: zerolog.Nop()}))
 	host := strings.TrimPrefix(there, "http://")
 	var none bool
-	_, here := gateOn(t, GateConfig{
+	_, here := gateOn(t, GatewayConfig{
 		Ready: func() error { return away },
 		Forward: func(ctx context.Context, client net.Conn) (net.Conn, error) {
 			if none {
@@ -131,16 +131,16 @@ func TestForwardedStrangersStayStrangers(t *testing.T) {
 // TestForwardedBodyThatIsWrong: a body that cannot be read is its client's fault, whichever
 // node he asks; a node that cannot be reached is not.
 func TestForwardedBodyThatIsWrong(t *testing.T) {
-	serving, there := gateOn(t, GateConfig{Ready: func() error { return nil }})
-	serving.Serving(NewServer(&fakeNode{}, Config{Log: zerolog.Nop()}))
+	serving, there := gateOn(t, GatewayConfig{Ready: func() error { return nil }})
+	serving.SetServer(NewServer(&fakeNode{}, Config{Log: zerolog.Nop()}))
 	forward := func(to string) func(context.Context, net.Conn) (net.Conn, error) {
 		return func(ctx context.Context, _ net.Conn) (net.Conn, error) {
 			var d net.Dialer
 			return d.DialContext(ctx, "tcp", to)
 		}
 	}
-	_, here := gateOn(t, GateConfig{Ready: func() error { return nil }, Forward: forward(strings.TrimPrefix(there, "http://"))})
-	_, lost := gateOn(t, GateConfig{Ready: func() error { return nil }, Forward: forward("127.0.0.1:1")})
+	_, here := gateOn(t, GatewayConfig{Ready: func() error { return nil }, Forward: forward(strings.TrimPrefix(there, "http://"))})
+	_, lost := gateOn(t, GatewayConfig{Ready: func() error { return nil }, Forward: forward("127.0.0.1:1")})
 	const head = "PUT /api/queues/%2F/q HTTP/1.1\r\nHost: localhost\r\nAuthorization: Basic Z3Vlc3Q6Z3Vlc3Q=\r\nTransfer-Encoding: chunked\r\n\r\n"
 	for _, tc := range []struct {
 		at, body string

@@ -28,7 +28,7 @@ type progressInfo struct {
 	Partition int32  `json:"partition"`
 	Start     int64  `json:"start_offset"`
 	End       int64  `json:"end_offset"`
-	Floor     int64  `json:"floor"` // everything below is settled, or the committed offset
+	Floor     int64  `json:"committed_offset"` // everything below is settled, or the committed offset
 	Lag       int64  `json:"lag"`
 }
 
@@ -65,7 +65,7 @@ func groupsOf(c *call, vhosts []string) error {
 		}
 		err := c.within(vhost, func(conn *broker.Conn) error {
 			for _, name := range conn.OffsetGroups() {
-				rows = append(rows, groupInfo{Name: name, VHost: vhost, Kind: "log"})
+				rows = append(rows, groupInfo{Name: name, VHost: vhost, Kind: "kafka"})
 			}
 			return nil
 		})
@@ -117,7 +117,7 @@ func logGroup(c *call) error {
 	info := struct {
 		groupInfo
 		Partitions []progressInfo `json:"partitions"`
-	}{groupInfo{Name: c.args[1], VHost: c.args[0], Kind: "log"}, []progressInfo{}}
+	}{groupInfo{Name: c.args[1], VHost: c.args[0], Kind: "kafka"}, []progressInfo{}}
 	err := c.within(c.args[0], func(conn *broker.Conn) error {
 		commits, err := conn.Offsets(c.args[1])
 		for _, o := range commits {

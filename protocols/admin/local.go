@@ -27,7 +27,7 @@ func isLocalAlarms(r *http.Request) bool {
 
 // localAlarms is GET /api/health/checks/local-alarms at a node that does not serve: who
 // serves does not know its figures. It fails also when nobody serves.
-func (g *Gate) localAlarms(w http.ResponseWriter, r *http.Request) error {
+func (g *Gateway) localAlarms(w http.ResponseWriter, r *http.Request) error {
 	of := g.cfg.Local()
 	if err := letIn(r, of, false); err != nil {
 		return err

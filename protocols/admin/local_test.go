@@ -20,7 +20,7 @@ func (n *fakeNode) ID() string { return "2" }
 func TestEveryNodeTellsOfItsOwnAlarms(t *testing.T) {
 	here := &fakeNode{}
 	var ready error
-	gate, url := gateOn(t, GateConfig{Ready: func() error { return ready }, Local: func() Local { return here }})
+	gate, url := gateOn(t, GatewayConfig{Ready: func() error { return ready }, Local: func() Local { return here }})
 	check := func(path string, status int, want ...string) {
 		t.Helper()
 		got, body := read(t, url+"/api/health/checks/"+path)
@@ -42,7 +42,7 @@ func TestEveryNodeTellsOfItsOwnAlarms(t *testing.T) {
 
 	serves := &fakeNode{}
 	peers := []kernel.ClusterNode{{Name: "1"}, {Name: "3", Low: true}}
-	gate.Serving(NewServer(serves, Config{Log: zerolog.Nop(), Peers: func(bool) []kernel.ClusterNode { return peers }}))
+	gate.SetServer(NewServer(serves, Config{Log: zerolog.Nop(), Peers: func(bool) []kernel.ClusterNode { return peers }}))
 	check("local-alarms", http.StatusOK)
 	check("alarms", http.StatusServiceUnavailable, `"trivium@3"`, `"disk"`)
 	if _, body := read(t, url+"/api/nodes/trivium@3"); !strings.Contains(body, `"disk_free_alarm":true`) {

@@ -18,8 +18,8 @@ func TestNodesOfACluster(t *testing.T) {
 		{Name: "1", State: kernel.NodeServing, Replicas: votes}, {Name: "2", State: kernel.NodeStandby, Replicas: votes, Version: "0.2"},
 		{Name: "3", State: kernel.NodeStandby, Replicas: votes}, {Name: "4", State: kernel.NodeLearner, Replicas: []kernel.ClusterReplica{{Group: 1}}},
 	}
-	gate, url := gateOn(t, GateConfig{Ready: func() error { return nil }})
-	gate.Serving(NewServer(&fakeNode{}, Config{Log: zerolog.Nop(), Peers: func(bool) []kernel.ClusterNode { return peers }}))
+	gate, url := gateOn(t, GatewayConfig{Ready: func() error { return nil }})
+	gate.SetServer(NewServer(&fakeNode{}, Config{Log: zerolog.Nop(), Peers: func(bool) []kernel.ClusterNode { return peers }}))
 
 	_, body := read(t, url+"/api/nodes?columns=name,running")
 	var nodes []struct {
@@ -51,8 +51,8 @@ func TestCriticalGoesByEachGroup(t *testing.T) {
 			peers[i] = kernel.ClusterNode{State: kernel.NodeStandby, Replicas: []kernel.ClusterReplica{{Group: 0, Votes: true}, {Group: 1, Votes: i < 3}}}
 		}
 		peers[down].State = kernel.NodeUnreachable
-		gate, url := gateOn(t, GateConfig{Ready: func() error { return nil }})
-		gate.Serving(NewServer(&fakeNode{}, Config{Log: zerolog.Nop(), Peers: func(bool) []kernel.ClusterNode { return peers }}))
+		gate, url := gateOn(t, GatewayConfig{Ready: func() error { return nil }})
+		gate.SetServer(NewServer(&fakeNode{}, Config{Log: zerolog.Nop(), Peers: func(bool) []kernel.ClusterNode { return peers }}))
 		if status, body := read(t, url+"/api/health/checks/node-is-quorum-critical"); status != want {
 			t.Errorf("without node %d: %d %s", down+1, status, body)
 		}

@@ -34,7 +34,7 @@ func (a *app) backupCommand() *cobra.Command {
 			Bytes           int64
 			Linked          int64 `json:"linked_bytes"`
 			Seconds         float64
-			Damaged         []string
+			Damaged         []string `json:"corrupt_segments"`
 		}
 		if err := json.Unmarshal(raw, &b); err != nil {
 			return fmt.Errorf("the answer is not that of a node: %w", err)

@@ -5,7 +5,7 @@ import "testing"
 // TestBackupCommand checks the backup request, and that invalid arguments are
 // rejected before any request is sent.
 func TestBackupCommand(t *testing.T) {
-	const made = `{"directory":"/b","node":"1","seconds":1.5,"files":3,"bytes":9,"linked_bytes":4,"damaged":[]}`
+	const made = `{"directory":"/b","node":"1","seconds":1.5,"files":3,"bytes":9,"linked_bytes":4,"corrupt_segments":[]}`
 	for _, tt := range []struct {
 		args []string
 		body string

@@ -52,7 +52,7 @@ func (n *process) leadOnce(first chan<- error) error {
 	s := n.newService(b, n.log)
 	n.log.Info().Uint64("epoch", b.Epoch()).Msg("this node serves now")
 	n.edge.set(s)
-	n.gate.Serving(s.admin)
+	n.gate.SetServer(s.admin)
 	select {
 	case first <- nil:
 	default:
@@ -86,7 +86,7 @@ func (n *process) endService(ctx context.Context, hand bool) error {
 	if s == nil {
 		return nil
 	}
-	n.gate.Serving(nil)
+	n.gate.SetServer(nil)
 	err := s.close(ctx)
 	if hand {
 		n.replicas.TransferLeadership(ctx)

@@ -45,7 +45,7 @@ type process struct {
 	sockets  *sockets
 	fronts   []front
 	registry *prometheus.Registry
-	gate     *admin.Gate
+	gate     *admin.Gateway
 	there    atomic.Bool   // replicas are
 	opened   chan struct{} // closed when clients are accepted
 
@@ -262,9 +262,9 @@ func Classify(err error) error {
 }
 
 // newGate makes the HTTP server of the node.
-func (n *process) newGate() *admin.Gate {
-	return admin.NewGate(admin.GateConfig{
-		Ready: n.ready, Opened: n.opened, Forward: n.tunnel, Cluster: stewardOf(n), Archive: func() admin.Archive { return n.replicas.NodeAdmin() },
+func (n *process) newGate() *admin.Gateway {
+	return admin.NewGateway(admin.GatewayConfig{
+		Ready: n.ready, Opened: n.opened, Forward: n.tunnel, Cluster: stewardOf(n), Backups: func() admin.Backups { return n.replicas.NodeAdmin() },
 		Local:    func() admin.Local { return n.replicas.NodeAdmin() },
 		Gatherer: n.registry, Log: n.log.With().Str("listener", "http").Logger(),
 	})
