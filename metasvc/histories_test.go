@@ -79,7 +79,7 @@ func (n *simNode) start() {
 }
 
 func (n *simNode) open() error {
-	log, err := wal.Open(n.fault, "wal", wal.Options{FileSize: 8 << 10, NoAhead: true, Rand: n.s.rng})
+	log, err := wal.Open(n.fault, "wal", wal.Options{FileSize: 8 << 10, NoPrecreate: true, Rand: n.s.rng})
 	if err != nil {
 		return err
 	}

@@ -346,7 +346,7 @@ const tailBatch = 1 << 20
 // meanwhile.
 func (b *job) log(data *placement.Backup) (err error) {
 	dir := path.Join(b.order.Dir, datadir.WALDir)
-	w, err := wal.Open(b.fs, dir, wal.Options{FileSize: tailBatch, SkipSync: true, NoAhead: true})
+	w, err := wal.Open(b.fs, dir, wal.Options{FileSize: tailBatch, SkipSync: true, NoPrecreate: true})
 	if err != nil {
 		return err
 	}

@@ -178,7 +178,7 @@ func (l *letter) add(name string, value []byte) {
 // copy copies the remaining headers and the history, and reports whether there was one.
 // Broker-only headers are trusted only in batches that the broker encoded.
 func (l *letter) copy(v *kernel.View) (died bool) {
-	own := v.IsOwn()
+	own := v.IsBrokerEncoded()
 	it := v.Headers()
 	for name, value, ok := it.Next(); ok; name, value, ok = it.Next() {
 		name := string(name)
@@ -211,7 +211,7 @@ type address struct {
 func addressOf(v *kernel.View, topic string) (a address) {
 	var exchange, rk []byte
 	hasQoS := false
-	if v.IsOwn() {
+	if v.IsBrokerEncoded() {
 		it := v.Headers()
 		for name, value, ok := it.Next(); ok; name, value, ok = it.Next() {
 			switch string(name) {

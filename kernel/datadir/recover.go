@@ -39,7 +39,7 @@ func NeedsRecovery(err error) bool {
 // IsCorrupt reports whether err indicates a corrupt log or checkpoint. A missing WAL
 // does not count, because its disk may just be unmounted.
 func IsCorrupt(err error) bool {
-	for _, damage := range []error{wal.ErrCorrupt, raftgroup.ErrCorrupt, checkpoint.ErrCorrupt, keyfile.ErrDamaged} {
+	for _, damage := range []error{wal.ErrCorrupt, raftgroup.ErrCorrupt, checkpoint.ErrCorrupt, keyfile.ErrCorrupt} {
 		if errors.Is(err, damage) {
 			return true
 		}
@@ -247,7 +247,7 @@ func (r *recovery) catalog() (metadata, error) {
 			return out, err
 		}
 	}
-	out.aside = store.Damage()
+	out.aside = store.Quarantined()
 	return out, nil
 }
 

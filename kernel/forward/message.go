@@ -171,7 +171,7 @@ func appendDeliveries(b []byte, batch []kernel.Delivery) []byte {
 		b = codec.AppendInt(b, int64(d.Partition))
 		b = codec.AppendInt(b, d.Offset)
 		b = codec.AppendInt(codec.AppendInt(b, int64(d.Acquired)), int64(d.Failed))
-		b = d.Record.AppendCarried(codec.AppendFlags(b, d.Redelivered))
+		b = d.Record.AppendWire(codec.AppendFlags(b, d.Redelivered))
 	}
 	return b
 }
@@ -180,7 +180,7 @@ func appendDeliveries(b []byte, batch []kernel.Delivery) []byte {
 func deliveriesSize(batch []kernel.Delivery) int {
 	n := binary.MaxVarintLen64
 	for i := range batch {
-		n += 4*binary.MaxVarintLen64 + 1 + batch[i].Record.CarriedSize()
+		n += 4*binary.MaxVarintLen64 + 1 + batch[i].Record.WireSize()
 	}
 	return n
 }
@@ -203,7 +203,7 @@ func (d *deliveries) read(r *reader) error {
 			break
 		}
 		var v kernel.View
-		rest, err := v.ReadCarried(r.B)
+		rest, err := v.ReadWire(r.B)
 		if err != nil {
 			return fmt.Errorf("%w: a delivery: %w", errMalformed, err)
 		}

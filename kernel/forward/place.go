@@ -164,7 +164,7 @@ func (p *place) Read(at kernel.RecordID, fn func(*kernel.View)) (ok bool, err er
 			return
 		}
 		var v kernel.View
-		if r.B, wrong = v.ReadCarried(r.B); wrong == nil {
+		if r.B, wrong = v.ReadWire(r.B); wrong == nil {
 			fn(&v)
 		}
 	})

@@ -122,8 +122,8 @@ func (c *session) readPlace(call uint64, k *stub, p kernel.RecordID) (func([]byt
 	there := k.m.Read(p, func(v *kernel.View) {
 		c.out.mu.Lock()
 		defer c.out.mu.Unlock()
-		c.out.grow(v.CarriedSize() + 64)
-		c.result(call, nil, func(b []byte) []byte { return v.AppendCarried(codec.AppendFlags(b, true)) })
+		c.out.grow(v.WireSize() + 64)
+		c.result(call, nil, func(b []byte) []byte { return v.AppendWire(codec.AppendFlags(b, true)) })
 	})
 	if there {
 		return nil, errAnswered

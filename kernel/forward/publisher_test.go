@@ -76,7 +76,7 @@ func TestPublishAndConsume(t *testing.T) {
 		if string(r.Key) != string(sent[i].Key) || !bytes.Equal(r.Value, sent[i].Value) || (r.Value == nil) != (sent[i].Value == nil) || r.Timestamp != sent[i].Timestamp {
 			t.Errorf("%d: %.20q %.20q %d", i, r.Key, r.Value, r.Timestamp)
 		}
-		if d.Offset != int64(i) || d.Acquired != 1 || d.Failed != 0 || d.Redelivered || !d.Record.IsOwn() {
+		if d.Offset != int64(i) || d.Acquired != 1 || d.Failed != 0 || d.Redelivered || !d.Record.IsBrokerEncoded() {
 			t.Errorf("%d: %+v", i, d)
 		}
 		if v, ok := d.Record.Header("null"); i == 0 && (v != nil || !ok) {

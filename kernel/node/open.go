@@ -13,7 +13,7 @@ import (
 	"github.com/trivium-mq/trivium/metasvc"
 	"github.com/trivium-mq/trivium/metasvc/raftgroup"
 	"github.com/trivium-mq/trivium/storage/kv"
-	slog "github.com/trivium-mq/trivium/storage/log"
+	"github.com/trivium-mq/trivium/storage/log"
 	"github.com/trivium-mq/trivium/storage/vfs"
 	"github.com/trivium-mq/trivium/storage/wal"
 )
@@ -87,7 +87,7 @@ func (n *Node) storeConfig(fsys vfs.FS, dir string, unit int64) placement.Config
 	}
 	return placement.Config{
 		ID: datadir.DataGroup, FS: fsys, Dir: path.Join(dir, datadir.StoreDir),
-		WAL: n.WAL.Group(datadir.DataGroup), KV: n.kv, Cache: slog.NewCache(n.cfg.CacheBytes),
+		WAL: n.WAL.Group(datadir.DataGroup), KV: n.kv, Cache: log.NewCache(n.cfg.CacheBytes),
 		Raft: placement.Raft{
 			NodeID: n.ID(), Bootstrap: n.bootstrapServers(),
 			Transport: n.transport(datadir.DataGroup), Source: n.source(), Timing: n.timing(),
@@ -154,7 +154,7 @@ func (n *Node) openKV(fsys vfs.FS, dir string, unit int64) (err error) {
 	}
 	n.ownKV = true
 	free, err := fsys.Free(dir)
-	if low := err == nil && free < kv.Room+unit; n.cfg.FS != nil || low {
+	if low := err == nil && free < kv.MinFreeBytes+unit; n.cfg.FS != nil || low {
 		if low {
 			n.log.Warn().Int64("free", free).Msg("low disk space; keeping the session and offset index in memory until the next start")
 		}

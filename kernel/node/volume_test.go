@@ -35,7 +35,7 @@ func TestLogUnitFollowsTheVolume(t *testing.T) {
 // TestNodeStartsOnALowDisk: with less room than the keyed state's files need it
 // is kept in memory, so that the node starts and can be drained.
 func TestNodeStartsOnALowDisk(t *testing.T) {
-	for free, onDisk := range map[int64]bool{kv.Room + datadir.MaxLogUnit - 1: false, kv.Room + 2*datadir.MaxLogUnit: true} {
+	for free, onDisk := range map[int64]bool{kv.MinFreeBytes + datadir.MaxLogUnit - 1: false, kv.MinFreeBytes + 2*datadir.MaxLogUnit: true} {
 		dir := t.TempDir()
 		b := &Node{log: zerolog.Nop()}
 		if err := b.openKV(volume{FS: vfs.OS(), free: free}, dir, datadir.MaxLogUnit); err != nil {

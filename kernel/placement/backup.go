@@ -14,7 +14,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/storage/checkpoint"
-	slog "github.com/trivium-mq/trivium/storage/log"
+	"github.com/trivium-mq/trivium/storage/log"
 )
 
 // backupPoll is the interval for checking whether the replica has caught up.
@@ -87,7 +87,7 @@ func (g *Group) Backup(ctx context.Context, index uint64) (*Backup, error) {
 
 // list names the files.
 func (b *Backup) list() error {
-	dir, log := b.group.cfg.Dir, b.group.fsm.logRef.Load()
+	dir, records := b.group.cfg.Dir, b.group.fsm.logRef.Load()
 	add := func(segment uint64, name ...string) {
 		rel := path.Join(name...)
 		b.Files = append(b.Files, BackupFile{Name: rel, Path: path.Join(dir, rel), segment: segment})
@@ -104,16 +104,16 @@ func (b *Backup) list() error {
 	for _, name := range keys {
 		add(0, "keys", path.Base(name))
 	}
-	missing := log.Missing()
+	missing := records.Missing()
 	for _, s := range sv.manifest.Segments {
-		if !slices.ContainsFunc(missing, func(m slog.MissingSegment) bool { return m.ID == s.ID }) {
-			add(s.ID, "segments", slog.SegmentName(s.ID))
+		if !slices.ContainsFunc(missing, func(m log.MissingSegment) bool { return m.ID == s.ID }) {
+			add(s.ID, "segments", log.SegmentName(s.ID))
 			continue
 		}
 		if !b.group.alone() {
-			return kernel.Errorf(kernel.CodeUnavailable, "segment", slog.SegmentName(s.ID), "this node is still fetching the segment; retry later or back up another node")
+			return kernel.Errorf(kernel.CodeUnavailable, "segment", log.SegmentName(s.ID), "this node is still fetching the segment; retry later or back up another node")
 		}
-		b.Missing = append(b.Missing, slog.SegmentName(s.ID))
+		b.Missing = append(b.Missing, log.SegmentName(s.ID))
 	}
 	return nil
 }
@@ -137,10 +137,10 @@ func (b *Backup) Check(f BackupFile, pace func(bytes int) error) error {
 	}
 	err := b.group.fsm.logRef.Load().CheckPaced(f.segment, pace)
 	switch {
-	case err == nil || !errors.Is(err, slog.ErrDamaged):
+	case err == nil || !errors.Is(err, log.ErrCorrupt):
 		return err
 	case b.group.fetcher.RepairSegment(f.segment, err):
-		return kernel.Errorf(kernel.CodeUnavailable, "segment", slog.SegmentName(f.segment), "the segment is corrupt and is being repaired; retry later or back up another node")
+		return kernel.Errorf(kernel.CodeUnavailable, "segment", log.SegmentName(f.segment), "the segment is corrupt and is being repaired; retry later or back up another node")
 	}
 	return fmt.Errorf("%w: %w", ErrDamagedSegment, err)
 }

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel/placement/internal/entry"
-	slog "github.com/trivium-mq/trivium/storage/log"
+	"github.com/trivium-mq/trivium/storage/log"
 	"github.com/trivium-mq/trivium/storage/vfs"
 )
 
@@ -68,7 +68,7 @@ func (s *sealer) merge(c *pendingSnapshot) (more bool, err error) {
 		m.mu.Unlock()
 		return false, nil // the fetcher wakes the flusher
 	case s.isPermanent(err):
-		err = errors.Join(err, m.log.Abandon(c.plan))
+		err = errors.Join(err, m.log.AbortMerge(c.plan))
 		m.mu.Unlock()
 		s.exclude(c, err)
 		return s.finish(c), nil
@@ -93,7 +93,7 @@ func (s *sealer) finish(c *pendingSnapshot) (more bool) {
 // because all replicas must compact identically.
 func (s *sealer) awaited(err error) bool {
 	puller := s.fsm.fetcher
-	if errors.Is(err, slog.ErrMissing) {
+	if errors.Is(err, log.ErrMissing) {
 		return puller.Recoverable()
 	}
 	return puller.Repair(err)
@@ -101,7 +101,7 @@ func (s *sealer) awaited(err error) bool {
 
 // isPermanent reports whether retrying a compaction would not help soon.
 func (s *sealer) isPermanent(err error) bool {
-	return errors.Is(err, slog.ErrDamaged) || errors.Is(err, slog.ErrMissing) || errors.Is(err, slog.ErrNeighbours) ||
+	return errors.Is(err, log.ErrCorrupt) || errors.Is(err, log.ErrMissing) || errors.Is(err, log.ErrNotAdjacent) ||
 		s.alone() && errors.Is(err, vfs.ErrNoSpace)
 }
 
@@ -187,7 +187,7 @@ const keptCheckpoints = 2
 // chooseMerge returns the adjacent segments most worth compacting, or none. It writes at
 // most two units and at most the given space, and must either join eight small segments
 // or free more than it writes and at least an eighth of a unit.
-func chooseMerge(list []slog.SegmentStat, spoiled map[uint64]bool, unit, room int64) []uint64 {
+func chooseMerge(list []log.SegmentStat, spoiled map[uint64]bool, unit, room int64) []uint64 {
 	var best []uint64
 	var bestGain int64
 	for i := range list {

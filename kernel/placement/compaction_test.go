@@ -7,39 +7,39 @@ import (
 	"testing"
 
 	"github.com/trivium-mq/trivium/kernel"
-	slog "github.com/trivium-mq/trivium/storage/log"
+	"github.com/trivium-mq/trivium/storage/log"
 	"github.com/trivium-mq/trivium/storage/vfs"
 	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
 )
 
 // TestChooseSegmentsToCompact checks which segments qualify for compaction.
 func TestChooseSegmentsToCompact(t *testing.T) {
-	seg := func(id uint64, size, live int64) slog.SegmentStat {
-		st := slog.SegmentStat{SegmentMeta: slog.SegmentMeta{ID: id, Size: size}, LiveBytes: live, Runs: 1}
+	seg := func(id uint64, size, live int64) log.SegmentStat {
+		st := log.SegmentStat{SegmentMeta: log.SegmentMeta{ID: id, Size: size}, LiveBytes: live, Runs: 1}
 		if live == 0 {
 			st.Runs = 0
 		}
 		return st
 	}
-	var small, missing []slog.SegmentStat
+	var small, missing []log.SegmentStat
 	for i := range uint64(8) {
 		small = append(small, seg(i, 10, 10))
 		missing = append(missing, seg(i, 10, 10))
 	}
 	missing[3].Missing = true
 	for i, c := range []struct {
-		list    []slog.SegmentStat
+		list    []log.SegmentStat
 		spoiled map[uint64]bool
 		room    int64
 		want    string
 	}{
 		{nil, nil, 1000, "[]"},
-		{[]slog.SegmentStat{seg(1, 100, 90), seg(2, 100, 80)}, nil, 1000, "[]"},                   // mostly live data
-		{[]slog.SegmentStat{seg(1, 100, 10), seg(2, 100, 20)}, nil, 1000, "[1 2]"},                // mostly deleted data
-		{[]slog.SegmentStat{seg(1, 100, 10), seg(2, 100, 0), seg(3, 90, 20)}, nil, 1000, "[1 3]"}, // an empty segment in between
-		{[]slog.SegmentStat{seg(1, 100, 10), seg(2, 100, 20)}, nil, 15, "[1]"},                    // little free space
-		{[]slog.SegmentStat{seg(1, 100, 10), seg(2, 100, 20)}, map[uint64]bool{1: true}, 1000, "[2]"},
-		{[]slog.SegmentStat{seg(1, 10, 2)}, nil, 1000, "[]"}, // too little to reclaim
+		{[]log.SegmentStat{seg(1, 100, 90), seg(2, 100, 80)}, nil, 1000, "[]"},                   // mostly live data
+		{[]log.SegmentStat{seg(1, 100, 10), seg(2, 100, 20)}, nil, 1000, "[1 2]"},                // mostly deleted data
+		{[]log.SegmentStat{seg(1, 100, 10), seg(2, 100, 0), seg(3, 90, 20)}, nil, 1000, "[1 3]"}, // an empty segment in between
+		{[]log.SegmentStat{seg(1, 100, 10), seg(2, 100, 20)}, nil, 15, "[1]"},                    // little free space
+		{[]log.SegmentStat{seg(1, 100, 10), seg(2, 100, 20)}, map[uint64]bool{1: true}, 1000, "[2]"},
+		{[]log.SegmentStat{seg(1, 10, 2)}, nil, 1000, "[]"}, // too little to reclaim
 		{small, nil, 1000, "[0 1 2 3 4 5 6 7]"},
 		{small[:7], nil, 1000, "[]"},
 		{missing, nil, 1000, "[]"},
@@ -135,7 +135,7 @@ func TestCompactionSkipsCorruptSegment(t *testing.T) {
 	n.close(g)
 	g = n.open()
 	list := g.fsm.log.Segments()
-	f, err := fs.OpenFile("data/p1/segments/" + slog.SegmentName(list[0].ID))
+	f, err := fs.OpenFile("data/p1/segments/" + log.SegmentName(list[0].ID))
 	must(t, err)
 	var b [1]byte
 	_, err = f.ReadAt(b[:], 100) // in the first batch

@@ -6,7 +6,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/sharegroup"
-	slog "github.com/trivium-mq/trivium/storage/log"
+	"github.com/trivium-mq/trivium/storage/log"
 )
 
 const (
@@ -40,14 +40,14 @@ func (s *shard) unreadable(sh *shareGroup, m *Consumer, w *window, next, last in
 	if damaged && s.fetcher.Repair(cause) {
 		damaged = false // it comes from another replica
 	}
-	if errors.Is(cause, slog.ErrMissing) {
+	if errors.Is(cause, log.ErrMissing) {
 		s.fetcher.Prioritize()
 	}
 	b := w.failing(end)
 	if b.tries == 0 || b.tick != s.ticks {
 		b.tries, b.tick = b.tries+1, s.ticks
 	}
-	if damaged && (b.from <= b.last || b.tries >= damageTries || isPermanent(cause) && w.part.log.Alone()) {
+	if damaged && (b.from <= b.last || b.tries >= damageTries || isPermanent(cause) && w.part.log.SoleReplica()) {
 		s.skip(sh, w, b, next, cause)
 		return end + 1
 	}
@@ -55,7 +55,7 @@ func (s *shard) unreadable(sh *shareGroup, m *Consumer, w *window, next, last in
 	if !m.pull {
 		sh.group.Grant(m.id, int(last-next+1)) //nolint:errcheck
 	}
-	if b.tries == 1 && !errors.Is(cause, slog.ErrDropped) {
+	if b.tries == 1 && !errors.Is(cause, log.ErrDropped) {
 		s.log.Warn().Err(cause).Uint64("partition", uint64(w.part.id)).Int64("offset", next).Msg("failed to read records; delivery is paused and will be retried")
 	}
 	sh.blocked = b.tries <= damageTries
@@ -83,10 +83,10 @@ func (s *shard) skip(sh *shareGroup, w *window, b *badRange, next int64, cause e
 // badEnd returns the last offset affected by a read error, and whether the data is
 // corrupt rather than missing.
 func badEnd(cause error, next int64) (end int64, damaged bool) {
-	if d, ok := errors.AsType[*slog.Damage](cause); ok {
+	if d, ok := errors.AsType[*log.CorruptionError](cause); ok {
 		return max(d.Last, next), true
 	}
-	if g, ok := errors.AsType[*slog.Gap](cause); ok {
+	if g, ok := errors.AsType[*log.MissingError](cause); ok {
 		return max(g.Last, next), false
 	}
 	return next, false
@@ -94,8 +94,8 @@ func badEnd(cause error, next int64) (end int64, damaged bool) {
 
 // isPermanent reports whether a reread would fail the same way.
 func isPermanent(cause error) bool {
-	d, ok := errors.AsType[*slog.Damage](cause)
-	return ok && d.Wrong
+	d, ok := errors.AsType[*log.CorruptionError](cause)
+	return ok && d.Permanent
 }
 
 // failing returns the range that ends at last. It is valid until the next call.

@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"github.com/trivium-mq/trivium/kernel"
-	slog "github.com/trivium-mq/trivium/storage/log"
+	"github.com/trivium-mq/trivium/storage/log"
 	"github.com/trivium-mq/trivium/storage/record"
 	"github.com/trivium-mq/trivium/storage/vfs"
 	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
@@ -133,7 +133,7 @@ func TestReadRetriesCountPerRange(t *testing.T) {
 			s.ticks++
 			for range 2 {
 				for _, r := range [][2]int64{{10, 19}, {50, 59}} {
-					cause := &slog.Damage{First: r[0], Last: r[1], Err: errors.New("flipped")}
+					cause := &log.CorruptionError{First: r[0], Last: r[1], Err: errors.New("flipped")}
 					next := s.unreadable(sh, m, w, r[0], r[1]-5, cause, 0)
 					if want := r[1] - 4; try < damageTries && next != want {
 						t.Errorf("attempt %d: next offset = %d, want %d", try, next, want)
@@ -160,7 +160,7 @@ func TestPermanentCorruptionIsNotRetried(t *testing.T) {
 	m := join(t, g, id, kernel.ConsumerOptions{}, newSink())
 	sh := g.fsm.share(id)
 	sh.topic.shard.call(func() {
-		cause := &slog.Damage{First: 10, Last: 19, Err: errors.New("flipped"), Wrong: true}
+		cause := &log.CorruptionError{First: 10, Last: 19, Err: errors.New("flipped"), Permanent: true}
 		if next := sh.topic.shard.unreadable(sh, m, sh.window(0), 10, 14, cause, 0); next != 20 || sh.stalled {
 			t.Errorf("next offset = %d, stalled = %v, want 20 and false", next, sh.stalled)
 		}

@@ -253,7 +253,7 @@ func (g *Group) deadLetterRejected(sh *shareGroup, r *kernel.Record) {
 // viewOf returns a copy of a record in stored form.
 func viewOf(r *kernel.Record) *kernel.View {
 	var b record.Builder
-	b.SetAttributes(record.AttrOwn)
+	b.SetAttributes(record.AttrBrokerEncoded)
 	b.Append(r)
 	var it record.Iter
 	if it.Reset(b.Bytes(), nil) != nil || !it.Next() {

@@ -8,11 +8,11 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/placement/internal/entry"
-	slog "github.com/trivium-mq/trivium/storage/log"
+	"github.com/trivium-mq/trivium/storage/log"
 	"github.com/trivium-mq/trivium/storage/record"
 )
 
-func newVolatileLog() *slog.Log { return slog.NewVolatile() }
+func newVolatileLog() *log.Log { return log.NewVolatile() }
 
 func TestEntryRoundTrip(t *testing.T) {
 	h := entry.Header{Time: 1_700_000_000_000, Boot: 1 << 63, Counter: 5, Term: 9}
@@ -112,7 +112,7 @@ func FuzzState(f *testing.F) {
 	s.topic(f, 2)
 	s.command(f, createGroupCommand(GroupSpec{Topic: topicN(1), FromStart: true}, 1))
 	state := entry.AppendBytes([]byte{stateVersion}, s.fsm.appendTo(nil))
-	manifest := slog.Manifest{Partitions: []slog.PartitionMeta{{ID: 1}, {ID: 2}}}
+	manifest := log.Manifest{Partitions: []log.PartitionMeta{{ID: 1}, {ID: 2}}}
 	state = entry.AppendBytes(state, manifest.Append(nil))
 	f.Add(append(state, 0))
 	f.Add(append(state, 1, 1, 1, 7, 1, 0, 0, 0, 0, 0, 0))

@@ -14,7 +14,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel/placement/internal/kvstate"
 	"github.com/trivium-mq/trivium/storage/checkpoint"
-	slog "github.com/trivium-mq/trivium/storage/log"
+	"github.com/trivium-mq/trivium/storage/log"
 	"github.com/trivium-mq/trivium/storage/vfs"
 )
 
@@ -85,7 +85,7 @@ func (s *sealer) step() (more bool, err error) {
 	if c == nil {
 		return false, nil
 	}
-	if c.plan.GivenUp() { // abandoned while it was being queued
+	if c.plan.Aborted() { // abandoned while it was being queued
 		if c.compact {
 			return s.finish(c), nil
 		}
@@ -131,7 +131,7 @@ func (s *sealer) request() {
 func (s *sealer) abandonAll() error {
 	m := s.fsm
 	m.mu.Lock() // blocks new snapshots
-	err := m.log.GiveUp()
+	err := m.log.AbortAll()
 	s.mu.Lock()
 	queue := s.queue
 	s.queue = nil
@@ -243,7 +243,7 @@ func (s *sealer) clean(kept []keptState) {
 
 // install makes readers find the records in the segment. A plan that was
 // installed before an error stays installed.
-func (s *sealer) install(p *slog.Plan) error {
+func (s *sealer) install(p *log.Plan) error {
 	if _, err := p.Manifest(); err == nil {
 		return nil
 	}

@@ -13,7 +13,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/placement/internal/repair"
 	"github.com/trivium-mq/trivium/metasvc/raftgroup"
 	"github.com/trivium-mq/trivium/sharegroup"
-	slog "github.com/trivium-mq/trivium/storage/log"
+	"github.com/trivium-mq/trivium/storage/log"
 	"github.com/trivium-mq/trivium/storage/record"
 )
 
@@ -22,11 +22,11 @@ import (
 // one writer.
 type fsm struct {
 	mu     sync.Mutex
-	log    *slog.Log
-	logRef atomic.Pointer[slog.Log] // same as log, readable without mu
+	log    *log.Log
+	logRef atomic.Pointer[log.Log] // same as log, readable without mu
 	// open opens the log as of the last manifest; the others are of checkpoints
 	// that are kept.
-	open func(alone bool, kept ...*slog.Manifest) (*slog.Log, error)
+	open func(alone bool, kept ...*log.Manifest) (*log.Log, error)
 	// loadKeys replaces the KV state with that of the checkpoint at index. rest is the
 	// remainder of its payload.
 	loadKeys func(chain kvstate.Chain, rest *bufio.Reader, index uint64) error
@@ -61,7 +61,7 @@ type fsm struct {
 	reader   entry.Reader
 	key      kernel.IdempotencyKey // idempotency key of the next batch
 	entry    raftgroup.Entry
-	body     *slog.Body
+	body     *log.Body
 	proposal *proposal
 	touched  []*partition
 	events   [][]event // by shard
@@ -216,7 +216,7 @@ func (m *fsm) applyBatch(s *entry.Section) error {
 		if res.err != nil {
 			break
 		}
-		if len(s.Targets) == 1 || i == 0 && record.Attributes(s.Body)&record.AttrOwn == 0 {
+		if len(s.Targets) == 1 || i == 0 && record.Attributes(s.Body)&record.AttrBrokerEncoded == 0 {
 			res.base = base
 		}
 		if duplicate {

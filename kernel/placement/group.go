@@ -11,7 +11,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/placement/internal/kvstate"
 	"github.com/trivium-mq/trivium/kernel/placement/internal/repair"
 	"github.com/trivium-mq/trivium/metasvc/raftgroup"
-	slog "github.com/trivium-mq/trivium/storage/log"
+	"github.com/trivium-mq/trivium/storage/log"
 )
 
 // Group is this node's replica of a data group. It is safe for concurrent use. Methods
@@ -93,7 +93,7 @@ func newGroup(cfg Config) *Group {
 func OpenVolatile(cfg Config) (*Group, error) {
 	g := newGroup(cfg)
 	g.volatile = true
-	g.fsm.log = slog.NewVolatile()
+	g.fsm.log = log.NewVolatile()
 	g.fsm.logRef.Store(g.fsm.log)
 	g.prop.room = g.checkMemory
 	l := newMemLog(g.fsm)

@@ -151,7 +151,7 @@ func (h *history) start(armed bool) bool {
 func (h *history) open(disk vfs.FS) error {
 	clock := func() time.Time { return h.now }
 	log, err := wal.Open(disk, "wal", wal.Options{
-		FileSize: 8 << 10, NoAhead: true, Rand: h.rng, Now: clock,
+		FileSize: 8 << 10, NoPrecreate: true, Rand: h.rng, Now: clock,
 	})
 	if err != nil {
 		return err

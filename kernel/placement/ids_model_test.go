@@ -10,7 +10,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/placement/internal/dedup"
 	"github.com/trivium-mq/trivium/kernel/placement/internal/entry"
 	"github.com/trivium-mq/trivium/metasvc/raftgroup"
-	slog "github.com/trivium-mq/trivium/storage/log"
+	"github.com/trivium-mq/trivium/storage/log"
 	"github.com/trivium-mq/trivium/storage/record"
 )
 
@@ -56,10 +56,10 @@ func (r replica) apply(index uint64, data []byte) {
 func (r replica) restored(t *testing.T) replica {
 	t.Helper()
 	other := newReplica()
-	var manifest slog.Manifest
+	var manifest log.Manifest
 	for id := PartitionID(1); id < r.fsm.nextPartition; id++ {
 		end := r.fsm.parts[id].log.End()
-		manifest.Partitions = append(manifest.Partitions, slog.PartitionMeta{ID: uint64(id), Start: end, End: end})
+		manifest.Partitions = append(manifest.Partitions, log.PartitionMeta{ID: uint64(id), Start: end, End: end})
 		_, err := other.fsm.log.Create(uint64(id), end)
 		must(t, err)
 	}

@@ -10,7 +10,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/storage/checkpoint"
 	"github.com/trivium-mq/trivium/storage/keyfile"
-	slog "github.com/trivium-mq/trivium/storage/log"
+	"github.com/trivium-mq/trivium/storage/log"
 	"github.com/trivium-mq/trivium/storage/segment"
 	"github.com/trivium-mq/trivium/storage/vfs"
 )
@@ -63,14 +63,14 @@ func Inspect(fsys vfs.FS, dir, segments string) (*Inspection, error) {
 			sv, in.Index = s, meta.Index
 			break
 		}
-		if !errors.Is(err, keyfile.ErrDamaged) {
+		if !errors.Is(err, keyfile.ErrCorrupt) {
 			return nil, fmt.Errorf("placement: inspect: checkpoint %s: %w", meta.ID(), err)
 		}
-		if err := store.SetAside(meta.ID(), err); err != nil {
+		if err := store.Quarantine(meta.ID(), err); err != nil {
 			return nil, err
 		}
 	}
-	in.Aside = store.Damage()
+	in.Aside = store.Quarantined()
 	if sv == nil {
 		return in, nil
 	}
@@ -94,7 +94,7 @@ func (in *Inspection) verifySegments(fsys vfs.FS, dir string, sv *snapshotState)
 	covered := make(map[uint64][]segment.Run)
 	var bad []*BadSegment
 	for _, meta := range sv.manifest.Segments {
-		b, runs := verify(fsys, path.Join(dir, slog.SegmentName(meta.ID)), meta)
+		b, runs := verify(fsys, path.Join(dir, log.SegmentName(meta.ID)), meta)
 		for _, r := range runs {
 			covered[r.Partition] = append(covered[r.Partition], r)
 		}
@@ -129,7 +129,7 @@ func (in *Inspection) verifySegments(fsys vfs.FS, dir string, sv *snapshotState)
 
 // verify reads a segment file and returns its decodable runs, with an error if it is
 // corrupt.
-func verify(fsys vfs.FS, name string, meta slog.SegmentMeta) (*BadSegment, []segment.Run) {
+func verify(fsys vfs.FS, name string, meta log.SegmentMeta) (*BadSegment, []segment.Run) {
 	f, err := segment.Open(fsys, name)
 	if err != nil {
 		return &BadSegment{File: name, Err: err, Gone: true}, nil
@@ -137,7 +137,7 @@ func verify(fsys vfs.FS, name string, meta slog.SegmentMeta) (*BadSegment, []seg
 	runs := f.TakeRuns()
 	err = f.Verify()
 	if err == nil && (f.Checksum() != meta.Checksum || f.Size() != meta.Size) {
-		err = fmt.Errorf("%w: content differs from the checkpoint", slog.ErrDamaged)
+		err = fmt.Errorf("%w: content differs from the checkpoint", log.ErrCorrupt)
 	}
 	if err = errors.Join(err, f.Close()); err != nil {
 		return &BadSegment{File: name, Err: err}, runs
@@ -146,7 +146,7 @@ func verify(fsys vfs.FS, name string, meta slog.SegmentMeta) (*BadSegment, []seg
 }
 
 // gaps are the offsets of a partition that no run has.
-func gaps(p slog.PartitionMeta, runs []segment.Run) (out [][2]int64) {
+func gaps(p log.PartitionMeta, runs []segment.Run) (out [][2]int64) {
 	next := p.Start
 	for next < p.End {
 		reach, begin := next, p.End
@@ -174,15 +174,15 @@ func partitionNames(sv *snapshotState) (map[uint64]LostRange, error) {
 	if sv.fsm == nil {
 		return names, nil
 	}
-	log := slog.NewVolatile()
+	records := log.NewVolatile()
 	for _, p := range sv.manifest.Partitions {
-		if _, err := log.Create(p.ID, p.Start); err != nil {
+		if _, err := records.Create(p.ID, p.Start); err != nil {
 			return nil, err
 		}
 	}
 	g := newGroup(Config{Shards: 1})
 	m := g.fsm
-	m.log = log
+	m.log = records
 	if err := m.restore(sv); err != nil {
 		return nil, err
 	}
@@ -191,5 +191,5 @@ func partitionNames(sv *snapshotState) (map[uint64]LostRange, error) {
 			names[uint64(p.ID)] = LostRange{Topic: t.ID, Partition: p.Index}
 		}
 	}
-	return names, log.Close()
+	return names, records.Close()
 }

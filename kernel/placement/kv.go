@@ -46,7 +46,7 @@ func (g *Group) BeginPut(term uint64, entries []KV) (wait func(context.Context) 
 }
 
 // HasSpace reports whether the disk can take n more bytes of KV state.
-func (g *Group) HasSpace(n int) bool { return g.keyed.DB != nil && g.keyed.DB.Room(n) == nil }
+func (g *Group) HasSpace(n int) bool { return g.keyed.DB != nil && g.keyed.DB.CheckSpace(n) == nil }
 
 // checkPut validates entries before they are proposed.
 func (g *Group) checkPut(entries []KV) error {
@@ -63,7 +63,7 @@ func (g *Group) checkPut(entries []KV) error {
 	if size > g.limits.RecordBytes {
 		return errTooLarge
 	}
-	if err := g.keyed.DB.Room(size); err != nil {
+	if err := g.keyed.DB.CheckSpace(size); err != nil {
 		return kernel.Errorf(kernel.CodeUnavailable, "", "", "%v", err)
 	}
 	return nil
@@ -154,7 +154,7 @@ func (g *Group) AppendWithKV(set *TargetSet, r *kernel.Record, puts []KV, once k
 	if size > 2*g.limits.RecordBytes {
 		return errTooLarge
 	}
-	if err := g.keyed.DB.Room(size); err != nil {
+	if err := g.keyed.DB.CheckSpace(size); err != nil {
 		return kernel.Errorf(kernel.CodeUnavailable, "", "", "%v", err)
 	}
 	return g.publish(&publication{set: set, r: r, key: once, command: putCommand(puts), done: done, token: token})

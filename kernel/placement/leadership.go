@@ -127,8 +127,8 @@ func (g *Group) checkMembership() {
 	}
 	alone := g.alone()
 	log := g.fsm.logRef.Load()
-	log.SetAlone(alone)
-	if !alone && !log.Whole() {
+	log.SetSoleReplica(alone)
+	if !alone && !log.Complete() {
 		g.fetcher.Notify()
 	}
 	g.sent.Expire(g.clock.mono())

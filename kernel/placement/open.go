@@ -10,7 +10,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/placement/internal/repair"
 	"github.com/trivium-mq/trivium/metasvc/raftgroup"
 	"github.com/trivium-mq/trivium/storage/checkpoint"
-	slog "github.com/trivium-mq/trivium/storage/log"
+	"github.com/trivium-mq/trivium/storage/log"
 	"github.com/trivium-mq/trivium/storage/wal"
 )
 
@@ -66,11 +66,11 @@ func openState(cfg Config) (*Group, *checkpoint.Store, checkpoint.Meta, error) {
 	if err != nil {
 		return nil, nil, none, fmt.Errorf("placement: open group %d: %w", cfg.ID, err)
 	}
-	for _, damage := range store.Damage() {
+	for _, damage := range store.Quarantined() {
 		cfg.Logger.Error().Err(damage).Msg("set a corrupt checkpoint aside; recovering from the previous one")
 	}
 	sole := cfg.Raft.Transport == nil || raftgroup.Sole(meta.Configuration, cfg.Raft.NodeID)
-	if err := checkLogContinues(cfg.WAL, meta.Index, len(store.Damage()) > 0, sole); err != nil {
+	if err := checkLogContinues(cfg.WAL, meta.Index, len(store.Quarantined()) > 0, sole); err != nil {
 		return nil, nil, none, fmt.Errorf("placement: open group %d: %w", cfg.ID, err)
 	}
 	if err := keys.Sweep(kvFiles(kept)); err != nil {
@@ -84,10 +84,10 @@ func openState(cfg Config) (*Group, *checkpoint.Store, checkpoint.Meta, error) {
 	}
 	m := g.fsm
 	m.loadKeys = keys.Load
-	m.open = func(alone bool, kept ...*slog.Manifest) (*slog.Log, error) {
+	m.open = func(alone bool, kept ...*log.Manifest) (*log.Log, error) {
 		newest := kept[len(kept)-1]
-		opts := slog.Options{Cache: cfg.Cache, Source: cfg.WAL, Alone: alone, Kept: kept[:len(kept)-1]}
-		return slog.Open(cfg.FS, path.Join(cfg.Dir, "segments"), opts, newest)
+		opts := log.Options{Cache: cfg.Cache, Source: cfg.WAL, SoleReplica: alone, Retained: kept[:len(kept)-1]}
+		return log.Open(cfg.FS, path.Join(cfg.Dir, "segments"), opts, newest)
 	}
 	if m.log, err = m.open(sole, manifests(kept)...); err != nil {
 		return nil, nil, none, fmt.Errorf("placement: open group %d: %w", cfg.ID, err)
@@ -98,10 +98,10 @@ func openState(cfg Config) (*Group, *checkpoint.Store, checkpoint.Meta, error) {
 		if !sole && cfg.Raft.Source != nil {
 			text = "a segment file is missing or damaged: it is fetched from another replica"
 		}
-		cfg.Logger.Error().Err(missing.Err).Str("segment", slog.SegmentName(missing.ID)).Msg(text)
+		cfg.Logger.Error().Err(missing.Err).Str("segment", log.SegmentName(missing.ID)).Msg(text)
 	}
 	for _, id := range m.log.Repaired() {
-		cfg.Logger.Error().Str("segment", slog.SegmentName(id)).Msg("repaired a corrupt segment file without data loss; check the disk")
+		cfg.Logger.Error().Str("segment", log.SegmentName(id)).Msg("repaired a corrupt segment file without data loss; check the disk")
 	}
 	g.sealer = &sealer{
 		fsm: m, store: store, keys: keys, checkDisk: g.disk.check, alone: g.alone, sending: g.sent.Any, clock: g.clock, metrics: &g.metrics,
@@ -115,7 +115,7 @@ func openState(cfg Config) (*Group, *checkpoint.Store, checkpoint.Meta, error) {
 	for _, s := range g.shards {
 		s.fetcher = g.fetcher
 	}
-	g.disk.writeFailed = func() bool { return cfg.WAL.MakeRoom() != nil || g.sealer.full.Load() }
+	g.disk.writeFailed = func() bool { return cfg.WAL.RetrySpace() != nil || g.sealer.full.Load() }
 	g.disk.leads = func() bool { return g.leading.Load() != 0 }
 	g.disk.open(cfg, g.limits.DiskFloor)
 	g.budget.open(&cfg, g.limits.RetentionBudget)
@@ -150,7 +150,7 @@ func checkLogContinues(log *wal.Group, index uint64, damaged, alone bool) error 
 // checkDisk refuses publishes when the disk is low or flushes keep failing. Slow flushes
 // only delay publishers; see flushLags.
 func (g *Group) checkDisk() error {
-	if !g.disk.low.Load() && g.cfg.WAL.Room() != nil {
+	if !g.disk.low.Load() && g.cfg.WAL.CheckSpace() != nil {
 		g.disk.check() // reserve the remaining log space for acks
 	}
 	if g.disk.refuses() {
@@ -187,7 +187,7 @@ func (m *fsm) Restore(meta checkpoint.Meta, r io.Reader) error {
 	if err != nil {
 		return fmt.Errorf("placement: restore checkpoint %s: %w", meta.ID(), err)
 	}
-	log, err := m.open(false, sv.manifest) // the leader has the segments
+	records, err := m.open(false, sv.manifest) // the leader has the segments
 	if err != nil {
 		return fmt.Errorf("placement: restore checkpoint %s: %w", meta.ID(), err)
 	}
@@ -197,8 +197,8 @@ func (m *fsm) Restore(meta checkpoint.Meta, r io.Reader) error {
 	m.sealer.reset(keptState{sv.manifest, m.sealer.keys.Chain})
 	m.clear()
 	old := m.log
-	m.log, m.index, m.broken = log, meta.Index, false
-	m.logRef.Store(log)
+	m.log, m.index, m.broken = records, meta.Index, false
+	m.logRef.Store(records)
 	if err := errors.Join(keyErr, m.restore(sv)); err != nil {
 		m.broken = true // the old state is gone
 		return fmt.Errorf("placement: restore checkpoint %s: %w", meta.ID(), err)

@@ -6,7 +6,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/placement/internal/repair"
-	slog "github.com/trivium-mq/trivium/storage/log"
+	"github.com/trivium-mq/trivium/storage/log"
 )
 
 // Partition reads one partition's log. Safe for concurrent use.
@@ -48,7 +48,7 @@ func (p *Partition) CheckCorrupt(offset int64) (d Damage, ok bool) {
 	if err == nil {
 		return d, false
 	}
-	d.First, d.Alone, d.Permanent = offset, p.p.log.Alone() || p.puller().Lost(err), isPermanent(err)
+	d.First, d.Alone, d.Permanent = offset, p.p.log.SoleReplica() || p.puller().Lost(err), isPermanent(err)
 	d.Last, ok = badEnd(err, offset)
 	return d, ok
 }
@@ -62,18 +62,18 @@ func (p *Partition) translate(err error) error {
 	}
 	code := kernel.CodeInternal
 	switch {
-	case errors.Is(err, slog.ErrOutOfRange):
+	case errors.Is(err, log.ErrOutOfRange):
 		code = kernel.CodeOutOfRange
-	case errors.Is(err, slog.ErrDropped):
+	case errors.Is(err, log.ErrDropped):
 		if code = kernel.CodeDropped; p.p.replaced.Load() {
 			code = kernel.CodeUnavailable // it is to be looked up anew
 		}
-	case errors.Is(err, slog.ErrDamaged):
+	case errors.Is(err, log.ErrCorrupt):
 		code = kernel.CodeCorrupt
 		if p.puller().Repair(err) {
 			code = kernel.CodeUnavailable // it comes from another replica
 		}
-	case errors.Is(err, slog.ErrMissing):
+	case errors.Is(err, log.ErrMissing):
 		code = kernel.CodeUnavailable
 		p.puller().Prioritize()
 	}

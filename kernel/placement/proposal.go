@@ -152,7 +152,7 @@ func (d *pendingEntry) empty() bool {
 func (d *pendingEntry) open(set *TargetSet, b *batch) *batch {
 	b.set, b.targets, b.draft, b.index = set, set.parts, d, int32(len(d.batches))
 	b.builder.Reset()
-	b.builder.SetAttributes(record.AttrOwn)
+	b.builder.SetAttributes(record.AttrBrokerEncoded)
 	b.expiring = false
 	b.raw, b.key = b.raw[:0], kernel.IdempotencyKey{}
 	d.batches = append(d.batches, b)
@@ -186,7 +186,7 @@ func (b *batch) expires(r *kernel.Record) {
 	for i := range r.Headers {
 		if r.Headers[i].Key == kernel.HeaderExpiresAt {
 			b.expiring = true
-			b.builder.SetAttributes(record.AttrOwn | record.AttrExpiring)
+			b.builder.SetAttributes(record.AttrBrokerEncoded | record.AttrExpiring)
 			return
 		}
 	}

@@ -10,7 +10,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/placement/internal/repair"
 	"github.com/trivium-mq/trivium/metasvc/raftgroup"
 	"github.com/trivium-mq/trivium/storage/checkpoint"
-	slog "github.com/trivium-mq/trivium/storage/log"
+	"github.com/trivium-mq/trivium/storage/log"
 )
 
 // SegmentFile is the raw bytes of a segment.
@@ -24,7 +24,7 @@ func (g *Group) Raft() *raftgroup.Group { return g.raft.Load() }
 
 // FullyReplicated reports whether this replica has every segment file. Reads of missing
 // segments return CodeUnavailable.
-func (g *Group) FullyReplicated() bool { return g.fsm.logRef.Load().Whole() }
+func (g *Group) FullyReplicated() bool { return g.fsm.logRef.Load().Complete() }
 
 // OpenSegment opens a segment file for sending to a peer. The file is not deleted until
 // it is closed. The error matches fs.ErrNotExist if this replica lacks it.
@@ -92,10 +92,10 @@ type Source = repair.Source
 // segmentStore implements repair.SegmentStore on the state machine.
 type segmentStore struct{ m *fsm }
 
-func (s segmentStore) Log() *slog.Log { return s.m.logRef.Load() }
-func (s segmentStore) Repaired()      { signal(s.m.sealer.wake) }
+func (s segmentStore) Log() *log.Log { return s.m.logRef.Load() }
+func (s segmentStore) Repaired()     { signal(s.m.sealer.wake) }
 
-func (s segmentStore) Adopt(l *slog.Log, id uint64) error {
+func (s segmentStore) Adopt(l *log.Log, id uint64) error {
 	s.m.mu.Lock()
 	defer s.m.mu.Unlock()
 	if s.m.log != l {

@@ -8,7 +8,7 @@ import (
 
 	"github.com/trivium-mq/trivium/integration/slow"
 	"github.com/trivium-mq/trivium/kernel"
-	slog "github.com/trivium-mq/trivium/storage/log"
+	"github.com/trivium-mq/trivium/storage/log"
 )
 
 // lag stops a follower and publishes until the leader has truncated its log, so that the
@@ -130,7 +130,7 @@ func TestIncompleteReplicaTransfersLeadership(t *testing.T) {
 // damage corrupts a segment of replica i.
 func (c *cluster) damage(i int, id uint64) {
 	c.t.Helper()
-	f, err := c.disks[i].OpenFile("data/" + c.peers[i].ID + "/segments/" + slog.SegmentName(id))
+	f, err := c.disks[i].OpenFile("data/" + c.peers[i].ID + "/segments/" + log.SegmentName(id))
 	must(c.t, err)
 	_, err = f.WriteAt(bytes.Repeat([]byte{0xff}, 64), 300) // longer than any region without a checksum
 	must(c.t, errors.Join(err, f.Close()))

@@ -6,7 +6,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/placement/internal/entry"
-	slog "github.com/trivium-mq/trivium/storage/log"
+	"github.com/trivium-mq/trivium/storage/log"
 )
 
 // A topic without retention is trimmed immediately at these thresholds of settled
@@ -200,7 +200,7 @@ func (b *budget) open(cfg *Config, bytes int64) {
 }
 
 // update selects the segments to evict from. segments are ordered oldest first.
-func (b *budget) update(segments []slog.SegmentStat, shards []*shard) {
+func (b *budget) update(segments []log.SegmentStat, shards []*shard) {
 	var live int64
 	for _, st := range segments {
 		live += st.LiveBytes

@@ -12,7 +12,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/placement/internal/entry"
 	"github.com/trivium-mq/trivium/metasvc/raftgroup"
-	slog "github.com/trivium-mq/trivium/storage/log"
+	"github.com/trivium-mq/trivium/storage/log"
 	"github.com/trivium-mq/trivium/storage/record"
 	"github.com/trivium-mq/trivium/storage/vfs"
 	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
@@ -25,7 +25,7 @@ func TestRetentionKeepsNewRecords(t *testing.T) {
 	const wall = 1_700_000_000_000
 	g := newGroup(Config{Shards: 1, Logger: zerolog.Nop(), Now: func() time.Time { return time.UnixMilli(wall) }})
 	m, s := g.fsm, g.shards[0]
-	m.log = slog.NewVolatile()
+	m.log = log.NewVolatile()
 	var b record.Builder
 	b.Append(numbered(1))
 	m.entry.Data = b.Bytes()
@@ -57,7 +57,7 @@ func TestRetentionAgeStartsWhenSet(t *testing.T) {
 	const wall = 1_700_000_000_000
 	g := newGroup(Config{Shards: 1, Logger: zerolog.Nop(), Now: func() time.Time { return time.UnixMilli(wall) }})
 	m, s := g.fsm, g.shards[0]
-	m.log, m.time = slog.NewVolatile(), wall-1000
+	m.log, m.time = log.NewVolatile(), wall-1000
 	must(t, m.applyCommand(createPartitionsCommand(topicN(1), []PartitionSpec{{}}, 1)))
 	p := m.parts[1]
 	var b record.Builder

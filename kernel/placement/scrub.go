@@ -8,7 +8,7 @@ import (
 
 	"github.com/rs/zerolog"
 
-	slog "github.com/trivium-mq/trivium/storage/log"
+	"github.com/trivium-mq/trivium/storage/log"
 )
 
 const (
@@ -23,7 +23,7 @@ var errScrubStopped = errors.New("placement: the scrub has been stopped")
 // scrubber periodically reads all segments at a limited rate to detect corruption early.
 // It changes nothing and runs on one goroutine.
 type scrubber struct {
-	log     func() *slog.Log
+	log     func() *log.Log
 	part    func(PartitionID) *partition
 	tell    func(*partition, Damage)
 	repair  func(id uint64, cause error) bool // returns false if no peer has the segment
@@ -35,7 +35,7 @@ type scrubber struct {
 
 func newScrubber(g *Group, sleep func(time.Duration) bool) *scrubber {
 	s := &scrubber{part: g.fsm.partition, rate: g.limits.ScrubRate, sleep: sleep, metrics: &g.metrics, logger: g.cfg.Logger}
-	s.log = func() *slog.Log { // installing a checkpoint replaces the log
+	s.log = func() *log.Log { // installing a checkpoint replaces the log
 		g.fsm.mu.Lock()
 		defer g.fsm.mu.Unlock()
 		return g.fsm.log
@@ -66,8 +66,8 @@ func (s *scrubber) run(every time.Duration) {
 // pass reads all segments, starting at a random one so that a frequently restarted node
 // covers them all. Its only error is errScrubStopped.
 func (s *scrubber) pass() error {
-	log := s.log()
-	list := log.Segments()
+	records := s.log()
+	list := records.Segments()
 	first, damaged := 0, int64(0)
 	if len(list) > 0 {
 		first = rand.IntN(len(list))
@@ -78,7 +78,7 @@ func (s *scrubber) pass() error {
 			damaged++ // already logged at startup
 			continue
 		}
-		bad, err := s.segment(log, st.ID)
+		bad, err := s.segment(records, st.ID)
 		if err != nil {
 			return err
 		}
@@ -93,8 +93,8 @@ func (s *scrubber) pass() error {
 }
 
 // segment verifies a segment and, if it is corrupt, finds the affected ranges.
-func (s *scrubber) segment(log *slog.Log, id uint64) (bad bool, err error) {
-	err = log.CheckPaced(id, s.pace)
+func (s *scrubber) segment(records *log.Log, id uint64) (bad bool, err error) {
+	err = records.CheckPaced(id, s.pace)
 	switch {
 	case err == nil:
 		return false, nil
@@ -103,21 +103,23 @@ func (s *scrubber) segment(log *slog.Log, id uint64) (bad bool, err error) {
 	case errors.Is(err, fs.ErrNotExist): // compacted or deleted
 		return false, nil
 	}
-	s.logger.Error().Err(err).Str("segment", slog.SegmentName(id)).Msg("scrub found a corrupt segment; check the disk")
+	s.logger.Error().Err(err).Str("segment", log.SegmentName(id)).Msg("scrub found a corrupt segment; check the disk")
 	if s.repair(id, err) {
 		return true, nil // it comes from another replica
 	}
-	for _, held := range log.Holds(id) {
+	for _, held := range records.Extents(id) {
 		p := s.part(PartitionID(held.Partition.ID()))
 		if p == nil {
 			continue
 		}
 		var list []Damage
-		err := held.Damaged(s.pace, func(d *slog.Damage) { list = append(list, Damage{d.First, d.Last, d.Wrong, held.Partition.Alone()}) })
+		err := held.FindCorruption(s.pace, func(d *log.CorruptionError) {
+			list = append(list, Damage{d.First, d.Last, d.Permanent, held.Partition.SoleReplica()})
+		})
 		if errors.Is(err, errScrubStopped) {
 			return true, err
 		} else if err != nil {
-			s.logger.Error().Err(err).Str("segment", slog.SegmentName(id)).Msg("failed to read a corrupt segment; the affected offsets are unknown")
+			s.logger.Error().Err(err).Str("segment", log.SegmentName(id)).Msg("failed to read a corrupt segment; the affected offsets are unknown")
 		}
 		for _, d := range list {
 			if d, err = s.confirm(p, d); err != nil {

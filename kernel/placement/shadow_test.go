@@ -22,7 +22,7 @@ import (
 	"github.com/trivium-mq/trivium/metasvc/raftgroup"
 	"github.com/trivium-mq/trivium/storage/checkpoint"
 	"github.com/trivium-mq/trivium/storage/kv"
-	slog "github.com/trivium-mq/trivium/storage/log"
+	"github.com/trivium-mq/trivium/storage/log"
 	"github.com/trivium-mq/trivium/storage/vfs"
 	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
 	"github.com/trivium-mq/trivium/storage/wal"
@@ -142,7 +142,7 @@ func (s *shadow) open() {
 	if s.rng.Intn(2) == 0 { // only this replica's disk fills up
 		disk.Add(vfstest.Rule{Op: vfstest.OpWrite, Name: "*.seg.tmp", After: s.rng.Intn(6), Times: 1 + s.rng.Intn(3), Err: vfs.ErrNoSpace})
 	}
-	log, err := wal.Open(disk, "wal", wal.Options{FileSize: 16 << 10, NoAhead: true, Rand: s.rng, Now: now})
+	log, err := wal.Open(disk, "wal", wal.Options{FileSize: 16 << 10, NoPrecreate: true, Rand: s.rng, Now: now})
 	must(s.t, err)
 	s.wal = log
 	cfg := Config{ID: s.id, FS: disk, Dir: "p1", WAL: log.Group(1), KV: s.keys, Boot: 1 << 40, Shards: s.shards,
@@ -195,7 +195,7 @@ func (s *shadow) quiet() {
 func (s *shadow) seal() {
 	if _, err := s.g.sealer.step(); errors.Is(err, vfs.ErrNoSpace) {
 		s.full++
-	} else if err != nil && !errors.Is(err, slog.ErrMissing) {
+	} else if err != nil && !errors.Is(err, log.ErrMissing) {
 		s.t.Fatal(err)
 	}
 }

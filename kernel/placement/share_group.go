@@ -7,7 +7,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/sharegroup"
-	slog "github.com/trivium-mq/trivium/storage/log"
+	"github.com/trivium-mq/trivium/storage/log"
 )
 
 // readAhead is how far the delivery mark may be reserved ahead, so that records in
@@ -72,14 +72,14 @@ type shareStat struct {
 type window struct {
 	*sharegroup.Window
 	part   *partition
-	known  int64        // partition end last passed to the window
-	cursor *slog.Cursor // nil until something is read
+	known  int64       // partition end last passed to the window
+	cursor *log.Cursor // nil until something is read
 
 	bad   []badRange // unreadable ranges, newest last
 	seeks uint64     // how often it has been moved since the process started
 
-	reservedTo int64        // records below it are reserved for waiting consumers
-	peekCursor *slog.Cursor // for reading single records
+	reservedTo int64       // records below it are reserved for waiting consumers
+	peekCursor *log.Cursor // for reading single records
 	head       headMemo
 	sizes      *sizes
 }

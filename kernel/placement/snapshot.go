@@ -17,7 +17,7 @@ import (
 	"github.com/trivium-mq/trivium/sharegroup"
 	"github.com/trivium-mq/trivium/storage/checkpoint"
 	"github.com/trivium-mq/trivium/storage/keyfile"
-	slog "github.com/trivium-mq/trivium/storage/log"
+	"github.com/trivium-mq/trivium/storage/log"
 )
 
 // stateVersion is the version of a checkpoint's payload: the state machine, all windows,
@@ -28,7 +28,7 @@ const stateVersion = 4
 type pendingSnapshot struct {
 	index   uint64
 	bytes   int64 // log bytes since the previous flush
-	plan    *slog.Plan
+	plan    *log.Plan
 	fsm     *fsmSnapshot
 	windows [][]windowState
 	compact bool         // a segment compaction, without a checkpoint
@@ -53,7 +53,7 @@ func (m *fsm) beginFlush() {
 		return
 	}
 	c := &pendingSnapshot{
-		index: m.entry.Index, bytes: bytes, plan: m.log.Capture(m.entry.Index), fsm: m.snapshot(),
+		index: m.entry.Index, bytes: bytes, plan: m.log.BeginFlush(m.entry.Index), fsm: m.snapshot(),
 		windows: make([][]windowState, len(m.shards)), ready: m.sealer.post,
 	}
 	c.left.Store(int32(len(m.shards)) + 1)
@@ -176,7 +176,7 @@ func (m *fsm) decodeParts(d *entry.Decoder) {
 // snapshotState is a decoded checkpoint payload, without the KV data.
 type snapshotState struct {
 	fsm      []byte
-	manifest *slog.Manifest
+	manifest *log.Manifest
 	windows  []windowState
 
 	chain kvstate.Chain // files that hold the KV data
@@ -192,7 +192,7 @@ func decodeSnapshot(b []byte) (*snapshotState, error) {
 	if d.Err != nil {
 		return nil, d.Err
 	}
-	m, rest, err := slog.DecodeManifest(manifest)
+	m, rest, err := log.DecodeManifest(manifest)
 	if err == nil && len(rest) > 0 {
 		err = fmt.Errorf("%w: %d bytes after the manifest", entry.ErrFormat, len(rest))
 	}
@@ -394,12 +394,12 @@ func (f *fsmSnapshot) appendTopic(b []byte, t *topicSnapshot) []byte {
 
 // keptState lists the files that a retained checkpoint needs.
 type keptState struct {
-	manifest *slog.Manifest
+	manifest *log.Manifest
 	chain    kvstate.Chain
 }
 
-func manifests(kept []keptState) []*slog.Manifest {
-	out := make([]*slog.Manifest, len(kept))
+func manifests(kept []keptState) []*log.Manifest {
+	out := make([]*log.Manifest, len(kept))
 	for i := range kept {
 		out[i] = kept[i].manifest
 	}
@@ -413,7 +413,7 @@ func loadSnapshot(store *checkpoint.Store, keys *kvstate.State) (checkpoint.Meta
 	for {
 		meta, r, err := store.Latest()
 		if errors.Is(err, checkpoint.ErrNone) || errors.Is(err, checkpoint.ErrCorrupt) {
-			sv := &snapshotState{manifest: &slog.Manifest{}}
+			sv := &snapshotState{manifest: &log.Manifest{}}
 			kept := []keptState{{manifest: sv.manifest}}
 			return checkpoint.Meta{}, sv, kept, keys.Empty()
 		}
@@ -425,8 +425,8 @@ func loadSnapshot(store *checkpoint.Store, keys *kvstate.State) (checkpoint.Meta
 			err = keys.Load(sv.chain, rest, meta.Index)
 		}
 		err = errors.Join(err, r.Close())
-		if errors.Is(err, keyfile.ErrDamaged) {
-			if err := store.SetAside(meta.ID(), err); err != nil {
+		if errors.Is(err, keyfile.ErrCorrupt) {
+			if err := store.Quarantine(meta.ID(), err); err != nil {
 				return meta, nil, nil, err
 			}
 			continue

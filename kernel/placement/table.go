@@ -7,7 +7,7 @@ import (
 	"sync/atomic"
 
 	"github.com/trivium-mq/trivium/kernel"
-	slog "github.com/trivium-mq/trivium/storage/log"
+	"github.com/trivium-mq/trivium/storage/log"
 )
 
 // topic is a topic in the data group. The state machine writes it under the table's
@@ -31,7 +31,7 @@ type partition struct {
 	id        PartitionID
 	index     int32
 	topic     *topic
-	log       *slog.Partition
+	log       *log.Partition
 	retention kernel.Retention
 	touched   bool        // appended to in this Apply
 	replaced  atomic.Bool // replaced by a checkpoint; the topic may still exist

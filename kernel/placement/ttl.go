@@ -103,7 +103,7 @@ func (w *window) releasePeek() {
 
 // expiryOf returns the expiry time in a record's header.
 func expiryOf(v *record.View) int64 {
-	if !v.IsOwn() || v.HeaderCount() == 0 {
+	if !v.IsBrokerEncoded() || v.HeaderCount() == 0 {
 		return never
 	}
 	value, ok := v.Header(kernel.HeaderExpiresAt)

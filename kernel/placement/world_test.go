@@ -161,7 +161,7 @@ func (n *wlife) arm() {
 
 func (n *wlife) open() error {
 	w := n.w
-	log, err := wal.Open(n.fault, "wal", wal.Options{FileSize: 8 << 10, NoAhead: true, Rand: w.rng, Now: n.now})
+	log, err := wal.Open(n.fault, "wal", wal.Options{FileSize: 8 << 10, NoPrecreate: true, Rand: w.rng, Now: n.now})
 	if err != nil {
 		return err
 	}

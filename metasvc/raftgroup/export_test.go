@@ -15,7 +15,7 @@ import (
 // TestIsolate checks that Isolate makes a stopped member the only voter by appending to
 // its log in a higher term, that it can be repeated, and that it rejects an empty group.
 func TestIsolate(t *testing.T) {
-	w, err := wal.Open(vfstest.NewMem(), "wal", wal.Options{FileSize: 64 << 10, NoAhead: true})
+	w, err := wal.Open(vfstest.NewMem(), "wal", wal.Options{FileSize: 64 << 10, NoPrecreate: true})
 	if err != nil {
 		t.Fatal(err)
 	}

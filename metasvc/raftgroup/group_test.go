@@ -105,7 +105,7 @@ func TestReconcile(t *testing.T) {
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			w, err := wal.Open(vfstest.NewMem(), "wal", wal.Options{NoAhead: true})
+			w, err := wal.Open(vfstest.NewMem(), "wal", wal.Options{NoPrecreate: true})
 			if err != nil {
 				t.Fatal(err)
 			}

@@ -30,7 +30,7 @@ var (
 
 // hangs reports whether a write to the log has been under way for too long.
 func (g *Group) hangs() bool {
-	return g.cfg.Group.Writing() >= hangFactor*g.cfg.Timing.Heartbeat
+	return g.cfg.Group.WriteDuration() >= hangFactor*g.cfg.Timing.Heartbeat
 }
 
 // lookAtDisk ends a leadership, as far as Watch is told, if the disk hangs, and falls silent
@@ -76,7 +76,7 @@ func (g *Group) firstBarrier(r *raft.Raft) (index uint64, err error) {
 }
 
 func (g *Group) tellHang() {
-	g.cfg.Logger.Error().Uint32("group", g.cfg.Group.ID()).Dur("for", g.cfg.Group.Writing()).Msg("a write to the log hangs: others are to lead")
+	g.cfg.Logger.Error().Uint32("group", g.cfg.Group.ID()).Dur("for", g.cfg.Group.WriteDuration()).Msg("a write to the log hangs: others are to lead")
 }
 
 // silence puts a silent before a transport.

@@ -76,7 +76,7 @@ func (e *encoder) read(v *kernel.View, topic string) {
 	e.hasExchange, e.hasQoS, e.hasRoute, e.hasExact = false, false, false, false
 
 	it := v.Headers()
-	own := v.IsOwn()
+	own := v.IsBrokerEncoded()
 	for name, value, ok := it.Next(); ok; name, value, ok = it.Next() {
 		switch {
 		case own && e.death(alias(name), value):

@@ -321,7 +321,7 @@ func (p *fakePublisher) publish(exchange, key string, r *kernel.Record, opt kern
 func (q *fakeQueue) append(r *kernel.Record) {
 	var b record.Builder
 	b.Reset()
-	b.SetAttributes(record.AttrOwn)
+	b.SetAttributes(record.AttrBrokerEncoded)
 	b.Append(r)
 	q.ready = append(q.ready, int64(len(q.batches)))
 	q.batches = append(q.batches, b.Finish(nil))

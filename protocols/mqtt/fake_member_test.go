@@ -67,7 +67,7 @@ func (m *fakeMember) Read(p kernel.RecordID, fn func(*kernel.View)) (bool, error
 	r, ok := m.session.records[p.Offset]
 	if ok {
 		var b record.Builder
-		b.SetAttributes(record.AttrOwn)
+		b.SetAttributes(record.AttrBrokerEncoded)
 		b.Append(&r)
 		var it record.Iter
 		if it.Reset(b.Finish(nil), nil) == nil && it.Next() {
@@ -86,7 +86,7 @@ func (m *fakeMember) deliver(t testing.TB, offset int64, redelivered bool, recs 
 	m.credit -= n
 	m.mu.Unlock()
 	var b record.Builder
-	b.SetAttributes(record.AttrOwn)
+	b.SetAttributes(record.AttrBrokerEncoded)
 	for i := range recs[:n] {
 		b.Append(&recs[i])
 	}

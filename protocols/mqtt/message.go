@@ -35,7 +35,7 @@ type message struct {
 func (m *message) fromView(v *kernel.View, topic string, v5 bool) {
 	m.reset(v5)
 	m.key = v.Key
-	it, own := v.Headers(), v.IsOwn()
+	it, own := v.Headers(), v.IsBrokerEncoded()
 	for name, value, ok := it.Next(); ok; name, value, ok = it.Next() {
 		if own || !reserved(name) { // else a client invented it
 			m.header(name, value)

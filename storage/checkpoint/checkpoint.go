@@ -62,7 +62,7 @@ type Store struct {
 // Open opens the store in dir, making the directory if need be, and removes
 // what an interrupted write left. A file of an unknown version is an error
 // matching ErrVersion; files with a damaged header are set aside (see
-// [Store.Damage]).
+// [Store.Quarantined]).
 func Open(fsys vfs.FS, dir string) (*Store, error) {
 	s := &Store{fs: fsys, dir: dir, pins: map[string]int{}}
 	if err := fsys.MkdirAll(dir); err != nil {
@@ -102,7 +102,7 @@ func (s *Store) adopt(name string) error {
 		err = fmt.Errorf("%w: holds checkpoint %s", ErrCorrupt, m.ID())
 	}
 	if errors.Is(err, ErrCorrupt) {
-		return s.setAside(name, err)
+		return s.quarantine(name, err)
 	}
 	if err != nil {
 		return fmt.Errorf("checkpoint %s: %w", path.Join(s.dir, name), err)
@@ -111,9 +111,9 @@ func (s *Store) adopt(name string) error {
 	return nil
 }
 
-// setAside renames a damaged file, so that nobody uses it and somebody can look
+// quarantine renames a damaged file, so that nobody uses it and somebody can look
 // at it.
-func (s *Store) setAside(name string, cause error) error {
+func (s *Store) quarantine(name string, cause error) error {
 	full := path.Join(s.dir, name)
 	if err := s.fs.Rename(full, full+damagedSuffix); err != nil {
 		return fmt.Errorf("checkpoint: set aside: %w", err)
@@ -134,9 +134,9 @@ func (s *Store) List() []Meta {
 	return slices.Clone(s.files)
 }
 
-// Damage returns an error for each file that is set aside, for the log and a
+// Quarantined returns an error for each file that is set aside, for the log and a
 // metric. Somebody has to look at these files and remove them.
-func (s *Store) Damage() []error {
+func (s *Store) Quarantined() []error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return slices.Clone(s.damage)
@@ -159,7 +159,7 @@ func (s *Store) Latest() (Meta, io.ReadCloser, error) {
 			return Meta{}, nil, fmt.Errorf("checkpoint %s: %w", s.name(m), err)
 		}
 		s.files = s.files[1:]
-		if err := s.setAside(m.ID()+suffix, err); err != nil {
+		if err := s.quarantine(m.ID()+suffix, err); err != nil {
 			return Meta{}, nil, err
 		}
 	}
@@ -190,9 +190,9 @@ func (s *Store) Read(id string) (Meta, io.ReadCloser, error) {
 	return m, r, nil
 }
 
-// SetAside takes a checkpoint out that turned out to be of no use, as Latest does
+// Quarantine takes a checkpoint out that turned out to be of no use, as Latest does
 // with a damaged one.
-func (s *Store) SetAside(id string, cause error) error {
+func (s *Store) Quarantine(id string, cause error) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	i := slices.IndexFunc(s.files, func(m Meta) bool { return m.ID() == id })
@@ -200,7 +200,7 @@ func (s *Store) SetAside(id string, cause error) error {
 		return nil
 	}
 	s.files = slices.Delete(s.files, i, i+1)
-	return s.setAside(id+suffix, cause)
+	return s.quarantine(id+suffix, cause)
 }
 
 func (s *Store) name(m Meta) string { return path.Join(s.dir, m.ID()+suffix) }

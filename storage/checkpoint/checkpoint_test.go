@@ -170,7 +170,7 @@ func TestCorruption(t *testing.T) {
 		if got := latest(t, s); got != 7 {
 			t.Errorf("byte %d corrupt: latest index = %d, want 7", off, got)
 		}
-		if d := s.Damage(); len(d) != 1 || !errors.Is(d[0], ErrCorrupt) || strings.Count(d[0].Error(), suffix) != 1 {
+		if d := s.Quarantined(); len(d) != 1 || !errors.Is(d[0], ErrCorrupt) || strings.Count(d[0].Error(), suffix) != 1 {
 			t.Errorf("byte %d corrupt: reported errors = %v, want one ErrCorrupt that names the file once", off, d)
 		}
 		if got := indexes(s); !slices.Equal(got, []uint64{7}) {
@@ -223,7 +223,7 @@ func TestVersion(t *testing.T) {
 	head[4] = version + 1 // no longer matches the checksum
 	_, err = f.WriteAt(head, 0)
 	must(t, err)
-	if s, err := Open(disk, "c"); err != nil || len(s.Damage()) != 1 || !errors.Is(s.Damage()[0], ErrCorrupt) {
+	if s, err := Open(disk, "c"); err != nil || len(s.Quarantined()) != 1 || !errors.Is(s.Quarantined()[0], ErrCorrupt) {
 		t.Errorf("Open with a corrupt version byte = %v, want success and one reported ErrCorrupt", err)
 	}
 }

@@ -8,10 +8,10 @@ import (
 	"io"
 )
 
-// Sent is a checkpoint as it goes to another node, byte by byte: the number of bytes
+// Transfer is a checkpoint as it goes to another node, byte by byte: the number of bytes
 // behind the header (8, little endian), header and configuration, payload, and the
 // files that belong to it.
-type Sent struct {
+type Transfer struct {
 	parts   []*io.SectionReader
 	closers []io.Closer
 	size    int64
@@ -19,7 +19,7 @@ type Sent struct {
 
 // Send opens the newest checkpoint for another node, whose Store.Receive takes it. It
 // must be closed. The error is ErrNone if there is none.
-func (s *Store) Send() (*Sent, error) {
+func (s *Store) Send() (*Transfer, error) {
 	list := s.List()
 	if len(list) == 0 {
 		return nil, ErrNone
@@ -28,7 +28,7 @@ func (s *Store) Send() (*Sent, error) {
 	if err != nil {
 		return nil, err
 	}
-	out := &Sent{closers: []io.Closer{r}}
+	out := &Transfer{closers: []io.Closer{r}}
 	head := append(binary.LittleEndian.AppendUint64(nil, uint64(m.Size)), encodeHeader(m)...)
 	out.add(io.NewSectionReader(bytes.NewReader(head), 0, int64(len(head))))
 	switch r := r.(type) {
@@ -42,16 +42,16 @@ func (s *Store) Send() (*Sent, error) {
 	return out, nil
 }
 
-func (s *Sent) add(r *io.SectionReader) {
+func (s *Transfer) add(r *io.SectionReader) {
 	s.parts = append(s.parts, r)
 	s.size += r.Size()
 }
 
 // Size is how many bytes there are.
-func (s *Sent) Size() int64 { return s.size }
+func (s *Transfer) Size() int64 { return s.size }
 
 // ReadAt implements io.ReaderAt.
-func (s *Sent) ReadAt(b []byte, off int64) (n int, err error) {
+func (s *Transfer) ReadAt(b []byte, off int64) (n int, err error) {
 	for _, r := range s.parts {
 		if off >= r.Size() {
 			off -= r.Size()
@@ -70,7 +70,7 @@ func (s *Sent) ReadAt(b []byte, off int64) (n int, err error) {
 }
 
 // Close lets the files go.
-func (s *Sent) Close() error {
+func (s *Transfer) Close() error {
 	var errs []error
 	for _, c := range s.closers {
 		errs = append(errs, c.Close())

@@ -45,8 +45,8 @@ const (
 const TempSuffix = ".tmp"
 
 var (
-	// ErrDamaged: the bytes are not what was written.
-	ErrDamaged = errors.New("keyfile: damaged")
+	// ErrCorrupt: the bytes are not what was written.
+	ErrCorrupt = errors.New("keyfile: damaged")
 	// ErrVersion: a version that this program does not read.
 	ErrVersion = errors.New("keyfile: unknown format version")
 )
@@ -105,14 +105,14 @@ func (m Meta) header() []byte {
 func (m Meta) checkHeader(b []byte) error {
 	switch {
 	case string(b[:7]) != magic:
-		return fmt.Errorf("%w: no header", ErrDamaged)
+		return fmt.Errorf("%w: no header", ErrCorrupt)
 	case b[7] != Version:
 		if string(b[8:]) == string(m.header()[8:]) { // the sum is that of ours
-			return fmt.Errorf("%w: version byte", ErrDamaged)
+			return fmt.Errorf("%w: version byte", ErrCorrupt)
 		}
 		return fmt.Errorf("%w %d", ErrVersion, b[7])
 	case string(b) != string(m.header()):
-		return fmt.Errorf("%w: header of another file", ErrDamaged)
+		return fmt.Errorf("%w: header of another file", ErrCorrupt)
 	}
 	return nil
 }
@@ -139,7 +139,7 @@ func appendEntry(b []byte, e *Entry) []byte {
 	return append(b, e.Value...)
 }
 
-var errEntry = fmt.Errorf("%w: entry", ErrDamaged)
+var errEntry = fmt.Errorf("%w: entry", ErrCorrupt)
 
 // takeEntry reads the entry at the front of b, whose slices alias b.
 func takeEntry(b []byte) (e Entry, rest []byte, err error) {

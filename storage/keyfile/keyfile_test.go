@@ -115,10 +115,10 @@ func TestCorruption(t *testing.T) {
 		bad := bytes.Clone(all)
 		bad[at] ^= 0x10
 		err := readAll(bytes.NewReader(bad), m, none)
-		if !errors.Is(err, ErrDamaged) {
+		if !errors.Is(err, ErrCorrupt) {
 			t.Fatalf("read with byte %d changed = %v, want a corruption error", at, err)
 		}
-		if err := readAll(bytes.NewReader(all[:at]), m, none); !errors.Is(err, ErrDamaged) {
+		if err := readAll(bytes.NewReader(all[:at]), m, none); !errors.Is(err, ErrCorrupt) {
 			t.Fatalf("read of a file truncated at %d = %v, want a corruption error", at, err)
 		}
 	}
@@ -130,15 +130,15 @@ func TestCorruption(t *testing.T) {
 	}
 	bad = bytes.Clone(all)
 	bad[7]++
-	if err := readAll(bytes.NewReader(bad), m, none); !errors.Is(err, ErrDamaged) {
+	if err := readAll(bytes.NewReader(bad), m, none); !errors.Is(err, ErrCorrupt) {
 		t.Fatalf("read with a corrupt version byte = %v, want a corruption error", err)
 	}
-	if err := readFile(fs, "d", Meta{Kind: Delta, Index: 77, Size: 1}, none); !errors.Is(err, ErrDamaged) {
+	if err := readFile(fs, "d", Meta{Kind: Delta, Index: 77, Size: 1}, none); !errors.Is(err, ErrCorrupt) {
 		t.Fatalf("read of a missing file = %v, want a corruption error", err)
 	}
 	other := m
 	other.Sum++
-	if err := readFile(fs, "d", other, none); !errors.Is(err, ErrDamaged) {
+	if err := readFile(fs, "d", other, none); !errors.Is(err, ErrCorrupt) {
 		t.Fatalf("read with a different expected checksum = %v, want a corruption error", err)
 	}
 }
@@ -245,7 +245,7 @@ func TestChain(t *testing.T) {
 func TestUnsorted(t *testing.T) {
 	fs := newDir(t)
 	m := write(t, fs, Base, []Entry{{Key: []byte("b")}, {Key: []byte("a")}})
-	if err := ReadChain(fs, "d", []Meta{m}, func(Entry) error { return nil }); !errors.Is(err, ErrDamaged) {
+	if err := ReadChain(fs, "d", []Meta{m}, func(Entry) error { return nil }); !errors.Is(err, ErrCorrupt) {
 		t.Fatalf("ReadChain = %v, want a corruption error", err)
 	}
 }

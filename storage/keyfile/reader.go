@@ -37,14 +37,14 @@ func Open(fsys vfs.FS, dir string, m Meta) (*Reader, error) {
 	name := path.Join(dir, m.Name())
 	f, err := fsys.Open(name)
 	if errors.Is(err, fs.ErrNotExist) {
-		return nil, fmt.Errorf("%w: %s: %w", ErrDamaged, name, err)
+		return nil, fmt.Errorf("%w: %s: %w", ErrCorrupt, name, err)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("keyfile: %w", err)
 	}
 	size, err := f.Size()
 	if err == nil && size != m.Size {
-		err = fmt.Errorf("%w: %d bytes, not %d", ErrDamaged, size, m.Size)
+		err = fmt.Errorf("%w: %d bytes, not %d", ErrCorrupt, size, m.Size)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("keyfile %s: %w", name, errors.Join(err, f.Close()))
@@ -71,7 +71,7 @@ func (r *Reader) Close() error {
 // Next returns the next entry; ok is false at the end, when the file as a whole has
 // been checked. Its slices are valid until the next call. Keys come in ascending
 // order. Entries before damaged ones have been returned when the error, which
-// matches ErrDamaged, comes: the caller then has nothing.
+// matches ErrCorrupt, comes: the caller then has nothing.
 func (r *Reader) Next() (e Entry, ok bool, err error) {
 	if e, ok, err = r.next(); err != nil {
 		err = fmt.Errorf("keyfile %s: %w", r.name, err)
@@ -99,7 +99,7 @@ func (r *Reader) next() (e Entry, ok bool, err error) {
 		return e, false, err
 	}
 	if r.count > 0 && bytes.Compare(e.Key, r.last) <= 0 {
-		return e, false, fmt.Errorf("%w: keys are not in order", ErrDamaged)
+		return e, false, fmt.Errorf("%w: keys are not in order", ErrCorrupt)
 	}
 	r.last = append(r.last[:0], e.Key...)
 	r.count++
@@ -117,14 +117,14 @@ func (r *Reader) nextBlock() (more bool, err error) {
 		return false, r.end()
 	}
 	if int64(n) > maxBlock || int64(n) > r.meta.Size-r.size {
-		return false, fmt.Errorf("%w: a block of %d bytes", ErrDamaged, n)
+		return false, fmt.Errorf("%w: a block of %d bytes", ErrCorrupt, n)
 	}
 	block, err := r.take(int(n))
 	if err != nil {
 		return false, err
 	}
 	if crc32.Checksum(block, castagnoli) != sum {
-		return false, fmt.Errorf("%w: checksum of a block", ErrDamaged)
+		return false, fmt.Errorf("%w: checksum of a block", ErrCorrupt)
 	}
 	r.bytes += uint64(n)
 	r.block = block
@@ -137,9 +137,9 @@ func (r *Reader) end() error {
 	case err != nil:
 		return err
 	case string(foot) != string(encodeFooter(r.count, r.bytes)):
-		return fmt.Errorf("%w: footer", ErrDamaged)
+		return fmt.Errorf("%w: footer", ErrCorrupt)
 	case r.size != r.meta.Size || r.sum != r.meta.Sum:
-		return fmt.Errorf("%w: another file than the checkpoint names", ErrDamaged)
+		return fmt.Errorf("%w: another file than the checkpoint names", ErrCorrupt)
 	}
 	return nil
 }
@@ -151,7 +151,7 @@ func (r *Reader) take(n int) ([]byte, error) {
 	}
 	b := r.buf[:n]
 	if _, err := io.ReadFull(r.r, b); errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
-		return nil, fmt.Errorf("%w: cut off", ErrDamaged)
+		return nil, fmt.Errorf("%w: cut off", ErrCorrupt)
 	} else if err != nil {
 		return nil, err
 	}

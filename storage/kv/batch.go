@@ -13,12 +13,12 @@ import (
 type Batch struct {
 	ops []op
 
-	// Known, if not 0, is a promise that spares a Put at a higher index a comparison:
+	// MaxIndex, if not 0, is a promise that spares a Put at a higher index a comparison:
 	// no key has been written or deleted above it, but by this batch, in order.
-	// Undeleted spares it another: none is remembered as deleted, or is deleted by
+	// NoTombstones spares it another: none is remembered as deleted, or is deleted by
 	// this batch.
-	Known     uint64
-	Undeleted bool
+	MaxIndex     uint64
+	NoTombstones bool
 }
 
 type op struct {
@@ -79,7 +79,7 @@ func (s *Store) Delete(key []byte, index uint64) error {
 func (s *Store) Commit(b *Batch) error {
 	s.write.Lock()
 	defer s.write.Unlock()
-	if err := s.Room(b.Size()); err != nil {
+	if err := s.CheckSpace(b.Size()); err != nil {
 		return err
 	}
 	tx := s.begin()
@@ -179,8 +179,8 @@ func (tx *txn) discard() {
 // that doing it again in a new transaction is harmless.
 func (o *op) apply(tx *txn, b *Batch) error {
 	value := stored(kindValue, o.key)
-	if !o.remove && b.Known > 0 && o.index > b.Known {
-		if b.Undeleted {
+	if !o.remove && b.MaxIndex > 0 && o.index > b.MaxIndex {
+		if b.NoTombstones {
 			return tx.put(value, o)
 		}
 		return o.set(tx, value)

@@ -74,7 +74,7 @@ func (b *blobs) resolve(stored []byte, meta byte) ([]byte, error) {
 		return stored, nil
 	}
 	if len(stored) != 16 {
-		return nil, fmt.Errorf("%w: blob reference of %d bytes", ErrDamaged, len(stored))
+		return nil, fmt.Errorf("%w: blob reference of %d bytes", ErrCorrupt, len(stored))
 	}
 	name := b.path(blobID(binary.BigEndian.Uint64(stored)))
 	value, err := os.ReadFile(name)
@@ -82,7 +82,7 @@ func (b *blobs) resolve(stored []byte, meta byte) ([]byte, error) {
 		return nil, err
 	}
 	if size := binary.BigEndian.Uint64(stored[8:]); uint64(len(value)) != size {
-		return nil, fmt.Errorf("%w: %s has %d bytes, want %d", ErrDamaged, name, len(value), size)
+		return nil, fmt.Errorf("%w: %s has %d bytes, want %d", ErrCorrupt, name, len(value), size)
 	}
 	return value, nil
 }

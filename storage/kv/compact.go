@@ -24,7 +24,7 @@ func (s *Store) compactionDue() bool {
 	for _, level := range s.db.Levels() {
 		tables += level.Size
 	}
-	return s.garbage >= tables/2 && s.Room(0) == nil
+	return s.garbage >= tables/2 && s.CheckSpace(0) == nil
 }
 
 // compactWhileDue merges all tables into one level, which drops deleted values.

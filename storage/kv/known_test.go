@@ -2,7 +2,7 @@ package kv
 
 import "testing"
 
-// The Batch.Known and Batch.Undeleted hints must not let a replayed write overwrite a
+// The Batch.MaxIndex and Batch.NoTombstones hints must not let a replayed write overwrite a
 // newer value.
 func TestBatchHintsPreserveIndexOrder(t *testing.T) {
 	s, err := OpenMemory()
@@ -24,20 +24,20 @@ func TestBatchHintsPreserveIndexOrder(t *testing.T) {
 			t.Fatalf("Get = %q at index %d, %v, %v; want %q at index %d, %v", value, index, ok, err, want, at, there)
 		}
 	}
-	b := &Batch{Known: 5, Undeleted: true}
+	b := &Batch{MaxIndex: 5, NoTombstones: true}
 	b.Put(key, []byte("nine"), 9)
 	commit(b)
 	check("nine", 9, true)
 	b.Reset()
-	if b.Known != 0 || b.Undeleted {
-		t.Fatal("Reset did not clear Known and Undeleted")
+	if b.MaxIndex != 0 || b.NoTombstones {
+		t.Fatal("Reset did not clear MaxIndex and NoTombstones")
 	}
-	b.Known, b.Undeleted = 9, true
+	b.MaxIndex, b.NoTombstones = 9, true
 	b.Put(key, []byte("seven"), 7) // an older write, as in log replay
 	commit(b)
 	check("nine", 9, true)
 	b.Reset()
-	b.Known = 9
+	b.MaxIndex = 9
 	b.Delete(key, 10)
 	b.Put(key, []byte("eleven"), 11)
 	b.Delete(key, 12)
@@ -45,7 +45,7 @@ func TestBatchHintsPreserveIndexOrder(t *testing.T) {
 	commit(b)
 	check("thirteen", 13, true)
 	b.Reset()
-	b.Known = 13
+	b.MaxIndex = 13
 	b.Put(key, []byte("twelve"), 12)
 	commit(b)
 	check("thirteen", 13, true)

@@ -25,8 +25,8 @@ import (
 )
 
 var (
-	// ErrDamaged: a value is not what this package writes.
-	ErrDamaged = errors.New("kv: damaged")
+	// ErrCorrupt: a value is not what this package writes.
+	ErrCorrupt = errors.New("kv: damaged")
 	// ErrStop ends Iterate early, without an error.
 	ErrStop = errors.New("kv: stop")
 )
@@ -50,11 +50,11 @@ const (
 	valueLogBytes   = 2 << 20  // Badger's value log stays empty
 )
 
-// Room is how many bytes of the volume must be free for a write. Badger writes through
+// MinFreeBytes is how many bytes of the volume must be free for a write. Badger writes through
 // memory maps of files that reserve no space: where there is none, the process
 // dies by a signal. In the background it also writes out a memtable and merges
 // tables, which that much is enough for.
-const Room = 48 << 20
+const MinFreeBytes = 48 << 20
 
 // Store is an open database. Keys are at most 64,000 bytes. It may be used
 // concurrently; writes run one after the other.
@@ -80,7 +80,7 @@ func Open(dir string, free func() (int64, error)) (*Store, error) {
 		return nil, fmt.Errorf("kv: %w", err)
 	}
 	s := &Store{free: free}
-	if err := s.Room(0); err != nil {
+	if err := s.CheckSpace(0); err != nil {
 		return nil, fmt.Errorf("%w in %s", err, dir)
 	}
 	return s.open(badger.DefaultOptions(dir))
@@ -121,9 +121,9 @@ func (s *Store) open(opts badger.Options) (_ *Store, err error) {
 	return s, nil
 }
 
-// Room returns an error matching vfs.ErrNoSpace if the volume has no room for n
+// CheckSpace returns an error matching vfs.ErrNoSpace if the volume has no room for n
 // more bytes of keys and values.
-func (s *Store) Room(n int) error {
+func (s *Store) CheckSpace(n int) error {
 	if s.free == nil {
 		return nil
 	}
@@ -133,7 +133,7 @@ func (s *Store) Room(n int) error {
 	}
 	// Values may be written twice, to the log and to a table, and more than once
 	// to a table, one after the other.
-	if need := Room + 4*int64(n); free < need {
+	if need := MinFreeBytes + 4*int64(n); free < need {
 		return fmt.Errorf("kv: %w: %d MiB free, the keyed state needs %d MiB", vfs.ErrNoSpace, free>>20, need>>20)
 	}
 	return nil
@@ -164,7 +164,7 @@ func (s *Store) Close() error {
 func (s *Store) close() error {
 	s.compacting.Lock()
 	defer s.compacting.Unlock()
-	if s.Room(0) != nil {
+	if s.CheckSpace(0) != nil {
 		// Badger writes out what is in memory. It is of no use any more, and there
 		// may be no space for it.
 		if err := s.db.DropAll(); err != nil {
@@ -272,10 +272,10 @@ func (s *Store) Clear(prefix []byte) error {
 	return nil
 }
 
-// Forget drops what the store remembers about keys with the prefix that were
+// PurgeTombstones drops what the store remembers about keys with the prefix that were
 // deleted at or below index. It is called after a checkpoint, with the index
 // of the oldest one kept: the log is never applied again from before it.
-func (s *Store) Forget(prefix []byte, index uint64) error {
+func (s *Store) PurgeTombstones(prefix []byte, index uint64) error {
 	s.write.Lock()
 	defer s.write.Unlock()
 	err := s.remove(prefix, []byte{kindDeleted}, func(raw []byte) (bool, error) {
@@ -291,7 +291,7 @@ func (s *Store) Forget(prefix []byte, index uint64) error {
 // remove takes out what is stored under the kinds and the prefix and fits. The
 // caller holds write.
 func (s *Store) remove(prefix, kinds []byte, fits func(raw []byte) (bool, error)) error {
-	if err := s.Room(0); err != nil {
+	if err := s.CheckSpace(0); err != nil {
 		return err
 	}
 	wb := s.db.NewWriteBatch()
@@ -330,7 +330,7 @@ func encode(value []byte, index uint64) []byte {
 
 func decode(raw []byte) (value []byte, index uint64, err error) {
 	if len(raw) < indexSize {
-		return nil, 0, fmt.Errorf("%w: value of %d bytes", ErrDamaged, len(raw))
+		return nil, 0, fmt.Errorf("%w: value of %d bytes", ErrCorrupt, len(raw))
 	}
 	return raw[indexSize:], binary.BigEndian.Uint64(raw), nil
 }

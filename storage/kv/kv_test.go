@@ -70,10 +70,10 @@ func TestIndexOrder(t *testing.T) {
 	must(t, s.Put(k, []byte("next"), 13))
 	want(t, s, "k", "next", 13)
 	must(t, s.Delete(k, 14))
-	must(t, s.Forget([]byte("k"), 13))
+	must(t, s.PurgeTombstones([]byte("k"), 13))
 	must(t, s.Put(k, []byte("late"), 11))
 	want(t, s, "k", "", 0)
-	must(t, s.Forget([]byte("k"), 14))
+	must(t, s.PurgeTombstones([]byte("k"), 14))
 	must(t, s.Put(k, []byte("late"), 11))
 	want(t, s, "k", "late", 11)
 }
@@ -213,19 +213,19 @@ func TestClear(t *testing.T) {
 // succeeds, but Open fails.
 func TestLowDiskSpace(t *testing.T) {
 	dir := t.TempDir()
-	available := int64(Room + 1<<20)
+	available := int64(MinFreeBytes + 1<<20)
 	free := func() (int64, error) { return available, nil }
 	s, err := Open(dir, free)
 	must(t, err)
 	must(t, s.Put([]byte("k"), []byte("v"), 1))
-	available = Room + 100
+	available = MinFreeBytes + 100
 	var b Batch
 	b.Put([]byte("k"), make([]byte, 100), 2)
 	if err := s.Commit(&b); !errors.Is(err, vfs.ErrNoSpace) {
 		t.Fatalf("Commit = %v, want ErrNoSpace", err)
 	}
 	want(t, s, "k", "v", 1)
-	available = Room + 1<<20
+	available = MinFreeBytes + 1<<20
 	must(t, s.Commit(&b))
 	want(t, s, "k", string(make([]byte, 100)), 2)
 	available = 0

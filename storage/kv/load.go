@@ -35,7 +35,7 @@ const streamBytes = 512 << 10
 // else the last write to a key counts. It keeps other writers out until its end.
 // Without room for all the error matches vfs.ErrNoSpace.
 func (s *Store) Load(bytes int64, sorted bool) (*Loader, error) {
-	if err := s.Room(int(bytes / 2)); err != nil { // tables are written once or twice
+	if err := s.CheckSpace(int(bytes / 2)); err != nil { // tables are written once or twice
 		return nil, err
 	}
 	s.compacting.Lock()
@@ -144,7 +144,7 @@ func (l *Loader) Abort() error {
 // Changed calls fn for every key with the prefix that was written or deleted at a
 // log index above since, in the order of the keys, as of one moment. It looks at
 // every key there is. key and value are valid during the call only. Deletions that
-// Forget has dropped are not seen.
+// PurgeTombstones has dropped are not seen.
 func (s *Store) Changed(prefix []byte, since uint64, fn func(key, value []byte, index uint64, deleted bool) error) error {
 	defer s.blobs.unpin(s.blobs.pin())
 	return s.db.View(func(tx *badger.Txn) error {

@@ -58,7 +58,7 @@ func TestLoadErrors(t *testing.T) {
 	s, err := Open(t.TempDir(), func() (int64, error) { return free, nil })
 	must(t, err)
 	defer s.Close()
-	free = Room + 1<<20
+	free = MinFreeBytes + 1<<20
 	if _, err := s.Load(8<<20, true); !errors.Is(err, vfs.ErrNoSpace) {
 		t.Fatalf("Load = %v, want vfs.ErrNoSpace", err)
 	}

@@ -59,7 +59,7 @@ func TestDiskUseFollowsLiveData(t *testing.T) {
 		t.Run(fmt.Sprint("overwrite ", size), func(t *testing.T) {
 			s := diskStore(t)
 			for i := range n {
-				b := Batch{Known: i, Undeleted: i%2 == 0}
+				b := Batch{MaxIndex: i, NoTombstones: i%2 == 0}
 				b.Put([]byte("k"), value, i+1)
 				must(t, s.Commit(&b))
 			}

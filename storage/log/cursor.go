@@ -53,7 +53,7 @@ func (c *Cursor) Release() {
 // overwritten by the next call on the cursor; the bytes it refers to never
 // change and live as long as they are referenced.
 //
-// Errors: ErrDropped; ErrMissing (retry later); *Damage, with the offsets
+// Errors: ErrDropped; ErrMissing (retry later); *CorruptionError, with the offsets
 // that are lost. The cursor stays where it is and meets the same error again
 // until SeekTo moves it.
 func (c *Cursor) Next() (*record.View, error) {

@@ -34,13 +34,13 @@ func flip(t *testing.T, fs vfs.FS, name string, pos int64) {
 
 // readSkippingCorruption reads p with both Read and a Cursor, which must agree. It
 // returns the readable records and the corrupt ranges that it skipped.
-func readSkippingCorruption(t *testing.T, p *Partition) (got []rec, lost []Damage) {
+func readSkippingCorruption(t *testing.T, p *Partition) (got []rec, lost []CorruptionError) {
 	t.Helper()
 	for from := p.Start(); from < p.End(); {
 		raw, err := p.Read(from, 1000, nil)
-		var d *Damage
+		var d *CorruptionError
 		if errors.As(err, &d) {
-			if !errors.Is(err, ErrDamaged) || from < d.First || from > d.Last {
+			if !errors.Is(err, ErrCorrupt) || from < d.First || from > d.Last {
 				t.Fatalf("Read(%d) = %v, want a corruption error that covers the offset", from, err)
 			}
 			lost = append(lost, *d)
@@ -66,7 +66,7 @@ func readSkippingCorruption(t *testing.T, p *Partition) (got []rec, lost []Damag
 	var same []rec
 	for {
 		v, err := c.Next()
-		var d *Damage
+		var d *CorruptionError
 		if errors.As(err, &d) {
 			if _, again := c.Next(); !errors.As(again, &d) {
 				t.Fatalf("second Next at a corrupt range = %v, want the corruption error again", again)
@@ -150,7 +150,7 @@ func TestCorruption(t *testing.T) {
 				}
 			}
 			equal(t, got, want)
-			if err := f.log.Check(m.Segments[0].ID); !errors.Is(err, ErrDamaged) {
+			if err := f.log.Check(m.Segments[0].ID); !errors.Is(err, ErrCorrupt) {
 				t.Fatalf("Check = %v, want a corruption error", err)
 			}
 		})
@@ -176,7 +176,7 @@ func TestCorruptRecordsWithValidCRC(t *testing.T) {
 		var lost []string
 		for len(got) < len(want) {
 			v, err := c.Next()
-			var d *Damage
+			var d *CorruptionError
 			if errors.As(err, &d) {
 				lost = append(lost, fmt.Sprint(d.First, "-", d.Last))
 				c.SeekTo(d.Last + 1)
@@ -228,12 +228,12 @@ func TestMissingSegment(t *testing.T) {
 		g := open(t, f.fs, f.wal, 0, m3)
 		missing := g.log.Missing()
 		if len(missing) != 1 || missing[0].ID != m.Segments[1].ID ||
-			!errors.Is(missing[0].Err, fs.ErrNotExist) && !errors.Is(missing[0].Err, ErrDamaged) {
+			!errors.Is(missing[0].Err, fs.ErrNotExist) && !errors.Is(missing[0].Err, ErrCorrupt) {
 			t.Fatalf("%s: Missing = %v, want only the second segment", how, missing)
 		}
 		p, q = g.log.Partition(1), g.log.Partition(2)
-		var gap *Gap
-		if _, err := p.Read(4, 100, nil); !errors.Is(err, ErrMissing) || !errors.As(err, &gap) || *gap != (Gap{4, 5}) {
+		var gap *MissingError
+		if _, err := p.Read(4, 100, nil); !errors.Is(err, ErrMissing) || !errors.As(err, &gap) || *gap != (MissingError{4, 5}) {
 			t.Fatalf("Read(4) = %v, want ErrMissing for offsets 4 to 5", err)
 		}
 		c := q.Cursor()
@@ -318,7 +318,7 @@ func TestMissingSegmentWithoutReplicas(t *testing.T) {
 		t.Fatal(err)
 	}
 	flip(t, f.fs, f.log.path(m.Segments[3].ID), m.Segments[3].Size-segment.FooterSize-5)
-	l, err := Open(f.fs, dir, Options{Cache: NewCache(0), Source: f.wal, Alone: true}, m)
+	l, err := Open(f.fs, dir, Options{Cache: NewCache(0), Source: f.wal, SoleReplica: true}, m)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -347,7 +347,7 @@ func TestSegmentPermissionError(t *testing.T) {
 		t.Fatal(err)
 	}
 	disk := vfstest.NewFault(f.fs, vfstest.Rule{Op: vfstest.OpOpen, Name: "*.seg", Err: fs.ErrPermission})
-	if _, err := Open(disk, dir, Options{Source: f.wal, Alone: true}, m); !errors.Is(err, fs.ErrPermission) {
+	if _, err := Open(disk, dir, Options{Source: f.wal, SoleReplica: true}, m); !errors.Is(err, fs.ErrPermission) {
 		t.Fatalf("Open = %v, want ErrPermission", err)
 	}
 }

@@ -31,7 +31,7 @@ func (w *walker) epochEnd(epoch int32) (found int32, end int64, err error) {
 		return 0, 0, ErrDropped
 	}
 	if w.absent {
-		return 0, 0, &Gap{First: w.start, Last: w.end - 1}
+		return 0, 0, &MissingError{First: w.start, Last: w.end - 1}
 	}
 	// The first reference of the head that is later; what is before it decides.
 	i := sort.Search(len(w.head), func(i int) bool { return w.head[i].body.epoch > epoch })

@@ -81,10 +81,10 @@ func (f *Fetch) Offset() int64 { return f.at }
 // Size is the size of the whole file.
 func (f *Fetch) Size() int64 { return f.meta.Size }
 
-// Write adds bytes. More than the segment has are an error that matches ErrDamaged.
+// Write adds bytes. More than the segment has are an error that matches ErrCorrupt.
 func (f *Fetch) Write(b []byte) (int, error) {
 	if int64(len(b)) > f.meta.Size-f.at {
-		return 0, fmt.Errorf("log: fetch %s: %w: more than %d bytes", f.name, ErrDamaged, f.meta.Size)
+		return 0, fmt.Errorf("log: fetch %s: %w: more than %d bytes", f.name, ErrCorrupt, f.meta.Size)
 	}
 	n, err := f.file.WriteAt(b, f.at)
 	f.at += int64(n)
@@ -99,7 +99,7 @@ func (f *Fetch) Write(b []byte) (int, error) {
 }
 
 // Finish checks what has come against the manifest, and puts the file in its place
-// for Adopt. An error that matches ErrDamaged says that what has come was not what
+// for Adopt. An error that matches ErrCorrupt says that what has come was not what
 // the manifest names: it is gone, and the next Fetch begins anew.
 func (f *Fetch) Finish() error {
 	err := f.file.Sync()
@@ -108,8 +108,8 @@ func (f *Fetch) Finish() error {
 	}
 	l := f.log
 	if err := f.check(); err != nil {
-		if errors.Is(err, ErrDamaged) || errors.Is(err, segment.ErrVersion) {
-			err = errors.Join(ErrDamaged, err, l.fs.Remove(f.name))
+		if errors.Is(err, ErrCorrupt) || errors.Is(err, segment.ErrVersion) {
+			err = errors.Join(ErrCorrupt, err, l.fs.Remove(f.name))
 		}
 		return fmt.Errorf("log: fetch: %w", err)
 	}
@@ -136,7 +136,7 @@ func (f *Fetch) check() error {
 // match returns an error unless the file is the segment.
 func (m *SegmentMeta) match(file *segment.File) error {
 	if file.ID() != m.ID || file.Size() != m.Size || file.Checksum() != m.Checksum {
-		return fmt.Errorf("%w: %s is not the segment that the manifest names", ErrDamaged, file.Name())
+		return fmt.Errorf("%w: %s is not the segment that the manifest names", ErrCorrupt, file.Name())
 	}
 	return nil
 }

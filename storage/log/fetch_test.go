@@ -34,7 +34,7 @@ func TestFetch(t *testing.T) {
 		t.Fatal(err)
 	}
 	g := open(t, f.fs, f.wal, 0, m)
-	if g.log.Whole() {
+	if g.log.Complete() {
 		t.Fatal("log reports that it is fully replicated although a segment is missing")
 	}
 	part, err := g.log.Fetch(id)
@@ -55,13 +55,13 @@ func TestFetch(t *testing.T) {
 	}
 	wrong := append([]byte(nil), bytes[1000:]...)
 	wrong[50] ^= 1
-	if _, err := part.Write(append(wrong, 0)); !errors.Is(err, ErrDamaged) {
+	if _, err := part.Write(append(wrong, 0)); !errors.Is(err, ErrCorrupt) {
 		t.Fatalf("Write beyond the segment size = %v, want a corruption error", err)
 	}
 	if _, err := part.Write(wrong); err != nil {
 		t.Fatal(err)
 	}
-	if err := part.Finish(); !errors.Is(err, ErrDamaged) {
+	if err := part.Finish(); !errors.Is(err, ErrCorrupt) {
 		t.Fatalf("Finish with corrupt data = %v, want a corruption error", err)
 	}
 	part, err = g.log.Fetch(id)
@@ -78,7 +78,7 @@ func TestFetch(t *testing.T) {
 	if _, err := g.log.Fetch(12345); !errors.Is(err, fs.ErrNotExist) {
 		t.Fatalf("Fetch of an unknown segment = %v, want ErrNotExist", err)
 	}
-	if names, _ := g.fs.List(dir); len(names) != 1 || !g.log.Whole() {
+	if names, _ := g.fs.List(dir); len(names) != 1 || !g.log.Complete() {
 		t.Fatalf("files after the fetch = %v, want one and a fully replicated log", names)
 	}
 }

@@ -17,19 +17,19 @@ func TestAbortPlans(t *testing.T) {
 	f.flush()
 	f.publish(batch("a", 2, 0), p)
 	f.publish(batch("a", 2, 0), q)
-	first := f.log.Capture(f.wal.append([]byte("seal")))
+	first := f.log.BeginFlush(f.wal.append([]byte("seal")))
 	f.publish(batch("b", 2, 0), p)
-	second := f.log.Capture(f.wal.append([]byte("seal")))
+	second := f.log.BeginFlush(f.wal.append([]byte("seal")))
 	if err := first.Write(); err != nil {
 		t.Fatal(err)
 	}
 	q.Trim(4) // no longer needed
 	f.publish(batch("c", 2, 0), p)
-	if err := f.log.GiveUp(); err != nil {
+	if err := f.log.AbortAll(); err != nil {
 		t.Fatal(err)
 	}
 	for _, plan := range []*Plan{first, second} {
-		if err := plan.Write(); !plan.GivenUp() || !errors.Is(err, ErrOrder) {
+		if err := plan.Write(); !plan.Aborted() || !errors.Is(err, ErrOrder) {
 			t.Fatalf("Write of an aborted plan = %v, want ErrOrder and the plan marked as aborted", err)
 		}
 		if err := f.log.Install(plan); !errors.Is(err, ErrOrder) {
@@ -65,11 +65,11 @@ func TestAbortPlansOnFullDisk(t *testing.T) {
 	f.log.fs = vfstest.NewFault(f.fs, vfstest.Rule{Op: vfstest.OpWrite, Name: "*.tmp", Err: vfs.ErrNoSpace})
 	p := f.create(1)
 	f.publish(batch("a", 2, 0), p)
-	plan := f.log.Capture(f.wal.append([]byte("seal")))
+	plan := f.log.BeginFlush(f.wal.append([]byte("seal")))
 	if err := plan.Write(); !errors.Is(err, vfs.ErrNoSpace) {
 		t.Fatalf("Write = %v, want ErrNoSpace", err)
 	}
-	if err := f.log.GiveUp(); err != nil {
+	if err := f.log.AbortAll(); err != nil {
 		t.Fatal(err)
 	}
 	plan.Release()

@@ -26,31 +26,31 @@ var (
 	// ErrDropped: the partition is gone.
 	ErrDropped = errors.New("log: partition dropped")
 	// ErrMissing: the records may be in a segment file that this node does
-	// not have (yet). Retry, or read elsewhere. The error is a *Gap, or with
-	// Options.Alone a *Damage.
+	// not have (yet). Retry, or read elsewhere. The error is a *MissingError, or with
+	// Options.SoleReplica a *CorruptionError.
 	ErrMissing = errors.New("log: segment file missing")
 	// ErrExists: the partition exists already.
 	ErrExists = errors.New("log: partition exists")
-	// ErrDamaged matches the error for records lost to damage on disk, which
-	// is a *Damage that names their offsets.
-	ErrDamaged = segment.ErrDamaged
+	// ErrCorrupt matches the error for records lost to damage on disk, which
+	// is a *CorruptionError that names their offsets.
+	ErrCorrupt = segment.ErrCorrupt
 )
 
-// Damage names records that cannot be read. A reader that wants to serve the
+// CorruptionError names records that cannot be read. A reader that wants to serve the
 // rest goes on after Last.
-type Damage = segment.Damage
+type CorruptionError = segment.CorruptionError
 
-// Gap says which offsets cannot be read while a segment file is missing. It
+// MissingError says which offsets cannot be read while a segment file is missing. It
 // matches ErrMissing.
-type Gap struct {
+type MissingError struct {
 	First, Last int64
 }
 
-func (g *Gap) Error() string {
+func (g *MissingError) Error() string {
 	return fmt.Sprintf("%v: offsets %d to %d", ErrMissing, g.First, g.Last)
 }
 
-func (g *Gap) Unwrap() error { return ErrMissing }
+func (g *MissingError) Unwrap() error { return ErrMissing }
 
 // Options of a log.
 type Options struct {
@@ -61,13 +61,13 @@ type Options struct {
 	// one is volatile: bodies stay in memory until all their batches are
 	// trimmed, and nothing is ever sealed.
 	Source Source
-	// Kept are the manifests of older checkpoints that are still there to fall
+	// Retained are the manifests of older checkpoints that are still there to fall
 	// back to: Open leaves their segment files in place, until a Sweep that
 	// does not name them.
-	Kept []*Manifest
-	// Alone says that no other node has the records: what is in a missing
-	// segment is lost, so that readers get *Damage for it and not ErrMissing.
-	Alone bool
+	Retained []*Manifest
+	// SoleReplica says that no other node has the records: what is in a missing
+	// segment is lost, so that readers get *CorruptionError for it and not ErrMissing.
+	SoleReplica bool
 	// Decompressor bounds what compressed batches may expand to; nil has
 	// record's default limits.
 	Decompressor *record.Decompressor
@@ -102,7 +102,7 @@ type Log struct {
 
 // Open opens the log in dir as the manifest describes it, which is the state
 // as of the manifest's log index; the caller then applies what came after.
-// Segment files that neither it nor Options.Kept names are removed. Those that it
+// Segment files that neither it nor Options.Retained names are removed. Those that it
 // names and that are missing or damaged are reported by Missing, and readers
 // of what may be in them get ErrMissing. Open fails if they are there and may
 // not be opened, and repairs those of which only header and footer are damaged.
@@ -120,15 +120,15 @@ func Open(fs vfs.FS, dir string, opts Options, m *Manifest) (*Log, error) {
 		l.parts[pm.ID].captured = pm.End
 	}
 	l.sealed.Store(m.Index)
-	if err := l.openSegments(m, opts.Kept); err != nil {
+	if err := l.openSegments(m, opts.Retained); err != nil {
 		l.Close()
 		return nil, fmt.Errorf("log: open %s: %w", dir, err)
 	}
 	return l, nil
 }
 
-// SetAlone changes Options.Alone: nodes come and go.
-func (l *Log) SetAlone(alone bool) { l.alone.Store(alone) }
+// SetSoleReplica changes Options.SoleReplica: nodes come and go.
+func (l *Log) SetSoleReplica(alone bool) { l.alone.Store(alone) }
 
 // NewVolatile makes a log in memory: no files, no seals.
 func NewVolatile() *Log { return newLog(Options{}) }
@@ -136,7 +136,7 @@ func NewVolatile() *Log { return newLog(Options{}) }
 func newLog(opts Options) *Log {
 	l := &Log{cache: opts.Cache, source: opts.Source, decomp: opts.Decompressor,
 		parts: make(map[uint64]*Partition), missing: make(map[uint64]*segmentFile)}
-	l.alone.Store(opts.Alone)
+	l.alone.Store(opts.SoleReplica)
 	if l.cache == nil {
 		l.cache = NewCache(0)
 	}

@@ -6,8 +6,8 @@ import (
 	"slices"
 )
 
-// ErrNeighbours: the segments to merge do not follow one another.
-var ErrNeighbours = errors.New("log: segments are no neighbours")
+// ErrNotAdjacent: the segments to merge do not follow one another.
+var ErrNotAdjacent = errors.New("log: segments are no neighbours")
 
 // Merge begins the rewriting of segments into one: what lives in them as of the
 // log index of the merge command, which becomes the number of the new file; whole
@@ -69,7 +69,7 @@ func (p *Plan) neighbours() ([]*segmentFile, error) {
 	l := p.log
 	l.mu.RLock()
 	defer l.mu.RUnlock()
-	if slices.ContainsFunc(p.needs, func(older *Plan) bool { return !older.installed && !older.givenUp }) {
+	if slices.ContainsFunc(p.needs, func(older *Plan) bool { return !older.installed && !older.aborted }) {
 		return nil, fmt.Errorf("%w: merge %d before an older plan is installed", ErrOrder, p.index)
 	}
 	var found []*segmentFile
@@ -83,7 +83,7 @@ func (p *Plan) neighbours() ([]*segmentFile, error) {
 		case wanted && absent:
 			return nil, fmt.Errorf("%w: between %x", ErrMissing, p.ids)
 		case wanted && between:
-			return nil, fmt.Errorf("%w: %x", ErrNeighbours, p.ids)
+			return nil, fmt.Errorf("%w: %x", ErrNotAdjacent, p.ids)
 		case wanted:
 			found = append(found, s)
 		case s.file() == nil: // whether it lives is not known
@@ -124,16 +124,16 @@ func (p *Partition) replace(sources []*segmentFile, r run) {
 	p.letGo(gone, nil)
 }
 
-// Abandon gives up a merge that cannot be written, because a source turned
+// AbortMerge gives up a merge that cannot be written, because a source turned
 // out to be damaged: the segments stay as they are, and so does the damage. Writer
 // only. Release is still to be called.
-func (l *Log) Abandon(p *Plan) error {
+func (l *Log) AbortMerge(p *Plan) error {
 	at := slices.Index(l.plans, p)
 	if at < 0 || !p.merge {
 		return fmt.Errorf("%w: plan %d cannot be abandoned", ErrOrder, p.index)
 	}
 	l.plans = slices.Delete(l.plans, at, at+1)
-	p.givenUp = true
+	p.aborted = true
 	for _, later := range l.plans {
 		later.needs = slices.DeleteFunc(later.needs, func(q *Plan) bool { return q == p })
 	}

@@ -80,7 +80,7 @@ func (m *machine) apply(index uint64, data []byte) {
 			m.finishFlush()
 		}
 		if !m.closed {
-			m.plan = m.log.Capture(index)
+			m.plan = m.log.BeginFlush(index)
 		}
 	case cmdCompact:
 		if m.plan != nil {
@@ -468,7 +468,7 @@ func TestDeterministic(t *testing.T) {
 		index := uint64(i + 1)
 		switch data[0] {
 		case cmdFlush:
-			plans = append(plans, l.Capture(index))
+			plans = append(plans, l.BeginFlush(index))
 		case cmdCompact: // its source segments may not be installed yet
 			plans = append(plans, second.compact(index, data[2:]))
 			merges++

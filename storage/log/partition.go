@@ -58,15 +58,15 @@ type Partition struct {
 
 	// For the writer only.
 	dirty    bool  // in the log's list of partitions with a head
-	captured int64 // end as of the last Capture: what is below is being sealed
+	captured int64 // end as of the last BeginFlush: what is below is being sealed
 	trimmed  int   // references cut off the front of the head's array
 }
 
 // ID is the partition's number in its log.
 func (p *Partition) ID() uint64 { return p.id }
 
-// Alone is Options.Alone of the log: what is damaged here is lost.
-func (p *Partition) Alone() bool { return p.log.alone.Load() }
+// SoleReplica is Options.SoleReplica of the log: what is damaged here is lost.
+func (p *Partition) SoleReplica() bool { return p.log.alone.Load() }
 
 // Start is the lowest offset that may be read.
 func (p *Partition) Start() int64 { return p.start.Load() }

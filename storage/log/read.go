@@ -13,7 +13,7 @@ import (
 // leader epoch, as many as fit in maxBytes and at least one. Kafka clients
 // skip the records below offset themselves. At End it returns dst as it is.
 //
-// Errors: ErrOutOfRange, ErrDropped, ErrMissing, *Damage when the batch at
+// Errors: ErrOutOfRange, ErrDropped, ErrMissing, *CorruptionError when the batch at
 // offset itself cannot be read (the caller may go on after Last). A batch
 // further on that cannot be read ends the result; the next Read meets it.
 func (p *Partition) Read(offset int64, maxBytes int, dst []byte) ([]byte, error) {
@@ -102,7 +102,7 @@ func (w *walker) readRun(dst []byte, limit int) ([]byte, error) {
 // TimeOffset returns the first record whose timestamp is at or after ts, in
 // ms: its offset and timestamp, or End and -1 when there is none. It trusts
 // the highest timestamps that batches state to skip batches, no more. With
-// Options.Alone it goes on behind records that are lost.
+// Options.SoleReplica it goes on behind records that are lost.
 func (p *Partition) TimeOffset(ts int64) (offset, timestamp int64, err error) {
 	for try := 1; ; try++ {
 		w := walker{p: p, snapshot: p.snapshot()}
@@ -126,7 +126,7 @@ func (w *walker) timeOffset(ts int64) (offset, timestamp int64, err error) {
 	}
 	for {
 		offset, timestamp, err = w.timeFrom(from, ts)
-		d, lost := errors.AsType[*Damage](err)
+		d, lost := errors.AsType[*CorruptionError](err)
 		if !lost || !w.p.log.alone.Load() || d.Last < from {
 			return offset, timestamp, err
 		}

@@ -25,19 +25,19 @@ func (l *Log) CheckPaced(id uint64, pace func(bytes int) error) error {
 	}
 	err = file.VerifyPaced(pace)
 	if err == nil && at >= 0 && (file.Checksum() != meta.Checksum || file.Size() != meta.Size) {
-		err = fmt.Errorf("log: check %s: %w: another content than the manifest names", file.Name(), ErrDamaged)
+		err = fmt.Errorf("log: check %s: %w: another content than the manifest names", file.Name(), ErrCorrupt)
 	}
 	return errors.Join(err, file.Close())
 }
 
-// Held is what a partition has in a segment.
-type Held struct {
+// Extent is what a partition has in a segment.
+type Extent struct {
 	Partition *Partition
 	Base, End int64 // of the offsets, those of lost records included
 }
 
-// Holds lists what lives in a segment, in the order of the partitions.
-func (l *Log) Holds(id uint64) []Held {
+// Extents lists what lives in a segment, in the order of the partitions.
+func (l *Log) Extents(id uint64) []Extent {
 	l.mu.RLock()
 	parts := make([]*Partition, 0, len(l.parts))
 	for _, p := range l.parts {
@@ -50,12 +50,12 @@ func (l *Log) Holds(id uint64) []Held {
 		}
 		return 1
 	})
-	var out []Held
+	var out []Extent
 	for _, p := range parts {
 		s := p.snapshot()
 		for _, r := range s.runs {
 			if r.seg.meta.ID == id {
-				out = append(out, Held{p, max(r.Base, s.start), r.End})
+				out = append(out, Extent{p, max(r.Base, s.start), r.End})
 			}
 		}
 	}
@@ -65,13 +65,13 @@ func (l *Log) Holds(id uint64) []Held {
 // scrubRead is how much is read at once.
 const scrubRead = 256 << 10
 
-// Damaged reads what is held and calls found for each part of it that cannot be read.
+// FindCorruption reads what is held and calls found for each part of it that cannot be read.
 // pace is that of CheckPaced. What is trimmed away meanwhile is no damage.
-func (h Held) Damaged(pace func(bytes int) error, found func(*Damage)) error {
+func (h Extent) FindCorruption(pace func(bytes int) error, found func(*CorruptionError)) error {
 	var buf []byte
 	for at := h.Base; at < h.End; {
 		data, err := h.Partition.Read(at, scrubRead, buf[:0])
-		d, damaged := errors.AsType[*Damage](err)
+		d, damaged := errors.AsType[*CorruptionError](err)
 		switch {
 		case damaged:
 			bad := *d

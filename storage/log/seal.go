@@ -13,7 +13,7 @@ import (
 // installed.
 var ErrOrder = errors.New("log: plans are written and installed in order")
 
-// Plan is one seal or merge under way: Capture or Merge, Write, Install, after
+// Plan is one seal or merge under way: BeginFlush or Merge, Write, Install, after
 // a seal a checkpoint with the Manifest, Release.
 type Plan struct {
 	log      *Log
@@ -30,7 +30,7 @@ type Plan struct {
 	prepared  bool
 	written   bool
 	installed bool
-	givenUp   bool
+	aborted   bool
 	seg       *segmentFile // nil when there was nothing to write
 	gone      [][]ref      // what Install took out of the heads
 	runs      []segment.Run
@@ -45,11 +45,11 @@ type capture struct {
 	runs       []run
 }
 
-// Capture freezes what is to be sealed: everything in the heads, as of the
+// BeginFlush freezes what is to be sealed: everything in the heads, as of the
 // log index of the seal command, which is also the number of the segment
 // file. It copies no records and does no I/O. Writer only. Several plans may
 // be under way; they are installed in order.
-func (l *Log) Capture(index uint64) *Plan {
+func (l *Log) BeginFlush(index uint64) *Plan {
 	plan := &Plan{log: l, index: index, manifest: Manifest{Index: index}}
 	for _, p := range l.dirty {
 		p.mu.Lock()
@@ -100,7 +100,7 @@ func (p *Plan) Empty() bool { return len(p.parts) == 0 }
 // the log goes on. After an error, of which a full disk is the usual one, it
 // may be called again. An empty plan writes no file.
 func (p *Plan) Write() error {
-	if p.givenUp {
+	if p.aborted {
 		return fmt.Errorf("%w: plan %d was given up", ErrOrder, p.index)
 	}
 	if p.written {
@@ -200,16 +200,16 @@ func (l *Log) Install(p *Plan) error {
 	return nil
 }
 
-// GiveUp ends every plan that is not installed, so that the next Capture takes
+// AbortAll ends every plan that is not installed, so that the next BeginFlush takes
 // what is still needed of all that they had captured: what they would write
 // may not find room, and may not be needed any more. Writer only, while no plan
 // is being written. Their Write and Install fail from then on; Release is still
 // to be called.
-func (l *Log) GiveUp() error {
+func (l *Log) AbortAll() error {
 	var errs []error
 	for i := len(l.plans) - 1; i >= 0; i-- { // the oldest last: its references come first
 		plan := l.plans[i]
-		plan.givenUp = true
+		plan.aborted = true
 		for _, c := range plan.parts {
 			if len(c.refs) > 0 {
 				c.p.captured = c.refs[0].base
@@ -227,8 +227,8 @@ func (l *Log) GiveUp() error {
 	return nil
 }
 
-// GivenUp tells whether GiveUp has ended the plan.
-func (p *Plan) GivenUp() bool { return p.givenUp }
+// Aborted tells whether AbortAll has ended the plan.
+func (p *Plan) Aborted() bool { return p.aborted }
 
 // complete puts the plan's segment into the log and into the manifests of
 // the plan and of those captured before it was installed.

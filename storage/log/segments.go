@@ -127,7 +127,7 @@ func (l *Log) openSegment(s *segmentFile) error {
 func (l *Log) openFile(meta SegmentMeta) (*segment.File, error) {
 	name := l.path(meta.ID)
 	file, err := segment.Open(l.fs, name)
-	if errors.Is(err, ErrDamaged) || errors.Is(err, segment.ErrVersion) {
+	if errors.Is(err, ErrCorrupt) || errors.Is(err, segment.ErrVersion) {
 		if segment.Repair(l.fs, name, meta.ID, meta.Size, meta.Checksum) == nil {
 			l.repaired = append(l.repaired, meta.ID)
 			return segment.Open(l.fs, name)
@@ -163,7 +163,7 @@ func (p *Partition) hold(r *run) {
 // MissingSegment is a segment that the manifest names and that cannot be used.
 type MissingSegment struct {
 	SegmentMeta
-	Err error // matches fs.ErrNotExist or ErrDamaged
+	Err error // matches fs.ErrNotExist or ErrCorrupt
 }
 
 // Missing lists the segments whose files are missing or damaged as a whole.
@@ -180,8 +180,8 @@ func (l *Log) Missing() []MissingSegment {
 	return out
 }
 
-// Whole tells whether no segment is missing.
-func (l *Log) Whole() bool { return l.absent.Load() == 0 }
+// Complete tells whether no segment is missing.
+func (l *Log) Complete() bool { return l.absent.Load() == 0 }
 
 // Repaired lists the segments whose ends Open found damaged and wrote anew. They
 // are whole, and their disk may not be. Writer only.
@@ -233,7 +233,7 @@ func (l *Log) Discard(id uint64) error {
 
 // Check reads a segment file whole and compares it with its checksum, and
 // with the one the log knows: after a fetch, and from time to time to find
-// damage early. The error matches ErrDamaged if they differ.
+// damage early. The error matches ErrCorrupt if they differ.
 func (l *Log) Check(id uint64) error { return l.CheckPaced(id, nil) }
 
 // Send opens a segment's raw bytes to send them to another node. The segment

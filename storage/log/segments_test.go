@@ -16,7 +16,7 @@ func TestFullDisk(t *testing.T) {
 	f := open(t, fault, newWAL(), 0, &Manifest{})
 	p := f.create(1)
 	f.publish(batch("a", 3, 0), p)
-	plan := f.log.Capture(f.wal.append(nil))
+	plan := f.log.BeginFlush(f.wal.append(nil))
 	fault.Add(vfstest.Rule{Op: vfstest.OpWrite, Err: vfs.ErrNoSpace})
 	if err := plan.Write(); !errors.Is(err, vfs.ErrNoSpace) {
 		t.Fatalf("Write = %v, want vfs.ErrNoSpace", err)
@@ -29,7 +29,7 @@ func TestFullDisk(t *testing.T) {
 	}
 	f.publish(batch("b", 3, 0), p)
 	fault.Clear()
-	later := f.log.Capture(f.wal.append(nil))
+	later := f.log.BeginFlush(f.wal.append(nil))
 	if err := errors.Join(later.Write(), plan.Write()); err != nil {
 		t.Fatal(err)
 	}
@@ -106,10 +106,10 @@ func TestCompactSegments(t *testing.T) {
 	segments := f.log.Segments()
 	id := func(i int) uint64 { return segments[i].ID }
 	apart := f.log.Merge(100, id(0), id(2))
-	if err := apart.Write(); !errors.Is(err, ErrNeighbours) {
-		t.Fatalf("Write = %v, want ErrNeighbours", err)
+	if err := apart.Write(); !errors.Is(err, ErrNotAdjacent) {
+		t.Fatalf("Write = %v, want ErrNotAdjacent", err)
 	}
-	if err := f.log.Abandon(apart); err != nil {
+	if err := f.log.AbortMerge(apart); err != nil {
 		t.Fatal(err)
 	}
 	apart.Release()
@@ -122,7 +122,7 @@ func TestCompactSegments(t *testing.T) {
 	if err := early.Write(); !errors.Is(err, ErrOrder) {
 		t.Fatalf("Write = %v, want ErrOrder", err)
 	}
-	if err := f.log.Abandon(early); err != nil {
+	if err := f.log.AbortMerge(early); err != nil {
 		t.Fatal(err)
 	}
 	early.Release()
@@ -152,11 +152,11 @@ func TestCompactSegments(t *testing.T) {
 
 	flip(t, f.fs, f.log.path(id(3)), 300)
 	bad := f.log.Merge(f.wal.append(nil), index, id(3))
-	later := f.log.Capture(f.wal.append(nil))
-	if err := bad.Write(); !errors.Is(err, ErrDamaged) {
+	later := f.log.BeginFlush(f.wal.append(nil))
+	if err := bad.Write(); !errors.Is(err, ErrCorrupt) {
 		t.Fatalf("Write = %v, want a corruption error", err)
 	}
-	if err := errors.Join(f.log.Abandon(bad), later.Write(), f.log.Install(later)); err != nil {
+	if err := errors.Join(f.log.AbortMerge(bad), later.Write(), f.log.Install(later)); err != nil {
 		t.Fatal(err)
 	}
 	bad.Release()
@@ -178,7 +178,7 @@ func TestOpenKeepsOlderCheckpoint(t *testing.T) {
 	if err := f.log.Close(); err != nil {
 		t.Fatal(err)
 	}
-	l, err := Open(f.fs, dir, Options{Source: f.wal, Kept: []*Manifest{m1, m2}}, m2)
+	l, err := Open(f.fs, dir, Options{Source: f.wal, Retained: []*Manifest{m1, m2}}, m2)
 	if err != nil {
 		t.Fatal(err)
 	}

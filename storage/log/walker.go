@@ -62,12 +62,12 @@ func (w *walker) whole(offset int64) error {
 	if !w.absent || !w.done && w.entry.Base <= offset || w.done && offset >= w.end {
 		return nil
 	}
-	gap := &Gap{First: offset, Last: w.end - 1}
+	gap := &MissingError{First: offset, Last: w.end - 1}
 	if !w.done {
 		gap.Last = w.entry.Base - 1
 	}
 	if w.p.log.alone.Load() {
-		return &Damage{File: w.p.log.dir, First: gap.First, Last: gap.Last, Err: gap}
+		return &CorruptionError{File: w.p.log.dir, First: gap.First, Last: gap.Last, Err: gap}
 	}
 	return gap
 }
@@ -116,7 +116,7 @@ func (w *walker) pages() int { return w.runs[w.run].seg.file().Pages(&w.runs[w.r
 func (w *walker) readable(i, end int) (int, []byte, error) {
 	for ; i < end; i++ {
 		page, err := w.load(i)
-		if err == nil || !errors.Is(err, ErrDamaged) {
+		if err == nil || !errors.Is(err, ErrCorrupt) {
 			return i, page, err
 		}
 	}
@@ -133,7 +133,7 @@ func (w *walker) load(page int) ([]byte, error) {
 func (w *walker) open(page int) (err error) {
 	w.page = page
 	w.buf, err = w.load(page)
-	var d *Damage
+	var d *CorruptionError
 	if errors.As(err, &d) {
 		w.narrow(page, d)
 	}
@@ -142,7 +142,7 @@ func (w *walker) open(page int) (err error) {
 
 // narrow finds out which offsets a damaged page stands for: those between its
 // readable neighbours.
-func (w *walker) narrow(page int, d *Damage) {
+func (w *walker) narrow(page int, d *CorruptionError) {
 	r := &w.runs[w.run]
 	for i := page - 1; i >= 0; i-- {
 		if buf, err := w.load(i); err == nil {
@@ -270,8 +270,8 @@ func (w *walker) records() (header, records []byte, err error) {
 }
 
 // damage wraps what is wrong with the present batch.
-func (w *walker) damage(err error) *Damage {
-	d := &Damage{File: "log head", Pos: w.entry.Pos, Length: int64(w.entry.Length), First: w.entry.Base, Last: w.entry.Last(), Err: err}
+func (w *walker) damage(err error) *CorruptionError {
+	d := &CorruptionError{File: "log head", Pos: w.entry.Pos, Length: int64(w.entry.Length), First: w.entry.Base, Last: w.entry.Last(), Err: err}
 	if !w.inHead() {
 		d.File = w.runs[w.run].seg.file().Name()
 	}

@@ -8,9 +8,9 @@ import (
 // carried is the size of the fixed fields of a view that is carried.
 const carried = 8 + 8 + 8 + 4 + 2
 
-// AppendCarried appends the view in a form for another process of the same version,
-// which ReadCarried reads. Nothing on a disk has it.
-func (v *View) AppendCarried(dst []byte) []byte {
+// AppendWire appends the view in a form for another process of the same version,
+// which ReadWire reads. Nothing on a disk has it.
+func (v *View) AppendWire(dst []byte) []byte {
 	dst = binary.LittleEndian.AppendUint64(dst, uint64(v.Offset))
 	dst = binary.LittleEndian.AppendUint64(dst, uint64(v.Timestamp))
 	dst = binary.LittleEndian.AppendUint64(dst, uint64(v.ProducerID))
@@ -23,14 +23,14 @@ func (v *View) AppendCarried(dst []byte) []byte {
 	return append(dst, v.headers...)
 }
 
-// CarriedSize is an upper bound on what AppendCarried adds.
-func (v *View) CarriedSize() int {
+// WireSize is an upper bound on what AppendWire adds.
+func (v *View) WireSize() int {
 	return carried + 4*binary.MaxVarintLen64 + len(v.Key) + len(v.Value) + len(v.headers)
 }
 
-// ReadCarried reads a view from the begin of b, and returns what is behind it. The view
+// ReadWire reads a view from the begin of b, and returns what is behind it. The view
 // aliases b. ErrInvalid if it is none; headers are checked.
-func (v *View) ReadCarried(b []byte) (rest []byte, err error) {
+func (v *View) ReadWire(b []byte) (rest []byte, err error) {
 	if len(b) < carried {
 		return nil, fmt.Errorf("%w: a carried record ends early", ErrInvalid)
 	}

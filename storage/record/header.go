@@ -40,10 +40,10 @@ const (
 	AttrTransactional int16 = 1 << 4
 	AttrControl       int16 = 1 << 5
 	AttrDeleteHorizon int16 = 1 << 6
-	// AttrOwn marks batches that the broker encoded itself: only in them do
+	// AttrBrokerEncoded marks batches that the broker encoded itself: only in them do
 	// headers with the broker's reserved names come from the broker. Kafka
 	// leaves the bit unused; producers may not set it.
-	AttrOwn int16 = -1 << 15
+	AttrBrokerEncoded int16 = -1 << 15
 	// AttrExpiring marks batches of the broker in which a record has a time of
 	// its own to expire at, so that nobody has to look into the others. Likewise
 	// unused by Kafka.

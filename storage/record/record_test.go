@@ -200,7 +200,7 @@ func TestValidate(t *testing.T) {
 		{"huge count", func(b []byte) []byte { put32(posCount, 1<<30)(b); return put32(posLastDelta, 1<<30-1)(b) }, ErrInvalid},
 		{"control", attr(AttrControl), ErrInvalid},
 		{"log append time", attr(AttrLogAppendTime), ErrInvalid},
-		{"internal attribute AttrOwn", attr(AttrOwn), ErrInvalid},
+		{"internal attribute AttrBrokerEncoded", attr(AttrBrokerEncoded), ErrInvalid},
 		{"internal attribute AttrExpiring", attr(AttrExpiring), ErrInvalid},
 		{"codec 7", attr(7), ErrInvalid},
 		{"transactional without id", attr(AttrTransactional), ErrInvalid},

@@ -26,7 +26,7 @@ type File struct {
 }
 
 // Open opens a segment and reads its header, footer and run table, all of
-// them checked. Errors match ErrDamaged, ErrVersion or those of the file
+// them checked. Errors match ErrCorrupt, ErrVersion or those of the file
 // system (fs.ErrNotExist).
 func Open(fs vfs.FS, name string) (*File, error) {
 	file, err := fs.Open(name)
@@ -46,7 +46,7 @@ func (f *File) load() (err error) {
 		return err
 	}
 	if f.size < HeaderSize+FooterSize {
-		return fmt.Errorf("%w: %d bytes", ErrDamaged, f.size)
+		return fmt.Errorf("%w: %d bytes", ErrCorrupt, f.size)
 	}
 	head, err := f.read(0, HeaderSize)
 	if err != nil {
@@ -73,7 +73,7 @@ func (f *File) Runs() ([]Run, error) {
 		return nil, err
 	}
 	if crc(table) != f.foot.tableCRC {
-		return nil, fmt.Errorf("%w: run table crc", ErrDamaged)
+		return nil, fmt.Errorf("%w: run table crc", ErrCorrupt)
 	}
 	runs := make([]Run, f.foot.runs)
 	for i := range runs {
@@ -142,7 +142,7 @@ func (f *File) Page(r *Run, i int) ([]byte, error) {
 		if errors.Is(err, vfs.ErrClosed) {
 			return nil, err
 		}
-		return nil, &Damage{File: f.name, Pos: pos, Length: int64(n + crcSize), First: r.Base, Last: r.End - 1, Err: err, Wrong: wrong}
+		return nil, &CorruptionError{File: f.name, Pos: pos, Length: int64(n + crcSize), First: r.Base, Last: r.End - 1, Err: err, Permanent: wrong}
 	}
 	return b[:n:n], nil
 }
@@ -154,7 +154,7 @@ func PageLen(page []byte) int { return len(page) / EntrySize }
 func (f *File) PageEntry(r *Run, page []byte, i int) (Entry, error) {
 	e := decodeEntry(page[i*EntrySize:])
 	if err := e.check(r, f.foot.dataEnd); err != nil {
-		return e, &Damage{File: f.name, Pos: r.IndexPos, Length: EntrySize, First: r.Base, Last: r.End - 1, Err: err, Wrong: true}
+		return e, &CorruptionError{File: f.name, Pos: r.IndexPos, Length: EntrySize, First: r.Base, Last: r.End - 1, Err: err, Permanent: true}
 	}
 	return e, nil
 }
@@ -167,7 +167,7 @@ func PageBase(page []byte, i int) int64 {
 // Batches reads the batches of consecutive entries that lie one after the
 // other in the file, appends them to dst and stamps each with its offset.
 // Every batch is checked; from the first bad one on dst stays as it was and
-// the error is a *Damage that names it. The batches before it are returned.
+// the error is a *CorruptionError that names it. The batches before it are returned.
 func (f *File) Batches(dst []byte, entries ...Entry) ([]byte, error) {
 	if len(entries) == 0 {
 		return dst, nil
@@ -211,7 +211,7 @@ func (f *File) oneByOne(dst []byte, entries []Entry) ([]byte, error) {
 }
 
 func (f *File) damage(e *Entry, err error, wrong bool) error {
-	return &Damage{File: f.name, Pos: e.Pos, Length: int64(e.Length), First: e.Base, Last: e.Last(), Err: err, Wrong: wrong}
+	return &CorruptionError{File: f.name, Pos: e.Pos, Length: int64(e.Length), First: e.Base, Last: e.Last(), Err: err, Permanent: wrong}
 }
 
 // Verify reads the whole file and compares its checksum with the one in the
@@ -235,7 +235,7 @@ func (f *File) VerifyPaced(pace func(bytes int) error) error {
 		}
 	}
 	if got := h.Sum64(); got != f.foot.checksum {
-		return &Damage{File: f.name, Length: f.size, First: math.MaxInt64, Last: math.MinInt64, Err: fmt.Errorf("checksum %016x, the footer says %016x", got, f.foot.checksum)}
+		return &CorruptionError{File: f.name, Length: f.size, First: math.MaxInt64, Last: math.MinInt64, Err: fmt.Errorf("checksum %016x, the footer says %016x", got, f.foot.checksum)}
 	}
 	return nil
 }

@@ -43,32 +43,32 @@ const (
 )
 
 var (
-	// ErrDamaged: bytes on disk are not what was written. Errors of reading
-	// are *Damage, which matches it.
-	ErrDamaged = errors.New("segment: damaged")
+	// ErrCorrupt: bytes on disk are not what was written. Errors of reading
+	// are *CorruptionError, which matches it.
+	ErrCorrupt = errors.New("segment: damaged")
 	// ErrVersion: the file is of a format version this program does not read.
 	ErrVersion = errors.New("segment: unknown format version")
 )
 
-// Damage says which bytes, and which offsets of a partition, are lost to a
-// reader. It matches ErrDamaged.
-type Damage struct {
+// CorruptionError says which bytes, and which offsets of a partition, are lost to a
+// reader. It matches ErrCorrupt.
+type CorruptionError struct {
 	File        string
 	Pos         int64 // of the damaged bytes
 	Length      int64
 	First, Last int64 // offsets of the run that they hold, First > Last if none
 	Err         error // what was found
-	// Wrong: the bytes were read and are not what was written, so that another try
+	// Permanent: the bytes were read and are not what was written, so that another try
 	// finds the same; else they could not be read, which may pass.
-	Wrong bool
+	Permanent bool
 }
 
-func (d *Damage) Error() string {
-	return fmt.Sprintf("%v: %s at %d, %d bytes, offsets %d to %d: %v", ErrDamaged, d.File, d.Pos, d.Length, d.First, d.Last, d.Err)
+func (d *CorruptionError) Error() string {
+	return fmt.Sprintf("%v: %s at %d, %d bytes, offsets %d to %d: %v", ErrCorrupt, d.File, d.Pos, d.Length, d.First, d.Last, d.Err)
 }
 
-// Unwrap makes errors.Is match ErrDamaged and the cause.
-func (d *Damage) Unwrap() []error { return []error{ErrDamaged, d.Err} }
+// Unwrap makes errors.Is match ErrCorrupt and the cause.
+func (d *CorruptionError) Unwrap() []error { return []error{ErrCorrupt, d.Err} }
 
 // Entry is the index entry of one batch in a run.
 type Entry struct {
@@ -125,13 +125,13 @@ func encodeHeader(id uint64) []byte {
 
 func decodeHeader(b []byte) (id uint64, err error) {
 	if string(b[:len(headMagic)]) != headMagic {
-		return 0, fmt.Errorf("%w: no segment header", ErrDamaged)
+		return 0, fmt.Errorf("%w: no segment header", ErrCorrupt)
 	}
 	if v := b[len(headMagic)]; v != Version {
 		return 0, fmt.Errorf("%w: %d", ErrVersion, v)
 	}
 	if binary.BigEndian.Uint32(b[HeaderSize-crcSize:]) != crc(b[:HeaderSize-crcSize]) {
-		return 0, fmt.Errorf("%w: header crc", ErrDamaged)
+		return 0, fmt.Errorf("%w: header crc", ErrCorrupt)
 	}
 	return binary.BigEndian.Uint64(b[8:]), nil
 }
@@ -203,10 +203,10 @@ func (f *footer) encode() []byte {
 func decodeFooter(b []byte, size int64) (footer, error) {
 	const crcPos = FooterSize - len(tailMagic) - crcSize
 	if string(b[crcPos+crcSize:]) != tailMagic {
-		return footer{}, fmt.Errorf("%w: no footer", ErrDamaged)
+		return footer{}, fmt.Errorf("%w: no footer", ErrCorrupt)
 	}
 	if binary.BigEndian.Uint32(b[crcPos:]) != crc(b[:crcPos]) {
-		return footer{}, fmt.Errorf("%w: footer crc", ErrDamaged)
+		return footer{}, fmt.Errorf("%w: footer crc", ErrCorrupt)
 	}
 	f := footer{
 		tablePos: int64(binary.BigEndian.Uint64(b)),
@@ -217,7 +217,7 @@ func decodeFooter(b []byte, size int64) (footer, error) {
 		checksum: binary.BigEndian.Uint64(b[32:]),
 	}
 	if f.dataEnd < HeaderSize || f.tablePos < f.dataEnd || f.tablePos+int64(f.runs)*RunSize != size-FooterSize {
-		return footer{}, fmt.Errorf("%w: footer does not fit a file of %d bytes", ErrDamaged, size)
+		return footer{}, fmt.Errorf("%w: footer does not fit a file of %d bytes", ErrCorrupt, size)
 	}
 	return f, nil
 }
@@ -230,7 +230,7 @@ func (r *Run) check(f *footer) error {
 	end := r.IndexPos + int64(r.Entries)*EntrySize + int64(r.pages())*crcSize
 	if r.Entries == 0 || r.Base < 0 || r.End <= r.Base || r.End > maxOffset ||
 		r.IndexPos < f.dataEnd || r.IndexPos > f.tablePos || end > f.tablePos {
-		return fmt.Errorf("%w: run of partition %d", ErrDamaged, r.Partition)
+		return fmt.Errorf("%w: run of partition %d", ErrCorrupt, r.Partition)
 	}
 	return nil
 }
@@ -240,7 +240,7 @@ func (r *Run) check(f *footer) error {
 func (e *Entry) check(r *Run, dataEnd int64) error {
 	if e.Base < r.Base || e.LastDelta < 0 || e.Last() >= r.End || e.Length <= 0 || e.Length > record.MaxBatchBytes ||
 		e.Pos < HeaderSize || e.Pos > dataEnd-int64(e.Length) {
-		return fmt.Errorf("%w: index entry of offset %d", ErrDamaged, e.Base)
+		return fmt.Errorf("%w: index entry of offset %d", ErrCorrupt, e.Base)
 	}
 	return nil
 }

@@ -14,7 +14,7 @@ import (
 // Repair writes the header and the footer of a damaged file anew, if everything
 // between them is what was written, by the size and the checksum that somebody
 // else remembers. Both follow from the rest. A file that is damaged elsewhere
-// stays as it is: the error matches ErrDamaged.
+// stays as it is: the error matches ErrCorrupt.
 func Repair(fs vfs.FS, name string, id uint64, size int64, checksum uint64) error {
 	file, err := fs.OpenFile(name)
 	if err != nil {
@@ -29,7 +29,7 @@ func Repair(fs vfs.FS, name string, id uint64, size int64, checksum uint64) erro
 
 func (f *File) repair(head []byte) error {
 	if n, err := f.file.Size(); err != nil || n != f.size || n < HeaderSize+RunSize+FooterSize {
-		return errors.Join(err, fmt.Errorf("%w: %d bytes, were %d", ErrDamaged, n, f.size))
+		return errors.Join(err, fmt.Errorf("%w: %d bytes, were %d", ErrCorrupt, n, f.size))
 	}
 	h := xxhash.New()
 	_, _ = h.Write(head) // never fails
@@ -37,7 +37,7 @@ func (f *File) repair(head []byte) error {
 		return err
 	}
 	if got := h.Sum64(); got != f.foot.checksum {
-		return fmt.Errorf("%w: checksum %016x, was %016x", ErrDamaged, got, f.foot.checksum)
+		return fmt.Errorf("%w: checksum %016x, was %016x", ErrCorrupt, got, f.foot.checksum)
 	}
 	if err := f.findFooter(); err != nil {
 		return err
@@ -61,7 +61,7 @@ func (f *File) findFooter() error {
 	last := decodeRun(b) // its index ends where the run table begins
 	at := last.IndexPos + int64(last.Entries)*EntrySize + int64(last.pages())*crcSize
 	if at < HeaderSize || at > end-RunSize || (end-at)%RunSize != 0 {
-		return fmt.Errorf("%w: run of partition %d", ErrDamaged, last.Partition)
+		return fmt.Errorf("%w: run of partition %d", ErrCorrupt, last.Partition)
 	}
 	table, err := f.read(at, end-at)
 	if err != nil {
@@ -77,7 +77,7 @@ func (f *File) findFooter() error {
 		}
 		n := int64(int32(binary.BigEndian.Uint32(b[batchPrefix-4:])))
 		if n <= 0 {
-			return fmt.Errorf("%w: batch of %d bytes at %d", ErrDamaged, n, pos)
+			return fmt.Errorf("%w: batch of %d bytes at %d", ErrCorrupt, n, pos)
 		}
 		pos += batchPrefix + n
 	}

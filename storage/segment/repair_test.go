@@ -30,7 +30,7 @@ func TestRepair(t *testing.T) {
 			if got := raw(t, fs); err != nil || !bytes.Equal(got, whole) {
 				t.Errorf("byte %d corrupt: Repair did not restore the file; error: %v", pos, err)
 			}
-		} else if got := raw(t, fs); !errors.Is(err, ErrDamaged) || !bytes.Equal(got, corrupt) {
+		} else if got := raw(t, fs); !errors.Is(err, ErrCorrupt) || !bytes.Equal(got, corrupt) {
 			t.Errorf("byte %d corrupt: Repair = %v, want a corruption error and the file unchanged", pos, err)
 		}
 	}
@@ -38,7 +38,7 @@ func TestRepair(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, err := range []error{Repair(fs, name, 78, size, sum), Repair(fs, name, 77, size+1, sum), Repair(fs, name, 77, size, sum+1)} {
-		if !errors.Is(err, ErrDamaged) || !bytes.Equal(raw(t, fs), whole) {
+		if !errors.Is(err, ErrCorrupt) || !bytes.Equal(raw(t, fs), whole) {
 			t.Errorf("Repair with a wrong ID, size or checksum = %v, want a corruption error and the file unchanged", err)
 		}
 	}

@@ -166,7 +166,7 @@ func TestCorruptionIsDetected(t *testing.T) {
 	build(t, fs)
 	whole := raw(t, fs)
 	for cut := 0; cut < len(whole); cut += 1 + cut%97 + cut/50 {
-		if _, err := Open(with(t, whole[:cut]), name); !errors.Is(err, ErrDamaged) {
+		if _, err := Open(with(t, whole[:cut]), name); !errors.Is(err, ErrCorrupt) {
 			t.Fatalf("Open of a file truncated at %d = %v, want a corruption error", cut, err)
 		}
 	}
@@ -183,7 +183,7 @@ func TestCorruptionIsDetected(t *testing.T) {
 		b[pos] ^= 4
 		g, err := Open(with(t, b), name)
 		if table {
-			if !errors.Is(err, ErrDamaged) && !errors.Is(err, ErrVersion) {
+			if !errors.Is(err, ErrCorrupt) && !errors.Is(err, ErrVersion) {
 				t.Fatalf("byte %d corrupt: Open = %v, want a corruption or version error", pos, err)
 			}
 			continue
@@ -191,7 +191,7 @@ func TestCorruptionIsDetected(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if err := g.Verify(); !errors.Is(err, ErrDamaged) {
+		if err := g.Verify(); !errors.Is(err, ErrCorrupt) {
 			t.Fatalf("byte %d corrupt: Verify = %v, want a corruption error", pos, err)
 		}
 	}
@@ -225,7 +225,7 @@ func TestBatchesStopsAtCorruption(t *testing.T) {
 		t.Fatal(err)
 	}
 	out, err := g.Batches(nil, entries...)
-	var d *Damage
+	var d *CorruptionError
 	if !errors.As(err, &d) || d.First != 30 || d.Last != 31 || d.Pos != entries[3].Pos || !errors.Is(err, record.ErrCorrupt) {
 		t.Fatalf("Batches = %v, want corruption at offsets 30 to 31", err)
 	}

@@ -201,7 +201,7 @@ func (h *history) runUntilCrash(disk *vfstest.MemFS, keepAll bool) (*vfstest.Mem
 			fault.Add(vfstest.Rule{Err: errCrash})
 		}
 	}})
-	w, err := Open(fault, "wal", Options{FileSize: 8 << 10, TailCacheBytes: 2000, NoAhead: true, Rand: h.rng})
+	w, err := Open(fault, "wal", Options{FileSize: 8 << 10, TailCacheBytes: 2000, NoPrecreate: true, Rand: h.rng})
 	if err != nil {
 		if h.left == nil {
 			return nil, fmt.Errorf("open: %w", err)
@@ -241,7 +241,7 @@ func crashHistory(seed int64) error {
 		}
 		disk = left
 	}
-	w, err := Open(disk, "wal", Options{FileSize: 8 << 10, NoAhead: true})
+	w, err := Open(disk, "wal", Options{FileSize: 8 << 10, NoPrecreate: true})
 	if err != nil {
 		return err
 	}

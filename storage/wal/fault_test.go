@@ -198,17 +198,17 @@ func TestPreallocationFailureIsReportedEarly(t *testing.T) {
 		must(t, g.StoreLogs(entries(next, next, 1000)))
 	}
 	w.ahead.Wait()
-	if err := w.MakeRoom(); !errors.Is(err, vfs.ErrNoSpace) {
+	if err := w.RetrySpace(); !errors.Is(err, vfs.ErrNoSpace) {
 		t.Fatalf("space check with a half-full file = %v, want ErrNoSpace", err)
 	}
 	must(t, g.StoreLogs(entries(next, next, 1000))) // the current file still has space
 	w.ahead.Wait()
 	fault.Clear()
-	if err := w.MakeRoom(); !errors.Is(err, vfs.ErrNoSpace) {
+	if err := w.RetrySpace(); !errors.Is(err, vfs.ErrNoSpace) {
 		t.Fatalf("space check before the retry finished = %v, want ErrNoSpace", err)
 	}
 	w.ahead.Wait()
-	must(t, w.MakeRoom())
+	must(t, w.RetrySpace())
 	must(t, g.StoreLogs(entries(next+1, next+20, 1000)))
 	must(t, w.Close())
 }

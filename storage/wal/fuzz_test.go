@@ -67,7 +67,7 @@ func FuzzRecover(f *testing.F) {
 		must(t, err)
 		_, err = file.WritevAt([][]byte{putFileHeader(1, 0), body}, 0)
 		must(t, err)
-		w, err := Open(disk, "wal", Options{FileSize: 4 << 10, NoAhead: true})
+		w, err := Open(disk, "wal", Options{FileSize: 4 << 10, NoPrecreate: true})
 		if err != nil {
 			return
 		}

@@ -49,11 +49,11 @@ const cacheOverhead = 128
 // ID returns the id of the group.
 func (g *Group) ID() uint32 { return g.id }
 
-// Room is [WAL.Room].
-func (g *Group) Room() error { return g.w.Room() }
+// CheckSpace is [WAL.CheckSpace].
+func (g *Group) CheckSpace() error { return g.w.CheckSpace() }
 
-// MakeRoom is [WAL.MakeRoom].
-func (g *Group) MakeRoom() error { return g.w.MakeRoom() }
+// RetrySpace is [WAL.RetrySpace].
+func (g *Group) RetrySpace() error { return g.w.RetrySpace() }
 
 // IsMonotonic says that the log has no holes.
 func (g *Group) IsMonotonic() bool { return true }

@@ -43,25 +43,25 @@ func (w *WAL) made(err error) {
 	switch {
 	case err == nil:
 		w.cramped.Store(nil)
-	case errors.Is(err, vfs.ErrNoSpace) && !w.opts.NoAhead:
+	case errors.Is(err, vfs.ErrNoSpace) && !w.opts.NoPrecreate:
 		w.cramped.Store(&err)
 	}
 }
 
-// Room returns an error matching vfs.ErrNoSpace once the next file could not be made,
+// CheckSpace returns an error matching vfs.ErrNoSpace once the next file could not be made,
 // which is tried when the present one is half full: what writes much should stop
 // then, so that the rest is left to what gives space back. It costs an atomic load.
-func (w *WAL) Room() error {
+func (w *WAL) CheckSpace() error {
 	if err := w.cramped.Load(); err != nil {
 		return *err
 	}
 	return nil
 }
 
-// MakeRoom has the next file tried again if it could not be made, in the background,
-// and returns Room.
-func (w *WAL) MakeRoom() error {
-	if w.Room() == nil {
+// RetrySpace has the next file tried again if it could not be made, in the background,
+// and returns CheckSpace.
+func (w *WAL) RetrySpace() error {
+	if w.CheckSpace() == nil {
 		return nil
 	}
 	w.mu.Lock()
@@ -76,7 +76,7 @@ func (w *WAL) MakeRoom() error {
 		w.handOver()
 		w.mu.Unlock()
 	}
-	return w.Room()
+	return w.CheckSpace()
 }
 
 // tryAhead is makeAhead after an attempt that has failed. Writer only.
@@ -98,7 +98,7 @@ func (w *WAL) tryAhead() {
 
 // makeAhead has the next file made once the present one is half full.
 func (w *WAL) makeAhead(cur *file) {
-	if w.opts.NoAhead || w.making || cur.end < cur.limit/2 {
+	if w.opts.NoPrecreate || w.making || cur.end < cur.limit/2 {
 		return
 	}
 	salt, err := w.salt()

@@ -29,10 +29,10 @@ const (
 
 // Loss tells what Salvage has given up.
 type Loss struct {
-	File   string   // where the first damage is; "" = there is none, nothing was done
-	Offset int64    // in File; 0 also where a whole file or what was in it is missing
-	Kept   []string // the files of the old log
-	Groups []GroupLoss
+	File       string   // where the first damage is; "" = there is none, nothing was done
+	Offset     int64    // in File; 0 also where a whole file or what was in it is missing
+	SavedFiles []string // the files of the old log
+	Groups     []GroupLoss
 }
 
 // GroupLoss is a group of which entries are known to be lost: those behind Last
@@ -283,7 +283,7 @@ func (s *salvage) rebuild(seqs []uint64, opts Options) error {
 	if err := s.clear(dir); err != nil {
 		return err
 	}
-	opts.NoAhead, opts.MustExist, opts.firstSeq = true, false, seqs[len(seqs)-1]+1
+	opts.NoPrecreate, opts.MustExist, opts.firstSeq = true, false, seqs[len(seqs)-1]+1
 	w, err := Open(s.fs, dir, opts)
 	if err != nil {
 		return err
@@ -374,7 +374,7 @@ func (s *salvage) moveOut(seqs []uint64) error {
 		if err := errors.Join(s.fs.Rename(name, name+lostSuffix), s.fs.SyncDir(s.dir)); err != nil {
 			return err
 		}
-		s.loss.Kept = append(s.loss.Kept, name+lostSuffix)
+		s.loss.SavedFiles = append(s.loss.SavedFiles, name+lostSuffix)
 	}
 	return nil
 }

@@ -11,7 +11,7 @@ import (
 // TestSalvage corrupts a log at random positions. After Salvage the log must open and
 // hold a prefix of its entries, and the loss must be reported.
 func TestSalvage(t *testing.T) {
-	opts := Options{FileSize: 4 << 10, NoAhead: true}
+	opts := Options{FileSize: 4 << 10, NoPrecreate: true}
 	disk := vfstest.NewMem()
 	w := openTest(t, disk, opts)
 	for i := uint64(1); i <= 20; i++ {
@@ -95,7 +95,7 @@ const busyBase = 30
 // must keep the intact entries that follow the checkpoint without a gap, and report the
 // rest as lost.
 func TestSalvageCopies(t *testing.T) {
-	opts := Options{FileSize: 4 << 10, NoAhead: true}
+	opts := Options{FileSize: 4 << 10, NoPrecreate: true}
 	disk := logWithCopies(t, opts)
 	names, err := disk.List("wal")
 	must(t, err)

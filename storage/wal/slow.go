@@ -32,23 +32,23 @@ func (w *WAL) wrote(start int64) {
 	}
 }
 
-// Writing returns for how long the round that is under way has been written and synced, 0 if
+// WriteDuration returns for how long the round that is under way has been written and synced, 0 if
 // there is none. A disk that hangs does not hold it up.
-func (w *WAL) Writing() time.Duration {
+func (w *WAL) WriteDuration() time.Duration {
 	if begun := w.pace.begun.Load(); begun != 0 {
 		return max(time.Duration(w.age()-begun), 1)
 	}
 	return 0
 }
 
-// Writing is WAL.Writing of the log that the group is in.
-func (g *Group) Writing() time.Duration { return g.w.Writing() }
+// WriteDuration is WAL.WriteDuration of the log that the group is in.
+func (g *Group) WriteDuration() time.Duration { return g.w.WriteDuration() }
 
 // Slow reports whether two rounds took as long as Options.SlowWrite within that time: one may
 // be a hiccup. One that is under way for as long counts. A disk that hangs does not hold it up.
 func (w *WAL) Slow(within time.Duration) bool {
 	second := &w.pace.before
-	if w.Writing() >= w.opts.SlowWrite {
+	if w.WriteDuration() >= w.opts.SlowWrite {
 		second = &w.pace.slow
 	}
 	at := second.Load()

@@ -34,8 +34,8 @@ func TestSlowSyncs(t *testing.T) {
 	is(false, "sync just below the threshold")
 	write(2 * time.Second)
 	is(true, "two slow syncs")
-	if w.Writing() != 0 {
-		t.Error("Writing is nonzero with no sync in progress")
+	if w.WriteDuration() != 0 {
+		t.Error("WriteDuration is nonzero with no sync in progress")
 	}
 	now.Add(int64(time.Minute))
 	is(false, "a minute later")
@@ -44,8 +44,8 @@ func TestSlowSyncs(t *testing.T) {
 	begun := now.Load()
 	step.Store(int64(5 * time.Second))
 	w.fs.(*vfstest.Fault).Add(vfstest.Rule{Op: vfstest.OpSync, Name: "*.wal", Before: func(vfstest.Op, string) {
-		if got := w.Writing(); got != time.Duration(now.Load()-begun) || got < 5*time.Second {
-			t.Errorf("Writing = %v, want the time since the sync began (at least 5s)", got)
+		if got := w.WriteDuration(); got != time.Duration(now.Load()-begun) || got < 5*time.Second {
+			t.Errorf("WriteDuration = %v, want the time since the sync began (at least 5s)", got)
 		}
 		is(true, "second slow sync in progress")
 	}})

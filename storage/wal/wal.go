@@ -68,9 +68,9 @@ type Options struct {
 	// memory for replication; default 8 MiB.
 	TailCacheBytes int64
 
-	// NoAhead makes new files be created when they are needed, instead of by a
+	// NoPrecreate makes new files be created when they are needed, instead of by a
 	// goroutine beforehand. For deterministic tests.
-	NoAhead bool
+	NoPrecreate bool
 
 	// SkipSync returns from an append of entries before they are on the disk:
 	// the setting durability = "os". A power loss then loses acknowledged

@@ -19,7 +19,7 @@ import (
 
 func openTest(t testing.TB, fs vfs.FS, o Options) *WAL {
 	t.Helper()
-	o.NoAhead = true
+	o.NoPrecreate = true
 	w, err := Open(fs, "wal", o)
 	if err != nil {
 		t.Fatal(err)
@@ -169,7 +169,7 @@ func TestCorruption(t *testing.T) {
 			b[0] ^= 0x40
 			_, err = f.WriteAt(b, off)
 			must(t, err)
-			w, err := Open(clone, "wal", Options{FileSize: 4 << 10, NoAhead: true})
+			w, err := Open(clone, "wal", Options{FileSize: 4 << 10, NoPrecreate: true})
 			if err != nil {
 				if !errors.Is(err, ErrCorrupt) && !errors.Is(err, ErrVersion) {
 					t.Fatalf("%s corrupt at %d: Open = %v, want ErrCorrupt or ErrVersion", name, off, err)

@@ -28,7 +28,7 @@ func runUntilCrash(rng *rand.Rand, disk *vfstest.MemFS, confirmed map[string]boo
 			fault.Add(vfstest.Rule{Err: io.ErrClosedPipe})
 		}
 	}})
-	w, err := wal.Open(fault, "wal", wal.Options{FileSize: 8 << 10, NoAhead: true, Rand: rng})
+	w, err := wal.Open(fault, "wal", wal.Options{FileSize: 8 << 10, NoPrecreate: true, Rand: rng})
 	if err != nil {
 		return left, err
 	}

@@ -62,7 +62,7 @@ func (w *simWorld) start(i int) error {
 			}
 		}})
 	}
-	log, err := wal.Open(disk, "wal", wal.Options{FileSize: 8 << 10, NoAhead: true, Rand: w.rng})
+	log, err := wal.Open(disk, "wal", wal.Options{FileSize: 8 << 10, NoPrecreate: true, Rand: w.rng})
 	if err != nil {
 		return err
 	}

@@ -88,8 +88,8 @@ func (k *State) commit(list []Write) error {
 	if k.DB == nil {
 		return ErrNoKeys
 	}
-	k.batch.Known = k.highest // during replay, lower indexes may already be applied
-	k.batch.Undeleted = !k.deleted
+	k.batch.MaxIndex = k.highest // during replay, lower indexes may already be applied
+	k.batch.NoTombstones = !k.deleted
 	if err := k.DB.Commit(&k.batch); err != nil {
 		return err
 	}
@@ -123,7 +123,7 @@ func (k *State) addToBatch(index uint64, body []byte) error {
 }
 
 // PurgeTombstones removes tombstones up to index, below which the log is never replayed.
-func (k *State) PurgeTombstones(index uint64) error { return k.DB.Forget(k.Prefix, index) }
+func (k *State) PurgeTombstones(index uint64) error { return k.DB.PurgeTombstones(k.Prefix, index) }
 
 var ErrNoKeys = &kernel.Error{Code: kernel.CodeNotAllowed, Detail: "a volatile group keeps no keyed state"}
 

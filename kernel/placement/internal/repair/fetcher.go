@@ -15,7 +15,7 @@ import (
 
 	"github.com/rs/zerolog"
 
-	slog "github.com/trivium-mq/trivium/storage/log"
+	"github.com/trivium-mq/trivium/storage/log"
 )
 
 // Fetch rates in bytes per second. A leader fetches more slowly; neither limit applies
@@ -54,9 +54,9 @@ const maxBadCopies = 6
 // SegmentStore is the local replica that a Fetcher repairs.
 type SegmentStore interface {
 	// Log returns the current log. Installing a checkpoint replaces it.
-	Log() *slog.Log
+	Log() *log.Log
 	// Adopt adds a fetched segment to l, unless l has been replaced.
-	Adopt(l *slog.Log, id uint64) error
+	Adopt(l *log.Log, id uint64) error
 	// Repaired is called after each round of fetches.
 	Repaired()
 }
@@ -98,7 +98,7 @@ func (p *Fetcher) Step(ctx context.Context) error {
 	if p.stuck() {
 		errs = append(errs, p.rebase(ctx))
 	}
-	if p.store.Log().Whole() {
+	if p.store.Log().Complete() {
 		p.Urgent.Store(false)
 	}
 	for _, id := range p.suspects() {
@@ -150,8 +150,8 @@ func (p *Fetcher) mended(id uint64) {
 
 // fetch downloads one segment and adds it to the log.
 func (p *Fetcher) fetch(ctx context.Context, id uint64) error {
-	log := p.store.Log()
-	f, err := log.Fetch(id)
+	records := p.store.Log()
+	f, err := records.Fetch(id)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil // the segment is no longer needed
 	}
@@ -161,26 +161,26 @@ func (p *Fetcher) fetch(ctx context.Context, id uint64) error {
 		}
 	}
 	if err == nil {
-		if err = f.Finish(); errors.Is(err, slog.ErrDamaged) && p.recordBadCopy(id) {
-			return fmt.Errorf("placement: pull segment %s: %w: %w", slog.SegmentName(id), fs.ErrNotExist, err)
+		if err = f.Finish(); errors.Is(err, log.ErrCorrupt) && p.recordBadCopy(id) {
+			return fmt.Errorf("placement: pull segment %s: %w: %w", log.SegmentName(id), fs.ErrNotExist, err)
 		}
 	}
 	if err != nil {
-		return fmt.Errorf("placement: pull segment %s: %w", slog.SegmentName(id), err)
+		return fmt.Errorf("placement: pull segment %s: %w", log.SegmentName(id), err)
 	}
-	err = p.store.Adopt(log, id)
+	err = p.store.Adopt(records, id)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
 	if err != nil {
-		return fmt.Errorf("placement: pull segment %s: %w", slog.SegmentName(id), err)
+		return fmt.Errorf("placement: pull segment %s: %w", log.SegmentName(id), err)
 	}
 	p.mu.Lock()
 	delete(p.unavailable, id)
 	delete(p.badCopies, id)
 	p.mu.Unlock()
 	p.metrics.Pulled.Add(1)
-	p.Logger.Info().Uint32("placement", p.Group).Str("segment", slog.SegmentName(id)).Int64("bytes", f.Size()).Msg("fetched a segment from another replica")
+	p.Logger.Info().Uint32("placement", p.Group).Str("segment", log.SegmentName(id)).Int64("bytes", f.Size()).Msg("fetched a segment from another replica")
 	return nil
 }
 
@@ -197,7 +197,7 @@ func (p *Fetcher) recordBadCopy(id uint64) bool {
 }
 
 // receive streams a segment from a peer into f.
-func (p *Fetcher) receive(ctx context.Context, id uint64, f *slog.Fetch) error {
+func (p *Fetcher) receive(ctx context.Context, id uint64, f *log.Fetch) error {
 	r, err := p.source.Segment(ctx, p.Group, id, f.Offset())
 	if err != nil {
 		if errors.Is(err, fs.ErrNotExist) {
@@ -251,7 +251,7 @@ func (p *Fetcher) Recoverable() bool {
 	p.Prioritize()
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return slices.ContainsFunc(p.store.Log().Missing(), func(s slog.MissingSegment) bool {
+	return slices.ContainsFunc(p.store.Log().Missing(), func(s log.MissingSegment) bool {
 		_, lost := p.unavailable[s.ID]
 		return !lost
 	})
@@ -266,11 +266,11 @@ func (p *Fetcher) Prioritize() {
 
 // damagedSegment returns the number of the segment that an error names.
 func damagedSegment(cause error) (id uint64, ok bool) {
-	d, ok := errors.AsType[*slog.Damage](cause)
+	d, ok := errors.AsType[*log.CorruptionError](cause)
 	if !ok {
 		return 0, false
 	}
-	return slog.SegmentID(path.Base(d.File))
+	return log.SegmentID(path.Base(d.File))
 }
 
 // Lost reports whether peers were asked for the corrupt segment and none has it.

@@ -5,7 +5,7 @@ import (
 	"sync"
 	"time"
 
-	slog "github.com/trivium-mq/trivium/storage/log"
+	"github.com/trivium-mq/trivium/storage/log"
 )
 
 // sentTime is how long the segments of a sent checkpoint are kept after the last request
@@ -28,7 +28,7 @@ type sentCheckpoint struct {
 }
 
 // Keep protects a manifest's segments from deletion.
-func (s *SentCheckpoints) Keep(m *slog.Manifest, log *slog.Log, now int64) {
+func (s *SentCheckpoints) Keep(m *log.Manifest, records *log.Log, now int64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for i := range s.list {
@@ -37,7 +37,7 @@ func (s *SentCheckpoints) Keep(m *slog.Manifest, log *slog.Log, now int64) {
 			return
 		}
 	}
-	c := sentCheckpoint{index: m.Index, release: log.Pin(m), until: now + int64(sentTime)}
+	c := sentCheckpoint{index: m.Index, release: records.Pin(m), until: now + int64(sentTime)}
 	for _, meta := range m.Segments {
 		c.ids = append(c.ids, meta.ID)
 	}
