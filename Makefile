@@ -37,7 +37,7 @@ test: build ## the fast tests, with Go clients against the real binary; needs on
 test-full: build clients ## the fast and the slow tests: clusters, crashes, Python, Node.js and C clients
 	$(GOTEST) -timeout 25m $(PACKAGES)
 
-check: ## format, vet, staticcheck, import walls
+check: ## gofmt, vet, staticcheck, import rules and documentation links
 	@test -z "$$(gofmt -l $$(git ls-files '*.go'))" || { echo "not formatted:"; gofmt -l $$(git ls-files '*.go'); exit 1; }
 	$(GO) vet ./...
 	$(GO) tool staticcheck ./...
@@ -49,7 +49,7 @@ race: ## all unit tests under the race detector; needs a C compiler
 race-short: ## the part of `make race` that CI runs
 	CGO_ENABLED=1 $(GO) test -race -short -timeout 15m $(RACE_PACKAGES)
 
-clients: ## install the foreign clients that the tests use (Debian packages, npm)
+clients: ## install the non-Go clients that the tests use (Debian packages, npm)
 	sh integration/clients/install.sh
 
 .PHONY: test-differential
@@ -61,14 +61,14 @@ crash: build ## long crash run: many rounds of kill -9, many more simulated hist
 	TRIVIUM_BIN=$(abspath $(BIN)) TRIVIUM_CRASH_ROUNDS=200 $(GO) test -count=1 -timeout 2h -run 'Kill' -v ./integration/crash
 	TRIVIUM_HISTORIES=200000 $(GO) test -count=1 -timeout 2h -run 'Histor' -v ./kernel/placement
 
-simulate: ## many simulated histories: SEEDS of clusters (default 200000), EDGES of edges (5000), from FIRST (1)
+simulate: ## simulate SEEDS cluster histories (default 200000) and EDGES gateway histories (5000), from seed FIRST (1)
 	TRIVIUM_HISTORIES=$(or $(SEEDS),200000) TRIVIUM_SEED=$(or $(FIRST),1) $(GO) test -count=1 -timeout 24h -run '^Test(Cluster|Catalog)Histories$$' -v ./kernel/placement ./metasvc
 	TRIVIUM_HISTORIES=$(or $(EDGES),5000) TRIVIUM_SEED=$(or $(FIRST),1) $(GO) test -count=1 -timeout 24h -run '^TestEdgeHistories$$' -v ./kernel/forward
 
-test-cluster: build ## three nodes: every nemesis once, failover and drain times, two versions side by side (25 minutes; links need root)
+test-cluster: build ## inject each fault once on three nodes and measure failover (25 minutes; needs root)
 	TRIVIUM_BIN=$(abspath $(BIN)) TRIVIUM_NEMESES=1 $(GO) test -count=1 -timeout 60m -v ./integration/cluster/... ./integration/harness
 
-chaos: build ## random nemeses on three nodes for MINUTES (default 60); TRIVIUM_SEED replays a round
+chaos: build ## inject random faults on three nodes for MINUTES (default 60); TRIVIUM_SEED replays a round
 	TRIVIUM_BIN=$(abspath $(BIN)) TRIVIUM_CHAOS=$(or $(MINUTES),60) $(GO) test -count=1 -timeout 24h -run '^TestChaos$$' -v ./integration/cluster
 
 .PHONY: soak
@@ -78,17 +78,17 @@ soak: build ## churn retained messages, sessions, queues and connections for DUR
 fuzz: ## every fuzz target for FUZZTIME (default 1m) each
 	sh integration/fuzz.sh $(or $(FUZZTIME),1m)
 
-bench: build ## load a broker of our own with every scenario
+bench: build ## run every benchmark scenario against Trivium
 	sh integration/bench/own.sh $(BIN)
 
-bench-peers: build ## ours beside rabbitmq-server and mosquitto in one run
+bench-peers: build ## compare one node with RabbitMQ and Mosquitto
 	sh integration/bench/peers.sh $(BIN)
 
-bench-cluster: build ## three of our nodes beside three of rabbitmq-server with quorum queues
+bench-cluster: build ## compare three nodes with three RabbitMQ nodes
 	python3 integration/bench/cluster.py $(BIN)
 
 scale: build ## memory, files and restarts with large backlogs, many queues, connections, retained messages
 	$(GO) run ./integration/bench/scale -bin $(BIN) $(SCALE)
 
-clean: ## remove what make made
+clean: ## remove build output
 	rm -rf bin integration/clients/node_modules

@@ -98,7 +98,7 @@ func TestDeadLetterHops(t *testing.T) {
 }
 
 // A message that expires into its own queue is dropped. A cycle that includes a
-// rejection continues (fault table row 43).
+// rejection continues.
 func TestDeadLetterCycle(t *testing.T) {
 	ch := confirming(t)
 	q := limitedQueue(t, ch, amqp091.Table{"x-message-ttl": int32(30), "x-dead-letter-exchange": ""})
@@ -135,7 +135,7 @@ func TestDeadLetterCycle(t *testing.T) {
 	}
 }
 
-// A poison message is dead-lettered after 20 redeliveries (fault table row 42).
+// A poison message is dead-lettered after 20 redeliveries.
 func TestPoisonMessage(t *testing.T) {
 	ch := confirming(t)
 	dead := limitedQueue(t, ch, nil)

@@ -23,16 +23,17 @@ var allowedImports = []struct {
 	imports []string
 }{
 	{"storage/vfs", nil},
+	{"storage/vfs/vfstest", []string{"storage/vfs"}},
 	{"storage/record", nil},
 	{"storage", []string{"storage"}},
 	{"sharegroup", []string{"sharegroup"}},
 	{"kernel/route", []string{"kernel", "metasvc/codec", "metasvc/pmap"}},
 	{"kernel", []string{"kernel", "metasvc", "sharegroup", "storage"}},
 	{"metasvc", []string{"kernel", "metasvc", "storage"}},
-	{"protocols/amqp", []string{"kernel", "kernel/broker", "kernel/edge", "protocols/amqp", "protocols/listener"}},
-	{"protocols/mqtt", []string{"kernel", "kernel/broker", "kernel/edge", "protocols/mqtt", "protocols/listener"}},
-	{"protocols/kafka", []string{"kernel", "kernel/broker", "kernel/edge", "protocols/kafka", "protocols/listener"}},
-	{"protocols/admin", []string{"kernel", "kernel/broker", "protocols/admin", "protocols/listener"}},
+	{"protocols/amqp", []string{"kernel", "kernel/access", "kernel/alarm", "kernel/broker", "kernel/edge", "protocols/amqp", "protocols/listener"}},
+	{"protocols/mqtt", []string{"kernel", "kernel/access", "kernel/alarm", "kernel/broker", "kernel/edge", "protocols/mqtt", "protocols/listener"}},
+	{"protocols/kafka", []string{"kernel", "kernel/access", "kernel/alarm", "kernel/broker", "kernel/edge", "protocols/kafka", "protocols/listener"}},
+	{"protocols/admin", []string{"kernel", "kernel/access", "kernel/alarm", "kernel/broker", "protocols/admin", "protocols/listener"}},
 	{"protocols/listener", nil},
 	{"cmd", []string{"cmd", "protocols", "kernel", "metasvc", "sharegroup", "storage"}},
 	{"integration", []string{"integration", "cmd", "protocols", "kernel", "metasvc", "sharegroup", "storage"}},
@@ -131,7 +132,7 @@ func TestEveryDirectoryHasImportRules(t *testing.T) {
 			known = known || under(s.folder, w.folder)
 		}
 		if !known {
-			t.Errorf("%s: folder %s has no entry in walls", s.path, s.folder)
+			t.Errorf("%s: folder %s has no entry in allowedImports", s.path, s.folder)
 		}
 	}
 }

@@ -252,7 +252,7 @@ func TestAdministratorOfConfiguration(t *testing.T) {
 
 // Failed logins are throttled and then block the address in all protocols. Previously
 // authenticated clients and other addresses can still log in.
-func TestRow26CredentialBruteForce(t *testing.T) {
+func TestCredentialBruteForce(t *testing.T) {
 	slow.Skip(t)
 	settings := broker.DefaultSettings()
 	settings.Logins.BanAfter, settings.Logins.Floor, settings.Logins.MaxDelay = 12, 50*time.Millisecond, 500*time.Millisecond

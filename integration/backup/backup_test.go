@@ -80,7 +80,7 @@ func TestCorruptBackup(t *testing.T) {
 				flip(t, filepath.Join(bad, name))
 			}
 			to := filepath.Join(t.TempDir(), "data")
-			expectOutput(t, 1, []string{"restore", "--from", bad, "--data", to}, "no backup that can be restored", filepath.Base(name))
+			expectOutput(t, 1, []string{"restore", "--from", bad, "--data", to}, "not a valid backup", filepath.Base(name))
 			if left, err := os.ReadDir(to); err == nil && len(left) > 0 {
 				t.Errorf("%s: %v is left", name, left)
 			}

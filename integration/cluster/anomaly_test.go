@@ -11,10 +11,10 @@ import (
 	"github.com/trivium-mq/trivium/integration/harness"
 )
 
-// These tests reproduce anomalies found in other systems; see docs/testing.md.
+// These tests reproduce anomalies that Jepsen found in other systems.
 
 // Repeated power loss on all nodes loses no confirmed message.
-func TestJ1PowerLossOfAll(t *testing.T) {
+func TestPowerLossOfAll(t *testing.T) {
 	requireNemeses(t)
 	a := newLoadedCluster(t, harness.ClusterConfig{Nodes: 3, Faults: true, LoseUnsynced: true}, 11)
 	for range 3 {
@@ -23,9 +23,9 @@ func TestJ1PowerLossOfAll(t *testing.T) {
 	a.verify()
 }
 
-// TestJ5CrashAndPartition: one node loses its power while another one cannot reach
+// TestCrashAndPartition: one node loses its power while another one cannot reach
 // the third; then that one comes back and the links change.
-func TestJ5CrashAndPartition(t *testing.T) {
+func TestCrashAndPartition(t *testing.T) {
 	requireNemeses(t)
 	a := newLoadedCluster(t, harness.ClusterConfig{Nodes: 3, Network: true, Faults: true, LoseUnsynced: true}, 12)
 	for range 2 {
@@ -49,7 +49,7 @@ func TestJ5CrashAndPartition(t *testing.T) {
 
 // An isolated leader confirms nothing, so the followers have every confirmed message
 // when they restart without it.
-func TestJ11LastReplicaStanding(t *testing.T) {
+func TestLastReplicaStanding(t *testing.T) {
 	requireNemeses(t)
 	a := newLoadedCluster(t, harness.ClusterConfig{Nodes: 3, Faults: true, LoseUnsynced: true}, 13)
 	a.inject(nemesis{"the last one standing falls", func(a *testCluster) {
@@ -76,7 +76,7 @@ func TestJ11LastReplicaStanding(t *testing.T) {
 }
 
 // A leader is elected regardless of the order in which nodes start and crash.
-func TestJ14LeaderIsElected(t *testing.T) {
+func TestLeaderIsElected(t *testing.T) {
 	requireNemeses(t)
 	a := &testCluster{t: t, c: harness.StartCluster(t, harness.ClusterConfig{Nodes: 3}), rng: rand.New(rand.NewPCG(14, 0))}
 	a.waitHealthy()
@@ -98,7 +98,7 @@ func TestJ14LeaderIsElected(t *testing.T) {
 }
 
 // A completed declare or delete is immediately visible on every node.
-func TestJ16DeclareIsSeenEverywhere(t *testing.T) {
+func TestDeclareIsSeenEverywhere(t *testing.T) {
 	c := harness.StartCluster(t, harness.ClusterConfig{Nodes: 3})
 	harness.Must(t, c.WaitHealthy(recoveryTimeout))
 	var conns []*connection
@@ -132,7 +132,7 @@ func TestJ16DeclareIsSeenEverywhere(t *testing.T) {
 }
 
 // The delivery count is replicated, so the delivery limit holds across a failover.
-func TestRow42PoisonAcrossNodes(t *testing.T) {
+func TestPoisonAcrossNodes(t *testing.T) {
 	requireNemeses(t)
 	a := &testCluster{t: t, c: harness.StartCluster(t, harness.ClusterConfig{Nodes: 3}), rng: rand.New(rand.NewPCG(42, 0))}
 	a.waitHealthy()

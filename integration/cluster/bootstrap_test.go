@@ -11,7 +11,7 @@ import (
 
 // A wiped bootstrap node does not create a second cluster, and can rejoin after being
 // removed.
-func TestRow12WipedBootstrapNode(t *testing.T) {
+func TestWipedBootstrapNode(t *testing.T) {
 	a := newBulkCluster(t, 20)
 	n := a.c.Nodes[0]
 	n.Kill()

@@ -12,7 +12,7 @@ import (
 
 // Message TTLs are unaffected by one-hour clock steps on the leader, also across leader
 // transfers.
-func TestRow11Clocks(t *testing.T) {
+func TestClockJumps(t *testing.T) {
 	requireNemeses(t)
 	a := &testCluster{t: t, c: harness.StartCluster(t, harness.ClusterConfig{Nodes: 3, Faults: true}), rng: rand.New(rand.NewPCG(11, 1))}
 	a.waitHealthy()

@@ -146,12 +146,12 @@ func testCorruptFiles(t *testing.T, ending string, do func(name string)) {
 }
 
 // A node repairs corrupt segments from its peers and never serves corrupt records.
-func TestJ2BitFlipInSegments(t *testing.T) {
+func TestBitFlipInSegments(t *testing.T) {
 	testCorruptFiles(t, ".seg", func(name string) { flip(t, name) })
 }
 
-// TestJ3TruncatedSegments: the segments of one node are half as long.
-func TestJ3TruncatedSegments(t *testing.T) {
+// TestTruncatedSegments: the segments of one node are half as long.
+func TestTruncatedSegments(t *testing.T) {
 	testCorruptFiles(t, ".seg", func(name string) {
 		st, err := os.Stat(name)
 		harness.Must(t, err)
@@ -160,7 +160,7 @@ func TestJ3TruncatedSegments(t *testing.T) {
 }
 
 // A node with corrupt checkpoints rejoins automatically, and no queue is lost.
-func TestJ4CorruptCheckpoints(t *testing.T) {
+func TestCorruptCheckpoints(t *testing.T) {
 	const records = 700
 	a := newBulkCluster(t, records)
 	n := a.follower()
@@ -186,7 +186,7 @@ func checkpoints(t *testing.T, n *harness.Node) []string {
 
 // A node with corruption in the middle of its WAL rejoins automatically and never leads
 // with a gap.
-func TestRow3CorruptLog(t *testing.T) {
+func TestCorruptLog(t *testing.T) {
 	const records = 100
 	a := newBulkCluster(t, records)
 	n := a.follower()
@@ -301,7 +301,7 @@ func TestCorruptMemberWaitsForQuorum(t *testing.T) {
 }
 
 // A node with a wiped data directory cannot rejoin under its old ID.
-func TestRow12WipedNode(t *testing.T) {
+func TestWipedNode(t *testing.T) {
 	a := newBulkCluster(t, 20)
 	n := a.follower()
 	n.Kill()
@@ -314,7 +314,7 @@ func TestRow12WipedNode(t *testing.T) {
 }
 
 // A copy of a data directory is refused while the original is running.
-func TestRow12Twin(t *testing.T) {
+func TestClonedNode(t *testing.T) {
 	a := newBulkCluster(t, 20)
 	n := a.follower()
 	code, err := n.Stop()
@@ -336,7 +336,7 @@ func TestRow12Twin(t *testing.T) {
 
 // Peers detect and refuse a node whose disk was rolled back, so messages confirmed since
 // then survive.
-func TestRow13OlderImage(t *testing.T) {
+func TestOlderImage(t *testing.T) {
 	a := newBulkCluster(t, 20)
 	n := a.follower()
 	if code, err := n.Stop(); code != 0 || err != nil {
@@ -381,7 +381,7 @@ func (a *testCluster) neither(x, y *harness.Node) *harness.Node {
 }
 
 // Replacing all three nodes in turn under load loses no messages.
-func TestJ7Replace(t *testing.T) {
+func TestReplaceNode(t *testing.T) {
 	requireNemeses(t)
 	a := newLoadedCluster(t, harness.ClusterConfig{Nodes: 3}, 7)
 	for _, lost := range slices.Clone(a.c.Nodes) {

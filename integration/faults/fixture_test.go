@@ -1,6 +1,5 @@
-// Package faults tests malformed input and unresponsive clients, with one test per row
-// of the fault table in docs/testing.md. A healthy publisher and consumer run alongside
-// each test.
+// Package faults tests malformed input and unresponsive clients. A healthy publisher
+// and consumer run alongside each test.
 package faults
 
 import (

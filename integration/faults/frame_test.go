@@ -10,7 +10,7 @@ import (
 )
 
 // A missing frame-end octet closes the connection without processing further input.
-func TestRow14BadFrameEnd(t *testing.T) {
+func TestBadFrameEnd(t *testing.T) {
 	s := newFixture(t, 32<<20)
 	open := method(&wire.QueueDeclare{Queue: "never"})
 	for _, end := range []byte{0, 0xCF, 'A'} {
@@ -24,7 +24,7 @@ func TestRow14BadFrameEnd(t *testing.T) {
 }
 
 // Frame size is checked before allocation, with a separate limit before login.
-func TestRow15FrameTooLarge(t *testing.T) {
+func TestFrameTooLarge(t *testing.T) {
 	s := newFixture(t, 64<<20)
 	claim := func(size uint32) []byte { return binary.BigEndian.AppendUint32([]byte{1, 0, 0}, size) }
 	for _, size := range []uint32{8193, 1 << 20, 1<<31 - 1, 1<<32 - 1} {
@@ -52,8 +52,8 @@ func TestRow15FrameTooLarge(t *testing.T) {
 	want[wire.BasicGetOk](r)
 }
 
-// TestRow16UnreadableFrames: frames and methods that cannot be decoded.
-func TestRow16UnreadableFrames(t *testing.T) {
+// TestUnreadableFrames: frames and methods that cannot be decoded.
+func TestUnreadableFrames(t *testing.T) {
 	s := newFixture(t, 32<<20)
 	s.refused(501,
 		refusal{"type 4", frame(4, 1, nil), "unknown_frame"},
@@ -74,7 +74,7 @@ func TestRow16UnreadableFrames(t *testing.T) {
 }
 
 // Out-of-order frames are refused.
-func TestRow17UnexpectedFrames(t *testing.T) {
+func TestUnexpectedFrames(t *testing.T) {
 	s := newFixture(t, 32<<20)
 	const noMethod = "expected method frame, got non method frame instead"
 	s.refused(505,
@@ -94,7 +94,7 @@ func TestRow17UnexpectedFrames(t *testing.T) {
 }
 
 // The body size in a content header is not preallocated.
-func TestRow18AnnouncedBodies(t *testing.T) {
+func TestAnnouncedBodies(t *testing.T) {
 	s := newFixture(t, 64<<20)
 	for _, size := range []uint64{1<<29 + 1, 1 << 31, 1 << 32, 1<<63 - 1, 1 << 63, 1<<64 - 1} {
 		s.refused(501, refusal{fmt.Sprint(size, " bytes"), join(publish, header(60, 1, size, 0)), "the limit is 536870912"})
@@ -129,7 +129,7 @@ func TestRow18AnnouncedBodies(t *testing.T) {
 }
 
 // Oversized bodies and endless empty body frames are refused.
-func TestRow19BodyFrames(t *testing.T) {
+func TestBodyFrames(t *testing.T) {
 	s := newFixture(t, 32<<20)
 	s.refused(501,
 		refusal{"one byte more", join(publish, header(60, 1, 3, 0), frame(3, 1, []byte("four"))), "longer than the 3 bytes"},

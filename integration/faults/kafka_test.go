@@ -126,7 +126,7 @@ func (p *producer) produce(topic string, acks int16, batch []byte) kmsg.ProduceR
 }
 
 // Invalid frame lengths close the connection. Announced lengths are not preallocated.
-func TestRow36FrameLengths(t *testing.T) {
+func TestKafkaFrameLengths(t *testing.T) {
 	s := newFixture(t, 64<<20)
 	for _, size := range []uint32{0, 1<<32 - 1, 1 << 31, 100<<20 + 1, 1<<31 - 1, 3} {
 		p := s.producer()
@@ -144,7 +144,7 @@ func TestRow36FrameLengths(t *testing.T) {
 
 // Counts that exceed the request size close the connection. Large valid requests use
 // bounded memory, and unknown tags are skipped.
-func TestRow37Counts(t *testing.T) {
+func TestKafkaCounts(t *testing.T) {
 	s := newFixture(t, 256<<20)
 	large := func(key, version int16, head []byte, count, size int) []byte { // a count and a body of zeros
 		return request(key, version, append(binary.BigEndian.AppendUint32(head, uint32(count)), make([]byte, size)...)...)
@@ -201,9 +201,9 @@ func TestRow37Counts(t *testing.T) {
 	}
 }
 
-// TestRow38UnknownRequests: only ApiVersions has an answer for versions that are
+// TestUnknownRequests: only ApiVersions has an answer for versions that are
 // not served, in version 0 (KIP-511).
-func TestRow38UnknownRequests(t *testing.T) {
+func TestUnknownRequests(t *testing.T) {
 	s := newFixture(t, 32<<20)
 	for _, version := range []int16{5, 99, 32767} {
 		p := s.producer()
@@ -223,7 +223,7 @@ func TestRow38UnknownRequests(t *testing.T) {
 }
 
 // An invalid batch gets a specific error code and is not stored.
-func TestRow39Batches(t *testing.T) {
+func TestMalformedBatches(t *testing.T) {
 	s := newFixture(t, 96<<20)
 	end := s.log("batches")
 	p := s.producer()
@@ -296,7 +296,7 @@ func pack(t *testing.T, codec record.Codec, content []byte, times int) []byte {
 
 // Concurrent decompression bombs and records with too many headers are refused with
 // bounded memory. WebSocket compression is not supported, so it needs no case.
-func TestRow40Bombs(t *testing.T) {
+func TestDecompressionBombs(t *testing.T) {
 	s := newFixture(t, 768<<20) // two at a time are unpacked, whatever the number of clients
 	end := s.log("bombs")
 	zeros := make([]byte, 1<<20)

@@ -12,8 +12,8 @@ import (
 	"github.com/trivium-mq/trivium/protocols/amqp/wire"
 )
 
-// TestRow20UnknownMethods: class and method are named in the answer.
-func TestRow20UnknownMethods(t *testing.T) {
+// TestUnknownMethods: class and method are named in the answer.
+func TestUnknownMethods(t *testing.T) {
 	s := newFixture(t, 32<<20)
 	s.refused(540,
 		refusal{"method", frame(1, 1, []byte{0, 60, 0, 99}), "unknown method 60.99"},
@@ -30,8 +30,8 @@ func TestRow20UnknownMethods(t *testing.T) {
 	}
 }
 
-// TestRow21ChannelState: channels that are not open, and one that is.
-func TestRow21ChannelState(t *testing.T) {
+// TestChannelState: channels that are not open, and one that is.
+func TestChannelState(t *testing.T) {
 	s := newFixture(t, 32<<20)
 	s.refused(504,
 		refusal{"method on a channel never opened", wire.AppendMethod(nil, 2, &wire.BasicQos{}), "expected 'channel.open'"},
@@ -47,9 +47,9 @@ func TestRow21ChannelState(t *testing.T) {
 	r.closed(504, "expected 'channel.open'")
 }
 
-// TestRow22ChannelNumbers: no channel above the limit, and nothing allocated for
+// TestChannelNumbers: no channel above the limit, and nothing allocated for
 // those that are not open.
-func TestRow22ChannelNumbers(t *testing.T) {
+func TestChannelNumbers(t *testing.T) {
 	s := newFixture(t, 128<<20)
 	s.refused(530,
 		refusal{"one too high", wire.AppendMethod(nil, 2048, &wire.ChannelOpen{}), "channel_max (2047)"},
@@ -99,7 +99,7 @@ func nested(depth int, arrays bool) wire.Table {
 
 // Field tables that are too deep, truncated or of unknown type close the connection.
 // Numerous or duplicate keys are accepted with memory proportional to their wire size.
-func TestRow23FieldTables(t *testing.T) {
+func TestFieldTables(t *testing.T) {
 	s := newFixture(t, 128<<20)
 	arguments := func(table []byte) []byte { // queue.declare with these
 		b := append([]byte{0, 50, 0, 10, 0, 0, 1, 'q', 0}, table...)
@@ -136,9 +136,9 @@ func TestRow23FieldTables(t *testing.T) {
 	}
 }
 
-// TestRow23HeadersComeBack: headers as deep as may be, and equal keys, are
+// TestHeadersComeBack: headers as deep as may be, and equal keys, are
 // delivered as they were published.
-func TestRow23HeadersComeBack(t *testing.T) {
+func TestHeadersComeBack(t *testing.T) {
 	s := newFixture(t, 32<<20)
 	_, ch := s.DialAMQP(t)
 	harness.Declare(t, ch, "q")
@@ -157,9 +157,9 @@ func TestRow23HeadersComeBack(t *testing.T) {
 	}
 }
 
-// TestRow43Cycles: exchanges bound in a circle, and exchanges that are each
+// TestRoutingCycles: exchanges bound in a circle, and exchanges that are each
 // other's alternate, take each message once.
-func TestRow43Cycles(t *testing.T) {
+func TestRoutingCycles(t *testing.T) {
 	s := newFixture(t, 64<<20)
 	_, ch := s.DialAMQP(t)
 	must(t, ch.Confirm(false))

@@ -156,7 +156,7 @@ func topic(name string) func(byte) []byte {
 }
 
 // Invalid, non-minimal and oversized lengths are refused before and after CONNECT.
-func TestRow30Lengths(t *testing.T) {
+func TestMQTTLengths(t *testing.T) {
 	s := newFixture(t, 64<<20)
 	s.ends(
 		malformed{"five bytes", 0, fixed(0x30, 0xFF, 0xFF, 0xFF, 0xFF, 1), wire.MalformedPacket},
@@ -180,7 +180,7 @@ func TestRow30Lengths(t *testing.T) {
 }
 
 // Malformed PUBLISH packets are refused.
-func TestRow31Publish(t *testing.T) {
+func TestMalformedMQTTPublish(t *testing.T) {
 	s := newFixture(t, 32<<20)
 	flags := func(set byte, qos byte, id uint16) func(byte) []byte {
 		return func(v byte) []byte { b := packet(v, qos, id, "t", "x"); b[0] |= set; return b }
@@ -207,7 +207,7 @@ func TestRow31Publish(t *testing.T) {
 }
 
 // Malformed or oversized SUBSCRIBE and UNSUBSCRIBE packets are refused.
-func TestRow32Subscribe(t *testing.T) {
+func TestMalformedMQTTSubscribe(t *testing.T) {
 	s := newFixture(t, 64<<20)
 	to := func(filters ...wire.Filter) func(byte) []byte {
 		return func(v byte) []byte { return (&wire.SubscribeRequest{ID: 1, Filters: filters}).Append(nil, v) }
@@ -233,8 +233,8 @@ func TestRow32Subscribe(t *testing.T) {
 	)...)
 }
 
-// TestRow33Properties sends misplaced, duplicate and very numerous properties.
-func TestRow33Properties(t *testing.T) {
+// TestMalformedMQTTProperties sends misplaced, duplicate and very numerous properties.
+func TestMalformedMQTTProperties(t *testing.T) {
 	s := newFixture(t, 96<<20)
 	with := func(properties ...byte) func(byte) []byte {
 		return func(v byte) []byte { return packet(v, 0, 0, "t", "x", properties...) }
@@ -286,7 +286,7 @@ func TestRow33Properties(t *testing.T) {
 }
 
 // Exceeding Receive Maximum closes the connection without losing acked messages.
-func TestRow34ReceiveMaximum(t *testing.T) {
+func TestReceiveMaximum(t *testing.T) {
 	s := newFixture(t, 64<<20)
 	d := s.device(wire.V5)
 	req := fresh(wire.V5)

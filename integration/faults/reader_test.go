@@ -19,7 +19,7 @@ import (
 
 // A silent peer is detected after two AMQP heartbeats or 1.5 MQTT keep-alives. Its
 // messages are redelivered and its will is published.
-func TestRow28HalfOpen(t *testing.T) {
+func TestHalfOpen(t *testing.T) {
 	s := newFixture(t, 32<<20)
 	_, ch := s.DialAMQP(t)
 	must(t, ch.Confirm(false))
@@ -62,7 +62,7 @@ func TestRow28HalfOpen(t *testing.T) {
 
 // Stalled readers use bounded memory and do not block others. They lose only QoS 0
 // messages, which are counted.
-func TestRow29SlowReaders(t *testing.T) {
+func TestSlowReaders(t *testing.T) {
 	const batches, each, size, readers = 100, 15, 64 << 10, 13 // 96 MB, each reader wants all of it
 	const messages = batches * each
 	s := newFixture(t, 640<<20, "--mqtt-subscriber-buffer", "1MiB") // answers to fetches alone may take 256 MiB

@@ -105,7 +105,7 @@ func TestPoliciesRefused(t *testing.T) {
 		`{"pattern":"^x","definition":{"overflow":"x"}}`:                                   "overflow",
 		`{"pattern":"^x","definition":{"dead-letter-exchange":1}}`:                         "dead-letter-exchange",
 		`{"pattern":"^x","definition":{"federation-upstream-set":"all"}}`:                  "not a recognised policy setting",
-		`{"pattern":"(","definition":{"max-length":1}}`:                                    "regular expression",
+		`{"pattern":"(","definition":{"max-length":1}}`:                                    "invalid pattern",
 		`{"pattern":"^x","definition":{}}`:                                                 "empty",
 		`{"pattern":"^x"}`:                                                                 "{key_missing,definition}",
 		`{"definition":{"max-length":1}}`:                                                  "{key_missing,pattern}",

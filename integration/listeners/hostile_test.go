@@ -61,7 +61,7 @@ func rest(c net.Conn) (string, error) {
 }
 
 // Non-AMQP input gets the AMQP protocol header and a close, without a logged warning.
-func TestRow24ForeignBytes(t *testing.T) {
+func TestForeignBytes(t *testing.T) {
 	a := harness.NewAuthority(t)
 	b, at := harness.StartSecure(t, a)
 	const header = "AMQP\x00\x00\x09\x01"
@@ -99,7 +99,7 @@ func TestRow24ForeignBytes(t *testing.T) {
 }
 
 // Slow handshakes time out without leaking resources or affecting other clients.
-func TestRow25SlowLoris(t *testing.T) {
+func TestSlowLoris(t *testing.T) {
 	slow.Skip(t)
 	a := harness.NewAuthority(t)
 	const timeout = 2 * time.Second
@@ -156,7 +156,7 @@ func loris(c net.Conn, what, start string, timeout time.Duration) error {
 
 // A connection storm respects the limits, does not stall connected clients and leaks no
 // slots.
-func TestRow27Storm(t *testing.T) {
+func TestConnectionStorm(t *testing.T) {
 	slow.Skip(t)
 	a := harness.NewAuthority(t)
 	const clients = 3000

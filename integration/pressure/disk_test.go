@@ -13,7 +13,7 @@ import (
 
 // On a low or full disk, publishers are blocked or refused while consumes, purges and
 // deletes work. Publishing resumes without a restart once space is free.
-func TestRow6DiskFull(t *testing.T) {
+func TestDiskFull(t *testing.T) {
 	slow.Skip(t)
 	dir := smallVolume(t, "300m")
 	b := harness.Start(t, "--data", dir, "--disk-low", "48MiB")

@@ -1,5 +1,5 @@
 // Package pressure tests client behavior and recovery under low disk space, low memory
-// and slow disks. Row numbers refer to the fault table in docs/testing.md.
+// and slow disks.
 package pressure
 
 import (

@@ -12,10 +12,10 @@ import (
 	"github.com/trivium-mq/trivium/integration/slow"
 )
 
-// TestRow45MemoryAlarm: a flood of messages that live in memory raises the alarm
+// TestMemoryAlarm: a flood of messages that live in memory raises the alarm
 // long before the process is killed for its memory; publishers of all protocols are
 // held or refused, consumers drain, and the alarm ends.
-func TestRow45MemoryAlarm(t *testing.T) {
+func TestMemoryAlarm(t *testing.T) {
 	slow.Skip(t)
 	const limit = 192 << 20
 	b := harness.Start(t, "--memory-limit", "192MiB", "--memory-volatile", "4GiB")

@@ -17,7 +17,7 @@ import (
 
 // ENOSPC despite reported free space, as with a quota, blocks or refuses publishers
 // until writes succeed again. Consumers continue and no confirmed message is lost.
-func TestRow6NoSpace(t *testing.T) {
+func TestNoSpace(t *testing.T) {
 	slow.Skip(t)
 	for name, c := range map[string]struct {
 		rule       vfstest.Rule

@@ -14,7 +14,7 @@ import (
 
 // A failed fsync is not retried: the node stops without confirming pending publishes.
 // Confirmed messages survive the restart.
-func TestRow5SyncFails(t *testing.T) {
+func TestSyncFails(t *testing.T) {
 	slow.Skip(t)
 	dir := t.TempDir()
 	n, end := openFaulty(t, dir, 0)
@@ -48,7 +48,7 @@ func TestRow5SyncFails(t *testing.T) {
 }
 
 // Two-second fsyncs delay confirms but not heartbeats.
-func TestRow7SlowSync(t *testing.T) {
+func TestSlowSync(t *testing.T) {
 	slow.Skip(t)
 	n, end := openFaulty(t, t.TempDir(), 0)
 	defer end()

@@ -295,13 +295,13 @@ func TestSizeAndDurationValidation(t *testing.T) {
 	}
 }
 
-var update = flag.Bool("update", false, "write the table of settings into docs/operations.md")
+var update = flag.Bool("update", false, "write the table of settings into docs/configuration.md")
 
 // TestSettingsAreDocumented checks that the documented settings match the code.
 // Run go test ./cmd/trivium/config -update to regenerate the table.
 func TestSettingsAreDocumented(t *testing.T) {
 	const begin, end = "<!-- settings: written by go test ./cmd/trivium/config -update -->\n", "<!-- end of settings -->"
-	path := filepath.Join("..", "..", "..", "docs", "operations.md")
+	path := filepath.Join("..", "..", "..", "docs", "configuration.md")
 	page, err := os.ReadFile(path)
 	if err != nil {
 		t.Fatal(err)
