@@ -1,7 +1,11 @@
 package kafka
 
 import (
+	"context"
+	"errors"
 	"fmt"
+	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kbin"
@@ -9,27 +13,27 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/edge"
 )
 
-// Produce, versions 3-13; 0-2 are advertised because old librdkafka turns
-// compression off without them (KAFKA-18659), and refused.
+// Produce, versions 3-13. Versions 0-2 are advertised but refused, because old
+// librdkafka disables compression without them (KAFKA-18659).
 //
-// v3: RecordBatch v2, transactional id
-// v5: log start offset in the answer, not filled in
+// v3: RecordBatch v2, transactional ID
+// v5: log start offset in the response, not set
 // v7: zstd allowed (KIP-110)
-// v8: error text per partition (KIP-467)
+// v8: error message per partition (KIP-467)
 // v9: flexible
-// v10: current leader in the answer (KIP-951), not filled in
+// v10: current leader in the response (KIP-951), not set
 // v11, v12: more error codes (KIP-890)
-// v13: topics by id
+// v13: topics by ID
 //
-// A batch is stored as it came, compressed or not, after every rule of Kafka's
-// LogValidator held for it, also inside a compressed batch. Acknowledged means
-// committed, with acks=1 too. With acks=0 nothing is answered, and a failure
-// closes the connection, so that the client looks for the reason. The request's
-// timeout is ignored: the broker has its own.
+// A batch is stored as received, compressed or not, after it has passed the rules of
+// Kafka's LogValidator. The response is sent after the commit, also with acks=1. With
+// acks=0 there is no response, and a failure closes the connection so that the client
+// refreshes its metadata. The request's timeout is ignored.
 //
-// Order of checks: acks, transactions, topic, form of the batch, size, content.
+// Order of checks: acks, transactional ID, topic, batch format, size, records.
 
 func (c *conn) handleProduce(req *kmsg.ProduceRequest, r *reply) {
 	call := c.produce.begin(req, r)
@@ -52,21 +56,22 @@ func (c *conn) handleProduce(req *kmsg.ProduceRequest, r *reply) {
 			c.produce.append(call, rp, t, qp)
 		}
 	}
-	if waited := time.Since(begin); waited >= throttled {
+	if waited := time.Since(begin); waited >= throttleThreshold {
 		call.resp.ThrottleMillis = int32(waited / time.Millisecond)
 	}
 	call.release(1)
 }
 
-// throttled is from which time on a request is said to have been held up, because
-// too much was on its way to the log.
-const throttled = 200 * time.Millisecond
+// throttleThreshold is the shortest backpressure delay that is reported to the
+// producer as throttle time.
+const throttleThreshold = 200 * time.Millisecond
 
-// maxProduceParts bounds the topics and partitions that one request names.
+// maxProduceParts limits the number of topics and partitions in one request.
 const maxProduceParts = 100_000
 
-// checkProduce walks over a request's arrays before they are decoded, because
-// a request of this kind may be large and their elements small.
+// checkProduce counts the array elements of a Produce request before it is decoded.
+// The request may be large and its elements small, so decoding it could multiply its
+// size.
 func checkProduce(version int16, body []byte) error {
 	flexible := version >= 9
 	b := kbin.Reader{Src: body}
@@ -111,7 +116,8 @@ func checkProduce(version int16, body []byte) error {
 	return nil
 }
 
-// produceTarget makes the checks that concern a whole topic.
+// produceTarget returns the topic to produce to, or the error code for all its
+// partitions.
 func (c *conn) produceTarget(req *kmsg.ProduceRequest, qt *kmsg.ProduceRequestTopic) (*kernel.Topic, int16) {
 	switch {
 	case req.Acks < -1 || req.Acks > 1:
@@ -122,7 +128,7 @@ func (c *conn) produceTarget(req *kmsg.ProduceRequest, qt *kmsg.ProduceRequestTo
 	return c.topicFor(kernel.Write, req.Version >= 13, qt.TopicID, qt.Topic)
 }
 
-// checkBatch checks one partition's records: exactly one valid batch.
+// checkBatch verifies that the records of one partition are exactly one valid batch.
 func (c *conn) checkBatch(version int16, batch kernel.Batch) (int16, error) {
 	if len(batch) > c.srv.cfg.MaxBatchBytes {
 		return kerr.MessageTooLarge.Code, nil
@@ -141,14 +147,201 @@ func (c *conn) checkBatch(version int16, batch kernel.Batch) (int16, error) {
 		return kerr.UnsupportedCompressionType.Code, nil
 	}
 	select { // bounds the memory of all decompression on the node
-	case c.srv.inflate <- struct{}{}:
+	case c.srv.decompressSlots <- struct{}{}:
 	case <-c.ctx.Done():
 		return kerr.UnknownServerError.Code, nil
 	}
 	err := batch.ValidateRecords()
-	<-c.srv.inflate
+	<-c.srv.decompressSlots
 	if err != nil {
 		return batchCode(err), err
 	}
 	return 0, nil
 }
+
+// producer matches the kernel's publish completions to a connection's Produce
+// requests. Several requests may be in flight; each is answered when its last batch
+// completes.
+type producer struct {
+	conn *conn
+	to   publisher // used by the reader only
+	// broken is set when the outcome of a batch is unknown. No later batch of the
+	// connection is stored, because it could overtake that batch or leave a gap in the
+	// producer's sequence.
+	broken atomic.Bool
+
+	mu    sync.Mutex
+	slots []produceSlot // indexed by the publish's token
+	free  []uint32
+}
+
+// produceSlot is one batch in flight.
+type produceSlot struct {
+	call    *produceCall
+	part    *kmsg.ProduceResponseTopicPartition
+	topic   string
+	records int
+	bytes   int
+}
+
+// produceCall is one Produce request in flight.
+type produceCall struct {
+	conn     *conn
+	reply    *reply
+	resp     *kmsg.ProduceResponse
+	acksZero bool // acks=0
+	left     atomic.Int32
+	errors   atomic.Bool
+	// backpressure is set when a batch was refused for lack of disk space or memory.
+	backpressure atomic.Bool
+}
+
+func (p *producer) init(c *conn) { p.conn = c }
+
+// begin prepares the response to req, with offset -1 for every partition. The handler
+// holds one reference to the call and drops it with release.
+func (p *producer) begin(req *kmsg.ProduceRequest, r *reply) *produceCall {
+	resp := req.ResponseKind().(*kmsg.ProduceResponse)
+	resp.Topics = make([]kmsg.ProduceResponseTopic, len(req.Topics))
+	call := &produceCall{conn: p.conn, reply: r, resp: resp, acksZero: req.Acks == 0}
+	call.left.Store(1)
+	for i := range req.Topics {
+		qt, rt := &req.Topics[i], &resp.Topics[i]
+		rt.Default()
+		rt.Topic, rt.TopicID = qt.Topic, qt.TopicID
+		rt.Partitions = make([]kmsg.ProduceResponseTopicPartition, len(qt.Partitions))
+		for j := range qt.Partitions {
+			rp := &rt.Partitions[j]
+			rp.Default()
+			rp.Partition, rp.BaseOffset = qt.Partitions[j].Partition, -1
+		}
+	}
+	return call
+}
+
+// append publishes a validated batch and records its result in part.
+func (p *producer) append(call *produceCall, part *kmsg.ProduceResponseTopicPartition, t *kernel.Topic, q *kmsg.ProduceRequestTopicPartition) {
+	token := p.allocSlot(produceSlot{call: call, part: part, topic: t.Name, records: kernel.Batch(q.Records).Count(), bytes: len(q.Records)})
+	call.left.Add(1)
+	if err := p.publish(t, q, token); err != nil {
+		call.countDiscarded(t.Name, p.freeSlot(token).records, err)
+		call.failed(part, produceCode(err), err)
+		call.release(1)
+	}
+}
+
+// publish publishes a batch. Without a leader it blocks the connection's reader, which
+// preserves the order of batches. After an unknown outcome it refuses all batches: the
+// connection is closed as if the broker had crashed, and the client resends them in
+// order.
+func (p *producer) publish(t *kernel.Topic, q *kmsg.ProduceRequestTopicPartition, token uint64) error {
+	for !p.broken.Load() {
+		err := p.to.ToPartition(t, q.Partition, q.Records, token)
+		if err != error(edge.ErrUnlinked) || p.conn.client.Await(p.conn.drain) != nil {
+			return err
+		}
+	}
+	return errAfterUnknownOutcome
+}
+
+// errAfterUnknownOutcome refuses the batches that follow one with an unknown outcome.
+var errAfterUnknownOutcome = kernel.Errorf(kernel.CodeUnavailable, "", "", "outcome of an earlier batch is unknown; closing the connection")
+
+// Completed implements kernel.Completion. It records the result of one batch.
+func (p *producer) Completed(token uint64, res kernel.Result) {
+	s := p.freeSlot(token)
+	if kernel.CodeOf(res.Err) == kernel.CodeUnknown && res.Err != nil {
+		p.broken.Store(true)
+		p.conn.finish()
+	}
+	if res.Err != nil {
+		s.call.countDiscarded(s.topic, s.records, res.Err)
+		s.call.failed(s.part, produceCode(res.Err), res.Err)
+	} else {
+		s.part.BaseOffset = res.Offset
+	}
+	s.call.release(1)
+}
+
+// Flush implements kernel.Completion. It does nothing, because the writer coalesces
+// responses.
+func (p *producer) Flush() {}
+
+// close closes the publisher. Completed is not called afterwards.
+func (p *producer) close() {
+	if p.to != nil {
+		p.to.Close()
+	}
+}
+
+func (p *producer) allocSlot(s produceSlot) uint64 {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if n := len(p.free); n > 0 {
+		i := p.free[n-1]
+		p.free = p.free[:n-1]
+		p.slots[i] = s
+		return uint64(i)
+	}
+	p.slots = append(p.slots, s)
+	return uint64(len(p.slots) - 1)
+}
+
+func (p *producer) freeSlot(token uint64) produceSlot {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	s := p.slots[token]
+	p.slots[token] = produceSlot{}
+	p.free = append(p.free, uint32(token))
+	return s
+}
+
+// failed records why a batch was not stored. Each partition's result is written once,
+// by one goroutine.
+func (call *produceCall) failed(part *kmsg.ProduceResponseTopicPartition, code int16, err error) {
+	part.ErrorCode, part.ErrorMessage = code, message(err)
+	if err != nil && kernel.CodeOf(err) == kernel.CodePressure {
+		call.backpressure.Store(true)
+	}
+	call.errors.Store(true)
+}
+
+// countDiscarded counts the records of a failed batch if the producer gets no response.
+func (call *produceCall) countDiscarded(topic string, records int, err error) {
+	if call.acksZero {
+		call.conn.client.Counters().Discards.Add(kernel.DiscardPublishFailed, int64(records), kernel.DiscardSource{Topic: topic, Err: err})
+	}
+}
+
+// release drops n references to the call and sends the response with the last one.
+func (call *produceCall) release(n int32) {
+	if call.left.Add(-n) != 0 {
+		return
+	}
+	if !call.acksZero && call.backpressure.Load() {
+		call.resp.ThrottleMillis = int32(backpressureDelay / time.Millisecond)
+		call.reply.later(call.respondDelayed)
+		return
+	}
+	if !call.acksZero {
+		call.reply.send(call.resp)
+		return
+	}
+	call.reply.noResponse(false)
+	if call.errors.Load() {
+		call.conn.end(errAcksZeroFailed)
+	}
+}
+
+// backpressureDelay delays the response to a batch that was refused for lack of disk
+// space or memory. The error is retriable, so the delay paces the retries.
+const backpressureDelay = 500 * time.Millisecond
+
+// respondDelayed sends the response after backpressureDelay.
+func (call *produceCall) respondDelayed(ctx context.Context, w *writer) error {
+	return w.respondAfter(ctx, backpressureDelay, call.conn.drain, &reply{correlation: call.reply.correlation, resp: call.resp})
+}
+
+// errAcksZeroFailed closes the connection, the only way to report a failure with
+// acks=0.
+var errAcksZeroFailed = errors.New("kafka: produce with acks=0 failed")

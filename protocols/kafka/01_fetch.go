@@ -2,8 +2,11 @@ package kafka
 
 import (
 	"context"
+	"net"
+	"sync"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kbin"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
@@ -13,27 +16,26 @@ import (
 
 // Fetch, versions 4-18.
 //
-// v4: isolation level; without transactions both levels read the same
+// v4: isolation level; without transactions both levels are the same
 // v5: log start offset
-// v7: sessions (KIP-227), declined: the answer's session id is always 0, and
-// the client goes on sending whole requests
-// v9: the client's view of the leader epoch is checked (KIP-320)
-// v11: rack, ignored; preferred replica, none
-// v12: flexible; last fetched epoch, ignored, as the log is never truncated
-// below what was acknowledged
-// v13: topics by id
-// v15-18: replica fields, ignored: no follower fetches here
+// v7: fetch sessions (KIP-227), declined: the session ID in the response is always 0,
+// so the client keeps sending full requests
+// v9: the client's leader epoch is checked (KIP-320)
+// v11: rack, ignored; no preferred replica
+// v12: flexible; last fetched epoch, ignored because committed records are never
+// truncated
+// v13: topics by ID
+// v15-18: replica fields, ignored because followers do not use Fetch
 //
-// Whole batches are answered as stored, beginning with the one that contains
-// the offset; clients skip what they did not ask for. The first batch goes out
-// however large it is. A request that finds less than min_bytes waits, woken by
-// appends, until there is enough or max_wait is over; it is then answered with
-// what there is, never with an error.
+// The response holds whole batches as stored, starting with the one that contains the
+// offset. The first batch is returned even if it exceeds the size limits. A request
+// that finds fewer than min_bytes waits for appends until max_wait expires, and then
+// returns the available data without an error.
 //
-// Records that are lost to damage on disk are an error once, for somebody to see;
-// then they are a hole, as compaction leaves them, which clients step over.
+// The first fetch of corrupt records fails, so that the client reports the loss. Later
+// fetches skip them, and clients see an offset gap as after compaction.
 
-// maxWait bounds max_wait, which is the client's.
+// maxWait caps the max_wait of a request.
 const maxWait = 5 * time.Minute
 
 func (c *conn) handleFetch(req *kmsg.FetchRequest, r *reply) {
@@ -41,16 +43,16 @@ func (c *conn) handleFetch(req *kmsg.FetchRequest, r *reply) {
 	f.read.MinBytes = int(req.MinBytes)
 	f.read.MaxBytes = min(max(int(req.MaxBytes), 0), c.srv.cfg.MaxFetchBytes)
 	f.read.Wait = min(max(time.Duration(req.MaxWaitMillis)*time.Millisecond, 0), maxWait)
-	f.room.Of = c.srv.fetches
-	f.read.Admit = f.room.Set
+	f.reservation.Of = c.srv.fetches
+	f.read.Admit = f.reservation.Set
 	for i := range req.Topics {
 		f.add(&req.Topics[i])
 	}
-	r.later(f.answer)
+	r.later(f.respond)
 }
 
-// fetch is one fetch request while it is answered. Its parts are filled in by
-// the reader and used by the writer.
+// fetch holds the state of one Fetch request. The connection's reader prepares it and
+// the writer completes it.
 type fetch struct {
 	conn        *conn
 	version     int16
@@ -59,7 +61,7 @@ type fetch struct {
 	parts       []fetchPart // of all topics, in order
 	read        broker.LogRead
 
-	room broker.FetchReservation // of the node's memory for fetches
+	reservation broker.FetchReservation // share of the node's fetch memory
 }
 
 type fetchTopic struct {
@@ -72,12 +74,12 @@ type fetchTopic struct {
 type fetchPart struct {
 	index      int32
 	code       int16
-	read       int // its place among what is read, -1 = nowhere
+	read       int // index into read.Parts, or -1
 	start, end int64
-	chunks     [][2]int // where in the data
+	chunks     [][2]int // ranges in read.Data
 }
 
-// add prepares the partitions of one topic.
+// add resolves the partitions of one topic.
 func (f *fetch) add(q *kmsg.FetchRequestTopic) {
 	f.topics = append(f.topics, fetchTopic{name: q.Topic, id: q.TopicID, parts: len(q.Partitions)})
 	t, code := f.conn.topicFor(kernel.Read, f.version >= 13, q.TopicID, q.Topic)
@@ -94,33 +96,33 @@ func (f *fetch) add(q *kmsg.FetchRequestTopic) {
 			p.read = len(f.read.Parts)
 			f.read.Parts = append(f.read.Parts, broker.LogPart{Topic: t.ID, Index: qp.Partition, Offset: qp.FetchOffset, MaxBytes: int(qp.PartitionMaxBytes)})
 		} else {
-			f.read.Wait = 0 // an error is told at once
+			f.read.Wait = 0 // report errors without waiting
 		}
 		f.parts = append(f.parts, p)
 	}
 }
 
-// answer waits until there is something to say and says it. It runs on the
-// connection's writer.
-func (f *fetch) answer(ctx context.Context, w *writer) error {
+// respond reads the partitions and writes the response. It runs on the connection's
+// writer.
+func (f *fetch) respond(ctx context.Context, w *writer) error {
 	f.read.Data = f.conn.srv.buffers.get()
 	defer func() {
 		f.conn.srv.buffers.put(f.read.Data)
-		f.room.Set(0)
+		f.reservation.Set(0)
 	}()
 	if err := f.readAll(ctx); err != nil {
 		return err
 	}
 	f.count()
-	f.room.Set(len(f.read.Data))
+	f.reservation.Set(len(f.read.Data))
 	return w.write(f.encode())
 }
 
-// readAll reads, and waits if need be. When the server stops it answers with what there
-// is, or that clients should look for another node.
+// readAll reads the partitions, waiting for min_bytes if necessary. On shutdown it
+// returns the data read so far, or NOT_LEADER_OR_FOLLOWER.
 func (f *fetch) readAll(ctx context.Context) error {
 	if len(f.read.Parts) == 0 {
-		return f.rest(ctx)
+		return f.waitEmpty(ctx)
 	}
 	calling, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -147,8 +149,8 @@ func (f *fetch) readAll(ctx context.Context) error {
 	return nil
 }
 
-// rest waits as long as a request for nothing asks for.
-func (f *fetch) rest(ctx context.Context) error {
+// waitEmpty waits out max_wait for a request without readable partitions.
+func (f *fetch) waitEmpty(ctx context.Context) error {
 	timer := time.NewTimer(f.read.Wait)
 	defer timer.Stop()
 	select {
@@ -160,7 +162,7 @@ func (f *fetch) rest(ctx context.Context) error {
 	return nil
 }
 
-// count adds what is answered to the protocol's counters.
+// count adds the response to the protocol's traffic counters.
 func (f *fetch) count() {
 	records, bytes := 0, 0
 	for i := range f.read.Parts {
@@ -170,4 +172,131 @@ func (f *fetch) count() {
 	counters := f.conn.client.Counters()
 	counters.Out.Add(uint64(records))
 	counters.OutBytes.Add(uint64(bytes))
+}
+
+// encode builds a Fetch response (versions 4-18) that references the batches in the
+// read buffer. kmsg's FetchResponse would copy them.
+func (f *fetch) encode() net.Buffers {
+	flexible := f.version >= 12
+	e := fetchEncoder{flexible: flexible, dst: make([]byte, 0, 64+64*len(f.parts)+64*len(f.topics))}
+	e.dst = appendHeader(e.dst, f.correlation, flexible)
+	e.dst = kbin.AppendInt32(e.dst, 0) // throttle
+	if f.version >= 7 {
+		e.dst = kbin.AppendInt16(e.dst, 0) // error
+		e.dst = kbin.AppendInt32(e.dst, 0) // session
+	}
+	e.arrayLen(len(f.topics))
+	parts := f.parts
+	for _, t := range f.topics {
+		switch {
+		case f.version >= 13:
+			e.dst = kbin.AppendUuid(e.dst, t.id)
+		case flexible:
+			e.dst = kbin.AppendCompactString(e.dst, t.name)
+		default:
+			e.dst = kbin.AppendString(e.dst, t.name)
+		}
+		e.arrayLen(t.parts)
+		for i := range parts[:t.parts] {
+			e.part(f, &parts[i])
+		}
+		parts = parts[t.parts:]
+		e.tags()
+	}
+	e.tags()
+	return e.finish()
+}
+
+// fetchEncoder builds a response from its own bytes interleaved with log data.
+type fetchEncoder struct {
+	flexible bool
+	dst      []byte
+	splices  []fetchSplice
+	size     int // bytes of the log
+}
+
+// fetchSplice inserts log data after dst[:at].
+type fetchSplice struct {
+	at   int
+	data []byte
+}
+
+func (e *fetchEncoder) part(f *fetch, p *fetchPart) {
+	e.dst = kbin.AppendInt32(e.dst, p.index)
+	e.dst = kbin.AppendInt16(e.dst, p.code)
+	e.dst = kbin.AppendInt64(e.dst, p.end) // high watermark
+	e.dst = kbin.AppendInt64(e.dst, p.end) // last stable offset
+	if f.version >= 5 {
+		e.dst = kbin.AppendInt64(e.dst, p.start)
+	}
+	e.nullArray() // aborted transactions
+	if f.version >= 11 {
+		e.dst = kbin.AppendInt32(e.dst, -1) // preferred replica
+	}
+	n := 0
+	for _, at := range p.chunks {
+		n += at[1] - at[0]
+	}
+	if e.flexible {
+		e.dst = kbin.AppendUvarint(e.dst, uint32(n)+1)
+	} else {
+		e.dst = kbin.AppendInt32(e.dst, int32(n))
+	}
+	for _, at := range p.chunks {
+		e.splices = append(e.splices, fetchSplice{at: len(e.dst), data: f.read.Data[at[0]:at[1]]})
+	}
+	e.size += n
+	e.tags()
+}
+
+func (e *fetchEncoder) arrayLen(n int) {
+	if e.flexible {
+		e.dst = kbin.AppendUvarint(e.dst, uint32(n)+1)
+		return
+	}
+	e.dst = kbin.AppendInt32(e.dst, int32(n))
+}
+
+func (e *fetchEncoder) nullArray() {
+	if e.flexible {
+		e.dst = append(e.dst, 0)
+		return
+	}
+	e.dst = kbin.AppendInt32(e.dst, -1)
+}
+
+func (e *fetchEncoder) tags() {
+	if e.flexible {
+		e.dst = append(e.dst, 0)
+	}
+}
+
+func (e *fetchEncoder) finish() net.Buffers {
+	patchSize(e.dst, 0, e.size)
+	bufs := make(net.Buffers, 0, 2*len(e.splices)+1)
+	from := 0
+	for _, splice := range e.splices {
+		if splice.at > from {
+			bufs = append(bufs, e.dst[from:splice.at])
+		}
+		bufs = append(bufs, splice.data)
+		from = splice.at
+	}
+	return append(bufs, e.dst[from:])
+}
+
+// bufferPool recycles fetch buffers of up to 2 MiB.
+type bufferPool struct{ pool sync.Pool }
+
+func (b *bufferPool) get() []byte {
+	if p, ok := b.pool.Get().(*[]byte); ok {
+		return (*p)[:0]
+	}
+	return nil
+}
+
+func (b *bufferPool) put(buf []byte) {
+	if cap(buf) > 0 && cap(buf) <= 2<<20 {
+		b.pool.Put(&buf)
+	}
 }

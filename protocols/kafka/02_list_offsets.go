@@ -10,18 +10,18 @@ import (
 
 // ListOffsets, versions 0-10.
 //
-// v0: a list of at most MaxNumOffsets offsets instead of one offset and time
+// v0: a list of at most MaxNumOffsets offsets instead of one offset and timestamp
 // v1: one offset and the timestamp of its record
-// v2: isolation level; without transactions both levels read the same
+// v2: isolation level; without transactions both levels are the same
 // v4: leader epochs (KIP-320)
 // v7: -3, the record with the highest timestamp (KIP-734)
-// v8: -4, the first offset on local disk (KIP-405): the first offset
-// v9: -5, the last offset in remote storage (KIP-1005): there is none
-// v10: timeout, ignored: nothing here waits
+// v8: -4, the first local offset (KIP-405), which is the log start offset
+// v9: -5, the last tiered offset (KIP-1005), which does not exist
+// v10: timeout, ignored
 //
-// Special timestamps of later versions get UNSUPPORTED_VERSION, a partition that is
-// named twice INVALID_REQUEST. A time that leads to records that cannot be read gets
-// an error: "none" would have a consumer go on at the end.
+// A special timestamp from a later version gets UNSUPPORTED_VERSION and a duplicate
+// partition INVALID_REQUEST. A lookup that reaches corrupt records fails, because "no
+// offset" would make the consumer skip to the end of the log.
 
 const (
 	timeLatest        = -1
@@ -32,13 +32,13 @@ const (
 )
 
 func (c *conn) handleListOffsets(req *kmsg.ListOffsetsRequest, resp *kmsg.ListOffsetsResponse) {
-	named := make(map[listed]int)
+	named := make(map[topicPartition]int)
 	for _, qt := range req.Topics {
 		for i := range qt.Partitions {
-			named[listed{qt.Topic, qt.Partitions[i].Partition}]++
+			named[topicPartition{qt.Topic, qt.Partitions[i].Partition}]++
 		}
 	}
-	var asked queries
+	var queries offsetQueries
 	for _, qt := range req.Topics {
 		rt := kmsg.NewListOffsetsResponseTopic()
 		rt.Topic = qt.Topic
@@ -53,24 +53,24 @@ func (c *conn) handleListOffsets(req *kmsg.ListOffsetsRequest, resp *kmsg.ListOf
 			if rp.ErrorCode = c.srv.checkEpoch(q.CurrentLeaderEpoch); rp.ErrorCode != 0 {
 				continue
 			}
-			if named[listed{qt.Topic, q.Partition}] > 1 {
+			if named[topicPartition{qt.Topic, q.Partition}] > 1 {
 				rp.ErrorCode = kerr.InvalidRequest.Code
 				continue
 			}
 			point, code := pointAt(req.Version, q.Timestamp)
-			if code != 0 || point == nowhere {
+			if code != 0 || point == noPoint {
 				rp.ErrorCode = code
 				continue
 			}
-			asked.add(t, q.Partition, point, q.Timestamp, func(a *broker.LogAnswer) { c.fillOffset(rp, q, req.Version, a) })
+			queries.add(t, q.Partition, point, q.Timestamp, func(a *broker.LogAnswer) { c.fillOffset(rp, q, req.Version, a) })
 		}
 		resp.Topics = append(resp.Topics, rt)
 	}
-	asked.run(c)
+	queries.run(c)
 }
 
-// listed is a partition that a request names.
-type listed struct {
+// topicPartition identifies a partition in a request.
+type topicPartition struct {
 	topic     string
 	partition int32
 }
@@ -81,7 +81,7 @@ func noOffset(partition int32, code int16) kmsg.ListOffsetsResponseTopicPartitio
 	return out
 }
 
-// fillOffset fills in an answer.
+// fillOffset copies a lookup result into the response.
 func (c *conn) fillOffset(rp *kmsg.ListOffsetsResponseTopicPartition, q *kmsg.ListOffsetsRequestTopicPartition, version int16, a *broker.LogAnswer) {
 	if rp.ErrorCode = topicCode(a.Err); rp.ErrorCode != 0 || a.Offset < 0 {
 		return
@@ -92,10 +92,10 @@ func (c *conn) fillOffset(rp *kmsg.ListOffsetsResponseTopicPartition, q *kmsg.Li
 	}
 }
 
-// nowhere is where no partition has anything.
-const nowhere = broker.LogPoint(255)
+// noPoint is a log position that no partition has.
+const noPoint = broker.LogPoint(255)
 
-// pointAt returns the point that a request's timestamp means.
+// pointAt maps the timestamp of a request to a log position.
 func pointAt(version int16, ts int64) (p broker.LogPoint, code int16) {
 	switch {
 	case ts == timeLatest:
@@ -105,27 +105,27 @@ func pointAt(version int16, ts int64) (p broker.LogPoint, code int16) {
 	case ts == timeMax && version >= 7:
 		return broker.LogNewest, 0
 	case ts == timeLatestTiered && version >= 9:
-		return nowhere, 0
+		return noPoint, 0
 	case ts < 0:
 		return 0, kerr.UnsupportedVersion.Code
 	}
 	return broker.LogTime, 0
 }
 
-// queries are questions for offsets that are asked together.
-type queries struct {
+// offsetQueries batches offset lookups into one call to the broker.
+type offsetQueries struct {
 	list []broker.LogQuery
 	fill []func(*broker.LogAnswer)
 }
 
-// add adds a question; fill takes the answer.
-func (q *queries) add(t *kernel.Topic, partition int32, p broker.LogPoint, ts int64, fill func(*broker.LogAnswer)) {
+// add queues a lookup; fill receives its result.
+func (q *offsetQueries) add(t *kernel.Topic, partition int32, p broker.LogPoint, ts int64, fill func(*broker.LogAnswer)) {
 	q.list = append(q.list, broker.LogQuery{Topic: t.ID, Index: partition, Point: p, Time: ts})
 	q.fill = append(q.fill, fill)
 }
 
-// run asks them all.
-func (q *queries) run(c *conn) {
+// run performs the queued lookups.
+func (q *offsetQueries) run(c *conn) {
 	if len(q.list) == 0 {
 		return
 	}

@@ -10,14 +10,13 @@ import (
 
 // OffsetCommit, versions 0-10.
 //
-// v0: no generation: a client outside of the group's protocol
-// v1: timestamp; v2-4: retention time; both ignored: offsets stay until they
-// are deleted
-// v6: leader epoch, kept
+// v0: no generation; the client is not a group member
+// v1: timestamp; v2-4: retention time; both are ignored because offsets do not expire
+// v6: leader epoch, stored
 // v7: static members (KIP-345)
-// v10: topics by id
+// v10: topics by ID
 //
-// The answer comes after the commit is on disk.
+// The response is sent after the offsets are persisted.
 
 // maxOffsetMetadata is Kafka's offset.metadata.max.bytes.
 const maxOffsetMetadata = 4096
@@ -27,13 +26,13 @@ func (c *conn) handleOffsetCommit(req *kmsg.OffsetCommitRequest, resp *kmsg.Offs
 	if req.Version < 1 {
 		generation = -1
 	}
-	refused := c.coordinated(req.Group)
-	by := c.srv.views.tenure() // before it is known that the member is one
+	refused := c.checkCoordinator(req.Group)
+	by := c.srv.coordinators.epoch() // read before the membership check, so that a later epoch change fences the commit
 	if refused == 0 {
 		refused = int16(c.srv.groups.Commit(c.groupKey(req.Group), req.MemberID, value(req.InstanceID), generation))
 	}
 	var commits []broker.OffsetCommit
-	var stored []*int16 // error codes of what is in commits
+	var stored []*int16 // error code fields of the partitions in commits
 	resp.Topics = make([]kmsg.OffsetCommitResponseTopic, len(req.Topics))
 	for i := range req.Topics {
 		qt, rt := &req.Topics[i], &resp.Topics[i]
@@ -69,7 +68,7 @@ func (c *conn) handleOffsetCommit(req *kmsg.OffsetCommitRequest, resp *kmsg.Offs
 	code := groupCode(err)
 	if kernel.CodeOf(err) == kernel.CodeFenced {
 		code = kerr.NotCoordinator.Code
-		c.srv.views.overtaken()
+		c.srv.coordinators.invalidate()
 	}
 	for _, p := range stored {
 		*p = code

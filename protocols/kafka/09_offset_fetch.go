@@ -14,15 +14,15 @@ import (
 
 // OffsetFetch, versions 0-10.
 //
-// v0, v1: the same here: there is one place that offsets are kept in
-// v2: null topics are all; an error code for the group
+// v0, v1: identical, because there is only one offset store
+// v2: null topics means all; group-level error code
 // v5: leader epoch
-// v7: whether only stable offsets are wanted: without transactions all are
+// v7: require stable offsets; without transactions all offsets are stable
 // v8: several groups (KIP-709)
-// v9: member id and epoch, for KIP-848 groups: ignored
-// v10: topics by id
+// v9: member ID and epoch for KIP-848 groups, ignored
+// v10: topics by ID
 //
-// A partition without committed offset has offset -1 and no error.
+// A partition without a committed offset has offset -1 and no error.
 
 func (c *conn) handleOffsetFetch(req *kmsg.OffsetFetchRequest, resp *kmsg.OffsetFetchResponse) {
 	if req.Version >= 8 {
@@ -31,7 +31,7 @@ func (c *conn) handleOffsetFetch(req *kmsg.OffsetFetchRequest, resp *kmsg.Offset
 		}
 		return
 	}
-	// The older form is the newer one with one group.
+	// Convert the single-group form to the multi-group form and back.
 	q := kmsg.NewOffsetFetchRequestGroup()
 	q.Group = req.Group
 	if req.Topics != nil {
@@ -50,7 +50,7 @@ func (c *conn) handleOffsetFetch(req *kmsg.OffsetFetchRequest, resp *kmsg.Offset
 			rp.Partition, rp.Offset, rp.LeaderEpoch = gp.Partition, gp.Offset, gp.LeaderEpoch
 			rp.Metadata, rp.ErrorCode = gp.Metadata, gp.ErrorCode
 			if req.Version < 2 && rp.ErrorCode == 0 {
-				rp.ErrorCode = g.ErrorCode // no place for it above
+				rp.ErrorCode = g.ErrorCode // no group-level error field
 			}
 			rt.Partitions = append(rt.Partitions, rp)
 		}
@@ -58,7 +58,7 @@ func (c *conn) handleOffsetFetch(req *kmsg.OffsetFetchRequest, resp *kmsg.Offset
 	}
 }
 
-// fetchGroup answers for one group.
+// fetchGroup returns the requested offsets of one group.
 func (c *conn) fetchGroup(version int16, q *kmsg.OffsetFetchRequestGroup) kmsg.OffsetFetchResponseGroup {
 	out := kmsg.NewOffsetFetchResponseGroup()
 	out.Group = q.Group
@@ -83,7 +83,7 @@ func (c *conn) fetchGroup(version int16, q *kmsg.OffsetFetchRequestGroup) kmsg.O
 				rp.ErrorCode = code
 			}
 			if t != nil {
-				find(offsets, t.ID, index, &rp)
+				findOffset(offsets, t.ID, index, &rp)
 			}
 			rt.Partitions = append(rt.Partitions, rp)
 		}
@@ -92,9 +92,9 @@ func (c *conn) fetchGroup(version int16, q *kmsg.OffsetFetchRequestGroup) kmsg.O
 	return out
 }
 
-// find fills in what a group, whose offsets are sorted, has committed for one
-// partition.
-func find(offsets []broker.OffsetCommit, topic kernel.TopicID, index int32, rp *kmsg.OffsetFetchResponseGroupTopicPartition) {
+// findOffset sets rp to the committed offset of a partition, if there is one. offsets
+// must be sorted.
+func findOffset(offsets []broker.OffsetCommit, topic kernel.TopicID, index int32, rp *kmsg.OffsetFetchResponseGroupTopicPartition) {
 	at := func(o broker.OffsetCommit, index int32) int { return compareOffsets(o, topic, index) }
 	if i, ok := slices.BinarySearchFunc(offsets, index, at); ok {
 		fillOffset(rp, &offsets[i])
@@ -109,8 +109,7 @@ func fillOffset(rp *kmsg.OffsetFetchResponseGroupTopicPartition, o *broker.Offse
 	rp.Partition, rp.Offset, rp.LeaderEpoch, rp.Metadata = o.Partition, o.Offset, o.LeaderEpoch, &o.Metadata
 }
 
-// allOffsets answers with everything a group has committed for topics that
-// still exist.
+// allOffsets returns a group's committed offsets for all topics that still exist.
 func (c *conn) allOffsets(offsets []broker.OffsetCommit) []kmsg.OffsetFetchResponseGroupTopic {
 	topics := []kmsg.OffsetFetchResponseGroupTopic{}
 	for i := range offsets {

@@ -13,20 +13,19 @@ import (
 
 // JoinGroup, versions 0-9.
 //
-// v0: no rebalance timeout: the session timeout counts
-// v4: a new member gets its id first and comes again (KIP-394)
+// v0: no rebalance timeout; the session timeout is used
+// v4: a new member receives its ID and then joins again (KIP-394)
 // v5: static members (KIP-345)
-// v7: protocol type in the answer; the protocol may be null
+// v7: protocol type in the response; the protocol may be null
 // v8: reason, ignored (KIP-800)
-// v9: a returning static leader is told to skip the assignment (KIP-814)
+// v9: a restarted static leader is told to skip the assignment (KIP-814)
 
 func (c *conn) handleJoinGroup(req *kmsg.JoinGroupRequest, r *reply) {
 	q := group.Join{
 		Group: req.Group, Member: req.MemberID, ProtocolType: req.ProtocolType, ClientID: c.clientID,
 		Session: time.Duration(req.SessionTimeoutMillis) * time.Millisecond,
-		// Without an id from the server there is nothing a flapping client could
-		// be told apart by: KIP-394 is not for versions below 4.
-		MustKnow: req.Version >= 4, CanSkip: req.Version >= 9,
+		// Clients below version 4 do not understand MEMBER_ID_REQUIRED (KIP-394).
+		RequireKnownID: req.Version >= 4, CanSkip: req.Version >= 9,
 	}
 	q.Rebalance = time.Duration(req.RebalanceTimeoutMillis) * time.Millisecond
 	if req.RebalanceTimeoutMillis < 0 {
@@ -43,7 +42,7 @@ func (c *conn) handleJoinGroup(req *kmsg.JoinGroupRequest, r *reply) {
 		q.Protocols = append(q.Protocols, group.Protocol{Name: p.Name, Metadata: bytes.Clone(p.Metadata)})
 	}
 	resp := req.ResponseKind().(*kmsg.JoinGroupResponse)
-	if resp.ErrorCode = c.coordinated(req.Group); resp.ErrorCode != 0 {
+	if resp.ErrorCode = c.checkCoordinator(req.Group); resp.ErrorCode != 0 {
 		resp.Generation = -1
 		r.send(resp)
 		return
@@ -67,11 +66,11 @@ func fillJoined(resp *kmsg.JoinGroupResponse, j *group.Joined) {
 	}
 }
 
-// newMemberID makes an id that nobody can guess, beginning with what the
-// client calls itself, cut to a bounded length.
+// newMemberID returns an unguessable member ID that starts with at most 100 bytes of
+// prefix.
 func newMemberID(prefix string) string { return prefix[:min(len(prefix), 100)] + "-" + rand.Text() }
 
-// remoteHost is a peer's address as Kafka shows it: /10.0.0.1.
+// remoteHost formats the client's address as Kafka does: /10.0.0.1.
 func remoteHost(nc net.Conn) string {
 	host, _, err := net.SplitHostPort(nc.RemoteAddr().String())
 	if err != nil {
@@ -80,7 +79,7 @@ func remoteHost(nc net.Conn) string {
 	return "/" + host
 }
 
-// optional is nil for "".
+// optional returns &s, or nil if s is empty.
 func optional(s string) *string {
 	if s == "" {
 		return nil
@@ -88,7 +87,7 @@ func optional(s string) *string {
 	return &s
 }
 
-// value is "" for nil.
+// value returns *s, or "" if s is nil.
 func value(s *string) string {
 	if s == nil {
 		return ""

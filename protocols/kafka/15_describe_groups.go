@@ -9,9 +9,9 @@ import (
 
 // DescribeGroups, versions 0-6.
 //
-// v3: authorized operations, not computed: answered as not requested
-// v4: instance ids (KIP-345)
-// v6: GROUP_ID_NOT_FOUND for a group that does not exist, until then state Dead
+// v3: authorized operations, reported as not requested
+// v4: instance IDs (KIP-345)
+// v6: GROUP_ID_NOT_FOUND for an unknown group; earlier versions report state Dead
 //
 // A group that has only committed offsets is Empty.
 
@@ -21,7 +21,7 @@ func (c *conn) handleDescribeGroups(req *kmsg.DescribeGroupsRequest, resp *kmsg.
 	for _, name := range req.Groups {
 		out := kmsg.NewDescribeGroupsResponseGroup()
 		out.Group = name
-		if out.ErrorCode = c.coordinated(name); out.ErrorCode != 0 {
+		if out.ErrorCode = c.checkCoordinator(name); out.ErrorCode != 0 {
 			resp.Groups = append(resp.Groups, out)
 			continue
 		}

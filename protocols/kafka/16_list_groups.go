@@ -11,16 +11,16 @@ import (
 
 // ListGroups, versions 0-5.
 //
-// v4: states, in the answer and as a filter (KIP-518)
-// v5: types likewise (KIP-848): all groups are "classic"
+// v4: states, in the response and as a filter (KIP-518)
+// v5: types, in the response and as a filter (KIP-848); all groups are "classic"
 
 const groupType = "classic"
 
 func (c *conn) handleListGroups(req *kmsg.ListGroupsRequest, resp *kmsg.ListGroupsResponse) {
-	if !admits(req.TypesFilter, groupType) {
+	if !matchesFilter(req.TypesFilter, groupType) {
 		return
 	}
-	if err := c.loadAll(); err != nil {
+	if err := c.loadGroups(); err != nil {
 		resp.ErrorCode = groupCode(err)
 		return
 	}
@@ -32,8 +32,8 @@ func (c *conn) handleListGroups(req *kmsg.ListGroupsRequest, resp *kmsg.ListGrou
 		return
 	}
 	for _, name := range withOffsets {
-		if !c.coordinates(name) {
-			continue // the node that does lists it
+		if !c.isCoordinator(name) {
+			continue // its coordinator lists it
 		}
 		known := func(d group.Description) bool { return d.Group == name }
 		if !slices.ContainsFunc(list[:active], known) {
@@ -41,7 +41,7 @@ func (c *conn) handleListGroups(req *kmsg.ListGroupsRequest, resp *kmsg.ListGrou
 		}
 	}
 	for _, d := range list {
-		if !admits(req.StatesFilter, d.State.String()) || c.groupRefused(d.Group) != 0 {
+		if !matchesFilter(req.StatesFilter, d.State.String()) || c.authorizeGroup(d.Group) != 0 {
 			continue
 		}
 		out := kmsg.NewListGroupsResponseGroup()
@@ -50,8 +50,7 @@ func (c *conn) handleListGroups(req *kmsg.ListGroupsRequest, resp *kmsg.ListGrou
 	}
 }
 
-// admits tells whether a filter, of which none is given or one matches, lets
-// value through.
-func admits(filter []string, value string) bool {
+// matchesFilter reports whether filter is empty or contains value, ignoring case.
+func matchesFilter(filter []string, value string) bool {
 	return len(filter) == 0 || slices.ContainsFunc(filter, func(f string) bool { return strings.EqualFold(f, value) })
 }

@@ -1,6 +1,7 @@
 package kafka
 
 import (
+	"fmt"
 	"slices"
 
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -11,17 +12,17 @@ import (
 
 // SaslHandshake, versions 0-1.
 //
-// v0: the SASL exchange follows as bare frames, without request headers
-// v1: it follows in SaslAuthenticate requests (KIP-152)
+// v0: the SASL exchange follows in raw frames without request headers
+// v1: the exchange follows in SaslAuthenticate requests (KIP-152)
 //
-// The mechanisms are listed on success too: kafkajs reads them. Authenticating
-// again on an authenticated connection (KIP-368) is refused, as it is by a broker
-// without connections.max.reauth.ms: sessions here have no lifetime, so no client
-// is asked to.
+// The mechanisms are also listed on success, because kafkajs reads them.
+// Re-authentication (KIP-368) is refused, as on a Kafka broker without
+// connections.max.reauth.ms: sessions do not expire.
 
 const mechanismPlain = "PLAIN"
 
-// mechanisms are those spoken. A client certificate needs none.
+// mechanisms lists the supported SASL mechanisms. A client with a certificate needs
+// none.
 var mechanisms = append([]string{mechanismPlain}, access.ScramMechanisms()...)
 
 func (c *conn) handleSASLHandshake(req *kmsg.SASLHandshakeRequest, resp *kmsg.SASLHandshakeResponse) {
@@ -31,7 +32,8 @@ func (c *conn) handleSASLHandshake(req *kmsg.SASLHandshakeRequest, resp *kmsg.SA
 		resp.ErrorCode = kerr.IllegalSaslState.Code
 	case !slices.Contains(mechanisms, req.Mechanism):
 		resp.ErrorCode = kerr.UnsupportedSaslMechanism.Code
+		c.logRefused(fmt.Errorf("unsupported SASL mechanism %.40q", req.Mechanism))
 	default:
-		c.auth = login{mechanism: req.Mechanism, bare: req.Version == 0}
+		c.auth = saslState{mechanism: req.Mechanism, bare: req.Version == 0}
 	}
 }

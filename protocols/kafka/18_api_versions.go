@@ -9,12 +9,13 @@ import (
 
 // ApiVersions, versions 0-4.
 //
-// v3: flexible request; the response header stays v0 (KIP-511); client software
-// name and version, ignored; features, none
+// v3: flexible request; the response header stays v0 (KIP-511); client software name
+// and version, ignored; no features
 // v4: a feature may have a minimum of 0 (KIP-1022)
 //
-// A newer version gets a v0 answer with UNSUPPORTED_VERSION and all ranges, so
-// that the client can ask again (KIP-511). Allowed before authentication.
+// A newer version gets a v0 response with UNSUPPORTED_VERSION and all version ranges,
+// so that the client can retry (KIP-511). The request is allowed before
+// authentication.
 
 func (c *conn) handleApiVersions(_ *kmsg.ApiVersionsRequest, resp *kmsg.ApiVersionsResponse) {
 	for key, a := range apis {
@@ -25,7 +26,8 @@ func (c *conn) handleApiVersions(_ *kmsg.ApiVersionsRequest, resp *kmsg.ApiVersi
 	slices.SortFunc(resp.ApiKeys, func(a, b kmsg.ApiVersionsResponseApiKey) int { return int(a.ApiKey) - int(b.ApiKey) })
 }
 
-// unsupportedApiVersions answers a version above ours; its body is not read.
+// unsupportedApiVersions responds to a version above the maximum without reading its
+// body.
 func (c *conn) unsupportedApiVersions(h header) error {
 	r, err := c.queue(h.correlation)
 	if err != nil {

@@ -13,16 +13,16 @@ import (
 
 // CreateTopics, versions 0-7.
 //
-// v1: validate only, error text
-// v4: -1 for partition count and replication factor, the broker's defaults
-// (KIP-464); taken in every version
-// v5: the topic's settings in the answer (KIP-525)
-// v7: topic ids
+// v1: validate only, error message
+// v4: -1 selects the default partition count or replication factor (KIP-464); accepted
+// in every version
+// v5: the topic's configs in the response (KIP-525)
+// v7: topic IDs
 //
-// The replication factor must be 1 or -1. Of the settings, retention.ms and
-// retention.bytes (of a partition) can be chosen; any other is accepted only with the value that holds anyway, and is
-// INVALID_CONFIG else. The timeout is ignored: the answer comes after the
-// topic is on disk, or with the reason why not.
+// The replication factor is -1 or at most the number of brokers. retention.ms and
+// retention.bytes can be set; any other config must have its fixed value, or the
+// result is INVALID_CONFIG. The timeout is ignored: the response is sent after the
+// topic is persisted.
 
 func (c *conn) handleCreateTopics(req *kmsg.CreateTopicsRequest, resp *kmsg.CreateTopicsResponse) {
 	seen := make(map[string]int, len(req.Topics))
@@ -49,21 +49,21 @@ func (c *conn) handleCreateTopics(req *kmsg.CreateTopicsRequest, resp *kmsg.Crea
 	}
 }
 
-// create makes one topic, or only checks that it could.
+// create creates one topic, or only validates the request.
 func (c *conn) create(q *kmsg.CreateTopicsRequestTopic, validate, twice bool) (t *kernel.Topic, code int16, text string) {
 	if twice {
-		return nil, kerr.InvalidRequest.Code, "the topic is named twice"
+		return nil, kerr.InvalidRequest.Code, "duplicate topic name in the request"
 	}
 	name, ok := topicName(q.Topic)
 	if !ok {
-		return nil, kerr.InvalidTopicException.Code, "a topic name has 1 to 249 characters of a-z A-Z 0-9 . _ -"
+		return nil, kerr.InvalidTopicException.Code, "a topic name must have 1 to 249 characters from a-z A-Z 0-9 . _ -"
 	}
-	switch code := c.allowed(kernel.Configure, broker.KindTopic, name); code {
+	switch code := c.authorize(kernel.Configure, broker.KindTopic, name); code {
 	case 0:
 	case kerr.TopicAuthorizationFailed.Code:
-		return nil, code, fmt.Sprintf("topic '%s' may not be created by this user", q.Topic)
+		return nil, code, fmt.Sprintf("user is not authorized to create topic '%s'", q.Topic)
 	default:
-		return nil, code, "no node serves now"
+		return nil, code, "no leader is available"
 	}
 	spec := broker.TopicSpec{Name: name, Retention: kernel.RetainWeek}
 	if spec.Partitions, code, text = c.partitionCount(q); code != 0 {
@@ -94,7 +94,8 @@ func (c *conn) create(q *kmsg.CreateTopicsRequestTopic, validate, twice bool) (t
 	}
 }
 
-// assignable reports whether replicas are some of the nodes, each once.
+// assignable reports whether replicas is a non-empty subset of nodes without
+// duplicates.
 func assignable(replicas, nodes []int32) bool {
 	for i, r := range replicas {
 		if !slices.Contains(nodes, r) || slices.Contains(replicas[:i], r) {
@@ -104,11 +105,12 @@ func assignable(replicas, nodes []int32) bool {
 	return len(replicas) > 0
 }
 
-// partitionCount checks the placement a client asks for; it has no say in it beyond
-// that, since all nodes have a replica of all partitions.
+// partitionCount validates the requested replica placement and returns the number of
+// partitions. The placement has no other effect, because every node replicates every
+// partition.
 func (c *conn) partitionCount(q *kmsg.CreateTopicsRequestTopic) (n int32, code int16, text string) {
 	n = q.NumPartitions
-	nodes := ids(c.brokers())
+	nodes := brokerIDs(c.brokers())
 	if len(q.ReplicaAssignment) > 0 {
 		if n != -1 || q.ReplicationFactor != -1 {
 			return 0, kerr.InvalidRequest.Code, "with an assignment, partition count and replication factor must be -1"
@@ -118,20 +120,20 @@ func (c *conn) partitionCount(q *kmsg.CreateTopicsRequestTopic) (n int32, code i
 		for _, a := range q.ReplicaAssignment {
 			given[a.Partition] = true
 			if !assignable(a.Replicas, nodes) || a.Partition < 0 || a.Partition >= n {
-				return 0, kerr.InvalidReplicaAssignment.Code, "partitions are numbered from 0, each with brokers that there are, none of them twice"
+				return 0, kerr.InvalidReplicaAssignment.Code, "partitions must be numbered from 0 and assigned to distinct, existing brokers"
 			}
 		}
 		if len(given) != int(n) {
-			return 0, kerr.InvalidReplicaAssignment.Code, "a partition is assigned twice"
+			return 0, kerr.InvalidReplicaAssignment.Code, "duplicate partition in the replica assignment"
 		}
 	} else if r := int(q.ReplicationFactor); r != -1 && (r < 1 || r > len(nodes)) {
-		return 0, kerr.InvalidReplicationFactor.Code, fmt.Sprintf("replication factor %d, brokers %d", r, len(nodes))
+		return 0, kerr.InvalidReplicationFactor.Code, fmt.Sprintf("replication factor %d is not between 1 and the number of brokers, %d", r, len(nodes))
 	}
 	if n == -1 {
 		n = c.srv.auto.AutoCreatePartitions
 	}
 	if n < 1 || n > broker.MaxPartitions {
-		return 0, kerr.InvalidPartitions.Code, fmt.Sprintf("a topic has 1 to %d partitions", broker.MaxPartitions)
+		return 0, kerr.InvalidPartitions.Code, fmt.Sprintf("the number of partitions must be between 1 and %d", broker.MaxPartitions)
 	}
 	return n, 0, ""
 }

@@ -8,12 +8,12 @@ import (
 
 // DeleteTopics, versions 0-6.
 //
-// v5: error text
-// v6: topics by name or id (KIP-516)
+// v5: error message
+// v6: topics by name or ID (KIP-516)
 //
-// The answer comes after the deletion is on disk. A topic that a durable
-// subscription, a share group or the consumers of a queue read is not deleted,
-// nor a queue with messages: POLICY_VIOLATION, with a text from version 5.
+// The response is sent after the deletion is persisted. POLICY_VIOLATION is returned
+// for a topic that a durable subscription or share group reads, and for a queue with
+// consumers or messages.
 
 func (c *conn) handleDeleteTopics(req *kmsg.DeleteTopicsRequest, resp *kmsg.DeleteTopicsResponse) {
 	topics := req.Topics

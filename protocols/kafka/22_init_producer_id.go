@@ -10,12 +10,11 @@ import (
 // InitProducerId, versions 0-5.
 //
 // v2: flexible
-// v3: the producer's present id and epoch; the epoch is raised for it (KIP-360)
+// v3: the producer sends its current ID and epoch to have the epoch bumped (KIP-360)
 // v4, v5: more error codes (KIP-588, KIP-890)
 //
-// A transactional id is refused as FindCoordinator does, for clients that did not
-// ask there: there are no transactions yet. After UNSUPPORTED_VERSION librdkafka
-// would try again.
+// A transactional ID is refused with the same code as in FindCoordinator. librdkafka
+// would retry UNSUPPORTED_VERSION.
 
 func (c *conn) handleInitProducerID(req *kmsg.InitProducerIDRequest, resp *kmsg.InitProducerIDResponse) {
 	resp.ProducerID, resp.ProducerEpoch = -1, -1
@@ -23,9 +22,8 @@ func (c *conn) handleInitProducerID(req *kmsg.InitProducerIDRequest, resp *kmsg.
 		resp.ErrorCode = kerr.TransactionalIDAuthorizationFailed.Code
 		return
 	}
-	// An epoch can be raised without asking anybody: an id belongs to the one
-	// producer that was given it, and partitions take a higher epoch when its
-	// sequence begins at 0.
+	// Bumping the epoch needs no coordination: an ID belongs to a single producer, and
+	// a partition accepts a higher epoch whose sequence starts at 0.
 	if req.ProducerID >= 0 && req.ProducerEpoch >= 0 && req.ProducerEpoch < math.MaxInt16-1 {
 		resp.ProducerID, resp.ProducerEpoch = req.ProducerID, req.ProducerEpoch+1
 		return

@@ -10,14 +10,14 @@ import (
 
 // OffsetForLeaderEpoch, versions 2-4.
 //
-// v2: the client's view of the current leader epoch (KIP-320)
-// v3: replica id, ignored
+// v2: the client's current leader epoch (KIP-320)
+// v3: replica ID, ignored
 //
-// The log is never truncated below what consumers have seen, and all of it is
-// shown with the present leader epoch: every epoch ends where the log ends.
+// Committed records are never truncated and all batches are returned with the current
+// leader epoch, so every epoch ends at the log end offset.
 
 func (c *conn) handleOffsetForLeaderEpoch(req *kmsg.OffsetForLeaderEpochRequest, resp *kmsg.OffsetForLeaderEpochResponse) {
-	var asked queries
+	var queries offsetQueries
 	epoch := c.srv.cfg.Epoch()
 	for _, qt := range req.Topics {
 		rt := kmsg.NewOffsetForLeaderEpochResponseTopic()
@@ -34,7 +34,7 @@ func (c *conn) handleOffsetForLeaderEpoch(req *kmsg.OffsetForLeaderEpochRequest,
 			if rp.ErrorCode != 0 {
 				continue
 			}
-			asked.add(t, q.Partition, broker.LogEnd, 0, func(a *broker.LogAnswer) {
+			queries.add(t, q.Partition, broker.LogEnd, 0, func(a *broker.LogAnswer) {
 				if rp.ErrorCode = topicCode(a.Err); rp.ErrorCode == 0 && q.LeaderEpoch >= 0 && q.LeaderEpoch <= epoch {
 					rp.EndOffset, rp.LeaderEpoch = a.Offset, q.LeaderEpoch
 				}
@@ -42,10 +42,10 @@ func (c *conn) handleOffsetForLeaderEpoch(req *kmsg.OffsetForLeaderEpochRequest,
 		}
 		resp.Topics = append(resp.Topics, rt)
 	}
-	asked.run(c)
+	queries.run(c)
 }
 
-// checkEpoch compares a client's view of the leader epoch with ours (KIP-320).
+// checkEpoch compares a client's leader epoch with the current one (KIP-320).
 func (s *Server) checkEpoch(epoch int32) int16 {
 	now := s.cfg.Epoch()
 	switch {

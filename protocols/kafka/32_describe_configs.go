@@ -15,9 +15,8 @@ import (
 // v1: sources and synonyms (KIP-226)
 // v3: types and documentation (KIP-569)
 //
-// Topics have Kafka's whole list, because tools fail on what is missing; the
-// values are those that hold here. Brokers have the settings that clients ask
-// for.
+// Topics report Kafka's full list of configs with their effective values, because
+// tools fail on missing ones. Brokers report the configs that clients ask for.
 
 func (c *conn) handleDescribeConfigs(req *kmsg.DescribeConfigsRequest, resp *kmsg.DescribeConfigsResponse) {
 	for i := range req.Resources {
@@ -40,22 +39,22 @@ func (c *conn) settingsOf(q *kmsg.DescribeConfigsRequestResource) (s []setting, 
 	case kmsg.ConfigResourceTypeTopic:
 		t, code := c.topic(q.ResourceName, false)
 		if code != 0 {
-			return nil, code, "there is no such topic"
+			return nil, code, "topic does not exist or is not accessible"
 		}
 		return topicSettings(c.srv, t), 0, ""
 	case kmsg.ConfigResourceTypeBroker:
 		if !c.client.HasTag(kernel.TagAdministrator) && !c.client.HasTag(kernel.TagMonitoring) {
-			return nil, kerr.ClusterAuthorizationFailed.Code, "the user is neither administrator nor monitoring"
+			return nil, kerr.ClusterAuthorizationFailed.Code, "describing broker configs requires the administrator or monitoring tag"
 		}
 		if q.ResourceName == "" { // the cluster's dynamic defaults: none are set
 			return nil, 0, ""
 		}
 		if q.ResourceName != strconv.Itoa(int(c.srv.cfg.NodeID)) {
-			return nil, kerr.InvalidRequest.Code, "there is no such broker"
+			return nil, kerr.InvalidRequest.Code, "broker ID does not match this broker"
 		}
 		return brokerSettings(c), 0, ""
 	default:
-		return nil, kerr.InvalidRequest.Code, "only topics and brokers have settings here"
+		return nil, kerr.InvalidRequest.Code, "only topic and broker configs are supported"
 	}
 }
 

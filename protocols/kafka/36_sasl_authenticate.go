@@ -15,19 +15,19 @@ import (
 
 // SaslAuthenticate, versions 0-2.
 //
-// v1: session lifetime in the answer; it is 0 = for ever (KIP-368)
+// v1: session lifetime in the response; always 0, unlimited (KIP-368)
 // v2: flexible
 //
-// PLAIN (RFC 4616): authorization id, user, password, separated by NUL. The
-// authorization id must be empty or the user. SCRAM (RFC 5802): two requests. The
+// PLAIN (RFC 4616) is authorization ID, user and password, separated by NUL; the
+// authorization ID must be empty or the user. SCRAM (RFC 5802) takes two requests. The
 // user may be "tenant:user".
 //
-// A login that no node can judge now ends the connection: an error would be final for
-// clients, which connect again.
+// If the credentials cannot be checked, for example without a leader, the connection
+// is closed. Clients then reconnect, whereas they treat an error code as fatal.
 
-// login is how far a connection has come with SASL.
-type login struct {
-	mechanism string     // agreed on, "" = none
+// saslState is the progress of a connection's SASL exchange.
+type saslState struct {
+	mechanism string     // negotiated mechanism, or ""
 	bare      bool       // the exchange comes in frames without headers (SaslHandshake v0)
 	scram     edge.Scram // nil before its first message
 }
@@ -40,47 +40,46 @@ func (c *conn) handleSASLAuthenticate(req *kmsg.SASLAuthenticateRequest, r *repl
 		return
 	}
 	mechanism := c.auth.mechanism
-	answer, err := c.sasl(req.SASLAuthBytes)
-	if unjudged(err) {
-		c.log.Debug().Err(err).Msg("kafka authentication without an outcome")
-		r.silent(true)
+	challenge, err := c.sasl(req.SASLAuthBytes)
+	if isTransient(err) {
+		c.logRefused(err)
+		r.noResponse(true)
 		return
 	}
 	if err != nil {
-		text := fmt.Sprintf("Authentication failed with SASL mechanism %s: invalid credentials, or too many failures before", mechanism)
+		text := fmt.Sprintf("Authentication failed with SASL mechanism %s: invalid credentials or too many failed attempts", mechanism)
 		if kernel.CodeOf(err) == kernel.CodeNotFound || kernel.CodeOf(err) == kernel.CodeInvalid {
 			text = fmt.Sprintf("Authentication failed with SASL mechanism %s: %v", mechanism, err)
 		}
 		resp.ErrorCode, resp.ErrorMessage = kerr.SaslAuthenticationFailed.Code, &text
-		c.log.Debug().Err(err).Msg("kafka authentication failed")
+		c.logRefused(err)
 	}
-	resp.SASLAuthBytes = answer
+	resp.SASLAuthBytes = challenge
 	if resp.SASLAuthBytes == nil {
 		resp.SASLAuthBytes = []byte{}
 	}
 	if err != nil {
 		r.later(func(ctx context.Context, w *writer) error {
-			return w.answerAfter(ctx, failedPause, c.drain, &reply{correlation: r.correlation, resp: resp, end: true})
+			return w.respondAfter(ctx, authFailureDelay, c.drain, &reply{correlation: r.correlation, resp: resp, end: true})
 		})
 		return
 	}
 	r.send(resp)
 }
 
-// failedPause is how long the answer to a login that has failed is kept back: clients try
-// again at once, whatever the reason (Kafka's connection.failed.authentication.delay.ms).
-const failedPause = 100 * time.Millisecond
+// authFailureDelay delays the response to a failed login, because clients retry at
+// once (Kafka's connection.failed.authentication.delay.ms).
+const authFailureDelay = 100 * time.Millisecond
 
-// judged waits for a node that serves, who can say who may log in; no longer than any
-// request does.
-func (c *conn) judged(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, patience)
+// awaitLeader waits up to leaderWaitTimeout for a leader, which checks credentials.
+func (c *conn) awaitLeader(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, leaderWaitTimeout)
 	defer cancel()
 	return c.srv.node.Await(ctx)
 }
 
-// unjudged reports whether an error is not about who logs in.
-func unjudged(err error) bool {
+// isTransient reports whether a login failed for a reason other than its credentials.
+func isTransient(err error) bool {
 	if err == nil {
 		return false
 	}
@@ -91,46 +90,46 @@ func unjudged(err error) bool {
 	return false
 }
 
-// bareSASL takes a message that follows a SaslHandshake v0; failure is a closed
+// bareSASL handles a raw frame after SaslHandshake v0. A failure closes the
 // connection.
 func (c *conn) bareSASL(frame []byte) error {
-	answer, err := c.sasl(frame)
+	challenge, err := c.sasl(frame)
 	if err != nil {
-		return err
+		return fmt.Errorf("%w: %w", errLoginRefused, err)
 	}
 	r, err := c.queue(0)
 	if err != nil {
 		return err
 	}
-	if answer == nil {
-		answer = []byte{}
+	if challenge == nil {
+		challenge = []byte{}
 	}
-	r.sendRaw(answer)
+	r.sendRaw(challenge)
 	return nil
 }
 
-// sasl takes one message of the exchange. With the last one the connection is
-// logged in; after an error the exchange is over. It may take seconds.
-func (c *conn) sasl(msg []byte) (answer []byte, err error) {
+// sasl handles one message of the exchange. The last message logs the connection in,
+// and an error ends the exchange. It may block for seconds.
+func (c *conn) sasl(msg []byte) (challenge []byte, err error) {
 	ctx, cancel := context.WithCancel(c.ctx)
 	defer cancel()
 	defer context.AfterFunc(c.drain, cancel)()
 	id, done := kernel.Identity{}, true
-	switch err = c.judged(ctx); {
+	switch err = c.awaitLeader(ctx); {
 	case err != nil:
 	case c.auth.mechanism == mechanismPlain:
 		id, err = c.plain(ctx, msg)
 	default:
-		answer, done, err = c.scram(ctx, msg)
+		challenge, done, err = c.scram(ctx, msg)
 		if done {
 			id = c.auth.scram.Identity()
 		}
 	}
 	if err == nil && !done {
-		return answer, nil
+		return challenge, nil
 	}
 	mechanism := c.auth.mechanism
-	c.auth = login{}
+	c.auth = saslState{}
 	if err == nil {
 		err = c.login(id, mechanism)
 	}
@@ -138,7 +137,7 @@ func (c *conn) sasl(msg []byte) (answer []byte, err error) {
 		c.srv.node.Counters(protocol).Refused.Add(1)
 		return nil, err
 	}
-	return answer, nil
+	return challenge, nil
 }
 
 // plain checks a PLAIN message.
@@ -150,12 +149,12 @@ func (c *conn) plain(ctx context.Context, msg []byte) (kernel.Identity, error) {
 	return c.srv.node.Authenticate(ctx, "", string(parts[1]), string(parts[2]), c.net.RemoteAddr())
 }
 
-// scram takes the next message of a SCRAM exchange.
-func (c *conn) scram(ctx context.Context, msg []byte) (answer []byte, done bool, err error) {
+// scram handles the next message of a SCRAM exchange.
+func (c *conn) scram(ctx context.Context, msg []byte) (challenge []byte, done bool, err error) {
 	if c.auth.scram == nil {
 		s, ok := c.srv.node.BeginScram(c.auth.mechanism, "", c.net.RemoteAddr())
 		if !ok {
-			return nil, false, kernel.Errorf(kernel.CodeNotImplemented, "user", "", "no mechanism %s", c.auth.mechanism)
+			return nil, false, kernel.Errorf(kernel.CodeNotImplemented, "user", "", "unsupported SASL mechanism %s", c.auth.mechanism)
 		}
 		c.auth.scram = s
 	}

@@ -9,15 +9,14 @@ import (
 
 // DeleteGroups, versions 0-2.
 //
-// A group with members is not deleted; otherwise its committed offsets are
-// forgotten, and with them the group.
+// Deleting a group deletes its committed offsets. A group with members is not deleted.
 
 func (c *conn) handleDeleteGroups(req *kmsg.DeleteGroupsRequest, resp *kmsg.DeleteGroupsResponse) {
 	withOffsets, err := c.client.OffsetGroups(c.ctx)
 	for _, name := range req.Groups {
 		out := kmsg.NewDeleteGroupsResponseGroup()
 		out.Group = name
-		refused := c.coordinated(name) // and its members are loaded
+		refused := c.checkCoordinator(name) // also loads the group
 		_, active := c.srv.groups.Describe(c.groupKey(name))
 		switch {
 		case refused != 0:

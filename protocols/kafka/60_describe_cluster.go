@@ -7,10 +7,10 @@ import (
 
 // DescribeCluster, versions 0-2.
 //
-// v1: endpoint type; controllers are not reachable by clients (KIP-919)
-// v2: fenced brokers, of which there are none (KIP-1073)
+// v1: endpoint type; clients cannot reach controllers (KIP-919)
+// v2: fenced brokers; none are reported (KIP-1073)
 //
-// Authorized operations are not computed: answered as not requested.
+// Authorized operations are reported as not requested.
 
 func (c *conn) handleDescribeCluster(req *kmsg.DescribeClusterRequest, resp *kmsg.DescribeClusterResponse) {
 	resp.EndpointType = req.EndpointType
@@ -19,8 +19,8 @@ func (c *conn) handleDescribeCluster(req *kmsg.DescribeClusterRequest, resp *kms
 		resp.ErrorCode, resp.ErrorMessage = kerr.UnsupportedEndpointType.Code, &text
 		return
 	}
-	all := c.whereabouts()
-	resp.ClusterID, resp.ControllerID = c.srv.cfg.ClusterID, all.serving
+	all := c.clusterView()
+	resp.ClusterID, resp.ControllerID = c.srv.cfg.ClusterID, all.leader
 	for _, one := range all.brokers {
 		b := kmsg.NewDescribeClusterResponseBroker()
 		b.NodeID, b.Host, b.Port = one.id, one.host, one.port

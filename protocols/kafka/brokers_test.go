@@ -11,10 +11,9 @@ import (
 	"github.com/trivium-mq/trivium/protocols/listener"
 )
 
-// TestBrokersOfACluster: clients are told of all nodes, the one that they are
-// connected to with the address that they have used, and that the leader is the node
-// that serves.
-func TestBrokersOfACluster(t *testing.T) {
+// Metadata lists all nodes, and the connected node with the address that the client
+// used.
+func TestClusterBrokerList(t *testing.T) {
 	_, s := start(t, newFake(), func(cfg *Config) {
 		cfg.Brokers = func() []Broker {
 			return []Broker{{5, "5-b", "10.0.0.5:9092", ""}, {3, "3", "10.0.0.3:9092", ""}, {4, "4-a", "", ""}}
@@ -48,8 +47,8 @@ func TestBrokersOfACluster(t *testing.T) {
 	}
 }
 
-// TestReplicationFactorOfACluster: as many replicas as there are nodes may be asked for.
-func TestReplicationFactorOfACluster(t *testing.T) {
+// The replication factor may be at most the number of nodes.
+func TestClusterReplicationFactor(t *testing.T) {
 	addr, _ := start(t, newFake(), func(cfg *Config) {
 		cfg.Brokers = func() []Broker {
 			return []Broker{{3, "3", "10.0.0.3:9092", ""}, {5, "5-b", "10.0.0.5:9092", ""}}

@@ -18,8 +18,8 @@ import (
 	"github.com/trivium-mq/trivium/kernel/broker"
 )
 
-// These tests talk through franz-go to handlers on a kernel in memory.
-// integration/kafka has their like on the real one.
+// These tests run franz-go against the handlers on an in-memory kernel.
+// integration/kafka has similar tests against the real binary.
 
 func kgoClient(t *testing.T, addr string, opts ...kgo.Opt) *kgo.Client {
 	t.Helper()
@@ -145,21 +145,21 @@ func TestClientGroup(t *testing.T) {
 	}
 }
 
-// until waits for a condition that the server reaches by itself; each try is a
-// request, which paces it.
+// until polls ok until it returns true.
 func until(ctx context.Context, t *testing.T, what string, ok func() bool) {
 	t.Helper()
 	for !ok() {
 		select {
 		case <-ctx.Done():
-			t.Fatalf("never: %s", what)
+			t.Fatalf("timed out waiting until %s", what)
 		case <-time.After(5 * time.Millisecond):
 		}
 	}
 }
 
 func TestClientAdmin(t *testing.T) {
-	// What the client asks for in passing must not make the topic anew.
+	// Disable auto-creation, or the client's metadata requests would recreate the
+	// topic.
 	addr, _ := start(t, newFake(), func(cfg *Config) { cfg.Settings = &broker.Settings{AutoCreatePartitions: 1} })
 	ctx := testContext(t)
 	cl := kgoClient(t, addr)
@@ -177,7 +177,7 @@ func TestClientAdmin(t *testing.T) {
 			t.Errorf("retention.ms = %s from %v", *c.Value, c.Source)
 		}
 	}
-	if _, err := admin.ValidateCreateTopics(ctx, 1, 1, nil, "ghost"); err != nil {
+	if _, err := admin.ValidateCreateTopics(ctx, 1, 1, nil, "validated"); err != nil {
 		t.Errorf("validate: %v", err)
 	}
 	topics, err := admin.ListTopics(ctx)
@@ -216,7 +216,7 @@ func TestClientSASL(t *testing.T) {
 	}
 }
 
-// Clients end at once, with a reason, where they ask for what is not served.
+// A transactional client fails at once with a fatal error.
 func TestClientTransactionsAreRefused(t *testing.T) {
 	addr, _ := start(t, newFake(), nil)
 	cl := kgoClient(t, addr, kgo.TransactionalID("tx"))
@@ -225,7 +225,7 @@ func TestClientTransactionsAreRefused(t *testing.T) {
 	}
 }
 
-func TestUnservedCoordinatorsAreRefusedWithText(t *testing.T) {
+func TestUnsupportedCoordinatorTypes(t *testing.T) {
 	addr, _ := start(t, newFake(), nil)
 	for kind, want := range map[int8]struct {
 		code *kerr.Error

@@ -18,47 +18,47 @@ import (
 	"github.com/trivium-mq/trivium/protocols/listener"
 )
 
-// Time limits of a connection.
+// Connection timeouts.
 const (
-	// loginTimeout is Config.LoginTimeout by default.
+	// loginTimeout is the default of Config.LoginTimeout.
 	loginTimeout = 30 * time.Second
 	// idleTimeout is Kafka's connections.max.idle.ms.
 	idleTimeout = 10 * time.Minute
-	// chunkTimeout is how long each doubling of a frame may take to arrive.
+	// chunkTimeout limits the time for each doubling of a partly received frame.
 	chunkTimeout = time.Minute
-	// patience is how long a request waits while no node serves.
-	patience = 5 * time.Second
+	// leaderWaitTimeout is how long a request waits while there is no leader.
+	leaderWaitTimeout = 5 * time.Second
 )
 
-// errStopping ends connections when the server stops.
 // protocol is the front-end's name in listings and metrics.
 const protocol = "kafka"
 
+// errStopping closes connections when the server stops.
 var errStopping = errors.New("kafka: server is stopping")
 
-// conn is one client connection. Its fields belong to the reader's goroutine,
-// except where a comment says otherwise.
+// conn is one client connection. Its fields belong to the reader goroutine unless a
+// comment says otherwise.
 type conn struct {
-	srv     *Server
-	net     net.Conn
-	log     zerolog.Logger
-	ctx     context.Context // done when the connection ends; for all goroutines
-	end     context.CancelCauseFunc
-	drain   context.Context // done when long polls should be answered, and nothing more is read; for all
-	finish  context.CancelFunc
-	frames  frameReader
-	pending chan *reply
-	waiting atomic.Int32 // requests without an answer; the writer counts down
-	auth    login
-	client  client // set once authenticated; safe for concurrent use
-	produce producer
-	started time.Time
-	served  bool // a request has been understood: the peer speaks Kafka
-	// clientID is what the peer calls itself, from its latest request.
+	srv          *Server
+	net          net.Conn
+	log          zerolog.Logger
+	ctx          context.Context // done when the connection ends; for all goroutines
+	end          context.CancelCauseFunc
+	drain        context.Context // done when reading stops and long polls should return; for all goroutines
+	finish       context.CancelFunc
+	frames       frameReader
+	pending      chan *reply
+	waiting      atomic.Int32 // requests awaiting a response; decremented by the writer
+	auth         saslState
+	client       client // set once authenticated; safe for concurrent use
+	produce      producer
+	started      time.Time
+	validRequest bool // set after the first valid request
+	// clientID is the client ID of the latest request.
 	clientID string
 }
 
-// serve runs one connection to its end.
+// serve handles one connection until it is closed.
 func (s *Server) serve(nc net.Conn) {
 	ctx, end := context.WithCancelCause(s.ctx)
 	defer end(nil)
@@ -69,13 +69,13 @@ func (s *Server) serve(nc net.Conn) {
 		log: s.cfg.Log.With().Stringer("peer", nc.RemoteAddr()).Logger(), started: time.Now(),
 	}
 	c.produce.init(c)
-	c.frames = frameReader{src: nc, arriving: func() { c.deadline(chunkTimeout) }}
+	c.frames = frameReader{src: nc, beforeRead: func() { c.deadline(chunkTimeout) }}
 	stop := context.AfterFunc(drain, func() { _ = nc.SetReadDeadline(time.Unix(1, 0)) }) // wakes the reader
 	defer stop()
 	abort := context.AfterFunc(ctx, func() { _ = nc.Close() }) // wakes reader and writer
 	defer abort()
 
-	w := &writer{conn: nc, pending: c.pending, answered: func() { c.waiting.Add(-1) }}
+	w := &writer{conn: nc, pending: c.pending, responded: func() { c.waiting.Add(-1) }}
 	written := make(chan struct{})
 	go func() {
 		defer close(written)
@@ -86,7 +86,7 @@ func (s *Server) serve(nc net.Conn) {
 	err := c.read()
 	close(c.pending)
 	if !errors.Is(err, errStopping) {
-		end(err) // nobody is there to read what is still pending
+		end(err) // the client will not read pending responses
 	}
 	<-written
 	if cause := context.Cause(ctx); cause != nil {
@@ -96,21 +96,33 @@ func (s *Server) serve(nc net.Conn) {
 	if c.client != nil {
 		c.client.Close()
 	}
-	c.report(err)
+	c.logClose(err)
 }
 
-// report logs why a connection ended: that a client breaks the rules is worth a
-// line now and then, what scanners and health checks send is not.
-func (c *conn) report(err error) {
-	event := c.log.Debug()
-	if c.served && errors.Is(err, errFrame) {
-		event = c.srv.faults.Info().Stringer("peer", c.net.RemoteAddr())
+// logClose logs why a connection was closed. Refused logins and protocol violations
+// are logged at a limited rate; traffic from port scanners and health checks is logged
+// at debug level only.
+func (c *conn) logClose(err error) {
+	if errors.Is(err, errLoginRefused) {
+		c.logRefused(err)
+		return
 	}
-	event.Err(err).Str("client", c.clientID).Msg("kafka connection closed")
+	event := c.log.Debug()
+	if c.validRequest && errors.Is(err, errFrame) {
+		event = c.srv.clientLog.Info().Stringer("peer", c.net.RemoteAddr())
+	}
+	event.Err(err).Str("client", c.clientID).Msg("Kafka connection closed")
 }
 
-// read decodes and handles requests until the connection ends; the error says
-// why.
+// errLoginRefused is wrapped by the error that closes a connection after a failed login.
+var errLoginRefused = errors.New("login failed")
+
+// logRefused logs a failed login with its reason, at a limited rate.
+func (c *conn) logRefused(reason error) {
+	c.srv.clientLog.Warn().Err(reason).Stringer("peer", c.net.RemoteAddr()).Str("client", c.clientID).Msg("Kafka connection refused")
+}
+
+// read decodes and handles requests, and returns the error that ended the connection.
 func (c *conn) read() error {
 	for {
 		if c.drain.Err() != nil {
@@ -120,14 +132,14 @@ func (c *conn) read() error {
 		if err != nil {
 			return err
 		}
-		if c.client == nil && size > maxEarlyFrame {
+		if c.client == nil && size > maxPreAuthFrame {
 			// franz-go's first request on a connection may be a large Produce.
-			if err := c.admitLarge(size); err != nil {
+			if err := c.allowLargeFrame(size); err != nil {
 				return err
 			}
 		}
 		held := int64(0)
-		if size > keptFrame {
+		if size > maxRetainedBuffer {
 			held = int64(size)
 			if err := c.srv.memory.Acquire(c.ctx, held); err != nil {
 				return fmt.Errorf("wait for request memory: %w", err)
@@ -144,8 +156,8 @@ func (c *conn) read() error {
 	}
 }
 
-// awaitFrame waits for the next frame's size. A connection that waits for an
-// answer is not idle.
+// awaitFrame returns the size of the next frame. The idle timeout does not apply while
+// a response is pending.
 func (c *conn) awaitFrame() (int, error) {
 	for {
 		c.deadline(idleTimeout)
@@ -156,7 +168,7 @@ func (c *conn) awaitFrame() (int, error) {
 		case c.drain.Err() != nil:
 			return 0, errStopping
 		case errors.Is(err, os.ErrDeadlineExceeded) && c.client != nil && c.waiting.Load() > 0:
-			continue // no byte of a frame was lost: the size is read at once or not at all
+			continue // safe to retry: a partly read size field is a different error
 		case errors.Is(err, io.EOF):
 			return 0, io.EOF
 		default:
@@ -165,21 +177,21 @@ func (c *conn) awaitFrame() (int, error) {
 	}
 }
 
-// deadline sets the read deadline, unless the server is stopping. Before the
-// login it is what is left of LoginTimeout, however the bytes come.
+// deadline sets the read deadline to d from now, unless the server is stopping. Before
+// login the deadline is fixed at LoginTimeout after the connection started.
 func (c *conn) deadline(d time.Duration) {
 	at := time.Now().Add(d)
 	if c.client == nil {
 		at = c.started.Add(c.srv.cfg.LoginTimeout)
 	}
-	_ = c.net.SetReadDeadline(at) // fails only when closed: the read will say so
+	_ = c.net.SetReadDeadline(at) // fails only on a closed connection, which the next read reports
 	if c.drain.Err() != nil {
 		_ = c.net.SetReadDeadline(time.Unix(1, 0))
 	}
 }
 
-// queue takes the next place in the order of answers, waiting while too many
-// are pending.
+// queue reserves the next position in the response order. It blocks while maxPending
+// responses are outstanding.
 func (c *conn) queue(correlation int32) (*reply, error) {
 	r := newReply(correlation)
 	c.waiting.Add(1)
@@ -206,12 +218,12 @@ func (c *conn) handle(frame []byte) error {
 		return c.unsupportedApiVersions(h)
 	}
 	if !known || h.version < a.min || h.version > a.max {
-		return fmt.Errorf("%w: %s version %d is not served", errFrame, apiName(h.key), h.version)
+		return fmt.Errorf("%w: %s version %d is not supported", errFrame, apiName(h.key), h.version)
 	}
 	if limit := frameLimit(h.key); len(frame) > limit {
 		return fmt.Errorf("%w: %s of %d bytes, the limit is %d", errFrame, apiName(h.key), len(frame), limit)
 	}
-	if err := c.admit(h.key); err != nil {
+	if err := c.requireLogin(h.key); err != nil {
 		return err
 	}
 	r, err := c.queue(h.correlation)
@@ -228,12 +240,12 @@ func (c *conn) handle(frame []byte) error {
 	if err != nil {
 		return err
 	}
-	c.served = true
+	c.validRequest = true
 	a.handle(c, req, r)
 	return nil
 }
 
-// decode decodes the body of a request, whose header's tags come first.
+// decode decodes a request body; rest starts with the header's tagged fields, if any.
 func decode(h header, rest []byte) (kmsg.Request, error) {
 	req := kmsg.RequestForKey(h.key)
 	req.SetVersion(h.version)
@@ -261,15 +273,15 @@ func apiName(key int16) string {
 	return fmt.Sprintf("API key %d", key)
 }
 
-// admit makes sure that the peer may send requests of this kind. One that has
-// not logged in is, with the first request that needs it, the user of its
-// certificate, or anonymous if the broker allows that.
-func (c *conn) admit(key int16) error {
+// requireLogin ensures that the connection is logged in if the API needs it. A client
+// that skipped SASL is logged in as the user of its certificate, or as anonymous if
+// the broker allows that.
+func (c *conn) requireLogin(key int16) error {
 	if c.client != nil || key == keyApiVersions || key == keySASLHandshake || key == keySASLAuthenticate {
 		return nil
 	}
 	if c.auth.mechanism != "" {
-		return fmt.Errorf("%w: %s in the midst of a SASL exchange", errFrame, apiName(key))
+		return fmt.Errorf("%w: %s during a SASL exchange", errFrame, apiName(key))
 	}
 	id, how, err := c.identify()
 	if err == nil {
@@ -277,14 +289,14 @@ func (c *conn) admit(key int16) error {
 	}
 	if err != nil {
 		c.srv.node.Counters(protocol).Refused.Add(1)
-		return fmt.Errorf("access without SASL: %w", err)
+		return fmt.Errorf("%w without SASL: %w", errLoginRefused, err)
 	}
 	return nil
 }
 
-// identify returns who a peer is that has not logged in, and by which mechanism.
+// identify returns the identity and mechanism of a client that did not use SASL.
 func (c *conn) identify() (id kernel.Identity, mechanism string, err error) {
-	ctx, cancel := context.WithTimeout(c.ctx, patience)
+	ctx, cancel := context.WithTimeout(c.ctx, leaderWaitTimeout)
 	defer cancel()
 	if user, ok := listener.PeerUser(c.net); ok {
 		id, err = c.srv.node.Admit(ctx, "", user, c.net.RemoteAddr())
@@ -294,39 +306,38 @@ func (c *conn) identify() (id kernel.Identity, mechanism string, err error) {
 	return id, "", err
 }
 
-// admitLarge lets a peer send a large request before it has said who it is,
-// if it may be anonymous.
-func (c *conn) admitLarge(size int) error {
+// allowLargeFrame permits a frame above maxPreAuthFrame if the client can log in
+// without SASL.
+func (c *conn) allowLargeFrame(size int) error {
 	if c.auth.mechanism != "" {
-		return fmt.Errorf("%w: SASL message of %d bytes, the limit is %d", errFrame, size, maxEarlyFrame)
+		return fmt.Errorf("%w: SASL message of %d bytes, the limit is %d", errFrame, size, maxPreAuthFrame)
 	}
-	return c.admit(keyProduce)
+	return c.requireLogin(keyProduce)
 }
 
-// mechanismCertificate is how a peer with a certificate has logged in, in
-// listings.
+// mechanismCertificate is the mechanism shown in listings for certificate logins.
 const mechanismCertificate = "EXTERNAL"
 
-// leaveTime is how long what is under way may take when the connection is to be closed.
-const leaveTime = 5 * time.Second
+// closeTimeout limits how long a graceful close waits for pending responses.
+const closeTimeout = 5 * time.Second
 
-// leave closes the connection for a reason that is not the client's, when what is under
-// way is answered.
-func (c *conn) leave(reason error) {
+// closeGracefully closes the connection on the broker's initiative, after pending
+// responses are sent.
+func (c *conn) closeGracefully(reason error) {
 	c.finish()
-	late := time.AfterFunc(leaveTime, func() { c.end(reason) })
+	late := time.AfterFunc(closeTimeout, func() { c.end(reason) })
 	context.AfterFunc(c.ctx, func() { late.Stop() })
 }
 
-// login connects a peer to the broker that has authenticated by a mechanism, ""
-// = by none.
+// login registers the authenticated client with the broker. mechanism is "" for
+// anonymous access.
 func (c *conn) login(id kernel.Identity, mechanism string) error {
 	info := kernel.ConnectionInfo{
 		Protocol: protocol, ClientID: c.clientID, Remote: c.net.RemoteAddr(), Local: c.net.LocalAddr(),
 		Name:      fmt.Sprintf("%s -> %s", c.net.RemoteAddr(), c.net.LocalAddr()),
 		Mechanism: mechanism, Secure: listener.Secure(c.net),
 	}
-	client, err := c.srv.node.Connect(c.ctx, id, info, c.leave)
+	client, err := c.srv.node.Connect(c.ctx, id, info, c.closeGracefully)
 	if err != nil {
 		return fmt.Errorf("connect: %w", err)
 	}

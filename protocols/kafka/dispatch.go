@@ -2,7 +2,7 @@ package kafka
 
 import "github.com/twmb/franz-go/pkg/kmsg"
 
-// The API keys that other files name.
+// API keys referenced by other files.
 const (
 	keyProduce          = 0
 	keyOffsetCommit     = 8
@@ -13,21 +13,20 @@ const (
 	keySASLAuthenticate = 36
 )
 
-// api is one request kind that is served.
+// api describes one supported request type.
 type api struct {
-	// advertised is the lowest version named to clients. Where it is below min,
-	// clients look for it but do not use it: librdkafka before 2.11.1 turns
-	// compression off without Produce 0 (KAFKA-18659).
+	// advertised is the lowest version listed in ApiVersions. It is below min where
+	// clients check for a version they do not use: librdkafka before 2.11.1 disables
+	// compression without Produce 0 (KAFKA-18659).
 	advertised int16
 	min, max   int16
 	handle     func(c *conn, req kmsg.Request, r *reply)
 }
 
-// apis are the request kinds served, by key. What is not here is not
-// advertised; clients fall back or do without.
+// apis holds the supported request types by API key. Other APIs are not advertised.
 var apis map[int16]api
 
-func init() { apis = table() } // not a composite literal: ApiVersions lists it
+func init() { apis = table() } // avoids an initialization cycle through handleApiVersions
 
 func table() map[int16]api {
 	return map[int16]api{
@@ -57,7 +56,7 @@ func table() map[int16]api {
 	}
 }
 
-// direct fits a handler that answers before it returns.
+// direct adapts a handler that fills in the response before it returns.
 func direct[Q kmsg.Request, P kmsg.Response](fn func(*conn, Q, P)) func(*conn, kmsg.Request, *reply) {
 	return func(c *conn, req kmsg.Request, r *reply) {
 		resp := req.ResponseKind().(P)
@@ -66,7 +65,7 @@ func direct[Q kmsg.Request, P kmsg.Response](fn func(*conn, Q, P)) func(*conn, k
 	}
 }
 
-// async fits a handler that fills its reply in itself.
+// async adapts a handler that completes its reply itself, possibly later.
 func async[Q kmsg.Request](fn func(*conn, Q, *reply)) func(*conn, kmsg.Request, *reply) {
 	return func(c *conn, req kmsg.Request, r *reply) { fn(c, req.(Q), r) }
 }

@@ -1,14 +1,13 @@
-// Package kafka is the Kafka front-end: one file per API key, so that the
-// listing is the support matrix (docs/kafka.md has it as a table).
+// Package kafka is the Kafka front-end. It has one numbered file per API key;
+// docs/kafka.md lists the same APIs as a table.
 //
-// It stands on the node's edge: the node that serves may be another one, and change. Each
-// consumer group has a coordinator, one of the nodes, which keeps its members in memory
-// (package group); their offsets are the kernel's.
+// Handlers call the broker through kernel/edge, because the leader may be another node
+// and may change. Each consumer group is coordinated by one node, which holds its
+// members in memory (package group). The kernel stores committed offsets.
 //
-// A connection has a reader, which decodes requests and runs their handlers in
-// order, and a writer, which answers in the same order. A handler answers at
-// once, or later (produce, group membership); a fetch runs on the writer when
-// its turn comes, so that a long poll keeps nobody from reading. Requests are
-// decoded and answers encoded by kmsg, except the answer to a fetch, whose
-// records go from the log to the socket with one copy.
+// A connection has a reader goroutine, which decodes requests and runs their handlers
+// in order, and a writer goroutine, which sends responses in the same order. Produce,
+// JoinGroup and SyncGroup complete asynchronously. Fetch runs on the writer, so that a
+// long poll does not block the reader. kmsg decodes requests and encodes responses,
+// except Fetch responses, whose records are copied only once between log and socket.
 package kafka

@@ -6,9 +6,8 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 )
 
-// codes is the one table from the kernel's refusals to Kafka's error codes
-// (Kafka protocol guide, "Error Codes"). The code depends on what the request
-// acts on, where Kafka has several for one meaning.
+// codes maps kernel error codes to Kafka error codes (Kafka protocol guide, "Error
+// Codes"). Kafka has separate codes for topics and groups.
 var codes = map[kernel.Code]struct{ topic, group *kerr.Error }{
 	kernel.CodeInternal:       {kerr.UnknownServerError, kerr.UnknownServerError},
 	kernel.CodeNotFound:       {kerr.UnknownTopicOrPartition, kerr.GroupIDNotFound},
@@ -32,7 +31,7 @@ var codes = map[kernel.Code]struct{ topic, group *kerr.Error }{
 	kernel.CodeDropped:        {kerr.UnknownTopicOrPartition, kerr.GroupIDNotFound},
 }
 
-// topicCode is the code of an error about a topic or partition.
+// topicCode returns the code for an error on a topic or partition.
 func topicCode(err error) int16 {
 	if err == nil {
 		return 0
@@ -40,8 +39,8 @@ func topicCode(err error) int16 {
 	return codes[kernel.CodeOf(err)].topic.Code
 }
 
-// produceCode is topicCode for a batch that was not stored. A limit, of which a
-// low disk is the usual one, passes: producers try again after this code.
+// produceCode is topicCode for a batch that was not stored. A limit, usually low disk
+// space, is temporary and gets a retriable code.
 func produceCode(err error) int16 {
 	if kernel.CodeOf(err) == kernel.CodeLimit {
 		return kerr.KafkaStorageError.Code
@@ -49,9 +48,9 @@ func produceCode(err error) int16 {
 	return topicCode(err)
 }
 
-// metadataCode narrows the code of a topic that is not described to one for all that
-// passes: librdkafka takes any other for permanent (rd_kafka_parse_Metadata) and fails
-// what waits for the topic.
+// metadataCode maps all transient errors to LEADER_NOT_AVAILABLE. librdkafka treats
+// other codes as permanent (rd_kafka_parse_Metadata) and fails the messages queued for
+// the topic.
 func metadataCode(code int16) int16 {
 	switch code {
 	case kerr.NotLeaderForPartition.Code, kerr.NotEnoughReplicasAfterAppend.Code, kerr.KafkaStorageError.Code:
@@ -60,7 +59,7 @@ func metadataCode(code int16) int16 {
 	return code
 }
 
-// groupCode is the code of an error about a consumer group.
+// groupCode returns the code for an error on a consumer group.
 func groupCode(err error) int16 {
 	if err == nil {
 		return 0
@@ -68,7 +67,7 @@ func groupCode(err error) int16 {
 	return codes[kernel.CodeOf(err)].group.Code
 }
 
-// batchCode is the code of a batch that failed its checks.
+// batchCode returns the code for a batch that failed validation.
 func batchCode(err error) int16 {
 	switch kernel.CodeOf(err) {
 	case kernel.CodeCorrupt:
@@ -82,8 +81,8 @@ func batchCode(err error) int16 {
 	}
 }
 
-// fetchCode is topicCode, narrowed to the codes that consumers expect in a
-// fetch answer: Java's FetchCollector fails on any other.
+// fetchCode is topicCode restricted to the codes that consumers expect in a Fetch
+// response. Java's FetchCollector fails on any other.
 func fetchCode(err error) int16 {
 	switch kernel.CodeOf(err) {
 	case kernel.CodeNotFound, kernel.CodeDropped, kernel.CodeUnavailable, kernel.CodeOutOfRange,
@@ -94,7 +93,7 @@ func fetchCode(err error) int16 {
 	}
 }
 
-// message returns err's text for the answers that have a field for it.
+// message returns the text of err for an ErrorMessage field, or nil.
 func message(err error) *string {
 	if err == nil {
 		return nil

@@ -15,9 +15,10 @@ import (
 	"github.com/trivium-mq/trivium/kernel/broker"
 	"github.com/trivium-mq/trivium/kernel/edge"
 	"github.com/trivium-mq/trivium/protocols/kafka/group"
+	"github.com/trivium-mq/trivium/storage/record"
 )
 
-// fakeNode is a kernel in memory, just enough for the handlers' tests.
+// fakeNode is a minimal in-memory kernel for handler tests.
 type fakeNode struct {
 	mu        sync.Mutex
 	topics    map[string]*kernel.Topic
@@ -25,24 +26,24 @@ type fakeNode struct {
 	offsets   map[string][]broker.OffsetCommit
 	producers int64
 	counters  broker.Counters
-	epoch     int32 // that batches are read with
-	closed    bool  // no anonymous access
-	refuse    error // of every batch
-	lookup    error // of every topic that is looked for
+	epoch     int32 // leader epoch of fetched batches
+	closed    bool  // refuses anonymous access
+	refuse    error // fails every publish
+	lookup    error // fails every topic lookup
 	settings  broker.Settings
-	nodes     []broker.CoordinatorEpoch // that coordinate groups; nil = the only one
+	nodes     []broker.CoordinatorEpoch // coordinators; nil means a single node
 	last      uint64                    // see broker.Coordination
-	kept      map[string][]byte
-	keeping   error         // of all that is about memberships
+	stored    map[string][]byte
+	storeErr  error         // fails every group metadata call
 	hold      chan struct{} // if set, publishes complete when it is closed
-	watching  chan struct{} // told of each watch
-	nobody    atomic.Bool   // nobody will serve
-	unknown   bool          // nobody knows what becomes of a batch
-	serves    chan struct{} // if set, who waits for a host does so until it is closed
+	watching  chan struct{} // signalled on each watch
+	noLeader  atomic.Bool   // no leader will be elected
+	unknown   bool          // publishes have an unknown outcome
+	elected   chan struct{} // if set, Await blocks until it is closed
 }
 
 func newFake() *fakeNode {
-	return &fakeNode{settings: *broker.DefaultSettings(), watching: make(chan struct{}, 100), topics: map[string]*kernel.Topic{}, logs: map[kernel.TopicID][]*fakeLog{}, offsets: map[string][]broker.OffsetCommit{}, kept: map[string][]byte{}}
+	return &fakeNode{settings: *broker.DefaultSettings(), watching: make(chan struct{}, 100), topics: map[string]*kernel.Topic{}, logs: map[kernel.TopicID][]*fakeLog{}, offsets: map[string][]broker.OffsetCommit{}, stored: map[string][]byte{}}
 }
 
 func (n *fakeNode) Await(context.Context) error { return nil }
@@ -74,7 +75,7 @@ func (n *fakeNode) Coordinators(context.Context, kernel.Protocol) (broker.Coordi
 func (n *fakeNode) GroupMetadata(_ context.Context, by broker.FencingToken, tenant, group string) ([]byte, error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	return n.kept[tenant+" "+group], n.fenced(by, tenant, group)
+	return n.stored[tenant+" "+group], n.fenced(by, tenant, group)
 }
 
 func (n *fakeNode) PutGroupMetadata(_ context.Context, by broker.FencingToken, tenant, group string, value []byte) error {
@@ -84,9 +85,9 @@ func (n *fakeNode) PutGroupMetadata(_ context.Context, by broker.FencingToken, t
 		return err
 	}
 	if value == nil {
-		delete(n.kept, tenant+" "+group)
+		delete(n.stored, tenant+" "+group)
 	} else {
-		n.kept[tenant+" "+group] = value
+		n.stored[tenant+" "+group] = value
 	}
 	return nil
 }
@@ -94,7 +95,7 @@ func (n *fakeNode) PutGroupMetadata(_ context.Context, by broker.FencingToken, t
 func (n *fakeNode) StoredGroups(_ context.Context, by broker.FencingToken, tenant string) (names []string, _ error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	for key := range n.kept {
+	for key := range n.stored {
 		if name, ok := strings.CutPrefix(key, tenant+" "); ok && n.fenced(by, tenant, name) == nil {
 			names = append(names, name)
 		}
@@ -102,13 +103,13 @@ func (n *fakeNode) StoredGroups(_ context.Context, by broker.FencingToken, tenan
 	return names, nil
 }
 
-// fenced is as of the kernel. n.mu is held.
+// fenced checks a fencing token as the kernel does. n.mu must be held.
 func (n *fakeNode) fenced(by broker.FencingToken, tenant, group string) error {
-	if n.keeping != nil {
-		return n.keeping
+	if n.storeErr != nil {
+		return n.storeErr
 	}
 	if n.nodes != nil && broker.Coordinator(n.nodes, tenant, group) != by.CoordinatorEpoch {
-		return kernel.Errorf(kernel.CodeFenced, "group", group, "another one")
+		return kernel.Errorf(kernel.CodeFenced, "group", group, "stale coordinator epoch")
 	}
 	return nil
 }
@@ -136,14 +137,14 @@ func (c *fakeClient) Counters() *broker.Counters { return &c.counters }
 func (c *fakeClient) Close()                     {}
 
 func (c *fakeClient) Await(ctx context.Context) error {
-	if c.serves == nil {
+	if c.elected == nil {
 		return nil
 	}
-	if c.nobody.Load() {
-		return kernel.Errorf(kernel.CodeUnavailable, "", "", "nobody serves")
+	if c.noLeader.Load() {
+		return kernel.Errorf(kernel.CodeUnavailable, "", "", "no leader")
 	}
 	select {
-	case <-c.serves:
+	case <-c.elected:
 		c.mu.Lock()
 		defer c.mu.Unlock()
 		c.refuse = nil
@@ -236,7 +237,7 @@ func (c *fakeClient) log(id kernel.TopicID, index int32) (*fakeLog, error) {
 	return logs[index], nil
 }
 
-// ReadLogs is like the kernel's, which has tests of its own.
+// ReadLogs imitates the kernel's, which has its own tests.
 func (c *fakeClient) ReadLogs(ctx context.Context, r *broker.LogRead) error {
 	timer := time.NewTimer(r.Wait)
 	defer timer.Stop()
@@ -402,8 +403,125 @@ func (p *fakePublisher) ToPartition(t *kernel.Topic, index int32, batch []byte, 
 		finish()
 		return nil
 	}
-	go func() { <-p.c.hold; finish() }() // as many as a test makes; it lets them go
+	go func() { <-p.c.hold; finish() }() // the test closes hold
 	return nil
 }
 
 func (p *fakePublisher) Close() {}
+
+// fakeLog is one partition.
+type fakeLog struct {
+	timeErr      error // returned by TimeOffset if no record matches
+	lost         int64 // offsets below cannot be read
+	corruptReads int   // number of such reads
+	mu           sync.Mutex
+	batches      [][]byte
+	start, end   int64
+	watches      map[chan<- struct{}]int64
+	watching     chan<- struct{}
+}
+
+func (l *fakeLog) append(batch []byte) int64 {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	base := l.end
+	record.Stamp(batch, base, 7) // an epoch that clients must not see
+	l.batches = append(l.batches, batch)
+	l.end = record.LastOffset(batch) + 1
+	for ch, offset := range l.watches {
+		if l.end > offset {
+			wake(ch)
+		}
+	}
+	return base
+}
+
+func wake(ch chan<- struct{}) {
+	select {
+	case ch <- struct{}{}:
+	default:
+	}
+}
+
+func (l *fakeLog) Bounds() (start, end int64) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.start, l.end
+}
+
+func (l *fakeLog) Read(offset int64, maxBytes int, dst []byte) ([]byte, error) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if offset < l.start || offset > l.end {
+		return dst, kernel.Errorf(kernel.CodeOutOfRange, "partition", "", "offset %d", offset)
+	}
+	if offset < l.lost {
+		l.corruptReads++
+		return dst, kernel.Errorf(kernel.CodeCorrupt, "partition", "", "offset %d", offset)
+	}
+	at := len(dst)
+	for _, b := range l.batches {
+		if record.LastOffset(b) < offset {
+			continue
+		}
+		if len(dst) > at && len(dst)-at+len(b) > maxBytes {
+			break
+		}
+		dst = append(dst, b...)
+	}
+	return dst, nil
+}
+
+func (l *fakeLog) SkipCorrupt(offset int64) int64 {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return max(offset, l.lost)
+}
+
+// newest returns the highest timestamp.
+func (l *fakeLog) newest() (ts int64) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for _, b := range l.batches {
+		var it record.Iter
+		if it.Reset(b, nil) != nil {
+			continue
+		}
+		for it.Next() {
+			ts = max(ts, it.View().Timestamp)
+		}
+	}
+	return ts
+}
+
+func (l *fakeLog) TimeOffset(ts int64) (offset, timestamp int64, err error) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for _, b := range l.batches {
+		var it record.Iter
+		if it.Reset(b, nil) != nil {
+			continue
+		}
+		for it.Next() {
+			if v := it.View(); v.Timestamp >= ts {
+				return v.Offset, v.Timestamp, nil
+			}
+		}
+	}
+	return l.end, -1, l.timeErr
+}
+
+func (l *fakeLog) Watch(offset int64, ready chan<- struct{}) (cancel func()) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.end > offset {
+		wake(ready)
+	}
+	l.watches[ready] = offset
+	wake(l.watching)
+	return func() {
+		l.mu.Lock()
+		defer l.mu.Unlock()
+		delete(l.watches, ready)
+	}
+}

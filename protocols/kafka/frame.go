@@ -10,45 +10,45 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// Bounds of request frames in bytes.
+// Request size limits in bytes.
 const (
-	// maxFrame is the largest request of all (Kafka's socket.request.max.bytes).
+	// maxFrame is the limit for any request (Kafka's socket.request.max.bytes).
 	maxFrame = 100 << 20
-	// maxGroupFrame is the largest request that carries assignments, metadata or
-	// many offsets; maxPlainFrame is that of all others but Produce. They are
-	// lower because an array of the smallest elements is decoded into some
-	// twenty, or fifty, times its size on the wire.
+	// maxGroupFrame is the limit for requests that carry assignments, member metadata
+	// or offsets, and maxPlainFrame for all others except Produce. They are lower
+	// because decoding can expand an array 20 or 50 times.
 	maxGroupFrame = 8 << 20
 	maxPlainFrame = 1 << 20
-	// maxEarlyFrame is the largest request of a peer that may not be anonymous
-	// and has not authenticated (Kafka's sasl.server.max.receive.size).
-	maxEarlyFrame = 512 << 10
-	// firstChunk is how much is allocated on the word of a peer; more follows
-	// as bytes arrive.
+	// maxPreAuthFrame is the limit before authentication, unless anonymous access is
+	// allowed (Kafka's sasl.server.max.receive.size).
+	maxPreAuthFrame = 512 << 10
+	// firstChunk is the most that is allocated on the strength of a size field alone.
+	// The buffer grows as bytes arrive.
 	firstChunk = 64 << 10
-	// keptFrame is the largest buffer a connection keeps between requests.
-	keptFrame = 1 << 20
+	// maxRetainedBuffer is the largest buffer that a connection keeps between
+	// requests.
+	maxRetainedBuffer = 1 << 20
 )
 
-// errFrame is wrapped by every reason to close a connection over the form of
-// its requests.
+// errFrame is wrapped by all errors that close a connection because of a malformed
+// request.
 var errFrame = errors.New("kafka: malformed request")
 
 // frameReader reads size-delimited requests. The frame it returns is valid
 // until the next call.
 type frameReader struct {
 	src io.Reader
-	// arriving is called before each blocking read of a frame's rest.
-	arriving func()
-	size     [4]byte
-	buf      []byte
+	// beforeRead is called before each blocking read of a frame body.
+	beforeRead func()
+	size       [4]byte
+	buf        []byte
 }
 
 // next reads one frame's size field.
 func (f *frameReader) next(limit int) (size int, err error) {
 	if n, err := io.ReadFull(f.src, f.size[:]); err != nil {
-		if n > 0 { // what was read is lost: no timeout to be tried again
-			return 0, fmt.Errorf("%w: size field cut at %d bytes: %v", errFrame, n, err)
+		if n > 0 { // the bytes are consumed, so the caller must not retry
+			return 0, fmt.Errorf("%w: size field truncated at %d bytes: %v", errFrame, n, err)
 		}
 		return 0, err
 	}
@@ -59,10 +59,10 @@ func (f *frameReader) next(limit int) (size int, err error) {
 	return size, nil
 }
 
-// body reads a frame's content. The buffer doubles as bytes arrive, so that a
-// peer costs at most twice what it has sent.
+// body reads a frame body. The buffer doubles as bytes arrive, so a client can
+// allocate at most twice what it has sent.
 func (f *frameReader) body(size int) ([]byte, error) {
-	if cap(f.buf) > keptFrame && size <= keptFrame {
+	if cap(f.buf) > maxRetainedBuffer && size <= maxRetainedBuffer {
 		f.buf = nil
 	}
 	buf := f.buf[:0]
@@ -76,18 +76,18 @@ func (f *frameReader) body(size int) ([]byte, error) {
 			buf = grown
 		}
 		at, end := len(buf), min(size, cap(buf))
-		f.arriving()
+		f.beforeRead()
 		n, err := io.ReadFull(f.src, buf[at:end])
 		buf = buf[:at+n]
 		if err != nil {
-			return nil, fmt.Errorf("request of %d bytes cut at %d: %w", size, len(buf), err)
+			return nil, fmt.Errorf("request of %d bytes truncated at %d: %w", size, len(buf), err)
 		}
 	}
 	f.buf = buf
 	return buf, nil
 }
 
-// frameLimit is the largest request of a kind.
+// frameLimit returns the size limit for an API key.
 func frameLimit(key int16) int {
 	switch key {
 	case keyProduce:
@@ -100,18 +100,18 @@ func frameLimit(key int16) int {
 }
 
 const (
-	// cheapFrame is the largest request that is decoded whatever else is.
-	cheapFrame = 64 << 10
-	// decodedMemory is how many bytes of larger ones may be held at one time, all
-	// connections together: one of those that carry assignments, or several others.
+	// smallFrame is the largest request that is decoded without reserving memory.
+	smallFrame = 64 << 10
+	// decodedMemory limits the decoded size of larger requests across all connections.
+	// It fits one group request of the maximum size.
 	decodedMemory = 20 * maxGroupFrame
 )
 
-// decodedSize is the most bytes that a request may take once it is decoded, 0 if
-// that is not worth counting. The arrays of Produce are counted by checkProduce.
+// decodedSize returns an upper bound on the decoded size of a request, or 0 if it
+// needs no reservation. checkProduce bounds the arrays of Produce.
 func decodedSize(key int16, size int) int64 {
 	switch limit := frameLimit(key); {
-	case size <= cheapFrame || limit == maxFrame:
+	case size <= smallFrame || limit == maxFrame:
 		return 0
 	case limit == maxGroupFrame:
 		return 20 * int64(size)
@@ -127,8 +127,8 @@ type header struct {
 	clientID     string
 }
 
-// parseHeader reads a request's header; for flexible versions rest still
-// begins with the header's tagged fields, see skipTags.
+// parseHeader parses a request header. In flexible versions rest starts with the
+// header's tagged fields; see skipTags.
 func parseHeader(frame []byte) (h header, rest []byte, err error) {
 	b := kbin.Reader{Src: frame}
 	h.key, h.version, h.correlation = b.Int16(), b.Int16(), b.Int32()
@@ -151,8 +151,8 @@ func skipTags(rest []byte) ([]byte, error) {
 	return b.Src, nil
 }
 
-// appendHeader begins an answer: room for its size, the correlation id, and
-// for flexible versions an empty tag section (response header v0, v1).
+// appendHeader appends a response header (v0 or v1): a size placeholder, the
+// correlation ID and, in flexible versions, an empty tag section.
 func appendHeader(dst []byte, correlation int32, flexible bool) []byte {
 	dst = append(dst, 0, 0, 0, 0)
 	dst = binary.BigEndian.AppendUint32(dst, uint32(correlation))
@@ -162,8 +162,8 @@ func appendHeader(dst []byte, correlation int32, flexible bool) []byte {
 	return dst
 }
 
-// patchSize writes the size of the answer that begins at start and ends,
-// beyond dst, after more bytes.
+// patchSize writes the size field of the response that starts at dst[start]. more is
+// the number of its bytes that are not in dst.
 func patchSize(dst []byte, start, more int) {
 	binary.BigEndian.PutUint32(dst[start:], uint32(len(dst)-start-4+more))
 }

@@ -4,16 +4,14 @@ import (
 	"context"
 	"net"
 
-	"github.com/twmb/franz-go/pkg/kerr"
-
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker"
 	"github.com/trivium-mq/trivium/kernel/edge"
 )
 
-// node is what the front-end needs of edge.Edge.
+// node is the subset of edge.Edge that the front-end uses.
 type node interface {
-	// Await waits until somebody serves.
+	// Await blocks until the cluster has a leader.
 	Await(ctx context.Context) error
 	Authenticate(ctx context.Context, tenant, user, password string, remote net.Addr) (kernel.Identity, error)
 	Admit(ctx context.Context, tenant, user string, remote net.Addr) (kernel.Identity, error)
@@ -24,7 +22,7 @@ type node interface {
 	Connect(ctx context.Context, id kernel.Identity, info kernel.ConnectionInfo, end func(reason error)) (client, error)
 }
 
-// client is what the handlers need of edge.Conn.
+// client is the subset of edge.Conn that handlers use.
 type client interface {
 	Identity() kernel.Identity
 	Counters() *broker.Counters
@@ -36,53 +34,26 @@ type client interface {
 	edge.Logs
 }
 
-// publisher is what the handlers need of edge.Publisher.
+// publisher is the subset of edge.Publisher that handlers use.
 type publisher interface {
 	ToPartition(t *kernel.Topic, partition int32, batch []byte, token uint64) error
 	Close()
 }
 
-// edgeNode and edgeClient fit the edge's concrete results to the interfaces above.
+// edgeNode and edgeClient adapt the edge types to the interfaces above.
 type edgeNode struct{ *edge.Edge }
 
 func (n edgeNode) Connect(ctx context.Context, id kernel.Identity, info kernel.ConnectionInfo, end func(error)) (client, error) {
-	ctx, cancel := context.WithTimeout(ctx, patience)
+	ctx, cancel := context.WithTimeout(ctx, leaderWaitTimeout)
 	defer cancel()
 	c, err := n.ConnectWithin(ctx, id, info, end)
 	if err != nil {
 		return nil, err
 	}
-	c.SetPatience(patience)
+	c.SetPatience(leaderWaitTimeout)
 	return edgeClient{c}, nil
 }
 
 type edgeClient struct{ *edge.Conn }
 
 func (c edgeClient) Publisher(done kernel.Completion) publisher { return c.Conn.Publisher(done) }
-
-// allowed returns the code for a resource with which the user may not do something, 0 if
-// he may.
-func (c *conn) allowed(act kernel.Action, kind, name string) int16 {
-	return c.allowedOne(kernel.Actions(0).With(act), kind, name)
-}
-
-// allowedAny returns the code for a resource with which the user may do nothing at all, 0
-// if he may do something.
-func (c *conn) allowedAny(kind, name string) int16 {
-	return c.allowedOne(kernel.AnyAction, kind, name)
-}
-
-func (c *conn) allowedOne(any kernel.Actions, kind, name string) int16 {
-	refused, code := kerr.TopicAuthorizationFailed.Code, topicCode
-	if kind == broker.KindGroup {
-		refused, code = kerr.GroupAuthorizationFailed.Code, groupCode
-	}
-	may, err := c.client.May(c.ctx, any, kind, name)
-	switch {
-	case err != nil:
-		return code(err)
-	case !may:
-		return refused
-	}
-	return 0
-}

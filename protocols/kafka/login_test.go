@@ -1,6 +1,7 @@
 package kafka
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"net"
@@ -16,8 +17,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 )
 
-// A peer that has not logged in has loginTimeout in all: what it drips does not
-// prolong that.
+// loginTimeout is a total: sending bytes slowly does not extend it.
 func TestLoginTimeLimit(t *testing.T) {
 	for name, drip := range map[string][]byte{
 		"silent": {}, "half a size field": {0, 0}, "half a frame": {0, 0, 0, 20, 0, 18},
@@ -53,9 +53,9 @@ func TestLoginTimeLimit(t *testing.T) {
 	}
 }
 
-// What scanners send leaves no line at the usual level, and a client that
-// breaks the rules again and again leaves only some.
-func TestGarbageIsNotLoggedLoudly(t *testing.T) {
+// Scanner traffic is not logged at info level, and protocol violations are logged at a
+// limited rate.
+func TestClientErrorLogsAreLimited(t *testing.T) {
 	var log lines
 	addr, s := start(t, newFake(), func(cfg *Config) { cfg.Log = zerolog.New(&log).Level(zerolog.InfoLevel) })
 	for _, garbage := range []string{"GET / HTTP/1.1\r\nHost: a\r\n\r\n", "\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03", "\xff\xff\xff\xff"} {
@@ -63,7 +63,7 @@ func TestGarbageIsNotLoggedLoudly(t *testing.T) {
 		p.write([]byte(garbage))
 		p.wantClosed()
 	}
-	for range 2 * faultLines {
+	for range 2 * maxClientLogsPerMinute {
 		p := dial(t, addr)
 		ask[*kmsg.MetadataResponse](p, kmsg.NewPtrMetadataRequest())
 		p.write([]byte{0xff, 0xff, 0xff, 0xff})
@@ -72,12 +72,12 @@ func TestGarbageIsNotLoggedLoudly(t *testing.T) {
 	if err := s.Shutdown(t.Context()); err != nil { // everything that would be logged has been
 		t.Error(err)
 	}
-	if n := log.n.Load(); n != faultLines {
-		t.Errorf("%d lines, want %d", n, faultLines)
+	if n := log.n.Load(); n != maxClientLogsPerMinute {
+		t.Errorf("%d lines, want %d", n, maxClientLogsPerMinute)
 	}
 }
 
-// lines counts what is written to a log.
+// lines counts log lines.
 type lines struct{ n atomic.Int64 }
 
 func (l *lines) Write(b []byte) (int, error) {
@@ -85,33 +85,33 @@ func (l *lines) Write(b []byte) (int, error) {
 	return len(b), nil
 }
 
-// judgeless answers every login with one error.
-type judgeless struct {
+// failingAuth fails every login with err.
+type failingAuth struct {
 	*fakeNode
 	err error
 }
 
-func (n judgeless) Authenticate(context.Context, string, string, string, net.Addr) (kernel.Identity, error) {
+func (n failingAuth) Authenticate(context.Context, string, string, string, net.Addr) (kernel.Identity, error) {
 	return kernel.Identity{}, n.err
 }
 
-// A login that nobody can judge is not refused, which clients take to be final: the
-// connection ends.
-func TestLoginThatNobodyJudges(t *testing.T) {
+// A transient login failure closes the connection, because clients treat an error code
+// as fatal.
+func TestTransientLoginFailureClosesConnection(t *testing.T) {
 	for _, test := range []struct {
 		err   error
 		final bool
 	}{
-		{kernel.Errorf(kernel.CodeUnavailable, "", "", "no node serves now"), false},
-		{kernel.Errorf(kernel.CodeUnknown, "", "", "the node that serves has gone"), false},
-		{kernel.Errorf(kernel.CodePressure, "", "", "too much is under way"), false},
+		{kernel.Errorf(kernel.CodeUnavailable, "", "", "no leader is available"), false},
+		{kernel.Errorf(kernel.CodeUnknown, "", "", "leader was lost"), false},
+		{kernel.Errorf(kernel.CodePressure, "", "", "too many requests in flight"), false},
 		{errors.New("the stream has ended"), false},
 		{kernel.Errorf(kernel.CodeAccessRefused, "user", "guest", "wrong password"), true},
 		{kernel.Errorf(kernel.CodeLimit, "", "", "too many logins"), true},
 		{kernel.Errorf(kernel.CodeNotFound, "tenant", "t", "it does not exist"), true},
 	} {
 		t.Run(test.err.Error(), func(t *testing.T) {
-			addr, _ := start(t, judgeless{newFake(), test.err}, nil)
+			addr, _ := start(t, failingAuth{newFake(), test.err}, nil)
 			p := dial(t, addr)
 			handshake := kmsg.NewPtrSASLHandshakeRequest()
 			handshake.Version, handshake.Mechanism = 1, mechanismPlain
@@ -130,28 +130,28 @@ func TestLoginThatNobodyJudges(t *testing.T) {
 	}
 }
 
-// hostless is a node that finds nobody who serves.
-type hostless struct{ *fakeNode }
+// leaderless is a node in a cluster without a leader.
+type leaderless struct{ *fakeNode }
 
-func (hostless) Await(ctx context.Context) error {
+func (leaderless) Await(ctx context.Context) error {
 	<-ctx.Done()
-	return kernel.Errorf(kernel.CodeUnavailable, "", "", "no node serves now")
+	return kernel.Errorf(kernel.CodeUnavailable, "", "", "no leader is available")
 }
 
-// Anonymous waits for a host, as that of an edge does.
-func (h hostless) Anonymous(ctx context.Context, _ string, _ net.Addr) (kernel.Identity, error) {
+// Anonymous waits for a leader, as edge.Edge does.
+func (h leaderless) Anonymous(ctx context.Context, _ string, _ net.Addr) (kernel.Identity, error) {
 	return kernel.Identity{}, h.Await(ctx)
 }
 
-// While nobody serves a login waits, as any request does, and then the connection ends
-// without a word.
-func TestLoginWaitsForAHost(t *testing.T) {
+// Without a leader a login waits for leaderWaitTimeout, and the connection is then
+// closed without a response.
+func TestLoginWaitsForLeader(t *testing.T) {
 	handshake, login := kmsg.NewPtrSASLHandshakeRequest(), kmsg.NewPtrSASLAuthenticateRequest()
 	handshake.Version, handshake.Mechanism, login.Version = 1, "SCRAM-SHA-256", 2
 	for name, last := range map[string]kmsg.Request{"SASL": login, "no SASL": kmsg.NewPtrMetadataRequest()} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				s, err := newServer(hostless{newFake()}, Config{Log: zerolog.Nop()})
+				s, err := newServer(leaderless{newFake()}, Config{Log: zerolog.Nop()})
 				if err != nil {
 					t.Fatal(err)
 				}
@@ -164,10 +164,10 @@ func TestLoginWaitsForAHost(t *testing.T) {
 				begun := time.Now()
 				p.send(last)
 				if n, err := near.Read(make([]byte, 1)); n > 0 || err == nil {
-					t.Error("there was an answer")
+					t.Error("got a response, want a closed connection")
 				}
-				if took := time.Since(begun); took != patience {
-					t.Errorf("closed after %v, want %v", took, patience)
+				if took := time.Since(begun); took != leaderWaitTimeout {
+					t.Errorf("closed after %v, want %v", took, leaderWaitTimeout)
 				}
 				_ = near.Close()
 				if err := s.Shutdown(t.Context()); err != nil {
@@ -175,5 +175,28 @@ func TestLoginWaitsForAHost(t *testing.T) {
 				}
 			})
 		})
+	}
+}
+
+// A refused login is logged with its reason at the default level.
+func TestRefusedLoginIsLogged(t *testing.T) {
+	var log bytes.Buffer
+	n := newFake()
+	n.closed = true
+	addr, s := start(t, n, func(cfg *Config) { cfg.Log = zerolog.New(zerolog.SyncWriter(&log)).Level(zerolog.InfoLevel) })
+	p := dial(t, addr)
+	p.send(kmsg.NewPtrMetadataRequest())
+	p.wantClosed()
+	p = dial(t, addr)
+	ask[*kmsg.SASLHandshakeResponse](p, &kmsg.SASLHandshakeRequest{Version: 1, Mechanism: "GSSAPI"})
+	ask[*kmsg.SASLHandshakeResponse](p, &kmsg.SASLHandshakeRequest{Version: 1, Mechanism: mechanismPlain})
+	ask[*kmsg.SASLAuthenticateResponse](p, &kmsg.SASLAuthenticateRequest{SASLAuthBytes: []byte("\x00guest\x00bad")})
+	if err := s.Shutdown(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	for _, want := range []string{"anonymous access is off", "GSSAPI", "wrong password"} {
+		if !bytes.Contains(log.Bytes(), []byte(want)) {
+			t.Errorf("log = %s, want it to contain %q", &log, want)
+		}
 	}
 }

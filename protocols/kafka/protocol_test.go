@@ -14,8 +14,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 )
 
-// Every version of every API served decodes, is answered, and the answer
-// decodes.
+// Every version of every supported API gets a response that decodes.
 func TestEveryVersionIsAnswered(t *testing.T) {
 	addr, _ := start(t, newFake(), nil)
 	for key, a := range apis {
@@ -42,7 +41,7 @@ func TestApiVersions(t *testing.T) {
 			t.Errorf("version %d: error %d, %d keys", v, resp.ErrorCode, len(resp.ApiKeys))
 		}
 	}
-	// A newer version is answered in version 0, whatever its body (KIP-511).
+	// A newer version gets a v0 response, regardless of its body (KIP-511).
 	newer := kmsg.NewPtrApiVersionsRequest()
 	newer.Version = 5
 	correlation := p.send(newer)
@@ -62,8 +61,8 @@ func TestApiVersions(t *testing.T) {
 	}
 }
 
-// Rows 36 to 38 of the fault list: what breaks the framing closes the
-// connection, without an answer and without an allocation of the size claimed.
+// A malformed frame closes the connection without a response and without allocating
+// the claimed size.
 func TestHostileFrames(t *testing.T) {
 	frame := func(key, version int16, body ...byte) []byte {
 		b := binary.BigEndian.AppendUint32(nil, uint32(len(body)+10))
@@ -100,7 +99,7 @@ func TestHostileFrames(t *testing.T) {
 	}
 }
 
-// A large first request is for those who may be anonymous.
+// A large first request is accepted only if anonymous access is allowed.
 func TestLargeFirstRequest(t *testing.T) {
 	n := newFake()
 	addr, _ := start(t, n, nil)
@@ -113,7 +112,7 @@ func TestLargeFirstRequest(t *testing.T) {
 	private.closed = true
 	addr, _ = start(t, private, nil)
 	p := dial(t, addr)
-	p.write(binary.BigEndian.AppendUint32(nil, maxEarlyFrame+1)) // refused on its size alone
+	p.write(binary.BigEndian.AppendUint32(nil, maxPreAuthFrame+1)) // refused on its size alone
 	p.wantClosed()
 }
 
@@ -125,7 +124,7 @@ func TestUnknownTagsAreSkipped(t *testing.T) {
 	req.UnknownTags.Set(77, []byte("from the future"))
 	resp := ask[*kmsg.MetadataResponse](p, req)
 	if len(resp.Brokers) != 1 || *resp.ClusterID != "test-cluster" || resp.ControllerID != 3 {
-		t.Errorf("answer %+v", resp)
+		t.Errorf("unexpected response %+v", resp)
 	}
 	host, port := resp.Brokers[0].Host, resp.Brokers[0].Port
 	if got := fmt.Sprintf("%s:%d", host, port); got != addr {
@@ -147,7 +146,7 @@ func TestAdvertise(t *testing.T) {
 	}
 }
 
-// Requests are answered in their order, though a later one is ready earlier.
+// Responses keep request order even if a later one is ready first.
 func TestPipelining(t *testing.T) {
 	n := newFake()
 	n.hold = make(chan struct{})
@@ -194,13 +193,13 @@ func TestSASL(t *testing.T) {
 	t.Run("plain", func(t *testing.T) {
 		p := dial(t, addr)
 		if resp := handshake(p, 1, "SCRAM-SHA-1"); resp.ErrorCode != kerr.UnsupportedSaslMechanism.Code || !slices.Equal(resp.SupportedMechanisms, []string{"PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512"}) {
-			t.Errorf("answer %+v", resp)
+			t.Errorf("unexpected response %+v", resp)
 		}
 		if resp := authenticate(p, "\x00guest\x00guest"); resp.ErrorCode != kerr.IllegalSaslState.Code {
 			t.Errorf("without a mechanism: error %d", resp.ErrorCode)
 		}
 		if resp := handshake(p, 1, "PLAIN"); resp.ErrorCode != 0 || !slices.Equal(resp.SupportedMechanisms, []string{"PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512"}) {
-			t.Errorf("answer %+v", resp)
+			t.Errorf("unexpected response %+v", resp)
 		}
 		if resp := authenticate(p, "\x00guest\x00guest"); resp.ErrorCode != 0 {
 			t.Fatalf("error %d", resp.ErrorCode)
@@ -226,7 +225,7 @@ func TestSASL(t *testing.T) {
 			}
 		})
 	}
-	t.Run("another request in the midst", func(t *testing.T) {
+	t.Run("another request during the exchange", func(t *testing.T) {
 		addr, _ := start(t, newFake(), nil) // which admits anonymous peers
 		p := dial(t, addr)
 		handshake(p, 1, "PLAIN")
@@ -245,9 +244,9 @@ func TestSASL(t *testing.T) {
 	})
 }
 
-// A peer that claims much and sends little costs little.
-func TestFrameGrowsWithWhatArrives(t *testing.T) {
-	r := frameReader{src: bytes.NewReader(make([]byte, 100_000)), arriving: func() {}}
+// The frame buffer grows with the bytes received, not with the claimed size.
+func TestFrameBufferGrowsIncrementally(t *testing.T) {
+	r := frameReader{src: bytes.NewReader(make([]byte, 100_000)), beforeRead: func() {}}
 	if _, err := r.body(maxFrame); err == nil {
 		t.Fatal("a cut frame was read")
 	}
@@ -255,19 +254,18 @@ func TestFrameGrowsWithWhatArrives(t *testing.T) {
 	for i := range body {
 		body[i] = byte(i)
 	}
-	r = frameReader{src: bytes.NewReader(body), arriving: func() {}}
+	r = frameReader{src: bytes.NewReader(body), beforeRead: func() {}}
 	got, err := r.body(len(body))
 	if err != nil || !bytes.Equal(got, body) || cap(got) > len(body) {
 		t.Errorf("read %d bytes in %d, error %v", len(got), cap(got), err)
 	}
-	r = frameReader{src: bytes.NewReader(nil), arriving: func() {}}
+	r = frameReader{src: bytes.NewReader(nil), beforeRead: func() {}}
 	if _, err := r.body(maxFrame); err == nil || cap(r.buf) > firstChunk {
 		t.Errorf("error %v; %d bytes kept for a claim", err, cap(r.buf))
 	}
 }
 
-// Arrays of the smallest elements are refused before they are decoded.
-// TestLowDisk: producers are told to try again, and why.
+// With low disk space producers get a retriable error with the reason.
 func TestLowDisk(t *testing.T) {
 	n := newFake()
 	addr, _ := start(t, n, nil)
@@ -292,14 +290,14 @@ func TestLowDisk(t *testing.T) {
 	}
 }
 
-// TestDecodedSizes: what large requests may take is counted before they are decoded.
+// Large requests reserve their decoded size before they are decoded.
 func TestDecodedSizes(t *testing.T) {
 	for _, c := range []struct {
 		key  int16
 		size int
 		want int64
 	}{
-		{3, cheapFrame, 0}, {3, cheapFrame + 1, 50 * (cheapFrame + 1)}, {19, maxPlainFrame, 50 << 20}, {keyJoinGroup, maxGroupFrame, decodedMemory}, {keyProduce, maxFrame, 0},
+		{3, smallFrame, 0}, {3, smallFrame + 1, 50 * (smallFrame + 1)}, {19, maxPlainFrame, 50 << 20}, {keyJoinGroup, maxGroupFrame, decodedMemory}, {keyProduce, maxFrame, 0},
 	} {
 		if got := decodedSize(c.key, c.size); got != c.want || got > decodedMemory {
 			t.Errorf("key %d, %d bytes: %d, want %d", c.key, c.size, got, c.want)

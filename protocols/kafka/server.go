@@ -19,24 +19,24 @@ import (
 	"github.com/trivium-mq/trivium/protocols/listener"
 )
 
-// Config is what a Server is made with. Zero fields have the defaults named.
+// Config configures a Server. Zero fields take the documented defaults.
 type Config struct {
 	// NodeID is this broker's id in metadata.
 	NodeID int32
-	// Brokers lists the nodes of the cluster; nil is this one alone. It is called for
-	// requests and must be quick.
+	// Brokers lists the cluster's nodes; nil means a single node. It is called per
+	// request and must not block.
 	Brokers func() []Broker
-	// Node is this node's Raft name, and Leader the id of the one that serves, which is
-	// quick; nil is this one.
+	// Node is this node's Raft name. Leader returns the broker ID of the leader, or
+	// -1, and must not block; nil means this node.
 	Node   string
 	Leader func() int32
-	// Spread has clients told of all nodes as leaders of partitions, each of some: they
-	// share the work with the one that serves. Else all are that one's.
+	// Spread advertises partition leaders round-robin across all nodes. Otherwise the
+	// cluster leader is advertised for every partition.
 	Spread bool
-	// Epoch is the leader epoch of all partitions (KIP-320): it rises with each change
-	// of the node that serves; nil is 0. Batches in fetch answers carry it too.
+	// Epoch returns the leader epoch of all partitions (KIP-320), which increases with
+	// every leader change; nil means 0. Fetched batches carry it too.
 	Epoch func() int32
-	// Settings say whether and how topics are made on demand; nil is as broker's.
+	// Settings controls topic auto-creation; nil means broker.DefaultSettings.
 	Settings *broker.Settings
 	// ClusterID names the cluster in metadata.
 	ClusterID string
@@ -45,20 +45,19 @@ type Config struct {
 	Advertise string
 	// AdvertiseTLS is the same for clients that connect with TLS.
 	AdvertiseTLS string
-	// LoginTimeout is how long a peer may take, in all, until the first request
-	// has come that is allowed to do something; 0 is 30 s.
+	// LoginTimeout limits the total time from accept to login; 0 is 30 s.
 	LoginTimeout time.Duration
 	// MaxBatchBytes is the largest batch accepted; 0 is 1048588, Kafka's
 	// max.message.bytes.
 	MaxBatchBytes int
-	// MaxFetchBytes is the most one fetch answers, whatever it asks for; 0 is
-	// 8 MiB. One batch goes out even if it is larger.
+	// MaxFetchBytes caps the size of a Fetch response; 0 is 8 MiB. The first batch is
+	// returned even if it is larger.
 	MaxFetchBytes int
-	// RequestMemory is how many bytes of requests over 1 MiB may be held at one
-	// time; 0 is 256 MiB, and the least is one request of the largest size.
+	// RequestMemory limits the total size of buffered requests above 1 MiB; 0 is 256
+	// MiB. The minimum is one request of the maximum size.
 	RequestMemory int64
-	// FetchMemory is how many bytes of fetch answers may be held at one time
-	// before further ones are kept small; 0 is 256 MiB.
+	// FetchMemory is the total size of buffered Fetch responses above which further
+	// responses are kept small; 0 is 256 MiB.
 	FetchMemory int64
 	// Groups bounds the consumer groups.
 	Groups group.Limits
@@ -93,36 +92,36 @@ func (cfg *Config) defaults() {
 	cfg.RequestMemory = max(cfg.RequestMemory, maxFrame)
 }
 
-// Server serves Kafka clients. Safe for concurrent use.
+// Server serves Kafka clients. It is safe for concurrent use.
 type Server struct {
-	cfg     Config
-	node    node
-	auto    broker.Settings // whether and how topics are made on demand
-	plain   endpoint        // advertised; empty = the address each client connected to
-	secure  endpoint        // the same for clients with TLS
-	groups  *group.Coordinator
-	views   coordinators
-	watch   sync.WaitGroup      // of views
-	memory  *semaphore.Weighted // bytes of large requests held
-	decoded *semaphore.Weighted // bytes of large requests being handled, decoded
-	fetches *semaphore.Weighted // bytes of fetch answers held
-	inflate chan struct{}       // one place per batch being decompressed
-	buffers bufferPool
-	conns   listener.Group
-	faults  zerolog.Logger  // of clients that break the rules; not more than faultLines
-	ctx     context.Context // done when connections are cut
-	cut     context.CancelFunc
-	drain   context.Context // done when connections should finish
-	finish  context.CancelFunc
+	cfg             Config
+	node            node
+	auto            broker.Settings // topic auto-creation
+	plain           endpoint        // advertised; empty = the address each client connected to
+	secure          endpoint        // the same for clients with TLS
+	groups          *group.Coordinator
+	coordinators    coordinatorView
+	watch           sync.WaitGroup      // runs coordinators.watch
+	memory          *semaphore.Weighted // bytes of large requests held
+	decoded         *semaphore.Weighted // bytes of large requests being handled, decoded
+	fetches         *semaphore.Weighted // bytes of buffered Fetch responses
+	decompressSlots chan struct{}       // one slot per batch being decompressed
+	buffers         bufferPool
+	conns           listener.Group
+	clientLog       zerolog.Logger  // rate-limited; for refused and misbehaving clients
+	ctx             context.Context // done when connections are aborted
+	abort           context.CancelFunc
+	drain           context.Context // done when connections should finish
+	finish          context.CancelFunc
 }
 
-// NewServer returns a server on e. It fails when cfg.Advertise is not an address that
-// clients could connect to. Shutdown ends it.
+// NewServer returns a server backed by e. It fails if an advertised address is
+// invalid. The caller must call Shutdown.
 func NewServer(e *edge.Edge, cfg Config) (*Server, error) { return newServer(edgeNode{e}, cfg) }
 
 func newServer(n node, cfg Config) (*Server, error) {
 	cfg.defaults()
-	s := &Server{cfg: cfg, node: n, auto: *cfg.Settings, inflate: make(chan struct{}, runtime.GOMAXPROCS(0))}
+	s := &Server{cfg: cfg, node: n, auto: *cfg.Settings, decompressSlots: make(chan struct{}, runtime.GOMAXPROCS(0))}
 	var err error
 	if s.plain, err = parseAdvertise(cfg.Advertise); err != nil {
 		return nil, err
@@ -130,25 +129,25 @@ func newServer(n node, cfg Config) (*Server, error) {
 	if s.secure, err = parseAdvertise(cfg.AdvertiseTLS); err != nil {
 		return nil, err
 	}
-	s.faults = cfg.Log.Sample(&zerolog.BurstSampler{Burst: faultLines, Period: time.Minute})
+	s.clientLog = cfg.Log.Sample(&zerolog.BurstSampler{Burst: maxClientLogsPerMinute, Period: time.Minute})
 	s.memory = semaphore.NewWeighted(cfg.RequestMemory)
 	s.decoded = semaphore.NewWeighted(decodedMemory)
 	s.fetches = semaphore.NewWeighted(cfg.FetchMemory)
-	s.ctx, s.cut = context.WithCancel(context.Background())
+	s.ctx, s.abort = context.WithCancel(context.Background())
 	s.drain, s.finish = context.WithCancel(context.Background())
-	s.groups = group.NewCoordinator(cfg.Groups, memberships{s})
-	s.views.srv, s.views.stale = s, make(chan struct{}, 1)
-	s.watch.Go(func() { s.views.watch(s.drain) })
+	s.groups = group.NewCoordinator(cfg.Groups, groupStore{s})
+	s.coordinators.srv, s.coordinators.stale = s, make(chan struct{}, 1)
+	s.watch.Go(func() { s.coordinators.watch(s.drain) })
 	return s, nil
 }
 
-// endpoint is where clients connect.
+// endpoint is an advertised address.
 type endpoint struct {
 	host string
 	port int32
 }
 
-// parseAdvertise checks an address to advertise: a wildcard reaches nobody.
+// parseAdvertise parses an advertised address. Wildcard addresses are invalid.
 func parseAdvertise(addr string) (e endpoint, err error) {
 	if addr == "" {
 		return e, nil
@@ -167,8 +166,8 @@ func parseAdvertise(addr string) (e endpoint, err error) {
 	return endpoint{host, int32(n)}, nil
 }
 
-// Serve serves connections from l until Shutdown, then returns nil; else it
-// returns why accepting ended. It may be called for several listeners.
+// Serve accepts connections from l. It returns nil after Shutdown, and the accept
+// error otherwise. It may be called for several listeners.
 func (s *Server) Serve(l net.Listener) error {
 	if err := s.conns.Serve(l, s.serve); err != nil {
 		return fmt.Errorf("kafka listener %s: %w", l.Addr(), err)
@@ -176,19 +175,19 @@ func (s *Server) Serve(l net.Listener) error {
 	return nil
 }
 
-// Shutdown stops accepting and reading, answers what is under way, and waits
-// for every connection to end; when ctx is done first they are cut and its
-// error is returned. Nothing of the server runs afterwards.
+// Shutdown stops accepting connections and reading requests, sends pending responses,
+// and waits for all connections to close. If ctx is done first, it aborts them and
+// returns the context's error. No goroutine of the server runs afterwards.
 func (s *Server) Shutdown(ctx context.Context) error {
 	s.finish()
 	s.watch.Wait()
-	s.groups.Close() // answers the members that wait in a rebalance
-	stop := context.AfterFunc(ctx, s.cut)
+	s.groups.Close() // fails pending JoinGroup and SyncGroup requests
+	stop := context.AfterFunc(ctx, s.abort)
 	err := s.conns.Shutdown(ctx)
 	stop()
-	s.cut()
+	s.abort()
 	if err != nil && errors.Is(err, ctx.Err()) {
-		return fmt.Errorf("kafka shutdown: connections cut: %w", err)
+		return fmt.Errorf("kafka shutdown: connections aborted: %w", err)
 	}
 	return err
 }
@@ -204,12 +203,11 @@ func (s *Server) advertised(nc net.Conn) (host string, port int32) {
 	}
 	host, p, err := net.SplitHostPort(nc.LocalAddr().String())
 	if err != nil {
-		return nc.LocalAddr().String(), 0 // not TCP: no client will ask
+		return nc.LocalAddr().String(), 0 // not a TCP connection
 	}
 	n, _ := strconv.ParseUint(p, 10, 16) // a local address has a valid port
 	return host, int32(n)
 }
 
-// faultLines is how many closed connections are logged in a minute because of
-// what their clients sent.
-const faultLines = 20
+// maxClientLogsPerMinute limits the log lines about refused and misbehaving clients.
+const maxClientLogsPerMinute = 20

@@ -86,36 +86,36 @@ func (p *peer) write(b []byte) {
 	}
 }
 
-// frame reads one answer.
+// frame reads one response frame.
 func (p *peer) frame() []byte {
 	p.t.Helper()
 	var size [4]byte
 	if _, err := io.ReadFull(p.nc, size[:]); err != nil {
-		p.t.Fatalf("answer: %v", err)
+		p.t.Fatalf("read response: %v", err)
 	}
 	b := make([]byte, binary.BigEndian.Uint32(size[:]))
 	if _, err := io.ReadFull(p.nc, b); err != nil {
-		p.t.Fatalf("answer: %v", err)
+		p.t.Fatalf("read response: %v", err)
 	}
 	return b
 }
 
-// receive reads the answer to the request with a correlation id.
+// receive reads the response with the given correlation ID.
 func (p *peer) receive(correlation int32, resp kmsg.Response) {
 	p.t.Helper()
 	b := kbin.Reader{Src: p.frame()}
 	if got := b.Int32(); got != correlation {
-		p.t.Fatalf("answer to request %d, want %d", got, correlation)
+		p.t.Fatalf("got response to request %d, want %d", got, correlation)
 	}
 	if resp.IsFlexible() && resp.Key() != keyApiVersions {
 		kmsg.SkipTags(&b)
 	}
 	if err := resp.ReadFrom(b.Src); err != nil {
-		p.t.Fatalf("answer to %s version %d: %v", kmsg.NameForKey(resp.Key()), resp.GetVersion(), err)
+		p.t.Fatalf("decode response to %s version %d: %v", kmsg.NameForKey(resp.Key()), resp.GetVersion(), err)
 	}
 }
 
-// ask sends a request and returns its answer.
+// ask sends a request and returns its response.
 func ask[R kmsg.Response](p *peer, req kmsg.Request) R {
 	p.t.Helper()
 	resp := req.ResponseKind()
@@ -123,7 +123,7 @@ func ask[R kmsg.Response](p *peer, req kmsg.Request) R {
 	return resp.(R)
 }
 
-// wantClosed checks that the server closes the connection without a word.
+// wantClosed checks that the server closes the connection without a response.
 func (p *peer) wantClosed() {
 	p.t.Helper()
 	n, err := p.nc.Read(make([]byte, 1))

@@ -18,7 +18,7 @@ type setting struct {
 	fixed       bool // cannot be changed by clients
 }
 
-// The kinds of setting, under short names for the tables below.
+// Short names for the config types in the tables below.
 const (
 	boolean = kmsg.ConfigTypeBoolean
 	text    = kmsg.ConfigTypeString
@@ -35,8 +35,8 @@ const (
 	maxMessage = "max.message.bytes"
 )
 
-// topicDefaults are Kafka's topic settings (TopicConfig of 4.x) with the values
-// that hold here, in the order of their names.
+// topicDefaults lists Kafka's topic configs (TopicConfig in 4.x) with their effective
+// values, sorted by name.
 var topicDefaults = []setting{
 	{name: "cleanup.policy", value: "delete", kind: list},
 	{name: "compression.gzip.level", value: "-1", kind: integer},
@@ -97,7 +97,7 @@ func topicSettings(s *Server, t *kernel.Topic) []setting {
 	return out
 }
 
-// applySetting takes a setting of a new topic over into its spec.
+// applySetting applies one config to the spec of a new topic.
 func applySetting(s *Server, spec *broker.TopicSpec, name string, value *string) error {
 	if value == nil {
 		return fmt.Errorf("setting %q has no value", name)
@@ -130,8 +130,8 @@ func applySetting(s *Server, spec *broker.TopicSpec, name string, value *string)
 	return fmt.Errorf("unknown setting %q", name)
 }
 
-// retentionText writes a retention as retention.ms: -1 keeps for ever, 0
-// deletes what has been consumed.
+// retentionText formats r as retention.ms: -1 retains forever and 0 deletes records
+// once they are consumed.
 func retentionText(r kernel.Retention) string {
 	switch {
 	case r.Delete:

@@ -73,9 +73,9 @@ func TestMetadata(t *testing.T) {
 	}
 }
 
-// TestMetadataWhileNobodyServes: what passes has the one code that librdkafka does not take
-// for permanent, by name and by id.
-func TestMetadataWhileNobodyServes(t *testing.T) {
+// Transient errors become LEADER_NOT_AVAILABLE, the only code that librdkafka retries,
+// by name and by ID.
+func TestMetadataWithoutLeader(t *testing.T) {
 	for code, want := range map[kernel.Code]*kerr.Error{
 		kernel.CodeUnavailable:   kerr.LeaderNotAvailable,
 		kernel.CodeUnknown:       kerr.LeaderNotAvailable,
@@ -86,7 +86,7 @@ func TestMetadataWhileNobodyServes(t *testing.T) {
 		addr, _ := start(t, n, nil)
 		p := dial(t, addr)
 		id, name := p.createTopic("orders", 3), "orders"
-		n.lookup = kernel.Errorf(code, "", "", "no node serves now")
+		n.lookup = kernel.Errorf(code, "", "", "no leader is available")
 		req := kmsg.NewPtrMetadataRequest()
 		req.Version = 12
 		byName, byID := kmsg.NewMetadataRequestTopic(), kmsg.NewMetadataRequestTopic()
@@ -130,9 +130,8 @@ func TestListOffsets(t *testing.T) {
 	}
 }
 
-// TestListOffsetsAtTheEdge: the highest time there is, a partition named twice, and a
-// time that leads to records that cannot be read.
-func TestListOffsetsAtTheEdge(t *testing.T) {
+// ListOffsets handles the largest timestamp, duplicate partitions and corrupt records.
+func TestListOffsetsEdgeCases(t *testing.T) {
 	node := newFake()
 	addr, _ := start(t, node, nil)
 	p := dial(t, addr)
@@ -172,11 +171,11 @@ func TestListOffsetsAtTheEdge(t *testing.T) {
 		t.Errorf("%d answers", len(twice))
 	}
 	log.mu.Lock()
-	log.timeErr, log.batches = kernel.Errorf(kernel.CodeCorrupt, "partition", "1", "damaged"), nil
+	log.timeErr, log.batches = kernel.Errorf(kernel.CodeCorrupt, "partition", "1", "corrupt"), nil
 	log.mu.Unlock()
 	for _, ts := range []int64{6, -3} {
 		if got := list(ts)[0]; got.ErrorCode != kerr.CorruptMessage.Code || got.Offset != -1 {
-			t.Errorf("damaged, %d: %+v", ts, got)
+			t.Errorf("corrupt, %d: %+v", ts, got)
 		}
 	}
 }
@@ -213,7 +212,7 @@ func TestCreateTopics(t *testing.T) {
 		if err := kerr.ErrorForCode(got.ErrorCode); err == nil && c.want != nil || err != nil && err != c.want {
 			t.Errorf("%s: %v, want %v", c.name, err, c.want)
 		}
-		if c.want == kerr.InvalidPartitions && *got.ErrorMessage != fmt.Sprintf("a topic has 1 to %d partitions", broker.MaxPartitions) {
+		if c.want == kerr.InvalidPartitions && *got.ErrorMessage != fmt.Sprintf("the number of partitions must be between 1 and %d", broker.MaxPartitions) {
 			t.Errorf("%d partitions: %s", c.partitions, *got.ErrorMessage)
 		}
 		if got.ErrorCode == 0 && len(got.Configs) != len(topicDefaults) {

@@ -11,7 +11,8 @@ import (
 	"unicode/utf8"
 )
 
-// Limits bound what groups may cost. Zero fields have the defaults named.
+// Limits bounds the resources used by groups. Zero fields take the documented
+// defaults.
 type Limits struct {
 	Groups       int           // groups with members; 0 is 10000
 	Members      int           // of one group; 0 is 1000
@@ -38,27 +39,27 @@ func set[T int | time.Duration](p *T, v T) {
 	}
 }
 
-// maxID bounds a group's name and a member's ids.
+// maxID limits the length of group, member and instance IDs.
 const maxID = 255
 
-// Key names a group: each tenant has its own.
+// Key identifies a group within a tenant.
 type Key struct{ Tenant, Group string }
 
-// Coordinator runs the groups of a node. Its methods are safe for concurrent
-// use and, but for Load, do not block; replies are called once each, from within the call or
-// from a goroutine of the coordinator, and must not call back.
+// Coordinator runs the groups of one node. Its methods are safe for concurrent use,
+// and only Load blocks. Each reply callback is called once, during the call or later
+// from another goroutine, and must not call the Coordinator.
 type Coordinator struct {
-	limits Limits
-	store  Store          // nil: memberships are here only
-	places chan struct{}  // of calls of store
-	work   sync.WaitGroup // those calls; Add under mu while open
-	ctx    context.Context
-	cancel context.CancelFunc
+	limits     Limits
+	store      Store          // nil if metadata is not persisted
+	storeSlots chan struct{}  // limits concurrent store calls
+	work       sync.WaitGroup // store calls; added to under mu before Close
+	ctx        context.Context
+	cancel     context.CancelFunc
 
 	mu     sync.Mutex
-	tenure uint64 // of this coordinator, see Begin
+	epoch  uint64 // see BeginEpoch
 	groups map[Key]*entry
-	absent map[Key]struct{} // of which nothing is kept
+	absent map[Key]struct{} // groups known to have no stored metadata
 	loads  map[Key]*load
 	timers timers
 	bytes  int // of all groups
@@ -68,27 +69,27 @@ type Coordinator struct {
 	done   chan struct{}
 }
 
-// entry is a group with its place in the heap of timers, and with what is kept of it.
+// entry is a group with its timer and persistence state.
 type entry struct {
 	*group
 	key     Key
 	at      time.Time
 	index   int
-	counted int // of the group's size, in the coordinator's books
+	counted int // the group's share of Coordinator.bytes
 
-	gone  bool      // it is forgotten
-	kept  bool      // something of it may be kept
-	now   *saving   // under way
-	next  *saving   // follows it
-	again time.Time // when it may be tried again to remove it
+	unloaded bool         // removed from Coordinator.groups
+	stored   bool         // the store may hold metadata
+	saving   *pendingSave // save in progress
+	next     *pendingSave // queued save
+	retryAt  time.Time    // earliest retry of a failed deletion
 }
 
-// NewCoordinator starts a coordinator, which keeps memberships in a store, or, if that is
-// nil, nowhere; Close ends it.
+// NewCoordinator starts a coordinator that persists group metadata in store, which may
+// be nil. The caller must call Close.
 func NewCoordinator(limits Limits, store Store) *Coordinator {
 	limits.defaults()
 	c := &Coordinator{
-		limits: limits, store: store, places: make(chan struct{}, storePlaces),
+		limits: limits, store: store, storeSlots: make(chan struct{}, maxStoreCalls),
 		groups: map[Key]*entry{}, absent: map[Key]struct{}{}, loads: map[Key]*load{},
 		wake: make(chan struct{}, 1), stop: make(chan struct{}), done: make(chan struct{}),
 	}
@@ -97,8 +98,8 @@ func NewCoordinator(limits Limits, store Store) *Coordinator {
 	return c
 }
 
-// Close answers every member that waits with NotAvailable and stops the
-// timers. Idempotent.
+// Close fails all waiting requests with NotAvailable and stops the timers. It is
+// idempotent.
 func (c *Coordinator) Close() {
 	c.mu.Lock()
 	if c.closed {
@@ -111,7 +112,7 @@ func (c *Coordinator) Close() {
 	c.cancel()
 	var out []func()
 	for _, e := range c.groups {
-		out = append(out, c.forget(e, NotAvailable)...)
+		out = append(out, c.unload(e, NotAvailable)...)
 	}
 	c.mu.Unlock()
 	<-c.done
@@ -119,14 +120,14 @@ func (c *Coordinator) Close() {
 	send(out)
 }
 
-// Empty reports whether nothing is known of any group.
+// Empty reports whether the coordinator holds no state for any group.
 func (c *Coordinator) Empty() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return len(c.groups)+len(c.absent)+len(c.loads) == 0
 }
 
-// run is the timers' goroutine.
+// run fires timers until Close.
 func (c *Coordinator) run() {
 	defer close(c.done)
 	for {
@@ -143,7 +144,7 @@ func (c *Coordinator) run() {
 	}
 }
 
-// tick runs the groups that are due and returns how long until the next is.
+// tick runs the timers that are due and returns the time until the next one.
 func (c *Coordinator) tick() time.Duration {
 	for {
 		c.mu.Lock()
@@ -158,23 +159,22 @@ func (c *Coordinator) tick() time.Duration {
 			return min(wait, time.Hour)
 		}
 		e.tick(now)
-		out := c.settle(e)
+		out := c.finish(e)
 		c.mu.Unlock()
 		send(out)
 	}
 }
 
-// act runs one event of a group, made if it is missing and create is set; it
-// returns false if there is no such group. fn sees the group as the zero one
-// of its state machine when it is new.
-func (c *Coordinator) act(key Key, create bool, fn func(g *group, now time.Time)) Error {
+// apply runs fn on a group and sends the resulting replies. A missing group is created
+// if create is set; otherwise the result is NotFound.
+func (c *Coordinator) apply(key Key, create bool, fn func(g *group, now time.Time)) Error {
 	c.mu.Lock()
 	e, ok := c.groups[key]
 	switch {
 	case c.closed:
 		c.mu.Unlock()
 		return NotAvailable
-	case !c.known(key): // it was, and is somebody else's meanwhile, or is to be loaded again
+	case !c.isLoaded(key): // unloaded since the caller's Load
 		c.mu.Unlock()
 		return NotAvailable
 	case !ok && !create:
@@ -187,13 +187,13 @@ func (c *Coordinator) act(key Key, create bool, fn func(g *group, now time.Time)
 		e = c.add(key)
 	}
 	fn(e.group, time.Now())
-	out := c.settle(e)
+	out := c.finish(e)
 	c.mu.Unlock()
 	send(out)
 	return OK
 }
 
-// add makes a group. The caller holds mu.
+// add creates a group. The caller holds mu.
 func (c *Coordinator) add(key Key) *entry {
 	e := &entry{group: newGroup(&c.limits), key: key, at: never, index: -1}
 	c.groups[key] = e
@@ -201,20 +201,21 @@ func (c *Coordinator) add(key Key) *entry {
 	return e
 }
 
-// settle takes the answers of an event, keeps the books, and sets the group's
-// timer; a group without members, of which nothing is kept, is forgotten.
-func (c *Coordinator) settle(e *entry) (out []func()) {
-	c.keepUp(e, time.Now())
+// finish runs after every event. It starts pending saves, updates the size accounting,
+// resets the group's timer and returns the replies to send. A group without members or
+// stored metadata is removed.
+func (c *Coordinator) finish(e *entry) (out []func()) {
+	c.scheduleSave(e, time.Now())
 	out, e.out = e.out, nil
 	c.bytes += e.size - e.counted
 	e.counted = e.size
-	if e.idle() && !e.kept {
+	if e.idle() && !e.stored {
 		c.drop(e)
-		c.none(e.key)
+		c.markAbsent(e.key)
 		return out
 	}
-	if e.at = e.group.next(); e.idle() && e.now == nil {
-		e.at = e.again
+	if e.at = e.group.next(); e.idle() && e.saving == nil {
+		e.at = e.retryAt
 	}
 	if e.index < 0 {
 		heap.Push(&c.timers, e)
@@ -230,8 +231,7 @@ func (c *Coordinator) settle(e *entry) (out []func()) {
 	return out
 }
 
-// Join joins a member; reply is called when the next generation begins, or at
-// once.
+// Join handles JoinGroup. reply is called at once or when the next generation starts.
 func (c *Coordinator) Join(tenant string, q Join, reply func(Joined)) {
 	refuse := func(err Error) { reply(Joined{Err: err, Generation: -1, Member: q.Member}) }
 	switch {
@@ -245,9 +245,9 @@ func (c *Coordinator) Join(tenant string, q Join, reply func(Joined)) {
 		refuse(InvalidSession)
 		return
 	}
-	// A longer rebalance than the longest session keeps timers in bounds.
+	// Cap the rebalance timeout to keep timers bounded.
 	q.Rebalance = min(max(q.Rebalance, 0), c.limits.MaxSession)
-	err := c.act(Key{tenant, q.Group}, true, func(g *group, now time.Time) {
+	err := c.apply(Key{tenant, q.Group}, true, func(g *group, now time.Time) {
 		if c.bytes+protocolsSize(q.Protocols) > c.limits.TotalBytes {
 			g.out = append(g.out, func() { refuse(NotAvailable) })
 			return
@@ -259,7 +259,7 @@ func (c *Coordinator) Join(tenant string, q Join, reply func(Joined)) {
 	}
 }
 
-// Sync asks for the member's assignment; reply is called when it is known.
+// Sync handles SyncGroup. reply is called when the member's assignment is known.
 func (c *Coordinator) Sync(tenant string, q Sync, reply func(Synced)) {
 	if !validName(q.Group) {
 		reply(Synced{Err: InvalidGroupID})
@@ -269,7 +269,7 @@ func (c *Coordinator) Sync(tenant string, q Sync, reply func(Synced)) {
 	for _, a := range q.Assignments {
 		size += len(a)
 	}
-	err := c.act(Key{tenant, q.Group}, false, func(g *group, now time.Time) {
+	err := c.apply(Key{tenant, q.Group}, false, func(g *group, now time.Time) {
 		if c.bytes+size > c.limits.TotalBytes {
 			g.out = append(g.out, func() { reply(Synced{Err: NotAvailable}) })
 			return
@@ -277,51 +277,51 @@ func (c *Coordinator) Sync(tenant string, q Sync, reply func(Synced)) {
 		g.sync(&q, now, reply)
 	})
 	if err != OK {
-		reply(Synced{Err: unknown(err)})
+		reply(Synced{Err: asMemberError(err)})
 	}
 }
 
-// Heartbeat is a member's sign of life.
+// Heartbeat renews a member's session.
 func (c *Coordinator) Heartbeat(key Key, member, instance string, generation int32) (err Error) {
 	if !validName(key.Group) {
 		return InvalidGroupID
 	}
-	if e := c.act(key, false, func(g *group, now time.Time) { err = g.heartbeat(member, instance, generation, now) }); e != OK {
-		return unknown(e)
+	if e := c.apply(key, false, func(g *group, now time.Time) { err = g.heartbeat(member, instance, generation, now) }); e != OK {
+		return asMemberError(e)
 	}
 	return err
 }
 
-// Leave ends a membership.
+// Leave removes a member from its group.
 func (c *Coordinator) Leave(key Key, member, instance string) (err Error) {
 	if !validName(key.Group) {
 		return InvalidGroupID
 	}
-	if e := c.act(key, false, func(g *group, now time.Time) { err = g.leave(member, instance, now) }); e != OK {
-		return unknown(e)
+	if e := c.apply(key, false, func(g *group, now time.Time) { err = g.leave(member, instance, now) }); e != OK {
+		return asMemberError(e)
 	}
 	return err
 }
 
-// Commit tells whether offsets may be committed in the name of a member;
-// generation < 0 and no member is a client outside of the group's protocol.
+// Commit checks whether a member may commit offsets. A negative generation without a
+// member ID denotes a client that is not a group member.
 func (c *Coordinator) Commit(key Key, member, instance string, generation int32) (err Error) {
 	if !validName(key.Group) {
 		return InvalidGroupID
 	}
-	e := c.act(key, false, func(g *group, now time.Time) { err = g.commit(member, instance, generation, now) })
+	e := c.apply(key, false, func(g *group, now time.Time) { err = g.commit(member, instance, generation, now) })
 	switch {
 	case e == NotFound && generation < 0 && member == "":
 		return OK
 	case e == NotFound && generation >= 0:
-		return IllegalGeneration // the group is empty, as after a restart (Kafka's answer)
+		return IllegalGeneration // the group is empty, as after a restart (as in Kafka)
 	case e != OK:
-		return unknown(e)
+		return asMemberError(e)
 	}
 	return err
 }
 
-// Description is a group as listings show it.
+// Description describes a group for ListGroups and DescribeGroups.
 type Description struct {
 	Key
 	State                  State
@@ -340,8 +340,8 @@ func (c *Coordinator) Describe(key Key) (d Description, ok bool) {
 	return e.describe(), true
 }
 
-// List returns the groups of a tenant that have members, by name, without the
-// members.
+// List returns the tenant's groups that have members, sorted by name. Members is not
+// set.
 func (c *Coordinator) List(tenant string) []Description {
 	c.mu.Lock()
 	var list []Description
@@ -374,15 +374,16 @@ func validName(name string) bool {
 	return name != "" && len(name) <= maxID && utf8.ValidString(name) && strings.IndexByte(name, 0) < 0
 }
 
-// unknown is what a member of a group that does not exist is told.
-func unknown(err Error) Error {
+// asMemberError maps NotFound to UnknownMember, which members of a missing group
+// receive.
+func asMemberError(err Error) Error {
 	if err == NotFound {
 		return UnknownMember
 	}
 	return err
 }
 
-// timers is a heap of groups by when they are due.
+// timers is a heap of groups ordered by their next deadline.
 type timers []*entry
 
 func (t timers) Len() int           { return len(t) }

@@ -37,7 +37,7 @@ func TestCoordinatorTimers(t *testing.T) {
 		if err := c.Heartbeat(key, j.Member, "", 1); err != OK {
 			t.Errorf("heartbeat: %d", err)
 		}
-		time.Sleep(11 * time.Second) // no sign of life
+		time.Sleep(11 * time.Second) // no heartbeat
 		synctest.Wait()
 		if _, ok := c.Describe(key); ok {
 			t.Error("a dead member's group is still there")
@@ -95,9 +95,8 @@ func TestCoordinatorRefusals(t *testing.T) {
 	})
 }
 
-// Whatever clients do, every request is answered exactly once or still waits
-// for a timer, the books balance, and a generation has one leader among its
-// members.
+// For any sequence of requests, each is answered exactly once or waits for a timer,
+// the size accounting is correct, and the leader is a member.
 func TestGroupInvariants(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		limits := Limits{Members: 5}
@@ -105,7 +104,7 @@ func TestGroupInvariants(t *testing.T) {
 		g, now := newGroup(&limits), t0
 		ids, made := []string{""}, 0
 		asked, answered := 0, 0
-		var held []kept // what is on its way to be kept
+		var held []saveCallback // saves in progress
 		for range rapid.IntRange(1, 80).Draw(t, "steps") {
 			id := rapid.SampledFrom(ids).Draw(t, "member")
 			instance := rapid.SampledFrom([]string{"", "", "i1", "i2"}).Draw(t, "instance")
@@ -116,9 +115,9 @@ func TestGroupInvariants(t *testing.T) {
 				asked++
 				q := &Join{
 					Member: id, Instance: instance, ProtocolType: "c", NewID: fmt.Sprint("m", made), Session: 10 * time.Second,
-					Rebalance: time.Duration(rapid.IntRange(0, 30).Draw(t, "rebalance")) * time.Second,
-					Protocols: []Protocol{{Name: "p", Metadata: rapid.SliceOfN(rapid.Byte(), 0, 3).Draw(t, "metadata")}},
-					MustKnow:  rapid.Bool().Draw(t, "v4"), CanSkip: rapid.Bool().Draw(t, "v9"),
+					Rebalance:      time.Duration(rapid.IntRange(0, 30).Draw(t, "rebalance")) * time.Second,
+					Protocols:      []Protocol{{Name: "p", Metadata: rapid.SliceOfN(rapid.Byte(), 0, 3).Draw(t, "metadata")}},
+					RequireKnownID: rapid.Bool().Draw(t, "v4"), CanSkip: rapid.Bool().Draw(t, "v9"),
 				}
 				done := false
 				g.join(q, now, func(j Joined) {
@@ -156,11 +155,11 @@ func TestGroupInvariants(t *testing.T) {
 			}
 			for ticks := 0; !g.next().After(now); ticks++ {
 				if ticks > 100 {
-					t.Fatalf("timers do not come to rest in state %v", g.state)
+					t.Fatalf("timers keep firing in state %v", g.state)
 				}
 				g.tick(now)
 			}
-			held, g.keep = append(held, g.keep...), nil
+			held, g.afterSave = append(held, g.afterSave...), nil
 			for len(held) > 0 && rapid.Bool().Draw(t, "kept") {
 				held[0](OK, now)
 				held = held[1:]
@@ -182,7 +181,7 @@ func TestGroupInvariants(t *testing.T) {
 				g = newGroup(&limits)
 			}
 			checkGroup(t, g, asked-answered, len(held))
-			checkMembership(t, g)
+			checkMetadata(t, g)
 		}
 		for _, k := range held {
 			k(OK, now)
@@ -215,7 +214,7 @@ func checkGroup(t *rapid.T, g *group, unanswered, held int) {
 	}
 	switch {
 	case size != g.size:
-		t.Fatalf("%d bytes, the books say %d", size, g.size)
+		t.Fatalf("%d bytes, accounted %d", size, g.size)
 	case waiting > unanswered || waiting+held < unanswered:
 		t.Fatalf("%d members wait, %d requests are unanswered", waiting, unanswered)
 	case len(g.members) > 0 && !leads:

@@ -1,9 +1,9 @@
 // Package group coordinates Kafka's classic consumer groups (KIP-62, KIP-345,
-// KIP-394): who is a member, which generation it is, and what the leader
-// assigned. Assignments and metadata are opaque here.
+// KIP-394): membership, generations and the leader's assignments. Assignments and
+// member metadata are opaque bytes.
 //
-// A group is a pure state machine, (event, now) -> replies, in group.go and
-// its neighbours: no goroutine, no clock, no I/O, no dependence on map order.
-// Coordinator is the thin driver around all groups: one mutex, one goroutine
-// for the timers. Committed offsets are not kept here.
+// A group is a deterministic state machine, (event, now) -> replies, without
+// goroutines, clock or I/O (group.go, join.go, rebalance.go). Coordinator drives all
+// groups with one mutex and one timer goroutine, and persists their metadata
+// (store.go). The kernel stores committed offsets.
 package group

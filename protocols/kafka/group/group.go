@@ -5,15 +5,15 @@ import (
 	"time"
 )
 
-// State is where a group stands.
+// State is the state of a group.
 type State uint8
 
-// The states, with Kafka's names (String).
+// Group states; String returns Kafka's names.
 const (
 	Empty      State = iota // no members
 	Preparing               // waiting for the members to join the next generation
 	Completing              // waiting for the leader's assignment
-	Stable                  // working
+	Stable                  // assignments are distributed
 	Dead                    // does not exist
 )
 
@@ -22,12 +22,12 @@ func (s State) String() string {
 	return [...]string{"Empty", "PreparingRebalance", "CompletingRebalance", "Stable", "Dead"}[s]
 }
 
-// newMemberPatience is how long a member may wait in its first join, during
-// which it cannot send heartbeats.
-const newMemberPatience = 5 * time.Minute
+// newMemberJoinTimeout limits a member's first join, during which it cannot send
+// heartbeats.
+const newMemberJoinTimeout = 5 * time.Minute
 
-// group is the state machine of one group. It is not safe for concurrent use.
-// Answers to members that wait go into out, for the driver to send.
+// group is the state machine of one group. It is not safe for concurrent use. It
+// appends replies to out for the Coordinator to send.
 type group struct {
 	limits       *Limits
 	state        State
@@ -35,20 +35,21 @@ type group struct {
 	protocolType string
 	protocol     string
 	leader       string
-	members      []*member            // in the order in which they came
-	pending      map[string]time.Time // ids given out, until when they may be used
-	joinBy       time.Time            // Preparing: when those who have not joined are left behind
-	initial      time.Time            // Preparing for the first time: when it may end at the earliest; zero otherwise
-	syncBy       time.Time            // when those who have not synced are removed; zero = all have
-	assigned     bool                 // Completing: the leader has assigned, which is being kept
-	ahead        int32                // by how much more than one the next generation is higher
+	members      []*member            // in join order
+	pending      map[string]time.Time // assigned member IDs and their expiry
+	joinBy       time.Time            // Preparing: deadline for members to join
+	initial      time.Time            // end of the initial rebalance delay, or zero
+	syncBy       time.Time            // deadline for members to sync; zero once all have
+	assigned     bool                 // Completing: the leader's assignment is being persisted
+	gap          int32                // extra increment for the next generation
 	size         int                  // bytes of all members
 	out          []func()
-	keep         []kept // what waits until the membership, as it is now, is kept
+	afterSave    []saveCallback // run once the current metadata is persisted
 }
 
-// kept is told what has come of keeping a membership: OK, or why the group is forgotten.
-type kept func(err Error, now time.Time)
+// saveCallback receives the result of saving group metadata: OK, or the reason why the
+// group was unloaded.
+type saveCallback func(err Error, now time.Time)
 
 func newGroup(limits *Limits) *group {
 	return &group{limits: limits, pending: map[string]time.Time{}}
@@ -72,8 +73,8 @@ func (g *group) byInstance(instance string) *member {
 	return nil
 }
 
-// find returns the member that a request is from. The instance id, if given,
-// must be that member's.
+// find returns the member that sent a request. A non-empty instance ID must belong to
+// that member.
 func (g *group) find(id, instance string) (*member, Error) {
 	if instance != "" {
 		m := g.byInstance(instance)
@@ -91,7 +92,7 @@ func (g *group) find(id, instance string) (*member, Error) {
 	return nil, UnknownMember
 }
 
-// heartbeat is a sign of life; it tells the member to join again.
+// heartbeat renews a member's session and reports whether it must rejoin.
 func (g *group) heartbeat(id, instance string, generation int32, now time.Time) Error {
 	m, err := g.find(id, instance)
 	switch {
@@ -107,8 +108,8 @@ func (g *group) heartbeat(id, instance string, generation int32, now time.Time) 
 	return OK
 }
 
-// commit tells whether a member may commit offsets; generation < 0 without
-// member is somebody who assigns partitions by himself.
+// commit checks whether a member may commit offsets. A negative generation without a
+// member ID denotes a client that assigns partitions manually.
 func (g *group) commit(id, instance string, generation int32, now time.Time) Error {
 	if generation < 0 && id == "" && instance == "" {
 		if len(g.members) == 0 {
@@ -129,7 +130,7 @@ func (g *group) commit(id, instance string, generation int32, now time.Time) Err
 	return OK
 }
 
-// leave removes a member. A static member may be named by its instance alone.
+// leave removes a member. A static member may be identified by its instance ID alone.
 func (g *group) leave(id, instance string, now time.Time) Error {
 	if instance == "" {
 		if _, ok := g.pending[id]; ok {
@@ -154,7 +155,7 @@ func (g *group) leave(id, instance string, now time.Time) Error {
 	return OK
 }
 
-// remove takes a member out and lets the others share its work.
+// remove removes a member and rebalances the rest.
 func (g *group) remove(m *member, now time.Time) {
 	g.drop(m)
 	switch g.state {
@@ -178,7 +179,7 @@ func (g *group) drop(m *member) {
 	}
 }
 
-// fail answers what a member waits for with an error.
+// fail fails the member's pending join or sync request.
 func (g *group) fail(m *member, err Error) {
 	if reply := m.joining; reply != nil {
 		id := m.id
@@ -191,14 +192,14 @@ func (g *group) fail(m *member, err Error) {
 	}
 }
 
-// close answers everybody who waits.
+// close fails all pending requests.
 func (g *group) close(why Error) {
 	for _, m := range g.members {
 		g.fail(m, why)
 	}
 }
 
-// tick does what is due at now.
+// tick handles the timeouts that have expired by now.
 func (g *group) tick(now time.Time) {
 	for id, until := range g.pending {
 		if !now.Before(until) {
@@ -212,7 +213,7 @@ func (g *group) tick(now time.Time) {
 	}
 	if g.state == Preparing {
 		if !now.Before(g.joinBy) {
-			g.leaveBehind(now)
+			g.dropUnjoined(now)
 		}
 		if !now.Before(g.initial) {
 			g.initial = time.Time{}
@@ -220,26 +221,26 @@ func (g *group) tick(now time.Time) {
 		g.tryGeneration(now)
 	}
 	if !g.syncBy.IsZero() && !now.Before(g.syncBy) {
-		g.syncLate(now)
+		g.dropUnsynced(now)
 	}
 }
 
 // never is later than any timer.
 var never = time.Unix(1<<60, 0)
 
-// expires is when the member is taken for dead unless it is heard of.
+// expires returns when the member's session times out.
 func (m *member) expires() time.Time {
 	switch {
 	case m.joining != nil && m.isNew:
-		return m.seen.Add(newMemberPatience)
+		return m.seen.Add(newMemberJoinTimeout)
 	case m.joining != nil, m.syncing != nil:
-		return never // it waits for us
+		return never // the member is waiting for the coordinator
 	default:
 		return m.seen.Add(m.session)
 	}
 }
 
-// next is when tick has something to do, or never.
+// next returns the earliest deadline for tick, or never.
 func (g *group) next() time.Time {
 	at := never
 	earlier := func(t time.Time) {
@@ -265,5 +266,5 @@ func (g *group) next() time.Time {
 	return at
 }
 
-// idle tells whether nothing would be lost with the group.
+// idle reports whether the group has no members and no pending member IDs.
 func (g *group) idle() bool { return len(g.members) == 0 && len(g.pending) == 0 }

@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// The tests drive the state machine by hand, with a clock that is a variable.
+// These tests drive the state machine directly with a fake clock.
 
 var t0 = time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
 
@@ -16,8 +16,8 @@ type rig struct {
 	now time.Time
 	ids int
 
-	hold bool   // memberships are not kept by themselves
-	held []kept // see hold
+	hold bool           // saves complete only through completeSaves
+	held []saveCallback // see hold
 }
 
 func newRig(t *testing.T) *rig {
@@ -26,11 +26,11 @@ func newRig(t *testing.T) *rig {
 	return &rig{t: t, g: newGroup(&limits), now: t0}
 }
 
-// flush sends the answers that are due, and has memberships kept.
+// flush sends pending replies and, unless hold is set, completes pending saves.
 func (r *rig) flush() {
-	r.held, r.g.keep = append(r.held, r.g.keep...), nil
+	r.held, r.g.afterSave = append(r.held, r.g.afterSave...), nil
 	if !r.hold {
-		r.kept(OK)
+		r.completeSaves(OK)
 	}
 	out := r.g.out
 	r.g.out = nil
@@ -39,8 +39,8 @@ func (r *rig) flush() {
 	}
 }
 
-// kept says what has come of the memberships that are to be kept.
-func (r *rig) kept(err Error) {
+// completeSaves completes the pending saves with err.
+func (r *rig) completeSaves(err Error) {
 	held := r.held
 	r.held = nil
 	for _, k := range held {
@@ -48,12 +48,12 @@ func (r *rig) kept(err Error) {
 	}
 }
 
-// after lets time pass, with the timers that fall into it.
+// after advances the clock and fires the timers that expire.
 func (r *rig) after(d time.Duration) {
 	end := r.now.Add(d)
 	for steps := 0; !r.g.next().After(end); steps++ {
 		if steps > 1000 {
-			r.t.Fatal("the group's timers do not come to rest")
+			r.t.Fatal("the group's timers keep firing")
 		}
 		if at := r.g.next(); at.After(r.now) {
 			r.now = at
@@ -64,7 +64,7 @@ func (r *rig) after(d time.Duration) {
 	r.now = end
 }
 
-// client is one member's side of the conversation.
+// client simulates one group member.
 type client struct {
 	r                    *rig
 	id, instance         string
@@ -90,7 +90,7 @@ func (c *client) join() {
 	c.r.ids++
 	q := &Join{
 		Group: "g", Member: c.id, Instance: c.instance, ProtocolType: "consumer", Protocols: c.protocols, Session: c.session,
-		Rebalance: c.rebalance, NewID: fmt.Sprintf("id%d", c.r.ids), MustKnow: c.version4, CanSkip: c.canSkip,
+		Rebalance: c.rebalance, NewID: fmt.Sprintf("id%d", c.r.ids), RequireKnownID: c.version4, CanSkip: c.canSkip,
 	}
 	c.r.g.join(q, c.r.now, func(j Joined) {
 		c.joined = append(c.joined, j)
@@ -104,7 +104,7 @@ func (c *client) join() {
 	c.r.flush()
 }
 
-// enter joins with the detour over MEMBER_ID_REQUIRED.
+// enter joins, retrying after MEMBER_ID_REQUIRED.
 func (c *client) enter() {
 	c.join()
 	if c.version4 && c.instance == "" {
@@ -131,7 +131,7 @@ func (c *client) leave() Error {
 	return err
 }
 
-// wantJoin takes the one answer to join that must be there.
+// wantJoin consumes the single expected join result.
 func (c *client) wantJoin(want Error) Joined {
 	c.r.t.Helper()
 	if len(c.joined) != 1 || c.joined[0].Err != want {
@@ -166,16 +166,16 @@ func (r *rig) wantState(s State, generation int32) {
 	}
 }
 
-// stable makes a stable group of two, the first of which leads.
+// stable returns a stable group of two members; a is the leader.
 func stable(t *testing.T) (r *rig, a, b *client) {
 	t.Helper()
 	r = newRig(t)
 	a, b = r.client("range"), r.client("range")
-	r.settle(a, b)
+	r.stabilize(a, b)
 	return r, a, b
 }
 
-func (r *rig) settle(clients ...*client) {
+func (r *rig) stabilize(clients ...*client) {
 	r.t.Helper()
 	for _, c := range clients {
 		c.enter()
@@ -272,11 +272,11 @@ func TestThirdMemberRebalances(t *testing.T) {
 	}
 }
 
-func TestMemberThatDoesNotRejoinIsLeftBehind(t *testing.T) {
+func TestMemberThatDoesNotRejoinIsRemoved(t *testing.T) {
 	r := newRig(t)
 	a, b, c := r.client("range"), r.client("range"), r.client("range")
-	b.session = time.Hour // it is not its silence that ends its membership
-	r.settle(a, b)
+	b.session = time.Hour // so that only the rebalance timeout can remove it
+	r.stabilize(a, b)
 	c.enter()
 	a.join()
 	r.after(19 * time.Second)
@@ -287,7 +287,7 @@ func TestMemberThatDoesNotRejoinIsLeftBehind(t *testing.T) {
 	}
 	c.wantJoin(OK)
 	if err := b.heartbeat(); err != UnknownMember {
-		t.Errorf("heartbeat of the one left behind: %d", err)
+		t.Errorf("heartbeat of the removed member: %d", err)
 	}
 }
 
@@ -368,7 +368,7 @@ func TestRepeatedRequests(t *testing.T) {
 	r, a, b := stable(t)
 	b.join() // unchanged, not the leader: told of the present generation
 	if j := b.wantJoin(OK); j.Generation != 1 || len(j.Members) != 0 {
-		t.Errorf("answer %+v", j)
+		t.Errorf("unexpected response %+v", j)
 	}
 	b.sync(nil)
 	if s := b.wantSync(OK); string(s.Assignment) != "for "+b.id {
@@ -385,7 +385,7 @@ func TestStaticMemberReturns(t *testing.T) {
 		r := newRig(t)
 		a, b := r.client("range"), r.client("range")
 		a.instance, b.instance = "i1", "i2"
-		r.settle(a, b)
+		r.stabilize(a, b)
 		oldID := a.id
 		again := r.client("range")
 		again.instance, again.canSkip = "i1", canSkip
@@ -393,7 +393,7 @@ func TestStaticMemberReturns(t *testing.T) {
 		j := again.wantJoin(OK)
 		r.wantState(Stable, 1)
 		if j.Member == oldID || j.Generation != 1 || j.SkipAssignment != canSkip {
-			t.Errorf("answer %+v", j)
+			t.Errorf("unexpected response %+v", j)
 		}
 		if canSkip && (j.Leader != j.Member || len(j.Members) != 2) {
 			t.Errorf("a leader that may skip learns the members: %+v", j)
@@ -418,7 +418,7 @@ func TestStaticMemberWithOtherMetadataRebalances(t *testing.T) {
 	r := newRig(t)
 	a, b := r.client("range"), r.client("range")
 	a.instance, b.instance = "i1", "i2"
-	r.settle(a, b)
+	r.stabilize(a, b)
 	again := r.client("range")
 	again.instance = "i2"
 	again.protocols[0].Metadata = []byte("other topics")
@@ -427,11 +427,11 @@ func TestStaticMemberWithOtherMetadataRebalances(t *testing.T) {
 	r.wantState(Preparing, 1)
 }
 
-func TestStaticMemberKeepsItsPlace(t *testing.T) {
+func TestStaticMemberSurvivesRebalanceTimeout(t *testing.T) {
 	r := newRig(t)
 	a, b := r.client("range"), r.client("range")
 	b.instance, b.session = "i2", time.Hour
-	r.settle(a, b)
+	r.stabilize(a, b)
 	c := r.client("range")
 	c.enter()
 	a.join()

@@ -5,8 +5,8 @@ import (
 	"time"
 )
 
-// join handles a request to join; reply is called once, now (through out) or
-// when the next generation begins.
+// join handles JoinGroup. reply is called once through out, immediately or when the
+// next generation starts.
 func (g *group) join(q *Join, now time.Time, reply func(Joined)) {
 	refuse := func(err Error, id string) {
 		g.out = append(g.out, func() { reply(Joined{Err: err, Generation: -1, Member: id}) })
@@ -26,7 +26,7 @@ func (g *group) join(q *Join, now time.Time, reply func(Joined)) {
 	_, expected := g.pending[q.Member]
 	if expected && q.Instance == "" {
 		delete(g.pending, q.Member)
-		g.admit(q, q.Member, now, reply, refuse)
+		g.addMember(q, q.Member, now, reply, refuse)
 		return
 	}
 	m, err := g.find(q.Member, q.Instance)
@@ -34,7 +34,7 @@ func (g *group) join(q *Join, now time.Time, reply func(Joined)) {
 		refuse(err, q.Member)
 		return
 	}
-	g.joinAgain(m, q, now, reply)
+	g.rejoin(m, q, now, reply)
 }
 
 // joinNew handles a member that has no id yet.
@@ -44,11 +44,11 @@ func (g *group) joinNew(q *Join, now time.Time, reply func(Joined), refuse func(
 			g.replace(old, q, now, reply)
 			return
 		}
-		g.admit(q, q.NewID, now, reply, refuse)
+		g.addMember(q, q.NewID, now, reply, refuse)
 		return
 	}
-	if !q.MustKnow {
-		g.admit(q, q.NewID, now, reply, refuse)
+	if !q.RequireKnownID {
+		g.addMember(q, q.NewID, now, reply, refuse)
 		return
 	}
 	if len(g.members)+len(g.pending) >= g.limits.Members {
@@ -59,7 +59,7 @@ func (g *group) joinNew(q *Join, now time.Time, reply func(Joined), refuse func(
 	refuse(MemberIDRequired, q.NewID)
 }
 
-// compatible tells whether a member with these protocols fits the others.
+// compatible reports whether q shares a protocol with all other members.
 func (g *group) compatible(q *Join) bool {
 	if q.ProtocolType == "" || len(q.Protocols) == 0 {
 		return false
@@ -72,7 +72,7 @@ func (g *group) compatible(q *Join) bool {
 	}
 	return slices.ContainsFunc(q.Protocols, func(p Protocol) bool {
 		for _, m := range g.members {
-			// A member's own present protocols do not count: they are replaced.
+			// Skip the joining member, whose protocols are being replaced.
 			own := q.Member != "" && m.id == q.Member || q.Instance != "" && m.instance == q.Instance
 			if !own && !m.supports(p.Name) {
 				return false
@@ -82,8 +82,8 @@ func (g *group) compatible(q *Join) bool {
 	})
 }
 
-// admit adds a member and lets it wait for the next generation.
-func (g *group) admit(q *Join, id string, now time.Time, reply func(Joined), refuse func(Error, string)) {
+// addMember adds a member, which waits for the next generation.
+func (g *group) addMember(q *Join, id string, now time.Time, reply func(Joined), refuse func(Error, string)) {
 	m := &member{
 		id: id, instance: q.Instance, clientID: q.ClientID, clientHost: q.ClientHost, protocols: q.Protocols,
 		session: q.Session, rebalance: q.Rebalance, seen: now, isNew: true,
@@ -103,25 +103,25 @@ func (g *group) admit(q *Join, id string, now time.Time, reply func(Joined), ref
 		g.protocolType = q.ProtocolType
 	}
 	if g.state == Preparing && !g.initial.IsZero() {
-		// Others may follow: wait again, but not beyond the rebalance timeout.
+		// Extend the initial delay for further members, up to the rebalance timeout.
 		g.initial = earliest(now.Add(g.limits.InitialDelay), g.joinBy)
 	}
 	g.rebalance(now)
 }
 
-// joinAgain handles a request of a present member.
-func (g *group) joinAgain(m *member, q *Join, now time.Time, reply func(Joined)) {
+// rejoin handles a join from an existing member.
+func (g *group) rejoin(m *member, q *Join, now time.Time, reply func(Joined)) {
 	changed := !sameProtocols(m.protocols, q.Protocols)
 	m.seen = now
 	switch g.state {
 	case Completing:
-		if !changed { // it has missed the answer
-			g.answerPresent(m, reply)
+		if !changed { // the member missed the response
+			g.replyCurrent(m, reply)
 			return
 		}
 	case Stable:
 		if !changed && m.id != g.leader {
-			g.answerPresent(m, reply)
+			g.replyCurrent(m, reply)
 			return
 		}
 	case Preparing, Empty, Dead:
@@ -132,7 +132,7 @@ func (g *group) joinAgain(m *member, q *Join, now time.Time, reply func(Joined))
 	g.rebalance(now)
 }
 
-// update takes over what a member says about itself.
+// update copies the member's protocols, timeouts and client details from q.
 func (g *group) update(m *member, q *Join) {
 	g.size -= m.size()
 	m.protocols, m.session, m.rebalance = q.Protocols, q.Session, q.Rebalance
@@ -140,8 +140,8 @@ func (g *group) update(m *member, q *Join) {
 	g.size += m.size()
 }
 
-// replace gives a static member's place to a new incarnation of it (KIP-345),
-// without a rebalance if nothing changes for the others.
+// replace handles the restart of a static member (KIP-345). It avoids a rebalance if
+// nothing changes for the other members.
 func (g *group) replace(m *member, q *Join, now time.Time, reply func(Joined)) {
 	g.fail(m, FencedInstance)
 	wasLeader, oldLeader := g.leader == m.id, g.leader
@@ -154,24 +154,24 @@ func (g *group) replace(m *member, q *Join, now time.Time, reply func(Joined)) {
 	if wasLeader {
 		g.leader = m.id
 	}
-	if g.state != Stable || !same || g.choose() != g.protocol {
+	if g.state != Stable || !same || g.selectProtocol() != g.protocol {
 		m.joining = reply
 		g.rebalance(now)
 		return
 	}
-	answer := g.joined(m)
+	result := g.joined(m)
 	if q.CanSkip {
-		answer.SkipAssignment = wasLeader
+		result.SkipAssignment = wasLeader
 	} else {
-		// A client that cannot be told to skip must not think that it leads, or it
-		// would assign: it is told of the leader that is no more.
-		answer.Leader, answer.Members = oldLeader, nil
+		// A client without SkipAssignment would compute a new assignment if it saw
+		// itself as leader, so report the old leader ID.
+		result.Leader, result.Members = oldLeader, nil
 	}
-	g.keep = append(g.keep, func(err Error, _ time.Time) {
+	g.afterSave = append(g.afterSave, func(err Error, _ time.Time) {
 		if err != OK {
-			answer = Joined{Err: err, Generation: -1, Member: q.Member}
+			result = Joined{Err: err, Generation: -1, Member: q.Member}
 		}
-		g.out = append(g.out, func() { reply(answer) })
+		g.out = append(g.out, func() { reply(result) })
 	})
 }
 
@@ -184,13 +184,13 @@ func protocolMetadata(ps []Protocol, name string) string {
 	return ""
 }
 
-// answerPresent tells a member of the present generation.
-func (g *group) answerPresent(m *member, reply func(Joined)) {
-	answer := g.joined(m)
-	g.out = append(g.out, func() { reply(answer) })
+// replyCurrent replies with the current generation.
+func (g *group) replyCurrent(m *member, reply func(Joined)) {
+	result := g.joined(m)
+	g.out = append(g.out, func() { reply(result) })
 }
 
-// joined describes the present generation to m.
+// joined builds the join result of the current generation for m.
 func (g *group) joined(m *member) Joined {
 	j := Joined{Generation: g.generation, ProtocolType: g.protocolType, Protocol: g.protocol, Leader: g.leader, Member: m.id}
 	if m.id == g.leader {

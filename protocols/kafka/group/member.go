@@ -2,14 +2,14 @@ package group
 
 import "time"
 
-// Protocol is one assignment strategy that a member supports, with what the
-// member has to say for it.
+// Protocol is an assignment strategy that a member supports, with the member's
+// metadata for it.
 type Protocol struct {
 	Name     string
 	Metadata []byte
 }
 
-// Member is what a group's leader, and a listing, learn of a member.
+// Member describes a member to the group leader and in DescribeGroups.
 type Member struct {
 	ID, Instance         string // Instance is "" for a dynamic member
 	ClientID, ClientHost string
@@ -17,24 +17,24 @@ type Member struct {
 	Assignment           []byte
 }
 
-// Join is a request to join or to join again. The slices are kept.
+// Join is a JoinGroup request. The coordinator takes ownership of its slices.
 type Join struct {
 	Group                string
 	Member               string // "" at first
 	Instance             string // "" for a dynamic member
 	ClientID, ClientHost string
 	ProtocolType         string
-	Protocols            []Protocol // most wanted first
+	Protocols            []Protocol // in order of preference
 	Session, Rebalance   time.Duration
-	// NewID is the id that the member gets if it needs one.
+	// NewID is the ID assigned to the member if it has none.
 	NewID string
-	// MustKnow makes a new dynamic member come back with its id first (KIP-394).
-	MustKnow bool
-	// CanSkip says that the client understands Joined.SkipAssignment (KIP-814).
+	// RequireKnownID makes a new dynamic member rejoin with its assigned ID (KIP-394).
+	RequireKnownID bool
+	// CanSkip is set if the client understands Joined.SkipAssignment (KIP-814).
 	CanSkip bool
 }
 
-// Joined is the answer to Join.
+// Joined is the result of Join.
 type Joined struct {
 	Err                    Error
 	Generation             int32
@@ -44,16 +44,17 @@ type Joined struct {
 	Members                []Member // for the leader only
 }
 
-// Sync asks for the member's assignment; the leader brings those of all.
+// Sync is a SyncGroup request. The leader's request carries the assignments of all
+// members.
 type Sync struct {
 	Group, Member, Instance string
 	Generation              int32
 	// ProtocolType and Protocol are checked if not nil.
 	ProtocolType, Protocol *string
-	Assignments            map[string][]byte // by member id; kept
+	Assignments            map[string][]byte // by member ID; the coordinator takes ownership
 }
 
-// Synced is the answer to Sync.
+// Synced is the result of Sync.
 type Synced struct {
 	Err                    Error
 	ProtocolType, Protocol string
@@ -66,7 +67,7 @@ type member struct {
 	clientID, clientHost string
 	protocols            []Protocol
 	session, rebalance   time.Duration
-	seen                 time.Time // last sign of life
+	seen                 time.Time // last heartbeat or other request
 	assignment           []byte
 	synced               bool         // has its assignment of this generation
 	joining              func(Joined) // waits for the next generation
@@ -92,7 +93,7 @@ func (m *member) metadata(protocol string) []byte {
 	return nil
 }
 
-// size is roughly what the member costs in memory.
+// size estimates the member's memory use in bytes.
 func (m *member) size() int {
 	return 512 + len(m.id) + len(m.instance) + len(m.clientID) + protocolsSize(m.protocols) + len(m.assignment)
 }

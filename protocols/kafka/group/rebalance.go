@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// rebalance begins to gather the members for the next generation, or looks
-// whether all are there.
+// rebalance moves the group to Preparing and starts the next generation if all members
+// have joined.
 func (g *group) rebalance(now time.Time) {
 	if g.state != Preparing {
 		for _, m := range g.members {
@@ -22,13 +22,14 @@ func (g *group) rebalance(now time.Time) {
 			g.initial = now.Add(g.limits.InitialDelay)
 		}
 		g.state, g.syncBy = Preparing, time.Time{}
-		g.joinBy = now.Add(g.patience())
+		g.joinBy = now.Add(g.rebalanceTimeout())
 	}
 	g.tryGeneration(now)
 }
 
-// patience is how long the slowest member may take to join or to sync.
-func (g *group) patience() time.Duration {
+// rebalanceTimeout returns the longest rebalance timeout of any member, at least one
+// second.
+func (g *group) rebalanceTimeout() time.Duration {
 	longest := time.Second
 	for _, m := range g.members {
 		longest = max(longest, m.rebalance)
@@ -58,9 +59,9 @@ func (g *group) tryGeneration(now time.Time) {
 	g.begin(now)
 }
 
-// leaveBehind goes on without those who have not joined in time. Static members
-// keep their place until their session is over.
-func (g *group) leaveBehind(now time.Time) {
+// dropUnjoined starts the next generation without the members that have not joined in
+// time. Static members stay until their session expires.
+func (g *group) dropUnjoined(now time.Time) {
 	for _, m := range slices.Clone(g.members) {
 		if m.joining == nil && m.instance == "" {
 			g.drop(m)
@@ -68,14 +69,14 @@ func (g *group) leaveBehind(now time.Time) {
 	}
 	if !slices.ContainsFunc(g.members, func(m *member) bool { return m.joining != nil }) {
 		if len(g.members) > 0 { // only silent static members: wait for one of them
-			g.joinBy = now.Add(g.patience())
+			g.joinBy = now.Add(g.rebalanceTimeout())
 			return
 		}
 	}
 	g.begin(now)
 }
 
-// begin starts the next generation with those who are there.
+// begin starts the next generation with the current members.
 func (g *group) begin(now time.Time) {
 	g.advance()
 	g.initial, g.syncBy, g.assigned = time.Time{}, time.Time{}, false
@@ -83,7 +84,7 @@ func (g *group) begin(now time.Time) {
 		g.state, g.protocol, g.protocolType, g.leader = Empty, "", "", ""
 		return
 	}
-	g.state, g.protocol = Completing, g.choose()
+	g.state, g.protocol = Completing, g.selectProtocol()
 	if leader := g.byID(g.leader); leader == nil || leader.joining == nil {
 		for _, m := range g.members {
 			if m.joining != nil {
@@ -92,30 +93,29 @@ func (g *group) begin(now time.Time) {
 			}
 		}
 	}
-	g.syncBy = now.Add(g.patience())
+	g.syncBy = now.Add(g.rebalanceTimeout())
 	for _, m := range g.members {
 		g.size -= len(m.assignment)
-		m.assignment, m.synced = nil, m.joining == nil // who did not join cannot sync
+		m.assignment, m.synced = nil, m.joining == nil // a member that did not join cannot sync
 		if reply := m.joining; reply != nil {
-			answer := g.joined(m)
-			g.out = append(g.out, func() { reply(answer) })
+			result := g.joined(m)
+			g.out = append(g.out, func() { reply(result) })
 			m.joining, m.isNew, m.seen = nil, false, now
 		}
 	}
 }
 
-// advance gives the next generation its number.
+// advance increments the generation.
 func (g *group) advance() {
-	if g.generation >= math.MaxInt32-g.ahead {
+	if g.generation >= math.MaxInt32-g.gap {
 		g.generation = 0
 	}
-	g.generation, g.ahead = g.generation+1+g.ahead, 0
+	g.generation, g.gap = g.generation+1+g.gap, 0
 }
 
-// choose picks the protocol of the next generation: of those that all members
-// support, the one that most of them want first; of equals, the first in the
-// order of the oldest member.
-func (g *group) choose() string {
+// selectProtocol returns the protocol that most members prefer among those that all
+// support. The oldest member's order breaks ties.
+func (g *group) selectProtocol() string {
 	votes := map[string]int{}
 	for _, m := range g.members {
 		for i := range m.protocols {
@@ -145,7 +145,7 @@ func (g *group) common(protocol string) bool {
 	return true
 }
 
-// sync handles a request for the member's assignment; reply is called once.
+// sync handles SyncGroup. reply is called once.
 func (g *group) sync(q *Sync, now time.Time, reply func(Synced)) {
 	m, err := g.find(q.Member, q.Instance)
 	switch {
@@ -163,7 +163,7 @@ func (g *group) sync(q *Sync, now time.Time, reply func(Synced)) {
 	}
 	m.seen, m.synced = now, true
 	if g.state == Stable {
-		g.answerSync(m, reply)
+		g.replySync(m, reply)
 		g.checkSynced()
 		return
 	}
@@ -174,8 +174,8 @@ func (g *group) sync(q *Sync, now time.Time, reply func(Synced)) {
 	}
 }
 
-// assign takes the leader's assignments, and has them kept before anybody is told: what a
-// member has heard of, every coordinator to come knows.
+// assign records the leader's assignments. Members receive them only after they are
+// persisted, so every later coordinator knows them.
 func (g *group) assign(assignments map[string][]byte, now time.Time) {
 	size := g.size
 	for _, m := range g.members {
@@ -193,32 +193,32 @@ func (g *group) assign(assignments map[string][]byte, now time.Time) {
 		m.assignment = assignments[m.id]
 	}
 	generation := g.generation
-	g.keep = append(g.keep, func(err Error, now time.Time) {
-		// The next generation may have begun to gather meanwhile: then this one is over.
+	g.afterSave = append(g.afterSave, func(err Error, now time.Time) {
+		// A rebalance may have started during the save.
 		if err == OK && g.state == Completing && g.generation == generation {
 			g.stable(now)
 		}
 	})
 }
 
-// stable begins the work of a generation: all who wait for their assignment get it.
+// stable moves the group to Stable and sends waiting members their assignments.
 func (g *group) stable(now time.Time) {
 	g.state = Stable
 	for _, m := range g.members {
 		if m.syncing != nil {
-			g.answerSync(m, m.syncing)
+			g.replySync(m, m.syncing)
 			m.syncing, m.seen = nil, now
 		}
 	}
 	g.checkSynced()
 }
 
-func (g *group) answerSync(m *member, reply func(Synced)) {
-	answer := Synced{ProtocolType: g.protocolType, Protocol: g.protocol, Assignment: m.assignment}
-	g.out = append(g.out, func() { reply(answer) })
+func (g *group) replySync(m *member, reply func(Synced)) {
+	result := Synced{ProtocolType: g.protocolType, Protocol: g.protocol, Assignment: m.assignment}
+	g.out = append(g.out, func() { reply(result) })
 }
 
-// checkSynced ends the wait for members to sync when all have.
+// checkSynced cancels the sync timeout once all members have synced.
 func (g *group) checkSynced() {
 	for _, m := range g.members {
 		if !m.synced {
@@ -228,9 +228,9 @@ func (g *group) checkSynced() {
 	g.syncBy = time.Time{}
 }
 
-// syncLate removes the members that have joined but not synced in time; if the
-// leader is among them, those who wait for it join again.
-func (g *group) syncLate(now time.Time) {
+// dropUnsynced removes the members that joined but did not sync in time, and
+// rebalances.
+func (g *group) dropUnsynced(now time.Time) {
 	g.syncBy = time.Time{}
 	late := false
 	for _, m := range slices.Clone(g.members) {

@@ -54,7 +54,7 @@ func TestEveryLegalNameIsItsOwnTopic(t *testing.T) {
 	})
 }
 
-// Every name that is shown leads back to its topic, and to no other.
+// Every listed name maps back to its own topic.
 func TestNamesRoundTrip(t *testing.T) {
 	part := rapid.SampledFrom([]string{"_", "x", "_x", "_x2F", "2F", "5F", "A", "/", ".", "é", "\x00", "-"})
 	rapid.Check(t, func(t *rapid.T) {

@@ -10,27 +10,27 @@ import (
 	"time"
 )
 
-// shelf is a Store in memory.
-type shelf struct {
+// memStore is an in-memory Store.
+type memStore struct {
 	mu     sync.Mutex
 	values map[Key][]byte
-	tenure uint64        // the present one
-	fails  Error         // of all
-	slow   time.Duration // that all takes
+	epoch  uint64        // current epoch
+	fails  Error         // returned by every call
+	slow   time.Duration // latency of every call
 	calls  int
 	lost   []Key
 }
 
-func newShelf() *shelf { return &shelf{values: map[Key][]byte{}} }
+func newMemStore() *memStore { return &memStore{values: map[Key][]byte{}} }
 
-func (s *shelf) Load(ctx context.Context, tenure uint64, key Key) ([]byte, Error) {
-	err := s.call(ctx, tenure)
+func (s *memStore) Load(ctx context.Context, epoch uint64, key Key) ([]byte, Error) {
+	err := s.call(ctx, epoch)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return bytes.Clone(s.values[key]), err
 }
 
-func (s *shelf) call(ctx context.Context, tenure uint64) Error {
+func (s *memStore) call(ctx context.Context, epoch uint64) Error {
 	s.mu.Lock()
 	s.calls++
 	slow := s.slow
@@ -45,14 +45,14 @@ func (s *shelf) call(ctx context.Context, tenure uint64) Error {
 	if s.fails != OK {
 		return s.fails
 	}
-	if tenure != s.tenure {
+	if epoch != s.epoch {
 		return NotCoordinator
 	}
 	return OK
 }
 
-func (s *shelf) Keep(ctx context.Context, tenure uint64, key Key, value []byte) Error {
-	err := s.call(ctx, tenure)
+func (s *memStore) Save(ctx context.Context, epoch uint64, key Key, value []byte) Error {
+	err := s.call(ctx, epoch)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	switch {
@@ -65,18 +65,18 @@ func (s *shelf) Keep(ctx context.Context, tenure uint64, key Key, value []byte) 
 	return err
 }
 
-// set changes something.
-func (s *shelf) set(fn func()) {
+// set runs fn under the store's lock.
+func (s *memStore) set(fn func()) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	fn()
 }
 
-func (s *shelf) Unreadable(key Key, _ error) { s.lost = append(s.lost, key) }
+func (s *memStore) Unreadable(key Key, _ error) { s.lost = append(s.lost, key) }
 
 var groupG = Key{"/", "g"}
 
-// oneMember makes a stable group of one.
+// oneMember creates a stable group with one member.
 func oneMember(t *testing.T, c *Coordinator, session time.Duration) Joined {
 	t.Helper()
 	if err := c.Load(t.Context(), groupG); err != OK {
@@ -84,10 +84,10 @@ func oneMember(t *testing.T, c *Coordinator, session time.Duration) Joined {
 	}
 	j := <-joinOne(c, "", session)
 	if j.Err != OK {
-		t.Fatalf("%+v", j)
+		t.Fatalf("got %+v, want Err OK", j)
 	}
 	if s := <-syncOne(c, j); s.Err != OK || string(s.Assignment) != "work" {
-		t.Fatalf("%+v", s)
+		t.Fatalf("got %+v, want Err OK and Assignment 'work'", s)
 	}
 	return j
 }
@@ -99,19 +99,18 @@ func syncOne(c *Coordinator, j Joined) <-chan Synced {
 	return got
 }
 
-// TestGroupsOutliveTheirCoordinator: the next one loads a group once it is asked, which all
-// wait for; before, it knows nothing of it; and a group whose last member leaves is
-// not there for the one after it.
+// The next coordinator refuses requests until it has loaded the group, loads it only
+// once, and deletes its metadata when the last member leaves.
 func TestGroupsOutliveTheirCoordinator(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := newShelf()
+		s := newMemStore()
 		first := NewCoordinator(Limits{}, s)
 		j := oneMember(t, first, 10*time.Second)
 		first.Close()
 		next := NewCoordinator(Limits{}, s)
 		defer next.Close()
-		s.set(func() { s.tenure = 2 })
-		next.Begin(2)
+		s.set(func() { s.epoch = 2 })
+		next.BeginEpoch(2)
 		if err := next.Heartbeat(groupG, j.Member, "", j.Generation); err != NotAvailable {
 			t.Errorf("heartbeat before the group is loaded: %d", err)
 		}
@@ -138,10 +137,10 @@ func TestGroupsOutliveTheirCoordinator(t *testing.T) {
 			t.Errorf("heartbeat: %d", err)
 		}
 		if err := next.Commit(groupG, "", "", -1); err != UnknownMember {
-			t.Errorf("commit of who is no member: %d", err)
+			t.Errorf("commit by a non-member: %d", err)
 		}
 		if d, ok := next.Describe(groupG); !ok || d.State != Stable || d.Protocol != "range" || len(d.Members) != 1 || string(d.Members[0].Assignment) != "work" {
-			t.Errorf("%+v", d)
+			t.Errorf("got %+v, want !ok and State Stable and Protocol 'range' and len(Members) 1 and string(Members[0].Assignment) 'work'", d)
 		}
 		if err := next.Leave(groupG, j.Member, ""); err != OK {
 			t.Errorf("leave: %d", err)
@@ -152,7 +151,7 @@ func TestGroupsOutliveTheirCoordinator(t *testing.T) {
 		time.Sleep(2 * time.Second)
 		synctest.Wait()
 		if len(s.values) != 0 || len(next.groups) != 0 || next.bytes != 0 || len(next.timers) != 0 {
-			t.Errorf("%d memberships are kept, %d groups", len(s.values), len(next.groups))
+			t.Errorf("got %d stored and %d loaded groups, want none", len(s.values), len(next.groups))
 		}
 		s.set(func() { s.calls = 0 })
 		if err := next.Load(t.Context(), groupG); err != OK || s.calls != 0 {
@@ -161,11 +160,10 @@ func TestGroupsOutliveTheirCoordinator(t *testing.T) {
 	})
 }
 
-// TestMemberThatDiedWithTheCoordinator is removed when its session is over, counted from when
-// the group was loaded.
+// A member that died with the coordinator expires one session timeout after the load.
 func TestMemberThatDiedWithTheCoordinator(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := newShelf()
+		s := newMemStore()
 		first := NewCoordinator(Limits{}, s)
 		oneMember(t, first, 10*time.Second)
 		first.Close()
@@ -179,36 +177,36 @@ func TestMemberThatDiedWithTheCoordinator(t *testing.T) {
 		time.Sleep(9 * time.Second)
 		synctest.Wait()
 		if _, ok := next.Describe(groupG); !ok {
-			t.Error("it is removed too early")
+			t.Error("the member expired before its session timeout")
 		}
 		time.Sleep(2 * time.Second)
 		synctest.Wait()
 		if _, ok := next.Describe(groupG); ok || len(s.values) != 0 {
-			t.Error("it is still there")
+			t.Error("the member did not expire after its session timeout")
 		}
 	})
 }
 
-// TestNobodyIsToldWhatIsNotKept: when it is not known whether a generation is kept, its
-// members are sent away and the group is loaded as it is.
-func TestNobodyIsToldWhatIsNotKept(t *testing.T) {
+// If the outcome of a save is unknown, pending requests fail and the group is
+// reloaded.
+func TestFailedSaveUnloadsGroup(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := newShelf()
+		s := newMemStore()
 		c := NewCoordinator(Limits{}, s)
 		defer c.Close()
 		j := oneMember(t, c, 10*time.Second)
-		kept := bytes.Clone(s.values[groupG])
+		stored := bytes.Clone(s.values[groupG])
 		again := <-joinOne(c, j.Member, 10*time.Second) // the leader
 		if again.Err != OK || again.Generation != 2 {
-			t.Fatalf("%+v", again)
+			t.Fatalf("got %+v, want Err OK and Generation 2", again)
 		}
 		synctest.Wait()
 		s.set(func() { s.fails = NotAvailable })
 		if got := <-syncOne(c, again); got.Err != NotAvailable {
-			t.Errorf("%+v", got)
+			t.Errorf("got %+v, want Err NotAvailable", got)
 		}
 		synctest.Wait()
-		if !bytes.Equal(s.values[groupG], kept) || len(c.groups) != 0 || c.bytes != 0 {
+		if !bytes.Equal(s.values[groupG], stored) || len(c.groups) != 0 || c.bytes != 0 {
 			t.Errorf("%d groups, %d bytes", len(c.groups), c.bytes)
 		}
 		if err := c.Load(t.Context(), groupG); err != NotAvailable {
@@ -222,21 +220,20 @@ func TestNobodyIsToldWhatIsNotKept(t *testing.T) {
 		if err := c.Heartbeat(groupG, j.Member, "", 2); err != IllegalGeneration {
 			t.Errorf("heartbeat: %d", err)
 		}
-		if again = <-joinOne(c, j.Member, 10*time.Second); again.Generation != 2+leap {
-			t.Errorf("%+v", again)
+		if again = <-joinOne(c, j.Member, 10*time.Second); again.Generation != 2+generationGap {
+			t.Errorf("got %+v, want Generation 2+generationGap", again)
 		}
-		s.set(func() { s.tenure = 7 }) // another node has it meanwhile
+		s.set(func() { s.epoch = 7 }) // another node has it meanwhile
 		if got := <-syncOne(c, again); got.Err != NotCoordinator {
-			t.Errorf("%+v", got)
+			t.Errorf("got %+v, want Err NotCoordinator", got)
 		}
 	})
 }
 
-// TestANewTenureLoads: who waits is sent away, what was on its way is nobody's, and
-// the groups are loaded anew.
-func TestANewTenureLoads(t *testing.T) {
+// A new epoch fails pending requests, cancels loads and reloads groups.
+func TestNewEpochReloadsGroups(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := newShelf()
+		s := newMemStore()
 		c := NewCoordinator(Limits{}, s)
 		defer c.Close()
 		j := oneMember(t, c, 10*time.Second)
@@ -247,21 +244,21 @@ func TestANewTenureLoads(t *testing.T) {
 		other := Key{"/", "other"}
 		go func() { loading <- c.Load(t.Context(), other) }()
 		synctest.Wait()
-		c.Begin(1)
+		c.BeginEpoch(1)
 		synctest.Wait()
 		if got := <-waits; got.Err != NotCoordinator {
-			t.Errorf("%+v", got)
+			t.Errorf("got %+v, want Err NotCoordinator", got)
 		}
 		if err := <-loading; err != NotCoordinator {
 			t.Errorf("load: %d", err)
 		}
-		s.set(func() { s.tenure = 1 })
+		s.set(func() { s.epoch = 1 })
 		if err := c.Load(t.Context(), groupG); err != OK {
 			t.Errorf("load: %d", err)
 		}
 		synctest.Wait()
 		if !c.Empty() {
-			c.Keep(func(Key) bool { return false })
+			c.Retain(func(Key) bool { return false })
 		}
 		if !c.Empty() || c.bytes != 0 {
 			t.Error("groups of another node are there")
@@ -269,11 +266,10 @@ func TestANewTenureLoads(t *testing.T) {
 	})
 }
 
-// TestRemovedAgain: a membership that could not be removed is removed later; a member that
-// comes meanwhile finds the group.
-func TestRemovedAgain(t *testing.T) {
+// A failed deletion of metadata is retried, and a member can join during a deletion.
+func TestMetadataDeletionIsRetried(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := newShelf()
+		s := newMemStore()
 		c := NewCoordinator(Limits{}, s)
 		defer c.Close()
 		j := oneMember(t, c, 10*time.Second)
@@ -285,7 +281,7 @@ func TestRemovedAgain(t *testing.T) {
 		time.Sleep(5500 * time.Millisecond)
 		synctest.Wait()
 		if len(s.values) != 1 || len(c.groups) != 1 || s.calls > 10 {
-			t.Errorf("%d memberships, %d groups, tried %d times", len(s.values), len(c.groups), s.calls)
+			t.Errorf("%d stored groups, %d groups, tried %d times", len(s.values), len(c.groups), s.calls)
 		}
 		if err := c.Commit(groupG, "", "", -1); err != OK {
 			t.Errorf("commit to a group without members: %d", err)
@@ -294,7 +290,7 @@ func TestRemovedAgain(t *testing.T) {
 		time.Sleep(1100 * time.Millisecond)
 		synctest.Wait()
 		if len(s.values) != 0 || len(c.groups) != 0 {
-			t.Errorf("%d memberships, %d groups", len(s.values), len(c.groups))
+			t.Errorf("%d stored groups, %d groups", len(s.values), len(c.groups))
 		}
 		j = oneMember(t, c, 10*time.Second)
 		s.set(func() { s.slow = 10 * time.Millisecond })
@@ -305,15 +301,15 @@ func TestRemovedAgain(t *testing.T) {
 		time.Sleep(time.Second)
 		synctest.Wait()
 		if got := <-syncOne(c, <-joined); got.Err != OK || len(s.values) != 1 {
-			t.Errorf("%+v, %d memberships", got, len(s.values))
+			t.Errorf("%+v, %d stored groups", got, len(s.values))
 		}
 	})
 }
 
-// TestUnreadableMembership: what nobody can read is nobody's, and goes.
-func TestUnreadableMembership(t *testing.T) {
+// Unreadable metadata is reported and deleted.
+func TestUnreadableMetadata(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := newShelf()
+		s := newMemStore()
 		s.values[groupG] = []byte{99}
 		c := NewCoordinator(Limits{}, s)
 		defer c.Close()
@@ -328,11 +324,10 @@ func TestUnreadableMembership(t *testing.T) {
 	})
 }
 
-// TestLoadsAreBounded: groups beyond what a node may hold are not loaded; who cannot wait
-// does not.
+// Loads respect the coordinator's limits and the caller's deadline.
 func TestLoadsAreBounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := newShelf()
+		s := newMemStore()
 		first := NewCoordinator(Limits{}, s)
 		oneMember(t, first, 10*time.Second)
 		first.Close()
@@ -355,8 +350,8 @@ func TestLoadsAreBounded(t *testing.T) {
 					t.Error(err)
 				}
 			}
-			if limits.Groups > 0 && len(c.absent) > 2 { // nobody else is there now
-				t.Errorf("%d groups are known not to be there", len(c.absent))
+			if limits.Groups > 0 && len(c.absent) > 2 { // no concurrent access
+				t.Errorf("%d groups are cached as absent, want at most 2", len(c.absent))
 			}
 			c.Close()
 		}

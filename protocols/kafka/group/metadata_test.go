@@ -11,19 +11,19 @@ import (
 	"pgregory.net/rapid"
 )
 
-// checkMembership has a group that works survive its coordinator.
-func checkMembership(t *rapid.T, g *group) {
+// checkMetadata checks that a stable group survives encoding and restoring.
+func checkMetadata(t *rapid.T, g *group) {
 	if g.state != Stable {
 		return
 	}
-	b := g.appendMembership(nil)
-	m, err := readMembership(b)
+	b := g.appendMetadata(nil)
+	m, err := decodeMetadata(b)
 	if err != nil {
 		t.Fatal(err)
 	}
 	next := newGroup(g.limits)
 	next.restore(m, t0)
-	if got := next.appendMembership(nil); !bytes.Equal(got, b) {
+	if got := next.appendMetadata(nil); !bytes.Equal(got, b) {
 		t.Fatalf("%q becomes %q", b, got)
 	}
 	if next.size != g.size || next.state != Stable || next.generation != g.generation || next.leader != g.leader {
@@ -34,10 +34,10 @@ func checkMembership(t *rapid.T, g *group) {
 	}
 }
 
-// restored is a rig whose group is that of another one, as the next coordinator has it.
+// restored returns a rig with r's group as the next coordinator would load it.
 func (r *rig) restored() *rig {
 	r.t.Helper()
-	m, err := readMembership(r.g.appendMembership(nil))
+	m, err := decodeMetadata(r.g.appendMetadata(nil))
 	if err != nil {
 		r.t.Fatal(err)
 	}
@@ -49,10 +49,9 @@ func (r *rig) restored() *rig {
 
 func (c *client) to(r *rig) { c.r = r }
 
-// TestNextCoordinatorGoesOn: members of a group whose coordinator has changed go on in the same
-// generation, with the same leader; who is not heard of is removed when its session is over, and
-// the others share its work.
-func TestNextCoordinatorGoesOn(t *testing.T) {
+// After a coordinator change, members keep their generation and leader. A silent
+// member expires and the rest rebalance.
+func TestNextCoordinatorKeepsGeneration(t *testing.T) {
 	r, a, b := stable(t)
 	next := r.restored()
 	a.to(next)
@@ -64,13 +63,13 @@ func TestNextCoordinatorGoesOn(t *testing.T) {
 	if err := next.g.commit(b.id, "", 1, next.now); err != OK {
 		t.Errorf("commit: %d", err)
 	}
-	b.sync(nil) // it has missed the answer
+	b.sync(nil) // the member missed the response
 	if s := b.wantSync(OK); string(s.Assignment) != "for "+b.id {
 		t.Errorf("assigned %q", s.Assignment)
 	}
 	b.join() // not the leader, and nothing has changed
 	if j := b.wantJoin(OK); j.Generation != 1 || j.Leader != a.id {
-		t.Errorf("%+v", j)
+		t.Errorf("got %+v, want Generation 1 and Leader a.id", j)
 	}
 	for range 3 {
 		next.after(4 * time.Second)
@@ -81,13 +80,12 @@ func TestNextCoordinatorGoesOn(t *testing.T) {
 	}
 	a.join()
 	if j := a.wantJoin(OK); j.Leader != a.id || len(j.Members) != 1 {
-		t.Errorf("%+v", j)
+		t.Errorf("got %+v, want Leader a.id and len(Members) 1", j)
 	}
 }
 
-// TestSessionsBeginAtTheLoad: nobody is removed for having been silent while there was no
-// coordinator.
-func TestSessionsBeginAtTheLoad(t *testing.T) {
+// Time without a coordinator does not count against session timeouts.
+func TestSessionsStartAtLoad(t *testing.T) {
 	r, a, b := stable(t)
 	r.now = r.now.Add(time.Hour)
 	next := r.restored()
@@ -101,10 +99,9 @@ func TestSessionsBeginAtTheLoad(t *testing.T) {
 	}
 }
 
-// TestGenerationsDoNotComeTwice: a coordinator has told its members of a generation, and
-// died before it was kept. The next one goes on with that before; it does not give the number again,
-// so that nobody commits in a generation that he was told of and that has become another one.
-func TestGenerationsDoNotComeTwice(t *testing.T) {
+// A coordinator announces a generation and dies before persisting it. The next
+// coordinator resumes the previous generation and never reuses the announced number.
+func TestGenerationsAreNotReused(t *testing.T) {
 	r, a, b := stable(t)
 	before := r.restored()
 	c := r.client("range")
@@ -113,16 +110,16 @@ func TestGenerationsDoNotComeTwice(t *testing.T) {
 	b.join()
 	for _, m := range []*client{a, b, c} {
 		if j := m.wantJoin(OK); j.Generation != 2 {
-			t.Fatalf("%+v", j)
+			t.Fatalf("got %+v, want Generation 2", j)
 		}
 		m.to(before)
 	}
 	for _, m := range []*client{a, b} {
 		if err := m.heartbeat(); err != IllegalGeneration {
-			t.Errorf("heartbeat in a generation that nobody has kept: %d", err)
+			t.Errorf("heartbeat in a generation that was not persisted: %d", err)
 		}
 		if err := before.g.commit(m.id, "", m.generation, before.now); err != IllegalGeneration {
-			t.Errorf("commit in a generation that nobody has kept: %d", err)
+			t.Errorf("commit in a generation that was not persisted: %d", err)
 		}
 	}
 	c.sync(nil)
@@ -133,32 +130,32 @@ func TestGenerationsDoNotComeTwice(t *testing.T) {
 	}
 	a.join()
 	b.join()
-	if j := a.wantJoin(OK); j.Generation != 2+leap {
-		t.Errorf("%+v", j)
+	if j := a.wantJoin(OK); j.Generation != 2+generationGap {
+		t.Errorf("got %+v, want Generation 2+generationGap", j)
 	}
 	b.wantJoin(OK)
 	a.sync(map[string][]byte{a.id: []byte("a")})
 	a.wantSync(OK)
 	a.join() // as the leader, so that there is one more
 	b.join()
-	if j := a.wantJoin(OK); j.Generation != 3+leap {
-		t.Errorf("%+v", j)
+	if j := a.wantJoin(OK); j.Generation != 3+generationGap {
+		t.Errorf("got %+v, want Generation 3+generationGap", j)
 	}
 }
 
-// TestGenerationsEnd: what comes after the highest one is positive.
-func TestGenerationsEnd(t *testing.T) {
-	for _, last := range []int32{math.MaxInt32, math.MaxInt32 - 1, math.MaxInt32 - leap} {
-		g := &group{generation: last, ahead: leap}
-		if g.advance(); g.generation <= 0 || g.ahead != 0 {
+// The generation wraps around to a positive number.
+func TestGenerationWrapsAround(t *testing.T) {
+	for _, last := range []int32{math.MaxInt32, math.MaxInt32 - 1, math.MaxInt32 - generationGap} {
+		g := &group{generation: last, gap: generationGap}
+		if g.advance(); g.generation <= 0 || g.gap != 0 {
 			t.Errorf("after %d: %d", last, g.generation)
 		}
 	}
 }
 
-// TestNobodyIsToldBeforeItIsKept: the answers to SyncGroup wait until the membership is kept; a new
-// member meanwhile makes them join again.
-func TestNobodyIsToldBeforeItIsKept(t *testing.T) {
+// SyncGroup responses wait until the metadata is persisted. A new member during the
+// save causes a rebalance.
+func TestSyncWaitsForSave(t *testing.T) {
 	r := newRig(t)
 	a, b := r.client("range"), r.client("range")
 	a.enter()
@@ -181,9 +178,9 @@ func TestNobodyIsToldBeforeItIsKept(t *testing.T) {
 	a.wantSync(RebalanceInProgress)
 	r.wantState(Completing, 1)
 	if len(r.held) != 1 {
-		t.Fatalf("%d memberships are to be kept", len(r.held))
+		t.Fatalf("got %d pending saves, want 1", len(r.held))
 	}
-	r.kept(OK)
+	r.completeSaves(OK)
 	r.flush()
 	r.wantState(Stable, 1)
 	if s := a.wantSync(OK); string(s.Assignment) != "a" {
@@ -204,48 +201,47 @@ func TestNobodyIsToldBeforeItIsKept(t *testing.T) {
 	d.enter()
 	a.wantSync(RebalanceInProgress)
 	b.wantSync(RebalanceInProgress)
-	r.kept(OK) // of a generation that is over
+	r.completeSaves(OK) // of a generation that is over
 	r.flush()
 	r.wantState(Preparing, 2)
 	d.waits()
 }
 
-// TestStaticMemberIsToldWhenItIsKept: who takes the place of a static member is told so when
-// the next coordinator would know it, too.
-func TestStaticMemberIsToldWhenItIsKept(t *testing.T) {
+// A restarted static member gets its response only after its new ID is persisted.
+func TestStaticRejoinWaitsForSave(t *testing.T) {
 	r := newRig(t)
 	a, b := r.client("range"), r.client("range")
 	a.instance, b.instance = "i1", "i2"
-	r.settle(a, b)
+	r.stabilize(a, b)
 	again := r.client("range")
 	again.instance = "i2"
 	r.hold = true
 	again.join()
 	again.waits()
 	next := r.restored()
-	r.kept(OK)
+	r.completeSaves(OK)
 	r.flush()
 	if j := again.wantJoin(OK); j.Generation != 1 || next.g.byInstance("i2").id != j.Member {
-		t.Errorf("%+v", j)
+		t.Errorf("got %+v, want Generation 1 and g.byInstance('i2').id Member", j)
 	}
 	third := r.client("range")
 	third.instance = "i2"
 	third.join()
-	r.kept(NotAvailable)
+	r.completeSaves(NotAvailable)
 	r.flush()
 	third.wantJoin(NotAvailable)
 }
 
-// TestMalformedMemberships: what no group could be is refused.
-func TestMalformedMemberships(t *testing.T) {
+// Metadata that violates the invariants of a group is rejected.
+func TestMalformedMetadata(t *testing.T) {
 	r, _, _ := stable(t)
-	good := r.g.appendMembership(nil)
+	good := r.g.appendMetadata(nil)
 	for i := range good {
-		if m, err := readMembership(good[:i]); err == nil || !errors.Is(err, errMembership) {
+		if m, err := decodeMetadata(good[:i]); err == nil || !errors.Is(err, errBadMetadata) {
 			t.Fatalf("of the first %d bytes: %+v, %v", i, m, err)
 		}
 	}
-	if _, err := readMembership(append(bytes.Clone(good), 0)); err == nil {
+	if _, err := decodeMetadata(append(bytes.Clone(good), 0)); err == nil {
 		t.Error("with a byte too many")
 	}
 	for name, change := range map[string]func(g *group){
@@ -265,43 +261,43 @@ func TestMalformedMemberships(t *testing.T) {
 		"nobody":      func(g *group) { g.members = nil },
 	} {
 		r, _, _ := stable(t)
-		bad := r.g.appendMembership(nil)
+		bad := r.g.appendMetadata(nil)
 		if change == nil {
 			bad[0] = 2
 		} else {
 			change(r.g)
-			bad = r.g.appendMembership(nil)
+			bad = r.g.appendMetadata(nil)
 		}
-		if m, err := readMembership(bad); err == nil || !errors.Is(err, errMembership) {
+		if m, err := decodeMetadata(bad); err == nil || !errors.Is(err, errBadMetadata) {
 			t.Errorf("%s: %+v, %v", name, m, err)
 		}
 	}
 }
 
-// FuzzMembership: what is read is a group that can be kept again, and go on.
-func FuzzMembership(f *testing.F) {
+// Any metadata that decodes can be encoded again and yields a working group.
+func FuzzMetadata(f *testing.F) {
 	limits := Limits{}
 	limits.defaults()
 	g := newGroup(&limits)
 	g.generation, g.protocolType, g.protocol, g.leader = 7, "consumer", "range", "m1"
-	f.Add(g.appendMembership(nil))
+	f.Add(g.appendMetadata(nil))
 	for i := range 3 {
 		g.members = append(g.members, &member{
 			id: fmt.Sprint("m", i), clientID: "c", clientHost: "/10.0.0.1", session: 10 * time.Second, rebalance: time.Minute,
 			protocols: []Protocol{{"range", []byte("topics")}, {"sticky", nil}}, assignment: []byte("work"),
 		})
-		f.Add(g.appendMembership(nil))
+		f.Add(g.appendMetadata(nil))
 	}
 	g.members[0].instance = "i"
-	f.Add(g.appendMembership(nil))
+	f.Add(g.appendMetadata(nil))
 	f.Fuzz(func(t *testing.T, b []byte) {
-		m, err := readMembership(b)
+		m, err := decodeMetadata(b)
 		if err != nil {
 			return
 		}
 		next := newGroup(&limits)
 		next.restore(m, t0)
-		again, err := readMembership(next.appendMembership(nil))
+		again, err := decodeMetadata(next.appendMetadata(nil))
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -80,7 +80,7 @@ func unescape(k string) string {
 	return string(b)
 }
 
-// visible tells whether Kafka clients see a topic, and as what.
+// visible returns the Kafka name of t; ok is false if t is hidden from Kafka clients.
 func visible(t *kernel.Topic) (k string, ok bool) {
 	if t.Kind != kernel.Plain || t.Volatile || t.Internal {
 		return "", false
@@ -104,7 +104,7 @@ func legal(c byte) bool {
 	return c >= 'a' && c <= 'z' || c >= 'A' && c <= 'Z' || c >= '0' && c <= '9' || c == '.' || c == '_' || c == '-'
 }
 
-// isEscape tells whether s begins with _xHH, digits in upper case.
+// isEscape reports whether s starts with _xHH in upper-case hex.
 func isEscape(s string) bool {
 	return len(s) >= 4 && s[0] == '_' && s[1] == 'x' && upperHex(s[2]) && upperHex(s[3])
 }

@@ -17,13 +17,13 @@ import (
 	"github.com/trivium-mq/trivium/storage/record"
 )
 
-// reseal makes a changed batch's checksum right again.
-func reseal(b []byte) []byte {
+// fixCRC recomputes the checksum of a modified batch.
+func fixCRC(b []byte) []byte {
 	binary.BigEndian.PutUint32(b[17:], crc32.Checksum(b[21:], crc32.MakeTable(crc32.Castagnoli)))
 	return b
 }
 
-// bomb is a small batch whose gzip content is larger than any may be.
+// bomb returns a small gzip batch that expands beyond the decompression limit.
 func bomb(t *testing.T) []byte {
 	var packed bytes.Buffer
 	z, err := gzip.NewWriterLevel(&packed, gzip.BestSpeed)
@@ -42,10 +42,10 @@ func bomb(t *testing.T) []byte {
 	b := append(makeBatch("x")[:record.HeaderSize], packed.Bytes()...)
 	binary.BigEndian.PutUint32(b[8:], uint32(len(b)-12))
 	b[22] |= byte(record.Gzip)
-	return reseal(b)
+	return fixCRC(b)
 }
 
-// Row 39 of the fault list: what is wrong with a batch, and what it is told.
+// Each kind of invalid batch gets its error code.
 func TestProduceRefusals(t *testing.T) {
 	addr, _ := start(t, newFake(), func(c *Config) { c.MaxBatchBytes = 1 << 20 })
 	p := dial(t, addr)
@@ -53,7 +53,7 @@ func TestProduceRefusals(t *testing.T) {
 	change := func(fn func(b []byte)) []byte {
 		b := makeBatch("one", "two")
 		fn(b)
-		return reseal(b)
+		return fixCRC(b)
 	}
 	noise := make([]byte, 1<<20)
 	for i := range noise {
@@ -202,7 +202,7 @@ func TestFetchLongPoll(t *testing.T) {
 		t.Errorf("woken with %d bytes", len(got.RecordBatches))
 	}
 
-	// min_bytes gathers: nothing goes out before there is enough.
+	// The response waits until min_bytes are available.
 	size := len(makeBatch("a"))
 	more := fetchRequest(12, "t", id, 0, time.Minute)
 	more.MinBytes = int32(3 * size)
@@ -215,9 +215,9 @@ func TestFetchLongPoll(t *testing.T) {
 	}
 }
 
-// TestFetchBehindLostRecords: a fetch at lost records that nothing follows waits like
-// one at the end, without asking again and again, and gets what comes next.
-func TestFetchBehindLostRecords(t *testing.T) {
+// A fetch of corrupt records at the end of the log waits without polling and returns
+// the next append.
+func TestFetchWaitsAfterCorruptRecords(t *testing.T) {
 	n := newFake()
 	addr, _ := start(t, n, nil)
 	reader, writer := dial(t, addr), dial(t, addr)
@@ -229,7 +229,7 @@ func TestFetchBehindLostRecords(t *testing.T) {
 	log.mu.Unlock()
 	empty := ask[*kmsg.FetchResponse](reader, fetchRequest(12, "t", id, 0, 50*time.Millisecond))
 	if got := empty.Topics[0].Partitions[0]; got.ErrorCode != 0 || len(got.RecordBatches) != 0 || got.HighWatermark != 2 {
-		t.Errorf("%+v", got)
+		t.Errorf("got %+v, want ErrorCode 0 and len(RecordBatches) 0 and HighWatermark 2", got)
 	}
 	correlation := reader.send(fetchRequest(12, "t", id, 0, time.Minute))
 	writer.produce("t", makeBatch("c"))
@@ -243,8 +243,8 @@ func TestFetchBehindLostRecords(t *testing.T) {
 	}
 	log.mu.Lock()
 	defer log.mu.Unlock()
-	if log.met != 2 {
-		t.Errorf("%d reads of what is lost, want one for each fetch", log.met)
+	if log.corruptReads != 2 {
+		t.Errorf("%d reads of corrupt records, want one for each fetch", log.corruptReads)
 	}
 }
 
@@ -274,7 +274,7 @@ func TestFetchLimits(t *testing.T) {
 	}
 }
 
-// Everything under way is answered or cut short when the server stops.
+// Shutdown completes pending long polls.
 func TestShutdownEndsLongPolls(t *testing.T) {
 	n := newFake()
 	addr, s := start(t, n, nil)
@@ -295,21 +295,20 @@ func TestShutdownEndsLongPolls(t *testing.T) {
 	other.wantClosed()
 }
 
-// TestProduceWaitsForAHost: while nobody serves a producer is held up, and what it has sent
-// is stored in the order in which it has.
-func TestProduceWaitsForAHost(t *testing.T) {
+// Without a leader Produce blocks, and batches are then stored in the order sent.
+func TestProduceWaitsForLeader(t *testing.T) {
 	n := newFake()
 	addr, _ := start(t, n, nil)
 	p := dial(t, addr)
 	p.createTopic("t", 1)
 	n.mu.Lock()
-	n.refuse, n.serves = edge.ErrUnlinked, make(chan struct{})
+	n.refuse, n.elected = edge.ErrUnlinked, make(chan struct{})
 	n.mu.Unlock()
 	var sent []int32
 	for _, v := range []string{"a", "b", "c"} {
 		sent = append(sent, p.send(produceRequest(9, "t", [16]byte{}, -1, makeBatch(v))))
 	}
-	close(n.serves)
+	close(n.elected)
 	for i, correlation := range sent {
 		resp := kmsg.NewPtrProduceResponse()
 		resp.Version = 9
@@ -318,20 +317,20 @@ func TestProduceWaitsForAHost(t *testing.T) {
 			t.Errorf("%d: %+v", i, got)
 		}
 	}
-	n.nobody.Store(true)
+	n.noLeader.Store(true)
 	n.mu.Lock()
-	n.refuse, n.serves = edge.ErrUnlinked, make(chan struct{})
+	n.refuse, n.elected = edge.ErrUnlinked, make(chan struct{})
 	n.mu.Unlock()
 	for range 2 {
 		if got := p.produce("t", makeBatch("d")); got.ErrorCode != kerr.KafkaStorageError.Code {
-			t.Errorf("nobody comes: %+v", got)
+			t.Errorf("produce without a leader: got %+v, want KAFKA_STORAGE_ERROR", got)
 		}
 	}
 }
 
-// TestNothingBehindAnUnknownOutcome: when it is not known what has become of a batch, none
-// that the connection has sent after it is stored, and the connection ends.
-func TestNothingBehindAnUnknownOutcome(t *testing.T) {
+// After a batch with an unknown outcome, no later batch of the connection is stored
+// and the connection is closed.
+func TestUnknownOutcomeStopsLaterBatches(t *testing.T) {
 	n := newFake()
 	addr, _ := start(t, n, nil)
 	p := dial(t, addr)
@@ -343,7 +342,7 @@ func TestNothingBehindAnUnknownOutcome(t *testing.T) {
 	req.Topics[0].Partitions = append(req.Topics[0].Partitions, next)
 	got := ask[*kmsg.ProduceResponse](p, req).Topics[0].Partitions
 	if got[0].ErrorCode != kerr.NotEnoughReplicasAfterAppend.Code || got[1].ErrorCode != kerr.NotLeaderForPartition.Code {
-		t.Errorf("%+v", got)
+		t.Errorf("got %+v, want [0] ErrorCode NotEnoughReplicasAfterAppend and [1] ErrorCode NotLeaderForPartition", got)
 	}
 	p.wantClosed()
 	for i, log := range n.logs[id] {

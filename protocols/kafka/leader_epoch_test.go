@@ -10,7 +10,7 @@ import (
 	"github.com/trivium-mq/trivium/storage/record"
 )
 
-// leaderEpoch is that of the server in these tests.
+// leaderEpoch is the server's leader epoch in these tests.
 const leaderEpoch = 3
 
 func ofEpoch(cfg *Config) { cfg.Epoch = func() int32 { return leaderEpoch } }
@@ -43,8 +43,8 @@ func TestOffsetForLeaderEpoch(t *testing.T) {
 	}
 }
 
-// Whatever a producer has stamped on its batch, all answers name one epoch: a
-// consumer that saw another would take the log for truncated (KIP-320).
+// All responses report the same leader epoch, whatever the producer wrote in its
+// batch. A consumer that saw another one would assume truncation (KIP-320).
 func TestLeaderEpochsAgree(t *testing.T) {
 	n := newFake()
 	n.epoch = leaderEpoch

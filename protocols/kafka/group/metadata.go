@@ -9,35 +9,35 @@ import (
 	"time"
 )
 
-// A membership is what is kept of a group for the coordinators to come: its last generation
-// that became stable, with the assignments. docs/formats/kv.md has the form:
+// Group metadata is the last stable generation with its assignments, persisted for
+// later coordinators. docs/formats/kv.md describes the format:
 //
-//	version, generation, protocol type, protocol, leader, number of members, and each:
-//	id, instance id, client id, host, session and rebalance timeout (ms),
-//	number of protocols, and each: name, metadata; assignment
+//	version, generation, protocol type, protocol, leader, member count, and per member:
+//	ID, instance ID, client ID, host, session and rebalance timeout (ms),
+//	protocol count, and per protocol: name, metadata; assignment
 //
-// Numbers are varints; texts and bytes have their length in front.
-const membershipVersion = 1
+// Numbers are varints; strings and byte slices are length-prefixed.
+const metadataVersion = 1
 
-// The bounds of what is read.
+// Limits enforced when decoding.
 const (
 	maxText    = math.MaxInt16 // Kafka's, of a client id
 	maxSession = 24 * time.Hour
-	// maxRestored leaves room for generations to come.
-	maxRestored = math.MaxInt32 - 2*leap
+	// maxRestored leaves headroom for later generations.
+	maxRestored = math.MaxInt32 - 2*generationGap
 )
 
-// membership is one, read.
-type membership struct {
+// groupMetadata is decoded group metadata.
+type groupMetadata struct {
 	generation             int32
 	protocolType, protocol string
 	leader                 string
-	members                []*member // with no times and no requests
+	members                []*member // without timers or pending requests
 }
 
-// appendMembership appends the group's present generation.
-func (g *group) appendMembership(b []byte) []byte {
-	b = binary.AppendUvarint(append(b, membershipVersion), uint64(g.generation))
+// appendMetadata appends the encoding of the current generation.
+func (g *group) appendMetadata(b []byte) []byte {
+	b = binary.AppendUvarint(append(b, metadataVersion), uint64(g.generation))
 	b = appendText(appendText(appendText(b, g.protocolType), g.protocol), g.leader)
 	b = binary.AppendUvarint(b, uint64(len(g.members)))
 	for _, m := range g.members {
@@ -59,16 +59,16 @@ func appendText[T string | []byte](b []byte, s T) []byte {
 	return append(binary.AppendUvarint(b, uint64(len(s))), s...)
 }
 
-// errMembership says that a membership is not what appendMembership writes.
-var errMembership = errors.New("group: malformed membership")
+// errBadMetadata is wrapped by all decoding errors.
+var errBadMetadata = errors.New("group: malformed group metadata")
 
-// readMembership reads one; the slices are copies. It takes nothing that no group could be.
-func readMembership(b []byte) (*membership, error) {
+// decodeMetadata decodes and validates group metadata. The result does not alias b.
+func decodeMetadata(b []byte) (*groupMetadata, error) {
 	r := reader{b: b}
-	if v := r.number(math.MaxUint8); v != membershipVersion {
-		return nil, fmt.Errorf("%w: of version %d", errMembership, v)
+	if v := r.number(math.MaxUint8); v != metadataVersion {
+		return nil, fmt.Errorf("%w: unknown version %d", errBadMetadata, v)
 	}
-	m := &membership{generation: int32(r.number(maxRestored))}
+	m := &groupMetadata{generation: int32(r.number(maxRestored))}
 	m.protocolType, m.protocol, m.leader = r.text(maxText), r.text(maxText), r.text(maxText)
 	const least = 8 // bytes of a member
 	for range r.number(uint64(len(r.b) / least)) {
@@ -78,34 +78,34 @@ func readMembership(b []byte) (*membership, error) {
 		}
 	}
 	if r.bad || len(r.b) > 0 {
-		return nil, fmt.Errorf("%w: %d of %d bytes are left", errMembership, len(r.b), len(b))
+		return nil, fmt.Errorf("%w: truncated or invalid with %d of %d bytes left", errBadMetadata, len(r.b), len(b))
 	}
 	return m, m.check()
 }
 
-// check returns an error for what no group could be.
-func (m *membership) check() error {
+// check returns an error if the metadata violates the invariants of a group.
+func (m *groupMetadata) check() error {
 	ids, instances := make(map[string]bool), make(map[string]bool)
 	for _, o := range m.members {
 		switch {
 		case o.id == "" || ids[o.id]:
-			return fmt.Errorf("%w: member %q twice", errMembership, o.id)
+			return fmt.Errorf("%w: duplicate member %q", errBadMetadata, o.id)
 		case o.instance != "" && instances[o.instance]:
-			return fmt.Errorf("%w: instance %q twice", errMembership, o.instance)
+			return fmt.Errorf("%w: duplicate instance %q", errBadMetadata, o.instance)
 		case !o.supports(m.protocol):
-			return fmt.Errorf("%w: member %q does not know protocol %q", errMembership, o.id, m.protocol)
+			return fmt.Errorf("%w: member %q does not support protocol %q", errBadMetadata, o.id, m.protocol)
 		case o.session <= 0 || o.session > maxSession || o.rebalance > maxSession:
-			return fmt.Errorf("%w: member %q has timeouts of %v and %v", errMembership, o.id, o.session, o.rebalance)
+			return fmt.Errorf("%w: member %q has timeouts of %v and %v", errBadMetadata, o.id, o.session, o.rebalance)
 		}
 		ids[o.id], instances[o.instance] = true, true
 	}
 	if m.generation < 1 || m.protocolType == "" || !ids[m.leader] {
-		return fmt.Errorf("%w: generation %d of type %q, leader %q", errMembership, m.generation, m.protocolType, m.leader)
+		return fmt.Errorf("%w: generation %d of type %q, leader %q", errBadMetadata, m.generation, m.protocolType, m.leader)
 	}
 	return nil
 }
 
-// reader reads numbers and texts; once something is wrong, all that follows is zero.
+// reader decodes numbers and strings. After the first error it returns zero values.
 type reader struct {
 	b   []byte
 	bad bool
@@ -121,10 +121,10 @@ func (r *reader) number(most uint64) uint64 {
 	return v
 }
 
-// bytes aliases what is read.
+// bytes returns a slice that aliases the input.
 func (r *reader) bytes(most int) []byte {
 	n := int(r.number(uint64(min(most, len(r.b)))))
-	if n > len(r.b) { // the length itself has taken some
+	if n > len(r.b) { // the length prefix consumed part of the input
 		r.bad = true
 		return nil
 	}
@@ -151,15 +151,16 @@ func (r *reader) member() *member {
 	return m
 }
 
-// leap is by how much generations go on after a membership was read. Those that the
-// coordinator before has told in answers to joins only, whose assignments nobody knows, are not
-// given a second time: who has heard of one of them must not commit in another of that number.
-const leap = 1000
+// generationGap is added to the generation at the first rebalance after a load. The
+// previous coordinator may have announced generations that it never persisted. Their
+// numbers must not be reused, or a member of such a generation could commit in a
+// different one with the same number.
+const generationGap = 1000
 
-// restore makes g, which is new, what a membership says, as of now: stable; who is not heard of in
-// time is removed.
-func (g *group) restore(m *membership, now time.Time) {
-	g.state, g.generation, g.ahead = Stable, m.generation, leap
+// restore initializes a new group from metadata as Stable. Session timeouts start at
+// now.
+func (g *group) restore(m *groupMetadata, now time.Time) {
+	g.state, g.generation, g.gap = Stable, m.generation, generationGap
 	g.protocolType, g.protocol, g.leader, g.members = m.protocolType, m.protocol, m.leader, m.members
 	for _, o := range g.members {
 		o.seen = now

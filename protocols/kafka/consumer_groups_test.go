@@ -1,0 +1,307 @@
+package kafka
+
+import (
+	"fmt"
+	"testing"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/broker"
+)
+
+// twoNodes configures the server as one node of two.
+func twoNodes(cfg *Config) {
+	cfg.Node, cfg.Spread = "3-a", true
+	cfg.Brokers = func() []Broker {
+		return []Broker{{3, "3-a", "10.0.0.3:9092", ""}, {5, "5-b", "10.0.0.5:9092", ""}}
+	}
+}
+
+// epochs returns a coordinator list for the given nodes.
+func epochs(nodes ...string) (list []broker.CoordinatorEpoch) {
+	for i, n := range nodes {
+		list = append(list, broker.CoordinatorEpoch{Node: n, Number: uint64(i)})
+	}
+	return list
+}
+
+// groupOf returns the name of a group that node coordinates.
+func groupOf(nodes []broker.CoordinatorEpoch, node string) string {
+	for i := 0; ; i++ {
+		if name := fmt.Sprint("group-", i); broker.Coordinator(nodes, "/", name).Node == node {
+			return name
+		}
+	}
+}
+
+func joinRequest(name string) *kmsg.JoinGroupRequest {
+	req := kmsg.NewPtrJoinGroupRequest()
+	req.Version, req.Group, req.ProtocolType = 3, name, "consumer"
+	req.SessionTimeoutMillis, req.RebalanceTimeoutMillis = 10_000, 10_000
+	req.Protocols = []kmsg.JoinGroupRequestProtocol{{Name: "range"}}
+	return req
+}
+
+// FindCoordinator names each group's coordinator, and other nodes return
+// NOT_COORDINATOR.
+func TestCoordinatorsAreSpread(t *testing.T) {
+	n := newFake()
+	n.nodes = epochs("3-a", "5-b")
+	addr, _ := start(t, n, twoNodes)
+	p := dial(t, addr)
+	for node, id := range map[string]int32{"3-a": 3, "5-b": 5} {
+		name := groupOf(n.nodes, node)
+		find := kmsg.NewPtrFindCoordinatorRequest()
+		find.Version, find.CoordinatorKeys = 4, []string{name}
+		if got := ask[*kmsg.FindCoordinatorResponse](p, find).Coordinators[0]; got.ErrorCode != 0 || got.NodeID != id || got.Port == 0 {
+			t.Errorf("%s: %+v", name, got)
+		}
+		code := int16(0)
+		if id != 3 {
+			code = kerr.NotCoordinator.Code
+		}
+		if got := ask[*kmsg.JoinGroupResponse](p, joinRequest(name)); got.ErrorCode != code {
+			t.Errorf("join %s: error %d, want %d", name, got.ErrorCode, code)
+		}
+		beat := kmsg.NewPtrHeartbeatRequest()
+		beat.Group, beat.MemberID = name, "nobody"
+		if code == 0 {
+			code = kerr.UnknownMemberID.Code
+		}
+		if got := ask[*kmsg.HeartbeatResponse](p, beat).ErrorCode; got != code {
+			t.Errorf("heartbeat %s: error %d, want %d", name, got, code)
+		}
+		leave := kmsg.NewPtrLeaveGroupRequest()
+		leave.Group, leave.MemberID = name, "nobody"
+		if got := ask[*kmsg.LeaveGroupResponse](p, leave).ErrorCode; got != code {
+			t.Errorf("leave %s: error %d, want %d", name, got, code)
+		}
+	}
+	find := kmsg.NewPtrFindCoordinatorRequest()
+	n.mu.Lock()
+	n.nodes = epochs("9-unreachable")
+	n.mu.Unlock()
+	find.Version, find.CoordinatorKeys = 4, []string{"g"}
+	if got := ask[*kmsg.FindCoordinatorResponse](p, find).Coordinators[0]; got.ErrorCode != kerr.CoordinatorNotAvailable.Code || got.NodeID != -1 {
+		t.Errorf("coordinator without an address: got %+v, want COORDINATOR_NOT_AVAILABLE", got)
+	}
+}
+
+// A node that loses a group fails its pending joins and unloads it.
+func TestMovedGroupIsUnloaded(t *testing.T) {
+	n := newFake()
+	n.nodes = epochs("3-a")
+	addr, s := start(t, n, twoNodes)
+	p := dial(t, addr)
+	both := epochs("3-a", "5-b")
+	for _, name := range []string{groupOf(both, "3-a"), groupOf(both, "5-b")} {
+		joined := ask[*kmsg.JoinGroupResponse](p, joinRequest(name))
+		if joined.ErrorCode != 0 {
+			t.Fatalf("join %s: error %d", name, joined.ErrorCode)
+		}
+	}
+	waiting := dial(t, addr)
+	correlation := waiting.send(joinRequest(groupOf(both, "5-b"))) // until the first has joined again
+	until(testContext(t), t, "the second join is pending", func() bool {
+		d, _ := s.groups.Describe(groupKeyOf(groupOf(both, "5-b")))
+		return len(d.Members) == 2
+	})
+	n.mu.Lock()
+	n.nodes = both
+	n.mu.Unlock()
+	s.coordinators.invalidate()
+	resp := kmsg.NewPtrJoinGroupResponse()
+	resp.Version = 3
+	waiting.receive(correlation, resp)
+	if resp.ErrorCode != kerr.NotCoordinator.Code {
+		t.Errorf("pending join: got error %d, want NOT_COORDINATOR", resp.ErrorCode)
+	}
+	for name, there := range map[string]bool{groupOf(both, "3-a"): true, groupOf(both, "5-b"): false} {
+		if _, ok := s.groups.Describe(groupKeyOf(name)); ok != there {
+			t.Errorf("group %s: got loaded = %v, want the opposite", name, ok)
+		}
+	}
+}
+
+// A new coordinator epoch unloads all groups, because another node may have changed
+// them.
+func TestNewEpochUnloadsGroups(t *testing.T) {
+	n := newFake()
+	n.nodes = []broker.CoordinatorEpoch{{Node: "3-a", Number: 1}}
+	addr, s := start(t, n, twoNodes)
+	p := dial(t, addr)
+	if joined := ask[*kmsg.JoinGroupResponse](p, joinRequest("g")); joined.ErrorCode != 0 || s.coordinators.epoch().Number != 1 {
+		t.Fatalf("error %d, %v", joined.ErrorCode, s.coordinators.epoch())
+	}
+	n.mu.Lock()
+	n.nodes = []broker.CoordinatorEpoch{{Node: "3-a", Number: 2}}
+	n.mu.Unlock()
+	s.coordinators.invalidate()
+	until(testContext(t), t, "the new epoch starts", func() bool { return s.coordinators.epoch().Number == 2 })
+	if _, ok := s.groups.Describe(groupKeyOf("g")); ok {
+		t.Error("the group is still loaded after an epoch change")
+	}
+}
+
+// Partition leaders are spread round-robin, or are all the cluster leader, or are
+// unavailable.
+func TestLeadersAreSpread(t *testing.T) {
+	for what, c := range map[string]struct {
+		change func(*Config)
+		count  map[int32]int
+		code   int16
+	}{
+		"spread":  {twoNodes, map[int32]int{3: 2, 5: 2}, 0},
+		"serving": {func(cfg *Config) { twoNodes(cfg); cfg.Spread, cfg.Leader = false, func() int32 { return 5 } }, map[int32]int{5: 4}, 0},
+		"hidden":  {func(cfg *Config) { twoNodes(cfg); cfg.Spread, cfg.Leader = false, func() int32 { return 9 } }, map[int32]int{3: 4}, 0},
+		"nobody":  {func(cfg *Config) { twoNodes(cfg); cfg.Leader = func() int32 { return -1 } }, map[int32]int{-1: 4}, kerr.LeaderNotAvailable.Code},
+	} {
+		n := newFake()
+		n.nodes = epochs("3-a", "5-b")
+		addr, _ := start(t, n, c.change)
+		p := dial(t, addr)
+		p.createTopic("t", 4)
+		name := "t"
+		meta := kmsg.NewPtrMetadataRequest()
+		meta.Version, meta.Topics = 9, []kmsg.MetadataRequestTopic{{Topic: &name}}
+		count := map[int32]int{}
+		for _, part := range ask[*kmsg.MetadataResponse](p, meta).Topics[0].Partitions {
+			count[part.Leader]++
+			if part.ErrorCode != c.code || len(part.Replicas) != 2 {
+				t.Errorf("%s: %+v", what, part)
+			}
+		}
+		if fmt.Sprint(count) != fmt.Sprint(c.count) {
+			t.Errorf("%s: %v, want %v", what, count, c.count)
+		}
+	}
+}
+
+// stableGroup creates a stable group with one member.
+func stableGroup(t *testing.T, p *peer, name string) *kmsg.JoinGroupResponse {
+	t.Helper()
+	joined := ask[*kmsg.JoinGroupResponse](p, joinRequest(name))
+	sync := kmsg.NewPtrSyncGroupRequest()
+	sync.Version, sync.Group, sync.MemberID, sync.Generation = 3, name, joined.MemberID, joined.Generation
+	sync.GroupAssignment = []kmsg.SyncGroupRequestGroupAssignment{{MemberID: joined.MemberID, MemberAssignment: []byte("work")}}
+	if got := ask[*kmsg.SyncGroupResponse](p, sync); joined.ErrorCode != 0 || got.ErrorCode != 0 || string(got.MemberAssignment) != "work" {
+		t.Fatalf("join %d, sync %+v", joined.ErrorCode, got)
+	}
+	return joined
+}
+
+func heartbeat(p *peer, name string, as *kmsg.JoinGroupResponse) int16 {
+	beat := kmsg.NewPtrHeartbeatRequest()
+	beat.Group, beat.MemberID, beat.Generation = name, as.MemberID, as.Generation
+	return ask[*kmsg.HeartbeatResponse](p, beat).ErrorCode
+}
+
+func commitCode(p *peer, name, topic string) int16 {
+	commit := kmsg.NewPtrOffsetCommitRequest()
+	commit.Version, commit.Group, commit.Generation = 7, name, -1
+	commit.Topics = []kmsg.OffsetCommitRequestTopic{{Topic: topic, Partitions: []kmsg.OffsetCommitRequestTopicPartition{{Offset: 1}}}}
+	return ask[*kmsg.OffsetCommitResponse](p, commit).Topics[0].Partitions[0].ErrorCode
+}
+
+// A new coordinator loads a group on the first request of any type.
+func TestNextCoordinatorLoadsGroups(t *testing.T) {
+	for what, right := range map[string]func(p *peer, as *kmsg.JoinGroupResponse) bool{
+		"heartbeat": func(p *peer, as *kmsg.JoinGroupResponse) bool { return heartbeat(p, "g", as) == 0 },
+		"join": func(p *peer, as *kmsg.JoinGroupResponse) bool {
+			again := joinRequest("g")
+			again.MemberID = as.MemberID
+			got := ask[*kmsg.JoinGroupResponse](p, again) // the leader's: the next generation
+			return got.ErrorCode == 0 && got.Generation > as.Generation+1 && got.MemberID == as.MemberID
+		},
+		"commit": func(p *peer, _ *kmsg.JoinGroupResponse) bool {
+			return commitCode(p, "g", "t") == kerr.UnknownMemberID.Code
+		},
+		"list": func(p *peer, _ *kmsg.JoinGroupResponse) bool {
+			list := kmsg.NewPtrListGroupsRequest()
+			list.Version = 4
+			got := ask[*kmsg.ListGroupsResponse](p, list)
+			return len(got.Groups) == 1 && got.Groups[0].GroupState == "Stable" && got.Groups[0].ProtocolType == "consumer"
+		},
+		"describe": func(p *peer, as *kmsg.JoinGroupResponse) bool {
+			describe := kmsg.NewPtrDescribeGroupsRequest()
+			describe.Groups = []string{"g"}
+			g := ask[*kmsg.DescribeGroupsResponse](p, describe).Groups[0]
+			return g.State == "Stable" && len(g.Members) == 1 && g.Members[0].MemberID == as.MemberID && string(g.Members[0].MemberAssignment) == "work"
+		},
+		"delete": func(p *peer, _ *kmsg.JoinGroupResponse) bool {
+			remove := kmsg.NewPtrDeleteGroupsRequest()
+			remove.Groups = []string{"g"}
+			return ask[*kmsg.DeleteGroupsResponse](p, remove).Groups[0].ErrorCode == kerr.NonEmptyGroup.Code
+		},
+	} {
+		n := newFake()
+		addr, first := start(t, n, nil)
+		p := dial(t, addr)
+		p.createTopic("t", 1)
+		as := stableGroup(t, p, "g")
+		if err := first.Shutdown(testContext(t)); err != nil {
+			t.Fatal(err)
+		}
+		next, _ := start(t, n, nil)
+		if !right(dial(t, next), as) {
+			t.Errorf("%s: the new coordinator did not restore the group", what)
+		}
+	}
+}
+
+// Requests fail while group metadata cannot be loaded. With a full disk the group
+// continues in memory.
+func TestGroupStoreFailures(t *testing.T) {
+	n := newFake()
+	n.storeErr = kernel.Errorf(kernel.CodeInternal, "", "", "broken")
+	addr, _ := start(t, n, nil)
+	p := dial(t, addr)
+	p.createTopic("t", 1)
+	if got := ask[*kmsg.JoinGroupResponse](p, joinRequest("g")).ErrorCode; got != kerr.CoordinatorNotAvailable.Code {
+		t.Errorf("join: error %d", got)
+	}
+	if got := commitCode(p, "g", "t"); got != kerr.CoordinatorNotAvailable.Code {
+		t.Errorf("commit: error %d", got)
+	}
+	n.mu.Lock()
+	n.storeErr = kernel.Errorf(kernel.CodePressure, "", "", "disk full")
+	n.mu.Unlock()
+	if as := stableGroup(t, p, "g"); heartbeat(p, "g", as) != 0 || len(n.stored) != 0 {
+		t.Errorf("got %d stored groups or a failed heartbeat, want a working group in memory only", len(n.stored))
+	}
+}
+
+// Groups are reloaded if another node was a coordinator between two refreshes.
+func TestMissedEpochReloadsGroups(t *testing.T) {
+	n := newFake()
+	n.nodes, n.last = []broker.CoordinatorEpoch{{Node: "3-a", Number: 1}}, 1
+	addr, s := start(t, n, twoNodes)
+	p := dial(t, addr)
+	as := stableGroup(t, p, "g")
+	look := func(last uint64, nodes ...broker.CoordinatorEpoch) {
+		n.mu.Lock()
+		n.nodes, n.last = nodes, last
+		n.mu.Unlock()
+		if _, err := s.coordinators.view(testContext(t), 0); err != nil {
+			t.Fatal(err)
+		}
+	}
+	here := func() bool { _, ok := s.groups.Describe(groupKeyOf("g")); return ok }
+	other := broker.CoordinatorEpoch{Node: "9-z", Number: 2}
+	for other.Node = "9-z"; broker.Coordinator([]broker.CoordinatorEpoch{{Node: "3-a"}, other}, "/", "g").Node != "3-a"; {
+		other.Node += "z"
+	}
+	look(2, broker.CoordinatorEpoch{Node: "3-a", Number: 1}, other)
+	if !here() {
+		t.Error("the group was unloaded although no epoch was missed")
+	}
+	look(3, broker.CoordinatorEpoch{Node: "3-a", Number: 1}, other)
+	if here() {
+		t.Error("the group is still loaded although an epoch was missed")
+	}
+	if code := heartbeat(p, "g", as); code != 0 {
+		t.Errorf("heartbeat: error %d", code)
+	}
+}

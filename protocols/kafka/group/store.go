@@ -1,0 +1,301 @@
+package group
+
+import (
+	"container/heap"
+	"context"
+	"time"
+)
+
+// Store persists group metadata for later coordinators. It rejects calls with a stale
+// coordinator epoch. Its methods are safe for concurrent use and return when ctx is
+// done.
+type Store interface {
+	// Load returns a group's metadata, or nil if there is none. It returns
+	// NotCoordinator if another node has coordinated the group since the epoch began,
+	// and NotAvailable on a transient failure.
+	Load(ctx context.Context, epoch uint64, key Key) ([]byte, Error)
+	// Save stores a group's metadata, or deletes it if value is nil. After an error
+	// other than NotCoordinator the outcome is unknown until the next Load.
+	Save(ctx context.Context, epoch uint64, key Key, value []byte) Error
+	// Unreadable reports metadata that failed to decode.
+	Unreadable(key Key, err error)
+}
+
+const (
+	// storeTimeout limits one Store call, and maxStoreCalls the number of concurrent
+	// calls.
+	storeTimeout  = 10 * time.Second
+	maxStoreCalls = 64
+	// deleteRetryInterval is the delay before a failed deletion of metadata is
+	// retried.
+	deleteRetryInterval = time.Second
+)
+
+// pendingSave is metadata to store, or nil to delete it, with the callbacks that wait
+// for the result.
+type pendingSave struct {
+	value     []byte
+	callbacks []saveCallback
+}
+
+// load is a Store.Load in progress.
+type load struct {
+	done     chan struct{}
+	err      Error // once done
+	canceled bool  // the group moved or the epoch changed
+}
+
+// BeginEpoch starts a coordinator epoch. It unloads all groups and fails their pending
+// requests with NotCoordinator.
+func (c *Coordinator) BeginEpoch(epoch uint64) {
+	c.mu.Lock()
+	out := c.unloadOthers(func(Key) bool { return false })
+	c.epoch = epoch
+	c.mu.Unlock()
+	send(out)
+}
+
+// Retain unloads the groups for which ours returns false and fails their pending
+// requests with NotCoordinator.
+func (c *Coordinator) Retain(ours func(Key) bool) {
+	c.mu.Lock()
+	out := c.unloadOthers(ours)
+	c.mu.Unlock()
+	send(out)
+}
+
+// unloadOthers drops all state of the groups for which ours returns false. The caller
+// holds mu.
+func (c *Coordinator) unloadOthers(ours func(Key) bool) (out []func()) {
+	for key := range c.absent {
+		if !ours(key) {
+			delete(c.absent, key)
+		}
+	}
+	for key, l := range c.loads {
+		if !ours(key) {
+			l.canceled = true
+			delete(c.loads, key)
+		}
+	}
+	for key, e := range c.groups {
+		if !ours(key) {
+			out = append(out, c.unload(e, NotCoordinator)...)
+		}
+	}
+	return out
+}
+
+// unload removes a group from memory and fails its pending requests with why. The
+// caller holds mu.
+func (c *Coordinator) unload(e *entry, why Error) (out []func()) {
+	c.drop(e)
+	e.close(why)
+	callbacks := e.afterSave
+	for _, s := range []*pendingSave{e.saving, e.next} {
+		if s != nil {
+			callbacks = append(callbacks, s.callbacks...)
+		}
+	}
+	for _, k := range callbacks {
+		k(why, time.Now())
+	}
+	out, e.out, e.afterSave, e.saving, e.next = e.out, nil, nil, nil, nil
+	return out
+}
+
+// drop removes a group from the table and the timers. The caller holds mu.
+func (c *Coordinator) drop(e *entry) {
+	e.unloaded = true
+	c.bytes -= e.counted
+	delete(c.groups, e.key)
+	if e.index >= 0 {
+		heap.Remove(&c.timers, e.index)
+	}
+}
+
+// isLoaded reports whether a group is in memory or known to have no stored metadata.
+// The caller holds mu.
+func (c *Coordinator) isLoaded(key Key) bool {
+	if _, ok := c.groups[key]; ok || c.store == nil {
+		return true
+	}
+	_, none := c.absent[key]
+	return none
+}
+
+// markAbsent records that a group has no stored metadata. The caller holds mu.
+func (c *Coordinator) markAbsent(key Key) {
+	if c.store == nil {
+		return
+	}
+	if len(c.absent) >= 2*c.limits.Groups {
+		clear(c.absent)
+	}
+	c.absent[key] = struct{}{}
+}
+
+// Load waits until a group's stored metadata is loaded; until then other requests for
+// the group fail with NotAvailable. It returns NotAvailable if the store fails or ctx
+// is done, and NotCoordinator if the group has moved.
+func (c *Coordinator) Load(ctx context.Context, key Key) Error {
+	c.mu.Lock()
+	if c.closed || c.isLoaded(key) || !validName(key.Group) {
+		c.mu.Unlock()
+		return OK // the following request reports any error
+	}
+	l := c.loads[key]
+	if l == nil {
+		l = &load{done: make(chan struct{})}
+		c.loads[key] = l
+		epoch := c.epoch
+		c.work.Go(func() { c.load(l, epoch, key) })
+	}
+	c.mu.Unlock()
+	select {
+	case <-l.done:
+		return l.err
+	case <-ctx.Done():
+		return NotAvailable
+	}
+}
+
+// load reads a group's metadata from the store and installs it.
+func (c *Coordinator) load(l *load, epoch uint64, key Key) {
+	var value []byte
+	err := c.callStore(func(ctx context.Context) (err Error) {
+		value, err = c.store.Load(ctx, epoch, key)
+		return err
+	})
+	var m *groupMetadata
+	if err == OK && value != nil {
+		var bad error
+		if m, bad = decodeMetadata(value); bad != nil {
+			c.store.Unreadable(key, bad)
+			m = nil
+		}
+	}
+	c.mu.Lock()
+	out, err := c.finishLoad(l, key, m, value != nil, err)
+	c.mu.Unlock()
+	l.err = err
+	close(l.done)
+	send(out)
+}
+
+// finishLoad installs loaded metadata. Unreadable metadata yields an empty group,
+// which causes its deletion. The caller holds mu.
+func (c *Coordinator) finishLoad(l *load, key Key, m *groupMetadata, found bool, err Error) ([]func(), Error) {
+	switch {
+	case c.closed:
+		return nil, NotAvailable
+	case l.canceled:
+		return nil, NotCoordinator
+	}
+	delete(c.loads, key)
+	switch {
+	case err != OK:
+		return nil, err
+	case !found:
+		c.markAbsent(key)
+		return nil, OK
+	case len(c.groups) >= c.limits.Groups:
+		return nil, NotAvailable
+	}
+	e := c.add(key)
+	if e.stored = true; m != nil {
+		e.restore(m, time.Now())
+	}
+	if c.bytes+e.size > c.limits.TotalBytes {
+		c.drop(e)
+		return nil, NotAvailable
+	}
+	return c.finish(e), OK
+}
+
+// callStore runs fn when a slot for store calls is free.
+func (c *Coordinator) callStore(fn func(context.Context) Error) Error {
+	select {
+	case c.storeSlots <- struct{}{}:
+		defer func() { <-c.storeSlots }()
+	case <-c.ctx.Done():
+		return NotAvailable
+	}
+	ctx, cancel := context.WithTimeout(c.ctx, storeTimeout)
+	defer cancel()
+	return fn(ctx)
+}
+
+// scheduleSave starts the group's next save or deletion. Saves run one at a time, and
+// queued ones are coalesced into the latest. The caller holds mu.
+func (c *Coordinator) scheduleSave(e *entry, now time.Time) {
+	for c.store == nil && len(e.afterSave) > 0 {
+		callbacks := e.afterSave
+		e.afterSave = nil
+		for _, k := range callbacks {
+			k(OK, now)
+		}
+	}
+	removes := func(s *pendingSave) bool { return s != nil && s.value == nil }
+	switch {
+	case len(e.afterSave) > 0:
+		s := &pendingSave{value: e.appendMetadata(nil), callbacks: e.afterSave}
+		if e.next != nil {
+			s.callbacks = append(e.next.callbacks, s.callbacks...)
+		}
+		e.next, e.afterSave = s, nil
+	case !e.idle() && removes(e.next):
+		e.next = nil
+	case e.idle() && e.stored && e.next == nil && !removes(e.saving) && !now.Before(e.retryAt):
+		e.next = &pendingSave{}
+	}
+	if e.saving == nil && e.next != nil {
+		s, epoch := e.next, c.epoch
+		e.saving, e.next, e.stored = s, nil, true
+		c.work.Go(func() { c.save(e, s, epoch) })
+	}
+}
+
+// save writes metadata to the store. If the outcome is unknown, the group is unloaded
+// and the next request loads it again.
+func (c *Coordinator) save(e *entry, s *pendingSave, epoch uint64) {
+	err := c.callStore(func(ctx context.Context) Error { return c.store.Save(ctx, epoch, e.key, s.value) })
+	c.mu.Lock()
+	if e.unloaded || c.closed {
+		c.mu.Unlock()
+		return // unload has already run the callbacks
+	}
+	now := time.Now()
+	e.saving = nil
+	var out []func()
+	switch {
+	case err == OK:
+		e.stored = s.value != nil
+		for _, k := range s.callbacks {
+			k(OK, now)
+		}
+		out = c.finish(e)
+	case s.value == nil && err != NotCoordinator:
+		e.retryAt = now.Add(deleteRetryInterval)
+		out = c.finish(e)
+	default:
+		out = append(e.failed(s, err, now), c.unload(e, err)...)
+	}
+	c.mu.Unlock()
+	send(out)
+}
+
+// failed passes err to the callbacks of a failed save.
+func (e *entry) failed(s *pendingSave, err Error, now time.Time) (out []func()) {
+	for _, k := range s.callbacks {
+		k(err, now)
+	}
+	out, e.out = e.out, nil
+	return out
+}
+
+func send(out []func()) {
+	for _, reply := range out {
+		reply()
+	}
+}

@@ -1,0 +1,199 @@
+package kafka
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+)
+
+// reply is one position in a connection's response order. Its handler completes it
+// exactly once, from any goroutine, with send, sendRaw, noResponse or later.
+type reply struct {
+	correlation int32
+	ready       chan struct{} // closed when one of the fields below is set
+
+	resp kmsg.Response // nil if no response is sent
+	raw  []byte        // raw SASL frame after SaslHandshake v0
+	late func(context.Context, *writer) error
+	end  bool // close the connection after this reply
+}
+
+func newReply(correlation int32) *reply {
+	return &reply{correlation: correlation, ready: make(chan struct{})}
+}
+
+// send completes the reply with resp, which the writer encodes.
+func (r *reply) send(resp kmsg.Response) {
+	r.resp = resp
+	close(r.ready)
+}
+
+// sendRaw completes the reply with a frame that has no header.
+func (r *reply) sendRaw(b []byte) {
+	r.raw = b
+	close(r.ready)
+}
+
+// noResponse completes the reply without a response. If end is set, the connection is
+// closed.
+func (r *reply) noResponse(end bool) {
+	r.end = end
+	close(r.ready)
+}
+
+// later makes the writer run fn after all earlier responses are sent.
+func (r *reply) later(fn func(context.Context, *writer) error) {
+	r.late = fn
+	close(r.ready)
+}
+
+// Response limits.
+const (
+	// maxPending is the number of requests per connection that may await a response.
+	// Further requests stay in the socket.
+	maxPending = 16
+	// flushAt is the number of buffered response bytes that triggers a write.
+	flushAt = 64 << 10
+	// writeTimeout limits how long a write to the client may block.
+	writeTimeout = time.Minute
+)
+
+// errClosedByReply is returned when a reply closes the connection.
+var errClosedByReply = errors.New("kafka: connection closed by the broker")
+
+// writer sends a connection's responses in request order. It is used by one goroutine.
+type writer struct {
+	conn    net.Conn
+	pending <-chan *reply
+	out     []byte
+	// responded is called after each reply.
+	responded func()
+}
+
+// run sends responses until pending is closed and drained, ctx is done or a write
+// fails.
+func (w *writer) run(ctx context.Context) error {
+	for {
+		r, err := w.next(ctx)
+		if r == nil || err != nil {
+			return err
+		}
+		if err := w.respond(ctx, r); err != nil {
+			return err
+		}
+		w.responded()
+	}
+}
+
+// next returns the next reply once it is complete, or nil after the last one. It
+// flushes buffered responses before it blocks.
+func (w *writer) next(ctx context.Context) (*reply, error) {
+	var r *reply
+	var open bool
+	select {
+	case r, open = <-w.pending:
+	default:
+		if err := w.flush(); err != nil {
+			return nil, err
+		}
+		select {
+		case r, open = <-w.pending:
+		case <-ctx.Done():
+			return nil, context.Cause(ctx)
+		}
+	}
+	if !open {
+		return nil, w.flush()
+	}
+	select {
+	case <-r.ready:
+		return r, nil
+	default:
+	}
+	if err := w.flush(); err != nil {
+		return nil, err
+	}
+	select {
+	case <-r.ready:
+		return r, nil
+	case <-ctx.Done():
+		return nil, context.Cause(ctx)
+	}
+}
+
+func (w *writer) respond(ctx context.Context, r *reply) error {
+	switch {
+	case r.late != nil:
+		if err := w.flush(); err != nil {
+			return err
+		}
+		return r.late(ctx, w)
+	case r.raw != nil:
+		w.out = append(w.out, 0, 0, 0, 0)
+		w.out = append(w.out, r.raw...)
+		patchSize(w.out, len(w.out)-len(r.raw)-4, 0)
+	case r.resp != nil:
+		start := len(w.out)
+		// ApiVersions response headers never have a tag section (KIP-511).
+		w.out = appendHeader(w.out, r.correlation, r.resp.IsFlexible() && r.resp.Key() != keyApiVersions)
+		w.out = r.resp.AppendTo(w.out)
+		patchSize(w.out, start, 0)
+	}
+	if r.end {
+		if err := w.flush(); err != nil {
+			return err
+		}
+		return errClosedByReply
+	}
+	if len(w.out) >= flushAt {
+		return w.flush()
+	}
+	return nil
+}
+
+// respondAfter sends a response after a delay, or as soon as drain is done. Later
+// responses wait too.
+func (w *writer) respondAfter(ctx context.Context, pause time.Duration, drain context.Context, r *reply) error {
+	timer := time.NewTimer(pause)
+	defer timer.Stop()
+	select {
+	case <-timer.C:
+	case <-ctx.Done():
+		return context.Cause(ctx)
+	case <-drain.Done():
+	}
+	return w.respond(ctx, r)
+}
+
+func (w *writer) flush() error {
+	if len(w.out) == 0 {
+		return nil
+	}
+	err := w.conn.SetWriteDeadline(time.Now().Add(writeTimeout))
+	if err == nil {
+		_, err = w.conn.Write(w.out)
+	}
+	if err != nil {
+		return fmt.Errorf("write response: %w", err)
+	}
+	if cap(w.out) > maxRetainedBuffer {
+		w.out = nil
+	}
+	w.out = w.out[:0]
+	return nil
+}
+
+// write sends bufs with one system call where the socket allows it.
+func (w *writer) write(bufs net.Buffers) error {
+	if err := w.conn.SetWriteDeadline(time.Now().Add(writeTimeout)); err != nil {
+		return fmt.Errorf("write response: %w", err)
+	}
+	if _, err := bufs.WriteTo(w.conn); err != nil {
+		return fmt.Errorf("write response: %w", err)
+	}
+	return nil
+}
