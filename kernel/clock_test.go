@@ -6,9 +6,8 @@ import (
 	"time"
 )
 
-// TestClock: the process's clock goes by the monotonic clock, so that steps of the wall
-// clock do not move it; it follows the one of the node that serves, both ways, unless
-// they differ by no more than a message takes; and what is in the log moves it forward only.
+// TestClock checks that the clock ignores wall clock steps, follows the leader's clock in
+// both directions beyond the network delay, and is only moved forward by log timestamps.
 func TestClock(t *testing.T) {
 	if !strings.Contains(clockStart.String(), " m=") {
 		t.Fatal("it starts without a monotonic reading: time.Since would follow the wall clock")

@@ -12,7 +12,7 @@ const (
 
 // ConsumerOptions configures a consumer of a share group.
 type ConsumerOptions struct {
-	// AutoSettle accepts each record as it is handed out.
+	// AutoSettle accepts each record as it is delivered.
 	AutoSettle bool
 	// Exclusive excludes other consumers. A conflicting join fails with CodeAccessRefused.
 	Exclusive bool
@@ -44,7 +44,7 @@ type Delivery struct {
 	Offset      int64
 	Acquired    int32 // delivery count, including this one
 	Failed      int32 // times requeued
-	Redelivered bool  // it may have been handed out before
+	Redelivered bool  // it may have been delivered before
 }
 
 // Receiver is the adapter's side of a consumer.

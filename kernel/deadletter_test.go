@@ -8,8 +8,8 @@ import (
 	"github.com/trivium-mq/trivium/integration/slow"
 )
 
-// TestDeathsAreBounded: what is remembered of a record's deaths is bounded, and a
-// circle that is too long to be remembered is one all the same.
+// TestDeathsAreBounded checks that the death history is bounded and that a cycle longer
+// than the bound is still detected.
 func TestDeathsAreBounded(t *testing.T) {
 	slow.Skip(t)
 	for _, name := range []string{"q%d", strings.Repeat("n", 200) + "%d"} {
@@ -34,7 +34,7 @@ func TestDeathsAreBounded(t *testing.T) {
 		if !DeathCycle(list, fmt.Sprintf(name, forgotten)) {
 			t.Error("a circle is forgotten")
 		}
-		die(len(list)/2, DiedExpired) // the one at the end moves
+		die(len(list)/2, DiedExpired) // moves the last entry
 		if !list[len(list)-1].Truncated || list[0].Truncated {
 			t.Error("the last one does not say that some are missing")
 		}

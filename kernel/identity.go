@@ -51,7 +51,7 @@ type ChannelLister interface {
 type ChannelStatus struct {
 	Number    int
 	Consumers int
-	Unsettled int  // records handed out and not settled
+	Unsettled int  // records delivered and not settled
 	Prefetch  int  // records a consumer may hold, 0 = unlimited
 	Confirms  bool // publishes are confirmed
 }

@@ -31,7 +31,7 @@ func TestCheckNewName(t *testing.T) {
 	}
 }
 
-// TestReplyName: a name that only the broker makes, another one each time.
+// TestReplyName checks that reply names are reserved and unique.
 func TestReplyName(t *testing.T) {
 	a, b := ReplyName(), ReplyName()
 	if a == b || !IsReply(a) || !Reserved(a) || CheckName("queue", a) != nil || IsReply("amq.rabbitmq.reply-to") {

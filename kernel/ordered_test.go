@@ -5,7 +5,8 @@ import (
 	"testing"
 )
 
-// TestOrdered: what is left is listed as it came, and what comes again is behind.
+// TestOrdered checks that entries are listed in insertion order and that a reinserted
+// entry moves to the end.
 func TestOrdered(t *testing.T) {
 	var set Ordered[int]
 	var all []*int

@@ -4,21 +4,21 @@ import (
 	"testing"
 )
 
-// waker counts how often its turn came.
+// waker counts its wake-ups.
 type waker struct{ woken int }
 
 func (w *waker) Wake() { w.woken++ }
 
-// TestPoolOwes: a member that could not use its turn comes first when it takes
-// again, and keeps nothing from the others until then.
-func TestPoolOwes(t *testing.T) {
+// TestPrefetchKeepsUnusedTurn checks that a consumer that could not use its turn is served
+// first next time, without blocking others meanwhile.
+func TestPrefetchKeepsUnusedTurn(t *testing.T) {
 	p := NewSharedPrefetch(1)
 	var a, b, c waker
 	if n := p.Take(&a, 5); n != 1 {
 		t.Fatalf("the first got %d", n)
 	}
 	p.Defer(&a)
-	p.Return(&a, 1, false) // its records are not there yet
+	p.Return(&a, 1, false) // its records are not available yet
 	if n := p.Take(&b, 1); n != 1 {
 		t.Fatalf("who came meanwhile got %d", n)
 	}

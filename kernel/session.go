@@ -23,7 +23,8 @@ type SessionState struct {
 	ClientID      string
 	Expiry        time.Duration // after the connection ends; SessionForever = never
 	Subscriptions []Subscription
-	// ExpiresAt is when a detached session goes; zero while attached or never.
+	// ExpiresAt is when a detached session is deleted. It is zero if the session is attached
+	// or never expires.
 	ExpiresAt time.Time
 }
 

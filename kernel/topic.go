@@ -44,8 +44,8 @@ type Retention struct {
 	Delete bool
 	// Age is how long after append a settled record stays, 0 = no limit.
 	Age time.Duration
-	// Bytes is how much of a partition's settled records stays, 0 = no limit. Whole
-	// batches go, the oldest first.
+	// Bytes limits a partition's settled records, 0 = no limit. Whole batches are deleted,
+	// oldest first.
 	Bytes int64
 	// Dedup is how long the ids of messages are remembered (DedupID), 0 =
 	// DefaultDedup, negative = not at all.
@@ -101,8 +101,8 @@ type Topic struct {
 	// Queue is set once the topic was declared as a queue: it then has its own
 	// share group of the same name.
 	Queue *Queue
-	// ExpiresAt is set on a provisional topic (made by a publish before its
-	// declaration): when it goes unless declared or consumed. Zero otherwise.
+	// ExpiresAt is set on a provisional topic, which a publish created before any declaration.
+	// The topic is deleted then unless it was declared or consumed.
 	ExpiresAt time.Time
 }
 

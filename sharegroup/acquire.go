@@ -2,14 +2,14 @@ package sharegroup
 
 import "math/bits"
 
-// Run is a range of records handed out together that have the same history.
+// Run is a range of records delivered together that have the same history.
 type Run struct {
 	First, Last int64
-	Acquisition uint64 // number of the hand-out, rising within a term
+	Acquisition uint64 // number of the delivery, rising within a term
 	Partition   int32
-	Acquired    uint16 // hand-outs, this one included
+	Acquired    uint16 // deliveries, this one included
 	Failed      uint16 // counted returns
-	Redelivered bool   // handed out before, or possibly so by an earlier leader
+	Redelivered bool   // delivered before, or possibly so by an earlier leader
 }
 
 // Len returns the number of records in the run.
@@ -35,7 +35,7 @@ type Dead struct {
 	Reason   Reason
 }
 
-// Acquire hands out up to n records to a member, the lowest given-back ones
+// Acquire hands out up to n records to a consumer, the lowest requeued ones
 // first, then the next unread, and appends them to dst. now is in nanoseconds.
 // It hands out less if nothing more is available, at MaxAcquired, or when
 // ReadAhead is reached (then Urgent is true until the settlement is applied).
@@ -80,7 +80,7 @@ func (w *Window) acquire(dst []Run, h *holder, n int, now int64) []Run {
 	return dst
 }
 
-// lowestBack returns the lowest given-back record, a nil page if there is none.
+// lowestBack returns the lowest requeued record, a nil page if there is none.
 func (o *inFlight) lowestBack() (*page, int) {
 	for o.returned > 0 {
 		if p := o.dir.find(o.backs[0].key); p != nil {
@@ -168,7 +168,7 @@ func (w *Window) takeNext(dst []Run, h *holder, first, last, deadline int64) ([]
 }
 
 // takeFresh hands out unread records of one history. Every counted return was
-// preceded by a hand-out, so that is where the acquired count starts.
+// preceded by a delivery, so that is where the acquired count starts.
 func (w *Window) takeFresh(dst []Run, h *holder, first, last int64, failed uint16, deadline int64) []Run {
 	o := w.o
 	acquired := bump(failed)

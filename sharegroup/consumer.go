@@ -8,19 +8,19 @@ import (
 // ErrExclusive means that a join conflicts with an exclusive consumer.
 var ErrExclusive = errors.New("sharegroup: exclusive consumer")
 
-// ErrNoConsumer says that the member is unknown: it never joined this leader, or
+// ErrNoConsumer says that the consumer is unknown: it never joined this leader, or
 // has left.
-var ErrNoConsumer = errors.New("sharegroup: no such member")
+var ErrNoConsumer = errors.New("sharegroup: no such consumer")
 
-// Options say how a member joins.
+// Options say how a consumer joins.
 type Options struct {
-	// Lock is the time limit of a hand-out in nanoseconds, 0 for session-bound.
+	// Lock is the time limit of a delivery in nanoseconds, 0 for session-bound.
 	Lock int64
 	// Auto accepts by handing out.
 	Auto bool
-	// Exclusive wants to be the only pushed-to member.
+	// Exclusive wants to be the only pushed-to consumer.
 	Exclusive bool
-	// Pull is a member that only calls Acquire (basic.get, ShareFetch): it is never
+	// Pull is a consumer that only calls Acquire (basic.get, ShareFetch): it is never
 	// pushed to and does not count for Exclusive.
 	Pull bool
 }
@@ -35,11 +35,11 @@ type consumer struct {
 
 	// Round-robin ring of consumers with credit.
 	prev, next *consumer
-	out        int    // index of its hand-out of pump number stamp
+	out        int    // index of its delivery of pump number stamp
 	stamp      uint64 // pump that out belongs to
 }
 
-// Join adds a member without credit.
+// Join adds a consumer without credit.
 func (g *Group) Join(opt Options) (ConsumerID, error) {
 	if !opt.Pull && (g.exclusive || opt.Exclusive && g.consumers > 0) {
 		return 0, ErrExclusive
@@ -64,7 +64,7 @@ func (g *Group) Join(opt Options) (ConsumerID, error) {
 	return m.Consumer, nil
 }
 
-// Grant adds credit: so many records more may be handed out to the member. A
+// Grant adds credit: so many records more may be delivered to the consumer. A
 // negative n takes credit back, down to none.
 func (g *Group) Grant(id ConsumerID, n int) error {
 	m := g.byID[id]
@@ -79,7 +79,7 @@ func (g *Group) Grant(id ConsumerID, n int) error {
 	return nil
 }
 
-// Credit returns how many records more the member may get.
+// Credit returns how many records more the consumer may get.
 func (g *Group) Credit(id ConsumerID) int {
 	if m := g.byID[id]; m != nil {
 		return m.credit

@@ -11,7 +11,7 @@ type reservation struct {
 	lowered   uint64 // times the mark was lowered
 	base      int64  // value of the last lowering
 	lower     bool   // it is to be lowered
-	wanted    int64  // hand-outs could go on to there now
+	wanted    int64  // deliveries could go on to there now
 	waiting   int64  // blocked offset, if it is still next
 	pace
 }
@@ -19,16 +19,16 @@ type reservation struct {
 // noneWaiting means that no delivery is blocked.
 const noneWaiting = -1
 
-// pace decides whether to reserve ahead of demand: only when hand-outs have waited
+// pace decides whether to reserve ahead of demand: only when deliveries have waited
 // again and again, so that the mark of a slow group is exact.
 type pace struct {
 	margin    int64 // records reserved ahead
 	streak    int64 // waits in quick succession, long ones counted more
-	run       int64 // records handed out for the first time since the last wait
+	run       int64 // records delivered for the first time since the last wait
 	paused    bool  // a wait is not over yet
-	resumed   int64 // when hand-outs went on after a wait
+	resumed   int64 // when deliveries went on after a wait
 	checkedAt int64 // time of the last Decay
-	fresh     int64 // records handed out for the first time since then
+	fresh     int64 // records delivered for the first time since then
 }
 
 // Pacing parameters. Reserving ahead starts after a streak of waits less than quickly
@@ -50,7 +50,7 @@ func (o *inFlight) reserved(w *Window) {
 // seen returns the lowest mark that covers all deliveries by any leader.
 func (o *inFlight) seen() int64 { return max(o.again, o.delivered) }
 
-// blocked says that a hand-out waits for deliveryMark. When next has moved by other
+// blocked says that a delivery waits for deliveryMark. When next has moved by other
 // means, it is to be tried again.
 func (o *inFlight) blocked() bool { return o.waiting == o.next }
 
@@ -63,7 +63,7 @@ func (w *Window) covered() int64 {
 	return w.deliveryMark
 }
 
-// Pending says whether Take would return something.
+// Pending reports whether Take would return something.
 func (w *Window) Pending() bool {
 	o := w.o
 	return o != nil && (!o.pending.Empty() || o.readTarget() > o.logged || o.lowering())
@@ -150,7 +150,7 @@ func (o *inFlight) readTarget() int64 {
 	return target
 }
 
-// lowering says whether the next settlement lowers deliveryMark.
+// lowering reports whether the next settlement lowers deliveryMark.
 func (o *inFlight) lowering() bool {
 	return o.lower && !o.blocked() && o.logged > o.seen()
 }
@@ -167,7 +167,7 @@ func (o *inFlight) reserve() (deliveryMark int64, lowered uint64) {
 	return o.logged, o.lowered
 }
 
-// wait notes that the next hand-out waits for deliveryMark.
+// wait notes that the next delivery waits for deliveryMark.
 func (o *inFlight) wait(now int64) {
 	if o.blocked() {
 		return
@@ -187,7 +187,7 @@ func (o *inFlight) wait(now int64) {
 	}
 }
 
-// resume notes that n records are handed out for the first time.
+// resume notes that n records are delivered for the first time.
 func (o *inFlight) resume(n, now int64) {
 	o.fresh += n
 	o.run += n

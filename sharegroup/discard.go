@@ -212,7 +212,7 @@ func (w *Window) evict(d Dead, n int64) {
 	}
 }
 
-// Unread returns the lowest offset that has never been available to a member
+// Unread returns the lowest offset that has never been available to a consumer
 // under this leader, 0 if the window does not lead.
 func (w *Window) Unread() int64 {
 	if w.o == nil {
@@ -250,7 +250,7 @@ func (w *Window) Available() iter.Seq[Span] {
 	}
 }
 
-// eachBack yields the ranges of the given-back records page by page.
+// eachBack yields the ranges of the requeued records page by page.
 func (o *inFlight) eachBack(yield func(Span) bool) bool {
 	if o.returned == 0 {
 		return true

@@ -1,96 +1,89 @@
-// Package sharegroup is the state machine behind "many consumers work off one
-// backlog, each message is settled by one of them": an AMQP queue, an MQTT shared
-// subscription, a Kafka share group (KIP-932). All three are this one object.
+// Package sharegroup is the state machine for competing consumers: many consumers share
+// one backlog, and each record is settled by one of them. An AMQP queue, an MQTT shared
+// subscription and a Kafka share group (KIP-932) are all one [Group]. DESIGN.md explains
+// the data structures.
 //
-// The package is pure. It does no I/O, starts no goroutine and has no clock: now
-// is passed in, in nanoseconds of any clock that does not run backwards. Results
-// do not depend on map order, so the same events give the same bytes. Nothing in
-// it is safe for concurrent use: one goroutine steps a Group and its windows.
+// The package does no I/O, starts no goroutines and has no clock. The caller passes now,
+// in nanoseconds of any monotonic clock. Results do not depend on map order, so the same
+// events produce the same bytes. Nothing is safe for concurrent use.
 //
 // # Window
 //
-// A Window is the state of one group on one partition, in two layers.
+// A [Window] is the state of one group on one partition, in two layers.
 //
-// The durable layer is equal on all replicas: floor (KIP-932: SPSO), settled
-// ranges above it, failed counts, deliveryMark with the number of times it was lowered,
-// and the number of seeks (epoch). Only [Window.Apply] and [Window.TrimTo] change
-// it, at the same places in the log everywhere. Apply is idempotent and monotone, but for a seek, which moves the
-// epoch and so voids what was made before it.
+// The replicated state is equal on all replicas: the ack floor (KIP-932: SPSO), settled
+// ranges above it, failure counts, the delivery mark and the seek epoch. Only
+// [Window.Apply] and [Window.TrimTo] change it, at the same log positions on every
+// replica. Apply is idempotent and monotonic, except that a seek raises the epoch and
+// invalidates earlier settlements.
 //
-// The overlay exists on the leader, from [Window.Lead] to [Window.Unlead]: who
-// holds what, what was given back, the next unread offset, and the settlement
-// being gathered. Dropping it makes everything unsettled available again.
+// The in-flight state exists on the leader, from [Window.Lead] to [Window.Unlead]: the
+// holder of each record, the requeued records, the next unread offset and the pending
+// settlement. Dropping it makes every unsettled record available again.
 //
-//	state         KIP-932       where it is
-//	unread        Available     at or above next, not settled, not closing
-//	given back    Available     a slot, in back
-//	held          Acquired      a slot, in held
-//	on its way    -             below next, no slot, not settled: in a settlement that
-//	                            is gathered or proposed; or dead, waiting for Archive
-//	                            (Archiving)
-//	settled       Acknowledged, below floor or in a settled range; which of the two
-//	              Archived      it was is told apart in the Settlement only
-//	closing       -             a hole at or above next; archived when stepped over
+//	state      KIP-932        representation
+//	unread     Available      at or above next, not settled, not closing
+//	requeued   Available      a slot, in the page's back mask
+//	held       Acquired       a slot, in the page's held mask
+//	settling   -              below next, no slot, not settled: in a pending or proposed
+//	                          settlement, or waiting for its dead letter (Archiving)
+//	settled    Acknowledged,  below the ack floor or in a settled range; only the
+//	           Archived       Settlement distinguishes the two
+//	closing    -              a hole at or above next; archived when next passes it
 //
-//	unread, given back -> held         Acquire                 acquired count + 1
-//	unread, given back -> on its way   Acquire by an Auto member; Purge, PurgeBelow; Bury; over the limit
-//	held -> given back                 Release; Fail, Expire, ReleaseAll: failed + 1
-//	held -> on its way                 Accept, Refuse, Gap; at the limit; Hole
-//	on its way -> settled              Apply
-//	any -> settled                     TrimTo; a settlement applied
-//	any -> unread                      Unlead and Lead; a seek applied
+//	unread, requeued -> held      Acquire (acquired count + 1)
+//	unread, requeued -> settling  auto-ack Acquire, Purge, PurgeBelow, EvictOldest, delivery limit
+//	held -> requeued              Release; Fail, Expire, ReleaseAll (failure count + 1)
+//	held -> settling              Accept, Reject, Gap, Hole, delivery limit
+//	settling -> settled           Apply
+//	any -> settled                TrimTo, Apply
+//	any -> unread                 Unlead and Lead, an applied seek
 //
-// Invariants, which the tests hold against a model with one entry per offset:
+// The tests check these invariants against a model with one entry per offset:
 //
-//   - No record is held by two members. None is lost: what is not settled is
-//     unread, given back, held or on its way.
-//   - First hand-outs are in offset order. What was given back goes first, lowest
-//     offset first.
-//   - A record handed out before under this overlay, or that lay below deliveryMark when
-//     it began, is marked redelivered. With Policy.ReadAhead no record is handed
-//     out that an applied deliveryMark does not cover, so the mark has no gaps.
-//   - Memory follows what is in flight or out of order, never the backlog. A stuck
-//     record costs one page (about 800 bytes) and stalls nobody.
-//   - Only the holder settles; anybody else gets [ErrStale] and changes nothing.
+//   - No record is held by two consumers, and no unsettled record is lost.
+//   - First deliveries are in offset order. Requeued records come first, lowest offset
+//     first.
+//   - A record is flagged as redelivered if this leader delivered it before, or if it was
+//     below the delivery mark at Lead. With Policy.ReadAhead, a record is delivered only
+//     after an applied mark covers it, so no redelivery goes unflagged.
+//   - Memory is proportional to the records in flight or settled out of order, not to the
+//     backlog. An unacked record costs one page (about 800 bytes) and blocks no other.
+//   - Only the holder can settle a record. Other consumers get [ErrStale].
 //
 // # Settlements
 //
-// Settling gathers into a pending [Settlement], coalesced to ranges.
-// [Window.Settle] returns the ticket of it; [Window.Take] hands it over to be
-// proposed, and when it is committed every replica applies it. Its contents are
-// absolute, so one that certainly was not committed is proposed again as it is, as
-// long as the window leads in that term. A record on its way is not available
-// meanwhile, and its memory is free already.
+// Acks accumulate as ranges in a pending [Settlement]. [Window.Settle] returns its
+// ticket, [Window.Take] returns it for proposal, and every replica applies it once it is
+// committed. Its contents are absolute, so a proposal that definitely failed can be
+// retried unchanged within the same term.
 //
-// A refused record, one at the limit, or one that [Window.Bury] took, is listed by [Window.TakeDead]. With
-// Policy.DeadLetter it is archived only when the driver has called
-// [Window.Archive]: after the copy is committed, or just before Take if copy and
-// settlement go into the same entry. A leader change in between hands the record
-// out again, marked, so a dead letter may be doubled but not lost.
+// [Window.TakeDead] lists records that were rejected, evicted or over the delivery limit.
+// With Policy.DeadLetter they are archived only by [Window.Archive], which the caller
+// invokes after the dead letter is committed. A failover in between redelivers the
+// record, so a dead letter can be duplicated but not lost.
 //
 // # Group
 //
-// A [Group] hands out the records of its leading windows to members, one record
-// per turn among those with credit. Credit is granted by the edge, which knows what
-// the wire can take, and counts down by hand-outs alone: settling gives none.
+// A [Group] assigns the records of its windows round-robin to the consumers that have
+// credit. The front-end grants credit. Deliveries use it up; settling does not restore it.
 //
-// The driver feeds events and then pumps until there is no more to do:
+// The caller feeds events and then pumps until no work is left:
 //
-//	append applied    w.Extend(end)          on the leader, before or after Apply
-//	settlement        w.Apply(&s)            on every replica; completes tickets up to s.Seq
-//	log start moved   w.TrimTo(start)        on every replica
-//	member            g.Join, g.Grant, g.Stop, g.Leave
-//	ack               g.Settle
-//	hole while read   w.Hole
-//	too old, too many w.Bury: the driver knows ages and lengths
-//	timer             g.Expire, due at g.NextDeadline; w.Calm every second while w.Ahead
-//	planned end       g.Exact, and no Pump after it
-//	then              outs, more := g.Pump(now, budget): read and send outs
-//	then              for w := range g.Dirty(): w.TakeDead, w.Take at the next entry;
-//	                  at once if w.Urgent or somebody waits for a ticket
+//	append applied       w.Extend(end), on the leader
+//	settlement applied   w.Apply(&s), on every replica; completes tickets up to s.Seq
+//	log start moved      w.TrimTo(start), on every replica
+//	consumer event       g.Join, g.Grant, g.Stop, g.Leave
+//	ack                  g.Settle
+//	hole in a read       w.Hole
+//	TTL or length limit  w.EvictOldest
+//	timer                g.Expire at g.NextDeadline; w.Decay every second while w.Ahead
+//	graceful shutdown    g.Exact, and no Pump afterwards
+//	after any event      g.Pump(now, budget), then read and send the assignments
+//	after pumping        for w := range g.Dirty(): w.TakeDead, and w.Take with the next
+//	                     entry, or at once if w.Urgent or a caller waits for a ticket
 //
-// If more is true the driver puts the group at the end of its run queue, so that a
-// hot group cannot starve others. A group without credit or records costs a few
-// nanoseconds when pumped, and need not be. Pull is [Group.Acquire] and
-// [Group.AcquireFrom], for basic.get and ShareFetch.
+// If Pump reports more work, the caller moves the group to the end of its run queue so
+// that a busy group cannot starve others. [Group.Acquire] and [Group.AcquireFrom] pull
+// records, for basic.get and ShareFetch.
 package sharegroup

@@ -7,7 +7,7 @@ import (
 	"slices"
 )
 
-// Group hands the records of leading windows out to the members of one share
+// Group hands the records of leading windows out to the consumers of one share
 // group. It is not safe for concurrent use; one goroutine steps it.
 type Group struct {
 	policy  Policy
@@ -15,7 +15,7 @@ type Group struct {
 
 	byID      map[ConsumerID]*consumer
 	lastID    ConsumerID
-	consumers int  // members pushed to
+	consumers int  // consumers pushed to
 	exclusive bool // one of them is exclusive
 	turn      *consumer
 
@@ -27,7 +27,7 @@ type Group struct {
 	stamp uint64 // number of the pump
 }
 
-// NewGroup returns a group without windows and members.
+// NewGroup returns a group without windows and consumers.
 func NewGroup(p Policy) *Group {
 	return &Group{policy: p, byID: make(map[ConsumerID]*consumer), deadline: math.MaxInt64}
 }
@@ -117,7 +117,7 @@ func (g *Group) Dirty() iter.Seq[*Window] {
 	}
 }
 
-// IsDirty says whether Dirty would yield something.
+// IsDirty reports whether Dirty would yield something.
 func (g *Group) IsDirty() bool { return len(g.dirties) > 0 }
 
 // Expire requeues records whose locks expired, as failed deliveries, and returns their
@@ -142,7 +142,7 @@ func (g *Group) NextDeadline() (deadline int64, ok bool) {
 	return g.deadline, g.deadline != math.MaxInt64
 }
 
-// Exact is Window.Exact on all windows: before a planned end, when no member takes
+// Exact is Window.Exact on all windows: before a planned end, when no consumer takes
 // records any more.
 func (g *Group) Exact() {
 	for _, w := range g.windows {
@@ -158,7 +158,7 @@ func (g *Group) Ready() (n int64) {
 	return n
 }
 
-// InFlight returns how many records are held by members.
+// InFlight returns how many records are held by consumers.
 func (g *Group) InFlight() (n int) {
 	for _, w := range g.windows {
 		n += w.InFlight()
@@ -166,7 +166,7 @@ func (g *Group) InFlight() (n int) {
 	return n
 }
 
-// Held returns how many records a member holds.
+// Held returns how many records a consumer holds.
 func (g *Group) Held(id ConsumerID) (n int) {
 	for _, w := range g.windows {
 		n += w.Held(id)
@@ -174,7 +174,7 @@ func (g *Group) Held(id ConsumerID) (n int) {
 	return n
 }
 
-// Consumers returns how many members there are, and how many of them are
+// Consumers returns how many consumers there are, and how many of them are
 // consumers: neither stopped nor pulling.
 func (g *Group) Consumers() (all, consumers int) { return len(g.byID), g.consumers }
 

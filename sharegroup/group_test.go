@@ -245,7 +245,7 @@ func TestWaitingPullsShareReservation(t *testing.T) {
 	}
 }
 
-// Frequent waits make the window reserve ahead. The delivery mark becomes exact again
+// Frequent waits make the window reserve ahead. The delivery mark awaitCounts exact again
 // when the group is idle or its last consumer leaves.
 func TestReservationAdaptsToRate(t *testing.T) {
 	slow.Skip(t)

@@ -7,11 +7,11 @@ import (
 // ConsumerID identifies a consumer within one term. 0 is invalid.
 type ConsumerID uint32
 
-// Taker is a member as a window sees it.
+// Taker is a consumer as a window sees it.
 type Taker struct {
 	Consumer ConsumerID
-	// Lock is how long a hand-out may be held, in nanoseconds; 0 is until it is
-	// settled or the member leaves.
+	// Lock is how long a delivery may be held, in nanoseconds; 0 is until it is
+	// settled or the consumer leaves.
 	Lock int64
 	// Auto accepts a record by handing it out (AMQP no_ack, MQTT QoS 0).
 	Auto bool
@@ -36,7 +36,7 @@ func stale(n, useful int) bool { return n > 4*useful+slack }
 // slack is how many useless entries are never worth sweeping.
 const slack = 64
 
-// note adds a hand-out to the member's log.
+// note adds a delivery to the consumer's log.
 func (o *inFlight) note(h *holder, offset int64) {
 	h.log = append(h.log, offset)
 	h.held++
@@ -74,7 +74,7 @@ func clip[T any](s []T) []T {
 	return s
 }
 
-// holderOf returns the entry of a member, made if it is missing.
+// holderOf returns the entry of a consumer, made if it is missing.
 func (o *inFlight) holderOf(t Taker) *holder {
 	if h := o.last; h != nil && h.Consumer == t.Consumer {
 		h.Taker = t
@@ -93,7 +93,7 @@ func (o *inFlight) holderOf(t Taker) *holder {
 	return h
 }
 
-// lookup returns the entry of a member, or nil.
+// lookup returns the entry of a consumer, or nil.
 func (o *inFlight) lookup(id ConsumerID) *holder {
 	if o.last != nil && o.last.Consumer == id {
 		return o.last

@@ -12,15 +12,15 @@ type inFlight struct {
 	end    int64 // log end offset
 	next   int64 // the next unread record; never a settled one
 	gap    int64 // next..gap-1 is known to hold no settled or closing offset
-	again  int64 // records below may have been handed out before next passed them
+	again  int64 // records below may have been delivered before next passed them
 	ahead  int64 // settled offsets at or above next
 
 	closing spanSet // holes at or above next, archived when next steps over them
 
 	dir      pageDir
-	backs    markHeap // pages with given-back records, lowest first
+	backs    markHeap // pages with requeued records, lowest first
 	acquired int      // held records
-	returned int      // given-back records
+	returned int      // requeued records
 
 	acquisition uint64
 	holders     map[ConsumerID]*holder
@@ -38,16 +38,16 @@ type inFlight struct {
 	reservation
 }
 
-// Lead makes the window hand out records. end is the end of the log as of the
-// last applied entry, term the leadership the settlements will carry; every
-// entry of earlier leaders must have been applied. Everything unsettled is
-// available, and marked redelivered below deliveryMark.
+// Lead starts delivery. end is the log end offset at the last applied entry, and term is
+// the Raft term for settlements. All entries of earlier leaders must have been applied.
+// Every unsettled record becomes available, flagged as redelivered if it is below the
+// delivery mark.
 func (w *Window) Lead(term uint64, end int64, policy Policy) {
 	w.o = &inFlight{term: term, policy: policy, end: max(end, w.ackFloor), again: w.deliveryMark}
 	w.open()
 }
 
-// open starts the overlay at the floor with a new pending settlement.
+// open starts the in-flight state at the ack floor with a new pending settlement.
 func (w *Window) open() {
 	o := w.o
 	o.next = w.ackFloor
@@ -74,8 +74,8 @@ func (w *Window) restart() {
 	w.open()
 }
 
-// Unlead drops the overlay. Settlements taken and not applied must not be
-// proposed again.
+// Unlead drops the in-flight state. Settlements that were taken but not applied must not
+// be proposed again.
 func (w *Window) Unlead() {
 	if w.o == nil {
 		return
@@ -86,7 +86,7 @@ func (w *Window) Unlead() {
 	w.o = nil
 }
 
-// Leading says whether the window has an overlay.
+// Leading reports whether the window has in-flight state.
 func (w *Window) Leading() bool { return w.o != nil }
 
 // Term returns the term given to Lead, 0 if the window does not lead.
@@ -105,7 +105,7 @@ func (w *Window) SetPolicy(p Policy) {
 	}
 }
 
-// Extend tells that the log now ends at end (exclusive).
+// Extend sets the log end offset (exclusive).
 func (w *Window) Extend(end int64) {
 	if o := w.o; o != nil && end > o.end {
 		o.end = end
@@ -114,7 +114,7 @@ func (w *Window) Extend(end int64) {
 	}
 }
 
-// advance moves next over what is settled or closing, and finds the next gap.
+// advance moves next past settled and closing offsets, and finds the next gap.
 func (w *Window) advance() {
 	o := w.o
 	for {
@@ -158,14 +158,14 @@ func (w *Window) settleAhead(first, last int64) {
 	w.advance()
 }
 
-// wake tells the group that there may be something to hand out.
+// wake notifies the group that records may be available.
 func (w *Window) wake() {
 	if w.host != nil && !w.runnable && w.HasAvailable() {
 		w.host.available(w)
 	}
 }
 
-// markDirty tells the group that there is something to log or dead-letter.
+// markDirty notifies the group of a pending settlement or dead letter.
 func (w *Window) markDirty() {
 	if w.host != nil && !w.dirty {
 		w.host.dirty(w)
@@ -184,7 +184,7 @@ func (o *inFlight) unread() int64 {
 	return max(0, o.end-o.next-o.ahead-o.closing.count)
 }
 
-// InFlight returns how many records are held by members.
+// InFlight returns how many records are held by consumers.
 func (w *Window) InFlight() int {
 	if w.o == nil {
 		return 0
@@ -192,8 +192,8 @@ func (w *Window) InFlight() int {
 	return w.o.acquired
 }
 
-// Settling returns how many records are settled by their holders but not yet by
-// an applied entry; those that wait for their dead letter are among them.
+// Settling returns the number of records whose settlement is not applied yet, including
+// those that wait for a dead letter.
 func (w *Window) Settling() int64 {
 	o := w.o
 	if o == nil {
@@ -203,8 +203,8 @@ func (w *Window) Settling() int64 {
 	return o.next - w.ackFloor - settledBelow - int64(o.acquired+o.returned)
 }
 
-// HasAvailable says whether Acquire would hand out a record: one that is
-// available, with room below MaxAcquired and covered by ReadAhead.
+// HasAvailable reports whether Acquire would return a record, given MaxAcquired and
+// ReadAhead.
 func (w *Window) HasAvailable() bool {
 	o := w.o
 	if o == nil || o.policy.MaxAcquired > 0 && o.acquired >= o.policy.MaxAcquired {
@@ -225,7 +225,7 @@ func (w *Window) Peek() (offset int64, ok bool) {
 	return o.next, o.next < o.end
 }
 
-// Held returns how many records a member holds.
+// Held returns how many records a consumer holds.
 func (w *Window) Held(id ConsumerID) int {
 	if w.o == nil {
 		return 0
@@ -236,7 +236,7 @@ func (w *Window) Held(id ConsumerID) int {
 	return 0
 }
 
-// HeldBy appends the offsets that a member holds to dst, in their order.
+// HeldBy appends the offsets that a consumer holds to dst, in their order.
 func (w *Window) HeldBy(dst []int64, id ConsumerID) []int64 {
 	if w.o == nil {
 		return dst
@@ -251,11 +251,11 @@ func (w *Window) HeldBy(dst []int64, id ConsumerID) []int64 {
 
 // Footprint counts a leading window's data structures.
 type Footprint struct {
-	Slots   int // records in flight or given back
+	Slots   int // records in flight or requeued
 	Pages   int // each with up to 32 slots
 	Spans   int // settled ranges above the floor, and holes ahead
 	Failed  int // failed counts
-	Logged  int // entries in the logs of members
+	Logged  int // entries in the logs of consumers
 	Locks   int // timed locks, some of them over
 	Pending int // entries of the settlement being gathered
 }

@@ -2,7 +2,7 @@ package sharegroup
 
 import "math/bits"
 
-// lock notes the deadline of a record just handed out or renewed.
+// lock notes the deadline of a record just delivered or renewed.
 func (w *Window) lock(offset, deadline int64) {
 	o := w.o
 	o.timed++
@@ -20,7 +20,7 @@ func (o *inFlight) sweepLocks() {
 	}
 }
 
-// locked says whether m is the lock of a held record.
+// locked reports whether m is the lock of a held record.
 func (o *inFlight) locked(m mark) bool {
 	p := o.dir.find(m.offset)
 	if p == nil {

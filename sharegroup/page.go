@@ -14,9 +14,9 @@ const (
 // slot is the leader's state for one acquired or requeued record.
 type slot struct {
 	member      ConsumerID // holder, if held
-	acquired    uint16     // hand-outs so far
+	acquired    uint16     // deliveries so far
 	failed      uint16     // counted returns so far, logged or on their way
-	acquisition uint64     // number of the last hand-out
+	acquisition uint64     // number of the last delivery
 	deadline    int64      // end of the lock, 0 for a session-bound one
 }
 
@@ -25,8 +25,8 @@ type slot struct {
 // so the garbage collector passes them by.
 type page struct {
 	base   int64
-	held   uint32 // acquired by a member
-	back   uint32 // given back, available again
+	held   uint32 // acquired by a consumer
+	back   uint32 // requeued, available again
 	queued bool   // base is in overlay.backs
 	slots  [pageSize]slot
 }

@@ -5,7 +5,7 @@ import "math"
 // Policy holds a group's settings. Only the leader uses it, and settlements carry
 // results, so it may change at any time.
 type Policy struct {
-	// Limit is the point at which a record is archived instead of given back.
+	// Limit is the point at which a record is archived instead of requeued.
 	Limit Limit
 	// CountFailed makes counted returns durable also without a limit on them.
 	CountFailed bool
@@ -16,8 +16,8 @@ type Policy struct {
 	// time, 0 is no bound. It is a count, not a span.
 	MaxAcquired int
 	// ReadAhead is how the redelivered flag survives a crash. 0: deliveryMark is logged
-	// with the next settlement, and a record handed out but not yet covered
-	// comes back unmarked. n > 0: nothing is handed out that an applied deliveryMark
+	// with the next settlement, and a record delivered but not yet covered
+	// comes back unmarked. n > 0: nothing is delivered that an applied deliveryMark
 	// does not cover; at a low rate just that is marked redelivered, and under load
 	// up to n records more, which are reserved ahead.
 	ReadAhead int
@@ -34,18 +34,18 @@ type Counter uint8
 
 // NoLimit tries for ever. OnFailed archives a record at the counted return that
 // lifts its failed count above Max (RabbitMQ's x-delivery-limit: Max = 20 allows
-// 20 redeliveries). OnAcquired archives it when it is given back after Max
-// hand-outs (KIP-932's group.share.delivery.count.limit).
+// 20 redeliveries). OnAcquired archives it when it is requeued after Max
+// deliveries (KIP-932's group.share.delivery.count.limit).
 const (
 	NoLimit Counter = iota
 	OnFailed
 	OnAcquired
 )
 
-// counts says whether counted returns are logged.
+// counts reports whether counted returns are logged.
 func (p *Policy) counts() bool { return p.CountFailed || p.Limit.On == OnFailed }
 
-// over says whether a record with these counts must not be handed out again.
+// over reports whether a record with these counts must not be delivered again.
 func (p *Policy) over(acquired, failed uint16) bool {
 	switch p.Limit.On {
 	case OnFailed:

@@ -11,8 +11,8 @@ type Assignment struct {
 // Within it consumers alternate record by record.
 const quantum = 64
 
-// Pump hands out up to budget records to members with credit, one record per turn,
-// and takes them off the credit. The result is grouped by member, in the order of
+// Pump hands out up to budget records to consumers with credit, one record per turn,
+// and takes them off the credit. The result is grouped by consumer, in the order of
 // first turns; it and all in it is reused by the next Pump or Acquire. more says
 // that the budget ended the step: pump again, after others have had their turn.
 func (g *Group) Pump(now int64, budget int) (outs []Assignment, more bool) {
@@ -74,7 +74,7 @@ func (g *Group) serve(w *Window, most int, now int64) int {
 	return n
 }
 
-// give acquires for a member into its hand-out and returns how many it got.
+// give acquires for a consumer into its delivery and returns how many it got.
 func (g *Group) give(w *Window, m *consumer, n int, now int64) int {
 	if m.stamp != g.stamp {
 		m.stamp, m.out = g.stamp, len(g.outs)
@@ -100,7 +100,7 @@ func (g *Group) give(w *Window, m *consumer, n int, now int64) int {
 	return got
 }
 
-// keepRuns bounds the memory a hand-out keeps for reuse.
+// keepRuns bounds the memory a delivery keeps for reuse.
 const keepRuns = 1024
 
 // begin starts a step with an empty result.
@@ -114,7 +114,7 @@ func (g *Group) begin() {
 	g.stamp++
 }
 
-// extend adds a hand-out, reusing the memory of an earlier one.
+// extend adds a delivery, reusing the memory of an earlier one.
 func (g *Group) extend() {
 	if n := len(g.outs); n < cap(g.outs) {
 		g.outs = g.outs[:n+1]
@@ -137,9 +137,9 @@ func (g *Group) rotate(w *Window) {
 	w.runnable = false
 }
 
-// Acquire hands out up to n records to a member at once, whatever its credit
+// Acquire hands out up to n records to a consumer at once, whatever its credit
 // and whose turn it is, and takes nothing off its credit. The partitions follow
-// each other. Where MaxAcquired bounds the group, a member gets at most its share
+// each other. Where MaxAcquired bounds the group, a consumer gets at most its share
 // of the room, so that a greedy one does not starve the others. The result is
 // valid until the next Pump or Acquire.
 func (g *Group) Acquire(id ConsumerID, n int, now int64) ([]Run, error) {

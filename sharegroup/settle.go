@@ -7,7 +7,7 @@ import (
 
 // ErrStale means that the consumer does not hold the record, and nothing changed. Kafka
 // reports INVALID_RECORD_STATE; AMQP and MQTT ignore it.
-var ErrStale = errors.New("sharegroup: record not held by member")
+var ErrStale = errors.New("sharegroup: record not held by this consumer")
 
 // ErrNotLeader says that the window has no overlay.
 var ErrNotLeader = errors.New("sharegroup: window does not lead")
@@ -114,7 +114,7 @@ func (p *page) mine(h *holder, a *Ack) (mine uint32) {
 	return mine
 }
 
-// holdsAll says whether h holds every record of the range.
+// holdsAll reports whether h holds every record of the range.
 func (o *inFlight) holdsAll(h *holder, a *Ack) bool {
 	if a.Last-a.First >= int64(h.held) {
 		return false
@@ -254,7 +254,7 @@ func (o *inFlight) pushFailed(f FailedCount) {
 	o.pending.Failed = list
 }
 
-// ReleaseAll gives back everything a member holds and forgets the member: it has
+// ReleaseAll gives back everything a consumer holds and forgets the consumer: it has
 // left or is lost. counted counts each record as failed. It returns how many.
 func (w *Window) ReleaseAll(id ConsumerID, counted bool) (n int) {
 	o := w.o

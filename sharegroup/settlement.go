@@ -13,7 +13,7 @@ type Settlement struct {
 	Term         uint64        // of the leader that made it
 	Epoch        uint32        // number of seeks before it
 	Seq          uint64        // ticket that Settle, Purge and the others gave for it
-	DeliveryMark int64         // offsets below may have been handed out
+	DeliveryMark int64         // offsets below may have been delivered
 	Lowered      uint64        // number of times DeliveryMark was lowered, this one included; the first thing to compare
 	Accepted     []Span        // sorted, disjoint
 	Archived     []Span        // sorted, disjoint; may overlap Accepted
@@ -28,7 +28,7 @@ type FailedCount struct {
 	Count  uint16
 }
 
-// Empty says whether applying s could change nothing but deliveryMark.
+// Empty reports whether applying s could change nothing but deliveryMark.
 func (s *Settlement) Empty() bool {
 	return len(s.Accepted)+len(s.Archived)+len(s.Failed) == 0 && !s.Seek
 }

@@ -25,16 +25,16 @@ type Window struct {
 
 // host receives a window's notifications; Group implements it.
 type host interface {
-	available(w *Window)                   // something can be handed out
+	available(w *Window)                   // something can be delivered
 	dirty(w *Window)                       // something is to be logged or dead-lettered
 	locked(deadline int64)                 // a lock ends then
-	refund(member ConsumerID, records int) // hand-outs were holes
+	refund(member ConsumerID, records int) // deliveries were holes
 }
 
 // New returns a window without overlay whose first record is start.
 func New(start int64) *Window { return &Window{ackFloor: start, deliveryMark: start} }
 
-// Apply changes the durable layer by one logged settlement, and the overlay with
+// Apply changes the durable layer by one logged settlement, and the in-flight state with
 // it if the window leads. It returns false, having changed nothing, if the
 // settlement was made before a seek or by a leader older than one already
 // applied. Applying twice is the same as applying once.
@@ -188,7 +188,7 @@ func (w *Window) Epoch() uint32 { return w.epoch }
 // Partition returns the number under which a Group holds the window.
 func (w *Window) Partition() int32 { return w.partition }
 
-// Settled says whether the record is accepted or archived, durably.
+// Settled reports whether the record is accepted or archived, durably.
 func (w *Window) Settled(offset int64) bool {
 	return offset < w.ackFloor || w.settled.contains(offset)
 }

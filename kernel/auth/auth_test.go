@@ -120,7 +120,7 @@ func TestVerifier(t *testing.T) {
 	u := &kernel.User{Name: "u", Password: h}
 	v := NewVerifier()
 	var wg sync.WaitGroup
-	for range 64 { // a storm costs a slow check or two
+	for range 64 { // concurrent logins share one or two slow checks
 		wg.Go(func() {
 			if ok, err := v.Check(context.Background(), u, "right"); !ok || err != nil {
 				t.Error(ok, err)
@@ -153,7 +153,7 @@ func TestVerifier(t *testing.T) {
 	}
 }
 
-// source is a Source of maps.
+// source is a Source backed by maps.
 type source struct {
 	users, tenants map[string]bool
 	permissions    map[[2]string]*kernel.Permission
@@ -199,7 +199,7 @@ func TestDirectory(t *testing.T) {
 		{"u", "/", kernel.Write, "", true},
 		{"u", "/", kernel.Read, "q", true},
 		{"u", "/", kernel.Read, "q\nr", true},
-		{"u", "b", kernel.Configure, "((", false}, // broken: nothing
+		{"u", "b", kernel.Configure, "((", false}, // an invalid pattern allows nothing
 		{"u", "b", kernel.Write, "x-amq.default-y", true},
 		{"u", "b", kernel.Read, "a", true},
 		{"u", "b", kernel.Read, "ab", false},
@@ -235,7 +235,7 @@ func TestTopicPermissions(t *testing.T) {
 		want     bool
 	}{
 		{"c", kernel.Write, "amq.topic", "u.1.c.t", true},
-		{"c", kernel.Write, "amq.topic", "ux1.c.t", false}, // the name stands for itself
+		{"c", kernel.Write, "amq.topic", "ux1.c.t", false}, // the user name is matched literally
 		{".*", kernel.Write, "amq.topic", "u.1.c.t", false},
 		{".*", kernel.Write, "amq.topic", "u.1..*.t", true},
 		{"", kernel.Write, "amq.topic", "u.1.c.t", false},

@@ -176,7 +176,7 @@ const maxVerified = 10_000
 // it with NewVerifier.
 type Verifier struct {
 	key   [32]byte      // random cache key, so that the cache reveals no password
-	slots chan struct{} // slow checks under way
+	slots chan struct{} // slow checks in progress
 	dummy kernel.PasswordHash
 
 	mu    sync.Mutex

@@ -107,7 +107,7 @@ func TestScramRefusesBadMessages(t *testing.T) {
 	}
 }
 
-// The client of franz-go, with both mechanisms and names that are escaped.
+// Uses the franz-go client with both mechanisms and escaped names.
 func TestScramWithClient(t *testing.T) {
 	keys, err := ScramKeys("pass, =word")
 	if err != nil {
@@ -144,9 +144,8 @@ func TestScramWithClient(t *testing.T) {
 	}
 }
 
-// A user who is not looks like one who is: the same salt each time, of the same
-// length.
-func TestMadeUpScramKeys(t *testing.T) {
+// An unknown user gets a stable salt of normal length, which hides whether it exists.
+func TestScramKeysOfUnknownUser(t *testing.T) {
 	secret := []byte("secret")
 	keys, err := ScramKeys("x")
 	if err != nil {

@@ -132,7 +132,7 @@ func (t *Throttle) Stats() *ThrottleStats { return &t.stats }
 // Timeout returns how long a login may wait before it is refused.
 func (t *Throttle) Timeout() time.Duration { return t.limits.MaxDelay + queueTimeout }
 
-// Attempt is one login under way. Exactly one of its methods is called, once.
+// Attempt is one login in progress. Exactly one of its methods is called, once.
 type Attempt struct {
 	t            *Throttle
 	pair         origin

@@ -60,10 +60,9 @@ func TestFailuresSlowDown(t *testing.T) {
 	})
 }
 
-// Guesses side by side do not go faster than one after the other: those that
-// were begun before the first failed know of it when their turn comes, whether
-// the user has been there before or not.
-func TestGuessesSideBySide(t *testing.T) {
+// Concurrent guesses are no faster than sequential ones: waiting attempts see earlier
+// failures, for known and new users.
+func TestConcurrentGuesses(t *testing.T) {
 	for _, known := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
 			th := NewThrottle(ThrottleLimits{})
@@ -100,9 +99,9 @@ func TestGuessesSideBySide(t *testing.T) {
 	}
 }
 
-// Names guessed side by side from one address: the ban holds for those that were
-// begun before it, and of the address few are looked at at one time.
-func TestBanHoldsForThoseThatWait(t *testing.T) {
+// A ban applies to attempts that were already waiting, and few attempts per address are
+// checked at once.
+func TestBanAppliesToWaitingAttempts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		th := NewThrottle(ThrottleLimits{})
 		var looked, now, most atomic.Int64
@@ -130,8 +129,8 @@ func TestBanHoldsForThoseThatWait(t *testing.T) {
 	})
 }
 
-// Many right logins of one user at one time cost no delay, and none is refused.
-func TestManyRightLoginsAtOnce(t *testing.T) {
+// Concurrent valid logins of one user are neither delayed nor refused.
+func TestConcurrentValidLogins(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		th := NewThrottle(ThrottleLimits{})
 		begun := time.Now()
@@ -185,8 +184,8 @@ func TestAddressIsBanned(t *testing.T) {
 	})
 }
 
-// Row 26: whoever guesses a user's password from anywhere does not keep him out.
-func TestNobodyIsLockedOut(t *testing.T) {
+// Guessing a user's password from other addresses does not lock that user out.
+func TestGuessingDoesNotLockOutUser(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		th := NewThrottle(ThrottleLimits{})
 		for i := range 1000 {
@@ -200,7 +199,7 @@ func TestNobodyIsLockedOut(t *testing.T) {
 	})
 }
 
-// What waits and what is remembered is bounded.
+// Waiting attempts and remembered failures are bounded.
 func TestThrottleIsBounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		th := NewThrottle(ThrottleLimits{Waiting: 10, WaitingPerClient: 3, Entries: 100, BanAfter: -1})
@@ -213,7 +212,7 @@ func TestThrottleIsBounded(t *testing.T) {
 			}()
 		}
 		synctest.Wait()
-		if n := th.Stats().Waiting.Load(); n < 1 || n > 10 { // those who came while others stood in line were refused
+		if n := th.Stats().Waiting.Load(); n < 1 || n > 10 { // attempts beyond the queue limit were refused
 			t.Errorf("%d wait", n)
 		}
 		cancel()

@@ -39,7 +39,7 @@ type counter struct{ n atomic.Int64 }
 func (c *counter) Completed(uint64, kernel.Result) { c.n.Add(1) }
 func (c *counter) Flush()                          {}
 
-// BenchmarkPublish publishes to a queue that nobody reads, volatile or durable.
+// BenchmarkPublish publishes to a non-durable or durable queue without consumers.
 func BenchmarkPublish(b *testing.B) {
 	for _, durable := range []bool{false, true} {
 		b.Run(fmt.Sprintf("durable=%v", durable), func(b *testing.B) {
@@ -71,7 +71,7 @@ type sinkConsumer struct{}
 func (sinkConsumer) Deliver([]kernel.Delivery) {}
 func (sinkConsumer) Ended(error)               {}
 
-// BenchmarkRoute looks up a route that was seen before.
+// BenchmarkRoute looks up a cached route.
 func BenchmarkRoute(b *testing.B) {
 	br := open(b, b.TempDir())
 	c := connect(b, br)

@@ -17,17 +17,16 @@ import (
 	"github.com/trivium-mq/trivium/kernel/node"
 )
 
-// peer is a node of a cluster inside the test, with the loop that serves while it
-// leads.
+// peer is an in-process cluster node. It runs a broker while it leads.
 type peer struct {
 	*Supervisor
 	mu     sync.Mutex
-	facade *Broker
+	broker *Broker
 	stop   context.CancelFunc
 	done   chan struct{}
 }
 
-// openPeer opens a node that founds a cluster (join is empty) or joins one.
+// openPeer opens a node that bootstraps a cluster (join is empty) or joins one.
 func openPeer(t *testing.T, dir, id, address, join string, with ...func(*Config)) *peer {
 	t.Helper()
 	cfg := Config{DataDir: dir, NodeID: id, Logger: zerolog.Nop(), Cluster: node.Cluster{Listen: address, Heartbeat: time.Second, Rejoin: true}}
@@ -62,7 +61,7 @@ func (p *peer) serve(ctx context.Context) {
 		}
 		p.set(nil)
 		now, cancel := context.WithCancel(context.Background())
-		cancel() // nobody drains
+		cancel() // skip the drain
 		_ = b.Close(now)
 	}
 }
@@ -70,16 +69,16 @@ func (p *peer) serve(ctx context.Context) {
 func (p *peer) set(b *Broker) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.facade = b
+	p.broker = b
 }
 
 func (p *peer) serving() *Broker {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return p.facade
+	return p.broker
 }
 
-// end stops the node without handing anything over.
+// end stops the node without a leadership transfer.
 func (p *peer) end(t *testing.T) {
 	p.stop()
 	<-p.done
@@ -88,8 +87,8 @@ func (p *peer) end(t *testing.T) {
 	}
 }
 
-// freePort returns an address whose port the system does not give to connections: it is
-// not listening yet, or not while its node is down.
+// freePort returns an address outside the ephemeral port range, so no outgoing connection
+// takes it while its node is down.
 func freePort(t *testing.T) string {
 	t.Helper()
 	for range 100 {
@@ -102,8 +101,8 @@ func freePort(t *testing.T) string {
 	return ""
 }
 
-// whoServes waits until one of the nodes serves, and all of so many vote.
-func whoServes(t *testing.T, peers []*peer, voting int) (*peer, *Broker) {
+// awaitLeader waits until the cluster has a leader and the given number of voters.
+func awaitLeader(t *testing.T, peers []*peer, voting int) (*peer, *Broker) {
 	t.Helper()
 	limit := time.Now().Add(patience)
 	for time.Now().Before(limit) {
@@ -117,7 +116,7 @@ func whoServes(t *testing.T, peers []*peer, voting int) (*peer, *Broker) {
 		case <-time.After(10 * time.Millisecond):
 		}
 	}
-	t.Fatal("no node serves")
+	t.Fatal("the cluster has no leader")
 	return nil, nil
 }
 
@@ -133,7 +132,7 @@ func threePeers(t *testing.T) (dirs, at []string, peers []*peer) {
 	return dirs, at, peers
 }
 
-// publishHundred makes the queue q with the messages 0 to 99.
+// publishHundred declares queue q and publishes messages 0 to 99.
 func publishHundred(t *testing.T, b *Broker) {
 	t.Helper()
 	c := connect(t, b)
@@ -143,18 +142,17 @@ func publishHundred(t *testing.T, b *Broker) {
 	}
 }
 
-// TestAnotherNodeServes: three nodes become a cluster; when the one that serves goes,
-// another one serves with all that was confirmed, under a higher epoch, and the one that
-// comes back follows.
-func TestAnotherNodeServes(t *testing.T) {
+// TestFailover checks that a new leader has a higher epoch and every confirmed message,
+// and that the old leader returns as a follower.
+func TestFailover(t *testing.T) {
 	slow.Skip(t)
 	dirs, at, peers := threePeers(t)
-	first, b := whoServes(t, peers, 3)
+	first, b := awaitLeader(t, peers, 3)
 	publishHundred(t, b)
 	epoch := b.Epoch()
 	first.end(t)
 	if err := b.Ready(); err == nil {
-		t.Error("the facade of a node that has gone is ready")
+		t.Error("the broker of a stopped node is ready")
 	}
 
 	var rest []*peer
@@ -163,7 +161,7 @@ func TestAnotherNodeServes(t *testing.T) {
 			rest = append(rest, p)
 		}
 	}
-	_, b = whoServes(t, rest, 3)
+	_, b = awaitLeader(t, rest, 3)
 	if b.Epoch() <= epoch {
 		t.Errorf("epoch %d after %d", b.Epoch(), epoch)
 	}
@@ -185,7 +183,7 @@ func TestAnotherNodeServes(t *testing.T) {
 	}
 }
 
-// caughtUp waits until a node has applied what the one that serves has.
+// caughtUp waits until a node has applied everything that the leader has.
 func caughtUp(t *testing.T, p *peer, b *Broker) {
 	t.Helper()
 	limit := time.Now().Add(patience)
@@ -200,16 +198,16 @@ func caughtUp(t *testing.T, p *peer, b *Broker) {
 	}
 }
 
-// TestClonedDirectory: a node's directory cannot join a second cluster, nor be another
-// node.
+// TestClonedDirectory checks that a data directory cannot join a second cluster or be used
+// under another node ID.
 func TestClonedDirectory(t *testing.T) {
 	slow.Skip(t)
 	dir, at := t.TempDir(), freePort(t)
 	p := openPeer(t, dir, "1", at, "")
-	whoServes(t, []*peer{p}, 1)
+	awaitLeader(t, []*peer{p}, 1)
 	joined := t.TempDir()
 	second := openPeer(t, joined, "2", freePort(t), at)
-	whoServes(t, []*peer{p, second}, 2)
+	awaitLeader(t, []*peer{p, second}, 2)
 	second.end(t)
 	_, err := NewSupervisor(soon(t), Config{DataDir: t.TempDir(), NodeID: "2", Logger: zerolog.Nop(), Cluster: node.Cluster{Listen: freePort(t), Join: []string{at}}})
 	if err == nil {
@@ -219,7 +217,7 @@ func TestClonedDirectory(t *testing.T) {
 		t.Errorf("as another node: %v", err)
 	}
 	second = openPeer(t, joined, "2", freePort(t), at)
-	whoServes(t, []*peer{p, second}, 2)
+	awaitLeader(t, []*peer{p, second}, 2)
 	second.end(t)
 	p.end(t)
 }

@@ -10,23 +10,23 @@ import (
 	"github.com/trivium-mq/trivium/kernel/node"
 )
 
-// TestCatalogStaysWhenTheOtherLeaderIsGone: the catalog's leader takes a node that has gone
-// for the leader of the placement group, as it does for some time when its own group was the
-// first to elect another one. It does not hand over to that node, and takes commands.
-func TestCatalogStaysWhenTheOtherLeaderIsGone(t *testing.T) {
+// TestCatalogIsNotTransferredToDeadLeader checks that the catalog leader keeps its
+// leadership and accepts commands while it still believes that a dead node leads the data
+// group. This happens when the catalog group elects first.
+func TestCatalogIsNotTransferredToDeadLeader(t *testing.T) {
 	slow.Skip(t)
 	for range 3 {
 		if catalogStays(t) {
 			return
 		}
 	}
-	t.Fatal("the machine is too slow: each time the node knew already that the other one has gone")
+	t.Fatal("machine too slow: the node always noticed the dead leader first")
 }
 
-// catalogStays plays that once, and reports whether it came to it: on a machine that stands
-// still for a second the node believes no more when it looks.
+// catalogStays runs the scenario once and reports whether it was reached. On a stalled
+// machine the stale belief expires too early.
 func catalogStays(t *testing.T) (tried bool) {
-	slow := func(c *Config) { c.Cluster.Heartbeat = 2 * time.Second } // it is believed in for longer
+	slow := func(c *Config) { c.Cluster.Heartbeat = 2 * time.Second } // prolongs the stale belief
 	var peers []*peer
 	first := ""
 	for i := range 3 {
@@ -34,7 +34,7 @@ func catalogStays(t *testing.T) (tried bool) {
 		peers = append(peers, openPeer(t, t.TempDir(), fmt.Sprint(i+1), at, first, slow))
 		first = peers[0].cfg.Cluster.Listen
 	}
-	gone, _ := whoServes(t, peers, 3)
+	gone, _ := awaitLeader(t, peers, 3)
 	var left []*peer
 	for _, p := range peers {
 		if p != gone {
@@ -42,7 +42,7 @@ func catalogStays(t *testing.T) (tried bool) {
 		}
 	}
 	p := left[0]
-	stays := restless(p) // while the other one is there it gets the catalog back
+	stays := suspendColocation(p) // otherwise the catalog moves back to the data leader
 	takeCatalog(t, gone, p)
 	gone.end(t)
 	until(t, "doubt", func() bool { return p.Store.Raft().Follows() == "" })
@@ -55,22 +55,23 @@ func catalogStays(t *testing.T) (tried bool) {
 		pause := time.NewTimer(10 * time.Millisecond)
 		<-pause.C
 	}
-	whoServes(t, left, 3)
+	awaitLeader(t, left, 3)
 	for _, p := range left {
 		p.end(t)
 	}
 	return tried
 }
 
-// TestNoWayIsGivenToWhoHandsBack: a node that has handed the data over and still leads the
-// catalog got the data again, and nobody served meanwhile. Only in the end it does.
-func TestNoWayIsGivenToWhoHandsBack(t *testing.T) {
+// TestDataLeadershipDoesNotBounceBack checks that a node that transferred the data group
+// but still leads the catalog gets the data group back only as a last resort. Bouncing
+// left the cluster without a broker.
+func TestDataLeadershipDoesNotBounceBack(t *testing.T) {
 	_, _, peers := threePeers(t)
-	first, _ := whoServes(t, peers, 3)
+	first, _ := awaitLeader(t, peers, 3)
 	drained := peers[(slices.Index(peers, first)+1)%3]
 	for _, p := range peers {
 		defer p.end(t)
-		defer restless(p)()
+		defer suspendColocation(p)()
 	}
 	if err := first.Cluster.Drain(soon(t), drained.Identity.Node, false); err != nil {
 		t.Fatal(err)
@@ -79,7 +80,7 @@ func TestNoWayIsGivenToWhoHandsBack(t *testing.T) {
 	data := first.Store.Raft()
 	term := data.Term()
 	if first.YieldLeadership(data, drained.ID(), node.SlowPeerAttempts); data.Term() != term {
-		t.Fatal("it has given way")
+		t.Fatal("the node transferred its leadership")
 	}
 	until(t, "way in the end", func() bool {
 		first.YieldLeadership(data, drained.ID(), node.SlowPeerAttempts+1)
@@ -87,17 +88,17 @@ func TestNoWayIsGivenToWhoHandsBack(t *testing.T) {
 	})
 }
 
-// believes reports whether a node leads the catalog, and takes another one for the leader of
-// the placement group.
+// believes reports whether a node leads the catalog and believes that another node leads
+// the data group.
 func believes(p, other *peer) bool {
 	leads, _ := p.Catalog.Raft().Leader()
 	_, placed := p.Store.Raft().Leader()
 	return leads && placed == other.ID()
 }
 
-// restless has a node not look at who leads what, until the function is called: there is
-// always news.
-func restless(p *peer) (end func()) {
+// suspendColocation stops a node's co-location checks, by sending it constant
+// notifications, until the returned function is called.
+func suspendColocation(p *peer) (end func()) {
 	stop, done := make(chan struct{}), make(chan struct{})
 	go func() {
 		defer close(done)
@@ -115,11 +116,11 @@ func restless(p *peer) (end func()) {
 	return func() { close(stop); <-done }
 }
 
-// takeCatalog passes the catalog's leadership on from the node that serves.
+// takeCatalog transfers catalog leadership away from the leader.
 func takeCatalog(t *testing.T, from, to *peer) {
 	t.Helper()
 	until(t, "transfer", func() bool {
-		_ = from.Catalog.Raft().TransferLeadershipTo(soon(t), to.ID()) // again, if it does not vote yet
+		_ = from.Catalog.Raft().TransferLeadershipTo(soon(t), to.ID()) // retried until the target is a voter
 		return believes(to, from)
 	})
 }

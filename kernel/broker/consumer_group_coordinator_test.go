@@ -10,8 +10,8 @@ import (
 	"github.com/trivium-mq/trivium/kernel/placement"
 )
 
-// TestCoordinator: groups are shared out evenly, and when a node goes or comes only those
-// of that node change theirs.
+// TestCoordinator checks that groups are spread evenly over the nodes, and that only a
+// node's own groups move when it joins or leaves.
 func TestCoordinator(t *testing.T) {
 	nodes := []CoordinatorEpoch{{"1-aaaa", 1}, {"2-bbbb", 2}, {"3-cccc", 3}}
 	count, moved := map[CoordinatorEpoch]int{}, 0
@@ -22,13 +22,13 @@ func TestCoordinator(t *testing.T) {
 		count[at]++
 		now := Coordinator([]CoordinatorEpoch{nodes[0], nodes[2]}, "/", name)
 		if at != nodes[1] && now != at {
-			t.Fatalf("%s has moved from %v to %v, and both are there", name, at, now)
+			t.Fatalf("%s moved from %v to %v although both nodes are present", name, at, now)
 		}
 		if now != at {
 			moved++
 		}
 		if Coordinator([]CoordinatorEpoch{nodes[2], nodes[0], nodes[1]}, "/", name) != at || Ranked(nodes, "/", name)[0] != at.Node {
-			t.Fatal("the order of the nodes counts")
+			t.Fatal("the result depends on the order of the nodes")
 		}
 	}
 	for _, n := range nodes {
@@ -37,12 +37,13 @@ func TestCoordinator(t *testing.T) {
 		}
 	}
 	if moved != count[nodes[1]] {
-		t.Errorf("%d have moved, %d had to", moved, count[nodes[1]])
+		t.Errorf("%d groups moved, want %d", moved, count[nodes[1]])
 	}
 }
 
-// TestTenures: who stays goes on, and who comes back begins anew: also at the next facade.
-func TestTenures(t *testing.T) {
+// TestCoordinatorEpochs checks that a node keeps its coordinator epoch while it stays in
+// the set, and gets a new one when it returns or after a failover.
+func TestCoordinatorEpochs(t *testing.T) {
 	var o coordinatorSet
 	for _, step := range []struct {
 		nodes []string
@@ -64,7 +65,7 @@ func TestTenures(t *testing.T) {
 			t.Errorf("%v %v, want %v", got, err, want)
 		}
 	}
-	ask(b, CoordinatorEpoch{self, 0}) // alone from the beginning
+	ask(b, CoordinatorEpoch{self, 0}) // the only coordinator from the start
 	must(t, b.durable.Put(soon(t), []placement.KV{{Key: tenureKey("kafka"), Value: appendTenures(nil, 9, []CoordinatorEpoch{{"gone", 9}, {self, 7}})}}))
 	b = serveAgain(t, n)
 	ask(b, CoordinatorEpoch{self, 7})
@@ -79,12 +80,12 @@ func TestTenures(t *testing.T) {
 	must(t, b.durable.Put(soon(t), []placement.KV{{Key: tenureKey("kafka"), Value: []byte{99}}}))
 	b = serveAgain(t, n)
 	if _, err := b.Coordinators(soon(t), "kafka"); err == nil {
-		t.Error("a version that is not known was read")
+		t.Error("an unknown version was accepted")
 	}
 }
 
-// Coordinates returns CodeFenced unless a node coordinates a group of readers, in that
-// tenure: another one does, or has meanwhile, and it may not know.
+// Coordinates returns CodeFenced unless the node coordinates the consumer group in that
+// epoch.
 func (c *Conn) Coordinates(ctx context.Context, by CoordinatorEpoch, group string) error {
 	_, err := c.b.coordinates(ctx, FencingToken{c.about.Protocol, by}, c.tenant.name, group)
 	return err

@@ -12,7 +12,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/placement"
 )
 
-// reappoint gives the only node a tenure, as if it had been away.
+// reappoint gives the only node a new coordinator epoch, as if it had left and returned.
 func reappoint(t *testing.T, b *Broker, p kernel.Protocol, packetID uint64) FencingToken {
 	t.Helper()
 	b.coordinatorSets.mu.Lock()
@@ -24,10 +24,9 @@ func reappoint(t *testing.T, b *Broker, p kernel.Protocol, packetID uint64) Fenc
 	return FencingToken{p, next}
 }
 
-// TestMemberships: what a coordinator keeps of a group its successors read, at the next
-// facade as well, until it is removed, or the tenant is; and nobody keeps anything in the name of an
-// earlier tenure.
-func TestMemberships(t *testing.T) {
+// TestGroupMetadata checks that group metadata survives coordinator changes and failover
+// until the group or tenant is deleted, and that writes from an earlier epoch are fenced.
+func TestGroupMetadata(t *testing.T) {
 	n, b := serveNode(t)
 	alone := FencingToken{"kafka", CoordinatorEpoch{Node: n.ID()}}
 	read := func(by FencingToken, want string) {
@@ -71,10 +70,10 @@ func TestMemberships(t *testing.T) {
 	wantCode(t, err, kernel.CodeCorrupt)
 }
 
-// TestNothingIsKeptAfterTheNextHasRead: coordinators of an earlier tenure write memberships and
-// commit offsets as fast as they can while the next one begins: what that reads first is what
-// it finds later.
-func TestNothingIsKeptAfterTheNextHasRead(t *testing.T) {
+// TestStaleCoordinatorCannotWriteAfterHandover checks that group metadata and offsets do
+// not change after a new coordinator has read them, although the old coordinator keeps
+// writing.
+func TestStaleCoordinatorCannotWriteAfterHandover(t *testing.T) {
 	_, b := serveNode(t)
 	c := connect(t, b)
 	c.about.Protocol = "kafka"
@@ -121,8 +120,9 @@ func TestNothingIsKeptAfterTheNextHasRead(t *testing.T) {
 	}
 }
 
-// TestAFacadeThatHasEndedKeepsNothing: the next one has told who coordinates.
-func TestAFacadeThatHasEndedKeepsNothing(t *testing.T) {
+// TestClosedBrokerRejectsGroupMetadata checks that a closed broker stores no group
+// metadata, since its successor assigns the coordinators.
+func TestClosedBrokerRejectsGroupMetadata(t *testing.T) {
 	n, b := serveNode(t)
 	by := reappoint(t, b, "kafka", 1)
 	must(t, b.PutGroupMetadata(soon(t), by, "/", "g", []byte("x")))

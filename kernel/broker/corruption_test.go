@@ -13,7 +13,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/placement"
 )
 
-// damaged is a log of damage on a clock that the test moves.
+// damaged is a corruption log with a fake clock.
 type damaged struct {
 	damages
 	out bytes.Buffer
@@ -28,7 +28,7 @@ func newDamaged() *damaged {
 	return d
 }
 
-// meets says that offsets cannot be read, and checks whether they are lost.
+// meets reports unreadable offsets and checks whether they are declared lost.
 func (d *damaged) meets(t *testing.T, topic *kernel.Topic, bad placement.Damage, lost bool) {
 	t.Helper()
 	if got := d.record(&d.log, topic, 2, bad, false); got != lost {
@@ -36,9 +36,9 @@ func (d *damaged) meets(t *testing.T, topic *kernel.Topic, bad placement.Damage,
 	}
 }
 
-// TestDamagesAreNamed: the log names a range once, with all that a reader needs to
-// know, and the metrics as long as the process runs; their number is bounded.
-func TestDamagesAreNamed(t *testing.T) {
+// TestCorruptionIsReported checks that each corrupt range is logged once and stays in the
+// metrics, and that the number of ranges is bounded.
+func TestCorruptionIsReported(t *testing.T) {
 	d, orders := newDamaged(), &kernel.Topic{ID: kernel.TopicID{1}, Name: "orders"}
 	d.meets(t, orders, placement.Damage{First: 15, Last: 19}, false)
 	d.meets(t, orders, placement.Damage{First: 10, Last: 19}, false)
@@ -58,10 +58,10 @@ func TestDamagesAreNamed(t *testing.T) {
 	}
 }
 
-// TestDamageIsLost: what is wrong on the disk is lost when it is met again, and what
-// follows it at once; what cannot be read is after three tries that are apart; and
-// nothing is that another node may have, or that is of another topic.
-func TestDamageIsLost(t *testing.T) {
+// TestCorruptRecordsAreDeclaredLost checks that corrupt data is lost at the second read
+// and adjacent corruption at the first, and unreadable data after three spaced retries.
+// Data that another node may have, or of another topic, is not lost.
+func TestCorruptRecordsAreDeclaredLost(t *testing.T) {
 	d, topic := newDamaged(), &kernel.Topic{ID: kernel.TopicID{1}, Name: "t"}
 	wrong := placement.Damage{First: 10, Last: 19, Permanent: true, Alone: true}
 	d.meets(t, topic, wrong, false)
@@ -80,7 +80,7 @@ func TestDamageIsLost(t *testing.T) {
 		d.meets(t, topic, unread, lost)
 		d.at = d.at.Add(damagePause)
 	}
-	d.meets(t, topic, placement.Damage{First: 60, Last: 69, Alone: true}, false) // has tries of its own
+	d.meets(t, topic, placement.Damage{First: 60, Last: 69, Alone: true}, false) // retried separately
 
 	elsewhere := placement.Damage{First: 90, Last: 99, Permanent: true}
 	for range 5 {

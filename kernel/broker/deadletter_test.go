@@ -10,8 +10,8 @@ import (
 	"github.com/trivium-mq/trivium/kernel/placement"
 )
 
-// becomes waits until a queue has so many records ready and held.
-func becomes(t *testing.T, c *Conn, name string, ready, held int64) {
+// awaitCounts waits until a queue has the given numbers of ready and unacked records.
+func awaitCounts(t *testing.T, c *Conn, name string, ready, held int64) {
 	t.Helper()
 	var info QueueInfo
 	tick := time.NewTicker(5 * time.Millisecond)
@@ -32,7 +32,7 @@ func becomes(t *testing.T, c *Conn, name string, ready, held int64) {
 
 func text(name, value string) kernel.Argument { return kernel.Argument{Name: name, Value: value} }
 
-// atLeastOnce are the arguments of a queue whose dead letters must arrive.
+// atLeastOnce returns queue arguments for at-least-once dead-lettering.
 func atLeastOnce(exchange string, max int64) []kernel.Argument {
 	return []kernel.Argument{
 		text("x-dead-letter-exchange", exchange), text("x-dead-letter-strategy", "at-least-once"),
@@ -40,9 +40,9 @@ func atLeastOnce(exchange string, max int64) []kernel.Argument {
 	}
 }
 
-// TestBurialBeforeDeletion: a queue goes when what was refused in it before has
-// its dead letters, however it goes.
-func TestBurialBeforeDeletion(t *testing.T) {
+// TestDeadLettersPrecedeQueueDeletion checks that rejected messages are dead-lettered
+// before their queue is deleted, for every cause of deletion.
+func TestDeadLettersPrecedeQueueDeletion(t *testing.T) {
 	const n = 1500
 	ways := map[string]func(t *testing.T, c *Conn, m *Consumer){
 		"delete": func(t *testing.T, c *Conn, m *Consumer) {
@@ -78,13 +78,13 @@ func TestBurialBeforeDeletion(t *testing.T) {
 			in.wait(t, n)
 			m.Settle(kernel.Reject, 0, 0, n-1)
 			drop(t, c, m)
-			becomes(t, other, "dead", n, 0)
+			awaitCounts(t, other, "dead", n, 0)
 		})
 	}
 }
 
-// TestDeadLetterOncePerTarget: while one of two targets is full, the other one has
-// the dead letter once; it comes to the full one when that has room.
+// TestDeadLetterOncePerTarget checks that a retry for a full target does not duplicate the
+// dead letter in the other target.
 func TestDeadLetterOncePerTarget(t *testing.T) {
 	slow.Skip(t)
 	b := open(t, t.TempDir())
@@ -108,26 +108,26 @@ func TestDeadLetterOncePerTarget(t *testing.T) {
 	m, in := consume(t, c, "q", kernel.ConsumerOptions{}, 1)
 	in.wait(t, 1)
 	m.Settle(kernel.Reject, 0, 0, 0)
-	becomes(t, c, "free", 1, 0)
+	awaitCounts(t, c, "free", 1, 0)
 	tick := time.NewTicker(5 * time.Millisecond)
 	defer tick.Stop()
 	for end := time.Now().Add(patience); b.dead.retries.Load() < 3; <-tick.C {
 		if time.Now().After(end) {
-			t.Fatal("it is not tried again")
+			t.Fatal("the operation was not retried")
 		}
 	}
-	becomes(t, c, "free", 1, 0)
-	becomes(t, c, "q", 0, 1)
+	awaitCounts(t, c, "free", 1, 0)
+	awaitCounts(t, c, "q", 0, 1)
 	_, err := c.PurgeQueue(soon(t), "full")
 	must(err)
-	becomes(t, c, "full", 1, 0)
-	becomes(t, c, "q", 0, 0)
-	becomes(t, c, "free", 1, 0)
+	awaitCounts(t, c, "full", 1, 0)
+	awaitCounts(t, c, "q", 0, 0)
+	awaitCounts(t, c, "free", 1, 0)
 }
 
-// TestDeadLettersTakeUpRoom: what waits for a dead letter that must arrive counts
-// in its queue, which is not empty either; but it does not keep it for ever.
-func TestDeadLettersTakeUpRoom(t *testing.T) {
+// TestPendingDeadLettersCountTowardsLimit checks that pending at-least-once dead letters
+// count towards the queue's length, but do not block its deletion forever.
+func TestPendingDeadLettersCountTowardsLimit(t *testing.T) {
 	const most = 10
 	sized := atLeastOnce("missing", 0)
 	sized[2] = kernel.Argument{Name: "x-max-length-bytes", Value: int64(most)}
@@ -137,13 +137,13 @@ func TestDeadLettersTakeUpRoom(t *testing.T) {
 			c := connect(t, b)
 			declare(t, c, QueueSpec{Name: "q", Type: kernel.Quorum, Durable: true, Arguments: args})
 			p := publisher(t, c)
-			m, in := consume(t, c, "q", kernel.ConsumerOptions{}, 10*most) // more than it may have
+			m, in := consume(t, c, "q", kernel.ConsumerOptions{}, 10*most) // more than the limit
 			for i := range most {
 				p.exchange("", "q", fmt.Sprint(i))
 			}
 			in.wait(t, most)
 			m.Settle(kernel.Reject, 0, 0, most-1)
-			becomes(t, c, "q", 0, most)
+			awaitCounts(t, c, "q", 0, most)
 			p.next++
 			_, err := p.p.ToExchange("", "q", &kernel.Record{Value: []byte("x")}, kernel.PublishOptions{}, p.next)
 			if err == nil {
@@ -165,8 +165,8 @@ func TestDeadLettersTakeUpRoom(t *testing.T) {
 	}
 }
 
-// TestDeadLetterWithoutTables: a broker whose front-ends know no typed tables
-// leaves those it meets as they are.
+// TestDeadLetterWithoutTables checks that typed headers are left unchanged if no front-end
+// registered a table codec.
 func TestDeadLetterWithoutTables(t *testing.T) {
 	b := open(t, t.TempDir())
 	c := connect(t, b)
@@ -184,5 +184,5 @@ func TestDeadLetterWithoutTables(t *testing.T) {
 	m, in := consume(t, c, "q", kernel.ConsumerOptions{}, 1)
 	in.wait(t, 1)
 	m.Settle(kernel.Reject, 0, 0, 0)
-	becomes(t, c, "dead", 1, 0)
+	awaitCounts(t, c, "dead", 1, 0)
 }

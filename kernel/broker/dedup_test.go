@@ -9,7 +9,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/policy"
 )
 
-// named publishes a message with an id to an exchange and waits for the outcome.
+// named publishes a message with a deduplication ID and waits for the outcome.
 func (p *pub) named(id, exchange, key, value string) int {
 	p.t.Helper()
 	p.next++
@@ -30,9 +30,9 @@ func (p *pub) outcome(value string, err error) {
 	}
 }
 
-// TestDedupPerTarget: every queue and filter that a message reaches has it once, in
-// memory and in the log, however it was repeated and whoever did; what is bound
-// meanwhile gets it by the repeat. What is published without id follows no id.
+// TestDedupPerTarget checks that each durable or non-durable target stores a repeated
+// message once, that a target bound later gets the repeat, and that messages without an ID
+// are never deduplicated.
 func TestDedupPerTarget(t *testing.T) {
 	dir := t.TempDir()
 	b := open(t, dir)
@@ -63,7 +63,7 @@ func TestDedupPerTarget(t *testing.T) {
 	q.topic("a/b", "z")
 	q.topic("a/b", "z")
 	for _, name := range []string{"durable", "volatile", "late"} {
-		becomes(t, c, name, 4, 0)
+		awaitCounts(t, c, name, 4, 0)
 	}
 	shut(t, b)
 
@@ -88,8 +88,8 @@ func TestDedupPerTarget(t *testing.T) {
 	}
 }
 
-// TestDedupDeadLetter: a dead letter is no repeat of the message it was, where it
-// comes to a queue that has that one; nor is the message when it comes back.
+// TestDedupDeadLetter checks that a dead letter is not a duplicate of its original, in the
+// target queue or back in the source queue.
 func TestDedupDeadLetter(t *testing.T) {
 	b := open(t, t.TempDir())
 	c := connect(t, b)
@@ -117,8 +117,8 @@ func TestDedupDeadLetter(t *testing.T) {
 	}
 }
 
-// TestDedupRetained: the queues have a retained message with an id once, it is retained
-// each time.
+// TestDedupRetained checks that a repeated retained message is enqueued once but retained
+// every time.
 func TestDedupRetained(t *testing.T) {
 	b := open(t, t.TempDir())
 	c := connect(t, b)
@@ -145,12 +145,12 @@ func TestDedupRetained(t *testing.T) {
 		t.Errorf("%v retained messages", n)
 	}
 	for _, q := range []string{"durable", "volatile"} {
-		becomes(t, c, q, 1, 0)
+		awaitCounts(t, c, q, 1, 0)
 	}
 }
 
-// TestDedupWindowSettings: the argument of a queue and the policies say how long ids are
-// remembered, the shorter one holds, and 0 is off.
+// TestDedupWindowSettings checks that the shorter of the argument's and the policy's
+// window applies, and that 0 disables deduplication.
 func TestDedupWindowSettings(t *testing.T) {
 	dir := t.TempDir()
 	b := open(t, dir)
@@ -191,6 +191,6 @@ func TestDedupWindowSettings(t *testing.T) {
 		p.named("1", "", "minute", "x")
 	}
 	c = connect(t, b)
-	becomes(t, c, "off", 2, 0)
-	becomes(t, c, "minute", 1, 0)
+	awaitCounts(t, c, "off", 2, 0)
+	awaitCounts(t, c, "minute", 1, 0)
 }

@@ -10,9 +10,9 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 )
 
-// TestPublishesWaitForClients: while a facade gathers it takes publishes of no kind, with
-// and without targets, and says so; all else goes on. Then they are taken.
-func TestPublishesWaitForClients(t *testing.T) {
+// TestGracePeriodBlocksPublishes checks that the failover grace period blocks all
+// publishes, routable or not, and no other calls.
+func TestGracePeriodBlocksPublishes(t *testing.T) {
 	b := open(t, t.TempDir())
 	proceed := gather(b)
 	c, told := connect(t, b), make(chan struct{}, 10)
@@ -40,13 +40,13 @@ func TestPublishesWaitForClients(t *testing.T) {
 	if a := c.Alarms(); !a.Leader.On || a.Resources() != "nodes" {
 		t.Errorf("%+v", a)
 	}
-	stored := make(chan error, 1) // what comes as a batch waits
+	stored := make(chan error, 1) // a batch append waits
 	go func() { stored <- c.Publisher(nil).ToPartition(&kernel.Topic{Name: "missing"}, 0, nil, 1) }()
 	for range 1000 {
 		runtime.Gosched()
 	}
 	if len(stored) > 0 {
-		t.Error("a batch does not wait")
+		t.Error("a batch append did not wait for the grace period")
 	}
 	close(proceed)
 	b.AwaitGracePeriod(soon(t))
@@ -69,10 +69,10 @@ func TestPublishesWaitForClients(t *testing.T) {
 	}
 }
 
-// TestNobodyTakesTheQueueOfAClientThatIsNotBackYet: while a facade gathers a name that is
-// not there may be that of an exclusive queue, whose connection declares it again in a
-// moment. Another one that declares it meanwhile, or asks for it, waits, and finds it locked.
-func TestNobodyTakesTheQueueOfAClientThatIsNotBackYet(t *testing.T) {
+// TestGracePeriodProtectsExclusiveQueues checks that other connections that declare or
+// look up a missing queue wait for the grace period, so the returning owner of an
+// exclusive queue keeps its name.
+func TestGracePeriodProtectsExclusiveQueues(t *testing.T) {
 	b := open(t, t.TempDir())
 	proceed := gather(b)
 	owner, other := connect(t, b), connect(t, b)
@@ -104,20 +104,20 @@ func TestNobodyTakesTheQueueOfAClientThatIsNotBackYet(t *testing.T) {
 	}
 }
 
-// TestGatherIsBounded: clients that do not come back hold publishes up for a time, and
-// neither those nor one who waits for them hold up the end of the facade.
-func TestGatherIsBounded(t *testing.T) {
+// TestGracePeriodIsBounded checks that clients that never return block publishes only for
+// a limited time, and never block shutdown.
+func TestGracePeriodIsBounded(t *testing.T) {
 	never := func(ctx context.Context) { <-ctx.Done() }
 	b := open(t, t.TempDir())
 	b.BeginGracePeriod(time.Millisecond, never)
 	b.AwaitGracePeriod(context.Background())
 	b.AwaitGracePeriod(context.Background())
 	if b.Alarms().Any() {
-		t.Error("publishes wait still")
+		t.Error("publishes are still blocked")
 	}
 	b = open(t, t.TempDir())
 	b.BeginGracePeriod(time.Hour, never)
-	b.BeginDrain() // what waits is to have its outcome before
+	b.BeginDrain() // completes the waiting publishes
 	b.AwaitGracePeriod(context.Background())
 	b = open(t, t.TempDir())
 	b.BeginGracePeriod(time.Hour, never)
@@ -130,7 +130,7 @@ func TestGatherIsBounded(t *testing.T) {
 	<-waiting
 }
 
-// gather has a facade gather until the channel is closed.
+// gather starts a grace period that ends when the channel is closed.
 func gather(b *Broker) (proceed chan struct{}) {
 	proceed = make(chan struct{})
 	b.BeginGracePeriod(patience, func(ctx context.Context) {
@@ -142,8 +142,8 @@ func gather(b *Broker) (proceed chan struct{}) {
 	return proceed
 }
 
-// leaver is a client that outlasts its facade: it does something when it is asked to
-// leave, and leaves.
+// leaver is a client that survives failover. When asked to leave, it runs a function and
+// closes.
 func leaver(t *testing.T, b *Broker, before func(c *Conn)) *Conn {
 	t.Helper()
 	id, err := b.Authenticate(context.Background(), "", "guest", "guest", loopback)
@@ -165,10 +165,9 @@ func leaver(t *testing.T, b *Broker, before func(c *Conn)) *Conn {
 	return c
 }
 
-// TestClientsLeaveTogether: what a client still publishes when a facade ends in good order
-// comes to the exclusive queue, and the consumer, of one that has come to leave before,
-// also if that has left on the news that the facade is about to end.
-func TestClientsLeaveTogether(t *testing.T) {
+// TestDrainClosesClientsTogether checks that a publish during a drain still reaches the
+// exclusive queue and consumer of a client that has already begun to leave.
+func TestDrainClosesClientsTogether(t *testing.T) {
 	for _, retired := range []bool{false, true} {
 		b := open(t, t.TempDir())
 		first := leaver(t, b, func(*Conn) {})
@@ -190,7 +189,7 @@ func TestClientsLeaveTogether(t *testing.T) {
 		declare(t, first, QueueSpec{Name: "mine", Exclusive: true})
 		_, in := consume(t, first, "mine", kernel.ConsumerOptions{AutoSettle: true}, 10)
 		if retired {
-			b.BeginDrain() // Close may come much later
+			b.BeginDrain() // Close may be called much later
 			if _, err := b.Connect(last.Identity(), kernel.ConnectionInfo{Protocol: "test"}, nil); kernel.CodeOf(err) != kernel.CodeUnavailable {
 				t.Error(err)
 			}
@@ -202,9 +201,9 @@ func TestClientsLeaveTogether(t *testing.T) {
 	}
 }
 
-// TestPartingIsBounded: a client that does not leave holds up the others for a moment
-// only, and a leadership that is lost holds up nobody.
-func TestPartingIsBounded(t *testing.T) {
+// TestDrainIsBounded checks that a client that does not leave delays the others only
+// briefly, and not at all after leadership is lost.
+func TestDrainIsBounded(t *testing.T) {
 	b := open(t, t.TempDir())
 	stay := make(chan struct{})
 	leaver(t, b, func(*Conn) { <-stay })
@@ -226,16 +225,16 @@ func TestPartingIsBounded(t *testing.T) {
 	<-c.done
 }
 
-// TestOnlyWhoComesBackParts: clients that end with the facade, as those of Kafka, are not
-// asked before their server has let them finish; they wait for nobody, and nobody for them.
-func TestOnlyWhoComesBackParts(t *testing.T) {
+// TestDrainSkipsClientsThatDoNotReattach checks that clients that end with the broker,
+// such as Kafka's, neither wait for the drain nor delay it.
+func TestDrainSkipsClientsThatDoNotReattach(t *testing.T) {
 	b := open(t, t.TempDir())
 	id, err := b.Authenticate(context.Background(), "", "guest", "guest", loopback)
 	if err != nil {
 		t.Fatal(err)
 	}
 	connect := func() *Conn {
-		c, err := b.Connect(id, kernel.ConnectionInfo{Protocol: "test"}, func(error) { t.Error("it is asked to leave") })
+		c, err := b.Connect(id, kernel.ConnectionInfo{Protocol: "test"}, func(error) { t.Error("the client was asked to leave") })
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -250,13 +249,13 @@ func TestOnlyWhoComesBackParts(t *testing.T) {
 	leaving := b.leaving
 	b.mu.Unlock()
 	if leaving != 1 {
-		t.Errorf("%d connections have come to leave", leaving)
+		t.Errorf("%d connections are draining", leaving)
 	}
 	stays.Close()
 }
 
-// autoDeleted is a client with what goes with its last user: a consumer's queue, and an
-// exchange that its exclusive queue is bound to. All but the exclusive queue is durable.
+// autoDeleted is a client with a durable auto-delete queue that it consumes, and a durable
+// auto-delete exchange bound to its exclusive queue.
 func autoDeleted(t *testing.T, b *Broker) *Conn {
 	t.Helper()
 	id, err := b.Authenticate(context.Background(), "", "guest", "guest", loopback)
@@ -281,10 +280,10 @@ func autoDeleted(t *testing.T, b *Broker) *Conn {
 	return c
 }
 
-// TestAutoDeletedOutlastsTheLink: durable queues and exchanges that go with their last user
-// stay when that one only changes its link, because another facade comes or the link is
-// broken. Once it has been away for too long they go, and at once if it leaves.
-func TestAutoDeletedOutlastsTheLink(t *testing.T) {
+// TestAutoDeleteSurvivesReattach checks that durable auto-delete queues and exchanges
+// survive a failover or a broken upstream connection. They are deleted when the client
+// closes or stays away too long.
+func TestAutoDeleteSurvivesReattach(t *testing.T) {
 	there := func(c *Conn) (queue, exchange bool) {
 		_, err := c.Queue("q")
 		_, xerr := c.Exchange("x")
@@ -296,7 +295,7 @@ func TestAutoDeletedOutlastsTheLink(t *testing.T) {
 			t.Errorf("the queue is there: %v, the exchange: %v, want %v", q, x, want)
 		}
 	}
-	t.Run("another facade comes", func(t *testing.T) {
+	t.Run("failover", func(t *testing.T) {
 		n, b := serveNode(t)
 		c := autoDeleted(t, b)
 		b.BeginDrain()
@@ -324,4 +323,54 @@ func TestAutoDeletedOutlastsTheLink(t *testing.T) {
 		c.Close()
 		check(t, other, false)
 	})
+}
+
+// TestDrainingBrokerRefusesReattach checks that a draining broker refuses a reattaching
+// client and keeps the state of its earlier connection.
+func TestDrainingBrokerRefusesReattach(t *testing.T) {
+	b := open(t, t.TempDir())
+	id := kernel.Identity{User: "guest", Tenant: "/"}
+	info := kernel.ConnectionInfo{Protocol: "test", Token: "token"}
+	c, err := b.Connect(id, info, nil)
+	must(t, err)
+	b.BeginDrain()
+	if _, err := b.Connect(id, info, nil); kernel.CodeOf(err) != kernel.CodeUnavailable {
+		t.Error(err)
+	}
+	declare(t, c, QueueSpec{Name: "q", Exclusive: true})
+	c.Close()
+}
+
+// TestConnectionReplacedByToken checks that a connection replaces the one with the same
+// token at once: its deliveries are requeued, its exclusive queue name is free and its
+// node is notified.
+func TestConnectionReplacedByToken(t *testing.T) {
+	b := open(t, t.TempDir())
+	info := kernel.ConnectionInfo{Protocol: "test", Remote: loopback, Token: "t"}
+	told := make(chan error, 1)
+	link := func() *Conn {
+		t.Helper()
+		c, err := b.Connect(kernel.Identity{User: "guest", Tenant: "/"}, info, func(reason error) { told <- reason })
+		if err != nil {
+			t.Fatal(err)
+		}
+		return c
+	}
+	first := link()
+	own := declare(t, first, QueueSpec{Name: "own", Exclusive: true})
+	second := link()
+	wantCode(t, <-told, kernel.CodeFenced)
+	if again := declare(t, second, QueueSpec{Name: own.Name, Exclusive: true}); again.Name != own.Name {
+		t.Errorf("%+v", again)
+	}
+	if _, err := first.Queue("own"); err == nil {
+		t.Error("the replaced connection still works")
+	}
+	first.Close() // a late close has no effect
+	third := link()
+	wantCode(t, <-told, kernel.CodeFenced)
+	third.Close()
+	if n := len(b.tokens); n != 0 {
+		t.Errorf("%d tokens are left", n)
+	}
 }

@@ -12,7 +12,7 @@ import (
 	"github.com/trivium-mq/trivium/storage/record"
 )
 
-// logTopic makes a topic, and returns what appends batches to its partitions.
+// logTopic creates a topic and returns a function that appends batches to its partitions.
 func logTopic(t *testing.T, c *Conn, name string, partitions int32) (kt *kernel.Topic, put func(partition int32, values ...string)) {
 	t.Helper()
 	kt, err := c.CreateTopic(soon(t), TopicSpec{Name: name, Partitions: partitions, Retention: kernel.RetainWeek})
@@ -29,8 +29,8 @@ func logTopic(t *testing.T, c *Conn, name string, partitions int32) (kt *kernel.
 	}
 }
 
-// TestReadLogs: whole batches of all parts, within the limits, with the epoch of the
-// leadership, and what each part says of its log.
+// TestReadLogs checks that a fetch returns whole batches within its limits, with the
+// leader epoch and the offsets of each partition.
 func TestReadLogs(t *testing.T) {
 	b := open(t, t.TempDir())
 	c := connect(t, b)
@@ -69,13 +69,13 @@ func TestReadLogs(t *testing.T) {
 		run = rest
 	}
 
-	// One batch is read even if it is too large, and the next part waits.
+	// The first batch is returned even if it exceeds the limit; the next partition gets none.
 	r = &LogRead{MaxBytes: 1, Parts: []LogPart{{Topic: kt.ID, MaxBytes: 1 << 20}, {Topic: kt.ID, Index: 1, MaxBytes: 1 << 20}}}
 	must(t, c.ReadLogs(soon(t), r))
 	if len(r.Data) != size || r.Parts[0].Offset != 2 || r.Parts[1].Bytes != 0 || r.Parts[1].End != 1 {
 		t.Errorf("%d bytes: %+v", len(r.Data), r.Parts)
 	}
-	// Who lets in less gets less.
+	// A smaller memory reservation returns less.
 	var told []int
 	r = &LogRead{MaxBytes: 1 << 20, Parts: []LogPart{{Topic: kt.ID, MaxBytes: 1 << 20}}, Admit: func(n int) int { told = append(told, n); return min(n, size) }}
 	must(t, c.ReadLogs(soon(t), r))
@@ -84,8 +84,8 @@ func TestReadLogs(t *testing.T) {
 	}
 }
 
-// TestReadLogsWaits: for an append, for so many bytes, for no longer than it is to, and
-// not with a connection that is closed.
+// TestReadLogsWaits checks that a fetch waits for its minimum bytes, and ends at its
+// deadline or when the connection closes.
 func TestReadLogsWaits(t *testing.T) {
 	b := open(t, t.TempDir())
 	c := connect(t, b)
@@ -99,9 +99,9 @@ func TestReadLogsWaits(t *testing.T) {
 		}
 		go func() { done <- c.ReadLogs(ctx, r) }()
 		select {
-		case <-waits: // it has begun
+		case <-waits: // the fetch is waiting
 		case <-soon(t).Done():
-			t.Fatal("it does not begin")
+			t.Fatal("the broker did not start")
 		}
 		return r, done
 	}
@@ -111,7 +111,7 @@ func TestReadLogsWaits(t *testing.T) {
 		case err := <-done:
 			return err
 		case <-soon(t).Done():
-			t.Fatal("it never ends")
+			t.Fatal("timed out waiting for the end")
 			return nil
 		}
 	}
@@ -138,16 +138,16 @@ func TestReadLogsWaits(t *testing.T) {
 	r, done = read(1, time.Hour, ctx)
 	cancel()
 	if must(t, end(done)); r.Parts[0].Start != 0 || r.Parts[0].Err != nil {
-		t.Errorf("when nobody waits: %+v", r.Parts)
+		t.Errorf("without waiters: %+v", r.Parts)
 	}
 	_, done = read(1, time.Hour, soon(t))
 	c.Close()
 	wantCode(t, end(done), kernel.CodeUnavailable)
 }
 
-// TestReadLogsOfOthers: a topic that a user may not read, also from the moment when he may
-// not any more.
-func TestReadLogsOfOthers(t *testing.T) {
+// TestReadLogsChecksPermissions checks that a fetch fails without read permission, also if
+// that is revoked later.
+func TestReadLogsChecksPermissions(t *testing.T) {
 	b := open(t, t.TempDir())
 	kt, put := logTopic(t, connect(t, b), "log", 1)
 	put(0, "a")
@@ -170,7 +170,7 @@ func TestReadLogsOfOthers(t *testing.T) {
 	wantCode(t, a[0].Err, kernel.CodeAccessRefused)
 }
 
-// TestLogOffsets: all points, of times up to the highest there is.
+// TestLogOffsets covers every kind of offset lookup, including the maximum timestamp.
 func TestLogOffsets(t *testing.T) {
 	b := open(t, t.TempDir())
 	c := connect(t, b)
@@ -202,8 +202,8 @@ func TestLogOffsets(t *testing.T) {
 	}
 }
 
-// TestReadReplica: what lies far behind comes from the replica; nothing does of which the
-// replica's end would be told.
+// TestReadReplica checks that the local replica serves old records, but no read that would
+// expose its end offset.
 func TestReadReplica(t *testing.T) {
 	b := open(t, t.TempDir())
 	c := connect(t, b)

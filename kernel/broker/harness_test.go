@@ -20,12 +20,12 @@ func TestMain(m *testing.M) {
 		goleak.IgnoreTopFunction("go.opencensus.io/stats/view.(*worker).start"))
 }
 
-// patience is for what must come; nothing waits for all of it unless a test fails.
+// patience is the timeout for expected events. Only a failing test waits that long.
 const patience = time.Minute
 
 var loopback = &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1), Port: 40000}
 
-// open opens a broker on dir, closed at the end of the test.
+// open opens a broker on dir and closes it at the end of the test.
 func open(t testing.TB, dir string, change ...func(*Config)) *Broker {
 	t.Helper()
 	cfg := Config{DataDir: dir, Logger: zerolog.New(zerolog.NewTestWriter(t)).Level(zerolog.WarnLevel)}
@@ -159,14 +159,14 @@ func (p *pub) topic(name, value string) int {
 	return n
 }
 
-// inbox is a consumer and a live subscriber that keeps what it gets.
+// inbox is a consumer and non-durable subscriber that records its deliveries.
 type inbox struct {
 	mu     sync.Mutex
 	wake   chan struct{}
 	values []string
 	offset map[string]int64
 	ended  error
-	room   chan struct{} // nil = there is always room
+	room   chan struct{} // nil = unlimited capacity
 	max    int
 }
 

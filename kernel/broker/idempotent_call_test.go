@@ -14,9 +14,9 @@ func callOf(id uint64) context.Context {
 	return WithCall(context.Background(), Call{Conn: "client", ID: id})
 }
 
-// TestCallsAreNoted: with what they change for good, and only then. A facade that is loaded
-// later does none of them again, whatever has happened since.
-func TestCallsAreNoted(t *testing.T) {
+// TestCallsAreRecorded checks that a call is recorded only with a durable change, and that
+// a later broker does not repeat it.
+func TestCallsAreRecorded(t *testing.T) {
 	dir := t.TempDir()
 	b := open(t, dir)
 	c, other := connect(t, b), connect(t, b)
@@ -63,13 +63,13 @@ func TestCallsAreNoted(t *testing.T) {
 			t.Fatalf("%s: %v", s.name, err)
 		}
 		if n := b.catalog.Revision() - before; n > 1 && strings.HasPrefix(s.name, "declare") {
-			t.Errorf("%s: %d commands: after the first one it is neither done nor not", s.name, n)
+			t.Errorf("%s: took %d commands, so it is not atomic", s.name, n)
 		}
 		if noted := b.catalog.State().Done(catalog.Call{Conn: "client", ID: uint64(i)}) > 0; noted != s.noted {
 			t.Errorf("%s: noted %v", s.name, noted)
 		}
 		if b.alreadyApplied(callOf(uint64(i))) {
-			t.Errorf("%s: it is not done again by the same facade", s.name)
+			t.Errorf("%s: the same broker did not execute the call again", s.name)
 		}
 	}
 	if err := declare(QueueSpec{Name: "q", Durable: true})(other, context.Background()); err != nil {
@@ -82,7 +82,7 @@ func TestCallsAreNoted(t *testing.T) {
 	before := b.catalog.Revision()
 	for i, s := range steps {
 		if b.alreadyApplied(callOf(uint64(i))) != s.noted {
-			t.Errorf("%s: noted %v is not known any more", s.name, s.noted)
+			t.Errorf("%s: recorded call %v was forgotten", s.name, s.noted)
 		}
 		if !s.noted {
 			continue
@@ -96,9 +96,9 @@ func TestCallsAreNoted(t *testing.T) {
 	}
 }
 
-// TestCallThatIsUndoneIsNotDone: a declaration whose second half has failed leaves nothing
-// that a repetition would take for done.
-func TestCallThatIsUndoneIsNotDone(t *testing.T) {
+// TestRolledBackCallIsNotRecorded checks that a retry does not mistake a half-failed
+// declaration for a completed one.
+func TestRolledBackCallIsNotRecorded(t *testing.T) {
 	b := open(t, t.TempDir())
 	kt := &kernel.Topic{ID: newTopicID(), Tenant: "/", Name: "q", Partitions: 1, Placement: datadir.DataGroup}
 	ctx, call := callOf(1), catalog.Call{Conn: "client", ID: 1}
@@ -113,10 +113,9 @@ func TestCallThatIsUndoneIsNotDone(t *testing.T) {
 	}
 }
 
-// TestPurgedAgain: a purge that is repeated takes nothing that has come since it began, nor
-// what is in a queue that has come in the place of the purged one. Like any other purge it
-// makes no dead letters.
-func TestPurgedAgain(t *testing.T) {
+// TestRepeatedPurge checks that a retried purge spares messages published since the first
+// attempt and a recreated queue, and creates no dead letters.
+func TestRepeatedPurge(t *testing.T) {
 	b := open(t, t.TempDir())
 	c := connect(t, b)
 	p := publisher(t, c)
@@ -139,7 +138,7 @@ func TestPurgedAgain(t *testing.T) {
 	purge(1, 0, 1)
 	purge(2, 1, 0)
 
-	// One that has begun, and was not done.
+	// A purge that started but did not finish.
 	p.exchange("", "q", "4")
 	topic, err := c.plainTopic("q")
 	if err != nil {
@@ -150,20 +149,20 @@ func TestPurgedAgain(t *testing.T) {
 	p.exchange("", "q", "5")
 	purge(3, 1, 1)
 
-	// Dead letters come in order, so one of a purge would come before this one.
+	// Dead letters are ordered, so one from the purge would precede this one.
 	m, in := consume(t, c, "q", kernel.ConsumerOptions{}, 1)
 	in.wait(t, 1)
 	m.Settle(kernel.Reject, 0, 4, 4)
-	becomes(t, c, "q", 0, 0)
+	awaitCounts(t, c, "q", 0, 0)
 	_, dead := consume(t, c, "dead", kernel.ConsumerOptions{}, 10)
 	if got := dead.wait(t, 1); got[0] != "5" {
 		t.Errorf("the dead letter is of %q", got)
 	}
 
-	// With nothing to purge it is as if it had not begun.
+	// A purge of an empty queue records nothing.
 	purge(4, 0, 0)
 	if ends := b.catalog.State().Ends(catalog.Call{Conn: "client", ID: 4}); ends != nil {
-		t.Errorf("a purge of nothing is noted up to %v", ends)
+		t.Errorf("the purge of an empty queue was recorded up to %v", ends)
 	}
 
 	if _, err := c.DeleteQueue(soon(t), "q", false, false); err != nil {

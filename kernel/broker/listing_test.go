@@ -81,7 +81,7 @@ func TestListings(t *testing.T) {
 	}
 }
 
-// channels stand for those of an adapter.
+// channels is a fake for a front-end's channel listing.
 type channels []kernel.ChannelStatus
 
 func (c channels) Channels() []kernel.ChannelStatus { return c }
@@ -112,7 +112,7 @@ func TestOperatorClosesConnection(t *testing.T) {
 	wantCode(t, b.CloseConnection(c.ID(), ""), kernel.CodeNotFound)
 }
 
-// TestOperate: an operator works in a tenant where the user has no permissions.
+// TestOperate checks that an operator needs no permissions in the tenant.
 func TestOperate(t *testing.T) {
 	b := open(t, t.TempDir())
 	ctx := context.Background()

@@ -6,8 +6,8 @@ import (
 	"testing"
 )
 
-// TestNameLocks takes overlapping sets of locks in all orders at once: no
-// deadlock, no two writers, nothing left behind.
+// TestNameLocks takes overlapping sets of locks concurrently and checks for deadlocks, two
+// writers and leaked locks.
 func TestNameLocks(t *testing.T) {
 	var l nameLocks
 	var wg sync.WaitGroup
@@ -17,7 +17,7 @@ func TestNameLocks(t *testing.T) {
 			for i := range 200 {
 				a, b := (w+i)%3, (w+i*2+1)%3
 				unlock := l.lock(lockRequest{fmt.Sprint(a), true}, lockRequest{fmt.Sprint(b), false}, lockRequest{fmt.Sprint(a), false})
-				held[a]++ // the race detector looks on
+				held[a]++ // checked by the race detector
 				unlock()
 			}
 		})

@@ -7,8 +7,9 @@ import (
 	"github.com/rs/zerolog"
 )
 
-// TestTrafficShowsWhereNobodyIsServed: a node that does not serve has clients all the same.
-func TestTrafficShowsWhereNobodyIsServed(t *testing.T) {
+// TestFollowerReportsTraffic checks that a follower exports traffic metrics for its
+// clients.
+func TestFollowerReportsTraffic(t *testing.T) {
 	n, reg := measured(t)
 	n.Counters("p").Received(2, 30)
 	families, err := reg.Gather()
@@ -26,13 +27,13 @@ func TestTrafficShowsWhereNobodyIsServed(t *testing.T) {
 	}
 }
 
-// TestTheDiskShowsAtEachNode: each node has a log and a disk, whether it serves or not, and
-// one that serves tells of them once.
-func TestTheDiskShowsAtEachNode(t *testing.T) {
+// TestEveryNodeReportsDiskMetrics checks that leaders and followers export their log and
+// disk metrics exactly once.
+func TestEveryNodeReportsDiskMetrics(t *testing.T) {
 	n, reg := measured(t)
 	check := func(when string) {
 		t.Helper()
-		families, err := reg.Gather() // refuses what is there twice
+		families, err := reg.Gather() // fails on duplicates
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -57,13 +58,13 @@ func TestTheDiskShowsAtEachNode(t *testing.T) {
 	check("after that")
 }
 
-// TestMetricsGoWithTheFacade: the metrics of a facade are gone when it is closed, also
-// those that have come since it began, so that the next one can register its own.
-func TestMetricsGoWithTheFacade(t *testing.T) {
+// TestMetricsAreUnregisteredOnClose checks that a closed broker unregisters all its
+// metrics, including lazily created ones, so that the next broker can register them.
+func TestMetricsAreUnregisteredOnClose(t *testing.T) {
 	reg := prometheus.NewRegistry()
 	for range 2 {
 		b := open(t, t.TempDir(), func(c *Config) { c.Registerer = reg })
-		c := connect(t, b) // the first of its protocol
+		c := connect(t, b) // creates the metrics of its protocol
 		declare(t, c, QueueSpec{Name: "q", Durable: true})
 		publisher(t, c).exchange("", "q", "1")
 		shut(t, b)
@@ -73,7 +74,7 @@ func TestMetricsGoWithTheFacade(t *testing.T) {
 	}
 }
 
-// measured is a node with where its metrics are.
+// measured is a node with its metrics registry.
 func measured(t *testing.T) (*Supervisor, *prometheus.Registry) {
 	reg := prometheus.NewRegistry()
 	n, err := NewSupervisor(soon(t), Config{DataDir: t.TempDir(), Logger: zerolog.Nop(), Registerer: reg})

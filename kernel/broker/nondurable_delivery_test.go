@@ -11,7 +11,8 @@ import (
 	"github.com/trivium-mq/trivium/kernel/route"
 )
 
-// TestRefusedIsCounted: what an adapter counts without a Conn shows with the rest.
+// TestRefusedIsCounted checks that a front-end can count a refused connection without a
+// Conn.
 func TestRefusedIsCounted(t *testing.T) {
 	b := open(t, t.TempDir())
 	c := connect(t, b)
@@ -21,20 +22,20 @@ func TestRefusedIsCounted(t *testing.T) {
 	}
 }
 
-// slowFeed is what feed sees of a subscriber.
+// slowFeed is the subscriber interface that the tests feed.
 func slowFeed(in *inbox) *route.Subscription {
 	n := &Counters{}
 	return &route.Subscription{QoS: 1, Feed: &route.Feed{To: in, Out: &n.Out, OutBytes: &n.OutBytes, Discards: kernel.NewDiscards(zerolog.Nop())}}
 }
 
-// fullInbox is one with room for max messages.
+// fullInbox returns an inbox with capacity for max messages.
 func fullInbox(max int) *inbox {
 	in := newInbox()
 	in.max, in.room = max, make(chan struct{})
 	return in
 }
 
-// drain empties an inbox and lets whoever waits for that go on.
+// drain empties an inbox and wakes waiting publishers.
 func (in *inbox) drain() {
 	in.mu.Lock()
 	defer in.mu.Unlock()
@@ -43,7 +44,7 @@ func (in *inbox) drain() {
 	in.room = make(chan struct{})
 }
 
-// feeder publishes to subscribers and says how long that took.
+// feeder publishes to subscribers and measures the time taken.
 func feeder(c *Conn, to ...*route.Subscription) func(headers ...kernel.Header) time.Duration {
 	return func(headers ...kernel.Header) time.Duration {
 		begin := time.Now()
@@ -52,7 +53,7 @@ func feeder(c *Conn, to ...*route.Subscription) func(headers ...kernel.Header) t
 	}
 }
 
-func TestSlowLiveSubscriber(t *testing.T) {
+func TestSlowNonDurableSubscriber(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := &Conn{stop: make(chan struct{})}
 		in := fullInbox(1)
@@ -64,7 +65,7 @@ func TestSlowLiveSubscriber(t *testing.T) {
 		if d := offer(kernel.Header{Key: kernel.HeaderQoS, Value: []byte("0")}); d != 0 || l.Feed.Overflowed() {
 			t.Errorf("waited %v for an at-most-once message", d)
 		}
-		go func() { // it drains while the publisher waits
+		go func() { // drain while the publisher waits
 			time.Sleep(time.Second)
 			in.drain()
 		}()
@@ -75,7 +76,7 @@ func TestSlowLiveSubscriber(t *testing.T) {
 			t.Errorf("waited %v, in all more or less than %v", d, stallBudget)
 		}
 		time.Sleep(stallRefill)
-		in.drain() // a message after the gap must not be delivered, even with room
+		in.drain() // a message after the gap must not be delivered, even with free capacity
 		if d := offer(); d != 0 {
 			t.Errorf("waited %v for a slow one", d)
 		}
@@ -85,10 +86,9 @@ func TestSlowLiveSubscriber(t *testing.T) {
 	})
 }
 
-// TestPublisherPatience: many subscribers that stall, one after the other and
-// again and again, hold up a publisher for two seconds in all; one that is only
-// slower than the publisher does not use them up.
-func TestPublisherPatience(t *testing.T) {
+// TestPublisherWaitBudget checks that stalled subscribers delay a publisher by two seconds
+// in total, and that a merely slow subscriber does not use up that budget.
+func TestPublisherWaitBudget(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := &Conn{stop: make(chan struct{})}
 		var stalled []*route.Subscription
@@ -106,7 +106,7 @@ func TestPublisherPatience(t *testing.T) {
 		time.Sleep(stallRefill / 2)
 		offer = feeder(c, slowFeed(fullInbox(0)))
 		if d := offer(); d != stallBudget/2 {
-			t.Errorf("after %v of rest it waited %v", stallRefill/2, d)
+			t.Errorf("after %v idle the publisher waited %v", stallRefill/2, d)
 		}
 
 		other := &Conn{stop: make(chan struct{})}

@@ -7,9 +7,9 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 )
 
-// TestAbandonedExchangesGo: an exchange that is to go with its last binding has lost that with
-// the facade before. It goes unless its client comes back to declare or to bind it.
-func TestAbandonedExchangesGo(t *testing.T) {
+// TestAbandonedExchangesAreDeleted checks that an auto-delete exchange that lost its last
+// binding in a failover is deleted unless a client declares or binds it again.
+func TestAbandonedExchangesAreDeleted(t *testing.T) {
 	slow.Skip(t)
 	exchange := func(c *Conn, name string) {
 		t.Helper()
@@ -21,7 +21,7 @@ func TestAbandonedExchangesGo(t *testing.T) {
 	c := connect(t, b)
 	declare(t, c, QueueSpec{Name: "mine", Exclusive: true})
 	kept := []string{"bound", "declared", "plain"}
-	for _, name := range append(kept, "unused") { // they are looked at by name: this one last
+	for _, name := range append(kept, "unused") { // checked in name order, so "unused" is last
 		exchange(c, name)
 		bind(t, c, name, "mine", "")
 	}
@@ -37,12 +37,12 @@ func TestAbandonedExchangesGo(t *testing.T) {
 	}
 }
 
-// TestAbandonedQueuesGo: a listed queue that is to go with its last consumer may have lost that
-// with the facade before. It goes unless somebody comes back to declare it or to consume.
-func TestAbandonedQueuesGo(t *testing.T) {
+// TestAbandonedQueuesAreDeleted checks that a non-durable auto-delete queue is deleted
+// after a failover unless a client declares or consumes it again.
+func TestAbandonedQueuesAreDeleted(t *testing.T) {
 	slow.Skip(t)
 	n, _ := serveNode(t)
-	c := connect(t, serveAgain(t, n)) // the first facade of a single node lists none
+	c := connect(t, serveAgain(t, n)) // a single node's first broker does not replicate non-durable queues
 	kept := []string{"consumed", "declared", "plain"}
 	for _, name := range append(kept, "unused") {
 		declare(t, c, QueueSpec{Name: name, AutoDelete: name != "plain"})
@@ -61,8 +61,9 @@ func TestAbandonedQueuesGo(t *testing.T) {
 	wantCode(t, err, kernel.CodeNotFound)
 }
 
-// TestListedQueueWithOtherReaders: its topic stays for them when it is deleted, but not in the catalog.
-func TestListedQueueWithOtherReaders(t *testing.T) {
+// TestDeleteNonDurableQueueWithOtherGroups checks that the topic remains for the other
+// groups but leaves the catalog.
+func TestDeleteNonDurableQueueWithOtherGroups(t *testing.T) {
 	n, _ := serveNode(t)
 	c := connect(t, serveAgain(t, n))
 	declare(t, c, QueueSpec{Name: "q"})
@@ -75,8 +76,9 @@ func TestListedQueueWithOtherReaders(t *testing.T) {
 	wantCode(t, err, kernel.CodeNotFound)
 }
 
-// TestListedQueueEndsWithASingleNode: there a start is a restart of the broker.
-func TestListedQueueEndsWithASingleNode(t *testing.T) {
+// TestNonDurableQueueEndsWithSingleNodeRestart checks that a non-durable queue does not
+// survive the restart of a single node.
+func TestNonDurableQueueEndsWithSingleNodeRestart(t *testing.T) {
 	dir := t.TempDir()
 	b := open(t, dir)
 	b.failoverWait = reattachTimeout

@@ -7,7 +7,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/access"
 )
 
-// userOf makes a user with rights in "/" and connects him.
+// userOf creates a user with permissions in "/" and connects as that user.
 func userOf(t testing.TB, b *Broker, name, configure, write, read string) *Conn {
 	t.Helper()
 	if err := b.PutUser(soon(t), access.UserSpec{Name: name, NoPassword: true}); err != nil {
@@ -30,9 +30,9 @@ func grant(t testing.TB, b *Broker, user, configure, write, read string) {
 	}
 }
 
-// TestPublishAfterChange: what a publisher remembers of a route is forgotten with
-// the rights it was allowed by.
-func TestPublishAfterChange(t *testing.T) {
+// TestPermissionChangeInvalidatesRoutes checks that a publisher drops its cached routes
+// when permissions change.
+func TestPermissionChangeInvalidatesRoutes(t *testing.T) {
 	b := open(t, t.TempDir())
 	declare(t, connect(t, b), QueueSpec{Name: "q", Durable: true})
 	c := userOf(t, b, "u", "", ".*", "")
@@ -48,7 +48,7 @@ func TestPublishAfterChange(t *testing.T) {
 		}
 		grant(t, b, "u", "", "", "")
 		wantCode(t, send(), kernel.CodeAccessRefused)
-		wantCode(t, send(), kernel.CodeAccessRefused) // from the plan
+		wantCode(t, send(), kernel.CodeAccessRefused) // from the route cache
 		grant(t, b, "u", "", ".*", "")
 	}
 	if err := b.DropUser(soon(t), "u"); err != nil {
@@ -57,9 +57,9 @@ func TestPublishAfterChange(t *testing.T) {
 	wantCode(t, send(), kernel.CodeAccessRefused)
 }
 
-// TestPublishRemembersRights: a publish along a route that was asked for before
-// asks for no right again, which would allocate.
-func TestPublishRemembersRights(t *testing.T) {
+// TestCachedRouteSkipsPermissionCheck checks that a publish on a cached route does not
+// repeat the permission check, which would allocate.
+func TestCachedRouteSkipsPermissionCheck(t *testing.T) {
 	b := open(t, t.TempDir())
 	c := userOf(t, b, "u", "", "^amq\\.(direct|default)$", "")
 	p := c.Publisher(nil)
@@ -68,16 +68,16 @@ func TestPublishRemembersRights(t *testing.T) {
 	first := p.byKey(table, "amq.direct", "k")
 	if n := testing.AllocsPerRun(100, func() {
 		if p.byKey(table, "amq.direct", "k") != first {
-			t.Error("another plan")
+			t.Error("the cached route was replaced")
 		}
 	}); n != 0 {
 		t.Errorf("%v allocations", n)
 	}
 }
 
-// TestDeadLetterRight: who declares a queue with a dead letter exchange could do
-// himself what that does.
-func TestDeadLetterRight(t *testing.T) {
+// TestDeadLetterPermissions checks that declaring a dead-letter exchange needs the
+// permissions to dead-letter by hand.
+func TestDeadLetterPermissions(t *testing.T) {
 	b := open(t, t.TempDir())
 	args := []kernel.Argument{{Name: argDeadLetter, Value: "dlx"}}
 	for _, tc := range []struct {
@@ -92,9 +92,9 @@ func TestDeadLetterRight(t *testing.T) {
 	}
 }
 
-// TestSameQueue: faults of a declaration that come before those of its arguments,
-// in RabbitMQ's words.
-func TestSameQueue(t *testing.T) {
+// TestDeclareErrorOrder checks that mismatched queue properties are reported before
+// argument errors, in RabbitMQ's words.
+func TestDeclareErrorOrder(t *testing.T) {
 	b := open(t, t.TempDir())
 	c := connect(t, b)
 	declare(t, c, QueueSpec{Name: "q", Type: kernel.Quorum, Durable: true, Arguments: []kernel.Argument{{Name: "x-max-length", Value: int64(5)}}})
@@ -126,9 +126,9 @@ func TestSameQueue(t *testing.T) {
 	}
 }
 
-// TestAlternate: who declares an exchange with an alternate could do himself what
-// that does.
-func TestAlternate(t *testing.T) {
+// TestAlternateExchangePermissions checks that declaring an alternate exchange needs the
+// permissions to forward by hand.
+func TestAlternateExchangePermissions(t *testing.T) {
 	b := open(t, t.TempDir())
 	x := func(name, alternate string) kernel.Exchange {
 		return kernel.Exchange{Name: name, Type: kernel.Direct, Durable: true, Arguments: []kernel.Argument{{Name: kernel.ArgAlternate, Value: alternate}}}
@@ -145,7 +145,8 @@ func TestAlternate(t *testing.T) {
 	wantCode(t, c.DeclareExchange(soon(t), x("b", "elsewhere")), kernel.CodeAccessRefused)
 }
 
-// TestBindToExchange: an exchange as destination takes write on it.
+// TestBindToExchange checks that binding needs write permission on the destination
+// exchange.
 func TestBindToExchange(t *testing.T) {
 	b := open(t, t.TempDir())
 	admin := connect(t, b)

@@ -37,7 +37,7 @@ func dropPolicy(t testing.TB, b *Broker, name string) {
 	}
 }
 
-// placed returns the limits that the placement group goes by.
+// placed returns the limits that the data group applies.
 func placed(t testing.TB, b *Broker, queue string) kernel.Limits {
 	t.Helper()
 	tn, _ := b.tenant(kernel.DefaultTenant)
@@ -58,9 +58,9 @@ func ready(b *Broker, queue string) int64 {
 	return q.Info.Ready
 }
 
-// TestPolicyTrimsWhatIsThere: a policy holds for queues and records that are
-// there, and what it did not delete is as before when it goes.
-func TestPolicyTrimsWhatIsThere(t *testing.T) {
+// TestPolicyAppliesToExistingQueues checks that a policy applies to existing queues and
+// records, and that deleting it restores the old limits.
+func TestPolicyAppliesToExistingQueues(t *testing.T) {
 	b := open(t, t.TempDir())
 	c := connect(t, b)
 	declare(t, c, QueueSpec{Name: "orders", Durable: true})
@@ -89,8 +89,9 @@ func TestPolicyTrimsWhatIsThere(t *testing.T) {
 	}
 }
 
-// TestPolicyReachesWhatComesLater: declared, made by a publish, adopted.
-func TestPolicyReachesWhatComesLater(t *testing.T) {
+// TestPolicyAppliesToNewQueues checks that a policy applies to queues that are later
+// declared, created by a publish, or declared on a topic.
+func TestPolicyAppliesToNewQueues(t *testing.T) {
 	b := open(t, t.TempDir())
 	c := connect(t, b)
 	putPolicy(t, b, policyOf("all", "", kernel.PolicyQueues, "max-length", 7))
@@ -122,7 +123,7 @@ func TestPolicyReachesWhatComesLater(t *testing.T) {
 	if e := b.QueuePolicies(&q); e.Policy.Name != "all" || e.Operator.Name != "bound" || len(e.Definition()) != 1 || e.Definition()[0].Value != int64(5) {
 		t.Errorf("listed: %+v", e)
 	}
-	// What no queue is has no policy.
+	// Policies apply only to queues.
 	if _, err := c.CreateTopic(soon(t), TopicSpec{Name: "log", Partitions: 1, Retention: kernel.RetainWeek}); err != nil {
 		t.Fatal(err)
 	}
@@ -176,8 +177,8 @@ func TestAlternateExchangeByPolicy(t *testing.T) {
 	check(p, 0, 0, 0, 0)
 }
 
-// TestStartFinishesPolicies: a crash may come between the catalog, which has a
-// change of a policy, and the queues, which do not know of it yet.
+// TestStartFinishesPolicies checks that a restart applies a policy change that reached the
+// catalog but not the queues before a crash.
 func TestStartFinishesPolicies(t *testing.T) {
 	dir := t.TempDir()
 	b := open(t, dir)
@@ -239,7 +240,7 @@ func TestExpiryByPolicy(t *testing.T) {
 	dropPolicy(t, b, "p")
 	now.pass(b, time.Hour)
 	if !hasQueue(b, "a") || !hasQueue(b, "b") {
-		t.Error("the policy that is gone counted")
+		t.Error("the deleted policy still applied")
 	}
 	now.pass(b, 3*time.Hour)
 	if !hasQueue(b, "a") || hasQueue(b, "b") {
@@ -247,8 +248,8 @@ func TestExpiryByPolicy(t *testing.T) {
 	}
 }
 
-// TestDeclareWhilePoliciesChange: whoever comes first, all queues have in the end
-// what the policies say.
+// TestDeclareWhilePoliciesChange checks that every queue ends up with the current policy,
+// in any order of declarations and policy changes.
 func TestDeclareWhilePoliciesChange(t *testing.T) {
 	b := open(t, t.TempDir())
 	c := connect(t, b)
@@ -323,7 +324,7 @@ func BenchmarkPolicyOfManyQueues(b *testing.B) {
 	}
 }
 
-// until waits for what goroutines of the broker bring about.
+// until waits for a condition that the broker reaches in the background.
 func until(t testing.TB, what string, ok func() bool) {
 	t.Helper()
 	limit := time.After(patience)
@@ -333,7 +334,7 @@ func until(t testing.TB, what string, ok func() bool) {
 		select {
 		case <-tick.C:
 		case <-limit:
-			t.Fatalf("not so: %s", what)
+			t.Fatalf("timed out waiting until: %s", what)
 		}
 	}
 }

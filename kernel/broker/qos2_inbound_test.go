@@ -12,7 +12,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 )
 
-// once publishes under a number of a session and waits for the outcome.
+// once publishes with a session's packet ID and waits for the outcome.
 func (p *pub) once(s *Session, packetID uint16, name, value string) int {
 	p.t.Helper()
 	p.next++
@@ -40,10 +40,9 @@ func (p *pub) release(s *Session, packetIDs ...uint16) (unknown []uint16) {
 	return unknown
 }
 
-// TestOncePerUse: a message goes to everybody who is to have it once per use of its
-// number: queue, bound queue, filter and live subscription; from connection to
-// connection, and through a restart.
-func TestOncePerUse(t *testing.T) {
+// TestQoS2StoresOncePerPacketID checks that every kind of target gets a message once per
+// use of its packet ID, across reconnects and restarts.
+func TestQoS2StoresOncePerPacketID(t *testing.T) {
 	slow.Skip(t)
 	dir := t.TempDir()
 	b := open(t, dir)
@@ -114,22 +113,22 @@ func TestOncePerUse(t *testing.T) {
 		t.Errorf("filter: %q", got)
 	}
 
-	// A session that is begun anew knows nothing of the old numbers.
+	// A clean start forgets the old packet IDs.
 	s.Detach(time.Hour)
 	s, _ = attach(t, c, "writer", true, time.Hour)
 	if unknown := p.release(s, 1); len(unknown) != 1 {
-		t.Error("the numbers of the old session are there")
+		t.Error("the packet IDs of the old session remain")
 	}
 	p.once(s, 1, "a/b", "6")
 	s.Detach(0)
 	if names := b.durable.Sessions(); len(names) > 0 {
-		t.Errorf("numbers of %q are kept", names)
+		t.Errorf("packet IDs of %q were kept", names)
 	}
 }
 
-// TestOnceInMemory: a session that ends with its connection keeps its numbers, as
-// long as that lasts, and nothing of them in the log.
-func TestOnceInMemory(t *testing.T) {
+// TestQoS2InNonPersistentSession checks that a session that ends with its connection keeps
+// its packet IDs in memory only.
+func TestQoS2InNonPersistentSession(t *testing.T) {
 	b := open(t, t.TempDir())
 	c := connect(t, b)
 	declare(t, c, QueueSpec{Name: "q", Durable: true})
@@ -142,7 +141,7 @@ func TestOnceInMemory(t *testing.T) {
 	if n := p.once(s, 2, "nobody", "x"); n != 0 {
 		t.Errorf("matched %d", n)
 	}
-	if n := p.once(s, 2, "q", "x"); n != 0 { // a repeat, whatever it says
+	if n := p.once(s, 2, "q", "x"); n != 0 { // a duplicate, regardless of the payload
 		t.Errorf("matched %d", n)
 	}
 	_, in := consume(t, c, "q", kernel.ConsumerOptions{AutoSettle: true}, 100)
@@ -150,7 +149,7 @@ func TestOnceInMemory(t *testing.T) {
 		t.Errorf("%q", got)
 	}
 	if names := b.durable.Sessions(); len(names) > 0 {
-		t.Errorf("numbers of %q are in the log", names)
+		t.Errorf("packet IDs of %q are in the log", names)
 	}
 	s.Detach(0)
 	if _, err := p.p.ToTopicQoS2(s, 3, "q", &kernel.Record{}, 99); kernel.CodeOf(err) != kernel.CodeFenced {
@@ -158,9 +157,9 @@ func TestOnceInMemory(t *testing.T) {
 	}
 }
 
-// TestOnceWhileUnderWay: who repeats a message whose first publish is still under
-// way, on another connection, gets the outcome of that.
-func TestOnceWhileUnderWay(t *testing.T) {
+// TestQoS2RepeatWhileInFlight checks that a repeat from another connection gets the
+// outcome of the publish in flight.
+func TestQoS2RepeatWhileInFlight(t *testing.T) {
 	o := &inboundQoS2{b: &Broker{limits: Limits{}.withDefaults()}, next: 1, used: make(map[uint16]*packetIDUse)}
 	h := &Session{s: &sessionEntry{id: "c"}, inbound: o}
 	o.hold(h)
@@ -177,8 +176,8 @@ func TestOnceWhileUnderWay(t *testing.T) {
 	if res := second.wait(t, 2); res.Err != nil || first.wait(t, 1).Err != nil {
 		t.Fatal(res, first.got)
 	}
-	// What certainly failed is free again, what may have is looked up by the next
-	// connection.
+	// A definite failure frees the packet ID. After an unknown outcome the next connection
+	// looks it up.
 	for _, c := range []struct {
 		code  kernel.Code
 		doubt bool
@@ -198,8 +197,8 @@ func TestOnceWhileUnderWay(t *testing.T) {
 	}
 }
 
-// TestCleanStartThatFails: a session whose emptying fails half way is not present
-// to the next connection.
+// TestCleanStartThatFails checks that a partly cleared session is not present for the next
+// connection.
 func TestCleanStartThatFails(t *testing.T) {
 	b := open(t, t.TempDir())
 	c := connect(t, b)
@@ -232,10 +231,9 @@ func TestCleanStartThatFails(t *testing.T) {
 	}
 }
 
-// TestNumbersAreBounded: a session that releases nothing is refused, and so is one
-// more when all sessions together have too many; what is released or discarded
-// makes room.
-func TestNumbersAreBounded(t *testing.T) {
+// TestPacketIDsAreBounded checks that unreleased packet IDs are limited per session and in
+// total, and that releasing or discarding them frees capacity.
+func TestPacketIDsAreBounded(t *testing.T) {
 	b := open(t, t.TempDir(), func(c *Config) { c.Limits.PacketIDs, c.Limits.AllPacketIDs = 3, 5 })
 	c := connect(t, b)
 	declare(t, c, QueueSpec{Name: "q", Durable: true})
@@ -250,7 +248,7 @@ func TestNumbersAreBounded(t *testing.T) {
 		p.once(s, n+1, "q", "x")
 	}
 	full(s, 4)
-	p.once(s, 3, "q", "x") // a repeat is none more
+	p.once(s, 3, "q", "x") // a duplicate does not count
 	p.release(s, 2)
 	p.once(s, 4, "q", "x")
 	s2, _ := attach(t, c, "b", false, 0)
@@ -262,12 +260,12 @@ func TestNumbersAreBounded(t *testing.T) {
 	full(s2, 4)
 	s2.Detach(0)
 	if n := b.packetIDs.Load(); n != 0 {
-		t.Fatalf("%d numbers of no session", n)
+		t.Fatalf("%d packet IDs belong to no session, want 0", n)
 	}
 }
 
-// TestNumbersGoWithTheirTenant.
-func TestNumbersGoWithTheirTenant(t *testing.T) {
+// TestPacketIDsAreDeletedWithTenant checks that deleting a tenant deletes its packet IDs.
+func TestPacketIDsAreDeletedWithTenant(t *testing.T) {
 	b := open(t, t.TempDir())
 	if err := b.PutTenant(soon(t), kernel.Tenant{Name: "a"}); err != nil {
 		t.Fatal(err)
@@ -295,7 +293,7 @@ func TestNumbersGoWithTheirTenant(t *testing.T) {
 	}
 }
 
-// flushedOutcomes keeps the outcomes that were flushed; before is called ahead of each.
+// flushedOutcomes records flushed outcomes. It calls before ahead of each outcome.
 type flushedOutcomes struct {
 	before       func()
 	waiting, got []error
@@ -308,9 +306,10 @@ func (f *flushedOutcomes) Completed(_ uint64, res kernel.Result) {
 
 func (f *flushedOutcomes) Flush() { f.got, f.waiting = append(f.got, f.waiting...), nil }
 
-// TestRepeatOfAnUnknownOutcome: it was confirmed, though the message may not be stored. And an
-// outcome is flushed also if another placement group flushes just before it is told.
-func TestRepeatOfAnUnknownOutcome(t *testing.T) {
+// TestRepeatAfterUnknownOutcome checks that the repeat is not confirmed while the message
+// may be missing, and that an outcome is flushed even if another data group flushed just
+// before it.
+func TestRepeatAfterUnknownOutcome(t *testing.T) {
 	_, b := serveNode(t)
 	c := connect(t, b)
 	s, _ := attach(t, c, "c", true, time.Hour)
@@ -330,13 +329,14 @@ func TestRepeatOfAnUnknownOutcome(t *testing.T) {
 	}
 }
 
-// TestPublishesOfASessionTakeTurns: that of a connection which was taken over while it waited came
-// to the log behind a later one of the next, and was confirmed and dropped as a repeat.
-func TestPublishesOfASessionTakeTurns(t *testing.T) {
+// TestSessionPublishesAreSerialized checks that a publish of a connection that was taken
+// over cannot reach the log after its successor's, where it would be confirmed and dropped
+// as a duplicate.
+func TestSessionPublishesAreSerialized(t *testing.T) {
 	_, b := serveNode(t)
 	c := connect(t, b)
 	s, _ := attach(t, c, "c", true, time.Hour)
-	heard := &flushedOutcomes{before: func() { // within the call, as nobody gets the message
+	heard := &flushedOutcomes{before: func() { // runs inside the call, since the message has no target
 		if s.inbound.publishMu.TryLock() {
 			s.inbound.publishMu.Unlock()
 			t.Error("another publish could begin")

@@ -8,12 +8,12 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 )
 
-// clock is a clock that tests move, ahead of the real one.
+// clock is the real clock plus an offset that tests advance.
 type clock struct{ ahead atomic.Int64 }
 
 func (c *clock) now() time.Time { return time.Now().Add(time.Duration(c.ahead.Load())) }
 
-// pass lets time pass and what has become due then happen.
+// pass advances the clock and runs the expiries that are due.
 func (c *clock) pass(b *Broker, d time.Duration) {
 	c.ahead.Add(int64(d))
 	b.expiry.fire()
@@ -30,8 +30,8 @@ func hasQueue(b *Broker, name string) bool {
 
 const hour = int64(time.Hour / time.Millisecond)
 
-// TestUnusedQueuesExpire tells what is a use of a queue from what is none, as
-// RabbitMQ does.
+// TestUnusedQueuesExpire checks that the same operations count as queue use as in
+// RabbitMQ.
 func TestUnusedQueuesExpire(t *testing.T) {
 	for _, tc := range []struct {
 		name  string
@@ -73,7 +73,7 @@ func TestUnusedQueuesExpire(t *testing.T) {
 			declare(t, c, tc.spec)
 			now.pass(b, 50*time.Minute)
 			if !hasQueue(b, "q") {
-				t.Fatal("it went before its time")
+				t.Fatal("deleted before its expiry")
 			}
 			if tc.use != nil {
 				tc.use(t, c)
@@ -86,14 +86,14 @@ func TestUnusedQueuesExpire(t *testing.T) {
 				now.pass(b, time.Hour)
 			}
 			if hasQueue(b, "q") {
-				t.Error("it never goes")
+				t.Error("timed out waiting for the deletion")
 			}
 			publishLate(t, c)
 		})
 	}
 }
 
-// publishLate: a message to a queue that has expired does not make it anew.
+// publishLate checks that a publish does not recreate an expired queue.
 func publishLate(t *testing.T, c *Conn) {
 	t.Helper()
 	if n := publisher(t, c).exchange("", "q", "late"); n != 0 {
@@ -101,20 +101,20 @@ func publishLate(t *testing.T, c *Conn) {
 	}
 }
 
-// TestEndlessExpiry: a policy may say more than there are nanoseconds.
-func TestEndlessExpiry(t *testing.T) {
+// TestExpiryOverflow checks that an expiry too large for a time.Duration never fires.
+func TestExpiryOverflow(t *testing.T) {
 	var now clock
 	b := open(t, t.TempDir(), func(c *Config) { c.Now = now.now })
 	declare(t, connect(t, b), QueueSpec{Name: "q"})
 	putPolicy(t, b, policyOf("p", "", kernel.PolicyQueues, "expires", 1<<62))
 	now.pass(b, 50*365*24*time.Hour)
 	if !hasQueue(b, "q") {
-		t.Error("it went")
+		t.Error("deleted, want it kept")
 	}
 	b.expiry.mu.Lock()
 	defer b.expiry.mu.Unlock()
 	if len(b.expiry.waiting) != 1 || b.expiry.waiting[0].at <= b.uptime() {
-		t.Error("it is looked at again and again")
+		t.Error("the expiry is checked repeatedly")
 	}
 }
 
@@ -130,16 +130,17 @@ func TestConsumersKeepQueues(t *testing.T) {
 	m.Leave()
 	now.pass(b, 59*time.Minute)
 	if !hasQueue(b, "q") {
-		t.Error("its time began before the consumer left")
+		t.Error("the expiry period started before the consumer left")
 	}
 	now.pass(b, 2*time.Minute)
 	if hasQueue(b, "q") {
-		t.Error("it stays after the consumer has left")
+		t.Error("the queue did not expire after its consumer left")
 	}
 }
 
-// TestExpiryBeginsAnewAtStart also sees the real timer at work.
-func TestExpiryBeginsAnewAtStart(t *testing.T) {
+// TestExpiryRestartsWithNode checks that the expiry period restarts with the node. It uses
+// the real timer.
+func TestExpiryRestartsWithNode(t *testing.T) {
 	dir := t.TempDir()
 	var now clock
 	b := open(t, dir, func(c *Config) { c.Now = now.now })
@@ -156,11 +157,11 @@ func TestExpiryBeginsAnewAtStart(t *testing.T) {
 	}
 	now.pass(b, 11*time.Minute)
 	if hasQueue(b, "long") {
-		t.Error("it stays")
+		t.Error("still present, want it deleted")
 	}
 }
 
-// TestManyQueuesExpire: one timer deletes them all, and none that it should not.
+// TestManyQueuesExpire checks that one timer deletes all expired queues and no others.
 func TestManyQueuesExpire(t *testing.T) {
 	var now clock
 	b := open(t, t.TempDir(), func(c *Config) { c.Now = now.now })

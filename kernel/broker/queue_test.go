@@ -88,8 +88,8 @@ func TestEquivalence(t *testing.T) {
 	}
 }
 
-// TestDeclareWhileDeleted: a declaration makes the queue that is being deleted
-// at the same time anew; it does not say that there is none.
+// TestDeclareWhileDeleted checks that a declaration during a concurrent delete recreates
+// the queue instead of failing.
 func TestDeclareWhileDeleted(t *testing.T) {
 	slow.Skip(t)
 	b := open(t, t.TempDir())
@@ -126,7 +126,7 @@ func TestNames(t *testing.T) {
 	if !strings.HasPrefix(info.Name, "amq.gen-") || len(info.Name) != len("amq.gen-")+22 {
 		t.Errorf("server-made name %q", info.Name)
 	}
-	declare(t, c, QueueSpec{Name: info.Name, Exclusive: true}) // exists: reserved or not
+	declare(t, c, QueueSpec{Name: info.Name, Exclusive: true}) // a reserved name is allowed if the queue exists
 	for _, tc := range []struct {
 		name string
 		code kernel.Code
@@ -185,15 +185,15 @@ func TestExclusive(t *testing.T) {
 	if n := p.exchange("amq.fanout", "", "late"); n != 0 {
 		t.Errorf("matched %d after the owner has gone", n)
 	}
-	// Its name is not made anew by a late publish, but by a declaration.
+	// A late publish does not recreate the queue, but a declaration does.
 	if n := p.exchange("", "mine", "late"); n != 0 {
-		t.Errorf("a late reply made the queue anew")
+		t.Errorf("a late reply recreated the queue")
 	}
 	declare(t, other, QueueSpec{Name: "mine", Durable: true})
 }
 
-// TestExclusiveChurn: a connection remembers the queues that it has, not all that
-// it ever had.
+// TestExclusiveChurn checks that a connection forgets the exclusive queues that it has
+// deleted.
 func TestExclusiveChurn(t *testing.T) {
 	slow.Skip(t)
 	b := open(t, t.TempDir())
@@ -207,7 +207,7 @@ func TestExclusiveChurn(t *testing.T) {
 		}
 	}
 	if got := len(c.owned); got > minSweep {
-		t.Errorf("it remembers %d queues", got)
+		t.Errorf("the connection tracks %d queues", got)
 	}
 	c.Close()
 	if _, ok := c.tenant.table.Load().Topic(kernel.Plain, "first"); ok {
@@ -238,8 +238,8 @@ func TestAutoDelete(t *testing.T) {
 	}
 }
 
-// TestAutoDeleteAtCancel: a cancelled consumer that still holds a record is no
-// consumer any more; the queue goes with the last one and does not wait for it.
+// TestAutoDeleteAtCancel checks that an auto-delete queue is deleted when its last
+// consumer is cancelled, even with unacked deliveries.
 func TestAutoDeleteAtCancel(t *testing.T) {
 	b := open(t, t.TempDir())
 	c := connect(t, b)
@@ -327,7 +327,7 @@ func TestProvisional(t *testing.T) {
 	}
 	kt, _ := c.Topic("jobs")
 	if kt.ExpiresAt.IsZero() {
-		t.Error("it does not expire")
+		t.Error("no expiry happened")
 	}
 	info := declare(t, c, QueueSpec{Name: "jobs", Type: kernel.Quorum, Durable: true})
 	if info.Ready != 3 {
@@ -341,16 +341,16 @@ func TestProvisional(t *testing.T) {
 	_, in := consume(t, c, "taken", kernel.ConsumerOptions{AutoSettle: true}, 5)
 	in.wait(t, 1)
 	if kt, _ = c.Topic("taken"); !kt.ExpiresAt.IsZero() {
-		t.Error("it still expires although it is consumed")
+		t.Error("the queue expires although it has a consumer")
 	}
 }
 
-// TestProvisionalFails: a publish whose queue cannot be made is refused, not
-// confirmed as one that has no target.
+// TestProvisionalFails checks that a publish fails if its queue cannot be created, instead
+// of being confirmed as unroutable.
 func TestProvisionalFails(t *testing.T) {
 	b := open(t, t.TempDir())
 	p := publisher(t, connect(t, b))
-	b.cancel() // every change of metadata fails
+	b.cancel() // makes every metadata change fail
 	_, err := p.p.ToExchange("", "jobs", &kernel.Record{}, kernel.PublishOptions{}, 1)
 	wantCode(t, err, kernel.CodeUnknown)
 	if got := len(p.done.got); got != 0 {
@@ -410,13 +410,13 @@ func TestShareGroups(t *testing.T) {
 		t.Errorf("further group: %q", got)
 	}
 	wantCode(t, c.Bind(soon(t), kernel.Binding{Exchange: "amq.direct", Queue: "$share/audit/orders"}), kernel.CodeNotAllowed)
-	// The queue goes, its topic stays for the other group.
+	// The queue is deleted; its topic remains for the other group.
 	if _, err := c.DeleteQueue(soon(t), "orders", false, false); err != nil {
 		t.Fatal(err)
 	}
 	own.wait(t, 3)
 	if _, ok := c.Topic("orders"); !ok {
-		t.Error("the topic went although another group reads it")
+		t.Error("the topic was deleted although another group reads it")
 	}
 	if _, err := c.DeleteQueue(soon(t), "$share/audit/orders", false, false); err != nil {
 		t.Fatal(err)
@@ -489,8 +489,8 @@ func TestAdoptTopic(t *testing.T) {
 	wantCode(t, c.DeleteTopic(soon(t), "log"), kernel.CodeNotFound)
 }
 
-// TestRewind: a group goes on from where it is put, its members stay, and it is
-// there after a restart.
+// TestRewind checks that a rewound group keeps its consumers, resumes at the new offset
+// and keeps that across a restart.
 func TestRewind(t *testing.T) {
 	dir := t.TempDir()
 	b := open(t, dir)
@@ -503,7 +503,7 @@ func TestRewind(t *testing.T) {
 	}
 	m, in := consume(t, c, "q", kernel.ConsumerOptions{}, 100)
 	in.wait(t, 10)
-	m.Settle(kernel.Accept, 0, 0, 4) // the others are held
+	m.Settle(kernel.Accept, 0, 0, 4) // the others stay in flight
 	move := func(c *Conn, kind kernel.PositionKind, value int64) {
 		t.Helper()
 		if err := c.RewindGroup(soon(t), "q", kernel.Position{Kind: kind, Value: value}); err != nil {
@@ -533,8 +533,68 @@ func TestRewind(t *testing.T) {
 	}
 	move(c, kernel.AtTime, 1<<52)
 	if info := declare(t, c, spec); info.Ready != 0 {
-		t.Fatalf("by a time to come: %+v", info)
+		t.Fatalf("lookup of a future time: %+v", info)
 	}
 	wantCode(t, c.RewindGroup(soon(t), "none", kernel.Position{Kind: kernel.AtStart}), kernel.CodeNotFound)
 	wantCode(t, c.RewindGroup(soon(t), "q", kernel.Position{}), kernel.CodeInvalid)
+}
+
+// TestDeleteIfEmptyLosesNothing checks that a publish confirmed during an if-empty delete
+// is either in the queue or was routed after the queue was deleted.
+func TestDeleteIfEmptyLosesNothing(t *testing.T) {
+	for _, durable := range []bool{true, false} {
+		t.Run(fmt.Sprint("durable=", durable), func(t *testing.T) {
+			b := open(t, t.TempDir(), func(c *Config) { s := *DefaultSettings(); s.AutoCreateQueues = false; c.Settings = &s })
+			c, other := connect(t, b), connect(t, b)
+			refused, deleted := 0, 0
+			for round := range 60 {
+				declare(t, c, QueueSpec{Name: "q", Durable: durable})
+				start, stop, sent := make(chan struct{}), make(chan struct{}), make(chan int)
+				go func() {
+					p, n := publisher(t, other), 0
+					close(start)
+					for ; ; n++ {
+						select {
+						case <-stop:
+							sent <- n
+							return
+						default:
+						}
+						if n < round%4 && p.exchange("", "q", "x") == 0 {
+							sent <- -1 // the queue was already deleted
+							return
+						} else if n >= round%4 {
+							n--
+						} else {
+							p.done.wait(t, p.next)
+						}
+					}
+				}()
+				<-start
+				_, err := c.DeleteQueue(soon(t), "q", false, true)
+				close(stop)
+				n := <-sent
+				switch kernel.CodeOf(err) {
+				case kernel.CodePrecondition:
+					refused++
+					info, err := c.Queue("q")
+					if err != nil || n >= 0 && info.Ready != int64(n) {
+						t.Fatalf("round %d: %d records were confirmed, %+v, %v", round, n, info, err)
+					}
+					if _, err := c.DeleteQueue(soon(t), "q", false, false); err != nil {
+						t.Fatal(err)
+					}
+				default:
+					deleted++
+					if err != nil {
+						t.Fatal(err)
+					}
+				}
+			}
+			if deleted == 0 {
+				t.Error("never deleted")
+			}
+			t.Logf("refused %d times, deleted %d times", refused, deleted)
+		})
+	}
 }

@@ -18,8 +18,8 @@ import (
 	"github.com/trivium-mq/trivium/storage/vfs"
 )
 
-// recoverable makes a stopped node with a queue of count messages of 1 KiB, of
-// which most are in segments, and returns its directory.
+// recoverable returns the directory of a stopped node with a queue of count messages of 1
+// KiB, most of them in segments.
 func recoverable(t *testing.T, count int) string {
 	t.Helper()
 	dir := t.TempDir()
@@ -34,7 +34,7 @@ func recoverable(t *testing.T, count int) string {
 	return dir
 }
 
-// damage flips a byte in the middle of a file, or at a given place.
+// damage flips a byte in the middle of a file, or at a given position.
 func damage(t *testing.T, name string, at int64) {
 	t.Helper()
 	b, err := os.ReadFile(name)
@@ -60,7 +60,7 @@ func files(t *testing.T, dir, suffix string) []string {
 	return list
 }
 
-// fingerprint is of all files but those of Badger and the locks.
+// fingerprint hashes all files except Badger's and the locks.
 func fingerprint(t *testing.T, dir string) string {
 	t.Helper()
 	h := sha256.New()
@@ -78,8 +78,8 @@ func fingerprint(t *testing.T, dir string) string {
 	return fmt.Sprintf("%x", h.Sum(nil))
 }
 
-// recovered checks that Recover finds the damage and changes nothing, and that
-// it mends it; it returns what it has found.
+// recovered checks that a dry run of Recover finds the corruption without changing
+// anything and that a real run repairs it. It returns the findings.
 func recovered(t *testing.T, dir string) []datadir.Finding {
 	t.Helper()
 	before := fingerprint(t, dir)
@@ -88,7 +88,7 @@ func recovered(t *testing.T, dir string) []datadir.Finding {
 		t.Fatalf("%+v, %v", found, err)
 	}
 	if fingerprint(t, dir) != before {
-		t.Fatal("a check has changed something")
+		t.Fatal("a dry run modified the directory")
 	}
 	again, err := datadir.Recover(vfs.OS(), dir, "1", true, time.Now())
 	if err != nil || !slices.Equal(again.Damage, found.Damage) {
@@ -103,7 +103,7 @@ func recovered(t *testing.T, dir string) []datadir.Finding {
 	return found.Damage
 }
 
-// heldIn reads what a queue has, as the numbers of the messages.
+// heldIn returns the numbers of the messages in a queue.
 func heldIn(t *testing.T, b *Broker) (got []int) {
 	t.Helper()
 	c := connect(t, b)
@@ -125,7 +125,7 @@ func heldIn(t *testing.T, b *Broker) (got []int) {
 	return got
 }
 
-// usable checks that a queue takes and gives messages.
+// usable checks that a queue accepts and delivers messages.
 func usable(t *testing.T, b *Broker) {
 	t.Helper()
 	c := connect(t, b)
@@ -136,15 +136,15 @@ func usable(t *testing.T, b *Broker) {
 	}
 }
 
-// TestRecoverLog: damage in the middle of the log keeps a node from starting, and
-// Recover gives up what comes after it.
+// TestRecoverLog checks that corruption in the middle of the log prevents a start, and
+// that Recover truncates the log there.
 func TestRecoverLog(t *testing.T) {
 	const count = 300
 	dir := recoverable(t, count)
 	log := files(t, filepath.Join(dir, "wal"), ".wal")
 	damage(t, log[len(log)-1], 150<<10)
 	if _, err := Open(Config{DataDir: dir}); err == nil || !strings.Contains(err.Error(), "trivium recover") {
-		t.Fatalf("it starts, or does not say how: %v", err)
+		t.Fatalf("got %v, want a start-up error with instructions", err)
 	}
 	found := recovered(t, dir)
 	if len(found) != 1 || !strings.Contains(found[0].Lost, "messages and sessions: entries") {
@@ -163,8 +163,8 @@ func TestRecoverLog(t *testing.T) {
 	usable(t, b)
 }
 
-// TestRecoverMember: a damaged member of a cluster is told to join anew, and is not made
-// to go on with less.
+// TestRecoverMember checks that a corrupt cluster member is told to rejoin instead of
+// continuing with less data.
 func TestRecoverMember(t *testing.T) {
 	dir := recoverable(t, 300)
 	peers := `{"cluster":"c","peers":[{"node":"2","raft":"2-abc","address":"h:1"}]}`
@@ -174,7 +174,7 @@ func TestRecoverMember(t *testing.T) {
 	log := files(t, filepath.Join(dir, "wal"), ".wal")
 	damage(t, log[len(log)-1], 150<<10)
 	if _, err := Open(Config{DataDir: dir}); !errors.Is(err, datadir.ErrMember) || !strings.Contains(err.Error(), "--join") {
-		t.Fatalf("it starts, or does not say how: %v", err)
+		t.Fatalf("got %v, want a start-up error with instructions", err)
 	}
 	before := fingerprint(t, dir)
 	if found, err := datadir.Recover(vfs.OS(), dir, "1", true, time.Now()); !errors.Is(err, datadir.ErrMember) || len(found.Damage) != 1 {
@@ -185,8 +185,8 @@ func TestRecoverMember(t *testing.T) {
 	}
 }
 
-// TestRecoverNoLog: without its log a node has what its checkpoints have: also a
-// small catalog has one after a clean stop.
+// TestRecoverNoLog checks that a node without a log recovers from its checkpoints. Even a
+// small catalog has one after a clean shutdown.
 func TestRecoverNoLog(t *testing.T) {
 	slow.Skip(t)
 	dir := recoverable(t, 3000)
@@ -211,8 +211,8 @@ func TestRecoverNoLog(t *testing.T) {
 	usable(t, b)
 }
 
-// TestRecoverCheckpoints: of damaged checkpoints the older one is the way back, and
-// without any the messages are gone, and the queue stays.
+// TestRecoverCheckpoints checks that recovery falls back to the older checkpoint, and
+// keeps the queue without its messages if there is none.
 func TestRecoverCheckpoints(t *testing.T) {
 	slow.Skip(t)
 	for _, all := range []bool{false, true} {
@@ -227,7 +227,7 @@ func TestRecoverCheckpoints(t *testing.T) {
 			if all {
 				damage(t, list[0], -1)
 				if _, err := Open(Config{DataDir: dir}); err == nil || !strings.Contains(err.Error(), "trivium recover") {
-					t.Fatalf("it starts, or does not say how: %v", err)
+					t.Fatalf("got %v, want a start-up error with instructions", err)
 				}
 			}
 			found := recovered(t, dir)
@@ -249,8 +249,8 @@ func TestRecoverCheckpoints(t *testing.T) {
 	}
 }
 
-// TestRecoverSegment: a segment that is missing is named with the offsets that it
-// had, and the others are served.
+// TestRecoverSegment checks that a missing segment is reported with its offsets and that
+// the other segments stay readable.
 func TestRecoverSegment(t *testing.T) {
 	slow.Skip(t)
 	const count = 4000
@@ -278,7 +278,7 @@ func TestRecoverSegment(t *testing.T) {
 	usable(t, b)
 }
 
-// TestRecoverIdentity: the file that says whose directory it is is made anew.
+// TestRecoverIdentity checks that the node identity file is recreated.
 func TestRecoverIdentity(t *testing.T) {
 	dir := recoverable(t, 10)
 	name := filepath.Join(dir, datadir.NodeFileName)
@@ -298,8 +298,8 @@ func TestRecoverIdentity(t *testing.T) {
 	}
 }
 
-// TestRecoverNothing: without damage nothing is done, and nothing while the node
-// runs.
+// TestRecoverNothing checks that Recover changes nothing in an intact directory or while
+// the node runs.
 func TestRecoverNothing(t *testing.T) {
 	slow.Skip(t)
 	dir := recoverable(t, 2500)
@@ -311,5 +311,66 @@ func TestRecoverNothing(t *testing.T) {
 	open(t, dir)
 	if _, err := datadir.Recover(vfs.OS(), dir, "1", true, time.Now()); !errors.Is(err, datadir.ErrLocked) {
 		t.Fatal(err)
+	}
+}
+
+// smallVolume configures the smallest log files.
+type smallVolume struct{ vfs.FS }
+
+func (smallVolume) Capacity(string) (int64, error) { return 1 << 20, nil }
+
+// TestRecoverCopies corrupts one log file after the catalog's entries were copied into
+// newer files. Recovery must keep the other files and the queue.
+func TestRecoverCopies(t *testing.T) {
+	slow.Skip(t)
+	const count = 170
+	src := t.TempDir()
+	b := open(t, src, func(c *Config) {
+		c.FS = smallVolume{vfs.OS()}
+		c.Limits.Placement.SealBytes = 8 << 20
+	})
+	c := connect(t, b)
+	declare(t, c, QueueSpec{Name: "q", Durable: true, Type: kernel.Quorum})
+	p := publisher(t, c)
+	for i := range count {
+		p.exchange("", "q", fmt.Sprintf("%05d%s", i, strings.Repeat("x", 1<<20)))
+	}
+	shut(t, b)
+	log := files(t, filepath.Join(src, "wal"), ".wal")
+	if strings.HasSuffix(log[0], "0001.wal") {
+		t.Fatalf("%v: no entries were copied to newer files", log)
+	}
+	for i, name := range log {
+		for _, at := range []int64{3 << 20, 28 << 20, -1} {
+			t.Run(fmt.Sprintf("file=%d,at=%d", i, at), func(t *testing.T) {
+				dir := t.TempDir()
+				if err := os.CopyFS(dir, os.DirFS(src)); err != nil {
+					t.Fatal(err)
+				}
+				name := filepath.Join(dir, "wal", filepath.Base(name))
+				if at < 0 {
+					if i > 0 && i < len(log)-1 {
+						return
+					}
+					if err := os.Remove(name); err != nil {
+						t.Fatal(err)
+					}
+				} else {
+					damage(t, name, at)
+				}
+				if b, err := Open(Config{DataDir: dir}); err == nil {
+					shut(t, b)
+					return // the byte was unused
+				} else if !strings.Contains(err.Error(), "trivium recover") {
+					t.Fatal(err)
+				}
+				found := recovered(t, dir)
+				b := open(t, dir)
+				if len(heldIn(t, b)) == 0 {
+					t.Errorf("no message is left, %+v", found)
+				}
+				usable(t, b)
+			})
+		}
 	}
 }

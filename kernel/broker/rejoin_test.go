@@ -17,7 +17,7 @@ import (
 	"github.com/trivium-mq/trivium/storage/wal"
 )
 
-// asides are the directories with what was damaged.
+// asides returns the directories that hold quarantined data.
 func asides(t *testing.T, dir string) []string {
 	t.Helper()
 	list, err := filepath.Glob(filepath.Join(dir, datadir.AsidePrefix+"*"))
@@ -27,13 +27,13 @@ func asides(t *testing.T, dir string) []string {
 	return list
 }
 
-// TestRejoinAfterDamage: a node whose log is damaged in the middle comes back by itself
-// under another name, with all that was confirmed; what it had lies beside. When that is
-// still there at the next damage, it does not start, and says so.
-func TestRejoinAfterDamage(t *testing.T) {
+// TestRejoinAfterCorruption checks that a node with a corrupt log quarantines its data and
+// rejoins under a new ID with every confirmed message. It refuses to start if an earlier
+// quarantine still exists.
+func TestRejoinAfterCorruption(t *testing.T) {
 	slow.Skip(t)
 	dirs, at, peers := threePeers(t)
-	first, b := whoServes(t, peers, 3)
+	first, b := awaitLeader(t, peers, 3)
 	publishHundred(t, b)
 	i := 0
 	if peers[i] == first {
@@ -46,11 +46,11 @@ func TestRejoinAfterDamage(t *testing.T) {
 	if _, err := NewSupervisor(soon(t), off); !errors.Is(err, datadir.ErrMember) || !errors.Is(err, wal.ErrCorrupt) {
 		t.Fatalf("without rejoin: %v", err)
 	}
-	peers[i] = openPeer(t, dirs[i], fmt.Sprint(i+1), at[i], "") // by the addresses that it knows
+	peers[i] = openPeer(t, dirs[i], fmt.Sprint(i+1), at[i], "") // uses its cached peer addresses
 	if peers[i].ID() == was {
-		t.Error("it has kept its name")
+		t.Error("the node kept its ID, want a new one")
 	}
-	_, b = whoServes(t, peers, 3)
+	_, b = awaitLeader(t, peers, 3)
 	caughtUp(t, peers[i], b)
 	aside := asides(t, dirs[i])
 	if len(aside) != 1 {
@@ -62,7 +62,7 @@ func TestRejoinAfterDamage(t *testing.T) {
 		}
 	}
 	if _, err := os.Stat(filepath.Join(dirs[i], datadir.RejoinName)); !errors.Is(err, os.ErrNotExist) {
-		t.Errorf("it is still about to join: %v", err)
+		t.Errorf("the node is still joining: %v", err)
 	}
 	if info, err := connect(t, b).Queue("q"); err != nil || info.Ready != 100 {
 		t.Fatalf("%d messages, %v", info.Ready, err)
@@ -82,14 +82,14 @@ func TestRejoinAfterDamage(t *testing.T) {
 	}
 }
 
-// TestRejoinNotForAMissingLog: a log that is not there at all may be on a disk that is not
-// mounted: the node does not take itself for damaged.
+// TestRejoinNotForAMissingLog checks that a missing log does not count as corruption,
+// since its disk may be unmounted.
 func TestRejoinNotForAMissingLog(t *testing.T) {
 	slow.Skip(t)
 	dirs, at := []string{t.TempDir(), t.TempDir()}, []string{freePort(t), freePort(t)}
 	a := openPeer(t, dirs[0], "1", at[0], "")
 	b := openPeer(t, dirs[1], "2", at[1], at[0])
-	whoServes(t, []*peer{a, b}, 2)
+	awaitLeader(t, []*peer{a, b}, 2)
 	b.end(t)
 	if err := os.Rename(filepath.Join(dirs[1], datadir.WALDir), filepath.Join(t.TempDir(), datadir.WALDir)); err != nil {
 		t.Fatal(err)
@@ -101,7 +101,7 @@ func TestRejoinNotForAMissingLog(t *testing.T) {
 		t.Errorf("%v", err)
 	}
 	if len(asides(t, dirs[1])) != 0 {
-		t.Error("something was set aside")
+		t.Error("data was quarantined")
 	}
 	a.end(t)
 }

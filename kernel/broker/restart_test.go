@@ -22,8 +22,7 @@ import (
 	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
 )
 
-// TestRestart checks that what is durable outlives the process, and nothing
-// else does.
+// TestRestart checks that durable state survives a restart and non-durable state does not.
 func TestRestart(t *testing.T) {
 	dir := t.TempDir()
 	b := open(t, dir)
@@ -33,7 +32,7 @@ func TestRestart(t *testing.T) {
 	checkNode(t, b, offset, producer)
 }
 
-// fillNode makes something of everything.
+// fillNode creates one object of every kind.
 func fillNode(t *testing.T, b *Broker) (OffsetCommit, int64) {
 	t.Helper()
 	c := connect(t, b)
@@ -83,7 +82,7 @@ func fillNode(t *testing.T, b *Broker) (OffsetCommit, int64) {
 	return offset, producer
 }
 
-// checkNode checks what a restart has left of it.
+// checkNode checks the state from fillNode after a restart.
 func checkNode(t *testing.T, b *Broker, offset OffsetCommit, producer int64) {
 	t.Helper()
 	c := connect(t, b)
@@ -137,8 +136,7 @@ func checkNode(t *testing.T, b *Broker, offset OffsetCommit, producer int64) {
 	}
 }
 
-// TestPowerLoss drops what was not synced, with the keyed state, which the log
-// must bring back.
+// TestPowerLoss drops unsynced writes and the KV index, which the log must restore.
 func TestPowerLoss(t *testing.T) {
 	fs := vfstest.NewMem()
 	b := open(t, "/node", func(c *Config) { c.FS = fs })
@@ -170,7 +168,7 @@ func TestSessionExpiry(t *testing.T) {
 		if id != "ever" {
 			e := b.tenants.load()["/"].sessions[id]
 			e.mu.Lock()
-			e.persistExpiry(soon(t)) // as its timer does after a minute
+			e.persistExpiry(soon(t)) // as its timer would after a minute
 			e.mu.Unlock()
 		}
 	}
@@ -187,7 +185,7 @@ func TestSessionExpiry(t *testing.T) {
 	}
 }
 
-// TestClusterID: every cluster has an id of its own, which outlives restarts.
+// TestClusterID checks that each cluster has a unique ID that survives restarts.
 func TestClusterID(t *testing.T) {
 	dir := t.TempDir()
 	b := open(t, dir)
@@ -228,8 +226,8 @@ func TestDataDirectory(t *testing.T) {
 	}
 }
 
-// TestIncompleteDirectory: a directory that has been used and lacks its log or its
-// node file is not taken for an empty one, at the second try either.
+// TestIncompleteDirectory checks that a used directory without its log or node file is
+// never mistaken for an empty one.
 func TestIncompleteDirectory(t *testing.T) {
 	for name, lose := range map[string]func(dir string) error{
 		"log":       func(dir string) error { return os.RemoveAll(filepath.Join(dir, datadir.WALDir)) },
@@ -266,8 +264,8 @@ func TestIncompleteDirectory(t *testing.T) {
 	}
 }
 
-// TestFirstStartInterrupted: a first start that was cut short at any file system
-// operation is made up for by the next.
+// TestFirstStartInterrupted checks that a start succeeds after a first start that crashed
+// at any file system operation.
 func TestFirstStartInterrupted(t *testing.T) {
 	slow.Skip(t)
 	power := errors.New("power lost")
@@ -288,8 +286,8 @@ func TestFirstStartInterrupted(t *testing.T) {
 	}
 }
 
-// TestTornTailIsTold: that something was cut off the log is one line in the node's.
-func TestTornTailIsTold(t *testing.T) {
+// TestTornTailIsLogged checks that truncating a torn log tail produces one log line.
+func TestTornTailIsLogged(t *testing.T) {
 	dir := t.TempDir()
 	shut(t, open(t, dir))
 	files, err := filepath.Glob(filepath.Join(dir, datadir.WALDir, "*.wal"))

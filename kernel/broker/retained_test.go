@@ -31,7 +31,7 @@ func expiresAt(at time.Time) kernel.Header {
 	return kernel.Header{Key: kernel.HeaderExpiresAt, Value: fmt.Append(nil, at.UnixMilli())}
 }
 
-// retainedOf lists what a filter finds, as name=value, a few at a time.
+// retainedOf pages through the matches of a filter and returns them as name=value.
 func retainedOf(t testing.TB, s *Session, filter string) (list []string) {
 	t.Helper()
 	r, err := s.Retained(soon(t), filter)
@@ -59,7 +59,7 @@ func wantRetained(t testing.TB, s *Session, filter string, want ...string) {
 
 func TestRetained(t *testing.T) {
 	dir := t.TempDir()
-	b := open(t, dir, func(c *Config) { c.Limits.RetainedMemory = 100 }) // most is read from the disk
+	b := open(t, dir, func(c *Config) { c.Limits.RetainedMemory = 100 }) // most messages are read from disk
 	c := connect(t, b)
 	s, _ := attach(t, c, "c", true, 0)
 	_, in := subscribe(t, s, "a/#", 1)
@@ -91,7 +91,8 @@ func TestRetained(t *testing.T) {
 	check(s)
 }
 
-// TestRetainedPowerLoss: what is confirmed is retained, with the publish itself.
+// TestRetainedPowerLoss checks that a confirmed publish and its retained message survive a
+// power loss together.
 func TestRetainedPowerLoss(t *testing.T) {
 	fs := vfstest.NewMem()
 	b := open(t, "data", func(c *Config) { c.FS = fs })
@@ -117,9 +118,9 @@ func TestRetainedPowerLoss(t *testing.T) {
 	in.wait(t, 50)
 }
 
-// TestRetainedIsTheLastOfTheLog: of concurrent publishes to a topic, the one that
-// is last in the log is retained.
-func TestRetainedIsTheLastOfTheLog(t *testing.T) {
+// TestRetainedFollowsLogOrder checks that the last of several concurrent publishes in the
+// log is the one retained.
+func TestRetainedFollowsLogOrder(t *testing.T) {
 	b := open(t, t.TempDir())
 	c := connect(t, b)
 	s, _ := attach(t, c, "c", true, time.Hour)
@@ -161,13 +162,13 @@ func TestRetainedLimits(t *testing.T) {
 	wantRetained(t, s, "#", "b=2", "c=3")
 }
 
-// clockAt is a clock that tests move on.
+// clockAt is a clock that tests advance.
 type clockAt struct{ ahead atomic.Int64 }
 
 func (c *clockAt) now() time.Time      { return time.Now().Add(time.Duration(c.ahead.Load())) }
 func (c *clockAt) add(d time.Duration) { c.ahead.Add(int64(d)) }
 
-// TestRetainedExpires: an expired message is not shown, and removed.
+// TestRetainedExpires checks that an expired message is hidden and then removed.
 func TestRetainedExpires(t *testing.T) {
 	clock := &clockAt{}
 	b := open(t, t.TempDir(), func(c *Config) { c.Now = clock.now })
@@ -200,8 +201,8 @@ func TestRetainedExpires(t *testing.T) {
 	}
 }
 
-// TestRetainedWaitsForPublishes: who subscribes is shown what was being published
-// before.
+// TestRetainedWaitsForPublishes checks that a new subscription sees retained publishes
+// that were in flight before it.
 func TestRetainedWaitsForPublishes(t *testing.T) {
 	b := open(t, t.TempDir())
 	c := connect(t, b)
@@ -218,7 +219,7 @@ func TestRetainedWaitsForPublishes(t *testing.T) {
 	}
 }
 
-// TestStartWithManyRetained: many retained messages are loaded at the start.
+// TestStartWithManyRetained checks that a node loads many retained messages at start.
 func TestStartWithManyRetained(t *testing.T) {
 	slow.Skip(t)
 	const n = 50_000

@@ -221,7 +221,7 @@ func (c *Conn) mayAttach(e *sessionEntry, a *AttachRequest) error {
 	switch {
 	case e.holder != nil && e.holder.conn == c:
 		return kernel.Errorf(kernel.CodeNotAllowed, "session", e.id, "the session is already attached to this connection")
-	case a.Epoch != 0 && e.epoch > a.Epoch && !noEpoch:
+	case a.Epoch != 0 && e.epoch > a.Epoch:
 		return kernel.Errorf(kernel.CodeFenced, "session", e.id, "the session was taken over by another connection")
 	}
 	return c.allowSession(e)

@@ -10,9 +10,9 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 )
 
-// TestSessionBacklog: what waits for a session is bounded by bytes and by age, also
-// over a restart; the oldest goes, and other sessions on the same copy keep what
-// they have read.
+// TestSessionBacklog checks that a session's backlog is limited by bytes and age across
+// restarts. The oldest messages are dropped, and other sessions on the same filter are
+// unaffected.
 func TestSessionBacklog(t *testing.T) {
 	clock, dir := &clockAt{}, t.TempDir()
 	limit := func(c *Config) {
@@ -33,7 +33,7 @@ func TestSessionBacklog(t *testing.T) {
 		t.Helper()
 		s, present := attach(t, connect(t, b), id, false, kernel.SessionForever)
 		if !present {
-			t.Fatal("the session has gone")
+			t.Fatal("the session was deleted")
 		}
 		in := newInbox()
 		a, err := s.Attach(soon(t), kernel.Subscription{Filter: "x/#", QoS: 1}, 0, in, in)
@@ -59,7 +59,7 @@ func TestSessionBacklog(t *testing.T) {
 	b.backlogs.sweep()
 	shut(t, b)
 	b = open(t, dir, limit)
-	clock.add(25 * time.Hour) // what was there at the first sweep is 65 hours old
+	clock.add(25 * time.Hour) // the messages of the first sweep are now 65 hours old
 	b.backlogs.sweep()
 	if got := left(b, "away"); len(got) != 1 || got[0] != "young" {
 		t.Errorf("%d of %d are left", len(got), before+1)

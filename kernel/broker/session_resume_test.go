@@ -12,7 +12,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 )
 
-// serveNode opens a node that may serve again and again.
+// serveNode opens a node on which a test can start several brokers in turn.
 func serveNode(t *testing.T) (*Supervisor, *Broker) {
 	t.Helper()
 	n, err := NewSupervisor(soon(t), Config{DataDir: t.TempDir()})
@@ -30,7 +30,7 @@ func serveNode(t *testing.T) (*Supervisor, *Broker) {
 	return n, serveAgain(t, n)
 }
 
-// serveAgain ends the facade as if the process had, and makes the next one.
+// serveAgain stops the broker as a crash would and starts the next one.
 func serveAgain(t *testing.T, n *Supervisor) *Broker {
 	t.Helper()
 	if b := n.active.Load(); b != nil {
@@ -48,13 +48,14 @@ func serveAgain(t *testing.T, n *Supervisor) *Broker {
 	return b
 }
 
-func goOn(t *testing.T, c *Conn, id string, epoch uint64, expiry time.Duration) (*Session, bool, error) {
+func resumeSession(t *testing.T, c *Conn, id string, epoch uint64, expiry time.Duration) (*Session, bool, error) {
 	t.Helper()
 	return c.AttachSession(soon(t), AttachRequest{ClientID: id, Epoch: epoch, Expiry: expiry}, nil)
 }
 
-// TestUptimeIsOfTheProcess: who begins to serve again has been up all the while.
-func TestUptimeIsOfTheProcess(t *testing.T) {
+// TestUptimeSurvivesNewBroker checks that uptime counts from the start of the process, not
+// of the broker.
+func TestUptimeSurvivesNewBroker(t *testing.T) {
 	n, b := serveNode(t)
 	first := b.Overview().Started
 	if again := serveAgain(t, n).Overview().Started; !again.Equal(first) {
@@ -62,14 +63,14 @@ func TestUptimeIsOfTheProcess(t *testing.T) {
 	}
 }
 
-// TestEpochs: an attachment that goes on keeps its epoch, and is refused once a later
-// one has been there, at the same or at the next facade.
+// TestEpochs checks that a resumed attachment keeps its epoch and is fenced by a later
+// attachment, also after a failover.
 func TestEpochs(t *testing.T) {
 	n, b := serveNode(t)
 	first, _ := attach(t, connect(t, b), "c", true, time.Hour)
 	first.Suspend()
 	first.Suspend()
-	second, present, err := goOn(t, connect(t, b), "c", first.Epoch(), time.Hour)
+	second, present, err := resumeSession(t, connect(t, b), "c", first.Epoch(), time.Hour)
 	if err != nil || !present || second.Epoch() != first.Epoch() {
 		t.Fatal(present, err)
 	}
@@ -84,7 +85,7 @@ func TestEpochs(t *testing.T) {
 	if later.Epoch() <= third.Epoch() {
 		t.Errorf("%d after %d", later.Epoch(), third.Epoch())
 	}
-	_, _, err = goOn(t, connect(t, b), "d", third.Epoch(), time.Hour)
+	_, _, err = resumeSession(t, connect(t, b), "d", third.Epoch(), time.Hour)
 	wantCode(t, err, kernel.CodeFenced)
 
 	early, _ := attach(t, connect(t, b), "v", true, 0)
@@ -92,37 +93,36 @@ func TestEpochs(t *testing.T) {
 	late, _ := attach(t, connect(t, b), "v", true, 0)
 
 	b = serveAgain(t, n)
-	// The older one may be the first to come.
-	_, _, err = goOn(t, connect(t, b), "d", third.Epoch(), time.Hour)
+	// The older attachment may reattach first.
+	_, _, err = resumeSession(t, connect(t, b), "d", third.Epoch(), time.Hour)
 	wantCode(t, err, kernel.CodeFenced)
-	// Of a session that is not kept nobody knows it: the later one takes it all the same.
-	older, _, err := goOn(t, connect(t, b), "v", early.Epoch(), 0)
+	// A non-persistent session has no stored epoch, but the later attachment still wins.
+	older, _, err := resumeSession(t, connect(t, b), "v", early.Epoch(), 0)
 	if err != nil {
 		t.Fatal(err)
 	}
 	go func() { <-time.After(0); older.Detach(0) }()
-	if _, _, err = goOn(t, connect(t, b), "v", late.Epoch(), 0); err != nil {
+	if _, _, err = resumeSession(t, connect(t, b), "v", late.Epoch(), 0); err != nil {
 		t.Fatal(err)
 	}
-	_, _, err = goOn(t, connect(t, b), "v", early.Epoch(), 0)
+	_, _, err = resumeSession(t, connect(t, b), "v", early.Epoch(), 0)
 	wantCode(t, err, kernel.CodeFenced)
-	if _, present, err = goOn(t, connect(t, b), "d", later.Epoch(), time.Hour); err != nil || !present {
+	if _, present, err = resumeSession(t, connect(t, b), "d", later.Epoch(), time.Hour); err != nil || !present {
 		t.Fatal(present, err)
 	}
-	_, _, err = goOn(t, connect(t, b), "d", third.Epoch(), time.Hour)
+	_, _, err = resumeSession(t, connect(t, b), "d", third.Epoch(), time.Hour)
 	wantCode(t, err, kernel.CodeFenced)
-	// A client that has just come is later than all of before.
+	// A new client has a higher epoch than all earlier ones.
 	fresh, _ := attach(t, connect(t, b), "c", false, time.Hour)
 	if fresh.Epoch() <= first.Epoch() {
 		t.Errorf("%d after %d", fresh.Epoch(), first.Epoch())
 	}
-	_, _, err = goOn(t, connect(t, b), "c", first.Epoch(), time.Hour)
+	_, _, err = resumeSession(t, connect(t, b), "c", first.Epoch(), time.Hour)
 	wantCode(t, err, kernel.CodeFenced)
 }
 
-// TestSuspend: a session that waits for its client publishes no will and keeps what it
-// has, also if it would have ended with its connection; another client finds nothing of
-// that then, and the will is published.
+// TestSuspend checks that a suspended session keeps its state and will, even if it is
+// non-persistent. Another client that takes it starts clean and triggers the will.
 func TestSuspend(t *testing.T) {
 	w := newWills(t, open(t, t.TempDir()), nil)
 	for _, expiry := range []time.Duration{0, time.Hour} {
@@ -132,7 +132,7 @@ func TestSuspend(t *testing.T) {
 		p := publisher(t, connect(t, w.b))
 		p.topic("a", "kept")
 		w.want("a=kept")
-		s, present, err := goOn(t, connect(t, w.b), "c", s.Epoch(), expiry)
+		s, present, err := resumeSession(t, connect(t, w.b), "c", s.Epoch(), expiry)
 		if err != nil || !present {
 			t.Fatalf("expiry %v: %v, %v", expiry, present, err)
 		}
@@ -153,7 +153,8 @@ func TestSuspend(t *testing.T) {
 	}
 }
 
-// TestSuspendEnds: a client that does not come back has gone.
+// TestSuspendEnds checks that a suspended session is detached if its client does not
+// return.
 func TestSuspendEnds(t *testing.T) {
 	b := open(t, t.TempDir())
 	b.reattachWait = time.Millisecond
@@ -165,23 +166,22 @@ func TestSuspendEnds(t *testing.T) {
 	s.Suspend()
 	w.want("will/long=2")
 	if s, present := attach(t, connect(t, b), "long", false, time.Hour); !present {
-		t.Error("the session has gone")
+		t.Error("the session was deleted")
 	} else {
 		s.Detach(0)
 	}
 }
 
-// TestNoWillWhileTheClientMayLive: what a facade finds of one before is not the end of
-// a client: its will waits, and is still the session's when it goes on. One who comes
-// without being that client has it published.
-func TestNoWillWhileTheClientMayLive(t *testing.T) {
+// TestFailoverDoesNotPublishWills checks that a will survives a failover unpublished, and
+// is published if a different client takes the session.
+func TestFailoverDoesNotPublishWills(t *testing.T) {
 	n, b := serveNode(t)
 	w := newWills(t, b, nil)
 	lives, _ := w.client("lives", true, time.Hour, 0, "1")
 	w.client("gone", true, time.Hour, 0, "2")
 	b = serveAgain(t, n)
 	w = newWills(t, b, nil)
-	s, present, err := goOn(t, connect(t, b), "lives", lives.Epoch(), time.Hour)
+	s, present, err := resumeSession(t, connect(t, b), "lives", lives.Epoch(), time.Hour)
 	if err != nil || !present {
 		t.Fatal(present, err)
 	}
@@ -189,18 +189,18 @@ func TestNoWillWhileTheClientMayLive(t *testing.T) {
 	if !present {
 		t.Error("not present")
 	}
-	w.want("will/gone=2") // and no other before it
+	w.want("will/gone=2") // and no other will before it
 	if !w.stored("lives") {
-		t.Error("the will has gone")
+		t.Error("the will was deleted")
 	}
 	s.Detach(time.Hour)
 	w.want("will/lives=1")
 	s2.Detach(0)
 }
 
-// TestLinkMadeAnew: a client that links again before anybody has seen its former link
-// break keeps its session, without a will.
-func TestLinkMadeAnew(t *testing.T) {
+// TestReattachBeforeBreakIsNoticed checks that a client that reattaches before its old
+// upstream connection is seen to break keeps its session and triggers no will.
+func TestReattachBeforeBreakIsNoticed(t *testing.T) {
 	b := open(t, t.TempDir())
 	w := newWills(t, b, nil)
 	id, err := b.Authenticate(context.Background(), "", "guest", "guest", loopback)
@@ -219,7 +219,7 @@ func TestLinkMadeAnew(t *testing.T) {
 	if err := s.SetWill(soon(t), &kernel.Will{Topic: "will/c", Record: kernel.Record{Value: []byte("1")}}); err != nil {
 		t.Fatal(err)
 	}
-	s, present, err := goOn(t, link(), "c", s.Epoch(), 0)
+	s, present, err := resumeSession(t, link(), "c", s.Epoch(), 0)
 	if err != nil || !present {
 		t.Fatal(present, err)
 	}
@@ -227,9 +227,9 @@ func TestLinkMadeAnew(t *testing.T) {
 	w.want("will/c=1")
 }
 
-// TestNumbersGoOn: a message that was stored nowhere, as only subscribers in memory had
-// it, is recognised at the next facade all the same if its client's link is made anew.
-func TestNumbersGoOn(t *testing.T) {
+// TestPacketIDsSurviveReattach checks that a QoS 2 message that reached only non-durable
+// subscribers is still recognised as a duplicate after a failover.
+func TestPacketIDsSurviveReattach(t *testing.T) {
 	for _, expiry := range []time.Duration{0, time.Hour} {
 		n, b := serveNode(t)
 		s, _ := attach(t, connect(t, b), "c", true, expiry)
@@ -246,7 +246,7 @@ func TestNumbersGoOn(t *testing.T) {
 		p := publisher(t, c)
 		p.once(s, 7, "q", "repeat")
 		if unknown := p.release(s, 7); len(unknown) > 0 {
-			t.Errorf("released in vain: %d", unknown)
+			t.Errorf("release had no effect: %d", unknown)
 		}
 		p.once(s, 7, "q", "next")
 		p.once(s, 8, "q", "other")
@@ -257,23 +257,23 @@ func TestNumbersGoOn(t *testing.T) {
 	}
 }
 
-// TestAttachedAsItsStreamBreaks: a session that is attached as the stream of its client
-// breaks is suspended with the others: the client lives, and its will waits.
-func TestAttachedAsItsStreamBreaks(t *testing.T) {
+// TestAttachDuringStreamBreak checks that a session attached while its stream breaks is
+// suspended with the others, so its will is not published.
+func TestAttachDuringStreamBreak(t *testing.T) {
 	w := newWills(t, open(t, t.TempDir()), nil)
 	s, c := w.client("c", true, time.Hour, 0, "1")
 	c.Suspend()
 	c.Close()
 	c = connect(t, w.b)
 	c.Suspend()
-	if _, present, err := goOn(t, c, "c", s.Epoch(), time.Hour); !present || err != nil { // which was under way
+	if _, present, err := resumeSession(t, c, "c", s.Epoch(), time.Hour); !present || err != nil { // the call was in flight
 		t.Fatal(present, err)
 	}
 	c.Close()
 	if !w.stored("c") {
-		t.Error("a will of the living was published")
+		t.Error("the will of a connected client was published")
 	}
-	again, _, err := goOn(t, connect(t, w.b), "c", s.Epoch(), time.Hour)
+	again, _, err := resumeSession(t, connect(t, w.b), "c", s.Epoch(), time.Hour)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -281,9 +281,9 @@ func TestAttachedAsItsStreamBreaks(t *testing.T) {
 	w.want("will/c=1")
 }
 
-// TestExpiryOutlastsTheFacade: when a session expires counts from the end of its connection
-// also if another facade serves since, once an eighth of the time has gone by.
-func TestExpiryOutlastsTheFacade(t *testing.T) {
+// TestSessionExpirySurvivesFailover checks that expiry counts from the disconnect across a
+// failover, once an eighth of the interval has passed.
+func TestSessionExpirySurvivesFailover(t *testing.T) {
 	n, b := serveNode(t)
 	s, _ := attach(t, connect(t, b), "c", true, 2*time.Second)
 	s.Detach(2 * time.Second)
@@ -295,12 +295,12 @@ func TestExpiryOutlastsTheFacade(t *testing.T) {
 	want, stamped := at(s.s)
 	for limit := soon(t); !stamped; runtime.Gosched() {
 		if limit.Err() != nil {
-			t.Fatal("it is not written down")
+			t.Fatal("the state is not persisted")
 		}
 		_, stamped = at(s.s)
 	}
 	if left := want.Sub(b.now()); left < time.Second {
-		t.Errorf("it was written down %v before", left)
+		t.Errorf("the expiry was persisted %v earlier", left)
 	}
 	next := serveAgain(t, n)
 	tenant, _ := next.tenant(kernel.DefaultTenant)
@@ -308,7 +308,7 @@ func TestExpiryOutlastsTheFacade(t *testing.T) {
 	e := tenant.sessions["c"]
 	tenant.mu.Unlock()
 	if got, _ := at(e); !got.Equal(want) {
-		t.Errorf("it expires %v later", got.Sub(want))
+		t.Errorf("the expiry is %v late", got.Sub(want))
 	}
 	for limit := soon(t); ; runtime.Gosched() {
 		e.mu.Lock()
@@ -322,13 +322,13 @@ func TestExpiryOutlastsTheFacade(t *testing.T) {
 		}
 	}
 	if early := want.Sub(next.now()); early > 0 {
-		t.Errorf("it went %v too early", early)
+		t.Errorf("deleted %v too early", early)
 	}
 }
 
-// TestWhoWasGivenUpDoesNotGoOn: the connection at a node that hung went on after its will was
-// published, and left it once more.
-func TestWhoWasGivenUpDoesNotGoOn(t *testing.T) {
+// TestFencedSessionCannotResume checks that a connection on a stalled node cannot resume,
+// and set its will again, after that will was published.
+func TestFencedSessionCannotResume(t *testing.T) {
 	slow.Skip(t)
 	n, b := serveNode(t)
 	w := newWills(t, b, nil)
@@ -344,15 +344,15 @@ func TestWhoWasGivenUpDoesNotGoOn(t *testing.T) {
 		defer delayed.s.mu.Unlock()
 		return !delayed.s.suspended
 	})
-	if _, _, err := goOn(t, connect(t, b), "delayed", delayed.Epoch(), time.Hour); err != nil {
-		t.Errorf("one whose will is not due: %v", err)
+	if _, _, err := resumeSession(t, connect(t, b), "delayed", delayed.Epoch(), time.Hour); err != nil {
+		t.Errorf("client whose will is not due: %v", err)
 	}
 	here, _ := w.client("here", true, time.Hour, 0, "2")
 	here.Suspend()
 	w.want("will/here=2")
-	for range 2 { // at this facade, and at the next
+	for range 2 { // before and after a failover
 		for id, s := range map[string]*Session{"before": before, "here": here} {
-			_, _, err := goOn(t, connect(t, b), id, s.Epoch(), time.Hour)
+			_, _, err := resumeSession(t, connect(t, b), id, s.Epoch(), time.Hour)
 			wantCode(t, err, kernel.CodeFenced)
 		}
 		b = serveAgain(t, n)
@@ -362,14 +362,15 @@ func TestWhoWasGivenUpDoesNotGoOn(t *testing.T) {
 	}
 }
 
-// TestAnEndedSessionIsNotMadeAnew: the fence went with the session. A connection that was taken over
-// while its node hung got a new one, in which its QoS 2 publishes were stored a second time.
-func TestAnEndedSessionIsNotMadeAnew(t *testing.T) {
+// TestEndedSessionCannotResume checks that a connection that was taken over while its node
+// stalled does not recreate the ended session, which would store its QoS 2 publishes
+// twice.
+func TestEndedSessionCannotResume(t *testing.T) {
 	n, b := serveNode(t)
 	kept, _ := attach(t, connect(t, b), "kept", true, time.Hour)
 	moved, _ := attach(t, connect(t, b), "moved", true, 0)
 	b = serveAgain(t, n)
-	moved, _, err := goOn(t, connect(t, b), "moved", moved.Epoch(), 0)
+	moved, _, err := resumeSession(t, connect(t, b), "moved", moved.Epoch(), 0)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -379,7 +380,7 @@ func TestAnEndedSessionIsNotMadeAnew(t *testing.T) {
 		s.Suspend()
 		later, _ := attach(t, connect(t, b), state.ClientID, true, 0)
 		later.Detach(0)
-		_, _, err := goOn(t, connect(t, b), state.ClientID, s.Epoch(), state.Expiry)
+		_, _, err := resumeSession(t, connect(t, b), state.ClientID, s.Epoch(), state.Expiry)
 		wantCode(t, err, kernel.CodeFenced)
 	}
 	if tenant, _ := b.tenant(kernel.DefaultTenant); len(tenant.sessions) > 0 {
@@ -387,7 +388,7 @@ func TestAnEndedSessionIsNotMadeAnew(t *testing.T) {
 	}
 }
 
-func TestTurns(t *testing.T) {
+func TestTakeoverRateLimit(t *testing.T) {
 	var u takeoverLimiter
 	now := time.Unix(1000, 0)
 	for i := range takeoverBurst {
@@ -400,7 +401,7 @@ func TestTurns(t *testing.T) {
 			t.Fatal(i, wait, ok)
 		}
 	}
-	for range 3 { // who is refused does not make it longer
+	for range 3 { // a refused attempt does not extend the wait
 		if _, ok := u.take(30, now, 5*time.Second); ok {
 			t.Fatal("that takes 6 s")
 		}
@@ -413,9 +414,8 @@ func TestTurns(t *testing.T) {
 	}
 }
 
-// TestTakeoverStorm: clients that take a session from each other as fast as they can
-// are slowed down; the session is there all the time, and each message that is
-// repeated on the way stored once.
+// TestTakeoverStorm checks that rapid takeovers are rate-limited, the session stays
+// present, and each repeated message is stored once.
 func TestTakeoverStorm(t *testing.T) {
 	b := open(t, t.TempDir(), func(c *Config) { c.Limits.Takeovers = 6000 })
 	c := connect(t, b)
@@ -431,7 +431,7 @@ func TestTakeoverStorm(t *testing.T) {
 				var h *Session
 				var mu sync.Mutex
 				taken := func() {
-					go func() { // as an adapter does, from another goroutine
+					go func() { // from another goroutine, like a front-end
 						mu.Lock()
 						defer mu.Unlock()
 						h.Detach(time.Hour)

@@ -10,8 +10,8 @@ import (
 	"github.com/trivium-mq/trivium/kernel/session"
 )
 
-// TestSessionHasAnOwner: nobody takes or empties the session of another user by
-// its client id, attached or away, also after a restart; an administrator may.
+// TestSessionHasAnOwner checks that only an administrator can take over or clear another
+// user's session, attached or not, also after a restart.
 func TestSessionHasAnOwner(t *testing.T) {
 	dir := t.TempDir()
 	b := open(t, dir)
@@ -45,14 +45,15 @@ func TestSessionHasAnOwner(t *testing.T) {
 	}
 	s.Detach(time.Hour)
 	if s, present = attach(t, connect(t, b), "dev", false, time.Hour); !present {
-		t.Error("an administrator did not get it")
+		t.Error("an administrator could not take over the session")
 	}
 	s.Detach(time.Hour)
 	_, _, err := reconnect("alice").AttachSession(soon(t), AttachRequest{ClientID: "dev", Expiry: time.Hour}, nil)
 	wantCode(t, err, kernel.CodeLocked)
 }
 
-// TestSessionWithoutOwner: a record of version 1 belongs to who comes first.
+// TestSessionWithoutOwner checks that the first user to attach claims a session that has
+// no owner.
 func TestSessionWithoutOwner(t *testing.T) {
 	dir := t.TempDir()
 	b := open(t, dir)
@@ -71,9 +72,9 @@ func TestSessionWithoutOwner(t *testing.T) {
 	wantCode(t, err, kernel.CodeLocked)
 }
 
-// TestSessionsGoWithTheirUser: one who is made with the name of a deleted user
-// does not inherit what was kept for him.
-func TestSessionsGoWithTheirUser(t *testing.T) {
+// TestSessionsAreDeletedWithUser checks that a new user does not inherit the sessions of a
+// deleted user of the same name.
+func TestSessionsAreDeletedWithUser(t *testing.T) {
 	b := open(t, t.TempDir())
 	alice := userOf(t, b, "alice", ".*", ".*", ".*")
 	s, _ := attach(t, alice, "away", false, time.Hour)
@@ -82,18 +83,18 @@ func TestSessionsGoWithTheirUser(t *testing.T) {
 	if err := b.DropUser(soon(t), "alice"); err != nil {
 		t.Fatal(err)
 	}
-	there.Detach(time.Hour) // as its connection does when it is told to end
+	there.Detach(time.Hour) // as its connection would when closed
 	again := userOf(t, b, "alice", ".*", ".*", ".*")
 	for _, id := range []string{"away", "there"} {
 		if s, present := attach(t, again, id, false, time.Hour); present {
-			t.Errorf("%s is there: %v", id, s.State())
+			t.Errorf("%s exists: %v", id, s.State())
 		}
 	}
 }
 
-// TestWithheldBacklog: what a topic got while a reader had no right to it does
-// not reach him when the queue that made it a right of its own is deleted.
-func TestWithheldBacklog(t *testing.T) {
+// TestUnauthorizedBacklogIsSkipped checks that messages stored while a subscriber lacked
+// read permission on a queue stay hidden after that queue is deleted.
+func TestUnauthorizedBacklogIsSkipped(t *testing.T) {
 	b := open(t, t.TempDir())
 	admin := connect(t, b)
 	low, high := userOf(t, b, "low", "^$", "^$", `^amq\.topic$`), userOf(t, b, "high", ".*", ".*", ".*")

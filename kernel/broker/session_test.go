@@ -32,7 +32,7 @@ func subscribe(t testing.TB, s *Session, filter string, qos byte) (*Attachment, 
 	return a, in
 }
 
-func TestLiveSubscriptions(t *testing.T) {
+func TestNonDurableSubscriptions(t *testing.T) {
 	b := open(t, t.TempDir())
 	c := connect(t, b)
 	s, _ := attach(t, c, "c", true, 0)
@@ -48,9 +48,9 @@ func TestLiveSubscriptions(t *testing.T) {
 	}
 	p.topic("$SYS/x", "hidden")
 	if _, ok := c.Topic("a/b"); ok {
-		t.Error("a live subscription stores something")
+		t.Error("a non-durable subscription stores messages")
 	}
-	// A subscription without wildcard sees the topic of its name, whoever writes.
+	// A subscription without wildcards also receives writes to the queue of its name.
 	declare(t, c, QueueSpec{Name: "a/b", Durable: true})
 	p.exchange("", "a/b", "3")
 	for _, in := range []*inbox{wild, all} {
@@ -61,7 +61,7 @@ func TestLiveSubscriptions(t *testing.T) {
 	if got := exact.wait(t, 3); !slices.Equal(got, []string{"a/b=1", "a/b=2", "a/b=3"}) {
 		t.Errorf("got %q", got)
 	}
-	// Replacing keeps one feed.
+	// Replacing a subscription does not duplicate deliveries.
 	_, again := subscribe(t, s, "#", 0)
 	p.topic("x", "4")
 	again.wait(t, 1)
@@ -74,7 +74,7 @@ func TestLiveSubscriptions(t *testing.T) {
 	}
 	s.Detach(0)
 	if n := p.topic("a/c", "5"); n != 0 {
-		t.Errorf("a live feed outlived its session: %d", n)
+		t.Errorf("a non-durable subscription outlived its session: %d", n)
 	}
 	_, err := s.Subscribe(soon(t), kernel.Subscription{Filter: "x"}, 0, exact, exact)
 	wantCode(t, err, kernel.CodeFenced)
@@ -93,7 +93,7 @@ func TestDurableSession(t *testing.T) {
 	if n := p.topic("a/1", "1"); n != 1 {
 		t.Errorf("matched %d", n)
 	}
-	in.wait(t, 1) // not settled: it comes back
+	in.wait(t, 1) // unacked, so it is redelivered
 	p.topic("plain/name", "x")
 	exact.wait(t, 1)
 	a.Consumer.Settle(kernel.Accept, 0, 0, 0)
@@ -119,7 +119,8 @@ func TestDurableSession(t *testing.T) {
 		t.Errorf("got %q", got)
 	}
 	a.Consumer.Settle(kernel.Accept, 0, 0, 2)
-	// Replacing it loses nothing: what is held stays with the old member.
+	// Replacing the subscription loses nothing: deliveries in flight stay with the old
+	// consumer.
 	p.topic("a/4", "4")
 	in.wait(t, 4)
 	b2, in2 := subscribe(t, s, "a/+", 1)
@@ -188,7 +189,7 @@ func TestShareSubscriptions(t *testing.T) {
 	}
 	in1.wait(t, 1)
 	s1.Detach(0)
-	// c2 is away, but its subscription keeps the group.
+	// c2 is offline, but its subscription keeps the group alive.
 	p.topic("t/2", "2")
 	info, err := c.Queue("$share/g/t/+")
 	if err != nil || info.Ready != 2 {
@@ -201,7 +202,7 @@ func TestShareSubscriptions(t *testing.T) {
 	_, err = c.Queue("$share/g/t/+")
 	wantCode(t, err, kernel.CodeNotFound)
 
-	// The same object as an AMQP-style queue; declared, it stays.
+	// The group is also a queue. Once declared, it outlives its subscriptions.
 	declare(t, c, QueueSpec{Name: "jobs", Durable: true})
 	subscribe(t, s2, "$share/jobs/jobs", 1)
 	subscribe(t, s2, "$queue/jobs", 1)
@@ -258,11 +259,11 @@ func TestTakeover(t *testing.T) {
 	if !present {
 		t.Error("the session was not kept")
 	}
-	s1.Detach(0) // late and again: without effect
+	s1.Detach(0) // a repeated, late detach has no effect
 	if len(s2.State().Subscriptions) != 1 {
 		t.Errorf("%+v", s2.State())
 	}
-	// The connection's end detaches it.
+	// Closing the connection detaches the session.
 	second.Close()
 	third := connect(t, b)
 	if _, present = attach(t, third, "c", false, 0); !present {
@@ -296,9 +297,8 @@ func TestExpiryTimer(t *testing.T) {
 	}
 }
 
-// TestSubscribeAll: many subscriptions are made with few commits; the answers keep
-// their order, one that fails leaves the others, and a filter that comes twice
-// has the later settings.
+// TestSubscribeAll checks that a batch of subscriptions needs few commits and returns
+// ordered, independent results. The last of two equal filters wins.
 func TestSubscribeAll(t *testing.T) {
 	dir := t.TempDir()
 	b := open(t, dir, func(c *Config) { c.Limits.Subscriptions = 102 })
@@ -318,7 +318,7 @@ func TestSubscribeAll(t *testing.T) {
 			t.Fatalf("%d: %+v", i, r)
 		}
 	}
-	// One after the other they took 4 syncs each.
+	// Subscribing one by one costs 4 syncs each.
 	if n := b.node.WAL.Stats().Syncs - before; n > 200 {
 		t.Errorf("%d syncs for %d subscriptions", n, len(specs))
 	}

@@ -56,7 +56,7 @@ func TestTenants(t *testing.T) {
 	}
 	_, err = b.Connect(kernel.Identity{User: "guest", Tenant: "a"}, kernel.ConnectionInfo{Protocol: "test"}, nil)
 	wantCode(t, err, kernel.CodeNotFound)
-	// A publisher that has not noticed makes nothing in it.
+	// A stale publisher cannot create objects in the deleted tenant.
 	_, err = c.Publisher(nil).ToExchange("", "new", &kernel.Record{}, kernel.PublishOptions{}, 0)
 	if err == nil || old.table.Load().Len() != 0 {
 		t.Errorf("a queue in a tenant that is gone: %v", err)
@@ -116,7 +116,7 @@ func TestUsers(t *testing.T) {
 	wantCode(t, b.DropUser(soon(t), "u"), kernel.CodeNotFound)
 }
 
-// TestGroupSet: few or many groups of a topic are found, replaced and deleted alike.
+// TestGroupSet checks that lookup, replacement and deletion work for small and large sets.
 func TestGroupSet(t *testing.T) {
 	var s groupSet
 	make := func(i int) *group {
@@ -129,7 +129,7 @@ func TestGroupSet(t *testing.T) {
 		seen := 0
 		for g := range s.all() {
 			if want[g.spec.Address.Group] != g {
-				t.Fatalf("%s is another one", g.spec.Address.Group)
+				t.Fatalf("%s was replaced", g.spec.Address.Group)
 			}
 			seen++
 		}
@@ -144,7 +144,7 @@ func TestGroupSet(t *testing.T) {
 	}
 	for round := range 2 {
 		for i := range n {
-			for range 2 { // the second takes the place of the first
+			for range 2 { // the second replaces the first
 				g := make(i)
 				s.put(g)
 				want[g.spec.Address.Group] = g

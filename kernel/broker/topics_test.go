@@ -15,9 +15,9 @@ import (
 	"github.com/trivium-mq/trivium/storage/record"
 )
 
-// TestDeleteTopicHeldBack: a topic that a share group or
-// a queue's consumer reads is not deleted under them.
-func TestDeleteTopicHeldBack(t *testing.T) {
+// TestDeleteTopicInUse checks that a topic cannot be deleted while a share group or a
+// queue consumer reads it.
+func TestDeleteTopicInUse(t *testing.T) {
 	b := open(t, t.TempDir())
 	c := connect(t, b)
 	if _, err := c.CreateTopic(soon(t), TopicSpec{Name: "news", Partitions: 1, Retention: kernel.RetainWeek}); err != nil {
@@ -101,7 +101,7 @@ func TestLogTopic(t *testing.T) {
 	if got := in.wait(t, 2); !slices.Equal(got, []string{"events=a", "events=b"}) {
 		t.Errorf("got %q", got)
 	}
-	wild.wait(t, 0) // a wildcard does not see log producers
+	wild.wait(t, 0) // wildcards do not match Kafka produces
 	part, err := c.Partition(kt, 0)
 	if err != nil {
 		t.Fatal(err)
@@ -229,7 +229,7 @@ func TestStatus(t *testing.T) {
 	}
 }
 
-// gathered are the figures by name, those of all labels together.
+// gathered returns metric values by name, summed over labels.
 func gathered(t *testing.T, reg prometheus.Gatherer) map[string]float64 {
 	t.Helper()
 	families, err := reg.Gather()
@@ -265,8 +265,8 @@ func TestAuthentication(t *testing.T) {
 	wantCode(t, err, kernel.CodeNotFound)
 }
 
-// TestDrain closes a broker under connections: the one that ends when asked,
-// and the one that does not.
+// TestDrain closes a broker with one connection that closes on request and one that does
+// not.
 func TestDrain(t *testing.T) {
 	b := open(t, t.TempDir())
 	id, _ := b.Anonymous("", loopback)
@@ -365,7 +365,7 @@ func churn(t *testing.T, c *Conn, p *Publisher, w, i int) {
 	}
 }
 
-// summary lists what is durable of a tenant.
+// summary lists a tenant's durable state.
 func summary(t *testing.T, b *Broker) string {
 	var s strings.Builder
 	table := b.tenants.load()["/"].table.Load()

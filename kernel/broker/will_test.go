@@ -13,7 +13,7 @@ import (
 	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
 )
 
-// wills is a node with somebody who sees all wills.
+// wills is a node with a subscriber to all wills.
 type wills struct {
 	t     *testing.T
 	b     *Broker
@@ -28,7 +28,7 @@ func newWills(t *testing.T, b *Broker, clock *clockAt) *wills {
 	return &wills{t: t, b: b, clock: clock, in: in}
 }
 
-// want wants these wills, in this order, since the last call.
+// want checks that exactly these wills were published, in order, since the last call.
 func (w *wills) want(values ...string) {
 	w.t.Helper()
 	got := w.in.wait(w.t, w.seen+len(values))
@@ -38,7 +38,7 @@ func (w *wills) want(values ...string) {
 	w.seen = len(got)
 }
 
-// client attaches a session, with a will if value is not empty. It gives way to another.
+// client attaches a session that allows takeover, with a will unless value is empty.
 func (w *wills) client(id string, clean bool, expiry, delay time.Duration, value string) (*Session, *Conn) {
 	w.t.Helper()
 	c := connect(w.t, w.b)
@@ -56,9 +56,9 @@ func (w *wills) client(id string, clean bool, expiry, delay time.Duration, value
 	return s, c
 }
 
-// stored says whether the will of a client is written down.
+// stored reports whether a client's will is persisted.
 func (w *wills) stored(id string) bool {
-	if err := w.b.durable.Put(soon(w.t), nil); err != nil { // behind what was published
+	if err := w.b.durable.Put(soon(w.t), nil); err != nil { // waits for earlier writes
 		w.t.Fatal(err)
 	}
 	v, err := w.b.durable.Get(session.WillKey("/", id))
@@ -73,12 +73,12 @@ func TestWills(t *testing.T) {
 	for _, expiry := range []time.Duration{0, time.Hour} {
 		s, _ := w.client("plain", true, expiry, 0, "1")
 		if w.stored("plain") != (expiry > 0) {
-			t.Errorf("expiry %v: written down %v", expiry, w.stored("plain"))
+			t.Errorf("expiry %v: persisted %v", expiry, w.stored("plain"))
 		}
 		s.Detach(expiry)
 		w.want("will/plain=1")
 		if w.stored("plain") {
-			t.Error("still written down")
+			t.Error("still persisted")
 		}
 
 		s, _ = w.client("farewell", true, expiry, 0, "2")
@@ -87,15 +87,15 @@ func TestWills(t *testing.T) {
 		}
 		s.Detach(expiry)
 
-		_, c := w.client("closed", true, expiry, 0, "3") // the connection goes without a word
+		_, c := w.client("closed", true, expiry, 0, "3") // closes without DISCONNECT
 		c.Close()
 		w.want("will/closed=3")
 	}
-	// A delay longer than the session: the end of the session counts.
+	// The end of the session cuts a longer delay short.
 	s, _ := w.client("short", true, 10*time.Millisecond, time.Hour, "4")
 	s.Detach(10 * time.Millisecond)
 	w.want("will/short=4")
-	s, _ = w.client("short", true, time.Hour, time.Hour, "5") // shortened at the end
+	s, _ = w.client("short", true, time.Hour, time.Hour, "5") // expiry shortened at disconnect
 	s.Detach(0)
 	w.want("will/short=5")
 	s, _ = w.client("delayed", true, time.Hour, 20*time.Millisecond, "6")
@@ -103,23 +103,23 @@ func TestWills(t *testing.T) {
 	w.want("will/delayed=6")
 }
 
-// TestWillWaits: a session that goes on within the delay cancels the will; one
-// that begins anew publishes it.
-func TestWillWaits(t *testing.T) {
+// TestWillDelay checks that resuming a session within the delay cancels the will, and that
+// a clean start publishes it.
+func TestWillDelay(t *testing.T) {
 	w := newWills(t, open(t, t.TempDir()), nil)
 	s, _ := w.client("a", true, time.Hour, time.Hour, "1")
 	s.Detach(time.Hour)
 	if !w.stored("a") {
-		t.Error("not written down")
+		t.Error("not persisted")
 	}
-	s, _ = w.client("a", false, time.Hour, time.Hour, "") // goes on, and has no will now
+	s, _ = w.client("a", false, time.Hour, time.Hour, "") // resumes without a will
 	if w.stored("a") {
-		t.Error("a cancelled will is still written down")
+		t.Error("a cancelled will is still persisted")
 	}
 	s.Detach(time.Hour)
 	s, _ = w.client("a", false, time.Hour, time.Hour, "2")
 	s.Detach(time.Hour)
-	s, _ = w.client("a", true, time.Hour, time.Hour, "3") // begins anew
+	s, _ = w.client("a", true, time.Hour, time.Hour, "3") // clean start
 	w.want("will/a=2")
 	s.Detach(time.Hour)
 
@@ -134,10 +134,10 @@ func TestWillWaits(t *testing.T) {
 	s.Detach(0)
 }
 
-// TestWillsOutliveTheNode: a node that loses power, or is stopped, publishes the
-// wills of sessions that are kept: those that had begun to wait when they are due,
-// the others after their delay from the restart. Each once.
-func TestWillsOutliveTheNode(t *testing.T) {
+// TestWillsSurviveRestart checks that wills of persistent sessions are published once
+// after a restart: at their due time if the delay had started, otherwise one delay after
+// the restart.
+func TestWillsSurviveRestart(t *testing.T) {
 	clock, fs := &clockAt{}, vfstest.NewMem()
 	start := func(fs vfs.FS) *Broker {
 		return open(t, "data", func(c *Config) { c.FS, c.Now = fs, clock.now })
@@ -157,7 +157,7 @@ func TestWillsOutliveTheNode(t *testing.T) {
 	w.client("ends", true, time.Second, time.Hour, "6")
 
 	clock.add(30 * time.Minute)
-	// Nobody watches while the node starts: what a durable session gets tells.
+	// A persistent session records the wills published during start-up.
 	keep, _ := attach(t, connect(t, w.b), "keeper", true, 100*time.Hour)
 	subscribe(t, keep, "will/#", 1)
 	crashed := fs.CrashClone(nil)
@@ -174,7 +174,7 @@ func TestWillsOutliveTheNode(t *testing.T) {
 	if !slices.Equal(got, []string{"2", "6"}) {
 		t.Errorf("got %q", got)
 	}
-	if _, present := attach(t, connect(t, b), "connected", false, time.Hour); !present { // comes back in time
+	if _, present := attach(t, connect(t, b), "connected", false, time.Hour); !present { // returns within the delay
 		t.Error("not present")
 	}
 	clock.add(29*time.Minute + 59*time.Second)
@@ -182,7 +182,7 @@ func TestWillsOutliveTheNode(t *testing.T) {
 	if !w.stored("waits") || w.stored("connected") {
 		t.Error(w.stored("waits"), w.stored("connected"))
 	}
-	shut(t, b) // in order, which changes nothing
+	shut(t, b) // a clean shutdown behaves the same
 	clock.add(time.Second)
 	b = start(crashed)
 	keep, _ = attach(t, connect(t, b), "keeper", false, 100*time.Hour)
@@ -240,14 +240,14 @@ func expiry(t *testing.T, r *kernel.Record) int64 {
 	t.Helper()
 	at := retain.ExpiresAt(r)
 	if at == 0 {
-		t.Error("it does not expire")
+		t.Error("no expiry happened")
 	}
 	return at
 }
 
-// TestWillWaitsForClients: a will that is in memory only, as its session ends with its
-// connection, waits while the broker takes no publishes yet.
-func TestWillWaitsForClients(t *testing.T) {
+// TestWillWaitsForGracePeriod checks that the in-memory will of a non-persistent session
+// is held during the failover grace period.
+func TestWillWaitsForGracePeriod(t *testing.T) {
 	w := newWills(t, open(t, t.TempDir()), nil)
 	proceed := make(chan struct{})
 	w.b.BeginGracePeriod(patience, func(ctx context.Context) {
@@ -264,7 +264,7 @@ func TestWillWaitsForClients(t *testing.T) {
 	w.want("will/c=1", "will/c=1")
 }
 
-// hold has the broker take no publishes until what it returns is called.
+// hold blocks publishes until the returned function is called.
 func (w *wills) hold() (proceed func()) {
 	over := make(chan struct{})
 	w.b.BeginGracePeriod(patience, func(ctx context.Context) {
@@ -276,7 +276,7 @@ func (w *wills) hold() (proceed func()) {
 	return func() { close(over) }
 }
 
-// records counts the wills that are written down.
+// records returns the number of persisted wills.
 func (w *wills) records() (n int) {
 	err := w.b.durable.Iterate(session.WillPrefix(), func(_, _ []byte) error {
 		n++
@@ -288,14 +288,13 @@ func (w *wills) records() (n int) {
 	return n
 }
 
-// TestOwedWillOutlastsWhoComesNext: a will that cannot be published for now, as its client
-// has died, is published later though another connection has the session by then, with a
-// will of its own or without, and begins it anew or not.
-func TestOwedWillOutlastsWhoComesNext(t *testing.T) {
+// TestPendingWillSurvivesTakeover checks that a will that is due but blocked is published
+// later, whatever the session's next connection does.
+func TestPendingWillSurvivesTakeover(t *testing.T) {
 	for name, next := range map[string]func(w *wills){
 		"without a will": func(w *wills) { w.client("c", false, time.Hour, 0, "") },
 		"with one":       func(w *wills) { w.client("c", false, time.Hour, 0, "2") },
-		"anew":           func(w *wills) { w.client("c", true, time.Hour, 0, "2") },
+		"clean start":    func(w *wills) { w.client("c", true, time.Hour, 0, "2") },
 		"with farewell": func(w *wills) {
 			s, _ := w.client("c", false, time.Hour, 0, "2")
 			if err := s.DropWill(); err != nil {
@@ -312,19 +311,20 @@ func TestOwedWillOutlastsWhoComesNext(t *testing.T) {
 			next(w)
 			proceed()
 			w.want("will/c=1")
-			own := name == "with one" || name == "anew"
+			own := name == "with one" || name == "clean start"
 			if w.stored("c") != own {
-				t.Errorf("a will of who came next is written down: %v", !own)
+				t.Errorf("the will of the next connection is persisted: %v", !own)
 			}
 			if n := w.records(); n > 1 || n > 0 != own {
-				t.Errorf("%d wills are written down", n)
+				t.Errorf("%d wills are persisted", n)
 			}
 		})
 	}
 }
 
-// TestOwedWillOutlivesTheNode: so is one of a node that loses power, once.
-func TestOwedWillOutlivesTheNode(t *testing.T) {
+// TestPendingWillSurvivesPowerLoss checks that a pending will is published exactly once
+// after a power loss.
+func TestPendingWillSurvivesPowerLoss(t *testing.T) {
 	fs := vfstest.NewMem()
 	start := func(fs vfs.FS) *Broker { return open(t, "data", func(c *Config) { c.FS = fs }) }
 	w := newWills(t, start(fs), nil)
@@ -332,7 +332,7 @@ func TestOwedWillOutlivesTheNode(t *testing.T) {
 	subscribe(t, keep, "will/#", 1)
 	proceed := w.hold()
 	defer proceed()
-	for _, value := range []string{"1", "2", "3"} { // the third is there when the power goes
+	for _, value := range []string{"1", "2", "3"} { // the third client is connected at the power loss
 		w.client("c", false, time.Hour, 0, value)
 	}
 	crashed := fs.CrashClone(nil)

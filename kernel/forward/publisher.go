@@ -337,9 +337,6 @@ func (p *publisher) lose() {
 	l := p.link
 	var list []finished
 	answer, lost := routed{matched: 1}, errBroken()
-	if lostIsDone {
-		lost = nil
-	}
 	l.out.mu.Lock()
 	for n := p.base; n < p.next; n++ {
 		f := p.at(n)

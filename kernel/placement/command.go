@@ -162,9 +162,7 @@ func (m *fsm) applyCommand(body []byte) error {
 	case cmdMerge:
 		m.merge(d)
 	case cmdSeal:
-		if m.sealDue = !midSeal; midSeal {
-			m.beginFlush()
-		}
+		m.sealDue = true
 	default:
 		d.Fail(fmt.Sprintf("command kind %d", kind))
 	}
@@ -179,7 +177,7 @@ func (m *fsm) createPartitions(d *entry.Decoder) (res commandResult) {
 	n := d.Count(3)
 	specs := make([]PartitionSpec, 0, n)
 	for ; n > 0 && d.Err == nil; n-- {
-		specs = append(specs, PartitionSpec{Index: int32(d.Int(math.MaxInt32)), Retention: m.present.retention(id, decodeRetention(d))})
+		specs = append(specs, PartitionSpec{Index: int32(d.Int(math.MaxInt32)), Retention: decodeRetention(d)})
 	}
 	if d.Err != nil {
 		return res
@@ -272,7 +270,7 @@ func (m *fsm) dropTopic(id kernel.TopicID) {
 
 func (m *fsm) setRetention(d *entry.Decoder) (res commandResult) {
 	id, revision := d.TopicID(), d.Uvarint()
-	r := m.present.retention(id, decodeRetention(d))
+	r := decodeRetention(d)
 	t := m.topics[id]
 	if d.Err != nil {
 		return res

@@ -81,7 +81,7 @@ func (s *sealer) merge(c *pendingSnapshot) (more bool, err error) {
 	return s.finish(c), nil
 }
 
-// finish ends a merge, and says whether there is more to do.
+// finish ends a merge, and reports whether there is more to do.
 func (s *sealer) finish(c *pendingSnapshot) (more bool) {
 	c.plan.Release()
 	more = s.pop(c)

@@ -61,12 +61,6 @@ func (c *completer) run(fn func() error) error {
 	return <-done
 }
 
-// early answers the publishes of a flight that has not even been proposed.
-func (c *completer) early(f *proposal) {
-	c.post(&proposal{pend: slices.Clone(f.pend)})
-	f.pend = f.pend[:0]
-}
-
 // step processes all queued tasks and reports whether there were any.
 func (c *completer) step() bool {
 	errands := c.box.take()

@@ -90,7 +90,7 @@ func (m *Consumer) Settle(o kernel.Outcome, partition int32, first, last int64) 
 	}
 }
 
-// continues says whether an ack that begins at first can be joined to a.
+// continues reports whether an ack that begins at first can be joined to a.
 func (a *ack) continues(o kernel.Outcome, partition int32, first int64) bool {
 	return a.last+1 == first && a.outcome == o && a.partition == partition
 }

@@ -1,12 +1,11 @@
 package placement
 
 import (
-	"bytes"
 	"os"
-	"os/exec"
 	"strconv"
 	"testing"
 
+	"github.com/trivium-mq/trivium/integration/mutants"
 	"github.com/trivium-mq/trivium/integration/slow"
 	"github.com/trivium-mq/trivium/storage/kv"
 )
@@ -57,16 +56,12 @@ func TestHistories(t *testing.T) {
 	}
 }
 
-// TestHistoriesCatch checks that the histories detect three mutants: a log that does not
-// sync, a confirm before the commit, and a flush in the middle of an entry.
+// TestHistoriesCatch checks that the histories detect each mutant within 500 seeds.
 func TestHistoriesCatch(t *testing.T) {
 	slow.Skip(t)
-	for _, tag := range []string{"trivium_nosync", "trivium_earlyreply", "trivium_midseal"} {
-		cmd := exec.Command("go", "test", "-tags", tag, "-run", "^TestHistories$", "-count=1", ".")
-		cmd.Env = append(os.Environ(), "TRIVIUM_HISTORIES=500", "TRIVIUM_SEED=1")
-		out, err := cmd.CombinedOutput()
-		if err == nil || !bytes.Contains(out, []byte("--- FAIL: TestHistories")) {
-			t.Errorf("histories did not detect mutant %s: %v\n%s", tag, err, out)
-		}
-	}
+	mutants.Check(t, mutants.Run{
+		Test:    "TestHistories",
+		Env:     []string{"TRIVIUM_HISTORIES=500", "TRIVIUM_SEED=1"},
+		Finding: `--- FAIL: TestHistories.*\n.*`,
+	}, "no-fsync", "confirm-before-commit", "flush-mid-entry")
 }

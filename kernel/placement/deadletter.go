@@ -186,7 +186,7 @@ func (s *shard) finishDeadLetters(sh *shareGroup, b *DeadLetterBatch, term uint6
 	sh.deadLetterBatch = nil
 	var again []pendingDeadLetter
 	for i, g := range b.pending {
-		if b.keep[i] && !lostLetters {
+		if b.keep[i] {
 			g.retry, g.reached = true, b.Letters[i].Reached
 			again = append(again, g)
 		} else {

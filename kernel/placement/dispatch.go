@@ -86,7 +86,7 @@ func (s *shard) cancelWithdrawn(sh *shareGroup, m *Consumer, runs []sharegroup.R
 			runs = runs[:len(runs)-1]
 		}
 	}
-	s.queue(sh) // there may be others who want them
+	s.queue(sh) // other consumers may have credit
 	return runs
 }
 
@@ -214,7 +214,7 @@ type acquisition struct {
 	done   chan<- error
 }
 
-// acquire serves an Acquire. If hand-outs wait for a reservation in the log it
+// acquire serves an Acquire. If deliveries wait for a reservation in the log it
 // is parked, and retried when that has been applied.
 func (s *shard) acquire(a *acquisition) {
 	m := a.member
@@ -250,7 +250,7 @@ func (s *shard) acquire(a *acquisition) {
 		for _, r := range s.unread(runs) {
 			s.settleRuns(sh, m, []sharegroup.Run{r}, sharegroup.Release, now)
 		}
-		s.queue(sh) // there may be others who want them
+		s.queue(sh) // other consumers may have credit
 		s.releaseBuffers(sh)
 		a.done <- nil
 		return

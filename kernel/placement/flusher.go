@@ -37,7 +37,7 @@ type sealer struct {
 	failing   atomic.Bool // the last step failed, also after retries
 	// pause waits, in a merge; false: the group stops. nil: nothing waits.
 	pause   func(time.Duration) bool
-	merging atomic.Int64 // when the merge under way was asked for, 0 = none
+	merging atomic.Int64 // when the merge in progress was asked for, 0 = none
 	dead    int64        // bytes that only checkpoints refer to
 	asked   int          // checkpoints requested to free them
 

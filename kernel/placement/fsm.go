@@ -55,7 +55,6 @@ type fsm struct {
 	discards  *kernel.Discards
 	fail      func(error)
 	broken    bool
-	present   present
 
 	// State of the running Apply.
 	reader   entry.Reader
@@ -115,9 +114,6 @@ func (m *fsm) applyEntry(e raftgroup.Entry) error {
 	}
 	m.entry, m.index, m.body, m.proposal = e, e.Index, nil, nil
 	m.time = max(m.time, r.Time)
-	if wallClock {
-		m.time = m.prop.clock.wall()
-	}
 	m.ids.Sweep(m.time)
 	if r.Boot == m.prop.boot {
 		m.proposal = m.prop.applied(r.Counter)
@@ -164,7 +160,7 @@ func (m *fsm) applySection(s *entry.Section) error {
 	case entry.SectionBatch:
 		return m.applyBatch(s)
 	case entry.SectionSettlement:
-		if m.reader.Term != m.entry.Term && !staleSettlements {
+		if m.reader.Term != m.entry.Term {
 			return nil // made in another term, whose in-flight state is gone
 		}
 		g, p := m.groups[s.Group], m.parts[s.Partition]
@@ -230,7 +226,7 @@ func (m *fsm) applyBatch(s *entry.Section) error {
 	return nil
 }
 
-// checkBatch says whether bytes may be linked into the log as one batch.
+// checkBatch reports whether bytes may be linked into the log as one batch.
 func checkBatch(b []byte) error {
 	_, rest, err := record.Split(b)
 	switch {

@@ -297,7 +297,7 @@ func (g *Group) Published(id kernel.TopicID) uint64 {
 }
 
 // Stats returns the state of a share group: records available, records held,
-// members (pull members not counted), and how many records were handed out
+// members (pull members not counted), and how many records were delivered
 // and settled since the process started. Zeros if it does not exist. It is
 // cheap.
 func (g *Group) Stats(id GroupID) (ready, held int64, consumers int, delivered, settled uint64) {

@@ -141,7 +141,7 @@ func (g *Group) checkMembership() {
 // hasLease reports whether this node is certainly the only leader. A pause after the
 // check can still cause a duplicate delivery, marked redelivered.
 func (s *shard) hasLease() bool {
-	if s.lease == nil || noLease {
+	if s.lease == nil {
 		return true
 	}
 	until := s.lease()

@@ -204,7 +204,7 @@ func (s *shard) applyLimits(sh *shareGroup, change *limitsChange) {
 		sh.group.SetPolicy(sh.policy)
 	}
 	for _, w := range sh.windows {
-		w.sizes = nil // made anew if they are needed
+		w.sizes = nil // rebuilt if they are needed
 	}
 	sh.recountBytes()
 	s.updateEnforcement(sh)

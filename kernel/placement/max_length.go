@@ -38,7 +38,7 @@ type guarded struct {
 	bytes int64
 }
 
-// full says whether n records of so many bytes are too much. The proposer's mutex
+// full reports whether n records of so many bytes are too much. The proposer's mutex
 // is held.
 func (g *maxLengthGuard) full(n, bytes int64) bool {
 	t := g.share.topic
@@ -149,7 +149,7 @@ func (p *proposer) guard(parts []*partition, old, new *maxLengthGuard) {
 	}
 }
 
-// refuses says whether a target of a set is full. The mutex is held.
+// refuses reports whether a target of a set is full. The mutex is held.
 func (p *proposer) refuses(set *TargetSet, n, bytes int64) bool {
 	for _, t := range set.tails {
 		for _, g := range t.guards {

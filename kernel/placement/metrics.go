@@ -23,10 +23,10 @@ type Metrics struct {
 	SealFailures atomic.Uint64
 	Merges       atomic.Uint64
 	MergedBytes  atomic.Uint64 // written by merges
-	Lapses       atomic.Uint64 // how often hand-outs have waited for the lease
+	Lapses       atomic.Uint64 // how often deliveries have waited for the lease
 	ScrubPasses  atomic.Uint64 // completed scrub passes
 	ScrubBytes   atomic.Uint64 // read by the scrub
-	ScrubDamaged atomic.Int64  // segments that the last pass, or the one under way, has found damaged
+	ScrubDamaged atomic.Int64  // segments that the last pass, or the one in progress, has found damaged
 	Duplicates   atomic.Uint64 // records dropped by deduplication ID
 	Refused      atomic.Uint64 // publishes refused by a resource alarm
 }

@@ -66,7 +66,7 @@ func (p *Partition) translate(err error) error {
 		code = kernel.CodeOutOfRange
 	case errors.Is(err, log.ErrDropped):
 		if code = kernel.CodeDropped; p.p.replaced.Load() {
-			code = kernel.CodeUnavailable // it is to be looked up anew
+			code = kernel.CodeUnavailable // the caller must look it up again
 		}
 	case errors.Is(err, log.ErrCorrupt):
 		code = kernel.CodeCorrupt

@@ -302,7 +302,7 @@ func (t *setTable) single(p *proposer, id PartitionID) *TargetSet {
 func (t *setTable) cleanSet(key string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.sets[key].Value() == nil { // else it was made anew
+	if t.sets[key].Value() == nil { // else it was rebuilt
 		delete(t.sets, key)
 	}
 }

@@ -106,7 +106,7 @@ func (p *proposer) appendBatch(set *TargetSet, first PartitionID, raw []byte, do
 	return nil
 }
 
-// admit says whether something may be added now.
+// admit reports whether something may be added now.
 func (p *proposer) admit() error {
 	switch {
 	case p.stopped:
@@ -216,7 +216,7 @@ func (p *proposer) request(d *pendingEntry, body []byte, topics ...kernel.TopicI
 	return ch
 }
 
-// due says whether a draft is to be sent now.
+// due reports whether a draft is to be sent now.
 func (p *proposer) due() bool {
 	switch {
 	case p.running >= entriesMax || p.term == 0:
@@ -267,9 +267,6 @@ func (p *proposer) take() *pendingEntry {
 func (p *proposer) send(d *pendingEntry, h entry.Header) {
 	data := d.encode(h)
 	f := d.proposal
-	if earlyReply {
-		p.out.early(f)
-	}
 	p.recycle(d)
 	counter := f.counter
 	p.log.Propose(data, func(err error) { p.failed(counter, err) })
@@ -284,12 +281,7 @@ func (p *proposer) failed(counter uint64, cause error) {
 		return
 	}
 	p.running--
-	if unknownIsDone && errors.Is(cause, raftgroup.ErrUnknown) {
-		p.remove(f)
-		p.release(f)
-		f.answers = make([]commandResult, len(f.commands))
-		p.out.post(f)
-	} else if errors.Is(cause, raftgroup.ErrNotApplied) {
+	if errors.Is(cause, raftgroup.ErrNotApplied) {
 		p.remove(f)
 		p.release(f)
 		if f.term == p.term && len(f.settles) > 0 {

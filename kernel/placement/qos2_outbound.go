@@ -304,7 +304,7 @@ func (s *shard) undoBinds(waits []qos2Wait) {
 		}
 		for _, p := range w.offsets {
 			if _, pinned := sh.bound[p]; !pinned {
-				sh.group.Settle(p.Partition, sharegroup.Ack{ //nolint:errcheck // what it does not hold is none of our business
+				sh.group.Settle(p.Partition, sharegroup.Ack{ //nolint:errcheck // a stale ack is harmless
 					Consumer: id, First: p.Offset, Last: p.Offset, Outcome: sharegroup.Release,
 				}, s.clock.mono())
 			}

@@ -355,7 +355,7 @@ func (p *proposer) trim(term uint64, cuts []trimRequest) (left []trimRequest) {
 	d := p.entryFor(len(cuts) * entry.TrimSectionSize)
 	before := len(d.trims)
 	for _, c := range cuts {
-		if p.changes[c.part.topic.id] > 0 && !staleTrims {
+		if p.changes[c.part.topic.id] > 0 {
 			left = append(left, c)
 			continue
 		}

@@ -18,7 +18,7 @@ import (
 
 // Work limits per shard step.
 const (
-	pumpBudget = 256 // records handed out by one share before the next one's turn
+	pumpBudget = 256 // records delivered by one share before the next one's turn
 	pumpShares = 64  // shares served before the mailbox is looked at again
 )
 
@@ -59,7 +59,7 @@ type shard struct {
 	budget    *budget                     // of the node
 	evictable atomic.Pointer[budgetUsage] // as of the last sweep; nil unless budget.over
 
-	finished bool // nothing is handed out any more
+	finished bool // nothing is delivered any more
 
 	fetcher *repair.Fetcher // nil for an in-memory group
 	lease   func() int64    // see raftgroup.Group.Lease; nil without peers
@@ -454,7 +454,7 @@ func (s *shard) handle(e *event) {
 	}
 }
 
-// extended tells the active shares about new records.
+// extended notifies the active groups of new records.
 func (s *shard) extended(p *partition, expiring int64) {
 	if expiring > p.trim.expiring {
 		p.trim.expiring = expiring

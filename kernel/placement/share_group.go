@@ -119,7 +119,7 @@ func (s *shareGroup) add(w *window) {
 	s.windows = slices.Insert(s.windows, i, w)
 }
 
-// extend tells all windows.
+// extend extends all windows.
 func (s *shareGroup) extend() {
 	for _, w := range s.windows {
 		w.extend()

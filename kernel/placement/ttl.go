@@ -52,7 +52,7 @@ func (s *shard) expireHead(sh *shareGroup, w *window, now int64) (due int64) {
 			return never // resumes when dead letters have drained
 		}
 	}
-	return now // it goes on in the next step
+	return now // continues in the next step
 }
 
 func (s *shard) expireBelow(sh *shareGroup, w *window, below int64) int64 {

@@ -1,12 +1,9 @@
 package placement
 
 import (
-	"bytes"
-	"os"
-	"os/exec"
-	"path/filepath"
 	"testing"
 
+	"github.com/trivium-mq/trivium/integration/mutants"
 	"github.com/trivium-mq/trivium/integration/slow"
 	"github.com/trivium-mq/trivium/storage/kv"
 )
@@ -69,26 +66,9 @@ func (s *wseen) add(o *wseen) {
 // seeds.
 func TestClusterHistoriesCatch(t *testing.T) {
 	slow.Skip(t)
-	for _, build := range []struct {
-		tag    string
-		plants []string
-	}{
-		{"trivium_planted", []string{"staleSettlements", "wallClock", "lostLetters", "unknownIsDone", "noLease", "staleTrims", "catalogRead"}},
-		{"trivium_nosync", []string{""}},
-	} {
-		bin := filepath.Join(t.TempDir(), "placement.test")
-		if out, err := exec.Command("go", "test", "-c", "-tags", build.tag, "-o", bin, ".").CombinedOutput(); err != nil {
-			t.Fatalf("build mutant: %v\n%s", err, out)
-		}
-		for _, plant := range build.plants {
-			cmd := exec.Command(bin, "-test.run", "^TestClusterHistories$")
-			cmd.Env = append(os.Environ(), "TRIVIUM_HISTORIES=1000", "TRIVIUM_SEED=1", "TRIVIUM_PLANT="+plant)
-			out, err := cmd.CombinedOutput()
-			if err == nil || !bytes.Contains(out, []byte("--- FAIL: TestClusterHistories")) {
-				t.Errorf("histories did not detect mutant %s %s: %v\n%s", build.tag, plant, err, out)
-				continue
-			}
-			t.Logf("%s %s: %s", build.tag, plant, bytes.SplitN(out, []byte("\n"), 3)[1])
-		}
-	}
+	mutants.Check(t, mutants.Run{
+		Test:    "TestClusterHistories",
+		Env:     []string{"TRIVIUM_HISTORIES=1000", "TRIVIUM_SEED=1"},
+		Finding: `--- FAIL: TestClusterHistories.*\n.*`,
+	}, "stale-settlements", "wall-clock", "lost-dead-letters", "confirm-unknown", "no-lease", "stale-trims", "local-catalog", "no-fsync")
 }

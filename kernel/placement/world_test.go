@@ -181,7 +181,6 @@ func (n *wlife) open() error {
 	g.keyed.Dirty.Most = 1 + w.rng.Intn(6)
 	g.prop.delay = func() { n.delay = true }
 	g.out.failed, g.fsm.fail = n.failed, n.failed
-	g.fsm.present.know(n.retentionOf)
 	n.raft, err = w.net.Start(n.i, raftsim.SimConfig{
 		Log: log.Group(1), Checkpoints: store, Machine: wmachine{n}, Restored: meta, KeepBytes: 1,
 		Mono: g.clock.mono, Watch: n.turned, OnLease: g.onLease,

@@ -39,7 +39,7 @@ func Key(tenant, topic string) []byte {
 // IsKey reports whether key belongs to a retained message.
 func IsKey(key []byte) bool { return len(key) >= len(prefix) && string(key[:len(prefix)]) == prefix }
 
-// ParseKey takes apart what Key made.
+// ParseKey is the inverse of Key.
 func ParseKey(key []byte) (tenant, topic string, err error) {
 	rest, ok := strings.CutPrefix(string(key), prefix)
 	tenant, topic, cut := strings.Cut(rest, "\x00")
@@ -49,8 +49,7 @@ func ParseKey(key []byte) (tenant, topic string, err error) {
 	return tenant, topic, nil
 }
 
-// CheckTopic returns CodeInvalidName unless a message may be retained under the
-// name: it is none with wildcards, and not too long.
+// CheckTopic returns CodeInvalidName if the name has wildcards or is too long to retain.
 func CheckTopic(name string) error {
 	switch {
 	case name == "":
@@ -63,8 +62,7 @@ func CheckTopic(name string) error {
 	return nil
 }
 
-// ExpiresAt is when a record may not be delivered any more, in ms since 1970; 0
-// is never.
+// ExpiresAt returns a record's expiry in Unix milliseconds, or 0 if it has none.
 func ExpiresAt(r *kernel.Record) int64 {
 	for i := range r.Headers {
 		if h := &r.Headers[i]; h.Key == kernel.HeaderExpiresAt {
@@ -97,7 +95,7 @@ func appendBytes(dst, v []byte) []byte {
 	return append(codec.AppendUint(dst, uint64(len(v))+1), v...)
 }
 
-// Read decodes what Append wrote. The slices of the record alias b.
+// Read decodes the output of Append. The slices of the record alias b.
 func Read(b []byte) (r kernel.Record, err error) {
 	rd := &codec.Reader{B: b}
 	if v := rd.Byte(); rd.Err() == nil && v != Version {

@@ -25,7 +25,7 @@ func value(expires int64, text string) []byte {
 	return Append(nil, &r)
 }
 
-func TestMessageComesBack(t *testing.T) {
+func TestMessageRoundTrip(t *testing.T) {
 	for _, r := range []kernel.Record{
 		{Headers: []kernel.Header{}},
 		{Key: []byte{}, Value: []byte{}, Timestamp: 5, Headers: []kernel.Header{{Key: "a", Value: nil}, {Key: "a", Value: []byte{}}, {Key: "", Value: []byte("x")}}},
@@ -62,7 +62,7 @@ func FuzzRead(f *testing.F) {
 	})
 }
 
-// matchPlain says level by level whether a filter matches a name (MQTT 5.0, 4.7).
+// matchPlain is a reference matcher (MQTT 5.0, 4.7).
 func matchPlain(filter, name string) bool {
 	f, n := strings.Split(filter, "/"), strings.Split(name, "/")
 	if strings.HasPrefix(name, "$") && (f[0] == "+" || f[0] == "#") {
@@ -146,8 +146,8 @@ func TestIndexAgainstMap(t *testing.T) {
 	})
 }
 
-// A page of a filter that matches little ends, so that writers get their turn.
-func TestPageLooksAtFewNames(t *testing.T) {
+// A page examines a bounded number of names, so a selective filter does not block writers.
+func TestPageScanIsBounded(t *testing.T) {
 	x := NewIndex(NewBudget(0))
 	const n = 3*maxScan + 7
 	for i := range n {
@@ -191,7 +191,7 @@ func TestExpire(t *testing.T) {
 	if _, ok := x.Size("b"); !ok {
 		t.Error("a newer message went with an expired one")
 	}
-	for i := range 10_000 { // what is outdated does not pile up
+	for i := range 10_000 { // stale expiry entries must not accumulate
 		x.Put("d", value(int64(1000+i), "1"), uint64(10+i))
 	}
 	if len(x.due) > 1100 {
@@ -199,9 +199,9 @@ func TestExpire(t *testing.T) {
 	}
 }
 
-// TestReplacedMessagesAreNoWaste: messages that are replaced take no memory for long,
-// and what was found before stays as it was.
-func TestReplacedMessagesAreNoWaste(t *testing.T) {
+// TestReplacedMessagesAreFreed checks that the memory of replaced messages is reclaimed
+// without changing earlier results.
+func TestReplacedMessagesAreFreed(t *testing.T) {
 	x := NewIndex(NewBudget(1 << 20))
 	names := []string{"a", "a/b", "b", "c/d"}
 	var found []Found
@@ -230,8 +230,8 @@ func TestReplacedMessagesAreNoWaste(t *testing.T) {
 	}
 }
 
-// TestAMillionTopics: a million are found by wildcard in less than a second, and
-// take less than 100 MB.
+// TestAMillionTopics checks that a million topics take less than 100 MB and can be listed
+// by wildcard in linear time.
 func TestAMillionTopics(t *testing.T) {
 	slow.Skip(t)
 	if raceEnabled {
@@ -264,7 +264,7 @@ func TestAMillionTopics(t *testing.T) {
 		}
 		took := time.Since(begin)
 		t.Logf("%-12s %7d found in %v", c.filter, got, took)
-		if got != c.want || took > 20*time.Second { // pages that start over take minutes
+		if got != c.want || took > 20*time.Second { // restarting each page from the beginning would take minutes
 			t.Errorf("%s: %d in %v", c.filter, got, took)
 		}
 	}

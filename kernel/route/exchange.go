@@ -37,7 +37,7 @@ type exchange struct {
 	all       bucket           // of types that look at all bindings
 	keys      pmap.Map[bucket] // direct, by key
 	topics    trie[*edge]      // topic, by pattern
-	picks     *picks           // of dynamic types; made anew with every change of the bindings
+	picks     *picks           // of dynamic types; rebuilt with every change of the bindings
 }
 
 // dynamic reports whether a type chooses by more than the key, so that the

@@ -23,7 +23,7 @@ type Sender interface {
 type Message struct {
 	Key  string
 	More []string // further keys
-	// Record is nil while no more than the keys is known.
+	// Record is nil while only the keys are known.
 	Record *kernel.Record
 	Fields kernel.Fields // nil: the record's headers, as texts
 	Draw   uint64        // random, for exchanges that choose so
@@ -33,7 +33,7 @@ type Message struct {
 	read    bool // scratch holds the headers
 }
 
-// Reset begins another message, keeping memory.
+// Reset prepares for another message and keeps the buffers.
 func (m *Message) Reset() { *m = Message{scratch: m.scratch[:0]} }
 
 // Release drops references to the caller's buffers.
@@ -93,8 +93,8 @@ func (m *Message) fields() []kernel.Field {
 type Match struct {
 	Topics []*Topic
 	Live   []*Subscription
-	// Dynamic says that the choice depends on more than the keys: all of the
-	// match has to be made with the whole message.
+	// Dynamic is set if the result depends on more than the keys, so the match must be
+	// repeated with the whole message.
 	Dynamic bool
 
 	topics    set[*Topic]
@@ -213,7 +213,7 @@ func (t *Table) traverse(m *Match, msg *Message) {
 	}
 }
 
-// enter adds an exchange to the work, unless it was there before.
+// enter queues an exchange unless it was already visited.
 func (t *Table) enter(m *Match, name string) {
 	if e, ok := t.exchanges.Get(name); ok && m.exchanges.add(e) {
 		m.work = append(m.work, e)
@@ -289,8 +289,7 @@ func (t *Table) filtered(m *Match, name string, several bool) {
 	})
 }
 
-// set is a set that is searched from end to end while it is small. The zero
-// value is empty.
+// set uses linear search while it is small. The zero value is empty.
 type set[T comparable] struct {
 	list []T
 	seen map[T]struct{} // all of list, once that is long

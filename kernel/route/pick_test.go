@@ -8,7 +8,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 )
 
-// spreading is a table with an exchange x of a type and queues q0.. bound to it
+// spreading returns a table with exchange x of the given type and queues q0, q1, ... bound
 // with the given keys.
 func spreading(kind kernel.ExchangeType, keys []string, args ...kernel.Argument) *Table {
 	table := New("/").PutExchange(kernel.Exchange{Name: "x", Type: kind, Arguments: args})
@@ -32,8 +32,8 @@ func chosen(t *testing.T, table *Table, msg Message) string {
 	return m.Topics[0].Name
 }
 
-// TestConsistentHash: each queue gets its share by weight, and one that comes
-// takes only what it gets.
+// TestConsistentHash checks that keys are spread by weight and that adding a queue moves
+// keys only to that queue.
 func TestConsistentHash(t *testing.T) {
 	const n = 40_000
 	weights := []string{"1", "1", "2", "4"}
@@ -61,7 +61,7 @@ func TestConsistentHash(t *testing.T) {
 	near("q2", got["q2"], 2.0/8)
 	near("q3", got["q3"], 4.0/8)
 	near("moved", moved, 2.0/10)
-	// It is the same for ever, whatever order the bindings were made in.
+	// The mapping is stable and independent of the binding order.
 	if q := chosen(t, table, Message{Key: "key-1"}); q != "q3" {
 		t.Errorf("key-1 belongs to %s now", q)
 	}

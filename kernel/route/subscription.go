@@ -7,7 +7,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 )
 
-// Feed is a session-less subscriber's end.
+// Feed is the delivery end of a non-durable subscriber.
 type Feed struct {
 	To kernel.TransientSubscriber
 	// Out and OutBytes count the messages it took.
@@ -53,14 +53,14 @@ type Subscription struct {
 	MayRead func(name string) bool
 }
 
-// PutSubscription adds a live subscription.
+// PutSubscription adds a non-durable subscription.
 func (t *Table) PutSubscription(l *Subscription) *Table {
 	c := *t
 	c.live = c.live.put(&filterGrammar, l.Filter, l.id(), l)
 	return &c
 }
 
-// DropSubscription removes a live subscription.
+// DropSubscription removes a non-durable subscription.
 func (t *Table) DropSubscription(l *Subscription) *Table {
 	c := *t
 	c.live = c.live.delete(&filterGrammar, l.Filter, l.id())

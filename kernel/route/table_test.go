@@ -11,7 +11,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 )
 
-// model is a table kept as plain lists and searched from end to end.
+// model is a reference table that uses linear search.
 type model struct {
 	exchanges map[string]kernel.Exchange
 	bindings  []kernel.Binding
@@ -27,10 +27,10 @@ func newModel() *model {
 	return m
 }
 
-// headers is what the messages of the tests carry.
+// headers are the headers of every test message.
 var headers = []kernel.Header{{Key: "h", Value: []byte("1")}, {Key: "mq.user.x-h", Value: []byte("2")}, {Key: "mq.none", Value: nil}}
 
-// wants says whether a binding matches one of the keys.
+// wants reports whether a binding matches one of the keys.
 func (m *model) wants(b *kernel.Binding, keys []string) bool {
 	switch m.exchanges[b.Exchange].Type {
 	case kernel.Fanout:
@@ -49,7 +49,7 @@ func (m *model) wants(b *kernel.Binding, keys []string) bool {
 	}
 }
 
-// bound adds what an exchange leads to, and the exchanges that were met to seen.
+// bound adds the targets of an exchange, and records visited exchanges in seen.
 func (m *model) bound(to, seen map[string]bool, exchange string, keys []string) {
 	x, ok := m.exchanges[exchange]
 	if !ok || seen[exchange] {
@@ -86,7 +86,7 @@ func (m *model) filtered(to map[string]bool, name string) {
 	}
 }
 
-// exact adds the live subscriptions to the names of the plain topics reached.
+// exact adds the non-durable subscriptions to the names of the matched plain topics.
 func (m *model) exact(to map[string]bool) {
 	for k := range maps.Clone(to) {
 		for id, l := range m.live {
@@ -228,7 +228,7 @@ func (tt *tableTest) exchange(t *rapid.T) {
 	tt.table = tt.table.PutExchange(x)
 }
 
-// binding draws a binding and finds it in the model, -1 = not there.
+// binding draws a random binding and returns its index in the model, or -1.
 func (tt *tableTest) binding(t *rapid.T) (kernel.Binding, int) {
 	b := kernel.Binding{
 		Exchange: drawSource.Draw(t, "x"), Queue: drawName.Draw(t, "q"), Key: drawKey.Draw(t, "k"),
@@ -285,8 +285,8 @@ func (tt *tableTest) unlive(t *rapid.T) {
 	delete(tt.model.live, id)
 }
 
-// TestTable runs random changes on a table and on the model and compares what
-// publishes reach.
+// TestTable applies random changes to a table and the model and compares their routing
+// results.
 func TestTable(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		tt := &tableTest{table: New("/"), model: newModel()}
@@ -298,7 +298,7 @@ func TestTable(t *testing.T) {
 	})
 }
 
-// pair is a message with all it has, and what is known of it at first.
+// pair is a complete message and its keys-only form.
 func pair(keys ...string) []*Message {
 	return []*Message{{Key: keys[0], More: keys[1:], Record: &kernel.Record{Headers: headers}}, {Key: keys[0], More: keys[1:]}}
 }

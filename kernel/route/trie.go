@@ -54,7 +54,7 @@ func (t trie[V]) change(g *grammar, pattern string, fn func(pmap.Map[V]) pmap.Ma
 }
 
 // changeNode returns a copy of n with fn applied to the values at the end of
-// the path rest. more says whether there is a word to go.
+// the path rest. more reports whether there is a word to go.
 func changeNode[V any](n *node[V], g *grammar, path string, more, isRest bool, fn func(pmap.Map[V]) pmap.Map[V]) *node[V] {
 	c := &node[V]{isRest: isRest}
 	if n != nil {

@@ -9,7 +9,7 @@ import (
 	"pgregory.net/rapid"
 )
 
-// naive matches by the rules as they are written down, word by word.
+// naive is a word-by-word reference matcher.
 func naive(g *grammar, pattern, name string) bool {
 	split := func(s string) []string {
 		if s == "" {
@@ -49,7 +49,7 @@ func TestTrieTable(t *testing.T) {
 		pattern, name string
 		want          bool
 	}{
-		// AMQP 0-9-1, 3.1.3.3, and what RabbitMQ's tests fix.
+		// AMQP 0-9-1, 3.1.3.3, and cases from RabbitMQ's tests.
 		{&keyGrammar, "*.stock.#", "usd.stock", true},
 		{&keyGrammar, "*.stock.#", "eur.stock.db", true},
 		{&keyGrammar, "*.stock.#", "stock.nasdaq", false},
@@ -89,8 +89,8 @@ func TestTrieTable(t *testing.T) {
 	}
 }
 
-// TestTrie compares with the naive matcher while patterns come and go, and
-// checks that old snapshots stay as they were.
+// TestTrie compares the trie with the naive matcher while patterns are added and removed,
+// and checks that old snapshots do not change.
 func TestTrie(t *testing.T) {
 	for name, g := range map[string]*grammar{"keys": &keyGrammar, "filters": &filterGrammar} {
 		t.Run(name, func(t *testing.T) {
@@ -145,8 +145,7 @@ func TestTrie(t *testing.T) {
 	}
 }
 
-// TestHostilePattern matches a key of many words against patterns that a
-// backtracking matcher would need ages for.
+// TestHostilePattern uses patterns that take exponential time in a backtracking matcher.
 func TestHostilePattern(t *testing.T) {
 	pattern := strings.Repeat("#.a.", 30) + "b"
 	tr := trie[string]{}.put(&keyGrammar, pattern, "id", "v")
@@ -158,7 +157,7 @@ func TestHostilePattern(t *testing.T) {
 	if got := matches(tr, &keyGrammar, key+".b"); len(got) != 1 {
 		t.Errorf("got %q", got)
 	}
-	if d := time.Since(begin); d > 20*time.Second { // who tries all ways does not come back
+	if d := time.Since(begin); d > 20*time.Second { // backtracking would take far longer
 		t.Errorf("it took %v", d)
 	}
 }

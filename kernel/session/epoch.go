@@ -18,7 +18,7 @@ func EpochKey(tenant, client string) []byte {
 	return []byte(epochPrefix + tenant + "\x00" + client)
 }
 
-// ParseEpochKey takes apart what EpochKey made.
+// ParseEpochKey is the inverse of EpochKey.
 func ParseEpochKey(key []byte) (tenant, client string, err error) {
 	rest, ok := strings.CutPrefix(string(key), epochPrefix)
 	tenant, client, cut := strings.Cut(rest, "\x00")
@@ -31,7 +31,7 @@ func ParseEpochKey(key []byte) (tenant, client string, err error) {
 // AppendEpoch appends the encoding of an epoch.
 func AppendEpoch(b []byte, epoch uint64) []byte { return codec.AppendUint(append(b, Version), epoch) }
 
-// ReadEpoch decodes what AppendEpoch wrote.
+// ReadEpoch decodes the output of AppendEpoch.
 func ReadEpoch(b []byte) (epoch uint64, err error) {
 	rd, err := reader(b)
 	if err != nil {

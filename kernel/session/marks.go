@@ -17,7 +17,7 @@ func MarksPrefix() []byte { return []byte(marksPrefix) }
 // MarksKey is the key of a topic's marks.
 func MarksKey(topic kernel.TopicID) []byte { return append([]byte(marksPrefix), topic[:]...) }
 
-// ParseMarksKey takes apart what MarksKey made.
+// ParseMarksKey is the inverse of MarksKey.
 func ParseMarksKey(key []byte) (topic kernel.TopicID, err error) {
 	if len(key) != len(marksPrefix)+len(topic) {
 		return topic, fmt.Errorf("marks key %q: %w", key, codec.ErrCorrupt)
@@ -45,7 +45,7 @@ func AppendMarks(b []byte, marks []Mark) []byte {
 	return b
 }
 
-// ReadMarks decodes what AppendMarks wrote.
+// ReadMarks decodes the output of AppendMarks.
 func ReadMarks(b []byte) ([]Mark, error) {
 	rd, err := reader(b)
 	if err != nil {

@@ -42,7 +42,7 @@ func SubscriptionKey(tenant, client, filter string) []byte {
 	return []byte(subscriptionPrefix + tenant + "\x00" + client + "\x00" + filter)
 }
 
-// ParseSessionKey takes apart what SessionKey made.
+// ParseSessionKey is the inverse of SessionKey.
 func ParseSessionKey(key []byte) (tenant, client string, err error) {
 	rest, ok := strings.CutPrefix(string(key), sessionPrefix)
 	tenant, client, cut := strings.Cut(rest, "\x00")
@@ -52,7 +52,7 @@ func ParseSessionKey(key []byte) (tenant, client string, err error) {
 	return tenant, client, nil
 }
 
-// ParseSubscriptionKey takes apart what SubscriptionKey made.
+// ParseSubscriptionKey is the inverse of SubscriptionKey.
 func ParseSubscriptionKey(key []byte) (tenant, client, filter string, err error) {
 	rest, ok := strings.CutPrefix(string(key), subscriptionPrefix)
 	parts := strings.SplitN(rest, "\x00", 3)
@@ -79,7 +79,7 @@ func (r Record) Append(b []byte) []byte {
 	return codec.AppendString(codec.AppendInt(b, at), r.Owner)
 }
 
-// ReadRecord decodes what Append wrote.
+// ReadRecord decodes the output of Append.
 func ReadRecord(b []byte) (Record, error) {
 	rd, err := reader(b)
 	if err != nil {
@@ -112,7 +112,7 @@ func (s Subscription) Append(b []byte) []byte {
 	return codec.AppendUint(b, uint64(s.Identifier))
 }
 
-// ReadSubscription decodes what Append wrote.
+// ReadSubscription decodes the output of Append.
 func ReadSubscription(filter string, b []byte) (Subscription, error) {
 	rd, err := reader(b)
 	if err != nil {

@@ -26,7 +26,7 @@ func PendingWillKey(tenant, client string, epoch uint64) []byte {
 	return WillKey(tenant, client+"\x00"+strconv.FormatUint(epoch, 16))
 }
 
-// ParseWillKey takes apart what WillKey made.
+// ParseWillKey is the inverse of WillKey.
 func ParseWillKey(key []byte) (tenant, client string, err error) {
 	rest, ok := strings.CutPrefix(string(key), willPrefix)
 	tenant, client, cut := strings.Cut(rest, "\x00")
@@ -64,7 +64,7 @@ func (w Will) Append(b []byte) []byte {
 	return codec.AppendString(codec.AppendInt(b, at), string(w.Message))
 }
 
-// ReadWill decodes what Append wrote.
+// ReadWill decodes the output of Append.
 func ReadWill(b []byte) (w Will, err error) {
 	rd, err := reader(b)
 	if err != nil {

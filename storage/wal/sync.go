@@ -1,5 +1,3 @@
-//go:build !trivium_nosync
-
 package wal
 
 import "github.com/trivium-mq/trivium/storage/vfs"

@@ -87,7 +87,7 @@ func (x *IDTable) open(p entry.PartitionID) *idWindow {
 	return w
 }
 
-// has says whether an id was noted at from or later. w may be nil.
+// has reports whether an id was noted at from or later. w may be nil.
 func (w *idWindow) has(id kernel.DedupID, from int64) bool {
 	if w == nil {
 		return false

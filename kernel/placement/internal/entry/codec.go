@@ -152,7 +152,7 @@ func (d *Decoder) DedupID() (id kernel.DedupID) {
 // PacketID reads an MQTT packet ID.
 func (d *Decoder) PacketID() uint16 { return uint16(d.Int(1<<16 - 1)) }
 
-// once reads what appendOnceSection wrote after the kind byte.
+// once decodes the output of appendOnceSection after the kind byte.
 func (d *Decoder) once() kernel.IdempotencyKey {
 	return kernel.IdempotencyKey{Session: d.String(), PacketID: d.PacketID(), Count: d.Uvarint()}
 }

@@ -160,7 +160,7 @@ type Write struct {
 	Puts  [][]byte
 }
 
-// decodePuts reads what putCommand wrote after the kind byte.
+// decodePuts decodes the output of putCommand after the kind byte.
 func DecodePuts(b []byte) ([]KV, error) {
 	d := entry.Decoder{B: b}
 	n := d.Count(2)

@@ -22,7 +22,7 @@ func link(t testing.TB, c *Conn, source, destination, key string) {
 	}
 }
 
-// there returns which of the exchanges exist.
+// there returns the names of the exchanges that exist.
 func there(c *Conn, names ...string) (list []string) {
 	for _, n := range names {
 		if _, err := c.Exchange(n); err == nil {
@@ -32,9 +32,9 @@ func there(c *Conn, names ...string) (list []string) {
 	return list
 }
 
-// TestExchangesGoTogether: a chain of auto-delete exchanges goes from its end,
-// and the catalog agrees after a restart.
-func TestExchangesGoTogether(t *testing.T) {
+// TestAutoDeleteExchangeChain checks that a chain of auto-delete exchanges is deleted from
+// its end, and stays deleted after a restart.
+func TestAutoDeleteExchangeChain(t *testing.T) {
 	for _, durable := range []bool{false, true} {
 		dir := t.TempDir()
 		b := open(t, dir)
@@ -83,7 +83,7 @@ func TestExchangesGoTogether(t *testing.T) {
 	}
 }
 
-func TestUnbindTakesAutoDelete(t *testing.T) {
+func TestUnbindDeletesAutoDeleteExchange(t *testing.T) {
 	c := connect(t, open(t, t.TempDir()))
 	for _, n := range []string{"a", "b"} {
 		exchange(t, c, kernel.Exchange{Name: n, Type: kernel.Fanout, Durable: true, AutoDelete: true})
@@ -98,8 +98,8 @@ func TestUnbindTakesAutoDelete(t *testing.T) {
 	}
 }
 
-// TestRestartRoutes: exchanges with arguments and bindings between exchanges
-// come back.
+// TestRestartRoutes checks that exchange arguments and exchange-to-exchange bindings
+// survive a restart.
 func TestRestartRoutes(t *testing.T) {
 	dir := t.TempDir()
 	b := open(t, dir)
@@ -149,13 +149,13 @@ func TestBadBindings(t *testing.T) {
 	}
 }
 
-// typed gives the headers of an AMQP-like publisher.
+// typed returns typed headers, like an AMQP publisher's.
 type typed []kernel.Field
 
 func (f typed) AppendFields(dst []kernel.Field) []kernel.Field { return append(dst, f...) }
 
-// TestDynamicRoutes: what depends on the message is chosen anew for each, also
-// behind a route that is remembered and under a name with levels.
+// TestDynamicRoutes checks that routes that depend on the message are evaluated for each
+// publish, also behind a cached route or an MQTT topic name.
 func TestDynamicRoutes(t *testing.T) {
 	c := connect(t, open(t, t.TempDir()))
 	for _, q := range []string{"one", "two"} {
@@ -204,8 +204,8 @@ func TestDynamicRoutes(t *testing.T) {
 	}
 }
 
-// TestFurtherKeys: a publish with several keys reaches each queue once.
-func TestFurtherKeys(t *testing.T) {
+// TestMultipleRoutingKeys checks that a publish with several keys reaches each queue once.
+func TestMultipleRoutingKeys(t *testing.T) {
 	c := connect(t, open(t, t.TempDir()))
 	for _, q := range []string{"q1", "q2", "q3"} {
 		declare(t, c, QueueSpec{Name: q})
@@ -230,8 +230,8 @@ func TestFurtherKeys(t *testing.T) {
 	}
 }
 
-// BenchmarkDynamic publishes through a consistent hash exchange to one of ten
-// queues that nobody reads.
+// BenchmarkDynamic publishes through a consistent hash exchange to ten queues without
+// consumers.
 func BenchmarkDynamic(b *testing.B) {
 	c := connect(b, open(b, b.TempDir()))
 	exchange(b, c, kernel.Exchange{Name: "x", Type: kernel.ConsistentHash})

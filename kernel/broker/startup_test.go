@@ -1,18 +1,22 @@
 package broker
 
 import (
+	"errors"
 	"fmt"
+	"net"
 	"runtime"
 	"testing"
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/datadir"
+	"github.com/trivium-mq/trivium/kernel/node"
 	"github.com/trivium-mq/trivium/kernel/session"
+	"github.com/trivium-mq/trivium/storage/vfs"
 )
 
-// TestExpiredAtStart restarts a node after queues that nobody declared, and
-// sessions, have run out: they go, and what is loaded at the same time stays
-// whole.
+// TestExpiredAtStart checks that a restart deletes expired provisional queues and sessions
+// without affecting other state.
 func TestExpiredAtStart(t *testing.T) {
 	dir := t.TempDir()
 	b := open(t, dir)
@@ -51,7 +55,7 @@ func TestExpiredAtStart(t *testing.T) {
 	}
 	for limit := time.Now().Add(patience); left() != 0; runtime.Gosched() {
 		if time.Now().After(limit) {
-			t.Fatalf("%d objects have not gone", left())
+			t.Fatalf("%d objects were not deleted", left())
 		}
 	}
 	if got := c.tenant.table.Load().Len(); got != n {
@@ -59,9 +63,8 @@ func TestExpiredAtStart(t *testing.T) {
 	}
 }
 
-// TestOffsetsOfGoneTopics: positions in topics that are there no more do not
-// pile up for ever.
-func TestOffsetsOfGoneTopics(t *testing.T) {
+// TestOffsetsOfDeletedTopics checks that committed offsets of deleted topics are removed.
+func TestOffsetsOfDeletedTopics(t *testing.T) {
 	dir := t.TempDir()
 	b := open(t, dir)
 	c := connect(t, b)
@@ -98,4 +101,40 @@ func TestExchangeLimit(t *testing.T) {
 	}
 	x.Name = "y"
 	wantCode(t, c.DeclareExchange(soon(t), x), kernel.CodeLimit)
+}
+
+// TestStandaloneAfterFailedFirstStart checks that a node starts alone if its first start
+// failed on a busy cluster port and the listener was then disabled.
+func TestStandaloneAfterFailedFirstStart(t *testing.T) {
+	taken, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer taken.Close()
+	dir := t.TempDir()
+	_, err = NewSupervisor(soon(t), Config{DataDir: dir, NodeID: "1", Cluster: node.Cluster{Listen: taken.Addr().String(), MultiNode: true}})
+	if !errors.Is(err, datadir.ErrCluster) {
+		t.Fatal(err)
+	}
+	p := openPeer(t, dir, "1", "off", "")
+	defer p.end(t)
+	if !p.Alone() {
+		t.Fatal("the node waits for peers")
+	}
+	awaitLeader(t, []*peer{p}, 1)
+}
+
+func must(t testing.TB, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+func TestRefusesOlderDirectory(t *testing.T) {
+	dir := t.TempDir()
+	must(t, datadir.WriteIdentity(vfs.OS(), dir, datadir.Identity{Format: datadir.FormatVersion - 1, Node: "1", Used: true}))
+	if _, _, err := datadir.Open(vfs.OS(), dir, "", false); !errors.Is(err, datadir.ErrFormat) {
+		t.Errorf("opening a directory of the previous format: got %v, want %v", err, datadir.ErrFormat)
+	}
 }

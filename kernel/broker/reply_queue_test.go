@@ -15,9 +15,10 @@ func replyQueue(t testing.TB, c *Conn) (string, *Consumer, *inbox) {
 	return name, m, in
 }
 
-// TestReplyQueueNeedsNoRight: who may do nothing has answers all the same; who answers
-// needs the right to write to the default exchange. The queue is nobody else's.
-func TestReplyQueueNeedsNoRight(t *testing.T) {
+// TestReplyQueueNeedsNoPermission checks that a user without permissions receives replies,
+// that replying needs write permission on the default exchange, and that the queue is
+// private.
+func TestReplyQueueNeedsNoPermission(t *testing.T) {
 	b := open(t, t.TempDir())
 	asks := userOf(t, b, "asks", "", "", "")
 	name, m, in := replyQueue(t, asks)
@@ -52,7 +53,8 @@ func TestReplyQueueNeedsNoRight(t *testing.T) {
 	wantCode(t, err, kernel.CodeNotFound)
 }
 
-// TestReplyQueuesAreUnlisted: no listing and no policy knows of one.
+// TestReplyQueuesAreUnlisted checks that reply queues are hidden from listings and
+// policies.
 func TestReplyQueuesAreUnlisted(t *testing.T) {
 	b := open(t, t.TempDir())
 	putPolicy(t, b, policyOf("all", ".*", kernel.PolicyQueues, policy.MaxLength, int64(1)))
@@ -64,10 +66,10 @@ func TestReplyQueuesAreUnlisted(t *testing.T) {
 		t.Errorf("%d queues and %d members before, %d and %d after", before.Queues, before.Consumers, after.Queues, after.Consumers)
 	}
 	if _, ok := b.QueueStatus("/", name); ok {
-		t.Error("it has a status")
+		t.Error("got a status, want none")
 	}
 	if n := len(b.QueueStatuses()) + len(b.Groups("/")) + len(b.TopicStatuses("/")) + len(b.Consumers()); n != 0 {
-		t.Errorf("%d things are listed", n)
+		t.Errorf("%d objects are listed", n)
 	}
 	c.tenant.mu.Lock()
 	g := c.tenant.groups[kernel.QueueAddress("/", name)]

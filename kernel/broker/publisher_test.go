@@ -9,8 +9,8 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 )
 
-// TestPublisherSettle: after it, what comes later sees all that was published
-// before, whether or not somebody hears of the outcomes.
+// TestPublisherSettle checks that calls after Settle see every earlier publish, with or
+// without confirms.
 func TestPublisherSettle(t *testing.T) {
 	b := open(t, t.TempDir())
 	c := connect(t, b)
@@ -49,8 +49,8 @@ func TestPublisherSettle(t *testing.T) {
 	}
 }
 
-// TestSettleEnds: it does not wait for ever for outcomes that do not come.
-func TestSettleEnds(t *testing.T) {
+// TestSettleIsCancellable checks that Settle does not wait forever for outcomes.
+func TestSettleIsCancellable(t *testing.T) {
 	s := newSink(nil)
 	s.Completed(1, kernel.Result{})
 	if err := s.await(context.Background(), 1); err != nil {
@@ -66,7 +66,7 @@ func TestSettleEnds(t *testing.T) {
 	})
 }
 
-// TestQueueType: a queue's state and its members know what it was declared as.
+// TestQueueType checks that the declared type is reported by the queue and its consumers.
 func TestQueueType(t *testing.T) {
 	b := open(t, t.TempDir())
 	c := connect(t, b)

@@ -4,13 +4,12 @@ import (
 	"testing"
 
 	"github.com/rs/zerolog"
-
 	"github.com/trivium-mq/trivium/kernel/alarm"
 )
 
-// TestAlarmsEndWithTheService: what a node was short of when it ceased to serve holds
-// nobody up when it serves again.
-func TestAlarmsEndWithTheService(t *testing.T) {
+// TestAlarmsClearOnStepDown checks that alarms from an earlier leadership do not block
+// publishes when the node leads again.
+func TestAlarmsClearOnStepDown(t *testing.T) {
 	n, err := NewSupervisor(soon(t), Config{DataDir: t.TempDir(), Logger: zerolog.Nop()})
 	if err != nil {
 		t.Fatal(err)

@@ -4,17 +4,19 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/access"
+	"github.com/trivium-mq/trivium/metasvc/catalog"
 	"github.com/trivium-mq/trivium/storage/vfs"
 	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
 )
 
-// snapshot writes down all that a node keeps, by its own listings.
+// snapshot lists all durable state of a node.
 func snapshot(t *testing.T, b *Broker) string {
 	t.Helper()
 	var lines []string
@@ -64,7 +66,7 @@ func snapshot(t *testing.T, b *Broker) string {
 	return strings.Join(lines, "\n")
 }
 
-// fillAll makes one of every noun that outlives the process.
+// fillAll creates one object of every durable kind.
 func fillAll(t *testing.T, b *Broker) {
 	t.Helper()
 	password := "pw"
@@ -77,7 +79,7 @@ func fillAll(t *testing.T, b *Broker) {
 	must(t, err)
 	for _, c := range []*Conn{connect(t, b), other} {
 		fillTenant(t, c)
-		c.Close() // from here on its will waits
+		c.Close() // starts the will delay
 	}
 }
 
@@ -104,9 +106,9 @@ func fillTenant(t *testing.T, c *Conn) {
 	must(t, c.CommitOffsets(soon(t), "g", nil))
 }
 
-// TestEverythingIsThere: a node that is stopped, or loses power, comes back with
-// all that it had, again and again.
-func TestEverythingIsThere(t *testing.T) {
+// TestAllStateSurvivesRestart checks that all durable state survives repeated shutdowns
+// and power losses.
+func TestAllStateSurvivesRestart(t *testing.T) {
 	fs := vfstest.NewMem()
 	at := func(fs vfs.FS) func(*Config) { return func(c *Config) { c.FS = fs } }
 	b := open(t, "/node", at(fs))
@@ -130,7 +132,7 @@ func TestEverythingIsThere(t *testing.T) {
 	}
 }
 
-// difference lists the lines that only one of two has.
+// difference returns the lines that only one of the two lists has.
 func difference(want, got string) string {
 	var d strings.Builder
 	w, g := strings.Split(want, "\n"), strings.Split(got, "\n")
@@ -147,9 +149,9 @@ func difference(want, got string) string {
 	return d.String()
 }
 
-// TestTenantDropCutShort: after a crash at any file system operation of a tenant's
-// drop the tenant is there or gone, with what was in it, and may be dropped again.
-func TestTenantDropCutShort(t *testing.T) {
+// TestTenantDeleteIsAtomic checks that a crash at any file system operation leaves a
+// tenant intact or fully deleted, and that the delete can be repeated.
+func TestTenantDeleteIsAtomic(t *testing.T) {
 	disk := vfstest.NewMem()
 	b := open(t, "/node", func(c *Config) { c.FS = disk })
 	fillAll(t, b)
@@ -184,6 +186,127 @@ func TestTenantDropCutShort(t *testing.T) {
 		shut(t, b)
 	}
 	if there == 0 {
-		t.Error("the drop was never cut short before it happened")
+		t.Error("no crash happened before the delete took effect")
+	}
+}
+
+// TestCrashDuringChange checks that a client can repeat a change successfully after a
+// power loss before any of its syncs.
+func TestCrashDuringChange(t *testing.T) {
+	topic := func(t *testing.T, c *Conn) {
+		if _, err := c.CreateTopic(soon(t), TopicSpec{Name: "q", Partitions: 1, Retention: kernel.RetainWeek}); err != nil {
+			t.Fatal(err)
+		}
+		publisher(t, c).topic("q", "1")
+	}
+	queue := func(t *testing.T, c *Conn) {
+		declare(t, c, QueueSpec{Name: "q", Durable: true})
+		declare(t, c, QueueSpec{Name: "$share/other/q", Durable: true})
+		bind(t, c, "amq.direct", "q", "k")
+		publisher(t, c).exchange("amq.direct", "k", "1")
+	}
+	ready := func(want int64) func(t *testing.T, c *Conn) {
+		return func(t *testing.T, c *Conn) {
+			if info, err := c.Queue("q"); err != nil || info.Ready != want {
+				t.Errorf("%+v, %v", info, err)
+			}
+		}
+	}
+	for _, tt := range []struct {
+		name          string
+		before        func(t *testing.T, c *Conn)
+		change, check func(t *testing.T, c *Conn)
+	}{
+		{name: "declare", change: func(t *testing.T, c *Conn) { declare(t, c, QueueSpec{Name: "q", Durable: true}) }, check: ready(0)},
+		{name: "adopt", before: topic, change: func(t *testing.T, c *Conn) { declare(t, c, QueueSpec{Name: "q", Durable: true}) }, check: ready(1)},
+		{name: "adopt a subscription's", before: func(t *testing.T, c *Conn) {
+			s, _ := attach(t, c, "client", true, kernel.SessionForever)
+			subscribe(t, s, "$share/q/q", 1)
+			publisher(t, c).topic("q", "1")
+			s.Detach(kernel.SessionForever)
+		}, change: func(t *testing.T, c *Conn) { declare(t, c, QueueSpec{Name: "q", Durable: true}) }, check: ready(1)},
+		{name: "adopt a provisional", before: func(t *testing.T, c *Conn) { publisher(t, c).exchange("", "q", "1") },
+			change: func(t *testing.T, c *Conn) { declare(t, c, QueueSpec{Name: "q", Durable: true}) }, check: ready(1)},
+		{name: "bind", before: queue, change: func(t *testing.T, c *Conn) { bind(t, c, "amq.fanout", "q", "") }, check: func(t *testing.T, c *Conn) {
+			publisher(t, c).exchange("amq.fanout", "", "2")
+			ready(2)(t, c)
+		}},
+		{name: "delete", before: queue, change: func(t *testing.T, c *Conn) {
+			if _, err := c.DeleteQueue(soon(t), "q", false, false); err != nil {
+				t.Error(err)
+			}
+		}, check: func(t *testing.T, c *Conn) {
+			_, err := c.Queue("q")
+			wantCode(t, err, kernel.CodeNotFound)
+			if info, err := c.Queue("$share/other/q"); err != nil || info.Ready != 1 {
+				t.Errorf("%+v, %v", info, err)
+			}
+			if n := publisher(t, c).exchange("amq.direct", "k", "2"); n != 0 {
+				t.Errorf("the binding matches %d", n)
+			}
+			declare(t, c, QueueSpec{Name: "q", Durable: true})
+		}},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			disk := vfstest.NewMem()
+			fault := vfstest.NewFault(disk)
+			b := open(t, "/node", func(c *Config) { c.FS = fault })
+			c := connect(t, b)
+			if tt.before != nil {
+				tt.before(t, c)
+			}
+			var mu sync.Mutex
+			var gaps []*vfstest.MemFS
+			fault.Add(vfstest.Rule{Op: vfstest.OpSync, Name: "*.wal", Before: func(vfstest.Op, string) {
+				mu.Lock()
+				defer mu.Unlock()
+				gaps = append(gaps, disk.CrashClone(nil))
+			}})
+			tt.change(t, c)
+			fault.Clear()
+			mu.Lock()
+			gaps = append(gaps, disk.CrashClone(nil))
+			mu.Unlock()
+			shut(t, b)
+			for i, gap := range gaps {
+				b := open(t, "/node", func(c *Config) { c.FS = gap })
+				c := connect(t, b)
+				tt.change(t, c)
+				tt.check(t, c)
+				shut(t, b)
+				if t.Failed() {
+					t.Fatalf("after losing power before sync %d of %d", i, len(gaps))
+				}
+			}
+		})
+	}
+}
+
+// TestBindUnbindRace checks that memory and catalog agree after concurrent binds and
+// unbinds.
+func TestBindUnbindRace(t *testing.T) {
+	b := open(t, "/node", func(c *Config) { c.FS = vfstest.NewMem() })
+	c := connect(t, b)
+	declare(t, c, QueueSpec{Name: "q", Durable: true})
+	bd := kernel.Binding{Exchange: kernel.ExchangeDirect, Queue: "q", Key: "k"}
+	for round := range 200 {
+		var wg sync.WaitGroup
+		for i := range 24 {
+			wg.Go(func() {
+				change := c.Bind
+				if i%3 == 2 {
+					change = c.Unbind
+				}
+				if err := change(soon(t), bd); err != nil {
+					t.Error(err)
+				}
+			})
+		}
+		wg.Wait()
+		durable := false
+		b.catalog.State().Bindings(func(*catalog.Binding) { durable = true })
+		if bound := c.tenant.table.Load().HasBinding(bd); bound != durable {
+			t.Fatalf("round %d: bound %v, in the catalog %v", round, bound, durable)
+		}
 	}
 }

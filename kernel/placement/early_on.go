@@ -1,5 +1,0 @@
-//go:build trivium_earlyreply
-
-package placement
-
-const earlyReply = true

@@ -1,5 +1,0 @@
-//go:build trivium_midseal
-
-package placement
-
-const midSeal = true
