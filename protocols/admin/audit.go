@@ -49,7 +49,7 @@ func withAudit(next http.Handler, log zerolog.Logger) http.Handler {
 
 // isPublish reports whether r publishes a message, which is not an administrative change.
 func isPublish(r *http.Request) bool {
-	path, _ := split(r.URL)
+	path, _ := splitPath(r.URL)
 	return len(path) == 4 && path[0] == "exchanges" && path[3] == "publish"
 }
 
@@ -89,7 +89,7 @@ func (e *auditEntry) write(action string, details fields) {
 }
 
 func userFields(u *access.UserSpec) fields {
-	return fields{"name": u.Name, "tags": listed(u.Tags), "password_changed": u.Password != nil || u.PasswordHash != nil || u.NoPassword}
+	return fields{"name": u.Name, "tags": nonNil(u.Tags), "password_changed": u.Password != nil || u.PasswordHash != nil || u.NoPassword}
 }
 
 func permissionFields(p *kernel.Permission) fields {

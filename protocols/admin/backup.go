@@ -11,20 +11,20 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 )
 
-// Backups makes backups of the node that is asked, whether it serves or not.
+// Backups backs up the node that received the request, whether it is the leader or not.
 type Backups interface {
 	Login(ctx context.Context, user, password string, remote net.Addr) (*kernel.User, error)
-	// Backup returns when the backup is complete, or has failed; see package broker.
-	Backup(ctx context.Context, order kernel.BackupRequest) (kernel.BackupReport, error)
+	// Backup blocks until the backup is complete or has failed.
+	Backup(ctx context.Context, request kernel.BackupRequest) (kernel.BackupReport, error)
 }
 
-// backupOrder is the body of POST /api/backup.
-type backupOrder struct {
+// backupBody is the body of POST /api/backup.
+type backupBody struct {
 	Directory string `json:"directory"`
-	Rate      int64  `json:"rate"` // bytes a second; 0 = no limit
+	Rate      int64  `json:"rate"` // bytes per second; 0 means unlimited
 }
 
-// backupInfo is the answer.
+// backupInfo is the response of POST /api/backup.
 type backupInfo struct {
 	Directory string    `json:"directory"`
 	Node      string    `json:"node"`
@@ -36,31 +36,31 @@ type backupInfo struct {
 	Damaged   []string  `json:"corrupt_segments"`
 }
 
-// isBackup reports whether a request is for a backup, and so for the node that was asked.
+// isBackup reports whether r is a backup request. These are never forwarded.
 func isBackup(r *http.Request) bool {
-	path, ok := split(r.URL)
+	path, ok := splitPath(r.URL)
 	return ok && len(path) == 1 && path[0] == "backup"
 }
 
-// backup is POST /api/backup, for administrators. It is answered when the backup is
-// complete; a client that goes before ends it.
-func backup(archive Backups, w http.ResponseWriter, r *http.Request) error {
+// backup is POST /api/backup, for administrators. It responds when the backup is complete.
+// If the client disconnects, the backup is canceled.
+func backup(backups Backups, w http.ResponseWriter, r *http.Request) error {
 	if r.Method != http.MethodPost {
-		return &refusal{http.StatusMethodNotAllowed, "method_not_allowed", r.Method + " does not work here"}
+		return &apiError{http.StatusMethodNotAllowed, "method_not_allowed", "method " + r.Method + " is not allowed"}
 	}
-	if err := letIn(r, archive, true); err != nil {
+	if err := authorizeLocal(r, backups, true); err != nil {
 		return err
 	}
 	raw, err := io.ReadAll(http.MaxBytesReader(w, r.Body, smallBody))
 	if err != nil {
-		return unread(err, smallBody)
+		return bodyError(err, smallBody)
 	}
-	var order backupOrder
-	if err := json.Unmarshal(raw, &order); err != nil || order.Directory == "" {
-		return badRequest(`the body is {"directory": "...", "rate": ...}`)
+	var request backupBody
+	if err := json.Unmarshal(raw, &request); err != nil || request.Directory == "" {
+		return badRequest(`expected a body of the form {"directory": "...", "rate": ...}`)
 	}
-	auditOf(r).add(fields{"directory": order.Directory})
-	// It takes longer than any other request.
+	auditOf(r).add(fields{"directory": request.Directory})
+	// A backup may take longer than the server's timeouts.
 	conn := http.NewResponseController(w)
 	if err := conn.SetReadDeadline(time.Time{}); err != nil {
 		return err
@@ -68,11 +68,11 @@ func backup(archive Backups, w http.ResponseWriter, r *http.Request) error {
 	if err := conn.SetWriteDeadline(time.Time{}); err != nil {
 		return err
 	}
-	b, err := archive.Backup(r.Context(), kernel.BackupRequest{Dir: order.Directory, Rate: order.Rate})
+	b, err := backups.Backup(r.Context(), kernel.BackupRequest{Dir: request.Directory, Rate: request.Rate})
 	if err != nil {
 		return err
 	}
-	answer(w, http.StatusOK, backupInfo{Directory: b.Dir, Node: b.Node, Begun: b.Begun, Seconds: b.Took.Seconds(), Files: b.Files,
+	writeJSON(w, http.StatusOK, backupInfo{Directory: b.Dir, Node: b.Node, Begun: b.Begun, Seconds: b.Took.Seconds(), Files: b.Files,
 		Bytes: b.Bytes, Linked: b.Linked, Damaged: append([]string{}, b.Damaged...)})
 	return nil
 }

@@ -14,23 +14,23 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 )
 
-// fakeArchive notes what it is asked.
-type fakeArchive struct {
+// fakeBackups records the last backup request.
+type fakeBackups struct {
 	fakeCluster
-	order kernel.BackupRequest
+	request kernel.BackupRequest
 }
 
-func (f *fakeArchive) Backup(ctx context.Context, order kernel.BackupRequest) (kernel.BackupReport, error) {
-	if order.Dir == "/full" {
+func (f *fakeBackups) Backup(ctx context.Context, request kernel.BackupRequest) (kernel.BackupReport, error) {
+	if request.Dir == "/full" {
 		return kernel.BackupReport{}, kernel.Errorf(kernel.CodePressure, "", "", "no space left")
 	}
-	f.order = order
-	return kernel.BackupReport{Dir: order.Dir, Node: "1", Took: time.Second, Files: 3, Bytes: 9, Linked: 4}, ctx.Err()
+	f.request = request
+	return kernel.BackupReport{Dir: request.Dir, Node: "1", Took: time.Second, Files: 3, Bytes: 9, Linked: 4}, ctx.Err()
 }
 
-// TestBackupResource: a node is asked for a backup by administrators only, whether it serves or not.
+// Only administrators may start a backup, and it works without a leader.
 func TestBackupResource(t *testing.T) {
-	f := &fakeArchive{}
+	f := &fakeBackups{}
 	g := NewGateway(GatewayConfig{
 		Ready:   func() error { return kernel.Errorf(kernel.CodeUnavailable, "", "", "no leader") },
 		Backups: func() Backups { return f }, Log: zerolog.Nop(),
@@ -42,7 +42,7 @@ func TestBackupResource(t *testing.T) {
 	for _, tt := range []struct {
 		user, method, body string
 		status             int
-		answer             string
+		wantBody           string
 	}{
 		{"", "POST", `{"directory":"/b"}`, 401, "not_authorized"},
 		{"monitoring", "POST", `{"directory":"/b"}`, 401, "administrators"},
@@ -65,11 +65,11 @@ func TestBackupResource(t *testing.T) {
 		}
 		b, _ := io.ReadAll(resp.Body)
 		_ = resp.Body.Close()
-		if resp.StatusCode != tt.status || !strings.Contains(string(b), tt.answer) {
-			t.Errorf("%s %q as %q: %d %s", tt.method, tt.body, tt.user, resp.StatusCode, b)
+		if resp.StatusCode != tt.status || !strings.Contains(string(b), tt.wantBody) {
+			t.Errorf("%s %q as %q: got %d %s, want %d with %q", tt.method, tt.body, tt.user, resp.StatusCode, b, tt.status, tt.wantBody)
 		}
 	}
-	if f.order != (kernel.BackupRequest{Dir: "/b", Rate: 5}) {
-		t.Errorf("%+v", f.order)
+	if f.request != (kernel.BackupRequest{Dir: "/b", Rate: 5}) {
+		t.Errorf("backup request: got %+v, want directory /b and rate 5", f.request)
 	}
 }

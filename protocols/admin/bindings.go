@@ -15,13 +15,13 @@ import (
 	"github.com/trivium-mq/trivium/kernel/broker"
 )
 
-// bindingRow is a binding of a tenant.
+// bindingRow pairs a binding with its virtual host.
 type bindingRow struct {
 	vhost string
 	kernel.Binding
 }
 
-// bindingInfo is one binding.
+// bindingInfo describes a binding.
 type bindingInfo struct {
 	Source          string         `json:"source"`
 	VHost           string         `json:"vhost"`
@@ -44,13 +44,13 @@ func (s *Server) bindingInfo(b *bindingRow) bindingInfo {
 	return info
 }
 
-// propertiesKey tells the bindings between one exchange and one queue apart: the
-// routing key, and a hash of the arguments if there are any. As in RabbitMQ, but
-// for the hash, which is Erlang's there.
+// propertiesKey identifies a binding among those with the same source and destination. It
+// is the routing key, followed by a hash of the arguments if there are any. The format is
+// RabbitMQ's, but the hash function differs.
 func propertiesKey(key string, args map[string]any) string {
 	switch {
 	case len(args) > 0:
-		text, _ := json.Marshal(args) // by name; every value came from JSON's
+		text, _ := json.Marshal(args) // sorts the keys; cannot fail for values decoded from JSON
 		h := fnv.New64a()
 		_, _ = h.Write(text) // never fails
 		return escapeKey(key) + "~" + base64.RawURLEncoding.EncodeToString(binary.BigEndian.AppendUint64(nil, h.Sum64()))
@@ -61,13 +61,13 @@ func propertiesKey(key string, args map[string]any) string {
 	}
 }
 
-// escapeKey is a routing key as RabbitMQ writes it there: quoted as in a query,
-// without the character that separates a key from its arguments.
+// escapeKey query-escapes a routing key as RabbitMQ does, including the "~" that separates
+// it from the hash.
 func escapeKey(key string) string { return strings.ReplaceAll(url.QueryEscape(key), "~", "%7E") }
 
-// names reports whether a client means the binding with a properties key. As in
-// RabbitMQ the routing key may also stand there as it is.
-func names(given, propertiesKey string) bool {
+// matchesPropertiesKey reports whether the path parameter given refers to propertiesKey.
+// Like RabbitMQ, it also accepts an unescaped routing key.
+func matchesPropertiesKey(given, propertiesKey string) bool {
 	if given == propertiesKey {
 		return true
 	}
@@ -82,33 +82,32 @@ func names(given, propertiesKey string) bool {
 	return key == propertiesKey
 }
 
-// bindingsOf lists bindings, sorted.
-func (c *call) bindingsOf(rows []bindingRow) error {
+// writeBindings responds with rows, sorted.
+func (c *call) writeBindings(rows []bindingRow) error {
 	slices.SortFunc(rows, func(a, b bindingRow) int {
 		return cmp.Or(cmp.Compare(a.vhost, b.vhost), cmp.Compare(a.Exchange, b.Exchange), cmp.Compare(a.Queue, b.Queue), cmp.Compare(a.Key, b.Key))
 	})
 	return list(c, rows, func(b *bindingRow) string { return b.Exchange }, func(b *bindingRow) any { return c.s.bindingInfo(b) })
 }
 
-// allBindings are the bindings of a tenant, those of the default exchange
-// included.
+// allBindings returns the bindings of vhost, including those of the default exchange.
 func (c *call) allBindings(vhost string) []bindingRow {
 	rows := c.defaultBindings(vhost)
 	for _, x := range c.s.node.Exchanges(vhost) {
-		rows = append(rows, c.from(vhost, x.Name)...)
+		rows = append(rows, c.bindingsFrom(vhost, x.Name)...)
 	}
 	return rows
 }
 
-// from are the bindings from an exchange other than the default one.
-func (c *call) from(vhost, exchange string) (rows []bindingRow) {
+// bindingsFrom returns the bindings from an exchange other than the default exchange.
+func (c *call) bindingsFrom(vhost, exchange string) (rows []bindingRow) {
 	for _, b := range c.s.node.BindingsFrom(vhost, exchange) {
 		rows = append(rows, bindingRow{vhost, b})
 	}
 	return rows
 }
 
-// defaultBindings are what the default exchange does: every queue by its name.
+// defaultBindings returns the implicit bindings from the default exchange to each queue.
 func (c *call) defaultBindings(vhost string) (rows []bindingRow) {
 	for _, q := range c.s.node.QueueStatuses() {
 		if q.Address.Tenant == vhost && q.Address.IsOwn() {
@@ -125,14 +124,14 @@ func defaultBinding(vhost, queue string) bindingRow {
 // listBindings is GET /api/bindings.
 func listBindings(c *call) error {
 	var rows []bindingRow
-	for _, vhost := range c.visible() {
+	for _, vhost := range c.visibleVHosts() {
 		rows = append(rows, c.allBindings(vhost)...)
 	}
-	return c.bindingsOf(rows)
+	return c.writeBindings(rows)
 }
 
 // listVHostBindings is GET /api/bindings/{vhost}.
-func listVHostBindings(c *call) error { return c.bindingsOf(c.allBindings(c.args[0])) }
+func listVHostBindings(c *call) error { return c.writeBindings(c.allBindings(c.args[0])) }
 
 // listSource is GET /api/exchanges/{vhost}/{name}/bindings/source.
 func listSource(c *call) error {
@@ -141,9 +140,9 @@ func listSource(c *call) error {
 		return err
 	}
 	if x.Name == kernel.ExchangeDefault {
-		return c.bindingsOf(c.defaultBindings(c.args[0]))
+		return c.writeBindings(c.defaultBindings(c.args[0]))
 	}
-	return c.bindingsOf(c.from(c.args[0], x.Name))
+	return c.writeBindings(c.bindingsFrom(c.args[0], x.Name))
 }
 
 // listDestination is GET /api/exchanges/{vhost}/{name}/bindings/destination.
@@ -154,13 +153,13 @@ func listDestination(c *call) error {
 	}
 	var rows []bindingRow
 	for _, from := range c.s.node.Exchanges(c.args[0]) {
-		for _, b := range c.from(c.args[0], from.Name) {
+		for _, b := range c.bindingsFrom(c.args[0], from.Name) {
 			if b.ToExchange && b.Queue == x.Name {
 				rows = append(rows, b)
 			}
 		}
 	}
-	return c.bindingsOf(rows)
+	return c.writeBindings(rows)
 }
 
 // listQueueBindings is GET /api/queues/{vhost}/{name}/bindings.
@@ -168,13 +167,13 @@ func listQueueBindings(c *call) error {
 	if _, err := c.queue(); err != nil {
 		return err
 	}
-	return c.bindingsOf(c.to(c.args[0], c.args[1]))
+	return c.writeBindings(c.bindingsTo(c.args[0], c.args[1]))
 }
 
-// to are the bindings to a queue.
-func (c *call) to(vhost, queue string) (rows []bindingRow) {
+// bindingsTo returns the bindings to a queue.
+func (c *call) bindingsTo(vhost, queue string) (rows []bindingRow) {
 	if isShare(queue) {
-		return nil // fed by its topic
+		return nil // a share group reads its topic directly
 	}
 	rows = append(rows, defaultBinding(vhost, queue))
 	for _, b := range c.s.node.BindingsOf(vhost, queue) {
@@ -185,9 +184,9 @@ func (c *call) to(vhost, queue string) (rows []bindingRow) {
 	return rows
 }
 
-// between are the bindings from an exchange to what the path names. Both must
-// be there.
-func (c *call) between(toExchange bool) (rows []bindingRow, err error) {
+// bindingsBetween returns the bindings between the source and destination in the path.
+// Both must exist.
+func (c *call) bindingsBetween(toExchange bool) (rows []bindingRow, err error) {
 	vhost, source, target := c.args[0], pathExchange(c.args[1]), c.args[2]
 	if _, ok := c.s.node.Exchange(vhost, source); !ok {
 		return nil, errNotFound
@@ -197,12 +196,12 @@ func (c *call) between(toExchange bool) (rows []bindingRow, err error) {
 		if _, ok := c.s.node.Exchange(vhost, target); !ok {
 			return nil, errNotFound
 		}
-		rows = c.from(vhost, source)
+		rows = c.bindingsFrom(vhost, source)
 	} else {
 		if _, ok := c.s.node.QueueStatus(vhost, target); !ok {
 			return nil, errNotFound
 		}
-		rows = c.to(vhost, target)
+		rows = c.bindingsTo(vhost, target)
 	}
 	return slices.DeleteFunc(rows, func(b bindingRow) bool {
 		return b.ToExchange != toExchange || b.Exchange != source || b.Queue != target
@@ -212,20 +211,20 @@ func (c *call) between(toExchange bool) (rows []bindingRow, err error) {
 // listBetween is GET /api/bindings/{vhost}/e/{source}/{q or e}/{target}.
 func listBetween(toExchange bool) handler {
 	return func(c *call) error {
-		rows, err := c.between(toExchange)
+		rows, err := c.bindingsBetween(toExchange)
 		if err != nil {
 			return err
 		}
-		return c.bindingsOf(rows)
+		return c.writeBindings(rows)
 	}
 }
 
-// postBinding is POST on the same path: it makes a binding.
+// postBinding is POST /api/bindings/{vhost}/e/{source}/{q or e}/{target}.
 func postBinding(toExchange bool) handler {
 	return func(c *call) error {
 		var body struct {
-			Key       string `json:"routing_key"`
-			Arguments values `json:"arguments"`
+			Key       string    `json:"routing_key"`
+			Arguments jsonTable `json:"arguments"`
 		}
 		if err := c.read(&body); err != nil {
 			return err
@@ -240,7 +239,7 @@ func postBinding(toExchange bool) handler {
 		if toExchange {
 			b.Queue = pathExchange(b.Queue)
 		}
-		if err := c.within(c.args[0], func(conn *broker.Conn) error { return conn.Bind(c.r.Context(), b) }); err != nil {
+		if err := c.withConn(c.args[0], func(conn *broker.Conn) error { return conn.Bind(c.r.Context(), b) }); err != nil {
 			return err
 		}
 		kind := "q"
@@ -251,19 +250,19 @@ func postBinding(toExchange bool) handler {
 			url.PathEscape(c.args[0]), "e", url.PathEscape(c.args[1]), kind, url.PathEscape(c.args[2]),
 			url.PathEscape(propertiesKey(b.Key, body.Arguments)),
 		}, "/"))
-		c.empty(http.StatusCreated)
+		c.writeStatus(http.StatusCreated)
 		return nil
 	}
 }
 
-// binding is the binding that the path names.
+// binding returns the binding named in the path.
 func (c *call) binding(toExchange bool) (*bindingRow, error) {
-	rows, err := c.between(toExchange)
+	rows, err := c.bindingsBetween(toExchange)
 	if err != nil {
 		return nil, err
 	}
 	for i := range rows {
-		if names(c.args[3], c.s.bindingInfo(&rows[i]).PropertiesKey) {
+		if matchesPropertiesKey(c.args[3], c.s.bindingInfo(&rows[i]).PropertiesKey) {
 			return &rows[i], nil
 		}
 	}
@@ -277,21 +276,21 @@ func getBinding(toExchange bool) handler {
 		if err != nil {
 			return err
 		}
-		return one(c, c.s.bindingInfo(b))
+		return writeObject(c, c.s.bindingInfo(b))
 	}
 }
 
-// deleteBinding is DELETE on the same path.
+// deleteBinding is DELETE /api/bindings/{vhost}/e/{source}/{q or e}/{target}/{key}.
 func deleteBinding(toExchange bool) handler {
 	return func(c *call) error {
 		b, err := c.binding(toExchange)
 		if err != nil {
 			return err
 		}
-		err = c.within(c.args[0], func(conn *broker.Conn) error { return conn.Unbind(c.r.Context(), b.Binding) })
+		err = c.withConn(c.args[0], func(conn *broker.Conn) error { return conn.Unbind(c.r.Context(), b.Binding) })
 		if err != nil {
 			return err
 		}
-		return c.gone()
+		return c.noContent()
 	}
 }

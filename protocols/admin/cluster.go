@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"io"
 	"net"
 	"net/http"
@@ -12,24 +13,24 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 )
 
-// Cluster is what operators ask of any node, whether it serves or not: a cluster that
-// has no leader must not be silent.
+// Cluster is the backend of /api/cluster. Every node provides it, so that operators can
+// inspect a cluster that has no leader.
 type Cluster interface {
 	Login(ctx context.Context, user, password string, remote net.Addr) (*kernel.User, error)
 	Status() kernel.ClusterStatus
-	// Checksums are of all that the node's own replicas hold.
+	// Checksums returns the checksums of all local replicas.
 	Checksums(ctx context.Context) ([]kernel.ReplicaChecksum, error)
-	// Remove removes a node for good; see force in package cluster.
+	// Remove permanently removes a node. Package cluster documents force.
 	Remove(ctx context.Context, node string, force bool) error
-	// Drain has a node lead nothing, or undoes that.
+	// Drain moves all leadership away from a node. With undo, the node may lead again.
 	Drain(ctx context.Context, node string, undo bool) error
-	// Move hands the leadership of a group to a node.
+	// Move transfers the leadership of a Raft group to a node.
 	Move(ctx context.Context, group uint32, node string) error
-	// Rebalance brings the leaderships to where they belong, and says who leads.
+	// Rebalance moves leadership to the preferred node and returns the leader's ID.
 	Rebalance(ctx context.Context) (string, error)
 }
 
-// clusterCall is a request about the cluster on its way.
+// clusterCall holds the state of one request below /api/cluster.
 type clusterCall struct {
 	cluster Cluster
 	w       http.ResponseWriter
@@ -37,10 +38,10 @@ type clusterCall struct {
 	args    []string
 }
 
-// clusterRoute is one row of the table of paths below /api/cluster.
+// clusterRoute is a route below /api/cluster.
 type clusterRoute struct {
 	method, path string
-	change       bool // needs an administrator
+	adminOnly    bool // requires the administrator tag
 	do           func(*clusterCall) error
 }
 
@@ -54,46 +55,45 @@ var clusterRoutes = []clusterRoute{
 	{onPost, "cluster/rebalance", true, clusterRebalance},
 }
 
-var clusterTable = func() (t table) {
+var clusterTable = func() (t routeTable) {
 	for _, r := range clusterRoutes {
 		t = append(t, newTable([]resource{{path: r.path, methods: methods{r.method: nil}}})...)
 	}
 	return t
 }()
 
-// isCluster reports whether a request is about the cluster, and so for the node that
-// was asked.
+// isCluster reports whether r is a request below /api/cluster.
 func isCluster(r *http.Request) bool {
-	path, ok := split(r.URL)
+	path, ok := splitPath(r.URL)
 	return ok && path[0] == "cluster"
 }
 
-// clusterAPI answers what is about the cluster.
-func (g *Gateway) clusterAPI(w http.ResponseWriter, r *http.Request, of Cluster) {
-	g.answerError(w, r, serveCluster(&clusterCall{cluster: of, w: w, r: r}))
+// clusterAPI handles requests below /api/cluster.
+func (g *Gateway) clusterAPI(w http.ResponseWriter, r *http.Request, node Cluster) {
+	g.writeError(w, r, serveCluster(&clusterCall{cluster: node, w: w, r: r}))
 }
 
-// answerError answers a request that the gate itself could not do; nil: it has been
-// answered.
-func (g *Gateway) answerError(w http.ResponseWriter, r *http.Request, err error) {
+// writeError sends err as the response to a request that the gateway handles itself. It
+// does nothing if err is nil.
+func (g *Gateway) writeError(w http.ResponseWriter, r *http.Request, err error) {
 	if err == nil {
 		return
 	}
-	if said, ok := errors.AsType[*refusal](err); ok {
-		fail(w, said.status, said.kind, said.reason)
+	if apiErr, ok := errors.AsType[*apiError](err); ok {
+		writeError(w, apiErr.status, apiErr.kind, apiErr.reason)
 		return
 	}
-	said := codes[kernel.CodeOf(err)]
+	apiErr := kernelErrors[kernel.CodeOf(err)]
 	if kernel.CodeOf(err) == kernel.CodeInternal {
-		g.cfg.Log.Error().Err(err).Str("method", r.Method).Str("path", r.URL.Path).Msg("a request failed")
-		fail(w, said.status, said.kind, "the node's log says more")
+		g.cfg.Log.Error().Err(err).Str("method", r.Method).Str("path", r.URL.Path).Msg("HTTP request failed with an internal error")
+		writeError(w, apiErr.status, apiErr.kind, "internal error; see the node's log")
 		return
 	}
-	fail(w, said.status, said.kind, err.Error())
+	writeError(w, apiErr.status, apiErr.kind, err.Error())
 }
 
 func serveCluster(c *clusterCall) error {
-	path, _ := split(c.r.URL)
+	path, _ := splitPath(c.r.URL)
 	var found *clusterRoute
 	known := false
 	for i := range clusterRoutes {
@@ -109,51 +109,52 @@ func serveCluster(c *clusterCall) error {
 	case !known:
 		return errNotFound
 	case found == nil:
-		return &refusal{http.StatusMethodNotAllowed, "method_not_allowed", c.r.Method + " does not work here"}
+		return &apiError{http.StatusMethodNotAllowed, "method_not_allowed", "method " + c.r.Method + " is not allowed"}
 	}
-	if err := c.login(found.change); err != nil {
+	if err := c.login(found.adminOnly); err != nil {
 		return err
 	}
 	return found.do(c)
 }
 
-// login finds out who asks, and whether he may.
-func (c *clusterCall) login(change bool) error { return letIn(c.r, c.cluster, change) }
+// login authenticates the request and checks the user's role.
+func (c *clusterCall) login(adminOnly bool) error { return authorizeLocal(c.r, c.cluster, adminOnly) }
 
-// door tells who somebody is.
-type door interface {
+// authenticator checks a user's password.
+type authenticator interface {
 	Login(ctx context.Context, user, password string, remote net.Addr) (*kernel.User, error)
 }
 
-// letIn finds out who sends a request, and whether he may. Changes are for administrators.
-func letIn(r *http.Request, door door, change bool) error {
+// authorizeLocal authenticates a request that the gateway handles itself. It admits
+// administrators and, unless adminOnly is set, users with the monitoring tag.
+func authorizeLocal(r *http.Request, auth authenticator, adminOnly bool) error {
 	name, password, ok := r.BasicAuth()
 	if !ok {
-		return &refusal{http.StatusUnauthorized, "not_authorized", "Not_Authorized"}
+		return &apiError{http.StatusUnauthorized, "not_authorized", "Not_Authorized"}
 	}
 	remote, _ := r.Context().Value(remoteKey{}).(net.Addr)
-	u, err := door.Login(r.Context(), name, password, remote)
+	u, err := auth.Login(r.Context(), name, password, remote)
 	switch {
 	case kernel.CodeOf(err) == kernel.CodeLimit && err != nil:
-		return &refusal{http.StatusTooManyRequests, "too_many_requests", "Too many failed logins from this address"}
-	case kernel.CodeOf(err) == kernel.CodeUnavailable && err != nil: // it is not known who he is
+		return &apiError{http.StatusTooManyRequests, "too_many_requests", "Too many failed logins from this address"}
+	case kernel.CodeOf(err) == kernel.CodeUnavailable && err != nil: // the node cannot verify credentials yet
 		return err
 	case err != nil:
-		return &refusal{http.StatusUnauthorized, "not_authorized", "Login failed"}
+		return &apiError{http.StatusUnauthorized, "not_authorized", "Login failed"}
 	}
 	auditOf(r).setUser(u.Name)
-	if !u.HasTag(kernel.TagAdministrator) && (change || !u.HasTag(kernel.TagMonitoring)) {
-		return unauthorised("Not management user: this is for administrators, and monitors may look")
+	if !u.HasTag(kernel.TagAdministrator) && (adminOnly || !u.HasTag(kernel.TagMonitoring)) {
+		return unauthorised("Not management user: only administrators have access; monitoring users may view cluster status and alarms")
 	}
-	if v, ok := r.Context().Value(callerKey{}).(*caller); ok {
-		v.loggedIn()
+	if v, ok := r.Context().Value(clientConnKey{}).(*clientConn); ok {
+		v.markAuthenticated()
 	}
 	return nil
 }
 
-// done answers a change.
-func (c *clusterCall) done() error {
-	header(c.w)
+// noContent sends a 204 response.
+func (c *clusterCall) noContent() error {
+	setJSONHeaders(c.w)
 	c.w.WriteHeader(http.StatusNoContent)
 	return nil
 }
@@ -161,13 +162,13 @@ func (c *clusterCall) done() error {
 func clusterRemove(c *clusterCall) error {
 	force := c.r.URL.Query().Get("force")
 	if force != "" && force != "true" && force != "false" {
-		return badRequest("force is true or false")
+		return badRequest("force must be true or false")
 	}
 	auditOf(c.r).add(fields{"force": force == "true"})
 	if err := c.cluster.Remove(c.r.Context(), c.args[0], force == "true"); err != nil {
 		return err
 	}
-	return c.done()
+	return c.noContent()
 }
 
 func clusterDrain(undo bool) func(*clusterCall) error {
@@ -175,30 +176,30 @@ func clusterDrain(undo bool) func(*clusterCall) error {
 		if err := c.cluster.Drain(c.r.Context(), c.args[0], undo); err != nil {
 			return err
 		}
-		return c.done()
+		return c.noContent()
 	}
 }
 
 func clusterMove(c *clusterCall) error {
 	group, err := strconv.ParseUint(c.args[0], 10, 32)
 	if err != nil {
-		return badRequest("a group is a number")
+		return badRequest("group must be a number")
 	}
 	var body struct {
 		Node string `json:"node"`
 	}
 	raw, err := io.ReadAll(http.MaxBytesReader(c.w, c.r.Body, smallBody))
 	if err != nil {
-		return unread(err, smallBody)
+		return bodyError(err, smallBody)
 	}
 	if err := json.Unmarshal(raw, &body); err != nil || body.Node == "" {
-		return badRequest(`the body is {"node": "..."}`)
+		return badRequest(`expected a body of the form {"node": "..."}`)
 	}
 	auditOf(c.r).add(fields{"to": body.Node})
 	if err := c.cluster.Move(c.r.Context(), uint32(group), body.Node); err != nil {
 		return err
 	}
-	return c.done()
+	return c.noContent()
 }
 
 func clusterRebalance(c *clusterCall) error {
@@ -206,11 +207,11 @@ func clusterRebalance(c *clusterCall) error {
 	if err != nil {
 		return err
 	}
-	answer(c.w, http.StatusOK, map[string]string{"leader": leader})
+	writeJSON(c.w, http.StatusOK, map[string]string{"leader": leader})
 	return nil
 }
 
-// clusterInfo is a cluster in JSON.
+// clusterInfo is the response of GET /api/cluster.
 type clusterInfo struct {
 	Cluster string             `json:"cluster"`
 	Node    string             `json:"node"`
@@ -220,16 +221,16 @@ type clusterInfo struct {
 }
 
 type clusterNodeInfo struct {
-	Name     string               `json:"name"`
-	State    kernel.NodeState     `json:"state"`
-	Address  string               `json:"address"`
-	Draining bool                 `json:"draining"`
-	Low      bool                 `json:"disk_low"`
-	Slow     bool                 `json:"disk_slow"`
-	Version  string               `json:"version"`
-	Fronts   map[string]string    `json:"listeners"`
-	Leads    []uint32             `json:"leads"`
-	Replicas []clusterReplicaInfo `json:"replicas"`
+	Name      string               `json:"name"`
+	State     kernel.NodeState     `json:"state"`
+	Address   string               `json:"address"`
+	Draining  bool                 `json:"draining"`
+	Low       bool                 `json:"disk_low"`
+	Slow      bool                 `json:"disk_slow"`
+	Version   string               `json:"version"`
+	Listeners map[string]string    `json:"listeners"`
+	Leads     []uint32             `json:"leads"`
+	Replicas  []clusterReplicaInfo `json:"replicas"`
 }
 
 type clusterReplicaInfo struct {
@@ -254,7 +255,7 @@ func clusterStatus(c *clusterCall) error {
 	out := clusterInfo{Cluster: s.Cluster, Node: s.Node, Refused: s.Refused, Nodes: []clusterNodeInfo{}, Groups: []clusterGroupInfo{}}
 	for _, n := range s.Nodes {
 		info := clusterNodeInfo{Name: n.Name, State: n.State, Address: n.Address, Draining: n.Draining, Low: n.Low, Slow: n.Slow, Version: n.Version,
-			Fronts: n.Listeners, Leads: []uint32{}, Replicas: []clusterReplicaInfo{}}
+			Listeners: n.Listeners, Leads: []uint32{}, Replicas: []clusterReplicaInfo{}}
 		for _, r := range n.Replicas {
 			info.Replicas = append(info.Replicas, clusterReplicaInfo(r))
 			if r.Leads {
@@ -267,6 +268,38 @@ func clusterStatus(c *clusterCall) error {
 		out.Groups = append(out.Groups, clusterGroupInfo{Group: g.Group, Leader: g.Leader, Term: g.Term, Commit: g.Commit,
 			Voters: append([]string{}, g.Voters...), Learners: append([]string{}, g.Learners...)})
 	}
-	answer(c.w, http.StatusOK, out)
+	writeJSON(c.w, http.StatusOK, out)
+	return nil
+}
+
+// checksumInfo holds the checksums of a partition, in hexadecimal. An empty topic stands
+// for the placement group's tables and KV state, or for the catalog.
+type checksumInfo struct {
+	Catalog   bool   `json:"catalog,omitempty"`
+	Vhost     string `json:"vhost"`
+	Topic     string `json:"topic"`
+	Partition uint64 `json:"partition"`
+	Index     uint64 `json:"index"`
+	Start     int64  `json:"start"`
+	End       int64  `json:"end"`
+	Records   string `json:"records"`
+	Windows   string `json:"share_groups"`
+}
+
+// clusterChecksums is GET /api/cluster/checksums. It reads all local replicas in full, so
+// only administrators may call it.
+func clusterChecksums(c *clusterCall) error {
+	sums, err := c.cluster.Checksums(c.r.Context())
+	if err != nil {
+		return err
+	}
+	out := []checksumInfo{}
+	for _, s := range sums {
+		out = append(out, checksumInfo{
+			Catalog: s.Catalog, Vhost: s.Tenant, Topic: s.Topic, Partition: s.Partition, Index: s.Index, Start: s.Start, End: s.End,
+			Records: fmt.Sprintf("%016x", s.Records), Windows: fmt.Sprintf("%016x", s.Windows),
+		})
+	}
+	writeJSON(c.w, http.StatusOK, map[string]any{"checksums": out})
 	return nil
 }

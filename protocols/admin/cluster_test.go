@@ -15,8 +15,8 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 )
 
-// fakeCluster notes what it is asked.
-type fakeCluster struct{ did string }
+// fakeCluster records the last operation.
+type fakeCluster struct{ lastOp string }
 
 func (f *fakeCluster) Login(_ context.Context, user, password string, remote net.Addr) (*kernel.User, error) {
 	if user == "later" {
@@ -36,25 +36,25 @@ func (f *fakeCluster) Status() kernel.ClusterStatus {
 
 func (f *fakeCluster) Remove(_ context.Context, node string, force bool) error {
 	if node == "9" {
-		return kernel.Errorf(kernel.CodeNotFound, "node", node, "it is no member")
+		return kernel.Errorf(kernel.CodeNotFound, "node", node, "not a cluster member")
 	}
 	if !force {
 		return kernel.Errorf(kernel.CodePrecondition, "node", node, "no majority")
 	}
-	f.did = "remove " + node
+	f.lastOp = "remove " + node
 	return nil
 }
 
 func (f *fakeCluster) Drain(_ context.Context, node string, undo bool) error {
-	f.did = "drain " + node
+	f.lastOp = "drain " + node
 	if undo {
-		f.did += " undo"
+		f.lastOp += " undo"
 	}
 	return nil
 }
 
 func (f *fakeCluster) Move(_ context.Context, group uint32, node string) error {
-	f.did = "move " + node
+	f.lastOp = "move " + node
 	return nil
 }
 
@@ -64,8 +64,7 @@ func (f *fakeCluster) Checksums(context.Context) ([]kernel.ReplicaChecksum, erro
 
 func (f *fakeCluster) Rebalance(context.Context) (string, error) { return "1", nil }
 
-// TestClusterResources: a node that does not serve answers what is about the cluster,
-// to those who may ask.
+// A node without a leader still serves /api/cluster to authorized users.
 func TestClusterResources(t *testing.T) {
 	f := &fakeCluster{}
 	g := NewGateway(GatewayConfig{
@@ -79,21 +78,21 @@ func TestClusterResources(t *testing.T) {
 	for _, tt := range []struct {
 		user, method, path, body string
 		status                   int
-		answer, did              string
+		wantBody, lastOp         string
 	}{
 		{"administrator", "GET", "cluster", "", 200, `"state":"serving"`, ""},
 		{"monitoring", "GET", "cluster", "", 200, `"leads":[1]`, ""},
 		{"management", "GET", "cluster", "", 401, "not_authorised", ""},
 		{"", "GET", "cluster", "", 401, "Not_Authorized", ""},
 		{"later", "GET", "cluster", "", 503, "users may be missing here", ""},
-		{"administrator", "GET", "cluster-name", "", 503, "no node serves", ""},
+		{"administrator", "GET", "cluster-name", "", 503, "no leader is available", ""},
 		{"administrator", "GET", "cluster/none", "", 404, "Not Found", ""},
 		{"administrator", "POST", "cluster", "", 405, "", ""},
 		{"monitoring", "DELETE", "cluster/nodes/2?force=true", "", 401, "", ""},
 		{"administrator", "DELETE", "cluster/nodes/2?force=true", "", 204, "", "remove 2"},
 		{"administrator", "DELETE", "cluster/nodes/2?force=x", "", 400, "", ""},
 		{"administrator", "DELETE", "cluster/nodes/2", "", 400, "no majority", ""},
-		{"administrator", "DELETE", "cluster/nodes/9", "", 404, "it is no member", ""},
+		{"administrator", "DELETE", "cluster/nodes/9", "", 404, "not a cluster member", ""},
 		{"administrator", "PUT", "cluster/nodes/2/drain", "", 204, "", "drain 2"},
 		{"administrator", "DELETE", "cluster/nodes/2/drain", "", 204, "", "drain 2 undo"},
 		{"administrator", "PUT", "cluster/groups/1/leader", `{"node":"2"}`, 204, "", "move 2"},
@@ -104,7 +103,7 @@ func TestClusterResources(t *testing.T) {
 		{"monitoring", "GET", "cluster/checksums", "", 401, "", ""},
 		{"administrator", "POST", "cluster/rebalance", "", 200, `"leader":"1"`, ""},
 	} {
-		f.did = ""
+		f.lastOp = ""
 		req, _ := http.NewRequest(tt.method, node.URL+"/api/"+tt.path, strings.NewReader(tt.body))
 		if tt.user != "" {
 			req.SetBasicAuth(tt.user, "secret")
@@ -115,8 +114,8 @@ func TestClusterResources(t *testing.T) {
 		}
 		b, _ := io.ReadAll(resp.Body)
 		resp.Body.Close()
-		if resp.StatusCode != tt.status || !strings.Contains(string(b), tt.answer) || f.did != tt.did {
-			t.Errorf("%s %s %s: %d %s, %q", tt.user, tt.method, tt.path, resp.StatusCode, b, f.did)
+		if resp.StatusCode != tt.status || !strings.Contains(string(b), tt.wantBody) || f.lastOp != tt.lastOp {
+			t.Errorf("%s %s as %q: got %d %s and operation %q, want %d with %q and operation %q", tt.method, tt.path, tt.user, resp.StatusCode, b, f.lastOp, tt.status, tt.wantBody, tt.lastOp)
 		}
 	}
 }

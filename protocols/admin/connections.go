@@ -4,10 +4,11 @@ import (
 	"cmp"
 	"time"
 
+	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker"
 )
 
-// connectionInfo is one connection of a client.
+// connectionInfo describes a client connection.
 type connectionInfo struct {
 	Name      string         `json:"name"`
 	Given     string         `json:"user_provided_name,omitempty"`
@@ -24,7 +25,7 @@ type connectionInfo struct {
 	Channels  int            `json:"channels"`
 	Consumers int            `json:"consumer_count"`
 	At        int64          `json:"connected_at"` // milliseconds
-	Timeout   int            `json:"timeout"`      // of heartbeats, seconds
+	Timeout   int            `json:"timeout"`      // heartbeat interval in seconds
 	PeerHost  string         `json:"peer_host"`
 	PeerPort  int            `json:"peer_port"`
 	Host      string         `json:"host"`
@@ -33,7 +34,7 @@ type connectionInfo struct {
 	Client    map[string]any `json:"client_properties"`
 }
 
-// protocolNames are the names that RabbitMQ shows.
+// protocolNames maps protocols to RabbitMQ's display names.
 var protocolNames = map[string]string{"amqp": "AMQP", "mqtt": "MQTT", "kafka": "Kafka"}
 
 func (s *Server) connectionInfo(x *broker.ConnectionStatus) connectionInfo {
@@ -58,11 +59,12 @@ func (s *Server) connectionInfo(x *broker.ConnectionStatus) connectionInfo {
 	return info
 }
 
-// connections are those that the user may see. The API's own are not shown.
+// connections returns the connections that the user may see, except those of the API
+// itself.
 func (c *call) connections() []broker.ConnectionStatus {
 	rows := []broker.ConnectionStatus{}
 	for _, x := range c.s.node.Connections() {
-		if x.Info.Protocol != protocol && c.sees(x.Identity.User, x.Identity.Tenant) {
+		if x.Info.Protocol != protocol && c.canSee(x.Identity.User, x.Identity.Tenant) {
 			rows = append(rows, x)
 		}
 	}
@@ -71,7 +73,7 @@ func (c *call) connections() []broker.ConnectionStatus {
 
 func connectionRowName(x *broker.ConnectionStatus) string { return connectionName(&x.Info) }
 
-// listConnections is GET /api/connections, .../username/{user} below it, and GET
+// listConnections is GET /api/connections, /api/connections/username/{user} and
 // /api/vhosts/{vhost}/connections.
 func listConnections(want func(c *call, x *broker.ConnectionStatus) bool) handler {
 	return func(c *call) error {
@@ -94,7 +96,7 @@ func (c *call) namedConnection(x *broker.ConnectionStatus) bool {
 	return connectionName(&x.Info) == c.args[0]
 }
 
-// connection is the one that the path names.
+// connection returns the connection named in the path.
 func (c *call) connection() (*broker.ConnectionStatus, error) {
 	all := c.s.node.Connections()
 	for i := range all {
@@ -102,7 +104,7 @@ func (c *call) connection() (*broker.ConnectionStatus, error) {
 		if x.Info.Protocol == protocol || !c.namedConnection(x) {
 			continue
 		}
-		if !c.sees(x.Identity.User, x.Identity.Tenant) {
+		if !c.canSee(x.Identity.User, x.Identity.Tenant) {
 			return nil, unauthorised("User not authorised to access object")
 		}
 		return x, nil
@@ -116,11 +118,11 @@ func getConnection(c *call) error {
 	if err != nil {
 		return err
 	}
-	return one(c, c.s.connectionInfo(x))
+	return writeObject(c, c.s.connectionInfo(x))
 }
 
-// deleteConnection is DELETE /api/connections/{name}: it closes the connection
-// and tells the client what the header X-Reason says.
+// deleteConnection is DELETE /api/connections/{name}. It closes the connection and passes
+// the X-Reason header on to the client.
 func deleteConnection(c *call) error {
 	x, err := c.connection()
 	if err != nil {
@@ -130,14 +132,14 @@ func deleteConnection(c *call) error {
 		return err
 	}
 	if err := c.s.node.CloseConnection(x.ID, c.reason()); err != nil {
-		return errNotFound // it has just gone
+		return errNotFound // the connection closed meanwhile
 	}
-	return c.gone()
+	return c.noContent()
 }
 
 // deleteUserConnections is DELETE /api/connections/username/{user}.
 func deleteUserConnections(c *call) error {
-	if !c.is(administrator) && c.args[0] != c.user.Name { // whether or not he sees any
+	if !c.hasRole(roleAdministrator) && c.args[0] != c.user.Name { // even if there are no such connections
 		return unauthorised("User not authorised to access object")
 	}
 	for _, x := range c.connections() {
@@ -147,20 +149,20 @@ func deleteUserConnections(c *call) error {
 		if err := c.mayClose(&x); err != nil {
 			return err
 		}
-		_ = c.s.node.CloseConnection(x.ID, c.reason()) // an error means that it has gone
+		_ = c.s.node.CloseConnection(x.ID, c.reason()) // fails only if already closed
 	}
-	return c.gone()
+	return c.noContent()
 }
 
-// mayClose lets administrators close all connections, others their own.
+// mayClose lets administrators close any connection, and other users their own.
 func (c *call) mayClose(x *broker.ConnectionStatus) error {
-	if c.is(administrator) || x.Identity.User == c.user.Name {
+	if c.hasRole(roleAdministrator) || x.Identity.User == c.user.Name {
 		return nil
 	}
 	return unauthorised("User not authorised to access object")
 }
 
-// maxReason is how much of a reason is passed on, in bytes.
+// maxReason limits the length of X-Reason, in bytes.
 const maxReason = 200
 
 func (c *call) reason() string {
@@ -169,4 +171,88 @@ func (c *call) reason() string {
 		return "Closed via management plugin"
 	}
 	return reason[:min(len(reason), maxReason)]
+}
+
+// channelRow pairs a channel with its connection.
+type channelRow struct {
+	conn *broker.ConnectionStatus
+	kernel.ChannelStatus
+}
+
+// channelInfo describes an AMQP channel.
+type channelInfo struct {
+	Name       string        `json:"name"`
+	Number     int           `json:"number"`
+	Connection connectionRef `json:"connection_details"`
+	Node       string        `json:"node"`
+	VHost      string        `json:"vhost"`
+	User       string        `json:"user"`
+	By         string        `json:"user_who_performed_action"`
+	State      string        `json:"state"`
+	Consumers  int           `json:"consumer_count"`
+	Unacked    int           `json:"messages_unacknowledged"`
+	Prefetch   int           `json:"prefetch_count"`
+	Confirm    bool          `json:"confirm"`
+	Tx         bool          `json:"transactional"`
+}
+
+// connectionRef identifies a channel's connection.
+type connectionRef struct {
+	Name string `json:"name"`
+	Host string `json:"peer_host"`
+	Port int    `json:"peer_port"`
+}
+
+func (s *Server) channelInfo(ch *channelRow) channelInfo {
+	info := channelInfo{
+		Name: channelName(&ch.conn.Info, ch.Number), Number: ch.Number, Node: s.nodeOf(&ch.conn.Info), VHost: ch.conn.Identity.Tenant,
+		User: ch.conn.Identity.User, By: ch.conn.Identity.User, State: "running", Consumers: ch.Consumers, Unacked: ch.Unsettled,
+		Prefetch: ch.Prefetch, Confirm: ch.Confirms, Connection: connectionRef{Name: connectionName(&ch.conn.Info)},
+	}
+	info.Connection.Host, info.Connection.Port = hostPort(ch.conn.Info.Remote)
+	return info
+}
+
+// channels returns the channels of the visible connections that match want.
+func (c *call) channels(want func(*broker.ConnectionStatus) bool) []channelRow {
+	rows := []channelRow{}
+	conns := c.connections()
+	for i := range conns {
+		if !want(&conns[i]) {
+			continue
+		}
+		for _, ch := range conns[i].Channels {
+			rows = append(rows, channelRow{&conns[i], ch})
+		}
+	}
+	return rows
+}
+
+// listChannels is GET /api/channels, /api/vhosts/{vhost}/channels and
+// /api/connections/{name}/channels.
+func listChannels(want func(c *call, x *broker.ConnectionStatus) bool) handler {
+	return func(c *call) error {
+		rows := c.channels(func(x *broker.ConnectionStatus) bool { return want(c, x) })
+		return list(c, rows, func(ch *channelRow) string { return channelName(&ch.conn.Info, ch.Number) },
+			func(ch *channelRow) any { return c.s.channelInfo(ch) })
+	}
+}
+
+func channelsOfConnection(c *call) error {
+	x, err := c.connection()
+	if err != nil {
+		return err
+	}
+	return listChannels(func(_ *call, y *broker.ConnectionStatus) bool { return y.ID == x.ID })(c)
+}
+
+// getChannel is GET /api/channels/{name}.
+func getChannel(c *call) error {
+	rows := c.channels(func(*broker.ConnectionStatus) bool { return true })
+	for i := range rows {
+		if channelName(&rows[i].conn.Info, rows[i].Number) == c.args[0] {
+			return writeObject(c, c.s.channelInfo(&rows[i]))
+		}
+	}
+	return errNotFound
 }

@@ -8,7 +8,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/broker"
 )
 
-// consumerInfo is one consumer.
+// consumerInfo describes a consumer.
 type consumerInfo struct {
 	Tag         string         `json:"consumer_tag"`
 	Queue       resourceName   `json:"queue"`
@@ -21,13 +21,13 @@ type consumerInfo struct {
 	Arguments   map[string]any `json:"arguments"`
 }
 
-// resourceName names a queue.
+// resourceName identifies a queue.
 type resourceName struct {
 	Name  string `json:"name"`
 	VHost string `json:"vhost"`
 }
 
-// channelRef says whose a consumer is.
+// channelRef identifies a consumer's channel.
 type channelRef struct {
 	Name       string `json:"name"`
 	Number     int    `json:"number"`
@@ -49,7 +49,7 @@ func (s *Server) consumerInfo(m *broker.ConsumerStatus) consumerInfo {
 	return info
 }
 
-// groupName is a queue's name, or the share address of a group that is none.
+// groupName returns a queue's name, or the share address of a group that is not a queue.
 func groupName(a kernel.GroupAddress) string {
 	if a.IsOwn() {
 		return a.Group
@@ -57,18 +57,18 @@ func groupName(a kernel.GroupAddress) string {
 	return a.String()
 }
 
-// channelName is a channel's name in RabbitMQ's form.
+// channelName returns a channel's name in RabbitMQ's format.
 func channelName(info *kernel.ConnectionInfo, number int) string {
 	return fmt.Sprintf("%s (%d)", connectionName(info), number)
 }
 
-// connectionName is a connection's name in RabbitMQ's form, by which it can be
-// found and closed.
+// connectionName returns a connection's name in RabbitMQ's format. It identifies the
+// connection in API paths.
 func connectionName(info *kernel.ConnectionInfo) string {
 	return fmt.Sprintf("%v -> %v", info.Remote, info.Local)
 }
 
-// hostPort takes an address apart.
+// hostPort splits an address into host and port.
 func hostPort(a net.Addr) (host string, port int) {
 	if tcp, ok := a.(*net.TCPAddr); ok && tcp != nil {
 		return tcp.IP.String(), tcp.Port
@@ -83,7 +83,7 @@ func hostPort(a net.Addr) (host string, port int) {
 func listConsumers(c *call) error {
 	rows := []broker.ConsumerStatus{}
 	for _, m := range c.s.node.Consumers() {
-		if len(c.args) == 1 && m.Address.Tenant != c.args[0] || !c.sees(m.Identity.User, m.Address.Tenant) {
+		if len(c.args) == 1 && m.Address.Tenant != c.args[0] || !c.canSee(m.Identity.User, m.Address.Tenant) {
 			continue
 		}
 		rows = append(rows, m)
@@ -92,8 +92,8 @@ func listConsumers(c *call) error {
 		func(m *broker.ConsumerStatus) any { return c.s.consumerInfo(m) })
 }
 
-// sees reports whether the user may see what belongs to a client's connection:
-// a monitor all, others their own in their tenants.
-func (c *call) sees(owner, vhost string) bool {
-	return c.is(forMonitor) || owner == c.user.Name && c.member(vhost)
+// canSee reports whether the user may see a connection of owner, or its consumers.
+// Monitoring users see all; other users see their own in their virtual hosts.
+func (c *call) canSee(owner, vhost string) bool {
+	return c.hasRole(roleMonitoring) || owner == c.user.Name && c.hasAccess(vhost)
 }

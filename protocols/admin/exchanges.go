@@ -7,10 +7,10 @@ import (
 	"github.com/trivium-mq/trivium/kernel/broker"
 )
 
-// defaultExchangeName is how a path names the default exchange.
+// defaultExchangeName stands for the default exchange in paths.
 const defaultExchangeName = kernel.DefaultExchangeResource
 
-// exchangeInfo is one exchange.
+// exchangeInfo describes an exchange.
 type exchangeInfo struct {
 	Name       string         `json:"name"`
 	VHost      string         `json:"vhost"`
@@ -31,7 +31,7 @@ func (s *Server) exchangeInfo(x *kernel.Exchange) exchangeInfo {
 }
 
 // listExchanges is GET /api/exchanges.
-func listExchanges(c *call) error { return exchangesOf(c, c.visible()) }
+func listExchanges(c *call) error { return exchangesOf(c, c.visibleVHosts()) }
 
 // listVHostExchanges is GET /api/exchanges/{vhost}.
 func listVHostExchanges(c *call) error { return exchangesOf(c, c.args[:1]) }
@@ -44,7 +44,7 @@ func exchangesOf(c *call, vhosts []string) error {
 	return list(c, rows, func(x *kernel.Exchange) string { return x.Name }, func(x *kernel.Exchange) any { return c.s.exchangeInfo(x) })
 }
 
-// exchange is the exchange that the path names.
+// exchange returns the exchange named in the path.
 func (c *call) exchange() (kernel.Exchange, error) {
 	x, ok := c.s.node.Exchange(c.args[0], pathExchange(c.args[1]))
 	if !ok {
@@ -66,20 +66,20 @@ func getExchange(c *call) error {
 	if err != nil {
 		return err
 	}
-	return one(c, struct {
+	return writeObject(c, struct {
 		exchangeInfo
 		Incoming []struct{} `json:"incoming"`
 		Outgoing []struct{} `json:"outgoing"`
 	}{c.s.exchangeInfo(&x), []struct{}{}, []struct{}{}})
 }
 
-// exchangeBody is what a client may say of an exchange.
+// exchangeBody is the body of PUT /api/exchanges/{vhost}/{name}.
 type exchangeBody struct {
-	Type       string `json:"type"`
-	Durable    flag   `json:"durable"`
-	AutoDelete flag   `json:"auto_delete"`
-	Internal   flag   `json:"internal"`
-	Arguments  values `json:"arguments"`
+	Type       string    `json:"type"`
+	Durable    flexBool  `json:"durable"`
+	AutoDelete flexBool  `json:"auto_delete"`
+	Internal   flexBool  `json:"internal"`
+	Arguments  jsonTable `json:"arguments"`
 }
 
 func (s *Server) newExchange(name string, b *exchangeBody) (kernel.Exchange, error) {
@@ -107,11 +107,11 @@ func putExchange(c *call) error {
 		return err
 	}
 	_, present := c.s.node.Exchange(c.args[0], x.Name)
-	err = c.within(c.args[0], func(conn *broker.Conn) error { return conn.DeclareExchange(c.r.Context(), x) })
+	err = c.withConn(c.args[0], func(conn *broker.Conn) error { return conn.DeclareExchange(c.r.Context(), x) })
 	if err != nil {
 		return err
 	}
-	return c.put(!present)
+	return c.createdOrUpdated(!present)
 }
 
 // deleteExchange is DELETE /api/exchanges/{vhost}/{name}.
@@ -121,12 +121,12 @@ func deleteExchange(c *call) error {
 		return err
 	}
 	unused := c.r.URL.Query().Get("if-unused") == "true"
-	err = c.within(c.args[0], func(conn *broker.Conn) error { return conn.DeleteExchange(c.r.Context(), x.Name, unused) })
+	err = c.withConn(c.args[0], func(conn *broker.Conn) error { return conn.DeleteExchange(c.r.Context(), x.Name, unused) })
 	if err != nil {
 		return err
 	}
-	return c.gone()
+	return c.noContent()
 }
 
-// isShare reports whether a queue's name is the address of a share group.
+// isShare reports whether a queue name is a share group address.
 func isShare(name string) bool { return strings.HasPrefix(name, "$share/") }

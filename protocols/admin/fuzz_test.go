@@ -5,8 +5,8 @@ import (
 	"testing"
 )
 
-// FuzzPolicy: no body of a policy makes the decoder fail otherwise than with an
-// error; what it takes it writes again, and reads as the same.
+// FuzzPolicy checks that decoding a policy body never panics, and that accepted input
+// survives a round trip.
 func FuzzPolicy(f *testing.F) {
 	for _, s := range []string{
 		`{"pattern":"^a","definition":{"max-length":5},"priority":1,"apply-to":"queues"}`, `{"pattern":"(","definition":[]}`,
@@ -15,7 +15,7 @@ func FuzzPolicy(f *testing.F) {
 		f.Add([]byte(s))
 	}
 	f.Fuzz(func(t *testing.T, in []byte) {
-		var v values
+		var v jsonTable
 		if json.Unmarshal(in, &v) != nil {
 			return
 		}
@@ -23,7 +23,7 @@ func FuzzPolicy(f *testing.F) {
 		if err != nil {
 			t.Fatalf("%v cannot be written: %v", v, err)
 		}
-		var again values
+		var again jsonTable
 		if err := json.Unmarshal(once, &again); err != nil {
 			t.Fatalf("%s cannot be read: %v", once, err)
 		}

@@ -1,39 +1,41 @@
 package admin
 
 import (
+	"strconv"
 	"strings"
+	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker"
 )
 
-// groupInfo is one share group, or one group of log readers.
+// groupInfo describes a share group or a Kafka consumer group.
 type groupInfo struct {
-	Name      string `json:"name"` // queue name, share address, or the log readers' group
+	Name      string `json:"name"` // queue name, share address or Kafka group ID
 	VHost     string `json:"vhost"`
-	Kind      string `json:"kind"` // queue, share, session, log
+	Kind      string `json:"kind"` // queue, share, session or kafka
 	Topic     string `json:"topic"`
 	Client    string `json:"client_id,omitempty"`
 	Declared  bool   `json:"declared"`
 	Members   int    `json:"members"`
 	Ready     int64  `json:"messages_ready"`
 	Held      int64  `json:"messages_unacknowledged"`
-	Delivered uint64 `json:"delivered"` // since start
+	Delivered uint64 `json:"delivered"` // since startup
 	Settled   uint64 `json:"settled"`
 }
 
-// progressInfo is how far a group has come in one partition.
+// progressInfo describes a group's position in one partition.
 type progressInfo struct {
 	Topic     string `json:"topic"`
 	Partition int32  `json:"partition"`
 	Start     int64  `json:"start_offset"`
 	End       int64  `json:"end_offset"`
-	Floor     int64  `json:"committed_offset"` // everything below is settled, or the committed offset
+	Floor     int64  `json:"committed_offset"` // all earlier offsets are acknowledged or committed
 	Lag       int64  `json:"lag"`
 }
 
-// sessionMark begins the group of a durable session in listings.
-const sessionMark = "$session/"
+// sessionPrefix starts the listed group name of a persistent MQTT session.
+const sessionPrefix = "$session/"
 
 func describeGroup(g *broker.GroupStatus) groupInfo {
 	info := groupInfo{
@@ -44,14 +46,14 @@ func describeGroup(g *broker.GroupStatus) groupInfo {
 	case g.Address.IsOwn():
 		info.Kind = "queue"
 	case g.Address.IsSession():
-		info.Kind, info.Client = "session", strings.TrimPrefix(g.Address.Group, sessionMark)
+		info.Kind, info.Client = "session", strings.TrimPrefix(g.Address.Group, sessionPrefix)
 		info.Name = g.Address.Group + "/" + g.Address.Topic
 	}
 	return info
 }
 
 // listGroups is GET /api/groups; listVHostGroups is GET /api/groups/{vhost}.
-func listGroups(c *call) error      { return groupsOf(c, c.visible()) }
+func listGroups(c *call) error      { return groupsOf(c, c.visibleVHosts()) }
 func listVHostGroups(c *call) error { return groupsOf(c, c.args[:1]) }
 
 func groupsOf(c *call, vhosts []string) error {
@@ -60,10 +62,10 @@ func groupsOf(c *call, vhosts []string) error {
 		for _, g := range c.s.node.Groups(vhost) {
 			rows = append(rows, describeGroup(&g))
 		}
-		if !c.member(vhost) {
-			continue // positions are read as a member
+		if !c.hasAccess(vhost) {
+			continue // reading offsets requires permissions in the vhost
 		}
-		err := c.within(vhost, func(conn *broker.Conn) error {
+		err := c.withConn(vhost, func(conn *broker.Conn) error {
 			for _, name := range conn.OffsetGroups() {
 				rows = append(rows, groupInfo{Name: name, VHost: vhost, Kind: "kafka"})
 			}
@@ -76,8 +78,8 @@ func groupsOf(c *call, vhosts []string) error {
 	return list(c, rows, func(g *groupInfo) string { return g.Name }, func(g *groupInfo) any { return g })
 }
 
-// getGroup is GET /api/groups/{vhost}/{name}: a queue's name, a share address, a
-// session's group as listed, or a group of log readers.
+// getGroup is GET /api/groups/{vhost}/{name}. The name is a queue, a share address, a
+// session group as listed, or a Kafka consumer group.
 func getGroup(c *call) error {
 	vhost, name := c.args[0], c.args[1]
 	addr := kernel.QueueAddress(vhost, name)
@@ -88,7 +90,7 @@ func getGroup(c *call) error {
 		}
 	}
 	g, progress, err := c.s.node.Group(addr)
-	if err != nil && strings.HasPrefix(name, sessionMark) {
+	if err != nil && strings.HasPrefix(name, sessionPrefix) {
 		for _, each := range c.s.node.Groups(vhost) {
 			if each.Address.IsSession() && describeGroup(&each).Name == name {
 				g, progress, err = c.s.node.Group(each.Address)
@@ -96,7 +98,7 @@ func getGroup(c *call) error {
 		}
 	}
 	if err != nil {
-		return logGroup(c)
+		return getKafkaGroup(c)
 	}
 	info := struct {
 		groupInfo
@@ -105,20 +107,19 @@ func getGroup(c *call) error {
 	for _, p := range progress {
 		info.Partitions = append(info.Partitions, progressInfo{g.Address.Topic, p.Partition, p.Start, p.End, p.Floor, p.Unsettled})
 	}
-	return one(c, info)
+	return writeObject(c, info)
 }
 
-// logGroup answers with the positions that a group of log readers has
-// committed.
-func logGroup(c *call) error {
-	if !c.member(c.args[0]) {
+// getKafkaGroup responds with the committed offsets of a Kafka consumer group.
+func getKafkaGroup(c *call) error {
+	if !c.hasAccess(c.args[0]) {
 		return errNotFound
 	}
 	info := struct {
 		groupInfo
 		Partitions []progressInfo `json:"partitions"`
 	}{groupInfo{Name: c.args[1], VHost: c.args[0], Kind: "kafka"}, []progressInfo{}}
-	err := c.within(c.args[0], func(conn *broker.Conn) error {
+	err := c.withConn(c.args[0], func(conn *broker.Conn) error {
 		commits, err := conn.Offsets(c.args[1])
 		for _, o := range commits {
 			t, ok := conn.TopicByID(o.Topic)
@@ -140,5 +141,47 @@ func logGroup(c *call) error {
 	if len(info.Partitions) == 0 {
 		return errNotFound
 	}
-	return one(c, info)
+	return writeObject(c, info)
+}
+
+// rewindBody holds a group's new position: "start", "end", an offset or an RFC 3339 time.
+type rewindBody struct {
+	To string `json:"to"`
+}
+
+func (b *rewindBody) position() (p kernel.Position, err error) {
+	switch b.To {
+	case "start", "earliest", "first":
+		return kernel.Position{Kind: kernel.AtStart}, nil
+	case "end", "latest", "next":
+		return kernel.Position{Kind: kernel.AtEnd}, nil
+	}
+	if n, err := strconv.ParseInt(b.To, 10, 64); err == nil {
+		return kernel.Position{Kind: kernel.AtOffset, Value: n}, nil
+	}
+	at, err := time.Parse(time.RFC3339, b.To)
+	if err != nil {
+		return p, kernel.Errorf(kernel.CodeInvalid, "to", b.To, "expected start, end, an offset or a time such as 2026-01-31T12:00:00Z")
+	}
+	return kernel.Position{Kind: kernel.AtTime, Value: at.UnixMilli()}, nil
+}
+
+// rewindGroup is POST /api/groups/{vhost}/{name}/rewind.
+func rewindGroup(c *call) error {
+	var body rewindBody
+	if err := c.read(&body); err != nil {
+		return err
+	}
+	to, err := body.position()
+	if err != nil {
+		return err
+	}
+	auditOf(c.r).add(fields{"to": body.To})
+	err = c.withConn(c.args[0], func(conn *broker.Conn) error {
+		return conn.RewindGroup(c.r.Context(), c.args[1], to)
+	})
+	if err != nil {
+		return err
+	}
+	return c.noContent()
 }

@@ -1,23 +1,224 @@
 package admin
 
-import "net/http"
+import (
+	"fmt"
+	"net/http"
+	"strconv"
 
-// health is the answer to health checks, which need no password.
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/alarm"
+	"github.com/trivium-mq/trivium/kernel/broker"
+)
+
+// health is the response of the unauthenticated health checks.
 type health struct {
-	Status string `json:"status"` // "ok", as RabbitMQ says, or "failed"
+	Status string `json:"status"` // "ok" or "failed"
 	Reason string `json:"reason,omitempty"`
 }
 
-// live says that the process answers.
+// live is GET /health/live. It succeeds while the process is responsive.
 func live(w http.ResponseWriter, _ *http.Request) {
-	answer(w, http.StatusOK, health{Status: "ok"})
+	writeJSON(w, http.StatusOK, health{Status: "ok"})
 }
 
-// ready says whether the node serves clients; else 503 and why not.
+// ready is GET /health/ready. It returns 503 with the reason if the node cannot serve
+// clients.
 func (s *Server) ready(w http.ResponseWriter, _ *http.Request) {
 	if err := s.node.Ready(); err != nil {
-		answer(w, http.StatusServiceUnavailable, health{Status: "failed", Reason: err.Error()})
+		writeJSON(w, http.StatusServiceUnavailable, health{Status: "failed", Reason: err.Error()})
 		return
 	}
-	answer(w, http.StatusOK, health{Status: "ok"})
+	writeJSON(w, http.StatusOK, health{Status: "ok"})
+}
+
+// checkResult responds to a health check: 200 with status "ok" if failed is empty,
+// otherwise 503 with status "failed".
+func (c *call) checkResult(failed string, more map[string]any) error {
+	checkResult(c.w, failed, more)
+	return nil
+}
+
+func checkResult(w http.ResponseWriter, failed string, more map[string]any) {
+	body, status := map[string]any{"status": "ok"}, http.StatusOK
+	if failed != "" {
+		body["status"], body["reason"] = "failed", failed
+		status = http.StatusServiceUnavailable
+	}
+	for k, v := range more {
+		body[k] = v
+	}
+	writeJSON(w, status, body)
+}
+
+// alarmInfo describes an active alarm.
+type alarmInfo struct {
+	Node     string `json:"node"`
+	Resource string `json:"resource"`
+	Detail   string `json:"detail"`
+}
+
+// alarmsOf returns a node's active memory and disk alarms.
+func alarmsOf(name string, now *alarm.Snapshot) (on []alarmInfo) {
+	if now.Memory.On {
+		on = append(on, alarmInfo{name, "memory", now.Memory.Reason})
+	}
+	if now.Disk.On {
+		on = append(on, alarmInfo{name, "disk", now.Disk.Reason})
+	}
+	return on
+}
+
+// checkAlarms is GET /api/health/checks/alarms. It fails if any node has an alarm or the
+// leader is not ready. The failover grace period does not count as an alarm.
+func checkAlarms(c *call) error {
+	now := c.s.node.CurrentAlarms()
+	on := alarmsOf(c.s.name(), now)
+	if now.Replicas.On {
+		on = append(on, alarmInfo{c.s.name(), "replicas", now.Replicas.Reason})
+	}
+	if c.s.cfg.Peers != nil {
+		for _, n := range c.s.cfg.Peers(false) {
+			if n.Low && n.Name != c.s.id() {
+				on = append(on, alarmInfo{c.s.nodeName(n.Name), "disk", "the node reports low disk space"})
+			}
+		}
+	}
+	if len(on) == 0 {
+		return checkReady(c)
+	}
+	return c.checkResult("There are alarms in effect in the cluster", map[string]any{"alarms": on})
+}
+
+// localAlarms is RabbitMQ's reason for a failed local-alarms check.
+const localAlarms = "There are alarms in effect on the node"
+
+// checkLocalAlarms is GET /api/health/checks/local-alarms on the leader. A follower's
+// Gateway handles the check itself.
+func checkLocalAlarms(c *call) error {
+	if on := alarmsOf(c.s.name(), c.s.node.CurrentAlarms()); len(on) > 0 {
+		return c.checkResult(localAlarms, map[string]any{"alarms": on})
+	}
+	return checkReady(c)
+}
+
+// checkReady implements the checks that only test readiness, such as virtual-hosts.
+func checkReady(c *call) error {
+	if err := c.s.node.Ready(); err != nil {
+		return c.checkResult(err.Error(), nil)
+	}
+	return c.checkResult("", nil)
+}
+
+// checkQuorumCritical fails if the loss of one more node would cost the cluster its
+// quorum. All queues are replicated on all voters, so the result is the same for each
+// voter.
+func checkQuorumCritical(c *call) error {
+	var peers []kernel.ClusterNode
+	if c.s.cfg.Peers != nil {
+		peers = c.s.cfg.Peers(true) // refresh: operators stop a node based on this result
+	}
+	voters, up := map[uint32]int{}, map[uint32]int{} // per Raft group: the catalog may have more voters
+	for _, n := range peers {
+		for _, r := range n.Replicas {
+			if !r.Votes {
+				continue
+			}
+			voters[r.Group]++
+			if n.State != kernel.NodeUnreachable && n.State != kernel.NodeRefused {
+				up[r.Group]++
+			}
+		}
+	}
+	if len(peers) <= 1 {
+		return c.checkResult("", map[string]any{"reason": "single node cluster"})
+	}
+	for group, all := range voters {
+		if up[group]-1 <= all/2 {
+			return c.checkResult("The cluster would lose quorum if one more node was shut down", nil)
+		}
+	}
+	return c.checkResult("", nil)
+}
+
+// checkPort is GET /api/health/checks/port-listener/{port}.
+func checkPort(c *call) error {
+	port, err := strconv.Atoi(c.args[0])
+	if err != nil {
+		return badRequest("Invalid port")
+	}
+	ports := []int{}
+	list, _ := c.s.listeners("")
+	for _, l := range list {
+		if l.Port == port {
+			return c.checkResult("", map[string]any{"port": port})
+		}
+		ports = append(ports, l.Port)
+	}
+	return c.checkResult("No active listener", map[string]any{"missing": port, "ports": ports})
+}
+
+// listenerNames maps RabbitMQ's protocol names to Trivium's listener names.
+var listenerNames = map[string]string{
+	"amqp091": "amqp", "amqp0.9.1": "amqp", "amqp0-9-1": "amqp", "mqtt3.1.1": "mqtt", "mqtt311": "mqtt", "http/management": "http", "management": "http",
+}
+
+// checkProtocol is GET /api/health/checks/protocol-listener/{protocol}.
+func checkProtocol(c *call) error {
+	name := c.args[0]
+	if known, ok := listenerNames[name]; ok {
+		name = known
+	}
+	protocols := []string{}
+	list, _ := c.s.listeners("")
+	for _, l := range list {
+		if l.Protocol == name {
+			return c.checkResult("", map[string]any{"protocol": name})
+		}
+		protocols = append(protocols, l.Protocol)
+	}
+	return c.checkResult("No active listener", map[string]any{"missing": c.args[0], "protocols": protocols})
+}
+
+// alivenessQueue is the queue that the aliveness test uses, as in RabbitMQ.
+const alivenessQueue = "aliveness-test"
+
+// checkAliveness is GET /api/aliveness-test/{vhost}. It declares a queue, publishes a
+// message and consumes it.
+func checkAliveness(c *call) error {
+	err := c.withConn(c.args[0], func(conn *broker.Conn) error {
+		if _, err := conn.DeclareQueue(c.r.Context(), broker.QueueSpec{Name: alivenessQueue}); err != nil {
+			return err
+		}
+		r, _, err := c.s.cfg.Mapper.Record("", alivenessQueue, nil, []byte("test_message"), c.user.Name)
+		if err != nil {
+			return err
+		}
+		out := make(publishResult, 1)
+		p := conn.Publisher(out)
+		defer p.Close()
+		conn.AwaitGracePeriod(c.r.Context())
+		if _, err := p.ToExchange("", alivenessQueue, r, kernel.PublishOptions{Mandatory: true}, 0); err != nil {
+			return err
+		}
+		if err := out.wait(c); err != nil {
+			return err
+		}
+		m, err := conn.Join(c.r.Context(), kernel.QueueAddress(c.args[0], alivenessQueue), kernel.ConsumerOptions{Pull: true, AutoSettle: true}, nil)
+		if err != nil {
+			return err
+		}
+		defer m.Leave()
+		got := 0
+		if err := m.Acquire(1, func(batch []kernel.Delivery, _ int64) { got = len(batch) }); err != nil {
+			return err
+		}
+		if got == 0 {
+			return fmt.Errorf("aliveness test in %q: the published message was not delivered", c.args[0])
+		}
+		return nil
+	})
+	if err != nil {
+		return err
+	}
+	return c.checkResult("", nil)
 }

@@ -14,24 +14,24 @@ import (
 	"strings"
 )
 
-// Bounds of a page, which are RabbitMQ's.
+// Pagination limits. The page sizes are RabbitMQ's.
 const (
 	defaultPage = 100
 	maxPage     = 500
 	maxPattern  = 1 << 10 // bytes of a regular expression
 )
 
-// listing is a list of resources as it can be asked for: filtered by name,
-// sorted, in pages, with some of the columns. Rows are described one at a time,
-// as they are sent, so that a long list costs little memory.
+// listing applies the filter, sort, pagination and column parameters to a list of
+// resources. It encodes rows one at a time as it sends them, so a long list needs little
+// memory.
 type listing[T any] struct {
 	rows []T // in their default order; the listing may reorder them
 	name func(*T) string
 	show func(*T) any
 }
 
-// list answers with a listing: a plain array, or what RabbitMQ answers when a
-// page is asked for.
+// list responds with rows: as a JSON array, or as RabbitMQ's page object if the request
+// has a page parameter. name returns a row's name for filtering, and show its JSON form.
 func list[T any](c *call, rows []T, name func(*T) string, show func(*T) any) error {
 	l := listing[T]{rows, name, show}
 	q := c.r.URL.Query()
@@ -47,26 +47,26 @@ func list[T any](c *call, rows []T, name func(*T) string, show func(*T) any) err
 	if err := l.sort(q); err != nil {
 		return err
 	}
-	if err := p.cut(); err != nil {
+	if err := p.setCount(); err != nil {
 		return err
 	}
-	if p.asked {
+	if p.requested {
 		l.rows = l.rows[(p.number-1)*p.size : min(p.number*p.size, p.filtered)]
 	}
 	return l.send(c.w, q, p)
 }
 
-// page is which part of a listing was asked for.
+// page describes the requested page.
 type page struct {
-	asked           bool
+	requested       bool
 	number, size    int
 	total, filtered int
 	count           int
 }
 
 func pageOf(q url.Values) (page, error) {
-	p := page{asked: q.Has("page"), number: 1, size: defaultPage}
-	if !p.asked {
+	p := page{requested: q.Has("page"), number: 1, size: defaultPage}
+	if !p.requested {
 		return p, nil
 	}
 	var err error
@@ -79,23 +79,24 @@ func pageOf(q url.Values) (page, error) {
 		}
 	}
 	if p.number < 1 || p.number > 1<<30 || p.size < 1 || p.size > maxPage {
-		return p, &refusal{http.StatusBadRequest, "invalid_pagination_parameters",
+		return p, &apiError{http.StatusBadRequest, "invalid_pagination_parameters",
 			fmt.Sprintf("Invalid pagination parameters: page number %d, page size %d", p.number, p.size)}
 	}
 	return p, nil
 }
 
-// cut counts the pages.
-func (p *page) cut() error {
+// setCount computes the number of pages and checks that the requested one exists.
+func (p *page) setCount() error {
 	p.count = max(1, (p.filtered+p.size-1)/p.size)
-	if p.asked && p.number > p.count {
-		return &refusal{http.StatusBadRequest, "page_out_of_range",
+	if p.requested && p.number > p.count {
+		return &apiError{http.StatusBadRequest, "page_out_of_range",
 			fmt.Sprintf("Page out of range, page: %d page size: %d, len: %d", p.number, p.size, p.filtered)}
 	}
 	return nil
 }
 
-// filter keeps the rows whose name contains, or matches, a text.
+// filter keeps the rows whose name contains the name parameter, or matches it as a regular
+// expression.
 func (l *listing[T]) filter(q url.Values) error {
 	want := q.Get("name")
 	if want == "" {
@@ -104,11 +105,11 @@ func (l *listing[T]) filter(q url.Values) error {
 	matches := func(name string) bool { return strings.Contains(strings.ToLower(name), strings.ToLower(want)) }
 	if q.Get("use_regex") == "true" {
 		if len(want) > maxPattern {
-			return badRequest("name is too long")
+			return badRequest(fmt.Sprintf("name exceeds the limit of %d bytes for a regular expression", maxPattern))
 		}
 		re, err := regexp.Compile("(?i)" + want)
 		if err != nil {
-			return badRequest("name is no regular expression")
+			return badRequest("name is not a valid regular expression")
 		}
 		matches = re.MatchString
 	}
@@ -116,7 +117,7 @@ func (l *listing[T]) filter(q url.Values) error {
 	return nil
 }
 
-// sort orders the rows by a column, of which a.b means field b within a.
+// sort orders the rows by the sort parameter. "a.b" selects field b of object a.
 func (l *listing[T]) sort(q url.Values) error {
 	column := q.Get("sort")
 	if column != "" {
@@ -125,7 +126,7 @@ func (l *listing[T]) sort(q url.Values) error {
 		var buf bytes.Buffer
 		for i := range l.rows {
 			keys[i].row = i
-			v, err := object(&buf, l.show(&l.rows[i]))
+			v, err := toMap(&buf, l.show(&l.rows[i]))
 			if err != nil {
 				return err
 			}
@@ -144,7 +145,7 @@ func (l *listing[T]) sort(q url.Values) error {
 	return nil
 }
 
-// sortKey is what a row is sorted by: nothing before numbers before texts.
+// sortKey orders rows: missing values first, then numbers, then strings.
 type sortKey struct {
 	row    int
 	class  int
@@ -177,9 +178,9 @@ func (l *listing[T]) send(to http.ResponseWriter, q url.Values, p page) error {
 			columns = append(columns, strings.Split(name, "."))
 		}
 	}
-	header(to)
+	setJSONHeaders(to)
 	w := bufio.NewWriterSize(to, 32<<10)
-	if p.asked {
+	if p.requested {
 		fmt.Fprintf(w, `{"filtered_count":%d,"item_count":%d,"items":`, p.filtered, len(l.rows))
 	}
 	w.WriteByte('[')
@@ -188,33 +189,33 @@ func (l *listing[T]) send(to http.ResponseWriter, q url.Values, p page) error {
 		if i > 0 {
 			w.WriteByte(',')
 		}
-		row, err := some(&buf, l.show(&l.rows[i]), columns)
+		row, err := encodeRow(&buf, l.show(&l.rows[i]), columns)
 		if err != nil {
 			return err
 		}
 		if _, err := w.Write(row); err != nil {
-			return nil // the peer has gone
+			return nil // the client has disconnected
 		}
 	}
 	w.WriteByte(']')
-	if p.asked {
+	if p.requested {
 		fmt.Fprintf(w, `,"page":%d,"page_count":%d,"page_size":%d,"total_count":%d}`, p.number, p.count, p.size, p.total)
 	}
-	_ = w.Flush() // the peer has gone
+	_ = w.Flush() // the client has disconnected
 	return nil
 }
 
-// some is a row in JSON, with the given columns only unless there are none. It
-// is valid until buf is used again.
-func some(buf *bytes.Buffer, row any, columns [][]string) ([]byte, error) {
+// encodeRow returns row as JSON, restricted to columns unless that is nil. The result is
+// valid until buf is reused.
+func encodeRow(buf *bytes.Buffer, row any, columns [][]string) ([]byte, error) {
 	if columns == nil {
 		buf.Reset()
 		if err := json.NewEncoder(buf).Encode(row); err != nil {
-			return nil, fmt.Errorf("describe a resource: %w", err)
+			return nil, fmt.Errorf("encode resource: %w", err)
 		}
 		return bytes.TrimSuffix(buf.Bytes(), []byte("\n")), nil
 	}
-	all, err := object(buf, row)
+	all, err := toMap(buf, row)
 	if err != nil {
 		return nil, err
 	}
@@ -222,18 +223,18 @@ func some(buf *bytes.Buffer, row any, columns [][]string) ([]byte, error) {
 	for _, path := range columns {
 		pick(kept, all, path)
 	}
-	return some(buf, kept, nil)
+	return encodeRow(buf, kept, nil)
 }
 
-// object is a row as a map.
-func object(buf *bytes.Buffer, row any) (map[string]any, error) {
-	b, err := some(buf, row, nil)
+// toMap returns the JSON form of row as a map.
+func toMap(buf *bytes.Buffer, row any) (map[string]any, error) {
+	b, err := encodeRow(buf, row, nil)
 	if err != nil {
 		return nil, err
 	}
 	var all map[string]any
 	if err := json.Unmarshal(b, &all); err != nil {
-		return nil, fmt.Errorf("describe a resource: %w", err)
+		return nil, fmt.Errorf("encode resource: %w", err)
 	}
 	return all, nil
 }
@@ -270,8 +271,9 @@ func pick(to, from map[string]any, path []string) {
 	pick(sub, inner, path[1:])
 }
 
-// one answers with a single resource, with some of its columns if asked.
-func one(c *call, row any) error {
+// writeObject responds with a single resource, restricted to the columns parameter if
+// there is one.
+func writeObject(c *call, row any) error {
 	var columns [][]string
 	if names := c.r.URL.Query().Get("columns"); names != "" {
 		for _, name := range strings.Split(names, ",") {
@@ -279,11 +281,11 @@ func one(c *call, row any) error {
 		}
 	}
 	var buf bytes.Buffer
-	b, err := some(&buf, row, columns)
+	b, err := encodeRow(&buf, row, columns)
 	if err != nil {
 		return err
 	}
-	header(c.w)
-	_, _ = c.w.Write(b) // the peer has gone
+	setJSONHeaders(c.w)
+	_, _ = c.w.Write(b) // the client has disconnected
 	return nil
 }

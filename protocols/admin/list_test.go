@@ -23,14 +23,14 @@ var fruits = []fruit{
 	{"cherry", 3, nil}, {"Fig", 12, map[string]any{"colour": "green"}},
 }
 
-// listFruits answers a query on fruits.
+// listFruits lists fruits with the given query string.
 func listFruits(t *testing.T, query string) (int, string) {
 	t.Helper()
 	w := httptest.NewRecorder()
 	c := &call{s: &Server{}, w: w, r: httptest.NewRequest("GET", "/api/fruits?"+query, nil)}
 	err := list(c, slices.Clone(fruits), func(f *fruit) string { return f.Name }, func(f *fruit) any { return f })
 	if err != nil {
-		c.refuse(err)
+		c.writeError(err)
 	}
 	if !json.Valid(w.Body.Bytes()) {
 		t.Errorf("%s: not JSON: %s", query, w.Body)
@@ -70,7 +70,7 @@ func TestList(t *testing.T) {
 	}
 }
 
-func TestSplit(t *testing.T) {
+func TestSplitPath(t *testing.T) {
 	for raw, want := range map[string][]string{
 		"/api/queues":                                {"queues"},
 		"/api/queues/":                               {"queues"},
@@ -85,35 +85,34 @@ func TestSplit(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if got, ok := split(u); !slices.Equal(got, want) || ok != (want != nil) {
+		if got, ok := splitPath(u); !slices.Equal(got, want) || ok != (want != nil) {
 			t.Errorf("%s: %q %v, want %q", raw, got, ok, want)
 		}
 	}
 }
 
-// TestResources: no row of the table is hidden by one before it, and every one
-// does something.
-func TestResources(t *testing.T) {
+// No route is shadowed by an earlier one, and every route has a handler.
+func TestRouteTable(t *testing.T) {
 	tab := newTable(resources)
 	for i := range tab {
 		path := slices.Clone(tab[i].segments)
 		found, args := tab.find(path)
 		if found == nil || found.path != tab[i].path {
-			t.Errorf("%s is hidden by %v", tab[i].path, found)
+			t.Errorf("%s is shadowed by %v", tab[i].path, found)
 		}
 		if want := strings.Count(tab[i].path, "{"); len(args) != want {
 			t.Errorf("%s: %d names, want %d", tab[i].path, len(args), want)
 		}
 		for method, fn := range tab[i].methods {
 			if fn == nil {
-				t.Errorf("%s %s does nothing", method, tab[i].path)
+				t.Errorf("%s %s has no handler", method, tab[i].path)
 			}
 		}
 	}
 }
 
-func TestBodies(t *testing.T) {
-	var f flag
+func TestLenientJSONTypes(t *testing.T) {
+	var f flexBool
 	for text, want := range map[string]bool{`true`: true, `"true"`: true, `false`: false, `"false"`: false, `null`: false} {
 		if err := json.Unmarshal([]byte(text), &f); err != nil || bool(f) != want {
 			t.Errorf("%s: %v %v", text, f, err)
@@ -121,17 +120,17 @@ func TestBodies(t *testing.T) {
 	}
 	for _, text := range []string{`1`, `"yes"`, `{}`} {
 		if json.Unmarshal([]byte(text), &f) == nil {
-			t.Errorf("%s is a flag", text)
+			t.Errorf("%s was accepted as a boolean", text)
 		}
 	}
-	var v values
+	var v jsonTable
 	if err := json.Unmarshal([]byte(`{"a":1,"b":1.5,"c":[2,{"d":9007199254740993}],"e":"x","f":1e400}`), &v); err != nil {
 		t.Fatal(err)
 	}
 	if got, want := fmt.Sprintf("%#v", v), `admin.values{"a":1, "b":1.5, "c":[]interface {}{2, map[string]interface {}{"d":9007199254740993}}, "e":"x", "f":"1e400"}`; got != want {
 		t.Errorf("%s\nwant\n%s", got, want)
 	}
-	var w words
+	var w tagList
 	for text, want := range map[string]string{`"a, b,,"`: "a b", `["a","b"]`: "a b", `""`: "", `[]`: ""} {
 		if err := json.Unmarshal([]byte(text), &w); err != nil || strings.Join(w, " ") != want {
 			t.Errorf("%s: %q %v", text, w, err)
@@ -139,7 +138,7 @@ func TestBodies(t *testing.T) {
 	}
 }
 
-// TestPropertiesKey: keys that could be taken for one another are not.
+// Different bindings get different properties keys.
 func TestPropertiesKey(t *testing.T) {
 	seen := map[string]string{}
 	for _, c := range []struct {
@@ -152,26 +151,26 @@ func TestPropertiesKey(t *testing.T) {
 		}
 		seen[key] = fmt.Sprint(c)
 	}
-	// RabbitMQ 3.10.8's answers.
+	// The expected values are from RabbitMQ 3.10.8.
 	for key, want := range map[string]string{"": "~", "a.#": "a.%23", "a~b": "a%7Eb", "a b+c": "a+b%2Bc", "%41": "%2541", "*.-_": "%2A.-_", "ü/x": "%C3%BC%2Fx"} {
 		if got := propertiesKey(key, nil); got != want {
 			t.Errorf("%q is %s, want %s", key, got, want)
 		}
 	}
 	for given, want := range map[string]string{"a.#": "a.%23", "a.%23": "a.%23", "a%7Eb": "a%7Eb", "~": "~", "k~x": "k~x", "a.#~x": "a.%23~x"} {
-		if !names(given, want) {
-			t.Errorf("%s does not name %s", given, want)
+		if !matchesPropertiesKey(given, want) {
+			t.Errorf("%s does not match %s", given, want)
 		}
 	}
-	if names("a~b", "a%7Eb") || names("a b+c", "a+b%2Bc") || names("", "~") {
-		t.Error("a key names another")
+	if matchesPropertiesKey("a~b", "a%7Eb") || matchesPropertiesKey("a b+c", "a+b%2Bc") || matchesPropertiesKey("", "~") {
+		t.Error("a key matched another binding")
 	}
 }
 
-// TestCodes: every code of the kernel has a status.
-func TestCodes(t *testing.T) {
+// Every kernel error code maps to an HTTP status.
+func TestKernelErrorStatuses(t *testing.T) {
 	for code := kernel.CodeInternal; code <= kernel.CodeDropped; code++ {
-		if r := codes[code]; r.status < 400 || r.kind == "" {
+		if r := kernelErrors[code]; r.status < 400 || r.kind == "" {
 			t.Errorf("code %d: %+v", code, r)
 		}
 	}

@@ -10,15 +10,15 @@ import (
 	"github.com/trivium-mq/trivium/kernel/broker"
 )
 
-// storeTime is how long a publish may take to be stored.
-const storeTime = 10 * time.Second
+// publishTimeout is how long a publish waits for its confirmation.
+const publishTimeout = 10 * time.Second
 
-// publishBody is what a client publishes. Pointers tell what is missing.
+// publishBody is the body of a publish request. A nil field was missing from the request.
 type publishBody struct {
-	Key        *string `json:"routing_key"`
-	Payload    *string `json:"payload"`
-	Encoding   *string `json:"payload_encoding"`
-	Properties *values `json:"properties"`
+	Key        *string    `json:"routing_key"`
+	Payload    *string    `json:"payload"`
+	Encoding   *string    `json:"payload_encoding"`
+	Properties *jsonTable `json:"properties"`
 }
 
 // body decodes the payload.
@@ -29,15 +29,16 @@ func (b *publishBody) body() ([]byte, error) {
 	case "base64":
 		raw, err := base64.StdEncoding.DecodeString(*b.Payload)
 		if err != nil {
-			return nil, badRequest("the payload is not base64")
+			return nil, badRequest("payload is not valid base64")
 		}
 		return raw, nil
 	}
 	return nil, badRequest(fmt.Sprintf("unsupported_encoding: %.40s", *b.Encoding))
 }
 
-// missing names the keys that a body must have and has not, in RabbitMQ's form.
-func missing(keys ...any) error {
+// requireKeys takes pairs of a key name and a bool that is true if the key is missing. It
+// reports the missing keys in RabbitMQ's format.
+func requireKeys(keys ...any) error {
 	text := ""
 	for i := 0; i < len(keys); i += 2 {
 		if keys[i+1].(bool) {
@@ -53,16 +54,16 @@ func missing(keys ...any) error {
 	return badRequest("[" + text + "]")
 }
 
-// publish is POST /api/exchanges/{vhost}/{name}/publish. A message that no
-// queue takes is not stored, and the answer says so.
+// publish is POST /api/exchanges/{vhost}/{name}/publish. An unroutable message is not
+// stored, and the response has "routed": false.
 func publish(c *call) error {
 	var b publishBody
-	done, err := c.readLarge(&b)
+	release, err := c.readLarge(&b)
 	if err != nil {
 		return err
 	}
-	defer done()
-	err = missing("properties", b.Properties == nil, "routing_key", b.Key == nil, "payload", b.Payload == nil, "payload_encoding", b.Encoding == nil)
+	defer release()
+	err = requireKeys("properties", b.Properties == nil, "routing_key", b.Key == nil, "payload", b.Payload == nil, "payload_encoding", b.Encoding == nil)
 	if err != nil {
 		return err
 	}
@@ -80,11 +81,11 @@ func publish(c *call) error {
 	}
 	opt.Mandatory = true
 	routed := false
-	err = c.within(c.args[0], func(conn *broker.Conn) error {
-		out := make(outcome, 1)
+	err = c.withConn(c.args[0], func(conn *broker.Conn) error {
+		out := make(publishResult, 1)
 		p := conn.Publisher(out)
 		defer p.Close()
-		conn.AwaitGracePeriod(c.r.Context()) // nobody would try it again
+		conn.AwaitGracePeriod(c.r.Context()) // HTTP clients do not retry
 		matched, err := p.ToExchange(x.Name, *b.Key, r, opt, 0)
 		if err != nil || matched == 0 {
 			return err
@@ -95,22 +96,22 @@ func publish(c *call) error {
 	if err != nil {
 		return err
 	}
-	return c.answer(struct {
+	return c.writeJSON(struct {
 		Routed bool `json:"routed"`
 	}{routed})
 }
 
-// outcome takes the outcome of one publish.
-type outcome chan error
+// publishResult receives the result of one publish.
+type publishResult chan error
 
 // Completed implements kernel.Completion.
-func (o outcome) Completed(_ uint64, res kernel.Result) { o <- res.Err }
+func (o publishResult) Completed(_ uint64, res kernel.Result) { o <- res.Err }
 
 // Flush implements kernel.Completion.
-func (o outcome) Flush() {}
+func (o publishResult) Flush() {}
 
-func (o outcome) wait(c *call) error {
-	limit := time.NewTimer(storeTime)
+func (o publishResult) wait(c *call) error {
+	limit := time.NewTimer(publishTimeout)
 	defer limit.Stop()
 	select {
 	case err := <-o:
@@ -118,34 +119,34 @@ func (o outcome) wait(c *call) error {
 	case <-limit.C:
 	case <-c.r.Context().Done():
 	}
-	return kernel.Errorf(kernel.CodeUnknown, "", "", "the message may or may not have been stored")
+	return kernel.Errorf(kernel.CodeUnknown, "", "", "timed out waiting for the publish to be confirmed; the message may have been stored")
 }
 
-// The ways to get messages.
+// ackModes maps the ackmode parameter to the outcome of the fetched messages.
 var ackModes = map[string]struct {
 	outcome kernel.Outcome
-	again   bool
+	requeue bool
 }{
 	"ack_requeue_true": {kernel.Release, true}, "reject_requeue_true": {kernel.Release, true},
 	"ack_requeue_false": {kernel.Accept, false}, "reject_requeue_false": {kernel.Reject, false},
 }
 
 const (
-	// maxGet is the most messages of one request, and maxGetBytes about how many
-	// bytes of payload are answered: what does not fit stays in the queue.
+	// maxGet limits the messages per request. maxGetBytes is a soft limit on their
+	// payload; further messages stay in the queue.
 	maxGet      = 10_000
 	maxGetBytes = 16 << 20
 )
 
-// getBody is what a client asks of a queue.
+// getBody is the body of POST /api/queues/{vhost}/{name}/get.
 type getBody struct {
-	Count    *whole  `json:"count"`
-	AckMode  *string `json:"ackmode"`
-	Encoding *string `json:"encoding"`
-	Truncate *whole  `json:"truncate"`
+	Count    *flexInt `json:"count"`
+	AckMode  *string  `json:"ackmode"`
+	Encoding *string  `json:"encoding"`
+	Truncate *flexInt `json:"truncate"`
 }
 
-// message is a message that was taken from a queue.
+// message is a message fetched from a queue.
 type message struct {
 	Bytes       int            `json:"payload_bytes"`
 	Redelivered bool           `json:"redelivered"`
@@ -166,7 +167,7 @@ func getMessages(c *call) error {
 	if err := c.read(&b); err != nil {
 		return err
 	}
-	if err := missing("count", b.Count == nil, "ackmode", b.AckMode == nil, "encoding", b.Encoding == nil); err != nil {
+	if err := requireKeys("count", b.Count == nil, "ackmode", b.AckMode == nil, "encoding", b.Encoding == nil); err != nil {
 		return err
 	}
 	mode, ok := ackModes[*b.AckMode]
@@ -174,28 +175,28 @@ func getMessages(c *call) error {
 	case !ok:
 		return badRequest(fmt.Sprintf("unknown ackmode: %.40s", *b.AckMode))
 	case *b.Count < 0 || *b.Count > maxGet:
-		return badRequest(fmt.Sprintf("count is not between 0 and %d", maxGet))
+		return badRequest(fmt.Sprintf("count must be between 0 and %d", maxGet))
 	case *b.Encoding != "auto" && *b.Encoding != "base64":
 		return badRequest(fmt.Sprintf("unsupported_encoding: %.40s", *b.Encoding))
 	case b.Truncate != nil && *b.Truncate < 0:
-		return badRequest("truncate is negative")
+		return badRequest("truncate must not be negative")
 	}
 	auditOf(c.r).add(fields{"ackmode": *b.AckMode, "count": *b.Count})
 	q, ok := c.s.node.QueueStatus(c.args[0], c.args[1])
 	if !ok {
-		return &refusal{404, "not_found", fmt.Sprintf("NOT_FOUND - no queue '%s' in vhost '%s'", c.args[1], c.args[0])}
+		return &apiError{404, "not_found", fmt.Sprintf("NOT_FOUND - no queue '%s' in vhost '%s'", c.args[1], c.args[0])}
 	}
 	if q.Queue != nil && q.Queue.Type == kernel.Stream {
 		return badRequest(fmt.Sprintf("540 NOT_IMPLEMENTED - basic.get not supported by stream queues queue '%s' in vhost '%s'", c.args[1], c.args[0]))
 	}
 	list := []message{}
-	err := c.within(c.args[0], func(conn *broker.Conn) error {
+	err := c.withConn(c.args[0], func(conn *broker.Conn) error {
 		m, err := conn.Join(c.r.Context(), q.Address, kernel.ConsumerOptions{Pull: true}, nil)
 		if err != nil {
 			return err
 		}
 		defer m.Leave()
-		list, err = c.take(m, &b, q.Address.Topic)
+		list, err = c.acquireMessages(m, &b, q.Address.Topic)
 		for i := range list {
 			m.Settle(mode.outcome, list[i].partition, list[i].offset, list[i].offset)
 		}
@@ -204,12 +205,12 @@ func getMessages(c *call) error {
 	if err != nil {
 		return err
 	}
-	return c.answer(list)
+	return c.writeJSON(list)
 }
 
-// take takes messages, one by one, so that what does not fit the answer is not
-// touched.
-func (c *call) take(m *broker.Consumer, b *getBody, topic string) ([]message, error) {
+// acquireMessages acquires messages one at a time, so that messages beyond the size limit
+// are not marked as delivered.
+func (c *call) acquireMessages(m *broker.Consumer, b *getBody, topic string) ([]message, error) {
 	list, bytes := []message{}, 0
 	for len(list) < int(*b.Count) && bytes < maxGetBytes {
 		before := len(list)
@@ -230,7 +231,7 @@ func (c *call) take(m *broker.Consumer, b *getBody, topic string) ([]message, er
 	return list, nil
 }
 
-// message copies what is shown of a delivery.
+// message copies a delivery into its JSON form.
 func (s *Server) message(d *kernel.Delivery, ready int64, b *getBody, topic string) message {
 	payload := d.Record.Value
 	msg := message{

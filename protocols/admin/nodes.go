@@ -10,8 +10,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 )
 
-// nodeInfo is the node that serves. Figures that RabbitMQ has and that mean nothing
-// here are left out.
+// nodeInfo describes the leader. RabbitMQ's Erlang-specific fields are omitted.
 type nodeInfo struct {
 	Name          string         `json:"name"`
 	Type          string         `json:"type"`
@@ -21,11 +20,11 @@ type nodeInfo struct {
 	Processors    int            `json:"processors"`
 	Goroutines    int            `json:"proc_used"`
 	MemUsed       uint64         `json:"mem_used"`
-	MemLimit      int64          `json:"mem_limit"` // where garbage is collected in earnest
+	MemLimit      int64          `json:"mem_limit"` // the Go runtime's soft memory limit
 	MemAlarm      bool           `json:"mem_alarm"`
 	DiskAlarm     bool           `json:"disk_free_alarm"`
 	DiskFree      int64          `json:"disk_free"`       // bytes
-	DiskLimit     int64          `json:"disk_free_limit"` // publishes need so much
+	DiskLimit     int64          `json:"disk_free_limit"` // below this, publishes are blocked
 	Sockets       int            `json:"sockets_used"`
 	RunQueue      int            `json:"run_queue"`
 	RatesMode     string         `json:"rates_mode"`
@@ -68,21 +67,21 @@ func (s *Server) nodeInfo() nodeInfo {
 	}
 }
 
-// peerInfo is another node of the cluster: what it has beyond this it tells itself, at
-// /metrics. For want of memory only the node that serves refuses something.
+// peerInfo describes a follower. Its own /metrics page has the details. MemAlarm is always
+// false, because only the leader's memory alarm blocks publishers.
 type peerInfo struct {
 	Name         string        `json:"name"`
 	Type         string        `json:"type"`
 	Running      bool          `json:"running"`
 	MemAlarm     bool          `json:"mem_alarm"`
-	DiskAlarm    bool          `json:"disk_free_alarm"` // as it has told lately
+	DiskAlarm    bool          `json:"disk_free_alarm"` // as last reported
 	Applications []application `json:"applications"`
 	Partitions   []string      `json:"partitions"`
 	Plugins      []string      `json:"enabled_plugins"`
 	Links        []string      `json:"cluster_links"`
 }
 
-// namedNode is a nodeInfo or a peerInfo.
+// namedNode holds a nodeInfo or a peerInfo.
 type namedNode struct {
 	name string
 	info any
@@ -116,7 +115,7 @@ func listNodes(c *call) error {
 func getNode(c *call) error {
 	for _, n := range c.s.nodes() {
 		if n.name == c.args[0] {
-			return one(c, n.info)
+			return writeObject(c, n.info)
 		}
 	}
 	return errNotFound

@@ -8,13 +8,13 @@ import (
 	"github.com/trivium-mq/trivium/kernel/broker"
 )
 
-// compatible is the RabbitMQ release whose API this one is shaped after.
-// Clients read it to decide what they may ask.
-const compatible = "3.13.7"
+// rabbitMQVersion is the RabbitMQ release whose API this package follows. Clients use it
+// for feature detection.
+const rabbitMQVersion = "3.13.7"
 
 const productName = "Trivium"
 
-// overview is GET /api/overview.
+// overview is the response of GET /api/overview.
 type overview struct {
 	ManagementVersion string         `json:"management_version"`
 	RatesMode         string         `json:"rates_mode"`
@@ -93,13 +93,13 @@ func getOverview(c *call) error {
 	queues := s.node.QueueStatuses()
 	from := s.rates.update(now, all, queues)
 	out := overview{
-		ManagementVersion: compatible, RabbitMQVersion: compatible, RatesMode: "basic",
+		ManagementVersion: rabbitMQVersion, RabbitMQVersion: rabbitMQVersion, RatesMode: "basic",
 		ProductName: productName, ProductVersion: o.Version, ClusterName: s.clusterName(o.NodeID), Node: name,
 		ExchangeTypes: exchangeTypes, Listeners: []listenerInfo{}, Contexts: []contextInfo{},
 		Uptime: now.Sub(o.Started).Milliseconds(),
 	}
 	before, current := from.all, all
-	if c.is(forMonitor) {
+	if c.hasRole(roleMonitoring) {
 		out.ChurnRates = churn{ConnectionCreated: opened, ConnectionClosed: closed}
 		out.ObjectTotals = objects{Connections: o.Connections, Consumers: o.Consumers, Exchanges: o.Exchanges, Queues: o.Queues}
 		out.Listeners, out.Contexts = s.listeners(name)
@@ -108,14 +108,14 @@ func getOverview(c *call) error {
 	}
 	per := from.since(now)
 	out.MessageStats, out.QueueTotals = statsOf(before, current, per), depthOf(before, current, per)
-	return one(c, out)
+	return writeObject(c, out)
 }
 
 // visibleTotals counts the objects that the user may list, and sums the counters of the
 // queues among them, both in the sample from and now.
 func (c *call) visibleTotals(queues []broker.QueueStatus, from *sample) (total objects, before, current counts) {
 	visible := map[string]bool{}
-	for _, tenant := range c.visible() {
+	for _, tenant := range c.visibleVHosts() {
 		visible[tenant] = true
 		total.Exchanges += len(c.s.node.Exchanges(tenant))
 	}
@@ -140,7 +140,7 @@ func (c *call) visibleTotals(queues []broker.QueueStatus, from *sample) (total o
 	return total, before, current
 }
 
-// listeners describes the listening sockets, and which of them serve this API.
+// listeners describes all listening sockets, and separately those that serve this API.
 func (s *Server) listeners(node string) ([]listenerInfo, []contextInfo) {
 	list, contexts := []listenerInfo{}, []contextInfo{}
 	if s.cfg.Listeners == nil {
@@ -161,9 +161,10 @@ func (s *Server) listeners(node string) ([]listenerInfo, []contextInfo) {
 	return list, contexts
 }
 
-// totals sums the protocols up, of all clients that the node serves.
+// totals sums the counters of all protocols, including clients connected through
+// followers.
 func totals(o *broker.Overview) (all counts, opened, closed uint64) {
-	all.ready, all.held = o.Ready, o.Held
+	all.ready, all.unacked = o.Ready, o.Held
 	for _, where := range []map[kernel.Protocol]*broker.Counters{o.Protocols, o.Remote} {
 		for _, c := range where {
 			all.published += c.In.Load()
@@ -176,18 +177,18 @@ func totals(o *broker.Overview) (all counts, opened, closed uint64) {
 	return all, opened, closed
 }
 
-// name is the node's name, which does not change.
+// name returns this node's name.
 func (s *Server) name() string {
 	return s.nodeName(s.id())
 }
 
-// id is the node's own.
+// id returns this node's ID.
 func (s *Server) id() string {
-	s.naming.Do(func() { s.own = s.node.Overview().NodeID })
-	return s.own
+	s.idOnce.Do(func() { s.nodeID = s.node.Overview().NodeID })
+	return s.nodeID
 }
 
-// nodeOf is the name of the node that holds a connection's socket.
+// nodeOf returns the name of the node that holds a connection's socket.
 func (s *Server) nodeOf(x *kernel.ConnectionInfo) string {
 	if x.Node == "" {
 		return s.name()
@@ -195,14 +196,14 @@ func (s *Server) nodeOf(x *kernel.ConnectionInfo) string {
 	return s.nodeName(x.Node)
 }
 
-// prefix goes before the id of a node in its name.
-const prefix = "trivium@"
+// nodeNamePrefix precedes the node ID in a node's name.
+const nodeNamePrefix = "trivium@"
 
 func (s *Server) nodeName(id string) string {
 	if s.cfg.Name != "" {
 		return s.cfg.Name
 	}
-	return prefix + id
+	return nodeNamePrefix + id
 }
 
 func (s *Server) clusterName(id string) string {

@@ -2,25 +2,25 @@ package admin
 
 import "net/http"
 
-// Parameters belong to RabbitMQ's plugins, of which there are none here: the
-// lists are empty, and setting one is refused.
+// Parameters configure RabbitMQ plugins, which Trivium does not have. The lists are empty,
+// and setting a parameter fails.
 
-// noRows is a listing that is always empty.
-func noRows(c *call) error {
+// emptyList responds with an empty list.
+func emptyList(c *call) error {
 	return list(c, []struct{}{}, func(*struct{}) string { return "" }, func(r *struct{}) any { return r })
 }
 
-// nothing is a resource of such a listing.
-func nothing(*call) error { return errNotFound }
+// noSuchObject handles the elements of an empty list.
+func noSuchObject(*call) error { return errNotFound }
 
-// unsupported refuses a change.
+// unsupported returns a handler that rejects the request as not implemented.
 func unsupported(what string) handler {
 	return func(*call) error {
-		return &refusal{http.StatusBadRequest, "not_implemented", what + " are not supported"}
+		return &apiError{http.StatusBadRequest, "not_implemented", what + " are not supported"}
 	}
 }
 
-// globalParameter is one entry of GET /api/global-parameters.
+// globalParameter is an element of GET /api/global-parameters.
 type globalParameter struct {
 	Name  string `json:"name"`
 	Value any    `json:"value"`
@@ -37,7 +37,7 @@ func listGlobalParameters(c *call) error {
 
 // getClusterName is GET /api/cluster-name.
 func getClusterName(c *call) error {
-	return one(c, struct {
+	return writeObject(c, struct {
 		Name string `json:"name"`
 	}{c.s.clusterName(c.s.id())})
 }

@@ -4,7 +4,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 )
 
-// permissionInfo is what a user may do in a tenant.
+// permissionInfo describes a user's permissions in a virtual host.
 type permissionInfo struct {
 	User      string `json:"user"`
 	VHost     string `json:"vhost"`
@@ -17,7 +17,7 @@ func describePermission(p *kernel.Permission) any {
 	return permissionInfo{p.User, p.Tenant, p.Configure, p.Write, p.Read}
 }
 
-// listPermissions answers with the permissions that want admits.
+// listPermissions lists the permissions that match want.
 func listPermissions(want func(c *call, p *kernel.Permission) bool) handler {
 	return func(c *call) error {
 		rows := []kernel.Permission{}
@@ -48,7 +48,7 @@ func getPermission(c *call) error {
 	if err != nil {
 		return errNotFound
 	}
-	return one(c, describePermission(&p))
+	return writeObject(c, describePermission(&p))
 }
 
 // putPermission is PUT /api/permissions/{vhost}/{user}.
@@ -57,20 +57,20 @@ func putPermission(c *call) error {
 	if err := c.read(&body); err != nil {
 		return err
 	}
-	if err := missing("configure", body.Configure == nil, "write", body.Write == nil, "read", body.Read == nil); err != nil {
+	if err := requireKeys("configure", body.Configure == nil, "write", body.Write == nil, "read", body.Read == nil); err != nil {
 		return err
 	}
 	_, absent := c.s.node.Permission(c.args[0], c.args[1])
 	p := kernel.Permission{Tenant: c.args[0], User: c.args[1], Configure: *body.Configure, Write: *body.Write, Read: *body.Read}
 	auditOf(c.r).add(permissionFields(&p))
 	if err := c.s.node.PutPermission(c.r.Context(), p); err != nil {
-		return nobody(err)
+		return permissionError(err)
 	}
-	return c.put(absent != nil)
+	return c.createdOrUpdated(absent != nil)
 }
 
-// nobody gives the missing end of a permission RabbitMQ's name.
-func nobody(err error) error {
+// permissionError translates a missing user or virtual host into RabbitMQ's error.
+func permissionError(err error) error {
 	if kernel.CodeOf(err) == kernel.CodeNotFound {
 		return badRequest("vhost_or_user_not_found")
 	}
@@ -86,5 +86,101 @@ func deletePermission(c *call) error {
 	if err != nil {
 		return err
 	}
-	return c.gone()
+	return c.noContent()
+}
+
+// topicPermissionInfo describes the routing keys that a user may use on an exchange.
+type topicPermissionInfo struct {
+	User     string `json:"user"`
+	VHost    string `json:"vhost"`
+	Exchange string `json:"exchange"`
+	Write    string `json:"write"`
+	Read     string `json:"read"`
+}
+
+func describeTopicPermission(p *kernel.TopicPermission) any {
+	return topicPermissionInfo{p.User, p.Tenant, p.Exchange, p.Write, p.Read}
+}
+
+// topicPermissions returns the topic permissions that match want.
+func (c *call) topicPermissions(want func(c *call, p *kernel.TopicPermission) bool) []kernel.TopicPermission {
+	rows := []kernel.TopicPermission{}
+	for _, p := range c.s.node.TopicPermissions() {
+		if want(c, &p) {
+			rows = append(rows, p)
+		}
+	}
+	return rows
+}
+
+func topicPermissionsOf(c *call, rows []kernel.TopicPermission) error {
+	return list(c, rows, func(p *kernel.TopicPermission) string { return p.User },
+		func(p *kernel.TopicPermission) any { return describeTopicPermission(p) })
+}
+
+// listTopicPermissions lists the topic permissions that match want.
+func listTopicPermissions(want func(c *call, p *kernel.TopicPermission) bool) handler {
+	return func(c *call) error { return topicPermissionsOf(c, c.topicPermissions(want)) }
+}
+
+func everyTopicPermission(*call, *kernel.TopicPermission) bool      { return true }
+func topicPermissionOf(c *call, p *kernel.TopicPermission) bool     { return p.User == c.args[0] }
+func topicPermissionWithin(c *call, p *kernel.TopicPermission) bool { return p.Tenant == c.args[0] }
+
+func topicPermissionBetween(c *call, p *kernel.TopicPermission) bool {
+	return p.Tenant == c.args[0] && p.User == c.args[1]
+}
+
+// vhostTopicPermissions is GET /api/vhosts/{vhost}/topic-permissions.
+func vhostTopicPermissions(c *call) error {
+	if !c.s.node.HasTenant(c.args[0]) {
+		return errNotFound
+	}
+	return listTopicPermissions(topicPermissionWithin)(c)
+}
+
+// getTopicPermissions is GET /api/topic-permissions/{vhost}/{user}.
+func getTopicPermissions(c *call) error {
+	rows := c.topicPermissions(topicPermissionBetween)
+	if len(rows) == 0 {
+		return errNotFound
+	}
+	return topicPermissionsOf(c, rows)
+}
+
+// putTopicPermission is PUT /api/topic-permissions/{vhost}/{user}.
+func putTopicPermission(c *call) error {
+	var body struct{ Exchange, Write, Read *string }
+	if err := c.read(&body); err != nil {
+		return err
+	}
+	if err := requireKeys("exchange", body.Exchange == nil, "write", body.Write == nil, "read", body.Read == nil); err != nil {
+		return err
+	}
+	p := kernel.TopicPermission{Tenant: c.args[0], User: c.args[1], Exchange: *body.Exchange, Write: *body.Write, Read: *body.Read}
+	auditOf(c.r).add(topicPermissionFields(&p))
+	created := true
+	for _, old := range c.topicPermissions(topicPermissionBetween) {
+		created = created && old.Exchange != p.Exchange
+	}
+	if err := c.s.node.PutTopicPermission(c.r.Context(), p); err != nil {
+		return permissionError(err)
+	}
+	return c.createdOrUpdated(created)
+}
+
+// deleteTopicPermissions is DELETE /api/topic-permissions/{vhost}/{user}[/{exchange}].
+func deleteTopicPermissions(c *call) error {
+	exchange := ""
+	if len(c.args) == 3 {
+		exchange = c.args[2]
+	}
+	err := c.s.node.DropTopicPermission(c.r.Context(), c.args[0], c.args[1], exchange)
+	if err != nil && kernel.CodeOf(err) == kernel.CodeNotFound {
+		return errNotFound
+	}
+	if err != nil {
+		return err
+	}
+	return c.noContent()
 }

@@ -10,7 +10,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/broker"
 )
 
-// policyInfo is one policy, or operator policy.
+// policyInfo describes a policy or an operator policy.
 type policyInfo struct {
 	VHost      string         `json:"vhost,omitempty"`
 	Name       string         `json:"name"`
@@ -24,18 +24,18 @@ func (s *Server) policyInfo(p *kernel.Policy) policyInfo {
 	return policyInfo{p.Tenant, p.Name, p.Pattern, string(p.ApplyTo), s.cfg.Mapper.Values(p.Definition), p.Priority}
 }
 
-// policyBody is what a client may say of a policy.
+// policyBody is the body of PUT /api/policies/{vhost}/{name}.
 type policyBody struct {
-	Pattern    *string `json:"pattern"`
-	ApplyTo    string  `json:"apply-to"`
-	Definition *values `json:"definition"`
-	Priority   whole   `json:"priority"`
+	Pattern    *string    `json:"pattern"`
+	ApplyTo    string     `json:"apply-to"`
+	Definition *jsonTable `json:"definition"`
+	Priority   flexInt    `json:"priority"`
 }
 
-// policy reads a policy and checks it.
+// policy converts and validates a policyBody.
 func (s *Server) policy(vhost string, operator bool, name string, b *policyBody) (kernel.Policy, error) {
 	p := kernel.Policy{Tenant: vhost, Name: name, Operator: operator, ApplyTo: kernel.PolicyTarget(b.ApplyTo), Priority: int(b.Priority)}
-	if err := missing("pattern", b.Pattern == nil, "definition", b.Definition == nil); err != nil {
+	if err := requireKeys("pattern", b.Pattern == nil, "definition", b.Definition == nil); err != nil {
 		return p, err
 	}
 	if b.ApplyTo == "" {
@@ -52,13 +52,13 @@ func (s *Server) policy(vhost string, operator bool, name string, b *policyBody)
 	return p, nil
 }
 
-// listPolicies answers with the policies of the tenants that the user sees, or
-// of the one that the path names.
+// listPolicies lists the policies of the virtual host in the path, or of all that the user
+// may see.
 func listPolicies(operator bool) handler {
 	return func(c *call) error {
 		vhosts := c.args
 		if len(vhosts) == 0 {
-			vhosts = c.visible()
+			vhosts = c.visibleVHosts()
 		}
 		rows := slices.DeleteFunc(c.s.node.Policies(), func(p kernel.Policy) bool {
 			return p.Operator != operator || !slices.Contains(vhosts, p.Tenant)
@@ -74,7 +74,7 @@ func getPolicy(operator bool) handler {
 		if err != nil {
 			return errNotFound
 		}
-		return one(c, c.s.policyInfo(&p))
+		return writeObject(c, c.s.policyInfo(&p))
 	}
 }
 
@@ -94,7 +94,7 @@ func putPolicy(operator bool) handler {
 		if err := c.s.node.PutPolicy(c.r.Context(), p); err != nil {
 			return err
 		}
-		return c.put(absent != nil)
+		return c.createdOrUpdated(absent != nil)
 	}
 }
 
@@ -108,15 +108,15 @@ func deletePolicy(operator bool) handler {
 		if err != nil {
 			return err
 		}
-		return c.gone()
+		return c.noContent()
 	}
 }
 
-// operatorPolicies is the component of the parameters that are operator policies
-// in definitions: so RabbitMQ exports them.
+// operatorPolicies is the parameter component under which RabbitMQ exports operator
+// policies.
 const operatorPolicies = "operator_policy"
 
-// operatorPolicy is one of them.
+// operatorPolicy is an operator policy in a definitions file.
 type operatorPolicy struct {
 	VHost     string              `json:"vhost,omitempty"`
 	Component string              `json:"component"`
@@ -131,8 +131,8 @@ type operatorPolicyValue struct {
 	Priority   int            `json:"priority"`
 }
 
-// policies writes the policies of some tenants into definitions, operator
-// policies among the parameters.
+// policies exports the policies of the given virtual hosts. Operator policies are exported
+// as parameters.
 func (e *exporter) policies(within map[string]bool, named bool) {
 	var own, operator []policyInfo
 	for _, p := range e.c.s.node.Policies() {
@@ -161,14 +161,15 @@ func (e *exporter) policies(within map[string]bool, named bool) {
 	})
 }
 
-// policyImport is a policy in definitions.
+// policyImport is a policy in a definitions file.
 type policyImport struct {
 	Name  string `json:"name"`
 	VHost string `json:"vhost"`
 	policyBody
 }
 
-// parameterImport is a parameter in definitions, which can be an operator policy.
+// parameterImport is a parameter in a definitions file. Only operator policies are
+// supported.
 type parameterImport struct {
 	Name      string     `json:"name"`
 	VHost     string     `json:"vhost"`
@@ -176,12 +177,12 @@ type parameterImport struct {
 	Value     policyBody `json:"value"`
 }
 
-// preparePolicies checks the policies.
+// preparePolicies validates the policies and parameters.
 func (i *importer) preparePolicies() error {
 	add := func(vhost string, operator bool, name string, b *policyBody) error {
 		p, err := i.c.s.policy(vhost, operator, name, b)
 		if err != nil {
-			return about("policy", name, err)
+			return withObject("policy", name, err)
 		}
 		i.policies = append(i.policies, p)
 		return nil
@@ -210,11 +211,11 @@ func (i *importer) preparePolicies() error {
 	return nil
 }
 
-// applyPolicies puts them. The queues are yet to come.
+// applyPolicies stores the policies. It runs before the queues are declared.
 func (i *importer) applyPolicies(ctx context.Context) error {
 	for _, p := range i.policies {
 		if err := i.c.s.node.PutPolicy(ctx, p); err != nil {
-			return about("policy", p.Name, err)
+			return withObject("policy", p.Name, err)
 		}
 		auditOf(i.c.r).write("policy.set", i.c.s.policyFields(&p))
 	}

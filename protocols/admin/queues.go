@@ -8,8 +8,8 @@ import (
 	"github.com/trivium-mq/trivium/kernel/broker"
 )
 
-// queueInfo is one element of GET /api/queues. Share groups that are not
-// declared queues are listed under their share address.
+// queueInfo is an element of GET /api/queues. Share groups that are not declared queues
+// are listed under their share address.
 type queueInfo struct {
 	Name         string         `json:"name"`
 	VHost        string         `json:"vhost"`
@@ -30,7 +30,7 @@ type queueInfo struct {
 	MessageStats messageStats `json:"message_stats"`
 }
 
-// queueDetails is GET /api/queues/{vhost}/{name}.
+// queueDetails is the response of GET /api/queues/{vhost}/{name}.
 type queueDetails struct {
 	queueInfo
 	Owner      *ownerInfo     `json:"owner_pid_details,omitempty"`
@@ -39,7 +39,7 @@ type queueDetails struct {
 	Incoming   []struct{}     `json:"incoming"`
 }
 
-// ownerInfo is the connection that an exclusive queue belongs to.
+// ownerInfo identifies the connection that owns an exclusive queue.
 type ownerInfo struct {
 	Name string `json:"name"`
 	Host string `json:"peer_host"`
@@ -49,7 +49,7 @@ type ownerInfo struct {
 // listQueues is GET /api/queues.
 func listQueues(c *call) error {
 	seen := map[string]bool{}
-	for _, vhost := range c.visible() {
+	for _, vhost := range c.visibleVHosts() {
 		seen[vhost] = true
 	}
 	return queuesOf(c, func(vhost string) bool { return seen[vhost] })
@@ -67,7 +67,7 @@ func queuesOf(c *call, want func(vhost string) bool) error {
 	return list(c, rows, queueName, func(q *broker.QueueStatus) any { return d.describe(q) })
 }
 
-// queue is the queue that the path names.
+// queue returns the queue named in the path.
 func (c *call) queue() (broker.QueueStatus, error) {
 	q, ok := c.s.node.QueueStatus(c.args[0], c.args[1])
 	if !ok {
@@ -96,21 +96,21 @@ func getQueue(c *call) error {
 			out.Owner = &o
 		}
 	}
-	return one(c, out)
+	return writeObject(c, out)
 }
 
-// queueBody is what a client may say of a queue.
+// queueBody is the body of PUT /api/queues/{vhost}/{name}.
 type queueBody struct {
-	Durable    flag   `json:"durable"`
-	AutoDelete flag   `json:"auto_delete"`
-	Exclusive  flag   `json:"exclusive"`
-	Arguments  values `json:"arguments"`
+	Durable    flexBool  `json:"durable"`
+	AutoDelete flexBool  `json:"auto_delete"`
+	Exclusive  flexBool  `json:"exclusive"`
+	Arguments  jsonTable `json:"arguments"`
 }
 
 func (s *Server) newQueue(vhost, name string, b *queueBody) (broker.QueueSpec, error) {
 	spec := broker.QueueSpec{Name: name, Durable: bool(b.Durable), AutoDelete: bool(b.AutoDelete)}
 	if b.Exclusive {
-		return spec, badRequest("an exclusive queue would go with the request")
+		return spec, badRequest("exclusive queues cannot be declared over HTTP")
 	}
 	return spec, s.cfg.Mapper.Queue(&spec, vhost, b.Arguments)
 }
@@ -126,14 +126,14 @@ func putQueue(c *call) error {
 		return err
 	}
 	_, present := c.s.node.QueueStatus(c.args[0], spec.Name)
-	err = c.within(c.args[0], func(conn *broker.Conn) error {
+	err = c.withConn(c.args[0], func(conn *broker.Conn) error {
 		_, err := conn.DeclareQueue(c.r.Context(), spec)
 		return err
 	})
 	if err != nil {
 		return err
 	}
-	return c.put(!present)
+	return c.createdOrUpdated(!present)
 }
 
 // deleteQueue is DELETE /api/queues/{vhost}/{name}.
@@ -142,14 +142,14 @@ func deleteQueue(c *call) error {
 		return err
 	}
 	q := c.r.URL.Query()
-	err := c.within(c.args[0], func(conn *broker.Conn) error {
+	err := c.withConn(c.args[0], func(conn *broker.Conn) error {
 		_, err := conn.DeleteQueue(c.r.Context(), c.args[1], q.Get("if-unused") == "true", q.Get("if-empty") == "true")
 		return err
 	})
 	if err != nil {
 		return err
 	}
-	return c.gone()
+	return c.noContent()
 }
 
 // purgeQueue is DELETE /api/queues/{vhost}/{name}/contents.
@@ -157,17 +157,17 @@ func purgeQueue(c *call) error {
 	if _, err := c.queue(); err != nil {
 		return err
 	}
-	err := c.within(c.args[0], func(conn *broker.Conn) error {
+	err := c.withConn(c.args[0], func(conn *broker.Conn) error {
 		_, err := conn.PurgeQueue(c.r.Context(), c.args[1])
 		return err
 	})
 	if err != nil {
 		return err
 	}
-	return c.gone()
+	return c.noContent()
 }
 
-// describer describes queues as of one moment.
+// describer builds queueInfo values whose rates share one baseline sample.
 type describer struct {
 	s    *Server
 	from sample
@@ -175,7 +175,7 @@ type describer struct {
 	node string
 }
 
-// describer takes the queues as a new sample for rates, unless they are nil.
+// describer returns a describer. If statuses is not nil, it also feeds the rate sampler.
 func (s *Server) describer(statuses []broker.QueueStatus) describer {
 	now, o := time.Now(), s.node.Overview()
 	from := s.rates.last()
@@ -190,7 +190,7 @@ func (d *describer) describe(q *broker.QueueStatus) queueInfo {
 	to := countsOf(q)
 	was, seen := d.from.queues[q.Address]
 	if !seen {
-		was = to // new: no rate yet
+		was = to // a new queue has no rate yet
 	}
 	info := d.s.queueInfo(q, d.node)
 	info.depth, info.MessageStats = depthOf(was, to, d.per), statsOf(was, to, d.per)
@@ -223,7 +223,7 @@ func policyName(p *kernel.Policy) *string {
 	return &p.Name
 }
 
-// queueName is a queue's name, or the share address of a group that is none.
+// queueName returns a queue's name, or the share address of a group that is not a queue.
 func queueName(q *broker.QueueStatus) string {
 	if q.Address.IsOwn() {
 		return q.Address.Group

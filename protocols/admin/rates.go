@@ -8,14 +8,13 @@ import (
 	"github.com/trivium-mq/trivium/kernel/broker"
 )
 
-// sampleEvery is the least time between two samples that a rate is made of
-// (RabbitMQ's default interval).
+// sampleEvery is the minimum interval between rate samples (RabbitMQ's default).
 const sampleEvery = 5 * time.Second
 
-// counts are the counters of one queue, or of all.
+// counts holds the counters of one queue or of all queues.
 type counts struct {
 	published, delivered, settled uint64
-	ready, held                   int64
+	ready, unacked                int64
 }
 
 func (c *counts) add(other counts) {
@@ -23,11 +22,11 @@ func (c *counts) add(other counts) {
 	c.delivered += other.delivered
 	c.settled += other.settled
 	c.ready += other.ready
-	c.held += other.held
+	c.unacked += other.unacked
 }
 
-// rates makes rates out of the counters seen at earlier requests, so that a
-// node that nobody watches spends nothing on it. It keeps two samples.
+// rates derives rates from the counters seen by earlier requests, so it costs nothing
+// while the API is unused. It keeps two samples.
 type rates struct {
 	mu       sync.Mutex
 	old, new sample
@@ -39,8 +38,7 @@ type sample struct {
 	all    counts
 }
 
-// update takes a new sample when the last one is old enough, and returns the
-// one to compare with.
+// update takes a new sample if the latest is old enough, and returns the baseline sample.
 func (r *rates) update(now time.Time, all counts, queues []broker.QueueStatus) sample {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -57,7 +55,7 @@ func (r *rates) update(now time.Time, all counts, queues []broker.QueueStatus) s
 	return r.old
 }
 
-// last returns the sample to compare with, without taking one.
+// last returns the baseline sample without taking a new one.
 func (r *rates) last() sample {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -68,16 +66,16 @@ func (r *rates) last() sample {
 }
 
 func countsOf(q *broker.QueueStatus) counts {
-	return counts{published: q.Published, delivered: q.Delivered, settled: q.Settled, ready: q.Info.Ready, held: q.Info.Held}
+	return counts{published: q.Published, delivered: q.Delivered, settled: q.Settled, ready: q.Info.Ready, unacked: q.Info.Held}
 }
 
-// rate is the "_details" of a counter.
+// rate is the "_details" object of a counter.
 type rate struct {
 	Rate float64 `json:"rate"`
 }
 
-// since makes a function that turns a counter's change since s into a rate per
-// second. Less than a second is too short to say anything.
+// since returns a function that converts a counter's change since s into a rate per
+// second. Intervals under one second yield zero.
 func (s *sample) since(now time.Time) func(from, to int64) rate {
 	seconds := now.Sub(s.at).Seconds()
 	return func(from, to int64) rate {
@@ -88,7 +86,7 @@ func (s *sample) since(now time.Time) func(from, to int64) rate {
 	}
 }
 
-// messageStats are the traffic counters of a queue or of the node since start.
+// messageStats holds the message counters of a queue or the node since startup.
 type messageStats struct {
 	Publish           uint64 `json:"publish"`
 	PublishDetails    rate   `json:"publish_details"`
@@ -109,7 +107,7 @@ func statsOf(from, to counts, per func(from, to int64) rate) messageStats {
 	return m
 }
 
-// depth is how many messages a queue, or all of them, hold.
+// depth holds the message counts of one queue or of all queues.
 type depth struct {
 	Messages                      int64 `json:"messages"`
 	MessagesDetails               rate  `json:"messages_details"`
@@ -120,9 +118,9 @@ type depth struct {
 }
 
 func depthOf(from, to counts, per func(from, to int64) rate) depth {
-	d := depth{Messages: to.ready + to.held, MessagesReady: to.ready, MessagesUnacknowledged: to.held}
-	d.MessagesDetails = per(from.ready+from.held, to.ready+to.held)
+	d := depth{Messages: to.ready + to.unacked, MessagesReady: to.ready, MessagesUnacknowledged: to.unacked}
+	d.MessagesDetails = per(from.ready+from.unacked, to.ready+to.unacked)
 	d.MessagesReadyDetails = per(from.ready, to.ready)
-	d.MessagesUnacknowledgedDetails = per(from.held, to.held)
+	d.MessagesUnacknowledgedDetails = per(from.unacked, to.unacked)
 	return d
 }

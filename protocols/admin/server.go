@@ -1,17 +1,22 @@
-// Package admin is the HTTP front-end: health, metrics, and the management API
-// in the shape of RabbitMQ's (rabbitmq-management 3.13), so that dashboards and
-// scripts written for it work. One file per resource; resources.go is the table
-// of routes.
+// Package admin is the HTTP front-end. It serves health checks, metrics and a management
+// API that is compatible with RabbitMQ's (rabbitmq-management 3.13), so that existing
+// dashboards and scripts work.
+//
+// Every node runs a [Gateway], which handles node-local requests and passes the others to
+// the leader's [Server]. routes.go maps paths to handlers, and each resource has its own
+// file.
 package admin
 
 import (
 	"context"
 	"errors"
 	"fmt"
+	"log"
 	"net"
 	"net/http"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -19,64 +24,66 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/protocols/listener"
 )
 
-// Bounds of a request.
+// Request limits.
 const (
 	maxHeader     = 16 << 10
 	headerTimeout = 5 * time.Second
 	readTimeout   = 30 * time.Second
 	writeTimeout  = time.Minute
 	idleTimeout   = 2 * time.Minute
-	// drainTime is how long the end waits for requests under way, and for
-	// connections that have not brought one yet.
+	// drainTime is how long Shutdown waits for in-flight requests and for connections that
+	// have not sent a request yet.
 	drainTime = 2 * time.Second
 )
 
-// Listener is one listening socket of the node, as the overview shows it.
+// Listener describes a listening socket for /api/overview.
 type Listener struct {
 	Protocol string // "amqp", "mqtt", "kafka", "http"
 	Address  net.Addr
 }
 
-// Config is what a Server is made with.
+// Config configures a Server.
 type Config struct {
-	// Name is the node's name in answers; empty is trivium@<node id>.
+	// Name is the node name in responses. The default is trivium@<node ID>.
 	Name string
-	// Cluster is the cluster's name in answers; empty is the node's.
+	// Cluster is the cluster name in responses. The default is the node name.
 	Cluster string
-	// Listeners returns the listening sockets; nil is none.
+	// Listeners returns the node's listening sockets. It may be nil.
 	Listeners func() []Listener
-	// Peers returns the nodes of the cluster, this one among them; nil is this one alone.
-	// With ask it is as of now, and may take a second.
-	Peers func(ask bool) []kernel.ClusterNode
-	// Mapper reads and shows arguments and messages.
+	// Peers returns all cluster members, including this node. It is nil for a single node.
+	// With refresh it polls the members, which may take a second; otherwise it returns
+	// their last reported status.
+	Peers func(refresh bool) []kernel.ClusterNode
+	// Mapper converts arguments and messages to and from JSON.
 	Mapper Mapper
-	// Gatherer is where /metrics comes from; nil is an empty page.
+	// Gatherer provides /metrics. If it is nil, the page is empty.
 	Gatherer prometheus.Gatherer
 	Log      zerolog.Logger
 }
 
-// Server serves HTTP clients. Safe for concurrent use.
+// Server implements the management API on the leader. It is safe for concurrent use.
 type Server struct {
 	node    Node
 	cfg     Config
 	http    *http.Server
 	handler http.Handler
-	table   table
-	bodies  bodies
+	table   routeTable
+	bodies  bodyLimiter
 	rates   rates
 
-	naming sync.Once
-	own    string // by id
+	idOnce sync.Once
+	nodeID string // cached node ID
 }
 
-// NewServer returns a server on n.
+// NewServer returns a Server for the broker n.
 func NewServer(n Node, cfg Config) *Server {
 	if cfg.Gatherer == nil {
 		cfg.Gatherer = prometheus.NewRegistry()
 	}
-	s := &Server{node: n, cfg: cfg, table: newTable(resources), bodies: newBodies()}
+	s := &Server{node: n, cfg: cfg, table: newTable(resources), bodies: newBodyLimiter()}
 	s.handler = s.routes()
 	s.http = newHTTP(s.handler, cfg.Log)
 	return s
@@ -89,20 +96,20 @@ func newHTTP(h http.Handler, log zerolog.Logger) *http.Server {
 		ReadHeaderTimeout: headerTimeout, ReadTimeout: readTimeout, WriteTimeout: writeTimeout, IdleTimeout: idleTimeout,
 		MaxHeaderBytes: maxHeader, ErrorLog: errorLog(log),
 		ConnContext: func(ctx context.Context, c net.Conn) context.Context {
-			return withCaller(context.WithValue(ctx, remoteKey{}, c.RemoteAddr()), c)
+			return withClientConn(context.WithValue(ctx, remoteKey{}, c.RemoteAddr()), c)
 		},
 	}
 }
 
-// routes is the table of all resources.
+// routes returns the handler for all paths.
 func (s *Server) routes() http.Handler {
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /health/live", live)
 	mux.HandleFunc("GET /health/ready", s.ready)
 	mux.Handle("GET /metrics", promhttp.HandlerFor(s.cfg.Gatherer, promhttp.HandlerOpts{Timeout: readTimeout}))
 	mux.HandleFunc("/", notFound)
-	// Paths below /api are taken apart by hand: ServeMux takes a segment %2F for a
-	// slash, and would redirect.
+	// API paths bypass ServeMux, which treats an encoded slash (%2F) as a separator and
+	// would redirect.
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if isAPI(r) {
 			s.api(w, r)
@@ -115,30 +122,96 @@ func (s *Server) routes() http.Handler {
 func isAPI(r *http.Request) bool { return strings.HasPrefix(r.URL.Path, "/api/") }
 
 func notFound(w http.ResponseWriter, _ *http.Request) {
-	fail(w, errNotFound.status, errNotFound.kind, errNotFound.reason)
+	writeError(w, errNotFound.status, errNotFound.kind, errNotFound.reason)
 }
 
-// Serve serves connections from l until Shutdown, then returns nil; else it
-// returns why accepting ended.
+// Serve accepts connections from l. It returns nil after Shutdown, and the accept error
+// otherwise.
 func (s *Server) Serve(l net.Listener) error {
-	if err := s.http.Serve(callers{l}); err != nil && !errors.Is(err, http.ErrServerClosed) {
+	if err := s.http.Serve(clientListener{l}); err != nil && !errors.Is(err, http.ErrServerClosed) {
 		return fmt.Errorf("http listener %s: %w", l.Addr(), err)
 	}
 	return nil
 }
 
-// Shutdown stops accepting and waits up to 2 seconds for the requests under
-// way; then, or when ctx is done first, they are cut and an error is returned.
+// Shutdown stops accepting and waits up to 2 seconds for in-flight requests. If that time
+// or ctx expires, it closes the remaining connections and returns an error.
 func (s *Server) Shutdown(ctx context.Context) error { return shutdown(ctx, s.http) }
 
 func shutdown(ctx context.Context, s *http.Server) error {
 	ctx, cancel := context.WithTimeout(ctx, drainTime)
 	defer cancel()
 	if err := s.Shutdown(ctx); err != nil {
-		_ = s.Close() // Shutdown's error says more
-		return fmt.Errorf("http shutdown: connections cut: %w", err)
+		_ = s.Close() // report Shutdown's error instead
+		return fmt.Errorf("http shutdown: closed active connections: %w", err)
 	}
 	return nil
 }
 
 type remoteKey struct{}
+
+// errorLog sends net/http's messages (TLS errors, panics) to the node's log.
+func errorLog(to zerolog.Logger) *log.Logger { return log.New(lineWriter{to}, "", 0) }
+
+type lineWriter struct{ log zerolog.Logger }
+
+func (w lineWriter) Write(p []byte) (int, error) {
+	w.log.Warn().Str("http", strings.TrimSpace(string(p))).Msg("HTTP server error")
+	return len(p), nil
+}
+
+// preAuthTimeout is the read and idle timeout of a connection that has not sent an
+// authenticated request yet.
+const preAuthTimeout = 10 * time.Second
+
+// clientListener wraps each accepted connection in a clientConn.
+type clientListener struct{ net.Listener }
+
+// Accept implements net.Listener.
+func (l clientListener) Accept() (net.Conn, error) {
+	nc, err := l.Listener.Accept()
+	if err != nil {
+		return nil, err
+	}
+	return &clientConn{Conn: nc}, nil
+}
+
+// clientConn is a client connection that tracks whether it has sent an authenticated
+// request.
+type clientConn struct {
+	net.Conn
+	authenticated atomic.Bool
+}
+
+type clientConnKey struct{}
+
+func withClientConn(ctx context.Context, nc net.Conn) context.Context {
+	return context.WithValue(ctx, clientConnKey{}, nc)
+}
+
+// SetReadDeadline implements net.Conn. It caps the deadline at preAuthTimeout until the
+// client has authenticated.
+func (c *clientConn) SetReadDeadline(t time.Time) error {
+	if !c.authenticated.Load() {
+		if soon := time.Now().Add(preAuthTimeout); t.IsZero() || t.After(soon) {
+			t = soon
+		}
+	}
+	return c.Conn.SetReadDeadline(t)
+}
+
+// markAuthenticated lifts the limits on unauthenticated connections.
+func (c *clientConn) markAuthenticated() {
+	if c.authenticated.Swap(true) {
+		return
+	}
+	listener.Authenticated(c.Conn)
+	_ = c.Conn.SetReadDeadline(time.Now().Add(readTimeout)) // if the socket is closed, the next read fails
+}
+
+// clientConn returns the request's connection, or nil if it was not accepted by a
+// clientListener.
+func (c *call) clientConn() *clientConn {
+	v, _ := c.r.Context().Value(clientConnKey{}).(*clientConn)
+	return v
+}

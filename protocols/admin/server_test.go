@@ -26,7 +26,7 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// fakeNode stands for a broker where figures have to be known.
+// fakeNode is a broker with fixed contents.
 type fakeNode struct {
 	Node
 	notReady  error
@@ -112,7 +112,7 @@ func start(t *testing.T, n *fakeNode) string {
 	return "http://" + l.Addr().String()
 }
 
-// get asks for a path as guest and returns status and body.
+// get sends a GET request as guest and returns the status and body.
 func get(t *testing.T, base, path string) (int, string) {
 	t.Helper()
 	return do(t, http.MethodGet, base+path, "guest", "guest")
@@ -142,39 +142,38 @@ func do(t *testing.T, method, url, user, password string) (int, string) {
 	return resp.StatusCode, string(b)
 }
 
-// TestShutdownWithIdleClient: a connection that never asks for anything does
-// not hold the end up.
+// A connection that never sends a request does not delay Shutdown.
 func TestShutdownWithIdleClient(t *testing.T) { synctest.Test(t, testShutdownWithIdleClient) }
 
 func testShutdownWithIdleClient(t *testing.T) {
 	s := NewServer(&fakeNode{}, Config{Log: zerolog.Nop()})
 	near, far := net.Pipe()
 	defer near.Close()
-	l := &once{conn: make(chan net.Conn, 1), closed: make(chan struct{})}
+	l := &singleConnListener{conn: make(chan net.Conn, 1), closed: make(chan struct{})}
 	l.conn <- far
 	done := make(chan error, 1)
 	go func() { done <- s.Serve(l) }()
 	synctest.Wait()
 	begin := time.Now()
 	if err := s.Shutdown(t.Context()); err == nil {
-		t.Error("the idle connection was not cut")
+		t.Error("Shutdown returned nil, want an error for the idle connection")
 	}
 	if took := time.Since(begin); took > drainTime {
-		t.Errorf("it took %v", took)
+		t.Errorf("Shutdown took %v, want at most %v", took, drainTime)
 	}
 	if err := <-done; err != nil {
 		t.Error(err)
 	}
 }
 
-// once is a listener on which one client comes.
-type once struct {
+// singleConnListener is a listener that accepts one connection.
+type singleConnListener struct {
 	conn   chan net.Conn
 	closed chan struct{}
 	close  sync.Once
 }
 
-func (l *once) Accept() (net.Conn, error) {
+func (l *singleConnListener) Accept() (net.Conn, error) {
 	select {
 	case c := <-l.conn:
 		return c, nil
@@ -183,8 +182,8 @@ func (l *once) Accept() (net.Conn, error) {
 	}
 }
 
-func (l *once) Close() error   { l.close.Do(func() { close(l.closed) }); return nil }
-func (l *once) Addr() net.Addr { return &net.TCPAddr{} }
+func (l *singleConnListener) Close() error   { l.close.Do(func() { close(l.closed) }); return nil }
+func (l *singleConnListener) Addr() net.Addr { return &net.TCPAddr{} }
 
 func TestStatus(t *testing.T) {
 	n := &fakeNode{}
@@ -222,11 +221,11 @@ func TestStatus(t *testing.T) {
 		}
 	}
 	if n := n.counters.Refused.Load(); n != 1 {
-		t.Errorf("%d refused logins counted", n)
+		t.Errorf("refused logins: got %d, want 1", n)
 	}
 	n.notReady = errors.New("the log is being replayed")
 	if status, body := get(t, base, "/health/ready"); status != 503 || !strings.Contains(body, "replayed") {
-		t.Errorf("not ready: %d %s", status, body)
+		t.Errorf("readiness: got %d %s, want 503 with the reason", status, body)
 	}
 }
 

@@ -8,25 +8,26 @@ import (
 	"github.com/trivium-mq/trivium/kernel/broker"
 )
 
-// RabbitMQ has no topics and groups: these resources are ours, in its style.
+// Topics and groups are Trivium extensions. They follow the style of RabbitMQ's resources.
 
-// topicInfo is one topic.
+// topicInfo describes a topic.
 type topicInfo struct {
 	Name       string `json:"name"`
 	VHost      string `json:"vhost"`
 	ID         string `json:"id"`
-	Kind       string `json:"kind"` // plain, filter
+	Kind       string `json:"kind"` // plain, filter or linked
 	Partitions int32  `json:"partitions"`
 	Durable    bool   `json:"durable"`
-	Queue      bool   `json:"queue"` // declared as one
-	Auto       bool   `json:"auto"`  // goes with its last reader
+	Queue      bool   `json:"queue"` // declared as a queue
+	Auto       bool   `json:"auto"`  // deleted with its last consumer
 	Groups     int    `json:"groups"`
-	Published  uint64 `json:"published"` // since start
-	// Retention is milliseconds, -1 for ever, 0 gone when settled.
+	Published  uint64 `json:"published"` // since startup
+	// Retention is in milliseconds. -1 means unlimited; 0 deletes messages once they are
+	// acknowledged.
 	Retention int64 `json:"retention_ms"`
 }
 
-// partitionInfo is one partition of a topic.
+// partitionInfo describes a partition.
 type partitionInfo struct {
 	Partition int   `json:"partition"`
 	Start     int64 `json:"start_offset"`
@@ -54,7 +55,7 @@ func describeTopic(t *broker.TopicStatus) topicInfo {
 }
 
 // listTopics is GET /api/topics; listVHostTopics is GET /api/topics/{vhost}.
-func listTopics(c *call) error      { return topicsOf(c, c.visible()) }
+func listTopics(c *call) error      { return topicsOf(c, c.visibleVHosts()) }
 func listVHostTopics(c *call) error { return topicsOf(c, c.args[:1]) }
 
 func topicsOf(c *call, vhosts []string) error {
@@ -85,18 +86,18 @@ func getTopic(c *call) error {
 	for i, b := range bounds {
 		parts[i] = partitionInfo{i, b.Start, b.End}
 	}
-	return one(c, struct {
+	return writeObject(c, struct {
 		topicInfo
 		Parts []partitionInfo `json:"partition_details"`
 	}{describeTopic(&t), parts})
 }
 
-// putTopic is PUT /api/topics/{vhost}/{name}: it makes a topic, or checks that
-// the present one has as many partitions.
+// putTopic is PUT /api/topics/{vhost}/{name}. It creates the topic, or checks that the
+// existing one has the requested number of partitions.
 func putTopic(c *call) error {
 	body := struct {
-		Partitions whole  `json:"partitions"`
-		Retention  *int64 `json:"retention_ms"`
+		Partitions flexInt `json:"partitions"`
+		Retention  *int64  `json:"retention_ms"`
 	}{Partitions: 1}
 	if err := c.read(&body); err != nil {
 		return err
@@ -104,17 +105,17 @@ func putTopic(c *call) error {
 	keep := kernel.RetainWeek
 	if r := body.Retention; r != nil {
 		if *r < -1 {
-			return badRequest("retention_ms is a number of milliseconds, -1 for ever or 0 for gone when settled")
+			return badRequest("retention_ms must be positive, -1 (unlimited) or 0 (delete when acknowledged)")
 		}
 		keep = kernel.RetainMillis(*r)
 	}
-	fresh := true
-	err := c.within(c.args[0], func(conn *broker.Conn) error {
+	created := true
+	err := c.withConn(c.args[0], func(conn *broker.Conn) error {
 		_, err := conn.CreateTopic(c.r.Context(), broker.TopicSpec{Name: c.args[1], Partitions: partitions(body.Partitions), Retention: keep})
 		if kernel.CodeOf(err) != kernel.CodeExists {
 			return err
 		}
-		fresh = false
+		created = false
 		t, _, missing := c.s.node.TopicStatus(c.args[0], c.args[1], kernel.Plain)
 		if missing == nil && t.Partitions != partitions(body.Partitions) {
 			return kernel.Errorf(kernel.CodePrecondition, "topic", c.args[1], "topic '%s' has %s partitions",
@@ -125,21 +126,20 @@ func putTopic(c *call) error {
 	if err != nil {
 		return err
 	}
-	return c.put(fresh)
+	return c.createdOrUpdated(created)
 }
 
-// partitions fits a number into the kernel's type, which refuses what is too
-// large.
-func partitions(n whole) int32 { return int32(min(max(n, 0), math.MaxInt32)) }
+// partitions clamps n to int32. The kernel rejects counts that are out of range.
+func partitions(n flexInt) int32 { return int32(min(max(n, 0), math.MaxInt32)) }
 
 // deleteTopic is DELETE /api/topics/{vhost}/{name}.
 func deleteTopic(c *call) error {
-	err := c.within(c.args[0], func(conn *broker.Conn) error { return conn.DeleteTopic(c.r.Context(), c.args[1]) })
+	err := c.withConn(c.args[0], func(conn *broker.Conn) error { return conn.DeleteTopic(c.r.Context(), c.args[1]) })
 	if kernel.CodeOf(err) == kernel.CodeNotFound && err != nil {
 		return errNotFound
 	}
 	if err != nil {
 		return err
 	}
-	return c.gone()
+	return c.noContent()
 }

@@ -5,7 +5,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/access"
 )
 
-// userInfo is one user, as listed and as exported.
+// userInfo describes a user in listings and exports.
 type userInfo struct {
 	Name      string         `json:"name"`
 	Hash      string         `json:"password_hash"`
@@ -16,15 +16,15 @@ type userInfo struct {
 
 func describeUser(u *kernel.User) userInfo {
 	info := userInfo{
-		Name: u.Name, Hash: access.PasswordHash(u), Algorithm: string(u.Password.Algorithm), Tags: listed(u.Tags), Limits: map[string]any{},
+		Name: u.Name, Hash: access.PasswordHash(u), Algorithm: string(u.Password.Algorithm), Tags: nonNil(u.Tags), Limits: map[string]any{},
 	}
 	return info
 }
 
-// listUsers is GET /api/users; usersWithout is GET /api/users/without-permissions.
+// listUsers is GET /api/users.
 func listUsers(c *call) error { return usersOf(c, c.s.node.Users()) }
 
-func usersWithout(c *call) error {
+func listUsersWithoutPermissions(c *call) error {
 	has := map[string]bool{}
 	for _, p := range c.s.node.Permissions() {
 		has[p.User] = true
@@ -48,19 +48,19 @@ func getUser(c *call) error {
 	if err != nil {
 		return errNotFound
 	}
-	return one(c, describeUser(&u))
+	return writeObject(c, describeUser(&u))
 }
 
-// userBody is what a client may say of a user.
+// userBody is the body of PUT /api/users/{name}, and a user in a definitions file.
 type userBody struct {
 	Name      string         `json:"name"` // in definitions
 	Password  *string        `json:"password"`
 	Hash      *string        `json:"password_hash"`
 	Algorithm string         `json:"hashing_algorithm"`
-	Tags      *words         `json:"tags"`
+	Tags      *tagList       `json:"tags"`
 	Limits    map[string]any `json:"limits"`
-	// Keep, which RabbitMQ does not have, changes the tags alone.
-	Keep flag `json:"keep_password"`
+	// Keep leaves the password unchanged. It is a Trivium extension.
+	Keep flexBool `json:"keep_password"`
 }
 
 func (b *userBody) spec(name string) (access.UserSpec, error) {
@@ -68,7 +68,7 @@ func (b *userBody) spec(name string) (access.UserSpec, error) {
 		return access.UserSpec{}, badRequest("tags_not_present")
 	}
 	if len(b.Limits) > 0 {
-		return access.UserSpec{}, badRequest("limits of users are not supported")
+		return access.UserSpec{}, badRequest("user limits are not supported")
 	}
 	spec := access.UserSpec{Name: name, Tags: *b.Tags, HashAlgorithm: kernel.HashAlgorithm(b.Algorithm)}
 	switch {
@@ -82,8 +82,8 @@ func (b *userBody) spec(name string) (access.UserSpec, error) {
 	return spec, nil
 }
 
-// putUser is PUT /api/users/{name}. Without password and password_hash an
-// existing user's password is removed, as RabbitMQ does.
+// putUser is PUT /api/users/{name}. As in RabbitMQ, a body with neither password nor
+// password_hash removes the user's password.
 func putUser(c *call) error {
 	var body userBody
 	if err := c.read(&body); err != nil {
@@ -101,7 +101,7 @@ func putUser(c *call) error {
 	if err := c.s.node.PutUser(c.r.Context(), spec); err != nil {
 		return err
 	}
-	return c.put(missing != nil)
+	return c.createdOrUpdated(missing != nil)
 }
 
 // deleteUser is DELETE /api/users/{name}.
@@ -112,7 +112,7 @@ func deleteUser(c *call) error {
 	if err := c.s.node.DropUser(c.r.Context(), c.args[0]); err != nil {
 		return err
 	}
-	return c.gone()
+	return c.noContent()
 }
 
 // deleteUsers is POST /api/users/bulk-delete.
@@ -129,5 +129,5 @@ func deleteUsers(c *call) error {
 			return err
 		}
 	}
-	return c.gone()
+	return c.noContent()
 }

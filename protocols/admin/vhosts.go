@@ -8,7 +8,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 )
 
-// vhostInfo is one tenant, which RabbitMQ calls virtual host.
+// vhostInfo describes a virtual host, which the kernel calls a tenant.
 type vhostInfo struct {
 	Name         string            `json:"name"`
 	Description  string            `json:"description"`
@@ -27,23 +27,23 @@ type vhostMetadata struct {
 	Tags        []string `json:"tags"`
 }
 
-// undefined is how RabbitMQ says that a tenant has no default queue type.
+// undefined is RabbitMQ's value for an unset default queue type.
 const undefined = "undefined"
 
-// depths are how many messages are ready and held in the queues of a tenant.
-type depths struct{ ready, held int64 }
+// depths holds the ready and unacknowledged message counts of a virtual host.
+type depths struct{ ready, unacked int64 }
 
 func (s *Server) depths() map[string]depths {
 	all := map[string]depths{}
 	for _, q := range s.node.QueueStatuses() {
 		d := all[q.Address.Tenant]
-		all[q.Address.Tenant] = depths{d.ready + q.Info.Ready, d.held + q.Info.Held}
+		all[q.Address.Tenant] = depths{d.ready + q.Info.Ready, d.unacked + q.Info.Held}
 	}
 	return all
 }
 
-// listed is a list that JSON shows as one, empty or not.
-func listed(tags []string) []string {
+// nonNil returns a slice that encodes as a JSON array even if it is empty.
+func nonNil(tags []string) []string {
 	if tags == nil {
 		return []string{}
 	}
@@ -51,11 +51,11 @@ func listed(tags []string) []string {
 }
 
 func (s *Server) vhostInfo(t *kernel.Tenant, d depths) vhostInfo {
-	tags := listed(t.Tags)
+	tags := nonNil(t.Tags)
 	return vhostInfo{
 		Name: t.Name, Description: t.Description, Tags: tags, DefaultType: undefined,
 		Metadata: vhostMetadata{t.Description, tags}, ClusterState: map[string]string{s.name(): "running"},
-		Messages: d.ready + d.held, Ready: d.ready, Unacked: d.held,
+		Messages: d.ready + d.unacked, Ready: d.ready, Unacked: d.unacked,
 	}
 }
 
@@ -63,7 +63,7 @@ func (s *Server) vhostInfo(t *kernel.Tenant, d depths) vhostInfo {
 func listVHosts(c *call) error {
 	rows := []kernel.Tenant{}
 	for _, t := range c.s.node.Tenants() {
-		if c.is(forMonitor) || c.member(t.Name) {
+		if c.hasRole(roleMonitoring) || c.hasAccess(t.Name) {
 			rows = append(rows, t)
 		}
 	}
@@ -77,14 +77,14 @@ func getVHost(c *call) error {
 	if err != nil {
 		return errNotFound
 	}
-	return one(c, c.s.vhostInfo(&t, c.s.depths()[t.Name]))
+	return writeObject(c, c.s.vhostInfo(&t, c.s.depths()[t.Name]))
 }
 
-// words are a list, or a text with commas between them.
-type words []string
+// tagList decodes from a JSON array or a comma-separated string.
+type tagList []string
 
 // UnmarshalJSON implements json.Unmarshaler.
-func (w *words) UnmarshalJSON(b []byte) error {
+func (w *tagList) UnmarshalJSON(b []byte) error {
 	var list []string
 	if err := json.Unmarshal(b, &list); err == nil {
 		*w = list
@@ -92,9 +92,9 @@ func (w *words) UnmarshalJSON(b []byte) error {
 	}
 	var text string
 	if err := json.Unmarshal(b, &text); err != nil {
-		return fmt.Errorf("tags are a list or a text: %w", err)
+		return fmt.Errorf("tags must be an array or a string: %w", err)
 	}
-	*w = words{}
+	*w = tagList{}
 	for _, tag := range strings.Split(text, ",") {
 		if tag = strings.TrimSpace(tag); tag != "" {
 			*w = append(*w, tag)
@@ -103,12 +103,12 @@ func (w *words) UnmarshalJSON(b []byte) error {
 	return nil
 }
 
-// vhostBody is what a client may say of a tenant.
+// vhostBody is the body of PUT /api/vhosts/{vhost}.
 type vhostBody struct {
-	Description string `json:"description"`
-	Tags        words  `json:"tags"`
-	Tracing     flag   `json:"tracing"`
-	DefaultType string `json:"default_queue_type"`
+	Description string   `json:"description"`
+	Tags        tagList  `json:"tags"`
+	Tracing     flexBool `json:"tracing"`
+	DefaultType string   `json:"default_queue_type"`
 }
 
 func (b *vhostBody) check() error {
@@ -116,13 +116,13 @@ func (b *vhostBody) check() error {
 	case bool(b.Tracing):
 		return badRequest("tracing is not supported")
 	case b.DefaultType != "" && b.DefaultType != undefined && b.DefaultType != "classic":
-		return badRequest("a default_queue_type is not supported")
+		return badRequest("a default_queue_type other than classic is not supported")
 	}
 	return nil
 }
 
-// putVHost is PUT /api/vhosts/{vhost}. Who makes a tenant has all permissions
-// in it.
+// putVHost is PUT /api/vhosts/{vhost}. The user who creates a virtual host gets full
+// permissions in it.
 func putVHost(c *call) error {
 	var body vhostBody
 	if err := c.read(&body); err != nil {
@@ -132,17 +132,17 @@ func putVHost(c *call) error {
 		return err
 	}
 	name, ctx := c.args[0], c.r.Context()
-	fresh := !c.s.node.HasTenant(name)
+	created := !c.s.node.HasTenant(name)
 	if err := c.s.node.PutTenant(ctx, kernel.Tenant{Name: name, Description: body.Description, Tags: body.Tags}); err != nil {
 		return err
 	}
-	if fresh {
+	if created {
 		err := c.s.node.PutPermission(ctx, kernel.Permission{Tenant: name, User: c.user.Name, Configure: ".*", Write: ".*", Read: ".*"})
 		if err != nil {
 			return err
 		}
 	}
-	return c.put(fresh)
+	return c.createdOrUpdated(created)
 }
 
 // deleteVHost is DELETE /api/vhosts/{vhost}.
@@ -153,5 +153,5 @@ func deleteVHost(c *call) error {
 	if err := c.s.node.DropTenant(c.r.Context(), c.args[0]); err != nil {
 		return err
 	}
-	return c.gone()
+	return c.noContent()
 }

@@ -9,8 +9,8 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 )
 
-// exporter writes definitions: everything that RabbitMQ exports, one element at
-// a time. Exclusive queues and what the broker makes by itself are left out.
+// exporter streams definitions in RabbitMQ's format. It omits exclusive queues and
+// predeclared exchanges.
 type exporter struct {
 	c   *call
 	w   *bufio.Writer
@@ -29,7 +29,7 @@ func exportDefinitions(c *call) error {
 	})
 	e.array("vhosts", func(add func(any)) {
 		for _, t := range c.s.node.Tenants() {
-			tags := listed(t.Tags)
+			tags := nonNil(t.Tags)
 			add(vhostDefinition{t.Name, t.Description, tags, vhostMetadata{t.Description, tags}, []any{}})
 		}
 	})
@@ -56,8 +56,8 @@ func exportDefinitions(c *call) error {
 	return e.end()
 }
 
-// exportVHost is GET /api/definitions/{vhost}: without users and permissions,
-// and with names that are good in any tenant.
+// exportVHost is GET /api/definitions/{vhost}. It omits users, permissions and the vhost
+// fields, so the result can be imported into any virtual host.
 func exportVHost(c *call) error {
 	e := c.exporter()
 	e.versions()
@@ -66,20 +66,20 @@ func exportVHost(c *call) error {
 }
 
 func (c *call) exporter() *exporter {
-	header(c.w)
+	setJSONHeaders(c.w)
 	c.w.Header().Set("Content-Disposition", `attachment; filename="definitions.json"`)
 	w := bufio.NewWriterSize(c.w, 32<<10)
 	return &exporter{c: c, w: w, sep: "{"}
 }
 
-// member begins a member of the object.
-func (e *exporter) member(name string) {
+// key starts a member of the top-level object.
+func (e *exporter) key(name string) {
 	fmt.Fprintf(e.w, "%s%q:", e.sep, name)
 	e.sep = ","
 }
 
 func (e *exporter) value(name string, v any) {
-	e.member(name)
+	e.key(name)
 	e.put(v)
 }
 
@@ -92,7 +92,7 @@ func (e *exporter) put(v any) {
 }
 
 func (e *exporter) array(name string, fill func(add func(any))) {
-	e.member(name)
+	e.key(name)
 	sep := "["
 	fill(func(v any) {
 		e.w.WriteString(sep)
@@ -105,21 +105,21 @@ func (e *exporter) array(name string, fill func(add func(any))) {
 	e.w.WriteByte(']')
 }
 
-// end finishes the answer. An error comes too late for the client: it sees an
-// answer that is cut short.
+// end completes the response. The status has already been sent, so after an error the
+// client sees truncated JSON.
 func (e *exporter) end() error {
 	if e.err != nil {
-		e.c.s.cfg.Log.Error().Err(e.err).Msg("an export of definitions was cut short")
+		e.c.s.cfg.Log.Error().Err(e.err).Msg("failed to encode definitions; the export is truncated")
 		return nil
 	}
 	e.w.WriteByte('}')
-	_ = e.w.Flush() // the peer has gone
+	_ = e.w.Flush() // the client has disconnected
 	return nil
 }
 
 func (e *exporter) versions() {
-	e.value("rabbit_version", compatible)
-	e.value("rabbitmq_version", compatible)
+	e.value("rabbit_version", rabbitMQVersion)
+	e.value("rabbitmq_version", rabbitMQVersion)
 	e.value("product_name", productName)
 	e.value("product_version", e.c.s.node.Overview().Version)
 }
@@ -159,8 +159,8 @@ type bindingDefinition struct {
 	Arguments   map[string]any `json:"arguments"`
 }
 
-// topology writes what is in some tenants; named says whether elements carry
-// the tenant's name.
+// topology writes the policies, queues, exchanges and bindings of vhosts. If named is set,
+// each element includes its virtual host.
 func (e *exporter) topology(vhosts []string, named bool) {
 	tag := func(vhost string) string {
 		if named {
@@ -195,7 +195,7 @@ func (e *exporter) topology(vhosts []string, named bool) {
 	e.array("bindings", func(add func(any)) {
 		for _, vhost := range vhosts {
 			for _, x := range s.node.Exchanges(vhost) {
-				for _, b := range e.c.from(vhost, x.Name) {
+				for _, b := range e.c.bindingsFrom(vhost, x.Name) {
 					if !b.ToExchange && e.exclusive(vhost, b.Queue) {
 						continue
 					}
@@ -212,7 +212,7 @@ func (e *exporter) exclusive(vhost, queue string) bool {
 	return !ok || q.Queue != nil && q.Queue.Exclusive
 }
 
-// predeclared reports whether every tenant has an exchange by itself.
+// predeclared reports whether an exchange exists in every virtual host by default.
 func predeclared(name string) bool {
 	return name == kernel.ExchangeDefault || strings.HasPrefix(name, "amq.")
 }

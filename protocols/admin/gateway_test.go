@@ -15,8 +15,8 @@ import (
 	"github.com/trivium-mq/trivium/protocols/listener"
 )
 
-// gateOn serves a gate on a port of its own until the test ends.
-func gateOn(t *testing.T, cfg GatewayConfig) (g *Gateway, url string) {
+// startGateway runs a gateway on a free port until the test ends.
+func startGateway(t *testing.T, cfg GatewayConfig) (g *Gateway, url string) {
 	t.Helper()
 	cfg.Log = zerolog.Nop()
 	g = NewGateway(cfg)
@@ -37,7 +37,7 @@ func gateOn(t *testing.T, cfg GatewayConfig) (g *Gateway, url string) {
 	return g, "http://" + l.Addr().String()
 }
 
-// read answers a GET with credentials that a node knows.
+// read sends a GET request as guest on a new connection.
 func read(t *testing.T, url string) (status int, body string) {
 	t.Helper()
 	req, err := http.NewRequest(http.MethodGet, url, nil)
@@ -58,22 +58,22 @@ func read(t *testing.T, url string) (status int, body string) {
 	return resp.StatusCode, string(b)
 }
 
-// TestGateForwards: a node that does not serve has requests answered by the one that
-// does, but for its own health; when nobody serves it says so.
-func TestGateForwards(t *testing.T) {
+// A follower forwards requests to the leader but handles its own health checks. Without a
+// leader it returns 503.
+func TestGatewayForwardsToLeader(t *testing.T) {
 	away := errors.New("no node leads")
-	serving, there := gateOn(t, GatewayConfig{Ready: func() error { return nil }})
-	serving.SetServer(NewServer(&fakeNode{}, Config{Log: zerolog.Nop()}))
+	leader, there := startGateway(t, GatewayConfig{Ready: func() error { return nil }})
+	leader.SetServer(NewServer(&fakeNode{}, Config{Log: zerolog.Nop()}))
 	host := strings.TrimPrefix(there, "http://")
 	var none bool
-	_, here := gateOn(t, GatewayConfig{
+	_, here := startGateway(t, GatewayConfig{
 		Ready: func() error { return away },
 		Forward: func(ctx context.Context, client net.Conn) (net.Conn, error) {
 			if none {
 				return nil, away
 			}
 			if client == nil || client.RemoteAddr() == nil {
-				t.Error("the client is not told")
+				t.Error("Forward was called without the client connection")
 			}
 			var d net.Dialer
 			return d.DialContext(ctx, "tcp", host)
@@ -82,24 +82,24 @@ func TestGateForwards(t *testing.T) {
 	for _, path := range []string{"/api/overview", "/api/whoami"} {
 		want, text := read(t, there+path)
 		if status, body := read(t, here+path); status != want || want != http.StatusOK || len(body) == 0 || len(body)/8 != len(text)/8 {
-			t.Errorf("%s: %d %q, the node that serves: %d %q", path, status, body, want, text)
+			t.Errorf("%s: got %d %q from the follower, want %d %q as from the leader", path, status, body, want, text)
 		}
 	}
 	if status, body := read(t, here+"/health/ready"); status != http.StatusServiceUnavailable || !strings.Contains(body, away.Error()) {
-		t.Errorf("ready: %d %s", status, body)
+		t.Errorf("readiness: got %d %s, want 503 with the reason", status, body)
 	}
 	if status, _ := read(t, here+"/health/live"); status != http.StatusOK {
-		t.Errorf("live: %d", status)
+		t.Errorf("liveness: got %d, want 200", status)
 	}
 	none = true
-	if status, body := read(t, here+"/api/overview"); status != http.StatusServiceUnavailable || !strings.Contains(body, "no node serves now") {
-		t.Errorf("nobody serves: %d %s", status, body)
+	if status, body := read(t, here+"/api/overview"); status != http.StatusServiceUnavailable || !strings.Contains(body, "no leader is available") {
+		t.Errorf("without a leader: got %d %s, want 503", status, body)
 	}
 }
 
-// TestForwardedStrangersStayStrangers: what another node answers to anybody makes nobody
-// known here.
-func TestForwardedStrangersStayStrangers(t *testing.T) {
+// A forwarded request authenticates its connection only if the leader checked the
+// credentials.
+func TestForwardedRequestAuthenticatesConnection(t *testing.T) {
 	for _, one := range []struct {
 		method, authorization string
 		status                int
@@ -113,34 +113,34 @@ func TestForwardedStrangersStayStrangers(t *testing.T) {
 		{http.MethodOptions, "Basic x", http.StatusOK, false},
 	} {
 		here, there := net.Pipe()
-		c := &caller{Conn: here}
-		r, err := http.NewRequestWithContext(withCaller(t.Context(), c), one.method, "/api/overview", nil)
+		c := &clientConn{Conn: here}
+		r, err := http.NewRequestWithContext(withClientConn(t.Context(), c), one.method, "/api/overview", nil)
 		if err != nil {
 			t.Fatal(err)
 		}
 		if one.authorization != "" {
 			r.Header.Set("Authorization", one.authorization)
 		}
-		if err := forwarded(&http.Response{StatusCode: one.status, Request: r}); err != nil || c.known.Load() != one.known {
-			t.Errorf("%+v: known %v, %v", one, c.known.Load(), err)
+		if err := noteForwardedLogin(&http.Response{StatusCode: one.status, Request: r}); err != nil || c.authenticated.Load() != one.known {
+			t.Errorf("%+v: got authenticated=%v, error %v", one, c.authenticated.Load(), err)
 		}
 		_ = errors.Join(here.Close(), there.Close())
 	}
 }
 
-// TestForwardedBodyThatIsWrong: a body that cannot be read is its client's fault, whichever
-// node he asks; a node that cannot be reached is not.
-func TestForwardedBodyThatIsWrong(t *testing.T) {
-	serving, there := gateOn(t, GatewayConfig{Ready: func() error { return nil }})
-	serving.SetServer(NewServer(&fakeNode{}, Config{Log: zerolog.Nop()}))
+// A malformed body gets 400 from the leader and from a follower. An unreachable leader
+// gets 503.
+func TestForwardedMalformedBody(t *testing.T) {
+	leader, there := startGateway(t, GatewayConfig{Ready: func() error { return nil }})
+	leader.SetServer(NewServer(&fakeNode{}, Config{Log: zerolog.Nop()}))
 	forward := func(to string) func(context.Context, net.Conn) (net.Conn, error) {
 		return func(ctx context.Context, _ net.Conn) (net.Conn, error) {
 			var d net.Dialer
 			return d.DialContext(ctx, "tcp", to)
 		}
 	}
-	_, here := gateOn(t, GatewayConfig{Ready: func() error { return nil }, Forward: forward(strings.TrimPrefix(there, "http://"))})
-	_, lost := gateOn(t, GatewayConfig{Ready: func() error { return nil }, Forward: forward("127.0.0.1:1")})
+	_, here := startGateway(t, GatewayConfig{Ready: func() error { return nil }, Forward: forward(strings.TrimPrefix(there, "http://"))})
+	_, lost := startGateway(t, GatewayConfig{Ready: func() error { return nil }, Forward: forward("127.0.0.1:1")})
 	const head = "PUT /api/queues/%2F/q HTTP/1.1\r\nHost: localhost\r\nAuthorization: Basic Z3Vlc3Q6Z3Vlc3Q=\r\nTransfer-Encoding: chunked\r\n\r\n"
 	for _, tc := range []struct {
 		at, body string

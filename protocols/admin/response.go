@@ -9,26 +9,26 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 )
 
-// refusal is an error in the shape of RabbitMQ's.
-type refusal struct {
+// apiError is an error response in RabbitMQ's format.
+type apiError struct {
 	status int
 	kind   string
 	reason string
 }
 
 // Error implements error.
-func (r *refusal) Error() string { return r.reason }
+func (r *apiError) Error() string { return r.reason }
 
-var errNotFound = &refusal{http.StatusNotFound, "Object Not Found", "Not Found"}
+var errNotFound = &apiError{http.StatusNotFound, "Object Not Found", "Not Found"}
 
-func badRequest(reason string) error { return &refusal{http.StatusBadRequest, "bad_request", reason} }
+func badRequest(reason string) error { return &apiError{http.StatusBadRequest, "bad_request", reason} }
 
 func unauthorised(reason string) error {
-	return &refusal{http.StatusUnauthorized, "not_authorised", reason}
+	return &apiError{http.StatusUnauthorized, "not_authorised", reason}
 }
 
-// codes is the one table from the kernel's errors to statuses and kinds.
-var codes = map[kernel.Code]refusal{
+// kernelErrors maps kernel error codes to HTTP responses.
+var kernelErrors = map[kernel.Code]apiError{
 	kernel.CodeInternal:       {status: http.StatusInternalServerError, kind: "internal_error"},
 	kernel.CodeNotFound:       {status: http.StatusNotFound, kind: "not_found"},
 	kernel.CodeExists:         {status: http.StatusBadRequest, kind: "bad_request"},
@@ -51,50 +51,50 @@ var codes = map[kernel.Code]refusal{
 	kernel.CodeDropped:        {status: http.StatusNotFound, kind: "not_found"},
 }
 
-// refuse answers with an error. What carries no code of the kernel is a defect
-// and its text is for the log only.
-func (c *call) refuse(err error) {
-	if r, ok := errors.AsType[*refusal](err); ok {
-		fail(c.w, r.status, r.kind, r.reason)
+// writeError sends err as the response. An error without a kernel code is a bug; its text
+// is logged but not sent.
+func (c *call) writeError(err error) {
+	if r, ok := errors.AsType[*apiError](err); ok {
+		writeError(c.w, r.status, r.kind, r.reason)
 		return
 	}
 	e, ok := errors.AsType[*kernel.Error](err)
 	if !ok {
-		c.s.cfg.Log.Error().Err(err).Str("method", c.r.Method).Str("path", c.r.URL.Path).Msg("a request failed")
-		fail(c.w, http.StatusInternalServerError, "internal_error", "the node's log says more")
+		c.s.cfg.Log.Error().Err(err).Str("method", c.r.Method).Str("path", c.r.URL.Path).Msg("HTTP request failed with an internal error")
+		writeError(c.w, http.StatusInternalServerError, "internal_error", "internal error; see the node's log")
 		return
 	}
-	r := codes[e.Code]
+	r := kernelErrors[e.Code]
 	reason := e.Detail
 	if reason == "" || e.Name != "" && !strings.Contains(reason, e.Name) {
 		reason = e.Error()
 	}
-	fail(c.w, r.status, r.kind, reason)
+	writeError(c.w, r.status, r.kind, reason)
 }
 
-// fail answers in the shape of RabbitMQ's errors.
-func fail(w http.ResponseWriter, status int, kind, reason string) {
+// writeError sends an error response in RabbitMQ's format.
+func writeError(w http.ResponseWriter, status int, kind, reason string) {
 	if status == http.StatusUnauthorized {
 		w.Header().Set("WWW-Authenticate", `Basic realm="Trivium"`)
 	}
-	answer(w, status, struct {
+	writeJSON(w, status, struct {
 		Error  string `json:"error"`
 		Reason string `json:"reason"`
 	}{kind, reason})
 }
 
-// answer sends a body in JSON.
-func answer(w http.ResponseWriter, status int, body any) {
+// writeJSON sends a JSON response.
+func writeJSON(w http.ResponseWriter, status int, body any) {
 	b, err := json.Marshal(body)
-	if err != nil { // only if a type here cannot be marshalled: a defect
-		status, b = http.StatusInternalServerError, []byte(`{"error":"internal_error","reason":"the answer has no JSON form"}`)
+	if err != nil { // a bug in one of the response types
+		status, b = http.StatusInternalServerError, []byte(`{"error":"internal_error","reason":"failed to encode the response"}`)
 	}
-	header(w)
+	setJSONHeaders(w)
 	w.WriteHeader(status)
-	_, _ = w.Write(b) // the peer has gone
+	_, _ = w.Write(b) // the client has disconnected
 }
 
-func header(w http.ResponseWriter) {
+func setJSONHeaders(w http.ResponseWriter) {
 	h := w.Header()
 	h.Set("Content-Type", "application/json")
 	h.Set("Cache-Control", "no-cache")

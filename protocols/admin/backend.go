@@ -10,8 +10,8 @@ import (
 	"github.com/trivium-mq/trivium/kernel/broker"
 )
 
-// Node is what the front-end asks of the broker: what there is, who may do
-// what, and, for changes, a connection as one of its users.
+// Node is the part of the broker that the API uses. Changes to queues, exchanges and
+// messages go through Connect, which enforces the user's permissions.
 type Node interface {
 	Listings
 	Directory
@@ -21,11 +21,11 @@ type Node interface {
 	Operate(id kernel.Identity, info kernel.ConnectionInfo) (*broker.Conn, error)
 	CloseConnection(id kernel.ConnectionID, reason string) error
 	Ready() error
-	// CurrentAlarms is what the node itself is short of, with the figures of now.
+	// CurrentAlarms returns the node's alarms with current measurements.
 	CurrentAlarms() *alarm.Snapshot
 }
 
-// Listings are snapshots of what there is.
+// Listings returns snapshots of the broker's state.
 type Listings interface {
 	Counters(p kernel.Protocol) *broker.Counters
 	Overview() broker.Overview
@@ -46,7 +46,7 @@ type Listings interface {
 	Consumers() []broker.ConsumerStatus
 }
 
-// Directory is who there is and what he may do.
+// Directory manages tenants, users and permissions.
 type Directory interface {
 	Login(ctx context.Context, user, password string, remote net.Addr) (*kernel.User, error)
 	MayEnter(id kernel.Identity) error
@@ -71,7 +71,7 @@ type Directory interface {
 	DropTopicPermission(ctx context.Context, tenant, user, exchange string) error
 }
 
-// Policies are those of the tenants, and what they come to.
+// Policies manages policies and resolves those that apply to a queue or exchange.
 type Policies interface {
 	Policies() []kernel.Policy
 	Policy(tenant string, operator bool, name string) (kernel.Policy, error)
@@ -81,8 +81,8 @@ type Policies interface {
 	ExchangePolicy(tenant, name string) *kernel.Policy
 }
 
-// Mapper reads and shows what the kernel keeps in a form of its own: arguments
-// and messages (amqp.Mapper).
+// Mapper converts arguments and messages between their kernel and JSON forms. amqp.Mapper
+// implements it.
 type Mapper interface {
 	Queue(spec *broker.QueueSpec, vhost string, args map[string]any) error
 	Arguments(args map[string]any) ([]kernel.Argument, error)

@@ -1,0 +1,176 @@
+package admin
+
+import (
+	"net/http"
+	"net/netip"
+	"net/url"
+	"strings"
+	"time"
+
+	"github.com/rs/zerolog"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/access"
+)
+
+// role is the user tag that a route requires. The administrator tag satisfies every role.
+type role uint8
+
+const (
+	roleManagement    role = iota // any of the four management tags
+	roleMonitoring                // monitoring or administrator
+	rolePolicymaker               // policymaker or administrator
+	roleAdministrator             // administrator
+)
+
+// login authenticates the request and sets c.user.
+func (c *call) login() error {
+	name, password, ok := c.r.BasicAuth()
+	if !ok {
+		return &apiError{http.StatusUnauthorized, "not_authorized", "Not_Authorized"}
+	}
+	u, err := c.s.node.Login(c.r.Context(), name, password, c.remote())
+	if err != nil {
+		c.s.node.Counters(protocol).Refused.Add(1)
+		if kernel.CodeOf(err) == kernel.CodeLimit {
+			return &apiError{http.StatusTooManyRequests, "too_many_requests", "Too many failed logins from this address"}
+		}
+		return &apiError{http.StatusUnauthorized, "not_authorized", "Login failed"}
+	}
+	c.user = *u
+	auditOf(c.r).setUser(u.Name)
+	if v := c.clientConn(); v != nil {
+		v.markAuthenticated()
+	}
+	return nil
+}
+
+func (c *call) hasAnyTag(tags ...string) bool {
+	for _, tag := range tags {
+		if c.user.HasTag(tag) {
+			return true
+		}
+	}
+	return false
+}
+
+// hasRole reports whether the user's tags satisfy a role.
+func (c *call) hasRole(l role) bool {
+	switch l {
+	case roleAdministrator:
+		return c.hasAnyTag(kernel.TagAdministrator)
+	case roleMonitoring:
+		return c.hasAnyTag(kernel.TagAdministrator, kernel.TagMonitoring)
+	case rolePolicymaker:
+		return c.hasAnyTag(kernel.TagAdministrator, kernel.TagPolicymaker)
+	default:
+		return c.hasAnyTag(kernel.TagAdministrator, kernel.TagMonitoring, kernel.TagPolicymaker, kernel.TagManagement)
+	}
+}
+
+// requireRole returns RabbitMQ's error if the user lacks a role.
+func (c *call) requireRole(l role) error {
+	switch {
+	case !c.hasRole(roleManagement):
+		return unauthorised("Not management user")
+	case c.hasRole(l):
+		return nil
+	case l == roleMonitoring:
+		return unauthorised("Not monitor user")
+	case l == rolePolicymaker:
+		return unauthorised("Not policymaker")
+	default:
+		return unauthorised("Not administrator user")
+	}
+}
+
+// checkVHost checks that the user has access to vhost. Monitoring users may read from any.
+func (c *call) checkVHost(vhost string) error {
+	reads := c.r.Method == http.MethodGet || c.r.Method == http.MethodHead
+	if !c.s.node.HasTenant(vhost) {
+		if reads {
+			return errNotFound
+		}
+		return &apiError{http.StatusNotFound, "not_found", "vhost_not_found"}
+	}
+	if c.hasAccess(vhost) || reads && c.hasRole(roleMonitoring) {
+		return nil
+	}
+	return unauthorised("User not authorised to access virtual host")
+}
+
+// hasAccess reports whether the user has permissions in vhost.
+func (c *call) hasAccess(vhost string) bool {
+	return c.s.node.MayEnter(kernel.Identity{User: c.user.Name, Tenant: vhost}) == nil
+}
+
+// visibleVHosts returns the sorted names of the virtual hosts whose objects the user may
+// list. Monitoring users see all.
+func (c *call) visibleVHosts() []string {
+	var names []string
+	for _, t := range c.s.node.Tenants() {
+		if c.hasRole(roleMonitoring) || c.hasAccess(t.Name) {
+			names = append(names, t.Name)
+		}
+	}
+	return names
+}
+
+// getWhoami is GET /api/whoami.
+func getWhoami(c *call) error {
+	return writeObject(c, struct {
+		Name string   `json:"name"`
+		Tags []string `json:"tags"`
+	}{c.user.Name, nonNil(c.user.Tags)})
+}
+
+// originWarnings is the number of refused requests logged per minute.
+const originWarnings = 10
+
+// withOriginCheck refuses API requests that another site may have made a browser send. It
+// looks only at headers that the relay to the leader preserves.
+func withOriginCheck(next http.Handler, log zerolog.Logger) http.Handler {
+	log = log.Sample(&zerolog.BurstSampler{Burst: originWarnings, Period: time.Minute})
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if refused := checkOrigin(r); refused != nil {
+			log.Warn().Str("peer", r.RemoteAddr).Str("host", r.Host).Str("origin", r.Header.Get("Origin")).
+				Str("path", r.URL.EscapedPath()).Str("reason", refused.reason).Msg("refused HTTP request")
+			writeError(w, refused.status, refused.kind, refused.reason)
+			return
+		}
+		next.ServeHTTP(w, r)
+	})
+}
+
+func checkOrigin(r *http.Request) *apiError {
+	if !isAPI(r) {
+		return nil
+	}
+	if isCrossOriginWrite(r) {
+		return &apiError{http.StatusForbidden, "forbidden", "Cross-origin write requests are not allowed"}
+	}
+	// After DNS rebinding, a foreign page is same-origin and connects from the loopback
+	// address. Its GET requests carry no Origin header, so only Host identifies it.
+	if user, _, ok := r.BasicAuth(); ok && access.LoopbackOnly(user) && isRebindable(r.Host) {
+		return &apiError{http.StatusUnauthorized, "not_authorized", "User can only log in via localhost: use localhost or a loopback address in the URL"}
+	}
+	return nil
+}
+
+// isCrossOriginWrite checks Sec-Fetch-Site, or else Origin and Host. Clients other than
+// browsers send neither Sec-Fetch-Site nor Origin, and pass.
+func isCrossOriginWrite(r *http.Request) bool {
+	if strings.HasPrefix(r.URL.Path, "/api/aliveness-test/") { // a GET that declares a queue and publishes
+		r = r.Clone(r.Context())
+		r.Method = http.MethodPost
+	}
+	return new(http.CrossOriginProtection).Check(r) != nil
+}
+
+// isRebindable reports whether a Host header holds a DNS name that its owner could point
+// at this machine.
+func isRebindable(hostPort string) bool {
+	host := (&url.URL{Host: hostPort}).Hostname()
+	_, err := netip.ParseAddr(host)
+	return err != nil && host != "" && !strings.EqualFold(host, "localhost")
+}

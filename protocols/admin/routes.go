@@ -1,0 +1,269 @@
+package admin
+
+import (
+	"net/http"
+	"net/url"
+	"slices"
+	"strings"
+)
+
+// Abbreviations for the route table.
+const (
+	onGet    = http.MethodGet
+	onPut    = http.MethodPut
+	onPost   = http.MethodPost
+	onDelete = http.MethodDelete
+)
+
+// resources lists the routes below /api. The first match wins. The router checks the
+// user's access to {vhost}, but not to {tenant}.
+var resources = slices.Concat(
+	clusterResources, accessResources, topologyResources, trafficResources, checkResources,
+)
+
+var clusterResources = []resource{
+	{"overview", roleManagement, methods{onGet: getOverview}},
+	{"cluster-name", roleManagement, methods{onGet: getClusterName, onPut: unsupported("cluster name changes")}},
+	{"nodes", roleMonitoring, methods{onGet: listNodes}},
+	{"nodes/{node}", roleMonitoring, methods{onGet: getNode}},
+	{"whoami", roleManagement, methods{onGet: getWhoami}},
+	{"extensions", roleManagement, methods{onGet: emptyList}},
+	{"definitions", roleAdministrator, methods{onGet: exportDefinitions, onPost: importDefinitions, onPut: importDefinitions}},
+	{"definitions/{vhost}", roleAdministrator, methods{onGet: exportVHost, onPost: importVHost, onPut: importVHost}},
+	{"parameters", rolePolicymaker, methods{onGet: emptyList}},
+	{"parameters/{component}", rolePolicymaker, methods{onGet: emptyList}},
+	{"parameters/{component}/{vhost}", rolePolicymaker, methods{onGet: emptyList}},
+	{"parameters/{component}/{vhost}/{name}", rolePolicymaker, methods{onGet: noSuchObject, onPut: unsupported("parameters"), onDelete: noSuchObject}},
+	{"global-parameters", rolePolicymaker, methods{onGet: listGlobalParameters}},
+	{"global-parameters/{name}", rolePolicymaker, methods{onGet: noSuchObject, onPut: unsupported("global parameters"), onDelete: noSuchObject}},
+	{"vhost-limits", roleManagement, methods{onGet: emptyList}},
+	{"vhost-limits/{vhost}", roleManagement, methods{onGet: emptyList}},
+	{"vhost-limits/{vhost}/{name}", roleAdministrator, methods{onPut: unsupported("virtual host limits"), onDelete: noSuchObject}},
+	{"user-limits", roleManagement, methods{onGet: emptyList}},
+	{"user-limits/{user}", roleManagement, methods{onGet: emptyList}},
+	{"user-limits/{user}/{name}", roleAdministrator, methods{onPut: unsupported("user limits"), onDelete: noSuchObject}},
+	{"feature-flags", roleManagement, methods{onGet: emptyList}},
+}
+
+var accessResources = []resource{
+	{"vhosts", roleManagement, methods{onGet: listVHosts}},
+	{"vhosts/{tenant}", roleAdministrator, methods{onPut: putVHost, onGet: getVHost, onDelete: deleteVHost}},
+	{"vhosts/{tenant}/permissions", roleAdministrator, methods{onGet: vhostPermissions}},
+	{"vhosts/{tenant}/topic-permissions", roleAdministrator, methods{onGet: vhostTopicPermissions}},
+	{"vhosts/{vhost}/connections", roleManagement, methods{onGet: listConnections(connectionInVHost)}},
+	{"vhosts/{vhost}/channels", roleManagement, methods{onGet: listChannels(connectionInVHost)}},
+	{"users", roleAdministrator, methods{onGet: listUsers}},
+	{"users/without-permissions", roleAdministrator, methods{onGet: listUsersWithoutPermissions}},
+	{"users/bulk-delete", roleAdministrator, methods{onPost: deleteUsers}},
+	{"users/{user}", roleAdministrator, methods{onGet: getUser, onPut: putUser, onDelete: deleteUser}},
+	{"users/{user}/permissions", roleAdministrator, methods{onGet: listPermissions(permissionOf)}},
+	{"users/{user}/topic-permissions", roleAdministrator, methods{onGet: listTopicPermissions(topicPermissionOf)}},
+	{"permissions", roleAdministrator, methods{onGet: listPermissions(everyPermission)}},
+	{"permissions/{tenant}/{user}", roleAdministrator, methods{onGet: getPermission, onPut: putPermission, onDelete: deletePermission}},
+	{"topic-permissions", roleAdministrator, methods{onGet: listTopicPermissions(everyTopicPermission)}},
+	{"topic-permissions/{tenant}/{user}", roleAdministrator, methods{
+		onGet: getTopicPermissions, onPut: putTopicPermission, onDelete: deleteTopicPermissions,
+	}},
+	{"topic-permissions/{tenant}/{user}/{exchange}", roleAdministrator, methods{onDelete: deleteTopicPermissions}},
+}
+
+var topologyResources = []resource{
+	{"exchanges", roleManagement, methods{onGet: listExchanges}},
+	{"exchanges/{vhost}", roleManagement, methods{onGet: listVHostExchanges}},
+	{"exchanges/{vhost}/{name}", roleManagement, methods{onGet: getExchange, onPut: putExchange, onDelete: deleteExchange}},
+	{"exchanges/{vhost}/{name}/publish", roleManagement, methods{onPost: publish}},
+	{"exchanges/{vhost}/{name}/bindings/source", roleManagement, methods{onGet: listSource}},
+	{"exchanges/{vhost}/{name}/bindings/destination", roleManagement, methods{onGet: listDestination}},
+	{"queues", roleManagement, methods{onGet: listQueues}},
+	{"queues/{vhost}", roleManagement, methods{onGet: listVHostQueues}},
+	{"queues/{vhost}/{name}", roleManagement, methods{onGet: getQueue, onPut: putQueue, onDelete: deleteQueue}},
+	{"queues/{vhost}/{name}/contents", roleManagement, methods{onDelete: purgeQueue}},
+	{"queues/{vhost}/{name}/get", roleManagement, methods{onPost: getMessages}},
+	{"queues/{vhost}/{name}/bindings", roleManagement, methods{onGet: listQueueBindings}},
+	{"bindings", roleManagement, methods{onGet: listBindings}},
+	{"bindings/{vhost}", roleManagement, methods{onGet: listVHostBindings}},
+	{"bindings/{vhost}/e/{source}/q/{queue}", roleManagement, methods{onGet: listBetween(false), onPost: postBinding(false)}},
+	{"bindings/{vhost}/e/{source}/q/{queue}/{key}", roleManagement, methods{onGet: getBinding(false), onDelete: deleteBinding(false)}},
+	{"bindings/{vhost}/e/{source}/e/{exchange}", roleManagement, methods{onGet: listBetween(true), onPost: postBinding(true)}},
+	{"bindings/{vhost}/e/{source}/e/{exchange}/{key}", roleManagement, methods{onGet: getBinding(true), onDelete: deleteBinding(true)}},
+	{"policies", roleManagement, methods{onGet: listPolicies(false)}},
+	{"policies/{vhost}", roleManagement, methods{onGet: listPolicies(false)}},
+	{"policies/{vhost}/{name}", rolePolicymaker, methods{onGet: getPolicy(false), onPut: putPolicy(false), onDelete: deletePolicy(false)}},
+	{"operator-policies", rolePolicymaker, methods{onGet: listPolicies(true)}},
+	{"operator-policies/{vhost}", rolePolicymaker, methods{onGet: listPolicies(true)}},
+	{"operator-policies/{vhost}/{name}", roleAdministrator, methods{onGet: getPolicy(true), onPut: putPolicy(true), onDelete: deletePolicy(true)}},
+	{"topics", roleManagement, methods{onGet: listTopics}},
+	{"topics/{vhost}", roleManagement, methods{onGet: listVHostTopics}},
+	{"topics/{vhost}/{name}", roleManagement, methods{onGet: getTopic, onPut: putTopic, onDelete: deleteTopic}},
+	{"groups", roleManagement, methods{onGet: listGroups}},
+	{"groups/{vhost}", roleManagement, methods{onGet: listVHostGroups}},
+	{"groups/{vhost}/{name}", roleManagement, methods{onGet: getGroup}},
+	{"groups/{vhost}/{name}/rewind", roleManagement, methods{onPost: rewindGroup}},
+}
+
+var trafficResources = []resource{
+	{"connections", roleManagement, methods{onGet: listConnections(everyConnection)}},
+	{"connections/username/{user}", roleManagement, methods{onGet: listConnections(connectionOfUser), onDelete: deleteUserConnections}},
+	{"connections/{name}", roleManagement, methods{onGet: getConnection, onDelete: deleteConnection}},
+	{"connections/{name}/channels", roleManagement, methods{onGet: channelsOfConnection}},
+	{"channels", roleManagement, methods{onGet: listChannels(everyConnection)}},
+	{"channels/{name}", roleManagement, methods{onGet: getChannel}},
+	{"consumers", roleManagement, methods{onGet: listConsumers}},
+	{"consumers/{vhost}", roleManagement, methods{onGet: listConsumers}},
+}
+
+var checkResources = []resource{
+	{"aliveness-test/{vhost}", roleManagement, methods{onGet: checkAliveness}},
+	{"healthchecks/node", roleMonitoring, methods{onGet: checkReady}},
+	{"health/checks/alarms", roleMonitoring, methods{onGet: checkAlarms}},
+	{"health/checks/local-alarms", roleMonitoring, methods{onGet: checkLocalAlarms}},
+	{"health/checks/virtual-hosts", roleMonitoring, methods{onGet: checkReady}},
+	{"health/checks/port-listener/{port}", roleMonitoring, methods{onGet: checkPort}},
+	{"health/checks/protocol-listener/{protocol}", roleMonitoring, methods{onGet: checkProtocol}},
+	{"health/checks/node-is-quorum-critical", roleMonitoring, methods{onGet: checkQuorumCritical}},
+	{"health/checks/node-is-mirror-sync-critical", roleMonitoring, methods{onGet: checkQuorumCritical}},
+}
+
+// resource is a route: a path below /api, the role it requires and a handler per method. A
+// segment in braces is a path parameter. The user must have access to the virtual host in
+// {vhost}; see checkVHost.
+type resource struct {
+	path    string
+	need    role
+	methods methods
+}
+
+type methods map[string]handler
+
+// handler writes the response, or returns an error that determines the response.
+type handler func(*call) error
+
+// routeTable holds the resources with their paths split into segments.
+type routeTable []entry
+
+type entry struct {
+	resource
+	segments []string
+	allow    string
+}
+
+func newTable(list []resource) routeTable {
+	t := make(routeTable, 0, len(list))
+	for _, r := range list {
+		e := entry{resource: r, segments: strings.Split(r.path, "/")}
+		allow := []string{http.MethodOptions}
+		for m := range r.methods {
+			if allow = append(allow, m); m == http.MethodGet {
+				allow = append(allow, http.MethodHead)
+			}
+		}
+		slices.Sort(allow)
+		e.allow = strings.Join(allow, ", ")
+		t = append(t, e)
+	}
+	return t
+}
+
+// find returns the first route that matches path, and the path parameters.
+func (t routeTable) find(path []string) (*entry, []string) {
+	for i := range t {
+		e := &t[i]
+		if len(e.segments) != len(path) {
+			continue
+		}
+		var args []string
+		match := true
+		for j, s := range e.segments {
+			if s[0] == '{' {
+				args = append(args, path[j])
+			} else if s != path[j] {
+				match = false
+				break
+			}
+		}
+		if match {
+			return e, args
+		}
+	}
+	return nil, nil
+}
+
+// vhost returns the value of the {vhost} parameter, if the route has one.
+func (e *entry) vhost(args []string) (string, bool) {
+	n := 0
+	for _, s := range e.segments {
+		if s == "{vhost}" {
+			return args[n], true
+		}
+		if s[0] == '{' {
+			n++
+		}
+	}
+	return "", false
+}
+
+// maxSegments exceeds the length of every route.
+const maxSegments = 16
+
+// splitPath returns the decoded segments of the path below /api/. It splits the escaped
+// path, because a name may contain an encoded slash.
+func splitPath(u *url.URL) ([]string, bool) {
+	rest, ok := strings.CutPrefix(u.EscapedPath(), "/api/")
+	if !ok || strings.Count(rest, "/") >= maxSegments {
+		return nil, false
+	}
+	path := strings.Split(strings.TrimSuffix(rest, "/"), "/")
+	for i := range path {
+		var err error
+		if path[i], err = url.PathUnescape(path[i]); err != nil {
+			return nil, false
+		}
+	}
+	return path, true
+}
+
+// api handles all requests below /api/.
+func (s *Server) api(w http.ResponseWriter, r *http.Request) {
+	c := &call{s: s, w: w, r: r}
+	if err := s.dispatch(c); err != nil {
+		c.writeError(err)
+	}
+}
+
+func (s *Server) dispatch(c *call) error {
+	path, ok := splitPath(c.r.URL)
+	if !ok {
+		return errNotFound
+	}
+	e, args := s.table.find(path)
+	if e == nil {
+		return errNotFound
+	}
+	method := c.r.Method
+	if method == http.MethodHead {
+		method = http.MethodGet
+	}
+	c.w.Header().Set("Allow", e.allow)
+	if method == http.MethodOptions {
+		c.writeStatus(http.StatusOK)
+		return nil
+	}
+	fn, ok := e.methods[method]
+	if !ok {
+		return &apiError{http.StatusMethodNotAllowed, "method_not_allowed", "allowed methods: " + e.allow}
+	}
+	c.w.Header().Del("Allow")
+	c.args = args
+	if err := c.login(); err != nil {
+		return err
+	}
+	if err := c.requireRole(e.need); err != nil {
+		return err
+	}
+	if vhost, ok := e.vhost(args); ok {
+		if err := c.checkVHost(vhost); err != nil {
+			return err
+		}
+	}
+	return fn(c)
+}
