@@ -127,7 +127,7 @@ func TestLenientJSONTypes(t *testing.T) {
 	if err := json.Unmarshal([]byte(`{"a":1,"b":1.5,"c":[2,{"d":9007199254740993}],"e":"x","f":1e400}`), &v); err != nil {
 		t.Fatal(err)
 	}
-	if got, want := fmt.Sprintf("%#v", v), `admin.values{"a":1, "b":1.5, "c":[]interface {}{2, map[string]interface {}{"d":9007199254740993}}, "e":"x", "f":"1e400"}`; got != want {
+	if got, want := fmt.Sprintf("%#v", v), `admin.jsonTable{"a":1, "b":1.5, "c":[]interface {}{2, map[string]interface {}{"d":9007199254740993}}, "e":"x", "f":"1e400"}`; got != want {
 		t.Errorf("%s\nwant\n%s", got, want)
 	}
 	var w tagList
