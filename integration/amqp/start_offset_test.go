@@ -82,14 +82,14 @@ func TestStartOffsetRefused(t *testing.T) {
 		args  args
 		want  string
 	}{
-		{share, args{"x-start-offset": "soon"}, "invalid arg 'x-start-offset' for queue '%s' in vhost '/': it is first, last, next, an offset, a timestamp or a time such as '7D'"},
+		{share, args{"x-start-offset": "soon"}, "invalid arg 'x-start-offset' for queue '%s' in vhost '/': expected first, last, next, an offset, a timestamp or a duration such as '7D'"},
 		{share, args{"x-start-offset": int32(-1)}, "invalid arg 'x-start-offset' for queue '%s' in vhost '/': {value_negative,-1}"},
 		{share, args{"x-start-offset": true}, "invalid arg 'x-start-offset' for queue '%s' in vhost '/': {unacceptable_type,bool}"},
 		{share, args{"x-start-offset": 1.5}, "invalid arg 'x-start-offset' for queue '%s' in vhost '/': {unacceptable_type,double}"},
-		{share, args{"x-retention": "1h"}, "invalid arg 'x-retention' for queue '%s' in vhost '/': the messages are kept by the topic of a share address"},
-		{share, args{"x-retention-bytes": int32(1)}, "invalid arg 'x-retention-bytes' for queue '%s' in vhost '/': the messages are kept by the topic of a share address"},
-		{name("queue"), args{"x-start-offset": "first"}, "invalid arg 'x-start-offset' for queue '%s' in vhost '/': only a further share group of a topic has it"},
-		{"$queue/" + q, args{"x-start-offset": "first"}, "invalid arg 'x-start-offset' for queue '%s' in vhost '/': only a further share group of a topic has it"},
+		{share, args{"x-retention": "1h"}, "invalid arg 'x-retention' for queue '%s' in vhost '/': not valid for a share address; set it on the queue that owns the topic"},
+		{share, args{"x-retention-bytes": int32(1)}, "invalid arg 'x-retention-bytes' for queue '%s' in vhost '/': not valid for a share address; set it on the queue that owns the topic"},
+		{name("queue"), args{"x-start-offset": "first"}, "invalid arg 'x-start-offset' for queue '%s' in vhost '/': valid only for an additional share group ($share/<group>/<queue>)"},
+		{"$queue/" + q, args{"x-start-offset": "first"}, "invalid arg 'x-start-offset' for queue '%s' in vhost '/': valid only for an additional share group ($share/<group>/<queue>)"},
 		{made, args{"x-start-offset": "first"}, "invalid arg 'x-start-offset' for queue '%s' in vhost '/': a subscription has made the group already"},
 		{group, args{"x-start-offset": int32(4)}, "inequivalent arg 'x-start-offset' for queue '%s' in vhost '/': received '4' but current is '3'"},
 		{group, nil, "inequivalent arg 'x-start-offset' for queue '%s' in vhost '/': received none but current is the value '3' of type 'signedint'"},

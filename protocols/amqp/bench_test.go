@@ -10,10 +10,10 @@ import (
 	"github.com/trivium-mq/trivium/storage/record"
 )
 
-// nullPublisher takes everything and confirms in batches, so that what is
-// measured is the front-end.
+// nullPublisher accepts all publishes and confirms them in batches, so that benchmarks
+// measure only this package.
 type nullPublisher struct {
-	publisher // nil: of what is not here
+	publisher // nil: unimplemented methods panic
 
 	done kernel.Completion
 	n    int
@@ -35,7 +35,7 @@ func (p *nullPublisher) ToExchange(_, _ string, _ *kernel.Record, _ kernel.Publi
 
 func (p *nullPublisher) Settle(context.Context) error { return nil }
 
-// loop is a reader that gives the same bytes for ever.
+// loop is a reader that repeats the same bytes forever.
 type loop struct {
 	b  []byte
 	at int
@@ -52,7 +52,7 @@ func benchConn(src *loop) *conn {
 	c.user = "guest"
 	c.link = &fakeLink{n: newFakeNode()}
 	c.watchAlarms()
-	c.count = c.srv.backend.Counters(protocol)
+	c.counters = c.srv.backend.Counters(protocol)
 	c.frames = wire.NewFrameReader(src, DefaultFrameMax)
 	return c
 }
@@ -120,7 +120,7 @@ func BenchmarkDeliverAck(b *testing.B) {
 	c := benchConn(&loop{})
 	ch := &channel{c: c, id: 1, consumers: map[string]*consumer{}}
 	m := &nullMember{}
-	k := &consumer{ch: ch, tag: "amq.ctag-0123456789abcdef", topic: "q", m: m, prefetch: 1000, average: 200, credit: 1 << 40, started: true}
+	k := &consumer{ch: ch, tag: "amq.ctag-0123456789abcdef", topic: "q", m: m, prefetch: 1000, avgBytes: 200, credit: 1 << 40, started: true}
 	ch.consumers[k.tag] = k
 	deliveries := make([]kernel.Delivery, batch)
 	var bld record.Builder

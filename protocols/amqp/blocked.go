@@ -9,81 +9,80 @@ import (
 	"github.com/trivium-mq/trivium/protocols/amqp/wire"
 )
 
-// While the node is short of disk or memory, publishes wait: a client that has
-// published and can understand is told with connection.blocked, once until the
-// node is short of nothing. What it publishes regardless is held, unconfirmed, in
-// a bounded list, so that its acknowledgements are still read. Once the list is
-// full, a client that consumes nothing is not read any more, and one that does is
-// closed.
+// blockedState implements publisher backpressure during a disk or memory alarm. A
+// client that has published and has the connection.blocked capability is notified once
+// per alarm. Further publishes are held, unconfirmed, in a bounded list, so that the
+// client's acks can still be read. When the list is full, the server stops reading
+// from a client that only publishes, and closes a client that also consumes.
 //
-// The fields of blocked belong to the reader, but for the atomics and told.
-type blocked struct {
-	link      link // set before the first publish and not changed
-	published bool // the client has published, and the watcher knows
-	list      []heldPublish
-	bytes     int  // in list, and booked in the server's budget
-	leaving   bool // connection.close has come, and is answered when the list is empty
-	patience  *time.Timer
+// The reader goroutine owns all fields except the atomics and notified.
+type blockedState struct {
+	link           link // set before the first publish and not changed
+	published      bool // the client has published; the reader's copy of publisher
+	list           []heldPublish
+	bytes          int  // size of list, charged to the server's input budget
+	closeRequested bool // connection.close was received and is answered once list is empty
+	closeTimer     *time.Timer
 
-	overdue   atomic.Bool   // it has waited long enough for the end of the alarm
-	publisher atomic.Bool   // published, for the watcher
-	alarm     atomic.Bool   // an alarm is on, as of the last that the watcher knows; set under out.mu
-	holding   atomic.Bool   // the list is not empty
-	relief    atomic.Bool   // the reader should look at the alarms, and at what was declined
-	wake      chan struct{} // the same for a reader that does not read; capacity 1
-	told      bool          // connection.blocked is out; guarded by out.mu
+	closeOverdue atomic.Bool   // blockedCloseTimeout has elapsed
+	publisher    atomic.Bool   // the client has published
+	alarm        atomic.Bool   // an alarm is active; set under out.mu
+	holding      atomic.Bool   // the list is not empty
+	interrupted  atomic.Bool   // the reader must call handleInterrupt
+	wake         chan struct{} // wakes a parked reader; capacity 1
+	notified     bool          // connection.blocked was sent; guarded by out.mu
 }
 
-// heldPublish is a whole publish that waits, with copies of its parts.
+// heldPublish is a complete publish held during an alarm. It owns its bytes.
 type heldPublish struct {
 	ch       *channel
 	pub      publisher
 	confirms *confirms
 	method   wire.BasicPublish
-	reply    []byte // in the place of its reply_to, nil = that stays
+	reply    []byte // replacement for reply_to, or nil
 	header   []byte
 	body     []byte
 }
 
-// errPressed says that the node does not take a publish for now: nothing has
-// happened.
-var errPressed = &kernel.Error{Code: kernel.CodePressure, Detail: "the node is short of something"}
+// errBlocked means that an alarm prevented a publish. The publish had no effect and
+// can be retried.
+var errBlocked = &kernel.Error{Code: kernel.CodePressure, Detail: "publishing is blocked by an alarm"}
 
-// watchAlarms has the connection told of alarms from now on.
+// watchAlarms subscribes the connection to alarm changes.
 func (c *conn) watchAlarms() {
-	c.blocked.link = c.link // which the reader forgets at the end
+	c.blocked.link = c.link // release clears c.link
 	c.link.WatchAlarms(func() {
-		c.tellBlocked()
+		c.notifyBlocked()
 		if c.blocked.holding.Load() && !c.blocked.link.Alarms().Any() {
-			c.relieveSoon()
+			c.interruptReader()
 		}
 	})
 }
 
-// pressed reports whether a publish has to wait. The first publish makes the
-// client one that is told of alarms.
-func (c *conn) pressed() bool {
+// mustHoldPublish reports whether a publish must be held. The first call marks the
+// client as a publisher, which enables connection.blocked.
+func (c *conn) mustHoldPublish() bool {
 	b := &c.blocked
 	if !b.published {
 		b.published = true
 		b.publisher.Store(true)
-		c.tellBlocked()
+		c.notifyBlocked()
 	}
 	return len(b.list) > 0 || b.alarm.Load()
 }
 
-// tellBlocked notes whether an alarm is on, and sends connection.blocked or unblocked,
-// if that is news to a client that is told. Any goroutine.
-func (c *conn) tellBlocked() {
+// notifyBlocked records the alarm state and sends connection.blocked or
+// connection.unblocked if it changed. Safe to call from any goroutine.
+func (c *conn) notifyBlocked() {
 	b := &c.blocked
 	o := c.out
 	o.mu.Lock()
 	before := len(o.buf)
-	alarms := b.link.Alarms() // under the mutex: who comes later sees no less
+	alarms := b.link.Alarms() // read under the mutex, so that notifications stay in order
 	on := alarms.Any()
 	b.alarm.Store(on)
-	if on != b.told && c.blockNote && b.publisher.Load() && !o.closing && !o.ended {
-		b.told = on
+	if on != b.notified && c.supportsBlocked && b.publisher.Load() && !o.closing && !o.ended {
+		b.notified = on
 		if on {
 			o.buf = wire.AppendMethod(o.buf, 0, &wire.ConnectionBlocked{Reason: "low on " + alarms.Resources()})
 		} else {
@@ -93,11 +92,11 @@ func (c *conn) tellBlocked() {
 	o.done(before)
 }
 
-// relieveSoon makes the reader, wherever it waits, look at the alarms. Any
-// goroutine.
-func (c *conn) relieveSoon() {
+// interruptReader wakes the reader goroutine so that it runs handleInterrupt. Safe to
+// call from any goroutine.
+func (c *conn) interruptReader() {
 	c.out.mu.Lock()
-	c.blocked.relief.Store(true)
+	c.blocked.interrupted.Store(true)
 	if !c.closing.Load() {
 		c.nc.SetReadDeadline(time.Unix(1, 0))
 	}
@@ -105,7 +104,7 @@ func (c *conn) relieveSoon() {
 	c.unpark()
 }
 
-// unpark wakes a reader that does not read because its list is full.
+// unpark wakes a reader that is waiting in park.
 func (c *conn) unpark() {
 	select {
 	case c.blocked.wake <- struct{}{}:
@@ -113,50 +112,51 @@ func (c *conn) unpark() {
 	}
 }
 
-// hold keeps a publish until the alarms are over. It waits, without reading, when
-// the list is full; a client that consumes is closed then, because its
-// acknowledgements, which would free memory and disk, are behind what it
-// publishes.
+// hold keeps a publish until the alarms clear. If the list is full, it stops reading.
+// A client that consumes is closed instead: its acks, which would free memory and
+// disk, are queued behind its publishes.
 func (c *conn) hold(h heldPublish) error {
 	b := &c.blocked
 	size := len(h.body) + len(h.header) + heldOverhead
 	fits := len(b.list) == 0 || b.bytes+size <= c.srv.cfg.BlockedBuffer
 	if fits = fits && c.srv.in.Take(size, 0, nil); !fits {
-		// While no node serves, nothing that it settles would free anything.
+		// Without a leader, acks would free nothing, so the client may wait.
 		if !b.link.Alarms().Leader.On && c.holdsDeliveries() {
-			return faultf(wire.ResourceError, "the node is low on %s and the client publishes on regardless", b.link.Alarms().Resources())
+			return exceptionf(wire.ResourceError, "the node is low on %s and the buffer for blocked publishes is full (limit %d bytes, amqp.blocked_buffer)",
+				b.link.Alarms().Resources(), c.srv.cfg.BlockedBuffer)
 		}
-		c.srv.in.Add(size) // it is here already; the client sends no more
+		c.srv.in.Add(size) // already in memory; nothing more is read
 	}
 	b.bytes += size
 	b.list = append(b.list, h)
 	b.holding.Store(true)
 	switch {
-	case !b.link.Alarms().Any(): // just over: nobody else looks
-		return c.relieve()
+	case !b.link.Alarms().Any(): // the alarm cleared before holding was set
+		return c.publishHeld()
 	case !fits:
 		return c.park()
 	}
 	return nil
 }
 
-// heldOverhead is what a held publish costs beside its bytes.
+// heldOverhead is the estimated memory of a held publish beyond its header and body,
+// in bytes.
 const heldOverhead = 512
 
-// park waits, without reading, until the alarms are over or the connection ends:
-// what the client sends stays with it, and its heartbeats do not count.
+// park stops reading until the alarms clear or the connection ends. TCP backpressure
+// blocks the client, and the heartbeat timeout is suspended.
 func (c *conn) park() error {
 	c.flush()
-	for !c.closing.Load() && !c.gone.Load() {
+	for !c.closing.Load() && !c.writeFailed.Load() {
 		if !c.blocked.link.Alarms().Any() {
-			return c.relieve()
+			return c.publishHeld()
 		}
 		<-c.blocked.wake
 	}
 	return nil
 }
 
-// holdsDeliveries reports whether the client consumes or has something to settle.
+// holdsDeliveries reports whether the client has consumers or unacked deliveries.
 func (c *conn) holdsDeliveries() bool {
 	c.out.mu.Lock()
 	defer c.out.mu.Unlock()
@@ -171,9 +171,9 @@ func (c *conn) holdsDeliveries() bool {
 	return false
 }
 
-// relieve publishes what is held, as long as the node takes it. An error ends the
-// connection.
-func (c *conn) relieve() error {
+// publishHeld publishes the held messages until the list is empty or an alarm is
+// raised again. An error closes the connection.
+func (c *conn) publishHeld() error {
 	b := &c.blocked
 	c.rec.now = time.Now().UnixMilli()
 	for len(b.list) > 0 && !c.closing.Load() {
@@ -182,8 +182,8 @@ func (c *conn) relieve() error {
 		}
 		h := &b.list[0]
 		err := h.publish()
-		if err == error(errPressed) {
-			continue // the alarm is on again, or over
+		if err == error(errBlocked) {
+			continue // check the alarms again
 		}
 		size := len(h.body) + len(h.header) + heldOverhead
 		b.bytes -= size
@@ -194,7 +194,7 @@ func (c *conn) relieve() error {
 		if err == nil {
 			continue
 		}
-		f := asFault(err)
+		f := asException(err)
 		f.id = wire.IDBasicPublish
 		if f.code.Hard() {
 			return f
@@ -203,7 +203,7 @@ func (c *conn) relieve() error {
 			ch.fail(f)
 		}
 	}
-	if b.leaving && b.overdue.Load() {
+	if b.closeRequested && b.closeOverdue.Load() {
 		c.nackHeld()
 	}
 	if len(b.list) == 0 {
@@ -211,40 +211,40 @@ func (c *conn) relieve() error {
 		b.holding.Store(false)
 	}
 	c.flush()
-	if b.leaving && len(b.list) == 0 {
-		return c.leaveInOrder()
+	if b.closeRequested && len(b.list) == 0 {
+		return c.closeGracefully()
 	}
 	return nil
 }
 
-// leaveTime is how long connection.close waits for the end of an alarm where the
-// client can be told that what is held is not stored.
-const leaveTime = 2 * time.Second
+// blockedCloseTimeout is how long connection.close waits for an alarm to clear before
+// the held publishes are nacked.
+const blockedCloseTimeout = 2 * time.Second
 
-// leaveHolding is for connection.close while publishes are held. As long as the client
-// waits they are not lost; but one that has asked for confirms is told with nacks, soon,
-// that they are not stored. Others could not be told, as nothing but close-ok may answer
-// connection.close: they wait for the end of the alarm.
-func (c *conn) leaveHolding() {
+// deferClose handles connection.close while publishes are held. If all of them are on
+// confirm channels, they are nacked after blockedCloseTimeout. Otherwise the loss
+// could not be reported, because only close-ok may answer connection.close, so the
+// close waits until the alarm clears.
+func (c *conn) deferClose() {
 	b := &c.blocked
-	b.leaving = true
+	b.closeRequested = true
 	for i := range b.list {
 		if b.list[i].confirms == nil {
 			return
 		}
 	}
-	b.patience = time.AfterFunc(leaveTime, func() {
-		b.overdue.Store(true)
-		c.relieveSoon()
+	b.closeTimer = time.AfterFunc(blockedCloseTimeout, func() {
+		b.closeOverdue.Store(true)
+		c.interruptReader()
 	})
 }
 
-// nackHeld gives up all that is held, on channels with confirms.
+// nackHeld nacks and drops all held publishes. All must be on confirm channels.
 func (c *conn) nackHeld() {
 	b := &c.blocked
 	for i := range b.list {
 		w := b.list[i].confirms
-		w.settled(w.begin(), nacked)
+		w.resolve(w.begin(), nacked)
 	}
 	c.srv.in.Add(-b.bytes)
 	b.list, b.bytes = nil, 0
@@ -253,7 +253,7 @@ func (c *conn) nackHeld() {
 func (h *heldPublish) publish() error {
 	var p wire.Properties
 	if _, _, err := wire.ParseHeader(h.header, &p); err != nil {
-		return err // it has been parsed before
+		return err // unreachable: validated on arrival
 	}
 	if h.reply != nil {
 		p.ReplyTo = h.reply
@@ -261,23 +261,23 @@ func (h *heldPublish) publish() error {
 	return h.ch.publish(h.pub, h.confirms, &h.method, &p, h.body)
 }
 
-// forgetHeld drops what is held: the connection ends.
-func (c *conn) forgetHeld() {
+// discardHeld drops the held publishes when the connection ends.
+func (c *conn) discardHeld() {
 	b := &c.blocked
-	if b.patience != nil {
-		b.patience.Stop()
+	if b.closeTimer != nil {
+		b.closeTimer.Stop()
 	}
 	if n := len(b.list); n > 0 {
 		c.log.Warn().Int("messages", n).Stringer("peer", c.nc.RemoteAddr()).Str("user", c.user).
-			Msg("AMQP connection ended while its publishes waited for the end of an alarm: they are not stored, and were not confirmed")
+			Msg("AMQP connection ended during an alarm; its unconfirmed blocked publishes are discarded")
 	}
 	c.srv.in.Add(-b.bytes)
 	b.list, b.bytes = nil, 0
 	b.holding.Store(false)
 }
 
-// held copies what a publish consists of.
-func (t *content) held(body []byte) heldPublish {
+// copyPublish copies the current publish out of the read buffer.
+func (t *content) copyPublish(body []byte) heldPublish {
 	h := heldPublish{ch: t.ch, pub: t.ch.pub, confirms: t.ch.confirms, method: t.method}
 	h.method.Exchange, h.method.RoutingKey = strings.Clone(t.method.Exchange), strings.Clone(t.method.RoutingKey)
 	h.header = append([]byte(nil), t.rawHeader...)
@@ -285,23 +285,23 @@ func (t *content) held(body []byte) heldPublish {
 	return h
 }
 
-// relieved is what the reader does when it was woken for the alarms. It puts the
-// read deadline right again.
-func (c *conn) relieved() error {
-	c.blocked.relief.Store(false)
-	err := c.failAllDeclined()
+// handleInterrupt runs on the reader after interruptReader. It raises asynchronous
+// publish errors, retries held publishes and restores the read deadline.
+func (c *conn) handleInterrupt() error {
+	c.blocked.interrupted.Store(false)
+	err := c.raisePublishErrors()
 	if err == nil {
-		err = c.relieve()
+		err = c.publishHeld()
 	}
 	c.out.mu.Lock()
-	if !c.closing.Load() && !c.blocked.relief.Load() {
+	if !c.closing.Load() && !c.blocked.interrupted.Load() {
 		var at time.Time
-		if c.idle > 0 {
-			at = time.Now().Add(c.idle + c.idle/8)
+		if c.readTimeout > 0 {
+			at = time.Now().Add(c.readTimeout + c.readTimeout/8)
 		}
 		c.nc.SetReadDeadline(at)
 	}
 	c.out.mu.Unlock()
-	c.renewed = time.Now()
+	c.deadlineSetAt = time.Now()
 	return err
 }

@@ -11,10 +11,9 @@ import (
 	"github.com/trivium-mq/trivium/protocols/amqp/wire"
 )
 
-// TestCloseWhileBlocked: connection.close is answered within moments although an alarm
-// goes on, where the client is told by nacks that what it has published is not stored;
-// where it cannot be told it waits, and what it has published is stored. An alarm that
-// ends soon loses nothing either way.
+// During an alarm, connection.close is answered promptly if the held publishes can be
+// nacked. Otherwise it waits until they are stored. A short alarm loses nothing in
+// either case.
 func TestCloseWhileBlocked(t *testing.T) {
 	for _, tc := range []struct {
 		name     string
@@ -23,7 +22,7 @@ func TestCloseWhileBlocked(t *testing.T) {
 		stored   int
 		waits    time.Duration
 	}{
-		{"confirms", true, time.Hour, 0, leaveTime},
+		{"confirms", true, time.Hour, 0, blockedCloseTimeout},
 		{"confirms, a short alarm", true, time.Second, 3, time.Second},
 		{"no confirms", false, 5 * time.Second, 3, 5 * time.Second},
 	} {
@@ -63,7 +62,7 @@ func TestCloseWhileBlocked(t *testing.T) {
 					switch m := m.(type) {
 					case *wire.BasicNack:
 						if told = int(m.DeliveryTag); tc.stored > 0 {
-							t.Errorf("%+v", m)
+							t.Errorf("got %+v, want no nack when the messages are stored", m)
 						}
 						continue
 					case *wire.BasicAck:
@@ -71,7 +70,7 @@ func TestCloseWhileBlocked(t *testing.T) {
 						continue
 					case *wire.ConnectionCloseOk:
 					default:
-						t.Errorf("%+v", m)
+						t.Errorf("unexpected method %+v", m)
 					}
 					break
 				}

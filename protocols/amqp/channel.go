@@ -5,30 +5,31 @@ import (
 	"slices"
 	"sync/atomic"
 
+	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/edge"
 	"github.com/trivium-mq/trivium/protocols/amqp/wire"
 )
 
-// channel is one open channel. Fields belong to the reader goroutine but for
-// those guarded by conn.out.mu.
+// channel is an open AMQP channel. The reader goroutine owns all fields except those
+// guarded by conn.out.mu.
 type channel struct {
 	c  *conn
 	id uint16
 
-	closing   bool // channel.close has been sent: all but its answer is discarded
+	closing   bool // channel.close was sent; frames are discarded until close-ok
 	content   content
 	pub       publisher
 	confirms  *confirms // nil unless in confirm mode
-	prefetch  int       // of consumers to come, 0 = unlimited
-	pool      pool      // what its consumers hold together, nil = unlimited
-	lastQueue string    // the last one declared, what "" means
-	pullers   map[pullKey]*consumer
-	reply     *consumer // of answers, nil = none; see replies
+	prefetch  int       // for new consumers, 0 = unlimited
+	pool      pool      // global prefetch, nil = unlimited
+	lastQueue string    // last queue declared; the empty name refers to it
+	getters   map[getterKey]*consumer
+	reply     *consumer // direct reply-to consumer, or nil
 
 	confirming atomic.Bool           // confirms is set, for listings
-	declined   atomic.Pointer[error] // a publish, after all: see decline
+	publishErr atomic.Pointer[error] // see reportPublishError
 
-	// reused by the handlers of frequent methods
+	// Decode targets, reused to avoid allocation.
 	ack    wire.BasicAck
 	nack   wire.BasicNack
 	reject wire.BasicReject
@@ -39,20 +40,20 @@ type channel struct {
 	unacked   unacked
 }
 
-// openChannel opens a channel.
+// openChannel handles channel.open.
 func (c *conn) openChannel(fr wire.Frame) error {
 	refuse := func(format string, args ...any) error {
-		return &fault{code: wire.NotAllowed, text: sprintf(format, args...), id: wire.IDChannelOpen}
+		return &exception{code: wire.NotAllowed, text: sprintf(format, args...), id: wire.IDChannelOpen}
 	}
 	if int(fr.Channel) > c.channelMax {
 		return refuse("channel number %d is above the negotiated channel_max (%d)", fr.Channel, c.channelMax)
 	}
 	if _, err := wire.ReadMethod(fr.Payload); err != nil {
-		return asFault(err)
+		return asException(err)
 	}
 	ch := &channel{c: c, id: fr.Channel, consumers: make(map[string]*consumer)}
 	ch.content.ch = ch
-	ch.pub = c.link.Publisher(edge.Unheard(ch.decline))
+	ch.pub = c.link.Publisher(edge.Unheard(ch.reportPublishError))
 	c.addChannel(ch)
 	ch.send(&wire.ChannelOpenOk{})
 	return nil
@@ -60,18 +61,18 @@ func (c *conn) openChannel(fr wire.Frame) error {
 
 func (ch *channel) send(m wire.Method) { ch.c.out.send(ch.id, m) }
 
-// answer sends m unless the client said it does not want to hear.
-func (ch *channel) answer(noWait bool, m wire.Method) {
+// respond sends m unless the request had no-wait set.
+func (ch *channel) respond(noWait bool, m wire.Method) {
 	if !noWait {
 		ch.send(m)
 	}
 }
 
 // fail closes the channel with an error.
-func (ch *channel) fail(f *fault) {
+func (ch *channel) fail(f *exception) {
 	ch.c.log.Info().Str("error", f.Error()).Uint16("channel", ch.id).Stringer("peer", ch.c.nc.RemoteAddr()).
 		Str("user", ch.c.user).Msg("AMQP channel closed with an error")
-	ch.c.flush() // settles and confirms that came first count
+	ch.c.flush() // earlier acks and confirms still take effect
 	_ = ch.pub.Settle(ch.c.ctx)
 	ch.release()
 	ch.closing = true
@@ -80,8 +81,8 @@ func (ch *channel) fail(f *fault) {
 	})
 }
 
-// release gives back what the channel's consumers hold and ends them and its
-// publisher. Idempotent.
+// release cancels the channel's consumers, requeues their unacked deliveries and
+// closes the publisher. It is idempotent.
 func (ch *channel) release() {
 	o := ch.c.out
 	o.mu.Lock()
@@ -91,7 +92,7 @@ func (ch *channel) release() {
 		members = append(members, k.m)
 		delete(ch.consumers, tag)
 	}
-	for _, k := range ch.pullers {
+	for _, k := range ch.getters {
 		members = append(members, k.m)
 	}
 	oldest := make(map[member]int64) // lowest unacknowledged offset
@@ -99,14 +100,14 @@ func (ch *channel) release() {
 		if offset, ok := oldest[e.consumer.m]; !ok || e.offset < offset {
 			oldest[e.consumer.m] = e.offset
 		}
-		// Consumers that were cancelled, but whose deliveries are not all settled.
-		if k := e.consumer; k.over && !k.left {
+		// Include cancelled consumers that still have unacked deliveries.
+		if k := e.consumer; k.cancelled && !k.left {
 			k.left = true
 			members = append(members, k.m)
 		}
 	}
 	ch.unacked.reset()
-	ch.pullers = nil
+	ch.getters = nil
 	o.mu.Unlock()
 	// Each member requeues its deliveries as it leaves, so the oldest go first.
 	slices.SortFunc(members, func(a, b member) int { return cmp.Compare(oldest[a], oldest[b]) })
@@ -136,7 +137,7 @@ func (ch *channel) frame(fr wire.Frame) error {
 	return ch.content.unexpected(fr)
 }
 
-// discard is all that happens on a channel after the server closed it.
+// discard handles a frame received after the server sent channel.close.
 func (ch *channel) discard(fr wire.Frame) error {
 	id, err := wire.MethodID(fr.Payload)
 	if fr.Type != wire.FrameMethod || err != nil {
@@ -152,9 +153,9 @@ func (ch *channel) discard(fr wire.Frame) error {
 	return nil
 }
 
-// method handles one method. The frequent ones are decoded without copying and
-// only gather; before any other, what has gathered is handed on and what was
-// published is waited for, so that it sees their effects.
+// method handles one method frame. Publishes and acks are decoded without copying and
+// are batched. Any other method first flushes the batched acks and waits for earlier
+// publishes, so that it observes their effects.
 func (ch *channel) method(payload []byte) error {
 	id, err := wire.MethodID(payload)
 	if err != nil {
@@ -184,11 +185,11 @@ func (ch *channel) method(payload []byte) error {
 		return err
 	}
 	ch.c.flush()
-	if err := ch.inOrder(); err != nil {
+	if err := ch.awaitPublishes(); err != nil {
 		return err
 	}
-	if ch.declined.Load() != nil {
-		if err := ch.failDeclined(); err != nil {
+	if ch.publishErr.Load() != nil {
+		if err := ch.raisePublishError(); err != nil {
 			return err
 		}
 		if ch.closing {
@@ -198,11 +199,11 @@ func (ch *channel) method(payload []byte) error {
 	return ch.dispatch(m)
 }
 
-// inOrder waits until what the channel has published is stored, so that the
-// method to come finds it: the kernel stores while it does other things.
-func (ch *channel) inOrder() error {
+// awaitPublishes waits until the channel's earlier publishes are stored. The kernel
+// stores them asynchronously.
+func (ch *channel) awaitPublishes() error {
 	if err := ch.pub.Settle(ch.c.ctx); err != nil {
-		return ch.c.refused(err)
+		return ch.c.kernelException(err)
 	}
 	return nil
 }
@@ -211,20 +212,20 @@ func (ch *channel) inOrder() error {
 func (ch *channel) dispatch(m wire.Method) error {
 	switch m := m.(type) {
 	case *wire.ChannelOpen:
-		return faultf(wire.ChannelErrorCode, "second 'channel.open' seen")
+		return exceptionf(wire.ChannelErrorCode, "second 'channel.open' seen")
 	case *wire.ChannelClose:
 		return ch.onClose()
 	case *wire.ChannelFlow:
 		return ch.onFlow(m)
 	case *wire.ChannelFlowOk, *wire.ChannelCloseOk, *wire.BasicCancelOk:
-		return nil // answers to what may have crossed
+		return nil // late replies to the server's own methods
 	case *wire.AccessRequest:
-		ch.send(&wire.AccessRequestOk{Ticket: 1}) // only old clients ask
+		ch.send(&wire.AccessRequestOk{Ticket: 1}) // sent only by AMQP 0-8 clients
 		return nil
 	case *wire.ConfirmSelect:
 		return ch.onConfirmSelect(m)
 	case *wire.TxSelect, *wire.TxCommit, *wire.TxRollback:
-		return faultf(wire.NotImplemented, "transactions are not supported yet")
+		return exceptionf(wire.NotImplemented, "transactions are not supported yet")
 	case *wire.ExchangeDeclare:
 		return ch.onExchangeDeclare(m)
 	case *wire.ExchangeDelete:
@@ -256,7 +257,7 @@ func (ch *channel) dispatch(m wire.Method) error {
 	case *wire.BasicRecoverAsync:
 		return ch.onRecover(m.Requeue, false)
 	}
-	return faultf(wire.CommandInvalid, "unexpected method %v", m.ID())
+	return exceptionf(wire.CommandInvalid, "unexpected method %v", m.ID())
 }
 
 func (ch *channel) onClose() error {
@@ -268,8 +269,41 @@ func (ch *channel) onClose() error {
 
 func (ch *channel) onFlow(m *wire.ChannelFlow) error {
 	if !m.Active {
-		return faultf(wire.NotImplemented, "active=false")
+		return exceptionf(wire.NotImplemented, "active=false")
 	}
 	ch.send(&wire.ChannelFlowOk{Active: true})
 	return nil
+}
+
+// addChannel and dropChannel change conn.channels under out.mu. The reader goroutine
+// reads the map without the lock; Channels reads it with the lock.
+func (c *conn) addChannel(ch *channel) {
+	c.out.mu.Lock()
+	c.channels[ch.id] = ch
+	c.out.mu.Unlock()
+}
+
+func (c *conn) dropChannel(id uint16) {
+	c.out.mu.Lock()
+	delete(c.channels, id)
+	c.last = nil
+	c.out.mu.Unlock()
+}
+
+// Channels implements kernel.ChannelLister.
+func (c *conn) Channels() []kernel.ChannelStatus {
+	c.out.mu.Lock()
+	defer c.out.mu.Unlock()
+	list := make([]kernel.ChannelStatus, 0, len(c.channels))
+	for _, ch := range c.channels {
+		s := kernel.ChannelStatus{
+			Number: int(ch.id), Consumers: len(ch.consumers), Unsettled: ch.unacked.len(), Confirms: ch.confirming.Load(),
+		}
+		for _, k := range ch.consumers {
+			s.Prefetch = max(s.Prefetch, k.prefetch)
+		}
+		list = append(list, s)
+	}
+	slices.SortFunc(list, func(a, b kernel.ChannelStatus) int { return cmp.Compare(a.Number, b.Number) })
+	return list
 }

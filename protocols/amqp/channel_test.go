@@ -10,8 +10,7 @@ import (
 	"github.com/trivium-mq/trivium/protocols/amqp/wire"
 )
 
-// No answer comes to what asked for none: the next answer is that of the next
-// request.
+// Methods with no-wait get no response.
 func TestNoWait(t *testing.T) {
 	_, addr := startServer(t, Config{})
 	r := rawOpen(t, addr, 0)
@@ -47,8 +46,8 @@ func TestNoWait(t *testing.T) {
 	r.gone()
 }
 
-// A burst of publishes is confirmed by one frame; what is returned comes before
-// its confirm.
+// A burst of publishes is confirmed by one frame, and basic.return precedes the
+// confirm.
 func TestConfirmsCoalesce(t *testing.T) {
 	n, addr := startServer(t, Config{})
 	r := rawOpen(t, addr, 0)
@@ -71,15 +70,14 @@ func TestConfirmsCoalesce(t *testing.T) {
 	r.bytes(wire.AppendPublish(nil, 1, &wire.BasicPublish{RoutingKey: "none", Mandatory: true}, &wire.Properties{}, []byte("back"), 4096))
 	m, body, err := r.next()
 	if ret, ok := m.(*wire.BasicReturn); err != nil || !ok || ret.ReplyCode != 312 || string(body) != "back" {
-		t.Fatalf("%+v %q, %v", m, body, err)
+		t.Fatalf("got %+v with body %q, error %v; want basic.return 312", m, body, err)
 	}
 	if ack := want[wire.BasicAck](r); ack.DeliveryTag != 51 || !ack.Multiple {
-		t.Errorf("%+v", ack)
+		t.Errorf("confirm = %+v, want tag 51 with multiple", ack)
 	}
 }
 
-// After a channel was closed for an error its frames are discarded until the
-// client has seen that.
+// After a channel exception, frames are discarded until channel.close-ok.
 func TestDiscardAfterChannelClose(t *testing.T) {
 	n, addr := startServer(t, Config{})
 	r := rawOpen(t, addr, 0)
@@ -88,7 +86,7 @@ func TestDiscardAfterChannelClose(t *testing.T) {
 	late := wire.AppendPublish(nil, 1, &wire.BasicPublish{RoutingKey: "q"}, &wire.Properties{}, []byte("late"), 4096)
 	r.bytes(join(methodFrame(&wire.BasicAck{DeliveryTag: 9}), late, late, methodFrame(&wire.QueueDelete{Queue: "q"})))
 	if m := want[wire.ChannelClose](r); m.ReplyCode != 406 || m.ClassID != 60 || m.MethodID != 80 {
-		t.Errorf("%+v", m)
+		t.Errorf("channel.close = %+v, want 406 for basic.ack", m)
 	}
 	r.send(1, &wire.ChannelCloseOk{})
 	r.send(1, &wire.ChannelOpen{})
@@ -116,7 +114,7 @@ func TestCloseCrossing(t *testing.T) {
 	want[wire.ChannelOpenOk](r)
 }
 
-// Frames of a content that arrive in pieces, on two channels in turn.
+// Content frames may arrive in pieces, interleaved between two channels.
 func TestContentInPieces(t *testing.T) {
 	n, addr := startServer(t, Config{})
 	r := rawOpen(t, addr, 0)
@@ -157,9 +155,8 @@ func TestContentInPieces(t *testing.T) {
 	}
 }
 
-// Without confirms, a message that cannot be stored does not just vanish.
-// A method that would not see what was published before is not carried out; a
-// close is.
+// If earlier publishes are not stored in time, a method that depends on them fails,
+// but channel.close succeeds.
 func TestPublishNotStoredInTime(t *testing.T) {
 	n, addr := startServer(t, Config{})
 	c := dial(t, addr)
@@ -173,10 +170,10 @@ func TestPublishNotStoredInTime(t *testing.T) {
 	n.unsure = kernel.Errorf(kernel.CodeUnavailable, "", "", "messages published before are not stored yet")
 	n.mu.Unlock()
 	if _, err := ch.QueuePurge("q", false); err == nil {
-		t.Error("purged")
+		t.Error("queue.purge succeeded, want an error")
 	}
 	if e := receive(t, closed); e.Code != 541 || e.Reason != "INTERNAL_ERROR - messages published before are not stored yet" {
-		t.Error(e)
+		t.Errorf("close = %v, want 541", e)
 	}
 	must(t, leaving.Close())
 }
@@ -187,12 +184,12 @@ func TestPublishNotStored(t *testing.T) {
 	r := rawOpen(t, addr, 0)
 	r.bytes(wire.AppendPublish(nil, 1, &wire.BasicPublish{RoutingKey: "q"}, &wire.Properties{}, nil, 4096))
 	if m := want[wire.ConnectionClose](r); m.ReplyCode != 506 || m.ReplyText != "RESOURCE_ERROR - the message was not stored: no leader" {
-		t.Errorf("%+v", m)
+		t.Errorf("connection.close = %+v, want 506 with the reason", m)
 	}
 }
 
-// TestLowDisk: a publisher with confirms gets a nack and may go on, one without
-// is told why its connection ends.
+// On low disk, a publisher with confirms gets a nack and may continue. One without
+// confirms is closed with the reason.
 func TestLowDisk(t *testing.T) {
 	n, addr := startServer(t, Config{})
 	n.refuse = kernel.Errorf(kernel.CodeLimit, "", "", "the disk is low")
@@ -205,7 +202,7 @@ func TestLowDisk(t *testing.T) {
 	for seq := uint64(1); seq <= 2; seq++ {
 		publish()
 		if m := want[wire.BasicNack](r); m.DeliveryTag != seq {
-			t.Errorf("%+v", m)
+			t.Errorf("nack = %+v, want the tag of the last publish", m)
 		}
 	}
 	n.mu.Lock()
@@ -213,7 +210,7 @@ func TestLowDisk(t *testing.T) {
 	n.mu.Unlock()
 	publish()
 	if m := want[wire.BasicAck](r); m.DeliveryTag != 3 {
-		t.Errorf("%+v", m)
+		t.Errorf("confirm = %+v, want tag 3", m)
 	}
 	n.mu.Lock()
 	n.refuse = kernel.Errorf(kernel.CodeLimit, "", "", "the disk is low")
@@ -221,7 +218,7 @@ func TestLowDisk(t *testing.T) {
 	r = rawOpen(t, addr, 0)
 	publish()
 	if m := want[wire.ConnectionClose](r); m.ReplyCode != 506 || m.ReplyText != "RESOURCE_ERROR - the message was not stored: the disk is low" {
-		t.Errorf("%+v", m)
+		t.Errorf("connection.close = %+v, want 506 with the reason", m)
 	}
 }
 

@@ -7,43 +7,42 @@ import (
 	"github.com/trivium-mq/trivium/protocols/amqp/wire"
 )
 
-// outcome of one publish in the confirm window.
+// outcome is the state of one publish in the confirm window.
 type outcome uint8
 
 const (
-	pending  outcome = iota
-	acked            // to be told
-	nacked           // to be told
-	answered         // told, out of order
+	pending outcome = iota
+	acked           // ack not yet sent
+	nacked          // nack not yet sent
+	sent            // confirm sent out of order
 )
 
-// confirms is the window of publishes of one channel that the client has not
-// been told about: a ring of outcomes from the lowest unconfirmed one. It is
-// the channel's kernel.Completion; its own mutex is taken before out.mu.
+// confirms tracks the unconfirmed publishes of a channel in a ring indexed by sequence
+// number. It is the channel's kernel.Completion. Lock order: confirms.mu, then out.mu.
 type confirms struct {
 	ch     *channel
-	queued bool // listed in conn.returned; the reader's
+	queued bool // in conn.pendingConfirms; owned by the reader
 
 	mu     sync.Mutex
-	ring   []outcome // a power of two long
-	base   uint64    // lowest sequence number not known to the client
+	ring   []outcome // length is a power of two
+	base   uint64    // lowest unconfirmed sequence number
 	next   uint64    // sequence number of the next publish
-	front  uint64    // all below it are done
-	late   []uint64  // done out of order since the last flush
+	front  uint64    // all lower sequence numbers are complete
+	late   []uint64  // completed out of order since the last flush
 	closed bool
 	ack    wire.BasicAck
 	nack   wire.BasicNack
 }
 
-const minRing = 64
+const minConfirmRing = 64
 
 func newConfirms(ch *channel) *confirms {
-	return &confirms{ch: ch, ring: make([]outcome, minRing), base: 1, next: 1, front: 1}
+	return &confirms{ch: ch, ring: make([]outcome, minConfirmRing), base: 1, next: 1, front: 1}
 }
 
 func (w *confirms) at(seq uint64) *outcome { return &w.ring[seq&uint64(len(w.ring)-1)] }
 
-// begin gives a publish its sequence number.
+// begin assigns the next sequence number.
 func (w *confirms) begin() uint64 {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -56,7 +55,8 @@ func (w *confirms) begin() uint64 {
 	return seq
 }
 
-// undo takes back the last begin: the publish is made later.
+// undo reverts the last begin, for a publish that will be retried or that closes the
+// channel.
 func (w *confirms) undo(seq uint64) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -73,8 +73,8 @@ func (w *confirms) grow() {
 	}
 }
 
-// Completed implements kernel.Completion. Whatever the error was, the client
-// learns the same: it must assume that the message is not there.
+// Completed implements kernel.Completion. Every error becomes a nack: the client must
+// assume that the message was not stored.
 func (w *confirms) Completed(seq uint64, res kernel.Result) {
 	if res.Err != nil {
 		w.finish(seq, nacked)
@@ -85,11 +85,11 @@ func (w *confirms) Completed(seq uint64, res kernel.Result) {
 
 // Declined implements edge.Decliner.
 func (w *confirms) Declined(seq uint64, err error) {
-	if passing(err) {
+	if isTransient(err) {
 		w.finish(seq, nacked)
 		return
 	}
-	w.ch.decline(err) // the end of the channel is the answer
+	w.ch.reportPublishError(err) // reported by channel.close, not by a nack
 }
 
 func (w *confirms) finish(seq uint64, o outcome) {
@@ -103,9 +103,9 @@ func (w *confirms) finish(seq uint64, o outcome) {
 	}
 }
 
-// Flush implements kernel.Completion: it tells the client. What is done from
-// the lowest unconfirmed on goes out as one answer per run of equal outcomes,
-// with multiple set; what is done beyond a gap goes out by itself.
+// Flush implements kernel.Completion and sends the confirms. Each run of equal
+// outcomes at the start of the window becomes one frame with multiple set. Outcomes
+// beyond a pending publish are sent individually.
 func (w *confirms) Flush() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -114,35 +114,35 @@ func (w *confirms) Flush() {
 	before := len(o.buf)
 	w.flushRuns()
 	for _, seq := range w.late {
-		if at := w.at(seq); seq >= w.base && *at != answered {
-			w.tell(seq, *at, false)
-			*at = answered
+		if at := w.at(seq); seq >= w.base && *at != sent {
+			w.appendConfirm(seq, *at, false)
+			*at = sent
 		}
 	}
 	w.late = w.late[:0]
 	o.done(before)
 }
 
-// flushRuns moves base over everything done.
+// flushRuns confirms the completed prefix of the window and advances base.
 func (w *confirms) flushRuns() {
-	first, last, run := uint64(0), uint64(0), answered // which is not told
+	first, last, run := uint64(0), uint64(0), sent // appendConfirm skips sent
 	for ; w.base < w.next; w.base++ {
 		o := *w.at(w.base)
 		if o == pending {
 			break
 		}
-		if o != run { // also at what was told before: an answer must not span it
-			w.tell(last, run, last != first)
+		if o != run { // a multiple confirm must not span one already sent
+			w.appendConfirm(last, run, last != first)
 			first, run = w.base, o
 		}
 		last = w.base
 	}
-	w.tell(last, run, last != first)
+	w.appendConfirm(last, run, last != first)
 	w.front = max(w.front, w.base)
 }
 
-// tell appends the answer for seq. The caller holds both mutexes.
-func (w *confirms) tell(seq uint64, o outcome, multiple bool) {
+// appendConfirm appends the ack or nack for seq. The caller holds both mutexes.
+func (w *confirms) appendConfirm(seq uint64, o outcome, multiple bool) {
 	out := w.ch.c.out
 	if w.closed || out.closing || out.ended {
 		return
@@ -157,19 +157,19 @@ func (w *confirms) tell(seq uint64, o outcome, multiple bool) {
 	}
 }
 
-// close makes all later outcomes unheard.
+// close suppresses all further confirms.
 func (w *confirms) close() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.closed = true
 }
 
-// settled records an outcome that the reader itself knows; flush tells it.
-func (w *confirms) settled(seq uint64, o outcome) {
+// resolve records an outcome decided by the reader goroutine. conn.flush sends it.
+func (w *confirms) resolve(seq uint64, o outcome) {
 	w.finish(seq, o)
 	if !w.queued {
 		w.queued = true
-		w.ch.c.returned = append(w.ch.c.returned, w)
+		w.ch.c.pendingConfirms = append(w.ch.c.pendingConfirms, w)
 	}
 }
 
@@ -177,9 +177,9 @@ func (ch *channel) onConfirmSelect(m *wire.ConfirmSelect) error {
 	if ch.confirms == nil {
 		ch.confirms = newConfirms(ch)
 		ch.confirming.Store(true)
-		ch.pub.Close() // nothing is under way: see inOrder
+		ch.pub.Close() // no publish is in flight: see awaitPublishes
 		ch.pub = ch.c.link.Publisher(ch.confirms)
 	}
-	ch.answer(m.NoWait, &wire.ConfirmSelectOk{})
+	ch.respond(m.NoWait, &wire.ConfirmSelectOk{})
 	return nil
 }

@@ -6,11 +6,12 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/protocols/amqp/wire"
 	"github.com/trivium-mq/trivium/protocols/listener"
 )
 
-// TestNoNackBeforeClose: a publish that closes its channel has no other answer.
+// A publish that closes its channel is not also nacked.
 func TestNoNackBeforeClose(t *testing.T) {
 	_, addr := startServer(t, Config{})
 	r := rawOpen(t, addr, 0)
@@ -23,8 +24,8 @@ func TestNoNackBeforeClose(t *testing.T) {
 	}
 }
 
-// TestConfirmsDoNotSpan: an answer for several publishes covers none that had
-// another one before, in the eyes of a client that takes all numbers up to it.
+// A confirm with multiple set never covers a publish that already had a different
+// outcome.
 func TestConfirmsDoNotSpan(t *testing.T) {
 	ch := &channel{id: 1, c: &conn{out: newOutbox(listener.NewMemory(1 << 20))}}
 	w := newConfirms(ch)
@@ -64,5 +65,69 @@ func TestConfirmsDoNotSpan(t *testing.T) {
 	}
 	if want := []string{"nack 3", "ack 6", "ack 2+", "ack 5+", "ack 7", "nack 8"}; !slices.Equal(got, want) {
 		t.Errorf("answers %q, want %q", got, want)
+	}
+}
+
+func publishRaw(r *raw, exchange, key string) {
+	r.bytes(wire.AppendPublish(nil, 1, &wire.BasicPublish{Exchange: exchange, RoutingKey: key}, &wire.Properties{}, nil, 4096))
+}
+
+// An asynchronous publish error from a remote leader has the same effect as a local
+// one, with and without confirms, whether or not the client sends more.
+func TestAsyncPublishError(t *testing.T) {
+	n, addr := startServer(t, Config{})
+	n.later = true
+	missing := func(m *wire.ChannelClose) {
+		t.Helper()
+		if m.ReplyCode != 404 || m.ReplyText != "NOT_FOUND - no exchange 'none' in vhost '/'" || m.ClassID != 60 || m.MethodID != 40 {
+			t.Errorf("channel.close = %+v, want 404 for basic.publish", m)
+		}
+	}
+	for _, confirms := range []bool{false, true} {
+		r := rawOpen(t, addr, 0)
+		if confirms {
+			r.send(1, &wire.ConfirmSelect{})
+			want[wire.ConfirmSelectOk](r)
+		}
+		publishRaw(r, "none", "k")
+		missing(want[wire.ChannelClose](r))
+		r.send(1, &wire.ChannelCloseOk{})
+
+		r.send(1, &wire.ChannelOpen{})
+		want[wire.ChannelOpenOk](r)
+		publishRaw(r, "none", "k")
+		r.send(1, &wire.QueueDeclare{Queue: "not"})
+		missing(want[wire.ChannelClose](r))
+		r.send(1, &wire.ChannelCloseOk{})
+		if n.queues["not"] != nil {
+			t.Error("what came after the mistake was done")
+		}
+
+		r.send(1, &wire.ChannelOpen{})
+		want[wire.ChannelOpenOk](r)
+		publishRaw(r, "none", "k")
+		r.send(1, &wire.ChannelClose{})
+		missing(want[wire.ChannelClose](r))
+		want[wire.ChannelCloseOk](r)
+	}
+}
+
+// A transient asynchronous error becomes a nack, or closes a connection without
+// confirms.
+func TestAsyncTransientPublishError(t *testing.T) {
+	n, addr := startServer(t, Config{})
+	n.later = true
+	n.refuse = kernel.Errorf(kernel.CodeLimit, "", "", "the disk is low")
+	r := rawOpen(t, addr, 0)
+	r.send(1, &wire.ConfirmSelect{})
+	want[wire.ConfirmSelectOk](r)
+	publishRaw(r, "", "q")
+	if m := want[wire.BasicNack](r); m.DeliveryTag != 1 {
+		t.Errorf("nack = %+v, want tag 1", m)
+	}
+	r = rawOpen(t, addr, 0)
+	publishRaw(r, "", "q")
+	if m := want[wire.ConnectionClose](r); m.ReplyCode != 506 || m.ReplyText != "RESOURCE_ERROR - the message was not stored: the disk is low" {
+		t.Errorf("connection.close = %+v, want 506 with the reason", m)
 	}
 }

@@ -18,8 +18,8 @@ import (
 	"github.com/trivium-mq/trivium/protocols/listener"
 )
 
-// conn is one connection. Fields without remark belong to the reader
-// goroutine; what is guarded by out.mu says so.
+// conn is a client connection. The reader goroutine owns all fields unless noted
+// otherwise.
 type conn struct {
 	srv    *Server
 	nc     net.Conn
@@ -28,50 +28,50 @@ type conn struct {
 	out    *outbox
 	ctx    context.Context // ends with the connection
 	cancel context.CancelFunc
-	// login lasts as long as that may take, until cutLogin.
-	login    context.Context
-	cutLogin context.CancelFunc
+	// login bounds authentication by the handshake timeout.
+	login       context.Context
+	cancelLogin context.CancelFunc
 
-	link  link // nil until connection.open
-	count *broker.Counters
-	vhost string
-	user  string
+	link     link // nil until connection.open
+	counters *broker.Counters
+	vhost    string
+	user     string
 
-	frameMax   int
-	channelMax int
-	authClose  bool // client wants connection.close on a failed login
-	cancelNote bool // client understands basic.cancel from the server
-	blockNote  bool // client understands connection.blocked
-	clientName string
-	mechanism  string            // it authenticated by
-	properties []kernel.Argument // what it says of itself
+	frameMax          int
+	channelMax        int
+	supportsAuthClose bool // capability authentication_failure_close
+	supportsCancel    bool // capability consumer_cancel_notify
+	supportsBlocked   bool // capability connection.blocked
+	clientName        string
+	mechanism         string            // SASL mechanism
+	properties        []kernel.Argument // client properties
 
-	patience time.Duration // two heartbeats as agreed, 0 = for ever
-	idle     time.Duration // patience once the handshake is over: a read may take that long
-	renewed  time.Time     // when the read deadline was last set
+	heartbeatTimeout time.Duration // two heartbeat intervals, 0 = none
+	readTimeout      time.Duration // heartbeatTimeout once the handshake is complete
+	deadlineSetAt    time.Time     // when the read deadline was last set
 
-	channels map[uint16]*channel // changed under out.mu
-	last     *channel            // of them, whose frame was the last; nil = not known
-	partial  []*channel          // with a content that aliases the read buffer
-	settling []*consumer         // with settles or credit not yet handed on
-	returned []*confirms         // with outcomes of the reader's own to flush
-	entries  []unackedEntry      // for settles of many at once
-	rec      builder
-	decoder  wire.Decoder
+	channels        map[uint16]*channel // changed under out.mu
+	last            *channel            // channel of the last frame, or nil
+	partial         []*channel          // channels whose content aliases the read buffer
+	settling        []*consumer         // consumers with batched settles
+	pendingConfirms []*confirms         // outcomes decided by the reader and not yet sent
+	entries         []unackedEntry      // scratch space for multiple acks
+	rec             builder
+	decoder         wire.Decoder
 
-	unfinished int // bytes of bodies that are not whole yet
-	blocked    blocked
+	partialBytes int // size of incomplete message bodies
+	blocked      blockedState
 
-	gone atomic.Bool // the writer has failed
+	writeFailed atomic.Bool // the writer has failed
 
-	closing atomic.Bool // a close is under way, frames are discarded; set under out.mu
+	closing atomic.Bool // connection.close was sent and frames are discarded; set under out.mu
 
 	// guarded by out.mu
-	hungry    []*consumer // to be given credit when something was written
-	feeding   []*consumer // hungry of the last round, kept for its memory
-	consuming int         // consumers that are fed
-	cut       bool        // a header frame was cut, and that logged
-	enc       encoder
+	starved          []*consumer // consumers to grant credit after the next write
+	starvedSpare     []*consumer // previous starved slice, reused
+	consuming        int         // active consumers
+	loggedTruncation bool        // dropped headers have been logged
+	enc              encoder
 }
 
 func newConn(s *Server, nc net.Conn) *conn {
@@ -83,23 +83,23 @@ func newConn(s *Server, nc net.Conn) *conn {
 	c.frames = wire.NewFrameReader(c, preAuthFrameMax)
 	c.blocked.wake = make(chan struct{}, 1)
 	c.ctx, c.cancel = context.WithCancel(context.Background())
-	c.login, c.cutLogin = context.WithTimeout(c.ctx, c.srv.cfg.HandshakeTimeout)
+	c.login, c.cancelLogin = context.WithTimeout(c.ctx, c.srv.cfg.HandshakeTimeout)
 	return c
 }
 
-// run is the life of a connection.
+// run serves the connection from the protocol header until the socket is closed.
 func (c *conn) run() {
 	var writer sync.WaitGroup
 	writer.Go(func() {
-		if err := c.out.run(c.nc, c.feed); err != nil {
+		if err := c.out.run(c.nc, c.refillCredit); err != nil {
 			if errors.Is(err, errStalled) {
-				c.log.Warn().Stringer("peer", c.nc.RemoteAddr()).Str("user", c.user).Msg("AMQP connection cut: " + err.Error())
+				c.log.Warn().Stringer("peer", c.nc.RemoteAddr()).Str("user", c.user).Msg("AMQP client stopped reading while output memory is exhausted (memory.amqp_out); closing the connection")
 			}
-			c.nc.Close() // the reader ends, too
-			c.gone.Store(true)
+			c.nc.Close() // also stops the reader
+			c.writeFailed.Store(true)
 			c.unpark()
 		} else if w, ok := c.nc.(interface{ CloseWrite() error }); ok {
-			w.CloseWrite() // what was written arrives although more is unread
+			w.CloseWrite() // send FIN, so that unread input does not reset the connection
 		}
 	})
 	c.nc.SetReadDeadline(time.Now().Add(c.srv.cfg.HandshakeTimeout))
@@ -108,9 +108,9 @@ func (c *conn) run() {
 		err = c.serve()
 	}
 	c.release()
-	c.leave(err)
+	c.closeWithError(err)
 	c.cancel()
-	c.out.hurry(c.nc)
+	c.out.setFinalDeadline(c.nc)
 	c.out.end()
 	writer.Wait()
 	if errors.Is(err, errLostSync) {
@@ -120,29 +120,29 @@ func (c *conn) run() {
 	c.nc.Close()
 }
 
-// Ends of a connection that are not the client's fault.
+// Reasons for ending a connection that need no connection.close.
 var (
-	errClosed   = errors.New("closed")        // by the client, in order
-	errSilent   = errors.New("closed")        // without any word to the client
-	errLostSync = errors.New("lost sync")     // joined to a fault: nothing more can be read
-	errForced   = errors.New("forced closed") // by forceClose
+	errClosed   = errors.New("closed by the client")     // the client sent connection.close
+	errSilent   = errors.New("closed without a reply")   // close without a reply
+	errLostSync = errors.New("frame stream out of sync") // joined to an exception: no more frames can be read
+	errForced   = errors.New("closed by the server")     // by forceClose
 )
 
-// leave says goodbye: a fault is sent as connection.close and its answer
-// awaited.
-func (c *conn) leave(err error) {
-	f, ok := errors.AsType[*fault](err)
+// closeWithError logs why the connection ends. If err is an exception, it sends
+// connection.close and waits for close-ok.
+func (c *conn) closeWithError(err error) {
+	f, ok := errors.AsType[*exception](err)
 	if !ok {
 		if !errors.Is(err, errClosed) && !errors.Is(err, io.EOF) && !errors.Is(err, errSilent) && !errors.Is(err, errForced) {
 			c.log.Debug().Err(err).Stringer("peer", c.nc.RemoteAddr()).Msg("AMQP connection lost")
 		}
 		return
 	}
-	event := c.log.Info()
-	if c.user == "" {
-		event = c.log.Debug() // anybody can cause any number of those
+	if c.counters == nil { // the handshake did not complete
+		c.logRefused(f.Error())
+	} else {
+		c.log.Info().Str("error", f.Error()).Stringer("peer", c.nc.RemoteAddr()).Str("user", c.user).Msg("AMQP connection closed with an error")
 	}
-	event.Str("error", f.Error()).Stringer("peer", c.nc.RemoteAddr()).Str("user", c.user).Msg("AMQP connection closed with an error")
 	c.setClosing(&wire.ConnectionClose{
 		ReplyCode: uint16(f.code), ReplyText: f.Error(), ClassID: f.id.Class(), MethodID: f.id.Method(),
 	})
@@ -151,8 +151,8 @@ func (c *conn) leave(err error) {
 	}
 }
 
-// awaitCloseOk discards everything until the client has answered
-// connection.close, or closed, or has taken too long.
+// awaitCloseOk discards frames until the client answers connection.close, disconnects
+// or times out.
 func (c *conn) awaitCloseOk() {
 	for {
 		fr, err := c.frames.Next()
@@ -170,58 +170,58 @@ func (c *conn) awaitCloseOk() {
 	}
 }
 
-// setClosing sends connection.close, once; nothing follows it.
+// setClosing sends connection.close, at most once. No frame follows it.
 func (c *conn) setClosing(m *wire.ConnectionClose) {
 	c.out.mu.Lock()
 	already := c.closing.Swap(true)
 	c.nc.SetReadDeadline(time.Now().Add(closeTimeout))
 	c.out.mu.Unlock()
-	c.out.hurry(c.nc) // the client may have stopped to read
+	c.out.setFinalDeadline(c.nc) // the client may have stopped reading
 	if !already {
 		c.out.sendLast(0, m)
 	}
 	c.unpark()
 }
 
-// forceClose ends the connection from outside. It does not block.
+// forceClose closes the connection from another goroutine. It does not block.
 func (c *conn) forceClose(text string) {
-	c.cutLogin()
-	c.force(faultf(wire.ConnectionForced, "%s", text))
+	c.cancelLogin()
+	c.force(exceptionf(wire.ConnectionForced, "%s", text))
 }
 
-func (c *conn) force(f *fault) {
+func (c *conn) force(f *exception) {
 	c.setClosing(&wire.ConnectionClose{ReplyCode: uint16(f.code), ReplyText: f.Error()})
 }
 
-// Read reads from the socket; it is what the frame reader calls. It keeps the
-// deadline ahead, with some slack so that not every read has to set it.
+// Read implements io.Reader for the frame reader. It handles interrupts and extends
+// the read deadline, with some slack so that most reads need not set it.
 func (c *conn) Read(b []byte) (int, error) {
 	for {
-		if c.blocked.relief.Load() {
-			if err := c.relieved(); err != nil {
+		if c.blocked.interrupted.Load() {
+			if err := c.handleInterrupt(); err != nil {
 				return 0, err
 			}
 		}
 		n, err := c.read(b)
-		if n > 0 || err == nil || !c.blocked.relief.Load() || !errors.Is(err, os.ErrDeadlineExceeded) {
+		if n > 0 || err == nil || !c.blocked.interrupted.Load() || !errors.Is(err, os.ErrDeadlineExceeded) {
 			return n, err
 		}
 	}
 }
 
 func (c *conn) read(b []byte) (int, error) {
-	if c.idle > 0 {
-		if now := time.Now(); now.Sub(c.renewed) > c.idle/8 {
+	if c.readTimeout > 0 {
+		if now := time.Now(); now.Sub(c.deadlineSetAt) > c.readTimeout/8 {
 			c.out.mu.Lock()
-			if !c.closing.Load() && !c.blocked.relief.Load() {
-				c.nc.SetReadDeadline(now.Add(c.idle + c.idle/8))
+			if !c.closing.Load() && !c.blocked.interrupted.Load() {
+				c.nc.SetReadDeadline(now.Add(c.readTimeout + c.readTimeout/8))
 			}
 			c.out.mu.Unlock()
-			c.renewed = now
+			c.deadlineSetAt = now
 		}
 	}
 	n, err := c.nc.Read(b)
-	c.rec.now = time.Now().UnixMilli() // of all that is read at once: a clock costs as much as a route
+	c.rec.now = time.Now().UnixMilli() // once per read: reading the clock costs as much as routing a message
 	return n, err
 }
 
@@ -231,7 +231,7 @@ func (c *conn) serve() error {
 		if !c.frames.Ready() {
 			c.flush()
 			c.detach()
-			c.out.waitRoom()
+			c.out.waitDrained()
 		}
 		fr, err := c.frames.Next()
 		if err != nil {
@@ -246,33 +246,33 @@ func (c *conn) serve() error {
 	}
 }
 
-// discard is what remains after forceClose.
+// discard handles the first frame received after forceClose.
 func (c *conn) discard(fr wire.Frame) error {
 	if id, err := wire.MethodID(fr.Payload); err != nil || fr.Type != wire.FrameMethod || id != wire.IDConnectionCloseOk {
-		c.release() // at once, and not when the client has answered
+		c.release() // requeue now, without waiting for close-ok
 		c.awaitCloseOk()
 	}
 	return errForced
 }
 
-// readError turns what the frame reader says into the end of the connection.
+// readError converts a frame reader error to the error that ends the connection.
 func (c *conn) readError(err error) error {
 	if fe, ok := errors.AsType[*wire.FrameError](err); ok {
-		return errors.Join(faultf(wire.FrameErrorCode, "%v", fe), errLostSync)
+		return errors.Join(exceptionf(wire.FrameErrorCode, "%v", fe), errLostSync)
 	}
-	if errors.Is(err, os.ErrDeadlineExceeded) && c.idle > 0 && !c.closing.Load() {
+	if errors.Is(err, os.ErrDeadlineExceeded) && c.readTimeout > 0 && !c.closing.Load() {
 		c.log.Info().Stringer("peer", c.nc.RemoteAddr()).Str("user", c.user).Msg("AMQP connection closed: missed heartbeats")
 	}
 	return err
 }
 
-// frame handles one frame. A soft fault has been dealt with; what it returns
-// ends the connection.
+// frame handles one frame. A channel exception closes the channel here; a returned
+// error ends the connection.
 func (c *conn) frame(fr wire.Frame) error {
 	if fr.Type == wire.FrameHeartbeat {
-		return heartbeat(fr)
+		return checkHeartbeat(fr)
 	}
-	if c.blocked.leaving {
+	if c.blocked.closeRequested {
 		return nil // nothing may follow connection.close
 	}
 	if fr.Channel == 0 {
@@ -281,7 +281,7 @@ func (c *conn) frame(fr wire.Frame) error {
 	ch := c.last
 	if ch == nil || ch.id != fr.Channel {
 		if ch = c.channels[fr.Channel]; ch == nil {
-			return c.unopened(fr)
+			return c.unopenedChannelFrame(fr)
 		}
 		c.last = ch
 	}
@@ -289,7 +289,7 @@ func (c *conn) frame(fr wire.Frame) error {
 	if err == nil {
 		return nil
 	}
-	f := asFault(err)
+	f := asException(err)
 	if fr.Type == wire.FrameMethod && f.id == 0 {
 		f.id, _ = wire.MethodID(fr.Payload)
 	}
@@ -300,78 +300,78 @@ func (c *conn) frame(fr wire.Frame) error {
 	return nil
 }
 
-// heartbeat judges a heartbeat frame.
-func heartbeat(fr wire.Frame) error {
+// checkHeartbeat validates a heartbeat frame.
+func checkHeartbeat(fr wire.Frame) error {
 	switch {
 	case len(fr.Payload) != 0:
-		return faultf(wire.FrameErrorCode, "%v", &wire.FrameError{Type: fr.Type, Octets: fr.Payload, Problem: "unknown_frame"})
+		return exceptionf(wire.FrameErrorCode, "%v", &wire.FrameError{Type: fr.Type, Octets: fr.Payload, Problem: "unknown_frame"})
 	case fr.Channel != 0:
-		return faultf(wire.UnexpectedFrame, "a heartbeat on channel %d", fr.Channel)
+		return exceptionf(wire.UnexpectedFrame, "a heartbeat on channel %d", fr.Channel)
 	}
 	return nil
 }
 
-// asFault makes any error of a handler a fault.
-func asFault(err error) *fault {
-	if f, ok := errors.AsType[*fault](err); ok {
+// asException converts a handler's error to an exception.
+func asException(err error) *exception {
+	if f, ok := errors.AsType[*exception](err); ok {
 		return f
 	}
 	switch {
 	case errors.Is(err, wire.ErrUnknownMethod):
-		return faultf(wire.NotImplemented, "%v", err)
+		return exceptionf(wire.NotImplemented, "%v", err)
 	case errors.Is(err, wire.ErrSyntax):
-		return faultf(wire.FrameErrorCode, "%v", err)
+		return exceptionf(wire.FrameErrorCode, "%v", err)
 	}
-	return faultf(wire.InternalError, "%v", err)
+	return exceptionf(wire.InternalError, "%v", err)
 }
 
 // control handles a frame on channel 0.
 func (c *conn) control(fr wire.Frame) error {
 	if fr.Type != wire.FrameMethod {
-		return faultf(wire.UnexpectedFrame, "expected method frame, got non method frame instead")
+		return exceptionf(wire.UnexpectedFrame, "expected method frame, got non method frame instead")
 	}
 	m, err := wire.ReadMethod(fr.Payload)
 	if err != nil {
-		return asFault(err)
+		return asException(err)
 	}
 	switch m := m.(type) {
 	case *wire.ConnectionClose:
 		if c.blocked.holding.Load() {
-			c.leaveHolding()
+			c.deferClose()
 			return nil
 		}
-		return c.leaveInOrder()
+		return c.closeGracefully()
 	case *wire.ConnectionUpdateSecret:
-		return &fault{code: wire.NotAllowed, text: "passwords are not updated on a connection", id: m.ID()}
+		return &exception{code: wire.NotAllowed, text: "connection.update-secret is not supported", id: m.ID()}
 	}
-	return &fault{code: wire.ChannelErrorCode, text: "unexpected method in connection state running", id: m.ID()}
+	return &exception{code: wire.ChannelErrorCode, text: "unexpected method in connection state running", id: m.ID()}
 }
 
-// leaveInOrder answers connection.close.
-func (c *conn) leaveInOrder() error {
+// closeGracefully answers connection.close from the client.
+func (c *conn) closeGracefully() error {
 	c.awaitStored()
 	c.release()
 	c.out.sendLast(0, &wire.ConnectionCloseOk{})
 	return errClosed
 }
 
-// awaitStored waits, bounded, until what was published on all channels is stored:
-// the client leaves in order and nobody will tell it anything any more.
+// awaitStored waits up to closePublishWait until the publishes of all channels are
+// stored. After close-ok, a failure could no longer be reported.
 func (c *conn) awaitStored() {
-	ctx, cancel := context.WithTimeout(c.ctx, settleTime)
+	ctx, cancel := context.WithTimeout(c.ctx, closePublishWait)
 	defer cancel()
 	for _, ch := range c.channels {
 		if err := ch.pub.Settle(ctx); err != nil {
 			c.log.Warn().Err(err).Stringer("peer", c.nc.RemoteAddr()).Str("user", c.user).
-				Msg("AMQP connection closed before all that it published was stored")
+				Msg("failed to store in-flight publishes before AMQP connection.close; unconfirmed messages may be lost")
 			return
 		}
 	}
 }
 
-// unopened handles a frame on a channel that is not open: only channel.open is
-// right, and answers that crossed a close.
-func (c *conn) unopened(fr wire.Frame) error {
+// unopenedChannelFrame handles a frame on a channel that is not open. Only
+// channel.open and a late channel.close-ok are valid.
+func (c *conn) unopenedChannelFrame(fr wire.Frame) error {
 	id, _ := wire.MethodID(fr.Payload)
 	if fr.Type == wire.FrameMethod {
 		switch id {
@@ -383,21 +383,21 @@ func (c *conn) unopened(fr wire.Frame) error {
 	} else {
 		id = 0
 	}
-	return &fault{code: wire.ChannelErrorCode, text: "expected 'channel.open'", id: id}
+	return &exception{code: wire.ChannelErrorCode, text: "expected 'channel.open'", id: id}
 }
 
-// flush hands on what has gathered while frames were at hand.
+// flush passes batched acks to the kernel and sends pending confirms.
 func (c *conn) flush() {
 	c.flushSettles()
-	for i, confirms := range c.returned {
+	for i, confirms := range c.pendingConfirms {
 		confirms.Flush()
 		confirms.queued = false
-		c.returned[i] = nil
+		c.pendingConfirms[i] = nil
 	}
-	c.returned = c.returned[:0]
+	c.pendingConfirms = c.pendingConfirms[:0]
 }
 
-// detach copies what unfinished contents hold of the read buffer.
+// detach copies incomplete publishes out of the read buffer.
 func (c *conn) detach() {
 	for i, ch := range c.partial {
 		ch.content.detach()
@@ -406,11 +406,10 @@ func (c *conn) detach() {
 	c.partial = c.partial[:0]
 }
 
-// release gives everything back: channels, then the broker's connection.
-// Idempotent.
+// release closes all channels and then the broker link. It is idempotent.
 func (c *conn) release() {
 	c.flush()
-	c.forgetHeld()
+	c.discardHeld()
 	for id, ch := range c.channels {
 		ch.release()
 		c.dropChannel(id)
@@ -421,13 +420,13 @@ func (c *conn) release() {
 	}
 }
 
-// refused turns a kernel error into a fault.
-func (c *conn) refused(err error) error { return refused(c.vhost, err) }
+// kernelException converts a kernel error to an exception.
+func (c *conn) kernelException(err error) error { return fromKernelError(c.vhost, err) }
 
-// end is called by the kernel when it wants the connection closed.
-func (c *conn) end(reason error) {
+// onKernelClose is called when the kernel closes the connection.
+func (c *conn) onKernelClose(reason error) {
 	if e, ok := errors.AsType[*kernel.Error](reason); ok && e.Code == kernel.CodeInternal {
-		c.force(faultf(wire.InternalError, "%v", e)) // the node has failed
+		c.force(exceptionf(wire.InternalError, "%v", e)) // the node has failed
 		return
 	}
 	text := "broker forced connection closure"
@@ -445,6 +444,6 @@ func (c *conn) info() kernel.ConnectionInfo {
 	}
 	return kernel.ConnectionInfo{
 		Protocol: protocol, Name: name, Remote: c.nc.RemoteAddr(), Local: c.nc.LocalAddr(), Version: "0-9-1", Mechanism: c.mechanism,
-		Secure: listener.Secure(c.nc), Properties: c.properties, Heartbeat: c.patience / 2, Channels: c,
+		Secure: listener.Secure(c.nc), Properties: c.properties, Heartbeat: c.heartbeatTimeout / 2, Channels: c,
 	}
 }

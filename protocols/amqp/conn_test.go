@@ -17,8 +17,8 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// patience is for what must come; nothing waits for all of it unless a test fails.
-const patience = 30 * time.Second
+// testTimeout bounds waits for expected events. Only a failing test reaches it.
+const testTimeout = 30 * time.Second
 
 // startServer serves a fake node on a free port until the test ends.
 func startServer(t testing.TB, cfg Config) (*fakeNode, string) {
@@ -39,7 +39,7 @@ func startServing(t testing.TB, cfg Config) (*fakeNode, *Server, string) {
 	done := make(chan error, 1)
 	go func() { done <- s.Serve(l) }()
 	t.Cleanup(func() {
-		ctx, cancel := context.WithTimeout(context.Background(), patience)
+		ctx, cancel := context.WithTimeout(context.Background(), testTimeout)
 		defer cancel()
 		if err := s.Shutdown(ctx); err != nil {
 			t.Errorf("shutdown: %v", err)
@@ -75,11 +75,11 @@ func receive[T any](t testing.TB, from <-chan T) T {
 	select {
 	case v, ok := <-from:
 		if !ok {
-			t.Fatal("closed")
+			t.Fatal("channel closed, want a value")
 		}
 		return v
-	case <-time.After(patience):
-		t.Fatal("nothing came")
+	case <-time.After(testTimeout):
+		t.Fatal("timed out waiting for a value")
 	}
 	panic("unreachable")
 }
@@ -113,11 +113,11 @@ func TestRoundTrip(t *testing.T) {
 	confirm, err := ch.PublishWithDeferredConfirm("", q.Name, false, false, sent)
 	must(t, err)
 	if !confirm.Wait() {
-		t.Fatal("not confirmed")
+		t.Fatal("publish was nacked, want ack")
 	}
 	got, ok, err := ch.Get("q", true)
 	if err != nil || !ok {
-		t.Fatal(ok, err)
+		t.Fatalf("basic.get found = %v, error %v; want a message", ok, err)
 	}
 	for name, want := range sent.Headers {
 		if have := got.Headers[name]; !equal(have, want) {
@@ -130,7 +130,7 @@ func TestRoundTrip(t *testing.T) {
 	if got.ContentType != "text/plain" || got.ContentEncoding != "gzip" || got.DeliveryMode != 1 || got.Priority != 7 ||
 		got.CorrelationId != "c" || got.ReplyTo != "r" || got.MessageId != "m" || !got.Timestamp.Equal(sent.Timestamp) || got.Type != "t" ||
 		got.UserId != "guest" || got.AppId != "a" || string(got.Body) != "hello" || got.RoutingKey != "q" || got.Exchange != "" {
-		t.Errorf("%+v", got)
+		t.Errorf("delivery = %+v, want the published properties", got)
 	}
 	if _, ok, err := ch.Get("q", true); ok || err != nil {
 		t.Error("a second message", err)
@@ -142,7 +142,7 @@ func equal(a, b any) bool {
 	return string(ta) == string(tb)
 }
 
-// plain turns the client library's types into ours.
+// plain converts the client library's field types to those of package wire.
 func plain(v any) any {
 	switch v := v.(type) {
 	case amqp.Table:
@@ -188,7 +188,7 @@ func TestConsume(t *testing.T) {
 // wait waits until the fake node is in a state.
 func wait(t testing.TB, n *fakeNode, ok func() bool) {
 	t.Helper()
-	deadline := time.Now().Add(patience)
+	deadline := time.Now().Add(testTimeout)
 	for {
 		n.mu.Lock()
 		done := ok()
@@ -225,7 +225,7 @@ func TestPrefetchIsExact(t *testing.T) {
 	}
 	must(t, last.Reject(true)) // comes back at once, to the only consumer
 	if d := receive(t, deliveries); !d.Redelivered || d.DeliveryTag != 4 {
-		t.Errorf("%v %d", d.Redelivered, d.DeliveryTag)
+		t.Errorf("redelivered = %v, tag = %d; want true, 4", d.Redelivered, d.DeliveryTag)
 	}
 	must(t, ch.Cancel("c", false))
 	must(t, ch.Nack(0, true, true))
@@ -259,10 +259,10 @@ func TestConfirmsOutOfOrder(t *testing.T) {
 	n.hold = false
 	n.mu.Unlock()
 	_ = done
-	c, err := ch.PublishWithDeferredConfirm("", "q", false, false, amqp.Publishing{}) // its Flush tells all
+	c, err := ch.PublishWithDeferredConfirm("", "q", false, false, amqp.Publishing{}) // its Flush sends all confirms
 	must(t, err)
 	if !c.Wait() {
-		t.Error("the last")
+		t.Error("last publish was nacked, want ack")
 	}
 	for i, c := range confirms {
 		if got := c.Wait(); got != (i != 4) {
@@ -281,7 +281,7 @@ func TestNackWhenUnavailable(t *testing.T) {
 	c, err := ch.PublishWithDeferredConfirm("", "q", false, false, amqp.Publishing{})
 	must(t, err)
 	if c.Wait() {
-		t.Error("confirmed")
+		t.Error("publish was acked, want nack")
 	}
 }
 
@@ -293,12 +293,12 @@ func TestMandatory(t *testing.T) {
 	c, err := ch.PublishWithDeferredConfirm("", "none", true, false, amqp.Publishing{AppId: "a", Body: []byte("b")})
 	must(t, err)
 	if !c.Wait() {
-		t.Error("not confirmed")
+		t.Error("returned publish was nacked, want ack")
 	}
 	select { // before the confirm, so it is there
 	case r := <-returns:
 		if r.ReplyCode != 312 || r.ReplyText != "NO_ROUTE" || r.RoutingKey != "none" || r.AppId != "a" || string(r.Body) != "b" {
-			t.Errorf("%+v", r)
+			t.Errorf("basic.return = %+v, want 312 with the published message", r)
 		}
 	default:
 		t.Error("not returned before the confirm")
@@ -317,10 +317,10 @@ func TestQueueDeleted(t *testing.T) {
 	_, err = openChannel(t, c).QueueDelete("q", false, false, false)
 	must(t, err)
 	if tag := receive(t, cancels); tag != "tag" {
-		t.Error(tag)
+		t.Errorf("cancelled consumer = %q, want tag", tag)
 	}
 	if _, ok := <-deliveries; ok {
-		t.Error("a delivery")
+		t.Error("got a delivery after basic.cancel")
 	}
 }
 
@@ -344,12 +344,12 @@ func TestLargeMessages(t *testing.T) {
 	closed := ch.NotifyClose(make(chan *amqp.Error, 1))
 	publish(t, ch, "q", amqp.Publishing{Body: append(body, 0)})
 	if e := receive(t, closed); e.Code != 406 || e.Reason != "PRECONDITION_FAILED - message size 1048577 is larger than configured max size 1048576" {
-		t.Error(e)
+		t.Errorf("close = %v, want 406 for the message size", e)
 	}
 }
 
-// TestShutdownWithIdleClients: those who do not answer hold the end up for no
-// longer than closeTimeout, whatever they were about.
+// Unresponsive clients delay shutdown by at most closeTimeout, in any connection
+// state.
 func TestShutdownWithIdleClients(t *testing.T) { synctest.Test(t, testShutdownWithIdleClients) }
 
 func testShutdownWithIdleClients(t *testing.T) {
@@ -406,6 +406,6 @@ func TestForcedClose(t *testing.T) {
 	n.mu.Unlock()
 	end(kernel.Errorf(kernel.CodeUnavailable, "", "", "operator"))
 	if e := receive(t, closed); e.Code != 320 || e.Reason != "CONNECTION_FORCED - broker forced connection closure with reason 'operator'" {
-		t.Error(e)
+		t.Errorf("close = %v, want 320 with the reason", e)
 	}
 }

@@ -10,15 +10,15 @@ import (
 
 const (
 	maxConsumers = 4096    // per channel
-	maxUnacked   = 1 << 20 // deliveries of a consumer without prefetch that wait for their ack
+	maxUnacked   = 1 << 20 // unacked deliveries per consumer without prefetch
 
-	creditBytes  = 1 << 20  // what may be under way to the buffers of one connection
-	maxCredit    = 512      // and of one consumer, in messages
-	assumedBytes = 64 << 10 // size of messages before any was seen
+	creditBytes  = 1 << 20  // outstanding credit per connection, in estimated bytes
+	maxCredit    = 512      // outstanding credit per consumer, in messages
+	assumedBytes = 64 << 10 // initial message size estimate
 )
 
-// consumer is one member of a share group: a basic.consume, or what basic.get
-// pulls through. It implements kernel.Consumer.
+// consumer is a member of a share group, created by basic.consume or basic.get. It
+// implements kernel.Consumer.
 type consumer struct {
 	ch    *channel
 	tag   string
@@ -26,33 +26,33 @@ type consumer struct {
 	noAck bool
 	m     member
 
-	// the reader's: settles gathered and not handed on
-	gathered kernel.Outcome
-	part     int32
-	first    int64
-	last     int64
-	waiting  bool // first..last is set
-	listed   bool // in conn.settling
-	pooled   bool // under the channel's pool
-	freed    int  // units to put back there
+	// Owned by the reader: a run of settled offsets not yet passed to the kernel.
+	runOutcome   kernel.Outcome
+	runPartition int32
+	runFirst     int64
+	runLast      int64
+	hasRun       bool // the run fields are valid
+	listed       bool // in conn.settling
+	pooled       bool // counts against the channel's global prefetch
+	freed        int  // settles not yet returned to the pool
 
 	// guarded by out.mu
-	prefetch int  // 0 = no limit
-	credit   int  // granted and not delivered
-	held     int  // delivered and not settled
-	reserved int  // bytes booked for the next Deliver, or answer of a basic.get
-	refused  int  // bytes that a basic.get could not book
-	pull     bool // what basic.get takes from
-	average  int  // bytes of a delivery in the buffer
-	hungry   bool // listed in conn.hungry
-	started  bool // counted in conn.consuming until stopped
-	stopped  bool // nothing more is delivered
-	over     bool // leaves as soon as nothing is held
-	left     bool // has left
-	ended    bool // the kernel has ended the membership
+	prefetch    int  // 0 = no limit
+	credit      int  // granted and not delivered
+	held        int  // delivered and not settled
+	reserved    int  // output budget reserved for the next delivery
+	deniedBytes int  // output budget that basic.get failed to reserve
+	pull        bool // serves basic.get
+	avgBytes    int  // estimated size of an encoded delivery
+	starved     bool // in conn.starved
+	started     bool // counted in conn.consuming until stopped
+	stopped     bool // nothing more is delivered
+	cancelled   bool // leaves the group once held is 0
+	left        bool // Leave was called
+	ended       bool // the kernel has ended the membership
 }
 
-// stop marks the consumer as over. The caller holds out.mu.
+// stop ends deliveries to the consumer. The caller holds out.mu.
 func (k *consumer) stop() {
 	if k.started && !k.stopped {
 		k.ch.c.consuming--
@@ -60,29 +60,29 @@ func (k *consumer) stop() {
 	k.stopped = true
 }
 
-// finish marks the consumer as one to leave, and reports whether the caller has
-// to make it leave now. The caller holds out.mu.
+// finish marks the consumer as cancelled and returns shouldLeave. The caller holds
+// out.mu.
 func (k *consumer) finish() bool {
-	k.over = true
-	return k.idle()
+	k.cancelled = true
+	return k.shouldLeave()
 }
 
-// idle reports whether the caller has to make k leave, once. The caller holds
+// shouldLeave reports whether the caller must call Leave: the consumer is cancelled
+// and has no unacked deliveries. It returns true at most once. The caller holds
 // out.mu.
-func (k *consumer) idle() bool {
-	leave := k.over && !k.left && k.held == 0
+func (k *consumer) shouldLeave() bool {
+	leave := k.cancelled && !k.left && k.held == 0
 	k.left = k.left || leave
 	return leave
 }
 
-// want is how much credit to grant now: never more than the prefetch leaves
-// room for, and so much at a time that what may arrive at once fits the
-// connection's share of buffers. The caller holds out.mu.
-func (k *consumer) want() int {
+// creditWanted returns the credit to grant now, limited by the prefetch and by the
+// consumer's share of the connection's buffer. The caller holds out.mu.
+func (k *consumer) creditWanted() int {
 	if k.stopped {
 		return 0
 	}
-	chunk := k.chunk()
+	chunk := k.creditWindow()
 	if k.credit > chunk/2 {
 		return 0
 	}
@@ -97,62 +97,61 @@ func (k *consumer) want() int {
 	return max(room, 0)
 }
 
-// chunk is the most credit that the consumer is given. The caller holds out.mu.
-func (k *consumer) chunk() int {
+// creditWindow returns the maximum outstanding credit. The caller holds out.mu.
+func (k *consumer) creditWindow() int {
 	c := k.ch.c
 	bytes := creditBytes
 	if c.out.total.Over() {
-		bytes = tightBuffer
+		bytes = lowMemoryBuffer
 	}
-	return min(max(bytes/(k.average*max(c.consuming, 1)), 1), maxCredit)
+	return min(max(bytes/(k.avgBytes*max(c.consuming, 1)), 1), maxCredit)
 }
 
-// excess is how much of the credit to take back: messages are much larger than
-// they were, or memory is short and the client does not read. The caller holds
-// out.mu.
-func (k *consumer) excess() int {
+// excessCredit returns the credit to revoke because messages have become much larger,
+// or because memory is low and the client is not reading. The caller holds out.mu.
+func (k *consumer) excessCredit() int {
 	o := k.ch.c.out
 	if o.total.Over() && o.full() {
 		return max(k.credit, 0)
 	}
-	if chunk := k.chunk(); k.credit > 2*chunk {
+	if chunk := k.creditWindow(); k.credit > 2*chunk {
 		return k.credit - chunk
 	}
 	return 0
 }
 
-// grant counts credit that the caller will give, or lists the consumer to get
-// it when the buffer has drained. The caller holds out.mu.
+// grant records and returns credit that the caller must pass to the kernel. If the
+// buffer is full, it defers the grant to the writer and returns 0. The caller holds
+// out.mu.
 func (k *consumer) grant() int {
-	n := k.want()
+	n := k.creditWanted()
 	if n == 0 {
 		return 0
 	}
 	c := k.ch.c
-	if c.out.full() || k.shutOut() {
-		k.starve()
+	if c.out.full() || k.waitsForMemory() {
+		k.markStarved()
 		return 0
 	}
 	k.credit += n
 	return n
 }
 
-// shutOut reports that messages as large as the consumer's have to wait until
-// less waits for all clients together; the writer looks for that from time to
-// time. A client that has shown that it reads gets them one by one meanwhile; a
-// consumer that has had no message yet is not held up, as Admit sees their size.
-// The caller holds out.mu.
-func (k *consumer) shutOut() bool {
+// waitsForMemory reports whether the consumer's messages are too large for the
+// remaining output budget, and makes the writer poll the budget if so. A fast reader
+// still gets them one at a time. A consumer that has had no message yet never waits
+// here; Admit checks the actual size. The caller holds out.mu.
+func (k *consumer) waitsForMemory() bool {
 	o := k.ch.c.out
-	if k.average <= assumedBytes || o.total.Open(o.overdraft(k.average)) {
+	if k.avgBytes <= assumedBytes || o.total.Open(o.overdraft(k.avgBytes)) {
 		return false
 	}
-	o.look()
+	o.pollMemory()
 	return true
 }
 
-// Admit implements kernel.Admitter: what is large is booked before it is encoded,
-// and if too much waits for all clients it stays in the queue.
+// Admit implements kernel.Admitter. It reserves output budget for a large batch before
+// it is encoded. Without budget, the batch stays in the queue.
 func (k *consumer) Admit(records, bytes int) bool {
 	o := k.ch.c.out
 	o.mu.Lock()
@@ -167,33 +166,33 @@ func (k *consumer) Admit(records, bytes int) bool {
 		k.reserved = bytes
 		return true
 	}
-	k.average = max(k.average, bytes/records, assumedBytes+1)
+	k.avgBytes = max(k.avgBytes, bytes/records, assumedBytes+1)
 	n := max(k.credit, records)
 	k.credit -= n
 	k.m.Credit(-n)
-	k.starve()
-	o.look()
+	k.markStarved()
+	o.pollMemory()
 	return false
 }
 
-// starve lists the consumer for the writer to feed. The caller holds out.mu.
-func (k *consumer) starve() {
-	if !k.hungry {
-		k.hungry = true
-		k.ch.c.hungry = append(k.ch.c.hungry, k)
+// markStarved queues the consumer for refillCredit. The caller holds out.mu.
+func (k *consumer) markStarved() {
+	if !k.starved {
+		k.starved = true
+		k.ch.c.starved = append(k.ch.c.starved, k)
 	}
 }
 
-// feed grants credit to those who wait for it. The writer calls it after each
-// write with out.mu held; feed releases it.
-func (c *conn) feed() {
+// refillCredit grants credit to starved consumers. The writer calls it after each
+// write with out.mu held; refillCredit unlocks it.
+func (c *conn) refillCredit() {
 	o := c.out
-	hungry := c.hungry
-	c.hungry = c.feeding[:0]
-	c.feeding = nil // in use until the end
-	o.shut = false
-	for i, k := range hungry {
-		k.hungry = false
+	starved := c.starved
+	c.starved = c.starvedSpare[:0]
+	c.starvedSpare = nil // starved is in use until the loop ends
+	o.memoryWanted = false
+	for i, k := range starved {
+		k.starved = false
 		n := k.grant()
 		if n == 0 {
 			continue
@@ -202,11 +201,11 @@ func (c *conn) feed() {
 		o.mu.Unlock()
 		m.Credit(n)
 		o.mu.Lock()
-		hungry[i] = nil
+		starved[i] = nil
 	}
-	clear(hungry)
-	c.feeding = hungry[:0]
-	o.poll = o.shut
+	clear(starved)
+	c.starvedSpare = starved[:0]
+	o.poll = o.memoryWanted
 	o.mu.Unlock()
 }
 
@@ -217,27 +216,28 @@ func (k *consumer) Deliver(batch []kernel.Delivery) {
 	o.mu.Lock()
 	before := len(o.buf)
 	k.credit -= len(batch)
-	o.reserved -= k.reserved // the bytes come now
+	o.reserved -= k.reserved // replaced by the encoded bytes
 	k.reserved = 0
 	if !k.stopped && !o.closing && !o.ended {
 		for i := range batch {
-			o.makeRoom(&batch[i], c.frameMax)
-			o.buf = c.enc.appendDelivery(o.buf, k, k.number(&batch[i]), &batch[i])
+			o.grow(&batch[i], c.frameMax)
+			o.buf = c.enc.appendDelivery(o.buf, k, k.assignTag(&batch[i]), &batch[i])
 		}
-		k.measure((len(o.buf) - before) / len(batch))
-		if n := k.excess(); n > 0 {
+		k.observeSize((len(o.buf) - before) / len(batch))
+		if n := k.excessCredit(); n > 0 {
 			k.credit -= n
 			k.m.Credit(-n)
 		}
-		if k.want() > 0 {
-			k.starve()
+		if k.creditWanted() > 0 {
+			k.markStarved()
 		}
 	}
 	o.done(before)
 }
 
-// number gives a delivery its tag. The caller holds out.mu.
-func (k *consumer) number(d *kernel.Delivery) uint64 {
+// assignTag assigns the next delivery tag and tracks the delivery as unacked. The
+// caller holds out.mu.
+func (k *consumer) assignTag(d *kernel.Delivery) uint64 {
 	ch := k.ch
 	ch.lastTag++
 	if !k.noAck {
@@ -247,13 +247,14 @@ func (k *consumer) number(d *kernel.Delivery) uint64 {
 	return ch.lastTag
 }
 
-// measure follows the size of messages: up at once, down slowly.
-func (k *consumer) measure(bytes int) {
-	k.average = max(bytes, k.average-k.average/4, 1)
+// observeSize updates the message size estimate, which rises at once and decays
+// slowly.
+func (k *consumer) observeSize(bytes int) {
+	k.avgBytes = max(bytes, k.avgBytes-k.avgBytes/4, 1)
 }
 
-// Ended implements kernel.Consumer: the queue has gone. The client is told if
-// it can understand.
+// Ended implements kernel.Consumer. It sends basic.cancel if the client has the
+// consumer_cancel_notify capability.
 func (k *consumer) Ended(error) {
 	c := k.ch.c
 	o := c.out
@@ -263,7 +264,7 @@ func (k *consumer) Ended(error) {
 	if k.started && !k.stopped {
 		k.stop()
 		delete(k.ch.consumers, k.tag)
-		if c.cancelNote && !o.closing && !o.ended {
+		if c.supportsCancel && !o.closing && !o.ended {
 			o.buf = wire.AppendMethod(o.buf, k.ch.id, &wire.BasicCancel{ConsumerTag: k.tag, NoWait: true})
 		}
 	}
@@ -272,10 +273,10 @@ func (k *consumer) Ended(error) {
 
 func (ch *channel) onQos(m *wire.BasicQos) error {
 	if m.PrefetchSize != 0 {
-		return faultf(wire.NotImplemented, "prefetch_size!=0 (%d)", m.PrefetchSize)
+		return exceptionf(wire.NotImplemented, "prefetch_size!=0 (%d)", m.PrefetchSize)
 	}
 	if m.Global {
-		ch.share(int(m.PrefetchCount))
+		ch.setGlobalPrefetch(int(m.PrefetchCount))
 	} else {
 		ch.prefetch = int(m.PrefetchCount)
 	}
@@ -283,9 +284,9 @@ func (ch *channel) onQos(m *wire.BasicQos) error {
 	return nil
 }
 
-// share bounds what the consumers of the channel hold together, those that are
-// there included; 0 lifts the bound.
-func (ch *channel) share(limit int) {
+// setGlobalPrefetch sets the prefetch shared by all current and future consumers of
+// the channel. Zero means unlimited.
+func (ch *channel) setGlobalPrefetch(limit int) {
 	if ch.pool != nil {
 		ch.pool.SetLimit(limit)
 		return
@@ -307,19 +308,19 @@ func (ch *channel) share(limit int) {
 		k.m.SetSharedPrefetch(ch.pool, func() int {
 			o.mu.Lock()
 			defer o.mu.Unlock()
-			k.pooled = true // this goroutine waits meanwhile
+			k.pooled = true // safe: the reader is blocked in SetSharedPrefetch
 			return k.held
 		})
 	}
 }
 
-// consumeArguments refuses what does not work.
+// consumeArguments rejects unsupported arguments of basic.consume.
 func consumeArguments(args wire.Table) error {
 	for _, a := range args {
-		if a.Name == "x-cancel-on-ha-failover" { // nothing it could mean here
+		if a.Name == "x-cancel-on-ha-failover" { // no effect
 			continue
 		}
-		return faultf(wire.PreconditionFailed, "consumer argument '%s' is not supported yet", a.Name)
+		return exceptionf(wire.PreconditionFailed, "consumer argument '%s' is not supported yet", a.Name)
 	}
 	return nil
 }
@@ -330,9 +331,9 @@ func (ch *channel) onConsume(m *wire.BasicConsume) error {
 		return err
 	}
 	if name == replyToQueue {
-		return ch.onConsumeReplies(m)
+		return ch.consumeReplyQueue(m)
 	}
-	if err := ch.notReply(name); err != nil {
+	if err := ch.checkNotReplyQueue(name); err != nil {
 		return err
 	}
 	if err := consumeArguments(m.Arguments); err != nil {
@@ -345,7 +346,7 @@ func (ch *channel) onConsume(m *wire.BasicConsume) error {
 	if err := ch.checkTag(tag); err != nil {
 		return err
 	}
-	k := &consumer{ch: ch, tag: tag, noAck: m.NoAck, prefetch: ch.prefetch, average: assumedBytes}
+	k := &consumer{ch: ch, tag: tag, noAck: m.NoAck, prefetch: ch.prefetch, avgBytes: assumedBytes}
 	opt := kernel.ConsumerOptions{AutoSettle: m.NoAck, Exclusive: m.Exclusive, Tag: tag, Channel: int(ch.id), Prefetch: ch.prefetch}
 	var under pool
 	if !m.NoAck {
@@ -358,45 +359,45 @@ func (ch *channel) onConsume(m *wire.BasicConsume) error {
 		k.m.Leave()
 		return err
 	}
-	ch.answer(m.NoWait, &wire.BasicConsumeOk{ConsumerTag: tag}) // before any delivery: there is no credit yet
+	ch.respond(m.NoWait, &wire.BasicConsumeOk{ConsumerTag: tag}) // before any delivery: there is no credit yet
 	ch.start(k)
 	return nil
 }
 
-// streamConsume refuses the ways to consume that a stream does not have in
-// RabbitMQ.
+// streamConsume rejects the consume options that RabbitMQ does not allow on streams.
 func (ch *channel) streamConsume(m *wire.BasicConsume, k *consumer, name string) error {
 	switch {
 	case k.m.Type() != kernel.Stream:
 	case m.NoAck:
 		return ch.notOnStream("automatic acknowledgement", name)
 	case k.prefetch == 0:
-		return faultf(wire.PreconditionFailed, "consumer prefetch count is not set for 'queue '%s' in vhost '%s''", name, ch.c.vhost)
+		return exceptionf(wire.PreconditionFailed, "consumer prefetch count is not set for 'queue '%s' in vhost '%s''", name, ch.c.vhost)
 	}
 	return nil
 }
 
 func (ch *channel) notOnStream(what, name string) error {
-	return faultf(wire.NotImplemented, "%s not supported by stream queues queue '%s' in vhost '%s'", what, name, ch.c.vhost)
+	return exceptionf(wire.NotImplemented, "%s not supported by stream queues queue '%s' in vhost '%s'", what, name, ch.c.vhost)
 }
 
-// join makes k a member of a queue's group.
+// join adds k to the share group of a queue.
 func (ch *channel) join(k *consumer, queue string, opt kernel.ConsumerOptions, under pool) error {
 	addr, err := ch.c.link.Address(queue)
 	if err != nil {
-		return ch.c.refused(err)
+		return ch.c.kernelException(err)
 	}
-	opt.Create = creates(queue)
+	opt.Create = createsGroup(queue)
 	k.topic = addr.Topic
 	k.m, err = ch.c.link.Join(ch.c.ctx, addr, opt, under, k)
 	if err != nil {
-		return ch.c.refused(err)
+		return ch.c.kernelException(err)
 	}
 	return nil
 }
 
-// creates reports whether the name is an address that makes its group.
-func creates(queue string) bool {
+// createsGroup reports whether queue is a share address that creates its group on
+// first use.
+func createsGroup(queue string) bool {
 	if !kernel.IsShare(queue) {
 		return false
 	}
@@ -404,13 +405,13 @@ func creates(queue string) bool {
 	return err == nil && create
 }
 
-// start lists the consumer and gives it its first credit.
+// start registers the consumer on the channel and grants its initial credit.
 func (ch *channel) start(k *consumer) {
 	o := ch.c.out
 	o.mu.Lock()
-	if k.ended { // already
+	if k.ended { // the queue was deleted before the consumer started
 		before := len(o.buf)
-		if ch.c.cancelNote {
+		if ch.c.supportsCancel {
 			o.buf = wire.AppendMethod(o.buf, ch.id, &wire.BasicCancel{ConsumerTag: k.tag, NoWait: true})
 		}
 		o.done(before)
@@ -426,20 +427,20 @@ func (ch *channel) start(k *consumer) {
 	}
 }
 
-// checkTag refuses a tag in use and too many consumers.
+// checkTag rejects a duplicate consumer tag and enforces maxConsumers.
 func (ch *channel) checkTag(tag string) error {
 	ch.c.out.mu.Lock()
 	defer ch.c.out.mu.Unlock()
 	if _, used := ch.consumers[tag]; used {
-		return faultf(wire.NotAllowed, "attempt to reuse consumer tag '%s'", tag)
+		return exceptionf(wire.NotAllowed, "attempt to reuse consumer tag '%s'", tag)
 	}
 	if len(ch.consumers) >= maxConsumers {
-		return faultf(wire.NotAllowed, "reached maximum (%d) of consumers per channel", maxConsumers)
+		return exceptionf(wire.NotAllowed, "reached maximum (%d) of consumers per channel", maxConsumers)
 	}
 	return nil
 }
 
-// newTag makes a consumer tag that nobody else has.
+// newTag generates a unique consumer tag.
 func newTag() string {
 	var b [16]byte
 	rand.Read(b[:])
@@ -456,7 +457,7 @@ func (ch *channel) onCancel(m *wire.BasicCancel) error {
 		if k == ch.reply {
 			ch.reply = nil
 		}
-		k.m.Stop() // what it delivers until this returns goes out before cancel-ok
+		k.m.Stop() // deliveries made until Stop returns precede cancel-ok
 		o.mu.Lock()
 		k.stop()
 		leave := k.finish()
@@ -465,6 +466,6 @@ func (ch *channel) onCancel(m *wire.BasicCancel) error {
 			k.m.Leave()
 		}
 	}
-	ch.answer(m.NoWait, &wire.BasicCancelOk{ConsumerTag: m.ConsumerTag})
+	ch.respond(m.NoWait, &wire.BasicCancelOk{ConsumerTag: m.ConsumerTag})
 	return nil
 }

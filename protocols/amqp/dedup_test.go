@@ -8,8 +8,8 @@ import (
 	"github.com/trivium-mq/trivium/protocols/amqp/wire"
 )
 
-// TestDeduplicationID: the id is the text of the first header of that name, and the
-// header stays one like any other. What has no text is no id.
+// The deduplication ID is the text of the first such header, which is also stored as a
+// normal header. A value without a text form is not an ID.
 func TestDeduplicationID(t *testing.T) {
 	b := &builder{}
 	for _, tc := range []struct {
@@ -47,26 +47,26 @@ func TestDeduplicationWindow(t *testing.T) {
 	for _, tc := range []struct {
 		name string
 		v    any
-		want string // what is wrong with it
+		want string // the reason in the error
 	}{
 		{"q", int32(0), ""},
 		{"q", int64(60_000), ""},
 		{"q", int32(-1), "{value_negative,-1}"},
 		{"q", int64(maxTTL + 1), "{value_too_large,315360000001}"},
 		{"q", "5m", "\"expected integer, got longstr\""},
-		{"$share/g/q", int32(1), "the messages are kept by the topic of a share address"},
+		{"$share/g/q", int32(1), "not valid for a share address; set it on the queue that owns the topic"},
 	} {
 		spec := broker.QueueSpec{Name: tc.name, Durable: true}
 		err := queueArguments(wire.Table{{Name: argDedupWindow, Value: tc.v}}, &spec, "/")
 		if tc.want == "" {
 			if err != nil || len(spec.Arguments) != 1 || spec.Retention != nil {
-				t.Errorf("%v: %v, %+v", tc.v, err, spec)
+				t.Errorf("window %v: error %v, spec %+v; want one stored argument", tc.v, err, spec)
 			}
 			continue
 		}
 		want := "invalid arg 'x-deduplication-window' for queue '" + tc.name + "' in vhost '/': " + tc.want
-		if err == nil || err.Error() != faultf(wire.PreconditionFailed, "%s", want).Error() {
-			t.Errorf("%v: %v", tc.v, err)
+		if err == nil || err.Error() != exceptionf(wire.PreconditionFailed, "%s", want).Error() {
+			t.Errorf("window %v: error %v, want 406 with the reason", tc.v, err)
 		}
 	}
 }

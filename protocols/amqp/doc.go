@@ -1,13 +1,12 @@
-// Package amqp is the AMQP 0-9-1 front-end: it decodes, authorises, makes one
-// kernel call and encodes the answer. It keeps no message longer than the
-// socket needs and decides nothing that the kernel decides for every protocol.
+// Package amqp implements the AMQP 0-9-1 server. It translates methods to kernel calls
+// and messages to records. Routing, permissions and queue behaviour belong to the
+// kernel, which shares them between protocols.
 //
-// One connection is two goroutines. The reader owns all protocol state, handles
-// every frame that has arrived and then hands on what has gathered (settles,
-// credit, confirms). The writer owns the socket's other half: it wakes when the
-// out buffer stops being empty, takes the whole buffer and writes it in one
-// call. Kernel goroutines append to the same buffer, complete runs of frames
-// at a time, so that the frames of one content are never mixed with others.
+// Each connection has two goroutines. The reader owns the protocol state: it handles
+// all buffered frames and then flushes the batched acks, credit and confirms. The
+// writer drains the outbox, one write per batch. Kernel goroutines append deliveries
+// to the outbox one whole message at a time, so the frames of different messages never
+// interleave.
 //
-// docs/amqp.md lists what works and what is refused, and how.
+// docs/amqp.md is the support matrix.
 package amqp

@@ -15,9 +15,8 @@ import (
 	"github.com/trivium-mq/trivium/storage/record"
 )
 
-// fakeNode is a broker small enough to be read: queues are slices, everything
-// happens at once under one mutex. Tests use it to make the kernel fail, answer
-// late or out of order, and to measure the front-end alone.
+// fakeNode is a minimal synchronous broker: queues are slices under one mutex. Tests
+// use it to inject errors and late or reordered completions.
 type fakeNode struct {
 	mu        sync.Mutex
 	counters  broker.Counters
@@ -26,9 +25,9 @@ type fakeNode struct {
 	bindings  map[[2]string][]string // exchange and key to queues
 	names     int
 
-	refuse  error // of every publish
-	later   bool  // what is refused is told by the completion, as across the network
-	unsure  error // of every Settle
+	refuse  error // returned by every publish
+	later   bool  // report refuse through the completion, as a remote leader does
+	unsure  error // returned by every Settle
 	hold    bool  // keep completions until the test runs them
 	held    []func(error)
 	settles int // Settle calls
@@ -55,7 +54,7 @@ type fakeMember struct {
 	opt    kernel.ConsumerOptions
 	to     kernel.Receiver
 	credit int
-	back   atomic.Int64 // credit taken back and not booked yet
+	back   atomic.Int64 // revoked credit not yet applied
 	holds  map[int64]bool
 	over   bool
 	iter   record.Iter
@@ -100,7 +99,7 @@ func (n *fakeNode) Connect(_ kernel.Identity, _ kernel.ConnectionInfo, end func(
 }
 
 type fakeLink struct {
-	link    // nil: of what is not here
+	link    // nil: unimplemented methods panic
 	n       *fakeNode
 	members []*fakeMember
 }
@@ -251,7 +250,7 @@ func (l *fakeLink) Publisher(done kernel.Completion) publisher {
 }
 
 type fakePublisher struct {
-	publisher // nil: of what is not here
+	publisher // nil: unimplemented methods panic
 	n         *fakeNode
 	done      kernel.Completion
 }
@@ -328,7 +327,7 @@ func (q *fakeQueue) append(r *kernel.Record) {
 	q.pump()
 }
 
-// pump hands out to members in turn. The node's mutex is held.
+// pump delivers to the members round-robin. The caller holds the node's mutex.
 func (q *fakeQueue) pump() {
 	for tried := 0; tried < len(q.members) && len(q.ready) > 0; {
 		q.turn++

@@ -8,54 +8,54 @@ import (
 	"github.com/trivium-mq/trivium/protocols/amqp/wire"
 )
 
-// pullKey names a membership through which basic.get takes messages.
-type pullKey struct {
+// getterKey identifies the share group member that serves basic.get on a queue.
+type getterKey struct {
 	queue string
 	noAck bool
 }
 
-// maxPullers is how many memberships a channel keeps for basic.get.
-const maxPullers = 32
+// maxGetters is the number of such members that a channel caches.
+const maxGetters = 32
 
 func (ch *channel) onGet(m *wire.BasicGet) error {
 	name, err := ch.queueName(m.Queue)
 	if err != nil {
 		return err
 	}
-	if err := ch.notReply(name); err != nil {
+	if err := ch.checkNotReplyQueue(name); err != nil {
 		return err
 	}
-	ch.c.out.waitRoom() // answers may be large, and requests for them are small
-	k, err := ch.puller(pullKey{queue: name, noAck: m.NoAck})
+	ch.c.out.waitDrained() // small requests can produce unbounded output
+	k, err := ch.getter(getterKey{queue: name, noAck: m.NoAck})
 	if err != nil {
 		return err
 	}
 	if k.m.Type() == kernel.Stream {
-		ch.dropPuller(pullKey{queue: name, noAck: m.NoAck})
+		ch.dropGetter(getterKey{queue: name, noAck: m.NoAck})
 		return ch.notOnStream("basic.get", name)
 	}
 	for {
 		found := false
 		err = k.m.Acquire(1, func(batch []kernel.Delivery, ready int64) {
-			found = k.got(batch, ready)
+			found = k.sendGetOk(batch, ready)
 		})
 		if err != nil {
-			k.giveBack()
-			ch.dropPuller(pullKey{queue: name, noAck: m.NoAck})
-			return ch.c.refused(err)
+			k.releaseReservation()
+			ch.dropGetter(getterKey{queue: name, noAck: m.NoAck})
+			return ch.c.kernelException(err)
 		}
-		switch more := k.giveBack(); {
+		switch more := k.releaseReservation(); {
 		case found:
 		case more == 0:
 			ch.send(&wire.BasicGetEmpty{})
-		case k.await(more):
+		case k.awaitMemory(more):
 			continue
 		}
 		return nil
 	}
 }
 
-// admitGet books a large answer before it is taken. The caller holds out.mu.
+// admitGet reserves output budget for a large get-ok. The caller holds out.mu.
 func (k *consumer) admitGet(bytes int) bool {
 	o := k.ch.c.out
 	if bytes <= k.reserved || o.closing || o.ended {
@@ -65,25 +65,25 @@ func (k *consumer) admitGet(bytes int) bool {
 		k.reserved = bytes
 		return true
 	}
-	k.refused = bytes
+	k.deniedBytes = bytes
 	return false
 }
 
-// giveBack returns what is booked and was not used, and says how many bytes an
-// answer could not book, 0 if there was none.
-func (k *consumer) giveBack() (refused int) {
+// releaseReservation returns unused output budget. Its result is the size of a
+// reservation that was denied, or 0.
+func (k *consumer) releaseReservation() (refused int) {
 	o := k.ch.c.out
 	o.mu.Lock()
 	o.reserved -= k.reserved
-	refused, k.reserved, k.refused = k.refused, 0, 0
+	refused, k.reserved, k.deniedBytes = k.deniedBytes, 0, 0
 	o.account()
 	o.mu.Unlock()
 	return refused
 }
 
-// await books bytes for the answer as soon as not too much waits for all clients
-// together. It returns false if the connection ends before.
-func (k *consumer) await(bytes int) bool {
+// awaitMemory polls until it can reserve bytes of output budget. It returns false if
+// the connection ends first.
+func (k *consumer) awaitMemory(bytes int) bool {
 	o := k.ch.c.out
 	timer := time.NewTimer(0)
 	defer timer.Stop()
@@ -100,12 +100,13 @@ func (k *consumer) await(bytes int) bool {
 			return true
 		}
 		o.mu.Unlock()
-		timer.Reset(pollTime + rand.N(pollTime)) // not all at once
+		timer.Reset(pollTime + rand.N(pollTime)) // jitter
 	}
 }
 
-// got encodes the message, if there is one. It runs on a kernel goroutine.
-func (k *consumer) got(batch []kernel.Delivery, ready int64) bool {
+// sendGetOk encodes the acquired message and reports whether there was one. It runs on
+// a kernel goroutine.
+func (k *consumer) sendGetOk(batch []kernel.Delivery, ready int64) bool {
 	if len(batch) == 0 {
 		return false
 	}
@@ -113,43 +114,44 @@ func (k *consumer) got(batch []kernel.Delivery, ready int64) bool {
 	o := c.out
 	o.mu.Lock()
 	before := len(o.buf)
-	o.reserved -= k.reserved // the bytes come now
+	o.reserved -= k.reserved // replaced by the encoded bytes
 	k.reserved = 0
 	if !o.closing && !o.ended {
-		o.makeRoom(&batch[0], c.frameMax)
-		o.buf = c.enc.appendGetOk(o.buf, k, k.number(&batch[0]), &batch[0], ready)
+		o.grow(&batch[0], c.frameMax)
+		o.buf = c.enc.appendGetOk(o.buf, k, k.assignTag(&batch[0]), &batch[0], ready)
 	}
 	o.done(before)
 	return true
 }
 
-// puller returns the membership for gets from a queue, joining if needed.
-func (ch *channel) puller(key pullKey) (*consumer, error) {
-	if k := ch.pullers[key]; k != nil {
+// getter returns the member that serves basic.get, joining the group if needed.
+func (ch *channel) getter(key getterKey) (*consumer, error) {
+	if k := ch.getters[key]; k != nil {
 		ch.c.out.mu.Lock()
 		ended := k.ended
 		ch.c.out.mu.Unlock()
 		if !ended {
 			return k, nil
 		}
-		ch.dropPuller(key)
+		ch.dropGetter(key)
 	}
-	ch.trimPullers()
+	ch.evictGetter()
 	k := &consumer{ch: ch, noAck: key.noAck, stopped: true, pull: true}
 	if err := ch.join(k, key.queue, kernel.ConsumerOptions{AutoSettle: key.noAck, Pull: true}, nil); err != nil {
 		return nil, err
 	}
-	if ch.pullers == nil {
-		ch.pullers = make(map[pullKey]*consumer)
+	if ch.getters == nil {
+		ch.getters = make(map[getterKey]*consumer)
 	}
-	ch.pullers[key] = k
+	ch.getters[key] = k
 	return k, nil
 }
 
-// dropPuller forgets a membership; it ends when nothing is held through it.
-func (ch *channel) dropPuller(key pullKey) {
-	k := ch.pullers[key]
-	delete(ch.pullers, key)
+// dropGetter removes a cached member. It leaves the group once its deliveries are
+// settled.
+func (ch *channel) dropGetter(key getterKey) {
+	k := ch.getters[key]
+	delete(ch.getters, key)
 	ch.c.out.mu.Lock()
 	leave := k.finish()
 	ch.c.out.mu.Unlock()
@@ -158,13 +160,13 @@ func (ch *channel) dropPuller(key pullKey) {
 	}
 }
 
-// trimPullers makes room for one more.
-func (ch *channel) trimPullers() {
-	if len(ch.pullers) < maxPullers {
+// evictGetter drops an arbitrary member if the cache is full.
+func (ch *channel) evictGetter() {
+	if len(ch.getters) < maxGetters {
 		return
 	}
-	for key := range ch.pullers {
-		ch.dropPuller(key)
+	for key := range ch.getters {
+		ch.dropGetter(key)
 		return
 	}
 }

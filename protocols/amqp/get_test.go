@@ -10,11 +10,11 @@ import (
 	"github.com/trivium-mq/trivium/protocols/amqp/wire"
 )
 
-// TestGetWaitsForRoom: clients that ask for large messages and do not read them get no
-// more than fits the total of all; the others get theirs when there is room.
-func TestGetWaitsForRoom(t *testing.T) { synctest.Test(t, testGetWaitsForRoom) }
+// Clients that get large messages without reading them stay within OutTotal. Other
+// gets are answered when memory is freed.
+func TestGetWaitsForMemory(t *testing.T) { synctest.Test(t, testGetWaitsForMemory) }
 
-func testGetWaitsForRoom(t *testing.T) {
+func testGetWaitsForMemory(t *testing.T) {
 	const clients, size, limit = 40, 256 << 10, 4 << 20
 	n := newFakeNode()
 	q := &fakeQueue{name: "q", node: n, failed: map[int64]int32{}}

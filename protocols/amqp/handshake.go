@@ -1,9 +1,12 @@
 package amqp
 
 import (
+	"bytes"
+	"context"
 	"errors"
 	"io"
 	"os"
+	"strings"
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
@@ -11,8 +14,7 @@ import (
 	"github.com/trivium-mq/trivium/protocols/listener"
 )
 
-// capabilities tells clients what the server understands (RabbitMQ's list).
-// False ones are refused when used; docs/amqp.md.
+// capabilities lists the RabbitMQ extensions that the server supports.
 var capabilities = wire.Table{
 	{Name: "publisher_confirms", Value: true},
 	{Name: "exchange_exchange_bindings", Value: true},
@@ -25,7 +27,7 @@ var capabilities = wire.Table{
 	{Name: "direct_reply_to", Value: true},
 }
 
-// handshake brings the connection from its first byte to connection.open-ok.
+// handshake runs the protocol from the header to connection.open-ok.
 func (c *conn) handshake() error {
 	if err := c.protocolHeader(); err != nil {
 		return err
@@ -59,9 +61,9 @@ func (c *conn) handshake() error {
 	return c.open(open, id)
 }
 
-// protocolHeader reads the first eight bytes. Whoever speaks something else is
-// told what is spoken here (specification 4.2.2); that is no error to log,
-// because health checks do it.
+// protocolHeader reads the first eight bytes. A client that sends a different header
+// receives the supported one (specification section 4.2.2). A client that sends
+// nothing, such as a TCP health check, is not logged.
 func (c *conn) protocolHeader() error {
 	got, err := c.frames.ReadRaw(len(wire.ProtocolHeader))
 	if err == nil && string(got) == wire.ProtocolHeader {
@@ -71,12 +73,19 @@ func (c *conn) protocolHeader() error {
 		return errSilent
 	}
 	if len(got) > 0 {
+		c.logRefused(sprintf("unsupported protocol header %q, expected AMQP 0-9-1", got))
 		c.out.mu.Lock()
 		before := len(c.out.buf)
 		c.out.buf = append(c.out.buf, wire.ProtocolHeader...)
 		c.out.done(before)
 	}
 	return errors.Join(errSilent, errLostSync)
+}
+
+// logRefused logs why the handshake failed. The log is rate limited, because
+// unauthenticated clients can trigger it.
+func (c *conn) logRefused(reason string) {
+	c.srv.refusals.Info().Str("reason", reason).Stringer("peer", c.nc.RemoteAddr()).Str("user", c.user).Msg("AMQP connection refused")
 }
 
 // await reads the next method, which must be an M.
@@ -90,19 +99,22 @@ func await[M any, P interface {
 		switch {
 		case errors.Is(err, io.EOF):
 			return nil, err
+		case errors.Is(err, os.ErrDeadlineExceeded) && !c.closing.Load():
+			c.logRefused(sprintf("handshake timed out after %v waiting for %v", c.srv.cfg.HandshakeTimeout, want.ID()))
+			return nil, err
 		case err != nil:
 			return nil, c.readError(err)
 		case fr.Type == wire.FrameHeartbeat:
-			if err := heartbeat(fr); err != nil {
+			if err := checkHeartbeat(fr); err != nil {
 				return nil, err
 			}
 			continue
 		case fr.Type != wire.FrameMethod:
-			return nil, faultf(wire.UnexpectedFrame, "expected method frame, got non method frame instead")
+			return nil, exceptionf(wire.UnexpectedFrame, "expected method frame, got non method frame instead")
 		}
 		m, err := wire.ReadMethod(fr.Payload)
 		if err != nil {
-			return nil, asFault(err)
+			return nil, asException(err)
 		}
 		if _, ok := m.(*wire.ConnectionClose); ok && fr.Channel == 0 {
 			c.out.sendLast(0, &wire.ConnectionCloseOk{})
@@ -110,14 +122,13 @@ func await[M any, P interface {
 		}
 		got, ok := m.(P)
 		if !ok || fr.Channel != 0 {
-			return nil, &fault{code: wire.ChannelErrorCode, text: "expected '" + want.ID().String() + "'", id: m.ID()}
+			return nil, &exception{code: wire.ChannelErrorCode, text: "expected '" + want.ID().String() + "'", id: m.ID()}
 		}
 		return got, nil
 	}
 }
 
-// readClientProperties takes what matters of them. Their own names and texts
-// are only shown.
+// readClientProperties reads the connection name and the client's capabilities.
 func (c *conn) readClientProperties(t wire.Table) {
 	if v, ok := t.Get("connection_name"); ok {
 		c.clientName, _ = v.(string)
@@ -129,12 +140,12 @@ func (c *conn) readClientProperties(t wire.Table) {
 		set, _ := v.(bool)
 		return set
 	}
-	c.authClose = flag("authentication_failure_close")
-	c.cancelNote = flag("consumer_cancel_notify")
-	c.blockNote = flag("connection.blocked")
+	c.supportsAuthClose = flag("authentication_failure_close")
+	c.supportsCancel = flag("consumer_cancel_notify")
+	c.supportsBlocked = flag("connection.blocked")
 }
 
-// tune agrees on limits.
+// tune negotiates channel_max, frame_max and the heartbeat interval.
 func (c *conn) tune() error {
 	cfg := &c.srv.cfg
 	c.out.send(0, &wire.ConnectionTune{
@@ -144,42 +155,42 @@ func (c *conn) tune() error {
 	if err != nil {
 		return err
 	}
-	if err := limit("channel_max", uint32(m.ChannelMax), 1, uint32(cfg.ChannelMax)); err != nil {
+	if err := checkTuned("channel_max", uint32(m.ChannelMax), 1, uint32(cfg.ChannelMax)); err != nil {
 		return err
 	}
-	if err := limit("frame_max", m.FrameMax, wire.MinFrameMax, uint32(cfg.FrameMax)); err != nil {
+	if err := checkTuned("frame_max", m.FrameMax, wire.MinFrameMax, uint32(cfg.FrameMax)); err != nil {
 		return err
 	}
 	c.channelMax, c.frameMax = int(m.ChannelMax), int(m.FrameMax)
 	c.frames.SetFrameMax(c.frameMax)
 	if beat := time.Duration(m.Heartbeat) * time.Second; beat > 0 {
 		c.out.setInterval(beat / 2)
-		c.patience = 2 * beat
+		c.heartbeatTimeout = 2 * beat
 	}
 	return nil
 }
 
-func limit(name string, got, low, high uint32) error {
+func checkTuned(name string, got, low, high uint32) error {
 	switch {
 	case got == 0:
-		return &fault{wire.NotAllowed, sprintf("negotiated %s = 0 (no limit) is higher than the maximum allowed value (%d)", name, high), wire.IDConnectionTuneOk}
+		return &exception{wire.NotAllowed, sprintf("negotiated %s = 0 (no limit) is higher than the maximum allowed value (%d)", name, high), wire.IDConnectionTuneOk}
 	case got > high:
-		return &fault{wire.NotAllowed, sprintf("negotiated %s = %d is higher than the maximum allowed value (%d)", name, got, high), wire.IDConnectionTuneOk}
+		return &exception{wire.NotAllowed, sprintf("negotiated %s = %d is higher than the maximum allowed value (%d)", name, got, high), wire.IDConnectionTuneOk}
 	case got < low:
-		return &fault{wire.NotAllowed, sprintf("negotiated %s = %d is lower than the minimum allowed value (%d)", name, got, low), wire.IDConnectionTuneOk}
+		return &exception{wire.NotAllowed, sprintf("negotiated %s = %d is lower than the minimum allowed value (%d)", name, got, low), wire.IDConnectionTuneOk}
 	}
 	return nil
 }
 
-// open enters the virtual host.
+// open handles connection.open.
 func (c *conn) open(m *wire.ConnectionOpen, id kernel.Identity) error {
 	refuse := func(format string, args ...any) error {
 		c.srv.backend.Counters(protocol).Refused.Add(1)
-		return &fault{code: wire.NotAllowed, text: sprintf(format, args...), id: m.ID()}
+		return &exception{code: wire.NotAllowed, text: sprintf(format, args...), id: m.ID()}
 	}
 	fail := func(err error) error {
-		if unserved(err) {
-			return &fault{code: wire.InternalError, text: err.Error(), id: m.ID()}
+		if isUnavailable(err) {
+			return &exception{code: wire.InternalError, text: err.Error(), id: m.ID()}
 		}
 		return refuse("%v", err)
 	}
@@ -190,17 +201,17 @@ func (c *conn) open(m *wire.ConnectionOpen, id kernel.Identity) error {
 	}
 	id.Tenant = m.VirtualHost
 	c.vhost = m.VirtualHost
-	l, err := c.srv.backend.Connect(id, c.info(), c.end)
+	l, err := c.srv.backend.Connect(id, c.info(), c.onKernelClose)
 	if kernel.CodeOf(err) == kernel.CodeAccessRefused {
 		return refuse("access to vhost '%s' refused for user '%s'", m.VirtualHost, id.User)
 	} else if err != nil {
 		return fail(err)
 	}
-	c.link, c.count = l, c.srv.backend.Counters(protocol)
+	c.link, c.counters = l, c.srv.backend.Counters(protocol)
 	c.watchAlarms()
 	listener.Authenticated(c.nc)
-	c.idle = c.patience
-	if c.idle == 0 {
+	c.readTimeout = c.heartbeatTimeout
+	if c.readTimeout == 0 {
 		c.out.mu.Lock()
 		if !c.closing.Load() {
 			c.nc.SetReadDeadline(time.Time{})
@@ -209,4 +220,121 @@ func (c *conn) open(m *wire.ConnectionOpen, id kernel.Identity) error {
 	}
 	c.out.send(0, &wire.ConnectionOpenOk{})
 	return nil
+}
+
+// SASL mechanisms. The last two are offered only to clients that can use them.
+const (
+	mechanismPlain     = "PLAIN"
+	mechanismAMQPlain  = "AMQPLAIN"
+	mechanismExternal  = "EXTERNAL"  // the user comes from the client certificate
+	mechanismAnonymous = "ANONYMOUS" // RFC 4505
+)
+
+// mechanisms returns the space-separated SASL mechanisms offered to the client.
+func (c *conn) mechanisms() string {
+	list := []string{mechanismPlain, mechanismAMQPlain}
+	if _, ok := listener.PeerUser(c.nc); ok {
+		list = append(list, mechanismExternal)
+	}
+	if _, err := c.srv.backend.Anonymous(c.login, kernel.DefaultTenant, c.nc.RemoteAddr()); err == nil {
+		list = append(list, mechanismAnonymous)
+	} else if isUnavailable(err) { // the handshake deadline has passed; allow time to report the error
+		c.nc.SetReadDeadline(time.Now().Add(closeTimeout))
+	}
+	return strings.Join(list, " ")
+}
+
+// logIn authenticates the client. It may block for seconds.
+func (c *conn) logIn(m *wire.ConnectionStartOk) (kernel.Identity, error) {
+	c.readClientProperties(m.ClientProperties)
+	c.mechanism, c.properties = m.Mechanism, arguments(m.ClientProperties)
+	id, err := c.authenticate(m.Mechanism, []byte(m.Response))
+	c.cancelLogin()
+	if _, problem := err.(*exception); problem {
+		return id, err
+	}
+	if err != nil {
+		return id, c.loginRefused(m.Mechanism, err)
+	}
+	c.user = id.User
+	c.frames.SetFrameMax(c.srv.cfg.FrameMax)
+	return id, nil
+}
+
+// authenticate verifies a SASL response. A malformed response yields an *exception.
+func (c *conn) authenticate(mechanism string, response []byte) (kernel.Identity, error) {
+	remote := c.nc.RemoteAddr()
+	var user, password string
+	var ok bool
+	switch mechanism {
+	case mechanismPlain:
+		user, password, ok = parsePlain(response)
+	case mechanismAMQPlain:
+		user, password, ok = parseAMQPlain(response)
+	case mechanismExternal:
+		// The response is ignored, as in RabbitMQ.
+		if name, shown := listener.PeerUser(c.nc); shown {
+			return c.srv.backend.Admit(c.login, kernel.DefaultTenant, name, remote)
+		}
+		return kernel.Identity{}, unknownMechanism(mechanism)
+	case mechanismAnonymous:
+		// The response is only trace information (RFC 4505) and is ignored.
+		return c.srv.backend.Anonymous(c.login, kernel.DefaultTenant, remote)
+	default:
+		return kernel.Identity{}, unknownMechanism(mechanism)
+	}
+	if !ok {
+		return kernel.Identity{}, exceptionf(wire.SyntaxErrorCode, "response for mechanism %s is malformed", mechanism)
+	}
+	return c.srv.backend.Authenticate(c.login, kernel.DefaultTenant, user, password, remote)
+}
+
+func unknownMechanism(name string) error {
+	return exceptionf(wire.CommandInvalid, "unknown authentication mechanism '%s'", name)
+}
+
+// parsePlain parses a PLAIN response (RFC 4616). The authorization identity must be
+// empty or equal to the user.
+func parsePlain(response []byte) (user, password string, ok bool) {
+	parts := bytes.Split(response, []byte{0})
+	if len(parts) != 3 || len(parts[0]) > 0 && !bytes.Equal(parts[0], parts[1]) {
+		return "", "", false
+	}
+	return string(parts[1]), string(parts[2]), true
+}
+
+// parseAMQPlain parses an AMQPLAIN response: a field table without its length prefix.
+func parseAMQPlain(response []byte) (user, password string, ok bool) {
+	t, err := wire.ReadTable(response)
+	if err != nil {
+		return "", "", false
+	}
+	login, _ := t.Get("LOGIN")
+	secret, _ := t.Get("PASSWORD")
+	user, okUser := login.(string)
+	password, okPassword := secret.(string)
+	return user, password, okUser && okPassword
+}
+
+// isUnavailable reports whether err means that the broker could not decide. This must
+// not be reported as 403, because client libraries do not retry after that.
+func isUnavailable(err error) bool {
+	return kernel.Unserved(err) || errors.Is(err, context.DeadlineExceeded)
+}
+
+// loginRefused answers a failed login. Clients with the authentication_failure_close
+// capability get connection.close. Others are disconnected after a delay that slows
+// down password guessing.
+func (c *conn) loginRefused(mechanism string, err error) error {
+	c.srv.backend.Counters(protocol).Refused.Add(1)
+	if isUnavailable(err) {
+		return exceptionf(wire.InternalError, "authentication is temporarily unavailable, try again")
+	}
+	if c.supportsAuthClose {
+		return exceptionf(wire.AccessRefused, "Login was refused using authentication mechanism %s. For details see the broker logfile.", mechanism)
+	}
+	c.logRefused(err.Error())
+	c.nc.SetReadDeadline(time.Now().Add(c.srv.cfg.FailureDelay))
+	io.Copy(io.Discard, io.LimitReader(c.nc, preAuthFrameMax))
+	return errSilent
 }

@@ -13,10 +13,12 @@ import (
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
+	"github.com/rs/zerolog"
+
 	"github.com/trivium-mq/trivium/protocols/amqp/wire"
 )
 
-// frame makes a frame of anything.
+// frame builds a frame with an arbitrary type and payload.
 func frame(kind byte, channel uint16, payload []byte) []byte {
 	b := []byte{kind, byte(channel >> 8), byte(channel), 0, 0, 0, 0}
 	binary.BigEndian.PutUint32(b[3:], uint32(len(payload)))
@@ -42,13 +44,13 @@ func deepTable(depth int) wire.Table {
 	return t
 }
 
-// notNow is the text for what belongs to another state of the connection.
+// notNow is the reply text for a method that is invalid in the connection's state.
 const notNow = "unexpected method in connection state running"
 
 var pub = methodFrame(&wire.BasicPublish{RoutingKey: "q"})
 
-// hostile lists what a client may send after it has opened channel 1, and what
-// it is told. Rows name those of the fault list (14-23).
+// hostile lists invalid input sent after opening channel 1, with the expected
+// exception.
 var hostile = []struct {
 	name string
 	send []byte
@@ -72,7 +74,7 @@ var hostile = []struct {
 	{name: "17 method before header", send: join(pub, pub), code: 505, text: "expected content header for class 60, got non content header frame instead"},
 	{name: "17 method in a body", send: join(pub, headerFrame(60, 5, 0), pub), code: 505, text: "expected content body, got non content body frame instead"},
 	{name: "17 content on channel 0", send: frame(2, 0, []byte{0, 60}), code: 505},
-	{name: "18 body of 2^63", send: join(pub, headerFrame(60, 1<<63, 0)), code: 501, text: "the limit is 536870912"},
+	{name: "18 body of 2^63", send: join(pub, headerFrame(60, 1<<63, 0)), code: 501, text: "the limit of 536870912"},
 	{name: "18 body above the limit", send: join(pub, headerFrame(60, 20<<20, 0), frame(3, 1, make([]byte, 1000))), code: 406, soft: true,
 		text: "PRECONDITION_FAILED - message size 20971520 is larger than configured max size 16777216"},
 	{name: "19 body longer than announced", send: join(pub, headerFrame(60, 3, 0), frame(3, 1, []byte("four"))), code: 501, text: "longer than the 3 bytes"},
@@ -133,10 +135,10 @@ func TestHostile(t *testing.T) {
 				r.send(1, &wire.ChannelOpen{})
 				want[wire.ChannelOpenOk](r)
 			default:
-				t.Fatalf("%v", m.ID())
+				t.Fatalf("got %v, want a close method", m.ID())
 			}
 			if wire.Code(code) != tc.code || !strings.HasPrefix(text, tc.code.String()+" - ") || !strings.Contains(text, tc.text) {
-				t.Errorf("%d %q", code, text)
+				t.Errorf("closed with %d %q, want the code and text of the table", code, text)
 			}
 			must(t, beside.PublishWithContext(t.Context(), "", "beside", false, false, amqp.Publishing{}))
 		})
@@ -151,8 +153,8 @@ func TestHostile(t *testing.T) {
 	}
 }
 
-// Bodies that are never finished, on many channels, are bounded together.
-func TestUnfinishedBodies(t *testing.T) {
+// Incomplete bodies share one limit across the channels of a connection.
+func TestIncompleteBodies(t *testing.T) {
 	_, addr := startServer(t, Config{})
 	r := rawOpen(t, addr, 0)
 	piece := make([]byte, 100_000)
@@ -178,14 +180,14 @@ func TestUnfinishedBodies(t *testing.T) {
 		must(t, err)
 		if m, ok := m.(*wire.ConnectionClose); ok {
 			if m.ReplyCode != 506 {
-				t.Errorf("%+v", m)
+				t.Errorf("connection.close = %+v, want 506", m)
 			}
 			return
 		}
 	}
 }
 
-// Row 24: who speaks something else is told what is spoken here.
+// A client that sends another protocol header receives the supported one.
 func TestOtherProtocols(t *testing.T) {
 	_, addr := startServer(t, Config{})
 	for name, hello := range map[string]string{
@@ -196,7 +198,7 @@ func TestOtherProtocols(t *testing.T) {
 			r.bytes([]byte(hello))
 			got, err := io.ReadAll(r.nc)
 			if string(got) != wire.ProtocolHeader {
-				t.Errorf("%q, %v", got, err)
+				t.Errorf("reply = %q, error %v; want the protocol header", got, err)
 			}
 		})
 	}
@@ -229,7 +231,29 @@ func TestHandshakeTimeLimit(t *testing.T) {
 	}
 }
 
-// Rows 15, 25, 26: before the login.
+func TestRefusedConnectionIsLogged(t *testing.T) {
+	for reason, refuse := range map[string]func(r *raw){
+		"unsupported protocol header": func(r *raw) { r.bytes([]byte("GET / HT")) },
+		"unknown authentication mechanism": func(r *raw) {
+			r.bytes([]byte(wire.ProtocolHeader))
+			want[wire.ConnectionStart](r)
+			r.send(0, &wire.ConnectionStartOk{Mechanism: "OTHER"})
+		},
+		"handshake timed out": func(r *raw) { r.bytes([]byte(wire.ProtocolHeader)) },
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			var log strings.Builder
+			r := piped(t, newServer(Config{Logger: zerolog.New(&log).Level(zerolog.InfoLevel)}, newFakeNode()))
+			refuse(r)
+			r.gone()
+			if got := log.String(); !strings.Contains(got, "AMQP connection refused") || !strings.Contains(got, reason) {
+				t.Errorf("log = %q, want a refusal with reason %q", got, reason)
+			}
+		})
+	}
+}
+
+// Invalid input during the handshake closes the connection.
 func TestHandshakeRefusals(t *testing.T) {
 	n, addr := startServer(t, Config{FailureDelay: 50 * time.Millisecond})
 	start := func(t *testing.T) *raw {
@@ -241,7 +265,7 @@ func TestHandshakeRefusals(t *testing.T) {
 	closed := func(t *testing.T, r *raw, code uint16, text string) {
 		t.Helper()
 		if m := want[wire.ConnectionClose](r); m.ReplyCode != code || !strings.Contains(m.ReplyText, text) {
-			t.Errorf("%d %q", m.ReplyCode, m.ReplyText)
+			t.Errorf("closed with %d %q, want the given code and text", m.ReplyCode, m.ReplyText)
 		}
 	}
 	tuned := func(t *testing.T) *raw {
@@ -267,7 +291,7 @@ func TestHandshakeRefusals(t *testing.T) {
 		r := start(t)
 		r.send(0, &wire.ConnectionStartOk{Mechanism: "PLAIN", Response: "\x00guest\x00wrong"})
 		if m, _, err := r.next(); m != nil {
-			t.Errorf("%v, %v", m.ID(), err)
+			t.Errorf("got %v, error %v; want a close without a reply", m.ID(), err)
 		}
 	})
 	t.Run("mechanism", func(t *testing.T) {
@@ -317,7 +341,7 @@ func TestHeartbeats(t *testing.T) {
 		began := time.Now()
 		fr, err := r.frames.Next()
 		if err != nil || fr.Type != wire.FrameHeartbeat {
-			t.Fatalf("%+v, %v", fr, err)
+			t.Fatalf("frame = %+v, error %v; want a heartbeat", fr, err)
 		}
 		if took := time.Since(began); took > time.Second {
 			t.Errorf("the first heartbeat came after %v", took)
@@ -331,7 +355,7 @@ func TestHeartbeats(t *testing.T) {
 
 // The frames of a content are not mixed with others, even when two queues
 // deliver to two channels of one connection at once.
-func TestContentsAreWhole(t *testing.T) {
+func TestContentFramesDoNotInterleave(t *testing.T) {
 	_, addr := startServer(t, Config{})
 	r := rawOpen(t, addr, 0)
 	r.send(2, &wire.ChannelOpen{})
@@ -356,7 +380,7 @@ func TestContentsAreWhole(t *testing.T) {
 	}
 	for range 2 * each {
 		if m, _, err := r.next(); err != nil || m.ID() != wire.IDBasicDeliver { // next checks the frames
-			t.Fatalf("%v, %v", m, err)
+			t.Fatalf("got %v, error %v; want basic.deliver", m, err)
 		}
 	}
 }
@@ -386,7 +410,7 @@ func TestSlowConsumer(t *testing.T) {
 	}
 	for range total { // and all of it arrives when it does read
 		if m, _, err := r.next(); err != nil || m.ID() != wire.IDBasicDeliver {
-			t.Fatalf("%v, %v", m, err)
+			t.Fatalf("got %v, error %v; want basic.deliver", m, err)
 		}
 	}
 }

@@ -13,34 +13,35 @@ import (
 	"github.com/trivium-mq/trivium/protocols/amqp/wire"
 )
 
-// Mapper gives AMQP's reading of declarations and messages to front-ends that
-// speak of them in JSON: what a client may declare and how a message is stored
-// is then the same on both ways. Values are nil, bool, int64, float64, string,
-// []any and map[string]any. The zero value is ready; safe for concurrent use.
+// Mapper converts between JSON values and AMQP declarations and messages, so that the
+// HTTP API validates and stores them exactly as AMQP does. Values are nil, bool,
+// int64, float64, string, []any and map[string]any. The zero value is ready to use and
+// safe for concurrent use.
 //
-// Errors are kernel errors.
+// All errors are kernel errors.
 type Mapper struct{}
 
-// Queue reads the arguments of a queue declaration into spec: CodePrecondition
-// for what AMQP would refuse.
+// Queue validates queue arguments and stores them in spec. It returns CodePrecondition
+// where queue.declare would fail with 406.
 func (Mapper) Queue(spec *broker.QueueSpec, vhost string, args map[string]any) error {
 	t, err := tableOf(args, 1)
 	if err != nil {
 		return err
 	}
 	if err := queueArguments(t, spec, vhost); err != nil {
-		return unfault(err)
+		return toKernelError(err)
 	}
-	return unfault(checkType(spec, vhost))
+	return toKernelError(checkType(spec, vhost))
 }
 
-// Arguments reads the arguments of a binding or an exchange.
+// Arguments converts the arguments of a binding or an exchange.
 func (Mapper) Arguments(args map[string]any) ([]kernel.Argument, error) {
 	t, err := tableOf(args, 1)
 	return arguments(t), err
 }
 
-// Values shows arguments. Bytes that are no text appear in base64.
+// Values converts arguments to JSON values. Bytes that are not UTF-8 are encoded in
+// base64.
 func (Mapper) Values(args []kernel.Argument) map[string]any {
 	out := make(map[string]any, len(args))
 	for i := range args {
@@ -54,7 +55,7 @@ func jsonArgument(v any) any {
 	if !ok {
 		return jsonValue(v)
 	}
-	if len(raw) > 4 { // a table of one field without name, see argument
+	if len(raw) > 4 { // a table with one unnamed field, see argument
 		if t, err := wire.ReadTable([]byte(raw)[4:]); err == nil && len(t) == 1 {
 			return jsonValue(t[0].Value)
 		}
@@ -62,12 +63,11 @@ func jsonArgument(v any) any {
 	return jsonValue([]byte(raw))
 }
 
-// Record makes the record of a message, and says how else it is routed. The
-// record's slices alias body.
+// Record builds the record and publish options for a message. The record aliases body.
 func (Mapper) Record(exchange, key string, properties map[string]any, body []byte, user string) (*kernel.Record, kernel.PublishOptions, error) {
 	var opt kernel.PublishOptions
 	if len(exchange) > maxShort || len(key) > maxShort {
-		return nil, opt, kernel.Errorf(kernel.CodeInvalid, "", "", "the exchange's name or the routing key is longer than %d bytes", maxShort)
+		return nil, opt, kernel.Errorf(kernel.CodeInvalid, "", "", "the exchange name or routing key is longer than %d bytes", maxShort)
 	}
 	var p wire.Properties
 	for name, v := range properties {
@@ -77,13 +77,13 @@ func (Mapper) Record(exchange, key string, properties map[string]any, body []byt
 	}
 	b := &builder{}
 	if err := b.build(&wire.BasicPublish{Exchange: exchange, RoutingKey: key}, &p, body, user); err != nil {
-		return nil, opt, unfault(err)
+		return nil, opt, toKernelError(err)
 	}
 	opt.Keys, opt.Fields, opt.ID = b.keys, b, kernel.NewDedupID(b.id)
 	return &b.record, opt, nil
 }
 
-// Message shows a stored record, read from a topic of that name, as a message.
+// Message converts a record read from topic to an AMQP message.
 func (Mapper) Message(v *kernel.View, topic string) (exchange, key string, properties map[string]any) {
 	var e encoder
 	e.read(v, topic)
@@ -121,9 +121,9 @@ var jsonNames = map[uint16]string{
 	wire.HasAppID: "app_id", wire.HasClusterID: "cluster_id",
 }
 
-// setProperty sets one property by its name in JSON. Unknown ones are refused.
+// setProperty sets a property by its JSON name. It rejects unknown names.
 func setProperty(p *wire.Properties, name string, v any) error {
-	wrong := func(what string) error {
+	problem := func(what string) error {
 		return kernel.Errorf(kernel.CodeInvalid, "", "", "property '%s' must be %s", name, what)
 	}
 	switch name {
@@ -131,9 +131,9 @@ func setProperty(p *wire.Properties, name string, v any) error {
 		m, ok := v.(map[string]any)
 		if !ok {
 			if list, empty := v.([]any); empty && len(list) == 0 {
-				return nil // how RabbitMQ writes an empty table
+				return nil // RabbitMQ encodes an empty table as []
 			}
-			return wrong("an object")
+			return problem("an object")
 		}
 		t, err := tableOf(m, 1)
 		if err != nil {
@@ -145,7 +145,7 @@ func setProperty(p *wire.Properties, name string, v any) error {
 	case "delivery_mode", "priority", "timestamp":
 		n, ok := v.(int64)
 		if !ok || n < 0 || name != "timestamp" && n > math.MaxUint8 {
-			return wrong("a number that fits")
+			return problem("a non-negative integer within its range")
 		}
 		setNumber(p, name, n)
 		return nil
@@ -155,7 +155,7 @@ func setProperty(p *wire.Properties, name string, v any) error {
 		text, ok = sprintf("%d", n), true
 	}
 	if !ok || len(text) > maxShort {
-		return wrong("a text of at most 255 bytes")
+		return problem("a string of at most 255 bytes")
 	}
 	if name == "expiration" {
 		p.Flags |= wire.HasExpiration
@@ -169,7 +169,7 @@ func setProperty(p *wire.Properties, name string, v any) error {
 			return nil
 		}
 	}
-	return kernel.Errorf(kernel.CodeInvalid, "", "", "there is no property '%s'", name)
+	return kernel.Errorf(kernel.CodeInvalid, "", "", "unknown property '%s'", name)
 }
 
 func setNumber(p *wire.Properties, name string, n int64) {
@@ -183,15 +183,15 @@ func setNumber(p *wire.Properties, name string, n int64) {
 	}
 }
 
-// tableOf makes a table, sorted by name.
+// tableOf converts a JSON object to a table sorted by name.
 func tableOf(m map[string]any, depth int) (wire.Table, error) {
 	if depth > wire.MaxDepth {
-		return nil, kernel.Errorf(kernel.CodeInvalid, "", "", "a table nested too deep")
+		return nil, kernel.Errorf(kernel.CodeInvalid, "", "", "table nesting exceeds the limit of %d levels", wire.MaxDepth)
 	}
 	t := make(wire.Table, 0, len(m))
 	for _, name := range slices.Sorted(maps.Keys(m)) {
 		if len(name) > maxShort {
-			return nil, kernel.Errorf(kernel.CodeInvalid, "", "", "a name in a table is longer than %d bytes", maxShort)
+			return nil, kernel.Errorf(kernel.CodeInvalid, "", "", "a table field name is longer than %d bytes", maxShort)
 		}
 		v, err := fieldOf(m[name], depth)
 		if err != nil {
@@ -210,7 +210,7 @@ func fieldOf(v any, depth int) (any, error) {
 		return tableOf(v, depth+1)
 	case []any:
 		if depth > wire.MaxDepth {
-			return nil, kernel.Errorf(kernel.CodeInvalid, "", "", "an array nested too deep")
+			return nil, kernel.Errorf(kernel.CodeInvalid, "", "", "array nesting exceeds the limit of %d levels", wire.MaxDepth)
 		}
 		a := make(wire.Array, len(v))
 		for i := range v {
@@ -224,7 +224,7 @@ func fieldOf(v any, depth int) (any, error) {
 	return nil, kernel.Errorf(kernel.CodeInvalid, "", "", "a value of type %T has no AMQP form", v)
 }
 
-// jsonValue makes a value of a table fit for JSON.
+// jsonValue converts a field value to a JSON value.
 func jsonValue(v any) any {
 	switch v := v.(type) {
 	case wire.Table:
@@ -256,7 +256,7 @@ func jsonValue(v any) any {
 	return v
 }
 
-// finite is a number that JSON has, else its name.
+// finite returns f, or its name if JSON cannot represent it.
 func finite(f float64) any {
 	if math.IsInf(f, 0) || math.IsNaN(f) {
 		return sprintf("%v", f)
@@ -264,9 +264,9 @@ func finite(f float64) any {
 	return f
 }
 
-// unfault makes a kernel error of a refusal.
-func unfault(err error) error {
-	f, ok := errors.AsType[*fault](err)
+// toKernelError converts an exception to a kernel error.
+func toKernelError(err error) error {
+	f, ok := errors.AsType[*exception](err)
 	if !ok {
 		return err
 	}

@@ -8,7 +8,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/broker"
 )
 
-// What is published through the mapper is shown by it as it was given.
+// Mapper.Message returns the properties given to Mapper.Record.
 func TestMapperMessages(t *testing.T) {
 	given := map[string]any{
 		"delivery_mode": int64(2), "priority": int64(7), "timestamp": int64(1700000000), "content_type": "text/plain",
@@ -25,7 +25,7 @@ func TestMapperMessages(t *testing.T) {
 	exchange, key, got := Mapper{}.Message(stored(t, r), "q")
 	given["timestamp"] = uint64(1700000000)
 	if exchange != "amq.direct" || key != "k" || !reflect.DeepEqual(got, given) {
-		t.Errorf("%s %s %v", exchange, key, got)
+		t.Errorf("Message = %s %s %v, want the input of Record", exchange, key, got)
 	}
 	r, _, err = Mapper{}.Record("", "q", nil, nil, "guest")
 	if err != nil {
@@ -43,7 +43,7 @@ func TestMapperRefuses(t *testing.T) {
 		"expiration": {"expiration": "soon"}, "headers": {"headers": "x"}, "odd value": {"headers": map[string]any{"a": struct{}{}}},
 	} {
 		if _, _, err := (Mapper{}).Record("", "q", p, nil, "guest"); kernel.CodeOf(err) == kernel.CodeInternal {
-			t.Errorf("%s: %v", name, err)
+			t.Errorf("%s: error %v, want a validation error", name, err)
 		}
 	}
 	deep := map[string]any{}
@@ -61,7 +61,7 @@ func TestMapperDeclarations(t *testing.T) {
 		t.Fatal(err)
 	}
 	if spec.Type != kernel.Quorum || spec.Retention == nil || spec.Retention.Age.Milliseconds() != 5000 {
-		t.Errorf("%+v", spec)
+		t.Errorf("spec = %+v, want a quorum queue with 5 s retention", spec)
 	}
 	err := (Mapper{}).Queue(&spec, "/", map[string]any{"x-no-such": int64(1)})
 	if kernel.CodeOf(err) != kernel.CodePrecondition {

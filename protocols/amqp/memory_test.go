@@ -14,8 +14,7 @@ import (
 	"github.com/trivium-mq/trivium/protocols/listener"
 )
 
-// TestCreditFollowsSize: messages that become large do not come in the numbers
-// that small ones came in.
+// Credit shrinks when messages become large.
 func TestCreditFollowsSize(t *testing.T) {
 	n, addr := startServer(t, Config{})
 	p := openChannel(t, dial(t, addr))
@@ -28,7 +27,7 @@ func TestCreditFollowsSize(t *testing.T) {
 	for range small {
 		publish(t, p, "q", amqp.Publishing{Body: make([]byte, 10)})
 	}
-	for range small { // the credit is at its most then
+	for range small { // raises the credit to its maximum
 		want[wire.BasicDeliver](r)
 	}
 	for range large {
@@ -43,8 +42,7 @@ func TestCreditFollowsSize(t *testing.T) {
 	}
 }
 
-// TestOutTotal: once all clients together have too much waiting, large messages
-// wait, but for a client that reads.
+// Above OutTotal, large messages are delivered only to clients that read.
 func TestOutTotal(t *testing.T) { synctest.Test(t, testOutTotal) }
 
 func testOutTotal(t *testing.T) {
@@ -106,9 +104,8 @@ func testOutTotal(t *testing.T) {
 	}
 }
 
-// TestStalledClientIsCut: who does not read while memory is short loses the
-// connection; nobody does while there is memory.
-func TestStalledClientIsCut(t *testing.T) {
+// A client that does not read is disconnected, but only while memory is low.
+func TestStalledClientIsDisconnected(t *testing.T) {
 	for _, over := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
 			total := listener.NewMemory(1000)
@@ -138,7 +135,7 @@ func TestStalledClientIsCut(t *testing.T) {
 				if over {
 					t.Error("the client is still waited for")
 				}
-				o.hurry(server)
+				o.setFinalDeadline(server)
 				if err := <-done; err == nil || err == errStalled {
 					t.Errorf("at the end: %v", err)
 				}
@@ -147,8 +144,8 @@ func TestStalledClientIsCut(t *testing.T) {
 	}
 }
 
-// TestInTotal: a body beyond what all clients together may send waits for
-// memory, and its connection is closed if there is none.
+// A body that exceeds InTotal waits for memory, and its connection is closed on
+// timeout.
 func TestInTotal(t *testing.T) {
 	_, s, addr := startServing(t, Config{InTotal: 1 << 20})
 	booked := func(ok func(int64) bool) { wait(t, newFakeNode(), func() bool { return ok(s.in.Used()) }) }
@@ -167,7 +164,7 @@ func TestInTotal(t *testing.T) {
 	closed := func(r *raw) {
 		m, _, err := r.next()
 		if c, ok := m.(*wire.ConnectionClose); err != nil || !ok || c.ReplyCode != 506 {
-			t.Errorf("%+v, %v", m, err)
+			t.Errorf("got %+v, error %v; want connection.close 506", m, err)
 		}
 	}
 	closed(second)

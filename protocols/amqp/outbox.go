@@ -17,68 +17,66 @@ import (
 const (
 	// keepBuffer is the largest write buffer kept for reuse.
 	keepBuffer = 1 << 20
-	// fullBuffer is when consumers get no more credit until some was written,
-	// and the reader stops to handle requests whose answers add to it.
+	// fullBuffer is the backlog at which consumers get no more credit and the reader stops
+	// handling requests.
 	fullBuffer = 1 << 20
-	// tightBuffer is the same while the clients together have too much waiting.
-	tightBuffer = 64 << 10
-	// accountStep is how far a connection's backlog may be from what the sum of
-	// all has of it.
+	// lowMemoryBuffer replaces fullBuffer while Config.OutTotal is exceeded.
+	lowMemoryBuffer = 64 << 10
+	// accountStep is the granularity at which a connection reports its backlog to the
+	// shared budget.
 	accountStep = 32 << 10
-	// stallTime is how long a client may take to read stallBytes while the clients
-	// together have too much waiting. So what waits gets less in the end.
+	// While Config.OutTotal is exceeded, a client must read stallBytes per stallTime or be
+	// disconnected. This guarantees that memory is eventually freed.
 	stallTime  = 15 * time.Second
 	stallBytes = 128 << 10
-	// promptTime is how long a client may take for one write to be one that
-	// reads.
-	promptTime = time.Second
-	// pollTime is about how often who waits for that looks.
+	// fastWriteTime is the longest write that still counts the client as a fast reader.
+	fastWriteTime = time.Second
+	// pollTime is the minimum interval between polls of the output budget.
 	pollTime = 250 * time.Millisecond
 )
 
-var errStalled = errors.New("the client does not read, and too much waits for all clients together")
+var errStalled = errors.New("client stopped reading while the output budget is exhausted")
 
-// outbox is the buffer between all who have something to send and the one
-// goroutine that writes. Its mutex also guards what has to agree with the
-// order of bytes in it: delivery tags and credit.
+// outbox buffers outgoing frames for the writer goroutine. Its mutex also guards the
+// state that must match the order of those frames: delivery tags and credit.
 type outbox struct {
-	mu   sync.Mutex
-	buf  []byte        // waiting to be written
-	wake chan struct{} // capacity 1; sent to when buf stops being empty
-	room sync.Cond     // broadcast when buf has been taken, and at the end
+	mu      sync.Mutex
+	buf     []byte        // waiting to be written
+	wake    chan struct{} // capacity 1; signalled when buf becomes non-empty
+	drained sync.Cond     // broadcast after each write and by end
 
-	total   *listener.Memory // what waits for all connections
-	counted int              // what it knows of this one
-	hurried bool             // the write deadline is that of the end
-	poll    bool             // the writer looks whether the total has become less
-	prompt  bool             // the client has taken large messages at once so far
-	shut    bool             // a consumer waits for that, seen since the last look
+	total         *listener.Memory // output budget shared by all connections
+	counted       int              // bytes charged to total
+	finalDeadline bool             // the write deadline must not be extended
+	poll          bool             // the writer polls total
+	fastReader    bool             // the client has read large writes quickly
+	memoryWanted  bool             // a consumer has waited for total since the last poll
 
-	reserved int           // bytes of total for what comes next
-	busy     int           // bytes taken and not yet written
+	reserved int           // bytes of total reserved for the next append
+	writing  int           // bytes taken and not yet written
 	interval time.Duration // between heartbeats, 0 = none
 	closing  bool          // connection.close has been appended: nothing may follow but close-ok
-	ended    bool          // nothing is written any more
+	ended    bool          // no more frames are accepted
 }
 
 func newOutbox(total *listener.Memory) *outbox {
 	o := &outbox{wake: make(chan struct{}, 1), total: total}
-	o.room.L = &o.mu
+	o.drained.L = &o.mu
 	return o
 }
 
-// done ends a piece of work under the mutex that may have appended to buf:
-// before is len(buf) at its start.
+// done unlocks mu and wakes the writer if the buffer is no longer empty. before is
+// len(buf) at the time mu was locked.
 func (o *outbox) done(before int) {
 	wake := before == 0 && len(o.buf) > 0
 	o.account()
 	o.mu.Unlock()
 	if wake {
-		o.poke()
+		o.wakeWriter()
 	}
 }
 
-func (o *outbox) poke() {
+func (o *outbox) wakeWriter() {
 	select {
 	case o.wake <- struct{}{}:
 	default:
@@ -95,7 +93,7 @@ func (o *outbox) send(channel uint16, m wire.Method) {
 	o.done(before)
 }
 
-// sendLast appends a last method; all later ones are dropped.
+// sendLast appends a final method. Later calls to send are dropped.
 func (o *outbox) sendLast(channel uint16, m wire.Method) {
 	o.mu.Lock()
 	before := len(o.buf)
@@ -106,10 +104,10 @@ func (o *outbox) sendLast(channel uint16, m wire.Method) {
 	o.done(before)
 }
 
-// backlog is how many bytes the client has not taken.
-func (o *outbox) backlog() int { return len(o.buf) + o.busy }
+// backlog returns the number of bytes not yet written to the socket.
+func (o *outbox) backlog() int { return len(o.buf) + o.writing }
 
-// account keeps the sum of all connections about right. The caller holds mu.
+// account reports the backlog to the shared budget. The caller holds mu.
 func (o *outbox) account() {
 	if d := o.backlog() + o.reserved - o.counted; d >= accountStep || d <= -accountStep || d < 0 && o.backlog() == 0 {
 		o.total.Add(d)
@@ -117,18 +115,18 @@ func (o *outbox) account() {
 	}
 }
 
-// overdraft is how many bytes may wait beyond the total before a message of n
-// bytes: none, but for a client that has shown that it reads. So the others cannot
-// hold it up, and nor can many that stop to read. The caller holds mu.
+// overdraft returns how far the shared budget may be exceeded for a message of n
+// bytes. Only an idle fast reader gets an overdraft, so that stalled clients cannot
+// block it and the excess stays bounded. The caller holds mu.
 func (o *outbox) overdraft(n int) int {
-	if o.prompt && o.backlog() == 0 {
+	if o.fastReader && o.backlog() == 0 {
 		return max(o.total.Limit()/4, n)
 	}
 	return 0
 }
 
-// reserve books n bytes for what is appended next, if the total has room. The
-// caller holds mu.
+// reserve takes n bytes of the shared budget for the next append and reports whether
+// it succeeded. The caller holds mu.
 func (o *outbox) reserve(n int) bool {
 	if !o.total.Book(n, o.overdraft(n)) {
 		return false
@@ -138,9 +136,8 @@ func (o *outbox) reserve(n int) bool {
 	return true
 }
 
-// makeRoom grows the buffer for a large message at once, and not by doubling.
-// The caller holds mu.
-func (o *outbox) makeRoom(d *kernel.Delivery, frameMax int) {
+// grow enlarges the buffer for a large message in one step. The caller holds mu.
+func (o *outbox) grow(d *kernel.Delivery, frameMax int) {
 	size := d.Record.Size
 	if size < keepBuffer/16 {
 		return
@@ -149,16 +146,16 @@ func (o *outbox) makeRoom(d *kernel.Delivery, frameMax int) {
 	o.buf = slices.Grow(o.buf, size+frames*wire.FrameOverhead+d.Record.HeaderCount()*8+1024)
 }
 
-// full reports whether so much waits that nothing should be added.
+// full reports whether the backlog has reached its limit.
 func (o *outbox) full() bool {
-	return o.backlog() >= fullBuffer || o.backlog() >= tightBuffer && o.total.Over()
+	return o.backlog() >= fullBuffer || o.backlog() >= lowMemoryBuffer && o.total.Over()
 }
 
-// waitRoom blocks while the buffer is full.
-func (o *outbox) waitRoom() {
+// waitDrained blocks while the buffer is full.
+func (o *outbox) waitDrained() {
 	o.mu.Lock()
 	for o.full() && !o.ended {
-		o.room.Wait()
+		o.drained.Wait()
 	}
 	o.mu.Unlock()
 }
@@ -168,42 +165,42 @@ func (o *outbox) setInterval(d time.Duration) {
 	o.mu.Lock()
 	o.interval = d
 	o.mu.Unlock()
-	o.poke() // let the writer see it
+	o.wakeWriter() // let the writer see it
 }
 
 // end stops the writer after what is buffered has been written.
 func (o *outbox) end() {
 	o.mu.Lock()
 	o.ended = true
-	o.room.Broadcast()
+	o.drained.Broadcast()
 	o.mu.Unlock()
-	o.poke()
+	o.wakeWriter()
 }
 
-// take swaps a buffer that holds something for an empty one.
+// take returns the buffered bytes and installs empty as the new buffer.
 func (o *outbox) take(empty []byte) (b []byte, interval time.Duration, last bool) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	if len(o.buf) > 0 {
 		b, o.buf = o.buf, empty[:0]
-		o.busy = len(b)
+		o.writing = len(b)
 	}
 	return b, o.interval, o.ended
 }
 
-// written records that what was taken is on its way. It returns with the
-// mutex held, so that the caller may look at credit in the same step.
+// written records that the taken bytes were written. It returns with mu held, so that
+// the caller can refill credit atomically.
 func (o *outbox) written() {
 	o.mu.Lock()
-	o.busy = 0
+	o.writing = 0
 	o.account()
-	o.room.Broadcast()
+	o.drained.Broadcast()
 }
 
-// run is the writer: it returns after end, or when a write fails. after is
-// called, with the mutex held, after each write; it must release the mutex.
+// run is the writer loop. It returns after end or when a write fails. It calls after
+// with mu held following each write; after must unlock mu.
 func (o *outbox) run(nc net.Conn, after func()) error {
-	defer o.forget()
+	defer o.discard()
 	var spare []byte
 	timer := time.NewTimer(time.Hour)
 	defer timer.Stop()
@@ -214,19 +211,19 @@ func (o *outbox) run(nc net.Conn, after func()) error {
 			silent = 0
 			begin := time.Now()
 			err := o.write(nc, b)
-			prompt := len(b) < tightBuffer || time.Since(begin) < promptTime
+			fast := len(b) < lowMemoryBuffer || time.Since(begin) < fastWriteTime
 			if spare = b; cap(spare) > keepBuffer {
 				spare = nil
 			}
 			o.written()
-			o.prompt = prompt && (o.prompt || len(b) >= tightBuffer)
+			o.fastReader = fast && (o.fastReader || len(b) >= lowMemoryBuffer)
 			after()
 			if err != nil {
 				o.end()
 				return err
 			}
 			if !last {
-				continue // more may have come meanwhile
+				continue // more output may have arrived
 			}
 		}
 		if last {
@@ -247,34 +244,33 @@ func (o *outbox) run(nc net.Conn, after func()) error {
 	}
 }
 
-// look makes the writer look from time to time whether the total has room. The
-// caller holds mu.
-func (o *outbox) look() {
-	o.shut = true
+// pollMemory makes the writer poll the shared budget. The caller holds mu.
+func (o *outbox) pollMemory() {
+	o.memoryWanted = true
 	if !o.poll {
 		o.poll = true
-		o.poke()
+		o.wakeWriter()
 	}
 }
 
-// pollIn returns how long to wait until consumers look for memory again: 0 if
-// none waits for it, or the next heartbeat comes first.
+// pollIn returns the time until the next poll of the shared budget, or 0 if no
+// consumer is waiting or a heartbeat is due first.
 func (o *outbox) pollIn(heartbeat time.Duration) time.Duration {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	wait := pollTime + rand.N(pollTime) // not all at once
+	wait := pollTime + rand.N(pollTime) // jitter
 	if !o.poll || heartbeat > 0 && heartbeat <= wait {
 		return 0
 	}
 	return wait
 }
 
-// write writes b, however long the client takes to read, unless the connection
-// ends or the client reads nothing while memory is short.
+// write writes b. It waits indefinitely for a slow client unless the connection is
+// closing or the client stalls while memory is low.
 func (o *outbox) write(nc net.Conn, b []byte) error {
 	for {
 		o.mu.Lock()
-		if !o.hurried {
+		if !o.finalDeadline {
 			nc.SetWriteDeadline(time.Now().Add(stallTime))
 		}
 		o.mu.Unlock()
@@ -283,9 +279,9 @@ func (o *outbox) write(nc net.Conn, b []byte) error {
 			return nil
 		}
 		o.mu.Lock()
-		hurried := o.hurried
+		final := o.finalDeadline
 		o.mu.Unlock()
-		if hurried || !errors.Is(err, os.ErrDeadlineExceeded) {
+		if final || !errors.Is(err, os.ErrDeadlineExceeded) {
 			return err
 		}
 		if b = b[n:]; n < stallBytes && o.total.Over() {
@@ -294,24 +290,24 @@ func (o *outbox) write(nc net.Conn, b []byte) error {
 	}
 }
 
-// hurry gives the client a last moment to read what waits for it.
-func (o *outbox) hurry(nc net.Conn) {
+// setFinalDeadline gives the client closeTimeout to read the remaining output.
+func (o *outbox) setFinalDeadline(nc net.Conn) {
 	o.mu.Lock()
-	o.hurried = true
+	o.finalDeadline = true
 	nc.SetWriteDeadline(time.Now().Add(closeTimeout))
 	o.mu.Unlock()
 }
 
-// forget drops what will not be written any more.
-func (o *outbox) forget() {
+// discard drops unwritten output.
+func (o *outbox) discard() {
 	o.mu.Lock()
-	o.buf, o.busy = nil, 0
+	o.buf, o.writing = nil, 0
 	o.account()
 	o.mu.Unlock()
 }
 
-// idle waits for something to write; it reports true if there was nothing for so
-// long. No limit is 0 or less.
+// idle waits for output and reports whether limit elapsed first. A limit of 0 or less
+// means no timeout.
 func (o *outbox) idle(timer *time.Timer, limit time.Duration) bool {
 	if limit <= 0 {
 		<-o.wake

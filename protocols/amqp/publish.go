@@ -1,18 +1,224 @@
 package amqp
 
 import (
+	"time"
+
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/protocols/amqp/wire"
 )
 
-// publish hands a complete message to the kernel. m, p and body may alias the
-// read buffer; the kernel copies what it keeps. It publishes with, and confirms to,
-// what the channel had when the message came. errPressed means that nothing has
-// happened and that it is to be tried again.
+// contentState is the next frame that a publish in progress expects.
+type contentState uint8
+
+const (
+	contentNone   contentState = iota // no publish in progress
+	contentHeader                     // basic.publish received
+	contentBody                       // content header received
+)
+
+const (
+	// maxEmptyFrames is the maximum number of empty body frames per message.
+	maxEmptyFrames = 64
+	// maxPartialBytes limits the incomplete message bodies of one connection, across its
+	// channels.
+	maxPartialBytes = 128 << 20
+	// inputBudgetWait is how long a publisher waits when Config.InTotal is exhausted.
+	inputBudgetWait = 2 * time.Second
+	// keepBody is the largest buffer a channel keeps for the next body.
+	keepBody = 64 << 10
+)
+
+// content assembles a publish from its frames. It aliases the read buffer for as long
+// as possible; detach copies the data before the buffer changes.
+type content struct {
+	ch      *channel
+	state   contentState
+	partial bool // listed in conn.partial
+	empty   int  // number of empty body frames
+
+	method   wire.BasicPublish
+	props    wire.Properties
+	size     int    // announced body size
+	body     []byte // body so far, owned
+	reserved int    // bytes taken from the server's input budget
+
+	rawHeader []byte // payload of the header frame, aliased
+	names     []byte // owned copies made by detach
+	header    []byte
+}
+
+// begin handles the basic.publish method frame.
+func (t *content) begin(payload []byte) error {
+	if err := t.ch.c.decoder.Decode(&t.method, payload); err != nil {
+		return err
+	}
+	if t.method.Immediate {
+		return exceptionf(wire.NotImplemented, "immediate=true")
+	}
+	t.state, t.empty, t.rawHeader = contentHeader, 0, nil
+	t.alias()
+	return nil
+}
+
+// alias records that the content refers to the read buffer.
+func (t *content) alias() {
+	if !t.partial {
+		t.partial = true
+		t.ch.c.partial = append(t.ch.c.partial, t.ch)
+	}
+}
+
+// headerFrame handles the content header. It checks the announced size before anything
+// is allocated.
+func (t *content) headerFrame(payload []byte) error {
+	class, size, err := wire.ParseHeader(payload, &t.props)
+	if err != nil {
+		return err
+	}
+	if class != wire.ClassBasic {
+		return t.abort(exceptionf(wire.UnexpectedFrame, "expected content header for class %d, got one for class %d instead", wire.ClassBasic, class))
+	}
+	if size > hardMaxMessage {
+		return t.abort(exceptionf(wire.FrameErrorCode, "announced body size %d exceeds the limit of %d bytes", size, hardMaxMessage))
+	}
+	if limit := t.ch.c.srv.cfg.MaxMessage; size > uint64(limit) {
+		return t.abort(exceptionf(wire.PreconditionFailed, "message size %d is larger than configured max size %d", size, limit))
+	}
+	t.size, t.rawHeader, t.state = int(size), payload, contentBody
+	t.alias()
+	if t.size == 0 {
+		return t.complete([]byte{})
+	}
+	return nil
+}
+
+// bodyFrame handles a content body frame.
+func (t *content) bodyFrame(payload []byte) error {
+	if len(payload) > t.size-len(t.body) {
+		return t.abort(exceptionf(wire.FrameErrorCode, "the body is longer than the %d bytes announced", t.size))
+	}
+	if len(payload) == t.size {
+		return t.complete(payload)
+	}
+	if len(payload) == 0 {
+		if t.empty++; t.empty > maxEmptyFrames {
+			return t.abort(exceptionf(wire.FrameErrorCode, "more than %d empty body frames", maxEmptyFrames))
+		}
+	}
+	if t.ch.c.partialBytes+len(payload) > maxPartialBytes {
+		return t.abort(exceptionf(wire.ResourceError, "incomplete messages on this connection exceed the limit of %d bytes", maxPartialBytes))
+	}
+	if !t.growBody(len(payload)) {
+		return t.abort(exceptionf(wire.ResourceError, "incomplete messages on this node exceed the limit of %d bytes (memory.amqp_in)", t.ch.c.srv.cfg.InTotal))
+	}
+	t.body = append(t.body, payload...)
+	t.ch.c.partialBytes += len(payload)
+	if len(t.body) == t.size {
+		return t.complete(t.body)
+	}
+	return nil
+}
+
+// growBody makes space for n more body bytes within the server's input budget, and may
+// wait for it. Memory follows the bytes received, not the announced size.
+func (t *content) growBody(n int) bool {
+	if len(t.body)+n <= cap(t.body) {
+		return true
+	}
+	c := t.ch.c
+	size := min(t.size, max(len(t.body)+n, 4*len(t.body), keepBody))
+	if c.srv.in.Over() {
+		c.flush() // do not delay acks and confirms while waiting
+	}
+	if !c.srv.in.Take(size-t.reserved, inputBudgetWait, c.ctx.Done()) {
+		return false
+	}
+	t.reserved = size
+	t.body = append(make([]byte, 0, size), t.body...)
+	return true
+}
+
+// complete publishes the assembled message, or holds it during an alarm.
+func (t *content) complete(body []byte) error {
+	ch := t.ch
+	err, reply := error(errBlocked), ch.replyTo(&t.props)
+	if reply != nil {
+		t.props.ReplyTo = reply
+	}
+	if !ch.c.mustHoldPublish() {
+		err = ch.publish(ch.pub, ch.confirms, &t.method, &t.props, body)
+	}
+	if err == error(errBlocked) {
+		h := t.copyPublish(body)
+		h.reply = reply
+		t.drop()
+		err = ch.c.hold(h)
+	}
+	t.ch.c.rec.trim()
+	t.drop()
+	if err != nil {
+		return t.abort(asException(err))
+	}
+	return nil
+}
+
+// drop resets the content and frees large buffers.
+func (t *content) drop() {
+	t.state = contentNone
+	t.ch.c.partialBytes -= len(t.body)
+	t.ch.c.srv.in.Add(-t.reserved)
+	t.reserved = 0
+	if t.body = t.body[:0]; cap(t.body) > keepBody {
+		t.body = nil
+	}
+	if cap(t.header) > keepBody {
+		t.header = nil
+	}
+}
+
+// detach copies the aliased parts out of the read buffer.
+func (t *content) detach() {
+	t.partial = false
+	if t.state == contentNone {
+		return
+	}
+	t.names = append(t.names[:0], t.method.Exchange...)
+	n := len(t.names)
+	t.names = append(t.names, t.method.RoutingKey...)
+	t.method.Exchange, t.method.RoutingKey = alias(t.names[:n]), alias(t.names[n:])
+	if t.state == contentBody {
+		t.header = append(t.header[:0], t.rawHeader...)
+		t.rawHeader = t.header
+		wire.ParseHeader(t.header, &t.props) // validated on arrival
+	}
+}
+
+// unexpected returns the exception for a frame that does not match the state.
+func (t *content) unexpected(fr wire.Frame) error {
+	switch t.state {
+	case contentHeader:
+		return t.abort(exceptionf(wire.UnexpectedFrame, "expected content header for class %d, got non content header frame instead", wire.ClassBasic))
+	case contentBody:
+		return t.abort(exceptionf(wire.UnexpectedFrame, "expected content body, got non content body frame instead"))
+	}
+	return exceptionf(wire.UnexpectedFrame, "expected method frame, got non method frame instead")
+}
+
+// abort drops the content and attributes the exception to basic.publish.
+func (t *content) abort(f *exception) error {
+	t.drop()
+	f.id = wire.IDBasicPublish
+	return f
+}
+
+// publish passes a complete message to the kernel. m, p and body may alias the read
+// buffer; the kernel copies what it keeps. pub and confirms are those that the channel
+// had when the message arrived. errBlocked means that the publish had no effect and
+// must be retried.
 func (ch *channel) publish(pub publisher, confirms *confirms, m *wire.BasicPublish, p *wire.Properties, body []byte) error {
 	rec := &ch.c.rec
-	if err := rec.build(m, p, body, ch.actsAs(p)); err != nil {
-		return ch.checkedFirst(m, err)
+	if err := rec.build(m, p, body, ch.allowedUserID(p)); err != nil {
+		return ch.firstPublishError(m, err)
 	}
 	var seq uint64
 	if confirms != nil {
@@ -31,65 +237,63 @@ func (ch *channel) publish(pub publisher, confirms *confirms, m *wire.BasicPubli
 		if confirms != nil {
 			confirms.undo(seq)
 		}
-		return errPressed
+		return errBlocked
 	case err != nil:
 		if confirms == nil {
-			ch.c.count.Discards.Add(kernel.DiscardPublishFailed, 1, kernel.DiscardSource{Tenant: ch.c.vhost, Exchange: m.Exchange, Topic: m.RoutingKey, Err: err})
+			ch.c.counters.Discards.Add(kernel.DiscardPublishFailed, 1, kernel.DiscardSource{Tenant: ch.c.vhost, Exchange: m.Exchange, Topic: m.RoutingKey, Err: err})
 		}
 		return ch.publishFailed(confirms, seq, err)
 	case matched == 0 && m.Mandatory:
 		ch.returnMessage(m, p, body)
 		if confirms != nil {
-			confirms.settled(seq, acked)
+			confirms.resolve(seq, acked)
 		}
 	}
 	return nil
 }
 
-// impersonator is the tag of users who may publish in the name of others.
+// impersonator is the user tag that allows any user-id property.
 const impersonator = "impersonator"
 
-// actsAs is the user that the property user-id may name.
-func (ch *channel) actsAs(p *wire.Properties) string {
+// allowedUserID returns the value that the user-id property may have.
+func (ch *channel) allowedUserID(p *wire.Properties) string {
 	if p.Has(wire.HasUserID) && string(p.UserID) != ch.c.user && ch.c.link.HasTag(impersonator) {
 		return string(p.UserID)
 	}
 	return ch.c.user
 }
 
-// checkedFirst decides between two faults of one publish: a missing exchange
-// is found before a bad property.
-func (ch *channel) checkedFirst(m *wire.BasicPublish, err error) error {
+// firstPublishError reports a missing exchange in preference to err, an invalid
+// property, as RabbitMQ does.
+func (ch *channel) firstPublishError(m *wire.BasicPublish, err error) error {
 	if m.Exchange == kernel.ExchangeDefault {
 		return err
 	}
 	if _, missing := ch.c.link.Exchange(m.Exchange); missing != nil {
-		return ch.c.refused(missing)
+		return ch.c.kernelException(missing)
 	}
 	return err
 }
 
-// publishFailed answers a publish that the kernel did not take. "Not now" and
-// "not known" are for the publisher to handle: a nack where it asked to be
-// told, else the end of the connection, because a message that silently went
-// missing is the worst answer. Anything else is its mistake and closes the
-// channel.
+// publishFailed reports a publish that the kernel rejected. A transient error becomes
+// a nack on a confirm channel and otherwise closes the connection, so that no message
+// is lost silently. Any other error closes the channel.
 func (ch *channel) publishFailed(confirms *confirms, seq uint64, err error) error {
 	switch {
-	case !passing(err):
+	case !isTransient(err):
 		if confirms != nil {
-			confirms.undo(seq) // the end of the channel is the answer
+			confirms.undo(seq) // reported by channel.close, not by a nack
 		}
-		return ch.c.refused(err)
+		return ch.c.kernelException(err)
 	case confirms == nil:
-		return faultf(wire.ResourceError, "the message was not stored: %v", err)
+		return exceptionf(wire.ResourceError, "the message was not stored: %v", err)
 	}
-	confirms.settled(seq, nacked)
+	confirms.resolve(seq, nacked)
 	return nil
 }
 
-// passing reports whether the refusal of a publish is not for a mistake in it.
-func passing(err error) bool {
+// isTransient reports whether a publish failed through no fault of the client.
+func isTransient(err error) bool {
 	switch kernel.CodeOf(err) {
 	case kernel.CodeUnavailable, kernel.CodeUnknown, kernel.CodeLimit, kernel.CodePressure, kernel.CodeInternal, kernel.CodeDropped:
 		return true
@@ -97,22 +301,22 @@ func passing(err error) bool {
 	return false
 }
 
-// decline notes that the node did not take a publish, which it says some time later
-// if it is another one, and has the reader see to it. Any goroutine.
-func (ch *channel) decline(err error) {
-	if ch.declined.CompareAndSwap(nil, &err) {
-		ch.c.relieveSoon()
+// reportPublishError records an asynchronous publish error from a remote leader and
+// interrupts the reader to raise it. Safe to call from any goroutine.
+func (ch *channel) reportPublishError(err error) {
+	if ch.publishErr.CompareAndSwap(nil, &err) {
+		ch.c.interruptReader()
 	}
 }
 
-// failDeclined answers a publish that the node did not take, as publishFailed does. An
+// raisePublishError handles a recorded publish error as publishFailed does. A returned
 // error ends the connection.
-func (ch *channel) failDeclined() error {
-	err := ch.declined.Swap(nil)
+func (ch *channel) raisePublishError() error {
+	err := ch.publishErr.Swap(nil)
 	if err == nil || ch.closing {
 		return nil
 	}
-	f := asFault(ch.publishFailed(nil, 0, *err))
+	f := asException(ch.publishFailed(nil, 0, *err))
 	f.id = wire.IDBasicPublish
 	if f.code.Hard() {
 		return f
@@ -121,10 +325,10 @@ func (ch *channel) failDeclined() error {
 	return nil
 }
 
-// failAllDeclined is failDeclined of all channels.
-func (c *conn) failAllDeclined() error {
+// raisePublishErrors calls raisePublishError on all channels.
+func (c *conn) raisePublishErrors() error {
 	for _, ch := range c.channels {
-		if err := ch.failDeclined(); err != nil {
+		if err := ch.raisePublishError(); err != nil {
 			return err
 		}
 	}
@@ -137,12 +341,12 @@ func (ch *channel) returnMessage(m *wire.BasicPublish, p *wire.Properties, body 
 	o.mu.Lock()
 	before := len(o.buf)
 	if !o.closing && !o.ended {
-		fitting := *p // it came with a frame of this connection, but clients count differently
-		ch.c.enc.fit(&fitting, ch.c, false, 0)
+		props := *p // the publisher may not have counted frame overhead
+		ch.c.enc.truncateHeaders(&props, ch.c, false, 0)
 		o.buf = wire.AppendMethod(o.buf, ch.id, &wire.BasicReturn{
 			ReplyCode: uint16(wire.NoRoute), ReplyText: wire.NoRoute.String(), Exchange: m.Exchange, RoutingKey: m.RoutingKey,
 		})
-		o.buf = wire.AppendContent(o.buf, ch.id, &fitting, body, ch.c.frameMax)
+		o.buf = wire.AppendContent(o.buf, ch.id, &props, body, ch.c.frameMax)
 	}
 	o.done(before)
 }

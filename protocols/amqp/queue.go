@@ -8,27 +8,27 @@ import (
 	"github.com/trivium-mq/trivium/protocols/amqp/wire"
 )
 
-// queueName resolves "", which means the queue declared last on the channel.
+// queueName resolves the empty name to the last queue declared on the channel.
 func (ch *channel) queueName(name string) (string, error) {
-	name = cleaned(name)
+	name = stripNewlines(name)
 	if name != "" {
 		return name, nil
 	}
 	if ch.lastQueue == "" {
-		return "", faultf(wire.NotFound, "no previously declared queue")
+		return "", exceptionf(wire.NotFound, "no previously declared queue")
 	}
 	return ch.lastQueue, nil
 }
 
 func (ch *channel) onQueueDeclare(m *wire.QueueDeclare) error {
-	name := cleaned(m.Queue)
-	if isReplies(name) {
-		return ch.onDeclareReplies(m, name)
+	name := stripNewlines(m.Queue)
+	if isReplyQueue(name) {
+		return ch.declareReplyQueue(m, name)
 	}
 	if m.Passive {
 		info, err := ch.c.link.Queue(name)
 		if err != nil {
-			return ch.c.refused(err)
+			return ch.c.kernelException(err)
 		}
 		ch.declared(m.NoWait, name, info)
 		return nil
@@ -38,39 +38,39 @@ func (ch *channel) onQueueDeclare(m *wire.QueueDeclare) error {
 	if err == nil {
 		err = checkType(&spec, ch.c.vhost)
 	}
-	if err != nil { // who may not declare it, or has declared it otherwise, hears of that
+	if err != nil { // permission and equivalence errors take precedence
 		spec.Arguments = arguments(m.Arguments)
 		if other := ch.c.link.SameQueue(spec); other != nil {
-			return ch.c.refused(other)
+			return ch.c.kernelException(other)
 		}
 		return err
 	}
 	info, err := ch.c.link.DeclareQueue(ch.c.ctx, spec)
 	if err != nil {
-		return ch.c.refused(err)
+		return ch.c.kernelException(err)
 	}
 	ch.declared(m.NoWait, info.Name, info)
 	return nil
 }
 
-// declared remembers the queue and answers.
+// declared records the queue as the last declared and sends declare-ok.
 func (ch *channel) declared(noWait bool, name string, info broker.QueueInfo) {
 	ch.lastQueue = name
-	ch.answer(noWait, &wire.QueueDeclareOk{
+	ch.respond(noWait, &wire.QueueDeclareOk{
 		Queue: name, MessageCount: count32(info.Ready), ConsumerCount: uint32(info.Consumers),
 	})
 }
 
-// count32 fits a count into the 32 bits that the protocol has for it.
+// count32 clamps a count to the protocol's 32 bits.
 func count32(n int64) uint32 { return uint32(min(max(n, 0), math.MaxUint32)) }
 
 func (ch *channel) binding(queue, exchange, key string, args wire.Table) (kernel.Binding, error) {
-	shortcut := queue == "" && key == "" // the key, too, is then the queue's name
+	shortcut := queue == "" && key == "" // the key then also defaults to the queue name
 	name, err := ch.queueName(queue)
 	if err != nil {
 		return kernel.Binding{}, err
 	}
-	if err := notDefault(exchange); err != nil {
+	if err := checkNotDefault(exchange); err != nil {
 		return kernel.Binding{}, err
 	}
 	if shortcut {
@@ -80,34 +80,34 @@ func (ch *channel) binding(queue, exchange, key string, args wire.Table) (kernel
 }
 
 func (ch *channel) onQueueBind(m *wire.QueueBind) error {
-	b, err := ch.binding(m.Queue, cleaned(m.Exchange), m.RoutingKey, m.Arguments)
+	b, err := ch.binding(m.Queue, stripNewlines(m.Exchange), m.RoutingKey, m.Arguments)
 	if err != nil {
 		return err
 	}
 	if kernel.IsReply(b.Queue) {
 		if _, err := ch.c.link.Exchange(b.Exchange); err != nil {
-			return ch.c.refused(err)
+			return ch.c.kernelException(err)
 		}
-		return ch.notReply(b.Queue)
+		return ch.checkNotReplyQueue(b.Queue)
 	}
 	if err := ch.c.link.Bind(ch.c.ctx, b); err != nil {
-		return ch.c.refused(err)
+		return ch.c.kernelException(err)
 	}
-	ch.answer(m.NoWait, &wire.QueueBindOk{})
+	ch.respond(m.NoWait, &wire.QueueBindOk{})
 	return nil
 }
 
 func (ch *channel) onQueueUnbind(m *wire.QueueUnbind) error {
-	b, err := ch.binding(m.Queue, cleaned(m.Exchange), m.RoutingKey, m.Arguments)
+	b, err := ch.binding(m.Queue, stripNewlines(m.Exchange), m.RoutingKey, m.Arguments)
 	if err != nil {
 		return err
 	}
-	if kernel.IsReply(b.Queue) { // it has no binding, which is no error
+	if kernel.IsReply(b.Queue) { // unbinding a missing binding succeeds
 		ch.send(&wire.QueueUnbindOk{})
 		return nil
 	}
 	if err := ch.c.link.Unbind(ch.c.ctx, b); err != nil {
-		return ch.c.refused(err)
+		return ch.c.kernelException(err)
 	}
 	ch.send(&wire.QueueUnbindOk{})
 	return nil
@@ -118,7 +118,7 @@ func (ch *channel) onQueuePurge(m *wire.QueuePurge) error {
 	if err != nil {
 		return err
 	}
-	if err := ch.notReply(name); err != nil {
+	if err := ch.checkNotReplyQueue(name); err != nil {
 		return err
 	}
 	if info, err := ch.c.link.Queue(name); err == nil && info.Type == kernel.Stream {
@@ -126,9 +126,9 @@ func (ch *channel) onQueuePurge(m *wire.QueuePurge) error {
 	}
 	n, err := ch.c.link.PurgeQueue(ch.c.ctx, name)
 	if err != nil {
-		return ch.c.refused(err)
+		return ch.c.kernelException(err)
 	}
-	ch.answer(m.NoWait, &wire.QueuePurgeOk{MessageCount: count32(n)})
+	ch.respond(m.NoWait, &wire.QueuePurgeOk{MessageCount: count32(n)})
 	return nil
 }
 
@@ -137,14 +137,14 @@ func (ch *channel) onQueueDelete(m *wire.QueueDelete) error {
 	if err != nil {
 		return err
 	}
-	if kernel.IsReply(name) { // it goes with its consumer; a missing queue is no error
-		ch.answer(m.NoWait, &wire.QueueDeleteOk{})
+	if kernel.IsReply(name) { // deleted with its consumer; deleting a missing queue succeeds
+		ch.respond(m.NoWait, &wire.QueueDeleteOk{})
 		return nil
 	}
 	n, err := ch.c.link.DeleteQueue(ch.c.ctx, name, m.IfUnused, m.IfEmpty)
 	if err != nil {
-		return ch.c.refused(err)
+		return ch.c.kernelException(err)
 	}
-	ch.answer(m.NoWait, &wire.QueueDeleteOk{MessageCount: count32(n)})
+	ch.respond(m.NoWait, &wire.QueueDeleteOk{MessageCount: count32(n)})
 	return nil
 }

@@ -26,11 +26,11 @@ func rawDial(t testing.TB, addr string) *raw {
 
 func newRaw(t testing.TB, nc net.Conn) *raw {
 	t.Cleanup(func() { nc.Close() })
-	must(t, nc.SetDeadline(time.Now().Add(2*patience)))
+	must(t, nc.SetDeadline(time.Now().Add(2*testTimeout)))
 	return &raw{t: t, nc: nc, frames: wire.NewFrameReader(nc, DefaultFrameMax)}
 }
 
-// piped returns a client of s over a pipe, for tests in a bubble of time.
+// piped returns a client connected to s by a pipe, for synctest.
 func piped(t testing.TB, s *Server) *raw {
 	server, client := net.Pipe()
 	var serving sync.WaitGroup

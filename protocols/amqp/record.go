@@ -1,6 +1,7 @@
 package amqp
 
 import (
+	"encoding/binary"
 	"math"
 	"strconv"
 	"strings"
@@ -12,7 +13,7 @@ import (
 	"github.com/trivium-mq/trivium/protocols/amqp/wire"
 )
 
-// Message properties map to record headers as docs/properties.md says.
+// docs/properties.md specifies how message properties map to record headers.
 
 const (
 	headerCC          = "CC"
@@ -24,12 +25,12 @@ const (
 	deliveryTransient  = 1
 	deliveryPersistent = 2
 
-	// maxTimestamp is the last second of the year 9999; timestamps beyond it
-	// are kept as properties, but order nothing.
+	// maxTimestamp is the last second of the year 9999. A later timestamp is kept as a
+	// property but is not used as the record timestamp.
 	maxTimestamp = 253402300799
 )
 
-// textProperties are the properties that are stored as they are, by flag.
+// textProperties lists the properties that are stored verbatim.
 var textProperties = [...]struct {
 	flag uint16
 	name string
@@ -46,46 +47,46 @@ var textProperties = [...]struct {
 	{wire.HasClusterID, kernel.HeaderClusterID, func(p *wire.Properties) *[]byte { return &p.ClusterID }},
 }
 
-// taken reports whether a client's header cannot be stored under its own name,
-// because the name is that of a property.
-func taken(name string) bool {
+// isPropertyName reports whether name is reserved for a property, so that an
+// application header of that name must be stored with a prefix.
+func isPropertyName(name string) bool {
 	switch name {
 	case kernel.HeaderContentType, kernel.HeaderContentEncoding, kernel.HeaderCorrelationID, kernel.HeaderReplyTo,
 		kernel.HeaderMessageID, kernel.HeaderTimestamp, kernel.HeaderPriority, kernel.HeaderType,
 		kernel.HeaderAppID, kernel.HeaderUserID, kernel.HeaderClusterID:
 		return true
 	}
-	return kernel.IsDeathHeader(name) // a client cannot say how a message died
+	return kernel.IsDeathHeader(name) // clients must not forge dead-letter history
 }
 
-// builder makes records out of messages, in memory that it uses again. The
-// record aliases what it was built from.
+// builder converts AMQP messages to records, reusing its buffers. The record aliases
+// the message.
 type builder struct {
-	record kernel.Record
-	now    int64    // when what it is given came, in ms since 1970; 0 = at this moment
-	text   []byte   // decimal numbers and made-up names of the record's headers
-	keys   []string // further routing keys
-	fields []byte   // content of the header table, aliased
-	id     []byte   // deduplication id, nil = none
-	public []byte   // the table without what nobody may see
-	// retain: it is to be retained, too. Only what goes to amq.topic has the name
-	// for that.
+	record     kernel.Record
+	now        int64    // arrival time in Unix milliseconds, 0 = read the clock
+	text       []byte   // storage for generated header names and values
+	keys       []string // CC and BCC routing keys
+	fields     []byte   // content of the header table, aliased
+	id         []byte   // deduplication id, nil = none
+	withoutBCC []byte   // the header table without BCC
+	// retain is set if the message must also become an MQTT retained message. mayRetain is
+	// set for amq.topic, the only exchange that allows this.
 	retain, mayRetain bool
 }
 
-// alias is a string over bytes that the caller keeps unchanged for as long as
-// the string is used.
+// alias returns b as a string without copying. The caller must not modify b while the
+// string is in use.
 func alias(b []byte) string { return unsafe.String(unsafe.SliceData(b), len(b)) }
 
-// keptHeaders is how many headers a builder keeps room for between messages;
-// keptText bounds its bytes, and those of an encoder.
+// Limits on the buffers that a builder or encoder keeps between messages: a header
+// count and a size in bytes.
 const (
 	keptHeaders = 256
 	keptText    = 16 << 10
 )
 
-// trim lets go of what a message with many headers took. The record is no longer
-// valid.
+// trim frees buffers that a message with many headers enlarged. It invalidates the
+// record.
 func (b *builder) trim() {
 	if cap(b.record.Headers) > keptHeaders {
 		b.record.Headers = nil
@@ -96,13 +97,13 @@ func (b *builder) trim() {
 	if cap(b.text) > keptText {
 		b.text = nil
 	}
-	if cap(b.public) > keptText {
-		b.public = nil
+	if cap(b.withoutBCC) > keptText {
+		b.withoutBCC = nil
 	}
 }
 
-// bytesOf is the bytes of a string, which must not be written to. They are
-// never nil.
+// bytesOf returns the bytes of s without copying. The result is never nil and must not
+// be modified.
 func bytesOf(s string) []byte {
 	if s == "" {
 		return []byte{}
@@ -114,15 +115,14 @@ func (b *builder) add(name string, value []byte) {
 	b.record.Headers = append(b.record.Headers, kernel.Header{Key: name, Value: value})
 }
 
-// number returns a decimal text. When text grows, texts given before stay in
-// the memory they are in.
+// number formats n in b.text. Earlier results stay valid when b.text grows.
 func (b *builder) number(n int64) []byte {
 	start := len(b.text)
 	b.text = strconv.AppendInt(b.text, n, 10)
 	return b.text[start:len(b.text):len(b.text)]
 }
 
-// build makes b.record out of a message.
+// build converts a message to b.record.
 func (b *builder) build(m *wire.BasicPublish, p *wire.Properties, body []byte, user string) error {
 	b.text, b.keys, b.fields, b.id = b.text[:0], b.keys[:0], nil, nil
 	b.retain, b.mayRetain = false, m.Exchange == kernel.ExchangeTopic
@@ -131,7 +131,7 @@ func (b *builder) build(m *wire.BasicPublish, p *wire.Properties, body []byte, u
 		b.record.Value = []byte{} // null would be a tombstone
 	}
 	b.add(kernel.HeaderExchange, bytesOf(m.Exchange))
-	if err := check(p, user); err != nil {
+	if err := checkProperties(p, user); err != nil {
 		return err
 	}
 	switch {
@@ -158,44 +158,44 @@ func (b *builder) build(m *wire.BasicPublish, p *wire.Properties, body []byte, u
 	return nil
 }
 
-// check refuses properties that ask for what does not work or is not true.
-func check(p *wire.Properties, user string) error {
-	if p.Has(wire.HasReplyTo) && string(p.ReplyTo) == replyToQueue { // else it has been replaced
-		return faultf(wire.PreconditionFailed, "fast reply consumer does not exist")
+// checkProperties validates reply-to, user-id and delivery-mode.
+func checkProperties(p *wire.Properties, user string) error {
+	if p.Has(wire.HasReplyTo) && string(p.ReplyTo) == replyToQueue { // not replaced: there is no reply consumer
+		return exceptionf(wire.PreconditionFailed, "fast reply consumer does not exist")
 	}
 	if p.Has(wire.HasUserID) && string(p.UserID) != user {
-		return faultf(wire.PreconditionFailed, "user_id property set to '%s' but authenticated user was '%s'", p.UserID, user)
+		return exceptionf(wire.PreconditionFailed, "user_id property set to '%s' but authenticated user was '%s'", p.UserID, user)
 	}
 	if p.Has(wire.HasDeliveryMode) && p.DeliveryMode != deliveryTransient && p.DeliveryMode != deliveryPersistent {
-		return faultf(wire.PreconditionFailed, "invalid message: {delivery_mode_unknown,%d}", p.DeliveryMode)
+		return exceptionf(wire.PreconditionFailed, "invalid message: {delivery_mode_unknown,%d}", p.DeliveryMode)
 	}
 	return nil
 }
 
 func (b *builder) timestamp(p *wire.Properties) {
 	if !p.Has(wire.HasTimestamp) {
-		b.record.Timestamp = b.came()
+		b.record.Timestamp = b.arrivalTime()
 		return
 	}
 	if p.Timestamp <= maxTimestamp {
 		b.record.Timestamp = int64(p.Timestamp) * 1000
 	} else {
-		b.record.Timestamp = b.came()
+		b.record.Timestamp = b.arrivalTime()
 	}
 	start := len(b.text)
 	b.text = strconv.AppendUint(b.text, p.Timestamp, 10)
 	b.add(kernel.HeaderTimestamp, b.text[start:len(b.text):len(b.text)])
 }
 
-// came is the time of a message whose publisher gives none.
-func (b *builder) came() int64 {
+// arrivalTime returns the record timestamp for a message without a timestamp property.
+func (b *builder) arrivalTime() int64 {
 	if b.now != 0 {
 		return b.now
 	}
 	return time.Now().UnixMilli()
 }
 
-// expiration turns the time to live into a time.
+// expiration stores the expiration property and the deadline that it implies.
 func (b *builder) expiration(p *wire.Properties) error {
 	if !p.Has(wire.HasExpiration) {
 		return nil
@@ -203,15 +203,15 @@ func (b *builder) expiration(p *wire.Properties) error {
 	ttl, err := strconv.ParseUint(strings.TrimPrefix(alias(p.Expiration), "+"), 10, 64)
 	if err != nil || ttl > maxTTL {
 		text := strings.ToValidUTF8(string(p.Expiration), "?")
-		return faultf(wire.PreconditionFailed, "invalid expiration '%s': %s", text, whyNoTime(text))
+		return exceptionf(wire.PreconditionFailed, "invalid expiration '%s': %s", text, expirationError(text))
 	}
 	b.add(kernel.HeaderExpiresAt, b.number(kernel.Millis()+int64(ttl)))
 	b.add(kernel.HeaderTTL, p.Expiration)
 	return nil
 }
 
-// whyNoTime says in RabbitMQ's words why a text is no number of milliseconds.
-func whyNoTime(text string) string {
+// expirationError returns RabbitMQ's reason for rejecting an expiration.
+func expirationError(text string) string {
 	digits := strings.TrimLeft(text, "+-")
 	rest := strings.TrimLeft(digits, "0123456789")
 	switch {
@@ -225,11 +225,11 @@ func whyNoTime(text string) string {
 	return sprintf("{value_too_large,%s}", text)
 }
 
-// table stores the header table: every value that has a text as a header, and
-// the table itself when the headers alone would not bring it back.
-// It leaves BCC out, of p too.
+// table stores each header that has a text form as a record header. It also stores the
+// encoded table if those headers could not reproduce it exactly. It removes BCC, also
+// from p.
 func (b *builder) table(p *wire.Properties, routingKey string) error {
-	content, err := b.copies(p.Headers)
+	content, err := b.extractCC(p.Headers)
 	if err != nil {
 		return err
 	}
@@ -255,7 +255,7 @@ func (b *builder) table(p *wire.Properties, routingKey string) error {
 			b.add(b.storedName(name), text)
 		}
 		if name == kernel.HeaderDedup && b.id == nil {
-			b.id = text // the same text is the same id, from a number as well
+			b.id = text // a number and its text are the same ID
 		}
 	}
 	if string(b.record.Key) != routingKey {
@@ -267,14 +267,14 @@ func (b *builder) table(p *wire.Properties, routingKey string) error {
 	return nil
 }
 
-// isTrue reports whether a table value says yes.
+// isTrue reports whether a field is true, "true" or "1".
 func isTrue(tag byte, v []byte) bool {
 	return tag == 't' && v[0] != 0 || tag == 'S' && (string(v) == "true" || string(v) == "1")
 }
 
-// storedName is the header name under which a client's header is stored.
+// storedName returns the record header name for an application header.
 func (b *builder) storedName(name string) string {
-	if !taken(name) && !strings.HasPrefix(name, kernel.HeaderReserved) {
+	if !isPropertyName(name) && !strings.HasPrefix(name, kernel.HeaderReserved) {
 		return name
 	}
 	start := len(b.text)
@@ -282,8 +282,8 @@ func (b *builder) storedName(name string) string {
 	return alias(b.text[start:len(b.text):len(b.text)])
 }
 
-// valueText is the text of a table value, if it has one, and whether the text
-// says everything about it.
+// valueText returns the text form of a field. ok is false if it has none; plain
+// reports whether the field can be restored from the text.
 func (b *builder) valueText(tag byte, v []byte) (text []byte, ok, plain bool) {
 	switch tag {
 	case 'S':
@@ -332,4 +332,126 @@ func appendNumber(dst []byte, tag byte, v []byte) []byte {
 		return dst
 	}
 	return strconv.AppendUint(dst, u, 10)
+}
+
+// tagNames maps field type tags to the names that RabbitMQ uses in errors.
+var tagNames = map[byte]string{
+	't': "bool", 'b': "byte", 'B': "unsignedbyte", 's': "short", 'u': "unsignedshort", 'I': "signedint", 'i': "unsignedint",
+	'l': "long", 'L': "long", 'f': "float", 'd': "double", 'D': "decimal", 'S': "longstr", 'x': "binary", 'T': "timestamp",
+	'A': "array", 'F': "table", 'V': "void",
+}
+
+// extractCC collects the additional routing keys from the CC and BCC headers. It
+// returns the table without BCC, which consumers must not see.
+func (b *builder) extractCC(content []byte) ([]byte, error) {
+	secret := false
+	for w := wire.WalkTable(content); w.Next(); {
+		name := alias(w.Name)
+		if name != headerCC && name != headerBCC {
+			continue
+		}
+		secret = secret || name == headerBCC
+		if w.Tag != 'A' {
+			return nil, badHeaderType(name, w.Tag)
+		}
+		for a := wire.WalkArray(w.Value); a.Next(); {
+			if a.Tag != 'S' {
+				return nil, badHeaderType(name, a.Tag)
+			}
+			b.keys = append(b.keys, alias(a.Value))
+		}
+	}
+	if !secret {
+		return content, nil
+	}
+	b.withoutBCC = keepFields(append(b.withoutBCC[:0], content...), func(name, _ []byte) bool { return string(name) != headerBCC })
+	return b.withoutBCC, nil
+}
+
+func badHeaderType(header string, tag byte) error {
+	return exceptionf(wire.PreconditionFailed, "invalid message: {unacceptable_type_in_header,%q,%s}", header, tagNames[tag])
+}
+
+// AppendFields implements kernel.Fields. It appends the headers of the last message
+// built.
+func (b *builder) AppendFields(dst []kernel.Field) []kernel.Field {
+	for w := wire.WalkTable(b.fields); w.Next(); {
+		f := kernel.Field{Name: alias(w.Name)}
+		switch w.Tag {
+		case 'V':
+		case 'S', 'x':
+			f.Kind, f.Text = kernel.FieldText, alias(w.Value)
+		case 't':
+			if f.Kind = kernel.FieldBool; w.Value[0] != 0 {
+				f.Bits = 1
+			}
+		case 'f':
+			f.Kind, f.Bits = kernel.FieldFloat, math.Float64bits(float64(math.Float32frombits(binary.BigEndian.Uint32(w.Value))))
+		case 'd':
+			f.Kind, f.Bits = kernel.FieldFloat, binary.BigEndian.Uint64(w.Value)
+		case 'b', 'B', 's', 'u', 'I', 'i', 'l', 'L':
+			f.Kind, f.Bits = kernel.FieldInt, uint64(integer(w.Tag, w.Value))
+		default:
+			f.Kind, f.Text = kernel.FieldOther, opaque(w.Tag, w.Value)
+		}
+		dst = append(dst, f)
+	}
+	return dst
+}
+
+// integer decodes an integer field.
+func integer(tag byte, v []byte) int64 {
+	var u uint64
+	for _, octet := range v {
+		u = u<<8 | uint64(octet)
+	}
+	switch tag {
+	case 'b':
+		return int64(int8(u))
+	case 's':
+		return int64(int16(u))
+	case 'I':
+		return int64(int32(u))
+	}
+	return int64(u)
+}
+
+// opaque encodes a field as argument encodes a kernel.Raw, so that headers and binding
+// arguments can be compared.
+func opaque(tag byte, v []byte) string {
+	entry := []byte{0, tag}
+	if tag == 'A' || tag == 'F' {
+		entry = binary.BigEndian.AppendUint32(entry, uint32(len(v)))
+	}
+	t, err := wire.ReadTable(append(entry, v...))
+	if err != nil || len(t) != 1 {
+		return "" // unreachable: validated on arrival
+	}
+	raw, _ := argument(t[0].Value).(kernel.Raw)
+	return string(raw)
+}
+
+// Tables implements broker.Tables for the header tables that AMQP stores. The
+// zero value is ready; safe for concurrent use.
+type Tables struct{}
+
+// Fields implements broker.Tables.
+func (Tables) Fields(table []byte) kernel.Fields { return &builder{fields: table} }
+
+// Keys implements broker.Tables. It returns the CC keys; BCC is not stored.
+func (Tables) Keys(table []byte) []string {
+	var b builder
+	if _, err := b.extractCC(table); err != nil {
+		return nil // unreachable: validated on arrival
+	}
+	return b.keys
+}
+
+// WithoutKeys implements broker.Tables.
+func (Tables) WithoutKeys(table []byte) []byte {
+	kept := keepFields(append([]byte(nil), table...), func(name, _ []byte) bool { return string(name) != headerCC })
+	if len(kept) == 0 {
+		return nil
+	}
+	return kept
 }

@@ -26,7 +26,7 @@ func stored(t testing.TB, r *kernel.Record) *kernel.View {
 	return it.View()
 }
 
-// shown says what a client sees of a record in one line.
+// shown formats the message that a client receives for a record.
 func shown(t testing.TB, r *kernel.Record) string {
 	t.Helper()
 	var e encoder
@@ -67,7 +67,7 @@ func headers(pairs ...string) []kernel.Header {
 }
 
 // The AMQP column of docs/properties.md, for records of all origins.
-func TestShownRecords(t *testing.T) {
+func TestDeliveredRecords(t *testing.T) {
 	value := []byte("v")
 	for _, tc := range []struct {
 		name string
@@ -108,7 +108,7 @@ func TestShownRecords(t *testing.T) {
 	}
 }
 
-// What is stored of a publish, as other protocols see it.
+// The records stored for publishes, as other protocols see them.
 func TestStoredRecords(t *testing.T) {
 	table := func(fields ...wire.Field) wire.Properties {
 		return wire.Properties{Flags: wire.HasHeaders | wire.HasDeliveryMode, DeliveryMode: 2, Headers: wire.AppendTable(nil, fields)[4:]}
@@ -160,9 +160,9 @@ func TestStoredRecords(t *testing.T) {
 	}
 }
 
-// TestTimeOfAPublish: a message without a time of its own has that of the read it
-// came with, or the present one if it did not come from a socket.
-func TestTimeOfAPublish(t *testing.T) {
+// A message without a timestamp gets the time of its socket read, or the current time
+// if it did not come from a socket.
+func TestDefaultTimestamp(t *testing.T) {
 	var b builder
 	begin := time.Now().UnixMilli()
 	must(t, b.build(&wire.BasicPublish{}, &wire.Properties{}, nil, "guest"))
@@ -172,7 +172,7 @@ func TestTimeOfAPublish(t *testing.T) {
 	b.now = 12345
 	must(t, b.build(&wire.BasicPublish{}, &wire.Properties{}, nil, "guest"))
 	if b.record.Timestamp != 12345 {
-		t.Errorf("%d", b.record.Timestamp)
+		t.Errorf("record timestamp = %d, want 12345", b.record.Timestamp)
 	}
 	must(t, b.build(&wire.BasicPublish{}, &wire.Properties{Flags: wire.HasTimestamp, Timestamp: 99}, nil, "guest"))
 	if b.record.Timestamp != 99_000 {
@@ -180,9 +180,8 @@ func TestTimeOfAPublish(t *testing.T) {
 	}
 }
 
-// TestManyHeadersAreLetGo is row 23 of the faults: what one message with very many
-// headers took is not kept for as long as its connection lasts.
-func TestManyHeadersAreLetGo(t *testing.T) {
+// The buffers of a message with very many headers are freed afterwards.
+func TestHeaderBuffersAreFreed(t *testing.T) {
 	var b builder
 	p := wire.Properties{Flags: wire.HasHeaders, Headers: bytes.Repeat([]byte{4, 't', 'y', 'p', 'e', 'I', 0, 0, 0, 1}, 10_000)}
 	must(t, b.build(&wire.BasicPublish{}, &p, nil, "guest"))
@@ -190,7 +189,7 @@ func TestManyHeadersAreLetGo(t *testing.T) {
 		t.Fatalf("%d headers", n)
 	}
 	b.trim()
-	if cap(b.record.Headers) > keptHeaders || cap(b.text) > keptText || cap(b.public) > keptText || cap(b.keys) > keptHeaders {
+	if cap(b.record.Headers) > keptHeaders || cap(b.text) > keptText || cap(b.withoutBCC) > keptText || cap(b.keys) > keptHeaders {
 		t.Errorf("room for %d headers and %d bytes is kept", cap(b.record.Headers), cap(b.text))
 	}
 	must(t, b.build(&wire.BasicPublish{RoutingKey: "k"}, &wire.Properties{}, nil, "guest"))
@@ -200,7 +199,7 @@ func TestManyHeadersAreLetGo(t *testing.T) {
 }
 
 // Every table of every type comes back byte for byte.
-func TestTablesComeBack(t *testing.T) {
+func TestTableRoundTrip(t *testing.T) {
 	for _, table := range []wire.Table{
 		{{Name: "a", Value: "text"}, {Name: "a", Value: "again"}, {Name: "", Value: ""}, {Name: "v"}},
 		{{Name: "user-id", Value: "x"}, {Name: "timestamp", Value: "y"}},
@@ -232,13 +231,13 @@ func TestTimes(t *testing.T) {
 	var e encoder
 	e.read(stored(t, &b.record), "q")
 	if e.props.Timestamp != 1_700_000_000 || string(e.props.Expiration) != "60000" {
-		t.Errorf("%d, %s", e.props.Timestamp, e.props.Expiration)
+		t.Errorf("timestamp = %d, expiration = %s; want 1700000000, 60000", e.props.Timestamp, e.props.Expiration)
 	}
-	props = wire.Properties{Flags: wire.HasTimestamp, Timestamp: 1 << 63} // kept, but no time to order by
+	props = wire.Properties{Flags: wire.HasTimestamp, Timestamp: 1 << 63} // kept, but not a valid record timestamp
 	must(t, b.build(&wire.BasicPublish{}, &props, nil, ""))
 	e.read(stored(t, &b.record), "q")
 	if b.record.Timestamp < before || e.props.Timestamp != 1<<63 {
-		t.Errorf("%d, %d", b.record.Timestamp, e.props.Timestamp)
+		t.Errorf("record timestamp = %d, property = %d; want the current time, 1<<63", b.record.Timestamp, e.props.Timestamp)
 	}
 }
 
@@ -256,17 +255,17 @@ func TestExpirationLimits(t *testing.T) {
 	}
 }
 
-// TestDeliveryCount: what comes from a quorum queue says how often it came back, if
-// it did, whatever its publisher says.
+// Deliveries from a quorum queue carry the broker's x-delivery-count, never the
+// publisher's.
 func TestDeliveryCount(t *testing.T) {
 	c := benchConn(&loop{})
-	h := wire.AppendLongField(nil, headerDeliveries, 77)
+	h := wire.AppendLongField(nil, headerDeliveryCount, 77)
 	_, names := delivered(t, c, &kernel.Record{Headers: []kernel.Header{
 		{Key: kernel.HeaderExchange, Value: []byte{}}, {Key: kernel.HeaderTable, Value: h},
 		{Key: kernel.HeaderContentType, Value: []byte("text/plain")},
 	}}, 3)
 	w := wire.WalkTable(c.enc.props.Headers)
-	if names != headerDeliveries || !w.Next() || len(w.Value) != 8 || w.Value[7] != 3 {
+	if names != headerDeliveryCount || !w.Next() || len(w.Value) != 8 || w.Value[7] != 3 {
 		t.Errorf("headers %q, %v", names, w.Value)
 	}
 }

@@ -8,11 +8,13 @@ import (
 
 	"github.com/rs/zerolog"
 
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/broker"
 	"github.com/trivium-mq/trivium/kernel/edge"
 	"github.com/trivium-mq/trivium/protocols/listener"
 )
 
-// protocol is the front-end's name in listings and metrics.
+// protocol is the protocol's name in listings and metrics.
 const protocol = "amqp"
 
 // Defaults of Config.
@@ -27,13 +29,14 @@ const (
 	DefaultInTotal          = 512 << 20
 	DefaultBlockedBuffer    = 4 << 20
 
-	preAuthFrameMax = 8192      // of frames before the login has succeeded
-	hardMaxMessage  = 512 << 20 // an announced body above this is no message but an attack
-	closeTimeout    = 3 * time.Second
-	settleTime      = 5 * time.Second // for publishes under way when the client closes
+	preAuthFrameMax  = 8192      // frame size limit before authentication
+	hardMaxMessage   = 512 << 20 // a larger announced body is a frame error
+	refusalLogLines  = 60
+	closeTimeout     = 3 * time.Second
+	closePublishWait = 5 * time.Second // wait for in-flight publishes when the client closes
 )
 
-// Config is what a Server is made from. Zero values mean the defaults.
+// Config configures a Server. Zero values select the defaults.
 type Config struct {
 	Edge    *edge.Edge
 	Logger  zerolog.Logger
@@ -44,17 +47,16 @@ type Config struct {
 	FrameMax         int           // bytes, overhead included
 	ChannelMax       int
 	MaxMessage       int           // bytes of body
-	FailureDelay     time.Duration // before a refused login is closed without an answer
-	// OutTotal is how many bytes may wait for all clients together. Beyond it
-	// each has 64 KiB, those with larger messages nothing, or if they have read so
-	// far one, and one that does not read 128 KiB in 15 seconds is cut off.
+	FailureDelay     time.Duration // before a failed login is disconnected without a reply
+	// OutTotal limits the unwritten output of all connections, in bytes. Above it, each
+	// connection may buffer 64 KiB, larger messages go only to fast readers, one at a
+	// time, and a client that reads less than 128 KiB in 15 seconds is disconnected.
 	OutTotal int
-	// InTotal is how many bytes of bodies that are not whole yet all clients
-	// together may have sent. Beyond it they are not read for up to 2 seconds,
-	// then closed (506).
+	// InTotal limits the incomplete message bodies of all connections, in bytes. Above it,
+	// a publisher is paused for up to 2 seconds and then closed (506).
 	InTotal int
-	// BlockedBuffer is how many bytes of publishes are kept for a client while an
-	// alarm holds them up; they count against InTotal. One message may exceed it.
+	// BlockedBuffer limits the publishes held per connection during an alarm, in bytes.
+	// They count against InTotal. A single message may exceed it.
 	BlockedBuffer int
 }
 
@@ -76,38 +78,40 @@ func set[T int | time.Duration](v *T, def T) {
 	}
 }
 
-// Server speaks AMQP on the listeners it is given. Safe for concurrent use.
+// Server serves AMQP connections. It is safe for concurrent use.
 type Server struct {
-	cfg     Config
-	backend backend
-	log     zerolog.Logger
-	running listener.Group
-	out, in *listener.Memory // of Config.OutTotal and InTotal
+	cfg      Config
+	backend  backend
+	log      zerolog.Logger
+	refusals zerolog.Logger // log, limited to refusalLogLines per minute
+	running  listener.Group
+	out, in  *listener.Memory // budgets of Config.OutTotal and Config.InTotal
 
 	mu       sync.Mutex
 	conns    map[*conn]struct{}
 	stopping bool
 }
 
-// NewServer makes a server; it does nothing until Serve.
-func NewServer(cfg Config) *Server { return newServer(cfg, node{cfg.Edge}) }
+// NewServer returns a server. Call Serve to accept connections.
+func NewServer(cfg Config) *Server { return newServer(cfg, edgeBackend{cfg.Edge}) }
 
 func newServer(cfg Config, b backend) *Server {
 	cfg.setDefaults()
 	return &Server{
 		cfg: cfg, backend: b, log: cfg.Logger, conns: make(map[*conn]struct{}),
-		out: listener.NewMemory(cfg.OutTotal), in: listener.NewMemory(cfg.InTotal),
+		refusals: cfg.Logger.Sample(&zerolog.BurstSampler{Burst: refusalLogLines, Period: time.Minute}),
+		out:      listener.NewMemory(cfg.OutTotal), in: listener.NewMemory(cfg.InTotal),
 	}
 }
 
-// Serve accepts connections from l, which it closes, until Shutdown (then it
-// returns nil) or until l fails. Errors that pass are l's to outlive, as those
-// of listener.Listener do.
+// Serve accepts connections from l and closes l on return. It returns nil after
+// Shutdown, or the first accept error. l must retry temporary errors itself, as
+// listener.Listener does.
 func (s *Server) Serve(l net.Listener) error { return s.running.Serve(l, s.handle) }
 
-// Shutdown stops accepting, tells every client to go (320) and waits until all
-// have gone; once ctx is done the rest is cut off. It leaves nothing running.
-// The edge must still work.
+// Shutdown stops accepting, sends connection.close (320) to every client and waits for
+// them to disconnect. When ctx is done, it closes the remaining sockets. No goroutine
+// outlives it. Config.Edge must still be running.
 func (s *Server) Shutdown(ctx context.Context) error {
 	s.mu.Lock()
 	s.stopping = true
@@ -131,4 +135,33 @@ func (s *Server) handle(nc net.Conn) {
 	s.mu.Lock()
 	delete(s.conns, c)
 	s.mu.Unlock()
+}
+
+// backend is the part of the broker that the server uses. Tests replace it.
+type backend interface {
+	Authenticate(ctx context.Context, tenant, user, password string, remote net.Addr) (kernel.Identity, error)
+	Admit(ctx context.Context, tenant, user string, remote net.Addr) (kernel.Identity, error)
+	Anonymous(ctx context.Context, tenant string, remote net.Addr) (kernel.Identity, error)
+	HasTenant(tenant string) (bool, error)
+	Counters(p kernel.Protocol) *broker.Counters
+	Connect(id kernel.Identity, info kernel.ConnectionInfo, end func(reason error)) (link, error)
+}
+
+// Per-connection handles to the broker.
+type (
+	link      = edge.Link
+	member    = edge.Member
+	publisher = edge.Publisher
+	pool      = edge.Pool
+)
+
+// edgeBackend adapts an edge.Edge to backend.
+type edgeBackend struct{ *edge.Edge }
+
+func (n edgeBackend) Connect(id kernel.Identity, info kernel.ConnectionInfo, end func(reason error)) (link, error) {
+	c, err := n.Edge.Connect(id, info, end)
+	if err != nil {
+		return nil, err
+	}
+	return c, nil
 }

@@ -6,7 +6,7 @@ import (
 	"math"
 )
 
-// Flags of the properties, in the order they are written.
+// Property flags, in wire order.
 const (
 	HasContentType     uint16 = 1 << 15
 	HasContentEncoding uint16 = 1 << 14
@@ -26,11 +26,11 @@ const (
 	reservedFlags uint16 = 1<<1 | 1<<0 // bit 0 would announce more flags; nobody uses them
 )
 
-// ClassBasic is the class of every content there is.
+// ClassBasic is the only class that has content.
 const ClassBasic = 60
 
-// Properties of a message. Only fields whose flag is set mean anything. Byte
-// slices alias what was parsed.
+// Properties holds the properties of a message. A field is valid only if its flag is
+// set. Byte slices alias the parsed payload.
 type Properties struct {
 	Flags           uint16
 	DeliveryMode    uint8
@@ -52,9 +52,8 @@ type Properties struct {
 // Has reports whether the property with that flag is set.
 func (p *Properties) Has(flag uint16) bool { return p.Flags&flag != 0 }
 
-// ParseHeader parses the payload of a content header frame. p, unless the
-// error is set, is overwritten and aliases payload; its header table has been
-// checked to its depths.
+// ParseHeader parses the payload of a content header frame into p, which then aliases
+// payload. The header table is validated recursively.
 func ParseHeader(payload []byte, p *Properties) (class uint16, bodySize uint64, err error) {
 	c := cursor{rest: payload}
 	class = c.short()
@@ -143,8 +142,8 @@ func appendProperty(b []byte, set uint16, v []byte) []byte {
 	return appendShortstr(b, v)
 }
 
-// HeaderFrameSize is the most that the header frame of AppendContent takes,
-// overhead included.
+// HeaderFrameSize returns an upper bound on the size of the header frame that
+// AppendContent writes, including overhead.
 func (p *Properties) HeaderFrameSize() int {
 	size := FrameOverhead + 2 + 2 + 8 + 2 // class, weight, body size, flags
 	for _, t := range [...]struct {
@@ -174,9 +173,9 @@ func (p *Properties) HeaderFrameSize() int {
 	return size
 }
 
-// AppendContent appends the header frame and the body frames of a message. Body
-// frames are no larger than frameMax, overhead included; a header frame cannot
-// be split: whether it is small enough is for the caller to see to.
+// AppendContent appends the header frame and the body frames of a message. Body frames
+// are at most frameMax bytes, including overhead. A header frame cannot be split, so
+// the caller must ensure that it fits.
 func AppendContent(b []byte, channel uint16, p *Properties, body []byte, frameMax int) []byte {
 	b, start := beginFrame(b, FrameHeader, channel)
 	b = append(b, 0, ClassBasic, 0, 0)

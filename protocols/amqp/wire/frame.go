@@ -32,14 +32,15 @@ type Frame struct {
 	Payload []byte
 }
 
-// FrameError says why the stream of frames cannot be followed any further.
+// FrameError describes a framing error. The stream cannot be read past it.
 type FrameError struct {
 	Type    byte
 	Octets  []byte // the first bytes of the payload
 	Problem string
 }
 
-// Error gives the text RabbitMQ would, but for how the octets are cut.
+// Error returns RabbitMQ's text for the error, except for how the octets are
+// truncated.
 func (e *FrameError) Error() string {
 	shown, which := e.Octets, "all"
 	if len(shown) > shownOctets {
@@ -52,7 +53,7 @@ func (e *FrameError) Error() string {
 	return fmt.Sprintf("type %d, %s octets = <<%s>>: %s", e.Type, which, strings.Join(list, ","), e.Problem)
 }
 
-// FrameReader cuts a stream into frames. Not safe for concurrent use.
+// FrameReader splits a stream into frames. It is not safe for concurrent use.
 type FrameReader struct {
 	src  io.Reader
 	buf  []byte
@@ -69,9 +70,8 @@ func NewFrameReader(src io.Reader, frameMax int) *FrameReader {
 	return f
 }
 
-// SetFrameMax changes the largest size of a frame, overhead included. As
-// RabbitMQ does, it takes frames whose payload alone is that large, because
-// some clients count that way.
+// SetFrameMax sets the maximum frame size. Like RabbitMQ, the reader accepts a payload
+// of that size, because some clients do not count the overhead.
 func (f *FrameReader) SetFrameMax(n int) { f.max = n }
 
 // Ready reports whether Next will return without reading.
@@ -84,10 +84,9 @@ func (f *FrameReader) Ready() bool {
 	return uint64(size) > uint64(f.max) || len(have) >= int(size)+FrameOverhead
 }
 
-// Next returns the next frame, reading as needed. Payloads returned earlier
-// stay valid while Ready reported true before each later call: a call that
-// has to read may move or overwrite them. Errors: *FrameError, or the
-// reader's own; io.EOF only between frames.
+// Next returns the next frame. If Ready is false, Next reads from the stream, which
+// invalidates all earlier payloads. It returns a *FrameError or the underlying
+// reader's error; io.EOF occurs only between frames.
 func (f *FrameReader) Next() (Frame, error) {
 	if err := f.need(frameHeadSize); err != nil {
 		return Frame{}, err
@@ -119,7 +118,7 @@ func (f *FrameReader) Next() (Frame, error) {
 	return fr, nil
 }
 
-// some returns what is buffered of a payload that will not be read.
+// some returns the buffered part of a rejected payload, for error texts.
 func (f *FrameReader) some(size int64) []byte {
 	b := f.buf[f.r+frameHeadSize : f.w]
 	return b[:min(int64(len(b)), size)]
@@ -152,8 +151,8 @@ func (f *FrameReader) need(n int) error {
 	return nil
 }
 
-// makeRoom moves unread bytes to the front and grows the buffer when n do not
-// fit in, or when the last read filled it.
+// makeRoom moves unread bytes to the front. It grows the buffer if n bytes do not fit
+// or the last read filled it.
 func (f *FrameReader) makeRoom(n int) {
 	size := len(f.buf)
 	if f.full && size < maxIdleBuffer {

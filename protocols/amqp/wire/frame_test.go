@@ -24,7 +24,7 @@ func TestFrameErrors(t *testing.T) {
 			_, err := f.Next()
 			fe, ok := errors.AsType[*FrameError](err)
 			if !ok || fe.Error() != tc.text {
-				t.Errorf("%v", err)
+				t.Errorf("error = %v, want the FrameError of the table", err)
 			}
 			if len(f.buf) > defaultBuffer {
 				t.Errorf("buffer of %d bytes", len(f.buf))
@@ -33,7 +33,7 @@ func TestFrameErrors(t *testing.T) {
 	}
 	long := (&FrameError{Type: 1, Octets: make([]byte, 20), Problem: "x"}).Error()
 	if !strings.HasPrefix(long, "type 1, first 16 octets = <<0,0,") {
-		t.Error(long)
+		t.Errorf("error text = %q, want the first 16 octets", long)
 	}
 }
 
@@ -51,12 +51,12 @@ func TestFrameEnds(t *testing.T) {
 	}
 	f := NewFrameReader(strings.NewReader("GET / HTTP"), 4096)
 	if b, err := f.ReadRaw(8); err != nil || string(b) != "GET / HT" {
-		t.Errorf("%q, %v", b, err)
+		t.Errorf("ReadRaw = %q, %v; want the first 8 bytes", b, err)
 	}
 }
 
-// A stream of frames of all sizes comes back whatever the sizes of the reads,
-// and payloads hold while Ready says so.
+// Frames of all sizes are read correctly for any read size, and payloads stay valid
+// while Ready is true.
 func TestFrameStream(t *testing.T) {
 	var stream []byte
 	var want [][]byte
@@ -160,7 +160,7 @@ func TestHostileHeaders(t *testing.T) {
 		"table of bad types":   "003c 0000 0000000000000000 2000 00000003 016b00",
 	} {
 		if _, _, err := ParseHeader(unhex(t, wire), &p); !errors.Is(err, ErrSyntax) {
-			t.Errorf("%s: %v", name, err)
+			t.Errorf("%s: error %v, want ErrSyntax", name, err)
 		}
 	}
 	_, size, err := ParseHeader(unhex(t, "003c 0000 8000000000000000 0000"), &p)

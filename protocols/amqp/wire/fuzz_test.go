@@ -19,7 +19,7 @@ func FuzzMethod(f *testing.F) {
 		first := m.append(nil)
 		again, err := ReadMethod(first)
 		if err != nil {
-			t.Fatalf("%v: %v", m.ID(), err)
+			t.Fatalf("decoding re-encoded %v: %v", m.ID(), err)
 		}
 		if second := again.append(nil); !bytes.Equal(first, second) {
 			t.Fatalf("%v: %x, then %x", m.ID(), first, second)
@@ -68,7 +68,7 @@ func FuzzTable(f *testing.F) {
 			t.Fatalf("walked %d of %d: %v", n, len(table), w.Err())
 		}
 		if again, err := ReadTable(AppendTable(nil, table)[4:]); err != nil || !equalTables(again, table) {
-			t.Fatalf("%v, %v", again, err)
+			t.Fatalf("round trip = %v, %v; want the original table", again, err)
 		}
 	})
 }

@@ -6,7 +6,7 @@ import (
 	"math"
 )
 
-// MaxDepth is how deep tables and arrays may nest.
+// MaxDepth is the maximum nesting depth of tables and arrays.
 const MaxDepth = 64
 
 // Table is a field table with its order and duplicates kept.
@@ -136,8 +136,8 @@ func (c *cursor) value(depth int) any {
 	}
 }
 
-// AppendTable appends a table with its length. A value of a type that Field
-// does not name is written as void.
+// AppendTable appends a table with its length prefix. A value of a type not listed for
+// Field is written as void.
 func AppendTable(b []byte, t Table) []byte {
 	start := len(b)
 	b = append(b, 0, 0, 0, 0)

@@ -17,11 +17,10 @@ type Walk struct {
 	unnamed bool // an array: no entry has a name
 }
 
-// WalkTable begins a walk over the content of a table, which is what follows
-// its length.
+// WalkTable returns an iterator over an encoded table without its length prefix.
 func WalkTable(content []byte) Walk { return Walk{c: cursor{rest: content}} }
 
-// WalkArray begins a walk over the content of an array; Name stays empty.
+// WalkArray returns an iterator over an encoded array. Name stays empty.
 func WalkArray(content []byte) Walk { return Walk{c: cursor{rest: content}, unnamed: true} }
 
 // Next steps to the next entry; false at the end or at a malformed one.
@@ -37,10 +36,10 @@ func (w *Walk) Next() bool {
 	return w.c.err == nil
 }
 
-// Rest is what has not been walked over yet.
+// Rest returns the bytes not yet visited.
 func (w *Walk) Rest() []byte { return w.c.rest }
 
-// Err is why the walk ended early, nil when it did not.
+// Err returns the error that ended the iteration, if any.
 func (w *Walk) Err() error { return w.c.err }
 
 // skip steps over a value of that tag and returns its bytes.
@@ -66,14 +65,14 @@ func (c *cursor) skip(tag byte) []byte {
 	}
 }
 
-// CheckTable checks the content of a table to its depths, without allocating.
+// CheckTable validates an encoded table recursively, without allocating.
 func CheckTable(content []byte) error {
 	c := cursor{rest: content}
 	c.check('F', 1)
 	return c.err
 }
 
-// check walks everything in c, which is the content of a table or an array.
+// check validates the table or array in c.
 func (c *cursor) check(kind byte, depth int) {
 	if depth > MaxDepth {
 		c.fail("nested too deep")

@@ -22,12 +22,11 @@ import (
 // ProtocolHeader is what a client sends first.
 const ProtocolHeader = "AMQP\x00\x00\x09\x01"
 
-// ErrSyntax is every complaint about a payload: too short, too long, bytes
-// that are not UTF-8 where names are, an unknown type tag, too deep a table.
-// It is wrapped with what was wrong.
+// ErrSyntax is wrapped by every payload error: wrong length, a name that is not UTF-8,
+// an unknown type tag or excessive nesting.
 var ErrSyntax = errors.New("malformed payload")
 
-// ErrUnknownMethod is returned by ReadMethod for ids the table does not have.
+// ErrUnknownMethod is returned by ReadMethod for an unknown method ID.
 var ErrUnknownMethod = errors.New("unknown method")
 
 // ID is a method's class and method id.
@@ -41,7 +40,7 @@ func (id ID) Method() uint16 { return uint16(id) }
 
 func (id ID) number() string { return fmt.Sprintf("%d.%d", id.Class(), id.Method()) }
 
-// Method is one method of the table. The set is closed: methods_gen.go.
+// Method is an AMQP method. All implementations are in methods_gen.go.
 type Method interface {
 	ID() ID
 	read(c *cursor)
@@ -51,7 +50,7 @@ type Method interface {
 // MethodID returns the id at the start of a method frame's payload.
 func MethodID(payload []byte) (ID, error) {
 	if len(payload) < 4 {
-		return 0, fmt.Errorf("%w: a method of %d bytes", ErrSyntax, len(payload))
+		return 0, fmt.Errorf("%w: method frame of only %d bytes", ErrSyntax, len(payload))
 	}
 	return ID(binary.BigEndian.Uint32(payload)), nil
 }
@@ -75,8 +74,8 @@ func ReadMethod(payload []byte) (Method, error) {
 // safe for concurrent use.
 type Decoder struct{ c cursor }
 
-// Decode decodes the payload of a method frame, whose id the caller has looked
-// at, into m. Strings alias payload: they hold only as long as its bytes.
+// Decode decodes a method frame's payload into m, which must match its ID. Strings
+// alias payload.
 func (d *Decoder) Decode(m Method, payload []byte) error { return d.decode(m, payload, true) }
 
 func (d *Decoder) decode(m Method, payload []byte, alias bool) error {
@@ -87,7 +86,7 @@ func (d *Decoder) decode(m Method, payload []byte, alias bool) error {
 		return fmt.Errorf("%v: %w", m.ID(), c.err)
 	}
 	if len(c.rest) != 0 {
-		return fmt.Errorf("%v: %w: %d bytes too many", m.ID(), ErrSyntax, len(c.rest))
+		return fmt.Errorf("%v: %w: %d trailing bytes", m.ID(), ErrSyntax, len(c.rest))
 	}
 	return nil
 }
@@ -98,8 +97,8 @@ func AppendMethod(b []byte, channel uint16, m Method) []byte {
 	return endFrame(m.append(b), start)
 }
 
-// cursor reads fields from a payload. The first error sticks, and everything
-// read after it is zero.
+// cursor reads fields from a payload. After the first error, all reads return zero
+// values.
 type cursor struct {
 	rest  []byte
 	alias bool // strings alias rest instead of being copied
@@ -199,9 +198,8 @@ func appendBits(b []byte, bits ...bool) []byte {
 	return append(b, v)
 }
 
-// appendShortstr appends a short string, cut at 255 bytes on a character's
-// boundary: nothing longer can be written, and a cut text is better than a
-// broken stream.
+// appendShortstr appends a short string, truncated to 255 bytes at a character
+// boundary.
 func appendShortstr[T string | []byte](b []byte, s T) []byte {
 	n := len(s)
 	if n > math.MaxUint8 {

@@ -89,8 +89,7 @@ func TestMethods(t *testing.T) {
 	}
 }
 
-// Every method comes back from its own encoding, and is refused when a byte is
-// missing or left over.
+// Every method survives a round trip and is rejected with a missing or extra byte.
 func TestMethodsAll(t *testing.T) {
 	n := 0
 	for class := range 100 {
@@ -104,7 +103,7 @@ func TestMethodsAll(t *testing.T) {
 			payload := m.append(nil)
 			got, err := ReadMethod(payload)
 			if err != nil || !reflect.DeepEqual(got, m) {
-				t.Errorf("%v: %+v, %v", m.ID(), got, err)
+				t.Errorf("%v: round trip = %+v, %v; want the original method", m.ID(), got, err)
 			}
 			for cut := 4; cut < len(payload); cut++ {
 				if _, err := ReadMethod(payload[:cut]); !errors.Is(err, ErrSyntax) {
@@ -291,7 +290,7 @@ func TestCodes(t *testing.T) {
 		}
 	}
 	if Code(299).String() != "299" || NotFound.String() != "NOT_FOUND" {
-		t.Error("names")
+		t.Error("Code.String: want the name of a known code and the number of an unknown one")
 	}
 }
 
@@ -299,6 +298,6 @@ func TestFloatsKeepTheirBits(t *testing.T) {
 	b := AppendTable(nil, Table{{"n", math.NaN()}, {"i", math.Inf(-1)}})
 	got, err := ReadTable(b[4:])
 	if err != nil || !equalTables(got, Table{{"n", math.NaN()}, {"i", math.Inf(-1)}}) {
-		t.Errorf("%v, %v", got, err)
+		t.Errorf("round trip = %v, %v; want NaN and -Inf", got, err)
 	}
 }

@@ -205,8 +205,8 @@ func (m method) writeRead(p func(string, ...any)) {
 	p("}\n")
 }
 
-// allReservedBits tells whether the run of bits that begins at field i holds
-// nothing that is kept.
+// allReservedBits reports whether the run of bits starting at field i contains only
+// reserved fields.
 func (m method) allReservedBits(i int) bool {
 	for ; i < len(m.fields) && m.fields[i].kind == "bit"; i++ {
 		if !m.fields[i].reserved() {

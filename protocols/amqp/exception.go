@@ -9,25 +9,25 @@ import (
 	"github.com/trivium-mq/trivium/protocols/amqp/wire"
 )
 
-// fault is an error that goes to the client: it closes the channel, or with a
-// hard code the connection.
-type fault struct {
+// exception is an error reported to the client (specification section 4.8.1). A soft
+// code closes the channel; a hard code closes the connection.
+type exception struct {
 	code wire.Code
 	text string  // after the code's name
-	id   wire.ID // the method at fault, 0 = none
+	id   wire.ID // the failed method, or 0
 }
 
-// Error gives the reply text as clients see it.
-func (f *fault) Error() string { return f.code.String() + " - " + f.text }
+// Error returns the reply text.
+func (f *exception) Error() string { return f.code.String() + " - " + f.text }
 
 var sprintf = fmt.Sprintf
 
-func faultf(code wire.Code, format string, args ...any) *fault {
-	return &fault{code: code, text: fmt.Sprintf(format, args...)}
+func exceptionf(code wire.Code, format string, args ...any) *exception {
+	return &exception{code: code, text: fmt.Sprintf(format, args...)}
 }
 
-// codes is the one table from the kernel's errors to reply codes.
-var codes = [...]wire.Code{
+// replyCodes maps kernel error codes to AMQP reply codes.
+var replyCodes = [...]wire.Code{
 	kernel.CodeInternal:       wire.InternalError,
 	kernel.CodeNotFound:       wire.NotFound,
 	kernel.CodeExists:         wire.PreconditionFailed,
@@ -47,30 +47,30 @@ var codes = [...]wire.Code{
 	kernel.CodeSequenceGap:    wire.PreconditionFailed,
 	kernel.CodeFenced:         wire.InternalError,
 	kernel.CodeDropped:        wire.NotFound,
-	kernel.CodePressure:       wire.PreconditionFailed, // RabbitMQ has no refusal of declarations for it
+	kernel.CodePressure:       wire.PreconditionFailed, // RabbitMQ has no code for this: it never rejects declarations during an alarm
 }
 
-// refused turns a kernel error into the fault a client gets. A detail that
-// names the object says it all.
-func refused(vhost string, err error) *fault {
+// fromKernelError converts a kernel error to an exception. A detail that already names
+// the object is used unchanged.
+func fromKernelError(vhost string, err error) *exception {
 	e, ok := errors.AsType[*kernel.Error](err)
 	if !ok {
-		return faultf(wire.InternalError, "%v", err)
+		return exceptionf(wire.InternalError, "%v", err)
 	}
 	code := wire.InternalError
-	if int(e.Code) < len(codes) {
-		code = codes[e.Code]
+	if int(e.Code) < len(replyCodes) {
+		code = replyCodes[e.Code]
 	}
 	switch {
 	case e.Code == kernel.CodeLocked && e.Detail != "":
-		return faultf(code, "%s.", e.Detail) // RabbitMQ's text, to the dot
+		return exceptionf(code, "%s.", e.Detail) // RabbitMQ's text ends with a period
 	case e.Detail != "" && (e.Name == "" || strings.Contains(e.Detail, "'"+e.Name+"'")):
-		return faultf(code, "%s", e.Detail)
+		return exceptionf(code, "%s", e.Detail)
 	case e.Code == kernel.CodeNotFound || e.Code == kernel.CodeDropped:
-		return faultf(code, "no %s '%s' in vhost '%s'", e.Object, e.Name, vhost)
+		return exceptionf(code, "no %s '%s' in vhost '%s'", e.Object, e.Name, vhost)
 	case e.Detail == "":
-		return faultf(code, "%s '%s' in vhost '%s'", e.Object, e.Name, vhost)
+		return exceptionf(code, "%s '%s' in vhost '%s'", e.Object, e.Name, vhost)
 	default:
-		return faultf(code, "%s '%s' in vhost '%s': %s", e.Object, e.Name, vhost, e.Detail)
+		return exceptionf(code, "%s '%s' in vhost '%s': %s", e.Object, e.Name, vhost, e.Detail)
 	}
 }

@@ -11,8 +11,8 @@ import (
 	"github.com/trivium-mq/trivium/protocols/amqp/wire"
 )
 
-// delivered is what a client with this frame_max gets of a record: the size of
-// its header frame and the names in its header table.
+// delivered returns the header frame size and header names that a client with this
+// frame_max receives for a record.
 func delivered(t *testing.T, c *conn, r *kernel.Record, failed int32) (size int, names string) {
 	t.Helper()
 	k := &consumer{ch: &channel{c: c, id: 1}, tag: "tag", topic: "q", m: &nullMember{}} // a quorum queue's
@@ -42,8 +42,7 @@ func delivered(t *testing.T, c *conn, r *kernel.Record, failed int32) (size int,
 	return len(fr.Payload) + wire.FrameOverhead, strings.Join(list, " ")
 }
 
-// TestHeaderFrameFits: no header frame is larger than the client takes, and
-// what is left out is what the documentation says.
+// No header frame exceeds frame_max, and headers are dropped as documented.
 func TestHeaderFrameFits(t *testing.T) {
 	big := bytes.Repeat([]byte("v"), 5000)
 	text := kernel.Header{Key: kernel.HeaderContentType, Value: []byte("text/plain")}
@@ -103,19 +102,19 @@ func TestHeaderFrameFits(t *testing.T) {
 				if tc.want != "" && names != tc.want {
 					t.Errorf("headers %q, want %q", names, tc.want)
 				}
-				if tc.cut != strings.HasSuffix(names, headerCut) {
+				if tc.cut != strings.HasSuffix(names, headerDropped) {
 					t.Errorf("marked as cut: %v", !tc.cut)
 				}
 			}
-			if n := c.count.HeadersDropped.Load(); (n == 2) != tc.cut {
+			if n := c.counters.HeadersDropped.Load(); (n == 2) != tc.cut {
 				t.Errorf("counted %d", n)
 			}
 		})
 	}
 }
 
-// TestReturnedHeaderFits: so it is when a message goes back to its publisher,
-// whose frames may count a little more than ours.
+// The header frame of a returned message also fits, although the publisher may not
+// count frame overhead.
 func TestReturnedHeaderFits(t *testing.T) {
 	client, server := net.Pipe()
 	defer client.Close()

@@ -11,15 +11,14 @@ import (
 	"github.com/trivium-mq/trivium/protocols/amqp/wire"
 )
 
-// named returns what the reply_to of a request of ch reads at a queue.
+// named returns the reply_to that a consumer sees for a request published on ch.
 func named(t testing.TB, ch *amqp.Channel, requests <-chan amqp.Delivery, key string) string {
 	t.Helper()
 	publish(t, ch, key, amqp.Publishing{ReplyTo: replyToQueue})
 	return receive(t, requests).ReplyTo
 }
 
-// TestReplyTo: a request has a name to answer to that is its channel's until the consumer
-// is cancelled; then it has another one.
+// A channel's reply name is stable until its reply consumer is cancelled.
 func TestReplyTo(t *testing.T) {
 	n, addr := startServer(t, Config{})
 	ch, server := openChannel(t, dial(t, addr)), openChannel(t, dial(t, addr))
@@ -35,12 +34,12 @@ func TestReplyTo(t *testing.T) {
 	}
 	n.mu.Lock()
 	if s := n.queues[name].spec; !s.Exclusive || !s.AutoDelete || s.Durable {
-		t.Errorf("%+v", s)
+		t.Errorf("reply queue = %+v, want exclusive, auto-delete and not durable", s)
 	}
 	n.mu.Unlock()
 	publish(t, server, name, amqp.Publishing{CorrelationId: "c", Body: []byte("answer")})
 	if d := receive(t, answers); d.CorrelationId != "c" || d.ConsumerTag != "tag" || d.Exchange != "" || d.RoutingKey != name || d.Redelivered {
-		t.Errorf("%+v", d)
+		t.Errorf("reply = %+v, want the published one", d)
 	}
 	must(t, ch.Cancel("tag", false))
 	if _, err := openChannel(t, dial(t, addr)).QueueDeclarePassive(name, false, false, false, false, nil); err.(*amqp.Error).Code != amqp.NotFound {
@@ -53,9 +52,9 @@ func TestReplyTo(t *testing.T) {
 	}
 }
 
-// TestReplyConsumerEndedByTheNode: the client is told, and what it publishes then is
-// refused rather than answered to nobody.
-func TestReplyConsumerEndedByTheNode(t *testing.T) {
+// When the broker cancels the reply consumer, the client is notified and further
+// requests are rejected.
+func TestReplyConsumerCancelledByBroker(t *testing.T) {
 	n, addr := startServer(t, Config{})
 	ch := openChannel(t, dial(t, addr))
 	cancelled := ch.NotifyCancel(make(chan string, 1))
@@ -74,13 +73,13 @@ func TestReplyConsumerEndedByTheNode(t *testing.T) {
 	closed := ch.NotifyClose(make(chan *amqp.Error, 1))
 	publish(t, ch, "q", amqp.Publishing{ReplyTo: replyToQueue})
 	if e := receive(t, closed); e.Code != amqp.PreconditionFailed || !strings.HasSuffix(e.Reason, " - fast reply consumer does not exist") {
-		t.Error(e)
+		t.Errorf("close = %v, want 406 for a missing reply consumer", e)
 	}
 }
 
-// TestReplyNameOfWhatIsHeld: a request that waits for the end of an alarm has the name
-// that was right when it came, although the consumer has gone meanwhile.
-func TestReplyNameOfWhatIsHeld(t *testing.T) {
+// A request held during an alarm keeps the reply name that it had on arrival, even if
+// the consumer is cancelled meanwhile.
+func TestReplyNameOfHeldPublish(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newFakeNode()
 		q := &fakeQueue{name: "q", node: n, failed: map[int64]int32{}}
@@ -113,14 +112,14 @@ func TestReplyNameOfWhatIsHeld(t *testing.T) {
 	})
 }
 
-// TestReplyToAllocatesNothing: neither for a message that asks for it nor for others.
+// Replacing reply_to does not allocate.
 func TestReplyToAllocatesNothing(t *testing.T) {
 	c := newConn(newServer(Config{}, newFakeNode()), nil)
 	ch := &channel{c: c, reply: &consumer{topic: kernel.ReplyName()}}
 	asks := wire.Properties{Flags: wire.HasReplyTo, ReplyTo: []byte(replyToQueue)}
 	other := wire.Properties{Flags: wire.HasReplyTo, ReplyTo: []byte(replyToQueue + "-not")}
 	if got := string(ch.replyTo(&asks)); got != ch.reply.topic || ch.replyTo(&other) != nil {
-		t.Fatalf("%q", got)
+		t.Fatalf("replyTo = %q, want the reply queue for the pseudo-queue only", got)
 	}
 	if n := testing.AllocsPerRun(100, func() { ch.replyTo(&asks); ch.replyTo(&other); ch.replyTo(&benchProps) }); n != 0 {
 		t.Errorf("%v allocations", n)

@@ -10,8 +10,8 @@ import (
 	"github.com/trivium-mq/trivium/protocols/amqp/wire"
 )
 
-// The ring of unsettled deliveries does what a sorted list of tags does, in
-// memory that follows what is unsettled.
+// unacked behaves like a sorted list of tags, in memory proportional to the unsettled
+// deliveries.
 func TestUnackedModel(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		var u unacked
@@ -64,21 +64,21 @@ func TestUnackedModel(t *testing.T) {
 			if !slices.Equal(have, model) {
 				t.Fatalf("%v, want %v", have, model)
 			}
-			if live := len(u.entries) - u.head; live > 2*len(model)+2*squeezeFrom {
+			if live := len(u.entries) - u.head; live > 2*len(model)+2*compactThreshold {
 				t.Fatalf("%d entries for %d", live, len(model))
 			}
 		}
 	})
 }
 
-// Whatever the order of completions, the client learns each outcome once, and a
-// confirm with multiple covers nothing that is not done.
+// For any completion order, each outcome is confirmed once, and a confirm with
+// multiple set covers no pending publish.
 func TestConfirmsModel(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		c := newConn(newServer(Config{}, newFakeNode()), nil)
 		ch := &channel{c: c, id: 1}
 		w := newConfirms(ch)
-		truth := map[uint64]outcome{} // of what is done
+		truth := map[uint64]outcome{} // outcomes of completed publishes
 		known := map[uint64]outcome{}
 		var open []uint64
 		last := uint64(0)
@@ -118,7 +118,7 @@ func TestConfirmsModel(t *testing.T) {
 	})
 }
 
-// told reads what was sent as a client would.
+// told decodes the sent confirms as a client would.
 func told(t *rapid.T, c *conn, truth, known map[uint64]outcome) {
 	frames := wire.NewFrameReader(&loop{b: c.out.buf}, 4096)
 	for n := len(c.out.buf); n > 0; {
@@ -163,7 +163,7 @@ func TestCreditModel(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		c := newConn(newServer(Config{}, newFakeNode()), nil)
 		ch := &channel{c: c, id: 1}
-		k := &consumer{ch: ch, prefetch: rapid.IntRange(0, 2000).Draw(t, "prefetch"), average: assumedBytes, started: true}
+		k := &consumer{ch: ch, prefetch: rapid.IntRange(0, 2000).Draw(t, "prefetch"), avgBytes: assumedBytes, started: true}
 		k.noAck = rapid.Bool().Draw(t, "noAck")
 		c.consuming = rapid.IntRange(1, 50).Draw(t, "consumers")
 		for range 100 {
@@ -174,11 +174,11 @@ func TestCreditModel(t *testing.T) {
 			if !k.noAck && k.prefetch > 0 && k.credit+k.held > k.prefetch {
 				t.Fatalf("credit %d and %d held, prefetch %d", k.credit, k.held, k.prefetch)
 			}
-			if k.credit > 1 && k.credit*k.average*c.consuming > 2*creditBytes && k.average <= assumedBytes {
-				t.Fatalf("credit %d for %d bytes each, %d consumers", k.credit, k.average, c.consuming)
+			if k.credit > 1 && k.credit*k.avgBytes*c.consuming > 2*creditBytes && k.avgBytes <= assumedBytes {
+				t.Fatalf("credit %d for %d bytes each, %d consumers", k.credit, k.avgBytes, c.consuming)
 			}
 			if k.credit == 0 && !c.out.full() && (k.noAck || k.prefetch == 0 || k.held < k.prefetch) {
-				t.Fatal("it starves")
+				t.Fatal("consumer has no credit although prefetch and buffer allow it")
 			}
 			n := rapid.IntRange(0, k.credit).Draw(t, "delivered")
 			k.credit -= n
@@ -186,8 +186,8 @@ func TestCreditModel(t *testing.T) {
 				k.held += n
 			}
 			if n > 0 {
-				k.measure(rapid.IntRange(1, assumedBytes).Draw(t, "size"))
-				for k.credit > 0 && k.credit*k.average*c.consuming > 2*creditBytes {
+				k.observeSize(rapid.IntRange(1, assumedBytes).Draw(t, "size"))
+				for k.credit > 0 && k.credit*k.avgBytes*c.consuming > 2*creditBytes {
 					k.credit-- // granted for smaller ones; they come
 				}
 			}

@@ -1,0 +1,260 @@
+package amqp
+
+import (
+	"iter"
+	"sort"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/protocols/amqp/wire"
+)
+
+func (ch *channel) onAck(m *wire.BasicAck) error {
+	return ch.settle(m.DeliveryTag, m.Multiple, kernel.Accept)
+}
+
+func (ch *channel) onNack(m *wire.BasicNack) error {
+	return ch.settle(m.DeliveryTag, m.Multiple, nackOutcome(m.Requeue))
+}
+
+func (ch *channel) onReject(m *wire.BasicReject) error {
+	return ch.settle(m.DeliveryTag, false, nackOutcome(m.Requeue))
+}
+
+func nackOutcome(requeue bool) kernel.Outcome {
+	if requeue {
+		return kernel.Release
+	}
+	return kernel.Reject
+}
+
+// settle settles the delivery with the given tag, or all up to it if multiple is set.
+func (ch *channel) settle(tag uint64, multiple bool, how kernel.Outcome) error {
+	if !multiple {
+		o := ch.c.out
+		o.mu.Lock()
+		e, ok := ch.unacked.remove(tag)
+		if ok {
+			e.consumer.held--
+		}
+		o.mu.Unlock()
+		if !ok {
+			return exceptionf(wire.PreconditionFailed, "unknown delivery tag %d", tag)
+		}
+		ch.c.batchSettle(&e, how)
+		return nil
+	}
+	if !ch.settleTo(tag, how) {
+		return exceptionf(wire.PreconditionFailed, "unknown delivery tag %d", tag)
+	}
+	return nil
+}
+
+// settleTo settles all deliveries up to tag, or all of them if tag is 0. It reports
+// whether the tag is known.
+func (ch *channel) settleTo(tag uint64, how kernel.Outcome) bool {
+	c := ch.c
+	c.out.mu.Lock()
+	entries, ok := ch.unacked.removeTo(tag, c.entries[:0])
+	for i := range entries {
+		entries[i].consumer.held--
+	}
+	c.out.mu.Unlock()
+	for i := range entries {
+		c.batchSettle(&entries[i], how)
+	}
+	clear(entries)
+	c.entries = entries[:0]
+	if cap(entries) > keepBuffer/32 {
+		c.entries = nil
+	}
+	return ok
+}
+
+// batchSettle adds a settle to the consumer's current run, so that consecutive offsets
+// take one kernel call.
+func (c *conn) batchSettle(e *unackedEntry, how kernel.Outcome) {
+	k := e.consumer
+	if k.pooled {
+		k.freed++
+	}
+	if !k.listed {
+		k.listed = true
+		c.settling = append(c.settling, k)
+	}
+	if k.hasRun && k.runOutcome == how && k.runPartition == e.partition && k.runLast+1 == e.offset {
+		k.runLast++
+		return
+	}
+	k.flushRun()
+	k.hasRun, k.runOutcome, k.runPartition, k.runFirst, k.runLast = true, how, e.partition, e.offset, e.offset
+}
+
+func (k *consumer) flushRun() {
+	if k.hasRun {
+		k.hasRun = false
+		k.m.Settle(k.runOutcome, k.runPartition, k.runFirst, k.runLast)
+	}
+}
+
+// flushSettles passes batched settles to the kernel, grants the freed credit and
+// removes cancelled consumers that have no unacked deliveries left.
+func (c *conn) flushSettles() {
+	if len(c.settling) == 0 {
+		return
+	}
+	for i, k := range c.settling {
+		k.listed = false
+		k.flushRun()
+		if k.freed > 0 {
+			k.ch.pool.Put(k.freed)
+			k.freed = 0
+		}
+		o := c.out
+		o.mu.Lock()
+		n := k.grant()
+		leave := k.shouldLeave()
+		o.mu.Unlock()
+		if n > 0 {
+			k.m.Credit(n)
+		}
+		if leave {
+			k.m.Leave()
+		}
+		c.settling[i] = nil
+	}
+	c.settling = c.settling[:0]
+}
+
+func (ch *channel) onRecover(requeue, answer bool) error {
+	if !requeue {
+		return exceptionf(wire.NotImplemented, "requeue=false")
+	}
+	ch.settleTo(0, kernel.Release)
+	ch.c.flushSettles()
+	if answer {
+		ch.send(&wire.BasicRecoverOk{})
+	}
+	return nil
+}
+
+// unackedEntry is one delivery that the client has not settled.
+type unackedEntry struct {
+	tag       uint64
+	offset    int64
+	consumer  *consumer // nil once settled
+	partition int32
+}
+
+// unacked holds a channel's unsettled deliveries in tag order. It compacts itself when
+// more than half of the entries are settled, so its memory depends on the number of
+// unsettled deliveries and not on the span of tags.
+type unacked struct {
+	entries []unackedEntry // from head on; the first is never settled
+	head    int
+	settled int // entries from head on that are settled
+}
+
+const compactThreshold = 64
+
+// len is the number of deliveries that are not settled.
+func (u *unacked) len() int { return len(u.entries) - u.head - u.settled }
+
+// push adds a delivery with a tag above all others.
+func (u *unacked) push(e unackedEntry) {
+	if len(u.entries) == cap(u.entries) && u.head > len(u.entries)/2 { // shift only if that frees at least half
+		n := copy(u.entries, u.entries[u.head:])
+		clear(u.entries[n:])
+		u.entries, u.head = u.entries[:n], 0
+	}
+	u.entries = append(u.entries, e)
+}
+
+// find returns the index of tag, or -1 if it is unknown or settled.
+func (u *unacked) find(tag uint64) int {
+	live := u.entries[u.head:]
+	if len(live) == 0 || tag < live[0].tag {
+		return -1
+	}
+	i := int(min(tag-live[0].tag, uint64(len(live)))) // exact unless the slice was compacted
+	if i >= len(live) || live[i].tag != tag {
+		i = sort.Search(len(live), func(i int) bool { return live[i].tag >= tag })
+	}
+	if i == len(live) || live[i].tag != tag || live[i].consumer == nil {
+		return -1
+	}
+	return u.head + i
+}
+
+// remove removes and returns one delivery.
+func (u *unacked) remove(tag uint64) (unackedEntry, bool) {
+	i := u.find(tag)
+	if i < 0 {
+		return unackedEntry{}, false
+	}
+	e := u.entries[i]
+	u.entries[i].consumer = nil
+	u.settled++
+	u.trim()
+	return e, true
+}
+
+// removeTo removes all deliveries up to tag, or all of them if tag is 0, and appends
+// them to dst. It returns false if tag is unknown.
+func (u *unacked) removeTo(tag uint64, dst []unackedEntry) ([]unackedEntry, bool) {
+	end := len(u.entries)
+	if tag != 0 {
+		i := u.find(tag)
+		if i < 0 {
+			return dst, false
+		}
+		end = i + 1
+	}
+	for i := u.head; i < end; i++ {
+		if u.entries[i].consumer == nil {
+			u.settled--
+			continue
+		}
+		dst = append(dst, u.entries[i])
+		u.entries[i].consumer = nil
+	}
+	u.head = end
+	u.trim()
+	return dst, true
+}
+
+// trim advances head to the first unsettled entry and compacts the slice if most
+// entries are settled.
+func (u *unacked) trim() {
+	for u.head < len(u.entries) && u.entries[u.head].consumer == nil {
+		u.head++
+		u.settled--
+	}
+	if u.head == len(u.entries) {
+		u.entries, u.head, u.settled = u.entries[:0], 0, 0
+		return
+	}
+	if u.settled < compactThreshold || u.settled*2 < len(u.entries)-u.head {
+		return
+	}
+	kept := u.entries[:0]
+	for _, e := range u.entries[u.head:] {
+		if e.consumer != nil {
+			kept = append(kept, e)
+		}
+	}
+	clear(u.entries[len(kept):])
+	u.entries, u.head, u.settled = kept, 0, 0
+}
+
+// all yields the unsettled deliveries in order.
+func (u *unacked) all() iter.Seq[unackedEntry] {
+	return func(yield func(unackedEntry) bool) {
+		for _, e := range u.entries[u.head:] {
+			if e.consumer != nil && !yield(e) {
+				return
+			}
+		}
+	}
+}
+
+func (u *unacked) reset() { *u = unacked{} }
