@@ -10,6 +10,7 @@ import (
 
 	"github.com/trivium-mq/trivium/integration/harness"
 	"github.com/trivium-mq/trivium/protocols/mqtt/wire"
+	"github.com/trivium-mq/trivium/protocols/mqtt/wire/wiretest"
 )
 
 // raw5 is an MQTT 5 client that speaks packets.
@@ -51,13 +52,13 @@ func (c *raw5) next() (kind byte, body []byte) {
 // connect begins with CONNECT and goes on with AUTH until CONNACK.
 func (c *raw5) connect(method string, session sasl.Session, data []byte) *wire.ConnectAnswer {
 	c.t.Helper()
-	req := wire.ConnectRequest{Version: wire.V5, Clean: true, ClientID: "scram", ReceiveMaximum: 10, RequestProblem: true, AuthMethod: method, AuthData: data}
+	req := wiretest.ConnectRequest{Version: wire.V5, Clean: true, ClientID: "scram", ReceiveMaximum: 10, RequestProblem: true, AuthMethod: method, AuthData: data}
 	c.send(req.Append(nil))
 	kind, body := c.answer(method, session)
 	if kind != wire.Connack {
 		c.t.Fatalf("packet type %d, want CONNACK", kind)
 	}
-	a, err := wire.ParseConnack(wire.V5, body)
+	a, err := wiretest.ParseConnack(wire.V5, body)
 	must(c.t, err)
 	return a
 }

@@ -15,6 +15,7 @@ import (
 
 	"github.com/trivium-mq/trivium/integration/harness"
 	packet "github.com/trivium-mq/trivium/protocols/mqtt/wire"
+	"github.com/trivium-mq/trivium/protocols/mqtt/wire/wiretest"
 )
 
 // windowOf is how many publishes a streamer has in flight.
@@ -64,7 +65,7 @@ func (s *streamer) connection(ctx context.Context) error {
 	}
 	defer func() { _ = conn.Close() }()
 	rd := packet.NewReader(conn, 1<<20)
-	connect := packet.ConnectRequest{
+	connect := wiretest.ConnectRequest{
 		Version: packet.V5, ClientID: s.topic, SessionExpiry: 600, HasUser: true, User: harness.ClusterUser,
 		HasPassword: true, Password: []byte(harness.ClusterPassword),
 	}
@@ -119,7 +120,7 @@ func (s *streamer) read(conn net.Conn, rd *packet.Reader) (out []byte, err error
 		}
 		switch pt := first >> 4; pt {
 		case packet.Connack:
-			a, err := packet.ParseConnack(packet.V5, body)
+			a, err := wiretest.ParseConnack(packet.V5, body)
 			if err != nil {
 				return nil, err
 			}

@@ -17,6 +17,7 @@ import (
 	"github.com/trivium-mq/trivium/integration/harness"
 	"github.com/trivium-mq/trivium/integration/slow"
 	"github.com/trivium-mq/trivium/protocols/mqtt/wire"
+	"github.com/trivium-mq/trivium/protocols/mqtt/wire/wiretest"
 )
 
 // link is a connection that speaks packets.
@@ -34,7 +35,7 @@ func dialOnce(at harness.Addresses, version byte, id string, receiveMaximum uint
 		return nil, err
 	}
 	l := &link{c: c, rd: wire.NewReader(c, 1<<20), version: version}
-	req := wire.ConnectRequest{Version: version, ClientID: id, SessionExpiry: 600, ReceiveMaximum: receiveMaximum}
+	req := wiretest.ConnectRequest{Version: version, ClientID: id, SessionExpiry: 600, ReceiveMaximum: receiveMaximum}
 	if _, err := c.Write(req.Append(nil)); err != nil {
 		_ = c.Close()
 		return nil, err
@@ -45,7 +46,7 @@ func dialOnce(at harness.Addresses, version byte, id string, receiveMaximum uint
 	}
 	var a *wire.ConnectAnswer
 	if err == nil {
-		a, err = wire.ParseConnack(version, body)
+		a, err = wiretest.ParseConnack(version, body)
 	}
 	if err == nil && a.Code != wire.Success {
 		err = fmt.Errorf("CONNACK 0x%02x", a.Code)
@@ -263,7 +264,7 @@ type receiver struct {
 func (r *receiver) serve(l *link) error {
 	if !l.present {
 		clear(r.pending)
-		sub := wire.SubscribeRequest{ID: 1, Filters: []wire.Filter{{Name: r.filter, QoS: 2}}}
+		sub := wiretest.SubscribeRequest{ID: 1, Filters: []wire.Filter{{Name: r.filter, QoS: 2}}}
 		if _, err := l.c.Write(sub.Append(nil, r.version)); err != nil {
 			return err
 		}

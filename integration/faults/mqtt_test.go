@@ -12,6 +12,7 @@ import (
 
 	"github.com/trivium-mq/trivium/integration/harness"
 	"github.com/trivium-mq/trivium/protocols/mqtt/wire"
+	"github.com/trivium-mq/trivium/protocols/mqtt/wire/wiretest"
 )
 
 // versions are the protocol levels that each row is tried in.
@@ -35,11 +36,11 @@ func (s *fixture) device(version byte) *device {
 }
 
 // connected is a device with a session of its own.
-func (s *fixture) connected(req wire.ConnectRequest) *device {
+func (s *fixture) connected(req wiretest.ConnectRequest) *device {
 	s.t.Helper()
 	d := s.device(req.Version)
 	d.send(req.Append(nil))
-	a, err := wire.ParseConnack(req.Version, d.want(wire.Connack))
+	a, err := wiretest.ParseConnack(req.Version, d.want(wire.Connack))
 	must(s.t, err)
 	if a.Code != wire.Success {
 		s.t.Fatalf("CONNACK 0x%02x %s", a.Code, a.Reason)
@@ -47,8 +48,8 @@ func (s *fixture) connected(req wire.ConnectRequest) *device {
 	return d
 }
 
-func fresh(version byte) wire.ConnectRequest {
-	return wire.ConnectRequest{Version: version, ClientID: harness.Name("device"), Clean: true}
+func fresh(version byte) wiretest.ConnectRequest {
+	return wiretest.ConnectRequest{Version: version, ClientID: harness.Name("device"), Clean: true}
 }
 
 func (d *device) send(b []byte) {
@@ -101,7 +102,7 @@ func (d *device) ended(code wire.Code) {
 
 func (d *device) subscribe(filters ...wire.Filter) {
 	d.t.Helper()
-	d.send((&wire.SubscribeRequest{ID: 1, Filters: filters}).Append(nil, d.version))
+	d.send((&wiretest.SubscribeRequest{ID: 1, Filters: filters}).Append(nil, d.version))
 	d.want(wire.Suback)
 }
 
@@ -132,7 +133,7 @@ func (s *fixture) ends(cases ...malformed) {
 			})
 		}
 	}
-	watch.send(wire.AppendPingreq(nil))
+	watch.send(wiretest.AppendPingreq(nil))
 	watch.want(wire.Pingresp) // and no message
 }
 
@@ -210,7 +211,7 @@ func TestMalformedMQTTPublish(t *testing.T) {
 func TestMalformedMQTTSubscribe(t *testing.T) {
 	s := newFixture(t, 64<<20)
 	to := func(filters ...wire.Filter) func(byte) []byte {
-		return func(v byte) []byte { return (&wire.SubscribeRequest{ID: 1, Filters: filters}).Append(nil, v) }
+		return func(v byte) []byte { return (&wiretest.SubscribeRequest{ID: 1, Filters: filters}).Append(nil, v) }
 	}
 	var bad []malformed
 	for _, f := range []string{"", "a#", "a/#/b", "#a", "a+", "+a/b", "a/b+/c", "$share//x", "$share/g", "$share/g/", "$share/+/x", "$share/g#/x", "$share/g/a#"} {
@@ -291,9 +292,9 @@ func TestReceiveMaximum(t *testing.T) {
 	d := s.device(wire.V5)
 	req := fresh(wire.V5)
 	d.send(req.Append(nil))
-	a, err := wire.ParseConnack(wire.V5, d.want(wire.Connack))
+	a, err := wiretest.ParseConnack(wire.V5, d.want(wire.Connack))
 	must(t, err)
-	watch := s.connected(wire.ConnectRequest{Version: wire.V5, ClientID: "watch", SessionExpiry: 60})
+	watch := s.connected(wiretest.ConnectRequest{Version: wire.V5, ClientID: "watch", SessionExpiry: 60})
 	watch.subscribe(wire.Filter{Name: "flows", QoS: 1})
 	flows := int(a.ReceiveMaximum)
 	const step = 128
@@ -313,7 +314,7 @@ func TestReceiveMaximum(t *testing.T) {
 	d.send(packet(wire.V5, 2, uint16(flows+1), "flows", "one more"))
 	d.ended(wire.ReceiveMaximumExceeded)
 	// The last one was not taken, and nothing was lost.
-	watch.send(wire.AppendPingreq(nil))
+	watch.send(wiretest.AppendPingreq(nil))
 	watch.want(wire.Pingresp)
 }
 

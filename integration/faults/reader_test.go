@@ -15,6 +15,7 @@ import (
 	"github.com/trivium-mq/trivium/integration/harness"
 	amqpwire "github.com/trivium-mq/trivium/protocols/amqp/wire"
 	"github.com/trivium-mq/trivium/protocols/mqtt/wire"
+	"github.com/trivium-mq/trivium/protocols/mqtt/wire/wiretest"
 )
 
 // A silent peer is detected after two AMQP heartbeats or 1.5 MQTT keep-alives. Its
@@ -27,7 +28,7 @@ func TestHalfOpen(t *testing.T) {
 	for i := range 10 {
 		harness.PublishConfirmed(t, ch, "", "held", amqp.Publishing{Body: []byte(strconv.Itoa(i))})
 	}
-	watch := s.connected(wire.ConnectRequest{Version: wire.V5, ClientID: "watch", SessionExpiry: 60})
+	watch := s.connected(wiretest.ConnectRequest{Version: wire.V5, ClientID: "watch", SessionExpiry: 60})
 	watch.subscribe(wire.Filter{Name: "wills", QoS: 1})
 
 	began := time.Now()

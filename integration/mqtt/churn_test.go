@@ -13,6 +13,7 @@ import (
 	"github.com/trivium-mq/trivium/integration/harness"
 	"github.com/trivium-mq/trivium/integration/slow"
 	"github.com/trivium-mq/trivium/protocols/mqtt/wire"
+	"github.com/trivium-mq/trivium/protocols/mqtt/wire/wiretest"
 )
 
 // Shared subscribers and a persistent session lose no messages when their connections
@@ -47,9 +48,9 @@ func TestClientsCutOffLoseNothing(t *testing.T) {
 	defer late.Store(true)
 	var clients sync.WaitGroup
 	for i := range 4 {
-		kind, req := "share", func() wire.ConnectRequest { return clean(wire.V5) }
+		kind, req := "share", func() wiretest.ConnectRequest { return clean(wire.V5) }
 		if i == 3 {
-			kind, req = "session", func() wire.ConnectRequest { return session }
+			kind, req = "session", func() wiretest.ConnectRequest { return session }
 		}
 		clients.Go(func() {
 			for seed := uint64(i); !over(); seed += 4 {
@@ -78,7 +79,7 @@ func TestClientsCutOffLoseNothing(t *testing.T) {
 }
 
 // life is one connection: some messages, some of them acknowledged, then cut.
-func life(t *testing.T, req wire.ConnectRequest, share, kind string, rnd *rand.Rand, note func(string, []byte)) {
+func life(t *testing.T, req wiretest.ConnectRequest, share, kind string, rnd *rand.Rand, note func(string, []byte)) {
 	c, err := net.Dial("tcp", shared.MQTT)
 	if err != nil {
 		t.Error(err)
@@ -88,7 +89,7 @@ func life(t *testing.T, req wire.ConnectRequest, share, kind string, rnd *rand.R
 	p := &peer{t: t, c: c, rd: wire.NewReader(c, 1<<20), version: wire.V5}
 	p.send(req.Append(nil))
 	if kind == "share" {
-		sub := wire.SubscribeRequest{ID: 1, Filters: []wire.Filter{{Name: share, QoS: 1}}}
+		sub := wiretest.SubscribeRequest{ID: 1, Filters: []wire.Filter{{Name: share, QoS: 1}}}
 		p.send(sub.Append(nil, wire.V5))
 	}
 	last := -1

@@ -10,6 +10,7 @@ import (
 
 	"github.com/trivium-mq/trivium/integration/harness"
 	"github.com/trivium-mq/trivium/protocols/mqtt/wire"
+	"github.com/trivium-mq/trivium/protocols/mqtt/wire/wiretest"
 )
 
 // peer is a packet-level MQTT client.
@@ -29,26 +30,26 @@ func dial(t testing.TB, at harness.Addresses) *peer {
 }
 
 // connect connects and returns the CONNACK, which may be a refusal.
-func connect(t testing.TB, at harness.Addresses, req wire.ConnectRequest) (*peer, *wire.ConnectAnswer) {
+func connect(t testing.TB, at harness.Addresses, req wiretest.ConnectRequest) (*peer, *wire.ConnectAnswer) {
 	t.Helper()
 	p := dial(t, at)
 	p.version = req.Version
 	p.send(req.Append(nil))
-	a, err := wire.ParseConnack(req.Version, p.want(wire.Connack))
+	a, err := wiretest.ParseConnack(req.Version, p.want(wire.Connack))
 	must(t, err)
 	return p, a
 }
 
-func v5(id string) wire.ConnectRequest {
-	return wire.ConnectRequest{Version: wire.V5, ClientID: id, SessionExpiry: 600}
+func v5(id string) wiretest.ConnectRequest {
+	return wiretest.ConnectRequest{Version: wire.V5, ClientID: id, SessionExpiry: 600}
 }
 
-func clean(version byte) wire.ConnectRequest {
-	return wire.ConnectRequest{Version: version, ClientID: name("client"), Clean: true}
+func clean(version byte) wiretest.ConnectRequest {
+	return wiretest.ConnectRequest{Version: version, ClientID: name("client"), Clean: true}
 }
 
 // open is connect that must succeed.
-func open(t testing.TB, at harness.Addresses, req wire.ConnectRequest) *peer {
+func open(t testing.TB, at harness.Addresses, req wiretest.ConnectRequest) *peer {
 	t.Helper()
 	p, a := connect(t, at, req)
 	if a.Code != wire.Success {
@@ -110,7 +111,7 @@ func (p *peer) wantEnd(code wire.Code) {
 // quiet checks with a ping that no packet is pending.
 func (p *peer) quiet() {
 	p.t.Helper()
-	p.send(wire.AppendPingreq(nil))
+	p.send(wiretest.AppendPingreq(nil))
 	p.want(wire.Pingresp)
 }
 
@@ -121,16 +122,16 @@ func (p *peer) subscribe(filters ...wire.Filter) []byte {
 
 func (p *peer) subscribeID(id uint32, filters ...wire.Filter) []byte {
 	p.t.Helper()
-	p.send((&wire.SubscribeRequest{ID: 7, Identifier: id, Filters: filters}).Append(nil, p.version))
-	_, codes, err := wire.ParseSuback(wire.Suback, p.version, p.want(wire.Suback))
+	p.send((&wiretest.SubscribeRequest{ID: 7, Identifier: id, Filters: filters}).Append(nil, p.version))
+	_, codes, err := wiretest.ParseSuback(wire.Suback, p.version, p.want(wire.Suback))
 	must(p.t, err)
 	return codes
 }
 
 func (p *peer) unsubscribe(filters ...string) []byte {
 	p.t.Helper()
-	p.send((&wire.UnsubscribeRequest{ID: 8, Filters: filters}).Append(nil, p.version))
-	_, codes, err := wire.ParseSuback(wire.Unsuback, p.version, p.want(wire.Unsuback))
+	p.send((&wiretest.UnsubscribeRequest{ID: 8, Filters: filters}).Append(nil, p.version))
+	_, codes, err := wiretest.ParseSuback(wire.Unsuback, p.version, p.want(wire.Unsuback))
 	must(p.t, err)
 	return codes
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/edge"
 	front "github.com/trivium-mq/trivium/protocols/mqtt"
 	"github.com/trivium-mq/trivium/protocols/mqtt/wire"
+	"github.com/trivium-mq/trivium/protocols/mqtt/wire/wiretest"
 )
 
 // failoverNode restarts the broker behind a running MQTT server.
@@ -149,7 +150,7 @@ func TestLeaderTransferFailsNoMQTTPublish(t *testing.T) {
 			topic := fmt.Sprintf("t/%d/%d", version, qos)
 			want := make(chan int, 2)
 			for _, kept := range []uint32{0, 600} {
-				req := wire.ConnectRequest{Version: version, ClientID: fmt.Sprintf("c%d%d%d", version, qos, kept), Clean: kept == 0, SessionExpiry: kept}
+				req := wiretest.ConnectRequest{Version: version, ClientID: fmt.Sprintf("c%d%d%d", version, qos, kept), Clean: kept == 0, SessionExpiry: kept}
 				filter := topic
 				if kept == 0 {
 					filter = "$share/g/" + topic
@@ -158,7 +159,7 @@ func TestLeaderTransferFailsNoMQTTPublish(t *testing.T) {
 				c.subscribe(wire.Filter{Name: filter, QoS: qos})
 				consuming.Go(func() { drainer(c, want) })
 			}
-			p := open(t, s.at, wire.ConnectRequest{Version: version, ClientID: fmt.Sprintf("p%d%d", version, qos), Clean: qos == 1, SessionExpiry: 600})
+			p := open(t, s.at, wiretest.ConnectRequest{Version: version, ClientID: fmt.Sprintf("p%d%d", version, qos), Clean: qos == 1, SessionExpiry: 600})
 			publishing.Go(func() {
 				n := pump(p, qos, topic, over, &progress)
 				t.Logf("version %d, QoS %d: %d messages", version, qos, n)
@@ -214,7 +215,7 @@ func TestMQTTWithoutLeader(t *testing.T) {
 	begin := time.Now()
 	old.send(packet(wire.V311, 1, 1, "t", "refused"))
 	oldest.send(packet(wire.V311, 0, 0, "u", "dropped"))
-	other.send((&wire.SubscribeRequest{ID: 7, Filters: []wire.Filter{{Name: "x", QoS: 1}}}).Append(nil, wire.V5))
+	other.send((&wiretest.SubscribeRequest{ID: 7, Filters: []wire.Filter{{Name: "x", QoS: 1}}}).Append(nil, wire.V5))
 	if code := c.publish("t", "refused"); code != wire.QuotaExceeded {
 		t.Errorf("PUBACK 0x%02x, want Quota Exceeded", code)
 	}
@@ -232,7 +233,7 @@ func TestMQTTWithoutLeader(t *testing.T) {
 	c.quiet()
 	oldest.quiet()
 	old.wantEnd(0)
-	if _, codes, err := wire.ParseSuback(wire.Suback, wire.V5, other.want(wire.Suback)); err != nil || wire.Code(codes[0]) != wire.QuotaExceeded {
+	if _, codes, err := wiretest.ParseSuback(wire.Suback, wire.V5, other.want(wire.Suback)); err != nil || wire.Code(codes[0]) != wire.QuotaExceeded {
 		t.Errorf("SUBACK %x, %v; want Quota Exceeded", codes, err)
 	}
 	s.Lead()

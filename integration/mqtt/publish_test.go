@@ -14,6 +14,7 @@ import (
 	"github.com/trivium-mq/trivium/integration/harness"
 	"github.com/trivium-mq/trivium/protocols/mqtt"
 	"github.com/trivium-mq/trivium/protocols/mqtt/wire"
+	"github.com/trivium-mq/trivium/protocols/mqtt/wire/wiretest"
 )
 
 // 4.6.0-2: PUBACKs in the order of the PUBLISH packets, whatever their targets.
@@ -115,7 +116,7 @@ func TestTopicAlias(t *testing.T) {
 	a, b := name("t"), name("t")
 	sub := open(t, shared, clean(wire.V5))
 	sub.subscribe(wire.Filter{Name: a, QoS: 1}, wire.Filter{Name: b, QoS: 1})
-	alias := wire.AppendTwo(nil, wire.PropTopicAlias, 64)
+	alias := wiretest.AppendTwo(nil, wire.PropTopicAlias, 64)
 	pub := open(t, shared, clean(wire.V5))
 	pub.publish(a, "1", alias...)
 	pub.publish("", "2", alias...)

@@ -16,6 +16,7 @@ import (
 	"github.com/trivium-mq/trivium/integration/harness"
 	"github.com/trivium-mq/trivium/integration/slow"
 	"github.com/trivium-mq/trivium/protocols/mqtt/wire"
+	"github.com/trivium-mq/trivium/protocols/mqtt/wire/wiretest"
 )
 
 // reference starts Mosquitto as the reference broker.
@@ -247,7 +248,7 @@ func TestWillRules(t *testing.T) {
 		watch := open(t, at, clean(wire.V5))
 		watch.subscribe(wire.Filter{Name: base + "/#", QoS: 1})
 		client := func(id string, first bool, expiry, delay uint32, payload string) *peer {
-			req := wire.ConnectRequest{Version: wire.V5, ClientID: base + id, Clean: first, SessionExpiry: expiry}
+			req := wiretest.ConnectRequest{Version: wire.V5, ClientID: base + id, Clean: first, SessionExpiry: expiry}
 			if payload != "" {
 				req.Will = &wire.Will{Topic: base + "/" + id, Payload: []byte(payload), QoS: 1, Delay: delay}
 			}
@@ -310,7 +311,7 @@ func (p *peer) wantFresh(topics ...string) {
 			p.t.Errorf("unexpected message on %s without DUP", m.Topic)
 		}
 	}
-	p.send(wire.AppendPingreq(nil))
+	p.send(wiretest.AppendPingreq(nil))
 	for first, body := p.next(); first>>4 != wire.Pingresp; first, body = p.next() {
 		if first&8 == 0 {
 			p.t.Errorf("unexpected packet % x without DUP", body)
@@ -355,7 +356,7 @@ func TestWillsSurviveKill(t *testing.T) {
 	watch := v5(name("watch"))
 	w := open(t, n.Addresses, watch)
 	w.subscribe(wire.Filter{Name: "will/#", QoS: 1})
-	leave := func(id string, delay uint32) wire.ConnectRequest {
+	leave := func(id string, delay uint32) wiretest.ConnectRequest {
 		req := v5(id)
 		req.Will = &wire.Will{Topic: "will/" + id, Payload: []byte("x"), QoS: 1, Delay: delay, Retain: true}
 		return req

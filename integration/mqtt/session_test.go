@@ -8,18 +8,19 @@ import (
 	"github.com/trivium-mq/trivium/integration/harness"
 	"github.com/trivium-mq/trivium/integration/slow"
 	"github.com/trivium-mq/trivium/protocols/mqtt/wire"
+	"github.com/trivium-mq/trivium/protocols/mqtt/wire/wiretest"
 )
 
 // 3.1.3.1: an empty client identifier.
 func TestEmptyClientID(t *testing.T) {
-	_, a := connect(t, shared, wire.ConnectRequest{Version: wire.V5})
+	_, a := connect(t, shared, wiretest.ConnectRequest{Version: wire.V5})
 	if a.Code != 0 || a.AssignedClientID == "" {
 		t.Errorf("CONNACK %+v, want an assigned client ID", a)
 	}
-	if _, a = connect(t, shared, wire.ConnectRequest{Version: wire.V311, Clean: true}); a.Code != 0 {
+	if _, a = connect(t, shared, wiretest.ConnectRequest{Version: wire.V311, Clean: true}); a.Code != 0 {
 		t.Errorf("CONNACK %+v, want success", a)
 	}
-	if _, a = connect(t, shared, wire.ConnectRequest{Version: wire.V311}); a.Code != 2 {
+	if _, a = connect(t, shared, wiretest.ConnectRequest{Version: wire.V311}); a.Code != 2 {
 		t.Errorf("CONNACK %+v, want code 2", a)
 	}
 }
@@ -48,7 +49,7 @@ func TestPasswordsAreChecked(t *testing.T) {
 func TestSessionKept(t *testing.T) {
 	for _, version := range []byte{wire.V311, wire.V5} {
 		id, topic := name("kept"), name("t")
-		req := wire.ConnectRequest{Version: version, ClientID: id, SessionExpiry: 600}
+		req := wiretest.ConnectRequest{Version: version, ClientID: id, SessionExpiry: 600}
 		p, a := connect(t, shared, req)
 		if a.SessionPresent {
 			t.Error("session present the first time")
@@ -162,7 +163,7 @@ func TestRedeliveryAfterRestart(t *testing.T) {
 	b := harness.Start(t)
 	for name, restart := range map[string]func(){"killed": b.Kill, "stopped": func() { b.Stop() }} {
 		t.Run(name, func(t *testing.T) {
-			reqs := []wire.ConnectRequest{v5(name + "-five"), {Version: wire.V311, ClientID: name + "-four"}, v5(name + "-shared")}
+			reqs := []wiretest.ConnectRequest{v5(name + "-five"), {Version: wire.V311, ClientID: name + "-four"}, v5(name + "-shared")}
 			filters := []string{name + "/+", name + "/x", "$share/" + name + "/" + name + "/x"}
 			pub := open(t, b.Addresses, clean(wire.V5))
 			var sent []*peer
@@ -207,7 +208,7 @@ func TestRedeliveryAfterRestart(t *testing.T) {
 // Sessions, subscriptions and queued messages outlive the node.
 func TestRestart(t *testing.T) {
 	b := harness.Start(t)
-	reqs := []wire.ConnectRequest{v5("five"), {Version: wire.V311, ClientID: "four"}}
+	reqs := []wiretest.ConnectRequest{v5("five"), {Version: wire.V311, ClientID: "four"}}
 	for _, req := range reqs {
 		p := open(t, b.Addresses, req)
 		p.subscribeID(0, wire.Filter{Name: "a/+", QoS: 1}, wire.Filter{Name: "$share/g/jobs", QoS: 1})
@@ -271,7 +272,7 @@ func TestWill(t *testing.T) {
 	willed := func() *peer {
 		req := clean(wire.V5)
 		req.Will = &wire.Will{Topic: topic, Payload: []byte("gone"), QoS: 1}
-		req.Will.SetProperties(section)
+		req.Will.RawProperties = section
 		return open(t, shared, req)
 	}
 	const shown = "1:1 3:text/x 8:re 9:c\x00 b=1 a=2"

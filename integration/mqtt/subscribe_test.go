@@ -10,6 +10,7 @@ import (
 
 	"github.com/trivium-mq/trivium/integration/harness"
 	"github.com/trivium-mq/trivium/protocols/mqtt/wire"
+	"github.com/trivium-mq/trivium/protocols/mqtt/wire/wiretest"
 )
 
 func splitWords(s string) []string { return strings.Fields(s) }
@@ -84,7 +85,7 @@ func TestResubscribe(t *testing.T) {
 // 3.8.3-3: No Local for durable and non-durable subscriptions.
 func TestNoLocal(t *testing.T) {
 	topic := name("t")
-	for _, req := range []wire.ConnectRequest{clean(wire.V5), v5(name("c"))} {
+	for _, req := range []wiretest.ConnectRequest{clean(wire.V5), v5(name("c"))} {
 		p := open(t, shared, req)
 		p.subscribe(wire.Filter{Name: topic, QoS: 1, Options: wire.OptionNoLocal})
 		p.publish(topic, "mine")
@@ -157,7 +158,7 @@ func TestSharedSubscription(t *testing.T) {
 func TestQueueAddress(t *testing.T) {
 	queue := name("queue")
 	p := open(t, shared, v5(name("c")))
-	p.send((&wire.SubscribeRequest{ID: 1, Filters: []wire.Filter{{Name: "$queue/" + queue, QoS: 1}}}).Append(nil, wire.V5))
+	p.send((&wiretest.SubscribeRequest{ID: 1, Filters: []wire.Filter{{Name: "$queue/" + queue, QoS: 1}}}).Append(nil, wire.V5))
 	body := p.want(wire.Suback)
 	if !strings.Contains(string(body), queue) || body[len(body)-1] != 0x80 {
 		t.Errorf("SUBACK %q, want 0x80 naming the queue", body)

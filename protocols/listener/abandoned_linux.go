@@ -7,9 +7,10 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Abandoned reports whether the client of nc, from a Listener, has closed its side, and the last that
-// it has sent came at least that long ago, read or not: the system knows so also of the time in
-// which the process stood still. It is false where that cannot be told.
+// Abandoned reports whether the client has closed its side of nc and last sent data at
+// least ago before now, whether or not that data was read. It asks the operating system,
+// so time during which this process was paused counts. It returns false if nc is not from
+// a Listener or the TCP state is unavailable.
 func Abandoned(nc net.Conn, ago time.Duration) (abandoned bool) {
 	c := socketOf(nc)
 	if c == nil {

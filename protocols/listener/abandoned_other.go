@@ -7,5 +7,5 @@ import (
 	"time"
 )
 
-// Abandoned cannot be told on this system.
+// Abandoned always returns false, because TCP_INFO is only used on Linux.
 func Abandoned(net.Conn, time.Duration) bool { return false }

@@ -71,7 +71,7 @@ func (a *authority) sign(template *x509.Certificate, key *ecdsa.PrivateKey) *x50
 func (a *authority) write(name, kind string, der []byte) string {
 	a.t.Helper()
 	path := filepath.Join(a.dir, name)
-	// Renamed into place, as those who renew certificates do.
+	// Rename into place, as certificate renewal tools do.
 	if err := os.WriteFile(path+".new", pem.EncodeToMemory(&pem.Block{Type: kind, Bytes: der}), 0o600); err != nil {
 		a.t.Fatal(err)
 	}
@@ -81,7 +81,7 @@ func (a *authority) write(name, kind string, der []byte) string {
 	return path
 }
 
-// files are a new certificate of the server, and the authority for clients.
+// files issues a server certificate and writes it with its key and the client CA.
 func (a *authority) files(name string, until time.Time) Files {
 	a.t.Helper()
 	key := newKey(a.t)
@@ -107,7 +107,7 @@ func (a *authority) certificates() *Certificates {
 	return c
 }
 
-// client is a client's certificate.
+// client issues a client certificate.
 func (a *authority) client(subject pkix.Name, names ...string) tls.Certificate {
 	a.t.Helper()
 	key := newKey(a.t)
@@ -126,7 +126,7 @@ func (a *authority) tls(opt TLSOptions) *TLS {
 	return secure
 }
 
-// trust is the configuration of a client.
+// trust returns a client configuration that trusts the authority.
 func (a *authority) trust(certs ...tls.Certificate) *tls.Config {
 	return &tls.Config{RootCAs: a.pool, ServerName: "localhost", Certificates: certs}
 }

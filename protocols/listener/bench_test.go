@@ -8,8 +8,7 @@ import (
 	"testing"
 )
 
-// BenchmarkWrite compares what a connection with TLS writes with what the
-// standard library's does.
+// BenchmarkWrite compares the write throughput of tlsConn with that of tls.Conn.
 func BenchmarkWrite(b *testing.B) {
 	for _, size := range []int{64, 4 << 10, 64 << 10} {
 		for _, own := range []bool{true, false} {

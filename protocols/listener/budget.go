@@ -2,6 +2,7 @@ package listener
 
 import (
 	"errors"
+	"fmt"
 	"net"
 	"net/netip"
 	"sync"
@@ -9,14 +10,15 @@ import (
 	"time"
 )
 
-// Reasons to refuse a connection, which OnError's errors wrap.
+// Reasons for refusing a connection. Errors passed to Options.OnError wrap them.
 var (
-	// ErrBudget: too many are open.
+	// ErrBudget means that a connection limit was reached.
 	ErrBudget = errors.New("too many connections")
-	// ErrAddressBudget: too many of one address have not logged in.
-	ErrAddressBudget = errors.New("too many connections of one address that have not logged in")
-	// ErrHandshakes: too many are in the midst of PROXY, TLS or WebSocket.
-	ErrHandshakes = errors.New("too many handshakes at a time")
+	// ErrAddressBudget means that one address has too many unauthenticated connections.
+	ErrAddressBudget = errors.New("too many unauthenticated connections from one address")
+	// ErrHandshakes means that too many PROXY, TLS or WebSocket handshakes are in
+	// progress.
+	ErrHandshakes = errors.New("too many concurrent handshakes")
 )
 
 // Budget is a limit on connections open at one time. Safe for concurrent use;
@@ -37,7 +39,7 @@ func (b *Budget) Open() int64 {
 	return b.open.Load()
 }
 
-func (b *Budget) take() bool {
+func (b *Budget) acquire() bool {
 	if b == nil {
 		return true
 	}
@@ -48,36 +50,36 @@ func (b *Budget) take() bool {
 	return true
 }
 
-func (b *Budget) give() {
+func (b *Budget) release() {
 	if b != nil {
 		b.open.Add(-1)
 	}
 }
 
-// takeAll takes a place in each budget, or none.
-func takeAll(budgets []*Budget) bool {
+// acquireAll counts one connection in every budget. If a budget is full, it counts none
+// and returns an error that wraps ErrBudget.
+func acquireAll(budgets []*Budget) error {
 	for i, b := range budgets {
-		if !b.take() {
+		if !b.acquire() {
 			for _, taken := range budgets[:i] {
-				taken.give()
+				taken.release()
 			}
-			return false
+			return fmt.Errorf("%w (limit %d)", ErrBudget, b.limit)
 		}
 	}
-	return true
+	return nil
 }
 
-// Addresses is a limit on the connections of one client address that have not
-// logged in, so that one client cannot take the places of all. An IPv6 client
-// is its /64. Safe for concurrent use; nil has no limit.
+// Addresses limits the unauthenticated connections per client address, so that one client
+// cannot use up the connection limit. IPv6 addresses are grouped by /64. It is safe for
+// concurrent use; nil means no limit.
 type Addresses struct {
 	limit int
 	mu    sync.Mutex
 	open  map[netip.Addr]int
 }
 
-// NewAddresses returns a limit of n connections for each address; n <= 0 is no
-// limit, which is nil.
+// NewAddresses returns a limit of n connections per address, or nil if n <= 0.
 func NewAddresses(n int) *Addresses {
 	if n <= 0 {
 		return nil
@@ -85,25 +87,30 @@ func NewAddresses(n int) *Addresses {
 	return &Addresses{limit: n, open: map[netip.Addr]int{}}
 }
 
-func (a *Addresses) take(who netip.Addr) bool {
+func (a *Addresses) acquire(addr netip.Addr) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if a.open[who] >= a.limit {
+	if a.open[addr] >= a.limit {
 		return false
 	}
-	a.open[who]++
+	a.open[addr]++
 	return true
 }
 
-func (a *Addresses) give(who netip.Addr) {
+// limitError returns ErrAddressBudget with the limit.
+func (a *Addresses) limitError() error {
+	return fmt.Errorf("%w (limit %d)", ErrAddressBudget, a.limit)
+}
+
+func (a *Addresses) release(addr netip.Addr) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if a.open[who]--; a.open[who] <= 0 {
-		delete(a.open, who)
+	if a.open[addr]--; a.open[addr] <= 0 {
+		delete(a.open, addr)
 	}
 }
 
-// clientOf is what of an address is counted together.
+// clientOf returns the key under which Addresses counts addr.
 func clientOf(addr net.Addr) netip.Addr {
 	tcp, ok := addr.(*net.TCPAddr)
 	if !ok {
@@ -118,31 +125,31 @@ func clientOf(addr net.Addr) netip.Addr {
 	return ip
 }
 
-// pace lets so many connections a second through, and as many at once: the
-// others wait in the socket's queue, where they cost nothing.
-type pace struct {
-	each   time.Duration // 0 = no limit
-	mu     sync.Mutex
-	booked time.Time // up to when the places are taken
+// acceptLimiter limits the accept rate, with a burst of one second. Excess connections
+// wait in the socket's backlog, where they use no broker memory.
+type acceptLimiter struct {
+	interval      time.Duration // 0 = no limit
+	mu            sync.Mutex
+	reservedUntil time.Time // end of the last reserved interval
 }
 
-func newPace(perSecond int) *pace {
+func newAcceptLimiter(perSecond int) *acceptLimiter {
 	if perSecond <= 0 {
-		return &pace{}
+		return &acceptLimiter{}
 	}
-	return &pace{each: time.Second / time.Duration(perSecond)}
+	return &acceptLimiter{interval: time.Second / time.Duration(perSecond)}
 }
 
-// delay books a place and returns how long until it is there.
-func (p *pace) delay(now time.Time) time.Duration {
-	if p.each == 0 {
+// delay reserves one accept and returns how long the caller must wait for it.
+func (p *acceptLimiter) delay(now time.Time) time.Duration {
+	if p.interval == 0 {
 		return 0
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if saved := now.Add(-time.Second); p.booked.Before(saved) {
-		p.booked = saved // a quiet time is worth one second's places
+	if saved := now.Add(-time.Second); p.reservedUntil.Before(saved) {
+		p.reservedUntil = saved // idle time earns at most one second of burst
 	}
-	p.booked = p.booked.Add(p.each)
-	return max(p.booked.Sub(now), 0)
+	p.reservedUntil = p.reservedUntil.Add(p.interval)
+	return max(p.reservedUntil.Sub(now), 0)
 }

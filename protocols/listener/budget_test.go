@@ -10,15 +10,15 @@ import (
 	"time"
 )
 
-func TestPace(t *testing.T) {
+func TestAcceptLimiter(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		p := newPace(10)
+		p := newAcceptLimiter(10)
 		begin := time.Now()
 		for range 30 {
 			time.Sleep(p.delay(time.Now()))
 		}
-		if took := time.Since(begin); took != 2*time.Second { // ten at once
-			t.Errorf("30 connections in %v", took)
+		if took := time.Since(begin); took != 2*time.Second { // the first ten are the burst
+			t.Errorf("accepting 30 connections took %v, want 2s", took)
 		}
 		time.Sleep(time.Hour)
 		begin = time.Now()
@@ -26,10 +26,10 @@ func TestPace(t *testing.T) {
 			time.Sleep(p.delay(time.Now()))
 		}
 		if took := time.Since(begin); took != time.Second/10 {
-			t.Errorf("after a quiet hour 11 connections in %v", took)
+			t.Errorf("accepting 11 connections after an idle hour took %v, want 100ms", took)
 		}
-		if newPace(0).delay(time.Now()) != 0 {
-			t.Error("no limit has a limit")
+		if newAcceptLimiter(0).delay(time.Now()) != 0 {
+			t.Error("a limiter without a rate delayed an accept")
 		}
 	})
 }
@@ -44,7 +44,7 @@ func TestClientOf(t *testing.T) {
 	}
 }
 
-// TestAddressBudget: it counts those that have not logged in.
+// TestAddressBudget checks that only unauthenticated connections count against the limit.
 func TestAddressBudget(t *testing.T) {
 	for name, opt := range map[string]Options{"plain": {}, "staged": {Proxy: &Proxy{Trusted: loopback}}} {
 		t.Run(name, func(t *testing.T) {
@@ -84,7 +84,7 @@ func TestAddressBudget(t *testing.T) {
 			_ = third.Close()
 			_ = first.Close()
 			if n, left := l.Stats().Open.Load(), len(opt.Addresses.open); n != 0 || left != 0 {
-				t.Errorf("%d open, %d addresses", n, left)
+				t.Errorf("got %d open connections and %d addresses, want none", n, left)
 			}
 			_ = l.Close()
 			<-accepted
@@ -92,7 +92,8 @@ func TestAddressBudget(t *testing.T) {
 	}
 }
 
-// TestHandshakesAreBounded: in number, and the others are served.
+// TestHandshakesAreBounded checks that handshakes over the limit are refused and later
+// ones succeed.
 func TestHandshakesAreBounded(t *testing.T) {
 	refused := make(chan error, 8)
 	budget := NewBudget(0)
@@ -105,14 +106,14 @@ func TestHandshakesAreBounded(t *testing.T) {
 		_, _ = io.WriteString(c, "PRO")
 	}
 	if err := <-refused; !errors.Is(err, ErrHandshakes) {
-		t.Errorf("refused: %v", err)
+		t.Errorf("got %v, want ErrHandshakes", err)
 	}
 	for _, c := range slow {
 		_ = c.Close()
 	}
 	for range 2 {
 		if err := <-refused; !errors.Is(err, ErrHandshake) {
-			t.Errorf("refused: %v", err)
+			t.Errorf("got %v, want ErrHandshake", err)
 		}
 	}
 	c := dial(t, l)
@@ -122,7 +123,7 @@ func TestHandshakesAreBounded(t *testing.T) {
 		t.Fatal(err)
 	}
 	_ = nc.Close()
-	dial(t, l) // who is in the midst of it when the listener closes
+	dial(t, l) // still in its handshake when the listener closes
 	_ = l.Close()
 	if _, err := l.Accept(); !errors.Is(err, net.ErrClosed) {
 		t.Errorf("Accept after Close: %v", err)
@@ -132,8 +133,8 @@ func TestHandshakesAreBounded(t *testing.T) {
 	}
 }
 
-// TestHandshakeTakesTooLong: who does not say who he is in time is cut off.
-func TestHandshakeTakesTooLong(t *testing.T) {
+// TestHandshakeTimeout checks that a client with an incomplete header is disconnected.
+func TestHandshakeTimeout(t *testing.T) {
 	refused := make(chan error, 8)
 	l := listen(t, Options{
 		Proxy: &Proxy{Trusted: loopback, Required: true}, HandshakeTimeout: 50 * time.Millisecond,
@@ -142,9 +143,9 @@ func TestHandshakeTakesTooLong(t *testing.T) {
 	c := dial(t, l)
 	_, _ = io.WriteString(c, "PRO")
 	if err := <-refused; !errors.Is(err, ErrHandshake) {
-		t.Errorf("refused: %v", err)
+		t.Errorf("got %v, want ErrHandshake", err)
 	}
 	if _, err := c.Read(make([]byte, 1)); err == nil {
-		t.Error("it is served")
+		t.Error("read succeeded after the handshake timeout")
 	}
 }

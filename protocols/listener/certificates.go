@@ -11,39 +11,39 @@ import (
 	"time"
 )
 
-// Files name what a server shows and trusts, in PEM.
+// Files holds the paths of a server's PEM files.
 type Files struct {
-	Cert     string // the server's certificate, and those between it and the root
+	Cert     string // server certificate followed by intermediates
 	Key      string
-	ClientCA string // roots of clients' certificates; "" = none
+	ClientCA string // CAs for client certificates; "" = none
 }
 
-// Certificates is what Files hold, as of the last reload that succeeded. Safe
+// Certificates holds the contents of Files as of the last successful reload. It is safe
 // for concurrent use.
 type Certificates struct {
 	files   Files
-	current atomic.Pointer[material]
+	current atomic.Pointer[certSet]
 	good    atomic.Uint64
 	bad     atomic.Uint64
 
-	mu   sync.Mutex // of a reload
-	seen stamps
+	mu   sync.Mutex // serializes reloads
+	seen fileStamps
 }
 
-// material is one generation of certificates, immutable.
-type material struct {
+// certSet is one immutable generation of certificates.
+type certSet struct {
 	pair    tls.Certificate
 	clients *x509.CertPool // nil = none
 }
 
-// stamps tell whether a file is another one than before.
-type stamps [3]struct {
+// fileStamps holds the modification times and sizes used to detect changed files.
+type fileStamps [3]struct {
 	modified time.Time
 	size     int64
 }
 
-// LoadCertificates reads files. An expired certificate is no error here, so
-// that a node does not stay down because of it; see Expiry.
+// LoadCertificates reads files. It accepts an expired certificate so that the node can
+// still start; see Expiry.
 func LoadCertificates(files Files) (*Certificates, error) {
 	c := &Certificates{files: files}
 	c.seen = c.stat()
@@ -55,12 +55,12 @@ func LoadCertificates(files Files) (*Certificates, error) {
 	return c, nil
 }
 
-func (f Files) load() (*material, error) {
+func (f Files) load() (*certSet, error) {
 	pair, err := tls.LoadX509KeyPair(f.Cert, f.Key)
 	if err != nil {
 		return nil, fmt.Errorf("certificate %s with key %s: %w", f.Cert, f.Key, err)
 	}
-	m := &material{pair: pair}
+	m := &certSet{pair: pair}
 	if f.ClientCA == "" {
 		return m, nil
 	}
@@ -70,30 +70,29 @@ func (f Files) load() (*material, error) {
 	}
 	m.clients = x509.NewCertPool()
 	if !m.clients.AppendCertsFromPEM(pem) {
-		return nil, fmt.Errorf("client certificate authorities: %s holds no certificate", f.ClientCA)
+		return nil, fmt.Errorf("client certificate authorities: %s contains no certificate", f.ClientCA)
 	}
 	return m, nil
 }
 
-// Expiry returns when the server's certificate ceases to be valid.
+// Expiry returns the time at which the server certificate expires.
 func (c *Certificates) Expiry() time.Time { return c.current.Load().pair.Leaf.NotAfter }
 
-// Reloads returns how many reloads took a new certificate, and how many kept
-// the old one because the files were no good.
+// Reloads returns the number of successful and failed reloads.
 func (c *Certificates) Reloads() (good, bad uint64) { return c.good.Load(), c.bad.Load() }
 
-// errExpired refuses to replace a certificate by a worthless one.
+// errExpired prevents a reload from installing an expired certificate.
 var errExpired = errors.New("the certificate has expired")
 
-// Reload reads the files again. Connections stay as they are; further ones see
-// the new certificate. After an error all is as before.
+// Reload reads the files again. Only new connections use the new certificate. On error the
+// previous certificate stays in use.
 func (c *Certificates) Reload() error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.reload(c.stat())
 }
 
-func (c *Certificates) reload(now stamps) error {
+func (c *Certificates) reload(now fileStamps) error {
 	c.seen = now
 	m, err := c.files.load()
 	if err == nil && time.Now().After(m.pair.Leaf.NotAfter) {
@@ -108,9 +107,9 @@ func (c *Certificates) reload(now stamps) error {
 	return nil
 }
 
-// ReloadChanged reloads if a file has changed since the last look, and reports
-// whether it has. A half-done replacement is an error at first and another
-// change when it is done.
+// ReloadChanged reloads if a file has changed since the last check, and reports whether
+// one has. A partly replaced set of files fails to load; completing the replacement counts
+// as another change.
 func (c *Certificates) ReloadChanged() (changed bool, err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -121,12 +120,12 @@ func (c *Certificates) ReloadChanged() (changed bool, err error) {
 	return true, c.reload(now)
 }
 
-func (c *Certificates) stat() (s stamps) {
+func (c *Certificates) stat() (s fileStamps) {
 	for i, name := range []string{c.files.Cert, c.files.Key, c.files.ClientCA} {
 		if name == "" {
 			continue
 		}
-		if info, err := os.Stat(name); err == nil { // a missing file is another one, too
+		if info, err := os.Stat(name); err == nil { // a missing file counts as changed
 			s[i].modified, s[i].size = info.ModTime().UTC(), info.Size()
 		}
 	}

@@ -8,27 +8,26 @@ import (
 	"sync/atomic"
 )
 
-// conn is a connection's socket. It gives its places in the budgets back when
-// it is closed. It embeds the concrete type, so that net.Buffers still reaches
-// writev.
+// conn is an accepted socket. Close releases its share of the connection limits. It embeds
+// the concrete type so that net.Buffers still uses writev.
 type conn struct {
 	*net.TCPConn
 	opt  *Options
-	open *atomic.Int64 // of the listener's Stats
+	open *atomic.Int64 // the listener's Stats.Open
 
-	// Written before the connection is handed out.
-	remote, local net.Addr // as a PROXY header says; nil = the socket's
-	head          []byte   // read ahead when there might have been a PROXY header
+	// These fields are set before Accept returns the connection.
+	remote, local net.Addr // from the PROXY header; nil = use the socket's
+	head          []byte   // bytes read while checking for a PROXY header
 	secure        bool
-	named         bool // see Rebindable
+	rebindable    bool // see Rebindable
 	user          string
 	client        netip.Addr
 
-	unknown atomic.Bool // counted in opt.Addresses
-	once    sync.Once
+	unauthenticated atomic.Bool // counted in opt.Addresses
+	once            sync.Once
 }
 
-// Read reads from the socket, after what was read ahead of it.
+// Read returns the read-ahead bytes first and then reads from the socket.
 func (c *conn) Read(b []byte) (int, error) {
 	if len(c.head) > 0 {
 		n := copy(b, c.head)
@@ -38,12 +37,12 @@ func (c *conn) Read(b []byte) (int, error) {
 	return c.TCPConn.Read(b)
 }
 
-// WriteTo keeps io.Copy from reading the socket past what was read ahead.
+// WriteTo hides TCPConn.WriteTo, which would make io.Copy skip the read-ahead bytes.
 func (c *conn) WriteTo(w io.Writer) (int64, error) {
 	return io.Copy(w, struct{ io.Reader }{c})
 }
 
-// RemoteAddr is the client's address, not that of a proxy that tells.
+// RemoteAddr returns the client's address, from the PROXY header if there was one.
 func (c *conn) RemoteAddr() net.Addr {
 	if c.remote != nil {
 		return c.remote
@@ -51,8 +50,8 @@ func (c *conn) RemoteAddr() net.Addr {
 	return c.TCPConn.RemoteAddr()
 }
 
-// LocalAddr is the address that the client connected to, which may be that of
-// a proxy that tells.
+// LocalAddr returns the address the client connected to, from the PROXY header if there
+// was one.
 func (c *conn) LocalAddr() net.Addr {
 	if c.local != nil {
 		return c.local
@@ -64,38 +63,38 @@ func (c *conn) LocalAddr() net.Addr {
 func (c *conn) Close() error {
 	err := c.TCPConn.Close()
 	c.once.Do(func() {
-		c.known()
+		c.markAuthenticated()
 		for _, b := range c.opt.Budgets {
-			b.give()
+			b.release()
 		}
 		c.open.Add(-1)
 	})
 	return err
 }
 
-// count books the connection as one of its client that has not logged in.
-func (c *conn) count() bool {
+// countUnauthenticated counts the connection in Options.Addresses. It returns false if the
+// address is at its limit.
+func (c *conn) countUnauthenticated() bool {
 	if c.opt.Addresses == nil {
 		return true
 	}
 	c.client = clientOf(c.RemoteAddr())
-	if !c.opt.Addresses.take(c.client) {
+	if !c.opt.Addresses.acquire(c.client) {
 		return false
 	}
-	c.unknown.Store(true)
+	c.unauthenticated.Store(true)
 	return true
 }
 
-func (c *conn) known() {
-	if c.unknown.CompareAndSwap(true, false) {
-		c.opt.Addresses.give(c.client)
+func (c *conn) markAuthenticated() {
+	if c.unauthenticated.CompareAndSwap(true, false) {
+		c.opt.Addresses.release(c.client)
 	}
 }
 
 func (c *conn) socket() *conn { return c }
 
-// socketOf returns the socket below a connection of this package; nil if it is
-// of another.
+// socketOf returns the socket underlying nc, or nil if nc is not from a Listener.
 func socketOf(nc net.Conn) *conn {
 	if s, ok := nc.(interface{ socket() *conn }); ok {
 		return s.socket()
@@ -103,33 +102,30 @@ func socketOf(nc net.Conn) *conn {
 	return nil
 }
 
-// Secure reports whether nc, from a Listener or a Carrier, is encrypted on its way from
-// the client.
+// Secure reports whether the client of nc uses TLS. nc comes from a Listener or a Carrier.
 func Secure(nc net.Conn) bool {
-	if c, ok := nc.(*carried); ok {
+	if c, ok := nc.(*tunnelConn); ok {
 		return c.peer.Secure
 	}
 	c := socketOf(nc)
 	return c != nil && c.secure
 }
 
-// Rebindable reports whether nc, from a Listener, was opened by a web page by a host
-// name that may have been pointed here by its owner: that it comes from the
-// loopback says nothing about who asks for it. Anonymous and guest logins, which
-// rely on a loopback address, must be refused on it.
+// Rebindable reports whether a web page opened nc through a host name that could be the
+// target of DNS rebinding. A loopback source address proves nothing for such a connection,
+// so anonymous and guest logins must be refused on it.
 func Rebindable(nc net.Conn) bool {
-	if c, ok := nc.(*carried); ok {
-		return c.peer.Named
+	if c, ok := nc.(*tunnelConn); ok {
+		return c.peer.Rebindable
 	}
 	c := socketOf(nc)
-	return c != nil && c.named
+	return c != nil && c.rebindable
 }
 
-// PeerUser returns the name in the client's certificate, as TLSOptions.PeerName
-// chooses it. ok is false unless the client has shown a certificate that was
-// verified and has such a name.
+// PeerUser returns the name in the client certificate, as selected by TLSOptions.PeerName.
+// ok is false unless the client presented a verified certificate with such a name.
 func PeerUser(nc net.Conn) (user string, ok bool) {
-	if c, ok := nc.(*carried); ok {
+	if c, ok := nc.(*tunnelConn); ok {
 		return c.peer.User, c.peer.User != ""
 	}
 	c := socketOf(nc)
@@ -139,13 +135,12 @@ func PeerUser(nc net.Conn) (user string, ok bool) {
 	return c.user, true
 }
 
-// Authenticated tells that the client of nc has logged in: it no longer counts
-// in Options.Addresses. Idempotent; for connections of other kinds it does
-// nothing.
+// Authenticated records that the client has logged in, so that nc no longer counts against
+// Options.Addresses. It is idempotent and ignores connections from other packages.
 func Authenticated(nc net.Conn) {
-	if c, ok := nc.(*carried); ok {
-		c.known()
+	if c, ok := nc.(*tunnelConn); ok {
+		c.markAuthenticated()
 	} else if c := socketOf(nc); c != nil {
-		c.known()
+		c.markAuthenticated()
 	}
 }

@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// memoryConn reads given bytes and forgets what is written.
+// memoryConn reads from a byte slice and discards writes.
 type memoryConn struct {
 	net.Conn
 	in      *bytes.Reader
@@ -23,8 +23,8 @@ func (*memoryConn) SetWriteDeadline(time.Time) error { return nil }
 func (*memoryConn) RemoteAddr() net.Addr             { return &net.TCPAddr{} }
 func (*memoryConn) LocalAddr() net.Addr              { return &net.TCPAddr{} }
 
-// FuzzWebSocket: no request and no frames make the upgrade or the stream fail
-// otherwise than with an error, and no more comes out than went in.
+// FuzzWebSocket checks that arbitrary requests and frames cause at most an error, and that
+// the output is no larger than the input.
 func FuzzWebSocket(f *testing.F) {
 	const request = "GET /mqtt HTTP/1.1\r\nHost: x\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n" +
 		"Sec-WebSocket-Version: 13\r\nSec-WebSocket-Key: AAAAAAAAAAAAAAAAAAAAAA==\r\nSec-WebSocket-Protocol: mqtt\r\n\r\n"
@@ -40,7 +40,7 @@ func FuzzWebSocket(f *testing.F) {
 		stream, err := w.upgrade(c)
 		if err != nil {
 			if stream != nil {
-				t.Fatal("a stream and an error")
+				t.Fatal("upgrade returned both a connection and an error")
 			}
 			return
 		}
@@ -51,11 +51,11 @@ func FuzzWebSocket(f *testing.F) {
 				break
 			}
 			if n == 0 {
-				t.Fatal("neither bytes nor an error")
+				t.Fatal("Read returned neither bytes nor an error")
 			}
 		}
 		if read > len(frames)+len(head) {
-			t.Fatalf("%d bytes of %d", read, len(frames))
+			t.Fatalf("read %d bytes from %d bytes of input", read, len(frames))
 		}
 		if n, err := stream.Read(buf); n != 0 || err == nil {
 			t.Fatalf("after the end: %d, %v", n, err)

@@ -7,8 +7,8 @@ import (
 	"sync"
 )
 
-// Group runs the connections of one server and can await them. The zero value
-// is ready to use; it is safe for concurrent use.
+// Group runs the connection handlers of one server and waits for them on shutdown. The
+// zero value is ready to use. It is safe for concurrent use.
 type Group struct {
 	mu        sync.Mutex
 	stopping  bool
@@ -17,12 +17,12 @@ type Group struct {
 	running   sync.WaitGroup
 }
 
-// Serve accepts from l until l is closed and runs handle for each connection
-// on its own goroutine; the connection is closed when handle returns. It
-// returns nil after Shutdown, else why accepting ended.
+// Serve accepts from l until l is closed and runs handle for each connection on its own
+// goroutine. The connection is closed when handle returns. Serve returns nil after
+// Shutdown and the accept error otherwise.
 func (g *Group) Serve(l net.Listener, handle func(net.Conn)) error {
 	if !g.addListener(l) {
-		_ = l.Close() // shutting down already: never served
+		_ = l.Close() // Shutdown was already called
 		return nil
 	}
 	defer g.dropListener(l)
@@ -45,9 +45,9 @@ func (g *Group) Serve(l net.Listener, handle func(net.Conn)) error {
 	}
 }
 
-// Shutdown closes the listeners and waits until every handler has returned;
-// the caller tells them to end. When ctx is done first, it closes the
-// connections under them, still waits, and returns ctx's error.
+// Shutdown closes the listeners and waits for all handlers to return; the caller must
+// signal the handlers to stop. If ctx is done first, Shutdown closes the connections,
+// still waits, and returns ctx's error.
 func (g *Group) Shutdown(ctx context.Context) error {
 	g.mu.Lock()
 	g.stopping = true

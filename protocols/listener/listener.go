@@ -1,7 +1,7 @@
-// Package listener binds the sockets of the front-ends: one accept loop that
-// outlives temporary errors, budgets of connections, the PROXY protocol, TLS
-// and WebSocket below a net.Conn, and goroutines that a shutdown awaits. It
-// knows no protocol that runs above.
+// Package listener accepts client connections for the protocol front-ends. It provides an
+// accept loop that retries temporary errors, connection and memory limits, graceful
+// shutdown, and the PROXY protocol, TLS and WebSocket beneath a net.Conn. It is
+// independent of the application protocol.
 package listener
 
 import (
@@ -19,8 +19,8 @@ import (
 // listener) holds the address.
 var ErrAddressInUse = errors.New("address in use")
 
-// Bounds of the pause after a temporary accept error, which is mostly the
-// process running out of file descriptors: it doubles up to the maximum.
+// Bounds of the exponential backoff after a temporary accept error, which usually means
+// that the process is out of file descriptors.
 const (
 	minPause = 5 * time.Millisecond
 	maxPause = time.Second
@@ -33,35 +33,32 @@ const (
 	DefaultMaxHandshakes    = 4096
 )
 
-// Options are the choices of a listener. The zero value is usable.
+// Options configures a Listener. The zero value is usable.
 type Options struct {
-	// Budgets limit the connections open at one time, each. Several listeners
-	// may share one.
+	// Budgets limit the open connections; all of them apply. Listeners may share a Budget.
 	Budgets []*Budget
-	// Addresses limits the connections of one client that have not logged in
-	// (Authenticated); nil is no limit.
+	// Addresses limits the unauthenticated connections per client; nil means no limit. See
+	// Authenticated.
 	Addresses *Addresses
-	// PerSecond is how many connections are accepted in a second, and at once
-	// after a quiet one; 0 is no limit. The others wait.
+	// PerSecond is the accept rate and burst size; 0 means no limit. Excess connections
+	// wait.
 	PerSecond int
 	// KeepAlive is the idle time before TCP probes and the interval between
 	// them; 0 is 30 s.
 	KeepAlive time.Duration
-	// Proxy reads the PROXY protocol; nil does not.
+	// Proxy enables the PROXY protocol if not nil.
 	Proxy *Proxy
-	// TLS encrypts; nil does not.
+	// TLS enables encryption if not nil.
 	TLS *TLS
-	// WebSocket carries the bytes in messages; nil does not.
+	// WebSocket enables WebSocket framing if not nil.
 	WebSocket *WebSocket
-	// HandshakeTimeout is how long PROXY, TLS and WebSocket may take together;
-	// 0 is 10 s. MaxHandshakes is how many connections may be there at a time;
-	// 0 is 4,096.
+	// HandshakeTimeout limits the PROXY, TLS and WebSocket handshakes together; 0 means 10
+	// s. MaxHandshakes limits concurrent handshakes; 0 means 4,096.
 	HandshakeTimeout time.Duration
 	MaxHandshakes    int
-	// OnError is told of each temporary accept error, each refused connection
-	// (ErrBudget, ErrAddressBudget, ErrHandshakes) and each failed handshake
-	// (ErrHandshake); nil tells nobody. It must not block; it may be called
-	// from several goroutines.
+	// OnError, if not nil, is called for each temporary accept error, refused connection
+	// (ErrBudget, ErrAddressBudget, ErrHandshakes) and failed handshake (ErrHandshake). It
+	// must not block and may be called concurrently.
 	OnError func(err error)
 }
 
@@ -77,26 +74,25 @@ func (o *Options) setDefaults() {
 	}
 }
 
-// Stats count what a listener has done. Safe for concurrent use.
+// Stats holds a listener's counters. It is safe for concurrent use.
 type Stats struct {
 	Accepted    atomic.Uint64 // within the budgets
 	Refused     atomic.Uint64 // over a budget
-	Failed      atomic.Uint64 // handshakes
+	Failed      atomic.Uint64 // failed handshakes
 	Open        atomic.Int64
 	Handshaking atomic.Int64
 }
 
-// Listener is a net.Listener over TCP whose Accept returns only for a
-// connection within the budgets whose handshakes are done, or when the listener
-// is closed.
+// Listener is a TCP net.Listener. Accept returns only connections that are within the
+// limits and have completed their handshakes.
 type Listener struct {
-	tcp    *net.TCPListener
-	opt    Options
-	pace   *pace
-	stats  Stats
-	closed chan struct{}
-	once   sync.Once
-	stage  *stage // nil = nothing to do between accept and Accept
+	tcp           *net.TCPListener
+	opt           Options
+	acceptLimiter *acceptLimiter
+	stats         Stats
+	closed        chan struct{}
+	once          sync.Once
+	handshaker    *handshaker // nil if no handshake is configured
 }
 
 // Listen binds addr ("host:port", port 0 picks one). Its error names the
@@ -112,17 +108,17 @@ func Listen(addr string, opt Options) (*Listener, error) {
 		return nil, fmt.Errorf("listen on %s: %w", addr, ErrAddressInUse)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("listen on %s: %w", addr, plain(err))
+		return nil, fmt.Errorf("listen on %s: %w", addr, unwrapOpError(err))
 	}
-	l := &Listener{tcp: tcp.(*net.TCPListener), opt: opt, pace: newPace(opt.PerSecond), closed: make(chan struct{})}
+	l := &Listener{tcp: tcp.(*net.TCPListener), opt: opt, acceptLimiter: newAcceptLimiter(opt.PerSecond), closed: make(chan struct{})}
 	if opt.Proxy != nil || opt.TLS != nil || opt.WebSocket != nil {
-		l.stage = newStage(l)
+		l.handshaker = newHandshaker(l)
 	}
 	return l, nil
 }
 
-// plain strips the net.OpError around a cause, which repeats the address.
-func plain(err error) error {
+// unwrapOpError strips the net.OpError around a cause, which repeats the address.
+func unwrapOpError(err error) error {
 	if op, ok := errors.AsType[*net.OpError](err); ok && op.Err != nil {
 		return op.Err
 	}
@@ -135,45 +131,45 @@ func (l *Listener) Addr() net.Addr { return l.tcp.Addr() }
 // Stats returns the listener's counters.
 func (l *Listener) Stats() *Stats { return &l.stats }
 
-// Close ends Accept, also one that is waiting out a temporary error, and the
-// connections whose handshakes are not done. Others stay open. Idempotent.
+// Close unblocks Accept, even during backoff, and closes connections that are still in a
+// handshake. Accepted connections stay open. Close is idempotent.
 func (l *Listener) Close() error {
 	err := net.ErrClosed
 	l.once.Do(func() {
 		close(l.closed)
 		err = l.tcp.Close()
 	})
-	if l.stage != nil {
-		l.stage.end()
+	if l.handshaker != nil {
+		l.handshaker.end()
 	}
 	return err
 }
 
-// Accept returns the next connection, with TCP_NODELAY (Go's default) and
-// keep-alive on. Connections over a budget are closed at once. The error is
-// net.ErrClosed after Close, or a lasting failure of the socket.
+// Accept returns the next connection, with TCP_NODELAY (Go's default) and keep-alive
+// enabled. Connections over a limit are closed immediately. The error is net.ErrClosed
+// after Close, or a permanent socket error.
 func (l *Listener) Accept() (net.Conn, error) {
-	if l.stage != nil {
-		return l.stage.next()
+	if l.handshaker != nil {
+		return l.handshaker.next()
 	}
 	for {
 		c, err := l.accept()
 		if err != nil {
 			return nil, err
 		}
-		if !c.count() {
-			l.refuse(c, ErrAddressBudget)
+		if !c.countUnauthenticated() {
+			l.refuse(c, l.opt.Addresses.limitError())
 			continue
 		}
 		return c, nil
 	}
 }
 
-// accept returns the next connection that has a place in the budgets.
+// accept returns the next connection that is within the budgets.
 func (l *Listener) accept() (*conn, error) {
 	pause := minPause
 	for {
-		if !l.wait(l.pace.delay(time.Now())) {
+		if !l.wait(l.acceptLimiter.delay(time.Now())) {
 			return nil, net.ErrClosed
 		}
 		tcp, err := l.tcp.AcceptTCP()
@@ -181,7 +177,7 @@ func (l *Listener) accept() (*conn, error) {
 			if !temporary(err) {
 				return nil, err
 			}
-			l.report(fmt.Errorf("accept on %s: %w", l.Addr(), plain(err)))
+			l.report(fmt.Errorf("accept on %s: %w", l.Addr(), unwrapOpError(err)))
 			if !l.wait(pause) {
 				return nil, net.ErrClosed
 			}
@@ -189,10 +185,10 @@ func (l *Listener) accept() (*conn, error) {
 			continue
 		}
 		pause = minPause
-		if !takeAll(l.opt.Budgets) {
+		if err := acquireAll(l.opt.Budgets); err != nil {
 			l.stats.Refused.Add(1)
 			_ = tcp.Close() // nothing was written: there is no data to lose
-			l.report(fmt.Errorf("%s -> %s: %w", tcp.RemoteAddr(), l.Addr(), ErrBudget))
+			l.report(fmt.Errorf("%s -> %s: %w", tcp.RemoteAddr(), l.Addr(), err))
 			continue
 		}
 		l.stats.Accepted.Add(1)
@@ -201,7 +197,7 @@ func (l *Listener) accept() (*conn, error) {
 	}
 }
 
-// refuse closes a connection for lack of a place.
+// refuse closes a connection that exceeds a limit and reports the reason.
 func (l *Listener) refuse(c *conn, why error) {
 	l.stats.Refused.Add(1)
 	_ = c.Close()
@@ -229,7 +225,7 @@ func (l *Listener) report(err error) {
 	}
 }
 
-// temporary tells errors that pass from those of a broken socket (accept(2)).
+// temporary reports whether an accept error may go away on retry; see accept(2).
 func temporary(err error) bool {
 	for _, e := range []error{syscall.EMFILE, syscall.ENFILE, syscall.ENOBUFS, syscall.ENOMEM,
 		syscall.ECONNABORTED, syscall.ECONNRESET, syscall.EINTR, syscall.EPERM, syscall.EPROTO} {

@@ -71,7 +71,7 @@ func TestBudget(t *testing.T) {
 		t.Error("a connection over the budget was served")
 	}
 	_ = first.Close()
-	// The place comes back when the handler ends; until then a dial is refused.
+	// The budget is released when the handler returns; until then dials are refused.
 	go func() {
 		for range refused {
 		}

@@ -6,22 +6,21 @@ import (
 	"time"
 )
 
-// Memory is a budget of bytes that the connections of a front-end share, for
-// what waits in their buffers. Safe for concurrent use; a nil Memory has no
-// limit.
+// Memory is a byte budget for the buffers of all connections of one front-end. It is safe
+// for concurrent use. A nil Memory has no limit.
 type Memory struct {
 	limit   int64
 	used    atomic.Int64
 	waiting atomic.Int32
 
 	mu    sync.Mutex
-	freed chan struct{} // closed when something was given back; nil until somebody waits
+	freed chan struct{} // closed when bytes are released; nil while there is no waiter
 }
 
 // NewMemory returns a budget of limit bytes.
 func NewMemory(limit int) *Memory { return &Memory{limit: int64(limit)} }
 
-// Used returns how many bytes are booked.
+// Used returns the number of reserved bytes.
 func (m *Memory) Used() int64 {
 	if m == nil {
 		return 0
@@ -32,12 +31,12 @@ func (m *Memory) Used() int64 {
 // Over reports whether the budget is used up.
 func (m *Memory) Over() bool { return m != nil && m.used.Load() > m.limit }
 
-// Open reports whether no more than the budget and over bytes beyond it are
-// booked: Book would succeed.
+// Open reports whether usage is at most over bytes above the limit, in which case Book
+// would succeed.
 func (m *Memory) Open(over int) bool { return m == nil || m.used.Load() <= m.limit+int64(over) }
 
-// Book books n bytes if no more than the budget and over bytes beyond it are
-// booked so far. So what is booked exceeds that by less than n.
+// Book reserves n bytes if usage is at most over bytes above the limit. Usage can
+// therefore exceed that bound by up to n.
 func (m *Memory) Book(n, over int) bool {
 	if m == nil {
 		return true
@@ -61,7 +60,7 @@ func (m *Memory) Limit() int {
 	return int(m.limit)
 }
 
-// Add books n bytes, even over the budget; a negative n gives them back.
+// Add reserves n bytes regardless of the limit. A negative n releases bytes.
 func (m *Memory) Add(n int) {
 	if m == nil || n == 0 {
 		return
@@ -78,9 +77,9 @@ func (m *Memory) Add(n int) {
 	m.mu.Unlock()
 }
 
-// Take books n bytes if the budget has them, waiting for that at most for so
-// long or until stop is closed. The first bytes of all are always there, so
-// that nothing is too large for good.
+// Take reserves n bytes within the limit, blocking for at most wait or until stop is
+// closed. An unused budget grants any size, so that an oversized request can still
+// succeed.
 func (m *Memory) Take(n int, wait time.Duration, stop <-chan struct{}) bool {
 	if m == nil || m.try(n) {
 		return true
@@ -96,7 +95,7 @@ func (m *Memory) Take(n int, wait time.Duration, stop <-chan struct{}) bool {
 		}
 		freed := m.freed
 		m.mu.Unlock()
-		if m.try(n) { // given back before there was a channel to close
+		if m.try(n) { // bytes may have been released before the channel existed
 			return true
 		}
 		select {

@@ -11,7 +11,7 @@ func TestMemory(t *testing.T) {
 		m := NewMemory(100)
 		begin := time.Now()
 		if !m.Take(500, time.Second, nil) {
-			t.Error("the first bytes were refused")
+			t.Error("an unused budget refused a request")
 		}
 		if !m.Over() || m.Take(1, time.Second, nil) || time.Since(begin) != time.Second {
 			t.Errorf("over %v, after %v", m.Over(), time.Since(begin))
@@ -19,7 +19,7 @@ func TestMemory(t *testing.T) {
 		stop := make(chan struct{})
 		close(stop)
 		if m.Take(1, time.Hour, stop) {
-			t.Error("took although stopped")
+			t.Error("Take succeeded after stop was closed")
 		}
 		go func() {
 			time.Sleep(time.Second)
@@ -37,7 +37,7 @@ func TestMemory(t *testing.T) {
 		var none *Memory
 		none.Add(5)
 		if !none.Take(1<<40, 0, nil) || none.Over() {
-			t.Error("no budget has a limit")
+			t.Error("a nil Memory enforced a limit")
 		}
 	})
 }

@@ -19,8 +19,8 @@ import (
 // (haproxy.org/download/3.0/doc/proxy-protocol.txt). TLVs of version 2 are
 // skipped.
 type Proxy struct {
-	// Trusted are the networks of the proxies. From elsewhere nobody's word is
-	// taken: with Required such connections are closed, else they are clients.
+	// Trusted lists the networks of the proxies. Connections from other addresses are
+	// closed if Required is set and treated as direct clients otherwise.
 	Trusted []netip.Prefix
 	// Required closes connections without a header.
 	Required bool
@@ -44,7 +44,7 @@ var (
 	errNotTrusted = errors.New("not from a trusted network")
 )
 
-// read reads the header of c and gives c the addresses in it.
+// read reads the PROXY header and applies its addresses to c.
 func (p *Proxy) read(c *conn) error {
 	if !p.trusts(c.TCPConn.RemoteAddr()) {
 		if p.Required {
@@ -73,7 +73,7 @@ func (p *Proxy) read(c *conn) error {
 		return err
 	}
 	if from.Addr().IsLoopback() && !isLoopback(c.TCPConn.RemoteAddr()) {
-		return nil // it is the proxy's loopback, not ours, where more is allowed
+		return nil // a remote proxy's loopback client must not get local privileges
 	}
 	if from.IsValid() {
 		c.remote, c.local = net.TCPAddrFromAddrPort(from), net.TCPAddrFromAddrPort(to)
@@ -100,8 +100,9 @@ func (p *Proxy) trusts(addr net.Addr) bool {
 	return false
 }
 
-// proxyStart reads until it is clear whether a header comes, of which version;
-// not more than the start of one, and of anything else not more than there is.
+// proxyStart reads just enough to determine whether a header follows and its version (0 =
+// none). It never reads past the signature and does not wait for more bytes once they
+// cannot match.
 func proxyStart(r io.Reader) (head []byte, version int, err error) {
 	head = make([]byte, 0, proxyV2Head)
 	for {
@@ -124,12 +125,12 @@ func proxyStart(r io.Reader) (head []byte, version int, err error) {
 	}
 }
 
-// proxyV1 reads the rest of a line such as "PROXY TCP4 1.2.3.4 5.6.7.8 1 2\r\n",
-// byte by byte: nothing after it may be taken from the connection.
+// proxyV1 reads the rest of a line such as "PROXY TCP4 1.2.3.4 5.6.7.8 1 2\r\n". It reads
+// byte by byte so as not to consume application data.
 func proxyV1(r io.Reader, line []byte) (from, to netip.AddrPort, err error) {
 	for !bytes.HasSuffix(line, []byte("\r\n")) {
 		if len(line) == maxProxyV1 {
-			return from, to, fmt.Errorf("%w: a line of more than %d bytes", errBadProxy, maxProxyV1)
+			return from, to, fmt.Errorf("%w: line longer than %d bytes", errBadProxy, maxProxyV1)
 		}
 		var b [1]byte
 		if _, err := io.ReadFull(r, b[:]); err != nil {

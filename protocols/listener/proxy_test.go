@@ -24,8 +24,8 @@ var (
 	local = "127.0.0.1" // the address is the socket's
 )
 
-// TestProxyHeaders: what each header makes of a connection (specification,
-// sections 2.1 and 2.2), and that not a byte after it is lost.
+// TestProxyHeaders checks the addresses from each header (specification, sections 2.1 and
+// 2.2) and that no data after the header is lost.
 func TestProxyHeaders(t *testing.T) {
 	for _, test := range []struct {
 		name, header string
@@ -57,7 +57,7 @@ func TestProxyHeaders(t *testing.T) {
 			failed := make(chan error, 1)
 			l := listen(t, Options{Proxy: &Proxy{Trusted: loopback, Required: test.required}, OnError: func(err error) { failed <- err }})
 			c := dial(t, l)
-			// Byte by byte, and then what the client itself sends first.
+			// Send the header byte by byte, followed by application data.
 			for _, b := range []byte(test.header + "AMQP\x00\x00\x09\x01") {
 				if _, err := c.Write([]byte{b}); err != nil {
 					break
@@ -88,8 +88,8 @@ func TestProxyHeaders(t *testing.T) {
 	}
 }
 
-// TestProxyFromElsewhere: nobody but the proxies may say who somebody is.
-func TestProxyFromElsewhere(t *testing.T) {
+// TestProxyUntrustedSource checks that headers from untrusted addresses are not honored.
+func TestProxyUntrustedSource(t *testing.T) {
 	elsewhere := []netip.Prefix{netip.MustParsePrefix("203.0.113.0/24")}
 	failed := make(chan error, 1)
 	l := listen(t, Options{Proxy: &Proxy{Trusted: elsewhere, Required: true}, OnError: func(err error) { failed <- err }})
@@ -114,7 +114,7 @@ func TestProxyFromElsewhere(t *testing.T) {
 	}
 }
 
-// outside is a net.Listener's address of this machine that is no loopback.
+// outside returns a non-loopback address of this machine.
 func outside(t *testing.T) string {
 	t.Helper()
 	addrs, err := net.InterfaceAddrs()
@@ -130,8 +130,8 @@ func outside(t *testing.T) string {
 	return ""
 }
 
-// TestProxyClaimsLoopback: a header of a proxy elsewhere that names a loopback
-// address does not make its connection one of ours: it stays the proxy's.
+// TestProxyClaimsLoopback checks that a loopback address in a remote proxy's header is
+// ignored in favor of the proxy's address.
 func TestProxyClaimsLoopback(t *testing.T) {
 	ip := outside(t)
 	l, err := Listen("0.0.0.0:0", Options{Proxy: &Proxy{Trusted: []netip.Prefix{netip.MustParsePrefix("0.0.0.0/0")}}})
@@ -169,8 +169,8 @@ func TestProxyClaimsLoopback(t *testing.T) {
 	}
 }
 
-// FuzzProxy: no input makes the parser fail otherwise than with an error, take
-// more than it may, or take bytes behind the header.
+// FuzzProxy checks that the parser never panics, exceeds its limits or reads past the
+// header.
 func FuzzProxy(f *testing.F) {
 	for _, s := range []string{"PROXY TCP4 192.0.2.7 198.51.100.1 40000 5672\r\nrest", "PROXY UNKNOWN\r\n", v2(0x21, 0x11, ip4) + "rest", v2(0x21, 0x21, ip6), "AMQP", "\r\n\r\n", "P"} {
 		f.Add([]byte(s))
@@ -190,7 +190,7 @@ func FuzzProxy(f *testing.F) {
 			return
 		case 1:
 			if _, _, err = proxyV1(r, head); err == nil && !bytes.HasSuffix(in[:len(in)-r.Len()], []byte("\r\n")) {
-				t.Fatal("took more than a line")
+				t.Fatal("read more than the maximum header line")
 			}
 			if taken = len(in) - r.Len(); taken > maxProxyV1 {
 				t.Fatalf("%d bytes taken", taken)

@@ -10,72 +10,75 @@ import (
 	"sync/atomic"
 )
 
-// Texts that TLSOptions.ClientAuth and TLSOptions.PeerName may have.
+// Values of TLSOptions.ClientAuth and TLSOptions.PeerName.
 const (
 	ClientAuthOff     = "off"     // clients are not asked for certificates
-	ClientAuthRequest = "request" // they may show one, which must then be valid
-	ClientAuthRequire = "require" // they must
+	ClientAuthRequest = "request" // a certificate is optional but must be valid
+	ClientAuthRequire = "require" // a valid certificate is required
 
 	PeerNameCN     = "cn"      // common name of the subject
 	PeerNameSANDNS = "san_dns" // first DNS name of the alternative names
 	PeerNameDN     = "dn"      // the whole subject, as in RFC 2253
 )
 
-// TLSOptions are the choices of TLS; "" is the first text of each kind.
+// TLSOptions configures TLS. Empty strings mean ClientAuthOff and PeerNameCN.
 type TLSOptions struct {
 	ClientAuth string
 	PeerName   string
 	MinVersion uint16      // of package crypto/tls; 0 = 1.2
-	Handshakes *Handshakes // nil = as many as come
+	Handshakes *Handshakes // nil = no limit
 }
 
-// TLS encrypts the connections of listeners, with whatever certificate is
-// current when each comes. Safe for concurrent use.
+// TLS encrypts connections with the certificate that is current when each is accepted. It
+// is safe for concurrent use.
 type TLS struct {
 	certificates *Certificates
 	opt          TLSOptions
 	outer        *tls.Config // keeps the session tickets' keys
-	derived      atomic.Pointer[derived]
+	cachedConfig atomic.Pointer[cachedConfig]
 }
 
-// derived is a configuration made for one generation of certificates.
-type derived struct {
-	from   *material
+// cachedConfig is the tls.Config built for one generation of certificates.
+type cachedConfig struct {
+	from   *certSet
 	config *tls.Config
 }
 
-// NewTLS returns TLS with certificates from c. It fails if clients' certificates
-// are asked for and there is nothing to check them with.
+// NewTLS returns a TLS that uses the certificates in c. It fails if client certificates
+// are requested and c has no client CA.
 func NewTLS(c *Certificates, opt TLSOptions) (*TLS, error) {
 	if opt.MinVersion == 0 {
 		opt.MinVersion = tls.VersionTLS12
 	}
 	t := &TLS{certificates: c, opt: opt}
-	if t.asks() && c.current.Load().clients == nil {
-		return nil, fmt.Errorf("client certificates cannot be checked without certificate authorities")
+	if t.requestsClientCert() && c.current.Load().clients == nil {
+		return nil, fmt.Errorf("verifying client certificates requires tls.client_ca")
 	}
-	t.outer = &tls.Config{GetConfigForClient: t.configFor, MinVersion: opt.MinVersion, SessionTicketsDisabled: t.asks()}
+	t.outer = &tls.Config{GetConfigForClient: t.configFor, MinVersion: opt.MinVersion, SessionTicketsDisabled: t.requestsClientCert()}
 	return t, nil
 }
 
-func (t *TLS) asks() bool { return t.opt.ClientAuth != "" && t.opt.ClientAuth != ClientAuthOff }
+func (t *TLS) requestsClientCert() bool {
+	return t.opt.ClientAuth != "" && t.opt.ClientAuth != ClientAuthOff
+}
 
-// configFor is called with the client's first message read and nothing computed.
+// configFor is called after the ClientHello is read and before any expensive computation.
 func (t *TLS) configFor(hello *tls.ClientHelloInfo) (*tls.Config, error) {
-	if s, ok := hello.Conn.(*sealed); ok {
+	if s, ok := hello.Conn.(*tlsSocket); ok {
 		if err := s.begin(hello.Context()); err != nil {
 			return nil, err
 		}
 	}
 	m := t.certificates.current.Load()
-	if d := t.derived.Load(); d != nil && d.from == m {
+	if d := t.cachedConfig.Load(); d != nil && d.from == m {
 		return d.config, nil
 	}
-	d := &derived{from: m, config: &tls.Config{
+	d := &cachedConfig{from: m, config: &tls.Config{
 		Certificates: []tls.Certificate{m.pair}, MinVersion: t.opt.MinVersion,
-		DynamicRecordSizingDisabled: true, // records leave together anyway
-		// A ticket would outlive the authority that its certificate was checked with.
-		SessionTicketsDisabled: t.asks(),
+		DynamicRecordSizingDisabled: true, // records are batched into one write anyway
+		// A session ticket would stay valid after the CA that verified the client is
+		// removed.
+		SessionTicketsDisabled: t.requestsClientCert(),
 	}}
 	switch t.opt.ClientAuth {
 	case ClientAuthRequest:
@@ -83,13 +86,13 @@ func (t *TLS) configFor(hello *tls.ClientHelloInfo) (*tls.Config, error) {
 	case ClientAuthRequire:
 		d.config.ClientAuth, d.config.ClientCAs = tls.RequireAndVerifyClientCert, m.clients
 	}
-	t.derived.Store(d)
+	t.cachedConfig.Store(d)
 	return d.config, nil
 }
 
-// handshake makes c secure, within its deadline.
+// handshake runs the TLS handshake on c, within c's deadline.
 func (t *TLS) handshake(c *conn) (net.Conn, error) {
-	s := newSealed(c, t.opt.Handshakes)
+	s := newTLSSocket(c, t.opt.Handshakes)
 	inner := tls.Server(s, t.outer)
 	ctx, cancel := context.WithTimeout(context.Background(), c.opt.HandshakeTimeout)
 	defer cancel()
@@ -102,7 +105,7 @@ func (t *TLS) handshake(c *conn) (net.Conn, error) {
 	if chains := inner.ConnectionState().VerifiedChains; len(chains) > 0 && len(chains[0]) > 0 {
 		c.user = t.peerName(chains[0][0])
 	}
-	return &secured{Conn: inner, wire: s}, nil
+	return &tlsConn{Conn: inner, wire: s}, nil
 }
 
 func (t *TLS) peerName(cert *x509.Certificate) string {
@@ -119,15 +122,15 @@ func (t *TLS) peerName(cert *x509.Certificate) string {
 	}
 }
 
-// Handshakes bounds how many TLS handshakes compute at a time, so that a storm
-// of connections leaves the processors to those that are connected. Those that
-// wait for the client do not count. Safe for concurrent use.
-type Handshakes struct{ places chan struct{} }
+// Handshakes limits the TLS handshakes that use CPU at the same time, so that a connection
+// storm does not starve established clients. Handshakes waiting for the client do not
+// count. It is safe for concurrent use.
+type Handshakes struct{ slots chan struct{} }
 
 // NewHandshakes returns a bound of n; 0 is half of the processors, at least one.
 func NewHandshakes(n int) *Handshakes {
 	if n <= 0 {
 		n = max(runtime.GOMAXPROCS(0)/2, 1)
 	}
-	return &Handshakes{places: make(chan struct{}, n)}
+	return &Handshakes{slots: make(chan struct{}, n)}
 }

@@ -50,10 +50,10 @@ func TestPeerUser(t *testing.T) {
 		l := listen(t, Options{TLS: a.tls(TLSOptions{ClientAuth: test.auth, PeerName: test.name})})
 		server, _ := pair(t, l, a.trust(test.certs...))
 		if user, ok := PeerUser(server); user != test.want || ok != (test.want != "") {
-			t.Errorf("%+v: got %q %v", test, user, ok)
+			t.Errorf("%+v: PeerUser = %q, %v", test, user, ok)
 		}
 		if !Secure(server) {
-			t.Error("not secure")
+			t.Error("Secure = false for a TLS connection")
 		}
 	}
 	l := listen(t, Options{})
@@ -87,10 +87,10 @@ func TestTLSRefuses(t *testing.T) {
 				_, _ = io.WriteString(c, "GET / HTTP/1.1\r\n\r\n")
 			} else {
 				client := tls.Client(c, test.config)
-				if client.Handshake() == nil { // with 1.3 the client learns it when it reads
+				if client.Handshake() == nil { // with TLS 1.3 the client sees the failure on its first read
 					_, err := client.Read(make([]byte, 1))
 					if err == nil {
-						t.Error("served")
+						t.Error("the client was served, want a failed handshake")
 					}
 				}
 			}
@@ -103,7 +103,7 @@ func TestTLSRefuses(t *testing.T) {
 		})
 	}
 	if _, err := NewTLS(loadFirst(t, newAuthority(t)), TLSOptions{ClientAuth: ClientAuthRequire}); err == nil {
-		t.Error("client certificates are asked for and could not be checked")
+		t.Error("NewTLS accepted client authentication without a CA")
 	}
 }
 
@@ -118,8 +118,8 @@ func loadFirst(t *testing.T, a *authority) *Certificates {
 	return c
 }
 
-// TestReload: open connections stay, new ones see the new certificate, and one
-// that is no good changes nothing.
+// TestReload checks that open connections survive a reload, new ones get the new
+// certificate, and an invalid certificate changes nothing.
 func TestReload(t *testing.T) {
 	a := newAuthority(t)
 	certs := a.certificates()
@@ -130,7 +130,7 @@ func TestReload(t *testing.T) {
 	l := listen(t, Options{TLS: secure})
 	oldServer, oldClient := pair(t, l, a.trust())
 	if changed, err := certs.ReloadChanged(); changed || err != nil {
-		t.Errorf("nothing has changed: %v %v", changed, err)
+		t.Errorf("unchanged files: ReloadChanged = %v, %v", changed, err)
 	}
 	a.files("second", time.Time{})
 	if changed, err := certs.ReloadChanged(); !changed || err != nil {
@@ -153,10 +153,10 @@ func TestReload(t *testing.T) {
 		t.Fatal(err)
 	}
 	if err := certs.Reload(); err == nil {
-		t.Error("no certificate: reloaded")
+		t.Error("Reload succeeded without a certificate")
 	}
 	if changed, _ := certs.ReloadChanged(); changed {
-		t.Error("it has told already")
+		t.Error("ReloadChanged reported the same change twice")
 	}
 	if _, c := pair(t, l, a.trust()); subject(c) != "second" {
 		t.Errorf("now the certificate is %s", subject(c))
@@ -179,9 +179,9 @@ func echo(t *testing.T, server, client net.Conn) {
 	}
 }
 
-// TestSecuredWriteGoesOn: a write that ran into its deadline can be gone on
-// with, as the AMQP front-end does with clients that read slowly.
-func TestSecuredWriteGoesOn(t *testing.T) {
+// TestTLSWriteResumesAfterTimeout checks that a timed-out write can be continued, as the
+// AMQP front-end does for slow readers.
+func TestTLSWriteResumesAfterTimeout(t *testing.T) {
 	a := newAuthority(t)
 	l := listen(t, Options{TLS: a.tls(TLSOptions{})})
 	server, client := pair(t, l, a.trust())
@@ -209,7 +209,7 @@ func TestSecuredWriteGoesOn(t *testing.T) {
 		}
 	}
 	if stalls < 2 {
-		t.Fatalf("%d stalls", stalls)
+		t.Fatalf("got %d write timeouts, want more", stalls)
 	}
 	if len(rest) != 0 || !bytes.Equal(<-got, want) {
 		t.Error("what was written did not arrive")
@@ -225,20 +225,20 @@ func TestSecuredWriteGoesOn(t *testing.T) {
 	}
 	begin := time.Now()
 	_ = server.Close()
-	if took := time.Since(begin); took > 4*time.Second { // tls.Conn's own limit is five
+	if took := time.Since(begin); took > 4*time.Second { // tls.Conn alone would wait five seconds
 		t.Errorf("closing took %v", took)
 	}
 }
 
-// TestHandshakesWait: a place in the pool is held while the server computes,
-// not while it waits for the client.
-func TestHandshakesWait(t *testing.T) {
+// TestHandshakeSlots checks that a slot is held while the server computes, but not while
+// it waits for the client.
+func TestHandshakeSlots(t *testing.T) {
 	a := newAuthority(t)
 	l := listen(t, Options{TLS: a.tls(TLSOptions{Handshakes: NewHandshakes(1)})})
-	for range 20 { // who say nothing
+	for range 20 { // clients that send nothing
 		dial(t, l)
 	}
-	half := dial(t, l) // who says the first word, and nothing after the answer
+	half := dial(t, l) // a client that stalls after its ClientHello
 	first, second := net.Pipe()
 	go func() { _ = tls.Client(first, a.trust()).Handshake() }()
 	hello := make([]byte, 4096)

@@ -27,23 +27,24 @@ const (
 	DefaultMaxMessage = 16<<20 + 64<<10
 )
 
-// WebSocket carries a byte stream in binary messages (RFC 6455), whose limits
-// mean nothing. Compression is not offered. Safe for concurrent use.
+// WebSocket carries a byte stream in binary messages (RFC 6455). Message boundaries are
+// ignored and compression is not offered. It is safe for concurrent use.
 type WebSocket struct {
 	// Path is where connections are upgraded, e.g. "/mqtt".
 	Path string
-	// Subprotocols are those spoken, best first; a client must offer one.
+	// Subprotocols lists the supported subprotocols in order of preference. A client must
+	// offer one.
 	Subprotocols []string
-	// Origins are the web origins ("https://app.example.com") whose pages may
-	// connect besides those of the host that they connect to; "*" is any. Clients
-	// that are not browsers send none and may always.
+	// Origins lists the web origins ("https://app.example.com") allowed in addition to the
+	// requested host; "*" allows all. Requests without an Origin header, which do not come
+	// from browsers, are always allowed.
 	Origins []string
-	// MaxMessage is the largest message in bytes, 0 = 16 MiB and 64 KiB. It is
-	// not gathered, so this is no bound of memory.
+	// MaxMessage is the maximum message size in bytes; 0 means 16 MiB + 64 KiB. Messages
+	// are streamed, so this does not affect memory use.
 	MaxMessage int64
 }
 
-// errNotHTTP is the failure of who speaks something else.
+// errNotHTTP means that the peer speaks another protocol.
 var errNotHTTP = errors.New("not an HTTP request")
 
 var wsWriteBuffers = &sync.Pool{}
@@ -63,18 +64,18 @@ func (w *WebSocket) upgrade(nc net.Conn) (net.Conn, error) {
 	answer := &response{conn: nc, in: in, header: http.Header{}}
 	if req.URL.Path != w.Path {
 		http.NotFound(answer, req)
-		return nil, fmt.Errorf("%w: %.100q is not here", errNotHTTP, req.URL.Path)
+		return nil, fmt.Errorf("%w: unknown path %.100q", errNotHTTP, req.URL.Path)
 	}
 	offered := websocket.Subprotocols(req)
 	if !slices.ContainsFunc(offered, func(p string) bool { return slices.Contains(w.Subprotocols, p) }) {
 		http.Error(answer, "the subprotocol must be one of: "+strings.Join(w.Subprotocols, ", "), http.StatusBadRequest)
-		return nil, fmt.Errorf("subprotocols %.100q, not one of %q", offered, w.Subprotocols)
+		return nil, fmt.Errorf("client offers subprotocols %.100q, want one of %q", offered, w.Subprotocols)
 	}
 	up := websocket.Upgrader{
-		WriteBufferSize: wsBuffer, WriteBufferPool: wsWriteBuffers, // it goes on with the buffer of the request
+		WriteBufferSize: wsBuffer, WriteBufferPool: wsWriteBuffers, // the request's read buffer is reused
 		Subprotocols: w.Subprotocols, CheckOrigin: w.allows,
 	}
-	below := &dated{Conn: nc}
+	below := &deadlineConn{Conn: nc}
 	answer.conn = below
 	ws, err := up.Upgrade(answer, req, nil)
 	if err != nil {
@@ -86,13 +87,13 @@ func (w *WebSocket) upgrade(nc net.Conn) (net.Conn, error) {
 	}
 	ws.SetReadLimit(limit)
 	if s := socketOf(nc); s != nil {
-		s.named = w.rebound(req)
+		s.rebindable = w.rebindable(req)
 	}
-	return newWebConn(nc, below, in, ws), nil
+	return newWSConn(nc, below, in, ws), nil
 }
 
-// allows judges where the page comes from that a browser connects for. Without
-// it any page could talk to a broker on its reader's machine.
+// allows checks the Origin header. Without the check, any web page could connect to a
+// broker on the visitor's machine.
 func (w *WebSocket) allows(r *http.Request) bool {
 	origin := r.Header.Get("Origin")
 	if origin == "" || slices.Contains(w.Origins, "*") {
@@ -109,10 +110,10 @@ func (w *WebSocket) allows(r *http.Request) bool {
 	return host != "" && strings.EqualFold(u.Hostname(), host)
 }
 
-// rebound says that a page connects to its own host, whose name is neither this
-// machine's nor known here: it may have been pointed at us to get past allows (DNS
-// rebinding).
-func (w *WebSocket) rebound(r *http.Request) bool {
+// rebindable reports whether a page connects to its own host by a name that is neither
+// localhost nor a configured origin. DNS rebinding can point such a name at this broker to
+// pass the origin check.
+func (w *WebSocket) rebindable(r *http.Request) bool {
 	origin := r.Header.Get("Origin")
 	if origin == "" || slices.ContainsFunc(w.Origins, func(o string) bool {
 		return o == "*" || strings.EqualFold(strings.TrimSuffix(o, "/"), origin)
@@ -126,25 +127,25 @@ func (w *WebSocket) rebound(r *http.Request) bool {
 
 // response answers one request on a connection that is then closed or upgraded.
 type response struct {
-	conn   net.Conn
-	in     *bufio.Reader
-	header http.Header
-	told   bool
+	conn        net.Conn
+	in          *bufio.Reader
+	header      http.Header
+	wroteHeader bool
 }
 
 func (r *response) Header() http.Header { return r.header }
 
 func (r *response) WriteHeader(status int) {
-	if r.told {
+	if r.wroteHeader {
 		return
 	}
-	r.told = true
+	r.wroteHeader = true
 	r.header.Set("Connection", "close")
 	var b strings.Builder
 	fmt.Fprintf(&b, "HTTP/1.1 %d %s\r\n", status, http.StatusText(status))
-	_ = r.header.Write(&b) // memory takes it
+	_ = r.header.Write(&b) // writing to a strings.Builder cannot fail
 	b.WriteString("\r\n")
-	_, _ = io.WriteString(r.conn, b.String()) // the peer has gone
+	_, _ = io.WriteString(r.conn, b.String()) // the connection is closed next in any case
 }
 
 func (r *response) Write(b []byte) (int, error) {
@@ -152,24 +153,25 @@ func (r *response) Write(b []byte) (int, error) {
 	return r.conn.Write(b)
 }
 
-// Hijack gives the connection over, deadlines kept.
+// Hijack returns the connection with its deadlines unchanged.
 func (r *response) Hijack() (net.Conn, *bufio.ReadWriter, error) {
 	return r.conn, bufio.NewReadWriter(r.in, bufio.NewWriterSize(r.conn, 512)), nil
 }
 
-// dated is the connection below the websocket package, which sets a deadline
-// before each write: none for data, one of its own for control frames. Here data
-// has the deadline of webConn's user, who may change it during a write.
-type dated struct {
+// deadlineConn is the connection beneath the websocket package, which resets the write
+// deadline before each write: to zero for data and to its own for control frames.
+// deadlineConn substitutes the deadline of wsConn's caller for data, which may change
+// during a write.
+type deadlineConn struct {
 	net.Conn
 	mu   sync.Mutex
 	user time.Time
 }
 
-func (*dated) SetDeadline(time.Time) error     { return nil }
-func (*dated) SetReadDeadline(time.Time) error { return nil }
+func (*deadlineConn) SetDeadline(time.Time) error     { return nil }
+func (*deadlineConn) SetReadDeadline(time.Time) error { return nil }
 
-func (d *dated) SetWriteDeadline(t time.Time) error {
+func (d *deadlineConn) SetWriteDeadline(t time.Time) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if t.IsZero() {
@@ -178,57 +180,57 @@ func (d *dated) SetWriteDeadline(t time.Time) error {
 	return d.Conn.SetWriteDeadline(t)
 }
 
-func (d *dated) setUser(t time.Time) error {
+func (d *deadlineConn) setUser(t time.Time) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.user = t
 	return d.Conn.SetWriteDeadline(t)
 }
 
-// webConn is the byte stream in binary messages. One goroutine may read while
-// others write; addresses, read deadlines and Close are the connection's.
-type webConn struct {
+// wsConn presents binary messages as a byte stream. One goroutine may read while others
+// write. Addresses and read deadlines are those of the underlying connection.
+type wsConn struct {
 	net.Conn
 	ws    *websocket.Conn
-	below *dated
+	below *deadlineConn
 	in    *bufio.Reader // which ws reads from
 
-	message io.Reader   // the one being read
-	lost    error       // why nothing can be read any more
-	parted  atomic.Bool // CloseWrite: what comes is only thrown away
+	message     io.Reader   // the message being read
+	readErr     error       // permanent read error
+	writeClosed atomic.Bool // set by CloseWrite; further input is only drained
 
-	mu sync.Mutex // of Write
+	mu sync.Mutex // serializes Write
 }
 
-func newWebConn(nc net.Conn, below *dated, in *bufio.Reader, ws *websocket.Conn) *webConn {
-	c := &webConn{Conn: nc, ws: ws, below: below, in: in}
+func newWSConn(nc net.Conn, below *deadlineConn, in *bufio.Reader, ws *websocket.Conn) *wsConn {
+	c := &wsConn{Conn: nc, ws: ws, below: below, in: in}
 	ws.SetPingHandler(func(data string) error { return c.pong([]byte(data)) })
 	return c
 }
 
-func (c *webConn) pong(data []byte) error {
-	// A client that reads slowly may take its time, but not for ever.
+func (c *wsConn) pong(data []byte) error {
+	// The timeout is generous, for clients that read slowly.
 	err := c.ws.WriteControl(websocket.PongMessage, data, time.Now().Add(pongTime))
 	if _, late := errors.AsType[net.Error](err); late || errors.Is(err, websocket.ErrCloseSent) {
-		return nil // the writer sees it, too
+		return nil // the writer reports the failure
 	}
 	return err
 }
 
-func (c *webConn) socket() *conn { return socketOf(c.Conn) }
+func (c *wsConn) socket() *conn { return socketOf(c.Conn) }
 
-// Read reads what there is of the current message, or waits for the next. After a
-// deadline it goes on.
-func (c *webConn) Read(b []byte) (int, error) {
-	if c.parted.Load() {
+// Read reads from the current message or waits for the next one. The connection stays
+// usable after a read timeout.
+func (c *wsConn) Read(b []byte) (int, error) {
+	if c.writeClosed.Load() {
 		return c.Conn.Read(b)
 	}
-	for c.lost == nil {
-		if err := c.await(); err != nil {
+	for c.readErr == nil {
+		if err := c.awaitInput(); err != nil {
 			return 0, err
 		}
 		if c.message == nil {
-			c.lost = c.nextMessage()
+			c.readErr = c.nextMessage()
 			continue
 		}
 		n, err := c.message.Read(b)
@@ -236,30 +238,30 @@ func (c *webConn) Read(b []byte) (int, error) {
 			c.message, err = nil, nil
 		}
 		if n > 0 || len(b) == 0 {
-			c.lost = parting(err) // comes with the next call
+			c.readErr = eofOnClose(err) // returned by the next call
 			return n, nil
 		}
-		c.lost = parting(err)
+		c.readErr = eofOnClose(err)
 	}
-	return 0, c.lost
+	return 0, c.readErr
 }
 
-func (c *webConn) nextMessage() error {
+func (c *wsConn) nextMessage() error {
 	kind, r, err := c.ws.NextReader()
 	if err != nil {
-		return parting(err)
+		return eofOnClose(err)
 	}
 	if kind != websocket.BinaryMessage {
 		text := websocket.FormatCloseMessage(websocket.CloseUnsupportedData, "binary messages only")
 		_ = c.ws.WriteControl(websocket.CloseMessage, text, time.Now().Add(controlTime)) // it is closed either way
-		return errors.New("a text message")
+		return errors.New("text messages are not supported")
 	}
 	c.message = r
 	return nil
 }
 
-// parting makes the peer's orderly close the end of the stream.
-func parting(err error) error {
+// eofOnClose maps an orderly WebSocket close to io.EOF.
+func eofOnClose(err error) error {
 	if websocket.IsCloseError(err, websocket.CloseNormalClosure, websocket.CloseGoingAway, websocket.CloseNoStatusReceived) {
 		return io.EOF
 	}
@@ -267,7 +269,7 @@ func parting(err error) error {
 }
 
 // Write sends b as one message.
-func (c *webConn) Write(b []byte) (int, error) {
+func (c *wsConn) Write(b []byte) (int, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if err := c.ws.WriteMessage(websocket.BinaryMessage, b); err != nil {
@@ -276,30 +278,107 @@ func (c *webConn) Write(b []byte) (int, error) {
 	return len(b), nil
 }
 
-// SetWriteDeadline sets the deadline of data, also of a Write under way.
-func (c *webConn) SetWriteDeadline(t time.Time) error { return c.below.setUser(t) }
+// SetWriteDeadline sets the deadline for data, including a Write in progress.
+func (c *wsConn) SetWriteDeadline(t time.Time) error { return c.below.setUser(t) }
 
 // SetDeadline sets both deadlines.
-func (c *webConn) SetDeadline(t time.Time) error {
+func (c *wsConn) SetDeadline(t time.Time) error {
 	if err := c.Conn.SetReadDeadline(t); err != nil {
 		return err
 	}
 	return c.below.setUser(t)
 }
 
-// Close says goodbye if that does not take long, and closes the connection.
-func (c *webConn) Close() error {
-	_ = c.ws.WriteControl(websocket.CloseMessage, normalClosure, time.Now().Add(partingTime)) // sent already, perhaps
+// Close sends a close frame, waiting at most closeTimeout, and closes the connection.
+func (c *wsConn) Close() error {
+	_ = c.ws.WriteControl(websocket.CloseMessage, normalClosure, time.Now().Add(closeTimeout)) // may have been sent already
 	return c.Conn.Close()
 }
 
-// CloseWrite says goodbye: nothing is written any more, and what Read returns
-// is of no meaning, until its error says that the peer has closed.
-func (c *webConn) CloseWrite() error {
-	_ = c.ws.WriteControl(websocket.CloseMessage, normalClosure, time.Now().Add(controlTime)) // sent already, perhaps
-	c.parted.Store(true)
+// CloseWrite sends a close frame and shuts down the writing side. Afterwards Read returns
+// undecoded bytes and is only useful for waiting until the peer closes.
+func (c *wsConn) CloseWrite() error {
+	_ = c.ws.WriteControl(websocket.CloseMessage, normalClosure, time.Now().Add(controlTime)) // may have been sent already
+	c.writeClosed.Store(true)
 	if half, ok := c.Conn.(interface{ CloseWrite() error }); ok {
 		return half.CloseWrite()
 	}
 	return nil
+}
+
+// Bits and sizes of a frame header (RFC 6455, 5.2).
+const (
+	finalFrame  = 0x80
+	frameKind   = 0x7f // with the reserved bits
+	pingFrame   = 0x9
+	pongFrame   = 0xa
+	maskedFrame = 0x80
+	smallHead   = 2 + 4 // including the mask, for payloads of up to 125 bytes
+	maxControl  = 125
+)
+
+// awaitInput blocks until the websocket package can read without blocking: a frame header
+// between messages, one byte within a message. A timeout inside that package breaks the
+// connection permanently, while a timeout here does not. Pings between messages are
+// answered here, because the package would block after handling them.
+func (c *wsConn) awaitInput() error {
+	if c.message != nil {
+		_, err := c.peek(1)
+		return err
+	}
+	for {
+		b, err := c.peek(2)
+		if len(b) < 2 {
+			return err
+		}
+		size := int(b[1] &^ maskedFrame)
+		if kind := b[0] & frameKind; kind != pingFrame && kind != pongFrame || b[0]&finalFrame == 0 ||
+			b[1]&maskedFrame == 0 || size > maxControl {
+			_, err = c.peek(headSize(b[1]))
+			return err
+		}
+		if b, err = c.peek(smallHead + size); len(b) < smallHead+size {
+			return err
+		}
+		if c.readErr = c.control(b[0]&frameKind, b[2:smallHead], b[smallHead:]); c.readErr != nil {
+			return c.readErr
+		}
+		_, _ = c.in.Discard(smallHead + size) // already buffered, so it cannot fail
+	}
+}
+
+// control unmasks and answers a ping, and ignores a pong.
+func (c *wsConn) control(kind byte, mask, data []byte) error {
+	if kind == pongFrame {
+		return nil
+	}
+	for i := range data {
+		data[i] ^= mask[i&3]
+	}
+	return c.pong(data)
+}
+
+// headSize is the size of a frame's head whose second byte is b.
+func headSize(b byte) int {
+	n := 2
+	switch b &^ maskedFrame {
+	case 126:
+		n += 2
+	case 127:
+		n += 8
+	}
+	if b&maskedFrame != 0 {
+		n += 4
+	}
+	return n
+}
+
+// peek waits for n bytes. It returns only timeout errors; the next read reports all
+// others.
+func (c *wsConn) peek(n int) ([]byte, error) {
+	b, err := c.in.Peek(n)
+	if ne, ok := errors.AsType[net.Error](err); ok && ne.Timeout() {
+		return b, err
+	}
+	return b, nil
 }

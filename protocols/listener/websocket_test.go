@@ -76,8 +76,8 @@ func TestUpgrade(t *testing.T) {
 	}
 }
 
-// TestRebinding: a page whose host's name its owner has pointed at us is known as
-// such; literal addresses, localhost, configured origins and other clients are not.
+// TestRebinding checks that unknown host names count as rebindable, and that IP addresses,
+// localhost, configured origins and non-browser clients do not.
 func TestRebinding(t *testing.T) {
 	l := web(t, WebSocket{Origins: []string{"https://app.example.com"}})
 	for _, test := range []struct {
@@ -104,7 +104,7 @@ func TestRebinding(t *testing.T) {
 	}
 }
 
-// TestNotHTTP: who speaks something else, or too much, is not answered for long.
+// TestNotHTTP checks that other protocols and oversized requests are disconnected.
 func TestNotHTTP(t *testing.T) {
 	for name, first := range map[string]string{
 		"MQTT": "\x10\x0c\x00\x04MQTT\x04\x02\x00\x3c\x00\x00\r\n\r\n", "a large header": "GET /mqtt HTTP/1.1\r\nX: " + strings.Repeat("x", 2*maxRequest),
@@ -112,14 +112,14 @@ func TestNotHTTP(t *testing.T) {
 		failed := make(chan error, 1)
 		l := listen(t, Options{WebSocket: &WebSocket{Path: "/mqtt"}, OnError: func(err error) { failed <- err }})
 		c := dial(t, l)
-		_, _ = io.WriteString(c, first) // may be reset before it is through
+		_, _ = io.WriteString(c, first) // the server may reset the connection mid-write
 		if err := <-failed; !errors.Is(err, ErrNoise) {
 			t.Errorf("%s: reported %v", name, err)
 		}
 	}
 }
 
-// frame is a frame of a client.
+// frame encodes a client frame.
 func frame(first byte, payload []byte) []byte {
 	b := []byte{first, 0x80 | byte(len(payload)), 1, 2, 3, 4}
 	if len(payload) > 125 {
@@ -133,9 +133,9 @@ func frame(first byte, payload []byte) []byte {
 
 const fin = 0x80
 
-// TestFramesMeanNothing: packets may straddle frames and messages, several may
-// be in one, control frames may come between fragments (RFC 6455 5.4; MQTT 5, 6).
-func TestFramesMeanNothing(t *testing.T) {
+// TestFrameBoundariesAreIgnored checks that packets may span or share frames and messages,
+// and that control frames may arrive between fragments (RFC 6455 5.4; MQTT 5, 6).
+func TestFrameBoundariesAreIgnored(t *testing.T) {
 	l := web(t, WebSocket{})
 	server, client, _ := upgrade(t, l, "/mqtt", nil, "mqtt")
 	raw := client.NetConn()
@@ -167,7 +167,8 @@ func TestFramesMeanNothing(t *testing.T) {
 	}
 }
 
-// TestFramesRefused: what closes the connection, and with which code (RFC 6455 7.4.1).
+// TestFramesRefused checks which frames close the connection, and with which code (RFC
+// 6455 7.4.1).
 func TestFramesRefused(t *testing.T) {
 	for _, test := range []struct {
 		name string
@@ -189,7 +190,7 @@ func TestFramesRefused(t *testing.T) {
 		t.Run(test.name, func(t *testing.T) {
 			l := web(t, WebSocket{MaxMessage: 1000})
 			server, client, _ := upgrade(t, l, "/mqtt", nil, "mqtt")
-			// A deadline in the past is of what was written then.
+			// An expired deadline affects only the writes made under it.
 			if err := server.SetWriteDeadline(time.Unix(1, 0)); err != nil {
 				t.Fatal(err)
 			}
@@ -201,7 +202,7 @@ func TestFramesRefused(t *testing.T) {
 				t.Errorf("the server's reader got %v", err)
 			}
 			if n, again := server.Read(make([]byte, 1)); n != 0 || again == nil {
-				t.Error("the reader goes on")
+				t.Error("read succeeded after a protocol error")
 			}
 			if _, _, err := client.ReadMessage(); !websocket.IsCloseError(err, test.code) {
 				t.Errorf("closed with %v, want %d", err, test.code)
@@ -210,8 +211,9 @@ func TestFramesRefused(t *testing.T) {
 	}
 }
 
-// TestWebConnIsANetConn: deadlines work on calls under way, and the end is told.
-func TestWebConnIsANetConn(t *testing.T) {
+// TestWebSocketDeadlines checks that deadlines interrupt blocked calls and that Close
+// reaches the client.
+func TestWebSocketDeadlines(t *testing.T) {
 	l := web(t, WebSocket{})
 	server, client, _ := upgrade(t, l, "/mqtt", nil, "mqtt")
 	if server.RemoteAddr().String() != client.NetConn().LocalAddr().String() {
@@ -247,6 +249,86 @@ func TestWebConnIsANetConn(t *testing.T) {
 	}
 	_ = client.Close()
 	if _, err := io.Copy(io.Discard, server); err != nil && !errors.Is(err, os.ErrDeadlineExceeded) {
-		t.Logf("the end: %v", err) // a reset is an end, too
+		t.Logf("the end: %v", err) // a reset also counts as closed
+	}
+}
+
+// expire reads with a deadline in the past.
+func expire(t *testing.T, c net.Conn) {
+	t.Helper()
+	if err := c.SetReadDeadline(time.Now().Add(time.Millisecond)); err != nil {
+		t.Fatal(err)
+	}
+	if n, err := c.Read(make([]byte, 8)); n > 0 || !errors.Is(err, os.ErrDeadlineExceeded) {
+		t.Fatalf("read %d, %v, want a deadline", n, err)
+	}
+	if err := c.SetReadDeadline(time.Time{}); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// TestReadResumesAfterTimeout checks read timeouts between messages, within a message,
+// after a ping and within a frame header.
+func TestReadResumesAfterTimeout(t *testing.T) {
+	l := web(t, WebSocket{})
+	server, client, _ := upgrade(t, l, "/mqtt", nil, "mqtt")
+	raw := client.NetConn()
+	write := func(b ...byte) {
+		t.Helper()
+		if _, err := raw.Write(b); err != nil {
+			t.Fatal(err)
+		}
+	}
+	read := func(want string) {
+		t.Helper()
+		got := make([]byte, len(want))
+		if _, err := io.ReadFull(server, got); err != nil || string(got) != want {
+			t.Fatalf("read %q, %v, want %q", got, err, want)
+		}
+	}
+	expire(t, server)
+	write(0x82, 0x82, 0, 0, 0, 0, 'a', 'b')
+	read("ab")
+	expire(t, server)
+	write(0x82, 0x83, 0, 0, 0, 0, 'c') // the rest comes later
+	read("c")
+	expire(t, server)
+	write('d', 'e')
+	read("de")
+	write(0x82)
+	expire(t, server)
+	write(0xfe, 0, 2, 0, 0)
+	expire(t, server)
+	write(0, 0, 'f', 'g')
+	read("fg")
+
+	pongs := make(chan string, 1)
+	client.SetPongHandler(func(data string) error { pongs <- data; return nil })
+	go func() { _, _, _ = client.ReadMessage() }() // ends with the connection
+	if err := client.WriteControl(websocket.PongMessage, []byte("unasked"), time.Time{}); err != nil {
+		t.Fatal(err)
+	}
+	if err := client.WriteControl(websocket.PingMessage, []byte("there?"), time.Time{}); err != nil {
+		t.Fatal(err)
+	}
+	expire(t, server)
+	next := make(chan string, 1)
+	go func() {
+		b := make([]byte, 1)
+		n, _ := server.Read(b)
+		next <- string(b[:n])
+	}()
+	if got := <-pongs; got != "there?" {
+		t.Errorf("pong %q", got)
+	}
+	if err := client.WriteMessage(websocket.BinaryMessage, []byte("h")); err != nil {
+		t.Fatal(err)
+	}
+	if got := <-next; got != "h" {
+		t.Errorf("read %q behind the ping", got)
+	}
+	_ = client.Close()
+	if _, err := server.Read(make([]byte, 1)); err == nil || errors.Is(err, os.ErrDeadlineExceeded) {
+		t.Errorf("read after close: unexpected result %v", err)
 	}
 }

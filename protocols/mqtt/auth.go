@@ -12,15 +12,15 @@ import (
 	"github.com/trivium-mq/trivium/protocols/mqtt/wire"
 )
 
-// enhanced is where a connection is with enhanced authentication (4.12).
-type enhanced struct {
-	method string     // that CONNECT has chosen, "" = none
+// enhancedAuth is a connection's state of enhanced authentication (4.12).
+type enhancedAuth struct {
+	method string     // method chosen in CONNECT; "" = none
 	proof  []byte     // for CONNACK
-	scram  edge.Scram // the exchange under way
-	begun  time.Time  // when that was
+	scram  edge.Scram // the exchange in progress
+	begun  time.Time  // start of that exchange
 }
 
-// login finds out who the client is. It may take seconds.
+// login authenticates the client. It may block for seconds.
 func (c *conn) login(ctx context.Context, req *wire.ConnectRequest) (err error) {
 	given := req.HasUser || req.HasPassword
 	certified, shown := listener.PeerUser(c.net)
@@ -49,26 +49,26 @@ func (c *conn) login(ctx context.Context, req *wire.ConnectRequest) (err error) 
 		return nil
 	}
 	c.server.node.Counters(protocol).Refused.Add(1)
-	return loginFault(err, given)
+	return loginError(err, given)
 }
 
-// loginFault turns a refused login into the reason that the client is told.
-// given says that there was a password, or the proof of one.
-func loginFault(err error, given bool) error {
+// loginError maps a failed login to the reason code for the client. given says that the
+// client supplied a password or a proof.
+func loginError(err error, given bool) error {
 	switch {
 	case kernel.CodeOf(err) == kernel.CodeAccessRefused && given:
-		return fault(wire.BadCredentials, "user name or password refused")
+		return newError(wire.BadCredentials, "bad user name or password")
 	case kernel.CodeOf(err) == kernel.CodeLimit:
-		return fault(wire.Banned, "too many failed logins")
+		return newError(wire.Banned, "too many failed logins")
 	case kernel.CodeOf(err) == kernel.CodeInvalid:
-		return fault(wire.NotAuthorized, explain(err))
+		return newError(wire.NotAuthorized, reasonString(err))
 	default:
 		return err
 	}
 }
 
-// exchange runs the enhanced authentication that CONNECT asks for, up to what
-// CONNACK will carry.
+// exchange runs the enhanced authentication requested in CONNECT. The final server message
+// is kept for CONNACK.
 func (c *conn) exchange(req *wire.ConnectRequest) error {
 	e := &c.enhanced
 	if err := c.beginExchange(req.AuthMethod); err != nil {
@@ -91,7 +91,7 @@ func (c *conn) exchange(req *wire.ConnectRequest) error {
 		}
 	}
 	if id := c.identity; req.HasUser && req.User != id.User && req.User != id.Tenant+":"+id.User {
-		return fault(wire.BadCredentials, "the user name is not the one that was authenticated")
+		return newError(wire.BadCredentials, "the user name in CONNECT differs from the authenticated user")
 	}
 	return nil
 }
@@ -99,20 +99,19 @@ func (c *conn) exchange(req *wire.ConnectRequest) error {
 func (c *conn) beginExchange(method string) error {
 	s, ok := c.server.node.BeginScram(method, "", c.net.RemoteAddr())
 	if !ok {
-		return fault(wire.BadAuthMethod, "the authentication method is not supported")
+		return newError(wire.BadAuthMethod, "the authentication method is not supported")
 	}
 	c.enhanced.scram, c.enhanced.begun = s, time.Now()
 	return nil
 }
 
-// step hands on what the client has sent. Until that is the last message the
-// answer goes out as AUTH. The client may leave its first message for after an
-// empty challenge.
+// step passes one client message to SCRAM and sends the response as AUTH unless it is the
+// final one. The client may defer its first message until after an empty challenge.
 func (c *conn) step(data []byte, first bool) (answer []byte, done bool, err error) {
 	e := &c.enhanced
 	if len(data) > 0 || !first {
 		if answer, done, err = e.scram.Step(c.ctx, data); err != nil {
-			return nil, false, loginFault(err, true)
+			return nil, false, loginError(err, true)
 		}
 	}
 	if !done {
@@ -130,25 +129,25 @@ func (c *conn) awaitAuth() ([]byte, error) {
 	case first == wire.Disconnect<<4:
 		return nil, io.EOF
 	case first != wire.Auth<<4:
-		return nil, fault(wire.ProtocolError, "another packet than AUTH before CONNACK")
+		return nil, newError(wire.ProtocolError, "expected AUTH before CONNACK")
 	}
 	a, err := wire.ParseAuth(body)
 	switch {
 	case err != nil:
 		return nil, err
 	case a.Method != c.enhanced.method:
-		return nil, fault(wire.BadAuthMethod, "AUTH with another authentication method")
+		return nil, newError(wire.BadAuthMethod, "AUTH with a different authentication method than CONNECT")
 	case a.Code != wire.ContinueAuth:
-		return nil, fault(wire.ProtocolError, "AUTH does not continue the authentication")
+		return nil, newError(wire.ProtocolError, "AUTH does not continue the authentication")
 	}
 	return a.Data, nil
 }
 
-// auth handles AUTH after CONNACK: the client authenticates again (4.12.1), as
-// the same user. Packets that come in between are handled as ever.
+// auth handles re-authentication after CONNACK (4.12.1), which must be for the same user.
+// Other packets are handled normally during the exchange.
 func (c *conn) auth(body []byte) error {
 	if c.version != wire.V5 {
-		return fault(wire.ProtocolError, "AUTH in MQTT 3.1.1")
+		return newError(wire.ProtocolError, "AUTH in MQTT 3.1.1")
 	}
 	a, err := wire.ParseAuth(body)
 	if err != nil {
@@ -158,17 +157,17 @@ func (c *conn) auth(body []byte) error {
 	first := a.Code == wire.ReAuthenticate
 	switch {
 	case e.method == "":
-		return fault(wire.ProtocolError, "AUTH without an authentication method in CONNECT")
+		return newError(wire.ProtocolError, "AUTH without an authentication method in CONNECT")
 	case a.Method != e.method:
-		return fault(wire.BadAuthMethod, "AUTH with another authentication method")
+		return newError(wire.BadAuthMethod, "AUTH with a different authentication method than CONNECT")
 	case first && e.scram == nil:
 		err = c.beginExchange(e.method)
 	case a.Code == wire.ContinueAuth && e.scram != nil:
 		if time.Since(e.begun) > c.server.limits.ConnectTimeout {
-			err = fault(wire.NotAuthorized, "the authentication has taken too long")
+			err = newError(wire.NotAuthorized, "re-authentication timed out")
 		}
 	default:
-		err = fault(wire.ProtocolError, "AUTH out of place")
+		err = newError(wire.ProtocolError, "unexpected AUTH reason code")
 	}
 	if err != nil {
 		return err
@@ -183,7 +182,7 @@ func (c *conn) auth(body []byte) error {
 	}
 	id := e.scram.Identity()
 	if e.scram = nil; id != c.identity {
-		return fault(wire.NotAuthorized, "authenticated as another user")
+		return newError(wire.NotAuthorized, "re-authentication as a different user is not allowed")
 	}
 	c.out.packet((&wire.AuthExchange{Code: wire.Success, Method: e.method, Data: answer}).Append(nil))
 	return nil

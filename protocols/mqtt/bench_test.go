@@ -12,7 +12,7 @@ import (
 	"github.com/trivium-mq/trivium/protocols/mqtt/wire"
 )
 
-// sinkConn is a connection whose other side takes everything.
+// sinkConn is a connection that discards all writes.
 type sinkConn struct{ net.Conn }
 
 func (sinkConn) Write(p []byte) (int, error)      { return len(p), nil }
@@ -23,7 +23,7 @@ func (sinkConn) SetWriteDeadline(time.Time) error { return nil }
 func (sinkConn) RemoteAddr() net.Addr             { return &net.TCPAddr{} }
 func (sinkConn) LocalAddr() net.Addr              { return &net.TCPAddr{} }
 
-// doneAtOnce completes publishes in runs of 64, as a commit does.
+// doneAtOnce completes publishes in batches of 64, as a commit does.
 type doneAtOnce struct {
 	c *conn
 	n int
@@ -75,8 +75,8 @@ func benchConn(b *testing.B, version byte) *conn {
 	return c
 }
 
-// BenchmarkPublish is the adapter's part of a QoS 1 publish: parse, record,
-// line of PUBACKs, PUBACK.
+// BenchmarkPublish measures the front-end's part of a QoS 1 publish, from parsing to
+// PUBACK.
 func BenchmarkPublish(b *testing.B) {
 	for name, v := range map[string]byte{"311": wire.V311, "5": wire.V5} {
 		b.Run(name, func(b *testing.B) {
@@ -103,8 +103,8 @@ func BenchmarkDeliver(b *testing.B) {
 	for name, v := range map[string]byte{"311": wire.V311, "5": wire.V5} {
 		b.Run(name, func(b *testing.B) {
 			c := benchConn(b, v)
-			f := newFeed(c, kernel.Subscription{Filter: "t", QoS: 1})
-			f.activate(&countingMember{})
+			f := newSubscriber(c, kernel.Subscription{Filter: "t", QoS: 1})
+			f.activate(&countingConsumer{})
 			r := rec("sensors/room/1/temp", string(make([]byte, 128)), "mq.qos", "1", "content-type", "text/plain", "k", "v")
 			view := viewOf(b, r)
 			batch := make([]kernel.Delivery, 64)
@@ -136,28 +136,28 @@ func BenchmarkDeliver(b *testing.B) {
 	}
 }
 
-type countingMember struct {
-	member
+type countingConsumer struct {
+	consumer
 	settled int64
 }
 
-func (m *countingMember) Credit(int) {}
+func (m *countingConsumer) Credit(int) {}
 
-func (m *countingMember) Settle(_ kernel.Outcome, _ int32, first, last int64) {
+func (m *countingConsumer) Settle(_ kernel.Outcome, _ int32, first, last int64) {
 	m.settled += last - first + 1
 }
 
-// BenchmarkFanOut is one live message to a hundred subscribers.
+// BenchmarkFanOut delivers one transient message to a hundred subscribers.
 func BenchmarkFanOut(b *testing.B) {
-	var feeds []*feed
+	var subscribers []*subscriber
 	for range 100 {
-		feeds = append(feeds, newFeed(benchConn(b, wire.V5), kernel.Subscription{Filter: "t"}))
+		subscribers = append(subscribers, newSubscriber(benchConn(b, wire.V5), kernel.Subscription{Filter: "t"}))
 	}
 	r := rec("sensors/room/1/temp", string(make([]byte, 128)), "mq.qos", "0", "content-type", "text/plain", "k", "v")
 	b.ReportAllocs()
 	for b.Loop() {
 		lm := kernel.TransientMessage{Name: "sensors/room/1/temp", Record: &r}
-		for _, f := range feeds {
+		for _, f := range subscribers {
 			f.Offer(&lm, 0)
 		}
 	}

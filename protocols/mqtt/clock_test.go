@@ -9,16 +9,16 @@ import (
 	"github.com/trivium-mq/trivium/protocols/mqtt/wire"
 )
 
-// TestExpiryByTheClockOfTheProcess is row 11 of the faults: the clock of the machine is
-// an hour ahead of the one that expiry is counted by. A message is delivered, and sent
-// again after a reconnect, with the time that it has left; none is taken to be expired.
-func TestExpiryByTheClockOfTheProcess(t *testing.T) {
+// TestExpiryUsesProcessClock sets the system clock an hour ahead of the clock used for
+// expiry. A message must be delivered and resent with its remaining time, and must not
+// expire.
+func TestExpiryUsesProcessClock(t *testing.T) {
 	kernel.Follow(time.Now().Add(-time.Hour).UnixMilli())
 	t.Cleanup(func() { kernel.Follow(time.Now().UnixMilli()) })
 	r := newRig(t, Limits{})
 	p := r.durable("a", 10)
 	p.subscribe(wire.Filter{Name: "t", QoS: 2})
-	m, s := r.member("a", "t"), r.session("a")
+	m, s := r.consumer("a", "t"), r.session("a")
 	m.wait(t, "credit is given", func() bool { return m.credit > 0 })
 	expires := strconv.FormatInt(kernel.Millis()+600_000, 10)
 	s.records = map[int64]kernel.Record{
@@ -40,7 +40,7 @@ func TestExpiryByTheClockOfTheProcess(t *testing.T) {
 	m.deliver(t, 1, false, s.records[1])
 	m.commit(t, 1)
 	left(p, 2, false)
-	s.pins = []sessionPin{{QoS2Delivery: kernel.QoS2Delivery{QoS2ID: kernel.QoS2ID{PacketID: 2, Count: 2}, Offset: 1}, Filter: "t"}}
+	s.qos2s = []qos2Delivery{{QoS2Delivery: kernel.QoS2Delivery{QoS2ID: kernel.QoS2ID{PacketID: 2, Count: 2}, Offset: 1}, Filter: "t"}}
 	_ = p.c.Close()
 	<-s.detached
 	p = r.durable("a", 10)

@@ -16,19 +16,18 @@ import (
 const (
 	// maxConnect is the largest packet accepted before CONNECT is answered.
 	maxConnect = 64 << 10
-	// drainTime is how long a stopping server waits for commits under way, and
-	// linger how long a client may take to read our DISCONNECT.
+	// drainTime is how long a stopping server waits for pending commits. linger is how
+	// long a client may take to read the DISCONNECT.
 	drainTime = 2 * time.Second
 	linger    = time.Second
-	// lastWrite is how long a client may take to read what is left for it when
-	// the connection ends.
+	// lastWrite is the write timeout for the remaining output of a closing connection.
 	lastWrite = 5 * time.Second
-	// renewBytes of a packet still under way count as a sign of life.
+	// renewBytes is the amount of a partial packet that resets the keep alive timer.
 	renewBytes = 64 << 10
 )
 
-// conn is one client connection. The goroutine in serve reads and owns it;
-// fields without a comment are its own.
+// conn is one client connection. The reader goroutine (serve) owns all fields unless a
+// comment says otherwise.
 type conn struct {
 	server *Server
 	net    net.Conn
@@ -36,58 +35,58 @@ type conn struct {
 	ctx    context.Context // done when the connection ends
 	cancel context.CancelFunc
 
-	version   byte
-	clientID  string
-	identity  kernel.Identity
-	mechanism string // by which it has authenticated, "" = by name and password, or not at all
-	enhanced  enhanced
-	client    client
-	session   session
-	publisher publisher
-	expiry    time.Duration // of the session, after the connection
-	connected bool          // CONNACK with success is out
-	problem   bool          // reason strings are welcome
-	leaving   bool          // DISCONNECT has discarded the will
+	version         byte
+	clientID        string
+	identity        kernel.Identity
+	mechanism       string // authentication mechanism; "" = password or anonymous
+	enhanced        enhancedAuth
+	client          client
+	session         session
+	publisher       publisher
+	expiry          time.Duration // Session Expiry Interval
+	connected       bool          // a successful CONNACK was sent
+	reasonStrings   bool          // the client accepts reason strings
+	cleanDisconnect bool          // a normal DISCONNECT was received, which discards the will
 
-	in        inbound
-	msg       wire.Message // scratch of publish
-	names     names
-	aliases   []string
-	feeds     map[string]*feed // by filter
-	streams   streams          // of retained messages; its own locks
-	noLocals  int              // durable feeds that do not want our own messages
-	acked     int              // acknowledgements since credit was granted
-	released  []uint16         // identifiers of PUBRELs not handed on yet
-	keepAlive time.Duration
-	renewed   time.Time // when the deadline was last set
-	progress  int       // bytes since then
-	alive     bool      // a packet has come since then
+	in          inbound
+	msg         wire.Message // scratch space for publish
+	names       names
+	aliases     []string
+	subscribers map[string]*subscriber // by filter
+	streams     retainedStreams        // pending retained messages; has its own locks
+	noLocals    int                    // durable subscriptions with No Local
+	acked       int                    // acknowledgements since credit was granted
+	released    []uint16               // PUBREL packet IDs not yet passed to the kernel
+	keepAlive   time.Duration
+	renewed     time.Time // when the deadline was last set
+	progress    int       // bytes since then
+	alive       bool      // a packet has arrived since then
 
-	resuming sync.Mutex    // held while what is due is sent again
-	relief   chan struct{} // the alarms have changed; capacity 1
-	tired    bool          // it has been held for long enough
-	alarms   sync.Mutex    // held while unserved is set
-	unserved atomic.Bool   // no publish is taken for want of a node
+	resuming     sync.Mutex    // held while resending in-flight messages
+	alarmChanged chan struct{} // signals a change of alarms; capacity 1
+	waitTimedOut bool          // the wait for a leader timed out
+	alarms       sync.Mutex    // serializes updates of noLeader
+	noLeader     atomic.Bool   // publishes cannot be accepted because there is no leader
 
-	acks    acks          // its own lock
+	acks    ackQueue      // its own lock
 	out     sender        // its own lock
 	ended   atomic.Bool   // end was called
-	stopped atomic.Bool   // the server stops: drain, then end
+	stopped atomic.Bool   // the server is stopping: drain, then close
 	written chan struct{} // closed when the writer has returned
 }
 
 func newConn(s *Server, nc net.Conn) *conn {
-	c := &conn{server: s, net: nc, reader: wire.NewReader(nc, maxConnect), written: make(chan struct{}), relief: make(chan struct{}, 1)}
+	c := &conn{server: s, net: nc, reader: wire.NewReader(nc, maxConnect), written: make(chan struct{}), alarmChanged: make(chan struct{}, 1)}
 	c.ctx, c.cancel = context.WithCancel(context.Background())
 	c.acks.init(s.limits.ReceiveMaximum)
 	c.reader.Grow = c.grow
 	c.out.wake = make(chan struct{}, 1)
 	c.out.total = s.queued
-	c.feeds = map[string]*feed{}
+	c.subscribers = map[string]*subscriber{}
 	return c
 }
 
-// errEnded says that the server's side ended the connection.
+// errEnded means that the server closed the connection.
 var errEnded = errors.New("connection ended")
 
 // serve runs the connection to its end.
@@ -159,16 +158,17 @@ func (c *conn) handle(first byte, body []byte) error {
 	case wire.Auth:
 		return c.auth(body)
 	case wire.Connect:
-		return fault(wire.ProtocolError, "second CONNECT")
+		return newError(wire.ProtocolError, "second CONNECT")
 	default:
-		return fault(wire.ProtocolError, "packet that only servers send")
+		return newError(wire.ProtocolError, "client sent a server-only packet type")
 	}
 }
 
-// flush hands on what a run of packets has gathered, before the next read.
+// flush passes batched acks and PUBRELs to the kernel and sends completed acks. It runs
+// before each read.
 func (c *conn) flush() {
-	c.settleRun()
-	c.releaseRun()
+	c.flushSettlement()
+	c.flushPubrels()
 	if c.acked > 0 {
 		c.acked = 0
 		c.replenish()
@@ -176,8 +176,8 @@ func (c *conn) flush() {
 	c.Flush()
 }
 
-// arm sets the read deadline: one and a half times the keep alive after the
-// last packet (3.1.2.10), give or take a thirtieth.
+// arm sets the read deadline to 1.5 times the keep alive after the last packet (3.1.2.10),
+// with a slack of 1/32 to avoid a system call per packet.
 func (c *conn) arm() error {
 	if c.keepAlive > 0 && (c.alive || c.progress >= renewBytes) {
 		slack := c.keepAlive / 32
@@ -189,18 +189,20 @@ func (c *conn) arm() error {
 			c.alive, c.progress = false, 0
 		}
 	}
-	// end sets a deadline in the past after its flag: one of the two is seen.
+	// end sets its flag and then a deadline in the past, so the reader sees at least one
+	// of them.
 	if c.ended.Load() || c.stopped.Load() {
 		return errEnded
 	}
 	return nil
 }
 
-// inboundWait is how long a client is not read because all together have sent too
-// much of packets that are not whole.
+// inboundWait is how long reading pauses when partial packets have exhausted
+// Limits.InTotal.
 const inboundWait = 2 * time.Second
 
-// grow is wire.Reader.Grow. The keep alive does not run while it waits.
+// grow implements wire.Reader.Grow. Time spent waiting does not count against the keep
+// alive.
 func (c *conn) grow(n int) bool {
 	in := c.server.inbound
 	if n < 0 {
@@ -211,7 +213,7 @@ func (c *conn) grow(n int) bool {
 	ok := in.Take(n, inboundWait, c.ctx.Done())
 	if c.keepAlive > 0 && time.Since(begin) > inboundWait/16 {
 		c.alive = true
-		_ = c.arm() // what it says, the read that follows finds out as well
+		_ = c.arm() // the next read reports the same error
 	}
 	return ok
 }
@@ -221,16 +223,16 @@ func (c *conn) readError(err error) error {
 		return errEnded
 	}
 	if ne, ok := errors.AsType[net.Error](err); ok && ne.Timeout() {
-		return fault(wire.KeepAliveTimeout, "keep alive timeout")
+		return newError(wire.KeepAliveTimeout, "keep alive timeout")
 	}
 	return err
 }
 
-// finish tells the client, if it may be told, why the connection ends.
+// finish closes the connection and sends the reason where the protocol allows it.
 func (c *conn) finish(err error) {
 	if c.stopped.Load() && !c.ended.Load() && c.connected {
 		ctx, cancel := context.WithTimeout(context.Background(), drainTime)
-		_ = c.acks.wait(ctx, 1) // what is not committed by then is not acknowledged
+		_ = c.acks.wait(ctx, 1) // publishes that are not committed by then get no ack
 		cancel()
 		c.Flush()
 		c.end(wire.ServerShuttingDown, "server shutting down", errEnded)
@@ -243,21 +245,21 @@ func (c *conn) finish(err error) {
 	c.end(wire.Success, "", err)
 }
 
-// end closes the connection from any goroutine: the writer sends what waits
-// and, to a version 5 client, DISCONNECT with the code. With Success the client
-// has gone, and nothing is sent. The first call counts.
+// end closes the connection and may be called from any goroutine; only the first call has
+// an effect. The writer sends the remaining output and, for MQTT 5, a DISCONNECT with
+// code. Success means that the client is gone and nothing is sent.
 func (c *conn) end(code wire.Code, text string, err error) {
 	if c.ended.Swap(true) {
 		return
 	}
 	if err != nil && !errors.Is(err, io.EOF) && !errors.Is(err, net.ErrClosed) {
 		c.server.log.Debug().Err(err).Str("client", c.clientID).Stringer("remote", c.net.RemoteAddr()).
-			Hex("code", []byte{byte(code)}).Msg("mqtt connection ends")
+			Hex("code", []byte{byte(code)}).Msg("MQTT connection closed")
 	}
 	c.cancel()
 	s := &c.out
 	s.mu.Lock()
-	if code != wire.Success && s.version == wire.V5 && s.told {
+	if code != wire.Success && s.version == wire.V5 && s.connackSent {
 		n := len(s.buf)
 		if s.buf = wire.AppendDisconnect(s.buf, wire.V5, code, text); s.tooLarge(len(s.buf) - n) {
 			s.buf = wire.AppendDisconnect(s.buf[:n], wire.V5, code, "")
@@ -265,11 +267,11 @@ func (c *conn) end(code wire.Code, text string, err error) {
 	}
 	s.closed = true
 	s.dead = code == wire.Success && !errors.Is(err, errRefused)
-	s.roomLocked()
+	s.wakePublishersLocked()
 	dead := s.dead
 	s.unlock()
 	if dead {
-		_ = c.net.Close() // the writer may be stuck in a write that nobody reads
+		_ = c.net.Close() // unblocks a write to a client that does not read
 		return
 	}
 	_ = c.net.SetWriteDeadline(time.Now().Add(c.closeTimeout())) // these fail only if it is closed already
@@ -278,51 +280,51 @@ func (c *conn) end(code wire.Code, text string, err error) {
 
 var past = time.Unix(1, 0)
 
-// stop asks the reader to end the connection because the server stops.
+// stop asks the reader to close the connection because the server is stopping.
 func (c *conn) stop() {
 	c.stopped.Store(true)
 	if c.out.overflowed.Load() {
 		_ = c.net.SetWriteDeadline(time.Now().Add(lastWrite)) // see closeTimeout
 	}
-	c.cancel() // it may wait for room in the line of PUBACKs
+	c.cancel() // the reader may be waiting for space in the ack queue
 	_ = c.net.SetReadDeadline(past)
 }
 
-// teardown gives everything back, in the order that others may rely on: the
-// will is out before the session can be taken by another connection. While nobody
-// serves that has to wait, and the client does not.
+// teardown releases the connection's resources. The will is published before another
+// connection can take the session. Without a leader that step blocks, so the socket is
+// closed first.
 func (c *conn) teardown() {
 	if c.publisher != nil {
 		c.publisher.Close()
 	}
-	served := c.client != nil && c.client.Linked()
-	if served {
-		c.giveBack()
+	hasLeader := c.client != nil && c.client.Linked()
+	if hasLeader {
+		c.detach()
 	}
 	<-c.written
 	c.out.unaccount()
 	c.reader.Release()
 	c.lingerClose()
 	_ = c.net.Close() // nothing more to write
-	if !served && c.client != nil {
-		c.giveBack()
+	if !hasLeader && c.client != nil {
+		c.detach()
 	}
 }
 
-// giveBack ends what the connection has of the kernel.
-func (c *conn) giveBack() {
+// detach releases the connection's session and kernel connection.
+func (c *conn) detach() {
 	if c.session != nil {
-		c.settleRun() // acknowledged just before the end
-		c.farewell()
+		c.flushSettlement() // acknowledged just before the end
+		c.discardWill()
 		c.abandon()
-		c.keep()
+		c.saveResumeState()
 		c.session.Detach(c.expiry)
 	}
 	c.client.Close()
 }
 
-// lingerClose waits until the client has closed its side, so that closing ours
-// does not throw away what it has not read yet.
+// lingerClose waits for the client to close its side, so that a TCP reset does not discard
+// output it has not read.
 func (c *conn) lingerClose() {
 	half, ok := c.net.(interface{ CloseWrite() error })
 	if !ok || half.CloseWrite() != nil {
@@ -337,4 +339,46 @@ func (c *conn) lingerClose() {
 			return
 		}
 	}
+}
+
+var pingresp = wire.AppendPingresp(nil)
+
+func (c *conn) ping(body []byte) error {
+	if len(body) > 0 {
+		return newError(wire.MalformedPacket, "PINGREQ with a body")
+	}
+	c.out.packet(pingresp)
+	return nil
+}
+
+// checkControl closes a connection whose client sends requests without reading the
+// responses.
+func (c *conn) checkControl() error {
+	s := &c.out
+	s.mu.Lock()
+	n := s.control
+	s.mu.Unlock()
+	if n > maxControl {
+		return newError(wire.QuotaExceeded, "client is not reading: more than 1 MiB of acknowledgements is unsent")
+	}
+	return nil
+}
+
+// disconnect handles DISCONNECT. A normal disconnect discards the will. MQTT 5 may change
+// the session expiry, but not raise it from 0 (3.14.2.2.2).
+func (c *conn) disconnect(body []byte) error {
+	d, err := wire.ParseDisconnect(c.version, body)
+	if err != nil {
+		return err
+	}
+	if d.HasExpiry {
+		if c.expiry == 0 && d.SessionExpiry != 0 {
+			return newError(wire.ProtocolError, "session expiry raised from 0")
+		}
+		c.expiry = seconds(d.SessionExpiry)
+	}
+	if d.Code == wire.Success {
+		c.cleanDisconnect = true
+	}
+	return io.EOF
 }

@@ -12,25 +12,28 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/protocols/mqtt/wire"
+	"github.com/trivium-mq/trivium/protocols/mqtt/wire/wiretest"
 )
 
-func v5(id string) wire.ConnectRequest { return wire.ConnectRequest{Version: wire.V5, ClientID: id} }
-
-// pass lets the time of a synctest bubble go by.
-func pass(d time.Duration) { <-time.After(d) }
-
-func v4(id string) wire.ConnectRequest {
-	return wire.ConnectRequest{Version: wire.V311, ClientID: id, Clean: true}
+func v5(id string) wiretest.ConnectRequest {
+	return wiretest.ConnectRequest{Version: wire.V5, ClientID: id}
 }
 
-func TestConnackTellsTheTruth(t *testing.T) {
+// pass advances the clock of a synctest bubble.
+func pass(d time.Duration) { <-time.After(d) }
+
+func v4(id string) wiretest.ConnectRequest {
+	return wiretest.ConnectRequest{Version: wire.V311, ClientID: id, Clean: true}
+}
+
+func TestConnackCapabilities(t *testing.T) {
 	r := newRig(t, Limits{KeepAlive: 100})
 	req := v5("")
 	req.KeepAlive = 300
 	_, a := r.connect(req)
 	if a.Code != wire.Success || a.SessionPresent || a.MaximumQoS != 2 || !a.RetainAvailable || a.ReceiveMaximum != 4096 ||
 		a.MaximumPacketSize != 16<<20 || a.TopicAliasMaximum != 64 || a.SessionExpiry != nil {
-		t.Errorf("%+v", a)
+		t.Errorf("unexpected CONNACK %+v", a)
 	}
 	if a.KeepAlive == nil || *a.KeepAlive != 100 {
 		t.Errorf("keep alive %v", a.KeepAlive)
@@ -40,11 +43,11 @@ func TestConnackTellsTheTruth(t *testing.T) {
 	}
 }
 
-// Every refusal of CONNECT, byte for byte.
+// TestConnectRefused checks the exact bytes of every CONNECT refusal.
 func TestConnectRefused(t *testing.T) {
 	will := func(qos byte, retain bool) *wire.Will { return &wire.Will{Topic: "w", QoS: qos, Retain: retain} }
 	raw := func(s string) []byte { return append([]byte{0x10, byte(len(s))}, s...) }
-	edit := func(c wire.ConnectRequest, f func(*wire.ConnectRequest)) []byte { f(&c); return c.Append(nil) }
+	edit := func(c wiretest.ConnectRequest, f func(*wiretest.ConnectRequest)) []byte { f(&c); return c.Append(nil) }
 	cases := []struct {
 		name string
 		send []byte
@@ -57,17 +60,17 @@ func TestConnectRefused(t *testing.T) {
 		{"not CONNECT", []byte{0xC0, 0}, ""},
 		{"reserved flag 3.1.1", raw("\x00\x04MQTT\x04\x03\x00\x3c\x00\x01a"), ""},
 		{"reserved flag 5", raw("\x00\x04MQTT\x05\x03\x00\x3c\x00\x00\x01a"), "20 00 81"},
-		{"empty id, session kept", edit(v4(""), func(c *wire.ConnectRequest) { c.Clean = false }), "20 00 02"},
-		{"bad password 3.1.1", edit(v4("a"), func(c *wire.ConnectRequest) { c.HasUser, c.User = true, "u" }), "20 00 04"},
-		{"bad password 5", edit(v5("a"), func(c *wire.ConnectRequest) { c.HasUser, c.User = true, "u" }), "20 00 86"},
-		{"password without a name", edit(v5("a"), func(c *wire.ConnectRequest) { c.HasPassword = true }), "20 00 86"},
-		{"will topic reserved 5", edit(v5("a"), func(c *wire.ConnectRequest) { c.Will = will(0, true); c.Will.Topic = "$share/a/b" }), "20 00 87"},
-		{"will topic reserved 3.1.1", edit(v4("a"), func(c *wire.ConnectRequest) { c.Will = will(0, true); c.Will.Topic = "$SYS/x" }), "20 00 05"},
+		{"empty id, session kept", edit(v4(""), func(c *wiretest.ConnectRequest) { c.Clean = false }), "20 00 02"},
+		{"bad password 3.1.1", edit(v4("a"), func(c *wiretest.ConnectRequest) { c.HasUser, c.User = true, "u" }), "20 00 04"},
+		{"bad password 5", edit(v5("a"), func(c *wiretest.ConnectRequest) { c.HasUser, c.User = true, "u" }), "20 00 86"},
+		{"password without a name", edit(v5("a"), func(c *wiretest.ConnectRequest) { c.HasPassword = true }), "20 00 86"},
+		{"will topic reserved 5", edit(v5("a"), func(c *wiretest.ConnectRequest) { c.Will = will(0, true); c.Will.Topic = "$share/a/b" }), "20 00 87"},
+		{"will topic reserved 3.1.1", edit(v4("a"), func(c *wiretest.ConnectRequest) { c.Will = will(0, true); c.Will.Topic = "$SYS/x" }), "20 00 05"},
 		{"will QoS 3", raw("\x00\x04MQTT\x05\x1e\x00\x3c\x00\x00\x01a\x00\x00\x01w\x00\x00"), "20 00 81"},
-		{"auth method", edit(v5("a"), func(c *wire.ConnectRequest) { c.AuthMethod = "SCRAM" }), "20 00 8c"},
+		{"auth method", edit(v5("a"), func(c *wiretest.ConnectRequest) { c.AuthMethod = "SCRAM" }), "20 00 8c"},
 		{"auth data without a method", raw("\x00\x04MQTT\x05\x02\x00\x3c\x04\x16\x00\x01x\x00\x01a"), "20 00 82"},
 		{"empty auth data without a method", raw("\x00\x04MQTT\x05\x02\x00\x3c\x03\x16\x00\x00\x00\x01a"), "20 00 82"},
-		{"client id with NUL", edit(v5("a\x00"), func(*wire.ConnectRequest) {}), "20 00 81"},
+		{"client id with NUL", edit(v5("a\x00"), func(*wiretest.ConnectRequest) {}), "20 00 81"},
 		{"receive maximum 0", raw("\x00\x04MQTT\x05\x02\x00\x3c\x03\x21\x00\x00\x00\x01a"), "20 00 82"},
 		{"property twice", raw("\x00\x04MQTT\x05\x02\x00\x3c\x06\x21\x00\x01\x21\x00\x01\x00\x01a"), "20 00 82"},
 		{"bytes at the end", append([]byte{0x10, 14}, "\x00\x04MQTT\x04\x02\x00\x3c\x00\x01ax"...), ""},
@@ -98,7 +101,8 @@ func TestConnectRefused(t *testing.T) {
 	}
 }
 
-// Faults after CONNACK: version 5 is told the reason, 3.1.1 is closed.
+// TestFaults checks protocol errors after CONNACK: MQTT 5 gets a reason code and 3.1.1 is
+// closed.
 func TestFaults(t *testing.T) {
 	cases := []struct {
 		name string
@@ -151,10 +155,10 @@ func TestFaults(t *testing.T) {
 		{"share without filter", 0, subscribeTo("$share/g"), wire.TopicFilterInvalid},
 		{"share with wildcard group", 0, subscribeTo("$share/g+/x"), wire.TopicFilterInvalid},
 		{"no local on share", wire.V5, func(v byte) []byte {
-			return (&wire.SubscribeRequest{ID: 1, Filters: []wire.Filter{{Name: "$share/g/x", Options: wire.OptionNoLocal}}}).Append(nil, v)
+			return (&wiretest.SubscribeRequest{ID: 1, Filters: []wire.Filter{{Name: "$share/g/x", Options: wire.OptionNoLocal}}}).Append(nil, v)
 		}, wire.ProtocolError},
 		{"too many filters", 0, func(v byte) []byte {
-			return (&wire.SubscribeRequest{ID: 1, Filters: slices.Repeat([]wire.Filter{{Name: "a"}}, wire.MaxFilters+1)}).Append(nil, v)
+			return (&wiretest.SubscribeRequest{ID: 1, Filters: slices.Repeat([]wire.Filter{{Name: "a"}}, wire.MaxFilters+1)}).Append(nil, v)
 		}, wire.QuotaExceeded},
 		{"UNSUBSCRIBE without filter", wire.V5, func(v byte) []byte { return []byte{0xA2, 3, 0, 1, 0} }, wire.ProtocolError},
 		{"PUBACK cut short", 0, func(v byte) []byte { return []byte{0x40, 1, 0} }, wire.MalformedPacket},
@@ -182,12 +186,12 @@ func TestFaults(t *testing.T) {
 
 func subscribeTo(filter string) func(v byte) []byte {
 	return func(v byte) []byte {
-		return (&wire.SubscribeRequest{ID: 1, Filters: []wire.Filter{{Name: filter, QoS: 1}}}).Append(nil, v)
+		return (&wiretest.SubscribeRequest{ID: 1, Filters: []wire.Filter{{Name: filter, QoS: 1}}}).Append(nil, v)
 	}
 }
 
-// PUBACKs come in the order of the publishes, whatever order commits have, and
-// not before.
+// TestPubackOrder checks that PUBACKs follow their commits and keep publish order,
+// whatever the commit order.
 func TestPubackOrder(t *testing.T) {
 	r := newRig(t, Limits{})
 	r.node.onPublish = func(published) (int, error) { return 1, nil }
@@ -195,14 +199,14 @@ func TestPubackOrder(t *testing.T) {
 	for id := range uint16(3) {
 		p.send(publishPacket(wire.V5, 1, id+1, "t", "x"))
 	}
-	p.send(wire.AppendPingreq(nil))
+	p.send(wiretest.AppendPingreq(nil))
 	p.want(wire.Pingresp) // nothing acknowledged yet
 	ms := r.node.messages()
 	done := ms[0].done
 	done.Completed(ms[2].token, kernel.Result{})
 	done.Completed(ms[1].token, kernel.Result{Err: kernel.Errorf(kernel.CodeLimit, "", "", "full")})
 	done.Flush()
-	p.send(wire.AppendPingreq(nil))
+	p.send(wiretest.AppendPingreq(nil))
 	p.want(wire.Pingresp)
 	done.Completed(ms[0].token, kernel.Result{})
 	done.Flush()
@@ -283,7 +287,7 @@ func TestReceiveMaximum(t *testing.T) {
 	}
 	p.wantEnd(wire.ReceiveMaximumExceeded)
 
-	held = nil // 3.1.1: not read until there is room
+	held = nil // 3.1.1: reading pauses at the limit
 	p, _ = r.connect(v4("b"))
 	p.send(publishPacket(wire.V311, 1, 1, "t", "x"))
 	p.send(publishPacket(wire.V311, 1, 2, "t", "x"))
@@ -293,7 +297,7 @@ func TestReceiveMaximum(t *testing.T) {
 	first.done.Completed(first.token, kernel.Result{})
 	first.done.Flush()
 	p.want(wire.Puback)
-	p.send(wire.AppendPingreq(nil))
+	p.send(wiretest.AppendPingreq(nil))
 	p.want(wire.Pingresp)
 	if len(held) != 3 {
 		t.Errorf("%d publishes", len(held))
@@ -302,11 +306,11 @@ func TestReceiveMaximum(t *testing.T) {
 
 func TestWills(t *testing.T) {
 	props := wire.AppendUser(wire.AppendText(wire.AppendFlag(nil, 1, 1), wire.PropContentType, "text/plain"), "k", "v")
-	willed := func(v byte, delay uint32) wire.ConnectRequest {
-		req := wire.ConnectRequest{Version: v, ClientID: "a", Clean: v == wire.V311, SessionExpiry: 100}
+	willed := func(v byte, delay uint32) wiretest.ConnectRequest {
+		req := wiretest.ConnectRequest{Version: v, ClientID: "a", Clean: v == wire.V311, SessionExpiry: 100}
 		req.Will = &wire.Will{Topic: "will", Payload: []byte("gone"), QoS: 1, Delay: delay}
 		if v == wire.V5 {
-			req.Will.SetProperties(props)
+			req.Will.RawProperties = props
 		}
 		return req
 	}
@@ -320,7 +324,7 @@ func TestWills(t *testing.T) {
 		if want > 0 {
 			m := ms[0]
 			if m.topic != "will" || string(m.rec.Value) != "gone" || m.header("mq.qos") != "1" {
-				t.Errorf("%+v", m)
+				t.Errorf("unexpected will %+v", m)
 			}
 		}
 	}
@@ -335,7 +339,7 @@ func TestWills(t *testing.T) {
 		check(t, r, 1)
 		m := r.node.messages()[0]
 		if m.header("content-type") != "text/plain" || m.header("mq.utf8") != "1" || m.header("k") != "v" {
-			t.Errorf("%+v", m.rec.Headers)
+			t.Errorf("unexpected will headers %+v", m.rec.Headers)
 		}
 	})
 	run("3.1.1 protocol error", func(t *testing.T, r *rig) {
@@ -404,7 +408,7 @@ func TestWills(t *testing.T) {
 		req.KeepAlive = 60000 // more than fits a uint16 after multiplication
 		p, _ := r.connect(req)
 		pass(80_000 * time.Second)
-		p.send(wire.AppendPingreq(nil))
+		p.send(wiretest.AppendPingreq(nil))
 		p.want(wire.Pingresp)
 		pass(89_000 * time.Second)
 		check(t, r, 0)
@@ -413,12 +417,12 @@ func TestWills(t *testing.T) {
 	})
 	run("shutdown", func(t *testing.T, r *rig) {
 		p, _ := r.connect(willed(wire.V5, 0))
-		q, _ := r.connect(wire.ConnectRequest{Version: wire.V5, ClientID: "b", SessionExpiry: 100,
+		q, _ := r.connect(wiretest.ConnectRequest{Version: wire.V5, ClientID: "b", SessionExpiry: 100,
 			Will: &wire.Will{Topic: "will", Payload: []byte("gone"), QoS: 1, Delay: 50}})
 		_ = q.c.Close()
 		go func() { _ = r.srv.Shutdown(context.Background()) }()
 		p.wantEnd(wire.ServerShuttingDown)
-		check(t, r, 1) // the delayed one is the kernel's
+		check(t, r, 1) // the kernel publishes the delayed will
 	})
 }
 
@@ -442,7 +446,7 @@ func TestShutdownAwaitsCommits(t *testing.T) {
 	r.node.onPublish = func(published) (int, error) { return 1, nil }
 	p, _ := r.connect(v5("a"))
 	p.send(publishPacket(wire.V5, 1, 5, "t", "x"))
-	p.send(wire.AppendPingreq(nil))
+	p.send(wiretest.AppendPingreq(nil))
 	p.want(wire.Pingresp)
 	done := make(chan error)
 	go func() { done <- r.srv.Shutdown(context.Background()) }()

@@ -24,8 +24,8 @@ func seconds(n uint32) time.Duration {
 	return time.Duration(n) * time.Second
 }
 
-// handshake reads CONNECT and answers it. After an error nothing more is to be
-// sent: a refusal has gone out as CONNACK, never as DISCONNECT (3.14).
+// handshake reads CONNECT and answers it. After an error nothing more may be sent: a
+// refusal is sent as CONNACK, never as DISCONNECT (3.14).
 func (c *conn) handshake() error {
 	if err := c.net.SetReadDeadline(time.Now().Add(c.server.limits.ConnectTimeout)); err != nil {
 		return err
@@ -36,19 +36,19 @@ func (c *conn) handshake() error {
 	}
 	req, err := wire.ParseConnect(body)
 	c.version = req.Version
-	c.out.version = req.Version // guarded by nothing yet: the writer has nothing to write
+	c.out.version = req.Version // no lock needed: the writer has no output yet
 	if err != nil {
-		return c.refuse(err)
+		return c.refuseConnect(err)
 	}
 	if err := c.accept(req); err != nil {
-		return c.refuse(err)
+		return c.refuseConnect(err)
 	}
 	c.reader.SetLimit(c.server.limits.MaximumPacketSize)
 	return c.net.SetReadDeadline(time.Time{}) // arm sets the next one, if there is a keep alive
 }
 
-// firstPacket returns the body of the first packet, which must be CONNECT: of
-// anything else the first byte is enough to know.
+// firstPacket returns the body of the first packet, which must be CONNECT. Anything else
+// is rejected on its first byte.
 func (c *conn) firstPacket() ([]byte, error) {
 	for {
 		first, ok := c.reader.First()
@@ -78,7 +78,7 @@ func (c *conn) nextPacket() (first byte, body []byte, err error) {
 	}
 }
 
-// fill reads what comes before CONNACK.
+// fill reads more input before CONNACK.
 func (c *conn) fill() error {
 	if c.ended.Load() || c.stopped.Load() {
 		return errEnded
@@ -88,24 +88,23 @@ func (c *conn) fill() error {
 	return err
 }
 
-// refuse answers CONNECT with an error and returns why the connection ends.
-func (c *conn) refuse(err error) error {
+// refuseConnect logs the reason, answers CONNECT with an error, and returns the error that closes
+// the connection.
+func (c *conn) refuseConnect(err error) error {
 	if errors.Is(err, io.EOF) {
-		return err // there is nobody to answer
+		return err // the client is gone
 	}
 	e, ok := errors.AsType[*wire.Error](err)
 	if !ok {
-		e = &wire.Error{Code: connectReason(err), Text: explain(err)}
+		e = &wire.Error{Code: connectReason(err), Text: reasonString(err)}
 	}
 	if c.stopped.Load() {
 		e = &wire.Error{Code: wire.ServerUnavailable, Text: "server shutting down"}
 	}
 	if c.connected {
-		return e // refused after CONNACK: DISCONNECT says so
+		return e // after CONNACK the reason is sent in DISCONNECT
 	}
-	if c.client == nil {
-		c.server.log.Debug().Err(err).Stringer("remote", c.net.RemoteAddr()).Msg("mqtt connection refused")
-	}
+	c.server.refusals.Warn().Err(err).Str("client", c.clientID).Stringer("remote", c.net.RemoteAddr()).Msg("MQTT connection refused")
 	answer := wire.ConnectAnswer{Version: c.version, Code: e.Code, Reason: e.Text}
 	if c.version == wire.V311 {
 		if answer.Code, ok = returnCode(e.Code); !ok {
@@ -118,28 +117,29 @@ func (c *conn) refuse(err error) error {
 	return fmt.Errorf("refused: %w", errRefused)
 }
 
-// errRefused says that CONNACK carries the reason.
+// errRefused means that the reason was sent in CONNACK.
 var errRefused = errors.New("CONNECT refused")
 
-// staleConnect is how long a CONNECT has waited that may be abandoned.
+// staleConnect is the age from which a CONNECT may count as abandoned.
 const staleConnect = 2 * time.Second
 
-// abandoned reports whether the client has given up a CONNECT that has waited at a node that hung or
-// was cut off: it would take the session, or empty it, that the client has at another one by now.
-// One who wants no session, and publishes and leaves without waiting, has not given up.
+// abandoned reports whether the client gave up on a CONNECT that was delayed on a hung or
+// partitioned node. Processing it would take over or clear the session that the client has
+// since opened on another node. A client without session expiry that publishes and closes
+// without waiting for CONNACK has not given up.
 func (c *conn) abandoned(req *wire.ConnectRequest) bool {
 	next, ok := c.reader.First()
-	hasty := ok && next>>4 == wire.Publish && c.expiry == 0
-	return req.ClientID != "" && !hasty && listener.Abandoned(c.net, staleConnect)
+	fireAndForget := ok && next>>4 == wire.Publish && c.expiry == 0
+	return req.ClientID != "" && !fireAndForget && listener.Abandoned(c.net, staleConnect)
 }
 
-// accept does what a CONNECT asks for, up to CONNACK and the subscriptions that
-// the session has already.
+// accept authenticates the client, attaches its session, sends CONNACK and resumes the
+// session's subscriptions.
 func (c *conn) accept(req *wire.ConnectRequest) error {
-	if err := c.settings(req); err != nil {
+	if err := c.negotiate(req); err != nil {
 		return err
 	}
-	ctx, cancel := context.WithTimeout(c.ctx, c.server.limits.ConnectTimeout) // while nobody serves
+	ctx, cancel := context.WithTimeout(c.ctx, c.server.limits.ConnectTimeout) // bounds the wait for a leader
 	defer cancel()
 	if err := c.login(ctx, req); err != nil {
 		return err
@@ -161,43 +161,43 @@ func (c *conn) accept(req *wire.ConnectRequest) error {
 	c.out.discards, c.out.tenant = client.Counters().Discards, c.identity.Tenant
 	c.out.mu.Unlock()
 	listener.Authenticated(c.net)
-	client.WatchAlarms(c.alarmed)
-	c.alarmed()
+	client.WatchAlarms(c.onAlarm)
+	c.onAlarm()
 	if c.abandoned(req) {
-		return fault(wire.ServerUnavailable, "the client has given up")
+		return newError(wire.ServerUnavailable, "the client closed the connection before its CONNECT was processed")
 	}
-	taken := func() { c.end(wire.SessionTakenOver, "session taken over", nil) }
+	onTakeover := func() { c.end(wire.SessionTakenOver, "session taken over", nil) }
 	attaching := broker.AttachRequest{ClientID: c.clientID, Clean: req.Clean, Expiry: c.expiry, PacketIDs: c.acks.unreleased}
-	session, present, err := client.AttachSession(c.ctx, attaching, taken)
+	session, present, err := client.AttachSession(c.ctx, attaching, onTakeover)
 	if err != nil {
 		return err
 	}
 	c.session = session
 	c.publisher = client.Publisher(c)
-	if err := c.leaveBehind(req.Will); err != nil {
+	if err := c.setWill(req.Will); err != nil {
 		return err
 	}
 	c.out.mu.Lock()
 	c.out.win.resuming = present
 	c.out.mu.Unlock()
-	c.welcome(req, present)
+	c.sendConnack(req, present)
 	if present {
 		return c.resume()
 	}
 	return nil
 }
 
-// settings takes the client's parameters and refuses what is not supported.
-func (c *conn) settings(req *wire.ConnectRequest) error {
+// negotiate applies the client's CONNECT parameters and refuses unsupported ones.
+func (c *conn) negotiate(req *wire.ConnectRequest) error {
 	c.clientID = req.ClientID
 	if c.clientID == "" {
 		if c.version == wire.V311 && !req.Clean {
-			return fault(wire.ClientIDNotValid, "an empty client identifier needs a clean session")
+			return newError(wire.ClientIDNotValid, "an empty client identifier needs a clean session")
 		}
 		c.clientID = "auto-" + rand.Text()
 	}
 	l := &c.server.limits
-	c.problem = req.RequestProblem
+	c.reasonStrings = req.RequestProblem
 	c.keepAlive = time.Duration(req.KeepAlive) * time.Second
 	if l.KeepAlive != 0 && (req.KeepAlive == 0 || req.KeepAlive > l.KeepAlive) {
 		c.keepAlive = time.Duration(l.KeepAlive) * time.Second
@@ -215,13 +215,13 @@ func (c *conn) settings(req *wire.ConnectRequest) error {
 	s := &c.out
 	s.mu.Lock()
 	s.init(c.version, int(req.MaximumPacketSize), quota, l)
-	s.clientID, s.pins = c.clientID, c.expiry > 0
+	s.clientID, s.qos2s = c.clientID, c.expiry > 0
 	s.mu.Unlock()
 	return nil
 }
 
-// evict is called by the kernel when the connection is to be closed. What is no error
-// of the kernel's is the node's wish to stop.
+// evict is the kernel's callback for closing the connection. A reason that is not a
+// kernel.Error means that the node is stopping.
 func (c *conn) evict(reason error) {
 	if _, ok := errors.AsType[*kernel.Error](reason); !ok {
 		c.stop()
@@ -234,11 +234,11 @@ func (c *conn) evict(reason error) {
 	case kernel.CodeUnavailable, kernel.CodeUnknown:
 		code = wire.ServerBusy
 	}
-	c.end(code, "closed by the server: "+explain(reason), reason)
+	c.end(code, "closed by the server: "+reasonString(reason), reason)
 }
 
-// welcome sends CONNACK with what the server can do.
-func (c *conn) welcome(req *wire.ConnectRequest, present bool) {
+// sendConnack sends a successful CONNACK with the server's capabilities.
+func (c *conn) sendConnack(req *wire.ConnectRequest, present bool) {
 	l := &c.server.limits
 	a := wire.ConnectAnswer{
 		Version: c.version, SessionPresent: present,
@@ -259,7 +259,7 @@ func (c *conn) welcome(req *wire.ConnectRequest, present bool) {
 	s.mu.Lock()
 	if !s.closed {
 		s.buf = append(s.buf, b...)
-		s.told = true
+		s.connackSent = true
 	}
 	s.unlock()
 	c.connected = true

@@ -9,7 +9,7 @@ import (
 	"github.com/trivium-mq/trivium/protocols/mqtt/wire"
 )
 
-// idPublisher notes the id of the publish under way.
+// idPublisher records the deduplication ID of the current publish.
 type idPublisher struct {
 	*fakePublisher
 	id kernel.DedupID
@@ -20,8 +20,8 @@ func (p *idPublisher) WithDedupID(id kernel.DedupID, publish func() (int, error)
 	return publish()
 }
 
-// TestDeduplicationID: the id is the first user property of that name, which stays one like
-// any other; it names one publish only.
+// TestDeduplicationID checks that the first x-deduplication-id user property is the ID, is
+// stored like any other property, and applies to one publish only.
 func TestDeduplicationID(t *testing.T) {
 	n := &fakeNode{}
 	c := newConn(newServer(n, Limits{}, zerolog.Nop()), sinkConn{})
@@ -46,7 +46,7 @@ func TestDeduplicationID(t *testing.T) {
 		}
 		send(qos, 8, wire.AppendUser(nil, "a", "b"))
 		if p.id != (kernel.DedupID{}) {
-			t.Errorf("QoS %d: id %x of the one before", qos, p.id)
+			t.Errorf("QoS %d: got ID %x left over from the previous publish", qos, p.id)
 		}
 	}
 	send(0, 0, wire.AppendUser(nil, kernel.HeaderDedup, ""))
@@ -54,6 +54,6 @@ func TestDeduplicationID(t *testing.T) {
 		t.Errorf("empty: id %x", p.id)
 	}
 	if got := n.messages(); len(got) != 5 || got[0].header(kernel.HeaderDedup) != "1" || len(got[0].rec.Headers) != 4 {
-		t.Errorf("%+v", got)
+		t.Errorf("unexpected publishes %+v", got)
 	}
 }

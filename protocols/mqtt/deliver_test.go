@@ -11,6 +11,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/protocols/mqtt/wire"
+	"github.com/trivium-mq/trivium/protocols/mqtt/wire/wiretest"
 )
 
 func rec(topic, payload string, headers ...string) kernel.Record {
@@ -28,7 +29,7 @@ func recs(n int, headers ...string) (out []kernel.Record) {
 	return out
 }
 
-// durable connects a session that is kept.
+// durable connects with a persistent session.
 func (r *rig) durable(id string, receiveMaximum uint16) *peer {
 	req := v5(id)
 	req.SessionExpiry, req.ReceiveMaximum = 1000, receiveMaximum
@@ -47,14 +48,14 @@ func TestDeliverAndSettle(t *testing.T) {
 	if codes := p.subscribe(wire.Filter{Name: "t", QoS: 1}); !slices.Equal(codes, []byte{1}) {
 		t.Fatalf("granted % x", codes)
 	}
-	m := r.member("a", "t")
+	m := r.consumer("a", "t")
 	m.wait(t, "credit is given", func() bool { return m.credit == 10 })
 	m.deliver(t, 40, true, recs(10, "mq.qos", "1")...)
 	var got []wire.Message
 	for i := range 10 {
 		msg := p.wantMessage()
 		if string(msg.Payload) != fmt.Sprint(i) || msg.QoS != 1 || !msg.Dup || string(msg.Topic) != "t" {
-			t.Errorf("%+v", msg)
+			t.Errorf("unexpected message %+v", msg)
 		}
 		got = append(got, msg)
 	}
@@ -68,13 +69,13 @@ func TestDeliverAndSettle(t *testing.T) {
 	}
 	p.send(acks)
 	m.wait(t, "all is settled", func() bool { return len(m.settled) == 3 })
-	want := []settlement{{first: 40, last: 44}, {first: 45, last: 45, refuse: true}, {first: 46, last: 49}}
+	want := []settlement{{first: 40, last: 44}, {first: 45, last: 45, reject: true}, {first: 46, last: 49}}
 	if !slices.Equal(m.settled, want) {
 		t.Errorf("settled %+v", m.settled)
 	}
 	m.wait(t, "credit is back", func() bool { return m.credit == 10 })
-	p.puback(got[0], wire.Success) // twice: of no effect
-	p.send(wire.AppendPingreq(nil))
+	p.puback(got[0], wire.Success) // a duplicate has no effect
+	p.send(wiretest.AppendPingreq(nil))
 	p.want(wire.Pingresp)
 	if len(m.settled) != 3 {
 		t.Errorf("settled %+v", m.settled)
@@ -89,7 +90,7 @@ func TestDeliverWithoutAck(t *testing.T) {
 	req.SessionExpiry, req.ReceiveMaximum, req.MaximumPacketSize = 1000, 5, 100
 	p, _ := r.connect(req)
 	p.subscribe(wire.Filter{Name: "t", QoS: 1})
-	m := r.member("a", "t")
+	m := r.consumer("a", "t")
 	m.wait(t, "credit is given", func() bool { return m.credit == 5 })
 	m.deliver(t, 0, true,
 		rec("t", "plain", "mq.qos", "0"),
@@ -97,11 +98,11 @@ func TestDeliverWithoutAck(t *testing.T) {
 		rec("t", string(make([]byte, 200)), "mq.qos", "1"),
 		rec("t", "last", "mq.qos", "1", "mq.expires-at", fmt.Sprint(time.Now().UnixMilli()+9500)))
 	if msg := p.wantMessage(); string(msg.Payload) != "plain" || msg.QoS != 0 || msg.Dup {
-		t.Errorf("%+v", msg)
+		t.Errorf("unexpected message %+v", msg)
 	}
 	msg := p.wantMessage()
 	if string(msg.Payload) != "last" || msg.QoS != 1 {
-		t.Errorf("%+v", msg)
+		t.Errorf("unexpected message %+v", msg)
 	}
 	if msg.Properties.Next(); msg.Properties.ID != wire.PropMessageExpiry || msg.Properties.Num < 9 || msg.Properties.Num > 10 {
 		t.Errorf("expiry %d", msg.Properties.Num)
@@ -112,17 +113,17 @@ func TestDeliverWithoutAck(t *testing.T) {
 	}
 }
 
-// The client's Receive Maximum holds over all its subscriptions, whichever of
-// them is busy, and a busy one is not held up by idle ones.
+// TestWindowIsShared checks that the Receive Maximum applies across all subscriptions and
+// that idle ones do not block a busy one.
 func TestWindowIsShared(t *testing.T) {
 	r := newRig(t, Limits{})
 	p := r.durable("a", 3)
 	for i := range 8 {
 		p.subscribe(wire.Filter{Name: fmt.Sprint("t", i), QoS: 1})
 	}
-	go func() { // every member delivers whenever it may
+	go func() { // every consumer delivers whenever it has credit
 		for n := range 40 {
-			m := r.member("a", fmt.Sprint("t", n%4))
+			m := r.consumer("a", fmt.Sprint("t", n%4))
 			m.wait(t, "credit is given", func() bool { return m.credit > 0 })
 			m.deliver(t, int64(n), false, rec("t", fmt.Sprint(n), "mq.qos", "1"))
 		}
@@ -134,7 +135,7 @@ func TestWindowIsShared(t *testing.T) {
 		seen++
 		if open = append(open, msg); len(open) == 3 || seen > 37 {
 			if len(open) == 3 {
-				p.send(wire.AppendPingreq(nil))
+				p.send(wiretest.AppendPingreq(nil))
 				p.want(wire.Pingresp) // and not a fourth message
 			}
 			for _, o := range open {
@@ -145,16 +146,16 @@ func TestWindowIsShared(t *testing.T) {
 	}
 }
 
-// TestFullWindowTakesCreditBack: of several subscriptions that may deliver, the
-// first to fill the window leaves nothing to the others that would have to wait.
-func TestFullWindowTakesCreditBack(t *testing.T) {
+// TestFullWindowRevokesCredit checks that the other subscriptions lose their credit when
+// one fills the window.
+func TestFullWindowRevokesCredit(t *testing.T) {
 	r := newRig(t, Limits{})
 	p := r.durable("a", 1)
-	var members []*fakeMember
+	var members []*fakeConsumer
 	for i := range 3 {
 		name := fmt.Sprint("t", i)
 		p.subscribe(wire.Filter{Name: name, QoS: 1})
-		m := r.member("a", name)
+		m := r.consumer("a", name)
 		m.wait(t, "credit is given", func() bool { return m.credit > 0 })
 		members = append(members, m)
 	}
@@ -169,13 +170,13 @@ func TestFullWindowTakesCreditBack(t *testing.T) {
 	}
 }
 
-// TestCreditFollowsSize: a member whose messages become large keeps little of
-// the credit it got for small ones.
+// TestCreditFollowsSize checks that a consumer loses most of its credit when its messages
+// become large.
 func TestCreditFollowsSize(t *testing.T) {
 	r := newRig(t, Limits{})
 	p := r.durable("a", 1000)
 	p.subscribe(wire.Filter{Name: "t", QoS: 1})
-	m := r.member("a", "t")
+	m := r.consumer("a", "t")
 	m.wait(t, "credit is given", func() bool { return m.credit > 10 })
 	m.deliver(t, 0, false, rec("t", string(make([]byte, 4<<20)), "mq.qos", "1"))
 	m.wait(t, "credit is taken back", func() bool { return m.credit <= 1 })
@@ -194,15 +195,15 @@ func TestSessionResumes(t *testing.T) {
 	if !a.SessionPresent {
 		t.Fatal("session not present")
 	}
-	m := r.member("a", "$share/g/t")
+	m := r.consumer("a", "$share/g/t")
 	m.wait(t, "credit is given", func() bool { return m.credit > 0 })
 	m.deliver(t, 1, true, rec("t", "again", "mq.qos", "1"))
 	if msg := p.wantMessage(); !msg.Dup || string(msg.Payload) != "again" {
-		t.Errorf("%+v", msg)
+		t.Errorf("unexpected message %+v", msg)
 	}
-	u := wire.UnsubscribeRequest{ID: 3, Filters: []string{"t", "nothing"}}
+	u := wiretest.UnsubscribeRequest{ID: 3, Filters: []string{"t", "nothing"}}
 	p.send(u.Append(nil, wire.V5))
-	if _, codes, err := wire.ParseSuback(wire.Unsuback, wire.V5, p.want(wire.Unsuback)); err != nil || !slices.Equal(codes, []byte{0, 0x11}) {
+	if _, codes, err := wiretest.ParseSuback(wire.Unsuback, wire.V5, p.want(wire.Unsuback)); err != nil || !slices.Equal(codes, []byte{0, 0x11}) {
 		t.Errorf("% x %v", codes, err)
 	}
 }
@@ -227,15 +228,15 @@ func TestSubackReasons(t *testing.T) {
 	}
 }
 
-// A client that sends and never reads is cut off before its answers pile up.
-func TestAnswersNotRead(t *testing.T) {
+// TestUnreadResponses checks that a client that sends without reading is disconnected.
+func TestUnreadResponses(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, Limits{})
 		p, _ := r.connect(v4("a"))
-		pings := bytes.Repeat(wire.AppendPingreq(nil), 16<<10)
+		pings := bytes.Repeat(wiretest.AppendPingreq(nil), 16<<10)
 		for n := 0; ; n++ {
 			if n > 2*maxControl/len(pings) {
-				t.Fatal("still served")
+				t.Fatal("the client was not disconnected")
 			}
 			_ = p.c.SetWriteDeadline(time.Now().Add(2 * lastWrite))
 			if _, err := p.c.Write(pings); err != nil {
@@ -243,14 +244,15 @@ func TestAnswersNotRead(t *testing.T) {
 			}
 		}
 		begin := time.Now()
-		// What was on its way when the client was cut off may still come.
+		// Output that was written before the disconnect may still arrive.
 		if _, err := io.Copy(io.Discard, p.c); time.Since(begin) > lastWrite {
 			t.Errorf("cut off after %v: %v", time.Since(begin), err)
 		}
 	})
 }
 
-// When all connections together have too much waiting, each keeps less.
+// TestTotalBacklog checks that each connection buffers less when the output budget is
+// exceeded.
 func TestTotalBacklog(t *testing.T) {
 	r := newRig(t, Limits{SubscriberBuffer: 1 << 20, OutTotal: 1 << 20})
 	p, _ := r.connect(v5("a"))
@@ -262,7 +264,7 @@ func TestTotalBacklog(t *testing.T) {
 		live(t, r, "a", "x", 0, rec("x", big, "mq.qos", "0"))
 	}
 	queued := func(id string) int {
-		s := &r.member(id, "x").feed.conn.out
+		s := &r.consumer(id, "x").subscriber.conn.out
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		return s.backlog()
@@ -270,7 +272,7 @@ func TestTotalBacklog(t *testing.T) {
 	if n := queued("a"); n < 900<<10 || n > 1<<20 {
 		t.Errorf("a has %d bytes waiting", n)
 	}
-	r.srv.queued.Add(1 << 20) // others
+	r.srv.queued.Add(1 << 20) // used by other connections
 	for range 2000 {
 		live(t, r, "b", "x", 0, rec("x", big, "mq.qos", "0"))
 	}

@@ -1,18 +1,20 @@
-// Package mqtt is the MQTT 3.1.1 and 5.0 front-end: decode, authorise, one
-// kernel call, encode. docs/mqtt.md says what works and how the rest is
-// refused.
+// Package mqtt is the MQTT 3.1.1 and 5.0 front-end. docs/mqtt.md lists the supported
+// features and error codes. Section numbers in comments refer to the MQTT 5.0
+// specification.
 //
-// A connection has two goroutines. The reader parses packets in place, hands
-// publishes to the kernel and settles what the client acknowledged; it owns
-// the connection and awaits the writer. The writer is woken when the outgoing
-// buffer stops being empty, swaps it for an empty one and writes it in one go.
-// Kernel goroutines append deliveries and PUBACKs to that buffer and never
-// touch the socket.
+// Each connection has two goroutines. The reader parses packets in place, passes publishes
+// to the kernel and settles acknowledged deliveries; it owns the connection and waits for
+// the writer. The writer wakes when the output buffer becomes non-empty, swaps it for an
+// empty one and writes it. Kernel goroutines append deliveries and acks to that buffer and
+// never touch the socket.
 //
-// The kernel is an edge (kernel/edge): a connection outlasts the node that serves. While
-// none does, a publish that is refused for that waits, with the reader, see hold.go, and
-// what the window holds is held again at the next node (feed.Holding).
+// A durable subscription reads from the log through a share group consumer. A transient
+// subscription receives messages from memory.
 //
-// Locks: acks.mu before sender.mu. acks.mu is not held across a kernel call, and sender.mu
-// only across those of a member that note something and return.
+// Connections survive leader failover (kernel/edge). While there is no leader, a publish
+// blocks the reader (failover.go), and in-flight deliveries are reacquired on the new
+// leader (subscriber.Holding).
+//
+// Lock order: ackQueue.mu, then sender.mu. ackQueue.mu is never held across a kernel call,
+// and sender.mu only across non-blocking consumer calls.
 package mqtt

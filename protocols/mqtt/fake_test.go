@@ -2,24 +2,30 @@ package mqtt
 
 import (
 	"context"
+	"fmt"
+	"maps"
 	"net"
 	"slices"
 	"sync"
+	"testing"
+	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/alarm"
 	"github.com/trivium-mq/trivium/kernel/broker"
 	"github.com/trivium-mq/trivium/kernel/edge"
+	"github.com/trivium-mq/trivium/storage/record"
 )
 
-// fakeNode is a kernel that a test plays: publishes are noted and completed by
-// the test, deliveries are the test's.
+// fakeNode is a scripted kernel. It records publishes; the test completes them and makes
+// deliveries.
 type fakeNode struct {
 	mu        sync.Mutex
 	lastID    kernel.ConnectionID
 	sessions  map[string]*fakeSession
 	published []published
-	// onPublish decides about a publish; nil: one match, completed at once.
+	// onPublish decides the result of a publish. If nil, each has one match and completes
+	// immediately.
 	onPublish func(p published) (matched int, err error)
 	counters  broker.Counters
 	alarms    alarm.Snapshot
@@ -88,7 +94,7 @@ type fakeClient struct {
 	info kernel.ConnectionInfo
 	end  func(error)
 
-	alarmed func() // see WatchAlarms
+	onAlarm func() // see WatchAlarms
 }
 
 func (c *fakeClient) ID() kernel.ConnectionID    { return c.id }
@@ -106,21 +112,21 @@ func (c *fakeClient) Alarms() *alarm.Snapshot {
 func (c *fakeClient) WatchAlarms(fn func()) {
 	c.node.mu.Lock()
 	defer c.node.mu.Unlock()
-	c.alarmed = fn
+	c.onAlarm = fn
 }
 
 func (c *fakeClient) Publisher(done kernel.Completion) publisher {
 	return &fakePublisher{client: c, done: done}
 }
 
-func (c *fakeClient) AttachSession(_ context.Context, a broker.AttachRequest, taken func()) (session, bool, error) {
+func (c *fakeClient) AttachSession(_ context.Context, a broker.AttachRequest, onTakeover func()) (session, bool, error) {
 	id, clean, expiry := a.ClientID, a.Clean, a.Expiry
 	n := c.node
 	n.mu.Lock()
 	s := n.sessions[id]
 	n.mu.Unlock()
-	if s != nil && s.taken != nil {
-		s.taken()
+	if s != nil && s.onTakeover != nil {
+		s.onTakeover()
 		<-s.detached
 	}
 	n.mu.Lock()
@@ -133,10 +139,10 @@ func (c *fakeClient) AttachSession(_ context.Context, a broker.AttachRequest, ta
 		}
 	}
 	if clean || !present {
-		s, present = &fakeSession{node: n, numbers: map[uint16]bool{}, id: id, subs: map[string]kernel.Subscription{}, feeds: map[string]*fakeMember{}}, false
+		s, present = &fakeSession{node: n, ids: map[uint16]bool{}, id: id, subs: map[string]kernel.Subscription{}, subscribers: map[string]*fakeConsumer{}}, false
 		n.sessions[id] = s
 	}
-	s.expiry, s.taken, s.detached = expiry, taken, make(chan struct{})
+	s.expiry, s.onTakeover, s.detached = expiry, onTakeover, make(chan struct{})
 	return s, present, nil
 }
 
@@ -187,8 +193,8 @@ func (p *fakePublisher) publish(name string, r *kernel.Record, token uint64, kep
 func (p *fakePublisher) ToTopicQoS2(s session, number uint16, name string, r *kernel.Record, token uint64) (int, error) {
 	fs := s.(*fakeSession)
 	fs.mu.Lock()
-	again := fs.numbers[number]
-	fs.numbers[number] = true
+	again := fs.ids[number]
+	fs.ids[number] = true
 	fs.mu.Unlock()
 	if again {
 		p.done.Completed(token, kernel.Result{})
@@ -198,8 +204,312 @@ func (p *fakePublisher) ToTopicQoS2(s session, number uint16, name string, r *ke
 	n, err := p.ToTopic(name, r, token)
 	if err != nil {
 		fs.mu.Lock()
-		delete(fs.numbers, number)
+		delete(fs.ids, number)
 		fs.mu.Unlock()
 	}
 	return n, err
+}
+
+// publishWill publishes the will of a session, as the kernel does. mu is held.
+func (n *fakeNode) publishWill(s *fakeSession) {
+	if w := s.will; w != nil {
+		n.published = append(n.published, published{topic: w.Topic, rec: w.Record})
+	}
+	s.will, s.left = nil, nil
+}
+
+type fakeSession struct {
+	will       *kernel.Will // n.mu guards it
+	left       *time.Timer
+	ids        map[uint16]bool // QoS 2 packet IDs in use
+	qos2s      []qos2Delivery
+	kept       []byte
+	records    map[int64]kernel.Record // of all topics, for Read
+	node       *fakeNode
+	id         string
+	expiry     time.Duration
+	onTakeover func()
+	detached   chan struct{}
+
+	mu          sync.Mutex
+	subs        map[string]kernel.Subscription
+	subscribers map[string]*fakeConsumer
+}
+
+func (s *fakeSession) State() kernel.SessionState {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	subs := slices.Collect(maps.Values(s.subs))
+	slices.SortFunc(subs, func(a, b kernel.Subscription) int {
+		if a.Filter < b.Filter {
+			return -1
+		}
+		return 1
+	})
+	return kernel.SessionState{ClientID: s.id, Expiry: s.expiry, Subscriptions: subs}
+}
+
+func (s *fakeSession) Epoch() uint64 { return 1 }
+
+func (s *fakeSession) Suspend() {}
+
+func (s *fakeSession) Subscribe(ctx context.Context, specs []broker.SubscribeSpec) []subscribed {
+	out := make([]subscribed, len(specs))
+	for i, spec := range specs {
+		sub := spec.Subscription
+		if out[i].Err = s.node.subErr; out[i].Err != nil {
+			continue
+		}
+		s.mu.Lock()
+		_, existed := s.subs[sub.Filter]
+		s.subs[sub.Filter] = sub
+		s.mu.Unlock()
+		out[i].Existed = existed
+		out[i].Member, out[i].Err = s.Attach(ctx, spec)
+	}
+	return out
+}
+
+func (s *fakeSession) Attach(_ context.Context, spec broker.SubscribeSpec) (consumer, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	sub := spec.Subscription
+	m := &fakeConsumer{session: s, subscriber: spec.To.(*subscriber), changed: make(chan struct{}, 1)}
+	s.subscribers[sub.Filter] = m
+	if sub.QoS == 0 && !kernel.IsShare(sub.Filter) || s.expiry == 0 && !kernel.IsShare(sub.Filter) {
+		return nil, nil
+	}
+	return m, nil
+}
+
+func (s *fakeSession) Unsubscribe(_ context.Context, filter string) (bool, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	_, ok := s.subs[filter]
+	delete(s.subs, filter)
+	return ok, nil
+}
+
+func (s *fakeSession) Release(ids []uint16, done func([]uint16, error)) {
+	var unknown []uint16
+	s.mu.Lock()
+	for _, n := range ids {
+		if !s.ids[n] {
+			unknown = append(unknown, n)
+		}
+		delete(s.ids, n)
+	}
+	s.mu.Unlock()
+	done(unknown, nil)
+}
+
+func (s *fakeSession) QoS2Deliveries(context.Context) ([]qos2Delivery, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return slices.Clone(s.qos2s), nil
+}
+
+func (s *fakeSession) CompleteQoS2(id kernel.QoS2ID) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.qos2s = slices.DeleteFunc(s.qos2s, func(p qos2Delivery) bool { return p.QoS2ID == id })
+}
+
+func (s *fakeSession) ReservePacketID(id kernel.QoS2ID, done kernel.Completion) error {
+	s.mu.Lock()
+	s.qos2s = append(s.qos2s, qos2Delivery{QoS2Delivery: kernel.QoS2Delivery{QoS2ID: id, Received: true}})
+	s.mu.Unlock()
+	done.Completed(uint64(id.PacketID), kernel.Result{})
+	done.Flush()
+	return nil
+}
+
+func (s *fakeSession) RetainedAgain(name string, version uint64) (kernel.Record, bool, error) {
+	s.node.mu.Lock()
+	defer s.node.mu.Unlock()
+	for _, list := range s.node.retained {
+		for _, r := range list {
+			if r.Name == name && r.Version == version {
+				return r.Record, true, nil
+			}
+		}
+	}
+	return kernel.Record{}, false, nil
+}
+
+func (s *fakeSession) SetResumeState(b []byte) { s.kept = b }
+
+func (s *fakeSession) TakeResumeState() ([]byte, error) { return s.kept, nil }
+
+func (s *fakeSession) Detach(expiry time.Duration) {
+	s.node.mu.Lock()
+	defer s.node.mu.Unlock()
+	s.expiry, s.onTakeover = expiry, nil
+	if w := s.will; w != nil && min(w.Delay, expiry) > 0 {
+		s.left = time.AfterFunc(min(w.Delay, expiry), func() {
+			s.node.mu.Lock()
+			defer s.node.mu.Unlock()
+			s.node.publishWill(s)
+		})
+	} else {
+		s.node.publishWill(s)
+	}
+	if expiry == 0 && s.node.sessions[s.id] == s {
+		delete(s.node.sessions, s.id)
+	}
+	close(s.detached)
+}
+
+func (s *fakeSession) SetWill(_ context.Context, w *kernel.Will) error {
+	s.node.mu.Lock()
+	defer s.node.mu.Unlock()
+	s.will = w
+	return s.node.willErr
+}
+
+func (s *fakeSession) DropWill() error {
+	s.node.mu.Lock()
+	defer s.node.mu.Unlock()
+	s.will = nil
+	return nil
+}
+
+func (s *fakeSession) Retained(_ context.Context, filter string) (cursor, error) {
+	s.node.mu.Lock()
+	defer s.node.mu.Unlock()
+	return &fakeCursor{list: slices.Clone(s.node.retained[filter])}, nil
+}
+
+// fakeCursor returns a list in small pages.
+type fakeCursor struct{ list []kernel.Retained }
+
+func (c *fakeCursor) Next(_, _ int, _ func(int) bool) (list []kernel.Retained, more bool, err error) {
+	n := min(3, len(c.list))
+	list, c.list = c.list[:n], c.list[n:]
+	return list, len(c.list) > 0, nil
+}
+
+type fakeConsumer struct {
+	session    *fakeSession
+	subscriber *subscriber
+	acts       []string // QoS 2 operations
+
+	mu      sync.Mutex
+	credit  int
+	settled []settlement
+	changed chan struct{}
+}
+
+func (m *fakeConsumer) note() {
+	select {
+	case m.changed <- struct{}{}:
+	default:
+	}
+}
+
+func (m *fakeConsumer) Credit(n int) {
+	m.mu.Lock()
+	m.credit += n
+	m.mu.Unlock()
+	m.note()
+}
+
+func (m *fakeConsumer) Settle(o kernel.Outcome, partition int32, first, last int64) {
+	m.mu.Lock()
+	m.settled = append(m.settled, settlement{reject: o == kernel.Reject, partition: partition, first: first, last: last})
+	m.mu.Unlock()
+	m.note()
+}
+
+func (m *fakeConsumer) act(what string, id kernel.QoS2ID, offset int64) {
+	m.mu.Lock()
+	m.acts = append(m.acts, fmt.Sprintf("%s %d@%d", what, id.PacketID, offset))
+	m.mu.Unlock()
+	m.note()
+}
+
+func (m *fakeConsumer) BindQoS2(id kernel.QoS2ID, _ int32, offset int64)   { m.act("pin", id, offset) }
+func (m *fakeConsumer) AcceptQoS2(id kernel.QoS2ID, _ int32, offset int64) { m.act("take", id, offset) }
+func (m *fakeConsumer) RejectQoS2(id kernel.QoS2ID, _ int32, offset int64) {
+	m.act("refuse", id, offset)
+}
+func (m *fakeConsumer) CompleteQoS2(id kernel.QoS2ID) { m.act("unpin", id, -1) }
+
+// Reacquire succeeds for the records that Read can find.
+func (m *fakeConsumer) Reacquire(records []kernel.RecordID) []bool {
+	held := make([]bool, len(records))
+	for i, p := range records {
+		_, held[i] = m.session.records[p.Offset]
+	}
+	return held
+}
+
+func (m *fakeConsumer) Read(p kernel.RecordID, fn func(*kernel.View)) (bool, error) {
+	r, ok := m.session.records[p.Offset]
+	if ok {
+		var b record.Builder
+		b.SetAttributes(record.AttrBrokerEncoded)
+		b.Append(&r)
+		var it record.Iter
+		if it.Reset(b.Finish(nil), nil) == nil && it.Next() {
+			fn(it.View())
+		}
+	}
+	return ok, nil
+}
+
+// deliver delivers as many records as the credit allows and returns their number.
+func (m *fakeConsumer) deliver(t testing.TB, offset int64, redelivered bool, recs ...kernel.Record) int {
+	t.Helper()
+	m.mu.Lock()
+	n := min(m.credit, len(recs))
+	m.credit -= n
+	m.mu.Unlock()
+	var b record.Builder
+	b.SetAttributes(record.AttrBrokerEncoded)
+	for i := range recs[:n] {
+		b.Append(&recs[i])
+	}
+	if n == 0 {
+		return 0
+	}
+	batch := b.Finish(nil)
+	var it record.Iter
+	if err := it.Reset(batch, nil); err != nil {
+		t.Fatal(err)
+	}
+	var ds []kernel.Delivery
+	bytes := 0
+	for it.Next() {
+		v := *it.View()
+		bytes += v.Size
+		ds = append(ds, kernel.Delivery{Record: &v, Offset: offset + int64(len(ds)), Acquired: 1, Redelivered: redelivered})
+	}
+	if bytes >= kernel.LargeDelivery && !m.subscriber.Admit(n, bytes) {
+		m.mu.Lock()
+		m.credit += n // credit was revoked
+		m.mu.Unlock()
+		return 0
+	}
+	m.subscriber.Deliver(ds)
+	return n
+}
+
+// wait waits until cond holds.
+func (m *fakeConsumer) wait(t testing.TB, what string, cond func() bool) {
+	t.Helper()
+	deadline := time.After(30 * time.Second)
+	for {
+		m.mu.Lock()
+		ok := cond()
+		m.mu.Unlock()
+		if ok {
+			return
+		}
+		select {
+		case <-m.changed:
+		case <-deadline:
+			t.Fatalf("timed out waiting until %s", what)
+		}
+	}
 }

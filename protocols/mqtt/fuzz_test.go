@@ -7,17 +7,18 @@ import (
 	"testing"
 
 	"github.com/trivium-mq/trivium/protocols/mqtt/wire"
+	"github.com/trivium-mq/trivium/protocols/mqtt/wire/wiretest"
 )
 
-// FuzzConn feeds hostile bytes to a connection, before and after CONNECT: it
-// never panics, always ends, and everything it says is a packet.
+// FuzzConn sends arbitrary bytes before and after CONNECT. The connection must not panic,
+// must end, and must send only valid packets.
 func FuzzConn(f *testing.F) {
 	for _, v := range []byte{wire.V311, wire.V5} {
-		sub := wire.SubscribeRequest{ID: 1, Filters: []wire.Filter{{Name: "a/#", QoS: 1}, {Name: "$share/g/a", QoS: 0}}}
-		uns := wire.UnsubscribeRequest{ID: 2, Filters: []string{"a/#"}}
+		sub := wiretest.SubscribeRequest{ID: 1, Filters: []wire.Filter{{Name: "a/#", QoS: 1}, {Name: "$share/g/a", QoS: 0}}}
+		uns := wiretest.UnsubscribeRequest{ID: 2, Filters: []string{"a/#"}}
 		session := bytes.Join([][]byte{
 			sub.Append(nil, v), publishPacket(v, 1, 5, "a/b", "x"), publishPacket(v, 0, 0, "a", "y"),
-			wire.AppendAck(nil, wire.Puback, v, 1, wire.Success), wire.AppendPingreq(nil), uns.Append(nil, v),
+			wire.AppendAck(nil, wire.Puback, v, 1, wire.Success), wiretest.AppendPingreq(nil), uns.Append(nil, v),
 			wire.AppendDisconnect(nil, v, wire.DisconnectWithWill, ""),
 		}, nil)
 		f.Add(v, session)
@@ -32,7 +33,7 @@ func FuzzConn(f *testing.F) {
 			r.srv.handle(b)
 		})
 		if version == wire.V311 || version == wire.V5 {
-			req := wire.ConnectRequest{Version: version, ClientID: "c", SessionExpiry: 9, Will: &wire.Will{Topic: "w", Payload: []byte("x")}}
+			req := wiretest.ConnectRequest{Version: version, ClientID: "c", SessionExpiry: 9, Will: &wire.Will{Topic: "w", Payload: []byte("x")}}
 			data = append(req.Append(nil), data...)
 		}
 		go func() {
@@ -46,7 +47,7 @@ func FuzzConn(f *testing.F) {
 		for {
 			first, _, ok, err := rd.Take()
 			if err != nil || ok && wire.CheckFlags(first) != nil {
-				t.Fatalf("said % x", said)
+				t.Fatalf("server sent invalid output % x", said)
 			}
 			if ok {
 				continue

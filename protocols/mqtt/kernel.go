@@ -10,9 +10,9 @@ import (
 	"github.com/trivium-mq/trivium/kernel/edge"
 )
 
-// node is what the front-end needs of an edge.
+// node is the part of edge.Edge that the front-end uses.
 type node interface {
-	// Await waits until somebody serves.
+	// Await blocks until there is a leader.
 	Await(ctx context.Context) error
 	Authenticate(ctx context.Context, tenant, user, password string, remote net.Addr) (kernel.Identity, error)
 	Admit(ctx context.Context, tenant, user string, remote net.Addr) (kernel.Identity, error)
@@ -22,14 +22,14 @@ type node interface {
 	Connect(ctx context.Context, id kernel.Identity, info kernel.ConnectionInfo, end func(reason error)) (client, error)
 }
 
-// client is a connection, whichever node serves it.
+// client is a kernel connection that survives leader failover.
 type client interface {
 	ID() kernel.ConnectionID
 	Counters() *broker.Counters
 	Publisher(done kernel.Completion) publisher
-	AttachSession(ctx context.Context, a broker.AttachRequest, taken func()) (session, bool, error)
-	// Linked reports whether somebody serves it. The function given to WatchAlarms is
-	// told when that changes.
+	AttachSession(ctx context.Context, a broker.AttachRequest, onTakeover func()) (session, bool, error)
+	// Linked reports whether the connection is attached to a leader. The WatchAlarms
+	// callback is called when that changes.
 	Linked() bool
 	Alarms() *alarm.Snapshot
 	WatchAlarms(fn func())
@@ -41,16 +41,16 @@ type publisher interface {
 	Close()
 }
 
-// What a connection has of its session.
+// Short names for the kernel's session types.
 type (
-	session    = edge.Session
-	sessionPin = broker.SessionDelivery
-	subscribed = edge.Subscribed
-	member     = edge.SessionMember
-	cursor     = edge.Cursor
+	session      = edge.Session
+	qos2Delivery = broker.SessionDelivery
+	subscribed   = edge.Subscribed
+	consumer     = edge.SessionMember
+	cursor       = edge.Cursor
 )
 
-// edgeNode makes an edge a node.
+// edgeNode adapts edge.Edge to node.
 type edgeNode struct{ *edge.Edge }
 
 func (n edgeNode) Connect(ctx context.Context, id kernel.Identity, info kernel.ConnectionInfo, end func(reason error)) (client, error) {

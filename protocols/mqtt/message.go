@@ -9,35 +9,34 @@ import (
 	"github.com/trivium-mq/trivium/protocols/mqtt/wire"
 )
 
-// message is one record taken apart for the way out (docs/properties.md). It
-// is scratch space, used again for the next record; its slices alias the
-// record or its own buffers.
+// message is a record decoded for delivery (docs/properties.md). It is reused for each
+// record, and its slices alias the record or its own buffers.
 type message struct {
 	v5       bool
 	topic    []byte
 	payload  []byte
 	qos      byte
 	retain   bool
-	origin   []byte // client id of the publisher, where it is kept
+	origin   []byte // client ID of the publisher, if stored
 	expires  int64  // ms since 1970, 0 = never
-	expiryAt int    // where in props the Message Expiry Interval is; -1 = none
+	expiryAt int    // offset of the Message Expiry Interval in props; -1 = none
 	props    []byte // version 5 properties
 
 	exchange, route []byte
-	key             []byte // of the record
+	key             []byte // record key
 	hasExchange     bool
 	hasQoS          bool
-	seen            uint64 // single properties written, by identifier
+	seen            uint64 // bit set of the non-repeatable properties already written
 	name            []byte // buffer of a rewritten topic name
 }
 
-// fromView takes a stored record apart. topic is the topic it is read from.
+// fromView decodes a stored record that was read from topic.
 func (m *message) fromView(v *kernel.View, topic string, v5 bool) {
 	m.reset(v5)
 	m.key = v.Key
 	it, own := v.Headers(), v.IsBrokerEncoded()
 	for name, value, ok := it.Next(); ok; name, value, ok = it.Next() {
-		if own || !reserved(name) { // else a client invented it
+		if own || !reserved(name) { // ignore reserved headers forged by a client
 			m.header(name, value)
 		}
 	}
@@ -45,8 +44,7 @@ func (m *message) fromView(v *kernel.View, topic string, v5 bool) {
 	m.address(topic)
 }
 
-// fromRecord takes a record apart that is on its way to session-less
-// subscribers under a topic name.
+// fromRecord decodes a transient or retained record published to the topic name.
 func (m *message) fromRecord(r *kernel.Record, name string, v5 bool) {
 	m.reset(v5)
 	m.key = r.Key
@@ -60,8 +58,8 @@ func (m *message) fromRecord(r *kernel.Record, name string, v5 bool) {
 	m.setTopic(bytesOf(name), name)
 }
 
-// keptProps is how many bytes of properties a connection keeps room for.
-const keptProps = 16 << 10
+// maxIdleProps is the largest property buffer that a connection keeps for reuse.
+const maxIdleProps = 16 << 10
 
 func (m *message) reset(v5 bool) {
 	*m = message{v5: v5, qos: 1, expiryAt: -1, props: m.props[:0], name: m.name[:0]}
@@ -72,8 +70,8 @@ func reserved(name []byte) bool {
 	return len(name) >= 3 && name[0] == 'm' && name[1] == 'q' && name[2] == '.'
 }
 
-// header takes one header. A single property given a second time becomes a
-// user property, for records that Kafka clients made.
+// header converts one record header. A repeated non-repeatable property, which Kafka
+// producers can write, becomes a user property.
 func (m *message) header(name, value []byte) {
 	if reserved(name) {
 		m.internal(name, value)
@@ -110,14 +108,14 @@ func (m *message) once(id byte) bool {
 	return first
 }
 
-// internal takes a header whose name begins with "mq.".
+// internal converts a header with the reserved prefix "mq.".
 func (m *message) internal(name, value []byte) {
 	switch string(name) {
 	case kernel.HeaderExchange:
 		m.exchange, m.hasExchange = value, true
 	case kernel.HeaderRoute:
 		m.route = value
-		m.userKey() // an MQTT publisher's was here among the user properties
+		m.userKey() // restores the position that x-kafka-key had among the user properties
 	case kernel.HeaderQoS:
 		m.hasQoS = true
 		if len(value) == 1 && (value[0] == '0' || value[0] == '2') {
@@ -139,7 +137,7 @@ func (m *message) internal(name, value []byte) {
 		m.expires = ms
 		if m.v5 {
 			m.expiryAt = len(m.props) + 1
-			m.props = wire.AppendFour(m.props, wire.PropMessageExpiry, 0) // patched when it goes out
+			m.props = wire.AppendFour(m.props, wire.PropMessageExpiry, 0) // patched when the packet is sent
 		}
 	default:
 		if n, ok := bytes.CutPrefix(name, []byte(kernel.HeaderUser)); ok && m.v5 {
@@ -148,7 +146,7 @@ func (m *message) internal(name, value []byte) {
 	}
 }
 
-// user appends a user property; what is not text cannot be shown.
+// user appends a user property. It skips names and values that are not valid MQTT strings.
 func (m *message) user(name, value []byte) {
 	if wire.ValidText(name) && wire.ValidText(value) {
 		m.props = wire.AppendUser(m.props, name, value)
@@ -162,7 +160,7 @@ func (m *message) userKey() {
 	}
 }
 
-// address finds the topic name under which a stored record is shown.
+// address sets the topic name under which a stored record is delivered.
 func (m *message) address(topic string) {
 	addr := m.key
 	if m.route != nil {
@@ -177,7 +175,7 @@ func (m *message) address(topic string) {
 			}
 		}
 		addr = m.name
-	case !m.hasExchange && !m.hasQoS: // from a log producer: the key is no address
+	case !m.hasExchange && !m.hasQoS: // a Kafka record's key is not an address
 		if m.route == nil {
 			m.userKey()
 		}
@@ -186,8 +184,8 @@ func (m *message) address(topic string) {
 	m.setTopic(addr, topic)
 }
 
-// setTopic sets the topic name, or fallback where addr is none that a PUBLISH
-// may carry. Wildcard characters in it become '*'.
+// setTopic sets the topic name to addr, or to fallback if addr is not valid in a PUBLISH.
+// Wildcard characters become '*'.
 func (m *message) setTopic(addr []byte, fallback string) {
 	if len(addr) == 0 || !wire.ValidText(addr) {
 		addr = bytesOf(fallback)
@@ -208,8 +206,7 @@ func (m *message) setTopic(addr []byte, fallback string) {
 // expired reports whether the message may not be delivered any more.
 func (m *message) expired(now int64) bool { return m.expires != 0 && m.expires <= now }
 
-// patchExpiry writes what remains of a Message Expiry Interval, in seconds, at
-// least 1.
+// patchExpiry writes the remaining Message Expiry Interval in seconds, at least 1.
 func patchExpiry(at []byte, expires, now int64) {
 	left := max(1, (expires-now+999)/1000)
 	n := uint32(min(left, 1<<32-1))

@@ -25,7 +25,7 @@ func viewOf(t testing.TB, r kernel.Record) *kernel.View {
 	return it.View()
 }
 
-// shown renders what a subscriber gets of a message: topic, QoS and properties.
+// shown renders the topic, QoS and properties that a subscriber receives.
 func shown(t testing.TB, m *message) string {
 	t.Helper()
 	fr := wire.Frame{Version: wire.V5, QoS: m.qos, ID: 1, Topic: m.topic, Properties: m.props, Payload: m.payload}
@@ -59,7 +59,7 @@ func shown(t testing.TB, m *message) string {
 	return strings.Join(out, " ")
 }
 
-// packetOf cuts one packet out of its bytes.
+// packetOf splits an encoded packet into its first byte and body.
 func packetOf(t testing.TB, b []byte) (first byte, body []byte) {
 	t.Helper()
 	rd := wire.NewReader(bytes.NewReader(b), 1<<20)
@@ -77,7 +77,7 @@ func packetOf(t testing.TB, b []byte) (first byte, body []byte) {
 	}
 }
 
-// The table of docs/properties.md, seen from a subscriber.
+// TestRecordToMessage checks the table in docs/properties.md from a subscriber's side.
 func TestRecordToMessage(t *testing.T) {
 	cases := []struct {
 		name    string
@@ -134,8 +134,8 @@ func TestRecordToMessage(t *testing.T) {
 	}
 }
 
-// What a publisher says is stored as docs/properties.md has it, and comes back
-// to a subscriber as it was.
+// TestMessageToRecord checks that a publish is stored as docs/properties.md describes and
+// reaches a subscriber unchanged.
 func TestMessageToRecord(t *testing.T) {
 	user := func(kv ...string) (p []byte) {
 		for i := 0; i < len(kv); i += 2 {

@@ -2,14 +2,15 @@ package mqtt
 
 import (
 	"errors"
+	"fmt"
 	"strings"
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/protocols/mqtt/wire"
 )
 
-// publish handles a PUBLISH: into a record, to the kernel, and into the line
-// of PUBACKs and PUBRECs. The record aliases the read buffer; the kernel copies.
+// publish converts a PUBLISH to a record, passes it to the kernel and queues its ack. The
+// record aliases the read buffer; the kernel copies it.
 func (c *conn) publish(first byte, body []byte) error {
 	m := &c.msg
 	if err := m.Parse(c.version, first, body); err != nil {
@@ -37,13 +38,13 @@ func (c *conn) publish(first byte, body []byte) error {
 		if _, err := c.send(topic, m, noToken); err != nil {
 			c.discardPublish(topic, err)
 		}
-		return nil // a refused QoS 0 message is dropped: there is no answer to it
+		return nil // QoS 0 has no ack that could carry the error
 	}
-	token, echo, err := c.queueAck(m)
+	token, duplicate, err := c.queueAck(m)
 	if err != nil {
 		return err
 	}
-	if echo {
+	if duplicate {
 		c.acks.submitted.Store(token)
 		c.Flush() // before the PUBCOMP of a PUBREL that follows
 		return nil
@@ -51,9 +52,9 @@ func (c *conn) publish(first byte, body []byte) error {
 	matched, err := c.send(topic, m, token)
 	switch {
 	case err != nil:
-		c.acks.complete(token, err, kernel.CodeOf(err) != kernel.CodeUnavailable && lost(err))
+		c.acks.complete(token, err, kernel.CodeOf(err) != kernel.CodeUnavailable && outcomeUnknown(err))
 	case matched == 0:
-		c.acks.reachedNobody(token)
+		c.acks.noSubscribers(token)
 	}
 	c.acks.submitted.Store(token)
 	return nil
@@ -63,17 +64,17 @@ func (c *conn) publish(first byte, body []byte) error {
 func (c *conn) topicOf(m *wire.Message) (string, error) {
 	if !c.in.hasAlias {
 		if len(m.Topic) == 0 {
-			return "", fault(wire.ProtocolError, "empty topic name without an alias")
+			return "", newError(wire.ProtocolError, "empty topic name without an alias")
 		}
 		return c.names.of(m.Topic), nil
 	}
 	alias := int(c.in.alias)
 	if alias == 0 || alias > c.server.limits.TopicAliases {
-		return "", fault(wire.TopicAliasInvalid, "topic alias out of range")
+		return "", newError(wire.TopicAliasInvalid, fmt.Sprintf("topic alias %d is not between 1 and %d", alias, c.server.limits.TopicAliases))
 	}
 	if len(m.Topic) == 0 {
 		if alias >= len(c.aliases) || c.aliases[alias] == "" {
-			return "", fault(wire.ProtocolError, "topic alias not defined")
+			return "", newError(wire.ProtocolError, "topic alias not defined")
 		}
 		return c.aliases[alias], nil
 	}
@@ -84,20 +85,19 @@ func (c *conn) topicOf(m *wire.Message) (string, error) {
 	return c.aliases[alias], nil
 }
 
-// queueAck puts a PUBLISH in the line of PUBACKs. A client that has more under
-// way than it may is a protocol error in version 5 (4.9); an older one cannot
-// know the number and is not read until there is room.
-func (c *conn) queueAck(m *wire.Message) (token uint64, echo bool, err error) {
+// queueAck queues the ack of a PUBLISH. Exceeding the Receive Maximum is a protocol error
+// in MQTT 5 (4.9). A 3.1.1 client does not know the limit, so reading pauses instead.
+func (c *conn) queueAck(m *wire.Message) (token uint64, duplicate bool, err error) {
 	for {
-		if token, echo = c.acks.add(m); token != noToken {
-			return token, echo, nil
+		if token, duplicate = c.acks.add(m); token != noToken {
+			return token, duplicate, nil
 		}
-		c.Flush() // what is completed but not out yet is not under way any more
-		if token, echo = c.acks.add(m); token != noToken {
-			return token, echo, nil
+		c.Flush() // completed publishes no longer count as in flight
+		if token, duplicate = c.acks.add(m); token != noToken {
+			return token, duplicate, nil
 		}
 		if c.version == wire.V5 {
-			return noToken, false, fault(wire.ReceiveMaximumExceeded, "more publishes under way than the receive maximum")
+			return noToken, false, newError(wire.ReceiveMaximumExceeded, fmt.Sprintf("too many unacknowledged publishes (mqtt.receive_maximum is %d)", c.server.limits.ReceiveMaximum))
 		}
 		if c.acks.wait(c.ctx, c.server.limits.ReceiveMaximum) != nil {
 			return noToken, false, errEnded
@@ -108,13 +108,13 @@ func (c *conn) queueAck(m *wire.Message) (token uint64, echo bool, err error) {
 // sendNow is send without waiting.
 func (c *conn) sendNow(topic string, m *wire.Message, token uint64) (matched int, err error) {
 	if len(c.in.id) == 0 {
-		return c.hand(topic, m, token)
+		return c.submit(topic, m, token)
 	}
-	return c.publisher.WithDedupID(kernel.NewDedupID(c.in.id), func() (int, error) { return c.hand(topic, m, token) })
+	return c.publisher.WithDedupID(kernel.NewDedupID(c.in.id), func() (int, error) { return c.submit(topic, m, token) })
 }
 
-// hand hands it to the kernel.
-func (c *conn) hand(topic string, m *wire.Message, token uint64) (matched int, err error) {
+// submit passes the record in c.in to the kernel.
+func (c *conn) submit(topic string, m *wire.Message, token uint64) (matched int, err error) {
 	switch {
 	case reservedTopic(topic):
 		return 0, kernel.Errorf(kernel.CodeInvalidName, "topic", topic, "the name is reserved")
@@ -139,14 +139,14 @@ func reservedTopic(topic string) bool {
 // Unmatched implements edge.Matcher.
 func (c *conn) Unmatched(token uint64) {
 	if token != noToken {
-		c.acks.reachedNobody(token)
+		c.acks.noSubscribers(token)
 	}
 }
 
 // Completed implements kernel.Completion.
 func (c *conn) Completed(token uint64, res kernel.Result) {
 	if token != noToken {
-		c.acks.complete(token, res.Err, lost(res.Err))
+		c.acks.complete(token, res.Err, outcomeUnknown(res.Err))
 	} else if res.Err != nil {
 		c.discardPublish("", res.Err)
 	}
@@ -157,23 +157,22 @@ func (c *conn) discardPublish(topic string, err error) {
 	c.out.discards.Add(kernel.DiscardPublishFailed, 1, kernel.DiscardSource{Tenant: c.out.tenant, Client: c.clientID, Topic: topic, Err: err})
 }
 
-// lost reports whether a publish that was under way cannot be answered. That the node has
-// stepped down meanwhile, or has let go of the session for that, is no answer, even where
-// it is certain that nothing is stored: the message is not here any more, and most clients
-// take every PUBACK for a success. At the end of the connection they keep it and publish it
-// again.
-func lost(err error) bool {
+// outcomeUnknown reports whether a failed publish must not be acknowledged at all. That
+// includes a leader that stepped down or fenced the session, even if the message was
+// certainly not stored, because most clients treat every PUBACK as success. Closing the
+// connection makes them publish again.
+func outcomeUnknown(err error) bool {
 	return err != nil && (kernel.Unserved(err) || kernel.CodeOf(err) == kernel.CodeFenced)
 }
 
-// Why a connection ends that cannot be told what became of a publish.
+// Reasons for closing a connection instead of acknowledging a publish.
 var (
-	errLost     = errors.New("the outcome of a publish is unknown")
-	errNoAnswer = errors.New("a publish was refused, which the version cannot say")
+	errOutcomeUnknown = errors.New("the outcome of a publish is unknown")
+	errPublishFailed  = errors.New("publish failed, and MQTT 3.1.1 has no negative acknowledgement")
 )
 
-// errInUse answers a QoS 1 publish under the identifier of a QoS 2 one that has not
-// ended.
+// errInUse is the result of a QoS 1 publish that reuses the packet ID of an unfinished QoS
+// 2 publish.
 var errInUse = errors.New("packet identifier in use")
 
 // publishReason is reasonOf for PUBACK and PUBREC.
@@ -184,22 +183,21 @@ func publishReason(err error) wire.Code {
 	return reasonOf(err)
 }
 
-// Flush implements kernel.Completion: the completed head of the line of PUBACKs
-// goes to the writer. An unknown outcome is not answered, and in version 3.1.1,
-// whose PUBACK can only say yes, no refusal is: the connection ends, and the
-// client sends the message again.
+// Flush implements kernel.Completion. It sends the completed acks at the head of the
+// queue. If an outcome is unknown, or a 3.1.1 publish failed (its PUBACK has no reason
+// code), Flush closes the connection so that the client publishes again.
 func (c *conn) Flush() {
 	switch bad := c.releaseAcks(); {
 	case bad.id == 0:
-	case bad.lost:
-		c.end(wire.UnspecifiedError, "the outcome of a publish is unknown", errLost)
+	case bad.outcomeUnknown:
+		c.end(wire.UnspecifiedError, "the outcome of a publish is unknown", errOutcomeUnknown)
 	default:
-		c.end(bad.code, "a publish was refused", errNoAnswer)
+		c.end(bad.code, "publish failed", errPublishFailed)
 	}
 }
 
-// releaseAcks appends the PUBACKs that are due, and returns the one that cannot
-// be sent, if there is one.
+// releaseAcks appends the acks that are ready to the output. It stops at and returns the
+// first one that cannot be sent.
 func (c *conn) releaseAcks() (bad ack) {
 	a, s := &c.acks, &c.out
 	a.mu.Lock()
@@ -207,7 +205,7 @@ func (c *conn) releaseAcks() (bad ack) {
 	s.mu.Lock()
 	defer s.unlock()
 	for e := a.due(); e != nil; e = a.due() {
-		if e.lost || c.version != wire.V5 && e.code >= wire.UnspecifiedError {
+		if e.outcomeUnknown || c.version != wire.V5 && e.code >= wire.UnspecifiedError {
 			return *e
 		}
 		if !a.outdated(e) {
@@ -216,4 +214,26 @@ func (c *conn) releaseAcks() (bad ack) {
 		a.drop()
 	}
 	return ack{}
+}
+
+// maxNames is the capacity of a connection's topic name cache.
+const maxNames = 256
+
+// names interns a connection's topic names, so that a repeated name needs no allocation.
+// The zero value is ready to use.
+type names struct{ seen map[string]string }
+
+func (n *names) of(topic []byte) string {
+	if s, ok := n.seen[string(topic)]; ok {
+		return s
+	}
+	s := string(topic)
+	if len(s) > 1024 {
+		return s
+	}
+	if n.seen == nil || len(n.seen) >= maxNames {
+		n.seen = make(map[string]string, 8)
+	}
+	n.seen[s] = s
+	return s
 }

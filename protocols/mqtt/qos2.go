@@ -3,29 +3,30 @@ package mqtt
 import (
 	"slices"
 
+	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/protocols/mqtt/wire"
 )
 
-// relRun is how many PUBRELs are handed on together at most.
-const relRun = 64
+// pubrelBatch is the maximum number of PUBRELs passed to the kernel at once.
+const pubrelBatch = 64
 
-// pubrel ends a QoS 2 publish: PUBCOMP follows when the kernel has committed that
-// the identifier may be used again. Runs of them share a commit.
+// pubrel ends a QoS 2 publish. PUBCOMP is sent once the kernel has committed the release
+// of the packet ID. A batch of PUBRELs shares one commit.
 func (c *conn) pubrel(body []byte) error {
 	id, _, err := wire.ParseAck(wire.Pubrel, c.version, body)
 	if err != nil {
 		return err
 	}
 	c.acks.release(id)
-	if c.released = append(c.released, id); len(c.released) >= relRun {
-		c.releaseRun()
+	if c.released = append(c.released, id); len(c.released) >= pubrelBatch {
+		c.flushPubrels()
 	}
 	return nil
 }
 
-// releaseRun hands the gathered PUBRELs to the kernel. An identifier that is not
-// known there belongs to a flow from elsewhere, or has been released (4.3.3).
-func (c *conn) releaseRun() {
+// flushPubrels passes the batched PUBRELs to the kernel. A packet ID that the kernel does
+// not know belongs to another session or was already released (4.3.3).
+func (c *conn) flushPubrels() {
 	ids := c.released
 	if len(ids) == 0 {
 		return
@@ -34,10 +35,10 @@ func (c *conn) releaseRun() {
 	c.session.Release(ids, func(unknown []uint16, err error) { c.completed(ids, unknown, err) })
 }
 
-// completed sends the PUBCOMPs of a run. It may be called by a kernel goroutine.
+// completed sends the PUBCOMPs of a batch. A kernel goroutine may call it.
 func (c *conn) completed(ids, unknown []uint16, err error) {
 	if err != nil {
-		c.end(publishReason(err), "a publish could not be completed", err)
+		c.end(publishReason(err), "failed to release a QoS 2 packet ID", err)
 		return
 	}
 	known := c.acks.completed(ids)
@@ -52,3 +53,176 @@ func (c *conn) completed(ids, unknown []uint16, err error) {
 		s.ackLocked(wire.Pubcomp, id, code)
 	}
 }
+
+// A QoS 2 delivery to a persistent session takes two commits. Before PUBLISH is sent, the
+// record is bound to the session under its packet ID. Before PUBREL is sent, the PUBREC is
+// recorded and the record is settled. The consumer batches both, so nothing here blocks.
+// For a session without expiry, the state is kept only in the window.
+
+// stage is the state of an in-flight delivery.
+type stage uint8
+
+const (
+	sent      stage = iota // PUBLISH was sent or queued; waiting for PUBACK or PUBREC
+	binding                // QoS 2: PUBLISH is waiting for the commit
+	due                    // from an earlier connection; must be resent
+	accepting              // PUBREC arrived; PUBREL is waiting for the commit
+	released               // PUBREL was sent; waiting for PUBCOMP
+)
+
+// bindQoS2 starts a persistent QoS 2 delivery under a packet ID.
+func (s *sender) bindQoS2(f *subscriber, id uint16, fr frame, expires int64) {
+	s.holdUntilBound(id, fr, expires)
+	e := s.win.at(id)
+	f.consumer.BindQoS2(e.qos2ID(), e.partition, e.offset)
+}
+
+// holdUntilBound keeps a frame until its packet ID is committed.
+func (s *sender) holdUntilBound(id uint16, fr frame, expires int64) {
+	e := s.win.at(id)
+	e.stage, e.persisted = binding, true
+	if s.binding == nil {
+		s.binding = make(map[uint16]queued)
+	}
+	s.binding[id] = queued{frame: fr, expires: expires}
+	s.bindingBytes += len(fr.bytes)
+}
+
+// Bound sends the PUBLISH packets whose packet IDs were committed. The kernel calls it.
+func (f *subscriber) Bound(ids []uint16, err error) {
+	now := kernel.Millis()
+	s := &f.conn.out
+	s.mu.Lock()
+	for _, id := range ids {
+		p, ok := s.binding[id]
+		delete(s.binding, id)
+		s.bindingBytes -= len(p.bytes)
+		e := s.win.get(id)
+		switch {
+		case !ok || e == nil || e.subscriber != f || s.closed:
+		case err != nil:
+			s.win.free(id)
+		default:
+			e.stage = sent
+			s.copyFrame(&p.frame, id, p.expires, now)
+		}
+	}
+	gone := f.gone
+	s.unlock()
+	if err != nil && !gone {
+		f.conn.end(reasonOf(err), "failed to persist the packet ID of a QoS 2 delivery", err)
+	}
+}
+
+// Received sends the PUBRELs whose PUBRECs were committed. The kernel calls it.
+func (f *subscriber) Received(ids []uint16, err error) {
+	if err != nil {
+		f.conn.end(reasonOf(err), "failed to settle a QoS 2 delivery", err)
+		return
+	}
+	s := &f.conn.out
+	s.mu.Lock()
+	defer s.unlock()
+	for _, id := range ids {
+		if e := s.win.get(id); e != nil && e.stage == accepting {
+			e.stage = released
+			s.ackLocked(wire.Pubrel, id, wire.Success)
+		}
+	}
+}
+
+// pubrec handles PUBREC, with which the client accepts or rejects a QoS 2 delivery.
+func (c *conn) pubrec(body []byte) error {
+	id, code, err := wire.ParseAck(wire.Pubrec, c.version, body)
+	if err != nil {
+		return err
+	}
+	refused := code >= wire.UnspecifiedError
+	s := &c.out
+	s.mu.Lock()
+	e := s.win.get(id)
+	if e == nil || e.qos != 2 || e.stage == binding {
+		if !refused { // the client has state that this session lacks (4.3.3)
+			s.ackLocked(wire.Pubrel, id, wire.PacketIDNotFound)
+		}
+		s.unlock()
+		return nil
+	}
+	s.win.markSent(e) // the client received it on an earlier connection
+	d := *e
+	switch {
+	case d.stage == released && !refused:
+		s.ackLocked(wire.Pubrel, id, wire.Success) // repeated PUBREC
+	case d.stage == sent && refused:
+		s.win.free(id)
+	case d.stage == sent && d.persisted && d.subscriber.consumer != nil:
+		e.stage = accepting
+	case d.stage == sent:
+		e.stage = released
+		s.ackLocked(wire.Pubrel, id, wire.Success)
+	}
+	if d.stage == sent && !d.persisted && d.subscriber.consumer != nil {
+		s.batchAck(d.subscriber, refused, d.partition, d.offset)
+	}
+	s.unlock()
+	if d.stage == sent {
+		c.settleQoS2(&d, refused)
+	}
+	return nil
+}
+
+// settleQoS2 settles a delivery after its PUBREC.
+func (c *conn) settleQoS2(d *slot, refused bool) {
+	m := d.subscriber.consumer
+	switch {
+	case m == nil && d.persisted && refused:
+		c.session.CompleteQoS2(d.qos2ID())
+	case m == nil, !d.persisted: // transient, retained or already settled
+	case refused:
+		m.RejectQoS2(d.qos2ID(), d.partition, d.offset)
+	default:
+		m.AcceptQoS2(d.qos2ID(), d.partition, d.offset)
+	}
+	if refused {
+		c.slotFreed()
+	}
+}
+
+// pubcomp ends a QoS 2 delivery.
+func (c *conn) pubcomp(body []byte) error {
+	id, _, err := wire.ParseAck(wire.Pubcomp, c.version, body)
+	if err != nil {
+		return err
+	}
+	s := &c.out
+	s.mu.Lock()
+	var d slot
+	if e := s.win.get(id); e != nil && e.stage == released {
+		d, _ = s.win.free(id)
+	}
+	s.mu.Unlock()
+	if d.id == 0 {
+		return nil // from an earlier connection, or a duplicate
+	}
+	switch {
+	case !d.persisted:
+	case d.subscriber == nil, d.subscriber.consumer == nil:
+		c.session.CompleteQoS2(d.qos2ID())
+	default:
+		d.subscriber.consumer.CompleteQoS2(d.qos2ID())
+	}
+	c.slotFreed()
+	return nil
+}
+
+// slotFreed counts a freed slot. Credit is granted every ackBatch slots and at the end of
+// a read.
+func (c *conn) slotFreed() {
+	if c.acked++; c.acked >= ackBatch {
+		c.acked = 0
+		c.flushSettlement()
+		c.replenish()
+	}
+}
+
+func (s *slot) qos2ID() kernel.QoS2ID { return kernel.QoS2ID{PacketID: s.id, Count: s.count} }

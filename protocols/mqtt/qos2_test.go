@@ -1,13 +1,17 @@
 package mqtt
 
 import (
+	"fmt"
+	"slices"
+	"strings"
 	"testing"
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/protocols/mqtt/wire"
+	"github.com/trivium-mq/trivium/protocols/mqtt/wire/wiretest"
 )
 
-// wantAck wants an acknowledgement.
+// wantAck reads an ack and checks its type, packet ID and code.
 func (p *peer) wantAck(pt byte, id uint16, code wire.Code) {
 	p.t.Helper()
 	gotID, got, err := wire.ParseAck(pt, p.version, p.want(pt))
@@ -23,8 +27,8 @@ func (p *peer) ack(pt byte, id uint16, code wire.Code) {
 
 func dup(packet []byte) []byte { packet[0] |= 8; return packet }
 
-// TestQoS2Receiver: MQTT-4.3.3-8 to -13. A message is handed on once until its
-// PUBREL, over connections of the same session, whatever DUP says.
+// TestQoS2Receiver checks MQTT-4.3.3-8 to -13: until its PUBREL a message is stored once,
+// across connections of the session and regardless of DUP.
 func TestQoS2Receiver(t *testing.T) {
 	for _, version := range []byte{wire.V311, wire.V5} {
 		r := newRig(t, Limits{})
@@ -45,12 +49,12 @@ func TestQoS2Receiver(t *testing.T) {
 		}
 		p2, a := r.connect(req) // takes over
 		if !a.SessionPresent {
-			t.Error("the session is not there")
+			t.Error("session not present")
 		}
 		p2.send(dup(publishPacket(version, 2, 7, "t", "x")))
 		p2.wantAck(wire.Pubrec, 7, wire.Success)
 		if got := r.node.messages(); len(got) != 1 || got[0].header(kernel.HeaderQoS) != "2" {
-			t.Fatalf("%+v", got)
+			t.Fatalf("unexpected publishes %+v", got)
 		}
 		p2.ack(wire.Pubrel, 7, wire.Success)
 		p2.wantAck(wire.Pubcomp, 7, wire.Success)
@@ -59,13 +63,13 @@ func TestQoS2Receiver(t *testing.T) {
 		p2.send(publishPacket(version, 2, 7, "t", "y"))
 		p2.wantAck(wire.Pubrec, 7, wire.Success)
 		if got := r.node.messages(); len(got) != 2 {
-			t.Fatalf("%+v", got)
+			t.Fatalf("unexpected publishes %+v", got)
 		}
 	}
 }
 
-// TestQoS2Refused: a PUBREC of 0x80 or more ends the flow (MQTT-4.3.3-9); 3.1.1
-// cannot be told, so its connection ends.
+// TestQoS2Refused checks that a PUBREC of 0x80 or more ends the flow (MQTT-4.3.3-9), and
+// that a 3.1.1 connection is closed instead.
 func TestQoS2Refused(t *testing.T) {
 	for _, c := range []struct {
 		kernel kernel.Code
@@ -74,24 +78,24 @@ func TestQoS2Refused(t *testing.T) {
 		{kernel.CodeAccessRefused, wire.NotAuthorized}, {kernel.CodeLimit, wire.QuotaExceeded}, {kernel.CodeTooLarge, wire.ImplementationError},
 	} {
 		r := newRig(t, Limits{ReceiveMaximum: 1})
-		refuse := true
+		reject := true
 		r.node.onPublish = func(p published) (int, error) {
-			if refuse {
+			if reject {
 				return 0, &kernel.Error{Code: c.kernel}
 			}
 			return 0, nil
 		}
 		p, _ := r.connect(v5("a"))
-		for range 3 { // it takes no room
+		for range 3 { // the failed publish does not count against the limit
 			p.send(publishPacket(wire.V5, 2, 7, "t", "x"))
 			p.wantAck(wire.Pubrec, 7, c.want)
 		}
-		refuse = false
+		reject = false
 		p.send(publishPacket(wire.V5, 2, 7, "t", "x"))
 		p.wantAck(wire.Pubrec, 7, wire.NoMatchingSubscribers) // a success
 		p.ack(wire.Pubrel, 7, wire.Success)
 		p.wantAck(wire.Pubcomp, 7, wire.Success)
-		refuse = true
+		reject = true
 		old, _ := r.connect(v4("b"))
 		old.send(publishPacket(wire.V311, 2, 7, "t", "x"))
 		old.wantEnd(wire.Success)
@@ -119,12 +123,12 @@ func TestQoS2ReceiveMaximum(t *testing.T) {
 		p.send(publishPacket(wire.V5, 2, id+1, "t", "x"))
 		p.wantAck(wire.Pubrec, id+1, wire.Success)
 	}
-	p.send(publishPacket(wire.V5, 2, 2, "t", "x")) // one of them again is no more
+	p.send(publishPacket(wire.V5, 2, 2, "t", "x")) // a duplicate does not count again
 	p.wantAck(wire.Pubrec, 2, wire.Success)
 	p.send(publishPacket(wire.V5, 2, 4, "t", "x"))
 	p.wantEnd(wire.ReceiveMaximumExceeded)
 
-	old, _ := r.connect(v4("b")) // does not know the number
+	old, _ := r.connect(v4("b")) // 3.1.1 has no Receive Maximum
 	for id := range uint16(10) {
 		old.send(publishPacket(wire.V311, 2, id+1, "t", "x"))
 		old.wantAck(wire.Pubrec, id+1, wire.Success)
@@ -144,8 +148,8 @@ func TestQoS2IdentifierInUse(t *testing.T) {
 	p.wantAck(wire.Puback, 8, wire.Success)
 }
 
-// TestQoS2Order: PUBRECs go out in the order of the publishes, among the PUBACKs
-// (MQTT-4.6.0-2, -3), when their messages are stored.
+// TestQoS2Order checks that PUBRECs and PUBACKs are sent in publish order (MQTT-4.6.0-2,
+// -3) after their commits.
 func TestQoS2Order(t *testing.T) {
 	r := newRig(t, Limits{})
 	r.node.onPublish = func(published) (int, error) { return 1, nil }
@@ -153,7 +157,7 @@ func TestQoS2Order(t *testing.T) {
 	for id := range uint16(4) {
 		p.send(publishPacket(wire.V5, byte(1+id%2), id+1, "t", "x"))
 	}
-	p.send(wire.AppendPingreq(nil))
+	p.send(wiretest.AppendPingreq(nil))
 	p.want(wire.Pingresp)
 	got := r.node.messages()
 	for i := range got {
@@ -168,4 +172,289 @@ func TestQoS2Order(t *testing.T) {
 		}
 		p.wantAck(pt, id+1, wire.Success)
 	}
+}
+
+// commit reports the consumer's pending QoS 2 operations as committed.
+func (m *fakeConsumer) commit(t testing.TB, n int) {
+	t.Helper()
+	m.wait(t, fmt.Sprint(n, " acts"), func() bool { return len(m.acts) >= n })
+	m.mu.Lock()
+	acts := slices.Clone(m.acts)
+	m.acts = nil
+	m.mu.Unlock()
+	var persisted, released []uint16
+	for _, a := range acts {
+		var what string
+		var id uint16
+		var offset int64
+		if _, err := fmt.Sscanf(strings.ReplaceAll(a, "@", " "), "%s %d %d", &what, &id, &offset); err != nil {
+			t.Fatal(a, err)
+		}
+		switch what {
+		case "pin":
+			persisted = append(persisted, id)
+		case "take":
+			released = append(released, id)
+		}
+	}
+	if len(persisted) > 0 {
+		m.subscriber.Bound(persisted, nil)
+	}
+	if len(released) > 0 {
+		m.subscriber.Received(released, nil)
+	}
+}
+
+func (p *peer) quiet() {
+	p.t.Helper()
+	p.send(wiretest.AppendPingreq(nil))
+	p.want(wire.Pingresp)
+}
+
+func (p *peer) wantPublish(payload string, qos byte, id uint16, dup bool) {
+	p.t.Helper()
+	if m := p.wantMessage(); string(m.Payload) != payload || m.QoS != qos || m.ID != id || m.Dup != dup {
+		p.t.Fatalf("%+v, want %s with QoS %d, id %d, dup %v", m, payload, qos, id, dup)
+	}
+}
+
+// TestQoS2Sender checks MQTT-4.3.3-1 to -7: PUBLISH follows the commit of the packet ID,
+// PUBREL follows the commit of PUBREC, and PUBCOMP or a failed PUBREC frees the slot.
+func TestQoS2Sender(t *testing.T) {
+	r := newRig(t, Limits{})
+	p := r.durable("a", 2)
+	if codes := p.subscribe(wire.Filter{Name: "t", QoS: 2}); !slices.Equal(codes, []byte{2}) {
+		t.Fatalf("granted % x", codes)
+	}
+	m := r.consumer("a", "t")
+	m.wait(t, "credit is given", func() bool { return m.credit == 2 })
+	m.deliver(t, 10, false, recs(2, "mq.qos", "2")...)
+	p.quiet() // nothing goes out before the commit
+	m.commit(t, 2)
+	p.wantPublish("0", 2, 1, false)
+	p.wantPublish("1", 2, 2, false)
+	p.ack(wire.Pubrec, 1, wire.Success)
+	p.ack(wire.Puback, 2, wire.Success) // the wrong ack type is ignored
+	m.wait(t, "it is taken", func() bool { return len(m.acts) == 1 })
+	p.quiet()
+	if m.acts[0] != "take 1@10" || len(m.settled) > 0 || m.credit > 0 {
+		t.Fatal(m.acts, m.settled, m.credit)
+	}
+	m.commit(t, 1)
+	p.wantAck(wire.Pubrel, 1, wire.Success)
+	p.ack(wire.Pubrec, 1, wire.Success) // twice
+	p.wantAck(wire.Pubrel, 1, wire.Success)
+	p.ack(wire.Pubcomp, 1, wire.Success)
+	p.ack(wire.Pubcomp, 1, wire.Success)
+	p.ack(wire.Pubrec, 2, wire.QuotaExceeded)
+	m.wait(t, "both are over", func() bool { return len(m.acts) == 2 && m.credit > 0 })
+	if want := []string{"unpin 1@-1", "refuse 2@11"}; !slices.Equal(m.acts, want) {
+		t.Errorf("%q, want %q", m.acts, want)
+	}
+	p.ack(wire.Pubrec, 9, wire.Success) // unknown packet ID
+	p.wantAck(wire.Pubrel, 9, wire.PacketIDNotFound)
+	m.deliver(t, 12, false, rec("t", "one", "mq.qos", "1")) // min(2, message)
+	p.wantPublish("one", 1, 3, false)
+	m.wait(t, "credit is given", func() bool { return m.credit > 0 })
+	m.deliver(t, 13, false, rec("t", "none", "mq.qos", "0"))
+	p.wantPublish("none", 0, 0, false)
+}
+
+// TestQoS2InMemory checks that a session without expiry keeps QoS 2 state in memory and
+// settles on PUBREC.
+func TestQoS2InMemory(t *testing.T) {
+	for _, version := range []byte{wire.V311, wire.V5} {
+		r := newRig(t, Limits{})
+		req := v4("a")
+		req.Version = version
+		p, _ := r.connect(req)
+		p.subscribe(wire.Filter{Name: "$share/g/t", QoS: 2}, wire.Filter{Name: "u", QoS: 2})
+		m := r.consumer("a", "$share/g/t")
+		m.wait(t, "credit is given", func() bool { return m.credit > 0 })
+		m.deliver(t, 5, false, rec("t", "shared", "mq.qos", "2"))
+		p.wantPublish("shared", 2, 1, false)
+		p.ack(wire.Pubrec, 1, wire.Success)
+		p.wantAck(wire.Pubrel, 1, wire.Success)
+		m.wait(t, "it is settled", func() bool { return slices.Equal(m.settled, []settlement{{first: 5, last: 5}}) })
+		p.ack(wire.Pubcomp, 1, wire.Success)
+		live := rec("u", "live", "mq.qos", "2")
+		r.consumer("a", "u").subscriber.Offer(&kernel.TransientMessage{Name: "u", Record: &live}, 0)
+		p.wantPublish("live", 2, 2, false)
+		p.ack(wire.Pubrec, 2, wire.Success)
+		p.wantAck(wire.Pubrel, 2, wire.Success)
+		p.ack(wire.Pubcomp, 2, wire.Success)
+		p.quiet()
+		if len(m.acts) > 0 {
+			t.Error(m.acts)
+		}
+	}
+}
+
+// TestQoS2RejectedAtSessionEnd checks MQTT-4.8.2-5: when a session ends with its
+// connection, its unacknowledged QoS 2 messages are rejected and its QoS 1 messages are
+// released.
+func TestQoS2RejectedAtSessionEnd(t *testing.T) {
+	r := newRig(t, Limits{})
+	p, _ := r.connect(v5("a"))
+	p.subscribe(wire.Filter{Name: "$share/g/t", QoS: 2})
+	m := r.consumer("a", "$share/g/t")
+	m.wait(t, "credit is given", func() bool { return m.credit > 0 })
+	for i, qos := range []string{"2", "1", "2", "2"} {
+		m.deliver(t, int64(i), false, rec("t", fmt.Sprint(i), "mq.qos", qos))
+		p.wantPublish(fmt.Sprint(i), qos[0]-'0', uint16(i+1), false)
+	}
+	p.ack(wire.Pubrec, 1, wire.Success)
+	p.wantAck(wire.Pubrel, 1, wire.Success)
+	_ = p.c.Close()
+	m.wait(t, "they are refused", func() bool {
+		return slices.Equal(m.settled, []settlement{{first: 0, last: 0}, {reject: true, first: 2, last: 3}})
+	})
+}
+
+// TestResume checks MQTT-4.4.0-1 and 4.6.0-1: after a reconnect, in-flight messages are
+// resent in order with their packet IDs and DUP, then PUBRELs, then new messages, within a
+// smaller Receive Maximum.
+func TestResume(t *testing.T) {
+	r := newRig(t, Limits{})
+	p := r.durable("a", 10)
+	p.subscribe(wire.Filter{Name: "t", QoS: 2})
+	m := r.consumer("a", "t")
+	m.wait(t, "credit is given", func() bool { return m.credit == 10 })
+	s := r.session("a")
+	s.records = map[int64]kernel.Record{}
+	for i := range int64(5) {
+		s.records[i] = rec("t", fmt.Sprint(i), "mq.qos", fmt.Sprint(1+i%2))
+	}
+	for i := range int64(5) { // ids 1 to 5; QoS 1, 2, 1, 2, 1
+		m.deliver(t, i, false, s.records[i])
+		if i%2 == 1 {
+			m.commit(t, 1)
+		}
+		p.wantPublish(fmt.Sprint(i), byte(1+i%2), uint16(i+1), false)
+	}
+	p.ack(wire.Puback, 3, wire.Success)
+	p.ack(wire.Pubrec, 4, wire.Success)
+	m.commit(t, 1)
+	p.wantAck(wire.Pubrel, 4, wire.Success)
+	delete(s.records, 2) // settled
+	s.qos2s = []qos2Delivery{
+		{QoS2Delivery: kernel.QoS2Delivery{QoS2ID: kernel.QoS2ID{PacketID: 2, Count: 2}, Offset: 1}, Filter: "t"},
+		{QoS2Delivery: kernel.QoS2Delivery{QoS2ID: kernel.QoS2ID{PacketID: 4, Count: 4}, Offset: 3, Received: true}, Filter: "t"},
+		{QoS2Delivery: kernel.QoS2Delivery{QoS2ID: kernel.QoS2ID{PacketID: 77, Count: 6}, Offset: 9}}, // its group has gone
+	}
+	req := v5("a")
+	req.SessionExpiry, req.ReceiveMaximum = 1000, 4
+	p, a := r.connect(req) // takes over
+	if !a.SessionPresent {
+		t.Fatal("session not present")
+	}
+	m = r.consumer("a", "t")
+	p.wantPublish("0", 1, 1, true)
+	p.wantPublish("1", 2, 2, true) // two more hold PUBRELs: the window is full
+	p.wantAck(wire.Pubrel, 4, wire.Success)
+	p.wantAck(wire.Pubrel, 77, wire.Success)
+	p.quiet()
+	if m.credit > 0 {
+		t.Fatal("got credit for new messages before the resends:", m.credit)
+	}
+	p.ack(wire.Pubcomp, 77, wire.PacketIDNotFound)
+	p.wantPublish("4", 1, 5, true)
+	p.ack(wire.Pubcomp, 4, wire.Success)
+	m.wait(t, "credit is given", func() bool { return m.credit == 1 })
+	if len(s.qos2s) != 2 {
+		t.Error("the QoS 2 delivery without a group was not removed:", s.qos2s)
+	}
+	m.deliver(t, 20, false, rec("t", "new", "mq.qos", "1"))
+	p.wantPublish("new", 1, 78, false) // follows the last assigned ID
+	p.ack(wire.Pubrec, 2, wire.Success)
+	m.wait(t, "it is taken", func() bool { return slices.Contains(m.acts, "take 2@1") })
+}
+
+// TestResentPublishIsNotRefused is a regression test. A stored publish was resent and got
+// 0x97 because there was no leader; the next message with that packet ID was then
+// acknowledged but not stored.
+func TestResentPublishIsNotRefused(t *testing.T) {
+	r := newRig(t, Limits{})
+	req := v5("a")
+	req.SessionExpiry = 100
+	p, _ := r.connect(req)
+	p.send(publishPacket(wire.V5, 2, 7, "t", "x"))
+	p.wantAck(wire.Pubrec, 7, wire.Success) // reports the leader as lost
+	p, _ = r.connect(req)
+	p.quiet()
+	r.node.mu.Lock()
+	r.node.alarms.Leader.On, r.node.alarms.Memory.On = true, true // the second fails immediately
+	connackSent := r.node.last.onAlarm
+	r.node.mu.Unlock()
+	connackSent()
+	p.send(publishPacket(wire.V5, 2, 8, "t", "y"))
+	p.wantAck(wire.Pubrec, 8, wire.QuotaExceeded)
+	p.send(dup(publishPacket(wire.V5, 2, 7, "t", "x")))
+	p.wantEnd(wire.UnspecifiedError)
+}
+
+// TestResentPublishDuringAnAlarm checks that a publish refused by the leader itself, which
+// is therefore no duplicate, leaves the client connected and consuming.
+func TestResentPublishDuringAnAlarm(t *testing.T) {
+	r := newRig(t, Limits{})
+	r.node.alarms.Disk.On = true
+	r.node.onPublish = func(published) (int, error) { return 0, &kernel.Error{Code: kernel.CodePressure} }
+	p, _ := r.connect(v5("a"))
+	p.send(dup(publishPacket(wire.V5, 2, 7, "t", "x")))
+	p.wantAck(wire.Pubrec, 7, wire.QuotaExceeded)
+	p.quiet()
+}
+
+// TestDuplicates checks that repeats on one connection get the result of the original,
+// keep its packet ID in use, and get no PUBREC after its PUBCOMP.
+func TestDuplicates(t *testing.T) {
+	var a ackQueue
+	a.init(10)
+	add := func(id uint16, want bool) uint64 {
+		t.Helper()
+		token, duplicate := a.add(&wire.Message{QoS: 2, ID: id})
+		if a.submitted.Store(token); duplicate != want {
+			t.Fatalf("publish %d: unexpected duplicate flag %v", token, duplicate)
+		}
+		return token
+	}
+	answers := func(want ...wire.Code) {
+		t.Helper()
+		var got []wire.Code
+		for e := a.due(); e != nil; e = a.due() {
+			if !a.outdated(e) {
+				got = append(got, e.code)
+			}
+			a.drop()
+		}
+		if !slices.Equal(got, want) {
+			t.Fatalf("answers %v, want %v", got, want)
+		}
+	}
+	refused, _ := add(7, false), add(7, true)
+	answers()
+	a.complete(refused, errNoLeader, false)
+	answers(wire.QuotaExceeded, wire.QuotaExceeded)
+
+	a.complete(add(7, false), nil, false)
+	answers(wire.Success)
+	slow, _ := add(8, false), add(7, true)
+	if got := a.unreleased(); !slices.Equal(got, []uint16{7}) {
+		t.Errorf("unreleased returned unexpected IDs %v", got)
+	}
+	a.completed([]uint16{7})
+	next := add(7, false)
+	a.complete(slow, nil, false)
+	answers(wire.Success)
+	a.complete(next, nil, false)
+	answers(wire.Success)
+
+	a.complete(add(9, false), nil, false)
+	a.release(9) // before its PUBREC
+	answers(wire.Success)
+	add(9, false)
+	a.completed([]uint16{9}) // result of the earlier publish
+	add(9, true)
+	a.release(7)
+	add(7, false) // before its PUBCOMP
 }

@@ -7,7 +7,7 @@ import (
 	"github.com/trivium-mq/trivium/protocols/mqtt/wire"
 )
 
-// reasonOf is the one table from kernel errors to reason codes.
+// reasonOf maps kernel errors to reason codes.
 func reasonOf(err error) wire.Code {
 	switch kernel.CodeOf(err) {
 	case kernel.CodeAccessRefused, kernel.CodeLocked, kernel.CodeNotAllowed:
@@ -38,9 +38,9 @@ func connectReason(err error) wire.Code {
 	switch kernel.CodeOf(err) {
 	case kernel.CodeAccessRefused, kernel.CodeNotAllowed:
 		return wire.NotAuthorized
-	case kernel.CodeNotFound: // the tenant; RabbitMQ says so too
+	case kernel.CodeNotFound: // unknown tenant; RabbitMQ uses the same code
 		return wire.BadCredentials
-	case kernel.CodeInvalidName, kernel.CodeLocked: // it is another user's
+	case kernel.CodeInvalidName, kernel.CodeLocked: // CodeLocked: the session belongs to another user
 		return wire.ClientIDNotValid
 	case kernel.CodeLimit, kernel.CodePressure:
 		return wire.QuotaExceeded
@@ -69,14 +69,14 @@ func returnCode(c wire.Code) (code wire.Code, ok bool) {
 	return 0, false
 }
 
-// explain is the Reason String for an error: kernel errors are written for
-// people, others stay inside.
-func explain(err error) string {
+// reasonString returns the Reason String for err. Only kernel errors are meant for
+// clients; others yield "".
+func reasonString(err error) string {
 	if e, ok := errors.AsType[*kernel.Error](err); ok {
 		return e.Error()
 	}
 	return ""
 }
 
-// fault wraps an error in the stream with the reason code for it.
-func fault(code wire.Code, text string) error { return &wire.Error{Code: code, Text: text} }
+// newError returns an error that closes the connection with a reason code.
+func newError(code wire.Code, text string) error { return &wire.Error{Code: code, Text: text} }

@@ -16,20 +16,21 @@ var (
 	empty     = []byte{}
 )
 
-// inbound turns publishes into records (docs/properties.md). It is scratch
-// space for one publish at a time; the record aliases the packet.
+// inbound converts publishes to records (docs/properties.md). It is reused for each
+// publish, and the record aliases the packet.
 type inbound struct {
-	now    int64 // ms since 1970, when the last bytes came
+	now    int64 // time of the last read, in Unix milliseconds
 	rec    kernel.Record
 	number [20]byte
 	alias  uint16 // Topic Alias, if hasAlias
-	// hasAlias: the packet carried one.
+	// hasAlias is set if the packet has a Topic Alias.
 	hasAlias bool
-	// routeAt is where in rec.Headers the address is to be put, 0 = nowhere: the
-	// place of the user property x-kafka-key that has set the key.
+	// routeAt is the index in rec.Headers that receives the topic name, or 0. It is the
+	// position of the x-kafka-key user property that set the key.
 	routeAt int
 	id      []byte // deduplication id, nil = none
-	// will: the expiry is kept in expiry, as it begins later; 0 = none.
+	// will is set for a will. Its expiry (0 = none) starts at publication, so it is kept
+	// as a duration.
 	will   bool
 	expiry time.Duration
 }
@@ -46,8 +47,8 @@ func (in *inbound) begin(payload []byte, qos byte) {
 	in.add(kernel.HeaderQoS, valuesQoS[qos])
 }
 
-// properties takes over and checks the properties of a PUBLISH or will. user is
-// who is logged in: only that name may stand in header user-id.
+// properties validates and converts the properties of a PUBLISH or will. Only user, the
+// authenticated name, may appear in the user-id header.
 func (in *inbound) properties(p *wire.Properties, user string) error {
 	for p.Next() {
 		switch p.ID {
@@ -74,7 +75,7 @@ func (in *inbound) properties(p *wire.Properties, user string) error {
 		case wire.PropTopicAlias:
 			in.alias, in.hasAlias = uint16(p.Num), true
 		case wire.PropSubscriptionIdentifier:
-			return fault(wire.ProtocolError, "subscription identifier in a PUBLISH from a client")
+			return newError(wire.ProtocolError, "subscription identifier in a PUBLISH from a client")
 		case wire.PropUser:
 			in.userProperty(p.Data, p.Val, user)
 		}
@@ -85,14 +86,14 @@ func (in *inbound) properties(p *wire.Properties, user string) error {
 func checkResponseTopic(t []byte) error {
 	for _, b := range t {
 		if b == '+' || b == '#' {
-			return fault(wire.ProtocolError, "response topic contains a wildcard")
+			return newError(wire.ProtocolError, "response topic contains a wildcard")
 		}
 	}
 	return nil
 }
 
-// userProperty takes one user property. The first x-kafka-key sets the key; a
-// name that cannot be stored as it is gets a prefix.
+// userProperty converts one user property. The first x-kafka-key sets the record key.
+// Names that collide with reserved headers get a prefix.
 func (in *inbound) userProperty(name, value []byte, user string) {
 	switch string(name) {
 	case kernel.HeaderKey:
@@ -126,7 +127,7 @@ func (in *inbound) userProperty(name, value []byte, user string) {
 	in.add(stringOf(name), value)
 }
 
-// finish gives the record its address.
+// finish stores the topic name in the record.
 func (in *inbound) finish(topic string) {
 	if in.routeAt == 0 { // the first header is the QoS
 		in.rec.Key = bytesOf(topic)
@@ -135,8 +136,8 @@ func (in *inbound) finish(topic string) {
 	in.rec.Headers[in.routeAt].Value = bytesOf(topic)
 }
 
-// own makes the record one that does not alias the packet.
-func (in *inbound) own() {
+// clone copies the record so that it no longer aliases the packet.
+func (in *inbound) clone() {
 	in.rec.Key, in.rec.Value, in.id = slices.Clone(in.rec.Key), slices.Clone(in.rec.Value), slices.Clone(in.id)
 	for i := range in.rec.Headers {
 		h := &in.rec.Headers[i]

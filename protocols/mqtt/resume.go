@@ -2,6 +2,8 @@ package mqtt
 
 import (
 	"cmp"
+	"encoding/binary"
+	"errors"
 	"slices"
 
 	"github.com/trivium-mq/trivium/kernel"
@@ -9,79 +11,80 @@ import (
 	"github.com/trivium-mq/trivium/protocols/mqtt/wire"
 )
 
-// A session that comes back has what it had under way sent again, under the same
-// identifiers and in the same order, before anything new (4.4.0-1, 4.6.0-1). QoS 2
-// deliveries are the session's pins, also after a crash of the node. QoS 1
-// deliveries are left with the session by the connection that ends; after a restart
-// of the node they are redelivered by their groups, under new identifiers.
+// A resumed session gets its in-flight messages again, with the same packet IDs and in the
+// same order, before any new message (4.4.0-1, 4.6.0-1). QoS 2 deliveries are persisted
+// with the session and survive a crash. QoS 1 deliveries are saved in the resume state
+// when a connection closes; after a restart their share groups redeliver them under new
+// packet IDs.
 
-// keep leaves the QoS 1 deliveries that are not acknowledged with the session, and
-// all of what is retained.
-func (c *conn) keep() {
+// saveResumeState stores the unacknowledged QoS 1 and retained deliveries with the
+// session.
+func (c *conn) saveResumeState() {
 	s := &c.out
 	s.mu.Lock()
-	k := &remains{last: s.win.last, count: s.win.count}
+	k := &resumeState{last: s.win.last, count: s.win.count}
 	for _, e := range s.win.slots {
 		if as, ok := s.win.kept[e.id]; ok && e.id != 0 {
-			k.retained = append(k.retained, keptRetained{keptSlot{e, e.feed.filter}, as, e.feed.identifier})
-			k.retained[len(k.retained)-1].feed = nil
-		} else if e.id != 0 && e.qos == 1 && e.feed.counted() && !e.feed.gone {
-			filter := e.feed.filter
-			e.feed = nil // lets go of the connection
-			k.slots = append(k.slots, keptSlot{e, filter})
+			k.retained = append(k.retained, savedRetained{savedSlot{e, e.subscriber.filter}, as, e.subscriber.identifier})
+			k.retained[len(k.retained)-1].subscriber = nil
+		} else if e.id != 0 && e.qos == 1 && e.subscriber.usesWindow() && !e.subscriber.gone {
+			filter := e.subscriber.filter
+			e.subscriber = nil // do not keep the connection reachable
+			k.slots = append(k.slots, savedSlot{e, filter})
 		}
 	}
 	s.mu.Unlock()
 	c.session.SetResumeState(k.append(nil))
 }
 
-// abandon refuses the QoS 2 deliveries of a session that ends with its connection and
-// has not said that it has them: it may, so nobody else gets them (4.8.2-5). What is
-// pinned to a session outlives the connection, and is refused when the session ends.
+// abandon rejects the QoS 2 deliveries without PUBREC of a session that ends with its
+// connection. The client may have received them, so no other subscriber may get them
+// (4.8.2-5). Persisted deliveries outlive the connection and are rejected when the session
+// ends.
 func (c *conn) abandon() {
 	s := &c.out
 	s.mu.Lock()
 	var list []slot
 	for _, e := range s.win.slots {
-		if e.id != 0 && e.qos == 2 && !e.pinned && e.stage == sent && e.feed.member != nil {
+		if e.id != 0 && e.qos == 2 && !e.persisted && e.stage == sent && e.subscriber.consumer != nil {
 			list = append(list, e)
 		}
 	}
 	defer s.mu.Unlock()
 	slices.SortFunc(list, func(a, b slot) int { return cmp.Compare(a.count, b.count) })
 	for i := range list {
-		s.gather(list[i].feed, true, list[i].partition, list[i].offset)
+		s.batchAck(list[i].subscriber, true, list[i].partition, list[i].offset)
 	}
-	s.settleRun()
+	s.flushSettlement()
 }
 
-// resume attaches the subscriptions of a session that was there before, and sends
-// again what it had under way. A subscription that cannot be attached (its queue has
-// been deleted, permission withdrawn) is left out; it stays in the session.
+// resume attaches the subscriptions of an existing session and resends its in-flight
+// messages. A subscription that cannot be attached (deleted queue, revoked permission) is
+// skipped but stays in the session.
 func (c *conn) resume() error {
-	pins, err := c.session.QoS2Deliveries(c.ctx)
+	qos2s, err := c.session.QoS2Deliveries(c.ctx)
 	if err != nil {
 		return err
 	}
 	for _, sub := range c.session.State().Subscriptions {
-		f := newFeed(c, sub)
+		f := newSubscriber(c, sub)
 		m, err := c.session.Attach(c.ctx, broker.SubscribeSpec{Subscription: sub, To: f, Live: f})
 		if c.ctx.Err() != nil {
 			return errEnded
 		}
 		if err != nil {
-			c.server.log.Warn().Err(err).Str("client", c.clientID).Str("filter", sub.Filter).Msg("mqtt subscription not resumed")
+			c.server.log.Warn().Err(err).Str("client", c.clientID).Str("filter", sub.Filter).Msg("failed to resume MQTT subscription; it receives no messages on this connection")
 			continue
 		}
-		c.addFeed(f, m)
+		c.addSubscriber(f, m)
 	}
-	slots, err := c.hold(pins)
+	slots, err := c.reacquire(qos2s)
 	if err != nil {
 		return err
 	}
-	for _, p := range pins {
+	for _, p := range qos2s {
 		if !slices.ContainsFunc(slots, func(d slot) bool { return d.id == p.PacketID }) {
-			slots = append(slots, c.pinned(p))
+			slots = append(slots, c.qos2Slot(p))
 		}
 	}
 	slices.SortFunc(slots, func(a, b slot) int { return cmp.Compare(a.count, b.count) })
@@ -95,7 +98,7 @@ func (c *conn) resume() error {
 	c.resend()
 	s.mu.Lock()
 	for _, d := range slots {
-		if d.stage == taken {
+		if d.stage == released {
 			s.ackLocked(wire.Pubrel, d.id, wire.Success)
 		}
 	}
@@ -104,38 +107,38 @@ func (c *conn) resume() error {
 	return nil
 }
 
-// hold gets back the QoS 1 deliveries that the connection before has left, as far as
-// nobody else has got them, and those of what is retained.
-func (c *conn) hold(pins []sessionPin) (slots []slot, err error) {
+// reacquire restores the previous connection's retained deliveries, and those of its QoS 1
+// deliveries that no other consumer has received since.
+func (c *conn) reacquire(qos2s []qos2Delivery) (slots []slot, err error) {
 	text, err := c.session.TakeResumeState()
 	if err != nil {
 		return nil, err
 	}
-	k, err := readRemains(text)
+	k, err := decodeResumeState(text)
 	if err != nil {
-		c.server.log.Warn().Err(err).Str("client", c.clientID).Msg("what an earlier connection has left cannot be read")
+		c.server.log.Warn().Err(err).Str("client", c.clientID).Msg("failed to decode MQTT resume state; in-flight messages get new packet IDs")
 	}
 	if err != nil || k == nil {
 		return nil, nil
 	}
 	c.out.mu.Lock()
 	c.out.win.last, c.out.win.count = k.last, k.count
-	slots = k.hold(c, pins)
+	slots = k.reacquire(c, qos2s)
 	c.out.mu.Unlock()
-	byFeed := make(map[*feed][]slot)
+	bySubscriber := make(map[*subscriber][]slot)
 	for _, d := range k.slots {
-		if f := c.feeds[d.filter]; f != nil && f.counted() {
-			byFeed[f] = append(byFeed[f], d.slot)
+		if f := c.subscribers[d.filter]; f != nil && f.usesWindow() {
+			bySubscriber[f] = append(bySubscriber[f], d.slot)
 		}
 	}
-	for f, list := range byFeed {
-		places := make([]kernel.RecordID, len(list))
+	for f, list := range bySubscriber {
+		records := make([]kernel.RecordID, len(list))
 		for i, d := range list {
-			places[i] = kernel.RecordID{Partition: d.partition, Offset: d.offset}
+			records[i] = kernel.RecordID{Partition: d.partition, Offset: d.offset}
 		}
-		for i, held := range f.member.Reacquire(places) {
+		for i, held := range f.consumer.Reacquire(records) {
 			if d := list[i]; held {
-				d.feed, d.stage = f, due
+				d.subscriber, d.stage = f, due
 				slots = append(slots, d)
 			}
 		}
@@ -143,24 +146,25 @@ func (c *conn) hold(pins []sessionPin) (slots []slot, err error) {
 	return slots, nil
 }
 
-// pinned returns the slot of a pin. One whose subscription has gone has no message
-// to be sent any more: PUBREL ends it, whether the client has the message or not.
-func (c *conn) pinned(p sessionPin) slot {
+// qos2Slot returns the slot for a persisted QoS 2 delivery. If the subscription is gone,
+// the message cannot be resent and PUBREL ends the flow, whether or not the client
+// received it.
+func (c *conn) qos2Slot(p qos2Delivery) slot {
 	d := slot{
-		feed: c.feeds[p.Filter], id: p.PacketID, count: p.Count, qos: 2, pinned: true,
+		subscriber: c.subscribers[p.Filter], id: p.PacketID, count: p.Count, qos: 2, persisted: true,
 		partition: p.Partition, offset: p.Offset, stage: due,
 	}
-	if p.Received || p.Filter == "" || d.feed == nil || d.feed.member == nil {
-		d.stage = taken
+	if p.Received || p.Filter == "" || d.subscriber == nil || d.subscriber.consumer == nil {
+		d.stage = released
 	}
-	if d.feed != nil && d.feed.member == nil {
-		d.feed = nil
+	if d.subscriber != nil && d.subscriber.consumer == nil {
+		d.subscriber = nil
 	}
 	return d
 }
 
-// resend sends again what is due, as far as the window and the backlog allow. Any
-// goroutine but the kernel's may call it.
+// resend resends in-flight messages as far as the window and the backlog allow. Kernel
+// goroutines must not call it.
 func (c *conn) resend() {
 	c.resuming.Lock()
 	defer c.resuming.Unlock()
@@ -168,63 +172,63 @@ func (c *conn) resend() {
 	for {
 		s.mu.Lock()
 		var d slot
-		if !s.closed && s.backlog() < s.bound(lowMark) && s.openAgain() {
+		if !s.closed && s.backlog() < s.capped(lowMark) && s.canResend() {
 			d = s.win.nextDue()
 		}
 		s.unlock()
 		if d.id == 0 {
 			return
 		}
-		if d.feed.member == nil {
+		if d.subscriber.consumer == nil {
 			if !c.resendRetained(&d) {
 				return
 			}
 			continue
 		}
 		wait := false
-		ok, err := d.feed.member.Read(kernel.RecordID{Partition: d.partition, Offset: d.offset}, func(v *kernel.View) {
-			wait = !s.again(&d, v)
+		ok, err := d.subscriber.consumer.Read(kernel.RecordID{Partition: d.partition, Offset: d.offset}, func(v *kernel.View) {
+			wait = !s.resendRecord(&d, v)
 		})
 		switch {
-		case err != nil: // nobody serves
-			s.later(&d)
+		case err != nil: // no leader
+			s.resendLater(&d)
 			return
 		case !ok:
-			c.lost(&d)
+			c.skipMissing(&d)
 		case wait:
 			return
 		}
 	}
 }
 
-// later has a delivery sent again in a while.
-func (s *sender) later(d *slot) {
+// resendLater requeues a delivery for the next poll.
+func (s *sender) resendLater(d *slot) {
 	s.mu.Lock()
 	defer s.unlock()
 	if e := s.win.get(d.id); e != nil {
-		s.win.again(e)
-		s.look()
+		s.win.requeue(e)
+		s.startPolling()
 	}
 }
 
-// again sends one delivery again, with DUP. It returns false if there is no room for
-// it in the total: it is due then, as before.
-func (s *sender) again(d *slot, v *kernel.View) bool {
+// resendRecord resends one delivery with DUP. If the shared budget is exhausted, it
+// requeues the delivery and returns false.
+func (s *sender) resendRecord(d *slot, v *kernel.View) bool {
 	s.mu.Lock()
 	defer s.unlock()
 	e := s.win.get(d.id)
 	if s.closed || e == nil {
 		return true
 	}
-	s.msg.fromView(v, d.feed.topic, s.version == wire.V5)
-	return s.sendAgain(d, e, false)
+	s.msg.fromView(v, d.subscriber.topic, s.version == wire.V5)
+	return s.resendLocked(d, e, false)
 }
 
-// sendAgain is again for the message in s.msg; e is the delivery in the window. mu is
-// held.
-func (s *sender) sendAgain(d, e *slot, retain bool) bool {
+// resendLocked is resendRecord for the message in s.msg, whose window slot is e. The
+// caller holds mu.
+func (s *sender) resendLocked(d, e *slot, retain bool) bool {
 	m, now := &s.msg, kernel.Millis()
-	fr := s.frameOf(d.feed, m)
+	fr := s.frameOf(d.subscriber, m)
 	fr.QoS, fr.ID, fr.Dup = d.qos, d.id, true
 	fr.Retain = fr.Retain || retain
 	if s.tooLarge(fr.Size()) {
@@ -233,41 +237,215 @@ func (s *sender) sendAgain(d, e *slot, retain bool) bool {
 		return true
 	}
 	if d.qos == 1 && m.expired(now) { // expiry does not end a QoS 2 flow (4.3.3-7)
-		s.discard(kernel.DiscardExpired, d.feed.topic)
+		s.discard(kernel.DiscardExpired, d.subscriber.topic)
 		s.skip(d)
 		return true
 	}
-	if !s.book(fr.Size()) {
-		s.win.again(e)
-		s.want.again = fr.Size()
-		s.look()
+	if !s.reserveBytes(fr.Size()) {
+		s.win.requeue(e)
+		s.memory.resend = fr.Size()
+		s.startPolling()
 		return false
 	}
 	s.append(&fr, m, now)
 	return true
 }
 
-// lost ends a delivery whose record is not there any more.
-func (c *conn) lost(d *slot) {
+// skipMissing ends a delivery whose record no longer exists.
+func (c *conn) skipMissing(d *slot) {
 	s := &c.out
 	s.mu.Lock()
 	s.skip(d)
 	s.unlock()
 }
 
-// skip settles a delivery that is not sent again. With QoS 2 the client may have the
-// message: PUBREL follows, so that the identifier is free on both sides.
+// skip settles a delivery without resending it. For QoS 2 the client may have the message,
+// so PUBREL follows to free the packet ID on both sides.
 func (s *sender) skip(d *slot) {
 	if d.qos == 1 {
 		s.win.free(d.id)
-		s.settled(d.feed, d.partition, d.offset)
+		s.settleOnWrite(d.subscriber, d.partition, d.offset)
 		return
 	}
-	if d.feed.member == nil {
-		s.win.at(d.id).stage = taken
+	if d.subscriber.consumer == nil {
+		s.win.at(d.id).stage = released
 		s.ackLocked(wire.Pubrel, d.id, wire.Success)
 		return
 	}
-	s.win.at(d.id).stage = taking
-	d.feed.member.AcceptQoS2(d.pinID(), d.partition, d.offset)
+	s.win.at(d.id).stage = accepting
+	d.subscriber.consumer.AcceptQoS2(d.qos2ID(), d.partition, d.offset)
+}
+
+// resumeState is the in-flight state that a connection leaves for the next connection of
+// its session. It is serialized because that connection may be on another node.
+type resumeState struct {
+	slots    []savedSlot
+	retained []savedRetained
+	last     uint16
+	count    uint64
+}
+
+type savedSlot struct {
+	slot   // with a nil subscriber
+	filter string
+}
+
+const (
+	// resumeStateVersion is the first byte of an encoded resumeState.
+	resumeStateVersion = 1
+	// maxResumeState limits an encoded resumeState in bytes. Deliveries that do not fit
+	// are redelivered by their share groups under new packet IDs.
+	maxResumeState = 1 << 20
+)
+
+var errResumeState = errors.New("malformed session resume state")
+
+// append encodes the distinct filters, followed by as many deliveries as fit.
+func (k *resumeState) append(b []byte) []byte {
+	b = append(b, resumeStateVersion)
+	b = binary.AppendUvarint(b, uint64(k.last))
+	b = binary.AppendUvarint(b, k.count)
+	index := make(map[string]int)
+	var filters []string
+	number := func(filter string) uint64 {
+		i, ok := index[filter]
+		if !ok {
+			i = len(filters)
+			index[filter], filters = i, append(filters, filter)
+		}
+		return uint64(i)
+	}
+	var slots []byte
+	n, size := 0, 0
+	for i := range k.retained {
+		r := &k.retained[i]
+		if size += len(r.filter) + len(r.as.name) + maxSlotSize; size > maxResumeState {
+			break
+		}
+		slots = r.append(append(slots, 1), number(r.filter))
+		slots = appendText(slots, r.as.name)
+		slots = binary.AppendUvarint(slots, r.as.version)
+		slots = binary.AppendUvarint(slots, uint64(r.identifier))
+		n++
+	}
+	for i := range k.slots {
+		s := &k.slots[i]
+		if size += len(s.filter) + maxSlotSize; size > maxResumeState {
+			break
+		}
+		slots = s.append(append(slots, 0), number(s.filter))
+		n++
+	}
+	b = binary.AppendUvarint(b, uint64(len(filters)))
+	for _, f := range filters {
+		b = appendText(b, f)
+	}
+	return append(binary.AppendUvarint(b, uint64(n)), slots...)
+}
+
+// maxSlotSize bounds the encoded integer fields of one delivery, in bytes.
+const maxSlotSize = 64
+
+// append encodes a delivery. filter is the index of its topic filter.
+func (s *savedSlot) append(b []byte, filter uint64) []byte {
+	b = binary.AppendUvarint(b, filter)
+	b = binary.AppendUvarint(b, uint64(s.id))
+	persisted := byte(0)
+	if s.persisted {
+		persisted = 1
+	}
+	b = append(b, s.qos, byte(s.stage), persisted)
+	b = binary.AppendUvarint(b, s.count)
+	b = binary.AppendUvarint(b, uint64(uint32(s.partition)))
+	return binary.AppendUvarint(b, uint64(s.offset))
+}
+
+func appendText(b []byte, s string) []byte {
+	return append(binary.AppendUvarint(b, uint64(len(s))), s...)
+}
+
+// decodeResumeState decodes b without aliasing it. It returns nil for empty input.
+func decodeResumeState(b []byte) (*resumeState, error) {
+	if len(b) == 0 {
+		return nil, nil
+	}
+	r := stateReader{rest: b}
+	if r.byte() != resumeStateVersion {
+		return nil, errResumeState
+	}
+	k := &resumeState{last: uint16(r.number(1<<16 - 1)), count: r.number(1<<64 - 1)}
+	filters := make([]string, r.number(uint64(len(r.rest))))
+	for i := range filters {
+		filters[i] = r.text()
+	}
+	for n := r.number(uint64(len(r.rest))); n > 0 && r.err == nil; n-- {
+		kind, s := r.byte(), r.slot(filters)
+		switch kind {
+		case 0:
+			k.slots = append(k.slots, s)
+		case 1:
+			as := retainedRef{r.text(), r.number(1<<64 - 1)}
+			k.retained = append(k.retained, savedRetained{s, as, uint32(r.number(1<<32 - 1))})
+		default:
+			r.err = errResumeState
+		}
+	}
+	if r.err == nil && len(r.rest) > 0 {
+		r.err = errResumeState
+	}
+	return k, r.err
+}
+
+// stateReader decodes a resumeState. After an error it returns zero values.
+type stateReader struct {
+	rest []byte
+	err  error
+}
+
+func (r *stateReader) fail() { r.rest, r.err = nil, errResumeState }
+
+func (r *stateReader) byte() byte {
+	if len(r.rest) == 0 {
+		r.fail()
+		return 0
+	}
+	b := r.rest[0]
+	r.rest = r.rest[1:]
+	return b
+}
+
+// number reads a varint and fails if it exceeds limit.
+func (r *stateReader) number(limit uint64) uint64 {
+	v, n := binary.Uvarint(r.rest)
+	if n <= 0 || v > limit {
+		r.fail()
+		return 0
+	}
+	r.rest = r.rest[n:]
+	return v
+}
+
+func (r *stateReader) text() string {
+	n := r.number(uint64(len(r.rest)))
+	s := string(r.rest[:min(n, uint64(len(r.rest)))])
+	r.rest = r.rest[min(n, uint64(len(r.rest))):]
+	return s
+}
+
+func (r *stateReader) slot(filters []string) (s savedSlot) {
+	if i := r.number(1<<64 - 1); i < uint64(len(filters)) {
+		s.filter = filters[i]
+	} else {
+		r.fail()
+	}
+	s.id = uint16(r.number(1<<16 - 1))
+	s.qos, s.stage = r.byte(), stage(r.byte())
+	persisted := r.byte()
+	s.persisted = persisted == 1
+	s.count = r.number(1<<64 - 1)
+	s.partition, s.offset = int32(r.number(1<<32-1)), int64(r.number(1<<63-1))
+	if s.id == 0 || s.qos < 1 || s.qos > 2 || s.stage > released || persisted > 1 {
+		r.fail()
+	}
+	return s
 }

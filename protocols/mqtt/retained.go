@@ -9,42 +9,41 @@ import (
 )
 
 const (
-	// retainedPage is how many retained messages are read at a time, and
-	// retainedBytes from how many bytes on no more are.
+	// retainedPage and retainedBytes limit one read of retained messages.
 	retainedPage  = 128
 	retainedBytes = 64 << 10
-	// maxOvertaken bounds the names of a stream whose messages were replaced while
-	// it ran.
-	maxOvertaken = 10_000
+	// maxSuperseded limits subscriber.superseded.
+	maxSuperseded = 10_000
 )
 
-// stream is what is retained under a new subscription, on its way to the client.
-type stream struct {
-	parent *feed // of the subscription
-	// feed stands for the messages in the window: nothing is settled for them.
-	feed   *feed
-	cursor cursor
-	page   []kernel.Retained // read, from at on not sent
-	at     int
-	more   bool
-	pins   []kernel.QoS2ID // of QoS 2 deliveries, to be noted when sender.mu is free
-	// reserved are the bytes booked for the large ones in page.
+// retainedStream sends the retained messages that match a new subscription.
+type retainedStream struct {
+	parent *subscriber // the subscription
+	// subscriber represents the messages in the window. It has no consumer, because they
+	// need no settlement.
+	subscriber *subscriber
+	cursor     cursor
+	page       []kernel.Retained // page[at:] is not sent yet
+	at         int
+	more       bool
+	qos2s      []kernel.QoS2ID // QoS 2 packet IDs to persist once sender.mu is released
+	// reserved is the memory reserved for the large messages in page.
 	reserved int
 }
 
-// streams are those of a connection, one after the other. Whoever has made room,
-// the reader or the writer, sends some more; nobody waits.
-type streams struct {
-	some    atomic.Bool // there are any: most connections have none
-	working sync.Mutex  // held by who sends
-	again   atomic.Bool // somebody wanted to send meanwhile
+// retainedStreams is a connection's queue of retained streams. The reader and the writer
+// both advance it when they free capacity; neither blocks.
+type retainedStreams struct {
+	some    atomic.Bool // fast path: most connections have none
+	working sync.Mutex  // held by the goroutine that is sending
+	again   atomic.Bool // another goroutine asked to send meanwhile
 
 	mu   sync.Mutex
-	list []*stream
+	list []*retainedStream
 }
 
-// wantsRetained reports whether a SUBSCRIBE asks for retained messages (3.3.1.3):
-// those of shared subscriptions never do.
+// wantsRetained reports whether a SUBSCRIBE asks for retained messages (3.3.1.3). Shared
+// subscriptions never do.
 func wantsRetained(sub *kernel.Subscription, existed bool) bool {
 	if kernel.IsShare(sub.Filter) {
 		return false
@@ -59,38 +58,38 @@ func wantsRetained(sub *kernel.Subscription, existed bool) bool {
 	}
 }
 
-// expectRetained notes, before a subscription is fed, which retained messages are
-// replaced while those of before are on their way.
-func (f *feed) expectRetained(sub *kernel.Subscription) {
+// expectRetained starts tracking retained messages that are replaced while the initial
+// ones are sent. It must be called before the subscription receives messages.
+func (f *subscriber) expectRetained(sub *kernel.Subscription) {
 	if wantsRetained(sub, false) {
-		f.overtaken = make(map[string]struct{})
+		f.superseded = make(map[string]struct{})
 	}
 }
 
-// overtake notes that a retained message has been published, which came to the
-// client, or will, as any other: what was retained before is outdated. mu is held.
-func (f *feed) overtake(topic []byte) {
-	if len(f.overtaken) < maxOvertaken {
-		f.overtaken[string(topic)] = struct{}{}
+// supersede records that the subscription received a newer retained message on topic, so
+// the older one must not be sent. The caller holds mu.
+func (f *subscriber) supersede(topic []byte) {
+	if len(f.superseded) < maxSuperseded {
+		f.superseded[string(topic)] = struct{}{}
 	}
 }
 
-// retained begins to send what is retained under a subscription.
-func (c *conn) retained(f *feed, sub *kernel.Subscription, existed bool) error {
+// retained starts sending the retained messages that match a subscription.
+func (c *conn) retained(f *subscriber, sub *kernel.Subscription, existed bool) error {
 	if !wantsRetained(sub, existed) {
-		f.settleOvertaken()
+		f.clearSuperseded()
 		return nil
 	}
 	cur, err := c.session.Retained(c.ctx, sub.Filter)
 	if err != nil {
 		return err
 	}
-	own := &feed{
+	own := &subscriber{
 		conn: c, filter: f.filter, topic: f.topic, qos: f.qos, noLocal: f.noLocal, identifier: f.identifier,
 	}
 	q := &c.streams
 	q.mu.Lock()
-	q.list = append(q.list, &stream{parent: f, feed: own, cursor: cur, more: true})
+	q.list = append(q.list, &retainedStream{parent: f, subscriber: own, cursor: cur, more: true})
 	q.some.Store(true)
 	q.mu.Unlock()
 	return nil
@@ -106,29 +105,29 @@ func isRetained(r *kernel.Record) bool {
 	return false
 }
 
-// end lets go of a stream that has ended.
-func (st *stream) end() {
+// end releases the resources of a finished stream.
+func (st *retainedStream) end() {
 	s := &st.parent.conn.out
 	s.mu.Lock()
-	s.paged(st)
-	st.parent.overtaken = nil
+	s.releasePage(st)
+	st.parent.superseded = nil
 	s.unlock()
 }
 
-func (f *feed) settleOvertaken() {
+func (f *subscriber) clearSuperseded() {
 	s := &f.conn.out
 	s.mu.Lock()
-	f.overtaken = nil
+	f.superseded = nil
 	s.mu.Unlock()
 }
 
-// streamOn sends retained messages, as far as the buffer and the window allow.
-func (c *conn) streamOn() {
+// sendRetained sends retained messages as far as the buffer and the window allow.
+func (c *conn) sendRetained() {
 	q := &c.streams
 	for q.some.Load() {
 		q.again.Store(true)
 		if !q.working.TryLock() {
-			return // who works sees again
+			return // the sending goroutine will see again
 		}
 		q.again.Store(false)
 		c.streamAll()
@@ -163,14 +162,14 @@ func (c *conn) streamAll() {
 }
 
 // streamSome sends messages of one stream and reports whether it has ended.
-func (c *conn) streamSome(st *stream) (ended bool) {
+func (c *conn) streamSome(st *retainedStream) (ended bool) {
 	s := &c.out
 	for {
 		if st.at == len(st.page) {
 			if !st.more {
 				return true
 			}
-			if ended, room := s.streamRoom(st); ended || !room {
+			if ended, space := s.streamState(st); ended || !space {
 				return ended
 			}
 			var err error
@@ -180,9 +179,9 @@ func (c *conn) streamSome(st *stream) (ended bool) {
 				return !refused
 			})
 			st.at = 0
-			if kernel.CodeOf(err) == kernel.CodeUnavailable { // nobody serves
+			if kernel.CodeOf(err) == kernel.CodeUnavailable { // no leader
 				s.mu.Lock()
-				s.look()
+				s.startPolling()
 				s.unlock()
 				return false
 			}
@@ -190,49 +189,50 @@ func (c *conn) streamSome(st *stream) (ended bool) {
 				return false
 			}
 			if err != nil {
-				c.end(wire.UnspecifiedError, "retained messages cannot be read: "+explain(err), err)
+				c.end(wire.UnspecifiedError, "failed to read retained messages: "+reasonString(err), err)
 				return true
 			}
 			continue
 		}
 		now := kernel.Millis()
 		s.mu.Lock()
-		room := true
-		for st.at < len(st.page) && room && !s.closed && !st.parent.gone {
-			if room = s.backlog() < s.bound(lowMark) && s.retained(st, &st.page[st.at], now); room {
+		space := true
+		for st.at < len(st.page) && space && !s.closed && !st.parent.gone {
+			if space = s.backlog() < s.capped(lowMark) && s.retained(st, &st.page[st.at], now); space {
 				st.page[st.at] = kernel.Retained{}
 				st.at++
 			}
 		}
 		ended := s.closed || st.parent.gone
 		if st.at == len(st.page) {
-			s.paged(st)
+			s.releasePage(st)
 		}
 		s.unlock()
-		if err := c.pinNumbers(st); err != nil {
-			c.end(reasonOf(err), "a delivery could not be noted", err)
+		if err := c.persistPacketIDs(st); err != nil {
+			c.end(reasonOf(err), "failed to persist the packet ID of a QoS 2 delivery", err)
 			return true
 		}
-		if ended || !room {
+		if ended || !space {
 			return ended
 		}
 	}
 }
 
-// streamRoom reports whether a stream has ended, and whether there is room to go on.
-func (s *sender) streamRoom(st *stream) (ended, room bool) {
+// streamState reports whether a stream has ended and whether there is capacity to
+// continue.
+func (s *sender) streamState(st *retainedStream) (ended, space bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.closed || st.parent.gone, s.backlog() < s.bound(lowMark) && (st.feed.qos == 0 || s.win.open())
+	return s.closed || st.parent.gone, s.backlog() < s.capped(lowMark) && (st.subscriber.qos == 0 || s.win.open())
 }
 
 // retained writes one retained message, with RETAIN set (3.3.1-8). It returns false
 // if it has to wait for the window. mu is held.
-func (s *sender) retained(st *stream, r *kernel.Retained, now int64) bool {
-	if _, outdated := st.parent.overtaken[r.Name]; outdated {
+func (s *sender) retained(st *retainedStream, r *kernel.Retained, now int64) bool {
+	if _, outdated := st.parent.superseded[r.Name]; outdated {
 		return true
 	}
-	m, f := &s.msg, st.feed
+	m, f := &s.msg, st.subscriber
 	m.fromRecord(&r.Record, r.Name, s.version == wire.V5)
 	if m.expired(now) || f.noLocal && len(m.origin) > 0 && string(m.origin) == s.clientID {
 		return true
@@ -246,12 +246,12 @@ func (s *sender) retained(st *stream, r *kernel.Retained, now int64) bool {
 	case fr.QoS == 0:
 	case s.win.open():
 		fr.ID = s.win.take(f, fr.QoS, 0, 0)
-		if s.pins {
-			s.win.keep(fr.ID, r)
+		if s.qos2s {
+			s.win.trackRetained(fr.ID, r)
 		}
-		if s.pins && fr.QoS == 2 {
-			s.holdBack(fr.ID, encode(&fr, m), m.expires)
-			st.pins = append(st.pins, s.win.at(fr.ID).pinID())
+		if s.qos2s && fr.QoS == 2 {
+			s.holdUntilBound(fr.ID, encode(&fr, m), m.expires)
+			st.qos2s = append(st.qos2s, s.win.at(fr.ID).qos2ID())
 			return true
 		}
 	default:
@@ -259,4 +259,112 @@ func (s *sender) retained(st *stream, r *kernel.Retained, now int64) bool {
 	}
 	s.append(&fr, m, now)
 	return true
+}
+
+// Retained messages are not share group records, so a persistent session remembers the
+// topic name and version and reads the message again to resend it. For QoS 2 the packet ID
+// is persisted, and only PUBCOMP frees it. A restarted node knows the packet ID but not
+// the message, and continues with PUBREL.
+//
+// If the retained message was replaced or removed in the meantime, it is not resent. The
+// flow ends, and the replacement reaches the subscription as an ordinary message.
+
+// retainedRef identifies the retained message of an in-flight delivery.
+type retainedRef struct {
+	name    string
+	version uint64
+}
+
+// trackRetained records which retained message a packet ID carries.
+func (w *window) trackRetained(id uint16, r *kernel.Retained) {
+	if w.kept == nil {
+		w.kept = make(map[uint16]retainedRef)
+	}
+	w.kept[id] = retainedRef{r.Name, r.Version}
+}
+
+// persistPacketIDs persists the packet IDs of the stream's pending QoS 2 deliveries.
+func (c *conn) persistPacketIDs(st *retainedStream) error {
+	for _, id := range st.qos2s {
+		if err := c.session.ReservePacketID(id, packetIDCompletion{st.subscriber}); err != nil {
+			return err
+		}
+	}
+	st.qos2s = st.qos2s[:0]
+	return nil
+}
+
+// packetIDCompletion sends a delivery once its packet ID is committed.
+type packetIDCompletion struct{ *subscriber }
+
+// Completed implements kernel.Completion.
+func (n packetIDCompletion) Completed(token uint64, res kernel.Result) {
+	n.Bound([]uint16{uint16(token)}, res.Err)
+}
+
+// Flush implements kernel.Completion.
+func (n packetIDCompletion) Flush() {}
+
+// savedRetained is an in-flight retained message in a resumeState.
+type savedRetained struct {
+	savedSlot
+	as         retainedRef
+	identifier uint32 // of the subscription
+}
+
+// slotOf returns the delivery's slot on c. It is resent unless its PUBREC has arrived.
+func (k *savedRetained) slotOf(c *conn) slot {
+	d := k.slot
+	d.subscriber = &subscriber{conn: c, filter: k.filter, topic: k.filter, qos: d.qos, identifier: k.identifier}
+	if d.stage != released {
+		d.stage = due
+	}
+	return d
+}
+
+// reacquire restores the previous connection's retained deliveries. QoS 2 deliveries whose
+// packet ID was never committed are skipped.
+func (k *resumeState) reacquire(c *conn, qos2s []qos2Delivery) (slots []slot) {
+	counts := make(map[uint16]uint64)
+	for _, p := range qos2s {
+		counts[p.PacketID] = p.Count
+	}
+	for i := range k.retained {
+		r := &k.retained[i]
+		if r.qos == 2 && counts[r.id] != r.count {
+			continue
+		}
+		c.out.win.trackRetained(r.id, &kernel.Retained{Name: r.as.name, Version: r.as.version})
+		slots = append(slots, r.slotOf(c))
+	}
+	return slots
+}
+
+// resendRetained sends a retained message again. It returns false if it has to wait.
+func (c *conn) resendRetained(d *slot) bool {
+	s := &c.out
+	s.mu.Lock()
+	as := s.win.kept[d.id]
+	s.mu.Unlock()
+	r, ok, err := c.session.RetainedAgain(as.name, as.version)
+	if kernel.CodeOf(err) == kernel.CodeUnavailable {
+		s.resendLater(d)
+		return false
+	}
+	if err != nil {
+		c.server.log.Warn().Err(err).Str("client", c.clientID).Str("topic", as.name).Msg("failed to read retained message; it is not resent")
+	}
+	s.mu.Lock()
+	defer s.unlock()
+	e := s.win.get(d.id)
+	if s.closed || e == nil {
+		return true
+	}
+	if err != nil || !ok {
+		s.skip(d)
+		return true
+	}
+	m := &s.msg
+	m.fromRecord(&r, as.name, s.version == wire.V5)
+	return s.resendLocked(d, e, true)
 }

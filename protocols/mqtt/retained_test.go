@@ -9,9 +9,10 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/protocols/mqtt/wire"
+	"github.com/trivium-mq/trivium/protocols/mqtt/wire/wiretest"
 )
 
-// kept is a retained message as the kernel has it.
+// kept returns a retained message in the kernel's form.
 func kept(name, value, qos string, headers ...kernel.Header) kernel.Retained {
 	hs := append([]kernel.Header{{Key: kernel.HeaderQoS, Value: []byte(qos)}, {Key: kernel.HeaderRetain, Value: value1}}, headers...)
 	return kernel.Retained{Name: name, Record: kernel.Record{Key: []byte(name), Value: []byte(value), Headers: hs}}
@@ -27,15 +28,15 @@ func TestRetainedPublish(t *testing.T) {
 	r := newRig(t, Limits{})
 	r.node.onPublish = func(p published) (int, error) { return 0, nil }
 	for _, v := range []byte{wire.V311, wire.V5} {
-		p, _ := r.connect(wire.ConnectRequest{Version: v, ClientID: fmt.Sprint("c", v), Clean: true})
+		p, _ := r.connect(wiretest.ConnectRequest{Version: v, ClientID: fmt.Sprint("c", v), Clean: true})
 		b := publishPacket(v, 1, 5, "a/b", "x")
 		b[0] |= 1
 		p.send(b)
-		p.send(wire.AppendPingreq(nil))
+		p.send(wiretest.AppendPingreq(nil))
 		p.want(wire.Pingresp)
 		m := r.node.messages()[0]
 		if !m.kept || m.header(kernel.HeaderRetain) != "1" {
-			t.Errorf("%+v", m)
+			t.Errorf("unexpected message %+v", m)
 		}
 		m.done.Completed(m.token, kernel.Result{})
 		m.done.Flush()
@@ -43,10 +44,10 @@ func TestRetainedPublish(t *testing.T) {
 			t.Errorf("PUBACK 0x%02x %v", code, err)
 		}
 		p.send(publishPacket(v, 0, 0, "a/b", "x"))
-		p.send(wire.AppendPingreq(nil))
+		p.send(wiretest.AppendPingreq(nil))
 		p.want(wire.Pingresp)
 		if m := r.node.messages()[1]; m.kept || m.header(kernel.HeaderRetain) != "-" {
-			t.Errorf("%+v", m)
+			t.Errorf("unexpected message %+v", m)
 		}
 		r.node.mu.Lock()
 		r.node.published = nil
@@ -76,7 +77,7 @@ func TestRetainHandling(t *testing.T) {
 		{"2 new", wire.V5, 2, false, 1, false},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			p, _ := r.connect(wire.ConnectRequest{Version: c.version, ClientID: c.name, Clean: true})
+			p, _ := r.connect(wiretest.ConnectRequest{Version: c.version, ClientID: c.name, Clean: true})
 			p.t = t
 			if c.again {
 				o := byte(0)
@@ -95,24 +96,24 @@ func TestRetainHandling(t *testing.T) {
 				for i, topic := range []string{"a", "a/1", "a/2"} {
 					m := p.wantMessage()
 					if string(m.Topic) != topic || !m.Retain || m.Dup || m.QoS != min(byte(i), c.qos, 1) || m.QoS > 0 && m.ID == 0 {
-						t.Errorf("%+v", m)
+						t.Errorf("unexpected message %+v", m)
 					}
 				}
 			}
-			p.send(wire.AppendPingreq(nil))
+			p.send(wiretest.AppendPingreq(nil))
 			p.want(wire.Pingresp)
 		})
 	}
-	// 4.8.2: shared subscriptions get nothing that was retained.
+	// 4.8.2: shared subscriptions get no retained messages.
 	r.node.retained["$share/g/a/#"] = r.node.retained["a/#"]
 	p, _ := r.connect(v5("shared"))
 	p.subscribe(wire.Filter{Name: "$share/g/a/#", QoS: 1})
-	p.send(wire.AppendPingreq(nil))
+	p.send(wiretest.AppendPingreq(nil))
 	p.want(wire.Pingresp)
 }
 
-// What is retained keeps its properties in their order; the expiry is what remains,
-// rounded up; what has expired is not sent.
+// TestRetainedProperties checks that retained messages keep their property order, carry
+// their remaining expiry rounded up, and are not sent once expired.
 func TestRetainedProperties(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, Limits{})
@@ -127,7 +128,7 @@ func TestRetainedProperties(t *testing.T) {
 			kept("last", "", "0"),
 		}}
 		p, _ := r.connect(v5("c"))
-		p.send((&wire.SubscribeRequest{ID: 7, Identifier: 9, Filters: []wire.Filter{{Name: "#", QoS: 1}}}).Append(nil, wire.V5))
+		p.send((&wiretest.SubscribeRequest{ID: 7, Identifier: 9, Filters: []wire.Filter{{Name: "#", QoS: 1}}}).Append(nil, wire.V5))
 		p.want(wire.Suback)
 		m := p.wantMessage()
 		var got []string
@@ -146,7 +147,7 @@ func TestRetainedProperties(t *testing.T) {
 			t.Errorf("got  %q\nwant %q", s, want)
 		}
 		if m := p.wantMessage(); string(m.Topic) != "last" {
-			t.Errorf("%+v", m)
+			t.Errorf("unexpected message %+v", m)
 		}
 	})
 }
@@ -166,7 +167,7 @@ func TestRetainedReceiveMaximum(t *testing.T) {
 	p.subscribe(wire.Filter{Name: "#", QoS: 1})
 	ids := []uint16{p.wantMessage().ID, p.wantMessage().ID}
 	for n := 2; n < 10; n++ {
-		p.send(wire.AppendPingreq(nil))
+		p.send(wiretest.AppendPingreq(nil))
 		p.want(wire.Pingresp) // nothing else
 		p.send(ackPacket(wire.V5, ids[0]))
 		m := p.wantMessage()
@@ -176,9 +177,9 @@ func TestRetainedReceiveMaximum(t *testing.T) {
 		ids = append(ids[1:], m.ID)
 	}
 	p.send(append(ackPacket(wire.V5, ids[0]), ackPacket(wire.V5, ids[1])...))
-	p.send(wire.AppendPingreq(nil))
+	p.send(wiretest.AppendPingreq(nil))
 	p.want(wire.Pingresp)
-	m := r.member("c", "#")
+	m := r.consumer("c", "#")
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if len(m.settled) > 0 {
@@ -198,7 +199,8 @@ func (e *endless) Next(max, bytes int, _ func(int) bool) ([]kernel.Retained, boo
 	return list, true, nil
 }
 
-// A client that does not read holds up nobody, and little waits for it.
+// TestRetainedBackPressure checks that a client that does not read blocks no one and has a
+// small backlog.
 func TestRetainedBackPressure(t *testing.T) {
 	r := newRig(t, Limits{})
 	p, _ := r.connect(v5("c"))
@@ -210,7 +212,7 @@ func TestRetainedBackPressure(t *testing.T) {
 	r.srv.mu.Unlock()
 	e := &endless{}
 	c.streams.mu.Lock()
-	c.streams.list = append(c.streams.list, &stream{parent: c.feeds["t"], feed: &feed{conn: c}, cursor: e, more: true})
+	c.streams.list = append(c.streams.list, &retainedStream{parent: c.subscribers["t"], subscriber: &subscriber{conn: c}, cursor: e, more: true})
 	c.streams.some.Store(true)
 	c.streams.mu.Unlock()
 	c.replenish()
@@ -218,16 +220,16 @@ func TestRetainedBackPressure(t *testing.T) {
 	waiting := c.out.backlog()
 	c.out.mu.Unlock()
 	if waiting > lowMark+retainedPage*1100 {
-		t.Errorf("%d bytes wait", waiting)
+		t.Errorf("backlog of %d bytes is too large", waiting)
 	}
-	for range 2000 { // it goes on as the client reads
+	for range 2000 { // sending continues as the client reads
 		p.wantMessage()
 	}
 }
 
-// A retained message that is published while those of before are on their way is
-// not followed by the one it replaces.
-func TestRetainedOvertaken(t *testing.T) {
+// TestRetainedSuperseded checks that an old retained message is not sent after the message
+// that replaced it.
+func TestRetainedSuperseded(t *testing.T) {
 	r := newRig(t, Limits{})
 	r.node.retained = map[string][]kernel.Retained{"#": {kept("a", "old", "1"), kept("b", "old", "1"), kept("c", "old", "1"), kept("d", "old", "1")}}
 	req := v5("c")
@@ -236,7 +238,7 @@ func TestRetainedOvertaken(t *testing.T) {
 	p.subscribe(wire.Filter{Name: "#", QoS: 1})
 	first := p.wantMessage()
 	fresh := kept("c", "new", "1").Record
-	r.member("c", "#").feed.Offer(&kernel.TransientMessage{Name: "c", Record: &fresh}, 0) // waits for the window
+	r.consumer("c", "#").subscriber.Offer(&kernel.TransientMessage{Name: "c", Record: &fresh}, 0) // waits for the window
 	var got []string
 	for id := first.ID; len(got) < 3; {
 		p.send(ackPacket(wire.V5, id))

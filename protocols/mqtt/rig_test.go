@@ -11,6 +11,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/protocols/mqtt/wire"
+	"github.com/trivium-mq/trivium/protocols/mqtt/wire/wiretest"
 )
 
 // rig is a server on a fake kernel.
@@ -41,14 +42,14 @@ func (r *rig) session(id string) *fakeSession {
 	return r.node.sessions[id]
 }
 
-func (r *rig) member(id, filter string) *fakeMember {
+func (r *rig) consumer(id, filter string) *fakeConsumer {
 	s := r.session(id)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.feeds[filter]
+	return s.subscribers[filter]
 }
 
-// peer is the client's end of a connection, speaking bytes.
+// peer is the client side of a connection, at the packet level.
 type peer struct {
 	t       testing.TB
 	c       net.Conn
@@ -67,12 +68,12 @@ func (r *rig) dial() *peer {
 }
 
 // connect dials and connects; it returns the CONNACK.
-func (r *rig) connect(req wire.ConnectRequest) (*peer, *wire.ConnectAnswer) {
+func (r *rig) connect(req wiretest.ConnectRequest) (*peer, *wire.ConnectAnswer) {
 	r.t.Helper()
 	p := r.dial()
 	p.version = req.Version
 	p.send(req.Append(nil))
-	a, err := wire.ParseConnack(req.Version, p.want(wire.Connack))
+	a, err := wiretest.ParseConnack(req.Version, p.want(wire.Connack))
 	if err != nil {
 		r.t.Fatal(err)
 	}
@@ -113,7 +114,7 @@ func (p *peer) want(pt byte) []byte {
 	return body
 }
 
-// wantEnd wants the connection to end, in version 5 with DISCONNECT of a code.
+// wantEnd checks that the connection closes, in MQTT 5 after a DISCONNECT with the code.
 func (p *peer) wantEnd(code wire.Code) {
 	p.t.Helper()
 	first, body := p.next()
@@ -134,8 +135,8 @@ func (p *peer) wantEnd(code wire.Code) {
 
 func (p *peer) subscribe(filters ...wire.Filter) []byte {
 	p.t.Helper()
-	p.send((&wire.SubscribeRequest{ID: 7, Filters: filters}).Append(nil, p.version))
-	_, codes, err := wire.ParseSuback(wire.Suback, p.version, p.want(wire.Suback))
+	p.send((&wiretest.SubscribeRequest{ID: 7, Filters: filters}).Append(nil, p.version))
+	_, codes, err := wiretest.ParseSuback(wire.Suback, p.version, p.want(wire.Suback))
 	if err != nil {
 		p.t.Fatal(err)
 	}

@@ -11,75 +11,74 @@ import (
 )
 
 const (
-	// keepBuffer is the largest outgoing buffer that an idle connection keeps.
-	keepBuffer = 64 << 10
-	// maxKeep is the largest buffer that is used again at all, and largeFrame
-	// the size from which room for a packet is made at once, not by doubling.
-	maxKeep    = 2 << 20
-	largeFrame = 64 << 10
-	// lowMark is the backlog in bytes below which members are given credit.
+	// maxIdleBuffer is the largest output buffer that an idle connection keeps.
+	maxIdleBuffer = 64 << 10
+	// maxReusedBuffer is the largest buffer that is reused at all. From largeFrame on, the
+	// buffer grows to fit a packet in one step instead of by doubling.
+	maxReusedBuffer = 2 << 20
+	largeFrame      = 64 << 10
+	// lowMark is the backlog in bytes below which consumers get credit.
 	lowMark = 256 << 10
-	// maxControl is how many bytes of acknowledgements and answers may wait: a
-	// client that sends this much without reading is cut off.
+	// maxControl limits the unsent acks and responses in bytes. A client that exceeds it
+	// by not reading is disconnected.
 	maxControl = 1 << 20
-	// accountStep is how far a connection's backlog may be from what the total
-	// of all connections has of it; tightBytes is the bound of each connection
-	// while that total is over its limit.
+	// accountStep is how far a connection's backlog may differ from its share of the
+	// output budget. tightBytes is the limit per connection while that budget is exceeded.
 	accountStep = 32 << 10
 	tightBytes  = 64 << 10
 )
 
-// sender is the outgoing side of a connection: what waits for the writer and
-// the window of QoS 1 and 2 deliveries. Everything is guarded by mu; whoever appends
-// releases it with unlock, which wakes the writer.
+// sender is the output side of a connection: the buffer for the writer and the window of
+// QoS 1 and 2 deliveries. mu guards all mutable fields. Code that appends must release mu
+// with unlock, which wakes the writer.
 type sender struct {
-	version   byte
-	maxPacket int // client's Maximum Packet Size, 0 = none
-	liveBytes int // Limits.SubscriberBuffer
-	clientID  string
-	tenant    string
-	total     *listener.Memory // backlog of all connections
+	version     byte
+	maxPacket   int // client's Maximum Packet Size, 0 = none
+	bufferBytes int // Limits.SubscriberBuffer
+	clientID    string
+	tenant      string
+	total       *listener.Memory // backlog of all connections
 
-	mu      sync.Mutex
-	buf     []byte // whole packets
-	writing int    // bytes in the writer's hands
-	flushed int    // bytes of writing that the socket has taken
-	counted int    // bytes of the backlog that are in total
-	ended   bool   // total does not count the connection any more
-	want    wants  // room in the total
-	control int    // bytes in buf that are not messages
-	idle    bool   // the writer waits for wake
-	wake    chan struct{}
-	told    bool // CONNACK with success is in the buffer or out: DISCONNECT may follow
-	closed  bool // nothing is taken any more; what is there still goes out
-	dead    bool // the socket has failed: the writer ends at once
+	mu          sync.Mutex
+	buf         []byte       // whole packets
+	writing     int          // bytes taken by the writer
+	flushed     int          // bytes of writing that the socket has taken
+	counted     int          // bytes of the backlog that are in total
+	ended       bool         // the connection is no longer counted in total
+	memory      reservations // reservations in total
+	control     int          // bytes in buf that are not messages
+	idle        bool         // the writer waits for wake
+	wake        chan struct{}
+	connackSent bool // a successful CONNACK was queued, so DISCONNECT may follow
+	closed      bool // no new output is accepted; buffered output is still sent
+	dead        bool // the socket has failed: the writer ends at once
 
-	win      window
-	pins     bool              // QoS 2 deliveries are noted in the log
-	pinning  map[uint16]parked // those whose PUBLISH waits for that
-	pinBytes int               // of them
-	settles  []settlement      // what is settled by having been written
-	acked    settlement        // run of acknowledgements not handed on yet
-	room     chan struct{}
-	msg      message
-	discards *kernel.Discards // nil until the login
+	win          window
+	qos2s        bool              // QoS 2 deliveries are persisted in the log
+	binding      map[uint16]queued // QoS 2 deliveries waiting for that commit
+	bindingBytes int               // their size
+	settles      []settlement      // deliveries to settle once buf is written
+	acked        settlement        // range of acks not yet passed to the kernel
+	space        chan struct{}
+	msg          message
+	discards     *kernel.Discards // nil until the login
 
 	overflowed atomic.Bool // the connection ends because its buffer was full
 }
 
 func (s *sender) init(version byte, maxPacket, quota int, l *Limits) {
 	s.version, s.maxPacket = version, maxPacket
-	s.liveBytes = l.SubscriberBuffer
+	s.bufferBytes = l.SubscriberBuffer
 	s.win.init(quota)
 }
 
 // unlock releases mu and wakes the writer if there is work for it.
 func (s *sender) unlock() {
 	s.account()
-	if cap(s.msg.props) > keptProps {
+	if cap(s.msg.props) > maxIdleProps {
 		s.msg.props = nil
 	}
-	wake := s.idle && (len(s.buf) > 0 || len(s.settles) > 0 || s.closed || s.dead || s.want.poll && !s.want.seen)
+	wake := s.idle && (len(s.buf) > 0 || len(s.settles) > 0 || s.closed || s.dead || s.memory.poll && !s.memory.seen)
 	if wake {
 		s.idle = false
 	}
@@ -89,31 +88,33 @@ func (s *sender) unlock() {
 	}
 }
 
-// backlog is how many bytes the client has not taken.
+// backlog returns the number of bytes not yet written to the socket.
 func (s *sender) backlog() int { return len(s.buf) + s.writing }
 
-// account keeps the total of all connections about right. mu is held.
+// account updates the connection's share of the output budget, in steps of accountStep.
+// The caller holds mu.
 func (s *sender) account() {
-	if d := s.backlog() + s.win.parkedBytes + s.win.memberBytes + s.pinBytes + s.want.reserved - s.counted; !s.ended && (d >= accountStep || d <= -accountStep) {
+	if d := s.backlog() + s.win.transientBytes + s.win.durableBytes + s.bindingBytes + s.memory.reserved - s.counted; !s.ended && (d >= accountStep || d <= -accountStep) {
 		s.total.Add(d)
 		s.counted += d
 	}
 }
 
-// unaccount takes the connection out of the total and discards its parked messages.
+// unaccount removes the connection from the output budget and discards its queued
+// messages.
 func (s *sender) unaccount() {
 	s.mu.Lock()
 	s.total.Add(-s.counted)
 	s.counted, s.ended = 0, true
-	for _, p := range s.win.parked[s.win.parkedHead:] {
-		s.discardUnsent(p.feed)
+	for _, p := range s.win.queued[s.win.queuedHead:] {
+		s.discardUnsent(p.subscriber)
 	}
-	s.win.parked, s.win.parkedHead = nil, 0
+	s.win.queued, s.win.queuedHead = nil, 0
 	s.mu.Unlock()
 }
 
-// bound is n, or less while all connections together have too much waiting.
-func (s *sender) bound(n int) int {
+// capped returns n, or at most tightBytes while the output budget is exceeded.
+func (s *sender) capped(n int) int {
 	if s.total.Over() {
 		return min(n, tightBytes)
 	}
@@ -140,48 +141,48 @@ func (s *sender) ackLocked(pt byte, id uint16, code wire.Code) {
 	s.control += len(s.buf) - n
 }
 
-// deliver writes one record to a member's subscription, or parks it.
-func (s *sender) deliver(f *feed, d *kernel.Delivery, now int64) {
+// deliver writes one record of a durable subscription, or queues it if the window is full.
+func (s *sender) deliver(f *subscriber, d *kernel.Delivery, now int64) {
 	if s.closed || f.gone {
-		return // the member is leaving: what it holds goes back
+		return // the consumer is closing, which releases its records
 	}
 	m := &s.msg
 	m.fromView(d.Record, f.topic, s.version == wire.V5)
-	if f.overtaken != nil && m.retain {
-		f.overtake(m.topic)
+	if f.superseded != nil && m.retain {
+		f.supersede(m.topic)
 	}
 	s.win.delivered(f, d.Record.Size)
 	if m.expired(now) {
 		s.discard(kernel.DiscardExpired, f.topic)
-		s.settled(f, d.Partition, d.Offset)
+		s.settleOnWrite(f, d.Partition, d.Offset)
 		return
 	}
 	if f.noLocal && len(m.origin) > 0 && string(m.origin) == s.clientID {
-		s.settled(f, d.Partition, d.Offset)
+		s.settleOnWrite(f, d.Partition, d.Offset)
 		return
 	}
 	fr := s.frameOf(f, m)
 	fr.Dup = d.Redelivered && fr.QoS > 0
 	if s.tooLarge(fr.Size()) {
 		s.discard(kernel.DiscardTooLarge, string(m.topic))
-		s.settled(f, d.Partition, d.Offset)
+		s.settleOnWrite(f, d.Partition, d.Offset)
 		return
 	}
 	if fr.QoS == 0 {
 		s.append(&fr, m, now)
-		s.settled(f, d.Partition, d.Offset)
+		s.settleOnWrite(f, d.Partition, d.Offset)
 		return
 	}
 	if s.win.open() {
 		fr.ID = s.win.take(f, fr.QoS, d.Partition, d.Offset)
-		if fr.QoS == 2 && s.pins {
-			s.pin(f, fr.ID, encode(&fr, m), m.expires)
+		if fr.QoS == 2 && s.qos2s {
+			s.bindQoS2(f, fr.ID, encode(&fr, m), m.expires)
 			return
 		}
 		s.append(&fr, m, now)
 		return
 	}
-	s.win.park(parked{frame: encode(&fr, m), feed: f, qos: fr.QoS, partition: d.Partition, offset: d.Offset, expires: m.expires})
+	s.win.enqueue(queued{frame: encode(&fr, m), subscriber: f, qos: fr.QoS, partition: d.Partition, offset: d.Offset, expires: m.expires})
 }
 
 // discard counts a message on a topic that is lost for this client.
@@ -190,9 +191,9 @@ func (s *sender) discard(reason kernel.DiscardReason, topic string) {
 }
 
 // discardUnsent counts a message whose subscription or connection has ended.
-func (s *sender) discardUnsent(f *feed) {
+func (s *sender) discardUnsent(f *subscriber) {
 	switch {
-	case f.member != nil: // it stays in the log
+	case f.consumer != nil: // it stays in the log
 	case s.overflowed.Load():
 		s.discard(kernel.DiscardSlowSubscriber, f.topic)
 	default:
@@ -202,8 +203,8 @@ func (s *sender) discardUnsent(f *feed) {
 
 func (s *sender) tooLarge(size int) bool { return s.maxPacket > 0 && size > s.maxPacket }
 
-// frameOf is the packet in which a feed shows m.
-func (s *sender) frameOf(f *feed, m *message) wire.Frame {
+// frameOf returns the PUBLISH packet for m on a subscription.
+func (s *sender) frameOf(f *subscriber, m *message) wire.Frame {
 	fr := wire.Frame{
 		Version: s.version, QoS: min(f.qos, m.qos), Retain: m.retain && f.asRetained,
 		Topic: m.topic, Properties: m.props, Payload: m.payload,
@@ -214,8 +215,8 @@ func (s *sender) frameOf(f *feed, m *message) wire.Frame {
 	return fr
 }
 
-// makeRoom grows the buffer for a large packet at once.
-func (s *sender) makeRoom(n int) {
+// growFor grows the buffer for a large packet at once.
+func (s *sender) growFor(n int) {
 	if n >= largeFrame {
 		s.buf = slices.Grow(s.buf, n)
 	}
@@ -223,7 +224,7 @@ func (s *sender) makeRoom(n int) {
 
 // append encodes straight into the buffer.
 func (s *sender) append(fr *wire.Frame, m *message, now int64) {
-	s.makeRoom(fr.Size())
+	s.growFor(fr.Size())
 	start := len(s.buf)
 	out, _, props := fr.Append(s.buf)
 	s.buf = out
@@ -232,7 +233,7 @@ func (s *sender) append(fr *wire.Frame, m *message, now int64) {
 	}
 }
 
-// encode makes a frame of its own.
+// encode encodes a packet into a new buffer.
 func encode(fr *wire.Frame, m *message) (f frame) {
 	var props int
 	f.bytes, f.idAt, props = fr.Append(make([]byte, 0, fr.Size()))
@@ -244,7 +245,7 @@ func encode(fr *wire.Frame, m *message) (f frame) {
 
 // copyFrame appends an encoded frame with its packet identifier.
 func (s *sender) copyFrame(f *frame, id uint16, expires, now int64) {
-	s.makeRoom(len(f.bytes))
+	s.growFor(len(f.bytes))
 	start := len(s.buf)
 	s.buf = append(s.buf, f.bytes...)
 	if f.idAt > 0 {
@@ -255,50 +256,106 @@ func (s *sender) copyFrame(f *frame, id uint16, expires, now int64) {
 	}
 }
 
-// settled notes that a delivery needs no acknowledgement by the client: it is
-// accepted once what is before it in the buffer has been written. (Members of
-// QoS 0 subscriptions settle by themselves.)
-func (s *sender) settled(f *feed, partition int32, offset int64) {
-	if !f.counted() {
+// settleOnWrite accepts a delivery that needs no client ack once the output before it has
+// been written. Consumers of QoS 0 subscriptions settle automatically.
+func (s *sender) settleOnWrite(f *subscriber, partition int32, offset int64) {
+	if !f.usesWindow() {
 		return
 	}
 	if n := len(s.settles); n > 0 && s.settles[n-1].extend(f, false, partition, offset) {
 		return
 	}
-	s.settles = append(s.settles, settlement{feed: f, partition: partition, first: offset, last: offset})
+	s.settles = append(s.settles, settlement{subscriber: f, partition: partition, first: offset, last: offset})
 }
 
-// unparkLocked sends what was parked, as far as the window allows.
-func (s *sender) unparkLocked(now int64) {
+// dequeueLocked sends queued deliveries as far as the window allows.
+func (s *sender) dequeueLocked(now int64) {
 	for {
-		p, ok := s.win.unpark()
+		p, ok := s.win.dequeue()
 		if !ok {
 			return
 		}
-		if p.feed.gone || s.closed {
-			s.discardUnsent(p.feed)
+		if p.subscriber.gone || s.closed {
+			s.discardUnsent(p.subscriber)
 			continue
 		}
 		if p.expires != 0 && p.expires <= now {
-			s.discard(kernel.DiscardExpired, p.feed.topic)
-			s.settled(p.feed, p.partition, p.offset)
+			s.discard(kernel.DiscardExpired, p.subscriber.topic)
+			s.settleOnWrite(p.subscriber, p.partition, p.offset)
 			continue
 		}
-		id := s.win.take(p.feed, p.qos, p.partition, p.offset)
-		if p.qos == 2 && s.pins && p.feed.member != nil {
-			s.pin(p.feed, id, p.frame, p.expires)
+		id := s.win.take(p.subscriber, p.qos, p.partition, p.offset)
+		if p.qos == 2 && s.qos2s && p.subscriber.consumer != nil {
+			s.bindQoS2(p.subscriber, id, p.frame, p.expires)
 			continue
 		}
 		s.copyFrame(&p.frame, id, p.expires, now)
 	}
 }
 
-// roomLocked tells publishers that wait for this connection that they need not
-// any more.
-func (s *sender) roomLocked() {
-	if s.room != nil && (s.closed || s.fits(max(s.want.size, min(s.liveLimit(), baseBuffer)/2)) && s.openFor(s.want.live)) {
-		s.want.live, s.want.size = 0, 0
-		close(s.room)
-		s.room = nil
+// wakePublishersLocked wakes the publishers blocked on this connection if its buffer has
+// space again.
+func (s *sender) wakePublishersLocked() {
+	if s.space != nil && (s.closed || s.fits(max(s.memory.size, min(s.bufferLimit(), baseBuffer)/2)) && s.canReserve(s.memory.live)) {
+		s.memory.live, s.memory.size = 0, 0
+		close(s.space)
+		s.space = nil
 	}
+}
+
+// ackBatch is the number of acks within one read after which credit is granted.
+const ackBatch = 64
+
+// puback settles a delivery: it is accepted, or rejected if the reason code is an error.
+// Consecutive offsets are settled as one range.
+func (c *conn) puback(body []byte) error {
+	id, code, err := wire.ParseAck(wire.Puback, c.version, body)
+	if err != nil {
+		return err
+	}
+	s := &c.out
+	s.mu.Lock()
+	var d slot
+	if e := s.win.get(id); e != nil && e.qos == 1 {
+		s.win.markSent(e)
+		d, _ = s.win.free(id)
+		if d.subscriber.consumer != nil {
+			s.batchAck(d.subscriber, code >= wire.UnspecifiedError, d.partition, d.offset)
+		}
+	}
+	s.mu.Unlock()
+	if d.id != 0 { // otherwise from an earlier connection, or a duplicate
+		c.slotFreed()
+	}
+	return nil
+}
+
+// batchAck adds a delivery to the current range or starts a new one. The caller has held
+// mu since it freed the slot, so Holding finds the delivery in one of the two places.
+func (s *sender) batchAck(f *subscriber, reject bool, partition int32, offset int64) {
+	if !s.acked.extend(f, reject, partition, offset) {
+		s.flushSettlement()
+		s.acked = settlement{subscriber: f, reject: reject, partition: partition, first: offset, last: offset}
+	}
+}
+
+// flushSettlement settles the batched range of acks.
+func (c *conn) flushSettlement() {
+	c.out.mu.Lock()
+	c.out.flushSettlement()
+	c.out.mu.Unlock()
+}
+
+// flushSettlement is conn.flushSettlement with mu held.
+func (s *sender) flushSettlement() {
+	r := &s.acked
+	if r.subscriber == nil {
+		return
+	}
+	outcome := kernel.Accept
+	if r.reject {
+		outcome = kernel.Reject
+	}
+	r.subscriber.consumer.Settle(outcome, r.partition, r.first, r.last)
+	*r = settlement{}
 }

@@ -19,35 +19,34 @@ const protocol = "mqtt"
 type Limits struct {
 	// ConnectTimeout is how long a client may take to send CONNECT (10 s).
 	ConnectTimeout time.Duration
-	// WriteTimeout is how long 128 KiB may take to go out (30 s).
+	// WriteTimeout is how long writing 128 KiB may take (30 s).
 	WriteTimeout time.Duration
 	// MaximumPacketSize is the largest packet accepted after CONNECT, in bytes
 	// (16 MiB); before it, 64 KiB.
 	MaximumPacketSize int
-	// ReceiveMaximum is how many QoS 1 publishes a client may have
-	// unacknowledged (4,096). Version 5 clients are told; 3.1.1 clients are not
-	// read while they have that many.
+	// ReceiveMaximum limits a client's unacknowledged QoS 1 and 2 publishes (4,096). MQTT
+	// 5 clients learn it from CONNACK; for 3.1.1 clients, reading pauses at the limit.
 	ReceiveMaximum int
 	// InFlight is how many QoS 1 deliveries a version 5 client may have
 	// unacknowledged, if its Receive Maximum allows (1,024).
 	InFlight int
-	// InFlight311 is the same for 3.1.1 clients, which cannot say (256).
+	// InFlight311 is InFlight for 3.1.1 clients, which have no Receive Maximum (256).
 	InFlight311 int
 	// TopicAliases is the largest topic alias a client may use (64).
 	TopicAliases int
-	// SubscriberBuffer is how many bytes may wait for one client that is fed from
-	// memory (32 MiB, at most half of OutTotal). Beyond it QoS 0 messages are
-	// discarded, and a QoS 1 or 2 message disconnects the client (0x97).
+	// SubscriberBuffer limits the bytes buffered for one client's transient subscriptions
+	// (32 MiB, at most half of OutTotal). Beyond it QoS 0 messages are discarded, and a
+	// QoS 1 or 2 message disconnects the client (0x97).
 	SubscriberBuffer int
-	// OutTotal is how many bytes may wait for all clients together (256 MiB).
-	// Beyond it each connection has 64 KiB.
+	// OutTotal limits the bytes buffered for all clients together (256 MiB). Beyond it
+	// each connection is limited to 64 KiB.
 	OutTotal int
-	// InTotal is how many bytes of packets over 64 KiB that are not whole yet all
-	// clients together may have sent (256 MiB). Beyond it they are not read for up
-	// to 2 seconds, then disconnected (0x97).
+	// InTotal limits the bytes of partially received packets over 64 KiB for all clients
+	// together (256 MiB). Beyond it reading pauses for up to 2 seconds, and then the
+	// client is disconnected (0x97).
 	InTotal int
-	// KeepAlive is the longest keep alive accepted, in seconds; longer ones and
-	// 0 are lowered to it, by telling version 5 clients. 0: no limit.
+	// KeepAlive is the maximum keep alive in seconds; 0 means no limit. Longer and
+	// unlimited values are lowered to it, which MQTT 5 clients learn from CONNACK.
 	KeepAlive uint16
 }
 
@@ -78,7 +77,7 @@ func (l Limits) withDefaults() Limits {
 	return l
 }
 
-// Config is what a Server is made from.
+// Config configures a Server.
 type Config struct {
 	Edge   *edge.Edge
 	Logger zerolog.Logger
@@ -93,10 +92,12 @@ type Server struct {
 	node   node
 	limits Limits
 	log    zerolog.Logger
-	conns  listener.Group
+	// refusals is log with a rate limit, so that a reconnect loop cannot flood it.
+	refusals zerolog.Logger
+	conns    listener.Group
 	// certificateFirst is Config.CertificateFirst.
 	certificateFirst bool
-	queued           *listener.Memory // bytes that wait for clients, to accountStep per connection
+	queued           *listener.Memory // budget of Limits.OutTotal, accurate to accountStep per connection
 	inbound          *listener.Memory // bytes of Limits.InTotal
 
 	mu       sync.Mutex
@@ -113,20 +114,20 @@ func NewServer(c Config) *Server {
 
 func newServer(n node, l Limits, log zerolog.Logger) *Server {
 	s := &Server{node: n, limits: l.withDefaults(), log: log, open: map[*conn]struct{}{}}
+	s.refusals = log.Sample(&zerolog.BurstSampler{Burst: 10, Period: 5 * time.Second})
 	s.queued = listener.NewMemory(s.limits.OutTotal)
 	s.inbound = listener.NewMemory(s.limits.InTotal)
 	return s
 }
 
-// Serve accepts connections from l, which it closes, until Shutdown (then it
-// returns nil) or until l fails. Errors that pass are l's to outlive, as those
-// of listener.Listener do.
+// Serve accepts connections from l until Shutdown, when it closes l and returns nil, or
+// until l fails. l must retry temporary errors itself, as listener.Listener does.
 func (s *Server) Serve(l net.Listener) error { return s.conns.Serve(l, s.handle) }
 
-// Shutdown ends the server: it accepts no more, publishes of clients that are
-// under way are acknowledged for up to two seconds, clients are disconnected
-// (0x8B), which publishes their wills. It returns when nothing of it runs any
-// more; once ctx is done the connections are cut. The edge must still work.
+// Shutdown stops accepting, waits up to two seconds to acknowledge pending publishes, and
+// disconnects the clients (0x8B), which publishes their wills. It returns when all
+// connections have finished; once ctx is done it closes them forcibly. The edge must still
+// be running.
 func (s *Server) Shutdown(ctx context.Context) error {
 	s.mu.Lock()
 	s.stopping = true

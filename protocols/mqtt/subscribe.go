@@ -6,8 +6,8 @@ import (
 	"github.com/trivium-mq/trivium/protocols/mqtt/wire"
 )
 
-// subscribe handles SUBSCRIBE: all filters together, then SUBACK, then credit, so
-// that the SUBACK is out before the first stored message.
+// subscribe handles SUBSCRIBE. It grants credit only after queuing SUBACK, so that SUBACK
+// precedes the first stored message.
 func (c *conn) subscribe(body []byte) error {
 	req, err := wire.ParseSubscribe(c.version, body)
 	if err != nil {
@@ -18,21 +18,21 @@ func (c *conn) subscribe(body []byte) error {
 			return err
 		}
 	}
-	subs, feeds := make([]kernel.Subscription, len(req.Filters)), make([]*feed, len(req.Filters))
+	subs, subscribers := make([]kernel.Subscription, len(req.Filters)), make([]*subscriber, len(req.Filters))
 	for i, flt := range req.Filters {
 		subs[i] = kernel.Subscription{Filter: flt.Name, QoS: flt.QoS, Options: flt.Options, Identifier: req.Identifier}
-		feeds[i] = newFeed(c, subs[i])
-		feeds[i].expectRetained(&subs[i])
+		subscribers[i] = newSubscriber(c, subs[i])
+		subscribers[i].expectRetained(&subs[i])
 	}
-	results := c.subscribeAll(subs, feeds)
+	results := c.subscribeAll(subs, subscribers)
 	if c.ctx.Err() != nil {
 		return errEnded
 	}
-	c.answerSubscribe(req.ID, subs, results)
+	c.sendSuback(req.ID, subs, results)
 	for i, r := range results {
 		if r.Err == nil {
-			c.addFeed(feeds[i], r.Member)
-			if err := c.retained(feeds[i], &subs[i], r.Existed); err != nil {
+			c.addSubscriber(subscribers[i], r.Member)
+			if err := c.retained(subscribers[i], &subs[i], r.Existed); err != nil {
 				return err
 			}
 		}
@@ -41,24 +41,24 @@ func (c *conn) subscribe(body []byte) error {
 	return nil
 }
 
-// subscribeAll makes the subscriptions, if somebody serves in time.
-func (c *conn) subscribeAll(subs []kernel.Subscription, feeds []*feed) []subscribed {
-	if !c.awaitHost() {
+// subscribeAll creates the subscriptions, waiting for a leader if needed.
+func (c *conn) subscribeAll(subs []kernel.Subscription, subscribers []*subscriber) []subscribed {
+	if !c.awaitLeader() {
 		out := make([]subscribed, len(subs))
 		for i := range out {
-			out[i].Err = errNobody
+			out[i].Err = errNoLeader
 		}
 		return out
 	}
 	specs := make([]broker.SubscribeSpec, len(subs))
-	for i, f := range feeds {
+	for i, f := range subscribers {
 		specs[i] = broker.SubscribeSpec{Subscription: subs[i], To: f, Live: f}
 	}
 	return c.session.Subscribe(c.ctx, specs)
 }
 
-// answerSubscribe sends SUBACK, with the first reason there is.
-func (c *conn) answerSubscribe(id uint16, subs []kernel.Subscription, results []subscribed) {
+// sendSuback sends SUBACK with the reason string of the first failure.
+func (c *conn) sendSuback(id uint16, subs []kernel.Subscription, results []subscribed) {
 	codes := make([]wire.Code, len(results))
 	reason := ""
 	for i, r := range results {
@@ -67,8 +67,8 @@ func (c *conn) answerSubscribe(id uint16, subs []kernel.Subscription, results []
 			continue
 		}
 		codes[i] = subscribeReason(r.Err)
-		if reason == "" && c.problem {
-			reason = explain(r.Err)
+		if reason == "" && c.reasonStrings {
+			reason = reasonString(r.Err)
 		}
 	}
 	p := wire.AppendSuback(nil, c.version, id, codes, reason)
@@ -78,33 +78,32 @@ func (c *conn) answerSubscribe(id uint16, subs []kernel.Subscription, results []
 	c.out.packet(p)
 }
 
-// addFeed takes a subscription's feed into use, in place of an earlier one on
-// the same filter.
-func (c *conn) addFeed(f *feed, m member) {
-	if old := c.feeds[f.filter]; old != nil {
-		c.dropFeed(old)
+// addSubscriber activates a subscriber, replacing any earlier one with the same filter.
+func (c *conn) addSubscriber(f *subscriber, m consumer) {
+	if old := c.subscribers[f.filter]; old != nil {
+		c.removeSubscriber(old)
 	}
-	c.feeds[f.filter] = f
+	c.subscribers[f.filter] = f
 	if m != nil && f.noLocal {
 		c.noLocals++
 	}
 	f.activate(m)
 }
 
-func (c *conn) dropFeed(f *feed) {
-	delete(c.feeds, f.filter)
-	if f.member != nil && f.noLocal {
+func (c *conn) removeSubscriber(f *subscriber) {
+	delete(c.subscribers, f.filter)
+	if f.consumer != nil && f.noLocal {
 		c.noLocals--
 	}
-	f.retire()
+	f.deactivate()
 }
 
-// checkFilter checks a topic filter and its options; what it refuses ends the
-// connection (4.7.1, 3.8.3.1, 4.8.2).
+// checkFilter validates a topic filter and its options. An error closes the connection
+// (4.7.1, 3.8.3.1, 4.8.2).
 func (c *conn) checkFilter(f *wire.Filter) error {
 	share := kernel.IsShare(f.Name)
 	if share && f.Options&wire.OptionNoLocal != 0 {
-		return fault(wire.ProtocolError, "No Local on a shared subscription")
+		return newError(wire.ProtocolError, "No Local on a shared subscription")
 	}
 	return checkFilterName(f.Name)
 }
@@ -114,15 +113,15 @@ func checkFilterName(name string) error {
 	if kernel.IsShare(name) {
 		addr, create, err := kernel.ParseShare("", name)
 		if err != nil {
-			return fault(wire.TopicFilterInvalid, explain(err))
+			return newError(wire.TopicFilterInvalid, reasonString(err))
 		}
 		if !create {
-			return nil // $queue/x takes x as it is
+			return nil // the name in $queue/name is not a filter
 		}
 		filter = addr.Topic
 	}
 	if err := kernel.CheckFilter(filter); err != nil {
-		return fault(wire.TopicFilterInvalid, explain(err))
+		return newError(wire.TopicFilterInvalid, reasonString(err))
 	}
 	return nil
 }
@@ -138,15 +137,15 @@ func (c *conn) unsubscribe(body []byte) error {
 			return err
 		}
 	}
-	served := c.awaitHost()
-	if !served && c.version != wire.V5 {
-		return fault(wire.ServerBusy, "no node serves now") // UNSUBACK cannot say so
+	hasLeader := c.awaitLeader()
+	if !hasLeader && c.version != wire.V5 {
+		return newError(wire.ServerBusy, "the cluster has no leader") // a 3.1.1 UNSUBACK has no reason code
 	}
-	c.settleRun() // what is acknowledged already counts before the group goes
+	c.flushSettlement() // settle pending acks before the group is deleted
 	codes := make([]wire.Code, len(req.Filters))
 	for i, name := range req.Filters {
-		if !served {
-			codes[i] = subscribeReason(errNobody)
+		if !hasLeader {
+			codes[i] = subscribeReason(errNoLeader)
 			continue
 		}
 		existed, err := c.session.Unsubscribe(c.ctx, name)
@@ -160,8 +159,8 @@ func (c *conn) unsubscribe(body []byte) error {
 		case !existed:
 			codes[i] = wire.NoSubscriptionExisted
 		}
-		if f := c.feeds[name]; f != nil {
-			c.dropFeed(f)
+		if f := c.subscribers[name]; f != nil {
+			c.removeSubscriber(f)
 		}
 	}
 	c.out.packet(wire.AppendUnsuback(nil, c.version, req.ID, codes))

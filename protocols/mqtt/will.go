@@ -7,11 +7,11 @@ import (
 	"github.com/trivium-mq/trivium/protocols/mqtt/wire"
 )
 
-// leaveBehind gives the session the will of a CONNECT: the kernel publishes it when
-// the connection ends in any way but a normal DISCONNECT, after its delay or with
-// the session, whichever ends first, unless the session goes on before (3.1.2.5,
-// 3.1.3.2.2). It outlives the node if the session does.
-func (c *conn) leaveBehind(m *wire.Will) error {
+// setWill stores the will of a CONNECT in the session. The kernel publishes it when the
+// connection ends without a normal DISCONNECT, after the will delay or at session expiry,
+// whichever comes first, unless the session resumes before then (3.1.2.5, 3.1.3.2.2). The
+// will of a persistent session survives a restart.
+func (c *conn) setWill(m *wire.Will) error {
 	if m == nil {
 		return nil
 	}
@@ -32,18 +32,18 @@ func (c *conn) leaveBehind(m *wire.Will) error {
 	w.Record, w.Expiry = in.rec, in.expiry
 	err := c.session.SetWill(c.ctx, w)
 	if kernel.CodeOf(err) == kernel.CodeInvalidName {
-		return fault(wire.TopicNameInvalid, explain(err))
+		return newError(wire.TopicNameInvalid, reasonString(err))
 	}
 	return err
 }
 
-// farewell ends the will before the session is given back: DISCONNECT has asked
-// for that.
-func (c *conn) farewell() {
-	if !c.leaving {
+// discardWill deletes the will after a normal DISCONNECT. It must run before the session
+// is detached.
+func (c *conn) discardWill() {
+	if !c.cleanDisconnect {
 		return
 	}
 	if err := c.session.DropWill(); err != nil && kernel.CodeOf(err) != kernel.CodeFenced {
-		c.server.log.Warn().Err(err).Str("client", c.clientID).Msg("an mqtt will could not be discarded")
+		c.server.log.Warn().Err(err).Str("client", c.clientID).Msg("failed to discard MQTT will; it may be published despite a normal disconnect")
 	}
 }

@@ -5,11 +5,10 @@ import "slices"
 const (
 	// maxInFlight bounds a window: slots are indexed by packet identifier.
 	maxInFlight = 32768
-	// creditBytes is about how much a member may be allowed to hand out before
-	// the bytes have left: it turns into messages by their size so far.
+	// creditBytes is the approximate byte limit of a consumer's credit. It is converted to
+	// messages using recent message sizes.
 	creditBytes = 1 << 20
-	// creditQoS0 is the most credit of a member whose deliveries need no
-	// acknowledgement.
+	// creditQoS0 is the maximum credit of a QoS 0 consumer.
 	creditQoS0 = 256
 	// creditExtra bounds credit beyond the window, see window.grant.
 	creditExtra = 64
@@ -17,79 +16,77 @@ const (
 
 // slot is one QoS 1 or 2 delivery that the client has not acknowledged.
 type slot struct {
-	feed      *feed  // nil: its subscription has gone
-	id        uint16 // 0: free
-	qos       byte
-	stage     stage
-	pinned    bool   // QoS 2, and the session has it in the log
-	count     uint64 // order of the deliveries of the session
-	partition int32
-	offset    int64
+	subscriber *subscriber // nil if the subscription is gone
+	id         uint16      // 0: free
+	qos        byte
+	stage      stage
+	persisted  bool   // QoS 2 state is persisted with the session
+	count      uint64 // sequence number within the session
+	partition  int32
+	offset     int64
 }
 
-// parked is one QoS 1 or 2 delivery that waits for a slot.
-type parked struct {
+// queued is a QoS 1 or 2 delivery that waits for a slot.
+type queued struct {
 	frame
-	feed      *feed
-	qos       byte
-	partition int32
-	offset    int64
-	expires   int64 // ms since 1970, 0 = never
+	subscriber *subscriber
+	qos        byte
+	partition  int32
+	offset     int64
+	expires    int64 // ms since 1970, 0 = never
 }
 
-// window keeps the QoS 1 and 2 deliveries of one connection within the client's
-// Receive Maximum, over all its subscriptions, exact to the message. It is
-// pure and not safe for concurrent use: sender.mu guards it.
+// window keeps a connection's QoS 1 and 2 deliveries, across all subscriptions, within the
+// client's Receive Maximum. It does no I/O and sender.mu guards it.
 //
-// Members get their share of the free part of the window as credit. Nobody
-// knows who will use it, so when idle members hold what a busy one lacks, the
-// busy one gets a little more than there is; once the window is full, all credit
-// is taken back. What was on its way then is parked here until the client
-// acknowledges something.
+// The free part of the window is divided among the consumers as credit. Since idle
+// consumers may hold credit that a busy one needs, the busy one is overcommitted slightly,
+// and all credit is revoked once the window is full. Deliveries that arrive after that are
+// queued until the client acknowledges one.
 type window struct {
-	quota    int
-	inFlight int                   // slots taken
-	credit   int                   // granted to QoS 1 members, not delivered yet
-	feeds    int                   // QoS 1 members
-	slots    []slot                // power of two, indexed by identifier
-	last     uint16                // identifier given last
-	count    uint64                // of the delivery begun last
-	kept     map[uint16]retainedAs // of the deliveries in slots that a session of its own needs to know; nil: none
-	due      []uint16              // identifiers of deliveries to be sent again, in their order
-	resuming bool                  // more of them may come
+	quota       int
+	inFlight    int                    // slots taken
+	credit      int                    // granted to QoS 1 members, not delivered yet
+	subscribers int                    // consumers with QoS 1 or 2
+	slots       []slot                 // power of two, indexed by identifier
+	last        uint16                 // last packet ID assigned
+	count       uint64                 // last sequence number assigned
+	kept        map[uint16]retainedRef // in-flight retained messages of a persistent session
+	due         []uint16               // packet IDs to resend, in order
+	resuming    bool                   // more may be added to due
 
-	parked       []parked // from parkedHead on
-	parkedHead   int
-	parkedMember int // parked for members
-	parkedBytes  int // parked for live feeds
-	memberBytes  int // and for members
+	queued         []queued // from parkedHead on
+	queuedHead     int
+	queuedDurable  int // queued deliveries of durable subscriptions
+	transientBytes int // queued bytes of transient subscriptions
+	durableBytes   int // queued bytes of durable subscriptions
 
-	hungry   []*feed // QoS 1 members that lack credit, longest first
-	hungry0  []*feed // members whose deliveries need no acknowledgement
-	holders  []*feed // members that may have credit, each once
-	recalls  []grant // scratch of recall
-	sizeHint int     // about how large deliveries are
+	needsCredit     []*subscriber // QoS 1 and 2 consumers waiting for credit, oldest first
+	needsCreditQoS0 []*subscriber // QoS 0 consumers waiting for credit
+	holders         []*subscriber // distinct consumers that may hold credit
+	recalls         []grant       // scratch space for recall
+	sizeHint        int           // estimated delivery size in bytes
 }
 
-// grant is credit for a member, or with a negative n credit taken from it.
+// grant is credit for a consumer. A negative n revokes credit.
 type grant struct {
-	to member
+	to consumer
 	n  int
 }
 
-// maxRecalls bounds the members whose credit is taken back at a time; what others
-// deliver meanwhile is parked.
+// maxRecalls limits the consumers whose credit is revoked in one call. Deliveries from the
+// others are queued.
 const maxRecalls = 256
 
 func (w *window) init(quota int) { w.quota, w.sizeHint = quota, 16<<10 }
 
-// open reports whether a QoS 1 packet may be sent now, ahead of nothing parked.
+// open reports whether a QoS 1 or 2 packet may be sent now without overtaking another.
 func (w *window) open() bool {
-	return w.inFlight < w.quota && w.parkedHead == len(w.parked) && !w.behind()
+	return w.inFlight < w.quota && w.queuedHead == len(w.queued) && !w.resending()
 }
 
 // take gives a free packet identifier to a delivery. inFlight is below quota.
-func (w *window) take(f *feed, qos byte, partition int32, offset int64) uint16 {
+func (w *window) take(f *subscriber, qos byte, partition int32, offset int64) uint16 {
 	if w.inFlight >= len(w.slots) {
 		w.grow()
 	}
@@ -99,7 +96,7 @@ func (w *window) take(f *feed, qos byte, partition int32, offset int64) uint16 {
 		}
 		if s := w.at(w.last); s.id == 0 {
 			w.count++
-			*s = slot{feed: f, id: w.last, qos: qos, count: w.count, partition: partition, offset: offset}
+			*s = slot{subscriber: f, id: w.last, qos: qos, count: w.count, partition: partition, offset: offset}
 			w.inFlight++
 			return w.last
 		}
@@ -116,11 +113,11 @@ func (w *window) grow() {
 	}
 }
 
-// reserve makes a delivery of an earlier connection one of this one. Such come in
-// their order, before any other.
+// reserve restores a delivery of an earlier connection. Calls must be in delivery order
+// and precede new deliveries.
 func (w *window) reserve(d slot) {
 	for len(w.slots) == 0 || w.at(d.id).id != 0 && w.at(d.id).id != d.id {
-		w.grow() // ends: with 65,536 slots no two share one
+		w.grow() // terminates: with 65,536 slots no IDs collide
 	}
 	if w.at(d.id).id != 0 {
 		return
@@ -133,22 +130,22 @@ func (w *window) reserve(d slot) {
 	}
 }
 
-// behind says that deliveries of an earlier connection come before any other.
-func (w *window) behind() bool { return len(w.due) > 0 || w.resuming }
+// resending reports whether deliveries of an earlier connection must be sent first.
+func (w *window) resending() bool { return len(w.due) > 0 || w.resuming }
 
-// nextDue returns the next delivery to be sent again, if the window has room for it:
-// what is not sent again yet takes none. It counts as sent then.
+// nextDue returns the next delivery to resend and marks it as sent, or a zero slot if the
+// window is full. Deliveries that are not resent yet do not count against the window.
 func (w *window) nextDue() slot {
 	if len(w.due) == 0 || w.inFlight-len(w.due) >= w.quota {
 		return slot{}
 	}
 	e := w.get(w.due[0])
-	w.begun(e)
+	w.markSent(e)
 	return *e
 }
 
-// begun makes a delivery that is due one that is sent.
-func (w *window) begun(e *slot) {
+// markSent removes a delivery from the resend queue.
+func (w *window) markSent(e *slot) {
 	if e.stage != due {
 		return
 	}
@@ -163,8 +160,8 @@ func (w *window) begun(e *slot) {
 	}
 }
 
-// again makes a delivery that nextDue returned the next one to be sent once more.
-func (w *window) again(e *slot) {
+// requeue puts a delivery returned by nextDue back at the head of the resend queue.
+func (w *window) requeue(e *slot) {
 	e.stage = due
 	w.due = slices.Insert(w.due, 0, e.id)
 }
@@ -197,91 +194,91 @@ func (w *window) free(id uint16) (s slot, ok bool) {
 	return s, true
 }
 
-// park keeps a delivery until a slot is free.
-func (w *window) park(p parked) {
-	w.parked = append(w.parked, p)
-	if p.feed.counted() {
-		w.parkedMember++
-		w.memberBytes += len(p.bytes)
+// enqueue keeps a delivery until a slot is free.
+func (w *window) enqueue(p queued) {
+	w.queued = append(w.queued, p)
+	if p.subscriber.usesWindow() {
+		w.queuedDurable++
+		w.durableBytes += len(p.bytes)
 	} else {
-		w.parkedBytes += len(p.bytes)
+		w.transientBytes += len(p.bytes)
 	}
 }
 
-// unpark returns the longest parked delivery if a slot is free.
-func (w *window) unpark() (p parked, ok bool) {
-	if w.parkedHead == len(w.parked) || w.inFlight >= w.quota || w.behind() {
-		return parked{}, false
+// dequeue returns the oldest queued delivery if a slot is free.
+func (w *window) dequeue() (p queued, ok bool) {
+	if w.queuedHead == len(w.queued) || w.inFlight >= w.quota || w.resending() {
+		return queued{}, false
 	}
-	p = w.parked[w.parkedHead]
-	w.parked[w.parkedHead] = parked{}
-	w.parkedHead++
-	if w.parkedHead == len(w.parked) {
-		w.parked, w.parkedHead = w.parked[:0], 0
-	} else if w.parkedHead >= 64 && w.parkedHead*2 >= len(w.parked) {
-		n := copy(w.parked, w.parked[w.parkedHead:])
-		clear(w.parked[n:])
-		w.parked, w.parkedHead = w.parked[:n], 0
+	p = w.queued[w.queuedHead]
+	w.queued[w.queuedHead] = queued{}
+	w.queuedHead++
+	if w.queuedHead == len(w.queued) {
+		w.queued, w.queuedHead = w.queued[:0], 0
+	} else if w.queuedHead >= 64 && w.queuedHead*2 >= len(w.queued) {
+		n := copy(w.queued, w.queued[w.queuedHead:])
+		clear(w.queued[n:])
+		w.queued, w.queuedHead = w.queued[:n], 0
 	}
-	if p.feed.counted() {
-		w.parkedMember--
-		w.memberBytes -= len(p.bytes)
+	if p.subscriber.usesWindow() {
+		w.queuedDurable--
+		w.durableBytes -= len(p.bytes)
 	} else {
-		w.parkedBytes -= len(p.bytes)
+		w.transientBytes -= len(p.bytes)
 	}
 	return p, true
 }
 
-// unparkLost drops what is parked for a feed and not to be sent.
-func (w *window) unparkLost(f *feed, lost func(partition int32, offset int64) bool) {
-	rest := slices.DeleteFunc(w.parked[w.parkedHead:], func(p parked) bool {
-		if p.feed != f || !lost(p.partition, p.offset) {
+// dropQueued removes the queued deliveries of f for which lost returns true.
+func (w *window) dropQueued(f *subscriber, lost func(partition int32, offset int64) bool) {
+	rest := slices.DeleteFunc(w.queued[w.queuedHead:], func(p queued) bool {
+		if p.subscriber != f || !lost(p.partition, p.offset) {
 			return false
 		}
-		if f.counted() {
-			w.parkedMember--
-			w.memberBytes -= len(p.bytes)
+		if f.usesWindow() {
+			w.queuedDurable--
+			w.durableBytes -= len(p.bytes)
 		} else {
-			w.parkedBytes -= len(p.bytes)
+			w.transientBytes -= len(p.bytes)
 		}
 		return true
 	})
-	w.parked = w.parked[:w.parkedHead+len(rest)]
+	w.queued = w.queued[:w.queuedHead+len(rest)]
 }
 
-// join makes a member eligible for credit.
-func (w *window) join(f *feed) {
-	if f.counted() {
-		w.feeds++
+// join makes a consumer eligible for credit.
+func (w *window) join(f *subscriber) {
+	if f.usesWindow() {
+		w.subscribers++
 	}
-	w.starve(f)
+	w.requestCredit(f)
 }
 
-// leave takes back the account of a member that has left.
-func (w *window) leave(f *feed) {
-	if f.counted() {
-		w.feeds--
+// leave returns the credit of a consumer that has left.
+func (w *window) leave(f *subscriber) {
+	if f.usesWindow() {
+		w.subscribers--
 		w.credit -= f.credit
 	}
 	f.credit = 0
 }
 
-// delivered books one delivery to a member and notes its size in bytes.
-func (w *window) delivered(f *feed, size int) {
+// delivered consumes one credit of f and updates the size estimate.
+func (w *window) delivered(f *subscriber, size int) {
 	f.credit--
-	if f.counted() {
+	if f.usesWindow() {
 		w.credit--
 	}
 	w.sizeHint = max(size, w.sizeHint-w.sizeHint/8, 64)
 	if 2*f.credit <= w.target(f) {
-		w.starve(f)
+		w.requestCredit(f)
 	}
 }
 
-// recall takes back credit that cannot be used: all of it once the window is
-// full, else what exceeds f's target because deliveries have become larger. tight
-// is as if the window were full for f. The result is valid until the next call.
-func (w *window) recall(f *feed, tight bool) []grant {
+// recall revokes unusable credit: all credit if the window is full, and otherwise the part
+// above f's target, which shrinks as messages grow. tight revokes all of f's credit. The
+// result is valid until the next call.
+func (w *window) recall(f *subscriber, tight bool) []grant {
 	w.recalls = w.recalls[:0]
 	if n := f.credit; n > 0 && !f.gone && (tight || n > 2*w.target(f)) {
 		if !tight {
@@ -289,14 +286,14 @@ func (w *window) recall(f *feed, tight bool) []grant {
 		}
 		w.revoke(f, n)
 	}
-	if w.inFlight+w.parkedMember < w.quota {
+	if w.inFlight+w.queuedDurable < w.quota {
 		return w.recalls
 	}
 	for n := len(w.holders); n > 0 && len(w.recalls) < maxRecalls; n-- {
 		h := w.holders[n-1]
 		w.holders[n-1] = nil
 		w.holders = w.holders[:n-1]
-		h.holds = false
+		h.isHolder = false
 		if h.credit > 0 && !h.gone {
 			w.revoke(h, h.credit)
 		}
@@ -304,123 +301,123 @@ func (w *window) recall(f *feed, tight bool) []grant {
 	return w.recalls
 }
 
-// hold lists a member that has credit.
-func (w *window) hold(f *feed) {
-	if f.holds {
+// addHolder records that a consumer holds credit.
+func (w *window) addHolder(f *subscriber) {
+	if f.isHolder {
 		return
 	}
-	if len(w.holders) > 64+2*w.feeds {
-		w.holders = slices.DeleteFunc(w.holders, func(h *feed) bool { return h.gone })
+	if len(w.holders) > 64+2*w.subscribers {
+		w.holders = slices.DeleteFunc(w.holders, func(h *subscriber) bool { return h.gone })
 	}
-	f.holds = true
+	f.isHolder = true
 	w.holders = append(w.holders, f)
 }
 
-// revoke books that a member loses credit.
-func (w *window) revoke(f *feed, n int) {
+// revoke takes n credits from a consumer.
+func (w *window) revoke(f *subscriber, n int) {
 	f.credit -= n
-	if f.counted() {
+	if f.usesWindow() {
 		w.credit -= n
 	}
-	w.recalls = append(w.recalls, grant{f.member, -n})
-	w.starve(f)
+	w.recalls = append(w.recalls, grant{f.consumer, -n})
+	w.requestCredit(f)
 }
 
-func (w *window) starve(f *feed) {
-	if f.hungry || f.gone || f.shut {
+func (w *window) requestCredit(f *subscriber) {
+	if f.needsCredit || f.gone || f.throttled {
 		return
 	}
-	f.hungry = true
-	if f.counted() {
-		w.hungry = append(w.hungry, f)
+	f.needsCredit = true
+	if f.usesWindow() {
+		w.needsCredit = append(w.needsCredit, f)
 	} else {
-		w.hungry0 = append(w.hungry0, f)
+		w.needsCreditQoS0 = append(w.needsCreditQoS0, f)
 	}
 }
 
-// target is the credit a member has when it is fed.
-func (w *window) target(f *feed) int {
+// target returns the credit that f should have after a grant.
+func (w *window) target(f *subscriber) int {
 	bySize := max(1, creditBytes/w.sizeHint)
-	if !f.counted() {
+	if !f.usesWindow() {
 		return min(creditQoS0, bySize)
 	}
-	return min(max(1, w.quota/max(1, w.feeds)), bySize)
+	return min(max(1, w.quota/max(1, w.subscribers)), bySize)
 }
 
-// grant returns the next member to be given credit, and how much, or nil.
-func (w *window) grant() (*feed, int) {
-	if w.behind() {
+// grant returns the next consumer to receive credit and the amount, or nil.
+func (w *window) grant() (*subscriber, int) {
+	if w.resending() {
 		return nil, 0
 	}
-	for len(w.hungry0) > 0 {
-		f := pop(&w.hungry0)
+	for len(w.needsCreditQoS0) > 0 {
+		f := pop(&w.needsCreditQoS0)
 		if n := w.target(f) - f.credit; n > 0 && !f.gone {
 			f.credit += n
 			return f, n
 		}
 	}
 	// A full window opens with the next acknowledgement, and grants then.
-	if w.inFlight+w.parkedMember >= w.quota && w.parkedBytes == 0 {
+	if w.inFlight+w.queuedDurable >= w.quota && w.transientBytes == 0 {
 		return nil, 0
 	}
-	for range len(w.hungry) {
-		f := pop(&w.hungry)
+	for range len(w.needsCredit) {
+		f := pop(&w.needsCredit)
 		want := w.target(f) - f.credit
 		if f.gone || want <= 0 {
 			continue
 		}
 		n := min(want, w.allowance(f))
 		if n == 0 {
-			w.starve(f) // stays in line
+			w.requestCredit(f) // keep it queued
 			continue
 		}
 		f.credit += n
 		w.credit += n
-		if w.hold(f); f.credit <= 0 {
-			w.starve(f) // it has had more than was left to it
+		if w.addHolder(f); f.credit <= 0 {
+			w.requestCredit(f) // it received more than its remaining credit
 		}
 		return f, n
 	}
 	return nil, 0
 }
 
-// allowance is how much credit a QoS 1 member may get now.
-func (w *window) allowance(f *feed) int {
-	if room := w.quota - w.inFlight - w.parkedMember - w.credit; room > 0 {
-		return room
+// allowance returns how much credit a QoS 1 or 2 consumer may get now.
+func (w *window) allowance(f *subscriber) int {
+	if space := w.quota - w.inFlight - w.queuedDurable - w.credit; space > 0 {
+		return space
 	}
-	if f.credit > 0 || w.parkedMember >= w.quota {
+	if f.credit > 0 || w.queuedDurable >= w.quota {
 		return 0
 	}
-	idle := w.credit > 0 && w.inFlight+w.parkedMember < w.quota
-	if idle || w.parkedBytes > 0 {
-		return max(1, min(creditExtra, w.quota/(2*max(1, w.feeds))))
+	idle := w.credit > 0 && w.inFlight+w.queuedDurable < w.quota
+	if idle || w.transientBytes > 0 {
+		return max(1, min(creditExtra, w.quota/(2*max(1, w.subscribers))))
 	}
 	return 0
 }
 
-// pop takes the first member off a line that is not empty.
-func pop(line *[]*feed) *feed {
+// pop removes the first subscriber from a non-empty queue.
+func pop(line *[]*subscriber) *subscriber {
 	f := (*line)[0]
 	(*line)[0] = nil
 	if *line = (*line)[1:]; len(*line) == 0 {
 		*line = nil
 	}
-	f.hungry = false
+	f.needsCredit = false
 	return f
 }
 
-// settlement is a run of deliveries with one outcome.
+// settlement is a range of consecutive offsets with the same outcome.
 type settlement struct {
-	feed        *feed
-	refuse      bool
+	subscriber  *subscriber
+	reject      bool
 	partition   int32
 	first, last int64
 }
 
-// extend joins a delivery to the run if it continues it.
-func (r *settlement) extend(f *feed, refuse bool, partition int32, offset int64) bool {
-	if r.feed != f || r.refuse != refuse || r.partition != partition || offset != r.last+1 {
+// extend adds a delivery to the range if it is the next offset.
+func (r *settlement) extend(f *subscriber, reject bool, partition int32, offset int64) bool {
+	if r.subscriber != f || r.reject != reject || r.partition != partition || offset != r.last+1 {
 		return false
 	}
 	r.last = offset

@@ -7,22 +7,22 @@ import (
 	"pgregory.net/rapid"
 )
 
-// window against a model: identifiers are unique, the client never has more
-// than its maximum, nothing parked is lost or reordered, and whoever is owed
-// something gets credit in the end.
+// TestWindowModel checks window against a model: packet IDs are unique, the Receive
+// Maximum holds, queued deliveries are neither lost nor reordered, and every consumer
+// eventually gets credit.
 func TestWindowModel(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		var w window
 		w.init(rapid.IntRange(1, 40).Draw(t, "quota"))
 		type item struct {
-			f *feed
+			f *subscriber
 			n int64
 		}
-		var feeds []*feed
-		var parkedItems []item
+		var subscribers []*subscriber
+		var queuedItems []item
 		wire2 := map[uint16]item{}
-		credits := map[*feed]int{}
-		feedOf := map[member]*feed{}
+		credits := map[*subscriber]int{}
+		feedOf := map[consumer]*subscriber{}
 		var next int64
 		pumpGrants := func() {
 			for {
@@ -36,7 +36,7 @@ func TestWindowModel(t *testing.T) {
 				credits[f] += n
 			}
 		}
-		send := func(f *feed, n int64) {
+		send := func(f *subscriber, n int64) {
 			id := w.take(f, 1, 0, n)
 			if _, dup := wire2[id]; dup || id == 0 {
 				t.Fatalf("identifier %d twice", id)
@@ -48,20 +48,20 @@ func TestWindowModel(t *testing.T) {
 		}
 		t.Repeat(map[string]func(*rapid.T){
 			"join": func(t *rapid.T) {
-				if len(feeds) < 10 {
-					f := &feed{qos: 1, member: &fakeMember{}}
-					feeds = append(feeds, f)
-					feedOf[f.member] = f
+				if len(subscribers) < 10 {
+					f := &subscriber{qos: 1, consumer: &fakeConsumer{}}
+					subscribers = append(subscribers, f)
+					feedOf[f.consumer] = f
 					w.join(f)
 					pumpGrants()
 				}
 			},
 			"deliver": func(t *rapid.T) {
-				if len(feeds) == 0 {
+				if len(subscribers) == 0 {
 					return
 				}
-				f := rapid.SampledFrom(feeds).Draw(t, "feed")
-				deliver := func(f *feed, n int) {
+				f := rapid.SampledFrom(subscribers).Draw(t, "feed")
+				deliver := func(f *subscriber, n int) {
 					for range n {
 						credits[f]--
 						next++
@@ -69,8 +69,8 @@ func TestWindowModel(t *testing.T) {
 						if w.open() {
 							send(f, next)
 						} else {
-							w.park(parked{feed: f, offset: next})
-							parkedItems = append(parkedItems, item{f, next})
+							w.enqueue(queued{subscriber: f, offset: next})
+							queuedItems = append(queuedItems, item{f, next})
 						}
 					}
 				}
@@ -79,12 +79,12 @@ func TestWindowModel(t *testing.T) {
 					r, f := open[0], feedOf[open[0].to]
 					credits[f] += r.n
 					if rapid.IntRange(0, 9).Draw(t, "late") == 0 {
-						deliver(f, -r.n) // it was on its way
+						deliver(f, -r.n) // delivered before the revocation took effect
 						open = append(open, w.recall(f, false)...)
 					}
 				}
-				if w.inFlight+w.parkedMember >= w.quota && w.credit > 0 {
-					t.Fatalf("a full window leaves a credit of %d", w.credit)
+				if w.inFlight+w.queuedDurable >= w.quota && w.credit > 0 {
+					t.Fatalf("a full window left %d credit, want 0", w.credit)
 				}
 				pumpGrants()
 			},
@@ -100,30 +100,30 @@ func TestWindowModel(t *testing.T) {
 					}
 				})).Draw(t, "id")
 				s, ok := w.free(id)
-				if !ok || s.feed != wire2[id].f || s.offset != wire2[id].n {
+				if !ok || s.subscriber != wire2[id].f || s.offset != wire2[id].n {
 					t.Fatalf("freed %+v, want %+v", s, wire2[id])
 				}
 				delete(wire2, id)
 				for {
-					p, ok := w.unpark()
+					p, ok := w.dequeue()
 					if !ok {
 						break
 					}
-					if p.offset != parkedItems[0].n {
-						t.Fatalf("unparked %d, want %d", p.offset, parkedItems[0].n)
+					if p.offset != queuedItems[0].n {
+						t.Fatalf("dequeued %d, want %d", p.offset, queuedItems[0].n)
 					}
-					parkedItems = parkedItems[1:]
-					send(p.feed, p.offset)
+					queuedItems = queuedItems[1:]
+					send(p.subscriber, p.offset)
 				}
 				pumpGrants()
 			},
 			"leave": func(t *rapid.T) {
-				if len(feeds) < 2 {
+				if len(subscribers) < 2 {
 					return
 				}
-				i := rapid.IntRange(0, len(feeds)-1).Draw(t, "i")
-				f := feeds[i]
-				feeds = slices.Delete(feeds, i, i+1)
+				i := rapid.IntRange(0, len(subscribers)-1).Draw(t, "i")
+				f := subscribers[i]
+				subscribers = slices.Delete(subscribers, i, i+1)
 				w.leave(f)
 				f.gone = true
 				delete(credits, f)
@@ -131,22 +131,22 @@ func TestWindowModel(t *testing.T) {
 			},
 			"": func(t *rapid.T) {
 				sum := 0
-				for _, f := range feeds {
+				for _, f := range subscribers {
 					if f.credit != credits[f] {
-						t.Fatalf("credit %d, books say %d", credits[f], f.credit)
+						t.Fatalf("model has %d credit, window has %d", credits[f], f.credit)
 					}
 					sum += f.credit
 				}
-				if sum != w.credit || w.inFlight != len(wire2) || w.parkedMember != len(parkedItems) {
-					t.Fatalf("books: credit %d/%d in flight %d/%d parked %d/%d", w.credit, sum, w.inFlight, len(wire2), w.parkedMember, len(parkedItems))
+				if sum != w.credit || w.inFlight != len(wire2) || w.queuedDurable != len(queuedItems) {
+					t.Fatalf("window/model mismatch: credit %d/%d, in flight %d/%d, queued %d/%d", w.credit, sum, w.inFlight, len(wire2), w.queuedDurable, len(queuedItems))
 				}
-				for _, f := range feeds { // a member may starve only behind a full window
-					if f.credit <= 0 && w.inFlight+w.parkedMember < w.quota {
-						t.Fatalf("member without credit while %d of %d are in flight", w.inFlight, w.quota)
+				for _, f := range subscribers { // a consumer may lack credit only while the window is full
+					if f.credit <= 0 && w.inFlight+w.queuedDurable < w.quota {
+						t.Fatalf("consumer has no credit while only %d of %d are in flight", w.inFlight, w.quota)
 					}
 				}
-				if len(parkedItems) > 0 && w.inFlight < w.quota {
-					t.Fatal("parked beside a free slot")
+				if len(queuedItems) > 0 && w.inFlight < w.quota {
+					t.Fatal("a delivery is queued although a slot is free")
 				}
 			},
 		})

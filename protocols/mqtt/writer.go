@@ -7,11 +7,10 @@ import (
 	"github.com/trivium-mq/trivium/protocols/mqtt/wire"
 )
 
-// calmTime is how long a connection that has nothing to write keeps large
-// buffers.
-const calmTime = time.Second
+// shrinkDelay is how long an idle connection keeps large buffers.
+const shrinkDelay = time.Second
 
-// writeChunk is what has to go out within the write timeout.
+// writeChunk is the number of bytes that must be written within the write timeout.
 const writeChunk = 128 << 10
 
 // write is the writer goroutine: it swaps the outgoing buffer for an empty one
@@ -27,12 +26,12 @@ func (c *conn) write() {
 		}
 		begin := time.Now()
 		err := c.writeAll(buf)
-		c.wrote(settles, len(buf), time.Since(begin), err)
+		c.afterWrite(settles, len(buf), time.Since(begin), err)
 		if err != nil {
 			c.end(wire.Success, "", err)
 		}
-		if cap(buf) > maxKeep || cap(buf) > keepBuffer && len(buf) < cap(buf)/4 {
-			buf = nil // it was for a large message, or the load has gone down
+		if cap(buf) > maxReusedBuffer || cap(buf) > maxIdleBuffer && len(buf) < cap(buf)/4 {
+			buf = nil // it was sized for a large message or a past burst
 		}
 	}
 }
@@ -58,15 +57,15 @@ func (c *conn) takeOut(buf []byte, settles []settlement) (_ []byte, _ []settleme
 			return nil, nil, false
 		}
 		s.idle = true
-		large := cap(s.buf) > keepBuffer || cap(buf) > keepBuffer
+		large := cap(s.buf) > maxIdleBuffer || cap(buf) > maxIdleBuffer
 		s.mu.Unlock()
-		if c.await(large) {
+		if c.awaitOutput(large) {
 			buf = nil
 		}
 	}
 }
 
-// shrink lets a large outgoing buffer go if it is empty.
+// shrink frees the output buffer if it is empty.
 func (s *sender) shrink() {
 	s.mu.Lock()
 	if len(s.buf) == 0 {
@@ -109,66 +108,65 @@ func (s *sender) progress(n int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.flushed += n
-	s.roomLocked()
+	s.wakePublishersLocked()
 }
 
-// wrote does what waits for bytes to have left: settle deliveries that need no
-// acknowledgement, grant credit, let publishers go on.
-func (c *conn) wrote(settles []settlement, n int, took time.Duration, err error) {
+// afterWrite settles deliveries that need no ack, grants credit and wakes blocked
+// publishers.
+func (c *conn) afterWrite(settles []settlement, n int, took time.Duration, err error) {
 	s := &c.out
 	s.mu.Lock()
 	s.writing, s.flushed = 0, 0
-	s.wrotePromptly(n, took)
+	s.recordWrite(n, took)
 	s.account()
-	s.roomLocked()
+	s.wakePublishersLocked()
 	s.mu.Unlock()
 	if err != nil {
 		return
 	}
 	for i := range settles {
 		r := &settles[i]
-		r.feed.member.Settle(kernel.Accept, r.partition, r.first, r.last)
+		r.subscriber.consumer.Settle(kernel.Accept, r.partition, r.first, r.last)
 	}
 	c.replenish()
 }
 
-// grantRun is how many grants are taken under one lock.
-const grantRun = 16
+// grantBatch is the number of grants computed per lock acquisition.
+const grantBatch = 16
 
-// replenish sends parked deliveries and grants credit, as far as the window
-// and the backlog allow. Called by the reader after acknowledgements, by the
-// writer after a write.
+// replenish sends queued deliveries and grants credit as far as the window and the backlog
+// allow. The reader calls it after acks and the writer after each write.
 func (c *conn) replenish() {
 	s := &c.out
 	s.mu.Lock()
 	resume := len(s.win.due) > 0
-	s.reopen()
+	s.unthrottle()
 	s.unlock()
 	if resume {
 		c.resend()
 	}
 	for {
-		var grants [grantRun]grant
+		var grants [grantBatch]grant
 		n := 0
 		s.mu.Lock()
-		if s.win.parkedHead < len(s.win.parked) {
-			s.unparkLocked(kernel.Millis())
-			s.roomLocked()
+		if s.win.queuedHead < len(s.win.queued) {
+			s.dequeueLocked(kernel.Millis())
+			s.wakePublishersLocked()
 		}
-		for n < grantRun && !s.closed && s.backlog() < s.bound(lowMark) {
+		for n < grantBatch && !s.closed && s.backlog() < s.capped(lowMark) {
 			f, credit := s.win.grant()
 			if f == nil {
 				break
 			}
-			grants[n] = grant{f.member, credit}
+			grants[n] = grant{f.consumer, credit}
 			n++
 		}
 		s.unlock()
 		for _, g := range grants[:n] {
 			g.to.Credit(g.n)
 		}
-		if n < grantRun {
-			c.streamOn()
+		if n < grantBatch {
+			c.sendRetained()
 			return
 		}
 	}

@@ -38,9 +38,6 @@ func ParseAck(pt, version byte, body []byte) (id uint16, code Code, err error) {
 	return id, Code(body[2]), nil
 }
 
-// AppendPingreq appends a PINGREQ.
-func AppendPingreq(dst []byte) []byte { return append(dst, Pingreq<<4, 0) }
-
 // AppendPingresp appends a PINGRESP.
 func AppendPingresp(dst []byte) []byte { return append(dst, Pingresp<<4, 0) }
 

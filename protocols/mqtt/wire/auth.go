@@ -2,7 +2,7 @@ package wire
 
 import "bytes"
 
-// AuthExchange is an AUTH packet (3.15), of version 5. What it holds is its own.
+// AuthExchange is an MQTT 5 AUTH packet (3.15). It does not alias the input.
 type AuthExchange struct {
 	Code   Code
 	Method string // "" = none
@@ -19,7 +19,7 @@ func ParseAuth(body []byte) (AuthExchange, error) {
 	switch a.Code {
 	case Success, ContinueAuth, ReAuthenticate:
 	default:
-		return a, violation("AUTH with another reason code")
+		return a, violation("invalid AUTH reason code")
 	}
 	if len(body) == 1 {
 		return a, nil
@@ -29,7 +29,7 @@ func ParseAuth(body []byte) (AuthExchange, error) {
 	} else if len(rest) > 0 {
 		return a, malformed("bytes after the properties")
 	}
-	p, _, _ := cutProperties(Auth, body[1:])
+	p, _, _ := CutProperties(Auth, body[1:])
 	for p.Next() {
 		switch p.ID {
 		case PropAuthMethod:

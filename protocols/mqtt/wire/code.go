@@ -35,7 +35,6 @@ type Code byte
 // Reason codes that the server uses or understands.
 const (
 	Success                Code = 0x00
-	GrantedQoS1            Code = 0x01
 	DisconnectWithWill     Code = 0x04
 	NoMatchingSubscribers  Code = 0x10
 	NoSubscriptionExisted  Code = 0x11
@@ -69,14 +68,13 @@ const (
 	QoSNotSupported        Code = 0x9B
 )
 
-// Error is a fault in what a peer sent, with the reason code that a version 5
-// peer is told.
+// Error is a protocol violation by the peer, with the reason code to send in MQTT 5.
 type Error struct {
 	Code Code
-	Text string // one phrase for people, fit for a Reason String
+	Text string // suitable as a Reason String
 }
 
-// Error formats the fault.
+// Error returns the text and the reason code.
 func (e *Error) Error() string { return fmt.Sprintf("%s (0x%02X)", e.Text, byte(e.Code)) }
 
 func malformed(text string) *Error { return &Error{MalformedPacket, text} }

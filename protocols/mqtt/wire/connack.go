@@ -1,7 +1,6 @@
 package wire
 
 import (
-	"bytes"
 	"encoding/binary"
 
 	"github.com/mochi-mqtt/server/v2/packets"
@@ -67,54 +66,6 @@ func (a *ConnectAnswer) capabilities(p *packets.Properties) {
 	if a.KeepAlive != nil {
 		p.ServerKeepAlive, p.ServerKeepAliveFlag = *a.KeepAlive, true
 	}
-}
-
-// ParseConnack reads the body of a CONNACK (for clients). Absent properties
-// have the value that their absence means.
-func ParseConnack(version byte, body []byte) (*ConnectAnswer, error) {
-	if len(body) < 2 || version != V5 && len(body) != 2 {
-		return nil, malformed("CONNACK of wrong length")
-	}
-	a := &ConnectAnswer{
-		Version: version, SessionPresent: body[0]&1 != 0, Code: Code(body[1]),
-		MaximumQoS: 2, RetainAvailable: true, ReceiveMaximum: 65535,
-	}
-	if version != V5 {
-		return a, nil
-	}
-	if _, rest, err := checkProperties(Connack, body[2:]); err != nil || len(rest) > 0 {
-		return nil, malformed("CONNACK properties")
-	}
-	p, _, _ := cutProperties(Connack, body[2:])
-	for p.Next() {
-		switch p.ID {
-		case PropMaximumQoS:
-			a.MaximumQoS = byte(p.Num)
-		case PropRetainAvailable:
-			a.RetainAvailable = p.Num == 1
-		case PropReceiveMaximum:
-			a.ReceiveMaximum = uint16(p.Num)
-		case PropMaximumPacketSize:
-			a.MaximumPacketSize = p.Num
-		case PropTopicAliasMaximum:
-			a.TopicAliasMaximum = uint16(p.Num)
-		case PropSessionExpiry:
-			v := p.Num
-			a.SessionExpiry = &v
-		case PropServerKeepAlive:
-			v := uint16(p.Num)
-			a.KeepAlive = &v
-		case PropAssignedClientID:
-			a.AssignedClientID = string(p.Data)
-		case PropAuthMethod:
-			a.AuthMethod = string(p.Data)
-		case PropAuthData:
-			a.AuthData = bytes.Clone(p.Data)
-		case PropReasonString:
-			a.Reason = string(p.Data)
-		}
-	}
-	return a, nil
 }
 
 // EndRequest is a DISCONNECT packet.

@@ -2,12 +2,11 @@ package wire
 
 import (
 	"bytes"
-	"encoding/binary"
 
 	"github.com/mochi-mqtt/server/v2/packets"
 )
 
-// ConnectRequest is a CONNECT packet. What it holds is its own.
+// ConnectRequest is a CONNECT packet. It does not alias the input.
 type ConnectRequest struct {
 	Version     byte
 	Clean       bool // Clean Session, Clean Start
@@ -19,7 +18,7 @@ type ConnectRequest struct {
 	Password    []byte
 	Will        *Will
 
-	// Version 5; the values stand for what an absent property means.
+	// MQTT 5 properties. Absent properties have their default values.
 	SessionExpiry     uint32
 	ReceiveMaximum    uint16 // 65,535 if absent
 	MaximumPacketSize uint32 // 0: no limit
@@ -29,21 +28,19 @@ type ConnectRequest struct {
 	AuthData          []byte // nil = none
 }
 
-// Will is the message a CONNECT leaves behind.
+// Will is the will message of a CONNECT.
 type Will struct {
-	Topic      string
-	Payload    []byte
-	QoS        byte
-	Retain     bool
-	Delay      uint32 // seconds; version 5
-	properties []byte // checked, without their length; version 5
+	Topic   string
+	Payload []byte
+	QoS     byte
+	Retain  bool
+	Delay   uint32 // seconds; version 5
+	// RawProperties is the validated MQTT 5 property section, without its length.
+	RawProperties []byte
 }
 
 // Properties walks the will's properties.
-func (w *Will) Properties() Properties { return Properties{pt: willProperties, rest: w.properties} }
-
-// SetProperties sets the encoded properties (for clients).
-func (w *Will) SetProperties(section []byte) { w.properties = section }
+func (w *Will) Properties() Properties { return Properties{pt: willProperties, rest: w.RawProperties} }
 
 const (
 	flagReserved = 1 << iota
@@ -156,7 +153,7 @@ func skipText(b []byte, what string, utf bool) ([]byte, error) {
 	return rest, nil
 }
 
-// fill takes the values over from mochi's packet.
+// fill copies the values from mochi's packet.
 func (c *ConnectRequest) fill(pk *packets.Packet, will []byte) {
 	p := &pk.Connect
 	c.Clean, c.KeepAlive, c.ClientID = p.Clean, p.Keepalive, p.ClientIdentifier
@@ -165,7 +162,7 @@ func (c *ConnectRequest) fill(pk *packets.Packet, will []byte) {
 	if p.WillFlag {
 		c.Will = &Will{
 			Topic: p.WillTopic, Payload: p.WillPayload, QoS: p.WillQos, Retain: p.WillRetain,
-			Delay: p.WillProperties.WillDelayInterval, properties: append([]byte(nil), will...),
+			Delay: p.WillProperties.WillDelayInterval, RawProperties: append([]byte(nil), will...),
 		}
 	}
 	q := &pk.Properties
@@ -176,67 +173,4 @@ func (c *ConnectRequest) fill(pk *packets.Packet, will []byte) {
 	c.MaximumPacketSize, c.TopicAliasMaximum = q.MaximumPacketSize, q.TopicAliasMaximum
 	c.RequestProblem = !q.RequestProblemInfoFlag || q.RequestProblemInfo == 1
 	c.AuthMethod, c.AuthData = q.AuthenticationMethod, bytes.Clone(q.AuthenticationData)
-}
-
-// Append appends the packet (for clients).
-func (c *ConnectRequest) Append(dst []byte) []byte {
-	var flags byte
-	set := func(on bool, f byte) {
-		if on {
-			flags |= f
-		}
-	}
-	set(c.Clean, flagClean)
-	set(c.HasUser, flagUser)
-	set(c.HasPassword, flagPassword)
-	if w := c.Will; w != nil {
-		flags |= flagWill | w.QoS<<3
-		set(w.Retain, flagWillRetain)
-	}
-	b := appendBytes(nil, "MQTT")
-	b = binary.BigEndian.AppendUint16(append(b, c.Version, flags), c.KeepAlive)
-	if c.Version == V5 {
-		p := c.appendProperties(nil)
-		b = append(AppendVarint(b, len(p)), p...)
-	}
-	b = appendBytes(b, c.ClientID)
-	if w := c.Will; w != nil {
-		if c.Version == V5 {
-			p := append([]byte(nil), w.properties...)
-			if w.Delay != 0 {
-				p = AppendFour(p, PropWillDelay, w.Delay)
-			}
-			b = append(AppendVarint(b, len(p)), p...)
-		}
-		b = appendBytes(appendBytes(b, w.Topic), w.Payload)
-	}
-	if c.HasUser {
-		b = appendBytes(b, c.User)
-	}
-	if c.HasPassword {
-		b = appendBytes(b, c.Password)
-	}
-	return append(AppendVarint(append(dst, Connect<<4), len(b)), b...)
-}
-
-func (c *ConnectRequest) appendProperties(p []byte) []byte {
-	if c.SessionExpiry != 0 {
-		p = AppendFour(p, PropSessionExpiry, c.SessionExpiry)
-	}
-	if c.ReceiveMaximum != 0 {
-		p = AppendTwo(p, PropReceiveMaximum, c.ReceiveMaximum)
-	}
-	if c.MaximumPacketSize != 0 {
-		p = AppendFour(p, PropMaximumPacketSize, c.MaximumPacketSize)
-	}
-	if c.TopicAliasMaximum != 0 {
-		p = AppendTwo(p, PropTopicAliasMaximum, c.TopicAliasMaximum)
-	}
-	if c.AuthMethod != "" {
-		p = AppendText(p, PropAuthMethod, c.AuthMethod)
-	}
-	if c.AuthData != nil {
-		p = AppendText(p, PropAuthData, c.AuthData)
-	}
-	return p
 }

@@ -7,6 +7,5 @@
 // four acknowledgements) are read in place and written by hand, without
 // allocation.
 //
-// The package is pure apart from Reader, which reads from an io.Reader. It is
-// used by the server and by load generators; nothing in it knows a broker.
+// Only Reader does I/O. The client side of the protocol is in package wiretest.
 package wire

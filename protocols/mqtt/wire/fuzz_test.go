@@ -1,23 +1,25 @@
-package wire
+package wire_test
 
 import (
 	"bytes"
 	"errors"
 	"testing"
+
+	. "github.com/trivium-mq/trivium/protocols/mqtt/wire"
+	"github.com/trivium-mq/trivium/protocols/mqtt/wire/wiretest"
 )
 
-// FuzzPacket feeds hostile bytes to everything that parses: no panic, faults
-// are *Error with a code of the error range, and a PUBLISH that is accepted
-// reads the same after being written again.
+// FuzzPacket runs all parsers on arbitrary bytes. They must not panic, errors must be
+// *Error with an error code, and an accepted PUBLISH must survive a round trip.
 func FuzzPacket(f *testing.F) {
 	seed := func(b []byte) { f.Add(b) }
-	connect := ConnectRequest{Version: V5, ClientID: "c", HasUser: true, User: "u", Will: &Will{Topic: "w", QoS: 1}}
+	connect := wiretest.ConnectRequest{Version: V5, ClientID: "c", HasUser: true, User: "u", Will: &Will{Topic: "w", QoS: 1}}
 	seed(connect.Append(nil))
 	connect.Version = V311
 	seed(connect.Append(nil))
-	seed((&SubscribeRequest{ID: 1, Identifier: 5, Filters: []Filter{{Name: "a/#", QoS: 1}}}).Append(nil, V5))
-	seed((&UnsubscribeRequest{ID: 1, Filters: []string{"a"}}).Append(nil, V5))
-	seed([]byte{0x82, 6, 0, 1, 0, 0, 1, 'a'}) // SUBSCRIBE without options: a panic in the decoder behind
+	seed((&wiretest.SubscribeRequest{ID: 1, Identifier: 5, Filters: []Filter{{Name: "a/#", QoS: 1}}}).Append(nil, V5))
+	seed((&wiretest.UnsubscribeRequest{ID: 1, Filters: []string{"a"}}).Append(nil, V5))
+	seed([]byte{0x82, 6, 0, 1, 0, 0, 1, 'a'}) // SUBSCRIBE without options, on which mochi panics
 	seed([]byte{0x82, 8, 0, 1, 2, 0x0B, 0x80, 0, 1, 'a'})
 	p, _, _ := (&Frame{Version: V5, QoS: 1, ID: 3, Topic: []byte("t"), Properties: AppendUser(nil, "k", "v"), Payload: []byte("x")}).Append(nil)
 	seed(p)
@@ -50,7 +52,7 @@ func check(t *testing.T, err error) {
 	t.Helper()
 	var e *Error
 	if err != nil && (!errors.As(err, &e) || e.Code < UnspecifiedError || e.Text == "") {
-		t.Fatalf("%#v", err)
+		t.Fatalf("got %#v, want an *Error with an error code", err)
 	}
 }
 
@@ -62,7 +64,7 @@ func parse(t *testing.T, v, first byte, body []byte) {
 		_, err := ParseConnect(body)
 		check(t, err)
 	case Connack:
-		_, err := ParseConnack(v, body)
+		_, err := wiretest.ParseConnack(v, body)
 		check(t, err)
 	case Publish:
 		parsePublish(t, v, first, body)
@@ -76,7 +78,7 @@ func parse(t *testing.T, v, first byte, body []byte) {
 		_, err := ParseUnsubscribe(v, body)
 		check(t, err)
 	case Suback, Unsuback:
-		_, _, err := ParseSuback(pt, v, body)
+		_, _, err := wiretest.ParseSuback(pt, v, body)
 		check(t, err)
 	case Disconnect:
 		_, err := ParseDisconnect(v, body)
@@ -95,7 +97,7 @@ func parsePublish(t *testing.T, v, first byte, body []byte) {
 	if err != nil {
 		return
 	}
-	section := m.Properties.rest
+	section := m.Properties.Unread()
 	for m.Properties.Next() {
 	}
 	check(t, m.Properties.Err())

@@ -7,9 +7,8 @@ import (
 	"github.com/mochi-mqtt/server/v2/packets"
 )
 
-// decode runs one of mochi's decoders over a body that has passed our own
-// checks. Its strings alias the body, which is therefore cloned, and should it
-// panic all the same the packet is malformed.
+// decode runs a mochi decoder on a validated body. The body is cloned because the decoded
+// strings alias it. A panic in the decoder is reported as a malformed packet.
 func decode(pt, version byte, body []byte, with func(*packets.Packet, []byte) error) (pk *packets.Packet, err error) {
 	defer func() {
 		if r := recover(); r != nil {
@@ -26,7 +25,7 @@ func decode(pt, version byte, body []byte, with func(*packets.Packet, []byte) er
 	return pk, nil
 }
 
-// encode appends what one of mochi's encoders makes of pk.
+// encode appends the output of a mochi encoder for pk.
 func encode(dst []byte, pk *packets.Packet, with func(*packets.Packet, *bytes.Buffer) error) []byte {
 	pk.Mods.AllowResponseInfo = true // else Response Topic and Correlation Data are dropped
 	var buf bytes.Buffer

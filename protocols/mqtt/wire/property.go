@@ -116,8 +116,7 @@ type Properties struct {
 	err   *Error
 }
 
-// Next steps to the next property and returns false after the last one or at a
-// fault (then Err says so).
+// Next advances to the next property. It returns false at the end or on an error; see Err.
 func (p *Properties) Next() bool {
 	if len(p.rest) == 0 || p.err != nil {
 		return false
@@ -180,7 +179,7 @@ func (p *Properties) value(k kind) bool {
 		p.Data = p.bytes(false)
 	case pair:
 		if p.users++; p.users > MaxUserProperties {
-			return p.fail(&Error{PacketTooLarge, "too many user properties"})
+			return p.fail(&Error{PacketTooLarge, "too many user properties (limit 1024)"})
 		}
 		p.Data = p.bytes(true)
 		p.Val = p.bytes(true)
@@ -210,7 +209,7 @@ func (p *Properties) fail(e *Error) bool {
 	return false
 }
 
-// Err returns the fault that ended the walk, or nil.
+// Err returns the error that stopped Next, or nil.
 func (p *Properties) Err() error {
 	if p.err == nil {
 		return nil
@@ -218,8 +217,8 @@ func (p *Properties) Err() error {
 	return p.err
 }
 
-// cutProperties splits a property section with its length off b.
-func cutProperties(pt byte, b []byte) (Properties, []byte, error) {
+// CutProperties splits the length-prefixed property section of a packet of type pt off b.
+func CutProperties(pt byte, b []byte) (Properties, []byte, error) {
 	size, n, err := varint(b)
 	if err != nil {
 		return Properties{}, nil, err
@@ -230,9 +229,9 @@ func cutProperties(pt byte, b []byte) (Properties, []byte, error) {
 	return Properties{pt: pt, rest: b[n : n+size]}, b[n+size:], nil
 }
 
-// checkProperties is cutProperties with the whole section checked.
+// checkProperties is CutProperties with the whole section checked.
 func checkProperties(pt byte, b []byte) (section, rest []byte, err error) {
-	p, rest, err := cutProperties(pt, b)
+	p, rest, err := CutProperties(pt, b)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -257,19 +256,14 @@ func cutBytes(b []byte) (v, rest []byte, ok bool) {
 	return b[2 : 2+n : 2+n], b[2+n:], true
 }
 
-// ValidText reports whether b is a string as 1.5.4 wants it: well formed UTF-8
-// without U+0000, at most 65,535 bytes.
+// ValidText reports whether b is a valid MQTT string (1.5.4): well-formed UTF-8 without
+// U+0000, at most 65,535 bytes.
 func ValidText(b []byte) bool {
 	return len(b) <= 65535 && utf8.Valid(b) && bytes.IndexByte(b, 0) < 0
 }
 
 // AppendFlag appends a property of one byte.
 func AppendFlag(dst []byte, id, v byte) []byte { return append(dst, id, v) }
-
-// AppendTwo appends a property of two bytes.
-func AppendTwo(dst []byte, id byte, v uint16) []byte {
-	return binary.BigEndian.AppendUint16(append(dst, id), v)
-}
 
 // AppendFour appends a property of four bytes.
 func AppendFour(dst []byte, id byte, v uint32) []byte {

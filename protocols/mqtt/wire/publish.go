@@ -46,7 +46,7 @@ func (m *Message) Parse(version, first byte, body []byte) error {
 	m.Properties = Properties{}
 	if version == V5 {
 		var err error
-		if m.Properties, rest, err = cutProperties(Publish, rest); err != nil {
+		if m.Properties, rest, err = CutProperties(Publish, rest); err != nil {
 			return err
 		}
 	} else if len(topic) == 0 {

@@ -1,13 +1,16 @@
 package wire
 
-import "io"
+import (
+	"fmt"
+	"io"
+)
 
 // Sizes of a Reader's buffer in bytes.
 const (
-	readerSmall = 4 << 10  // of a quiet connection
-	readerLarge = 64 << 10 // of a busy one; larger only while one packet needs it
+	readerSmall = 4 << 10  // for an idle connection
+	readerLarge = 64 << 10 // for a busy one; exceeded only while one packet needs it
 
-	calmFills = 32 // fills with little in them before the buffer shrinks
+	shrinkAfter = 32 // consecutive small reads after which the buffer shrinks
 )
 
 // Reader cuts a byte stream into packets in place. What Take returns aliases
@@ -15,18 +18,18 @@ const (
 // is checked against the limit before anything is allocated, and the buffer
 // grows only as bytes arrive. A Reader is for one goroutine.
 type Reader struct {
-	src   io.Reader
-	buf   []byte
-	r, w  int
-	limit int
-	need  int // size of the packet that begins at r, once its header is there
-	calm  int
+	src        io.Reader
+	buf        []byte
+	r, w       int
+	limit      int
+	need       int // size of the packet that begins at r, once its header is there
+	smallReads int
 
-	// Grow, if it is set, is asked before the buffer grows beyond 64 KiB by so many
-	// bytes, and told with a negative number that it shrinks to that again. It may
-	// wait. false ends the reading with an *Error.
+	// Grow, if set, is called with the additional bytes before the buffer grows beyond 64
+	// KiB, and with a negative number when it shrinks. It may block. If it returns false,
+	// Fill fails with an *Error.
 	Grow  func(n int) bool
-	grown int // what Grow has granted
+	grown int // bytes granted by Grow
 }
 
 // NewReader returns a reader of packets of at most limit bytes, fixed header
@@ -38,9 +41,9 @@ func NewReader(src io.Reader, limit int) *Reader {
 // SetLimit changes the largest packet accepted from the next one on.
 func (r *Reader) SetLimit(limit int) { r.limit = limit }
 
-// Take returns the next packet that is in the buffer whole: its first byte and
-// what follows the fixed header. ok is false when more bytes are needed. The
-// error is an *Error; the stream has then lost its rhythm.
+// Take returns the first byte and the body of the next complete packet in the buffer. ok
+// is false if more input is needed. The error is an *Error, after which the stream cannot
+// be parsed further.
 func (r *Reader) Take() (first byte, body []byte, ok bool, err error) {
 	b := r.buf[r.r:r.w]
 	if len(b) < 2 {
@@ -57,7 +60,7 @@ func (r *Reader) Take() (first byte, body []byte, ok bool, err error) {
 	}
 	total := 1 + n + size
 	if total > r.limit {
-		return 0, nil, false, &Error{PacketTooLarge, "packet larger than the maximum packet size"}
+		return 0, nil, false, &Error{PacketTooLarge, fmt.Sprintf("packet of %d bytes exceeds the maximum packet size of %d", total, r.limit)}
 	}
 	if total > len(b) {
 		r.need = total
@@ -67,7 +70,7 @@ func (r *Reader) Take() (first byte, body []byte, ok bool, err error) {
 	return b[0], b[1+n : total : total], true, nil
 }
 
-// First returns the first byte of the next packet, if it has come.
+// First returns the first byte of the next packet, if it has arrived.
 func (r *Reader) First() (first byte, ok bool) {
 	if r.r == r.w {
 		return 0, false
@@ -75,12 +78,12 @@ func (r *Reader) First() (first byte, ok bool) {
 	return r.buf[r.r], true
 }
 
-// Buffered is how many bytes have come that Take has not returned.
+// Buffered returns the number of buffered bytes that Take has not returned.
 func (r *Reader) Buffered() int { return r.w - r.r }
 
-// Pull takes packets without a body that begin with a byte out of the buffer, wherever
-// they are in it whole, and returns how many. The others stay in their order. What Take
-// has returned is not valid any more.
+// Pull removes all complete, empty-bodied packets with the given first byte from the
+// buffer and returns their number. Other packets keep their order. Pull invalidates the
+// slices returned by Take.
 func (r *Reader) Pull(first byte) (n int) {
 	to, at := r.r, r.r
 	for at < r.w {
@@ -103,8 +106,8 @@ func (r *Reader) Pull(first byte) (n int) {
 // Fill reads once from the source and returns how many bytes came. Errors are
 // those of the source.
 func (r *Reader) Fill() (int, error) {
-	if !r.makeRoom() {
-		return 0, &Error{QuotaExceeded, "too many bytes of packets that are not whole yet on this node"}
+	if !r.prepareBuffer() {
+		return 0, &Error{QuotaExceeded, "the node's buffer for partially received packets is full (memory.mqtt_in)"}
 	}
 	n, err := r.src.Read(r.buf[r.w:])
 	r.w += n
@@ -117,7 +120,7 @@ func (r *Reader) Fill() (int, error) {
 	return 0, err
 }
 
-// Release gives back what Grow has granted: nothing is read any more.
+// Release returns the memory granted by Grow. The Reader must not be used afterwards.
 func (r *Reader) Release() { r.account(0) }
 
 // account asks Grow for a buffer of size bytes.
@@ -133,21 +136,21 @@ func (r *Reader) account(size int) bool {
 	return true
 }
 
-// makeRoom moves what is left to the front and fits the buffer to the load. false:
-// Grow does not grant it.
-func (r *Reader) makeRoom() bool {
+// prepareBuffer moves unread bytes to the front and resizes the buffer for the load. It
+// returns false if Grow refuses.
+func (r *Reader) prepareBuffer() bool {
 	left := r.w - r.r
 	full := r.w == len(r.buf)
 	if r.w < len(r.buf)/8 {
-		r.calm++
+		r.smallReads++
 	} else {
-		r.calm = 0
+		r.smallReads = 0
 	}
 	size := len(r.buf)
 	switch {
 	case left == 0 && size > readerLarge:
 		size = readerLarge
-	case left == 0 && size > readerSmall && r.calm >= calmFills:
+	case left == 0 && size > readerSmall && r.smallReads >= shrinkAfter:
 		size = readerSmall
 	case full && size < readerLarge:
 		size *= 2
@@ -160,7 +163,7 @@ func (r *Reader) makeRoom() bool {
 		}
 		grown := make([]byte, size)
 		copy(grown, r.buf[r.r:r.w])
-		r.buf, r.r, r.w, r.calm = grown, 0, left, 0
+		r.buf, r.r, r.w, r.smallReads = grown, 0, left, 0
 		return true
 	}
 	if r.r > 0 {

@@ -79,7 +79,7 @@ func checkFilters(pt, version byte, body []byte) error {
 	}
 	for n := 1; len(rest) > 0; n++ {
 		if n > MaxFilters {
-			return &Error{QuotaExceeded, "too many topic filters in one packet"}
+			return &Error{QuotaExceeded, "too many topic filters in one packet (limit 1024)"}
 		}
 		if rest, err = skipText(rest, "topic filter", true); err != nil {
 			return err
@@ -112,26 +112,6 @@ func checkOptions(version, o byte) error {
 	return nil
 }
 
-// Append appends the packet (for clients).
-func (s *SubscribeRequest) Append(dst []byte, version byte) []byte {
-	pk := &packets.Packet{
-		FixedHeader:     packets.FixedHeader{Type: Subscribe, Qos: 1},
-		ProtocolVersion: version, PacketID: s.ID,
-	}
-	if s.Identifier != 0 {
-		pk.Properties.SubscriptionIdentifier = []int{int(s.Identifier)}
-	}
-	for _, f := range s.Filters {
-		pk.Filters = append(pk.Filters, packets.Subscription{
-			Filter: f.Name, Qos: f.QoS,
-			NoLocal:           f.Options&OptionNoLocal != 0,
-			RetainAsPublished: f.Options&OptionRetainAsPublished != 0,
-			RetainHandling:    f.Options & OptionRetainHandling >> 4,
-		})
-	}
-	return encode(dst, pk, (*packets.Packet).SubscribeEncode)
-}
-
 // UnsubscribeRequest is an UNSUBSCRIBE packet.
 type UnsubscribeRequest struct {
 	ID      uint16
@@ -152,18 +132,6 @@ func ParseUnsubscribe(version byte, body []byte) (*UnsubscribeRequest, error) {
 		u.Filters[i] = f.Filter
 	}
 	return u, nil
-}
-
-// Append appends the packet (for clients).
-func (u *UnsubscribeRequest) Append(dst []byte, version byte) []byte {
-	pk := &packets.Packet{
-		FixedHeader:     packets.FixedHeader{Type: Unsubscribe, Qos: 1},
-		ProtocolVersion: version, PacketID: u.ID,
-	}
-	for _, f := range u.Filters {
-		pk.Filters = append(pk.Filters, packets.Subscription{Filter: f})
-	}
-	return encode(dst, pk, (*packets.Packet).UnsubscribeEncode)
 }
 
 // AppendSuback appends a SUBACK with one code per filter. reason "" is left
@@ -201,19 +169,4 @@ func appendCodes(dst []byte, pt, version byte, id uint16, codes []Code, reason s
 		dst = append(dst, byte(c))
 	}
 	return dst
-}
-
-// ParseSuback reads the body of a SUBACK or (version 5) UNSUBACK, for clients.
-// The codes alias the body.
-func ParseSuback(pt, version byte, body []byte) (id uint16, codes []byte, err error) {
-	id, rest, err := packetID(body)
-	if err != nil {
-		return 0, nil, err
-	}
-	if version == V5 {
-		if _, rest, err = checkProperties(pt, rest); err != nil {
-			return 0, nil, err
-		}
-	}
-	return id, rest, nil
 }

@@ -1,9 +1,8 @@
-package wire
+package wire_test
 
 import (
 	"bytes"
 	"encoding/hex"
-	"errors"
 	"io"
 	"reflect"
 	"strings"
@@ -11,6 +10,9 @@ import (
 	"testing/iotest"
 
 	"github.com/eclipse/paho.golang/packets"
+
+	. "github.com/trivium-mq/trivium/protocols/mqtt/wire"
+	"github.com/trivium-mq/trivium/protocols/mqtt/wire/wiretest"
 )
 
 func unhex(t testing.TB, s string) []byte {
@@ -22,7 +24,7 @@ func unhex(t testing.TB, s string) []byte {
 	return b
 }
 
-// one cuts b, which holds one packet.
+// one splits b, which holds exactly one packet.
 func one(t testing.TB, b []byte) (first byte, body []byte) {
 	t.Helper()
 	r := NewReader(bytes.NewReader(b), 16<<20)
@@ -40,7 +42,7 @@ func one(t testing.TB, b []byte) (first byte, body []byte) {
 	}
 }
 
-// What the server writes, byte for byte.
+// TestAppend checks the exact bytes that the server writes.
 func TestAppend(t *testing.T) {
 	expiry, keepAlive := uint32(60), uint16(30)
 	publish := func(f Frame) []byte { b, _, _ := f.Append(nil); return b }
@@ -94,9 +96,9 @@ func TestFrameOffsets(t *testing.T) {
 	}
 }
 
-// What clients write is read as they meant it.
+// TestRoundTrips checks that client packets decode to the values they were encoded from.
 func TestRoundTrips(t *testing.T) {
-	connect := ConnectRequest{Version: V5, Clean: true, KeepAlive: 60000, ClientID: "c", HasUser: true, User: "u", HasPassword: true,
+	connect := wiretest.ConnectRequest{Version: V5, Clean: true, KeepAlive: 60000, ClientID: "c", HasUser: true, User: "u", HasPassword: true,
 		Password: []byte{0}, SessionExpiry: 1<<32 - 1, ReceiveMaximum: 5, MaximumPacketSize: 100, TopicAliasMaximum: 3, RequestProblem: true,
 		Will: &Will{Topic: "w", Payload: []byte{}, QoS: 1, Retain: true, Delay: 9}}
 	first, body := one(t, connect.Append(nil))
@@ -104,23 +106,23 @@ func TestRoundTrips(t *testing.T) {
 	if err != nil || first != 0x10 {
 		t.Fatal(err)
 	}
-	got.Will.properties = nil
-	if !reflect.DeepEqual(*got, connect) {
+	got.Will.RawProperties = nil
+	if !reflect.DeepEqual(*got, ConnectRequest(connect)) {
 		t.Errorf("got  %+v\nwant %+v", *got, connect)
 	}
 	for _, v := range []byte{V311, V5} {
-		s := SubscribeRequest{ID: 3, Filters: []Filter{{Name: "a/+", QoS: 2}, {Name: "b", QoS: 1}}}
+		s := wiretest.SubscribeRequest{ID: 3, Filters: []Filter{{Name: "a/+", QoS: 2}, {Name: "b", QoS: 1}}}
 		if v == V5 {
 			s.Identifier = 268435455
 			s.Filters[0].Options = OptionNoLocal | OptionRetainAsPublished | 2<<4
 		}
 		_, body = one(t, s.Append(nil, v))
-		if got, err := ParseSubscribe(v, body); err != nil || !reflect.DeepEqual(*got, s) {
+		if got, err := ParseSubscribe(v, body); err != nil || !reflect.DeepEqual(*got, SubscribeRequest(s)) {
 			t.Errorf("got %+v, %v, want %+v", got, err, s)
 		}
-		u := UnsubscribeRequest{ID: 3, Filters: []string{"a", "b"}}
+		u := wiretest.UnsubscribeRequest{ID: 3, Filters: []string{"a", "b"}}
 		_, body = one(t, u.Append(nil, v))
-		if got, err := ParseUnsubscribe(v, body); err != nil || !reflect.DeepEqual(*got, u) {
+		if got, err := ParseUnsubscribe(v, body); err != nil || !reflect.DeepEqual(*got, UnsubscribeRequest(u)) {
 			t.Errorf("got %+v, %v, want %+v", got, err, u)
 		}
 	}
@@ -150,7 +152,7 @@ func TestRoundTrips(t *testing.T) {
 	}
 }
 
-// An independent codec reads what this one writes.
+// TestOracle checks the encoder against an independent decoder.
 func TestOracle(t *testing.T) {
 	section := AppendText(AppendFlag(nil, PropPayloadFormat, 1), PropContentType, "text/x")
 	section = AppendText(AppendText(section, PropResponseTopic, "re"), PropCorrelationData, "\x00\xff")
@@ -216,51 +218,6 @@ func TestReader(t *testing.T) {
 		}
 		if _, err := r.Fill(); err != io.EOF {
 			t.Errorf("%s: %v", name, err)
-		}
-	}
-}
-
-// A length costs nothing until its bytes come, and the buffer gets small again.
-func TestReaderBounds(t *testing.T) {
-	r := NewReader(bytes.NewReader(append(AppendVarint([]byte{0x30}, 16<<20-10), make([]byte, 100)...)), 16<<20)
-	for {
-		if _, _, _, err := r.Take(); err != nil {
-			t.Fatal(err)
-		}
-		if _, err := r.Fill(); err != nil {
-			break
-		}
-	}
-	if len(r.buf) > readerLarge {
-		t.Errorf("%d bytes of buffer for 100 bytes", len(r.buf))
-	}
-	var stream []byte
-	stream = append(append(stream, AppendVarint([]byte{0x30}, 1<<20)...), make([]byte, 1<<20)...)
-	for range calmFills + 3 {
-		stream = append(stream, 0xC0, 0)
-	}
-	r = NewReader(iotest.OneByteReader(bytes.NewReader(stream)), 16<<20)
-	for {
-		_, _, ok, err := r.Take()
-		if err != nil {
-			t.Fatal(err)
-		}
-		if ok {
-			continue
-		}
-		if _, err := r.Fill(); err != nil {
-			break
-		}
-	}
-	if len(r.buf) != readerSmall {
-		t.Errorf("%d bytes of buffer for pings", len(r.buf))
-	}
-	for limit, code := range map[int]Code{10: PacketTooLarge} {
-		r := NewReader(bytes.NewReader([]byte{0x30, 9}), limit)
-		_, _ = r.Fill()
-		var e *Error
-		if _, _, _, err := r.Take(); !errors.As(err, &e) || e.Code != code {
-			t.Errorf("%v", err)
 		}
 	}
 }

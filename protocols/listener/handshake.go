@@ -15,17 +15,17 @@ import (
 // ErrHandshake is reported when PROXY, TLS or WebSocket fails.
 var ErrHandshake = errors.New("handshake")
 
-// ErrNoise is reported besides ErrHandshake when the peer did not even try, as
-// health checks and port scans do not.
+// ErrNoise is reported together with ErrHandshake when the peer did not attempt a
+// handshake, as with health checks and port scans.
 var ErrNoise = errors.New("no handshake")
 
-// stage is what connections go through between the socket and Accept: each on
-// a goroutine of its own, bounded in time and number.
-type stage struct {
+// handshaker runs the handshakes between the TCP accept and Listener.Accept, each on its
+// own goroutine, with a timeout and a concurrency limit.
+type handshaker struct {
 	l      *Listener
 	ready  chan net.Conn
-	broken chan struct{} // closed when accepting has failed for good
-	err    error         // of accepting, once broken is closed
+	broken chan struct{} // closed after a permanent accept error
+	err    error         // that error; valid once broken is closed
 	run    sync.WaitGroup
 
 	mu    sync.Mutex
@@ -33,14 +33,14 @@ type stage struct {
 	conns map[*conn]struct{}
 }
 
-func newStage(l *Listener) *stage {
-	s := &stage{l: l, ready: make(chan net.Conn), broken: make(chan struct{}), conns: map[*conn]struct{}{}}
+func newHandshaker(l *Listener) *handshaker {
+	s := &handshaker{l: l, ready: make(chan net.Conn), broken: make(chan struct{}), conns: map[*conn]struct{}{}}
 	s.run.Go(s.accept)
 	return s
 }
 
-// next is Accept.
-func (s *stage) next() (net.Conn, error) {
+// next returns the next connection that completed its handshakes.
+func (s *handshaker) next() (net.Conn, error) {
 	select {
 	case c := <-s.ready:
 		return c, nil
@@ -51,7 +51,7 @@ func (s *stage) next() (net.Conn, error) {
 	}
 }
 
-func (s *stage) accept() {
+func (s *handshaker) accept() {
 	for {
 		c, err := s.l.accept()
 		if err != nil {
@@ -59,9 +59,9 @@ func (s *stage) accept() {
 			close(s.broken)
 			return
 		}
-		switch added, room := s.add(c); {
-		case !added && !room:
-			s.l.refuse(c, ErrHandshakes)
+		switch added, hasCapacity := s.add(c); {
+		case !added && !hasCapacity:
+			s.l.refuse(c, fmt.Errorf("%w (limit %d)", ErrHandshakes, s.l.opt.MaxHandshakes))
 		case !added:
 			_ = c.Close() // the listener is closed
 		default:
@@ -70,8 +70,8 @@ func (s *stage) accept() {
 	}
 }
 
-// add counts a connection in; room is false if there are too many.
-func (s *stage) add(c *conn) (added, room bool) {
+// add registers a connection. hasCapacity is false if MaxHandshakes is reached.
+func (s *handshaker) add(c *conn) (added, hasCapacity bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.ended {
@@ -85,26 +85,26 @@ func (s *stage) add(c *conn) (added, room bool) {
 	return true, true
 }
 
-func (s *stage) remove(c *conn) {
+func (s *handshaker) remove(c *conn) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	delete(s.conns, c)
 	s.l.stats.Handshaking.Store(int64(len(s.conns)))
 }
 
-// prepare brings one connection to Accept.
-func (s *stage) prepare(c *conn) {
+// prepare runs the handshakes of one connection and passes it to Accept.
+func (s *handshaker) prepare(c *conn) {
 	nc, err := s.handshake(c)
 	s.remove(c)
 	if err != nil {
 		if errors.Is(err, ErrAddressBudget) {
-			s.l.refuse(c, ErrAddressBudget)
+			s.l.refuse(c, err)
 			return
 		}
 		s.l.stats.Failed.Add(1)
 		_ = c.Close()
 		if !errors.Is(err, net.ErrClosed) {
-			s.l.report(fmt.Errorf("%s -> %s: %w", c.RemoteAddr(), s.l.Addr(), judge(err)))
+			s.l.report(fmt.Errorf("%s -> %s: %w", c.RemoteAddr(), s.l.Addr(), classify(err)))
 		}
 		return
 	}
@@ -115,7 +115,7 @@ func (s *stage) prepare(c *conn) {
 	}
 }
 
-func (s *stage) handshake(c *conn) (nc net.Conn, err error) {
+func (s *handshaker) handshake(c *conn) (nc net.Conn, err error) {
 	opt := &s.l.opt
 	if err := c.SetDeadline(time.Now().Add(opt.HandshakeTimeout)); err != nil {
 		return nil, err
@@ -125,8 +125,8 @@ func (s *stage) handshake(c *conn) (nc net.Conn, err error) {
 			return nil, fmt.Errorf("PROXY: %w", err)
 		}
 	}
-	if !c.count() {
-		return nil, ErrAddressBudget
+	if !c.countUnauthenticated() {
+		return nil, opt.Addresses.limitError()
 	}
 	nc = c
 	if opt.TLS != nil {
@@ -142,9 +142,9 @@ func (s *stage) handshake(c *conn) (nc net.Conn, err error) {
 	return nc, c.SetDeadline(time.Time{})
 }
 
-// end closes the connections that are not ready and waits for all goroutines.
-// Idempotent; the listener is closed.
-func (s *stage) end() {
+// end closes the connections that are still in a handshake and waits for all goroutines.
+// The listener must be closed. end is idempotent.
+func (s *handshaker) end() {
 	s.mu.Lock()
 	s.ended = true
 	for c := range s.conns {
@@ -154,8 +154,9 @@ func (s *stage) end() {
 	s.run.Wait()
 }
 
-// judge tells those who did not get far from those who may want to know why.
-func judge(err error) error {
+// classify wraps a handshake error and marks peers that did not attempt a handshake, which
+// are not worth logging.
+func classify(err error) error {
 	_, plaintext := errors.AsType[tls.RecordHeaderError](err)
 	if plaintext || errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, os.ErrDeadlineExceeded) ||
 		errors.Is(err, syscall.ECONNRESET) || errors.Is(err, syscall.EPIPE) || errors.Is(err, errNotHTTP) {

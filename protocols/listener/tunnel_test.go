@@ -7,16 +7,16 @@ import (
 	"testing"
 )
 
-// TestCarry: a connection of another node's client is what it was there, and takes
-// places of this node until it is closed.
-func TestCarry(t *testing.T) {
+// TestTunnel checks that a tunneled connection reports its original peer and counts
+// against this node's limits until it is closed.
+func TestTunnel(t *testing.T) {
 	budget, open := NewBudget(1), &atomic.Int64{}
 	r := Carrier{Budgets: []*Budget{budget}, Addresses: NewAddresses(1), Open: open}
-	told, err := Peer{Remote: "192.0.2.9:5", Local: "192.0.2.1:5671", Secure: true, Named: true, User: "anna", Node: "2-a"}.Append(nil)
+	encoded, err := Peer{Remote: "192.0.2.9:5", Local: "192.0.2.1:5671", Secure: true, Rebindable: true, User: "anna", Node: "2-a"}.Append(nil)
 	if err != nil {
 		t.Fatal(err)
 	}
-	p, err := ReadPeer(told)
+	p, err := ReadPeer(encoded)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -32,25 +32,25 @@ func TestCarry(t *testing.T) {
 	}
 	x, _ := net.Pipe()
 	if _, err := r.Carry(x, p); !errors.Is(err, ErrBudget) {
-		t.Errorf("beyond the budget: %v", err)
+		t.Errorf("over the budget: got %v, want ErrBudget", err)
 	}
 	budget.limit = 9
 	if _, err := r.Carry(x, p); !errors.Is(err, ErrAddressBudget) || budget.Open() != 1 {
-		t.Errorf("a second one that has not logged in: %v, %d places taken", err, budget.Open())
+		t.Errorf("second unauthenticated connection: got %v with %d open, want ErrAddressBudget with 1", err, budget.Open())
 	}
 	Authenticated(c)
 	second, err := r.Carry(x, p)
 	if err != nil || open.Load() != 2 {
-		t.Fatalf("after the first has logged in: %v, %d open", err, open.Load())
+		t.Fatalf("after the first login: got %v with %d open, want success with 2", err, open.Load())
 	}
 	for range 2 {
 		_ = second.Close()
 		_ = c.Close()
 	}
 	if budget.Open() != 0 || open.Load() != 0 {
-		t.Errorf("after close: %d places, %d open", budget.Open(), open.Load())
+		t.Errorf("after close: budget counts %d and %d are open, want 0", budget.Open(), open.Load())
 	}
 	if _, err := r.Carry(a, Peer{Remote: "nonsense", Local: "192.0.2.1:1"}); err == nil || budget.Open() != 0 {
-		t.Errorf("an address that is none: %v", err)
+		t.Errorf("invalid address: got %v, want an error and no open connection", err)
 	}
 }

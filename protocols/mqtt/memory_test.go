@@ -10,8 +10,8 @@ import (
 	"github.com/trivium-mq/trivium/protocols/mqtt/wire"
 )
 
-// crowd are clients with one subscription each that do not read.
-func crowd(r *rig, n int, f wire.Filter, expiry uint32) (peers []*peer) {
+// stalledClients connects n clients that subscribe and then do not read.
+func stalledClients(r *rig, n int, f wire.Filter, expiry uint32) (peers []*peer) {
 	for i := range n {
 		req := v5(fmt.Sprint("c", i))
 		req.SessionExpiry = expiry
@@ -22,17 +22,17 @@ func crowd(r *rig, n int, f wire.Filter, expiry uint32) (peers []*peer) {
 	return peers
 }
 
-// TestLargeDeliveriesWaitForRoom: what is large is handed to no more clients that do
-// not read than fit the total of all; credit comes back when there is room again.
-func TestLargeDeliveriesWaitForRoom(t *testing.T) {
+// TestLargeDeliveriesWaitForMemory checks that large deliveries to stalled clients stay
+// within the output budget and that credit returns when memory is freed.
+func TestLargeDeliveriesWaitForMemory(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const clients, size, limit = 30, 256 << 10, 4 << 20
 		r := newRig(t, Limits{OutTotal: limit, WriteTimeout: time.Hour})
-		peers := crowd(r, clients, wire.Filter{Name: "t", QoS: 1}, 1000)
+		peers := stalledClients(r, clients, wire.Filter{Name: "t", QoS: 1}, 1000)
 		body := string(make([]byte, size))
 		var took, refused []int
 		for i := range clients {
-			m := r.member(fmt.Sprint("c", i), "t")
+			m := r.consumer(fmt.Sprint("c", i), "t")
 			synctest.Wait()
 			if m.deliver(t, 0, false, rec("t", body, "mq.qos", "1")) == 1 {
 				took = append(took, i)
@@ -41,15 +41,15 @@ func TestLargeDeliveriesWaitForRoom(t *testing.T) {
 			}
 		}
 		if used := r.srv.queued.Used(); used < limit || used > limit+2*size {
-			t.Errorf("%d bytes wait, the limit is %d", used, limit)
+			t.Errorf("%d bytes buffered, limit is %d", used, limit)
 		}
 		if len(refused) == 0 {
-			t.Fatal("nothing was refused")
+			t.Fatal("no delivery was refused, want some")
 		}
 		credit := func() (n int) {
 			synctest.Wait()
 			for _, i := range refused {
-				m := r.member(fmt.Sprint("c", i), "t")
+				m := r.consumer(fmt.Sprint("c", i), "t")
 				m.mu.Lock()
 				n += max(m.credit, 0)
 				m.mu.Unlock()
@@ -58,32 +58,32 @@ func TestLargeDeliveriesWaitForRoom(t *testing.T) {
 		}
 		pass(time.Minute)
 		if n := credit(); n != 0 {
-			t.Errorf("%d credit without room", n)
+			t.Errorf("got %d credit while the budget is exhausted", n)
 		}
 		for _, i := range took {
 			peers[i].wantMessage()
 		}
 		pass(2 * pollTime)
 		if n := credit(); n < len(refused) {
-			t.Errorf("%d credit for %d clients although there is room", n, len(refused))
+			t.Errorf("got %d credit for %d clients after memory was freed", n, len(refused))
 		}
-		m := r.member(fmt.Sprint("c", refused[0]), "t")
+		m := r.consumer(fmt.Sprint("c", refused[0]), "t")
 		if m.deliver(t, 0, false, rec("t", body, "mq.qos", "1")) != 1 {
-			t.Error("refused although there is room")
+			t.Error("delivery refused after memory was freed")
 		}
 		peers[refused[0]].wantMessage()
 	})
 }
 
-// TestLargeLiveMessagesWaitForRoom: so do those that are fed from memory; who reads
-// gets them meanwhile.
-func TestLargeLiveMessagesWaitForRoom(t *testing.T) {
+// TestLargeTransientMessagesWaitForMemory checks the same for transient subscriptions, and
+// that a client that reads is not blocked.
+func TestLargeTransientMessagesWaitForMemory(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const clients, size, limit = 30, 256 << 10, 4 << 20
 		r := newRig(t, Limits{OutTotal: limit, WriteTimeout: time.Hour})
 		reader, _ := r.connect(v5("reader"))
 		reader.subscribe(wire.Filter{Name: "x", QoS: 1})
-		peers := crowd(r, clients, wire.Filter{Name: "x", QoS: 1}, 0)
+		peers := stalledClients(r, clients, wire.Filter{Name: "x", QoS: 1}, 0)
 		body := string(make([]byte, size))
 		send := func(id string) bool {
 			synctest.Wait()
@@ -91,7 +91,7 @@ func TestLargeLiveMessagesWaitForRoom(t *testing.T) {
 			return ok
 		}
 		if !send("reader") {
-			t.Error("the first one is refused")
+			t.Error("the first message was refused")
 		}
 		reader.wantMessage()
 		taken := 0
@@ -101,34 +101,34 @@ func TestLargeLiveMessagesWaitForRoom(t *testing.T) {
 			}
 		}
 		if used := r.srv.queued.Used(); taken == clients || used > limit+2*size {
-			t.Errorf("%d bytes wait, %d messages taken", used, taken)
+			t.Errorf("%d bytes buffered for %d accepted messages, want fewer", used, taken)
 		}
 		if !send("reader") {
-			t.Error("a client that reads is held up")
+			t.Error("a client that reads was blocked")
 		}
 		reader.wantMessage()
 		last := fmt.Sprint("c", clients-1)
-		room := r.member(last, "x").feed.Writable()
+		space := r.consumer(last, "x").subscriber.Writable()
 		for _, p := range peers[:taken] {
 			p.wantMessage()
 		}
-		<-room
+		<-space
 		if !send(last) {
-			t.Error("refused although there is room")
+			t.Error("message refused after memory was freed")
 		}
 		peers[clients-1].wantMessage()
 	})
 }
 
-// TestLargeMessageIsSentAgainWithRoom: what a session has under way waits for room,
-// too, and keeps its identifier.
-func TestLargeMessageIsSentAgainWithRoom(t *testing.T) {
+// TestLargeResendWaitsForMemory checks that a resend waits for memory and keeps its packet
+// ID.
+func TestLargeResendWaitsForMemory(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const limit = 4 << 20
 		r := newRig(t, Limits{OutTotal: limit})
 		p := r.durable("a", 10)
 		p.subscribe(wire.Filter{Name: "t", QoS: 1})
-		m := r.member("a", "t")
+		m := r.consumer("a", "t")
 		m.wait(t, "credit is given", func() bool { return m.credit > 0 })
 		m.deliver(t, 0, false, rec("t", string(make([]byte, 256<<10)), "mq.qos", "1"))
 		first := p.wantMessage()
@@ -142,7 +142,7 @@ func TestLargeMessageIsSentAgainWithRoom(t *testing.T) {
 		p.quiet()
 		r.srv.queued.Add(-2 * limit)
 		if again := p.wantMessage(); again.ID != first.ID || !again.Dup {
-			t.Errorf("%d, dup %v, after %d", again.ID, again.Dup, first.ID)
+			t.Errorf("resent with ID %d and DUP %v, want ID %d with DUP", again.ID, again.Dup, first.ID)
 		}
 	})
 }

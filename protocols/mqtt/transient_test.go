@@ -8,31 +8,32 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/protocols/mqtt/wire"
+	"github.com/trivium-mq/trivium/protocols/mqtt/wire/wiretest"
 )
 
 func live(t *testing.T, r *rig, id, filter string, origin kernel.ConnectionID, rc kernel.Record) (*kernel.TransientMessage, bool) {
 	t.Helper()
 	lm := &kernel.TransientMessage{Name: string(rc.Key), Record: &rc, Origin: origin}
-	return lm, r.member(id, filter).feed.Offer(lm, 0)
+	return lm, r.consumer(id, filter).subscriber.Offer(lm, 0)
 }
 
-func TestLive(t *testing.T) {
+func TestTransient(t *testing.T) {
 	r := newRig(t, Limits{})
 	p, _ := r.connect(v5("a"))
-	p.send((&wire.SubscribeRequest{ID: 7, Identifier: 300, Filters: []wire.Filter{
+	p.send((&wiretest.SubscribeRequest{ID: 7, Identifier: 300, Filters: []wire.Filter{
 		{Name: "x/#", QoS: 1}, {Name: "own", QoS: 0, Options: wire.OptionNoLocal}}}).Append(nil, wire.V5))
 	p.want(wire.Suback)
 	origin := r.node.lastID
 	if _, ok := live(t, r, "a", "own", origin, rec("own", "mine", "mq.qos", "0")); !ok {
-		t.Error("own message not taken")
+		t.Error("Offer refused the client's own message")
 	}
 	for i, qos := range []string{"0", "1"} {
 		if _, ok := live(t, r, "a", "x/#", 99, rec("x/y", "p"+qos, "mq.qos", qos)); !ok {
-			t.Error("not taken")
+			t.Error("Offer refused a message")
 		}
 		m := p.wantMessage()
 		if string(m.Payload) != "p"+qos || m.QoS != byte(i) || string(m.Topic) != "x/y" {
-			t.Errorf("%+v", m)
+			t.Errorf("unexpected message %+v", m)
 		}
 		if m.Properties.Next(); m.Properties.ID != wire.PropSubscriptionIdentifier || m.Properties.Num != 300 {
 			t.Errorf("identifier %d", m.Properties.Num)
@@ -40,9 +41,9 @@ func TestLive(t *testing.T) {
 	}
 }
 
-// Several subscribers share the encoded forms of one message, each with its own
-// packet identifier.
-func TestLiveShared(t *testing.T) {
+// TestTransientSharedEncoding checks that subscribers share a message's encodings, each
+// with its own packet ID.
+func TestTransientSharedEncoding(t *testing.T) {
 	r := newRig(t, Limits{})
 	var peers []*peer
 	for i := range 6 {
@@ -58,19 +59,19 @@ func TestLiveShared(t *testing.T) {
 		rc := rec("x", "hello", "mq.qos", "1", "k", "v", "mq.expires-at", fmt.Sprint(time.Now().UnixMilli()+5000))
 		lm := &kernel.TransientMessage{Name: "x", Record: &rc}
 		for i := range peers {
-			if !r.member(fmt.Sprint(i), "x").feed.Offer(lm, 0) {
-				t.Fatal("not taken")
+			if !r.consumer(fmt.Sprint(i), "x").subscriber.Offer(lm, 0) {
+				t.Fatal("Offer refused a message")
 			}
 		}
-		if sh := lm.Frame.(*shared); len(sh.forms) != 4 {
-			t.Errorf("%d forms", len(sh.forms))
+		if sh := lm.Frame.(*frameCache); len(sh.encodings) != 4 {
+			t.Errorf("unexpected number of encodings %d", len(sh.encodings))
 		}
 	}
 	for n := range 3 {
 		for i, p := range peers {
 			m := p.wantMessage()
 			if string(m.Payload) != "hello" || m.QoS != byte(i/4) || m.QoS == 1 && m.ID != uint16(n+1) {
-				t.Errorf("%+v", m)
+				t.Errorf("unexpected message %+v", m)
 			}
 			if p.version == wire.V5 {
 				var got []string
@@ -85,9 +86,9 @@ func TestLiveShared(t *testing.T) {
 	}
 }
 
-// A client that does not read: QoS 0 is dropped beyond a number of bytes, QoS 1
-// is not taken, and room is announced when it reads again.
-func TestLiveSlow(t *testing.T) {
+// TestTransientSlowSubscriber checks that a full buffer drops QoS 0 and refuses QoS 1
+// messages, and that Writable fires when the client reads again.
+func TestTransientSlowSubscriber(t *testing.T) {
 	r := newRig(t, Limits{SubscriberBuffer: 1 << 16})
 	p, _ := r.connect(v5("a"))
 	p.subscribe(wire.Filter{Name: "x", QoS: 1})
@@ -95,7 +96,7 @@ func TestLiveSlow(t *testing.T) {
 	taken := 0
 	for range 1000 {
 		if _, ok := live(t, r, "a", "x", 0, rec("x", big, "mq.qos", "0")); !ok {
-			t.Fatal("QoS 0 not taken")
+			t.Fatal("Offer refused a QoS 0 message")
 		}
 	}
 	dropped := r.node.counters.Discards.Count(kernel.DiscardSlowSubscriber)
@@ -105,8 +106,8 @@ func TestLiveSlow(t *testing.T) {
 	for range 1000 - int(dropped) {
 		p.wantMessage()
 	}
-	out := &r.member("a", "x").feed.conn.out
-	for booked := false; !booked; runtime.Gosched() { // what was read last may just be
+	out := &r.consumer("a", "x").subscriber.conn.out
+	for booked := false; !booked; runtime.Gosched() { // the writer may have just freed space
 		out.mu.Lock()
 		booked = out.backlog() == 0
 		out.mu.Unlock()
@@ -117,20 +118,20 @@ func TestLiveSlow(t *testing.T) {
 		}
 		taken++
 	}
-	if taken < 50 || taken > 130 {
+	if taken < 50 || released > 130 {
 		t.Errorf("%d taken", taken)
 	}
-	room := r.member("a", "x").feed.Writable()
+	space := r.consumer("a", "x").subscriber.Writable()
 	select {
-	case <-room:
-		t.Error("room at once")
+	case <-space:
+		t.Error("Writable fired while the buffer was full")
 	default:
 	}
 	for range taken {
 		p.puback(p.wantMessage(), wire.Success)
 	}
-	<-room
+	<-space
 	if _, ok := live(t, r, "a", "x", 0, rec("x", big, "mq.qos", "1")); !ok {
-		t.Error("not taken with room")
+		t.Error("Offer refused a message after Writable fired")
 	}
 }

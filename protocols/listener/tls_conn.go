@@ -1,0 +1,194 @@
+package listener
+
+import (
+	"context"
+	"crypto/tls"
+	"errors"
+	"os"
+	"sync"
+	"sync/atomic"
+	"time"
+)
+
+const (
+	// encryptChunk is the number of bytes encrypted per socket write, so that several TLS
+	// records share a system call.
+	encryptChunk = 48 << 10
+	// closeTimeout bounds the write of the close_notify alert, which blocks only if the
+	// client does not read.
+	closeTimeout = 100 * time.Millisecond
+)
+
+// tlsConn is a TLS connection that, unlike tls.Conn, stays usable after a write timeout.
+// Encrypted bytes that were not sent are kept and go out first on the next Write, which
+// may be empty.
+type tlsConn struct {
+	*tls.Conn
+	wire *tlsSocket
+	mu   sync.Mutex // serializes Write
+}
+
+func (s *tlsConn) socket() *conn { return s.wire.conn }
+
+// Write returns the number of bytes of b that the caller need not write again. After an
+// error, some of them may still be buffered.
+func (s *tlsConn) Write(b []byte) (n int, err error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for {
+		if err := s.wire.flush(); err != nil {
+			return n, err
+		}
+		if n == len(b) {
+			return n, nil
+		}
+		s.wire.cork(true)
+		m, err := s.Conn.Write(b[n:min(len(b), n+encryptChunk)])
+		s.wire.cork(false)
+		n += m
+		if err != nil {
+			return n, err
+		}
+	}
+}
+
+// Close sends close_notify, waiting at most closeTimeout, and closes the socket.
+func (s *tlsConn) Close() error {
+	s.wire.beginClose()
+	err := s.Conn.Close()
+	_ = s.wire.conn.Close() // releases the connection limits even if tls.Conn was already closed
+	return err
+}
+
+// tlsSocket is the socket beneath a tls.Conn. It buffers encrypted bytes after a write
+// timeout, because tls.Conn cannot retry a Write.
+type tlsSocket struct {
+	*conn
+	pool *Handshakes
+	held atomic.Bool // the handshake holds a slot in pool
+
+	mu       sync.Mutex
+	pending  *chunk
+	corked   bool      // more writes follow; do not flush yet
+	flushing bool      // a goroutine is flushing and will send all pending bytes
+	flushed  sync.Cond // signaled when flushing ends
+	closing  bool
+}
+
+// chunk is a pooled buffer for pending bytes.
+type chunk struct{ b []byte }
+
+var chunks = sync.Pool{New: func() any { return &chunk{b: make([]byte, 0, encryptChunk+2<<10)} }}
+
+func newTLSSocket(c *conn, pool *Handshakes) *tlsSocket {
+	s := &tlsSocket{conn: c, pool: pool}
+	s.flushed.L = &s.mu
+	return s
+}
+
+// Write buffers p and flushes unless the socket is corked or another goroutine is
+// flushing. A reader that must send a TLS response therefore never waits for the writer.
+func (s *tlsSocket) Write(p []byte) (int, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.pending == nil {
+		s.pending = chunks.Get().(*chunk)
+	}
+	s.pending.b = append(s.pending.b, p...)
+	if s.corked || s.flushing {
+		return len(p), nil
+	}
+	if err := s.flushLocked(); err != nil && !errors.Is(err, os.ErrDeadlineExceeded) {
+		return 0, err
+	}
+	return len(p), nil
+}
+
+// flush sends the pending bytes.
+func (s *tlsSocket) flush() error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for s.flushing {
+		s.flushed.Wait()
+	}
+	return s.flushLocked()
+}
+
+func (s *tlsSocket) flushLocked() (err error) {
+	s.flushing = true
+	for s.pending != nil && err == nil {
+		out := s.pending
+		s.pending = nil
+		s.mu.Unlock()
+		var n int
+		n, err = s.conn.TCPConn.Write(out.b)
+		s.mu.Lock()
+		if n < len(out.b) {
+			out.b = append(out.b[:0], out.b[n:]...)
+			if s.pending != nil {
+				out.b = append(out.b, s.pending.b...)
+			}
+			s.pending = out
+		} else if cap(out.b) <= 2*encryptChunk {
+			out.b = out.b[:0]
+			chunks.Put(out)
+		}
+	}
+	s.flushing = false
+	s.flushed.Broadcast()
+	return err
+}
+
+func (s *tlsSocket) cork(on bool) {
+	s.mu.Lock()
+	s.corked = on
+	s.mu.Unlock()
+}
+
+// beginClose shortens the write deadline for the close_notify alert.
+func (s *tlsSocket) beginClose() {
+	s.mu.Lock()
+	s.closing = true
+	s.mu.Unlock()
+	_ = s.conn.SetWriteDeadline(time.Now().Add(closeTimeout)) // also interrupts a blocked Write
+}
+
+// SetWriteDeadline sets the socket's deadline, capping the long one that tls.Conn sets for
+// close_notify.
+func (s *tlsSocket) SetWriteDeadline(t time.Time) error {
+	s.mu.Lock()
+	closing := s.closing
+	s.mu.Unlock()
+	if soon := time.Now().Add(closeTimeout); closing && t.After(soon) {
+		t = soon
+	}
+	return s.conn.SetWriteDeadline(t)
+}
+
+// begin acquires a handshake slot, which is held until the handshake next reads from the
+// client.
+func (s *tlsSocket) begin(ctx context.Context) error {
+	if s.pool == nil {
+		return nil
+	}
+	select {
+	case s.pool.slots <- struct{}{}:
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+	s.held.Store(true)
+	return nil
+}
+
+// finish releases the handshake slot.
+func (s *tlsSocket) finish() {
+	if s.held.CompareAndSwap(true, false) {
+		<-s.pool.slots
+	}
+}
+
+// Read releases the handshake slot first, because waiting for the client uses no CPU.
+func (s *tlsSocket) Read(b []byte) (int, error) {
+	s.finish()
+	return s.conn.Read(b)
+}

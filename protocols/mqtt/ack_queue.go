@@ -1,0 +1,273 @@
+package mqtt
+
+import (
+	"context"
+	"sync"
+	"sync/atomic"
+
+	"github.com/trivium-mq/trivium/protocols/mqtt/wire"
+)
+
+// ackQueue holds the PUBACKs and PUBRECs that a connection has yet to send, in the order
+// of the PUBLISH packets. Publishes complete in any order, but only completed entries at
+// the head are sent.
+//
+// The reader goroutine adds and submits entries, kernel goroutines complete them, and both
+// send them.
+type ackQueue struct {
+	// submitted is the newest token whose publish call has returned. Until then it is
+	// unknown whether any subscriber matched.
+	submitted atomic.Uint64
+
+	mu    sync.Mutex
+	ring  []ack  // power of two
+	head  uint64 // token of the oldest entry
+	next  uint64 // token of the next entry
+	limit int
+	// received holds this connection's QoS 2 publishes between PUBREC and PUBCOMP. They
+	// count against the Receive Maximum only for MQTT 5 (strict). A 3.1.1 client does not
+	// know the limit and would deadlock if they counted.
+	received   map[uint16]receipt
+	strict     bool
+	pending    map[uint16]uint64 // tokens of the QoS 2 publishes that wait for their PUBREC
+	duplicates int               // duplicates in the queue
+
+	waiting bool
+	space   chan struct{} // capacity 1
+}
+
+type ack struct {
+	id   uint16
+	pt   byte // PUBACK or PUBREC
+	code wire.Code
+	done bool
+	// outcomeUnknown means that no ack may be sent; see the function of that name.
+	outcomeUnknown bool
+	retained       bool
+	// resent marks a QoS 2 publish with DUP, which an earlier connection may have stored.
+	resent bool
+	// duplicate marks a repeat of a QoS 2 publish on this connection. It gets the result
+	// of the original, which has hasDuplicate set. It is not passed to the kernel, because
+	// on another node the PUBREL could overtake it.
+	duplicate, hasDuplicate bool
+	first                   uint64 // token of the original, if that was still queued
+}
+
+// receipt holds the reason code of a sent PUBREC and whether PUBREL has arrived.
+type receipt struct {
+	code     wire.Code
+	released bool
+}
+
+// noToken is the token of publishes that need no ack.
+const noToken = 0
+
+func (a *ackQueue) init(limit int) {
+	a.limit = limit
+	a.head, a.next = 1, 1
+	a.space = make(chan struct{}, 1)
+}
+
+// add queues the ack of a QoS 1 or 2 PUBLISH. It returns noToken if the queue is full.
+func (a *ackQueue) add(m *wire.Message) (token uint64, duplicate bool) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	e := ack{id: m.ID, pt: wire.Puback, retained: m.Retain}
+	if m.QoS == 2 {
+		e.first = a.pending[m.ID]
+		if r, ok := a.received[m.ID]; ok && r.released && !m.Dup {
+			delete(a.received, m.ID) // the ID was reused before PUBCOMP; the kernel decides whether this is a duplicate
+		} else {
+			e.code, e.done = r.code, ok
+		}
+		e.pt, e.resent, e.duplicate = wire.Pubrec, m.Dup, e.done || e.first != noToken
+	}
+	n := int(a.next - a.head)
+	if n >= a.limit || a.strict && !e.duplicate && n-a.duplicates+len(a.received) >= a.limit {
+		return noToken, false
+	}
+	if n == len(a.ring) {
+		a.grow()
+	}
+	token = a.next
+	a.next++
+	*a.at(token) = e
+	switch {
+	case e.duplicate:
+		if a.duplicates++; e.first != noToken {
+			a.at(e.first).hasDuplicate = true
+		}
+	case m.QoS == 2:
+		if a.pending == nil {
+			a.pending, a.received = make(map[uint16]uint64), make(map[uint16]receipt)
+		}
+		a.pending[m.ID] = token
+	}
+	return token, e.duplicate
+}
+
+func (a *ackQueue) grow() {
+	old := a.ring
+	a.ring = make([]ack, max(16, 2*len(old)))
+	for t := a.head; t < a.next; t++ {
+		*a.at(t) = old[t&uint64(len(old)-1)]
+	}
+}
+
+func (a *ackQueue) at(token uint64) *ack { return &a.ring[token&uint64(len(a.ring)-1)] }
+
+// complete records the result of a publish. A resent QoS 2 publish that failed before
+// duplicate detection gets no error code: the client would reuse the packet ID (4.3.3),
+// and if the kernel still has the original under that ID, it would ack the next message as
+// a duplicate.
+func (a *ackQueue) complete(token uint64, err error, lost bool) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if token < a.head || token >= a.next {
+		return
+	}
+	if e := a.at(token); !e.done {
+		if e.done = true; err != nil {
+			e.code, e.outcomeUnknown = publishReason(err), lost || e.resent && failedBeforeDedup(err)
+		}
+	}
+}
+
+// noSubscribers completes a publish that matched no subscriber, since there is nothing to
+// commit. A retained publish still waits for its commit.
+func (a *ackQueue) noSubscribers(token uint64) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if token < a.head || token >= a.next {
+		return
+	}
+	if e := a.at(token); e.code == wire.Success && !e.retained {
+		e.code, e.done = wire.NoMatchingSubscribers, true
+	}
+}
+
+// due returns the oldest ack if it is ready to send, and nil otherwise. The caller holds
+// mu.
+func (a *ackQueue) due() *ack {
+	if a.head == a.next || a.head > a.submitted.Load() {
+		return nil
+	}
+	if e := a.at(a.head); e.done {
+		return e
+	}
+	return nil
+}
+
+// drop removes the oldest ack. The caller holds mu.
+func (a *ackQueue) drop() {
+	if e := a.at(a.head); e.duplicate {
+		a.duplicates--
+	} else if e.pt == wire.Pubrec {
+		a.recordPubrec(e)
+	}
+	a.head++
+	if a.waiting {
+		a.waiting = false
+		a.space <- struct{}{}
+	}
+}
+
+// recordPubrec records that the oldest entry's PUBREC was sent and completes its
+// duplicates. The caller holds mu.
+func (a *ackQueue) recordPubrec(e *ack) {
+	if a.pending[e.id] == a.head {
+		if delete(a.pending, e.id); e.code < wire.UnspecifiedError {
+			a.received[e.id] = receipt{code: e.code}
+		}
+	}
+	for t := a.head + 1; e.hasDuplicate && t < a.next; t++ {
+		if o := a.at(t); o.first == a.head {
+			o.code, o.done = e.code, true
+		}
+	}
+}
+
+// outdated reports whether e is a duplicate of a publish whose PUBCOMP was already sent.
+// The client could mistake its PUBREC for that of the next publish with the same ID. The
+// caller holds mu.
+func (a *ackQueue) outdated(e *ack) bool {
+	if !e.duplicate || e.code >= wire.UnspecifiedError {
+		return false
+	}
+	_, open := a.received[e.id]
+	return !open
+}
+
+// inUse reports whether a QoS 2 publish with the packet ID is waiting for PUBREL.
+func (a *ackQueue) inUse(id uint16) bool {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	_, ok := a.received[id]
+	return ok
+}
+
+// unreleased returns the packet IDs of QoS 2 publishes that are known to be stored and
+// that the client has not released. It is safe for concurrent use.
+func (a *ackQueue) unreleased() []uint16 {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	list := make([]uint16, 0, len(a.received))
+	for id := range a.received {
+		list = append(list, id)
+	}
+	for t := a.head; t < a.next; t++ {
+		if e := a.at(t); e.pt == wire.Pubrec && !e.duplicate && e.done && !e.outcomeUnknown && e.code < wire.UnspecifiedError {
+			list = append(list, e.id)
+		}
+	}
+	return list
+}
+
+// release records a PUBREL, even one that arrives before the PUBREC was sent.
+func (a *ackQueue) release(id uint16) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	delete(a.pending, id)
+	if r, ok := a.received[id]; ok {
+		a.received[id] = receipt{r.code, true}
+	}
+}
+
+// completed removes QoS 2 publishes whose PUBCOMP is being sent. It returns the IDs that
+// this connection received, which a new leader may not know.
+func (a *ackQueue) completed(ids []uint16) (known []uint16) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	for _, id := range ids {
+		if _, ok := a.received[id]; ok {
+			known = append(known, id)
+			delete(a.received, id)
+		}
+	}
+	return known
+}
+
+// wait blocks until fewer than n acks are queued or ctx is done.
+func (a *ackQueue) wait(ctx context.Context, n int) error {
+	for {
+		a.mu.Lock()
+		pending := int(a.next - a.head)
+		a.waiting = pending >= n
+		a.mu.Unlock()
+		if pending < n {
+			return nil
+		}
+		select {
+		case <-a.space:
+		case <-ctx.Done():
+			a.mu.Lock()
+			a.waiting = false
+			select {
+			case <-a.space:
+			default:
+			}
+			a.mu.Unlock()
+			return ctx.Err()
+		}
+	}
+}

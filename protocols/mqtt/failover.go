@@ -1,0 +1,205 @@
+package mqtt
+
+import (
+	"errors"
+	"net"
+	"time"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/edge"
+	"github.com/trivium-mq/trivium/protocols/mqtt/wire"
+)
+
+const (
+	// leaderWaitTimeout is how long a request, and everything behind it, waits for a
+	// leader. After the timeout, requests fail immediately until there is a leader again.
+	leaderWaitTimeout = 5 * time.Second
+	// leaderPoll is the retry interval while waiting.
+	leaderPoll = 20 * time.Millisecond
+	// maxReadAhead is how many bytes are read ahead while waiting, to find pings.
+	maxReadAhead = 32 << 10
+)
+
+// onAlarm is the kernel's callback for a change of alarms.
+func (c *conn) onAlarm() {
+	c.alarms.Lock()
+	c.noLeader.Store(c.client.Alarms().Leader.On) // the lock keeps a stale snapshot from overwriting a newer one
+	c.alarms.Unlock()
+	select {
+	case c.alarmChanged <- struct{}{}:
+	default:
+	}
+}
+
+// send publishes the record in c.in. While there is no leader it retries and handles only
+// pings from the client.
+func (c *conn) send(topic string, m *wire.Message, token uint64) (matched int, err error) {
+	if matched, err = c.try(topic, m, token); err == nil {
+		c.waitTimedOut = false
+		return matched, nil
+	}
+	if !isRetriable(err) || !c.mayWait() {
+		return matched, err
+	}
+	c.flush()
+	c.in.clone() // the read buffer is reused while waiting
+	limit := time.NewTimer(leaderWaitTimeout)
+	defer limit.Stop()
+	defer c.restartKeepAlive()
+	for isRetriable(err) && c.mayWait() && c.pause(limit.C) {
+		matched, err = c.try(topic, m, token)
+	}
+	return matched, err
+}
+
+// isRetriable reports whether a publish was refused without effect and may succeed
+// shortly. CodeUnavailable comes from a node that has stepped down, possibly before the
+// alarm is raised.
+func isRetriable(err error) bool {
+	code := kernel.CodeOf(err)
+	return err != nil && (code == kernel.CodePressure || code == kernel.CodeUnavailable)
+}
+
+// failedBeforeDedup reports whether a publish failed before the leader could check it for
+// duplicates.
+func failedBeforeDedup(err error) bool {
+	return errors.Is(err, errNoLeader) || errors.Is(err, edge.ErrPressed) || kernel.CodeOf(err) == kernel.CodeUnavailable
+}
+
+// try calls sendNow unless there is no leader or the leader is in its failover grace
+// period. A remote leader could otherwise refuse the publish much later.
+func (c *conn) try(topic string, m *wire.Message, token uint64) (matched int, err error) {
+	if c.noLeader.Load() {
+		return 0, errNoLeader
+	}
+	return c.sendNow(topic, m, token)
+}
+
+// mayWait reports whether a refused publish should wait: only before the timeout and
+// without a disk, memory or replica alarm.
+func (c *conn) mayWait() bool {
+	a := c.client.Alarms()
+	return !c.waitTimedOut && !a.Disk.On && !a.Memory.On && !a.Replicas.On
+}
+
+// pause waits for a change of alarms or one poll interval. It returns false on timeout or
+// when the connection closes. Pings are answered meanwhile and the keep alive is
+// suspended.
+func (c *conn) pause(over <-chan time.Time) bool {
+	select {
+	case <-c.alarmChanged:
+		return true
+	case <-over:
+		c.waitTimedOut = true
+		return false
+	case <-c.ctx.Done():
+		return false
+	default:
+	}
+	if c.reader.Buffered() < maxReadAhead {
+		return c.answerPings()
+	}
+	poll := time.NewTimer(leaderPoll)
+	defer poll.Stop()
+	select {
+	case <-c.alarmChanged:
+	case <-poll.C:
+	case <-c.ctx.Done():
+	}
+	return true
+}
+
+// answerPings reads for one poll interval and answers the pings in the input. It returns
+// false if the connection is closed.
+func (c *conn) answerPings() bool {
+	if c.net.SetReadDeadline(time.Now().Add(leaderPoll)) != nil || c.ended.Load() || c.stopped.Load() {
+		return false // see arm
+	}
+	n, err := c.reader.Fill()
+	c.progress += n
+	for range c.reader.Pull(wire.Pingreq << 4) {
+		c.out.packet(pingresp)
+	}
+	ne, ok := errors.AsType[net.Error](err)
+	return err == nil || ok && ne.Timeout()
+}
+
+// restartKeepAlive restarts the keep alive timer after a wait.
+func (c *conn) restartKeepAlive() {
+	c.alive, c.renewed = true, time.Time{}
+	_ = c.net.SetReadDeadline(time.Time{}) // the next read reports a failure
+}
+
+// awaitLeader waits up to leaderWaitTimeout for a leader and reports whether there is one.
+func (c *conn) awaitLeader() bool {
+	if c.client.Linked() {
+		return true
+	}
+	limit := time.NewTimer(leaderWaitTimeout)
+	defer limit.Stop()
+	defer c.restartKeepAlive()
+	for !c.waitTimedOut && c.pause(limit.C) {
+		if c.client.Linked() {
+			return true
+		}
+	}
+	return c.client.Linked()
+}
+
+// errNoLeader is the result of requests while there is no leader.
+var errNoLeader error = edge.ErrUnlinked
+
+// Holding implements kernel.Holder. It returns the records that are queued, in flight, or
+// acknowledged but not yet settled.
+func (f *subscriber) Holding() []kernel.RecordID {
+	s := &f.conn.out
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	var records []kernel.RecordID
+	for i := range s.win.slots {
+		if e := &s.win.slots[i]; e.subscriber == f && e.id != 0 && !e.persisted && (e.stage == sent || e.stage == due) {
+			records = append(records, kernel.RecordID{Partition: e.partition, Offset: e.offset})
+		}
+	}
+	for _, p := range s.win.queued[s.win.queuedHead:] {
+		if p.subscriber == f {
+			records = append(records, kernel.RecordID{Partition: p.partition, Offset: p.offset})
+		}
+	}
+	runs := append(s.settles[:len(s.settles):len(s.settles)], s.acked)
+	for _, r := range runs {
+		if r.subscriber != f {
+			continue
+		}
+		for o := r.first; o <= r.last; o++ {
+			records = append(records, kernel.RecordID{Partition: r.partition, Offset: o})
+		}
+	}
+	return records
+}
+
+// Lost implements kernel.Holder. It drops those of the records that have not been sent
+// yet.
+func (f *subscriber) Lost(records []kernel.RecordID) {
+	lost := make(map[kernel.RecordID]struct{}, len(records))
+	for _, p := range records {
+		lost[p] = struct{}{}
+	}
+	is := func(partition int32, offset int64) bool {
+		_, ok := lost[kernel.RecordID{Partition: partition, Offset: offset}]
+		return ok
+	}
+	s := &f.conn.out
+	s.mu.Lock()
+	defer s.unlock()
+	s.win.dropQueued(f, is)
+	for id, p := range s.binding {
+		if e := s.win.get(id); e != nil && e.subscriber == f && e.stage == binding && is(e.partition, e.offset) {
+			delete(s.binding, id)
+			s.bindingBytes -= len(p.bytes)
+			s.win.free(id)
+		}
+	}
+}
+
+var _ kernel.Holder = (*subscriber)(nil)

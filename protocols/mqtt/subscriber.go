@@ -1,0 +1,147 @@
+package mqtt
+
+import (
+	"fmt"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/protocols/mqtt/wire"
+)
+
+// subscriber connects one subscription to its connection. It implements kernel.Consumer
+// for durable subscriptions and kernel.LiveSubscriber for transient ones. sender.mu guards
+// consumer and the fields after it.
+type subscriber struct {
+	conn       *conn
+	filter     string
+	topic      string // topic name for records that have no address of their own
+	qos        byte   // granted
+	noLocal    bool
+	asRetained bool
+	identifier uint32
+
+	consumer    consumer // nil for a transient subscription
+	credit      int      // granted, not delivered
+	needsCredit bool     // queued for credit in the window
+	isHolder    bool     // listed in window.holders
+	gone        bool     // unsubscribed, replaced or ended
+	// reserved is the memory reserved for the next Deliver. throttled means that a
+	// reservation failed; no credit is granted until memory is available.
+	reserved  int
+	throttled bool
+	// superseded holds the topics with a retained publish since the subscription began. It
+	// is nil once the initial retained messages are sent.
+	superseded map[string]struct{}
+}
+
+func newSubscriber(c *conn, sub kernel.Subscription) *subscriber {
+	f := &subscriber{
+		conn: c, filter: sub.Filter, topic: sub.Filter, qos: sub.QoS, identifier: sub.Identifier,
+		noLocal:    sub.Options&wire.OptionNoLocal != 0,
+		asRetained: sub.Options&wire.OptionRetainAsPublished != 0,
+	}
+	if kernel.IsShare(sub.Filter) {
+		if addr, _, err := kernel.ParseShare("", sub.Filter); err == nil {
+			f.topic = addr.Topic
+		}
+	}
+	return f
+}
+
+// usesWindow reports whether the subscriber's deliveries take credit from the in-flight
+// window.
+func (f *subscriber) usesWindow() bool { return f.consumer != nil && f.qos > 0 }
+
+// Deliver implements kernel.Consumer.
+func (f *subscriber) Deliver(batch []kernel.Delivery) {
+	now := kernel.Millis()
+	s := &f.conn.out
+	s.mu.Lock()
+	s.memory.reserved -= f.reserved // the batch replaces the reservation
+	f.reserved = 0
+	for i := range batch {
+		s.deliver(f, &batch[i], now)
+	}
+	if f.consumer != nil && !s.closed {
+		for _, r := range s.win.recall(f, s.total.Over() && s.backlog() >= s.capped(lowMark)) {
+			r.to.Credit(r.n)
+		}
+	}
+	s.unlock()
+}
+
+// Ended implements kernel.Consumer. An MQTT server cannot cancel a single subscription, so
+// Ended closes the connection.
+func (f *subscriber) Ended(reason error) {
+	code := wire.AdministrativeAction
+	if kernel.CodeOf(reason) == kernel.CodeAccessRefused {
+		code = wire.NotAuthorized
+	}
+	f.conn.end(code, "subscription "+f.filter+" ended: "+reasonString(reason), reason)
+}
+
+// Offer implements kernel.LiveSubscriber.
+func (f *subscriber) Offer(m *kernel.TransientMessage, _ uint64) bool {
+	if f.noLocal && m.Origin == f.conn.client.ID() {
+		return true
+	}
+	s := &f.conn.out
+	s.mu.Lock()
+	defer s.unlock()
+	if s.closed || s.overflowed.Load() {
+		s.discardUnsent(f)
+		return true
+	}
+	if f.superseded != nil && isRetained(m.Record) {
+		f.supersede(bytesOf(m.Name))
+	}
+	return s.sendTransient(f, m)
+}
+
+// Writable implements kernel.LiveSubscriber.
+func (f *subscriber) Writable() <-chan struct{} {
+	s := &f.conn.out
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.space == nil {
+		return alwaysWritable
+	}
+	return s.space
+}
+
+// Overflow implements kernel.LiveSubscriber.
+func (f *subscriber) Overflow() {
+	s := &f.conn.out
+	s.overflowed.Store(true)
+	text := fmt.Sprintf("subscriber too slow: buffer full (mqtt.subscriber_buffer is %d bytes, memory.mqtt_out is %d bytes)", s.bufferBytes, s.total.Limit())
+	f.conn.end(wire.QuotaExceeded, text, newError(wire.QuotaExceeded, text))
+}
+
+var alwaysWritable = func() chan struct{} {
+	c := make(chan struct{})
+	close(c)
+	return c
+}()
+
+// activate sets the subscriber's consumer and makes it eligible for credit.
+func (f *subscriber) activate(m consumer) {
+	if m == nil {
+		return
+	}
+	s := &f.conn.out
+	s.mu.Lock()
+	f.consumer = m
+	s.win.join(f)
+	s.mu.Unlock()
+}
+
+// deactivate returns the subscriber's credit. In-flight deliveries can still be
+// acknowledged.
+func (f *subscriber) deactivate() {
+	s := &f.conn.out
+	s.mu.Lock()
+	if !f.gone {
+		s.win.leave(f)
+		f.gone = true
+	}
+	s.mu.Unlock()
+}

@@ -1,0 +1,168 @@
+package mqtt
+
+import (
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/protocols/mqtt/wire"
+)
+
+// frameCache holds the encodings of one transient message, so that a fan-out encodes it
+// once per (version, QoS, retain, subscription identifier). It is stored in
+// TransientMessage.Frame. The first subscriber encodes directly into its buffer, because
+// most messages have only one.
+type frameCache struct {
+	qos       byte
+	retain    bool
+	expires   int64
+	encodings []encoding
+}
+
+type encoding struct {
+	version    byte
+	qos        byte
+	retain     bool
+	identifier uint32
+	frame
+}
+
+// seenOnce is stored in TransientMessage.Frame after the first subscriber.
+var seenOnce = new(frameCache)
+
+// sendTransient queues a message for a transient subscription. If the buffer is full, it
+// drops a QoS 0 message and returns false for QoS 1 or 2.
+func (s *sender) sendTransient(f *subscriber, lm *kernel.TransientMessage) bool {
+	now := lm.Record.Timestamp
+	sh, _ := lm.Frame.(*frameCache)
+	if sh == nil {
+		return s.sendTransientFirst(f, lm)
+	}
+	if sh == seenOnce {
+		sh = s.newFrameCache(lm)
+		lm.Frame = sh
+	}
+	if sh.expires != 0 {
+		now = kernel.Millis()
+	}
+	fm := s.encoding(sh, f, lm)
+	if s.tooLarge(len(fm.bytes)) {
+		s.discard(kernel.DiscardTooLarge, lm.Name)
+		return true
+	}
+	if fm.qos == 0 {
+		if s.dropLocked(len(fm.bytes), lm.Name) {
+			return true
+		}
+		s.copyFrame(&fm.frame, 0, sh.expires, now)
+		return true
+	}
+	if s.fullLocked(len(fm.bytes)) {
+		return false
+	}
+	if s.win.open() {
+		s.copyFrame(&fm.frame, s.win.take(f, fm.qos, 0, 0), sh.expires, now)
+		return true
+	}
+	s.win.enqueue(queued{frame: fm.frame, subscriber: f, qos: fm.qos, expires: sh.expires})
+	return true
+}
+
+func (s *sender) sendTransientFirst(f *subscriber, lm *kernel.TransientMessage) bool {
+	m := &s.msg
+	m.fromRecord(lm.Record, lm.Name, s.version == wire.V5)
+	fr := s.frameOf(f, m)
+	size := fr.Size()
+	if s.tooLarge(size) {
+		s.discard(kernel.DiscardTooLarge, lm.Name)
+		return true
+	}
+	var now int64
+	if m.expires != 0 {
+		now = kernel.Millis()
+	}
+	switch {
+	case fr.QoS == 0:
+		if s.dropLocked(size, lm.Name) {
+			return true
+		}
+		s.append(&fr, m, now)
+	case s.fullLocked(size):
+		return false
+	case s.win.open():
+		fr.ID = s.win.take(f, fr.QoS, 0, 0)
+		s.append(&fr, m, now)
+	default:
+		s.win.enqueue(queued{frame: encode(&fr, m), subscriber: f, qos: fr.QoS, expires: m.expires})
+	}
+	lm.Frame = seenOnce
+	return true
+}
+
+// newFrameCache returns an empty cache for the message.
+func (s *sender) newFrameCache(lm *kernel.TransientMessage) *frameCache {
+	m := &s.msg
+	m.fromRecord(lm.Record, lm.Name, false)
+	return &frameCache{qos: m.qos, retain: m.retain, expires: m.expires}
+}
+
+// encoding returns the encoded message for a subscriber, encoding it on first use.
+func (s *sender) encoding(sh *frameCache, f *subscriber, lm *kernel.TransientMessage) *encoding {
+	want := encoding{version: s.version, qos: min(f.qos, sh.qos), retain: sh.retain && f.asRetained}
+	if s.version == wire.V5 {
+		want.identifier = f.identifier
+	}
+	for i := range sh.encodings {
+		if h := &sh.encodings[i]; h.version == want.version && h.qos == want.qos && h.retain == want.retain && h.identifier == want.identifier {
+			return h
+		}
+	}
+	m := &s.msg
+	m.fromRecord(lm.Record, lm.Name, s.version == wire.V5)
+	fr := s.frameOf(f, m)
+	want.frame = encode(&fr, m)
+	sh.encodings = append(sh.encodings, want)
+	return &sh.encodings[len(sh.encodings)-1]
+}
+
+// baseBuffer is a subscriber's buffer once three quarters of Limits.OutTotal are in
+// use, so that a few stalled clients cannot take the memory of all others.
+const baseBuffer = 1 << 20
+
+// bufferLimit returns the current size of the subscriber buffer in bytes.
+func (s *sender) bufferLimit() int {
+	if int(s.total.Used()) > s.total.Limit()/4*3 {
+		return s.capped(min(s.bufferBytes, baseBuffer))
+	}
+	return s.bufferBytes
+}
+
+// fits reports whether the subscriber buffer can take size more bytes. An empty buffer
+// takes a message of any size.
+func (s *sender) fits(size int) bool {
+	used := s.backlog() - s.flushed + s.win.transientBytes
+	return used == 0 || used+size <= s.bufferLimit()
+}
+
+// dropLocked discards a QoS 0 message if the buffer is full, and reports whether it did.
+func (s *sender) dropLocked(size int, topic string) bool {
+	if s.fits(size) && s.reserveBytes(size) {
+		return false
+	}
+	s.discard(kernel.DiscardSlowSubscriber, topic)
+	return true
+}
+
+// fullLocked reports whether a QoS 1 or 2 message must wait, and if so creates the channel
+// that its publisher waits on.
+func (s *sender) fullLocked(size int) bool {
+	if s.fits(size) {
+		if s.reserveBytes(size) {
+			return false
+		}
+		s.memory.live = size
+		s.startPolling()
+	}
+	s.memory.size = max(s.memory.size, size)
+	if s.space == nil {
+		s.space = make(chan struct{})
+	}
+	return true
+}
