@@ -143,7 +143,7 @@ func (k *consumer) grant() int {
 // here; Admit checks the actual size. The caller holds out.mu.
 func (k *consumer) waitsForMemory() bool {
 	o := k.ch.c.out
-	if k.avgBytes <= assumedBytes || o.total.Open(o.overdraft(k.avgBytes)) {
+	if k.avgBytes <= assumedBytes || o.total.CanReserve(o.overdraft(k.avgBytes)) {
 		return false
 	}
 	o.pollMemory()

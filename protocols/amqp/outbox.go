@@ -128,7 +128,7 @@ func (o *outbox) overdraft(n int) int {
 // reserve takes n bytes of the shared budget for the next append and reports whether
 // it succeeded. The caller holds mu.
 func (o *outbox) reserve(n int) bool {
-	if !o.total.Book(n, o.overdraft(n)) {
+	if !o.total.Reserve(n, o.overdraft(n)) {
 		return false
 	}
 	o.reserved += n

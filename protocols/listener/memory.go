@@ -31,13 +31,13 @@ func (m *Memory) Used() int64 {
 // Over reports whether the budget is used up.
 func (m *Memory) Over() bool { return m != nil && m.used.Load() > m.limit }
 
-// Open reports whether usage is at most over bytes above the limit, in which case Book
+// CanReserve reports whether usage is at most over bytes above the limit, in which case Reserve
 // would succeed.
-func (m *Memory) Open(over int) bool { return m == nil || m.used.Load() <= m.limit+int64(over) }
+func (m *Memory) CanReserve(over int) bool { return m == nil || m.used.Load() <= m.limit+int64(over) }
 
-// Book reserves n bytes if usage is at most over bytes above the limit. Usage can
+// Reserve reserves n bytes if usage is at most over bytes above the limit. Usage can
 // therefore exceed that bound by up to n.
-func (m *Memory) Book(n, over int) bool {
+func (m *Memory) Reserve(n, over int) bool {
 	if m == nil {
 		return true
 	}

@@ -42,7 +42,7 @@ func (s *sender) overdraft(n int) int {
 }
 
 // canReserve reports whether n bytes could be reserved now.
-func (s *sender) canReserve(n int) bool { return n < largeFrame || s.total.Open(s.overdraft(n)) }
+func (s *sender) canReserve(n int) bool { return n < largeFrame || s.total.CanReserve(s.overdraft(n)) }
 
 // reserveBytes reserves n bytes that the caller appends before releasing mu. Small sizes
 // need no reservation.
@@ -50,7 +50,7 @@ func (s *sender) reserveBytes(n int) bool {
 	if n < largeFrame {
 		return true
 	}
-	if !s.total.Book(n, s.overdraft(n)) {
+	if !s.total.Reserve(n, s.overdraft(n)) {
 		return false
 	}
 	s.counted += n
