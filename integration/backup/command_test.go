@@ -34,7 +34,7 @@ func backupOf(t *testing.T, http string, more ...string) (dir string) {
 func restored(t *testing.T, from string, args ...string) *harness.Broker {
 	t.Helper()
 	dir := filepath.Join(t.TempDir(), "data")
-	expectOutput(t, 0, []string{"restore", "--from", from, "--data", dir}, "founds cluster")
+	expectOutput(t, 0, []string{"restore", "--from", from, "--data", dir}, "in the new cluster")
 	return harness.Start(t, append([]string{"--data", dir}, args...)...)
 }
 

@@ -41,13 +41,13 @@ func guest(t *testing.T, n *harness.Node) {
 // members are refused and a new node can join.
 func TestForceNewCluster(t *testing.T) {
 	cluster, left, want := lostMajority(t)
-	expectOutput(t, 2, []string{"recover", "--data", left.Dir, "--alone"}, "--yes")
-	expectOutput(t, 2, []string{"recover", "--data", left.Dir, "--alone", "--check"}, "--alone")
-	out := expectOutput(t, 0, []string{"recover", "--data", left.Dir, "--alone", "--yes"}, "node 3 is the only one of a new cluster", "is lost", "never be started again")
-	if !strings.Contains(out, "with 1, 2-") {
+	expectOutput(t, 2, []string{"recover", "--data", left.Dir, "--force-new-cluster"}, "--yes")
+	expectOutput(t, 2, []string{"recover", "--data", left.Dir, "--force-new-cluster", "--check"}, "--force-new-cluster")
+	out := expectOutput(t, 0, []string{"recover", "--data", left.Dir, "--force-new-cluster", "--yes"}, "node 3 is now the only member of the new cluster", "are lost", "Never start the other nodes")
+	if !strings.Contains(out, "with nodes 1, 2-") {
 		t.Errorf("the others are not named:\n%s", out)
 	}
-	expectOutput(t, 2, []string{"recover", "--data", left.Dir, "--alone", "--yes"}, "already")
+	expectOutput(t, 2, []string{"recover", "--data", left.Dir, "--force-new-cluster", "--yes"}, "already")
 	must(t, left.Run())
 	checkState(t, left.Addresses, want)
 	old := cluster.Nodes[0]
@@ -80,8 +80,8 @@ func TestForceNewClusterWithCorruption(t *testing.T) {
 	}
 	data[at] ^= 1
 	must(t, os.WriteFile(log, data, 0o600))
-	expectOutput(t, 1, []string{"recover", "--data", left.Dir, "--alone", "--yes"}, "damaged", "--accept-loss")
-	expectOutput(t, 0, []string{"recover", "--data", left.Dir, "--alone", "--accept-loss", "--yes"}, "damaged at", "messages and sessions: entries", "lost+", "is the only one")
+	expectOutput(t, 1, []string{"recover", "--data", left.Dir, "--force-new-cluster", "--yes"}, "damaged", "--accept-loss")
+	expectOutput(t, 0, []string{"recover", "--data", left.Dir, "--force-new-cluster", "--accept-loss", "--yes"}, "damaged at", "messages and sessions: entries", "lost+", "is the only one")
 	must(t, left.Run())
 	checkState(t, left.Addresses, counts{150, 150, 150})
 }
@@ -93,9 +93,9 @@ func TestForceNewClusterOnSingleNode(t *testing.T) {
 	c := startWorkload(t, b.Addresses)
 	c.reach(t, 20)
 	c.shutdown()
-	expectOutput(t, 2, []string{"recover", "--data", b.Dir, "--alone", "--yes"}, "in use")
+	expectOutput(t, 2, []string{"recover", "--data", b.Dir, "--force-new-cluster", "--yes"}, "in use")
 	b.Stop()
-	expectOutput(t, 2, []string{"recover", "--data", b.Dir, "--alone", "--yes"}, "already")
+	expectOutput(t, 2, []string{"recover", "--data", b.Dir, "--force-new-cluster", "--yes"}, "already")
 	b.Run()
 	checkState(t, b.Addresses, c.confirmed())
 }
@@ -126,7 +126,7 @@ func TestBackupOfAnyMember(t *testing.T) {
 	}
 	first := cluster.Nodes[0]
 	first.Dir, first.Removed = filepath.Join(t.TempDir(), "data"), false
-	expectOutput(t, 0, []string{"restore", "--from", backups[2], "--data", first.Dir, "--node-id", "1"}, "founds cluster")
+	expectOutput(t, 0, []string{"restore", "--from", backups[2], "--data", first.Dir, "--node-id", "1"}, "in the new cluster")
 	must(t, first.Run())
 	cluster.Add()
 	must(t, cluster.WaitHealthy(3*harness.Timeout))

@@ -50,25 +50,25 @@ func TestClusterCommands(t *testing.T) {
 		want(n, "cluster status", 0, "serving")
 		want(n, "cluster status -o json", 0, `"state": "standby"`)
 	}
-	want(second, fmt.Sprintf("cluster drain %d --wait", first.ID), 0, "leads nothing")
+	want(second, fmt.Sprintf("cluster drain %d --wait", first.ID), 0, "is drained")
 	if s, err := second.Status(); err != nil || !drained(s, first) {
 		t.Errorf("after the drain: %+v, %v", s, err)
 	}
 	want(first, fmt.Sprintf("cluster move 1 %d --wait", first.ID), 1, "drained")
-	want(third, fmt.Sprintf("cluster drain %d --undo", first.ID), 0, "may lead again")
+	want(third, fmt.Sprintf("cluster drain %d --undo", first.ID), 0, "can become leader again")
 	harness.Must(t, c.WaitHealthy(recoveryTimeout))
 	for _, n := range []*harness.Node{second, third, first} { // any node accepts the command
-		want(third, fmt.Sprintf("cluster move 1 %d --wait", n.ID), 0, "serves")
+		want(third, fmt.Sprintf("cluster move 1 %d --wait", n.ID), 0, "is the active leader")
 		serves(n)
 	}
-	want(third, "cluster rebalance --wait", 0, "serves")
+	want(third, "cluster rebalance --wait", 0, "is the active leader")
 	second.Kill()
 	harness.Must(t, second.Run())
 	want(second, "cluster status --wait", 0, "serving")
 	want(first, "cluster move 1 9", 1, "")
 	want(first, "cluster move one 2", 2, "")
 	want(first, "cluster drain 9", 1, "")
-	want(first, fmt.Sprintf("cluster remove %d --wait", third.ID), 0, "is removed")
+	want(first, fmt.Sprintf("cluster remove %d --wait", third.ID), 0, "removed,")
 	third.Removed = true
 	select {
 	case <-third.Ended():
@@ -81,7 +81,7 @@ func TestClusterCommands(t *testing.T) {
 	second.Kill()
 	harness.Wait(t, recoveryTimeout, "the last node knows that it is alone", func() bool {
 		out, code := command(t, first, "cluster status")
-		return code == 1 && strings.Contains(out, "no majority")
+		return code == 1 && strings.Contains(out, "quorum lost")
 	})
 	want(first, fmt.Sprintf("cluster remove %d", second.ID), 1, "")
 }

@@ -64,7 +64,7 @@ func (k *rpcWorkload) unplanned() bool {
 	for _, n := range k.c.Nodes {
 		log, err := os.ReadFile(n.Logs)
 		harness.Must(k.t, err)
-		begun += bytes.Count(log, []byte("this node serves now"))
+		begun += bytes.Count(log, []byte("this node is now the leader"))
 	}
 	return begun > k.terms
 }

@@ -28,8 +28,8 @@ func expectStartRefused(t *testing.T, b *harness.Broker, want ...string) {
 func recovers(t *testing.T, b *harness.Broker, lost ...string) string {
 	t.Helper()
 	check := expectOutput(t, 1, []string{"recover", "--data", b.Dir, "--check"}, lost...)
-	expectOutput(t, 2, []string{"recover", "--data", b.Dir}, "one of --check, --accept-loss and --alone")
-	expectOutput(t, 0, []string{"recover", "--data", b.Dir, "--accept-loss"}, append(lost, "can be started on", "lost+")...)
+	expectOutput(t, 2, []string{"recover", "--data", b.Dir}, "specify either --check")
+	expectOutput(t, 0, []string{"recover", "--data", b.Dir, "--accept-loss"}, append(lost, "can start again", "lost+")...)
 	aside, err := filepath.Glob(filepath.Join(b.Dir, "lost+*", "report.txt"))
 	must(t, err)
 	if len(aside) != 1 {
@@ -42,7 +42,7 @@ func recovers(t *testing.T, b *harness.Broker, lost ...string) string {
 			t.Errorf("the report lacks %q:\n%s", l, report)
 		}
 	}
-	expectOutput(t, 0, []string{"recover", "--data", b.Dir, "--check"}, "no damage found")
+	expectOutput(t, 0, []string{"recover", "--data", b.Dir, "--check"}, "no corruption found")
 	b.Run()
 	return check
 }
@@ -228,7 +228,7 @@ func TestRecoverVersion(t *testing.T) {
 func TestRecoverOfOtherDirectories(t *testing.T) {
 	dir := t.TempDir()
 	for _, how := range []string{"--check", "--accept-loss"} {
-		expectOutput(t, 2, []string{"recover", "--data", dir, how}, "not the data directory of a node")
+		expectOutput(t, 2, []string{"recover", "--data", dir, how}, "not a Trivium data directory")
 		expectOutput(t, 2, []string{"recover", "--data", filepath.Join(dir, "none"), how}, "no such file or directory")
 	}
 	left, err := os.ReadDir(dir)

@@ -197,7 +197,7 @@ func TestCertificatesReplacedUnder1000Connections(t *testing.T) {
 
 	harness.Must(t, os.WriteFile(cert, []byte("no certificate"), 0o600))
 	harness.Wait(t, harness.Timeout, "a line about the bad certificate", func() bool {
-		return strings.Contains(b.Output(), "ERR the TLS certificate stays as it is")
+		return strings.Contains(b.Output(), "ERR failed to reload the TLS certificate")
 	})
 	if name := serverCommonName(at.MQTT, a.Trust()); name != "third" {
 		t.Errorf("after a bad certificate: %s", name)

@@ -36,15 +36,15 @@ func TestConfigCheck(t *testing.T) {
 	harness.Must(t, os.WriteFile(file, []byte("amqp:\n  listen: 127.0.0.1:1\n  tls_listen: 127.0.0.1:1\n  lisen: x\nmqtt:\n  max_packet: 0\n"), 0o600))
 	out, complaints, code := command(t, []string{"TRIVIUM_KAFKA_ADVERTISE=0.0.0.0:9092"}, "config", "check", "--config", file, "--log-level", "loud")
 	for _, want := range []string{
-		"amqp.tls_listen: 127.0.0.1:1 is taken by amqp.listen (" + file + ":3)", file + ":4: unknown key amqp.lisen", "mqtt.max_packet: 0 is not between 1024 and 268435455 (" + file + ":6)",
-		"kafka.advertise: 0.0.0.0:9092 is no address a client can connect to (TRIVIUM_KAFKA_ADVERTISE)", "log.level: \"loud\" is none of debug, info, warn, error (--log-level)",
+		"amqp.tls_listen: 127.0.0.1:1 is already used by amqp.listen (" + file + ":3)", file + ":4: unknown key amqp.lisen", "mqtt.max_packet: 0 is not between 1024 and 268435455 (" + file + ":6)",
+		"kafka.advertise: clients cannot connect to 0.0.0.0:9092 (TRIVIUM_KAFKA_ADVERTISE)", "log.level: \"loud\" is not one of debug, info, warn, error (--log-level)",
 		"amqp.tls_listen: needs tls.cert and tls.key (" + file + ":3)",
 	} {
 		if !strings.Contains(out, want+"\n") {
 			t.Errorf("output lacks the expected error: %s", want)
 		}
 	}
-	if code != 1 || strings.Count(out, "\n") != 6 || !strings.Contains(complaints, "problems with the configuration: 6") {
+	if code != 1 || strings.Count(out, "\n") != 6 || !strings.Contains(complaints, "configuration problems found: 6") {
 		t.Errorf("exit code %d\n%s%s", code, out, complaints)
 	}
 	if out, complaints, code = command(t, nil, "config", "check"); code != 0 || out != "ok\n" {

@@ -161,7 +161,7 @@ func TestConnectionStorm(t *testing.T) {
 	a := harness.NewAuthority(t)
 	const clients = 3000
 	// Accepted clients do not log in, so they hold their slots until this timeout.
-	b, at := harness.StartSecure(t, a, "--connections-unknown-per-client", "0", "--mqtt-max-connections", "500",
+	b, at := harness.StartSecure(t, a, "--connections-unauthenticated-per-address", "0", "--mqtt-max-connections", "500",
 		"--connections-handshake-timeout", "5m")
 	calm, err := amqpClient(at.AMQP, a.Trust(), 0)
 	harness.Must(t, err)
@@ -206,7 +206,7 @@ func TestConnectionStorm(t *testing.T) {
 	if slowest > 3*time.Second {
 		t.Errorf("a confirm took %v", slowest)
 	}
-	if lines := strings.Count(b.Output(), "a connection was not accepted"); lines == 0 || lines > 1+int(took/time.Second) {
+	if lines := strings.Count(b.Output(), "connection rejected"); lines == 0 || lines > 1+int(took/time.Second) {
 		t.Errorf("%d lines about refused connections", lines)
 	}
 	for c := range served {

@@ -59,7 +59,7 @@ func TestJoiningNodeIsLive(t *testing.T) {
 		harness.Must(t, err)
 		body, _ := io.ReadAll(resp.Body)
 		harness.Must(t, resp.Body.Close())
-		if resp.StatusCode != want || want == 503 && !strings.Contains(string(body), "let into its cluster") {
+		if resp.StatusCode != want || want == 503 && !strings.Contains(string(body), "waiting to join its cluster") {
 			t.Errorf("%s: %s %s", path, resp.Status, body)
 		}
 	}

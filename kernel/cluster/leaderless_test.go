@@ -26,7 +26,7 @@ func TestRemoveWithoutQuorum(t *testing.T) {
 	if kernel.CodeOf(err) != kernel.CodeUnavailable || !strings.Contains(err.Error(), "of the 3 nodes that vote in group 0 this one reaches 1, itself included") {
 		t.Errorf("Remove: got %v, want CodeUnavailable with 1 of 3 voters reachable", err)
 	}
-	if !strings.Contains(err.Error(), "recover --alone") {
+	if !strings.Contains(err.Error(), "recover --force-new-cluster") {
 		t.Errorf("error does not name the recovery command: %v", err)
 	}
 	if took := time.Since(begin); took > 2*leaderTime {

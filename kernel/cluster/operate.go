@@ -178,7 +178,7 @@ func (n *Node) leaderless(g *Group) error {
 		}
 	}
 	return leaderless{kernel.Errorf(kernel.CodeUnavailable, "", "", "the cluster has no leader at the moment: of the %d nodes that vote in group %d this one reaches %d, itself included; "+
-		"nothing can be changed without a majority; if it is lost for good, trivium recover --alone goes on with one node", voters, g.ID, up)}
+		"nothing can be changed without a majority; if it is lost for good, trivium recover --force-new-cluster goes on with one node", voters, g.ID, up)}
 }
 
 // awaitLeader returns who leads a group, when somebody does.

@@ -60,7 +60,7 @@ func ForceNewCluster(fsys vfs.FS, dir string, accept bool, now time.Time) (NewCl
 	switch {
 	case err == nil:
 	case NeedsRecovery(err) && !accept:
-		err = fmt.Errorf("%s: %w; add --accept-loss to --alone to discard the corrupt data and list the losses", dir, err)
+		err = fmt.Errorf("%s: %w; add --accept-loss to --force-new-cluster to discard the corrupt data and list the losses", dir, err)
 	default:
 		err = fmt.Errorf("%s: %w", dir, err)
 	}

@@ -85,7 +85,7 @@ func TestRejoinTurnedOff(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	alone.Incarnation, alone.Cluster = "alone", "another" // as recover --alone does
+	alone.Incarnation, alone.Cluster = "alone", "another" // as recover --force-new-cluster does
 	if err := datadir.WriteIdentity(disk, "", alone); err != nil {
 		t.Fatal(err)
 	}

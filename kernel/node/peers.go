@@ -228,7 +228,7 @@ func (n *Node) checkClusterListener() error {
 	members := max(len(n.Catalog.Raft().Servers()), len(n.Store.Raft().Servers()))
 	if members > 1 || members == 0 && n.Identity.Joined() {
 		return fmt.Errorf("%w: %s belongs to a cluster with other nodes, but cluster.listen is off: "+
-			"start with --cluster HOST:PORT, or run `trivium recover --alone` if the other nodes are permanently lost", datadir.ErrCluster, n.cfg.DataDir)
+			"start with --cluster HOST:PORT, or run `trivium recover --force-new-cluster` if the other nodes are permanently lost", datadir.ErrCluster, n.cfg.DataDir)
 	}
 	return nil
 }

@@ -103,8 +103,8 @@ func (c *amqpClient) send(channel uint16, method uint32, args []byte) error {
 	return err
 }
 
-// frame reads the next frame that is no heartbeat. The payload is valid until
-// the next call.
+// frame reads the next frame, skipping heartbeats. The payload is valid until the next
+// call.
 func (c *amqpClient) frame() (kind byte, payload []byte, err error) {
 	for {
 		head, err := c.r.Peek(7)
@@ -166,14 +166,14 @@ func (c *amqpClient) call(channel uint16, method uint32, args []byte, reply uint
 	return c.expect(reply)
 }
 
-// remove deletes a queue; a missing one is no error.
+// remove deletes a queue. A missing queue is not an error.
 func (c *amqpClient) remove(name string) error {
 	args := append(shortstr([]byte{0, 0}, name), 0)
 	_, err := c.call(1, queueDelete, args, queueDeleteOK)
 	return err
 }
 
-// declare makes a durable queue anew.
+// declare deletes and recreates a durable queue.
 func (c *amqpClient) declare(name, queueType string) error {
 	if err := c.remove(name); err != nil {
 		return err

@@ -48,7 +48,7 @@ func amqpConfirm(ctx context.Context, o Options) (Result, error) {
 		return Result{}, err
 	}
 	res, confirmed := countWindows(windows)
-	l := newLedger(o.Publishers)
+	l := newReceivedSet(o.Publishers)
 	if err := drainQueue(ctx, o, l, res.Published); err != nil {
 		return res, err
 	}
@@ -58,7 +58,7 @@ func amqpConfirm(ctx context.Context, o Options) (Result, error) {
 	return res, setup.remove(o.Name)
 }
 
-// countWindows sums the publishers' windows up.
+// countWindows sums the counts of all publishers.
 func countWindows(windows []*window) (res Result, confirmed []uint64) {
 	for _, w := range windows {
 		p, c := w.counts()
@@ -115,9 +115,9 @@ func publish(ctx context.Context, o Options, w *window, conn net.Conn, read func
 	return w.drain()
 }
 
-// drainQueue reads the queue until count different messages have arrived, or
-// nothing has come for a few seconds.
-func drainQueue(ctx context.Context, o Options, l *ledger, count uint64) error {
+// drainQueue consumes until count distinct messages have arrived or the queue has been
+// idle for a few seconds.
+func drainQueue(ctx context.Context, o Options, l *receivedSet, count uint64) error {
 	if count == 0 {
 		return nil
 	}
@@ -129,7 +129,7 @@ func drainQueue(ctx context.Context, o Options, l *ledger, count uint64) error {
 	if err := c.consume(o.Name, 2000); err != nil {
 		return err
 	}
-	var stop arrivals
+	var stop completion
 	stop.want.Store(count)
 	finished := make(chan struct{})
 	go func() {
@@ -150,13 +150,13 @@ func drainQueue(ctx context.Context, o Options, l *ledger, count uint64) error {
 	return err
 }
 
-// startClock notes the time and the broker's CPU time.
+// startClock returns the broker's CPU time and the current time.
 func startClock(o Options) (cpu time.Duration, start time.Time) {
 	cpu, _ = cpuTime(o.PID)
 	return cpu, time.Now()
 }
 
-// stopClock returns what has passed since startClock.
+// stopClock returns the wall time and broker CPU time since startClock.
 func stopClock(o Options, cpu time.Duration, start time.Time) (elapsed, used time.Duration, err error) {
 	elapsed = time.Since(start)
 	after, err := cpuTime(o.PID)

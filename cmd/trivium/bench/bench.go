@@ -1,8 +1,7 @@
-// Package bench is the load generator behind `trivium bench`. It drives any
-// broker that speaks the protocol of the scenario, so that peers can be measured
-// by the same client in the same run. Its clients are lean on purpose: they
-// pre-encode what can be, write many messages in one call and share no lock per
-// message, so that the broker and not the client is what saturates first.
+// Package bench is the load generator behind `trivium bench`. It works with any broker
+// that speaks the scenario's protocol, so that brokers can be compared using one client.
+// The clients pre-encode messages, batch writes and avoid per-message locks, so that the
+// broker saturates before the client does.
 package bench
 
 import (
@@ -17,26 +16,26 @@ import (
 
 // Options are the parameters of one run.
 type Options struct {
-	Target      string        // host:port of the scenario's (first) protocol
-	Target2     string        // host:port of the second protocol in a mixed scenario
-	User        string        // AMQP and MQTT user, empty = anonymous where possible
-	Password    string        //
+	Target      string // host:port of the scenario's (first) protocol
+	MQTTTarget  string // host:port of the second protocol in a mixed scenario
+	User        string // AMQP and MQTT user, empty = anonymous where possible
+	Password    string
 	Size        int           // payload bytes, at least headerSize
 	Duration    time.Duration // how long publishers run
-	Messages    int           // or how many messages in all, if > 0
+	Messages    int           // total messages to publish; overrides Duration if positive
 	Publishers  int           // connections that publish
 	Outstanding int           // unconfirmed messages a publisher may have
 	Prefetch    int           // unsettled messages a consumer may have
-	Rate        int           // messages a second in all, 0 = as fast as possible
+	Rate        int           // total messages per second; 0 = as fast as possible
 	QueueType   string        // AMQP x-queue-type, empty = none sent
 	Name        string        // queue or topic used
 	PID         int           // broker process whose CPU is measured, 0 = none
-	Partitions  int           // of a Kafka topic
-	Batch       int           // most messages a publisher puts into one write, 0 = what fits 64 KiB
+	Partitions  int           // partitions of the Kafka topic
+	Batch       int           // maximum messages per write; 0 = up to 64 KiB
 }
 
-// Result is what one run measured. Rates count what completed within the
-// measured time.
+// Result holds the measurements of one run. Rates count the messages that completed within
+// the measured time.
 type Result struct {
 	Scenario   string  `json:"scenario"`
 	Target     string  `json:"target"`
@@ -52,7 +51,7 @@ type Result struct {
 	Max        float64 `json:"latency_max_ms"`
 	Lost       uint64  `json:"lost"`       // confirmed and not received, where the scenario reads back
 	Duplicates uint64  `json:"duplicates"` // received more than once
-	Checked    bool    `json:"checked"`    // lost and duplicates were looked for
+	Checked    bool    `json:"checked"`    // the scenario checked for lost and duplicate messages
 	CPUMicros  float64 `json:"broker_cpu_us_per_message,omitempty"`
 	Note       string  `json:"note,omitempty"`
 }
@@ -70,7 +69,7 @@ var scenarios = map[string]scenario{
 	"mixed":         {"QoS 1 publish over MQTT, consume and ack over AMQP", mixed},
 }
 
-// Names lists the scenarios with what they do.
+// Names returns one line per scenario with its name and description.
 func Names() []string {
 	var out []string
 	for name, s := range scenarios {
@@ -100,7 +99,7 @@ func Run(ctx context.Context, name string, o Options) (Result, error) {
 // JSON writes the result as one line of JSON.
 func (r Result) JSON(w io.Writer) error { return json.NewEncoder(w).Encode(r) }
 
-// Text writes the result for people.
+// Text writes the result in human-readable form.
 func (r Result) Text(w io.Writer) {
 	fmt.Fprintf(w, "%-14s %d B, %.1f s: %d published, %d confirmed, %d received\n", r.Scenario, r.Size, r.Seconds, r.Published, r.Confirmed, r.Received)
 	fmt.Fprintf(w, "  %.0f msg/s  %.1f MB/s  latency p50 %.2f  p99 %.2f  max %.2f ms\n", r.Rate, r.MBs, r.P50, r.P99, r.Max)

@@ -22,7 +22,7 @@ func TestHistogramQuantiles(t *testing.T) {
 }
 
 func TestLostAndDuplicateMessagesAreCounted(t *testing.T) {
-	l := newLedger(2)
+	l := newReceivedSet(2)
 	for _, seq := range []uint64{0, 1, 3, 3, 200} {
 		l.receive(0, seq)
 	}

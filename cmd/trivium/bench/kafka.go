@@ -120,7 +120,7 @@ func kafkaConsume(ctx context.Context, o Options) (Result, error) {
 		return res, err
 	}
 	defer c.Close()
-	l := newLedger(o.Publishers)
+	l := newReceivedSet(o.Publishers)
 	cpu, start := startClock(o)
 	deadline, cancel := context.WithTimeout(ctx, 30*time.Second+o.Duration)
 	defer cancel()

@@ -7,8 +7,8 @@ import (
 	"time"
 )
 
-// headerSize is what a benchmark message needs: magic, publisher, sequence,
-// send time.
+// headerSize is the size of a benchmark message's header: magic, publisher, sequence
+// number and send time.
 const headerSize = 24
 
 const magic = 0x54524956 // "TRIV"
@@ -34,18 +34,20 @@ var epoch = time.Now()
 // now is the monotonic time in nanoseconds since the process started.
 func now() int64 { return int64(time.Since(epoch)) }
 
-// ledger remembers, per publisher, which sequence numbers have arrived.
-type ledger struct {
+// receivedSet records which sequence numbers have arrived from each publisher.
+type receivedSet struct {
 	mu         sync.Mutex
 	seen       [][]uint64 // publisher -> bitset
 	received   uint64
 	duplicates uint64
 }
 
-func newLedger(publishers int) *ledger { return &ledger{seen: make([][]uint64, publishers)} }
+func newReceivedSet(publishers int) *receivedSet {
+	return &receivedSet{seen: make([][]uint64, publishers)}
+}
 
-// receive notes a message and returns how many different ones have arrived.
-func (l *ledger) receive(publisher uint32, seq uint64) (total uint64) {
+// receive records a message and returns the number of distinct messages so far.
+func (l *receivedSet) receive(publisher uint32, seq uint64) (total uint64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if int(publisher) >= len(l.seen) || seq > 1<<36 {
@@ -66,15 +68,15 @@ func (l *ledger) receive(publisher uint32, seq uint64) (total uint64) {
 }
 
 // total returns how many different messages have arrived.
-func (l *ledger) total() uint64 {
+func (l *receivedSet) total() uint64 {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.received - l.duplicates
 }
 
-// result returns what arrived, how often something came twice, and how many of
-// the given confirmed counts (publisher -> messages 0..n-1) are missing.
-func (l *ledger) result(confirmed []uint64) (received, duplicates, lost uint64) {
+// result returns the numbers of received, duplicate and lost messages. confirmed holds the
+// number of confirmed messages of each publisher.
+func (l *receivedSet) result(confirmed []uint64) (received, duplicates, lost uint64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for p, n := range confirmed {

@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// mixed publishes over MQTT at QoS 1 (Target2) and consumes and acks over AMQP
+// mixed publishes over MQTT at QoS 1 (MQTTTarget) and consumes and acks over AMQP
 // (Target) from a durable queue bound to amq.topic. Latency is end to end.
 func mixed(ctx context.Context, o Options) (Result, error) {
 	o.Outstanding = min(o.Outstanding, packetIDs-1)
@@ -24,8 +24,8 @@ func mixed(ctx context.Context, o Options) (Result, error) {
 		return Result{}, err
 	}
 	var latency histogram
-	l := newLedger(o.Publishers)
-	return publishMQTT(ctx, o, o.Target2, l, &latency, func(stop *arrivals) error {
+	l := newReceivedSet(o.Publishers)
+	return publishMQTT(ctx, o, o.MQTTTarget, l, &latency, func(stop *completion) error {
 		return c.readDeliveries(max(o.Prefetch/4, 1), func(p []byte) (bool, error) {
 			pub, seq, sent, err := parse(p)
 			if err != nil {

@@ -48,7 +48,7 @@ func dialMQTT(addr, clientID, user, password string, clean bool) (*mqttClient, e
 	defer conn.SetDeadline(time.Time{})
 	p, err := c.call(mqttConnect, append(head, body...), mqttConnack)
 	if err == nil && (len(p) < 2 || p[1] != 0) {
-		err = fmt.Errorf("CONNACK refuses: % x", p)
+		err = fmt.Errorf("connection refused by CONNACK: % x", p)
 	}
 	if err != nil {
 		conn.Close()
@@ -100,7 +100,7 @@ func (c *mqttClient) subscribe(filter string, qos byte) error {
 	body := append(mqttString([]byte{0, 1}, filter), qos)
 	p, err := c.call(mqttSubscribe, body, mqttSuback)
 	if err == nil && (len(p) < 3 || p[2] > 2) {
-		err = fmt.Errorf("SUBACK refuses: % x", p)
+		err = fmt.Errorf("subscription refused by SUBACK: % x", p)
 	}
 	return err
 }
@@ -108,7 +108,7 @@ func (c *mqttClient) subscribe(filter string, qos byte) error {
 // mqttPublication is a pre-encoded QoS 1 PUBLISH.
 type mqttPublication struct {
 	packet  []byte
-	id      int // where the packet identifier stands
+	id      int // offset of the packet identifier
 	payload int
 }
 

@@ -16,7 +16,7 @@ import (
 func mqttQoS1(ctx context.Context, o Options) (Result, error) {
 	o.Outstanding = min(o.Outstanding, packetIDs-1)
 	id := "bench-sub-" + o.Name
-	if err := forget(o, id); err != nil {
+	if err := clearSession(o, id); err != nil {
 		return Result{}, err
 	}
 	sub, err := dialMQTT(o.Target, id, o.User, o.Password, false)
@@ -27,8 +27,8 @@ func mqttQoS1(ctx context.Context, o Options) (Result, error) {
 	if err := sub.subscribe(o.Name, 1); err != nil {
 		return Result{}, err
 	}
-	l := newLedger(o.Publishers)
-	res, err := publishMQTT(ctx, o, o.Target, l, nil, func(stop *arrivals) error {
+	l := newReceivedSet(o.Publishers)
+	res, err := publishMQTT(ctx, o, o.Target, l, nil, func(stop *completion) error {
 		return sub.readPublishes(func(p []byte) (bool, error) {
 			pub, seq, _, err := parse(p)
 			if err != nil {
@@ -38,11 +38,11 @@ func mqttQoS1(ctx context.Context, o Options) (Result, error) {
 		})
 	}, sub.close)
 	sub.close()
-	return res, errors.Join(err, forget(o, id))
+	return res, errors.Join(err, clearSession(o, id))
 }
 
-// forget discards a durable session.
-func forget(o Options, id string) error {
+// clearSession discards a persistent session.
+func clearSession(o Options, id string) error {
 	c, err := dialMQTT(o.Target, id, o.User, o.Password, true)
 	if err != nil {
 		return err
@@ -52,23 +52,23 @@ func forget(o Options, id string) error {
 	return err
 }
 
-// arrivals tells a reader when everything has arrived: want is set once the
-// publishers are done.
-type arrivals struct {
+// completion tells the subscriber when all messages have arrived. want is set once the
+// publishers have finished.
+type completion struct {
 	want atomic.Uint64 // 0 = not known yet
 	last atomic.Int64
 }
 
-func (a *arrivals) arrived(total uint64) bool {
+func (a *completion) arrived(total uint64) bool {
 	a.last.Store(now())
 	want := a.want.Load()
 	return want > 0 && total >= want
 }
 
-// publishMQTT runs the MQTT publishers beside one reader and measures until the
-// reader has everything. latency, if given, replaces the PUBACK latency. hangUp
-// ends the reader's connection.
-func publishMQTT(ctx context.Context, o Options, target string, l *ledger, latency *histogram, read func(*arrivals) error, hangUp func()) (Result, error) {
+// publishMQTT runs the publishers and one subscriber, and measures until the subscriber
+// has all messages. latency, if not nil, replaces the PUBACK latency. hangUp closes the
+// subscriber's connection.
+func publishMQTT(ctx context.Context, o Options, target string, l *receivedSet, latency *histogram, read func(*completion) error, hangUp func()) (Result, error) {
 	var h histogram
 	windows := make([]*window, o.Publishers)
 	clients := make([]*mqttClient, o.Publishers)
@@ -80,7 +80,7 @@ func publishMQTT(ctx context.Context, o Options, target string, l *ledger, laten
 		}
 		defer clients[i].close()
 	}
-	var stop arrivals
+	var stop completion
 	var readErr error
 	var reading sync.WaitGroup
 	finished := make(chan struct{})
@@ -113,7 +113,7 @@ func publishMQTT(ctx context.Context, o Options, target string, l *ledger, laten
 
 // awaitReader waits for the reader, and hangs up when nothing has arrived for
 // five seconds.
-func awaitReader(ctx context.Context, stop *arrivals, finished <-chan struct{}, hangUp func()) {
+func awaitReader(ctx context.Context, stop *completion, finished <-chan struct{}, hangUp func()) {
 	stop.last.Store(now())
 	tick := time.NewTicker(100 * time.Millisecond)
 	defer tick.Stop()

@@ -6,9 +6,8 @@ import (
 	"time"
 )
 
-// window is the set of a publisher's unconfirmed messages: sequence numbers
-// first..next-1 in a ring with their send times. One goroutine takes places,
-// another confirms.
+// window tracks a publisher's unconfirmed messages: the sequence numbers first..next-1 and
+// their send times, in a ring. One goroutine reserves slots and another confirms them.
 type window struct {
 	mu        sync.Mutex
 	wake      *sync.Cond
@@ -26,8 +25,8 @@ func newWindow(outstanding int, h *histogram) *window {
 	return w
 }
 
-// take waits until at least one place is free and takes up to limit of them. It
-// returns the first sequence number and how many; 0 when the window is closed.
+// take waits for a free slot and reserves up to limit slots. It returns the first sequence
+// number and the count, which is 0 once the window is closed.
 func (w *window) take(limit int) (seq uint64, n int) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -72,7 +71,7 @@ func (w *window) confirm(seq uint64, multiple bool) (oldest uint64) {
 	return w.first
 }
 
-// close wakes everybody; take and drain return.
+// close makes all current and future calls of take and drain return.
 func (w *window) close(err error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()

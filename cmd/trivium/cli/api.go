@@ -10,18 +10,19 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"net/url"
 	"os"
 	"strings"
 	"time"
 )
 
 const (
-	requestTime = 2 * time.Minute
-	// maxAnswer bounds an answer in bytes.
-	maxAnswer = 1 << 30
+	requestTimeout = 2 * time.Minute
+	// maxResponse limits a response body, in bytes.
+	maxResponse = 1 << 30
 )
 
-// client asks one node.
+// client calls the HTTP API of one node.
 type client struct {
 	ctx            context.Context
 	base           string
@@ -30,7 +31,7 @@ type client struct {
 }
 
 func (a *app) client(ctx context.Context) (*client, error) {
-	if err := a.settings(); err != nil {
+	if err := a.resolveFlags(); err != nil {
 		return nil, err
 	}
 	c := &client{ctx: ctx, base: strings.TrimSuffix(a.url, "/") + "/api/", user: a.user, password: a.password}
@@ -42,25 +43,25 @@ func (a *app) client(ctx context.Context) (*client, error) {
 		}
 		pool := x509.NewCertPool()
 		if !pool.AppendCertsFromPEM(pem) {
-			return nil, usage("--ca-file %s holds no certificate", a.caFile)
+			return nil, usage("--ca-file %s contains no certificate", a.caFile)
 		}
 		transport.TLSClientConfig = &tls.Config{RootCAs: pool, MinVersion: tls.VersionTLS12}
 	}
-	c.http = &http.Client{Transport: transport, Timeout: requestTime}
+	c.http = &http.Client{Transport: transport, Timeout: requestTimeout}
 	return c, nil
 }
 
-// refused is a node's answer that it did not do what was asked.
-type refused struct {
+// apiError is an error response from the node.
+type apiError struct {
 	status int
 	reason string
 }
 
-func (r *refused) Error() string { return r.reason }
+func (r *apiError) Error() string { return r.reason }
 
-// missing reports whether an error says that there is no such thing.
-func missing(err error) bool {
-	r, ok := errors.AsType[*refused](err)
+// isNotFound reports whether err is a 404 response.
+func isNotFound(err error) bool {
+	r, ok := errors.AsType[*apiError](err)
 	return ok && r.status == http.StatusNotFound
 }
 
@@ -71,7 +72,7 @@ func (c *client) post(path string, body any) error {
 }
 func (c *client) remove(path string) error { return c.do(http.MethodDelete, path, nil, nil, nil) }
 
-// do sends a request and decodes the answer into out unless that is nil.
+// do sends a request and decodes the JSON response into out, unless out is nil.
 func (c *client) do(method, path string, body, out any, header http.Header) error {
 	var content io.Reader
 	switch b := body.(type) {
@@ -101,30 +102,75 @@ func (c *client) do(method, path string, body, out any, header http.Header) erro
 		return ConnectError{err}
 	}
 	defer resp.Body.Close()
-	answer, err := io.ReadAll(io.LimitReader(resp.Body, maxAnswer))
+	payload, err := io.ReadAll(io.LimitReader(resp.Body, maxResponse))
 	if err != nil {
 		return ConnectError{fmt.Errorf("%s %s: %w", method, req.URL, err)}
 	}
 	if resp.StatusCode >= 300 {
-		return refusal(resp, answer)
+		return newAPIError(resp, payload)
 	}
-	if out == nil || len(answer) == 0 {
+	if out == nil || len(payload) == 0 {
 		return nil
 	}
-	if err := json.Unmarshal(answer, out); err != nil {
-		return fmt.Errorf("%s: the answer is not that of a node: %w", req.URL, err)
+	if err := json.Unmarshal(payload, out); err != nil {
+		return fmt.Errorf("%s: unexpected response: %w", req.URL, err)
 	}
 	return nil
 }
 
-func refusal(resp *http.Response, answer []byte) error {
-	var said struct {
+func newAPIError(resp *http.Response, payload []byte) error {
+	var failure struct {
 		Error  string `json:"error"`
 		Reason any    `json:"reason"`
 	}
 	reason := resp.Status
-	if json.Unmarshal(answer, &said) == nil && said.Error != "" {
-		reason = plain(fmt.Sprint(said.Reason), resp.Request.URL)
+	if json.Unmarshal(payload, &failure) == nil && failure.Error != "" {
+		reason = describeError(fmt.Sprint(failure.Reason), resp.Request.URL)
 	}
-	return &refused{resp.StatusCode, reason}
+	return &apiError{resp.StatusCode, reason}
+}
+
+// resourceKinds maps API collections to the name of one member, for error messages.
+var resourceKinds = map[string]struct {
+	one    string
+	tenant bool // the path has a tenant before the name
+}{
+	"connections": {"connection", false}, "users": {"user", false}, "vhosts": {"tenant", false},
+	"queues": {"queue", true}, "exchanges": {"exchange", true}, "topics": {"topic", true}, "groups": {"group", true},
+	"policies": {"policy", true}, "operator-policies": {"operator policy", true},
+}
+
+// describeError replaces the API's RabbitMQ-compatible "not found" reasons by a message
+// that names the resource. It returns other reasons unchanged.
+func describeError(reason string, at *url.URL) string {
+	switch reason {
+	case "Not Found":
+		return describeNotFound(at)
+	case "vhost_not_found":
+		return "tenant not found"
+	case "vhost_or_user_not_found":
+		return "tenant or user not found"
+	}
+	return reason
+}
+
+// describeNotFound returns the message for a 404 response from an API URL.
+func describeNotFound(at *url.URL) string {
+	_, below, _ := strings.Cut(at.EscapedPath(), "/api/")
+	parts := strings.Split(below, "/")
+	for i, p := range parts {
+		if text, err := url.PathUnescape(p); err == nil {
+			parts[i] = text
+		}
+	}
+	list, known := resourceKinds[parts[0]]
+	switch {
+	case known && list.tenant && len(parts) > 2:
+		return fmt.Sprintf("%s '%s' not found in tenant '%s'", list.one, parts[2], parts[1])
+	case known && !list.tenant && len(parts) > 1:
+		return fmt.Sprintf("%s '%s' not found", list.one, parts[1])
+	case parts[0] == "cluster": // a cluster member never returns a bare 404 here
+		return "clustering is disabled: the node was started without --cluster"
+	}
+	return "not found: " + at.Path
 }

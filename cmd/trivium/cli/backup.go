@@ -12,18 +12,18 @@ import (
 	"github.com/trivium-mq/trivium/cmd/trivium/config"
 )
 
-// backupRate is how fast a backup reads at most, in bytes a second, unless said otherwise.
+// backupRate is the default read limit of a backup, in bytes per second.
 const backupRate = 32 << 20
 
 func (a *app) backupCommand() *cobra.Command {
 	var to string
 	rate := config.Bytes(backupRate)
-	cmd := a.verb("backup", "Make a backup of a node while it runs", 0, 0, func(c *client, _ []string) error {
+	cmd := a.verb("backup", "Back up a running node", 0, 0, func(c *client, _ []string) error {
 		if !filepath.IsAbs(to) {
-			return usage("--to %q is to be an absolute path: it is on the node's machine", to)
+			return usage("--to %q must be an absolute path on the node's machine", to)
 		}
 		var raw json.RawMessage
-		c.http.Timeout = 0 // it takes as long as it takes
+		c.http.Timeout = 0 // the duration depends on the data size
 		body := map[string]any{"directory": to, "rate": int64(rate)}
 		if err := c.do(http.MethodPost, "backup", body, &raw, nil); err != nil {
 			return err
@@ -37,21 +37,23 @@ func (a *app) backupCommand() *cobra.Command {
 			Damaged         []string `json:"corrupt_segments"`
 		}
 		if err := json.Unmarshal(raw, &b); err != nil {
-			return fmt.Errorf("the answer is not that of a node: %w", err)
+			return fmt.Errorf("unexpected response from the node: %w", err)
 		}
 		for _, name := range b.Damaged {
-			fmt.Fprintf(os.Stderr, "trivium: warning: segment %s was damaged or missing already, and is so in the backup\n", cell(name))
+			fmt.Fprintf(os.Stderr, "trivium: warning: segment %s was already corrupt or missing and is unusable in the backup\n", cell(name))
 		}
 		if a.format != "table" {
 			return a.printOne(raw)
 		}
-		fmt.Fprintf(a.out, "node %s: %d files, %d bytes (%d of them linked) in %s, %.1f s\n", cell(b.Node), b.Files, b.Bytes, b.Linked, cell(b.Directory), b.Seconds)
+		fmt.Fprintf(a.out, "node %s: %d files, %d bytes (%d hard-linked) in %s, %.1f s\n", cell(b.Node), b.Files, b.Bytes, b.Linked, cell(b.Directory), b.Seconds)
 		return nil
 	})
-	cmd.Long = "Make a backup of a node while it runs: a directory on the node's machine, new or empty, from which\n" +
-		"`trivium restore` makes a data directory. All that was confirmed before is in it. On the volume of the\n" +
-		"data directory files are linked where that is possible: such a backup shares the fate of the disk."
-	cmd.Flags().StringVar(&to, "to", "", "`directory` on the node's machine, new or empty, absolute")
-	cmd.Flags().TextVar(&rate, "rate", rate, "`bytes` that are read in a second at most, such as 32MiB; 0 = no limit")
+	cmd.Long = "Back up a running node into a new or empty directory on the node's machine. The backup contains\n" +
+		"every message confirmed before it started. Use `trivium restore` to restore it.\n" +
+		"\n" +
+		"On the same volume as the data directory, files are hard-linked where possible. Such a backup\n" +
+		"does not protect against the loss of that disk."
+	cmd.Flags().StringVar(&to, "to", "", "absolute path of a new or empty `directory` on the node's machine")
+	cmd.Flags().TextVar(&rate, "rate", rate, "read limit in `bytes` per second, such as 32MiB; 0 = no limit")
 	return cmd
 }

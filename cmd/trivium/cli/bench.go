@@ -19,9 +19,9 @@ func benchCommand() *cobra.Command {
 	var asJSON bool
 	cmd := &cobra.Command{
 		Use:   "bench SCENARIO",
-		Short: "Load a broker and measure it",
-		Long: "Load a broker, ours or another, and measure it.\n\nScenarios:\n  " + strings.Join(bench.Names(), "\n  ") +
-			"\n\nThe queue or topic named by --name is deleted and made anew.",
+		Short: "Run a benchmark against a broker",
+		Long: "Run a benchmark against Trivium or another broker.\n\nScenarios:\n  " + strings.Join(bench.Names(), "\n  ") +
+			"\n\nThe queue or topic named by --name is deleted and recreated.",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if len(args) != 1 {
 				return UsageError{fmt.Errorf("bench takes one scenario; see --help")}
@@ -47,21 +47,21 @@ func benchCommand() *cobra.Command {
 	}
 	f := cmd.Flags()
 	f.StringVar(&o.Target, "target", "", "broker's host:port (default: the protocol's port on 127.0.0.1; AMQP for mixed)")
-	f.StringVar(&o.Target2, "mqtt-target", "127.0.0.1:1883", "MQTT host:port for mixed")
+	f.StringVar(&o.MQTTTarget, "mqtt-target", "127.0.0.1:1883", "MQTT host:port for mixed")
 	f.StringVar(&o.User, "user", "", "user (AMQP default guest; MQTT default none)")
 	f.StringVar(&o.Password, "password", "", "password")
 	f.IntVar(&o.Size, "size", 100, "payload `bytes`")
 	f.DurationVar(&o.Duration, "duration", 10*time.Second, "how long to publish")
-	f.IntVar(&o.Messages, "messages", 0, "publish this many messages instead of for a time")
-	f.IntVar(&o.Publishers, "publishers", 1, "publishing connections")
-	f.IntVar(&o.Outstanding, "outstanding", 1000, "unconfirmed messages a publisher may have")
-	f.IntVar(&o.Prefetch, "prefetch", 1000, "unsettled messages a consumer may have")
-	f.IntVar(&o.Rate, "rate", 0, "messages a second in all, 0 = as fast as possible")
+	f.IntVar(&o.Messages, "messages", 0, "number of messages to publish; overrides --duration")
+	f.IntVar(&o.Publishers, "publishers", 1, "number of publishing connections")
+	f.IntVar(&o.Outstanding, "outstanding", 1000, "maximum unconfirmed messages per publisher")
+	f.IntVar(&o.Prefetch, "prefetch", 1000, "maximum unacknowledged messages per consumer")
+	f.IntVar(&o.Rate, "rate", 0, "total messages per second; 0 = as fast as possible")
 	f.StringVar(&o.QueueType, "queue-type", "quorum", "AMQP x-queue-type; empty sends none")
 	f.StringVar(&o.Name, "name", "", "queue or topic to use (default trivium-bench-SCENARIO)")
 	f.IntVar(&o.Partitions, "partitions", 1, "partitions of the Kafka topic")
-	f.IntVar(&o.Batch, "batch", 0, "most messages in one write, 0 = as many as fit 64 KiB (1 = a client that flushes every publish)")
-	f.IntVar(&o.PID, "pid", 0, "broker process whose CPU time is measured")
+	f.IntVar(&o.Batch, "batch", 0, "maximum messages per write; 0 = up to 64 KiB, 1 = flush every publish")
+	f.IntVar(&o.PID, "pid", 0, "process ID of the broker, to measure its CPU time")
 	f.BoolVar(&asJSON, "json", false, "print one line of JSON")
 	return cmd
 }

@@ -24,7 +24,7 @@ import (
 const (
 	caFileName    = "ca.pem"
 	caKeyFileName = "ca-key.pem"
-	// backdate allows for clocks that differ.
+	// backdate allows for clock skew between nodes.
 	backdate = time.Hour
 )
 
@@ -33,11 +33,13 @@ func (a *app) clusterCerts() *cobra.Command {
 	var days, caDays int
 	var renew bool
 	cmd := &cobra.Command{
-		Use: "certs --out DIR NODE[=HOST,...]...", Short: "Make the certificates that nodes need beyond the loopback",
-		Long: "Make the certificates that nodes need beyond the loopback: an authority, unless the directory has one\n" +
-			"(ca.pem, ca-key.pem), and for each node NODE.pem and NODE-key.pem. A certificate says which node\n" +
-			"it is; hosts are for those who use it elsewhere, too. No node is asked. Keep ca-key.pem where no\n" +
-			"node is: who has it can make nodes.",
+		Use: "certs --out DIR NODE[=HOST,...]...", Short: "Create TLS certificates for cluster nodes",
+		Long: "Create the TLS certificates that nodes need to communicate over a network. The command works\n" +
+			"offline. It writes NODE.pem and NODE-key.pem for each node, and creates a CA (ca.pem,\n" +
+			"ca-key.pem) unless the directory has one. Nodes are identified by ID; HOST names are needed only\n" +
+			"if the certificate is also used for client listeners.\n" +
+			"\n" +
+			"Do not store ca-key.pem on the nodes: anyone who has it can add nodes to the cluster.",
 		Args: func(cmd *cobra.Command, args []string) error {
 			if len(args) == 0 || out == "" {
 				return usage("usage: %s", cmd.UseLine())
@@ -49,38 +51,38 @@ func (a *app) clusterCerts() *cobra.Command {
 		},
 	}
 	cmd.Flags().StringVar(&out, "out", "", "`directory` to write to")
-	cmd.Flags().IntVar(&days, "days", 825, "how long the nodes' certificates are valid")
-	cmd.Flags().IntVar(&caDays, "ca-days", 3650, "how long the authority is, if it is new")
-	cmd.Flags().BoolVar(&renew, "renew", false, "replace certificates of nodes, by the authority that the directory has; running nodes read them again")
+	cmd.Flags().IntVar(&days, "days", 825, "validity of the node certificates, in days")
+	cmd.Flags().IntVar(&caDays, "ca-days", 3650, "validity of a newly created CA, in days")
+	cmd.Flags().BoolVar(&renew, "renew", false, "replace existing node certificates using the directory's CA; running nodes reload them")
 	return cmd
 }
 
 func (a *app) makeCerts(dir string, args []string, life, caLife time.Duration, renew bool) error {
 	if life <= 0 || caLife <= 0 {
-		return usage("--days and --ca-days are more than 0")
+		return usage("--days and --ca-days must be positive")
 	}
 	nodes := map[string][]string{}
 	var order []string
 	for _, arg := range args {
-		node, names, err := hosts(arg)
+		node, names, err := parseNodeHosts(arg)
 		if err != nil {
 			return err
 		}
 		if _, twice := nodes[node]; twice {
-			return usage("node %s is there twice", node)
+			return usage("node %s is listed twice", node)
 		}
 		if _, err := os.Stat(filepath.Join(dir, node+".pem")); err == nil && !renew {
-			return usage("%s is there already: --renew replaces it", filepath.Join(dir, node+".pem"))
+			return usage("%s already exists; use --renew to replace it", filepath.Join(dir, node+".pem"))
 		}
 		nodes[node], order = names, append(order, node)
 	}
 	if _, err := os.Stat(filepath.Join(dir, caFileName)); renew && errors.Is(err, fs.ErrNotExist) {
-		return usage("%s is not there: --renew needs the authority that has signed the certificates of the nodes", filepath.Join(dir, caFileName))
+		return usage("%s does not exist; --renew needs the CA that signed the node certificates", filepath.Join(dir, caFileName))
 	}
 	if err := os.MkdirAll(dir, 0o700); err != nil {
-		return fmt.Errorf("make the directory: %w", err)
+		return fmt.Errorf("create the directory: %w", err)
 	}
-	ca, key, err := authority(dir, caLife)
+	ca, key, err := loadOrCreateCA(dir, caLife)
 	if err != nil {
 		return err
 	}
@@ -94,29 +96,29 @@ func (a *app) makeCerts(dir string, args []string, life, caLife time.Duration, r
 	return nil
 }
 
-// authority reads the one of a directory, or makes one.
-func authority(dir string, life time.Duration) (*x509.Certificate, *ecdsa.PrivateKey, error) {
+// loadOrCreateCA returns the CA in dir, creating it if there is none.
+func loadOrCreateCA(dir string, life time.Duration) (*x509.Certificate, *ecdsa.PrivateKey, error) {
 	certFile, keyFile := filepath.Join(dir, caFileName), filepath.Join(dir, caKeyFileName)
 	raw, err := os.ReadFile(certFile)
 	if errors.Is(err, fs.ErrNotExist) {
-		return newAuthority(certFile, keyFile, life)
+		return createCA(certFile, keyFile, life)
 	}
 	if err != nil {
-		return nil, nil, fmt.Errorf("read the authority: %w", err)
+		return nil, nil, fmt.Errorf("read the CA certificate: %w", err)
 	}
 	block, _ := pem.Decode(raw)
 	if block == nil {
-		return nil, nil, usage("%s holds no certificate", certFile)
+		return nil, nil, usage("%s contains no certificate", certFile)
 	}
 	ca, err := x509.ParseCertificate(block.Bytes)
 	if err != nil {
 		return nil, nil, UsageError{fmt.Errorf("%s: %w", certFile, err)}
 	}
 	if raw, err = os.ReadFile(keyFile); err != nil {
-		return nil, nil, UsageError{fmt.Errorf("read the key of the authority: %w", err)}
+		return nil, nil, UsageError{fmt.Errorf("read the CA key: %w", err)}
 	}
 	if block, _ = pem.Decode(raw); block == nil {
-		return nil, nil, usage("%s holds no key", keyFile)
+		return nil, nil, usage("%s contains no key", keyFile)
 	}
 	parsed, err := x509.ParsePKCS8PrivateKey(block.Bytes)
 	key, ok := parsed.(*ecdsa.PrivateKey)
@@ -126,7 +128,7 @@ func authority(dir string, life time.Duration) (*x509.Certificate, *ecdsa.Privat
 	return ca, key, nil
 }
 
-func newAuthority(certFile, keyFile string, life time.Duration) (*x509.Certificate, *ecdsa.PrivateKey, error) {
+func createCA(certFile, keyFile string, life time.Duration) (*x509.Certificate, *ecdsa.PrivateKey, error) {
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
 		return nil, nil, err
@@ -136,7 +138,7 @@ func newAuthority(certFile, keyFile string, life time.Duration) (*x509.Certifica
 	t.MaxPathLenZero = true
 	der, err := x509.CreateCertificate(rand.Reader, t, t, &key.PublicKey, key)
 	if err != nil {
-		return nil, nil, fmt.Errorf("make the authority: %w", err)
+		return nil, nil, fmt.Errorf("create the CA certificate: %w", err)
 	}
 	if err := writeKey(keyFile, key); err != nil {
 		return nil, nil, err
@@ -148,7 +150,7 @@ func newAuthority(certFile, keyFile string, life time.Duration) (*x509.Certifica
 	return ca, key, err
 }
 
-// issue makes the certificate of a node.
+// issue writes the certificate and key of one node.
 func issue(dir, node string, names []string, ca *x509.Certificate, caKey *ecdsa.PrivateKey, life time.Duration) error {
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
@@ -169,7 +171,7 @@ func issue(dir, node string, names []string, ca *x509.Certificate, caKey *ecdsa.
 	}
 	der, err := x509.CreateCertificate(rand.Reader, t, ca, &key.PublicKey, caKey)
 	if err != nil {
-		return fmt.Errorf("make the certificate of node %s: %w", node, err)
+		return fmt.Errorf("create the certificate of node %s: %w", node, err)
 	}
 	if err := writeKey(filepath.Join(dir, node+"-key.pem"), key); err != nil {
 		return err
@@ -195,7 +197,7 @@ func writeKey(file string, key *ecdsa.PrivateKey) error {
 	return writePEM(file, "PRIVATE KEY", der, 0o600)
 }
 
-// writePEM replaces a file as a whole: a node may be reading it.
+// writePEM replaces file atomically, because a running node may be reading it.
 func writePEM(file, kind string, der []byte, mode fs.FileMode) error {
 	data := pem.EncodeToMemory(&pem.Block{Type: kind, Bytes: der})
 	if err := os.WriteFile(file+".tmp", data, mode); err != nil {

@@ -1,5 +1,5 @@
-// Package cli holds the commands that operate a node over its HTTP API. One
-// file per noun; api.go is the client, output.go what is printed.
+// Package cli implements the trivium command line. Most commands call a node's HTTP API
+// through the client in api.go and print with output.go; each resource has its own file.
 package cli
 
 import (
@@ -14,7 +14,7 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// Environment variables for what the flags of every command say.
+// Environment variables that provide defaults for the common flags.
 const (
 	envURL      = "TRIVIUM_URL"
 	envUser     = "TRIVIUM_USER"
@@ -27,13 +27,13 @@ const (
 	defaultTenant = "/"
 )
 
-// UsageError is a mistake in the command line: nothing was asked of the node.
+// UsageError is an invalid command line. No request was sent.
 type UsageError struct{ Err error }
 
 func (e UsageError) Error() string { return e.Err.Error() }
 func (e UsageError) Unwrap() error { return e.Err }
 
-// ConnectError says that the node cannot be reached.
+// ConnectError reports that the node could not be reached.
 type ConnectError struct{ Err error }
 
 func (e ConnectError) Error() string { return e.Err.Error() }
@@ -41,7 +41,7 @@ func (e ConnectError) Unwrap() error { return e.Err }
 
 func usage(format string, args ...any) error { return UsageError{fmt.Errorf(format, args...)} }
 
-// app is what the commands share: the flags and where they write to.
+// app holds the common flags and the standard streams of the API commands.
 type app struct {
 	url, user, password, caFile string
 	tenant, format              string
@@ -64,38 +64,38 @@ func Commands(in io.Reader, out io.Writer) []*cobra.Command {
 	return list
 }
 
-// flags adds the flags that all commands have.
+// flags adds the flags common to all API commands.
 func (a *app) flags(cmd *cobra.Command) {
 	f := cmd.PersistentFlags()
 	f.StringVar(&a.url, "url", "", "`URL` of the node's HTTP listener (default $"+envURL+" or "+defaultURL+")")
 	f.StringVar(&a.user, "user", "", "user `name` (default $"+envUser+" or "+defaultUser+")")
 	f.StringVar(&a.password, "password", "", "password (default $"+envPassword+" or guest)")
-	f.StringVar(&a.caFile, "ca-file", "", "PEM `file` of the authority that signed the node's certificate")
-	f.StringVarP(&a.tenant, "tenant", "t", "", "tenant (default "+defaultTenant+"; lists show all)")
-	f.StringVarP(&a.format, "output", "o", "table", "`format` of what is printed: table, json or yaml")
+	f.StringVar(&a.caFile, "ca-file", "", "PEM `file` with the CA certificate that verifies the node")
+	f.StringVarP(&a.tenant, "tenant", "t", "", "tenant, or virtual host (default "+defaultTenant+"; list commands default to all tenants)")
+	f.StringVarP(&a.format, "output", "o", "table", "output `format`: table, json or yaml")
 }
 
-// noun makes a command that only has commands below it.
-func noun(use, short string, below ...*cobra.Command) *cobra.Command {
+// noun returns a command that only groups subcommands.
+func noun(use, short string, subcommands ...*cobra.Command) *cobra.Command {
 	cmd := &cobra.Command{
 		Use: use, Short: short,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if len(args) > 0 {
 				return usage("%s: unknown command %q", cmd.CommandPath(), args[0])
 			}
-			return usage("%s: a command is missing; see --help", cmd.CommandPath())
+			return usage("%s: missing subcommand; see --help", cmd.CommandPath())
 		},
 	}
-	cmd.AddCommand(below...)
+	cmd.AddCommand(subcommands...)
 	return cmd
 }
 
-// verb makes a command that takes least to most arguments.
-func (a *app) verb(use, short string, least, most int, run func(c *client, args []string) error) *cobra.Command {
+// verb returns an API command that takes minArgs to maxArgs arguments.
+func (a *app) verb(use, short string, minArgs, maxArgs int, run func(c *client, args []string) error) *cobra.Command {
 	return &cobra.Command{
 		Use: use, Short: short,
 		Args: func(cmd *cobra.Command, args []string) error {
-			if len(args) < least || len(args) > most {
+			if len(args) < minArgs || len(args) > maxArgs {
 				return usage("usage: %s", cmd.UseLine())
 			}
 			return checkNames(cmd, args)
@@ -110,8 +110,8 @@ func (a *app) verb(use, short string, least, most int, run func(c *client, args 
 	}
 }
 
-// nameArguments are the arguments that name something: an empty one would ask the node
-// for something else.
+// nameArguments must not be empty, because an empty path segment would address a different
+// resource.
 var nameArguments = []string{"NAME", "USER", "EXCHANGE", "QUEUE"}
 
 // checkNames refuses empty names.
@@ -131,9 +131,9 @@ func checkNames(cmd *cobra.Command, args []string) error {
 	return nil
 }
 
-// lister makes a command that prints a listing. With scoped the listing of one
-// tenant is below that of all.
-func (a *app) lister(short, path string, scoped bool, columns ...column) *cobra.Command {
+// listCommand returns a command that prints the list at path. If scoped is set, --tenant
+// restricts the list to that tenant.
+func (a *app) listCommand(short, path string, scoped bool, columns ...column) *cobra.Command {
 	return a.verb("list", short, 0, 0, func(c *client, _ []string) error {
 		at := path
 		if scoped && a.tenant != "" {
@@ -147,8 +147,8 @@ func (a *app) lister(short, path string, scoped bool, columns ...column) *cobra.
 	})
 }
 
-// within is the path of something in the tenant.
-func (a *app) within(kind string, names ...string) string {
+// tenantPath returns the API path of a resource in the selected tenant.
+func (a *app) tenantPath(kind string, names ...string) string {
 	tenant := a.tenant
 	if tenant == "" {
 		tenant = defaultTenant
@@ -173,25 +173,25 @@ func firstOf(values ...string) string {
 	return ""
 }
 
-// settings takes what the flags leave open from the environment.
-func (a *app) settings() error {
+// resolveFlags fills unset flags from the environment and validates them.
+func (a *app) resolveFlags() error {
 	a.url = firstOf(a.url, os.Getenv(envURL), defaultURL)
 	a.user = firstOf(a.user, os.Getenv(envUser), defaultUser)
 	a.password = firstOf(a.password, os.Getenv(envPassword))
 	if a.user == defaultUser && a.password == "" {
-		a.password = defaultUser // that of a new node
+		a.password = defaultUser // the default password of guest
 	}
 	switch a.format {
 	case "table", "json", "yaml":
 	default:
-		return usage("--output is table, json or yaml, not %q", a.format)
+		return usage("--output must be table, json or yaml, not %q", a.format)
 	}
 	u, err := url.Parse(a.url)
 	if err != nil || u.Host == "" || u.Scheme != "http" && u.Scheme != "https" {
-		return usage("--url %q is no http:// or https:// address", a.url)
+		return usage("--url %q is not an http:// or https:// URL", a.url)
 	}
 	if u.User != nil {
-		return UsageError{errors.New("--url: the user belongs into --user or " + envUser)}
+		return UsageError{errors.New("--url must not contain credentials; use --user or " + envUser)}
 	}
 	return nil
 }

@@ -195,7 +195,7 @@ func TestBindingDelete(t *testing.T) {
 
 func TestErrors(t *testing.T) {
 	_, _, err := run(t, 400, `{"error":"bad_request","reason":"why not"}`, "", "queue", "declare", "q")
-	if r, ok := errors.AsType[*refused](err); !ok || r.Error() != "why not" || r.status != 400 {
+	if r, ok := errors.AsType[*apiError](err); !ok || r.Error() != "why not" || r.status != 400 {
 		t.Errorf("rejected request: got error %v, want status 400 with the server's reason", err)
 	}
 	for _, line := range []string{
@@ -248,12 +248,12 @@ func TestCredentials(t *testing.T) {
 func TestNotFoundErrorNamesResource(t *testing.T) {
 	notFound := `{"error":"Object Not Found","reason":"Not Found"}`
 	for _, c := range []struct{ answer, line, want string }{
-		{notFound, "queue delete a/b", "there is no such thing: queue 'a/b' in tenant '/'"},
-		{notFound, "queue purge q -t x", "there is no such thing: queue 'q' in tenant 'x'"},
-		{notFound, "connection close nobody", "there is no such thing: connection 'nobody'"},
-		{notFound, "cluster status", "there is no such thing: the node was started without --cluster"},
-		{notFound, "policy clear p --operator", "there is no such thing: operator policy 'p' in tenant '/'"},
-		{`{"error":"bad_request","reason":"vhost_not_found"}`, "queue declare q -t x", "there is no such tenant"},
+		{notFound, "queue delete a/b", "queue 'a/b' not found in tenant '/'"},
+		{notFound, "queue purge q -t x", "queue 'q' not found in tenant 'x'"},
+		{notFound, "connection close nobody", "connection 'nobody' not found"},
+		{notFound, "cluster status", "clustering is disabled: the node was started without --cluster"},
+		{notFound, "policy clear p --operator", "operator policy 'p' not found in tenant '/'"},
+		{`{"error":"bad_request","reason":"vhost_not_found"}`, "queue declare q -t x", "tenant not found"},
 	} {
 		if _, _, err := run(t, http.StatusNotFound, c.answer, "", strings.Fields(c.line)...); err == nil || err.Error() != c.want {
 			t.Errorf("trivium %s: %v, want %q", c.line, err, c.want)

@@ -14,7 +14,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 )
 
-// clusterInfo is the part of a cluster's status that commands look at.
+// clusterInfo holds the fields of GET /api/cluster that the commands use.
 type clusterInfo struct {
 	Cluster, Node, Refused string
 	Nodes                  []nodeInfo
@@ -26,7 +26,7 @@ type clusterInfo struct {
 	}
 }
 
-// nodeInfo is the part of a node's status that commands look at.
+// nodeInfo is one node of a clusterInfo.
 type nodeInfo struct {
 	Name     string
 	State    kernel.NodeState
@@ -35,19 +35,20 @@ type nodeInfo struct {
 }
 
 func (a *app) clusterCommand() *cobra.Command {
-	cmd := noun("cluster", "The cluster and its nodes", a.clusterStatus(), a.clusterRemove(), a.clusterDrain(),
+	cmd := noun("cluster", "Manage the cluster", a.clusterStatus(), a.clusterRemove(), a.clusterDrain(),
 		a.clusterRebalance(), a.clusterMove(), a.clusterCerts())
-	cmd.Long = "The cluster and its nodes. Any node can be asked (--url); what is to be done is done by the one\n" +
-		"that leads. In this version one node at a time serves the clients of all: the one that leads\n" +
-		"group 1, and group 0, the catalog, follows it."
+	cmd.Long = "Manage the cluster. --url may name any node; changes are forwarded to the leader.\n" +
+		"\n" +
+		"One node at a time leads both Raft groups, 0 (metadata) and 1 (messages), and handles the\n" +
+		"clients of all nodes."
 	return cmd
 }
 
 func (a *app) clusterStatus() *cobra.Command {
 	var wait bool
-	cmd := a.verb("status", "Show the nodes and who leads", 0, 0, func(c *client, _ []string) error {
+	cmd := a.verb("status", "Show the nodes and Raft groups", 0, 0, func(c *client, _ []string) error {
 		if wait {
-			if err := awaitWhole(c); err != nil {
+			if err := awaitHealthy(c); err != nil {
 				return err
 			}
 		}
@@ -62,32 +63,33 @@ func (a *app) clusterStatus() *cobra.Command {
 		if err := print(raw); err != nil {
 			return err
 		}
-		return majorities(raw)
+		return checkQuorum(raw)
 	})
-	cmd.Flags().BoolVar(&wait, "wait", false, "first wait until one node serves, and all others are reached and have caught up")
+	cmd.Flags().BoolVar(&wait, "wait", false, "first wait until there is a leader and all other nodes are reachable and caught up")
 	return cmd
 }
 
-// majorities returns an error if the node that was asked reaches no majority of the nodes
-// that vote in some group: nothing can be confirmed then, whatever the states are.
-func majorities(raw json.RawMessage) error {
+// checkQuorum returns an error if the queried node cannot reach a majority of the voters
+// of some Raft group. No write can be confirmed then, whatever the node states are.
+func checkQuorum(raw json.RawMessage) error {
 	var s clusterInfo
 	if err := json.Unmarshal(raw, &s); err != nil {
-		return fmt.Errorf("the answer is not that of a node: %w", err)
+		return fmt.Errorf("unexpected response from the node: %w", err)
 	}
 	reached := map[string]bool{}
 	for _, n := range s.Nodes {
 		reached[n.Name] = n.State != kernel.NodeUnreachable && n.State != kernel.NodeRefused
 	}
 	for _, g := range s.Groups {
-		up := 0
+		var down []string
 		for _, voter := range g.Voters {
-			if reached[voter] {
-				up++
+			if !reached[voter] {
+				down = append(down, voter)
 			}
 		}
-		if len(g.Voters) > 0 && up <= len(g.Voters)/2 {
-			return fmt.Errorf("no majority: of the %d nodes that vote in group %d node %s reaches %d, itself included", len(g.Voters), g.Group, s.Node, up)
+		if up, need := len(g.Voters)-len(down), len(g.Voters)/2+1; len(g.Voters) > 0 && up < need {
+			return fmt.Errorf("quorum lost in Raft group %d: node %s reaches %d of %d voters, %d needed; unreachable: %s",
+				g.Group, s.Node, up, len(g.Voters), need, strings.Join(down, ", "))
 		}
 	}
 	return nil
@@ -98,14 +100,14 @@ func (a *app) printCluster(raw json.RawMessage) error {
 	var s clusterInfo
 	var lists struct{ Nodes, Groups rawList }
 	if err := json.Unmarshal(raw, &s); err != nil {
-		return fmt.Errorf("the answer is not that of a node: %w", err)
+		return fmt.Errorf("unexpected response from the node: %w", err)
 	}
 	if err := json.Unmarshal(raw, &lists); err != nil {
-		return fmt.Errorf("the answer is not that of a node: %w", err)
+		return fmt.Errorf("unexpected response from the node: %w", err)
 	}
-	fmt.Fprintf(a.out, "cluster %s, as node %s sees it\n", cell(s.Cluster), cell(s.Node))
+	fmt.Fprintf(a.out, "cluster %s, as seen by node %s\n", cell(s.Cluster), cell(s.Node))
 	if s.Refused != "" {
-		fmt.Fprintf(a.out, "node %s is no member any more: %s\n", cell(s.Node), cell(s.Refused))
+		fmt.Fprintf(a.out, "node %s is no longer a member: %s\n", cell(s.Node), cell(s.Refused))
 	}
 	fmt.Fprintln(a.out)
 	err := a.print(lists.Nodes, []column{{"node", "name"}, {"state", "state"}, {"leads", "leads"}, {"draining", "draining"},
@@ -120,39 +122,40 @@ func (a *app) printCluster(raw json.RawMessage) error {
 
 func (a *app) clusterRemove() *cobra.Command {
 	var force bool
-	cmd := a.verb("remove NODE", "Remove a node for good", 1, 1, func(c *client, args []string) error {
-		at, begun := path("cluster", "nodes", args[0]), time.Now()
+	cmd := a.verb("remove NODE", "Permanently remove a node", 1, 1, func(c *client, args []string) error {
+		at, start := path("cluster", "nodes", args[0]), time.Now()
 		if force {
 			at += "?force=true"
 		}
 		if err := c.remove(at); err != nil {
 			return err
 		}
-		return a.done(begun, map[string]any{"node": args[0], "removed": true}, "node %s is removed", cell(args[0]))
+		return a.report(start, map[string]any{"node": args[0], "removed": true}, "node %s removed", cell(args[0]))
 	})
-	cmd.Long = "Remove a node for good, whether it runs or not. Its data directory cannot come back: the node may\n" +
-		"join again with an empty one. A node that runs stops serving clients and says why. It is refused\n" +
-		"when the nodes that are left and can be reached would have no majority, also with --force, as that has to\n" +
-		"confirm the removal: of several that are lost for good, remove one after the other. When the majority is\n" +
-		"lost itself no node can be removed: trivium recover --alone goes on with one."
-	cmd.Flags().BoolVar(&force, "force", false, "also if nobody else that can be reached has all data")
-	cmd.Flags().Bool("wait", false, "return when it is in no group any more, as without this flag")
+	cmd.Long = "Permanently remove a running or stopped node. A running node stops accepting clients and logs\n" +
+		"the reason. The node can rejoin only with an empty data directory.\n" +
+		"\n" +
+		"The removal is refused, even with --force, unless the remaining reachable nodes form a quorum.\n" +
+		"Remove failed nodes one at a time. If the quorum is already lost, use `trivium recover\n" +
+		"--force-new-cluster`."
+	cmd.Flags().BoolVar(&force, "force", false, "remove the node even if no other reachable node has all data")
+	cmd.Flags().Bool("wait", false, "no effect: the command always waits until the node has left all Raft groups")
 	return cmd
 }
 
 func (a *app) clusterDrain() *cobra.Command {
 	var wait, undo bool
-	cmd := a.verb("drain NODE", "Have a node lead nothing, as before maintenance", 1, 1, func(c *client, args []string) error {
-		at, begun := path("cluster", "nodes", args[0], "drain"), time.Now()
-		said := map[string]any{"node": args[0], "draining": !undo}
+	cmd := a.verb("drain NODE", "Move leadership away from a node before maintenance", 1, 1, func(c *client, args []string) error {
+		at, start := path("cluster", "nodes", args[0], "drain"), time.Now()
+		result := map[string]any{"node": args[0], "draining": !undo}
 		if undo {
 			if err := c.remove(at); err != nil {
 				return err
 			}
-			return a.done(begun, said, "node %s may lead again", cell(args[0]))
+			return a.report(start, result, "node %s can become leader again", cell(args[0]))
 		}
 		if wait {
-			if err := someoneElse(c, args[0]); err != nil {
+			if err := checkSuccessor(c, args[0]); err != nil {
 				return err
 			}
 		}
@@ -160,100 +163,99 @@ func (a *app) clusterDrain() *cobra.Command {
 			return err
 		}
 		if !wait {
-			return a.done(begun, said, "node %s is to lead nothing", cell(args[0]))
+			return a.report(start, result, "node %s is draining", cell(args[0]))
 		}
 		if err := awaitDrained(c, args[0]); err != nil {
 			return err
 		}
-		said["leads"] = []uint32{}
-		return a.done(begun, said, "node %s leads nothing", cell(args[0]))
+		result["leads"] = []uint32{}
+		return a.report(start, result, "node %s is drained", cell(args[0]))
 	})
-	cmd.Long = "Have a node lead nothing, as before maintenance: its leaderships move to others, and none comes back\n" +
-		"until that is undone. If it served, what clients of all nodes do waits for a moment, and some have to\n" +
-		"connect again."
-	cmd.Flags().BoolVar(&wait, "wait", false, "return when it leads nothing any more, and another one serves")
-	cmd.Flags().BoolVar(&undo, "undo", false, "it may lead again")
+	cmd.Long = "Move leadership away from a node, for example before maintenance. The node does not become\n" +
+		"leader again until --undo. If it was the leader, clients of all nodes pause briefly and some\n" +
+		"must reconnect."
+	cmd.Flags().BoolVar(&wait, "wait", false, "wait until the node leads no Raft group and another node has taken over")
+	cmd.Flags().BoolVar(&undo, "undo", false, "allow the node to become leader again")
 	return cmd
 }
 
 func (a *app) clusterRebalance() *cobra.Command {
 	var wait bool
-	cmd := a.verb("rebalance", "Bring the leaderships to where they belong", 0, 0, func(c *client, _ []string) error {
-		begun := time.Now()
-		var said, again struct{ Leader string }
-		if err := c.do(http.MethodPost, "cluster/rebalance", nil, &said, nil); err != nil {
+	cmd := a.verb("rebalance", "Move all Raft group leaders to one node that is not drained", 0, 0, func(c *client, _ []string) error {
+		start := time.Now()
+		var result, again struct{ Leader string }
+		if err := c.do(http.MethodPost, "cluster/rebalance", nil, &result, nil); err != nil {
 			return err
 		}
-		err := a.leads(c, begun, said.Leader, wait)
-		if _, moved := errors.AsType[elsewhere](err); !moved {
+		err := a.reportLeader(c, start, result.Leader, wait)
+		if _, moved := errors.AsType[wrongLeaderError](err); !moved {
 			return err
 		}
-		if failed := c.do(http.MethodPost, "cluster/rebalance", nil, &again, nil); failed != nil || again == said {
+		if failed := c.do(http.MethodPost, "cluster/rebalance", nil, &again, nil); failed != nil || again == result {
 			return err
 		}
-		return a.leads(c, begun, again.Leader, wait) // the first answer was of a moment before a move
+		return a.reportLeader(c, start, again.Leader, wait) // the leader changed after the first response
 	})
-	cmd.Long = "Bring the leaderships to where they belong. In this version one node leads all groups; rebalance\n" +
-		"makes sure of that, and that it is none that is drained."
-	cmd.Flags().BoolVar(&wait, "wait", false, waitServes)
+	cmd.Long = "Ensure that one node leads all Raft groups and that this node is not drained."
+	cmd.Flags().BoolVar(&wait, "wait", false, waitLeaderHelp)
 	return cmd
 }
 
 func (a *app) clusterMove() *cobra.Command {
 	var wait bool
-	cmd := a.verb("move GROUP NODE", "Hand the leadership of a group to a node", 2, 2, func(c *client, args []string) error {
+	cmd := a.verb("move GROUP NODE", "Transfer the leadership of a Raft group to a node", 2, 2, func(c *client, args []string) error {
 		if _, err := strconv.ParseUint(args[0], 10, 32); err != nil {
-			return usage("%q is no number of a group", args[0])
+			return usage("%q is not a Raft group number", args[0])
 		}
-		begun := time.Now()
+		start := time.Now()
 		if err := c.put(path("cluster", "groups", args[0], "leader"), map[string]string{"node": args[1]}); err != nil {
 			return err
 		}
-		return a.leads(c, begun, args[1], wait)
+		return a.reportLeader(c, start, args[1], wait)
 	})
-	cmd.Long = "Hand the leadership of a group to a node that votes in it. In this version groups 0 (the catalog)\n" +
-		"and 1 (all data) are led by one node: moving one moves both, and with them all clients."
-	cmd.Flags().BoolVar(&wait, "wait", false, waitServes)
+	cmd.Long = "Transfer the leadership of a Raft group to one of its voters. Groups 0 (metadata) and 1\n" +
+		"(messages) always have the same leader, so moving either moves both."
+	cmd.Flags().BoolVar(&wait, "wait", false, waitLeaderHelp)
 	return cmd
 }
 
-// waitServes says what --wait waits for where leaderships go to a node.
-const waitServes = "return when it leads all groups and serves the clients"
+// waitLeaderHelp describes --wait for the commands that transfer leadership.
+const waitLeaderHelp = "wait until the node leads all Raft groups and handles clients"
 
-// leads ends a command that has given the leadership to a node.
-func (a *app) leads(c *client, begun time.Time, node string, wait bool) error {
-	said := map[string]any{"leader": node}
+// reportLeader prints the new leader, optionally after waiting until it is active.
+func (a *app) reportLeader(c *client, start time.Time, node string, wait bool) error {
+	result := map[string]any{"leader": node}
 	if !wait {
-		return a.done(begun, said, "node %s leads", cell(node))
+		return a.report(start, result, "node %s is the leader", cell(node))
 	}
-	if err := awaitServing(c, node); err != nil {
+	if err := awaitActive(c, node); err != nil {
 		return err
 	}
-	said["serving"] = true
-	return a.done(begun, said, "node %s serves", cell(node))
+	result["serving"] = true
+	return a.report(start, result, "node %s is the active leader", cell(node))
 }
 
-// done ends a command that has changed the cluster: it prints what was done, as said or,
-// in a table's place, as text, and how long it took.
-func (a *app) done(begun time.Time, said map[string]any, text string, args ...any) error {
-	seconds := time.Since(begun).Seconds()
+// report prints the outcome and duration of a cluster change: text for table output,
+// result for JSON and YAML.
+func (a *app) report(start time.Time, result map[string]any, text string, args ...any) error {
+	seconds := time.Since(start).Seconds()
 	if a.format == "table" {
 		_, err := fmt.Fprintf(a.out, text+", %.2f s\n", append(args, seconds)...)
 		return err
 	}
-	said["seconds"] = seconds
-	raw, err := json.Marshal(said)
+	result["seconds"] = seconds
+	raw, err := json.Marshal(result)
 	if err != nil {
 		return fmt.Errorf("print: %w", err)
 	}
 	return a.printOne(raw)
 }
 
-// hosts takes NODE[=HOST,...] apart.
-func hosts(arg string) (node string, names []string, err error) {
+// parseNodeHosts parses NODE[=HOST,...].
+func parseNodeHosts(arg string) (node string, names []string, err error) {
 	node, list, given := strings.Cut(arg, "=")
 	if n, err := strconv.ParseInt(node, 10, 32); err != nil || n < 1 || node != strconv.FormatInt(n, 10) {
-		return "", nil, usage("%q is no NODE[=HOST,...]: a node is a number from 1, as in node.id", arg)
+		return "", nil, usage("%q is not NODE[=HOST,...]: NODE is a node ID of at least 1", arg)
 	}
 	for _, h := range strings.Split(list, ",") {
 		if h = strings.TrimSpace(h); h != "" {

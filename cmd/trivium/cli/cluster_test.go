@@ -54,7 +54,7 @@ func TestClusterStatusWithoutQuorum(t *testing.T) {
 			if !strings.Contains(out, "standby") || (err == nil) != good || isUsage(err) {
 				t.Errorf("cluster status -o %s with node 2 %s: got output %q, error %v; want the node list, success = %t and no usage error", format, state, out, err, good)
 			}
-			if err != nil && !strings.Contains(err.Error(), "no majority: of the 3 nodes that vote in group 0 node 3 reaches 1") {
+			if err != nil && !strings.Contains(err.Error(), "quorum lost in Raft group 0: node 3 reaches 1 of 3 voters, 2 needed; unreachable: 1, 2") {
 				t.Errorf("cluster status: got error %q, want it to report 1 of 3 voters reachable in group 0", err)
 			}
 		}
@@ -96,14 +96,14 @@ func TestClusterCommands(t *testing.T) {
 func TestClusterChangesAreReported(t *testing.T) {
 	serving := strings.Replace(twoNodes, `{"cluster":"c","node":"1"`, `{"leader":"1","cluster":"c","node":"trivium@1"`, 1)
 	for _, tt := range []struct{ args, line, json string }{
-		{"remove 2", "node 2 is removed", `"node": "2", "removed": true`},
-		{"drain 2", "node 2 is to lead nothing", `"draining": true, "node": "2"`},
-		{"drain 2 --wait", "node 2 leads nothing", `"draining": true, "leads": [], "node": "2"`},
-		{"drain 2 --undo", "node 2 may lead again", `"draining": false, "node": "2"`},
-		{"move 1 1", "node 1 leads", `"leader": "1"`},
-		{"move 1 1 --wait", "node 1 serves", `"leader": "1", "seconds": S, "serving": true`},
-		{"rebalance", "node 1 leads", `"leader": "1"`},
-		{"rebalance --wait", "node 1 serves", `"leader": "1", "seconds": S, "serving": true`},
+		{"remove 2", "node 2 removed", `"node": "2", "removed": true`},
+		{"drain 2", "node 2 is draining", `"draining": true, "node": "2"`},
+		{"drain 2 --wait", "node 2 is drained", `"draining": true, "leads": [], "node": "2"`},
+		{"drain 2 --undo", "node 2 can become leader again", `"draining": false, "node": "2"`},
+		{"move 1 1", "node 1 is the leader", `"leader": "1"`},
+		{"move 1 1 --wait", "node 1 is the active leader", `"leader": "1", "seconds": S, "serving": true`},
+		{"rebalance", "node 1 is the leader", `"leader": "1"`},
+		{"rebalance --wait", "node 1 is the active leader", `"leader": "1", "seconds": S, "serving": true`},
 	} {
 		args := append([]string{"cluster"}, strings.Fields(tt.args)...)
 		_, out, err := run(t, 200, serving, "", args...)
@@ -125,7 +125,7 @@ func TestClusterChangesAreReported(t *testing.T) {
 // draining the node, if no other node can become leader.
 func TestDrainWithoutFailoverTarget(t *testing.T) {
 	alone := `{"cluster":"c","node":"1","nodes":[{"name":"1","state":"serving","draining":false,"leads":[0,1],"replicas":[]}],"groups":[]}`
-	for answer, want := range map[string]string{alone: "the cluster has no other node", twoNodes: "all others are drained"} {
+	for answer, want := range map[string]string{alone: "the cluster has no other node", twoNodes: "all other nodes are drained"} {
 		got, _, err := run(t, 200, answer, "", "cluster", "drain", "1", "--wait")
 		if err == nil || !strings.Contains(err.Error(), want) || len(got) != 1 || got[0].method != "GET" {
 			t.Errorf("cluster drain --wait: got requests %+v, error %v; want one GET and an error containing %q", got, err, want)

@@ -12,19 +12,19 @@ import (
 )
 
 const (
-	// statusPoll is how often it is looked whether leaderships have gone where they should.
+	// statusPoll is the interval between status requests while waiting.
 	statusPoll = 100 * time.Millisecond
-	// moveTime is how long that may take.
-	moveTime = 2 * time.Minute
+	// moveTimeout limits the wait for a leadership change.
+	moveTimeout = 2 * time.Minute
 )
 
-// otherTime is how long another node may serve than the one that was to, before that is how
-// it is.
-var otherTime = 10 * time.Second
+// wrongLeaderTimeout is how long a node other than the requested one may be the active
+// leader before the transfer counts as failed.
+var wrongLeaderTimeout = 10 * time.Second
 
-// someoneElse returns an error if no other node could ever take over from one: all there
-// are is drained, or there is none. One that cannot be reached now may come back.
-func someoneElse(c *client, node string) error {
+// checkSuccessor returns an error if no other node could take over from node, because all
+// are drained or there is none. Unreachable nodes count, as they may return.
+func checkSuccessor(c *client, node string) error {
 	var s clusterInfo
 	if err := c.get("cluster", &s); err != nil {
 		return err
@@ -35,68 +35,67 @@ func someoneElse(c *client, node string) error {
 		}
 	}
 	if len(s.Nodes) > 1 {
-		return fmt.Errorf("nobody can take over from node %s: all others are drained", node)
+		return fmt.Errorf("no node can take over from node %s: all other nodes are drained", node)
 	}
-	return fmt.Errorf("nobody can take over from node %s: the cluster has no other node", node)
+	return fmt.Errorf("no node can take over from node %s: the cluster has no other node", node)
 }
 
-// whoServes returns which node serves clients, "" = nobody does now. It asks for what only
-// that node answers: who leads all groups has to load what they hold first, and may come to
-// serve nobody.
-func whoServes(c *client) (string, error) {
-	var said struct{ Node string }
-	err := c.get("overview", &said)
-	if r, ok := errors.AsType[*refused](err); ok && r.status == http.StatusServiceUnavailable {
+// activeLeader returns the node that handles clients, or "" if there is none. It requests
+// /api/overview, which only that node answers: a newly elected Raft leader must first load
+// its state, and may fail to.
+func activeLeader(c *client) (string, error) {
+	var overview struct{ Node string }
+	err := c.get("overview", &overview)
+	if r, ok := errors.AsType[*apiError](err); ok && r.status == http.StatusServiceUnavailable {
 		return "", nil
 	}
-	return strings.TrimPrefix(said.Node, "trivium@"), err
+	return strings.TrimPrefix(overview.Node, "trivium@"), err
 }
 
-// awaitDrained waits until a node leads nothing, by what the node that is asked knows, and
-// another one serves.
+// awaitDrained waits until node leads no Raft group and another node is active.
 func awaitDrained(c *client, node string) error {
-	return awaitNode(c, node, "still leads after %v, or no other node has taken over", func(s *clusterInfo, n *nodeInfo) (bool, error) {
+	return awaitNode(c, node, "is still the leader after %v, or no other node has taken over", func(s *clusterInfo, n *nodeInfo) (bool, error) {
 		if !n.Draining || len(n.Leads) > 0 || s.led(node) > 0 {
 			return false, nil
 		}
-		serves, err := whoServes(c)
-		return serves != "" && serves != node, err
+		leader, err := activeLeader(c)
+		return leader != "" && leader != node, err
 	})
 }
 
-// awaitServing waits until a node leads all groups, by what the node that is asked knows,
-// and serves. It fails when another one serves, and goes on to.
-func awaitServing(c *client, node string) error {
-	var since time.Time // that another one serves
-	return awaitNode(c, node, "does not serve after %v", func(_ *clusterInfo, n *nodeInfo) (bool, error) {
-		serves, err := whoServes(c)
+// awaitActive waits until node is the active leader. It fails if another node stays active
+// for wrongLeaderTimeout.
+func awaitActive(c *client, node string) error {
+	var since time.Time // when another node was first seen active
+	return awaitNode(c, node, "is not the active leader after %v", func(_ *clusterInfo, n *nodeInfo) (bool, error) {
+		leader, err := activeLeader(c)
 		switch {
 		case err != nil:
 			return false, err
-		case serves == node:
+		case leader == node:
 			return n.State == kernel.NodeServing, nil
-		case serves == "":
+		case leader == "":
 			since = time.Time{}
 		case since.IsZero():
 			since = time.Now()
-		case time.Since(since) > otherTime:
-			return false, elsewhere{node, serves}
+		case time.Since(since) > wrongLeaderTimeout:
+			return false, wrongLeaderError{node, leader}
 		}
 		return false, nil
 	})
 }
 
-// elsewhere is the error of who waits for a node to serve, when another one does.
-type elsewhere struct{ node, serves string }
+// wrongLeaderError reports that a node other than the requested one is active.
+type wrongLeaderError struct{ node, leader string }
 
-func (e elsewhere) Error() string {
-	return fmt.Sprintf("node %s does not serve: node %s does", e.node, e.serves)
+func (e wrongLeaderError) Error() string {
+	return fmt.Sprintf("node %s did not become the leader; node %s is the leader", e.node, e.leader)
 }
 
-// awaitNode waits until a node is as is wanted; late says what it is for too long, with
-// a verb for that time.
+// awaitNode waits until wanted holds for node. late is the timeout message, with a %v for
+// the timeout.
 func awaitNode(c *client, node, late string, wanted func(*clusterInfo, *nodeInfo) (bool, error)) error {
-	return await(c, fmt.Errorf("node %s "+late, node, moveTime), func(s *clusterInfo) (bool, error) {
+	return await(c, fmt.Errorf("node %s "+late, node, moveTimeout), func(s *clusterInfo) (bool, error) {
 		if i := slices.IndexFunc(s.Nodes, func(n nodeInfo) bool { return n.Name == node }); i >= 0 {
 			return wanted(s, &s.Nodes[i])
 		}
@@ -104,28 +103,27 @@ func awaitNode(c *client, node, late string, wanted func(*clusterInfo, *nodeInfo
 	})
 }
 
-// awaitWhole waits until one node serves and all others stand by, or are learners beside
-// enough that do.
-func awaitWhole(c *client) error {
-	late := fmt.Errorf("after %v nobody serves, or some node is not reached or has not caught up: without --wait it says which", moveTime)
-	return await(c, late, func(s *clusterInfo) (bool, error) { return s.whole(), nil })
+// awaitHealthy waits until there is one active leader, the cluster has all its voters, and
+// any further nodes are learners.
+func awaitHealthy(c *client) error {
+	late := fmt.Errorf("after %v there is no leader, or a node is unreachable or not caught up; run without --wait for details", moveTimeout)
+	return await(c, late, func(s *clusterInfo) (bool, error) { return s.healthy(), nil })
 }
 
-func (s *clusterInfo) whole() bool {
-	are := map[kernel.NodeState]int{}
+func (s *clusterInfo) healthy() bool {
+	count := map[kernel.NodeState]int{}
 	for _, n := range s.Nodes {
-		are[n.State]++
+		count[n.State]++
 	}
-	voters := are[kernel.NodeServing] + are[kernel.NodeStandby]
-	return are[kernel.NodeServing] == 1 && voters >= min(len(s.Nodes), kernel.MaxVoters) && voters+are[kernel.NodeLearner] == len(s.Nodes)
+	voters := count[kernel.NodeServing] + count[kernel.NodeStandby]
+	return count[kernel.NodeServing] == 1 && voters >= min(len(s.Nodes), kernel.MaxVoters) && voters+count[kernel.NodeLearner] == len(s.Nodes)
 }
 
-// await waits until the cluster is as is wanted, by what the node that is asked knows; after
-// moveTime it returns late.
+// await polls the cluster status until wanted holds. It returns late after moveTimeout.
 func await(c *client, late error, wanted func(*clusterInfo) (bool, error)) error {
 	tick := time.NewTicker(statusPoll)
 	defer tick.Stop()
-	for end := time.After(moveTime); ; {
+	for end := time.After(moveTimeout); ; {
 		var s clusterInfo
 		if err := c.get("cluster", &s); err != nil {
 			return err
@@ -143,7 +141,7 @@ func await(c *client, late error, wanted func(*clusterInfo) (bool, error)) error
 	}
 }
 
-// led counts the groups that a node leads; those without a leader count, too.
+// led counts the Raft groups that node leads or that have no leader.
 func (s *clusterInfo) led(node string) (n int) {
 	for _, g := range s.Groups {
 		if g.Leader == node || g.Leader == "" {

@@ -36,8 +36,8 @@ func changing(t *testing.T, overviews ...string) (asked *int) {
 // TestRebalanceJustAfterAMove checks that rebalance --wait retries if the first
 // response names the previous leader.
 func TestRebalanceJustAfterAMove(t *testing.T) {
-	defer func(before time.Duration) { otherTime = before }(otherTime)
-	otherTime = 0
+	defer func(before time.Duration) { wrongLeaderTimeout = before }(wrongLeaderTimeout)
+	wrongLeaderTimeout = 0
 	asked := 0
 	node := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		switch r.URL.Path {
@@ -52,7 +52,7 @@ func TestRebalanceJustAfterAMove(t *testing.T) {
 	}))
 	t.Cleanup(node.Close)
 	t.Setenv(envURL, node.URL)
-	if out, err := execute("", "cluster", "rebalance", "--wait"); err != nil || !strings.Contains(out, "node 1 serves") || asked != 2 {
+	if out, err := execute("", "cluster", "rebalance", "--wait"); err != nil || !strings.Contains(out, "node 1 is the active leader") || asked != 2 {
 		t.Errorf("cluster rebalance --wait: got %q, error %v after %d rebalance requests; want leader 1 after 2", out, err, asked)
 	}
 }
@@ -60,18 +60,18 @@ func TestRebalanceJustAfterAMove(t *testing.T) {
 // TestWaitForActiveLeader checks that --wait returns only when the new leader
 // serves clients, and fails if another node does so instead.
 func TestWaitForActiveLeader(t *testing.T) {
-	defer func(before time.Duration) { otherTime = before }(otherTime)
+	defer func(before time.Duration) { wrongLeaderTimeout = before }(wrongLeaderTimeout)
 	for _, command := range []string{"move 1 1", "rebalance"} {
 		asked := changing(t, "2", "", "", "1")
-		if out, err := execute("", append(append([]string{"cluster"}, strings.Fields(command)...), "--wait")...); err != nil || !strings.Contains(out, "node 1 serves") || *asked != 4 {
+		if out, err := execute("", append(append([]string{"cluster"}, strings.Fields(command)...), "--wait")...); err != nil || !strings.Contains(out, "node 1 is the active leader") || *asked != 4 {
 			t.Errorf("cluster %s --wait: got %q, error %v after %d polls; want leader 1 after 4", command, out, err, *asked)
 		}
-		otherTime = 0
+		wrongLeaderTimeout = 0
 		changing(t, "", "2")
-		if out, err := execute("", append(append([]string{"cluster"}, strings.Fields(command)...), "--wait")...); err == nil || err.Error() != "node 1 does not serve: node 2 does" {
+		if out, err := execute("", append(append([]string{"cluster"}, strings.Fields(command)...), "--wait")...); err == nil || err.Error() != "node 1 did not become the leader; node 2 is the leader" {
 			t.Errorf("cluster %s --wait: got %q, error %v; want an error that names node 2 as leader", command, out, err)
 		}
-		otherTime = 10 * time.Second
+		wrongLeaderTimeout = 10 * time.Second
 	}
 	asked := changing(t, "", "2", "1")
 	if out, err := execute("", "cluster", "drain", "2", "--wait"); err != nil || *asked != 3 {
@@ -95,7 +95,7 @@ func TestStatusWaitCondition(t *testing.T) {
 		for state := range strings.SplitSeq(states, ",") {
 			s.Nodes = append(s.Nodes, nodeInfo{State: kernel.NodeState(state)})
 		}
-		if s.whole() != want {
+		if s.healthy() != want {
 			t.Errorf("node states %s: got ready = %t, want %t", states, !want, want)
 		}
 	}

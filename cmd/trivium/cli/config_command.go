@@ -26,21 +26,21 @@ func configCheckCommand() *cobra.Command {
 	var flags config.Flags
 	cmd := &cobra.Command{
 		Use:   "check",
-		Short: "List all that is wrong with the configuration",
-		Long: "List all that is wrong with the configuration that `serve` would have with the same\n" +
-			"file, environment and flags. It opens no socket and no data directory.",
+		Short: "Validate the configuration",
+		Long: "List every problem that `serve` would find with the same file, environment and flags. No socket\n" +
+			"or data directory is opened.",
 		Args: noArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			_, err := config.Load(&flags, os.Environ())
-			return check(cmd.OutOrStdout(), err)
+			return printProblems(cmd.OutOrStdout(), err)
 		},
 	}
 	flags.Register(cmd.Flags())
 	return cmd
 }
 
-// check tells what is wrong, one problem a line.
-func check(w io.Writer, err error) error {
+// printProblems prints the problems in err, one per line.
+func printProblems(w io.Writer, err error) error {
 	problems, ok := errors.AsType[config.Problems](err)
 	if !ok {
 		_, err := fmt.Fprintln(w, "ok")
@@ -51,7 +51,7 @@ func check(w io.Writer, err error) error {
 			return err
 		}
 	}
-	return fmt.Errorf("problems with the configuration: %d", len(problems))
+	return fmt.Errorf("configuration problems found: %d", len(problems))
 }
 
 func configShowCommand() *cobra.Command {
@@ -59,7 +59,7 @@ func configShowCommand() *cobra.Command {
 	output := "yaml"
 	cmd := &cobra.Command{
 		Use:   "show",
-		Short: "Show all settings and where each comes from",
+		Short: "Show all settings and the origin of each value",
 		Args:  noArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if output != "yaml" && output != "json" {
@@ -73,6 +73,6 @@ func configShowCommand() *cobra.Command {
 		},
 	}
 	flags.Register(cmd.Flags())
-	cmd.Flags().StringVarP(&output, "output", "o", output, "yaml or json")
+	cmd.Flags().StringVarP(&output, "output", "o", output, "output `format`: yaml or json")
 	return cmd
 }

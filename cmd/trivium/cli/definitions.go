@@ -12,11 +12,11 @@ import (
 func (a *app) definitionsCommand() *cobra.Command {
 	at := func() string {
 		if a.tenant != "" {
-			return a.within("definitions")
+			return a.tenantPath("definitions")
 		}
 		return "definitions"
 	}
-	export := a.verb("export [FILE]", "Write users, tenants, permissions, queues, exchanges, bindings and policies", 0, 1, func(c *client, args []string) error {
+	export := a.verb("export [FILE]", "Export users, tenants, permissions, queues, exchanges, bindings and policies", 0, 1, func(c *client, args []string) error {
 		var all json.RawMessage
 		if err := c.get(at(), &all); err != nil {
 			return err
@@ -27,12 +27,12 @@ func (a *app) definitionsCommand() *cobra.Command {
 			}
 			return a.printOne(all)
 		}
-		if err := os.WriteFile(args[0], append(all, '\n'), 0o600); err != nil { // it holds password hashes
+		if err := os.WriteFile(args[0], append(all, '\n'), 0o600); err != nil { // the export contains password hashes
 			return fmt.Errorf("write the definitions: %w", err)
 		}
 		return nil
 	})
-	restore := a.verb("import FILE", "Make what an export of Trivium or RabbitMQ holds; - is standard input", 1, 1, func(c *client, args []string) error {
+	restore := a.verb("import FILE", "Import definitions from Trivium or RabbitMQ; - reads standard input", 1, 1, func(c *client, args []string) error {
 		var raw []byte
 		var err error
 		if args[0] == "-" {
@@ -48,5 +48,5 @@ func (a *app) definitionsCommand() *cobra.Command {
 		}
 		return c.post(at(), raw)
 	})
-	return noun("definitions", "Everything that was declared", export, restore)
+	return noun("definitions", "Export and import definitions", export, restore)
 }

@@ -25,20 +25,21 @@ func hashCommand() *cobra.Command {
 	var form string
 	cmd := &cobra.Command{
 		Use:   "hash-password",
-		Short: "Hash a password for admin.password_hash, or for definitions",
-		Long: "Hash a password for admin.password_hash, or for definitions. The password is asked for,\n" +
-			"or is the first line of the standard input. From a hash no SCRAM keys can be made: a user\n" +
-			"with one logs in with his password in clear.",
+		Short: "Hash a password for admin.password_hash or a definitions file",
+		Long: "Hash a password for admin.password_hash or a definitions file. The password is read from the\n" +
+			"terminal or from the first line of standard input.\n" +
+			"\n" +
+			"SCRAM keys cannot be derived from a hash, so a user defined by a hash cannot log in with SCRAM.",
 		Args: noArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if form != formatBcrypt && form != formatRabbit {
-				return UsageError{fmt.Errorf("format %q is none of %s, %s", form, formatBcrypt, formatRabbit)}
+				return UsageError{fmt.Errorf("format %q is not one of %s, %s", form, formatBcrypt, formatRabbit)}
 			}
 			password, err := readPassword(cmd.InOrStdin(), cmd.ErrOrStderr())
 			if err != nil {
 				return err
 			}
-			text, err := hashed(form, password)
+			text, err := hashPassword(form, password)
 			if err != nil {
 				return UsageError{err}
 			}
@@ -50,9 +51,9 @@ func hashCommand() *cobra.Command {
 	return cmd
 }
 
-// hashed is a password's hash as auth.ParseHash reads it.
-func hashed(format, password string) (string, error) {
-	h, err := auth.HashPassword(password) // which checks it, too
+// hashPassword returns the hash of password in the text form that auth.ParseHash reads.
+func hashPassword(format, password string) (string, error) {
+	h, err := auth.HashPassword(password) // also validates the password
 	if err != nil {
 		return "", err
 	}
@@ -61,13 +62,13 @@ func hashed(format, password string) (string, error) {
 	}
 	text := auth.FormatHash(h)
 	if again, err := auth.ParseHash(text, kernel.HashNone); err != nil || !auth.CheckPassword(again, password) {
-		return "", fmt.Errorf("the hash does not fit the password: %w", err)
+		return "", fmt.Errorf("the generated hash does not match the password: %w", err)
 	}
 	return text, nil
 }
 
-// readPassword asks for a password, twice and without echo, at a terminal; else
-// it is the first line of in.
+// readPassword prompts twice without echo if in is a terminal, and otherwise reads the
+// first line of in.
 func readPassword(in io.Reader, out io.Writer) (string, error) {
 	f, ok := in.(*os.File)
 	if !ok || !term.IsTerminal(int(f.Fd())) {
@@ -78,7 +79,7 @@ func readPassword(in io.Reader, out io.Writer) (string, error) {
 		return strings.TrimRight(line, "\r\n"), nil
 	}
 	var typed [2]string
-	for i, prompt := range []string{"Password: ", "Again: "} {
+	for i, prompt := range []string{"Password: ", "Repeat password: "} {
 		fmt.Fprint(out, prompt)
 		b, err := term.ReadPassword(int(f.Fd()))
 		fmt.Fprintln(out)
@@ -88,7 +89,7 @@ func readPassword(in io.Reader, out io.Writer) (string, error) {
 		typed[i] = string(b)
 	}
 	if typed[0] != typed[1] {
-		return "", UsageError{errors.New("the passwords differ")}
+		return "", UsageError{errors.New("the passwords do not match")}
 	}
 	return typed[0], nil
 }

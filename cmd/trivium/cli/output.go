@@ -11,14 +11,14 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
-// column is one column of a table: its title, and where the value is in a row;
-// a.b means field b within a.
+// column is a table column: its title and the JSON field that it shows. The field a.b is b
+// within a.
 type column struct{ title, field string }
 
-// rawList is a listing as the node sent it.
+// rawList is an undecoded JSON array from the API.
 type rawList []json.RawMessage
 
-// print prints a listing in the format that was asked for.
+// print prints a list in the selected output format.
 func (a *app) print(rows rawList, columns []column) error {
 	switch a.format {
 	case "json":
@@ -80,7 +80,7 @@ func (a *app) printOne(row json.RawMessage) error {
 	}
 	m, ok := v.(map[string]any)
 	if !ok {
-		return fmt.Errorf("the answer is no object")
+		return fmt.Errorf("unexpected response: not a JSON object")
 	}
 	names := make([]string, 0, len(m))
 	for name := range m {
@@ -117,13 +117,13 @@ func (a *app) printYAML(v any) error {
 	return enc.Close()
 }
 
-// decode is a row with whole numbers as int64.
+// decode parses JSON, keeping integers as int64.
 func decode(raw json.RawMessage) (any, error) {
 	d := json.NewDecoder(bytes.NewReader(raw))
 	d.UseNumber()
 	var v any
 	if err := d.Decode(&v); err != nil {
-		return nil, fmt.Errorf("the answer is not that of a node: %w", err)
+		return nil, fmt.Errorf("unexpected response from the node: %w", err)
 	}
 	return numbers(v), nil
 }
@@ -134,7 +134,7 @@ func numbers(v any) any {
 		if n, err := v.Int64(); err == nil {
 			return n
 		}
-		f, _ := v.Float64() // a number that JSON has
+		f, _ := v.Float64() // valid JSON numbers always parse
 		return f
 	case map[string]any:
 		for k := range v {
@@ -159,7 +159,8 @@ func field(v any, path string) any {
 	return v
 }
 
-// cell is a value in a table: one line, and nothing that a terminal obeys.
+// cell formats a value for a table. It replaces control characters, so that untrusted
+// names cannot send escape sequences to the terminal.
 func cell(v any) string {
 	text := ""
 	switch v := v.(type) {

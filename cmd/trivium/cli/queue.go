@@ -8,7 +8,7 @@ import (
 )
 
 func (a *app) queueCommand() *cobra.Command {
-	return noun("queue", "Queues", a.lister("List queues and share groups", "queues", true,
+	return noun("queue", "Manage queues", a.listCommand("List queues and share groups", "queues", true,
 		column{"tenant", "vhost"}, column{"name", "name"}, column{"type", "type"}, column{"durable", "durable"},
 		column{"ready", "messages_ready"}, column{"unacked", "messages_unacknowledged"}, column{"consumers", "consumers"},
 		column{"policy", "policy"}, column{"arguments", "arguments"},
@@ -19,7 +19,7 @@ func (a *app) declareQueue() *cobra.Command {
 	var durable, autoDelete bool
 	var kind string
 	var pairs []string
-	cmd := a.verb("declare NAME", "Make a queue, or check that it is as described", 1, 1, func(c *client, args []string) error {
+	cmd := a.verb("declare NAME", "Create a queue, or verify that an existing one has these properties", 1, 1, func(c *client, args []string) error {
 		values, err := arguments(pairs)
 		if err != nil {
 			return err
@@ -27,12 +27,12 @@ func (a *app) declareQueue() *cobra.Command {
 		if kind != "" {
 			values["x-queue-type"] = kind
 		}
-		return c.put(a.within("queues", args[0]), map[string]any{"durable": durable, "auto_delete": autoDelete, "arguments": values})
+		return c.put(a.tenantPath("queues", args[0]), map[string]any{"durable": durable, "auto_delete": autoDelete, "arguments": values})
 	})
 	f := cmd.Flags()
-	f.BoolVar(&durable, "durable", true, "it outlives restarts")
-	f.BoolVar(&autoDelete, "auto-delete", false, "it goes with its last consumer")
-	f.StringVar(&kind, "type", "", "classic, quorum or stream")
+	f.BoolVar(&durable, "durable", true, "survive broker restarts")
+	f.BoolVar(&autoDelete, "auto-delete", false, "delete the queue when its last consumer leaves")
+	f.StringVar(&kind, "type", "", "queue type: classic, quorum or stream")
 	f.StringArrayVar(&pairs, "argument", nil, "`NAME=VALUE`, such as x-message-ttl=60000; may be repeated")
 	return cmd
 }
@@ -47,20 +47,20 @@ func (a *app) deleteQueue() *cobra.Command {
 		if empty {
 			q = append(q, "if-empty=true")
 		}
-		at := a.within("queues", args[0])
+		at := a.tenantPath("queues", args[0])
 		if len(q) > 0 {
 			at += "?" + strings.Join(q, "&")
 		}
 		return c.remove(at)
 	})
-	cmd.Flags().BoolVar(&unused, "if-unused", false, "only if it has no consumers")
-	cmd.Flags().BoolVar(&empty, "if-empty", false, "only if it has no messages")
+	cmd.Flags().BoolVar(&unused, "if-unused", false, "delete only if the queue has no consumers")
+	cmd.Flags().BoolVar(&empty, "if-empty", false, "delete only if the queue has no messages")
 	return cmd
 }
 
 func (a *app) purgeQueue() *cobra.Command {
-	return a.verb("purge NAME", "Drop a queue's messages that nobody holds", 1, 1, func(c *client, args []string) error {
-		return c.remove(a.within("queues", args[0]) + "/contents")
+	return a.verb("purge NAME", "Remove all ready messages from a queue", 1, 1, func(c *client, args []string) error {
+		return c.remove(a.tenantPath("queues", args[0]) + "/contents")
 	})
 }
 
@@ -68,30 +68,30 @@ func (a *app) exchangeCommand() *cobra.Command {
 	var kind string
 	var durable, autoDelete, internal, unused bool
 	var pairs []string
-	declare := a.verb("declare NAME", "Make an exchange, or check that it is as described", 1, 1, func(c *client, args []string) error {
+	declare := a.verb("declare NAME", "Create an exchange, or verify that an existing one has these properties", 1, 1, func(c *client, args []string) error {
 		values, err := arguments(pairs)
 		if err != nil {
 			return err
 		}
-		return c.put(a.within("exchanges", args[0]), map[string]any{
+		return c.put(a.tenantPath("exchanges", args[0]), map[string]any{
 			"type": kind, "durable": durable, "auto_delete": autoDelete, "internal": internal, "arguments": values,
 		})
 	})
 	f := declare.Flags()
-	f.StringVar(&kind, "type", "direct", "direct, fanout, topic, headers, ...")
-	f.BoolVar(&durable, "durable", true, "it outlives restarts")
-	f.BoolVar(&autoDelete, "auto-delete", false, "it goes with its last binding")
-	f.BoolVar(&internal, "internal", false, "only exchanges may publish to it")
+	f.StringVar(&kind, "type", "direct", "exchange type, such as direct, fanout, topic or headers")
+	f.BoolVar(&durable, "durable", true, "survive broker restarts")
+	f.BoolVar(&autoDelete, "auto-delete", false, "delete the exchange when its last binding is removed")
+	f.BoolVar(&internal, "internal", false, "accept messages only from other exchanges")
 	f.StringArrayVar(&pairs, "argument", nil, "`NAME=VALUE`, such as alternate-exchange=rest; may be repeated")
 	remove := a.verb("delete NAME", "Delete an exchange with its bindings", 1, 1, func(c *client, args []string) error {
-		at := a.within("exchanges", args[0])
+		at := a.tenantPath("exchanges", args[0])
 		if unused {
 			at += "?if-unused=true"
 		}
 		return c.remove(at)
 	})
-	remove.Flags().BoolVar(&unused, "if-unused", false, "only if it has no bindings")
-	return noun("exchange", "Exchanges", a.lister("List exchanges", "exchanges", true,
+	remove.Flags().BoolVar(&unused, "if-unused", false, "delete only if the exchange has no bindings")
+	return noun("exchange", "Manage exchanges", a.listCommand("List exchanges", "exchanges", true,
 		column{"tenant", "vhost"}, column{"name", "name"}, column{"type", "type"}, column{"durable", "durable"},
 		column{"auto-delete", "auto_delete"}, column{"internal", "internal"}, column{"arguments", "arguments"},
 	), declare, remove)
@@ -106,7 +106,7 @@ func (a *app) bindingCommand() *cobra.Command {
 		if toExchange {
 			kind = "e"
 		}
-		return a.within("bindings", "e", args[0], kind, args[1])
+		return a.tenantPath("bindings", "e", args[0], kind, args[1])
 	}
 	create := a.verb("create EXCHANGE QUEUE", "Bind a queue, or an exchange, to an exchange", 2, 2, func(c *client, args []string) error {
 		values, err := arguments(pairs)
@@ -120,25 +120,25 @@ func (a *app) bindingCommand() *cobra.Command {
 		at := between(args)
 		if propertiesKey == "" {
 			var err error
-			if propertiesKey, err = c.bindingOf(at, key); err != nil {
+			if propertiesKey, err = c.findBinding(at, key); err != nil {
 				return err
 			}
 		}
 		return c.remove(at + "/" + path(propertiesKey))
 	})
-	remove.Flags().StringVar(&propertiesKey, "properties-key", "", "the one of several with the same key, as listed")
+	remove.Flags().StringVar(&propertiesKey, "properties-key", "", "select one of several bindings with the same routing key; see binding list")
 	for _, cmd := range []*cobra.Command{create, remove} {
 		cmd.Flags().StringVar(&key, "key", "", "routing `key`")
-		cmd.Flags().BoolVar(&toExchange, "to-exchange", false, "the second name is an exchange")
+		cmd.Flags().BoolVar(&toExchange, "to-exchange", false, "the destination is an exchange instead of a queue")
 	}
-	return noun("binding", "Bindings", a.lister("List bindings", "bindings", true,
+	return noun("binding", "Manage bindings", a.listCommand("List bindings", "bindings", true,
 		column{"tenant", "vhost"}, column{"source", "source"}, column{"destination", "destination"}, column{"to", "destination_type"},
 		column{"key", "routing_key"}, column{"properties-key", "properties_key"}, column{"arguments", "arguments"},
 	), create, remove)
 }
 
-// bindingOf finds the one binding with a key.
-func (c *client) bindingOf(at, key string) (string, error) {
+// findBinding returns the properties key of the only binding with the given routing key.
+func (c *client) findBinding(at, key string) (string, error) {
 	var found []struct {
 		Key           string `json:"routing_key"`
 		PropertiesKey string `json:"properties_key"`
@@ -154,9 +154,9 @@ func (c *client) bindingOf(at, key string) (string, error) {
 	}
 	switch len(keys) {
 	case 0:
-		return "", fmt.Errorf("there is no binding with key %q", key)
+		return "", fmt.Errorf("no binding has routing key %q", key)
 	case 1:
 		return keys[0], nil
 	}
-	return "", fmt.Errorf("%d bindings have key %q; --properties-key says which: %s", len(keys), key, strings.Join(keys, " "))
+	return "", fmt.Errorf("%d bindings have routing key %q; select one with --properties-key: %s", len(keys), key, strings.Join(keys, " "))
 }

@@ -19,29 +19,33 @@ import (
 func recoverCommand(out io.Writer) *cobra.Command {
 	var data string
 	var node int
-	var check, accept, alone, yes bool
+	var check, accept, force, yes bool
 	cmd := &cobra.Command{
 		Use:   "recover",
-		Short: "Find damage in the data directory of a stopped node, and make it start again",
-		Long: "Find damage in the data directory of a stopped node and tell what is lost by it.\n" +
-			"With --accept-loss the directory is made one that a node starts on: what is whole stays,\n" +
-			"what is damaged is moved to lost+TIME in it, beside a report.\n" +
-			"With --alone the node of a cluster whose majority is lost for ever becomes the only one of a new\n" +
-			"cluster, with all that it has; what only the others had is lost. Needs --yes.",
+		Short: "Check and repair the data directory of a stopped node",
+		Long: "Check and repair the data directory of a stopped node.\n" +
+			"\n" +
+			"--check reports corrupt files and the data that a repair would lose.\n" +
+			"\n" +
+			"--accept-loss makes the node able to start again. Intact data is kept; corrupt files and a\n" +
+			"report are moved to lost+TIME in the data directory.\n" +
+			"\n" +
+			"--force-new-cluster turns a node whose cluster has permanently lost its quorum into a new\n" +
+			"single-node cluster. Data that only the other nodes had is lost. Requires --yes.",
 		Args: noArgs,
 		RunE: func(*cobra.Command, []string) error {
-			if check && (accept || alone) || !check && !accept && !alone {
-				return UsageError{fmt.Errorf("one of --check, --accept-loss and --alone is needed; --alone and --accept-loss go together")}
+			if check && (accept || force) || !check && !accept && !force {
+				return UsageError{fmt.Errorf("specify either --check, or one or both of --accept-loss and --force-new-cluster")}
 			}
 			dir, err := filepath.Abs(data)
 			if err != nil {
 				return err
 			}
-			if err := dataDirectory(dir); err != nil {
+			if err := checkDataDir(dir); err != nil {
 				return err
 			}
-			if alone {
-				return recoverAlone(out, dir, accept, yes)
+			if force {
+				return forceNewCluster(out, dir, accept, yes)
 			}
 			found, err := datadir.Recover(vfs.OS(), dir, strconv.Itoa(node), accept, time.Now())
 			printFindings(out, found.Damage)
@@ -49,25 +53,25 @@ func recoverCommand(out io.Writer) *cobra.Command {
 			case err != nil:
 				return server.Classify(err)
 			case len(found.Damage) == 0:
-				fmt.Fprintln(out, "no damage found")
+				fmt.Fprintln(out, "no corruption found")
 			default:
-				fmt.Fprintf(out, "the directory can be started on; what was damaged is in %s\n", found.Aside)
+				fmt.Fprintf(out, "the node can start again; corrupt files were moved to %s\n", found.Aside)
 			}
 			return nil
 		},
 	}
 	cmd.Flags().StringVar(&data, "data", "./data", "data `directory`")
-	cmd.Flags().IntVar(&node, "node-id", 1, "number of the node, if its file is lost")
-	cmd.Flags().BoolVar(&check, "check", false, "only tell; exit code 1 if there is damage")
-	cmd.Flags().BoolVar(&accept, "accept-loss", false, "give up what is damaged")
-	cmd.Flags().BoolVar(&alone, "alone", false, "go on without the other nodes of the cluster, which are lost")
-	cmd.Flags().BoolVar(&yes, "yes", false, "with --alone: the others will never come back, and what only they had is given up")
+	cmd.Flags().IntVar(&node, "node-id", 1, "node ID, used if node.json is lost")
+	cmd.Flags().BoolVar(&check, "check", false, "report only; exit with code 1 if there is corruption")
+	cmd.Flags().BoolVar(&accept, "accept-loss", false, "discard corrupt data so that the node can start")
+	cmd.Flags().BoolVar(&force, "force-new-cluster", false, "make this node a new single-node cluster after a permanent loss of quorum")
+	cmd.Flags().BoolVar(&yes, "yes", false, "confirm --force-new-cluster: the other nodes will never return")
 	return cmd
 }
 
-// dataDirectory refuses a directory in which no node has ever been: all of one would
-// seem to be lost there, and giving that up would make a directory of it.
-func dataDirectory(dir string) error {
+// checkDataDir rejects a directory that no node has used. Recovery would otherwise report
+// everything as lost and turn it into a data directory.
+func checkDataDir(dir string) error {
 	entries, err := os.ReadDir(dir)
 	if err != nil {
 		return UsageError{fmt.Errorf("--data: %w", err)}
@@ -78,7 +82,7 @@ func dataDirectory(dir string) error {
 			return nil
 		}
 	}
-	return UsageError{fmt.Errorf("--data %s is not the data directory of a node: nothing of one is in it", dir)}
+	return UsageError{fmt.Errorf("--data %s is not a Trivium data directory", dir)}
 }
 
 func printFindings(out io.Writer, list []datadir.Finding) {
@@ -87,28 +91,28 @@ func printFindings(out io.Writer, list []datadir.Finding) {
 		if lost == "" {
 			lost = "nothing"
 		}
-		fmt.Fprintf(out, "%s\n  damage: %s\n  lost:   %s\n", f.File, f.What, lost)
+		fmt.Fprintf(out, "%s\n  problem: %s\n  lost:    %s\n", f.File, f.What, lost)
 	}
 }
 
-// recoverAlone makes the node of a directory the only one of a new cluster.
-func recoverAlone(out io.Writer, dir string, accept, yes bool) error {
+// forceNewCluster makes the node in dir the only member of a new cluster.
+func forceNewCluster(out io.Writer, dir string, accept, yes bool) error {
 	if !yes {
-		return UsageError{fmt.Errorf("--alone gives up what the other nodes have confirmed and this one lacks, and never lets them back; " +
-			"if a majority of the nodes that vote can still be started, start them instead. Add --yes if not")}
+		return UsageError{fmt.Errorf("--force-new-cluster loses confirmed data that this node lacks, and the other nodes can never rejoin; " +
+			"if a majority of the voters can still be started, start them instead; otherwise add --yes")}
 	}
 	r, err := datadir.ForceNewCluster(vfs.OS(), dir, accept, time.Now())
 	printFindings(out, r.Damage)
 	if r.Aside != "" {
-		fmt.Fprintf(out, "what was damaged is in %s\n", r.Aside)
+		fmt.Fprintf(out, "corrupt files were moved to %s\n", r.Aside)
 	}
 	if err != nil {
 		return server.Classify(err)
 	}
 	printFindings(out, r.Lacks)
-	fmt.Fprintf(out, "node %s is the only one of a new cluster, %s; it was in %s with %s\n", r.Node, r.Cluster, r.Former, strings.Join(r.Others, ", "))
-	fmt.Fprintf(out, "it has the catalog up to entry %d of the log, and messages and sessions up to entry %d\n", r.Catalog, r.Messages)
-	fmt.Fprintln(out, "What the others had confirmed after these entries is lost. What was under way when the cluster was lost may be there although nobody had it confirmed.")
-	fmt.Fprintln(out, "The others must never be started again on their directories: they would be another cluster with the same messages. New nodes join this one with empty directories.")
+	fmt.Fprintf(out, "node %s is now the only member of the new cluster %s; it left cluster %s with nodes %s\n", r.Node, r.Cluster, r.Former, strings.Join(r.Others, ", "))
+	fmt.Fprintf(out, "it has metadata up to Raft index %d, and messages and sessions up to Raft index %d\n", r.Catalog, r.Messages)
+	fmt.Fprintln(out, "Writes confirmed after these indexes are lost. Unconfirmed writes that were in flight may be present.")
+	fmt.Fprintln(out, "Never start the other nodes on their old data directories: they would form a second cluster with the same messages. Join new nodes with empty directories.")
 	return nil
 }

@@ -20,13 +20,14 @@ func restoreCommand(out io.Writer) *cobra.Command {
 	var node int
 	cmd := &cobra.Command{
 		Use:   "restore",
-		Short: "Make a data directory of a backup",
-		Long: "Make of a backup the data directory of a new cluster with one node. Each file is compared with its\n" +
-			"checksum, and the backup is only read. Other nodes join the new one as usual, with empty directories.",
+		Short: "Restore a backup into a new data directory",
+		Long: "Restore a backup as the data directory of a new single-node cluster. Every file is verified\n" +
+			"against its checksum, and the backup is not modified. Other nodes then join with empty data\n" +
+			"directories.",
 		Args: noArgs,
 		RunE: func(*cobra.Command, []string) error {
 			if from == "" || node < 1 {
-				return UsageError{fmt.Errorf("--from is needed, and --node-id is 1 or more")}
+				return UsageError{fmt.Errorf("--from is required, and --node-id must be at least 1")}
 			}
 			source, err := filepath.Abs(from)
 			if err != nil {
@@ -41,15 +42,15 @@ func restoreCommand(out io.Writer) *cobra.Command {
 				return server.Classify(err)
 			}
 			for _, name := range r.Damaged {
-				fmt.Fprintf(os.Stderr, "trivium: warning: segment %s was damaged or missing when the backup was made: its records are lost\n", name)
+				fmt.Fprintf(os.Stderr, "trivium: warning: segment %s was corrupt or missing when the backup was taken; its records are lost\n", name)
 			}
-			fmt.Fprintf(out, "restored %d files, %d bytes: node %s as of %s\n%s is the directory of node %s, which founds cluster %s\n",
+			fmt.Fprintf(out, "restored %d files, %d bytes, from the backup of node %s taken at %s\n%s is now the data directory of node %s in the new cluster %s\n",
 				r.Files, r.Bytes, r.From, r.Begun.Format(time.RFC3339), dir, r.Node, r.Cluster)
 			return nil
 		},
 	}
 	cmd.Flags().StringVar(&from, "from", "", "`directory` of the backup")
 	cmd.Flags().StringVar(&data, "data", "./data", "data `directory`, new or empty")
-	cmd.Flags().IntVar(&node, "node-id", 1, "number of the node")
+	cmd.Flags().IntVar(&node, "node-id", 1, "ID of the restored node")
 	return cmd
 }

@@ -11,11 +11,11 @@ import (
 	"github.com/trivium-mq/trivium/cmd/trivium/server"
 )
 
-// exit codes of every command.
+// Exit codes of all commands.
 const (
-	exitFailed      = 1 // it ran and failed, or was refused
-	exitUsage       = 2 // wrong flags, configuration, or surroundings; nothing was started
-	exitUnreachable = 3 // there is no node at the address
+	exitFailed      = 1 // the command failed or the broker refused it
+	exitUsage       = 2 // invalid flags, configuration or environment; nothing was started
+	exitUnreachable = 3 // the node could not be reached
 )
 
 // Run executes the process's command line and returns its exit code.
@@ -28,11 +28,11 @@ func Run() int {
 }
 
 func exitCode(err error) int {
-	_, wrong := errors.AsType[server.ConfigError](err)
-	_, wrongToo := errors.AsType[UsageError](err)
+	_, badConfig := errors.AsType[server.ConfigError](err)
+	_, badUsage := errors.AsType[UsageError](err)
 	_, unreachable := errors.AsType[ConnectError](err)
 	switch {
-	case wrong || wrongToo:
+	case badConfig || badUsage:
 		return exitUsage
 	case unreachable:
 		return exitUnreachable
@@ -56,7 +56,7 @@ func root() *cobra.Command {
 	return cmd
 }
 
-// versionCommand prints what --version does.
+// versionCommand prints the same line as --version.
 func versionCommand() *cobra.Command {
 	return &cobra.Command{
 		Use: "version", Short: "Print the version", Args: noArgs,
@@ -67,12 +67,12 @@ func versionCommand() *cobra.Command {
 	}
 }
 
-// knownCommand refuses what is no command, and names what may have been meant.
+// knownCommand rejects an unknown command and suggests similar ones.
 func knownCommand(cmd *cobra.Command, args []string) error {
 	if len(args) == 0 {
 		return nil
 	}
-	hint := "`trivium --help` lists them"
+	hint := "see `trivium --help`"
 	if cmd.SuggestionsMinimumDistance = 2; len(cmd.SuggestionsFor(args[0])) > 0 {
 		hint = "did you mean " + strings.Join(cmd.SuggestionsFor(args[0]), " or ") + "?"
 	}

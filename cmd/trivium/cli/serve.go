@@ -15,13 +15,13 @@ func serveCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "serve",
 		Short: "Run a broker node",
-		Long: "Run a broker node. Without flags it listens on loopback, keeps its data in ./data\n" +
-			"and admits guest/guest. `off` as an address turns a listener off.",
+		Long: "Run a broker node. By default it listens on loopback addresses, stores data in ./data and\n" +
+			"accepts the login guest/guest. The address `off` disables a listener.",
 		Args: noArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			loaded, err := config.Load(&flags, os.Environ())
 			if problems, ok := errors.AsType[config.Problems](err); ok {
-				if err := problems.Serious(); err != nil {
+				if err := problems.Fatal(); err != nil {
 					return UsageError{err}
 				}
 			}

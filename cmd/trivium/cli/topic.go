@@ -10,7 +10,7 @@ import (
 func (a *app) topicCommand() *cobra.Command {
 	var partitions int
 	var retention string
-	create := a.verb("create NAME", "Make a topic", 1, 1, func(c *client, args []string) error {
+	create := a.verb("create NAME", "Create a topic", 1, 1, func(c *client, args []string) error {
 		body := map[string]any{"partitions": partitions}
 		switch retention {
 		case "":
@@ -19,28 +19,28 @@ func (a *app) topicCommand() *cobra.Command {
 		default:
 			d, err := time.ParseDuration(retention)
 			if err != nil || d < 0 {
-				return usage("--retention is a time such as 36h, 0 or forever, not %q", retention)
+				return usage("--retention must be a duration such as 36h, 0 or forever, not %q", retention)
 			}
 			body["retention_ms"] = d.Milliseconds()
 		}
-		return c.put(a.within("topics", args[0]), body)
+		return c.put(a.tenantPath("topics", args[0]), body)
 	})
 	create.Flags().IntVar(&partitions, "partitions", 1, "number of partitions")
-	create.Flags().StringVar(&retention, "retention", "", "`time` that settled records stay, 0 for not at all, or forever (default 168h)")
+	create.Flags().StringVar(&retention, "retention", "", "how long to keep acknowledged records: a `duration`, 0 or forever (default 168h)")
 	remove := a.verb("delete NAME", "Delete a topic", 1, 1, func(c *client, args []string) error {
-		return c.remove(a.within("topics", args[0]))
+		return c.remove(a.tenantPath("topics", args[0]))
 	})
-	return noun("topic", "Topics", a.lister("List topics", "topics", true,
+	return noun("topic", "Manage topics", a.listCommand("List topics", "topics", true,
 		column{"tenant", "vhost"}, column{"name", "name"}, column{"kind", "kind"}, column{"partitions", "partitions"},
 		column{"durable", "durable"}, column{"queue", "queue"}, column{"groups", "groups"}, column{"retention-ms", "retention_ms"},
-	), create, remove, a.describer("describe NAME", "Show a topic with its partitions", "topics"))
+	), create, remove, a.describeCommand("describe NAME", "Show a topic with its partitions", "topics"))
 }
 
-// describer makes a command that shows one resource.
-func (a *app) describer(use, short, kind string) *cobra.Command {
+// describeCommand returns a command that shows one resource.
+func (a *app) describeCommand(use, short, kind string) *cobra.Command {
 	return a.verb(use, short, 1, 1, func(c *client, args []string) error {
 		var row json.RawMessage
-		if err := c.get(a.within(kind, args[0]), &row); err != nil {
+		if err := c.get(a.tenantPath(kind, args[0]), &row); err != nil {
 			return err
 		}
 		return a.printOne(row)
@@ -48,12 +48,12 @@ func (a *app) describer(use, short, kind string) *cobra.Command {
 }
 
 func (a *app) groupCommand() *cobra.Command {
-	return noun("group", "Groups of consumers: queues, share groups, sessions and log readers", a.lister("List groups", "groups", true,
+	return noun("group", "Inspect and rewind queues, share groups, MQTT sessions and Kafka consumer groups", a.listCommand("List groups", "groups", true,
 		column{"tenant", "vhost"}, column{"name", "name"}, column{"kind", "kind"}, column{"topic", "topic"}, column{"members", "members"},
 		column{"ready", "messages_ready"}, column{"unacked", "messages_unacknowledged"},
-	), a.describer("describe NAME", "Show how far a group has come in each partition", "groups"),
-		a.verb("rewind NAME TO", "Go on from another place: start, end, an offset, or a time such as 2026-01-31T12:00:00Z", 2, 2,
+	), a.describeCommand("describe NAME", "Show a group's position in each partition", "groups"),
+		a.verb("rewind NAME TO", "Move a group to start, end, an offset, or a time such as 2026-01-31T12:00:00Z", 2, 2,
 			func(c *client, args []string) error {
-				return c.post(a.within("groups", args[0])+"/rewind", map[string]string{"to": args[1]})
+				return c.post(a.tenantPath("groups", args[0])+"/rewind", map[string]string{"to": args[1]})
 			}))
 }

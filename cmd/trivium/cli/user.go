@@ -13,38 +13,38 @@ import (
 
 func (a *app) userCommand() *cobra.Command {
 	var tags []string
-	add := a.verb("add NAME [PASSWORD]", "Make a user; the password may also come on standard input", 1, 2, func(c *client, args []string) error {
+	add := a.verb("add NAME [PASSWORD]", "Create a user; without PASSWORD it is read from standard input", 1, 2, func(c *client, args []string) error {
 		if err := c.get(path("users", args[0]), nil); err == nil {
-			return fmt.Errorf("user %q exists", args[0])
-		} else if !missing(err) {
+			return fmt.Errorf("user %q already exists", args[0])
+		} else if !isNotFound(err) {
 			return err
 		}
-		password, err := a.secret(args)
+		password, err := a.passwordArg(args)
 		if err != nil {
 			return err
 		}
 		return c.put(path("users", args[0]), map[string]any{"password": password, "tags": tags})
 	})
-	add.Flags().StringSliceVar(&tags, "tags", []string{}, "administrator, monitoring, policymaker, management, or others, with commas")
-	return noun("user", "Users", a.lister("List users", "users", false, column{"name", "name"}, column{"tags", "tags"}),
+	add.Flags().StringSliceVar(&tags, "tags", []string{}, "comma-separated tags, such as administrator, monitoring, policymaker or management")
+	return noun("user", "Manage users", a.listCommand("List users", "users", false, column{"name", "name"}, column{"tags", "tags"}),
 		add, a.deleteUser(), a.userPassword(), a.userTags())
 }
 
 func (a *app) deleteUser() *cobra.Command {
-	return a.verb("delete NAME", "Delete a user and close his connections", 1, 1, func(c *client, args []string) error {
+	return a.verb("delete NAME", "Delete a user and close the user's connections", 1, 1, func(c *client, args []string) error {
 		return c.remove(path("users", args[0]))
 	})
 }
 
 func (a *app) userPassword() *cobra.Command {
-	return a.verb("password NAME [PASSWORD]", "Change a user's password; it may also come on standard input", 1, 2, func(c *client, args []string) error {
+	return a.verb("password NAME [PASSWORD]", "Change a user's password; without PASSWORD it is read from standard input", 1, 2, func(c *client, args []string) error {
 		var u struct {
 			Tags []string `json:"tags"`
 		}
 		if err := c.get(path("users", args[0]), &u); err != nil {
 			return err
 		}
-		password, err := a.secret(args)
+		password, err := a.passwordArg(args)
 		if err != nil {
 			return err
 		}
@@ -62,9 +62,8 @@ func (a *app) userTags() *cobra.Command {
 	})
 }
 
-// secret is the password among the arguments, or else the first line of the
-// input.
-func (a *app) secret(args []string) (string, error) {
+// passwordArg returns the password argument, or else the first line of standard input.
+func (a *app) passwordArg(args []string) (string, error) {
 	if len(args) > 1 && args[1] == "" {
 		return "", usage("the password is empty")
 	}
@@ -83,19 +82,19 @@ func (a *app) secret(args []string) (string, error) {
 
 func (a *app) tenantCommand() *cobra.Command {
 	var about string
-	add := a.verb("add NAME", "Make a tenant, in which you have all permissions", 1, 1, func(c *client, args []string) error {
+	add := a.verb("add NAME", "Create a tenant and grant yourself all permissions in it", 1, 1, func(c *client, args []string) error {
 		return c.put(path("vhosts", args[0]), map[string]any{"description": about})
 	})
-	add.Flags().StringVar(&about, "description", "", "what it is for")
+	add.Flags().StringVar(&about, "description", "", "description of the tenant")
 	var yes bool
 	remove := a.verb("delete NAME", "Delete a tenant with everything in it", 1, 1, func(c *client, args []string) error {
 		if args[0] == defaultTenant && !yes {
-			return usage("tenant %q is the one of all clients that name none; with --yes it is deleted with everything in it", args[0])
+			return usage("%q is the default tenant; add --yes to delete it and everything in it", args[0])
 		}
 		return c.remove(path("vhosts", args[0]))
 	})
-	remove.Flags().BoolVar(&yes, "yes", false, "also the default tenant "+defaultTenant)
-	cmd := noun("tenant", "Tenants (virtual hosts)", a.lister("List tenants", "vhosts", false,
+	remove.Flags().BoolVar(&yes, "yes", false, "allow deleting the default tenant "+defaultTenant)
+	cmd := noun("tenant", "Manage tenants (virtual hosts)", a.listCommand("List tenants", "vhosts", false,
 		column{"name", "name"}, column{"description", "description"}, column{"tags", "tags"},
 	), add, remove)
 	cmd.Aliases = []string{"vhost"}
@@ -103,27 +102,27 @@ func (a *app) tenantCommand() *cobra.Command {
 }
 
 func (a *app) permissionCommand() *cobra.Command {
-	set := a.verb("set USER CONFIGURE WRITE READ", "Say what a user may do: regular expressions over names", 4, 4, func(c *client, args []string) error {
-		return c.put(a.within("permissions", args[0]), map[string]any{"configure": args[1], "write": args[2], "read": args[3]})
+	set := a.verb("set USER CONFIGURE WRITE READ", "Set a user's permissions as regular expressions over resource names", 4, 4, func(c *client, args []string) error {
+		return c.put(a.tenantPath("permissions", args[0]), map[string]any{"configure": args[1], "write": args[2], "read": args[3]})
 	})
-	end := a.verb("clear USER", "Take a user's access to the tenant", 1, 1, func(c *client, args []string) error {
-		return c.remove(a.within("permissions", args[0]))
+	clearCmd := a.verb("clear USER", "Revoke a user's access to the tenant", 1, 1, func(c *client, args []string) error {
+		return c.remove(a.tenantPath("permissions", args[0]))
 	})
-	return noun("permission", "Permissions of users in tenants", a.lister("List permissions", "permissions", false,
+	return noun("permission", "Manage user permissions", a.listCommand("List permissions", "permissions", false,
 		column{"tenant", "vhost"}, column{"user", "user"}, column{"configure", "configure"}, column{"write", "write"}, column{"read", "read"},
-	), set, end)
+	), set, clearCmd)
 }
 
 func (a *app) topicPermissionCommand() *cobra.Command {
-	set := a.verb("set USER EXCHANGE WRITE READ", "Restrict the routing keys of a user at a topic exchange", 4, 4, func(c *client, args []string) error {
-		return c.put(a.within("topic-permissions", args[0]), map[string]any{"exchange": args[1], "write": args[2], "read": args[3]})
+	set := a.verb("set USER EXCHANGE WRITE READ", "Restrict the routing keys that a user may use on a topic exchange", 4, 4, func(c *client, args []string) error {
+		return c.put(a.tenantPath("topic-permissions", args[0]), map[string]any{"exchange": args[1], "write": args[2], "read": args[3]})
 	})
-	end := a.verb("clear USER [EXCHANGE]", "Lift the restriction, at one exchange or at all", 1, 2, func(c *client, args []string) error {
-		return c.remove(a.within("topic-permissions", args...))
+	clearCmd := a.verb("clear USER [EXCHANGE]", "Remove a user's topic permissions for one exchange or all", 1, 2, func(c *client, args []string) error {
+		return c.remove(a.tenantPath("topic-permissions", args...))
 	})
-	return noun("topic-permission", "Restrictions of routing keys", a.lister("List topic permissions", "topic-permissions", false,
+	return noun("topic-permission", "Manage topic permissions", a.listCommand("List topic permissions", "topic-permissions", false,
 		column{"tenant", "vhost"}, column{"user", "user"}, column{"exchange", "exchange"}, column{"write", "write"}, column{"read", "read"},
-	), set, end)
+	), set, clearCmd)
 }
 
 func (a *app) policyCommand() *cobra.Command {
@@ -136,24 +135,24 @@ func (a *app) policyCommand() *cobra.Command {
 		}
 		return "policies"
 	}
-	set := a.verb("set NAME PATTERN DEFINITION", "Make or change a policy; the definition is a JSON object", 3, 3, func(c *client, args []string) error {
+	set := a.verb("set NAME PATTERN DEFINITION", "Create or update a policy; DEFINITION is a JSON object", 3, 3, func(c *client, args []string) error {
 		var definition map[string]json.RawMessage
 		if err := json.Unmarshal([]byte(args[2]), &definition); err != nil {
-			return usage("the definition is no JSON object: %v", err)
+			return usage("the definition is not a JSON object: %v", err)
 		}
-		return c.put(a.within(kind(), args[0]), map[string]any{
+		return c.put(a.tenantPath(kind(), args[0]), map[string]any{
 			"pattern": args[1], "definition": definition, "priority": priority, "apply-to": applyTo,
 		})
 	})
 	set.Flags().StringVar(&applyTo, "apply-to", "all", "all, queues, classic_queues, quorum_queues, streams or exchanges")
-	set.Flags().IntVar(&priority, "priority", 0, "of those that match, the highest applies")
-	end := a.verb("clear NAME", "Delete a policy", 1, 1, func(c *client, args []string) error {
-		return c.remove(a.within(kind(), args[0]))
+	set.Flags().IntVar(&priority, "priority", 0, "priority; the matching policy with the highest priority applies")
+	clearCmd := a.verb("clear NAME", "Delete a policy", 1, 1, func(c *client, args []string) error {
+		return c.remove(a.tenantPath(kind(), args[0]))
 	})
 	list := a.verb("list", "List policies", 0, 0, func(c *client, _ []string) error {
 		at := kind()
 		if a.tenant != "" {
-			at = a.within(at)
+			at = a.tenantPath(at)
 		}
 		var rows rawList
 		if err := c.get(at, &rows); err != nil {
@@ -162,7 +161,7 @@ func (a *app) policyCommand() *cobra.Command {
 		return a.print(rows, []column{{"tenant", "vhost"}, {"name", "name"}, {"pattern", "pattern"}, {"apply-to", "apply-to"},
 			{"priority", "priority"}, {"definition", "definition"}})
 	})
-	cmd := noun("policy", "Policies for queues and exchanges", list, set, end)
-	cmd.PersistentFlags().BoolVar(&operator, "operator", false, "operator policies, which bound what others ask for")
+	cmd := noun("policy", "Manage policies for queues and exchanges", list, set, clearCmd)
+	cmd.PersistentFlags().BoolVar(&operator, "operator", false, "manage operator policies, which cap the values of arguments and ordinary policies")
 	return cmd
 }

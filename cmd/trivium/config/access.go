@@ -8,35 +8,35 @@ import (
 	"github.com/trivium-mq/trivium/kernel/broker"
 )
 
-// Admin is an administrator that is put right at every start.
+// Admin is an administrator account that is created or reset at each start.
 type Admin struct {
-	User         string `key:"user" about:"''name'' of an administrator who is put right at every start, in place of guest at the first"`
-	Password     string `key:"password" secret:"yes" about:"their ''password'', if not password_hash"`
-	PasswordHash string `key:"password_hash" secret:"yes" about:"''hash'' of their password"`
+	User         string `key:"user" about:"''name'' of an administrator that is created or reset at each start; replaces guest if set on the first start"`
+	Password     string `key:"password" secret:"yes" about:"''password'' of admin.user; alternative to admin.password_hash"`
+	PasswordHash string `key:"password_hash" secret:"yes" about:"password ''hash'' of admin.user, from trivium hash-password"`
 }
 
-// Access is for clients without credentials, or with wrong ones.
+// Access configures anonymous access and the throttling of failed logins.
 type Access struct {
-	Anonymous     bool   `key:"anonymous" default:"true" about:"clients without credentials: from the loopback as guest, or as anonymous_user"`
-	AnonymousUser string `key:"anonymous_user" about:"''user'' that clients without credentials are, from anywhere"`
+	Anonymous     bool   `key:"anonymous" default:"true" about:"accept clients without credentials: local clients as guest, or any client as access.anonymous_user if that is set"`
+	AnonymousUser string `key:"anonymous_user" about:"treat clients without credentials, from any address, as this ''user''"`
 
-	MaxDelay time.Duration `key:"max_delay" default:"5s" min:"100ms" max:"1m" about:"how long a login waits at most because of wrong ones before it"`
-	BanAfter int           `key:"ban_after" default:"100" min:"0" max:"1000000" about:"wrong logins of an address (IPv6: /64) after which it is refused for ban_time; 0 = never"`
-	BanTime  time.Duration `key:"ban_time" default:"1m" min:"1s" max:"24h" about:"see ban_after"`
+	MaxDelay time.Duration `key:"max_delay" default:"5s" min:"100ms" max:"1m" about:"maximum delay imposed on a login after earlier failed logins"`
+	BanAfter int           `key:"ban_after" default:"100" min:"0" max:"1000000" about:"number of failed logins after which a client address (a /64 for IPv6) is banned for access.ban_time; 0 = never"`
+	BanTime  time.Duration `key:"ban_time" default:"1m" min:"1s" max:"24h" about:"how long a client address stays banned after access.ban_after failed logins"`
 }
 
-// Topics and Queues are what is made when it is first named.
+// Topics configures automatic topic creation.
 type Topics struct {
-	AutoCreate bool `key:"auto_create" default:"true" about:"Kafka clients make topics by naming them"`
-	Partitions int  `key:"partitions" default:"1" min:"1" max:"1000" about:"partitions of topics made so"`
+	AutoCreate bool `key:"auto_create" default:"true" about:"create a topic when a Kafka client first uses its name"`
+	Partitions int  `key:"partitions" default:"1" min:"1" max:"1000" about:"number of partitions of automatically created topics"`
 }
 
-// Queues see Topics.
+// Queues configures automatic queue creation.
 type Queues struct {
-	AutoCreate bool `key:"auto_create" default:"true" about:"a publish to the default exchange makes the queue"`
+	AutoCreate bool `key:"auto_create" default:"true" about:"create a missing queue when a client publishes to it through the default exchange"`
 }
 
-// Settings are the broker's part.
+// Settings returns the access, auto-creation and retention settings for the broker.
 func (c *Config) Settings() *broker.Settings {
 	s := broker.DefaultSettings()
 	s.Anonymous, s.AnonymousUser = c.Access.Anonymous, c.Access.AnonymousUser
@@ -53,15 +53,15 @@ func (c *Config) checkAccess(p *problems) {
 	a := &c.Admin
 	switch {
 	case a.Password != "" && a.PasswordHash != "":
-		p.add("admin.password", "and admin.password_hash: only one of them")
+		p.add("admin.password", "cannot be combined with admin.password_hash")
 	case a.User == "" && a.Password+a.PasswordHash != "":
-		p.add("admin.user", "empty, but there is a password")
+		p.add("admin.user", "must be set when an admin password is set")
 	case a.User != "" && a.Password+a.PasswordHash == "":
 		p.add("admin.user", "needs admin.password or admin.password_hash")
 	}
 	if a.PasswordHash != "" {
 		if _, err := auth.ParseHash(a.PasswordHash, kernel.HashNone); err != nil {
-			p.add("admin.password_hash", "it is no hash: see trivium hash-password")
+			p.add("admin.password_hash", "not a valid password hash; create one with trivium hash-password")
 		}
 	}
 	if c.Access.AnonymousUser != "" && !c.Access.Anonymous {

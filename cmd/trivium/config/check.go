@@ -8,12 +8,12 @@ import (
 	"github.com/trivium-mq/trivium/protocols/listener"
 )
 
-// Problem is one thing that is wrong with a configuration.
+// Problem is one error or warning in a configuration.
 type Problem struct {
 	Where   string // file and line, variable, flag, or "default"
-	Setting string // section.key, "" if it is about no known one
+	Setting string // section.key, or "" if no known setting is involved
 	Text    string
-	Minor   bool // the node starts all the same
+	Warning bool // the node starts despite the problem
 }
 
 func (p Problem) String() string {
@@ -26,10 +26,10 @@ func (p Problem) String() string {
 	return p.Setting + ": " + p.Text + " (" + p.Where + ")"
 }
 
-// Problems are all that is wrong, as an error.
+// Problems is an error that lists all problems of a configuration.
 type Problems []Problem
 
-// Error is one line: the first problem, and how many there are.
+// Error returns the first problem and the number of others, on one line.
 func (p Problems) Error() string {
 	if len(p) == 1 {
 		return p[0].String()
@@ -37,11 +37,11 @@ func (p Problems) Error() string {
 	return fmt.Sprintf("%s; and %d more problems, which `trivium config check` lists", p[0], len(p)-1)
 }
 
-// Serious are the problems that a node does not start with, nil if there is none.
-func (p Problems) Serious() error {
+// Fatal returns the problems that prevent startup, or nil if there are none.
+func (p Problems) Fatal() error {
 	var out Problems
 	for _, one := range p {
-		if !one.Minor {
+		if !one.Warning {
 			out = append(out, one)
 		}
 	}
@@ -51,7 +51,7 @@ func (p Problems) Serious() error {
 	return out
 }
 
-// problems gathers.
+// problems collects the problems found while loading.
 type problems struct {
 	loaded *Loaded
 	all    Problems
@@ -68,21 +68,21 @@ func (p *problems) at(where, setting, format string, args ...any) {
 	p.all = append(p.all, Problem{Where: where, Setting: setting, Text: fmt.Sprintf(format, args...)})
 }
 
-// add notes a problem with a setting's value, wherever that comes from.
+// add records a problem with a setting, together with the origin of its value.
 func (p *problems) add(setting, format string, args ...any) {
 	p.at(p.loaded.byName[setting].Where, setting, format, args...)
 }
 
-// warn is add for a problem that the node starts with.
+// warn records a problem that does not prevent startup.
 func (p *problems) warn(setting, format string, args ...any) {
 	p.add(setting, format, args...)
-	p.all[len(p.all)-1].Minor = true
+	p.all[len(p.all)-1].Warning = true
 }
 
-// check finds what cannot work together.
+// check validates the rules that involve more than one value.
 func (c *Config) check(p *problems) {
 	if c.Node.Data == "" {
-		p.add("node.data", "empty")
+		p.add("node.data", "must not be empty")
 	}
 	c.AMQP.check(p)
 	c.MQTT.check(p)
@@ -94,11 +94,11 @@ func (c *Config) check(p *problems) {
 	c.checkSockets(p)
 }
 
-// Socket is one listener that there may be.
+// Socket describes one listener, which may be turned off.
 type Socket struct {
-	Setting  string // of its address
+	Setting  string // name of the setting that holds the address
 	Protocol string // "amqp", "mqtt", "kafka", "http", "cluster"
-	// Name is what RabbitMQ calls it in listings.
+	// Name is the listener's name in RabbitMQ's management API.
 	Name       string
 	Address    Address
 	TLS, Web   bool
@@ -106,7 +106,7 @@ type Socket struct {
 	ClientAuth string
 }
 
-// Sockets lists all listeners, also those that are off.
+// Sockets returns all listeners, including those that are off.
 func (c *Config) Sockets() []Socket {
 	all := []Socket{
 		{"amqp.listen", "amqp", "amqp", c.AMQP.Listen, false, false, c.AMQP.ProxyProtocol, c.AMQP.ClientAuth},
@@ -129,7 +129,8 @@ func (c *Config) Sockets() []Socket {
 	return all
 }
 
-// checkSockets: no two on one port, and proxies are known where their word counts.
+// checkSockets rejects listeners that share a port, and use of the PROXY protocol without
+// trusted networks.
 func (c *Config) checkSockets(p *problems) {
 	var on []Socket
 	for _, s := range c.Sockets() {
@@ -138,17 +139,17 @@ func (c *Config) checkSockets(p *problems) {
 		}
 		for _, other := range on {
 			if collide(string(s.Address), string(other.Address)) {
-				p.add(s.Setting, "%s is taken by %s", s.Address, other.Setting)
+				p.add(s.Setting, "%s is already used by %s", s.Address, other.Setting)
 			}
 		}
 		on = append(on, s)
 		if s.Proxy != "off" && len(c.Proxy.Trusted) == 0 {
-			p.add("proxy.trusted", "empty, but %s.proxy_protocol is %s", s.Protocol, s.Proxy)
+			p.add("proxy.trusted", "must be set because %s.proxy_protocol is %s", s.Protocol, s.Proxy)
 		}
 	}
 }
 
-// collide reports whether two listeners cannot both have their addresses.
+// collide reports whether two listen addresses conflict.
 func collide(a, b string) bool {
 	hostA, portA, errA := net.SplitHostPort(a)
 	hostB, portB, errB := net.SplitHostPort(b)

@@ -9,16 +9,16 @@ import (
 	"github.com/trivium-mq/trivium/kernel/cluster"
 )
 
-// Cluster is how nodes reach each other.
+// Cluster configures communication between nodes.
 type Cluster struct {
-	Listen    Address       `key:"listen" default:"off" flag:"cluster" about:"node to node ''host:port''; 127.0.0.1:7420 if only cluster.join is set"`
-	Advertise string        `key:"advertise" flag:"advertise" about:"''host:port'' at which other nodes reach this one; empty is cluster.listen"`
-	Join      []string      `key:"join" flag:"join" about:"''host:port,...'' of nodes whose cluster this one is to join; the first of them founds one when most of them have come up new"`
-	CA        string        `key:"ca" about:"''file'' with the authority that signed the certificates of all nodes, PEM; needed beyond the loopback"`
-	Cert      string        `key:"cert" about:"''file'' with this node's certificate, which names trivium-node-ID, PEM"`
-	Key       string        `key:"key" about:"''file'' with its private key, PEM"`
-	Rejoin    string        `key:"rejoin" default:"auto" choice:"auto|off" about:"whether a member whose log or checkpoints are damaged sets them aside and joins again as a new node, or does not start"`
-	Heartbeat time.Duration `key:"heartbeat" default:"500ms" min:"100ms" max:"30s" about:"how long nodes of a cluster wait for a leader before they elect another one"`
+	Listen    Address       `key:"listen" default:"off" flag:"cluster" about:"listen address for other nodes (''host:port'' or off); defaults to 127.0.0.1:7420 when cluster.join is set"`
+	Advertise string        `key:"advertise" flag:"advertise" about:"''host:port'' at which other nodes reach this node; empty uses cluster.listen"`
+	Join      []string      `key:"join" flag:"join" about:"seed nodes of the cluster to join (''host:port,...''); the first seed creates the cluster once a majority of the seeds has started with empty data"`
+	CA        string        `key:"ca" about:"PEM ''file'' with the CA certificate that signed all node certificates; required unless the cluster uses only loopback addresses"`
+	Cert      string        `key:"cert" about:"PEM ''file'' with this node's cluster certificate, issued for the name trivium-node-ID"`
+	Key       string        `key:"key" about:"PEM ''file'' with the private key of cluster.cert"`
+	Rejoin    string        `key:"rejoin" default:"auto" choice:"auto|off" about:"action when a cluster member finds its log or checkpoints corrupt: auto moves them aside and rejoins as a new node, off refuses to start"`
+	Heartbeat time.Duration `key:"heartbeat" default:"500ms" min:"100ms" max:"30s" about:"time without contact to the leader after which the nodes elect a new one"`
 }
 
 // joinListen is the default of cluster.listen when cluster.join is set.
@@ -32,7 +32,7 @@ func (l *Loaded) defaultClusterListen() {
 	}
 }
 
-// Certificates are the files of the cluster, nil if there are none.
+// Certificates returns the cluster's TLS files, or nil if none is set.
 func (c *Cluster) Certificates() *cluster.TLS {
 	if c.CA == "" && c.Cert == "" && c.Key == "" {
 		return nil
@@ -40,8 +40,8 @@ func (c *Cluster) Certificates() *cluster.TLS {
 	return &cluster.TLS{CA: c.CA, Cert: c.Cert, Key: c.Key}
 }
 
-// checkCluster: a node beyond the loopback has certificates, and an address that others
-// can use.
+// checkCluster requires a usable advertised address, and certificates unless the cluster
+// uses only loopback addresses.
 func (c *Config) checkCluster(p *problems) {
 	k := &c.Cluster
 	if k.Listen.Off() {
@@ -54,28 +54,28 @@ func (c *Config) checkCluster(p *problems) {
 		return
 	}
 	for _, seed := range k.Join {
-		if err := reachable(seed); err != nil {
+		if err := checkPeerAddress(seed); err != nil {
 			p.add("cluster.join", "%v", err)
 		}
 	}
 	if k.Advertise != "" {
-		if err := reachable(k.Advertise); err != nil {
+		if err := checkPeerAddress(k.Advertise); err != nil {
 			p.add("cluster.advertise", "%v", err)
 		}
 	}
 	host, _, _ := net.SplitHostPort(string(k.Listen))
 	ip := net.ParseIP(host)
 	if k.Advertise == "" && wildcard(host) {
-		p.add("cluster.listen", "%s is no address that other nodes can use: cluster.advertise has to name one", k.Listen)
+		p.add("cluster.listen", "other nodes cannot connect to %s; set cluster.advertise", k.Listen)
 	}
 	switch files := k.Certificates(); {
 	case files == nil && (wildcard(host) || ip != nil && !ip.IsLoopback()):
-		p.add("cluster.listen", "%s is beyond the loopback: needs cluster.ca, cluster.cert and cluster.key (trivium cluster certs makes them)", k.Listen)
-	case files == nil && beyond(k.Advertise):
-		p.add("cluster.advertise", "%s is beyond the loopback: needs cluster.ca, cluster.cert and cluster.key (trivium cluster certs makes them)", k.Advertise)
+		p.add("cluster.listen", "%s is not a loopback address, so cluster.ca, cluster.cert and cluster.key are required (create them with trivium cluster certs)", k.Listen)
+	case files == nil && isRemoteIP(k.Advertise):
+		p.add("cluster.advertise", "%s is not a loopback address, so cluster.ca, cluster.cert and cluster.key are required (create them with trivium cluster certs)", k.Advertise)
 	case files == nil:
 	case k.CA == "" || k.Cert == "" || k.Key == "":
-		p.add("cluster.cert", "cluster.ca, cluster.cert and cluster.key go together")
+		p.add("cluster.cert", "cluster.ca, cluster.cert and cluster.key must be set together")
 	default:
 		if err := files.Check(strconv.Itoa(c.Node.ID)); err != nil {
 			p.add("cluster.cert", "%s", oneLine(err))
@@ -83,21 +83,21 @@ func (c *Config) checkCluster(p *problems) {
 	}
 }
 
-// beyond reports whether an address is an IP address other than the loopback.
-func beyond(address string) bool {
+// isRemoteIP reports whether address has an IP address that is not a loopback address.
+func isRemoteIP(address string) bool {
 	host, _, _ := net.SplitHostPort(address)
 	ip := net.ParseIP(host)
 	return ip != nil && !ip.IsLoopback()
 }
 
-// reachable returns an error if an address names no host and port.
-func reachable(address string) error {
+// checkPeerAddress returns an error unless other nodes can dial address.
+func checkPeerAddress(address string) error {
 	host, port, err := net.SplitHostPort(address)
 	if err != nil || host == "" {
-		return fmt.Errorf("%q is no host:port", address)
+		return fmt.Errorf("%q is not host:port", address)
 	}
 	if wildcard(host) {
-		return fmt.Errorf("%q is a wildcard address: it cannot be advertised, nor joined, as it names no machine", address)
+		return fmt.Errorf("%q is a wildcard address, which other nodes cannot connect to", address)
 	}
 	if n, err := strconv.Atoi(port); err != nil || n < 1 || n > 65535 {
 		return fmt.Errorf("%q has no valid port", address)
@@ -105,9 +105,9 @@ func reachable(address string) error {
 	return nil
 }
 
-// Several reports whether the node is meant to be one of several: it was given a number, or
-// what only others need.
-func (l *Loaded) Several() bool {
+// MultiNode reports whether the configuration is meant for a cluster: it sets a node ID,
+// an advertised address or cluster certificates.
+func (l *Loaded) MultiNode() bool {
 	k := &l.Config.Cluster
 	return l.byName["node.id"].Origin != FromDefault || k.Advertise != "" || k.Certificates() != nil
 }

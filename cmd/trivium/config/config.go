@@ -1,20 +1,23 @@
-// Package config is everything that can be set: in a YAML file, in environment
-// variables TRIVIUM_SECTION_KEY, with flags. A section is a struct, a setting a
-// field of it with its default, limits and description in tags; that is all
-// there is to add for a new one.
+// Package config declares and loads the broker's settings. They come from a YAML
+// file, TRIVIUM_SECTION_KEY environment variables and flags, in increasing priority.
+//
+// Each section is a struct and each setting is a tagged field. To add a setting, add
+// a field and run go generate, which rewrites docs/configuration.md.
 package config
+
+//go:generate go test -run TestReferenceIsCurrent -update
 
 import "time"
 
-// Config holds all sections. A field's tags are
+// Config holds all sections. A setting has these tags:
 //
-//	key      its name in the file; the flag and the variable follow from it
-//	default  its value as it would be written in a variable
-//	choice   the texts allowed, separated by |
-//	min, max bounds of a number, a size or a duration
-//	flag     the flag's name, if it is not section-key
-//	about    what it is, for help and documentation; what is in '' '' is the flag's argument
-//	secret   "yes": never shown
+//	key      name in the file; the flag and variable names are derived from it
+//	default  default value, written as in an environment variable
+//	choice   allowed values, separated by |
+//	min, max range of a number, size or duration
+//	flag     flag name, if it differs from section-key
+//	about    self-contained description; a word in doubled single quotes names the flag's argument
+//	secret   "yes" hides the value in all output
 type Config struct {
 	Node        Node        `key:"node"`
 	AMQP        AMQP        `key:"amqp"`
@@ -38,31 +41,31 @@ type Config struct {
 	Log         Log         `key:"log"`
 }
 
-// Node is the process itself.
+// Node configures the broker process.
 type Node struct {
-	ID           int           `key:"id" default:"1" min:"1" max:"2147483647" about:"number of this node in its cluster"`
+	ID           int           `key:"id" default:"1" min:"1" max:"2147483647" about:"ID of this node, unique within its cluster"`
 	Data         string        `key:"data" default:"./data" flag:"data" about:"data ''directory''"`
-	DrainTimeout time.Duration `key:"drain_timeout" default:"6s" min:"0s" max:"10m" about:"how long clients may take to go when the node stops; then they are cut off"`
+	DrainTimeout time.Duration `key:"drain_timeout" default:"6s" min:"0s" max:"10m" about:"time that clients get to disconnect during shutdown before their connections are closed"`
 }
 
-// HTTP is the front-end for people and tools.
+// HTTP configures the management API listeners.
 type HTTP struct {
-	Listen         Address `key:"listen" default:"127.0.0.1:15672" flag:"http" about:"HTTP ''host:port''"`
-	TLSListen      Address `key:"tls_listen" default:"off" about:"HTTPS ''host:port'', usually 15671"`
-	ProxyProtocol  string  `key:"proxy_protocol" default:"off" choice:"off|optional|required" about:"PROXY header at the beginning of HTTP connections"`
-	ClientAuth     string  `key:"client_auth" choice:"|off|request|require" about:"client certificates of HTTPS; empty is tls.client_auth"`
-	MaxConnections int     `key:"max_connections" default:"1000" min:"0" max:"10000000" about:"HTTP connections open at one time, 0 = no limit of its own"`
+	Listen         Address `key:"listen" default:"127.0.0.1:15672" flag:"http" about:"HTTP API listen address (''host:port'' or off)"`
+	TLSListen      Address `key:"tls_listen" default:"off" about:"HTTPS API listen address (''host:port'' or off), usually port 15671"`
+	ProxyProtocol  string  `key:"proxy_protocol" default:"off" choice:"off|optional|required" about:"whether HTTP connections start with a PROXY protocol header"`
+	ClientAuth     string  `key:"client_auth" choice:"|off|request|require" about:"client certificate policy for HTTPS; empty uses tls.client_auth"`
+	MaxConnections int     `key:"max_connections" default:"1000" min:"0" max:"10000000" about:"maximum open HTTP connections; 0 = only connections.max applies"`
 }
 
-// Proxy is about load balancers in front of the node.
+// Proxy configures support for load balancers.
 type Proxy struct {
-	Trusted Networks `key:"trusted" about:"''networks'' whose PROXY headers are believed, such as 10.0.0.0/8"`
+	Trusted Networks `key:"trusted" about:"''networks'' allowed to send PROXY protocol headers, such as 10.0.0.0/8"`
 }
 
-// Connections bound what clients may take before and after they have logged in.
+// Connections limits client connections on all listeners.
 type Connections struct {
-	Max              int           `key:"max" default:"0" min:"0" max:"10000000" about:"connections of all listeners open at one time, 0 = as many as the limit of open files allows"`
-	PerSecond        int           `key:"per_second" default:"2000" min:"0" max:"1000000" about:"connections that each listener accepts in a second, and at once after a quiet one; the others wait; 0 = no limit"`
-	UnknownPerClient int           `key:"unknown_per_client" default:"1000" min:"0" max:"10000000" about:"connections of one address (IPv6: /64) that have not logged in, 0 = no limit"`
-	HandshakeTimeout time.Duration `key:"handshake_timeout" default:"10s" min:"1s" max:"10m" about:"how long PROXY, TLS and WebSocket may take together, and then the login"`
+	Max                       int           `key:"max" default:"0" min:"0" max:"10000000" about:"maximum open connections on all listeners together; 0 = derived from the open file limit"`
+	PerSecond                 int           `key:"per_second" default:"2000" min:"0" max:"1000000" about:"maximum connections that each listener accepts per second, also the burst size; further clients wait; 0 = no limit"`
+	UnauthenticatedPerAddress int           `key:"unauthenticated_per_address" default:"1000" min:"0" max:"10000000" about:"maximum unauthenticated connections per client address (per /64 for IPv6); 0 = no limit"`
+	HandshakeTimeout          time.Duration `key:"handshake_timeout" default:"10s" min:"1s" max:"10m" about:"timeout for the PROXY, TLS and WebSocket handshakes together, and again for the login"`
 }

@@ -109,10 +109,10 @@ proxy:
   trusted: 10.0.0.0/40
 `, []string{"TRIVIUM_AMQP_LISEN=x", "TRIVIUM_NODE_ID=one"}, []string{"--log-level", "loud", "--node-drain-timeout", "3 parsecs", "--access-anonymous=maybe"})
 	want := []string{
-		"trivium.yaml:2 unknown key amqp.lisen", `trivium.yaml:3 amqp.listen "5672" is neither`, "trivium.yaml:4 unknown section ampq", "trivium.yaml:6 node must hold",
-		"mqtt.ws_path \"mqtt\" does not begin", "trivium.yaml:9 mqtt.max_packet 12 is not between 1024 and", "trivium.yaml:10 max_packet is there twice", "trivium.yaml:11 mqtt.proxy_protocol \"maybe\" is none of off, optional, required",
-		"trivium.yaml:13 kafka.advertise 0.0.0.0:9092 is no address", "trivium.yaml:14 kafka.listen has no value", "trivium.yaml:16 proxy.trusted", "environment unknown setting TRIVIUM_AMQP_LISEN",
-		"TRIVIUM_NODE_ID node.id \"one\" is not a whole number", "--log-level log.level \"loud\" is none of", "--node-drain-timeout node.drain_timeout \"3 parsecs\" is no duration", "--access-anonymous access.anonymous",
+		"trivium.yaml:2 unknown key amqp.lisen", `trivium.yaml:3 amqp.listen "5672" is neither`, "trivium.yaml:4 unknown section ampq", "trivium.yaml:6 node must be a mapping",
+		"mqtt.ws_path \"mqtt\" does not begin", "trivium.yaml:9 mqtt.max_packet 12 is not between 1024 and", "trivium.yaml:10 duplicate key max_packet", "trivium.yaml:11 mqtt.proxy_protocol \"maybe\" is not one of off, optional, required",
+		"trivium.yaml:13 kafka.advertise clients cannot connect to 0.0.0.0:9092", "trivium.yaml:14 kafka.listen has no value", "trivium.yaml:16 proxy.trusted", "environment unknown setting TRIVIUM_AMQP_LISEN",
+		"TRIVIUM_NODE_ID node.id \"one\" is not a whole number", "--log-level log.level \"loud\" is not one of", "--node-drain-timeout node.drain_timeout \"3 parsecs\" is not a duration", "--access-anonymous access.anonymous",
 	}
 	var got []string
 	for _, p := range problems {
@@ -141,22 +141,22 @@ func TestConflictingSettings(t *testing.T) {
 		args []string
 		want string // substring of the first problem; empty if the flags are valid
 	}{
-		{[]string{"--mqtt", "127.0.0.1:5672"}, "mqtt.listen: 127.0.0.1:5672 is taken by amqp.listen"},
-		{[]string{"--mqtt", "0.0.0.0:5672"}, "mqtt.listen: 0.0.0.0:5672 is taken by amqp.listen"},
+		{[]string{"--mqtt", "127.0.0.1:5672"}, "mqtt.listen: 127.0.0.1:5672 is already used by amqp.listen"},
+		{[]string{"--mqtt", "0.0.0.0:5672"}, "mqtt.listen: 0.0.0.0:5672 is already used by amqp.listen"},
 		{[]string{"--mqtt", "127.0.0.2:5672"}, ""},
 		{[]string{"--mqtt", "127.0.0.1:0", "--amqp", "127.0.0.1:0"}, ""},
 		{[]string{"--mqtt", "off", "--amqp", "off"}, ""},
 		{[]string{"--amqp-tls-listen", ":5671"}, "amqp.tls_listen: needs tls.cert and tls.key"},
-		{[]string{"--tls-cert", junk}, "tls.cert: needs tls.key"},
+		{[]string{"--tls-cert", junk}, "tls.cert: tls.cert and tls.key must be set together"},
 		{[]string{"--tls-cert", junk, "--tls-key", junk}, "tls.cert: certificate " + junk},
-		{[]string{"--mqtt-proxy-protocol", "required"}, "proxy.trusted: empty, but mqtt.proxy_protocol is required"},
+		{[]string{"--mqtt-proxy-protocol", "required"}, "proxy.trusted: must be set because mqtt.proxy_protocol is required"},
 		{[]string{"--mqtt-proxy-protocol", "required", "--proxy-trusted", "10.1.2.3"}, ""},
 		{[]string{"--admin-user", "root"}, "admin.user: needs admin.password"},
-		{[]string{"--admin-password", "x"}, "admin.user: empty"},
-		{[]string{"--admin-user", "root", "--admin-password", "x", "--admin-password-hash", "y"}, "only one of them"},
-		{[]string{"--kafka-tls-advertise", "[::]:9093"}, "kafka.tls_advertise: [::]:9093 is no address"},
+		{[]string{"--admin-password", "x"}, "admin.user: must be set"},
+		{[]string{"--admin-user", "root", "--admin-password", "x", "--admin-password-hash", "y"}, "cannot be combined"},
+		{[]string{"--kafka-tls-advertise", "[::]:9093"}, "kafka.tls_advertise: clients cannot connect to [::]:9093"},
 		{[]string{"--kafka-advertise", "broker"}, "kafka.advertise: \"broker\" is not host:port"},
-		{[]string{"--data", ""}, "node.data: empty"},
+		{[]string{"--data", ""}, "node.data: must not be empty"},
 	} {
 		_, problems := load(t, "", nil, test.args)
 		if test.want == "" && len(problems) > 0 || test.want != "" && (len(problems) == 0 || !strings.Contains(problems[0].String(), test.want)) {
@@ -283,7 +283,7 @@ func TestSizeAndDurationValidation(t *testing.T) {
 	}
 	for _, setting := range []string{"amqp.heartbeat", "mqtt.max_keep_alive"} {
 		_, problems := load(t, "", nil, []string{"--" + l.byName[setting].Flag, "1500ms"})
-		if len(problems) != 1 || !strings.HasPrefix(problems[0].String(), setting+": 1.5s is no whole number of seconds") {
+		if len(problems) != 1 || !strings.HasPrefix(problems[0].String(), setting+": 1.5s is not a whole number of seconds") {
 			t.Errorf("%s = 1500ms: got problems %v, want one about fractional seconds", setting, problems)
 		}
 	}
@@ -295,30 +295,22 @@ func TestSizeAndDurationValidation(t *testing.T) {
 	}
 }
 
-var update = flag.Bool("update", false, "write the table of settings into docs/configuration.md")
+var update = flag.Bool("update", false, "rewrite docs/configuration.md")
 
-// TestSettingsAreDocumented checks that the documented settings match the code.
-// Run go test ./cmd/trivium/config -update to regenerate the table.
-func TestSettingsAreDocumented(t *testing.T) {
-	const begin, end = "<!-- settings: written by go test ./cmd/trivium/config -update -->\n", "<!-- end of settings -->"
+// TestReferenceIsCurrent checks that docs/configuration.md matches the declared settings.
+func TestReferenceIsCurrent(t *testing.T) {
 	path := filepath.Join("..", "..", "..", "docs", "configuration.md")
+	if *update {
+		if err := os.WriteFile(path, []byte(Reference()), 0o644); err != nil {
+			t.Fatal(err)
+		}
+	}
 	page, err := os.ReadFile(path)
 	if err != nil {
 		t.Fatal(err)
 	}
-	head, rest, ok := strings.Cut(string(page), begin)
-	table, tail, closed := strings.Cut(rest, end)
-	if !ok || !closed {
-		t.Fatalf("%s lacks the markers around the settings table", path)
-	}
-	if table == Table() {
-		return
-	}
-	if !*update {
-		t.Fatalf("the settings table in %s is out of date; run go test ./cmd/trivium/config -update", path)
-	}
-	if err := os.WriteFile(path, []byte(head+begin+Table()+end+tail), 0o644); err != nil {
-		t.Fatal(err)
+	if string(page) != Reference() {
+		t.Fatalf("%s is out of date; run go generate ./cmd/trivium/config", path)
 	}
 }
 

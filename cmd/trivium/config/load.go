@@ -14,11 +14,11 @@ import (
 
 const envPrefix = "TRIVIUM_"
 
-// reservedEnv are names with our prefix that the project's own tests and
-// scripts use; they are no settings.
+// reservedEnv lists the TRIVIUM_ variables that are not settings. The CLI, tests and
+// scripts use them.
 var reservedEnv = map[string]bool{"BIN": true, "CRASH_ROUNDS": true, "HISTORIES": true, "SEED": true, "NEMESES": true, "CHAOS": true, "LOGS": true, "AMQP_ADDR": true, "URL": true, "USER": true, "PASSWORD": true}
 
-// Loaded is a configuration and where each part of it comes from.
+// Loaded is a configuration together with the origin of each value.
 type Loaded struct {
 	Config   Config
 	Settings []*Setting
@@ -34,15 +34,15 @@ func newLoaded() *Loaded {
 	return l
 }
 
-// Flags are the command line's settings. Register before parsing, then give
-// them to Load.
+// Flags collects settings from the command line. Call Register before parsing, then pass
+// the Flags to Load.
 type Flags struct {
 	file string
-	set  []given
+	set  []flagArg
 }
 
-// given is a flag of the command line.
-type given struct{ name, text string }
+// flagArg is one flag from the command line.
+type flagArg struct{ name, text string }
 
 // Register adds --config and a flag for every setting.
 func (f *Flags) Register(to *pflag.FlagSet) {
@@ -59,7 +59,7 @@ func (f *Flags) Register(to *pflag.FlagSet) {
 	}
 }
 
-// flagValue is a pflag.Value that notes what it is set to.
+// flagValue is a pflag.Value that records its argument for Load.
 type flagValue struct {
 	to      *Flags
 	setting *Setting
@@ -67,7 +67,7 @@ type flagValue struct {
 
 func (v *flagValue) String() string { return "" }
 func (v *flagValue) Set(text string) error {
-	v.to.set = append(v.to.set, given{v.setting.Name, text})
+	v.to.set = append(v.to.set, flagArg{v.setting.Name, text})
 	return nil
 }
 
@@ -87,8 +87,8 @@ func (v *flagValue) Type() string {
 	}
 }
 
-// Load applies file, environment and flags over the defaults, in this order,
-// and checks the result. The error, if there is one, is Problems.
+// Load applies the file, the environment and the flags over the defaults, in that order,
+// and validates the result. A non-nil error has type Problems.
 func Load(f *Flags, environ []string) (*Loaded, error) {
 	l := newLoaded()
 	p := &problems{loaded: l}
@@ -123,7 +123,7 @@ func (l *Loaded) loadFile(path string, p *problems) {
 		return
 	}
 	if dec.Decode(&more) == nil {
-		p.at(fmt.Sprintf("%s:%d", path, more.Line), "", "a second document")
+		p.at(fmt.Sprintf("%s:%d", path, more.Line), "", "the file must contain only one YAML document")
 	}
 	for section := range pairs(path, "", doc.Content[0], p) {
 		known := false
@@ -156,7 +156,7 @@ func (l *Loaded) fileSetting(section string, key entry, p *problems) {
 	}
 }
 
-// entry is a key of a mapping in the file.
+// entry is one key and value of a YAML mapping.
 type entry struct {
 	name, where string
 	value       *yaml.Node
@@ -169,17 +169,17 @@ func pairs(path, name string, n *yaml.Node, p *problems) func(func(entry) bool) 
 			n = n.Alias
 		}
 		if n.Kind == yaml.ScalarNode && n.Tag == "!!null" {
-			return // a section with nothing in it
+			return // an empty section
 		}
 		if n.Kind != yaml.MappingNode {
-			p.at(fmt.Sprintf("%s:%d", path, n.Line), name, "must hold keys with values")
+			p.at(fmt.Sprintf("%s:%d", path, n.Line), name, "must be a mapping of keys to values")
 			return
 		}
 		seen := map[string]bool{}
 		for i := 0; i+1 < len(n.Content); i += 2 {
 			e := entry{name: n.Content[i].Value, where: fmt.Sprintf("%s:%d", path, n.Content[i].Line), value: n.Content[i+1]}
 			if seen[e.name] {
-				p.at(e.where, "", "%s is there twice", e.name)
+				p.at(e.where, "", "duplicate key %s", e.name)
 				continue
 			}
 			seen[e.name] = true
@@ -190,7 +190,7 @@ func pairs(path, name string, n *yaml.Node, p *problems) func(func(entry) bool) 
 	}
 }
 
-// scalar is the text of a value; that of a list is its elements with commas.
+// scalar returns a YAML value as text. List elements are joined with commas.
 func scalar(n *yaml.Node) (string, error) {
 	if n.Kind == yaml.AliasNode {
 		n = n.Alias
@@ -214,8 +214,8 @@ func scalar(n *yaml.Node) (string, error) {
 	return "", errors.New("must be a value or a list")
 }
 
-// loadEnv overlays TRIVIUM_SECTION_KEY variables. A variable with the prefix
-// that names no key is an error, so that a typing mistake is seen.
+// loadEnv applies TRIVIUM_SECTION_KEY variables. An unknown variable with the prefix is an
+// error, so that typos are noticed.
 func (l *Loaded) loadEnv(environ []string, p *problems) {
 	byEnv := map[string]*Setting{}
 	for _, s := range l.Settings {

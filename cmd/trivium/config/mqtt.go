@@ -7,22 +7,22 @@ import (
 	"time"
 )
 
-// MQTT is the front-end for MQTT 3.1.1 and 5.
+// MQTT configures the MQTT 3.1.1 and 5 listeners.
 type MQTT struct {
-	Listen           Address       `key:"listen" default:"127.0.0.1:1883" flag:"mqtt" about:"MQTT ''host:port''"`
-	TLSListen        Address       `key:"tls_listen" default:"off" about:"MQTT over TLS ''host:port'', usually 8883"`
-	WSListen         Address       `key:"ws_listen" default:"off" about:"MQTT over WebSocket ''host:port'', usually 8083"`
-	WSSListen        Address       `key:"wss_listen" default:"off" about:"MQTT over WebSocket over TLS ''host:port'', usually 8084"`
-	WSPath           string        `key:"ws_path" default:"/mqtt" about:"''path'' of the WebSocket address"`
-	WSOrigins        []string      `key:"ws_origins" about:"web ''origins'' whose pages may connect besides those of the same host, such as https://app.example.com; * is any"`
-	ProxyProtocol    string        `key:"proxy_protocol" default:"off" choice:"off|optional|required" about:"PROXY header at the beginning of MQTT connections"`
-	ClientAuth       string        `key:"client_auth" choice:"|off|request|require" about:"client certificates of MQTT over TLS; empty is tls.client_auth"`
-	CertificateFirst bool          `key:"certificate_first" default:"false" about:"a client certificate says who an MQTT client is even when it sends a user name"`
-	MaxConnections   int           `key:"max_connections" default:"0" min:"0" max:"10000000" about:"MQTT connections open at one time, 0 = no limit of its own"`
-	MaxPacket        Bytes         `key:"max_packet" default:"16MiB" min:"1024" max:"268435455" about:"largest packet"`
-	ReceiveMaximum   int           `key:"receive_maximum" default:"4096" min:"1" max:"65535" about:"publishes that a client may have unacknowledged"`
-	SubscriberBuffer Bytes         `key:"subscriber_buffer" default:"0" about:"messages that may wait for one clean-session subscriber; beyond it QoS 0 is discarded and QoS 1 or 2 disconnects the client; 0 = 32MiB, at most half of memory.mqtt_out"`
-	MaxKeepAlive     time.Duration `key:"max_keep_alive" default:"0s" min:"0s" max:"65535s" about:"longest keep alive, whole seconds; 0 = no limit"`
+	Listen           Address       `key:"listen" default:"127.0.0.1:1883" flag:"mqtt" about:"MQTT listen address (''host:port'' or off)"`
+	TLSListen        Address       `key:"tls_listen" default:"off" about:"MQTT over TLS listen address (''host:port'' or off), usually port 8883"`
+	WSListen         Address       `key:"ws_listen" default:"off" about:"MQTT over WebSocket listen address (''host:port'' or off), usually port 8083"`
+	WSSListen        Address       `key:"wss_listen" default:"off" about:"MQTT over secure WebSocket listen address (''host:port'' or off), usually port 8084"`
+	WSPath           string        `key:"ws_path" default:"/mqtt" about:"URL ''path'' of the MQTT WebSocket endpoint"`
+	WSOrigins        []string      `key:"ws_origins" about:"web ''origins'' besides the broker's own host that may connect over WebSocket, such as https://app.example.com; * allows all"`
+	ProxyProtocol    string        `key:"proxy_protocol" default:"off" choice:"off|optional|required" about:"whether MQTT connections start with a PROXY protocol header"`
+	ClientAuth       string        `key:"client_auth" choice:"|off|request|require" about:"client certificate policy for MQTT over TLS; empty uses tls.client_auth"`
+	CertificateFirst bool          `key:"certificate_first" default:"false" about:"identify an MQTT client by its certificate even if it also sends a user name"`
+	MaxConnections   int           `key:"max_connections" default:"0" min:"0" max:"10000000" about:"maximum open MQTT connections; 0 = only connections.max applies"`
+	MaxPacket        Bytes         `key:"max_packet" default:"16MiB" min:"1024" max:"268435455" about:"maximum MQTT packet size"`
+	ReceiveMaximum   int           `key:"receive_maximum" default:"4096" min:"1" max:"65535" about:"maximum unacknowledged QoS 1 and 2 publishes per MQTT client"`
+	SubscriberBuffer Bytes         `key:"subscriber_buffer" default:"0" about:"size of messages buffered per clean-session MQTT subscriber; above it QoS 0 messages are discarded and QoS 1 or 2 messages disconnect the client; 0 = 32MiB, at most half of memory.mqtt_out"`
+	MaxKeepAlive     time.Duration `key:"max_keep_alive" default:"0s" min:"0s" max:"65535s" about:"maximum MQTT keep alive, in whole seconds; 0 = no limit"`
 }
 
 func (m *MQTT) check(p *problems) {
@@ -37,9 +37,8 @@ func (m *MQTT) check(p *problems) {
 	}
 }
 
-// originProblem says what is wrong with a web origin as browsers write it (RFC 6454
-// section 7): scheme://host or scheme://host:port. "" is nothing; so are * and null,
-// the origin of pages from files.
+// originProblem returns why origin can never match a browser's Origin header (RFC 6454
+// section 7), or "" if it is valid. It also accepts * and null, the origin of local files.
 func originProblem(origin string) string {
 	if origin == "*" || origin == "null" {
 		return ""
@@ -47,15 +46,15 @@ func originProblem(origin string) string {
 	u, err := url.Parse(strings.TrimSuffix(origin, "/"))
 	switch {
 	case err != nil || u.Scheme == "" || u.Hostname() == "":
-		return "is no origin such as https://app.example.com"
+		return "is not an origin such as https://app.example.com"
 	case u.User != nil || u.Path != "" || u.RawQuery != "" || u.ForceQuery || strings.Contains(origin, "#"):
-		return "has more than scheme, host and port: it matches no page"
+		return "must contain only scheme, host and port"
 	case strings.Contains(u.Host, "*"):
-		return "has a *: hosts are named one by one"
+		return "must not contain a wildcard; list each host"
 	case strings.HasSuffix(u.Host, ":"), u.Port() != "" && !validPort(u.Port()):
 		return "has no valid port"
 	case u.Scheme == "http" && u.Port() == "80", u.Scheme == "https" && u.Port() == "443":
-		return "names the port that browsers leave out: it matches no page"
+		return "must omit the default port, as browsers do"
 	}
 	return ""
 }

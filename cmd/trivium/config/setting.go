@@ -15,24 +15,24 @@ const (
 	FromFlag    = "flag"
 )
 
-// Setting is one thing that can be set, and what it is set to.
+// Setting is the declaration and current value of one setting.
 type Setting struct {
 	Name    string // section.key
 	Flag    string // without dashes
 	Env     string
 	Default string
 	About   string // plain text
-	Arg     string // what the flag's argument is called, "" = after its type
+	Arg     string // name of the flag's argument; "" uses the type
 	Secret  bool
-	Origin  string // where the value comes from
-	Where   string // the same in detail: file and line, variable, flag
+	Origin  string // one of the From constants
+	Where   string // file and line, variable name or flag
 
 	field  reflect.Value
-	choice []string // nil = any
-	lo, hi string   // bounds, "" = none
+	choice []string // allowed values; nil allows any
+	lo, hi string   // range; "" is unbounded
 }
 
-// Value is the value as text; secrets are hidden.
+// Value returns the value as text, with secrets masked.
 func (s *Setting) Value() string {
 	v := format(s.field)
 	if s.Secret && v != "" {
@@ -41,13 +41,13 @@ func (s *Setting) Value() string {
 	return v
 }
 
-// set takes a text from somewhere, if it is a value that is allowed.
+// set parses and validates text. On error the previous value is kept.
 func (s *Setting) set(text, origin, where string) error {
 	old := reflect.New(s.field.Type()).Elem()
 	old.Set(s.field)
 	err := parse(s.field, text)
 	if err == nil {
-		err = s.bounds(text)
+		err = s.validate(text)
 	}
 	if err != nil {
 		s.field.Set(old)
@@ -57,9 +57,9 @@ func (s *Setting) set(text, origin, where string) error {
 	return nil
 }
 
-func (s *Setting) bounds(text string) error {
+func (s *Setting) validate(text string) error {
 	if s.choice != nil && !slices.Contains(s.choice, text) {
-		return fmt.Errorf("%q is none of %s", text, strings.Join(slices.DeleteFunc(slices.Clone(s.choice), func(c string) bool { return c == "" }), ", "))
+		return fmt.Errorf("%q is not one of %s", text, strings.Join(slices.DeleteFunc(slices.Clone(s.choice), func(c string) bool { return c == "" }), ", "))
 	}
 	if s.lo != "" && compare(s.field, s.lo) < 0 || s.hi != "" && compare(s.field, s.hi) > 0 {
 		if s.hi == "" {
@@ -70,8 +70,8 @@ func (s *Setting) bounds(text string) error {
 	return nil
 }
 
-// settings lists the settings of c in order, with their defaults set. A default
-// that cannot be is a defect, which panics.
+// settings applies the defaults to c and returns its settings in declaration order. It
+// panics on an invalid default.
 func settings(c *Config) []*Setting {
 	var out []*Setting
 	root := reflect.ValueOf(c).Elem()

@@ -6,30 +6,30 @@ import (
 	"github.com/trivium-mq/trivium/kernel/broker"
 )
 
-// Storage is about the files of the log.
+// Storage configures integrity checks of segment files.
 type Storage struct {
-	ScrubInterval time.Duration `key:"scrub_interval" default:"168h" min:"0s" about:"how often the segments are read whole to find damage early, 0 = never"`
-	ScrubRate     Bytes         `key:"scrub_rate" default:"4MiB" min:"64KiB" about:"bytes of them that are read in a second"`
+	ScrubInterval time.Duration `key:"scrub_interval" default:"168h" min:"0s" about:"interval between integrity checks that read all segment files; 0 = never"`
+	ScrubRate     Bytes         `key:"scrub_rate" default:"4MiB" min:"64KiB" about:"read limit for integrity checks of segment files, in bytes per second"`
 }
 
-// Retention is what stays of what has been settled.
+// Retention limits how many acknowledged messages are kept for replay.
 type Retention struct {
-	Budget Bytes `key:"budget" default:"0" about:"total size of the default replay history of queues, 0 = a fifth of the volume, at most 50 GiB"`
+	Budget Bytes `key:"budget" default:"0" about:"total disk space for acknowledged messages that queues keep for replay by default; 0 = 1/5 of the volume, at most 50GiB"`
 }
 
-// Retained bounds the retained messages of each tenant.
+// Retained limits the MQTT retained messages of each tenant.
 type Retained struct {
-	Messages int   `key:"messages" default:"2000000" min:"1" about:"retained messages of a tenant"`
-	Bytes    Bytes `key:"bytes" default:"1GiB" min:"1" about:"size of them with their names"`
+	Messages int   `key:"messages" default:"2000000" min:"1" about:"maximum number of MQTT retained messages per tenant"`
+	Bytes    Bytes `key:"bytes" default:"1GiB" min:"1" about:"maximum size of MQTT retained messages per tenant, including topic names"`
 }
 
-// Backlog bounds what waits for a session.
+// Backlog limits the messages queued for a persistent MQTT session.
 type Backlog struct {
-	Bytes Bytes         `key:"bytes" default:"256MiB" min:"1" about:"what waits for a session on one topic; beyond that the oldest messages are dropped"`
-	Age   time.Duration `key:"age" default:"168h" min:"1s" about:"how long they wait"`
+	Bytes Bytes         `key:"bytes" default:"256MiB" min:"1" about:"maximum size of messages queued for an MQTT session per topic; above it the oldest are dropped"`
+	Age   time.Duration `key:"age" default:"168h" min:"1s" about:"maximum age of messages queued for an MQTT session"`
 }
 
-// Limits are the broker's part of these.
+// Limits returns the retained-message and backlog limits for the broker.
 func (c *Config) Limits() broker.Limits {
 	return broker.Limits{
 		Retained: c.Retained.Messages, RetainedBytes: int64(c.Retained.Bytes),

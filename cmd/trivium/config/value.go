@@ -11,13 +11,13 @@ import (
 	"time"
 )
 
-// off as an address turns a listener off.
+// off is the address that disables a listener.
 const off = "off"
 
-// Address is where a listener binds, host:port, or off.
+// Address is a listen address: host:port, or off.
 type Address string
 
-// Off reports whether there is no such listener.
+// Off reports whether the listener is disabled.
 func (a Address) Off() bool { return a == off }
 
 // UnmarshalText implements encoding.TextUnmarshaler.
@@ -36,7 +36,7 @@ func (a *Address) UnmarshalText(b []byte) error {
 	return nil
 }
 
-// Networks are IP networks; a lone address is a network of one.
+// Networks is a list of IP networks. A plain address is a single-host network.
 type Networks []netip.Prefix
 
 // UnmarshalText implements encoding.TextUnmarshaler.
@@ -47,7 +47,7 @@ func (n *Networks) UnmarshalText(b []byte) error {
 		if err != nil {
 			ip, errIP := netip.ParseAddr(text)
 			if errIP != nil {
-				return fmt.Errorf("%q is no network such as 10.0.0.0/8", text)
+				return fmt.Errorf("%q is not a network such as 10.0.0.0/8", text)
 			}
 			p = netip.PrefixFrom(ip, ip.BitLen())
 		}
@@ -66,8 +66,7 @@ func (n Networks) MarshalText() ([]byte, error) {
 	return []byte(strings.Join(texts, ",")), nil
 }
 
-// Bytes is a number of bytes; texts may end in KiB, MiB, GiB or TiB. Those are all units
-// there are: MB means 2^20 bytes to some and 10^6 to others.
+// Bytes is a size in bytes. Its text form may end in KiB, MiB, GiB or TiB.
 type Bytes int64
 
 var byteUnits = []struct {
@@ -86,7 +85,7 @@ func (b *Bytes) UnmarshalText(text []byte) error {
 	}
 	n, err := strconv.ParseInt(number, 10, 64)
 	if err != nil || n < 0 || n > int64(1<<62/unit) {
-		return fmt.Errorf("%q is no size: a number with KiB, MiB, GiB or TiB, or of bytes", text)
+		return fmt.Errorf("%q is not a size: use a number of bytes, or a number with KiB, MiB, GiB or TiB", text)
 	}
 	*b = Bytes(n) * unit
 	return nil
@@ -102,26 +101,26 @@ func (b Bytes) MarshalText() ([]byte, error) {
 	return []byte(strconv.FormatInt(int64(b), 10)), nil
 }
 
-// duration reads a duration: one with units, as in Go, or a whole number of seconds.
+// duration parses a Go duration or a whole number of seconds.
 func duration(text string) (time.Duration, error) {
 	if n, err := strconv.ParseInt(text, 10, 64); err == nil && max(n, -n) <= int64(math.MaxInt64/time.Second) {
 		return time.Duration(n) * time.Second, nil
 	}
 	d, err := time.ParseDuration(text)
 	if err != nil {
-		return 0, fmt.Errorf("%q is no duration: such as 500ms, 10s or 1h30m, or a number of seconds", text)
+		return 0, fmt.Errorf("%q is not a duration: use a number of seconds, or a value such as 500ms, 10s or 1h30m", text)
 	}
 	return d, nil
 }
 
-// wholeSeconds refuses a duration that a protocol cannot tell a client.
+// wholeSeconds rejects fractions of a second, which the protocols cannot express.
 func wholeSeconds(p *problems, setting string, d time.Duration) {
 	if d%time.Second != 0 {
-		p.add(setting, "%v is no whole number of seconds", d)
+		p.add(setting, "%v is not a whole number of seconds", d)
 	}
 }
 
-// split cuts a list.
+// split splits a comma-separated list and drops empty elements.
 func split(text string) []string {
 	var out []string
 	for part := range strings.SplitSeq(text, ",") {
@@ -162,7 +161,7 @@ func parse(f reflect.Value, text string) error {
 		}
 		*v = n
 	default:
-		panic("config: a field of type " + f.Type().String())
+		panic("config: unsupported field type " + f.Type().String())
 	}
 	return nil
 }
@@ -171,7 +170,7 @@ func parse(f reflect.Value, text string) error {
 func format(f reflect.Value) string {
 	switch v := f.Interface().(type) {
 	case interface{ MarshalText() ([]byte, error) }:
-		b, _ := v.MarshalText() // those here do not fail
+		b, _ := v.MarshalText() // the types in this package never fail
 		return string(b)
 	case []string:
 		return strings.Join(v, ",")
@@ -180,8 +179,7 @@ func format(f reflect.Value) string {
 	}
 }
 
-// compare says whether the field's value is less than, equal to or more than
-// the bound in text.
+// compare returns -1, 0 or 1 as the field's value is below, at or above bound.
 func compare(f reflect.Value, bound string) int {
 	b := reflect.New(f.Type()).Elem()
 	if err := parse(b, bound); err != nil {

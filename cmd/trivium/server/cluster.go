@@ -3,33 +3,34 @@ package server
 import (
 	"net"
 	"strconv"
+	"sync"
 
 	"github.com/trivium-mq/trivium/kernel/node"
+	"github.com/trivium-mq/trivium/protocols/admin"
 	"github.com/trivium-mq/trivium/protocols/kafka"
 )
 
-// cluster is how the node and the others reach each other.
-func (n *process) cluster(several bool) node.Cluster {
+// cluster returns the node's cluster configuration.
+func (n *process) cluster(multiNode bool) node.Cluster {
 	c := &n.config.Cluster
 	return node.Cluster{
-		Listen: string(c.Listen), Advertise: c.Advertise, Join: c.Join, TLS: c.Certificates(), Listeners: n.told(), Heartbeat: c.Heartbeat,
-		Rejoin: c.Rejoin == "auto", MultiNode: several,
+		Listen: string(c.Listen), Advertise: c.Advertise, Join: c.Join, TLS: c.Certificates(), Listeners: n.advertisedListeners(), Heartbeat: c.Heartbeat,
+		Rejoin: c.Rejoin == "auto", MultiNode: multiNode,
 	}
 }
 
-// told is where clients reach the listeners of this node, as other nodes tell them: by
-// the listener's name. One that is bound to all addresses is reached where other nodes
-// reach this one.
-func (n *process) told() map[string]string {
+// advertisedListeners returns the client addresses that other nodes advertise for this
+// node, by listener name. A wildcard listener uses the host of cluster.advertise.
+func (n *process) advertisedListeners() map[string]string {
 	out := map[string]string{}
-	for _, f := range n.fronts {
+	for _, f := range n.bound {
 		host, port, err := net.SplitHostPort(f.l.Addr().String())
 		if err != nil {
 			continue
 		}
 		if ip := net.ParseIP(host); ip != nil && ip.IsUnspecified() {
 			if host, _, err = net.SplitHostPort(n.config.Cluster.Advertise); err != nil {
-				continue // nobody knows
+				continue // no routable address is known
 			}
 		}
 		out[f.Name] = net.JoinHostPort(host, port)
@@ -42,7 +43,7 @@ func (n *process) told() map[string]string {
 	return out
 }
 
-// brokers are the nodes of the cluster that are up, as Kafka's clients are told of them.
+// brokers returns the reachable nodes, for Kafka metadata responses.
 func (n *process) brokers() []kafka.Broker {
 	var out []kafka.Broker
 	for _, m := range n.replicas.Members() {
@@ -53,4 +54,16 @@ func (n *process) brokers() []kafka.Broker {
 		out = append(out, kafka.Broker{ID: int32(id), Node: m.Raft, Plain: m.Fronts["kafka"], Secure: m.Fronts["kafka/ssl"]})
 	}
 	return out
+}
+
+// clusterAdmin returns a function that yields the cluster administration API. That
+// function must not be called before the replicas are open.
+func (n *process) clusterAdmin() func() admin.Cluster {
+	return sync.OnceValue(func() admin.Cluster {
+		s := n.replicas.ClusterAdmin()
+		if s == nil {
+			return nil
+		}
+		return s
+	})
 }

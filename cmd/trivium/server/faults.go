@@ -15,13 +15,13 @@ import (
 	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
 )
 
-// A build with the tag faults is for tests only: it takes orders to break its own
-// files and clock from the unix socket that this environment variable names. Each
-// order is a line of JSON and is answered by a line: "ok", or what was wrong.
+// A build with the faults tag is for tests only. It reads commands that inject file and
+// clock faults from the Unix socket named by this environment variable. Each command is a
+// line of JSON; the reply is a line with "ok" or an error.
 const faultsVariable = "FAULTY_TRIVIUM"
 
-// order is one line. Rules add up until clear.
-type order struct {
+// faultCommand is one command. Rules accumulate until Clear is set.
+type faultCommand struct {
 	Clear bool          `json:"clear"`
 	Op    string        `json:"op"`    // sync, write, ...: adds a rule
 	Name  string        `json:"name"`  // see vfs.Rule
@@ -29,9 +29,9 @@ type order struct {
 	Times int           `json:"times"` // see vfs.Rule
 	Error string        `json:"error"` // EIO, ENOSPC or empty
 	Delay time.Duration `json:"delay"` // nanoseconds
-	Full  bool          `json:"full"`  // the volume tells that nothing is free
-	Step  time.Duration `json:"step"`  // the clock is ahead by so much; in builds that can
-	Clock bool          `json:"clock"` // take Step, also 0
+	Full  bool          `json:"full"`  // report no free disk space
+	Step  time.Duration `json:"step"`  // clock offset; needs the steps build tag
+	Clock bool          `json:"clock"` // apply Step, even if it is 0
 }
 
 var faultOps = map[string]vfstest.Op{
@@ -41,7 +41,7 @@ var faultOps = map[string]vfstest.Op{
 
 var faultErrors = map[string]error{"": nil, "EIO": syscall.EIO, "ENOSPC": fmt.Errorf("%w: %w", vfs.ErrNoSpace, syscall.ENOSPC)}
 
-// setClock sets the clock ahead of the machine's; nil in builds that cannot.
+// setClock offsets the process's clock. It is nil without the steps build tag.
 var setClock func(time.Duration)
 
 func init() {
@@ -49,7 +49,7 @@ func init() {
 	if path == "" {
 		return
 	}
-	_ = os.Remove(path) // of the process before
+	_ = os.Remove(path) // left by a previous process
 	l, err := net.Listen("unix", path)
 	if err != nil {
 		fmt.Fprintln(os.Stderr, "faults:", err)
@@ -61,20 +61,20 @@ func init() {
 			if err != nil {
 				return
 			}
-			takeOrders(c)
+			serveFaultCommands(c)
 		}
 	}()
 }
 
-// exitFaults is the exit code of a build with faults that cannot be told any.
+// exitFaults is the exit code when the command socket cannot be opened.
 const exitFaults = 3
 
-func takeOrders(c net.Conn) {
+func serveFaultCommands(c net.Conn) {
 	defer c.Close()
 	lines := bufio.NewScanner(c)
 	for lines.Scan() {
 		answer := "ok"
-		if err := obey(lines.Bytes()); err != nil {
+		if err := applyFault(lines.Bytes()); err != nil {
 			answer = err.Error()
 		}
 		if _, err := fmt.Fprintln(c, answer); err != nil {
@@ -83,8 +83,8 @@ func takeOrders(c net.Conn) {
 	}
 }
 
-func obey(line []byte) error {
-	var o order
+func applyFault(line []byte) error {
+	var o faultCommand
 	if err := json.Unmarshal(line, &o); err != nil {
 		return err
 	}
@@ -96,7 +96,7 @@ func obey(line []byte) error {
 	}
 	if o.Clock {
 		if setClock == nil {
-			return fmt.Errorf("this build has no clock of its own")
+			return fmt.Errorf("this build cannot offset its clock")
 		}
 		setClock(o.Step)
 	}
@@ -106,7 +106,7 @@ func obey(line []byte) error {
 	op, known := faultOps[o.Op]
 	broken, named := faultErrors[o.Error]
 	if !known || !named {
-		return fmt.Errorf("no operation %q or no error %q", o.Op, o.Error)
+		return fmt.Errorf("unknown operation %q or error %q", o.Op, o.Error)
 	}
 	faultyFS.Add(vfstest.Rule{Op: op, Name: o.Name, After: o.After, Times: o.Times, Err: broken, Delay: o.Delay})
 	return nil

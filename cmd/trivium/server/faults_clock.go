@@ -4,6 +4,6 @@ package server
 
 import "time"
 
-// The tag steps goes with a copy of package time that has TriviumStep
-// (integration/harness makes it at build time).
+// The steps tag requires a patched time package with TriviumStep, which
+// integration/harness supplies at build time.
 func init() { setClock = time.TriviumStep }

@@ -10,29 +10,26 @@ import (
 	"strings"
 )
 
-// limitMemory tells the runtime to collect garbage in time, and to give it back,
-// rather than let the heap grow beyond three quarters of what the process may
-// use; the rest is for the page cache. GOMEMLIMIT in the environment has another
-// word, and what is set, if not 0, the last. It returns the limit in bytes, 0 if
-// there is none.
-func limitMemory(set int64) int64 {
-	if set > 0 {
-		debug.SetMemoryLimit(set)
+// limitMemory sets the Go runtime's memory limit and returns it in bytes, or 0 if there is
+// none. A positive configured value wins over GOMEMLIMIT. The default is three quarters of
+// the available memory, which leaves the rest to the page cache.
+func limitMemory(configured int64) int64 {
+	if configured > 0 {
+		debug.SetMemoryLimit(configured)
 	} else if os.Getenv("GOMEMLIMIT") == "" {
 		if available := availableMemory(os.DirFS("/")); available > 0 {
 			debug.SetMemoryLimit(available / 4 * 3)
 		}
 	}
-	limit := debug.SetMemoryLimit(-1) // only asks
+	limit := debug.SetMemoryLimit(-1) // a negative value only reads the limit
 	if limit == math.MaxInt64 {
 		return 0
 	}
 	return limit
 }
 
-// availableMemory is the smaller of the machine's memory and the limits of the
-// control groups that the process is in; 0 = not known, as where there is no
-// /proc.
+// availableMemory returns the smaller of the machine's memory and the process's cgroup
+// limits, or 0 if they are unknown.
 func availableMemory(root fs.FS) int64 {
 	least := int64(math.MaxInt64)
 	take := func(n int64) {
@@ -80,11 +77,11 @@ func lines(root fs.FS, name string) func(yield func(string) bool) {
 	return strings.Lines(string(b))
 }
 
-// number is the number that a line consists of, 0 if it does not ("max").
+// number parses a line as an integer. It returns 0 for anything else, such as "max".
 func number(line string) int64 {
 	n, err := strconv.ParseInt(strings.TrimSpace(line), 10, 64)
 	if err != nil || n > math.MaxInt64/1024 {
-		return 0 // version 1 says "no limit" with a number about 2^63
+		return 0 // cgroup v1 reports "no limit" as about 2^63
 	}
 	return n
 }

@@ -29,52 +29,54 @@ import (
 // clusterName is shown in listings.
 const clusterName = "trivium"
 
-// frontEnd is one protocol's server.
-type frontEnd interface {
+// protocolServer serves one client protocol. It keeps its connections across leader
+// changes.
+type protocolServer interface {
 	Serve(net.Listener) error
 	Shutdown(context.Context) error
 }
 
-// process is a running process: the replicas, the listeners, and while it leads the
-// service.
+// process is a running node: its replicas, listeners and protocol servers.
 type process struct {
 	config   *config.Config
-	memory   config.Memory // its shares worked out
+	memory   config.Memory // with defaults applied
 	log      zerolog.Logger
 	replicas *broker.Supervisor
-	sockets  *sockets
-	fronts   []front
+	binder   *binder
+	bound    []boundListener
 	registry *prometheus.Registry
-	gate     *admin.Gateway
-	there    atomic.Bool   // replicas are
+	http     *admin.Gateway
+	started  atomic.Bool   // replicas has been set
 	opened   chan struct{} // closed when clients are accepted
 
-	ctx    context.Context // ends when the node stops
+	ctx    context.Context // canceled when the node stops
 	stop   context.CancelFunc
 	wg     sync.WaitGroup
 	failed chan error // first failure
-	edge   exchange
+	leader localLeader
 
-	door    *door
-	links   *forward.Server     // serves clients of other nodes while this one serves
-	lasting map[string]frontEnd // by protocol: their connections outlast a service
+	gateway *gateway
+	links   *forward.Server           // handles the clients of other nodes while this node is the leader
+	servers map[string]protocolServer // by protocol
 
-	tunnels sync.WaitGroup // acceptCarried, which ends with the replicas
+	dials    dialLimiter
+	tunneled atomic.Int64   // open HTTP connections tunneled from other nodes
+	tunnels  sync.WaitGroup // acceptTunnels, which returns when the replicas close
 }
 
-// openNode binds every listener, opens the replicas and starts serving. A taken
-// port or a locked data directory is a ConfigError. memory is the limit in bytes, 0
-// = none. It returns when clients are served, here or by another node, or when that
-// takes long because other nodes are missing. A node that waits to be let into a
-// cluster gives up when ctx ends (context.Canceled); ctx means nothing later.
+// openNode binds the listeners, opens the replicas and starts accepting clients. memory is
+// the memory limit in bytes, or 0 for none. A port in use or a locked data directory is a
+// ConfigError. openNode returns once the cluster has an active leader, or after
+// startTimeout without a quorum. Canceling ctx aborts a pending join with context.Canceled
+// and has no effect after openNode returns.
 func openNode(ctx context.Context, loaded *config.Loaded, memory int64, log zerolog.Logger) (_ *process, err error) {
 	c := &loaded.Config
-	n := &process{config: c, memory: c.Memory.Shared(memory), log: log, failed: make(chan error, 1), opened: make(chan struct{})}
+	n := &process{config: c, memory: c.Memory.WithDefaults(memory), log: log, failed: make(chan error, 1), opened: make(chan struct{})}
 	n.ctx, n.stop = context.WithCancel(context.Background())
-	n.edge.init()
+	n.leader.changed, n.dials = make(chan struct{}), newDialLimiter()
 	defer func() {
 		if err != nil {
-			n.abandon()
+			n.abortStart()
 		}
 	}()
 	if err := n.bind(); err != nil {
@@ -82,30 +84,30 @@ func openNode(ctx context.Context, loaded *config.Loaded, memory int64, log zero
 	}
 	n.registry = prometheus.NewRegistry()
 	n.registry.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}),
-		&frontMetrics{n.fronts, n.sockets.certificates})
-	n.gate = n.newGate()
-	n.acceptFronts("http") // a node that waits to be let in is alive, and not ready
+		&listenerMetrics{n.bound, n.binder.certificates})
+	n.http = n.newHTTP()
+	n.acceptClients("http") // health checks must work while the node waits to join
 	n.replicas, err = broker.NewSupervisor(ctx, broker.Config{
 		Limits:  n.limits(memory),
 		DataDir: c.Node.Data, NodeID: strconv.Itoa(c.Node.ID), Version: Version, Logger: log,
-		Registerer: n.registry, Cluster: n.cluster(loaded.Several()), Settings: c.Settings(), Tables: amqp.Tables{},
+		Registerer: n.registry, Cluster: n.cluster(loaded.MultiNode()), Settings: c.Settings(), Tables: amqp.Tables{},
 		Admin: access.Admin{User: c.Admin.User, Password: c.Admin.Password, PasswordHash: c.Admin.PasswordHash},
 	})
 	if err != nil {
 		return n, Classify(err)
 	}
-	n.there.Store(true)
-	if err := n.openDoor(); err != nil {
+	n.started.Store(true)
+	if err := n.openGateway(); err != nil {
 		return n, ConfigError{err}
 	}
-	n.replicas.OnYield(func(ctx context.Context) { _ = n.endService(ctx, false) })
+	n.replicas.OnYield(func(ctx context.Context) { _ = n.endTerm(ctx, false) })
 	if err := n.start(); err != nil {
-		if n.replicas.Refused() != nil { // while it was starting
+		if n.replicas.Refused() != nil { // the cluster rejected this node during startup
 			return n, ConfigError{err}
 		}
 		return n, err
 	}
-	n.awaitVote(ctx)
+	n.awaitPromotion(ctx)
 	n.warnOpenAccess()
 	return n, nil
 }
@@ -124,20 +126,22 @@ func (n *process) warnOpenAccess() {
 	}
 }
 
-// voteWait is how long a new node waits for its vote before it says that it has started.
-const voteWait = 5 * time.Second
+// promotionTimeout is how long a new node delays its startup message until it becomes a
+// voter.
+const promotionTimeout = 5 * time.Second
 
-// awaitVote waits for that: it is a second or so, unless there is much to fetch.
-func (n *process) awaitVote(ctx context.Context) {
+// awaitPromotion waits until the node has finished joining. That takes about a second
+// unless there is much data to replicate.
+func (n *process) awaitPromotion(ctx context.Context) {
 	select {
 	case <-n.replicas.Joined():
 	case <-ctx.Done():
-	case <-time.After(voteWait):
-		n.log.Warn().Err(n.ready()).Msg("the node is not ready yet")
+	case <-time.After(promotionTimeout):
+		n.log.Warn().Err(n.ready()).Msg("node is not ready yet; continuing to catch up in the background")
 	}
 }
 
-// limits are the kernel's share of the memory, and of the disk.
+// limits returns the broker's memory and disk limits.
 func (n *process) limits(memory int64) broker.Limits {
 	l := n.config.Limits()
 	l.MemoryBytes, l.CacheBytes, l.RetainedMemory = memory, int64(n.memory.Cache), int64(n.memory.Retained)
@@ -148,49 +152,49 @@ func (n *process) limits(memory int64) broker.Limits {
 	return l
 }
 
-// bind binds the listeners that are on; the cluster's is the broker's own.
+// bind binds the enabled client listeners. The replicas bind the cluster listener.
 func (n *process) bind() (err error) {
-	if n.sockets, err = newSockets(n.config, n.log); err != nil {
+	if n.binder, err = newBinder(n.config, n.log); err != nil {
 		return err
 	}
 	for _, s := range n.config.Sockets() {
 		if s.Address.Off() || s.Protocol == "cluster" {
 			continue
 		}
-		l, err := n.sockets.bind(s)
+		l, err := n.binder.bind(s)
 		if err != nil {
 			return err
 		}
-		n.fronts = append(n.fronts, front{Socket: s, l: l})
+		n.bound = append(n.bound, boundListener{Socket: s, l: l})
 	}
 	return nil
 }
 
-// startWait is how long a node that does not find the others waits for them before
-// it says that it has started.
-const startWait = 3 * time.Second
+// startTimeout is how long a cluster member delays its startup message while there is no
+// leader.
+const startTimeout = 3 * time.Second
 
-// start begins to serve, and waits until somebody does.
+// start launches the background goroutines, waits for a leader and accepts clients.
 func (n *process) start() error {
-	if n.sockets.certificates != nil {
-		n.wg.Go(func() { n.renewal().run(n.ctx) })
+	if n.binder.certificates != nil {
+		n.wg.Go(func() { n.certReloader().run(n.ctx) })
 	}
 	first := make(chan error, 1)
 	n.wg.Go(func() { n.lead(first) })
-	n.wg.Go(n.watchDoor)
-	if err := n.await(first); err != nil {
+	n.wg.Go(n.watchLeader)
+	if err := n.awaitLeader(first); err != nil {
 		return err
 	}
 	close(n.opened)
-	n.acceptFronts("amqp", "mqtt", "kafka")
-	n.tunnels.Go(n.acceptCarried)
+	n.acceptClients("amqp", "mqtt", "kafka")
+	n.tunnels.Go(n.acceptTunnels)
 	return nil
 }
 
-// acceptFronts has the listeners of protocols taken from.
-func (n *process) acceptFronts(protocols ...string) {
-	for i := range n.fronts {
-		f := &n.fronts[i]
+// acceptClients starts accepting on the listeners of the given protocols.
+func (n *process) acceptClients(protocols ...string) {
+	for i := range n.bound {
+		f := &n.bound[i]
 		if !slices.Contains(protocols, f.Protocol) {
 			continue
 		}
@@ -202,15 +206,15 @@ func (n *process) acceptFronts(protocols ...string) {
 	}
 }
 
-// await waits until clients are served.
-func (n *process) await(first <-chan error) error {
+// awaitLeader waits until this or another node is the active leader.
+func (n *process) awaitLeader(first <-chan error) error {
 	var wait <-chan time.Time
 	if !n.replicas.Alone() {
-		wait = time.After(startWait)
+		wait = time.After(startTimeout)
 	}
 	for {
-		here, there := n.edge.change(), n.replicas.Changed()
-		if n.served() == nil {
+		local, remote := n.leader.change(), n.replicas.Changed()
+		if n.available() == nil {
 			return nil
 		}
 		select {
@@ -220,16 +224,16 @@ func (n *process) await(first <-chan error) error {
 			}
 		case err := <-n.failed:
 			return err
-		case <-here:
-		case <-there:
+		case <-local:
+		case <-remote:
 		case <-wait:
-			n.log.Warn().Err(n.served()).Msg("nobody serves yet: waiting for a majority of the nodes")
+			n.log.Warn().Err(n.available()).Msg("no leader yet; clients cannot be served until a quorum of nodes is reachable")
 			return nil
 		}
 	}
 }
 
-// fail notes the first failure, which ends the process.
+// fail records the first fatal error, which stops the process.
 func (n *process) fail(err error) {
 	select {
 	case n.failed <- err:
@@ -237,21 +241,21 @@ func (n *process) fail(err error) {
 	}
 }
 
-func (n *process) renewal() renewal { return renewal{n.sockets.certificates, n.log} }
+func (n *process) certReloader() certReloader { return certReloader{n.binder.certificates, n.log} }
 
-// reload takes what may change while the node runs: certificates.
+// reload reloads the TLS certificates, the only settings that can change at run time.
 func (n *process) reload() {
-	if n.sockets.certificates == nil {
-		n.log.Info().Msg("nothing to reload: no listener with TLS")
+	if n.binder.certificates == nil {
+		n.log.Info().Msg("nothing to reload: no listener uses TLS")
 		return
 	}
-	n.renewal().now()
+	n.certReloader().reload()
 }
 
-// Classify makes what the user can mend a usage error.
+// Classify wraps errors that the operator must fix in a ConfigError.
 func Classify(err error) error {
-	for _, mendable := range []error{datadir.ErrLocked, datadir.ErrFormat, datadir.ErrIdentity, datadir.ErrCluster, backup.ErrNotEmpty, datadir.ErrSingleNode} {
-		if errors.Is(err, mendable) {
+	for _, target := range []error{datadir.ErrLocked, datadir.ErrFormat, datadir.ErrIdentity, datadir.ErrCluster, backup.ErrNotEmpty, datadir.ErrSingleNode} {
+		if errors.Is(err, target) {
 			return ConfigError{err}
 		}
 	}
@@ -261,24 +265,24 @@ func Classify(err error) error {
 	return err
 }
 
-// newGate makes the HTTP server of the node.
-func (n *process) newGate() *admin.Gateway {
+// newHTTP creates the node's HTTP server.
+func (n *process) newHTTP() *admin.Gateway {
 	return admin.NewGateway(admin.GatewayConfig{
-		Ready: n.ready, Opened: n.opened, Forward: n.tunnel, Cluster: stewardOf(n), Backups: func() admin.Backups { return n.replicas.NodeAdmin() },
+		Ready: n.ready, Opened: n.opened, Forward: n.tunnel, Cluster: n.clusterAdmin(), Backups: func() admin.Backups { return n.replicas.NodeAdmin() },
 		Local:    func() admin.Local { return n.replicas.NodeAdmin() },
 		Gatherer: n.registry, Log: n.log.With().Str("listener", "http").Logger(),
 	})
 }
 
-// newAdmin makes what answers HTTP while the node leads.
+// newAdmin creates the management API handler for one leadership term.
 func (n *process) newAdmin(b *broker.Broker, log zerolog.Logger) *admin.Server {
 	return admin.NewServer(b, admin.Config{Cluster: clusterName, Peers: n.replicas.Nodes, Mapper: amqp.Mapper{}, Listeners: n.listeners, Gatherer: n.registry, Log: log})
 }
 
-// listeners describes the sockets for listings.
+// listeners describes the client listeners for the management API.
 func (n *process) listeners() []admin.Listener {
 	var out []admin.Listener
-	for _, f := range n.fronts {
+	for _, f := range n.bound {
 		out = append(out, admin.Listener{Protocol: f.Name, Address: f.l.Addr()})
 	}
 	return out
@@ -287,7 +291,7 @@ func (n *process) listeners() []admin.Listener {
 // addresses returns the address of every listener by name.
 func (n *process) addresses() map[string]string {
 	out := map[string]string{}
-	for _, f := range n.fronts {
+	for _, f := range n.bound {
 		out[f.Name] = f.l.Addr().String()
 	}
 	if listen := n.config.Cluster.Listen; !listen.Off() {
@@ -296,19 +300,19 @@ func (n *process) addresses() map[string]string {
 	return out
 }
 
-// errShutdown is the reason that clients are told, in RabbitMQ's words.
+// errShutdown is the close reason sent to clients. The text matches RabbitMQ's.
 var errShutdown = errors.New("shutdown")
 
-// abandon undoes a start that failed.
-func (n *process) abandon() {
+// abortStart releases the resources of a failed start.
+func (n *process) abortStart() {
 	n.stop()
-	for _, f := range n.fronts {
+	for _, f := range n.bound {
 		_ = f.l.Close()
 	}
-	if n.gate != nil {
+	if n.http != nil {
 		now, cancel := context.WithCancel(context.Background())
 		cancel()
-		_ = n.gate.Shutdown(now)
+		_ = n.http.Shutdown(now)
 	}
 	n.wg.Wait()
 	if n.links != nil {
@@ -319,19 +323,19 @@ func (n *process) abandon() {
 	}
 }
 
-// close drains the clients, hands over to another node if there is one, and closes
-// the replicas.
+// close drains the clients, transfers leadership if there is another node, and closes the
+// replicas.
 func (n *process) close(ctx context.Context) error {
 	drain, cancel := context.WithTimeout(ctx, n.config.Node.DrainTimeout)
 	defer cancel()
-	for _, f := range n.fronts {
+	for _, f := range n.bound {
 		_ = f.l.Close()
 	}
-	n.door.Shut(errShutdown) // what waits for a node that serves would hold up the rest
-	rest := n.shutLasting(drain)
-	err := n.endService(drain, true)
-	rest()
-	_ = n.gate.Shutdown(drain) // requests under way are cut in the end; that is no failure
+	n.gateway.Shut(errShutdown) // calls that wait for a leader would delay the shutdown
+	waitForClients := n.shutdownServers(drain)
+	err := n.endTerm(drain, true)
+	waitForClients()
+	_ = n.http.Shutdown(drain) // requests still running at the deadline are aborted, which is not an error
 	n.stop()
 	n.wg.Wait()
 	n.links.Close()

@@ -24,15 +24,17 @@ type ConfigError struct{ Err error }
 func (e ConfigError) Error() string { return e.Err.Error() }
 func (e ConfigError) Unwrap() error { return e.Err }
 
-// storeTime is how long the storage may take to stop once the clients are gone.
-const storeTime = 3 * time.Second
+// storageStopTimeout is how long storage may take to close after clients have
+// disconnected.
+const storageStopTimeout = 3 * time.Second
 
-// serve runs a node until a signal or a failure ends it.
+// Run runs a node until it receives SIGINT or SIGTERM, or fails. SIGHUP reloads the TLS
+// certificates.
 func Run(loaded *config.Loaded) error {
 	c := &loaded.Config
 	signals, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
-	context.AfterFunc(signals, stop) // a second signal ends the process at once, also while the node opens
+	context.AfterFunc(signals, stop) // a second signal kills the process, even during startup
 	hangups := make(chan os.Signal, 1)
 	signal.Notify(hangups, syscall.SIGHUP)
 	defer signal.Stop(hangups)
@@ -40,7 +42,7 @@ func Run(loaded *config.Loaded) error {
 	memory := limitMemory(int64(c.Memory.Limit))
 	n, err := openNode(signals, loaded, memory, log)
 	if err != nil && signals.Err() != nil && errors.Is(err, context.Canceled) {
-		log.Info().Msg("stopped before the node was open")
+		log.Info().Msg("stopped during startup")
 		return nil
 	}
 	if err != nil {
@@ -60,13 +62,13 @@ func Run(loaded *config.Loaded) error {
 			n.reload()
 		}
 	}
-	stop() // after a failure the first one does
-	ctx, cancel := context.WithTimeout(context.Background(), c.Node.DrainTimeout+storeTime)
+	stop() // after a failure, the first signal kills the process
+	ctx, cancel := context.WithTimeout(context.Background(), c.Node.DrainTimeout+storageStopTimeout)
 	defer cancel()
 	if err := errors.Join(failure, n.close(ctx)); err != nil {
 		stopped := fmt.Errorf("stopped: %s", oneLine(err))
 		if n.replicas.Refused() != nil {
-			return ConfigError{stopped} // as when it had been refused at its start
+			return ConfigError{stopped} // same exit code as a rejection at startup
 		}
 		return stopped
 	}
@@ -74,6 +76,5 @@ func Run(loaded *config.Loaded) error {
 	return nil
 }
 
-// oneLine joins the lines of an error, since what the process says at its end
-// is one line.
+// oneLine joins the lines of err, because the exit message is a single line.
 func oneLine(err error) string { return strings.Join(strings.Fields(err.Error()), " ") }

@@ -48,7 +48,7 @@ func newNode(o *options) (*node, error) {
 func (n *node) start() (time.Duration, error) {
 	begin := time.Now()
 	n.cmd = exec.Command(n.bin, "serve", "--data", filepath.Join(n.dir, "data"), "--cluster", "off", "--log-level", "info", "--log-format", "json",
-		"--amqp", n.amqp, "--mqtt", n.mqtt, "--kafka", n.kafka, "--http", n.http, "--connections-unknown-per-client", "0")
+		"--amqp", n.amqp, "--mqtt", n.mqtt, "--kafka", n.kafka, "--http", n.http, "--connections-unauthenticated-per-address", "0")
 	pipe, err := n.cmd.StderrPipe()
 	if err != nil {
 		return 0, err

@@ -13,8 +13,7 @@ import (
 // and that a queued dial can be canceled.
 func TestConcurrentDialLimit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var e exchange
-		e.init()
+		e := newDialLimiter()
 		asking, most := make(chan struct{}, 1000), 0
 		done := make(chan error)
 		for range 200 {
@@ -31,7 +30,7 @@ func TestConcurrentDialLimit(t *testing.T) {
 		for range 5 {
 			synctest.Wait()
 			most = max(most, len(asking))
-			for range min(edgeDials, 200) {
+			for range min(maxTunnelDials, 200) {
 				select {
 				case err := <-done:
 					if err != nil {
@@ -41,14 +40,13 @@ func TestConcurrentDialLimit(t *testing.T) {
 				}
 			}
 		}
-		if most != edgeDials {
-			t.Errorf("got a peak of %d concurrent dials, want %d", most, edgeDials)
+		if most != maxTunnelDials {
+			t.Errorf("got a peak of %d concurrent dials, want %d", most, maxTunnelDials)
 		}
 	})
-	var e exchange
-	e.init()
-	for range edgeDials {
-		e.dials <- struct{}{}
+	e := newDialLimiter()
+	for range maxTunnelDials {
+		e <- struct{}{}
 	}
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()

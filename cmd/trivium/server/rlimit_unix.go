@@ -4,8 +4,8 @@ package server
 
 import "syscall"
 
-// openFiles is how many files the process may have open; 0 = not known.
-func openFiles() uint64 {
+// openFileLimit returns the process's open file limit, or 0 if it is unknown.
+func openFileLimit() uint64 {
 	var limit syscall.Rlimit
 	if syscall.Getrlimit(syscall.RLIMIT_NOFILE, &limit) != nil {
 		return 0

@@ -19,14 +19,14 @@ func TestReattachedPerEpoch(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	d := &door{Edge: edge.New(edge.Config{Counters: b.Counters, Logger: zerolog.Nop()})}
+	d := &gateway{Edge: edge.New(edge.Config{Counters: b.Counters, Logger: zerolog.Nop()})}
 	defer func() {
 		d.Close()
 		if err := b.Close(context.Background()); err != nil {
 			t.Error(err)
 		}
 	}()
-	if !d.here(1) {
+	if !d.reattached(1) {
 		t.Error("node without connections: got reattached = false, want true")
 	}
 	d.Set(edge.Local(b))
@@ -37,17 +37,17 @@ func TestReattachedPerEpoch(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer c.Close()
-	if d.here(1) || !d.here(2) || d.here(3) {
-		t.Errorf("reattached in epochs 1, 2, 3: got %t, %t, %t; want false, true, false", d.here(1), d.here(2), d.here(3))
+	if d.reattached(1) || !d.reattached(2) || d.reattached(3) {
+		t.Errorf("reattached in epochs 1, 2, 3: got %t, %t, %t; want false, true, false", d.reattached(1), d.reattached(2), d.reattached(3))
 	}
 }
 
-// TestUntil checks that polling stops when the condition holds or the context is canceled.
-func TestUntil(t *testing.T) {
+// TestPollUntil checks that polling stops when the condition holds or the context is canceled.
+func TestPollUntil(t *testing.T) {
 	asked := 0
-	until(t.Context(), func() bool { asked++; return asked == 3 })
+	pollUntil(t.Context(), func() bool { asked++; return asked == 3 })
 	ctx, cancel := context.WithCancel(t.Context())
-	until(ctx, func() bool { cancel(); return false })
+	pollUntil(ctx, func() bool { cancel(); return false })
 	if asked != 3 {
 		t.Errorf("condition was polled %d times, want 3", asked)
 	}

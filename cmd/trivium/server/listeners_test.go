@@ -19,7 +19,7 @@ func TestConnectionBudget(t *testing.T) {
 			t.Errorf("open file limit %d: got connection limit %d, want %d", files, got, want)
 		}
 	}
-	if files := openFiles(); files != 0 && connectionBudget(files) >= int(min(files, 1<<40)) {
+	if files := openFileLimit(); files != 0 && connectionBudget(files) >= int(min(files, 1<<40)) {
 		t.Errorf("connections may use all %d file descriptors, want some reserved", files)
 	}
 }
@@ -28,14 +28,14 @@ func TestConnectionBudget(t *testing.T) {
 // at most a quarter of the connection limit, and that part of it is reserved for HTTP.
 func TestConnectionQuotas(t *testing.T) {
 	for _, c := range []struct {
-		node, unknown int
-		want          shares
+		node, unauthenticated int
+		want                  quotas
 	}{
-		{0, 1000, shares{0, 0, 1000}}, {0, 0, shares{}}, {922, 1000, shares{922, 858, 230}}, {236, 1000, shares{236, 207, 59}},
-		{100_000, 1000, shares{100_000, 99_936, 1000}}, {236, 10, shares{236, 207, 10}}, {236, 0, shares{236, 207, 0}}, {1, 1000, shares{1, 1, 1}},
+		{0, 1000, quotas{0, 0, 1000}}, {0, 0, quotas{}}, {922, 1000, quotas{922, 858, 230}}, {236, 1000, quotas{236, 207, 59}},
+		{100_000, 1000, quotas{100_000, 99_936, 1000}}, {236, 10, quotas{236, 207, 10}}, {236, 0, quotas{236, 207, 0}}, {1, 1000, quotas{1, 1, 1}},
 	} {
-		if got := shareOut(c.node, c.unknown); got != c.want {
-			t.Errorf("node limit %d, per-address limit %d: got quotas %+v, want %+v", c.node, c.unknown, got, c.want)
+		if got := newQuotas(c.node, c.unauthenticated); got != c.want {
+			t.Errorf("node limit %d, per-address limit %d: got quotas %+v, want %+v", c.node, c.unauthenticated, got, c.want)
 		}
 	}
 }
@@ -54,10 +54,10 @@ func TestAcceptLog(t *testing.T) {
 	if got := strings.Count(out.String(), "\n"); got != 2 {
 		t.Errorf("got %d log lines, want 2: %s", got, &out)
 	}
-	now = now.Add(acceptEvery)
+	now = now.Add(acceptLogInterval)
 	out.Reset()
 	a.report(fmt.Errorf("peer: %w", listener.ErrBudget))
-	if !strings.Contains(out.String(), `"untold":9`) {
+	if !strings.Contains(out.String(), `"suppressed":9`) {
 		t.Errorf("got log line %s, want it to report 9 suppressed errors", &out)
 	}
 }

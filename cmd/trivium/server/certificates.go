@@ -1,0 +1,54 @@
+package server
+
+import (
+	"context"
+	"time"
+
+	"github.com/rs/zerolog"
+
+	"github.com/trivium-mq/trivium/protocols/listener"
+)
+
+// certPollInterval is how often the certificate files are checked for changes.
+const certPollInterval = 2 * time.Second
+
+// certReloader reloads the TLS certificates when their files change, and on request.
+type certReloader struct {
+	certificates *listener.Certificates
+	log          zerolog.Logger
+}
+
+// run watches the files until ctx is done.
+func (r certReloader) run(ctx context.Context) {
+	r.warnIfExpired()
+	tick := time.NewTicker(certPollInterval)
+	defer tick.Stop()
+	for {
+		select {
+		case <-tick.C:
+			if changed, err := r.certificates.ReloadChanged(); changed {
+				r.logResult(err)
+			}
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+// reload reloads the certificates even if the files are unchanged.
+func (r certReloader) reload() { r.logResult(r.certificates.Reload()) }
+
+func (r certReloader) logResult(err error) {
+	if err != nil {
+		r.log.Error().Err(err).Msg("failed to reload the TLS certificate; keeping the current one")
+		return
+	}
+	r.log.Info().Time("expires", r.certificates.Expiry()).Msg("TLS certificate replaced")
+	r.warnIfExpired()
+}
+
+func (r certReloader) warnIfExpired() {
+	if until := r.certificates.Expiry(); time.Now().After(until) {
+		r.log.Error().Time("expires", until).Msg("the TLS certificate has expired")
+	}
+}

@@ -1,0 +1,238 @@
+package server
+
+import (
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/rs/zerolog"
+
+	"github.com/trivium-mq/trivium/cmd/trivium/config"
+	"github.com/trivium-mq/trivium/protocols/listener"
+)
+
+// webSocketOverhead is how many bytes a WebSocket message may exceed the maximum packet
+// size by.
+const webSocketOverhead = 64 << 10
+
+// boundListener is a listener together with its configuration.
+type boundListener struct {
+	config.Socket
+	l *listener.Listener
+}
+
+// binder creates listeners and holds the limits and certificates that they quota.
+type binder struct {
+	config              *config.Config
+	log                 zerolog.Logger
+	node                *listener.Budget
+	clients             *listener.Budget // all connections except HTTP
+	protocols           map[string]*listener.Budget
+	unauthenticated     *listener.Addresses
+	httpUnauthenticated *listener.Addresses    // unauthenticated HTTP connections
+	certificates        *listener.Certificates // nil without TLS listeners
+	handshakes          *listener.Handshakes
+}
+
+func newBinder(c *config.Config, log zerolog.Logger) (*binder, error) {
+	limit := c.Connections.Max
+	if files := connectionBudget(openFileLimit()); limit == 0 || files > 0 && files < limit {
+		limit = files
+	}
+	quota := newQuotas(limit, c.Connections.UnauthenticatedPerAddress)
+	s := &binder{
+		config: c, log: log, node: listener.NewBudget(quota.node), clients: listener.NewBudget(quota.clients),
+		unauthenticated: listener.NewAddresses(quota.unauthenticated), httpUnauthenticated: listener.NewAddresses(quota.unauthenticated),
+		handshakes: listener.NewHandshakes(0), protocols: map[string]*listener.Budget{
+			"amqp": listener.NewBudget(c.AMQP.MaxConnections), "mqtt": listener.NewBudget(c.MQTT.MaxConnections),
+			"kafka": listener.NewBudget(c.Kafka.MaxConnections), "http": listener.NewBudget(c.HTTP.MaxConnections),
+		},
+	}
+	for _, socket := range c.Sockets() {
+		if socket.TLS && !socket.Address.Off() && s.certificates == nil {
+			var err error
+			if s.certificates, err = listener.LoadCertificates(c.TLS.Files()); err != nil {
+				return nil, fmt.Errorf("tls: %w", err)
+			}
+		}
+	}
+	return s, nil
+}
+
+// bind binds socket listener.
+func (s *binder) bind(socket config.Socket) (*listener.Listener, error) {
+	budgets, addresses := s.limits(socket.Protocol)
+	opt := listener.Options{
+		Budgets: budgets, Addresses: addresses,
+		PerSecond: s.config.Connections.PerSecond, HandshakeTimeout: s.config.Connections.HandshakeTimeout,
+		OnError: newAcceptLog(s.log.With().Str("listener", socket.Name).Logger()).report,
+	}
+	if socket.Proxy != "off" {
+		opt.Proxy = &listener.Proxy{Trusted: s.config.Proxy.Trusted, Required: socket.Proxy == "required"}
+	}
+	if socket.TLS {
+		secure, err := s.tlsOptions(socket)
+		if err != nil {
+			return nil, fmt.Errorf("%s: %w", socket.Name, err)
+		}
+		opt.TLS = secure
+	}
+	if socket.Web {
+		opt.WebSocket = &listener.WebSocket{
+			Path: s.config.MQTT.WSPath, Subprotocols: []string{"mqtt", "mqttv3.1"}, Origins: s.config.MQTT.WSOrigins,
+			MaxMessage: int64(s.config.MQTT.MaxPacket) + webSocketOverhead,
+		}
+	}
+	l, err := listener.Listen(string(socket.Address), opt)
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w", socket.Name, err)
+	}
+	return l, nil
+}
+
+func (s *binder) tlsOptions(socket config.Socket) (*listener.TLS, error) {
+	opt := listener.TLSOptions{
+		ClientAuth: socket.ClientAuth, PeerName: s.config.TLS.PeerName, MinVersion: tls.VersionTLS12, Handshakes: s.handshakes,
+	}
+	if s.config.TLS.MinVersion == "1.3" {
+		opt.MinVersion = tls.VersionTLS13
+	}
+	return listener.NewTLS(s.certificates, opt)
+}
+
+// carrier admits tunneled connections under this node's connection limits.
+func (s *binder) carrier(protocol string, open *atomic.Int64) *listener.Carrier {
+	budgets, addresses := s.limits(protocol)
+	return &listener.Carrier{Budgets: budgets, Addresses: addresses, Open: open}
+}
+
+// limits returns the connection limits of a protocol, for direct and tunneled connections
+// alike.
+func (s *binder) limits(protocol string) ([]*listener.Budget, *listener.Addresses) {
+	budgets := []*listener.Budget{s.node, s.protocols[protocol]}
+	if protocol == "http" {
+		return budgets, s.httpUnauthenticated
+	}
+	return append(budgets, s.clients), s.unauthenticated
+}
+
+// connectionBudget returns the connection limit for an open file limit, or 0 for no limit.
+// It reserves descriptors for storage, which cannot accept writes if it fails to open a
+// file.
+func connectionBudget(files uint64) int {
+	if files == 0 || files > 1<<30 {
+		return 0
+	}
+	return max(int(files)-max(64, int(files/10)), 1)
+}
+
+// quotas divides the node's connection limit. Zero means no limit.
+type quotas struct {
+	node            int // all connections
+	clients         int // all except HTTP, so that an operator can connect when clients use up their quota
+	unauthenticated int // unauthenticated connections per address; HTTP has a separate quota of the same size
+}
+
+// newQuotas derives the quotas from the node's limit and the configured per-address limit.
+// The latter is capped at a quarter of the former.
+func newQuotas(node, unauthenticated int) quotas {
+	s := quotas{node: node, unauthenticated: unauthenticated}
+	if node > 0 {
+		s.clients = max(node-max(min(node/8, 64), 1), 1)
+		if quarter := max(node/4, 1); unauthenticated > quarter {
+			s.unauthenticated = quarter
+		}
+	}
+	return s
+}
+
+// acceptLog logs rejected connections, at most once per acceptLogInterval for each kind of
+// error. Health checks and port scans are logged at debug level.
+type acceptLog struct {
+	log        zerolog.Logger
+	now        func() time.Time
+	mu         sync.Mutex
+	last       map[error]time.Time // by kind
+	suppressed map[error]int       // errors suppressed since the last log line
+}
+
+const acceptLogInterval = 5 * time.Second
+
+func newAcceptLog(log zerolog.Logger) *acceptLog {
+	return &acceptLog{log: log, now: time.Now, last: map[error]time.Time{}, suppressed: map[error]int{}}
+}
+
+// rejectionKinds are rate-limited separately. All other errors share one limit.
+var rejectionKinds = []error{listener.ErrBudget, listener.ErrAddressBudget, listener.ErrHandshakes, listener.ErrHandshake}
+
+func (a *acceptLog) report(err error) {
+	if errors.Is(err, listener.ErrNoise) {
+		a.log.Debug().Err(err).Msg("connection rejected")
+		return
+	}
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	var kind error
+	for _, k := range rejectionKinds {
+		if errors.Is(err, k) {
+			kind = k
+			break
+		}
+	}
+	now := a.now()
+	if last, ok := a.last[kind]; ok && now.Sub(last) < acceptLogInterval {
+		a.suppressed[kind]++
+		return
+	}
+	a.log.Warn().Err(err).Int("suppressed", a.suppressed[kind]).Msg("connection rejected")
+	a.last[kind], a.suppressed[kind] = now, 0
+}
+
+// listenerMetrics exports the listener and certificate metrics.
+type listenerMetrics struct {
+	bound        []boundListener
+	certificates *listener.Certificates // nil without TLS listeners
+}
+
+func describe(name, help string, labels ...string) *prometheus.Desc {
+	return prometheus.NewDesc("trivium_"+name, help, labels, nil)
+}
+
+var (
+	descOpen        = describe("listener_connections", "Open connections.", "listener")
+	descHandshaking = describe("listener_handshakes", "Connections in a PROXY, TLS or WebSocket handshake.", "listener")
+	descAccepted    = describe("listener_accepted_total", "Connections accepted.", "listener")
+	descRefused     = describe("listener_refused_total", "Connections rejected because of a connection limit.", "listener")
+	descFailed      = describe("listener_handshakes_failed_total", "Connections that failed the PROXY, TLS or WebSocket handshake.", "listener")
+	descReloads     = describe("tls_reloads_total", "TLS certificate reloads, by result: replaced, or kept after an error.", "result")
+	descExpiry      = describe("tls_certificate_expiry_timestamp_seconds", "Expiry time of the TLS certificate.")
+)
+
+// Describe implements prometheus.Collector.
+func (m *listenerMetrics) Describe(out chan<- *prometheus.Desc) { prometheus.DescribeByCollect(m, out) }
+
+// Collect implements prometheus.Collector.
+func (m *listenerMetrics) Collect(out chan<- prometheus.Metric) {
+	send := func(d *prometheus.Desc, kind prometheus.ValueType, v float64, labels ...string) {
+		out <- prometheus.MustNewConstMetric(d, kind, v, labels...)
+	}
+	for _, f := range m.bound {
+		s := f.l.Stats()
+		send(descOpen, prometheus.GaugeValue, float64(s.Open.Load()), f.Name)
+		send(descHandshaking, prometheus.GaugeValue, float64(s.Handshaking.Load()), f.Name)
+		send(descAccepted, prometheus.CounterValue, float64(s.Accepted.Load()), f.Name)
+		send(descRefused, prometheus.CounterValue, float64(s.Refused.Load()), f.Name)
+		send(descFailed, prometheus.CounterValue, float64(s.Failed.Load()), f.Name)
+	}
+	if m.certificates == nil {
+		return
+	}
+	good, bad := m.certificates.Reloads()
+	send(descReloads, prometheus.CounterValue, float64(good), "replaced")
+	send(descReloads, prometheus.CounterValue, float64(bad), "kept")
+	send(descExpiry, prometheus.GaugeValue, float64(m.certificates.Expiry().Unix()))
+}

@@ -1,0 +1,92 @@
+package server
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	"github.com/rs/zerolog"
+
+	"github.com/trivium-mq/trivium/protocols/amqp"
+	"github.com/trivium-mq/trivium/protocols/kafka"
+	"github.com/trivium-mq/trivium/protocols/mqtt"
+)
+
+// openServers creates the protocol servers.
+func (n *process) openServers() error {
+	logger := func(protocol string) zerolog.Logger { return n.log.With().Str("listener", protocol).Logger() }
+	kafkaServer, err := n.openKafka(logger("kafka"))
+	if err != nil {
+		return err
+	}
+	n.servers = map[string]protocolServer{"amqp": n.openAMQP(logger("amqp")), "mqtt": n.openMQTT(logger("mqtt")), "kafka": kafkaServer}
+	return nil
+}
+
+func (n *process) openAMQP(log zerolog.Logger) protocolServer {
+	c := n.config
+	return amqp.NewServer(amqp.Config{
+		Edge: n.gateway.Edge, Logger: log, Version: Version, HandshakeTimeout: c.Connections.HandshakeTimeout,
+		Heartbeat: c.AMQP.Heartbeat, FrameMax: int(c.AMQP.FrameMax), ChannelMax: c.AMQP.ChannelMax,
+		OutTotal: int(n.memory.AMQPOut), InTotal: int(n.memory.AMQPIn), BlockedBuffer: int(c.AMQP.BlockedBuffer),
+	})
+}
+
+func (n *process) openMQTT(log zerolog.Logger) protocolServer {
+	c := n.config
+	return mqtt.NewServer(mqtt.Config{Edge: n.gateway.Edge, Logger: log, CertificateFirst: c.MQTT.CertificateFirst, Limits: mqtt.Limits{
+		ConnectTimeout: c.Connections.HandshakeTimeout, MaximumPacketSize: int(c.MQTT.MaxPacket), ReceiveMaximum: c.MQTT.ReceiveMaximum,
+		KeepAlive: uint16(c.MQTT.MaxKeepAlive / time.Second), OutTotal: int(n.memory.MQTTOut), InTotal: int(n.memory.MQTTIn),
+		SubscriberBuffer: int(c.MQTT.SubscriberBuffer),
+	}})
+}
+
+func (n *process) openKafka(log zerolog.Logger) (protocolServer, error) {
+	c := n.config
+	return kafka.NewServer(n.gateway.Edge, kafka.Config{
+		NodeID: int32(c.Node.ID), Node: n.replicas.ID(), ClusterID: n.replicas.ClusterID(), Log: log, MaxBatchBytes: int(c.Kafka.MaxBatch),
+		LoginTimeout: c.Connections.HandshakeTimeout, Advertise: c.Kafka.Advertise, AdvertiseTLS: c.Kafka.TLSAdvertise,
+		Brokers: n.brokers, Leader: n.leaderID, Spread: c.Kafka.Leaders == "spread", Epoch: n.gateway.leaderEpoch, Settings: c.Settings(),
+		RequestMemory: int64(n.memory.KafkaRequests), FetchMemory: int64(n.memory.KafkaFetches),
+	})
+}
+
+// amqpCloseWait is how long a stopping node delays the leadership transfer for its AMQP
+// clients. An idle client may take seconds to answer connection.close, and nothing depends
+// on the answer.
+const amqpCloseWait = 300 * time.Millisecond
+
+// shutdownServers disconnects all clients, forcibly once ctx is done. It returns as soon
+// as another node may take over. The returned function waits for the remaining clients.
+func (n *process) shutdownServers(ctx context.Context) (wait func()) {
+	var shutdowns sync.WaitGroup
+	stopped := map[string]chan struct{}{}
+	for protocol, s := range n.servers {
+		done := make(chan struct{})
+		stopped[protocol] = done
+		shutdowns.Go(func() {
+			defer close(done)
+			_ = s.Shutdown(ctx) // slow clients are disconnected, which is not an error
+		})
+	}
+	var late <-chan time.Time
+	if !n.replicas.Alone() {
+		late = time.After(amqpCloseWait)
+	}
+	select {
+	case <-stopped["amqp"]:
+	case <-late:
+	}
+	<-stopped["mqtt"]  // will messages have been published
+	<-stopped["kafka"] // pending requests have been answered
+	n.gateway.Release()
+	return shutdowns.Wait
+}
+
+// accept serves the connections of a listener until it is closed.
+func (n *process) accept(f *boundListener) error {
+	if f.Protocol == "http" {
+		return n.http.Serve(f.l)
+	}
+	return n.servers[f.Protocol].Serve(f.l)
+}
