@@ -25,7 +25,7 @@ func TestClusterStatus(t *testing.T) {
 	if err != nil || len(got) != 1 || got[0].method != "GET" || got[0].path != "/api/cluster" {
 		t.Fatalf("cluster status: got requests %+v, error %v; want one GET /api/cluster", got, err)
 	}
-	want := `cluster c, as node 1 sees it
+	want := `cluster c, as seen by node 1
 
 NODE  STATE    LEADS  DRAINING  DISK LOW  DISK SLOW  ADDRESS  VERSION
 1     serving  0,1    false     false     false      h1:7420  1.0
