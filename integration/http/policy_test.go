@@ -110,8 +110,8 @@ func TestPoliciesRefused(t *testing.T) {
 		`{"pattern":"^x"}`:                                                                 "{key_missing,definition}",
 		`{"definition":{"max-length":1}}`:                                                  "{key_missing,pattern}",
 		`{"pattern":"^x","apply-to":"topics","definition":{"max-length":1}}`:               "apply-to",
-		`{"pattern":"^x","priority":"high","definition":{"max-length":1}}`:                 "number",
-		`{"pattern":"^x","definition":{"max-length":1},"apply-to":"queues","priority":{}}`: "number",
+		`{"pattern":"^x","priority":"high","definition":{"max-length":1}}`:                 "invalid integer",
+		`{"pattern":"^x","definition":{"max-length":1},"apply-to":"queues","priority":{}}`: "invalid integer",
 	} {
 		status, answer := g.ask(t, "PUT", "/api/policies/%2F/bad", body)
 		if status != 400 || !strings.Contains(answer, reason) {
