@@ -1,12 +1,11 @@
-// Package checkpoint keeps the checkpoints of one Raft group: each file holds
-// the complete state of a state machine as of one log index, behind the index,
-// its term and the cluster configuration valid there.
+// Package checkpoint stores the checkpoints of one Raft group. Each file holds the
+// complete state of a state machine at one log index, with that index, its term and the
+// cluster configuration (docs/formats/checkpoint.md).
 //
-// A file is written under a temporary name, synced, renamed, and its directory
-// synced; so a checkpoint is there as a whole or not at all. The newest two are
-// kept. A file that fails its checksum is set aside under the suffix
-// ".damaged" and the one before it is used: whether the log still reaches back
-// that far is for the caller to judge, who has the log.
+// A file is written under a temporary name, synced and renamed, and its directory is
+// synced, so a checkpoint is either complete or absent. The newest two are kept. A file
+// that fails its checksum is quarantined under the suffix ".damaged" and the previous
+// one is used. The caller must then check that its log reaches back far enough.
 package checkpoint
 
 import (
@@ -23,25 +22,25 @@ import (
 )
 
 const (
-	suffix        = ".ckpt"
-	tmpSuffix     = ".tmp"
-	damagedSuffix = ".damaged"
+	suffix           = ".ckpt"
+	tmpSuffix        = ".tmp"
+	quarantineSuffix = ".damaged"
 
-	// keep is how many checkpoints stay; the older one is the way back when
-	// the newest turns out to be damaged.
+	// keep is the number of retained checkpoints. The older one is the fallback if the
+	// newest is corrupt.
 	keep = 2
 )
 
-// Meta says what a checkpoint is a checkpoint of.
+// Meta describes a checkpoint.
 type Meta struct {
-	Index              uint64 // last log entry whose effect is contained
+	Index              uint64 // last log entry included
 	Term               uint64 // term of that entry
 	Configuration      []byte // cluster configuration as of Index, encoded by its owner
 	ConfigurationIndex uint64 // log index of that configuration
 	Size               int64  // bytes of the payload; set by this package
 }
 
-// ID names the checkpoint within its store.
+// ID identifies the checkpoint within its store.
 func (m Meta) ID() string { return fmt.Sprintf("%016x-%016x", m.Index, m.Term) }
 
 // Store is the directory of one group's checkpoints. All methods may be called
@@ -52,17 +51,16 @@ type Store struct {
 
 	attached func(Meta, io.Reader) ([]string, error)
 
-	mu     sync.Mutex
-	files  []Meta // sorted, newest first
-	pins   map[string]int
-	tmp    int // counter for temporary names
-	damage []error
+	mu          sync.Mutex
+	files       []Meta // sorted, newest first
+	pins        map[string]int
+	tmp         int // counter for temporary names
+	quarantined []error
 }
 
-// Open opens the store in dir, making the directory if need be, and removes
-// what an interrupted write left. A file of an unknown version is an error
-// matching ErrVersion; files with a damaged header are set aside (see
-// [Store.Quarantined]).
+// Open opens or creates the store in dir and removes the files of interrupted writes. A
+// file of an unknown version causes an error matching ErrVersion. Files with a corrupt
+// header are quarantined (see [Store.Quarantined]).
 func Open(fsys vfs.FS, dir string) (*Store, error) {
 	s := &Store{fs: fsys, dir: dir, pins: map[string]int{}}
 	if err := fsys.MkdirAll(dir); err != nil {
@@ -78,8 +76,8 @@ func Open(fsys vfs.FS, dir string) (*Store, error) {
 			if err := fsys.Remove(path.Join(dir, name)); err != nil {
 				return nil, fmt.Errorf("checkpoint: %w", err)
 			}
-		case strings.HasSuffix(name, damagedSuffix):
-			s.damage = append(s.damage, fmt.Errorf("checkpoint %s: %w", path.Join(dir, name), ErrCorrupt))
+		case strings.HasSuffix(name, quarantineSuffix):
+			s.quarantined = append(s.quarantined, fmt.Errorf("checkpoint %s: %w", path.Join(dir, name), ErrCorrupt))
 		case strings.HasSuffix(name, suffix):
 			if err := s.adopt(name); err != nil {
 				return nil, err
@@ -111,14 +109,13 @@ func (s *Store) adopt(name string) error {
 	return nil
 }
 
-// quarantine renames a damaged file, so that nobody uses it and somebody can look
-// at it.
+// quarantine renames a corrupt file so that it is not used but can be inspected.
 func (s *Store) quarantine(name string, cause error) error {
 	full := path.Join(s.dir, name)
-	if err := s.fs.Rename(full, full+damagedSuffix); err != nil {
-		return fmt.Errorf("checkpoint: set aside: %w", err)
+	if err := s.fs.Rename(full, full+quarantineSuffix); err != nil {
+		return fmt.Errorf("checkpoint: quarantine: %w", err)
 	}
-	s.damage = append(s.damage, fmt.Errorf("checkpoint %s: %w", full, cause))
+	s.quarantined = append(s.quarantined, fmt.Errorf("checkpoint %s: %w", full, cause))
 	return s.fs.SyncDir(s.dir)
 }
 
@@ -126,26 +123,25 @@ func (s *Store) sort() {
 	slices.SortFunc(s.files, func(a, b Meta) int { return strings.Compare(b.ID(), a.ID()) })
 }
 
-// List returns the checkpoints, newest first. The damage of a payload shows
-// only when it is read.
+// List returns the checkpoints, newest first. A corrupt payload is detected only when it
+// is read.
 func (s *Store) List() []Meta {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return slices.Clone(s.files)
 }
 
-// Quarantined returns an error for each file that is set aside, for the log and a
-// metric. Somebody has to look at these files and remove them.
+// Quarantined returns an error for each quarantined file. The files stay until an
+// operator removes them.
 func (s *Store) Quarantined() []error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return slices.Clone(s.damage)
+	return slices.Clone(s.quarantined)
 }
 
-// Latest verifies and opens the newest undamaged checkpoint; the damaged ones
-// before it are set aside, so that List no longer shows them. The reader gives
-// exactly Meta.Size bytes and must be closed. Without any checkpoint the error
-// is ErrNone; when only damaged ones were there, it matches ErrCorrupt.
+// Latest verifies and opens the newest intact checkpoint, and quarantines newer corrupt
+// ones. The reader yields exactly Meta.Size bytes and must be closed. The error is
+// ErrNone if there is no checkpoint, and matches ErrCorrupt if all are corrupt.
 func (s *Store) Latest() (Meta, io.ReadCloser, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -163,15 +159,14 @@ func (s *Store) Latest() (Meta, io.ReadCloser, error) {
 			return Meta{}, nil, err
 		}
 	}
-	if len(s.damage) > 0 {
-		return Meta{}, nil, errors.Join(s.damage...)
+	if len(s.quarantined) > 0 {
+		return Meta{}, nil, errors.Join(s.quarantined...)
 	}
 	return Meta{}, nil, ErrNone
 }
 
-// Read verifies and opens one checkpoint of List. The reader gives exactly
-// Meta.Size bytes, also when the store removes the file meanwhile, and must be
-// closed.
+// Read verifies and opens a checkpoint from List. The reader yields exactly Meta.Size
+// bytes, even if the store removes the file meanwhile, and must be closed.
 func (s *Store) Read(id string) (Meta, io.ReadCloser, error) {
 	s.mu.Lock()
 	i := slices.IndexFunc(s.files, func(m Meta) bool { return m.ID() == id })
@@ -190,8 +185,7 @@ func (s *Store) Read(id string) (Meta, io.ReadCloser, error) {
 	return m, r, nil
 }
 
-// Quarantine takes a checkpoint out that turned out to be of no use, as Latest does
-// with a damaged one.
+// Quarantine takes a checkpoint that the caller found unusable out of the store.
 func (s *Store) Quarantine(id string, cause error) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -226,8 +220,8 @@ type payload struct {
 
 func (p *payload) Close() error { return p.file.Close() }
 
-// Pin keeps a checkpoint from being removed until release is called. Pinning
-// one that is not there has no effect.
+// Pin prevents the removal of a checkpoint until release is called. Pinning an unknown
+// ID has no effect.
 func (s *Store) Pin(id string) (release func()) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -248,9 +242,9 @@ func (s *Store) pin(id string) (release func()) {
 	}
 }
 
-// Write makes a checkpoint with the payload that fill writes. When it returns
-// nil the checkpoint is durable and older ones beyond the newest two are gone,
-// except pinned ones. After an error the store is as it was.
+// Write creates a checkpoint with the payload that fill writes. On success the
+// checkpoint is durable, and all but the newest two and the pinned ones are removed.
+// After an error the store is unchanged.
 func (s *Store) Write(m Meta, fill func(io.Writer) error) error {
 	w, err := s.Create(m)
 	if err != nil {
@@ -262,7 +256,7 @@ func (s *Store) Write(m Meta, fill func(io.Writer) error) error {
 	return w.Commit()
 }
 
-// commit puts a written file under its name and forgets older ones.
+// commit renames a written file and removes older checkpoints.
 func (s *Store) commit(m Meta, tmp string) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -279,8 +273,8 @@ func (s *Store) commit(m Meta, tmp string) error {
 	return nil
 }
 
-// prune removes all but the newest. A file that cannot be removed now is tried
-// again next time; that is no reason to fail the checkpoint just made.
+// prune removes old, unpinned checkpoints. A failed removal is retried at the next call
+// and does not fail the new checkpoint.
 func (s *Store) prune() {
 	kept := s.files[:0:0]
 	for i, m := range s.files {

@@ -262,7 +262,7 @@ func TestCrash(t *testing.T) {
 			names, err := left.List("c")
 			must(t, err)
 			for _, name := range names {
-				if strings.HasSuffix(name, tmpSuffix) || strings.HasSuffix(name, damagedSuffix) {
+				if strings.HasSuffix(name, tmpSuffix) || strings.HasSuffix(name, quarantineSuffix) {
 					t.Errorf("seed %d, operation %d: temporary or corrupt file %s remains after recovery", seed, at, name)
 				}
 			}

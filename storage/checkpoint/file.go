@@ -14,8 +14,8 @@ import (
 // chunk is the unit of reads and writes.
 const chunk = 256 << 10
 
-// syncBytes is how much is written before it is synced: all at the end would hold
-// up the syncs of others, which the disk does after it.
+// syncBytes is the number of bytes written between syncs. One large sync at the end
+// would delay other syncs on the same disk.
 const syncBytes = 4 << 20
 
 // Writer writes one checkpoint. It is not safe for concurrent use. Either
@@ -32,10 +32,10 @@ type Writer struct {
 	err   error
 }
 
-// Create begins a checkpoint whose payload arrives bit by bit.
+// Create starts a checkpoint whose payload is written incrementally.
 func (s *Store) Create(m Meta) (*Writer, error) {
 	if len(m.Configuration) > maxConfiguration {
-		return nil, fmt.Errorf("checkpoint %s: configuration of %d bytes", m.ID(), len(m.Configuration))
+		return nil, fmt.Errorf("checkpoint %s: configuration of %d bytes exceeds the limit of %d", m.ID(), len(m.Configuration), maxConfiguration)
 	}
 	m.Configuration = append([]byte(nil), m.Configuration...)
 	m.Size = 0
@@ -50,13 +50,13 @@ func (s *Store) Create(m Meta) (*Writer, error) {
 	return &Writer{store: s, meta: m, tmp: tmp, file: f, buf: encodeHeader(m)}, nil
 }
 
-// Write adds to the payload.
+// Write appends to the payload.
 func (w *Writer) Write(p []byte) (int, error) {
 	if w.err != nil {
 		return 0, w.err
 	}
 	w.meta.Size += int64(len(p))
-	for rest := p; len(rest) > 0; { // so that the buffer stays small
+	for rest := p; len(rest) > 0; { // copy in chunks to keep the buffer small
 		n := min(len(rest), chunk)
 		w.buf = append(w.buf, rest[:n]...)
 		if rest = rest[n:]; len(w.buf) >= chunk {
@@ -96,13 +96,13 @@ func (w *Writer) sync() {
 	}
 }
 
-// Meta returns what is being written; Size grows with the payload.
+// Meta describes the checkpoint. Size counts the payload written so far.
 func (w *Writer) Meta() Meta { return w.meta }
 
-// Commit makes the checkpoint durable. After an error nothing of it remains.
+// Commit makes the checkpoint durable. After an error the file is removed.
 func (w *Writer) Commit() error {
 	if w.file == nil {
-		return errors.New("checkpoint: writer is finished")
+		return errors.New("checkpoint: writer is already committed or aborted")
 	}
 	w.flush()
 	w.buf = append(w.buf, encodeFooter(w.meta.Size, w.sum)...)
@@ -119,7 +119,7 @@ func (w *Writer) Commit() error {
 	return w.store.commit(w.meta, w.tmp)
 }
 
-// Abort drops what has been written. After Commit it does nothing.
+// Abort removes the unfinished file. After Commit it does nothing.
 func (w *Writer) Abort() error {
 	if w.file == nil {
 		return nil
@@ -144,14 +144,14 @@ func readMeta(f vfs.File) (Meta, error) {
 		return Meta{}, err
 	}
 	m, configuration, err := decodeFixed(head)
-	if errors.Is(err, ErrVersion) && wasOurs(f, head, size) {
-		err = fmt.Errorf("%w: version byte", ErrCorrupt)
+	if errors.Is(err, ErrVersion) && onlyVersionCorrupt(f, head, size) {
+		err = fmt.Errorf("%w: corrupt version byte", ErrCorrupt)
 	}
 	if err != nil {
 		return Meta{}, err
 	}
 	if size < int64(headerSize+configuration+footerSize) {
-		return Meta{}, fmt.Errorf("%w: cut in the header", ErrCorrupt)
+		return Meta{}, fmt.Errorf("%w: truncated header", ErrCorrupt)
 	}
 	all := make([]byte, headerSize+configuration)
 	if _, err := f.ReadAt(all, 0); err != nil {
@@ -160,7 +160,7 @@ func readMeta(f vfs.File) (Meta, error) {
 	want := encodeHeader(Meta{Index: m.Index, Term: m.Term, ConfigurationIndex: m.ConfigurationIndex,
 		Configuration: all[headerSize:]})
 	if string(want) != string(all) {
-		return Meta{}, fmt.Errorf("%w: header checksum", ErrCorrupt)
+		return Meta{}, fmt.Errorf("%w: header checksum mismatch", ErrCorrupt)
 	}
 	m.Configuration = all[headerSize:]
 	m.Size, _, err = readFooter(f, size)
@@ -173,9 +173,9 @@ func readMeta(f vfs.File) (Meta, error) {
 	return m, nil
 }
 
-// wasOurs says whether of a header nothing but the version byte is another than it was
-// written: then it is damaged, and not of another version, which has a sum of its own.
-func wasOurs(f vfs.File, head []byte, size int64) bool {
+// onlyVersionCorrupt reports whether the header checksum matches once the version byte
+// is restored. The file is then corrupt rather than of another version.
+func onlyVersionCorrupt(f vfs.File, head []byte, size int64) bool {
 	fixed := slices.Clone(head)
 	fixed[4] = version
 	m, configuration, err := decodeFixed(fixed)
@@ -198,7 +198,7 @@ func readFooter(f vfs.File, size int64) (payload int64, sum uint32, err error) {
 	return decodeFooter(b)
 }
 
-// verify checks the sum over everything before the footer.
+// verify checks the checksum of everything before the footer.
 func verify(f vfs.File, start, payload int64) error {
 	end := start + payload
 	size, err := f.Size()
@@ -206,7 +206,7 @@ func verify(f vfs.File, start, payload int64) error {
 		return err
 	}
 	if size != end+footerSize {
-		return fmt.Errorf("%w: %d bytes, not %d", ErrCorrupt, size, end+footerSize)
+		return fmt.Errorf("%w: %d bytes, want %d", ErrCorrupt, size, end+footerSize)
 	}
 	n, want, err := readFooter(f, size)
 	if err != nil {

@@ -22,10 +22,10 @@ const (
 
 var (
 	// ErrNone is returned when there is no checkpoint.
-	ErrNone = errors.New("checkpoint: none")
+	ErrNone = errors.New("checkpoint: no checkpoint exists")
 
 	// ErrCorrupt is returned when a file fails its checks.
-	ErrCorrupt = errors.New("checkpoint: damaged file")
+	ErrCorrupt = errors.New("checkpoint: corrupt file")
 
 	// ErrVersion is returned for a file that a newer (or unknown) version of
 	// this program wrote. It is never skipped: falling back to an older
@@ -49,14 +49,15 @@ func encodeHeader(m Meta) []byte {
 	return b
 }
 
-// headerSum covers the header, its own four bytes left out, and what follows.
+// headerSum returns the checksum of the header and the configuration, without the
+// checksum field.
 func headerSum(b []byte) uint32 {
 	sum := crc32.Update(0, castagnoli, b[:headerSize-4])
 	return crc32.Update(sum, castagnoli, b[headerSize:])
 }
 
-// decodeFixed reads the fixed part of the header. The sum is not yet checked:
-// it covers the configuration too, whose length is returned.
+// decodeFixed decodes the fixed part of the header and returns the length of the
+// configuration. It cannot verify the checksum, which also covers the configuration.
 func decodeFixed(b []byte) (m Meta, configuration int, err error) {
 	if len(b) < headerSize || string(b[:4]) != magic {
 		return m, 0, fmt.Errorf("%w: no header", ErrCorrupt)

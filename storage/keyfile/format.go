@@ -1,15 +1,14 @@
-// Package keyfile is the format of the files that hold the keyed state of a
-// placement group as of a checkpoint (docs/formats/checkpoint.md): a base has all
-// keys, a delta those that were written or deleted since the file before it. Of the
-// files of a chain the last one to name a key counts. Entries are sorted by key, so
-// that a chain is read as one, with little memory.
+// Package keyfile reads and writes the files that hold a data group's KV state at a
+// checkpoint (docs/formats/checkpoint.md). A base file has all keys; a delta has those
+// written or deleted since the previous file. In a chain of files, the last one that
+// contains a key wins. Entries are sorted by key, so a chain can be merged with little
+// memory.
 //
 //	header | blocks of entries | footer
 //
-// A file is written from front to back with a block of memory, under a name that
-// ends in ".tmp"; it is synced and renamed, and its directory is synced. Each block
-// is checked before anything in it is used, and the file as a whole against the
-// checkpoint that names it.
+// A file is written sequentially under a name ending in ".tmp", synced and renamed, and
+// its directory is synced. A reader verifies each block before using it, and the whole
+// file against the checkpoint that lists it.
 package keyfile
 
 import (
@@ -31,8 +30,7 @@ const (
 	footerSize = 32
 	blockHead  = 8 // length, CRC32C
 
-	// blockBytes is how much is gathered before a block is written; an entry is
-	// not divided.
+	// blockBytes is the size at which a block is written. An entry is never split.
 	blockBytes = 64 << 10
 
 	// MaxKey and MaxValue bound an entry, in bytes.
@@ -45,30 +43,30 @@ const (
 const TempSuffix = ".tmp"
 
 var (
-	// ErrCorrupt: the bytes are not what was written.
-	ErrCorrupt = errors.New("keyfile: damaged")
-	// ErrVersion: a version that this program does not read.
+	// ErrCorrupt reports that the bytes on disk differ from those written.
+	ErrCorrupt = errors.New("keyfile: corrupt file")
+	// ErrVersion is returned for a file of an unsupported format version.
 	ErrVersion = errors.New("keyfile: unknown format version")
 )
 
-// Kind tells what a file has.
+// Kind distinguishes base files from deltas.
 type Kind uint8
 
 // The kinds.
 const (
 	Base  Kind = 1 // all keys
-	Delta Kind = 2 // those changed since the file before
+	Delta Kind = 2 // keys changed since the previous file
 )
 
-// Meta names a file and its content.
+// Meta identifies a file and its content.
 type Meta struct {
 	Kind  Kind
-	Index uint64 // of the checkpoint that it was written for
+	Index uint64 // log index of its checkpoint
 	Size  int64  // bytes
 	Sum   uint32 // CRC32C of all its bytes
 }
 
-// Name is the file's base name.
+// Name returns the base name of the file.
 func (m Meta) Name() string {
 	if m.Kind == Base {
 		return fmt.Sprintf("%016x.base", m.Index)
@@ -76,8 +74,7 @@ func (m Meta) Name() string {
 	return fmt.Sprintf("%016x.delta", m.Index)
 }
 
-// IsName tells whether a base name is that of a file of this package, complete or
-// not.
+// IsName reports whether name is the base name of a complete or temporary key file.
 func IsName(name string) bool {
 	name = strings.TrimSuffix(name, TempSuffix)
 	return strings.HasSuffix(name, ".base") || strings.HasSuffix(name, ".delta")
@@ -107,17 +104,17 @@ func (m Meta) checkHeader(b []byte) error {
 	case string(b[:7]) != magic:
 		return fmt.Errorf("%w: no header", ErrCorrupt)
 	case b[7] != Version:
-		if string(b[8:]) == string(m.header()[8:]) { // the sum is that of ours
-			return fmt.Errorf("%w: version byte", ErrCorrupt)
+		if string(b[8:]) == string(m.header()[8:]) { // the checksum matches the current version
+			return fmt.Errorf("%w: corrupt version byte", ErrCorrupt)
 		}
 		return fmt.Errorf("%w %d", ErrVersion, b[7])
 	case string(b) != string(m.header()):
-		return fmt.Errorf("%w: header of another file", ErrCorrupt)
+		return fmt.Errorf("%w: header does not match the checkpoint", ErrCorrupt)
 	}
 	return nil
 }
 
-// encodeFooter: count of entries and their bytes (as the blocks', heads left out).
+// encodeFooter encodes the number of entries and their size without block headers.
 func encodeFooter(count, bytes uint64) []byte {
 	b := make([]byte, 0, footerSize)
 	b = binary.BigEndian.AppendUint64(b, count)
@@ -139,9 +136,9 @@ func appendEntry(b []byte, e *Entry) []byte {
 	return append(b, e.Value...)
 }
 
-var errEntry = fmt.Errorf("%w: entry", ErrCorrupt)
+var errEntry = fmt.Errorf("%w: malformed entry", ErrCorrupt)
 
-// takeEntry reads the entry at the front of b, whose slices alias b.
+// takeEntry decodes the entry at the start of b. Its slices alias b.
 func takeEntry(b []byte) (e Entry, rest []byte, err error) {
 	field := func(limit uint64) ([]byte, bool) {
 		n, w := binary.Uvarint(b)

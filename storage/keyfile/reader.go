@@ -14,25 +14,24 @@ import (
 	"github.com/trivium-mq/trivium/storage/vfs"
 )
 
-// Reader reads the entries of one file, from front to back. It holds a block of
-// it in memory.
+// Reader reads the entries of one file sequentially and holds one block in memory.
 type Reader struct {
 	meta Meta
 	name string
-	file io.Closer // nil: the bytes come from elsewhere
+	file io.Closer // nil for NewReader
 	r    *bufio.Reader
 	buf  []byte
-	size int64 // read
+	size int64 // bytes read so far
 	sum  uint32
 
 	block        []byte // entries not yet returned
-	last         []byte // key returned last
+	last         []byte // last returned key
 	count, bytes uint64
 	begun        bool
 }
 
-// Open begins to read a file in dir. One that is missing is damage. Close is to be
-// called.
+// Open opens a file in dir. A missing file counts as corruption. The caller must call
+// Close.
 func Open(fsys vfs.FS, dir string, m Meta) (*Reader, error) {
 	name := path.Join(dir, m.Name())
 	f, err := fsys.Open(name)
@@ -44,7 +43,7 @@ func Open(fsys vfs.FS, dir string, m Meta) (*Reader, error) {
 	}
 	size, err := f.Size()
 	if err == nil && size != m.Size {
-		err = fmt.Errorf("%w: %d bytes, not %d", ErrCorrupt, size, m.Size)
+		err = fmt.Errorf("%w: %d bytes, want %d", ErrCorrupt, size, m.Size)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("keyfile %s: %w", name, errors.Join(err, f.Close()))
@@ -54,8 +53,8 @@ func Open(fsys vfs.FS, dir string, m Meta) (*Reader, error) {
 	return r, nil
 }
 
-// NewReader begins to read the file that m names from r, of which it takes exactly
-// m.Size bytes if it is read to its end.
+// NewReader reads the file that m describes from r. Reading to the end consumes exactly
+// m.Size bytes.
 func NewReader(r io.Reader, m Meta) *Reader {
 	return &Reader{meta: m, name: m.Name(), r: bufio.NewReaderSize(io.LimitReader(r, m.Size), blockBytes)}
 }
@@ -68,10 +67,9 @@ func (r *Reader) Close() error {
 	return r.file.Close()
 }
 
-// Next returns the next entry; ok is false at the end, when the file as a whole has
-// been checked. Its slices are valid until the next call. Keys come in ascending
-// order. Entries before damaged ones have been returned when the error, which
-// matches ErrCorrupt, comes: the caller then has nothing.
+// Next returns the next entry in ascending key order. Its slices are valid until the
+// next call. ok is false at the end, after the whole file is verified. After an error
+// matching ErrCorrupt the caller must discard all entries.
 func (r *Reader) Next() (e Entry, ok bool, err error) {
 	if e, ok, err = r.next(); err != nil {
 		err = fmt.Errorf("keyfile %s: %w", r.name, err)
@@ -117,14 +115,14 @@ func (r *Reader) nextBlock() (more bool, err error) {
 		return false, r.end()
 	}
 	if int64(n) > maxBlock || int64(n) > r.meta.Size-r.size {
-		return false, fmt.Errorf("%w: a block of %d bytes", ErrCorrupt, n)
+		return false, fmt.Errorf("%w: invalid block size %d", ErrCorrupt, n)
 	}
 	block, err := r.take(int(n))
 	if err != nil {
 		return false, err
 	}
 	if crc32.Checksum(block, castagnoli) != sum {
-		return false, fmt.Errorf("%w: checksum of a block", ErrCorrupt)
+		return false, fmt.Errorf("%w: block checksum mismatch", ErrCorrupt)
 	}
 	r.bytes += uint64(n)
 	r.block = block
@@ -137,9 +135,9 @@ func (r *Reader) end() error {
 	case err != nil:
 		return err
 	case string(foot) != string(encodeFooter(r.count, r.bytes)):
-		return fmt.Errorf("%w: footer", ErrCorrupt)
+		return fmt.Errorf("%w: footer does not match the content", ErrCorrupt)
 	case r.size != r.meta.Size || r.sum != r.meta.Sum:
-		return fmt.Errorf("%w: another file than the checkpoint names", ErrCorrupt)
+		return fmt.Errorf("%w: size or checksum does not match the checkpoint", ErrCorrupt)
 	}
 	return nil
 }
@@ -151,11 +149,90 @@ func (r *Reader) take(n int) ([]byte, error) {
 	}
 	b := r.buf[:n]
 	if _, err := io.ReadFull(r.r, b); errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
-		return nil, fmt.Errorf("%w: cut off", ErrCorrupt)
+		return nil, fmt.Errorf("%w: truncated file", ErrCorrupt)
 	} else if err != nil {
 		return nil, err
 	}
 	r.size += int64(n)
 	r.sum = crc32.Update(r.sum, castagnoli, b)
 	return b, nil
+}
+
+// ReadChain merges a chain of files in dir, listed oldest first, and calls fn for every
+// live key in ascending order with its latest value. The entry's slices are valid only
+// during the call. After an error the caller must discard all entries.
+func ReadChain(fs vfs.FS, dir string, chain []Meta, fn func(Entry) error) (err error) {
+	c := &chainReader{}
+	defer func() { err = errors.Join(err, c.close()) }()
+	for _, m := range chain {
+		r, err := Open(fs, dir, m)
+		if err != nil {
+			return err
+		}
+		f := &chainFile{Reader: r}
+		c.files = append(c.files, f)
+		if err := f.step(); err != nil {
+			return err
+		}
+	}
+	for {
+		f := c.lowest()
+		if f == nil {
+			return nil
+		}
+		if !f.entry.Deleted {
+			if err := fn(f.entry); err != nil {
+				return err
+			}
+		}
+		if err := c.pass(f); err != nil {
+			return err
+		}
+	}
+}
+
+// chainReader holds the next entry of each file. Chains are short, so it uses no heap.
+type chainReader struct{ files []*chainFile }
+
+type chainFile struct {
+	*Reader
+	entry Entry
+	more  bool
+}
+
+func (f *chainFile) step() (err error) {
+	f.entry, f.more, err = f.Next()
+	return err
+}
+
+// lowest returns the newest file that is positioned at the lowest key, or nil at the
+// end.
+func (c *chainReader) lowest() (low *chainFile) {
+	for _, f := range c.files {
+		if f.more && (low == nil || bytes.Compare(f.entry.Key, low.entry.Key) <= 0) {
+			low = f
+		}
+	}
+	return low
+}
+
+// pass advances all files past the current key of f. It advances f last, because the key
+// aliases its buffer.
+func (c *chainReader) pass(f *chainFile) error {
+	for _, o := range c.files {
+		if o != f && o.more && bytes.Equal(o.entry.Key, f.entry.Key) {
+			if err := o.step(); err != nil {
+				return err
+			}
+		}
+	}
+	return f.step()
+}
+
+func (c *chainReader) close() error {
+	var errs []error
+	for _, f := range c.files {
+		errs = append(errs, f.Close())
+	}
+	return errors.Join(errs...)
 }

@@ -10,25 +10,26 @@ import (
 	"github.com/trivium-mq/trivium/storage/vfs"
 )
 
-// Writer writes one file. It is for one goroutine; Finish or Abort ends it.
+// Writer writes one file. It is not safe for concurrent use. The caller must call Finish
+// or Abort.
 type Writer struct {
 	fs   vfs.FS
 	dir  string
 	meta Meta
-	file vfs.File // nil at the end
+	file vfs.File // nil after Finish or Abort
 
-	buf   []byte // a block with room for its head in front
+	buf   []byte // current block, with space for its header
 	count uint64
 	bytes uint64
-	dirty int // written since the last sync
+	dirty int // bytes written since the last sync
 	err   error
 }
 
-// syncBytes is how much is written before it is synced: all at the end would hold
-// up the syncs of others, which the disk does after it.
+// syncBytes is the number of bytes written between syncs. One large sync at the end
+// would delay other syncs on the same disk.
 const syncBytes = 4 << 20
 
-// Create begins a file of a kind for the checkpoint at index.
+// Create starts a file for the checkpoint at index.
 func Create(fs vfs.FS, dir string, kind Kind, index uint64) (*Writer, error) {
 	w := &Writer{fs: fs, dir: dir, meta: Meta{Kind: kind, Index: index}}
 	file, err := fs.Create(w.temp())
@@ -44,10 +45,10 @@ func Create(fs vfs.FS, dir string, kind Kind, index uint64) (*Writer, error) {
 func (w *Writer) path() string { return path.Join(w.dir, w.meta.Name()) }
 func (w *Writer) temp() string { return w.path() + TempSuffix }
 
-// Add adds an entry, whose slices are copied. Keys come in ascending order.
+// Add copies an entry into the file. Keys must ascend.
 func (w *Writer) Add(e Entry) error {
 	if len(e.Key) > MaxKey || len(e.Value) > MaxValue {
-		return fmt.Errorf("keyfile %s: a key of %d bytes with a value of %d", w.path(), len(e.Key), len(e.Value))
+		return fmt.Errorf("keyfile %s: key of %d bytes or value of %d bytes exceeds the limit (%d and %d)", w.path(), len(e.Key), len(e.Value), MaxKey, MaxValue)
 	}
 	w.buf = appendEntry(w.buf, &e)
 	w.count++
@@ -57,10 +58,10 @@ func (w *Writer) Add(e Entry) error {
 	return w.err
 }
 
-// Count is the number of entries added.
+// Count returns the number of added entries.
 func (w *Writer) Count() uint64 { return w.count }
 
-// flush writes the block that has been gathered.
+// flush writes the current block.
 func (w *Writer) flush() {
 	n := len(w.buf) - blockHead
 	if n == 0 {
@@ -101,8 +102,8 @@ func (w *Writer) sync() {
 	}
 }
 
-// Finish makes the file durable under its name and says what it is. After an
-// error nothing of it remains.
+// Finish makes the file durable under its final name and returns its description. After
+// an error the temporary file is removed.
 func (w *Writer) Finish() (Meta, error) {
 	w.flush()
 	w.write(make([]byte, blockHead)) // no more blocks
@@ -125,7 +126,7 @@ func (w *Writer) Finish() (Meta, error) {
 	return w.meta, nil
 }
 
-// Abort drops what was written. After Finish it does nothing.
+// Abort removes the unfinished file. After Finish it does nothing.
 func (w *Writer) Abort() error {
 	if w.file == nil {
 		return nil

@@ -7,16 +7,15 @@ import (
 	"github.com/dgraph-io/badger/v4"
 )
 
-// Batch gathers writes that are done together. It is for one goroutine and
-// may be used again after Reset. Keys and values are kept until Commit and
-// must not change before.
+// Batch collects writes for one Commit. It is not safe for concurrent use and may be
+// reused after Reset. It retains keys and values, which must not change before Commit.
 type Batch struct {
 	ops []op
 
-	// MaxIndex, if not 0, is a promise that spares a Put at a higher index a comparison:
-	// no key has been written or deleted above it, but by this batch, in order.
-	// NoTombstones spares it another: none is remembered as deleted, or is deleted by
-	// this batch.
+	// MaxIndex, if not 0, asserts that no key was written or deleted at a higher log
+	// index, except by this batch in order. A Put above it then skips the index
+	// comparison. NoTombstones asserts that the store has no tombstones and the batch no
+	// deletions, which saves another lookup.
 	MaxIndex     uint64
 	NoTombstones bool
 }
@@ -25,7 +24,7 @@ type op struct {
 	key, value []byte
 	index      uint64
 	remove     bool
-	upTo       uint64 // of a removal: what a higher index wrote stays; 0 = nothing does
+	upTo       uint64 // if not 0, a removal spares a value written at a higher index
 }
 
 // Put sets key to value, as of the log index.
@@ -38,16 +37,16 @@ func (b *Batch) Delete(key []byte, index uint64) {
 	b.ops = append(b.ops, op{key: key, index: index, remove: true})
 }
 
-// DeleteUpTo removes key, as of the log index, unless a higher index than upTo (not
-// 0) has written it.
+// DeleteUpTo removes key as of the log index, unless it was written at an index above
+// upTo. upTo must not be 0.
 func (b *Batch) DeleteUpTo(key []byte, index, upTo uint64) {
 	b.ops = append(b.ops, op{key: key, index: index, remove: true, upTo: upTo})
 }
 
-// Len is the number of writes gathered.
+// Len returns the number of writes.
 func (b *Batch) Len() int { return len(b.ops) }
 
-// Size is the number of bytes of keys and values gathered.
+// Size returns the total size of the keys and values in bytes.
 func (b *Batch) Size() (n int) {
 	for i := range b.ops {
 		n += len(b.ops[i].key) + len(b.ops[i].value)
@@ -61,21 +60,20 @@ func (b *Batch) Reset() {
 	*b = Batch{ops: b.ops[:0]}
 }
 
-// Put is a batch of one.
+// Put commits a single write.
 func (s *Store) Put(key, value []byte, index uint64) error {
 	return s.Commit(&Batch{ops: []op{{key: key, value: value, index: index}}})
 }
 
-// Delete is a batch of one.
+// Delete commits a single deletion.
 func (s *Store) Delete(key []byte, index uint64) error {
 	return s.Commit(&Batch{ops: []op{{key: key, index: index, remove: true}}})
 }
 
-// Commit does the writes of a batch in their order, leaving out those whose
-// key was written or deleted at a higher index. It is visible at once. An error
-// matching vfs.ErrNoSpace or vfs.ErrNoFiles means that the batch may be
-// committed again. A batch larger than Badger's transactions (about 600
-// KB, less what lies in values above 64 KB) is visible in parts.
+// Commit applies the writes in order, skipping those whose key was written or deleted at
+// a higher index. After an error matching vfs.ErrNoSpace or vfs.ErrNoFiles the batch may
+// be committed again. Commit is atomic unless the batch exceeds Badger's transaction
+// limit (about 600 KB, not counting values above 64 KB).
 func (s *Store) Commit(b *Batch) error {
 	s.write.Lock()
 	defer s.write.Unlock()
@@ -174,9 +172,8 @@ func (tx *txn) discard() {
 	}
 }
 
-// apply does one write in a transaction, if it is not outdated. Badger adds
-// either all or nothing of a Set, and each key of ours may be set twice, so
-// that doing it again in a new transaction is harmless.
+// apply performs one write unless it is outdated. It is idempotent, so it can be
+// repeated in a new transaction after ErrTxnTooBig.
 func (o *op) apply(tx *txn, b *Batch) error {
 	value := stored(kindValue, o.key)
 	if !o.remove && b.MaxIndex > 0 && o.index > b.MaxIndex {
@@ -214,7 +211,7 @@ func (o *op) apply(tx *txn, b *Batch) error {
 	return nil
 }
 
-// set is apply of a write that nothing newer stands against.
+// set performs a write that is known not to be outdated.
 func (o *op) set(tx *txn, value []byte) error {
 	deleted := stored(kindDeleted, o.key)
 	_, err := tx.Get(deleted)

@@ -1,13 +1,10 @@
-// Package kv is the bulky keyed state of a node (retained messages, sessions,
-// offsets, producers) in a Badger database, so that it costs disk and not
-// memory (docs/formats/kv.md).
+// Package kv stores a node's large KV state (retained messages, sessions, offsets,
+// producers) in a Badger database, to keep it out of memory (docs/formats/kv.md).
 //
-// A store begins empty: checkpoint and log, which are verified, bring everything
-// back, and the database is never trusted beyond the life of the process that
-// wrote it. Every key remembers the log index that wrote it last, and an older
-// index never overwrites a newer one; so a log may be applied again from any
-// point. Several placement groups share a store and have indexes of their own:
-// their keys begin with a prefix for each.
+// A store always starts empty and is rebuilt from the checkpoint and the log, which have
+// checksums. Each key records the log index of its last write, and an older index never
+// overwrites a newer one, so the log can be replayed from any point. Data groups share a
+// store but have separate log indexes, so each uses its own key prefix.
 package kv
 
 import (
@@ -25,8 +22,8 @@ import (
 )
 
 var (
-	// ErrCorrupt: a value is not what this package writes.
-	ErrCorrupt = errors.New("kv: damaged")
+	// ErrCorrupt reports a malformed stored value.
+	ErrCorrupt = errors.New("kv: corrupt value")
 	// ErrStop ends Iterate early, without an error.
 	ErrStop = errors.New("kv: stop")
 )
@@ -40,8 +37,8 @@ const (
 
 const indexSize = 8
 
-// Badger's memory: two memtables, a block cache for the compressed tables,
-// and what compaction and the indexes need; below 30 MiB for a small store.
+// These settings keep a small store below 30 MiB, including two memtables, the block
+// cache, indexes and compaction.
 const (
 	memTableBytes   = 4 << 20
 	tableBytes      = 2 << 20
@@ -50,17 +47,16 @@ const (
 	valueLogBytes   = 2 << 20  // Badger's value log stays empty
 )
 
-// MinFreeBytes is how many bytes of the volume must be free for a write. Badger writes through
-// memory maps of files that reserve no space: where there is none, the process
-// dies by a signal. In the background it also writes out a memtable and merges
-// tables, which that much is enough for.
+// MinFreeBytes is the free disk space that a write requires. Badger writes through
+// memory-mapped sparse files, so a full disk would kill the process with a signal. The
+// amount also covers a background memtable flush and compaction.
 const MinFreeBytes = 48 << 20
 
-// Store is an open database. Keys are at most 64,000 bytes. It may be used
-// concurrently; writes run one after the other.
+// Store is an open database. Keys are at most 64,000 bytes. It is safe for concurrent
+// use; writes are serialized.
 type Store struct {
 	db   *badger.DB
-	free func() (int64, error) // bytes on the volume; nil: it does not matter
+	free func() (int64, error) // free bytes on the volume; nil means unlimited
 
 	blobs blobs
 
@@ -68,13 +64,13 @@ type Store struct {
 	// must not overlap one. It is locked before write.
 	compacting sync.Mutex
 
-	write   sync.Mutex // a write compares before it sets
+	write   sync.Mutex // makes the index comparison and the write atomic
 	garbage int64      // bytes deleted since the last forced compaction; guarded by write
 }
 
-// Open makes an empty store in dir; what a process before this one has left there
-// is removed. free tells how many bytes of the volume are free, nil means that
-// there is always enough. With too little the error matches vfs.ErrNoSpace.
+// Open creates an empty store in dir and removes any previous content. free returns the
+// free bytes on the volume; nil means unlimited. If there are too few, the error matches
+// vfs.ErrNoSpace.
 func Open(dir string, free func() (int64, error)) (*Store, error) {
 	if err := empty(dir); err != nil {
 		return nil, fmt.Errorf("kv: %w", err)
@@ -86,12 +82,13 @@ func Open(dir string, free func() (int64, error)) (*Store, error) {
 	return s.open(badger.DefaultOptions(dir))
 }
 
-// OpenMemory makes a store without files, whose values are at most 1 MiB.
+// OpenMemory creates an in-memory store. Its values are limited to 1 MiB.
 func OpenMemory() (*Store, error) {
 	return new(Store).open(badger.DefaultOptions("").WithInMemory(true))
 }
 
-// empty makes a directory that has nothing in it. It may be a mount point.
+// empty creates dir or removes its content. It keeps dir itself, which may be a mount
+// point.
 func empty(dir string) error {
 	if err := os.MkdirAll(dir, 0o750); err != nil {
 		return err
@@ -114,15 +111,15 @@ func (s *Store) open(opts badger.Options) (_ *Store, err error) {
 		WithBlockCacheSize(blockCacheBytes).WithIndexCacheSize(0).
 		WithNumLevelZeroTables(2).WithNumLevelZeroTablesStall(6).WithNumCompactors(2).
 		WithValueLogFileSize(valueLogBytes).WithValueThreshold(threshold)
-	opts.TableSizeMultiplier = 1 // with large tables a load and a compaction take much memory
+	opts.TableSizeMultiplier = 1 // large tables make loads and compactions use much memory
 	if s.db, err = badger.Open(opts); err != nil {
 		return nil, fmt.Errorf("kv: open %s: %w", opts.Dir, err)
 	}
 	return s, nil
 }
 
-// CheckSpace returns an error matching vfs.ErrNoSpace if the volume has no room for n
-// more bytes of keys and values.
+// CheckSpace returns an error matching vfs.ErrNoSpace if the volume cannot take n more
+// bytes of keys and values.
 func (s *Store) CheckSpace(n int) error {
 	if s.free == nil {
 		return nil
@@ -131,23 +128,21 @@ func (s *Store) CheckSpace(n int) error {
 	if err != nil {
 		return fmt.Errorf("kv: %w", err)
 	}
-	// Values may be written twice, to the log and to a table, and more than once
-	// to a table, one after the other.
+	// A value is written to Badger's log and to a table, and compaction copies tables.
 	if need := MinFreeBytes + 4*int64(n); free < need {
-		return fmt.Errorf("kv: %w: %d MiB free, the keyed state needs %d MiB", vfs.ErrNoSpace, free>>20, need>>20)
+		return fmt.Errorf("kv: %w: %d MiB free, the KV store needs %d MiB", vfs.ErrNoSpace, free>>20, need>>20)
 	}
 	return nil
 }
 
-// closeTime bounds the end of a store whose files cannot be written: Badger tries again
-// for ever.
+// closeTime limits Close, because Badger retries forever if it cannot write its files.
 var closeTime = 10 * time.Second
 
-// ErrNotClosed: the store could not be closed in time. Its goroutines run on until the
-// process ends; nothing is lost by it, since a store is filled anew at each start.
-var ErrNotClosed = errors.New("kv: the files of the store cannot be written")
+// ErrNotClosed reports that Close timed out. The store's goroutines run until the
+// process exits. No data is lost, because the store is rebuilt at each start.
+var ErrNotClosed = errors.New("kv: close timed out because the store cannot write its files")
 
-// Close closes the store. Nobody uses it any more.
+// Close closes the store, which must no longer be in use.
 func (s *Store) Close() error {
 	done := make(chan error, 1)
 	go func() { done <- s.close() }()
@@ -165,8 +160,8 @@ func (s *Store) close() error {
 	s.compacting.Lock()
 	defer s.compacting.Unlock()
 	if s.CheckSpace(0) != nil {
-		// Badger writes out what is in memory. It is of no use any more, and there
-		// may be no space for it.
+		// Badger would flush its memtables, which are no longer needed and may not fit
+		// on the disk.
 		if err := s.db.DropAll(); err != nil {
 			return errors.Join(fmt.Errorf("kv: close: %w", err), s.db.Close())
 		}
@@ -205,9 +200,9 @@ func (s *Store) Get(key []byte) (value []byte, index uint64, ok bool, err error)
 	return value, index, ok, nil
 }
 
-// Iterate calls fn for every key that begins with prefix, in the order of the
-// keys, as of one moment. key and value are valid during the call only. An
-// error of fn ends it and is returned, except ErrStop.
+// Iterate calls fn for every key with the prefix, in key order, on a consistent
+// snapshot. key and value are valid only during the call. An error from fn stops the
+// iteration and is returned, except ErrStop.
 func (s *Store) Iterate(prefix []byte, fn func(key, value []byte, index uint64) error) error {
 	defer s.blobs.unpin(s.blobs.pin())
 	err := s.each(stored(kindValue, prefix), func(item *badger.Item) error {
@@ -244,8 +239,8 @@ func (s *Store) First(prefix, from []byte) (key []byte, ok bool, err error) {
 	return key, ok, err
 }
 
-// each does not have values prefetched: that takes a goroutine for each, and nearly all
-// lie beside their keys.
+// each iterates without prefetching values, which would cost a goroutine per value
+// although nearly all are stored with their keys.
 func (s *Store) each(prefix []byte, fn func(*badger.Item) error) error {
 	return s.db.View(func(tx *badger.Txn) error {
 		opts := badger.DefaultIteratorOptions
@@ -261,7 +256,7 @@ func (s *Store) each(prefix []byte, fn func(*badger.Item) error) error {
 	})
 }
 
-// Clear removes all keys with the prefix, as if they had never been there.
+// Clear removes all keys with the prefix and their tombstones.
 func (s *Store) Clear(prefix []byte) error {
 	s.write.Lock()
 	defer s.write.Unlock()
@@ -272,9 +267,9 @@ func (s *Store) Clear(prefix []byte) error {
 	return nil
 }
 
-// PurgeTombstones drops what the store remembers about keys with the prefix that were
-// deleted at or below index. It is called after a checkpoint, with the index
-// of the oldest one kept: the log is never applied again from before it.
+// PurgeTombstones drops the tombstones of keys with the prefix that were deleted at or
+// below index. The caller passes the index of the oldest retained checkpoint, because
+// the log is never replayed from before it.
 func (s *Store) PurgeTombstones(prefix []byte, index uint64) error {
 	s.write.Lock()
 	defer s.write.Unlock()
@@ -283,13 +278,13 @@ func (s *Store) PurgeTombstones(prefix []byte, index uint64) error {
 		return at <= index, err
 	})
 	if err != nil {
-		return fmt.Errorf("kv: forget %q up to %d: %w", prefix, index, err)
+		return fmt.Errorf("kv: purge tombstones of %q up to %d: %w", prefix, index, err)
 	}
 	return nil
 }
 
-// remove takes out what is stored under the kinds and the prefix and fits. The
-// caller holds write.
+// remove deletes the entries of the given kinds and prefix for which fits returns true.
+// The caller holds write.
 func (s *Store) remove(prefix, kinds []byte, fits func(raw []byte) (bool, error)) error {
 	if err := s.CheckSpace(0); err != nil {
 		return err

@@ -10,36 +10,36 @@ import (
 	"github.com/dgraph-io/ristretto/v2/z"
 )
 
-// ErrUnsorted: a Loader got keys in another order than it was told.
+// ErrUnsorted is returned if the keys of a sorted load do not ascend.
 var ErrUnsorted = errors.New("kv: keys are not in order")
 
-// Loader fills a part of a store that has been cleared, faster than Commit, as it
-// compares nothing. Nobody else uses the store meanwhile. Finish or Abort ends it.
+// Loader fills a cleared key range. It is faster than Commit because it compares no
+// indexes. The store must not be used meanwhile. The caller must call Finish or Abort.
 type Loader struct {
 	store *Store
-	last  []byte // key put last, of a sorted load
+	last  []byte // last key of a sorted load
 
-	// An empty store on disk takes sorted keys as finished tables.
+	// Sorted keys are streamed directly into the tables of an empty on-disk store.
 	stream *badger.StreamWriter
 	buf    *z.Buffer
-	item   pb.KV // put last
-	// Everything else goes the usual way.
+	item   pb.KV // reused for each key
+	// All other loads use a write batch.
 	batch *badger.WriteBatch
 }
 
-// streamBytes is how much is handed to Badger at a time.
+// streamBytes is the amount passed to Badger at a time.
 const streamBytes = 512 << 10
 
-// Load begins to fill the store with keys and values of so many bytes. sorted says
-// that the keys will come in ascending order, each once, and that none is deleted;
-// else the last write to a key counts. It keeps other writers out until its end.
-// Without room for all the error matches vfs.ErrNoSpace.
+// Load starts loading about the given number of bytes of keys and values. If sorted is
+// true, keys must ascend strictly and Delete must not be called; otherwise the last
+// write to a key wins. Other writers block until the load ends. If the data does not fit
+// on the disk, the error matches vfs.ErrNoSpace.
 func (s *Store) Load(bytes int64, sorted bool) (*Loader, error) {
 	if err := s.CheckSpace(int(bytes / 2)); err != nil { // tables are written once or twice
 		return nil, err
 	}
 	s.compacting.Lock()
-	defer s.compacting.Unlock() // none starts while the loader holds write
+	defer s.compacting.Unlock() // no compaction starts while the loader holds write
 	s.write.Lock()
 	l := &Loader{store: s}
 	if sorted && !s.db.Opts().InMemory && s.isEmpty() {
@@ -48,7 +48,7 @@ func (s *Store) Load(bytes int64, sorted bool) (*Loader, error) {
 			l.buf = z.NewBuffer(streamBytes+streamBytes/4, "kv.Loader")
 			return l, nil
 		}
-		l.stream.Cancel() // something is on its way to the disk
+		l.stream.Cancel() // a memtable flush is in progress
 		l.stream = nil
 	}
 	l.batch = s.db.NewWriteBatch()
@@ -64,7 +64,7 @@ func (s *Store) isEmpty() bool {
 	return empty && err == nil
 }
 
-// Put sets a key, whose slices are copied.
+// Put sets a key. It copies key and value.
 func (l *Loader) Put(key, value []byte, index uint64) error {
 	if l.last != nil && bytes.Compare(key, l.last) <= 0 {
 		return fmt.Errorf("%w: %q after %q", ErrUnsorted, key, l.last)
@@ -100,7 +100,7 @@ func (l *Loader) flush() error {
 	return nil
 }
 
-// Delete removes a key, of a load that is not sorted.
+// Delete removes a key in an unsorted load.
 func (l *Loader) Delete(key []byte) error {
 	if l.stream != nil {
 		return fmt.Errorf("%w: %q is deleted", ErrUnsorted, key)
@@ -112,7 +112,7 @@ func (l *Loader) Delete(key []byte) error {
 	return nil
 }
 
-// Finish makes what was written visible.
+// Finish makes the loaded keys visible.
 func (l *Loader) Finish() error {
 	defer l.store.write.Unlock()
 	if l.stream == nil {
@@ -130,26 +130,26 @@ func (l *Loader) Finish() error {
 	return errors.Join(err, l.buf.Release())
 }
 
-// Abort ends the loading; some of it may have been written.
+// Abort ends the load. Some keys may have been written.
 func (l *Loader) Abort() error {
 	defer l.store.write.Unlock()
 	if l.stream == nil {
 		l.batch.Cancel()
 		return nil
 	}
-	err := l.stream.Flush() // Cancel leaves tables behind that are not whole
+	err := l.stream.Flush() // Cancel would leave incomplete tables
 	return errors.Join(err, l.buf.Release())
 }
 
-// Changed calls fn for every key with the prefix that was written or deleted at a
-// log index above since, in the order of the keys, as of one moment. It looks at
-// every key there is. key and value are valid during the call only. Deletions that
-// PurgeTombstones has dropped are not seen.
+// Changed calls fn for every key with the prefix that was written or deleted at a log
+// index above since, in key order, on a consistent snapshot. It scans all keys with the
+// prefix. key and value are valid only during the call. Purged tombstones are not
+// reported.
 func (s *Store) Changed(prefix []byte, since uint64, fn func(key, value []byte, index uint64, deleted bool) error) error {
 	defer s.blobs.unpin(s.blobs.pin())
 	return s.db.View(func(tx *badger.Txn) error {
 		opts := badger.DefaultIteratorOptions
-		opts.PrefetchValues = false // few are looked at whole
+		opts.PrefetchValues = false // few values are needed
 		begin := func(kind byte) *badger.Iterator {
 			opts.Prefix = stored(kind, prefix)
 			it := tx.NewIterator(opts)

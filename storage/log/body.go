@@ -7,19 +7,19 @@ import (
 	"sync/atomic"
 )
 
-// Source reads the payload of a log entry back: the group's write-ahead log.
-// The slice it returns is never changed afterwards.
+// Source reads the payload of a log entry, normally from the group's write-ahead log.
+// The returned slice must not change afterwards.
 type Source interface {
 	Data(index uint64) ([]byte, error)
 }
 
-// errGone: the bytes behind a reference are no longer where a reader's
-// snapshot says. The reader looks again.
-var errGone = errors.New("log: batch has moved")
+// errGone reports that a batch is no longer where the reader's snapshot says. The reader
+// retries with a new snapshot.
+var errGone = errors.New("log: batch was flushed or trimmed during the read")
 
-// Body is one committed log entry, in which batches lie. Partitions refer to
-// parts of it; its bytes may be evicted and are then read back. The single
-// writer of the log owns shared and last.
+// Body is the payload of one committed log entry, which contains batches. Partitions
+// refer to ranges of it. Its bytes may be evicted from the cache and are then reread
+// from the Source. The log's writer owns shared and last.
 type Body struct {
 	item
 	log   *Log
@@ -27,28 +27,28 @@ type Body struct {
 	epoch int32
 	size  int
 
-	links  atomic.Int32 // references from heads
+	links  atomic.Int32 // references from partition heads
 	shared bool         // some batch has several targets
-	last   int          // position of the batch linked last, to see that
+	last   int          // position of the last linked batch, to detect sharing
 
-	loading sync.Mutex // one reader at a time reads it back
+	loading sync.Mutex // serializes reads from the Source
 }
 
-// NewBody makes the body of the entry at index. data is the entry's whole
-// payload, as Source returns it; it is kept and must not change. epoch is the
-// leader epoch (the entry's term) that readers find on its batches.
+// NewBody returns the body of the entry at index. data is the entry's whole payload, as
+// Source returns it; it is retained and must not change. epoch is the entry's term,
+// which readers see as the leader epoch of its batches.
 func (l *Log) NewBody(index uint64, epoch int32, data []byte) *Body {
 	b := &Body{log: l, index: index, epoch: epoch, size: len(data), last: -1}
 	if l.source == nil {
-		b.data.Store(&data) // nowhere to read it back from: never evicted
+		b.data.Store(&data) // never evicted, because there is no Source
 	} else {
 		l.cache.put(&b.item, data)
 	}
 	return b
 }
 
-// link and unlink count the head references to the body. What nobody refers
-// to is dropped at once.
+// link counts a reference from a partition head. unlink frees the bytes when the last
+// reference is removed.
 func (b *Body) link(off int) {
 	b.shared = b.shared || b.last == off
 	b.last = off
@@ -89,8 +89,8 @@ func (b *Body) load() ([]byte, error) {
 	return data, err
 }
 
-// peek is load for the sealer, which reads every body once and leaves the
-// cache alone.
+// peek is like load but does not fill the cache, because a flush reads each body only
+// once.
 func (b *Body) peek() ([]byte, error) {
 	if p := b.data.Load(); p != nil {
 		return *p, nil
@@ -107,7 +107,7 @@ func (b *Body) read() ([]byte, error) {
 		return nil, fmt.Errorf("%w: read entry %d: %w", errGone, b.index, err)
 	}
 	if len(data) != b.size {
-		return nil, fmt.Errorf("%w: entry %d has %d bytes, had %d", errGone, b.index, len(data), b.size)
+		return nil, fmt.Errorf("%w: entry %d has %d bytes, want %d", errGone, b.index, len(data), b.size)
 	}
 	return data, nil
 }

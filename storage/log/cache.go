@@ -5,37 +5,36 @@ import (
 	"sync/atomic"
 )
 
-// Cache keeps bytes that can be had again, at a price: bodies of log entries
-// (from the WAL), batches and index pages of segments, decompressed batches.
-// One cache serves all logs of a node and bounds them together, in bytes.
-// What it evicts stays valid for those who still hold it.
+// Cache holds data that can be reread or recomputed: bodies of log entries, batches and
+// index pages of segments, and decompressed batches. One cache serves all logs of a node
+// and limits their total size in bytes. Evicted slices stay valid for readers that still
+// hold them.
 //
-// Eviction is second chance: what was used since its last turn gets another.
+// Eviction uses the second-chance algorithm.
 type Cache struct {
 	max int64
 
 	mu     sync.Mutex
 	size   int64
-	ring   item // root of a ring, newest next
+	ring   item // sentinel of the eviction list; ring.next is the newest item
 	blocks map[blockKey]*item
 }
 
-// item is something that the cache may evict. prev, next and size belong to
-// Cache.mu; data and used do not.
+// item is a cache entry. prev, next and size are guarded by Cache.mu.
 type item struct {
 	prev, next *item
 	size       int64
 	used       atomic.Bool
 	data       atomic.Pointer[[]byte] // nil once evicted
-	key        blockKey               // zero for a body, which is found by its owner
+	key        blockKey               // zero for a Body, which embeds its item
 }
 
-// blockKey names a block by where its bytes come from.
+// blockKey identifies a cached block by the origin of its bytes.
 type blockKey struct {
 	log   *Log
 	kind  blockKind
-	index uint64 // segment or log entry
-	pos   int64  // position in it
+	index uint64 // segment ID or log index
+	pos   int64  // position in the segment or entry
 }
 
 type blockKind uint8
@@ -46,13 +45,13 @@ const (
 	blockRecords                      // record section of a head batch, decompressed
 )
 
-// itemOverhead is the memory an item costs beside its data.
+// itemOverhead is the estimated memory use of an item without its data, in bytes.
 const itemOverhead = 128
 
-// DefaultCacheBytes is the size of a cache made without one.
+// DefaultCacheBytes is the default cache size.
 const DefaultCacheBytes = 64 << 20
 
-// NewCache makes a cache of max bytes; 0 means DefaultCacheBytes.
+// NewCache returns a cache of max bytes; 0 means DefaultCacheBytes.
 func NewCache(max int64) *Cache {
 	if max <= 0 {
 		max = DefaultCacheBytes
@@ -62,7 +61,7 @@ func NewCache(max int64) *Cache {
 	return c
 }
 
-// Bytes is what the cache holds.
+// Bytes returns the size of the cached data.
 func (c *Cache) Bytes() int64 {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -81,7 +80,7 @@ func (it *item) get() []byte {
 	return *p
 }
 
-// put gives an item its bytes and makes room for it.
+// put stores data in the item and evicts other items as needed.
 func (c *Cache) put(it *item, data []byte) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -100,7 +99,8 @@ func (c *Cache) link(it *item, data []byte) {
 	c.evict(it)
 }
 
-// evict makes room, but never of the newest item: it is being used.
+// evict removes items until the cache is within its limit. It keeps newest, which the
+// caller is about to use.
 func (c *Cache) evict(newest *item) {
 	for c.size > c.max {
 		it := c.ring.prev
@@ -127,7 +127,7 @@ func (c *Cache) unlink(it *item) {
 	}
 }
 
-// remove drops an item that nobody needs any more.
+// remove drops an item that is no longer needed.
 func (c *Cache) remove(it *item) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -136,8 +136,8 @@ func (c *Cache) remove(it *item) {
 	}
 }
 
-// block returns the bytes of a block, reading them when they are not cached.
-// Several readers of one missing block may read it at the same time.
+// block returns a cached block, or calls read and caches the result. Concurrent misses
+// of one block may each call read.
 func (c *Cache) block(key blockKey, read func() ([]byte, error)) ([]byte, error) {
 	c.mu.Lock()
 	if it := c.blocks[key]; it != nil {
@@ -160,7 +160,7 @@ func (c *Cache) block(key blockKey, read func() ([]byte, error)) ([]byte, error)
 	return data, nil
 }
 
-// forget drops all blocks of a log, when it is closed.
+// forget drops all blocks of a closed log.
 func (c *Cache) forget(l *Log) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

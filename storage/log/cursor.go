@@ -6,31 +6,31 @@ import (
 	"github.com/trivium-mq/trivium/storage/record"
 )
 
-// Cursor walks the records of a partition one by one, for delivery. It holds
-// no file and no goroutine; beside itself it keeps at most the bytes of the
-// batch it is in. It is for one goroutine.
+// Cursor iterates over the records of a partition, for delivery. It holds no file or
+// goroutine, and retains at most the bytes of its current batch. It is not safe for
+// concurrent use.
 type Cursor struct {
 	it   record.Iter
-	next int64 // the offset that Next looks for
+	next int64 // offset that Next looks for
 	w    walker
-	open bool // w stands on the batch that it walks
+	open bool // it is iterating over the current batch of w
 }
 
-// Cursor makes a cursor at Start.
+// Cursor returns a cursor at Start.
 func (p *Partition) Cursor() *Cursor {
 	return &Cursor{w: walker{p: p}, next: p.Start()}
 }
 
-// Offset is where Next goes on: one beyond the record it returned last.
-// Offsets that Next steps over hold no record for consumers: compacted away,
-// a transaction marker, or below Start.
+// Offset returns the offset at which Next continues. Offsets that Next skips hold no
+// record for consumers: they were compacted, are transaction markers, or are below
+// Start.
 func (c *Cursor) Offset() int64 { return c.next }
 
 // SeekTo makes Next return the first record at or after offset, which may be
 // beyond End.
 func (c *Cursor) SeekTo(offset int64) {
 	if offset == c.next {
-		return // where it goes on anyway, be it in the next batch
+		return // Next continues there anyway, possibly in the next batch
 	}
 	if c.open && offset > c.next && offset <= c.w.entry.Last() && c.it.Err() == nil {
 		c.next = offset
@@ -41,21 +41,19 @@ func (c *Cursor) SeekTo(offset int64) {
 	c.next = offset
 }
 
-// Release lets go of the bytes that the cursor keeps, for one that will rest
-// for a while in the middle of a backlog. Next goes on where it was.
+// Release frees the batch that the cursor retains, for a cursor that will be idle for a
+// while. The position does not change.
 func (c *Cursor) Release() {
 	c.it = record.Iter{}
 	c.open = false
 	c.w = walker{p: c.w.p}
 }
 
-// Next returns the next record, nil when there is none yet. The view is
-// overwritten by the next call on the cursor; the bytes it refers to never
-// change and live as long as they are referenced.
+// Next returns the next record, or nil if there is none yet. The next call on the cursor
+// overwrites the view, but the bytes that it refers to never change.
 //
-// Errors: ErrDropped; ErrMissing (retry later); *CorruptionError, with the offsets
-// that are lost. The cursor stays where it is and meets the same error again
-// until SeekTo moves it.
+// The error is ErrDropped, ErrMissing (retry later) or a *CorruptionError with the
+// unreadable offsets. After an error the cursor does not advance until SeekTo moves it.
 func (c *Cursor) Next() (*record.View, error) {
 	if c.it.Next() {
 		v := c.it.View()
@@ -65,13 +63,13 @@ func (c *Cursor) Next() (*record.View, error) {
 	return c.advance()
 }
 
-// advance steps into following batches until one has a record.
+// advance moves through the following batches until one has a record.
 func (c *Cursor) advance() (*record.View, error) {
 	for try := 1; ; {
 		if c.open {
 			if err := c.it.Err(); err != nil {
-				d := c.w.damage(err)
-				d.First = c.next // what came before it has been returned
+				d := c.w.corruption(err)
+				d.First = c.next // earlier records were already returned
 				return nil, fmt.Errorf("log: partition %d: %w", c.w.p.id, d)
 			}
 			c.next = max(c.next, c.w.entry.Last()+1)
@@ -97,8 +95,8 @@ func (c *Cursor) advance() (*record.View, error) {
 	}
 }
 
-// enter begins the walk of the batch that holds next, or of the one after it.
-// It returns false at the end.
+// enter starts iterating over the batch that contains c.next, or over the following
+// batch. It returns false at the end of the partition.
 func (c *Cursor) enter() (bool, error) {
 	w := &c.w
 	if start := w.p.start.Load(); c.next < start {
@@ -122,7 +120,7 @@ func (c *Cursor) enter() (bool, error) {
 		return false, err
 	}
 	if w.done {
-		c.next = max(c.next, w.end) // only a hole is left
+		c.next = max(c.next, w.end) // no records remain before the end
 		return false, nil
 	}
 	header, records, err := w.records()

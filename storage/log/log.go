@@ -1,11 +1,11 @@
-// Package log is the stored records of one placement group: per partition a
-// head of references into log entries, and runs in segment files.
+// Package log stores the records of one data group. A partition consists of runs in
+// segment files, followed by a head of references into log entries that are not flushed
+// yet.
 //
-// One goroutine, the state machine of the group, writes: it creates and drops
-// partitions, links batches, trims, captures and installs. It never does I/O
-// here. Readers are many and concurrent. What is written follows from the
-// entries alone, so replicas that apply the same entries write the same
-// segment files, byte for byte.
+// There is a single writer, the group's state machine. It creates and drops partitions,
+// links batches, trims, and begins and installs flushes, all without I/O. Any number of
+// readers may run concurrently. Segment contents depend only on the log entries, so
+// replicas that apply the same entries write identical files.
 package log
 
 import (
@@ -21,27 +21,27 @@ import (
 )
 
 var (
-	// ErrOutOfRange: the offset is below Start or above End.
+	// ErrOutOfRange is returned for an offset below Start or above End.
 	ErrOutOfRange = errors.New("log: offset out of range")
-	// ErrDropped: the partition is gone.
+	// ErrDropped is returned after the partition was dropped.
 	ErrDropped = errors.New("log: partition dropped")
-	// ErrMissing: the records may be in a segment file that this node does
-	// not have (yet). Retry, or read elsewhere. The error is a *MissingError, or with
-	// Options.SoleReplica a *CorruptionError.
+	// ErrMissing reports that the records may be in a segment file that this node does
+	// not have. The caller may retry or read from another replica. The error is a
+	// *MissingError, or a *CorruptionError with Options.SoleReplica.
 	ErrMissing = errors.New("log: segment file missing")
-	// ErrExists: the partition exists already.
+	// ErrExists is returned by Create for an existing partition.
 	ErrExists = errors.New("log: partition exists")
-	// ErrCorrupt matches the error for records lost to damage on disk, which
-	// is a *CorruptionError that names their offsets.
+	// ErrCorrupt matches errors caused by corrupt data on disk. Reads return it as a
+	// *CorruptionError.
 	ErrCorrupt = segment.ErrCorrupt
 )
 
-// CorruptionError names records that cannot be read. A reader that wants to serve the
-// rest goes on after Last.
+// CorruptionError identifies unreadable records. A reader can skip them by continuing
+// after Last.
 type CorruptionError = segment.CorruptionError
 
-// MissingError says which offsets cannot be read while a segment file is missing. It
-// matches ErrMissing.
+// MissingError identifies the offsets that cannot be read while a segment file is
+// missing. It matches ErrMissing.
 type MissingError struct {
 	First, Last int64
 }
@@ -52,60 +52,59 @@ func (g *MissingError) Error() string {
 
 func (g *MissingError) Unwrap() error { return ErrMissing }
 
-// Options of a log.
+// Options configures a Log.
 type Options struct {
-	// Cache is shared by the logs of a node; nil makes one of the default
-	// size.
+	// Cache is shared by the logs of a node. If nil, the log creates a cache of the
+	// default size.
 	Cache *Cache
-	// Source reads entries back whose bodies were evicted. A log without
-	// one is volatile: bodies stay in memory until all their batches are
-	// trimmed, and nothing is ever sealed.
+	// Source rereads evicted entries. A log without a Source is volatile: it never
+	// flushes, and a body stays in memory until all its batches are trimmed.
 	Source Source
-	// Retained are the manifests of older checkpoints that are still there to fall
-	// back to: Open leaves their segment files in place, until a Sweep that
-	// does not name them.
+	// Retained lists the manifests of older checkpoints that are kept for fallback.
+	// Their segment files stay on disk until Sweep is called without them.
 	Retained []*Manifest
-	// SoleReplica says that no other node has the records: what is in a missing
-	// segment is lost, so that readers get *CorruptionError for it and not ErrMissing.
+	// SoleReplica means that no other node has the records. Reading a missing segment
+	// then returns a *CorruptionError, because the records are lost.
 	SoleReplica bool
-	// Decompressor bounds what compressed batches may expand to; nil has
-	// record's default limits.
+	// Decompressor limits the decompressed size of batches. If nil, the defaults of
+	// package record apply.
 	Decompressor *record.Decompressor
 }
 
-// Log is the records of one placement group on this node.
+// Log holds the records of one data group on this node.
 type Log struct {
-	fs     vfs.FS
-	dir    string
-	cache  *Cache
-	source Source
-	decomp *record.Decompressor
-	alone  atomic.Bool
+	fs          vfs.FS
+	dir         string
+	cache       *Cache
+	source      Source
+	decomp      *record.Decompressor
+	soleReplica atomic.Bool
 
-	headBytes atomic.Int64  // of batches in heads
-	bytes     atomic.Int64  // of bodies in a volatile log
-	sealed    atomic.Uint64 // log index up to which all batches are in segments
-	absent    atomic.Int32  // segments that the manifest names and that cannot be read
+	headBytes atomic.Int64  // size of the batches in partition heads
+	bytes     atomic.Int64  // size of the bodies in a volatile log
+	flushed   atomic.Uint64 // log index up to which all batches are in segments
+	absent    atomic.Int32  // number of missing segments
 
-	repaired []uint64 // at Open
+	repaired []uint64 // segments repaired by Open
 
-	// For the writer only.
-	dirty []*Partition // those with a head
-	plans []*Plan      // captured, not yet installed, oldest first
+	// Owned by the writer.
+	dirty []*Partition // partitions with a non-empty head
+	plans []*Plan      // begun but not installed, oldest first
 
 	mu       sync.RWMutex // guards the maps; only the writer changes parts
 	parts    map[uint64]*Partition
-	segments []*segmentFile          // in the order of their content
-	missing  map[uint64]*segmentFile // those of segments without a file
-	spare    []uint64                // files on disk that only an older checkpoint names
+	segments []*segmentFile          // ordered by content, oldest first
+	missing  map[uint64]*segmentFile // segments without a usable file
+	spare    []uint64                // files that only an older checkpoint refers to
 }
 
-// Open opens the log in dir as the manifest describes it, which is the state
-// as of the manifest's log index; the caller then applies what came after.
-// Segment files that neither it nor Options.Retained names are removed. Those that it
-// names and that are missing or damaged are reported by Missing, and readers
-// of what may be in them get ErrMissing. Open fails if they are there and may
-// not be opened, and repairs those of which only header and footer are damaged.
+// Open opens the log in dir in the state that m describes. The caller then applies the
+// entries after m.Index.
+//
+// Open removes segment files that neither m nor Options.Retained lists, and repairs
+// files in which only the header or footer is corrupt. Other corrupt or absent files are
+// reported by Missing, and reads that may need them return ErrMissing. Open fails if it
+// lacks the permission or the file descriptors to open a file.
 func Open(fs vfs.FS, dir string, opts Options, m *Manifest) (*Log, error) {
 	l := newLog(opts)
 	l.fs, l.dir = fs, dir
@@ -119,7 +118,7 @@ func Open(fs vfs.FS, dir string, opts Options, m *Manifest) (*Log, error) {
 		l.parts[pm.ID].end.Store(pm.End)
 		l.parts[pm.ID].captured = pm.End
 	}
-	l.sealed.Store(m.Index)
+	l.flushed.Store(m.Index)
 	if err := l.openSegments(m, opts.Retained); err != nil {
 		l.Close()
 		return nil, fmt.Errorf("log: open %s: %w", dir, err)
@@ -127,24 +126,24 @@ func Open(fs vfs.FS, dir string, opts Options, m *Manifest) (*Log, error) {
 	return l, nil
 }
 
-// SetSoleReplica changes Options.SoleReplica: nodes come and go.
-func (l *Log) SetSoleReplica(alone bool) { l.alone.Store(alone) }
+// SetSoleReplica updates Options.SoleReplica after a membership change.
+func (l *Log) SetSoleReplica(soleReplica bool) { l.soleReplica.Store(soleReplica) }
 
-// NewVolatile makes a log in memory: no files, no seals.
+// NewVolatile returns an in-memory log, which has no files and never flushes.
 func NewVolatile() *Log { return newLog(Options{}) }
 
 func newLog(opts Options) *Log {
 	l := &Log{cache: opts.Cache, source: opts.Source, decomp: opts.Decompressor,
 		parts: make(map[uint64]*Partition), missing: make(map[uint64]*segmentFile)}
-	l.alone.Store(opts.SoleReplica)
+	l.soleReplica.Store(opts.SoleReplica)
 	if l.cache == nil {
 		l.cache = NewCache(0)
 	}
 	return l
 }
 
-// Create makes a partition whose first record will have offset start. The
-// numbers of partitions are never used again in a log. Writer only.
+// Create adds a partition whose first record will have offset start. Partition IDs must
+// not be reused. Writer only.
 func (l *Log) Create(partition uint64, start int64) (*Partition, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -158,7 +157,7 @@ func (l *Log) Create(partition uint64, start int64) (*Partition, error) {
 	return p, nil
 }
 
-// Drop removes a partition; its waiting readers wake up. Writer only.
+// Drop removes a partition and wakes its waiting readers. Writer only.
 func (l *Log) Drop(partition uint64) {
 	l.mu.Lock()
 	p := l.parts[partition]
@@ -169,25 +168,25 @@ func (l *Log) Drop(partition uint64) {
 	}
 }
 
-// Partition returns a partition, nil if there is none of that number.
+// Partition returns the partition with the given ID, or nil.
 func (l *Log) Partition(partition uint64) *Partition {
 	l.mu.RLock()
 	defer l.mu.RUnlock()
 	return l.parts[partition]
 }
 
-// Bytes is the memory that the bodies of a volatile log take.
+// Bytes returns the memory used by the bodies of a volatile log.
 func (l *Log) Bytes() int64 { return l.bytes.Load() }
 
-// HeadBytes is the size of the batches that are not yet in a segment.
+// HeadBytes returns the size of the batches that are not flushed yet.
 func (l *Log) HeadBytes() int64 { return l.headBytes.Load() }
 
-// OldestNeededIndex is the lowest log index whose entry readers may still ask
-// the Source for. It moves up with Install.
-func (l *Log) OldestNeededIndex() uint64 { return l.sealed.Load() + 1 }
+// OldestNeededIndex returns the lowest log index that readers may still request from the
+// Source. Install advances it.
+func (l *Log) OldestNeededIndex() uint64 { return l.flushed.Load() + 1 }
 
-// Close closes the segment files. Readers that are still at work get errors;
-// nobody writes a plan any more. Writer only.
+// Close closes the segment files; concurrent reads fail. No plan may be in Write. Writer
+// only.
 func (l *Log) Close() error {
 	l.mu.Lock()
 	segments := l.segments

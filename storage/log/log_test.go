@@ -110,7 +110,7 @@ func link(l *Log, index uint64, data []byte, parts ...*Partition) {
 // flush writes the unflushed records to a segment and returns the new manifest.
 func (f *fixture) flush() *Manifest {
 	f.t.Helper()
-	plan := f.log.BeginFlush(f.wal.append([]byte("seal")))
+	plan := f.log.BeginFlush(f.wal.append([]byte("flush")))
 	if err := plan.Write(); err != nil {
 		f.t.Fatal(err)
 	}

@@ -11,33 +11,32 @@ import (
 // ManifestVersion is the version byte of an encoded manifest.
 const ManifestVersion = 1
 
-// ErrManifest: bytes that are no manifest of a version we read.
-var ErrManifest = errors.New("log: bad manifest")
+// ErrManifest is returned for a malformed manifest or one of an unknown version.
+var ErrManifest = errors.New("log: invalid manifest")
 
-// SegmentMeta names a segment file and its content.
+// SegmentMeta identifies a segment file and its content.
 type SegmentMeta struct {
-	ID       uint64 // log index of the command that made it
+	ID       uint64 // log index of the command that created it
 	Size     int64  // bytes
 	Checksum uint64 // XXH64, as segment.File.Checksum
 }
 
-// PartitionMeta is the bounds of a partition.
+// PartitionMeta holds the offset range of a partition.
 type PartitionMeta struct {
 	ID         uint64
 	Start, End int64
 }
 
-// Manifest is what a checkpoint says about the log as of one log index: all
-// records below it that matter are in the segments. The partitions are sorted
-// by number, the segments by content, oldest first.
+// Manifest is the state of the log at one log index, as stored in a checkpoint. All live
+// records up to that index are in the listed segments. Partitions are sorted by ID,
+// segments by content, oldest first.
 type Manifest struct {
 	Index      uint64
 	Segments   []SegmentMeta
 	Partitions []PartitionMeta
 }
 
-// Append encodes the manifest behind dst: version byte, index, then both
-// lists with their counts, big endian (docs/formats/segment.md).
+// Append appends the encoded manifest to dst (docs/formats/segment.md).
 func (m *Manifest) Append(dst []byte) []byte {
 	dst = append(dst, ManifestVersion)
 	dst = binary.BigEndian.AppendUint64(dst, m.Index)
@@ -56,12 +55,11 @@ func (m *Manifest) Append(dst []byte) []byte {
 	return dst
 }
 
-// manifestItem is the encoded size of a segment, and of a partition.
+// manifestItem is the encoded size of a segment or a partition.
 const manifestItem = 24
 
-// DecodeManifest reads what Append wrote and returns the bytes after it.
-// Counts are checked against the bytes that are there before anything is
-// allocated.
+// DecodeManifest decodes the output of Append and returns the remaining bytes. It checks
+// counts against the input size before it allocates.
 func DecodeManifest(b []byte) (m *Manifest, rest []byte, err error) {
 	if len(b) < 13 {
 		return nil, nil, fmt.Errorf("%w: %d bytes", ErrManifest, len(b))
@@ -73,7 +71,7 @@ func DecodeManifest(b []byte) (m *Manifest, rest []byte, err error) {
 	b = b[9:]
 	items := func(add func(a, b, c uint64)) error {
 		if len(b) < 4 {
-			return fmt.Errorf("%w: cut", ErrManifest)
+			return fmt.Errorf("%w: truncated", ErrManifest)
 		}
 		n := int64(binary.BigEndian.Uint32(b))
 		b = b[4:]

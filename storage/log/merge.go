@@ -6,18 +6,19 @@ import (
 	"slices"
 )
 
-// ErrNotAdjacent: the segments to merge do not follow one another.
-var ErrNotAdjacent = errors.New("log: segments are no neighbours")
+// ErrNotAdjacent is returned if a live segment lies between the segments to merge.
+var ErrNotAdjacent = errors.New("log: segments are not adjacent")
 
-// Merge begins the rewriting of segments into one: what lives in them as of the
-// log index of the merge command, which becomes the number of the new file; whole
-// batches. ids are neighbours in the order of Segments; an unknown one is a segment
-// in which nothing lived any more. Writer only. The plan is carried through like a
-// seal, in its turn, without a checkpoint of its own; Sweep removes the merged
-// segments when no checkpoint that is kept names them any more.
+// Merge begins rewriting segments into one file, which keeps the batches that are live
+// at the given log index. The index becomes the ID of the file. ids must be adjacent in
+// the order of Segments; an unknown ID is taken for a segment without live data. Writer
+// only.
 //
-// Older plans may be under way and may make the segments: the sources are looked at
-// when it is written. What is written follows from the state at the index alone.
+// The plan is written and installed in order with flushes, but has no checkpoint. Sweep
+// removes the source segments once no retained checkpoint lists them.
+//
+// Older plans may still be creating the sources, so Write resolves them. The output
+// depends only on the state at index.
 func (l *Log) Merge(index uint64, ids ...uint64) *Plan {
 	plan := &Plan{log: l, index: index, manifest: Manifest{Index: index}, ids: slices.Clone(ids), merge: true}
 	for _, p := range l.parts {
@@ -29,13 +30,14 @@ func (l *Log) Merge(index uint64, ids ...uint64) *Plan {
 	return plan
 }
 
-// prepare finds what a merge is to write, once, after older plans are installed.
-// What has been trimmed or dropped since its index is written too.
+// prepare resolves the runs that a merge writes. Older plans must be installed. Records
+// trimmed or dropped after the plan's index are written too, so that all replicas write
+// the same file.
 func (p *Plan) prepare() error {
 	if p.prepared {
 		return nil
 	}
-	sources, err := p.neighbours()
+	sources, err := p.adjacentSources()
 	if err != nil {
 		return err
 	}
@@ -62,10 +64,10 @@ func (p *Plan) prepare() error {
 	return nil
 }
 
-// neighbours finds the segments that a merge names and checks that nothing that
-// lives or may live is between them. Dead segments do not count: when they vanish
-// differs from node to node.
-func (p *Plan) neighbours() ([]*segmentFile, error) {
+// adjacentSources returns the segments to merge and checks that no live or missing
+// segment lies between them. It ignores dead segments, because each node removes those
+// at a different time.
+func (p *Plan) adjacentSources() ([]*segmentFile, error) {
 	l := p.log
 	l.mu.RLock()
 	defer l.mu.RUnlock()
@@ -77,16 +79,16 @@ func (p *Plan) neighbours() ([]*segmentFile, error) {
 	for _, s := range l.segments {
 		wanted := slices.Contains(p.ids, s.meta.ID)
 		switch {
-		case s.over:
+		case s.replaced:
 		case wanted && s.file() == nil:
 			return nil, fmt.Errorf("%w: %s", ErrMissing, SegmentName(s.meta.ID))
 		case wanted && absent:
-			return nil, fmt.Errorf("%w: between %x", ErrMissing, p.ids)
+			return nil, fmt.Errorf("%w: between segments %x", ErrMissing, p.ids)
 		case wanted && between:
 			return nil, fmt.Errorf("%w: %x", ErrNotAdjacent, p.ids)
 		case wanted:
 			found = append(found, s)
-		case s.file() == nil: // whether it lives is not known
+		case s.file() == nil: // a missing segment may be live
 			absent = len(found) > 0
 		case s.runs.Load() == 0:
 		case len(found) > 0:
@@ -96,8 +98,8 @@ func (p *Plan) neighbours() ([]*segmentFile, error) {
 	return found, nil
 }
 
-// runsIn returns the range of the partition's runs that lie in the segments.
-// The caller holds mu.
+// runsIn returns the index range of the partition's runs in the given segments. The
+// caller holds mu.
 func (p *Partition) runsIn(segments []*segmentFile) (from, to int) {
 	in := func(r run) bool { return slices.Contains(segments, r.seg) }
 	if from = slices.IndexFunc(p.runs, in); from < 0 {
@@ -110,8 +112,8 @@ func (p *Partition) runsIn(segments []*segmentFile) (from, to int) {
 	return from, to
 }
 
-// replace puts the merged run in the place of those that it was made of.
-// Where they have all been trimmed or dropped, it is dead too.
+// replace substitutes the merged run for its source runs. If all of those were trimmed
+// or dropped, the merged run is dead too and is not added.
 func (p *Partition) replace(sources []*segmentFile, r run) {
 	p.mu.Lock()
 	from, to := p.runsIn(sources)
@@ -121,16 +123,15 @@ func (p *Partition) replace(sources []*segmentFile, r run) {
 		p.hold(&r)
 	}
 	p.mu.Unlock()
-	p.letGo(gone, nil)
+	p.release(gone, nil)
 }
 
-// AbortMerge gives up a merge that cannot be written, because a source turned
-// out to be damaged: the segments stay as they are, and so does the damage. Writer
-// only. Release is still to be called.
+// AbortMerge cancels a merge that cannot be written because a source is corrupt. The
+// sources stay unchanged. The caller must still call Release. Writer only.
 func (l *Log) AbortMerge(p *Plan) error {
 	at := slices.Index(l.plans, p)
 	if at < 0 || !p.merge {
-		return fmt.Errorf("%w: plan %d cannot be abandoned", ErrOrder, p.index)
+		return fmt.Errorf("%w: plan %d is not a pending merge", ErrOrder, p.index)
 	}
 	l.plans = slices.Delete(l.plans, at, at+1)
 	p.aborted = true

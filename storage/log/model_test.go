@@ -101,7 +101,7 @@ func (m *machine) compact(index uint64, ids []byte) *Plan {
 }
 
 // neighbours returns the encoded IDs of a few random adjacent segments.
-func (m *machine) neighbours(rng *rand.Rand) []byte {
+func (m *machine) adjacentSources(rng *rand.Rand) []byte {
 	var ids []byte
 	segments := m.log.Segments()
 	if len(segments) == 0 {
@@ -339,7 +339,7 @@ func (m *machine) step(rng *rand.Rand, next *byte) {
 			m.finishFlush() // so that its segment can be compacted
 		}
 		if !m.closed {
-			m.propose(cmdCompact, nil, m.neighbours(rng))
+			m.propose(cmdCompact, nil, m.adjacentSources(rng))
 		}
 	case kind <= 6:
 		m.propose(cmdFlush, nil, nil)

@@ -2,6 +2,7 @@ package log
 
 import (
 	"fmt"
+	"iter"
 	"slices"
 	"sort"
 	"sync"
@@ -10,8 +11,8 @@ import (
 	"github.com/trivium-mq/trivium/storage/segment"
 )
 
-// ref is a batch in the head: what is not yet in a segment. The order of the
-// fields keeps it at 40 bytes.
+// ref locates a batch in the head, that is, one that is not flushed yet. The field order
+// keeps its size at 40 bytes.
 type ref struct {
 	base      int64
 	maxTS     int64
@@ -23,24 +24,24 @@ type ref struct {
 
 func (r *ref) last() int64 { return r.base + int64(r.lastDelta) }
 
-// run is what a partition has in one segment.
+// run is the part of a partition that is stored in one segment.
 type run struct {
 	segment.Run
 	seg *segmentFile
 }
 
-// watch is a reader that waits for End to go beyond offset.
+// watch is a reader waiting for End to exceed offset.
 type watch struct {
 	offset int64
 	ch     chan<- struct{}
 }
 
-// Partition is the ordered records of one partition: runs in segments, oldest
-// first, then the head. One goroutine, the log's writer, calls Link and Trim;
-// everything else may be called by anybody at any time.
+// Partition is an ordered sequence of records: runs in segments, oldest first, followed
+// by the head. Only the log's writer may call Link and Trim; all other methods are safe
+// for concurrent use.
 //
-// The slices are never changed in place (the head is appended to beyond the
-// length that snapshots see), so a reader takes them under the lock and works
+// The slices are never modified in place (the head only grows beyond the length that
+// snapshots see), so a reader copies the slice headers under the lock and then reads
 // without it.
 type Partition struct {
 	id    uint64
@@ -56,41 +57,41 @@ type Partition struct {
 	head    []ref
 	watches []watch
 
-	// For the writer only.
-	dirty    bool  // in the log's list of partitions with a head
-	captured int64 // end as of the last BeginFlush: what is below is being sealed
-	trimmed  int   // references cut off the front of the head's array
+	// Owned by the writer.
+	dirty    bool  // listed in Log.dirty
+	captured int64 // End at the last BeginFlush; records below belong to a plan
+	trimmed  int   // references dropped from the front of the head's backing array
 }
 
-// ID is the partition's number in its log.
+// ID returns the partition's ID in its log.
 func (p *Partition) ID() uint64 { return p.id }
 
-// SoleReplica is Options.SoleReplica of the log: what is damaged here is lost.
-func (p *Partition) SoleReplica() bool { return p.log.alone.Load() }
+// SoleReplica reports whether corrupt records are lost because no other node has them.
+func (p *Partition) SoleReplica() bool { return p.log.soleReplica.Load() }
 
-// Start is the lowest offset that may be read.
+// Start returns the lowest readable offset.
 func (p *Partition) Start() int64 { return p.start.Load() }
 
-// End is the offset after the last record: the next one to be given.
+// End returns the offset that the next record will get.
 func (p *Partition) End() int64 { return p.end.Load() }
 
-// Bytes is the size of the batches that the partition refers to. A batch
-// counts until all of it is below Start, in a segment until all of the run is.
+// Bytes returns the size of the partition's batches. A batch in the head counts until it
+// is entirely below Start, a batch in a segment until its whole run is.
 func (p *Partition) Bytes() int64 { return p.size.Load() }
 
-// Link appends the batch at off in body, of length bytes, whose records take
-// up the offsets base to base+lastDelta; maxTS is its highest timestamp in
-// ms. The writer has validated the batch. It panics when base is below End:
-// offsets are never given twice.
+// Link appends the batch of length bytes at position off in body. Its records have the
+// offsets base to base+lastDelta, and maxTS is their highest timestamp in ms. The caller
+// has validated the batch. Link panics if base is below End, because offsets are never
+// reused.
 //
-// A batch with several targets is linked to one after the other, so that it
-// is recognised and stored once.
+// A batch with several targets must be linked to them consecutively, so that it is
+// recognized as shared and stored once.
 func (p *Partition) Link(base int64, body *Body, off, length int, lastDelta int32, maxTS int64) {
 	if base < p.end.Load() || lastDelta < 0 || off < 0 || length <= 0 || off+length > body.size {
 		panic(fmt.Sprintf("log: link of offset %d, end %d, batch [%d,+%d) of %d bytes", base, p.end.Load(), off, length, body.size))
 	}
 	body.link(off)
-	if !p.dirty && p.log.source != nil { // what is volatile is never sealed
+	if !p.dirty && p.log.source != nil { // a volatile log never flushes
 		p.dirty = true
 		p.log.dirty = append(p.log.dirty, p)
 	}
@@ -100,7 +101,7 @@ func (p *Partition) Link(base int64, body *Body, off, length int, lastDelta int3
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if len(p.head) == cap(p.head) {
-		p.trimmed = 0 // append copies what is left
+		p.trimmed = 0 // append moves the head to a new array
 	}
 	p.head = append(p.head, ref{base: base, maxTS: maxTS, body: body, off: uint32(off), length: uint32(length), lastDelta: lastDelta})
 	end := base + int64(lastDelta) + 1
@@ -110,9 +111,8 @@ func (p *Partition) Link(base int64, body *Body, off, length int, lastDelta int3
 	}
 }
 
-// Trim moves the logical start up to start, at most to End: the records below
-// are no longer read and what holds nothing else is let go. A lower start
-// than the present one changes nothing.
+// Trim advances Start to start, but not beyond End, and releases the batches and runs
+// that are entirely below it. It never moves Start back.
 func (p *Partition) Trim(start int64) {
 	start = min(start, p.end.Load())
 	if start <= p.start.Load() {
@@ -128,12 +128,12 @@ func (p *Partition) Trim(start int64) {
 	p.wake(func(watch) bool { return true })
 	p.mu.Unlock()
 
-	p.letGo(goneRuns, goneRefs)
+	p.release(goneRuns, goneRefs)
 	unlink(goneRefs)
 }
 
-// cutHead drops the first n references and returns them. The array behind
-// them is replaced when most of it is dead.
+// cutHead removes and returns the first n references. It reallocates the backing array
+// when most of it is unused.
 func (p *Partition) cutHead(n int) []ref {
 	gone := p.head[:n]
 	p.head = p.head[n:]
@@ -146,15 +146,15 @@ func (p *Partition) cutHead(n int) []ref {
 	return gone
 }
 
-// unlink gives up the references' bodies.
+// unlink releases the bodies of refs.
 func unlink(refs []ref) {
 	for i := range refs {
 		refs[i].body.unlink()
 	}
 }
 
-// letGo takes dropped runs and references out of the accounts.
-func (p *Partition) letGo(runs []run, refs []ref) {
+// release subtracts removed runs and references from the size counters.
+func (p *Partition) release(runs []run, refs []ref) {
 	var bytes int64
 	for i := range refs {
 		bytes += int64(refs[i].length)
@@ -168,7 +168,7 @@ func (p *Partition) letGo(runs []run, refs []ref) {
 	p.size.Add(-bytes)
 }
 
-// drop ends the partition: readers get ErrDropped.
+// drop releases all data. Readers then get ErrDropped.
 func (p *Partition) drop() {
 	p.mu.Lock()
 	runs, head := p.runs, p.head
@@ -176,14 +176,13 @@ func (p *Partition) drop() {
 	p.dropped.Store(true)
 	p.wake(func(watch) bool { return true })
 	p.mu.Unlock()
-	p.letGo(runs, head)
+	p.release(runs, head)
 	unlink(head)
 }
 
-// Watch sends on ch, once and without waiting, as soon as End is beyond
-// offset, Start moves or the partition is dropped; at once when there is
-// something to read already or the partition is gone. ch has capacity 1, and
-// may watch many partitions.
+// Watch sends on ch once, without blocking, when End exceeds offset, Start moves or the
+// partition is dropped. It sends immediately if End already exceeds offset or the
+// partition was dropped. ch must have capacity 1 and may watch many partitions.
 func (p *Partition) Watch(offset int64, ch chan<- struct{}) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -194,7 +193,7 @@ func (p *Partition) Watch(offset int64, ch chan<- struct{}) {
 	p.watches = append(p.watches, watch{offset, ch})
 }
 
-// Unwatch takes back what Watch registered for ch, if it has not fired.
+// Unwatch cancels the pending watches of ch.
 func (p *Partition) Unwatch(ch chan<- struct{}) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -204,7 +203,7 @@ func (p *Partition) Unwatch(ch chan<- struct{}) {
 	}
 }
 
-// wake fires and forgets the watches that want it. The caller holds mu.
+// wake signals and removes the watches that match. The caller holds mu.
 func (p *Partition) wake(wants func(watch) bool) {
 	p.watches = slices.DeleteFunc(p.watches, func(w watch) bool {
 		if !wants(w) {
@@ -221,6 +220,60 @@ func (p *Partition) wake(wants func(watch) bool) {
 func signal(ch chan<- struct{}) {
 	select {
 	case ch <- struct{}{}:
-	default: // one signal is waiting already
+	default: // a signal is already pending
 	}
+}
+
+// BytesFrom returns the size of the batches from offset on. The size of a partly covered
+// run is an estimate.
+func (p *Partition) BytesFrom(offset int64) (n int64) {
+	p.mu.Lock()
+	runs, head := p.runs, p.head
+	p.mu.Unlock()
+	for i := len(runs) - 1; i >= 0 && runs[i].End > offset; i-- {
+		r := &runs[i]
+		if r.Base >= offset {
+			n += r.Bytes
+		} else {
+			n += int64(float64(r.Bytes) * float64(r.End-offset) / float64(r.End-r.Base))
+		}
+	}
+	at := sort.Search(len(head), func(i int) bool { return head[i].last() >= offset })
+	for i := range head[at:] {
+		n += int64(head[at+i].length)
+	}
+	return n
+}
+
+// SegmentBytes yields the id of each segment that holds records in [from, to) and
+// their size in bytes. The size of a partly covered run is an estimate.
+func (p *Partition) SegmentBytes(from, to int64) iter.Seq2[uint64, int64] {
+	return func(yield func(uint64, int64) bool) {
+		p.mu.Lock()
+		runs := p.runs
+		p.mu.Unlock()
+		for i := range runs {
+			r := &runs[i]
+			n := min(r.End, to) - max(r.Base, from)
+			if n > 0 && !yield(r.seg.meta.ID, int64(float64(r.Bytes)*float64(n)/float64(r.End-r.Base))) {
+				return
+			}
+		}
+	}
+}
+
+// EndIn returns the offset after the partition's records in the given segments, which
+// must be the oldest ones. Trimming to that offset frees the partition's share of them.
+// It returns Start if they hold none of its records.
+func (p *Partition) EndIn(segments map[uint64]bool) int64 {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	end := p.start.Load()
+	for i := range p.runs {
+		if !segments[p.runs[i].seg.meta.ID] {
+			break
+		}
+		end = max(end, p.runs[i].End)
+	}
+	return end
 }

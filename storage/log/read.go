@@ -8,14 +8,14 @@ import (
 	"github.com/trivium-mq/trivium/storage/segment"
 )
 
-// Read appends to dst the whole batches that begin with the one containing
-// offset (with a hole there, the next one), stamped with their offsets and
-// leader epoch, as many as fit in maxBytes and at least one. Kafka clients
-// skip the records below offset themselves. At End it returns dst as it is.
+// Read appends whole batches to dst, starting with the batch that contains offset or
+// else the next one. It returns at least one batch and otherwise at most maxBytes, each
+// stamped with its base offset and leader epoch. Kafka clients skip the records below
+// offset themselves. At End, Read returns dst unchanged.
 //
-// Errors: ErrOutOfRange, ErrDropped, ErrMissing, *CorruptionError when the batch at
-// offset itself cannot be read (the caller may go on after Last). A batch
-// further on that cannot be read ends the result; the next Read meets it.
+// The error is ErrOutOfRange, ErrDropped, ErrMissing, or a *CorruptionError if the first
+// batch is unreadable. A later unreadable batch only ends the result; the next Read
+// reports it.
 func (p *Partition) Read(offset int64, maxBytes int, dst []byte) ([]byte, error) {
 	for try := 1; ; try++ {
 		w := walker{p: p, snapshot: p.snapshot()}
@@ -76,8 +76,8 @@ func (w *walker) readHead(dst []byte) ([]byte, error) {
 	return dst, nil
 }
 
-// readRun reads with one read what follows in the index and in the file too,
-// and stands on the last batch it read.
+// readRun reads the following batches that are contiguous in the file with one system
+// call, and leaves the walker on the last of them.
 func (w *walker) readRun(dst []byte, limit int) ([]byte, error) {
 	var room [segment.PageEntries]segment.Entry
 	entries := append(room[:0], w.entry)
@@ -99,10 +99,9 @@ func (w *walker) readRun(dst []byte, limit int) ([]byte, error) {
 	return w.runs[w.run].seg.file().Batches(dst, entries...)
 }
 
-// TimeOffset returns the first record whose timestamp is at or after ts, in
-// ms: its offset and timestamp, or End and -1 when there is none. It trusts
-// the highest timestamps that batches state to skip batches, no more. With
-// Options.SoleReplica it goes on behind records that are lost.
+// TimeOffset returns the offset and timestamp of the first record whose timestamp is at
+// least ts (ms), or End and -1 if there is none. It skips batches by their indexed
+// maximum timestamp. With Options.SoleReplica it skips corrupt records.
 func (p *Partition) TimeOffset(ts int64) (offset, timestamp int64, err error) {
 	for try := 1; ; try++ {
 		w := walker{p: p, snapshot: p.snapshot()}
@@ -127,14 +126,14 @@ func (w *walker) timeOffset(ts int64) (offset, timestamp int64, err error) {
 	for {
 		offset, timestamp, err = w.timeFrom(from, ts)
 		d, lost := errors.AsType[*CorruptionError](err)
-		if !lost || !w.p.log.alone.Load() || d.Last < from {
+		if !lost || !w.p.log.soleReplica.Load() || d.Last < from {
 			return offset, timestamp, err
 		}
-		from = d.Last + 1 // nobody will ever have it
+		from = d.Last + 1 // no replica can supply these records
 	}
 }
 
-// timeFrom is timeOffset from an offset on.
+// timeFrom is like timeOffset but starts at offset from.
 func (w *walker) timeFrom(from, ts int64) (offset, timestamp int64, err error) {
 	for err = w.seek(from); err == nil && !w.done; err = w.next() {
 		if w.entry.MaxTime < ts {
@@ -154,15 +153,15 @@ func (w *walker) timeFrom(from, ts int64) (offset, timestamp int64, err error) {
 			}
 		}
 		if err := it.Err(); err != nil {
-			return 0, 0, w.damage(err)
+			return 0, 0, w.corruption(err)
 		}
 	}
 	return w.end, -1, err
 }
 
-// SizeOffset returns the lowest batch boundary from which on the partition
-// holds at most keep bytes: where a size retention trims to. It is never
-// below Start, and End when even the last batch is larger.
+// SizeOffset returns the lowest batch boundary after which the partition holds at most
+// keep bytes, for size-based retention. The result is at least Start, and is End if the
+// last batch alone exceeds keep.
 func (p *Partition) SizeOffset(keep int64) (int64, error) {
 	for try := 1; ; try++ {
 		w := walker{p: p, snapshot: p.snapshot()}
@@ -177,7 +176,7 @@ func (w *walker) sizeOffset(keep int64) (int64, error) {
 	if w.dropped {
 		return 0, ErrDropped
 	}
-	var left int64 // bytes from the run or reference on
+	var left int64 // bytes after the current run or reference
 	from := w.end
 	for i := len(w.head) - 1; i >= 0; i-- {
 		if left += int64(w.head[i].length); left > keep {
@@ -192,7 +191,7 @@ func (w *walker) sizeOffset(keep int64) (int64, error) {
 			from = r.Base
 			continue
 		}
-		// The boundary is inside this run: cut from its front.
+		// The boundary is inside this run.
 		excess := left + r.Bytes - keep
 		err := w.seek(r.Base)
 		for err == nil && !w.done && w.run == i && excess > 0 {

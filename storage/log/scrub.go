@@ -9,8 +9,8 @@ import (
 	"github.com/trivium-mq/trivium/storage/segment"
 )
 
-// CheckPaced is Check that calls pace after every few hundred KiB, with how many bytes
-// they were. An error of it ends the check, and is returned.
+// CheckPaced is like Check but calls pace with the byte count after every few hundred
+// KiB. An error from pace stops the check and is returned.
 func (l *Log) CheckPaced(id uint64, pace func(bytes int) error) error {
 	l.mu.RLock()
 	at := slices.IndexFunc(l.segments, func(s *segmentFile) bool { return s.meta.ID == id })
@@ -25,18 +25,18 @@ func (l *Log) CheckPaced(id uint64, pace func(bytes int) error) error {
 	}
 	err = file.VerifyPaced(pace)
 	if err == nil && at >= 0 && (file.Checksum() != meta.Checksum || file.Size() != meta.Size) {
-		err = fmt.Errorf("log: check %s: %w: another content than the manifest names", file.Name(), ErrCorrupt)
+		err = fmt.Errorf("log: check %s: %w: content does not match the manifest", file.Name(), ErrCorrupt)
 	}
 	return errors.Join(err, file.Close())
 }
 
-// Extent is what a partition has in a segment.
+// Extent is the offset range that a partition has in a segment.
 type Extent struct {
 	Partition *Partition
-	Base, End int64 // of the offsets, those of lost records included
+	Base, End int64 // offset range, including corrupt records
 }
 
-// Extents lists what lives in a segment, in the order of the partitions.
+// Extents lists the live runs of a segment in partition order.
 func (l *Log) Extents(id uint64) []Extent {
 	l.mu.RLock()
 	parts := make([]*Partition, 0, len(l.parts))
@@ -62,18 +62,18 @@ func (l *Log) Extents(id uint64) []Extent {
 	return out
 }
 
-// scrubRead is how much is read at once.
+// scrubRead is the size of one read in bytes.
 const scrubRead = 256 << 10
 
-// FindCorruption reads what is held and calls found for each part of it that cannot be read.
-// pace is that of CheckPaced. What is trimmed away meanwhile is no damage.
+// FindCorruption reads the extent and calls found for each unreadable range. It ignores
+// records that are trimmed meanwhile. pace is as in CheckPaced.
 func (h Extent) FindCorruption(pace func(bytes int) error, found func(*CorruptionError)) error {
 	var buf []byte
 	for at := h.Base; at < h.End; {
 		data, err := h.Partition.Read(at, scrubRead, buf[:0])
-		d, damaged := errors.AsType[*CorruptionError](err)
+		d, corrupt := errors.AsType[*CorruptionError](err)
 		switch {
-		case damaged:
+		case corrupt:
 			bad := *d
 			bad.First = max(bad.First, at)
 			bad.Last = max(bad.Last, at)

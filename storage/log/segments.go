@@ -23,22 +23,22 @@ const (
 
 // segmentFile is a segment that the log refers to.
 type segmentFile struct {
-	meta SegmentMeta
-	open atomic.Pointer[segment.File] // nil while it is missing; under Log.mu when written
-	err  error                        // why it is missing
-	runs atomic.Int32                 // runs that live
-	live atomic.Int64                 // bytes of the batches in them
-	pins int                          // under Log.mu: who else needs the file
-	over bool                         // likewise: a merge has taken its place
+	meta     SegmentMeta
+	open     atomic.Pointer[segment.File] // nil while the file is missing; written under Log.mu
+	err      error                        // why the file is missing
+	runs     atomic.Int32                 // number of live runs
+	live     atomic.Int64                 // size of the batches in live runs
+	pins     int                          // plans and transfers that need the file; guarded by Log.mu
+	replaced bool                         // replaced by a merge; guarded by Log.mu
 }
 
-// file is nil while the segment is missing.
+// file returns nil while the segment is missing.
 func (s *segmentFile) file() *segment.File { return s.open.Load() }
 
-// SegmentName is the base name of a segment's file in the log's directory.
+// SegmentName returns the base name of a segment file.
 func SegmentName(id uint64) string { return fmt.Sprintf("%016x%s", id, suffix) }
 
-// SegmentID is the number of the segment whose SegmentName is name.
+// SegmentID is the inverse of SegmentName.
 func SegmentID(name string) (id uint64, ok bool) {
 	digits, ok := strings.CutSuffix(name, suffix)
 	if !ok {
@@ -50,13 +50,13 @@ func SegmentID(name string) (id uint64, ok bool) {
 
 func (l *Log) path(id uint64) string { return path.Join(l.dir, SegmentName(id)) }
 
-// openSegments opens what the manifest names and removes what neither it nor
-// the manifests of kept checkpoints name.
+// openSegments opens the segments of m and removes the files that neither m nor a
+// retained manifest lists.
 func (l *Log) openSegments(m *Manifest, kept []*Manifest) error {
 	spare := make(map[string]uint64)
 	for _, older := range kept {
 		if older.Index >= m.Index {
-			continue // what is newer is made again
+			continue // replay recreates newer segments
 		}
 		for _, meta := range older.Segments {
 			spare[SegmentName(meta.ID)] = meta.ID
@@ -94,13 +94,12 @@ func (l *Log) openSegments(m *Manifest, kept []*Manifest) error {
 	return nil
 }
 
-// refused tells errors of opening a file that say nothing about what is in it.
+// refused reports whether opening a file failed for a reason unrelated to its content.
 func refused(err error) bool {
 	return errors.Is(err, fs.ErrPermission) || errors.Is(err, syscall.EMFILE) || errors.Is(err, syscall.ENFILE)
 }
 
-// openSegment opens the file of a segment and gives its runs to the
-// partitions.
+// openSegment opens a segment file and adds its runs to the partitions.
 func (l *Log) openSegment(s *segmentFile) error {
 	file, err := l.openFile(s.meta)
 	if err != nil {
@@ -122,8 +121,8 @@ func (l *Log) openSegment(s *segmentFile) error {
 	return nil
 }
 
-// openFile opens a segment's file. If only its ends are damaged, they are written
-// anew: the manifest knows what is between them.
+// openFile opens a segment file. If only the header or footer is corrupt, it rewrites
+// them after checking the rest against the manifest.
 func (l *Log) openFile(meta SegmentMeta) (*segment.File, error) {
 	name := l.path(meta.ID)
 	file, err := segment.Open(l.fs, name)
@@ -136,7 +135,7 @@ func (l *Log) openFile(meta SegmentMeta) (*segment.File, error) {
 	return file, err
 }
 
-// addRun puts a run in its place among the partition's runs, if it lives.
+// addRun inserts a run in offset order, unless it is below Start.
 func (p *Partition) addRun(r run) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -153,21 +152,21 @@ func (p *Partition) addRun(r run) {
 	p.hold(&r)
 }
 
-// hold counts a run that the partition takes, letGo one that it drops.
+// hold adds a run to the size counters; release is the inverse.
 func (p *Partition) hold(r *run) {
 	p.size.Add(r.Bytes)
 	r.seg.runs.Add(1)
 	r.seg.live.Add(r.Bytes)
 }
 
-// MissingSegment is a segment that the manifest names and that cannot be used.
+// MissingSegment is a segment of the manifest whose file is unusable.
 type MissingSegment struct {
 	SegmentMeta
 	Err error // matches fs.ErrNotExist or ErrCorrupt
 }
 
-// Missing lists the segments whose files are missing or damaged as a whole.
-// They are to be fetched from another node with Fetch, and then given to Adopt.
+// Missing lists the segments whose files are absent or cannot be opened. The caller
+// restores them from another node with Fetch and Adopt.
 func (l *Log) Missing() []MissingSegment {
 	l.mu.RLock()
 	defer l.mu.RUnlock()
@@ -180,23 +179,23 @@ func (l *Log) Missing() []MissingSegment {
 	return out
 }
 
-// Complete tells whether no segment is missing.
+// Complete reports whether no segment is missing.
 func (l *Log) Complete() bool { return l.absent.Load() == 0 }
 
-// Repaired lists the segments whose ends Open found damaged and wrote anew. They
-// are whole, and their disk may not be. Writer only.
+// Repaired lists the segments whose header or footer Open rewrote. Their data is intact,
+// but the disk may be failing. Writer only.
 func (l *Log) Repaired() []uint64 { return l.repaired }
 
-// Adopt takes in the file of a missing segment that Fetch has brought, or a new file
-// for one whose file is damaged. A segment that nobody needs any more is removed: then
-// the error matches fs.ErrNotExist. Writer only.
+// Adopt starts using a fetched file in place of a missing or corrupt one. If the segment
+// is no longer needed, Adopt removes the file and returns an error matching
+// fs.ErrNotExist. Writer only.
 func (l *Log) Adopt(id uint64) error {
 	s, missing := l.wanted(id)
 	switch {
 	case s == nil:
 		return errors.Join(fmt.Errorf("log: adopt segment %x: %w", id, fs.ErrNotExist), l.fs.Remove(l.path(id)))
 	case !missing:
-		return l.exchange(s)
+		return l.reopen(s)
 	}
 	if err := l.openSegment(s); err != nil {
 		return fmt.Errorf("log: adopt: %w", err)
@@ -208,36 +207,12 @@ func (l *Log) Adopt(id uint64) error {
 	return nil
 }
 
-// Discard gives up a missing segment for good: an operator has decided that
-// no copy of it will come. What was in it becomes holes. A damaged file is
-// kept under another name. Writer only; it is remembered by the next seal's
-// manifest.
-func (l *Log) Discard(id uint64) error {
-	l.mu.Lock()
-	s := l.missing[id]
-	if s != nil {
-		delete(l.missing, id)
-		l.segments = slices.DeleteFunc(slices.Clone(l.segments), func(o *segmentFile) bool { return o == s })
-		l.absent.Add(-1)
-	}
-	l.mu.Unlock()
-	if s == nil {
-		return fmt.Errorf("log: discard segment %x: %w", id, fs.ErrNotExist)
-	}
-	err := l.fs.Rename(l.path(id), l.path(id)+".lost")
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return fmt.Errorf("log: discard: %w", err)
-	}
-	return nil
-}
-
-// Check reads a segment file whole and compares it with its checksum, and
-// with the one the log knows: after a fetch, and from time to time to find
-// damage early. The error matches ErrCorrupt if they differ.
+// Check reads a whole segment file and compares its checksum with the footer and the
+// manifest. The error matches ErrCorrupt if they differ.
 func (l *Log) Check(id uint64) error { return l.CheckPaced(id, nil) }
 
-// Send opens a segment's raw bytes to send them to another node. The segment
-// stays until close is called.
+// Send returns the raw bytes of a segment, for transfer to another node. The segment is
+// not removed until close is called.
 func (l *Log) Send(id uint64) (r *io.SectionReader, close func(), err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -250,9 +225,8 @@ func (l *Log) Send(id uint64) (r *io.SectionReader, close func(), err error) {
 	return nil, nil, fmt.Errorf("log: send segment %x: %w", id, fs.ErrNotExist)
 }
 
-// Pin keeps the segments that a manifest names from being removed until
-// release is called: for as long as somebody who was sent the manifest may
-// come for them.
+// Pin prevents the removal of the segments in m until release is called, so that a peer
+// that received m can fetch them.
 func (l *Log) Pin(m *Manifest) (release func()) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -274,9 +248,9 @@ func (l *Log) unpin(segments ...*segmentFile) {
 	}
 }
 
-// Sweep removes the segment files in which nothing lives and that none of the
-// given manifests names: those of the checkpoints that are kept. It may be
-// called from any goroutine, after a checkpoint was written.
+// Sweep removes the segment files that have no live runs and are not listed in the
+// manifests of the retained checkpoints. It may be called from any goroutine after a
+// checkpoint is written.
 func (l *Log) Sweep(kept ...*Manifest) error {
 	named := make(map[uint64]bool)
 	for _, m := range kept {
@@ -318,11 +292,11 @@ func (l *Log) Sweep(kept ...*Manifest) error {
 	return nil
 }
 
-// SegmentStat is a segment as metrics and the choice of what to merge see it.
+// SegmentStat describes a segment, for metrics and for selecting merges.
 type SegmentStat struct {
 	SegmentMeta
-	Runs      int   // that live
-	LiveBytes int64 // of the batches in them, shared ones counted in each
+	Runs      int   // live runs
+	LiveBytes int64 // size of their batches; a shared batch counts once per run
 	Missing   bool  // see Log.Missing
 }
 

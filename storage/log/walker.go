@@ -9,7 +9,7 @@ import (
 	"github.com/trivium-mq/trivium/storage/vfs"
 )
 
-// snapshot is a partition at one moment. Its slices are immutable.
+// snapshot is the state of a partition at one moment. Its slices are immutable.
 type snapshot struct {
 	start, end int64
 	runs       []run
@@ -19,30 +19,29 @@ type snapshot struct {
 }
 
 func (p *Partition) snapshot() snapshot {
-	absent := p.log.absent.Load() > 0 // before: what is missing may come at any time
+	absent := p.log.absent.Load() > 0 // loaded first, because Adopt may add runs at any time
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return snapshot{p.start.Load(), p.end.Load(), p.runs, p.head, p.dropped.Load(), absent}
 }
 
-// walker steps through the batches of a snapshot. It stands on a batch
-// (entry says which) or at the end.
+// walker iterates over the batches of a snapshot.
 type walker struct {
 	p *Partition
 	snapshot
-	entry segment.Entry // the present batch; Pos only in a run
+	entry segment.Entry // current batch; Pos is set only in a run
 
-	run  int    // present run; len(runs) in the head
-	page int    // present index page of the run
-	buf  []byte // its bytes
-	i    int    // present entry of the page, or reference of the head
+	run  int    // current run; len(runs) in the head
+	page int    // current index page of the run
+	buf  []byte // bytes of that page
+	i    int    // current entry of the page, or current reference of the head
 	done bool
 }
 
-// inHead tells whether the present batch is in the head.
+// inHead reports whether the current batch is in the head.
 func (w *walker) inHead() bool { return w.run == len(w.runs) }
 
-// seek stands on the batch that contains offset, or else on the next one.
+// seek moves to the batch that contains offset, or else to the next one.
 func (w *walker) seek(offset int64) error {
 	w.done = false
 	w.run = sort.Search(len(w.runs), func(i int) bool { return w.runs[i].End > offset })
@@ -54,11 +53,12 @@ func (w *walker) seek(offset int64) error {
 		w.i = sort.Search(len(w.head), func(i int) bool { return w.head[i].last() >= offset })
 		w.setHead()
 	}
-	return w.whole(offset)
+	return w.checkMissing(offset)
 }
 
-// whole guards against stepping over records that are in a missing segment.
-func (w *walker) whole(offset int64) error {
+// checkMissing returns an error if the walker skipped offsets that may be in a missing
+// segment.
+func (w *walker) checkMissing(offset int64) error {
 	if !w.absent || !w.done && w.entry.Base <= offset || w.done && offset >= w.end {
 		return nil
 	}
@@ -66,14 +66,14 @@ func (w *walker) whole(offset int64) error {
 	if !w.done {
 		gap.Last = w.entry.Base - 1
 	}
-	if w.p.log.alone.Load() {
+	if w.p.log.soleReplica.Load() {
 		return &CorruptionError{File: w.p.log.dir, First: gap.First, Last: gap.Last, Err: gap}
 	}
 	return gap
 }
 
-// seekRun finds the page and the entry in the present run, the first whose
-// last offset is at or beyond offset. There is one: End is beyond it.
+// seekRun moves to the first entry of the current run whose last offset is at least
+// offset. The run's End must exceed offset.
 func (w *walker) seekRun(offset int64) error {
 	page, err := w.searchPages(offset)
 	if err != nil {
@@ -87,11 +87,11 @@ func (w *walker) seekRun(offset int64) error {
 	if err := w.setEntry(max(i-1, 0)); err != nil || w.entry.Last() >= offset {
 		return err
 	}
-	return w.next() // in a hole after that batch
+	return w.next() // offset is in a gap after that batch
 }
 
-// searchPages returns the last page whose first batch is at or below offset,
-// leaving out damaged ones, or the first page if there is none.
+// searchPages returns the last readable page whose first batch starts at or below
+// offset, or the first page if there is none.
 func (w *walker) searchPages(offset int64) (int, error) {
 	lo, hi := 0, w.pages()
 	for hi-lo > 1 {
@@ -111,8 +111,7 @@ func (w *walker) searchPages(offset int64) (int, error) {
 
 func (w *walker) pages() int { return w.runs[w.run].seg.file().Pages(&w.runs[w.run].Run) }
 
-// readable returns the first page from i on, below end, that is not damaged;
-// nil if there is none.
+// readable returns the first intact page in [i, end), or nil.
 func (w *walker) readable(i, end int) (int, []byte, error) {
 	for ; i < end; i++ {
 		page, err := w.load(i)
@@ -123,7 +122,7 @@ func (w *walker) readable(i, end int) (int, []byte, error) {
 	return end, nil, nil
 }
 
-// load reads an index page of the present run, through the cache.
+// load reads an index page of the current run through the cache.
 func (w *walker) load(page int) ([]byte, error) {
 	r := &w.runs[w.run]
 	key := blockKey{w.p.log, blockPage, r.seg.meta.ID, r.IndexPos + int64(page)}
@@ -140,8 +139,8 @@ func (w *walker) open(page int) (err error) {
 	return err
 }
 
-// narrow finds out which offsets a damaged page stands for: those between its
-// readable neighbours.
+// narrow limits the offset range of a corrupt page to the range between the adjacent
+// readable pages.
 func (w *walker) narrow(page int, d *CorruptionError) {
 	r := &w.runs[w.run]
 	for i := page - 1; i >= 0; i-- {
@@ -173,7 +172,7 @@ func (w *walker) setHead() {
 	w.entry = segment.Entry{Base: r.base, Length: int32(r.length), LastDelta: r.lastDelta, MaxTime: r.maxTS}
 }
 
-// next steps to the following batch. After an error it may be called again.
+// next moves to the following batch. It may be retried after an error.
 func (w *walker) next() error {
 	if w.done {
 		return nil
@@ -188,7 +187,7 @@ func (w *walker) next() error {
 	}
 	if w.page+1 < w.pages() {
 		if err := w.open(w.page + 1); err != nil {
-			w.i-- // stay
+			w.i-- // restore the position for a retry
 			w.page--
 			return err
 		}
@@ -197,7 +196,7 @@ func (w *walker) next() error {
 	return w.enterRun(w.run + 1)
 }
 
-// enterRun stands on the first batch of a run, or of the head.
+// enterRun moves to the first batch of run i, or of the head.
 func (w *walker) enterRun(i int) error {
 	from := w.entry.Last() + 1
 	w.run = i
@@ -212,11 +211,11 @@ func (w *walker) enterRun(i int) error {
 			return err
 		}
 	}
-	return w.whole(from)
+	return w.checkMissing(from)
 }
 
-// headBatch is the bytes of the present batch, which is in the head. They
-// belong to the body and carry no offset of ours.
+// headBatch returns the current batch, which is in the head. The bytes belong to the
+// body and are not stamped with an offset.
 func (w *walker) headBatch() ([]byte, error) {
 	r := &w.head[w.i]
 	data, err := r.body.load()
@@ -226,8 +225,8 @@ func (w *walker) headBatch() ([]byte, error) {
 	return data[r.off : r.off+r.length : r.off+r.length], nil
 }
 
-// records returns the header and the decompressed record section of the
-// present batch. Both are shared: nobody changes them.
+// records returns the header and the decompressed record section of the current batch.
+// Both are shared and must not be modified.
 func (w *walker) records() (header, records []byte, err error) {
 	l := w.p.log
 	if w.inHead() {
@@ -236,7 +235,7 @@ func (w *walker) records() (header, records []byte, err error) {
 			return nil, nil, err
 		}
 		if _, _, err = record.Split(batch); err != nil {
-			return nil, nil, w.damage(err)
+			return nil, nil, w.corruption(err)
 		}
 		if record.BatchCodec(batch) == record.None {
 			return batch, batch[record.HeaderSize:], nil
@@ -246,7 +245,7 @@ func (w *walker) records() (header, records []byte, err error) {
 			return record.Records(batch, l.decomp)
 		})
 		if err != nil {
-			return nil, nil, w.damage(err)
+			return nil, nil, w.corruption(err)
 		}
 		return batch, records, nil
 	}
@@ -259,7 +258,7 @@ func (w *walker) records() (header, records []byte, err error) {
 		}
 		records, err := record.Records(batch, l.decomp)
 		if err != nil {
-			return nil, w.damage(err)
+			return nil, w.corruption(err)
 		}
 		return append(batch[:record.HeaderSize:record.HeaderSize], records...), nil
 	})
@@ -269,8 +268,8 @@ func (w *walker) records() (header, records []byte, err error) {
 	return block, block[record.HeaderSize:], nil
 }
 
-// damage wraps what is wrong with the present batch.
-func (w *walker) damage(err error) *CorruptionError {
+// corruption wraps an error in the current batch.
+func (w *walker) corruption(err error) *CorruptionError {
 	d := &CorruptionError{File: "log head", Pos: w.entry.Pos, Length: int64(w.entry.Length), First: w.entry.Base, Last: w.entry.Last(), Err: err}
 	if !w.inHead() {
 		d.File = w.runs[w.run].seg.file().Name()
@@ -278,10 +277,10 @@ func (w *walker) damage(err error) *CorruptionError {
 	return d
 }
 
-// stale tells whether a snapshot may have been overtaken: the batch was
-// sealed, trimmed or merged away while it was being read.
+// stale reports whether a read failed because the batch was flushed, trimmed or merged
+// after the snapshot was taken.
 func stale(err error) bool { return errors.Is(err, errGone) || errors.Is(err, vfs.ErrClosed) }
 
-// maxTries bounds how often a reader looks again. Each time a whole seal or
-// merge must have gone by.
+// maxTries limits the attempts of a read. Each retry means that a whole flush or merge
+// completed during the read.
 const maxTries = 4

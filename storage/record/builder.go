@@ -6,11 +6,11 @@ import (
 	"slices"
 )
 
-// Builder encodes records into one uncompressed batch in a single pass. Its
-// buffer is reused after Reset, so that appending does not allocate once it
-// has grown. The zero value is ready. A Builder is for one goroutine.
+// Builder encodes records into one uncompressed batch in a single pass. Reset keeps the
+// buffer, so appending stops allocating once the buffer has grown. The zero value is
+// ready to use. A Builder is not safe for concurrent use.
 //
-// The caller keeps Size plus EncodedSize of the next record at or below
+// The caller must keep Size plus the EncodedSize of the next record at or below
 // MaxBatchBytes.
 type Builder struct {
 	buf            []byte // header, then the records
@@ -24,20 +24,19 @@ type Builder struct {
 	baseSequence   int32
 }
 
-// Reset empties the builder and keeps its buffer. What Bytes returned before
-// is overwritten by the next Append.
+// Reset empties the builder and keeps its buffer. The next Append overwrites the result
+// of an earlier Bytes call.
 func (b *Builder) Reset() {
 	*b = Builder{buf: b.buf[:0]}
 }
 
-// Count is the number of records appended.
+// Count returns the number of appended records.
 func (b *Builder) Count() int { return int(b.count) }
 
-// Size is the size in bytes of the batch so far, header included.
+// Size returns the current size of the batch in bytes, including the header.
 func (b *Builder) Size() int { return max(len(b.buf), HeaderSize) }
 
-// SetProducer states the idempotent producer and the sequence number of the
-// first record.
+// SetProducer sets the idempotent producer and the sequence number of the first record.
 func (b *Builder) SetProducer(id int64, epoch int16, baseSequence int32) {
 	b.producer, b.producerID, b.producerEpoch, b.baseSequence = true, id, epoch, baseSequence
 }
@@ -46,13 +45,11 @@ func (b *Builder) SetProducer(id int64, epoch int16, baseSequence int32) {
 // The codec bits are ignored: a Builder does not compress.
 func (b *Builder) SetAttributes(bits int16) { b.attributes = bits &^ AttrCodecMask }
 
-// SetLastOffsetDelta makes the batch take up offsets to base+delta although
-// its last records are gone (compaction). A delta that a record already
-// passed is ignored.
+// SetLastOffsetDelta extends the batch to offset base+delta, for a compacted batch whose
+// last records were removed. It never shortens the batch.
 func (b *Builder) SetLastOffsetDelta(delta int32) { b.next = max(b.next, delta+1) }
 
-// Append encodes r, which it does not keep, and returns its offset delta in
-// the batch.
+// Append encodes r and returns its offset delta. It does not retain r.
 func (b *Builder) Append(r *Record) (delta int32) {
 	delta = b.next
 	headers := varintLen(int64(len(r.Headers)))
@@ -71,9 +68,8 @@ func (b *Builder) Append(r *Record) (delta int32) {
 	return delta
 }
 
-// AppendView encodes the record of a view at the given offset delta, which
-// must be above the one before: compaction and copying move records this way
-// without decoding their headers. The view's bytes are copied.
+// AppendView copies the record of v without decoding its headers. delta is its offset
+// delta and must exceed that of the previous record.
 func (b *Builder) AppendView(v *View, delta int32) {
 	headers := varintLen(int64(v.headerCount)) + len(v.headers)
 	buf, n := b.begin(delta, v.Timestamp, v.Key, v.Value, headers)
@@ -81,9 +77,9 @@ func (b *Builder) AppendView(v *View, delta int32) {
 	copy(buf[n:], v.headers)
 }
 
-// begin makes room for a record and writes everything before its headers,
-// which take headerBytes. It returns the record's room and the position after
-// the value.
+// begin allocates space for a record whose headers take headerBytes, and writes the
+// fields before the headers. It returns the record's bytes and the position of the
+// headers.
 func (b *Builder) begin(delta int32, ts int64, key, value []byte, headerBytes int) ([]byte, int) {
 	if b.count == 0 {
 		b.firstTS, b.maxTS = ts, ts
@@ -110,9 +106,9 @@ func (b *Builder) begin(delta int32, ts int64, key, value []byte, headerBytes in
 	return buf, n
 }
 
-// Bytes completes the batch and returns it: base offset 0, leader epoch 0,
-// CRC set. The slice is the builder's own and valid until Append or Reset. A
-// builder without records returns nil.
+// Bytes completes the batch and returns it, with base offset 0, leader epoch 0 and a
+// valid CRC. The slice is valid until the next Append or Reset. Bytes returns nil if
+// there are no records.
 func (b *Builder) Bytes() []byte {
 	if b.count == 0 {
 		return nil
@@ -140,8 +136,8 @@ func (b *Builder) Bytes() []byte {
 // Finish completes the batch as Bytes does and appends it to dst.
 func (b *Builder) Finish(dst []byte) []byte { return append(dst, b.Bytes()...) }
 
-// EncodedSize is an upper bound, exact to a few bytes, on what Append adds to
-// a batch for r.
+// EncodedSize returns an upper bound, exact to a few bytes, on the size that Append adds
+// for r.
 func EncodedSize(r *Record) int {
 	const fixed = 5 /* length */ + 1 /* attributes */ + 10 /* time */ + 5 /* offset */
 	n := fixed + bytesLen(r.Key) + bytesLen(r.Value) + varintLen(int64(len(r.Headers)))
@@ -152,7 +148,7 @@ func EncodedSize(r *Record) int {
 	return n
 }
 
-// bytesLen is the encoded size of a byte string; null has length -1.
+// bytesLen returns the encoded size of a byte string. Null is encoded as length -1.
 func bytesLen(p []byte) int {
 	if p == nil {
 		return 1

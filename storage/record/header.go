@@ -11,8 +11,8 @@ const (
 	HeaderSize = 61 // bytes before the first record
 	Magic      = 2
 
-	// lengthOverhead is what the length field does not count: the base
-	// offset and the length itself.
+	// lengthOverhead is the size of the base offset and length fields, which the length
+	// does not count.
 	lengthOverhead = 12
 )
 
@@ -40,13 +40,12 @@ const (
 	AttrTransactional int16 = 1 << 4
 	AttrControl       int16 = 1 << 5
 	AttrDeleteHorizon int16 = 1 << 6
-	// AttrBrokerEncoded marks batches that the broker encoded itself: only in them do
-	// headers with the broker's reserved names come from the broker. Kafka
-	// leaves the bit unused; producers may not set it.
+	// AttrBrokerEncoded marks batches that the broker encoded. Reserved header names are
+	// trusted only in such batches. Kafka does not use this bit, and producers must not
+	// set it.
 	AttrBrokerEncoded int16 = -1 << 15
-	// AttrExpiring marks batches of the broker in which a record has a time of
-	// its own to expire at, so that nobody has to look into the others. Likewise
-	// unused by Kafka.
+	// AttrExpiring marks broker-encoded batches that contain a record with its own
+	// expiry, so that other batches need not be scanned. Kafka does not use this bit.
 	AttrExpiring int16 = 1 << 14
 )
 
@@ -55,73 +54,73 @@ var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 // The accessors below read one header field. They need at least HeaderSize
 // bytes and panic on less: check with Split, Validate or CheckCRC first.
 
-// BaseOffset is the offset of the batch's first record (of offset delta 0).
+// BaseOffset returns the offset that corresponds to offset delta 0.
 func BaseOffset(batch []byte) int64 {
 	return int64(binary.BigEndian.Uint64(batch[posBaseOffset:]))
 }
 
-// Length is the length field: the batch's size less 12 bytes.
+// Length returns the length field, which is the batch size minus 12 bytes.
 func Length(batch []byte) int32 { return int32(binary.BigEndian.Uint32(batch[posLength:])) }
 
-// LeaderEpoch is the partition leader epoch stamped on the batch.
+// LeaderEpoch returns the partition leader epoch of the batch.
 func LeaderEpoch(batch []byte) int32 { return int32(binary.BigEndian.Uint32(batch[posLeaderEpoch:])) }
 
-// Attributes is the bit field of the Attr constants.
+// Attributes returns the Attr bits of the batch.
 func Attributes(batch []byte) int16 { return int16(binary.BigEndian.Uint16(batch[posAttributes:])) }
 
-// BatchCodec is the compression of the record section.
+// BatchCodec returns the compression of the record section.
 func BatchCodec(batch []byte) Codec { return Codec(Attributes(batch) & AttrCodecMask) }
 
-// LastOffsetDelta is the last offset of the batch less its base offset. With
-// compaction it may be larger than Count-1.
+// LastOffsetDelta returns the last offset minus the base offset. After compaction it may
+// exceed Count-1.
 func LastOffsetDelta(batch []byte) int32 { return int32(binary.BigEndian.Uint32(batch[posLastDelta:])) }
 
-// LastOffset is the last offset that the batch takes up.
+// LastOffset returns the last offset of the batch.
 func LastOffset(batch []byte) int64 { return BaseOffset(batch) + int64(LastOffsetDelta(batch)) }
 
-// FirstTimestamp is the time in ms that the records' time deltas add to.
+// FirstTimestamp returns the base of the records' timestamp deltas, in ms.
 func FirstTimestamp(batch []byte) int64 { return int64(binary.BigEndian.Uint64(batch[posFirstTime:])) }
 
-// MaxTimestamp is the highest record timestamp in ms, as the writer of the
-// batch states it; a foreign producer may be wrong about it.
+// MaxTimestamp returns the highest record timestamp in ms, as stated in the header. A
+// producer may state a wrong value.
 func MaxTimestamp(batch []byte) int64 { return int64(binary.BigEndian.Uint64(batch[posMaxTime:])) }
 
-// ProducerID is the idempotent producer's id, -1 for none.
+// ProducerID returns the idempotent producer's ID, or -1.
 func ProducerID(batch []byte) int64 { return int64(binary.BigEndian.Uint64(batch[posProducerID:])) }
 
-// ProducerEpoch is the idempotent producer's epoch, -1 for none.
+// ProducerEpoch returns the idempotent producer's epoch, or -1.
 func ProducerEpoch(batch []byte) int16 {
 	return int16(binary.BigEndian.Uint16(batch[posProducerEpoch:]))
 }
 
-// BaseSequence is the sequence number of the first record, -1 for none.
+// BaseSequence returns the sequence number of the first record, or -1.
 func BaseSequence(batch []byte) int32 { return int32(binary.BigEndian.Uint32(batch[posBaseSequence:])) }
 
-// Count is the number of records.
+// Count returns the number of records.
 func Count(batch []byte) int32 { return int32(binary.BigEndian.Uint32(batch[posCount:])) }
 
-// IsControl tells whether the batch holds transaction markers, which no
-// consumer sees.
+// IsControl reports whether the batch holds transaction markers, which consumers do not
+// see.
 func IsControl(batch []byte) bool { return Attributes(batch)&AttrControl != 0 }
 
-// Stamp writes the base offset and the leader epoch into the batch, in
-// place. The CRC does not cover them, so it stays right.
+// Stamp overwrites the base offset and leader epoch of the batch. The CRC does not cover
+// these fields.
 func Stamp(batch []byte, baseOffset int64, epoch int32) {
 	binary.BigEndian.PutUint64(batch[posBaseOffset:], uint64(baseOffset))
 	binary.BigEndian.PutUint32(batch[posLeaderEpoch:], uint32(epoch))
 }
 
-// Split cuts the first batch off a run of batches. It checks the size and the
-// version of the header and no more. Both results alias b.
+// Split returns the first batch in b and the remaining bytes, both aliasing b. It checks
+// only the size and the version.
 func Split(b []byte) (batch, rest []byte, err error) {
 	if len(b) <= posMagic {
-		return nil, nil, fmt.Errorf("%w: %d bytes are no batch", ErrCorrupt, len(b))
+		return nil, nil, fmt.Errorf("%w: %d bytes are too few for a batch", ErrCorrupt, len(b))
 	}
 	if b[posMagic] != Magic {
 		return nil, nil, fmt.Errorf("%w: magic %d", ErrMagic, int8(b[posMagic]))
 	}
 	if len(b) < HeaderSize {
-		return nil, nil, fmt.Errorf("%w: %d bytes are no batch", ErrCorrupt, len(b))
+		return nil, nil, fmt.Errorf("%w: %d bytes are too few for a batch", ErrCorrupt, len(b))
 	}
 	size := int64(Length(b)) + lengthOverhead
 	switch {
@@ -130,13 +129,13 @@ func Split(b []byte) (batch, rest []byte, err error) {
 	case size > MaxBatchBytes:
 		return nil, nil, fmt.Errorf("%w: %d bytes, the limit is %d", ErrTooLarge, size, MaxBatchBytes)
 	case size > int64(len(b)):
-		return nil, nil, fmt.Errorf("%w: %d of %d bytes", ErrCorrupt, len(b), size)
+		return nil, nil, fmt.Errorf("%w: truncated to %d of %d bytes", ErrCorrupt, len(b), size)
 	}
 	return b[:size:size], b[size:], nil
 }
 
-// CheckCRC tells whether batch is exactly one intact batch: its size, version
-// and CRC. Everything read back from disk goes through it.
+// CheckCRC returns an error unless batch is exactly one batch with a valid size, version
+// and CRC. Every batch read from disk is checked with it.
 func CheckCRC(batch []byte) error {
 	one, rest, err := Split(batch)
 	if err != nil {
@@ -147,7 +146,7 @@ func CheckCRC(batch []byte) error {
 	}
 	want := binary.BigEndian.Uint32(one[posCRC:])
 	if got := crc32.Checksum(one[posAttributes:], castagnoli); got != want {
-		return fmt.Errorf("%w: crc32c %08x, the batch says %08x", ErrCorrupt, got, want)
+		return fmt.Errorf("%w: crc32c %08x, want %08x", ErrCorrupt, got, want)
 	}
 	return nil
 }

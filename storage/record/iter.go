@@ -14,19 +14,18 @@ type Iter struct {
 	view    View
 	data    []byte // the record section, not compressed
 	pos     int
-	left    int32 // records still to come
-	prev    int32 // offset delta of the record before, -1 at the start
+	left    int32 // records remaining
+	prev    int32 // offset delta of the previous record; -1 at the start
 	last    int32 // highest offset delta the batch allows
 	base    int64
-	first   int64 // time that deltas add to
-	logTime bool  // timestamps are the broker's: all are the batch's maximum
+	first   int64 // base of the timestamp deltas
+	logTime bool  // LogAppendTime: every record has the batch's maximum timestamp
 	maxTS   int64
 	err     error
 }
 
-// Reset starts a walk over batch, which must stay unchanged during it. A
-// compressed batch is decompressed by d, and d may be nil when none is
-// expected.
+// Reset starts iterating over batch, which must not change meanwhile. d decompresses a
+// compressed batch; nil has the default limits.
 func (it *Iter) Reset(batch []byte, d *Decompressor) error {
 	batch, _, err := Split(batch)
 	if err != nil {
@@ -42,9 +41,8 @@ func (it *Iter) Reset(batch []byte, d *Decompressor) error {
 	return nil
 }
 
-// ResetRecords starts a walk over a batch whose record section has been
-// decompressed before (see Records). Of batch only the header is read, and
-// not kept.
+// ResetRecords starts iterating over a record section that Records returned. It reads
+// only the header of batch and does not retain it.
 func (it *Iter) ResetRecords(batch, records []byte) {
 	attributes := Attributes(batch)
 	it.data, it.pos, it.err = records, 0, nil
@@ -54,19 +52,18 @@ func (it *Iter) ResetRecords(batch, records []byte) {
 	it.view = View{Attributes: attributes, ProducerID: ProducerID(batch)}
 }
 
-// Rebase makes the walk count offsets from base instead of the batch's own
-// base offset: a stored batch that several partitions refer to carries
-// another one's.
+// Rebase makes offsets count from base instead of the batch's base offset. A stored
+// batch that several partitions share has the base offset of only one of them.
 func (it *Iter) Rebase(base int64) { it.base = base }
 
-// View is the record that Next stepped to. It is overwritten by Next.
+// View returns the current record. Next overwrites it.
 func (it *Iter) View() *View { return &it.view }
 
-// Err is why the walk ended early, nil when it did not.
+// Err returns the error that stopped the iteration, or nil.
 func (it *Iter) Err() error { return it.err }
 
-// Next steps to the next record and returns false after the last one or at a
-// malformed one.
+// Next advances to the next record. It returns false at the end or at a malformed
+// record.
 func (it *Iter) Next() bool {
 	if it.left <= 0 {
 		return it.end()
@@ -78,7 +75,7 @@ func (it *Iter) Next() bool {
 	}
 	end := pos + int(n)
 	b = b[:end:end]
-	pos++ // attributes, unused; a missing byte shows at the next read
+	pos++ // skip the unused attributes; the next read detects a missing byte
 	ts, pos := varint(b, pos)
 	if pos < 0 {
 		return it.fail("timestamp")
@@ -111,8 +108,8 @@ func (it *Iter) Next() bool {
 	return true
 }
 
-// SkipTo hops forward so that Next steps to the first record at or after
-// offset. It never goes back.
+// SkipTo skips records so that Next advances to the first record at or after offset. It
+// never moves back.
 func (it *Iter) SkipTo(offset int64) {
 	for it.left > 0 {
 		b := it.data
@@ -134,7 +131,7 @@ func (it *Iter) SkipTo(offset int64) {
 	}
 }
 
-// end is reached after the last record: nothing may remain.
+// end checks that no bytes follow the last record.
 func (it *Iter) end() bool {
 	if it.err == nil && (it.left < 0 || it.pos != len(it.data)) {
 		it.err = fmt.Errorf("%w: the record count does not match the records", ErrInvalid)
@@ -142,8 +139,8 @@ func (it *Iter) end() bool {
 	return false
 }
 
-func (it *Iter) fail(what string) bool {
-	it.err = fmt.Errorf("%w: %s of the record after offset delta %d", ErrInvalid, what, it.prev)
+func (it *Iter) fail(field string) bool {
+	it.err = fmt.Errorf("%w: malformed %s in the record after offset delta %d", ErrInvalid, field, it.prev)
 	it.left = 0
 	return false
 }

@@ -23,23 +23,21 @@ type Record struct {
 	Headers    []Header
 }
 
-// Errors of Validate, Iter and Decompressor. They are wrapped with what was
-// wrong, so compare with errors.Is.
+// Errors of Validate, Iter and Decompressor. They are wrapped, so compare them with
+// errors.Is.
 var (
-	// ErrCorrupt: the bytes are not what was once written (CRC, truncated).
-	// Kafka: CORRUPT_MESSAGE.
+	// ErrCorrupt reports a CRC mismatch or a truncated batch (Kafka: CORRUPT_MESSAGE).
 	ErrCorrupt = errors.New("record: corrupt batch")
-	// ErrMagic: a batch of another format version. Kafka:
-	// UNSUPPORTED_FOR_MESSAGE_FORMAT.
+	// ErrMagic reports another format version (Kafka: UNSUPPORTED_FOR_MESSAGE_FORMAT).
 	ErrMagic = errors.New("record: unsupported batch version")
-	// ErrInvalid: the bytes are intact but break the rules of the format.
-	// Kafka: INVALID_RECORD.
+	// ErrInvalid reports an intact batch that violates the format (Kafka:
+	// INVALID_RECORD).
 	ErrInvalid = errors.New("record: invalid batch")
-	// ErrTooLarge: beyond MaxBatchBytes, or expands beyond the limits of the
-	// Decompressor. Kafka: MESSAGE_TOO_LARGE.
+	// ErrTooLarge reports a batch that exceeds MaxBatchBytes or the limits of the
+	// Decompressor (Kafka: MESSAGE_TOO_LARGE).
 	ErrTooLarge = errors.New("record: batch too large")
 )
 
-// MaxBatchBytes is the largest batch, compressed or not, that the package
-// accepts. What a broker lets clients send is a setting far below it.
+// MaxBatchBytes is the size limit of a batch, compressed or not. The broker's
+// configurable limit for clients is far lower.
 const MaxBatchBytes = 64 << 20

@@ -2,10 +2,9 @@ package record
 
 import "fmt"
 
-// Validate checks a batch that a producer sent: exactly one batch, intact,
-// within the rules that Kafka's brokers hold producers to (LogValidator), and
-// when it is not compressed every record of it. Records inside a compressed
-// batch are checked by ValidateRecords, which has to decompress them.
+// Validate checks that a producer sent exactly one intact batch that satisfies the rules
+// of Kafka's LogValidator. It checks the records only if the batch is not compressed;
+// see ValidateRecords.
 func Validate(batch []byte) error {
 	if err := CheckCRC(batch); err != nil {
 		return err
@@ -19,8 +18,7 @@ func Validate(batch []byte) error {
 	return walk(batch, batch[HeaderSize:])
 }
 
-// ValidateRecords does what Validate does, and checks the records inside a
-// compressed batch too.
+// ValidateRecords is like Validate but also checks the records of a compressed batch.
 func ValidateRecords(batch []byte, d *Decompressor) error {
 	if err := Validate(batch); err != nil || BatchCodec(batch) == None {
 		return err
@@ -37,19 +35,19 @@ func checkProducer(batch []byte) error {
 	count, last := Count(batch), LastOffsetDelta(batch)
 	switch {
 	case BaseOffset(batch) != 0:
-		return fmt.Errorf("%w: base offset %d", ErrInvalid, BaseOffset(batch))
+		return fmt.Errorf("%w: base offset %d, want 0", ErrInvalid, BaseOffset(batch))
 	case count <= 0:
 		return fmt.Errorf("%w: record count %d", ErrInvalid, count)
 	case int64(last)+1 != int64(count):
 		return fmt.Errorf("%w: %d records, last offset delta %d", ErrInvalid, count, last)
 	case attributes&AttrControl != 0:
-		return fmt.Errorf("%w: control batch", ErrInvalid)
+		return fmt.Errorf("%w: producers may not send control batches", ErrInvalid)
 	case attributes&(AttrBrokerEncoded|AttrExpiring) != 0:
-		return fmt.Errorf("%w: attribute bit 14 or 15", ErrInvalid)
+		return fmt.Errorf("%w: reserved attribute bit 14 or 15 is set", ErrInvalid)
 	case attributes&AttrLogAppendTime != 0:
-		return fmt.Errorf("%w: timestamp type LogAppendTime", ErrInvalid)
+		return fmt.Errorf("%w: producers may not set timestamp type LogAppendTime", ErrInvalid)
 	case BatchCodec(batch) > Zstd:
-		return fmt.Errorf("%w: codec %d", ErrInvalid, BatchCodec(batch))
+		return fmt.Errorf("%w: unknown codec %d", ErrInvalid, BatchCodec(batch))
 	case ProducerID(batch) >= 0 && (BaseSequence(batch) < 0 || ProducerEpoch(batch) < 0):
 		return fmt.Errorf("%w: producer id without sequence", ErrInvalid)
 	case attributes&AttrTransactional != 0 && ProducerID(batch) < 0:
@@ -60,7 +58,7 @@ func checkProducer(batch []byte) error {
 	return nil
 }
 
-// sectionLimit is how large the record section may be once decompressed.
+// sectionLimit returns the maximum decompressed size of the record section.
 func sectionLimit(batch []byte) int64 {
 	size := len(batch) - HeaderSize
 	if BatchCodec(batch) != None {
@@ -69,12 +67,12 @@ func sectionLimit(batch []byte) int64 {
 	return int64(size)
 }
 
-// minRecordSize: length, attributes, time, offset, key, value, header count.
+// minRecordSize is one byte each for length, attributes, timestamp, offset, key, value
+// and header count.
 const minRecordSize = 7
 
-// MaxHeaders is how many headers a producer may give one record: more than fit
-// into a header frame of AMQP. In a compressed batch they cost next to nothing, and
-// each costs its reader some forty bytes.
+// MaxHeaders limits the headers of one record, to more than fit in an AMQP header frame.
+// Headers compress to almost nothing, but each costs a reader about 40 bytes.
 const MaxHeaders = 64 << 10
 
 func walk(batch, data []byte) error {

@@ -8,10 +8,10 @@ func zigzag(v int64) uint64 { return uint64(v<<1) ^ uint64(v>>63) }
 
 func unzigzag(u uint64) int64 { return int64(u>>1) ^ -int64(u&1) }
 
-// varintLen is the number of bytes that putVarint writes for v.
+// varintLen returns the number of bytes that putVarint writes for v.
 func varintLen(v int64) int { return (bits.Len64(zigzag(v)|1) + 6) / 7 }
 
-// putVarint writes v at the start of b, which must have room, and returns the
+// putVarint writes v at the start of b, which must be large enough, and returns the
 // number of bytes written.
 func putVarint(b []byte, v int64) int {
 	u := zigzag(v)
@@ -25,8 +25,8 @@ func putVarint(b []byte, v int64) int {
 	return n + 1
 }
 
-// varint reads a varint at pos and returns the position after it, or -1 when
-// there is none. One and two bytes, nearly all of them, go the short way.
+// varint decodes a varint at pos and returns the position after it, or -1 if it is
+// malformed. Values of one or two bytes take a fast path.
 func varint(b []byte, pos int) (int64, int) {
 	if uint(pos) >= uint(len(b)) {
 		return 0, -1

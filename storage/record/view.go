@@ -5,33 +5,32 @@ import (
 	"fmt"
 )
 
-// View is one stored record, seen in place: Key, Value and the headers alias
-// the batch (or its decompressed form). Copy the struct to keep it beyond the
-// next step of its iterator; the bytes live as long as they are referenced
-// and must not be changed.
+// View is a stored record, decoded in place: Key, Value and the headers alias the batch
+// or its decompressed form and must not be modified. Copy the struct to keep it beyond
+// the next step of its iterator.
 type View struct {
 	Offset     int64
 	Timestamp  int64 // ms since the Unix epoch
 	Key, Value []byte
 	Size       int   // encoded size of the record in bytes
-	Attributes int16 // of the batch: the Attr constants
-	ProducerID int64 // of the batch, -1 for none
+	Attributes int16 // Attr bits of the batch
+	ProducerID int64 // producer ID of the batch, or -1
 
 	headerCount int32
 	headers     []byte // encoded, after the count
 }
 
-// IsControl tells whether the record is a transaction marker.
+// IsControl reports whether the record is a transaction marker.
 func (v *View) IsControl() bool { return v.Attributes&AttrControl != 0 }
 
-// IsBrokerEncoded tells whether the broker encoded the record itself, so that its reserved
-// header names can be believed.
+// IsBrokerEncoded reports whether the broker encoded the record, so that its reserved
+// headers can be trusted.
 func (v *View) IsBrokerEncoded() bool { return v.Attributes&AttrBrokerEncoded != 0 }
 
-// HeaderCount is the number of headers.
+// HeaderCount returns the number of headers.
 func (v *View) HeaderCount() int { return int(v.headerCount) }
 
-// Headers starts a walk over the headers in their order.
+// Headers returns an iterator over the headers.
 func (v *View) Headers() HeaderIter { return HeaderIter{rest: v.headers, left: v.headerCount} }
 
 // Header returns the value of the first header of that name; a null value is
@@ -49,8 +48,8 @@ func (v *View) Header(name string) (value []byte, ok bool) {
 	}
 }
 
-// Record returns the record in its writing form. Key, Value and header values
-// alias the view's bytes; header names are copied.
+// Record converts the view to a Record. Key, Value and header values alias the view's
+// bytes; header names are copied.
 func (v *View) Record() Record {
 	r := Record{Key: v.Key, Value: v.Value, Timestamp: v.Timestamp}
 	if v.headerCount > 0 {
@@ -63,8 +62,8 @@ func (v *View) Record() Record {
 	return r
 }
 
-// Clone returns a view that shares no memory with v, for those who keep a
-// small record of a large batch.
+// Clone returns a view that shares no memory with v, so that a small record does not
+// retain a large batch.
 func (v *View) Clone() *View {
 	c := *v
 	c.Key, c.Value = bytes.Clone(v.Key), bytes.Clone(v.Value)
@@ -104,8 +103,8 @@ func (it *HeaderIter) fail() (key, value []byte, ok bool) {
 	return nil, nil, false
 }
 
-// Err is ErrInvalid when the walk ended at a malformed header. A batch that
-// passed Validate or ValidateRecords has none.
+// Err returns an error matching ErrInvalid if the iteration stopped at a malformed
+// header. A batch whose records were validated has none.
 func (it *HeaderIter) Err() error {
 	if it.bad {
 		return fmt.Errorf("%w: malformed header", ErrInvalid)
@@ -113,7 +112,7 @@ func (it *HeaderIter) Err() error {
 	return nil
 }
 
-// check walks all headers and wants nothing to remain.
+// check verifies all headers and that no bytes follow them.
 func (it HeaderIter) check() error {
 	for {
 		if _, _, ok := it.Next(); !ok {
@@ -126,8 +125,8 @@ func (it HeaderIter) check() error {
 	return nil
 }
 
-// field reads a byte string with its length at pos: nil for null, and the
-// position after it or -1 when malformed.
+// field decodes a length-prefixed byte string at pos; null is nil. It returns the
+// position after the string, or -1 if it is malformed.
 func field(b []byte, pos int) ([]byte, int) {
 	n, pos := varint(b, pos)
 	if pos < 0 || n < 0 {

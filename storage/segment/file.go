@@ -14,8 +14,8 @@ import (
 	"github.com/trivium-mq/trivium/storage/vfs"
 )
 
-// File is an open segment. It keeps no index in memory: the caller has the
-// runs and asks for pages. Its methods may be called concurrently.
+// File is an open segment. It keeps no index in memory: the caller holds the runs and
+// requests index pages. It is safe for concurrent use.
 type File struct {
 	name     string
 	file     vfs.File
@@ -25,9 +25,8 @@ type File struct {
 	runTable []Run // until TakeRuns
 }
 
-// Open opens a segment and reads its header, footer and run table, all of
-// them checked. Errors match ErrCorrupt, ErrVersion or those of the file
-// system (fs.ErrNotExist).
+// Open opens a segment and verifies its header, footer and run table. The error matches
+// ErrCorrupt, ErrVersion or a file system error such as fs.ErrNotExist.
 func Open(fs vfs.FS, name string) (*File, error) {
 	file, err := fs.Open(name)
 	if err != nil {
@@ -46,7 +45,7 @@ func (f *File) load() (err error) {
 		return err
 	}
 	if f.size < HeaderSize+FooterSize {
-		return fmt.Errorf("%w: %d bytes", ErrCorrupt, f.size)
+		return fmt.Errorf("%w: file of %d bytes is too short", ErrCorrupt, f.size)
 	}
 	head, err := f.read(0, HeaderSize)
 	if err != nil {
@@ -66,14 +65,14 @@ func (f *File) load() (err error) {
 	return err
 }
 
-// Runs reads the run table. It does I/O, unlike TakeRuns.
+// Runs reads the run table from disk.
 func (f *File) Runs() ([]Run, error) {
 	table, err := f.read(f.foot.tablePos, int64(f.foot.runs)*RunSize)
 	if err != nil {
 		return nil, err
 	}
 	if crc(table) != f.foot.tableCRC {
-		return nil, fmt.Errorf("%w: run table crc", ErrCorrupt)
+		return nil, fmt.Errorf("%w: run table checksum mismatch", ErrCorrupt)
 	}
 	runs := make([]Run, f.foot.runs)
 	for i := range runs {
@@ -85,7 +84,7 @@ func (f *File) Runs() ([]Run, error) {
 	return runs, nil
 }
 
-// read returns n bytes at pos, which the caller knows to be in the file.
+// read returns n bytes at pos. The range must be within the file.
 func (f *File) read(pos, n int64) ([]byte, error) {
 	b := make([]byte, n)
 	if _, err := f.file.ReadAt(b, pos); err != nil {
@@ -101,56 +100,56 @@ func noEOF(err error) error {
 	return err
 }
 
-// ID is the number the segment was written with.
+// ID returns the segment ID from the header.
 func (f *File) ID() uint64 { return f.id }
 
-// Name is the file's name.
+// Name returns the path of the file.
 func (f *File) Name() string { return f.name }
 
-// Size is the file's size in bytes.
+// Size returns the file size in bytes.
 func (f *File) Size() int64 { return f.size }
 
-// Checksum is the XXH64 of the file up to the footer, as written.
+// Checksum returns the XXH64 of everything before the footer, as stored in the footer.
 func (f *File) Checksum() uint64 { return f.foot.checksum }
 
-// TakeRuns returns the run table in the order of the partitions and forgets
-// it: the caller keeps the runs that live.
+// TakeRuns returns the run table that Open read, in partition order, and passes its
+// ownership to the caller. Later calls return nil.
 func (f *File) TakeRuns() []Run {
 	runs := f.runTable
 	f.runTable = nil
 	return runs
 }
 
-// Close closes the file; reads that run at the moment may fail.
+// Close closes the file. Concurrent reads may fail.
 func (f *File) Close() error { return f.file.Close() }
 
-// Pages is the number of index pages of the run.
+// Pages returns the number of index pages of the run.
 func (f *File) Pages(r *Run) int { return r.pages() }
 
-// Page reads index page i of the run and returns its entries encoded, in
-// place: PageLen and PageEntry read it. The page has been checked.
+// Page reads and verifies index page i of the run. PageLen, PageEntry and PageBase
+// decode the result.
 func (f *File) Page(r *Run, i int) ([]byte, error) {
 	first := i * PageEntries
 	n := min(PageEntries, int(r.Entries)-first) * EntrySize
 	pos := r.IndexPos + int64(i)*pageSize
 	b, err := f.read(pos, int64(n+crcSize))
-	wrong := err == nil && binary.BigEndian.Uint32(b[n:]) != crc(b[:n])
-	if wrong {
-		err = errors.New("index page crc")
+	permanent := err == nil && binary.BigEndian.Uint32(b[n:]) != crc(b[:n])
+	if permanent {
+		err = errors.New("index page checksum mismatch")
 	}
 	if err != nil {
 		if errors.Is(err, vfs.ErrClosed) {
 			return nil, err
 		}
-		return nil, &CorruptionError{File: f.name, Pos: pos, Length: int64(n + crcSize), First: r.Base, Last: r.End - 1, Err: err, Permanent: wrong}
+		return nil, &CorruptionError{File: f.name, Pos: pos, Length: int64(n + crcSize), First: r.Base, Last: r.End - 1, Err: err, Permanent: permanent}
 	}
 	return b[:n:n], nil
 }
 
-// PageLen is the number of entries of a page.
+// PageLen returns the number of entries in a page.
 func PageLen(page []byte) int { return len(page) / EntrySize }
 
-// PageEntry is entry i of a page of the run, checked against the file.
+// PageEntry decodes entry i of a page and checks it against the run and the file size.
 func (f *File) PageEntry(r *Run, page []byte, i int) (Entry, error) {
 	e := decodeEntry(page[i*EntrySize:])
 	if err := e.check(r, f.foot.dataEnd); err != nil {
@@ -159,15 +158,14 @@ func (f *File) PageEntry(r *Run, page []byte, i int) (Entry, error) {
 	return e, nil
 }
 
-// PageBase is the offset of entry i, which is all that a search looks at.
+// PageBase returns the base offset of entry i without decoding the rest, for searches.
 func PageBase(page []byte, i int) int64 {
 	return int64(binary.BigEndian.Uint64(page[i*EntrySize:]))
 }
 
-// Batches reads the batches of consecutive entries that lie one after the
-// other in the file, appends them to dst and stamps each with its offset.
-// Every batch is checked; from the first bad one on dst stays as it was and
-// the error is a *CorruptionError that names it. The batches before it are returned.
+// Batches appends the batches of entries to dst and stamps each with its base offset.
+// The batches must be contiguous in the file. If one is corrupt, Batches returns those
+// before it and a *CorruptionError.
 func (f *File) Batches(dst []byte, entries ...Entry) ([]byte, error) {
 	if len(entries) == 0 {
 		return dst, nil
@@ -185,21 +183,22 @@ func (f *File) Batches(dst []byte, entries ...Entry) ([]byte, error) {
 		return f.oneByOne(dst[:start], entries)
 	}
 	if err != nil {
-		return dst[:start], f.damage(first, noEOF(err), false)
+		return dst[:start], f.corruption(first, noEOF(err), false)
 	}
 	for i := range entries {
 		e := &entries[i]
 		at := e.Pos - first.Pos
 		batch := buf[at : at+int64(e.Length)]
 		if err := record.CheckCRC(batch); err != nil {
-			return dst[:start+int(at)], f.damage(e, err, true)
+			return dst[:start+int(at)], f.corruption(e, err, true)
 		}
 		record.Stamp(batch, e.Base, record.LeaderEpoch(batch))
 	}
 	return dst[:start+int(n)], nil
 }
 
-// oneByOne finds the batch that a failed read of many stumbled over.
+// oneByOne rereads the batches individually, to find the one that made a combined read
+// fail.
 func (f *File) oneByOne(dst []byte, entries []Entry) ([]byte, error) {
 	for _, e := range entries {
 		var err error
@@ -210,16 +209,16 @@ func (f *File) oneByOne(dst []byte, entries []Entry) ([]byte, error) {
 	return dst, nil
 }
 
-func (f *File) damage(e *Entry, err error, wrong bool) error {
-	return &CorruptionError{File: f.name, Pos: e.Pos, Length: int64(e.Length), First: e.Base, Last: e.Last(), Err: err, Permanent: wrong}
+func (f *File) corruption(e *Entry, err error, permanent bool) error {
+	return &CorruptionError{File: f.name, Pos: e.Pos, Length: int64(e.Length), First: e.Base, Last: e.Last(), Err: err, Permanent: permanent}
 }
 
 // Verify reads the whole file and compares its checksum with the one in the
 // footer.
 func (f *File) Verify() error { return f.VerifyPaced(nil) }
 
-// VerifyPaced is Verify that calls pace, if there is one, after every few hundred KiB
-// with how many bytes they were. An error of it ends the reading.
+// VerifyPaced is like Verify but calls pace, if not nil, with the byte count after every
+// few hundred KiB. An error from pace stops the read.
 func (f *File) VerifyPaced(pace func(bytes int) error) error {
 	h := xxhash.New()
 	for at := int64(0); at < f.size-FooterSize; at += verifyRead {
@@ -235,13 +234,13 @@ func (f *File) VerifyPaced(pace func(bytes int) error) error {
 		}
 	}
 	if got := h.Sum64(); got != f.foot.checksum {
-		return &CorruptionError{File: f.name, Length: f.size, First: math.MaxInt64, Last: math.MinInt64, Err: fmt.Errorf("checksum %016x, the footer says %016x", got, f.foot.checksum)}
+		return &CorruptionError{File: f.name, Length: f.size, First: math.MaxInt64, Last: math.MinInt64, Err: fmt.Errorf("checksum %016x, want %016x", got, f.foot.checksum)}
 	}
 	return nil
 }
 
-// verifyRead is how much is read between two calls of pace.
+// verifyRead is the number of bytes read between calls of pace.
 const verifyRead = 256 << 10
 
-// Reader reads the file's raw bytes, to send it to another node.
+// Reader returns the raw bytes of the file, for transfer to another node.
 func (f *File) Reader() *io.SectionReader { return io.NewSectionReader(f.file, 0, f.size) }

@@ -1,14 +1,11 @@
-// Package segment is the format of one segment file: the records that a
-// placement group no longer keeps in its head, grouped by partition
-// (docs/formats/segment.md).
+// Package segment reads and writes segment files, which hold the flushed records of a
+// data group, grouped by partition (docs/formats/segment.md).
 //
 //	header | batches | index pages of each run | run table | footer
 //
-// A batch is stored once, whole, as a Kafka record batch. A run is what one
-// partition has in the file; its index has one entry per batch, so that a
-// batch addressed to several partitions is shared by their runs.
-//
-// This file is the layout and does no I/O.
+// A batch is stored once, as a Kafka record batch. A run is the part of one partition in
+// the file. Its index has one entry per batch, so the runs of several partitions can
+// share a batch.
 package segment
 
 import (
@@ -30,8 +27,8 @@ const (
 	RunSize    = 56
 	FooterSize = 64
 
-	// PageEntries is how many index entries share one CRC: a page takes
-	// about 4 KiB and is what a lookup reads.
+	// PageEntries is the number of index entries that share one CRC. A page takes about
+	// 4 KiB and is the unit of index reads.
 	PageEntries = 128
 	pageSize    = PageEntries*EntrySize + crcSize
 	crcSize     = 4
@@ -43,23 +40,23 @@ const (
 )
 
 var (
-	// ErrCorrupt: bytes on disk are not what was written. Errors of reading
-	// are *CorruptionError, which matches it.
-	ErrCorrupt = errors.New("segment: damaged")
-	// ErrVersion: the file is of a format version this program does not read.
+	// ErrCorrupt reports that the bytes on disk differ from those written. Reads return
+	// it as a *CorruptionError.
+	ErrCorrupt = errors.New("segment: corrupt data")
+	// ErrVersion is returned for a file of an unsupported format version.
 	ErrVersion = errors.New("segment: unknown format version")
 )
 
-// CorruptionError says which bytes, and which offsets of a partition, are lost to a
-// reader. It matches ErrCorrupt.
+// CorruptionError identifies unreadable bytes and the partition offsets that they hold.
+// It matches ErrCorrupt.
 type CorruptionError struct {
 	File        string
-	Pos         int64 // of the damaged bytes
+	Pos         int64 // position of the unreadable bytes
 	Length      int64
-	First, Last int64 // offsets of the run that they hold, First > Last if none
-	Err         error // what was found
-	// Permanent: the bytes were read and are not what was written, so that another try
-	// finds the same; else they could not be read, which may pass.
+	First, Last int64 // affected offsets; First > Last if there are none
+	Err         error // cause
+	// Permanent is true if the bytes were read and failed their check, so that a retry
+	// cannot succeed. It is false after an I/O error, which may be transient.
 	Permanent bool
 }
 
@@ -75,7 +72,7 @@ type Entry struct {
 	Base      int64 // offset of the batch in this run; the stored batch may carry another
 	Pos       int64 // in the file
 	Length    int32 // bytes
-	LastDelta int32 // last offset less Base
+	LastDelta int32 // last offset minus Base
 	MaxTime   int64 // highest record timestamp, ms
 	Shared    bool  // several runs may refer to the batch
 }
@@ -83,23 +80,23 @@ type Entry struct {
 // sharedBit marks a shared batch in the stored length.
 const sharedBit = 1 << 31
 
-// Last is the last offset that the batch takes up.
+// Last returns the last offset of the batch.
 func (e *Entry) Last() int64 { return e.Base + int64(e.LastDelta) }
 
-// Run describes what one partition has in the file.
+// Run describes the records of one partition in the file.
 type Run struct {
 	Partition uint64
 	Base, End int64 // first offset, and last offset plus one
 	MaxTime   int64 // highest record timestamp, ms
-	Bytes     int64 // of its batches, shared ones counted in full
-	IndexPos  int64 // of its first index page
+	Bytes     int64 // size of its batches, including shared ones
+	IndexPos  int64 // position of its first index page
 	Entries   uint32
 }
 
-// pages is the number of index pages of the run.
+// pages returns the number of index pages of the run.
 func (r *Run) pages() int { return (int(r.Entries) + PageEntries - 1) / PageEntries }
 
-// footer is the fixed end of the file.
+// footer is the fixed-size end of the file.
 type footer struct {
 	tablePos int64
 	dataEnd  int64 // batches are in [HeaderSize, dataEnd)
@@ -113,7 +110,7 @@ var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
 func crc(b []byte) uint32 { return crc32.Checksum(b, castagnoli) }
 
-// encodeHeader: magic and version, id, 12 zero bytes, CRC.
+// encodeHeader returns the magic, version, ID, 12 zero bytes and CRC.
 func encodeHeader(id uint64) []byte {
 	b := make([]byte, HeaderSize)
 	copy(b, headMagic)
@@ -131,7 +128,7 @@ func decodeHeader(b []byte) (id uint64, err error) {
 		return 0, fmt.Errorf("%w: %d", ErrVersion, v)
 	}
 	if binary.BigEndian.Uint32(b[HeaderSize-crcSize:]) != crc(b[:HeaderSize-crcSize]) {
-		return 0, fmt.Errorf("%w: header crc", ErrCorrupt)
+		return 0, fmt.Errorf("%w: header checksum mismatch", ErrCorrupt)
 	}
 	return binary.BigEndian.Uint64(b[8:]), nil
 }
@@ -183,8 +180,7 @@ func decodeRun(b []byte) Run {
 	}
 }
 
-// encode: positions, counts, CRC of the run table, checksum of all before the
-// footer, then the footer's own CRC and the closing magic.
+// encode returns the footer's fields, followed by its own CRC and the end magic.
 func (f *footer) encode() []byte {
 	b := make([]byte, 0, FooterSize)
 	b = binary.BigEndian.AppendUint64(b, uint64(f.tablePos))
@@ -198,15 +194,14 @@ func (f *footer) encode() []byte {
 	return append(b, tailMagic...)
 }
 
-// decodeFooter checks everything that a reader relies on against the size of
-// the file.
+// decodeFooter decodes the footer and checks its positions against the file size.
 func decodeFooter(b []byte, size int64) (footer, error) {
 	const crcPos = FooterSize - len(tailMagic) - crcSize
 	if string(b[crcPos+crcSize:]) != tailMagic {
 		return footer{}, fmt.Errorf("%w: no footer", ErrCorrupt)
 	}
 	if binary.BigEndian.Uint32(b[crcPos:]) != crc(b[:crcPos]) {
-		return footer{}, fmt.Errorf("%w: footer crc", ErrCorrupt)
+		return footer{}, fmt.Errorf("%w: footer checksum mismatch", ErrCorrupt)
 	}
 	f := footer{
 		tablePos: int64(binary.BigEndian.Uint64(b)),
@@ -225,22 +220,22 @@ func decodeFooter(b []byte, size int64) (footer, error) {
 // maxOffset keeps sums of an offset and a delta from overflowing.
 const maxOffset = 1 << 62
 
-// check tells whether the run's index lies where indexes are.
+// check verifies the run's offsets and that its index lies in the index area.
 func (r *Run) check(f *footer) error {
 	end := r.IndexPos + int64(r.Entries)*EntrySize + int64(r.pages())*crcSize
 	if r.Entries == 0 || r.Base < 0 || r.End <= r.Base || r.End > maxOffset ||
 		r.IndexPos < f.dataEnd || r.IndexPos > f.tablePos || end > f.tablePos {
-		return fmt.Errorf("%w: run of partition %d", ErrCorrupt, r.Partition)
+		return fmt.Errorf("%w: invalid run of partition %d", ErrCorrupt, r.Partition)
 	}
 	return nil
 }
 
-// check tells whether the entry belongs into the run and its batch lies where
-// batches are.
+// check verifies that the entry is within the run and that its batch lies in the data
+// area.
 func (e *Entry) check(r *Run, dataEnd int64) error {
 	if e.Base < r.Base || e.LastDelta < 0 || e.Last() >= r.End || e.Length <= 0 || e.Length > record.MaxBatchBytes ||
 		e.Pos < HeaderSize || e.Pos > dataEnd-int64(e.Length) {
-		return fmt.Errorf("%w: index entry of offset %d", ErrCorrupt, e.Base)
+		return fmt.Errorf("%w: invalid index entry for offset %d", ErrCorrupt, e.Base)
 	}
 	return nil
 }

@@ -11,10 +11,9 @@ import (
 	"github.com/trivium-mq/trivium/storage/vfs"
 )
 
-// Repair writes the header and the footer of a damaged file anew, if everything
-// between them is what was written, by the size and the checksum that somebody
-// else remembers. Both follow from the rest. A file that is damaged elsewhere
-// stays as it is: the error matches ErrCorrupt.
+// Repair rewrites the header and footer of a file, which can both be derived from the
+// rest, if the rest matches the given size and checksum. Otherwise it leaves the file
+// unchanged and returns an error matching ErrCorrupt.
 func Repair(fs vfs.FS, name string, id uint64, size int64, checksum uint64) error {
 	file, err := fs.OpenFile(name)
 	if err != nil {
@@ -29,7 +28,7 @@ func Repair(fs vfs.FS, name string, id uint64, size int64, checksum uint64) erro
 
 func (f *File) repair(head []byte) error {
 	if n, err := f.file.Size(); err != nil || n != f.size || n < HeaderSize+RunSize+FooterSize {
-		return errors.Join(err, fmt.Errorf("%w: %d bytes, were %d", ErrCorrupt, n, f.size))
+		return errors.Join(err, fmt.Errorf("%w: %d bytes, want %d", ErrCorrupt, n, f.size))
 	}
 	h := xxhash.New()
 	_, _ = h.Write(head) // never fails
@@ -37,7 +36,7 @@ func (f *File) repair(head []byte) error {
 		return err
 	}
 	if got := h.Sum64(); got != f.foot.checksum {
-		return fmt.Errorf("%w: checksum %016x, was %016x", ErrCorrupt, got, f.foot.checksum)
+		return fmt.Errorf("%w: checksum %016x, want %016x", ErrCorrupt, got, f.foot.checksum)
 	}
 	if err := f.findFooter(); err != nil {
 		return err
@@ -51,7 +50,7 @@ func (f *File) repair(head []byte) error {
 	return f.file.Sync()
 }
 
-// findFooter works out the footer of a file that is whole up to it.
+// findFooter reconstructs the footer of a file that is otherwise intact.
 func (f *File) findFooter() error {
 	end := f.size - FooterSize
 	b, err := f.read(end-RunSize, RunSize)
@@ -61,7 +60,7 @@ func (f *File) findFooter() error {
 	last := decodeRun(b) // its index ends where the run table begins
 	at := last.IndexPos + int64(last.Entries)*EntrySize + int64(last.pages())*crcSize
 	if at < HeaderSize || at > end-RunSize || (end-at)%RunSize != 0 {
-		return fmt.Errorf("%w: run of partition %d", ErrCorrupt, last.Partition)
+		return fmt.Errorf("%w: invalid run of partition %d", ErrCorrupt, last.Partition)
 	}
 	table, err := f.read(at, end-at)
 	if err != nil {
@@ -84,5 +83,6 @@ func (f *File) findFooter() error {
 	return nil
 }
 
-// batchPrefix is a batch's base offset and its length, which is that of the rest.
+// batchPrefix is the size of a batch's base offset and length fields. The length counts
+// the bytes after them.
 const batchPrefix = 12

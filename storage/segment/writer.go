@@ -9,32 +9,30 @@ import (
 	"github.com/trivium-mq/trivium/storage/vfs"
 )
 
-// Writer writes one segment file from front to back: first the batches, then
-// the runs. What is written depends on nothing but the calls, so replicas
-// that make the same calls have the same bytes. A failed write is reported by
-// every later call.
+// Writer writes a segment file sequentially: first the batches, then the runs. The
+// output depends only on the calls, so replicas write identical files. After a failed
+// write, all later calls return the error.
 type Writer struct {
-	file vfs.File
-	pos  int64  // in the file, buffer included
-	buf  []byte // written, but not to the file
-	hash *xxhash.Digest
-	foot footer
-	runs []byte // the encoded run table
-	run  Run    // being written
-	page []byte // its present page
-	open int    // bytes written since the last sync
-	err  error
+	file     vfs.File
+	pos      int64  // file position, including buf
+	buf      []byte // bytes not yet written to the file
+	hash     *xxhash.Digest
+	foot     footer
+	runs     []byte // the encoded run table
+	run      Run    // current run
+	page     []byte // current index page
+	unsynced int    // bytes written since the last sync
+	err      error
 }
 
-// bufferBytes is how much is gathered before it goes to the file.
+// bufferBytes is the size of the write buffer.
 const bufferBytes = 64 << 10
 
-// syncBytes is how much is written before it is synced: all at the end would hold
-// up the syncs of others, which the disk does after it.
+// syncBytes is the number of bytes written between syncs. One large sync at the end
+// would delay other syncs on the same disk.
 const syncBytes = 4 << 20
 
-// NewWriter begins a segment in an empty file, which stays the caller's to
-// sync and close.
+// NewWriter starts a segment in an empty file. The caller syncs and closes the file.
 func NewWriter(file vfs.File, id uint64) *Writer {
 	w := &Writer{file: file, hash: xxhash.New()}
 	w.write(encodeHeader(id))
@@ -42,11 +40,11 @@ func NewWriter(file vfs.File, id uint64) *Writer {
 	return w
 }
 
-// Pos is the position in the file of what Append writes next.
+// Pos returns the file position of the next Append.
 func (w *Writer) Pos() int64 { return w.pos }
 
-// Append writes count whole batches, which lie one after the other in b. All
-// batches are written before the first run.
+// Append writes the count batches in b. All batches must be written before the first
+// run.
 func (w *Writer) Append(b []byte, count int) error {
 	w.write(b)
 	w.foot.dataEnd = w.pos
@@ -54,13 +52,13 @@ func (w *Writer) Append(b []byte, count int) error {
 	return w.err
 }
 
-// BeginRun begins the index of a partition's run. Runs come in the order of
-// their partitions.
+// BeginRun starts the index of a partition's run. Runs must be written in partition
+// order.
 func (w *Writer) BeginRun(partition uint64) {
 	w.run = Run{Partition: partition, IndexPos: w.pos}
 }
 
-// Add adds a batch to the run, at least one, in the order of the offsets.
+// Add adds a batch to the run. A run needs at least one, and offsets must ascend.
 func (w *Writer) Add(e Entry) {
 	r := &w.run
 	if r.Entries == 0 {
@@ -103,7 +101,7 @@ func (w *Writer) Finish() (size int64, checksum uint64, err error) {
 	return w.pos, w.foot.checksum, w.err
 }
 
-// write appends b to the file, by way of the buffer unless it is large.
+// write appends b to the file. Large slices bypass the buffer.
 func (w *Writer) write(b []byte) {
 	_, _ = w.hash.Write(b) // never fails
 	if len(w.buf)+len(b) > bufferBytes {
@@ -131,8 +129,8 @@ func (w *Writer) put(b []byte, pos int64) {
 		w.err = fmt.Errorf("segment: write %d bytes at %d, wrote %d: %w", len(b), pos, n, err)
 		return
 	}
-	if w.open += len(b); w.open >= syncBytes {
-		w.open = 0
+	if w.unsynced += len(b); w.unsynced >= syncBytes {
+		w.unsynced = 0
 		if err := w.file.Sync(); err != nil {
 			w.err = fmt.Errorf("segment: sync: %w", err)
 		}

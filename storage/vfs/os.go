@@ -10,8 +10,8 @@ import (
 	"syscall"
 )
 
-// OS returns the file system of the operating system; in builds with the tag
-// faults, behind [Injected].
+// OS returns the operating system's file system, or Injected in builds with the faults
+// tag.
 func OS() FS { return injected(osFS{}) }
 
 type osFS struct{}
@@ -165,4 +165,36 @@ func osError(err error) error {
 		return fmt.Errorf("%w: %w", ErrNoFiles, err)
 	}
 	return err
+}
+
+// Link creates a hard link, which is durable after SyncDir. The error matches
+// errors.ErrUnsupported if the file system has no hard links. After any error, such as a
+// link across volumes, the caller should copy the file instead.
+func Link(fs FS, from, to string) error {
+	if l, ok := fs.(linker); ok {
+		return l.link(from, to)
+	}
+	return errors.ErrUnsupported
+}
+
+// linker is a file system that supports hard links.
+type linker interface{ link(from, to string) error }
+
+func (osFS) link(from, to string) error { return osError(os.Link(from, to)) }
+
+// writeZeros extends f to size by writing, for systems that cannot reserve.
+func writeZeros(f *os.File, size int64) error {
+	st, err := f.Stat()
+	if err != nil {
+		return err
+	}
+	zeros := make([]byte, min(1<<20, max(0, size-st.Size())))
+	for off := st.Size(); off < size; {
+		n, err := f.WriteAt(zeros[:min(int64(len(zeros)), size-off)], off)
+		if err != nil {
+			return err
+		}
+		off += int64(n)
+	}
+	return nil
 }

@@ -12,8 +12,7 @@ import (
 // maxIovecs is the kernel's IOV_MAX.
 const maxIovecs = 1024
 
-// writevAt is pwritev with the loop around it that short writes, signals and
-// IOV_MAX call for.
+// writevAt calls pwritev in a loop that handles short writes, signals and IOV_MAX.
 func writevAt(f *os.File, bufs [][]byte, off int64) (int, error) {
 	conn, err := f.SyscallConn()
 	if err != nil {
@@ -67,8 +66,8 @@ func pwritevAll(fd int, bufs [][]byte, off int64) (int, error) {
 	}
 }
 
-// pwritevOnce leaves the caller's slice headers alone: after a short write the
-// rest of the first buffer goes out by itself.
+// pwritevOnce does not modify the caller's slice headers: after a short write it writes
+// the rest of the first buffer separately.
 func pwritevOnce(fd int, bufs [][]byte, skip int, off int64) (int, error) {
 	if skip > 0 || len(bufs) == 1 {
 		return unix.Pwrite(fd, bufs[0][skip:], off)
@@ -80,8 +79,8 @@ func datasync(f *os.File) error {
 	return control(f, "fdatasync", func(fd int) error { return unix.Fdatasync(fd) })
 }
 
-// preallocate reserves the space with fallocate; where the file system has no
-// such thing, it writes the zeros.
+// preallocate reserves space with fallocate, or writes zeros if the file system does not
+// support it.
 func preallocate(f *os.File, size int64) error {
 	err := control(f, "fallocate", func(fd int) error { return unix.Fallocate(fd, 0, 0, size) })
 	if errors.Is(err, unix.EOPNOTSUPP) || errors.Is(err, unix.ENOSYS) {
@@ -90,7 +89,7 @@ func preallocate(f *os.File, size int64) error {
 	return err
 }
 
-// volume returns how many bytes the volume of dir has, free for us and in all.
+// volume returns the available and total bytes of the volume of dir.
 func volume(dir string) (free, size int64, err error) {
 	var st unix.Statfs_t
 	for {

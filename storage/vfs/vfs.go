@@ -1,30 +1,26 @@
-// Package vfs is the file system as the storage layer sees it.
+// Package vfs is the file system interface of the storage layer. [OS] is the real disk;
+// package vfstest has in-memory and fault-injecting implementations.
 //
-// Three implementations share one interface: [OS] is the real disk, [MemFS]
-// lives in memory and can say what a power loss would have left of it, and
-// [Fault] wraps either and makes chosen operations fail.
-//
-// The rules are POSIX's, made strict: written bytes are durable after
-// [File.Sync], a created, renamed or removed name is durable after
-// [FS.SyncDir] of its directory. Code that relies on less is wrong, and
-// [MemFS.CrashClone] shows it.
+// Durability follows POSIX strictly: written bytes are durable after [File.Sync], and a
+// created, renamed or removed name is durable after [FS.SyncDir] of its directory.
+// vfstest.MemFS.CrashClone exposes code that omits a sync.
 package vfs
 
 import (
 	"errors"
 	"io"
+	"path"
 )
 
 var (
-	// ErrLocked is returned by [FS.Lock] when somebody else holds the lock.
+	// ErrLocked is returned by [FS.Lock] if another process holds the lock.
 	ErrLocked = errors.New("vfs: locked by another process")
 
-	// ErrNoSpace matches every error that means "the disk is full", whatever
-	// implementation it comes from.
+	// ErrNoSpace matches the disk-full errors of all implementations.
 	ErrNoSpace = errors.New("vfs: no space left on device")
 
-	// ErrNoFiles matches every error that means "no more files can be open": of
-	// the process or of the machine. Nothing was done.
+	// ErrNoFiles matches the errors for the process or system limit on open files. The
+	// operation had no effect.
 	ErrNoFiles = errors.New("vfs: too many open files")
 
 	// ErrClosed is returned by operations on a closed file.
@@ -35,8 +31,7 @@ var (
 // reported as an error matching [io/fs.ErrNotExist], a full disk as one
 // matching [ErrNoSpace]. All methods may be called concurrently.
 type FS interface {
-	// Create makes a new empty file, or empties the one that is there, and
-	// opens it for reading and writing.
+	// Create creates or truncates a file and opens it for reading and writing.
 	Create(name string) (File, error)
 
 	// Open opens an existing file for reading only.
@@ -48,7 +43,7 @@ type FS interface {
 	// Remove deletes a file or an empty directory.
 	Remove(name string) error
 
-	// Rename gives a file another name, replacing what had that name.
+	// Rename renames a file, replacing any file named to.
 	Rename(from, to string) error
 
 	// MkdirAll makes a directory and its missing parents. They are durable
@@ -61,19 +56,19 @@ type FS interface {
 	// Size returns the size of a file in bytes.
 	Size(name string) (int64, error)
 
-	// Free returns how many bytes this process can still allocate on the volume
-	// of dir, math.MaxInt64 if nobody knows.
+	// Free returns the bytes that this process can still allocate on the volume of dir,
+	// or math.MaxInt64 if unknown.
 	Free(dir string) (int64, error)
 
-	// Capacity returns how many bytes the volume of dir has, used or not,
-	// math.MaxInt64 if nobody knows.
+	// Capacity returns the total size of the volume of dir in bytes, or math.MaxInt64 if
+	// unknown.
 	Capacity(dir string) (int64, error)
 
 	// SyncDir makes the names in dir durable.
 	SyncDir(dir string) error
 
-	// Lock takes an exclusive lock bound to name, creating that file if need
-	// be, without waiting: ErrLocked means that it is taken. Close releases it.
+	// Lock takes an exclusive lock on the named file, which it creates if needed. It
+	// returns ErrLocked instead of waiting. Close releases the lock.
 	Lock(name string) (io.Closer, error)
 }
 
@@ -88,12 +83,11 @@ type File interface {
 	// Like io.WriterAt it returns an error when it wrote less than all.
 	WritevAt(bufs [][]byte, off int64) (int, error)
 
-	// Sync makes the content and the size durable (fdatasync). An error is
-	// final: the kernel may have dropped the pages, a later Sync that returns
-	// nil proves nothing about them.
+	// Sync makes the content and size durable (fdatasync). An error is final: the kernel
+	// may have dropped the pages, so a later successful Sync does not cover them.
 	Sync() error
 
-	// Truncate cuts or extends (with zeros) the file.
+	// Truncate shortens the file or extends it with zeros.
 	Truncate(size int64) error
 
 	// Preallocate makes the file at least size bytes long and reserves the disk
@@ -101,9 +95,29 @@ type File interface {
 	// read as zero.
 	Preallocate(size int64) error
 
-	// Size returns the present size in bytes.
+	// Size returns the current size in bytes.
 	Size() (int64, error)
 
 	// Close closes the file. It does not sync.
 	Close() error
+}
+
+// ReplaceFile atomically replaces a small file: after a crash, either the old or the new
+// content exists. It syncs the content before the rename and the directory after it.
+func ReplaceFile(fsys FS, name string, data []byte) error {
+	f, err := fsys.Create(name + ".tmp")
+	if err != nil {
+		return err
+	}
+	_, err = f.WriteAt(data, 0)
+	if err == nil {
+		err = f.Sync()
+	}
+	if err = errors.Join(err, f.Close()); err != nil {
+		return err
+	}
+	if err := fsys.Rename(name+".tmp", name); err != nil {
+		return err
+	}
+	return fsys.SyncDir(path.Dir(name))
 }

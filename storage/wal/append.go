@@ -4,20 +4,21 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/hashicorp/raft"
 
 	"github.com/trivium-mq/trivium/storage/vfs"
 )
 
-// request is one caller's change of one group, waiting for its round.
+// request is one change to one group, queued for a write round.
 type request struct {
 	group *Group
 	kind  uint8
 	logs  []*raft.Log // kindEntry, kindCopy
-	sums  []uint32    // of logs
-	from  []loc       // kindCopy: where the entries are, as far as is known
-	index uint64      // kindCut, kindTrunc
+	sums  []uint32    // data checksums of logs
+	from  []loc       // kindCopy: expected current locations of the entries
+	index uint64      // kindTruncatePrefix, kindTruncateSuffix
 	data  []byte      // kindStable
 
 	err  error
@@ -42,7 +43,7 @@ func (r *request) free() {
 
 func (r *request) control() bool { return r.kind != kindEntry && r.kind != kindCopy }
 
-// size is what the request takes in the file.
+// size returns the number of bytes that the request takes in the file.
 func (r *request) size() int64 {
 	if r.control() {
 		return frameSize(int64(len(r.data)), 0)
@@ -71,8 +72,8 @@ func (w *WAL) submit(r *request) error {
 	return r.err
 }
 
-// runRound writes the head of the queue, whose first request is the caller's
-// own, and passes the pen to the next one that waits.
+// runRound writes the front of the queue, which starts with the caller's request, and
+// then makes the next waiting caller the writer.
 func (w *WAL) runRound() {
 	w.mu.Lock()
 	batch := w.takeBatch()
@@ -98,7 +99,7 @@ func (w *WAL) runRound() {
 	w.mu.Unlock()
 }
 
-// handOver passes the pen to the next one that waits. The caller holds mu.
+// handOver makes the next waiting caller the writer. The caller holds mu.
 func (w *WAL) handOver() {
 	if len(w.queue) > 0 {
 		w.queue[0].wake <- true
@@ -108,9 +109,8 @@ func (w *WAL) handOver() {
 	}
 }
 
-// takeBatch removes from the queue what goes into one round: at most one
-// request of a group, so that each is checked against a settled state, and no
-// more bytes than one sync should carry.
+// takeBatch dequeues the requests for one round: at most MaxSyncBytes, and at most one
+// per group, so that each is checked against the result of the previous one.
 func (w *WAL) takeBatch() []*request {
 	n, bytes := 0, int64(0)
 take:
@@ -135,22 +135,22 @@ take:
 	return w.round.batch
 }
 
-// write is one round: check, find room, write, sync, publish. It sets the err
-// of every request.
+// write runs one round: check, select a file, write, sync, publish. It sets err in every
+// request.
 func (w *WAL) write(batch []*request) {
 	accepted, total := w.round.accept(batch)
 	if len(accepted) == 0 {
 		return
 	}
-	defer w.wrote(w.writes())
-	target, err := w.room(total, accepted)
+	defer w.endWrite(w.beginWrite())
+	target, err := w.fileFor(total, accepted)
 	if full(err) {
-		// Votes and cuts may still use the reserve of the present file.
+		// Votes and truncations may still use the reserve of the current file.
 		accepted, total = w.round.refuse(accepted, err)
 		if len(accepted) == 0 {
 			return
 		}
-		target, err = w.room(total, accepted)
+		target, err = w.fileFor(total, accepted)
 	}
 	if err != nil {
 		if !full(err) && !errors.Is(err, ErrFailed) {
@@ -176,15 +176,15 @@ func (w *WAL) write(batch []*request) {
 	w.publish(target, accepted)
 }
 
-// full tells that there is no space or file descriptor for a new file, which is
-// harmless, from a write or sync that has failed for whatever reason.
+// full reports whether a new file could not be created for lack of space or file
+// descriptors. Unlike a failed write or sync, this is recoverable.
 func full(err error) bool {
 	return (errors.Is(err, vfs.ErrNoSpace) || errors.Is(err, vfs.ErrNoFiles)) && !errors.Is(err, ErrFailed)
 }
 
-// room returns the file that takes total more bytes: the present one or a new
-// one. The new file is not yet part of the log.
-func (w *WAL) room(total int64, accepted []*request) (*file, error) {
+// fileFor returns a file with space for total more bytes: the current one, or a new one
+// that is not yet part of the log.
+func (w *WAL) fileFor(total int64, accepted []*request) (*file, error) {
 	cur, reserve := w.cur, int64(0)
 	for _, r := range accepted {
 		if !r.control() {
@@ -207,8 +207,8 @@ func (w *WAL) room(total int64, accepted []*request) (*file, error) {
 	return w.nextFile(cur.seq+1, max(need, w.opts.FileSize))
 }
 
-// flush writes the round and syncs. SkipSync is for entries only: files are
-// removed because of cuts and copies, and a vote is a vote.
+// flush writes and syncs the round. SkipSync applies only to entries: votes must be
+// durable, and so must truncations and copies before files are removed.
 func (w *WAL) flush(f *file, accepted []*request) error {
 	n, err := f.WritevAt(w.round.buffers(), f.end)
 	if err != nil {
@@ -233,7 +233,7 @@ func (w *WAL) sync(f *file) error {
 	return nil
 }
 
-// fail latches an error and returns what callers get to see.
+// fail puts the log in the failed state and returns the error for callers.
 func (w *WAL) fail(cause error) error {
 	err := fmt.Errorf("%w: %w", ErrFailed, cause)
 	w.mu.Lock()
@@ -261,5 +261,153 @@ func (w *WAL) publish(f *file, accepted []*request) {
 		locs = locs[r.group.publish(r, locs):]
 	}
 	w.round.reset()
-	w.makeAhead(f)
+	w.precreate(f)
+}
+
+// smallData is the size up to which a payload is copied into the arena, to pass fewer
+// vectors to the kernel.
+const smallData = 1 << 10
+
+var padding [frameAlign]byte
+
+// round collects the bytes of one write. Headers and small payloads are in the arena;
+// large payloads are written from the caller's memory. A round is reused to avoid
+// allocation.
+type round struct {
+	batch    []*request
+	accepted []*request
+
+	file  *file
+	off   int64 // offset of the next frame
+	arena []byte
+	mark  int // start of the arena bytes that are not in vec yet
+	vec   [][]byte
+	locs  []loc // entry locations, in order
+}
+
+// accept selects the requests that are valid in the state of their groups, and sets the
+// result of the others.
+func (r *round) accept(batch []*request) (accepted []*request, total int64) {
+	r.accepted = r.accepted[:0]
+	for _, q := range batch {
+		proceed, err := q.group.check(q)
+		if q.err = err; !proceed {
+			continue
+		}
+		r.accepted = append(r.accepted, q)
+		total += q.size()
+	}
+	return r.accepted, total
+}
+
+// refuse fails the entries and keeps the control requests.
+func (r *round) refuse(accepted []*request, err error) (rest []*request, total int64) {
+	rest = accepted[:0]
+	for _, q := range accepted {
+		if q.control() {
+			rest = append(rest, q)
+			total += q.size()
+		} else {
+			q.err = err
+		}
+	}
+	return rest, total
+}
+
+func (r *round) refuseAll(accepted []*request, err error) {
+	for _, q := range accepted {
+		q.err = err
+	}
+	r.reset()
+}
+
+func (r *round) begin(f *file) {
+	r.file, r.off = f, f.end
+}
+
+// add puts the frames of one request into the round.
+func (r *round) add(q *request) {
+	if q.control() {
+		h := frame{kind: q.kind, group: q.group.id, index: q.index}
+		r.frame(&h, q.data)
+		return
+	}
+	for i, l := range q.logs {
+		h := frame{kind: q.kind, logType: uint8(l.Type), group: q.group.id,
+			index: l.Index, term: l.Term, time: unixNano(l.AppendedAt),
+			dataSum: q.sums[i], length: uint32(len(l.Data)), ext: uint16(len(l.Extensions))}
+		off := r.off
+		r.put(&h, l.Data, l.Extensions)
+		r.locs = append(r.locs, loc{file: r.file, off: uint32(off), size: uint32(r.off - off)})
+	}
+}
+
+// frame computes the data checksum and adds the frame.
+func (r *round) frame(h *frame, data []byte) {
+	h.length, h.dataSum = uint32(len(data)), dataSum(data, nil)
+	r.put(h, data, nil)
+}
+
+func (r *round) put(h *frame, data, ext []byte) {
+	h.durable = uint32(r.file.durable)
+	at := len(r.arena)
+	r.arena = append(r.arena, make([]byte, frameHeaderSize)...)
+	h.put(r.arena[at:], r.file.salt)
+	if len(data) <= smallData {
+		r.arena = append(r.arena, data...)
+	} else {
+		r.cutVec()
+		r.vec = append(r.vec, data)
+	}
+	r.arena = append(r.arena, ext...)
+	size := h.size()
+	pad := size - frameHeaderSize - int64(len(data)) - int64(len(ext))
+	r.arena = append(r.arena, padding[:pad]...)
+	r.off += size
+}
+
+// cutVec appends the new part of the arena to vec. If the arena is reallocated later,
+// the vector keeps the old array, which no longer changes.
+func (r *round) cutVec() {
+	if r.mark < len(r.arena) {
+		r.vec = append(r.vec, r.arena[r.mark:len(r.arena):len(r.arena)])
+		r.mark = len(r.arena)
+	}
+}
+
+func (r *round) buffers() [][]byte {
+	r.cutVec()
+	return r.vec
+}
+
+// reset clears the round and drops its references to callers' memory.
+func (r *round) reset() {
+	clear(r.vec)
+	clear(r.locs)
+	clear(r.accepted)
+	r.vec, r.locs, r.accepted = r.vec[:0], r.locs[:0], r.accepted[:0]
+	if cap(r.arena) > 4<<20 {
+		r.arena = nil
+	}
+	r.arena, r.mark, r.file = r.arena[:0], 0, nil
+}
+
+func unixNano(t time.Time) int64 {
+	if t.IsZero() {
+		return 0
+	}
+	return t.UnixNano()
+}
+
+func fromUnixNano(n int64) time.Time {
+	if n == 0 {
+		return time.Time{}
+	}
+	return time.Unix(0, n)
+}
+
+// toLog fills l from a frame.
+func (f *frame) toLog(data, ext []byte, l *raft.Log) {
+	*l = raft.Log{Index: f.index, Term: f.term, Type: raft.LogType(f.logType),
+		Data: data, Extensions: ext, AppendedAt: fromUnixNano(f.time)}
 }

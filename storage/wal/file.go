@@ -35,17 +35,17 @@ type file struct {
 	seq  uint64
 	salt uint32
 
-	end     int64 // where the next frame goes
+	end     int64 // offset of the next frame
 	durable int64 // everything before it is synced
 	limit   int64 // reserved size
 
-	live      atomic.Int64 // entries that some group still has here
+	live      atomic.Int64 // entries in this file that a group still needs
 	liveBytes atomic.Int64
 	refs      atomic.Int64 // readers, plus one while the log owns the file
 }
 
-// createFile makes a file that is durable with its header and reserved space.
-// A full disk shows here, before anything is written to the log.
+// createFile creates a durable file with its header and preallocated space. A full disk
+// is detected here, before anything is appended.
 func createFile(fs vfs.FS, dir string, seq uint64, size int64, salt uint32) (*file, error) {
 	name := fileName(dir, seq)
 	f, err := fs.Create(name)
@@ -63,7 +63,7 @@ func createFile(fs vfs.FS, dir string, seq uint64, size int64, salt uint32) (*fi
 		err = fs.SyncDir(dir)
 	}
 	if err != nil {
-		// What remains of it holds nothing; recovery would remove it, too.
+		// The file holds no frames; recovery removes it if this fails.
 		_ = f.Close()
 		_ = fs.Remove(name)
 		return nil, fmt.Errorf("wal: new file %s: %w", name, err)
@@ -74,8 +74,8 @@ func createFile(fs vfs.FS, dir string, seq uint64, size int64, salt uint32) (*fi
 	return out, nil
 }
 
-// openFile opens an existing file. blank is true when creation was interrupted
-// before the header got durable: such a file holds nothing.
+// openFile opens an existing file. blank is true if its creation was interrupted before
+// the header was durable, so that it holds no frames.
 func openFile(fs vfs.FS, dir string, seq uint64) (f *file, blank bool, err error) {
 	name := fileName(dir, seq)
 	h, err := fs.OpenFile(name)
@@ -139,13 +139,13 @@ func isZero(f vfs.File, from, to int64) (bool, error) {
 	return true, nil
 }
 
-// hold adds or removes an entry of the given frame size.
+// hold adds n live entries of the given frame size; n may be negative.
 func (f *file) hold(n int64, bytes int64) {
 	f.live.Add(n)
 	f.liveBytes.Add(n * bytes)
 }
 
-// release gives up a reference and closes the file with the last one.
+// release drops a reference and closes the file with the last one.
 func (f *file) release() error {
 	if f.refs.Add(-1) == 0 {
 		return f.Close()
@@ -153,7 +153,7 @@ func (f *file) release() error {
 	return nil
 }
 
-// read reads and checks one frame, whose place and size are known.
+// read reads and verifies the frame of the given size at off.
 func (f *file) read(off int64, size int64) (h frame, data, ext []byte, err error) {
 	buf := make([]byte, size)
 	if _, err := f.ReadAt(buf, off); err != nil {
@@ -161,7 +161,7 @@ func (f *file) read(off int64, size int64) (h frame, data, ext []byte, err error
 	}
 	h, ok := getFrame(buf, f.salt)
 	if !ok || h.size() != size {
-		return h, nil, nil, corrupt(f.name, off, "frame header")
+		return h, nil, nil, corrupt(f.name, off, "invalid frame header")
 	}
 	end := frameHeaderSize + int(h.length)
 	data = buf[frameHeaderSize:end:end]
@@ -169,7 +169,7 @@ func (f *file) read(off int64, size int64) (h frame, data, ext []byte, err error
 		ext = buf[end : end+int(h.ext) : end+int(h.ext)]
 	}
 	if dataSum(data, ext) != h.dataSum {
-		return h, nil, nil, corrupt(f.name, off, "checksum of the data")
+		return h, nil, nil, corrupt(f.name, off, "data checksum mismatch")
 	}
 	return h, data, ext, nil
 }

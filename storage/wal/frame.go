@@ -22,14 +22,14 @@ const (
 
 // The kinds of frames.
 const (
-	kindRoll   = 1 + iota // first in a file: index = previous file, term = its end, time = state frames that follow
-	kindState             // group as of the begin of the file: index = first, term = next, data = pairs
-	kindEntry             // one log entry
-	kindCopy              // an entry again, moved forward out of an old file
-	kindCut               // entries below index are gone
-	kindTrunc             // entries from index on are gone
-	kindStable            // data = pairs of the stable store
-	kindDrop              // the group is gone, with its stable store
+	kindRoll           = 1 + iota // first frame of a file: index = previous file, term = its end, time = number of state frames
+	kindState                     // group state at the start of the file: index = first, term = next, data = pairs
+	kindEntry                     // one log entry
+	kindCopy                      // entry copied forward from an old file
+	kindTruncatePrefix            // removes the entries below index
+	kindTruncateSuffix            // removes the entries from index on
+	kindStable                    // data = pairs of the stable store
+	kindDrop                      // removes the group and its stable store
 )
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
@@ -38,23 +38,22 @@ var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 type frame struct {
 	dataSum uint32 // CRC32C of data and extension
 	length  uint32 // bytes of data
-	ext     uint16 // bytes of extension, behind the data
+	ext     uint16 // bytes of extension, after the data
 	kind    uint8
 	logType uint8
 	group   uint32
 
-	// durable is an offset in the same file: everything before it was synced
-	// when this frame was written. So a valid frame whose durable mark lies
-	// behind a bad place proves that the bad place had been good once: that is
-	// damage, not a torn write.
+	// durable is the offset up to which the file was synced when this frame was written.
+	// If it lies beyond an invalid frame, that frame was once durable, which indicates
+	// corruption rather than a torn write.
 	durable uint32
 
 	index uint64
 	term  uint64
-	time  int64 // of appending, nanoseconds since 1970; 0 = none
+	time  int64 // append time in Unix nanoseconds; 0 = none
 }
 
-// size is what the frame takes in the file.
+// size returns the number of bytes that the frame takes in the file.
 func (f *frame) size() int64 { return frameSize(int64(f.length), int64(f.ext)) }
 
 func frameSize(length, ext int64) int64 {
@@ -62,8 +61,8 @@ func frameSize(length, ext int64) int64 {
 	return (n + frameAlign - 1) &^ (frameAlign - 1)
 }
 
-// put writes the header to b. The salt of the file goes into its checksum:
-// nothing but a frame written to this file passes for one.
+// put encodes the header into b. The checksum includes the file's salt, so that message
+// payloads and frames of other files are never mistaken for frames of this file.
 func (f *frame) put(b []byte, salt uint32) {
 	_ = b[frameHeaderSize-1]
 	binary.LittleEndian.PutUint32(b[4:], f.dataSum)
@@ -78,7 +77,7 @@ func (f *frame) put(b []byte, salt uint32) {
 	binary.LittleEndian.PutUint32(b, crc32.Update(salt, castagnoli, b[4:frameHeaderSize]))
 }
 
-// getFrame reads a header; ok is false when there is none.
+// getFrame decodes a header; ok is false if it is invalid.
 func getFrame(b []byte, salt uint32) (f frame, ok bool) {
 	if len(b) < frameHeaderSize || b[14] < kindRoll || b[14] > kindDrop {
 		return f, false
@@ -116,7 +115,7 @@ func putFileHeader(seq uint64, salt uint32) []byte {
 }
 
 var (
-	errHeader  = errors.New("damaged file header")
+	errHeader  = errors.New("corrupt file header")
 	errVersion = errors.New("unsupported format version")
 )
 
@@ -128,7 +127,7 @@ func getFileHeader(b []byte, seq uint64) (salt uint32, err error) {
 		b[4] = fileVersion
 		sum := crc32.Checksum(b[:20], castagnoli)
 		if b[4] = v; binary.LittleEndian.Uint32(b[20:]) == sum {
-			return 0, errHeader // it was ours: the byte itself is damaged
+			return 0, errHeader // only the version byte is corrupt
 		}
 		return 0, errVersion
 	}

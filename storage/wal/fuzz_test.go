@@ -53,8 +53,8 @@ func FuzzRecover(f *testing.F) {
 		return b
 	}
 	f.Add(program([12]byte{kindRoll, 0, 0, 0, 0, 1}, [12]byte{kindState, 0, 1, 2, 5}, [12]byte{kindEntry, 0, 1, 5},
-		[12]byte{kindCopy, 0, 1, 2}, [12]byte{kindCopy, 0, 1, 3}, [12]byte{kindCut, 0, 1, 4}, [12]byte{kindCopy, 0, 1, 4}), true)
-	f.Add(program([12]byte{kindRoll, 0, 0, 0, 0, 1}, [12]byte{kindState, 0, 1, 2, 5}, [12]byte{kindTrunc, 0, 1, 3},
+		[12]byte{kindCopy, 0, 1, 2}, [12]byte{kindCopy, 0, 1, 3}, [12]byte{kindTruncatePrefix, 0, 1, 4}, [12]byte{kindCopy, 0, 1, 4}), true)
+	f.Add(program([12]byte{kindRoll, 0, 0, 0, 0, 1}, [12]byte{kindState, 0, 1, 2, 5}, [12]byte{kindTruncateSuffix, 0, 1, 3},
 		[12]byte{kindCopy, 0, 1, 2}, [12]byte{kindDrop, 0, 1}, [12]byte{kindEntry, 0, 1, 7}), true)
 	f.Add(program([12]byte{kindRoll, 0, 0, 0, 0, 1}, [12]byte{kindState, 0, 1, 2, 0, 0, 0, 251}), true)
 	f.Fuzz(func(t *testing.T, body []byte, frames bool) {

@@ -8,32 +8,32 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// Group is the log and the stable store of one Raft group. It implements
-// raft.LogStore, raft.StableStore and raft.MonotonicLogStore.
+// Group is the log and the stable store of one Raft group. It implements raft.LogStore,
+// raft.StableStore and raft.MonotonicLogStore.
 //
-// The Data of stored entries must not change afterwards: the newest ones are
-// served from memory, as the same slices.
+// The Data of a stored entry must not change, because the newest entries are served from
+// memory without copying.
 type Group struct {
 	w  *WAL
 	id uint32
 
 	mu    sync.RWMutex
-	first uint64 // of the log; first == next: it is empty
+	first uint64 // first index; the log is empty if first == next
 	next  uint64
-	locs  []loc // of first..next-1
+	locs  []loc // locations of entries first..next-1
 	bytes uint64
 	cache []raft.Log // the newest entries, up to next-1
 	held  int64      // bytes in cache
 
 	kv       map[string][]byte
-	voteTerm []byte // waits for the candidate, see Set
+	voteTerm []byte // buffered until the candidate is set; see Set
 }
 
-// loc is where an entry is.
+// loc is the location of an entry.
 type loc struct {
 	file *file
 	off  uint32
-	size uint32 // of the frame
+	size uint32 // frame size
 	sum  uint64 // frame bytes of the group before this entry, since Open
 }
 
@@ -43,19 +43,19 @@ var (
 	_ raft.MonotonicLogStore = (*Group)(nil)
 )
 
-// cacheOverhead is what an entry costs in the cache besides its data.
+// cacheOverhead is the estimated memory use of a cached entry without its data.
 const cacheOverhead = 128
 
 // ID returns the id of the group.
 func (g *Group) ID() uint32 { return g.id }
 
-// CheckSpace is [WAL.CheckSpace].
+// CheckSpace calls [WAL.CheckSpace].
 func (g *Group) CheckSpace() error { return g.w.CheckSpace() }
 
-// RetrySpace is [WAL.RetrySpace].
+// RetrySpace calls [WAL.RetrySpace].
 func (g *Group) RetrySpace() error { return g.w.RetrySpace() }
 
-// IsMonotonic says that the log has no holes.
+// IsMonotonic reports that the log has no gaps.
 func (g *Group) IsMonotonic() bool { return true }
 
 // FirstIndex returns the index of the first entry, 0 when there is none.
@@ -78,8 +78,8 @@ func (g *Group) LastIndex() (uint64, error) {
 	return g.next - 1, nil
 }
 
-// GetLog reads an entry, from memory if it is one of the newest. An entry that
-// is not there gives raft.ErrLogNotFound itself.
+// GetLog reads an entry, from memory if it is recent. For an absent entry it returns
+// raft.ErrLogNotFound unwrapped.
 func (g *Group) GetLog(index uint64, l *raft.Log) error {
 	g.mu.RLock()
 	if index < g.first || index >= g.next {
@@ -96,12 +96,12 @@ func (g *Group) GetLog(index uint64, l *raft.Log) error {
 	g.mu.RUnlock()
 
 	h, data, ext, err := at.file.read(int64(at.off), int64(at.size))
-	_ = at.file.release() // a file only read: nothing is lost with a failed close
+	_ = at.file.release() // a failed close after a read loses nothing
 	if err != nil {
 		return err
 	}
 	if h.index != index || h.group != g.id {
-		return corrupt(at.file.name, int64(at.off), fmt.Sprintf("entry %d of group %d, not %d of %d",
+		return corrupt(at.file.name, int64(at.off), fmt.Sprintf("entry %d of group %d, want entry %d of group %d",
 			h.index, h.group, index, g.id))
 	}
 	h.toLog(data, ext, l)
@@ -118,8 +118,7 @@ func (g *Group) Data(index uint64) ([]byte, error) {
 	return l.Data, nil
 }
 
-// Bytes returns what the entries from..to (inclusive, as far as they are
-// there) take on the disk.
+// Bytes returns the disk size of the stored entries with indexes from..to, inclusive.
 func (g *Group) Bytes(from, to uint64) int64 {
 	g.mu.RLock()
 	defer g.mu.RUnlock()
@@ -144,20 +143,19 @@ func (g *Group) StoreLogs(logs []*raft.Log) error {
 	defer r.free()
 	r.logs = logs
 	if n := r.size(); n > maxAppend {
-		return fmt.Errorf("wal: append of %d bytes to group %d is too large", n, g.id)
+		return fmt.Errorf("wal: append of %d bytes to group %d exceeds the limit of %d", n, g.id, maxAppend)
 	}
 	for _, l := range logs {
 		if len(l.Extensions) > maxExtension {
-			return fmt.Errorf("wal: entry %d of group %d: extension of %d bytes", l.Index, g.id, len(l.Extensions))
+			return fmt.Errorf("wal: entry %d of group %d: extension of %d bytes exceeds the limit of %d", l.Index, g.id, len(l.Extensions), maxExtension)
 		}
 		r.sums = append(r.sums, dataSum(l.Data, l.Extensions))
 	}
 	return g.w.submit(r)
 }
 
-// DeleteRange removes the entries lo..hi (inclusive), which must touch an end
-// of the log. It is durable when it returns. Entries that are not there are no
-// error.
+// DeleteRange durably removes the entries lo..hi, inclusive. The range must include the
+// first or the last entry. Absent entries are ignored.
 func (g *Group) DeleteRange(lo, hi uint64) error {
 	g.mu.RLock()
 	first, next := g.first, g.next
@@ -168,13 +166,13 @@ func (g *Group) DeleteRange(lo, hi uint64) error {
 	var r *request
 	switch {
 	case lo <= first:
-		r = newRequest(g, kindCut)
+		r = newRequest(g, kindTruncatePrefix)
 		r.index = min(hi, next-1) + 1
 	case hi >= next-1:
-		r = newRequest(g, kindTrunc)
+		r = newRequest(g, kindTruncateSuffix)
 		r.index = lo
 	default:
-		return fmt.Errorf("wal: delete %d..%d inside of %d..%d", lo, hi, first, next-1)
+		return fmt.Errorf("wal: cannot delete %d..%d from the middle of %d..%d", lo, hi, first, next-1)
 	}
 	err := g.w.submit(r)
 	r.free()
@@ -184,8 +182,7 @@ func (g *Group) DeleteRange(lo, hi uint64) error {
 	return g.w.reclaim()
 }
 
-// Drop removes the group with its stable store, as when it moves away from this
-// node. A group of this id begins anew.
+// Drop removes the group and its stable store. A later group with this ID starts empty.
 func (g *Group) Drop() error {
 	r := newRequest(g, kindDrop)
 	err := g.w.submit(r)
@@ -196,11 +193,11 @@ func (g *Group) Drop() error {
 	return g.w.reclaim()
 }
 
-// blank reports whether there is nothing to remember. For the writer.
+// blank reports whether the group has no state. Writer only.
 func (g *Group) blank() bool { return g.next == 0 && len(g.kv) == 0 }
 
-// check tells whether a request goes into the log; if not, err is its result.
-// For the writer, who alone changes what it reads.
+// check reports whether a request must be written; if not, err is its result. It needs
+// no lock, because only the writer calls it and changes these fields.
 func (g *Group) check(r *request) (proceed bool, err error) {
 	switch r.kind {
 	case kindEntry:
@@ -216,18 +213,18 @@ func (g *Group) check(r *request) (proceed bool, err error) {
 	case kindCopy:
 		for i, l := range r.logs {
 			if l.Index < g.first || l.Index >= g.next || g.locs[l.Index-g.first] != r.from[i] {
-				return false, nil // cut or replaced meanwhile; the caller looks again
+				return false, nil // removed or replaced meanwhile; reclaim retries
 			}
 		}
-	case kindCut:
+	case kindTruncatePrefix:
 		return r.index > g.first && r.index <= g.next, nil
-	case kindTrunc:
+	case kindTruncateSuffix:
 		return r.index >= g.first && r.index < g.next, nil
 	}
 	return true, nil
 }
 
-// publish applies a durable request. It returns how many of locs were its own.
+// publish applies a durable request and returns how many of locs it consumed.
 func (g *Group) publish(r *request, locs []loc) int {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -248,9 +245,9 @@ func (g *Group) publish(r *request, locs []loc) int {
 			g.moveLoc(l.Index, locs[i])
 		}
 		return len(r.logs)
-	case kindCut:
+	case kindTruncatePrefix:
 		g.cut(r.index)
-	case kindTrunc:
+	case kindTruncateSuffix:
 		g.truncate(r.index)
 	case kindDrop:
 		g.drop()
@@ -268,7 +265,7 @@ func (g *Group) addLoc(l loc) {
 	l.file.hold(1, int64(l.size))
 }
 
-// moveLoc records that an entry is elsewhere now.
+// moveLoc records the new location of a copied entry.
 func (g *Group) moveLoc(index uint64, l loc) {
 	old := &g.locs[index-g.first]
 	old.file.hold(-1, int64(old.size))
@@ -318,7 +315,7 @@ func (g *Group) drop() {
 	g.kv = map[string][]byte{}
 }
 
-// trimCache keeps the bytes bounded, and the newest entry in any case.
+// trimCache enforces TailCacheBytes but always keeps the newest entry.
 func (g *Group) trimCache() {
 	for g.held > g.w.opts.TailCacheBytes && len(g.cache) > 1 {
 		g.dropOldest()

@@ -8,21 +8,21 @@ import (
 )
 
 const (
-	// pinnedFiles is how many files there must be before live entries are
-	// copied out of the oldest one.
+	// pinnedFiles is the number of files from which on live entries are copied out of
+	// the oldest one.
 	pinnedFiles = 4
 
-	// copyFraction of a file may be live for it to be worth copying: what is
-	// written again stays a small part of what is given back.
+	// A file is copied forward only if at most 1/copyFraction of it is live, so that the
+	// copy is small compared with the freed space.
 	copyFraction = 8
 )
 
-// reclaim removes the oldest files that no group needs any more. When an idle
-// group holds a few entries in an old file, they are written again, so that it
-// cannot keep everything behind it.
+// reclaim removes the oldest files that no group needs. If an idle group has a few
+// entries in an old file, it copies them forward, so that they do not retain all later
+// files.
 func (w *WAL) reclaim() error {
 	if !w.reclaiming.TryLock() {
-		return nil // somebody is at it
+		return nil // another goroutine is reclaiming
 	}
 	defer w.reclaiming.Unlock()
 	for {
@@ -44,18 +44,18 @@ func (w *WAL) reclaim() error {
 		}
 		if err := w.copyForward(oldest); err != nil {
 			if full(err) {
-				return nil // no harm done: it is tried again
+				return nil // the next call retries
 			}
 			return err
 		}
 		if oldest.live.Load() != 0 {
-			return nil // changed meanwhile; the next call looks again
+			return nil // the log changed meanwhile; the next call retries
 		}
 	}
 }
 
-// removeOldest deletes the first file. One removal is durable before the next
-// begins: recovery takes a hole in the row of files for damage.
+// removeOldest deletes the first file. Each removal is durable before the next starts,
+// because recovery treats a gap in the sequence as corruption.
 func (w *WAL) removeOldest(f *file) error {
 	if w.dirDirty {
 		if err := w.fs.SyncDir(w.dir); err != nil {
@@ -78,7 +78,7 @@ func (w *WAL) removeOldest(f *file) error {
 	return nil
 }
 
-// copyForward appends what is live in f once more.
+// copyForward appends copies of the live entries of f.
 func (w *WAL) copyForward(f *file) error {
 	for _, g := range w.sorted() {
 		r := newRequest(g, kindCopy)
@@ -104,7 +104,7 @@ func (w *WAL) copyForward(f *file) error {
 	return nil
 }
 
-// locsIn collects the places in f that the group needs.
+// locsIn collects the locations of the group's entries in f.
 func (g *Group) locsIn(f *file, out *[]loc) []loc {
 	g.mu.RLock()
 	defer g.mu.RUnlock()

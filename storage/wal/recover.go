@@ -1,8 +1,10 @@
 package wal
 
 import (
+	"encoding/binary"
 	"errors"
 	"fmt"
+	"io"
 	"path"
 	"slices"
 
@@ -21,7 +23,7 @@ func (w *WAL) recover() error {
 		return err
 	}
 	if len(w.files) == 0 && w.opts.MustExist {
-		return fmt.Errorf("%w: %s has no file of it", ErrMissing, w.dir)
+		return fmt.Errorf("%w: no log files in %s", ErrMissing, w.dir)
 	}
 	if len(w.files) == 0 {
 		return w.begin()
@@ -33,12 +35,12 @@ func (w *WAL) recover() error {
 			return err
 		}
 		if empty && i == 0 && f.seq != 1 {
-			return corrupt(f.name, fileHeaderSize, "no frames, but the files before are gone")
+			return corrupt(f.name, fileHeaderSize, "file has no frames and earlier files are missing")
 		}
 		if empty && i > 0 {
-			// Made ahead, or its first write is torn or corrupt.
+			// The file was precreated, or its first write is torn or corrupt.
 			if i != len(w.files)-1 {
-				return corrupt(f.name, fileHeaderSize, "no frames, but files follow")
+				return corrupt(f.name, fileHeaderSize, "file has no frames but is not the last")
 			}
 			if err := w.discard(); err != nil {
 				return err
@@ -52,7 +54,7 @@ func (w *WAL) recover() error {
 	if err := rp.finish(); err != nil {
 		return err
 	}
-	return w.settle()
+	return w.prepareAppend()
 }
 
 func (w *WAL) listFiles() ([]uint64, error) {
@@ -97,7 +99,7 @@ func (w *WAL) openFiles(seqs []uint64) error {
 		}
 		name := fileName(w.dir, seq)
 		if i != len(seqs)-1 {
-			return corrupt(name, 0, "no header, but files follow")
+			return corrupt(name, 0, "file has no header but is not the last")
 		}
 		if err := errors.Join(w.fs.Remove(name), w.fs.SyncDir(w.dir)); err != nil {
 			return fmt.Errorf("wal: %w", err)
@@ -135,11 +137,11 @@ func (w *WAL) discard() error {
 	return nil
 }
 
-// settle makes the last file fit for appending: what follows the end is cut
-// off, so that a later frame can never lead on to old bytes; all that was read
-// becomes durable, since a crash of the process alone leaves it in the page
-// cache; and the space is reserved again.
-func (w *WAL) settle() error {
+// prepareAppend readies the last file for appending. It truncates bytes after the last
+// frame, so that a new frame can never be followed by stale ones. It syncs the file,
+// because after a process crash the data may be only in the page cache. Then it
+// preallocates the space again.
+func (w *WAL) prepareAppend() error {
 	f := w.cur
 	s, err := newScanner(f)
 	if err != nil {
@@ -150,14 +152,14 @@ func (w *WAL) settle() error {
 		return err
 	}
 	if proven {
-		return corrupt(f.name, f.end, "frames that were synced later are valid")
+		return corrupt(f.name, f.end, "invalid frame followed by frames that were synced later")
 	}
 	if dirty {
 		if err := w.saveTail(f, f.end); err != nil {
 			return err
 		}
 		if err := f.Truncate(f.end); err != nil {
-			return fmt.Errorf("wal: cut %s: %w", f.name, err)
+			return fmt.Errorf("wal: truncate %s: %w", f.name, err)
 		}
 	}
 	if err := syncFile(f); err != nil {
@@ -169,7 +171,7 @@ func (w *WAL) settle() error {
 		err = syncFile(f)
 	}
 	if errors.Is(err, vfs.ErrNoSpace) {
-		f.limit = f.end // full: the next append needs a new file, and says so
+		f.limit = f.end // the disk is full; the next append needs a new file and reports it
 		return nil
 	}
 	if err != nil {
@@ -183,8 +185,8 @@ type replay struct {
 	w       *WAL
 	entries int
 
-	// moved has, by group, copies of entries whose first place was in a file
-	// that is gone: a group of the oldest file may begin with such a gap.
+	// moved holds, by group, the copies of entries whose original file was removed. They
+	// fill the gap at the start of the group's log.
 	moved map[uint32]map[uint64]loc
 }
 
@@ -194,7 +196,7 @@ func (rp *replay) file(f *file, i int) (end int64, empty bool, err error) {
 	if err != nil {
 		return 0, false, err
 	}
-	missing := int64(1) // frames of the preamble
+	missing := int64(1) // preamble frames still expected
 	for {
 		h, data, off, ok, err := s.next()
 		if err != nil {
@@ -207,13 +209,13 @@ func (rp *replay) file(f *file, i int) (end int64, empty bool, err error) {
 			return rp.unused(s, off)
 		}
 		if (off == fileHeaderSize) != (h.kind == kindRoll) {
-			return 0, false, corrupt(f.name, off, "misplaced begin of a file")
+			return 0, false, corrupt(f.name, off, "misplaced roll frame")
 		}
 		if h.kind == kindRoll {
 			if i > 0 {
 				prev := rp.w.files[i-1]
 				if h.index != prev.seq || h.term != uint64(prev.end) {
-					return 0, false, corrupt(prev.name, prev.end, fmt.Sprintf("ends here, but %s says at %d", path.Base(f.name), h.term))
+					return 0, false, corrupt(prev.name, prev.end, fmt.Sprintf("frames end here, but %s records the end at %d", path.Base(f.name), h.term))
 				}
 			}
 			missing = h.time
@@ -221,7 +223,7 @@ func (rp *replay) file(f *file, i int) (end int64, empty bool, err error) {
 		}
 		if missing > 0 {
 			if h.kind != kindState {
-				return 0, false, corrupt(f.name, off, "the state of groups is missing")
+				return 0, false, corrupt(f.name, off, "group state frames are missing")
 			}
 			missing--
 		}
@@ -231,20 +233,20 @@ func (rp *replay) file(f *file, i int) (end int64, empty bool, err error) {
 	}
 }
 
-// unused deals with a file that lacks a part of its preamble. Unless something
-// proves that it had one, its first write is treated as torn.
+// unused handles a file with an incomplete preamble. Unless a later frame proves that
+// the preamble was durable, the first write is treated as torn.
 func (rp *replay) unused(s *scanner, off int64) (int64, bool, error) {
 	proven, _, err := s.provenAfter(off)
 	if err != nil {
 		return 0, false, err
 	}
 	if proven {
-		return 0, false, corrupt(s.file.name, off, "frames that were synced later are valid")
+		return 0, false, corrupt(s.file.name, off, "invalid frame followed by frames that were synced later")
 	}
 	return off, true, nil
 }
 
-// apply replays one frame; it returns what is wrong with it, or "".
+// apply replays one frame. It returns a description of the inconsistency, or "".
 func (rp *replay) apply(f *file, h *frame, data []byte, off int64, i int) string {
 	g := rp.w.group(h.group)
 	at := loc{file: f, off: uint32(off), size: uint32(h.size())}
@@ -263,14 +265,14 @@ func (rp *replay) apply(f *file, h *frame, data []byte, off int64, i int) string
 		g.addLoc(at)
 	case kindCopy:
 		rp.copied(g, h.index, at)
-	case kindCut:
+	case kindTruncatePrefix:
 		if h.index <= g.first || h.index > g.next {
-			return fmt.Sprintf("cut of group %d to %d outside of %d..%d", g.id, h.index, g.first, g.next)
+			return fmt.Sprintf("prefix truncation of group %d to %d outside of %d..%d", g.id, h.index, g.first, g.next)
 		}
 		rp.cut(g, h.index)
-	case kindTrunc:
+	case kindTruncateSuffix:
 		if h.index < g.first || h.index >= g.next {
-			return fmt.Sprintf("truncation of group %d to %d outside of %d..%d", g.id, h.index, g.first, g.next)
+			return fmt.Sprintf("suffix truncation of group %d to %d outside of %d..%d", g.id, h.index, g.first, g.next)
 		}
 		rp.truncate(g, h.index)
 	case kindStable:
@@ -285,7 +287,7 @@ func (rp *replay) apply(f *file, h *frame, data []byte, off int64, i int) string
 	return ""
 }
 
-// state takes over or checks the state of a group at the begin of a file.
+// state loads a group's state from the first file, and checks it in later files.
 func (rp *replay) state(g *Group, h *frame, data []byte, i int) string {
 	if h.index > h.term {
 		return fmt.Sprintf("state of group %d: first %d, next %d", g.id, h.index, h.term)
@@ -293,7 +295,7 @@ func (rp *replay) state(g *Group, h *frame, data []byte, i int) string {
 	if i == 0 {
 		g.first, g.next = h.index, h.term
 	} else if g.first != h.index || g.next != h.term {
-		return fmt.Sprintf("group %d has %d..%d, not %d..%d: frames are missing before", g.id, g.first, g.next, h.index, h.term)
+		return fmt.Sprintf("group %d has %d..%d, want %d..%d: earlier frames are missing", g.id, g.first, g.next, h.index, h.term)
 	}
 	clear(g.kv)
 	if err := readPairs(data, g.kv); err != nil {
@@ -302,8 +304,8 @@ func (rp *replay) state(g *Group, h *frame, data []byte, i int) string {
 	return ""
 }
 
-// base is the index of the first entry in locs. During replay it may lie above
-// first: what is between was copied forward and comes later.
+// base returns the index of the first entry in locs. During replay it may exceed first,
+// if the entries in between were copied forward to a later file.
 func (g *Group) base() uint64 { return g.next - uint64(len(g.locs)) }
 
 func (rp *replay) copied(g *Group, index uint64, at loc) {
@@ -385,4 +387,120 @@ func (g *Group) Term(index uint64) (uint64, error) {
 		return 0, err
 	}
 	return l.Term, nil
+}
+
+// scanWindow is the unit of sequential reads.
+const scanWindow = 1 << 20
+
+// scanner walks the frames of one file.
+type scanner struct {
+	file *file
+	size int64
+	off  int64 // offset of the next frame
+	at   int64 // file offset of buf[0]
+	buf  []byte
+}
+
+func newScanner(f *file) (*scanner, error) {
+	size, err := f.Size()
+	if err != nil {
+		return nil, fmt.Errorf("wal: %s: %w", f.name, err)
+	}
+	return &scanner{file: f, size: size, off: fileHeaderSize}, nil
+}
+
+// window returns n bytes at off, valid until the next call; fewer only at the
+// end of the file. n is bounded by the size of the file.
+func (s *scanner) window(off, n int64) ([]byte, error) {
+	n = max(0, min(n, s.size-off))
+	if off >= s.at && off+n <= s.at+int64(len(s.buf)) {
+		return s.buf[off-s.at:][:n], nil
+	}
+	want := min(max(n, scanWindow), s.size-off)
+	if int64(cap(s.buf)) < want {
+		s.buf = make([]byte, want)
+	}
+	s.buf = s.buf[:want]
+	if k, err := s.file.ReadAt(s.buf, off); err != nil && (!errors.Is(err, io.EOF) || int64(k) < want) {
+		s.buf = s.buf[:0]
+		return nil, fmt.Errorf("wal: read %s: %w", s.file.name, err)
+	}
+	s.at = off
+	return s.buf[:n], nil
+}
+
+// next returns the frame at off with its data, which is valid until the next
+// call. ok is false where no valid frame begins.
+func (s *scanner) next() (f frame, data []byte, off int64, ok bool, err error) {
+	b, err := s.window(s.off, frameHeaderSize)
+	if err != nil {
+		return f, nil, 0, false, err
+	}
+	f, ok = getFrame(b, s.file.salt)
+	if !ok || f.size() > s.size-s.off {
+		return f, nil, s.off, false, nil
+	}
+	b, err = s.window(s.off, f.size())
+	if err != nil {
+		return f, nil, 0, false, err
+	}
+	body := b[frameHeaderSize:][:int64(f.length)+int64(f.ext)]
+	if dataSum(body[:f.length], body[f.length:]) != f.dataSum {
+		return f, nil, s.off, false, nil
+	}
+	off = s.off
+	s.off += f.size()
+	return f, body[:f.length], off, true, nil
+}
+
+// provenAfter searches beyond the invalid frame at bad for a frame that proves that bad
+// was synced. dirty reports whether any non-zero byte follows bad.
+func (s *scanner) provenAfter(bad int64) (proven, dirty bool, err error) {
+	for from := bad; from < s.size; from += scanWindow {
+		b, err := s.window(from, scanWindow)
+		if err != nil {
+			return false, false, err
+		}
+		proven, stained, err := s.search(b, from, bad)
+		if err != nil || proven {
+			return proven, true, err
+		}
+		dirty = dirty || stained
+	}
+	return false, dirty, nil
+}
+
+// search is provenAfter for the bytes b at offset from.
+func (s *scanner) search(b []byte, from, bad int64) (proven, dirty bool, err error) {
+	for i := 0; i < len(b); i += frameAlign {
+		word := b[i:min(len(b), i+frameAlign)]
+		if isZeroWord(word) {
+			continue // the two checksums of a frame are never both zero
+		}
+		dirty = true
+		head := b[i:]
+		if len(head) < frameHeaderSize {
+			// The header continues in the next window; a second scanner keeps b valid.
+			rest := scanner{file: s.file, size: min(s.size, from+int64(i)+frameHeaderSize)}
+			if head, err = rest.window(from+int64(i), frameHeaderSize); err != nil {
+				return false, true, err
+			}
+		}
+		if f, ok := getFrame(head, s.file.salt); ok && int64(f.durable) > bad {
+			return true, true, nil
+		}
+	}
+	return false, dirty, nil
+}
+
+func isZeroWord(b []byte) bool {
+	if len(b) == frameAlign {
+		return binary.LittleEndian.Uint64(b) == 0
+	}
+	for _, c := range b {
+		if c != 0 {
+			return false
+		}
+	}
+	return true
 }

@@ -8,16 +8,16 @@ import (
 	"github.com/trivium-mq/trivium/storage/vfs"
 )
 
-// spareFile is the outcome of making a file ahead of need.
+// spareFile is the result of precreating a file.
 type spareFile struct {
 	file *file
 	err  error
 }
 
-// nextFile returns a new file with at least size bytes, made ahead if possible.
+// nextFile returns a new file of at least size bytes, the precreated one if possible.
 func (w *WAL) nextFile(seq uint64, size int64) (*file, error) {
-	if w.making {
-		w.making = false
+	if w.precreating {
+		w.precreating = false
 		s := <-w.spare
 		if s.err == nil && s.file.limit >= size {
 			return s.file, nil
@@ -27,39 +27,40 @@ func (w *WAL) nextFile(seq uint64, size int64) (*file, error) {
 				return nil, err
 			}
 		}
-		// The disk may have been full then, or the file is too small now.
+		// Precreation failed, or the file is too small.
 	}
 	salt, err := w.salt()
 	if err != nil {
 		return nil, err
 	}
 	f, err := createFile(w.fs, w.dir, seq, size, salt)
-	w.made(err)
+	w.noteCreate(err)
 	return f, err
 }
 
-// made notes whether a file could be made.
-func (w *WAL) made(err error) {
+// noteCreate records whether a file could be created.
+func (w *WAL) noteCreate(err error) {
 	switch {
 	case err == nil:
-		w.cramped.Store(nil)
+		w.createErr.Store(nil)
 	case errors.Is(err, vfs.ErrNoSpace) && !w.opts.NoPrecreate:
-		w.cramped.Store(&err)
+		w.createErr.Store(&err)
 	}
 }
 
-// CheckSpace returns an error matching vfs.ErrNoSpace once the next file could not be made,
-// which is tried when the present one is half full: what writes much should stop
-// then, so that the rest is left to what gives space back. It costs an atomic load.
+// CheckSpace returns an error matching vfs.ErrNoSpace if the next file could not be
+// precreated, which is tried when the current file is half full. Publishers should stop
+// then, leaving the rest of the file to operations that free space. It costs one atomic
+// load.
 func (w *WAL) CheckSpace() error {
-	if err := w.cramped.Load(); err != nil {
+	if err := w.createErr.Load(); err != nil {
 		return *err
 	}
 	return nil
 }
 
-// RetrySpace has the next file tried again if it could not be made, in the background,
-// and returns CheckSpace.
+// RetrySpace retries a failed precreation in the background and returns the result of
+// CheckSpace.
 func (w *WAL) RetrySpace() error {
 	if w.CheckSpace() == nil {
 		return nil
@@ -67,11 +68,11 @@ func (w *WAL) RetrySpace() error {
 	w.mu.Lock()
 	free := !w.busy && !w.closed && w.failed == nil
 	if free {
-		w.busy = true // what the writer owns is ours
+		w.busy = true // become the writer
 	}
 	w.mu.Unlock()
 	if free {
-		w.tryAhead()
+		w.retryPrecreate()
 		w.mu.Lock()
 		w.handOver()
 		w.mu.Unlock()
@@ -79,43 +80,43 @@ func (w *WAL) RetrySpace() error {
 	return w.CheckSpace()
 }
 
-// tryAhead is makeAhead after an attempt that has failed. Writer only.
-func (w *WAL) tryAhead() {
-	if w.making {
+// retryPrecreate repeats precreate after a failure. Writer only.
+func (w *WAL) retryPrecreate() {
+	if w.precreating {
 		select {
 		case s := <-w.spare:
 			if s.file != nil {
 				w.spare <- s
 				return
 			}
-			w.making = false
+			w.precreating = false
 		default:
-			return // on its way
+			return // an attempt is in progress
 		}
 	}
-	w.makeAhead(w.cur)
+	w.precreate(w.cur)
 }
 
-// makeAhead has the next file made once the present one is half full.
-func (w *WAL) makeAhead(cur *file) {
-	if w.opts.NoPrecreate || w.making || cur.end < cur.limit/2 {
+// precreate creates the next file in the background once the current one is half full.
+func (w *WAL) precreate(cur *file) {
+	if w.opts.NoPrecreate || w.precreating || cur.end < cur.limit/2 {
 		return
 	}
 	salt, err := w.salt()
 	if err != nil {
-		return // nextFile will meet it again
+		return // nextFile reports the error
 	}
-	w.making = true
+	w.precreating = true
 	w.ahead.Go(func() {
 		f, err := createFile(w.fs, w.dir, cur.seq+1, w.opts.FileSize, salt)
-		w.made(err)
+		w.noteCreate(err)
 		w.spare <- spareFile{f, err}
 	})
 }
 
-// preamble begins a file: where the one before it ends, and the state of every
-// group, so that the files before can be removed without another thought. The
-// first frame counts the others: a file without all of them was never in use.
+// preamble starts a file with the end of the previous file and the state of every group,
+// so that earlier files can be removed. The first frame counts the state frames; a file
+// that lacks any was never in use.
 func (w *WAL) preamble(f *file) {
 	h := frame{kind: kindRoll}
 	if prev := w.cur; prev != f {

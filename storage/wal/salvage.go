@@ -14,47 +14,46 @@ import (
 )
 
 const (
-	// lostSuffix marks the files that Salvage has taken out of the log.
+	// lostSuffix marks the files that Salvage removed from the log.
 	lostSuffix = ".lost"
 
-	// salvageSuffix marks the directory in which the new log is made.
+	// salvageSuffix marks the directory in which the new log is built.
 	salvageSuffix = ".salvage"
 
-	// salvageBatch is how many bytes are written again with one append.
+	// salvageBatch is the size of one append to the new log, in bytes.
 	salvageBatch = 4 << 20
 
-	// keyTerm is the key of hashicorp/raft for the present term.
+	// keyTerm is the key under which hashicorp/raft stores the current term.
 	keyTerm = "CurrentTerm"
 )
 
-// Loss tells what Salvage has given up.
+// Loss describes what Salvage could not recover.
 type Loss struct {
-	File       string   // where the first damage is; "" = there is none, nothing was done
-	Offset     int64    // in File; 0 also where a whole file or what was in it is missing
+	File       string   // file with the first corruption; "" if the log is intact and unchanged
+	Offset     int64    // position in File; 0 if a whole file or its content is missing
 	SavedFiles []string // the files of the old log
 	Groups     []GroupLoss
 }
 
-// GroupLoss is a group of which entries are known to be lost: those behind Last
-// up to Seen.
+// GroupLoss reports that a group lost its entries Last+1 to Seen.
 type GroupLoss struct {
 	Group uint32
-	Last  uint64 // last entry that remains, here or in the checkpoint; 0 = none
-	Seen  uint64 // last entry that is known to have been there
+	Last  uint64 // last remaining entry, in the log or the checkpoint; 0 = none
+	Seen  uint64 // last entry known to have existed
 }
 
-// Salvage makes a damaged log usable: it writes it anew from all frames that are
-// whole, before and behind the damage, and names what is lost. Of each group it
-// keeps the entries that go on without a gap from its checkpoint, whose index is
-// in base (0: from the first entry ever); a group without such entries has only
-// its stable store, and without a checkpoint not even that. It loses acknowledged
-// entries, perhaps also votes: it is for an operator of a single node who has
-// nothing else to go on with. Where a group has other members, it must not vote
-// under its old identity afterwards. The damaged place itself may have been of
-// any group.
+// Salvage rebuilds a corrupt log from all intact frames, before and after the
+// corruption, and reports the loss. For each group it keeps the entries that continue
+// without a gap from the checkpoint index in base (0 means from the first entry). A
+// group without such entries keeps only its stable store, and without a checkpoint it
+// keeps nothing.
 //
-// The old files stay in the directory, under names ending in ".lost". After a
-// crash Salvage can be called again.
+// Salvage loses acknowledged entries and possibly votes, of any group. It is the last
+// resort for a single node. A member of a larger group must not vote under its old
+// identity afterwards.
+//
+// The old files stay in dir with the suffix ".lost". Salvage can be repeated after a
+// crash.
 func Salvage(fs vfs.FS, dir string, base map[uint32]uint64, opts Options) (Loss, error) {
 	w, err := Open(fs, dir, opts)
 	if err == nil {
@@ -67,7 +66,7 @@ func Salvage(fs vfs.FS, dir string, base map[uint32]uint64, opts Options) (Loss,
 	if err != nil {
 		return Loss{}, fmt.Errorf("wal: salvage: %w", err)
 	}
-	s := salvage{fs: fs, dir: dir, base: base, groups: map[uint32]*remains{}}
+	s := salvage{fs: fs, dir: dir, base: base, groups: map[uint32]*salvagedGroup{}}
 	err = s.run(opts)
 	for _, f := range s.files {
 		err = errors.Join(err, f.release())
@@ -84,10 +83,10 @@ type salvage struct {
 	base   map[uint32]uint64
 	loss   Loss
 	files  []*file
-	groups map[uint32]*remains
+	groups map[uint32]*salvagedGroup
 }
 
-// run reads all files and writes what is usable to new ones.
+// run reads all files and writes the usable frames to new ones.
 func (s *salvage) run(opts Options) error {
 	seqs, err := listSeqs(s.fs, s.dir)
 	if err != nil {
@@ -109,19 +108,19 @@ func (s *salvage) run(opts Options) error {
 			return err
 		}
 	}
-	s.note(s.dir, 0) // nothing is damaged: something must be missing
+	s.note(s.dir, 0) // if no frame is corrupt, something is missing
 	return s.rebuild(seqs, opts)
 }
 
-// note remembers the first damage.
+// note records the first corruption.
 func (s *salvage) note(name string, off int64) {
 	if s.loss.File == "" {
 		s.loss.File, s.loss.Offset = name, off
 	}
 }
 
-// open opens a file, also one with a damaged header, as long as its salt may be
-// right: with a wrong one no frame will be found. It returns nil for a blank one.
+// open opens a file even if its header is corrupt. If the salt is wrong, no frame will
+// be found. It returns nil for a blank file.
 func (s *salvage) open(seq uint64) (*file, error) {
 	f, _, err := openFile(s.fs, s.dir, seq)
 	if !errors.Is(err, ErrCorrupt) {
@@ -148,7 +147,7 @@ func (s *salvage) open(seq uint64) (*file, error) {
 	return f, nil
 }
 
-// saltOf returns the salt of a damaged header, which it mends if it is one bit.
+// saltOf returns the salt of a corrupt header, correcting a single-bit error.
 func saltOf(head []byte, seq uint64) uint32 {
 	for i := range 8 * fileHeaderSize {
 		head[i/8] ^= 1 << (i % 8)
@@ -161,7 +160,7 @@ func saltOf(head []byte, seq uint64) uint32 {
 	return binary.LittleEndian.Uint32(head[16:])
 }
 
-// read takes in all whole frames of a file.
+// read applies all intact frames of a file.
 func (s *salvage) read(f *file) error {
 	sc, err := newScanner(f)
 	if err != nil {
@@ -204,7 +203,7 @@ func (s *salvage) apply(f *file, h *frame, data []byte, off int64) error {
 	}
 	r := s.groups[h.group]
 	if r == nil || h.kind == kindDrop {
-		r = &remains{at: map[uint64]loc{}, kv: map[string][]byte{}}
+		r = &salvagedGroup{at: map[uint64]loc{}, kv: map[string][]byte{}}
 		s.groups[h.group] = r
 	}
 	if err := r.apply(h, data, loc{file: f, off: uint32(off), size: uint32(h.size())}); err != nil {
@@ -213,15 +212,15 @@ func (s *salvage) apply(f *file, h *frame, data []byte, off int64) error {
 	return nil
 }
 
-// remains is what is left of a group.
-type remains struct {
-	floor uint64 // entries before were cut off
-	next  uint64 // behind the last entry
+// salvagedGroup is the recoverable state of a group.
+type salvagedGroup struct {
+	floor uint64 // entries below were truncated
+	next  uint64 // index after the last entry
 	at    map[uint64]loc
 	kv    map[string][]byte
 }
 
-func (r *remains) apply(h *frame, data []byte, at loc) error {
+func (r *salvagedGroup) apply(h *frame, data []byte, at loc) error {
 	switch h.kind {
 	case kindState:
 		r.truncate(h.term)
@@ -237,9 +236,9 @@ func (r *remains) apply(h *frame, data []byte, at loc) error {
 		r.at[h.index], r.next = at, h.index+1
 	case kindCopy:
 		r.at[h.index], r.next = at, max(r.next, h.index+1)
-	case kindCut:
+	case kindTruncatePrefix:
 		r.floor, r.next = max(r.floor, h.index), max(r.next, h.index)
-	case kindTrunc:
+	case kindTruncateSuffix:
 		r.truncate(h.index)
 	case kindStable:
 		return readPairs(data, r.kv)
@@ -248,7 +247,7 @@ func (r *remains) apply(h *frame, data []byte, at loc) error {
 }
 
 // truncate forgets the entries from index on.
-func (r *remains) truncate(index uint64) {
+func (r *salvagedGroup) truncate(index uint64) {
 	if index >= r.next {
 		return
 	}
@@ -256,9 +255,9 @@ func (r *remains) truncate(index uint64) {
 	r.next = index
 }
 
-// usable returns the entries first..next-1 that go on from a checkpoint, or up to it, without
-// a gap; first == next: there are none.
-func (r *remains) usable(base uint64) (first, next uint64) {
+// usable returns the gapless range first..next-1 of entries around the checkpoint index
+// base. It is empty if first == next.
+func (r *salvagedGroup) usable(base uint64) (first, next uint64) {
 	has := func(i uint64) bool {
 		_, ok := r.at[i]
 		return ok && i >= max(r.floor, 1)
@@ -273,8 +272,8 @@ func (r *remains) usable(base uint64) (first, next uint64) {
 	return first, next
 }
 
-// rebuild writes the new log beside the old one, under higher numbers, and then
-// puts it in its place. Until the last step of that, Open refuses what there is.
+// rebuild writes the new log in a sibling directory with higher sequence numbers, then
+// swaps the files. Open rejects every intermediate state.
 func (s *salvage) rebuild(seqs []uint64, opts Options) error {
 	dir := s.dir + salvageSuffix
 	if err := s.fs.MkdirAll(dir); err != nil {
@@ -317,9 +316,9 @@ func (s *salvage) rebuild(seqs []uint64, opts Options) error {
 	return err
 }
 
-// writeTo writes the stable store and the entries first..next-1. The store comes
-// first: an entry may be too large for the first file, which must not stay empty.
-func (r *remains) writeTo(g *Group, first, next uint64) error {
+// writeTo writes the stable store and the entries first..next-1. The store comes first,
+// because the first file must not stay empty if an entry is too large for it.
+func (r *salvagedGroup) writeTo(g *Group, first, next uint64) error {
 	if err := g.setPairs(appendPairs(nil, r.kv)); err != nil {
 		return err
 	}
@@ -342,15 +341,15 @@ func (r *remains) writeTo(g *Group, first, next uint64) error {
 			logs, size = nil, 0
 		}
 	}
-	// The frame with the newest term may be among the lost ones.
+	// The frame with the newest term may have been lost.
 	if v := r.kv[keyTerm]; first == next || len(v) == 8 && binary.BigEndian.Uint64(v) >= term {
 		return nil
 	}
 	return g.SetUint64([]byte(keyTerm), term)
 }
 
-// moveIn puts the new files beside the old ones, the last one first: as long as
-// one lacks there is a hole in the row.
+// moveIn moves the new files into the log directory in reverse order, so that the
+// sequence has a gap until all have arrived.
 func (s *salvage) moveIn(dir string) error {
 	seqs, err := listSeqs(s.fs, dir)
 	if err != nil {

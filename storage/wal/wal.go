@@ -1,18 +1,14 @@
-// Package wal is the node's write-ahead log: one sequence of files that holds
-// the log entries, terms and votes of every Raft group of the node.
+// Package wal is the node's write-ahead log: one sequence of files that holds the log
+// entries, terms and votes of every Raft group of the node (docs/formats/wal.md).
 //
-// There is no writer goroutine. Whoever appends first while nobody writes
-// becomes the writer and takes along what others queue meanwhile; one pwritev
-// and one fdatasync then serve all of them. A test that appends from one
-// goroutine therefore meets no other one, and the same calls give the same
-// bytes.
+// There is no writer goroutine. The first caller to find the log idle becomes the writer
+// and also writes the requests that others queue meanwhile, with one pwritev and one
+// fdatasync (group commit). Appends from a single goroutine are therefore deterministic.
 //
-// A failed write or sync is final: the kernel may have dropped the pages, so
-// every later append fails with [ErrFailed], and the process should stop. A
-// full disk is not such a failure: space is reserved file by file, ahead of the
-// writes; when that is impossible, the append fails with an error matching
-// vfs.ErrNoSpace before anything is written. So does it, with vfs.ErrNoFiles,
-// when the next file cannot be opened for lack of file descriptors.
+// A failed write or sync is final, because the kernel may have dropped the pages: every
+// later append fails with [ErrFailed], and the process should stop. A full disk is not
+// such a failure. Files are preallocated; if that is impossible, the append fails before
+// writing anything, with an error matching vfs.ErrNoSpace or vfs.ErrNoFiles.
 package wal
 
 import (
@@ -32,15 +28,14 @@ import (
 )
 
 var (
-	// ErrFailed is returned by everything that writes, after a write or sync
-	// has failed. It is final.
-	ErrFailed = errors.New("wal: failed")
+	// ErrFailed is returned by all writes after a write or sync has failed.
+	ErrFailed = errors.New("wal: log failed after a write error")
 
-	// ErrCorrupt says that a place in the log is damaged that had been good
-	// once. The message names file and offset.
-	ErrCorrupt = errors.New("wal: damaged")
+	// ErrCorrupt reports that data that was once durable is invalid. The message names
+	// the file and offset.
+	ErrCorrupt = errors.New("wal: corrupt log")
 
-	// ErrMissing says that there is no log where there must be one.
+	// ErrMissing is returned if Options.MustExist is set and there is no log.
 	ErrMissing = errors.New("wal: the log is missing")
 
 	// ErrVersion is returned for files of an unknown format version.
@@ -50,10 +45,9 @@ var (
 	ErrClosed = errors.New("wal: closed")
 )
 
-// Options are the settings of a log. The zero value is good.
+// Options configures a WAL. The zero value selects the defaults.
 type Options struct {
-	// MustExist makes Open fail with ErrMissing instead of making a log where
-	// there is none: the owner knows that there has been one.
+	// MustExist makes Open fail with ErrMissing instead of creating a new log.
 	MustExist bool
 
 	// FileSize is the reserved size of a file in bytes; default 64 MiB. A round
@@ -68,27 +62,26 @@ type Options struct {
 	// memory for replication; default 8 MiB.
 	TailCacheBytes int64
 
-	// NoPrecreate makes new files be created when they are needed, instead of by a
-	// goroutine beforehand. For deterministic tests.
+	// NoPrecreate creates new files on demand instead of in the background, for
+	// deterministic tests.
 	NoPrecreate bool
 
-	// SkipSync returns from an append of entries before they are on the disk:
-	// the setting durability = "os". A power loss then loses acknowledged
-	// entries, but never leaves a hole.
+	// SkipSync acknowledges entries before they are synced (durability = "os"). A power
+	// loss may then lose acknowledged entries, but never leaves a gap.
 	SkipSync bool
 
-	// Rand gives the salts of files; default crypto/rand.
+	// Rand generates the salts of files; default crypto/rand.
 	Rand io.Reader
 
 	// Now is used to time syncs; default time.Now.
 	Now func() time.Time
 
-	// SlowWrite is how long a round of writing takes, with its sync, that is slow (WAL.Slow);
-	// default 1 s.
+	// SlowWrite is the duration from which a write and its sync count as slow (see
+	// WAL.Slow); default 1 s.
 	SlowWrite time.Duration
 
-	// OnFailure is called once, with the error that makes the log fail, before
-	// the append that met it returns.
+	// OnFailure is called once with the error that fails the log, before the failing
+	// append returns.
 	OnFailure func(error)
 
 	// firstSeq is the number of the first file of a new log; default 1.
@@ -98,12 +91,12 @@ type Options struct {
 const (
 	minFileSize = 4 << 10
 
-	// maxReserve bounds what reserve returns.
+	// maxReserve limits the result of reserve.
 	maxReserve = 64 << 10
 )
 
-// reserve is the room at the end of a file that entries leave to frames which
-// must get through on a full disk: votes, and the cuts that give space back.
+// reserve returns the space at the end of a file that entries may not use. It lets votes
+// and truncations, which free space, succeed on a full disk.
 func (o *Options) reserve() int64 { return min(o.FileSize/16, maxReserve) }
 
 func (o Options) withDefaults() Options {
@@ -136,39 +129,39 @@ type WAL struct {
 	dir  string
 	opts Options
 	lock io.Closer
-	// requests are those not in use. Each log has its own: a channel of one does not get
-	// out of the bubble of a test (testing/synctest) by way of another.
+	// requests pools unused requests. The pool is per log, so that a channel cannot
+	// escape from one testing/synctest bubble to another.
 	requests sync.Pool
 
 	mu     sync.Mutex
 	idle   sync.Cond // signalled when busy ends
 	groups map[uint32]*Group
 	queue  []*request
-	busy   bool // somebody is the writer
+	busy   bool // a caller is the writer
 	closed bool
 	failed error
 	files  []*file // oldest first; the last one is written to
 
-	reclaiming sync.Mutex // held by the one that removes files
+	reclaiming sync.Mutex // held while files are removed
 	dirDirty   bool       // a removal is not yet durable; under reclaiming
 
 	// Owned by the writer.
-	cur    *file // the one that is written to
-	round  round
-	spare  chan spareFile // cap 1: the file that is being made ahead
-	making bool
-	ahead  sync.WaitGroup
+	cur         *file // file being appended to
+	round       round
+	spare       chan spareFile // capacity 1; receives the precreated file
+	precreating bool
+	ahead       sync.WaitGroup
 
-	cramped atomic.Pointer[error] // why the next file could not be made; nil: it could, or is not due
+	createErr atomic.Pointer[error] // why the next file could not be created, or nil
 
 	recovery Recovery
 	syncs    atomic.Int64
 	syncTime atomic.Int64
 	appended atomic.Int64
-	pace     pace
+	times    writeTimes
 }
 
-// Recovery tells what Open found.
+// Recovery describes what Open found.
 type Recovery struct {
 	Files       int
 	Entries     int
@@ -178,10 +171,10 @@ type Recovery struct {
 // Stats are counters since Open.
 type Stats struct {
 	Syncs         int64
-	SyncTime      time.Duration // spent in syncs, in all
+	SyncTime      time.Duration // total time spent in syncs
 	AppendedBytes int64
 	Files         int
-	FileBytes     int64 // reserved on the disk by the files
+	FileBytes     int64 // disk space reserved by the files
 }
 
 // Open opens the log in dir, makes it if there is none, and recovers it. An invalid
@@ -201,7 +194,7 @@ func Open(fs vfs.FS, dir string, opts Options) (*WAL, error) {
 		spare:  make(chan spareFile, 1),
 	}
 	w.idle.L = &w.mu
-	w.pace.opened = w.opts.Now()
+	w.times.opened = w.opts.Now()
 	if err := w.recover(); err != nil {
 		w.closeFiles()
 		return nil, errors.Join(err, lock.Close())
@@ -226,18 +219,18 @@ func (w *WAL) group(id uint32) *Group {
 	return g
 }
 
-// Groups returns the ids of the groups that have ever been asked for or were
-// found on the disk, in ascending order.
+// Groups returns the IDs of all groups that were requested or found on disk, in
+// ascending order.
 func (w *WAL) Groups() []uint32 {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return slices.Sorted(maps.Keys(w.groups))
 }
 
-// Recovery tells what Open found.
+// Recovery returns what Open found.
 func (w *WAL) Recovery() Recovery { return w.recovery }
 
-// Err returns the error that has made the log fail, or nil.
+// Err returns the error that failed the log, or nil.
 func (w *WAL) Err() error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -260,8 +253,8 @@ func (w *WAL) Stats() Stats {
 	return s
 }
 
-// Close waits for the append that is on its way, syncs, and closes the files.
-// Appends that are still queued return ErrClosed.
+// Close waits for the current write, syncs and closes the files. Queued appends return
+// ErrClosed.
 func (w *WAL) Close() error {
 	w.mu.Lock()
 	if w.closed {
@@ -275,12 +268,12 @@ func (w *WAL) Close() error {
 	failed := w.failed
 	w.mu.Unlock()
 
-	w.reclaiming.Lock() // waits for whoever removes files
+	w.reclaiming.Lock() // wait for reclaim
 	defer w.reclaiming.Unlock()
 	w.ahead.Wait()
 	var err error
-	if w.making {
-		// It stays on the disk, empty; the next Open removes it.
+	if w.precreating {
+		// The empty file stays on disk; the next Open removes it.
 		if s := <-w.spare; s.file != nil {
 			err = s.file.release()
 		}
@@ -301,7 +294,7 @@ func (w *WAL) closeFiles() error {
 	return err
 }
 
-// salt draws the salt of a new file.
+// salt generates the salt of a new file.
 func (w *WAL) salt() (uint32, error) {
 	var b [4]byte
 	if _, err := io.ReadFull(w.opts.Rand, b[:]); err != nil {

@@ -31,26 +31,26 @@ const (
 	OpLock
 )
 
-// Rule says which operations go wrong, and how.
+// Rule selects operations and describes how they fail.
 type Rule struct {
 	Op    Op     // OpAny matches every kind
 	Name  string // pattern of path.Match on the base name; "" matches all
 	After int    // matching operations to let pass first
-	Times int    // how many then go wrong; 0 = all
+	Times int    // number of operations that then fail; 0 = all
 
-	Err    error                    // returned; nil = the operation is done
+	Err    error                    // error to return; nil lets the operation run
 	Short  int                      // OpWrite with Err: bytes written before it fails
-	Delay  time.Duration            // waited before anything else
+	Delay  time.Duration            // delay before the operation
 	Before func(op Op, name string) // called before anything else; may block
 }
 
-// Fault wraps a file system and breaks it by rules.
+// Fault wraps a file system and injects faults according to rules.
 type Fault struct {
 	fs vfs.FS
 
 	mu    sync.Mutex
 	rules []*armed
-	full  bool // Free tells 0
+	full  bool // Free returns 0
 }
 
 type armed struct {
@@ -67,7 +67,7 @@ func NewFault(fs vfs.FS, rules ...Rule) *Fault {
 	return f
 }
 
-// Add arms a further rule.
+// Add adds a rule.
 func (f *Fault) Add(r Rule) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -81,7 +81,7 @@ func (f *Fault) Clear() {
 	f.rules, f.full = nil, false
 }
 
-// SetFull makes [Fault.Free] tell 0 until Clear. That writes fail is for rules.
+// SetFull makes [Fault.Free] return 0 until Clear. Writes fail only if a rule says so.
 func (f *Fault) SetFull() {
 	f.mu.Lock()
 	defer f.mu.Unlock()

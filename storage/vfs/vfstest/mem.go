@@ -18,16 +18,15 @@ import (
 // sector is the unit in which an unsynced write survives a power loss or not.
 const sector = 512
 
-// MemFS is a file system in memory. It remembers what has been synced and what
-// has not, so that [MemFS.CrashClone] can tell what a power loss leaves.
+// MemFS is an in-memory file system. It tracks what was synced, so that
+// [MemFS.CrashClone] can simulate a power loss.
 //
-// One mutex guards everything: the same calls in the same order give the same
-// state, which deterministic tests build on.
+// One mutex guards all state, so the same calls in the same order give the same result.
 type MemFS struct {
 	mu      sync.Mutex
 	dirs    map[string]bool
-	names   map[string]*memNode // what a running process sees
-	durable map[string]*memNode // what SyncDir has made safe
+	names   map[string]*memNode // names visible to the running process
+	durable map[string]*memNode // names made durable by SyncDir
 	pending []dirOp             // in order, not yet synced
 	locks   map[string]bool
 	free    int64 // bytes that may still be allocated; < 0: no limit
@@ -152,7 +151,7 @@ func (m *MemFS) Rename(from, to string) error {
 		m.pending = append(m.pending, dirOp{dir: path.Dir(to), set: to, node: node, del: from})
 		return nil
 	}
-	// Each directory is synced by itself: either half may get lost.
+	// Each directory is synced separately, so either half may be lost.
 	m.pending = append(m.pending,
 		dirOp{dir: path.Dir(to), set: to, node: node},
 		dirOp{dir: path.Dir(from), del: from})
@@ -207,7 +206,7 @@ func (m *MemFS) Size(name string) (int64, error) {
 	return node.size, nil
 }
 
-// Capacity implements [FS]: nobody knows.
+// Capacity implements [FS]. The capacity is unknown.
 func (m *MemFS) Capacity(string) (int64, error) { return math.MaxInt64, nil }
 
 // Free implements [FS].
@@ -277,11 +276,10 @@ func (l *memLock) Close() error {
 	return nil
 }
 
-// CrashClone returns what a power loss at this moment could leave on the disk,
-// as a new file system on which everything is durable; m itself goes on
-// unharmed. What was synced is there. Each sector of an unsynced write, each
-// unsynced truncation and each unsynced directory change is kept or dropped as
-// rng decides, independently of one another; a nil rng drops them all.
+// CrashClone returns a new file system with a state that a power loss could leave now; m
+// is unchanged. Synced data survives. rng decides independently for each sector of an
+// unsynced write, each unsynced truncation and each unsynced directory change whether it
+// survives; a nil rng drops them all.
 func (m *MemFS) CrashClone(rng *rand.Rand) *MemFS {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -301,7 +299,7 @@ func (m *MemFS) CrashClone(rng *rand.Rand) *MemFS {
 	for dir := range m.dirs {
 		out.dirs[dir] = true
 	}
-	// In the order of names, so that one seed gives one outcome.
+	// Sort the names so that a seed determines the outcome.
 	names := make([]string, 0, len(survivors))
 	for name := range survivors {
 		names = append(names, name)

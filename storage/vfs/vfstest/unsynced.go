@@ -13,28 +13,27 @@ import (
 	"github.com/trivium-mq/trivium/storage/vfs"
 )
 
-// unlinked begins the names of files whose own names are not durable yet.
+// unlinked is the name prefix of files whose real names are not durable yet.
 const unlinked = ".unsynced-"
 
-// Unsynced wraps a file system so that a kill of the process is a power loss: it
-// keeps in memory what the rules of this package do not promise to be durable,
-// so written bytes reach fs with [File.Sync] and names with [FS.SyncDir], and
-// the rest is gone with the process. For builds that tests kill; it is slow.
+// Unsynced wraps a file system so that killing the process acts like a power loss. It
+// buffers writes in memory until File.Sync and directory changes until FS.SyncDir. It is
+// slow and only for test builds.
 //
-// A file whose name is not durable is in its directory under a name that List
-// does not tell and a later process deletes.
+// A file whose name is not durable is stored under a hidden name, which List omits and
+// the next process deletes.
 type Unsynced struct {
 	fs vfs.FS
 
 	mu      sync.Mutex
-	names   map[string]*unsyncedNode // what a running process sees, where it has looked
-	gone    map[string]bool          // names that are on disk, but not for the process
+	names   map[string]*unsyncedNode // names that the running process has looked up
+	gone    map[string]bool          // names removed by the process but still on disk
 	pending []link                   // changes of names, in order
-	cleaned map[string]bool          // directories without files of a former process
+	cleaned map[string]bool          // directories cleared of an earlier process's hidden files
 	next    int
 }
 
-// link is a name that waits for SyncDir: of a node, or (nil) of nothing any more.
+// link is a directory change that waits for SyncDir. A nil node removes the name.
 type link struct {
 	name string
 	node *unsyncedNode
@@ -163,7 +162,7 @@ func (u *Unsynced) SyncDir(dir string) error {
 	return u.fs.SyncDir(dir)
 }
 
-// settle does what is pending in a directory; u.mu is held.
+// settle applies the pending changes of a directory; u.mu is held.
 func (u *Unsynced) settle(dir string) error {
 	rest := u.pending[:0:0]
 	for i, l := range u.pending {
@@ -185,7 +184,7 @@ func (u *Unsynced) apply(l link) error {
 		if err := u.fs.Rename(l.node.real, l.name); err != nil {
 			return err
 		}
-		delete(u.gone, l.node.real) // nothing is there any more
+		delete(u.gone, l.node.real) // the old name no longer exists on disk
 		l.node.real = l.name
 		if u.names[l.name] == l.node {
 			delete(u.gone, l.name)
@@ -196,7 +195,7 @@ func (u *Unsynced) apply(l link) error {
 		delete(u.gone, l.name)
 	}
 	if err := u.fs.Remove(l.name); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return err // a name that never got to the disk is not there
+		return err // a name that never reached the disk needs no removal
 	}
 	return nil
 }
@@ -216,7 +215,7 @@ func (u *Unsynced) List(dir string) ([]string, error) {
 		switch {
 		case strings.HasPrefix(base, unlinked):
 			if !u.cleaned[dir] && !u.mine(name) {
-				_ = u.fs.Remove(name) // of a former process
+				_ = u.fs.Remove(name) // left by an earlier process
 			}
 		case !u.gone[name]:
 			seen[base] = true

@@ -13,14 +13,13 @@ import (
 // dirtyPage is the unit in which unsynced bytes are kept.
 const dirtyPage = 4096
 
-// unsyncedNode is the content of a file: pages not yet synced over what the file
-// system below holds.
+// unsyncedNode is the content of a file: unsynced pages on top of the underlying file.
 type unsyncedNode struct {
 	mu     sync.Mutex
-	real   string           // its name below; guarded by Unsynced.mu
-	size   int64            // as the process sees it
-	stored int64            // size below
-	cut    int64            // bytes below from here on are not the file's: zeros in their place
+	real   string           // name in the underlying file system; guarded by Unsynced.mu
+	size   int64            // size visible to the process
+	stored int64            // size of the underlying file
+	cut    int64            // underlying bytes from here on were truncated and read as zero
 	pages  map[int64][]byte // by number, each whole
 }
 
@@ -53,7 +52,7 @@ func (n *unsyncedNode) page(under vfs.File, p int64) ([]byte, error) {
 	return b, nil
 }
 
-// below reads what the file system has, and zeros where it has nothing.
+// below reads the underlying file, with zeros beyond its end.
 func (n *unsyncedNode) below(under vfs.File, b []byte, off int64) error {
 	if have := min(n.cut, n.stored) - off; have > 0 {
 		got, err := under.ReadAt(b[:min(have, int64(len(b)))], off)
@@ -66,7 +65,8 @@ func (n *unsyncedNode) below(under vfs.File, b []byte, off int64) error {
 	return nil
 }
 
-// flush writes the pages below and syncs; n.mu is held. Pages stay when it fails.
+// flush writes the pages to the underlying file and syncs it; n.mu is held. On failure
+// the pages are kept.
 func (n *unsyncedNode) flush(under vfs.File) error {
 	if n.cut < n.stored {
 		if err := under.Truncate(n.cut); err != nil {
@@ -92,7 +92,7 @@ func (n *unsyncedNode) flush(under vfs.File) error {
 	return under.Sync()
 }
 
-// unsyncedFile is one opening of a file.
+// unsyncedFile is an open file handle.
 type unsyncedFile struct {
 	node     *unsyncedNode
 	under    vfs.File
@@ -167,8 +167,8 @@ func (f *unsyncedFile) Truncate(size int64) error {
 	return nil
 }
 
-// Preallocate implements [File]: the space is taken below at once, which promises
-// more than it must.
+// Preallocate implements [File]. It reserves the space in the underlying file
+// immediately.
 func (f *unsyncedFile) Preallocate(size int64) error {
 	n := f.node
 	n.mu.Lock()

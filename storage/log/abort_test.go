@@ -17,9 +17,9 @@ func TestAbortPlans(t *testing.T) {
 	f.flush()
 	f.publish(batch("a", 2, 0), p)
 	f.publish(batch("a", 2, 0), q)
-	first := f.log.BeginFlush(f.wal.append([]byte("seal")))
+	first := f.log.BeginFlush(f.wal.append([]byte("flush")))
 	f.publish(batch("b", 2, 0), p)
-	second := f.log.BeginFlush(f.wal.append([]byte("seal")))
+	second := f.log.BeginFlush(f.wal.append([]byte("flush")))
 	if err := first.Write(); err != nil {
 		t.Fatal(err)
 	}
@@ -65,7 +65,7 @@ func TestAbortPlansOnFullDisk(t *testing.T) {
 	f.log.fs = vfstest.NewFault(f.fs, vfstest.Rule{Op: vfstest.OpWrite, Name: "*.tmp", Err: vfs.ErrNoSpace})
 	p := f.create(1)
 	f.publish(batch("a", 2, 0), p)
-	plan := f.log.BeginFlush(f.wal.append([]byte("seal")))
+	plan := f.log.BeginFlush(f.wal.append([]byte("flush")))
 	if err := plan.Write(); !errors.Is(err, vfs.ErrNoSpace) {
 		t.Fatalf("Write = %v, want ErrNoSpace", err)
 	}

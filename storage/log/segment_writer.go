@@ -10,18 +10,18 @@ import (
 	"github.com/trivium-mq/trivium/storage/vfs"
 )
 
-// windowBytes is how much of a segment is put together in memory at a time.
+// windowBytes limits how much of a segment is assembled in memory at a time.
 const windowBytes = 8 << 20
 
-// source is where the bytes of a batch are: in a log entry or in a segment.
+// source locates a batch in a log entry or in a segment.
 type source struct {
 	body *Body
 	seg  *segmentFile
-	pos  int64 // in either
+	pos  int64 // position in body or seg
 }
 
-// each calls fn for every batch of the capture in the order of offsets. The
-// entry's Pos means nothing.
+// each calls fn for every captured batch in offset order. The Pos field of the entry is
+// undefined.
 func (c *capture) each(fn func(source, segment.Entry) error) error {
 	for i := range c.refs {
 		r := &c.refs[i]
@@ -52,27 +52,26 @@ func (c *capture) each(fn func(source, segment.Entry) error) error {
 	return nil
 }
 
-// piece is a batch on its way to its place in the window.
+// piece is a batch that is still to be copied into the window.
 type piece struct {
 	from  source
 	entry segment.Entry
-	at    int // in the window
+	at    int // position in the window
 }
 
-// layout writes the batches and remembers where each went.
+// layout writes batches and records their positions in the new file.
 type layout struct {
 	w      *segment.Writer
 	pace   func(bytes int) error // may be nil
 	window []byte
 	pieces []piece
-	shared map[source]int64 // batches that may come again
+	shared map[source]int64 // positions of batches that several partitions may refer to
 	at     [][]int64        // by capture and batch: position in the new file
 }
 
-// fill writes the content of the segment: the batches of each partition in
-// turn, in the order of the partitions' numbers, then the runs. Memory is
-// bounded by the window and 8 bytes per batch. An evicted body is read once
-// per window, not once per partition.
+// fill writes the segment: the batches of each partition in partition order, then the
+// runs. It needs the window plus 8 bytes per batch. An evicted body is read once per
+// window, not once per partition.
 func (p *Plan) fill(file vfs.File) error {
 	slices.SortFunc(p.parts, func(a, b capture) int { return cmp.Compare(a.p.id, b.p.id) })
 	lay := layout{w: segment.NewWriter(file, p.index), pace: p.pace, shared: make(map[source]int64)}
@@ -107,7 +106,7 @@ func (p *Plan) fill(file vfs.File) error {
 	return err
 }
 
-// place gives a batch its position, the one it has already if it is shared.
+// place assigns a file position to a batch. A shared batch keeps its first position.
 func (lay *layout) place(from source, e segment.Entry) (int64, error) {
 	if e.Shared {
 		if pos, ok := lay.shared[from]; ok {
@@ -130,7 +129,7 @@ func (lay *layout) place(from source, e segment.Entry) (int64, error) {
 	return pos, nil
 }
 
-// flush fetches the pieces of the window, each log entry once, and writes the
+// flush copies the pieces into the window, reading each log entry once, and writes the
 // window.
 func (lay *layout) flush() error {
 	slices.SortFunc(lay.pieces, func(a, b piece) int {

@@ -5,11 +5,11 @@ import (
 	"fmt"
 )
 
-// carried is the size of the fixed fields of a view that is carried.
-const carried = 8 + 8 + 8 + 4 + 2
+// wireFixedSize is the size of the fixed fields in the wire form of a view.
+const wireFixedSize = 8 + 8 + 8 + 4 + 2
 
-// AppendWire appends the view in a form for another process of the same version,
-// which ReadWire reads. Nothing on a disk has it.
+// AppendWire appends the view in the form used between nodes, which ReadWire decodes.
+// This form is never stored on disk.
 func (v *View) AppendWire(dst []byte) []byte {
 	dst = binary.LittleEndian.AppendUint64(dst, uint64(v.Offset))
 	dst = binary.LittleEndian.AppendUint64(dst, uint64(v.Timestamp))
@@ -23,16 +23,16 @@ func (v *View) AppendWire(dst []byte) []byte {
 	return append(dst, v.headers...)
 }
 
-// WireSize is an upper bound on what AppendWire adds.
+// WireSize returns an upper bound on the size that AppendWire adds.
 func (v *View) WireSize() int {
-	return carried + 4*binary.MaxVarintLen64 + len(v.Key) + len(v.Value) + len(v.headers)
+	return wireFixedSize + 4*binary.MaxVarintLen64 + len(v.Key) + len(v.Value) + len(v.headers)
 }
 
-// ReadWire reads a view from the begin of b, and returns what is behind it. The view
-// aliases b. ErrInvalid if it is none; headers are checked.
+// ReadWire decodes a view from the start of b and returns the remaining bytes. The view
+// aliases b. The error matches ErrInvalid if the record or its headers are malformed.
 func (v *View) ReadWire(b []byte) (rest []byte, err error) {
-	if len(b) < carried {
-		return nil, fmt.Errorf("%w: a carried record ends early", ErrInvalid)
+	if len(b) < wireFixedSize {
+		return nil, fmt.Errorf("%w: truncated forwarded record", ErrInvalid)
 	}
 	*v = View{
 		Offset:     int64(binary.LittleEndian.Uint64(b)),
@@ -41,7 +41,7 @@ func (v *View) ReadWire(b []byte) (rest []byte, err error) {
 		Size:       int(int32(binary.LittleEndian.Uint32(b[24:]))),
 		Attributes: int16(binary.LittleEndian.Uint16(b[28:])),
 	}
-	pos := carried
+	pos := wireFixedSize
 	if v.Key, pos = field(b, pos); pos >= 0 {
 		v.Value, pos = field(b, pos)
 	}
@@ -53,7 +53,7 @@ func (v *View) ReadWire(b []byte) (rest []byte, err error) {
 		v.headers, pos = field(b, pos)
 	}
 	if pos < 0 || v.Size < 0 || v.headers == nil || count < 0 || count > int64(len(v.headers))/2 {
-		return nil, fmt.Errorf("%w: malformed carried record", ErrInvalid)
+		return nil, fmt.Errorf("%w: malformed forwarded record", ErrInvalid)
 	}
 	v.headerCount = int32(count)
 	return b[pos:], v.Headers().check()

@@ -9,21 +9,21 @@ import (
 	"github.com/trivium-mq/trivium/storage/segment"
 )
 
-// ErrOrder: a plan is used before it was written, or before an older one was
-// installed.
-var ErrOrder = errors.New("log: plans are written and installed in order")
+// ErrOrder is returned if a plan is used before it is written, or before an older plan
+// is installed.
+var ErrOrder = errors.New("log: plan used out of order")
 
-// Plan is one seal or merge under way: BeginFlush or Merge, Write, Install, after
-// a seal a checkpoint with the Manifest, Release.
+// Plan is a flush or merge in progress. The call order is BeginFlush or Merge, then
+// Write, Install, Manifest (for the checkpoint of a flush) and Release.
 type Plan struct {
 	log      *Log
 	index    uint64
 	parts    []capture
-	manifest Manifest       // segments: those captured, the plan's own is added
-	pinned   []*segmentFile // what the manifest names
-	needs    []*Plan        // older plans, not installed at the capture, of which something lived
-	ids      []uint64       // of a merge: what it is to replace
-	sources  []*segmentFile // of a merge: what it replaces
+	manifest Manifest       // Install adds the plan's own segment
+	pinned   []*segmentFile // segments listed in the manifest
+	needs    []*Plan        // older plans with live data that were not installed when this one began
+	ids      []uint64       // IDs of the segments to merge
+	sources  []*segmentFile // segments to merge, resolved by prepare
 	pace     func(bytes int) error
 
 	merge     bool
@@ -32,12 +32,12 @@ type Plan struct {
 	installed bool
 	aborted   bool
 	seg       *segmentFile // nil when there was nothing to write
-	gone      [][]ref      // what Install took out of the heads
+	gone      [][]ref      // references that Install removed from the heads
 	runs      []segment.Run
 }
 
-// capture is a partition's part of a plan: references of its head, or what a
-// merge takes of its runs.
+// capture is one partition's share of a plan: head references for a flush, runs for a
+// merge.
 type capture struct {
 	p          *Partition
 	start, end int64
@@ -45,15 +45,14 @@ type capture struct {
 	runs       []run
 }
 
-// BeginFlush freezes what is to be sealed: everything in the heads, as of the
-// log index of the seal command, which is also the number of the segment
-// file. It copies no records and does no I/O. Writer only. Several plans may
-// be under way; they are installed in order.
+// BeginFlush starts a flush of all partition heads. index is the log index of the flush
+// command and becomes the segment ID. BeginFlush copies no records and does no I/O.
+// Several plans may be in progress; they must be installed in order. Writer only.
 func (l *Log) BeginFlush(index uint64) *Plan {
 	plan := &Plan{log: l, index: index, manifest: Manifest{Index: index}}
 	for _, p := range l.dirty {
 		p.mu.Lock()
-		// What an older plan has captured and not yet installed is not ours.
+		// Skip references that an older, uninstalled plan has captured.
 		from, _ := slices.BinarySearchFunc(p.head, p.captured, func(r ref, end int64) int { return cmp.Compare(r.base, end) })
 		if refs := p.head[from:]; len(refs) > 0 {
 			p.captured = p.end.Load()
@@ -65,7 +64,7 @@ func (l *Log) BeginFlush(index uint64) *Plan {
 	return plan
 }
 
-// begin puts a plan in the queue and writes down what its manifest says.
+// begin queues a plan and records the current state in its manifest.
 func (l *Log) begin(plan *Plan) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -75,7 +74,7 @@ func (l *Log) begin(plan *Plan) {
 	}
 	for _, s := range l.segments {
 		if s.file() == nil || s.runs.Load() > 0 {
-			plan.name(s, nil)
+			plan.addSegment(s, nil)
 		}
 	}
 	for _, older := range l.plans {
@@ -86,22 +85,22 @@ func (l *Log) begin(plan *Plan) {
 	l.plans = append(l.plans, plan)
 }
 
-// live tells whether anything that the plan captured is still needed.
+// live reports whether any captured data is still needed.
 func (p *Plan) live() bool {
 	return p.merge || slices.ContainsFunc(p.parts, func(c capture) bool {
 		return !c.p.dropped.Load() && c.end > c.p.start.Load()
 	})
 }
 
-// Empty tells whether there is nothing to write.
+// Empty reports whether there is nothing to write.
 func (p *Plan) Empty() bool { return len(p.parts) == 0 }
 
-// Write writes the segment file and makes it durable, in any goroutine, while
-// the log goes on. After an error, of which a full disk is the usual one, it
-// may be called again. An empty plan writes no file.
+// Write writes and syncs the segment file. It may run in any goroutine, concurrently
+// with the log's writer, and may be retried after an error such as a full disk. An empty
+// plan writes no file.
 func (p *Plan) Write() error {
 	if p.aborted {
-		return fmt.Errorf("%w: plan %d was given up", ErrOrder, p.index)
+		return fmt.Errorf("%w: plan %d was aborted", ErrOrder, p.index)
 	}
 	if p.written {
 		return nil
@@ -121,8 +120,8 @@ func (p *Plan) Write() error {
 	return nil
 }
 
-// WritePaced is Write that calls pace after every few MiB, with how many bytes they
-// were. An error of it ends the writing.
+// WritePaced is like Write but calls pace with the byte count after every few MiB. An
+// error from pace stops the write.
 func (p *Plan) WritePaced(pace func(bytes int) error) error {
 	p.pace = pace
 	return p.Write()
@@ -158,9 +157,9 @@ func (p *Plan) writeFile() error {
 	return nil
 }
 
-// Manifest is the log as of the index of a seal, for the checkpoint. The plan
-// and all older ones have been installed. A merge has none, as heads are not
-// in segments at its index; the next seal's manifest names what it made.
+// Manifest returns the state of the log at the index of an installed flush. A merge has
+// no manifest, because the heads are not flushed at its index; the manifest of the next
+// flush lists its segment.
 func (p *Plan) Manifest() (*Manifest, error) {
 	if !p.installed || p.merge {
 		return nil, fmt.Errorf("%w: manifest of plan %d", ErrOrder, p.index)
@@ -168,8 +167,8 @@ func (p *Plan) Manifest() (*Manifest, error) {
 	return &p.manifest, nil
 }
 
-// Install makes readers find the plan's records in the segment and lets go of
-// them in the head. Writer only, after Write and after older plans.
+// Install switches readers to the plan's segment and removes its records from the heads.
+// It must follow Write and the installation of all older plans. Writer only.
 func (l *Log) Install(p *Plan) error {
 	if !p.written || len(l.plans) == 0 || l.plans[0] != p {
 		return fmt.Errorf("%w: install of plan %d", ErrOrder, p.index)
@@ -194,20 +193,19 @@ func (l *Log) Install(p *Plan) error {
 	})
 	p.complete()
 	if !p.merge {
-		l.sealed.Store(p.index)
+		l.flushed.Store(p.index)
 	}
 	p.parts, p.runs, p.needs, p.sources = nil, nil, nil, nil
 	return nil
 }
 
-// AbortAll ends every plan that is not installed, so that the next BeginFlush takes
-// what is still needed of all that they had captured: what they would write
-// may not find room, and may not be needed any more. Writer only, while no plan
-// is being written. Their Write and Install fail from then on; Release is still
-// to be called.
+// AbortAll cancels all uninstalled plans, so that the next flush captures only those of
+// their records that are still live. This helps on a full disk. Write and Install of the
+// canceled plans fail; the caller must still call Release. No plan may be in Write.
+// Writer only.
 func (l *Log) AbortAll() error {
 	var errs []error
-	for i := len(l.plans) - 1; i >= 0; i-- { // the oldest last: its references come first
+	for i := len(l.plans) - 1; i >= 0; i-- { // the oldest plan comes last, because it has the lowest offsets
 		plan := l.plans[i]
 		plan.aborted = true
 		for _, c := range plan.parts {
@@ -222,52 +220,52 @@ func (l *Log) AbortAll() error {
 	}
 	l.plans = nil
 	if err := errors.Join(errs...); err != nil {
-		return fmt.Errorf("log: give up seals: %w", err)
+		return fmt.Errorf("log: abort flushes: %w", err)
 	}
 	return nil
 }
 
-// Aborted tells whether AbortAll has ended the plan.
+// Aborted reports whether the plan was canceled.
 func (p *Plan) Aborted() bool { return p.aborted }
 
-// complete puts the plan's segment into the log and into the manifests of
-// the plan and of those captured before it was installed.
+// complete adds the plan's segment to the log, to its own manifest, and to the manifests
+// of plans that began before it was installed.
 func (p *Plan) complete() {
 	l := p.log
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	p.installed = true
 	for _, s := range p.sources {
-		s.over = true
+		s.replaced = true
 	}
 	if p.seg == nil {
 		return
 	}
-	at := len(l.segments) // a seal is the newest content, a merge takes the place of its sources
+	at := len(l.segments) // a flush goes last; a merge follows its sources
 	for i, s := range l.segments {
 		if slices.Contains(p.sources, s) {
 			at = i + 1
 		}
 	}
 	l.segments = slices.Insert(slices.Clone(l.segments), at, p.seg)
-	p.name(p.seg, p.sources)
+	p.addSegment(p.seg, p.sources)
 	for _, later := range l.plans {
 		if slices.Contains(later.needs, p) {
-			later.name(p.seg, p.sources)
+			later.addSegment(p.seg, p.sources)
 		}
 	}
 }
 
-// name puts a segment into the plan's manifest, in the place of those that it
-// replaces. Under Log.mu.
-func (p *Plan) name(s *segmentFile, instead []*segmentFile) {
+// addSegment adds s to the plan's manifest in place of the segments in instead. The
+// caller holds Log.mu.
+func (p *Plan) addSegment(s *segmentFile, instead []*segmentFile) {
 	metas := &p.manifest.Segments
 	replaced := func(meta SegmentMeta) bool {
 		return slices.ContainsFunc(instead, func(old *segmentFile) bool { return old.meta.ID == meta.ID })
 	}
 	at := slices.IndexFunc(*metas, replaced)
 	if at < 0 && len(instead) > 0 {
-		return // they were dead as of this manifest
+		return // the sources were dead at this manifest's index
 	}
 	if at < 0 {
 		at = len(*metas)
@@ -277,10 +275,9 @@ func (p *Plan) name(s *segmentFile, instead []*segmentFile) {
 	*metas = slices.DeleteFunc(slices.Insert(*metas, at, s.meta), replaced)
 }
 
-// Release ends the plan: its checkpoint is durable, or there will be none.
-// Until then Sweep keeps the files that its manifest names. It also lets the
-// sealed log entries go, which takes time where there are many, and so is
-// better called outside of the writer.
+// Release ends the plan, after its checkpoint is durable or abandoned. Until then Sweep
+// keeps the files in its manifest. Release also frees the flushed log entries, which can
+// be slow, so the writer should leave the call to another goroutine.
 func (p *Plan) Release() {
 	for _, refs := range p.gone {
 		unlink(refs)
@@ -290,7 +287,7 @@ func (p *Plan) Release() {
 	p.pinned = nil
 }
 
-// install replaces the references below end by the run, and returns them.
+// install replaces the references below end by r and returns them.
 func (p *Partition) install(end int64, r run) (gone []ref) {
 	p.mu.Lock()
 	n, _ := slices.BinarySearchFunc(p.head, end, func(r ref, end int64) int { return cmp.Compare(r.base, end) })
@@ -301,6 +298,6 @@ func (p *Partition) install(end int64, r run) (gone []ref) {
 		p.hold(&r)
 	}
 	p.mu.Unlock()
-	p.letGo(nil, gone)
+	p.release(nil, gone)
 	return gone
 }

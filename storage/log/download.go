@@ -10,25 +10,24 @@ import (
 	"github.com/trivium-mq/trivium/storage/vfs"
 )
 
-// fetchSync is how much of a fetched file is written before it is synced: all at the
-// end would hold up the syncs of others.
+// fetchSync is the number of bytes written between syncs. One large sync at the end
+// would delay other syncs on the same disk.
 const fetchSync = 4 << 20
 
-// Fetch gathers the file of a segment that another node sends. What has come stays
-// when it is broken off, also over a restart, and the next Fetch goes on with it. It
-// is for one goroutine.
+// Fetch receives a segment file from another node. A partial file survives an
+// interruption or a restart, and the next Fetch resumes it. A Fetch is not safe for
+// concurrent use.
 type Fetch struct {
-	log    *Log
-	meta   SegmentMeta
-	name   string
-	file   vfs.File
-	at     int64
-	behind int // written and not synced
+	log      *Log
+	meta     SegmentMeta
+	name     string
+	file     vfs.File
+	at       int64
+	unsynced int // bytes written since the last sync
 }
 
-// Fetch begins, or goes on with, the fetching of a segment that the log knows: one
-// that is missing, or whose file is damaged. The error matches fs.ErrNotExist if it
-// is not known any more.
+// Fetch starts or resumes the download of a missing or corrupt segment. The error
+// matches fs.ErrNotExist if the log no longer has the segment.
 func (l *Log) Fetch(id uint64) (*Fetch, error) {
 	s, _ := l.wanted(id)
 	if s == nil {
@@ -52,7 +51,7 @@ func (l *Log) Fetch(id uint64) (*Fetch, error) {
 	return f, nil
 }
 
-// wanted returns a segment that the log knows, and whether its file is missing.
+// wanted returns the segment with the given ID, or nil, and whether its file is missing.
 func (l *Log) wanted(id uint64) (s *segmentFile, missing bool) {
 	l.mu.RLock()
 	defer l.mu.RUnlock()
@@ -65,7 +64,7 @@ func (l *Log) wanted(id uint64) (s *segmentFile, missing bool) {
 	return nil, false
 }
 
-// wants tells whether a file of that name is missing.
+// wants reports whether the named segment file is missing.
 func (l *Log) wants(name string) bool {
 	for id := range l.missing {
 		if SegmentName(id) == name {
@@ -75,21 +74,21 @@ func (l *Log) wants(name string) bool {
 	return false
 }
 
-// Offset is where the bytes that are to come begin, Size where the last one ends.
+// Offset returns the number of bytes received so far.
 func (f *Fetch) Offset() int64 { return f.at }
 
-// Size is the size of the whole file.
+// Size returns the size of the complete file.
 func (f *Fetch) Size() int64 { return f.meta.Size }
 
-// Write adds bytes. More than the segment has are an error that matches ErrCorrupt.
+// Write appends b to the file. Writing beyond Size returns an error matching ErrCorrupt.
 func (f *Fetch) Write(b []byte) (int, error) {
 	if int64(len(b)) > f.meta.Size-f.at {
 		return 0, fmt.Errorf("log: fetch %s: %w: more than %d bytes", f.name, ErrCorrupt, f.meta.Size)
 	}
 	n, err := f.file.WriteAt(b, f.at)
 	f.at += int64(n)
-	if f.behind += n; err == nil && f.behind >= fetchSync {
-		f.behind = 0
+	if f.unsynced += n; err == nil && f.unsynced >= fetchSync {
+		f.unsynced = 0
 		err = f.file.Sync()
 	}
 	if err != nil {
@@ -98,9 +97,8 @@ func (f *Fetch) Write(b []byte) (int, error) {
 	return n, nil
 }
 
-// Finish checks what has come against the manifest, and puts the file in its place
-// for Adopt. An error that matches ErrCorrupt says that what has come was not what
-// the manifest names: it is gone, and the next Fetch begins anew.
+// Finish verifies the file against the manifest and renames it for Adopt. If the error
+// matches ErrCorrupt, the file was deleted and the next Fetch starts from the beginning.
 func (f *Fetch) Finish() error {
 	err := f.file.Sync()
 	if err = errors.Join(err, f.file.Close()); err != nil {
@@ -133,15 +131,15 @@ func (f *Fetch) check() error {
 	return errors.Join(err, file.Close())
 }
 
-// match returns an error unless the file is the segment.
+// match returns an error unless the file has the ID, size and checksum in m.
 func (m *SegmentMeta) match(file *segment.File) error {
 	if file.ID() != m.ID || file.Size() != m.Size || file.Checksum() != m.Checksum {
-		return fmt.Errorf("%w: %s is not the segment that the manifest names", ErrCorrupt, file.Name())
+		return fmt.Errorf("%w: %s does not match the manifest", ErrCorrupt, file.Name())
 	}
 	return nil
 }
 
-// Stop breaks it off. What has come stays.
+// Stop interrupts the download and keeps the partial file.
 func (f *Fetch) Stop() error {
 	if err := f.file.Close(); err != nil {
 		return fmt.Errorf("log: fetch %s: %w", f.name, err)
@@ -149,9 +147,9 @@ func (f *Fetch) Stop() error {
 	return nil
 }
 
-// exchange takes another file, of the same content, for a segment that has one.
-// Readers of the old one get vfs.ErrClosed and look again.
-func (l *Log) exchange(s *segmentFile) error {
+// reopen replaces the open file of a segment by a fetched copy. Readers of the old file
+// get vfs.ErrClosed and retry.
+func (l *Log) reopen(s *segmentFile) error {
 	file, err := segment.Open(l.fs, l.path(s.meta.ID))
 	if err != nil {
 		return fmt.Errorf("log: adopt: %w", err)
@@ -161,7 +159,7 @@ func (l *Log) exchange(s *segmentFile) error {
 	}
 	file.TakeRuns()
 	l.mu.Lock()
-	if !slices.Contains(l.segments, s) { // swept meanwhile
+	if !slices.Contains(l.segments, s) { // removed by a concurrent Sweep
 		l.mu.Unlock()
 		return errors.Join(fmt.Errorf("log: adopt segment %x: %w", s.meta.ID, fs.ErrNotExist), file.Close(), l.fs.Remove(l.path(s.meta.ID)))
 	}

@@ -35,30 +35,29 @@ func (c Codec) String() string {
 	return fmt.Sprintf("codec %d", uint8(c))
 }
 
-// Limits that a Decompressor's zero fields stand for.
+// Default limits of a Decompressor.
 const (
 	DefaultMaxBytes = 64 << 20
 	DefaultRatio    = 1000
 
-	// ratioFloor is how far any batch may expand whatever its ratio: small
-	// batches of equal records compress extremely well and do no harm.
+	// ratioFloor is the output size that is allowed regardless of the ratio. Small
+	// batches of equal records compress extremely well and are harmless.
 	ratioFloor = 4 << 20
-	// zstdWindow is the largest window a zstd frame may ask for, which is
-	// what its decoder allocates: 8 MiB is that of level 19.
+	// zstdWindow limits the window that a zstd frame may request, and so the decoder's
+	// memory. Compression level 19 uses 8 MiB.
 	zstdWindow = 8 << 20
 )
 
-// Decompressor decompresses record sections within limits, which hold while
-// the output grows: a decompression bomb costs at most the limit. The zero
-// value has the default limits. It may be used concurrently.
+// Decompressor decompresses record sections. It enforces its limits while the output
+// grows, so a decompression bomb costs at most the limit. The zero value has the default
+// limits. It is safe for concurrent use.
 type Decompressor struct {
 	MaxBytes int // largest output in bytes; 0 is DefaultMaxBytes
 	Ratio    int // largest output / input beyond the first 4 MiB of output; 0 is DefaultRatio
 }
 
-// Records returns the record section of a batch: in place when it is not
-// compressed, else freshly allocated. d may be nil, for the default limits.
-// The batch must have passed Split.
+// Records returns the record section of a batch that passed Split. The result aliases an
+// uncompressed batch and is newly allocated otherwise. A nil d has the default limits.
 func Records(batch []byte, d *Decompressor) ([]byte, error) {
 	src := batch[HeaderSize:len(batch):len(batch)]
 	codec := BatchCodec(batch)
@@ -133,7 +132,7 @@ func readAll(r io.Reader, src, limit int) ([]byte, error) {
 	}
 }
 
-// atEnd tells whether r ends exactly at the limit.
+// atEnd returns an error unless r has no more data.
 func atEnd(r io.Reader, limit int) error {
 	var one [1]byte
 	n, err := io.ReadFull(r, one[:])
@@ -146,8 +145,7 @@ func atEnd(r io.Reader, limit int) error {
 	return nil
 }
 
-// The decoders are pooled with the reader they read from; sync.Pool lets
-// idle ones go.
+// Decoders are pooled together with their input readers.
 type gzipDecoder struct {
 	src bytes.Reader
 	gz  gzip.Reader
@@ -173,7 +171,7 @@ func newZstd() any {
 	zst, err := zstd.NewReader(nil, zstd.WithDecoderLowmem(true), zstd.WithDecoderConcurrency(1),
 		zstd.WithDecoderMaxWindow(zstdWindow), zstd.WithDecoderMaxMemory(1<<40)) // readAll bounds the output
 	if err != nil {
-		return err // options are constant: cannot happen, but is reported if it does
+		return err // unreachable with these constant options
 	}
 	d := &zstdDecoder{zst: zst}
 	runtime.AddCleanup(d, (*zstd.Decoder).Close, zst)
@@ -215,8 +213,8 @@ func unzstd(src []byte, limit int) ([]byte, error) {
 	return readAll(d.zst, len(src), limit)
 }
 
-// xerial begins the framing that Java clients put around snappy blocks:
-// magic, version and lowest compatible version, then blocks with a big-endian
+// xerial is the magic of the framing that Java clients put around snappy blocks. The
+// version and the lowest compatible version follow, then blocks with a big-endian
 // length.
 var xerial = []byte{0x82, 'S', 'N', 'A', 'P', 'P', 'Y', 0}
 
@@ -227,12 +225,12 @@ func unsnappy(src []byte, limit int) ([]byte, error) {
 		return unsnappyBlock(nil, src, limit)
 	}
 	if len(src) < xerialHeader {
-		return nil, fmt.Errorf("%w: cut snappy frame", ErrInvalid)
+		return nil, fmt.Errorf("%w: truncated snappy frame", ErrInvalid)
 	}
 	var out []byte
 	for rest := src[xerialHeader:]; len(rest) > 0; {
 		if len(rest) < 4 {
-			return nil, fmt.Errorf("%w: cut snappy block", ErrInvalid)
+			return nil, fmt.Errorf("%w: truncated snappy block", ErrInvalid)
 		}
 		n := binary.BigEndian.Uint32(rest)
 		rest = rest[4:]
@@ -248,9 +246,8 @@ func unsnappy(src []byte, limit int) ([]byte, error) {
 	return out, nil
 }
 
-// unsnappyBlock appends the block's content to dst. A block states its size
-// up front, which is checked before it is believed: snappy's best element
-// makes 64 bytes of 3.
+// unsnappyBlock appends the block's content to dst. The stated size is checked before
+// allocating: snappy expands 3 bytes to at most 64.
 func unsnappyBlock(dst, block []byte, limit int) ([]byte, error) {
 	size, err := s2.DecodedLen(block)
 	switch {

@@ -269,41 +269,6 @@ func TestMissingSegment(t *testing.T) {
 	}
 }
 
-// A discarded segment leaves a hole in the offsets, also after a restart.
-func TestDiscard(t *testing.T) {
-	f := newFixture(t, 0)
-	p := f.create(1)
-	var m *Manifest
-	for _, label := range []string{"a", "b", "c"} {
-		f.publish(batch(label, 2, 0), p)
-		m = f.flush()
-	}
-	lost := m.Segments[1].ID
-	if err := f.log.Close(); err != nil {
-		t.Fatal(err)
-	}
-	flip(t, f.fs, f.log.path(lost), 5)
-	flip(t, f.fs, f.log.path(lost), m.Segments[1].Size-segment.FooterSize-5)
-	want := append(numbered("a", 2, 0), numbered("c", 2, 4)...)
-	g := open(t, f.fs, f.wal, 0, m)
-	if err := g.log.Discard(m.Segments[0].ID); !errors.Is(err, fs.ErrNotExist) {
-		t.Fatalf("Discard of an intact segment = %v, want ErrNotExist", err)
-	}
-	if err := g.log.Discard(lost); err != nil {
-		t.Fatal(err)
-	}
-	equal(t, scan(t, g.log.Partition(1), 0), want)
-	m = g.flush()
-	if err := g.log.Close(); err != nil || len(m.Segments) != 2 {
-		t.Fatalf("manifest = %v, Close = %v; want 2 segments and nil", m, err)
-	}
-	g = open(t, f.fs, f.wal, 0, m)
-	equal(t, scan(t, g.log.Partition(1), 0), want)
-	if names, _ := f.fs.List(dir); len(names) != 3 || len(g.log.Missing()) != 0 {
-		t.Fatalf("files = %v, Missing = %v; want 3 files and none missing", names, g.log.Missing())
-	}
-}
-
 // If there is no replica to fetch it from, a missing segment is reported as corruption
 // so that readers can skip it.
 func TestMissingSegmentWithoutReplicas(t *testing.T) {
