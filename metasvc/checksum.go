@@ -4,10 +4,8 @@ import (
 	"github.com/cespare/xxhash/v2"
 )
 
-// Checksum returns the XXH64 of the state as a checkpoint would hold it, but for the memory
-// of calls, and the index of the last command in it: of two nodes with the same index it is
-// equal. Errors: none but
-// those of encoding.
+// Checksum returns the XXH64 of the state's checkpoint encoding and the index of the last
+// applied command. Replicas at the same index have the same checksum.
 func (c *Catalog) Checksum() (index, sum uint64, err error) {
 	v := c.view.Load()
 	h := xxhash.New()

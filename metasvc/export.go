@@ -11,8 +11,8 @@ import (
 	"github.com/trivium-mq/trivium/storage/wal"
 )
 
-// Export writes a checkpoint of the state as this node has applied it into a directory
-// of its own, and says of what it is.
+// Export writes a checkpoint of the locally applied state to a separate directory and
+// returns its metadata.
 func (c *Catalog) Export(fsys vfs.FS, dir string) (checkpoint.Meta, error) {
 	v := c.view.Load()
 	meta, err := c.group.CheckpointMeta(v.index)
@@ -29,10 +29,10 @@ func (c *Catalog) Export(fsys vfs.FS, dir string) (checkpoint.Meta, error) {
 	return meta, nil
 }
 
-// Isolate makes a node the only member of a stopped catalog with all that its checkpoints
-// and its log hold, committed or not. The catalog forgets all nodes; there is a checkpoint of
-// that, so that a start knows none of old. It returns the state as it was, and the index of the
-// last entry in it.
+// Isolate makes a node the only member of a stopped catalog and keeps everything in its
+// checkpoints and log, committed or not. It removes all node records and writes a
+// checkpoint, so that the next start sees none of the old members. It returns the state
+// before that removal and the index of its last entry.
 func Isolate(fsys vfs.FS, dir string, log *wal.Group, nodeID string) (*catalog.State, uint64, error) {
 	state, index, err := isolate(fsys, dir, log, nodeID)
 	if err != nil {
@@ -59,7 +59,7 @@ func isolate(fsys vfs.FS, dir string, log *wal.Group, nodeID string) (*catalog.S
 		if err != nil {
 			return fmt.Errorf("entry %d: %w", e.Index, err)
 		}
-		state, _, _ = state.Apply(cmd.Ops) // one that was refused has changed nothing
+		state, _, _ = state.Apply(cmd.Ops) // a rejected command changes nothing
 		return nil
 	})
 	if err != nil {
@@ -77,7 +77,8 @@ func isolate(fsys vfs.FS, dir string, log *wal.Group, nodeID string) (*catalog.S
 	return state, last, store.Write(meta, alone.Write)
 }
 
-// readNewest reads the newest checkpoint that is whole; without any the state is empty.
+// readNewest reads the newest intact checkpoint, or returns an empty state if there is
+// none.
 func readNewest(store *checkpoint.Store) (*catalog.State, checkpoint.Meta, error) {
 	meta, payload, err := store.Latest()
 	if errors.Is(err, checkpoint.ErrNone) {

@@ -24,10 +24,10 @@ func (b *Broker) coordinators(p kernel.Protocol) []string {
 	aside := false // this node is draining or has no such listener
 	for _, m := range b.node.Members() {
 		if m.Self {
-			aside = m.Draining || !listens(m.Fronts, p)
+			aside = m.Draining || !listens(m.Listeners, p)
 			continue
 		}
-		if m.Reachable && !m.Draining && m.Reported && listens(m.Fronts, p) {
+		if m.Reachable && !m.Draining && m.Reported && listens(m.Listeners, p) {
 			list = append(list, m.Raft)
 		}
 	}

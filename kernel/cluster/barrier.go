@@ -11,15 +11,15 @@ const methodBarrier = "/" + serviceName + "/Barrier"
 
 type barrierRequest struct{ Group uint32 }
 
-// barrierReply says where the log is; or why not, if Reason is not empty.
+// barrierReply carries the barrier index, or an error if Reason is not empty.
 type barrierReply struct {
 	Index  uint64
 	Code   kernel.Code
 	Reason string
 }
 
-// Barrier asks the leader of a group for an index of its log: whatever had been
-// confirmed before the call is not behind it.
+// Barrier asks the leader of a group for a log index that covers every write confirmed
+// before the call.
 func (n *Node) Barrier(ctx context.Context, group uint32) (uint64, error) {
 	g := n.replicas.Load().group(group)
 	if g == nil {
@@ -38,7 +38,7 @@ func (n *Node) Barrier(ctx context.Context, group uint32) (uint64, error) {
 	}
 	var reply barrierReply
 	if _, err := n.links.call(ctx, leader, address, methodBarrier, barrierRequest{group}, &reply); err != nil {
-		return 0, kernel.Errorf(kernel.CodeUnavailable, "", "", "the leader has not answered: %v", err)
+		return 0, kernel.Errorf(kernel.CodeUnavailable, "", "", "no response from the leader: %v", err)
 	}
 	if reply.Reason != "" {
 		return 0, &kernel.Error{Code: reply.Code, Detail: reply.Reason}
@@ -48,12 +48,12 @@ func (n *Node) Barrier(ctx context.Context, group uint32) (uint64, error) {
 
 func (g *Group) barrier(ctx context.Context) (uint64, error) {
 	if g.Barrier == nil {
-		return 0, kernel.Errorf(kernel.CodeNotImplemented, "group", fmt.Sprint(g.ID), "it has no barrier")
+		return 0, kernel.Errorf(kernel.CodeNotImplemented, "group", fmt.Sprint(g.ID), "barriers are not supported")
 	}
 	return g.Barrier(ctx)
 }
 
-// answerBarrier answers another member.
+// answerBarrier handles the Barrier RPC.
 func (n *Node) answerBarrier(ctx context.Context, _ Identity, req *barrierRequest) (*barrierReply, error) {
 	index, err := uint64(0), error(kernel.Errorf(kernel.CodeUnavailable, "", "", "the leader has changed"))
 	if g := n.replicas.Load().group(req.Group); g != nil {

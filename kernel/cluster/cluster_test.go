@@ -72,16 +72,16 @@ func (d *dir) copied() *dir {
 
 // member is a running node with its groups.
 type member struct {
-	t        *testing.T
-	dir      *dir
-	node     *Node
-	listener *firewallListener
-	wal      *wal.WAL
-	catalog  *metasvc.Catalog
-	placed   *raftgroup.Group
-	fsm      *countingFSM
-	refused  chan *Refusal
-	stopped  bool
+	t         *testing.T
+	dir       *dir
+	node      *Node
+	listener  *firewallListener
+	wal       *wal.WAL
+	catalog   *metasvc.Catalog
+	dataGroup *raftgroup.Group
+	fsm       *countingFSM
+	refused   chan *Refusal
+	stopped   bool
 }
 
 // listen listens on address. If address is empty, it picks a port below the ephemeral
@@ -113,7 +113,7 @@ func start(t *testing.T, d *dir, address string, seeds ...string) (*member, erro
 	var err error
 	m := &member{t: t, dir: d, listener: l, fsm: &countingFSM{}, refused: make(chan *Refusal, 1)}
 	m.node, err = Open(Config{
-		Identity: d.identity, Listener: l, Seeds: seeds, FS: d.disk, Dir: "", Fronts: map[string]string{"kafka": "k" + d.identity.Node},
+		Identity: d.identity, Listener: l, Seeds: seeds, FS: d.disk, Dir: "", Listeners: map[string]string{"kafka": "k" + d.identity.Node},
 		Secret: []byte("secret"), Version: "1", TLS: d.tls, Former: d.former, Logger: testLog(d.identity.Node), OnRefused: func(r *Refusal) { m.refused <- r }, Low: d.low.Load, Slow: d.slow.Load,
 	})
 	if err != nil {
@@ -135,7 +135,7 @@ func (m *member) enter(founds bool) error {
 		return m.node.Announce(m.t.Context())
 	case founds:
 		d.identity.Cluster, d.identity.Raft, d.founder = "cluster", d.identity.Node, true
-		m.node.Found("cluster", []byte("secret"))
+		m.node.SetBootstrapped("cluster", []byte("secret"))
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(m.t.Context(), time.Minute)
@@ -171,12 +171,12 @@ func (m *member) open() {
 	if err != nil {
 		t.Fatal(err)
 	}
-	m.placed, err = raftgroup.Open(raftgroup.Config{Group: m.wal.Group(placedGroup), NodeID: d.identity.Raft, Checkpoints: store, Machine: m.fsm,
+	m.dataGroup, err = raftgroup.Open(raftgroup.Config{Group: m.wal.Group(placedGroup), NodeID: d.identity.Raft, Checkpoints: store, Machine: m.fsm,
 		Bootstrap: bootstrap, Transport: func() (raft.Transport, error) { return m.node.Transport(placedGroup) }, Timing: timing, Logger: testLog(d.identity.Node)})
 	if err != nil {
 		t.Fatal(err)
 	}
-	m.node.Attach(Replicas{Catalog: m.catalog, Groups: []Group{{ID: metasvc.CatalogGroup, Raft: m.catalog.Raft()}, {ID: placedGroup, Raft: m.placed, Whole: func() bool { return !d.lacks.Load() }}}})
+	m.node.Attach(Replicas{Catalog: m.catalog, Groups: []Group{{ID: metasvc.CatalogGroup, Raft: m.catalog.Raft()}, {ID: placedGroup, Raft: m.dataGroup, FullyReplicated: func() bool { return !d.lacks.Load() }}}})
 }
 
 // stop shuts the node down. It is idempotent.
@@ -185,8 +185,8 @@ func (m *member) stop() {
 		return
 	}
 	m.stopped = true
-	if m.placed != nil {
-		_ = m.placed.Close()
+	if m.dataGroup != nil {
+		_ = m.dataGroup.Close()
 		_ = m.catalog.Close()
 	}
 	_ = m.node.Close()
@@ -202,10 +202,10 @@ func propose(t *testing.T, members ...*member) {
 	t.Helper()
 	until(t, "the leader applies an entry", func() bool {
 		for _, m := range members {
-			if leads, _ := m.placed.Leader(); leads {
+			if leads, _ := m.dataGroup.Leader(); leads {
 				before := m.fsm.applied()
 				failed := make(chan error, 1)
-				m.placed.Propose([]byte("x"), func(err error) { failed <- err })
+				m.dataGroup.Propose([]byte("x"), func(err error) { failed <- err })
 				for m.fsm.applied() == before {
 					select {
 					case <-failed:
@@ -240,7 +240,7 @@ func until(t *testing.T, what string, fn func() bool) {
 // of both groups.
 func votes(members ...*member) bool {
 	for _, m := range members {
-		for _, g := range []*raftgroup.Group{m.catalog.Raft(), m.placed} {
+		for _, g := range []*raftgroup.Group{m.catalog.Raft(), m.dataGroup} {
 			voting := map[string]bool{}
 			for _, s := range g.Servers() {
 				if s.Learner {
@@ -311,7 +311,7 @@ func TestThreeNodes(t *testing.T) {
 				return false
 			}
 			for _, one := range members {
-				if !one.Reachable || one.Learner || one.Fronts["kafka"] != "k"+one.Node {
+				if !one.Reachable || one.Learner || one.Listeners["kafka"] != "k"+one.Node {
 					return false
 				}
 			}
@@ -380,7 +380,7 @@ func TestThreeSecureNodes(t *testing.T) {
 func TestCopiedDirectory(t *testing.T) {
 	list := startThreeNodes(t)
 	_, err := start(t, list[1].dir.copied(), "", list[0].address())
-	refusedWith(t, err, transport.CodeTwin)
+	refusedWith(t, err, transport.CodeDuplicate)
 	propose(t, list...)
 	until(t, "the original node applies the entry", func() bool { return list[1].fsm.applied() >= 1 })
 
@@ -397,7 +397,7 @@ func TestDrain(t *testing.T) {
 	var leader string
 	find := func() string {
 		for _, m := range list {
-			if leads, _ := m.placed.Leader(); leads {
+			if leads, _ := m.dataGroup.Leader(); leads {
 				return m.dir.identity.Node
 			}
 		}
@@ -451,7 +451,7 @@ func TestRemovePreservesQuorum(t *testing.T) {
 	until(t, "two voters", func() bool { return votes(list[0], list[1]) })
 	// The leader can remove itself.
 	for _, m := range list[:2] {
-		if leads, _ := m.placed.Leader(); leads {
+		if leads, _ := m.dataGroup.Leader(); leads {
 			if err := m.node.Remove(t.Context(), m.dir.identity.Node, false); err != nil {
 				t.Error(err)
 			}

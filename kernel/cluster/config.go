@@ -12,43 +12,44 @@ import (
 	"github.com/trivium-mq/trivium/storage/vfs"
 )
 
-// Config is what a Node is made of.
+// Config configures a Node.
 type Config struct {
-	// Identity is whose node it is. Cluster is empty until it has joined; Address is
-	// set by Open, from Advertise.
+	// Identity identifies this node. Cluster is empty until the node has joined. Open sets
+	// Address from Advertise.
 	Identity Identity
-	// Listener accepts connections of other nodes, without TLS of its own. The Node
-	// closes it, also if Open fails.
+	// Listener accepts plain connections from other nodes. The Node closes it, even if
+	// Open fails.
 	Listener net.Listener
-	// Advertise is where others reach the listener, host:port; "" = its address.
+	// Advertise is the host:port at which other nodes reach Listener. It defaults to the
+	// listener's address.
 	Advertise string
-	// Seeds are addresses of nodes of the cluster.
+	// Seeds are the addresses of known cluster nodes.
 	Seeds []string
-	// Former is the member that the node was before damage, and that leaves when it joins;
-	// nil = it was none, or still is it.
+	// Former is this node's previous identity, set when it rejoins after data corruption.
+	// That member is removed during the join. It is nil otherwise.
 	Former *Former
-	// TLS protects what nodes say to each other; nil is for the loopback only.
+	// TLS secures traffic between nodes. It may be nil only on a loopback address.
 	TLS *TLS
-	// FS and Dir are where peers.json is kept: the addresses of the others.
+	// FS and Dir locate peers.json and promises.json.
 	FS  vfs.FS
 	Dir string
-	// Fronts are the addresses that clients are told, by listener.
-	Fronts map[string]string
-	// Secret is what all nodes of the cluster have in common, for those that join.
+	// Listeners are the addresses advertised to clients, by listener name.
+	Listeners map[string]string
+	// Secret is the cluster-wide secret that is passed to joining nodes.
 	Secret  []byte
 	Version string
-	// Low reports whether this node is low on disk. May be nil.
+	// Low reports whether this node is low on disk space. It may be nil.
 	Low func() bool
-	// Slow reports whether writes to this node's log take, or took of late, longer than
-	// others are to wait for. May be nil.
+	// Slow reports whether recent log writes on this node were too slow for a leader. It
+	// may be nil.
 	Slow func() bool
-	// Clock is the time by which this node counts, in milliseconds, and OnClock is told
-	// that of another one, every second or so. May be nil.
+	// Clock returns this node's time in milliseconds. OnClock receives each peer's time
+	// about once a second. Both may be nil.
 	Clock   func() int64
 	OnClock func(raftID string, ms int64)
-	// OnRefused is told once when the others do not want this node any more: it was
-	// removed, or its data directory is not what they know. It must return soon and
-	// not call Close. May be nil.
+	// OnRefused is called once when the cluster rejects this node: it was removed, or its
+	// data directory is not the expected one. It must return quickly and must not call
+	// Close. It may be nil.
 	OnRefused func(*Refusal)
 	Logger    zerolog.Logger
 }
@@ -69,29 +70,30 @@ type Segment interface {
 type Group struct {
 	ID   uint32
 	Raft *raftgroup.Group
-	// Whole reports whether the replica has all that it has applied, and the node may be
-	// elected; nil = always.
-	Whole func() bool
-	// Segment opens a segment, of the returned size in bytes, which stays while it is
-	// open; nil = there are none.
+	// FullyReplicated reports whether the replica has every segment file it has applied
+	// and may be elected. Nil means always.
+	FullyReplicated func() bool
+	// Segment opens a segment and returns its size in bytes. The segment is not deleted
+	// while it is open. It is nil if the group has no segments.
 	Segment func(id uint64) (Segment, int64, error)
-	// Barrier returns, while this node leads, an index behind which nothing is that has
-	// been confirmed before; nil = nobody asks for it.
+	// Barrier is called on the leader and returns an index that covers every write
+	// confirmed before the call. It is nil if the group does not support barriers.
 	Barrier func(ctx context.Context) (uint64, error)
-	// HandOver passes the leadership that this node has on to another one, after what it
-	// does with it has come to an end; nil = it is passed on as it is.
+	// HandOver finishes the leader's pending work and transfers leadership to another
+	// node. If it is nil, leadership is transferred immediately.
 	HandOver func(ctx context.Context, to string) error
 }
 
-// Replicas are what a Node keeps in line. The first group is the catalog's.
+// Replicas are the Raft groups whose membership a Node reconciles. The first group is the
+// catalog.
 type Replicas struct {
 	Catalog Catalog
 	Groups  []Group
 }
 
-func (g *Group) whole() bool { return g.Whole == nil || g.Whole() }
+func (g *Group) fullyReplicated() bool { return g.FullyReplicated == nil || g.FullyReplicated() }
 
-// handOver passes the leadership on to the node of that Raft name.
+// handOver transfers leadership to the node with the given Raft ID.
 func (g *Group) handOver(ctx context.Context, to string) error {
 	if g.HandOver != nil {
 		return g.HandOver(ctx, to)

@@ -8,41 +8,43 @@ import (
 	"github.com/trivium-mq/trivium/metasvc/transport"
 )
 
-// Identity is who a node is. Boot is drawn by Open if it is 0.
+// Identity identifies a node. Open generates Boot if it is 0.
 type Identity = transport.Identity
 
-// Refusal is why other nodes do not want this one, or what it asks for.
+// Refusal is the error with which a peer rejects a node or its request.
 type Refusal = transport.Refusal
 
 // Errors of Open and Join.
 var (
-	// ErrInsecure: without TLS nodes reach each other on the loopback only.
-	ErrInsecure = errors.New("cluster: beyond the loopback nodes need certificates (cluster.ca, cluster.cert, cluster.key)")
-	// ErrFounds is no failure: this node is the first seed, and a majority of the seeds
-	// have said that they belong to no cluster. It founds one. Those who do not answer may
-	// be members: a first node whose directory was lost must not found another cluster
-	// while they are down.
-	ErrFounds = errors.New("cluster: this node is the first one")
+	// ErrInsecure means that the listener is not on a loopback address and TLS is not
+	// configured.
+	ErrInsecure = errors.New("cluster: a non-loopback address requires TLS certificates (cluster.ca, cluster.cert, cluster.key)")
+	// ErrBootstrap tells the caller to bootstrap a new cluster: this node is the first
+	// seed, and a majority of the seeds belong to no cluster. A majority is required
+	// because unreachable seeds may be members, and a first seed that lost its disk must
+	// not start a second cluster while they are down.
+	ErrBootstrap = errors.New("cluster: this node must bootstrap the cluster")
 	// ErrClosed is returned after Close.
 	ErrClosed = errors.New("cluster: closed")
-	// ErrUnknownNode: there is no member of that name.
+	// ErrUnknownNode means that no member has the given name.
 	ErrUnknownNode = errors.New("cluster: no such node")
 )
 
-// NewIncarnation draws what tells a data directory from all others.
+// NewIncarnation returns a random ID for a data directory.
 func NewIncarnation() string {
 	var b [16]byte
 	_, _ = rand.Read(b[:]) // never fails
 	return hex.EncodeToString(b[:])
 }
 
-// RaftName is the name in Raft groups of a node that joins. A founder's is its id.
+// RaftName returns the Raft ID of a joining node. The bootstrap node uses its node ID
+// instead.
 func RaftName(node, incarnation string) string {
 	return node + "-" + incarnation[:min(len(incarnation), 8)]
 }
 
-// Final reports whether an error says that this node, with this data directory and
-// as it is set up, is not to take part: trying again does not help.
+// Final reports whether err permanently rejects this node with its current data directory
+// and configuration, so that retrying is pointless.
 func Final(err error) bool {
 	r, ok := errors.AsType[*Refusal](err)
 	if !ok {
@@ -51,10 +53,10 @@ func Final(err error) bool {
 	return expelled(r) || r.Code == transport.CodeCluster || r.Code == transport.CodeCertificate
 }
 
-// expelled reports whether a refusal is about the data directory.
+// expelled reports whether a refusal rejects the node's data directory.
 func expelled(r *Refusal) bool {
 	switch r.Code {
-	case transport.CodeIncarnation, transport.CodeTwin, transport.CodeRemoved, transport.CodeRolledBack:
+	case transport.CodeIncarnation, transport.CodeDuplicate, transport.CodeRemoved, transport.CodeRolledBack:
 		return true
 	}
 	return false

@@ -12,85 +12,89 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/metasvc"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
+	"github.com/trivium-mq/trivium/metasvc/raftgroup"
 	"github.com/trivium-mq/trivium/metasvc/transport"
 )
 
 const (
-	// joinPause is between two rounds of asking the seeds.
+	// joinPause is the delay between rounds of join attempts.
 	joinPause = 500 * time.Millisecond
-	// foundAfter is how long the first seed asks those who do not answer before it founds
-	// with a majority of the seeds.
-	foundAfter = 3 * time.Second
-	// announceTime is how long a member that starts waits for the others.
+	// bootstrapAfter is how long the first seed waits for unreachable seeds before it
+	// bootstraps with a majority.
+	bootstrapAfter = 3 * time.Second
+	// announceTime is how long a restarting member waits for its peers.
 	announceTime = 3 * time.Second
 )
 
-// Welcome is what a node learns that has been let in.
-type Welcome struct {
+// JoinResponse is the result of a successful join.
+type JoinResponse struct {
 	Cluster string
 	Secret  []byte
 }
 
-// Join asks the seeds, for as long as the context allows, until this node is let in:
-// it is a member then, and its Raft groups get their servers from a leader. The caller
-// stores the Welcome before it opens them; until then the node may join again. One that
-// was a member (Config.Former) never founds, and one without other seeds does not if
-// members call for it. Errors: a [*Refusal] (see [Final]), [ErrFounds].
-func (n *Node) Join(ctx context.Context) (Welcome, error) {
+// Join contacts the seeds until the node is admitted or ctx ends. The leaders then add the
+// node to their Raft groups. The caller must persist the JoinResponse before opening the
+// groups; until then the join can be repeated.
+//
+// A former member (Config.Former) never bootstraps. Neither does a node without seeds that
+// an existing cluster is trying to contact. Errors are a [*Refusal] (see [Final]) or
+// [ErrBootstrap].
+func (n *Node) Join(ctx context.Context) (JoinResponse, error) {
 	others, first := n.seeds()
 	first = first && n.cfg.Former == nil
 	if len(others) == 0 && n.cfg.Former != nil {
-		return Welcome{}, errors.New("cluster: there is no other node to ask: the seeds are missing")
+		return JoinResponse{}, errors.New("cluster: cannot rejoin: no seeds are configured (cluster.join)")
 	}
 	if len(others) == 0 {
-		members, err := n.summoners(ctx)
+		members, err := n.awaitExistingCluster(ctx)
 		if err != nil {
-			return Welcome{}, err
+			return JoinResponse{}, err
 		}
 		others, first = members, false
 	}
-	start, said := time.Now(), complaint{}
+	start, logged := time.Now(), lastLogged{}
 	for {
 		w, err := n.askToJoin(ctx, others)
 		if err == nil {
-			n.settle(func(id *Identity) { id.Cluster = w.Cluster })
+			n.updateSelf(func(id *Identity) { id.Cluster = w.Cluster })
 			return w, nil
 		}
 		if n.final(err) {
-			return Welcome{}, err
+			return JoinResponse{}, err
 		}
 		if first && !memberAnswered(err) {
-			n := newcomers(err)
+			n := countNonMembers(err)
 			most := n+1 > (len(others)+1)/2
-			if n == len(others) || most && time.Since(start) >= foundAfter {
-				return Welcome{}, ErrFounds
+			if n == len(others) || most && time.Since(start) >= bootstrapAfter {
+				return JoinResponse{}, ErrBootstrap
 			}
 		}
-		if said.text != err.Error() || time.Since(said.at) > complainEvery {
-			said = complaint{err.Error(), time.Now()}
-			n.log.Warn().Err(err).Msg("not let into the cluster yet")
+		if logged.text != err.Error() || time.Since(logged.at) > logInterval {
+			logged = lastLogged{err.Error(), time.Now()}
+			n.log.Warn().Err(err).Msg("failed to join the cluster; retrying")
 		}
 		select {
 		case <-time.After(joinPause):
 		case <-ctx.Done():
-			return Welcome{}, fmt.Errorf("cluster: join: %w (%w)", ctx.Err(), err)
+			return JoinResponse{}, fmt.Errorf("cluster: join: %w (%w)", ctx.Err(), err)
 		}
 	}
 }
 
-// Found tells the node the id of the cluster that it has founded, after ErrFounds.
-func (n *Node) Found(cluster string, secret []byte) {
-	n.settle(func(id *Identity) { id.Cluster, id.Raft = cluster, id.Node })
+// SetBootstrapped records the ID and secret of the cluster that this node has bootstrapped
+// after ErrBootstrap.
+func (n *Node) SetBootstrapped(cluster string, secret []byte) {
+	n.updateSelf(func(id *Identity) { id.Cluster, id.Raft = cluster, id.Node })
 	n.secret.Store(&secret)
 }
 
-func (n *Node) settle(fn func(*Identity)) {
+func (n *Node) updateSelf(fn func(*Identity)) {
 	id := n.Self()
 	fn(&id)
 	n.self.Store(&id)
 }
 
-// seeds are the seeds but for this node itself, and whether it is the first one.
+// seeds returns the seeds other than this node, and whether this node is the first seed.
 func (n *Node) seeds() (others []string, first bool) {
 	self := n.Self().Address
 	for i, s := range n.cfg.Seeds {
@@ -105,7 +109,7 @@ func (n *Node) seeds() (others []string, first bool) {
 	return others, first
 }
 
-// errMember wraps what a member of a cluster has said.
+// errMember wraps an error returned by a cluster member.
 type errMember struct{ error }
 
 func (e errMember) Unwrap() error { return e.error }
@@ -115,27 +119,27 @@ func memberAnswered(err error) bool {
 	return ok
 }
 
-// errNewcomer wraps what a node has said that belongs to no cluster either.
-type errNewcomer struct{ error }
+// errNonMember wraps an error returned by a node that has not joined any cluster.
+type errNonMember struct{ error }
 
-func (e errNewcomer) Unwrap() error { return e.error }
+func (e errNonMember) Unwrap() error { return e.error }
 
-// newcomers counts those who have said so, of all who were asked.
-func newcomers(err error) (n int) {
+// countNonMembers counts the errNonMember errors in a joined error.
+func countNonMembers(err error) (n int) {
 	all, ok := err.(interface{ Unwrap() []error })
 	if !ok {
 		return 0
 	}
 	for _, err := range all.Unwrap() {
-		if _, ok := errors.AsType[errNewcomer](err); ok {
+		if _, ok := errors.AsType[errNonMember](err); ok {
 			n++
 		}
 	}
 	return n
 }
 
-// askToJoin asks each seed, and whom they name, until one lets this node in.
-func (n *Node) askToJoin(ctx context.Context, seeds []string) (Welcome, error) {
+// askToJoin tries each seed, following leader redirects, until one admits this node.
+func (n *Node) askToJoin(ctx context.Context, seeds []string) (JoinResponse, error) {
 	var errs []error
 	asked := map[string]bool{}
 	for ask := slices.Clone(seeds); len(ask) > 0; ask = ask[1:] {
@@ -150,36 +154,37 @@ func (n *Node) askToJoin(ctx context.Context, seeds []string) (Welcome, error) {
 			return w, nil
 		case err == nil:
 			ask = append(ask, leader)
-			err = errMember{fmt.Errorf("%s names %s as the leader", address, leader)}
+			err = errMember{fmt.Errorf("%s redirects to the leader at %s", address, leader)}
 		case n.final(err):
-			return Welcome{}, err
+			return JoinResponse{}, err
 		}
 		errs = append(errs, err)
 	}
-	return Welcome{}, errors.Join(errs...)
+	return JoinResponse{}, errors.Join(errs...)
 }
 
-func (n *Node) askOne(ctx context.Context, address string) (w Welcome, leader string, err error) {
-	ctx, cancel := context.WithTimeout(ctx, 2*meetTime)
+func (n *Node) askOne(ctx context.Context, address string) (w JoinResponse, leader string, err error) {
+	ctx, cancel := context.WithTimeout(ctx, 2*heartbeatTimeout)
 	defer cancel()
 	var reply joinReply
-	who, err := n.links.call(ctx, "", address, methodJoin, enterRequest{joinRequest{Fronts: fronts(n.cfg.Fronts), Version: n.cfg.Version}, n.cfg.Former}, &reply)
+	who, err := n.links.call(ctx, "", address, methodJoin, enterRequest{joinRequest{Listeners: sortedListeners(n.cfg.Listeners), Version: n.cfg.Version}, n.cfg.Former}, &reply)
 	switch {
 	case err == nil && reply.Refused != nil:
 		err = reply.Refused
-	case err == nil && reply.Welcome != nil:
-		return *reply.Welcome, "", nil
+	case err == nil && reply.JoinResponse != nil:
+		return *reply.JoinResponse, "", nil
 	}
 	switch {
 	case err != nil && who.Cluster != "":
 		err = errMember{err}
 	case err != nil && who.Node != "":
-		err = errNewcomer{err}
+		err = errNonMember{err}
 	}
-	return Welcome{}, reply.Leader, err
+	return JoinResponse{}, reply.Leader, err
 }
 
-// answerJoin lets a node in, if this one leads the catalog.
+// answerJoin handles the Join RPC. Only the catalog leader admits nodes; the others
+// redirect to it.
 func (n *Node) answerJoin(ctx context.Context, from Identity, req *enterRequest) (*joinReply, error) {
 	refuse := func(code transport.Code, format string, args ...any) (*joinReply, error) {
 		return &joinReply{Refused: &Refusal{Code: code, Reason: fmt.Sprintf(format, args...)}}, nil
@@ -189,17 +194,17 @@ func (n *Node) answerJoin(ctx context.Context, from Identity, req *enterRequest)
 		return refuse(transport.CodeStarting, "node %s is not ready yet", self.Node)
 	}
 	if from.Cluster != "" && from.Cluster != self.Cluster {
-		return refuse(transport.CodeCluster, "%v", strangers(self, from))
+		return refuse(transport.CodeCluster, "%v", errClusterMismatch(self, from))
 	}
 	if leads, leader := r.group(metasvc.CatalogGroup).Raft.Leader(); !leads {
 		address, err := n.resolve(leader)
 		if leader == "" || leader == self.Raft || err != nil {
-			return refuse(transport.CodeNotLeader, "the cluster has no leader at the moment")
+			return refuse(transport.CodeNotLeader, "the cluster has no leader")
 		}
 		return &joinReply{Leader: address}, nil
 	}
 	if from.Node == "" || from.Raft == "" || from.Incarnation == "" || strings.ContainsAny(from.Node+from.Raft, "\x00/") {
-		return refuse(transport.CodeOther, "a node without a name")
+		return refuse(transport.CodeOther, "missing or invalid node name")
 	}
 	if err := req.check(from); err != nil {
 		return refuse(transport.CodeOther, "%v", err)
@@ -209,45 +214,45 @@ func (n *Node) answerJoin(ctx context.Context, from Identity, req *enterRequest)
 			return &joinReply{Refused: asRefusal(err)}, nil
 		}
 	}
-	if err := n.belongs(from); err != nil {
+	if err := n.checkMembership(from); err != nil {
 		return &joinReply{Refused: asRefusal(err)}, nil
 	}
 	if err := n.reach(ctx, from); err != nil {
 		return &joinReply{Refused: unreachable(from, err)}, nil
 	}
 	_, err := r.Catalog.Do(ctx, catalog.PutNode{Node: catalog.Node{ID: from.Node, Raft: from.Raft, Incarnation: from.Incarnation,
-		Address: from.Address, Fronts: req.Fronts, Version: req.Version}})
+		Address: from.Address, Listeners: req.Listeners, Version: req.Version}})
 	if err != nil {
 		return &joinReply{Refused: asRefusal(err)}, nil
 	}
-	n.stir()
-	return &joinReply{Welcome: &Welcome{Cluster: self.Cluster, Secret: n.sharedSecret()}}, nil
+	n.wakeReconciler()
+	return &joinReply{JoinResponse: &JoinResponse{Cluster: self.Cluster, Secret: n.sharedSecret()}}, nil
 }
 
-// Bounds of what a node that joins tells of itself, which all nodes keep and show.
+// Limits on the data in a join request, which every node stores and displays.
 const (
-	maxTold   = 255 // bytes of a text
-	maxFronts = 32
+	maxFieldBytes = 255 // bytes per string
+	maxListeners  = 32
 )
 
-// check returns an error if what a node tells is not what a node would.
+// check returns an error if the request exceeds the limits or has unprintable characters.
 func (r *joinRequest) check(from Identity) error {
-	if len(r.Fronts) > maxFronts {
-		return fmt.Errorf("%d listeners, more than %d", len(r.Fronts), maxFronts)
+	if len(r.Listeners) > maxListeners {
+		return fmt.Errorf("too many listeners: %d (limit %d)", len(r.Listeners), maxListeners)
 	}
-	told := []string{from.Node, from.Incarnation, from.Address, r.Version}
-	for _, f := range r.Fronts {
-		told = append(told, f.Name, f.Address)
+	reported := []string{from.Node, from.Incarnation, from.Address, r.Version}
+	for _, f := range r.Listeners {
+		reported = append(reported, f.Name, f.Address)
 	}
-	for _, s := range told {
-		if len(s) > maxTold || strings.ContainsFunc(s, func(c rune) bool { return c == unicode.ReplacementChar || !unicode.IsPrint(c) }) {
-			return fmt.Errorf("%.64q is too long, or has characters that cannot be shown", s)
+	for _, s := range reported {
+		if len(s) > maxFieldBytes || strings.ContainsFunc(s, func(c rune) bool { return c == unicode.ReplacementChar || !unicode.IsPrint(c) }) {
+			return fmt.Errorf("%.64q is too long or has unprintable characters", s)
 		}
 	}
 	return nil
 }
 
-// asRefusal makes a refusal of an error.
+// asRefusal converts an error to a Refusal.
 func asRefusal(err error) *Refusal {
 	if r, ok := errors.AsType[*Refusal](err); ok {
 		return r
@@ -264,9 +269,9 @@ func asRefusal(err error) *Refusal {
 	return &Refusal{Code: code, Reason: err.Error()}
 }
 
-// reach returns an error if a node does not answer where it says it is.
+// reach returns an error if a node is not reachable at its advertised address.
 func (n *Node) reach(ctx context.Context, id Identity) error {
-	ctx, cancel := context.WithTimeout(ctx, meetTime)
+	ctx, cancel := context.WithTimeout(ctx, heartbeatTimeout)
 	defer cancel()
 	c, who, err := n.mux.Dial(ctx, id.Address, transport.Hello{Kind: transport.KindRPC, To: id.Raft})
 	if err != nil {
@@ -274,24 +279,25 @@ func (n *Node) reach(ctx context.Context, id Identity) error {
 	}
 	_ = c.Close()
 	if who.Boot != id.Boot {
-		return twin(who, id)
+		return errDuplicateNode(who, id)
 	}
 	return nil
 }
 
 func unreachable(id Identity, err error) *Refusal {
-	return &Refusal{Code: transport.CodeUnreachable, Reason: fmt.Sprintf("node %s cannot be reached at %s, where it says it is (cluster.advertise): %v", id.Node, id.Address, err)}
+	return &Refusal{Code: transport.CodeUnreachable, Reason: fmt.Sprintf("node %s is unreachable at its advertised address %s (cluster.advertise): %v", id.Node, id.Address, err)}
 }
 
-// Announce tells the others that this member is back, and where. An error is a
-// [*Refusal]: it is none any more, another process is it, or all seeds are of another
-// cluster. Those who cannot be reached say nothing against it; they are told later.
+// Announce tells the peers that this member has restarted, and at which address. It
+// returns a [*Refusal] if the node is no longer a member, another process uses its
+// identity, or all seeds belong to another cluster. Unreachable peers are not an error;
+// status heartbeats inform them later.
 func (n *Node) Announce(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, announceTime)
 	defer cancel()
 	type target struct{ raft, address string }
 	var targets []target
-	for _, p := range n.book.list() {
+	for _, p := range n.peerCache.list() {
 		targets = append(targets, target{p.Raft, p.Address})
 	}
 	seeds, _ := n.seeds()
@@ -304,32 +310,115 @@ func (n *Node) Announce(ctx context.Context) error {
 			err := n.exchange(ctx, t.raft, t.address)
 			r, ok := errors.AsType[*Refusal](err)
 			if !ok || !(expelled(r) && r.From != "") && !(Final(r) && t.raft == "") {
-				err = nil // strangers at an address of old are none of our business; at that of a seed they may be
+				err = nil // another cluster at a cached address is irrelevant; at a seed address it may matter
 			}
 			answers <- err
 		})
 	}
 	var refused error
-	var strange []error
+	var foreign []error
 	for range targets {
 		err := <-answers
 		if r, _ := errors.AsType[*Refusal](err); r != nil && r.Code == transport.CodeCluster {
-			strange = append(strange, err)
+			foreign = append(foreign, err)
 		} else if err != nil {
 			refused = err
 		}
 	}
-	return n.foreign(refused, strange, len(seeds))
+	return n.checkForeignSeeds(refused, foreign, len(seeds))
 }
 
-// foreign decides about seeds of another cluster. One of several may have lost its disk
-// and founded a cluster of its own: the others must not stay away because of it.
-func (n *Node) foreign(refused error, strange []error, seeds int) error {
-	if refused == nil && len(strange) > 0 && len(strange) == seeds {
-		return strange[0]
+// checkForeignSeeds fails only if every seed belongs to another cluster. A single seed may
+// have lost its disk and bootstrapped a new cluster, which must not keep the remaining
+// members from starting.
+func (n *Node) checkForeignSeeds(refused error, foreign []error, seeds int) error {
+	if refused == nil && len(foreign) > 0 && len(foreign) == seeds {
+		return foreign[0]
 	}
-	for _, err := range strange {
-		n.log.Error().Err(err).Msg("a node of cluster.join is of another cluster, as one is that has founded anew with an empty directory: stop it, and find out which data is right")
+	for _, err := range foreign {
+		n.log.Error().Err(err).Msg("a seed in cluster.join belongs to another cluster, probably after it started with an empty data directory; stop it and check which data is current")
 	}
 	return refused
+}
+
+// JoinComplete returns a channel that is closed once this node is a voter in every group,
+// or a learner in groups that already have enough voters. Until then the cluster tolerates
+// fewer failures than its size suggests.
+func (n *Node) JoinComplete() <-chan struct{} { return n.joinComplete }
+
+// observeJoin closes the JoinComplete channel when the join is complete. Only the observe
+// goroutine calls it.
+func (n *Node) observeJoin(r *Replicas, self Identity) {
+	select {
+	case <-n.joinComplete:
+		return
+	default:
+	}
+	if !slices.ContainsFunc(r.Groups, func(g Group) bool { return lacksVote(g.Raft.Servers(), self.Raft) }) {
+		close(n.joinComplete)
+	}
+}
+
+// lacksVote reports whether a group with these servers has yet to add or promote the node.
+func lacksVote(servers []raftgroup.Server, raftID string) bool {
+	member, voters := false, 0
+	for _, s := range servers {
+		if s.ID == raftID && !s.Learner {
+			return false
+		}
+		member = member || s.ID == raftID
+		if !s.Learner {
+			voters++
+		}
+	}
+	return !member || voters < maxVoters
+}
+
+// Bootstrap guard. A node with an empty data directory and no seeds cannot tell a first
+// start from a lost disk. The members of an existing cluster keep dialing its address, so
+// it listens for them before it bootstraps.
+
+// bootstrapGuardTime is how long the node listens. Members dial every heartbeatInterval,
+// and leaders more often.
+const bootstrapGuardTime = 3 * heartbeatInterval / 2
+
+// noteForeignHello records a hello that is addressed to this node ID from a cluster that
+// this node does not belong to.
+func (n *Node) noteForeignHello(h transport.Hello) {
+	self := n.Self()
+	if h.From.Cluster == "" || h.From.Cluster == self.Cluster || h.To != self.Node && !strings.HasPrefix(h.To, self.Node+"-") {
+		return
+	}
+	if self.Cluster == "" {
+		select {
+		case n.contacted <- peer{Node: h.From.Node, Raft: h.From.Raft, Address: h.From.Address}:
+		default:
+		}
+		return
+	}
+	if n.mayLog(self.Raft) {
+		n.log.Error().Str("peer", h.From.Node).Str("address", h.From.Address).Str("cluster", h.From.Cluster).
+			Msg("a node of another cluster considers this node a member, probably after a start with an empty data directory; stop one of the two and check which data is current")
+	}
+}
+
+// awaitExistingCluster returns the addresses of members that have dialed this node, now or
+// during an earlier start, or ErrBootstrap if there are none. The addresses are persisted
+// because members stop dialing once the node is removed.
+func (n *Node) awaitExistingCluster(ctx context.Context) (addresses []string, err error) {
+	if len(n.peerCache.list()) == 0 {
+		select {
+		case p := <-n.contacted:
+			n.log.Warn().Str("peer", p.Node).Str("address", p.Address).Msg("an existing cluster has a member with this node ID and address; joining it instead of bootstrapping")
+			err = n.peerCache.set("", []peer{p})
+		case <-time.After(bootstrapGuardTime):
+			err = ErrBootstrap
+		case <-ctx.Done():
+			err = fmt.Errorf("cluster: join: %w", ctx.Err())
+		}
+	}
+	for _, p := range n.peerCache.list() {
+		addresses = append(addresses, p.Address)
+	}
+	return addresses, err
 }

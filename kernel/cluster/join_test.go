@@ -42,18 +42,18 @@ func TestFirstSeedBootstraps(t *testing.T) {
 	if _, err := second.Join(ctx); !errors.Is(err, context.DeadlineExceeded) {
 		t.Errorf("Join on the second seed: got %v, want DeadlineExceeded", err)
 	}
-	if _, err := first.Join(t.Context()); !errors.Is(err, ErrFounds) {
+	if _, err := first.Join(t.Context()); !errors.Is(err, ErrBootstrap) {
 		t.Errorf("Join on the first seed: got %v, want the request to bootstrap", err)
 	}
 	// Unreachable seeds may belong to a cluster that is down.
 	wiped := openUnjoined(t, "7", func(own string) []string { return []string{own, nobody, "127.0.0.1:2"} })
-	ctx, cancel = context.WithTimeout(t.Context(), foundAfter+time.Second)
+	ctx, cancel = context.WithTimeout(t.Context(), bootstrapAfter+time.Second)
 	defer cancel()
 	if _, err := wiped.Join(ctx); !errors.Is(err, context.DeadlineExceeded) {
 		t.Errorf("Join on the first seed with the others down: got %v, want DeadlineExceeded", err)
 	}
 	alone := openUnjoined(t, "3", func(own string) []string { return []string{own} })
-	if _, err := alone.Join(t.Context()); !errors.Is(err, ErrFounds) {
+	if _, err := alone.Join(t.Context()); !errors.Is(err, ErrBootstrap) {
 		t.Errorf("Join on the only seed: got %v, want the request to bootstrap", err)
 	}
 	member, err := start(t, newDir("4"), "")
@@ -76,7 +76,7 @@ func TestJoinWithUnreachableAddress(t *testing.T) {
 	}
 	until(t, "the first node leads the catalog", func() bool { leads, _ := member.catalog.Raft().Leader(); return leads })
 	n := openUnjoined(t, "2", func(string) []string { return []string{member.address()} })
-	n.settle(func(i *Identity) { i.Address = "127.0.0.1:1" })
+	n.updateSelf(func(i *Identity) { i.Address = "127.0.0.1:1" })
 	_, _, err = n.askOne(t.Context(), member.address())
 	if r, ok := errors.AsType[*Refusal](err); !ok || r.Code != transport.CodeUnreachable {
 		t.Error(err)
@@ -84,4 +84,36 @@ func TestJoinWithUnreachableAddress(t *testing.T) {
 	if len(member.node.Members()) > 1 {
 		t.Error("the unreachable node became a member")
 	}
+}
+
+// TestSeedBootstrappedAnotherCluster checks that members still start and elect a leader
+// after the first seed lost its disk and bootstrapped a new cluster. A member whose
+// seeds all belong to another cluster fails to start.
+func TestSeedBootstrappedAnotherCluster(t *testing.T) {
+	list := startThreeNodes(t)
+	first := list[0].address()
+	for _, m := range list {
+		m.stop()
+	}
+	replacement := newDir("1")
+	replacement.identity.Cluster, replacement.identity.Raft, replacement.founder = "another", "1", true
+	if _, err := start(t, replacement, first); err != nil {
+		t.Fatal(err)
+	}
+	second, err := start(t, list[1].dir, list[1].address(), first, list[2].address())
+	if err != nil {
+		t.Fatal(err)
+	}
+	third, err := start(t, list[2].dir, list[2].address(), first, list[1].address())
+	if err != nil {
+		t.Fatal(err)
+	}
+	until(t, "a member of the original cluster leads", func() bool {
+		two, _ := second.catalog.Raft().Leader()
+		three, _ := third.catalog.Raft().Leader()
+		return two || three
+	})
+	third.stop()
+	_, err = start(t, list[2].dir, list[2].address(), first)
+	refusedWith(t, err, transport.CodeCluster)
 }

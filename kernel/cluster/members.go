@@ -13,31 +13,31 @@ import (
 	"github.com/trivium-mq/trivium/metasvc/transport"
 )
 
-// Member is a node of the cluster, as this one sees it.
+// Member is this node's view of a cluster member.
 type Member struct {
 	Node, Raft, Incarnation string
-	Address                 string            // where nodes reach it
-	Fronts                  map[string]string // where clients do, by listener
+	Address                 string            // cluster address
+	Listeners               map[string]string // client addresses, by listener name
 	Version                 string
-	Learner                 bool // it has no vote in a group of which this node has a replica
+	Learner                 bool // not a voter in at least one group that this node replicates
 	Draining                bool
 	Self                    bool
-	Reachable               bool // within the last seconds; true for Self
-	Low                     bool // on disk, as it has told
-	Behind                  bool // it lacks much of a log, as the leader of that has told
+	Reachable               bool // within the last few seconds; always true for Self
+	Low                     bool // reports low disk space
+	Behind                  bool // a leader reports that it lags
 	Reported                bool // sent a status heartbeat within the last few seconds
 }
 
-// fronts are addresses in a fixed order.
-func fronts(of map[string]string) []catalog.Front {
-	var out []catalog.Front
+// sortedListeners returns the listener addresses sorted by name.
+func sortedListeners(of map[string]string) []catalog.Listener {
+	var out []catalog.Listener
 	for _, name := range slices.Sorted(maps.Keys(of)) {
-		out = append(out, catalog.Front{Name: name, Address: of[name]})
+		out = append(out, catalog.Listener{Name: name, Address: of[name]})
 	}
 	return out
 }
 
-// Members are the nodes of the cluster, by id; none before Attach.
+// Members returns the cluster members sorted by ID, or nil before Attach.
 func (n *Node) Members() []Member {
 	r := n.replicas.Load()
 	if r == nil {
@@ -55,13 +55,13 @@ func (n *Node) Members() []Member {
 	var out []Member
 	r.Catalog.State().Nodes(func(c *catalog.Node) {
 		m := Member{Node: c.ID, Raft: c.Raft, Incarnation: c.Incarnation, Address: c.Address, Version: c.Version, Draining: c.Draining || c.Leaving,
-			Fronts: map[string]string{}, Learner: votes[c.Raft] < len(r.Groups), Self: c.Raft == self.Raft}
-		for _, f := range c.Fronts {
-			m.Fronts[f.Name] = f.Address
+			Listeners: map[string]string{}, Learner: votes[c.Raft] < len(r.Groups), Self: c.Raft == self.Raft}
+		for _, f := range c.Listeners {
+			m.Listeners[f.Name] = f.Address
 		}
-		told := n.fresh(c.Raft)
-		m.Reachable, m.Low = m.Self || told != nil, told != nil && told.Low
-		if told != nil {
+		reported := n.fresh(c.Raft)
+		m.Reachable, m.Low = m.Self || reported != nil, reported != nil && reported.Low
+		if reported != nil {
 			m.Reported = true
 		}
 		m.Behind = n.behind(c.Raft)
@@ -70,15 +70,15 @@ func (n *Node) Members() []Member {
 	return out
 }
 
-// fresh returns what a node has told within the last seconds, nil if it has not.
+// fresh returns a peer's status if it is younger than statusTTL, and nil otherwise.
 func (n *Node) fresh(raftID string) *Info {
-	return n.heard(raftID, time.Now().Add(-freshTime))
+	return n.statusSince(raftID, time.Now().Add(-statusTTL))
 }
 
-// heard returns what a member that is not refused has told of itself since then, nil if
-// nothing.
-func (n *Node) heard(raftID string, since time.Time) *Info {
-	if a := n.met.get(raftID); a.info != nil && a.refused == nil && !a.at.Before(since) {
+// statusSince returns the status that a peer has reported since the given time. It returns
+// nil if there is none or the peer was refused.
+func (n *Node) statusSince(raftID string, since time.Time) *Info {
+	if a := n.peers.get(raftID); a.info != nil && a.refused == nil && !a.at.Before(since) {
 		return a.info
 	}
 	return nil
@@ -91,14 +91,14 @@ func (n *Node) sharedSecret() []byte {
 	return n.cfg.Secret
 }
 
-// meetAll exchanges with all members how they are, over and over, and when there is news. One that does not
-// answer holds up nobody.
-func (n *Node) meetAll() {
-	tick := beat.NewTicker(meetEvery)
+// heartbeatLoop exchanges status heartbeats with all members, periodically and on
+// triggerHeartbeat. An unresponsive peer does not delay the others.
+func (n *Node) heartbeatLoop() {
+	tick := beat.NewTicker(heartbeatInterval)
 	defer tick.Stop()
 	var work sync.WaitGroup
 	defer work.Wait()
-	var busy sync.Map // Raft names
+	var busy sync.Map // Raft IDs with a heartbeat in flight
 	for {
 		for _, p := range n.others() {
 			address, err := n.resolve(p.Raft)
@@ -110,67 +110,69 @@ func (n *Node) meetAll() {
 			}
 			work.Go(func() {
 				defer busy.Delete(p.Raft)
-				n.meetOne(p, address)
+				n.heartbeat(p, address)
 			})
 		}
 		select {
 		case <-tick.C:
-		case <-n.news:
+		case <-n.heartbeatNow:
 		case <-n.ctx.Done():
 			return
 		}
 	}
 }
 
-// tellNews has all members hear at once how this node is, and it how they are.
-func (n *Node) tellNews() {
+// triggerHeartbeat starts a round of heartbeats immediately.
+func (n *Node) triggerHeartbeat() {
 	select {
-	case n.news <- struct{}{}:
+	case n.heartbeatNow <- struct{}{}:
 	default:
 	}
 }
 
-// meetOne exchanges with another member how they are.
-func (n *Node) meetOne(p peer, address string) {
+// heartbeat exchanges status with one member and handles the outcome.
+func (n *Node) heartbeat(p peer, address string) {
 	err := n.exchange(n.ctx, p.Raft, address)
 	r, refused := errors.AsType[*Refusal](err)
 	if refused && r.From != "" && expelled(r) {
 		n.expel(r)
 	}
 	if n.ctx.Err() == nil {
-		// No answer in time may be a busy machine (see freshTime), and one that starts is there.
+		// A timeout may only mean a busy machine (statusTTL covers it), and a starting
+		// peer is reachable.
 		starting := refused && r.Code == transport.CodeStarting
 		if err != nil && !errors.Is(err, context.DeadlineExceeded) && !starting {
-			n.met.missed(p.Raft)
+			n.peers.markUnreachable(p.Raft)
 		}
 		if !starting {
-			n.complain(p, address, err)
+			n.logReachability(p, address, err)
 		}
 	}
-	n.stir()
+	n.wakeReconciler()
 }
 
-// complain logs that a member is not reached, and that it is again.
-func (n *Node) complain(p peer, address string, err error) {
+// logReachability logs when a peer becomes unreachable or reachable again.
+func (n *Node) logReachability(p peer, address string, err error) {
 	if err == nil {
-		if _, down := n.complaints.LoadAndDelete(p.Raft); down {
-			n.log.Info().Str("peer", p.Node).Msg("the node is reached again")
+		if _, down := n.lastLogTime.LoadAndDelete(p.Raft); down {
+			n.log.Info().Str("peer", p.Node).Msg("peer is reachable again")
 		}
-	} else if n.mayComplain(p.Raft) {
-		n.log.Warn().Err(err).Str("peer", p.Node).Str("address", address).Msg("a node is not reached")
+	} else if n.mayLog(p.Raft) {
+		n.log.Warn().Err(err).Str("peer", p.Node).Str("address", address).Msg("peer is unreachable")
 	}
 }
 
-// mayComplain reports whether it is time to log again what is wrong with a node.
-func (n *Node) mayComplain(raftID string) bool {
-	if before, ok := n.complaints.Load(raftID); ok && time.Since(before.(time.Time)) <= complainEvery {
+// mayLog rate-limits log messages about a node.
+func (n *Node) mayLog(raftID string) bool {
+	if before, ok := n.lastLogTime.Load(raftID); ok && time.Since(before.(time.Time)) <= logInterval {
 		return false
 	}
-	n.complaints.Store(raftID, time.Now())
+	n.lastLogTime.Store(raftID, time.Now())
 	return true
 }
 
-// others are the other members, by the catalog, or by the book until that knows some.
+// others returns the other members from the catalog, or from the peer cache while the
+// catalog lists none.
 func (n *Node) others() []peer {
 	var out []peer
 	self := n.Self()
@@ -182,26 +184,26 @@ func (n *Node) others() []peer {
 		})
 	}
 	if len(out) == 0 {
-		return n.book.list()
+		return n.peerCache.list()
 	}
 	return out
 }
 
-// answerMeet answers a node that tells how it is.
-func (n *Node) answerMeet(_ context.Context, from Identity, req *meetRequest) (*meetReply, error) {
-	err := n.belongs(from) // it may have been removed since it has said hello
+// answerHeartbeat handles the Heartbeat RPC.
+func (n *Node) answerHeartbeat(_ context.Context, from Identity, req *heartbeatRequest) (*heartbeatReply, error) {
+	err := n.checkMembership(from) // the peer may have been removed since its hello
 	if err == nil {
-		err = n.told(from, req.Info)
+		err = n.recordInfo(from, req.Info)
 	}
 	if err != nil {
-		return &meetReply{Refused: asRefusal(err)}, nil
+		return &heartbeatReply{Refused: asRefusal(err)}, nil
 	}
-	n.met.note(from.Raft, func(one *acquaintance) { one.asked = time.Now() })
-	return &meetReply{Info: n.info()}, nil
+	n.peers.note(from.Raft, func(one *peerStatus) { one.asked = time.Now() })
+	return &heartbeatReply{Info: n.info()}, nil
 }
 
-// stir wakes the reconciler.
-func (n *Node) stir() {
+// wakeReconciler triggers a reconciliation.
+func (n *Node) wakeReconciler() {
 	select {
 	case n.wake <- struct{}{}:
 	default:

@@ -18,61 +18,61 @@ import (
 	"github.com/trivium-mq/trivium/metasvc/transport"
 )
 
-// callTime bounds a message of a Raft group with its answer: after a break in the network
-// it is as long until the next one is tried.
+// callTime is the timeout of a Raft RPC. It also bounds the retry delay after a network
+// interruption.
 const callTime = 5 * time.Second
 
-// Node is this process among the others of its cluster. Safe for concurrent use.
+// Node represents this process in the cluster. It is safe for concurrent use.
 type Node struct {
-	cfg     Config
-	log     zerolog.Logger
-	keys    *keys // nil without TLS
-	mux     *transport.Mux
-	rpc     *rpcServer
-	links   *links
-	met     *acquaintances
-	seen    *witness
-	book    *book
-	tunnels *tunnels
-	clients *clients
+	cfg       Config
+	log       zerolog.Logger
+	keys      *keys // nil without TLS
+	mux       *transport.Mux
+	rpc       *rpcServer
+	links     *links
+	peers     *peerTable
+	rollback  *rollbackDetector
+	peerCache *peerCache
+	tunnels   *tunnels
+	clients   *clients
 
-	self     atomic.Pointer[Identity]
-	replicas atomic.Pointer[Replicas]
-	refusal  atomic.Pointer[Refusal] // the others do not want this node
-	secret   atomic.Pointer[[]byte]  // what all nodes have in common
-	attach   sync.Once
-	wake     chan struct{} // the reconciler has something to do; cap 1
-	news     chan struct{} // the others are to hear how this node is; cap 1
-	summons  chan peer     // a member that has called for this node, which belongs to no cluster; cap 1
-	enrolled chan struct{} // see Enrolled
-	sending  chan struct{} // a place for each segment that is sent
-	sends    sync.WaitGroup
-	stall    time.Duration // segmentStall
+	self         atomic.Pointer[Identity]
+	replicas     atomic.Pointer[Replicas]
+	refusal      atomic.Pointer[Refusal] // set once the cluster has rejected this node
+	secret       atomic.Pointer[[]byte]  // cluster-wide secret
+	attach       sync.Once
+	wake         chan struct{} // wakes the reconciler; capacity 1
+	heartbeatNow chan struct{} // triggers a round of heartbeats; capacity 1
+	contacted    chan peer     // a member that contacted this node before it joined; capacity 1
+	joinComplete chan struct{} // see JoinComplete
+	sending      chan struct{} // semaphore for outgoing segment streams
+	sends        sync.WaitGroup
+	stall        time.Duration // segmentStall
 
-	replacing  sync.Mutex    // held while a member makes room for what it has become
-	complaints sync.Map      // when it was logged what is wrong with a node, by Raft name
-	asked      atomic.Uint32 // how often others were asked for one
+	replacing   sync.Mutex    // serializes the replacement of former members
+	lastLogTime sync.Map      // time of the last logged problem, by Raft ID
+	asked       atomic.Uint32 // rotates the first peer asked for a segment
 
-	ctx    context.Context // ends when Close begins
+	ctx    context.Context // canceled when Close starts
 	cancel context.CancelFunc
 	work   sync.WaitGroup
 	closed sync.Once
 }
 
-// Open starts to listen. What needs the groups is answered after Attach.
+// Open starts listening. Requests that need the Raft groups succeed only after Attach.
 func Open(cfg Config) (*Node, error) {
 	n, err := newNode(cfg)
 	if err != nil {
 		return nil, errors.Join(err, cfg.Listener.Close())
 	}
 	l := cfg.Listener
-	impatient(l)
+	enableUserTimeout(l)
 	if n.keys != nil {
 		l = n.keys.listen(l)
 	}
 	n.mux = transport.NewMux(transport.MuxConfig{
 		Listener: l, Advertise: n.Self().Address, Dial: n.dial, Self: n.Self,
-		Admit: n.admit, Verify: n.verify, Resolve: n.resolve, Witness: n.seen, Timeout: callTime, Logger: n.log,
+		Admit: n.admit, Verify: n.verify, Resolve: n.resolve, AckObserver: n.rollback, Timeout: callTime, Logger: n.log,
 	})
 	n.rpc = serveRPC(n, n.mux.Listener(transport.KindRPC))
 	n.clients.serve(n.mux.Listener(transport.KindClient))
@@ -83,9 +83,9 @@ func newNode(cfg Config) (*Node, error) {
 	if cfg.TLS == nil && !auth.Loopback(cfg.Listener.Addr()) {
 		return nil, fmt.Errorf("%w: %s", ErrInsecure, cfg.Listener.Addr())
 	}
-	n := &Node{cfg: cfg, log: cfg.Logger, met: newAcquaintances(), tunnels: newTunnels(), wake: make(chan struct{}, 1), news: make(chan struct{}, 1),
-		summons: make(chan peer, 1), enrolled: make(chan struct{}), sending: make(chan struct{}, maxSegmentStreams), stall: segmentStall}
-	n.seen, n.links = newWitness(n), newLinks(n, transport.KindRPC, newCaller)
+	n := &Node{cfg: cfg, log: cfg.Logger, peers: newPeerTable(), tunnels: newTunnels(), wake: make(chan struct{}, 1), heartbeatNow: make(chan struct{}, 1),
+		contacted: make(chan peer, 1), joinComplete: make(chan struct{}), sending: make(chan struct{}, maxSegmentStreams), stall: segmentStall}
+	n.rollback, n.links = newRollbackDetector(n), newLinks(n, transport.KindRPC, newCaller)
 	n.clients = newClients(n)
 	var err error
 	if cfg.TLS != nil {
@@ -94,10 +94,10 @@ func newNode(cfg Config) (*Node, error) {
 		}
 		n.keys.log = n.log
 	}
-	if n.book, err = openBook(cfg.FS, cfg.Dir, cfg.Identity.Cluster); err != nil {
+	if n.peerCache, err = openPeerCache(cfg.FS, cfg.Dir, cfg.Identity.Cluster); err != nil {
 		return nil, err
 	}
-	if err := n.seen.load(cfg.FS, cfg.Dir, cfg.Identity.Cluster); err != nil {
+	if err := n.rollback.load(cfg.FS, cfg.Dir, cfg.Identity.Cluster); err != nil {
 		return nil, err
 	}
 	self := cfg.Identity
@@ -115,24 +115,25 @@ func newNode(cfg Config) (*Node, error) {
 	return n, nil
 }
 
-// Self is who this node is.
+// Self returns this node's identity.
 func (n *Node) Self() Identity { return *n.self.Load() }
 
-// Transport returns a new transport of a Raft group. The one before must be closed.
+// Transport returns a new transport for a Raft group. The group's previous transport must
+// be closed.
 func (n *Node) Transport(group uint32) (raft.Transport, error) { return n.mux.Group(group) }
 
-// Attach tells which groups there are, once, and begins to keep them in line. They
-// must be open until Close has returned.
+// Attach registers the Raft groups and starts heartbeats and reconciliation. Only the
+// first call has an effect. The groups must stay open until Close returns.
 func (n *Node) Attach(r Replicas) {
 	n.attach.Do(func() {
 		n.replicas.Store(&r)
-		n.work.Go(n.meetAll)
+		n.work.Go(n.heartbeatLoop)
 		n.work.Go(n.observe)
 		n.work.Go(n.reconcile)
 	})
 }
 
-// Refused returns why the others do not want this node any more, nil if they do.
+// Refused returns the reason why the cluster has rejected this node, or nil.
 func (n *Node) Refused() error {
 	if r := n.refusal.Load(); r != nil {
 		return r
@@ -140,18 +141,18 @@ func (n *Node) Refused() error {
 	return nil
 }
 
-// expel notes that the others do not want this node.
+// expel records that the cluster has rejected this node.
 func (n *Node) expel(r *Refusal) {
 	if !n.refusal.CompareAndSwap(nil, r) {
 		return
 	}
-	n.log.Error().Str("reason", r.Reason).Msg("this node is no member of the cluster any more")
+	n.log.Error().Str("reason", r.Reason).Msg("this node is no longer a member of the cluster")
 	if n.cfg.OnRefused != nil {
 		n.cfg.OnRefused(r)
 	}
 }
 
-// dial connects to another node, with TLS if there are keys.
+// dial connects to another node, using TLS if it is configured.
 func (n *Node) dial(ctx context.Context, address string) (net.Conn, error) {
 	c, err := dialer.DialContext(ctx, "tcp", address)
 	if err != nil || n.keys == nil {
@@ -160,8 +161,8 @@ func (n *Node) dial(ctx context.Context, address string) (net.Conn, error) {
 	return n.keys.client(ctx, c)
 }
 
-// Close ends all connections and waits for what the Node has started. The groups
-// should be closed before: they lose their transports.
+// Close closes all connections and waits for the Node's goroutines. Close the Raft groups
+// first, because they lose their transports.
 func (n *Node) Close() error {
 	err := ErrClosed
 	n.closed.Do(func() {

@@ -15,33 +15,33 @@ import (
 )
 
 const (
-	// observeEvery is how often it is looked who leads.
+	// observeEvery is the polling interval for leader changes.
 	observeEvery = 100 * time.Millisecond
-	// reconcileEvery is how often members are compared, unless something stirs.
+	// reconcileEvery is the interval between reconciliations, unless one is triggered.
 	reconcileEvery = 200 * time.Millisecond
-	// changeTime bounds one change of the members of a group.
+	// changeTime is the timeout of one membership change.
 	changeTime = 10 * time.Second
-	// changePause follows a change that has failed.
+	// changePause is the delay after a failed change.
 	changePause = time.Second
-	// complainEvery is how often one reason is logged.
-	complainEvery = time.Minute
-	// markEvery is how far apart the marks are that a learner has to have reached.
+	// logInterval is the minimum interval between repeats of a log message.
+	logInterval = time.Minute
+	// markEvery is the interval between the commit marks that a learner must reach.
 	markEvery = 500 * time.Millisecond
 
-	// maxVoters vote in a group; in the catalog's, once there are as many nodes,
-	// maxCatalogVoters.
+	// maxVoters is the number of voters in a group. The catalog has maxCatalogVoters once
+	// the cluster is that large.
 	maxVoters        = kernel.MaxVoters
 	maxCatalogVoters = 5
 )
 
-// leader is who leads a group in a term.
+// leader identifies the leader of a group in one term.
 type leader struct {
 	raft string
 	term uint64
 }
 
-// leaderOf returns who leads a group as this node sees it, the zero leader if that
-// changes just now.
+// leaderOf returns this node's view of a group's leader, or the zero value if the leader
+// is changing.
 func leaderOf(g *Group) leader {
 	_, id := g.Raft.Leader()
 	l := leader{id, g.Raft.Term()}
@@ -51,41 +51,41 @@ func leaderOf(g *Group) leader {
 	return l
 }
 
-// observe notes who leads and what others have promised, keeps the book of addresses, and finds out that this node
-// was removed, until the end.
+// observe tracks leaders and peer watermarks, updates the peer cache and detects this
+// node's removal. It runs until Close.
 func (n *Node) observe() {
 	tick := beat.NewTicker(observeEvery)
 	defer tick.Stop()
 	seen := map[uint32]leader{}
-	ledger := ledger{node: n, at: time.Now()}
-	defer ledger.write(true)
+	watermarks := watermarkStore{node: n, at: time.Now()}
+	defer watermarks.write(true)
 	for {
 		r, self := n.replicas.Load(), n.Self()
 		for i := range r.Groups {
 			id := r.Groups[i].ID
 			l := leaderOf(&r.Groups[i])
-			if l.raft != "" && l.raft != self.Raft && l == seen[id] { // the term is that of the leader, and no later one
-				n.seen.led(id, l.raft, l.term)
+			if l.raft != "" && l.raft != self.Raft && l == seen[id] { // seen twice, so the term is this leader's and not a later one
+				n.rollback.led(id, l.raft, l.term)
 			}
 			if l != seen[id] {
-				n.tellNews()
+				n.triggerHeartbeat()
 			}
 			seen[id] = l
 		}
 		n.observeSelf(self)
-		n.observeEnrolment(r, self)
-		n.seen.settle(r)
-		ledger.write(false)
+		n.observeJoin(r, self)
+		n.rollback.advanceFloors(r)
+		watermarks.write(false)
 		if n.keys != nil {
 			n.keys.warn(time.Now())
 		}
 		peers, lone := n.others(), n.lone(r, self)
 		if lone {
-			peers = nil // whom the book has was removed
+			peers = nil // the cached peers have been removed
 		}
 		if lone || len(peers) > 0 {
-			if err := n.book.set(self.Cluster, peers); err != nil {
-				n.log.Warn().Err(err).Msg("the addresses of the other nodes are not written down")
+			if err := n.peerCache.set(self.Cluster, peers); err != nil {
+				n.log.Warn().Err(err).Msg("failed to persist the peer cache; a restart may depend on the seeds")
 			}
 		}
 		select {
@@ -96,8 +96,8 @@ func (n *Node) observe() {
 	}
 }
 
-// lone reports whether this node is the only member, by the catalog and by the groups'
-// own configurations: a catalog that is behind may only know of it.
+// lone reports whether this node is the only member. It checks the Raft configurations
+// too, because a stale catalog may list only this node.
 func (n *Node) lone(r *Replicas, self Identity) bool {
 	known, others := false, false
 	r.Catalog.State().Nodes(func(m *catalog.Node) {
@@ -112,25 +112,24 @@ func (n *Node) lone(r *Replicas, self Identity) bool {
 	return known && !others
 }
 
-// observeSelf looks whether this node is still a member. Whether its directory is the
-// one that others know is for them to say: a node that is alone may have a new node
-// file.
+// observeSelf checks that this node is still a member. It leaves the incarnation for peers
+// to check, because a single node may have a new node file.
 func (n *Node) observeSelf(self Identity) {
 	s := n.replicas.Load().Catalog.State()
 	if m, ok := s.Node(self.Node); s.Removed(self.Raft) || ok && m.Raft != self.Raft {
-		if err := n.belongs(self); err != nil {
+		if err := n.checkMembership(self); err != nil {
 			n.expel(asRefusal(err))
 		}
 	}
 }
 
-// reconcile keeps what this node leads in line with the catalog, one change at a time,
-// until the end.
+// reconcile brings the groups that this node leads in line with the catalog, one change at
+// a time. It runs until Close.
 func (n *Node) reconcile() {
 	tick := beat.NewTicker(reconcileEvery)
 	defer tick.Stop()
 	led := map[uint32]*leadership{}
-	said := map[uint32]complaint{}
+	logged := map[uint32]lastLogged{}
 	for {
 		pause := false
 		r := n.replicas.Load()
@@ -144,10 +143,10 @@ func (n *Node) reconcile() {
 				led[g.ID] = &leadership{}
 			}
 			led[g.ID].mark.note(g.Raft.CommitIndex())
-			if err := n.align(g, led[g.ID]); err != nil && n.ctx.Err() == nil {
-				if c := said[g.ID]; c.text != err.Error() || time.Since(c.at) > complainEvery {
-					said[g.ID] = complaint{err.Error(), time.Now()}
-					n.log.Warn().Err(err).Uint32("group", g.ID).Msg("a change in the cluster has failed; it is tried again")
+			if err := n.reconcileGroup(g, led[g.ID]); err != nil && n.ctx.Err() == nil {
+				if c := logged[g.ID]; c.text != err.Error() || time.Since(c.at) > logInterval {
+					logged[g.ID] = lastLogged{err.Error(), time.Now()}
+					n.log.Warn().Err(err).Uint32("group", g.ID).Msg("failed to reconcile cluster membership; retrying")
 				}
 				pause = true
 			}
@@ -168,20 +167,20 @@ func (n *Node) reconcile() {
 	}
 }
 
-// leadership is what the reconciler keeps in mind of a group while this node leads it.
+// leadership is the reconciler's state for a group that this node leads.
 type leadership struct {
-	mark     mark
-	outreach outreach
+	mark              mark
+	transferCandidate transferCandidate
 }
 
-// complaint is what was logged last about a group.
-type complaint struct {
+// lastLogged de-duplicates a repeated log message.
+type lastLogged struct {
 	text string
 	at   time.Time
 }
 
-// mark is an index that was committed some time ago: a replica that has it lags by no
-// more than that time.
+// mark is a recent commit index. A replica that has reached it lags by no more than the
+// mark's age.
 type mark struct {
 	at, nextAt    time.Time
 	index, newest uint64
@@ -194,13 +193,13 @@ func (m *mark) note(commit uint64) {
 	}
 }
 
-// align makes the next change to a group that this node leads, if one is due.
-func (n *Node) align(g *Group, l *leadership) error {
+// reconcileGroup makes the next pending change to a group that this node leads.
+func (n *Node) reconcileGroup(g *Group, l *leadership) error {
 	m := &l.mark
 	ctx, cancel := context.WithTimeout(n.ctx, changeTime)
 	defer cancel()
 	if g.ID == metasvc.CatalogGroup {
-		if err := n.alignCatalog(ctx); err != nil {
+		if err := n.reconcileCatalog(ctx); err != nil {
 			return err
 		}
 	}
@@ -213,7 +212,7 @@ func (n *Node) align(g *Group, l *leadership) error {
 		}
 	})
 	w.ready = func(raftID string) bool { return n.caughtUp(raftID, g.ID, m) }
-	if g.ID != metasvc.CatalogGroup { // who is to lead all groups has to vote in the catalog
+	if g.ID != metasvc.CatalogGroup { // a node that may lead all groups must be a catalog voter first
 		w.ready = func(raftID string) bool { return n.votesInCatalog(raftID) && n.caughtUp(raftID, g.ID, m) }
 	} else if len(w.nodes) >= maxCatalogVoters {
 		w.maxVoters = maxCatalogVoters
@@ -223,16 +222,16 @@ func (n *Node) align(g *Group, l *leadership) error {
 		return n.perform(ctx, g, c, m)
 	}
 	if self, ok := state.Node(n.Self().Node); ok && self.Draining && n.drains(g) {
-		return n.giveAway(ctx, g, m)
+		return n.transferAway(ctx, g, m)
 	}
-	if heir := n.reliever(g, m); heir != "" {
-		n.log.Warn().Uint32("group", g.ID).Str("to", heir).Stringer("disk", n.strain()).Msg("the disk is low or slow: the leadership is handed over")
-		return g.handOver(ctx, heir)
+	if successor := n.healthierVoter(g, m); successor != "" {
+		n.log.Warn().Uint32("group", g.ID).Str("to", successor).Stringer("disk", n.diskHealth()).Msg("transferring leadership because the disk is low or slow")
+		return g.handOver(ctx, successor)
 	}
-	return n.bridge(ctx, g, &l.outreach)
+	return n.transferForReach(ctx, g, &l.transferCandidate)
 }
 
-// leavers are the nodes that are to be removed, by Raft name.
+// leavers returns the Raft IDs of the nodes being removed.
 func leavers(state *catalog.State) map[string]bool {
 	out := map[string]bool{}
 	state.Nodes(func(c *catalog.Node) {
@@ -243,7 +242,7 @@ func leavers(state *catalog.State) map[string]bool {
 	return out
 }
 
-// votesInCatalog reports whether a node votes in the catalog, as far as this one knows.
+// votesInCatalog reports whether a node is a voter in the local catalog configuration.
 func (n *Node) votesInCatalog(raftID string) bool {
 	for _, s := range n.replicas.Load().group(metasvc.CatalogGroup).Raft.Servers() {
 		if s.ID == raftID {
@@ -253,29 +252,28 @@ func (n *Node) votesInCatalog(raftID string) bool {
 	return false
 }
 
-// perform makes a change.
+// perform applies a membership change.
 func (n *Node) perform(ctx context.Context, g *Group, c change, m *mark) error {
 	log := n.log.Info().Uint32("group", g.ID).Str("node", c.server.ID)
 	switch c.act {
-	case giveUp:
-		return n.giveAway(ctx, g, m)
+	case stepDown:
+		return n.transferAway(ctx, g, m)
 	case remove:
-		log.Msg("a node leaves the group")
+		log.Msg("removing node from Raft group")
 		return g.Raft.RemoveServer(ctx, c.server.ID)
 	default:
-		log.Str("address", c.server.Address).Bool("learner", c.server.Learner).Msg("a node joins the group, or moves in it")
+		log.Str("address", c.server.Address).Bool("learner", c.server.Learner).Msg("adding or updating node in Raft group")
 		return g.Raft.AddServer(ctx, c.server)
 	}
 }
 
-// alignCatalog brings what the catalog knows of the nodes up to date with what they
-// tell.
-func (n *Node) alignCatalog(ctx context.Context) error {
+// reconcileCatalog updates the catalog's node records from the status heartbeats.
+func (n *Node) reconcileCatalog(ctx context.Context) error {
 	r := n.replicas.Load()
 	state, self := r.Catalog.State(), n.Self()
 	var ops []catalog.Op
 	put := func(i Info) {
-		now := catalog.Node{ID: i.Node, Raft: i.Raft, Incarnation: i.Incarnation, Address: i.Address, Fronts: i.Fronts, Version: i.Version}
+		now := catalog.Node{ID: i.Node, Raft: i.Raft, Incarnation: i.Incarnation, Address: i.Address, Listeners: i.Listeners, Version: i.Version}
 		old, ok := state.Node(i.Node)
 		if ok {
 			now.Draining, now.Leaving = old.Draining, old.Leaving
@@ -291,7 +289,7 @@ func (n *Node) alignCatalog(ctx context.Context) error {
 		}
 	}
 	state.Nodes(func(c *catalog.Node) {
-		if c.Leaving && !n.inGroups(c.Raft) { // only now it may know: it could not go before the others can do without it
+		if c.Leaving && !n.inGroups(c.Raft) { // mark it removed only now: it stops on seeing the mark, and the groups needed it until here
 			ops = append(ops, catalog.DropNode{ID: c.ID})
 		}
 	})
@@ -304,58 +302,58 @@ func (n *Node) alignCatalog(ctx context.Context) error {
 
 func equal(a, b catalog.Node) bool {
 	return a.Raft == b.Raft && a.Incarnation == b.Incarnation && a.Address == b.Address && a.Version == b.Version &&
-		a.Draining == b.Draining && a.Leaving == b.Leaving && slices.Equal(a.Fronts, b.Fronts)
+		a.Draining == b.Draining && a.Leaving == b.Leaving && slices.Equal(a.Listeners, b.Listeners)
 }
 
-// caughtUp reports whether a replica has all that was committed as of the mark, and
-// lacks no segment. Without a mark it is enough that it lacks none.
+// caughtUp reports whether a replica has committed up to the mark and has every segment.
+// With a nil mark only the segments are checked.
 func (n *Node) caughtUp(raftID string, group uint32, m *mark) bool {
 	i := n.fresh(raftID)
-	if i == nil || m != nil && (m.at.IsZero() || n.met.get(raftID).at.Before(m.at)) {
+	if i == nil || m != nil && (m.at.IsZero() || n.peers.get(raftID).at.Before(m.at)) {
 		return false
 	}
 	for _, g := range i.Groups {
 		if g.Group == group {
-			return g.Whole && (m == nil || g.Commit >= m.index) // Applied leaves out entries of Raft itself
+			return g.FullyReplicated && (m == nil || g.Commit >= m.index) // Applied does not count Raft's own entries
 		}
 	}
 	return false
 }
 
-// drains reports whether it is this group whose leadership a draining node gives away:
-// that of the catalog follows the one of the placement group.
+// drains reports whether a draining node transfers this group itself. The catalog's
+// leadership follows that of the placement group.
 func (n *Node) drains(g *Group) bool {
 	return g.ID != metasvc.CatalogGroup || len(n.replicas.Load().Groups) == 1
 }
 
-// giveAway hands a leadership to the best of the other voters.
-func (n *Node) giveAway(ctx context.Context, g *Group, m *mark) error {
-	heirs := n.heirs(g, m)
-	if len(heirs) == 0 { // under load nobody is seen to be there: Raft waits until one is, or says no
-		heirs = n.heirs(g, nil)
+// transferAway transfers leadership to the best other voter.
+func (n *Node) transferAway(ctx context.Context, g *Group, m *mark) error {
+	successors := n.successors(g, m)
+	if len(successors) == 0 { // under load no voter may appear caught up; Raft then waits for one or fails
+		successors = n.successors(g, nil)
 	}
-	if len(heirs) == 0 {
-		return errors.New("no other node that votes can take the leadership over")
+	if len(successors) == 0 {
+		return errors.New("no other voter can take over leadership")
 	}
-	n.log.Info().Uint32("group", g.ID).Str("to", heirs[0]).Msg("the leadership is handed over")
-	return g.handOver(ctx, heirs[0])
+	n.log.Info().Uint32("group", g.ID).Str("to", successors[0]).Msg("transferring leadership")
+	return g.handOver(ctx, successors[0])
 }
 
-// heirs are the voters that can take a group over: by how fit their disks are, then the most
-// advanced first.
-func (n *Node) heirs(g *Group, m *mark) []string {
+// successors returns the voters that can take over a group, ordered by disk health and
+// then by longest log.
+func (n *Node) successors(g *Group, m *mark) []string {
 	state := n.replicas.Load().Catalog.State()
 	draining := map[string]bool{}
 	state.Nodes(func(c *catalog.Node) { draining[c.Raft] = c.Draining || c.Leaving })
-	last, disk := map[string]uint64{}, map[string]strain{}
+	last, disk := map[string]uint64{}, map[string]diskHealth{}
 	var out []string
 	for _, s := range g.Raft.Servers() {
-		told := n.fresh(s.ID) // once: the node may be missed at any moment
-		if told == nil || s.ID == n.Self().Raft || s.Learner || draining[s.ID] || state.Removed(s.ID) || !n.caughtUp(s.ID, g.ID, m) {
+		reported := n.fresh(s.ID) // read once: the status may expire at any moment
+		if reported == nil || s.ID == n.Self().Raft || s.Learner || draining[s.ID] || state.Removed(s.ID) || !n.caughtUp(s.ID, g.ID, m) {
 			continue
 		}
-		out, disk[s.ID] = append(out, s.ID), told.strain()
-		for _, i := range told.Groups {
+		out, disk[s.ID] = append(out, s.ID), reported.diskHealth()
+		for _, i := range reported.Groups {
 			if i.Group == g.ID {
 				last[s.ID] = i.Last
 			}
@@ -365,14 +363,14 @@ func (n *Node) heirs(g *Group, m *mark) []string {
 	return out
 }
 
-// action is what is to be done to a group's members.
+// action is a kind of membership change.
 type action int
 
 const (
 	nothing action = iota
 	remove
-	put    // add, move to another address, or promote
-	giveUp // the leader itself is to go: another one shall lead first
+	put      // add, change the address, or promote
+	stepDown // the leader is being removed and must transfer leadership first
 )
 
 type change struct {
@@ -380,17 +378,17 @@ type change struct {
 	server raftgroup.Server
 }
 
-// wanted is what a group's members should be.
+// wanted is the desired membership of a group.
 type wanted struct {
-	self      string // Raft name of the leader
+	self      string // Raft ID of the leader
 	nodes     []*catalog.Node
 	removed   func(raftID string) bool
-	ready     func(raftID string) bool // has caught up and is whole
+	ready     func(raftID string) bool // caught up and fully replicated
 	maxVoters int
 }
 
-// next is the change to make now. The last voter is never removed, and nobody votes
-// who is not ready.
+// next returns the next change. It never removes the last voter and promotes only ready
+// learners.
 func (w *wanted) next(have []raftgroup.Server) change {
 	voters, known := 0, map[string]raftgroup.Server{}
 	for _, s := range have {
@@ -404,11 +402,11 @@ func (w *wanted) next(have []raftgroup.Server) change {
 			continue
 		}
 		if s.ID == w.self {
-			return change{giveUp, s}
+			return change{stepDown, s}
 		}
 		return change{remove, s}
 	}
-	if len(w.nodes) > 1 { // a node that is alone writes no addresses into its log
+	if len(w.nodes) > 1 { // a single node does not log address changes
 		for _, c := range w.nodes {
 			if s, ok := known[c.Raft]; ok && s.Address != c.Address {
 				s.Address = c.Address

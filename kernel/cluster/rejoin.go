@@ -9,27 +9,26 @@ import (
 	"github.com/trivium-mq/trivium/storage/vfs"
 )
 
-// Former is the member that a node was, and in whose place it joins again with a data
-// directory of its own: what that member held is damaged, and its vote is gone.
+// Former is the previous identity of a node that rejoins with a fresh data directory
+// because its old data was corrupt.
 type Former struct {
 	Raft        string `json:"raft"`
 	Incarnation string `json:"incarnation"`
 	Cluster     string `json:"cluster"`
 }
 
-// enterRequest is a joinRequest that may be of a node which was a member. Versions that
-// do not know Former refuse it as any other node under the number of a member.
+// enterRequest is a joinRequest with the node's former identity, if it has one.
 type enterRequest struct {
 	joinRequest
 	Former *Former `json:",omitempty"`
 }
 
-// replace removes the member that a node was, as an operator would: one change at a time,
-// by the majority of those who have what was confirmed. It returns nil also if there is
-// nothing to remove; whether the node may join is not decided here.
+// replace removes a rejoining node's former identity through an ordinary membership
+// change, which needs a quorum of the remaining members. It returns nil if there is
+// nothing to remove. It does not decide whether the node may join.
 func (n *Node) replace(ctx context.Context, from Identity, f Former) error {
 	if self := n.Self(); f.Cluster != self.Cluster {
-		return strangers(self, Identity{Node: from.Node, Cluster: f.Cluster})
+		return errClusterMismatch(self, Identity{Node: from.Node, Cluster: f.Cluster})
 	}
 	n.replacing.Lock() // two copies of a directory must not remove each other
 	defer n.replacing.Unlock()
@@ -38,22 +37,22 @@ func (n *Node) replace(ctx context.Context, from Identity, f Former) error {
 		return nil
 	}
 	if address, err := n.resolve(m.Raft); err == nil && address != from.Address && n.answers(ctx, m.Raft, address) {
-		return twin(Identity{Node: m.ID, Address: address}, from)
+		return errDuplicateNode(Identity{Node: m.ID, Address: address}, from)
 	}
 	if err := n.reach(ctx, from); err != nil {
 		return unreachable(from, err)
 	}
 	n.log.Warn().Str("node", from.Node).Str("was", m.Raft).Str("is", from.Raft).
-		Msg("a node has found damage in what it holds: it leaves the cluster, and joins it again as a new one")
+		Msg("node reported data corruption; removing it so that it can rejoin as a new member")
 	if err := n.remove(ctx, operateRequest{Op: opRemove, Node: from.Node}); err != nil {
-		return &Refusal{Code: transport.CodeOther, Reason: fmt.Sprintf("node %s cannot leave yet, to join again without what is damaged: %v", from.Node, err)}
+		return &Refusal{Code: transport.CodeOther, Reason: fmt.Sprintf("cannot yet remove node %s to let it rejoin after data corruption: %v", from.Node, err)}
 	}
 	return nil
 }
 
-// answers reports whether the node of a Raft name runs at an address.
+// answers reports whether the node with the given Raft ID is running at an address.
 func (n *Node) answers(ctx context.Context, raftID, address string) bool {
-	ctx, cancel := context.WithTimeout(ctx, meetTime)
+	ctx, cancel := context.WithTimeout(ctx, heartbeatTimeout)
 	defer cancel()
 	c, who, err := n.mux.Dial(ctx, address, transport.Hello{Kind: transport.KindRPC, To: raftID})
 	if err == nil {
@@ -62,8 +61,8 @@ func (n *Node) answers(ctx context.Context, raftID, address string) bool {
 	return who.Raft == raftID
 }
 
-// final is Final for this node. One that was a member waits also while another version
-// leads, which does not know that it may come back: an operator may remove what it was.
+// final is like Final, but a rejoining node keeps retrying after an incarnation or cluster
+// mismatch, because an operator can still remove its former identity.
 func (n *Node) final(err error) bool {
 	if n.cfg.Former != nil {
 		r, ok := errors.AsType[*Refusal](err)
@@ -74,10 +73,10 @@ func (n *Node) final(err error) bool {
 	return Final(err)
 }
 
-// Addresses returns where the other nodes of a cluster were last, as the data directory
-// of a node that does not run knows it.
+// Addresses returns the last known peer addresses from the data directory of a stopped
+// node.
 func Addresses(fsys vfs.FS, dir, cluster string) (list []string) {
-	file, err := readBook(fsys, dir)
+	file, err := readPeerCache(fsys, dir)
 	if err != nil || file.Cluster != cluster {
 		return nil
 	}

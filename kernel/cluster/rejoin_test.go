@@ -98,7 +98,7 @@ func TestRejoinWaitsForData(t *testing.T) {
 	}
 	until(t, "both peers know that the other is missing segments", func() bool {
 		for i, m := range list[:2] {
-			if info := m.node.fresh(list[1-i].dir.identity.Raft); info == nil || info.whole(placedGroup) {
+			if info := m.node.fresh(list[1-i].dir.identity.Raft); info == nil || info.fullyReplicated(placedGroup) {
 				return false
 			}
 		}
@@ -143,7 +143,7 @@ func isListening(address string) bool {
 func TestRejoinDuplicateNode(t *testing.T) {
 	list := startThreeNodes(t)
 	_, err := rejoin(t, list[2].dir, "", list[0].address())
-	refusedWith(t, err, transport.CodeTwin)
+	refusedWith(t, err, transport.CodeDuplicate)
 	propose(t, list...)
 	until(t, "three voters", func() bool { return votes(list...) })
 }

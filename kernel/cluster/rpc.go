@@ -19,52 +19,52 @@ import (
 	"github.com/trivium-mq/trivium/metasvc/transport"
 )
 
-// The gRPC service between nodes, with JSON messages: fields that one side does not
-// know are left out, so that versions can be mixed.
+// The gRPC service between nodes. Messages are JSON, and unknown fields are ignored.
 const (
-	serviceName   = "trivium.cluster.v1.Node"
-	methodMeet    = "/" + serviceName + "/Meet"
-	methodJoin    = "/" + serviceName + "/Join"
-	methodOperate = "/" + serviceName + "/Operate"
-	methodSegment = "/" + serviceName + "/Segment"
+	serviceName     = "trivium.cluster.v1.Node"
+	methodHeartbeat = "/" + serviceName + "/Heartbeat"
+	methodJoin      = "/" + serviceName + "/Join"
+	methodOperate   = "/" + serviceName + "/Operate"
+	methodSegment   = "/" + serviceName + "/Segment"
 )
 
 const (
 	maxMessage = 1 << 20 // bytes
-	maxStreams = 64      // calls at a time on one connection
-	// keepaliveTime is how long a connection may be silent before who has made it tries it. The
-	// other end has given it up by then: what the clients of a silent node hold waits for that.
+	maxStreams = 64      // concurrent calls per connection
+	// keepaliveTime is the idle time after which the dialing side sends a ping. The
+	// accepting side times out within the same period, which releases the resources held
+	// by a dead node's clients.
 	keepaliveTime = 10 * time.Second
 )
 
-type meetRequest struct{ Info Info }
+type heartbeatRequest struct{ Info Info }
 
-type meetReply struct {
+type heartbeatReply struct {
 	Info    Info
 	Refused *Refusal
 }
 
 type joinRequest struct {
-	Fronts  []catalog.Front
-	Version string
+	Listeners []catalog.Listener
+	Version   string
 }
 
 type joinReply struct {
-	Welcome *Welcome
-	Leader  string // address of whom to ask instead
-	Refused *Refusal
+	JoinResponse *JoinResponse
+	Leader       string // address to redirect to
+	Refused      *Refusal
 }
 
 type segmentRequest struct {
 	Group uint32
 	ID    uint64
-	From  int64 // byte
+	From  int64 // byte offset
 }
 
-// chunk is a message of bytes that are no JSON.
+// chunk is a message of raw bytes instead of JSON.
 type chunk struct{ b []byte }
 
-// codec is how messages are written.
+// codec encodes RPC messages.
 type codec struct{}
 
 func (codec) Name() string { return "trivium" }
@@ -84,42 +84,42 @@ func (codec) Unmarshal(data []byte, v any) error {
 	return json.Unmarshal(data, v)
 }
 
-// trust is gRPC's view of a connection of which the hello has said who is there.
-type trust struct{}
+// handshakeCredentials exposes the identity from a connection's hello to gRPC.
+type handshakeCredentials struct{}
 
 type caller struct{ hello transport.Hello }
 
 func (caller) AuthType() string { return "hello" }
 
-func (trust) ClientHandshake(_ context.Context, _ string, c net.Conn) (net.Conn, credentials.AuthInfo, error) {
+func (handshakeCredentials) ClientHandshake(_ context.Context, _ string, c net.Conn) (net.Conn, credentials.AuthInfo, error) {
 	return c, caller{}, nil
 }
 
-func (trust) ServerHandshake(c net.Conn) (net.Conn, credentials.AuthInfo, error) {
+func (handshakeCredentials) ServerHandshake(c net.Conn) (net.Conn, credentials.AuthInfo, error) {
 	in, ok := c.(*transport.Conn)
 	if !ok {
-		return nil, nil, errors.New("cluster: a connection without hello")
+		return nil, nil, errors.New("cluster: connection has no hello")
 	}
 	return c, caller{in.Hello}, nil
 }
 
-func (trust) Info() credentials.ProtocolInfo {
+func (handshakeCredentials) Info() credentials.ProtocolInfo {
 	return credentials.ProtocolInfo{SecurityProtocol: "hello"}
 }
-func (trust) Clone() credentials.TransportCredentials { return trust{} }
-func (trust) OverrideServerName(string) error         { return nil }
+func (handshakeCredentials) Clone() credentials.TransportCredentials { return handshakeCredentials{} }
+func (handshakeCredentials) OverrideServerName(string) error         { return nil }
 
-// callerOf is who has made a call.
+// callerOf returns the identity of an RPC's caller.
 func callerOf(ctx context.Context) (Identity, error) {
 	if p, ok := grpcpeer.FromContext(ctx); ok {
 		if c, ok := p.AuthInfo.(caller); ok {
 			return c.hello.From, nil
 		}
 	}
-	return Identity{}, errors.New("cluster: nobody calls")
+	return Identity{}, errors.New("cluster: no peer identity in RPC context")
 }
 
-// rpcServer answers calls.
+// rpcServer is a running gRPC server.
 type rpcServer struct {
 	grpc *grpc.Server
 	done chan struct{}
@@ -130,18 +130,17 @@ func serveRPC(n *Node, l net.Listener) *rpcServer {
 		ServiceName: serviceName,
 		HandlerType: (*any)(nil),
 		Methods: []grpc.MethodDesc{
-			method(n, "Meet", n.answerMeet), method(n, "Join", n.answerJoin), method(n, "Operate", n.answerOperate),
+			method(n, "Heartbeat", n.answerHeartbeat), method(n, "Join", n.answerJoin), method(n, "Operate", n.answerOperate),
 			method(n, "Barrier", n.answerBarrier),
 		},
 		Streams: []grpc.StreamDesc{{StreamName: "Segment", ServerStreams: true, Handler: func(_ any, s grpc.ServerStream) error { return n.answerSegment(s) }}},
 	}, grpc.ForceServerCodec(codec{}), grpc.MaxConcurrentStreams(maxStreams))
 }
 
-// serveGRPC serves a service, of messages of at most that many bytes, on the connections
-// of a listener.
-func serveGRPC(l net.Listener, n *Node, most int, service *grpc.ServiceDesc, more ...grpc.ServerOption) *rpcServer {
+// serveGRPC serves a service on a listener, with messages of at most limit bytes.
+func serveGRPC(l net.Listener, n *Node, limit int, service *grpc.ServiceDesc, more ...grpc.ServerOption) *rpcServer {
 	s := &rpcServer{done: make(chan struct{}), grpc: grpc.NewServer(append(more,
-		grpc.Creds(trust{}), grpc.MaxRecvMsgSize(most), grpc.MaxSendMsgSize(most),
+		grpc.Creds(handshakeCredentials{}), grpc.MaxRecvMsgSize(limit), grpc.MaxSendMsgSize(limit),
 		grpc.MaxHeaderListSize(16<<10), grpc.ConnectionTimeout(5*time.Second), grpc.WaitForHandlers(true),
 		grpc.KeepaliveParams(keepalive.ServerParameters{Time: keepaliveTime / 2, Timeout: keepaliveTime / 2}),
 		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: keepaliveTime / 2, PermitWithoutStream: true}),
@@ -154,8 +153,7 @@ func serveGRPC(l net.Listener, n *Node, most int, service *grpc.ServiceDesc, mor
 	return s
 }
 
-// method describes a method whose messages are Req and Resp. A node of no cluster, or
-// of another one, may only join and show itself.
+// method describes a unary RPC. Callers outside this cluster may only call Join.
 func method[Req, Resp any](n *Node, name string, do func(context.Context, Identity, *Req) (*Resp, error)) grpc.MethodDesc {
 	return grpc.MethodDesc{MethodName: name, Handler: func(_ any, ctx context.Context, decode func(any) error, _ grpc.UnaryServerInterceptor) (any, error) {
 		req := new(Req)
@@ -167,7 +165,7 @@ func method[Req, Resp any](n *Node, name string, do func(context.Context, Identi
 			return nil, err
 		}
 		if cluster := n.Self().Cluster; (cluster == "" || from.Cluster != cluster) && name != "Join" {
-			return nil, errors.New("cluster: not for a stranger")
+			return nil, errors.New("cluster: caller is not in this cluster")
 		}
 		return do(ctx, from, req)
 	}}
@@ -178,17 +176,17 @@ func (s *rpcServer) close() {
 	<-s.done
 }
 
-// links are the connections to other nodes for calls, or for clients.
+// links is a pool of gRPC connections to other nodes, of one kind.
 type links struct {
 	node   *Node
 	kind   transport.Kind
 	open   func(net.Conn) (*grpc.ClientConn, error)
 	mu     sync.Mutex
-	list   map[string]*link // by Raft name
+	list   map[string]*link // by Raft ID
 	closed bool
 }
 
-// link is one connection; it is not made anew when it breaks.
+// link is one connection. It does not reconnect.
 type link struct {
 	who     Identity
 	address string
@@ -199,9 +197,9 @@ func newLinks(n *Node, k transport.Kind, open func(net.Conn) (*grpc.ClientConn, 
 	return &links{node: n, kind: k, open: open, list: map[string]*link{}}
 }
 
-// call calls a method of the node of a Raft name, or of whoever is at the address if
-// that is "". It returns who has answered. When the connection is refused the error is
-// a [*Refusal].
+// call invokes a method on the node with the given Raft ID, or on any node at the address
+// if raftID is empty. It returns the responder's identity. A refused connection yields a
+// [*Refusal].
 func (l *links) call(ctx context.Context, raftID, address, method string, req, reply any) (Identity, error) {
 	k, err := l.get(ctx, raftID, address)
 	if err != nil {
@@ -210,7 +208,7 @@ func (l *links) call(ctx context.Context, raftID, address, method string, req, r
 	err = k.conn.Invoke(ctx, method, req, reply)
 	if raftID == "" {
 		_ = k.conn.Close()
-	} else if err != nil && !errors.Is(ctx.Err(), context.Canceled) { // who gives up says nothing of the connection
+	} else if err != nil && !errors.Is(ctx.Err(), context.Canceled) { // cancellation does not mean that the connection is broken
 		l.forget(raftID, k)
 	}
 	if err != nil {
@@ -219,7 +217,7 @@ func (l *links) call(ctx context.Context, raftID, address, method string, req, r
 	return k.who, nil
 }
 
-// get returns a connection; one that is for no Raft name belongs to the caller.
+// get returns a connection. If raftID is empty, the caller owns it and must close it.
 func (l *links) get(ctx context.Context, raftID, address string) (*link, error) {
 	if k := l.known(raftID, address); k != nil {
 		return k, nil
@@ -243,7 +241,7 @@ func (l *links) get(ctx context.Context, raftID, address string) (*link, error) 
 		return nil, ErrClosed
 	}
 	if old := l.list[raftID]; old != nil {
-		if old.address == address && old.who.Boot == who.Boot { // somebody else was quicker
+		if old.address == address && old.who.Boot == who.Boot { // a concurrent dial finished first
 			_ = k.conn.Close()
 			return old, nil
 		}
@@ -253,7 +251,7 @@ func (l *links) get(ctx context.Context, raftID, address string) (*link, error) 
 	return k, nil
 }
 
-// known returns the connection to a node at an address, nil if there is none.
+// known returns the existing connection to a node at an address, or nil.
 func (l *links) known(raftID, address string) *link {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -263,23 +261,23 @@ func (l *links) known(raftID, address string) *link {
 	return nil
 }
 
-// newCaller runs gRPC for calls on a connection.
+// newCaller creates a gRPC client for cluster RPCs on c.
 func newCaller(c net.Conn) (*grpc.ClientConn, error) {
 	return newClient(c, grpc.WithDefaultCallOptions(grpc.ForceCodec(codec{}), grpc.MaxCallRecvMsgSize(maxMessage), grpc.MaxCallSendMsgSize(maxMessage)))
 }
 
-// newClient runs gRPC on a connection, once.
+// newClient creates a gRPC client that uses c and never redials.
 func newClient(c net.Conn, more ...grpc.DialOption) (*grpc.ClientConn, error) {
 	once := make(chan net.Conn, 1)
 	once <- c
 	conn, err := grpc.NewClient("passthrough:///node", append(more,
-		grpc.WithTransportCredentials(trust{}),
+		grpc.WithTransportCredentials(handshakeCredentials{}),
 		grpc.WithContextDialer(func(context.Context, string) (net.Conn, error) {
 			select {
 			case c := <-once:
 				return c, nil
 			default:
-				return nil, errors.New("the connection has ended")
+				return nil, errors.New("connection closed")
 			}
 		}),
 		grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: keepaliveTime, Timeout: keepaliveTime / 2}),
@@ -301,7 +299,7 @@ func (l *links) forget(raftID string, k *link) {
 	_ = k.conn.Close()
 }
 
-// check closes a connection that has ended.
+// check closes a connection if it is no longer ready.
 func (l *links) check(raftID string, k *link) {
 	if k.conn.GetState() != connectivity.Ready {
 		l.forget(raftID, k)

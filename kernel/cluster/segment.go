@@ -14,22 +14,22 @@ import (
 )
 
 const (
-	// segmentChunk is how many bytes of a segment go in one message.
+	// segmentChunk is the number of segment bytes per message.
 	segmentChunk = 256 << 10
-	// maxSegmentStreams bounds the segments that a node sends at a time.
+	// maxSegmentStreams limits how many segments a node sends concurrently.
 	maxSegmentStreams = 4
-	// segmentStall is how long the other side may leave a message untaken: it would have
-	// the place of one that goes on.
+	// segmentStall is how long a receiver may stall before its stream is aborted to free
+	// the slot.
 	segmentStall = time.Minute
 )
 
-// ErrNoSegment: no other node has sent that segment. It matches fs.ErrNotExist if all
-// were asked, and said that they have it not.
+// ErrNoSegment means that no peer provided the segment. The error also matches
+// fs.ErrNotExist if every peer reported that it does not have it.
 var ErrNoSegment = errors.New("cluster: no other node has the segment")
 
-// Segment reads a segment of a group from another replica, beginning at a byte: from
-// another one at each call, since what one has may be damaged. A read that fails may be
-// gone on with from where it has come to. Implements placement.Source.
+// Segment reads a group's segment from another replica, starting at byte offset from.
+// Successive calls rotate through the peers, because one copy may be corrupt. A failed
+// read can be resumed at the offset it reached. Segment implements placement.Source.
 func (n *Node) Segment(ctx context.Context, group uint32, id uint64, from int64) (io.ReadCloser, error) {
 	list := n.others()
 	turn, without := int(n.asked.Add(1)), 0
@@ -51,7 +51,7 @@ func (n *Node) Segment(ctx context.Context, group uint32, id uint64, from int64)
 	return nil, errors.Join(errs...)
 }
 
-// openRemote opens a segment at a node, and has read the first bytes of it.
+// openRemote opens a segment on a peer and reads its first chunk.
 func (n *Node) openRemote(ctx context.Context, p peer, req segmentRequest) (io.ReadCloser, error) {
 	address, err := n.resolve(p.Raft)
 	if err != nil {
@@ -82,7 +82,7 @@ func (n *Node) openRemote(ctx context.Context, p peer, req segmentRequest) (io.R
 	return r, nil
 }
 
-// remoteSegment reads a stream.
+// remoteSegment reads a segment stream.
 type remoteSegment struct {
 	stream grpc.ClientStream
 	cancel context.CancelFunc
@@ -121,7 +121,7 @@ func (r *remoteSegment) Close() error {
 	return nil
 }
 
-// answerSegment sends a segment.
+// answerSegment handles the Segment RPC.
 func (n *Node) answerSegment(s grpc.ServerStream) error {
 	from, err := callerOf(s.Context())
 	if err != nil {
@@ -133,10 +133,10 @@ func (n *Node) answerSegment(s grpc.ServerStream) error {
 	}
 	g := n.replicas.Load().group(req.Group)
 	if !n.knows(from) {
-		return noMember(from) // or the catalog here is behind: others are asked, and this node again
+		return errNotMember(from) // the local catalog may be stale; the caller tries other peers and then retries
 	}
 	if from.Cluster == "" || from.Cluster != n.Self().Cluster || g == nil || g.Segment == nil || req.From < 0 {
-		return fmt.Errorf("cluster: segment %d of group %d is not here", req.ID, req.Group)
+		return fmt.Errorf("cluster: segment %d of group %d is not available on this node", req.ID, req.Group)
 	}
 	select {
 	case n.sending <- struct{}{}:
@@ -161,16 +161,16 @@ func (n *Node) answerSegment(s grpc.ServerStream) error {
 		case <-sent:
 		case err := <-done:
 			return err
-		case <-time.After(n.stall): // the end of the stream ends send
-			return status.Error(codes.DeadlineExceeded, "cluster: what is sent of a segment is not taken")
+		case <-time.After(n.stall): // ending the stream unblocks send
+			return status.Error(codes.DeadlineExceeded, "cluster: segment transfer timed out waiting for the receiver")
 		}
 	}
 }
 
-// send sends what it reads, and tells of each message.
+// send copies r to the stream and signals sent after each message.
 func send(s grpc.ServerStream, r io.Reader, sent chan<- struct{}) error {
 	for {
-		// gRPC may keep what it was given for a while: each message has bytes of its own.
+		// gRPC may retain the buffer, so each message gets a new one.
 		c := &chunk{b: make([]byte, segmentChunk)}
 		k, err := io.ReadFull(r, c.b)
 		if k > 0 {

@@ -6,34 +6,34 @@ import (
 	"time"
 )
 
-// silence is how long a peer may leave bytes unacknowledged, or take none, before the
-// connection ends: it has gone without a word.
-const silence = 15 * time.Second
+// userTimeout is the TCP user timeout: how long sent data may stay unacknowledged, or the
+// peer's window closed, before the connection is dropped.
+const userTimeout = 15 * time.Second
 
-// dialer notices within half a minute that a peer has gone.
+// dialer detects a dead peer within about 30 seconds.
 var dialer = net.Dialer{
 	KeepAliveConfig: net.KeepAliveConfig{Enable: true, Idle: 10 * time.Second, Interval: 5 * time.Second, Count: 3},
 	Control: func(_, _ string, c syscall.RawConn) error {
-		return c.Control(func(fd uintptr) { limitSilence(fd, silence) })
+		return c.Control(func(fd uintptr) { setUserTimeout(fd, userTimeout) })
 	},
 }
 
-// impatient has the connections that a listener accepts notice it, too.
-func impatient(l net.Listener) {
+// enableUserTimeout sets the TCP user timeout on the connections that l accepts.
+func enableUserTimeout(l net.Listener) {
 	if tcp, ok := l.(*net.TCPListener); ok {
 		if c, err := tcp.SyscallConn(); err == nil {
-			_ = c.Control(func(fd uintptr) { limitSilence(fd, silence) }) // without it, it takes longer
+			_ = c.Control(func(fd uintptr) { setUserTimeout(fd, userTimeout) }) // on failure, detection only takes longer
 		}
 	}
 }
 
-// patient undoes that for a socket that carries a client's bytes: what the client does not
-// read yet, or the node that serves does not take during an alarm, waits as long as that
-// takes, and the system counts the time for silence.
-func patient(socket net.Conn) {
+// disableUserTimeout clears the TCP user timeout on a socket that carries client traffic.
+// A slow client or a resource alarm can keep the window closed indefinitely, which the
+// timeout would treat as a dead peer.
+func disableUserTimeout(socket net.Conn) {
 	if tcp, ok := socket.(*net.TCPConn); ok {
 		if c, err := tcp.SyscallConn(); err == nil {
-			_ = c.Control(func(fd uintptr) { limitSilence(fd, 0) })
+			_ = c.Control(func(fd uintptr) { setUserTimeout(fd, 0) })
 		}
 	}
 }

@@ -6,7 +6,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// limitSilence ends a connection whose bytes are not acknowledged in time.
-func limitSilence(fd uintptr, d time.Duration) {
+// setUserTimeout sets TCP_USER_TIMEOUT; 0 restores the system default.
+func setUserTimeout(fd uintptr, d time.Duration) {
 	_ = unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_USER_TIMEOUT, int(d.Milliseconds()))
 }

@@ -51,7 +51,7 @@ func TestTunnelsHaveNoUserTimeout(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer c.Close()
-	if d := userTimeoutOf(t, c); d != silence {
-		t.Errorf("TCP user timeout of a cluster connection = %v, want %v", d, silence)
+	if d := userTimeoutOf(t, c); d != userTimeout {
+		t.Errorf("TCP user timeout of a cluster connection = %v, want %v", d, userTimeout)
 	}
 }

@@ -4,5 +4,5 @@ package cluster
 
 import "time"
 
-// limitSilence is left to the system.
-func limitSilence(uintptr, time.Duration) {}
+// setUserTimeout does nothing on this platform.
+func setUserTimeout(uintptr, time.Duration) {}

@@ -9,20 +9,20 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 )
 
-// Status is how the cluster is now: who stops the next node by it must not be told of one that
-// stood by a moment ago. The members are asked, for a second at most; those that do not answer
-// are unreachable.
+// Status polls the members for up to a second and returns the current cluster status.
+// Members that do not respond are reported unreachable. It avoids cached status because
+// operators use it to decide whether another node can be stopped.
 func (n *Node) Status() kernel.ClusterStatus {
 	asked := time.Now()
-	// Who is missed already is not waited for: it tells when it is back.
+	// Skip peers already known to be unreachable; they send a heartbeat when they return.
 	n.askAll(n.ctx, slices.DeleteFunc(n.others(), func(p peer) bool { return n.fresh(p.Raft) == nil }), func(string) {})
 	return n.status(asked)
 }
 
-// Known is Status by what members have told within the last seconds. It does not wait.
-func (n *Node) Known() kernel.ClusterStatus { return n.status(time.Now().Add(-freshTime)) }
+// Known is like Status but uses the heartbeats of the last few seconds and does not block.
+func (n *Node) Known() kernel.ClusterStatus { return n.status(time.Now().Add(-statusTTL)) }
 
-// status is the cluster by what its members have told since a time.
+// status builds the cluster status from the heartbeats received since the given time.
 func (n *Node) status(since time.Time) kernel.ClusterStatus {
 	self := n.Self()
 	out := kernel.ClusterStatus{Cluster: self.Cluster, Node: self.Node}
@@ -62,32 +62,32 @@ func (n *Node) status(since time.Time) kernel.ClusterStatus {
 		out.Groups = append(out.Groups, one)
 	}
 	for _, m := range members {
-		out.Nodes = append(out.Nodes, n.describe(m, n.heard(m.Raft, since), votes))
+		out.Nodes = append(out.Nodes, n.describe(m, n.statusSince(m.Raft, since), votes))
 	}
 	return out
 }
 
-// describe says what a member does, by what it has told (nil = nothing); votes are
-// those of each group by Raft name.
+// describe builds a member's status from its heartbeat, which may be nil. votes holds each
+// group's voters by Raft ID.
 func (n *Node) describe(m Member, info *Info, votes map[uint32]map[string]bool) kernel.ClusterNode {
-	out := kernel.ClusterNode{Name: m.Node, Address: m.Address, Draining: m.Draining, Version: m.Version, Listeners: m.Fronts}
+	out := kernel.ClusterNode{Name: m.Node, Address: m.Address, Draining: m.Draining, Version: m.Version, Listeners: m.Listeners}
 	if m.Self {
 		own := n.info()
 		info = &own
 	}
 	out.Low, out.Slow = info != nil && info.Low, info != nil && info.Slow
 	leads, voter, whole := 0, true, true
-	told := map[uint32]GroupInfo{}
+	reported := map[uint32]GroupInfo{}
 	if info != nil {
 		for _, g := range info.Groups {
-			told[g.Group] = g
+			reported[g.Group] = g
 		}
 	}
 	groups := n.replicas.Load().Groups
 	for i := range groups {
 		id := groups[i].ID
-		g := told[id]
-		rep := kernel.ClusterReplica{Group: id, Votes: votes[id][m.Raft], FullyReplicated: g.Whole, Applied: g.Applied, Leads: info != nil && g.Leader == m.Raft}
+		g := reported[id]
+		rep := kernel.ClusterReplica{Group: id, Votes: votes[id][m.Raft], FullyReplicated: g.FullyReplicated, Applied: g.Applied, Leads: info != nil && g.Leader == m.Raft}
 		if rep.Leads {
 			leads++
 		}
@@ -95,7 +95,7 @@ func (n *Node) describe(m Member, info *Info, votes map[uint32]map[string]bool) 
 		out.Replicas = append(out.Replicas, rep)
 	}
 	switch {
-	case n.met.get(m.Raft).refused != nil:
+	case n.peers.get(m.Raft).refused != nil:
 		out.State = kernel.NodeRefused
 	case info == nil:
 		out.State = kernel.NodeUnreachable
@@ -113,13 +113,13 @@ func (n *Node) describe(m Member, info *Info, votes map[uint32]map[string]bool) 
 	return out
 }
 
-// FullyReplicated returns the Raft names of the other replicas of a group that say that they are
-// whole, asking them now, for a second at most. Implements placement.Census.
+// FullyReplicated polls the other replicas of a group for up to a second and returns the
+// Raft IDs of those that have every segment.
 func (n *Node) FullyReplicated(ctx context.Context, group uint32) []string {
 	var mu sync.Mutex
 	var out []string
 	n.askAll(ctx, n.others(), func(raftID string) {
-		if i := n.fresh(raftID); i != nil && i.whole(group) {
+		if i := n.fresh(raftID); i != nil && i.fullyReplicated(group) {
 			mu.Lock()
 			out = append(out, raftID)
 			mu.Unlock()
@@ -128,10 +128,11 @@ func (n *Node) FullyReplicated(ctx context.Context, group uint32) []string {
 	return out
 }
 
-// askAll exchanges with some members how they are, side by side, and calls answered for each
-// that has within askTime, on several goroutines.
+// askAll exchanges heartbeats with the members concurrently. It calls answered, possibly
+// concurrently, for each one that responds within askTime.
 func (n *Node) askAll(caller context.Context, members []peer, answered func(raftID string)) {
-	// It is cancelled: a deadline would end the connection, and what others do on it.
+	// Cancel instead of setting a deadline: an expired deadline would close the shared
+	// connection.
 	ctx, cancel := context.WithCancel(n.ctx)
 	defer cancel()
 	defer context.AfterFunc(caller, cancel)()

@@ -14,17 +14,17 @@ import (
 )
 
 const (
-	// tunnelChunk is how many bytes of a tunnel are encrypted at once.
+	// tunnelChunk is the number of tunnel bytes encrypted at a time.
 	tunnelChunk = 16 << 10
-	// maxTunnelDials bounds the tunnels to one node that are being made.
+	// maxTunnelDials limits concurrent tunnel dials to one node.
 	maxTunnelDials = 16
-	// partingTime is how long the last bytes of a closed tunnel may take.
-	partingTime = 5 * time.Second
+	// lingerTime is how long a closed tunnel may take to flush its last bytes.
+	lingerTime = 5 * time.Second
 )
 
-// DialTunnel connects to the node of that Raft name, for bytes of a client. The node
-// gets meta, at most transport.MaxMeta bytes, with the connection. An error that the
-// node does not want it is a [*Refusal].
+// DialTunnel opens a tunnel for client traffic to the node with the given Raft ID. The
+// node receives meta, at most transport.MaxMeta bytes, with the connection. A rejection is
+// a [*Refusal].
 func (n *Node) DialTunnel(ctx context.Context, raftID string, meta []byte) (net.Conn, error) {
 	addr, err := n.resolve(raftID)
 	if err != nil {
@@ -42,8 +42,8 @@ func (n *Node) DialTunnel(ctx context.Context, raftID string, meta []byte) (net.
 	return n.tunnels.open(c)
 }
 
-// AcceptTunnel waits for the next connection that a node has made with DialTunnel, and
-// returns it with what came along. After Close the error is net.ErrClosed.
+// AcceptTunnel waits for the next tunnel opened with DialTunnel and returns it with its
+// metadata. After Close it returns net.ErrClosed.
 func (n *Node) AcceptTunnel() (net.Conn, []byte, error) {
 	c, err := n.mux.Listener(transport.KindTunnel).Accept()
 	if err != nil {
@@ -54,11 +54,11 @@ func (n *Node) AcceptTunnel() (net.Conn, []byte, error) {
 	return t, in.Hello.Meta, err
 }
 
-// tunnels are the ones that are open.
+// tunnels tracks the open tunnels.
 type tunnels struct {
 	mu     sync.Mutex
 	list   map[*tunnel]struct{}
-	dials  map[string]chan struct{} // places, by Raft name
+	dials  map[string]chan struct{} // dial semaphores, by Raft ID
 	closed bool
 	work   sync.WaitGroup
 }
@@ -67,32 +67,32 @@ func newTunnels() *tunnels {
 	return &tunnels{list: map[*tunnel]struct{}{}, dials: map[string]chan struct{}{}}
 }
 
-// begin waits until a tunnel to a node may be dialled, which calls end when that is over.
-// A crowd of clients goes through in turns, and leaves the processors to others; those
-// who wait for a node that does not answer are not in the way of those to another one.
+// begin waits for a dial slot; the caller calls end when the dial finishes. The limit
+// keeps a burst of clients from monopolizing the CPU. It is per node, so an unresponsive
+// node does not delay dials to others.
 func (all *tunnels) begin(ctx context.Context, raftID string) (end func(), err error) {
 	all.mu.Lock()
-	places := all.dials[raftID]
-	if places == nil {
-		if len(all.dials) > maxAcquaintances {
-			clear(all.dials) // of nodes long gone
+	slots := all.dials[raftID]
+	if slots == nil {
+		if len(all.dials) > maxPeerStatuses {
+			clear(all.dials) // drop entries of departed nodes
 		}
-		places = make(chan struct{}, maxTunnelDials)
-		all.dials[raftID] = places
+		slots = make(chan struct{}, maxTunnelDials)
+		all.dials[raftID] = slots
 	}
 	all.mu.Unlock()
 	select {
-	case places <- struct{}{}:
-		return func() { <-places }, nil
+	case slots <- struct{}{}:
+		return func() { <-slots }, nil
 	case <-ctx.Done():
 		return nil, ctx.Err()
 	}
 }
 
-// open makes a tunnel of a connection, which it closes if it cannot.
+// open wraps a connection in a tunnel. It closes the connection on error.
 func (all *tunnels) open(c net.Conn) (net.Conn, error) {
 	t := &tunnel{Conn: c, all: all, done: make(chan struct{})}
-	patient(t.socket())
+	disableUserTimeout(t.socket())
 	all.mu.Lock()
 	defer all.mu.Unlock()
 	if all.closed {
@@ -108,7 +108,7 @@ func (all *tunnels) open(c net.Conn) (net.Conn, error) {
 	return t, nil
 }
 
-// close ends all tunnels and waits for what carries their bytes.
+// close closes all tunnels and waits for their goroutines.
 func (all *tunnels) close() {
 	all.mu.Lock()
 	all.closed = true
@@ -124,8 +124,8 @@ func (all *tunnels) close() {
 	all.work.Wait()
 }
 
-// tunnel is one end of a tunnel. With TLS a Write passes a pipe: so one that runs into
-// its deadline can be gone on with, as on a socket; tls.Conn could not.
+// tunnel is one end of a tunnel. With TLS, writes go through a pipe so that a timed-out
+// Write can be resumed as on a socket, which tls.Conn does not allow.
 type tunnel struct {
 	net.Conn // a socket, or a TLS connection
 	all      *tunnels
@@ -135,12 +135,12 @@ type tunnel struct {
 	once     sync.Once
 }
 
-// carry writes what comes out of the pipe, and says goodbye at its end.
+// carry copies the pipe to the TLS connection and then closes the connection.
 func (t *tunnel) carry(out net.Conn) {
 	_, err := io.CopyBuffer(struct{ io.Writer }{t.Conn}, struct{ io.Reader }{out}, make([]byte, tunnelChunk))
-	_ = out.Close() // whoever writes learns that nothing is carried any more
+	_ = out.Close() // fail any further writes
 	if err == nil && t.half.Load() && t.Conn.(*tls.Conn).CloseWrite() == nil {
-		<-t.done // Read goes on until then
+		<-t.done // reads continue until Close
 	}
 	_ = t.Conn.Close()
 }
@@ -180,7 +180,7 @@ func (t *tunnel) SetDeadline(at time.Time) error {
 	return t.Conn.SetReadDeadline(at)
 }
 
-// CloseWrite says that nothing more comes: the other side reads all, and then io.EOF.
+// CloseWrite half-closes the tunnel: the peer reads the remaining data and then io.EOF.
 func (t *tunnel) CloseWrite() error {
 	if t.pipe != nil {
 		t.half.Store(true)
@@ -193,8 +193,7 @@ func (t *tunnel) CloseWrite() error {
 	return half.CloseWrite()
 }
 
-// Close implements net.Conn. What was written before still goes out, if the other side
-// takes it.
+// Close implements net.Conn. Data already written is still sent, for up to lingerTime.
 func (t *tunnel) Close() error {
 	err := net.ErrClosed
 	t.once.Do(func() {
@@ -207,7 +206,7 @@ func (t *tunnel) Close() error {
 			return
 		}
 		_ = t.Conn.SetReadDeadline(time.Unix(1, 0))
-		_ = t.socket().SetWriteDeadline(time.Now().Add(partingTime))
+		_ = t.socket().SetWriteDeadline(time.Now().Add(lingerTime))
 		err = t.pipe.Close() // carry closes the connection
 	})
 	return err

@@ -45,7 +45,7 @@ func know(t *testing.T, nodes ...*Node) {
 				peers = append(peers, peer{Node: id.Node, Raft: id.Raft, Incarnation: id.Incarnation, Address: id.Address})
 			}
 		}
-		if err := n.book.set("c", peers); err != nil {
+		if err := n.peerCache.set("c", peers); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -158,7 +158,7 @@ func TestHelloRefusalCodes(t *testing.T) {
 		{"another cluster", func(i *Identity) { i.Cluster = "d" }, "1", transport.CodeCluster},
 		{"wrong target node", func(*Identity) {}, "3", transport.CodeTarget},
 		{"not yet joined", func(i *Identity) { i.Cluster = "" }, "1", transport.CodeStarting},
-		{"the same node", func(i *Identity) { i.Node, i.Raft, i.Incarnation = "1", "1", "1" }, "1", transport.CodeTwin},
+		{"the same node", func(i *Identity) { i.Node, i.Raft, i.Incarnation = "1", "1", "1" }, "1", transport.CodeDuplicate},
 	} {
 		b := startNode(t, "2", func(c *Config) { tt.from(&c.Identity) })
 		_, _, err := b.mux.Dial(t.Context(), a.Self().Address, transport.Hello{Kind: transport.KindTunnel, To: tt.to})
@@ -185,7 +185,7 @@ func TestDuplicateNode(t *testing.T) {
 	}
 	twin := startNode(t, "2", nil)
 	r, ok := errors.AsType[*Refusal](hello(twin))
-	if !ok || r.Code != transport.CodeTwin || r.From != "1" || !Final(r) {
+	if !ok || r.Code != transport.CodeDuplicate || r.From != "1" || !Final(r) {
 		t.Errorf("refusal = %+v, want a permanent duplicate-node refusal from node 1", r)
 	}
 	if err := hello(original); err != nil {

@@ -62,7 +62,7 @@ func (n *Node) CheckRemoteLeader() error {
 // Joined returns a channel that is closed once the node has joined all its Raft groups.
 func (n *Node) Joined() <-chan struct{} {
 	if n.Cluster != nil {
-		return n.Cluster.Enrolled()
+		return n.Cluster.JoinComplete()
 	}
 	alone := make(chan struct{})
 	close(alone)
@@ -246,7 +246,7 @@ func (n *Node) openCluster(ctx context.Context, fsys vfs.FS, dir string) error {
 	}
 	n.Cluster, err = cluster.Open(cluster.Config{
 		Identity: cluster.Identity{Node: f.Node, Raft: f.RaftID(), Cluster: f.Cluster, Incarnation: f.Incarnation},
-		Listener: l, Advertise: c.Advertise, Seeds: seeds, Former: n.rejoin.Previous(), TLS: c.TLS, FS: fsys, Dir: dir, Fronts: c.Listeners,
+		Listener: l, Advertise: c.Advertise, Seeds: seeds, Former: n.rejoin.Previous(), TLS: c.TLS, FS: fsys, Dir: dir, Listeners: c.Listeners,
 		Secret: f.Secret, Version: n.cfg.Version, Low: n.lowOnDisk, Slow: n.slowOnDisk, Clock: kernel.Millis, OnClock: n.followClock, OnRefused: n.onRejected, Logger: n.log,
 	})
 	if err != nil {
@@ -257,9 +257,9 @@ func (n *Node) openCluster(ctx context.Context, fsys vfs.FS, dir string) error {
 	}
 	w, err := n.Cluster.Join(ctx)
 	switch {
-	case errors.Is(err, cluster.ErrFounds):
+	case errors.Is(err, cluster.ErrBootstrap):
 		f.Bootstrap()
-		n.Cluster.Found(f.Cluster, f.Secret)
+		n.Cluster.SetBootstrapped(f.Cluster, f.Secret)
 	case err != nil:
 		return err
 	default:
@@ -299,7 +299,7 @@ func (n *Node) attach() {
 	}
 	n.Cluster.Attach(cluster.Replicas{Catalog: n.Catalog, Groups: []cluster.Group{
 		{ID: metasvc.CatalogGroup, Raft: n.Catalog.Raft(), Barrier: n.catalogBarrier},
-		{ID: datadir.DataGroup, Raft: n.Store.Raft(), Whole: n.eligible, Segment: func(id uint64) (cluster.Segment, int64, error) {
+		{ID: datadir.DataGroup, Raft: n.Store.Raft(), FullyReplicated: n.eligible, Segment: func(id uint64) (cluster.Segment, int64, error) {
 			return n.Store.OpenSegment(id)
 		}, Barrier: n.Store.Checkpoint, HandOver: n.transferTo},
 	}})
@@ -348,7 +348,7 @@ func (n *Node) catalogBarrier(ctx context.Context) (uint64, error) {
 	if err := g.VerifyLeader(ctx); err != nil {
 		return 0, kernel.Errorf(kernel.CodeUnavailable, "", "", "this node is not the catalog leader: %v", err)
 	}
-	return g.HandedIndex(), nil
+	return g.DispatchedIndex(), nil
 }
 
 // OnClients sets the server for clients forwarded by other nodes. It applies whether or

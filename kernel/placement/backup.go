@@ -50,7 +50,7 @@ func (g *Group) Checkpoint(ctx context.Context) (uint64, error) {
 	if _, err := g.do(ctx, sealCommand()); err != nil {
 		return 0, err
 	}
-	return g.Raft().HandedIndex(), nil
+	return g.Raft().DispatchedIndex(), nil
 }
 
 // Backup waits until the replica has applied and checkpointed the log up to index, and

@@ -1,7 +1,6 @@
-// Package beat makes what a node does over and over happen at the same instants: the
-// multiples of its period on the wall clock. At rest it is not the work that takes time but
-// the waking up to it, of threads and of the runtime's monitor, and many looks at one
-// instant take hardly more of that than one.
+// Package beat coalesces periodic timers by aligning them to multiples of their period on
+// the wall clock. On an idle node the cost is in waking threads and the runtime monitor,
+// not in the work, so many timers firing together cost little more than one.
 package beat
 
 import (
@@ -9,17 +8,17 @@ import (
 	"time"
 )
 
-// late is the part of a period after a beat in which who comes still belongs to that beat.
+// late divides the period to give the time after a tick that still counts as that tick.
 const late = 5 // a fifth
 
-// next is how long after now the next beat is: more than 0, at most a period.
+// next returns the time until the next aligned tick, in (0, period].
 func next(now time.Time, period time.Duration) time.Duration {
 	return period - time.Duration(now.UnixNano()%int64(period))
 }
 
-// Hold is how long someone who is in no hurry, and does something about every period, has to
-// wait at now to do it with the others: less than a period, and nothing shortly after a beat.
-// A clock that is set gives another beat, never a longer hold.
+// Hold returns how long periodic work that is not urgent should wait to coincide with the
+// next aligned tick. The result is less than a period, and 0 shortly after a tick. A clock
+// adjustment shifts the ticks but never lengthens the wait.
 func Hold(now time.Time, period time.Duration) time.Duration {
 	if d := next(now, period); d < period-period/late {
 		return d
@@ -27,8 +26,8 @@ func Hold(now time.Time, period time.Duration) time.Duration {
 	return 0
 }
 
-// Ticker ticks at the beats of a period. A tick that nobody has taken when the next one is due
-// is dropped, as by [time.Ticker].
+// Ticker ticks at aligned multiples of a period. Like [time.Ticker], it drops ticks for a
+// slow receiver.
 type Ticker struct {
 	C <-chan time.Time
 
@@ -49,8 +48,8 @@ func NewTicker(period time.Duration) *Ticker {
 	return t
 }
 
-// pause is until the next tick. The clock may be slowed down so that a timer fires just before its
-// beat: that beat has been then.
+// pause returns the time until the next tick. Clock slewing can fire a timer just before
+// its aligned time, and that tick must not fire twice.
 func (t *Ticker) pause(now time.Time) time.Duration {
 	d := next(now, t.period)
 	if d < t.period/2 {
@@ -72,7 +71,7 @@ func (t *Ticker) tick() {
 	}
 }
 
-// Stop ends the ticks. It does not close C.
+// Stop stops the ticker. It does not close C.
 func (t *Ticker) Stop() {
 	t.mu.Lock()
 	defer t.mu.Unlock()

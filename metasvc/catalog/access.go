@@ -5,34 +5,34 @@ import (
 	"github.com/trivium-mq/trivium/metasvc/codec"
 )
 
-// Who may do what: tenants, users and permissions.
+// Access control: tenants, users and permissions.
 
-// PutTenant makes a tenant or replaces its properties.
+// PutTenant creates a tenant or replaces its properties.
 type PutTenant struct{ Tenant kernel.Tenant }
 
-// DropTenant removes a tenant with everything in it; a missing one is no error.
+// DropTenant removes a tenant and everything in it. A missing tenant is not an error.
 type DropTenant struct{ Name string }
 
-// PutUser makes a user or replaces all of him.
+// PutUser creates or replaces a user.
 type PutUser struct{ User kernel.User }
 
-// DropUser removes a user with his permissions; a missing one is no error.
+// DropUser removes a user and the user's permissions. A missing user is not an error.
 type DropUser struct{ Name string }
 
-// PutPermission sets a user's permissions in a tenant. CodeNotFound if one of
-// the two is missing.
+// PutPermission sets a user's permissions in a tenant. It fails with CodeNotFound if
+// either is missing.
 type PutPermission struct{ Permission kernel.Permission }
 
-// DropPermission removes a user's permissions in a tenant, and with them his
-// access to it; absent ones are no error.
+// DropPermission removes a user's permissions in a tenant, which revokes access to it.
+// Missing permissions are not an error.
 type DropPermission struct{ Tenant, User string }
 
-// PutTopicPermission sets a user's topic permissions at an exchange.
-// CodeNotFound if user or tenant are missing.
+// PutTopicPermission sets a user's topic permissions on an exchange. It fails with
+// CodeNotFound if the user or the tenant is missing.
 type PutTopicPermission struct{ Permission kernel.TopicPermission }
 
-// DropTopicPermission removes a user's topic permissions at an exchange; absent
-// ones are no error.
+// DropTopicPermission removes a user's topic permissions on an exchange. Missing
+// permissions are not an error.
 type DropTopicPermission struct{ Tenant, User, Exchange string }
 
 func (PutTenant) kind() opKind           { return opPutTenant }
@@ -65,7 +65,7 @@ func (op DropTenant) apply(s *State, res *Result) error {
 		err = DropExchange{x.Tenant, x.Name}.apply(s, res)
 		return err == nil
 	})
-	// Bindings between exchanges that are always there belong to neither.
+	// Bindings between predeclared exchanges were not dropped with either end.
 	s.bindings, s.sources = s.bindings.DeletePrefix(prefix), s.sources.DeletePrefix(prefix)
 	s.permissions = s.permissions.DeletePrefix(prefix)
 	s.topicPermissions = s.topicPermissions.DeletePrefix(prefix)
@@ -94,20 +94,20 @@ func (op DropUser) apply(s *State, _ *Result) error {
 	return nil
 }
 
-// ends checks that a permission's user and tenant exist.
-func (s *State) ends(tenant, user string) error {
+// checkTenantAndUser checks that a permission's tenant and user exist.
+func (s *State) checkTenantAndUser(tenant, user string) error {
 	if !s.tenants.Has(tenant) {
-		return kernel.Errorf(kernel.CodeNotFound, "tenant", tenant, "it does not exist")
+		return kernel.Errorf(kernel.CodeNotFound, "tenant", tenant, "not found")
 	}
 	if !s.users.Has(user) {
-		return kernel.Errorf(kernel.CodeNotFound, "user", user, "it does not exist")
+		return kernel.Errorf(kernel.CodeNotFound, "user", user, "not found")
 	}
 	return nil
 }
 
 func (op PutPermission) apply(s *State, _ *Result) error {
 	p := op.Permission
-	if err := s.ends(p.Tenant, p.User); err != nil {
+	if err := s.checkTenantAndUser(p.Tenant, p.User); err != nil {
 		return err
 	}
 	s.permissions = s.permissions.Put(join(p.Tenant, p.User), &p)
@@ -121,7 +121,7 @@ func (op DropPermission) apply(s *State, _ *Result) error {
 
 func (op PutTopicPermission) apply(s *State, _ *Result) error {
 	p := op.Permission
-	if err := s.ends(p.Tenant, p.User); err != nil {
+	if err := s.checkTenantAndUser(p.Tenant, p.User); err != nil {
 		return err
 	}
 	s.topicPermissions = s.topicPermissions.Put(join(p.Tenant, p.User, p.Exchange), &p)
@@ -139,7 +139,7 @@ func (s *State) Tenant(name string) (*kernel.Tenant, bool) { return s.tenants.Ge
 // User returns a user by name.
 func (s *State) User(name string) (*kernel.User, bool) { return s.users.Get(name) }
 
-// Permission returns what a user may do in a tenant.
+// Permission returns a user's permissions in a tenant.
 func (s *State) Permission(tenant, user string) (*kernel.Permission, bool) {
 	return s.permissions.Get(join(tenant, user))
 }
@@ -162,16 +162,16 @@ func (s *State) Permissions(fn func(*kernel.Permission)) { s.permissions.Each(fn
 // exchange.
 func (s *State) TopicPermissions(fn func(*kernel.TopicPermission)) { s.topicPermissions.Each(fn) }
 
-// Unclaimed reports whether there has never been a user or tenant: a new
-// catalog, or one from before there were any.
+// Unclaimed reports whether the catalog is new: it has no users and no tenants.
 func (s *State) Unclaimed() bool { return s.tenants.Len() == 0 && s.users.Len() == 0 }
 
-// accessLen is how many ops writeAccess makes.
+// accessLen returns the number of ops that putAccess emits.
 func (s *State) accessLen() int {
 	return s.tenants.Len() + s.users.Len() + s.permissions.Len() + s.topicPermissions.Len()
 }
 
-// putAccess makes the ops of a snapshot; permissions need their ends first.
+// putAccess emits the snapshot ops for access control. Tenants and users must precede
+// their permissions.
 func (s *State) putAccess(put func(Op)) {
 	s.Tenants(func(t *kernel.Tenant) { put(PutTenant{*t}) })
 	s.Users(func(u *kernel.User) { put(PutUser{*u}) })
@@ -216,7 +216,7 @@ func (op DropTopicPermission) append(b []byte) []byte {
 	return appendStrings(b, op.Tenant, op.User, op.Exchange)
 }
 
-// readAccess reads an op of this file.
+// readAccess decodes an access control op, or returns nil for any other kind.
 func readAccess(kind opKind, r *codec.Reader) Op {
 	switch kind {
 	case opPutTenant:
@@ -261,12 +261,12 @@ func appendStrings(b []byte, list ...string) []byte {
 	return b
 }
 
-// appendList appends a number of strings and the strings.
+// appendList appends a count followed by the strings.
 func appendList(b []byte, list []string) []byte {
 	return appendStrings(codec.AppendUint(b, uint64(len(list))), list...)
 }
 
-// readList reads what appendList wrote; none is nil.
+// readList decodes the output of appendList. An empty list is nil.
 func readList(r *codec.Reader) (list []string) {
 	for range r.Count() {
 		list = append(list, r.String())

@@ -12,12 +12,11 @@ import (
 // Version is the version byte of commands and snapshots.
 const Version = 2
 
-// ErrVersion matches the error of a command or snapshot written by a version
-// this one does not know.
+// ErrVersion matches the error for a command or snapshot in an unsupported format version.
 var ErrVersion = errors.New("catalog: unknown version")
 
-// CommandID tells the proposer which of its proposals was applied: Boot is
-// drawn at random when a process starts, Seq counts in it.
+// CommandID lets a proposer recognize its own commands. Boot is random per process, and
+// Seq counts that process's proposals.
 type CommandID struct{ Boot, Seq uint64 }
 
 // Command is one entry of the catalog's log.
@@ -220,8 +219,8 @@ func readBinding(r *codec.Reader, toExchange bool) Binding {
 func (op TakeProducers) append(b []byte) []byte { return codec.AppendInt(b, op.Count) }
 func (op setProducers) append(b []byte) []byte  { return codec.AppendInt(b, op.next) }
 
-// appendQueue leaves out Owner: a queue that belongs to a connection does not
-// outlive the process.
+// appendQueue omits Owner, because a queue owned by a connection does not outlive the
+// process.
 func appendQueue(b []byte, q *kernel.Queue) []byte {
 	b = append(b, byte(q.Type))
 	b = codec.AppendFlags(b, q.Durable, q.AutoDelete, q.Exclusive, q.Declarer != "")

@@ -8,7 +8,7 @@ import (
 	"github.com/trivium-mq/trivium/metasvc/pmap"
 )
 
-// Those of this file.
+// Op kinds for cluster members, part of the on-disk format.
 const (
 	opPutNode opKind = 50 + iota
 	opDropNode
@@ -19,57 +19,57 @@ const (
 )
 
 const (
-	// MaxNodes bounds the members of a cluster.
+	// MaxNodes limits the number of cluster members.
 	MaxNodes = 64
-	// maxRemoved bounds how many removed nodes are remembered: the oldest ones are
-	// forgotten.
+	// maxRemoved limits how many removed nodes are remembered; the oldest are evicted.
 	maxRemoved = 1024
 )
 
 // Node is a member of the cluster.
 type Node struct {
-	ID          string // as the operator knows it
-	Raft        string // its name in Raft groups; another data directory has another one
-	Incarnation string // of its data directory
-	Address     string // where other nodes reach it, host:port
-	Fronts      []Front
-	Version     string // of its program
-	Draining    bool   // it is to lead nothing
-	Leaving     bool   // it is to be in no Raft group, and removed then
+	ID          string // node.id
+	Raft        string // Raft ID; different for each data directory
+	Incarnation string // random ID of the data directory
+	Address     string // cluster address, host:port
+	Listeners   []Listener
+	Version     string // program version
+	Draining    bool   // not eligible for leadership
+	Leaving     bool   // being removed from all Raft groups and then from the cluster
 }
 
-// Front is an address that clients reach a node at.
-type Front struct{ Name, Address string }
+// Listener is an address at which clients reach a node.
+type Listener struct{ Name, Address string }
 
-// RemovedNode is a node that has been removed: its Raft name never comes back.
+// RemovedNode is a removed member. Its Raft ID can never be used again.
 type RemovedNode struct {
 	ID, Raft string
-	Number   uint64 // counts the removals
+	Number   uint64 // sequence number of the removal
 }
 
-// PutNode makes a member or replaces what is known of it, but for Draining and Leaving,
-// which only count for a new one. CodeExists if the id belongs to another data directory,
-// CodeNotAllowed if that name has been removed, CodeLimit at MaxNodes.
+// PutNode adds or updates a member. Draining and Leaving apply only to a new member. It
+// fails with CodeExists if the ID belongs to another data directory, CodeNotAllowed if the
+// Raft ID was removed, and CodeLimit at MaxNodes.
 type PutNode struct{ Node Node }
 
-// LeaveNode says that a member is to be removed, for good: that it shall leave its Raft
-// groups. CodeNotFound if there is none.
+// LeaveNode starts the permanent removal of a member, which then leaves its Raft groups.
+// It fails with CodeNotFound for an unknown member.
 type LeaveNode struct{ ID string }
 
-// DropNode removes a member, which should have left; a missing one is no error.
+// DropNode removes a member that has left its groups. A missing member is not an error.
 type DropNode struct{ ID string }
 
-// DrainNode says whether a member is to lead nothing. CodeNotFound if there is none.
+// DrainNode sets or clears a member's Draining flag. It fails with CodeNotFound for an
+// unknown member.
 type DrainNode struct {
 	ID       string
 	Draining bool
 }
 
-// ForgetNodes forgets all members and all that were removed: the catalog is that of another cluster from
-// then on, in which every name is free.
+// ForgetNodes drops all current and removed members, so that the catalog can start a new
+// cluster.
 type ForgetNodes struct{}
 
-// putRemoved restores the memory of a removed node from a snapshot.
+// putRemoved restores a RemovedNode from a snapshot.
 type putRemoved struct{ node RemovedNode }
 
 func (PutNode) kind() opKind    { return opPutNode }
@@ -82,18 +82,18 @@ func (ForgetNodes) kind() opKind { return opForgetNodes }
 
 func (op PutNode) apply(s *State, _ *Result) error {
 	n := op.Node
-	n.Fronts = slices.Clone(n.Fronts)
+	n.Listeners = slices.Clone(n.Listeners)
 	if s.Removed(n.Raft) {
-		return kernel.Errorf(kernel.CodeNotAllowed, "node", n.ID, "it was removed from the cluster")
+		return kernel.Errorf(kernel.CodeNotAllowed, "node", n.ID, "node was removed from the cluster")
 	}
 	old, ok := s.nodes.Get(n.ID)
 	switch {
 	case ok && old.Raft != n.Raft:
-		return kernel.Errorf(kernel.CodeExists, "node", n.ID, "it is a member with another data directory")
+		return kernel.Errorf(kernel.CodeExists, "node", n.ID, "node is a member with another data directory")
 	case ok:
 		n.Draining, n.Leaving = old.Draining, old.Leaving
 	case s.nodes.Len() >= MaxNodes:
-		return kernel.Errorf(kernel.CodeLimit, "node", n.ID, "the cluster has %d nodes, more are not possible", MaxNodes)
+		return kernel.Errorf(kernel.CodeLimit, "node", n.ID, "the cluster has reached its limit of %d nodes", MaxNodes)
 	}
 	s.nodes = s.nodes.Put(n.ID, &n)
 	return nil
@@ -121,7 +121,7 @@ func (op LeaveNode) apply(s *State, _ *Result) error {
 func (s *State) changeNode(id string, change func(*Node)) error {
 	old, ok := s.nodes.Get(id)
 	if !ok {
-		return kernel.Errorf(kernel.CodeNotFound, "node", id, "it is no member of the cluster")
+		return kernel.Errorf(kernel.CodeNotFound, "node", id, "not a member of the cluster")
 	}
 	n := *old
 	change(&n)
@@ -154,16 +154,16 @@ func (s *State) Node(id string) (*Node, bool) { return s.nodes.Get(id) }
 // Nodes calls fn for every member, by id.
 func (s *State) Nodes(fn func(*Node)) { s.nodes.Each(fn) }
 
-// Removed reports whether the node of that Raft name was removed.
+// Removed reports whether the node with the given Raft ID was removed.
 func (s *State) Removed(raft string) bool { return s.removed.Has(raft) }
 
-// RemovedNodes calls fn for the nodes that were removed, by Raft name.
+// RemovedNodes calls fn for each removed node, in Raft ID order.
 func (s *State) RemovedNodes(fn func(*RemovedNode)) { s.removed.Each(fn) }
 
-// nodeLen is how many ops putNodes makes.
+// nodeLen returns the number of ops that putNodes emits.
 func (s *State) nodeLen() int { return s.nodes.Len() + s.removed.Len() }
 
-// putNodes makes the ops of a snapshot.
+// putNodes emits the snapshot ops for members.
 func (s *State) putNodes(put func(Op)) {
 	s.Nodes(func(n *Node) { put(PutNode{*n}) })
 	s.RemovedNodes(func(r *RemovedNode) { put(putRemoved{*r}) })
@@ -173,8 +173,8 @@ func (op PutNode) append(b []byte) []byte {
 	n := &op.Node
 	b = appendStrings(b, n.ID, n.Raft, n.Incarnation, n.Address, n.Version)
 	b = codec.AppendFlags(b, n.Draining, n.Leaving)
-	b = codec.AppendUint(b, uint64(len(n.Fronts)))
-	for _, f := range n.Fronts {
+	b = codec.AppendUint(b, uint64(len(n.Listeners)))
+	for _, f := range n.Listeners {
 		b = appendStrings(b, f.Name, f.Address)
 	}
 	return b
@@ -193,7 +193,7 @@ func (op putRemoved) append(b []byte) []byte {
 	return codec.AppendUint(appendStrings(b, op.node.ID, op.node.Raft), op.node.Number)
 }
 
-// readNode reads an op of this file, nil if the kind is none of them.
+// readNode decodes a membership op, or returns nil for any other kind.
 func readNode(kind opKind, r *codec.Reader) Op {
 	switch kind {
 	case opPutNode:
@@ -203,7 +203,7 @@ func readNode(kind opKind, r *codec.Reader) Op {
 			if r.Err() != nil {
 				break
 			}
-			n.Fronts = append(n.Fronts, Front{Name: r.String(), Address: r.String()})
+			n.Listeners = append(n.Listeners, Listener{Name: r.String(), Address: r.String()})
 		}
 		return PutNode{n}
 	case opDropNode:

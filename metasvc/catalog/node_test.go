@@ -36,7 +36,7 @@ func refused(t *testing.T, s *State, code kernel.Code, op Op) {
 // TestNodes checks that a node ID is bound to one data directory and that a removed
 // incarnation cannot return.
 func TestNodes(t *testing.T) {
-	one := Node{ID: "1", Raft: "1", Incarnation: "aaaa", Address: "h:1", Version: "1", Fronts: []Front{{"amqp", "h:5672"}, {"kafka", "h:9092"}}}
+	one := Node{ID: "1", Raft: "1", Incarnation: "aaaa", Address: "h:1", Version: "1", Listeners: []Listener{{"amqp", "h:5672"}, {"kafka", "h:9092"}}}
 	s := with(t, &State{}, PutNode{one}, DrainNode{"1", true})
 	moved := one
 	moved.Address = "h:2"
@@ -58,7 +58,7 @@ func TestNodes(t *testing.T) {
 }
 
 func TestNodesSurviveASnapshot(t *testing.T) {
-	s := with(t, &State{}, PutNode{Node{ID: "1", Raft: "1", Fronts: []Front{{"amqp", "x"}}}}, PutNode{Node{ID: "2", Raft: "2-x"}},
+	s := with(t, &State{}, PutNode{Node{ID: "1", Raft: "1", Listeners: []Listener{{"amqp", "x"}}}}, PutNode{Node{ID: "2", Raft: "2-x"}},
 		PutNode{Node{ID: "3", Raft: "3-x"}}, DrainNode{"2", true}, LeaveNode{"2"}, PutNode{Node{ID: "2", Raft: "2-x"}}, DropNode{"3"})
 	var file bytes.Buffer
 	if err := s.Write(&file); err != nil {
@@ -97,4 +97,28 @@ func TestNodesAreBounded(t *testing.T) {
 		s = with(t, s, PutNode{Node{ID: fmt.Sprint(i), Raft: fmt.Sprint(i)}})
 	}
 	refused(t, s, kernel.CodeLimit, PutNode{Node{ID: "x", Raft: "x"}})
+}
+
+// TestForgetNodes checks that ForgetNodes clears both members and removed nodes, so that
+// every name can be reused.
+func TestForgetNodes(t *testing.T) {
+	s := with(t, &State{}, PutNode{Node{ID: "1", Raft: "1"}}, PutNode{Node{ID: "2", Raft: "2-x"}}, DropNode{"1"})
+	logged := Command{Ops: []Op{ForgetNodes{}}}
+	cmd, err := DecodeCommand(logged.Append(nil))
+	if err != nil {
+		t.Fatal(err)
+	}
+	s = with(t, s, cmd.Ops...)
+	s.Nodes(func(n *Node) { t.Errorf("node %+v remains after ForgetNodes", n) })
+	if s.Removed("1") {
+		t.Error("node 1 is still marked removed after ForgetNodes")
+	}
+	s = with(t, s, PutNode{Node{ID: "1", Raft: "1"}})
+	var file bytes.Buffer
+	if err := s.Write(&file); err != nil {
+		t.Fatal(err)
+	}
+	if back, err := Read(&file); err != nil || back.nodes.Len() != 1 || back.removed.Len() != 0 {
+		t.Error(err)
+	}
 }

@@ -6,8 +6,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 )
 
-// Op is one change to the metadata. Ops of one Command happen all or not at
-// all.
+// Op is one change to the metadata. The ops of a Command are applied atomically.
 type Op interface {
 	kind() opKind
 	append(b []byte) []byte
@@ -16,7 +15,7 @@ type Op interface {
 
 type opKind uint8
 
-// The kinds of op, part of the on-disk format.
+// Op kinds for the topology, part of the on-disk format.
 const (
 	opPutExchange opKind = 1 + iota
 	opDropExchange
@@ -30,14 +29,13 @@ const (
 	opSetProducers
 )
 
-// Ops on exchanges and bindings that the kinds above have no room for; what
-// those can say is still written as before.
+// Op kinds for exchange-to-exchange bindings.
 const (
 	opPutExchangeBinding opKind = 21 + iota
 	opDropExchangeBinding
 )
 
-// Those of access.go.
+// Op kinds for access control.
 const (
 	opPutTenant opKind = 30 + iota
 	opDropTenant
@@ -49,45 +47,43 @@ const (
 	opDropTopicPermission
 )
 
-// Result is what a command brings beyond the new state.
+// Result is the result of an applied command.
 type Result struct {
-	// Revision is that of the state after it.
+	// Revision is the state's revision after the command.
 	Revision uint64
-	// Producers is the first producer id of the block that TakeProducers took.
+	// Producers is the first producer ID of the block reserved by TakeProducers.
 	Producers int64
 }
 
-// PutExchange makes an exchange. CodeExists if there is one with other
+// PutExchange creates an exchange. It fails with CodeExists if one exists with different
 // properties.
 type PutExchange struct{ Exchange kernel.Exchange }
 
-// DropExchange removes an exchange with its bindings; a missing one is no
-// error.
+// DropExchange removes an exchange and its bindings. A missing exchange is not an error.
 type DropExchange struct{ Tenant, Name string }
 
-// PutTopic makes a topic or replaces the properties of the one with the same
-// ID. CodeExists if its name belongs to another one.
+// PutTopic creates a topic or replaces the one with the same ID. It fails with CodeExists
+// if another topic has the name.
 type PutTopic struct{ Topic kernel.Topic }
 
-// DropTopic removes a topic with its groups and bindings; a missing one is no
-// error.
+// DropTopic removes a topic with its groups and bindings. A missing topic is not an error.
 type DropTopic struct{ ID kernel.TopicID }
 
-// PutGroup makes a share group or replaces the properties of the one with the
-// same address. CodeNotFound if its topic is missing.
+// PutGroup creates a share group or replaces the one with the same address. It fails with
+// CodeNotFound if the topic is missing.
 type PutGroup struct{ Group Group }
 
-// DropGroup removes a share group; a missing one is no error.
+// DropGroup removes a share group. A missing group is not an error.
 type DropGroup struct {
 	Topic kernel.TopicID
 	Group string
 }
 
-// PutBinding adds a binding; an equal one is no error. CodeNotFound if one of
-// its ends is missing.
+// PutBinding adds a binding unless it exists. It fails with CodeNotFound if the source or
+// the destination is missing.
 type PutBinding struct{ Binding Binding }
 
-// DropBinding removes a binding; an absent one is no error.
+// DropBinding removes a binding. A missing binding is not an error.
 type DropBinding struct{ Binding Binding }
 
 // TakeProducers reserves a block of producer ids.
@@ -136,7 +132,7 @@ func (s *State) Apply(ops []Op) (*State, Result, error) {
 func (op PutExchange) apply(s *State, _ *Result) error {
 	x := op.Exchange
 	if old, ok := s.Exchange(x.Tenant, x.Name); ok && !sameExchange(old, &x) {
-		return kernel.Errorf(kernel.CodeExists, "exchange", x.Name, "it exists with other properties")
+		return kernel.Errorf(kernel.CodeExists, "exchange", x.Name, "already exists with different properties")
 	}
 	s.exchanges = s.exchanges.Put(join(x.Tenant, x.Name), &x)
 	return nil
@@ -153,7 +149,7 @@ func (op DropExchange) apply(s *State, _ *Result) error {
 	return nil
 }
 
-// sameExchange reports whether two exchanges are declared alike.
+// sameExchange reports whether two exchanges have identical declarations.
 func sameExchange(a, b *kernel.Exchange) bool {
 	return bytes.Equal(PutExchange{*a}.append(nil), PutExchange{*b}.append(nil))
 }
@@ -162,7 +158,7 @@ func (op PutTopic) apply(s *State, _ *Result) error {
 	t := op.Topic
 	key := topicKey(t.Tenant, t.Kind, t.Name)
 	if old, ok := s.names.Get(key); ok && old.ID != t.ID {
-		return kernel.Errorf(kernel.CodeExists, "topic", t.Name, "it exists")
+		return kernel.Errorf(kernel.CodeExists, "topic", t.Name, "already exists")
 	}
 	s.topics = s.topics.Put(string(t.ID[:]), &t)
 	s.names = s.names.Put(key, &t)
@@ -189,7 +185,7 @@ func (op DropTopic) apply(s *State, _ *Result) error {
 func (op PutGroup) apply(s *State, _ *Result) error {
 	g := op.Group
 	if _, ok := s.TopicByID(g.Topic); !ok {
-		return kernel.Errorf(kernel.CodeNotFound, "topic", g.Address.Topic, "it does not exist")
+		return kernel.Errorf(kernel.CodeNotFound, "topic", g.Address.Topic, "not found")
 	}
 	s.groups = s.groups.Put(groupKey(g.Topic, g.Address.Group), &g)
 	return nil
@@ -203,14 +199,14 @@ func (op DropGroup) apply(s *State, _ *Result) error {
 func (op PutBinding) apply(s *State, _ *Result) error {
 	b := op.Binding
 	if !s.hasExchange(b.Tenant, b.Exchange) {
-		return kernel.Errorf(kernel.CodeNotFound, "exchange", b.Exchange, "it does not exist")
+		return kernel.Errorf(kernel.CodeNotFound, "exchange", b.Exchange, "not found")
 	}
 	if b.ToExchange {
 		if !s.hasExchange(b.Tenant, b.Queue) {
-			return kernel.Errorf(kernel.CodeNotFound, "exchange", b.Queue, "it does not exist")
+			return kernel.Errorf(kernel.CodeNotFound, "exchange", b.Queue, "not found")
 		}
 	} else if _, ok := s.Topic(b.Tenant, kernel.Plain, b.Queue); !ok {
-		return kernel.Errorf(kernel.CodeNotFound, "queue", b.Queue, "it does not exist")
+		return kernel.Errorf(kernel.CodeNotFound, "queue", b.Queue, "not found")
 	}
 	s.bindings = s.bindings.Put(bindingKey(&b, target(&b), b.Exchange), &b)
 	s.sources = s.sources.Put(bindingKey(&b, b.Exchange, target(&b)), &b)

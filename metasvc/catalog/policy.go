@@ -5,17 +5,17 @@ import (
 	"github.com/trivium-mq/trivium/metasvc/codec"
 )
 
-// Those of this file.
+// Op kinds for policies, part of the on-disk format.
 const (
 	opPutPolicy opKind = 40 + iota
 	opDropPolicy
 )
 
-// PutPolicy makes a policy or replaces the one of the same name and sort.
-// CodeNotFound if its tenant is missing.
+// PutPolicy creates a policy or replaces the one with the same name and Operator flag. It
+// fails with CodeNotFound if the tenant is missing.
 type PutPolicy struct{ Policy kernel.Policy }
 
-// DropPolicy removes a policy; an absent one is no error.
+// DropPolicy removes a policy. A missing policy is not an error.
 type DropPolicy struct {
 	Tenant, Name string
 	Operator     bool
@@ -35,7 +35,7 @@ func policyKey(tenant string, operator bool, name string) string {
 func (op PutPolicy) apply(s *State, _ *Result) error {
 	p := op.Policy
 	if !s.tenants.Has(p.Tenant) {
-		return kernel.Errorf(kernel.CodeNotFound, "tenant", p.Tenant, "it does not exist")
+		return kernel.Errorf(kernel.CodeNotFound, "tenant", p.Tenant, "not found")
 	}
 	s.policies = s.policies.Put(policyKey(p.Tenant, p.Operator, p.Name), &p)
 	return nil
@@ -67,7 +67,7 @@ func (op DropPolicy) append(b []byte) []byte {
 	return codec.AppendFlags(appendStrings(b, op.Tenant, op.Name), op.Operator)
 }
 
-// readPolicy reads an op of this file.
+// readPolicy decodes a policy op.
 func readPolicy(kind opKind, r *codec.Reader) Op {
 	if kind == opDropPolicy {
 		op := DropPolicy{Tenant: r.String(), Name: r.String()}

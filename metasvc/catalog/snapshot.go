@@ -10,12 +10,12 @@ import (
 	"github.com/trivium-mq/trivium/metasvc/codec"
 )
 
-// maxOp bounds one op of a snapshot: names and arguments come from frames far
-// smaller.
+// maxOp limits the size of one snapshot op. Names and arguments come from much smaller
+// protocol frames.
 const maxOp = 16 << 20
 
-// Write writes a snapshot: a header, then the ops that build the state, each
-// behind its length. Equal states give equal bytes.
+// Write writes a snapshot: a header, then the length-prefixed ops that rebuild the state.
+// Equal states produce equal bytes.
 func (s *State) Write(w io.Writer) error {
 	bw := bufio.NewWriterSize(w, 64<<10)
 	head := codec.AppendUint([]byte{Version}, s.revision)
@@ -100,7 +100,7 @@ func read(r io.Reader) (*State, error) {
 func readBlock(r io.Reader, buf []byte) ([]byte, error) {
 	var size [4]byte
 	if _, err := io.ReadFull(r, size[:]); err != nil {
-		return nil, fmt.Errorf("%w: it ends early", codec.ErrCorrupt)
+		return nil, fmt.Errorf("%w: unexpected end of data", codec.ErrCorrupt)
 	}
 	n := binary.LittleEndian.Uint32(size[:])
 	if n > maxOp {
@@ -111,7 +111,7 @@ func readBlock(r io.Reader, buf []byte) ([]byte, error) {
 	}
 	buf = buf[:n]
 	if _, err := io.ReadFull(r, buf); err != nil {
-		return nil, fmt.Errorf("%w: it ends early", codec.ErrCorrupt)
+		return nil, fmt.Errorf("%w: unexpected end of data", codec.ErrCorrupt)
 	}
 	return buf, nil
 }

@@ -18,15 +18,15 @@ import (
 type Group struct {
 	Address   kernel.GroupAddress
 	Topic     kernel.TopicID
-	Owner     bool // holds back deletion of what it has not settled
-	FromStart bool // began at the first record instead of at the end
-	// Start is that of placement.GroupSpec.
+	Owner     bool // unsettled records are not deleted
+	FromStart bool // started at the first record instead of the end
+	// Start is placement.GroupSpec.Start.
 	Start kernel.Position
-	Auto  bool // made by a subscription: goes with the last one
-	// AcquiredLimit is that of placement.GroupSpec.
+	Auto  bool // created by a subscription and deleted with the last one
+	// AcquiredLimit is placement.GroupSpec.AcquiredLimit.
 	AcquiredLimit int
-	// Queue is set when the group was declared as a queue under its share
-	// address. A queue's own group has its declaration at the topic.
+	// Queue is set when the group was declared as a queue under its share address. The
+	// declaration of a queue's own group is in the topic.
 	Queue *kernel.Queue
 }
 
@@ -36,8 +36,8 @@ type Binding struct {
 	kernel.Binding
 }
 
-// State is the metadata as of one applied command. Safe for concurrent use;
-// nothing in it may be changed.
+// State is the metadata as of one applied command. It is immutable and safe for concurrent
+// use.
 type State struct {
 	revision  uint64
 	producers int64 // next producer id
@@ -96,12 +96,12 @@ func (s *State) Groups(fn func(*Group)) { s.groups.Each(fn) }
 // Bindings calls fn for every binding, by tenant and target.
 func (s *State) Bindings(fn func(*Binding)) { s.bindings.Each(fn) }
 
-// Predeclared reports whether an exchange of that name is always there.
+// Predeclared reports whether an exchange exists in every tenant without being declared.
 func Predeclared(exchange string) bool {
 	return exchange == kernel.ExchangeDefault || strings.HasPrefix(exchange, "amq.")
 }
 
-// The keys. Names contain no NUL, which kernel.CheckName sees to.
+// join builds a map key. kernel.CheckName guarantees that names contain no NUL.
 
 func join(parts ...string) string { return strings.Join(parts, "\x00") }
 
@@ -111,8 +111,8 @@ func topicKey(tenant string, kind kernel.TopicKind, name string) string {
 
 func groupKey(topic kernel.TopicID, group string) string { return string(topic[:]) + group }
 
-// exchangeMark tells exchanges from queues among the targets of bindings: no
-// name has a NUL.
+// exchangeMark distinguishes exchanges from queues as binding destinations. No name
+// contains a NUL.
 const exchangeMark = "\x00"
 
 func target(b *Binding) string {
@@ -122,7 +122,7 @@ func target(b *Binding) string {
 	return b.Queue
 }
 
-// bindingKey ends in the parts that may contain any byte.
+// bindingKey puts the routing key and arguments last, because they may contain any byte.
 func bindingKey(b *Binding, first, second string) string {
 	tail := codec.AppendArguments(codec.AppendString(nil, b.Key), b.Arguments)
 	return join(b.Tenant, first, second, string(tail))

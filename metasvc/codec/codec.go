@@ -1,7 +1,6 @@
-// Package codec is the plain binary encoding of replicated metadata: unsigned
-// varints, length-prefixed strings, single bytes. Appending never fails;
-// reading checks every length against what is left before it allocates, and
-// the first error sticks.
+// Package codec is the binary encoding of replicated metadata: varints, length-prefixed
+// strings and single bytes. Appending never fails. Reading checks every length against the
+// remaining input before allocating, and the first error is sticky.
 package codec
 
 import (
@@ -108,7 +107,7 @@ func (r *Reader) fail(what string) {
 // Byte reads one byte.
 func (r *Reader) Byte() byte {
 	if len(r.B) == 0 {
-		r.fail("it ends early")
+		r.fail("unexpected end of data")
 		return 0
 	}
 	v := r.B[0]
@@ -142,7 +141,7 @@ func (r *Reader) Int() int64 {
 func (r *Reader) Count() int {
 	n := r.Uint()
 	if n > uint64(len(r.B)) {
-		r.fail("count over what is left")
+		r.fail("count exceeds the remaining data")
 		return 0
 	}
 	return int(n)
@@ -151,7 +150,7 @@ func (r *Reader) Count() int {
 // Bytes reads n bytes; they alias the input.
 func (r *Reader) Bytes(n int) []byte {
 	if n < 0 || n > len(r.B) {
-		r.fail("it ends early")
+		r.fail("unexpected end of data")
 		return nil
 	}
 	v := r.B[:n:n]

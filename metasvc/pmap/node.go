@@ -5,22 +5,23 @@ import (
 	"strings"
 )
 
-// most is how many entries a node has at most. A change copies one node per level.
-const most = 16
+// maxItems is the maximum number of entries per node. A change copies one node per level.
+const maxItems = 16
 
 type entry[V any] struct {
 	key string
 	val V
 }
 
-// node is a node of a B-tree: never changed once it is part of a map, and with no
-// room to spare in its slices. None is empty; most are at least half full.
+// node is a B-tree node. It is immutable once it is part of a map, and its slices have no
+// spare capacity. No node is empty, and most are at least half full.
 type node[V any] struct {
-	items []entry[V]
-	kids  []*node[V] // nil in a leaf, else one more than items
+	items    []entry[V]
+	children []*node[V] // nil in a leaf, else one more than items
 }
 
-// search returns the place of the first item not below k, and whether it is k's.
+// search returns the index of the first item whose key is not less than k, and whether the
+// key equals k.
 func (n *node[V]) search(k string) (int, bool) {
 	lo, hi := 0, len(n.items)
 	for lo < hi {
@@ -37,129 +38,129 @@ func (n *node[V]) search(k string) (int, bool) {
 	return lo, false
 }
 
-// split is what a put makes of a node: itself, and a right neighbour with the item
-// between them if it has become too large.
+// split is the result of a put: the new node and, if it overflowed, a right sibling and
+// the item between them.
 type split[V any] struct {
 	left  *node[V]
 	mid   entry[V]
-	right *node[V] // nil: left is all
+	right *node[V] // nil if the node did not overflow
 	added bool
 }
 
 func (n *node[V]) put(e entry[V]) split[V] {
 	i, found := n.search(e.key)
 	if found {
-		c := &node[V]{slices.Clone(n.items), n.kids}
+		c := &node[V]{slices.Clone(n.items), n.children}
 		c.items[i] = e
 		return split[V]{left: c}
 	}
-	if n.kids == nil {
+	if n.children == nil {
 		c := &node[V]{items: inserted(n.items, i, e)}
 		return c.halve(i, true)
 	}
-	s := n.kids[i].put(e)
+	s := n.children[i].put(e)
 	if s.right == nil {
-		c := &node[V]{n.items, slices.Clone(n.kids)}
-		c.kids[i] = s.left
+		c := &node[V]{n.items, slices.Clone(n.children)}
+		c.children[i] = s.left
 		return split[V]{left: c, added: s.added}
 	}
-	c := &node[V]{inserted(n.items, i, s.mid), inserted(n.kids, i+1, s.right)}
-	c.kids[i] = s.left
+	c := &node[V]{inserted(n.items, i, s.mid), inserted(n.children, i+1, s.right)}
+	c.children[i] = s.left
 	return c.halve(i, s.added)
 }
 
-// halve splits a new node that is too large; its last change was at place i. Keys
-// that come in order leave full nodes behind.
+// halve splits a new node if it has overflowed; i is the index of the last insert.
+// Inserting keys in ascending order leaves the nodes full.
 func (n *node[V]) halve(i int, added bool) split[V] {
-	if len(n.items) <= most {
+	if len(n.items) <= maxItems {
 		return split[V]{left: n, added: added}
 	}
-	at := most / 2
-	if i == most {
-		at = most - 1
+	at := maxItems / 2
+	if i == maxItems {
+		at = maxItems - 1
 	}
 	s := split[V]{left: n.part(0, at), mid: n.items[at], right: n.part(at+1, len(n.items)), added: added}
 	return s
 }
 
-// part copies the items from..to-1 and what lies between and beside them.
+// part copies items [from, to) and their children.
 func (n *node[V]) part(from, to int) *node[V] {
 	c := &node[V]{items: exact(n.items[from:to])}
-	if n.kids != nil {
-		c.kids = exact(n.kids[from : to+1])
+	if n.children != nil {
+		c.children = exact(n.children[from : to+1])
 	}
 	return c
 }
 
-// remove returns the node without k, perhaps empty, and whether it was there.
+// remove returns the node without k, possibly empty, and whether k was present.
 func (n *node[V]) remove(k string) (*node[V], bool) {
 	i, found := n.search(k)
-	if n.kids == nil {
+	if n.children == nil {
 		if !found {
 			return n, false
 		}
 		return &node[V]{items: without(n.items, i)}, true
 	}
-	c := &node[V]{n.items, slices.Clone(n.kids)}
+	c := &node[V]{n.items, slices.Clone(n.children)}
 	if found {
 		var last entry[V]
 		c.items = slices.Clone(n.items)
-		c.kids[i], last = n.kids[i].removeLast()
+		c.children[i], last = n.children[i].removeLast()
 		c.items[i] = last
-	} else if c.kids[i], found = n.kids[i].remove(k); !found {
+	} else if c.children[i], found = n.children[i].remove(k); !found {
 		return n, false
 	}
-	c.mend(i)
+	c.rebalance(i)
 	return c, true
 }
 
 // removeLast returns the node without its last entry.
 func (n *node[V]) removeLast() (*node[V], entry[V]) {
 	last := len(n.items) - 1
-	if n.kids == nil {
+	if n.children == nil {
 		return &node[V]{items: without(n.items, last)}, n.items[last]
 	}
-	c := &node[V]{n.items, slices.Clone(n.kids)}
+	c := &node[V]{n.items, slices.Clone(n.children)}
 	var e entry[V]
-	c.kids[last+1], e = n.kids[last+1].removeLast()
-	c.mend(last + 1)
+	c.children[last+1], e = n.children[last+1].removeLast()
+	c.rebalance(last + 1)
 	return c, e
 }
 
-// mend joins child i of a new node with a neighbour if it has become small, or
-// divides what both have anew.
-func (n *node[V]) mend(i int) {
-	if len(n.kids[i].items) >= most/2 {
+// rebalance merges an underfull child i of a new node with a sibling, or redistributes
+// their items.
+func (n *node[V]) rebalance(i int) {
+	if len(n.children[i].items) >= maxItems/2 {
 		return
 	}
 	if i == len(n.items) {
 		i--
 	}
-	l, r := n.kids[i], n.kids[i+1]
+	l, r := n.children[i], n.children[i+1]
 	both := &node[V]{items: slices.Concat(l.items, []entry[V]{n.items[i]}, r.items)}
-	if l.kids != nil {
-		both.kids = slices.Concat(l.kids, r.kids)
+	if l.children != nil {
+		both.children = slices.Concat(l.children, r.children)
 	}
-	if len(both.items) <= most {
-		n.items, n.kids = without(n.items, i), without(n.kids, i+1)
-		n.kids[i] = both
+	if len(both.items) <= maxItems {
+		n.items, n.children = without(n.items, i), without(n.children, i+1)
+		n.children[i] = both
 		return
 	}
 	at := len(both.items) / 2
 	n.items = slices.Clone(n.items)
 	n.items[i] = both.items[at]
-	n.kids[i], n.kids[i+1] = both.part(0, at), both.part(at+1, len(both.items))
+	n.children[i], n.children[i+1] = both.part(0, at), both.part(at+1, len(both.items))
 }
 
-// walk calls fn for the entries from a key on until it returns false, and then does
-// so itself.
+// walk calls fn for the entries with keys at or after from. It stops and returns false
+// when fn does.
 func (n *node[V]) walk(from string, fn func(e *entry[V]) bool) bool {
 	i, found := n.search(from)
-	if n.kids != nil && !found && !n.kids[i].walk(from, fn) {
+	if n.children != nil && !found && !n.children[i].walk(from, fn) {
 		return false
 	}
 	for ; i < len(n.items); i++ {
-		if !fn(&n.items[i]) || n.kids != nil && !n.kids[i+1].walk("", fn) {
+		if !fn(&n.items[i]) || n.children != nil && !n.children[i+1].walk("", fn) {
 			return false
 		}
 	}

@@ -1,16 +1,15 @@
-// Package pmap is a persistent (path-copied) ordered map with string keys.
+// Package pmap is a persistent (path-copying) ordered map with string keys.
 //
-// Put and Delete return a new map that shares all but the changed path with
-// the old one, so a snapshot costs nothing and a change O(log n) however many
-// snapshots there are. Any number of goroutines may read a map. It is a B-tree: an
-// entry takes some 35 bytes beside key and value, with a hundred thousand topics a
-// tenth of what a radix tree with a channel in each node took.
+// Put and Delete return a new map that shares everything but the changed path with the old
+// one, so a snapshot is free and a change costs O(log n). Any number of goroutines may
+// read a map. The map is a B-tree with about 35 bytes of overhead per entry, a tenth of
+// what an immutable radix tree with a watch channel per node needs.
 package pmap
 
 import "strings"
 
-// Map is an immutable map; the zero value is empty. Copying it is cheap. Keys are
-// kept as they are given.
+// Map is an immutable map; the zero value is empty. Copying it is cheap. Keys are stored
+// without copying.
 type Map[V any] struct {
 	root *node[V] // nil: empty
 	n    int
@@ -26,10 +25,10 @@ func (m Map[V]) Get(k string) (V, bool) {
 		if found {
 			return n.items[i].val, true
 		}
-		if n.kids == nil {
+		if n.children == nil {
 			break
 		}
-		n = n.kids[i]
+		n = n.children[i]
 	}
 	var zero V
 	return zero, false
@@ -68,10 +67,10 @@ func (m Map[V]) Delete(k string) Map[V] {
 		return m
 	}
 	if len(root.items) == 0 {
-		if root.kids == nil {
+		if root.children == nil {
 			return Map[V]{}
 		}
-		root = root.kids[0]
+		root = root.children[0]
 	}
 	return Map[V]{root, m.n - 1}
 }

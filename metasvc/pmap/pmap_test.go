@@ -99,7 +99,7 @@ func TestMapIsBalanced(t *testing.T) {
 				m = m.Put(k, i)
 			}
 			checkInvariants(t, m, len(keys))
-			if order == "ascending" && leaves(m.root) > len(keys)/(most-1)+1 {
+			if order == "ascending" && leaves(m.root) > len(keys)/(maxItems-1)+1 {
 				t.Errorf("got %d leaves for %d ascending keys, want densely packed leaves", leaves(m.root), len(keys))
 			}
 			full := m
@@ -145,23 +145,23 @@ func shape(t *testing.T, n *node[int], depth int, depths map[int]bool) {
 	if n == nil {
 		return
 	}
-	if len(n.items) == 0 || len(n.items) > most || n.kids != nil && len(n.kids) != len(n.items)+1 {
-		t.Fatalf("invalid node with %d items and %d children", len(n.items), len(n.kids))
+	if len(n.items) == 0 || len(n.items) > maxItems || n.children != nil && len(n.children) != len(n.items)+1 {
+		t.Fatalf("invalid node with %d items and %d children", len(n.items), len(n.children))
 	}
-	if n.kids == nil {
+	if n.children == nil {
 		depths[depth] = true
 	}
-	for _, kid := range n.kids {
+	for _, kid := range n.children {
 		shape(t, kid, depth+1, depths)
 	}
 }
 
 func leaves(n *node[int]) int {
-	if n.kids == nil {
+	if n.children == nil {
 		return 1
 	}
 	sum := 0
-	for _, kid := range n.kids {
+	for _, kid := range n.children {
 		sum += leaves(kid)
 	}
 	return sum

@@ -1,12 +1,11 @@
-// Package raftgroup runs one Raft group: hashicorp/raft behind a small
-// interface of ours, with the work-arounds that library needs.
+// Package raftgroup runs one Raft group. It wraps hashicorp/raft ("the library") in a
+// small interface and holds the workarounds that the library needs.
 //
-// The library's own snapshots are not used. The owner of the machine writes
-// checkpoints with [checkpoint.Store.Write] when the log says so, and calls
-// [Group.Cut] afterwards; on start it restores its machine from
-// [checkpoint.Store.Latest] before it calls [Open], and the group replays what
-// the log has after that. Only a follower that lags so far that the leader's
-// log no longer reaches back to it gets a checkpoint over the network, by
+// The library's snapshot scheduling is not used. The owner of the state machine writes
+// checkpoints with [checkpoint.Store.Write] and then calls [Group.TruncatePrefix]. At
+// startup it restores the machine from [checkpoint.Store.Latest] before calling [Open],
+// and the group replays the log after that checkpoint. Only a follower that lags behind
+// the leader's first log entry receives a checkpoint over the network, through
 // [Machine.Restore].
 package raftgroup
 
@@ -18,20 +17,20 @@ import (
 )
 
 var (
-	// ErrNotApplied says that a proposal was certainly not appended to the log:
-	// it may be repeated without the danger of a duplicate.
+	// ErrNotApplied means that a proposal was definitely not appended to the log, so a
+	// retry cannot create a duplicate.
 	ErrNotApplied = errors.New("raftgroup: not applied")
 
-	// ErrUnknown says that the outcome of a proposal is not known: a later
-	// leader may still commit it. It must never be answered positively.
+	// ErrUnknown means that the outcome of a proposal is unknown: a later leader may still
+	// commit it. The proposal must not be confirmed to a client.
 	ErrUnknown = errors.New("raftgroup: outcome unknown")
 
 	// ErrNotLeader is returned by VerifyLeader.
 	ErrNotLeader = errors.New("raftgroup: not the leader")
 
-	// ErrCorrupt is returned by Open when log and checkpoint do not fit
-	// together, so that committed entries must be missing.
-	ErrCorrupt = errors.New("raftgroup: damaged state")
+	// ErrCorrupt is returned by Open when the log and the checkpoint do not match, so that
+	// committed entries are missing.
+	ErrCorrupt = errors.New("raftgroup: corrupt state")
 
 	// ErrClosed is returned after Close.
 	ErrClosed = errors.New("raftgroup: closed")
@@ -40,20 +39,20 @@ var (
 // Entry is one committed command.
 type Entry struct {
 	Index, Term uint64
-	Data        []byte // immutable; may be kept (and sliced) for as long as one likes
+	Data        []byte // immutable; may be retained and sliced indefinitely
 }
 
 // Machine is the replicated state machine. Its methods are called from one
 // goroutine at a time.
 type Machine interface {
-	// Apply applies committed commands in the order of the log, each once. The
-	// indexes rise, but have holes where the log holds entries of Raft itself.
-	// The slice belongs to the caller, the Data in it to everybody.
+	// Apply applies committed commands in log order, each exactly once. Indexes increase
+	// but skip Raft's own entries. The slice belongs to the caller; each entry's Data may
+	// be retained.
 	Apply(entries []Entry)
 
-	// Restore replaces the whole state by that of a checkpoint which a leader
-	// has sent; the checkpoint is already in the store. It must be quick: the
-	// group answers nothing meanwhile. An error leaves the old state in place.
+	// Restore replaces the whole state with a checkpoint sent by the leader, which is
+	// already in the store. It must be fast, because the group handles no RPCs meanwhile.
+	// On error the old state must remain.
 	Restore(meta checkpoint.Meta, payload io.Reader) error
 }
 
@@ -61,19 +60,19 @@ type Machine interface {
 type Server struct {
 	ID      string
 	Address string
-	Learner bool // gets the log, has no vote
+	Learner bool // replicates the log but does not vote
 }
 
-// Leadership tells who leads.
+// Leadership describes the current leader.
 type Leadership struct {
-	// Leader is true when this node leads and everything committed before its
-	// term has been applied here.
+	// Leader is true when this node leads and has applied everything committed before its
+	// term.
 	Leader   bool
-	LeaderID string // "" = nobody, as far as is known
+	LeaderID string // "" if no leader is known
 	Term     uint64
 }
 
-// Stats are the figures of a group.
+// Stats is a snapshot of a group's Raft state.
 type Stats struct {
 	State        string // Follower, Candidate, Leader, Shutdown
 	Term         uint64

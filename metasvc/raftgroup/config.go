@@ -13,62 +13,61 @@ import (
 	"github.com/trivium-mq/trivium/storage/wal"
 )
 
-// Config is what a group is made of.
+// Config configures a Group.
 type Config struct {
 	Group       *wal.Group        // log and stable store
-	NodeID      string            // of this node; never used again with an empty disk
-	Checkpoints *checkpoint.Store // of this group
+	NodeID      string            // this node's Raft ID; never reused with an empty disk
+	Checkpoints *checkpoint.Store // this group's checkpoints
 	Machine     Machine
 
 	// Restored is the index of the checkpoint that Machine was restored from
 	// before Open, 0 for none. It must be the newest one of Checkpoints.
 	Restored uint64
 
-	// Bootstrap lists the first members, for a group that has nothing stored
-	// yet. It must be the same on all of them. Nil waits to be added by a
-	// leader.
+	// Bootstrap lists the initial members of a group with no stored state. It must be
+	// identical on all of them. With nil, the node waits for a leader to add it.
 	Bootstrap []Server
 
-	// Transport makes the transport. It is called again when the group has to
-	// be restarted; the group closes what it got. Nil: this node is the only
-	// member, and no socket is opened.
+	// Transport creates the transport, and is called again whenever the library is
+	// restarted. The group closes each transport. With nil, this node is the only member
+	// and opens no socket.
 	Transport func() (raft.Transport, error)
 
-	// Watch is called when the leadership changes, one call after the other. It
-	// must return soon and must not call Close. May be nil.
+	// Watch is called sequentially on every leadership change. It must return quickly and
+	// must not call Close. It may be nil.
 	Watch func(Leadership)
 
-	// OnLease is called when [Group.Lease] holds again after it had lapsed. It must
-	// not block. May be nil.
+	// OnLease is called when [Group.Lease] becomes valid again after expiring. It must not
+	// block. It may be nil.
 	OnLease func()
 
-	// Mono is the clock of Lease: nanoseconds that never go back, since whenever;
-	// default since Open.
+	// Mono is the monotonic clock of the lease, in nanoseconds from any origin. The
+	// default origin is the call to Open.
 	Mono func() int64
 
-	// OnFailure is called when the group can not go on: an error of a restart.
-	// May be nil.
+	// OnFailure is called when the group has stopped permanently, for example after a
+	// failed restart. It may be nil.
 	OnFailure func(error)
 
 	Logger zerolog.Logger
 	Timing Timing
 
-	// KeepBytes is how much log stays before a checkpoint; default 64 MiB.
+	// KeepBytes is how much log is retained before a checkpoint; default 64 MiB.
 	KeepBytes int64
 
-	// KeepPeers is the same while there are other members, so that one that was away
-	// for a moment needs no checkpoint; default 64 MiB, and never less than KeepBytes.
+	// KeepPeers replaces KeepBytes while the group has other members, so that a briefly
+	// absent follower needs no checkpoint; default 64 MiB, and at least KeepBytes.
 	KeepPeers int64
 
-	// MaxAppendEntries bounds a group commit, a message to a follower, and a
-	// batch of Apply, in entries; default 16. One that is behind gets more if they are small.
+	// MaxAppendEntries limits the entries in a group commit, an append RPC and an Apply
+	// batch; default 16. A lagging follower gets larger batches of small entries.
 	MaxAppendEntries int
 }
 
-// Timing are the timeouts of Raft. The zero value is right for a LAN.
+// Timing holds the Raft timeouts. The zero value suits a LAN.
 type Timing struct {
-	Heartbeat time.Duration // without contact before an election; default 1 s
-	Lease     time.Duration // without contact to a majority before stepping down; default 750 ms
+	Heartbeat time.Duration // time without leader contact before an election; default 1 s
+	Lease     time.Duration // time without quorum contact before stepping down; default 750 ms
 	Commit    time.Duration // idle time before followers learn the last commit; default 150 ms
 }
 
@@ -102,7 +101,7 @@ func (c Config) withDefaults() (Config, error) {
 	return c, nil
 }
 
-// raftConfig translates.
+// raftConfig returns the library's configuration.
 func (g *Group) raftConfig() *raft.Config {
 	c := raft.DefaultConfig()
 	c.LocalID = raft.ServerID(g.cfg.NodeID)
@@ -111,13 +110,13 @@ func (g *Group) raftConfig() *raft.Config {
 	c.LeaderLeaseTimeout = g.cfg.Timing.Lease
 	c.CommitTimeout = g.cfg.Timing.Commit
 	c.MaxAppendEntries = g.cfg.MaxAppendEntries
-	c.BatchApplyCh = true // else one proposer gets one entry per sync
+	c.BatchApplyCh = true // otherwise a single proposer gets one entry per fsync
 	c.NotifyCh = g.notify
 	c.Logger = g.logger
 	c.ShutdownOnRemove = false
 	c.NoLegacyTelemetry = true
 
-	// The checkpoints are ours.
+	// Disable the library's snapshots; the machine's owner writes checkpoints.
 	c.NoSnapshotRestoreOnStart = true
 	c.SnapshotThreshold = math.MaxUint64
 	c.SnapshotInterval = 24 * time.Hour

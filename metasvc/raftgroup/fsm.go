@@ -13,23 +13,23 @@ import (
 	"github.com/trivium-mq/trivium/storage/checkpoint"
 )
 
-// fsm is what the Raft library knows of the machine.
+// fsm adapts a Machine to raft.FSM.
 type fsm struct {
 	machine  Machine
-	restored chan<- struct{} // a checkpoint was installed; cap 1
-	// configured is told of configurations as they are applied.
+	restored chan<- struct{} // signals an installed checkpoint; capacity 1
+	// configured is called with each applied configuration.
 	configured func(raft.Configuration)
 
-	handed    atomic.Uint64 // everything up to it is committed and given to the machine
-	applied   atomic.Uint64 // everything up to it is in the machine
-	entries   []Entry       // reused
-	responses []any         // reused; all nil
+	dispatched atomic.Uint64 // highest index passed to the machine
+	applied    atomic.Uint64 // highest index that the machine has finished applying
+	entries    []Entry       // reused
+	responses  []any         // reused; all nil
 
 	mu      sync.Mutex
-	configs []configuration // ascending; the last one at or below an index is valid there
+	configs []configuration // ascending by index; each is valid until the next
 }
 
-// configuration is one that has been applied.
+// configuration is an applied Raft configuration.
 type configuration struct {
 	index uint64
 	data  []byte
@@ -37,9 +37,8 @@ type configuration struct {
 
 var _ raft.BatchingFSM = (*fsm)(nil)
 
-// ApplyBatch implements raft.BatchingFSM. Entries that the machine has already
-// are skipped: after a restart of the library it begins anew behind the last
-// checkpoint.
+// ApplyBatch implements raft.BatchingFSM. It skips entries that are already applied,
+// because a restarted library replays from the last checkpoint.
 func (f *fsm) ApplyBatch(logs []*raft.Log) []any {
 	applied := f.applied.Load()
 	f.entries = f.entries[:0]
@@ -58,7 +57,7 @@ func (f *fsm) ApplyBatch(logs []*raft.Log) []any {
 			f.configured(raft.DecodeConfiguration(l.Data))
 		}
 	}
-	f.handed.Store(applied)
+	f.dispatched.Store(applied)
 	if len(f.entries) > 0 {
 		f.machine.Apply(f.entries)
 		clear(f.entries)
@@ -96,12 +95,12 @@ func (f *fsm) Restore(r io.ReadCloser) error {
 	f.begin(stream.meta)
 	select {
 	case f.restored <- struct{}{}:
-	default: // one is waiting already
+	default: // a signal is already pending
 	}
 	return nil
 }
 
-// begin takes a checkpoint as the point from which everything goes on.
+// begin resets the indexes and the configuration to those of a checkpoint.
 func (f *fsm) begin(m checkpoint.Meta) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -109,7 +108,7 @@ func (f *fsm) begin(m checkpoint.Meta) {
 	if m.Index > 0 {
 		f.configs = append(f.configs, configuration{m.ConfigurationIndex, m.Configuration})
 	}
-	f.handed.Store(m.Index)
+	f.dispatched.Store(m.Index)
 	f.applied.Store(m.Index)
 }
 
@@ -122,10 +121,10 @@ func (f *fsm) configurationAt(index uint64) (configuration, error) {
 			return c, nil
 		}
 	}
-	return configuration{}, errors.New("raftgroup: no configuration is known there")
+	return configuration{}, errors.New("raftgroup: no configuration is known for that index")
 }
 
-// forget drops the configurations that no checkpoint from index on can need.
+// forget drops the configurations that no checkpoint at or after index needs.
 func (f *fsm) forget(index uint64) {
 	f.mu.Lock()
 	defer f.mu.Unlock()

@@ -21,27 +21,27 @@ type Group struct {
 	fsm    *fsm
 	raft   atomic.Pointer[raft.Raft]
 
-	// gate is held for reading while something is handed to the library, and
-	// for writing while the library is stopped: what it has got, it answers, as
-	// long as nobody stops it.
+	// gate is read-locked while a request is submitted to the library, and write-locked
+	// while the library is stopped. The library completes every submitted request unless
+	// it is stopped first.
 	gate     sync.RWMutex
-	stopped  bool           // under gate: nothing more goes in
-	inflight sync.WaitGroup // what the library has not answered
+	stopped  bool           // guarded by gate; no more requests are accepted
+	inflight sync.WaitGroup // requests that the library has not completed
 
 	collector collector
 	verifier  verifier
 	lease     *Lease
-	sent      atomic.Pointer[stragglers] // the present transport; nil without peers
+	sent      atomic.Pointer[catchUpTransport] // current transport; nil without peers
 
-	notify   chan bool             // from the library: leadership won, lost
-	observed chan raft.Observation // another node leads
+	notify   chan bool             // from the library: leadership won or lost
+	observed chan raft.Observation // from the library: the leader has changed
 	restored chan struct{}         // a checkpoint was installed
 	stop     chan struct{}
-	done     chan struct{} // supervise has ended
+	done     chan struct{} // closed when supervise returns
 
 	leadership atomic.Pointer[Leadership]
-	mute       atomic.Bool // see lookAtDisk
-	refusals   int         // of first barriers, in a row; the supervisor's
+	mute       atomic.Bool // see checkDiskStall
+	refusals   int         // consecutive rejected first barriers; owned by supervise
 }
 
 // Open starts the group. The machine must hold the state of the newest
@@ -80,7 +80,7 @@ func Open(cfg Config) (*Group, error) {
 	return g, nil
 }
 
-// start makes an instance of the library on what is stored.
+// start creates a library instance on the stored state.
 func (g *Group) start(c checkpoint.Meta) error {
 	if err := ReconcileLog(g.cfg.Group, c); err != nil {
 		return err
@@ -116,17 +116,18 @@ func (g *Group) transport() (raft.Transport, error) {
 	if err != nil {
 		return nil, err
 	}
-	w, err := g.lease.observe(g.silence(t))
+	w, err := g.lease.observe(g.withMute(t))
 	if err != nil {
 		closeTransport(t)
 		return nil, err
 	}
-	sent := newStragglers(w, g.LastIndex, g.refill, &g.cfg)
+	sent := newCatchUpTransport(w, g.LastIndex, g.extendBatch, &g.cfg)
 	g.sent.Store(sent)
 	return sent, nil
 }
 
-// release ends what waits for members that are away; with over, for good.
+// release unblocks the sends that wait for unreachable followers. With over set, later
+// sends do not wait either.
 func (g *Group) release(over bool) {
 	if s := g.sent.Load(); s != nil {
 		s.release(over)
@@ -135,12 +136,12 @@ func (g *Group) release(over bool) {
 
 func closeTransport(t raft.Transport) {
 	if c, ok := t.(raft.WithClose); ok {
-		_ = c.Close() // nothing was sent over it
+		_ = c.Close() // the transport was never used
 	}
 }
 
-// electSole makes a node that is the only voter stand for election at once:
-// there is nobody whose sign of life it could wait for.
+// electSole starts an election immediately if this node is the only voter, because there
+// is no leader to wait for.
 func (g *Group) electSole(r *raft.Raft, trans raft.Transport) {
 	voters, self := 0, false
 	for _, s := range r.GetConfiguration().Configuration().Servers {
@@ -156,17 +157,16 @@ func (g *Group) electSole(r *raft.Raft, trans raft.Transport) {
 	id, addr := raft.ServerID(g.cfg.NodeID), trans.LocalAddr()
 	req := raft.TimeoutNowRequest{RPCHeader: raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax,
 		ID: []byte(id), Addr: trans.EncodePeer(id, addr)}}
-	// When it fails, the election timer does the same a second later.
+	// On failure the election timer starts the election a second later.
 	_ = trans.TimeoutNow(id, addr, &req, &raft.TimeoutNowResponse{})
 }
 
-// supervise turns the events of the library into calls of Watch, and restarts
-// the library when it needs it.
+// supervise turns library events into Watch calls and restarts the library when needed.
 func (g *Group) supervise() {
 	defer close(g.done)
 	disk := beat.NewTicker(g.cfg.Timing.Heartbeat)
 	defer disk.Stop()
-	again := false // a leadership is still to be announced
+	again := false // a won leadership has not been announced yet
 	for {
 		select {
 		case leads := <-g.notify:
@@ -177,7 +177,7 @@ func (g *Group) supervise() {
 				g.follow()
 			}
 		case <-disk.C:
-			g.lookAtDisk()
+			g.checkDiskStall()
 			again = again && g.lead()
 		case <-g.observed:
 			if !g.leadership.Load().Leader {
@@ -191,38 +191,38 @@ func (g *Group) supervise() {
 	}
 }
 
-// lead announces a leadership, once everything committed before it is applied. It reports
-// whether that is to be tried again: the library takes nothing while a transfer that was begun in
-// an earlier term still waits for an answer, and leads on.
+// lead announces leadership once all earlier commits are applied. It returns true if it
+// must be retried: while a transfer from an earlier term awaits a response, the library
+// stays leader but rejects every request.
 func (g *Group) lead() (again bool) {
 	r := g.raft.Load()
 	index, err := g.firstBarrier(r)
 	if !errors.Is(err, raft.ErrLeadershipTransferInProgress) {
 		g.refusals = 0
-	} else if g.refusals++; g.refusals == hangFactor {
-		g.abdicate(r)
+	} else if g.refusals++; g.refusals == stallFactor {
+		g.failStop(r)
 	}
 	if err != nil {
-		return r.State() == raft.Leader // else it is lost already; that news is on its way
+		return r.State() == raft.Leader // otherwise leadership is lost and a notification follows
 	}
 	term, err := g.cfg.Group.Term(index)
 	if leads := r.State() == raft.Leader; err != nil || !leads {
-		return leads // the next barrier is another entry
+		return leads // retry with a new barrier entry
 	}
 	g.lease.Begin(term, r.GetConfiguration().Configuration())
 	g.announce(Leadership{Leader: true, LeaderID: g.cfg.NodeID, Term: term})
 	return false
 }
 
-// abdicate ends a group whose library will take no command again, and keeps the others from
-// electing somebody who does.
-func (g *Group) abdicate(r *raft.Raft) {
+// failStop stops a group whose library will never accept another command but would prevent
+// the election of another leader.
+func (g *Group) failStop(r *raft.Raft) {
 	g.gate.Lock()
 	defer g.gate.Unlock()
 	g.inflight.Wait()
 	g.release(true)
 	f := r.Shutdown()
-	_ = g.broken(errStuck) // first: the rest may take as long as a call to a member
+	_ = g.broken(errStuck) // report first: shutdown can take as long as an RPC timeout
 	_ = f.Error()
 }
 
@@ -230,7 +230,7 @@ func (g *Group) follow() {
 	r := g.raft.Load()
 	_, id := r.LeaderWithID()
 	if string(id) == g.cfg.NodeID {
-		return // the barrier is not through, lead will tell
+		return // lead announces it once the barrier is applied
 	}
 	g.lease.Begin(0, raft.Configuration{})
 	g.release(false)
@@ -247,17 +247,17 @@ func (g *Group) announce(l Leadership) {
 	}
 }
 
-// restart replaces the instance of the library after a checkpoint was
-// installed. Otherwise it may go on with the index of a tail that is gone, and
-// reject everything the leader sends, for ever.
+// restart replaces the library instance after a checkpoint was installed. Otherwise the
+// library may keep the last index of a deleted tail and reject every append from the
+// leader.
 func (g *Group) restart() {
 	g.gate.Lock()
 	defer g.gate.Unlock()
 	g.inflight.Wait()
 	old := g.raft.Load()
-	// The goroutine that answers this one is the one that installs: when the
-	// answer is there, the installation is over. Stopped in the middle of it,
-	// the library would tell the leader that it has failed.
+	// The goroutine that installs the checkpoint also answers this request, so the
+	// response means that the installation is complete. Stopping the library earlier would
+	// report a failure to the leader.
 	_ = old.VerifyLeader().Error()
 	g.release(true)
 	err := old.Shutdown().Error()
@@ -269,9 +269,9 @@ func (g *Group) restart() {
 	}
 }
 
-// Close stops the group and waits for everything it has started. A leader with
-// peers should hand over before, see [Group.TransferLeadership]. Proposals that
-// are on their way get their outcome; later ones get ErrNotApplied.
+// Close stops the group and waits for its goroutines. A leader with peers should first
+// call [Group.TransferLeadership]. In-flight proposals get their outcome; later ones fail
+// with ErrNotApplied.
 func (g *Group) Close() error {
 	g.gate.Lock()
 	select {
@@ -284,8 +284,8 @@ func (g *Group) Close() error {
 	close(g.stop)
 	g.gate.Unlock()
 
-	// The library still runs and answers all it has got: a leader commits, or
-	// finds no majority and steps down. Stopped first, it would forget some.
+	// Let the running library complete its requests: a leader either commits them or loses
+	// its quorum and steps down. Stopping it first would leave some unanswered.
 	g.inflight.Wait()
 	<-g.done
 	g.verifier.close()

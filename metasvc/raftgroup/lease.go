@@ -11,40 +11,40 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// Forever is the end of a lease that nobody can contest: there is no other voter.
+// Forever is the lease expiry of a group's only voter.
 const Forever int64 = math.MaxInt64
 
-// lease is how long this node is certain to be the only leader without asking
-// anybody: a voter that has taken a message of the leader starts no election, and
-// votes in none, for a heartbeat timeout after it. So the lease is counted from
-// before the newest message was sent that each of a majority has accepted, and
-// is shorter than that timeout.
+// Lease tracks how long this node is certain to be the only leader without asking a
+// quorum. A voter that has accepted an append neither starts an election nor votes for one
+// heartbeat timeout. The lease therefore starts at the send time of the newest append
+// accepted by a quorum, and is shorter than that timeout.
 //
-// It is not renewed by VerifyLeader, which the library lets succeed by the late
-// answer to a message that was sent long before the question.
+// VerifyLeader does not renew the lease, because the library lets it succeed on a late
+// response to a much older request.
 type Lease struct {
-	Until atomic.Int64 // by now; 0 = none
+	Until atomic.Int64 // expiry on the now clock; 0 if there is no lease
 
 	now     func() int64 // ns, monotonic
 	length  int64        // ns
 	self    string
-	renewed func() // it holds again after it had lapsed; may be nil
+	renewed func() // called when an expired lease is valid again; may be nil
 
 	mu        sync.Mutex
-	term      uint64 // of the leadership, 0 = none
-	suspended int    // transfers under way
-	voter     bool   // this node is one
+	term      uint64 // leadership term; 0 if not the leader
+	suspended int    // leadership transfers in progress
+	voter     bool   // this node is a voter
 	others    []string
 	accepted  map[string]acceptance
 	times     []int64 // scratch
 }
 
-// acceptance is the newest message that a voter has accepted.
+// acceptance is the newest append that a voter has accepted.
 type acceptance struct {
 	term uint64
 	sent int64
 }
 
+// NewLease returns an inactive lease that uses the clock, timing and node ID of cfg.
 func NewLease(cfg *Config) *Lease {
 	l := &Lease{now: cfg.Mono, length: int64(cfg.Timing.Lease), self: cfg.NodeID, renewed: cfg.OnLease,
 		accepted: make(map[string]acceptance)}
@@ -55,19 +55,19 @@ func NewLease(cfg *Config) *Lease {
 	return l
 }
 
-// begin is called with a leadership, or 0 at its end.
+// Begin starts the lease for a leadership term, or ends it if term is 0.
 func (l *Lease) Begin(term uint64, c raft.Configuration) {
 	l.mu.Lock()
 	l.term = term
 	l.setVoters(c)
-	l.count()
+	l.updateAndUnlock()
 }
 
-// configure takes in another configuration.
+// configure updates the voters from a new configuration.
 func (l *Lease) configure(c raft.Configuration) {
 	l.mu.Lock()
 	l.setVoters(c)
-	l.count()
+	l.updateAndUnlock()
 }
 
 func (l *Lease) setVoters(c raft.Configuration) {
@@ -83,7 +83,7 @@ func (l *Lease) setVoters(c raft.Configuration) {
 	}
 }
 
-// took notes that a member has accepted a message of this leader.
+// Acked records that a member has accepted an append sent at the given time.
 func (l *Lease) Acked(id string, term uint64, sent int64) {
 	l.mu.Lock()
 	if a := l.accepted[id]; term < a.term || term == a.term && sent <= a.sent {
@@ -91,27 +91,27 @@ func (l *Lease) Acked(id string, term uint64, sent int64) {
 		return
 	}
 	l.accepted[id] = acceptance{term, sent}
-	l.count()
+	l.updateAndUnlock()
 }
 
-// suspend ends the lease while the leadership is being given away.
+// Suspend invalidates the lease during a leadership transfer.
 func (l *Lease) Suspend() {
 	l.mu.Lock()
 	l.suspended++
-	l.count()
+	l.updateAndUnlock()
 }
 
-// resume undoes suspend. What was accepted before counts no more: whoever was to
-// lead may have begun to stand for election.
+// Resume undoes Suspend. It discards earlier acks, because the transfer target may have
+// started an election.
 func (l *Lease) Resume() {
 	l.mu.Lock()
 	l.suspended--
 	clear(l.accepted)
-	l.count()
+	l.updateAndUnlock()
 }
 
-// count finds out how long the lease goes, and unlocks it.
-func (l *Lease) count() {
+// updateAndUnlock recomputes the expiry and releases mu.
+func (l *Lease) updateAndUnlock() {
 	until := l.end()
 	old := l.Until.Swap(until)
 	l.mu.Unlock()
@@ -148,21 +148,21 @@ func (l *Lease) end() int64 {
 	return l.times[len(l.times)-need] + l.length
 }
 
-// witness is a transport that tells the lease what members have accepted. Raft
-// sends its heartbeats over AppendEntries, whatever else is in a pipeline.
-type witness struct {
+// leaseTransport reports accepted appends to the lease. Watching AppendEntries is enough,
+// because Raft sends heartbeats through it even while it uses a pipeline.
+type leaseTransport struct {
 	raft.Transport
-	pre   raft.WithPreVote // the same
+	pre   raft.WithPreVote // the same transport
 	lease *Lease
 }
 
 var (
-	_ raft.WithPreVote = (*witness)(nil)
-	_ raft.WithClose   = (*witness)(nil)
+	_ raft.WithPreVote = (*leaseTransport)(nil)
+	_ raft.WithClose   = (*leaseTransport)(nil)
 )
 
 // AppendEntries implements raft.Transport.
-func (w *witness) AppendEntries(id raft.ServerID, addr raft.ServerAddress, req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
+func (w *leaseTransport) AppendEntries(id raft.ServerID, addr raft.ServerAddress, req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
 	sent := w.lease.now()
 	err := w.Transport.AppendEntries(id, addr, req, resp)
 	if err == nil && resp.Success && resp.Term == req.Term {
@@ -172,28 +172,28 @@ func (w *witness) AppendEntries(id raft.ServerID, addr raft.ServerAddress, req *
 }
 
 // RequestPreVote implements raft.WithPreVote.
-func (w *witness) RequestPreVote(id raft.ServerID, addr raft.ServerAddress, req *raft.RequestPreVoteRequest, resp *raft.RequestPreVoteResponse) error {
+func (w *leaseTransport) RequestPreVote(id raft.ServerID, addr raft.ServerAddress, req *raft.RequestPreVoteRequest, resp *raft.RequestPreVoteResponse) error {
 	return w.pre.RequestPreVote(id, addr, req, resp)
 }
 
 // Close implements raft.WithClose.
-func (w *witness) Close() error {
+func (w *leaseTransport) Close() error {
 	if c, ok := w.Transport.(raft.WithClose); ok {
 		return c.Close()
 	}
 	return nil
 }
 
-// observe puts a witness before a transport.
-func (l *Lease) observe(t raft.Transport) (*witness, error) {
+// observe wraps a transport in a leaseTransport.
+func (l *Lease) observe(t raft.Transport) (*leaseTransport, error) {
 	pre, ok := t.(raft.WithPreVote)
 	if !ok {
-		return nil, fmt.Errorf("raftgroup: a %T has no pre-votes", t)
+		return nil, fmt.Errorf("raftgroup: transport %T does not support pre-vote", t)
 	}
-	return &witness{t, pre, l}, nil
+	return &leaseTransport{t, pre, l}, nil
 }
 
-// Lease returns until when this node is certain to be the only leader, on the clock
-// of [Config.Mono] in nanoseconds: 0 or a time in the past when it is not, Forever
-// while there is no other voter. It is an atomic load.
+// Lease returns the time until which this node is certain to be the only leader, in
+// nanoseconds on the [Config.Mono] clock. It is 0 or in the past without a lease, and
+// Forever if there is no other voter. The call is a single atomic load.
 func (g *Group) Lease() int64 { return g.lease.Until.Load() }

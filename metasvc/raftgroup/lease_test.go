@@ -129,7 +129,7 @@ func TestNoVoteAfterStart(t *testing.T) {
 	now := int64(0)
 	s := &store{Group: log.Group(7), now: func() int64 { return now }}
 	s.quiet.Store(100)
-	if err := s.SetUint64([]byte(keyVoteTerm), 3); !errors.Is(err, errQuiet) || s.mayVote() {
+	if err := s.SetUint64([]byte(keyVoteTerm), 3); !errors.Is(err, errVotingDisabled) || s.mayVote() {
 		t.Fatalf("storing a vote right after startup: got %v, want voting to be blocked", err)
 	}
 	if err := s.SetUint64([]byte(KeyCurrentTerm), 3); err != nil {

@@ -13,16 +13,15 @@ import (
 	"github.com/rs/zerolog"
 )
 
-// repeatAfter is how long one message of the library is kept quiet after it
-// was logged: it says the same thing many times a second when a peer is away.
+// repeatAfter is how long a library message is suppressed after it was logged. The library
+// repeats itself many times a second while a peer is down.
 const repeatAfter = 5 * time.Second
 
-// ordinary are the warnings and errors of the library that come with every node that
-// joins, stops or takes over, and the level at which we have them. Which nodes are not
-// reached, and that nobody leads, is told by who knows the nodes by name. What is not
-// here, such as a quorum that is lost or a disk that fails, stays what it is.
+// ordinary lowers the level of the library warnings and errors that accompany every join,
+// stop and election. Package cluster reports unreachable nodes and a missing leader by
+// node name. Other messages, such as a lost quorum or a disk failure, keep their level.
 var ordinary = map[string]zerolog.Level{
-	// A peer is down, starts or has no such group yet.
+	// A peer is down, is starting, or does not have the group yet.
 	"failed to appendEntries to":                zerolog.InfoLevel,
 	"failed to heartbeat to":                    zerolog.InfoLevel,
 	"failed to pipeline appendEntries":          zerolog.InfoLevel,
@@ -30,9 +29,9 @@ var ordinary = map[string]zerolog.Level{
 	"failed to make requestVote RPC":            zerolog.InfoLevel,
 	"failed to contact":                         zerolog.InfoLevel,
 	"peer has newer term, stopping replication": zerolog.InfoLevel,
-	// A member that catches up.
+	// A follower is catching up.
 	"appendEntries rejected, sending older logs": zerolog.DebugLevel,
-	"failed to get previous log":                 zerolog.DebugLevel, // when it is not there: see level
+	"failed to get previous log":                 zerolog.DebugLevel, // only for a missing entry; see level
 	"skipping application of old log":            zerolog.DebugLevel,
 	// Elections.
 	"heartbeat timeout reached, starting election":                                                                   zerolog.InfoLevel,
@@ -53,7 +52,7 @@ var ordinary = map[string]zerolog.Level{
 	"rejecting pre-vote request since we have a leader":                                                              zerolog.InfoLevel,
 }
 
-// level is that of a message of the library here.
+// level returns the zerolog level for a library message.
 func level(of hclog.Level, msg string, args []any) zerolog.Level {
 	is := zerolog.WarnLevel
 	if of >= hclog.Error {
@@ -81,7 +80,7 @@ type logger struct {
 
 type quiet struct {
 	mu   sync.Mutex
-	last map[string]time.Time // by message; the library has some dozens
+	last map[string]time.Time // by message; the library has a few dozen
 }
 
 var _ hclog.Logger = (*logger)(nil)

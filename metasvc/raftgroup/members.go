@@ -17,22 +17,21 @@ func (g *Group) Servers() []Server {
 	return out
 }
 
-// voters are the other members that vote.
+// voters returns the other voters.
 func (g *Group) voters() []Server {
 	return slices.DeleteFunc(g.Servers(), func(s Server) bool { return s.Learner || s.ID == g.cfg.NodeID })
 }
 
-// Alone tells whether this node is the only member, as of the newest configuration.
+// Alone reports whether this node is the only member in the newest configuration.
 func (g *Group) Alone() bool {
 	servers := g.raft.Load().GetConfiguration().Configuration().Servers
 	return len(servers) == 1 && string(servers[0].ID) == g.cfg.NodeID
 }
 
-// Sole tells whether a configuration, as a checkpoint has it, has the node as its
-// only member.
+// Sole reports whether an encoded configuration has nodeID as its only member.
 func Sole(configuration []byte, nodeID string) (sole bool) {
 	defer func() {
-		if recover() != nil { // DecodeConfiguration has no other way to complain
+		if recover() != nil { // DecodeConfiguration panics on invalid input
 			sole = false
 		}
 	}()
@@ -51,8 +50,7 @@ func (g *Group) AddServer(ctx context.Context, s Server) error {
 	})
 }
 
-// RemoveServer removes a member. Its log must be dropped before it may come
-// back, under another id.
+// RemoveServer removes a member. The node may return only with an empty log and a new ID.
 func (g *Group) RemoveServer(ctx context.Context, id string) error {
 	return g.call(ctx, func(r *raft.Raft) raft.Future { return r.RemoveServer(raft.ServerID(id), 0, 0) })
 }

@@ -12,14 +12,12 @@ import (
 	"github.com/trivium-mq/trivium/storage/wal"
 )
 
-// Propose hands a command to the log. Success is seen by Machine.Apply. If
-// there is none, failed is called once, from a goroutine of the group, with an
-// error matching ErrNotApplied or ErrUnknown. Proposals of one caller are
-// appended in their order. The data must not change any more. Once Close has
-// returned, failed is called by Propose itself.
+// Propose submits a command. Success is observed through Machine.Apply. On failure, failed
+// is called once from a goroutine of the group, with an error matching ErrNotApplied or
+// ErrUnknown; after Close has returned, Propose calls it directly. One caller's proposals
+// are appended in order. data must not be modified afterwards.
 //
-// There is no queue worth the name in here: whoever proposes bounds what is
-// outstanding, by bytes.
+// Propose applies no backpressure: the caller must limit the bytes in flight.
 func (g *Group) Propose(data []byte, failed func(error)) {
 	g.gate.RLock()
 	defer g.gate.RUnlock()
@@ -33,13 +31,13 @@ func (g *Group) Propose(data []byte, failed func(error)) {
 	}
 }
 
-// outcome is a proposal whose result is awaited.
+// outcome is an in-flight proposal.
 type outcome struct {
-	future raft.Future // nil: not proposed at all
+	future raft.Future // nil if it was never submitted
 	failed func(error)
 }
 
-// collector waits for outcomes, which come in the order of the log.
+// collector waits for proposal results, which arrive in log order.
 type collector struct {
 	mu     sync.Mutex
 	cond   sync.Cond
@@ -100,8 +98,8 @@ func (c *collector) close() {
 	<-c.done
 }
 
-// classify tells the errors that prove that nothing was appended from those
-// that prove nothing.
+// ClassifyError wraps err in ErrNotApplied if it proves that nothing was appended, and in
+// ErrUnknown otherwise.
 func ClassifyError(err error) error {
 	switch {
 	case err == nil:
@@ -117,8 +115,7 @@ func ClassifyError(err error) error {
 	}
 }
 
-// call runs something that takes the library a while, and waits for it or for
-// the context, whichever ends first.
+// call submits a library request and waits for its result or for ctx.
 func (g *Group) call(ctx context.Context, begin func(*raft.Raft) raft.Future) error {
 	g.gate.RLock()
 	if g.stopped {
@@ -137,14 +134,13 @@ func (g *Group) call(ctx context.Context, begin func(*raft.Raft) raft.Future) er
 	}
 }
 
-// Barrier returns when everything that was committed before has been applied.
-// Only the leader can tell.
+// Barrier waits until all earlier commits are applied. It succeeds only on the leader.
 func (g *Group) Barrier(ctx context.Context) error {
 	return g.call(ctx, func(r *raft.Raft) raft.Future { return r.Barrier(0) })
 }
 
-// VerifyLeader proves that this node led when it was called, by asking a
-// majority. Calls that come together share one question.
+// VerifyLeader confirms with a quorum that this node was the leader at the time of the
+// call. Concurrent calls share one round trip.
 func (g *Group) VerifyLeader(ctx context.Context) error {
 	done := make(chan error, 1)
 	if !g.verifier.ask(done) {
@@ -161,7 +157,7 @@ func (g *Group) VerifyLeader(ctx context.Context) error {
 	}
 }
 
-// verifier asks for all who wait, one question at a time.
+// verifier batches VerifyLeader calls, with one request in flight.
 type verifier struct {
 	mu      sync.Mutex
 	cond    sync.Cond
@@ -176,7 +172,7 @@ func (v *verifier) start(g *Group) {
 	go v.run(g)
 }
 
-// ask adds one who waits; done must have room for the answer.
+// ask adds a waiter. done must be buffered.
 func (v *verifier) ask(done chan<- error) bool {
 	v.mu.Lock()
 	defer v.mu.Unlock()

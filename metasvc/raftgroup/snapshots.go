@@ -1,6 +1,7 @@
 package raftgroup
 
 import (
+	"errors"
 	"fmt"
 	"io"
 
@@ -9,19 +10,19 @@ import (
 	"github.com/trivium-mq/trivium/storage/checkpoint"
 )
 
-// snapshots shows the checkpoints to the Raft library as its snapshots.
+// snapshots adapts the checkpoint store to raft.SnapshotStore.
 type snapshots struct{ store *checkpoint.Store }
 
 var _ raft.SnapshotStore = snapshots{}
 
-// snapshotStream carries the meta data along to fsm.Restore.
+// snapshotStream passes the checkpoint metadata to fsm.Restore.
 type snapshotStream struct {
 	io.ReadCloser
 	meta checkpoint.Meta
 }
 
 func snapshotMeta(m checkpoint.Meta) (meta *raft.SnapshotMeta, err error) {
-	defer func() { // DecodeConfiguration has no other way to complain
+	defer func() { // DecodeConfiguration panics on invalid input
 		if p := recover(); p != nil {
 			err = fmt.Errorf("%w: configuration of checkpoint %s: %v", ErrCorrupt, m.ID(), p)
 		}
@@ -73,9 +74,66 @@ func (s snapshots) Create(_ raft.SnapshotVersion, index, term uint64, c raft.Con
 	return sink{w}, nil
 }
 
-// sink is raft.SnapshotSink.
+// sink implements raft.SnapshotSink.
 type sink struct{ *checkpoint.Writer }
 
 func (s sink) ID() string    { return s.Meta().ID() }
 func (s sink) Close() error  { return s.Commit() }
 func (s sink) Cancel() error { return s.Abort() }
+
+// Install installs a checkpoint fetched from another member outside Raft, for a follower
+// whose own checkpoint is unusable. Log entries after it are kept if they match. The
+// checkpoint must be at least as new as the local one, and a leader refuses it. The writer
+// is always committed or aborted.
+func (g *Group) Install(w *checkpoint.Writer) error {
+	g.gate.Lock()
+	defer g.gate.Unlock()
+	if g.stopped {
+		return errors.Join(ErrClosed, w.Abort())
+	}
+	g.inflight.Wait()
+	meta, old := w.Meta(), g.raft.Load()
+	_ = old.VerifyLeader().Error() // wait for the library's current work; see restart
+	if old.State() == raft.Leader || meta.Index < NewestCheckpoint(g.cfg.Checkpoints).Index {
+		return errors.Join(fmt.Errorf("raftgroup: group %d cannot install checkpoint %s: the node is the leader or has a newer one", g.cfg.Group.ID(), meta.ID()), w.Abort())
+	}
+	if err := old.Shutdown().Error(); err != nil {
+		return g.broken(errors.Join(err, w.Abort()))
+	}
+	err := w.Commit()
+	if err == nil {
+		err = g.restoreCheckpoint(meta.ID())
+	}
+	if err == nil {
+		err = g.start(NewestCheckpoint(g.cfg.Checkpoints))
+	}
+	if err != nil {
+		return g.broken(err)
+	}
+	return nil
+}
+
+// restoreCheckpoint restores the machine from a stored checkpoint.
+func (g *Group) restoreCheckpoint(id string) error {
+	meta, r, err := g.cfg.Checkpoints.Read(id)
+	if err != nil {
+		return err
+	}
+	err = errors.Join(g.cfg.Machine.Restore(meta, r), r.Close())
+	if err == nil {
+		g.fsm.begin(meta)
+	}
+	return err
+}
+
+// broken marks the group as permanently stopped after its library has shut down. The
+// caller holds gate.
+func (g *Group) broken(err error) error {
+	g.stopped = true
+	err = fmt.Errorf("raftgroup: restart of group %d: %w", g.cfg.Group.ID(), err)
+	g.cfg.Logger.Error().Err(err).Msg("raft group stopped")
+	if g.cfg.OnFailure != nil {
+		g.cfg.OnFailure(err)
+	}
+	return err
+}

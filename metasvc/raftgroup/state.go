@@ -1,6 +1,7 @@
 package raftgroup
 
 import (
+	"context"
 	"fmt"
 	"sort"
 	"time"
@@ -10,8 +11,8 @@ import (
 	"github.com/trivium-mq/trivium/storage/checkpoint"
 )
 
-// Leader tells whether this node leads and has applied everything committed
-// before its term, and who leads as far as it knows.
+// Leader reports whether this node leads and has applied everything committed before its
+// term, and returns the ID of the known leader.
 func (g *Group) Leader() (isLeader bool, leaderID string) {
 	l := g.leadership.Load()
 	if l.Leader && g.raft.Load().State() == raft.Leader {
@@ -21,12 +22,12 @@ func (g *Group) Leader() (isLeader bool, leaderID string) {
 	return false, string(id)
 }
 
-// Follows returns the leader if this node has heard of it within half a heartbeat timeout,
-// twice the pause of a leader's heartbeats; else, or if it leads itself, "". Leader names one
-// that has gone for the whole timeout, or up to twice that.
+// Follows returns the leader's ID if this node has heard from it within half a heartbeat
+// timeout, and "" otherwise or if this node leads. Leader, in contrast, keeps naming a
+// dead leader for one to two full timeouts.
 func (g *Group) Follows() string {
 	r := g.raft.Load()
-	heard := r.LastContact() // before the leader: it is of that one, or of one before
+	heard := r.LastContact() // read first, so that the contact is with this leader or an earlier one
 	_, id := r.LeaderWithID()
 	if string(id) == g.cfg.NodeID || time.Since(heard) > g.cfg.Timing.Heartbeat/2 {
 		return ""
@@ -34,21 +35,20 @@ func (g *Group) Follows() string {
 	return string(id)
 }
 
-// Leadership returns what Watch was told last.
+// Leadership returns the last value passed to Watch.
 func (g *Group) Leadership() Leadership { return *g.leadership.Load() }
 
-// MayVote reports whether this node votes already, also for itself: it does not for less
-// than a heartbeat timeout after its start, and a leadership that is passed on to it then
-// goes to nobody.
+// MayVote reports whether this node may vote, including for itself. It may not for up to a
+// heartbeat timeout after startup, and a leadership transfer to it fails during that time.
 func (g *Group) MayVote() bool { return g.store.mayVote() }
 
 // Term returns the current term.
 func (g *Group) Term() uint64 { return g.raft.Load().CurrentTerm() }
 
-// Candidacy returns the last term in which this node has voted for itself since the group
-// was opened: it has appended proposals in none after it. Term may be higher, since others
-// were elected.
-func (g *Group) Candidacy() uint64 { return g.store.stood.Load() }
+// Candidacy returns the last term in which this node has voted for itself since Open. The
+// node has appended no proposals in any later term. Term may be higher if other nodes were
+// elected since.
+func (g *Group) Candidacy() uint64 { return g.store.candidacy.Load() }
 
 // CommitIndex returns the highest index known to be committed.
 func (g *Group) CommitIndex() uint64 { return g.raft.Load().CommitIndex() }
@@ -57,7 +57,7 @@ func (g *Group) CommitIndex() uint64 { return g.raft.Load().CommitIndex() }
 // that of the last command or configuration.
 func (g *Group) AppliedIndex() uint64 { return g.fsm.applied.Load() }
 
-// Stats returns the figures of the group.
+// Stats returns the group's current state.
 func (g *Group) Stats() Stats {
 	r := g.raft.Load()
 	s := Stats{
@@ -72,16 +72,15 @@ func (g *Group) Stats() Stats {
 	return s
 }
 
-// CheckpointMeta returns what belongs to a checkpoint of the state as of index:
-// the term there and the configuration valid there. The index must have been
-// given to the machine, whose Apply may still run, and be in the log or that of a
-// checkpoint already.
+// CheckpointMeta returns the term and configuration for a checkpoint at index. The index
+// must have been passed to the machine, whose Apply may still be running, and must be in
+// the log or belong to an existing checkpoint.
 func (g *Group) CheckpointMeta(index uint64) (checkpoint.Meta, error) {
-	if handed := g.fsm.handed.Load(); index > handed {
-		return checkpoint.Meta{}, fmt.Errorf("raftgroup: checkpoint at %d, the machine has got %d", index, handed)
+	if dispatched := g.fsm.dispatched.Load(); index > dispatched {
+		return checkpoint.Meta{}, fmt.Errorf("raftgroup: checkpoint at %d is beyond the last dispatched index %d", index, dispatched)
 	}
 	for _, m := range g.cfg.Checkpoints.List() {
-		if m.Index == index { // one that a leader sent: the log has no entry there
+		if m.Index == index { // a checkpoint sent by a leader has no local log entry
 			m.Size = 0
 			return m, nil
 		}
@@ -97,16 +96,15 @@ func (g *Group) CheckpointMeta(index uint64) (checkpoint.Meta, error) {
 	return checkpoint.Meta{Index: index, Term: term, Configuration: c.data, ConfigurationIndex: c.index}, nil
 }
 
-// TruncatePrefix deletes the log that nobody needs any more after a checkpoint at index
-// was written: it keeps the entry at index and at least Config.KeepBytes before
-// it. A smaller index than that of the checkpoint keeps more.
+// TruncatePrefix compacts the log after a checkpoint at index was written. It keeps the
+// entry at index and at least Config.KeepBytes before it. Pass a lower index to keep more.
 func (g *Group) TruncatePrefix(index uint64) error {
 	if index > NewestCheckpoint(g.cfg.Checkpoints).Index {
-		return fmt.Errorf("raftgroup: cut to %d, but the newest checkpoint is at %d", index, NewestCheckpoint(g.cfg.Checkpoints).Index)
+		return fmt.Errorf("raftgroup: cannot truncate to %d: the newest checkpoint is at %d", index, NewestCheckpoint(g.cfg.Checkpoints).Index)
 	}
 	g.fsm.forget(index)
 	if err := TruncatePrefix(g.cfg.Group, index, g.keepBytes()); err != nil {
-		return fmt.Errorf("raftgroup: cut group %d: %w", g.cfg.Group.ID(), err)
+		return fmt.Errorf("raftgroup: truncate log of group %d: %w", g.cfg.Group.ID(), err)
 	}
 	return nil
 }
@@ -118,23 +116,75 @@ func (g *Group) keepBytes() int64 {
 	return g.cfg.KeepPeers
 }
 
-// logCutter is the part of a log that cutLog needs.
-type logCutter interface {
+// truncatableLog is the part of a log that TruncatePrefix needs.
+type truncatableLog interface {
 	FirstIndex() (uint64, error)
 	Bytes(from, to uint64) int64
 	DeleteRange(lo, hi uint64) error
 }
 
-func TruncatePrefix(log logCutter, index uint64, keep int64) error {
+// TruncatePrefix deletes the start of a log. It keeps the entry at index and at least
+// keep bytes before it.
+func TruncatePrefix(log truncatableLog, index uint64, keep int64) error {
 	first, err := log.FirstIndex()
 	if err != nil || first == 0 || index <= first {
 		return err
 	}
-	// The first entry from which on less than keep bytes remain; the one before
-	// it is the first to stay.
+	// Find the first entry from which fewer than keep bytes remain. The entry before it is
+	// the first to keep.
 	n := sort.Search(int(index-first), func(i int) bool { return log.Bytes(first+uint64(i), index) < keep })
 	if n <= 1 {
 		return nil
 	}
 	return log.DeleteRange(first, first+uint64(n)-2)
+}
+
+// CommittedIn returns the highest committed index up to limit whose entry has exactly the
+// given term, or 0 if there is none. A peer that matched this node's log up to limit in
+// that term, or led it in that term, had every entry up to the result, by Raft's log
+// matching property.
+func (g *Group) CommittedIn(term, limit uint64) uint64 {
+	first, _ := g.cfg.Group.FirstIndex() // never fails
+	end := min(limit, g.CommitIndex())
+	if first == 0 || end < first || term == 0 {
+		return 0
+	}
+	switch t, err := g.cfg.Group.Term(end); { // the common case
+	case err == nil && t == term:
+		return end
+	case err == nil && t < term:
+		return 0
+	}
+	n := sort.Search(int(end-first)+1, func(i int) bool {
+		t, err := g.cfg.Group.Term(first + uint64(i))
+		return err == nil && t > term // concurrently truncated entries are older than all remaining ones
+	})
+	if n == 0 {
+		return 0
+	}
+	last := first + uint64(n) - 1
+	if t, err := g.cfg.Group.Term(last); err != nil || t != term {
+		return 0
+	}
+	return last
+}
+
+// LastIndex returns the last index of the log, or of the checkpoint if the log is empty.
+func (g *Group) LastIndex() uint64 {
+	last, _ := g.cfg.Group.LastIndex() // never fails
+	return max(last, g.AppliedIndex())
+}
+
+// AwaitApplied waits until this replica has applied the log up to index, or ctx ends.
+func (g *Group) AwaitApplied(ctx context.Context, index uint64) error {
+	tick := time.NewTicker(20 * time.Millisecond)
+	defer tick.Stop()
+	for g.AppliedIndex() < index {
+		select {
+		case <-tick.C:
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
+	return nil
 }

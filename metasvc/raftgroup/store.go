@@ -10,33 +10,33 @@ import (
 	"github.com/trivium-mq/trivium/storage/wal"
 )
 
-// store is the log as the Raft library gets to see it. The library panics when
-// the current term cannot be stored. A failed or full disk is no reason for
-// that: store swallows the error and lets everything fail that relies on the
-// term, that is, votes and entries. So the node neither votes nor appends nor
-// leads until a term has been stored again, but goes on answering.
+// store adapts the WAL to the library's log and stable store. The library panics if it
+// cannot persist the current term, which a full or failed disk must not cause. store hides
+// that error and instead fails the writes that depend on the term: votes and entries. The
+// node keeps responding, but does not vote, append or lead until it has persisted a term
+// again.
 type store struct {
 	*wal.Group
 	unsaved atomic.Bool
 
-	// An instance of the library that has just been started does not know whom the
-	// one before it has heard of, and promised not to vote for another while the lease
-	// that came of it lasts. So it does not vote until that must be over.
+	// A restarted library has forgotten the leader it last heard from, whose lease relies
+	// on this node not voting. The node therefore does not vote until that lease must have
+	// expired.
 	now   func() int64
-	quiet atomic.Int64 // until then
+	quiet atomic.Int64 // no votes before this time
 
-	self  []byte        // whom a vote of this node for itself names
-	votes uint64        // the term of the vote that is being stored
-	stood atomic.Uint64 // the highest term of a vote for itself, see Group.Candidacy
+	self      []byte        // this node's encoded candidate ID
+	votes     uint64        // term of the vote being stored
+	candidacy atomic.Uint64 // highest term with a vote for itself; see Group.Candidacy
 }
 
-var errQuiet = errors.New("raftgroup: no vote so soon after the start")
+var errVotingDisabled = errors.New("raftgroup: voting is disabled briefly after startup")
 
-var errTerm = errors.New("raftgroup: the current term could not be stored")
+var errTerm = errors.New("raftgroup: failed to persist the current term")
 
 const (
 	KeyCurrentTerm = "CurrentTerm"
-	keyVoteTerm    = "LastVoteTerm" // stored first, for each vote
+	keyVoteTerm    = "LastVoteTerm" // the first write of each vote
 	keyVoteFor     = "LastVoteCand"
 )
 
@@ -46,7 +46,7 @@ func (s *store) mayVote() bool { return s.now() >= s.quiet.Load() }
 func (s *store) SetUint64(key []byte, value uint64) error {
 	if string(key) == keyVoteTerm {
 		if !s.mayVote() {
-			return errQuiet
+			return errVotingDisabled
 		}
 		s.votes = value
 	}
@@ -64,7 +64,7 @@ func (s *store) Set(key, value []byte) error {
 		return errTerm
 	}
 	if string(key) == keyVoteFor && bytes.Equal(value, s.self) {
-		s.stood.Store(s.votes) // before the vote counts
+		s.candidacy.Store(s.votes) // before the vote takes effect
 	}
 	return s.Group.Set(key, value)
 }

@@ -9,57 +9,58 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// The library takes no command while a transfer is under way, and that goes on after it has been
-// reported as failed: until the member answers, and until what sends the log to it looks up,
-// which it never does if the leadership ends before. So none is begun to a member that does not
-// keep up, and its answer is not waited for long.
+// The library rejects commands during a leadership transfer, even after reporting it as
+// failed: until the target responds and its replication goroutine notices, which never
+// happens if leadership ends first. Transfers therefore go only to followers that are
+// keeping up, and wait only briefly for the response.
 
 var (
-	errNoHeir = fmt.Errorf("%w: the leadership is handed only to a voter that answers and keeps up with the log", ErrNotApplied)
-	errStuck  = errors.New("a transfer of an earlier leadership does not end")
+	errNoTransferTarget = fmt.Errorf("%w: no responsive, up-to-date voter to transfer leadership to", ErrNotApplied)
+	errStuck            = errors.New("a leadership transfer from an earlier term is stuck")
 )
 
-// lookPart of a heartbeat timeout is how often it is looked whether a member has become fit.
-const lookPart = 50
+// pollsPerTimeout is how often per heartbeat timeout awaitFit checks the followers.
+const pollsPerTimeout = 50
 
-// TransferLeadership is TransferLeadershipTo for any voter.
+// TransferLeadership is like TransferLeadershipTo but picks the voter.
 func (g *Group) TransferLeadership(ctx context.Context) error { return g.transfer(ctx, g.voters()) }
 
-// TransferLeadershipTo hands the leadership to the voter of that id, and returns when
-// this node no longer leads. Meanwhile proposals get ErrNotApplied. That is also the error if the
-// voter is not seen to keep up within a heartbeat timeout; nothing has been disturbed then.
+// TransferLeadershipTo transfers leadership to the given voter and returns when this node
+// no longer leads. Proposals fail with ErrNotApplied meanwhile. If the voter is not
+// keeping up within a heartbeat timeout, it returns ErrNotApplied without starting a
+// transfer.
 func (g *Group) TransferLeadershipTo(ctx context.Context, serverID string) error {
 	for _, s := range g.voters() {
 		if s.ID == serverID {
 			return g.transfer(ctx, []Server{s})
 		}
 	}
-	return fmt.Errorf("raftgroup: transfer: %q is no other voter of group %d", serverID, g.cfg.Group.ID())
+	return fmt.Errorf("raftgroup: transfer: %q is not another voter of group %d", serverID, g.cfg.Group.ID())
 }
 
-// Answers returns nil if a member answers this leader, now or within a heartbeat timeout: it is
-// worth to prepare a transfer.
+// Answers returns nil if a member responds to this leader within a heartbeat timeout.
+// Callers use it before they prepare a transfer.
 func (g *Group) Answers(ctx context.Context, serverID string) error {
 	_, err := g.awaitFit(ctx, []Server{{ID: serverID}}, g.answers)
 	return err
 }
 
-func (g *Group) answers(m straggler) bool {
+func (g *Group) answers(m followerState) bool {
 	return m.back == nil && time.Since(m.answered) < g.cfg.Timing.Heartbeat/2
 }
 
-// keepsUp allows for the pauses of the library, which are up to twice Timing.Commit at rest.
-func (g *Group) keepsUp(m straggler) bool {
-	return g.answers(m) && time.Since(m.fed) < 2*g.cfg.Timing.Commit+g.cfg.Timing.Heartbeat/beatPart
+// keepsUp allows for the library's idle pauses of up to twice Timing.Commit.
+func (g *Group) keepsUp(m followerState) bool {
+	return g.answers(m) && time.Since(m.lastSent) < 2*g.cfg.Timing.Commit+g.cfg.Timing.Heartbeat/heartbeatDivisor
 }
 
-// awaitFit returns the most advanced of some members that is fit, or becomes so within a
-// heartbeat timeout.
-func (g *Group) awaitFit(ctx context.Context, some []Server, fit func(straggler) bool) (Server, error) {
-	tick := time.NewTicker(g.cfg.Timing.Heartbeat / lookPart)
+// awaitFit waits up to a heartbeat timeout for one of the servers to satisfy fit, and
+// returns the most up-to-date one.
+func (g *Group) awaitFit(ctx context.Context, some []Server, fit func(followerState) bool) (Server, error) {
+	tick := time.NewTicker(g.cfg.Timing.Heartbeat / pollsPerTimeout)
 	defer tick.Stop()
 	sent := g.sent.Load()
-	for look := 0; look < lookPart && sent != nil; look++ {
+	for look := 0; look < pollsPerTimeout && sent != nil; look++ {
 		if g.raft.Load().State() != raft.Leader {
 			return Server{}, ClassifyError(raft.ErrNotLeader)
 		}
@@ -78,11 +79,11 @@ func (g *Group) awaitFit(ctx context.Context, some []Server, fit func(straggler)
 			return Server{}, ctx.Err()
 		}
 	}
-	return Server{}, errNoHeir
+	return Server{}, errNoTransferTarget
 }
 
-// transfer gives the leadership to one of some voters. There is no lease until that is over,
-// whatever becomes of the context.
+// transfer transfers leadership to one of the given voters. The lease stays suspended
+// until the transfer ends, even if ctx ends first.
 func (g *Group) transfer(ctx context.Context, some []Server) error {
 	to, err := g.awaitFit(ctx, some, g.keepsUp)
 	if err != nil {
@@ -104,40 +105,40 @@ type handover struct {
 
 func (h handover) Error() error {
 	defer h.g.lease.Resume()
-	defer h.g.sent.Load().doubt(h.to)
+	defer h.g.sent.Load().resetProgress(h.to)
 	return h.Future.Error()
 }
 
-// doubt has a member show anew that it keeps up.
-func (s *stragglers) doubt(id raft.ServerID) {
+// resetProgress requires a follower to show again that it is keeping up.
+func (s *catchUpTransport) resetProgress(id raft.ServerID) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.of(id).fed = time.Time{}
+	s.of(id).lastSent = time.Time{}
 }
 
-// TimeoutNow implements raft.Transport. A call that takes too long goes on by itself, until Close
-// at the latest.
-func (s *stragglers) TimeoutNow(id raft.ServerID, addr raft.ServerAddress, req *raft.TimeoutNowRequest, _ *raft.TimeoutNowResponse) error {
+// TimeoutNow implements raft.Transport. After a timeout the call continues in the
+// background, at most until Close.
+func (s *catchUpTransport) TimeoutNow(id raft.ServerID, addr raft.ServerAddress, req *raft.TimeoutNowRequest, _ *raft.TimeoutNowResponse) error {
 	answer := make(chan error, 1)
 	s.mu.Lock()
-	late := time.NewTimer(s.patience)
+	late := time.NewTimer(s.timeout)
 	defer late.Stop()
 	if s.over {
-		answer <- errAway
+		answer <- errUnreachable
 	} else {
-		s.calls.Go(func() { answer <- s.witness.TimeoutNow(id, addr, req, &raft.TimeoutNowResponse{}) }) // it says nothing
+		s.calls.Go(func() { answer <- s.leaseTransport.TimeoutNow(id, addr, req, &raft.TimeoutNowResponse{}) }) // the response is empty
 	}
 	s.mu.Unlock()
 	select {
 	case err := <-answer:
 		return err
 	case <-late.C:
-		return errAway
+		return errUnreachable
 	}
 }
 
 // Close implements raft.WithClose.
-func (s *stragglers) Close() error {
+func (s *catchUpTransport) Close() error {
 	defer s.calls.Wait()
-	return s.witness.Close()
+	return s.leaseTransport.Close()
 }

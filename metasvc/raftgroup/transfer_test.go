@@ -23,7 +23,7 @@ type unanswered struct {
 func (u unanswered) TimeoutNow(id raft.ServerID, to raft.ServerAddress, req *raft.TimeoutNowRequest, resp *raft.TimeoutNowResponse) error {
 	defer func() { <-u.answer }()
 	if u.lost {
-		return errAway
+		return errUnreachable
 	}
 	return u.InmemTransport.TimeoutNow(id, to, req, resp)
 }
@@ -78,7 +78,7 @@ func electedAgain(t *testing.T) (c *cluster, first int, answer chan struct{}) {
 	first = c.leader(t, 0, 1, 2)
 	sent := c.nodes[first].group.sent.Load()
 	sent.mu.Lock()
-	sent.patience = time.Hour
+	sent.timeout = time.Hour
 	sent.mu.Unlock()
 	c.move(t, first, (first+1)%3)
 	c.move(t, c.leader(t, (first+1)%3), first)
@@ -162,7 +162,7 @@ type stalling struct {
 }
 
 func (s stalling) AppendEntries(id raft.ServerID, to raft.ServerAddress, req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
-	if !isBeat(req) && s.who.Load() == string(id) {
+	if !isHeartbeat(req) && s.who.Load() == string(id) {
 		<-s.until
 	}
 	return s.InmemTransport.AppendEntries(id, to, req, resp)

@@ -9,14 +9,13 @@ import (
 	"github.com/trivium-mq/trivium/metasvc/codec"
 )
 
-// Every connection begins with a hello of the side that has dialled, which the
-// other one answers: a magic word, the length of what follows as 2 bytes
-// big-endian, and that many bytes in the encoding of package codec. Nothing else
-// is sent before the answer is there.
+// Every connection starts with a hello from the dialer and an answer from the listener.
+// Each is a magic word, a 2-byte big-endian length and a body in the encoding of package
+// codec. Nothing else is sent before the answer.
 const (
 	helloMagic  = "TRH2"
 	answerMagic = "TRA2"
-	// maxHello bounds a hello, and an answer, in bytes.
+	// maxHello limits the size of a hello or an answer, in bytes.
 	maxHello = 8 << 10
 	// MaxMeta bounds Hello.Meta in bytes.
 	MaxMeta = 4 << 10
@@ -24,67 +23,67 @@ const (
 	maxReason = 1 << 10
 )
 
-// Kind says what a connection is for.
+// Kind is the purpose of a connection.
 type Kind byte
 
-// The kinds, part of the protocol between nodes.
+// Connection kinds, part of the protocol between nodes.
 const (
-	KindGroup  Kind = 1 + iota // the messages of a Raft group
+	KindGroup  Kind = 1 + iota // Raft RPCs of one group
 	KindRPC                    // gRPC
-	KindTunnel                 // bytes of a client
-	KindClient                 // gRPC for clients: what a front-end asks of the node that serves
+	KindTunnel                 // raw client traffic
+	KindClient                 // gRPC for client requests forwarded to the leader
 )
 
-// Identity is who a node says it is.
+// Identity is the identity that a node claims.
 type Identity struct {
-	Cluster     string // id of the cluster; "" = belongs to none yet
-	Node        string // as the operator knows it
-	Raft        string // as Raft groups know it; never used again with an empty disk
-	Incarnation string // drawn once for a data directory
-	Boot        uint64 // drawn at every start
-	Address     string // where others reach it, host:port
+	Cluster     string // cluster ID; "" until the node has joined
+	Node        string // node.id
+	Raft        string // Raft ID; never reused with an empty disk
+	Incarnation string // random ID of the data directory
+	Boot        uint64 // random ID of the process
+	Address     string // advertised address, host:port
 }
 
-// Hello is what the side that dials says first.
+// Hello is the first message of the dialing side.
 type Hello struct {
 	Kind  Kind
-	Group uint32 // of a KindGroup
+	Group uint32 // KindGroup only
 	From  Identity
-	To    string // Raft id of who is meant; "" = whoever answers
+	To    string // Raft ID of the intended peer; "" for any node
 	Meta  []byte // opaque, at most MaxMeta bytes
 }
 
-// Refusal is the answer that a connection, or what was asked, is not wanted.
-// Code tells programs why, Reason tells people.
+// Refusal is the rejection of a connection or request. Code is for programs and Reason for
+// people.
 type Refusal struct {
 	Code   Code
 	Reason string
-	From   string // Raft name of the node that refuses; "" = this one
+	From   string // Raft ID of the refusing node; "" for this node
 }
 
 // Error implements error.
 func (r *Refusal) Error() string { return r.Reason }
 
-// Code is why something is refused. Part of the protocol between nodes.
+// Code is the cause of a Refusal. The values are part of the protocol between nodes.
 type Code byte
 
-// The codes.
+// Refusal codes.
 const (
 	CodeOther       Code = 1 + iota
-	CodeStarting         // not ready yet: try again
-	CodeNoGroup          // there is no such Raft group here, or not now
-	CodeCluster          // another cluster
-	CodeTarget           // the one who was meant is not here
+	CodeStarting         // not ready yet; retry
+	CodeNoGroup          // the Raft group is not running on this node
+	CodeCluster          // the nodes belong to different clusters
+	CodeTarget           // this is not the intended node
 	CodeIncarnation      // the node id belongs to another data directory
-	CodeTwin             // the data directory is in use by another process
+	CodeDuplicate        // the data directory is in use by another process
 	CodeRemoved          // the node was removed from the cluster
-	CodeRolledBack       // the data directory is older than what was seen of it
+	CodeRolledBack       // the data directory is older than its last known state
 	CodeCertificate      // the certificate does not name the node
-	CodeNotLeader        // somebody else has to be asked
-	CodeUnreachable      // the node does not answer at the address it tells
+	CodeNotLeader        // the request must go to the leader
+	CodeUnreachable      // the node is unreachable at its advertised address
 )
 
-var errHello = errors.New("transport: this is no node of a cluster")
+var errHello = errors.New("transport: invalid hello: the peer is not a cluster node")
 
 func appendIdentity(b []byte, i Identity) []byte {
 	for _, s := range []string{i.Cluster, i.Node, i.Raft, i.Incarnation, i.Address} {
@@ -101,7 +100,7 @@ func readIdentity(r *codec.Reader) Identity {
 
 func writeFrame(w io.Writer, magic string, body []byte) error {
 	if len(body) > maxHello {
-		return fmt.Errorf("transport: a hello of %d bytes, more than %d", len(body), maxHello)
+		return fmt.Errorf("transport: hello is too large: %d bytes (limit %d)", len(body), maxHello)
 	}
 	b := binary.BigEndian.AppendUint16([]byte(magic), uint16(len(body)))
 	_, err := w.Write(append(b, body...))
@@ -126,7 +125,7 @@ func readFrame(r io.Reader, magic string) (*codec.Reader, error) {
 
 func writeHello(w io.Writer, h Hello) error {
 	if len(h.Meta) > MaxMeta {
-		return fmt.Errorf("transport: %d bytes of meta data, more than %d", len(h.Meta), MaxMeta)
+		return fmt.Errorf("transport: hello metadata is too large: %d bytes (limit %d)", len(h.Meta), MaxMeta)
 	}
 	b := codec.AppendUint([]byte{byte(h.Kind)}, uint64(h.Group))
 	b = codec.AppendString(appendIdentity(b, h.From), h.To)
@@ -146,7 +145,7 @@ func readHello(r io.Reader) (Hello, error) {
 	return h, nil
 }
 
-// writeAnswer tells who is here, and why not if refused.
+// writeAnswer sends this node's identity and the refusal, if any.
 func writeAnswer(w io.Writer, self Identity, refused error) error {
 	var code Code
 	reason := ""

@@ -15,18 +15,16 @@ import (
 )
 
 const (
-	// helloTimeout is how long a new connection may take to say what it is, and to
-	// be admitted or refused.
+	// helloTimeout limits the time from connecting to the answer to the hello.
 	helloTimeout = 5 * time.Second
 
-	// These bound the connections that wait to be accepted by a group, or by whoever
-	// serves their kind.
+	// Accept backlogs, by connection kind.
 	groupBacklog  = 16
 	rpcBacklog    = 64
 	tunnelBacklog = 512
 )
 
-// MuxConfig is what a Mux is made of.
+// MuxConfig configures a Mux.
 type MuxConfig struct {
 	// Listener accepts connections; with TLS it is a TLS listener. The Mux
 	// closes it.
@@ -35,27 +33,28 @@ type MuxConfig struct {
 	// Advertise is the address that peers reach this node at.
 	Advertise string
 
-	// Dial connects to a peer, with TLS if the peers want it; default plain TCP.
+	// Dial connects to a peer, with TLS if it is configured. The default is plain TCP.
 	Dial func(ctx context.Context, address string) (net.Conn, error)
 
-	// Self is who this node is; nil says nothing. It is asked for each connection.
+	// Self returns this node's identity and is called for each connection. Nil sends an
+	// empty identity.
 	Self func() Identity
 
-	// Admit looks at a new connection and its hello before it is given to anybody. An
-	// error is the answer, a [*Refusal] with its code; the context ends when the other
-	// side need not wait any more. Nil lets all pass.
+	// Admit checks an incoming connection and its hello. An error is sent as the answer,
+	// with its code if it is a [*Refusal]. ctx ends with the hello timeout. Nil admits
+	// every connection.
 	Admit func(ctx context.Context, c net.Conn, h Hello) error
 
-	// Verify looks at who has answered a hello of this node, and has refused it or not.
-	// An error ends the connection. Nil believes all.
+	// Verify checks the identity of the peer that answered a hello, whether or not it
+	// refused. An error closes the connection. Nil trusts every peer.
 	Verify func(ctx context.Context, c net.Conn, h Hello, who Identity, refused *Refusal) error
 
-	// Resolve returns the present address of a node by its Raft id. Nil, or an error,
-	// means the address in the group's configuration.
+	// Resolve returns the current address for a Raft ID. If it is nil or fails, the
+	// address in the group's configuration is used.
 	Resolve func(raftID string) (string, error)
 
-	// Witness is told what peers have promised, nil = nobody.
-	Witness Witness
+	// AckObserver is notified of peers' acknowledgments and votes. It may be nil.
+	AckObserver AckObserver
 
 	// Timeout of calls to peers; default 10 s.
 	Timeout time.Duration
@@ -63,15 +62,15 @@ type MuxConfig struct {
 	Logger zerolog.Logger
 }
 
-// Mux carries all that nodes say to each other over one port: their Raft groups,
-// and connections of other kinds, which it hands on.
+// Mux multiplexes all traffic between nodes over one port. It runs the Raft transports and
+// passes other connection kinds to their listeners.
 type Mux struct {
-	cfg    MuxConfig
-	work   sync.WaitGroup
-	fresh  *newcomers
-	kinds  map[Kind]*queue
-	cancel context.CancelFunc
-	ctx    context.Context
+	cfg     MuxConfig
+	work    sync.WaitGroup
+	pending *pendingHandshakes
+	kinds   map[Kind]*chanListener
+	cancel  context.CancelFunc
+	ctx     context.Context
 
 	mu     sync.Mutex
 	groups map[uint32]*layer
@@ -96,11 +95,11 @@ func NewMux(cfg MuxConfig) *Mux {
 		cfg.Timeout = 10 * time.Second
 	}
 	m := &Mux{
-		cfg:   cfg,
-		fresh: newNewcomers(maxNewcomers),
-		kinds: map[Kind]*queue{
-			KindRPC: newQueue(cfg.Listener.Addr(), rpcBacklog), KindTunnel: newQueue(cfg.Listener.Addr(), tunnelBacklog),
-			KindClient: newQueue(cfg.Listener.Addr(), rpcBacklog),
+		cfg:     cfg,
+		pending: newPendingHandshakes(maxPendingHandshakes),
+		kinds: map[Kind]*chanListener{
+			KindRPC: newChanListener(cfg.Listener.Addr(), rpcBacklog), KindTunnel: newChanListener(cfg.Listener.Addr(), tunnelBacklog),
+			KindClient: newChanListener(cfg.Listener.Addr(), rpcBacklog),
 		},
 		groups: map[uint32]*layer{},
 	}
@@ -109,24 +108,24 @@ func NewMux(cfg MuxConfig) *Mux {
 	return m
 }
 
-// Listener gives the connections of a kind other than KindGroup; each is a [*Conn].
-// Until it is accepted from, a few of them wait and the others are closed.
+// Listener returns the listener for a kind other than KindGroup. It yields [*Conn] values.
+// Connections beyond the accept backlog are closed.
 func (m *Mux) Listener(k Kind) net.Listener { return m.kinds[k] }
 
-// Conn is a connection that a peer has made, and what it has said first.
+// Conn is an incoming connection and its hello.
 type Conn struct {
 	net.Conn
 	Hello Hello
 }
 
-// NetConn returns the connection below: a socket, or a TLS connection.
+// NetConn returns the underlying socket or TLS connection.
 func (c *Conn) NetConn() net.Conn { return c.Conn }
 
-// Group returns a new transport for a group. The one before it must be closed.
+// Group returns a new transport for a group. The previous one must be closed.
 //
-// It has no fast path for heartbeats: in hashicorp/raft that one lets a new
-// term slip in while the main loop appends entries of the old one, which then
-// carry the new term.
+// The transport has no heartbeat fast path. In hashicorp/raft that path can advance the
+// term while the main loop appends entries of the old term, which are then stored with the
+// new one.
 func (m *Mux) Group(id uint32) (raft.Transport, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -136,17 +135,17 @@ func (m *Mux) Group(id uint32) (raft.Transport, error) {
 	if m.groups[id] != nil {
 		return nil, fmt.Errorf("transport: group %d has a transport already", id)
 	}
-	l := &layer{queue: newQueue(address(m.cfg.Advertise), groupBacklog), mux: m, id: id, conns: map[*conn]struct{}{}}
+	l := &layer{chanListener: newChanListener(address(m.cfg.Advertise), groupBacklog), mux: m, id: id, conns: map[*conn]struct{}{}}
 	m.groups[id] = l
 	l.trans = raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
-		Logger:                  hclog.NewNullLogger(), // what matters, Raft itself says too
+		Logger:                  hclog.NewNullLogger(), // Raft itself logs the relevant errors
 		Stream:                  l,
 		MaxPool:                 3,
 		MaxRPCsInFlight:         2,
 		Timeout:                 m.cfg.Timeout,
 		MsgpackUseNewTimeFormat: true,
 	})
-	return &serial{NetworkTransport: l.trans, group: id, resolve: m.cfg.Resolve, witness: m.cfg.Witness}, nil
+	return &groupTransport{NetworkTransport: l.trans, group: id, resolve: m.cfg.Resolve, observer: m.cfg.AckObserver}, nil
 }
 
 // address is an advertised net.Addr.
@@ -163,26 +162,26 @@ func (m *Mux) accept() {
 			if m.ctx.Err() != nil || errors.Is(err, net.ErrClosed) {
 				return
 			}
-			m.cfg.Logger.Warn().Err(err).Msg("accept failed")
+			m.cfg.Logger.Warn().Err(err).Msg("failed to accept a cluster connection; retrying")
 			select {
-			case <-time.After(50 * time.Millisecond): // out of descriptors, most likely
+			case <-time.After(50 * time.Millisecond): // most likely out of file descriptors
 			case <-m.ctx.Done():
 				return
 			}
 			continue
 		}
-		if !m.fresh.add(c) {
-			_ = c.Close() // too many of which nobody has got anywhere, or the end
+		if !m.pending.add(c) {
+			_ = c.Close() // too many pending handshakes, or closing
 			continue
 		}
-		m.work.Go(func() { m.welcome(c) })
+		m.work.Go(func() { m.handle(c) })
 	}
 }
 
-// welcome finds out whom a connection is for.
-func (m *Mux) welcome(c net.Conn) {
+// handle reads a connection's hello and dispatches it.
+func (m *Mux) handle(c net.Conn) {
 	err := m.assign(c)
-	m.fresh.remove(c)
+	m.pending.remove(c)
 	if err != nil {
 		_ = c.Close()
 		m.cfg.Logger.Debug().Err(err).Stringer("peer", c.RemoteAddr()).Msg("connection refused")
@@ -196,15 +195,15 @@ func (m *Mux) assign(c net.Conn) error {
 		return err
 	}
 	if h, ok := c.(interface{ HandshakeContext(context.Context) error }); ok {
-		if err := errors.Join(h.HandshakeContext(ctx), m.fresh.proved(c)); err != nil {
+		if err := errors.Join(h.HandshakeContext(ctx), m.pending.authenticated(c)); err != nil {
 			return err
 		}
 	}
 	h, err := readHello(c)
-	if err := errors.Join(err, m.fresh.proved(c)); err != nil {
+	if err := errors.Join(err, m.pending.authenticated(c)); err != nil {
 		return err
 	}
-	take, refused := m.taker(h)
+	take, refused := m.handlerFor(h)
 	if refused == nil && m.cfg.Admit != nil {
 		refused = m.cfg.Admit(ctx, c, h)
 	}
@@ -214,20 +213,20 @@ func (m *Mux) assign(c net.Conn) error {
 	return take(&Conn{c, h})
 }
 
-// taker returns who takes a connection.
-func (m *Mux) taker(h Hello) (func(*Conn) error, error) {
+// handlerFor returns the function that takes over connections with this hello.
+func (m *Mux) handlerFor(h Hello) (func(*Conn) error, error) {
 	if h.Kind == KindGroup {
 		m.mu.Lock()
 		l := m.groups[h.Group]
 		m.mu.Unlock()
 		if l == nil {
-			return nil, &Refusal{Code: CodeNoGroup, Reason: fmt.Sprintf("there is no group %d here", h.Group)}
+			return nil, &Refusal{Code: CodeNoGroup, Reason: fmt.Sprintf("group %d is not running on this node", h.Group)}
 		}
 		return l.take, nil
 	}
 	q := m.kinds[h.Kind]
 	if q == nil {
-		return nil, &Refusal{Code: CodeOther, Reason: fmt.Sprintf("connections of kind %d are not known here", h.Kind)}
+		return nil, &Refusal{Code: CodeOther, Reason: fmt.Sprintf("unknown connection kind %d", h.Kind)}
 	}
 	return func(c *Conn) error { return q.put(c) }, nil
 }
@@ -239,9 +238,9 @@ func (m *Mux) self() Identity {
 	return m.cfg.Self()
 }
 
-// Dial connects to a node, says hello and returns who has answered. The hello is
-// sent as from this node. An answer that it is not wanted is a [*Refusal]; who has
-// given it is returned as well.
+// Dial connects to a node, sends a hello with this node's identity and returns the peer's
+// identity. If the peer refuses, the error is a [*Refusal] and the identity is still
+// returned.
 func (m *Mux) Dial(ctx context.Context, addr string, h Hello) (net.Conn, Identity, error) {
 	ctx, cancel := context.WithTimeout(ctx, helloTimeout)
 	defer cancel()
@@ -250,22 +249,22 @@ func (m *Mux) Dial(ctx context.Context, addr string, h Hello) (net.Conn, Identit
 	if err != nil {
 		return nil, Identity{}, err
 	}
-	hurry := context.AfterFunc(ctx, func() { _ = c.SetDeadline(time.Unix(1, 0)) })
+	stopInterrupt := context.AfterFunc(ctx, func() { _ = c.SetDeadline(time.Unix(1, 0)) })
 	h.From = m.self()
 	err = writeHello(c, h)
 	var who Identity
 	if err == nil {
 		who, err = readAnswer(c)
 	}
-	if !hurry() {
+	if !stopInterrupt() {
 		err = errors.Join(err, ctx.Err())
 	} else if errors.Is(err, io.EOF) {
-		err = fmt.Errorf("the connection was closed without an answer, as by a node that has certificates if this one has none: %w", err)
+		err = fmt.Errorf("connection closed without an answer; the peer may require TLS: %w", err)
 	}
 	refused, _ := errors.AsType[*Refusal](err)
 	if m.cfg.Verify != nil && (err == nil || refused != nil) {
 		if bad := m.cfg.Verify(ctx, c, h, who, refused); bad != nil {
-			err = bad // nobody to believe
+			err = bad // an unverified peer's refusal does not count
 		}
 	}
 	if err != nil {
@@ -275,8 +274,8 @@ func (m *Mux) Dial(ctx context.Context, addr string, h Hello) (net.Conn, Identit
 	return c, who, nil
 }
 
-// Close closes the listener and the transports of all groups, and waits for
-// what it has started. The groups should be closed before.
+// Close closes the listener and all group transports and waits for the Mux's goroutines.
+// Close the groups first.
 func (m *Mux) Close() error {
 	m.mu.Lock()
 	if m.closed {
@@ -291,7 +290,7 @@ func (m *Mux) Close() error {
 	m.mu.Unlock()
 	m.cancel()
 	err := m.cfg.Listener.Close()
-	m.fresh.close()
+	m.pending.close()
 	for _, l := range layers {
 		_ = l.trans.Close() // closes l
 	}

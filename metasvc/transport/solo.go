@@ -1,6 +1,5 @@
-// Package transport connects the members of Raft groups: [Mux] carries all
-// groups of a node over one TCP port, [Memory] connects nodes inside one
-// process, and [Solo] is for a node that has no peers and opens no socket.
+// Package transport connects the members of Raft groups. [Mux] carries all groups of a
+// node over one TCP port, and [Solo] serves a node that has no peers and opens no socket.
 package transport
 
 import (
@@ -70,8 +69,8 @@ func (s *Solo) DecodePeer(b []byte) raft.ServerAddress { return raft.ServerAddre
 // SetHeartbeatHandler implements raft.Transport.
 func (s *Solo) SetHeartbeatHandler(func(raft.RPC)) {}
 
-// TimeoutNow hands the request to this node itself, who then stands for
-// election without waiting for its timer.
+// TimeoutNow delivers the request to this node itself, which then starts an election
+// without waiting for its timer.
 func (s *Solo) TimeoutNow(_ raft.ServerID, target raft.ServerAddress, args *raft.TimeoutNowRequest, resp *raft.TimeoutNowResponse) error {
 	if target != s.id {
 		return errAlone

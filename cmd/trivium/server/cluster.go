@@ -51,7 +51,7 @@ func (n *process) brokers() []kafka.Broker {
 		if err != nil || !m.Reachable {
 			continue
 		}
-		out = append(out, kafka.Broker{ID: int32(id), Node: m.Raft, Plain: m.Fronts["kafka"], Secure: m.Fronts["kafka/ssl"]})
+		out = append(out, kafka.Broker{ID: int32(id), Node: m.Raft, Plain: m.Listeners["kafka"], Secure: m.Listeners["kafka/ssl"]})
 	}
 	return out
 }

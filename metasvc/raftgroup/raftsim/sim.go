@@ -12,10 +12,10 @@ import (
 	"github.com/trivium-mq/trivium/storage/wal"
 )
 
-// Sim is a group of one voter without the Raft library: no goroutine, no timer,
-// no network. A proposal is in the log and synced when Propose returns, and
-// reaches the machine at the next Step. The same calls give the same bytes on
-// the disk, so that a test can replay a history from a seed.
+// Sim simulates a single-voter group without the Raft library, goroutines, timers or a
+// network. A proposal is appended and synced when Propose returns, and is applied at the
+// next Step. The same calls produce the same bytes on disk, so a test can replay a history
+// from a seed.
 //
 // It is not safe for concurrent use.
 type Sim struct {
@@ -27,14 +27,14 @@ type Sim struct {
 	keep    int64
 }
 
-// simConfiguration stands for the cluster configuration.
+// simConfiguration is the fixed Raft configuration of a Sim.
 var simConfiguration = raft.EncodeConfiguration(raft.Configuration{
 	Servers: []raft.Server{{Suffrage: raft.Voter, ID: "sim", Address: "sim"}},
 })
 
-// NewSim begins a term of its own on the log. The machine must hold the state
-// as of the checkpoint restored (the zero Meta for none); what the log has after
-// it is applied by Step. keepBytes is as Config.KeepBytes.
+// NewSim starts a new term on the log. The machine must hold the state of the checkpoint
+// restored (the zero Meta for none); Step applies the entries after it. keepBytes
+// corresponds to Config.KeepBytes.
 func NewSim(log *wal.Group, machine raftgroup.Machine, restored checkpoint.Meta, keepBytes int64) (*Sim, error) {
 	if err := raftgroup.ReconcileLog(log, restored); err != nil {
 		return nil, err
@@ -52,7 +52,7 @@ func NewSim(log *wal.Group, machine raftgroup.Machine, restored checkpoint.Meta,
 		return nil, err
 	}
 	s.next = max(last, restored.Index) + 1
-	// As a leader's first entry does: it marks the begin of the term.
+	// Mark the start of the term, like a leader's first entry.
 	err = log.StoreLog(&raft.Log{Index: s.next, Term: s.term, Type: raft.LogNoop})
 	if err != nil {
 		return nil, err
@@ -61,8 +61,8 @@ func NewSim(log *wal.Group, machine raftgroup.Machine, restored checkpoint.Meta,
 	return s, nil
 }
 
-// Propose appends a command. On an error it calls failed before it returns: with
-// ErrUnknown, since a crash may leave the entry in the log.
+// Propose appends a command. On error it calls failed before returning, with ErrUnknown if
+// a crash may leave the entry in the log.
 func (s *Sim) Propose(data []byte, failed func(error)) {
 	err := s.log.StoreLog(&raft.Log{Index: s.next, Term: s.term, Type: raft.LogCommand, Data: data})
 	if err != nil {
@@ -94,16 +94,16 @@ func (s *Sim) Step() (int, error) {
 // Term returns the term of this Sim; each NewSim on a log has a higher one.
 func (s *Sim) Term() uint64 { return s.term }
 
-// Candidacy is as Group's.
+// Candidacy corresponds to Group.Candidacy.
 func (s *Sim) Candidacy() uint64 { return s.term }
 
 // LastIndex returns the index of the newest entry.
 func (s *Sim) LastIndex() uint64 { return s.next - 1 }
 
-// AppliedIndex returns the index up to which Step has gone.
+// AppliedIndex returns the last index applied by Step.
 func (s *Sim) AppliedIndex() uint64 { return s.applied }
 
-// CheckpointMeta is as Group.CheckpointMeta.
+// CheckpointMeta corresponds to Group.CheckpointMeta.
 func (s *Sim) CheckpointMeta(index uint64) (checkpoint.Meta, error) {
 	if index > s.applied {
 		return checkpoint.Meta{}, fmt.Errorf("raftgroup: checkpoint at %d, applied is %d", index, s.applied)
@@ -115,7 +115,7 @@ func (s *Sim) CheckpointMeta(index uint64) (checkpoint.Meta, error) {
 	return checkpoint.Meta{Index: index, Term: term, Configuration: simConfiguration, ConfigurationIndex: 1}, nil
 }
 
-// TruncatePrefix is as Group.Cut.
+// TruncatePrefix corresponds to Group.TruncatePrefix.
 func (s *Sim) TruncatePrefix(index uint64) error {
 	return raftgroup.TruncatePrefix(s.log, index, s.keep)
 }

@@ -11,17 +11,16 @@ import (
 	"github.com/trivium-mq/trivium/metasvc/raftgroup"
 )
 
-// SimNet is several replicas of a group without the Raft library: no goroutine, no
-// socket, no timer. Time passes in Advance and nowhere else, all chance comes from one
-// source, so that a test can replay a history from a seed. What the replicas keep is
-// in the write-ahead log and the checkpoint stores that they are given.
+// SimNet simulates several replicas of a group without the Raft library, goroutines,
+// sockets or timers. Time passes only in Advance and all randomness comes from one source,
+// so a test can replay a history from a seed. The replicas persist their state in the
+// write-ahead logs and checkpoint stores they are given.
 //
-// It has the guarantees of Raft, and no more: at most one leader in a term, who has all
-// that was committed; an entry is committed when a majority has synced it; messages
-// are lost, delayed, and overtake each other; and the end of a log that was not
-// committed may go or stay. What metasvc/raftgroup promises beyond that is as there:
-// the outcomes of Propose, Watch, the lease, Install, checkpoints to those who lag.
-// Members do not change.
+// It provides only Raft's guarantees: a term has at most one leader, which has every
+// committed entry; an entry is committed once a quorum has synced it; messages can be
+// lost, delayed and reordered; and an uncommitted log tail may or may not survive. It also
+// mirrors package raftgroup: Propose outcomes, Watch, the lease, Install, and checkpoints
+// for lagging followers. Membership is fixed.
 //
 // It is not safe for concurrent use.
 type SimNet struct {
@@ -31,13 +30,13 @@ type SimNet struct {
 	now   time.Duration
 	links [][]SimLink // from, to
 	queue []simMessage
-	count uint64 // of messages sent, for their order
+	count uint64 // messages sent; breaks ties in delivery order
 
-	// Seen, if set, is told of each entry that is committed, once.
+	// Seen, if set, is called once for each committed entry.
 	Seen      func(*raft.Log)
 	committed uint64
-	leaders   map[uint64]int // by term, to see that there is never a second one
-	// Broken is what a simulation of Raft must never come to.
+	leaders   map[uint64]int // by term, to detect a second leader
+	// Broken describes a violated Raft invariant, if any.
 	Broken string
 
 	Elections, Truncations, Installs, Transfers int
@@ -46,20 +45,21 @@ type SimNet struct {
 // SimLink is one direction between two nodes.
 type SimLink struct {
 	Cut   bool
-	Loss  int           // messages lost of a hundred
-	Delay time.Duration // at most
+	Loss  int           // percentage of messages lost
+	Delay time.Duration // maximum delay
 }
 
-// Timing of the simulated groups: fractions of what is usual, so that more happens.
+// Simulated timeouts. They are shorter than the real ones, so that a history has more
+// events.
 const (
-	SimHeartbeat = 100 * time.Millisecond // without a word before an election
+	SimHeartbeat = 100 * time.Millisecond // time without leader contact before an election
 	SimLease     = 80 * time.Millisecond
 	simBeat      = 20 * time.Millisecond
-	simQuantum   = 5 * time.Millisecond // between two looks at the timers
-	simBatch     = 16                   // in a message
+	simQuantum   = 5 * time.Millisecond // timer resolution
+	simBatch     = 16                   // entries per message
 )
 
-// NewSimNet returns a net of nodes of these names, none of which runs.
+// NewSimNet returns a network of stopped nodes with the given IDs.
 func NewSimNet(rng *rand.Rand, ids ...string) *SimNet {
 	n := &SimNet{rng: rng, ids: ids, nodes: make([]*SimNode, len(ids)), leaders: make(map[uint64]int)}
 	for range ids {
@@ -69,13 +69,13 @@ func NewSimNet(rng *rand.Rand, ids ...string) *SimNet {
 	return n
 }
 
-// Now is the time that has passed.
+// Now returns the simulated time.
 func (n *SimNet) Now() time.Duration { return n.now }
 
-// Link returns a direction between two nodes, to be changed.
+// Link returns the modifiable link from one node to another.
 func (n *SimNet) Link(from, to int) *SimLink { return &n.links[from][to] }
 
-// Heal makes all links good ones.
+// Heal resets all links to no loss and a short delay.
 func (n *SimNet) Heal() {
 	for _, row := range n.links {
 		for i := range row {
@@ -84,13 +84,13 @@ func (n *SimNet) Heal() {
 	}
 }
 
-// Connected says whether bytes go both ways.
+// Connected reports whether two nodes are connected in both directions.
 func (n *SimNet) Connected(a, b int) bool { return a == b || !n.links[a][b].Cut && !n.links[b][a].Cut }
 
-// Drop ends a node, as when its process is killed.
+// Drop stops a node as if its process were killed.
 func (n *SimNet) Drop(i int) { n.nodes[i] = nil }
 
-// Advance lets time pass: messages arrive, elections begin.
+// Advance advances the simulated time, delivering messages and firing timers.
 func (n *SimNet) Advance(d time.Duration) {
 	for end := n.now + d; n.now < end; {
 		n.now = min(end, n.now+simQuantum)
@@ -137,7 +137,7 @@ func (n *SimNet) deliver(m simMessage) {
 	}
 }
 
-// commit takes note of what is committed: nobody ever has another entry there.
+// commit records the newly committed entries and passes them to Seen.
 func (n *SimNet) commit(node *SimNode, to uint64) {
 	for n.committed < to {
 		var l raft.Log
@@ -151,7 +151,7 @@ func (n *SimNet) commit(node *SimNode, to uint64) {
 	}
 }
 
-// lead takes note of a leader.
+// lead records the leader of a term.
 func (n *SimNet) lead(term uint64, node int) {
 	if old, ok := n.leaders[term]; ok && old != node {
 		n.Broken = "two leaders in a term"
@@ -160,7 +160,7 @@ func (n *SimNet) lead(term uint64, node int) {
 	n.Elections++
 }
 
-// configuration is that of the group.
+// configuration returns the group's encoded Raft configuration.
 func (n *SimNet) configuration() []byte {
 	var c raft.Configuration
 	for _, id := range n.ids {

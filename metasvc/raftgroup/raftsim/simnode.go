@@ -15,43 +15,43 @@ import (
 	"github.com/trivium-mq/trivium/storage/wal"
 )
 
-// SimConfig is what a SimNode is made of.
+// SimConfig configures a SimNode.
 type SimConfig struct {
 	Log         *wal.Group
 	Checkpoints *checkpoint.Store
 	Machine     raftgroup.Machine // holds the state as of Restored
 	Restored    checkpoint.Meta   // the newest one of Checkpoints; zero for none
-	KeepBytes   int64             // of log, before a checkpoint
+	KeepBytes   int64             // log retained before a checkpoint
 	Mono        func() int64      // the node's clock: ns since its start
 	Watch       func(raftgroup.Leadership)
 	OnLease     func()
 }
 
-// SimNode is one replica of a SimNet, with what [Group] has of use to a machine. Each
-// of Step and Call does a little of what the goroutines of a Group do.
+// SimNode is one replica in a SimNet. It offers the methods of raftgroup.Group that a
+// state machine needs. Step and Call each perform one unit of a Group's background work.
 type SimNode struct {
 	net    *SimNet
 	self   int
 	cfg    SimConfig
-	asleep time.Duration // until then nothing moves
-	// Err is what the disk has said: the node does nothing any more.
+	asleep time.Duration // the node is paused until this time
+	// Err is the disk error that has stopped the node.
 	Err error
 
-	term    uint64
-	voted   int    // in this term; -1: for nobody
-	stood   uint64 // the last term in which it voted for itself
-	state   simState
-	leader  int   // -1: unknown
-	contact int64 // when there was a leader, or a candidate worth a vote
-	patience,
+	term      uint64
+	voted     int    // vote in this term; -1 if none
+	candidacy uint64 // the last term in which it voted for itself
+	state     simState
+	leader    int   // -1: unknown
+	contact   int64 // last contact with a leader or an eligible candidate
+	electionTimeout,
 	beat int64
-	commit, handed uint64
-	base           checkpoint.Meta // the log goes on behind it
+	commit, applied uint64
+	base            checkpoint.Meta // the log continues after this checkpoint
 
 	votes    []bool
 	peers    []simPeer
 	first    uint64 // index of the first entry of this leadership
-	transfer int    // to whom it is given away; -1: to nobody
+	transfer int    // leadership transfer target; -1 if none
 	until    int64
 	lease    *raftgroup.Lease
 
@@ -69,20 +69,20 @@ const (
 	simLeader
 )
 
-// simNews is what Watch is yet to be told.
+// simNews is a leadership event pending delivery to Watch.
 type simNews uint8
 
 const (
 	simWon simNews = iota
 	simLost
-	simOther // somebody else leads
+	simOther // another node leads
 )
 
-// simPeer is what a leader knows of another node.
+// simPeer is a leader's replication state for one follower.
 type simPeer struct {
 	next, match uint64
-	busy        bool  // something was sent; the next heartbeat does not mind
-	heard       int64 // when
+	busy        bool  // an append is in flight; heartbeats are sent regardless
+	heard       int64 // time of the last response
 }
 
 type simProposal struct {
@@ -90,10 +90,10 @@ type simProposal struct {
 	failed func(error)
 }
 
-// Start runs a node on what it has stored.
+// Start starts a node from its stored state.
 func (n *SimNet) Start(i int, cfg SimConfig) (*SimNode, error) {
 	s := &SimNode{net: n, self: i, cfg: cfg, voted: -1, leader: -1, transfer: -1, peers: make([]simPeer, len(n.ids)), base: cfg.Restored,
-		commit: cfg.Restored.Index, handed: cfg.Restored.Index}
+		commit: cfg.Restored.Index, applied: cfg.Restored.Index}
 	s.lease = raftgroup.NewLease(&raftgroup.Config{Mono: cfg.Mono, NodeID: n.ids[i], Timing: raftgroup.Timing{Lease: SimLease}, OnLease: cfg.OnLease})
 	if err := errors.Join(raftgroup.ReconcileLog(cfg.Log, cfg.Restored), raftgroup.BootstrapLog(cfg.Log, cfg.Restored, n.servers())); err != nil {
 		return nil, err
@@ -117,20 +117,20 @@ func (n *SimNet) Start(i int, cfg SimConfig) (*SimNode, error) {
 			}
 		}
 	}
-	s.rest()
+	s.resetElectionTimer()
 	n.nodes[i] = s
 	return s, nil
 }
 
 func (n *SimNode) awake() bool { return n.net.now >= n.asleep }
 
-// Sleep stops the process for a while, and its clock goes on.
+// Sleep pauses the node's process while its clock keeps running.
 func (n *SimNode) Sleep(d time.Duration) { n.asleep = n.net.now + d }
 
-// Awake says whether the process runs.
+// Awake reports whether the node is not paused.
 func (n *SimNode) Awake() bool { return n.awake() }
 
-// ok notes that the disk has failed.
+// ok records a disk error and reports whether the node is still healthy.
 func (n *SimNode) ok(err error) bool {
 	if err != nil && n.Err == nil {
 		n.Err = err
@@ -139,10 +139,10 @@ func (n *SimNode) ok(err error) bool {
 	return n.Err == nil
 }
 
-// rest waits anew for a leader.
-func (n *SimNode) rest() {
+// resetElectionTimer restarts the election timeout.
+func (n *SimNode) resetElectionTimer() {
 	n.contact = n.cfg.Mono()
-	n.patience = int64(SimHeartbeat) + n.net.rng.Int63n(int64(SimHeartbeat))
+	n.electionTimeout = int64(SimHeartbeat) + n.net.rng.Int63n(int64(SimHeartbeat))
 }
 
 func (n *SimNode) setTerm(term uint64) bool {
@@ -159,28 +159,28 @@ func (n *SimNode) setVote(candidate int) bool {
 		return false
 	}
 	if n.voted = candidate; candidate == n.self {
-		n.stood = n.term
+		n.candidacy = n.term
 	}
 	return true
 }
 
-// follow takes note of the leader of this term.
+// follow records the leader of the current term.
 func (n *SimNode) follow(leader int) {
 	n.state = simFollower
 	if n.leader != leader {
 		n.leader = leader
 		n.news = append(n.news, simOther)
 	}
-	n.rest()
+	n.resetElectionTimer()
 }
 
-// stepDown ends a leadership. What was not committed may be, by somebody else.
+// stepDown ends a leadership. Another leader may still commit the pending proposals.
 func (n *SimNode) stepDown() {
 	if n.state == simLeader {
 		n.news = append(n.news, simLost)
 		n.endTransfer()
 		n.leader = -1
-		n.rest()
+		n.resetElectionTimer()
 	}
 	n.state = simFollower
 	for _, p := range n.pending {
@@ -191,13 +191,13 @@ func (n *SimNode) stepDown() {
 	n.pending = nil
 }
 
-// tick looks at the clock.
+// tick checks the timers.
 func (n *SimNode) tick() {
 	now := n.cfg.Mono()
 	switch {
 	case n.Err != nil:
 	case n.state != simLeader:
-		if now-n.contact > n.patience {
+		if now-n.contact > n.electionTimeout {
 			n.stand(false)
 		}
 	default:
@@ -211,7 +211,7 @@ func (n *SimNode) tick() {
 			}
 		}
 		if heard <= len(n.peers)/2 {
-			n.stepDown() // others may have elected another one
+			n.stepDown() // the other nodes may have elected a new leader
 			return
 		}
 		if now-n.beat >= int64(simBeat) {
@@ -232,7 +232,7 @@ func (n *SimNode) toAll(m simMessage) {
 	}
 }
 
-// termAt returns the term of an entry; false if it is not known any more, or not yet.
+// termAt returns the term of an entry, or false if the log does not have it.
 func (n *SimNode) termAt(index uint64) (uint64, bool) {
 	switch index {
 	case 0:
@@ -251,22 +251,22 @@ func (n *SimNode) LastIndex() uint64 {
 	return max(last, n.base.Index)
 }
 
-// AppliedIndex returns up to where the machine has come.
-func (n *SimNode) AppliedIndex() uint64 { return n.handed }
+// AppliedIndex returns the last applied index.
+func (n *SimNode) AppliedIndex() uint64 { return n.applied }
 
-// Leads says whether this node takes itself for the leader.
+// Leads reports whether this node considers itself the leader.
 func (n *SimNode) Leads() bool { return n.state == simLeader && n.Err == nil }
 
-// Candidacy is as Group's.
-func (n *SimNode) Candidacy() uint64 { return n.stood }
+// Candidacy corresponds to Group.Candidacy.
+func (n *SimNode) Candidacy() uint64 { return n.candidacy }
 
-// Term is as Group's.
+// Term corresponds to Group.Term.
 func (n *SimNode) Term() uint64 { return n.term }
 
-// Lease is as Group's.
+// Lease corresponds to Group.Lease.
 func (n *SimNode) Lease() int64 { return n.lease.Until.Load() }
 
-// Propose is as Group's.
+// Propose corresponds to Group.Propose.
 func (n *SimNode) Propose(data []byte, failed func(error)) {
 	if n.state != simLeader || n.Err != nil || n.transfer >= 0 {
 		n.calls = append(n.calls, func() { failed(raftgroup.ErrNotApplied) })
@@ -283,7 +283,7 @@ func (n *SimNode) Propose(data []byte, failed func(error)) {
 	}
 }
 
-// Transfer gives the leadership to another node, or tries to for a while.
+// Transfer starts a leadership transfer, which may time out.
 func (n *SimNode) Transfer(to int) {
 	if n.state != simLeader || to == n.self || n.transfer >= 0 {
 		return
@@ -294,7 +294,7 @@ func (n *SimNode) Transfer(to int) {
 	n.replicate(to)
 }
 
-// Transferring says whether the leadership is being given away.
+// Transferring reports whether a leadership transfer is in progress.
 func (n *SimNode) Transferring() bool { return n.transfer >= 0 }
 
 func (n *SimNode) endTransfer() {
@@ -304,8 +304,8 @@ func (n *SimNode) endTransfer() {
 	}
 }
 
-// Call tells the owner one thing that it is to know: that a proposal has failed, or who
-// leads. It returns false if there is nothing.
+// Call runs one pending callback: a failed proposal or a leadership change. It returns
+// false if none is pending.
 func (n *SimNode) Call() bool {
 	if n.net.rng.Intn(2) == 0 && n.tell() {
 		return true
@@ -319,14 +319,14 @@ func (n *SimNode) Call() bool {
 	return true
 }
 
-// tell is what Group.supervise does.
+// tell corresponds to Group.supervise.
 func (n *SimNode) tell() bool {
 	if len(n.news) == 0 {
 		return false
 	}
 	news := n.news[0]
-	if news == simWon && n.state == simLeader && n.handed < n.first {
-		return false // what was committed before is to be applied first
+	if news == simWon && n.state == simLeader && n.applied < n.first {
+		return false // earlier commits must be applied first
 	}
 	n.news = n.news[1:]
 	switch {
@@ -354,20 +354,19 @@ func (n *SimNode) announce(l raftgroup.Leadership) {
 	}
 }
 
-// Step applies up to most entries that are committed, and returns how many commands
-// they were.
+// Step applies up to most committed entries and returns the number of commands among them.
 func (n *SimNode) Step(most int) (int, error) {
 	var entries []raftgroup.Entry
-	for ; most > 0 && n.handed < n.commit; most-- {
+	for ; most > 0 && n.applied < n.commit; most-- {
 		var l raft.Log
-		if err := n.cfg.Log.GetLog(n.handed+1, &l); err != nil {
+		if err := n.cfg.Log.GetLog(n.applied+1, &l); err != nil {
 			n.ok(err)
-			return 0, fmt.Errorf("raftgroup: entry %d: %w", n.handed+1, err)
+			return 0, fmt.Errorf("raftgroup: entry %d: %w", n.applied+1, err)
 		}
 		if l.Type == raft.LogCommand {
 			entries = append(entries, raftgroup.Entry{Index: l.Index, Term: l.Term, Data: l.Data})
 		}
-		n.handed = l.Index
+		n.applied = l.Index
 	}
 	if len(entries) > 0 {
 		n.cfg.Machine.Apply(entries)
@@ -375,13 +374,13 @@ func (n *SimNode) Step(most int) (int, error) {
 	return len(entries), n.Err
 }
 
-// Behind says whether there is something to apply.
-func (n *SimNode) Behind() bool { return n.handed < n.commit }
+// Behind reports whether committed entries are waiting to be applied.
+func (n *SimNode) Behind() bool { return n.applied < n.commit }
 
-// CheckpointMeta is as Group's.
+// CheckpointMeta corresponds to Group.CheckpointMeta.
 func (n *SimNode) CheckpointMeta(index uint64) (checkpoint.Meta, error) {
-	if index > n.handed {
-		return checkpoint.Meta{}, fmt.Errorf("raftgroup: checkpoint at %d, the machine has got %d", index, n.handed)
+	if index > n.applied {
+		return checkpoint.Meta{}, fmt.Errorf("raftgroup: checkpoint at %d is beyond the last dispatched index %d", index, n.applied)
 	}
 	for _, m := range n.cfg.Checkpoints.List() {
 		if m.Index == index {
@@ -396,12 +395,12 @@ func (n *SimNode) CheckpointMeta(index uint64) (checkpoint.Meta, error) {
 	return checkpoint.Meta{Index: index, Term: term, Configuration: n.net.configuration(), ConfigurationIndex: 1}, nil
 }
 
-// TruncatePrefix is as Group's.
+// TruncatePrefix corresponds to Group.TruncatePrefix.
 func (n *SimNode) TruncatePrefix(index uint64) error {
 	return raftgroup.TruncatePrefix(n.cfg.Log, index, n.cfg.KeepBytes)
 }
 
-// sendCheckpoint sends the newest checkpoint, with what belongs to it.
+// sendCheckpoint sends the newest checkpoint and its metadata.
 func (n *SimNode) sendCheckpoint(to int) {
 	m := raftgroup.NewestCheckpoint(n.cfg.Checkpoints)
 	if m.Index == 0 {
@@ -418,7 +417,7 @@ func (n *SimNode) sendCheckpoint(to int) {
 	n.net.send(simMessage{from: n.self, to: to, kind: simInstall, term: n.term, meta: m, payload: payload})
 }
 
-// installed takes a checkpoint of the leader.
+// installed handles a checkpoint from the leader.
 func (n *SimNode) installed(m *simMessage) {
 	if m.meta.Index > n.commit {
 		w, err := n.cfg.Checkpoints.Create(m.meta)
@@ -440,15 +439,16 @@ func (n *SimNode) installed(m *simMessage) {
 	n.answer(m, simMessage{kind: simInstalled, index: m.meta.Index})
 }
 
-// Install is as Group's.
+// Install corresponds to Group.Install.
 func (n *SimNode) Install(w *checkpoint.Writer) error {
 	if n.state == simLeader || n.Err != nil || w.Meta().Index < raftgroup.NewestCheckpoint(n.cfg.Checkpoints).Index {
-		return errors.Join(fmt.Errorf("raftgroup: the checkpoint %s is not taken now", w.Meta().ID()), w.Abort())
+		return errors.Join(fmt.Errorf("raftgroup: cannot install checkpoint %s now", w.Meta().ID()), w.Abort())
 	}
 	return n.take(w)
 }
 
-// take goes on from a checkpoint that has come. Once it is stored, there is no way back.
+// take commits a received checkpoint and restores the machine from it. A failure after the
+// commit stops the node.
 func (n *SimNode) take(w *checkpoint.Writer) error {
 	id := w.Meta().ID()
 	if err := w.Commit(); err != nil {
@@ -463,6 +463,6 @@ func (n *SimNode) take(w *checkpoint.Writer) error {
 		n.ok(err)
 		return err
 	}
-	n.base, n.handed, n.commit = meta, meta.Index, max(n.commit, meta.Index)
+	n.base, n.applied, n.commit = meta, meta.Index, max(n.commit, meta.Index)
 	return nil
 }

@@ -9,7 +9,7 @@ import (
 	"github.com/trivium-mq/trivium/storage/checkpoint"
 )
 
-// simMessage is one of the messages of Raft.
+// simMessage is a Raft message.
 type simMessage struct {
 	from, to int
 	due      time.Duration
@@ -17,12 +17,12 @@ type simMessage struct {
 	kind     simKind
 	term     uint64
 
-	index, logTerm uint64 // vote: last of the candidate's log; append: before the entries; answers: up to where
+	index, logTerm uint64 // vote: the candidate's last entry; append: the previous entry; response: the match index
 	entries        []*raft.Log
 	commit         uint64
-	sent           int64 // append and its answer: when, by the leader's clock
-	ok             bool  // answers
-	transfer       bool  // vote: it was told to
+	sent           int64 // append and its response: send time on the leader's clock
+	ok             bool  // responses only
+	transfer       bool  // vote: the election is part of a leadership transfer
 	meta           checkpoint.Meta
 	payload        []byte
 }
@@ -39,7 +39,7 @@ const (
 	simTimeoutNow
 )
 
-// receive handles a message. Nothing is answered before it is on the disk.
+// receive handles a message. State is persisted before any response is sent.
 func (n *SimNode) receive(m *simMessage) {
 	if n.Err != nil {
 		return
@@ -52,7 +52,7 @@ func (n *SimNode) receive(m *simMessage) {
 		return
 	}
 	if m.term < n.term {
-		if m.kind == simAppend || m.kind == simInstall { // an old leader is to know
+		if m.kind == simAppend || m.kind == simInstall { // inform the stale leader
 			n.answer(m, simMessage{kind: simAppended, sent: m.sent, index: n.commit + 1})
 		}
 		return
@@ -86,8 +86,8 @@ func (n *SimNode) answer(m *simMessage, a simMessage) {
 	n.net.send(a)
 }
 
-// vote answers a candidate. Who has heard of a leader lately votes for nobody else,
-// unless that one has told the candidate to stand: the lease counts on it.
+// vote answers a candidate. A node with a current leader rejects it, except during a
+// leadership transfer. The lease depends on this rule.
 func (n *SimNode) vote(m *simMessage) {
 	if n.leader >= 0 && n.leader != m.from && !m.transfer || m.term < n.term {
 		n.answer(m, simMessage{kind: simVoted})
@@ -109,14 +109,14 @@ func (n *SimNode) vote(m *simMessage) {
 	n.answer(m, simMessage{kind: simVoted, ok: ok})
 }
 
-// stand begins an election.
+// stand starts an election.
 func (n *SimNode) stand(transfer bool) {
 	if !n.setTerm(n.term+1) || !n.setVote(n.self) {
 		return
 	}
 	n.state, n.leader, n.votes = simCandidate, -1, make([]bool, len(n.net.ids))
 	n.votes[n.self] = true
-	n.rest()
+	n.resetElectionTimer()
 	last := n.LastIndex()
 	lastTerm, _ := n.termAt(last)
 	n.toAll(simMessage{kind: simVote, term: n.term, index: last, logTerm: lastTerm, transfer: transfer})
@@ -162,8 +162,8 @@ func (n *SimNode) store(l *raft.Log) error {
 	return nil
 }
 
-// replicate sends a follower what comes next for it, or a checkpoint if the log does
-// not reach back that far.
+// replicate sends a follower its next entries, or a checkpoint if they have been
+// compacted.
 func (n *SimNode) replicate(to int) {
 	p := &n.peers[to]
 	if to == n.self || n.Err != nil {
@@ -187,14 +187,14 @@ func (n *SimNode) replicate(to int) {
 	n.net.send(m)
 }
 
-// append takes in entries of the leader. What is committed here is so there, too;
-// behind that, what differs from the leader's log goes.
+// append handles entries from the leader. Committed entries always match; a conflicting
+// tail after them is truncated.
 func (n *SimNode) append(m *simMessage) {
 	for m.index < n.commit && len(m.entries) > 0 {
 		m.index, m.logTerm, m.entries = m.entries[0].Index, m.entries[0].Term, m.entries[1:]
 	}
 	switch term, ok := n.termAt(m.index); {
-	case m.index < n.commit: // it is behind
+	case m.index < n.commit: // a delayed message
 		m.index = n.commit
 	case !ok || term != m.logTerm:
 		n.answer(m, simMessage{kind: simAppended, sent: m.sent, index: n.commit + 1})
@@ -222,7 +222,7 @@ func (n *SimNode) truncate(from uint64) bool {
 	return n.ok(n.cfg.Log.DeleteRange(from, n.LastIndex()))
 }
 
-// acknowledged takes in what a follower has.
+// acknowledged handles a follower's response.
 func (n *SimNode) acknowledged(m *simMessage) {
 	p := &n.peers[m.from]
 	p.heard, p.busy = n.cfg.Mono(), false
@@ -247,7 +247,8 @@ func (n *SimNode) acknowledged(m *simMessage) {
 	}
 }
 
-// advance commits what a majority has, if it is of this term.
+// advance commits the highest index that a quorum has, if its entry is from the current
+// term.
 func (n *SimNode) advance() {
 	have := make([]uint64, len(n.peers))
 	for i := range n.peers {

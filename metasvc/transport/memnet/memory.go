@@ -8,9 +8,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// Memory is a network inside one process, for tests. Nodes are known by their
-// id, which is their address, too. A node that joins again, as after a restart,
-// takes the place of its former self.
+// Memory is an in-process network for tests. A node's ID is also its address. A node that
+// joins again, as after a restart, replaces its previous transport.
 type Memory struct {
 	timeout time.Duration
 
@@ -38,7 +37,7 @@ func (m *Memory) Join(id string) raft.Transport {
 	return &memoryTransport{InmemTransport: t, net: m}
 }
 
-// memoryTransport takes itself out of the network when it is closed.
+// memoryTransport leaves the network when it is closed.
 type memoryTransport struct {
 	*raft.InmemTransport
 	net *Memory
@@ -58,7 +57,8 @@ func (t *memoryTransport) Close() error {
 	for {
 		select {
 		case rpc := <-t.Consumer():
-			// A pipeline takes the response before it looks at the error; other calls do not take it.
+			// A pipeline reads the response before it checks the error; other calls ignore
+			// it.
 			rpc.Respond(&raft.AppendEntriesResponse{}, raft.ErrTransportShutdown)
 		default:
 			return t.InmemTransport.Close()
@@ -66,7 +66,7 @@ func (t *memoryTransport) Close() error {
 	}
 }
 
-// Cut interrupts the way from one node to another; the way back is another one.
+// Cut blocks traffic from one node to another, in that direction only.
 func (m *Memory) Cut(from, to string) { m.set(from, to, true) }
 
 // Heal undoes Cut.
@@ -95,7 +95,7 @@ func (m *Memory) set(from, to string, cut bool) {
 	m.connect()
 }
 
-// connect makes all connections as they should be.
+// connect updates all connections to match the cuts.
 func (m *Memory) connect() {
 	for from, t := range m.nodes {
 		for to, peer := range m.nodes {

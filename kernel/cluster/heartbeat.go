@@ -1,0 +1,412 @@
+package cluster
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"sync"
+	"time"
+
+	"github.com/trivium-mq/trivium/metasvc"
+	"github.com/trivium-mq/trivium/metasvc/catalog"
+	"github.com/trivium-mq/trivium/metasvc/transport"
+)
+
+const (
+	// heartbeatInterval is how often nodes exchange status heartbeats.
+	heartbeatInterval = time.Second
+	// heartbeatTimeout limits one exchange.
+	heartbeatTimeout = 2 * time.Second
+	// statusTTL is how long a peer counts as reachable after an exchange.
+	statusTTL = 5 * time.Second
+	// maxPeerStatuses limits the size of the peer table.
+	maxPeerStatuses = 4 * catalog.MaxNodes
+)
+
+// Info is the status that a node sends in a heartbeat.
+type Info struct {
+	Node, Raft, Incarnation, Address string
+	Boot                             uint64
+	Listeners                        []catalog.Listener
+	Version                          string
+	Clock                            int64 // the node's time in milliseconds; 0 if not reported
+	Low                              bool  // low on disk space
+	Slow                             bool  // log writes are slow
+	Reach                            int   // number of peers with connectivity in both directions
+	Attached                         bool  // Groups is valid
+	Groups                           []GroupInfo
+}
+
+// GroupInfo is the status of a node's replica of a Raft group.
+type GroupInfo struct {
+	Group           uint32
+	Leader          string // Raft ID of the known leader; the node's own ID only once it is ready to lead
+	Term            uint64
+	Last            uint64 // last log index
+	Commit          uint64
+	Applied         uint64
+	FullyReplicated bool
+	Behind          []string // Raft IDs of lagging members; set only by the leader
+}
+
+// peerStatus is the last known status of a peer.
+type peerStatus struct {
+	id      Identity  // the most recently seen process
+	info    *Info     // its last status; nil if none was received
+	at      time.Time // when info was received
+	checked bool      // the process passed the rollback check
+	refused *Refusal  // the process failed the rollback check
+
+	asked, answered time.Time // last heartbeat started by the peer, and by this node
+}
+
+// peerTable holds the status of each peer, by Raft ID.
+type peerTable struct {
+	mu   sync.Mutex
+	list map[string]*peerStatus
+}
+
+func newPeerTable() *peerTable { return &peerTable{list: map[string]*peerStatus{}} }
+
+// get returns a copy of a peer's status.
+func (a *peerTable) get(raftID string) peerStatus {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if one := a.list[raftID]; one != nil {
+		return *one
+	}
+	return peerStatus{}
+}
+
+// register records a peer process. If a different process was known under the same Raft
+// ID, it returns that process's identity and changes nothing.
+func (a *peerTable) register(id Identity) (before Identity, err error) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	one := a.list[id.Raft]
+	switch {
+	case one == nil && len(a.list) >= maxPeerStatuses && !a.forget():
+		return before, &Refusal{Code: transport.CodeOther, Reason: "the peer table is full"}
+	case one == nil:
+		a.list[id.Raft] = &peerStatus{id: id}
+	case one.id.Boot != id.Boot:
+		return one.id, nil
+	}
+	return Identity{}, nil
+}
+
+// forget evicts the stale peer that has been silent longest. The caller holds mu.
+func (a *peerTable) forget() bool {
+	oldest := ""
+	for name, one := range a.list {
+		if time.Since(one.at) > statusTTL && (oldest == "" || one.at.Before(a.list[oldest].at)) {
+			oldest = name
+		}
+	}
+	delete(a.list, oldest)
+	return oldest != ""
+}
+
+// replace replaces the process before with id.
+func (a *peerTable) replace(before, id Identity) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if one := a.list[id.Raft]; one != nil && one.id.Boot == before.Boot {
+		*one = peerStatus{id: id}
+	}
+}
+
+// recordInfo stores the status that a process has reported.
+func (a *peerTable) recordInfo(info *Info, checked bool, refused *Refusal) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if one := a.list[info.Raft]; one != nil && one.id.Boot == info.Boot {
+		one.info, one.at = info, time.Now()
+		one.checked, one.refused = one.checked || checked, refused
+	}
+}
+
+// note updates the status of a known peer.
+func (a *peerTable) note(raftID string, change func(*peerStatus)) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if one := a.list[raftID]; one != nil {
+		change(one)
+	}
+}
+
+// markUnreachable expires a peer's status immediately.
+func (a *peerTable) markUnreachable(raftID string) {
+	a.note(raftID, func(one *peerStatus) { one.at = time.Time{} })
+}
+
+// admit implements transport.MuxConfig.Admit.
+func (n *Node) admit(ctx context.Context, c net.Conn, h transport.Hello) error {
+	finishHandshake(c)
+	if err := n.checkPeerCert(c, h.From.Node); err != nil {
+		return err
+	}
+	if err := checkRaftID(h.From); err != nil {
+		return err
+	}
+	n.noteForeignHello(h)
+	self := n.Self()
+	switch {
+	case h.From.Raft == self.Raft && h.From.Boot == self.Boot:
+		return &Refusal{Code: transport.CodeTarget, Reason: "the node connected to itself"}
+	case h.To != "" && h.To != self.Raft, h.To == "" && h.Kind != transport.KindRPC:
+		return &Refusal{Code: transport.CodeTarget, Reason: fmt.Sprintf("this is node %s, not %q", self.Raft, h.To)}
+	case h.From.Cluster == "" || self.Cluster == "":
+		if h.Kind != transport.KindRPC {
+			return &Refusal{Code: transport.CodeStarting, Reason: "the node has not joined a cluster yet"}
+		}
+		return nil // a join, or a reachability probe
+	case h.From.Cluster != self.Cluster:
+		return errClusterMismatch(self, h.From)
+	case h.From.Raft == self.Raft:
+		return errDuplicateNode(self, h.From)
+	case (h.Kind == transport.KindTunnel || h.Kind == transport.KindClient) && !n.knows(h.From):
+		return errNotMember(h.From) // the leader knows every member
+	}
+	return n.admitPeer(ctx, h.From, h.Kind)
+}
+
+// verify implements transport.MuxConfig.Verify.
+func (n *Node) verify(ctx context.Context, c net.Conn, h transport.Hello, who Identity, refused *Refusal) error {
+	if err := n.checkPeerCert(c, who.Node); err != nil || refused != nil {
+		return err
+	}
+	if err := checkRaftID(who); err != nil {
+		return err
+	}
+	self := n.Self()
+	switch {
+	case who.Raft == self.Raft && who.Boot == self.Boot:
+		return &Refusal{Code: transport.CodeTarget, Reason: "the node connected to itself"}
+	case who.Cluster != "" && self.Cluster != "" && who.Cluster != self.Cluster:
+		return errClusterMismatch(who, self)
+	case h.To != "" && who.Raft != h.To:
+		return &Refusal{Code: transport.CodeTarget, Reason: fmt.Sprintf("reached node %s instead of %s", who.Raft, h.To)}
+	case who.Cluster == "" || self.Cluster == "" || who.Raft == self.Raft:
+		return nil
+	}
+	return n.admitPeer(ctx, who, h.Kind)
+}
+
+// checkRaftID returns an error if the Raft ID does not derive from the node ID.
+// Certificates name only the node ID, so without this check one certificate could
+// impersonate every member.
+func checkRaftID(id Identity) error {
+	if id.Node != "" && (id.Raft == id.Node || id.Raft == RaftName(id.Node, id.Incarnation)) {
+		return nil
+	}
+	return &Refusal{Code: transport.CodeOther, Reason: fmt.Sprintf("%.64q is not a valid Raft ID for node %.64q", id.Raft, id.Node)}
+}
+
+func errClusterMismatch(here, there Identity) error {
+	return &Refusal{Code: transport.CodeCluster, Reason: fmt.Sprintf("node %s belongs to cluster %s, but the data directory of node %s belongs to cluster %s",
+		here.Node, here.Cluster, there.Node, there.Cluster)}
+}
+
+func errDuplicateNode(running, other Identity) error {
+	return &Refusal{Code: transport.CodeDuplicate, Reason: fmt.Sprintf("node %s is already running with this data directory at %s: a copied directory cannot be used for another node (at %s)",
+		running.Node, running.Address, other.Address)}
+}
+
+// admitPeer decides whether to accept a connection with a presumed member. Raft
+// connections also require that the peer has passed the rollback check.
+func (n *Node) admitPeer(ctx context.Context, id Identity, kind transport.Kind) error {
+	if err := n.checkMembership(id); err != nil {
+		return err
+	}
+	before, err := n.peers.register(id)
+	if err != nil {
+		return err
+	}
+	if before.Boot != 0 {
+		if n.stillRunning(ctx, before, id) {
+			return errDuplicateNode(before, id)
+		}
+		n.peers.replace(before, id)
+		n.links.drop(id.Raft)
+		n.clients.links.drop(id.Raft)
+	}
+	if kind != transport.KindGroup {
+		return nil
+	}
+	a := n.peers.get(id.Raft)
+	if !a.checked && a.refused == nil {
+		if err := n.exchange(ctx, id.Raft, id.Address); err != nil {
+			return err
+		}
+		a = n.peers.get(id.Raft)
+	}
+	switch {
+	case a.refused != nil:
+		return a.refused
+	case !a.checked:
+		return &Refusal{Code: transport.CodeStarting, Reason: "one of the two nodes is still starting"}
+	}
+	return nil
+}
+
+// checkMembership returns an error if the catalog contradicts a node's identity. A node
+// that is unknown, or known only under an earlier Raft ID, is accepted because the local
+// catalog may be stale, unless this node leads the catalog. A removal is permanent, so it
+// is never stale.
+func (n *Node) checkMembership(id Identity) error {
+	r := n.replicas.Load()
+	if r == nil {
+		return nil
+	}
+	s := r.Catalog.State()
+	if s.Removed(id.Raft) {
+		return &Refusal{Code: transport.CodeRemoved, Reason: fmt.Sprintf("node %s was removed from the cluster: it can join again with an empty data directory", id.Node)}
+	}
+	if m, ok := s.Node(id.Node); ok && (m.Raft != id.Raft || m.Incarnation != id.Incarnation) {
+		if leads, _ := r.group(metasvc.CatalogGroup).Raft.Leader(); leads || m.Raft == id.Raft {
+			return errIncarnation(m, id)
+		}
+	}
+	var taken *Refusal
+	s.Nodes(func(m *catalog.Node) {
+		if m.Raft == id.Raft && m.ID != id.Node {
+			taken = &Refusal{Code: transport.CodeOther, Reason: fmt.Sprintf("Raft ID %.64q already belongs to node %s", id.Raft, m.ID)}
+		}
+	})
+	if taken != nil {
+		return taken
+	}
+	return nil
+}
+
+// knows reports whether a node is a member. It returns true before Attach.
+func (n *Node) knows(id Identity) bool {
+	r := n.replicas.Load()
+	if r == nil {
+		return true
+	}
+	m, ok := r.Catalog.State().Node(id.Node)
+	return ok && m.Raft == id.Raft
+}
+
+func errNotMember(id Identity) error {
+	return &Refusal{Code: transport.CodeOther, Reason: fmt.Sprintf("node %.64q is not a member of the cluster: it must join first", id.Node)}
+}
+
+// errIncarnation refuses a node whose ID belongs to a member with a different data
+// directory.
+func errIncarnation(m *catalog.Node, id Identity) error {
+	reason := fmt.Sprintf("node %s is a member with another data directory (last seen at %s) that may hold confirmed messages: "+
+		"if that directory is lost, remove the node first (trivium cluster remove %s); if it is in use, give this node a unique node.id",
+		id.Node, m.Address, id.Node)
+	return &Refusal{Code: transport.CodeIncarnation, Reason: reason}
+}
+
+// stillRunning reports whether the previously seen process is still running when a new
+// process claims the same identity. It cannot be if both have the same address.
+func (n *Node) stillRunning(ctx context.Context, before, now Identity) bool {
+	if before.Address == now.Address {
+		return false
+	}
+	ctx, cancel := context.WithTimeout(ctx, heartbeatTimeout)
+	defer cancel()
+	c, who, err := n.mux.Dial(ctx, before.Address, transport.Hello{Kind: transport.KindRPC, To: before.Raft})
+	if err == nil {
+		_ = c.Close()
+	}
+	return who.Raft == before.Raft && who.Boot == before.Boot
+}
+
+// resolve returns the address of the node with the given Raft ID.
+func (n *Node) resolve(raftID string) (string, error) {
+	if a := n.peers.get(raftID); a.id.Address != "" {
+		return a.id.Address, nil
+	}
+	if r := n.replicas.Load(); r != nil {
+		address := ""
+		r.Catalog.State().Nodes(func(m *catalog.Node) {
+			if m.Raft == raftID {
+				address = m.Address
+			}
+		})
+		if address != "" {
+			return address, nil
+		}
+	}
+	if address, ok := n.peerCache.address(raftID); ok {
+		return address, nil
+	}
+	return "", fmt.Errorf("%w: %s", ErrUnknownNode, raftID)
+}
+
+// exchange exchanges a status heartbeat with a peer. The error may be a [*Refusal] by
+// either side.
+func (n *Node) exchange(ctx context.Context, raftID, address string) error {
+	ctx, cancel := context.WithTimeout(ctx, heartbeatTimeout)
+	defer cancel()
+	var reply heartbeatReply
+	who, err := n.links.call(ctx, raftID, address, methodHeartbeat, heartbeatRequest{n.info()}, &reply)
+	if err != nil {
+		return err
+	}
+	if reply.Refused != nil {
+		reply.Refused.From = who.Raft
+		return reply.Refused
+	}
+	n.peers.note(who.Raft, func(one *peerStatus) { one.answered = time.Now() })
+	return n.recordInfo(who, reply.Info)
+}
+
+// recordInfo processes the status that a peer has reported.
+func (n *Node) recordInfo(who Identity, info Info) error {
+	if info.Raft != who.Raft || info.Boot != who.Boot {
+		return errors.New("cluster: status heartbeat does not match the peer's identity")
+	}
+	var refused *Refusal
+	ready := info.Attached && n.replicas.Load() != nil
+	// Each process is checked once: a directory can only be rolled back while no process
+	// uses it, and a later status may be older than acknowledgments received since.
+	if ready && !n.peers.get(info.Raft).checked {
+		refused = n.rollback.check(info.Raft, info.Groups)
+	}
+	n.peers.recordInfo(&info, ready && refused == nil, refused)
+	if refused != nil {
+		return refused
+	}
+	if info.Clock != 0 && n.cfg.OnClock != nil {
+		n.cfg.OnClock(info.Raft, info.Clock)
+	}
+	return nil
+}
+
+// info returns this node's status.
+func (n *Node) info() Info {
+	self := n.Self()
+	info := Info{Node: self.Node, Raft: self.Raft, Incarnation: self.Incarnation, Address: self.Address, Boot: self.Boot,
+		Listeners: sortedListeners(n.cfg.Listeners), Version: n.cfg.Version}
+	if n.cfg.Clock != nil {
+		info.Clock = n.cfg.Clock()
+	}
+	info.Low, info.Slow = n.low(), n.slow()
+	r := n.replicas.Load()
+	if r == nil {
+		return info
+	}
+	info.Attached, info.Reach = true, n.reached()
+	for i := range r.Groups {
+		g := &r.Groups[i]
+		leads, leader := g.Raft.Leader()
+		if leader == self.Raft && !leads {
+			leader = ""
+		}
+		one := GroupInfo{Group: g.ID, Leader: leader, Term: g.Raft.Term(), Last: g.Raft.LastIndex(),
+			Commit: g.Raft.CommitIndex(), Applied: g.Raft.AppliedIndex(), FullyReplicated: g.fullyReplicated()}
+		if leads {
+			one.Behind = n.rollback.behind(g.ID, g.Raft)
+		}
+		info.Groups = append(info.Groups, one)
+	}
+	return info
+}

@@ -1,0 +1,158 @@
+package cluster
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"path"
+	"slices"
+	"strings"
+	"sync"
+
+	"github.com/trivium-mq/trivium/storage/vfs"
+)
+
+const (
+	peerCacheName = "peers.json"
+	maxFileBytes  = 1 << 20
+)
+
+// peer is another member, as persisted across restarts.
+type peer struct {
+	Node        string `json:"node"`
+	Raft        string `json:"raft"`
+	Incarnation string `json:"incarnation,omitempty"`
+	Address     string `json:"address"`
+}
+
+// peerCache persists the addresses of the other members, because a starting node has no
+// catalog yet. It is only a hint: the catalog decides membership.
+type peerCache struct {
+	fs  vfs.FS
+	dir string
+
+	mu      sync.Mutex
+	cluster string
+	peers   []peer // sorted by node ID
+}
+
+// peerCacheFile is the JSON layout of peers.json.
+type peerCacheFile struct {
+	Cluster string `json:"cluster"`
+	Peers   []peer `json:"peers"`
+}
+
+// openPeerCache loads the cache. A malformed file, or one from another cluster, is
+// ignored: the seeds and the Raft configurations also provide addresses.
+func openPeerCache(fsys vfs.FS, dir, cluster string) (*peerCache, error) {
+	b := &peerCache{fs: fsys, dir: dir, cluster: cluster}
+	if fsys == nil {
+		return b, nil
+	}
+	file, err := readPeerCache(fsys, dir)
+	if err != nil {
+		return nil, fmt.Errorf("cluster: %s: %w", peerCacheName, err)
+	}
+	if file.Cluster == cluster {
+		b.peers = file.Peers
+	}
+	return b, nil
+}
+
+// readPeerCache reads peers.json. A missing or malformed file yields an empty result.
+func readPeerCache(fsys vfs.FS, dir string) (file peerCacheFile, err error) {
+	err = readFile(fsys, dir, peerCacheName, &file)
+	return file, err
+}
+
+// Others returns the IDs of the other cluster members recorded in the data directory of a
+// stopped node.
+func Others(fsys vfs.FS, dir string) (names []string) {
+	file, err := readPeerCache(fsys, dir)
+	if err != nil {
+		return nil
+	}
+	for _, p := range file.Peers {
+		names = append(names, p.Node)
+	}
+	return names
+}
+
+func (b *peerCache) list() []peer {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return slices.Clone(b.peers)
+}
+
+func (b *peerCache) address(raftID string) (string, bool) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	for _, p := range b.peers {
+		if p.Raft == raftID && p.Address != "" {
+			return p.Address, true
+		}
+	}
+	return "", false
+}
+
+// set replaces the peer list and persists it if it changed.
+func (b *peerCache) set(cluster string, peers []peer) error {
+	slices.SortFunc(peers, func(x, y peer) int { return strings.Compare(x.Node, y.Node) })
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if b.cluster == cluster && slices.Equal(b.peers, peers) {
+		return nil
+	}
+	b.cluster, b.peers = cluster, peers
+	if b.fs == nil {
+		return nil
+	}
+	if err := b.write(); err != nil {
+		return fmt.Errorf("cluster: write %s: %w", peerCacheName, err)
+	}
+	return nil
+}
+
+func (b *peerCache) write() error {
+	return writeFile(b.fs, b.dir, peerCacheName, peerCacheFile{b.cluster, b.peers})
+}
+
+// writeFile atomically replaces a file with the JSON encoding of v.
+func writeFile(fsys vfs.FS, dir, base string, v any) error {
+	data, err := json.Marshal(v)
+	if err != nil {
+		return err
+	}
+	return vfs.ReplaceFile(fsys, path.Join(dir, base), append(data, '\n'))
+}
+
+// readFile decodes a JSON file into v. A missing or malformed file leaves v unchanged.
+func readFile(fsys vfs.FS, dir, base string, v any) error {
+	f, err := fsys.Open(path.Join(dir, base))
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	} else if err != nil {
+		return err
+	}
+	data, err := io.ReadAll(io.NewSectionReader(f, 0, maxFileBytes))
+	if err = errors.Join(err, f.Close()); err != nil {
+		return err
+	}
+	if json.Valid(data) {
+		_ = json.Unmarshal(data, v) // fields of the wrong type are skipped
+	}
+	return nil
+}
+
+// Forget deletes the peer cache and the peer watermarks from the data directory of a
+// stopped node.
+func Forget(fsys vfs.FS, dir string) error {
+	for _, name := range []string{peerCacheName, watermarkFileName} {
+		if err := fsys.Remove(path.Join(dir, name)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return fmt.Errorf("cluster: %s: %w", name, err)
+		}
+	}
+	return fsys.SyncDir(dir)
+}

@@ -1,0 +1,117 @@
+package cluster
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	slowtest "github.com/trivium-mq/trivium/integration/slow"
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/metasvc/raftgroup"
+	"github.com/trivium-mq/trivium/metasvc/transport"
+)
+
+// TestRemoveWithSplitLeadership checks that the data group leader of a two-node cluster
+// can be removed while the other node leads the catalog. It must leave the Raft groups
+// before it is notified; otherwise it would stop and the removal would have no quorum.
+func TestRemoveWithSplitLeadership(t *testing.T) {
+	a, err := start(t, newDir("1"), "")
+	if err != nil {
+		t.Fatal(err)
+	}
+	b, err := start(t, newDir("2"), "", a.address())
+	if err != nil {
+		t.Fatal(err)
+	}
+	until(t, "two voters", func() bool { return votes(a, b) })
+	lead := func(m *member, of func(*member) *raftgroup.Group) {
+		until(t, "leadership is transferred", func() bool {
+			for _, other := range []*member{a, b} {
+				if leads, _ := of(other).Leader(); leads && other != m {
+					_ = of(other).TransferLeadershipTo(t.Context(), m.dir.identity.Raft)
+				}
+			}
+			leads, _ := of(m).Leader()
+			return leads
+		})
+	}
+	lead(a, func(m *member) *raftgroup.Group { return m.dataGroup })
+	lead(b, func(m *member) *raftgroup.Group { return m.catalog.Raft() })
+	if err := b.node.Remove(t.Context(), "1", false); err != nil {
+		t.Fatal(err)
+	}
+	if r := <-a.refused; r.Code != transport.CodeRemoved {
+		t.Errorf("refusal = %+v, want CodeRemoved", r)
+	}
+	a.stop()
+	until(t, "one voter", func() bool { return votes(b) })
+	propose(t, b)
+}
+
+// TestRemoveLastPeer checks that removing the last peer empties the peer cache, so that
+// the node restarts, and can be recovered, as a single node.
+func TestRemoveLastPeer(t *testing.T) {
+	a, err := start(t, newDir("1"), "")
+	if err != nil {
+		t.Fatal(err)
+	}
+	b, err := start(t, newDir("2"), "", a.address())
+	if err != nil {
+		t.Fatal(err)
+	}
+	until(t, "two voters", func() bool { return votes(a, b) })
+	until(t, "the peer is in the peer cache", func() bool { return len(Others(a.dir.disk, "")) == 1 })
+	if err := a.node.Remove(t.Context(), "2", false); err != nil {
+		t.Fatal(err)
+	}
+	b.stop()
+	until(t, "the peer cache is empty", func() bool { return len(Others(a.dir.disk, "")) == 0 })
+	a.stop()
+	again, err := start(t, a.dir, "")
+	if err != nil {
+		t.Fatal(err)
+	}
+	until(t, "one voter", func() bool { return votes(again) })
+	propose(t, again)
+}
+
+// TestRemoveWithoutQuorum checks that even a forced removal fails promptly without
+// quorum, with an error that explains why.
+func TestRemoveWithoutQuorum(t *testing.T) {
+	slowtest.Skip(t)
+	all := startThreeNodes(t)
+	for _, m := range all[1:] {
+		m.stop()
+	}
+	until(t, "both peers are reported unreachable", func() bool {
+		return all[0].node.fresh(all[1].node.Self().Raft) == nil && all[0].node.fresh(all[2].node.Self().Raft) == nil
+	})
+	until(t, "the node is not the leader", func() bool { leads, _ := all[0].catalog.Raft().Leader(); return !leads })
+	begin := time.Now()
+	err := all[0].node.Remove(t.Context(), "2", true)
+	if kernel.CodeOf(err) != kernel.CodeUnavailable || !strings.Contains(err.Error(), "of the 3 nodes that vote in group 0 this one reaches 1, itself included") {
+		t.Errorf("Remove: got %v, want CodeUnavailable with 1 of 3 voters reachable", err)
+	}
+	if !strings.Contains(err.Error(), "recover --force-new-cluster") {
+		t.Errorf("error does not name the recovery command: %v", err)
+	}
+	if took := time.Since(begin); took > 2*leaderTime {
+		t.Errorf("Remove took %v, want at most twice the leader wait timeout", took)
+	}
+}
+
+// TestRemoveFailedNodeOfTwo checks that removing one of two voters fails right after it
+// stops, and leaves no pending removal that would take effect when it returns.
+func TestRemoveFailedNodeOfTwo(t *testing.T) {
+	all := startThreeNodes(t)
+	until(t, "node 3 is removed", func() bool { return all[0].node.Remove(t.Context(), "3", false) == nil })
+	until(t, "two voters", func() bool { return votes(all[0], all[1]) })
+	all[1].stop()
+	err := all[0].node.Remove(t.Context(), "2", true)
+	if kernel.CodeOf(err) != kernel.CodeUnavailable || !strings.Contains(err.Error(), "of the 2 nodes that vote in group 0 this one reaches 1, itself included") {
+		t.Errorf("Remove: got %v, want CodeUnavailable with 1 of 2 voters reachable", err)
+	}
+	if m, ok := all[0].catalog.State().Node("2"); !ok || m.Leaving {
+		t.Errorf("node 2 = %+v, want a member that is not leaving", m)
+	}
+}

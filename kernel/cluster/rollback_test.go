@@ -1,0 +1,172 @@
+package cluster
+
+import (
+	"testing"
+	"time"
+
+	"github.com/trivium-mq/trivium/metasvc/transport"
+)
+
+// TestDelayedStatusIsNotRollback checks that a status report overtaken by later
+// acknowledgements is not mistaken for a rollback. Only a process that has not been
+// checked yet can have a rolled-back directory.
+func TestDelayedStatusIsNotRollback(t *testing.T) {
+	n := &Node{peers: newPeerTable()}
+	n.rollback = newRollbackDetector(n)
+	n.replicas.Store(&Replicas{})
+	who := Identity{Node: "2", Raft: "2-a", Boot: 7}
+	if _, err := n.peers.register(who); err != nil {
+		t.Fatal(err)
+	}
+	info := Info{Node: "2", Raft: "2-a", Boot: 7, Attached: true, Groups: []GroupInfo{{Group: 1, Term: 4, Last: 10}}}
+	if err := n.recordInfo(who, info); err != nil {
+		t.Fatal(err)
+	}
+	if !n.peers.get("2-a").checked {
+		t.Fatal("the peer was not checked for rollback")
+	}
+	n.rollback.Acknowledged(1, "2-a", 5, 11, true)
+	if err := n.recordInfo(who, info); err != nil {
+		t.Errorf("a delayed status was treated as a rollback: %v", err)
+	}
+}
+
+// TestHeartbeatDoesNotRaiseTermWatermark checks that heartbeat responses do not raise a
+// peer's recorded term. A peer with a failing disk may answer in a term it could not
+// persist, and restart without it.
+func TestHeartbeatDoesNotRaiseTermWatermark(t *testing.T) {
+	w := newRollbackDetector(&Node{})
+	key := watermarkKey{1, "2-a"}
+	w.Acknowledged(1, "2-a", 4, 10, true)
+	w.Acknowledged(1, "2-a", 5, 10, false)
+	if p := w.of[key]; p.term != 4 {
+		t.Errorf("recorded term = %d, want 4", p.term)
+	}
+	w.Acknowledged(1, "2-a", 5, 11, true)
+	w.Voted(1, "2-a", 6)
+	if p := w.of[key]; p.term != 6 || p.index != 11 {
+		t.Errorf("high-water mark = %+v, want term 6, index 11", p)
+	}
+}
+
+// TestRolledBackFollower checks that a follower is rejected if it restarts from an older
+// copy of its directory.
+func TestRolledBackFollower(t *testing.T) {
+	list := startThreeNodes(t)
+	propose(t, list...)
+	until(t, "all nodes apply the entry", func() bool { return list[1].fsm.applied() >= 1 && list[2].fsm.applied() >= 1 })
+	for i, m := range list { // use the first follower
+		leads, _ := m.dataGroup.Leader()
+		if leads {
+			continue
+		}
+		old := m.dir.copied()
+		for range 5 {
+			propose(t, list...)
+		}
+		until(t, "the follower applies all entries", func() bool { return m.fsm.applied() >= 6 })
+		m.stop()
+		wantRollbackRefusal(t, old, "", list[(i+1)%3].address())
+		return
+	}
+}
+
+// TestRolledBackLeader checks that followers reject a former leader that no longer has
+// the entries it sent them.
+func TestRolledBackLeader(t *testing.T) {
+	list := startThreeNodes(t)
+	propose(t, list...)
+	var lead *member
+	var old *dir
+	until(t, "all followers record the entries of a stable leader", func() bool { // a busy machine may cause an election
+		if lead = placedLeader(list); lead == nil {
+			return false
+		}
+		term := lead.dataGroup.Term()
+		old = lead.dir.copied()
+		for range 5 {
+			propose(t, list...)
+		}
+		all, index := lead.fsm.applied(), lead.dataGroup.CommitIndex()
+		known := func(m *member) bool {
+			m.node.rollback.mu.Lock()
+			defer m.node.rollback.mu.Unlock()
+			return m == lead || m.fsm.applied() >= all && m.dataGroup.CommitIndex() >= index &&
+				m.node.rollback.of[watermarkKey{placedGroup, lead.dir.identity.Raft}].led == term
+		}
+		for placedLeader(list) == lead && lead.dataGroup.Term() == term {
+			if known(list[0]) && known(list[1]) && known(list[2]) {
+				return true
+			}
+			<-time.After(time.Millisecond)
+		}
+		return false
+	})
+	var seeds []string
+	for _, m := range list {
+		if m != lead {
+			seeds = append(seeds, m.address())
+		}
+	}
+	lead.stop()
+	wantRollbackRefusal(t, old, "", seeds...)
+}
+
+// placedLeader returns the leader of the data group, or nil.
+func placedLeader(list []*member) *member {
+	for _, m := range list {
+		if leads, _ := m.dataGroup.Leader(); leads {
+			return m
+		}
+	}
+	return nil
+}
+
+// TestRollbackDetectedAfterFullRestart checks that peer high-water marks survive a
+// restart of the whole cluster.
+func TestRollbackDetectedAfterFullRestart(t *testing.T) {
+	list := startThreeNodes(t)
+	propose(t, list...)
+	until(t, "all nodes apply the entry", func() bool { return list[1].fsm.applied() >= 1 && list[2].fsm.applied() >= 1 })
+	old := list[2].dir.copied()
+	for range 5 {
+		propose(t, list...)
+	}
+	for _, m := range list {
+		until(t, "all nodes apply all entries", func() bool { return m.fsm.applied() >= 6 })
+		key := watermarkKey{placedGroup, list[2].dir.identity.Raft}
+		if leads, _ := list[0].dataGroup.Leader(); m == list[0] && leads {
+			until(t, "the leader records the follower's high-water mark", func() bool {
+				m.node.rollback.mu.Lock()
+				defer m.node.rollback.mu.Unlock()
+				return m.node.rollback.of[key].floor >= m.dataGroup.CommitIndex()
+			})
+		}
+	}
+	var addresses []string
+	for _, m := range list {
+		addresses = append(addresses, m.address())
+		m.stop()
+	}
+	for i := range 2 {
+		if _, err := start(t, list[i].dir, addresses[i], addresses...); err != nil {
+			t.Fatal(err)
+		}
+	}
+	wantRollbackRefusal(t, old, addresses[2], addresses...)
+}
+
+// wantRollbackRefusal starts a node on an older copy of its directory and expects
+// CodeRolledBack, during startup or shortly after.
+func wantRollbackRefusal(t *testing.T, old *dir, listen string, seeds ...string) {
+	t.Helper()
+	back, err := start(t, old, listen, seeds...)
+	if err == nil {
+		select {
+		case err = <-back.refused:
+		case <-time.After(time.Minute):
+			t.Fatal("no peer detected the rollback")
+		}
+	}
+	refusedWith(t, err, transport.CodeRolledBack)
+}

@@ -1,0 +1,257 @@
+package raftgroup
+
+import (
+	"errors"
+	"io"
+	"sync"
+	"time"
+
+	"github.com/hashicorp/raft"
+)
+
+// unreachableWait is how long an append may wait for an unreachable follower. Failing it
+// would trigger the library's backoff of up to 10 s, which would delay replication after
+// the follower returns.
+const unreachableWait = 30 * time.Second
+
+var (
+	errUnreachable = errors.New("follower is unreachable")
+	errBehind      = errors.New("follower is too far behind for a pipeline")
+)
+
+// catchUpTransport helps followers that are unreachable or lagging. The library replicates
+// either with synchronous appends until the follower has everything, or through a pipeline
+// that sends one append of at most MaxAppendEntries per new entry or Timing.Commit. A
+// lagging follower never catches up in a pipeline, and if the quorum needs it, no new
+// entries arrive either. Lagging followers therefore get no pipeline.
+type catchUpTransport struct {
+	*leaseTransport
+	last        func() uint64                         // last index of the local log
+	most        uint64                                // entries per append
+	extendBatch func(*raft.AppendEntriesRequest, int) // see Group.extendBatch
+
+	period time.Duration // heartbeat period
+
+	calls sync.WaitGroup // TimeoutNow calls in progress
+
+	mu       sync.Mutex
+	timeout  time.Duration // timeout of those calls
+	peers    map[raft.ServerID]*followerState
+	over     bool          // shutting down; sends do not wait
+	released chan struct{} // closed by release
+}
+
+// followerState is the replication state of one follower.
+type followerState struct {
+	has        uint64        // last index accepted through a synchronous append
+	back       chan struct{} // closed when the follower is reachable again; nil while it is
+	batchLimit int           // see nextBatchLimit
+
+	failures uint64    // failed appends
+	beat     time.Time // when the last heartbeat was sent
+	fast     bool      // the last heartbeat got a fast response
+
+	answered time.Time // time of the last response
+	lastSent time.Time // when an append near the end of the log was last sent
+	upTo     uint64    // last index of that append
+}
+
+var (
+	_ raft.WithPreVote = (*catchUpTransport)(nil)
+	_ raft.WithClose   = (*catchUpTransport)(nil)
+)
+
+func newCatchUpTransport(w *leaseTransport, last func() uint64, extendBatch func(*raft.AppendEntriesRequest, int), cfg *Config) *catchUpTransport {
+	return &catchUpTransport{leaseTransport: w, last: last, extendBatch: extendBatch, most: uint64(cfg.MaxAppendEntries), period: cfg.Timing.Heartbeat / heartbeatDivisor,
+		timeout: cfg.Timing.Heartbeat, peers: map[raft.ServerID]*followerState{}, released: make(chan struct{})}
+}
+
+// of returns a follower's state, creating it if needed. The caller holds mu.
+func (s *catchUpTransport) of(id raft.ServerID) *followerState {
+	p := s.peers[id]
+	if p == nil {
+		p = &followerState{}
+		s.peers[id] = p
+	}
+	return p
+}
+
+// known returns a copy of a follower's state.
+func (s *catchUpTransport) known(id raft.ServerID) followerState {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return *s.of(id)
+}
+
+// AppendEntries implements raft.Transport.
+func (s *catchUpTransport) AppendEntries(id raft.ServerID, addr raft.ServerAddress, req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
+	beat := isHeartbeat(req)
+	if beat {
+		s.pace(id)
+	} else if !s.awaitReachable(id) {
+		return errUnreachable
+	}
+	s.extendBatch(req, s.known(id).batchLimit)
+	begin := time.Now()
+	err := s.leaseTransport.AppendEntries(id, addr, req, resp)
+	took := time.Since(begin)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	p := s.of(id)
+	if err != nil {
+		p.failures++
+	} else {
+		p.answered = begin.Add(took)
+	}
+	if beat {
+		p.beat, p.fast = begin, err == nil && took <= s.period/fastDivisor
+	} else {
+		p.batchLimit = s.nextBatchLimit(len(req.Entries), err == nil && resp.Success, took)
+	}
+	switch {
+	case err != nil && p.back == nil:
+		p.back = make(chan struct{})
+	case err == nil && p.back != nil:
+		close(p.back)
+		p.back = nil
+	}
+	if err == nil && resp.Success && !beat {
+		p.has = req.PrevLogEntry + uint64(len(req.Entries))
+		if uint64(len(req.Entries)) < s.most { // a full append means that more entries remain
+			p.lastSent, p.upTo = p.answered, p.has
+		}
+	}
+	return err
+}
+
+// awaitReachable waits until a heartbeat reaches the follower. It returns false on timeout
+// or shutdown.
+func (s *catchUpTransport) awaitReachable(id raft.ServerID) bool {
+	s.mu.Lock()
+	p := s.of(id)
+	back, over := p.back, s.over
+	s.mu.Unlock()
+	if back == nil || over {
+		return true // let the append succeed or fail by itself
+	}
+	timer := time.NewTimer(unreachableWait)
+	defer timer.Stop()
+	select {
+	case <-back:
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		return !s.over
+	case <-timer.C:
+		return false
+	}
+}
+
+// release unblocks all waiting sends after a loss of leadership. With over set, later
+// sends do not wait either.
+func (s *catchUpTransport) release(over bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.over = s.over || over
+	close(s.released)
+	s.released = make(chan struct{})
+	for _, p := range s.peers {
+		p.fast = false
+		if p.back != nil {
+			close(p.back)
+			p.back = nil
+		}
+	}
+}
+
+// InstallSnapshot implements raft.Transport.
+func (s *catchUpTransport) InstallSnapshot(id raft.ServerID, addr raft.ServerAddress, req *raft.InstallSnapshotRequest, resp *raft.InstallSnapshotResponse, data io.Reader) error {
+	if !s.awaitReachable(id) {
+		return errUnreachable
+	}
+	return s.leaseTransport.InstallSnapshot(id, addr, req, resp, data)
+}
+
+// AppendEntriesPipeline implements raft.Transport.
+func (s *catchUpTransport) AppendEntriesPipeline(id raft.ServerID, addr raft.ServerAddress) (raft.AppendPipeline, error) {
+	s.mu.Lock()
+	has := s.of(id).has
+	s.mu.Unlock()
+	if s.last() > has+2*s.most {
+		return nil, raft.ErrPipelineReplicationNotSupported // the library continues with synchronous appends
+	}
+	p, err := s.leaseTransport.AppendEntriesPipeline(id, addr)
+	if err != nil {
+		return nil, err
+	}
+	return &pipeline{AppendPipeline: p, s: s, id: id}, nil
+}
+
+// pipeline fails when its follower falls behind, and suppresses redundant empty appends.
+type pipeline struct {
+	raft.AppendPipeline
+	s          *catchUpTransport
+	id         raft.ServerID
+	lastAppend lastAppend
+}
+
+// AppendEntries implements raft.AppendPipeline.
+func (p *pipeline) AppendEntries(req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) (f raft.AppendFuture, err error) {
+	n := uint64(len(req.Entries))
+	if n >= p.s.most && p.s.last() > req.PrevLogEntry+n+8*p.s.most {
+		return nil, errBehind
+	}
+	// The library ignores the returned future and reads responses from Consumer.
+	if !p.lastAppend.redundant(req, p.s.known(p.id)) {
+		if f, err = p.AppendPipeline.AppendEntries(req, resp); err != nil {
+			return nil, err
+		}
+	}
+	p.s.mu.Lock()
+	defer p.s.mu.Unlock()
+	m := p.s.of(p.id)
+	m.lastSent, m.upTo = time.Now(), req.PrevLogEntry+n
+	return f, nil
+}
+
+// The library limits an append by entry count only, and the count is low because entries
+// can be large. Under light load entries are small, so a lagging follower would need a
+// round trip and an fsync for every few kilobytes and barely catch up. These are the
+// limits of the larger catch-up batches.
+const (
+	catchUpEntries = 256
+	catchUpBytes   = 1 << 20 // a batch of this size is not extended further
+)
+
+// extendBatch adds the following committed entries to a full append request, up to limit
+// entries in total. The library continues after the last entry that it finds in the
+// request afterwards.
+func (g *Group) extendBatch(req *raft.AppendEntriesRequest, limit int) {
+	entries, size := req.Entries, 0
+	if len(entries) < g.cfg.MaxAppendEntries {
+		return
+	}
+	for _, e := range entries {
+		size += len(e.Data)
+	}
+	for next := entries[len(entries)-1].Index + 1; next <= req.LeaderCommitIndex && len(entries) < limit && size < catchUpBytes; next++ {
+		e := new(raft.Log)
+		if g.store.GetLog(next, e) != nil {
+			break // the library hits the same error on its next append
+		}
+		entries, size = append(entries, e), size+len(e.Data)
+	}
+	if g.Term() == req.Term { // otherwise the log may hold another leader's entries by now
+		req.Entries = entries
+	}
+}
+
+// nextBatchLimit returns the entry limit for the append after one of the given size. The
+// limit grows only while the follower accepts appends quickly, because its heartbeats
+// queue behind them. It resets after a rejection, when the library may probe backwards
+// with one append per entry.
+func (s *catchUpTransport) nextBatchLimit(entries int, taken bool, took time.Duration) int {
+	if !taken || took > s.period {
+		return 0
+	}
+	return min(2*entries, catchUpEntries)
+}

@@ -1,0 +1,138 @@
+package raftgroup
+
+import (
+	"errors"
+	"time"
+
+	"github.com/hashicorp/raft"
+)
+
+// stallFactor is how many heartbeat timeouts a write and fsync may take before the disk
+// counts as stalled. A disk that is merely slow only delays publishes.
+const stallFactor = 10
+
+var errDiskStalled = errors.New("disk stalled: leader is muted")
+
+// muteTransport suppresses the outgoing appends of a leader whose disk has stalled. Such a
+// leader cannot commit, possibly forever, but its heartbeats need no disk and would
+// prevent an election. Incoming RPCs need no muting: they go through Raft's main loop,
+// which is stalled too.
+type muteTransport struct {
+	raft.Transport
+	pre raft.WithPreVote // the same transport
+	now func() bool
+}
+
+var (
+	_ raft.WithPreVote = (*muteTransport)(nil)
+	_ raft.WithClose   = (*muteTransport)(nil)
+)
+
+// diskStalled reports whether a log write has been in progress for too long.
+func (g *Group) diskStalled() bool {
+	return g.cfg.Group.WriteDuration() >= stallFactor*g.cfg.Timing.Heartbeat
+}
+
+// checkDiskStall reports a loss of leadership to Watch if the disk has stalled, and then
+// mutes the transport. The node stays muted until the library steps down, which it does
+// once the write returns, because another leader may have been elected meanwhile. Only
+// supervise calls it.
+func (g *Group) checkDiskStall() {
+	l := g.leadership.Load()
+	if !l.Leader || !g.diskStalled() || g.Lease() == Forever { // the library never steps down without another voter
+		return
+	}
+	g.logDiskStall()
+	g.lease.Begin(0, raft.Configuration{})
+	g.announce(Leadership{Term: l.Term})
+	g.mute.Store(true)
+}
+
+// firstBarrier appends the barrier that starts a leadership and returns its index. If the
+// disk stalls on that write, the leader is muted as in checkDiskStall. Only supervise
+// calls it.
+func (g *Group) firstBarrier(r *raft.Raft) (index uint64, err error) {
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		f := r.Barrier(0)
+		if err = f.Error(); err == nil {
+			index = f.(raft.IndexFuture).Index()
+		}
+	}()
+	disk := time.NewTicker(g.cfg.Timing.Heartbeat)
+	defer disk.Stop()
+	for {
+		select {
+		case <-done:
+			if g.mute.Load() {
+				return 0, errDiskStalled
+			}
+			return index, err
+		case <-disk.C:
+			if g.diskStalled() && len(g.voters()) > 0 && !g.mute.Swap(true) {
+				g.logDiskStall()
+			}
+		}
+	}
+}
+
+func (g *Group) logDiskStall() {
+	g.cfg.Logger.Error().Uint32("group", g.cfg.Group.ID()).Dur("for", g.cfg.Group.WriteDuration()).Msg("log write has stalled; giving up leadership")
+}
+
+// withMute wraps a transport in a muteTransport.
+func (g *Group) withMute(t raft.Transport) raft.Transport {
+	pre, ok := t.(raft.WithPreVote)
+	if !ok {
+		return t // Lease.observe rejects it
+	}
+	return &muteTransport{t, pre, g.mute.Load}
+}
+
+// AppendEntries implements raft.Transport.
+func (s *muteTransport) AppendEntries(id raft.ServerID, addr raft.ServerAddress, req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
+	if s.now() {
+		return errDiskStalled
+	}
+	return s.Transport.AppendEntries(id, addr, req, resp)
+}
+
+// AppendEntriesPipeline implements raft.Transport. Pipelines are muted too, because Raft
+// also sends empty appends through them.
+func (s *muteTransport) AppendEntriesPipeline(id raft.ServerID, addr raft.ServerAddress) (raft.AppendPipeline, error) {
+	if s.now() {
+		return nil, errDiskStalled
+	}
+	p, err := s.Transport.AppendEntriesPipeline(id, addr)
+	if err != nil {
+		return nil, err
+	}
+	return &mutePipeline{p, s.now}, nil
+}
+
+// RequestPreVote implements raft.WithPreVote.
+func (s *muteTransport) RequestPreVote(id raft.ServerID, addr raft.ServerAddress, req *raft.RequestPreVoteRequest, resp *raft.RequestPreVoteResponse) error {
+	return s.pre.RequestPreVote(id, addr, req, resp)
+}
+
+// Close implements raft.WithClose.
+func (s *muteTransport) Close() error {
+	if c, ok := s.Transport.(raft.WithClose); ok {
+		return c.Close()
+	}
+	return nil
+}
+
+type mutePipeline struct {
+	raft.AppendPipeline
+	now func() bool
+}
+
+// AppendEntries implements raft.AppendPipeline.
+func (p *mutePipeline) AppendEntries(req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) (raft.AppendFuture, error) {
+	if p.now() {
+		return nil, errDiskStalled
+	}
+	return p.AppendPipeline.AppendEntries(req, resp)
+}
