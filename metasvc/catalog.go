@@ -1,5 +1,5 @@
-// Package metasvc runs the catalog: the Raft group that replicates the
-// broker's metadata, with the pure state of package catalog in it.
+// Package metasvc runs the catalog, the Raft group that replicates the broker's metadata.
+// Package catalog holds its state machine.
 package metasvc
 
 import (
@@ -28,62 +28,62 @@ import (
 const CatalogGroup = 0
 
 const (
-	// checkpointBytes of commands make a checkpoint due.
+	// checkpointBytes is the volume of commands that triggers a checkpoint.
 	checkpointBytes = 1 << 20
-	// checkpointSoon is how often a small catalog that has changed gets one anyway, so
-	// that it is not in the log alone for long; smallCatalog is up to which size.
+	// A changed catalog of up to smallCatalog bytes is also checkpointed every
+	// checkpointSoon, so that the log is not its only copy for long.
 	checkpointSoon = 5 * time.Second
 	smallCatalog   = 1 << 20
-	// keepBytes of log stay behind a checkpoint, for followers.
+	// keepBytes is how much log is retained before a checkpoint, for lagging followers.
 	keepBytes = 4 << 20
-	// batch bounds how many commands share one commit.
+	// batch limits the commands in one group commit.
 	batch = 512
 )
 
-// Config opens a catalog.
+// Config configures a Catalog.
 type Config struct {
 	WAL    *wal.WAL
 	FS     vfs.FS
-	Dir    string // of its checkpoints
+	Dir    string // checkpoint directory
 	NodeID string
-	// Bootstrap lists the first members, for a catalog that has nothing stored yet;
-	// nil waits to be added by a leader.
+	// Bootstrap lists the initial members of a catalog with no stored state. With nil, the
+	// node waits for a leader to add it.
 	Bootstrap []raftgroup.Server
-	// Transport makes the transport to other nodes; nil: this is the only one.
+	// Transport creates the transport to other nodes. It is nil on a single node.
 	Transport func() (raft.Transport, error)
 	Timing    raftgroup.Timing
-	// OnLead is told who leads, one call after the other. It must not block. May be
-	// nil.
+	// OnLead is called sequentially on every leadership change. It must not block and may
+	// be nil.
 	OnLead func(raftgroup.Leadership)
-	// OnFailure is called once if the catalog can not go on. May be nil.
+	// OnFailure is called once if the catalog fails permanently. It may be nil.
 	OnFailure func(error)
 	Logger    zerolog.Logger
 }
 
-// Catalog is the catalog's member on this node. Safe for concurrent use.
+// Catalog is this node's replica of the catalog. It is safe for concurrent use.
 type Catalog struct {
 	cfg   Config
 	store *checkpoint.Store
 	group *raftgroup.Group
-	log   replicator // the same
+	log   replicator // group, or a simulator in tests
 	boot  uint64
 	view  atomic.Pointer[view]
 
-	since  int64 // bytes applied since the last checkpoint; only Apply
-	broken bool  // an entry could not be read, nothing after it is applied; only Apply
+	since  int64 // bytes applied since the last checkpoint; owned by Apply
+	broken bool  // an entry was undecodable, so later ones are not applied; owned by Apply
 
-	mu      sync.Mutex
-	seq     uint64
-	waiting map[uint64]chan<- outcome
-	leads   bool
-	turned  chan struct{} // closed and replaced when leads changes
-	failed  error
+	mu          sync.Mutex
+	seq         uint64
+	waiting     map[uint64]chan<- outcome
+	leads       bool
+	leadChanged chan struct{} // closed and replaced when leads changes
+	failed      error
 
-	due  chan *view // cap 1: a checkpoint to write
+	due  chan *view // checkpoint requests; capacity 1
 	done chan struct{}
 }
 
-// replicator is what a catalog needs of its Raft group, or of a simulated one.
+// replicator is the part of a Raft group that a Catalog uses.
 type replicator interface {
 	Propose(data []byte, failed func(error))
 	CheckpointMeta(index uint64) (checkpoint.Meta, error)
@@ -101,8 +101,7 @@ type outcome struct {
 	err error
 }
 
-// Open starts the catalog: its state as of the newest checkpoint, with the log
-// after it being applied. See WaitReady.
+// Open loads the newest checkpoint and starts applying the log after it. See WaitReady.
 func Open(cfg Config) (*Catalog, error) {
 	c, start, err := load(cfg)
 	if err != nil {
@@ -124,11 +123,10 @@ func Open(cfg Config) (*Catalog, error) {
 	return c, nil
 }
 
-// load makes a catalog with the state of its newest checkpoint. It has no log yet, and
-// no goroutine runs.
+// load creates a Catalog from its newest checkpoint, without a log or goroutines.
 func load(cfg Config) (*Catalog, checkpoint.Meta, error) {
 	c := &Catalog{
-		cfg: cfg, waiting: make(map[uint64]chan<- outcome), turned: make(chan struct{}),
+		cfg: cfg, waiting: make(map[uint64]chan<- outcome), leadChanged: make(chan struct{}),
 		due: make(chan *view, 1), done: make(chan struct{}),
 	}
 	var boot [8]byte
@@ -161,10 +159,9 @@ func (c *Catalog) State() *catalog.State { return c.view.Load().state }
 // Revision returns the revision of State.
 func (c *Catalog) Revision() uint64 { return c.State().Revision() }
 
-// Do commits ops as one command and returns when it is applied here. An error
-// of an op (see package catalog) means that nothing was changed, so does
-// CodeUnavailable; CodeUnknown says that it may or may not happen: the command
-// may be repeated.
+// Do commits ops as one command and returns once it is applied locally. After an op's
+// error (see package catalog) or CodeUnavailable, nothing has changed. After CodeUnknown
+// the command may still be applied, and it is safe to retry.
 func (c *Catalog) Do(ctx context.Context, ops ...catalog.Op) (catalog.Result, error) {
 	seq, result, err := c.begin(ops)
 	if err != nil {
@@ -177,11 +174,11 @@ func (c *Catalog) Do(ctx context.Context, ops ...catalog.Op) (catalog.Result, er
 		c.mu.Lock()
 		delete(c.waiting, seq)
 		c.mu.Unlock()
-		return catalog.Result{}, kernel.Errorf(kernel.CodeUnknown, "", "", "the catalog has not answered yet: %v", ctx.Err())
+		return catalog.Result{}, kernel.Errorf(kernel.CodeUnknown, "", "", "timed out waiting for the catalog; the change may still be applied: %v", ctx.Err())
 	}
 }
 
-// begin proposes a command. Its outcome comes once, without anybody waiting for it.
+// begin proposes a command. The returned channel is buffered and receives one outcome.
 func (c *Catalog) begin(ops []catalog.Op) (seq uint64, _ <-chan outcome, err error) {
 	result := make(chan outcome, 1)
 	c.mu.Lock()
@@ -201,10 +198,10 @@ func proposalError(err error) error {
 	if errors.Is(err, raftgroup.ErrNotApplied) {
 		return kernel.Errorf(kernel.CodeUnavailable, "", "", "the catalog has no leader")
 	}
-	return kernel.Errorf(kernel.CodeUnknown, "", "", "the outcome in the catalog is unknown")
+	return kernel.Errorf(kernel.CodeUnknown, "", "", "the catalog change may or may not have been applied")
 }
 
-// settle tells the caller of a command its outcome, the first one only.
+// settle delivers a command's outcome to its caller. Only the first outcome counts.
 func (c *Catalog) settle(seq uint64, o outcome) {
 	c.mu.Lock()
 	result := c.waiting[seq]
@@ -218,8 +215,8 @@ func (c *Catalog) settle(seq uint64, o outcome) {
 func (c *Catalog) watch(l raftgroup.Leadership) {
 	c.mu.Lock()
 	c.leads = l.Leader
-	close(c.turned)
-	c.turned = make(chan struct{})
+	close(c.leadChanged)
+	c.leadChanged = make(chan struct{})
 	c.mu.Unlock()
 	if c.cfg.OnLead != nil {
 		c.cfg.OnLead(l)
@@ -229,7 +226,7 @@ func (c *Catalog) watch(l raftgroup.Leadership) {
 // Raft returns the catalog's Raft group.
 func (c *Catalog) Raft() *raftgroup.Group { return c.group }
 
-// Ready returns nil while this node leads the catalog, else why not.
+// Ready returns nil if this node leads the catalog, and the reason otherwise.
 func (c *Catalog) Ready() error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -242,12 +239,11 @@ func (c *Catalog) Ready() error {
 	return nil
 }
 
-// WaitReady waits until this node leads the catalog, with everything that was
-// committed before applied.
+// WaitReady waits until this node leads the catalog and has applied all earlier commits.
 func (c *Catalog) WaitReady(ctx context.Context) error {
 	for {
 		c.mu.Lock()
-		leads, failed, turned := c.leads, c.failed, c.turned
+		leads, failed, leadChanged := c.leads, c.failed, c.leadChanged
 		c.mu.Unlock()
 		switch {
 		case failed != nil:
@@ -256,7 +252,7 @@ func (c *Catalog) WaitReady(ctx context.Context) error {
 			return nil
 		}
 		select {
-		case <-turned:
+		case <-leadChanged:
 		case <-ctx.Done():
 			return fmt.Errorf("catalog: wait for a leader: %w", ctx.Err())
 		}
@@ -269,8 +265,8 @@ func (c *Catalog) fail(err error) {
 	first := c.failed == nil
 	if first {
 		c.failed = fmt.Errorf("catalog: %w", err)
-		close(c.turned)
-		c.turned = make(chan struct{})
+		close(c.leadChanged)
+		c.leadChanged = make(chan struct{})
 		for seq, result := range c.waiting {
 			delete(c.waiting, seq)
 			result <- outcome{err: proposalError(err)}
@@ -282,9 +278,8 @@ func (c *Catalog) fail(err error) {
 	}
 }
 
-// Close stops the catalog, with a checkpoint if there is something new, and waits
-// for everything it started. The checkpoint has a small catalog in a second place
-// beside the log.
+// Close stops the catalog and waits for its goroutines. It checkpoints any changes, so
+// that the log is not their only copy.
 func (c *Catalog) Close() error {
 	err := c.group.Close()
 	if errors.Is(err, raftgroup.ErrClosed) {
@@ -296,12 +291,12 @@ func (c *Catalog) Close() error {
 	if failed == nil && err == nil {
 		c.due <- c.view.Load()
 	}
-	close(c.due) // Apply, which sends, runs no more
+	close(c.due) // Apply, the other sender, has stopped
 	<-c.done
 	return err
 }
 
-// machine is the catalog as its Raft group sees it.
+// machine adapts the Catalog to raftgroup.Machine.
 type machine struct{ c *Catalog }
 
 // Apply implements raftgroup.Machine.
@@ -313,7 +308,7 @@ func (m machine) Apply(entries []raftgroup.Entry) {
 	}
 	if c.since >= checkpointBytes {
 		select {
-		case c.due <- v: // everything before this call counts as applied
+		case c.due <- v: // the group counts everything before this batch as applied
 			c.since = 0
 		default:
 		}
@@ -352,12 +347,12 @@ func (m machine) Restore(meta checkpoint.Meta, payload io.Reader) error {
 	return nil
 }
 
-// checkpoints writes the checkpoints that are due, and those of a small catalog.
+// checkpoints writes requested checkpoints, and periodic ones while the catalog is small.
 func (c *Catalog) checkpoints() {
 	defer close(c.done)
 	soon := time.NewTicker(checkpointSoon)
 	defer soon.Stop()
-	seen := c.view.Load() // at the last tick: by now the log knows that it was applied
+	seen := c.view.Load() // the state at the previous tick, which the group counts as applied by now
 	for {
 		v, open := seen, true
 		select {
@@ -372,7 +367,7 @@ func (c *Catalog) checkpoints() {
 			}
 		}
 		if err := c.checkpoint(v); err != nil {
-			c.cfg.Logger.Error().Err(err).Msg("catalog checkpoint failed; the next one is tried in its turn")
+			c.cfg.Logger.Error().Err(err).Msg("failed to write catalog checkpoint; the log is kept until the next one succeeds")
 		}
 	}
 }

@@ -284,7 +284,7 @@ func TestCorruptMemberWaitsForQuorum(t *testing.T) {
 	go func() { ready <- n.Run() }()
 	harness.Wait(t, harness.Timeout, "the node says that it waits", func() bool {
 		log, err := os.ReadFile(n.Logs)
-		return err == nil && strings.Contains(string(log), "not let into the cluster yet")
+		return err == nil && strings.Contains(string(log), "failed to join the cluster")
 	})
 	a.hold(2 * time.Second)
 	select {
@@ -327,7 +327,7 @@ func TestClonedNode(t *testing.T) {
 	}
 	a.must(n.Run(), "start the original")
 	a.waitHealthy()
-	if err := twin.Run(); err == nil || !strings.Contains(err.Error(), "a directory cannot be copied to make another node") {
+	if err := twin.Run(); err == nil || !strings.Contains(err.Error(), "a copied directory cannot be used for another node") {
 		t.Errorf("a copy of the directory of node %d, which runs, is not refused: %v", n.ID, err)
 	}
 	a.waitHealthy()
@@ -359,7 +359,7 @@ func TestOlderImage(t *testing.T) {
 	}
 	_ = n.Run() // the rollback may be detected after startup
 	harness.Wait(t, harness.Timeout, "rollback is detected", func() bool {
-		return strings.Contains(n.Output(), "it was set back")
+		return strings.Contains(n.Output(), "it was rolled back")
 	})
 	<-n.Ended()
 	if code, _ := n.Stop(); code != 2 {

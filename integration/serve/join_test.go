@@ -26,7 +26,7 @@ func TestSIGTERMStopsJoiningNode(t *testing.T) {
 	var said []string
 	for lines := bufio.NewScanner(stderr); lines.Scan(); {
 		said = append(said, lines.Text())
-		if strings.Contains(lines.Text(), "not let into the cluster yet") {
+		if strings.Contains(lines.Text(), "failed to join the cluster") {
 			harness.Must(t, cmd.Process.Signal(syscall.SIGTERM))
 		}
 	}
@@ -47,7 +47,7 @@ func TestJoiningNodeIsLive(t *testing.T) {
 	harness.Must(t, err)
 	harness.Must(t, cmd.Start())
 	for lines := bufio.NewScanner(stderr); lines.Scan(); {
-		if strings.Contains(lines.Text(), "not let into the cluster yet") {
+		if strings.Contains(lines.Text(), "failed to join the cluster") {
 			break
 		}
 	}

@@ -10,7 +10,7 @@ import (
 )
 
 // TestRaftNameCannotBeSpoofed checks that a node with a valid certificate can neither
-// dial nor answer under another node's Raft name, even while that node is down.
+// dial nor answer under another node's Raft ID, even while that node is down.
 func TestRaftNameCannotBeSpoofed(t *testing.T) {
 	ours := newAuthority(t)
 	a, thief := startNode(t, "1", ours.change), startNode(t, "9", ours.change)
@@ -25,12 +25,12 @@ func TestRaftNameCannotBeSpoofed(t *testing.T) {
 			if err == nil {
 				_ = c.Close()
 			}
-			if err == nil || !strings.Contains(err.Error(), "is no name of node") {
-				t.Errorf("dial as %q, kind %d: got %v, want a Raft name mismatch", name, kind, err)
+			if err == nil || !strings.Contains(err.Error(), "is not a valid Raft ID for node") {
+				t.Errorf("dial as %q, kind %d: got %v, want a Raft ID mismatch", name, kind, err)
 			}
 		}
-		if _, _, err := a.mux.Dial(t.Context(), thief.Self().Address, transport.Hello{Kind: transport.KindRPC, To: name}); err == nil || !strings.Contains(err.Error(), "is no name of node") {
-			t.Errorf("dial to a peer posing as %q: got %v, want a Raft name mismatch", name, err)
+		if _, _, err := a.mux.Dial(t.Context(), thief.Self().Address, transport.Hello{Kind: transport.KindRPC, To: name}); err == nil || !strings.Contains(err.Error(), "is not a valid Raft ID for node") {
+			t.Errorf("dial to a peer posing as %q: got %v, want a Raft ID mismatch", name, err)
 		}
 	}
 	if got := a.peers.get("2"); got.id.Address != "" {
@@ -44,7 +44,7 @@ func TestRaftNameIsUnique(t *testing.T) {
 	all := startThreeNodes(t)
 	taken := all[1].node.Self()
 	err := all[0].node.checkMembership(Identity{Cluster: taken.Cluster, Node: taken.Raft, Raft: taken.Raft, Incarnation: "x"})
-	if err == nil || !strings.Contains(err.Error(), "is the name of node 2 in Raft groups") {
+	if err == nil || !strings.Contains(err.Error(), "already belongs to node 2") {
 		t.Error(err)
 	}
 }
@@ -58,7 +58,7 @@ func TestNonMembersCanOnlyJoin(t *testing.T) {
 	stranger := openUnjoined(t, "9", func(string) []string { return nil })
 	stranger.updateSelf(func(i *Identity) { i.Cluster = self.Cluster })
 	_, _, err := stranger.mux.Dial(t.Context(), self.Address, transport.Hello{Kind: transport.KindTunnel, To: self.Raft})
-	if err == nil || !strings.Contains(err.Error(), "is no member") {
+	if err == nil || !strings.Contains(err.Error(), "is not a member") {
 		t.Errorf("tunnel from a non-member: got %v, want a membership error", err)
 	}
 	until(t, "the leader rejects the drain", func() bool {
@@ -70,7 +70,7 @@ func TestNonMembersCanOnlyJoin(t *testing.T) {
 			if err == nil && reply.Reason == "" {
 				t.Fatal("a drain request from a non-member succeeded")
 			}
-			refused = refused || strings.Contains(reply.Reason, "is no member")
+			refused = refused || strings.Contains(reply.Reason, "is not a member")
 		}
 		return refused
 	})
@@ -78,7 +78,7 @@ func TestNonMembersCanOnlyJoin(t *testing.T) {
 		t.Error("a non-member drained node 2")
 	}
 	who := peer{Node: self.Node, Raft: self.Raft, Address: self.Address}
-	if _, err := stranger.openRemote(t.Context(), who, segmentRequest{Group: placedGroup, ID: 1}); err == nil || !strings.Contains(err.Error(), "is no member") {
+	if _, err := stranger.openRemote(t.Context(), who, segmentRequest{Group: placedGroup, ID: 1}); err == nil || !strings.Contains(err.Error(), "is not a member") {
 		t.Errorf("segment request from a non-member: got %v, want a membership error", err)
 	}
 }

@@ -19,7 +19,7 @@ func rejoin(t *testing.T, was *dir, address string, seeds ...string) (*member, e
 }
 
 // TestRejoin checks that a member that lost its data rejoins automatically under a new
-// Raft name and that its old identity is rejected afterwards.
+// Raft ID and that its old identity is rejected afterwards.
 func TestRejoin(t *testing.T) {
 	list := startThreeNodes(t)
 	propose(t, list...)

@@ -112,7 +112,7 @@ func TestInvalidPeerCertificatesAreRejected(t *testing.T) {
 			t.Errorf("peer certificate (%s): connection succeeded, want it rejected", name)
 		}
 	}
-	if err := reach(plain, a); err == nil || !strings.Contains(err.Error(), a.Self().Address+": the connection was closed without an answer, as by a node that has certificates") {
+	if err := reach(plain, a); err == nil || !strings.Contains(err.Error(), a.Self().Address+": connection closed without an answer; the peer may require TLS") {
 		t.Errorf("plaintext dial to a TLS node: got %v, want a hint that the peer uses TLS", err)
 	}
 	if err := reach(foreign, a); err == nil || !strings.Contains(err.Error(), "TLS with "+a.Self().Address) {
@@ -182,7 +182,7 @@ func TestCertificateReloadRejectsInvalidFiles(t *testing.T) {
 		if now, _ := k.current(); now != good {
 			t.Errorf("%s: the invalid certificate was loaded", name)
 		}
-		if !strings.Contains(log.String(), "of no use") {
+		if !strings.Contains(log.String(), "failed to reload") {
 			t.Errorf("%s: log = %q, want a report of the invalid certificate", name, &log)
 		}
 		k.node = "1"

@@ -56,7 +56,7 @@ type State struct {
 	policies pmap.Map[*kernel.Policy] // by tenant, sort, name
 
 	nodes   pmap.Map[*Node]        // by id
-	removed pmap.Map[*RemovedNode] // by Raft name
+	removed pmap.Map[*RemovedNode] // by Raft ID
 
 	calls calls
 }
