@@ -171,7 +171,7 @@ func TestCorruptCheckpoints(t *testing.T) {
 	}
 	a.must(n.Run(), "start with corrupt checkpoints")
 	a.hasAll(n, records)
-	if len(quarantineDirs(t, n)) == 0 && strings.Contains(n.Output(), "a damaged checkpoint is set aside") {
+	if len(quarantineDirs(t, n)) == 0 && strings.Contains(n.Output(), "set a corrupt checkpoint aside") {
 		t.Log("its log still began where no checkpoint is needed")
 		return
 	}

@@ -73,9 +73,9 @@ func TestFetchAroundCorruption(t *testing.T) {
 	}
 	reader := b.DialKafka(t, kgo.ConsumeTopics("log"), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()))
 	rest(t, count, offsets(t, reader, count-len(lost)))
-	expectMetrics(t, b, `trivium_log_damaged_records{first="10",last="12",partition="0",topic_id="`+corruptTopicID(t, b)+`"} 3`,
-		`trivium_log_damaged_records{first="40",last="40",partition="0",topic_id="`+corruptTopicID(t, b)+`"} 1`, "trivium_log_reads_around_damage_total")
-	if out := b.Output(); !strings.Contains(out, "records are lost to damage on disk") {
+	expectMetrics(t, b, `trivium_log_corrupt_records{first="10",last="12",partition="0",topic_id="`+corruptTopicID(t, b)+`"} 3`,
+		`trivium_log_corrupt_records{first="40",last="40",partition="0",topic_id="`+corruptTopicID(t, b)+`"} 1`, "trivium_log_corruption_skips_total")
+	if out := b.Output(); !strings.Contains(out, "records lost to disk corruption") {
 		t.Errorf("log does not report the lost records:\n%s", out)
 	}
 }

@@ -103,7 +103,7 @@ func TestRecoverLog(t *testing.T) {
 	b := filled(t, count)
 	log := files(t, b, "wal/*.wal")
 	flipAt(t, log[0], string(numbered(bad, false)))
-	expectStartRefused(t, b, filepath.Base(log[0]), "damaged", "trivium recover --check")
+	expectStartRefused(t, b, filepath.Base(log[0]), "corrupt", "trivium recover --check")
 	out := recovers(t, b, filepath.Base(log[0]), "messages and sessions: entries ")
 	if strings.Contains(out, "catalog (") {
 		t.Errorf("the catalog has lost something:\n%s", out)

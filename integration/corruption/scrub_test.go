@@ -23,7 +23,7 @@ func TestScrub(t *testing.T) {
 		text := metrics(t, b)
 		return strings.Contains(text, pass) && !strings.Contains(text, pass+"0") && !strings.Contains(text, `trivium_log_scrub_bytes_total{placement="durable"} 0`)
 	})
-	expectMetrics(t, b, `trivium_log_scrub_damaged_segments{placement="durable"} 0`)
+	expectMetrics(t, b, `trivium_log_scrub_corrupt_segments{placement="durable"} 0`)
 	if code := b.Stop(); code != 0 {
 		t.Fatalf("exit code %d\n%s", code, b.Output())
 	}
@@ -34,12 +34,12 @@ func TestScrub(t *testing.T) {
 
 	b.Run()
 	harness.Wait(t, harness.Timeout, "corruption to be detected", func() bool {
-		return strings.Contains(metrics(t, b), `trivium_log_scrub_damaged_segments{placement="durable"} 1`) &&
-			strings.Contains(metrics(t, b), `trivium_log_damaged_records{first="40"`)
+		return strings.Contains(metrics(t, b), `trivium_log_scrub_corrupt_segments{placement="durable"} 1`) &&
+			strings.Contains(metrics(t, b), `trivium_log_corrupt_records{first="40"`)
 	})
-	expectMetrics(t, b, `trivium_log_damaged_records{first="10",last="12",partition="0",topic_id="`+corruptTopicID(t, b)+`"} 3`,
-		`trivium_log_damaged_records{first="40",last="40",partition="0",topic_id="`+corruptTopicID(t, b)+`"} 1`)
-	for _, want := range []string{"the scrub has found a damaged segment", "records are lost to damage on disk"} {
+	expectMetrics(t, b, `trivium_log_corrupt_records{first="10",last="12",partition="0",topic_id="`+corruptTopicID(t, b)+`"} 3`,
+		`trivium_log_corrupt_records{first="40",last="40",partition="0",topic_id="`+corruptTopicID(t, b)+`"} 1`)
+	for _, want := range []string{"scrub found a corrupt segment", "records lost to disk corruption"} {
 		if out := b.Output(); !strings.Contains(out, want) {
 			t.Errorf("the log lacks %q:\n%s", want, out)
 		}

@@ -78,7 +78,7 @@ func (n *Source) Write(ctx context.Context, order kernel.BackupRequest) (kernel.
 		return b.report, err
 	}
 	n.Log.Info().Str("to", order.Dir).Int("files", b.report.Files).Int64("bytes", b.report.Bytes).Int64("linked", b.report.Linked).
-		Stringer("took", b.report.Took).Strs("damaged", b.report.Damaged).Msg("backup complete")
+		Stringer("took", b.report.Took).Strs("corrupt", b.report.Damaged).Msg("backup complete")
 	return b.report, nil
 }
 

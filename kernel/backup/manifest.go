@@ -83,7 +83,7 @@ func readManifest(fsys vfs.FS, dir string) (*backupManifest, error) {
 	line, rest, _ := bytes.Cut(data, []byte("\n"))
 	sum := sha256.Sum256(line)
 	if string(rest) != hex.EncodeToString(sum[:])+"\n" {
-		return nil, fmt.Errorf("%s: %w: %s is damaged", dir, ErrBackup, manifestName)
+		return nil, fmt.Errorf("%s: %w: %s is corrupt", dir, ErrBackup, manifestName)
 	}
 	m := new(backupManifest)
 	if err := json.Unmarshal(line, m); err != nil {

@@ -150,8 +150,8 @@ func (o *coordinatorSets) close() {
 }
 
 const (
-	tenurePrefix  = "c/"
-	tenureVersion = 1
+	tenurePrefix            = "c/"
+	coordinatorEpochVersion = 1
 	// tenureWait bounds the writing of a change.
 	tenureWait = 2 * time.Second
 )
@@ -245,7 +245,7 @@ func (t *coordinatorSet) next(nodes []string) (last uint64, list []CoordinatorEp
 func tenureKey(p kernel.Protocol) []byte { return []byte(tenurePrefix + string(p)) }
 
 func appendTenures(b []byte, last uint64, list []CoordinatorEpoch) []byte {
-	b = codec.AppendUint(append(b, tenureVersion), last)
+	b = codec.AppendUint(append(b, coordinatorEpochVersion), last)
 	b = codec.AppendUint(b, uint64(len(list)))
 	for _, t := range list {
 		b = codec.AppendUint(codec.AppendString(b, t.Node), t.Number)
@@ -262,7 +262,7 @@ func (t *coordinatorSet) load(g *placement.Group, p kernel.Protocol) error {
 	t.last, t.list = 0, nil
 	if value != nil {
 		r := codec.Reader{B: value}
-		if v := r.Byte(); r.Err() == nil && v != tenureVersion {
+		if v := r.Byte(); r.Err() == nil && v != coordinatorEpochVersion {
 			return fmt.Errorf("unknown version %d of the coordinator set", v)
 		}
 		t.last = r.Uint()

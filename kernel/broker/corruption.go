@@ -112,7 +112,7 @@ func (d *damages) collect(ch chan<- prometheus.Metric) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	for _, r := range d.list {
-		ch <- prometheus.MustNewConstMetric(descDamaged, prometheus.GaugeValue, float64(r.last-r.first+1),
+		ch <- prometheus.MustNewConstMetric(descCorrupt, prometheus.GaugeValue, float64(r.last-r.first+1),
 			r.topic.String(), strconv.Itoa(int(r.partition)), strconv.FormatInt(r.first, 10), strconv.FormatInt(r.last, 10))
 	}
 	ch <- prometheus.MustNewConstMetric(descPassed, prometheus.CounterValue, float64(d.skipped.Load()))

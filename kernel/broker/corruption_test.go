@@ -47,7 +47,7 @@ func TestCorruptionIsReported(t *testing.T) {
 	}
 	ch := make(chan prometheus.Metric, 2)
 	d.collect(ch)
-	if m := (<-ch).Desc(); m != descDamaged || d.list[0].first != 10 {
+	if m := (<-ch).Desc(); m != descCorrupt || d.list[0].first != 10 {
 		t.Fatal(m, d.list)
 	}
 	for i := range int64(2 * damagedRanges) {

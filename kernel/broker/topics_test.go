@@ -45,18 +45,18 @@ func TestDeleteTopicInUse(t *testing.T) {
 		t.Fatal(err)
 	}
 	subscribe(t, s, "$share/news/news", 1)
-	refused("a queue that has consumers")
+	refused("a queue with consumers")
 	s.Detach(time.Hour)
-	refused("a queue that has consumers")
+	refused("a queue with consumers")
 	s, _ = attach(t, connect(t, b), "reader", false, time.Hour)
 	gone("$share/news/news", s)
 	declare(t, c, QueueSpec{Name: "news", Durable: true})
 	m, in := consume(t, c, "news", kernel.ConsumerOptions{}, 10)
-	refused("a queue that has consumers")
+	refused("a queue with consumers")
 	publisher(t, c).topic("news", "x")
 	in.wait(t, 1)
 	m.Leave()
-	refused("not settled")
+	refused("unacknowledged messages")
 	if _, err := c.PurgeQueue(soon(t), "news"); err != nil {
 		t.Fatal(err)
 	}

@@ -24,12 +24,12 @@ import (
 const scratchDir = "recover.tmp"
 
 // ErrDamaged: Recover found damage.
-var ErrDamaged = errors.New("the data directory is damaged")
+var ErrDamaged = errors.New("the data directory is corrupt")
 
 // ErrMember means that a cluster member should be rebuilt from its peers instead of
 // discarding data.
 var ErrMember = errors.New("the node is a cluster member and can get its data back from the other nodes: run " +
-	"`trivium cluster remove NODE` at one of them, then start it with an empty data directory and --join (cluster.rejoin auto does that for a damaged log or checkpoint)")
+	"`trivium cluster remove NODE` at one of them, then start it with an empty data directory and --join (cluster.rejoin auto does that for a corrupt log or checkpoint)")
 
 // NeedsRecovery reports whether err indicates corrupt or missing data.
 func NeedsRecovery(err error) bool {
@@ -210,7 +210,7 @@ func (r *recovery) log(base map[uint32]uint64) (err error) {
 		if len(lost) == 0 {
 			lost = append(lost, "any entries in the corrupt range")
 		}
-		r.found(loss.File, fmt.Sprintf("damaged at %d: %v", loss.Offset, err), strings.Join(lost, "; "))
+		r.found(loss.File, fmt.Sprintf("corrupt at %d: %v", loss.Offset, err), strings.Join(lost, "; "))
 	default:
 		return err
 	}
@@ -375,7 +375,7 @@ func (r *recovery) report(found []Finding) error {
 	var text strings.Builder
 	fmt.Fprintf(&text, "trivium recover, %s\n", r.now.UTC().Format(time.RFC3339))
 	for _, f := range found {
-		fmt.Fprintf(&text, "\n%s\n  damage: %s\n  lost:   %s\n", f.File, f.What, orNothing(f.Lost))
+		fmt.Fprintf(&text, "\n%s\n  error: %s\n  lost:  %s\n", f.File, f.What, orNothing(f.Lost))
 	}
 	f, err := r.fs.Create(path.Join(r.out.Aside, "report.txt"))
 	if err != nil {

@@ -104,14 +104,14 @@ func (r *Rejoin) Previous() *cluster.Former {
 func (r *Rejoin) Complete(fsys vfs.FS, dir string, file Identity) error {
 	aside := path.Join(dir, r.Aside)
 	if err := fsys.MkdirAll(aside); err != nil {
-		return fmt.Errorf("set the damaged data aside: %w", err)
+		return fmt.Errorf("quarantine corrupt data: %w", err)
 	}
 	if err := copyFile(fsys, path.Join(dir, NodeFileName), path.Join(aside, NodeFileName)); err != nil {
-		return fmt.Errorf("set the damaged data aside: %w", err)
+		return fmt.Errorf("quarantine corrupt data: %w", err)
 	}
 	for _, sub := range []string{WALDir, CatalogDir, StoreDir} { // the WAL first: the node cannot start without it
 		if err := moveTree(fsys, path.Join(dir, sub), path.Join(aside, sub)); err != nil {
-			return fmt.Errorf("set the damaged data aside: %w", err)
+			return fmt.Errorf("quarantine corrupt data: %w", err)
 		}
 	}
 	if err := fsys.SyncDir(aside); err != nil {

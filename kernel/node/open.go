@@ -211,7 +211,7 @@ func (n *Node) resumeRejoin(fsys vfs.FS, dir string) error {
 	case !n.cfg.Cluster.Rejoin:
 		return nil
 	}
-	n.log.Warn().Str("damage", r.Found).Str("was", r.Former.Raft).Str("is", r.Raft).Msg("local data is corrupt; rejoining the cluster as an empty node; " +
+	n.log.Warn().Str("corruption", r.Found).Str("was", r.Former.Raft).Str("is", r.Raft).Msg("local data is corrupt; rejoining the cluster as an empty node; " +
 		"local files stay untouched until the node is admitted")
 	n.rejoin = r
 	n.Identity = datadir.Identity{Format: datadir.FormatVersion, Node: n.Identity.Node, Raft: r.Raft, Incarnation: r.Incarnation}

@@ -146,7 +146,7 @@ func (b *Backup) Check(f BackupFile, pace func(bytes int) error) error {
 }
 
 // ErrDamagedSegment: see Backup.Check.
-var ErrDamagedSegment = errors.New("placement: a segment is damaged")
+var ErrDamagedSegment = errors.New("placement: corrupt segment")
 
 // Close releases the files.
 func (b *Backup) Close() {

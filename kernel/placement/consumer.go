@@ -130,7 +130,7 @@ func (m *Consumer) withdrawn(max int) int {
 type deliverResult uint8
 
 const (
-	handTaken       deliverResult = iota
+	deliverTaken    deliverResult = iota
 	deliverDeferred               // the receiver withdrew its credit
 	deliverStopped
 )
@@ -146,7 +146,7 @@ func (m *Consumer) deliver(batch []kernel.Delivery, bytes int) deliverResult {
 		return deliverDeferred
 	}
 	m.to.Deliver(batch)
-	return handTaken
+	return deliverTaken
 }
 
 // admits consults the receiver if it is a kernel.FlowController.
@@ -235,7 +235,7 @@ func (m *Consumer) SetSharedPrefetch(pool *kernel.SharedPrefetch, held func() in
 			return
 		}
 		m.remaining = sh.group.Credit(m.id)
-		sh.group.Grant(m.id, -m.remaining) //nolint:errcheck // it is a member
+		sh.group.Grant(m.id, -m.remaining) //nolint:errcheck // the consumer is known to the group
 		m.shard.joinPrefetch(m, pool)
 		pool.Add(held())
 		m.shard.queue(sh)
@@ -277,7 +277,7 @@ func (s *shard) lend(sh *shareGroup) {
 		m.got, m.canceled = 0, 0
 		m.lent = m.units.Take(m, min(m.remaining, each))
 		if m.lent > 0 {
-			sh.group.Grant(m.id, m.lent) //nolint:errcheck // it is a member
+			sh.group.Grant(m.id, m.lent) //nolint:errcheck // the consumer is known to the group
 		}
 	}
 }
@@ -286,7 +286,7 @@ func (s *shard) lend(sh *shareGroup) {
 func (s *shard) repay(sh *shareGroup) {
 	for _, m := range sh.prefetchers {
 		if left := sh.group.Credit(m.id); left > 0 {
-			sh.group.Grant(m.id, -left) //nolint:errcheck // it is a member
+			sh.group.Grant(m.id, -left) //nolint:errcheck // the consumer is known to the group
 		}
 		m.remaining -= m.got + m.canceled
 		more := m.lent > 0 && m.got == m.lent && m.remaining > 0 && sh.group.Ready() > 0

@@ -10,8 +10,8 @@ import (
 )
 
 const (
-	damageTries = 3  // how often damaged records are read, a tick apart, before they are skipped
-	badRanges   = 16 // ranges remembered per window
+	corruptionRetries = 3  // how often damaged records are read, a tick apart, before they are skipped
+	badRanges         = 16 // ranges remembered per window
 )
 
 // Damage is offsets of a partition that cannot be read.
@@ -47,7 +47,7 @@ func (s *shard) unreadable(sh *shareGroup, m *Consumer, w *window, next, last in
 	if b.tries == 0 || b.tick != s.ticks {
 		b.tries, b.tick = b.tries+1, s.ticks
 	}
-	if damaged && (b.from <= b.last || b.tries >= damageTries || isPermanent(cause) && w.part.log.SoleReplica()) {
+	if damaged && (b.from <= b.last || b.tries >= corruptionRetries || isPermanent(cause) && w.part.log.SoleReplica()) {
 		s.skip(sh, w, b, next, cause)
 		return end + 1
 	}
@@ -58,7 +58,7 @@ func (s *shard) unreadable(sh *shareGroup, m *Consumer, w *window, next, last in
 	if b.tries == 1 && !errors.Is(cause, log.ErrDropped) {
 		s.log.Warn().Err(cause).Uint64("partition", uint64(w.part.id)).Int64("offset", next).Msg("failed to read records; delivery is paused and will be retried")
 	}
-	sh.blocked = b.tries <= damageTries
+	sh.blocked = b.tries <= corruptionRetries
 	if !sh.stalled {
 		sh.stalled = true
 		s.stalled = append(s.stalled, sh)

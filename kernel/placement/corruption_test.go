@@ -129,15 +129,15 @@ func TestReadRetriesCountPerRange(t *testing.T) {
 	sh := g.fsm.share(id)
 	sh.topic.shard.call(func() {
 		s, w := sh.topic.shard, sh.window(0)
-		for try := 1; try <= damageTries; try++ {
+		for try := 1; try <= corruptionRetries; try++ {
 			s.ticks++
 			for range 2 {
 				for _, r := range [][2]int64{{10, 19}, {50, 59}} {
 					cause := &log.CorruptionError{First: r[0], Last: r[1], Err: errors.New("flipped")}
 					next := s.unreadable(sh, m, w, r[0], r[1]-5, cause, 0)
-					if want := r[1] - 4; try < damageTries && next != want {
+					if want := r[1] - 4; try < corruptionRetries && next != want {
 						t.Errorf("attempt %d: next offset = %d, want %d", try, next, want)
-					} else if try == damageTries && next != r[1]+1 {
+					} else if try == corruptionRetries && next != r[1]+1 {
 						t.Errorf("last attempt: next offset = %d, want %d", next, r[1]+1)
 					}
 				}

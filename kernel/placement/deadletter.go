@@ -13,9 +13,9 @@ import (
 
 // Per-group limits on waiting and in-flight dead letters.
 const (
-	maxGraves            = 1 << 16
-	burialLength         = 256
-	deadLetterBatchBytes = 1 << 20 // the last record may exceed it
+	maxPendingDeadLetters = 1 << 16
+	deadLetterBatchLength = 256
+	deadLetterBatchBytes  = 1 << 20 // the last record may exceed it
 )
 
 // DeadLetter is a record to be dead-lettered.
@@ -140,7 +140,7 @@ func (s *shard) sendDeadLetters(sh *shareGroup) {
 func (s *shard) readDeadLetters(sh *shareGroup) (letters []DeadLetter, pending []pendingDeadLetter) {
 	bytes, taken := 0, 0
 	for _, g := range sh.deadLetters {
-		if len(letters) == burialLength || bytes >= deadLetterBatchBytes {
+		if len(letters) == deadLetterBatchLength || bytes >= deadLetterBatchBytes {
 			break
 		}
 		w := sh.window(g.partition)
@@ -316,7 +316,7 @@ func (sh *shareGroup) deadLetterCapacity() int64 {
 	if !sh.policy.DeadLetter {
 		return math.MaxInt64
 	}
-	return max(0, maxGraves-sh.waitingDead())
+	return max(0, maxPendingDeadLetters-sh.waitingDead())
 }
 
 // FlushDeadLetters waits for a group's pending dead letters before its deletion,

@@ -41,7 +41,7 @@ func (s *shard) deliver(sh *shareGroup, m *Consumer, runs []sharegroup.Run, now 
 			return
 		case deliverDeferred:
 			runs = append(s.unread(part), runs...)
-		case handTaken:
+		case deliverTaken:
 			s.delivered(sh, m, part, now)
 		}
 	}
@@ -192,7 +192,7 @@ func (s *shard) expire(sh *shareGroup, m *Consumer, w *window, offset int64, now
 	}
 	s.countDead(sh, kernel.DiscardExpired, 1)
 	if !m.pull {
-		sh.group.Grant(m.id, 1) //nolint:errcheck // it is a member
+		sh.group.Grant(m.id, 1) //nolint:errcheck // the consumer is known to the group
 		s.queue(sh)
 	}
 }

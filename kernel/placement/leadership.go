@@ -165,7 +165,7 @@ func (g *Group) lease() int64 {
 func (s *shard) cancelDelivery(sh *shareGroup, m *Consumer, runs []sharegroup.Run, now int64) {
 	s.settleRuns(sh, m, runs, sharegroup.Release, now)
 	if !m.pull {
-		sh.group.Grant(m.id, records(runs)) //nolint:errcheck // it is a member
+		sh.group.Grant(m.id, records(runs)) //nolint:errcheck // the consumer is known to the group
 	}
 }
 

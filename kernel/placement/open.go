@@ -94,9 +94,9 @@ func openState(cfg Config) (*Group, *checkpoint.Store, checkpoint.Meta, error) {
 	}
 	m.logRef.Store(m.log)
 	for _, missing := range m.log.Missing() {
-		text := "a segment file is missing or damaged: its records cannot be read"
+		text := "a segment file is missing or corrupt; its records cannot be read"
 		if !sole && cfg.Raft.Source != nil {
-			text = "a segment file is missing or damaged: it is fetched from another replica"
+			text = "a segment file is missing or corrupt; fetching it from another replica"
 		}
 		cfg.Logger.Error().Err(missing.Err).Str("segment", log.SegmentName(missing.ID)).Msg(text)
 	}

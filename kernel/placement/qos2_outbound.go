@@ -199,7 +199,7 @@ func (s *shard) closeSessionHolder(sh *shareGroup, session string, always bool) 
 		return
 	}
 	delete(sh.sessionHolders, session)
-	sh.group.Leave(id, true) //nolint:errcheck // it is a member
+	sh.group.Leave(id, true) //nolint:errcheck // the consumer is known to the group
 	if len(sh.consumers) == 0 {
 		sh.group.Exact()
 	}
@@ -399,7 +399,7 @@ func (s *shard) onAbandoned(sh *shareGroup, at kernel.RecordID, o *abandonedDeli
 func (s *shard) rejectAbandoned(sh *shareGroup, at kernel.RecordID, o *abandonedDelivery) {
 	w := sh.window(at.Partition)
 	if w == nil || w.Settled(at.Offset) {
-		s.endOrphan(o)
+		s.endAbandoned(o)
 		return
 	}
 	to := s.sessionHolder(sh, "") // the holder for abandoned records
@@ -413,7 +413,7 @@ func (s *shard) rejectAbandoned(sh *shareGroup, at kernel.RecordID, o *abandoned
 	s.closeSessionHolder(sh, "", false)
 }
 
-func (s *shard) endOrphan(o *abandonedDelivery) {
+func (s *shard) endAbandoned(o *abandonedDelivery) {
 	if !o.rejected {
 		o.rejected = true
 		s.qos2Ops = appendPinRun(s.qos2Ops, o.name, 1, appendPinOp(nil, opComplete, o.id))
@@ -427,7 +427,7 @@ func (s *shard) endSettledAbandoned(sh *shareGroup, w *window) {
 	}
 	for _, at := range sortedIDs(sh.abandoned) {
 		if at.Partition == w.part.index && w.Settled(at.Offset) {
-			s.endOrphan(sh.abandoned[at])
+			s.endAbandoned(sh.abandoned[at])
 		}
 	}
 }

@@ -245,7 +245,7 @@ func (s *shard) processRequests(m *Consumer, now int64) {
 		m.addDebt(-left)
 	}
 	if credit != 0 {
-		sh.group.Grant(m.id, credit) //nolint:errcheck // it is a member
+		sh.group.Grant(m.id, credit) //nolint:errcheck // the consumer is known to the group
 	}
 	s.queue(sh)
 }
@@ -665,7 +665,7 @@ func (s *shard) leave(m *Consumer) {
 	}
 	s.processRequests(m, s.clock.mono()) // it may have acked since this step began
 	s.leavePrefetch(m)
-	sh.group.Leave(m.id, true) //nolint:errcheck // it is a member
+	sh.group.Leave(m.id, true) //nolint:errcheck // the consumer is known to the group
 	delete(sh.consumers, m.id)
 	delete(sh.stale, m.id)
 	s.closeSessionHolder(sh, m.session, false)
@@ -686,7 +686,7 @@ func (s *shard) stopMember(m *Consumer) {
 	if sh := m.share; !sh.gone && sh.consumers[m.id] == m {
 		s.processRequests(m, s.clock.mono())
 		s.leavePrefetch(m)
-		sh.group.Stop(m.id) //nolint:errcheck // it is a member
+		sh.group.Stop(m.id) //nolint:errcheck // the consumer is known to the group
 		s.queue(sh)
 		sh.publish()
 	}
