@@ -90,5 +90,13 @@ bench-cluster: build ## compare three nodes with three RabbitMQ nodes
 scale: build ## memory, files and restarts with large backlogs, many queues, connections, retained messages
 	$(GO) run ./integration/bench/scale -bin $(BIN) $(SCALE)
 
+.PHONY: dist test-dist
+dist: ## build archives, Debian packages and checksums in dist/ for PLATFORMS (default: Linux and macOS, amd64 and arm64)
+	VERSION='$(VERSION)' LDFLAGS='$(LDFLAGS)' sh cmd/trivium/deploy/dist.sh
+
+test-dist: ## build the Debian package, install it on this machine, start its broker and remove it; needs root
+	PLATFORMS=linux/$$($(GO) env GOARCH) $(MAKE) dist
+	$(GO) test -count=1 -run '^TestDebianPackage$$' ./integration/deploy -deb "$$PWD"/dist/*.deb
+
 clean: ## remove build output
-	rm -rf bin integration/clients/node_modules
+	rm -rf bin dist integration/clients/node_modules

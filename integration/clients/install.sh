@@ -30,6 +30,13 @@ if [ -n "$missing" ]; then
 	fi
 fi
 
+# Debian has no Helm package. integration/deploy also looks in this directory.
+helm=${XDG_CACHE_HOME:-$HOME/.cache}/trivium/helm
+if ! command -v helm >/dev/null 2>&1 && [ ! -x "$helm/bin/helm" ]; then
+	micromamba create -q -y -p "$helm" -c conda-forge kubernetes-helm >/dev/null ||
+		echo "clients: install helm, or micromamba to get it from conda-forge" >&2
+fi
+
 if command -v npm >/dev/null 2>&1; then
 	[ -d node_modules/mqtt ] && [ -d node_modules/amqplib ] && [ -d node_modules/kafkajs ] ||
 		npm install --silent --no-audit --no-fund || echo "clients: npm install failed" >&2

@@ -107,7 +107,7 @@ func (b *job) prepare() error {
 	if err := b.fs.MkdirAll(dir); err != nil {
 		return kernel.Errorf(kernel.CodeInvalid, "directory", dir, "%v", err)
 	}
-	names, err := b.fs.List(dir)
+	names, err := datadir.Contents(b.fs, dir)
 	if err != nil {
 		return kernel.Errorf(kernel.CodeInvalid, "directory", dir, "%v", err)
 	}

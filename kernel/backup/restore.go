@@ -74,7 +74,7 @@ func Restore(fsys vfs.FS, from, dir, nodeID string) (Restored, error) {
 
 // checkEmpty returns an error if dir contains anything but the lock file.
 func checkEmpty(fsys vfs.FS, dir string) error {
-	names, err := fsys.List(dir)
+	names, err := datadir.Contents(fsys, dir)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("data directory: %w", err)
 	}

@@ -6,6 +6,7 @@ import (
 	"io"
 	"io/fs"
 	"path"
+	"slices"
 	"strings"
 	"time"
 
@@ -490,9 +491,16 @@ func moveTree(fsys vfs.FS, from, to string) error {
 	return fsys.Remove(from)
 }
 
-// ClearDir removes the contents of a directory.
-func ClearDir(fsys vfs.FS, dir string) error {
+// Contents lists a directory without lost+found, which exists on any freshly formatted
+// ext4 volume and belongs to root.
+func Contents(fsys vfs.FS, dir string) ([]string, error) {
 	names, err := fsys.List(dir)
+	return slices.DeleteFunc(names, func(name string) bool { return name == "lost+found" }), err
+}
+
+// ClearDir removes the [Contents] of a directory.
+func ClearDir(fsys vfs.FS, dir string) error {
+	names, err := Contents(fsys, dir)
 	for _, name := range names {
 		full := path.Join(dir, name)
 		if _, no := fsys.List(full); no == nil {

@@ -3,7 +3,6 @@ package vfs
 import (
 	"errors"
 	"io"
-	"math"
 	"os"
 
 	"golang.org/x/sys/unix"
@@ -87,19 +86,6 @@ func preallocate(f *os.File, size int64) error {
 		return writeZeros(f, size)
 	}
 	return err
-}
-
-// volume returns the available and total bytes of the volume of dir.
-func volume(dir string) (free, size int64, err error) {
-	var st unix.Statfs_t
-	for {
-		err := unix.Statfs(dir, &st)
-		if errors.Is(err, unix.EINTR) {
-			continue
-		}
-		most := math.MaxInt64 / uint64(max(st.Bsize, 1))
-		return int64(min(st.Bavail, most)) * st.Bsize, int64(min(st.Blocks, most)) * st.Bsize, err
-	}
 }
 
 func control(f *os.File, op string, call func(fd int) error) error {

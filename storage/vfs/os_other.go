@@ -2,10 +2,7 @@
 
 package vfs
 
-import (
-	"math"
-	"os"
-)
+import "os"
 
 // writevAt writes one buffer after the other.
 func writevAt(f *os.File, bufs [][]byte, off int64) (int, error) {
@@ -23,5 +20,3 @@ func writevAt(f *os.File, bufs [][]byte, off int64) (int, error) {
 func datasync(f *os.File) error { return f.Sync() }
 
 func preallocate(f *os.File, size int64) error { return writeZeros(f, size) }
-
-func volume(string) (free, size int64, err error) { return math.MaxInt64, math.MaxInt64, nil }

@@ -31,7 +31,7 @@ const (
 func (a *app) clusterCerts() *cobra.Command {
 	var out string
 	var days, caDays int
-	var renew bool
+	var renew, keep bool
 	cmd := &cobra.Command{
 		Use: "certs --out DIR NODE[=HOST,...]...", Short: "Create TLS certificates for cluster nodes",
 		Long: "Create the TLS certificates that nodes need to communicate over a network. The command works\n" +
@@ -47,17 +47,18 @@ func (a *app) clusterCerts() *cobra.Command {
 			return nil
 		},
 		RunE: func(_ *cobra.Command, args []string) error {
-			return a.makeCerts(out, args, time.Duration(days)*24*time.Hour, time.Duration(caDays)*24*time.Hour, renew)
+			return a.makeCerts(out, args, time.Duration(days)*24*time.Hour, time.Duration(caDays)*24*time.Hour, renew, keep)
 		},
 	}
 	cmd.Flags().StringVar(&out, "out", "", "`directory` to write to")
 	cmd.Flags().IntVar(&days, "days", 825, "validity of the node certificates, in days")
 	cmd.Flags().IntVar(&caDays, "ca-days", 3650, "validity of a newly created CA, in days")
 	cmd.Flags().BoolVar(&renew, "renew", false, "replace existing node certificates using the directory's CA; running nodes reload them")
+	cmd.Flags().BoolVar(&keep, "keep", false, "skip nodes that already have a certificate instead of failing")
 	return cmd
 }
 
-func (a *app) makeCerts(dir string, args []string, life, caLife time.Duration, renew bool) error {
+func (a *app) makeCerts(dir string, args []string, life, caLife time.Duration, renew, keep bool) error {
 	if life <= 0 || caLife <= 0 {
 		return usage("--days and --ca-days must be positive")
 	}
@@ -72,6 +73,9 @@ func (a *app) makeCerts(dir string, args []string, life, caLife time.Duration, r
 			return usage("node %s is listed twice", node)
 		}
 		if _, err := os.Stat(filepath.Join(dir, node+".pem")); err == nil && !renew {
+			if keep {
+				continue
+			}
 			return usage("%s already exists; use --renew to replace it", filepath.Join(dir, node+".pem"))
 		}
 		nodes[node], order = names, append(order, node)

@@ -2,9 +2,10 @@ package cli
 
 import (
 	"encoding/json"
-	"time"
 
 	"github.com/spf13/cobra"
+
+	"github.com/trivium-mq/trivium/kernel"
 )
 
 func (a *app) topicCommand() *cobra.Command {
@@ -17,9 +18,9 @@ func (a *app) topicCommand() *cobra.Command {
 		case "forever":
 			body["retention_ms"] = -1
 		default:
-			d, err := time.ParseDuration(retention)
+			d, err := kernel.ParseDuration(retention)
 			if err != nil || d < 0 {
-				return usage("--retention must be a duration such as 36h, 0 or forever, not %q", retention)
+				return usage("--retention must be a duration such as 36h or 7d, 0 or forever, not %q", retention)
 			}
 			body["retention_ms"] = d.Milliseconds()
 		}

@@ -221,7 +221,7 @@ func TestBytes(t *testing.T) {
 			t.Errorf("size %q after a round trip: got %q, want %q", text, got, want)
 		}
 	}
-	for _, text := range []string{"", "-1", "1MB", "9999999TiB", "x"} {
+	for _, text := range []string{"", "-1", "1.5", "9999999TiB", "x"} {
 		var b Bytes
 		if err := b.UnmarshalText([]byte(text)); err == nil {
 			t.Errorf("size %q parsed as %d, want an error", text, b)
@@ -239,7 +239,7 @@ func TestSizesAndDurationsHaveUnits(t *testing.T) {
 		case Bytes:
 			sizes++
 			good["1024KiB"], good["1MiB"], good["1048576"] = "1MiB", "1MiB", "1MiB"
-			bad = append(bad, "1MB", "1m", "1KiBs", "5s")
+			bad = append(bad, "1XB", "1m", "1KiBs", "5s")
 		case time.Duration:
 			durations++
 			good["5"], good["5s"], good["5000ms"] = "5s", "5s", "5s"
@@ -330,5 +330,35 @@ func TestWebOrigins(t *testing.T) {
 		if len(problems) != 1 || problems[0].Setting != "mqtt.ws_origins" || !strings.Contains(problems[0].Text, bad) {
 			t.Errorf("origin %q: got problems %v, want one for mqtt.ws_origins that quotes the value", bad, problems)
 		}
+	}
+}
+
+func TestKubernetesAndRabbitMQUnits(t *testing.T) {
+	l, err := Load(&Flags{}, []string{"TRIVIUM_MEMORY_LIMIT=2Gi", "TRIVIUM_RETENTION_BUDGET=2GB", "TRIVIUM_DISK_LOW=1.5GiB", "TRIVIUM_BACKLOG_AGE=7d"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	for name, want := range map[string]string{"memory.limit": "2GiB", "retention.budget": "1953125KiB", "disk.low": "1536MiB", "backlog.age": "168h0m0s"} {
+		if got := format(l.byName[name].field); got != want {
+			t.Errorf("%s: got %s, want %s", name, got, want)
+		}
+	}
+}
+
+func TestKubernetesServiceVariablesAreIgnored(t *testing.T) {
+	var environ []string
+	for _, service := range []string{"TRIVIUM", "TRIVIUM_AMQP", "TRIVIUM_EU_1"} {
+		for _, v := range []string{
+			"SERVICE_HOST=10.0.0.1", "SERVICE_PORT=5672", "SERVICE_PORT_KAFKA_TLS=9093", "PORT=tcp://10.0.0.1:5672",
+			"PORT_5672_TCP=tcp://10.0.0.1:5672", "PORT_5672_TCP_PROTO=tcp", "PORT_5672_TCP_PORT=5672", "PORT_5672_TCP_ADDR=10.0.0.1",
+		} {
+			environ = append(environ, service+"_"+v)
+		}
+	}
+	if _, err := Load(&Flags{}, environ); err != nil {
+		t.Errorf("Load with Service variables: got %v, want no error", err)
+	}
+	if _, err := Load(&Flags{}, []string{"TRIVIUM_AMQP_PORT=5673"}); err == nil {
+		t.Error("Load with TRIVIUM_AMQP_PORT=5673: got no error, want an unknown setting")
 	}
 }

@@ -6,6 +6,7 @@ import (
 	"io"
 	"os"
 	"reflect"
+	"regexp"
 	"strings"
 
 	"github.com/spf13/pflag"
@@ -214,6 +215,10 @@ func scalar(n *yaml.Node) (string, error) {
 	return "", errors.New("must be a value or a list")
 }
 
+// serviceVariable matches the NAME=VALUE pairs that Kubernetes injects for each Service in
+// the namespace. They have our prefix if the Service's name starts with "trivium".
+var serviceVariable = regexp.MustCompile(`^\w+_(SERVICE_HOST=|SERVICE_PORT(_\w+)?=|PORT=(tcp|udp|sctp)://|PORT_\d+_(TCP|UDP|SCTP)(_PROTO|_PORT|_ADDR)?=)`)
+
 // loadEnv applies TRIVIUM_SECTION_KEY variables. An unknown variable with the prefix is an
 // error, so that typos are noticed.
 func (l *Loaded) loadEnv(environ []string, p *problems) {
@@ -229,7 +234,9 @@ func (l *Loaded) loadEnv(environ []string, p *problems) {
 		}
 		s, ok := byEnv[name]
 		if !ok {
-			p.at("environment", "", "unknown setting %s", name)
+			if !serviceVariable.MatchString(kv) {
+				p.at("environment", "", "unknown setting %s", name)
+			}
 			continue
 		}
 		if err := s.set(value, FromEnv, name); err != nil {

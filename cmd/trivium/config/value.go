@@ -6,9 +6,14 @@ import (
 	"net"
 	"net/netip"
 	"reflect"
+	"regexp"
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/dustin/go-humanize"
+
+	"github.com/trivium-mq/trivium/kernel"
 )
 
 // off is the address that disables a listener.
@@ -66,7 +71,8 @@ func (n Networks) MarshalText() ([]byte, error) {
 	return []byte(strings.Join(texts, ",")), nil
 }
 
-// Bytes is a size in bytes. Its text form may end in KiB, MiB, GiB or TiB.
+// Bytes is a size in bytes. Its text form takes the units of Kubernetes and RabbitMQ:
+// Gi and GiB are powers of 1024, G and GB powers of 1000, and likewise for K, M and T.
 type Bytes int64
 
 var byteUnits = []struct {
@@ -74,20 +80,16 @@ var byteUnits = []struct {
 	size Bytes
 }{{"TiB", 1 << 40}, {"GiB", 1 << 30}, {"MiB", 1 << 20}, {"KiB", 1 << 10}, {"B", 1}}
 
+// sizeSyntax excludes "5m", which is a duration here and a thousandth in Kubernetes.
+var sizeSyntax = regexp.MustCompile(`^(\d+ ?B?|\d+(\.\d+)? ?[kKMGT]i?B?)$`)
+
 // UnmarshalText implements encoding.TextUnmarshaler.
 func (b *Bytes) UnmarshalText(text []byte) error {
-	number, unit := string(text), Bytes(1)
-	for _, u := range byteUnits {
-		if rest, ok := strings.CutSuffix(number, u.name); ok {
-			number, unit = strings.TrimSpace(rest), u.size
-			break
-		}
+	n, err := humanize.ParseBytes(string(text))
+	if err != nil || n > 1<<62 || !sizeSyntax.Match(text) {
+		return fmt.Errorf("%q is not a size: use a number of bytes, or a value such as 64KiB, 2Gi or 2GB", text)
 	}
-	n, err := strconv.ParseInt(number, 10, 64)
-	if err != nil || n < 0 || n > int64(1<<62/unit) {
-		return fmt.Errorf("%q is not a size: use a number of bytes, or a number with KiB, MiB, GiB or TiB", text)
-	}
-	*b = Bytes(n) * unit
+	*b = Bytes(n)
 	return nil
 }
 
@@ -101,14 +103,14 @@ func (b Bytes) MarshalText() ([]byte, error) {
 	return []byte(strconv.FormatInt(int64(b), 10)), nil
 }
 
-// duration parses a Go duration or a whole number of seconds.
+// duration parses a duration with units or a whole number of seconds.
 func duration(text string) (time.Duration, error) {
 	if n, err := strconv.ParseInt(text, 10, 64); err == nil && max(n, -n) <= int64(math.MaxInt64/time.Second) {
 		return time.Duration(n) * time.Second, nil
 	}
-	d, err := time.ParseDuration(text)
+	d, err := kernel.ParseDuration(text)
 	if err != nil {
-		return 0, fmt.Errorf("%q is not a duration: use a number of seconds, or a value such as 500ms, 10s or 1h30m", text)
+		return 0, fmt.Errorf("%q is not a duration: use a number of seconds, or a value such as 500ms, 1h30m or 7d", text)
 	}
 	return d, nil
 }

@@ -1,0 +1,15 @@
+# `trivium config show` lists all settings; `trivium config check` validates them.
+node:
+  data: /var/lib/trivium
+
+# By default the broker listens on loopback only. To accept remote clients, set an
+# administrator in /etc/trivium/environment and uncomment these lines.
+#
+# amqp:
+#   listen: 0.0.0.0:5672
+# mqtt:
+#   listen: 0.0.0.0:1883
+# kafka:
+#   listen: 0.0.0.0:9092
+# http:
+#   listen: 0.0.0.0:15672

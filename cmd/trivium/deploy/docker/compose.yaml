@@ -1,0 +1,70 @@
+# A three-node cluster on one machine, with ports published on loopback:
+#
+#   TRIVIUM_ADMIN_PASSWORD=secret docker compose -f cmd/trivium/deploy/docker/compose.yaml up --build
+name: trivium
+
+x-node: &node
+  image: trivium
+  pull_policy: never
+  restart: unless-stopped
+  stop_grace_period: 20s
+  depends_on:
+    certs: {condition: service_completed_successfully}
+
+x-environment: &environment
+  TRIVIUM_ADMIN_USER: admin
+  TRIVIUM_ADMIN_PASSWORD: ${TRIVIUM_ADMIN_PASSWORD:?choose a password for the admin user}
+  TRIVIUM_CLUSTER_LISTEN: 0.0.0.0:7420
+  TRIVIUM_CLUSTER_JOIN: node1:7420,node2:7420,node3:7420
+  TRIVIUM_CLUSTER_CA: /etc/trivium/certs/ca.pem
+
+services:
+  certs:
+    image: trivium
+    build:
+      context: ../../../..
+      dockerfile: cmd/trivium/deploy/docker/Dockerfile
+    command: [cluster, certs, --out, /etc/trivium/certs, --keep, "1", "2", "3"]
+    volumes: ["certs:/etc/trivium/certs"]
+
+  node1:
+    <<: *node
+    environment:
+      <<: *environment
+      TRIVIUM_NODE_ID: "1"
+      TRIVIUM_CLUSTER_ADVERTISE: node1:7420
+      TRIVIUM_CLUSTER_CERT: /etc/trivium/certs/1.pem
+      TRIVIUM_CLUSTER_KEY: /etc/trivium/certs/1-key.pem
+      TRIVIUM_KAFKA_ADVERTISE: localhost:9092
+    ports: ["127.0.0.1:5672:5672", "127.0.0.1:1883:1883", "127.0.0.1:9092:9092", "127.0.0.1:15672:15672"]
+    volumes: ["data1:/var/lib/trivium", "certs:/etc/trivium/certs:ro"]
+
+  node2:
+    <<: *node
+    environment:
+      <<: *environment
+      TRIVIUM_NODE_ID: "2"
+      TRIVIUM_CLUSTER_ADVERTISE: node2:7420
+      TRIVIUM_CLUSTER_CERT: /etc/trivium/certs/2.pem
+      TRIVIUM_CLUSTER_KEY: /etc/trivium/certs/2-key.pem
+      TRIVIUM_KAFKA_ADVERTISE: localhost:9093
+    ports: ["127.0.0.1:5673:5672", "127.0.0.1:1884:1883", "127.0.0.1:9093:9092", "127.0.0.1:15673:15672"]
+    volumes: ["data2:/var/lib/trivium", "certs:/etc/trivium/certs:ro"]
+
+  node3:
+    <<: *node
+    environment:
+      <<: *environment
+      TRIVIUM_NODE_ID: "3"
+      TRIVIUM_CLUSTER_ADVERTISE: node3:7420
+      TRIVIUM_CLUSTER_CERT: /etc/trivium/certs/3.pem
+      TRIVIUM_CLUSTER_KEY: /etc/trivium/certs/3-key.pem
+      TRIVIUM_KAFKA_ADVERTISE: localhost:9094
+    ports: ["127.0.0.1:5674:5672", "127.0.0.1:1885:1883", "127.0.0.1:9094:9092", "127.0.0.1:15674:15672"]
+    volumes: ["data3:/var/lib/trivium", "certs:/etc/trivium/certs:ro"]
+
+volumes:
+  certs:
+  data1:
+  data2:
+  data3:

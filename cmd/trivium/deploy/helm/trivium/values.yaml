@@ -1,0 +1,53 @@
+# Number of nodes: 1, or at least 3. Before lowering it, run `trivium cluster remove` for each surplus node.
+replicas: 3
+
+image:
+  # No image is published yet. Build one from cmd/trivium/deploy/docker/Dockerfile.
+  repository: trivium
+  # Defaults to the chart's appVersion.
+  tag: ""
+  pullPolicy: IfNotPresent
+imagePullSecrets: []
+
+admin:
+  user: admin
+  # A Secret with the key "password". If empty, the chart generates one at install.
+  existingSecret: ""
+
+cluster:
+  # A Secret with ca.pem, N.pem and N-key.pem for each node, from `trivium cluster certs`.
+  # If empty, the chart generates one at install. Set both existingSecret values if you deploy
+  # with `helm template` or Argo CD, which would generate new secrets on every run.
+  existingSecret: ""
+  domain: cluster.local
+
+tls:
+  # A kubernetes.io/tls Secret. It enables the TLS listeners on 5671, 8883, 9093 and 15671.
+  existingSecret: ""
+
+# Sections of trivium.yaml. They override the chart's defaults.
+config:
+  log:
+    format: json
+
+service:
+  # Kafka clients connect to the pods' own addresses after bootstrap, so they must run inside the cluster.
+  type: ClusterIP
+  annotations: {}
+
+persistence:
+  size: 20Gi
+  storageClass: ""
+
+resources:
+  requests: {cpu: 500m, memory: 1Gi}
+  limits: {memory: 2Gi}
+
+podAnnotations:
+  prometheus.io/scrape: "true"
+  prometheus.io/port: "15672"
+extraEnv: []
+nodeSelector: {}
+tolerations: []
+# Defaults to spreading pods across hosts where possible.
+affinity: {}
