@@ -147,3 +147,17 @@ func TestBackupInterrupted(t *testing.T) {
 	b.Run()
 	checkState(t, b.Addresses, c.confirmed())
 }
+
+// The root of a new ext4 volume holds lost+found and still counts as empty.
+func TestVolumeRootWithLostAndFound(t *testing.T) {
+	volume := func() string {
+		dir := t.TempDir()
+		must(t, os.Mkdir(filepath.Join(dir, "lost+found"), 0))
+		return dir
+	}
+	b := harness.Start(t, "--data", volume())
+	from, to := volume(), volume()
+	expectOutput(t, 0, []string{"backup", "--url", "http://" + b.HTTP, "--to", from}, from)
+	expectOutput(t, 0, []string{"restore", "--from", from, "--data", to}, "in the new cluster")
+	harness.Start(t, "--data", to)
+}

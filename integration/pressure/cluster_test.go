@@ -102,9 +102,9 @@ func TestDiskAlarmIsPerNode(t *testing.T) {
 	})
 	harness.Wait(t, 3*harness.Timeout, "all nodes report the disk alarm", notified)
 	full := fill(t, low.Dir, 0)
-	harness.Wait(t, harness.Timeout, "the figures of now", func() bool {
+	harness.Wait(t, harness.Timeout, "the health check reports the current free space", func() bool {
 		_, body := ask(t, low, local)
-		return strings.Contains(body, `"0 MiB of the disk are free`)
+		return strings.Contains(body, `"0 MiB of disk space free`)
 	})
 	full()
 	empty()
