@@ -26,8 +26,8 @@ func TestClusterBrokerList(t *testing.T) {
 	} {
 		client, server := net.Pipe()
 		open := atomic.Int64{}
-		carrier := listener.Carrier{Open: &open}
-		nc, err := carrier.Carry(server, listener.Peer{Remote: "192.0.2.9:1", Local: "192.0.2.1:777", Node: test.via})
+		tunnel := listener.Tunnel{Open: &open}
+		nc, err := tunnel.Admit(server, listener.Peer{Remote: "192.0.2.9:1", Local: "192.0.2.1:777", Node: test.via})
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -102,7 +102,7 @@ func socketOf(nc net.Conn) *conn {
 	return nil
 }
 
-// Secure reports whether the client of nc uses TLS. nc comes from a Listener or a Carrier.
+// Secure reports whether the client of nc uses TLS. nc comes from a Listener or a Tunnel.
 func Secure(nc net.Conn) bool {
 	if c, ok := nc.(*tunnelConn); ok {
 		return c.peer.Secure

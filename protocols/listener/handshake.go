@@ -15,9 +15,9 @@ import (
 // ErrHandshake is reported when PROXY, TLS or WebSocket fails.
 var ErrHandshake = errors.New("handshake")
 
-// ErrNoise is reported together with ErrHandshake when the peer did not attempt a
+// ErrNoHandshake is reported together with ErrHandshake when the peer did not attempt a
 // handshake, as with health checks and port scans.
-var ErrNoise = errors.New("no handshake")
+var ErrNoHandshake = errors.New("no handshake")
 
 // handshaker runs the handshakes between the TCP accept and Listener.Accept, each on its
 // own goroutine, with a timeout and a concurrency limit.
@@ -160,7 +160,7 @@ func classify(err error) error {
 	_, plaintext := errors.AsType[tls.RecordHeaderError](err)
 	if plaintext || errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, os.ErrDeadlineExceeded) ||
 		errors.Is(err, syscall.ECONNRESET) || errors.Is(err, syscall.EPIPE) || errors.Is(err, errNotHTTP) {
-		return fmt.Errorf("%w: %w: %w", ErrHandshake, ErrNoise, err)
+		return fmt.Errorf("%w: %w: %w", ErrHandshake, ErrNoHandshake, err)
 	}
 	return fmt.Errorf("%w: %w", ErrHandshake, err)
 }

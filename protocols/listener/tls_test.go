@@ -94,7 +94,7 @@ func TestTLSRefuses(t *testing.T) {
 					}
 				}
 			}
-			if err := <-failed; !errors.Is(err, ErrHandshake) || errors.Is(err, ErrNoise) != test.noise {
+			if err := <-failed; !errors.Is(err, ErrHandshake) || errors.Is(err, ErrNoHandshake) != test.noise {
 				t.Errorf("reported %v", err)
 			}
 			if l.Stats().Failed.Load() != 1 || l.Stats().Open.Load() != 0 {

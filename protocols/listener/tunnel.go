@@ -44,20 +44,20 @@ func ReadPeer(b []byte) (p Peer, err error) {
 	return p, nil
 }
 
-// Carrier admits connections tunneled from other nodes and counts them against this node's
+// Tunnel admits connections tunneled from other nodes and counts them against this node's
 // limits.
-type Carrier struct {
+type Tunnel struct {
 	Budgets   []*Budget
 	Addresses *Addresses
 	// Open counts open tunneled connections. It must not be nil.
 	Open *atomic.Int64
 }
 
-// Carry wraps the tunnel nc so that it reports the addresses and TLS state in p. It closes
+// Admit wraps the tunnel nc so that it reports the addresses and TLS state in p. It closes
 // nc and returns an error if a limit is reached (ErrBudget, ErrAddressBudget) or p has an
 // invalid address.
-func (r *Carrier) Carry(nc net.Conn, p Peer) (net.Conn, error) {
-	c := &tunnelConn{Conn: nc, peer: p, carrier: r}
+func (r *Tunnel) Admit(nc net.Conn, p Peer) (net.Conn, error) {
+	c := &tunnelConn{Conn: nc, peer: p, tunnel: r}
 	err := c.admit()
 	if err != nil {
 		_ = nc.Close()
@@ -70,7 +70,7 @@ func (r *Carrier) Carry(nc net.Conn, p Peer) (net.Conn, error) {
 type tunnelConn struct {
 	net.Conn
 	peer            Peer
-	carrier         *Carrier
+	tunnel          *Tunnel
 	remote, local   net.Addr
 	client          netip.Addr
 	unauthenticated atomic.Bool
@@ -87,20 +87,20 @@ func (c *tunnelConn) admit() error {
 		return fmt.Errorf("tunneled local address: %w", err)
 	}
 	c.remote, c.local = net.TCPAddrFromAddrPort(remote), net.TCPAddrFromAddrPort(local)
-	if err := acquireAll(c.carrier.Budgets); err != nil {
+	if err := acquireAll(c.tunnel.Budgets); err != nil {
 		return err
 	}
-	if a := c.carrier.Addresses; a != nil {
+	if a := c.tunnel.Addresses; a != nil {
 		c.client = clientOf(c.remote)
 		if !a.acquire(c.client) {
-			for _, b := range c.carrier.Budgets {
+			for _, b := range c.tunnel.Budgets {
 				b.release()
 			}
 			return a.limitError()
 		}
 		c.unauthenticated.Store(true)
 	}
-	c.carrier.Open.Add(1)
+	c.tunnel.Open.Add(1)
 	return nil
 }
 
@@ -115,10 +115,10 @@ func (c *tunnelConn) Close() error {
 	err := c.Conn.Close()
 	c.once.Do(func() {
 		c.markAuthenticated()
-		for _, b := range c.carrier.Budgets {
+		for _, b := range c.tunnel.Budgets {
 			b.release()
 		}
-		c.carrier.Open.Add(-1)
+		c.tunnel.Open.Add(-1)
 	})
 	return err
 }
@@ -134,7 +134,7 @@ func (c *tunnelConn) CloseWrite() error {
 
 func (c *tunnelConn) markAuthenticated() {
 	if c.unauthenticated.CompareAndSwap(true, false) {
-		c.carrier.Addresses.release(c.client)
+		c.tunnel.Addresses.release(c.client)
 	}
 }
 

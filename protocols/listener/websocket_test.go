@@ -113,7 +113,7 @@ func TestNotHTTP(t *testing.T) {
 		l := listen(t, Options{WebSocket: &WebSocket{Path: "/mqtt"}, OnError: func(err error) { failed <- err }})
 		c := dial(t, l)
 		_, _ = io.WriteString(c, first) // the server may reset the connection mid-write
-		if err := <-failed; !errors.Is(err, ErrNoise) {
+		if err := <-failed; !errors.Is(err, ErrNoHandshake) {
 			t.Errorf("%s: reported %v", name, err)
 		}
 	}

@@ -104,10 +104,10 @@ func (s *binder) tlsOptions(socket config.Socket) (*listener.TLS, error) {
 	return listener.NewTLS(s.certificates, opt)
 }
 
-// carrier admits tunneled connections under this node's connection limits.
-func (s *binder) carrier(protocol string, open *atomic.Int64) *listener.Carrier {
+// tunnel admits tunneled connections under this node's connection limits.
+func (s *binder) tunnel(protocol string, open *atomic.Int64) *listener.Tunnel {
 	budgets, addresses := s.limits(protocol)
-	return &listener.Carrier{Budgets: budgets, Addresses: addresses, Open: open}
+	return &listener.Tunnel{Budgets: budgets, Addresses: addresses, Open: open}
 }
 
 // limits returns the connection limits of a protocol, for direct and tunneled connections
@@ -170,7 +170,7 @@ func newAcceptLog(log zerolog.Logger) *acceptLog {
 var rejectionKinds = []error{listener.ErrBudget, listener.ErrAddressBudget, listener.ErrHandshakes, listener.ErrHandshake}
 
 func (a *acceptLog) report(err error) {
-	if errors.Is(err, listener.ErrNoise) {
+	if errors.Is(err, listener.ErrNoHandshake) {
 		a.log.Debug().Err(err).Msg("connection rejected")
 		return
 	}

@@ -134,7 +134,7 @@ func (n *process) admitTunnel(c net.Conn, meta []byte, web *chanListener) error 
 		_ = c.Close()
 		return nil
 	}
-	conn, err := n.binder.carrier("http", &n.tunneled).Carry(c, peer)
+	conn, err := n.binder.tunnel("http", &n.tunneled).Admit(c, peer)
 	if err != nil || !web.put(conn) {
 		_ = c.Close() // already confirmed, so the client has to reconnect
 	}
