@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -66,13 +67,14 @@ func (k *kafkaNodes) misdirected(n *harness.Node, group, topic string, id [16]by
 	remove := kmsg.NewPtrDeleteGroupsRequest()
 	remove.Groups = []string{group}
 	return map[string]int16{
-		"join":      askKafka[*kmsg.JoinGroupResponse](k, n, join).ErrorCode,
-		"sync":      askKafka[*kmsg.SyncGroupResponse](k, n, sync).ErrorCode,
-		"heartbeat": askKafka[*kmsg.HeartbeatResponse](k, n, beat).ErrorCode,
-		"leave":     askKafka[*kmsg.LeaveGroupResponse](k, n, leave).ErrorCode,
-		"describe":  askKafka[*kmsg.DescribeGroupsResponse](k, n, describe).Groups[0].ErrorCode,
-		"delete":    askKafka[*kmsg.DeleteGroupsResponse](k, n, remove).Groups[0].ErrorCode,
-		"commit":    k.commitAt(n, group, topic, id, 1),
+		"join":           askKafka[*kmsg.JoinGroupResponse](k, n, join).ErrorCode,
+		"sync":           askKafka[*kmsg.SyncGroupResponse](k, n, sync).ErrorCode,
+		"heartbeat":      askKafka[*kmsg.HeartbeatResponse](k, n, beat).ErrorCode,
+		"leave":          askKafka[*kmsg.LeaveGroupResponse](k, n, leave).ErrorCode,
+		"describe":       askKafka[*kmsg.DescribeGroupsResponse](k, n, describe).Groups[0].ErrorCode,
+		"delete":         askKafka[*kmsg.DeleteGroupsResponse](k, n, remove).Groups[0].ErrorCode,
+		"delete offsets": askKafka[*kmsg.OffsetDeleteResponse](k, n, &kmsg.OffsetDeleteRequest{Group: group}).ErrorCode,
+		"commit":         k.commitAt(n, group, topic, id, 1),
 	}
 }
 
@@ -265,38 +267,27 @@ func (s *stream) shared(group string, members int) {
 	})
 }
 
-// drained has a group move to another node and back.
+// drained moves a group to another node by draining its coordinator.
 func (s *stream) drained(group string, from *harness.Node) {
 	s.k.t.Helper()
-	settles := func(nodes []*harness.Node) {
-		s.k.t.Helper()
-		harness.Wait(s.k.t, recoveryTimeout, "so many nodes coordinate groups", func() bool { return s.k.coordinate(nodes...) })
-		s.waitProgress()
-		s.shared(group, 3)
-	}
 	s.waitCommitted(group)
 	harness.Must(s.k.t, from.Drain())
-	settles(s.k.others(from))
+	_, err := s.k.c.NextLeader(from, recoveryTimeout)
+	harness.Must(s.k.t, err)
+	s.k.waitCoordinator(s.k.others(from)...)
+	s.waitProgress()
+	s.shared(group, 3)
 	s.waitCommitted(group)
 	harness.Must(s.k.t, from.Undrain())
-	settles(s.k.c.Nodes)
 }
 
 // When a coordinator is killed or drained, its group resumes from the committed offsets
-// on another node, and later moves back.
+// on another node.
 func TestKafkaCoordinatorDies(t *testing.T) {
 	requireNemeses(t)
 	k := startKafkaNodes(t, harness.ClusterConfig{Nodes: 3})
 	s := newStream(k, "stream", 6)
-	leader, err := k.c.Leader(recoveryTimeout)
-	harness.Must(t, err)
-	group := ""
-	for _, g := range groupNames(30) {
-		if k.coordinator(g) != leader {
-			group = g
-			break
-		}
-	}
+	const group = "readers"
 	dies := k.coordinator(group)
 	ctx, stop := context.WithCancel(k.ctx)
 	defer stop()
@@ -330,16 +321,50 @@ func TestKafkaCoordinatorDies(t *testing.T) {
 	s.waitCommitted(group)
 	harness.Must(t, dies.Run())
 	harness.Must(t, k.c.WaitHealthy(recoveryTimeout))
-	harness.Wait(t, recoveryTimeout, "all nodes coordinate groups", func() bool { return k.coordinate(k.c.Nodes...) })
-	if now := k.coordinator(group); now != dies {
-		t.Errorf("node %d coordinates the group, not node %d as before", now.ID, dies.ID)
-	}
+	k.reached(k.c.Nodes...)
+	leader := k.waitCoordinator(k.c.Nodes...)
 	s.shared(group, 3)
 	s.waitProgress()
-	s.drained(group, dies)
+	s.drained(group, leader)
 	stop()
 	writing.Wait()
 	s.complete()
 	end()
 	readers.Wait()
+}
+
+// New partitions and an empty group survive a failover. The dead node stays a replica
+// outside the ISR, and topics with replication factor 3 can still be created.
+func TestKafkaMetadataAfterFailover(t *testing.T) {
+	k := startKafkaNodes(t, harness.ClusterConfig{Nodes: 3})
+	s := newStream(k, "grown", 1)
+	member := s.member("idle")
+	s.shared("idle", 1)
+	member.CloseAllowingRebalance()
+	grown, err := k.adm.UpdatePartitions(k.ctx, 3, s.topic)
+	harness.Must(t, errors.Join(err, grown.Error()))
+
+	dead := k.waitCoordinator(k.c.Nodes...)
+	dead.Kill()
+	left := k.others(dead)
+	adm := kadm.NewClient(k.client(left, harness.RetryRefusedDials()))
+	for _, n := range left {
+		harness.Wait(t, recoveryTimeout, "the dead node leaves only the ISR", func() bool {
+			resp, err := k.at(n).Request(k.ctx, &kmsg.MetadataRequest{Topics: []kmsg.MetadataRequestTopic{{Topic: &s.topic}}})
+			if err != nil {
+				return false
+			}
+			parts := resp.(*kmsg.MetadataResponse).Topics[0].Partitions
+			return len(parts) == 3 && parts[2].ErrorCode == 0 && len(parts[2].Replicas) == 3 && len(parts[2].ISR) == 2 &&
+				slices.Equal(parts[2].OfflineReplicas, []int32{int32(dead.ID)})
+		})
+	}
+	_, err = adm.CreateTopic(k.ctx, 1, 3, nil, "degraded")
+	harness.Must(t, err)
+	producer := k.client(left, kgo.RecordPartitioner(kgo.ManualPartitioner()))
+	harness.Must(t, producer.ProduceSync(k.ctx, &kgo.Record{Topic: s.topic, Partition: 2}).FirstErr())
+	harness.Wait(t, recoveryTimeout, "the new leader lists the empty group", func() bool {
+		groups, err := adm.ListGroups(k.ctx)
+		return err == nil && groups["idle"].State == "Empty" && groups["idle"].ProtocolType == "consumer"
+	})
 }

@@ -162,7 +162,7 @@ func TestKafkaDuringLeaderTransfers(t *testing.T) {
 	s.waitProgress()
 	begun := generations(members)
 	for round := range rounds {
-		k.move(group, round)
+		k.move(round)
 		s.waitProgress()
 		for _, w := range wires {
 			w.checkMetadata(s.topic, 6)
@@ -189,7 +189,7 @@ func TestLibrdkafkaDuringLeaderTransfers(t *testing.T) {
 	var moves sync.WaitGroup
 	moves.Go(func() {
 		for round := 0; moving.Err() == nil; round++ {
-			k.move(topic, round)
+			k.move(round)
 			pause(moving, 500*time.Millisecond)
 		}
 	})
@@ -329,12 +329,12 @@ func (k *kafkaNodes) runWithFault(happens func(*stream)) {
 	reads.Wait()
 }
 
-// move changes the leader. Odd rounds drain it, unless it coordinates the group.
-func (k *kafkaNodes) move(group string, round int) {
+// move changes the leader. Odd rounds drain it.
+func (k *kafkaNodes) move(round int) {
 	k.t.Helper()
 	last, err := k.c.Leader(recoveryTimeout)
 	harness.Must(k.t, err)
-	begin, drained := time.Now(), round%2 == 1 && k.coordinator(group) != last
+	begin, drained := time.Now(), round%2 == 1
 	if drained {
 		harness.Must(k.t, last.Drain())
 	} else {

@@ -81,33 +81,27 @@ func TestKafkaMembersStay(t *testing.T) {
 			harness.Must(t, n.Run())
 			harness.Must(t, k.c.WaitHealthy(recoveryTimeout))
 			k.reached(k.c.Nodes...)
-			harness.Wait(t, recoveryTimeout, "all nodes coordinate groups", func() bool { return k.coordinate(k.c.Nodes...) })
+			k.waitCoordinator(k.c.Nodes...)
 		}
 	}
-	for _, serves := range []bool{false, true} {
+	for _, node := range []string{"a follower", "the coordinator"} {
 		dies := k.coordinator(group)
-		leader, err := k.c.Leader(recoveryTimeout)
-		harness.Must(t, err)
-		if (leader == dies) != serves {
-			to := dies
-			if !serves {
-				to = k.others(dies)[0]
-			}
-			harness.Must(t, to.Lead())
-			_, err = k.c.NextLeader(leader, recoveryTimeout)
-			harness.Must(t, err)
+		if node == "a follower" {
+			dies = k.others(dies)[0]
 		}
-		goesOn("the coordinator is killed", dies.Kill)
+		goesOn(node+" is killed", dies.Kill)
 		goesOn("it is back", back(dies))
 	}
 	drained := k.coordinator(group)
 	goesOn("the coordinator is drained", func() {
 		harness.Must(t, drained.Drain())
-		harness.Wait(t, recoveryTimeout, "the others coordinate groups", func() bool { return k.coordinate(k.others(drained)...) })
+		_, err := k.c.NextLeader(drained, recoveryTimeout)
+		harness.Must(t, err)
+		k.waitCoordinator(k.others(drained)...)
 	})
-	goesOn("it coordinates again", func() {
+	goesOn("it is no longer drained", func() {
 		harness.Must(t, drained.Undrain())
-		harness.Wait(t, recoveryTimeout, "all nodes coordinate groups", func() bool { return k.coordinate(k.c.Nodes...) })
+		k.waitCoordinator(k.c.Nodes...)
 	})
 	stop()
 	writing.Wait()

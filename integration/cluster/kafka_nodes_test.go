@@ -3,7 +3,6 @@ package cluster
 import (
 	"context"
 	"fmt"
-	"maps"
 	"slices"
 	"strings"
 	"testing"
@@ -31,7 +30,6 @@ type kafkaNodes struct {
 
 func startKafkaNodes(t *testing.T, config harness.ClusterConfig) *kafkaNodes {
 	t.Helper()
-	config.Args = append(config.Args, "--kafka-leaders", "spread") // exercises forwarding
 	k := &kafkaNodes{t: t, c: harness.StartCluster(t, config)}
 	ctx, cancel := context.WithTimeout(context.Background(), 4*recoveryTimeout)
 	t.Cleanup(cancel)
@@ -39,7 +37,7 @@ func startKafkaNodes(t *testing.T, config harness.ClusterConfig) *kafkaNodes {
 	harness.Must(t, k.c.WaitHealthy(recoveryTimeout))
 	k.cl = k.client(k.c.Nodes)
 	k.adm = kadm.NewClient(k.cl)
-	harness.Wait(t, recoveryTimeout, "groups are coordinated by all nodes", func() bool { return k.coordinate(k.c.Nodes...) })
+	k.waitCoordinator(k.c.Nodes...)
 	return k
 }
 
@@ -87,21 +85,25 @@ func (k *kafkaNodes) coordinators(n *harness.Node, groups ...string) map[string]
 	return out
 }
 
-// coordinate reports whether exactly these nodes are coordinators and agree on the
-// assignment.
-func (k *kafkaNodes) coordinate(nodes ...*harness.Node) bool {
+// waitCoordinator waits until the given nodes name the leader as the coordinator of all
+// groups, and returns it.
+func (k *kafkaNodes) waitCoordinator(nodes ...*harness.Node) (leader *harness.Node) {
 	k.t.Helper()
-	groups := groupNames(30)
-	first, some := k.coordinators(nodes[0], groups...), map[int32]bool{}
-	for _, node := range first {
-		some[node] = true
-	}
-	for _, n := range nodes {
-		if !some[int32(n.ID)] || !maps.Equal(first, k.coordinators(n, groups...)) {
+	harness.Wait(k.t, recoveryTimeout, "the leader coordinates all groups", func() bool {
+		var err error
+		if leader, err = k.c.Leader(recoveryTimeout); err != nil {
 			return false
 		}
-	}
-	return len(some) == len(nodes)
+		for _, n := range nodes {
+			for _, id := range k.coordinators(n, groupNames(10)...) {
+				if id != int32(leader.ID) {
+					return false
+				}
+			}
+		}
+		return true
+	})
+	return leader
 }
 
 // coordinator is the node that coordinates a group.
@@ -225,31 +227,30 @@ func TestKafkaAtEveryNode(t *testing.T) {
 	}
 }
 
-// sameLeaders: all nodes lead partitions, and all of them say so.
+// sameLeaders checks that all nodes name the cluster leader as partition leader and
+// controller, and that only it accepts CreatePartitions.
 func (k *kafkaNodes) sameLeaders() {
-	k.topic(k.c.Nodes[0], "spread", 6)
-	topic := "spread"
-	led := map[int32]int{}
-	var first []int32
+	topic := "leaders"
+	k.topic(k.c.Nodes[0], topic, 2)
+	leader := k.waitCoordinator(k.c.Nodes...)
 	for _, n := range k.c.Nodes {
-		q := kmsg.NewPtrMetadataRequest()
-		q.Topics = []kmsg.MetadataRequestTopic{{Topic: &topic}}
-		answer := askKafka[*kmsg.MetadataResponse](k, n, q)
-		var leaders []int32
-		for _, p := range answer.Topics[0].Partitions {
-			leaders = append(leaders, p.Leader)
-			led[p.Leader]++
+		want := kerr.NotController.Code
+		if n == leader {
+			want = 0
 		}
-		if first == nil {
-			first = leaders
-		}
-		if len(leaders) != 6 || !slices.Equal(leaders, first) || len(answer.Brokers) != 3 {
-			k.t.Errorf("node %d: leaders %v of %d brokers, another one says %v", n.ID, leaders, len(answer.Brokers), first)
+		grow := &kmsg.CreatePartitionsRequest{Topics: []kmsg.CreatePartitionsRequestTopic{{Topic: topic, Count: 6}}}
+		if code := askKafka[*kmsg.CreatePartitionsResponse](k, n, grow).Topics[0].ErrorCode; code != want {
+			k.t.Errorf("node %d: CreatePartitions returned error %d, want %d", n.ID, code, want)
 		}
 	}
 	for _, n := range k.c.Nodes {
-		if led[int32(n.ID)] != 6 {
-			k.t.Errorf("leaders are not spread evenly: %v", led)
+		resp := askKafka[*kmsg.MetadataResponse](k, n, &kmsg.MetadataRequest{Topics: []kmsg.MetadataRequestTopic{{Topic: &topic}}})
+		var leaders []int32
+		for _, p := range resp.Topics[0].Partitions {
+			leaders = append(leaders, p.Leader)
+		}
+		if id := int32(leader.ID); !slices.Equal(leaders, slices.Repeat([]int32{id}, 6)) || resp.ControllerID != id || len(resp.Brokers) != 3 {
+			k.t.Errorf("node %d: got leaders %v, controller %d and %d brokers, want node %d and 3 brokers", n.ID, leaders, resp.ControllerID, len(resp.Brokers), id)
 		}
 	}
 }
@@ -319,13 +320,6 @@ func (k *kafkaNodes) groupAdmin() {
 		offsets := kadm.Offsets{}
 		offsets.AddOffset("admin", 0, 7, -1)
 		harness.Must(k.t, k.adm.CommitAllOffsets(k.ctx, group, offsets))
-	}
-	where := map[int32]bool{}
-	for _, node := range k.coordinators(k.c.Nodes[0], groups...) {
-		where[node] = true
-	}
-	if len(where) != 3 {
-		k.t.Fatalf("the groups are coordinated by %v", where)
 	}
 	for _, n := range k.c.Nodes {
 		adm := kadm.NewClient(k.client([]*harness.Node{n}))

@@ -1,7 +1,6 @@
 package broker
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"hash/fnv"
@@ -17,25 +16,26 @@ import (
 )
 
 // coordinators returns the sorted Raft IDs of the nodes that should coordinate a
-// protocol's consumer groups.
+// protocol's consumer groups. That is the leader, where share groups live, because a
+// client's coordinator lookup does not say which kind of group it means. Only if the
+// leader has no listener for the protocol do the other nodes stand in.
 func (b *Broker) coordinators(p kernel.Protocol) []string {
-	self := b.node.ID()
-	list := []string{}
-	aside := false // this node is draining or has no such listener
+	leader := []string{b.node.ID()}
+	var others []string
 	for _, m := range b.node.Members() {
-		if m.Self {
-			aside = m.Draining || !listens(m.Listeners, p)
-			continue
-		}
-		if m.Reachable && !m.Draining && m.Reported && listens(m.Listeners, p) {
-			list = append(list, m.Raft)
+		switch {
+		case !listens(m.Listeners, p):
+		case m.Self:
+			return leader
+		case m.Reachable && !m.Draining && m.Reported:
+			others = append(others, m.Raft)
 		}
 	}
-	if !aside || len(list) == 0 {
-		list = append(list, self)
+	if len(others) == 0 {
+		return leader
 	}
-	slices.Sort(list)
-	return list
+	slices.Sort(others)
+	return others
 }
 
 // listens reports whether a node advertises a listener for the protocol.
@@ -58,18 +58,6 @@ func Coordinator(nodes []CoordinatorEpoch, tenant, name string) (node Coordinato
 		}
 	}
 	return node
-}
-
-// Ranked returns the node names in order of preference as coordinator for name.
-func Ranked(nodes []CoordinatorEpoch, tenant, name string) []string {
-	out := make([]string, len(nodes))
-	for i := range nodes {
-		out[i] = nodes[i].Node
-	}
-	slices.SortFunc(out, func(a, b string) int {
-		return cmp.Compare(score(b, tenant, name), score(a, tenant, name))
-	})
-	return out
 }
 
 func score(node, tenant, name string) uint64 {

@@ -27,7 +27,7 @@ func TestCoordinator(t *testing.T) {
 		if now != at {
 			moved++
 		}
-		if Coordinator([]CoordinatorEpoch{nodes[2], nodes[0], nodes[1]}, "/", name) != at || Ranked(nodes, "/", name)[0] != at.Node {
+		if Coordinator([]CoordinatorEpoch{nodes[2], nodes[0], nodes[1]}, "/", name) != at {
 			t.Fatal("the result depends on the order of the nodes")
 		}
 	}

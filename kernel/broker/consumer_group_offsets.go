@@ -129,6 +129,20 @@ func (c *Conn) DeleteOffsets(ctx context.Context, group string) error {
 	return c.audited("group.delete", group, c.b.dropKeys(offsetKey(c.tenant.name, group), func([]byte) bool { return true }))
 }
 
+// DeletePartitionOffsets deletes a group's committed offsets for the partitions in list,
+// of which only Topic and Partition are used. The caller must authorize the topics. It
+// returns CodeFenced if the coordinator is stale.
+func (c *Conn) DeletePartitionOffsets(ctx context.Context, by CoordinatorEpoch, group string, list []OffsetCommit) error {
+	entries, err := c.offsetEntries(group, list)
+	if err != nil {
+		return err
+	}
+	for i := range entries {
+		entries[i].Value = nil
+	}
+	return c.audited("group.delete_offsets", group, c.b.putBy(ctx, FencingToken{c.about.Protocol, by}, c.tenant.name, group, entries))
+}
+
 // dropOffsetsOf deletes all committed offsets of a deleted topic.
 func (b *Broker) dropOffsetsOf(tenant string, id kernel.TopicID) error {
 	return b.dropOffsets(tenant, func(topic kernel.TopicID) bool { return topic == id })

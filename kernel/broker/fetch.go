@@ -186,6 +186,10 @@ func (l *logReader) readPart(part *LogPart, p logSource) (more bool) {
 		l.fail(part, err)
 		return false
 	}
+	if l.total > 0 && len(data)-at > room { // only the first batch of a fetch may exceed the limits (KIP-74)
+		l.r.Data = data[:at]
+		return true
+	}
 	l.r.Data = data
 	if len(data) == at {
 		return false

@@ -244,6 +244,30 @@ func (t *tenant) updateTopic(ctx context.Context, next *kernel.Topic) error {
 	return nil
 }
 
+// growTopic adds partitions to a durable topic. The data group goes first: if the
+// catalog is not updated, the extra partitions stay empty and the next attempt uses them.
+func (t *tenant) growTopic(ctx context.Context, kt *kernel.Topic, count int32) error {
+	next := *kt
+	next.Partitions = count
+	grown, _, err := t.b.createInStore(ctx, &next, nil)
+	if err != nil {
+		return err
+	}
+	if err := t.b.commit(ctx, catalog.PutTopic{Topic: next}); err != nil {
+		return err
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	current, ok := t.table.Load().TopicByID(kt.ID)
+	if !ok {
+		return noTopic(kt.Name) // deleted with its tenant
+	}
+	rt := *current
+	rt.Topic, rt.Parts = &next, grown.Parts
+	t.change(func(tab *route.Table) *route.Table { return tab.PutTopic(&rt) })
+	return nil
+}
+
 // lockTopicFor locks a topic for writing together with the exchanges that are
 // bound to it: for reading, or for writing if they may go with their last
 // binding.

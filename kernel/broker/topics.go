@@ -72,6 +72,42 @@ func (c *Conn) AutoCreateTopic(ctx context.Context, name string) (*kernel.Topic,
 	return t, err
 }
 
+// AddPartitions grows a topic to count partitions, or only checks that it could if
+// dryRun is set. Existing share groups read the new partitions from their start. Errors:
+// CodeAccessRefused, CodeNotFound, CodeLocked, CodeInvalid (count is not above the current
+// one, or above the limit) and CodePrecondition (the topic was created as a queue).
+func (c *Conn) AddPartitions(name string, count int32, dryRun bool) error {
+	if err := c.begin(); err != nil {
+		return err
+	}
+	defer c.end()
+	if err := c.allow(kernel.Configure, KindTopic, name); err != nil {
+		return err
+	}
+	t := c.tenant
+	defer t.names.lock(lockRequest{topicLockKey(name), true})()
+	topic, ok := t.table.Load().Topic(kernel.Plain, name)
+	if _, ok = shown(topic, ok); !ok {
+		return noTopic(name)
+	}
+	if err := c.usable(topic); err != nil {
+		return err
+	}
+	switch {
+	case topic.Queue != nil && !topic.Log:
+		return kernel.Errorf(kernel.CodePrecondition, "topic", name, "the topic is a queue, which has one partition to keep its order")
+	case count <= topic.Partitions:
+		return kernel.Errorf(kernel.CodeInvalid, "topic", name, "the topic already has %d partitions; the count can only increase", topic.Partitions)
+	case int(count) > c.b.limits.Partitions:
+		return kernel.Errorf(kernel.CodeInvalid, "topic", name, "too many partitions (limit %d)", c.b.limits.Partitions)
+	case dryRun:
+		return nil
+	}
+	ctx, cancel := c.b.changeContext()
+	defer cancel()
+	return c.audited("topic.add_partitions", name, t.growTopic(ctx, topic.Topic, count))
+}
+
 // isTemporary reports whether a topic is deleted with its last reader, or unless
 // it is declared in time.
 func isTemporary(kt *kernel.Topic) bool { return kt.Auto || !kt.ExpiresAt.IsZero() }

@@ -122,3 +122,21 @@ func (p *publisher) ToPartition(t *kernel.Topic, partition int32, batch []byte, 
 	}
 	return p.judge(in.ToPartition(t, partition, batch, token))
 }
+
+// ErrNotLeader is returned by Conn.Local when another node is the leader.
+var ErrNotLeader error = kernel.Errorf(kernel.CodeUnavailable, "", "", "this node is not the leader")
+
+// Local returns the client's connection to the broker if this node is the leader, and
+// ErrNotLeader if another node is. It waits like Await while there is no leader. The
+// result is closed when the leader's term ends; the caller must not close it.
+func (c *Conn) Local(ctx context.Context) (*broker.Conn, error) {
+	l, err := c.linked(ctx)
+	if err != nil {
+		return nil, err
+	}
+	local, ok := l.Link.(localLink)
+	if !ok {
+		return nil, ErrNotLeader
+	}
+	return local.Conn, nil
+}

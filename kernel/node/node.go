@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"path/filepath"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -263,3 +264,23 @@ func StoppingError() error {
 
 // Notify wakes everything that waits on Changed.
 func (n *Node) Notify() { n.updateTerms(func(*Terms) {}) }
+
+// DiskUsage returns the absolute path of the data directory, and the total and free
+// bytes of its volume. A size that cannot be determined is -1.
+func (n *Node) DiskUsage() (dir string, total, free int64) {
+	fsys, dir := n.cfg.FS, n.cfg.DataDir
+	if fsys == nil {
+		fsys = vfs.OS()
+	}
+	total, err := fsys.Capacity(dir)
+	if err != nil {
+		total = -1
+	}
+	if free, err = fsys.Free(dir); err != nil {
+		free = -1
+	}
+	if abs, err := filepath.Abs(dir); err == nil {
+		dir = abs
+	}
+	return dir, total, free
+}

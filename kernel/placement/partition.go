@@ -23,6 +23,19 @@ func (g *Group) PartitionOf(id kernel.TopicID, index int32) (*Partition, error) 
 	return nil, kernel.Errorf(kernel.CodeNotFound, "topic", id.String(), "partition %d is not on this replica", index)
 }
 
+// PartitionUsage returns a partition's start offset and its size in bytes on this
+// replica, without allocating. ok is false if the partition does not exist.
+func (g *Group) PartitionUsage(id kernel.TopicID, index int32) (start, bytes int64, ok bool) {
+	g.fsm.table.mu.RLock()
+	defer g.fsm.table.mu.RUnlock()
+	if t := g.fsm.topics[id]; t != nil {
+		if p := t.part(index); p != nil {
+			return p.log.Start(), p.log.Bytes(), true
+		}
+	}
+	return 0, 0, false
+}
+
 // ID returns the partition's number.
 func (p *Partition) ID() PartitionID { return p.p.id }
 

@@ -20,7 +20,7 @@ import (
 // librdkafka disables compression without them (KAFKA-18659).
 //
 // v3: RecordBatch v2, transactional ID
-// v5: log start offset in the response, not set
+// v5: log start offset in the response
 // v7: zstd allowed (KIP-110)
 // v8: error message per partition (KIP-467)
 // v9: flexible
@@ -221,6 +221,9 @@ func (p *producer) begin(req *kmsg.ProduceRequest, r *reply) *produceCall {
 
 // append publishes a validated batch and records its result in part.
 func (p *producer) append(call *produceCall, part *kmsg.ProduceResponseTopicPartition, t *kernel.Topic, q *kmsg.ProduceRequestTopicPartition) {
+	if start, _, ok := p.conn.srv.cfg.Replica.PartitionUsage(t.ID, q.Partition); ok {
+		part.LogStartOffset = start
+	}
 	token := p.allocSlot(produceSlot{call: call, part: part, topic: t.Name, records: kernel.Batch(q.Records).Count(), bytes: len(q.Records)})
 	call.left.Add(1)
 	if err := p.publish(t, q, token); err != nil {
@@ -299,7 +302,7 @@ func (p *producer) freeSlot(token uint64) produceSlot {
 // failed records why a batch was not stored. Each partition's result is written once,
 // by one goroutine.
 func (call *produceCall) failed(part *kmsg.ProduceResponseTopicPartition, code int16, err error) {
-	part.ErrorCode, part.ErrorMessage = code, message(err)
+	part.ErrorCode, part.ErrorMessage, part.LogStartOffset = code, message(err), -1
 	if err != nil && kernel.CodeOf(err) == kernel.CodePressure {
 		call.backpressure.Store(true)
 	}

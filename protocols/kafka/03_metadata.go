@@ -14,8 +14,9 @@ import (
 // v0: an empty topic list means all topics; from v1 null means all and empty none
 // v4: the client chooses whether missing topics are created; earlier versions always
 // create them
+// v5: offline replicas
 // v7: leader epoch, which increases with every leader change
-// v8-10: authorized operations, reported as not requested
+// v8: authorized operations (KIP-430); for the cluster only up to v10
 // v10: topic IDs; v12: topics may be requested by ID alone
 // v13: top-level error code, always 0
 //
@@ -25,70 +26,115 @@ import (
 // and topics whose name is too long are hidden.
 
 func (c *conn) handleMetadata(req *kmsg.MetadataRequest, resp *kmsg.MetadataResponse) {
-	all := c.clusterView()
-	for _, one := range all.brokers {
+	// Look up the topics first, so that the view shows the leader that a lookup waited for.
+	topics := c.metadataTopics(req)
+	view := c.clusterView()
+	for _, one := range view.brokers {
 		b := kmsg.NewMetadataResponseBroker()
 		b.NodeID, b.Host, b.Port = one.id, one.host, one.port
 		resp.Brokers = append(resp.Brokers, b)
 	}
-	resp.ClusterID, resp.ControllerID = &c.srv.cfg.ClusterID, all.leader
-
-	if req.Topics == nil || req.Version == 0 && len(req.Topics) == 0 {
-		topics, err := c.client.Topics(c.ctx)
-		if err != nil {
-			c.end(fmt.Errorf("list topics: %w", err)) // the response has no error field before v13
+	resp.ClusterID, resp.ControllerID = &c.srv.cfg.ClusterID, view.leader
+	if req.IncludeClusterAuthorizedOperations {
+		resp.AuthorizedOperations = c.clusterOperations()
+	}
+	for _, found := range topics {
+		out := kmsg.NewMetadataResponseTopic()
+		out.Topic, out.TopicID, out.ErrorCode = found.name, found.id, metadataCode(found.code)
+		if found.name == nil && req.Version < 12 {
+			out.Topic = new("") // not nullable yet
 		}
-		for _, t := range topics {
-			if name, ok := visible(t); ok {
-				resp.Topics = append(resp.Topics, c.describeTopic(t, name, all))
+		if t := found.topic; t != nil {
+			out.Partitions = make([]kmsg.MetadataResponseTopicPartition, t.Partitions)
+			for i := range out.Partitions {
+				p := &out.Partitions[i]
+				p.Default()
+				p.Partition, p.ErrorCode, p.Leader, p.LeaderEpoch = int32(i), view.partitionCode(), view.leader, view.epoch
+				p.Replicas, p.ISR, p.OfflineReplicas = view.replicas, view.isr, view.offline
+			}
+			if req.IncludeTopicAuthorizedOperations {
+				out.AuthorizedOperations = c.topicOperations(t.Name)
 			}
 		}
-		return
+		resp.Topics = append(resp.Topics, out)
+	}
+}
+
+// foundTopic is the result of looking up one topic of a request.
+type foundTopic struct {
+	name  *string // Kafka name; nil if a lookup by ID failed
+	id    kernel.TopicID
+	topic *kernel.Topic // nil if code is not 0
+	code  int16
+}
+
+func foundAs(t *kernel.Topic, name string) foundTopic {
+	return foundTopic{name: &name, id: t.ID, topic: t}
+}
+
+// metadataTopics looks up the topics of a request, each once.
+func (c *conn) metadataTopics(req *kmsg.MetadataRequest) (list []foundTopic) {
+	if req.Topics == nil || req.Version == 0 && len(req.Topics) == 0 {
+		return c.allTopics()
 	}
 	create := (req.Version < 4 || req.AllowAutoTopicCreation) && c.srv.auto.AutoCreateTopics
-	for i := range req.Topics {
-		resp.Topics = append(resp.Topics, c.topicMetadata(&req.Topics[i], create, all))
+	type key struct {
+		name string
+		id   kernel.TopicID
 	}
+	seen := make(map[key]bool, len(req.Topics))
+	for i := range req.Topics {
+		q := &req.Topics[i]
+		var found foundTopic
+		if byID(q.Topic, q.TopicID) {
+			found = c.findByID(q.TopicID)
+		} else {
+			found = c.findByName(*q.Topic, create)
+		}
+		if k := (key{value(found.name), found.id}); !seen[k] {
+			seen[k] = true
+			list = append(list, found)
+		}
+	}
+	return list
 }
 
-// topicMetadata describes one topic requested by name or ID.
-func (c *conn) topicMetadata(q *kmsg.MetadataRequestTopic, create bool, all *clusterView) kmsg.MetadataResponseTopic {
-	if q.Topic == nil {
-		t, code := c.topicByID(q.TopicID, false)
-		if code == 0 {
-			name, _ := visible(t)
-			return c.describeTopic(t, name, all)
-		}
-		unknown := kmsg.NewMetadataResponseTopic()
-		unknown.TopicID, unknown.ErrorCode = q.TopicID, metadataCode(code)
-		return unknown
+// byID reports whether a request identifies a topic by ID. Some clients then send a null
+// name, and Java sends an empty one.
+func byID(name *string, id kernel.TopicID) bool { return name == nil || id != kernel.TopicID{} }
+
+// allTopics returns the visible topics on which the user has any permission. If they
+// cannot be listed it closes the connection, because responses have no field for that
+// error and an empty list would tell clients that their topics were deleted.
+func (c *conn) allTopics() (list []foundTopic) {
+	topics, err := c.client.Topics(c.ctx)
+	if err != nil {
+		c.end(fmt.Errorf("list topics: %w", err))
 	}
-	t, code := c.topic(*q.Topic, false)
+	for _, t := range topics {
+		if name, ok := visible(t); ok {
+			list = append(list, foundAs(t, name))
+		}
+	}
+	return list
+}
+
+func (c *conn) findByID(id kernel.TopicID) foundTopic {
+	t, code := c.topicByID(id, false)
+	if code != 0 {
+		return foundTopic{id: id, code: code}
+	}
+	name, _ := visible(t)
+	return foundAs(t, name)
+}
+
+func (c *conn) findByName(name string, create bool) foundTopic {
+	t, code := c.topic(name, false)
 	if code == kerr.UnknownTopicOrPartition.Code && create {
-		t, code = c.createTopic(*q.Topic)
+		t, code = c.createTopic(name)
 	}
 	if code != 0 {
-		failed := kmsg.NewMetadataResponseTopic()
-		failed.Topic, failed.ErrorCode = q.Topic, metadataCode(code)
-		return failed
+		return foundTopic{name: &name, code: code}
 	}
-	return c.describeTopic(t, *q.Topic, all)
-}
-
-// describeTopic describes t under its Kafka name. Every node is a replica.
-func (c *conn) describeTopic(t *kernel.Topic, name string, all *clusterView) kmsg.MetadataResponseTopic {
-	out := kmsg.NewMetadataResponseTopic()
-	out.Topic, out.TopicID = &name, t.ID
-	leader, epoch := all.leaders(t), c.srv.cfg.Epoch()
-	out.Partitions = make([]kmsg.MetadataResponseTopicPartition, t.Partitions)
-	for i := range out.Partitions {
-		p := &out.Partitions[i]
-		p.Default()
-		p.Partition, p.Leader, p.LeaderEpoch = int32(i), leader(int32(i)), epoch
-		p.Replicas, p.ISR = all.ids, all.ids
-		if p.Leader < 0 {
-			p.ErrorCode = kerr.LeaderNotAvailable.Code
-		}
-	}
-	return out
+	return foundAs(t, name)
 }

@@ -64,13 +64,17 @@ func (c *conn) handleOffsetCommit(req *kmsg.OffsetCommitRequest, resp *kmsg.Offs
 	if len(commits) == 0 {
 		return
 	}
-	err := c.client.CommitOffsets(c.ctx, by, req.Group, commits)
-	code := groupCode(err)
-	if kernel.CodeOf(err) == kernel.CodeFenced {
-		code = kerr.NotCoordinator.Code
-		c.srv.coordinators.invalidate()
-	}
+	code := c.commitCode(c.client.CommitOffsets(c.ctx, by, req.Group, commits))
 	for _, p := range stored {
 		*p = code
 	}
+}
+
+// commitCode is groupCode for a write that is fenced by the coordinator epoch.
+func (c *conn) commitCode(err error) int16 {
+	if err != nil && kernel.CodeOf(err) == kernel.CodeFenced {
+		c.srv.coordinators.invalidate()
+		return kerr.NotCoordinator.Code
+	}
+	return groupCode(err)
 }

@@ -13,7 +13,7 @@ import (
 // v4: several keys (KIP-699)
 // v5, v6: more error codes, share groups (KIP-890, KIP-932)
 //
-// Only consumer groups have a coordinator, which the leader assigns. Transactions are
+// Only consumer groups have a coordinator, which is the leader. Transactions are
 // refused with TRANSACTIONAL_ID_AUTHORIZATION_FAILED, which every client treats as
 // fatal; librdkafka would retry INVALID_REQUEST until it times out. Other key types
 // get INVALID_REQUEST, as on a Kafka broker without share groups.

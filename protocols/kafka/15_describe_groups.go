@@ -1,23 +1,21 @@
 package kafka
 
 import (
-	"slices"
-
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/trivium-mq/trivium/protocols/kafka/group"
 )
 
 // DescribeGroups, versions 0-6.
 //
-// v3: authorized operations, reported as not requested
+// v3: authorized operations (KIP-430)
 // v4: instance IDs (KIP-345)
 // v6: GROUP_ID_NOT_FOUND for an unknown group; earlier versions report state Dead
 //
-// A group that has only committed offsets is Empty.
+// A group is Empty after its last member has left, or if it has only committed offsets.
 
 func (c *conn) handleDescribeGroups(req *kmsg.DescribeGroupsRequest, resp *kmsg.DescribeGroupsResponse) {
-	var withOffsets []string
-	var err error
 	for _, name := range req.Groups {
 		out := kmsg.NewDescribeGroupsResponseGroup()
 		out.Group = name
@@ -25,27 +23,46 @@ func (c *conn) handleDescribeGroups(req *kmsg.DescribeGroupsRequest, resp *kmsg.
 			resp.Groups = append(resp.Groups, out)
 			continue
 		}
-		d, ok := c.srv.groups.Describe(c.groupKey(name))
-		out.State, out.ProtocolType, out.Protocol = d.State.String(), d.ProtocolType, d.Protocol
+		d, code := c.describeGroup(name)
+		switch {
+		case code != kerr.GroupIDNotFound.Code:
+			out.ErrorCode = code
+		case req.Version >= 6:
+			out.ErrorCode, out.ErrorMessage = code, new("the group does not exist")
+		}
+		out.State, out.ProtocolType = d.State.String(), d.ProtocolType
+		stable := d.State == group.Stable // Kafka hides the protocol during a rebalance
+		if stable {
+			out.Protocol = d.Protocol
+		}
 		for _, m := range d.Members {
 			rm := kmsg.NewDescribeGroupsResponseGroupMember()
 			rm.MemberID, rm.InstanceID, rm.ClientID, rm.ClientHost = m.ID, optional(m.Instance), m.ClientID, m.ClientHost
-			rm.ProtocolMetadata, rm.MemberAssignment = m.Metadata, m.Assignment
+			if stable {
+				rm.ProtocolMetadata, rm.MemberAssignment = m.Metadata, m.Assignment
+			}
 			out.Members = append(out.Members, rm)
 		}
-		if !ok {
-			if withOffsets == nil && err == nil {
-				withOffsets, err = c.client.OffsetGroups(c.ctx)
-			}
-			if err != nil {
-				out.ErrorCode = groupCode(err)
-			} else if slices.Contains(withOffsets, name) {
-				out.State = "Empty"
-			} else if req.Version >= 6 {
-				text := "the group does not exist"
-				out.ErrorCode, out.ErrorMessage = kerr.GroupIDNotFound.Code, &text
-			}
+		if req.IncludeAuthorizedOperations {
+			out.AuthorizedOperations = groupOperations
 		}
 		resp.Groups = append(resp.Groups, out)
 	}
+}
+
+// describeGroup describes a classic group for which checkCoordinator has succeeded. A
+// missing group is Dead, with the code GROUP_ID_NOT_FOUND.
+func (c *conn) describeGroup(name string) (d group.Description, code int16) {
+	d, ok := c.srv.groups.Describe(c.groupKey(name))
+	if ok {
+		return d, 0
+	}
+	switch offsets, err := c.client.Offsets(c.ctx, name); {
+	case err != nil:
+		return d, groupCode(err)
+	case len(offsets) == 0:
+		return d, kerr.GroupIDNotFound.Code
+	}
+	d.State = group.Empty
+	return d, 0
 }

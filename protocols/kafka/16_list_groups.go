@@ -25,19 +25,18 @@ func (c *conn) handleListGroups(req *kmsg.ListGroupsRequest, resp *kmsg.ListGrou
 		return
 	}
 	list := c.srv.groups.List(c.client.Identity().Tenant)
-	active := len(list)
+	listed := make(map[string]bool, len(list))
+	for _, d := range list {
+		listed[d.Group] = true
+	}
 	withOffsets, err := c.client.OffsetGroups(c.ctx)
 	if err != nil {
 		resp.ErrorCode = groupCode(err)
 		return
 	}
 	for _, name := range withOffsets {
-		if !c.isCoordinator(name) {
-			continue // its coordinator lists it
-		}
-		known := func(d group.Description) bool { return d.Group == name }
-		if !slices.ContainsFunc(list[:active], known) {
-			list = append(list, group.Description{Key: c.groupKey(name), State: group.Empty, ProtocolType: "consumer"})
+		if !listed[name] && c.isCoordinator(name) { // a group that never had members has no protocol type
+			list = append(list, group.Description{Key: c.groupKey(name), State: group.Empty})
 		}
 	}
 	for _, d := range list {

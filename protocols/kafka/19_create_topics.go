@@ -34,11 +34,11 @@ func (c *conn) handleCreateTopics(req *kmsg.CreateTopicsRequest, resp *kmsg.Crea
 		out := kmsg.NewCreateTopicsResponseTopic()
 		out.Topic = q.Topic
 		t, code, text := c.create(q, req.ValidateOnly, seen[q.Topic] > 1)
-		out.ErrorCode = code
+		out.ErrorCode = forController(code)
 		if code != 0 {
 			out.ErrorMessage = optional(text)
 		} else {
-			out.TopicID, out.NumPartitions, out.ReplicationFactor = t.ID, t.Partitions, 1
+			out.TopicID, out.NumPartitions, out.ReplicationFactor = t.ID, t.Partitions, int16(len(c.clusterView().replicas))
 			for _, s := range topicSettings(c.srv, t) {
 				rc := kmsg.NewCreateTopicsResponseTopicConfig()
 				rc.Name, rc.Value, rc.Source, rc.ReadOnly = s.name, &s.value, int8(s.source), s.fixed
@@ -110,7 +110,7 @@ func assignable(replicas, nodes []int32) bool {
 // partition.
 func (c *conn) partitionCount(q *kmsg.CreateTopicsRequestTopic) (n int32, code int16, text string) {
 	n = q.NumPartitions
-	nodes := brokerIDs(c.brokers())
+	nodes := c.clusterView().replicas
 	if len(q.ReplicaAssignment) > 0 {
 		if n != -1 || q.ReplicationFactor != -1 {
 			return 0, kerr.InvalidRequest.Code, "with an assignment, partition count and replication factor must be -1"

@@ -1,6 +1,7 @@
 package kafka
 
 import (
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/trivium-mq/trivium/kernel"
@@ -27,16 +28,21 @@ func (c *conn) handleDeleteTopics(req *kmsg.DeleteTopicsRequest, resp *kmsg.Dele
 		q := &topics[i]
 		out := kmsg.NewDeleteTopicsResponseTopic()
 		out.Topic, out.TopicID = q.Topic, q.TopicID
-		t, code := c.topicFor(kernel.Configure, q.Topic == nil, q.TopicID, value(q.Topic))
+		if value(q.Topic) != "" && byID(q.Topic, q.TopicID) {
+			out.ErrorCode, out.ErrorMessage = kerr.InvalidRequest.Code, new("a topic must be given by name or by ID, not both")
+			resp.Topics = append(resp.Topics, out)
+			continue
+		}
+		t, code := c.topicFor(kernel.Configure, byID(q.Topic, q.TopicID), q.TopicID, value(q.Topic))
 		if code == 0 {
 			err := c.client.DeleteTopic(c.ctx, t.Name)
 			code, out.ErrorMessage = topicCode(err), message(err)
 			out.TopicID = t.ID
-			if name, ok := visible(t); ok && q.Topic == nil {
+			if name, ok := visible(t); ok {
 				out.Topic = &name
 			}
 		}
-		out.ErrorCode = code
+		out.ErrorCode = forController(code)
 		resp.Topics = append(resp.Topics, out)
 	}
 }

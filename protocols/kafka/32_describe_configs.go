@@ -6,8 +6,6 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
-
-	"github.com/trivium-mq/trivium/kernel"
 )
 
 // DescribeConfigs, versions 0-4.
@@ -43,7 +41,7 @@ func (c *conn) settingsOf(q *kmsg.DescribeConfigsRequestResource) (s []setting, 
 		}
 		return topicSettings(c.srv, t), 0, ""
 	case kmsg.ConfigResourceTypeBroker:
-		if !c.client.HasTag(kernel.TagAdministrator) && !c.client.HasTag(kernel.TagMonitoring) {
+		if !c.mayMonitor() {
 			return nil, kerr.ClusterAuthorizationFailed.Code, "describing broker configs requires the administrator or monitoring tag"
 		}
 		if q.ResourceName == "" { // the cluster's dynamic defaults: none are set

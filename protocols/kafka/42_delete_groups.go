@@ -1,10 +1,9 @@
 package kafka
 
 import (
-	"slices"
-
-	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/trivium-mq/trivium/protocols/kafka/group"
 )
 
 // DeleteGroups, versions 0-2.
@@ -12,24 +11,23 @@ import (
 // Deleting a group deletes its committed offsets. A group with members is not deleted.
 
 func (c *conn) handleDeleteGroups(req *kmsg.DeleteGroupsRequest, resp *kmsg.DeleteGroupsResponse) {
-	withOffsets, err := c.client.OffsetGroups(c.ctx)
 	for _, name := range req.Groups {
 		out := kmsg.NewDeleteGroupsResponseGroup()
-		out.Group = name
-		refused := c.checkCoordinator(name) // also loads the group
-		_, active := c.srv.groups.Describe(c.groupKey(name))
-		switch {
-		case refused != 0:
-			out.ErrorCode = refused
-		case err != nil:
-			out.ErrorCode = groupCode(err)
-		case active:
-			out.ErrorCode = kerr.NonEmptyGroup.Code
-		case !slices.Contains(withOffsets, name):
-			out.ErrorCode = kerr.GroupIDNotFound.Code
-		default:
-			out.ErrorCode = groupCode(c.client.DeleteOffsets(c.ctx, name))
-		}
+		out.Group, out.ErrorCode = name, c.deleteGroup(name)
 		resp.Groups = append(resp.Groups, out)
 	}
+}
+
+// deleteGroup deletes one group and returns the error code.
+func (c *conn) deleteGroup(name string) int16 {
+	if code := c.checkCoordinator(name); code != 0 {
+		return code
+	}
+	if _, code := c.describeGroup(name); code != 0 {
+		return code
+	}
+	if err := c.srv.groups.Delete(c.ctx, c.groupKey(name)); err != group.OK {
+		return int16(err)
+	}
+	return groupCode(c.client.DeleteOffsets(c.ctx, name))
 }

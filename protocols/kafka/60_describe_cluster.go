@@ -8,9 +8,7 @@ import (
 // DescribeCluster, versions 0-2.
 //
 // v1: endpoint type; clients cannot reach controllers (KIP-919)
-// v2: fenced brokers; none are reported (KIP-1073)
-//
-// Authorized operations are reported as not requested.
+// v2: fenced brokers, which are the nodes that are down (KIP-1073)
 
 func (c *conn) handleDescribeCluster(req *kmsg.DescribeClusterRequest, resp *kmsg.DescribeClusterResponse) {
 	resp.EndpointType = req.EndpointType
@@ -19,11 +17,16 @@ func (c *conn) handleDescribeCluster(req *kmsg.DescribeClusterRequest, resp *kms
 		resp.ErrorCode, resp.ErrorMessage = kerr.UnsupportedEndpointType.Code, &text
 		return
 	}
-	all := c.clusterView()
-	resp.ClusterID, resp.ControllerID = c.srv.cfg.ClusterID, all.leader
-	for _, one := range all.brokers {
+	resp.ClusterID, resp.ControllerID = c.srv.cfg.ClusterID, c.clusterView().leader
+	for _, one := range c.knownBrokers() {
+		if one.down && !req.IncludeFencedBrokers {
+			continue
+		}
 		b := kmsg.NewDescribeClusterResponseBroker()
-		b.NodeID, b.Host, b.Port = one.id, one.host, one.port
+		b.NodeID, b.Host, b.Port, b.IsFenced = one.id, one.host, one.port, one.down
 		resp.Brokers = append(resp.Brokers, b)
+	}
+	if req.IncludeClusterAuthorizedOperations {
+		resp.ClusterAuthorizedOperations = c.clusterOperations()
 	}
 }

@@ -1,10 +1,11 @@
 package kafka
 
 import (
+	"cmp"
 	"slices"
 
-	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/broker"
+	"github.com/twmb/franz-go/pkg/kerr"
+
 	"github.com/trivium-mq/trivium/protocols/listener"
 )
 
@@ -16,6 +17,9 @@ type Broker struct {
 	// Plain and Secure are the HOST:PORT for clients without and with TLS, or empty if
 	// unknown.
 	Plain, Secure string
+	// Down is set if the node is unreachable, and Lagging if it is far behind the leader.
+	// Such a node is a replica, but not in the ISR.
+	Down, Lagging bool
 }
 
 // advertisedBroker is a broker with the address advertised to one client.
@@ -23,22 +27,26 @@ type advertisedBroker struct {
 	id   int32
 	node string // its Raft name
 	endpoint
+	down bool
 }
 
 // brokers lists the nodes that the client can connect to, including this one, sorted
-// by ID. The node that the client is connected to is listed with the address the
-// client used, unless an advertised address is configured.
+// by ID.
 func (c *conn) brokers() []advertisedBroker {
+	return slices.DeleteFunc(c.knownBrokers(), func(b advertisedBroker) bool { return b.down })
+}
+
+// knownBrokers is brokers including the nodes that are down. The node that the client is
+// connected to is listed with the address the client used, unless an advertised address
+// is configured.
+func (c *conn) knownBrokers() []advertisedBroker {
 	here, via := c.srv.cfg.NodeID, listener.Via(c.net)
-	var all []Broker
-	if c.srv.cfg.Brokers != nil {
-		all = c.srv.cfg.Brokers()
-	}
+	all := c.srv.cfg.Brokers()
 	host, port := c.srv.advertised(c.net)
 	out := make([]advertisedBroker, 0, len(all)+1)
 	known := false
 	for _, b := range all {
-		r := advertisedBroker{id: b.ID, node: b.Node}
+		r := advertisedBroker{id: b.ID, node: b.Node, down: b.Down}
 		text := b.Plain
 		if listener.Secure(c.net) {
 			text = b.Secure
@@ -56,61 +64,50 @@ func (c *conn) brokers() []advertisedBroker {
 	}
 	if !known { // this node's address is unknown, so use the one the client connected to
 		out = slices.DeleteFunc(out, func(r advertisedBroker) bool { return r.host == host && r.port == port })
-		out = append(out, advertisedBroker{here, c.srv.cfg.Node, endpoint{host, port}})
+		out = append(out, advertisedBroker{id: here, node: c.srv.cfg.Node, endpoint: endpoint{host, port}})
 	}
 	slices.SortFunc(out, func(a, b advertisedBroker) int { return int(a.id) - int(b.id) })
 	return out
 }
 
-// brokerIDs returns the IDs of the brokers in list.
-func brokerIDs(list []advertisedBroker) []int32 {
-	out := make([]int32, len(list))
-	for i, b := range list {
-		out[i] = b.id
-	}
-	return out
-}
-
-// clusterView maps partitions to leaders for one client. Every node accepts requests
-// for every partition, so advertising several leaders spreads the cost of connections
-// and of reading old records (broker.Node.ReadReplica).
+// clusterView is the placement of partitions as advertised to one client. It is the same
+// for all partitions: every node is a replica, and the cluster leader leads.
 type clusterView struct {
-	ids     []int32 // all nodes; each is a replica
-	leader  int32   // the leader, this node if the leader has no address, or -1
-	spread  []broker.CoordinatorEpoch
 	brokers []advertisedBroker
+	leader  int32 // the leader, this node if the leader has no address, or -1
+	epoch   int32
+
+	replicas, isr, offline []int32 // sorted broker IDs
 }
 
-// clusterView returns the brokers and leaders to advertise to the client.
+// clusterView returns the current view for the client.
 func (c *conn) clusterView() *clusterView {
-	brokers := c.brokers()
-	w := &clusterView{ids: brokerIDs(brokers), leader: c.srv.cfg.Leader(), brokers: brokers}
-	if w.leader >= 0 && !slices.Contains(w.ids, w.leader) {
-		w.leader = c.srv.cfg.NodeID
+	cfg := &c.srv.cfg
+	v := &clusterView{brokers: c.brokers(), leader: cfg.Leader(), epoch: cfg.Epoch()}
+	if v.leader >= 0 && !slices.ContainsFunc(v.brokers, func(b advertisedBroker) bool { return b.id == v.leader }) {
+		v.leader = cfg.NodeID // this node forwards to the leader
 	}
-	if c.srv.cfg.Spread && len(brokers) > 1 {
-		nodes, err := c.srv.coordinators.view(c.ctx, viewRefreshInterval)
-		if err == nil {
-			w.spread = nodes
+	nodes := slices.Clone(cfg.Brokers())
+	if !slices.ContainsFunc(nodes, func(b Broker) bool { return b.ID == cfg.NodeID }) {
+		nodes = append(nodes, Broker{ID: cfg.NodeID})
+	}
+	slices.SortFunc(nodes, func(a, b Broker) int { return cmp.Compare(a.ID, b.ID) })
+	for _, b := range nodes {
+		v.replicas = append(v.replicas, b.ID)
+		switch {
+		case b.Down:
+			v.offline = append(v.offline, b.ID)
+		case !b.Lagging || b.ID == v.leader:
+			v.isr = append(v.isr, b.ID)
 		}
 	}
-	return w
+	return v
 }
 
-// leaders returns a function that maps a partition of t to its leader, or to -1 if
-// there is none. Spread partitions are assigned round-robin.
-func (w *clusterView) leaders(t *kernel.Topic) func(index int32) int32 {
-	if w.leader < 0 || len(w.spread) == 0 {
-		return func(int32) int32 { return w.leader }
+// partitionCode is the error code of every partition in metadata.
+func (v *clusterView) partitionCode() int16 {
+	if v.leader < 0 {
+		return kerr.LeaderNotAvailable.Code
 	}
-	var nodes []int32
-	for _, name := range broker.Ranked(w.spread, t.Tenant, t.ID.String()) {
-		if r, known := brokerByNode(w.brokers, name); known {
-			nodes = append(nodes, r.id)
-		}
-	}
-	if len(nodes) == 0 {
-		nodes = []int32{w.leader}
-	}
-	return func(index int32) int32 { return nodes[int(index)%len(nodes)] }
+	return 0
 }

@@ -16,7 +16,7 @@ import (
 func TestClusterBrokerList(t *testing.T) {
 	_, s := start(t, newFake(), func(cfg *Config) {
 		cfg.Brokers = func() []Broker {
-			return []Broker{{5, "5-b", "10.0.0.5:9092", ""}, {3, "3", "10.0.0.3:9092", ""}, {4, "4-a", "", ""}}
+			return []Broker{{ID: 5, Node: "5-b", Plain: "10.0.0.5:9092"}, {ID: 3, Node: "3", Plain: "10.0.0.3:9092"}, {ID: 4, Node: "4-a"}}
 		}
 	})
 	for _, test := range []struct {
@@ -51,7 +51,7 @@ func TestClusterBrokerList(t *testing.T) {
 func TestClusterReplicationFactor(t *testing.T) {
 	addr, _ := start(t, newFake(), func(cfg *Config) {
 		cfg.Brokers = func() []Broker {
-			return []Broker{{3, "3", "10.0.0.3:9092", ""}, {5, "5-b", "10.0.0.5:9092", ""}}
+			return []Broker{{ID: 3, Node: "3", Plain: "10.0.0.3:9092"}, {ID: 5, Node: "5-b", Plain: "10.0.0.5:9092"}}
 		}
 	})
 	p := dial(t, addr)
@@ -65,5 +65,33 @@ func TestClusterReplicationFactor(t *testing.T) {
 		if (got.ErrorCode == 0) != ok {
 			t.Errorf("replication factor %d: error %d", factor, got.ErrorCode)
 		}
+	}
+}
+
+// A node that is down or lagging stays a replica and counts for the replication factor.
+func TestDeadNodeLeavesOnlyTheISR(t *testing.T) {
+	addr, _ := start(t, newFake(), func(cfg *Config) {
+		cfg.Brokers = func() []Broker {
+			return []Broker{{ID: 5, Node: "5", Plain: "e:1", Down: true}, {ID: 3, Node: "3", Plain: "c:1"}, {ID: 4, Node: "4", Plain: "d:1", Lagging: true}}
+		}
+	})
+	p := dial(t, addr)
+	created := ask[*kmsg.CreateTopicsResponse](p, &kmsg.CreateTopicsRequest{Version: 7, Topics: []kmsg.CreateTopicsRequestTopic{{Topic: "t", NumPartitions: 1, ReplicationFactor: 3}}}).Topics[0]
+	if created.ErrorCode != 0 || created.ReplicationFactor != 3 {
+		t.Fatalf("create with factor 3: got error %d and factor %d, want 0 and 3", created.ErrorCode, created.ReplicationFactor)
+	}
+	const want = "[3 4 5] [3] [5]"
+	meta := ask[*kmsg.MetadataResponse](p, &kmsg.MetadataRequest{Version: 12})
+	m := meta.Topics[0].Partitions[0]
+	if got := fmt.Sprint(m.Replicas, m.ISR, m.OfflineReplicas); got != want || len(meta.Brokers) != 2 {
+		t.Errorf("Metadata: got replicas, ISR and offline %s with %d brokers, want %s with 2", got, len(meta.Brokers), want)
+	}
+	d := ask[*kmsg.DescribeTopicPartitionsResponse](p, kmsg.NewPtrDescribeTopicPartitionsRequest()).Topics[0].Partitions[0]
+	if got := fmt.Sprint(d.Replicas, d.ISR, d.OfflineReplicas); got != want {
+		t.Errorf("DescribeTopicPartitions: got replicas, ISR and offline %s, want %s", got, want)
+	}
+	all := ask[*kmsg.DescribeClusterResponse](p, &kmsg.DescribeClusterRequest{Version: 2, EndpointType: 1, IncludeFencedBrokers: true}).Brokers
+	if len(all) != 3 || all[1].IsFenced || !all[2].IsFenced {
+		t.Errorf("DescribeCluster: got %+v, want 3 brokers with the last one fenced", all)
 	}
 }

@@ -197,6 +197,11 @@ func (m groupStore) Save(ctx context.Context, epoch uint64, key group.Key, value
 	return m.groupError(m.srv.node.PutGroupMetadata(ctx, m.token(epoch), key.Tenant, key.Group, value))
 }
 
+// HasOffsets implements group.Store.
+func (m groupStore) HasOffsets(key group.Key) bool {
+	return m.srv.cfg.Replica.HasOffsets(key.Tenant, key.Group)
+}
+
 // groupError maps a kernel error to a group error.
 func (m groupStore) groupError(err error) group.Error {
 	switch kernel.CodeOf(err) {

@@ -13,9 +13,9 @@ import (
 
 // twoNodes configures the server as one node of two.
 func twoNodes(cfg *Config) {
-	cfg.Node, cfg.Spread = "3-a", true
+	cfg.Node = "3-a"
 	cfg.Brokers = func() []Broker {
-		return []Broker{{3, "3-a", "10.0.0.3:9092", ""}, {5, "5-b", "10.0.0.5:9092", ""}}
+		return []Broker{{ID: 3, Node: "3-a", Plain: "10.0.0.3:9092"}, {ID: 5, Node: "5-b", Plain: "10.0.0.5:9092"}}
 	}
 }
 
@@ -145,18 +145,16 @@ func TestNewEpochUnloadsGroups(t *testing.T) {
 	}
 }
 
-// Partition leaders are spread round-robin, or are all the cluster leader, or are
-// unavailable.
-func TestLeadersAreSpread(t *testing.T) {
+// The cluster leader leads all partitions. If it has no address, this node does.
+func TestPartitionLeaders(t *testing.T) {
 	for what, c := range map[string]struct {
 		change func(*Config)
 		count  map[int32]int
 		code   int16
 	}{
-		"spread":  {twoNodes, map[int32]int{3: 2, 5: 2}, 0},
-		"serving": {func(cfg *Config) { twoNodes(cfg); cfg.Spread, cfg.Leader = false, func() int32 { return 5 } }, map[int32]int{5: 4}, 0},
-		"hidden":  {func(cfg *Config) { twoNodes(cfg); cfg.Spread, cfg.Leader = false, func() int32 { return 9 } }, map[int32]int{3: 4}, 0},
-		"nobody":  {func(cfg *Config) { twoNodes(cfg); cfg.Leader = func() int32 { return -1 } }, map[int32]int{-1: 4}, kerr.LeaderNotAvailable.Code},
+		"leader":    {func(cfg *Config) { twoNodes(cfg); cfg.Leader = func() int32 { return 5 } }, map[int32]int{5: 4}, 0},
+		"hidden":    {func(cfg *Config) { twoNodes(cfg); cfg.Leader = func() int32 { return 9 } }, map[int32]int{3: 4}, 0},
+		"no leader": {func(cfg *Config) { twoNodes(cfg); cfg.Leader = func() int32 { return -1 } }, map[int32]int{-1: 4}, kerr.LeaderNotAvailable.Code},
 	} {
 		n := newFake()
 		n.nodes = epochs("3-a", "5-b")

@@ -1,6 +1,8 @@
 package kafka
 
-import "github.com/twmb/franz-go/pkg/kmsg"
+import (
+	"github.com/twmb/franz-go/pkg/kmsg"
+)
 
 // API keys referenced by other files.
 const (
@@ -50,9 +52,13 @@ func table() map[int16]api {
 		22: {0, 0, 5, direct((*conn).handleInitProducerID)},
 		23: {2, 2, 4, direct((*conn).handleOffsetForLeaderEpoch)},
 		32: {0, 0, 4, direct((*conn).handleDescribeConfigs)},
+		35: {0, 0, 4, direct((*conn).handleDescribeLogDirs)},
 		36: {0, 0, 2, async((*conn).handleSASLAuthenticate)},
+		37: {0, 0, 3, direct((*conn).handleCreatePartitions)},
 		42: {0, 0, 2, direct((*conn).handleDeleteGroups)},
+		47: {0, 0, 0, direct((*conn).handleOffsetDelete)},
 		60: {0, 0, 2, direct((*conn).handleDescribeCluster)},
+		75: {0, 0, 0, direct((*conn).handleDescribeTopicPartitions)},
 	}
 }
 

@@ -1,9 +1,11 @@
 // Package kafka is the Kafka front-end. It has one numbered file per API key;
 // docs/kafka.md lists the same APIs as a table.
 //
-// Handlers call the broker through kernel/edge, because the leader may be another node
-// and may change. Each consumer group is coordinated by one node, which holds its
-// members in memory (package group). The kernel stores committed offsets.
+// Metadata names the cluster leader as the leader of all partitions, the controller and
+// the coordinator of all groups. Produce, Fetch and topic lookups go through kernel/edge,
+// which forwards them if they reach a follower. Other handlers use conn.leader, and
+// redirect the client on a follower. The coordinator holds the members of classic groups
+// in memory (package group); the kernel stores committed offsets.
 //
 // A connection has a reader goroutine, which decodes requests and runs their handlers
 // in order, and a writer goroutine, which sends responses in the same order. Produce,

@@ -61,10 +61,28 @@ func metadataCode(code int16) int16 {
 
 // groupCode returns the code for an error on a consumer group.
 func groupCode(err error) int16 {
-	if err == nil {
+	switch err {
+	case nil:
 		return 0
+	case errNotLeader:
+		return kerr.NotCoordinator.Code
 	}
 	return codes[kernel.CodeOf(err)].group.Code
+}
+
+// controllerCode is topicCode for requests that clients send to the controller. Admin
+// clients retry NOT_CONTROLLER, but not the errors of a partition leader.
+func controllerCode(err error) int16 { return forController(topicCode(err)) }
+
+// forController converts the result of topicCode as controllerCode does.
+func forController(code int16) int16 {
+	switch code {
+	case kerr.NotLeaderForPartition.Code:
+		return kerr.NotController.Code
+	case kerr.NotEnoughReplicasAfterAppend.Code:
+		return kerr.RequestTimedOut.Code
+	}
+	return code
 }
 
 // batchCode returns the code for a batch that failed validation.

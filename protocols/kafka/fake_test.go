@@ -525,3 +525,6 @@ func (l *fakeLog) Watch(offset int64, ready chan<- struct{}) (cancel func()) {
 		delete(l.watches, ready)
 	}
 }
+
+// Local fails, so handlers that need the leader's broker are tested in integration/kafka.
+func (c *fakeClient) Local(context.Context) (*broker.Conn, error) { return nil, errNotLeader }

@@ -27,6 +27,7 @@ type client interface {
 	Identity() kernel.Identity
 	Counters() *broker.Counters
 	Await(ctx context.Context) error
+	Local(ctx context.Context) (*broker.Conn, error)
 	Close()
 
 	HasTag(tag string) bool
@@ -57,3 +58,28 @@ func (n edgeNode) Connect(ctx context.Context, id kernel.Identity, info kernel.C
 type edgeClient struct{ *edge.Conn }
 
 func (c edgeClient) Publisher(done kernel.Completion) publisher { return c.Conn.Publisher(done) }
+
+// errNotLeader is returned by conn.leader on a follower.
+var errNotLeader = edge.ErrNotLeader
+
+// leader returns the client's broker connection if this node is the leader. It waits up
+// to leaderWaitTimeout while there is none. topicCode, groupCode and controllerCode map
+// its error to the code that sends the client to the leader. The result is valid for one
+// leader term. leader is safe for concurrent use.
+func (c *conn) leader() (*broker.Conn, error) { return c.client.Local(c.ctx) }
+
+// Replica reads this node's own copy of the data; broker.Supervisor implements it.
+type Replica interface {
+	PartitionUsage(id kernel.TopicID, index int32) (start, bytes int64, ok bool)
+	DiskUsage() (dir string, total, free int64)
+	HasOffsets(tenant, group string) bool
+}
+
+// noReplica is the default Replica. It holds nothing.
+type noReplica struct{}
+
+func (noReplica) PartitionUsage(kernel.TopicID, int32) (start, bytes int64, ok bool) {
+	return 0, 0, false
+}
+func (noReplica) DiskUsage() (dir string, total, free int64) { return "", -1, -1 }
+func (noReplica) HasOffsets(string, string) bool             { return false }

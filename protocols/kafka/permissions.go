@@ -2,6 +2,7 @@ package kafka
 
 import (
 	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker"
@@ -38,4 +39,42 @@ func (c *conn) authorizeActions(actions kernel.Actions, kind, name string) int16
 // otherwise.
 func (c *conn) authorizeGroup(name string) int16 {
 	return c.authorize(kernel.Read, broker.KindGroup, name)
+}
+
+// mayMonitor reports whether the user may see broker configs and log directories.
+func (c *conn) mayMonitor() bool {
+	return c.client.HasTag(kernel.TagAdministrator) || c.client.HasTag(kernel.TagMonitoring)
+}
+
+// Authorized operations (KIP-430) are a bit field indexed by kmsg.ACLOperation.
+const (
+	opsDescribe  = 1<<kmsg.ACLOperationDescribe | 1<<kmsg.ACLOperationDescribeConfigs
+	opsConfigure = 1<<kmsg.ACLOperationCreate | 1<<kmsg.ACLOperationDelete | 1<<kmsg.ACLOperationAlter | 1<<kmsg.ACLOperationAlterConfigs
+
+	// groupOperations are all granted by the read permission on the group.
+	groupOperations = 1<<kmsg.ACLOperationRead | 1<<kmsg.ACLOperationDelete | 1<<kmsg.ACLOperationDescribe
+)
+
+// topicOperations returns the operations that the user may perform on a topic, given by
+// its kernel name.
+func (c *conn) topicOperations(name string) (ops int32) {
+	for _, grant := range [...]struct {
+		permission kernel.Action
+		ops        int32
+	}{{kernel.Read, 1 << kmsg.ACLOperationRead}, {kernel.Write, 1 << kmsg.ACLOperationWrite}, {kernel.Configure, opsConfigure}} {
+		if c.authorize(grant.permission, broker.KindTopic, name) == 0 {
+			ops |= grant.ops | opsDescribe
+		}
+	}
+	return ops
+}
+
+// clusterOperations returns the operations that the user may perform on the cluster. No
+// user can alter it over the Kafka protocol.
+func (c *conn) clusterOperations() int32 {
+	ops := int32(1 << kmsg.ACLOperationIdempotentWrite)
+	if c.mayMonitor() {
+		ops |= opsDescribe
+	}
+	return ops
 }

@@ -30,9 +30,8 @@ type Config struct {
 	// -1, and must not block; nil means this node.
 	Node   string
 	Leader func() int32
-	// Spread advertises partition leaders round-robin across all nodes. Otherwise the
-	// cluster leader is advertised for every partition.
-	Spread bool
+	// Replica reports partition sizes and disk usage; nil reports none.
+	Replica Replica
 	// Epoch returns the leader epoch of all partitions (KIP-320), which increases with
 	// every leader change; nil means 0. Fetched batches carry it too.
 	Epoch func() int32
@@ -80,8 +79,14 @@ func (cfg *Config) defaults() {
 	if cfg.FetchMemory <= 0 {
 		cfg.FetchMemory = 256 << 20
 	}
+	if cfg.Brokers == nil {
+		cfg.Brokers = func() []Broker { return nil }
+	}
 	if cfg.Leader == nil {
 		cfg.Leader = func() int32 { return cfg.NodeID }
+	}
+	if cfg.Replica == nil {
+		cfg.Replica = noReplica{}
 	}
 	if cfg.Epoch == nil {
 		cfg.Epoch = func() int32 { return 0 }

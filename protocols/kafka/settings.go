@@ -160,7 +160,7 @@ func brokerSettings(c *conn) []setting {
 		{name: "auto.create.topics.enable", value: strconv.FormatBool(c.srv.auto.AutoCreateTopics), kind: boolean},
 		{name: "broker.id", value: strconv.Itoa(int(cfg.NodeID)), kind: integer},
 		{name: "compression.type", value: "producer", kind: text},
-		{name: "default.replication.factor", value: "1", kind: integer},
+		{name: "default.replication.factor", value: strconv.Itoa(len(c.clusterView().replicas)), kind: integer},
 		{name: "delete.topic.enable", value: "true", kind: boolean},
 		{name: "fetch.max.bytes", value: strconv.Itoa(cfg.MaxFetchBytes), kind: integer},
 		{name: "log.cleanup.policy", value: "delete", kind: list},

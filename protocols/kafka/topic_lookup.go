@@ -27,11 +27,11 @@ func (c *conn) topic(k string, allowStale bool) (t *kernel.Topic, code int16) {
 	return t, topicCode(err)
 }
 
-// topicByIDOrName looks up a topic by ID if byID is set, and by name otherwise. The
+// topicByIDOrName looks up a topic by ID if useID is set, and by name otherwise. The
 // result may be stale, so the caller's operation must fail by itself on a deleted
 // topic.
-func (c *conn) topicByIDOrName(byID bool, id kernel.TopicID, k string) (t *kernel.Topic, code int16) {
-	if !byID {
+func (c *conn) topicByIDOrName(useID bool, id kernel.TopicID, k string) (t *kernel.Topic, code int16) {
+	if !useID {
 		return c.topic(k, true)
 	}
 	return c.topicByID(id, true)
@@ -39,15 +39,15 @@ func (c *conn) topicByIDOrName(byID bool, id kernel.TopicID, k string) (t *kerne
 
 // topicFor is topicByIDOrName for an operation that needs the permission act.
 // Authorization is checked before existence.
-func (c *conn) topicFor(act kernel.Action, byID bool, id kernel.TopicID, k string) (t *kernel.Topic, code int16) {
+func (c *conn) topicFor(act kernel.Action, useID bool, id kernel.TopicID, k string) (t *kernel.Topic, code int16) {
 	name, ok := topicName(k)
-	if !byID && ok {
+	if !useID && ok {
 		if code := c.authorize(act, broker.KindTopic, name); code != 0 {
 			return nil, code
 		}
 	}
-	t, code = c.topicByIDOrName(byID, id, k)
-	if code == 0 && byID {
+	t, code = c.topicByIDOrName(useID, id, k)
+	if code == 0 && useID {
 		code = c.authorize(act, broker.KindTopic, t.Name)
 	}
 	if code != 0 {

@@ -243,3 +243,20 @@ func TestDescribeConfigs(t *testing.T) {
 		}
 	}
 }
+
+// Java identifies a topic by ID with an empty name, and other clients with a null name.
+func TestTopicByIDWithEmptyName(t *testing.T) {
+	addr, _ := start(t, newFake(), nil)
+	p := dial(t, addr)
+	for _, name := range []*string{nil, new("")} {
+		id := p.createTopic("t", 1)
+		meta := ask[*kmsg.MetadataResponse](p, &kmsg.MetadataRequest{Version: 12, Topics: []kmsg.MetadataRequestTopic{{Topic: name, TopicID: id}, {Topic: new("t")}}}).Topics
+		if len(meta) != 1 || meta[0].ErrorCode != 0 || value(meta[0].Topic) != "t" {
+			t.Errorf("Metadata: got %+v, want topic t once", meta)
+		}
+		deleted := ask[*kmsg.DeleteTopicsResponse](p, &kmsg.DeleteTopicsRequest{Version: 6, Topics: []kmsg.DeleteTopicsRequestTopic{{Topic: name, TopicID: id}}}).Topics[0]
+		if deleted.ErrorCode != 0 || value(deleted.Topic) != "t" {
+			t.Fatalf("DeleteTopics: got %+v, want topic t without an error", deleted)
+		}
+	}
+}

@@ -14,7 +14,6 @@ type Kafka struct {
 	ProxyProtocol  string  `key:"proxy_protocol" default:"off" choice:"off|optional|required" about:"whether Kafka connections start with a PROXY protocol header"`
 	ClientAuth     string  `key:"client_auth" choice:"|off|request|require" about:"client certificate policy for Kafka over TLS; empty uses tls.client_auth"`
 	MaxConnections int     `key:"max_connections" default:"0" min:"0" max:"10000000" about:"maximum open Kafka connections; 0 = only connections.max applies"`
-	Leaders        string  `key:"leaders" default:"single" choice:"single|spread" about:"partition leaders advertised to Kafka clients: single names the cluster leader for all partitions, spread distributes them over all nodes"`
 	MaxBatch       Bytes   `key:"max_batch" default:"1048588" min:"1KiB" max:"16MiB" about:"maximum size of a Kafka record batch"`
 }
 

@@ -43,15 +43,17 @@ func (n *process) advertisedListeners() map[string]string {
 	return out
 }
 
-// brokers returns the reachable nodes, for Kafka metadata responses.
+// brokers returns the cluster's nodes for Kafka metadata, including those that are down.
 func (n *process) brokers() []kafka.Broker {
 	var out []kafka.Broker
 	for _, m := range n.replicas.Members() {
 		id, err := strconv.ParseInt(m.Node, 10, 32)
-		if err != nil || !m.Reachable {
+		if err != nil {
 			continue
 		}
-		out = append(out, kafka.Broker{ID: int32(id), Node: m.Raft, Plain: m.Listeners["kafka"], Secure: m.Listeners["kafka/ssl"]})
+		out = append(out, kafka.Broker{
+			ID: int32(id), Node: m.Raft, Plain: m.Listeners["kafka"], Secure: m.Listeners["kafka/ssl"], Down: !m.Reachable, Lagging: m.Behind,
+		})
 	}
 	return out
 }

@@ -46,7 +46,7 @@ func (n *process) openKafka(log zerolog.Logger) (protocolServer, error) {
 	return kafka.NewServer(n.gateway.Edge, kafka.Config{
 		NodeID: int32(c.Node.ID), Node: n.replicas.ID(), ClusterID: n.replicas.ClusterID(), Log: log, MaxBatchBytes: int(c.Kafka.MaxBatch),
 		LoginTimeout: c.Connections.HandshakeTimeout, Advertise: c.Kafka.Advertise, AdvertiseTLS: c.Kafka.TLSAdvertise,
-		Brokers: n.brokers, Leader: n.leaderID, Spread: c.Kafka.Leaders == "spread", Epoch: n.gateway.leaderEpoch, Settings: c.Settings(),
+		Brokers: n.brokers, Leader: n.leaderID, Replica: n.replicas, Epoch: n.gateway.leaderEpoch, Settings: c.Settings(),
 		RequestMemory: int64(n.memory.KafkaRequests), FetchMemory: int64(n.memory.KafkaFetches),
 	})
 }

@@ -14,13 +14,16 @@ import (
 // Limits bounds the resources used by groups. Zero fields take the documented
 // defaults.
 type Limits struct {
-	Groups       int           // groups with members; 0 is 10000
+	Groups       int           // groups in memory, of which empty ones are evicted; 0 is 10000
 	Members      int           // of one group; 0 is 1000
 	GroupBytes   int           // metadata and assignments of one group; 0 is 8 MiB
 	TotalBytes   int           // of all groups; 0 is 128 MiB
 	MinSession   time.Duration // shortest session timeout; 0 is 6 s, Kafka's
 	MaxSession   time.Duration // longest; 0 is 30 min
 	InitialDelay time.Duration // how long a new group waits for more members; 0 is 500 ms
+	// EmptyRetention is how long a group without members or committed offsets is kept; 0
+	// is 10 min, Kafka's offsets.retention.check.interval.ms.
+	EmptyRetention time.Duration
 }
 
 func (l *Limits) defaults() {
@@ -31,6 +34,7 @@ func (l *Limits) defaults() {
 	set(&l.MinSession, 6*time.Second)
 	set(&l.MaxSession, 30*time.Minute)
 	set(&l.InitialDelay, 500*time.Millisecond)
+	set(&l.EmptyRetention, 10*time.Minute)
 }
 
 func set[T int | time.Duration](p *T, v T) {
@@ -81,7 +85,8 @@ type entry struct {
 	stored   bool         // the store may hold metadata
 	saving   *pendingSave // save in progress
 	next     *pendingSave // queued save
-	retryAt  time.Time    // earliest retry of a failed deletion
+	retryAt  time.Time    // earliest retry of a failed background save
+	expireAt time.Time    // when an empty group is deleted; zero while it is in use
 }
 
 // NewCoordinator starts a coordinator that persists group metadata in store, which may
@@ -180,7 +185,7 @@ func (c *Coordinator) apply(key Key, create bool, fn func(g *group, now time.Tim
 	case !ok && !create:
 		c.mu.Unlock()
 		return NotFound
-	case !ok && len(c.groups) >= c.limits.Groups:
+	case !ok && !c.makeRoom():
 		c.mu.Unlock()
 		return NotAvailable
 	case !ok:
@@ -193,6 +198,21 @@ func (c *Coordinator) apply(key Key, create bool, fn func(g *group, now time.Tim
 	return OK
 }
 
+// makeRoom reports whether another group fits in memory, evicting an empty one if
+// necessary. The caller holds mu.
+func (c *Coordinator) makeRoom() bool {
+	if len(c.groups) < c.limits.Groups {
+		return true
+	}
+	for _, e := range c.groups {
+		if e.idle() && e.exists() && !e.emptied && e.saving == nil {
+			c.drop(e)
+			return true
+		}
+	}
+	return false
+}
+
 // add creates a group. The caller holds mu.
 func (c *Coordinator) add(key Key) *entry {
 	e := &entry{group: newGroup(&c.limits), key: key, at: never, index: -1}
@@ -202,20 +222,31 @@ func (c *Coordinator) add(key Key) *entry {
 }
 
 // finish runs after every event. It starts pending saves, updates the size accounting,
-// resets the group's timer and returns the replies to send. A group without members or
-// stored metadata is removed.
+// resets the group's timer and returns the replies to send. An expired group is
+// removed once its metadata is deleted.
 func (c *Coordinator) finish(e *entry) (out []func()) {
-	c.scheduleSave(e, time.Now())
+	now := time.Now()
+	switch {
+	case !e.idle():
+		e.expireAt = time.Time{}
+	case !e.exists():
+		e.expireAt = now
+	case e.expireAt.IsZero():
+		e.expireAt = now.Add(c.limits.EmptyRetention)
+	}
+	c.scheduleSave(e, now)
 	out, e.out = e.out, nil
 	c.bytes += e.size - e.counted
 	e.counted = e.size
-	if e.idle() && !e.stored {
+	if e.expired(now) && !e.stored {
 		c.drop(e)
 		c.markAbsent(e.key)
 		return out
 	}
 	if e.at = e.group.next(); e.idle() && e.saving == nil {
-		e.at = e.retryAt
+		if e.at = e.retryAt; !e.emptied && e.at.Before(e.expireAt) {
+			e.at = e.expireAt
+		}
 	}
 	if e.index < 0 {
 		heap.Push(&c.timers, e)
@@ -230,6 +261,9 @@ func (c *Coordinator) finish(e *entry) (out []func()) {
 	}
 	return out
 }
+
+// expired reports whether the group has been empty for EmptyRetention.
+func (e *entry) expired(now time.Time) bool { return e.idle() && !now.Before(e.expireAt) }
 
 // Join handles JoinGroup. reply is called at once or when the next generation starts.
 func (c *Coordinator) Join(tenant string, q Join, reply func(Joined)) {
@@ -311,14 +345,40 @@ func (c *Coordinator) Commit(key Key, member, instance string, generation int32)
 	}
 	e := c.apply(key, false, func(g *group, now time.Time) { err = g.commit(member, instance, generation, now) })
 	switch {
-	case e == NotFound && generation < 0 && member == "":
+	case e == NotFound && generation < 0:
 		return OK
-	case e == NotFound && generation >= 0:
-		return IllegalGeneration // the group is empty, as after a restart (as in Kafka)
+	case e == NotFound:
+		return IllegalGeneration // as in Kafka
 	case e != OK:
 		return asMemberError(e)
 	}
 	return err
+}
+
+// Delete deletes an empty group and waits until its metadata is deleted. It returns
+// NonEmpty if the group has members, and OK if it does not exist.
+func (c *Coordinator) Delete(ctx context.Context, key Key) Error {
+	done := make(chan Error, 1)
+	err := c.apply(key, false, func(g *group, _ time.Time) {
+		if g.state != Empty {
+			done <- NonEmpty
+			return
+		}
+		*g = *newGroup(g.limits)
+		g.afterSave = append(g.afterSave, func(err Error, _ time.Time) { done <- err })
+	})
+	if err == NotFound {
+		return OK
+	}
+	if err != OK {
+		return err
+	}
+	select {
+	case err := <-done:
+		return err
+	case <-ctx.Done():
+		return NotAvailable
+	}
 }
 
 // Description describes a group for ListGroups and DescribeGroups.
@@ -329,24 +389,24 @@ type Description struct {
 	Members                []Member
 }
 
-// Describe returns a group that has members; ok is false if it has none.
+// Describe describes a group; ok is false if it does not exist.
 func (c *Coordinator) Describe(key Key) (d Description, ok bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	e, ok := c.groups[key]
-	if !ok || e.idle() {
+	if !ok || !e.exists() {
 		return Description{Key: key, State: Dead}, false
 	}
 	return e.describe(), true
 }
 
-// List returns the tenant's groups that have members, sorted by name. Members is not
+// List returns the tenant's groups, sorted by name. Members is not
 // set.
 func (c *Coordinator) List(tenant string) []Description {
 	c.mu.Lock()
 	var list []Description
 	for key, e := range c.groups {
-		if key.Tenant == tenant && !e.idle() {
+		if key.Tenant == tenant && e.exists() {
 			list = append(list, Description{Key: key, State: e.state, ProtocolType: e.protocolType, Protocol: e.protocol})
 		}
 	}
@@ -356,16 +416,12 @@ func (c *Coordinator) List(tenant string) []Description {
 }
 
 func (e *entry) describe() Description {
-	d := Description{Key: e.key, State: e.state, ProtocolType: e.protocolType}
-	if e.state == Stable {
-		d.Protocol = e.protocol
-	}
+	d := Description{Key: e.key, State: e.state, ProtocolType: e.protocolType, Protocol: e.protocol}
 	for _, m := range e.members {
-		o := Member{ID: m.id, Instance: m.instance, ClientID: m.clientID, ClientHost: m.clientHost}
-		if e.state == Stable {
-			o.Metadata, o.Assignment = m.metadata(e.protocol), m.assignment
-		}
-		d.Members = append(d.Members, o)
+		protocol := m.protocols[max(m.find(e.protocol), 0)] // the preferred one until the group has selected one
+		d.Members = append(d.Members, Member{
+			ID: m.id, Instance: m.instance, ClientID: m.clientID, ClientHost: m.clientHost, Metadata: protocol.Metadata, Assignment: m.assignment,
+		})
 	}
 	return d
 }

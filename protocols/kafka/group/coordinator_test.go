@@ -39,8 +39,13 @@ func TestCoordinatorTimers(t *testing.T) {
 		}
 		time.Sleep(11 * time.Second) // no heartbeat
 		synctest.Wait()
+		if d, _ := c.Describe(key); d.State != Empty || d.ProtocolType != "consumer" {
+			t.Errorf("after the session timeout: got %+v, want an Empty consumer group", d)
+		}
+		time.Sleep(c.limits.EmptyRetention)
+		synctest.Wait()
 		if _, ok := c.Describe(key); ok {
-			t.Error("a dead member's group is still there")
+			t.Error("the empty group did not expire")
 		}
 		if err := c.Commit(key, j.Member, "", 1); err != IllegalGeneration {
 			t.Errorf("commit to a forgotten group: %d", err)

@@ -41,6 +41,7 @@ type group struct {
 	initial      time.Time            // end of the initial rebalance delay, or zero
 	syncBy       time.Time            // deadline for members to sync; zero once all have
 	assigned     bool                 // Completing: the leader's assignment is being persisted
+	emptied      bool                 // the group has become Empty, which is not persisted yet
 	gap          int32                // extra increment for the next generation
 	size         int                  // bytes of all members
 	out          []func()
@@ -111,11 +112,8 @@ func (g *group) heartbeat(id, instance string, generation int32, now time.Time) 
 // commit checks whether a member may commit offsets. A negative generation without a
 // member ID denotes a client that assigns partitions manually.
 func (g *group) commit(id, instance string, generation int32, now time.Time) Error {
-	if generation < 0 && id == "" && instance == "" {
-		if len(g.members) == 0 {
-			return OK
-		}
-		return UnknownMember
+	if generation < 0 && len(g.members) == 0 {
+		return OK
 	}
 	m, err := g.find(id, instance)
 	switch {
@@ -268,3 +266,7 @@ func (g *group) next() time.Time {
 
 // idle reports whether the group has no members and no pending member IDs.
 func (g *group) idle() bool { return len(g.members) == 0 && len(g.pending) == 0 }
+
+// exists reports whether clients can see the group. It stays visible as Empty after its
+// last member has left.
+func (g *group) exists() bool { return !g.idle() || g.generation > 0 }

@@ -414,16 +414,25 @@ func TestStaticMemberReturns(t *testing.T) {
 	}
 }
 
-func TestStaticMemberWithOtherMetadataRebalances(t *testing.T) {
+// A restarted static member sends different metadata. Only a change of protocol causes a
+// rebalance (KIP-345).
+func TestStaticMemberRestartKeepsGeneration(t *testing.T) {
 	r := newRig(t)
-	a, b := r.client("range"), r.client("range")
+	a, b := r.client("range", "sticky"), r.client("range", "sticky")
 	a.instance, b.instance = "i1", "i2"
 	r.stabilize(a, b)
-	again := r.client("range")
-	again.instance = "i2"
-	again.protocols[0].Metadata = []byte("other topics")
-	again.join()
-	again.waits()
+	for _, instance := range []string{"i1", "i2"} {
+		again := r.client("range", "sticky")
+		again.instance = instance
+		again.protocols[0].Metadata = []byte("no owned partitions")
+		again.join()
+		again.wantJoin(OK)
+		r.wantState(Stable, 1)
+	}
+	other := r.client("sticky")
+	other.instance = "i2"
+	other.join()
+	other.waits()
 	r.wantState(Preparing, 1)
 }
 

@@ -140,12 +140,12 @@ func (g *group) update(m *member, q *Join) {
 	g.size += m.size()
 }
 
-// replace handles the restart of a static member (KIP-345). It avoids a rebalance if
-// nothing changes for the other members.
+// replace handles the restart of a static member (KIP-345). A stable group keeps its
+// generation unless the selected protocol changes. The member's metadata is not compared:
+// it lists the owned partitions, which a restarted process does not have.
 func (g *group) replace(m *member, q *Join, now time.Time, reply func(Joined)) {
 	g.fail(m, FencedInstance)
 	wasLeader, oldLeader := g.leader == m.id, g.leader
-	same := string(m.metadata(g.protocol)) == protocolMetadata(q.Protocols, g.protocol)
 	g.size -= m.size()
 	m.id = q.NewID
 	g.size += m.size()
@@ -154,7 +154,7 @@ func (g *group) replace(m *member, q *Join, now time.Time, reply func(Joined)) {
 	if wasLeader {
 		g.leader = m.id
 	}
-	if g.state != Stable || !same || g.selectProtocol() != g.protocol {
+	if g.state != Stable || g.selectProtocol() != g.protocol {
 		m.joining = reply
 		g.rebalance(now)
 		return
@@ -173,15 +173,6 @@ func (g *group) replace(m *member, q *Join, now time.Time, reply func(Joined)) {
 		}
 		g.out = append(g.out, func() { reply(result) })
 	})
-}
-
-func protocolMetadata(ps []Protocol, name string) string {
-	for i := range ps {
-		if ps[i].Name == name {
-			return string(ps[i].Metadata)
-		}
-	}
-	return ""
 }
 
 // replyCurrent replies with the current generation.

@@ -9,7 +9,7 @@ import (
 	"time"
 )
 
-// Group metadata is the last stable generation with its assignments, persisted for
+// Group metadata is the last stable or empty generation with its assignments, persisted for
 // later coordinators. docs/formats/kv.md describes the format:
 //
 //	version, generation, protocol type, protocol, leader, member count, and per member:
@@ -99,7 +99,8 @@ func (m *groupMetadata) check() error {
 		}
 		ids[o.id], instances[o.instance] = true, true
 	}
-	if m.generation < 1 || m.protocolType == "" || !ids[m.leader] {
+	empty := len(m.members) == 0 && m.leader == "" && m.protocol == ""
+	if m.generation < 1 || m.protocolType == "" || !ids[m.leader] && !empty {
 		return fmt.Errorf("%w: generation %d of type %q, leader %q", errBadMetadata, m.generation, m.protocolType, m.leader)
 	}
 	return nil
@@ -157,10 +158,13 @@ func (r *reader) member() *member {
 // different one with the same number.
 const generationGap = 1000
 
-// restore initializes a new group from metadata as Stable. Session timeouts start at
+// restore initializes a new group from metadata as Stable or Empty. Session timeouts start at
 // now.
 func (g *group) restore(m *groupMetadata, now time.Time) {
 	g.state, g.generation, g.gap = Stable, m.generation, generationGap
+	if len(m.members) == 0 {
+		g.state = Empty
+	}
 	g.protocolType, g.protocol, g.leader, g.members = m.protocolType, m.protocol, m.leader, m.members
 	for _, o := range g.members {
 		o.seen = now

@@ -81,7 +81,7 @@ func (g *group) begin(now time.Time) {
 	g.advance()
 	g.initial, g.syncBy, g.assigned = time.Time{}, time.Time{}, false
 	if len(g.members) == 0 {
-		g.state, g.protocol, g.protocolType, g.leader = Empty, "", "", ""
+		g.state, g.protocol, g.leader, g.emptied = Empty, "", "", true
 		return
 	}
 	g.state, g.protocol = Completing, g.selectProtocol()

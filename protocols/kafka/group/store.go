@@ -17,6 +17,8 @@ type Store interface {
 	// Save stores a group's metadata, or deletes it if value is nil. After an error
 	// other than NotCoordinator the outcome is unknown until the next Load.
 	Save(ctx context.Context, epoch uint64, key Key, value []byte) Error
+	// HasOffsets reports whether a group has committed offsets, which keep it from expiring.
+	HasOffsets(key Key) bool
 	// Unreadable reports metadata that failed to decode.
 	Unreadable(key Key, err error)
 }
@@ -26,15 +28,16 @@ const (
 	// calls.
 	storeTimeout  = 10 * time.Second
 	maxStoreCalls = 64
-	// deleteRetryInterval is the delay before a failed deletion of metadata is
+	// saveRetryInterval is the delay before a failed deletion of metadata is
 	// retried.
-	deleteRetryInterval = time.Second
+	saveRetryInterval = time.Second
 )
 
 // pendingSave is metadata to store, or nil to delete it, with the callbacks that wait
 // for the result.
 type pendingSave struct {
 	value     []byte
+	expiry    bool // skip the deletion if the group has committed offsets
 	callbacks []saveCallback
 }
 
@@ -199,7 +202,7 @@ func (c *Coordinator) finishLoad(l *load, key Key, m *groupMetadata, found bool,
 	case !found:
 		c.markAbsent(key)
 		return nil, OK
-	case len(c.groups) >= c.limits.Groups:
+	case !c.makeRoom():
 		return nil, NotAvailable
 	}
 	e := c.add(key)
@@ -227,27 +230,35 @@ func (c *Coordinator) callStore(fn func(context.Context) Error) Error {
 }
 
 // scheduleSave starts the group's next save or deletion. Saves run one at a time, and
-// queued ones are coalesced into the latest. The caller holds mu.
+// queued ones are coalesced into the latest. No request waits for the save of an emptied
+// group or the deletion of an expired one. The caller holds mu.
 func (c *Coordinator) scheduleSave(e *entry, now time.Time) {
-	for c.store == nil && len(e.afterSave) > 0 {
-		callbacks := e.afterSave
-		e.afterSave = nil
-		for _, k := range callbacks {
-			k(OK, now)
+	if c.store == nil {
+		for len(e.afterSave) > 0 {
+			callbacks := e.afterSave
+			e.afterSave = nil
+			for _, k := range callbacks {
+				k(OK, now)
+			}
 		}
+		e.emptied = false
+		return
 	}
-	removes := func(s *pendingSave) bool { return s != nil && s.value == nil }
 	switch {
 	case len(e.afterSave) > 0:
-		s := &pendingSave{value: e.appendMetadata(nil), callbacks: e.afterSave}
+		s := &pendingSave{callbacks: e.afterSave}
+		if e.exists() {
+			s.value = e.appendMetadata(nil)
+		}
 		if e.next != nil {
 			s.callbacks = append(e.next.callbacks, s.callbacks...)
 		}
 		e.next, e.afterSave = s, nil
-	case !e.idle() && removes(e.next):
-		e.next = nil
-	case e.idle() && e.stored && e.next == nil && !removes(e.saving) && !now.Before(e.retryAt):
-		e.next = &pendingSave{}
+	case !e.idle() || e.saving != nil || e.next != nil || now.Before(e.retryAt):
+	case e.emptied && e.exists():
+		e.next, e.emptied = &pendingSave{value: e.appendMetadata(nil)}, false
+	case e.stored && e.expired(now):
+		e.next, e.emptied = &pendingSave{expiry: e.exists()}, false
 	}
 	if e.saving == nil && e.next != nil {
 		s, epoch := e.next, c.epoch
@@ -259,7 +270,10 @@ func (c *Coordinator) scheduleSave(e *entry, now time.Time) {
 // save writes metadata to the store. If the outcome is unknown, the group is unloaded
 // and the next request loads it again.
 func (c *Coordinator) save(e *entry, s *pendingSave, epoch uint64) {
-	err := c.callStore(func(ctx context.Context) Error { return c.store.Save(ctx, epoch, e.key, s.value) })
+	err, retained := OK, s.expiry && c.store.HasOffsets(e.key)
+	if !retained {
+		err = c.callStore(func(ctx context.Context) Error { return c.store.Save(ctx, epoch, e.key, s.value) })
+	}
 	c.mu.Lock()
 	if e.unloaded || c.closed {
 		c.mu.Unlock()
@@ -269,14 +283,17 @@ func (c *Coordinator) save(e *entry, s *pendingSave, epoch uint64) {
 	e.saving = nil
 	var out []func()
 	switch {
+	case retained:
+		e.expireAt = time.Time{} // starts another period
+		out = c.finish(e)
 	case err == OK:
 		e.stored = s.value != nil
 		for _, k := range s.callbacks {
 			k(OK, now)
 		}
 		out = c.finish(e)
-	case s.value == nil && err != NotCoordinator:
-		e.retryAt = now.Add(deleteRetryInterval)
+	case len(s.callbacks) == 0 && err != NotCoordinator:
+		e.retryAt, e.emptied = now.Add(saveRetryInterval), e.emptied || s.value != nil
 		out = c.finish(e)
 	default:
 		out = append(e.failed(s, err, now), c.unload(e, err)...)

@@ -12,13 +12,14 @@ import (
 
 // memStore is an in-memory Store.
 type memStore struct {
-	mu     sync.Mutex
-	values map[Key][]byte
-	epoch  uint64        // current epoch
-	fails  Error         // returned by every call
-	slow   time.Duration // latency of every call
-	calls  int
-	lost   []Key
+	mu      sync.Mutex
+	values  map[Key][]byte
+	epoch   uint64        // current epoch
+	fails   Error         // returned by every call
+	slow    time.Duration // latency of every call
+	calls   int
+	offsets bool // returned by HasOffsets
+	lost    []Key
 }
 
 func newMemStore() *memStore { return &memStore{values: map[Key][]byte{}} }
@@ -74,6 +75,27 @@ func (s *memStore) set(fn func()) {
 
 func (s *memStore) Unreadable(key Key, _ error) { s.lost = append(s.lost, key) }
 
+func (s *memStore) HasOffsets(Key) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.offsets
+}
+
+// storedMembers returns the number of members in the metadata of groupG, or -1 if there is none.
+func (s *memStore) storedMembers(t *testing.T) int {
+	t.Helper()
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.values[groupG] == nil {
+		return -1
+	}
+	m, err := decodeMetadata(s.values[groupG])
+	if err != nil {
+		t.Fatal(err)
+	}
+	return len(m.members)
+}
+
 var groupG = Key{"/", "g"}
 
 // oneMember creates a stable group with one member.
@@ -100,7 +122,7 @@ func syncOne(c *Coordinator, j Joined) <-chan Synced {
 }
 
 // The next coordinator refuses requests until it has loaded the group, loads it only
-// once, and deletes its metadata when the last member leaves.
+// once, and deletes its metadata when it has expired.
 func TestGroupsOutliveTheirCoordinator(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newMemStore()
@@ -145,10 +167,10 @@ func TestGroupsOutliveTheirCoordinator(t *testing.T) {
 		if err := next.Leave(groupG, j.Member, ""); err != OK {
 			t.Errorf("leave: %d", err)
 		}
-		if _, ok := next.Describe(groupG); ok || len(next.List("/")) != 0 {
-			t.Error("a group without members is listed")
+		if list := next.List("/"); len(list) != 1 || list[0].State != Empty {
+			t.Errorf("after the last member left: got %+v, want one Empty group", list)
 		}
-		time.Sleep(2 * time.Second)
+		time.Sleep(next.limits.EmptyRetention + 2*time.Second)
 		synctest.Wait()
 		if len(s.values) != 0 || len(next.groups) != 0 || next.bytes != 0 || len(next.timers) != 0 {
 			t.Errorf("got %d stored and %d loaded groups, want none", len(s.values), len(next.groups))
@@ -176,12 +198,12 @@ func TestMemberThatDiedWithTheCoordinator(t *testing.T) {
 		}
 		time.Sleep(9 * time.Second)
 		synctest.Wait()
-		if _, ok := next.Describe(groupG); !ok {
+		if d, _ := next.Describe(groupG); len(d.Members) != 1 {
 			t.Error("the member expired before its session timeout")
 		}
 		time.Sleep(2 * time.Second)
 		synctest.Wait()
-		if _, ok := next.Describe(groupG); ok || len(s.values) != 0 {
+		if d, _ := next.Describe(groupG); d.State != Empty || s.storedMembers(t) != 0 {
 			t.Error("the member did not expire after its session timeout")
 		}
 	})
@@ -266,7 +288,8 @@ func TestNewEpochReloadsGroups(t *testing.T) {
 	})
 }
 
-// A failed deletion of metadata is retried, and a member can join during a deletion.
+// The save of an emptied group and its deletion are retried, and a member can join
+// during a save.
 func TestMetadataDeletionIsRetried(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newMemStore()
@@ -280,12 +303,20 @@ func TestMetadataDeletionIsRetried(t *testing.T) {
 		}
 		time.Sleep(5500 * time.Millisecond)
 		synctest.Wait()
-		if len(s.values) != 1 || len(c.groups) != 1 || s.calls > 10 {
+		if s.storedMembers(t) != 1 || len(c.groups) != 1 || s.calls > 10 {
 			t.Errorf("%d stored groups, %d groups, tried %d times", len(s.values), len(c.groups), s.calls)
 		}
 		if err := c.Commit(groupG, "", "", -1); err != OK {
 			t.Errorf("commit to a group without members: %d", err)
 		}
+		s.set(func() { s.fails = OK })
+		time.Sleep(1100 * time.Millisecond)
+		synctest.Wait()
+		if got := s.storedMembers(t); got != 0 {
+			t.Errorf("after the retry: got %d stored members, want 0", got)
+		}
+		s.set(func() { s.fails = NotAvailable })
+		time.Sleep(c.limits.EmptyRetention)
 		s.set(func() { s.fails = OK })
 		time.Sleep(1100 * time.Millisecond)
 		synctest.Wait()
@@ -365,6 +396,49 @@ func TestLoadsAreBounded(t *testing.T) {
 		c.Close()
 		if err := c.Load(t.Context(), groupG); err != OK {
 			t.Error(err)
+		}
+	})
+}
+
+// An empty group survives its coordinator, is kept while it has offsets, makes room for
+// active groups, and can be deleted.
+func TestEmptyGroup(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newMemStore()
+		s.offsets = true
+		first := NewCoordinator(Limits{}, s)
+		j := oneMember(t, first, 10*time.Second)
+		if err := first.Delete(t.Context(), groupG); err != NonEmpty {
+			t.Errorf("Delete with a member = %d, want NonEmpty", err)
+		}
+		first.Leave(groupG, j.Member, "")
+		synctest.Wait()
+		first.Close()
+
+		c := NewCoordinator(Limits{Groups: 1}, s)
+		defer c.Close()
+		c.Load(t.Context(), groupG)
+		time.Sleep(time.Hour)
+		if d, _ := c.Describe(groupG); d.State != Empty || d.ProtocolType != "consumer" {
+			t.Errorf("with offsets: got %+v, want an Empty consumer group", d)
+		}
+		synctest.Wait()
+		other := Key{"/", "other"}
+		c.Load(t.Context(), other)
+		joined := make(chan Joined, 1)
+		c.Join("/", Join{Group: "other", ProtocolType: "c", Protocols: []Protocol{{Name: "p"}}, Session: time.Minute, NewID: "m"}, func(j Joined) { joined <- j })
+		if j := <-joined; j.Err != OK {
+			t.Errorf("join at the group limit: got error %d, want the empty group to be evicted", j.Err)
+		}
+		c.Leave(other, "m", "")
+		synctest.Wait()
+
+		c.Load(t.Context(), groupG)
+		if err := c.Delete(t.Context(), groupG); err != OK || s.storedMembers(t) != -1 {
+			t.Errorf("Delete = %d with %d stored members, want OK and no metadata", err, s.storedMembers(t))
+		}
+		if _, ok := c.Describe(groupG); ok {
+			t.Error("the deleted group exists")
 		}
 	})
 }

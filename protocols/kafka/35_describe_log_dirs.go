@@ -1,0 +1,55 @@
+package kafka
+
+import (
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+)
+
+// DescribeLogDirs, versions 0-4.
+//
+// v2: flexible
+// v3: top-level error code (KIP-784)
+// v4: total and usable bytes of the volume (KIP-827)
+//
+// A node reports its own replica, in one directory. The request needs the administrator
+// or monitoring tag, and lists only topics of the user's tenant on which the user has a
+// permission. Null topics means all; unknown topics and partitions are omitted. A size
+// counts the retained batches, so a message routed to several queues counts for each.
+
+func (c *conn) handleDescribeLogDirs(req *kmsg.DescribeLogDirsRequest, resp *kmsg.DescribeLogDirsResponse) {
+	if err := c.client.Await(c.ctx); err != nil {
+		resp.ErrorCode = kerr.LeaderNotAvailable.Code
+		return
+	}
+	if !c.mayMonitor() {
+		resp.ErrorCode = kerr.ClusterAuthorizationFailed.Code
+		return
+	}
+	wanted := make(map[topicPartition]bool)
+	for _, qt := range req.Topics {
+		for _, index := range qt.Partitions {
+			wanted[topicPartition{qt.Topic, index}] = true
+		}
+	}
+	replica := c.srv.cfg.Replica
+	dir := kmsg.NewDescribeLogDirsResponseDir()
+	dir.Dir, dir.TotalBytes, dir.UsableBytes = replica.DiskUsage()
+	for _, found := range c.allTopics() {
+		rt := kmsg.NewDescribeLogDirsResponseDirTopic()
+		rt.Topic = *found.name
+		for index := range found.topic.Partitions {
+			if req.Topics != nil && !wanted[topicPartition{rt.Topic, index}] {
+				continue
+			}
+			if _, size, ok := replica.PartitionUsage(found.id, index); ok {
+				rp := kmsg.NewDescribeLogDirsResponseDirTopicPartition()
+				rp.Partition, rp.Size = index, size
+				rt.Partitions = append(rt.Partitions, rp)
+			}
+		}
+		if len(rt.Partitions) > 0 {
+			dir.Topics = append(dir.Topics, rt)
+		}
+	}
+	resp.Dirs = append(resp.Dirs, dir)
+}

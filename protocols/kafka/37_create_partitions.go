@@ -1,0 +1,69 @@
+package kafka
+
+import (
+	"fmt"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/trivium-mq/trivium/kernel"
+)
+
+// CreatePartitions, versions 0-3.
+//
+// v2: flexible
+// v3: THROTTLING_QUOTA_EXCEEDED, never returned (KIP-599)
+//
+// Only the leader handles the request; other nodes return NOT_CONTROLLER. An assignment is
+// validated but has no effect, because every node replicates every partition. The timeout
+// is ignored: the response is sent after the partitions are persisted.
+
+func (c *conn) handleCreatePartitions(req *kmsg.CreatePartitionsRequest, resp *kmsg.CreatePartitionsResponse) {
+	named := make(map[string]int, len(req.Topics))
+	for i := range req.Topics {
+		named[req.Topics[i].Topic]++
+	}
+	for i := range req.Topics {
+		q := &req.Topics[i]
+		out := kmsg.NewCreatePartitionsResponseTopic()
+		out.Topic = q.Topic
+		switch named[q.Topic] {
+		case 0:
+			continue // a duplicate that has been reported
+		case 1:
+			out.ErrorCode, out.ErrorMessage = c.createPartitions(q, req.ValidateOnly)
+		default:
+			out.ErrorCode, out.ErrorMessage = kerr.InvalidRequest.Code, new("duplicate topic name in the request")
+			named[q.Topic] = 0
+		}
+		resp.Topics = append(resp.Topics, out)
+	}
+}
+
+// createPartitions grows one topic, or only validates the request.
+func (c *conn) createPartitions(q *kmsg.CreatePartitionsRequestTopic, validate bool) (code int16, text *string) {
+	b, err := c.leader()
+	if err != nil {
+		return controllerCode(err), message(err)
+	}
+	t, code := c.topicFor(kernel.Configure, false, kernel.TopicID{}, q.Topic)
+	if code != 0 {
+		return forController(code), nil
+	}
+	if len(q.Assignment) > 0 && q.Count > t.Partitions {
+		if added := int(q.Count - t.Partitions); len(q.Assignment) != added {
+			return kerr.InvalidReplicaAssignment.Code, new(fmt.Sprintf("%d partitions are added, but %d are assigned", added, len(q.Assignment)))
+		}
+		nodes := c.clusterView().replicas
+		for _, a := range q.Assignment {
+			if !assignable(a.Replicas, nodes) {
+				return kerr.InvalidReplicaAssignment.Code, new("partitions must be assigned to distinct, existing brokers")
+			}
+		}
+	}
+	err = b.AddPartitions(t.Name, q.Count, validate)
+	if err != nil && kernel.CodeOf(err) == kernel.CodeInvalid {
+		return kerr.InvalidPartitions.Code, message(err)
+	}
+	return controllerCode(err), message(err)
+}

@@ -1,0 +1,86 @@
+package kafka
+
+import (
+	"github.com/twmb/franz-go/pkg/kbin"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/broker"
+	"github.com/trivium-mq/trivium/protocols/kafka/group"
+)
+
+// OffsetDelete, version 0 (KIP-496).
+//
+// It needs the read permission on the group and on each topic. Offsets of a topic that a
+// member subscribes to are not deleted, nor are those of an active group whose protocol
+// type is not "consumer".
+
+func (c *conn) handleOffsetDelete(req *kmsg.OffsetDeleteRequest, resp *kmsg.OffsetDeleteResponse) {
+	if resp.ErrorCode = c.checkCoordinator(req.Group); resp.ErrorCode != 0 {
+		return
+	}
+	by := c.srv.coordinators.epoch()
+	b, err := c.leader()
+	if resp.ErrorCode = groupCode(err); err != nil {
+		return
+	}
+	d, code := c.describeGroup(req.Group)
+	switch {
+	case code != 0:
+		resp.ErrorCode = code
+		return
+	case len(d.Members) > 0 && d.ProtocolType != consumerProtocolType:
+		resp.ErrorCode = kerr.NonEmptyGroup.Code
+		return
+	}
+	subscribed := subscribedTopics(d.Members)
+	var list []broker.OffsetCommit
+	for _, qt := range req.Topics {
+		rt := kmsg.NewOffsetDeleteResponseTopic()
+		rt.Topic = qt.Topic
+		t, code := c.topicFor(kernel.Read, false, kernel.TopicID{}, qt.Topic)
+		for _, qp := range qt.Partitions {
+			rp := kmsg.NewOffsetDeleteResponseTopicPartition()
+			rp.Partition = qp.Partition
+			switch {
+			case code != 0:
+				rp.ErrorCode = code
+			case qp.Partition < 0 || qp.Partition >= t.Partitions:
+				rp.ErrorCode = kerr.UnknownTopicOrPartition.Code
+			case subscribed(qt.Topic):
+				rp.ErrorCode = kerr.GroupSubscribedToTopic.Code
+			default:
+				list = append(list, broker.OffsetCommit{Topic: t.ID, Partition: qp.Partition})
+			}
+			rt.Partitions = append(rt.Partitions, rp)
+		}
+		resp.Topics = append(resp.Topics, rt)
+	}
+	if len(list) == 0 {
+		return
+	}
+	if resp.ErrorCode = c.commitCode(b.DeletePartitionOffsets(c.ctx, by, req.Group, list)); resp.ErrorCode != 0 {
+		resp.Topics = nil
+	}
+}
+
+// consumerProtocolType is the protocol type whose member metadata is a subscription.
+const consumerProtocolType = "consumer"
+
+// subscribedTopics returns a test for whether any member subscribes to a topic. As in
+// Kafka, a subscription that cannot be parsed covers all topics.
+func subscribedTopics(members []group.Member) func(topic string) bool {
+	topics := make(map[string]bool)
+	for _, m := range members {
+		r := kbin.Reader{Src: m.Metadata}
+		r.Int16() // every version starts with the topics
+		for n := r.ArrayLen(); n > 0 && r.Ok(); n-- {
+			topics[r.String()] = true
+		}
+		if !r.Ok() {
+			return func(string) bool { return true }
+		}
+	}
+	return func(topic string) bool { return topics[topic] }
+}
