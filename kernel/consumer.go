@@ -35,6 +35,8 @@ type ConsumerOptions struct {
 	Tag      string
 	Channel  int
 	Prefetch int
+	// Arguments are the client's consumer arguments, for listings.
+	Arguments []Argument
 }
 
 // Delivery is one record handed to a member.

@@ -1,5 +1,11 @@
 package kernel
 
+import (
+	"math"
+	"strconv"
+	"time"
+)
+
 // PositionKind selects how a Position is interpreted.
 type PositionKind uint8
 
@@ -20,4 +26,22 @@ const (
 type Position struct {
 	Kind  PositionKind
 	Value int64
+}
+
+var ageUnits = map[byte]time.Duration{
+	'Y': 365 * 24 * time.Hour, 'M': 30 * 24 * time.Hour, 'D': 24 * time.Hour, 'h': time.Hour, 'm': time.Minute, 's': time.Second,
+}
+
+// ParseAge parses an age in the syntax of RabbitMQ's max-age: a non-negative integer
+// followed by one of the units Y, M, D, h, m and s.
+func ParseAge(s string) (time.Duration, bool) {
+	if s == "" {
+		return 0, false
+	}
+	unit, known := ageUnits[s[len(s)-1]]
+	n, err := strconv.ParseUint(s[:len(s)-1], 10, 63)
+	if !known || err != nil || n > uint64(math.MaxInt64/unit) {
+		return 0, false
+	}
+	return time.Duration(n) * unit, true
 }

@@ -1,7 +1,6 @@
 package amqp
 
 import (
-	"fmt"
 	"testing"
 	"time"
 
@@ -76,36 +75,6 @@ func TestDeclareAgain(t *testing.T) {
 		must(t, ch.ExchangeDeclare("a\nb", "topic", false, true, false, false, nil))
 	}
 	must(t, ch.ExchangeDeclarePassive("ab", "topic", false, true, false, false, nil))
-}
-
-// Arguments that do not work are refused, one by one.
-func TestArgumentsRefused(t *testing.T) {
-	ownOnly(t)
-	c, _ := shared.DialAMQP(t)
-	for arg, v := range map[string]any{
-		"x-max-priority": int32(5), "x-single-active-consumer": true, "x-unheard-of": "x",
-	} {
-		ch := channel(t, c)
-		n := name("queue")
-		_, err := ch.QueueDeclare(n, true, false, false, false, args{arg: v})
-		want := fmt.Sprintf("PRECONDITION_FAILED - invalid arg '%s' for queue '%s' in vhost '/': the argument is not supported yet", arg, n)
-		if e, ok := err.(*amqp091.Error); !ok || e.Code != 406 || e.Reason != want {
-			t.Errorf("declare = %v, want 406 naming the argument", err)
-		}
-	}
-	for _, v := range []any{"soon", int32(-1), true, "-3h", ""} {
-		_, err := channel(t, c).QueueDeclare(name("queue"), true, false, false, false, args{"x-retention": v})
-		if e, ok := err.(*amqp091.Error); !ok || e.Code != 406 {
-			t.Errorf("x-retention %v: got %v, want 406", v, err)
-		}
-	}
-	for _, arg := range []string{"x-priority", "x-stream-offset", "x-consumer-timeout"} {
-		ch := channel(t, c)
-		_, err := ch.Consume(newQueue(t, ch), "", false, false, false, false, args{arg: int32(1)})
-		if e, ok := err.(*amqp091.Error); !ok || e.Code != 406 {
-			t.Errorf("argument %s: got %v, want 406", arg, err)
-		}
-	}
 }
 
 // Each connection error needs a new connection.

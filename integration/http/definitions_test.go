@@ -80,7 +80,7 @@ func TestImportIsAllOrNothing(t *testing.T) {
 		"no exchange":    `{"vhosts":[{"name":"half"}],"queues":[{"name":"q","vhost":"half","durable":true}],"bindings":[{"source":"x","vhost":"half","destination":"q","destination_type":"queue","routing_key":"","arguments":{}}]}`,
 		"password hash":  `{"vhosts":[{"name":"half"}],"users":[{"name":"u","tags":"","password_hash":"x","hashing_algorithm":"rabbit_password_hashing_sha256"}]}`,
 		"no password":    `{"vhosts":[{"name":"half"}],"users":[{"name":"u","tags":"","password":""}]}`,
-		"argument":       `{"vhosts":[{"name":"half"}],"queues":[{"name":"q","vhost":"half","durable":true,"arguments":{"x-no-such":1}}]}`,
+		"argument":       `{"vhosts":[{"name":"half"}],"queues":[{"name":"q","vhost":"half","durable":true,"arguments":{"x-max-length":"ten"}}]}`,
 		"user limits":    `{"vhosts":[{"name":"half"}],"users":[{"name":"u","tags":"","limits":{"max-channels":1}}]}`,
 		"not an object":  `["half"]`,
 		"wrong type":     `{"vhosts":"half"}`,

@@ -28,6 +28,9 @@ func (c *Conn) DeclareExchange(ctx context.Context, x kernel.Exchange) error {
 	if x.Name == kernel.ExchangeDefault {
 		return errDefaultExchange()
 	}
+	if err := checkArgumentSize(KindExchange, x.Name, x.Arguments); err != nil {
+		return err
+	}
 	x.Arguments = slices.Clone(x.Arguments)
 	slices.SortStableFunc(x.Arguments, func(a, b kernel.Argument) int { return strings.Compare(a.Name, b.Name) })
 	if err := route.CheckExchange(&x); err != nil {

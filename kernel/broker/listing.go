@@ -394,6 +394,7 @@ type ConsumerStatus struct {
 	Exclusive  bool
 	Channel    int // 0 if the protocol has no channels
 	Prefetch   int // records it may hold, 0 = unlimited
+	Arguments  []kernel.Argument
 }
 
 // Consumers lists the push consumers of all groups by connection and tag.
@@ -420,5 +421,6 @@ func (m *Consumer) status() ConsumerStatus {
 	return ConsumerStatus{
 		Connection: m.conn.id, Identity: m.conn.identity, Info: m.conn.about, Address: m.group.spec.Address,
 		Tag: m.about.Tag, Settles: m.settles, Exclusive: m.about.Exclusive, Channel: m.about.Channel, Prefetch: m.about.Prefetch,
+		Arguments: m.about.Arguments,
 	}
 }

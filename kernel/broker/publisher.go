@@ -238,7 +238,7 @@ func (c *Conn) provision(name string) error {
 	}
 	ctx, cancel := b.changeContext()
 	defer cancel()
-	if _, _, err := t.createTopic(ctx, kt, ownGroup(t.name, name)); kernel.CodeOf(err) == kernel.CodeLimit {
+	if _, _, err := t.createTopic(ctx, kt, ownGroup(t.name, name, kernel.Classic)); kernel.CodeOf(err) == kernel.CodeLimit {
 		return nil // like the limit of provisional queues
 	} else if err != nil {
 		return err

@@ -13,6 +13,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/route"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
+	"github.com/trivium-mq/trivium/metasvc/codec"
 )
 
 // quorumFailedLimit is the default delivery limit of quorum queues.
@@ -30,7 +31,7 @@ type QueueSpec struct {
 	// Start is where a new additional group begins; the zero value means the end. It gives
 	// CodePrecondition if a subscription already created the group.
 	Start     kernel.Position
-	Arguments []kernel.Argument // accepted arguments, compared for equivalence
+	Arguments []kernel.Argument // all arguments; see comparedArguments
 	// Redeclare means that the connection owns the name: it declared the queue at an
 	// earlier leader, or generated it with kernel.ReplyName. Reserved names are then
 	// allowed.
@@ -63,6 +64,9 @@ func (c *Conn) DeclareQueue(ctx context.Context, q QueueSpec) (QueueInfo, error)
 		return QueueInfo{}, err
 	}
 	defer c.end()
+	if err := checkArgumentSize(KindQueue, q.Name, q.Arguments); err != nil {
+		return QueueInfo{}, err
+	}
 	q.Arguments = slices.Clone(q.Arguments)
 	slices.SortFunc(q.Arguments, func(a, b kernel.Argument) int { return strings.Compare(a.Name, b.Name) })
 	if q.Type == kernel.Stream && q.Retention == nil {
@@ -138,9 +142,10 @@ func (c *Conn) queue(q *QueueSpec) *kernel.Queue {
 	return kq
 }
 
-// ownGroup returns a queue's own group.
-func ownGroup(tenant, name string) catalog.Group {
-	return catalog.Group{Address: kernel.QueueAddress(tenant, name), Owner: true, FromStart: true}
+// ownGroup returns a queue's own group. That of a stream does not hold back deletion,
+// because retention alone decides what a stream keeps.
+func ownGroup(tenant, name string, kind kernel.QueueType) catalog.Group {
+	return catalog.Group{Address: kernel.QueueAddress(tenant, name), Owner: kind != kernel.Stream, FromStart: true}
 }
 
 // newQueue makes a queue; the lock of its name is held.
@@ -157,7 +162,7 @@ func (c *Conn) newQueue(ctx context.Context, q *QueueSpec) (*route.Topic, error)
 	}
 	cctx, cancel := c.b.changeFor(ctx)
 	defer cancel()
-	rt, _, err := c.tenant.createTopic(cctx, kt, ownGroup(c.tenant.name, q.Name))
+	rt, _, err := c.tenant.createTopic(cctx, kt, ownGroup(c.tenant.name, q.Name, q.Type))
 	return rt, err
 }
 
@@ -195,7 +200,7 @@ func (c *Conn) adoptTopic(ctx context.Context, topic *route.Topic, q *QueueSpec)
 		return nil, err
 	}
 	// Create the group no later than the declaration, which is unusable without it.
-	own := ownGroup(t.name, q.Name)
+	own := ownGroup(t.name, q.Name, q.Type)
 	if g, ok := t.find(own.Address); !ok {
 		if _, err := t.createGroup(inheritCall(ctx, cctx), topic.Topic, own, &next); err != nil {
 			return nil, err
@@ -209,18 +214,20 @@ func (c *Conn) adoptTopic(ctx context.Context, topic *route.Topic, q *QueueSpec)
 	return rt, nil
 }
 
-// claimGroup makes an existing group an owner, declared as kq unless that is
+// claimGroup makes an existing group an owner (except for a stream), declared as kq unless that is
 // nil (a queue's own group has its declaration at the topic).
 func (t *tenant) claimGroup(ctx context.Context, kt *kernel.Topic, g *group, kq *kernel.Queue) error {
 	spec := g.spec
-	spec.Owner, spec.Queue = true, kq
+	spec.Queue = kq
+	declared := queueOf(kt, &spec)
+	spec.Owner = declared == nil || declared.Type != kernel.Stream
 	if !kt.Volatile {
 		if err := t.b.commitCall(ctx, catalog.PutGroup{Group: spec}); err != nil {
 			return err
 		}
 	}
-	if !g.spec.Owner {
-		if err := g.dataGroup.SetOwner(ctx, g.id, true); err != nil {
+	if g.spec.Owner != spec.Owner {
+		if err := g.dataGroup.SetOwner(ctx, g.id, spec.Owner); err != nil {
 			return err
 		}
 	}
@@ -492,7 +499,7 @@ func (c *Conn) declareShare(ctx context.Context, q *QueueSpec) (QueueInfo, error
 		}
 		return c.lookedUp(q.Name, addr)
 	}
-	spec := catalog.Group{Address: addr, Owner: true, Queue: kq, Start: q.Start}
+	spec := catalog.Group{Address: addr, Owner: q.Type != kernel.Stream, Queue: kq, Start: q.Start}
 	if _, err := c.joinTopic(ctx, addr, spec, kernel.RetainDay); err != nil {
 		return QueueInfo{}, err
 	}
@@ -548,9 +555,9 @@ func (t *tenant) sameQueue(q *QueueSpec, old *kernel.Queue) error {
 	case q.Type != old.Type:
 		return differ("x-queue-type", "'"+typeName(q.Type)+"'", "'"+typeName(old.Type)+"'")
 	}
-	for _, name := range argumentNames(q.Arguments, old.Arguments) {
+	for _, name := range comparedArguments {
 		a, b := argument(q.Arguments, name), argument(old.Arguments, name)
-		if !sameArgument(a, b) && name != queueTypeArgument {
+		if !sameArgument(a, b) {
 			return differ(name, beside(a, b), beside(b, a))
 		}
 	}
@@ -579,10 +586,6 @@ func (c *Conn) SameQueue(q QueueSpec) error {
 	return c.tenant.sameQueue(&q, topic.Queue)
 }
 
-// queueTypeArgument is compared as QueueSpec.Type: naming the default type and
-// not naming it is the same.
-const queueTypeArgument = "x-queue-type"
-
 func typeName(k kernel.QueueType) string {
 	switch k {
 	case kernel.Quorum:
@@ -594,36 +597,27 @@ func typeName(k kernel.QueueType) string {
 	}
 }
 
-// comparedFirst lists the arguments that are compared first. The error names the first
-// mismatch.
-var comparedFirst = []string{
+// comparedArguments are the arguments that a redeclaration must repeat, in the order in
+// which RabbitMQ compares them. Like RabbitMQ, it ignores all others. x-queue-type is
+// compared as QueueSpec.Type, so naming the default type equals omitting it.
+var comparedArguments = []string{
 	"x-expires", "x-message-ttl", "x-dead-letter-exchange", "x-dead-letter-routing-key", "x-dead-letter-strategy",
-	"x-max-length", "x-max-length-bytes", "x-overflow",
+	"x-max-length", "x-max-length-bytes", "x-max-in-memory-length", "x-max-in-memory-bytes", "x-max-priority",
+	"x-overflow", "x-queue-mode", "x-queue-version", "x-single-active-consumer", "x-quorum-initial-group-size",
+	"x-delivery-limit", "x-max-age", "x-stream-max-segment-size-bytes", "x-initial-cluster-size",
+	"x-queue-leader-locator", "x-queue-master-locator",
+	"x-deduplication-window", "x-retention", "x-retention-bytes", "x-start-offset",
 }
 
-// argumentNames merges the names of two lists, both sorted.
-func argumentNames(a, b []kernel.Argument) []string {
-	var names []string
-	for len(a) > 0 || len(b) > 0 {
-		var name string
-		switch {
-		case len(b) == 0 || (len(a) > 0 && a[0].Name <= b[0].Name):
-			name, a = a[0].Name, a[1:]
-		default:
-			name, b = b[0].Name, b[1:]
-		}
-		if len(names) == 0 || names[len(names)-1] != name {
-			names = append(names, name)
-		}
+// maxArgumentBytes limits the encoded arguments of a queue or exchange, which every node
+// keeps in memory.
+const maxArgumentBytes = 128 << 10
+
+func checkArgumentSize(kind, name string, args []kernel.Argument) error {
+	if n := len(codec.AppendArguments(nil, args)); n > maxArgumentBytes {
+		return kernel.Errorf(kernel.CodeInvalid, kind, name, "arguments of %d bytes exceed the limit of %d", n, maxArgumentBytes)
 	}
-	rank := func(name string) int {
-		if i := slices.Index(comparedFirst, name); i >= 0 {
-			return i
-		}
-		return len(comparedFirst)
-	}
-	slices.SortStableFunc(names, func(a, b string) int { return rank(a) - rank(b) })
-	return names
+	return nil
 }
 
 func argument(args []kernel.Argument, name string) *kernel.Argument {
@@ -640,8 +634,8 @@ func sameArgument(a, b *kernel.Argument) bool {
 	if a == nil || b == nil {
 		return a == b
 	}
-	if x, ok := packetID(a.Value); ok {
-		y, ok := packetID(b.Value)
+	if x, ok := asFloat(a.Value); ok {
+		y, ok := asFloat(b.Value)
 		return ok && x == y
 	}
 	if x, ok := a.Value.([]byte); ok {
@@ -654,7 +648,7 @@ func sameArgument(a, b *kernel.Argument) bool {
 	return a.Value == b.Value
 }
 
-func packetID(v any) (float64, bool) {
+func asFloat(v any) (float64, bool) {
 	switch n := v.(type) {
 	case int64:
 		return float64(n), true

@@ -15,6 +15,9 @@ import (
 // policy.Effective.Limits adds those of policies.
 func declaredLimits(kq *kernel.Queue) kernel.Limits {
 	l := kernel.NoLimits()
+	if kq.Type == kernel.Stream {
+		return l // its size limit is retention
+	}
 	if kq.Type == kernel.Quorum {
 		l.DeliveryLimit, l.CountReturns = quorumFailedLimit, true
 	}
@@ -104,8 +107,8 @@ func (b *Broker) retentionOf(kt *kernel.Topic) kernel.Retention {
 			own.Dedup = policy.Window(ms)
 		}
 		kind = kt.Queue.Type
-		age = argument(kt.Queue.Arguments, "x-retention") != nil
-		bytes = argument(kt.Queue.Arguments, "x-retention-bytes") != nil
+		age = argument(kt.Queue.Arguments, "x-retention") != nil || kind == kernel.Stream
+		bytes = argument(kt.Queue.Arguments, "x-retention-bytes") != nil || kind == kernel.Stream
 	case kt.ExpiresAt.IsZero():
 		return kt.Retention
 	}
@@ -113,7 +116,11 @@ func (b *Broker) retentionOf(kt *kernel.Topic) kernel.Retention {
 	if !ok || kt.Kind != kernel.Plain {
 		return own
 	}
-	r := t.policies.set.Load().Queue(kt.Name, kind).Retention(own, age, bytes)
+	effective := t.policies.set.Load().Queue(kt.Name, kind)
+	r := effective.Retention(own, age, bytes)
+	if kind == kernel.Stream {
+		r = effective.StreamRetention(r)
+	}
 	if kt.Log {
 		return longerRetention(r, own)
 	}

@@ -85,12 +85,14 @@ func (r *reader) address() kernel.GroupAddress {
 func appendMemberOptions(b []byte, o *kernel.ConsumerOptions) []byte {
 	b = codec.AppendFlags(b, o.AutoSettle, o.Exclusive, o.Create, o.FromStart, o.Pull)
 	b = codec.AppendString(codec.AppendString(b, o.Session), o.Tag)
+	b = codec.AppendArguments(b, o.Arguments)
 	return codec.AppendInt(codec.AppendInt(b, int64(o.Channel)), int64(o.Prefetch))
 }
 
 func (r *reader) memberOptions() (o kernel.ConsumerOptions) {
 	r.Flags(&o.AutoSettle, &o.Exclusive, &o.Create, &o.FromStart, &o.Pull)
 	o.Session, o.Tag = r.String(), r.String()
+	o.Arguments = r.Arguments()
 	o.Channel, o.Prefetch = r.int(), r.int()
 	return o
 }

@@ -15,6 +15,7 @@ const (
 	MessageTTL         = "message-ttl"
 	MaxLength          = "max-length"
 	MaxLengthBytes     = "max-length-bytes"
+	MaxAge             = "max-age" // streams only; see kernel.ParseAge
 	Overflow           = "overflow"
 	DeadLetterExchange = "dead-letter-exchange"
 	DeadLetterKey      = "dead-letter-routing-key"
@@ -37,6 +38,7 @@ var settings = map[string]setting{
 	MessageTTL:         {natural, true},
 	MaxLength:          {natural, true},
 	MaxLengthBytes:     {natural, true},
+	MaxAge:             {age, false},
 	Overflow:           {overflow, true},
 	DeliveryLimit:      {integer, true},
 	DeadLetterExchange: {text, false},
@@ -55,6 +57,7 @@ var accepted = map[string]bool{
 	"ha-promote-on-shutdown": false, "ha-promote-on-failure": false,
 	"queue-master-locator": false, "queue-leader-locator": false, "queue-mode": false, "queue-version": true,
 	"max-in-memory-length": true, "max-in-memory-bytes": true, "target-group-size": true, "initial-cluster-size": false,
+	"stream-max-segment-size-bytes": false, "stream-filter-size-bytes": false,
 }
 
 // maxPattern is the longest pattern in bytes.
@@ -133,6 +136,14 @@ func positive(v any) string {
 func text(v any) string {
 	if _, ok := v.(string); !ok {
 		return "must be a string"
+	}
+	return ""
+}
+
+func age(v any) string {
+	s, _ := v.(string)
+	if d, ok := kernel.ParseAge(s); !ok || d == 0 {
+		return "must be a positive number with the unit Y, M, D, h, m or s"
 	}
 	return ""
 }

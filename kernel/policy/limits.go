@@ -115,6 +115,22 @@ func (e Effective) Retention(own kernel.Retention, age, bytes bool) kernel.Reten
 	return own
 }
 
+// StreamRetention applies max-age and max-length-bytes to a stream's retention. As in
+// RabbitMQ, they take precedence over the stream's arguments.
+func (e Effective) StreamRetention(r kernel.Retention) kernel.Retention {
+	for _, a := range e.Definition() {
+		switch a.Name {
+		case MaxAge:
+			text, _ := a.Value.(string)
+			r.Age, _ = kernel.ParseAge(text)
+		case MaxLengthBytes:
+			n, _ := a.Value.(int64)
+			r.Bytes = max(n, 1) // 0 would mean unlimited
+		}
+	}
+	return r
+}
+
 // Window makes Retention.Dedup of milliseconds, of which 0 is off.
 func Window(ms int64) time.Duration {
 	if ms == 0 {

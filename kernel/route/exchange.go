@@ -150,14 +150,15 @@ func CheckExchange(x *kernel.Exchange) error {
 		switch a.Name {
 		case kernel.ArgAlternate:
 		case kernel.ArgHashHeader, kernel.ArgHashProperty:
-			if hashed++; x.Type != kernel.ConsistentHash {
-				return bad("argument '%s' of exchange '%s' does not fit its type", a.Name, x.Name)
+			if x.Type != kernel.ConsistentHash {
+				continue
 			}
+			hashed++
 			if _, known := hashProperties[text]; ok && !known && a.Name == kernel.ArgHashProperty {
 				return bad("Unsupported property: %s", text)
 			}
 		default:
-			return bad("argument '%s' of exchange '%s' is not supported", a.Name, x.Name)
+			continue // stored, but has no effect
 		}
 		if !ok || text == "" && a.Name == kernel.ArgHashProperty { // an empty alternate exchange routes nowhere
 			return bad("argument '%s' of exchange '%s' must be a string", a.Name, x.Name)

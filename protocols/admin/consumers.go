@@ -41,7 +41,7 @@ type channelRef struct {
 func (s *Server) consumerInfo(m *broker.ConsumerStatus) consumerInfo {
 	info := consumerInfo{
 		Tag: m.Tag, Queue: resourceName{groupName(m.Address), m.Address.Tenant}, AckRequired: m.Settles, Exclusive: m.Exclusive,
-		Prefetch: m.Prefetch, Active: true, Activity: "up", Arguments: map[string]any{},
+		Prefetch: m.Prefetch, Active: true, Activity: "up", Arguments: s.cfg.Mapper.Values(m.Arguments),
 		Channel: channelRef{Number: m.Channel, Connection: connectionName(&m.Info), Node: s.nodeOf(&m.Info), User: m.Identity.User},
 	}
 	info.Channel.Host, info.Channel.Port = hostPort(m.Info.Remote)

@@ -3,7 +3,7 @@ package amqp
 import (
 	"fmt"
 	"math"
-	"strconv"
+	"slices"
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
@@ -15,43 +15,136 @@ var queueTypes = map[string]kernel.QueueType{
 	"classic": kernel.Classic, "quorum": kernel.Quorum, "stream": kernel.Stream,
 }
 
-// queueArguments validates the arguments of queue.declare and stores them in spec.
-// Unsupported arguments are rejected, so that a client never relies on a limit that is
-// not enforced.
+// Arguments that are referred to outside their rule.
+const (
+	argQueueType      = "x-queue-type"
+	argDeadExchange   = "x-dead-letter-exchange"
+	argMaxBytes       = "x-max-length-bytes"
+	argMaxAge         = "x-max-age"
+	argRetention      = "x-retention"
+	argRetentionBytes = "x-retention-bytes"
+	argStartOffset    = "x-start-offset"
+	argDedupWindow    = "x-deduplication-window"
+)
+
+// argumentRule describes a known argument. Arguments without a rule belong to the
+// application and are stored unchecked.
+type argumentRule struct {
+	name  string
+	check func(v any) string // returns the reason if v is invalid
+	types []kernel.QueueType // queue types that accept it, nil = all
+}
+
+var (
+	classicAndQuorum = []kernel.QueueType{kernel.Classic, kernel.Quorum}
+	onlyClassic      = []kernel.QueueType{kernel.Classic}
+	onlyQuorum       = []kernel.QueueType{kernel.Quorum}
+	onlyStream       = []kernel.QueueType{kernel.Stream}
+)
+
+// queueRules are the arguments of queue.declare, in the order in which RabbitMQ
+// validates them and with its error texts (rabbit_amqqueue.erl).
+var queueRules = []argumentRule{
+	{"x-expires", checkExpires, classicAndQuorum},
+	{"x-message-ttl", checkTTL, classicAndQuorum},
+	{argDeadExchange, checkString, classicAndQuorum},
+	{"x-dead-letter-routing-key", checkString, classicAndQuorum},
+	{"x-dead-letter-strategy", oneOf("invalid_dlx_strategy", "at-most-once", "at-least-once"), onlyQuorum},
+	{"x-max-length", checkNonNegative, classicAndQuorum},
+	{argMaxBytes, checkNonNegative, nil},
+	{"x-max-priority", checkMaxPriority, onlyClassic},
+	{"x-overflow", oneOf("invalid_overflow", "drop-head", "reject-publish", "reject-publish-dlx"), classicAndQuorum},
+	{"x-single-active-consumer", checkBool, classicAndQuorum},
+	{"x-delivery-limit", checkInteger, onlyQuorum},
+	{"x-consumer-timeout", checkNonNegative, nil},
+	{argMaxAge, checkMaxAge, onlyStream},
+	{argDedupWindow, checkTTL, nil},
+
+	// Storage and placement hints have no effect, so every queue type accepts them.
+	{"x-queue-mode", checkQueueMode, nil},
+	{"x-queue-version", checkQueueVersion, nil},
+	{"x-queue-master-locator", checkString, nil},
+	{"x-queue-leader-locator", oneOf("invalid_queue_locator_arg", "client-local", "balanced", "random", "least-leaders", "min-masters"), nil},
+	{"x-max-in-memory-length", checkNonNegative, nil},
+	{"x-max-in-memory-bytes", checkNonNegative, nil},
+	{"x-quorum-initial-group-size", checkPositive, nil},
+	{"x-initial-cluster-size", checkPositive, nil},
+	{"x-stream-max-segment-size-bytes", checkNonNegative, nil},
+	{"x-stream-filter-size-bytes", checkPositive, nil},
+}
+
+// consumerRules are the arguments of basic.consume.
+var consumerRules = []argumentRule{
+	{"x-priority", checkInteger, nil},
+	{"x-consumer-timeout", checkNonNegative, nil},
+}
+
+func invalidArgument(name, queue, vhost, reason string) error {
+	return exceptionf(wire.PreconditionFailed, "invalid arg '%s' for queue '%s' in vhost '%s': %s", name, queue, vhost, reason)
+}
+
+// queueArguments validates the arguments of queue.declare and stores all of them in
+// spec. Of several arguments with the same name, the first one counts.
 func queueArguments(args wire.Table, spec *broker.QueueSpec, vhost string) error {
-	invalid := func(name, format string, a ...any) error {
-		return exceptionf(wire.PreconditionFailed, "invalid arg '%s' for queue '%s' in vhost '%s': %s", name, spec.Name, vhost, fmt.Sprintf(format, a...))
-	}
-	for _, a := range args { // first: it says which others may be there
-		if a.Name == "x-queue-type" {
-			name, ok := a.Value.(string)
-			kind, known := queueTypes[name]
-			if !ok {
-				name = typeOf(a.Value)
-			}
-			if !known {
-				return invalid(a.Name, "\"unsupported queue type '%s'\"", name)
-			}
-			spec.Type = kind
+	seen := make(map[string]bool, len(args))
+	spec.Arguments = slices.DeleteFunc(arguments(args), func(a kernel.Argument) bool {
+		duplicate := seen[a.Name]
+		seen[a.Name] = true
+		return duplicate || a.Name == argQueueType && a.Value == undefinedQueueType
+	})
+	if v, ok := args.Get(argQueueType); ok && v != undefinedQueueType {
+		name, isString := v.(string)
+		if !isString {
+			name = typeOf(v)
+		}
+		if spec.Type, ok = queueTypes[name]; !ok {
+			return invalidArgument(argQueueType, spec.Name, vhost, fmt.Sprintf("\"unsupported queue type '%s'\"", name))
 		}
 	}
-	if err := limitArguments(args, spec, vhost); err != nil {
-		return err
+	for _, rule := range queueRules {
+		v, ok := args.Get(rule.name)
+		if !ok {
+			continue
+		}
+		if rule.types != nil && !slices.Contains(rule.types, spec.Type) {
+			return exceptionf(wire.PreconditionFailed, "invalid arg '%s' for queue '%s' in vhost '%s' of queue type %s",
+				rule.name, spec.Name, vhost, moduleOf(spec.Type))
+		}
+		switch problem := rule.check(v); {
+		case problem != "" && rule.name == argDeadExchange:
+			return exceptionf(wire.PreconditionFailed, "invalid type '%s' for arg '%s' in queue '%s' in vhost '%s'", typeOf(v), rule.name, spec.Name, vhost)
+		case problem != "":
+			return invalidArgument(rule.name, spec.Name, vhost, problem)
+		case rule.name == "x-dead-letter-routing-key" && !seen[argDeadExchange]:
+			return invalidArgument(rule.name, spec.Name, vhost, "routing_key_but_no_dlx_defined")
+		}
 	}
-	for _, a := range args {
-		switch a.Name {
-		case "x-queue-type":
-		case argRetention, argRetentionBytes, argStartOffset, argDedupWindow:
-			if problem := logArgument(a, spec, args); problem != "" {
-				return invalid(a.Name, "%s", problem)
-			}
-			spec.Arguments = append(spec.Arguments, kernel.Argument{Name: a.Name, Value: argument(a.Value)})
-		default:
-			if !isLimit(a.Name) {
-				return invalid(a.Name, "the argument is not supported yet")
+	for _, name := range []string{argRetention, argRetentionBytes, argMaxAge, argMaxBytes, argStartOffset, argDedupWindow} {
+		v, ok := args.Get(name)
+		if !ok || name == argMaxBytes && spec.Type != kernel.Stream {
+			continue
+		}
+		if problem := logArgument(name, v, spec); problem != "" {
+			return invalidArgument(name, spec.Name, vhost, problem)
+		}
+	}
+	return nil
+}
+
+// undefinedQueueType appears in definitions exported by some RabbitMQ versions and
+// means that no type was given.
+const undefinedQueueType = "undefined"
+
+// consumerArguments validates the arguments of basic.consume and stores them in opt.
+func (ch *channel) consumerArguments(args wire.Table, queue string, opt *kernel.ConsumerOptions) error {
+	for _, rule := range consumerRules {
+		if v, ok := args.Get(rule.name); ok {
+			if problem := rule.check(v); problem != "" {
+				return invalidArgument(rule.name, queue, ch.c.vhost, problem)
 			}
 		}
 	}
+	opt.Arguments = arguments(args)
 	return nil
 }
 
@@ -61,14 +154,10 @@ func checkType(spec *broker.QueueSpec, vhost string) error {
 	if spec.Type == kernel.Classic {
 		return nil
 	}
-	name := "rabbit_quorum_queue"
-	if spec.Type == kernel.Stream {
-		name = "rabbit_stream_queue"
-	}
 	property := ""
 	switch {
 	case spec.Name == "":
-		return exceptionf(wire.PreconditionFailed, "Cannot declare a server-named queue for type %s", name)
+		return exceptionf(wire.PreconditionFailed, "Cannot declare a server-named queue for type %s", moduleOf(spec.Type))
 	case !spec.Durable:
 		property = "non-durable"
 	case spec.Exclusive:
@@ -120,93 +209,6 @@ func argument(v any) any {
 // maxTTL is RabbitMQ's maximum time to live, ten years in milliseconds.
 const maxTTL = 315_360_000_000
 
-// Queue limit arguments, in the order in which RabbitMQ validates them.
-const (
-	argExpires      = "x-expires"
-	argMessageTTL   = "x-message-ttl"
-	argDeadExchange = "x-dead-letter-exchange"
-	argDeadKey      = "x-dead-letter-routing-key"
-	argDeadStrategy = "x-dead-letter-strategy"
-	argMaxLength    = "x-max-length"
-	argMaxBytes     = "x-max-length-bytes"
-	argOverflow     = "x-overflow"
-	argDeliveries   = "x-delivery-limit"
-)
-
-var limitArgs = []struct {
-	name  string
-	check func(v any, spec *broker.QueueSpec, args wire.Table) string // returns the reason if invalid
-	types []kernel.QueueType                                          // queue types that accept it
-}{
-	{argExpires, checkExpires, classicAndQuorum},
-	{argMessageTTL, checkTTL, classicAndQuorum},
-	{argDeadExchange, nil, classicAndQuorum},
-	{argDeadKey, checkDeadKey, classicAndQuorum},
-	{argDeadStrategy, checkStrategy, onlyQuorum},
-	{argMaxLength, checkLength, classicAndQuorum},
-	{argMaxBytes, checkLength, classicAndQuorum},
-	{argOverflow, checkOverflow, classicAndQuorum},
-	{argDeliveries, checkDeliveries, onlyQuorum},
-}
-
-var (
-	classicAndQuorum = []kernel.QueueType{kernel.Classic, kernel.Quorum}
-	onlyQuorum       = []kernel.QueueType{kernel.Quorum}
-)
-
-func isLimit(name string) bool {
-	for i := range limitArgs {
-		if limitArgs[i].name == name {
-			return true
-		}
-	}
-	return false
-}
-
-// limitArguments validates the limit arguments, with RabbitMQ's error texts, and
-// stores them in spec.
-func limitArguments(args wire.Table, spec *broker.QueueSpec, vhost string) error {
-	for i := range limitArgs {
-		l := &limitArgs[i]
-		v, ok := lookup(args, l.name)
-		if !ok {
-			continue
-		}
-		if !hasType(l.types, spec.Type) {
-			return exceptionf(wire.PreconditionFailed, "invalid arg '%s' for queue '%s' in vhost '%s' of queue type %s",
-				l.name, spec.Name, vhost, moduleOf(spec.Type))
-		}
-		if l.check == nil {
-			if _, text := v.(string); !text {
-				return exceptionf(wire.PreconditionFailed, "invalid type '%s' for arg '%s' in queue '%s' in vhost '%s'",
-					typeOf(v), l.name, spec.Name, vhost)
-			}
-		} else if problem := l.check(v, spec, args); problem != "" {
-			return exceptionf(wire.PreconditionFailed, "invalid arg '%s' for queue '%s' in vhost '%s': %s", l.name, spec.Name, vhost, problem)
-		}
-		spec.Arguments = append(spec.Arguments, kernel.Argument{Name: l.name, Value: argument(v)})
-	}
-	return nil
-}
-
-func lookup(args wire.Table, name string) (any, bool) {
-	for i := range args {
-		if args[i].Name == name {
-			return args[i].Value, true
-		}
-	}
-	return nil, false
-}
-
-func hasType(list []kernel.QueueType, t kernel.QueueType) bool {
-	for _, x := range list {
-		if x == t {
-			return true
-		}
-	}
-	return false
-}
-
 // moduleOf returns the name that RabbitMQ uses for a queue type in errors.
 func moduleOf(t kernel.QueueType) string {
 	switch t {
@@ -251,6 +253,8 @@ func typeOf(v any) string {
 		return "table"
 	case wire.Timestamp:
 		return "timestamp"
+	case wire.Decimal:
+		return "decimal"
 	}
 	return "array"
 }
@@ -263,119 +267,123 @@ func integerArgument(v any) (n int64, problem string) {
 	return n, ""
 }
 
-func checkLength(v any, _ *broker.QueueSpec, _ wire.Table) string {
-	n, problem := integerArgument(v)
-	if problem == "" && n < 0 {
-		return fmt.Sprintf("{value_negative,%d}", n)
-	}
-	return problem
-}
-
-func checkTTL(v any, spec *broker.QueueSpec, args wire.Table) string {
-	problem := checkLength(v, spec, args)
-	if n, _ := integerArgument(v); problem == "" && n > maxTTL {
-		return fmt.Sprintf("{value_too_large,%d}", n)
-	}
-	return problem
-}
-
-// checkExpires is checkTTL, but also rejects 0.
-func checkExpires(v any, spec *broker.QueueSpec, args wire.Table) string {
-	if n, problem := integerArgument(v); problem == "" && n == 0 {
-		return "{value_zero,0}"
-	}
-	return checkTTL(v, spec, args)
-}
-
-// checkDeliveries accepts negative numbers, which mean unlimited.
-func checkDeliveries(v any, _ *broker.QueueSpec, _ wire.Table) string {
+func checkInteger(v any) string {
 	_, problem := integerArgument(v)
 	return problem
 }
 
-func checkText(v any) string {
-	if _, ok := v.(string); !ok {
-		return fmt.Sprintf("{unacceptable_type,%s}", typeOf(v))
-	}
-	return ""
-}
-
-func checkDeadKey(v any, _ *broker.QueueSpec, args wire.Table) string {
-	if problem := checkText(v); problem != "" {
-		return problem
-	}
-	if _, ok := lookup(args, argDeadExchange); !ok {
-		return "routing_key_but_no_dlx_defined"
-	}
-	return ""
-}
-
-func checkStrategy(v any, _ *broker.QueueSpec, _ wire.Table) string {
-	problem := checkText(v)
-	if problem == "" && v != "at-most-once" && v != "at-least-once" {
-		return "invalid_dlx_strategy"
-	}
-	return problem
-}
-
-func checkOverflow(v any, spec *broker.QueueSpec, _ wire.Table) string {
-	problem := checkText(v)
+// checkRange accepts integers from 0, or from 1 if zero is not allowed, up to high.
+func checkRange(v any, allowZero bool, high int64) string {
+	n, problem := integerArgument(v)
 	switch {
-	case problem != "" || v == "drop-head" || v == "reject-publish":
+	case problem != "":
 		return problem
-	case v == "reject-publish-dlx" && spec.Type == kernel.Classic:
+	case n < 0:
+		return fmt.Sprintf("{value_negative,%d}", n)
+	case n == 0 && !allowZero:
+		return "{value_zero,0}"
+	case n > high:
+		return fmt.Sprintf("{value_too_large,%d}", n)
+	}
+	return ""
+}
+
+func checkNonNegative(v any) string { return checkRange(v, true, math.MaxInt64) }
+func checkPositive(v any) string    { return checkRange(v, false, math.MaxInt64) }
+func checkTTL(v any) string         { return checkRange(v, true, maxTTL) }
+func checkExpires(v any) string     { return checkRange(v, false, maxTTL) }
+
+func checkMaxPriority(v any) string {
+	if n, _ := integerArgument(v); n > math.MaxUint8 {
+		return fmt.Sprintf("{max_value_exceeded,%d}", n)
+	}
+	return checkNonNegative(v)
+}
+
+func checkQueueVersion(v any) string {
+	if n, problem := integerArgument(v); problem == "" && (n == 0 || n > 2) {
+		return fmt.Sprintf("\"unsupported queue version '%d'\"", n)
+	}
+	return checkNonNegative(v)
+}
+
+func unacceptableType(v any) string { return fmt.Sprintf("{unacceptable_type,%s}", typeOf(v)) }
+
+func checkBool(v any) string {
+	if _, ok := v.(bool); !ok {
+		return unacceptableType(v)
+	}
+	return ""
+}
+
+func checkString(v any) string {
+	if _, ok := v.(string); !ok {
+		return unacceptableType(v)
+	}
+	return ""
+}
+
+// oneOf returns a check that accepts the given strings.
+func oneOf(problem string, values ...string) func(any) string {
+	return func(v any) string {
+		if s, ok := v.(string); ok && !slices.Contains(values, s) {
+			return problem
+		}
+		return checkString(v)
+	}
+}
+
+func checkQueueMode(v any) string {
+	return oneOf(fmt.Sprintf("\"unsupported queue mode '%v'\"", v), "default", "lazy")(v)
+}
+
+func checkMaxAge(v any) string {
+	if s, ok := v.(string); ok {
+		if age, valid := kernel.ParseAge(s); !valid || age == 0 {
+			return "invalid_max_age"
+		}
+	}
+	return checkString(v)
+}
+
+// logArgument stores an argument that configures the log in spec, and returns the reason
+// if it is invalid. Retention applies only to a queue, which owns its log. A start offset
+// applies only to an additional share group on that log.
+func logArgument(name string, v any, spec *broker.QueueSpec) (problem string) {
+	switch additional := isAdditionalGroup(spec.Name); {
+	case additional && name == argStartOffset:
+		spec.Start, problem = startOffset(v)
+		return problem
+	case additional:
+		return "not valid for a share address; set it on the queue that owns the topic"
+	case name == argStartOffset:
+		return "valid only for an additional share group ($share/<group>/<queue>)"
+	case name == argDedupWindow:
 		return ""
 	}
-	return "invalid_overflow"
-}
-
-// Arguments that configure the log behind a queue.
-const (
-	argRetention      = "x-retention"
-	argRetentionBytes = "x-retention-bytes"
-	argStartOffset    = "x-start-offset"
-	argDedupWindow    = "x-deduplication-window"
-)
-
-// logArgument stores a log argument in spec and returns the reason if it is invalid.
-// Retention applies only to a queue, which owns its log. A start offset applies only
-// to an additional share group on that log.
-func logArgument(a wire.Field, spec *broker.QueueSpec, args wire.Table) (problem string) {
-	if additional := isAdditionalGroup(spec.Name); additional != (a.Name == argStartOffset) {
-		if additional {
-			return "not valid for a share address; set it on the queue that owns the topic"
-		}
-		return "valid only for an additional share group ($share/<group>/<queue>)"
-	}
-	if a.Name == argStartOffset {
-		spec.Start, problem = startOffset(a.Value)
-		return problem
-	}
-	if a.Name == argDedupWindow {
-		return checkTTL(a.Value, spec, args)
-	}
 	if spec.Retention == nil {
-		r := kernel.Retention{Age: kernel.RetainDay.Age} // x-retention-bytes alone keeps the default age
-		if _, ok := lookup(args, argRetention); ok || !spec.Durable || spec.Exclusive || spec.Type == kernel.Stream {
-			r = kernel.Retention{}
+		spec.Retention = &kernel.Retention{}
+		if spec.Durable && !spec.Exclusive && spec.Type != kernel.Stream {
+			spec.Retention.Age = kernel.RetainDay.Age // x-retention-bytes alone keeps the default age
 		}
-		spec.Retention = &r
 	}
-	if a.Name == argRetentionBytes {
-		spec.Retention.Bytes, problem = integerArgument(a.Value)
-		switch n := spec.Retention.Bytes; {
-		case n < 0:
-			return fmt.Sprintf("{value_negative,%d}", n)
-		case n == 0 && problem == "":
-			return "{value_zero,0}"
+	switch r := spec.Retention; name {
+	case argRetentionBytes:
+		r.Bytes, _ = integerArgument(v)
+		return checkPositive(v)
+	case argMaxBytes:
+		n, _ := integerArgument(v)
+		r.Bytes = max(n, 1) // 0 would mean unlimited
+	default:
+		age, ok := retention(v)
+		if !ok {
+			return "expected milliseconds, 0 (delete when settled) or a duration such as '36h' or '7D'"
 		}
-		return problem
+		if age == 0 && spec.Type == kernel.Stream {
+			return "{value_zero,0}" // acks delete nothing from a stream
+		}
+		r.Age, r.Delete = age, age == 0
 	}
-	age, ok := retention(a.Value)
-	if !ok {
-		return "expected milliseconds, 0 (delete when settled) or a duration such as '36h' or '7D'"
-	}
-	spec.Retention.Age, spec.Retention.Delete = age, age == 0
 	return ""
 }
 
@@ -416,7 +424,7 @@ func startOffset(v any) (p kernel.Position, problem string) {
 	n, ok := argument(v).(int64)
 	switch {
 	case !ok:
-		return p, fmt.Sprintf("{unacceptable_type,%s}", typeOf(v))
+		return p, unacceptableType(v)
 	case n < 0:
 		return p, fmt.Sprintf("{value_negative,%d}", n)
 	}
@@ -438,17 +446,10 @@ func retention(v any) (d time.Duration, ok bool) {
 	return 0, false
 }
 
-const day = 24 * time.Hour
-
-var ageUnits = map[byte]time.Duration{'Y': 365 * day, 'M': 30 * day, 'D': day}
-
+// duration parses the syntax of x-max-age or a Go duration.
 func duration(s string) (time.Duration, bool) {
-	if s == "" {
-		return 0, false
-	}
-	if unit, ok := ageUnits[s[len(s)-1]]; ok {
-		n, err := strconv.ParseInt(s[:len(s)-1], 10, 64)
-		return time.Duration(n) * unit, err == nil && n >= 0 && n <= int64(math.MaxInt64/unit)
+	if d, ok := kernel.ParseAge(s); ok {
+		return d, true
 	}
 	d, err := time.ParseDuration(s)
 	return d, err == nil && d >= 0

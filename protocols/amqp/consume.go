@@ -314,17 +314,6 @@ func (ch *channel) setGlobalPrefetch(limit int) {
 	}
 }
 
-// consumeArguments rejects unsupported arguments of basic.consume.
-func consumeArguments(args wire.Table) error {
-	for _, a := range args {
-		if a.Name == "x-cancel-on-ha-failover" { // no effect
-			continue
-		}
-		return exceptionf(wire.PreconditionFailed, "consumer argument '%s' is not supported yet", a.Name)
-	}
-	return nil
-}
-
 func (ch *channel) onConsume(m *wire.BasicConsume) error {
 	name, err := ch.queueName(m.Queue)
 	if err != nil {
@@ -336,9 +325,6 @@ func (ch *channel) onConsume(m *wire.BasicConsume) error {
 	if err := ch.checkNotReplyQueue(name); err != nil {
 		return err
 	}
-	if err := consumeArguments(m.Arguments); err != nil {
-		return err
-	}
 	tag := m.ConsumerTag
 	if tag == "" {
 		tag = newTag()
@@ -348,6 +334,9 @@ func (ch *channel) onConsume(m *wire.BasicConsume) error {
 	}
 	k := &consumer{ch: ch, tag: tag, noAck: m.NoAck, prefetch: ch.prefetch, avgBytes: assumedBytes}
 	opt := kernel.ConsumerOptions{AutoSettle: m.NoAck, Exclusive: m.Exclusive, Tag: tag, Channel: int(ch.id), Prefetch: ch.prefetch}
+	if err := ch.consumerArguments(m.Arguments, name, &opt); err != nil {
+		return err
+	}
 	var under pool
 	if !m.NoAck {
 		under, k.pooled = ch.pool, ch.pool != nil

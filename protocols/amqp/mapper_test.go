@@ -63,9 +63,9 @@ func TestMapperDeclarations(t *testing.T) {
 	if spec.Type != kernel.Quorum || spec.Retention == nil || spec.Retention.Age.Milliseconds() != 5000 {
 		t.Errorf("spec = %+v, want a quorum queue with 5 s retention", spec)
 	}
-	err := (Mapper{}).Queue(&spec, "/", map[string]any{"x-no-such": int64(1)})
+	err := (Mapper{}).Queue(&spec, "/", map[string]any{"x-max-length": "ten"})
 	if kernel.CodeOf(err) != kernel.CodePrecondition {
-		t.Errorf("unknown argument: %v", err)
+		t.Errorf("wrongly typed argument: error %v, want CodePrecondition", err)
 	}
 	given := map[string]any{"a": int64(1), "b": []any{"x", nil}, "c": map[string]any{"d": 1.5}}
 	args, err := (Mapper{}).Arguments(given)

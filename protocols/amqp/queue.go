@@ -39,7 +39,6 @@ func (ch *channel) onQueueDeclare(m *wire.QueueDeclare) error {
 		err = checkType(&spec, ch.c.vhost)
 	}
 	if err != nil { // permission and equivalence errors take precedence
-		spec.Arguments = arguments(m.Arguments)
 		if other := ch.c.link.SameQueue(spec); other != nil {
 			return ch.c.kernelException(other)
 		}
