@@ -31,13 +31,28 @@ type ConnectionInfo struct {
 	Version    string     // protocol version
 	Mechanism  string     // how it authenticated
 	Secure     bool       // encrypted
+	TLS        TLSInfo    // zero unless Secure
 	Properties []Argument // client properties
 	Heartbeat  time.Duration
 	Channels   ChannelLister
+	Socket     Socket
 	Node       string // node that holds the socket; empty for the leader
 	// Token is an unguessable ID that stays the same when a gateway reattaches the client.
 	// The new connection replaces the old one.
 	Token string
+}
+
+// TLSInfo describes a TLS session.
+type TLSInfo struct {
+	Version, Cipher         string
+	PeerSubject, PeerIssuer string // of the verified client certificate, if any
+}
+
+// Socket reports the traffic of a client's socket. It is called from any goroutine. For a
+// client of another node, a call takes a round trip.
+type Socket interface {
+	// Bytes returns the totals on the wire, including TLS and WebSocket framing.
+	Bytes() (received, sent uint64)
 }
 
 // ChannelLister lists the channels of a connection whose protocol has several
@@ -54,4 +69,8 @@ type ChannelStatus struct {
 	Unsettled int  // records delivered and not settled
 	Prefetch  int  // records a consumer may hold, 0 = unlimited
 	Confirms  bool // publishes are confirmed
+
+	Unconfirmed int // publishes that await their confirm
+	// Totals since the channel was opened.
+	Published, Confirmed, Delivered, Settled uint64
 }

@@ -29,6 +29,8 @@ type PublishOptions struct {
 	// target matches; the caller sees matched == 0. It also keeps a publish to
 	// the default exchange from creating the queue.
 	Mandatory bool
+	// Confirm says that the client gets a publisher confirm. It affects only statistics.
+	Confirm bool
 	// Keys are routing keys beyond the record's: each target is reached once.
 	Keys []string
 	// Fields gives the typed headers. Nil: the record's, as texts.

@@ -168,6 +168,9 @@ func (t *tenant) removeExchanges(gone []kernel.Exchange) {
 		}
 		return tab
 	})
+	for i := range gone {
+		t.traffic.Delete(gone[i].Name)
+	}
 }
 
 // lockExchangeFor locks an exchange for writing together with those that are

@@ -233,6 +233,9 @@ type QueueStatus struct {
 	Published uint64 // records appended to its topic since start
 	Delivered uint64
 	Settled   uint64
+	placement.Activity
+
+	id placement.GroupID
 }
 
 // Overview holds node-wide totals.
@@ -246,6 +249,8 @@ type Overview struct {
 	Consumers   int
 	Ready       int64
 	Held        int64
+	Redelivered uint64                        // deliveries marked redelivered
+	Unroutable  uint64                        // publishes dropped because no binding matched
 	Protocols   map[kernel.Protocol]*Counters // clients connected to this node
 	Remote      map[kernel.Protocol]*Counters // clients forwarded by other nodes, excluding fetches
 	Syncs       uint64                        // fsyncs of the write-ahead log since start
@@ -263,6 +268,8 @@ func (b *Broker) Overview() Overview {
 		Syncs: uint64(wal.Syncs), LogBytes: uint64(wal.AppendedBytes),
 	}
 	o.DiskFree, o.DiskLow = b.durable.Disk()
+	o.Redelivered = b.durable.Metrics().Redelivered.Load() + b.volatile.Metrics().Redelivered.Load()
+	o.Unroutable = b.node.Discards.Count(kernel.DiscardUnroutable)
 	b.mu.Lock()
 	o.Connections = len(b.conns)
 	b.mu.Unlock()
@@ -314,7 +321,7 @@ func (g *group) status(topic *route.Topic) QueueStatus {
 		s.Info.Name = g.spec.Address.String()
 	}
 	s.Info.Ready, s.Info.Held, s.Info.Consumers, s.Delivered, s.Settled = g.dataGroup.Stats(g.id)
-	s.Published = g.dataGroup.Published(topic.ID)
+	s.Published, s.Activity, s.id = g.dataGroup.Published(topic.ID), g.dataGroup.Activity(g.id), g.id
 	return s
 }
 

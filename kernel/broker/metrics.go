@@ -39,6 +39,7 @@ var (
 	descReady       = desc("queue_messages_ready", "Messages ready to be delivered, in all groups.")
 	descHeld        = desc("queue_messages_unacked", "Messages delivered and not settled, in all groups.")
 
+	descRedelivered = desc("messages_redelivered_total", "Deliveries that were marked as redelivered.")
 	descRecords     = desc("log_records_total", "Records appended, once per topic they reached.", "placement")
 	descEntries     = desc("log_entries_total", "Log entries applied.", "placement")
 	descBuried      = desc("dead_letters_total", "Dead letters accepted by a queue.")
@@ -74,6 +75,7 @@ func (c collector) Collect(ch chan<- prometheus.Metric) {
 	gauge(descConsumers, float64(o.Consumers))
 	gauge(descReady, float64(o.Ready))
 	gauge(descHeld, float64(o.Held))
+	count(descRedelivered, float64(o.Redelivered))
 	count(descBuried, float64(c.b.dead.stored.Load()))
 	count(descKept, float64(c.b.dead.retries.Load()))
 	logins := c.b.LoginStats()
@@ -145,6 +147,8 @@ type Counters struct {
 	Out            atomic.Uint64 // records delivered
 	OutBytes       atomic.Uint64
 	Settled        atomic.Uint64 // records acked, rejected or auto-acked
+	Confirmed      atomic.Uint64 // publishes with PublishOptions.Confirm that succeeded; counted on the leader
+	Returned       atomic.Uint64 // unroutable mandatory publishes; counted on the leader
 	HeadersDropped atomic.Uint64 // deliveries whose headers exceeded the client's limit
 	Opened         atomic.Uint64 // client connections, not counting reattachments
 	Closed         atomic.Uint64

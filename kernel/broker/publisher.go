@@ -72,6 +72,10 @@ func (p *Publisher) toExchange(exchange, key string, r *kernel.Record, opt *kern
 	if to.err != nil {
 		return 0, to.err
 	}
+	traffic := to.traffic
+	if opt.Confirm && p.sink.confirmed.Load() == nil {
+		p.sink.confirmed.Store(&p.conn.counters.Confirmed)
+	}
 	if to.dynamic || len(opt.Keys) > 0 {
 		if err := p.conn.allowKeys(table, exchange, opt.Keys...); err != nil {
 			return 0, err
@@ -79,6 +83,8 @@ func (p *Publisher) toExchange(exchange, key string, r *kernel.Record, opt *kern
 		to = p.dynamic.toExchange(p.conn.b, table, exchange, key, r, opt)
 	}
 	if to.matched == 0 && opt.Mandatory {
+		traffic.count(0)
+		p.conn.counters.Returned.Add(1)
 		return 0, nil
 	}
 	if to.noQueue && !opt.Mandatory && p.conn.May(kernel.Configure, KindQueue, key) {
@@ -93,7 +99,10 @@ func (p *Publisher) toExchange(exchange, key string, r *kernel.Record, opt *kern
 	if p.isUnroutable(to) {
 		t.b.node.Discards.Add(kernel.DiscardUnroutable, 1, kernel.DiscardSource{Tenant: t.name, Exchange: exchange, Topic: key})
 	}
-	return p.send(to, r, token)
+	if matched, err = p.send(to, r, token); err == nil {
+		traffic.count(matched)
+	}
+	return matched, err
 }
 
 // isUnroutable reports whether the current publish is neither routed nor retained.
@@ -122,13 +131,17 @@ func (p *Publisher) ToTopic(name string, r *kernel.Record, token uint64) (matche
 	if to.err != nil {
 		return 0, to.err
 	}
+	traffic := to.traffic
 	if to.dynamic {
 		to = p.dynamic.toName(p.conn.b, table, name, r)
 	}
 	if p.isUnroutable(to) {
 		p.conn.b.node.Discards.Add(kernel.DiscardNoSubscribers, 1, kernel.DiscardSource{})
 	}
-	return p.send(to, r, token)
+	if matched, err = p.send(to, r, token); err == nil {
+		traffic.count(matched)
+	}
+	return matched, err
 }
 
 // send stores a record in a route's targets and offers it to non-durable subscribers.
@@ -338,8 +351,12 @@ type sink struct {
 	waiting  atomic.Bool   // Settle is waiting
 	wake     chan struct{} // capacity 1
 
-	mu sync.Mutex
-	to kernel.Completion // nil once closed
+	// confirmed counts successful outcomes, once a publish has asked for confirms.
+	confirmed atomic.Pointer[atomic.Uint64]
+
+	mu        sync.Mutex
+	to        kernel.Completion // nil once closed
+	succeeded uint64            // outcomes without error since the last Flush
 }
 
 func newSink(to kernel.Completion) *sink {
@@ -353,6 +370,9 @@ func (s *sink) Completed(token uint64, res kernel.Result) {
 		if s.to != nil {
 			s.to.Completed(token, res)
 		}
+		if res.Err == nil {
+			s.succeeded++
+		}
 		s.mu.Unlock()
 	}
 	s.done.Add(1)
@@ -362,6 +382,10 @@ func (s *sink) Completed(token uint64, res kernel.Result) {
 func (s *sink) Flush() {
 	if s.confirms {
 		s.mu.Lock()
+		if total := s.confirmed.Load(); total != nil {
+			total.Add(s.succeeded)
+		}
+		s.succeeded = 0
 		if s.to != nil {
 			s.to.Flush()
 		}

@@ -24,6 +24,7 @@ type resolvedRoute struct {
 	dynamic bool           // it depends on the whole message, see Publisher.dynamic
 	noQueue bool           // to the default exchange, and no queue has that name
 	err     error
+	traffic *exchangeCounters // set on routes from resolveKey and resolveName
 }
 
 // routeTarget is the part of a route in one data group.
@@ -177,7 +178,7 @@ func (c *Conn) resolveKey(table *route.Table, exchange, key string) *resolvedRou
 		return &resolvedRoute{err: err}
 	}
 	p := c.b.compile(m, key, nameAt(exchange, key))
-	p.noQueue = missesQueue(exchange, &m)
+	p.noQueue, p.traffic = missesQueue(exchange, &m), c.tenant.traffic.of(exchange)
 	return p
 }
 
@@ -193,7 +194,9 @@ func (c *Conn) resolveName(table *route.Table, name string) *resolvedRoute {
 	}
 	var m route.Match
 	table.RouteName(&m, name, &route.Message{Sender: c.sender()})
-	return c.b.compile(m, name, name)
+	p := c.b.compile(m, name, name)
+	p.traffic = c.tenant.traffic.of(kernel.ExchangeTopic)
+	return p
 }
 
 // byName returns the cached route for a publish to an MQTT topic.

@@ -34,6 +34,7 @@ type tenant struct {
 	policies policies
 	// unclaimed holds auto-delete exchanges that await redeclaration; see awaitClaims.
 	unclaimed sync.Map
+	traffic   exchangeTraffic
 
 	mu       sync.Mutex // guards what follows, and storing table
 	topics   map[kernel.TopicID]*topic

@@ -21,7 +21,7 @@
 //	credit     of a member
 //	settle     of a member
 //	pool       a new pool, with its limit; limit, add, put, unpool: of a pool
-//	described  the channels of the connection
+//	described  the channels of the connection and the byte counts of its socket
 //	left       the last
 //
 // and of a session that is attached, which a link has one of at a time:

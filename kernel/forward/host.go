@@ -143,6 +143,7 @@ func (h *Host) Connect(id kernel.Identity, info kernel.ConnectionInfo, end func(
 		return nil, err
 	}
 	l := newLink(s, info.Channels, end)
+	l.socket = info.Socket
 	l.out.mu.Lock()
 	start := l.out.begin(kindOpen)
 	l.out.buf = appendInfo(appendIdentity(l.out.buf, id), &info)

@@ -26,6 +26,7 @@ const window = 4 << 20
 type link struct {
 	stream   Stream
 	channels kernel.ChannelLister // nil = it has none to list
+	socket   kernel.Socket        // may be nil
 	tell     func(reason error)   // may be nil
 	out      outbox
 	changed  *sync.Cond // on out.mu: there is room for publishes, or something is told
@@ -293,9 +294,13 @@ func (l *link) describe(r *reader) error {
 	if l.channels != nil {
 		list = l.channels.Channels()
 	}
+	var received, sent uint64
+	if l.socket != nil {
+		received, sent = l.socket.Bytes()
+	}
 	l.out.mu.Lock()
 	start := l.out.begin(kindDescribed)
-	l.out.buf = appendChannels(l.out.buf, list)
+	l.out.buf = codec.AppendUint(codec.AppendUint(appendChannels(l.out.buf, list), received), sent)
 	l.out.end(start)
 	l.out.mu.Unlock()
 	return r.done(kindDescribe)

@@ -14,6 +14,7 @@ type publish struct {
 	publisher     uint64
 	number        uint64 // of the publisher's publishes
 	mandatory     bool
+	confirm       bool
 	retain        bool
 	named         bool   // it is to the topic named by key, not to an exchange
 	once          bool   // under a number of the session's
@@ -38,8 +39,8 @@ func appendPublish(b []byte, p *publish, r *kernel.Record, opt *kernel.PublishOp
 	b = codec.AppendUint(codec.AppendUint(b, p.publisher), p.number)
 	b = codec.AppendFlags(b, opt.Mandatory, p.retain, same, r.Value == nil, opt.Fields != nil, identified, len(opt.Keys) > 0, p.named)
 	b = codec.AppendString(codec.AppendString(b, p.exchange), p.key)
+	b = codec.AppendFlags(b, p.once, p.known, opt.Confirm)
 	if p.named {
-		b = codec.AppendFlags(b, p.once, p.known)
 		b = codec.AppendUint(b, uint64(p.use))
 	}
 	if b = codec.AppendInt(b, r.Timestamp); !same {
@@ -76,8 +77,10 @@ func (p *publish) read(body []byte) error {
 	p.publisher, p.number = r.Uint(), r.Uint()
 	r.Flags(&p.mandatory, &p.retain, &same, &null, &p.typed, &identified, &more, &p.named)
 	p.exchange, p.key = r.alias(), r.alias()
-	if p.once, p.known, p.use = false, false, 0; p.named {
-		r.Flags(&p.once, &p.known)
+	r.Flags(&p.once, &p.known, &p.confirm)
+	if p.use = 0; !p.named {
+		p.once, p.known = false, false
+	} else {
 		p.use = r.number()
 	}
 	if p.record.Timestamp = r.Int(); same {
@@ -126,7 +129,7 @@ func (p *publish) reset() {
 
 // options are the publish's; Fields is its own.
 func (p *publish) options() kernel.PublishOptions {
-	o := kernel.PublishOptions{Mandatory: p.mandatory, Keys: p.keys, ID: p.id}
+	o := kernel.PublishOptions{Mandatory: p.mandatory, Confirm: p.confirm, Keys: p.keys, ID: p.id}
 	if p.typed {
 		o.Fields = &p.fields
 	}

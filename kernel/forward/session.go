@@ -61,6 +61,7 @@ type session struct {
 	asking     chan struct{} // closed when the channels are here; nil = nobody asks
 	silent     bool          // the client did not answer in time
 	channels   []kernel.ChannelStatus
+	bytes      [2]uint64 // received and sent by the socket
 	due        []*feeder // see flushDue
 	wrong      error     // why the stream was ended, if it was not read
 	holding    *holding  // nil = no session is attached
@@ -145,12 +146,15 @@ func (c *session) open(b *broker.Broker, k kind, r *reader) error {
 		return fmt.Errorf("%w: of kind %d before open", errMalformed, k)
 	}
 	id := r.identity()
-	info, listed := r.info()
+	info, listed, metered := r.info()
 	if err := r.done(k); err != nil {
 		return err
 	}
 	if listed {
 		info.Channels = c
+	}
+	if metered {
+		info.Socket = c
 	}
 	if b != nil {
 		info.Node = b.NodeName(c.from)
@@ -276,11 +280,11 @@ func (c *session) handle(k kind, body []byte) error {
 		c.let(k, id)
 		return nil
 	case kindDescribed:
-		list := r.channels()
+		list, bytes := r.channels(), [2]uint64{r.Uint(), r.Uint()}
 		if err := r.done(k); err != nil {
 			return err
 		}
-		c.described(list)
+		c.described(list, bytes)
 		return nil
 	case kindLeft:
 		if err := r.done(k); err != nil {
@@ -372,10 +376,18 @@ func (c *session) Channels() []kernel.ChannelStatus {
 	return c.channels
 }
 
-func (c *session) described(list []kernel.ChannelStatus) {
+// Bytes implements kernel.Socket.
+func (c *session) Bytes() (received, sent uint64) {
+	c.Channels() // the reply also has the byte counts
 	c.out.mu.Lock()
 	defer c.out.mu.Unlock()
-	c.channels = list
+	return c.bytes[0], c.bytes[1]
+}
+
+func (c *session) described(list []kernel.ChannelStatus, bytes [2]uint64) {
+	c.out.mu.Lock()
+	defer c.out.mu.Unlock()
+	c.channels, c.bytes = list, bytes
 	if c.asking != nil {
 		close(c.asking)
 		c.asking, c.silent = nil, false

@@ -164,22 +164,24 @@ func (r *reader) identity() kernel.Identity {
 }
 
 func appendInfo(b []byte, i *kernel.ConnectionInfo) []byte {
-	for _, s := range []string{string(i.Protocol), i.Name, i.ClientID, i.Version, i.Mechanism, i.Token} {
+	for _, s := range []string{string(i.Protocol), i.Name, i.ClientID, i.Version, i.Mechanism, i.Token, i.TLS.Version, i.TLS.Cipher, i.TLS.PeerSubject, i.TLS.PeerIssuer} {
 		b = codec.AppendString(b, s)
 	}
 	b = appendAddr(appendAddr(b, i.Remote), i.Local)
-	b = codec.AppendFlags(b, i.Secure, i.Channels != nil)
+	b = codec.AppendFlags(b, i.Secure, i.Channels != nil, i.Socket != nil)
 	return codec.AppendInt(codec.AppendArguments(b, i.Properties), int64(i.Heartbeat))
 }
 
-// info reads what appendInfo has written. listed says that there are channels to list.
-func (r *reader) info() (i kernel.ConnectionInfo, listed bool) {
+// info reads what appendInfo has written. listed and metered say that the client has
+// Channels and a Socket.
+func (r *reader) info() (i kernel.ConnectionInfo, listed, metered bool) {
 	i.Protocol = kernel.Protocol(r.String())
 	i.Name, i.ClientID, i.Version, i.Mechanism, i.Token = r.String(), r.String(), r.String(), r.String(), r.String()
+	i.TLS = kernel.TLSInfo{Version: r.String(), Cipher: r.String(), PeerSubject: r.String(), PeerIssuer: r.String()}
 	i.Remote, i.Local = r.addr(), r.addr()
-	r.Flags(&i.Secure, &listed)
+	r.Flags(&i.Secure, &listed, &metered)
 	i.Properties, i.Heartbeat = r.Arguments(), time.Duration(r.Int())
-	return i, listed
+	return i, listed, metered
 }
 
 func alarmsOf(a *alarm.Snapshot) []*alarm.State {
@@ -209,8 +211,11 @@ func appendChannels(b []byte, list []kernel.ChannelStatus) []byte {
 	b = codec.AppendUint(b, uint64(len(list)))
 	for i := range list {
 		c := &list[i]
-		for _, n := range []int{c.Number, c.Consumers, c.Unsettled, c.Prefetch} {
+		for _, n := range []int{c.Number, c.Consumers, c.Unsettled, c.Prefetch, c.Unconfirmed} {
 			b = codec.AppendInt(b, int64(n))
+		}
+		for _, n := range []uint64{c.Published, c.Confirmed, c.Delivered, c.Settled} {
+			b = codec.AppendUint(b, n)
 		}
 		b = codec.AppendFlags(b, c.Confirms)
 	}
@@ -219,12 +224,15 @@ func appendChannels(b []byte, list []kernel.ChannelStatus) []byte {
 
 func (r *reader) channels() []kernel.ChannelStatus {
 	n := r.Count()
-	list := make([]kernel.ChannelStatus, 0, n/5) // five bytes each, at least
+	list := make([]kernel.ChannelStatus, 0, n/10) // ten bytes each, at least
 	for range n {
 		if r.Err() != nil {
 			return nil
 		}
-		list = append(list, kernel.ChannelStatus{Number: r.int(), Consumers: r.int(), Unsettled: r.int(), Prefetch: r.int(), Confirms: r.flag()})
+		list = append(list, kernel.ChannelStatus{
+			Number: r.int(), Consumers: r.int(), Unsettled: r.int(), Prefetch: r.int(), Unconfirmed: r.int(),
+			Published: r.Uint(), Confirmed: r.Uint(), Delivered: r.Uint(), Settled: r.Uint(), Confirms: r.flag(),
+		})
 	}
 	return list
 }

@@ -103,6 +103,16 @@ func (s *shard) delivered(sh *shareGroup, m *Consumer, runs []sharegroup.Run, no
 	m.got += len(s.batch)
 	sh.stat.delivered.Add(n)
 	s.metrics.Delivered.Add(n)
+	var again uint64
+	for i := range s.batch {
+		if s.batch[i].Redelivered {
+			again++
+		}
+	}
+	if again > 0 {
+		sh.stat.redelivered.Add(again)
+		s.metrics.Redelivered.Add(again)
+	}
 	if m.auto {
 		s.settleRuns(sh, m, runs, sharegroup.Accept, now)
 		sh.stat.settled.Add(n)

@@ -17,6 +17,7 @@ type Metrics struct {
 	Bytes        atomic.Uint64 // of entries applied
 	Entries      atomic.Uint64 // applied
 	Delivered    atomic.Uint64 // records handed to members
+	Redelivered  atomic.Uint64 // those of Delivered that were marked redelivered
 	Settled      atomic.Uint64 // records accepted or refused by members
 	Checkpoints  atomic.Uint64
 	CommitTime   prometheus.Histogram // from propose to applied

@@ -66,6 +66,9 @@ type shareStat struct {
 	seen               atomic.Int64 // sum of the ends that ready refers to, -1 before it is known
 	consumers          atomic.Int64
 	delivered, settled atomic.Uint64
+	redelivered        atomic.Uint64
+	saturated          stopwatch                 // see Activity
+	windows            atomic.Pointer[[]*window] // immutable copy of shareGroup.windows
 }
 
 // window is a share's window on one partition.
@@ -82,6 +85,7 @@ type window struct {
 	peekCursor *log.Cursor // for reading single records
 	head       headMemo
 	sizes      *sizes
+	stat       windowStat
 }
 
 // extend tells the window about everything that the partition holds by now.
@@ -116,7 +120,9 @@ func (s *shareGroup) search(index int32) (int, bool) {
 
 func (s *shareGroup) add(w *window) {
 	i, _ := s.search(w.part.index)
-	s.windows = slices.Insert(s.windows, i, w)
+	windows := slices.Insert(slices.Clip(s.windows), i, w) // copies, because stat.windows shares the old slice
+	s.windows = windows
+	s.stat.windows.Store(&windows)
 }
 
 // extend extends all windows.
@@ -140,7 +146,9 @@ func (s *shareGroup) publish() {
 			ready += w.Unsettled(w.known)
 		}
 		seen += w.known
+		w.stat.floor.Store(w.AckFloor())
 	}
+	s.stat.saturated.set(consumers > 0 && ready > 0 && s.group.Demand() == 0)
 	s.stat.ready.Store(ready)
 	s.stat.seen.Store(seen)
 	s.stat.held.Store(held)

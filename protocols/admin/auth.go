@@ -143,7 +143,7 @@ func withOriginCheck(next http.Handler, log zerolog.Logger) http.Handler {
 }
 
 func checkOrigin(r *http.Request) *apiError {
-	if !isAPI(r) {
+	if !isAPI(r) && r.URL.Path != perObjectPath && !strings.HasPrefix(r.URL.Path, pprofPath) {
 		return nil
 	}
 	if isCrossOriginWrite(r) {

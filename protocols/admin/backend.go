@@ -32,6 +32,8 @@ type Listings interface {
 
 	QueueStatuses() []broker.QueueStatus
 	QueueStatus(tenant, name string) (broker.QueueStatus, bool)
+	QueueBacklog(q *broker.QueueStatus) broker.Backlog
+	ExchangeTraffic(tenant, exchange string) broker.ExchangeTraffic
 	Exchanges(tenant string) []kernel.Exchange
 	Exchange(tenant, name string) (kernel.Exchange, bool)
 	BindingsFrom(tenant, exchange string) []kernel.Binding
@@ -40,7 +42,10 @@ type Listings interface {
 	TopicStatus(tenant, name string, kind kernel.TopicKind) (broker.TopicStatus, []broker.PartitionBounds, error)
 	Groups(tenant string) []broker.GroupStatus
 	Group(addr kernel.GroupAddress) (broker.GroupStatus, []broker.Progress, error)
+	ConsumerLags(tenant string) ([]broker.ConsumerLag, error)
+	ConsumerLag(tenant, name string) (broker.ConsumerLag, error)
 
+	ChannelCount() int
 	Connections() []broker.ConnectionStatus
 	Connection(id kernel.ConnectionID) (broker.ConnectionStatus, error)
 	Consumers() []broker.ConsumerStatus

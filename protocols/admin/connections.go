@@ -2,6 +2,7 @@ package admin
 
 import (
 	"cmp"
+	"strings"
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
@@ -32,6 +33,16 @@ type connectionInfo struct {
 	Port      int            `json:"port"`
 	SSL       bool           `json:"ssl"`
 	Client    map[string]any `json:"client_properties"`
+
+	TLSVersion  string `json:"ssl_protocol,omitempty"`
+	TLSCipher   string `json:"ssl_cipher,omitempty"`
+	PeerSubject string `json:"peer_cert_subject,omitempty"`
+	PeerIssuer  string `json:"peer_cert_issuer,omitempty"`
+
+	Received        int64 `json:"recv_oct"`
+	ReceivedDetails rate  `json:"recv_oct_details"`
+	Sent            int64 `json:"send_oct"`
+	SentDetails     rate  `json:"send_oct_details"`
 }
 
 // protocolNames maps protocols to RabbitMQ's display names.
@@ -56,6 +67,15 @@ func (s *Server) connectionInfo(x *broker.ConnectionStatus) connectionInfo {
 	}
 	info.PeerHost, info.PeerPort = hostPort(x.Info.Remote)
 	info.Host, info.Port = hostPort(x.Info.Local)
+	tls := &x.Info.TLS
+	info.TLSVersion = strings.Replace(tls.Version, "TLS ", "tlsv", 1) // RabbitMQ's spelling
+	info.TLSCipher, info.PeerSubject, info.PeerIssuer = tls.Cipher, tls.PeerSubject, tls.PeerIssuer
+	if x.Info.Socket != nil {
+		received, sent := x.Info.Socket.Bytes()
+		m := s.measureClient(x, 0, counts{bytesIn: int64(received), bytesOut: int64(sent)})
+		info.Received, info.ReceivedDetails = m.of(bytesIn)
+		info.Sent, info.SentDetails = m.of(bytesOut)
+	}
 	return info
 }
 
@@ -181,19 +201,33 @@ type channelRow struct {
 
 // channelInfo describes an AMQP channel.
 type channelInfo struct {
-	Name       string        `json:"name"`
-	Number     int           `json:"number"`
-	Connection connectionRef `json:"connection_details"`
-	Node       string        `json:"node"`
-	VHost      string        `json:"vhost"`
-	User       string        `json:"user"`
-	By         string        `json:"user_who_performed_action"`
-	State      string        `json:"state"`
-	Consumers  int           `json:"consumer_count"`
-	Unacked    int           `json:"messages_unacknowledged"`
-	Prefetch   int           `json:"prefetch_count"`
-	Confirm    bool          `json:"confirm"`
-	Tx         bool          `json:"transactional"`
+	Name         string        `json:"name"`
+	Number       int           `json:"number"`
+	Connection   connectionRef `json:"connection_details"`
+	Node         string        `json:"node"`
+	VHost        string        `json:"vhost"`
+	User         string        `json:"user"`
+	By           string        `json:"user_who_performed_action"`
+	State        string        `json:"state"`
+	Consumers    int           `json:"consumer_count"`
+	Unacked      int           `json:"messages_unacknowledged"`
+	Prefetch     int           `json:"prefetch_count"`
+	Confirm      bool          `json:"confirm"`
+	Tx           bool          `json:"transactional"`
+	Unconfirmed  int           `json:"messages_unconfirmed"`
+	MessageStats channelStats  `json:"message_stats"`
+}
+
+// channelStats holds the message counters of a channel. Ack includes rejections.
+type channelStats struct {
+	Publish           int64 `json:"publish"`
+	PublishDetails    rate  `json:"publish_details"`
+	Confirm           int64 `json:"confirm"`
+	ConfirmDetails    rate  `json:"confirm_details"`
+	DeliverGet        int64 `json:"deliver_get"`
+	DeliverGetDetails rate  `json:"deliver_get_details"`
+	Ack               int64 `json:"ack"`
+	AckDetails        rate  `json:"ack_details"`
 }
 
 // connectionRef identifies a channel's connection.
@@ -210,6 +244,15 @@ func (s *Server) channelInfo(ch *channelRow) channelInfo {
 		Prefetch: ch.Prefetch, Confirm: ch.Confirms, Connection: connectionRef{Name: connectionName(&ch.conn.Info)},
 	}
 	info.Connection.Host, info.Connection.Port = hostPort(ch.conn.Info.Remote)
+	info.Unconfirmed = ch.Unconfirmed
+	m := s.measureClient(ch.conn, ch.Number, counts{
+		published: int64(ch.Published), confirmed: int64(ch.Confirmed), delivered: int64(ch.Delivered), settled: int64(ch.Settled),
+	})
+	stats := &info.MessageStats
+	stats.Publish, stats.PublishDetails = m.of(published)
+	stats.Confirm, stats.ConfirmDetails = m.of(confirmed)
+	stats.DeliverGet, stats.DeliverGetDetails = m.of(delivered)
+	stats.Ack, stats.AckDetails = m.of(settled)
 	return info
 }
 

@@ -2,6 +2,7 @@ package admin
 
 import (
 	"strings"
+	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker"
@@ -12,21 +13,34 @@ const defaultExchangeName = kernel.DefaultExchangeResource
 
 // exchangeInfo describes an exchange.
 type exchangeInfo struct {
-	Name       string         `json:"name"`
-	VHost      string         `json:"vhost"`
-	Type       string         `json:"type"`
-	Durable    bool           `json:"durable"`
-	AutoDelete bool           `json:"auto_delete"`
-	Internal   bool           `json:"internal"`
-	Arguments  map[string]any `json:"arguments"`
-	Policy     *string        `json:"policy,omitempty"`
-	By         string         `json:"user_who_performed_action"`
+	Name         string         `json:"name"`
+	VHost        string         `json:"vhost"`
+	Type         string         `json:"type"`
+	Durable      bool           `json:"durable"`
+	AutoDelete   bool           `json:"auto_delete"`
+	Internal     bool           `json:"internal"`
+	Arguments    map[string]any `json:"arguments"`
+	Policy       *string        `json:"policy,omitempty"`
+	By           string         `json:"user_who_performed_action"`
+	MessageStats exchangeStats  `json:"message_stats"`
+}
+
+// exchangeStats counts the messages published to an exchange and the copies it routed.
+type exchangeStats struct {
+	In         int64 `json:"publish_in"`
+	InDetails  rate  `json:"publish_in_details"`
+	Out        int64 `json:"publish_out"`
+	OutDetails rate  `json:"publish_out_details"`
 }
 
 func (s *Server) exchangeInfo(x *kernel.Exchange) exchangeInfo {
+	var stats exchangeStats
+	m := s.measureExchange(time.Now(), x)
+	stats.In, stats.InDetails = m.of(published)
+	stats.Out, stats.OutDetails = m.of(routed)
 	return exchangeInfo{
 		Name: x.Name, VHost: x.Tenant, Type: string(x.Type), Durable: x.Durable, AutoDelete: x.AutoDelete, Internal: x.Internal,
-		Arguments: s.cfg.Mapper.Values(x.Arguments), Policy: policyName(s.node.ExchangePolicy(x.Tenant, x.Name)),
+		Arguments: s.cfg.Mapper.Values(x.Arguments), Policy: policyName(s.node.ExchangePolicy(x.Tenant, x.Name)), MessageStats: stats,
 	}
 }
 

@@ -68,11 +68,16 @@ func NewGateway(cfg GatewayConfig) *Gateway {
 	g.local.HandleFunc("GET /health/ready", g.ready)
 	g.local.HandleFunc("GET /health", g.ready)
 	g.local.Handle("GET /metrics", promhttp.HandlerFor(cfg.Gatherer, promhttp.HandlerOpts{Timeout: readTimeout}))
-	g.local.HandleFunc("/", func(w http.ResponseWriter, r *http.Request) {
+	toLeader := func(w http.ResponseWriter, r *http.Request) {
 		if g.awaitOpen(w, r) {
 			g.passToLeader(w, r)
 		}
-	})
+	}
+	g.local.HandleFunc("GET "+perObjectPath, toLeader)
+	if cfg.Local != nil {
+		g.local.HandleFunc("GET "+pprofPath, g.profile)
+	}
+	g.local.HandleFunc("/", toLeader)
 	g.http = newHTTP(http.HandlerFunc(g.route), cfg.Log)
 	g.proxy = &httputil.ReverseProxy{
 		Rewrite: func(p *httputil.ProxyRequest) {
@@ -115,8 +120,12 @@ func (g *Gateway) route(w http.ResponseWriter, r *http.Request) {
 			g.writeError(w, r, backup(g.cfg.Backups(), w, r))
 			return
 		}
-		if g.cfg.Local != nil && g.server.Load() == nil && isLocalAlarms(r) {
+		if g.cfg.Local != nil && g.server.Load() == nil && isCheck(r, "local-alarms") {
 			g.writeError(w, r, g.localAlarms(w, r))
+			return
+		}
+		if g.cfg.Local != nil && isCheck(r, "is-in-service", "ready-to-serve-clients") {
+			g.writeError(w, r, g.inService(w, r))
 			return
 		}
 		if g.cfg.Cluster != nil && isCluster(r) {
@@ -238,10 +247,29 @@ type Local interface {
 	CurrentAlarms() *alarm.Snapshot
 }
 
-// isLocalAlarms reports whether r is the local-alarms health check.
-func isLocalAlarms(r *http.Request) bool {
+// isCheck reports whether r is one of the named health checks.
+func isCheck(r *http.Request, names ...string) bool {
 	path, ok := splitPath(r.URL)
-	return ok && (r.Method == http.MethodGet || r.Method == http.MethodHead) && slices.Equal(path, []string{"health", "checks", "local-alarms"})
+	return ok && (r.Method == http.MethodGet || r.Method == http.MethodHead) &&
+		len(path) == 3 && path[0] == "health" && path[1] == "checks" && slices.Contains(names, path[2])
+}
+
+// inService is GET /api/health/checks/is-in-service and ready-to-serve-clients. Both fail
+// if the node that received the request is not ready or is drained, which corresponds to
+// RabbitMQ's maintenance mode.
+func (g *Gateway) inService(w http.ResponseWriter, r *http.Request) error {
+	node := g.cfg.Local()
+	if err := authorizeLocal(r, node, false); err != nil {
+		return err
+	}
+	failed := ""
+	if err := g.cfg.Ready(); err != nil {
+		failed = err.Error()
+	} else if g.cfg.Cluster != nil && g.cfg.Cluster() != nil && isDraining(g.cfg.Cluster().Status().Nodes, node.ID()) {
+		failed = "this node is drained for maintenance"
+	}
+	checkResult(w, failed, nil)
+	return nil
 }
 
 // localAlarms is GET /api/health/checks/local-alarms on a follower, whose measurements the

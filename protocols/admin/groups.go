@@ -1,6 +1,8 @@
 package admin
 
 import (
+	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -11,17 +13,19 @@ import (
 
 // groupInfo describes a share group or a Kafka consumer group.
 type groupInfo struct {
-	Name      string `json:"name"` // queue name, share address or Kafka group ID
-	VHost     string `json:"vhost"`
-	Kind      string `json:"kind"` // queue, share, session or kafka
-	Topic     string `json:"topic"`
-	Client    string `json:"client_id,omitempty"`
-	Declared  bool   `json:"declared"`
-	Members   int    `json:"members"`
-	Ready     int64  `json:"messages_ready"`
-	Held      int64  `json:"messages_unacknowledged"`
-	Delivered uint64 `json:"delivered"` // since startup
-	Settled   uint64 `json:"settled"`
+	Name      string   `json:"name"` // queue name, share address or Kafka group ID
+	VHost     string   `json:"vhost"`
+	Kind      string   `json:"kind"` // queue, share, session or kafka
+	Topic     string   `json:"topic"`
+	Client    string   `json:"client_id,omitempty"`
+	Declared  bool     `json:"declared"`
+	Members   int      `json:"members"`
+	Ready     int64    `json:"messages_ready"`
+	Held      int64    `json:"messages_unacknowledged"`
+	Delivered uint64   `json:"delivered"` // since startup
+	Settled   uint64   `json:"settled"`
+	Topics    []string `json:"topics"` // a Kafka group may read several
+	Lag       int64    `json:"lag"`    // messages that are not acknowledged or committed
 }
 
 // progressInfo describes a group's position in one partition.
@@ -41,6 +45,7 @@ func describeGroup(g *broker.GroupStatus) groupInfo {
 	info := groupInfo{
 		Name: groupName(g.Address), VHost: g.Address.Tenant, Kind: "share", Topic: g.Address.Topic, Declared: g.Declared,
 		Members: g.Members, Ready: g.Ready, Held: g.Held, Delivered: g.Delivered, Settled: g.Settled,
+		Topics: []string{g.Address.Topic}, Lag: g.Ready + g.Held,
 	}
 	switch {
 	case g.Address.IsOwn():
@@ -62,17 +67,12 @@ func groupsOf(c *call, vhosts []string) error {
 		for _, g := range c.s.node.Groups(vhost) {
 			rows = append(rows, describeGroup(&g))
 		}
-		if !c.hasAccess(vhost) {
-			continue // reading offsets requires permissions in the vhost
-		}
-		err := c.withConn(vhost, func(conn *broker.Conn) error {
-			for _, name := range conn.OffsetGroups() {
-				rows = append(rows, groupInfo{Name: name, VHost: vhost, Kind: "kafka"})
-			}
-			return nil
-		})
+		groups, err := c.consumerLags(vhost)
 		if err != nil {
 			return err
+		}
+		for i := range groups {
+			rows = append(rows, c.s.describeLag(vhost, &groups[i]))
 		}
 	}
 	return list(c, rows, func(g *groupInfo) string { return g.Name }, func(g *groupInfo) any { return g })
@@ -110,36 +110,63 @@ func getGroup(c *call) error {
 	return writeObject(c, info)
 }
 
+// consumerLags returns the consumer groups that the user may see: all for monitoring users,
+// and otherwise those that the user may read.
+func (c *call) consumerLags(vhost string) ([]broker.ConsumerLag, error) {
+	groups, err := c.s.node.ConsumerLags(vhost)
+	if err != nil || len(groups) == 0 || c.hasRole(roleMonitoring) {
+		return groups, err
+	}
+	err = c.withConn(vhost, func(conn *broker.Conn) error {
+		groups = slices.DeleteFunc(groups, func(g broker.ConsumerLag) bool { return !conn.May(kernel.Read, broker.KindGroup, g.Name) })
+		return nil
+	})
+	return groups, err
+}
+
+// describeLag reports a consumer group's lag as its ready messages.
+func (s *Server) describeLag(vhost string, g *broker.ConsumerLag) groupInfo {
+	info := groupInfo{Name: g.Name, VHost: vhost, Kind: "kafka", Members: s.kafkaGroupSize(vhost, g.Name)}
+	for _, p := range g.Partitions {
+		info.Lag += p.Lag
+		info.Topics = append(info.Topics, p.Topic)
+	}
+	info.Topics = slices.Compact(info.Topics)
+	info.Topic, info.Ready = strings.Join(info.Topics, ","), info.Lag
+	return info
+}
+
+func (s *Server) kafkaGroupSize(vhost, group string) int {
+	if s.cfg.KafkaGroupSize == nil {
+		return 0
+	}
+	return s.cfg.KafkaGroupSize(vhost, group)
+}
+
 // getKafkaGroup responds with the committed offsets of a Kafka consumer group.
 func getKafkaGroup(c *call) error {
-	if !c.hasAccess(c.args[0]) {
+	vhost, name := c.args[0], c.args[1]
+	if !c.hasRole(roleMonitoring) {
+		err := c.withConn(vhost, func(conn *broker.Conn) error {
+			_, err := conn.Offsets(name) // checks the permission
+			return err
+		})
+		if err != nil {
+			return err
+		}
+	}
+	g, err := c.s.node.ConsumerLag(vhost, name)
+	if kernel.CodeOf(err) == kernel.CodeNotFound {
 		return errNotFound
+	} else if err != nil {
+		return err
 	}
 	info := struct {
 		groupInfo
 		Partitions []progressInfo `json:"partitions"`
-	}{groupInfo{Name: c.args[1], VHost: c.args[0], Kind: "kafka"}, []progressInfo{}}
-	err := c.withConn(c.args[0], func(conn *broker.Conn) error {
-		commits, err := conn.Offsets(c.args[1])
-		for _, o := range commits {
-			t, ok := conn.TopicByID(o.Topic)
-			if !ok {
-				continue
-			}
-			p := progressInfo{Topic: t.Name, Partition: o.Partition, Floor: o.Offset}
-			if part, err := conn.Partition(t, o.Partition); err == nil {
-				p.Start, p.End = part.Bounds()
-				p.Lag = max(p.End-max(o.Offset, p.Start), 0)
-			}
-			info.Partitions = append(info.Partitions, p)
-		}
-		return err
-	})
-	if err != nil {
-		return err
-	}
-	if len(info.Partitions) == 0 {
-		return errNotFound
+	}{groupInfo: c.s.describeLag(vhost, &g)}
+	for _, p := range g.Partitions {
+		info.Partitions = append(info.Partitions, progressInfo{p.Topic, p.Partition, p.Start, p.End, p.Committed, p.Lag})
 	}
 	return writeObject(c, info)
 }
@@ -166,7 +193,8 @@ func (b *rewindBody) position() (p kernel.Position, err error) {
 	return kernel.Position{Kind: kernel.AtTime, Value: at.UnixMilli()}, nil
 }
 
-// rewindGroup is POST /api/groups/{vhost}/{name}/rewind.
+// rewindGroup is POST /api/groups/{vhost}/{name}/rewind. As in Kafka, a consumer group can
+// be rewound only while it has no members.
 func rewindGroup(c *call) error {
 	var body rewindBody
 	if err := c.read(&body); err != nil {
@@ -178,7 +206,14 @@ func rewindGroup(c *call) error {
 	}
 	auditOf(c.r).add(fields{"to": body.To})
 	err = c.withConn(c.args[0], func(conn *broker.Conn) error {
-		return conn.RewindGroup(c.r.Context(), c.args[1], to)
+		vhost, name := c.args[0], c.args[1]
+		if _, isQueue := c.s.node.QueueStatus(vhost, name); isQueue || kernel.IsShare(name) {
+			return conn.RewindGroup(c.r.Context(), name, to)
+		}
+		if n := c.s.kafkaGroupSize(vhost, name); n > 0 && conn.May(kernel.Read, broker.KindGroup, name) {
+			return badRequest(fmt.Sprintf("consumer group '%s' has %d active members; stop them before rewinding it", name, n))
+		}
+		return conn.ResetOffsets(c.r.Context(), name, to)
 	})
 	if err != nil {
 		return err

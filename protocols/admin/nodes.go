@@ -5,6 +5,7 @@ import (
 	"runtime"
 	"runtime/debug"
 	"runtime/metrics"
+	"slices"
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
@@ -26,6 +27,9 @@ type nodeInfo struct {
 	DiskFree      int64          `json:"disk_free"`       // bytes
 	DiskLimit     int64          `json:"disk_free_limit"` // below this, publishes are blocked
 	Sockets       int            `json:"sockets_used"`
+	FilesUsed     int            `json:"fd_used"`
+	FilesLimit    int            `json:"fd_total"`
+	Draining      bool           `json:"being_drained"`
 	RunQueue      int            `json:"run_queue"`
 	RatesMode     string         `json:"rates_mode"`
 	ExchangeTypes []exchangeType `json:"exchange_types"`
@@ -55,16 +59,31 @@ func (s *Server) nodeInfo() nodeInfo {
 	_, contexts := s.listeners(name)
 	memory := []metrics.Sample{{Name: "/memory/classes/total:bytes"}, {Name: "/memory/classes/heap/released:bytes"}}
 	metrics.Read(memory)
+	filesUsed, filesLimit := s.openFiles()
 	return nodeInfo{
 		Name: name, Type: "disc", Running: s.node.Ready() == nil, Uptime: time.Since(o.Started).Milliseconds(), PID: os.Getpid(),
 		Processors: runtime.GOMAXPROCS(0), Goroutines: runtime.NumGoroutine(),
 		MemUsed: memory[0].Value.Uint64() - memory[1].Value.Uint64(), MemLimit: debug.SetMemoryLimit(-1),
 		MemAlarm: alarms.Memory.On, DiskAlarm: alarms.Disk.On, DiskFree: o.DiskFree, DiskLimit: o.DiskLow,
+		FilesUsed: filesUsed, FilesLimit: filesLimit, Draining: s.cfg.Peers != nil && isDraining(s.cfg.Peers(false), o.NodeID),
 		Sockets: o.Connections, RatesMode: "basic", ExchangeTypes: exchangeTypes,
 		Mechanisms:   []mechanism{{"PLAIN", "SASL PLAIN authentication mechanism", true}, {"AMQPLAIN", "QPid AMQPLAIN mechanism", true}},
 		Applications: []application{{"trivium", "Trivium", o.Version}},
 		Contexts:     contexts, Partitions: []string{}, Plugins: []string{}, Links: []string{},
 	}
+}
+
+// openFiles returns the number of open file descriptors and their limit, or zeros if they
+// are unknown.
+func (s *Server) openFiles() (used, limit int) {
+	if s.cfg.OpenFiles == nil {
+		return 0, 0
+	}
+	return s.cfg.OpenFiles()
+}
+
+func isDraining(nodes []kernel.ClusterNode, id string) bool {
+	return slices.ContainsFunc(nodes, func(n kernel.ClusterNode) bool { return n.Name == id && n.Draining })
 }
 
 // peerInfo describes a follower. Its own /metrics page has the details. MemAlarm is always
@@ -75,6 +94,7 @@ type peerInfo struct {
 	Running      bool          `json:"running"`
 	MemAlarm     bool          `json:"mem_alarm"`
 	DiskAlarm    bool          `json:"disk_free_alarm"` // as last reported
+	Draining     bool          `json:"being_drained"`
 	Applications []application `json:"applications"`
 	Partitions   []string      `json:"partitions"`
 	Plugins      []string      `json:"enabled_plugins"`
@@ -99,7 +119,7 @@ func (s *Server) nodes() []namedNode {
 			continue
 		}
 		out = append(out, namedNode{name, peerInfo{
-			Name: name, Type: "disc", Running: n.State != kernel.NodeUnreachable && n.State != kernel.NodeRefused, DiskAlarm: n.Low,
+			Name: name, Type: "disc", Running: n.State != kernel.NodeUnreachable && n.State != kernel.NodeRefused, DiskAlarm: n.Low, Draining: n.Draining,
 			Applications: []application{{"trivium", "Trivium", n.Version}}, Partitions: []string{}, Plugins: []string{}, Links: []string{},
 		}})
 	}

@@ -2,6 +2,7 @@ package admin
 
 import (
 	"net"
+	"net/http"
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
@@ -25,7 +26,7 @@ type overview struct {
 	ClusterName       string         `json:"cluster_name"`
 	DisableStats      bool           `json:"disable_stats"`
 	EnableQueueTotals bool           `json:"enable_queue_totals"`
-	MessageStats      messageStats   `json:"message_stats"`
+	MessageStats      totalStats     `json:"message_stats"`
 	ChurnRates        churn          `json:"churn_rates"`
 	QueueTotals       depth          `json:"queue_totals"`
 	ObjectTotals      objects        `json:"object_totals"`
@@ -35,6 +36,25 @@ type overview struct {
 	Contexts          []contextInfo  `json:"contexts"`
 	// Uptime is in milliseconds, as in RabbitMQ's node resource.
 	Uptime int64 `json:"uptime"`
+}
+
+// totalStats adds the counters that are kept only for the whole broker.
+type totalStats struct {
+	messageStats
+	Confirm         int64 `json:"confirm"`
+	ConfirmDetails  rate  `json:"confirm_details"`
+	Returned        int64 `json:"return_unroutable"`
+	ReturnedDetails rate  `json:"return_unroutable_details"`
+	Dropped         int64 `json:"drop_unroutable"`
+	DroppedDetails  rate  `json:"drop_unroutable_details"`
+}
+
+func (m *measure) totalStats() totalStats {
+	s := totalStats{messageStats: m.messageStats()}
+	s.Confirm, s.ConfirmDetails = m.of(confirmed)
+	s.Returned, s.ReturnedDetails = m.of(returned)
+	s.Dropped, s.DroppedDetails = m.of(dropped)
+	return s
 }
 
 type exchangeType struct {
@@ -89,31 +109,34 @@ func getOverview(c *call) error {
 	s := c.s
 	now, o := time.Now(), s.node.Overview()
 	name := s.nodeName(o.NodeID)
-	all, opened, closed := totals(&o)
-	queues := s.node.QueueStatuses()
-	from := s.rates.update(now, all, queues)
 	out := overview{
 		ManagementVersion: rabbitMQVersion, RabbitMQVersion: rabbitMQVersion, RatesMode: "basic",
 		ProductName: productName, ProductVersion: o.Version, ClusterName: s.clusterName(o.NodeID), Node: name,
 		ExchangeTypes: exchangeTypes, Listeners: []listenerInfo{}, Contexts: []contextInfo{},
 		Uptime: now.Sub(o.Started).Milliseconds(),
 	}
-	before, current := from.all, all
+	var m measure
 	if c.hasRole(roleMonitoring) {
-		out.ChurnRates = churn{ConnectionCreated: opened, ConnectionClosed: closed}
-		out.ObjectTotals = objects{Connections: o.Connections, Consumers: o.Consumers, Exchanges: o.Exchanges, Queues: o.Queues}
+		m, out.ChurnRates = s.measureTotal(now, &o), churnOf(&o)
+		out.ObjectTotals = objects{Channels: s.node.ChannelCount(), Connections: o.Connections, Consumers: o.Consumers, Exchanges: o.Exchanges, Queues: o.Queues}
 		out.Listeners, out.Contexts = s.listeners(name)
 	} else {
-		out.ObjectTotals, before, current = c.visibleTotals(queues, &from)
+		out.ObjectTotals, m = c.visibleTotals(now)
 	}
-	per := from.since(now)
-	out.MessageStats, out.QueueTotals = statsOf(before, current, per), depthOf(before, current, per)
+	out.MessageStats, out.QueueTotals = m.totalStats(), m.depth()
 	return writeObject(c, out)
 }
 
+// getVersion is GET /api/version.
+func getVersion(c *call) error {
+	writeJSON(c.w, http.StatusOK, rabbitMQVersion)
+	return nil
+}
+
 // visibleTotals counts the objects that the user may list, and sums the counters of the
-// queues among them, both in the sample from and now.
-func (c *call) visibleTotals(queues []broker.QueueStatus, from *sample) (total objects, before, current counts) {
+// queues among them.
+func (c *call) visibleTotals(now time.Time) (total objects, sum measure) {
+	queues := c.s.node.QueueStatuses()
 	visible := map[string]bool{}
 	for _, tenant := range c.visibleVHosts() {
 		visible[tenant] = true
@@ -130,14 +153,10 @@ func (c *call) visibleTotals(queues []broker.QueueStatus, from *sample) (total o
 		}
 		total.Queues++
 		total.Consumers += q.Info.Consumers
-		was, sampled := from.queues[q.Address]
-		if !sampled {
-			was = countsOf(q) // a new queue has no rate yet
-		}
-		before.add(was)
-		current.add(countsOf(q))
+		m := c.s.measureQueue(now, q)
+		sum.add(&m)
 	}
-	return total, before, current
+	return total, sum
 }
 
 // listeners describes all listening sockets, and separately those that serve this API.
@@ -161,20 +180,16 @@ func (s *Server) listeners(node string) ([]listenerInfo, []contextInfo) {
 	return list, contexts
 }
 
-// totals sums the counters of all protocols, including clients connected through
-// followers.
-func totals(o *broker.Overview) (all counts, opened, closed uint64) {
-	all.ready, all.unacked = o.Ready, o.Held
+// churnOf sums the connection counters of all protocols, including clients connected
+// through followers.
+func churnOf(o *broker.Overview) (sum churn) {
 	for _, where := range []map[kernel.Protocol]*broker.Counters{o.Protocols, o.Remote} {
 		for _, c := range where {
-			all.published += c.In.Load()
-			all.delivered += c.Out.Load()
-			all.settled += c.Settled.Load()
-			opened += c.Opened.Load()
-			closed += c.Closed.Load()
+			sum.ConnectionCreated += c.Opened.Load()
+			sum.ConnectionClosed += c.Closed.Load()
 		}
 	}
-	return all, opened, closed
+	return sum
 }
 
 // name returns this node's name.

@@ -28,6 +28,41 @@ type queueInfo struct {
 	ExclusiveTag *string        `json:"exclusive_consumer_tag"`
 	depth
 	MessageStats messageStats `json:"message_stats"`
+	backlog
+	Utilisation float64 `json:"consumer_utilisation"`
+	Capacity    float64 `json:"consumer_capacity"` // RabbitMQ's newer name for the same value
+	IdleSince   string  `json:"idle_since,omitempty"`
+}
+
+// backlog holds the stored size and the age of a queue's messages.
+type backlog struct {
+	Bytes           int64  `json:"message_bytes"`
+	ReadyBytes      int64  `json:"message_bytes_ready"`
+	UnackedBytes    int64  `json:"message_bytes_unacknowledged"`
+	RAMBytes        int64  `json:"message_bytes_ram"`
+	PersistentBytes int64  `json:"message_bytes_persistent"`
+	Memory          int64  `json:"memory"`                 // equals RAMBytes: durable queues share the node's caches
+	Head            *int64 `json:"head_message_timestamp"` // Unix seconds; null if the queue is empty
+	OldestAge       int64  `json:"oldest_message_age_ms"`
+}
+
+func (s *Server) backlog(now time.Time, q *broker.QueueStatus) (b backlog) {
+	total := q.Info.Ready + q.Info.Held
+	if total == 0 {
+		return b
+	}
+	measured := s.node.QueueBacklog(q)
+	b.Bytes, b.ReadyBytes = measured.Bytes, int64(float64(measured.Bytes)*float64(q.Info.Ready)/float64(total))
+	b.UnackedBytes = b.Bytes - b.ReadyBytes
+	if q.Volatile {
+		b.RAMBytes, b.Memory = b.Bytes, b.Bytes
+	} else {
+		b.PersistentBytes = b.Bytes
+	}
+	if measured.Oldest > 0 {
+		b.Head, b.OldestAge = new(measured.Oldest/1000), max(now.UnixMilli()-measured.Oldest, 0)
+	}
+	return b
 }
 
 // queueDetails is the response of GET /api/queues/{vhost}/{name}.
@@ -62,7 +97,7 @@ func listVHostQueues(c *call) error {
 
 func queuesOf(c *call, want func(vhost string) bool) error {
 	statuses := c.s.node.QueueStatuses()
-	d := c.s.describer(statuses)
+	d := c.s.describer()
 	rows := slices.DeleteFunc(statuses, func(q broker.QueueStatus) bool { return !want(q.Address.Tenant) })
 	return list(c, rows, queueName, func(q *broker.QueueStatus) any { return d.describe(q) })
 }
@@ -82,7 +117,7 @@ func getQueue(c *call) error {
 	if err != nil {
 		return err
 	}
-	d := c.s.describer(nil)
+	d := c.s.describer()
 	out := queueDetails{queueInfo: d.describe(&q), Consumers: []consumerInfo{}, Deliveries: []struct{}{}, Incoming: []struct{}{}}
 	for _, m := range c.s.node.Consumers() {
 		if m.Address == q.Address {
@@ -167,33 +202,26 @@ func purgeQueue(c *call) error {
 	return c.noContent()
 }
 
-// describer builds queueInfo values whose rates share one baseline sample.
+// describer builds the queueInfo values of one response.
 type describer struct {
 	s    *Server
-	from sample
-	per  func(from, to int64) rate
+	now  time.Time
 	node string
 }
 
-// describer returns a describer. If statuses is not nil, it also feeds the rate sampler.
-func (s *Server) describer(statuses []broker.QueueStatus) describer {
-	now, o := time.Now(), s.node.Overview()
-	from := s.rates.last()
-	if statuses != nil {
-		all, _, _ := totals(&o)
-		from = s.rates.update(now, all, statuses)
-	}
-	return describer{s: s, from: from, per: from.since(now), node: s.nodeName(o.NodeID)}
-}
+func (s *Server) describer() describer { return describer{s: s, now: time.Now(), node: s.name()} }
+
+// idleSinceLayout is RabbitMQ's format for idle_since.
+const idleSinceLayout = "2006-01-02T15:04:05.000-07:00"
 
 func (d *describer) describe(q *broker.QueueStatus) queueInfo {
-	to := countsOf(q)
-	was, seen := d.from.queues[q.Address]
-	if !seen {
-		was = to // a new queue has no rate yet
+	info, m := d.s.queueInfo(q, d.node), d.s.measureQueue(d.now, q)
+	info.depth, info.MessageStats, info.backlog = m.depth(), m.messageStats(), d.s.backlog(d.now, q)
+	info.Utilisation = m.utilisation(q.Info.Consumers)
+	info.Capacity = info.Utilisation
+	if !m.idleSince.IsZero() {
+		info.IdleSince = m.idleSince.UTC().Format(idleSinceLayout)
 	}
-	info := d.s.queueInfo(q, d.node)
-	info.depth, info.MessageStats = depthOf(was, to, d.per), statsOf(was, to, d.per)
 	return info
 }
 

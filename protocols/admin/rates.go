@@ -1,6 +1,7 @@
 package admin
 
 import (
+	"context"
 	"sync"
 	"time"
 
@@ -8,65 +9,50 @@ import (
 	"github.com/trivium-mq/trivium/kernel/broker"
 )
 
-// sampleEvery is the minimum interval between rate samples (RabbitMQ's default).
+// sampleEvery is the interval between rate samples (RabbitMQ's default). A rate covers
+// the last one to two intervals.
 const sampleEvery = 5 * time.Second
 
-// counts holds the counters of one queue or of all queues.
-type counts struct {
-	published, delivered, settled uint64
-	ready, unacked                int64
+// maxSamplingShare limits sampling to this fraction of one core. With very many queues
+// the interval grows instead.
+const maxSamplingShare = 100
+
+// counter indexes counts. Each kind of object uses only some of them.
+type counter int
+
+const (
+	published counter = iota
+	delivered
+	redelivered
+	settled
+	confirmed
+	routed
+	returned
+	dropped
+	saturated // nanoseconds
+	bytesIn
+	bytesOut
+	// The rest are gauges, whose rates may be negative.
+	ready
+	unacked
+	numCounters
+)
+
+type counts [numCounters]int64
+
+// measure holds the current counts of an object and their rates per second.
+type measure struct {
+	counts counts
+	rates  [numCounters]float64
+	// idleSince is when the counts last changed, if that is at least one interval ago.
+	idleSince time.Time
 }
 
-func (c *counts) add(other counts) {
-	c.published += other.published
-	c.delivered += other.delivered
-	c.settled += other.settled
-	c.ready += other.ready
-	c.unacked += other.unacked
-}
-
-// rates derives rates from the counters seen by earlier requests, so it costs nothing
-// while the API is unused. It keeps two samples.
-type rates struct {
-	mu       sync.Mutex
-	old, new sample
-}
-
-type sample struct {
-	at     time.Time
-	queues map[kernel.GroupAddress]counts
-	all    counts
-}
-
-// update takes a new sample if the latest is old enough, and returns the baseline sample.
-func (r *rates) update(now time.Time, all counts, queues []broker.QueueStatus) sample {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if now.Sub(r.new.at) >= sampleEvery {
-		r.old = r.new
-		r.new = sample{at: now, all: all, queues: make(map[kernel.GroupAddress]counts, len(queues))}
-		for i := range queues {
-			r.new.queues[queues[i].Address] = countsOf(&queues[i])
-		}
+func (m *measure) add(other *measure) {
+	for i := range m.counts {
+		m.counts[i] += other.counts[i]
+		m.rates[i] += other.rates[i]
 	}
-	if r.old.at.IsZero() {
-		return r.new
-	}
-	return r.old
-}
-
-// last returns the baseline sample without taking a new one.
-func (r *rates) last() sample {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if r.old.at.IsZero() {
-		return r.new
-	}
-	return r.old
-}
-
-func countsOf(q *broker.QueueStatus) counts {
-	return counts{published: q.Published, delivered: q.Delivered, settled: q.Settled, ready: q.Info.Ready, unacked: q.Info.Held}
 }
 
 // rate is the "_details" object of a counter.
@@ -74,40 +60,196 @@ type rate struct {
 	Rate float64 `json:"rate"`
 }
 
-// since returns a function that converts a counter's change since s into a rate per
-// second. Intervals under one second yield zero.
-func (s *sample) since(now time.Time) func(from, to int64) rate {
-	seconds := now.Sub(s.at).Seconds()
-	return func(from, to int64) rate {
-		if s.at.IsZero() || seconds < 1 {
-			return rate{}
+func (m *measure) of(c counter) (int64, rate) { return m.counts[c], rate{m.rates[c]} }
+
+// series keeps the last two samples of each object of one kind. The zero value is ready
+// to use, and it is safe for concurrent use.
+type series[K comparable] struct {
+	mu      sync.Mutex
+	objects map[K]*samples
+}
+
+type samples struct {
+	previous, last sample
+	changed        time.Time
+}
+
+type sample struct {
+	at     time.Time
+	counts counts
+}
+
+// observe returns the rates of an object and keeps current as a sample if one is due.
+func (s *series[K]) observe(key K, now time.Time, current counts) measure {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	o := s.objects[key]
+	if o == nil || wasReset(&o.last.counts, &current) {
+		if s.objects == nil {
+			s.objects = map[K]*samples{}
 		}
-		return rate{Rate: float64(to-from) / seconds}
+		first := sample{now, current}
+		o = &samples{previous: first, last: first, changed: now}
+		s.objects[key] = o
 	}
-}
-
-// messageStats holds the message counters of a queue or the node since startup.
-type messageStats struct {
-	Publish           uint64 `json:"publish"`
-	PublishDetails    rate   `json:"publish_details"`
-	Deliver           uint64 `json:"deliver"`
-	DeliverDetails    rate   `json:"deliver_details"`
-	DeliverGet        uint64 `json:"deliver_get"`
-	DeliverGetDetails rate   `json:"deliver_get_details"`
-	Ack               uint64 `json:"ack"`
-	AckDetails        rate   `json:"ack_details"`
-}
-
-func statsOf(from, to counts, per func(from, to int64) rate) messageStats {
-	m := messageStats{Publish: to.published, Deliver: to.delivered, DeliverGet: to.delivered, Ack: to.settled}
-	m.PublishDetails = per(int64(from.published), int64(to.published))
-	m.DeliverDetails = per(int64(from.delivered), int64(to.delivered))
-	m.DeliverGetDetails = m.DeliverDetails
-	m.AckDetails = per(int64(from.settled), int64(to.settled))
+	if current != o.last.counts {
+		o.changed = now
+	}
+	// The margin keeps timer jitter from skipping a sample.
+	if now.Sub(o.last.at) >= sampleEvery*9/10 {
+		o.previous, o.last = o.last, sample{now, current}
+	}
+	m := measure{counts: current}
+	if seconds := now.Sub(o.previous.at).Seconds(); seconds >= 1 {
+		for i := range current {
+			m.rates[i] = float64(current[i]-o.previous.counts[i]) / seconds
+		}
+	}
+	if now.Sub(o.changed) >= sampleEvery {
+		m.idleSince = o.changed
+	}
 	return m
 }
 
-// depth holds the message counts of one queue or of all queues.
+// wasReset reports whether a counter went backwards, as it does when an object is deleted
+// and created again.
+func wasReset(before, after *counts) bool {
+	for c := range ready {
+		if c != saturated && after[c] < before[c] {
+			return true
+		}
+	}
+	return false
+}
+
+// prune forgets the objects that were last sampled before limit.
+func (s *series[K]) prune(limit time.Time) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for key, o := range s.objects {
+		if o.last.at.Before(limit) {
+			delete(s.objects, key)
+		}
+	}
+}
+
+// rates holds the samples of all objects.
+type rates struct {
+	total     series[struct{}]
+	queues    series[kernel.GroupAddress]
+	exchanges series[resourceName]
+	clients   series[clientKey]
+}
+
+// clientKey identifies a channel, or with channel 0 a connection.
+type clientKey struct {
+	connection kernel.ConnectionID
+	channel    int
+}
+
+// clientSampleAge is how long the samples of connections and channels are kept. Only
+// requests sample them, because that takes a round trip for clients of other nodes.
+const clientSampleAge = 2 * time.Minute
+
+func (s *Server) measureClient(x *broker.ConnectionStatus, channel int, current counts) measure {
+	return s.rates.clients.observe(clientKey{x.ID, channel}, time.Now(), current)
+}
+
+// Run samples the broker's counters until ctx is done, so that the first request for an
+// object already has its rates.
+func (s *Server) Run(ctx context.Context) {
+	for {
+		start := time.Now()
+		s.sample(start)
+		select {
+		case <-time.After(max(sampleEvery, time.Since(start)*maxSamplingShare)):
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+func (s *Server) sample(now time.Time) {
+	o := s.node.Overview()
+	s.measureTotal(now, &o)
+	queues := s.node.QueueStatuses()
+	for i := range queues {
+		s.measureQueue(now, &queues[i])
+	}
+	for _, t := range s.node.Tenants() {
+		for _, x := range s.node.Exchanges(t.Name) {
+			s.measureExchange(now, &x)
+		}
+	}
+	s.rates.queues.prune(now.Add(-sampleEvery))
+	s.rates.exchanges.prune(now.Add(-sampleEvery))
+	s.rates.clients.prune(now.Add(-clientSampleAge))
+}
+
+// measureTotal sums the counters of all protocols, including clients connected through
+// followers.
+func (s *Server) measureTotal(now time.Time, o *broker.Overview) measure {
+	all := counts{ready: o.Ready, unacked: o.Held, redelivered: int64(o.Redelivered), dropped: int64(o.Unroutable)}
+	for _, where := range []map[kernel.Protocol]*broker.Counters{o.Protocols, o.Remote} {
+		for _, c := range where {
+			all[published] += int64(c.In.Load())
+			all[delivered] += int64(c.Out.Load())
+			all[settled] += int64(c.Settled.Load())
+			all[confirmed] += int64(c.Confirmed.Load())
+			all[returned] += int64(c.Returned.Load())
+		}
+	}
+	return s.rates.total.observe(struct{}{}, now, all)
+}
+
+func (s *Server) measureQueue(now time.Time, q *broker.QueueStatus) measure {
+	return s.rates.queues.observe(q.Address, now, counts{
+		published: int64(q.Published), delivered: int64(q.Delivered), redelivered: int64(q.Redelivered), settled: int64(q.Settled),
+		saturated: int64(q.Saturated), ready: q.Info.Ready, unacked: q.Info.Held,
+	})
+}
+
+func (s *Server) measureExchange(now time.Time, x *kernel.Exchange) measure {
+	t := s.node.ExchangeTraffic(x.Tenant, x.Name)
+	if t.In == 0 {
+		return measure{} // unused exchanges take no memory
+	}
+	return s.rates.exchanges.observe(resourceName{x.Name, x.Tenant}, now, counts{published: int64(t.In), routed: int64(t.Out)})
+}
+
+// utilisation returns the fraction of time in which a queue's consumers could take more
+// messages. As in RabbitMQ, it is 0 without consumers.
+func (m *measure) utilisation(consumers int) float64 {
+	if consumers == 0 {
+		return 0
+	}
+	return min(max(1-m.rates[saturated]/float64(time.Second), 0), 1)
+}
+
+// messageStats holds the message counters of a queue or of a set of queues.
+type messageStats struct {
+	Publish           int64 `json:"publish"`
+	PublishDetails    rate  `json:"publish_details"`
+	Deliver           int64 `json:"deliver"`
+	DeliverDetails    rate  `json:"deliver_details"`
+	DeliverGet        int64 `json:"deliver_get"`
+	DeliverGetDetails rate  `json:"deliver_get_details"`
+	Redeliver         int64 `json:"redeliver"`
+	RedeliverDetails  rate  `json:"redeliver_details"`
+	Ack               int64 `json:"ack"`
+	AckDetails        rate  `json:"ack_details"`
+}
+
+func (m *measure) messageStats() (s messageStats) {
+	s.Publish, s.PublishDetails = m.of(published)
+	s.Deliver, s.DeliverDetails = m.of(delivered)
+	s.DeliverGet, s.DeliverGetDetails = m.of(delivered)
+	s.Redeliver, s.RedeliverDetails = m.of(redelivered)
+	s.Ack, s.AckDetails = m.of(settled)
+	return s
+}
+
+// depth holds the message counts of a queue or of a set of queues.
 type depth struct {
 	Messages                      int64 `json:"messages"`
 	MessagesDetails               rate  `json:"messages_details"`
@@ -117,10 +259,9 @@ type depth struct {
 	MessagesUnacknowledgedDetails rate  `json:"messages_unacknowledged_details"`
 }
 
-func depthOf(from, to counts, per func(from, to int64) rate) depth {
-	d := depth{Messages: to.ready + to.unacked, MessagesReady: to.ready, MessagesUnacknowledged: to.unacked}
-	d.MessagesDetails = per(from.ready+from.unacked, to.ready+to.unacked)
-	d.MessagesReadyDetails = per(from.ready, to.ready)
-	d.MessagesUnacknowledgedDetails = per(from.unacked, to.unacked)
+func (m *measure) depth() (d depth) {
+	d.MessagesReady, d.MessagesReadyDetails = m.of(ready)
+	d.MessagesUnacknowledged, d.MessagesUnacknowledgedDetails = m.of(unacked)
+	d.Messages, d.MessagesDetails = m.counts[ready]+m.counts[unacked], rate{m.rates[ready] + m.rates[unacked]}
 	return d
 }

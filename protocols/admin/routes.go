@@ -23,6 +23,7 @@ var resources = slices.Concat(
 
 var clusterResources = []resource{
 	{"overview", roleManagement, methods{onGet: getOverview}},
+	{"version", roleManagement, methods{onGet: getVersion}},
 	{"cluster-name", roleManagement, methods{onGet: getClusterName, onPut: unsupported("cluster name changes")}},
 	{"nodes", roleMonitoring, methods{onGet: listNodes}},
 	{"nodes/{node}", roleMonitoring, methods{onGet: getNode}},
@@ -75,6 +76,7 @@ var topologyResources = []resource{
 	{"exchanges/{vhost}/{name}/bindings/source", roleManagement, methods{onGet: listSource}},
 	{"exchanges/{vhost}/{name}/bindings/destination", roleManagement, methods{onGet: listDestination}},
 	{"queues", roleManagement, methods{onGet: listQueues}},
+	{"queues/detailed", roleManagement, methods{onGet: listQueues}},
 	{"queues/{vhost}", roleManagement, methods{onGet: listVHostQueues}},
 	{"queues/{vhost}/{name}", roleManagement, methods{onGet: getQueue, onPut: putQueue, onDelete: deleteQueue}},
 	{"queues/{vhost}/{name}/contents", roleManagement, methods{onDelete: purgeQueue}},
@@ -118,6 +120,7 @@ var checkResources = []resource{
 	{"health/checks/alarms", roleMonitoring, methods{onGet: checkAlarms}},
 	{"health/checks/local-alarms", roleMonitoring, methods{onGet: checkLocalAlarms}},
 	{"health/checks/virtual-hosts", roleMonitoring, methods{onGet: checkReady}},
+	{"health/checks/metadata-store/initialized", roleMonitoring, methods{onGet: checkReady}},
 	{"health/checks/port-listener/{port}", roleMonitoring, methods{onGet: checkPort}},
 	{"health/checks/protocol-listener/{protocol}", roleMonitoring, methods{onGet: checkProtocol}},
 	{"health/checks/node-is-quorum-critical", roleMonitoring, methods{onGet: checkQuorumCritical}},

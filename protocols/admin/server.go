@@ -57,6 +57,10 @@ type Config struct {
 	// With refresh it polls the members, which may take a second; otherwise it returns
 	// their last reported status.
 	Peers func(refresh bool) []kernel.ClusterNode
+	// KafkaGroupSize returns the number of members of a Kafka consumer group. It may be nil.
+	KafkaGroupSize func(tenant, group string) int
+	// OpenFiles returns the process's open file descriptors and their limit. It may be nil.
+	OpenFiles func() (used, limit int)
 	// Mapper converts arguments and messages to and from JSON.
 	Mapper Mapper
 	// Gatherer provides /metrics. If it is nil, the page is empty.
@@ -107,6 +111,7 @@ func (s *Server) routes() http.Handler {
 	mux.HandleFunc("GET /health/live", live)
 	mux.HandleFunc("GET /health/ready", s.ready)
 	mux.Handle("GET /metrics", promhttp.HandlerFor(s.cfg.Gatherer, promhttp.HandlerOpts{Timeout: readTimeout}))
+	mux.HandleFunc("GET "+perObjectPath, s.perObjectMetrics)
 	mux.HandleFunc("/", notFound)
 	// API paths bypass ServeMux, which treats an encoded slash (%2F) as a separator and
 	// would redirect.

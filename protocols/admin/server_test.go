@@ -46,6 +46,10 @@ func (n *fakeNode) MayEnter(kernel.Identity) error     { return nil }
 func (n *fakeNode) Consumers() []broker.ConsumerStatus { return nil }
 func (n *fakeNode) Tenants() []kernel.Tenant           { return []kernel.Tenant{{Name: "/"}, {Name: "other"}} }
 
+func (n *fakeNode) ChannelCount() int { return 0 }
+
+func (n *fakeNode) QueueBacklog(*broker.QueueStatus) broker.Backlog { return broker.Backlog{} }
+
 func (n *fakeNode) QueuePolicies(*broker.QueueStatus) broker.QueuePolicies {
 	return broker.QueuePolicies{}
 }
@@ -277,24 +281,26 @@ func TestOverviewShape(t *testing.T) {
 }
 
 func TestRates(t *testing.T) {
-	var r rates
+	var s series[string]
 	at := time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
-	queues := func(published uint64) []broker.QueueStatus {
-		return []broker.QueueStatus{{Address: kernel.QueueAddress("/", "q"), Published: published}}
-	}
-	rateAt := func(after time.Duration, published uint64) float64 {
-		now := at.Add(after)
-		from := r.update(now, counts{published: published}, queues(published))
-		per := from.since(now)
-		return statsOf(from.queues[kernel.QueueAddress("/", "q")], counts{published: published}, per).PublishDetails.Rate
-	}
 	for _, c := range []struct {
 		after     time.Duration
-		published uint64
+		published int64
 		want      float64
-	}{{0, 100, 0}, {2 * time.Second, 120, 10}, {5 * time.Second, 200, 20}, {10 * time.Second, 700, 100}, {12 * time.Second, 700, 500.0 / 7}} {
-		if got := rateAt(c.after, c.published); got != c.want {
-			t.Errorf("after %v: %v per second, want %v", c.after, got, c.want)
+		idle      bool
+	}{
+		{0, 100, 0, false}, {2 * time.Second, 120, 10, false}, {5 * time.Second, 200, 20, false},
+		{10 * time.Second, 700, 100, false}, {12 * time.Second, 700, 500.0 / 7, false},
+		{15 * time.Second, 700, 0, true},
+		{16 * time.Second, 3, 0, false}, // deleted and created again
+		{18 * time.Second, 23, 10, false},
+	} {
+		m := s.observe("q", at.Add(c.after), counts{published: c.published})
+		if got, idle := m.rates[published], !m.idleSince.IsZero(); got != c.want || idle != c.idle {
+			t.Errorf("after %v: got rate %v and idle %t, want %v and %t", c.after, got, idle, c.want, c.idle)
 		}
+	}
+	if s.prune(at.Add(time.Minute)); len(s.objects) != 0 {
+		t.Errorf("got %d objects after pruning, want 0", len(s.objects))
 	}
 }

@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"strings"
+	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
 )
@@ -16,10 +17,9 @@ type vhostInfo struct {
 	DefaultType  string            `json:"default_queue_type"`
 	Metadata     vhostMetadata     `json:"metadata"`
 	Tracing      bool              `json:"tracing"`
-	Messages     int64             `json:"messages"`
-	Ready        int64             `json:"messages_ready"`
-	Unacked      int64             `json:"messages_unacknowledged"`
 	ClusterState map[string]string `json:"cluster_state"`
+	depth
+	MessageStats messageStats `json:"message_stats"`
 }
 
 type vhostMetadata struct {
@@ -30,14 +30,13 @@ type vhostMetadata struct {
 // undefined is RabbitMQ's value for an unset default queue type.
 const undefined = "undefined"
 
-// depths holds the ready and unacknowledged message counts of a virtual host.
-type depths struct{ ready, unacked int64 }
-
-func (s *Server) depths() map[string]depths {
-	all := map[string]depths{}
+// measureVHosts sums the counters of the queues of each virtual host.
+func (s *Server) measureVHosts() map[string]measure {
+	all, now := map[string]measure{}, time.Now()
 	for _, q := range s.node.QueueStatuses() {
-		d := all[q.Address.Tenant]
-		all[q.Address.Tenant] = depths{d.ready + q.Info.Ready, d.unacked + q.Info.Held}
+		sum, m := all[q.Address.Tenant], s.measureQueue(now, &q)
+		sum.add(&m)
+		all[q.Address.Tenant] = sum
 	}
 	return all
 }
@@ -50,12 +49,12 @@ func nonNil(tags []string) []string {
 	return tags
 }
 
-func (s *Server) vhostInfo(t *kernel.Tenant, d depths) vhostInfo {
+func (s *Server) vhostInfo(t *kernel.Tenant, m measure) vhostInfo {
 	tags := nonNil(t.Tags)
 	return vhostInfo{
 		Name: t.Name, Description: t.Description, Tags: tags, DefaultType: undefined,
 		Metadata: vhostMetadata{t.Description, tags}, ClusterState: map[string]string{s.name(): "running"},
-		Messages: d.ready + d.unacked, Ready: d.ready, Unacked: d.unacked,
+		depth: m.depth(), MessageStats: m.messageStats(),
 	}
 }
 
@@ -67,7 +66,7 @@ func listVHosts(c *call) error {
 			rows = append(rows, t)
 		}
 	}
-	all := c.s.depths()
+	all := c.s.measureVHosts()
 	return list(c, rows, func(t *kernel.Tenant) string { return t.Name }, func(t *kernel.Tenant) any { return c.s.vhostInfo(t, all[t.Name]) })
 }
 
@@ -77,7 +76,7 @@ func getVHost(c *call) error {
 	if err != nil {
 		return errNotFound
 	}
-	return writeObject(c, c.s.vhostInfo(&t, c.s.depths()[t.Name]))
+	return writeObject(c, c.s.vhostInfo(&t, c.s.measureVHosts()[t.Name]))
 }
 
 // tagList decodes from a JSON array or a comma-separated string.

@@ -35,6 +35,7 @@ func (ch *channel) settle(tag uint64, multiple bool, how kernel.Outcome) error {
 		e, ok := ch.unacked.remove(tag)
 		if ok {
 			e.consumer.held--
+			ch.settled++
 		}
 		o.mu.Unlock()
 		if !ok {
@@ -58,6 +59,7 @@ func (ch *channel) settleTo(tag uint64, how kernel.Outcome) bool {
 	for i := range entries {
 		entries[i].consumer.held--
 	}
+	ch.settled += uint64(len(entries))
 	c.out.mu.Unlock()
 	for i := range entries {
 		c.batchSettle(&entries[i], how)

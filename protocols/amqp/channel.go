@@ -27,6 +27,8 @@ type channel struct {
 	reply     *consumer // direct reply-to consumer, or nil
 
 	confirming atomic.Bool           // confirms is set, for listings
+	published  atomic.Uint64         // for listings
+	sequenced  atomic.Uint64         // last sequence number assigned in confirm mode, for listings
 	publishErr atomic.Pointer[error] // see reportPublishError
 
 	// Decode targets, reused to avoid allocation.
@@ -38,6 +40,8 @@ type channel struct {
 	consumers map[string]*consumer
 	lastTag   uint64
 	unacked   unacked
+	settled   uint64 // deliveries acked or rejected, for listings
+	confirmed uint64 // publishes acked or nacked, for listings
 }
 
 // openChannel handles channel.open.
@@ -298,6 +302,10 @@ func (c *conn) Channels() []kernel.ChannelStatus {
 	for _, ch := range c.channels {
 		s := kernel.ChannelStatus{
 			Number: int(ch.id), Consumers: len(ch.consumers), Unsettled: ch.unacked.len(), Confirms: ch.confirming.Load(),
+			Published: ch.published.Load(), Confirmed: ch.confirmed, Delivered: ch.lastTag, Settled: ch.settled,
+		}
+		if s.Confirms {
+			s.Unconfirmed = int(max(int64(ch.sequenced.Load()-ch.confirmed), 0))
 		}
 		for _, k := range ch.consumers {
 			s.Prefetch = max(s.Prefetch, k.prefetch)

@@ -120,6 +120,7 @@ func (w *confirms) Flush() {
 		}
 	}
 	w.late = w.late[:0]
+	w.ch.confirmed = w.base - 1
 	o.done(before)
 }
 

@@ -445,5 +445,6 @@ func (c *conn) info() kernel.ConnectionInfo {
 	return kernel.ConnectionInfo{
 		Protocol: protocol, Name: name, Remote: c.nc.RemoteAddr(), Local: c.nc.LocalAddr(), Version: "0-9-1", Mechanism: c.mechanism,
 		Secure: listener.Secure(c.nc), Properties: c.properties, Heartbeat: c.heartbeatTimeout / 2, Channels: c,
+		TLS: kernel.TLSInfo(listener.TLSInfoOf(c.nc)), Socket: listener.Traffic{Conn: c.nc},
 	}
 }

@@ -223,8 +223,9 @@ func (ch *channel) publish(pub publisher, confirms *confirms, m *wire.BasicPubli
 	var seq uint64
 	if confirms != nil {
 		seq = confirms.begin()
+		ch.sequenced.Store(seq)
 	}
-	opt := kernel.PublishOptions{Mandatory: m.Mandatory, Keys: rec.keys, Fields: rec, ID: kernel.NewDedupID(rec.id)}
+	opt := kernel.PublishOptions{Mandatory: m.Mandatory, Confirm: confirms != nil, Keys: rec.keys, Fields: rec, ID: kernel.NewDedupID(rec.id)}
 	var matched int
 	var err error
 	if rec.retain {
@@ -249,6 +250,7 @@ func (ch *channel) publish(pub publisher, confirms *confirms, m *wire.BasicPubli
 			confirms.resolve(seq, acked)
 		}
 	}
+	ch.published.Add(1)
 	return nil
 }
 

@@ -336,6 +336,7 @@ func (c *conn) login(id kernel.Identity, mechanism string) error {
 		Protocol: protocol, ClientID: c.clientID, Remote: c.net.RemoteAddr(), Local: c.net.LocalAddr(),
 		Name:      fmt.Sprintf("%s -> %s", c.net.RemoteAddr(), c.net.LocalAddr()),
 		Mechanism: mechanism, Secure: listener.Secure(c.net),
+		TLS: kernel.TLSInfo(listener.TLSInfoOf(c.net)), Socket: listener.Traffic{Conn: c.net},
 	}
 	client, err := c.srv.node.Connect(c.ctx, id, info, c.closeGracefully)
 	if err != nil {

@@ -171,6 +171,12 @@ func parseAdvertise(addr string) (e endpoint, err error) {
 	return endpoint{host, int32(n)}, nil
 }
 
+// GroupSize returns the number of members of a consumer group that this node coordinates.
+func (s *Server) GroupSize(tenant, name string) int {
+	d, _ := s.groups.Describe(group.Key{Tenant: tenant, Name: name})
+	return len(d.Members)
+}
+
 // Serve accepts connections from l. It returns nil after Shutdown, and the accept
 // error otherwise. It may be called for several listeners.
 func (s *Server) Serve(l net.Listener) error {

@@ -19,6 +19,7 @@ type conn struct {
 	remote, local net.Addr // from the PROXY header; nil = use the socket's
 	head          []byte   // bytes read while checking for a PROXY header
 	secure        bool
+	tls           TLSInfo
 	rebindable    bool // see Rebindable
 	user          string
 	client        netip.Addr
@@ -109,6 +110,37 @@ func Secure(nc net.Conn) bool {
 	}
 	c := socketOf(nc)
 	return c != nil && c.secure
+}
+
+// TLSInfo describes a TLS session.
+type TLSInfo struct {
+	Version, Cipher         string
+	PeerSubject, PeerIssuer string // of the verified client certificate, if any
+}
+
+// TLSInfoOf describes the TLS session of nc. The result is zero if there is none.
+func TLSInfoOf(nc net.Conn) TLSInfo {
+	if c := socketOf(nc); c != nil {
+		return c.tls
+	}
+	return TLSInfo{}
+}
+
+// Traffic reads the byte counts of a connection from the operating system, so that reads
+// and writes need no counters.
+type Traffic struct{ Conn net.Conn }
+
+// Bytes returns the totals on the wire. They are zero for a closed connection and for one
+// that is not from a Listener.
+func (t Traffic) Bytes() (received, sent uint64) {
+	c := socketOf(t.Conn)
+	if c == nil {
+		return 0, 0
+	}
+	if raw, err := c.SyscallConn(); err == nil {
+		_ = raw.Control(func(fd uintptr) { received, sent = socketBytes(int(fd)) })
+	}
+	return received, sent
 }
 
 // Rebindable reports whether a web page opened nc through a host name that could be the

@@ -102,7 +102,10 @@ func (t *TLS) handshake(c *conn) (net.Conn, error) {
 		return nil, err
 	}
 	c.secure = true
-	if chains := inner.ConnectionState().VerifiedChains; len(chains) > 0 && len(chains[0]) > 0 {
+	state := inner.ConnectionState()
+	c.tls = TLSInfo{Version: tls.VersionName(state.Version), Cipher: tls.CipherSuiteName(state.CipherSuite)}
+	if chains := state.VerifiedChains; len(chains) > 0 && len(chains[0]) > 0 {
+		c.tls.PeerSubject, c.tls.PeerIssuer = chains[0][0].Subject.String(), chains[0][0].Issuer.String()
 		c.user = t.peerName(chains[0][0])
 	}
 	return &tlsConn{Conn: inner, wire: s}, nil

@@ -148,6 +148,7 @@ func (c *conn) accept(req *wire.ConnectRequest) error {
 		Protocol: protocol, Name: fmt.Sprintf("%v -> %v", c.net.RemoteAddr(), c.net.LocalAddr()),
 		ClientID: c.clientID, Remote: c.net.RemoteAddr(), Local: c.net.LocalAddr(),
 		Version: "3.1.1", Mechanism: c.mechanism, Secure: listener.Secure(c.net), Heartbeat: c.keepAlive,
+		TLS: kernel.TLSInfo(listener.TLSInfoOf(c.net)), Socket: listener.Traffic{Conn: c.net},
 	}
 	if c.version == wire.V5 {
 		info.Version = "5.0"

@@ -106,6 +106,9 @@ func (n *process) leadOnce(first chan<- error) error {
 	n.log.Info().Uint64("epoch", b.Epoch()).Msg("this node is now the leader")
 	n.leader.set(s)
 	n.http.SetServer(s.admin)
+	sampling, stopSampling := context.WithCancel(n.ctx)
+	defer stopSampling()
+	n.wg.Go(func() { s.admin.Run(sampling) })
 	select {
 	case first <- nil:
 	default:

@@ -4,6 +4,8 @@ import (
 	"crypto/tls"
 	"errors"
 	"fmt"
+	"math"
+	"os"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -235,4 +237,15 @@ func (m *listenerMetrics) Collect(out chan<- prometheus.Metric) {
 	send(descReloads, prometheus.CounterValue, float64(good), "replaced")
 	send(descReloads, prometheus.CounterValue, float64(bad), "kept")
 	send(descExpiry, prometheus.GaugeValue, float64(m.certificates.Expiry().Unix()))
+}
+
+// openFiles returns the number of open file descriptors and their limit. Either is 0 if
+// it is unknown.
+func openFiles() (used, limit int) {
+	if dir, err := os.Open("/dev/fd"); err == nil {
+		names, _ := dir.Readdirnames(0) // an error leaves a partial count
+		used = len(names)
+		_ = dir.Close()
+	}
+	return used, int(min(openFileLimit(), math.MaxInt32))
 }

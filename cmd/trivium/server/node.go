@@ -24,6 +24,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/forward"
 	"github.com/trivium-mq/trivium/protocols/admin"
 	"github.com/trivium-mq/trivium/protocols/amqp"
+	"github.com/trivium-mq/trivium/protocols/kafka"
 )
 
 // clusterName is shown in listings.
@@ -56,6 +57,7 @@ type process struct {
 	leader localLeader
 
 	gateway *gateway
+	kafka   *kafka.Server
 	links   *forward.Server           // handles the clients of other nodes while this node is the leader
 	servers map[string]protocolServer // by protocol
 
@@ -276,7 +278,8 @@ func (n *process) newHTTP() *admin.Gateway {
 
 // newAdmin creates the management API handler for one leadership term.
 func (n *process) newAdmin(b *broker.Broker, log zerolog.Logger) *admin.Server {
-	return admin.NewServer(b, admin.Config{Cluster: clusterName, Peers: n.replicas.Nodes, Mapper: amqp.Mapper{}, Listeners: n.listeners, Gatherer: n.registry, Log: log})
+	return admin.NewServer(b, admin.Config{Cluster: clusterName, Peers: n.replicas.Nodes, Mapper: amqp.Mapper{}, Listeners: n.listeners, Gatherer: n.registry, Log: log,
+		OpenFiles: openFiles, KafkaGroupSize: n.kafka.GroupSize})
 }
 
 // listeners describes the client listeners for the management API.

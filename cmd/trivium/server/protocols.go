@@ -19,6 +19,7 @@ func (n *process) openServers() error {
 	if err != nil {
 		return err
 	}
+	n.kafka = kafkaServer
 	n.servers = map[string]protocolServer{"amqp": n.openAMQP(logger("amqp")), "mqtt": n.openMQTT(logger("mqtt")), "kafka": kafkaServer}
 	return nil
 }
@@ -41,7 +42,7 @@ func (n *process) openMQTT(log zerolog.Logger) protocolServer {
 	}})
 }
 
-func (n *process) openKafka(log zerolog.Logger) (protocolServer, error) {
+func (n *process) openKafka(log zerolog.Logger) (*kafka.Server, error) {
 	c := n.config
 	return kafka.NewServer(n.gateway.Edge, kafka.Config{
 		NodeID: int32(c.Node.ID), Node: n.replicas.ID(), ClusterID: n.replicas.ClusterID(), Log: log, MaxBatchBytes: int(c.Kafka.MaxBatch),

@@ -1,0 +1,33 @@
+package admin
+
+import (
+	"net/http"
+	"net/http/pprof"
+	"strings"
+	"time"
+)
+
+// pprofPath is the prefix of the Go runtime's profiles.
+const pprofPath = "/debug/pprof/"
+
+// profile serves the profiles of the node that received the request, to administrators.
+// It omits net/http/pprof's cmdline, which may contain the administrator's password.
+func (g *Gateway) profile(w http.ResponseWriter, r *http.Request) {
+	if !g.awaitOpen(w, r) {
+		return
+	}
+	if err := authorizeLocal(r, g.cfg.Local(), true); err != nil {
+		g.writeError(w, r, err)
+		return
+	}
+	// The read timeout would cancel a long profile. pprof extends the write timeout itself.
+	_ = http.NewResponseController(w).SetReadDeadline(time.Time{})
+	switch strings.TrimPrefix(r.URL.Path, pprofPath) {
+	case "profile":
+		pprof.Profile(w, r)
+	case "trace":
+		pprof.Trace(w, r)
+	default:
+		pprof.Index(w, r)
+	}
+}
