@@ -173,7 +173,7 @@ func parseAdvertise(addr string) (e endpoint, err error) {
 
 // GroupSize returns the number of members of a consumer group that this node coordinates.
 func (s *Server) GroupSize(tenant, name string) int {
-	d, _ := s.groups.Describe(group.Key{Tenant: tenant, Name: name})
+	d, _ := s.groups.Describe(group.Key{Tenant: tenant, Group: name})
 	return len(d.Members)
 }
 
