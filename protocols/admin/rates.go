@@ -92,7 +92,9 @@ func (s *series[K]) observe(key K, now time.Time, current counts) measure {
 		o = &samples{previous: first, last: first, changed: now}
 		s.objects[key] = o
 	}
-	if current != o.last.counts {
+	before := o.last.counts
+	before[saturated] = current[saturated] // grows while a stalled queue is idle
+	if current != before {
 		o.changed = now
 	}
 	// The margin keeps timer jitter from skipping a sample.
