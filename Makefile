@@ -57,6 +57,10 @@ test-differential: build ## compare SEEDS (default 300) random AMQP sequences, f
 	rabbitmq=$$(sh integration/differential/install.sh) && TRIVIUM_BIN=$(abspath $(BIN)) $(GO) test -count=1 -timeout 2h -parallel 100 \
 		./integration/differential -rabbitmq "$$rabbitmq" -first $(or $(FIRST),1) -seeds $(or $(SEEDS),300)
 
+.PHONY: test-kgo
+test-kgo: build ## run franz-go's own client tests against one node; RUN selects tests
+	sh integration/kafka/kgo.sh $(BIN) -test.run '$(RUN)'
+
 crash: build ## long crash run: many rounds of kill -9, many more simulated histories
 	TRIVIUM_BIN=$(abspath $(BIN)) TRIVIUM_CRASH_ROUNDS=200 $(GO) test -count=1 -timeout 2h -run 'Kill' -v ./integration/crash
 	TRIVIUM_HISTORIES=200000 $(GO) test -count=1 -timeout 2h -run 'Histor' -v ./kernel/placement

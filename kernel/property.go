@@ -14,6 +14,7 @@ const (
 	HeaderOrigin    = "mq.origin"     // publisher's client ID, for No Local subscriptions
 	HeaderUTF8      = "mq.utf8"       // "1": the payload is declared to be UTF-8 text
 	HeaderTable     = "mq.amqp"       // the typed header table as sent, when text headers would lose something
+	HeaderFromKafka = "mq.kafka"      // "1": a dead letter of a record from a Kafka producer
 	HeaderUser      = "mq.user."      // prefix for client headers whose name is reserved here
 
 	HeaderContentType     = "content-type"

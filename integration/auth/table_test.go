@@ -27,6 +27,9 @@ const (
 	missingTopic = 3
 )
 
+// describeOperations are the Kafka operations that any permission on a topic authorizes.
+const describeOperations = 1<<kmsg.ACLOperationDescribe | 1<<kmsg.ACLOperationDescribeConfigs
+
 // row is a user's operation and its expected code; 0 is success.
 type row struct {
 	protocol, user, act, name, key string
@@ -123,6 +126,15 @@ var rows = []row{
 	{"kafka", "conf", "create", "x-t2", "", 0},
 	{"kafka", "wr", "create", "x-t3", "", refusedTopic},
 	{"kafka", "conf", "create", "y-t2", "", refusedTopic},
+	{"kafka", "wr", "add partitions", "x-t2", "", refusedTopic},
+	{"kafka", "conf", "add partitions", "y-missing", "", refusedTopic},
+	{"kafka", "conf", "add partitions", "x-t2", "", 0},
+	{"kafka", "wr", "describe partitions", "x-t", "", 0},
+	{"kafka", "wr", "describe partitions", "y-t", "", refusedTopic},
+	{"kafka", "rd", "log dirs", "", "", refusedNode},
+	{"kafka", "rd", "operations", "x-t", "", 1<<kmsg.ACLOperationRead | describeOperations},
+	{"kafka", "wr", "operations", "x-t", "", 1<<kmsg.ACLOperationWrite | describeOperations},
+	{"kafka", "conf", "operations", "x-t", "", 1<<kmsg.ACLOperationCreate | 1<<kmsg.ACLOperationDelete | 1<<kmsg.ACLOperationAlter | 1<<kmsg.ACLOperationAlterConfigs | describeOperations},
 	{"kafka", "rd", "delete", "x-t2", "", refusedTopic},
 	{"kafka", "conf", "delete", "x-t2", "", 0},
 	{"kafka", "rd", "commit", "x-g", "x-t", 0},
@@ -134,6 +146,9 @@ var rows = []row{
 	{"kafka", "wr", "coordinator", "x-g", "", refusedGroup},
 	{"kafka", "wr", "join", "x-g", "", refusedGroup},
 	{"kafka", "wr", "describe group", "x-g", "", refusedGroup},
+	{"kafka", "wr", "delete offsets", "x-g", "x-t", refusedGroup},
+	{"kafka", "rd", "delete offsets", "x-g", "y-t", refusedTopic},
+	{"kafka", "rd", "delete offsets", "x-g", "x-t", 0},
 	{"kafka", "wr", "delete group", "x-g", "", refusedGroup},
 	{"kafka", "rd", "broker config", "1", "", refusedNode},
 }
@@ -315,6 +330,18 @@ func actKafka(t *testing.T, n *node, c *kgo.Client, r row) int16 {
 	case "delete":
 		return one(c.Broker(1).Request(ctx, &kmsg.DeleteTopicsRequest{TimeoutMillis: 5000, TopicNames: []string{r.name},
 			Topics: []kmsg.DeleteTopicsRequestTopic{{Topic: &r.name}}})).(*kmsg.DeleteTopicsResponse).Topics[0].ErrorCode
+	case "add partitions":
+		return one(c.Broker(1).Request(ctx, &kmsg.CreatePartitionsRequest{Topics: []kmsg.CreatePartitionsRequestTopic{{
+			Topic: r.name, Count: 2}}})).(*kmsg.CreatePartitionsResponse).Topics[0].ErrorCode
+	case "describe partitions", "operations":
+		topic := one(c.Broker(1).Request(ctx, &kmsg.DescribeTopicPartitionsRequest{Topics: []kmsg.DescribeTopicPartitionsRequestTopic{{
+			Topic: r.name}}})).(*kmsg.DescribeTopicPartitionsResponse).Topics[0]
+		if r.act == "operations" {
+			return int16(topic.AuthorizedOperations)
+		}
+		return topic.ErrorCode
+	case "log dirs":
+		return one(c.Broker(1).Request(ctx, &kmsg.DescribeLogDirsRequest{})).(*kmsg.DescribeLogDirsResponse).ErrorCode
 	case "broker config":
 		return one(c.Broker(1).Request(ctx, &kmsg.DescribeConfigsRequest{Resources: []kmsg.DescribeConfigsRequestResource{{
 			ResourceType: kmsg.ConfigResourceTypeBroker, ResourceName: r.name}}})).(*kmsg.DescribeConfigsResponse).Resources[0].ErrorCode
@@ -344,6 +371,13 @@ func actGroup(t *testing.T, n *node, c *kgo.Client, r row) int16 {
 			Protocols: []kmsg.JoinGroupRequestProtocol{{Name: "range"}}}).(*kmsg.JoinGroupResponse).ErrorCode
 	case "describe group":
 		return send(&kmsg.DescribeGroupsRequest{Groups: []string{r.name}}).(*kmsg.DescribeGroupsResponse).Groups[0].ErrorCode
+	case "delete offsets":
+		resp := send(&kmsg.OffsetDeleteRequest{Group: r.name, Topics: []kmsg.OffsetDeleteRequestTopic{{
+			Topic: r.key, Partitions: []kmsg.OffsetDeleteRequestTopicPartition{{}}}}}).(*kmsg.OffsetDeleteResponse)
+		if resp.ErrorCode != 0 {
+			return resp.ErrorCode
+		}
+		return resp.Topics[0].Partitions[0].ErrorCode
 	case "delete group":
 		return send(&kmsg.DeleteGroupsRequest{Groups: []string{r.name}}).(*kmsg.DeleteGroupsResponse).Groups[0].ErrorCode
 	}

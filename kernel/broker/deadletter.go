@@ -157,6 +157,9 @@ func newLetter(f *placement.DeadLetterBatch, from *placement.DeadLetter, now int
 	if l.table != nil {
 		l.add(kernel.HeaderTable, l.table)
 	}
+	if !v.IsBrokerEncoded() {
+		l.add(kernel.HeaderFromKafka, []byte("1"))
+	}
 	first := l.copy(v)
 	l.deaths = kernel.AddDeath(l.deaths, death)
 	l.add(kernel.HeaderDeath, kernel.AppendDeaths(nil, l.deaths))

@@ -2,6 +2,7 @@ package amqp
 
 import (
 	"bytes"
+	"slices"
 	"strconv"
 	"unicode/utf8"
 
@@ -28,6 +29,7 @@ type encoder struct {
 	hasQoS        bool
 	hasRoute      bool
 	hasRawTable   bool
+	fromKafka     bool // the record, or the original of this dead letter, came from a Kafka producer
 	tombstone     bool
 }
 
@@ -77,6 +79,7 @@ func (e *encoder) read(v *kernel.View, topic string) {
 
 	it := v.Headers()
 	own := v.IsBrokerEncoded()
+	e.fromKafka = !own
 	for name, value, ok := it.Next(); ok; name, value, ok = it.Next() {
 		switch {
 		case own && e.takeDeathHeader(alias(name), value):
@@ -92,6 +95,12 @@ func (e *encoder) read(v *kernel.View, topic string) {
 	if e.tombstone = v.Value == nil; e.tombstone {
 		e.table = wire.AppendBoolField(e.table, headerTombstone, true)
 	}
+	if e.fromKafka {
+		e.recordTimestamp(v.Timestamp)
+	}
+	if !e.hasExchange || e.deaths != nil { // only an AMQP publisher's own duplicates are kept
+		e.table = firstFields(e.table)
+	}
 	if e.deaths != nil {
 		e.appendDeaths()
 	}
@@ -105,7 +114,7 @@ func (e *encoder) read(v *kernel.View, topic string) {
 	}
 }
 
-// header converts one record header.
+// header converts one record header. Of several that map to a property, the first wins.
 func (e *encoder) header(name string, value []byte) {
 	switch name {
 	case kernel.HeaderExchange:
@@ -127,8 +136,15 @@ func (e *encoder) header(name string, value []byte) {
 	case kernel.HeaderTable:
 		e.rawTable, e.hasRawTable = value, true
 	case kernel.HeaderCorrelationID:
-		e.correlation = value
+		if e.correlation == nil {
+			e.correlation = value
+		}
+	case kernel.HeaderFromKafka:
+		e.fromKafka = true
 	case kernel.HeaderPriority:
+		if e.props.Has(wire.HasPriority) {
+			return
+		}
 		if n, err := strconv.ParseUint(alias(value), 10, 8); err == nil {
 			e.props.Flags |= wire.HasPriority
 			e.props.Priority = uint8(n)
@@ -136,6 +152,9 @@ func (e *encoder) header(name string, value []byte) {
 		}
 		e.field(name, value)
 	case kernel.HeaderTimestamp:
+		if e.props.Has(wire.HasTimestamp) {
+			return
+		}
 		if n, err := strconv.ParseUint(alias(value), 10, 64); err == nil {
 			e.props.Flags |= wire.HasTimestamp
 			e.props.Timestamp = n
@@ -158,8 +177,10 @@ func (e *encoder) namedHeader(name string, value []byte) {
 	if isPropertyName(name) && len(value) <= maxShort && value != nil && utf8.Valid(value) {
 		for i := range textProperties {
 			if t := &textProperties[i]; t.name == name {
-				e.props.Flags |= t.flag
-				*t.of(&e.props) = value
+				if !e.props.Has(t.flag) {
+					e.props.Flags |= t.flag
+					*t.of(&e.props) = value
+				}
 				return
 			}
 		}
@@ -234,9 +255,56 @@ func (e *encoder) address(v *kernel.View, topic string) {
 
 // recordKey exposes a record key that differs from the routing key as a header.
 func (e *encoder) recordKey(key []byte) {
-	if key != nil {
-		e.field(kernel.HeaderKey, key)
+	if key == nil {
+		return
 	}
+	if bytes.Contains(e.table, bytesOf(kernel.HeaderKey)) { // the key takes precedence over such a header
+		e.table = keepFields(e.table, func(name, _ []byte) bool { return string(name) != kernel.HeaderKey })
+	}
+	e.field(kernel.HeaderKey, key)
+}
+
+// headerTimestampMillis is the header in which RabbitMQ gives a timestamp in milliseconds.
+const headerTimestampMillis = "timestamp_in_ms"
+
+// recordTimestamp shows the timestamp of a Kafka record, unless it has none. Headers of
+// the producer with the same names take precedence.
+func (e *encoder) recordTimestamp(millis int64) {
+	if millis < 0 {
+		return
+	}
+	if !e.props.Has(wire.HasTimestamp) {
+		e.props.Flags |= wire.HasTimestamp
+		e.props.Timestamp = uint64(millis / 1000)
+	}
+	e.table = wire.AppendLongField(e.table, headerTimestampMillis, millis)
+}
+
+// firstFields removes, in place, the entries of an encoded table whose name occurred
+// before. Clients decode a table into a map, so they would see the last one.
+func firstFields(table []byte) []byte {
+	if !mayHaveDuplicates(table) {
+		return table
+	}
+	seen := make(map[string]bool)
+	return keepFields(table, func(name, _ []byte) bool {
+		first := !seen[string(name)]
+		seen[string(name)] = true
+		return first
+	})
+}
+
+// mayHaveDuplicates checks a small table for duplicate names without allocating. It
+// returns true for a large one.
+func mayHaveDuplicates(table []byte) bool {
+	names := make([]string, 0, 32)
+	for w := wire.WalkTable(table); w.Next(); {
+		if len(names) == cap(names) || slices.Contains(names, alias(w.Name)) {
+			return true
+		}
+		names = append(names, alias(w.Name))
+	}
+	return false
 }
 
 // setCorrelationID sets the correlation-id property. An ID from another protocol that

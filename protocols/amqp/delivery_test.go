@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"fmt"
 	"net"
+	"strconv"
 	"strings"
 	"testing"
 
@@ -69,7 +70,7 @@ func TestHeaderFrameFits(t *testing.T) {
 	}
 	many := make([]string, 1000)
 	for i := range many {
-		many[i] = "n"
+		many[i] = "n" + strconv.Itoa(i)
 	}
 	for _, tc := range []struct {
 		name     string

@@ -40,6 +40,12 @@ const maxWait = 5 * time.Minute
 
 func (c *conn) handleFetch(req *kmsg.FetchRequest, r *reply) {
 	f := &fetch{conn: c, version: req.Version, correlation: r.correlation}
+	if req.SessionEpoch > 0 { // an incremental request, which omits unchanged partitions
+		resp := req.ResponseKind().(*kmsg.FetchResponse)
+		resp.ErrorCode = kerr.FetchSessionIDNotFound.Code
+		r.send(resp)
+		return
+	}
 	f.read.MinBytes = int(req.MinBytes)
 	f.read.MaxBytes = min(max(int(req.MaxBytes), 0), c.srv.cfg.MaxFetchBytes)
 	f.read.Wait = min(max(time.Duration(req.MaxWaitMillis)*time.Millisecond, 0), maxWait)

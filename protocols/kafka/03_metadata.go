@@ -52,9 +52,9 @@ func (c *conn) handleMetadata(req *kmsg.MetadataRequest, resp *kmsg.MetadataResp
 				p.Partition, p.ErrorCode, p.Leader, p.LeaderEpoch = int32(i), view.partitionCode(), view.leader, view.epoch
 				p.Replicas, p.ISR, p.OfflineReplicas = view.replicas, view.isr, view.offline
 			}
-			if req.IncludeTopicAuthorizedOperations {
-				out.AuthorizedOperations = c.topicOperations(t.Name)
-			}
+		}
+		if req.IncludeTopicAuthorizedOperations && found.hasOperations() {
+			out.AuthorizedOperations = c.topicOperations(*found.name)
 		}
 		resp.Topics = append(resp.Topics, out)
 	}
@@ -70,6 +70,12 @@ type foundTopic struct {
 
 func foundAs(t *kernel.Topic, name string) foundTopic {
 	return foundTopic{name: &name, id: t.ID, topic: t}
+}
+
+// hasOperations reports whether authorized operations apply. As in Kafka they do for a
+// missing topic, which the user may be allowed to create.
+func (f *foundTopic) hasOperations() bool {
+	return f.name != nil && (f.code == 0 || f.code == kerr.UnknownTopicOrPartition.Code)
 }
 
 // metadataTopics looks up the topics of a request, each once.

@@ -32,11 +32,13 @@ func (c *conn) handleDescribeTopicPartitions(req *kmsg.DescribeTopicPartitionsRe
 		}
 		out := kmsg.NewDescribeTopicPartitionsResponseTopic()
 		out.Topic, out.TopicID, out.ErrorCode = found.name, found.id, metadataCode(found.code)
+		if found.hasOperations() {
+			out.AuthorizedOperations = c.topicOperations(*found.name)
+		}
 		if found.topic == nil {
 			resp.Topics = append(resp.Topics, out)
 			continue
 		}
-		out.AuthorizedOperations = c.topicOperations(found.topic.Name)
 		index := int32(0)
 		if *found.name == cursor.Topic {
 			index = cursor.Partition

@@ -56,8 +56,9 @@ const (
 )
 
 // topicOperations returns the operations that the user may perform on a topic, given by
-// its kernel name.
-func (c *conn) topicOperations(name string) (ops int32) {
+// its Kafka name.
+func (c *conn) topicOperations(kafkaName string) (ops int32) {
+	name, _ := topicName(kafkaName)
 	for _, grant := range [...]struct {
 		permission kernel.Action
 		ops        int32
