@@ -35,9 +35,9 @@ type Dead struct {
 	Reason   Reason
 }
 
-// Acquire hands out up to n records to a consumer, the lowest requeued ones
-// first, then the next unread, and appends them to dst. now is in nanoseconds.
-// It hands out less if nothing more is available, at MaxAcquired, or when
+// Acquire delivers up to n records to a consumer and appends them to dst: by priority, and
+// within a level the lowest requeued ones first, then the next unread. now is in
+// nanoseconds. It delivers fewer if nothing more is available, at MaxAcquired, or when
 // ReadAhead is reached (then Urgent is true until the settlement is applied).
 func (w *Window) Acquire(dst []Run, t Taker, n int, now int64) []Run {
 	o := w.o
@@ -58,10 +58,17 @@ func (w *Window) acquire(dst []Run, h *holder, n int, now int64) []Run {
 	if h.Lock > 0 && !h.Auto {
 		deadline = now + h.Lock
 	}
+	if o.ranking() {
+		return dst
+	}
 	asked := n
+	if o.ranked != nil {
+		dst, n = w.acquireRanked(dst, h, n, now, deadline)
+	}
 	for n > 0 && o.returned > 0 {
+		p, i := o.lowestBack()
 		var took bool
-		if dst, took = w.takeBack(dst, h, deadline); took {
+		if dst, took = w.takeBack(dst, h, p, i, deadline); took {
 			n--
 		}
 	}
@@ -94,11 +101,10 @@ func (o *inFlight) lowestBack() (*page, int) {
 	return nil, 0
 }
 
-// takeBack delivers the lowest requeued record, or marks it dead if it is over the
+// takeBack delivers a requeued record, or marks it dead if it is over the
 // limit.
-func (w *Window) takeBack(dst []Run, h *holder, deadline int64) ([]Run, bool) {
+func (w *Window) takeBack(dst []Run, h *holder, p *page, i int, deadline int64) ([]Run, bool) {
 	o := w.o
-	p, i := o.lowestBack()
 	s, offset := &p.slots[i], p.base+int64(i)
 	acquired, failed := s.acquired, s.failed
 	o.removeRequeued(p, i)
@@ -137,6 +143,7 @@ func (w *Window) claim(n int, now int64) (first, last int64, ok bool) {
 		o.resume(to-o.next, now)
 	}
 	first, last = o.next, to-1
+	o.dequeued += to - first
 	o.next = to
 	o.delivered = max(o.delivered, to)
 	if o.readTarget() > o.logged {
@@ -176,7 +183,7 @@ func (w *Window) takeFresh(dst []Run, h *holder, first, last int64, failed uint1
 		w.accept(first, last)
 	} else {
 		for off := first; off <= last; {
-			p := o.dir.tail(off)
+			p := o.dir.ensure(off)
 			to := min(last, p.base+pageMask)
 			p.held |= p.mask(off, to)
 			for ; off <= to; off++ {

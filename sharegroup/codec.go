@@ -31,6 +31,15 @@ func appendFailed(dst []byte, base int64, list []FailedCount) []byte {
 	return dst
 }
 
+// appendMarks encodes the delivery marks of the priority levels.
+func appendMarks(dst []byte, marks []int64) []byte {
+	dst = binary.AppendUvarint(dst, uint64(len(marks)))
+	for _, mark := range marks {
+		dst = binary.AppendUvarint(dst, uint64(mark))
+	}
+	return dst
+}
+
 // reader takes values from the front of b. The first failure sticks.
 type reader struct {
 	b   []byte
@@ -116,6 +125,18 @@ func (r *reader) failed(dst []FailedCount, base int64) []FailedCount {
 		f.Count = uint16(count)
 		dst = append(dst, f)
 		base = f.Offset + 1
+	}
+	return dst
+}
+
+// marks appends the output of appendMarks to dst.
+func (r *reader) marks(dst []int64) []int64 {
+	n := r.uvarint()
+	if n > MaxLevels {
+		r.fail("%d priority levels", n)
+	}
+	for ; n > 0 && r.err == nil; n-- {
+		dst = append(dst, r.offset(0))
 	}
 	return dst
 }

@@ -3,6 +3,7 @@ package sharegroup
 import (
 	"errors"
 	"math"
+	"slices"
 )
 
 // ErrExclusive means that a join conflicts with an exclusive consumer.
@@ -23,6 +24,13 @@ type Options struct {
 	// Pull is a consumer that only calls Acquire (basic.get, ShareFetch): it is never
 	// pushed to and does not count for Exclusive.
 	Pull bool
+	// Priority ranks the consumer for Pump and for Policy.SingleActive; higher is first.
+	Priority int
+	// WasActive means that the consumer received records from the previous leader, so it
+	// is preferred as the single active consumer.
+	WasActive bool
+	// Timeout overrides Policy.ConsumerTimeout unless it is 0. Negative is unlimited.
+	Timeout int64
 }
 
 // consumer is one consumer in a Group.
@@ -32,6 +40,14 @@ type consumer struct {
 	exclusive bool
 	pull      bool
 	stopped   bool
+	priority  int
+	timeout   int64
+
+	// candidate is set if Policy.SingleActive applies to the consumer. One-off pulls,
+	// which have no lock timeout, are exempt.
+	candidate bool
+	wasActive bool
+	joined    uint64 // position in join order
 
 	// Round-robin ring of consumers with credit.
 	prev, next *consumer
@@ -54,13 +70,16 @@ func (g *Group) Join(opt Options) (ConsumerID, error) {
 	}
 	m := &consumer{
 		Taker:     Taker{Consumer: g.lastID, Lock: opt.Lock, Auto: opt.Auto, Pull: opt.Pull},
-		exclusive: opt.Exclusive && !opt.Pull, pull: opt.Pull,
+		exclusive: opt.Exclusive && !opt.Pull, pull: opt.Pull, priority: opt.Priority, timeout: opt.Timeout,
+		candidate: !opt.Pull || opt.Lock > 0, wasActive: opt.WasActive, joined: g.joins,
 	}
+	g.joins++
 	if !m.pull {
 		g.consumers++
 	}
 	g.exclusive = g.exclusive || m.exclusive
 	g.byID[m.Consumer] = m
+	g.elect()
 	return m.Consumer, nil
 }
 
@@ -98,6 +117,7 @@ func (g *Group) Stop(id ConsumerID) error {
 		m.stopped = true
 		g.deactivate(m)
 		g.updateRing(m)
+		g.elect()
 	}
 	return nil
 }
@@ -118,6 +138,7 @@ func (g *Group) Leave(id ConsumerID, counted bool) (n int, err error) {
 	for _, w := range g.windows {
 		n += w.ReleaseAll(id, counted)
 	}
+	g.elect()
 	if len(g.byID) == 0 {
 		g.Exact()
 	}
@@ -132,28 +153,36 @@ func (g *Group) deactivate(m *consumer) {
 	if m.exclusive {
 		g.exclusive = false
 	}
+	if m == g.active {
+		g.active = nil
+	}
 }
 
-// updateRing adds a consumer at the end of the ring, or removes it, according to its
-// credit.
+// updateRing adds a consumer at the end of its priority's ring, or removes it, according
+// to its credit.
 func (g *Group) updateRing(m *consumer) {
-	wanted := m.credit > 0 && !m.stopped && !m.pull
+	wanted := m.credit > 0 && !m.stopped && !m.pull && g.eligible(m)
+	if wanted == (m.next != nil) {
+		return
+	}
+	i := 0
+	for i < len(g.rings) && g.rings[i].priority > m.priority {
+		i++
+	}
 	switch {
-	case wanted && m.next == nil:
-		if g.turn == nil {
-			m.prev, m.next, g.turn = m, m, m
-			return
-		}
-		m.prev, m.next = g.turn.prev, g.turn
+	case wanted && (i == len(g.rings) || g.rings[i].priority != m.priority):
+		m.prev, m.next = m, m
+		g.rings = slices.Insert(g.rings, i, m)
+	case wanted:
+		m.prev, m.next = g.rings[i].prev, g.rings[i]
 		m.prev.next, m.next.prev = m, m
-	case !wanted && m.next != nil:
-		if m.next == m {
-			g.turn = nil
-		} else {
-			m.prev.next, m.next.prev = m.next, m.prev
-			if g.turn == m {
-				g.turn = m.next
-			}
+	case m.next == m:
+		g.rings = slices.Delete(g.rings, i, i+1)
+		m.prev, m.next = nil, nil
+	default:
+		m.prev.next, m.next.prev = m.next, m.prev
+		if g.rings[i] == m {
+			g.rings[i] = m.next
 		}
 		m.prev, m.next = nil, nil
 	}

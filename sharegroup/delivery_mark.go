@@ -66,22 +66,25 @@ func (w *Window) covered() int64 {
 // Pending reports whether Take would return something.
 func (w *Window) Pending() bool {
 	o := w.o
-	return o != nil && (!o.pending.Empty() || o.readTarget() > o.logged || o.lowering())
+	return o != nil && (!o.pending.Empty() || o.readTarget() > o.logged || o.lowering() || o.ranked != nil && o.ranked.raise)
 }
 
 // Urgent reports that deliveries are blocked on the pending settlement, which should be
 // proposed immediately.
-func (w *Window) Urgent() bool { return w.Blocked() && w.o.readTarget() > w.o.logged }
+func (w *Window) Urgent() bool {
+	o := w.o
+	return o != nil && (o.blocked() && o.readTarget() > o.logged || o.levelBlocked() && o.ranked.raise)
+}
 
 // Blocked says that records are withheld until a settlement that covers them by
 // deliveryMark is applied: an empty Acquire does not mean an empty window.
-func (w *Window) Blocked() bool { return w.o != nil && w.o.blocked() }
+func (w *Window) Blocked() bool { return w.o != nil && (w.o.blocked() || w.o.levelBlocked()) }
 
 // Ahead reports that the mark is above the delivered offsets, so a crash would flag
 // undelivered records as redelivered.
 func (w *Window) Ahead() bool {
 	o := w.o
-	return o != nil && o.policy.ReadAhead > 0 && o.logged > o.seen()
+	return o != nil && o.policy.ReadAhead > 0 && (o.logged > o.seen() || o.ranked.ahead())
 }
 
 // Exact lowers the mark to the delivered offsets with the next settlement, and cancels
@@ -93,6 +96,9 @@ func (w *Window) Exact() {
 	}
 	o.pace = pace{}
 	o.waiting, o.wanted, o.lower = noneWaiting, 0, true
+	if o.ranked != nil {
+		o.ranked.cancelWaits()
+	}
 	if o.lowering() {
 		w.markDirty()
 	}
@@ -108,7 +114,7 @@ func (w *Window) Decay(now int64) {
 	}
 	looked, fresh := o.checkedAt, o.fresh
 	o.checkedAt, o.fresh = now, 0
-	if looked == 0 || fresh >= (now-looked)/quickly && fresh > 0 || o.blocked() {
+	if looked == 0 || fresh >= (now-looked)/quickly && fresh > 0 || w.Blocked() {
 		return
 	}
 	w.Exact()
@@ -129,6 +135,11 @@ func (w *Window) want(n int) {
 
 // queue adds one more waiter's demand.
 func (w *Window) queue(n int) {
+	if o := w.o; o.levelBlocked() {
+		o.ranked.pulled = min(o.ranked.pulled+n, o.policy.ReadAhead)
+		w.wantRanked(o.ranked.pulled)
+		return
+	}
 	w.want(n + int(max(0, w.o.wanted-w.o.next)))
 }
 
@@ -152,19 +163,23 @@ func (o *inFlight) readTarget() int64 {
 
 // lowering reports whether the next settlement lowers deliveryMark.
 func (o *inFlight) lowering() bool {
-	return o.lower && !o.blocked() && o.logged > o.seen()
+	return o.lower && !o.blocked() && !o.levelBlocked() && (o.logged > o.seen() || o.ranked.ahead())
 }
 
-// reserve returns the deliveryMark of a settlement that is being taken.
-func (o *inFlight) reserve() (deliveryMark int64, lowered uint64) {
-	if o.lowering() {
+// reserve sets the delivery marks of a settlement that is being taken.
+func (o *inFlight) reserve(s *Settlement) {
+	lowering := o.lowering()
+	if o.ranked != nil {
+		s.LevelMarks = o.ranked.appendMarks(s.LevelMarks, lowering)
+	}
+	if lowering {
 		o.lowered++
 		o.base = o.seen()
 		o.logged, o.wanted = o.base, 0
 	}
 	o.lower = false
 	o.logged = max(o.logged, o.readTarget())
-	return o.logged, o.lowered
+	s.DeliveryMark, s.Lowered = o.logged, o.lowered
 }
 
 // wait notes that the next delivery waits for deliveryMark.
@@ -173,6 +188,11 @@ func (o *inFlight) wait(now int64) {
 		return
 	}
 	o.waiting = o.next
+	o.pause(now)
+}
+
+// pause adapts the margin to a new wait.
+func (o *inFlight) pause(now int64) {
 	if o.paused {
 		return
 	}

@@ -51,7 +51,7 @@ func (w *Window) Purge() (n int64, ticket uint64) {
 }
 
 // PurgeBelow archives the available records below an offset and returns how
-// many. Unlike those of Bury they are never listed as dead, whatever the policy,
+// many. Unlike those of EvictOldest they are never listed as dead, whatever the policy,
 // and the unread ones are one range, however many they are. Held records stay
 // with their holders.
 func (w *Window) PurgeBelow(below int64) (n int64) {
@@ -59,7 +59,7 @@ func (w *Window) PurgeBelow(below int64) (n int64) {
 	if o == nil {
 		return 0
 	}
-	n = w.purgeBack(below)
+	n = w.purgeBack(below) + o.removeRanked(below, MaxOffset, w.archiveRange)
 	if below = min(below, o.end); o.next < below {
 		unread := o.unread()
 		w.archive(o.next, below-1) // including settled offsets and holes
@@ -116,14 +116,30 @@ func (w *Window) SeekTo(offset int64) (Settlement, error) {
 	o.ticket++
 	return Settlement{
 		Term: o.term, Epoch: w.epoch + 1, Seq: o.ticket,
-		DeliveryMark: max(o.delivered, w.deliveryMark), Lowered: o.lowered,
+		DeliveryMark: max(o.delivered, o.ranked.seen(), w.deliveryMark), Lowered: o.lowered,
 		Seek: true, SeekTo: min(max(offset, 0), o.end),
 	}, nil
 }
 
-// dropTracked forgets the slots of first..last.
+// archiveRange is archive for a range that may be separated from the previous one only
+// by settled records. Joining them keeps the purge of a partly consumed priority queue
+// small.
+func (w *Window) archiveRange(first, last int64) {
+	if list := w.o.pending.Archived; len(list) > 0 && w.o.ranked != nil {
+		from := list[len(list)-1].Last + 1
+		if sp, ok := w.settled.from(from); ok && sp.First <= from && sp.Last == first-1 {
+			first = from
+		}
+	}
+	w.archive(first, last)
+}
+
+// dropTracked forgets the slots and priorities of first..last.
 func (w *Window) dropTracked(first, last int64, refund bool) {
 	o := w.o
+	if o.rankedCount() > 0 {
+		o.ranked.remove(first, last)
+	}
 	for off := first; off <= last; {
 		p := o.dir.from(off)
 		if p == nil || p.base > last {
@@ -159,12 +175,10 @@ func (w *Window) EvictOldest(below, most int64, why Reason) (n int64) {
 		if p == nil || p.base+int64(i) >= below {
 			break
 		}
-		s := p.slots[i]
-		o.removeRequeued(p, i)
-		o.drain(p)
-		w.evict(Dead{p.base + int64(i), s.acquired, s.failed, why}, 1)
+		w.evictRequeued(p, i, why)
 		n++
 	}
+	n += o.removeRanked(below, most-n, func(first, last int64) { w.evictUnread(first, last, why) })
 	for below = min(below, o.end); n < most && o.next < below; {
 		to := min(o.next+most-n, o.gap, below)
 		w.evictUnread(o.next, to-1, why)
@@ -179,12 +193,19 @@ func (w *Window) EvictOldest(below, most int64, why Reason) (n int64) {
 	return n
 }
 
-// removeRequeued takes a record out of the requeued set. Its page must be on top of the
-// heap.
+func (w *Window) evictRequeued(p *page, i int, why Reason) {
+	d := Dead{p.base + int64(i), p.slots[i].acquired, p.slots[i].failed, why}
+	w.o.removeRequeued(p, i)
+	w.o.drain(p)
+	w.evict(d, 1)
+}
+
+// removeRequeued takes a record out of the requeued set. A page that is not on top of the
+// heap is removed from it lazily.
 func (o *inFlight) removeRequeued(p *page, i int) {
 	p.back &^= 1 << i
 	o.returned--
-	if p.back == 0 {
+	if p.back == 0 && o.backs[0].key == p.base {
 		o.backs.pop()
 		p.queued = false
 	}
@@ -193,6 +214,7 @@ func (o *inFlight) removeRequeued(p *page, i int) {
 // evictUnread evicts unread records. Failure counts from earlier terms appear only in
 // the dead list.
 func (w *Window) evictUnread(first, last int64, why Reason) {
+	w.o.dequeued += last - first + 1
 	if !w.o.policy.DeadLetter {
 		w.evict(Dead{Offset: first, Reason: why}, last-first+1)
 		return
@@ -208,26 +230,37 @@ func (w *Window) evict(d Dead, n int64) {
 	if w.o.policy.DeadLetter {
 		w.markDead(d)
 	} else {
-		w.archive(d.Offset, d.Offset+n-1)
+		w.archiveRange(d.Offset, d.Offset+n-1)
 	}
 }
 
-// Unread returns the lowest offset that has never been available to a consumer
-// under this leader, 0 if the window does not lead.
+// Unread returns the lowest offset that this leader has not delivered, or 0 if the window
+// does not lead.
 func (w *Window) Unread() int64 {
 	if w.o == nil {
 		return 0
 	}
+	if w.o.rankedCount() > 0 {
+		sp, _ := w.o.ranked.front()
+		return sp.First
+	}
 	return w.o.next
 }
 
-// Available yields the ranges of the available records in order. The window
-// must not change meanwhile.
+// Available yields the ranges of the available records, first the requeued and then the
+// unread ones, each in offset order. The window must not change meanwhile.
 func (w *Window) Available() iter.Seq[Span] {
 	return func(yield func(Span) bool) {
 		o := w.o
 		if o == nil || !o.eachBack(yield) {
 			return
+		}
+		if o.ranked != nil {
+			for sp := range o.ranked.spans() {
+				if !yield(sp) {
+					return
+				}
+			}
 		}
 		for off := o.next; off < o.end; {
 			to := o.end
@@ -267,17 +300,4 @@ func (o *inFlight) eachBack(yield func(Span) bool) bool {
 		}
 	}
 	return true
-}
-
-// Demand returns the total credit of the active consumers.
-func (g *Group) Demand() (n int64) {
-	if g.turn == nil {
-		return 0
-	}
-	for m := g.turn; ; {
-		n = min(n+int64(m.credit), MaxOffset)
-		if m = m.next; m == g.turn {
-			return n
-		}
-	}
 }

@@ -3,6 +3,7 @@ package sharegroup
 import (
 	"cmp"
 	"iter"
+	"maps"
 	"math"
 	"slices"
 )
@@ -17,7 +18,13 @@ type Group struct {
 	lastID    ConsumerID
 	consumers int  // consumers pushed to
 	exclusive bool // one of them is exclusive
-	turn      *consumer
+	joins     uint64
+	// rings holds one round-robin ring of consumers with credit per consumer priority,
+	// highest first. Each entry is the consumer whose turn it is.
+	rings []*consumer
+
+	active   *consumer // see Policy.SingleActive
+	draining bool      // active was preempted and gets no more records
 
 	ready    []*Window // may have something available, first in line first
 	dirties  []*Window // may have something to log or dead-letter
@@ -79,9 +86,16 @@ func (g *Group) Windows() iter.Seq[*Window] { return slices.Values(g.windows) }
 
 // SetPolicy replaces the policy of all windows.
 func (g *Group) SetPolicy(p Policy) {
+	changed := p.SingleActive != g.policy.SingleActive
 	g.policy = p
 	for _, w := range g.windows {
 		w.SetPolicy(p)
+	}
+	g.elect()
+	if changed {
+		for _, id := range slices.Sorted(maps.Keys(g.byID)) {
+			g.updateRing(g.byID[id])
+		}
 	}
 }
 

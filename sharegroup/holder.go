@@ -141,29 +141,30 @@ func (w *Window) Pass(from, to ConsumerID, offset int64) bool {
 
 // Reacquire gives a specific record to a consumer that held it before, regardless of
 // credit and without a lock timeout, unless another holds it. Unread records before it
-// become requeued, since they must have been delivered earlier.
+// become requeued, since they must have been delivered earlier, unless they are ranked.
+// The caller should rank the records up to offset first; any left get level 0.
 func (w *Window) Reacquire(id ConsumerID, offset int64) bool {
 	o := w.o
 	if o == nil || offset < w.ackFloor || offset >= o.end || w.Settled(offset) {
 		return false
 	}
+	for o.ranking() && o.next <= offset {
+		w.Rank(0)
+	}
 	if offset >= o.next {
 		w.passOver(offset)
+	} else if o.ranked != nil {
+		w.requeueUnread(offset)
 	}
 	p := o.dir.find(offset)
 	if p == nil {
-		return false // on its way, or a hole
+		return false // settling, or a hole
 	}
 	i := int(offset & pageMask)
 	if p.back&(1<<i) == 0 {
 		return false
 	}
-	p.back &^= 1 << i
-	o.returned--
-	if p.back == 0 && p.queued {
-		p.queued = false
-		o.backs.filter(func(m mark) bool { return m.key != p.base })
-	}
+	o.removeRequeued(p, i)
 	o.acquisition++
 	s := &p.slots[i]
 	*s = slot{id, bump(s.acquired), s.failed, o.acquisition, 0}
@@ -182,15 +183,10 @@ func (w *Window) passOver(offset int64) {
 	for o.next <= offset {
 		to := min(offset+1, o.gap, o.end)
 		for off := o.next; off < to; off++ {
-			p := o.dir.tail(off)
+			p := o.dir.ensure(off)
 			failed := w.failed[off]
 			p.slots[off&pageMask] = slot{acquired: bump(failed), failed: failed}
-			p.back |= 1 << (off & pageMask)
-			o.returned++
-			if !p.queued {
-				p.queued = true
-				o.backs.push(mark{key: p.base})
-			}
+			o.addRequeued(p, int(off&pageMask))
 		}
 		o.next = to
 		o.delivered = max(o.delivered, to)

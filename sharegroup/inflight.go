@@ -4,8 +4,9 @@ import (
 	"math"
 )
 
-// inFlight is the leader-only delivery state. An unsettled record below next without a
-// slot is settling: its settlement is pending or proposed, or it awaits its dead letter.
+// inFlight is the leader-only delivery state. An unsettled record below next that has no
+// slot and is not in the priority index is settling: its settlement is pending or
+// proposed, or it awaits its dead letter.
 type inFlight struct {
 	term   uint64
 	policy Policy
@@ -17,6 +18,10 @@ type inFlight struct {
 
 	closing spanSet // holes at or above next, archived when next steps over them
 
+	prioritized int64       // records below it may have a level above 0
+	ranked      *priorities // nil until a record is ranked
+	dequeued    int64       // unread records delivered or evicted, for Policy.Weighted
+
 	dir      pageDir
 	backs    markHeap // pages with requeued records, lowest first
 	acquired int      // held records
@@ -24,7 +29,8 @@ type inFlight struct {
 
 	acquisition uint64
 	holders     map[ConsumerID]*holder
-	last        *holder // the one used last
+	last        *holder  // the one used last
+	samples     []sample // see Group.Overdue
 	locks       markHeap
 	timed       int // held records with a deadline
 
@@ -54,6 +60,9 @@ func (w *Window) open() {
 	o.end = max(o.end, w.ackFloor)
 	o.ahead = w.settled.count
 	o.reserved(w)
+	if n := len(w.levelMarks); n > 0 {
+		w.addLevels(n)
+	}
 	w.newPending()
 	w.advance()
 	w.wake()
@@ -63,8 +72,8 @@ func (w *Window) open() {
 func (w *Window) restart() {
 	old := w.o
 	w.o = &inFlight{
-		term: old.term, policy: old.policy, end: old.end,
-		again:       max(old.again, old.delivered, w.deliveryMark),
+		term: old.term, policy: old.policy, end: old.end, prioritized: old.prioritized,
+		again:       max(old.again, old.delivered, old.ranked.seen(), w.deliveryMark),
 		acquisition: old.acquisition, ticket: old.ticket,
 		reservation: reservation{delivered: old.delivered, pace: old.pace},
 	}
@@ -177,7 +186,7 @@ func (w *Window) Ready() int64 {
 	if w.o == nil {
 		return 0
 	}
-	return int64(w.o.returned) + w.o.unread()
+	return int64(w.o.returned) + w.o.rankedCount() + w.o.unread()
 }
 
 func (o *inFlight) unread() int64 {
@@ -200,15 +209,18 @@ func (w *Window) Settling() int64 {
 		return 0
 	}
 	settledBelow := w.settled.count - o.ahead
-	return o.next - w.ackFloor - settledBelow - int64(o.acquired+o.returned)
+	return o.next - w.ackFloor - settledBelow - int64(o.acquired+o.returned) - o.rankedCount()
 }
 
-// HasAvailable reports whether Acquire would return a record, given MaxAcquired and
-// ReadAhead.
+// HasAvailable reports whether Acquire would return a record, given MaxAcquired,
+// ReadAhead and the progress of ranking.
 func (w *Window) HasAvailable() bool {
 	o := w.o
-	if o == nil || o.policy.MaxAcquired > 0 && o.acquired >= o.policy.MaxAcquired {
+	if o == nil || o.policy.MaxAcquired > 0 && o.acquired >= o.policy.MaxAcquired || o.ranking() {
 		return false
+	}
+	if o.rankedCount() > 0 {
+		return !o.ranked.blocked
 	}
 	return o.returned > 0 || o.next < o.end && !o.blocked()
 }
@@ -219,10 +231,11 @@ func (w *Window) Peek() (offset int64, ok bool) {
 	if o == nil {
 		return 0, false
 	}
+	offset = w.Unread()
 	if p, i := o.lowestBack(); p != nil {
-		return p.base + int64(i), true
+		offset = min(offset, p.base+int64(i))
 	}
-	return o.next, o.next < o.end
+	return offset, offset < o.end
 }
 
 // Held returns how many records a consumer holds.

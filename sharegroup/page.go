@@ -2,6 +2,7 @@ package sharegroup
 
 import (
 	"math/bits"
+	"slices"
 	"sync"
 )
 
@@ -25,9 +26,10 @@ type slot struct {
 // so the garbage collector passes them by.
 type page struct {
 	base   int64
-	held   uint32 // acquired by a consumer
-	back   uint32 // requeued, available again
-	queued bool   // base is in overlay.backs
+	held   uint32          // acquired by a consumer
+	back   uint32          // requeued, available again
+	queued bool            // base is in inFlight.backs
+	levels [pageSize]uint8 // priority levels
 	slots  [pageSize]slot
 }
 
@@ -102,19 +104,20 @@ func (d *pageDir) from(offset int64) *page {
 	return nil
 }
 
-// tail returns the page of an offset at or behind the last page.
-func (d *pageDir) tail(offset int64) *page {
+// ensure returns the page of an offset, adding it if needed.
+func (d *pageDir) ensure(offset int64) *page {
 	if p := d.find(offset); p != nil {
 		return p
 	}
 	p := pages.Get().(*page)
 	p.base, p.held, p.back, p.queued = offset&^pageMask, 0, 0, false
+	clear(p.levels[:])
 	if len(d.buf) == cap(d.buf) && d.head > len(d.buf)/2 {
 		n := copy(d.buf, d.live())
 		clear(d.buf[n:])
 		d.buf, d.head = d.buf[:n], 0
 	}
-	d.buf = append(d.buf, pageRef{p.base, p})
+	d.buf = slices.Insert(d.buf, d.head+d.search(p.base), pageRef{p.base, p})
 	d.hot = p
 	return p
 }

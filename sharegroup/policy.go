@@ -21,6 +21,28 @@ type Policy struct {
 	// does not cover; at a low rate just that is marked redelivered, and under load
 	// up to n records more, which are reserved ahead.
 	ReadAhead int
+
+	// Levels is the number of priority levels, up to MaxLevels. Below 2, records have no
+	// priorities. A higher level is delivered first, and a requeued record returns to its
+	// level. See Window.Prioritize.
+	Levels int
+	// Weighted delivers requeued records first and gives every third turn to level 0,
+	// like RabbitMQ's quorum queues.
+	Weighted bool
+
+	// SingleActive delivers to one consumer at a time. When it stops or leaves, the
+	// consumer with the highest priority that joined first takes over.
+	SingleActive bool
+	// Preempt lets a consumer with a higher priority replace the active one, after that
+	// one has settled its records.
+	Preempt bool
+	// DeferElection leaves the group without an active consumer for now, so that the
+	// previous one can rejoin after a failover.
+	DeferElection bool
+
+	// ConsumerTimeout is how long a consumer may hold a record, in nanoseconds; 0 is
+	// unlimited. See Group.Overdue.
+	ConsumerTimeout int64
 }
 
 // Limit bounds how often a record is tried.

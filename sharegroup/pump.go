@@ -12,17 +12,18 @@ type Assignment struct {
 const quantum = 64
 
 // Pump hands out up to budget records to consumers with credit, one record per turn,
-// and takes them off the credit. The result is grouped by consumer, in the order of
+// and takes them off the credit. A consumer gets records only while none with a higher
+// priority has credit. The result is grouped by consumer, in the order of
 // first turns; it and all in it is reused by the next Pump or Acquire. more says
 // that the budget ended the step: pump again, after others have had their turn.
 func (g *Group) Pump(now int64, budget int) (outs []Assignment, more bool) {
 	g.begin()
-	for budget > 0 && g.turn != nil && len(g.ready) > 0 {
+	for budget > 0 && len(g.rings) > 0 && len(g.ready) > 0 {
 		w := g.ready[0]
 		w.o.acquisition++
 		left := min(budget, quantum)
 		budget -= left
-		for left > 0 && g.turn != nil && w.HasAvailable() {
+		for left > 0 && len(g.rings) > 0 && w.HasAvailable() {
 			n := g.serve(w, left, now)
 			if n == 0 {
 				break
@@ -33,32 +34,45 @@ func (g *Group) Pump(now int64, budget int) (outs []Assignment, more bool) {
 		g.demand(w)
 		g.rotate(w)
 	}
-	return g.outs, g.turn != nil && len(g.ready) > 0
+	return g.outs, len(g.rings) > 0 && len(g.ready) > 0
 }
 
 // demand reports the consumers' total credit to a window if that exceeds its
 // reservation.
 func (g *Group) demand(w *Window) {
-	if g.policy.ReadAhead == 0 || g.turn == nil {
+	if g.policy.ReadAhead == 0 || len(g.rings) == 0 {
 		return
 	}
-	most := int(min(w.o.unread(), int64(g.policy.ReadAhead)))
-	if w.o.logged >= w.o.next+int64(most) {
+	if w.o.rankedCount() > 0 {
+		if w.o.ranked.blocked {
+			w.wantRanked(int(g.credit(int64(g.policy.ReadAhead))))
+		}
 		return
 	}
-	n := 0
-	for m := g.turn; n < most; {
-		n += min(m.credit, most-n)
-		if m = m.next; m == g.turn {
-			break
+	if most := min(w.o.unread(), int64(g.policy.ReadAhead)); w.o.logged < w.o.next+most && !w.o.ranking() {
+		w.want(int(g.credit(most)))
+	}
+}
+
+// Demand returns the total credit of the consumers that can receive records.
+func (g *Group) Demand() int64 { return g.credit(MaxOffset) }
+
+// credit is Demand, but stops counting at most.
+func (g *Group) credit(most int64) (n int64) {
+	for _, first := range g.rings {
+		for m := first; n < most; {
+			n += min(int64(m.credit), most-n)
+			if m = m.next; m == first {
+				break
+			}
 		}
 	}
-	w.want(n)
+	return n
 }
 
 // serve gives the next consumer one record, or all it can take if it is the only one.
 func (g *Group) serve(w *Window, most int, now int64) int {
-	m := g.turn
+	m := g.rings[0]
 	n := 1
 	if m.next == m {
 		n = min(most, m.credit)
@@ -69,7 +83,7 @@ func (g *Group) serve(w *Window, most int, now int64) int {
 	if m.credit -= n; m.credit == 0 {
 		g.updateRing(m)
 	} else {
-		g.turn = m.next
+		g.rings[0] = m.next
 	}
 	return n
 }
@@ -112,6 +126,7 @@ func (g *Group) begin() {
 	}
 	g.outs = g.outs[:0]
 	g.stamp++
+	g.finishDraining()
 }
 
 // extend adds a delivery, reusing the memory of an earlier one.
@@ -148,7 +163,7 @@ func (g *Group) Acquire(id ConsumerID, n int, now int64) ([]Run, error) {
 	if m == nil {
 		return nil, ErrNoConsumer
 	}
-	if m.stopped {
+	if m.stopped || !g.eligible(m) {
 		return nil, nil
 	}
 	if len(g.ready) == 0 {
@@ -186,7 +201,7 @@ func (g *Group) AcquireFrom(id ConsumerID, partition int32, n int, now int64) ([
 		return nil, ErrNoConsumer
 	case w == nil:
 		return nil, ErrNotLeader
-	case m.stopped:
+	case m.stopped || !g.eligible(m):
 		return nil, nil
 	case !w.HasAvailable():
 		if w.Blocked() {

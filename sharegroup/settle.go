@@ -9,7 +9,7 @@ import (
 // reports INVALID_RECORD_STATE; AMQP and MQTT ignore it.
 var ErrStale = errors.New("sharegroup: record not held by this consumer")
 
-// ErrNotLeader says that the window has no overlay.
+// ErrNotLeader says that the window is not led by this replica.
 var ErrNotLeader = errors.New("sharegroup: window does not lead")
 
 // Outcome is an acknowledgement type.
@@ -235,11 +235,27 @@ func (w *Window) requeue(p *page, i int, counted bool) {
 		w.markDead(Dead{offset, s.acquired, s.failed, OverLimit})
 		return
 	}
+	o.addRequeued(p, i)
+}
+
+// addRequeued adds a record with a slot to the requeued set.
+func (o *inFlight) addRequeued(p *page, i int) {
 	p.back |= 1 << i
 	o.returned++
 	if !p.queued {
 		p.queued = true
 		o.backs.push(mark{key: p.base})
+	}
+	if p.levels[i] > 0 {
+		o.requeueRanked(p.base+int64(i), p.levels[i])
+	}
+	if stale(len(o.backs), len(o.dir.live())) { // priorities leave entries of freed pages
+		o.backs = o.backs[:0]
+		for _, r := range o.dir.live() {
+			if r.p.queued = r.p.back != 0; r.p.queued {
+				o.backs.push(mark{key: r.base})
+			}
+		}
 	}
 }
 

@@ -15,6 +15,7 @@ type Settlement struct {
 	Seq          uint64        // ticket that Settle, Purge and the others gave for it
 	DeliveryMark int64         // offsets below may have been delivered
 	Lowered      uint64        // number of times DeliveryMark was lowered, this one included; the first thing to compare
+	LevelMarks   []int64       // DeliveryMark of each priority level; empty if nothing was ranked
 	Accepted     []Span        // sorted, disjoint
 	Archived     []Span        // sorted, disjoint; may overlap Accepted
 	Failed       []FailedCount // sorted by offset
@@ -35,7 +36,7 @@ func (s *Settlement) Empty() bool {
 
 // reset empties s and keeps its memory.
 func (s *Settlement) reset() {
-	*s = Settlement{Accepted: s.Accepted[:0], Archived: s.Archived[:0], Failed: s.Failed[:0]}
+	*s = Settlement{LevelMarks: s.LevelMarks[:0], Accepted: s.Accepted[:0], Archived: s.Archived[:0], Failed: s.Failed[:0]}
 }
 
 // normalize brings lists gathered in arrival order into the order of offsets.
@@ -59,7 +60,7 @@ func normalizeFailed(list []FailedCount) []FailedCount {
 	return slices.CompactFunc(list, func(a, b FailedCount) bool { return a.Offset == b.Offset })
 }
 
-const settlementVersion = 2
+const settlementVersion = 3
 
 // ErrFormat wraps every error of decoding a settlement or a snapshot.
 var ErrFormat = errors.New("sharegroup: bad format")
@@ -79,7 +80,7 @@ func (s *Settlement) AppendTo(dst []byte) []byte {
 	dst = append(dst, 0)
 	dst = appendSpans(dst, 0, len(s.Accepted), s.Accepted)
 	dst = appendSpans(dst, 0, len(s.Archived), s.Archived)
-	return appendFailed(dst, 0, s.Failed)
+	return appendMarks(appendFailed(dst, 0, s.Failed), s.LevelMarks)
 }
 
 // DecodeSettlement reads one settlement from the front of b into s, whose slices
@@ -104,6 +105,7 @@ func DecodeSettlement(b []byte, s *Settlement) (rest []byte, err error) {
 		s.Accepted = r.spans(s.Accepted, 0)
 		s.Archived = r.spans(s.Archived, 0)
 		s.Failed = r.failed(s.Failed, 0)
+		s.LevelMarks = r.marks(s.LevelMarks)
 	default:
 		r.fail("settlement kind %d", kind)
 	}
@@ -140,7 +142,7 @@ func (w *Window) Take(s *Settlement) bool {
 	if !w.Pending() {
 		return false
 	}
-	o.pending.DeliveryMark, o.pending.Lowered = o.reserve()
+	o.reserve(&o.pending)
 	o.pending.normalize()
 	*s, o.pending = o.pending, *s
 	w.newPending()
@@ -171,6 +173,11 @@ func (w *Window) Archive(first, last int64) (ticket uint64) {
 		return 0
 	}
 	for off := max(first, w.ackFloor); off <= min(last, o.next-1); off++ {
+		if o.rankedCount() > 0 {
+			if _, unread := o.ranked.levelOf(off); unread {
+				continue
+			}
+		}
 		if p := o.dir.find(off); p == nil || (p.held|p.back)&(1<<(off&pageMask)) == 0 {
 			w.archive(off, off)
 		}

@@ -5,13 +5,14 @@ import (
 	"fmt"
 )
 
-const snapshotVersion = 2
+const snapshotVersion = 3
 
 // AppendTo appends a snapshot of the durable layer. Windows that have applied
 // the same settlements give the same bytes.
 //
 // The format is a version byte, then varints: floor, deliveryMark, how often
-// that was lowered, term, epoch, the settled spans and the failed counts as distances.
+// that was lowered, term, epoch, the settled spans and the failed counts as distances,
+// and the level marks.
 func (w *Window) AppendTo(dst []byte) []byte {
 	dst = append(dst, snapshotVersion)
 	dst = binary.AppendUvarint(dst, uint64(w.ackFloor))
@@ -20,7 +21,7 @@ func (w *Window) AppendTo(dst []byte) []byte {
 	dst = binary.AppendUvarint(dst, w.term)
 	dst = binary.AppendUvarint(dst, uint64(w.epoch))
 	dst = appendSpans(dst, w.ackFloor, w.settled.spans, w.settled.blocks...)
-	return appendFailed(dst, w.ackFloor, w.failedCounts())
+	return appendMarks(appendFailed(dst, w.ackFloor, w.failedCounts()), w.levelMarks)
 }
 
 // Decode reads one snapshot from the front of b and returns the rest of b. The
@@ -53,6 +54,7 @@ func Decode(b []byte) (w *Window, rest []byte, err error) {
 		}
 		w.setFailed(f.Offset, f.Count)
 	}
+	w.levelMarks = r.marks(nil)
 	if r.err != nil {
 		return nil, nil, r.err
 	}

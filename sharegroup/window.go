@@ -5,16 +5,17 @@ import (
 )
 
 // Window is the state of one group on one partition: a durable layer that is
-// equal on every replica, and on the leader an overlay. It is not safe for
+// equal on every replica, and on the leader the in-flight state. It is not safe for
 // concurrent use.
 type Window struct {
 	ackFloor     int64   // every offset below is settled
 	settled      spanSet // above floor, never touching it
 	failed       map[int64]uint16
 	deliveryMark int64
-	lowered      uint64 // times deliveryMark was lowered
-	term         uint64 // highest term applied
-	epoch        uint32 // number of seeks applied
+	levelMarks   []int64 // delivery mark of each priority level
+	lowered      uint64  // times deliveryMark was lowered
+	term         uint64  // highest term applied
+	epoch        uint32  // number of seeks applied
 
 	partition int32
 	runnable  bool      // listed by the host as available
@@ -31,7 +32,7 @@ type host interface {
 	refund(member ConsumerID, records int) // deliveries were holes
 }
 
-// New returns a window without overlay whose first record is start.
+// New returns a window that does not lead and whose first record is start.
 func New(start int64) *Window { return &Window{ackFloor: start, deliveryMark: start} }
 
 // Apply changes the durable layer by one logged settlement, and the in-flight state with
@@ -65,6 +66,9 @@ func (w *Window) Apply(s *Settlement) bool {
 		if o.blocked() && w.covered() > o.next {
 			o.waiting = noneWaiting
 		}
+		if o.ranked != nil {
+			o.ranked.blocked = false // the next delivery checks its level's mark again
+		}
 		w.wake()
 	}
 	return true
@@ -76,8 +80,15 @@ func (w *Window) mark(s *Settlement) {
 	switch {
 	case s.Lowered > w.lowered:
 		w.lowered, w.deliveryMark = s.Lowered, s.DeliveryMark
+		w.levelMarks = append(w.levelMarks[:0], s.LevelMarks...)
 	case s.Lowered == w.lowered:
 		w.deliveryMark = max(w.deliveryMark, s.DeliveryMark)
+		for level, mark := range s.LevelMarks {
+			if level == len(w.levelMarks) {
+				w.levelMarks = append(w.levelMarks, 0)
+			}
+			w.levelMarks[level] = max(w.levelMarks[level], mark)
+		}
 	}
 }
 
@@ -86,7 +97,12 @@ func (w *Window) applySeek(s *Settlement) bool {
 		return false
 	}
 	w.term, w.epoch = s.Term, s.Epoch
+	var ranked int64 // the level marks are folded into the delivery mark
+	for _, mark := range w.levelMarks {
+		ranked = max(ranked, mark)
+	}
 	w.mark(s)
+	w.deliveryMark, w.levelMarks = max(w.deliveryMark, ranked), nil
 	w.ackFloor = s.SeekTo
 	w.settled = spanSet{}
 	w.failed = nil

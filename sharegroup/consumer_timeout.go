@@ -1,0 +1,66 @@
+package sharegroup
+
+import (
+	"math"
+	"slices"
+	"sort"
+)
+
+// Deliveries carry no timestamp. Instead Overdue samples each window's acquisition number,
+// which dates every delivery to the first call after it.
+
+// sample records that all acquisitions up to a number had happened at a time.
+type sample struct {
+	at          int64
+	acquisition uint64
+}
+
+// Timeout returns how long a consumer may hold a record, in nanoseconds, or 0 if it has
+// no timeout.
+func (g *Group) Timeout(id ConsumerID) int64 {
+	switch m := g.byID[id]; {
+	case m == nil || m.Lock > 0 || m.timeout < 0:
+		return 0
+	case m.timeout > 0:
+		return m.timeout
+	}
+	return g.policy.ConsumerTimeout
+}
+
+// Overdue returns the consumers, sorted, that have held a record for longer than their
+// timeout. Call it periodically: a consumer is reported late by up to two periods, and
+// never early. Its cost is linear in the records held.
+func (g *Group) Overdue(now int64) (overdue []ConsumerID) {
+	for _, w := range g.windows {
+		o := w.o
+		if n := len(o.samples); n == 0 || o.samples[n-1].acquisition < o.acquisition {
+			o.samples = append(o.samples, sample{now, o.acquisition})
+		}
+		needed := len(o.samples)
+		for id, h := range o.holders {
+			timeout := g.Timeout(id)
+			if timeout == 0 || h.held == 0 {
+				continue
+			}
+			oldest := o.oldestAcquisition(h)
+			i := sort.Search(len(o.samples), func(i int) bool { return o.samples[i].acquisition >= oldest })
+			if needed = min(needed, i); now-o.samples[i].at >= timeout {
+				overdue = append(overdue, id)
+			}
+		}
+		o.samples = o.samples[needed:]
+	}
+	slices.Sort(overdue)
+	return slices.Compact(overdue)
+}
+
+// oldestAcquisition returns the lowest acquisition number among a consumer's records.
+func (o *inFlight) oldestAcquisition(h *holder) uint64 {
+	oldest := uint64(math.MaxUint64)
+	for _, offset := range h.log {
+		if p, i, ok := o.heldBy(h, offset); ok {
+			oldest = min(oldest, p.slots[i].acquisition)
+		}
+	}
+	return oldest
+}

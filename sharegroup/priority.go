@@ -1,0 +1,391 @@
+package sharegroup
+
+import "slices"
+
+// MaxLevels is the largest number of priority levels.
+const MaxLevels = 256
+
+// highPerNormal is how many high-priority records Policy.Weighted delivers for each
+// normal one.
+const highPerNormal = 2
+
+// priorities is the leader's state for a window with prioritised records. Ranking moves
+// next past an unread record and files it in the index, from which it is delivered out of
+// offset order. Unread records at or above next that need no ranking have level 0 and
+// follow the ranked ones, so a backlog without priorities is never indexed.
+type priorities struct {
+	levelIndex
+	requeued markHeap // requeued records above level 0, keyed by negated level
+
+	marks   []levelMark
+	blocked bool // the next delivery waits for a level mark
+	raise   bool // a level mark must be raised by the next settlement
+	pulled  int  // records that blocked pulls wait for
+}
+
+// levelMark is the reservation of one level. Each level is first delivered in offset
+// order, so a delivery mark per level keeps the redelivered flag exact.
+type levelMark struct {
+	again     int64 // an earlier leader may have delivered the level's records below it
+	delivered int64 // end of the delivered offsets
+	wanted    int64 // mark that deliveries need
+	logged    int64 // mark of the settlements taken so far
+	base      int64 // value of the last lowering
+	reach     int64 // offsets that were last reserved ahead
+}
+
+func (m *levelMark) seen() int64 { return max(m.again, m.delivered) }
+
+// Prioritize declares that records below end may have a level above 0. If the policy has
+// levels, nothing is delivered until the caller has passed them to Rank. Call it before
+// the Extend that adds them, and after every Lead.
+func (w *Window) Prioritize(end int64) {
+	if o := w.o; o != nil {
+		o.prioritized = max(o.prioritized, end)
+	}
+}
+
+// Unranked returns the offset of the record that Rank expects next, and false if every
+// record is ranked. If there is no record at that offset, call Hole instead.
+func (w *Window) Unranked() (offset int64, ok bool) {
+	if w.o == nil || !w.o.ranking() {
+		return 0, false
+	}
+	return w.o.next, true
+}
+
+func (o *inFlight) ranking() bool {
+	return o.next < o.prioritized && o.next < o.end && o.policy.Levels > 1
+}
+
+// Rank gives the record at Unranked its level, clamped to the policy's levels.
+func (w *Window) Rank(level int) {
+	o := w.o
+	if o == nil || !o.ranking() {
+		return
+	}
+	levels := min(o.policy.Levels, MaxLevels)
+	w.addLevels(levels)
+	o.ranked.add(o.next, min(max(level, 0), levels-1))
+	if o.next++; o.next == o.gap {
+		w.advance()
+	}
+	w.wake()
+}
+
+// addLevels makes sure that n levels exist. A level without a replicated mark inherits
+// the window's delivery mark.
+func (w *Window) addLevels(n int) {
+	o := w.o
+	if o.ranked == nil {
+		o.ranked = new(priorities)
+	}
+	x := o.ranked
+	for level := len(x.marks); level < n; level++ {
+		m := levelMark{again: o.again, delivered: o.delivered}
+		if level < len(w.levelMarks) {
+			mark := w.levelMarks[level]
+			m = levelMark{again: mark, logged: mark, base: mark}
+		}
+		x.marks, x.levels = append(x.marks, m), append(x.levels, levelQueue{})
+	}
+}
+
+// rankedCount returns the number of unread records below next.
+func (o *inFlight) rankedCount() int64 {
+	if o.ranked == nil {
+		return 0
+	}
+	return o.ranked.count
+}
+
+// A choice is the record that priorities select for the next delivery.
+type choice struct {
+	offset   int64
+	level    int // of an unread record
+	requeued bool
+}
+
+// choose returns the next record to deliver, and false if offset order applies to all
+// available records.
+func (o *inFlight) choose() (c choice, ok bool) {
+	x := o.ranked
+	if x == nil {
+		return c, false
+	}
+	for len(x.requeued) > 0 && !o.isRequeued(x.requeued[0]) {
+		x.requeued.pop()
+	}
+	level := x.highest()
+	switch {
+	case len(x.requeued) > 0 && int(-x.requeued[0].key) >= level:
+		return choice{offset: x.requeued[0].offset, requeued: true}, true
+	case level < 0:
+		return c, false
+	case o.returned > 0 && (level == 0 || o.policy.Weighted):
+		p, i := o.lowestBack()
+		return choice{offset: p.base + int64(i), requeued: true}, true
+	case o.policy.Weighted && o.dequeued%(highPerNormal+1) == highPerNormal && x.levels[0].count > 0 && x.first(0) < x.first(level):
+		level = 0
+	}
+	return choice{offset: x.first(level), level: level}, true
+}
+
+func (o *inFlight) isRequeued(m mark) bool {
+	p := o.dir.find(m.offset)
+	return p != nil && p.back&(1<<(m.offset&pageMask)) != 0
+}
+
+// requeueRanked returns a requeued record to its level. With Policy.Weighted it precedes
+// all levels instead.
+func (o *inFlight) requeueRanked(offset int64, level uint8) {
+	if o.policy.Weighted {
+		return
+	}
+	x := o.ranked
+	if stale(len(x.requeued), o.returned) {
+		x.requeued.filter(o.isRequeued)
+	}
+	x.requeued.push(mark{-int64(level), offset})
+}
+
+// acquireRanked delivers up to n records in priority order. It returns how many more may
+// be delivered in offset order.
+func (w *Window) acquireRanked(dst []Run, h *holder, n int, now, deadline int64) ([]Run, int) {
+	o := w.o
+	for asked := n; n > 0; {
+		c, ok := o.choose()
+		var took bool
+		switch {
+		case !ok:
+			return dst, n
+		case c.requeued:
+			dst, took = w.takeBack(dst, h, o.dir.find(c.offset), int(c.offset&pageMask), deadline)
+		case o.policy.ReadAhead > 0 && c.offset >= w.coveredLevel(c.level):
+			if !h.Pull || n == asked {
+				w.waitForLevels(n, now)
+			}
+			return dst, 0
+		default:
+			w.claimRanked(c, now)
+			dst, took = w.takeRanked(dst, h, c, deadline)
+		}
+		if took {
+			n--
+		}
+	}
+	return dst, 0
+}
+
+// claimRanked removes an unread record from the index and accounts for its delivery.
+func (w *Window) claimRanked(c choice, now int64) {
+	o, x := w.o, w.o.ranked
+	x.remove(c.offset, c.offset)
+	o.dequeued++
+	m := &x.marks[c.level]
+	m.delivered = max(m.delivered, c.offset+1)
+	w.wantLevel(m, m.delivered)
+	if o.policy.ReadAhead > 0 {
+		o.resume(1, now)
+		if o.margin > 0 && m.wanted-c.offset <= m.reach/2 {
+			w.reserveLevelsAhead()
+		}
+	}
+}
+
+// takeRanked is takeNext for one claimed record.
+func (w *Window) takeRanked(dst []Run, h *holder, c choice, deadline int64) ([]Run, bool) {
+	o := w.o
+	failed := w.failed[c.offset]
+	if failed > 0 && o.policy.over(failed, failed) {
+		w.markDead(Dead{c.offset, failed, failed, OverLimit})
+		return dst, false
+	}
+	acquired := bump(failed)
+	if h.Auto {
+		w.accept(c.offset, c.offset)
+	} else {
+		p, i := o.dir.ensure(c.offset), c.offset&pageMask
+		p.held |= 1 << i
+		p.slots[i], p.levels[i] = slot{h.Consumer, acquired, failed, o.acquisition, deadline}, uint8(c.level)
+		w.taken(h, c.offset, deadline)
+	}
+	again := c.offset < o.ranked.marks[c.level].again || c.level == 0 && c.offset < o.again
+	return pushRun(dst, Run{c.offset, c.offset, o.acquisition, w.partition, acquired, failed, again}), true
+}
+
+// requeueUnread moves a ranked record to the requeued set, as passOver does for an
+// unranked one.
+func (w *Window) requeueUnread(offset int64) {
+	o, x := w.o, w.o.ranked
+	level, ok := x.levelOf(offset)
+	if !ok {
+		return
+	}
+	x.remove(offset, offset)
+	m := &x.marks[level]
+	m.delivered = max(m.delivered, offset+1)
+	w.wantLevel(m, m.delivered)
+	p, i, failed := o.dir.ensure(offset), int(offset&pageMask), w.failed[offset]
+	p.slots[i], p.levels[i] = slot{acquired: bump(failed), failed: failed}, uint8(level)
+	o.addRequeued(p, i)
+}
+
+// Head returns the offset of the record that would be delivered next, and false if there
+// is none or ranking is incomplete.
+func (w *Window) Head() (offset int64, ok bool) {
+	if w.o == nil || w.o.ranking() {
+		return 0, false
+	}
+	if c, ok := w.o.choose(); ok {
+		return c.offset, true
+	}
+	return w.Peek()
+}
+
+// EvictHead is EvictOldest in delivery order, so the highest priority is evicted first,
+// as in RabbitMQ. It evicts nothing while ranking is incomplete.
+func (w *Window) EvictHead(most int64, why Reason) (n int64) {
+	o := w.o
+	if o == nil || o.ranking() {
+		return 0
+	}
+	for ; n < most; n++ {
+		c, ok := o.choose()
+		if !ok {
+			break
+		}
+		if c.requeued {
+			w.evictRequeued(o.dir.find(c.offset), int(c.offset&pageMask), why)
+			continue
+		}
+		o.ranked.remove(c.offset, c.offset)
+		w.evictUnread(c.offset, c.offset, why)
+	}
+	return n + w.EvictOldest(MaxOffset, most-n, why)
+}
+
+// removeRanked removes up to most of the oldest ranked records below an offset, passes
+// their ranges to fn and returns their number.
+func (o *inFlight) removeRanked(below, most int64, fn func(first, last int64)) (n int64) {
+	for n < most && o.rankedCount() > 0 {
+		sp, _ := o.ranked.front()
+		if sp.Last = min(sp.Last, below-1, sp.First+most-n-1); sp.Last < sp.First {
+			break
+		}
+		o.ranked.remove(sp.First, sp.Last)
+		fn(sp.First, sp.Last)
+		n += sp.Len()
+	}
+	return n
+}
+
+// coveredLevel is covered for one level.
+func (w *Window) coveredLevel(level int) int64 {
+	switch {
+	case level >= len(w.levelMarks):
+		return 0
+	case w.lowered < w.o.lowered:
+		return min(w.levelMarks[level], w.o.ranked.marks[level].base)
+	}
+	return w.levelMarks[level]
+}
+
+// levelBlocked reports whether the next delivery waits for a level mark.
+func (o *inFlight) levelBlocked() bool {
+	return o.ranked != nil && o.ranked.blocked && o.ranked.count > 0
+}
+
+// waitForLevels blocks delivery until the next settlement is applied, and reserves n
+// records.
+func (w *Window) waitForLevels(n int, now int64) {
+	o := w.o
+	if !o.ranked.blocked {
+		o.ranked.blocked, o.ranked.pulled = true, n
+		o.pause(now)
+	}
+	w.wantRanked(n)
+	if o.margin > 0 {
+		w.reserveLevelsAhead()
+	}
+}
+
+// wantRanked reserves the next n ranked records.
+func (w *Window) wantRanked(n int) {
+	o, x := w.o, w.o.ranked
+	left := int64(min(n, o.policy.ReadAhead))
+	for level := x.highest(); level >= 0 && left > 0; level-- {
+		take := min(left, x.levels[level].count)
+		if take == 0 {
+			continue
+		}
+		last := x.first(level)
+		for range take - 1 {
+			last = x.find(level, last+1)
+		}
+		w.wantLevel(&x.marks[level], last+1)
+		if !o.policy.Weighted { // weighted delivery draws on both levels
+			left -= take
+		}
+	}
+}
+
+// reserveLevelsAhead reserves about margin records of every level, judging by the level's
+// density.
+func (w *Window) reserveLevelsAhead() {
+	o, x := w.o, w.o.ranked
+	for level := range x.marks {
+		from, to := o.next, o.next+o.margin
+		if count := x.levels[level].count; count > 0 {
+			from = x.first(level)
+			to = min(to, from+o.margin*((o.next-from)/count))
+		}
+		x.marks[level].reach = to - from
+		w.wantLevel(&x.marks[level], to)
+	}
+}
+
+func (w *Window) wantLevel(m *levelMark, mark int64) {
+	if m.wanted = max(m.wanted, mark); m.wanted > m.logged {
+		w.o.ranked.raise = true
+		w.markDirty()
+	}
+}
+
+// ahead reports whether a level mark covers records that were not delivered. x may be nil.
+func (x *priorities) ahead() bool {
+	return x != nil && slices.ContainsFunc(x.marks, func(m levelMark) bool { return m.logged > m.seen() })
+}
+
+// seen returns the lowest offset above all records that were delivered from any level. x
+// may be nil.
+func (x *priorities) seen() (end int64) {
+	if x != nil {
+		for i := range x.marks {
+			end = max(end, x.marks[i].seen())
+		}
+	}
+	return end
+}
+
+// cancelWaits forgets all demand for reservations.
+func (x *priorities) cancelWaits() {
+	x.blocked = false
+	for i := range x.marks {
+		x.marks[i].wanted = 0
+	}
+}
+
+// appendMarks appends the level marks of a settlement that is being taken.
+func (x *priorities) appendMarks(dst []int64, lowering bool) []int64 {
+	for i := range x.marks {
+		m := &x.marks[i]
+		if lowering {
+			m.base, m.logged, m.wanted = m.seen(), 0, 0
+		}
+		m.logged = max(m.logged, m.wanted, m.seen())
+		dst = append(dst, m.logged)
+	}
+	x.raise = false
+	return dst
+}

@@ -1,0 +1,61 @@
+package sharegroup
+
+import "cmp"
+
+// Active returns the single active consumer, or 0 if there is none.
+func (g *Group) Active() ConsumerID {
+	if g.active == nil {
+		return 0
+	}
+	return g.active.Consumer
+}
+
+// eligible reports whether Policy.SingleActive allows deliveries to a consumer.
+func (g *Group) eligible(m *consumer) bool {
+	return !g.policy.SingleActive || !m.candidate || m == g.active && !g.draining
+}
+
+// elect updates the single active consumer after a change of consumers or policy.
+func (g *Group) elect() {
+	if !g.policy.SingleActive || g.policy.DeferElection && g.active == nil {
+		g.active, g.draining = nil, false
+		return
+	}
+	var best *consumer
+	for _, m := range g.byID {
+		if m.candidate && !m.stopped && (best == nil || g.compareCandidates(m, best) < 0) {
+			best = m
+		}
+	}
+	old := g.active
+	preempted := old != nil && g.policy.Preempt && best.priority > old.priority
+	g.draining = preempted && g.Held(old.Consumer) > 0
+	if old == nil || preempted && !g.draining {
+		g.active = best
+	}
+	if old != nil {
+		g.updateRing(old)
+	}
+	if g.active != nil {
+		g.updateRing(g.active)
+	}
+}
+
+// finishDraining replaces a preempted consumer once it has settled its records.
+func (g *Group) finishDraining() {
+	if g.draining && g.Held(g.active.Consumer) == 0 {
+		g.elect()
+	}
+}
+
+// compareCandidates orders consumers by their claim to become active, strongest first.
+func (g *Group) compareCandidates(a, b *consumer) int {
+	priority := cmp.Compare(b.priority, a.priority)
+	if a.wasActive != b.wasActive && (priority == 0 || !g.policy.Preempt) {
+		if a.wasActive {
+			return -1
+		}
+		return 1
+	}
+	return cmp.Or(priority, cmp.Compare(a.joined, b.joined))
+}
