@@ -1,5 +1,7 @@
 package kernel
 
+import "time"
+
 // Outcome is a consumer's acknowledgement type (KIP-932).
 type Outcome uint8
 
@@ -28,6 +30,14 @@ type ConsumerOptions struct {
 	// Pull disables push delivery; the consumer only calls Acquire and is not included in
 	// consumer counts.
 	Pull bool
+	// Priority ranks the consumer: it gets records only while no consumer with a higher
+	// priority has credit.
+	Priority int
+	// Timeout overrides Limits.ConsumerTimeout if it is positive.
+	Timeout time.Duration
+	// WasActive is set when a consumer that has received records rejoins after a failover.
+	// It then remains its group's single active consumer.
+	WasActive bool
 	// Session is the client id when the member belongs to a durable session.
 	Session string
 	// Tag names the member in listings; Channel is the number of its channel
@@ -38,6 +48,16 @@ type ConsumerOptions struct {
 	// Arguments are the client's consumer arguments, for listings.
 	Arguments []Argument
 }
+
+// Activity is a consumer's role in its group.
+type Activity uint8
+
+// The roles of a consumer.
+const (
+	Competing    Activity = iota // the group delivers to all its consumers
+	SingleActive                 // the only consumer that receives records
+	Standby                      // waits to replace the single active consumer
+)
 
 // Delivery is one record handed to a member.
 type Delivery struct {
@@ -55,8 +75,8 @@ type Receiver interface {
 	// larger record. It runs on one kernel goroutine at a time, must not block, and may
 	// call only the consumer's Credit and Settle. The slice is reused after it returns.
 	Deliver(batch []Delivery)
-	// Ended reports that the group was deleted or the node is stopping. No delivery
-	// follows. It is not called after Leave.
+	// Ended reports that the group was deleted, the node is stopping or the consumer timed
+	// out (CodeTimeout). No delivery follows. It is not called after Leave.
 	Ended(reason error)
 }
 

@@ -30,6 +30,7 @@ const (
 	CodeFenced                     // the producer, member or session has been replaced by a newer one
 	CodeDropped                    // the object was deleted while in use
 	CodePressure                   // disk or memory alarm; not applied, retry when the alarm clears
+	CodeTimeout                    // a consumer held a record for longer than its timeout
 )
 
 // Error is the type of all errors that clients may see.

@@ -36,6 +36,19 @@ type Limits struct {
 	DeliveryLimit int
 	// CountReturns counts requeues even without a DeliveryLimit.
 	CountReturns bool
+
+	// MaxPriority is the highest message priority that the group distinguishes; 0 delivers
+	// in publish order. A higher priority is always delivered first.
+	MaxPriority uint8
+	// Quorum selects the delivery order of RabbitMQ 4.2's quorum queues. Priorities above 4
+	// are high and get two of every three deliveries, and a consumer with a higher priority
+	// replaces the single active one.
+	Quorum bool
+	// SingleActive delivers to one consumer at a time; the others are standbys.
+	SingleActive bool
+	// ConsumerTimeout is how long a consumer may leave a delivery unacknowledged, 0 = no
+	// limit.
+	ConsumerTimeout time.Duration
 }
 
 // Unlimited stands for the absence of a limit in Limits.

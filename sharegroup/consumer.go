@@ -6,7 +6,8 @@ import (
 	"slices"
 )
 
-// ErrExclusive means that a join conflicts with an exclusive consumer.
+// ErrExclusive means that a join conflicts with an exclusive consumer, or that an
+// exclusive consumer was asked for under Policy.SingleActive.
 var ErrExclusive = errors.New("sharegroup: exclusive consumer")
 
 // ErrNoConsumer says that the consumer is unknown: it never joined this leader, or
@@ -43,9 +44,6 @@ type consumer struct {
 	priority  int
 	timeout   int64
 
-	// candidate is set if Policy.SingleActive applies to the consumer. One-off pulls,
-	// which have no lock timeout, are exempt.
-	candidate bool
 	wasActive bool
 	joined    uint64 // position in join order
 
@@ -57,7 +55,7 @@ type consumer struct {
 
 // Join adds a consumer without credit.
 func (g *Group) Join(opt Options) (ConsumerID, error) {
-	if !opt.Pull && (g.exclusive || opt.Exclusive && g.consumers > 0) {
+	if !opt.Pull && (g.exclusive || opt.Exclusive && (g.consumers > 0 || g.policy.SingleActive)) {
 		return 0, ErrExclusive
 	}
 	for {
@@ -71,7 +69,7 @@ func (g *Group) Join(opt Options) (ConsumerID, error) {
 	m := &consumer{
 		Taker:     Taker{Consumer: g.lastID, Lock: opt.Lock, Auto: opt.Auto, Pull: opt.Pull},
 		exclusive: opt.Exclusive && !opt.Pull, pull: opt.Pull, priority: opt.Priority, timeout: opt.Timeout,
-		candidate: !opt.Pull || opt.Lock > 0, wasActive: opt.WasActive, joined: g.joins,
+		wasActive: opt.WasActive, joined: g.joins,
 	}
 	g.joins++
 	if !m.pull {

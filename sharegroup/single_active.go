@@ -10,9 +10,10 @@ func (g *Group) Active() ConsumerID {
 	return g.active.Consumer
 }
 
-// eligible reports whether Policy.SingleActive allows deliveries to a consumer.
+// eligible reports whether Policy.SingleActive allows deliveries to a consumer. Pull
+// consumers are exempt.
 func (g *Group) eligible(m *consumer) bool {
-	return !g.policy.SingleActive || !m.candidate || m == g.active && !g.draining
+	return !g.policy.SingleActive || m.pull || m == g.active && !g.draining
 }
 
 // elect updates the single active consumer after a change of consumers or policy.
@@ -23,7 +24,7 @@ func (g *Group) elect() {
 	}
 	var best *consumer
 	for _, m := range g.byID {
-		if m.candidate && !m.stopped && (best == nil || g.compareCandidates(m, best) < 0) {
+		if !m.pull && !m.stopped && (best == nil || g.compareCandidates(m, best) < 0) {
 			best = m
 		}
 	}

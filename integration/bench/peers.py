@@ -103,6 +103,7 @@ def rows(outstanding):
         ("AMQP confirm 1 KiB, a write per publish", "amqp-confirm", "rabbitmq", ["--size", "1024"] + flush, "rate"),
         ("AMQP confirm 1 KiB, batched writes", "amqp-confirm", "rabbitmq", ["--size", "1024"], "rate"),
         ("AMQP confirm 100 B at 2,000 msg/s", "amqp-confirm", "rabbitmq", ["--rate", "2000"], "p99"),
+        ("AMQP backlog 100 B, 10 priorities", "amqp-backlog", "rabbitmq", ["--queue-type", "classic", "--priorities", "10"], "rate"),
         ("MQTT QoS 1 100 B, a write per publish", "mqtt-qos1", "mosquitto", flush, "rate"),
         ("MQTT QoS 1 100 B, batched writes", "mqtt-qos1", "mosquitto", [], "rate"),
         ("MQTT QoS 1 in, AMQP out, a write per publish", "mixed", "rabbitmq", flush, "rate"),

@@ -47,7 +47,8 @@ type client struct {
 	consumer    <-chan amqp.Delivery // nil if there is none
 	consumerTag string
 	unacked     []delivery // in order of their tags
-	events      []string   // what the consumer received during this step
+	workers     workers
+	events      []string // what the consumer received during this step
 }
 
 // A delivery is a message that the client has not settled yet.
@@ -164,6 +165,7 @@ func (c *client) state() (string, error) {
 		}
 		queues = append(queues, fmt.Sprintf("%s ready=%d consumers=%d", name, q.Messages, q.Consumers))
 	}
+	queues = append(queues, c.workers.state()...)
 	for {
 		select {
 		case d, ok := <-c.consumer:

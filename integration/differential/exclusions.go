@@ -24,7 +24,7 @@ func (g *generator) excludeSettings(chosen amqp.Table) {
 func (c *client) consumerCountDiffers() bool {
 	// A quorum queue counts a basic.get or a cancelled consumer as a consumer while
 	// it has unacknowledged deliveries.
-	return c.quorum && len(c.unacked) > 0
+	return c.quorum && (len(c.unacked) > 0 || c.workers.holding())
 }
 
 func (c *client) remainingCountDiffers(autoAck bool) bool {
@@ -73,4 +73,21 @@ func (c *client) nackDiffers(deliveries []delivery, requeue bool) bool {
 	}
 	// A quorum queue without a delivery limit requeues at the tail.
 	return c.ready > 0 && slices.Contains(c.values("delivery-limit"), any(-1))
+}
+
+// workerRequeueDiffers is nackDiffers for a worker that requeues deliveries.
+func (c *client) workerRequeueDiffers(deliveries []amqp.Delivery) bool {
+	if !c.quorum || len(deliveries) == 0 {
+		return false
+	}
+	// A quorum queue redelivers in the order of requeueing, not of publishing.
+	previous := c.lastRequeued
+	for _, d := range deliveries {
+		number := newDelivery(workQueue, d).number
+		if number < previous {
+			return true
+		}
+		previous = number
+	}
+	return false
 }

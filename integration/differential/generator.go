@@ -28,6 +28,8 @@ type generator struct {
 	quorum    bool       // type of the work queue
 	arguments amqp.Table // of the work queue
 	published int
+
+	prioritized bool // messages have priorities
 }
 
 // settings are the queue settings, by policy key. The queue argument is "x-" + key.
@@ -51,6 +53,9 @@ var settings = []struct {
 func generate(seed uint64, p pace, prefix string) []step {
 	g := &generator{Rand: rand.New(rand.NewPCG(seed, 0)), prefix: prefix, ttl: int(p.ttl.Milliseconds())}
 	g.quorum = g.chance(45)
+	if g.chance(schedulingPercent) {
+		return g.schedulingSequence()
+	}
 	g.arguments = amqp.Table{}
 	for key, value := range g.settings(false) {
 		g.arguments["x-"+key] = value
@@ -58,6 +63,8 @@ func generate(seed uint64, p pace, prefix string) []step {
 	if g.quorum {
 		g.arguments["x-queue-type"] = "quorum"
 	}
+	g.maybePrioritize(35)
+	g.prioritized = g.arguments["x-max-priority"] != nil || g.chance(40)
 	var weighted []func(*generator)
 	for _, op := range operations {
 		for range op.weight {

@@ -105,6 +105,9 @@ func (g *generator) publish() {
 		DeliveryMode: pick(g, 0, amqp.Transient, amqp.Persistent),
 		Headers:      pick(g, nil, amqp.Table{"n": g.published}),
 	}
+	if g.prioritized {
+		message.Priority = g.priority()
+	}
 	if g.chance(20) {
 		message.Expiration = strconv.Itoa(pick(g, g.ttl, g.ttl, g.ttl, longTTL, 0))
 	}
@@ -112,7 +115,7 @@ func (g *generator) publish() {
 	if g.chance(40) {
 		exchange, key = g.prefix+workExchange, pick(g, "job.a", "job.b", "job.c", "unroutable")
 	}
-	name := fmt.Sprintf("publish %s to %s/%s expiration=%s", message.Body, exchange, key, message.Expiration)
+	name := fmt.Sprintf("publish %s to %s/%s expiration=%s priority=%d", message.Body, exchange, key, message.Expiration, message.Priority)
 	g.add(name, func(c *client) (string, error) {
 		confirm, err := c.ch.PublishWithDeferredConfirm(exchange, key, mandatory, false, message)
 		if err != nil {

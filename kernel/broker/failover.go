@@ -25,17 +25,22 @@ type gracePeriod struct {
 // After a failover, an early publish would miss the in-memory queues of clients that
 // have not reattached. Kafka batches wait instead of failing, because producers retry
 // slowly. First-time declares and lookups of missing queues also wait, because the name
-// may belong to such a client. Call it once, before the first client connects.
+// may belong to such a client, and no single active consumer is elected. Call it once,
+// before the first client connects.
 func (b *Broker) BeginGracePeriod(limit time.Duration, wait func(ctx context.Context)) {
 	ctx, cancel := context.WithTimeout(b.ctx, limit)
 	g := &gracePeriod{make(chan struct{}), cancel}
 	b.grace.Store(g)
+	b.durable.DeferElections(true)
+	b.volatile.DeferElections(true)
 	b.alarms.Update(func(now *alarm.Snapshot) {
 		now.Leader = alarm.State{On: true, Since: time.Now(), Reason: errGracePeriod.Detail}
 	})
 	b.watcher.Go(func() {
 		defer cancel()
 		wait(ctx)
+		b.durable.DeferElections(false)
+		b.volatile.DeferElections(false)
 		b.alarms.Update(func(now *alarm.Snapshot) { now.Leader = alarm.State{} })
 		b.grace.Store(nil)
 		close(g.over)

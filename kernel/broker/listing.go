@@ -230,7 +230,8 @@ type QueueStatus struct {
 	Queue     *kernel.Queue // nil for a group that is not a declared queue
 	Volatile  bool
 	Info      QueueInfo
-	Published uint64 // records appended to its topic since start
+	ActiveTag *string // tag of the single active consumer, if there is one
+	Published uint64  // records appended to its topic since start
 	Delivered uint64
 	Settled   uint64
 	placement.Activity
@@ -315,6 +316,9 @@ func (b *Broker) QueueStatuses() []QueueStatus {
 // status describes a group. tenant.mu is held.
 func (g *group) status(topic *route.Topic) QueueStatus {
 	s := QueueStatus{Address: g.spec.Address, Queue: g.spec.Queue, Volatile: topic.Volatile}
+	if tag, ok := g.dataGroup.ActiveTag(g.id); ok {
+		s.ActiveTag = &tag
+	}
 	if g.spec.Address.IsOwn() {
 		s.Info.Name, s.Queue = g.spec.Address.Topic, topic.Queue
 	} else {
@@ -402,6 +406,7 @@ type ConsumerStatus struct {
 	Channel    int // 0 if the protocol has no channels
 	Prefetch   int // records it may hold, 0 = unlimited
 	Arguments  []kernel.Argument
+	Activity   kernel.Activity
 }
 
 // Consumers lists the push consumers of all groups by connection and tag.
@@ -428,6 +433,6 @@ func (m *Consumer) status() ConsumerStatus {
 	return ConsumerStatus{
 		Connection: m.conn.id, Identity: m.conn.identity, Info: m.conn.about, Address: m.group.spec.Address,
 		Tag: m.about.Tag, Settles: m.settles, Exclusive: m.about.Exclusive, Channel: m.about.Channel, Prefetch: m.about.Prefetch,
-		Arguments: m.about.Arguments,
+		Arguments: m.about.Arguments, Activity: m.m.Activity(),
 	}
 }

@@ -19,7 +19,7 @@ func declaredLimits(kq *kernel.Queue) kernel.Limits {
 		return l // its size limit is retention
 	}
 	if kq.Type == kernel.Quorum {
-		l.DeliveryLimit, l.CountReturns = quorumFailedLimit, true
+		l.DeliveryLimit, l.CountReturns, l.Quorum = quorumFailedLimit, true, true
 	}
 	for _, a := range kq.Arguments {
 		name, ok := strings.CutPrefix(a.Name, "x-")
@@ -31,6 +31,8 @@ func declaredLimits(kq *kernel.Queue) kernel.Limits {
 			limitNumber(&l, name, v)
 		case string:
 			limitText(&l, name, v)
+		case bool:
+			l.SingleActive = l.SingleActive || v && name == "single-active-consumer"
 		}
 	}
 	return l
@@ -42,6 +44,10 @@ func limitNumber(l *kernel.Limits, name string, v int64) {
 		l.MessageTTL = policy.Milliseconds(v)
 	case policy.Expires:
 		l.Expires = policy.Milliseconds(v)
+	case policy.ConsumerTimeout:
+		l.ConsumerTimeout = policy.Milliseconds(v)
+	case "max-priority":
+		l.MaxPriority = uint8(min(max(v, 0), math.MaxUint8))
 	case policy.MaxLength:
 		l.MaxLength = v
 	case policy.MaxLengthBytes:

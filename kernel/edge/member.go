@@ -26,6 +26,8 @@ type member struct {
 	ready  chan struct{}
 	over   bool // stopped or left: it joins no more
 	shift  shift
+
+	received bool // it has had a delivery
 }
 
 // Join is broker.Conn.Join.
@@ -58,7 +60,8 @@ func (c *Conn) Join(ctx context.Context, addr kernel.GroupAddress, opt kernel.Co
 // join joins at the host of a link, and returns the pool that the membership is under.
 func (m *member) join(ctx context.Context, l *link) (Member, *pool, error) {
 	m.mu.Lock()
-	under := m.pool
+	under, opt := m.pool, m.opt
+	opt.WasActive = m.received
 	m.mu.Unlock()
 	var at Pool
 	if under != nil {
@@ -70,7 +73,7 @@ func (m *member) join(ctx context.Context, l *link) (Member, *pool, error) {
 	if a, ok := m.to.(kernel.FlowController); ok {
 		to = admitter{tap{m}, a}
 	}
-	in, err := l.Join(ctx, m.addr, m.opt, at, to)
+	in, err := l.Join(ctx, m.addr, opt, at, to)
 	return in, under, err
 }
 
@@ -173,6 +176,7 @@ func (t tap) Deliver(batch []kernel.Delivery) {
 func (m *member) took(batch []kernel.Delivery, credit int) []kernel.Delivery {
 	m.mu.Lock()
 	m.credit -= credit
+	m.received = true
 	under := m.pool
 	if m.volatile {
 		batch = m.shift.shown(batch)

@@ -1,6 +1,8 @@
 package forward
 
 import (
+	"time"
+
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker"
 	"github.com/trivium-mq/trivium/metasvc/codec"
@@ -83,14 +85,16 @@ func (r *reader) address() kernel.GroupAddress {
 
 // appendMemberOptions appends all but the pool.
 func appendMemberOptions(b []byte, o *kernel.ConsumerOptions) []byte {
-	b = codec.AppendFlags(b, o.AutoSettle, o.Exclusive, o.Create, o.FromStart, o.Pull)
+	b = codec.AppendFlags(b, o.AutoSettle, o.Exclusive, o.Create, o.FromStart, o.Pull, o.WasActive)
+	b = codec.AppendInt(codec.AppendInt(b, int64(o.Priority)), int64(o.Timeout))
 	b = codec.AppendString(codec.AppendString(b, o.Session), o.Tag)
 	b = codec.AppendArguments(b, o.Arguments)
 	return codec.AppendInt(codec.AppendInt(b, int64(o.Channel)), int64(o.Prefetch))
 }
 
 func (r *reader) memberOptions() (o kernel.ConsumerOptions) {
-	r.Flags(&o.AutoSettle, &o.Exclusive, &o.Create, &o.FromStart, &o.Pull)
+	r.Flags(&o.AutoSettle, &o.Exclusive, &o.Create, &o.FromStart, &o.Pull, &o.WasActive)
+	o.Priority, o.Timeout = int(r.Int()), time.Duration(r.Int())
 	o.Session, o.Tag = r.String(), r.String()
 	o.Arguments = r.Arguments()
 	o.Channel, o.Prefetch = r.int(), r.int()

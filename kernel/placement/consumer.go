@@ -1,6 +1,7 @@
 package placement
 
 import (
+	"cmp"
 	"slices"
 	"sync"
 
@@ -13,13 +14,14 @@ import (
 // an Acquire callback, or with a lock that those take. Credit and Settle may be called
 // from anywhere.
 type Consumer struct {
-	share *shareGroup
-	shard *shard
-	id    sharegroup.ConsumerID
-	to    kernel.Receiver
-	auto  bool
-	pull  bool
-	tag   string
+	share    *shareGroup
+	shard    *shard
+	id       sharegroup.ConsumerID
+	to       kernel.Receiver
+	auto     bool
+	pull     bool
+	tag      string
+	priority int
 	// session names the session for QoS 2 deliveries; it may be empty.
 	session string
 	prefetchState
@@ -263,7 +265,8 @@ func (s *shard) credited(m *Consumer, credit int) {
 	}
 }
 
-// lend grants the group the available units, shared evenly among its consumers.
+// lend grants the group the available units, shared evenly among consumers of equal
+// priority.
 func (s *shard) lend(sh *shareGroup) {
 	if len(sh.prefetchers) == 0 {
 		return
@@ -273,9 +276,19 @@ func (s *shard) lend(sh *shareGroup) {
 	sh.prefetchers[len(sh.prefetchers)-1] = first
 	ready := int(min(sh.group.Ready(), pumpBudget))
 	each := (ready + len(sh.prefetchers) - 1) / len(sh.prefetchers)
+	if slices.ContainsFunc(sh.prefetchers, func(m *Consumer) bool { return m.priority != first.priority }) {
+		slices.SortStableFunc(sh.prefetchers, func(a, b *Consumer) int { return cmp.Compare(b.priority, a.priority) })
+		each = ready
+	}
 	for _, m := range sh.prefetchers {
 		m.got, m.canceled = 0, 0
-		m.lent = m.units.Take(m, min(m.remaining, each))
+		want := min(m.remaining, each)
+		if sh.policy.SingleActive {
+			if want = 0; sh.group.Active() == m.id {
+				want = min(m.remaining, ready)
+			}
+		}
+		m.lent = m.units.Take(m, want)
 		if m.lent > 0 {
 			sh.group.Grant(m.id, m.lent) //nolint:errcheck // the consumer is known to the group
 		}

@@ -59,11 +59,16 @@ func (s *shard) unreadable(sh *shareGroup, m *Consumer, w *window, next, last in
 		s.log.Warn().Err(cause).Uint64("partition", uint64(w.part.id)).Int64("offset", next).Msg("failed to read records; delivery is paused and will be retried")
 	}
 	sh.blocked = b.tries <= corruptionRetries
+	s.stall(sh)
+	return last + 1
+}
+
+// stall pauses a group's deliveries until the next tick.
+func (s *shard) stall(sh *shareGroup) {
 	if !sh.stalled {
 		sh.stalled = true
 		s.stalled = append(s.stalled, sh)
 	}
-	return last + 1
 }
 
 // skip archives a lost range from next on. Parts held by other consumers are skipped

@@ -159,10 +159,7 @@ func (s *shard) readRun(sh *shareGroup, m *Consumer, r sharegroup.Run, limit *in
 		return next
 	}
 	w := sh.window(r.Partition)
-	if w.cursor == nil {
-		w.cursor = w.part.log.Cursor()
-	}
-	w.cursor.SeekTo(next)
+	w.cursorFor(next, sh.policy.Weighted).SeekTo(next)
 	ages := s.ageLimit(sh, w, &r)
 	for next <= r.Last && *limit > 0 {
 		v, err := w.cursor.Next()
@@ -210,8 +207,9 @@ func (s *shard) expire(sh *shareGroup, m *Consumer, w *window, offset int64, now
 // releaseBuffers frees the buffers of cursors at the end of the log.
 func (s *shard) releaseBuffers(sh *shareGroup) {
 	for _, w := range sh.windows {
-		if w.cursor != nil && w.cursor.Offset() >= w.known {
+		if w.cursor != nil && (w.cursor.Offset() >= w.known || sh.policy.Levels > 0 && w.Ready() == 0) {
 			w.cursor.Release()
+			w.otherCursor = nil
 		}
 	}
 }
@@ -239,6 +237,7 @@ func (s *shard) acquire(a *acquisition) {
 	}
 	now := s.clock.mono()
 	s.touch(sh)
+	s.rank(sh)
 	if sh.enforced {
 		s.enforceLimits(sh)
 	}
@@ -304,6 +303,9 @@ func (s *shard) checkConsumer(m *Consumer) error {
 		return errNotLeading
 	case s.finished:
 		return errStopped
+	case m.pull && m.share.limits.SingleActive && m.share.limits.Quorum:
+		return kernel.Errorf(kernel.CodeLocked, "queue", m.share.spec.Address.Group, "cannot obtain access to locked queue '%s' in vhost '%s'. "+
+			"basic.get operations are not supported by quorum queues with single active consumer", m.share.spec.Address.Group, m.share.spec.Address.Tenant)
 	}
 	return nil
 }

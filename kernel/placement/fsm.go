@@ -253,6 +253,9 @@ func (m *fsm) link(p *partition, base int64, s *entry.Section) {
 	if record.Attributes(s.Body)&record.AttrExpiring != 0 {
 		p.expiring = base + int64(delta) + 1
 	}
+	if p.topic.prioritizing && mayHavePriority(s.Body) {
+		p.prioritized.Store(base + int64(delta) + 1)
+	}
 	p.log.Link(base, m.body, s.Off, len(s.Body), delta, record.MaxTimestamp(s.Body))
 	count := uint64(record.Count(s.Body))
 	p.topic.published.Add(count)

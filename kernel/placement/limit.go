@@ -76,7 +76,9 @@ func appendLimits(b []byte, l *kernel.Limits) []byte {
 	if l.DeadLetterKey != nil {
 		b = entry.AppendString(b, *l.DeadLetterKey)
 	}
-	return entry.AppendBool(entry.AppendBool(b, l.AtLeastOnce), l.CountReturns)
+	b = entry.AppendBool(entry.AppendBool(b, l.AtLeastOnce), l.CountReturns)
+	b = entry.AppendBool(entry.AppendBool(append(b, l.MaxPriority), l.Quorum), l.SingleActive)
+	return binary.AppendVarint(b, int64(l.ConsumerTimeout))
 }
 
 func decodeLimits(d *entry.Decoder) *kernel.Limits {
@@ -90,6 +92,7 @@ func decodeLimits(d *entry.Decoder) *kernel.Limits {
 		l.DeadLetterKey = &key
 	}
 	l.AtLeastOnce, l.CountReturns = d.Bool(), d.Bool()
+	l.MaxPriority, l.Quorum, l.SingleActive, l.ConsumerTimeout = d.Byte(), d.Bool(), d.Bool(), time.Duration(d.Varint())
 	return l
 }
 
@@ -130,8 +133,8 @@ func (m *fsm) limit(g *shareGroup, l *kernel.Limits, revision uint64) {
 	m.emit(g.topic.shard, event{kind: evLimits, share: g, limits: &limitsChange{l, g.ttlHistory}})
 }
 
-// measure enables append-time tracking if a group has a TTL, and size tracking if one
-// rejects publishes by size.
+// measure enables append-time tracking if a group has a TTL, size tracking if one
+// rejects publishes by size, and priority tracking if one delivers by priority.
 func (t *topic) measure(now int64) {
 	var ttl timeScale
 	include := func(d time.Duration) {
@@ -166,6 +169,7 @@ func (t *topic) measure(now int64) {
 		p.ttl = ttl
 	}
 	t.byteCounter.measure(t.parts, sized)
+	t.trackPriorities()
 }
 
 // untimed is the time of an arrivals index that is not maintained. It lies in the
@@ -191,6 +195,9 @@ func (sh *shareGroup) setLimits(l *kernel.Limits) {
 		p.Limit = sharegroup.Limit{On: sharegroup.OnFailed, Max: uint32(min(sh.limits.DeliveryLimit, math.MaxUint16))}
 	}
 	p.DeadLetter, p.CountFailed = sh.limits.DeadLetter, sh.limits.CountReturns
+	p.Levels, p.Weighted = priorityLevels(l), sh.limits.Quorum
+	p.SingleActive, p.Preempt = sh.limits.SingleActive, sh.limits.Quorum
+	p.ConsumerTimeout = int64(sh.limits.ConsumerTimeout)
 }
 
 // applyLimits updates a group after a limit change.
@@ -202,6 +209,10 @@ func (s *shard) applyLimits(sh *shareGroup, change *limitsChange) {
 	sh.earlierTTLs = change.earlierTTLs
 	if sh.group != nil {
 		sh.group.SetPolicy(sh.policy)
+		sh.extend()
+		if sh.limits.ConsumerTimeout > 0 {
+			s.watchTimeouts(sh)
+		}
 	}
 	for _, w := range sh.windows {
 		w.sizes = nil // rebuilt if they are needed
@@ -212,11 +223,12 @@ func (s *shard) applyLimits(sh *shareGroup, change *limitsChange) {
 	s.queue(sh)
 }
 
-// bounded reports whether the group's limits need enforcing even without consumers.
+// bounded reports whether the group's limits need enforcing, or its priorities indexing,
+// even without consumers.
 func (sh *shareGroup) bounded() bool {
 	l := &sh.limits
 	return l.MessageTTL >= 0 || l.MaxLength >= 0 || l.MaxBytes >= 0 || len(sh.abandoned) > 0 ||
-		slices.ContainsFunc(sh.windows, sh.mayExpire)
+		slices.ContainsFunc(sh.windows, sh.mayExpire) || slices.ContainsFunc(sh.windows, sh.mayPrioritize)
 }
 
 // updateEnforcement starts or stops enforcing a group's limits.
@@ -258,7 +270,7 @@ func (s *shard) enforceLimits(sh *shareGroup) {
 	s.dues.set(sh, due)
 }
 
-// enforceLength drops the oldest records of an overlong queue. Records that waiting
+// enforceLength drops the head of an overlong queue. Records that waiting
 // consumers will take do not count.
 func (s *shard) enforceLength(sh *shareGroup) {
 	l := &sh.limits
@@ -277,7 +289,7 @@ func (s *shard) enforceLength(sh *shareGroup) {
 	if l.MaxBytes >= 0 {
 		for bytes := sh.readyBytes(); bytes > l.MaxBytes; bytes = sh.readyBytes() {
 			w := sh.longest()
-			if w == nil || s.drop(sh, w, w.over(bytes-l.MaxBytes)) == 0 {
+			if w == nil || s.dropBytes(sh, w, bytes-l.MaxBytes) == 0 {
 				break
 			}
 		}
@@ -293,8 +305,23 @@ func (s *shard) dropOldest(sh *shareGroup, n int64) int64 {
 	return s.drop(sh, w, min(n, w.Ready()))
 }
 
+// dropBytes drops records with at least that many bytes from the head of a window.
+func (s *shard) dropBytes(sh *shareGroup, w *window, bytes int64) (n int64) {
+	if !sh.mayPrioritize(w) {
+		return s.drop(sh, w, w.over(bytes))
+	}
+	for z := w.measured(w.known); bytes > 0; n++ {
+		head, ok := w.Head()
+		if !ok || s.drop(sh, w, 1) == 0 {
+			break
+		}
+		bytes -= z.size(head, head)
+	}
+	return n
+}
+
 func (s *shard) drop(sh *shareGroup, w *window, n int64) int64 {
-	n = w.EvictOldest(sharegroup.MaxOffset, min(n, sh.deadLetterCapacity()), sharegroup.MaxLen)
+	n = w.EvictHead(min(n, sh.deadLetterCapacity()), sharegroup.MaxLen)
 	s.countDead(sh, kernel.DiscardMaxLength, n)
 	return n
 }
@@ -311,7 +338,7 @@ func (sh *shareGroup) longest() (longest *window) {
 }
 
 // appendAllLimits encodes the limits of all groups that have any. appendTimes encodes
-// the partitions' time indexes and expiry marks.
+// the partitions' time indexes and their priority and expiry marks.
 func appendAllLimits(b []byte, groups []*shareGroup) []byte {
 	slices.SortFunc(groups, func(a, b *shareGroup) int { return cmp.Compare(a.id, b.id) })
 	b = binary.AppendUvarint(b, uint64(len(groups)))
@@ -328,6 +355,7 @@ func appendTimes(b []byte, parts []*partition) []byte {
 	b = binary.AppendUvarint(b, uint64(len(parts)))
 	for _, p := range parts {
 		b = binary.AppendUvarint(b, uint64(p.id))
+		b = binary.AppendUvarint(b, uint64(p.prioritized.Load()))
 		b = p.arrivals.appendTo(binary.AppendUvarint(b, uint64(p.expiring)))
 	}
 	return b
@@ -345,16 +373,18 @@ func (m *fsm) decodeLimits(d *entry.Decoder) {
 		m.emit(g.topic.shard, event{kind: evLimits, share: g, limits: &limitsChange{l, g.ttlHistory}})
 	}
 	for n := d.Count(4); n > 0 && d.Err == nil; n-- {
-		p, expiring := m.parts[PartitionID(d.Uvarint())], d.Offset()
+		p, prioritized, expiring := m.parts[PartitionID(d.Uvarint())], d.Offset(), d.Offset()
 		if p == nil || d.Err != nil {
 			d.Fail("time index for an unknown partition")
 			return
 		}
 		p.expiring = expiring
+		p.prioritized.Store(prioritized)
 		p.arrivals.decode(d, ttlMarks)
 		m.emit(p.topic.shard, event{kind: evExtended, part: p, n: expiring})
 	}
 	for _, t := range m.topics {
+		t.prioritizing = t.hasPriorityGroup() // keeps the marks just read
 		t.measure(m.time)
 	}
 }

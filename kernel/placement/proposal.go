@@ -130,7 +130,7 @@ type batch struct {
 	key     kernel.IdempotencyKey // idempotency key, if any
 	kept    int                   // bytes it holds while it waits for reuse
 
-	expiring bool // a record has an expiry of its own
+	attributes int16 // record.AttrExpiring and record.AttrPrioritized
 }
 
 // pendingEntry is a log entry being filled. The proposer owns it.
@@ -153,7 +153,7 @@ func (d *pendingEntry) open(set *TargetSet, b *batch) *batch {
 	b.set, b.targets, b.draft, b.index = set, set.parts, d, int32(len(d.batches))
 	b.builder.Reset()
 	b.builder.SetAttributes(record.AttrBrokerEncoded)
-	b.expiring = false
+	b.attributes = 0
 	b.raw, b.key = b.raw[:0], kernel.IdempotencyKey{}
 	d.batches = append(d.batches, b)
 	d.size += entry.BatchSectionSize(len(set.parts), record.HeaderSize)
@@ -178,17 +178,19 @@ func (d *pendingEntry) joinable(set *TargetSet) *batch {
 	return b
 }
 
-// expires marks a batch that gets a record with an expiry of its own.
-func (b *batch) expires(r *kernel.Record) {
-	if b.expiring {
-		return
-	}
+// flag marks a batch that gets a record with its own expiry or a priority.
+func (b *batch) flag(r *kernel.Record) {
+	before := b.attributes
 	for i := range r.Headers {
-		if r.Headers[i].Key == kernel.HeaderExpiresAt {
-			b.expiring = true
-			b.builder.SetAttributes(record.AttrBrokerEncoded | record.AttrExpiring)
-			return
+		switch h := &r.Headers[i]; {
+		case h.Key == kernel.HeaderExpiresAt:
+			b.attributes |= record.AttrExpiring
+		case h.Key == kernel.HeaderPriority && parsePriority(h.Value) > 0:
+			b.attributes |= record.AttrPrioritized
 		}
+	}
+	if b.attributes != before {
+		b.builder.SetAttributes(record.AttrBrokerEncoded | b.attributes)
 	}
 }
 

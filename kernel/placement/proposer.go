@@ -528,7 +528,7 @@ func (p *proposer) addRecord(d *pendingEntry, pub *publication) {
 	}
 	before := b.builder.Size()
 	delta := b.builder.Append(pub.r)
-	b.expires(pub.r)
+	b.flag(pub.r)
 	p.enter(pub.set, d.proposal, 1, int64(len(pub.r.Value)))
 	p.added(d, b.builder.Size()-before+extra)
 	d.addCompletion(pub.done, pub.token, b, delta)

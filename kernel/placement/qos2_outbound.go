@@ -64,7 +64,7 @@ func (m *Consumer) Reacquire(places []kernel.RecordID) []bool {
 			return
 		}
 		for i, p := range places {
-			held[i] = sh.group.Reacquire(m.id, p.Partition, p.Offset)
+			held[i] = m.shard.reacquire(sh, m.id, p)
 		}
 		m.shard.queue(sh)
 	})
@@ -181,7 +181,7 @@ func (s *shard) sessionHolder(sh *shareGroup, session string) sharegroup.Consume
 	if id, ok := sh.sessionHolders[session]; ok {
 		return id
 	}
-	id, err := sh.group.Join(sharegroup.Options{Pull: true})
+	id, err := sh.group.Join(sharegroup.Options{Pull: true, Timeout: kernel.Unlimited})
 	if err != nil {
 		return 0 // unreachable: a pull consumer can always join
 	}
@@ -211,7 +211,7 @@ func (s *shard) closeSessionHolder(sh *shareGroup, session string, always bool) 
 func (s *shard) reacquireBound(sh *shareGroup) {
 	sh.sessionHolders = nil
 	for _, p := range sortedIDs(sh.bound) {
-		sh.group.Reacquire(s.sessionHolder(sh, sh.bound[p]), p.Partition, p.Offset)
+		s.reacquire(sh, s.sessionHolder(sh, sh.bound[p]), p)
 	}
 	s.rejectAllAbandoned(sh)
 }
@@ -404,7 +404,7 @@ func (s *shard) rejectAbandoned(sh *shareGroup, at kernel.RecordID, o *abandoned
 	}
 	to := s.sessionHolder(sh, "") // the holder for abandoned records
 	if from, ok := sh.sessionHolders[parentOf(o.name)]; !ok || !sh.group.Pass(from, to, at.Partition, at.Offset) {
-		sh.group.Reacquire(to, at.Partition, at.Offset)
+		s.reacquire(sh, to, at)
 	}
 	// This fails only if the client has already rejected the record.
 	_, _ = sh.group.Settle(at.Partition, sharegroup.Ack{

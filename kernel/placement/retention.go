@@ -22,11 +22,12 @@ const trimRetryTicks = 10
 
 // trimState is a shard's retention state for one partition.
 type trimState struct {
-	retention kernel.Retention
-	asked     int64  // start that has been proposed
-	askedAt   uint64 // shard tick of that proposal
-	queued    bool   // queued for the next sweep
-	expiring  int64  // partition.expiring as of the shard
+	retention   kernel.Retention
+	asked       int64  // start that has been proposed
+	askedAt     uint64 // shard tick of that proposal
+	queued      bool   // queued for the next sweep
+	prioritized int64  // partition.prioritized as of the shard
+	expiring    int64  // partition.expiring as of the shard
 }
 
 // floorMoved notes that more of a partition may be deleted.

@@ -48,6 +48,7 @@ type shard struct {
 	stalled           []*shareGroup // whose records could not be read; the next tick tries again
 	trims             []*partition  // whose floors have moved
 	watched           []*shareGroup // that have reserved ahead
+	timed             []*shareGroup // whose consumers may time out
 	dues              dueHeap
 	under             *deadLetterWorker
 	deadLetterRetries []*shareGroup // groups whose dead letters wait for the next tick
@@ -59,7 +60,8 @@ type shard struct {
 	budget    *budget                     // of the node
 	evictable atomic.Pointer[budgetUsage] // as of the last sweep; nil unless budget.over
 
-	finished bool // nothing is delivered any more
+	finished          bool // nothing is delivered any more
+	electionsDeferred bool // see Group.DeferElections
 
 	fetcher *repair.Fetcher // nil for an in-memory group
 	lease   func() int64    // see raftgroup.Group.Lease; nil without peers
@@ -302,10 +304,14 @@ func (s *shard) serve(now int64) {
 
 // pump hands out records of one share.
 func (s *shard) pump(sh *shareGroup, now int64) {
+	if s.rank(sh) {
+		s.retry(sh)
+	}
 	if sh.deadLetterCapacity() == 0 { // resumes when a dead-letter batch completes
 		s.touch(sh)
 		return
 	}
+	active := sh.group.Active()
 	s.lend(sh)
 	outs, more := sh.group.Pump(now, pumpBudget)
 	for i := range outs {
@@ -315,7 +321,7 @@ func (s *shard) pump(sh *shareGroup, now int64) {
 	if len(outs) > 0 {
 		s.releaseBuffers(sh)
 	}
-	if more {
+	if more || sh.group.Active() != active { // a new active consumer may need shared prefetch
 		s.queue(sh)
 	}
 	s.touch(sh)
@@ -456,8 +462,8 @@ func (s *shard) handle(e *event) {
 
 // extended notifies the active groups of new records.
 func (s *shard) extended(p *partition, expiring int64) {
-	if expiring > p.trim.expiring {
-		p.trim.expiring = expiring
+	if prioritized := p.prioritized.Load(); expiring > p.trim.expiring || prioritized > p.trim.prioritized {
+		p.trim.expiring, p.trim.prioritized = max(p.trim.expiring, expiring), prioritized
 		for _, sh := range p.topic.state.shares {
 			s.updateEnforcement(sh)
 		}
@@ -496,6 +502,7 @@ func (s *shard) addShare(sh *shareGroup) {
 	if s.ahead > 0 {
 		sh.policy.ReadAhead = s.ahead
 	}
+	sh.policy.DeferElection = s.electionsDeferred
 	sh.topic.state.shares = addShare(sh.topic.state.shares, sh)
 }
 
@@ -504,6 +511,7 @@ func (s *shard) addWindow(sh *shareGroup, w *window) {
 	sh.add(w)
 	if sh.group != nil {
 		sh.group.Lead(w.part.index, w.Window, s.term, w.known)
+		w.extend()
 	}
 	s.updateEnforcement(sh)
 	s.guard(sh)
@@ -593,6 +601,7 @@ func (s *shard) activate(sh *shareGroup) {
 	for _, w := range sh.windows {
 		w.known = w.part.log.End()
 		sh.group.Lead(w.part.index, w.Window, s.term, w.known)
+		w.extend()
 	}
 	s.reacquireBound(sh)
 }
@@ -635,14 +644,16 @@ func (s *shard) join(sh *shareGroup, opt kernel.ConsumerOptions, to kernel.Recei
 		return nil, errNotLeading
 	}
 	s.activate(sh)
-	id, err := sh.group.Join(sharegroup.Options{Exclusive: opt.Exclusive, Pull: opt.Pull})
+	id, err := sh.group.Join(sharegroup.Options{
+		Exclusive: opt.Exclusive, Pull: opt.Pull, Priority: opt.Priority, WasActive: opt.WasActive, Timeout: int64(max(opt.Timeout, 0)),
+	})
 	if errors.Is(err, sharegroup.ErrExclusive) {
 		return nil, kernel.Errorf(kernel.CodeAccessRefused, "group", sh.spec.Address.Group, "conflict with an exclusive consumer")
 	}
 	if err != nil {
 		return nil, kernel.Errorf(kernel.CodeInternal, "group", sh.spec.Address.Group, "%v", err)
 	}
-	m := &Consumer{share: sh, shard: s, id: id, to: to, auto: opt.AutoSettle, pull: opt.Pull, tag: opt.Tag}
+	m := &Consumer{share: sh, shard: s, id: id, to: to, auto: opt.AutoSettle, pull: opt.Pull, tag: opt.Tag, priority: opt.Priority}
 	if opt.Session != "" {
 		m.session = kernel.SessionName(sh.spec.Address.Tenant, opt.Session)
 	}
@@ -650,6 +661,9 @@ func (s *shard) join(sh *shareGroup, opt kernel.ConsumerOptions, to kernel.Recei
 		sh.consumers = make(map[sharegroup.ConsumerID]*Consumer)
 	}
 	sh.consumers[id] = m
+	if sh.group.Timeout(id) > 0 {
+		s.watchTimeouts(sh)
+	}
 	s.joinPrefetch(m, opt.SharedPrefetch)
 	s.subscribe(sh)
 	s.queue(sh)
@@ -724,6 +738,7 @@ func (s *shard) tick() {
 	clear(s.stalled)
 	s.stalled = s.stalled[:0]
 	s.retryDeadLetters()
+	s.checkTimeouts()
 	s.lowerMarks()
 	s.sweep()
 }

@@ -54,6 +54,7 @@ type shareGroup struct {
 	queued         bool                                   // in the shard's run queue
 	touched        bool                                   // changed in this step
 	watched        bool                                   // in the shard's list of those that have reserved ahead
+	timed          bool                                   // in the shard's list of those with a consumer timeout
 	stalled        bool                                   // its records cannot be read now
 	blocked        bool                                   // later records wait for them
 	gone           bool
@@ -69,6 +70,8 @@ type shareStat struct {
 	redelivered        atomic.Uint64
 	saturated          stopwatch                 // see Activity
 	windows            atomic.Pointer[[]*window] // immutable copy of shareGroup.windows
+	singleActive       atomic.Bool
+	active             atomic.Pointer[Consumer] // the single active consumer
 }
 
 // window is a share's window on one partition.
@@ -78,19 +81,23 @@ type window struct {
 	known  int64       // partition end last passed to the window
 	cursor *log.Cursor // nil until something is read
 
+	otherCursor *log.Cursor // see cursorFor
+
 	bad   []badRange // unreadable ranges, newest last
 	seeks uint64     // how often it has been moved since the process started
 
-	reservedTo int64       // records below it are reserved for waiting consumers
-	peekCursor *log.Cursor // for reading single records
-	head       headMemo
-	sizes      *sizes
-	stat       windowStat
+	reservedTo   int64       // records below it are reserved for waiting consumers
+	peekCursor   *log.Cursor // for reading single records
+	head         headMemo
+	priorityHead headMemo
+	sizes        *sizes
+	stat         windowStat
 }
 
 // extend tells the window about everything that the partition holds by now.
 func (w *window) extend() {
 	w.known = w.part.log.End()
+	w.Prioritize(w.part.prioritized.Load())
 	w.Extend(w.known)
 }
 
@@ -153,13 +160,14 @@ func (s *shareGroup) publish() {
 	s.stat.seen.Store(seen)
 	s.stat.held.Store(held)
 	s.stat.consumers.Store(int64(consumers))
+	s.publishActive()
 	if s.guard != nil {
 		s.updateGuard(s.guard)
 	}
 }
 
-// reserving reports whether any delivery waits for a delivery mark to commit; waiting
-// reports whether all do.
+// reserving reports whether any delivery waits for a delivery mark to commit or for the
+// priority index; waiting reports whether all do.
 func (s *shareGroup) reserving() bool {
 	for _, w := range s.windows {
 		room := s.policy.MaxAcquired == 0 || w.InFlight() < s.policy.MaxAcquired

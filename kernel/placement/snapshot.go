@@ -22,7 +22,7 @@ import (
 
 // stateVersion is the version of a checkpoint's payload: the state machine, all windows,
 // the log manifest and the KV file list. See docs/formats/entry.md.
-const stateVersion = 4
+const stateVersion = 5
 
 // pendingSnapshot is a flush whose checkpoint is not written yet.
 type pendingSnapshot struct {
@@ -322,7 +322,7 @@ func (m *fsm) snapshot() *fsmSnapshot {
 		for _, p := range t.parts {
 			f.ages = p.age.appendTo(f.ages)
 			f.parts = append(f.parts, partitionSnapshot{p.id, p.index, len(f.ages), p.retention})
-			if p.hasTTL() || p.expiring > 0 {
+			if p.hasTTL() || p.expiring > 0 || p.prioritized.Load() > 0 {
 				timed = append(timed, p)
 			}
 		}

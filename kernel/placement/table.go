@@ -19,9 +19,10 @@ type topic struct {
 	groups   []*shareGroup // by id
 	shard    *shard        // that owns its windows
 
-	published   atomic.Uint64 // records since the process started
-	ends        atomic.Int64  // sum of the ends of its partitions
-	byteCounter byteCounter
+	published    atomic.Uint64 // records since the process started
+	ends         atomic.Int64  // sum of the ends of its partitions
+	byteCounter  byteCounter
+	prioritizing bool // a group delivers by priority
 
 	state topicState // shard
 }
@@ -42,6 +43,10 @@ type partition struct {
 	expiring int64     // records with an expiry of their own lie below
 	counted  int64     // records below it are in the byte counter, whose lock guards this
 	trim     trimState // shard
+
+	// prioritized is an offset above all records with a priority. It is maintained while
+	// topic.prioritizing is set, and raised before those records become visible.
+	prioritized atomic.Int64
 }
 
 // table holds the topics, partitions and share groups. Only the state machine changes

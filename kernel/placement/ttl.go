@@ -21,7 +21,8 @@ const never = math.MaxInt64
 const expireSteps = 256
 
 // expireHead expires records at the head of a window and returns the next expiry time.
-// Records behind the head wait until they reach it.
+// Records behind the head wait until they reach it. A priority queue has two heads: its
+// oldest record and the one that is delivered next.
 func (s *shard) expireHead(sh *shareGroup, w *window, now int64) (due int64) {
 	if !sh.mayExpire(w) {
 		return never
@@ -43,38 +44,47 @@ func (s *shard) expireHead(sh *shareGroup, w *window, now int64) (due int64) {
 			below = max(below, min(w.part.arrivals.before(now-ttl.Milliseconds()), end, reach))
 		}
 		if due > now && head < w.part.trim.expiring {
-			due = min(due, w.expiry(head))
+			due = min(due, w.expiry(head, &w.head))
 		}
-		if due > now {
-			return due
+		var n int64
+		if due <= now {
+			n = w.EvictOldest(below, sh.deadLetterCapacity(), sharegroup.Expired)
+		} else if at := w.nextExpiry(head, reach); at <= now {
+			n = w.EvictHead(min(1, sh.deadLetterCapacity()), sharegroup.Expired)
+		} else {
+			return min(due, at)
 		}
-		if s.expireBelow(sh, w, below) == 0 {
+		if n == 0 {
 			return never // resumes when dead letters have drained
 		}
+		s.countDead(sh, kernel.DiscardExpired, n)
 	}
 	return now // continues in the next step
 }
 
-func (s *shard) expireBelow(sh *shareGroup, w *window, below int64) int64 {
-	n := w.EvictOldest(below, sh.deadLetterCapacity(), sharegroup.Expired)
-	s.countDead(sh, kernel.DiscardExpired, n)
-	return n
+// nextExpiry returns the per-message expiry time of the record that is delivered next,
+// unless that is the oldest or is not below reach.
+func (w *window) nextExpiry(oldest, reach int64) int64 {
+	if next, ok := w.Head(); ok && next != oldest && next < min(reach, w.part.trim.expiring) {
+		return w.expiry(next, &w.priorityHead)
+	}
+	return never
 }
 
 // expiry returns a record's per-message expiry time.
-func (w *window) expiry(offset int64) int64 {
-	if w.head.offset == offset && w.head.expires != 0 {
-		return w.head.expires
+func (w *window) expiry(offset int64, memo *headMemo) int64 {
+	if memo.offset == offset && memo.expires != 0 {
+		return memo.expires
 	}
 	v := w.peek(offset)
 	if v == nil {
 		return never // delivery reports the error
 	}
-	w.head = headMemo{offset, expiryOf(v)}
-	return w.head.expires
+	*memo = headMemo{offset, expiryOf(v)}
+	return memo.expires
 }
 
-// headMemo remembers the expiry of the oldest record.
+// headMemo remembers the expiry of a record at the head.
 type headMemo struct {
 	offset  int64
 	expires int64 // 0 is not known

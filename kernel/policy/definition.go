@@ -21,6 +21,7 @@ const (
 	DeadLetterKey      = "dead-letter-routing-key"
 	DeadLetterStrategy = "dead-letter-strategy"
 	DeliveryLimit      = "delivery-limit"
+	ConsumerTimeout    = "consumer-timeout" // milliseconds
 	AlternateExchange  = "alternate-exchange"
 	RetentionAge       = "retention-age"        // milliseconds
 	RetentionBytes     = "retention-bytes"      // of settled records, by partition
@@ -41,6 +42,7 @@ var settings = map[string]setting{
 	MaxAge:             {age, false},
 	Overflow:           {overflow, true},
 	DeliveryLimit:      {integer, true},
+	ConsumerTimeout:    {positive, false},
 	DeadLetterExchange: {text, false},
 	DeadLetterKey:      {text, false},
 	DeadLetterStrategy: {strategy, false},

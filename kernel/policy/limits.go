@@ -51,6 +51,10 @@ func number(l *kernel.Limits, name string, v int64, declared bool) {
 		if expires := Milliseconds(v); l.Expires <= 0 || expires < l.Expires {
 			l.Expires = expires
 		}
+	case ConsumerTimeout:
+		if timeout := Milliseconds(v); l.ConsumerTimeout <= 0 || timeout < l.ConsumerTimeout {
+			l.ConsumerTimeout = timeout
+		}
 	case MaxLength:
 		l.MaxLength = smaller(l.MaxLength, v)
 	case MaxLengthBytes:

@@ -38,10 +38,13 @@ type channelRef struct {
 	User       string `json:"user"`
 }
 
+// activityNames are RabbitMQ's values of activity_status.
+var activityNames = [...]string{kernel.Competing: "up", kernel.SingleActive: "single_active", kernel.Standby: "waiting"}
+
 func (s *Server) consumerInfo(m *broker.ConsumerStatus) consumerInfo {
 	info := consumerInfo{
 		Tag: m.Tag, Queue: resourceName{groupName(m.Address), m.Address.Tenant}, AckRequired: m.Settles, Exclusive: m.Exclusive,
-		Prefetch: m.Prefetch, Active: true, Activity: "up", Arguments: s.cfg.Mapper.Values(m.Arguments),
+		Prefetch: m.Prefetch, Active: m.Activity != kernel.Standby, Activity: activityNames[m.Activity], Arguments: s.cfg.Mapper.Values(m.Arguments),
 		Channel: channelRef{Number: m.Channel, Connection: connectionName(&m.Info), Node: s.nodeOf(&m.Info), User: m.Identity.User},
 	}
 	info.Channel.Host, info.Channel.Port = hostPort(m.Info.Remote)

@@ -228,7 +228,7 @@ func (d *describer) describe(q *broker.QueueStatus) queueInfo {
 func (s *Server) queueInfo(q *broker.QueueStatus, node string) queueInfo {
 	info := queueInfo{
 		Name: queueName(q), VHost: q.Address.Tenant, Type: "classic", Node: node, State: "running",
-		Durable: !q.Volatile, Consumers: q.Info.Consumers, Arguments: map[string]any{},
+		Durable: !q.Volatile, Consumers: q.Info.Consumers, SingleActive: q.ActiveTag, Arguments: map[string]any{},
 	}
 	p := s.node.QueuePolicies(q)
 	info.Policy, info.OperatorPol = policyName(p.Policy), policyName(p.Operator)

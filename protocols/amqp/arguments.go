@@ -145,6 +145,14 @@ func (ch *channel) consumerArguments(args wire.Table, queue string, opt *kernel.
 		}
 	}
 	opt.Arguments = arguments(args)
+	for _, a := range opt.Arguments {
+		switch n, _ := a.Value.(int64); a.Name {
+		case "x-priority":
+			opt.Priority = int(min(max(n, math.MinInt32), math.MaxInt32))
+		case "x-consumer-timeout":
+			opt.Timeout = time.Duration(min(n, maxTTL)) * time.Millisecond
+		}
+	}
 	return nil
 }
 

@@ -289,7 +289,7 @@ func (t *content) copyPublish(body []byte) heldPublish {
 // publish errors, retries held publishes and restores the read deadline.
 func (c *conn) handleInterrupt() error {
 	c.blocked.interrupted.Store(false)
-	err := c.raisePublishErrors()
+	err := c.raiseAsyncErrors()
 	if err == nil {
 		err = c.publishHeld()
 	}

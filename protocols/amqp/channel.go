@@ -29,7 +29,7 @@ type channel struct {
 	confirming atomic.Bool           // confirms is set, for listings
 	published  atomic.Uint64         // for listings
 	sequenced  atomic.Uint64         // last sequence number assigned in confirm mode, for listings
-	publishErr atomic.Pointer[error] // see reportPublishError
+	asyncErr   atomic.Pointer[error] // see reportAsyncError
 
 	// Decode targets, reused to avoid allocation.
 	ack    wire.BasicAck
@@ -57,7 +57,7 @@ func (c *conn) openChannel(fr wire.Frame) error {
 	}
 	ch := &channel{c: c, id: fr.Channel, consumers: make(map[string]*consumer)}
 	ch.content.ch = ch
-	ch.pub = c.link.Publisher(edge.Unheard(ch.reportPublishError))
+	ch.pub = c.link.Publisher(edge.Unheard(ch.reportAsyncError))
 	c.addChannel(ch)
 	ch.send(&wire.ChannelOpenOk{})
 	return nil
@@ -192,8 +192,8 @@ func (ch *channel) method(payload []byte) error {
 	if err := ch.awaitPublishes(); err != nil {
 		return err
 	}
-	if ch.publishErr.Load() != nil {
-		if err := ch.raisePublishError(); err != nil {
+	if ch.asyncErr.Load() != nil {
+		if err := ch.raiseAsyncError(); err != nil {
 			return err
 		}
 		if ch.closing {

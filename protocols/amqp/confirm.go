@@ -89,7 +89,7 @@ func (w *confirms) Declined(seq uint64, err error) {
 		w.finish(seq, nacked)
 		return
 	}
-	w.ch.reportPublishError(err) // reported by channel.close, not by a nack
+	w.ch.reportAsyncError(err) // reported by channel.close, not by a nack
 }
 
 func (w *confirms) finish(seq uint64, o outcome) {

@@ -15,6 +15,10 @@ const (
 	creditBytes  = 1 << 20  // outstanding credit per connection, in estimated bytes
 	maxCredit    = 512      // outstanding credit per consumer, in messages
 	assumedBytes = 64 << 10 // initial message size estimate
+
+	// priorityBytes replaces assumedBytes for a consumer with a raised priority. It earns
+	// enough credit to keep the first burst from spilling over to other consumers.
+	priorityBytes = 2 << 10
 )
 
 // consumer is a member of a share group, created by basic.consume or basic.get. It
@@ -254,8 +258,12 @@ func (k *consumer) observeSize(bytes int) {
 }
 
 // Ended implements kernel.Consumer. It sends basic.cancel if the client has the
-// consumer_cancel_notify capability.
-func (k *consumer) Ended(error) {
+// consumer_cancel_notify capability. A consumer timeout closes the channel instead.
+func (k *consumer) Ended(reason error) {
+	if kernel.CodeOf(reason) == kernel.CodeTimeout {
+		k.ch.reportAsyncError(exceptionf(wire.PreconditionFailed, "delivery acknowledgement on channel %d timed out: %v", k.ch.id, reason))
+		return
+	}
 	c := k.ch.c
 	o := c.out
 	o.mu.Lock()
@@ -336,6 +344,9 @@ func (ch *channel) onConsume(m *wire.BasicConsume) error {
 	opt := kernel.ConsumerOptions{AutoSettle: m.NoAck, Exclusive: m.Exclusive, Tag: tag, Channel: int(ch.id), Prefetch: ch.prefetch}
 	if err := ch.consumerArguments(m.Arguments, name, &opt); err != nil {
 		return err
+	}
+	if opt.Priority > 0 {
+		k.avgBytes = priorityBytes
 	}
 	var under pool
 	if !m.NoAck {

@@ -46,6 +46,7 @@ var replyCodes = [...]wire.Code{
 	kernel.CodeOutOfRange:     wire.PreconditionFailed,
 	kernel.CodeSequenceGap:    wire.PreconditionFailed,
 	kernel.CodeFenced:         wire.InternalError,
+	kernel.CodeTimeout:        wire.PreconditionFailed,
 	kernel.CodeDropped:        wire.NotFound,
 	kernel.CodePressure:       wire.PreconditionFailed, // RabbitMQ has no code for this: it never rejects declarations during an alarm
 }

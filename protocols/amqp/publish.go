@@ -1,6 +1,7 @@
 package amqp
 
 import (
+	"errors"
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
@@ -303,23 +304,26 @@ func isTransient(err error) bool {
 	return false
 }
 
-// reportPublishError records an asynchronous publish error from a remote leader and
+// reportAsyncError records a publish error from a remote leader, or an exception, and
 // interrupts the reader to raise it. Safe to call from any goroutine.
-func (ch *channel) reportPublishError(err error) {
-	if ch.publishErr.CompareAndSwap(nil, &err) {
+func (ch *channel) reportAsyncError(err error) {
+	if ch.asyncErr.CompareAndSwap(nil, &err) {
 		ch.c.interruptReader()
 	}
 }
 
-// raisePublishError handles a recorded publish error as publishFailed does. A returned
-// error ends the connection.
-func (ch *channel) raisePublishError() error {
-	err := ch.publishErr.Swap(nil)
+// raiseAsyncError raises the recorded error, a publish error as publishFailed does. A
+// returned error ends the connection.
+func (ch *channel) raiseAsyncError() error {
+	err := ch.asyncErr.Swap(nil)
 	if err == nil || ch.closing {
 		return nil
 	}
-	f := asException(ch.publishFailed(nil, 0, *err))
-	f.id = wire.IDBasicPublish
+	f, ok := errors.AsType[*exception](*err)
+	if !ok {
+		f = asException(ch.publishFailed(nil, 0, *err))
+		f.id = wire.IDBasicPublish
+	}
 	if f.code.Hard() {
 		return f
 	}
@@ -327,10 +331,10 @@ func (ch *channel) raisePublishError() error {
 	return nil
 }
 
-// raisePublishErrors calls raisePublishError on all channels.
-func (c *conn) raisePublishErrors() error {
+// raiseAsyncErrors calls raiseAsyncError on all channels.
+func (c *conn) raiseAsyncErrors() error {
 	for _, ch := range c.channels {
-		if err := ch.raisePublishError(); err != nil {
+		if err := ch.raiseAsyncError(); err != nil {
 			return err
 		}
 	}

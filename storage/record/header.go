@@ -47,6 +47,9 @@ const (
 	// AttrExpiring marks broker-encoded batches that contain a record with its own
 	// expiry, so that other batches need not be scanned. Kafka does not use this bit.
 	AttrExpiring int16 = 1 << 14
+	// AttrPrioritized likewise marks broker-encoded batches that contain a record with a
+	// priority above 0.
+	AttrPrioritized int16 = 1 << 13
 )
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)

@@ -202,6 +202,7 @@ func TestValidate(t *testing.T) {
 		{"log append time", attr(AttrLogAppendTime), ErrInvalid},
 		{"internal attribute AttrBrokerEncoded", attr(AttrBrokerEncoded), ErrInvalid},
 		{"internal attribute AttrExpiring", attr(AttrExpiring), ErrInvalid},
+		{"internal attribute AttrPrioritized", attr(AttrPrioritized), ErrInvalid},
 		{"codec 7", attr(7), ErrInvalid},
 		{"transactional without id", attr(AttrTransactional), ErrInvalid},
 		{"id without sequence", func(b []byte) []byte { clear(b[posProducerID : posProducerID+8]); return fixHeader(b) }, ErrInvalid},

@@ -42,8 +42,8 @@ func checkProducer(batch []byte) error {
 		return fmt.Errorf("%w: %d records, last offset delta %d", ErrInvalid, count, last)
 	case attributes&AttrControl != 0:
 		return fmt.Errorf("%w: producers may not send control batches", ErrInvalid)
-	case attributes&(AttrBrokerEncoded|AttrExpiring) != 0:
-		return fmt.Errorf("%w: reserved attribute bit 14 or 15 is set", ErrInvalid)
+	case attributes&(AttrBrokerEncoded|AttrExpiring|AttrPrioritized) != 0:
+		return fmt.Errorf("%w: reserved attribute bit 13, 14 or 15 is set", ErrInvalid)
 	case attributes&AttrLogAppendTime != 0:
 		return fmt.Errorf("%w: producers may not set timestamp type LogAppendTime", ErrInvalid)
 	case BatchCodec(batch) > Zstd:

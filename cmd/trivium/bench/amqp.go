@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"math/rand/v2"
 	"net"
 	"time"
 )
@@ -174,7 +175,7 @@ func (c *amqpClient) remove(name string) error {
 }
 
 // declare deletes and recreates a durable queue.
-func (c *amqpClient) declare(name, queueType string) error {
+func (c *amqpClient) declare(name, queueType string, priorities int) error {
 	if err := c.remove(name); err != nil {
 		return err
 	}
@@ -183,6 +184,9 @@ func (c *amqpClient) declare(name, queueType string) error {
 	if queueType != "" {
 		table = append(shortstr(nil, "x-queue-type"), 'S')
 		table = longstr(table, queueType)
+	}
+	if priorities > 0 && queueType != "quorum" { // a quorum queue needs no argument
+		table = binary.BigEndian.AppendUint32(append(shortstr(table, "x-max-priority"), 'I'), uint32(priorities-1))
 	}
 	args = append(binary.BigEndian.AppendUint32(args, uint32(len(table))), table...)
 	_, err := c.call(1, queueDeclare, args, queueDeclareOK)
@@ -216,17 +220,25 @@ type publication struct {
 	frames  []byte
 	payload int // where the payload begins in frames
 	size    int
+
+	priorities uint64 // number of priorities to draw from, 0 = none
+	priority   int    // position of the priority in frames
 }
 
-func newPublication(queue string, size int) *publication {
+func newPublication(queue string, size, priorities int) *publication {
 	args := append(shortstr(shortstr([]byte{0, 0}, ""), queue), 0)
 	f := appendMethod(nil, 1, basicPublish, args)
-	f = append(f, frameHeader, 0, 1, 0, 0, 0, 15, 0, 60, 0, 0)
+	properties := []byte{0x10, 0x00, 2} // delivery-mode 2
+	if priorities > 0 {
+		properties = []byte{0x18, 0x00, 2, 0} // and a priority
+	}
+	f = append(f, frameHeader, 0, 1, 0, 0, 0, byte(12+len(properties)), 0, 60, 0, 0)
 	f = binary.BigEndian.AppendUint64(f, uint64(size))
-	f = append(f, 0x10, 0x00, 2, 0xCE) // delivery-mode 2
-	f = append(f, frameBody, 0, 1)
+	f = append(f, properties...)
+	priority := len(f) - 1
+	f = append(f, 0xCE, frameBody, 0, 1)
 	f = binary.BigEndian.AppendUint32(f, uint32(size))
-	p := &publication{payload: len(f), size: size}
+	p := &publication{payload: len(f), size: size, priorities: uint64(priorities), priority: priority}
 	p.frames = append(append(f, make([]byte, size)...), 0xCE)
 	return p
 }
@@ -234,6 +246,9 @@ func newPublication(queue string, size int) *publication {
 // append appends the frames of one message.
 func (p *publication) append(b []byte, publisher uint32, seq uint64) []byte {
 	stamp(p.frames[p.payload:], publisher, seq, now())
+	if p.priorities > 0 {
+		p.frames[p.priority] = byte(rand.Uint64N(p.priorities))
+	}
 	return append(b, p.frames...)
 }
 

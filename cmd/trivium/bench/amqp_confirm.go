@@ -15,13 +15,18 @@ const writeLimit = 64 << 10
 // amqpConfirm publishes persistent messages to a durable queue with confirms,
 // then reads the queue empty to find lost and duplicate messages. Only the
 // publishing is timed.
-func amqpConfirm(ctx context.Context, o Options) (Result, error) {
+func amqpConfirm(ctx context.Context, o Options) (Result, error) { return fillAndDrain(ctx, o, false) }
+
+// amqpBacklog is amqpConfirm with the reading timed too.
+func amqpBacklog(ctx context.Context, o Options) (Result, error) { return fillAndDrain(ctx, o, true) }
+
+func fillAndDrain(ctx context.Context, o Options, timeDrain bool) (Result, error) {
 	setup, err := dialAMQP(o.Target, o.User, o.Password)
 	if err != nil {
 		return Result{}, err
 	}
 	defer setup.close()
-	if err := setup.declare(o.Name, o.QueueType); err != nil {
+	if err := setup.declare(o.Name, o.QueueType, o.Priorities); err != nil {
 		return Result{}, err
 	}
 	var h histogram
@@ -39,7 +44,7 @@ func amqpConfirm(ctx context.Context, o Options) (Result, error) {
 	}
 	cpu, start := startClock(o)
 	err = parallel(ctx, o.Publishers, func(ctx context.Context, i int) error {
-		p := newPublication(o.Name, o.Size)
+		p := newPublication(o.Name, o.Size, o.Priorities)
 		return publish(ctx, o, windows[i], clients[i].conn, func() error { return clients[i].readConfirms(windows[i]) },
 			func(b []byte, seq uint64) []byte { return p.append(b, uint32(i), seq) })
 	})
@@ -51,6 +56,14 @@ func amqpConfirm(ctx context.Context, o Options) (Result, error) {
 	l := newReceivedSet(o.Publishers)
 	if err := drainQueue(ctx, o, l, res.Published); err != nil {
 		return res, err
+	}
+	if timeDrain {
+		filled := elapsed
+		if elapsed, used, err = stopClock(o, cpu, start); err != nil {
+			return res, err
+		}
+		n := float64(res.Confirmed)
+		res.Note = fmt.Sprintf("published %.0f msg/s, consumed %.0f msg/s", n/filled.Seconds(), n/(elapsed-filled).Seconds())
 	}
 	res.Received, res.Duplicates, res.Lost = l.result(confirmed)
 	res.Checked = true

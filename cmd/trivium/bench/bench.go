@@ -28,6 +28,7 @@ type Options struct {
 	Prefetch    int           // unsettled messages a consumer may have
 	Rate        int           // total messages per second; 0 = as fast as possible
 	QueueType   string        // AMQP x-queue-type, empty = none sent
+	Priorities  int           // AMQP messages get a random one of this many priorities; 0 = none
 	Name        string        // queue or topic used
 	PID         int           // broker process whose CPU is measured, 0 = none
 	Partitions  int           // partitions of the Kafka topic
@@ -63,6 +64,7 @@ type scenario struct {
 
 var scenarios = map[string]scenario{
 	"amqp-confirm":  {"publish persistent messages with confirms to a durable queue, then read back", amqpConfirm},
+	"amqp-backlog":  {"publish a backlog with confirms, then consume it; both phases are timed", amqpBacklog},
 	"mqtt-qos1":     {"QoS 1 publish to a durable QoS 1 subscription", mqttQoS1},
 	"kafka-produce": {"produce with acks=all", kafkaProduce},
 	"kafka-consume": {"produce, then read the log from the start", kafkaConsume},
@@ -87,6 +89,9 @@ func Run(ctx context.Context, name string, o Options) (Result, error) {
 	}
 	if o.Size < headerSize {
 		return Result{}, fmt.Errorf("size %d is below the %d bytes a message needs", o.Size, headerSize)
+	}
+	if o.Priorities < 0 || o.Priorities > 256 {
+		return Result{}, fmt.Errorf("priorities %d is not between 0 and 256", o.Priorities)
 	}
 	res, err := s.run(ctx, o)
 	if err != nil {

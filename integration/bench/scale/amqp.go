@@ -2,6 +2,7 @@ package main
 
 import (
 	"fmt"
+	"math/rand/v2"
 	"time"
 
 	amqp "github.com/rabbitmq/amqp091-go"
@@ -17,8 +18,9 @@ func openAMQP(n *node) (*amqp.Connection, *amqp.Channel, error) {
 	return conn, ch, err
 }
 
-// fill publishes count messages of 100 bytes with confirms.
-func fill(n *node, queue string, count int) (rate float64, err error) {
+// fill publishes count messages of 100 bytes with confirms, each with a random one of
+// that many priorities.
+func fill(n *node, queue string, count, priorities int) (rate float64, err error) {
 	const outstanding = 10_000
 	conn, ch, err := openAMQP(n)
 	if err != nil {
@@ -45,6 +47,7 @@ func fill(n *node, queue string, count int) (rate float64, err error) {
 				return 0, err
 			}
 		}
+		p.Priority = uint8(rand.IntN(priorities))
 		if err := ch.Publish("", queue, false, false, p); err != nil {
 			return 0, err
 		}
@@ -96,32 +99,41 @@ func declare(ch *amqp.Channel, queue string) error {
 	return err
 }
 
-// amqpBacklog: many small messages wait in one durable queue.
+// amqpBacklog measures many small messages in one quorum queue.
 func amqpBacklog(o *options) error {
+	return queueBacklog(o, "AMQP backlog", amqp.Table{"x-queue-type": "quorum"}, 1)
+}
+
+// priorityBacklog measures many small messages in a queue with ten priorities.
+func priorityBacklog(o *options) error {
+	return queueBacklog(o, "priority backlog", amqp.Table{"x-max-priority": 9}, 10)
+}
+
+func queueBacklog(o *options, title string, arguments amqp.Table, priorities int) error {
 	return withNode(o, func(n *node) error {
 		conn, ch, err := openAMQP(n)
 		if err != nil {
 			return err
 		}
-		if err := declare(ch, "backlog"); err != nil {
+		if _, err := ch.QueueDeclare("backlog", true, false, false, false, arguments); err != nil {
 			return err
 		}
 		_ = conn.Close()
-		rate, err := fill(n, "backlog", o.messages)
+		rate, err := fill(n, "backlog", o.messages, priorities)
 		if err != nil {
 			return err
 		}
-		say("AMQP backlog: publish", "%d, %.0f/s", o.messages, rate)
-		n.phase("AMQP backlog: writing")
-		if err := n.restarts("AMQP backlog"); err != nil {
+		say(title+": publish", "%d, %.0f/s", o.messages, rate)
+		n.phase(title + ": writing")
+		if err := n.restarts(title); err != nil {
 			return err
 		}
-		n.phase("AMQP backlog: waiting")
+		n.phase(title + ": waiting")
 		if rate, err = empty(n, "backlog", o.messages); err != nil {
 			return err
 		}
-		say("AMQP backlog: consume", "%.0f/s", rate)
-		n.phase("AMQP backlog: draining")
+		say(title+": consume", "%.0f/s", rate)
+		n.phase(title + ": draining")
 		return nil
 	})
 }
@@ -137,7 +149,7 @@ func manyQueues(o *options) error {
 		if err := declare(ch, "busy"); err != nil {
 			return err
 		}
-		alone, err := fill(n, "busy", 300_000)
+		alone, err := fill(n, "busy", 300_000, 1)
 		if err != nil {
 			return err
 		}
@@ -153,7 +165,7 @@ func manyQueues(o *options) error {
 				return err
 			}
 		}
-		beside, err := fill(n, "busy", 300_000)
+		beside, err := fill(n, "busy", 300_000, 1)
 		if err != nil {
 			return err
 		}

@@ -17,7 +17,7 @@ func idleConnections(o *options) error {
 			return err
 		}
 		_ = conn.Close()
-		alone, err := fill(n, "busy", 300_000)
+		alone, err := fill(n, "busy", 300_000, 1)
 		if err != nil {
 			return err
 		}
@@ -46,7 +46,7 @@ func idleConnections(o *options) error {
 		cpu := n.cpu()
 		time.Sleep(10 * time.Second) // measure idle resource use
 		say("idle: CPU in 10 s", "%d ms", (n.cpu() - cpu).Milliseconds())
-		beside, err := fill(n, "busy", 300_000)
+		beside, err := fill(n, "busy", 300_000, 1)
 		if err != nil {
 			return err
 		}

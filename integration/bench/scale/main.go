@@ -27,6 +27,7 @@ var scenarios = []struct {
 	run  func(*options) error
 }{
 	{"amqp-backlog", amqpBacklog},
+	{"priority-backlog", priorityBacklog},
 	{"mqtt-backlog", mqttBacklog},
 	{"kafka-backlog", kafkaBacklog},
 	{"queues", manyQueues},
