@@ -17,7 +17,7 @@ type Header = record.Header
 // memory: they may be read, never written, and copied when kept.
 type View = record.View
 
-// Batch is one stored Kafka RecordBatch v2. Methods other than Validate require a batch
+// Batch is one stored Kafka RecordBatch v2. Methods that return no error require a batch
 // that was validated or read from the log.
 type Batch []byte
 
@@ -49,14 +49,31 @@ func batchError(err error) error {
 	return Errorf(CodeInvalid, "", "", "%v", err)
 }
 
-// Validate checks that b is exactly one batch with a true CRC and a header that
-// a producer may send: CodeCorrupt, CodeNotImplemented (another format
-// version), CodeTooLarge, CodeInvalid.
-func (b Batch) Validate() error { return batchError(record.Validate(b)) }
+// CheckCRC checks that b is exactly one intact batch. Errors: CodeCorrupt,
+// CodeNotImplemented (another format version), CodeTooLarge, CodeInvalid.
+func (b Batch) CheckCRC() error { return batchError(record.CheckCRC(b)) }
 
-// ValidateRecords checks the records too, inside a compressed section as well,
-// which is decompressed within limits. Errors as for Validate.
-func (b Batch) ValidateRecords() error { return batchError(record.ValidateRecords(b, nil)) }
+// ValidateHeader is CheckCRC, and checks that a producer may send the header.
+func (b Batch) ValidateHeader() error { return batchError(record.ValidateHeader(b)) }
+
+// ValidateRecords checks and summarizes the records, which it decompresses within limits
+// if necessary. Errors are as for CheckCRC.
+func (b Batch) ValidateRecords() (BatchSummary, error) {
+	sum, err := record.ValidateRecords(b, nil)
+	return sum, batchError(err)
+}
+
+// BatchSummary describes the timestamps and keys of a batch's records.
+type BatchSummary = record.Summary
+
+// NoTimestamp is the timestamp of a record that has none.
+const NoTimestamp = record.NoTimestamp
+
+// SetMaxTimestamp overwrites the maximum timestamp in place. With logAppendTime it also
+// becomes the timestamp of every record.
+func (b Batch) SetMaxTimestamp(ms int64, logAppendTime bool) {
+	record.SetMaxTimestamp(b, ms, logAppendTime)
+}
 
 // Codec returns how the records are compressed.
 func (b Batch) Codec() record.Codec { return record.BatchCodec(b) }

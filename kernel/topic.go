@@ -54,6 +54,28 @@ type Retention struct {
 	// retention budget may delete before Age or Bytes is reached. Every other
 	// retention is kept even if the disk fills up.
 	Evictable bool
+	// Compaction is derived from the topic's settings; see TopicConfig.Cleanup. It is zero
+	// in Topic.Retention.
+	Compaction Compaction
+}
+
+// Compaction controls the removal of records for which a later record with the same key
+// exists. Records that an owner group has not settled are never removed. Ages are
+// measured from record timestamps, as in Kafka.
+type Compaction struct {
+	Enabled bool
+	// DirtyRatio is the uncompacted fraction of a partition's bytes that starts a
+	// compaction.
+	DirtyRatio float64
+	// MinLag is the age below which a record is not compacted. MaxLag is the age at which
+	// it starts a compaction regardless of DirtyRatio.
+	MinLag, MaxLag time.Duration
+	// TombstoneAge is how long a record with a null value stays after its first compaction.
+	TombstoneAge time.Duration
+	// Only flushed records can be compacted. A flush is requested when a partition's
+	// unflushed records reach FlushAge or FlushBytes.
+	FlushAge   time.Duration
+	FlushBytes int64
 }
 
 // Default retentions of new topics.
@@ -87,6 +109,7 @@ type Topic struct {
 	Kind       TopicKind
 	Partitions int32
 	Retention  Retention
+	Config     TopicConfig
 	Placement  uint32 // placement group that holds it
 	Volatile   bool   // memory only: exclusive or non-durable queue
 	Internal   bool   // hidden from clients' listings

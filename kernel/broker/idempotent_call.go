@@ -148,8 +148,8 @@ func (c *Conn) created(spec *TopicSpec) (*kernel.Topic, error) {
 	t, ok := c.Topic(spec.Name)
 	switch {
 	case !ok:
-		return &kernel.Topic{Tenant: c.tenant.name, Name: spec.Name, Partitions: spec.Partitions, Retention: spec.Retention}, nil
-	case t.Partitions != spec.Partitions || t.Retention != spec.Retention:
+		return &kernel.Topic{Tenant: c.tenant.name, Name: spec.Name, Partitions: spec.Partitions, Retention: spec.Retention, Config: spec.Config}, nil
+	case t.Partitions != spec.Partitions || t.Retention != spec.Retention || !maps.Equal(t.Config, spec.Config):
 		return nil, topicExists(spec.Name)
 	}
 	return t, nil

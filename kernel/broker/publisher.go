@@ -295,7 +295,7 @@ type logRoute struct {
 }
 
 // ToPartition appends one ready RecordBatch v2, checked by the caller with
-// record.Validate, to a partition. The batch is copied. CodeNotFound when the
+// kernel.Batch.ValidateRecords, to a partition. The batch is copied. CodeNotFound when the
 // topic or the partition is not there, CodeAccessRefused when the user may not
 // write to the topic.
 func (p *Publisher) ToPartition(kt *kernel.Topic, partition int32, batch []byte, token uint64) error {

@@ -102,9 +102,14 @@ func (b *Broker) limitsOf(kt *kernel.Topic, spec *catalog.Group) *kernel.Limits 
 	return &l
 }
 
-// retentionOf returns a topic's effective retention, including policies if it is a
-// queue.
+// retentionOf returns a topic's effective retention, including its cleanup policy.
 func (b *Broker) retentionOf(kt *kernel.Topic) kernel.Retention {
+	return kt.Config.Cleanup(b.retentionLimits(kt))
+}
+
+// retentionLimits returns a topic's age and size limits, including policies if it is a
+// queue.
+func (b *Broker) retentionLimits(kt *kernel.Topic) kernel.Retention {
 	kind, own, age, bytes := kernel.Classic, kt.Retention, false, false
 	switch {
 	case kt.Queue != nil:
@@ -113,8 +118,8 @@ func (b *Broker) retentionOf(kt *kernel.Topic) kernel.Retention {
 			own.Dedup = policy.Window(ms)
 		}
 		kind = kt.Queue.Type
-		age = argument(kt.Queue.Arguments, "x-retention") != nil || kind == kernel.Stream
-		bytes = argument(kt.Queue.Arguments, "x-retention-bytes") != nil || kind == kernel.Stream
+		age = argument(kt.Queue.Arguments, "x-retention") != nil || kt.Config.Has(kernel.RetentionMs) || kind == kernel.Stream
+		bytes = argument(kt.Queue.Arguments, "x-retention-bytes") != nil || kt.Config.Has(kernel.RetentionBytes) || kind == kernel.Stream
 	case kt.ExpiresAt.IsZero():
 		return kt.Retention
 	}

@@ -18,6 +18,7 @@ type TopicSpec struct {
 	Name       string
 	Partitions int32
 	Retention  kernel.Retention
+	Config     kernel.TopicConfig // validated, and already reflected in Retention; see kernel.Topic.Configure
 }
 
 // CreateTopic makes a topic: CodeExists, CodeInvalidName, CodeInvalid,
@@ -43,7 +44,7 @@ func (c *Conn) CreateTopic(ctx context.Context, t TopicSpec) (*kernel.Topic, err
 	if _, ok := c.tenant.table.Load().Topic(kernel.Plain, t.Name); ok {
 		return nil, topicExists(t.Name)
 	}
-	kt := &kernel.Topic{Name: t.Name, Partitions: t.Partitions, Retention: t.Retention, Log: true, Isolated: c.isolates(t.Name)}
+	kt := &kernel.Topic{Name: t.Name, Partitions: t.Partitions, Retention: t.Retention, Config: t.Config, Log: true, Isolated: c.isolates(t.Name)}
 	cctx, cancel := c.b.changeFor(ctx)
 	defer cancel()
 	rt, _, err := c.tenant.createTopic(cctx, kt)

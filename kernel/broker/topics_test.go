@@ -110,7 +110,7 @@ func TestLogTopic(t *testing.T) {
 		t.Errorf("bounds %d..%d", start, end)
 	}
 	data, err := part.Read(0, 1<<20, nil)
-	if err != nil || record.Validate(data) != nil || record.Count(data) != 2 {
+	if err != nil || record.ValidateHeader(data) != nil || record.Count(data) != 2 {
 		t.Errorf("%d bytes, %v", len(data), err)
 	}
 	for _, index := range []int32{-1, 1} {

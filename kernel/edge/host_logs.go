@@ -22,6 +22,7 @@ type Logs interface {
 	AutoCreateTopic(ctx context.Context, name string) (*kernel.Topic, error)
 	CreateTopic(ctx context.Context, t broker.TopicSpec) (*kernel.Topic, error)
 	DeleteTopic(ctx context.Context, name string) error
+	AlterConfig(ctx context.Context, kind, name string, update kernel.ConfigUpdate) error
 
 	// ReadLogs leaves the parts as they were when it returns an error.
 	ReadLogs(ctx context.Context, r *broker.LogRead) error

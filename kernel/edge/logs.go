@@ -65,6 +65,11 @@ func (c *Conn) DeleteTopic(ctx context.Context, name string) error {
 	return c.doOnce(ctx, func(ctx context.Context, l *link) error { return l.DeleteTopic(ctx, name) })
 }
 
+// AlterConfig is broker.Conn.AlterConfig.
+func (c *Conn) AlterConfig(ctx context.Context, kind, name string, update kernel.ConfigUpdate) error {
+	return c.do(ctx, func(l *link) error { return l.AlterConfig(ctx, kind, name, update) })
+}
+
 // ReadLogs is broker.Conn.ReadLogs. What is far behind the end comes from this node's
 // replica if another node serves: that the user may read it is what May has said.
 func (c *Conn) ReadLogs(ctx context.Context, r *broker.LogRead) error {

@@ -47,6 +47,9 @@ func (c *session) logCall(call uint64, m method, r *reader) (do answer, waits bo
 	case methodAutoCreateTopic:
 		name := r.String()
 		return topicAnswer(func() (*kernel.Topic, error) { return c.conn.AutoCreateTopic(c.ctx, name) }), true
+	case methodAlterConfig:
+		kind, name, update := r.String(), r.String(), r.configUpdate()
+		return func() (func([]byte) []byte, error) { return nil, c.conn.AlterConfig(c.ctx, kind, name, update) }, true
 	case methodReadLogs:
 		q := r.logRead()
 		return func() (func([]byte) []byte, error) { return c.readLogs(call, q) }, true

@@ -96,7 +96,7 @@ func (h *pressure) batch(f *feeder, number uint64, topic kernel.TopicID, partiti
 	case len(h.list) > 0:
 		return edge.ErrPressed
 	}
-	if err := kernel.Batch(batch).Validate(); err != nil {
+	if err := kernel.Batch(batch).CheckCRC(); err != nil { // the sending node has validated it
 		return err
 	}
 	t, err := h.session.conn.FindTopicByID(topic)

@@ -55,6 +55,7 @@ const (
 	methodAutoCreateTopic
 	methodCreateTopic
 	methodDeleteTopic
+	methodAlterConfig
 	methodReadLogs
 	methodLogOffsets
 	methodCommitOffsets

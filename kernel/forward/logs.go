@@ -96,6 +96,14 @@ func (l *link) DeleteTopic(ctx context.Context, name string) error {
 	return err
 }
 
+// AlterConfig implements edge.Logs.
+func (l *link) AlterConfig(ctx context.Context, kind, name string, update kernel.ConfigUpdate) error {
+	defer l.recall.forget()
+	return l.call(ctx, methodAlterConfig, func(b []byte) []byte {
+		return appendConfigUpdate(codec.AppendString(codec.AppendString(b, kind), name), &update)
+	}, nil, nil)
+}
+
 // ReadLogs implements edge.Logs. Admit is told how many bytes have come, and not asked.
 func (l *link) ReadLogs(ctx context.Context, q *broker.LogRead) error {
 	at := len(q.Data)

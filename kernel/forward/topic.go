@@ -31,7 +31,7 @@ func appendTopic(b []byte, t *kernel.Topic) []byte {
 	b = append(b, t.ID[:]...)
 	b = append(codec.AppendString(codec.AppendString(b, t.Tenant), t.Name), byte(t.Kind))
 	b = codec.AppendUint(codec.AppendInt(b, int64(t.Partitions)), uint64(t.Placement))
-	b = appendRetention(b, &t.Retention)
+	b = codec.AppendStringMap(appendRetention(b, &t.Retention), t.Config)
 	b = codec.AppendFlags(b, t.Volatile, t.Internal, t.Auto, t.Log, t.Isolated, t.Queue != nil, !t.ExpiresAt.IsZero())
 	if q := t.Queue; q != nil {
 		b = codec.AppendFlags(append(b, byte(q.Type)), q.Durable, q.AutoDelete, q.Exclusive)
@@ -47,7 +47,7 @@ func appendTopic(b []byte, t *kernel.Topic) []byte {
 func (r *reader) topic() *kernel.Topic {
 	t := &kernel.Topic{ID: r.topicID(), Tenant: r.String(), Name: r.String(), Kind: kernel.TopicKind(r.Byte())}
 	t.Partitions, t.Placement = int32(r.int()), uint32(r.Uint())
-	t.Retention = r.retention()
+	t.Retention, t.Config = r.retention(), r.StringMap()
 	var queue, expires bool
 	r.Flags(&t.Volatile, &t.Internal, &t.Auto, &t.Log, &t.Isolated, &queue, &expires)
 	if queue {
@@ -64,11 +64,28 @@ func (r *reader) topic() *kernel.Topic {
 }
 
 func appendTopicSpec(b []byte, t *broker.TopicSpec) []byte {
-	return appendRetention(codec.AppendInt(codec.AppendString(b, t.Name), int64(t.Partitions)), &t.Retention)
+	b = appendRetention(codec.AppendInt(codec.AppendString(b, t.Name), int64(t.Partitions)), &t.Retention)
+	return codec.AppendStringMap(b, t.Config)
 }
 
 func (r *reader) topicSpec() broker.TopicSpec {
-	return broker.TopicSpec{Name: r.String(), Partitions: int32(r.int()), Retention: r.retention()}
+	return broker.TopicSpec{Name: r.String(), Partitions: int32(r.int()), Retention: r.retention(), Config: r.StringMap()}
+}
+
+func appendConfigUpdate(b []byte, u *kernel.ConfigUpdate) []byte {
+	b = codec.AppendUint(codec.AppendFlags(b, u.Replace, u.ValidateOnly), uint64(len(u.Changes)))
+	for _, c := range u.Changes {
+		b = codec.AppendString(codec.AppendString(append(b, byte(c.Op)), c.Name), c.Value)
+	}
+	return b
+}
+
+func (r *reader) configUpdate() (u kernel.ConfigUpdate) {
+	r.Flags(&u.Replace, &u.ValidateOnly)
+	u.Changes = several(r, func() kernel.ConfigChange {
+		return kernel.ConfigChange{Op: kernel.ConfigOp(r.Byte()), Name: r.String(), Value: r.String()}
+	})
+	return u
 }
 
 // several reads as many as a count says.

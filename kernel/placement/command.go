@@ -53,14 +53,27 @@ func appendRetention(dst []byte, r kernel.Retention) []byte {
 	dst = entry.AppendBool(entry.AppendBool(dst, r.Delete), r.Evictable)
 	dst = binary.AppendVarint(dst, int64(r.Age))
 	dst = binary.AppendVarint(dst, r.Bytes)
-	return binary.AppendVarint(dst, int64(r.Dedup))
+	dst = binary.AppendVarint(dst, int64(r.Dedup))
+	c := &r.Compaction
+	if dst = entry.AppendBool(dst, c.Enabled); c.Enabled {
+		dst = binary.BigEndian.AppendUint64(dst, math.Float64bits(c.DirtyRatio))
+		for _, n := range [...]int64{int64(c.MinLag), int64(c.MaxLag), int64(c.TombstoneAge), int64(c.FlushAge), c.FlushBytes} {
+			dst = binary.AppendVarint(dst, n)
+		}
+	}
+	return dst
 }
 
 func decodeRetention(d *entry.Decoder) kernel.Retention {
-	return kernel.Retention{
-		Delete: d.Bool(), Evictable: d.Bool(),
-		Age: time.Duration(d.Varint()), Bytes: d.Varint(), Dedup: time.Duration(d.Varint()),
+	duration := func() time.Duration { return time.Duration(d.Varint()) }
+	r := kernel.Retention{Delete: d.Bool(), Evictable: d.Bool(), Age: duration(), Bytes: d.Varint(), Dedup: duration()}
+	if d.Bool() {
+		r.Compaction = kernel.Compaction{
+			Enabled: true, DirtyRatio: math.Float64frombits(d.Uint64()),
+			MinLag: duration(), MaxLag: duration(), TombstoneAge: duration(), FlushAge: duration(), FlushBytes: d.Varint(),
+		}
 	}
+	return r
 }
 
 func createPartitionsCommand(topic kernel.TopicID, specs []PartitionSpec, revision uint64) []byte {

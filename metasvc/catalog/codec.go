@@ -136,6 +136,7 @@ func (op PutTopic) append(b []byte) []byte {
 		b = codec.AppendInt(b, t.Retention.Bytes)
 	}
 	b = codec.AppendInt(b, millis(t.ExpiresAt))
+	b = codec.AppendStringMap(b, t.Config)
 	if t.Queue != nil {
 		b = appendQueue(b, t.Queue)
 	}
@@ -152,6 +153,7 @@ func readTopic(r *codec.Reader) kernel.Topic {
 		t.Retention.Bytes = r.Int()
 	}
 	t.ExpiresAt = instant(r.Int())
+	t.Config = r.StringMap()
 	if queue {
 		t.Queue = readQueue(r)
 	}

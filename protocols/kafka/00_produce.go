@@ -33,7 +33,11 @@ import (
 // acks=0 there is no response, and a failure closes the connection so that the client
 // refreshes its metadata. The request's timeout is ignored.
 //
-// Order of checks: acks, transactional ID, topic, batch format, size, records.
+// As in Kafka, the broker rewrites the batch's maximum timestamp: to the current time if
+// the topic uses LogAppendTime, and otherwise to the records' true maximum. Some
+// producers leave it at -1, and lookups by time depend on it.
+//
+// Order of checks: acks, transactional ID, topic, size, batch format, records.
 
 func (c *conn) handleProduce(req *kmsg.ProduceRequest, r *reply) {
 	call := c.produce.begin(req, r)
@@ -48,7 +52,7 @@ func (c *conn) handleProduce(req *kmsg.ProduceRequest, r *reply) {
 				call.failed(rp, code, nil)
 				continue
 			}
-			if code, err := c.checkBatch(req.Version, qp.Records); code != 0 {
+			if code, err := c.prepareBatch(req.Version, t.Config, qp.Records, rp); code != 0 {
 				call.countDiscarded(t.Name, 1, err)
 				call.failed(rp, code, err)
 				continue
@@ -128,35 +132,79 @@ func (c *conn) produceTarget(req *kmsg.ProduceRequest, qt *kmsg.ProduceRequestTo
 	return c.topicFor(kernel.Write, req.Version >= 13, qt.TopicID, qt.Topic)
 }
 
-// checkBatch verifies that the records of one partition are exactly one valid batch.
-func (c *conn) checkBatch(version int16, batch kernel.Batch) (int16, error) {
-	if len(batch) > c.srv.cfg.MaxBatchBytes {
-		return kerr.MessageTooLarge.Code, nil
+// prepareBatch verifies that the records of one partition are exactly one batch that the
+// topic accepts, and sets its maximum timestamp.
+func (c *conn) prepareBatch(version int16, config kernel.TopicConfig, batch kernel.Batch, rp *kmsg.ProduceResponseTopicPartition) (int16, error) {
+	if limit := c.srv.maxBatchBytes(config); len(batch) > limit {
+		return kerr.MessageTooLarge.Code, fmt.Errorf("batch of %d bytes exceeds the limit of %d (%s)", len(batch), limit, kernel.MaxMessageBytes)
 	}
-	if err := batch.Validate(); err != nil {
-		return batchCode(err), err
+	sum, code, err := c.validateBatch(version, batch)
+	if code != 0 {
+		return code, err
 	}
-	if batch.Transactional() {
-		return kerr.InvalidTxnState.Code, nil
+	if sum.NullKey >= 0 && config.Compacts() {
+		const reason = "a compacted topic cannot accept a record without a key"
+		rejected := kmsg.NewProduceResponseTopicPartitionErrorRecord()
+		rejected.RelativeOffset, rejected.ErrorMessage = sum.NullKey, optional(reason)
+		rp.ErrorRecords = append(rp.ErrorRecords, rejected)
+		return kerr.InvalidRecord.Code, errors.New(reason)
 	}
-	codec := batch.Codec()
-	if codec == kernel.Uncompressed {
+	if config[kernel.TimestampType] == "LogAppendTime" {
+		rp.LogAppendTime = time.Now().UnixMilli()
+		batch.SetMaxTimestamp(rp.LogAppendTime, true)
 		return 0, nil
 	}
-	if codec == kernel.Zstandard && version < 7 {
-		return kerr.UnsupportedCompressionType.Code, nil
+	if config != nil && sum.MinTimestamp != kernel.NoTimestamp {
+		if err := checkTimestamps(config, sum, time.Now().UnixMilli()); err != nil {
+			return kerr.InvalidTimestamp.Code, err
+		}
 	}
-	select { // bounds the memory of all decompression on the node
-	case c.srv.decompressSlots <- struct{}{}:
-	case <-c.ctx.Done():
-		return kerr.UnknownServerError.Code, nil
-	}
-	err := batch.ValidateRecords()
-	<-c.srv.decompressSlots
-	if err != nil {
-		return batchCode(err), err
-	}
+	batch.SetMaxTimestamp(sum.MaxTimestamp, false)
 	return 0, nil
+}
+
+// checkTimestamps enforces the topic's limits on the distance between record timestamps
+// and now (KIP-937).
+func checkTimestamps(config kernel.TopicConfig, sum kernel.BatchSummary, now int64) error {
+	before, after := kernel.TimestampBeforeMs, kernel.TimestampAfterMs
+	if !config.Has(before) && config.Has(kernel.TimestampDiffMs) {
+		before = kernel.TimestampDiffMs
+	}
+	if !config.Has(after) && config.Has(kernel.TimestampDiffMs) {
+		after = kernel.TimestampDiffMs
+	}
+	switch {
+	case config.Has(before) && sum.MinTimestamp < now-config.Int(before):
+		return fmt.Errorf("timestamp %d is more than %s ms in the past (%s)", sum.MinTimestamp, config[before], before)
+	case config.Has(after) && sum.MaxTimestamp > now && sum.MaxTimestamp-now > config.Int(after):
+		return fmt.Errorf("timestamp %d is more than %s ms in the future (%s)", sum.MaxTimestamp, config[after], after)
+	}
+	return nil
+}
+
+// validateBatch checks the format of a batch and of its records.
+func (c *conn) validateBatch(version int16, batch kernel.Batch) (sum kernel.BatchSummary, code int16, err error) {
+	if err := batch.ValidateHeader(); err != nil {
+		return sum, batchCode(err), err
+	}
+	if batch.Transactional() {
+		return sum, kerr.InvalidTxnState.Code, nil
+	}
+	if codec := batch.Codec(); codec != kernel.Uncompressed {
+		if codec == kernel.Zstandard && version < 7 {
+			return sum, kerr.UnsupportedCompressionType.Code, nil
+		}
+		select { // bounds the memory of all decompression on the node
+		case c.srv.decompressSlots <- struct{}{}:
+			defer func() { <-c.srv.decompressSlots }()
+		case <-c.ctx.Done():
+			return sum, kerr.UnknownServerError.Code, nil
+		}
+	}
+	if sum, err = batch.ValidateRecords(); err != nil {
+		return sum, batchCode(err), err
+	}
+	return sum, 0, nil
 }
 
 // producer matches the kernel's publish completions to a connection's Produce
@@ -302,7 +350,7 @@ func (p *producer) freeSlot(token uint64) produceSlot {
 // failed records why a batch was not stored. Each partition's result is written once,
 // by one goroutine.
 func (call *produceCall) failed(part *kmsg.ProduceResponseTopicPartition, code int16, err error) {
-	part.ErrorCode, part.ErrorMessage, part.LogStartOffset = code, message(err), -1
+	part.ErrorCode, part.ErrorMessage, part.LogStartOffset, part.LogAppendTime = code, message(err), -1, -1
 	if err != nil && kernel.CodeOf(err) == kernel.CodePressure {
 		call.backpressure.Store(true)
 	}

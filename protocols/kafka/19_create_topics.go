@@ -19,9 +19,8 @@ import (
 // v5: the topic's configs in the response (KIP-525)
 // v7: topic IDs
 //
-// The replication factor is -1 or at most the number of brokers. retention.ms and
-// retention.bytes can be set; any other config must have its fixed value, or the
-// result is INVALID_CONFIG. The timeout is ignored: the response is sent after the
+// The replication factor is -1 or at most the number of brokers. An unknown config or an
+// invalid value gets INVALID_CONFIG. The timeout is ignored: the response is sent after the
 // topic is persisted.
 
 func (c *conn) handleCreateTopics(req *kmsg.CreateTopicsRequest, resp *kmsg.CreateTopicsResponse) {
@@ -69,11 +68,20 @@ func (c *conn) create(q *kmsg.CreateTopicsRequestTopic, validate, twice bool) (t
 	if spec.Partitions, code, text = c.partitionCount(q); code != 0 {
 		return nil, code, text
 	}
-	for i := range q.Configs {
-		if err := applySetting(c.srv, &spec, q.Configs[i].Name, q.Configs[i].Value); err != nil {
-			return nil, kerr.InvalidConfig.Code, err.Error()
+	changes := make([]kernel.ConfigChange, len(q.Configs))
+	for i, config := range q.Configs {
+		if config.Value == nil {
+			return nil, kerr.InvalidConfig.Code, fmt.Sprintf("config %q has a null value", config.Name)
 		}
+		changes[i] = kernel.ConfigChange{Name: config.Name, Value: *config.Value}
 	}
+	config, err := kernel.TopicConfig(nil).With(changes)
+	if err != nil {
+		return nil, kerr.InvalidConfig.Code, err.Error()
+	}
+	t = &kernel.Topic{Name: name, Partitions: spec.Partitions, Retention: spec.Retention}
+	t.Configure(config)
+	spec.Retention, spec.Config = t.Retention, t.Config
 	switch _, err := c.client.Topic(c.ctx, name, false); {
 	case err == nil:
 		return nil, kerr.TopicAlreadyExists.Code, fmt.Sprintf("topic '%s' already exists", q.Topic)
@@ -81,9 +89,9 @@ func (c *conn) create(q *kmsg.CreateTopicsRequestTopic, validate, twice bool) (t
 		return nil, topicCode(err), err.Error()
 	}
 	if validate {
-		return &kernel.Topic{Name: name, Partitions: spec.Partitions, Retention: spec.Retention}, 0, ""
+		return t, 0, ""
 	}
-	t, err := c.client.CreateTopic(c.ctx, spec)
+	t, err = c.client.CreateTopic(c.ctx, spec)
 	switch {
 	case err == nil:
 		return t, 0, ""

@@ -24,7 +24,7 @@ func (c *conn) handleDescribeConfigs(req *kmsg.DescribeConfigsRequest, resp *kms
 		settings, code, text := c.settingsOf(q)
 		out.ErrorCode, out.ErrorMessage = code, optional(text)
 		for _, s := range settings {
-			if q.ConfigNames == nil || slices.Contains(q.ConfigNames, s.name) {
+			if len(q.ConfigNames) == 0 || slices.Contains(q.ConfigNames, s.name) {
 				out.Configs = append(out.Configs, s.describe(req.IncludeSynonyms))
 			}
 		}
@@ -60,10 +60,19 @@ func (s *setting) describe(synonyms bool) kmsg.DescribeConfigsResponseResourceCo
 	out := kmsg.NewDescribeConfigsResponseResourceConfig()
 	out.Name, out.Value, out.Source, out.ConfigType = s.name, &s.value, s.source, s.kind
 	out.ReadOnly, out.IsDefault = s.fixed, s.source == kmsg.ConfigSourceDefaultConfig
-	if synonyms {
+	if !synonyms {
+		return out
+	}
+	add := func(s *setting) {
 		syn := kmsg.NewDescribeConfigsResponseResourceConfigConfigSynonym()
 		syn.Name, syn.Value, syn.Source = s.name, &s.value, s.source
 		out.ConfigSynonyms = append(out.ConfigSynonyms, syn)
+	}
+	if !out.IsDefault || s.inherited == nil {
+		add(s)
+	}
+	if s.inherited != nil {
+		add(s.inherited)
 	}
 	return out
 }

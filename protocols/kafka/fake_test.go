@@ -165,7 +165,7 @@ func (c *fakeClient) CreateTopic(_ context.Context, s broker.TopicSpec) (*kernel
 	if _, ok := c.topics[s.Name]; ok {
 		return nil, kernel.Errorf(kernel.CodeExists, "topic", s.Name, "it exists")
 	}
-	t := &kernel.Topic{Name: s.Name, Tenant: "/", Partitions: s.Partitions, Retention: s.Retention}
+	t := &kernel.Topic{Name: s.Name, Tenant: "/", Partitions: s.Partitions, Retention: s.Retention, Config: s.Config}
 	_, _ = rand.Read(t.ID[:])
 	c.topics[s.Name] = t
 	for range s.Partitions {
@@ -175,7 +175,11 @@ func (c *fakeClient) CreateTopic(_ context.Context, s broker.TopicSpec) (*kernel
 }
 
 func (c *fakeClient) AutoCreateTopic(ctx context.Context, name string) (*kernel.Topic, error) {
-	return c.CreateTopic(ctx, broker.TopicSpec{Name: name, Partitions: c.settings.AutoCreatePartitions})
+	return c.CreateTopic(ctx, broker.TopicSpec{Name: name, Partitions: c.settings.AutoCreatePartitions, Retention: kernel.RetainWeek})
+}
+
+func (c *fakeClient) AlterConfig(context.Context, string, string, kernel.ConfigUpdate) error {
+	return errNotLeader
 }
 
 func (c *fakeClient) DeleteTopic(_ context.Context, name string) error {

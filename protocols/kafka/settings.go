@@ -1,13 +1,13 @@
 package kafka
 
 import (
+	"cmp"
 	"fmt"
 	"strconv"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/broker"
 )
 
 // setting is one entry of a topic's or broker's configuration.
@@ -16,6 +16,8 @@ type setting struct {
 	kind        kmsg.ConfigType
 	source      kmsg.ConfigSource
 	fixed       bool // cannot be changed by clients
+	// inherited is the default that applies to a topic without its own value; may be nil.
+	inherited *setting
 }
 
 // Short names for the config types in the tables below.
@@ -28,107 +30,90 @@ const (
 	list    = kmsg.ConfigTypeList
 )
 
-const (
-	forever    = "9223372036854775807"
-	retention  = "retention.ms"
-	retainSize = "retention.bytes"
-	maxMessage = "max.message.bytes"
-)
-
-// topicDefaults lists Kafka's topic configs (TopicConfig in 4.x) with their effective
-// values, sorted by name.
-var topicDefaults = []setting{
-	{name: "cleanup.policy", value: "delete", kind: list},
-	{name: "compression.gzip.level", value: "-1", kind: integer},
-	{name: "compression.lz4.level", value: "9", kind: integer},
-	{name: "compression.type", value: "producer", kind: text},
-	{name: "compression.zstd.level", value: "3", kind: integer},
-	{name: "delete.retention.ms", value: "86400000", kind: long},
-	{name: "file.delete.delay.ms", value: "60000", kind: long},
-	{name: "flush.messages", value: "1", kind: long}, // nothing is acknowledged before it is synced
-	{name: "flush.ms", value: "0", kind: long},
-	{name: "follower.replication.throttled.replicas", value: "", kind: list},
-	{name: "index.interval.bytes", value: "4096", kind: integer},
-	{name: "leader.replication.throttled.replicas", value: "", kind: list},
-	{name: "local.retention.bytes", value: "-2", kind: long},
-	{name: "local.retention.ms", value: "-2", kind: long},
-	{name: "max.compaction.lag.ms", value: forever, kind: long},
-	{name: maxMessage, kind: integer},
-	{name: "message.timestamp.after.max.ms", value: forever, kind: long},
-	{name: "message.timestamp.before.max.ms", value: forever, kind: long},
-	{name: "message.timestamp.type", value: "CreateTime", kind: text},
-	{name: "min.cleanable.dirty.ratio", value: "0.5", kind: double},
-	{name: "min.compaction.lag.ms", value: "0", kind: long},
-	{name: "min.insync.replicas", value: "1", kind: integer},
-	{name: "preallocate", value: "false", kind: boolean},
-	{name: "remote.log.copy.disable", value: "false", kind: boolean},
-	{name: "remote.log.delete.on.disable", value: "false", kind: boolean},
-	{name: "remote.storage.enable", value: "false", kind: boolean},
-	{name: retainSize, kind: long},
-	{name: retention, kind: long},
-	{name: "segment.bytes", value: "1073741824", kind: integer},
-	{name: "segment.index.bytes", value: "10485760", kind: integer},
-	{name: "segment.jitter.ms", value: "0", kind: long},
-	{name: "segment.ms", value: "604800000", kind: long},
-	{name: "unclean.leader.election.enable", value: "false", kind: boolean},
+// configTypes maps the kernel's setting types to Kafka's.
+var configTypes = [...]kmsg.ConfigType{
+	kernel.BoolSetting: boolean, kernel.StringSetting: text, kernel.Int32Setting: integer,
+	kernel.Int64Setting: long, kernel.FloatSetting: double, kernel.ListSetting: list,
 }
 
-// topicSettings returns the settings of a topic.
-func topicSettings(s *Server, t *kernel.Topic) []setting {
-	out := make([]setting, len(topicDefaults))
-	for i, d := range topicDefaults {
-		d.source, d.fixed = kmsg.ConfigSourceDefaultConfig, true
-		switch d.name {
-		case maxMessage:
-			d.value = strconv.Itoa(s.cfg.MaxBatchBytes)
-		case retention:
-			d.value, d.fixed = retentionText(t.Retention), false
-			if t.Retention.Delete || t.Retention.Age != kernel.RetainWeek.Age {
-				d.source = kmsg.ConfigSourceDynamicTopicConfig
-			}
-		case retainSize:
-			d.value, d.fixed = "-1", false
-			if t.Retention.Bytes > 0 {
-				d.value, d.source = strconv.FormatInt(t.Retention.Bytes, 10), kmsg.ConfigSourceDynamicTopicConfig
-			}
+// brokerSynonyms names the broker config that holds the default of a topic config
+// (Kafka's ServerTopicConfigSynonyms), where it is not "log." plus the topic config.
+var brokerSynonyms = map[string]string{
+	"compression.gzip.level":                  "compression.gzip.level",
+	"compression.lz4.level":                   "compression.lz4.level",
+	"compression.type":                        "compression.type",
+	"compression.zstd.level":                  "compression.zstd.level",
+	"delete.retention.ms":                     "log.cleaner.delete.retention.ms",
+	"file.delete.delay.ms":                    "log.segment.delete.delay.ms",
+	"flush.messages":                          "log.flush.interval.messages",
+	"flush.ms":                                "log.flush.interval.ms",
+	"follower.replication.throttled.replicas": "",
+	"leader.replication.throttled.replicas":   "",
+	"max.compaction.lag.ms":                   "log.cleaner.max.compaction.lag.ms",
+	"max.message.bytes":                       "message.max.bytes",
+	"min.cleanable.dirty.ratio":               "log.cleaner.min.cleanable.ratio",
+	"min.compaction.lag.ms":                   "log.cleaner.min.compaction.lag.ms",
+	"min.insync.replicas":                     "min.insync.replicas",
+	"remote.log.copy.disable":                 "",
+	"remote.log.delete.on.disable":            "",
+	"remote.storage.enable":                   "",
+	"segment.index.bytes":                     "log.index.size.max.bytes",
+	"segment.jitter.ms":                       "log.roll.jitter.ms",
+	"segment.ms":                              "log.roll.ms",
+	"unclean.leader.election.enable":          "unclean.leader.election.enable",
+}
+
+// topicSettings returns the effective settings of a topic, sorted by name.
+func topicSettings(srv *Server, t *kernel.Topic) []setting {
+	out := make([]setting, 0, len(kernel.TopicSettings))
+	for _, def := range kernel.TopicSettings {
+		own, isSet := t.Config[def.Name]
+		if def.Legacy && !isSet {
+			continue
 		}
-		out[i] = d
+		s := setting{name: def.Name, value: def.Default, kind: configTypes[def.Type], source: kmsg.ConfigSourceDefaultConfig}
+		if def.Name == kernel.MaxMessageBytes {
+			s.value = strconv.Itoa(srv.cfg.MaxBatchBytes)
+		}
+		if synonym, listed := brokerSynonyms[def.Name]; synonym != "" || !listed {
+			s.inherited = &setting{name: cmp.Or(synonym, "log."+def.Name), value: s.value, source: s.source}
+		}
+		if declared, ok := declaredRetention(t, def.Name); ok {
+			own, isSet = declared, true
+		}
+		if isSet {
+			s.value, s.source = own, kmsg.ConfigSourceDynamicTopicConfig
+		}
+		out = append(out, s)
 	}
 	return out
 }
 
-// applySetting applies one config to the spec of a new topic.
-func applySetting(s *Server, spec *broker.TopicSpec, name string, value *string) error {
-	if value == nil {
-		return fmt.Errorf("setting %q has no value", name)
+// declaredRetention returns the value of retention.ms or retention.bytes if it does not
+// follow from the topic's settings, but from a queue declaration or the HTTP API.
+func declaredRetention(t *kernel.Topic, name string) (string, bool) {
+	if name != kernel.RetentionMs && name != kernel.RetentionBytes {
+		return "", false
 	}
-	for _, d := range topicDefaults {
-		if d.name != name {
-			continue
-		}
-		switch name {
-		case retention:
-			r, err := parseRetention(*value)
-			r.Bytes = spec.Retention.Bytes
-			spec.Retention = r
-			return err
-		case retainSize:
-			n, err := strconv.ParseInt(*value, 10, 64)
-			if err != nil || n == 0 {
-				return fmt.Errorf("setting %q: %q is not a positive number of bytes or -1", retainSize, *value)
-			}
-			spec.Retention.Bytes = max(n, 0)
-			return nil
-		case maxMessage:
-			d.value = strconv.Itoa(s.cfg.MaxBatchBytes)
-		}
-		if *value != d.value {
-			return fmt.Errorf("setting %q: only %q is supported", name, d.value)
-		}
-		return nil
+	configured := kernel.Topic{Retention: kernel.RetainWeek}
+	configured.Configure(t.Config)
+	have, want := t.Retention, configured.Retention
+	if name == kernel.RetentionMs {
+		return retentionText(have), have.Age != want.Age || have.Delete != want.Delete
 	}
-	return fmt.Errorf("unknown setting %q", name)
+	return strconv.FormatInt(cmp.Or(have.Bytes, -1), 10), have.Bytes != want.Bytes
 }
+
+// maxBatchBytes returns the size limit of a batch that is produced to a topic.
+func (s *Server) maxBatchBytes(config kernel.TopicConfig) int {
+	if config.Has(kernel.MaxMessageBytes) {
+		return int(min(config.Int(kernel.MaxMessageBytes), batchBytesCeiling))
+	}
+	return s.cfg.MaxBatchBytes
+}
+
+// batchBytesCeiling caps max.message.bytes at the largest batch that the log stores.
+const batchBytesCeiling = 16 << 20
 
 // retentionText formats r as retention.ms: -1 retains forever and 0 deletes records
 // once they are consumed.
@@ -141,14 +126,6 @@ func retentionText(r kernel.Retention) string {
 	default:
 		return strconv.FormatInt(r.Age.Milliseconds(), 10)
 	}
-}
-
-func parseRetention(value string) (kernel.Retention, error) {
-	ms, err := strconv.ParseInt(value, 10, 64)
-	if err != nil || ms < -1 {
-		return kernel.Retention{}, fmt.Errorf("setting %q: %q is not a number of milliseconds or -1", retention, value)
-	}
-	return kernel.RetainMillis(ms), nil
 }
 
 // brokerSettings returns the settings of this broker.

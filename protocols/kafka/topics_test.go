@@ -192,7 +192,7 @@ func TestCreateTopics(t *testing.T) {
 		want         *kerr.Error
 	}{
 		{"a", 3, 1, "", "", nil}, {"b", -1, -1, "retention.ms", "60000", nil}, {"c", 1, 1, "cleanup.policy", "delete", nil},
-		{"d", 1, 1, "cleanup.policy", "compact", kerr.InvalidConfig}, {"e", 1, 1, "no.such", "1", kerr.InvalidConfig},
+		{"d", 1, 1, "cleanup.policy", "shred", kerr.InvalidConfig}, {"e", 1, 1, "no.such", "1", kerr.InvalidConfig},
 		{"f", 1, 1, "retention.ms", "soon", kerr.InvalidConfig}, {"g", 0, 1, "", "", kerr.InvalidPartitions}, {"g", broker.MaxPartitions + 1, 1, "", "", kerr.InvalidPartitions},
 		{"h", 1, 3, "", "", kerr.InvalidReplicationFactor}, {"there", 1, 1, "", "", kerr.TopicAlreadyExists},
 		{"no/slash", 1, 1, "", "", kerr.InvalidTopicException}, {"_x41", 1, 1, "", "", nil},
@@ -215,7 +215,7 @@ func TestCreateTopics(t *testing.T) {
 		if c.want == kerr.InvalidPartitions && *got.ErrorMessage != fmt.Sprintf("the number of partitions must be between 1 and %d", broker.MaxPartitions) {
 			t.Errorf("%d partitions: %s", c.partitions, *got.ErrorMessage)
 		}
-		if got.ErrorCode == 0 && len(got.Configs) != len(topicDefaults) {
+		if got.ErrorCode == 0 && len(got.Configs) != len(topicSettings(&Server{}, &kernel.Topic{})) {
 			t.Errorf("%s: %d settings in the answer", c.name, len(got.Configs))
 		}
 	}

@@ -75,7 +75,7 @@ func TestCodecs(t *testing.T) {
 	}
 	for name, batch := range cases {
 		t.Run(name, func(t *testing.T) {
-			if err := ValidateRecords(batch, nil); err != nil {
+			if err := validateAll(batch, nil); err != nil {
 				t.Fatal(err)
 			}
 			for i, got := range walkAll(t, batch) {
@@ -84,7 +84,7 @@ func TestCodecs(t *testing.T) {
 			// Truncated input must return an error, not panic.
 			for cut := range len(batch) - HeaderSize {
 				b := fixHeader(bytes.Clone(batch[:HeaderSize+cut]))
-				if err := ValidateRecords(b, nil); err == nil {
+				if err := validateAll(b, nil); err == nil {
 					t.Fatalf("ValidateRecords accepted a record section truncated to %d bytes", cut)
 				}
 			}
@@ -104,10 +104,10 @@ func TestCompressedBatchWithWrongCount(t *testing.T) {
 		binary.BigEndian.PutUint32(b[posCount:], uint32(c.count))
 		binary.BigEndian.PutUint32(b[posLastDelta:], uint32(c.count-1))
 		fixHeader(b)
-		if err := Validate(b); (err == nil) != c.valid || err != nil && !errors.Is(err, ErrInvalid) {
+		if err := validateUncompressed(b); (err == nil) != c.valid || err != nil && !errors.Is(err, ErrInvalid) {
 			t.Errorf("count %d: Validate = %v, want ErrInvalid only for an impossible count", c.count, err)
 		}
-		if err := ValidateRecords(b, nil); (err == nil) != c.validWhole || err != nil && !errors.Is(err, ErrInvalid) {
+		if err := validateAll(b, nil); (err == nil) != c.validWhole || err != nil && !errors.Is(err, ErrInvalid) {
 			t.Errorf("count %d: ValidateRecords = %v, want ErrInvalid unless the count is 3", c.count, err)
 		}
 	}

@@ -18,7 +18,7 @@ func FuzzBatch(f *testing.F) {
 			b[posMagic] = Magic
 			fixHeader(b)
 		}
-		valid := ValidateRecords(b, d) == nil
+		valid := validateAll(b, d) == nil
 		var it Iter
 		if err := it.Reset(b, d); err != nil {
 			if valid {

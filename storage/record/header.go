@@ -55,7 +55,7 @@ const (
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
 // The accessors below read one header field. They need at least HeaderSize
-// bytes and panic on less: check with Split, Validate or CheckCRC first.
+// bytes and panic on less: check with Split or CheckCRC first.
 
 // BaseOffset returns the offset that corresponds to offset delta 0.
 func BaseOffset(batch []byte) int64 {
@@ -111,6 +111,22 @@ func IsControl(batch []byte) bool { return Attributes(batch)&AttrControl != 0 }
 func Stamp(batch []byte, baseOffset int64, epoch int32) {
 	binary.BigEndian.PutUint64(batch[posBaseOffset:], uint64(baseOffset))
 	binary.BigEndian.PutUint32(batch[posLeaderEpoch:], uint32(epoch))
+}
+
+// SetMaxTimestamp overwrites the maximum timestamp of the batch and updates the CRC. With
+// logAppendTime it also becomes the timestamp of every record (KIP-32).
+func SetMaxTimestamp(batch []byte, ts int64, logAppendTime bool) {
+	if logAppendTime {
+		binary.BigEndian.PutUint16(batch[posAttributes:], uint16(Attributes(batch)|AttrLogAppendTime))
+	} else if MaxTimestamp(batch) == ts {
+		return
+	}
+	binary.BigEndian.PutUint64(batch[posMaxTime:], uint64(ts))
+	setCRC(batch)
+}
+
+func setCRC(batch []byte) {
+	binary.BigEndian.PutUint32(batch[posCRC:], crc32.Checksum(batch[posAttributes:], castagnoli))
 }
 
 // Split returns the first batch in b and the remaining bytes, both aliasing b. It checks

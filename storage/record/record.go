@@ -23,7 +23,7 @@ type Record struct {
 	Headers    []Header
 }
 
-// Errors of Validate, Iter and Decompressor. They are wrapped, so compare them with
+// Errors of validation, Iter and Decompressor. They are wrapped, so compare them with
 // errors.Is.
 var (
 	// ErrCorrupt reports a CRC mismatch or a truncated batch (Kafka: CORRUPT_MESSAGE).

@@ -100,7 +100,7 @@ func TestKnownBytes(t *testing.T) {
 func TestRoundTrip(t *testing.T) {
 	recs := sample()
 	batch := build(t, recs...)
-	if err := Validate(batch); err != nil {
+	if err := validateUncompressed(batch); err != nil {
 		t.Fatal(err)
 	}
 	if Count(batch) != 3 || LastOffsetDelta(batch) != 2 || FirstTimestamp(batch) != recs[0].Timestamp ||
@@ -216,10 +216,10 @@ func TestValidate(t *testing.T) {
 	for _, c := range cases {
 		t.Run(c.name, func(t *testing.T) {
 			b := c.change(build(t, sample()...))
-			if err := Validate(b); !is(err, c.want) {
+			if err := validateUncompressed(b); !is(err, c.want) {
 				t.Fatalf("Validate = %v, want %v", err, c.want)
 			}
-			if err := ValidateRecords(b, nil); !is(err, c.want) {
+			if err := validateAll(b, nil); !is(err, c.want) {
 				t.Fatalf("ValidateRecords = %v, want %v", err, c.want)
 			}
 		})
@@ -233,7 +233,7 @@ func TestHeaderLimit(t *testing.T) {
 		var b Builder
 		b.Reset()
 		b.Append(&Record{Headers: make([]Header, n)})
-		if err := Validate(b.Finish(nil)); !errors.Is(err, want) {
+		if err := validateUncompressed(b.Finish(nil)); !errors.Is(err, want) {
 			t.Errorf("Validate with %d headers = %v, want %v", n, err, want)
 		}
 	}
@@ -248,7 +248,7 @@ func TestBuilderProducerAndAttributes(t *testing.T) {
 	if ProducerID(batch) != 77 || ProducerEpoch(batch) != 3 || BaseSequence(batch) != 40 || Attributes(batch) != AttrTransactional {
 		t.Fatalf("batch = %x, want producer 77, epoch 3, sequence 40 and only AttrTransactional", batch)
 	}
-	if err := Validate(batch); err != nil {
+	if err := validateUncompressed(batch); err != nil {
 		t.Fatal(err)
 	}
 	b.Reset()
@@ -331,7 +331,7 @@ func TestProperty(t *testing.T) {
 			}
 		}
 		batch := b.Bytes()
-		if err := Validate(batch); err != nil {
+		if err := validateUncompressed(batch); err != nil {
 			t.Fatal(err)
 		}
 		got := walkAll(t, batch)
@@ -402,8 +402,25 @@ func BenchmarkValidate(b *testing.B) {
 	batch := bld.Bytes()
 	b.ReportAllocs()
 	for b.Loop() {
-		if Validate(batch) != nil {
+		if validateUncompressed(batch) != nil {
 			b.Fatal("Validate rejected a valid batch")
 		}
 	}
+}
+
+// validateAll checks the header and the records of a batch.
+func validateAll(batch []byte, d *Decompressor) error {
+	if err := ValidateHeader(batch); err != nil {
+		return err
+	}
+	_, err := ValidateRecords(batch, d)
+	return err
+}
+
+// validateUncompressed is validateAll, but checks only the header of a compressed batch.
+func validateUncompressed(batch []byte) error {
+	if err := ValidateHeader(batch); err != nil || BatchCodec(batch) != None {
+		return err
+	}
+	return validateAll(batch, nil)
 }

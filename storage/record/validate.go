@@ -1,33 +1,59 @@
 package record
 
-import "fmt"
+import (
+	"fmt"
+	"math"
+)
 
-// Validate checks that a producer sent exactly one intact batch that satisfies the rules
-// of Kafka's LogValidator. It checks the records only if the batch is not compressed;
-// see ValidateRecords.
-func Validate(batch []byte) error {
+// ValidateHeader checks that a producer sent exactly one intact batch whose header
+// satisfies the rules of Kafka's LogValidator.
+func ValidateHeader(batch []byte) error {
 	if err := CheckCRC(batch); err != nil {
 		return err
 	}
-	if err := checkProducer(batch); err != nil {
-		return err
-	}
-	if BatchCodec(batch) != None {
-		return nil
-	}
-	return walk(batch, batch[HeaderSize:])
+	return checkProducer(batch)
 }
 
-// ValidateRecords is like Validate but also checks the records of a compressed batch.
-func ValidateRecords(batch []byte, d *Decompressor) error {
-	if err := Validate(batch); err != nil || BatchCodec(batch) == None {
-		return err
-	}
+// Summary describes the records of a batch.
+type Summary struct {
+	// MinTimestamp and MaxTimestamp bound the timestamps in ms, ignoring records whose
+	// timestamp is NoTimestamp. Both are NoTimestamp if no record has one.
+	MinTimestamp, MaxTimestamp int64
+	// NullKey is the index of the first record with a null key, or -1.
+	NullKey int32
+}
+
+// NoTimestamp is the timestamp of a record that has none.
+const NoTimestamp = -1
+
+// ValidateRecords checks and summarizes the records of a batch that passed
+// ValidateHeader. d decompresses a compressed batch; nil has the default limits.
+func ValidateRecords(batch []byte, d *Decompressor) (Summary, error) {
+	sum := Summary{MinTimestamp: math.MaxInt64, MaxTimestamp: math.MinInt64, NullKey: -1}
 	data, err := Records(batch, d)
 	if err != nil {
-		return err
+		return sum, err
 	}
-	return walk(batch, data)
+	var it Iter
+	it.ResetRecords(batch, data)
+	for v := it.View(); it.Next(); {
+		if n := v.HeaderCount(); n > MaxHeaders {
+			return sum, fmt.Errorf("%w: %d headers, the limit is %d", ErrInvalid, n, MaxHeaders)
+		}
+		if err := v.Headers().check(); err != nil {
+			return sum, err
+		}
+		if v.Timestamp != NoTimestamp {
+			sum.MinTimestamp, sum.MaxTimestamp = min(sum.MinTimestamp, v.Timestamp), max(sum.MaxTimestamp, v.Timestamp)
+		}
+		if v.Key == nil && sum.NullKey < 0 {
+			sum.NullKey = it.prev
+		}
+	}
+	if sum.MinTimestamp > sum.MaxTimestamp {
+		sum.MinTimestamp, sum.MaxTimestamp = NoTimestamp, NoTimestamp
+	}
+	return sum, it.Err()
 }
 
 func checkProducer(batch []byte) error {
@@ -46,6 +72,8 @@ func checkProducer(batch []byte) error {
 		return fmt.Errorf("%w: reserved attribute bit 13, 14 or 15 is set", ErrInvalid)
 	case attributes&AttrLogAppendTime != 0:
 		return fmt.Errorf("%w: producers may not set timestamp type LogAppendTime", ErrInvalid)
+	case attributes&AttrDeleteHorizon != 0:
+		return fmt.Errorf("%w: producers may not set a delete horizon", ErrInvalid)
 	case BatchCodec(batch) > Zstd:
 		return fmt.Errorf("%w: unknown codec %d", ErrInvalid, BatchCodec(batch))
 	case ProducerID(batch) >= 0 && (BaseSequence(batch) < 0 || ProducerEpoch(batch) < 0):
@@ -74,17 +102,3 @@ const minRecordSize = 7
 // MaxHeaders limits the headers of one record, to more than fit in an AMQP header frame.
 // Headers compress to almost nothing, but each costs a reader about 40 bytes.
 const MaxHeaders = 64 << 10
-
-func walk(batch, data []byte) error {
-	var it Iter
-	it.ResetRecords(batch, data)
-	for it.Next() {
-		if n := it.view.HeaderCount(); n > MaxHeaders {
-			return fmt.Errorf("%w: %d headers, the limit is %d", ErrInvalid, n, MaxHeaders)
-		}
-		if err := it.view.Headers().check(); err != nil {
-			return err
-		}
-	}
-	return it.Err()
-}
