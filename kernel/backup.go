@@ -6,6 +6,9 @@ import "time"
 type BackupRequest struct {
 	Dir  string // on the node's own file system, absolute, new or empty
 	Rate int64  // read limit in bytes per second; 0 means unlimited
+	// Progress, if not nil, is called on the backup's goroutine with the bytes of the message
+	// files that are done, and their total.
+	Progress func(done, total int64)
 }
 
 // BackupReport describes a completed backup.

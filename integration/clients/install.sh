@@ -14,6 +14,7 @@ want() { # want PACKAGE TEST-COMMAND...
 want kcat command -v kcat
 want mosquitto-clients command -v mosquitto_pub
 want mosquitto sh -c 'command -v mosquitto || test -x /usr/sbin/mosquitto' # the broker that replies are compared with
+want prometheus command -v promtool # scrapes a broker and tests the alert rules
 want python3-pika /usr/bin/python3 -c 'import pika'
 want python3-celery /usr/bin/python3 -c 'import celery'
 want python3-confluent-kafka /usr/bin/python3 -c 'import confluent_kafka'

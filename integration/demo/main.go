@@ -69,6 +69,7 @@ func run(ctx context.Context, bin string, count int) (err error) {
 		return fmt.Errorf("over Kafka: %w", err)
 	}
 	fmt.Println("\nOne log, three protocols: Kafka can still replay the messages acked over AMQP.")
+	fmt.Printf("\nTo open the web console, run `%s serve` and browse to http://127.0.0.1:15672/ (user guest, password guest).\n", bin)
 	return nil
 }
 

@@ -166,6 +166,11 @@ func checkKafkaGroup(t *testing.T, at harness.Addresses) {
 		u.must(t, "POST", rewind, `{"to":"`+to+`"}`)
 		awaitFields(t, u, "/api/groups/%2F/billing", map[string]float64{"lag": lag})
 	}
+	u.must(t, "POST", rewind, `{"to":"start","topic":"events"}`)
+	awaitFields(t, u, "/api/groups/%2F/billing", map[string]float64{"lag": 5})
+	if status, _ := u.ask(t, "POST", rewind, `{"to":"end","topic":"other"}`); status != 404 {
+		t.Errorf("rewind in a topic that the group does not read: got %d, want 404", status)
+	}
 	if status, _ := u.ask(t, "POST", "/api/groups/%2F/missing/rewind", `{"to":"start"}`); status != 404 {
 		t.Errorf("rewind of a missing group: got %d, want 404", status)
 	}

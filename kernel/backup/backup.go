@@ -45,6 +45,19 @@ type job struct {
 	report   kernel.BackupReport
 	read     int64 // bytes read since the last rate-limit pause
 	dirs     map[string]bool
+	progress progress
+}
+
+// progress counts the copied bytes for an optional callback.
+type progress struct {
+	report      func(done, total int64)
+	done, total int64
+}
+
+func (p *progress) add(bytes int) {
+	if p.done += int64(bytes); p.report != nil {
+		p.report(min(p.done, p.total), p.total)
+	}
 }
 
 // Source is the running node that a backup copies.
@@ -187,6 +200,14 @@ func (b *job) messages() error {
 		return err
 	}
 	b.manifest.Groups = append(b.manifest.Groups, backupGroup{datadir.DataGroup, data.Checkpoint.Index, data.Last, n.Store.Raft().Term()})
+	b.progress = progress{report: b.order.Progress}
+	for _, f := range data.Files {
+		size, err := b.fs.Size(f.Path)
+		if err != nil {
+			return err
+		}
+		b.progress.total += size
+	}
 	for _, f := range data.Files {
 		if err := b.file(data, f); err != nil {
 			return err
@@ -282,13 +303,13 @@ func (b *job) copy(name string, out vfs.File, sum hash.Hash) (int64, error) {
 	if err != nil {
 		return 0, err
 	}
-	size, err := copyFrom(in, out, sum, b.pace)
+	size, err := copyFrom(in, out, sum, &b.progress, b.pace)
 	return size, errors.Join(err, in.Close())
 }
 
 // copyFrom hashes in and, if out is not nil, copies it with periodic syncs. pace may be
 // nil; it is called per chunk and aborts the copy by returning an error.
-func copyFrom(in, out vfs.File, sum hash.Hash, pace func(bytes int) error) (size int64, err error) {
+func copyFrom(in, out vfs.File, sum hash.Hash, p *progress, pace func(bytes int) error) (size int64, err error) {
 	buf, unsynced := make([]byte, backupChunk), 0
 	for {
 		n, err := in.ReadAt(buf, size)
@@ -307,6 +328,7 @@ func copyFrom(in, out vfs.File, sum hash.Hash, pace func(bytes int) error) (size
 			}
 		}
 		size += int64(n)
+		p.add(n)
 		if errors.Is(err, io.EOF) {
 			return size, nil
 		}

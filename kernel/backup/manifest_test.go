@@ -124,21 +124,21 @@ func TestRestoreLeavesNothing(t *testing.T) {
 	if err := writeManifest(fsys, "b", sampleManifest()); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := Restore(fsys, "b", "d", "1"); !errors.Is(err, ErrBackup) { // another checksum
+	if _, err := Restore(fsys, "b", "d", "1", nil); !errors.Is(err, ErrBackup) { // another checksum
 		t.Errorf("%v", err)
 	}
 	if names, err := fsys.List("d"); err != nil || len(names) > 0 {
 		t.Errorf("%v is left, %v", names, err)
 	}
 	fsys.SetFree(0)
-	if _, err := Restore(fsys, "b", "d", "1"); !errors.Is(err, vfs.ErrNoSpace) {
+	if _, err := Restore(fsys, "b", "d", "1", nil); !errors.Is(err, vfs.ErrNoSpace) {
 		t.Errorf("%v", err)
 	}
 	if names, err := fsys.List("d"); err != nil || len(names) > 0 {
 		t.Errorf("%v is left, %v", names, err)
 	}
 	fsys.SetFree(-1)
-	if _, err := Restore(fsys, "b", "b", "1"); !errors.Is(err, ErrNotEmpty) {
+	if _, err := Restore(fsys, "b", "b", "1", nil); !errors.Is(err, ErrNotEmpty) {
 		t.Errorf("%v", err)
 	}
 	if names, err := fsys.List("b"); err != nil || len(names) != 2 {

@@ -38,13 +38,14 @@ type restoreJob struct {
 	from, to string
 	node     datadir.Identity
 	manifest *backupManifest
+	progress progress
 }
 
 // Restore creates the data directory of a new single-node cluster from a backup,
 // verifying each file's checksum. dir must be new or empty, and is left empty after an
 // error. Errors match ErrBackup, ErrNotEmpty, datadir.ErrFormat or datadir.ErrLocked, or
-// are I/O errors.
-func Restore(fsys vfs.FS, from, dir, nodeID string) (Restored, error) {
+// are I/O errors. report, if not nil, is called with the bytes copied and their total.
+func Restore(fsys vfs.FS, from, dir, nodeID string, report func(done, total int64)) (Restored, error) {
 	var out Restored
 	m, err := readManifest(fsys, from)
 	if err != nil {
@@ -62,13 +63,14 @@ func Restore(fsys vfs.FS, from, dir, nodeID string) (Restored, error) {
 	}
 	r := &restoreJob{fs: fsys, from: from, to: dir, manifest: m, node: datadir.Identity{Format: datadir.FormatVersion, Node: nodeID, Incarnation: cluster.NewIncarnation()}}
 	r.node.Bootstrap()
+	r.progress.report = report
+	for _, f := range m.Files {
+		r.progress.total += f.Size
+	}
 	if err := r.run(); err != nil {
 		return out, errors.Join(err, lock.Close(), datadir.ClearDir(fsys, dir))
 	}
-	out = Restored{Node: nodeID, Cluster: r.node.Cluster, From: m.Node, Begun: m.Begun, Files: len(m.Files), Damaged: m.Damaged}
-	for _, f := range m.Files {
-		out.Bytes += f.Size
-	}
+	out = Restored{Node: nodeID, Cluster: r.node.Cluster, From: m.Node, Begun: m.Begun, Files: len(m.Files), Bytes: r.progress.total, Damaged: m.Damaged}
 	return out, lock.Close()
 }
 
@@ -132,7 +134,7 @@ func (r *restoreJob) file(f backupFile) error {
 		return errors.Join(fmt.Errorf("data directory: %w", err), in.Close())
 	}
 	sum := sha256.New()
-	size, err := copyFrom(in, out, sum, nil)
+	size, err := copyFrom(in, out, sum, &r.progress, nil)
 	if err == nil {
 		err = out.Sync()
 	}

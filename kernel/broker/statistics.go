@@ -175,10 +175,11 @@ func (b *Broker) consumerLags(tenant string, prefix []byte) (list []ConsumerLag,
 }
 
 // ResetOffsets commits a position for a consumer group in every partition of the topics
-// for which it has offsets. It needs read permission on the group and those topics. The
-// caller must ensure that the group has no members, which would overwrite the offsets.
+// for which it has offsets; if only is not empty, just in that one. It needs read
+// permission on the group and the topics. The caller must ensure that the group has no
+// members, which would overwrite the offsets.
 // Errors: CodeNotFound, CodeInvalid, CodeAccessRefused.
-func (c *Conn) ResetOffsets(ctx context.Context, group string, to kernel.Position) error {
+func (c *Conn) ResetOffsets(ctx context.Context, group, only string, to kernel.Position) error {
 	if to.Value < 0 {
 		return kernel.Errorf(kernel.CodeInvalid, "position", "", "the position must be start, end, or a non-negative offset or time")
 	}
@@ -190,7 +191,7 @@ func (c *Conn) ResetOffsets(ctx context.Context, group string, to kernel.Positio
 	done := map[kernel.TopicID]bool{}
 	for _, o := range current {
 		topic, ok := c.tenant.table.Load().TopicByID(o.Topic)
-		if !ok || done[o.Topic] {
+		if !ok || done[o.Topic] || only != "" && topic.Name != only {
 			continue
 		}
 		done[o.Topic] = true
@@ -204,6 +205,9 @@ func (c *Conn) ResetOffsets(ctx context.Context, group string, to kernel.Positio
 		for partition, offset := range offsets {
 			commits = append(commits, OffsetCommit{Topic: o.Topic, Partition: partition, Offset: offset, LeaderEpoch: -1})
 		}
+	}
+	if len(commits) == 0 && len(current) > 0 {
+		return kernel.Errorf(kernel.CodeNotFound, KindGroup, group, "group '%s' has no offsets in topic '%s'", group, only)
 	}
 	if len(commits) == 0 {
 		return kernel.Errorf(kernel.CodeNotFound, KindGroup, group, "no queue or group '%s' in vhost '%s'", group, c.tenant.name)

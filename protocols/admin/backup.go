@@ -68,7 +68,7 @@ func backup(backups Backups, w http.ResponseWriter, r *http.Request) error {
 	if err := conn.SetWriteDeadline(time.Time{}); err != nil {
 		return err
 	}
-	b, err := backups.Backup(r.Context(), kernel.BackupRequest{Dir: request.Directory, Rate: request.Rate})
+	b, err := backups.Backup(r.Context(), kernel.BackupRequest{Dir: request.Directory, Rate: request.Rate, Progress: progressReporter(w, r)})
 	if err != nil {
 		return err
 	}

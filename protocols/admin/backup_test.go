@@ -69,7 +69,7 @@ func TestBackupResource(t *testing.T) {
 			t.Errorf("%s %q as %q: got %d %s, want %d with %q", tt.method, tt.body, tt.user, resp.StatusCode, b, tt.status, tt.wantBody)
 		}
 	}
-	if f.request != (kernel.BackupRequest{Dir: "/b", Rate: 5}) {
+	if f.request.Dir != "/b" || f.request.Rate != 5 {
 		t.Errorf("backup request: got %+v, want directory /b and rate 5", f.request)
 	}
 }

@@ -37,18 +37,31 @@ func (a *app) client(ctx context.Context) (*client, error) {
 	c := &client{ctx: ctx, base: strings.TrimSuffix(a.url, "/") + "/api/", user: a.user, password: a.password}
 	transport := http.DefaultTransport.(*http.Transport).Clone()
 	if a.caFile != "" {
-		pem, err := os.ReadFile(a.caFile)
+		config, err := clientTLS(a.caFile)
 		if err != nil {
-			return nil, UsageError{fmt.Errorf("--ca-file: %w", err)}
+			return nil, err
 		}
-		pool := x509.NewCertPool()
-		if !pool.AppendCertsFromPEM(pem) {
-			return nil, usage("--ca-file %s contains no certificate", a.caFile)
-		}
-		transport.TLSClientConfig = &tls.Config{RootCAs: pool, MinVersion: tls.VersionTLS12}
+		transport.TLSClientConfig = config
 	}
 	c.http = &http.Client{Transport: transport, Timeout: requestTimeout}
 	return c, nil
+}
+
+// clientTLS returns a TLS configuration that trusts the certificates in caFile, or the
+// system's if it is empty.
+func clientTLS(caFile string) (*tls.Config, error) {
+	config := &tls.Config{MinVersion: tls.VersionTLS12}
+	if caFile == "" {
+		return config, nil
+	}
+	pem, err := os.ReadFile(caFile)
+	if err != nil {
+		return nil, UsageError{fmt.Errorf("--ca-file: %w", err)}
+	}
+	if config.RootCAs = x509.NewCertPool(); !config.RootCAs.AppendCertsFromPEM(pem) {
+		return nil, usage("--ca-file %s contains no certificate", caFile)
+	}
+	return config, nil
 }
 
 // apiError is an error response from the node.

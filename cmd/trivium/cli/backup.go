@@ -3,7 +3,6 @@ package cli
 import (
 	"encoding/json"
 	"fmt"
-	"net/http"
 	"os"
 	"path/filepath"
 
@@ -23,9 +22,8 @@ func (a *app) backupCommand() *cobra.Command {
 			return usage("--to %q must be an absolute path on the node's machine", to)
 		}
 		var raw json.RawMessage
-		c.http.Timeout = 0 // the duration depends on the data size
 		body := map[string]any{"directory": to, "rate": int64(rate)}
-		if err := c.do(http.MethodPost, "backup", body, &raw, nil); err != nil {
+		if err := c.postWithProgress("backup", body, &raw, newProgress("backing up", mebibytes)); err != nil {
 			return err
 		}
 		var b struct {

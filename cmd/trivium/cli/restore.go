@@ -37,7 +37,9 @@ func restoreCommand(out io.Writer) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			r, err := backup.Restore(vfs.OS(), source, dir, strconv.Itoa(node))
+			p := newProgress("restoring", mebibytes)
+			r, err := backup.Restore(vfs.OS(), source, dir, strconv.Itoa(node), p.update)
+			p.finish()
 			if err != nil {
 				return server.Classify(err)
 			}

@@ -51,7 +51,7 @@ func root() *cobra.Command {
 		RunE:          func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
 	cmd.SetFlagErrorFunc(func(_ *cobra.Command, err error) error { return UsageError{err} })
-	cmd.AddCommand(serveCommand(), configCommand(), benchCommand(), hashCommand(), recoverCommand(os.Stdout), restoreCommand(os.Stdout), versionCommand())
+	cmd.AddCommand(serveCommand(), pubCommand(), subCommand(), configCommand(), benchCommand(), hashCommand(), recoverCommand(os.Stdout), restoreCommand(os.Stdout), versionCommand())
 	cmd.AddCommand(Commands(os.Stdin, os.Stdout)...)
 	return cmd
 }

@@ -1,0 +1,91 @@
+package cli
+
+import (
+	"fmt"
+	"io"
+	"net/http"
+	"net/http/httptrace"
+	"net/textproto"
+	"os"
+	"sync"
+	"time"
+
+	"golang.org/x/term"
+
+	"github.com/trivium-mq/trivium/protocols/admin"
+)
+
+// Intervals between progress lines. A terminal gets one line that is overwritten.
+const (
+	terminalProgressEvery = 200 * time.Millisecond
+	logProgressEvery      = 5 * time.Second
+)
+
+// progress prints the progress of a long operation to standard error. It is safe for
+// concurrent use.
+type progress struct {
+	out      io.Writer
+	terminal bool
+	action   string
+	amount   func(int64) string
+
+	mu      sync.Mutex
+	next    time.Time // nothing is printed before
+	printed bool
+}
+
+// newProgress returns a progress that stays silent if the operation ends quickly.
+func newProgress(action string, amount func(int64) string) *progress {
+	return &progress{
+		out: os.Stderr, terminal: term.IsTerminal(int(os.Stderr.Fd())), action: action, amount: amount,
+		next: time.Now().Add(terminalProgressEvery),
+	}
+}
+
+func mebibytes(n int64) string { return fmt.Sprintf("%.1f MiB", float64(n)/(1<<20)) }
+func objects(n int64) string   { return fmt.Sprintf("%d objects", n) }
+
+func (p *progress) update(done, total int64) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	now := time.Now()
+	if now.Before(p.next) || total <= 0 {
+		return
+	}
+	line := fmt.Sprintf("%s: %d%% (%s of %s)", p.action, min(done, total)*100/total, p.amount(done), p.amount(total))
+	if p.terminal {
+		fmt.Fprint(p.out, "\r\x1b[K", line)
+		p.next = now.Add(terminalProgressEvery)
+	} else {
+		fmt.Fprintln(p.out, line)
+		p.next = now.Add(logProgressEvery)
+	}
+	p.printed = true
+}
+
+// finish erases the line from a terminal.
+func (p *progress) finish() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.terminal && p.printed {
+		fmt.Fprint(p.out, "\r\x1b[K")
+	}
+}
+
+// postWithProgress sends a POST request without a timeout and shows the progress that the
+// node reports in interim responses.
+func (c *client) postWithProgress(path string, body, out any, p *progress) error {
+	defer p.finish()
+	traced := *c
+	traced.http = &http.Client{Transport: c.http.Transport}
+	traced.ctx = httptrace.WithClientTrace(c.ctx, &httptrace.ClientTrace{
+		Got1xxResponse: func(_ int, header textproto.MIMEHeader) error {
+			var done, total int64
+			if _, err := fmt.Sscanf(header.Get(admin.ProgressHeader), "%d/%d", &done, &total); err == nil {
+				p.update(done, total)
+			}
+			return nil
+		},
+	})
+	return traced.do(http.MethodPost, path, body, out, http.Header{admin.ProgressHeader: {"true"}})
+}

@@ -1,0 +1,274 @@
+package cli
+
+import (
+	"bufio"
+	"bytes"
+	"context"
+	"encoding/base64"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"os/signal"
+	"strings"
+	"syscall"
+	"time"
+	"unicode/utf8"
+
+	"github.com/spf13/cobra"
+
+	"github.com/trivium-mq/trivium/cmd/trivium/pubsub"
+)
+
+// serverFlags are the connection flags of pub and sub.
+type serverFlags struct {
+	pubsub.Server
+	secure bool
+	caFile string
+}
+
+func (s *serverFlags) register(cmd *cobra.Command) {
+	f := cmd.Flags()
+	f.StringVarP(&s.Protocol, "protocol", "p", pubsub.AMQP, "`protocol`: amqp, mqtt or kafka")
+	f.StringVarP(&s.Address, "server", "s", "", "`host:port` of the broker (default: the protocol's port on this machine)")
+	f.StringVar(&s.User, "user", "", "user `name` (default $"+envUser+", or anonymous)")
+	f.StringVar(&s.Password, "password", "", "password (default $"+envPassword+")")
+	f.StringVarP(&s.Tenant, "tenant", "t", "", "tenant, or virtual host (default "+defaultTenant+")")
+	f.BoolVar(&s.secure, "tls", false, "connect with TLS")
+	f.StringVar(&s.caFile, "ca-file", "", "PEM `file` with the CA certificate that verifies the broker; implies --tls")
+}
+
+// protocolFlags lists the flags that only some protocols have.
+var protocolFlags = []struct{ flag, protocols string }{
+	{"exchange", "amqp"}, {"qos", "mqtt"}, {"retain", "mqtt"}, {"key", "kafka"}, {"group", "kafka"}, {"from-beginning", "amqp or kafka"},
+}
+
+// resolve validates the flags and fills in defaults.
+func (s *serverFlags) resolve(cmd *cobra.Command, qos uint8) (err error) {
+	s.secure = s.secure || s.caFile != ""
+	address := pubsub.DefaultAddress(s.Protocol, s.secure)
+	if address == "" {
+		return usage("--protocol must be amqp, mqtt or kafka, not %q", s.Protocol)
+	}
+	for _, f := range protocolFlags {
+		if cmd.Flags().Changed(f.flag) && !strings.Contains(f.protocols, s.Protocol) {
+			return usage("--%s needs --protocol %s", f.flag, f.protocols)
+		}
+	}
+	if qos > 2 {
+		return usage("--qos must be 0, 1 or 2")
+	}
+	s.Address, s.User, s.Password = firstOf(s.Address, address), firstOf(s.User, os.Getenv(envUser)), firstOf(s.Password, os.Getenv(envPassword))
+	if s.User == "" && s.Tenant != "" {
+		s.User = defaultUser // an anonymous client cannot select a tenant
+	}
+	if s.User == defaultUser && s.Password == "" {
+		s.Password = defaultUser
+	}
+	if s.secure {
+		s.TLS, err = clientTLS(s.caFile)
+	}
+	return err
+}
+
+// clientError gives an unreachable broker its exit code.
+func clientError(err error) error {
+	if _, ok := errors.AsType[pubsub.DialError](err); ok {
+		return ConnectError{err}
+	}
+	return err
+}
+
+// needName requires NAME and at most maxArgs arguments in all.
+func needName(maxArgs int) cobra.PositionalArgs {
+	return func(cmd *cobra.Command, args []string) error {
+		if len(args) == 0 || len(args) > maxArgs {
+			return usage("usage: %s", cmd.UseLine())
+		}
+		return nil
+	}
+}
+
+func pubCommand() *cobra.Command {
+	var server serverFlags
+	var to pubsub.Target
+	var headers []string
+	var file string
+	cmd := &cobra.Command{
+		Use:   "pub NAME [MESSAGE]",
+		Short: "Publish messages over AMQP, MQTT or Kafka",
+		Long: "Publish MESSAGE, the content of --file, or each line of standard input. NAME is a queue (AMQP),\n" +
+			"a routing key (AMQP with --exchange) or a topic (MQTT, Kafka). The command succeeds once the\n" +
+			"broker has confirmed every message.",
+		Example: "  trivium pub orders '{\"id\": 1}'\n" +
+			"  trivium pub -p mqtt sensors/kitchen/temp 21.5\n" +
+			"  seq 1000 | trivium pub -p kafka events --key user-7",
+		Args: needName(2),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if err := server.resolve(cmd, to.QoS); err != nil {
+				return err
+			}
+			to.Name = args[0]
+			for _, h := range headers {
+				name, value, ok := strings.Cut(h, "=")
+				if !ok || name == "" {
+					return usage("--header must be NAME=VALUE, not %q", h)
+				}
+				to.Headers = append(to.Headers, [2]string{name, value})
+			}
+			ctx, cancel := context.WithCancelCause(cmd.Context())
+			defer cancel(nil)
+			payloads := make(chan []byte, 100)
+			switch {
+			case len(args) == 2 && file != "":
+				return usage("give either MESSAGE or --file")
+			case len(args) == 2:
+				payloads <- []byte(args[1])
+				close(payloads)
+			case file != "":
+				payload, err := os.ReadFile(file)
+				if err != nil {
+					return UsageError{err}
+				}
+				payloads <- payload
+				close(payloads)
+			default:
+				go readLines(ctx, cancel, cmd.InOrStdin(), payloads)
+			}
+			confirmed, err := pubsub.Publish(ctx, &server.Server, &to, payloads)
+			if ctx.Err() != nil {
+				err = context.Cause(ctx)
+			}
+			if err != nil && confirmed > 0 {
+				err = fmt.Errorf("after %d confirmed messages: %w", confirmed, err)
+			}
+			return clientError(err)
+		},
+	}
+	server.register(cmd)
+	f := cmd.Flags()
+	f.StringVarP(&file, "file", "f", "", "publish this `file` as one message")
+	f.StringArrayVarP(&headers, "header", "H", nil, "`NAME=VALUE` header or MQTT user property; may be repeated")
+	f.StringVarP(&to.Exchange, "exchange", "e", "", "AMQP: publish to this exchange; an unroutable message is an error")
+	f.Uint8VarP(&to.QoS, "qos", "q", 1, "MQTT: QoS `level`")
+	f.BoolVar(&to.Retain, "retain", false, "MQTT: publish a retained message")
+	f.StringVarP(&to.Key, "key", "k", "", "Kafka: record key")
+	return cmd
+}
+
+// maxLine limits a line of standard input, in bytes.
+const maxLine = 128 << 20
+
+// readLines sends the lines of in to payloads and closes it. A read error cancels ctx.
+func readLines(ctx context.Context, cancel context.CancelCauseFunc, in io.Reader, payloads chan<- []byte) {
+	defer close(payloads)
+	lines := bufio.NewScanner(in)
+	lines.Buffer(nil, maxLine)
+	for lines.Scan() {
+		select {
+		case payloads <- bytes.Clone(lines.Bytes()):
+		case <-ctx.Done():
+			return
+		}
+	}
+	if err := lines.Err(); err != nil {
+		cancel(fmt.Errorf("read standard input: %w", err))
+	}
+}
+
+func subCommand() *cobra.Command {
+	var server serverFlags
+	var from pubsub.Source
+	var idle time.Duration
+	var format string
+	var verbose bool
+	cmd := &cobra.Command{
+		Use:   "sub NAME",
+		Short: "Print messages received over AMQP, MQTT or Kafka",
+		Long: "Print each message on its own line until interrupted. NAME is a queue (AMQP), a binding key\n" +
+			"(AMQP with --exchange), a topic filter (MQTT) or a topic (Kafka).\n\n" +
+			"A message from a queue is acknowledged after it is printed, which removes it from the queue.\n" +
+			"To read a queue without consuming it, use --protocol kafka --from-beginning.",
+		Example: "  trivium sub orders --count 1\n" +
+			"  trivium sub -p mqtt 'sensors/#' --verbose\n" +
+			"  trivium sub -p kafka orders --from-beginning --timeout 2s -o json",
+		Args: needName(1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if err := server.resolve(cmd, from.QoS); err != nil {
+				return err
+			}
+			if format != "text" && format != "json" {
+				return usage("--output must be text or json, not %q", format)
+			}
+			if from.Limit < 0 || idle < 0 {
+				return usage("--count and --timeout must not be negative")
+			}
+			ctx, stop := signal.NotifyContext(cmd.Context(), os.Interrupt, syscall.SIGTERM)
+			defer stop()
+			timer := time.AfterFunc(time.Hour, stop)
+			timer.Stop() // started once subscribed
+			defer timer.Stop()
+			restartTimer := func() {
+				if idle > 0 {
+					timer.Reset(idle)
+				}
+			}
+			from.Name, from.Subscribed = args[0], func() {
+				if verbose {
+					fmt.Fprintf(cmd.ErrOrStderr(), "subscribed to %s over %s at %s\n", from.Name, server.Protocol, server.Address)
+				}
+				restartTimer()
+			}
+			received := 0
+			err := pubsub.Subscribe(ctx, &server.Server, &from, func(m *pubsub.Message) error {
+				timer.Stop() // a slow reader of the output is not an idle broker
+				defer restartTimer()
+				received++
+				return printMessage(cmd.OutOrStdout(), m, format, verbose)
+			})
+			if err == nil && received < from.Limit {
+				return fmt.Errorf("received %d of %d messages", received, from.Limit)
+			}
+			return clientError(err)
+		},
+	}
+	server.register(cmd)
+	f := cmd.Flags()
+	f.IntVarP(&from.Limit, "count", "n", 0, "exit after this many messages, and fail if fewer arrive; 0 = no limit")
+	f.DurationVar(&idle, "timeout", 0, "exit when no message has arrived for this long; 0 = never")
+	f.StringVarP(&format, "output", "o", "text", "output `format`: text (the payload) or json (with metadata)")
+	f.BoolVarP(&verbose, "verbose", "v", false, "print the topic or routing key before each payload, and report the subscription")
+	f.StringVarP(&from.Exchange, "exchange", "e", "", "AMQP: bind a temporary queue to this exchange")
+	f.Uint8VarP(&from.QoS, "qos", "q", 1, "MQTT: maximum QoS `level`")
+	f.StringVarP(&from.Group, "group", "g", "", "Kafka: join this consumer group and commit offsets")
+	f.BoolVar(&from.FromBeginning, "from-beginning", false, "Kafka topics and AMQP streams: start at the oldest message")
+	return cmd
+}
+
+// printMessage writes one line. In JSON, a payload that is not UTF-8 is base64-encoded.
+func printMessage(w io.Writer, m *pubsub.Message, format string, verbose bool) (err error) {
+	switch {
+	case format == "json":
+		line := struct {
+			Topic     string         `json:"topic"`
+			Partition *int32         `json:"partition,omitempty"`
+			Offset    *int64         `json:"offset,omitempty"`
+			Key       string         `json:"key,omitempty"`
+			Headers   map[string]any `json:"headers,omitempty"`
+			Payload   string         `json:"payload"`
+			Encoding  string         `json:"payload_encoding,omitempty"`
+		}{m.Topic, m.Partition, m.Offset, m.Key, m.Headers, string(m.Payload), ""}
+		if !utf8.Valid(m.Payload) {
+			line.Payload, line.Encoding = base64.StdEncoding.EncodeToString(m.Payload), "base64"
+		}
+		enc := json.NewEncoder(w)
+		enc.SetEscapeHTML(false)
+		err = enc.Encode(line)
+	case verbose:
+		_, err = fmt.Fprintf(w, "%s %s\n", cell(m.Topic), m.Payload)
+	default:
+		_, err = fmt.Fprintf(w, "%s\n", m.Payload)
+	}
+	return err
+}

@@ -1,0 +1,160 @@
+# Prometheus alert rules for Trivium. Adjust the thresholds to your workload, then run
+# `promtool test rules alerts_test.yml`.
+#
+# Rules on per-object metrics aggregate with max, because every node returns the same series.
+groups:
+  - name: trivium-availability
+    rules:
+      - alert: TriviumScrapeFailed
+        expr: up{job=~"trivium.*"} == 0
+        for: 2m
+        labels:
+          severity: critical
+        annotations:
+          summary: "Cannot scrape {{ $labels.instance }} ({{ $labels.job }})"
+          description: Check that the node is running and that the monitoring credentials are valid.
+
+      - alert: TriviumNoLeader
+        expr: max by (job) (trivium_cluster_serving) == 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "Cluster {{ $labels.job }} has no leader"
+          description: No client can publish or consume. Run trivium cluster status and restore a majority of the nodes.
+
+      - alert: TriviumMemberUnreachable
+        expr: max by (job) (trivium_cluster_members{state="missing"}) > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "A member of cluster {{ $labels.job }} is unreachable"
+          description: Another failure may cost the quorum. Run trivium cluster status.
+
+      - alert: TriviumFrequentElections
+        expr: max by (job) (delta(trivium_raft_term{group="1"}[15m])) > 5
+        labels:
+          severity: warning
+        annotations:
+          summary: "Cluster {{ $labels.job }} keeps electing leaders"
+          description: Check the network and the disk latency of the nodes.
+
+      - alert: TriviumReplicaIncomplete
+        expr: trivium_replica_whole == 0
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} lacks segment files"
+          description: The node cannot take over until it has fetched them. Check its log.
+
+  - name: trivium-resources
+    rules:
+      - alert: TriviumResourceAlarm
+        expr: trivium_alarm{resource=~"disk|memory|replicas"} == 1
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.instance }} has a {{ $labels.resource }} alarm"
+          description: An alarm on the leader blocks all publishers.
+
+      - alert: TriviumDiskFilling
+        expr: predict_linear(trivium_disk_free_bytes[1h], 4 * 3600) < 0
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The disk of {{ $labels.instance }} will be full within four hours"
+          description: Consume the backlog, lower retention or add disk space.
+
+      - alert: TriviumFileDescriptorsLow
+        expr: process_open_fds{job="trivium"} / process_max_fds{job="trivium"} > 0.8
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} uses over 80% of its file descriptors"
+          description: New connections will be refused. Raise the open file limit.
+
+      - alert: TriviumSlowFsync
+        expr: rate(trivium_wal_sync_seconds_total[5m]) / rate(trivium_wal_syncs_total[5m]) > 0.1
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "An fsync on {{ $labels.instance }} takes over 100 ms"
+          description: Publisher confirms are slow. Check the disk.
+
+      - alert: TriviumCertificateExpiring
+        expr: |
+          min by (job, instance) (trivium_tls_certificate_expiry_timestamp_seconds) - time() < 14 * 86400
+          or min by (job, instance) (trivium_cluster_certificate_expiry_timestamp_seconds) - time() < 14 * 86400
+        labels:
+          severity: warning
+        annotations:
+          summary: "A certificate of {{ $labels.instance }} expires within 14 days"
+          description: Replace the files; the node reloads them without a restart.
+
+  - name: trivium-messages
+    rules:
+      - alert: TriviumCorruption
+        expr: |
+          max by (job, instance) (trivium_log_scrub_corrupt_segments) > 0
+          or sum by (job, instance) (increase(trivium_messages_discarded_total{reason="corrupt"}[1h])) > 0
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.instance }} found corrupt data"
+          description: Check the disk and the log of the node.
+
+      - alert: TriviumMessagesDiscarded
+        expr: sum by (job, reason) (increase(trivium_messages_discarded_total{reason!~"expired|max_length|rejected|purged|deleted|duplicate|no_subscribers|corrupt"}[10m])) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: "Messages are being discarded ({{ $labels.reason }})"
+          description: The log of the node names the queue, topic or client.
+
+      - alert: TriviumQueueWithoutConsumers
+        expr: |
+          max by (vhost, queue) (rabbitmq_queue_messages_ready) > 0
+          and max by (vhost, queue) (rabbitmq_queue_consumers) == 0
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Queue {{ $labels.queue }} in {{ $labels.vhost }} has messages but no consumers"
+          description: Start its consumers, or exclude the queue from this rule if that is intended.
+
+      - alert: TriviumQueueBackingUp
+        expr: |
+          max by (vhost, queue) (rabbitmq_queue_messages) > 10000
+          and max by (vhost, queue) (deriv(rabbitmq_queue_messages[10m])) > 0
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Queue {{ $labels.queue }} in {{ $labels.vhost }} is backing up"
+          description: It has over 10,000 messages and is growing. Add consumers.
+
+      - alert: TriviumOldMessages
+        expr: |
+          max by (vhost, queue) (trivium_queue_oldest_message_age_seconds) > 900
+          and max by (vhost, queue) (rabbitmq_queue_consumers) > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Queue {{ $labels.queue }} in {{ $labels.vhost }} has a message older than 15 minutes"
+          description: A consumer is too slow or holds a message without acknowledging it.
+
+      - alert: TriviumConsumerGroupLagging
+        expr: max by (vhost, group, topic) (trivium_consumer_group_lag_seconds) > 900
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Kafka group {{ $labels.group }} is over 15 minutes behind on {{ $labels.topic }}"
+          description: Retention may delete records before the group reads them. Check its consumers.

@@ -1,0 +1,251 @@
+# Each test has series that must raise the alert and similar ones that must not.
+rule_files:
+  - alerts.yml
+evaluation_interval: 1m
+tests:
+  - interval: 1m
+    input_series:
+      - {series: 'up{job="trivium",instance="n1"}', values: 0x30}
+      - {series: 'up{job="trivium",instance="n2"}', values: 1x30}
+    alert_rule_test:
+      - {alertname: TriviumScrapeFailed, eval_time: 0m, exp_alerts: []}
+      - alertname: TriviumScrapeFailed
+        eval_time: 25m
+        exp_alerts:
+          - exp_labels: {job: trivium, instance: n1, severity: critical}
+            exp_annotations:
+              summary: Cannot scrape n1 (trivium)
+              description: Check that the node is running and that the monitoring credentials are valid.
+
+  - interval: 1m
+    input_series:
+      - {series: 'trivium_cluster_serving{job="trivium",instance="n1"}', values: 0x30}
+      - {series: 'trivium_cluster_serving{job="trivium",instance="n2"}', values: 0x30}
+      - {series: 'trivium_cluster_serving{job="other",instance="a"}', values: 0x30}
+      - {series: 'trivium_cluster_serving{job="other",instance="b"}', values: 1x30}
+    alert_rule_test:
+      - {alertname: TriviumNoLeader, eval_time: 0m, exp_alerts: []}
+      - alertname: TriviumNoLeader
+        eval_time: 25m
+        exp_alerts:
+          - exp_labels: {job: trivium, severity: critical}
+            exp_annotations:
+              summary: Cluster trivium has no leader
+              description: No client can publish or consume. Run trivium cluster status and restore a majority of the nodes.
+
+  - interval: 1m
+    input_series:
+      - {series: 'trivium_cluster_members{job="trivium",instance="n1",state="missing"}', values: 1x30}
+      - {series: 'trivium_cluster_members{job="trivium",instance="n2",state="missing"}', values: 1x30}
+      - {series: 'trivium_cluster_members{job="other",state="missing"}', values: 0x30}
+    alert_rule_test:
+      - {alertname: TriviumMemberUnreachable, eval_time: 0m, exp_alerts: []}
+      - alertname: TriviumMemberUnreachable
+        eval_time: 25m
+        exp_alerts:
+          - exp_labels: {job: trivium, severity: warning}
+            exp_annotations:
+              summary: A member of cluster trivium is unreachable
+              description: Another failure may cost the quorum. Run trivium cluster status.
+
+  - interval: 1m
+    input_series:
+      - {series: 'trivium_raft_term{job="trivium",instance="n1",group="1"}', values: 1+1x30}
+      - {series: 'trivium_raft_term{job="other",group="1"}', values: 3x10 4x20}
+    alert_rule_test:
+      - alertname: TriviumFrequentElections
+        eval_time: 25m
+        exp_alerts:
+          - exp_labels: {job: trivium, severity: warning}
+            exp_annotations:
+              summary: Cluster trivium keeps electing leaders
+              description: Check the network and the disk latency of the nodes.
+
+  - interval: 1m
+    input_series:
+      - {series: 'trivium_replica_whole{job="trivium",instance="n1"}', values: 0x30}
+      - {series: 'trivium_replica_whole{job="trivium",instance="n2"}', values: 0x5 1x25}
+    alert_rule_test:
+      - {alertname: TriviumReplicaIncomplete, eval_time: 0m, exp_alerts: []}
+      - alertname: TriviumReplicaIncomplete
+        eval_time: 25m
+        exp_alerts:
+          - exp_labels: {job: trivium, instance: n1, severity: warning}
+            exp_annotations:
+              summary: n1 lacks segment files
+              description: The node cannot take over until it has fetched them. Check its log.
+
+  - interval: 1m
+    input_series:
+      - {series: 'trivium_alarm{job="trivium",instance="n1",resource="disk"}', values: 1x30}
+      - {series: 'trivium_alarm{job="trivium",instance="n2",resource="disk"}', values: 0x30}
+    alert_rule_test:
+      - {alertname: TriviumResourceAlarm, eval_time: 0m, exp_alerts: []}
+      - alertname: TriviumResourceAlarm
+        eval_time: 25m
+        exp_alerts:
+          - exp_labels: {job: trivium, instance: n1, resource: disk, severity: critical}
+            exp_annotations:
+              summary: n1 has a disk alarm
+              description: An alarm on the leader blocks all publishers.
+
+  - interval: 1m
+    input_series:
+      - {series: 'trivium_disk_free_bytes{job="trivium",instance="n1"}', values: 1000-10x30}
+      - {series: 'trivium_disk_free_bytes{job="trivium",instance="n2"}', values: 1000-1x30}
+    alert_rule_test:
+      - {alertname: TriviumDiskFilling, eval_time: 0m, exp_alerts: []}
+      - alertname: TriviumDiskFilling
+        eval_time: 25m
+        exp_alerts:
+          - exp_labels: {job: trivium, instance: n1, severity: warning}
+            exp_annotations:
+              summary: The disk of n1 will be full within four hours
+              description: Consume the backlog, lower retention or add disk space.
+
+  - interval: 1m
+    input_series:
+      - {series: 'process_open_fds{job="trivium",instance="n1"}', values: 900x30}
+      - {series: 'process_open_fds{job="trivium",instance="n2"}', values: 100x30}
+      - {series: 'process_max_fds{job="trivium",instance="n1"}', values: 1000x30}
+      - {series: 'process_max_fds{job="trivium",instance="n2"}', values: 1000x30}
+    alert_rule_test:
+      - {alertname: TriviumFileDescriptorsLow, eval_time: 0m, exp_alerts: []}
+      - alertname: TriviumFileDescriptorsLow
+        eval_time: 25m
+        exp_alerts:
+          - exp_labels: {job: trivium, instance: n1, severity: warning}
+            exp_annotations:
+              summary: n1 uses over 80% of its file descriptors
+              description: New connections will be refused. Raise the open file limit.
+
+  - interval: 1m
+    input_series:
+      - {series: 'trivium_wal_sync_seconds_total{job="trivium",instance="n1"}', values: 0+20x30}
+      - {series: 'trivium_wal_sync_seconds_total{job="trivium",instance="n2"}', values: 0+1x30}
+      - {series: 'trivium_wal_syncs_total{job="trivium",instance="n1"}', values: 0+100x30}
+      - {series: 'trivium_wal_syncs_total{job="trivium",instance="n2"}', values: 0+100x30}
+    alert_rule_test:
+      - {alertname: TriviumSlowFsync, eval_time: 0m, exp_alerts: []}
+      - alertname: TriviumSlowFsync
+        eval_time: 25m
+        exp_alerts:
+          - exp_labels: {job: trivium, instance: n1, severity: warning}
+            exp_annotations:
+              summary: An fsync on n1 takes over 100 ms
+              description: Publisher confirms are slow. Check the disk.
+
+  - interval: 1m
+    input_series:
+      - {series: 'trivium_tls_certificate_expiry_timestamp_seconds{job="trivium",instance="n1"}', values: 9000000x30}
+      - {series: 'trivium_tls_certificate_expiry_timestamp_seconds{job="trivium",instance="n2"}', values: 9000000x30}
+      - {series: 'trivium_cluster_certificate_expiry_timestamp_seconds{job="trivium",instance="n1"}', values: 86400x30}
+      - {series: 'trivium_cluster_certificate_expiry_timestamp_seconds{job="trivium",instance="n2"}', values: 9000000x30}
+    alert_rule_test:
+      - alertname: TriviumCertificateExpiring
+        eval_time: 25m
+        exp_alerts:
+          - exp_labels: {job: trivium, instance: n1, severity: warning}
+            exp_annotations:
+              summary: A certificate of n1 expires within 14 days
+              description: Replace the files; the node reloads them without a restart.
+
+  - interval: 1m
+    input_series:
+      - {series: 'trivium_log_scrub_corrupt_segments{job="trivium",instance="n1",placement="durable"}', values: 1x30}
+      - {series: 'trivium_log_scrub_corrupt_segments{job="trivium",instance="n2",placement="durable"}', values: 0x30}
+    alert_rule_test:
+      - alertname: TriviumCorruption
+        eval_time: 25m
+        exp_alerts:
+          - exp_labels: {job: trivium, instance: n1, severity: critical}
+            exp_annotations:
+              summary: n1 found corrupt data
+              description: Check the disk and the log of the node.
+
+  - interval: 1m
+    input_series:
+      - {series: 'trivium_messages_discarded_total{job="trivium",instance="n1",reason="unroutable"}', values: 0+1x30}
+      - {series: 'trivium_messages_discarded_total{job="trivium",instance="n1",reason="expired"}', values: 0+1x30}
+    alert_rule_test:
+      - alertname: TriviumMessagesDiscarded
+        eval_time: 25m
+        exp_alerts:
+          - exp_labels: {job: trivium, reason: unroutable, severity: warning}
+            exp_annotations:
+              summary: Messages are being discarded (unroutable)
+              description: The log of the node names the queue, topic or client.
+
+  - interval: 1m
+    input_series:
+      - {series: 'rabbitmq_queue_messages_ready{job="trivium-objects",instance="n1",vhost="/",queue="orders"}', values: 5x30}
+      - {series: 'rabbitmq_queue_messages_ready{job="trivium-objects",instance="n2",vhost="/",queue="orders"}', values: 5x30}
+      - {series: 'rabbitmq_queue_consumers{job="trivium-objects",instance="n1",vhost="/",queue="orders"}', values: 0x30}
+      - {series: 'rabbitmq_queue_consumers{job="trivium-objects",instance="n2",vhost="/",queue="orders"}', values: 0x30}
+      - {series: 'rabbitmq_queue_messages_ready{job="trivium-objects",instance="n1",vhost="/",queue="busy"}', values: 5x30}
+      - {series: 'rabbitmq_queue_messages_ready{job="trivium-objects",instance="n2",vhost="/",queue="busy"}', values: 5x30}
+      - {series: 'rabbitmq_queue_consumers{job="trivium-objects",instance="n1",vhost="/",queue="busy"}', values: 1x30}
+      - {series: 'rabbitmq_queue_consumers{job="trivium-objects",instance="n2",vhost="/",queue="busy"}', values: 1x30}
+    alert_rule_test:
+      - {alertname: TriviumQueueWithoutConsumers, eval_time: 0m, exp_alerts: []}
+      - alertname: TriviumQueueWithoutConsumers
+        eval_time: 25m
+        exp_alerts:
+          - exp_labels: {vhost: /, queue: orders, severity: warning}
+            exp_annotations:
+              summary: Queue orders in / has messages but no consumers
+              description: Start its consumers, or exclude the queue from this rule if that is intended.
+
+  - interval: 1m
+    input_series:
+      - {series: 'rabbitmq_queue_messages{job="trivium-objects",instance="n1",vhost="/",queue="orders"}', values: 20000+100x30}
+      - {series: 'rabbitmq_queue_messages{job="trivium-objects",instance="n2",vhost="/",queue="orders"}', values: 20000+100x30}
+      - {series: 'rabbitmq_queue_messages{job="trivium-objects",instance="n1",vhost="/",queue="draining"}', values: 20000-100x30}
+      - {series: 'rabbitmq_queue_messages{job="trivium-objects",instance="n2",vhost="/",queue="draining"}', values: 20000-100x30}
+      - {series: 'rabbitmq_queue_messages{job="trivium-objects",instance="n1",vhost="/",queue="small"}', values: 6000+1x30}
+      - {series: 'rabbitmq_queue_messages{job="trivium-objects",instance="n2",vhost="/",queue="small"}', values: 6000+1x30}
+    alert_rule_test:
+      - {alertname: TriviumQueueBackingUp, eval_time: 0m, exp_alerts: []}
+      - alertname: TriviumQueueBackingUp
+        eval_time: 25m
+        exp_alerts:
+          - exp_labels: {vhost: /, queue: orders, severity: warning}
+            exp_annotations:
+              summary: Queue orders in / is backing up
+              description: It has over 10,000 messages and is growing. Add consumers.
+
+  - interval: 1m
+    input_series:
+      - {series: 'trivium_queue_oldest_message_age_seconds{job="trivium-objects",instance="n1",vhost="/",queue="orders"}', values: 0+60x30}
+      - {series: 'trivium_queue_oldest_message_age_seconds{job="trivium-objects",instance="n2",vhost="/",queue="orders"}', values: 0+60x30}
+      - {series: 'rabbitmq_queue_consumers{job="trivium-objects",instance="n1",vhost="/",queue="orders"}', values: 1x30}
+      - {series: 'rabbitmq_queue_consumers{job="trivium-objects",instance="n2",vhost="/",queue="orders"}', values: 1x30}
+      - {series: 'trivium_queue_oldest_message_age_seconds{job="trivium-objects",instance="n1",vhost="/",queue="fresh"}', values: 2x30}
+      - {series: 'trivium_queue_oldest_message_age_seconds{job="trivium-objects",instance="n2",vhost="/",queue="fresh"}', values: 2x30}
+      - {series: 'rabbitmq_queue_consumers{job="trivium-objects",instance="n1",vhost="/",queue="fresh"}', values: 1x30}
+      - {series: 'rabbitmq_queue_consumers{job="trivium-objects",instance="n2",vhost="/",queue="fresh"}', values: 1x30}
+    alert_rule_test:
+      - {alertname: TriviumOldMessages, eval_time: 0m, exp_alerts: []}
+      - alertname: TriviumOldMessages
+        eval_time: 25m
+        exp_alerts:
+          - exp_labels: {vhost: /, queue: orders, severity: warning}
+            exp_annotations:
+              summary: Queue orders in / has a message older than 15 minutes
+              description: A consumer is too slow or holds a message without acknowledging it.
+
+  - interval: 1m
+    input_series:
+      - {series: 'trivium_consumer_group_lag_seconds{job="trivium-objects",instance="n1",vhost="/",group="billing",topic="events",partition="0"}', values: 0+60x30}
+      - {series: 'trivium_consumer_group_lag_seconds{job="trivium-objects",instance="n2",vhost="/",group="billing",topic="events",partition="0"}', values: 0+60x30}
+      - {series: 'trivium_consumer_group_lag_seconds{job="trivium-objects",instance="n1",vhost="/",group="search",topic="events",partition="0"}', values: 3x30}
+      - {series: 'trivium_consumer_group_lag_seconds{job="trivium-objects",instance="n2",vhost="/",group="search",topic="events",partition="0"}', values: 3x30}
+    alert_rule_test:
+      - {alertname: TriviumConsumerGroupLagging, eval_time: 0m, exp_alerts: []}
+      - alertname: TriviumConsumerGroupLagging
+        eval_time: 25m
+        exp_alerts:
+          - exp_labels: {vhost: /, group: billing, topic: events, severity: warning}
+            exp_annotations:
+              summary: Kafka group billing is over 15 minutes behind on events
+              description: Retention may delete records before the group reads them. Check its consumers.

@@ -1,0 +1,23 @@
+# Prometheus configuration for Trivium; see docs/guides/monitoring.md.
+global:
+  scrape_interval: 15s
+  evaluation_interval: 15s
+
+rule_files:
+  - alerts.yml
+
+scrape_configs:
+  # Node metrics. List every node.
+  - job_name: trivium
+    static_configs:
+      - targets: ["127.0.0.1:15672"]
+
+  # Queues, exchanges and consumer groups. Every node returns the same series, so one
+  # load-balanced address is enough. The user needs the monitoring tag.
+  - job_name: trivium-objects
+    metrics_path: /metrics/per-object
+    basic_auth:
+      username: prometheus
+      password_file: trivium-password
+    static_configs:
+      - targets: ["127.0.0.1:15672"]

@@ -1,0 +1,169 @@
+package pubsub
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"time"
+
+	amqp "github.com/rabbitmq/amqp091-go"
+)
+
+// amqpClient is a connection with one channel.
+type amqpClient struct {
+	*amqp.Channel
+	conn   *amqp.Connection
+	closed chan *amqp.Error
+}
+
+func dialAMQP(ctx context.Context, s *Server) (*amqpClient, error) {
+	socket, err := s.dial(ctx, s.Address)
+	if err != nil {
+		return nil, err
+	}
+	_ = socket.SetDeadline(time.Now().Add(connectTimeout)) // the library clears it after the handshake
+	conn, err := amqp.DialConfig("amqp://", amqp.Config{
+		Dial:       func(string, string) (net.Conn, error) { return socket, nil },
+		SASL:       []amqp.Authentication{&amqp.PlainAuth{Username: cmp.Or(s.User, "guest"), Password: cmp.Or(s.Password, "guest")}},
+		Vhost:      cmp.Or(s.Tenant, "/"),
+		Properties: amqp.Table{"connection_name": clientName},
+	})
+	if err != nil {
+		_ = socket.Close()
+		return nil, fmt.Errorf("log in: %w", err)
+	}
+	c := &amqpClient{conn: conn}
+	if c.Channel, err = conn.Channel(); err != nil {
+		c.close()
+		return nil, err
+	}
+	c.closed = c.NotifyClose(make(chan *amqp.Error, 1))
+	return c, nil
+}
+
+func (c *amqpClient) close() { _ = c.conn.CloseDeadline(time.Now().Add(connectTimeout)) }
+
+// explain returns the broker's reason if it has closed the channel, and otherwise err.
+func (c *amqpClient) explain(err error) error {
+	if c.IsClosed() {
+		if reason := <-c.closed; reason != nil {
+			return reason
+		}
+	}
+	return err
+}
+
+// publishAMQP sends persistent messages. A publish to a named exchange is mandatory, so
+// that a message without a route is an error. A publish to the default exchange is not,
+// because Trivium then creates the queue.
+func publishAMQP(ctx context.Context, s *Server, to *Target, payloads <-chan []byte) (confirmed int, err error) {
+	c, err := dialAMQP(ctx, s)
+	if err != nil {
+		return 0, err
+	}
+	defer c.close()
+	if err := c.Confirm(false); err != nil {
+		return 0, err
+	}
+	returns := c.NotifyReturn(make(chan amqp.Return, window))
+	headers := amqp.Table{}
+	for _, h := range to.Headers {
+		headers[h[0]] = h[1]
+	}
+	var pending []*amqp.DeferredConfirmation
+	flush := func() error {
+		for _, confirm := range pending {
+			acked, err := confirm.WaitContext(ctx)
+			switch {
+			case err != nil:
+				return err
+			case !acked:
+				return c.explain(errors.New("the broker rejected the message (basic.nack)"))
+			case len(returns) > 0: // a return precedes its confirm
+				return fmt.Errorf("no queue is bound to exchange %q for routing key %q", to.Exchange, to.Name)
+			}
+			confirmed++
+		}
+		pending = pending[:0]
+		return nil
+	}
+	for {
+		payload, ok := next(ctx, payloads)
+		if !ok {
+			err := flush()
+			return confirmed, err
+		}
+		m := amqp.Publishing{Body: payload, Headers: headers, DeliveryMode: amqp.Persistent}
+		confirm, err := c.PublishWithDeferredConfirm(to.Exchange, to.Name, to.Exchange != "", false, m)
+		if err != nil {
+			return confirmed, c.explain(err)
+		}
+		if pending = append(pending, confirm); len(pending) == window || len(payloads) == 0 {
+			if err := flush(); err != nil {
+				return confirmed, err
+			}
+		}
+	}
+}
+
+func subscribeAMQP(ctx context.Context, s *Server, from *Source, handle func(*Message) error) error {
+	c, err := dialAMQP(ctx, s)
+	if err != nil {
+		return err
+	}
+	defer c.close()
+	queue := from.Name
+	if from.Exchange != "" {
+		q, err := c.QueueDeclare("", false, true, true, false, nil)
+		if err != nil {
+			return err
+		}
+		queue = q.Name
+		if err := c.QueueBind(queue, from.Name, from.Exchange, false, nil); err != nil {
+			return err
+		}
+	}
+	if err := c.Qos(from.prefetch(), 0, false); err != nil {
+		return err
+	}
+	var args amqp.Table
+	if from.FromBeginning {
+		args = amqp.Table{"x-stream-offset": "first"}
+	}
+	deliveries, err := c.Consume(queue, clientName, false, false, false, false, args)
+	if err != nil {
+		return err
+	}
+	from.Subscribed()
+	// Every ack lets the broker send another message. The acks of the last window are held
+	// back until the consumer is canceled, so that no message beyond the limit is delivered
+	// and then requeued.
+	var heldBack uint64
+	defer func() {
+		if heldBack > 0 {
+			_ = c.Cancel(clientName, false)
+			_ = c.Ack(heldBack, true) // on failure the messages are redelivered
+		}
+	}()
+	for n := 0; !from.reached(n); n++ {
+		select {
+		case <-ctx.Done():
+			return nil
+		case d, ok := <-deliveries:
+			if !ok {
+				return c.explain(errors.New("the broker canceled the consumer; the queue may have been deleted"))
+			}
+			if err := handle(&Message{Topic: d.RoutingKey, Headers: d.Headers, Payload: d.Body}); err != nil {
+				return err
+			}
+			if from.reached(n + from.prefetch()) {
+				heldBack = d.DeliveryTag
+			} else if err := d.Ack(false); err != nil {
+				return c.explain(err)
+			}
+		}
+	}
+	return nil
+}

@@ -1,0 +1,142 @@
+package pubsub
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"sync/atomic"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/sasl/plain"
+)
+
+func dialKafka(ctx context.Context, s *Server, opts ...kgo.Opt) (*kgo.Client, error) {
+	opts = append(opts, kgo.SeedBrokers(s.Address), kgo.ClientID(clientName), kgo.MetadataMinAge(100*time.Millisecond),
+		kgo.Dialer(func(ctx context.Context, _, address string) (net.Conn, error) { return s.dial(ctx, address) }))
+	if s.User != "" {
+		opts = append(opts, kgo.SASL(plain.Auth{User: s.login(), Pass: s.Password}.AsMechanism()))
+	}
+	c, err := kgo.NewClient(opts...)
+	if err != nil {
+		return nil, err
+	}
+	// Later calls would retry an unreachable broker or a wrong password without end.
+	ctx, cancel := context.WithTimeout(ctx, connectTimeout)
+	defer cancel()
+	if err := c.Ping(ctx); err != nil {
+		c.Close()
+		return nil, err
+	}
+	return c, nil
+}
+
+func publishKafka(ctx context.Context, s *Server, to *Target, payloads <-chan []byte) (int, error) {
+	c, err := dialKafka(ctx, s, kgo.AllowAutoTopicCreation(), kgo.RecordDeliveryTimeout(30*time.Second))
+	if err != nil {
+		return 0, err
+	}
+	defer c.Close()
+	ctx, fail := context.WithCancelCause(ctx)
+	defer fail(nil)
+	template := kgo.Record{Topic: to.Name}
+	if to.Key != "" {
+		template.Key = []byte(to.Key)
+	}
+	for _, h := range to.Headers {
+		template.Headers = append(template.Headers, kgo.RecordHeader{Key: h[0], Value: []byte(h[1])})
+	}
+	var confirmed atomic.Int64
+	for payload, ok := next(ctx, payloads); ok; payload, ok = next(ctx, payloads) {
+		r := template
+		r.Value = payload
+		c.Produce(ctx, &r, func(_ *kgo.Record, err error) {
+			if err != nil {
+				fail(err)
+				return
+			}
+			confirmed.Add(1)
+		})
+	}
+	_ = c.Flush(ctx) // fails only if ctx is done
+	return int(confirmed.Load()), context.Cause(ctx)
+}
+
+func subscribeKafka(ctx context.Context, s *Server, from *Source, handle func(*Message) error) error {
+	opts, err := kafkaConsumerOptions(ctx, s, from)
+	if err != nil {
+		return err
+	}
+	c, err := dialKafka(ctx, s, opts...)
+	if err != nil {
+		return err
+	}
+	defer c.Close()
+	from.Subscribed()
+	err = pollKafka(ctx, c, from, handle)
+	if from.Group != "" {
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), connectTimeout)
+		defer cancel()
+		if failed := c.CommitMarkedOffsets(ctx); failed != nil {
+			err = errors.Join(err, fmt.Errorf("commit offsets: %w", failed))
+		}
+	}
+	return err
+}
+
+// kafkaConsumerOptions checks that the topic exists and selects the start position.
+// Without a group it fixes the end offsets now, so that no record produced after
+// Source.Subscribed is missed.
+func kafkaConsumerOptions(ctx context.Context, s *Server, from *Source) ([]kgo.Opt, error) {
+	c, err := dialKafka(ctx, s)
+	if err != nil {
+		return nil, err
+	}
+	defer c.Close()
+	ends, err := kadm.NewClient(c).ListEndOffsets(ctx, from.Name)
+	if err == nil {
+		err = ends.Error()
+	}
+	if err != nil {
+		return nil, fmt.Errorf("topic %q: %w", from.Name, err)
+	}
+	if from.Group == "" && !from.FromBeginning {
+		return []kgo.Opt{kgo.ConsumePartitions(ends.KOffsets())}, nil
+	}
+	start := kgo.NewOffset().AtEnd()
+	if from.FromBeginning {
+		start = kgo.NewOffset().AtStart()
+	}
+	opts := []kgo.Opt{kgo.ConsumeTopics(from.Name), kgo.ConsumeResetOffset(start)}
+	if from.Group != "" {
+		opts = append(opts, kgo.ConsumerGroup(from.Group), kgo.AutoCommitMarks())
+	}
+	return opts, nil
+}
+
+func pollKafka(ctx context.Context, c *kgo.Client, from *Source, handle func(*Message) error) error {
+	for n := 0; ; {
+		fetches := c.PollFetches(ctx)
+		if ctx.Err() != nil {
+			return nil
+		}
+		for r := range fetches.RecordsAll() {
+			m := &Message{Topic: r.Topic, Key: string(r.Key), Payload: r.Value, Partition: &r.Partition, Offset: &r.Offset, Headers: map[string]any{}}
+			for _, h := range r.Headers {
+				m.Headers[h.Key] = string(h.Value)
+			}
+			if err := handle(m); err != nil {
+				return err
+			}
+			c.MarkCommitRecords(r)
+			if n++; from.reached(n) {
+				return nil
+			}
+		}
+		if err := fetches.Err(); err != nil {
+			return err
+		}
+	}
+}

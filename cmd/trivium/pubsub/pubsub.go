@@ -1,0 +1,165 @@
+// Package pubsub implements the clients behind `trivium pub` and `trivium sub`. They use
+// the ordinary client library of each protocol, so they also work with other brokers.
+package pubsub
+
+import (
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"net"
+	"time"
+)
+
+// Protocols.
+const (
+	AMQP  = "amqp"
+	MQTT  = "mqtt"
+	Kafka = "kafka"
+)
+
+const (
+	// connectTimeout limits connecting, logging in and closing.
+	connectTimeout = 10 * time.Second
+	// window limits the unconfirmed publishes and the unacknowledged deliveries.
+	window = 100
+	// clientName identifies the connections in the broker's listings.
+	clientName = "trivium-cli"
+)
+
+// Server says where and how to connect.
+type Server struct {
+	Protocol       string
+	Address        string // host:port
+	User, Password string // empty for anonymous access; AMQP then uses guest
+	Tenant         string // empty for the default tenant
+	TLS            *tls.Config
+}
+
+// DefaultAddress returns a protocol's standard port on the loopback address, or "" for an
+// unknown protocol.
+func DefaultAddress(protocol string, secure bool) string {
+	ports, ok := map[string][2]string{AMQP: {"5672", "5671"}, MQTT: {"1883", "8883"}, Kafka: {"9092", "9093"}}[protocol]
+	switch {
+	case !ok:
+		return ""
+	case secure:
+		return "localhost:" + ports[1]
+	}
+	return "127.0.0.1:" + ports[0]
+}
+
+// login returns the user name for MQTT and Kafka, which select a tenant as tenant:user.
+func (s *Server) login() string {
+	if s.Tenant != "" && s.Tenant != "/" {
+		return s.Tenant + ":" + s.User
+	}
+	return s.User
+}
+
+// DialError reports that the server could not be reached.
+type DialError struct{ Err error }
+
+func (e DialError) Error() string { return e.Err.Error() }
+func (e DialError) Unwrap() error { return e.Err }
+
+// dial opens a TCP or TLS connection.
+func (s *Server) dial(ctx context.Context, address string) (conn net.Conn, err error) {
+	dialer := &net.Dialer{Timeout: connectTimeout}
+	if s.TLS != nil {
+		conn, err = (&tls.Dialer{NetDialer: dialer, Config: s.TLS}).DialContext(ctx, "tcp", address)
+	} else {
+		conn, err = dialer.DialContext(ctx, "tcp", address)
+	}
+	if err != nil {
+		return nil, DialError{err}
+	}
+	return conn, nil
+}
+
+// Message is a received message.
+type Message struct {
+	Topic   string // AMQP routing key, or MQTT or Kafka topic
+	Key     string // Kafka only
+	Headers map[string]any
+	Payload []byte
+	// Partition and Offset are nil unless the protocol is Kafka.
+	Partition *int32
+	Offset    *int64
+}
+
+// Target says where Publish sends messages and which metadata they carry.
+type Target struct {
+	Name     string // AMQP routing key, or MQTT or Kafka topic
+	Headers  [][2]string
+	Exchange string // AMQP only
+	QoS      byte   // MQTT only
+	Retain   bool   // MQTT only
+	Key      string // Kafka only
+}
+
+// Publish sends each payload until the channel is closed, and returns how many the broker
+// has confirmed. It stops at the first failure.
+func Publish(ctx context.Context, s *Server, to *Target, payloads <-chan []byte) (confirmed int, err error) {
+	switch s.Protocol {
+	case AMQP:
+		return publishAMQP(ctx, s, to, payloads)
+	case MQTT:
+		return publishMQTT(ctx, s, to, payloads)
+	case Kafka:
+		return publishKafka(ctx, s, to, payloads)
+	}
+	return 0, fmt.Errorf("unknown protocol %q", s.Protocol)
+}
+
+// next returns the next payload. ok is false at the end of the input or when ctx is done.
+func next(ctx context.Context, payloads <-chan []byte) (payload []byte, ok bool) {
+	select {
+	case payload, ok = <-payloads:
+	case <-ctx.Done():
+	}
+	return payload, ok
+}
+
+// Source says what Subscribe reads.
+type Source struct {
+	Name string // AMQP queue or binding key, MQTT topic filter, or Kafka topic
+	// Limit is the number of messages to read; 0 means no limit.
+	Limit         int
+	Exchange      string // AMQP: bind a temporary queue to this exchange
+	QoS           byte   // MQTT only
+	Group         string // Kafka consumer group
+	FromBeginning bool   // Kafka topics and AMQP streams
+	// Subscribed is called once the subscription is set up.
+	Subscribed func()
+}
+
+// prefetch avoids taking more messages from a queue than the limit needs.
+func (f *Source) prefetch() int {
+	if f.Limit > 0 {
+		return min(f.Limit, window)
+	}
+	return window
+}
+
+// reached reports whether n messages are enough.
+func (f *Source) reached(n int) bool { return f.Limit > 0 && n >= f.Limit }
+
+// Subscribe calls handle for each message, and acknowledges it if handle succeeds. It
+// returns nil when the limit is reached or ctx is done. Other messages stay unacknowledged.
+func Subscribe(ctx context.Context, s *Server, from *Source, handle func(*Message) error) (err error) {
+	switch s.Protocol {
+	case AMQP:
+		err = subscribeAMQP(ctx, s, from, handle)
+	case MQTT:
+		err = subscribeMQTT(ctx, s, from, handle)
+	case Kafka:
+		err = subscribeKafka(ctx, s, from, handle)
+	default:
+		err = fmt.Errorf("unknown protocol %q", s.Protocol)
+	}
+	if ctx.Err() != nil && errors.Is(err, context.Canceled) {
+		return nil
+	}
+	return err
+}

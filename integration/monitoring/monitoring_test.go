@@ -1,0 +1,185 @@
+// Package monitoring tests the shipped Prometheus configuration, alert rules and Grafana
+// dashboard with a real Prometheus.
+package monitoring
+
+import (
+	"encoding/json"
+	"fmt"
+	"io"
+	"math"
+	"net/http"
+	"net/url"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	amqp "github.com/rabbitmq/amqp091-go"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/trivium-mq/trivium/integration/harness"
+	"github.com/trivium-mq/trivium/integration/slow"
+)
+
+const deployDir = "../../cmd/trivium/deploy/monitoring"
+
+func read(t *testing.T, path string) string {
+	t.Helper()
+	text, err := os.ReadFile(path)
+	harness.Must(t, err)
+	return string(text)
+}
+
+func TestAlertRules(t *testing.T) {
+	slow.Skip(t)
+	t.Parallel()
+	harness.NeedProgram(t, "promtool")
+	tests := filepath.Join(deployDir, "alerts_test.yml")
+	harness.Client(t, time.Minute, "promtool", "test", "rules", tests)
+	for _, alert := range regexp.MustCompile(`alert: (\w+)`).FindAllStringSubmatch(read(t, filepath.Join(deployDir, "alerts.yml")), -1) {
+		if !strings.Contains(read(t, tests), "alertname: "+alert[1]+"\n") {
+			t.Errorf("alert %s has no test", alert[1])
+		}
+	}
+}
+
+// TestPrometheusScrapesLoadedBroker runs Prometheus with the shipped configuration. Every
+// dashboard query must return data, and every metric in the alert rules must exist.
+func TestPrometheusScrapesLoadedBroker(t *testing.T) {
+	slow.Skip(t)
+	t.Parallel()
+	harness.NeedProgram(t, "prometheus")
+	b, _ := harness.StartSecure(t, harness.NewAuthority(t))
+	harness.ExpectOutput(t, 0, []string{"user", "add", "prometheus", "secret", "--tags", "monitoring", "--url", "http://" + b.HTTP})
+	prometheus := startPrometheus(t, b.HTTP)
+	load := startLoad(t, b.Addresses)
+
+	queries := dashboardQueries(t)
+	for _, name := range regexp.MustCompile(`\b(trivium|rabbitmq|process)_\w+`).FindAllString(read(t, filepath.Join(deployDir, "alerts.yml")), -1) {
+		if name != "trivium_cluster_certificate_expiry_timestamp_seconds" { // only in a cluster with certificates
+			queries = append(queries, name)
+		}
+	}
+	var failure error
+	defer func() {
+		if failure != nil {
+			t.Log(failure)
+		}
+	}()
+	harness.Wait(t, time.Minute, "data for every query", func() bool {
+		load()
+		for ; len(queries) > 0; queries = queries[1:] {
+			if failure = hasData(prometheus, queries[0]); failure != nil {
+				return false
+			}
+		}
+		return true
+	})
+	checkDocumented(t, b.HTTP)
+}
+
+// startPrometheus returns the address of a Prometheus that scrapes target.
+func startPrometheus(t *testing.T, target string) string {
+	dir := t.TempDir()
+	config := strings.NewReplacer("127.0.0.1:15672", target, "15s", "1s").Replace(read(t, filepath.Join(deployDir, "prometheus.yml")))
+	for name, text := range map[string]string{"prometheus.yml": config, "alerts.yml": read(t, filepath.Join(deployDir, "alerts.yml")), "trivium-password": "secret"} {
+		harness.Must(t, os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600))
+	}
+	address, err := harness.FreeAddress()
+	harness.Must(t, err)
+	var log strings.Builder
+	cmd := exec.CommandContext(t.Context(), "prometheus", "--config.file=prometheus.yml", "--storage.tsdb.path=data", "--web.listen-address="+address)
+	cmd.Dir, cmd.Stderr = dir, &log
+	harness.Must(t, cmd.Start())
+	t.Cleanup(func() {
+		if _ = cmd.Wait(); t.Failed() {
+			t.Log(log.String())
+		}
+	})
+	return address
+}
+
+// startLoad sets up clients of all protocols. Each call of the returned function sends a
+// few messages through them.
+func startLoad(t *testing.T, at harness.Addresses) func() {
+	_, ch := at.DialAMQP(t)
+	harness.Declare(t, ch, "readings", "sensors.#")
+	harness.Must(t, ch.Confirm(false))
+	deliveries, err := ch.Consume("readings", "", false, false, false, false, nil)
+	harness.Must(t, err)
+	device := at.DialMQTT(t, "device")
+	analytics := at.DialKafka(t, kgo.ConsumerGroup("analytics"), kgo.ConsumeTopics("readings"), kgo.DisableAutoCommit())
+	return func() {
+		harness.WaitToken(t, device.Publish("sensors/kitchen", 1, false, "21.5"))
+		harness.Must(t, harness.Receive(t, deliveries).Ack(false))
+		harness.PublishConfirmed(t, ch, "amq.direct", "unroutable", amqp.Publishing{})
+		records, err := harness.Records(t.Context(), analytics, 1)
+		harness.Must(t, err)
+		harness.Must(t, analytics.CommitRecords(t.Context(), records...))
+	}
+}
+
+// dashboardQueries returns the dashboard's queries with its variables filled in.
+func dashboardQueries(t *testing.T) (queries []string) {
+	var dashboard struct {
+		Panels     []struct{ Targets []struct{ Expr string } }
+		Templating struct{ List []struct{ Query string } }
+	}
+	harness.Must(t, json.Unmarshal([]byte(read(t, filepath.Join(deployDir, "dashboard.json"))), &dashboard))
+	variables := strings.NewReplacer("$job", "trivium", "$objects_job", "trivium-objects", "$vhost", ".*", "$queue", ".*", "$__rate_interval", "1m")
+	for _, panel := range dashboard.Panels {
+		for _, target := range panel.Targets {
+			queries = append(queries, variables.Replace(target.Expr))
+		}
+	}
+	if len(queries) == 0 {
+		t.Fatal("the dashboard has no queries")
+	}
+	for _, v := range dashboard.Templating.List {
+		if m := regexp.MustCompile(`^label_values\((.*), (\w+)\)$`).FindStringSubmatch(v.Query); m != nil {
+			queries = append(queries, fmt.Sprintf("count by (%s) (%s)", m[2], variables.Replace(m[1])))
+		}
+	}
+	return queries
+}
+
+// hasData returns an error unless query yields at least one number.
+func hasData(prometheus, query string) error {
+	resp, err := http.PostForm("http://"+prometheus+"/api/v1/query", url.Values{"query": {query}})
+	if err != nil {
+		return err
+	}
+	defer resp.Body.Close()
+	var reply struct {
+		Error string
+		Data  struct{ Result []struct{ Value [2]any } }
+	}
+	if err := json.NewDecoder(resp.Body).Decode(&reply); err != nil {
+		return err
+	}
+	for _, series := range reply.Data.Result {
+		if v, err := strconv.ParseFloat(fmt.Sprint(series.Value[1]), 64); err == nil && !math.IsNaN(v) {
+			return nil
+		}
+	}
+	return fmt.Errorf("no data for %s %s", query, reply.Error)
+}
+
+// checkDocumented checks that docs/metrics.md names every per-object metric.
+func checkDocumented(t *testing.T, address string) {
+	resp, err := http.Get("http://prometheus:secret@" + address + "/metrics/per-object")
+	harness.Must(t, err)
+	defer resp.Body.Close()
+	page, err := io.ReadAll(resp.Body)
+	harness.Must(t, err)
+	doc := read(t, "../../docs/metrics.md")
+	for _, m := range regexp.MustCompile(`# TYPE (\w+)`).FindAllSubmatch(page, -1) {
+		if !strings.Contains(doc, "`"+string(m[1])+"`") {
+			t.Errorf("docs/metrics.md does not describe %s", m[1])
+		}
+	}
+}
