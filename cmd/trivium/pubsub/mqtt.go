@@ -138,7 +138,7 @@ func subscribeMQTT(ctx context.Context, s *Server, from *Source, handle func(*Me
 			if err := handle(m); err != nil {
 				return err
 			}
-if err := c.session.Ack(p.Packet()); err != nil {
+			if err := c.session.Ack(p.Packet()); err != nil {
 				return c.explain(err)
 			}
 		}

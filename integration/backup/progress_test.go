@@ -1,0 +1,34 @@
+package backup
+
+import (
+	"path/filepath"
+	"regexp"
+	"testing"
+
+	amqp "github.com/rabbitmq/amqp091-go"
+
+	"github.com/trivium-mq/trivium/integration/harness"
+	"github.com/trivium-mq/trivium/kernel/backup"
+	"github.com/trivium-mq/trivium/storage/vfs"
+)
+
+// TestProgress slows a backup down with its rate limit, so that it reports progress.
+func TestProgress(t *testing.T) {
+	t.Parallel()
+	b := harness.Start(t)
+	_, ch := b.DialAMQP(t)
+	harness.Declare(t, ch, "q")
+	must(t, ch.Confirm(false))
+	harness.PublishConfirmed(t, ch, "", "q", amqp.Publishing{Body: make([]byte, 2<<20), DeliveryMode: amqp.Persistent})
+	dir := filepath.Join(t.TempDir(), "backup")
+	out := expectOutput(t, 0, []string{"backup", "--url", "http://" + b.HTTP, "--to", dir, "--rate", "4MiB"})
+	if !regexp.MustCompile(`(?m)^backing up: \d+% \([\d.]+ MiB of 2\.0 MiB\)$`).MatchString(out) {
+		t.Errorf("backup: got %q, want a progress line", out)
+	}
+
+	var calls, done, total int64
+	r, err := backup.Restore(vfs.OS(), dir, filepath.Join(t.TempDir(), "data"), "1", func(d, all int64) { calls, done, total = calls+1, d, all })
+	if err != nil || calls < 2 || done != r.Bytes || total != r.Bytes {
+		t.Errorf("restore: got %d reports ending at %d of %d, error %v; want several ending at %d", calls, done, total, err, r.Bytes)
+	}
+}
