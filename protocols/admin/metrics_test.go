@@ -12,6 +12,13 @@ import (
 	"github.com/trivium-mq/trivium/kernel/broker"
 )
 
+func TestLabelEscaping(t *testing.T) {
+	got, want := labelSet("queue", "a\"b\\c\nd", "vhost", "\xff"), `{queue="a\"b\\c\nd",vhost="\"\\xff\""} `
+	if got != want {
+		t.Errorf("got %s, want %s", got, want)
+	}
+}
+
 // manyQueues is a broker with 10,000 non-empty queues.
 type manyQueues struct{ fakeNode }
 
