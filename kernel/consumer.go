@@ -45,6 +45,9 @@ type ConsumerOptions struct {
 	Tag      string
 	Channel  int
 	Prefetch int
+	// Replay lets the consumer read the log instead of competing for records. Nil means
+	// that it always competes.
+	Replay *Replay
 	// Arguments are the client's consumer arguments, for listings.
 	Arguments []Argument
 }
@@ -58,6 +61,25 @@ const (
 	SingleActive                 // the only consumer that receives records
 	Standby                      // waits to replace the single active consumer
 )
+
+// Replay configures a consumer that reads a queue's log from a position of its own. It
+// gets every record, its settlements have no effect, and the queue's other consumers are
+// not affected.
+type Replay struct {
+	// From is the start position in each partition. If it is zero, the consumer replays
+	// only a Stream, from its end, and competes on any other queue.
+	From Position
+	// Resume overrides From with the next offset of each partition, after a failover.
+	// Partitions beyond its length are read from their start.
+	Resume []int64
+	// Filter selects the records whose HeaderFilterValue is one of these values; empty
+	// selects all. Unfiltered also selects the records without that header.
+	Filter     []string
+	Unfiltered bool
+}
+
+// Applies reports whether a consumer of a queue of type t reads the log. r may be nil.
+func (r *Replay) Applies(t QueueType) bool { return r != nil && (t == Stream || r.From.Kind != 0) }
 
 // Delivery is one record handed to a member.
 type Delivery struct {

@@ -44,6 +44,9 @@ type Limits struct {
 	// are high and get two of every three deliveries, and a consumer with a higher priority
 	// replaces the single active one.
 	Quorum bool
+	// Stream marks the group of a stream, whose consumers read the log. Its records do not
+	// expire, and deleting them by retention discards no backlog. It excludes Quorum.
+	Stream bool
 	// SingleActive delivers to one consumer at a time; the others are standbys.
 	SingleActive bool
 	// ConsumerTimeout is how long a consumer may leave a delivery unacknowledged, 0 = no

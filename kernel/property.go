@@ -6,16 +6,17 @@ package kernel
 const (
 	HeaderReserved = "mq." // reserved prefix
 
-	HeaderExchange  = "mq.exchange"   // source exchange; present on every exchange publish
-	HeaderRoute     = "mq.rk"         // routing key or topic name, only when it is not the record key
-	HeaderQoS       = "mq.qos"        // "0", "1", "2"; absent = 1; empty = not stated
-	HeaderExpiresAt = "mq.expires-at" // absolute, milliseconds since 1970, decimal
-	HeaderRetain    = "mq.retain"     // "1"
-	HeaderOrigin    = "mq.origin"     // publisher's client ID, for No Local subscriptions
-	HeaderUTF8      = "mq.utf8"       // "1": the payload is declared to be UTF-8 text
-	HeaderTable     = "mq.amqp"       // the typed header table as sent, when text headers would lose something
-	HeaderFromKafka = "mq.kafka"      // "1": a dead letter of a record from a Kafka producer
-	HeaderUser      = "mq.user."      // prefix for client headers whose name is reserved here
+	HeaderExchange     = "mq.exchange"      // source exchange; present on every exchange publish
+	HeaderRoute        = "mq.rk"            // routing key or topic name, only when it is not the record key
+	HeaderQoS          = "mq.qos"           // "0", "1", "2"; absent = 1; empty = not stated
+	HeaderDeliveryMode = "mq.delivery-mode" // decimal, only for an AMQP delivery mode other than 1 and 2
+	HeaderExpiresAt    = "mq.expires-at"    // absolute, milliseconds since 1970, decimal
+	HeaderRetain       = "mq.retain"        // "1"
+	HeaderOrigin       = "mq.origin"        // publisher's client ID, for No Local subscriptions
+	HeaderUTF8         = "mq.utf8"          // "1": the payload is declared to be UTF-8 text
+	HeaderTable        = "mq.amqp"          // the typed header table as sent, when text headers would lose something
+	HeaderFromKafka    = "mq.kafka"         // "1": a dead letter of a record from a Kafka producer
+	HeaderUser         = "mq.user."         // prefix for client headers whose name is reserved here
 
 	HeaderContentType     = "content-type"
 	HeaderContentEncoding = "content-encoding"
@@ -30,6 +31,9 @@ const (
 	HeaderUserID          = "user-id"
 	HeaderClusterID       = "cluster-id"
 	HeaderKey             = "x-kafka-key" // record key when it is not the address
+
+	// HeaderFilterValue is an ordinary client header that Replay.Filter matches.
+	HeaderFilterValue = "x-stream-filter-value"
 
 	// HeaderDedup is an ordinary client header whose value gives the message's DedupID.
 	HeaderDedup = "x-deduplication-id"

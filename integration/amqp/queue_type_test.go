@@ -53,7 +53,7 @@ func TestStreamRefusals(t *testing.T) {
 			_, err := ch.Consume(q, "", true, false, false, false, nil)
 			return err
 		}},
-		"no prefetch": {406, "consumer prefetch count is not set for 'queue '%s' in vhost '/''", func(ch *amqp091.Channel, q string) error {
+		"no prefetch": {406, "consumer prefetch count is not set for stream queue '%s' in vhost '/'", func(ch *amqp091.Channel, q string) error {
 			_, err := ch.Consume(q, "", false, false, false, false, nil)
 			return err
 		}},

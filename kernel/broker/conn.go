@@ -238,7 +238,7 @@ func (t *tenant) dropOwned(id kernel.TopicID, reattaches bool) {
 	if topic, ok = t.table.Load().TopicByID(id); !ok {
 		return
 	}
-	t.addTombstone(topic.Name)
+	t.addTombstone(topic.Name, false)
 	ctx, cancel := t.b.changeContext()
 	defer cancel()
 	drop := t.dropTopic
@@ -248,16 +248,6 @@ func (t *tenant) dropOwned(id kernel.TopicID, reattaches bool) {
 	if err := drop(ctx, topic.Topic); err != nil && t.b.ctx.Err() == nil { // otherwise it ends with the broker
 		t.b.log.Error().Err(err).Str("queue", topic.Name).Msg("failed to delete the exclusive queue of a closed connection")
 	}
-}
-
-// addTombstone records the name of an automatically deleted queue.
-func (t *tenant) addTombstone(name string) {
-	if kernel.Reserved(name) {
-		return // a publish does not make these anyway
-	}
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	t.gone.add(name, t.b.now())
 }
 
 // audited logs a destructive operation on the named object and returns its result, err.

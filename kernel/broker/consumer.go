@@ -12,7 +12,8 @@ import (
 
 // Consumer is one consumer of a share group. It is safe for concurrent use.
 type Consumer struct {
-	m        *placement.Consumer
+	m        *placement.Consumer // nil if reader is set
+	reader   *replayReader       // see kernel.Replay
 	conn     *Conn
 	group    *group
 	about    kernel.ConsumerOptions
@@ -101,6 +102,17 @@ func (c *Conn) joinGroup(g *group, opt kernel.ConsumerOptions, hold bool, to ker
 		to = m.counter
 	}
 	t := c.tenant
+	if m.kind = t.kind(g); opt.Replay.Applies(m.kind) {
+		var err error
+		if m.reader, err = c.startReplay(m); err != nil {
+			return nil, err
+		}
+		m.hold = false
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		c.member.Add(m)
+		return m, nil
+	}
 	pm, err := g.dataGroup.Join(g.id, opt, to)
 	if kernel.CodeOf(err) == kernel.CodeAccessRefused {
 		name := g.spec.Address.String()
@@ -113,7 +125,6 @@ func (c *Conn) joinGroup(g *group, opt kernel.ConsumerOptions, hold bool, to ker
 		return nil, err
 	}
 	m.m = pm
-	m.kind = t.kind(g)
 	t.mu.Lock()
 	if !m.pull {
 		m.counted = true
@@ -138,12 +149,22 @@ func (m *Consumer) Volatile() bool { return m.group.dataGroup == m.conn.b.volati
 
 // Credit lets n more records be handed out; a negative n takes back credit that
 // has not been used. Never blocks.
-func (m *Consumer) Credit(n int) { m.m.Credit(n) }
+func (m *Consumer) Credit(n int) {
+	if m.reader != nil {
+		m.reader.addCredit(n)
+		return
+	}
+	m.m.Credit(n)
+}
 
 // SetSharedPrefetch adds the consumer to a shared limit, unless it already has one. held
 // returns its current unacked count and is called while delivery is paused. Like
 // Acquire, it waits for the group's goroutine.
 func (m *Consumer) SetSharedPrefetch(pool *kernel.SharedPrefetch, held func() int) {
+	if m.reader != nil {
+		m.reader.setSharedPrefetch(pool, held)
+		return
+	}
 	m.m.SetSharedPrefetch(pool, held)
 }
 
@@ -154,6 +175,10 @@ func (m *Consumer) Settle(o kernel.Outcome, partition int32, first, last int64) 
 	if o != kernel.Release && last >= first {
 		m.counters.Settled.Add(uint64(last-first) + 1)
 	}
+	if m.reader != nil {
+		m.reader.countSettled(max(last-first+1, 0))
+		return
+	}
 	m.m.Settle(o, partition, first, last)
 }
 
@@ -162,6 +187,9 @@ func (m *Consumer) Settle(o kernel.Outcome, partition int32, first, last int64) 
 // so it must not be called from one; fn runs there. It is not called if the
 // member's consumer is a kernel.Admitter that does not admit the records.
 func (m *Consumer) Acquire(max int, fn func(batch []kernel.Delivery, ready int64)) error {
+	if m.reader != nil {
+		return kernel.Errorf(kernel.CodeInvalid, "", "", "a replaying consumer cannot pull")
+	}
 	m.group.expiry.touch(m.conn.b)
 	return m.m.Acquire(max, func(batch []kernel.Delivery, ready int64) {
 		m.counters.Delivered(batch, !m.settles)
@@ -173,13 +201,24 @@ func (m *Consumer) Acquire(max int, fn func(batch []kernel.Delivery, ready int64
 // records stay with the consumer until Settle or Leave. If it was the last consumer of
 // an auto-delete queue, the queue is deleted before Stop returns.
 func (m *Consumer) Stop() {
-	m.m.Stop()
+	m.stopDelivery()
 	m.uncount(false, func() {})
+}
+
+func (m *Consumer) stopDelivery() {
+	if m.reader != nil {
+		m.reader.close()
+		return
+	}
+	m.m.Stop()
 }
 
 // uncount decrements the consumer count, runs more under the same lock, and deletes the
 // group if it became idle. For a client that will reattach, the deletion is delayed.
 func (m *Consumer) uncount(reattaches bool, more func()) {
+	if m.reader != nil {
+		return // it neither keeps the queue alive nor triggers its deletion
+	}
 	t := m.conn.tenant
 	t.mu.Lock()
 	if m.counted {
@@ -206,7 +245,11 @@ func (m *Consumer) Leave() { m.leave(false) }
 // leave implements Leave. reattaches means that the client continues on another link.
 func (m *Consumer) leave(reattaches bool) {
 	m.left.Do(func() {
-		m.m.Leave()
+		if m.reader != nil {
+			m.reader.close()
+		} else {
+			m.m.Leave()
+		}
 		m.counter.close()
 		c := m.conn
 		c.mu.Lock()
@@ -243,7 +286,7 @@ func (t *tenant) deleteIdle(g *group) {
 		return
 	}
 	if topic.Queue != nil && addr.IsOwn() {
-		t.addTombstone(topic.Name)
+		t.addTombstone(topic.Name, false)
 	}
 	err := t.dropUnusedQueue(topic, g)
 	if err != nil && t.b.ctx.Err() == nil {

@@ -283,7 +283,8 @@ func (b *Broker) Overview() Overview {
 				continue
 			}
 			ready, held, consumers, _, _ := g.dataGroup.Stats(g.id)
-			o.Ready, o.Held, o.Consumers = o.Ready+ready, o.Held+held, o.Consumers+consumers
+			readers, _, _ := g.streamStats()
+			o.Ready, o.Held, o.Consumers = o.Ready+ready, o.Held+held, o.Consumers+consumers+readers
 			if !addr.IsSession() {
 				o.Queues++
 			}
@@ -325,6 +326,8 @@ func (g *group) status(topic *route.Topic) QueueStatus {
 		s.Info.Name = g.spec.Address.String()
 	}
 	s.Info.Ready, s.Info.Held, s.Info.Consumers, s.Delivered, s.Settled = g.dataGroup.Stats(g.id)
+	consumers, delivered, settled := g.streamStats()
+	s.Info.Consumers, s.Delivered, s.Settled = s.Info.Consumers+consumers, s.Delivered+delivered, s.Settled+settled
 	s.Published, s.Activity, s.id = g.dataGroup.Published(topic.ID), g.dataGroup.Activity(g.id), g.id
 	return s
 }
@@ -418,7 +421,7 @@ func (b *Broker) Consumers() []ConsumerStatus {
 	for _, c := range conns {
 		begin := len(list)
 		for _, m := range c.consumers() {
-			if !m.pull && m.m != nil && !kernel.IsReply(m.group.spec.Address.Topic) {
+			if !m.pull && (m.m != nil || m.reader != nil) && !kernel.IsReply(m.group.spec.Address.Topic) {
 				list = append(list, m.status())
 			}
 		}
@@ -430,9 +433,13 @@ func (b *Broker) Consumers() []ConsumerStatus {
 }
 
 func (m *Consumer) status() ConsumerStatus {
+	activity := kernel.Competing
+	if m.reader == nil {
+		activity = m.m.Activity()
+	}
 	return ConsumerStatus{
 		Connection: m.conn.id, Identity: m.conn.identity, Info: m.conn.about, Address: m.group.spec.Address,
 		Tag: m.about.Tag, Settles: m.settles, Exclusive: m.about.Exclusive, Channel: m.about.Channel, Prefetch: m.about.Prefetch,
-		Arguments: m.about.Arguments, Activity: m.m.Activity(),
+		Arguments: m.about.Arguments, Activity: activity,
 	}
 }

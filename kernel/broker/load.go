@@ -58,7 +58,7 @@ func (b *Broker) load(admin access.Admin) error {
 		{"exchanges", l.awaitClaims}, {"queues", l.awaitConsumers},
 		{"retained messages", l.loadRetained}, {"keys", l.dropForeignKeys},
 		{"sessions", l.loadSessions}, {"leftovers", l.dropLeftovers},
-		{"numbers", l.dropOrphanedPacketIDs}, {"offsets", l.dropOffsets},
+		{"numbers", l.dropOrphanedPacketIDs}, {"offsets", l.dropOffsets}, {"tombstones", l.loadTombstones},
 	} {
 		if err := step.run(); err != nil {
 			return fmt.Errorf("load %s: %w", step.name, err)

@@ -308,7 +308,7 @@ func (m *Consumer) allowed() error {
 
 // end ends a membership from the broker's side.
 func (m *Consumer) end(reason error) {
-	m.m.Stop()
+	m.stopDelivery()
 	if m.counter != nil {
 		m.counter.Ended(reason)
 	}

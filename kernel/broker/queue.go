@@ -296,6 +296,8 @@ func (c *Conn) info(name string, addr kernel.GroupAddress) (QueueInfo, error) {
 		return QueueInfo{}, c.tenant.noQueue(name)
 	}
 	ready, held, consumers := g.dataGroup.Count(g.id)
+	readers, _, _ := g.streamStats()
+	consumers += readers
 	topic, ok := c.tenant.table.Load().Topic(addr.Kind, addr.Topic)
 	listed := ok && transient(topic.Topic) && c.b.inCatalog(topic.Topic)
 	return QueueInfo{Name: name, Type: c.tenant.kind(g), Ready: ready, Held: held, Consumers: consumers, Replicated: listed}, nil
@@ -351,8 +353,11 @@ func (c *Conn) DeleteQueue(ctx context.Context, name string, ifUnused, ifEmpty b
 		t.awaitDeadLetters(ctx, g)
 	}
 	ready, held, consumers := g.dataGroup.Count(g.id)
-	if ifUnused && consumers > 0 {
+	if readers, _, _ := g.streamStats(); ifUnused && consumers+readers > 0 {
 		return 0, kernel.Errorf(kernel.CodePrecondition, "queue", name, "queue '%s' in vhost '%s' in use", name, t.name)
+	}
+	if addr.IsOwn() && (!ifEmpty || ready+held == 0) {
+		t.addTombstone(addr.Topic, !topic.Volatile)
 	}
 	if ifEmpty {
 		if ready+held == 0 {
@@ -387,6 +392,9 @@ func (c *Conn) PurgeQueue(ctx context.Context, name string) (int64, error) {
 	g, ok := c.tenant.find(addr)
 	if !ok {
 		return 0, c.tenant.noQueue(name)
+	}
+	if c.tenant.kind(g) == kernel.Stream {
+		return 0, kernel.Errorf(kernel.CodeNotImplemented, "queue", name, "queue.purge not supported by stream queues queue '%s' in vhost '%s'", name, c.tenant.name)
 	}
 	cctx, cancel := c.b.changeFor(ctx)
 	defer cancel()

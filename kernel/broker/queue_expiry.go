@@ -178,7 +178,7 @@ func (t *tenant) expire(g *group) {
 		return
 	}
 	if topic.Queue != nil && addr.IsOwn() {
-		t.addTombstone(topic.Name)
+		t.addTombstone(topic.Name, false)
 	}
 	if err := t.dropUnusedQueue(topic, g); err != nil && t.b.ctx.Err() == nil {
 		t.b.log.Error().Err(err).Stringer("group", addr).Msg("failed to delete an expired queue; will retry")

@@ -16,6 +16,7 @@ import (
 func declaredLimits(kq *kernel.Queue) kernel.Limits {
 	l := kernel.NoLimits()
 	if kq.Type == kernel.Stream {
+		l.Stream = true
 		return l // its size limit is retention
 	}
 	if kq.Type == kernel.Quorum {

@@ -139,7 +139,7 @@ func TestBadBindings(t *testing.T) {
 	wantCode(t, c.Bind(soon(t), kernel.Binding{Exchange: "hash", Queue: "none", Key: "1", ToExchange: true}), kernel.CodeNotFound)
 	wantCode(t, c.Bind(soon(t), kernel.Binding{Exchange: "hash", Queue: "", Key: "1", ToExchange: true}), kernel.CodeAccessRefused)
 	for _, x := range []kernel.Exchange{
-		{Type: kernel.Direct, Arguments: []kernel.Argument{{Name: kernel.ArgHashHeader, Value: "h"}}},
+		{Type: kernel.ConsistentHash, Arguments: []kernel.Argument{{Name: kernel.ArgHashHeader, Value: int64(1)}}},
 		{Type: kernel.Direct, Arguments: []kernel.Argument{{Name: kernel.ArgAlternate, Value: int64(1)}}},
 		{Type: kernel.ConsistentHash, Arguments: []kernel.Argument{{Name: kernel.ArgHashProperty, Value: "odd"}}},
 		{Type: kernel.ConsistentHash, Arguments: []kernel.Argument{{Name: kernel.ArgHashProperty, Value: "timestamp"}, {Name: kernel.ArgHashHeader, Value: "h"}}},

@@ -65,7 +65,8 @@ type group struct {
 	holds     int  // subscriptions that read it; they keep an automatic group alive
 	expiry    expiryEntry
 
-	unclaimed atomic.Bool // see awaitConsumers
+	unclaimed atomic.Bool                 // see awaitConsumers
+	replays   atomic.Pointer[replayGroup] // nil until a consumer replays it
 }
 
 // declared reports whether the group was declared as a queue under its share
@@ -139,6 +140,7 @@ func (t *tenant) removeTopic(id kernel.TopicID) {
 	for g := range t.topics[id].groups.all() {
 		delete(t.groups, g.spec.Address)
 		t.expireAfter(g, 0)
+		g.endReplays()
 	}
 	delete(t.topics, id)
 	t.change(func(tab *route.Table) *route.Table {
@@ -169,6 +171,7 @@ func (t *tenant) removeGroup(g *group) {
 	tp.groups.delete(g.spec.Address.Group)
 	delete(t.groups, g.spec.Address)
 	t.expireAfter(g, 0)
+	g.endReplays()
 	if g.holds > 0 {
 		t.subscribed(g.spec.Topic, tp, -1)
 	}
@@ -208,39 +211,6 @@ func newTopicID() (id kernel.TopicID) {
 	id[6] = id[6]&0x0f | 0x40
 	id[8] = id[8]&0x3f | 0x80
 	return id
-}
-
-// tombstones remembers automatically deleted queues, so that late replies do not
-// recreate them. It is bounded and evicts the oldest.
-type tombstones struct {
-	until map[string]time.Time
-	order []tombstone
-}
-
-type tombstone struct {
-	name  string
-	until time.Time
-}
-
-func (l *tombstones) add(name string, now time.Time) {
-	if l.until == nil {
-		l.until = make(map[string]time.Time)
-	}
-	until := now.Add(tombstoneTTL)
-	l.until[name] = until
-	l.order = append(l.order, tombstone{name, until})
-	for len(l.order) > 0 && (len(l.order) > maxTombstones || !now.Before(l.order[0].until)) {
-		first := l.order[0]
-		l.order = l.order[1:]
-		if l.until[first.name].Equal(first.until) {
-			delete(l.until, first.name)
-		}
-	}
-}
-
-func (l *tombstones) has(name string, now time.Time) bool {
-	until, ok := l.until[name]
-	return ok && now.Before(until)
 }
 
 // tenants is a copy-on-write map of tenants. Changes require the access lock.
@@ -390,7 +360,7 @@ func tenantKeys(tenant string) [][]byte {
 	return [][]byte{
 		session.SessionKey(tenant, ""), session.SubscriptionKey(tenant, "", "")[:len(session.SessionKey(tenant, ""))],
 		[]byte(offsetPrefix + tenant + "\x00"), retain.TenantPrefix(tenant), session.WillKey(tenant, ""), session.EpochKey(tenant, ""),
-		[]byte(groupMetadataPrefix + tenant + "\x00"),
+		[]byte(groupMetadataPrefix + tenant + "\x00"), tombstoneKey(tenant, ""),
 	}
 }
 

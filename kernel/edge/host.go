@@ -85,6 +85,11 @@ type Member interface {
 	Leave()
 }
 
+// Replayer is a Member that can replay a log (broker.Consumer.ReplayStart).
+type Replayer interface {
+	ReplayStart() []int64
+}
+
 // Pool bounds what several members of a link hold together (kernel.Pool).
 type Pool interface {
 	SetLimit(n int)

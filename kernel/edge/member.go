@@ -2,6 +2,7 @@ package edge
 
 import (
 	"context"
+	"slices"
 	"sync"
 
 	"github.com/trivium-mq/trivium/kernel"
@@ -26,6 +27,7 @@ type member struct {
 	ready  chan struct{}
 	over   bool // stopped or left: it joins no more
 	shift  shift
+	resume []int64 // next offset by partition if the member replays the log, else nil
 
 	received bool // it has had a delivery
 }
@@ -62,6 +64,10 @@ func (m *member) join(ctx context.Context, l *link) (Member, *pool, error) {
 	m.mu.Lock()
 	under, opt := m.pool, m.opt
 	opt.WasActive = m.received
+	if m.resume != nil {
+		replay := *opt.Replay
+		replay.Resume, opt.Replay = slices.Clone(m.resume), &replay
+	}
 	m.mu.Unlock()
 	var at Pool
 	if under != nil {
@@ -82,6 +88,9 @@ func (m *member) join(ctx context.Context, l *link) (Member, *pool, error) {
 func (m *member) install(in Member, l *link) {
 	m.inner, m.on = in, l
 	m.shift.next()
+	if r, ok := in.(Replayer); ok {
+		m.resume = slices.Clone(r.ReplayStart())
+	}
 	if m.credit != 0 {
 		in.Credit(m.credit)
 	}
@@ -97,7 +106,7 @@ var errExclusive = kernel.Errorf(kernel.CodeFenced, "", "", "the node that serve
 func (c *Conn) fenced(m *member) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return m.opt.Exclusive && !(m.addr.IsOwn() && c.memory.owns(m.addr.Topic))
+	return m.opt.Exclusive && !m.opt.Replay.Applies(m.kind) && !(m.addr.IsOwn() && c.memory.owns(m.addr.Topic))
 }
 
 // attach joins at a new host, unless the member has stopped. If that refuses it, the
@@ -178,6 +187,14 @@ func (m *member) took(batch []kernel.Delivery, credit int) []kernel.Delivery {
 	m.credit -= credit
 	m.received = true
 	under := m.pool
+	if m.resume != nil {
+		for i := range batch {
+			for int(batch[i].Partition) >= len(m.resume) { // a partition was added
+				m.resume = append(m.resume, 0)
+			}
+			m.resume[batch[i].Partition] = batch[i].Offset + 1
+		}
+	}
 	if m.volatile {
 		batch = m.shift.shown(batch)
 	}

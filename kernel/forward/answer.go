@@ -257,7 +257,12 @@ func (c *session) join(id uint64, addr kernel.GroupAddress, opt kernel.ConsumerO
 		m.Leave()
 		c.stream.Close()
 	}
-	return func(b []byte) []byte { return codec.AppendFlags(append(b, byte(m.Type())), m.Volatile()) }, nil
+	return func(b []byte) []byte {
+		if b = codec.AppendFlags(append(b, byte(m.Type())), m.Volatile()); opt.Replay.Applies(m.Type()) {
+			b = appendOffsets(b, m.ReplayStart())
+		}
+		return b
+	}, nil
 }
 
 // bind puts a member under a pool. What was handed out before it counts as held until the

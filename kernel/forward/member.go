@@ -53,6 +53,7 @@ type member struct {
 	kind     kernel.QueueType
 	volatile bool
 	auto     bool
+	start    []int64               // see ReplayStart
 	to       kernel.Receiver       // nil = none
 	large    kernel.FlowController // nil = it is not asked
 	of       *attached             // whose it is; nil = it has joined by itself
@@ -89,7 +90,12 @@ func (l *link) Join(ctx context.Context, addr kernel.GroupAddress, opt kernel.Co
 		b = codec.AppendUint(codec.AppendUint(b, m.id), bound)
 		b = appendMemberOptions(appendAddress(b, &addr), &opt)
 		return codec.AppendFlags(b, to != nil)
-	}, func(r *reader) { m.kind = kernel.QueueType(r.Byte()); r.Flags(&m.volatile) }, m.leaveLater)
+	}, func(r *reader) {
+		m.kind = kernel.QueueType(r.Byte())
+		if r.Flags(&m.volatile); opt.Replay.Applies(m.kind) {
+			m.start = several(r, r.Int)
+		}
+	}, m.leaveLater)
 	runtime.KeepAlive(under)
 	if err != nil {
 		m.forget()
@@ -121,6 +127,9 @@ func (m *member) Type() kernel.QueueType { return m.kind }
 
 // Volatile implements edge.Member.
 func (m *member) Volatile() bool { return m.volatile }
+
+// ReplayStart implements edge.Replayer.
+func (m *member) ReplayStart() []int64 { return m.start }
 
 // Credit implements edge.Member.
 func (m *member) Credit(n int) {

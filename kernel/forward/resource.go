@@ -88,7 +88,7 @@ func appendMemberOptions(b []byte, o *kernel.ConsumerOptions) []byte {
 	b = codec.AppendFlags(b, o.AutoSettle, o.Exclusive, o.Create, o.FromStart, o.Pull, o.WasActive)
 	b = codec.AppendInt(codec.AppendInt(b, int64(o.Priority)), int64(o.Timeout))
 	b = codec.AppendString(codec.AppendString(b, o.Session), o.Tag)
-	b = codec.AppendArguments(b, o.Arguments)
+	b = appendReplay(codec.AppendArguments(b, o.Arguments), o.Replay)
 	return codec.AppendInt(codec.AppendInt(b, int64(o.Channel)), int64(o.Prefetch))
 }
 
@@ -96,7 +96,33 @@ func (r *reader) memberOptions() (o kernel.ConsumerOptions) {
 	r.Flags(&o.AutoSettle, &o.Exclusive, &o.Create, &o.FromStart, &o.Pull, &o.WasActive)
 	o.Priority, o.Timeout = int(r.Int()), time.Duration(r.Int())
 	o.Session, o.Tag = r.String(), r.String()
-	o.Arguments = r.Arguments()
+	o.Arguments, o.Replay = r.Arguments(), r.replay()
 	o.Channel, o.Prefetch = r.int(), r.int()
 	return o
+}
+
+func appendReplay(b []byte, p *kernel.Replay) []byte {
+	if b = codec.AppendFlags(b, p != nil); p == nil {
+		return b
+	}
+	b = codec.AppendInt(append(b, byte(p.From.Kind)), p.From.Value)
+	return codec.AppendFlags(appendNames(appendOffsets(b, p.Resume), p.Filter), p.Unfiltered)
+}
+
+func (r *reader) replay() *kernel.Replay {
+	if !r.flag() {
+		return nil
+	}
+	return &kernel.Replay{
+		From:   kernel.Position{Kind: kernel.PositionKind(r.Byte()), Value: r.Int()},
+		Resume: several(r, r.Int), Filter: several(r, r.String), Unfiltered: r.flag(),
+	}
+}
+
+func appendOffsets(b []byte, offsets []int64) []byte {
+	b = codec.AppendUint(b, uint64(len(offsets)))
+	for _, offset := range offsets {
+		b = codec.AppendInt(b, offset)
+	}
+	return b
 }

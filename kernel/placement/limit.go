@@ -77,7 +77,13 @@ func appendLimits(b []byte, l *kernel.Limits) []byte {
 		b = entry.AppendString(b, *l.DeadLetterKey)
 	}
 	b = entry.AppendBool(entry.AppendBool(b, l.AtLeastOnce), l.CountReturns)
-	b = entry.AppendBool(entry.AppendBool(append(b, l.MaxPriority), l.Quorum), l.SingleActive)
+	kind := kernel.Classic
+	if l.Quorum {
+		kind = kernel.Quorum
+	} else if l.Stream {
+		kind = kernel.Stream
+	}
+	b = entry.AppendBool(append(b, l.MaxPriority, byte(kind)), l.SingleActive)
 	return binary.AppendVarint(b, int64(l.ConsumerTimeout))
 }
 
@@ -92,7 +98,10 @@ func decodeLimits(d *entry.Decoder) *kernel.Limits {
 		l.DeadLetterKey = &key
 	}
 	l.AtLeastOnce, l.CountReturns = d.Bool(), d.Bool()
-	l.MaxPriority, l.Quorum, l.SingleActive, l.ConsumerTimeout = d.Byte(), d.Bool(), d.Bool(), time.Duration(d.Varint())
+	l.MaxPriority = d.Byte()
+	kind := kernel.QueueType(d.Byte())
+	l.Quorum, l.Stream = kind == kernel.Quorum, kind == kernel.Stream
+	l.SingleActive, l.ConsumerTimeout = d.Bool(), time.Duration(d.Varint())
 	return l
 }
 

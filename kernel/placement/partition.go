@@ -107,3 +107,40 @@ func (p *Partition) Watch(offset int64, ready chan<- struct{}) (cancel func()) {
 	p.p.log.Watch(offset, ready)
 	return func() { p.p.log.Unwatch(ready) }
 }
+
+// Offset resolves a position to an offset within the bounds. Its errors are those of
+// TimeOffset.
+func (p *Partition) Offset(to kernel.Position) (int64, error) {
+	start, end := p.Bounds()
+	switch to.Kind {
+	case kernel.AtEnd:
+		return end, nil
+	case kernel.AtLast:
+		return max(start, end-1), nil
+	case kernel.AtOffset:
+		return min(max(to.Value, start), end), nil
+	case kernel.AtTime:
+		offset, _, err := p.TimeOffset(to.Value)
+		return max(offset, start), err
+	}
+	return start, nil
+}
+
+// Cursor reads a partition record by record. It is not safe for concurrent use.
+type Cursor struct {
+	*log.Cursor
+	p *Partition
+}
+
+// Cursor returns a cursor at offset.
+func (p *Partition) Cursor(offset int64) Cursor {
+	c := Cursor{p.p.log.Cursor(), p}
+	c.SeekTo(offset)
+	return c
+}
+
+// Next is log.Cursor.Next with the errors of Partition.Read.
+func (c Cursor) Next() (*kernel.View, error) {
+	v, err := c.Cursor.Next()
+	return v, c.p.translate(err)
+}

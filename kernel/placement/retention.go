@@ -166,7 +166,9 @@ func (s *shard) trim(p *partition, start int64) {
 func (s *shard) trimmed(p *partition, start int64) {
 	for _, sh := range p.topic.state.shares {
 		if w := sh.window(p.index); w != nil && w.AckFloor() < start {
-			s.countDiscarded(sh, kernel.DiscardRetention, w.Unsettled(start))
+			if !sh.limits.Stream {
+				s.countDiscarded(sh, kernel.DiscardRetention, w.Unsettled(start))
+			}
 			w.TrimTo(start)
 			s.touch(sh)
 		}

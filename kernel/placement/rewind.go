@@ -61,21 +61,9 @@ func (m *fsm) positions(t *topic, to kernel.Position) (map[int32]int64, error) {
 	m.table.mu.RUnlock()
 	out := make(map[int32]int64, len(parts))
 	for _, p := range parts {
-		start, end := p.log.Start(), p.log.End()
-		at := start
-		switch to.Kind {
-		case kernel.AtEnd:
-			at = end
-		case kernel.AtLast:
-			at = max(start, end-1)
-		case kernel.AtOffset:
-			at = min(max(to.Value, start), end)
-		case kernel.AtTime:
-			offset, _, err := (&Partition{p}).TimeOffset(to.Value)
-			if err != nil {
-				return nil, err
-			}
-			at = max(offset, start)
+		at, err := (&Partition{p}).Offset(to)
+		if err != nil {
+			return nil, err
 		}
 		out[p.index] = at
 	}

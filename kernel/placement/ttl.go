@@ -161,7 +161,7 @@ func (s *shard) ageLimit(sh *shareGroup, w *window, r *sharegroup.Run) (l ageLim
 
 // expired reports whether a record has expired.
 func (l *ageLimit) expired(s *shard, v *record.View) bool {
-	if v.Offset < l.reservedTo {
+	if v.Offset < l.reservedTo || l.share.limits.Stream {
 		return false
 	}
 	if v.Offset >= l.end {
@@ -334,6 +334,9 @@ func (sh *shareGroup) ttlAt(w *window, offset int64) (ttl time.Duration, end int
 // mayExpire reports whether unsettled records of a window can have a TTL, the
 // group's or their own.
 func (sh *shareGroup) mayExpire(w *window) bool {
+	if sh.limits.Stream {
+		return false
+	}
 	for _, s := range sh.earlierTTLs {
 		if s.partition == w.part.id && s.ttl >= 0 && s.end > w.AckFloor() {
 			return true

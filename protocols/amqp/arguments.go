@@ -77,6 +77,9 @@ var queueRules = []argumentRule{
 var consumerRules = []argumentRule{
 	{"x-priority", checkInteger, nil},
 	{"x-consumer-timeout", checkNonNegative, nil},
+	{argStreamOffset, func(v any) string { _, problem := streamOffset(v); return problem }, nil},
+	{argStreamFilter, func(v any) string { _, problem := streamFilter(v); return problem }, nil},
+	{argMatchUnfiltered, checkBool, nil},
 }
 
 func invalidArgument(name, queue, vhost, reason string) error {
@@ -144,7 +147,7 @@ func (ch *channel) consumerArguments(args wire.Table, queue string, opt *kernel.
 			}
 		}
 	}
-	opt.Arguments = arguments(args)
+	opt.Arguments, opt.Replay = arguments(args), replayOptions(args)
 	for _, a := range opt.Arguments {
 		switch n, _ := a.Value.(int64); a.Name {
 		case "x-priority":

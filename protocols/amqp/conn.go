@@ -42,6 +42,7 @@ type conn struct {
 	supportsAuthClose bool // capability authentication_failure_close
 	supportsCancel    bool // capability consumer_cancel_notify
 	supportsBlocked   bool // capability connection.blocked
+	channelPrefetch   bool // basic.qos always applies to the whole channel; see readClientProperties
 	clientName        string
 	mechanism         string            // SASL mechanism
 	properties        []kernel.Argument // client properties
@@ -113,7 +114,9 @@ func (c *conn) run() {
 	c.out.setFinalDeadline(c.nc)
 	c.out.end()
 	writer.Wait()
-	if errors.Is(err, errLostSync) {
+	if errors.Is(err, errLostSync) || errors.Is(err, errClosed) {
+		// Closing a socket with unread input resets it, which can destroy the last frame
+		// before the client has read it.
 		c.nc.SetReadDeadline(time.Now().Add(closeTimeout))
 		io.Copy(io.Discard, io.LimitReader(c.nc, hardMaxMessage))
 	}
@@ -334,7 +337,7 @@ func (c *conn) control(fr wire.Frame) error {
 	if err != nil {
 		return asException(err)
 	}
-	switch m := m.(type) {
+	switch m.(type) {
 	case *wire.ConnectionClose:
 		if c.blocked.holding.Load() {
 			c.deferClose()
@@ -342,7 +345,10 @@ func (c *conn) control(fr wire.Frame) error {
 		}
 		return c.closeGracefully()
 	case *wire.ConnectionUpdateSecret:
-		return &exception{code: wire.NotAllowed, text: "connection.update-secret is not supported", id: m.ID()}
+		// As with RabbitMQ's internal users, there is no credential that could expire.
+		// Permission changes apply to open connections anyway.
+		c.out.send(0, &wire.ConnectionUpdateSecretOk{})
+		return nil
 	}
 	return &exception{code: wire.ChannelErrorCode, text: "unexpected method in connection state running", id: m.ID()}
 }

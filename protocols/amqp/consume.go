@@ -24,11 +24,12 @@ const (
 // consumer is a member of a share group, created by basic.consume or basic.get. It
 // implements kernel.Consumer.
 type consumer struct {
-	ch    *channel
-	tag   string
-	topic string // name of the topic it reads
-	noAck bool
-	m     member
+	ch     *channel
+	tag    string
+	topic  string // name of the topic it reads
+	noAck  bool
+	replay bool // reads the log; see stream.go
+	m      member
 
 	// Owned by the reader: a run of settled offsets not yet passed to the kernel.
 	runOutcome   kernel.Outcome
@@ -283,7 +284,7 @@ func (ch *channel) onQos(m *wire.BasicQos) error {
 	if m.PrefetchSize != 0 {
 		return exceptionf(wire.NotImplemented, "prefetch_size!=0 (%d)", m.PrefetchSize)
 	}
-	if m.Global {
+	if m.Global || ch.c.channelPrefetch {
 		ch.setGlobalPrefetch(int(m.PrefetchCount))
 	} else {
 		ch.prefetch = int(m.PrefetchCount)
@@ -355,29 +356,14 @@ func (ch *channel) onConsume(m *wire.BasicConsume) error {
 	if err := ch.join(k, name, opt, under); err != nil {
 		return err
 	}
-	if err := ch.streamConsume(m, k, name); err != nil {
+	k.replay = opt.Replay.Applies(k.m.Type())
+	if err := ch.checkReplay(k, opt.Replay, name); err != nil {
 		k.m.Leave()
 		return err
 	}
 	ch.respond(m.NoWait, &wire.BasicConsumeOk{ConsumerTag: tag}) // before any delivery: there is no credit yet
 	ch.start(k)
 	return nil
-}
-
-// streamConsume rejects the consume options that RabbitMQ does not allow on streams.
-func (ch *channel) streamConsume(m *wire.BasicConsume, k *consumer, name string) error {
-	switch {
-	case k.m.Type() != kernel.Stream:
-	case m.NoAck:
-		return ch.notOnStream("automatic acknowledgement", name)
-	case k.prefetch == 0:
-		return exceptionf(wire.PreconditionFailed, "consumer prefetch count is not set for 'queue '%s' in vhost '%s''", name, ch.c.vhost)
-	}
-	return nil
-}
-
-func (ch *channel) notOnStream(what, name string) error {
-	return exceptionf(wire.NotImplemented, "%s not supported by stream queues queue '%s' in vhost '%s'", what, name, ch.c.vhost)
 }
 
 // join adds k to the share group of a queue.

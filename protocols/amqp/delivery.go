@@ -123,6 +123,10 @@ func (e *encoder) header(name string, value []byte) {
 		e.route, e.hasRoute = value, true
 	case kernel.HeaderQoS:
 		e.qos(value)
+	case kernel.HeaderDeliveryMode:
+		if n, err := strconv.ParseUint(alias(value), 10, 8); err == nil {
+			e.props.DeliveryMode = uint8(n)
+		}
 	case kernel.HeaderExpiresAt:
 		e.expiration(value)
 	case kernel.HeaderTTL:
@@ -174,7 +178,7 @@ func (e *encoder) namedHeader(name string, value []byte) {
 		}
 		return // other reserved headers are hidden
 	}
-	if isPropertyName(name) && len(value) <= maxShort && value != nil && utf8.Valid(value) {
+	if isPropertyName(name) && len(value) <= maxShort && value != nil && (e.hasExchange || utf8.Valid(value)) {
 		for i := range textProperties {
 			if t := &textProperties[i]; t.name == name {
 				if !e.props.Has(t.flag) {
@@ -327,32 +331,48 @@ const (
 	headerDeliveryCount = "x-delivery-count"  // number of times a quorum queue message was requeued
 	headerDropped       = "x-headers-dropped" // headers were dropped to fit frame_max
 
-	// brokerHeadersSize is the encoded size of these headers and x-tombstone.
+	// brokerHeadersSize is the encoded size of these headers and x-tombstone. The shorter
+	// x-stream-offset can take the place of x-delivery-count.
 	brokerHeadersSize = 1 + len(headerDeliveryCount) + 1 + 8 + 1 + len(headerDropped) + 1 + 1 + 1 + len(headerTombstone) + 1 + 1
 )
 
-// finish applies the consumer-specific changes to the message decoded by read.
-func (e *encoder) finish(k *consumer, d *kernel.Delivery) {
-	failed := int32(0)
-	if k.m.Type() == kernel.Quorum {
-		failed = d.Failed
-		e.setDeliveryCount(&e.props, failed)
-	}
-	e.truncateHeaders(&e.props, k.ch.c, !e.hasExchange, failed)
+// counter is an integer header that the broker sets on a delivery. The zero value is none.
+type counter struct {
+	name  string
+	value int64
 }
 
-// setDeliveryCount sets x-delivery-count on a requeued message, and removes any
-// publisher header of that name.
-func (e *encoder) setDeliveryCount(p *wire.Properties, failed int32) {
-	if failed == 0 && (p.Flags&wire.HasHeaders == 0 || !bytes.Contains(p.Headers, []byte(headerDeliveryCount))) {
+// finish applies the consumer-specific changes to the message decoded by read.
+func (e *encoder) finish(k *consumer, d *kernel.Delivery) {
+	var added counter
+	switch {
+	case k.replay:
+		added = counter{argStreamOffset, d.Offset}
+		e.replaceHeader(argStreamOffset, added)
+	case k.m.Type() == kernel.Quorum:
+		if d.Failed > 0 {
+			added = counter{headerDeliveryCount, int64(d.Failed)}
+		}
+		e.replaceHeader(headerDeliveryCount, added)
+	}
+	e.truncateHeaders(&e.props, k.ch.c, !e.hasExchange, added)
+}
+
+// replaceHeader removes the publisher's headers of that name and appends added.
+func (e *encoder) replaceHeader(name string, added counter) {
+	p := &e.props
+	present := bytes.Contains(p.Headers, bytesOf(name))
+	if !present && added.name == "" {
 		return
 	}
 	if e.hasRawTable {
 		e.table = append(e.table[:0], e.rawTable...)
 	}
-	e.table = keepFields(e.table, func(name, _ []byte) bool { return string(name) != headerDeliveryCount })
-	if failed > 0 {
-		e.table = wire.AppendLongField(e.table, headerDeliveryCount, int64(failed))
+	if present {
+		e.table = keepFields(e.table, func(field, _ []byte) bool { return string(field) != name })
+	}
+	if added.name != "" {
+		e.table = wire.AppendLongField(e.table, added.name, added.value)
 	}
 	p.Flags |= wire.HasHeaders
 	p.Headers = e.table
@@ -363,21 +383,21 @@ func (e *encoder) setDeliveryCount(p *wire.Properties, failed int32) {
 // another protocol loses only the headers that do not fit. An AMQP message loses its
 // whole table, because the application may rely on all of it. Properties always fit:
 // each is at most 255 bytes. The caller holds out.mu.
-func (e *encoder) truncateHeaders(p *wire.Properties, c *conn, foreign bool, failed int32) {
+func (e *encoder) truncateHeaders(p *wire.Properties, c *conn, foreign bool, added counter) {
 	over := p.HeaderFrameSize() - c.frameMax
 	if over <= 0 {
 		return
 	}
 	if foreign {
-		e.table = truncateTable(append(e.table[:0], p.Headers...), len(p.Headers)-over)
+		e.table = truncateTable(append(e.table[:0], p.Headers...), len(p.Headers)-over, added.name)
 	} else {
 		e.table = e.table[:0]
 	}
 	if foreign && e.tombstone {
 		e.table = wire.AppendBoolField(e.table, headerTombstone, true)
 	}
-	if failed > 0 {
-		e.table = wire.AppendLongField(e.table, headerDeliveryCount, int64(failed))
+	if added.name != "" {
+		e.table = wire.AppendLongField(e.table, added.name, added.value)
 	}
 	e.table = wire.AppendBoolField(e.table, headerDropped, true)
 	p.Headers = e.table
@@ -391,10 +411,10 @@ func (e *encoder) truncateHeaders(p *wire.Properties, c *conn, foreign bool, fai
 
 // truncateTable keeps the entries that fit into room bytes, leaving space for the
 // broker's headers, which the caller adds again.
-func truncateTable(table []byte, room int) []byte {
+func truncateTable(table []byte, room int, added string) []byte {
 	room -= brokerHeadersSize
 	return keepFields(table, func(name, entry []byte) bool {
-		if len(entry) > room || string(name) == headerDeliveryCount || string(name) == headerTombstone {
+		if len(entry) > room || string(name) == added || string(name) == headerTombstone {
 			return false
 		}
 		room -= len(entry)

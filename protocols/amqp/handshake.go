@@ -27,6 +27,10 @@ var capabilities = wire.Table{
 	{Name: "direct_reply_to", Value: true},
 }
 
+// compatibleVersion is the RabbitMQ version whose behaviour the server follows. Clients
+// parse the version property as dotted numbers and enable features by it.
+const compatibleVersion = "4.2.0"
+
 // handshake runs the protocol from the header to connection.open-ok.
 func (c *conn) handshake() error {
 	if err := c.protocolHeader(); err != nil {
@@ -36,8 +40,9 @@ func (c *conn) handshake() error {
 		VersionMinor: 9, Mechanisms: c.mechanisms(), Locales: "en_US",
 		ServerProperties: wire.Table{
 			{Name: "capabilities", Value: capabilities},
-			{Name: "product", Value: "Trivium"},
-			{Name: "version", Value: c.srv.cfg.Version},
+			{Name: "product", Value: c.srv.cfg.Product},
+			{Name: "version", Value: compatibleVersion},
+			{Name: "trivium_version", Value: c.srv.cfg.Version},
 			{Name: "platform", Value: "Go"},
 			{Name: "copyright", Value: "Apache License 2.0"},
 			{Name: "information", Value: "AMQP 0-9-1, MQTT and Kafka on one log"},
@@ -133,6 +138,11 @@ func (c *conn) readClientProperties(t wire.Table) {
 	if v, ok := t.Get("connection_name"); ok {
 		c.clientName, _ = v.(string)
 	}
+	// Celery and Kombu use py-amqp. Unless the server calls itself RabbitMQ, they expect
+	// basic.qos to follow the specification, in which global=false limits the channel,
+	// running consumers included. A worker raises that limit for each task with an ETA.
+	product, _ := t.Get("product")
+	c.channelPrefetch = product == "py-amqp" && c.srv.cfg.Product != "RabbitMQ"
 	v, _ := t.Get("capabilities")
 	caps, _ := v.(wire.Table)
 	flag := func(name string) bool {

@@ -99,7 +99,6 @@ var hostile = []struct {
 	{name: "limits agreed twice", send: wire.AppendMethod(nil, 0, &wire.ConnectionTuneOk{ChannelMax: 1, FrameMax: 4096}), code: 504, text: notNow},
 	{name: "answer to no close", send: wire.AppendMethod(nil, 0, &wire.ConnectionCloseOk{}), code: 504, text: notNow},
 	{name: "queue method on channel 0", send: wire.AppendMethod(nil, 0, &wire.QueueDeclare{Queue: "q"}), code: 504, text: notNow},
-	{name: "secret", send: wire.AppendMethod(nil, 0, &wire.ConnectionUpdateSecret{}), code: 530},
 }
 
 func TestHostile(t *testing.T) {

@@ -348,7 +348,7 @@ func (ch *channel) returnMessage(m *wire.BasicPublish, p *wire.Properties, body 
 	before := len(o.buf)
 	if !o.closing && !o.ended {
 		props := *p // the publisher may not have counted frame overhead
-		ch.c.enc.truncateHeaders(&props, ch.c, false, 0)
+		ch.c.enc.truncateHeaders(&props, ch.c, false, counter{})
 		o.buf = wire.AppendMethod(o.buf, ch.id, &wire.BasicReturn{
 			ReplyCode: uint16(wire.NoRoute), ReplyText: wire.NoRoute.String(), Exchange: m.Exchange, RoutingKey: m.RoutingKey,
 		})

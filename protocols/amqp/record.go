@@ -139,6 +139,9 @@ func (b *builder) build(m *wire.BasicPublish, p *wire.Properties, body []byte, u
 		b.add(kernel.HeaderQoS, []byte{})
 	case p.DeliveryMode != deliveryPersistent:
 		b.add(kernel.HeaderQoS, bytesOf("0"))
+		if p.DeliveryMode != deliveryTransient {
+			b.add(kernel.HeaderDeliveryMode, b.number(int64(p.DeliveryMode)))
+		}
 	}
 	for i := range textProperties {
 		if t := &textProperties[i]; p.Has(t.flag) {
@@ -158,16 +161,13 @@ func (b *builder) build(m *wire.BasicPublish, p *wire.Properties, body []byte, u
 	return nil
 }
 
-// checkProperties validates reply-to, user-id and delivery-mode.
+// checkProperties validates reply-to and user-id.
 func checkProperties(p *wire.Properties, user string) error {
 	if p.Has(wire.HasReplyTo) && string(p.ReplyTo) == replyToQueue { // not replaced: there is no reply consumer
 		return exceptionf(wire.PreconditionFailed, "fast reply consumer does not exist")
 	}
 	if p.Has(wire.HasUserID) && string(p.UserID) != user {
 		return exceptionf(wire.PreconditionFailed, "user_id property set to '%s' but authenticated user was '%s'", p.UserID, user)
-	}
-	if p.Has(wire.HasDeliveryMode) && p.DeliveryMode != deliveryTransient && p.DeliveryMode != deliveryPersistent {
-		return exceptionf(wire.PreconditionFailed, "invalid message: {delivery_mode_unknown,%d}", p.DeliveryMode)
 	}
 	return nil
 }
@@ -355,10 +355,9 @@ func (b *builder) extractCC(content []byte) ([]byte, error) {
 			return nil, badHeaderType(name, w.Tag)
 		}
 		for a := wire.WalkArray(w.Value); a.Next(); {
-			if a.Tag != 'S' {
-				return nil, badHeaderType(name, a.Tag)
+			if a.Tag == 'S' { // RabbitMQ ignores other elements
+				b.keys = append(b.keys, alias(a.Value))
 			}
-			b.keys = append(b.keys, alias(a.Value))
 		}
 	}
 	if !secret {

@@ -1,6 +1,7 @@
 package amqp
 
 import (
+	"cmp"
 	"context"
 	"net"
 	"sync"
@@ -19,6 +20,7 @@ const protocol = "amqp"
 
 // Defaults of Config.
 const (
+	DefaultProduct          = "Trivium"
 	DefaultHandshakeTimeout = 10 * time.Second
 	DefaultHeartbeat        = 60 * time.Second
 	DefaultFrameMax         = 131072
@@ -40,7 +42,8 @@ const (
 type Config struct {
 	Edge    *edge.Edge
 	Logger  zerolog.Logger
-	Version string // shown to clients
+	Product string // server property "product"
+	Version string // server property "trivium_version"
 
 	HandshakeTimeout time.Duration // from accept to connection.open
 	Heartbeat        time.Duration // proposed to clients, whole seconds
@@ -61,6 +64,7 @@ type Config struct {
 }
 
 func (c *Config) setDefaults() {
+	c.Product = cmp.Or(c.Product, DefaultProduct)
 	set(&c.HandshakeTimeout, DefaultHandshakeTimeout)
 	set(&c.Heartbeat, DefaultHeartbeat)
 	set(&c.FrameMax, DefaultFrameMax)

@@ -28,7 +28,7 @@ func (n *process) openAMQP(log zerolog.Logger) protocolServer {
 	c := n.config
 	return amqp.NewServer(amqp.Config{
 		Edge: n.gateway.Edge, Logger: log, Version: Version, HandshakeTimeout: c.Connections.HandshakeTimeout,
-		Heartbeat: c.AMQP.Heartbeat, FrameMax: int(c.AMQP.FrameMax), ChannelMax: c.AMQP.ChannelMax,
+		Heartbeat: c.AMQP.Heartbeat, FrameMax: int(c.AMQP.FrameMax), ChannelMax: c.AMQP.ChannelMax, Product: c.AMQP.Product,
 		OutTotal: int(n.memory.AMQPOut), InTotal: int(n.memory.AMQPIn), BlockedBuffer: int(c.AMQP.BlockedBuffer),
 	})
 }

@@ -1,0 +1,90 @@
+package amqp
+
+import (
+	"bytes"
+	"math"
+	"regexp"
+	"testing"
+	"testing/synctest"
+
+	"pgregory.net/rapid"
+
+	"github.com/trivium-mq/trivium/protocols/amqp/wire"
+)
+
+// Any combination of properties is delivered with the bytes that were published.
+func TestPropertiesArriveByteForByte(t *testing.T) {
+	names := rapid.SampledFrom([]string{
+		"", "a", "priority", "content-type", "timestamp", "user-id", "mq.qos", "mq.user.a", "mq.amqp", "x-death", "x-first-death-queue",
+		"x-kafka-key", "x-tombstone", "x-mqtt-retain", "x-correlation-id", "x-reply-to-topic", "x-deduplication-id",
+	})
+	values := rapid.SampledFrom([]any{nil, "", "text", "\xff", true, int8(-1), uint16(2), int64(3), 1.5, []byte{1}, wire.Array{"a"}, wire.Table{{Name: "b"}}})
+	rapid.Check(t, func(rt *rapid.T) {
+		p := wire.Properties{
+			Flags:        rapid.Uint16().Draw(rt, "flags") &^ 3,
+			DeliveryMode: rapid.Uint8().Draw(rt, "mode"),
+			Priority:     rapid.Uint8().Draw(rt, "priority"),
+			Timestamp:    rapid.SampledFrom([]uint64{0, 1_700_000_000, math.MaxUint64}).Draw(rt, "timestamp"),
+			Expiration:   []byte(rapid.SampledFrom([]string{"0", "60000", "+5", "007"}).Draw(rt, "expiration")),
+		}
+		for _, text := range textProperties {
+			*text.of(&p) = append([]byte{}, rapid.SliceOfN(rapid.Byte(), 0, maxShort).Draw(rt, text.name)...)
+		}
+		var headers wire.Table
+		for range rapid.IntRange(0, 5).Draw(rt, "headers") {
+			headers = append(headers, wire.Field{Name: names.Draw(rt, "name"), Value: values.Draw(rt, "value")})
+		}
+		p.Headers = wire.AppendTable(nil, headers)[4:]
+		want := wire.AppendContent(nil, 1, &p, nil, DefaultFrameMax)
+
+		var b builder
+		if err := b.build(&wire.BasicPublish{Exchange: "amq.topic", RoutingKey: "k"}, &p, nil, string(p.UserID)); err != nil {
+			rt.Fatalf("publish: %v", err)
+		}
+		var e encoder
+		e.read(stored(t, &b.record), "q")
+		if got := wire.AppendContent(nil, 1, &e.props, nil, DefaultFrameMax); !bytes.Equal(got, want) {
+			rt.Fatalf("delivered header frame\n%q, want\n%q", got, want)
+		}
+	})
+}
+
+func TestCCIgnoresElementsThatAreNotStrings(t *testing.T) {
+	var b builder
+	_, err := b.extractCC(wire.AppendTable(nil, wire.Table{{Name: "CC", Value: wire.Array{int32(1), "q"}}})[4:])
+	if err != nil || len(b.keys) != 1 || b.keys[0] != "q" {
+		t.Errorf("routing keys = %q, error %v; want only q", b.keys, err)
+	}
+}
+
+func TestUpdateSecret(t *testing.T) {
+	_, addr := startServer(t, Config{})
+	r := rawOpen(t, addr, 0)
+	r.send(0, &wire.ConnectionUpdateSecret{NewSecret: "guest", Reason: "renewal"})
+	want[wire.ConnectionUpdateSecretOk](r)
+}
+
+func TestServerProperties(t *testing.T) {
+	_, addr := startServer(t, Config{Product: "RabbitMQ", Version: "v0.1.0-3-gabcdef"})
+	r := rawDial(t, addr)
+	r.bytes([]byte(wire.ProtocolHeader))
+	props := want[wire.ConnectionStart](r).ServerProperties
+	product, _ := props.Get("product")
+	version, _ := props.Get("version")
+	if product != "RabbitMQ" || !regexp.MustCompile(`^\d+\.\d+\.\d+$`).MatchString(version.(string)) {
+		t.Errorf("product = %v, version = %v; want RabbitMQ and dotted numbers", product, version)
+	}
+}
+
+// amqplib sends frames of its channels after connection.close. If the server closed the
+// socket at once, they would reset the connection before the client reads close-ok.
+func TestInputIsDrainedAfterCloseOk(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := piped(t, newServer(Config{}, newFakeNode())).open(0)
+		r.send(0, &wire.ConnectionClose{ReplyCode: 200})
+		want[wire.ConnectionCloseOk](r)
+		synctest.Wait()
+		r.send(1, &wire.BasicAck{Multiple: true})
+		r.gone()
+	})
+}
