@@ -12,6 +12,13 @@ const (
 	Reject                 // dead-letter or drop
 )
 
+// Ack settles the records First to Last of a partition.
+type Ack struct {
+	Outcome     Outcome
+	Partition   int32
+	First, Last int64
+}
+
 // ConsumerOptions configures a consumer of a share group.
 type ConsumerOptions struct {
 	// AutoSettle accepts each record as it is delivered.

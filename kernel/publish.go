@@ -23,6 +23,9 @@ type Completion interface {
 	Flush()
 }
 
+// Destination is an exchange and a routing key.
+type Destination struct{ Exchange, Key string }
+
 // PublishOptions are the choices a publisher has per message.
 type PublishOptions struct {
 	// Mandatory publishes are not stored (and get no Completed call) when no

@@ -77,19 +77,6 @@ func TestDeclareAgain(t *testing.T) {
 	must(t, ch.ExchangeDeclarePassive("ab", "topic", false, true, false, false, nil))
 }
 
-// Each connection error needs a new connection.
-func TestNotImplemented(t *testing.T) {
-	ownOnly(t)
-	for what, do := range map[string]func(ch *amqp091.Channel) error{
-		"transactions are not supported yet": func(ch *amqp091.Channel) error { return ch.Tx() },
-	} {
-		err := do(newChannel(t))
-		if e, ok := err.(*amqp091.Error); !ok || e.Code != 540 || len(e.Reason) < len(what) || e.Reason[18:18+len(what)] != what {
-			t.Errorf("%s: got %v, want 540", what, err)
-		}
-	}
-}
-
 func TestExclusiveQueue(t *testing.T) {
 	c, ch := shared.DialAMQP(t)
 	other, _ := shared.DialAMQP(t)

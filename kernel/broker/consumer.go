@@ -182,6 +182,18 @@ func (m *Consumer) Settle(o kernel.Outcome, partition int32, first, last int64) 
 	m.m.Settle(o, partition, first, last)
 }
 
+// Commit applies acks as Settle does, and waits until they and all earlier ones are
+// durable. After an error they may or may not have taken effect.
+func (m *Consumer) Commit(ctx context.Context, acks []kernel.Ack) error {
+	for _, a := range acks {
+		m.Settle(a.Outcome, a.Partition, a.First, a.Last)
+	}
+	if m.reader != nil {
+		return nil
+	}
+	return m.group.dataGroup.SyncAcks(ctx, m.m)
+}
+
 // Acquire takes up to max records now and passes them to fn (perhaps none)
 // with the number of records still ready. It waits for the group's goroutine,
 // so it must not be called from one; fn runs there. It is not called if the

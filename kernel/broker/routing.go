@@ -1,6 +1,7 @@
 package broker
 
 import (
+	"context"
 	"encoding/binary"
 	"hash/maphash"
 	"math/rand/v2"
@@ -180,6 +181,18 @@ func (c *Conn) resolveKey(table *route.Table, exchange, key string) *resolvedRou
 	p := c.b.compile(m, key, nameAt(exchange, key))
 	p.noQueue, p.traffic = missesQueue(exchange, &m), c.tenant.traffic.of(exchange)
 	return p
+}
+
+// CheckDestinations returns the first error that a publish to one of the destinations
+// would cause: CodeNotFound or CodeAccessRefused. It publishes nothing.
+func (c *Conn) CheckDestinations(_ context.Context, list []kernel.Destination) error {
+	table := c.tenant.table.Load()
+	for _, d := range list {
+		if err := c.resolveKey(table, d.Exchange, d.Key).err; err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // missesQueue reports whether a publish to the default exchange matched no queue.

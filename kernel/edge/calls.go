@@ -120,6 +120,11 @@ func (c *Conn) Unbind(ctx context.Context, b kernel.Binding) error {
 	})
 }
 
+// CheckDestinations is broker.Conn.CheckDestinations.
+func (c *Conn) CheckDestinations(ctx context.Context, list []kernel.Destination) error {
+	return c.do(ctx, func(l *link) error { return l.CheckDestinations(ctx, list) })
+}
+
 // Address is broker.Conn.Address.
 func (c *Conn) Address(name string) (addr kernel.GroupAddress, err error) {
 	err = c.do(c.stop, func(l *link) (err error) {

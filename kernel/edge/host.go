@@ -59,6 +59,7 @@ type Link interface {
 	Join(ctx context.Context, addr kernel.GroupAddress, opt kernel.ConsumerOptions, pool Pool, to kernel.Receiver) (Member, error)
 	NewPool(limit int) Pool
 	Publisher(done kernel.Completion) Publisher
+	CheckDestinations(ctx context.Context, list []kernel.Destination) error
 }
 
 // Counting is a Link that counts what the client gets and gives, as broker.Conn does where
@@ -83,6 +84,12 @@ type Member interface {
 	Acquire(max int, fn func(batch []kernel.Delivery, ready int64)) error
 	Stop()
 	Leave()
+}
+
+// Committer is a Member whose acks can be made durable (broker.Consumer.Commit). All
+// members that Link.Join returns implement it.
+type Committer interface {
+	Commit(ctx context.Context, acks []kernel.Ack) error
 }
 
 // Replayer is a Member that can replay a log (broker.Consumer.ReplayStart).

@@ -295,6 +295,23 @@ func (m *member) Settle(o kernel.Outcome, partition int32, first, last int64) {
 	}
 }
 
+// Commit implements Committer. It fails if there is no leader or the leader is lost.
+func (m *member) Commit(ctx context.Context, acks []kernel.Ack) error {
+	if m.volatile || m.opt.Replay.Applies(m.kind) { // nothing is persisted
+		for _, a := range acks {
+			m.Settle(a.Outcome, a.Partition, a.First, a.Last)
+		}
+		return nil
+	}
+	m.mu.Lock()
+	in, linked := m.inner.(Committer)
+	m.mu.Unlock()
+	if !linked {
+		return errMoved
+	}
+	return in.Commit(ctx, acks)
+}
+
 // Acquire is broker.Member.Acquire.
 func (m *member) Acquire(max int, fn func(batch []kernel.Delivery, ready int64)) error {
 	for {

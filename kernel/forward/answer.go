@@ -133,6 +133,9 @@ func (c *session) quick(m method, r *reader) answer {
 	case methodQueue:
 		name := r.String()
 		return queueAnswer(func() (broker.QueueInfo, error) { return c.conn.Queue(name) })
+	case methodCheckDestinations:
+		list := several(r, func() kernel.Destination { return kernel.Destination{Exchange: r.String(), Key: r.String()} })
+		return func() (func([]byte) []byte, error) { return nil, c.conn.CheckDestinations(c.ctx, list) }
 	case methodAddress:
 		name := r.String()
 		return func() (func([]byte) []byte, error) {
@@ -214,6 +217,14 @@ func (c *session) memberCall(call uint64, m method, r *reader) answer {
 				k.m.Stop()
 			}
 			return nil, nil
+		}
+	case methodSyncAcks:
+		k := c.member(id)
+		return func() (func([]byte) []byte, error) {
+			if k == nil {
+				return nil, kernel.Errorf(kernel.CodeDropped, "", "", "the consumer has left")
+			}
+			return nil, k.m.Commit(c.ctx, nil)
 		}
 	case methodLeave:
 		k := c.remove(id)

@@ -31,6 +31,8 @@ const (
 	methodAcquire
 	methodStop
 	methodLeave
+	methodSyncAcks
+	methodCheckDestinations
 
 	methodAttachSession // and from here on, to methodDetach, those that take a session
 	methodSubscribe

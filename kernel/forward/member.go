@@ -170,6 +170,14 @@ func (m *member) Settle(o kernel.Outcome, partition int32, first, last int64) {
 	}
 }
 
+// Commit implements edge.Committer. The call is ordered behind the settlements.
+func (m *member) Commit(ctx context.Context, acks []kernel.Ack) error {
+	for _, a := range acks {
+		m.Settle(a.Outcome, a.Partition, a.First, a.Last)
+	}
+	return m.link.call(ctx, methodSyncAcks, m.args, nil, nil)
+}
+
 // onDeliver hands out what has come.
 func (l *link) onDeliver(r *reader) error {
 	id := r.Uint()

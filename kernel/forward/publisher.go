@@ -99,6 +99,17 @@ func (l *link) Publisher(done kernel.Completion) edge.Publisher {
 	return p
 }
 
+// CheckDestinations implements edge.Link.
+func (l *link) CheckDestinations(ctx context.Context, list []kernel.Destination) error {
+	return l.call(ctx, methodCheckDestinations, func(b []byte) []byte {
+		b = codec.AppendUint(b, uint64(len(list)))
+		for _, d := range list {
+			b = codec.AppendString(codec.AppendString(b, d.Exchange), d.Key)
+		}
+		return b
+	}, nil, nil)
+}
+
 // ToExchange implements edge.Publisher. It waits, until the link ends, while more than 4
 // MiB are under way.
 func (p *publisher) ToExchange(exchange, key string, r *kernel.Record, opt kernel.PublishOptions, token uint64) (matched int, err error) {

@@ -115,6 +115,30 @@ func (g *Group) DropGroup(ctx context.Context, id GroupID, revision uint64) erro
 	return err
 }
 
+// SyncAcks waits until the consumer's earlier settlements are committed. A rejected record
+// that needs a dead letter is not waited for. If the consumer's term has ended, it returns
+// CodeUnavailable, because the settlements may have been dropped.
+func (g *Group) SyncAcks(ctx context.Context, m *Consumer) error {
+	var committed <-chan commandResult
+	err := error(errStopped)
+	s := m.shard
+	s.call(func() {
+		switch {
+		case m.share.gone:
+			err = nil // nothing can be redelivered
+		case m.share.consumers[m.id] != m:
+			err = errNotLeading
+		default:
+			s.collect()
+			committed, err = s.prop.commandIn(s.term, barrierCommand())
+		}
+	})
+	if committed != nil {
+		_, err = result(ctx, committed)
+	}
+	return err
+}
+
 // Purge archives a group's ready records and returns their number. In-flight records
 // stay. Errors: CodeNotFound.
 func (g *Group) Purge(ctx context.Context, id GroupID) (int64, error) {

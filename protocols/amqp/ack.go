@@ -29,6 +29,12 @@ func nackOutcome(requeue bool) kernel.Outcome {
 
 // settle settles the delivery with the given tag, or all up to it if multiple is set.
 func (ch *channel) settle(tag uint64, multiple bool, how kernel.Outcome) error {
+	if ch.tx != nil {
+		if !ch.tx.addAcks(tag, multiple, how) {
+			return unknownTag(tag)
+		}
+		return nil
+	}
 	if !multiple {
 		o := ch.c.out
 		o.mu.Lock()
@@ -39,15 +45,19 @@ func (ch *channel) settle(tag uint64, multiple bool, how kernel.Outcome) error {
 		}
 		o.mu.Unlock()
 		if !ok {
-			return exceptionf(wire.PreconditionFailed, "unknown delivery tag %d", tag)
+			return unknownTag(tag)
 		}
 		ch.c.batchSettle(&e, how)
 		return nil
 	}
 	if !ch.settleTo(tag, how) {
-		return exceptionf(wire.PreconditionFailed, "unknown delivery tag %d", tag)
+		return unknownTag(tag)
 	}
 	return nil
+}
+
+func unknownTag(tag uint64) error {
+	return exceptionf(wire.PreconditionFailed, "unknown delivery tag %d", tag)
 }
 
 // settleTo settles all deliveries up to tag, or all of them if tag is 0. It reports

@@ -164,7 +164,7 @@ func (c *conn) holdsDeliveries() bool {
 		return true
 	}
 	for _, ch := range c.channels {
-		if ch.unacked.len() > 0 {
+		if ch.unacked.len() > 0 || ch.tx != nil && len(ch.tx.open.acks) > 0 {
 			return true
 		}
 	}

@@ -19,10 +19,11 @@ type channel struct {
 	closing   bool // channel.close was sent; frames are discarded until close-ok
 	content   content
 	pub       publisher
-	confirms  *confirms // nil unless in confirm mode
-	prefetch  int       // for new consumers, 0 = unlimited
-	pool      pool      // global prefetch, nil = unlimited
-	lastQueue string    // last queue declared; the empty name refers to it
+	confirms  *confirms    // nil unless in confirm mode
+	tx        *transaction // nil unless in transaction mode
+	prefetch  int          // for new consumers, 0 = unlimited
+	pool      pool         // global prefetch, nil = unlimited
+	lastQueue string       // last queue declared; the empty name refers to it
 	getters   map[getterKey]*consumer
 	reply     *consumer // direct reply-to consumer, or nil
 
@@ -88,6 +89,10 @@ func (ch *channel) fail(f *exception) {
 // release cancels the channel's consumers, requeues their unacked deliveries and
 // closes the publisher. It is idempotent.
 func (ch *channel) release() {
+	if ch.tx != nil {
+		ch.tx.close()
+		ch.tx = nil
+	}
 	o := ch.c.out
 	o.mu.Lock()
 	var members []member
@@ -189,6 +194,9 @@ func (ch *channel) method(payload []byte) error {
 		return err
 	}
 	ch.c.flush()
+	if id == wire.IDChannelClose && ch.tx != nil && ch.c.blocked.alarm.Load() {
+		ch.tx.cancel() // a commit would wait for the alarm to clear
+	}
 	if err := ch.awaitPublishes(); err != nil {
 		return err
 	}
@@ -209,7 +217,7 @@ func (ch *channel) awaitPublishes() error {
 	if err := ch.pub.Settle(ch.c.ctx); err != nil {
 		return ch.c.kernelException(err)
 	}
-	return nil
+	return ch.tx.awaitCommit()
 }
 
 // dispatch calls the handler of a method.
@@ -228,8 +236,12 @@ func (ch *channel) dispatch(m wire.Method) error {
 		return nil
 	case *wire.ConfirmSelect:
 		return ch.onConfirmSelect(m)
-	case *wire.TxSelect, *wire.TxCommit, *wire.TxRollback:
-		return exceptionf(wire.NotImplemented, "transactions are not supported yet")
+	case *wire.TxSelect:
+		return ch.onTxSelect()
+	case *wire.TxCommit:
+		return ch.onTxCommit()
+	case *wire.TxRollback:
+		return ch.onTxRollback()
 	case *wire.ExchangeDeclare:
 		return ch.onExchangeDeclare(m)
 	case *wire.ExchangeDelete:

@@ -175,6 +175,9 @@ func (w *confirms) resolve(seq uint64, o outcome) {
 }
 
 func (ch *channel) onConfirmSelect(m *wire.ConfirmSelect) error {
+	if ch.tx != nil {
+		return exceptionf(wire.PreconditionFailed, "cannot switch from tx to confirm mode")
+	}
 	if ch.confirms == nil {
 		ch.confirms = newConfirms(ch)
 		ch.confirming.Store(true)

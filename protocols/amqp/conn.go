@@ -367,7 +367,7 @@ func (c *conn) awaitStored() {
 	ctx, cancel := context.WithTimeout(c.ctx, closePublishWait)
 	defer cancel()
 	for _, ch := range c.channels {
-		if err := ch.pub.Settle(ctx); err != nil {
+		if err := errors.Join(ch.pub.Settle(ctx), ch.tx.awaitCommit()); err != nil {
 			c.log.Warn().Err(err).Stringer("peer", c.nc.RemoteAddr()).Str("user", c.user).
 				Msg("failed to store in-flight publishes before AMQP connection.close; unconfirmed messages may be lost")
 			return

@@ -146,7 +146,9 @@ func (t *content) complete(body []byte) error {
 	if reply != nil {
 		t.props.ReplyTo = reply
 	}
-	if !ch.c.mustHoldPublish() {
+	if ch.tx != nil {
+		err = ch.tx.addPublish(t, reply, body)
+	} else if !ch.c.mustHoldPublish() {
 		err = ch.publish(ch.pub, ch.confirms, &t.method, &t.props, body)
 	}
 	if err == error(errBlocked) {
@@ -226,14 +228,7 @@ func (ch *channel) publish(pub publisher, confirms *confirms, m *wire.BasicPubli
 		seq = confirms.begin()
 		ch.sequenced.Store(seq)
 	}
-	opt := kernel.PublishOptions{Mandatory: m.Mandatory, Confirm: confirms != nil, Keys: rec.keys, Fields: rec, ID: kernel.NewDedupID(rec.id)}
-	var matched int
-	var err error
-	if rec.retain {
-		matched, err = pub.RetainAt(m.Exchange, m.RoutingKey, &rec.record, opt, seq)
-	} else {
-		matched, err = pub.ToExchange(m.Exchange, m.RoutingKey, &rec.record, opt, seq)
-	}
+	matched, err := rec.publish(pub, m, confirms != nil, seq)
 	switch {
 	case err != nil && kernel.CodeOf(err) == kernel.CodePressure:
 		if confirms != nil {
@@ -253,6 +248,15 @@ func (ch *channel) publish(pub publisher, confirms *confirms, m *wire.BasicPubli
 	}
 	ch.published.Add(1)
 	return nil
+}
+
+// publish publishes the record that was built last.
+func (b *builder) publish(pub publisher, m *wire.BasicPublish, confirm bool, token uint64) (matched int, err error) {
+	opt := kernel.PublishOptions{Mandatory: m.Mandatory, Confirm: confirm, Keys: b.keys, Fields: b, ID: kernel.NewDedupID(b.id)}
+	if b.retain {
+		return pub.RetainAt(m.Exchange, m.RoutingKey, &b.record, opt, token)
+	}
+	return pub.ToExchange(m.Exchange, m.RoutingKey, &b.record, opt, token)
 }
 
 // impersonator is the user tag that allows any user-id property.

@@ -20,16 +20,17 @@ const protocol = "amqp"
 
 // Defaults of Config.
 const (
-	DefaultProduct          = "Trivium"
-	DefaultHandshakeTimeout = 10 * time.Second
-	DefaultHeartbeat        = 60 * time.Second
-	DefaultFrameMax         = 131072
-	DefaultChannelMax       = 2047
-	DefaultMaxMessage       = 16 << 20
-	DefaultFailureDelay     = 3 * time.Second
-	DefaultOutTotal         = 256 << 20
-	DefaultInTotal          = 512 << 20
-	DefaultBlockedBuffer    = 4 << 20
+	DefaultProduct           = "Trivium"
+	DefaultHandshakeTimeout  = 10 * time.Second
+	DefaultHeartbeat         = 60 * time.Second
+	DefaultFrameMax          = 131072
+	DefaultChannelMax        = 2047
+	DefaultMaxMessage        = 16 << 20
+	DefaultFailureDelay      = 3 * time.Second
+	DefaultOutTotal          = 256 << 20
+	DefaultInTotal           = 512 << 20
+	DefaultTransactionBuffer = 64 << 20
+	DefaultBlockedBuffer     = 4 << 20
 
 	preAuthFrameMax  = 8192      // frame size limit before authentication
 	hardMaxMessage   = 512 << 20 // a larger announced body is a frame error
@@ -61,6 +62,9 @@ type Config struct {
 	// BlockedBuffer limits the publishes held per connection during an alarm, in bytes.
 	// They count against InTotal. A single message may exceed it.
 	BlockedBuffer int
+	// TransactionBuffer limits the uncommitted publishes of a channel, in bytes. They count
+	// against InTotal.
+	TransactionBuffer int
 }
 
 func (c *Config) setDefaults() {
@@ -73,6 +77,7 @@ func (c *Config) setDefaults() {
 	set(&c.FailureDelay, DefaultFailureDelay)
 	set(&c.OutTotal, DefaultOutTotal)
 	set(&c.InTotal, DefaultInTotal)
+	set(&c.TransactionBuffer, DefaultTransactionBuffer)
 	set(&c.BlockedBuffer, DefaultBlockedBuffer)
 }
 

@@ -30,6 +30,7 @@ func (n *process) openAMQP(log zerolog.Logger) protocolServer {
 		Edge: n.gateway.Edge, Logger: log, Version: Version, HandshakeTimeout: c.Connections.HandshakeTimeout,
 		Heartbeat: c.AMQP.Heartbeat, FrameMax: int(c.AMQP.FrameMax), ChannelMax: c.AMQP.ChannelMax, Product: c.AMQP.Product,
 		OutTotal: int(n.memory.AMQPOut), InTotal: int(n.memory.AMQPIn), BlockedBuffer: int(c.AMQP.BlockedBuffer),
+		TransactionBuffer: int(c.AMQP.TransactionBuffer),
 	})
 }
 

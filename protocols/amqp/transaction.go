@@ -1,0 +1,400 @@
+package amqp
+
+import (
+	"cmp"
+	"context"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/edge"
+	"github.com/trivium-mq/trivium/protocols/amqp/wire"
+)
+
+// Transactions, with RabbitMQ's guarantees (https://www.rabbitmq.com/docs/semantics).
+// Publishes and acks are buffered until tx.commit, and commit-ok means that all of them
+// are durable. A commit that fails may have taken effect in part. Acks are applied only
+// after all publishes are stored, so a failure can duplicate work but not lose it.
+//
+// A commit runs on its own goroutine, so that the connection's other channels continue
+// and their commits share disk syncs.
+
+const (
+	// txOverhead is the estimated memory of a buffered publish beyond its bytes.
+	txOverhead = 160
+	// Buffered publishes are copied into chunks that double in size up to maxTxChunk.
+	minTxChunk = 1 << 10
+	maxTxChunk = 256 << 10
+	// txAlarmPoll is how often a commit checks whether an alarm has cleared.
+	txAlarmPoll = 20 * time.Millisecond
+)
+
+// transaction is the state of a channel in transaction mode.
+type transaction struct {
+	ch     *channel
+	ctx    context.Context // ends with the channel
+	cancel context.CancelFunc
+
+	// Owned by the reader.
+	open txBuffer
+	done chan struct{} // closed when the last commit has finished; nil before the first
+
+	// Owned by the running commit.
+	link    link
+	pub     publisher
+	rec     builder
+	results txResults
+}
+
+// txBuffer holds the uncommitted work of a transaction.
+type txBuffer struct {
+	publishes []txPublish
+	acks      []txAck
+	chunk     []byte // the publishes' newest chunk
+	bytes     int    // charged to the server's input budget
+}
+
+type txPublish struct {
+	method       wire.BasicPublish
+	reply        []byte // replacement for reply_to, or nil
+	header, body []byte
+	copies       bool // has CC or BCC keys
+}
+
+// txAck is a buffered settlement. Its delivery has left channel.unacked but still counts
+// against the prefetch.
+type txAck struct {
+	unackedEntry
+	outcome kernel.Outcome
+}
+
+// copyBytes copies p into the buffer's memory. The result is not nil.
+func (b *txBuffer) copyBytes(p []byte) []byte {
+	if b.chunk == nil || len(p) > cap(b.chunk)-len(b.chunk) {
+		if len(p) > maxTxChunk/8 {
+			return slices.Clone(p)
+		}
+		b.chunk = make([]byte, 0, max(min(2*cap(b.chunk), maxTxChunk), minTxChunk, len(p)))
+	}
+	start := len(b.chunk)
+	b.chunk = append(b.chunk, p...)
+	return b.chunk[start:len(b.chunk):len(b.chunk)]
+}
+
+func (ch *channel) onTxSelect() error {
+	if ch.confirms != nil {
+		return exceptionf(wire.PreconditionFailed, "cannot switch from confirm to tx mode")
+	}
+	if ch.tx == nil {
+		tx := &transaction{ch: ch, link: ch.c.link}
+		tx.ctx, tx.cancel = context.WithCancel(ch.c.ctx)
+		tx.results.wake = make(chan struct{}, 1)
+		tx.pub = tx.link.Publisher(&tx.results)
+		ch.tx = tx
+	}
+	ch.send(&wire.TxSelectOk{})
+	return nil
+}
+
+func notTransactional() error {
+	return exceptionf(wire.PreconditionFailed, "channel is not transactional")
+}
+
+func (ch *channel) onTxRollback() error {
+	if ch.tx == nil {
+		return notTransactional()
+	}
+	ch.tx.discard(&ch.tx.open)
+	ch.send(&wire.TxRollbackOk{})
+	return nil
+}
+
+// onTxCommit starts a commit. The previous one has finished; see awaitPublishes.
+func (ch *channel) onTxCommit() error {
+	tx := ch.tx
+	if tx == nil {
+		return notTransactional()
+	}
+	work, done := tx.open, make(chan struct{})
+	tx.open, tx.done = txBuffer{}, done
+	go func() {
+		defer close(done)
+		err := tx.commit(&work)
+		tx.discard(&work)
+		switch {
+		case err == nil:
+			ch.send(&wire.TxCommitOk{})
+		case tx.ctx.Err() == nil:
+			ch.reportAsyncError(tx.failure(err))
+		}
+	}()
+	return nil
+}
+
+// failure converts the error of a commit to an exception.
+func (tx *transaction) failure(err error) *exception {
+	c := tx.ch.c
+	if !isTransient(err) {
+		f := fromKernelError(c.vhost, err)
+		f.id = wire.IDBasicPublish
+		return f
+	}
+	c.log.Info().Err(err).Stringer("peer", c.nc.RemoteAddr()).Str("user", c.user).Msg("AMQP transaction failed to commit; part of it may have taken effect")
+	return &exception{code: wire.PreconditionFailed, text: "partial tx completion", id: wire.IDTxCommit}
+}
+
+// addPublish validates the properties of a complete publish and buffers it.
+func (tx *transaction) addPublish(t *content, reply, body []byte) error {
+	c, b := tx.ch.c, &tx.open
+	c.mustHoldPublish() // enables connection.blocked; the commit waits for alarms
+	if err := c.rec.build(&t.method, &t.props, body, tx.ch.allowedUserID(&t.props)); err != nil {
+		return tx.ch.firstPublishError(&t.method, err)
+	}
+	size := len(t.method.Exchange) + len(t.method.RoutingKey) + len(t.rawHeader) + len(body) + txOverhead
+	if limit := c.srv.cfg.TransactionBuffer; b.bytes+size > limit {
+		return exceptionf(wire.PreconditionFailed, "transaction exceeds the limit of %d bytes (amqp.transaction_buffer)", limit)
+	}
+	if !c.srv.in.Take(size, 0, nil) {
+		return exceptionf(wire.ResourceError, "uncommitted and incomplete messages on this node exceed the limit of %d bytes (memory.amqp_in)", c.srv.cfg.InTotal)
+	}
+	b.bytes += size
+	p := txPublish{method: t.method, reply: reply, header: b.copyBytes(t.rawHeader), body: b.copyBytes(body), copies: len(c.rec.keys) > 0}
+	p.method.Exchange, p.method.RoutingKey = alias(b.copyBytes(bytesOf(t.method.Exchange))), alias(b.copyBytes(bytesOf(t.method.RoutingKey)))
+	b.publishes = append(b.publishes, p)
+	return nil
+}
+
+// addAcks buffers the settlement of one delivery, or of all up to tag if multiple is set.
+// It reports whether the tag is known.
+func (tx *transaction) addAcks(tag uint64, multiple bool, outcome kernel.Outcome) bool {
+	ch := tx.ch
+	ch.c.out.mu.Lock()
+	defer ch.c.out.mu.Unlock()
+	if !multiple {
+		e, ok := ch.unacked.remove(tag)
+		if ok {
+			tx.open.acks = append(tx.open.acks, txAck{e, outcome})
+		}
+		return ok
+	}
+	entries, ok := ch.unacked.removeTo(tag, nil)
+	for _, e := range entries {
+		tx.open.acks = append(tx.open.acks, txAck{e, outcome})
+	}
+	return ok
+}
+
+// discard empties b. The deliveries of its acks become unacked again.
+func (tx *transaction) discard(b *txBuffer) {
+	ch := tx.ch
+	if len(b.acks) > 0 {
+		ch.c.out.mu.Lock()
+		entries := slices.Collect(ch.unacked.all())
+		for i := range b.acks {
+			entries = append(entries, b.acks[i].unackedEntry)
+		}
+		slices.SortFunc(entries, func(x, y unackedEntry) int { return cmp.Compare(x.tag, y.tag) })
+		ch.unacked = unacked{entries: entries}
+		ch.c.out.mu.Unlock()
+	}
+	ch.c.srv.in.Add(-b.bytes)
+	*b = txBuffer{}
+}
+
+// awaitCommit waits for a running commit. Clients should wait for commit-ok themselves,
+// and the whole connection pauses meanwhile, so the wait is bounded. tx may be nil.
+func (tx *transaction) awaitCommit() error {
+	if tx == nil || tx.done == nil {
+		return nil
+	}
+	select {
+	case <-tx.done:
+		return nil
+	case <-time.After(closePublishWait):
+		return exceptionf(wire.ChannelErrorCode, "unexpected command while processing 'tx.commit'")
+	}
+}
+
+// close abandons a running commit and rolls back the open transaction.
+func (tx *transaction) close() {
+	tx.cancel()
+	if tx.done != nil {
+		<-tx.done
+	}
+	tx.discard(&tx.open)
+	tx.pub.Close()
+}
+
+// commit applies b, and leaves in b.acks the acks that it has not applied.
+func (tx *transaction) commit(b *txBuffer) error {
+	if err := tx.checkDestinations(b.publishes); err != nil {
+		return err
+	}
+	for i := range b.publishes {
+		if err := tx.publish(&b.publishes[i]); err != nil {
+			return err
+		}
+	}
+	tx.rec = builder{} // it refers to the buffer
+	if err := tx.results.wait(tx.ctx); err != nil {
+		return err
+	}
+	return tx.commitAcks(b)
+}
+
+// load parses a buffered publish into props and builds its record in tx.rec. addPublish
+// has validated both steps, including the user-id.
+func (tx *transaction) load(p *txPublish, props *wire.Properties) {
+	_, _, _ = wire.ParseHeader(p.header, props)
+	if p.reply != nil {
+		props.ReplyTo = p.reply
+	}
+	_ = tx.rec.build(&p.method, props, p.body, alias(props.UserID))
+}
+
+// checkDestinations finds a missing exchange or permission before anything is published.
+// With a single destination, the first publish does that.
+func (tx *transaction) checkDestinations(publishes []txPublish) error {
+	set := make(map[kernel.Destination]struct{})
+	for i := range publishes {
+		p := &publishes[i]
+		set[kernel.Destination{Exchange: p.method.Exchange, Key: p.method.RoutingKey}] = struct{}{}
+		if p.copies {
+			tx.load(p, new(wire.Properties))
+			for _, key := range tx.rec.keys {
+				set[kernel.Destination{Exchange: p.method.Exchange, Key: key}] = struct{}{}
+			}
+		}
+	}
+	if len(set) < 2 {
+		return nil
+	}
+	for list := range slices.Chunk(slices.Collect(maps.Keys(set)), 1024) {
+		if err := tx.link.CheckDestinations(tx.ctx, list); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// publish passes one message to the kernel, waiting for alarms to clear. Publishes held
+// since before tx.select go first.
+func (tx *transaction) publish(p *txPublish) error {
+	blocked := &tx.ch.c.blocked
+	var props wire.Properties
+	for {
+		if !blocked.alarm.Load() && !blocked.holding.Load() {
+			tx.load(p, &props)
+			matched, err := tx.rec.publish(tx.pub, &p.method, true, 0)
+			switch {
+			case err == nil && matched == 0 && p.method.Mandatory:
+				tx.ch.returnMessage(&p.method, &props, p.body)
+				return nil
+			case err == nil:
+				tx.results.expected++
+				tx.ch.published.Add(1)
+				return nil
+			case kernel.CodeOf(err) != kernel.CodePressure:
+				return err
+			}
+		}
+		select {
+		case <-time.After(txAlarmPoll):
+		case <-tx.ctx.Done():
+			return tx.ctx.Err()
+		}
+	}
+}
+
+// commitAcks durably applies the acks of b, consumer by consumer, and frees their prefetch.
+func (tx *transaction) commitAcks(b *txBuffer) error {
+	for len(b.acks) > 0 {
+		k, before := b.acks[0].consumer, len(b.acks)
+		var runs []kernel.Ack
+		b.acks = slices.DeleteFunc(b.acks, func(a txAck) bool {
+			switch last := len(runs) - 1; {
+			case a.consumer != k:
+				return false
+			case last >= 0 && runs[last].Outcome == a.outcome && runs[last].Partition == a.partition && runs[last].Last+1 == a.offset:
+				runs[last].Last++
+			default:
+				runs = append(runs, kernel.Ack{Outcome: a.outcome, Partition: a.partition, First: a.offset, Last: a.offset})
+			}
+			return true
+		})
+		err := k.m.(edge.Committer).Commit(tx.ctx, runs)
+		if ended := k.releaseHeld(before - len(b.acks)); err != nil && !ended {
+			return err
+		}
+	}
+	return nil
+}
+
+// releaseHeld frees the prefetch of n settled deliveries, and reports whether the kernel
+// has ended the consumer. It is safe to call from any goroutine.
+func (k *consumer) releaseHeld(n int) (ended bool) {
+	o := k.ch.c.out
+	o.mu.Lock()
+	k.held -= n
+	k.ch.settled += uint64(n)
+	credit, leave, pooled, ended := k.grant(), k.shouldLeave(), k.pooled, k.ended
+	o.mu.Unlock()
+	if pooled {
+		k.ch.pool.Put(n)
+	}
+	if credit > 0 {
+		k.m.Credit(credit)
+	}
+	if leave {
+		k.m.Leave()
+	}
+	return ended
+}
+
+// txResults collects the outcomes of a transaction's publishes. It implements
+// kernel.Completion.
+type txResults struct {
+	expected uint64        // owned by the running commit
+	wake     chan struct{} // capacity 1
+
+	mu        sync.Mutex
+	completed uint64
+	err       error // the first failure; it closes the channel
+}
+
+// Completed implements kernel.Completion.
+func (r *txResults) Completed(_ uint64, res kernel.Result) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.completed++
+	if r.err == nil {
+		r.err = res.Err
+	}
+}
+
+// Flush implements kernel.Completion.
+func (r *txResults) Flush() {
+	select {
+	case r.wake <- struct{}{}:
+	default:
+	}
+}
+
+// wait returns when all expected publishes are stored or one has failed.
+func (r *txResults) wait(ctx context.Context) error {
+	for {
+		r.mu.Lock()
+		completed, err := r.completed, r.err
+		r.mu.Unlock()
+		if err != nil || completed >= r.expected {
+			return err
+		}
+		select {
+		case <-r.wake:
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
+}
