@@ -116,6 +116,36 @@ func TestCreatePartitionsOnQueues(t *testing.T) {
 	wantValues(t, "AMQP", "01", func() []byte { return harness.Receive(t, deliveries).Body })
 }
 
+// Priorities apply within an added partition.
+func TestCreatePartitionsOnPriorityQueue(t *testing.T) {
+	t.Parallel()
+	ctx, adm, topic := limited(t), admin(t, shared), harness.Name("topic")
+	_, err := adm.CreateTopic(ctx, 1, 1, nil, topic)
+	must(t, err)
+	_, ch := shared.DialAMQP(t)
+	_, err = ch.QueueDeclare(topic, true, false, false, false, amqp.Table{"x-max-priority": 5})
+	must(t, err)
+	producer := shared.DialKafka(t, kgo.RecordPartitioner(kgo.ManualPartitioner()))
+	send := func(partition int32, priority string) {
+		produce(ctx, t, producer, &kgo.Record{Topic: topic, Partition: partition, Value: []byte(priority), Headers: []kgo.RecordHeader{{Key: "priority", Value: []byte(priority)}}})
+	}
+	send(0, "2")
+	grown, err := adm.UpdatePartitions(ctx, 2, topic)
+	must(t, errors.Join(err, grown.Error()))
+	producer = shared.DialKafka(t, kgo.RecordPartitioner(kgo.ManualPartitioner()))
+	send(1, "1")
+	send(1, "3")
+	deliveries, err := ch.Consume(topic, "", true, false, false, false, nil)
+	must(t, err)
+	got := ""
+	for range 3 {
+		got += string(harness.Receive(t, deliveries).Body)
+	}
+	if strings.Replace(got, "2", "", 1) != "31" {
+		t.Errorf("got priorities %s, want 3 before 1, and 2 from the other partition", got)
+	}
+}
+
 // Only the first batch of a response may exceed max_bytes or partition_max_bytes (KIP-74).
 func TestFetchStaysWithinMaxBytes(t *testing.T) {
 	t.Parallel()

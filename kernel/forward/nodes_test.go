@@ -32,7 +32,10 @@ func nodes(t testing.TB, change ...func(*broker.Config)) (b *broker.Broker, firs
 	t.Helper()
 	at := freePort(t)
 	openNode := func(id, listen string, join ...string) *broker.Supervisor {
-		cfg := broker.Config{DataDir: t.TempDir(), NodeID: id, Logger: zerolog.Nop(), Cluster: node.Cluster{Listen: listen, Join: join, Heartbeat: 4 * time.Second, Listeners: map[string]string{"kafka": "127.0.0.1:1"}}}
+		cfg := broker.Config{DataDir: t.TempDir(), NodeID: id, Logger: zerolog.Nop(), Cluster: node.Cluster{Listen: listen, Join: join, Heartbeat: 4 * time.Second}}
+		if join != nil { // a follower coordinates groups only if the leader has no listener
+			cfg.Cluster.Listeners = map[string]string{"kafka": "127.0.0.1:1"}
+		}
 		for _, fn := range change {
 			fn(&cfg)
 		}
@@ -178,7 +181,7 @@ func TestNodeDies(t *testing.T) {
 }
 
 // TestLogsAcrossNodes: a client of one node writes and reads logs that another one serves,
-// and both coordinate groups.
+// and coordinates its groups.
 func TestLogsAcrossNodes(t *testing.T) {
 	b, first, second := nodes(t)
 	c := across(t, first, second)
@@ -213,9 +216,9 @@ func TestLogsAcrossNodes(t *testing.T) {
 		}
 		next = q.Parts[0].Offset
 	}
-	eventually(t, "both coordinate", func() bool {
+	eventually(t, "the follower coordinates", func() bool {
 		list, err := NewHost(second, first.ID()).Coordinators(soon(t), "kafka")
 		own, wrong := b.Coordinators(soon(t), "kafka")
-		return err == nil && wrong == nil && len(list.Nodes) == 2 && reflect.DeepEqual(list, own)
+		return err == nil && wrong == nil && len(list.Nodes) == 1 && list.Nodes[0].Node == second.ID() && reflect.DeepEqual(list, own)
 	})
 }

@@ -2,7 +2,6 @@ package forward
 
 import (
 	"bytes"
-	"fmt"
 	"slices"
 	"testing"
 
@@ -16,22 +15,15 @@ func TestMembershipsOfAnotherNode(t *testing.T) {
 	b, first, second := nodes(t)
 	h, ctx := NewHost(second, first.ID()), soon(t)
 	var now broker.Coordination
-	eventually(t, "both coordinate", func() (ok bool) {
+	eventually(t, "the follower coordinates", func() (ok bool) {
 		var err error
 		now, err = h.Coordinators(ctx, "kafka")
-		return err == nil && len(now.Nodes) == 2
+		return err == nil && now.Nodes[0].Node == second.ID()
 	})
 	if now.Last == 0 {
 		t.Errorf("%+v", now)
 	}
-	group, theirs := "", ""
-	for i := 0; group == "" || theirs == ""; i++ {
-		if name := fmt.Sprint("group-", i); broker.Coordinator(now.Nodes, "/", name).Node == second.ID() {
-			group = name
-		} else {
-			theirs = name
-		}
-	}
+	const group = "group"
 	by := broker.FencingToken{Protocol: "kafka", CoordinatorEpoch: broker.Coordinator(now.Nodes, "/", group)}
 	if value, err := h.GroupMetadata(ctx, by, "/", group); value != nil || err != nil {
 		t.Errorf("%q %v", value, err)
@@ -48,11 +40,13 @@ func TestMembershipsOfAnotherNode(t *testing.T) {
 	if names, err := h.StoredGroups(ctx, by, "/"); err != nil || !slices.Equal(names, []string{group}) {
 		t.Error(names, err)
 	}
-	wantCode(t, h.PutGroupMetadata(ctx, by, "/", theirs, nil), kernel.CodeFenced)
-	other := broker.FencingToken{Protocol: "kafka", CoordinatorEpoch: broker.Coordinator(now.Nodes, "/", theirs)}
-	wantCode(t, h.PutGroupMetadata(ctx, other, "/", theirs, []byte("x")), kernel.CodeUnavailable)
-	if value, err := b.GroupMetadata(ctx, other, "/", theirs); value != nil || err != nil {
-		t.Errorf("what another node has kept: %q %v", value, err)
+	stale, other := by, by
+	stale.Number--
+	other.Node = first.ID()
+	wantCode(t, h.PutGroupMetadata(ctx, stale, "/", group, nil), kernel.CodeFenced)
+	wantCode(t, h.PutGroupMetadata(ctx, other, "/", group, []byte("x")), kernel.CodeUnavailable)
+	if value, err := b.GroupMetadata(ctx, by, "/", group); !bytes.Equal(value, large) || err != nil {
+		t.Errorf("after refused writes: got %d bytes, %v, want the last accepted value", len(value), err)
 	}
 	if err := h.PutGroupMetadata(ctx, by, "/", group, nil); err != nil {
 		t.Error(err)
