@@ -1,10 +1,67 @@
 package kernel
 
+import (
+	"maps"
+	"slices"
+	"strings"
+)
+
 // Tenant is a name space of exchanges, queues, topics, groups and sessions.
 type Tenant struct {
 	Name        string
 	Description string
 	Tags        []string
+	// DefaultQueueType is the type of durable queues that are declared without one.
+	DefaultQueueType QueueType
+	Quotas           Quotas
+}
+
+// Quotas holds the limits of a tenant or user by name. A negative or missing value is
+// unlimited. A Quotas value is immutable.
+type Quotas map[string]int64
+
+// Quota names, as in RabbitMQ.
+const (
+	QuotaConnections = "max-connections"
+	QuotaQueues      = "max-queues"
+	QuotaChannels    = "max-channels"
+)
+
+// The quotas that tenants and users may have.
+var (
+	TenantQuotas = []string{QuotaConnections, QuotaQueues}
+	UserQuotas   = []string{QuotaConnections, QuotaChannels}
+)
+
+// Limit returns a quota; ok is false if it is unlimited.
+func (q Quotas) Limit(name string) (limit int64, ok bool) {
+	limit, ok = q[name]
+	return limit, ok && limit >= 0
+}
+
+// With returns a copy of q, never nil, in which the quotas of other are set.
+func (q Quotas) With(other Quotas) Quotas {
+	next := make(Quotas, len(q)+len(other))
+	maps.Copy(next, q)
+	maps.Copy(next, other)
+	return next
+}
+
+// Without returns a copy of q without the named quota.
+func (q Quotas) Without(name string) Quotas {
+	next := maps.Clone(q)
+	delete(next, name)
+	return next
+}
+
+// Check returns CodeInvalid if q has a name that is not in known.
+func (q Quotas) Check(known []string) error {
+	for _, name := range slices.Sorted(maps.Keys(q)) {
+		if !slices.Contains(known, name) {
+			return Errorf(CodeInvalid, "", "", "unknown limit '%.64s'; the limits are %s", name, strings.Join(known, " and "))
+		}
+	}
+	return nil
 }
 
 // User tags that the broker interprets. Users may have other tags too.
@@ -22,6 +79,7 @@ type User struct {
 	Tags     []string
 	Password PasswordHash
 	Scram    []ScramKey // by mechanism, at most one of each
+	Quotas   Quotas
 }
 
 // HasTag reports whether the user has a tag.

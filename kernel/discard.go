@@ -35,6 +35,7 @@ const (
 	DiscardTooLarge                            // larger than the client accepts
 	DiscardPublishFailed                       // a publish without acknowledgement failed
 	DiscardWill                                // publishing a will failed
+	DiscardDelayed                             // no queue took a delayed message when it was due
 	DiscardCorrupt                             // unreadable
 	numDiscardReasons
 )
@@ -60,6 +61,7 @@ var discardReasons = [numDiscardReasons]struct{ label, warning string }{
 	DiscardTooLarge:       {"too_large", "larger than the client's maximum packet size"},
 	DiscardPublishFailed:  {"publish_failed", "publish failed and the publisher asked for no acknowledgement"},
 	DiscardWill:           {"will_failed", "failed to publish a will"},
+	DiscardDelayed:        {"delayed_failed", "a delayed message was due, but its exchange or queue is missing or its queue is full"},
 	DiscardCorrupt:        {"corrupt", "data is corrupt"},
 }
 

@@ -29,6 +29,9 @@ const (
 	// Random picks any binding. LocalRandom would prefer those on this node.
 	Random      ExchangeType = "x-random"
 	LocalRandom ExchangeType = "x-local-random"
+	// Delayed holds a message for its HeaderDelay and then routes it as the type in
+	// ArgDelayedType.
+	Delayed ExchangeType = "x-delayed-message"
 )
 
 // Exchange and binding arguments that the kernel interprets.
@@ -36,6 +39,7 @@ const (
 	ArgAlternate    = "alternate-exchange" // string: where to go when no binding matches
 	ArgHashHeader   = "hash-header"        // string: name of the header to hash
 	ArgHashProperty = "hash-property"      // string: message_id, correlation_id or timestamp
+	ArgDelayedType  = "x-delayed-type"     // string: how a Delayed exchange routes
 	ArgMatch        = "x-match"            // of a binding: how its other arguments match
 )
 
@@ -59,6 +63,14 @@ func (x *Exchange) Text(name string) string {
 		}
 	}
 	return ""
+}
+
+// RoutingType returns the type by which the exchange matches its bindings.
+func (x *Exchange) RoutingType() ExchangeType {
+	if x.Type == Delayed {
+		return ExchangeType(x.Text(ArgDelayedType))
+	}
+	return x.Type
 }
 
 // Binding routes from an exchange to a queue or another exchange. All fields are part of

@@ -37,6 +37,8 @@ type ConnectionInfo struct {
 	Channels   ChannelLister
 	Socket     Socket
 	Node       string // node that holds the socket; empty for the leader
+	// Request marks a connection that serves a single API request. Quotas ignore it.
+	Request bool
 	// Token is an unguessable ID that stays the same when a gateway reattaches the client.
 	// The new connection replaces the old one.
 	Token string

@@ -35,6 +35,9 @@ const (
 	// HeaderFilterValue is an ordinary client header that Replay.Filter matches.
 	HeaderFilterValue = "x-stream-filter-value"
 
+	// HeaderDelay is an ordinary client header: how many milliseconds a Delayed exchange
+	// holds the message.
+	HeaderDelay = "x-delay"
 	// HeaderDedup is an ordinary client header whose value gives the message's DedupID.
 	HeaderDedup = "x-deduplication-id"
 )

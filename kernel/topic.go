@@ -3,6 +3,7 @@ package kernel
 import (
 	"encoding/hex"
 	"math"
+	"slices"
 	"time"
 )
 
@@ -18,6 +19,7 @@ const (
 	Plain  TopicKind = iota // a log of exactly that name
 	Filter                  // fed by every publish whose name the filter matches
 	Linked                  // a Filter without wildcards that also gets writes to the Plain topic of its name
+	Delay                   // internal: holds the messages that wait in delayed exchanges
 )
 
 // TopicID is a topic's UUID. A recreated topic gets a new one, so it never receives
@@ -37,6 +39,17 @@ const (
 	Quorum
 	Stream
 )
+
+var queueTypeNames = []string{Classic: "classic", Quorum: "quorum", Stream: "stream"}
+
+// String returns the type's name, as in x-queue-type.
+func (t QueueType) String() string { return queueTypeNames[min(t, Stream)] }
+
+// ParseQueueType returns the type with the given name.
+func ParseQueueType(name string) (t QueueType, ok bool) {
+	i := slices.Index(queueTypeNames, name)
+	return QueueType(max(i, 0)), i >= 0
+}
 
 // Retention controls how long settled records and deduplication IDs are kept.
 type Retention struct {

@@ -2,8 +2,14 @@ package http
 
 import (
 	"encoding/json"
+	"errors"
+	"fmt"
+	"mime/multipart"
 	"os"
+	"path/filepath"
 	"reflect"
+	"slices"
+	"strings"
 	"testing"
 
 	amqp "github.com/rabbitmq/amqp091-go"
@@ -81,7 +87,7 @@ func TestImportIsAllOrNothing(t *testing.T) {
 		"password hash":  `{"vhosts":[{"name":"half"}],"users":[{"name":"u","tags":"","password_hash":"x","hashing_algorithm":"rabbit_password_hashing_sha256"}]}`,
 		"no password":    `{"vhosts":[{"name":"half"}],"users":[{"name":"u","tags":"","password":""}]}`,
 		"argument":       `{"vhosts":[{"name":"half"}],"queues":[{"name":"q","vhost":"half","durable":true,"arguments":{"x-max-length":"ten"}}]}`,
-		"user limits":    `{"vhosts":[{"name":"half"}],"users":[{"name":"u","tags":"","limits":{"max-channels":1}}]}`,
+		"user limits":    `{"vhosts":[{"name":"half"}],"users":[{"name":"u","tags":"","limits":{"max-nothing":1}}]}`,
 		"not an object":  `["half"]`,
 		"wrong type":     `{"vhosts":"half"}`,
 		"not JSON":       `{"vhosts":[{"name":"half"}]`,
@@ -94,4 +100,142 @@ func TestImportIsAllOrNothing(t *testing.T) {
 			t.Errorf("%s: the tenant was made", name)
 		}
 	}
+}
+
+// The testdata files rabbitmq-4.2*.json are unedited exports of RabbitMQ 4.2.5.
+const (
+	brokerExport = "testdata/rabbitmq-4.2.json"
+	vhostExport  = "testdata/rabbitmq-4.2-vhost.json"
+)
+
+func readFile(t *testing.T, name string) string {
+	t.Helper()
+	raw, err := os.ReadFile(name)
+	harness.Must(t, err)
+	return string(raw)
+}
+
+// wantSkipped checks that an import report names exactly the plugin configuration in the
+// exports.
+func wantSkipped(t *testing.T, report string) {
+	t.Helper()
+	var r struct{ Problems []struct{ Kind, Name string } }
+	harness.Must(t, json.Unmarshal([]byte(report), &r))
+	if got, want := fmt.Sprint(r.Problems), "[{shovel to-warehouse} {federation-upstream us} {key of policy federate}]"; got != want {
+		t.Errorf("problems = %s, want %s; report: %s", got, want, report)
+	}
+}
+
+func TestImportFromRabbitMQ42(t *testing.T) {
+	t.Parallel()
+	b, file := harness.Start(t), readFile(t, brokerExport)
+	g := guest(b.Addresses)
+	wantSkipped(t, g.must(t, "POST", "/api/definitions?dry_run=true", file))
+	status, refusal := g.ask(t, "POST", "/api/definitions", file)
+	wantSkipped(t, refusal)
+	harness.ExpectOutput(t, 1, []string{"definitions", "import", "--dry-run", brokerExport, "--url", g.base}, "to-warehouse", "federation-upstream-set")
+	if missing, _ := g.ask(t, "GET", "/api/vhosts/shop", ""); status != 400 || missing != 404 {
+		t.Fatalf("import = %d and then GET vhost = %d, want 400 and 404", status, missing)
+	}
+	harness.ExpectOutput(t, 0, []string{"definitions", "import", "--skip-unsupported", brokerExport, "--url", g.base}, "to-warehouse", "skipped 3")
+	if code := b.Stop(); code != 0 {
+		t.Fatalf("exit code %d", code)
+	}
+	b.Run()
+	g = guest(b.Addresses)
+
+	// Everything else is exported as RabbitMQ exported it.
+	var want object
+	harness.Must(t, json.Unmarshal([]byte(file), &want))
+	got := get[object](t, g, "/api/definitions")
+	for _, section := range []string{"users", "vhosts", "permissions", "topic_permissions", "parameters", "policies", "queues", "exchanges", "bindings"} {
+		for _, element := range want[section].([]any) {
+			skipped := slices.Contains([]any{"to-warehouse", "us", "federate"}, element.(object)["name"])
+			if found := slices.ContainsFunc(got[section].([]any), func(e any) bool { return reflect.DeepEqual(e, element) }); found == skipped {
+				t.Errorf("%s: %v exported = %v, want %v; section: %v", section, element, found, !skipped, got[section])
+			}
+		}
+	}
+
+	conn, err := amqp.Dial("amqp://shop-app:shop-secret@" + b.AMQP + "/shop")
+	harness.Must(t, err)
+	defer conn.Close()
+	ch, err := conn.Channel()
+	harness.Must(t, err)
+	harness.Declare(t, ch, "orders.new") // a quorum queue, by the vhost's default
+	_, err = ch.QueueDeclare("audit.mine", true, false, false, false, nil)
+	wantException(t, err, amqp.AccessRefused, "audit.mine")
+	for queue, policy := range map[string]string{"emails": "limits", "audit.log": "streams"} {
+		if got := get[object](t, g, "/api/queues/shop/"+queue)["policy"]; got != policy {
+			t.Errorf("policy of %s = %v, want %s", queue, got, policy)
+		}
+	}
+}
+
+func TestImportOneVHost(t *testing.T) {
+	t.Parallel()
+	g, vhost := guest(shared), harness.Name("copy")
+	g.must(t, "PUT", "/api/vhosts/"+vhost, "")
+	g.must(t, "POST", "/api/definitions/"+vhost, readFile(t, "testdata/rabbitmq-4.2-empty-vhost.json"))
+
+	var body strings.Builder
+	form := multipart.NewWriter(&body)
+	harness.Must(t, errors.Join(form.WriteField("redirect", "/"), form.WriteField("file", readFile(t, vhostExport)), form.Close()))
+	_, report := g.ask(t, "POST", "/api/definitions/"+vhost+"?skip_unsupported=true", body.String(), "Content-Type", form.FormDataContentType())
+	wantSkipped(t, report)
+	got := get[object](t, g, "/api/definitions/"+vhost)
+	if n, kind, limit := len(got["queues"].([]any)), got["metadata"].(object)["default_queue_type"], got["limits"].(object)["max-queues"]; n != 8 || kind != "quorum" || limit != 500.0 {
+		t.Errorf("got %d queues, default type %v and max-queues %v; want 8, quorum and 500", n, kind, limit)
+	}
+}
+
+// Skipping an invalid restriction must not leave the user with more access than intended.
+func TestSkippedTopicPermissionSkipsPermission(t *testing.T) {
+	t.Parallel()
+	g, name := guest(shared), harness.Name("app")
+	g.must(t, "POST", "/api/definitions?skip_unsupported=true", strings.ReplaceAll(`{"users":[{"name":"NAME","tags":[]}],
+		"permissions":[{"user":"NAME","vhost":"/","configure":"","write":".*","read":""}],
+		"topic_permissions":[{"user":"NAME","vhost":"/","exchange":"amq.topic","write":"(","read":""}]}`, "NAME", name))
+	if got := g.must(t, "GET", "/api/users/"+name+"/permissions", ""); got != "[]" {
+		t.Errorf("permissions = %s, want none", got)
+	}
+}
+
+// An export restores what only Trivium has, and keeps it out of the parts that RabbitMQ
+// validates.
+func TestExportOfExtensionsLoadsAtStartup(t *testing.T) {
+	t.Parallel()
+	source := harness.Start(t)
+	a := newAccount(t, source.Addresses, "")
+	a.admin.must(t, "PUT", "/api/topics/"+a.name+"/clicks", `{"partitions":3,"retention_ms":60000}`)
+	a.admin.must(t, "PUT", "/api/exchanges/"+a.name+"/later", `{"type":"x-delayed-message","durable":true,"arguments":{"x-delayed-type":"topic"}}`)
+	a.admin.must(t, "POST", "/api/bindings/"+a.name+"/e/later/q/clicks", `{"routing_key":"click.#"}`)
+	a.admin.must(t, "PUT", "/api/policies/"+a.name+"/replay", `{"pattern":"^x","definition":{"retention-age":1000,"max-length":5}}`)
+	exported := a.admin.must(t, "GET", "/api/definitions", "")
+	var want object
+	harness.Must(t, json.Unmarshal([]byte(exported), &want))
+	if topics, bindings := want["topics"].([]any), want["topic_bindings"].([]any); len(topics) != 1 || len(bindings) != 1 || len(want["bindings"].([]any)) != 0 {
+		t.Errorf("export = %s, want one topic, one topic binding and no other binding", exported)
+	}
+	if strings.Contains(fmt.Sprint(want["policies"]), "retention-age") || strings.Contains(exported, `"password_hash":"$2`) {
+		t.Errorf("RabbitMQ would reject the policies or users of %s", exported)
+	}
+
+	file := filepath.Join(t.TempDir(), "definitions.json")
+	harness.Must(t, os.WriteFile(file, []byte(exported), 0o600))
+	a.at = harness.Start(t, "--definitions-file", file).Addresses
+	if got := guest(a.at).must(t, "GET", "/api/definitions", ""); got != exported {
+		t.Errorf("export after loading = %s\nwant %s", got, exported)
+	}
+	a.channel(t)
+}
+
+func TestUnsupportedDefinitionsAtStartup(t *testing.T) {
+	t.Parallel()
+	file, err := filepath.Abs(brokerExport)
+	harness.Must(t, err)
+	harness.ExpectOutput(t, 2, []string{"serve", "--data", t.TempDir(), "--definitions-file", file,
+		"--amqp", "127.0.0.1:0", "--mqtt", "127.0.0.1:0", "--kafka", "127.0.0.1:0", "--http", "127.0.0.1:0"}, "shovel 'to-warehouse'")
+	b := harness.Start(t, "--definitions-file", file, "--definitions-skip-unsupported")
+	guest(b.Addresses).must(t, "GET", "/api/queues/shop/orders.new", "")
 }

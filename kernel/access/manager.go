@@ -214,7 +214,7 @@ func configuredAdmin(state *catalog.State, admin Admin) (*kernel.User, error) {
 		return nil, err
 	}
 	if known {
-		u.Tags = old.Tags
+		u.Tags, u.Quotas = old.Tags, old.Quotas
 		if !old.HasTag(kernel.TagAdministrator) {
 			u.Tags = append(slices.Clone(old.Tags), kernel.TagAdministrator)
 		}

@@ -65,8 +65,11 @@ func (m *Manager) PutUser(ctx context.Context, spec UserSpec) error {
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if old, ok := m.cfg.Catalog.State().User(u.Name); ok && keep {
-		u.Password, u.Scram = old.Password, old.Scram
+	if old, ok := m.cfg.Catalog.State().User(u.Name); ok {
+		u.Quotas = old.Quotas
+		if keep || u.Password == old.Password { // an unchanged hash keeps its SCRAM keys
+			u.Password, u.Scram = old.Password, old.Scram
+		}
 	}
 	return m.changeAccess(ctx, catalog.PutUser{User: u})
 }
@@ -169,7 +172,7 @@ func (m *Manager) disableGuest(ctx context.Context, admin Admin, adminExisted bo
 	if builtIn := guest.Password.Algorithm == kernel.HashSHA256 && len(guest.Scram) > 0; adminExisted && !builtIn {
 		return nil
 	}
-	ops := []catalog.Op{catalog.PutUser{User: kernel.User{Name: auth.DefaultUser}}}
+	ops := []catalog.Op{catalog.PutUser{User: kernel.User{Name: auth.DefaultUser, Quotas: guest.Quotas}}}
 	if m.cfg.AnonymousUser != auth.DefaultUser { // otherwise the configuration relies on them
 		for _, tenant := range guestTenants(state) {
 			ops = append(ops, catalog.DropPermission{Tenant: tenant, User: auth.DefaultUser})

@@ -47,7 +47,7 @@ func (d *Directory) Rights(user, tenant, clientID string) *Rights {
 	}
 	return &Rights{
 		dir: d, user: user, tenant: tenant, client: clientID,
-		acts: [...]pattern{d.compiled.get(p.Configure), d.compiled.get(p.Write), d.compiled.get(p.Read)},
+		acts: [...]matcher{d.compiled.get(p.Configure), d.compiled.get(p.Write), d.compiled.get(p.Read)},
 	}
 }
 
@@ -65,8 +65,17 @@ func (d *Directory) May(user, tenant string, act kernel.Action, name string) boo
 type Rights struct {
 	dir                  *Directory
 	user, tenant, client string
-	acts                 [3]pattern // by kernel.Action
+	acts                 [3]matcher // by kernel.Action
 	all                  bool       // allow everything
+}
+
+// Subject returns the arguments of Directory.Rights that produced r, or all if it is
+// Directory.AllRights.
+func (r *Rights) Subject() (user, clientID string, all bool) {
+	if r == nil {
+		return "", "", false
+	}
+	return r.user, r.client, r.all
 }
 
 // May reports whether the action is allowed on the named resource.

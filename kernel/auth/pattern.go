@@ -6,6 +6,7 @@ import (
 	"sync"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/pattern"
 )
 
 const (
@@ -15,58 +16,63 @@ const (
 	maxPatterns = 10_000
 )
 
-// pattern is a compiled permission. The zero value matches nothing.
-type pattern struct {
+// matcher is a compiled permission. The zero value matches nothing.
+type matcher struct {
 	all bool
-	re  *regexp.Regexp
+	re  *pattern.Pattern
 }
 
-func (p pattern) match(s string) bool { return p.all || p.re != nil && p.re.MatchString(s) }
+// match denies access if the match takes too long.
+func (p matcher) match(s string) bool {
+	if p.all || p.re == nil {
+		return p.all
+	}
+	matched, _ := p.re.Match(s)
+	return matched
+}
 
-// CheckPattern returns CodeInvalid unless text can be a permission. The syntax
-// is RE2's: PCRE's look-around and back references, which would let a pattern
-// take exponential time, are not in it.
+// CheckPattern returns CodeInvalid unless text can be a permission.
 func CheckPattern(text string) error {
 	if len(text) > maxPattern {
 		return kernel.Errorf(kernel.CodeInvalid, "permission", text[:32]+"...", "a pattern is at most %d bytes long", maxPattern)
 	}
 	if _, err := compile(expand(text, "", "", "", regexp.QuoteMeta)); err != nil {
-		return kernel.Errorf(kernel.CodeInvalid, "permission", text, "invalid regular expression (RE2 syntax): %v", err)
+		return kernel.Errorf(kernel.CodeInvalid, "permission", text, "invalid regular expression: %v", err)
 	}
 	return nil
 }
 
 // compile gives a pattern its meaning as a permission (RabbitMQ's): it matches
 // anywhere in a name, the empty one the empty name only.
-func compile(text string) (pattern, error) {
+func compile(text string) (matcher, error) {
 	switch text {
 	case "":
 		text = "^$"
 	case ".*", "^.*", ".*$":
-		return pattern{all: true}, nil
+		return matcher{all: true}, nil
 	}
-	re, err := regexp.Compile(text)
+	re, err := pattern.Compile(text)
 	if err != nil {
-		return pattern{}, err
+		return matcher{}, err
 	}
-	return pattern{re: re}, nil
+	return matcher{re: re}, nil
 }
 
 // patterns caches compiled patterns. It is safe for concurrent use.
 type patterns struct {
 	mu   sync.Mutex
-	kept map[string]pattern
+	kept map[string]matcher
 }
 
 // get returns a compiled pattern. An invalid one matches nothing.
-func (c *patterns) get(text string) pattern {
+func (c *patterns) get(text string) matcher {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	p, ok := c.kept[text]
 	if !ok {
 		p, _ = compile(text)
 		if c.kept == nil || len(c.kept) >= maxPatterns {
-			c.kept = make(map[string]pattern)
+			c.kept = make(map[string]matcher)
 		}
 		c.kept[text] = p
 	}

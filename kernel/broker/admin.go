@@ -108,3 +108,17 @@ func checksumOf(t *kernel.Topic, id placement.PartitionID, c placement.Checksum)
 		Index: c.Index, Start: c.Start, End: c.End, Records: c.Records, Windows: c.Windows,
 	}
 }
+
+// markPrefix begins the keys of marks in the KV state.
+const markPrefix = "k/"
+
+// Mark returns the value stored with SetMark, or nil.
+func (b *Broker) Mark(name string) ([]byte, error) { return b.durable.Get([]byte(markPrefix + name)) }
+
+// SetMark stores a small replicated value, with which one leader tells the next that it
+// has done a piece of startup work.
+func (b *Broker) SetMark(name string, value []byte) error {
+	ctx, cancel := b.changeContext()
+	defer cancel()
+	return b.durable.Put(ctx, []placement.KV{{Key: []byte(markPrefix + name), Value: value}})
+}

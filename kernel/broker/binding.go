@@ -25,7 +25,7 @@ func (c *Conn) Bind(ctx context.Context, b kernel.Binding) error {
 	if err != nil {
 		return err
 	}
-	if err := route.CheckBinding(x.Type, &b); err != nil {
+	if err := route.CheckBinding(x.RoutingType(), &b); err != nil {
 		return err
 	}
 	table := t.table.Load()

@@ -72,7 +72,8 @@ type Broker struct {
 
 	mu         sync.Mutex // guards what follows
 	conns      map[kernel.ConnectionID]*Conn
-	tokens     map[string]*Conn // connections by reattach token
+	tokens     map[string]*Conn      // connections by reattach token
+	usage      map[string]*userUsage // by user; only users with connections
 	lastConn   kernel.ConnectionID
 	failed     error
 	closing    bool
@@ -92,6 +93,7 @@ func newBroker(n *Supervisor, l node.Terms) *Broker {
 		node: n, lead: l, lost: make(chan struct{}), log: n.log, settings: n.settings, limits: n.limits,
 		tables: n.cfg.Tables, started: n.now(), now: n.now, catalog: n.Catalog, durable: n.Store, alarms: n.Alarms,
 		reattachWait: reattachTimeout, conns: make(map[kernel.ConnectionID]*Conn), tokens: make(map[string]*Conn),
+		usage:      make(map[string]*userUsage),
 		leaveReady: make(chan struct{}), empty: make(chan struct{}), closed: make(chan struct{}),
 	}
 	if b.tables == nil {

@@ -20,6 +20,7 @@ type Conn struct {
 	identity kernel.Identity
 	about    kernel.ConnectionInfo
 	tenant   *tenant
+	usage    *userUsage // nil if quotas ignore the connection
 	counters *Counters
 	since    time.Time
 	operator bool          // skips permission checks
@@ -46,7 +47,7 @@ type Conn struct {
 // Connect registers a connection, first closing any with the same token. end is called
 // at most once, on a kernel goroutine, when a shutdown, an operator or a permission
 // change closes the connection; it must not block. Errors: CodeNotFound (tenant),
-// CodeAccessRefused.
+// CodeAccessRefused, CodeLimit (quota).
 func (b *Broker) Connect(id kernel.Identity, info kernel.ConnectionInfo, end func(reason error)) (*Conn, error) {
 	if err := b.MayEnter(id); err != nil {
 		b.Counters(info.Protocol).Refused.Add(1)
@@ -78,6 +79,10 @@ func (b *Broker) connect(id kernel.Identity, info kernel.ConnectionInfo, end fun
 	}
 	if t.isDropped() {
 		return nil, noTenant(id.Tenant)
+	}
+	if err := b.admit(c); err != nil {
+		b.Counters(info.Protocol).Refused.Add(1)
+		return nil, err
 	}
 	b.lastConn++
 	c.id = b.lastConn
@@ -194,6 +199,7 @@ func (c *Conn) Close() {
 	}
 	c.b.mu.Lock()
 	delete(c.b.conns, c.id)
+	c.b.release(c)
 	if token := c.about.Token; token != "" && c.b.tokens[token] == c {
 		delete(c.b.tokens, token)
 	}

@@ -1,6 +1,7 @@
 package broker
 
 import (
+	"cmp"
 	"context"
 	"math/rand/v2"
 	"slices"
@@ -79,7 +80,8 @@ func queueName(a kernel.GroupAddress) string {
 func (t *tenant) deadLetter(f *placement.DeadLetterBatch, i int) {
 	b := t.b
 	l := newLetter(f, &f.Letters[i], b.now().Unix(), b.tables)
-	m, ok := l.route(b, t.table.Load(), t.deadLetterSender(f.Address))
+	from := t.deadLetterSender(f.Address)
+	m, ok := l.route(b, t.table.Load(), from)
 	if !ok {
 		b.unroutedDeadLetter(f, i)
 		return
@@ -90,9 +92,13 @@ func (t *tenant) deadLetter(f *placement.DeadLetterBatch, i int) {
 	if len(m.Live) > 0 && !f.Letters[i].Retry {
 		t.offerDeadLetter(m.Live, l)
 	}
+	var delayed []routeTarget
+	if len(m.Delayed) > 0 {
+		delayed = t.delayTargets(&m, &l.record, l.key, l.more, from)
+	}
 	switch {
-	case len(topics) > 0:
-		l.store(b, f, i, topics)
+	case len(topics) > 0 || len(delayed) > 0:
+		l.store(t, f, i, topics, delayed)
 	case len(m.Topics) > 0: // every target would form a cycle
 		b.dropDeadLetter(f, i)
 	case len(m.Live) > 0:
@@ -110,9 +116,14 @@ func (t *tenant) offerDeadLetter(live []*route.Subscription, l *letter) {
 	if l.exchange != kernel.ExchangeDefault {
 		m.Name = kernel.NameOfKey(l.key)
 	}
+	t.offer(live, &m)
+}
+
+// offer delivers a message to non-durable subscribers without waiting for buffer space.
+func (t *tenant) offer(live []*route.Subscription, m *kernel.TransientMessage) {
 	for _, to := range live {
-		if !to.Feed.Offer(&m, to.Handle) {
-			to.Feed.Drop(&m, mustDeliver(to, &m))
+		if !to.Feed.Offer(m, to.Handle) {
+			to.Feed.Drop(m, mustDeliver(to, m))
 		}
 	}
 }
@@ -285,10 +296,14 @@ type deadLetterAppend struct {
 // store appends a dead letter to the targets that an earlier attempt did not reach.
 // At-least-once dead letters are appended to each target separately, so that a rejection
 // identifies its target.
-func (l *letter) store(b *Broker, f *placement.DeadLetterBatch, i int, topics []*route.Topic) {
-	reached := f.Letters[i].Reached
+func (l *letter) store(t *tenant, f *placement.DeadLetterBatch, i int, topics []*route.Topic, delayed []routeTarget) {
+	b, reached := t.b, f.Letters[i].Reached
+	delayTopic, _ := t.table.Load().Topic(kernel.Delay, delayTopicName)
+	if delayTopic == nil || slices.Contains(reached, delayTopic.ID) {
+		delayed = nil
+	}
 	topics = slices.DeleteFunc(topics, func(t *route.Topic) bool { return slices.Contains(reached, t.ID) })
-	if len(topics) == 0 {
+	if len(topics) == 0 && len(delayed) == 0 {
 		b.dead.stored.Add(1)
 		f.Done(i, false)
 		return
@@ -309,10 +324,13 @@ func (l *letter) store(b *Broker, f *placement.DeadLetterBatch, i int, topics []
 			c.add(list, l.key)
 		}
 	}
+	for _, to := range delayed {
+		c.parts = append(c.parts, deadLetterAppend{to, []*route.Topic{delayTopic}})
+	}
 	c.left = len(c.parts)
 	for k := range c.parts {
 		to := &c.parts[k].leg
-		if err := to.group.Append(to.set, &l.record, c, uint64(k)); err != nil {
+		if err := to.group.Append(to.set, cmp.Or(to.record, &l.record), c, uint64(k)); err != nil {
 			c.Completed(uint64(k), kernel.Result{Offset: -1, Err: err})
 		}
 	}
@@ -412,6 +430,8 @@ type Tables interface {
 	Keys(table []byte) []string
 	// WithoutKeys returns it without those keys, nil when nothing is left.
 	WithoutKeys(table []byte) []byte
+	// WithInteger returns a copy in which the named header, if present, has that value.
+	WithInteger(table []byte, name string, value int64) []byte
 }
 
 // noTables is the default Tables, which leaves stored tables unchanged.
@@ -420,6 +440,8 @@ type noTables struct{}
 func (noTables) Fields([]byte) kernel.Fields     { return nil }
 func (noTables) Keys([]byte) []string            { return nil }
 func (noTables) WithoutKeys(table []byte) []byte { return table }
+
+func (noTables) WithInteger(table []byte, _ string, _ int64) []byte { return table }
 
 // deadFields combines a dead letter's header table with the x-first-death and
 // x-last-death headers.

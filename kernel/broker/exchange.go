@@ -56,6 +56,11 @@ func (c *Conn) DeclareExchange(ctx context.Context, x kernel.Exchange) error {
 	if t.table.Load().ExchangeCount() >= c.b.limits.Exchanges {
 		return kernel.Errorf(kernel.CodeLimit, "exchange", x.Name, "too many exchanges in the vhost (limit %d)", c.b.limits.Exchanges)
 	}
+	if x.Type == kernel.Delayed {
+		if err := t.ensureDelayer(); err != nil {
+			return err
+		}
+	}
 	cctx, cancel := c.b.changeFor(ctx)
 	defer cancel()
 	if err := c.b.commitCall(cctx, catalog.PutExchange{Exchange: x}); err != nil {
@@ -227,6 +232,8 @@ func sameExchange(old, x *kernel.Exchange) error {
 	switch {
 	case old.Type != x.Type:
 		return differ("type", string(x.Type), string(old.Type))
+	case old.RoutingType() != x.RoutingType():
+		return differ(kernel.ArgDelayedType, string(x.RoutingType()), string(old.RoutingType()))
 	case old.Durable != x.Durable:
 		return differ("durable", flag(x.Durable), flag(old.Durable))
 	case old.AutoDelete != x.AutoDelete:

@@ -236,6 +236,8 @@ type QueueStatus struct {
 	Settled   uint64
 	placement.Activity
 
+	DeliveryLimit int // effective kernel.Limits.DeliveryLimit
+
 	id placement.GroupID
 }
 
@@ -329,6 +331,8 @@ func (g *group) status(topic *route.Topic) QueueStatus {
 	consumers, delivered, settled := g.streamStats()
 	s.Info.Consumers, s.Delivered, s.Settled = s.Info.Consumers+consumers, s.Delivered+delivered, s.Settled+settled
 	s.Published, s.Activity, s.id = g.dataGroup.Published(topic.ID), g.dataGroup.Activity(g.id), g.id
+	limits, _ := g.dataGroup.Limits(g.id)
+	s.DeliveryLimit = limits.DeliveryLimit
 	return s
 }
 

@@ -54,7 +54,8 @@ func (b *Broker) load(admin access.Admin) error {
 		name string
 		run  func() error
 	}{
-		{"policies", l.loadPolicies}, {"topics", l.loadTopics}, {"groups", l.loadGroups}, {"bindings", l.loadBindings},
+		{"policies", l.loadPolicies}, {"topics", l.loadTopics}, {"delayed messages", l.loadDelayers},
+		{"groups", l.loadGroups}, {"bindings", l.loadBindings},
 		{"exchanges", l.awaitClaims}, {"queues", l.awaitConsumers},
 		{"retained messages", l.loadRetained}, {"keys", l.dropForeignKeys},
 		{"sessions", l.loadSessions}, {"leftovers", l.dropLeftovers},

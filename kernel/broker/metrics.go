@@ -9,6 +9,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/pattern"
 	"github.com/trivium-mq/trivium/kernel/placement"
 	"github.com/trivium-mq/trivium/storage/record"
 )
@@ -24,11 +25,15 @@ func desc(name, help string, labels ...string) *prometheus.Desc {
 var (
 	descRetained = desc("retained_messages", "Retained messages.")
 
+	descDelayed = desc("delayed_messages", "Messages waiting in delayed exchanges.")
+
 	descLoginsFailed  = desc("logins_failed_total", "Logins with wrong credentials.")
 	descLoginsDelayed = desc("logins_delayed_total", "Logins delayed because of earlier failures.")
 	descLoginsRefused = desc("logins_refused_total", "Logins refused without a password check after too many failures.")
 	descLoginsBans    = desc("logins_bans_total", "Addresses whose logins were refused for a while.")
 	descLoginsWaiting = desc("logins_waiting", "Logins currently delayed by the throttle.")
+
+	descPatternTimeouts = desc("pattern_timeouts_total", "Permission and policy matches that exceeded their time limit and counted as no match.")
 
 	descPressed = desc("publishes_refused_total", "Publishes refused because the node was short of disk or memory.", "placement")
 
@@ -68,6 +73,11 @@ func (c collector) Collect(ch chan<- prometheus.Metric) {
 	}
 	o := c.b.Overview()
 	gauge(descRetained, float64(c.b.retained.count()))
+	var delayed int64
+	for name := range c.b.tenants.load() {
+		delayed += c.b.DelayedMessages(name)
+	}
+	gauge(descDelayed, float64(delayed))
 	c.b.damages.collect(ch)
 	gauge(descConnections, float64(o.Connections))
 	gauge(descQueues, float64(o.Queues))
@@ -78,6 +88,7 @@ func (c collector) Collect(ch chan<- prometheus.Metric) {
 	count(descRedelivered, float64(o.Redelivered))
 	count(descBuried, float64(c.b.dead.stored.Load()))
 	count(descKept, float64(c.b.dead.retries.Load()))
+	count(descPatternTimeouts, float64(pattern.Timeouts()))
 	logins := c.b.LoginStats()
 	count(descLoginsFailed, float64(logins.Failed.Load()))
 	count(descLoginsDelayed, float64(logins.Delayed.Load()))

@@ -139,7 +139,7 @@ func (c *Conn) topicRefused(exchange, key string) error {
 // allowKeys checks keys of a publish to an exchange: at a topic exchange they
 // need the topic permission.
 func (c *Conn) allowKeys(table *route.Table, exchange string, keys ...string) error {
-	if x, _, ok := table.Exchange(exchange); !ok || x.Type != kernel.Topics {
+	if x, _, ok := table.Exchange(exchange); !ok || x.RoutingType() != kernel.Topics {
 		return nil
 	}
 	for _, key := range keys {
@@ -232,7 +232,7 @@ func (c *Conn) allowBinding(b *kernel.Binding) error {
 	if err := c.allow(kernel.Read, KindExchange, b.Exchange); err != nil {
 		return err
 	}
-	if x, _, ok := c.tenant.table.Load().Exchange(b.Exchange); ok && x.Type == kernel.Topics {
+	if x, _, ok := c.tenant.table.Load().Exchange(b.Exchange); ok && x.RoutingType() == kernel.Topics {
 		return c.allowKey(kernel.Read, b.Exchange, b.Key)
 	}
 	return nil

@@ -32,7 +32,7 @@ type Publisher struct {
 
 // Publisher returns a publisher that reports outcomes to done, which may be nil.
 func (c *Conn) Publisher(done kernel.Completion) *Publisher {
-	return &Publisher{conn: c, sink: newSink(done), dynamic: dynamic{conn: c}}
+	return &Publisher{conn: c, sink: newSink(done), dynamic: dynamic{t: c.tenant, conn: c}}
 }
 
 // settleTime is the longest that Settle waits.
@@ -149,10 +149,7 @@ func (p *Publisher) send(to *resolvedRoute, r *kernel.Record, token uint64) (int
 	if p.kv != nil {
 		return p.sendKeyed(to, r, token)
 	}
-	targets := to.targets
-	if to.spread != nil && string(r.Key) != to.key {
-		targets = p.conn.b.targets(to.spread, r.Key)
-	}
+	targets := to.targetsOf(p.conn.b, r)
 	if err := p.store(targets, r, token); err != nil {
 		return 0, err
 	}

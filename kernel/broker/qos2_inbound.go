@@ -279,6 +279,9 @@ func (p *Publisher) outcome() kernel.Completion {
 
 // append appends the record of the publish under way to one leg.
 func (p *Publisher) append(l *routeTarget, r *kernel.Record, done kernel.Completion, token uint64) error {
+	if l.record != nil { // a delayed message is deduplicated when it is due
+		return l.group.Append(l.set, l.record, done, token)
+	}
 	if p.qos2 == nil && p.id == (kernel.DedupID{}) {
 		return l.group.Append(l.set, r, done, token)
 	}

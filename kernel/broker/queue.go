@@ -121,6 +121,32 @@ func (c *Conn) DeclareQueue(ctx context.Context, q QueueSpec) (QueueInfo, error)
 	return c.info(q.Name, kernel.QueueAddress(c.tenant.name, q.Name))
 }
 
+// DefaultQueueType returns the type of a durable queue that is declared without one. An
+// existing classic queue stays classic, so that changing a tenant's default does not
+// break redeclarations.
+func (b *Broker) DefaultQueueType(tenant, queue string) kernel.QueueType {
+	settings, ok := b.catalog.State().Tenant(tenant)
+	t, loaded := b.tenant(tenant)
+	if !ok || !loaded {
+		return kernel.Classic
+	}
+	if topic, ok := t.table.Load().Topic(kernel.Plain, queue); ok && topic.Queue != nil && topic.Queue.Type == kernel.Classic {
+		return kernel.Classic
+	}
+	return settings.DefaultQueueType
+}
+
+// DefaultQueueType is Broker.DefaultQueueType in the connection's tenant. It never fails.
+func (c *Conn) DefaultQueueType(queue string) (kernel.QueueType, error) {
+	return c.b.DefaultQueueType(c.tenant.name, queue), nil
+}
+
+// TakesDefaultType reports whether the tenant's default type applies if the declaration
+// names none. As in RabbitMQ, queues that only the classic type supports stay classic.
+func (q *QueueSpec) TakesDefaultType() bool {
+	return q.Durable && !q.Exclusive && !q.AutoDelete && q.Name != "" && !kernel.IsShare(q.Name)
+}
+
 // checkQueueName validates a queue name. Reserved names are allowed only for existing
 // queues.
 func (c *Conn) checkQueueName(name string) error {
@@ -561,7 +587,7 @@ func (t *tenant) sameQueue(q *QueueSpec, old *kernel.Queue) error {
 	case q.AutoDelete != old.AutoDelete:
 		return differ("auto_delete", flag(q.AutoDelete), flag(old.AutoDelete))
 	case q.Type != old.Type:
-		return differ("x-queue-type", "'"+typeName(q.Type)+"'", "'"+typeName(old.Type)+"'")
+		return differ("x-queue-type", "'"+q.Type.String()+"'", "'"+old.Type.String()+"'")
 	}
 	for _, name := range comparedArguments {
 		a, b := argument(q.Arguments, name), argument(old.Arguments, name)
@@ -592,17 +618,6 @@ func (c *Conn) SameQueue(q QueueSpec) error {
 	q.Arguments = slices.DeleteFunc(slices.Clone(q.Arguments), func(a kernel.Argument) bool { return a.Value == nil })
 	slices.SortFunc(q.Arguments, func(a, b kernel.Argument) int { return strings.Compare(a.Name, b.Name) })
 	return c.tenant.sameQueue(&q, topic.Queue)
-}
-
-func typeName(k kernel.QueueType) string {
-	switch k {
-	case kernel.Quorum:
-		return "quorum"
-	case kernel.Stream:
-		return "stream"
-	default:
-		return "classic"
-	}
 }
 
 // comparedArguments are the arguments that a redeclaration must repeat, in the order in

@@ -274,10 +274,7 @@ func (p *Publisher) sendKeyed(to *resolvedRoute, r *kernel.Record, token uint64)
 		}
 		puts = append(puts, put)
 	}
-	targets := to.targets
-	if to.spread != nil && string(r.Key) != to.key {
-		targets = b.targets(to.spread, r.Key)
-	}
+	targets := to.targetsOf(b, r)
 	done := &retainCompletion{to: p.outcome(), barrier: &b.retained.barrier, gen: k.gen}
 	if err := p.storeKeyed(targets, r, puts, done, token); err != nil {
 		return 0, err
@@ -303,7 +300,7 @@ func (p *Publisher) storeKeyed(targets []routeTarget, r *kernel.Record, puts []p
 	var set *placement.TargetSet
 	var others []routeTarget
 	for _, l := range targets {
-		if l.group == durable {
+		if l.group == durable && l.record == nil {
 			set = l.set
 			continue
 		}

@@ -17,6 +17,7 @@ import (
 // resolvedRoute is the immutable result of routing one key against one table.
 type resolvedRoute struct {
 	targets []routeTarget // one per data group
+	delayed []routeTarget // one per delayed exchange; only in dynamic results
 	live    []*route.Subscription
 	key     string // routing key or topic name
 	name    string // topic name that live subscribers see
@@ -32,6 +33,20 @@ type resolvedRoute struct {
 type routeTarget struct {
 	group *placement.Group
 	set   *placement.TargetSet
+	// record, if not nil, is appended instead of the published one; see delayTargets.
+	record *kernel.Record
+}
+
+// targetsOf returns the appends that store r.
+func (to *resolvedRoute) targetsOf(b *Broker, r *kernel.Record) []routeTarget {
+	targets := to.targets
+	if to.spread != nil && string(r.Key) != to.key {
+		targets = b.targets(to.spread, r.Key)
+	}
+	if to.delayed != nil {
+		return slices.Concat(targets, to.delayed)
+	}
+	return targets
 }
 
 // compile builds a route from a match. key selects the partition unless the record has
@@ -61,10 +76,10 @@ func (b *Broker) targets(topics []*route.Topic, key []byte) []routeTarget {
 	}
 	targets := make([]routeTarget, 0, 2)
 	if len(durable) > 0 {
-		targets = append(targets, routeTarget{b.durable, b.durable.Targets(durable...)})
+		targets = append(targets, routeTarget{group: b.durable, set: b.durable.Targets(durable...)})
 	}
 	if len(volatile) > 0 {
-		targets = append(targets, routeTarget{b.volatile, b.volatile.Targets(volatile...)})
+		targets = append(targets, routeTarget{group: b.volatile, set: b.volatile.Targets(volatile...)})
 	}
 	return targets
 }
@@ -228,7 +243,8 @@ type dynamic struct {
 	msg   route.Message
 	match route.Match
 	to    resolvedRoute // valid until the next call
-	conn  *Conn
+	t     *tenant
+	conn  *Conn // nil in a delayer, which fills msg itself
 
 	table *route.Table
 	known []dynamicRoute // hash table by topic set; length is a power of two
@@ -264,9 +280,12 @@ func (d *dynamic) begin(r *kernel.Record) {
 
 // resolve builds the route from the current match.
 func (d *dynamic) resolve(b *Broker, table *route.Table, exchange, key string) *resolvedRoute {
-	d.msg.Release()
 	m := &d.match
-	d.to = resolvedRoute{live: m.Live, key: key, matched: len(m.Topics) + len(m.Live), noQueue: missesQueue(exchange, m)}
+	d.to = resolvedRoute{live: m.Live, key: key, matched: len(m.Topics) + len(m.Live) + len(m.Delayed), noQueue: missesQueue(exchange, m)}
+	if len(m.Delayed) > 0 {
+		d.to.delayed = d.t.delayTargets(m, d.msg.Record, d.msg.Key, d.msg.More, d.msg.Sender.(sender))
+	}
+	d.msg.Release()
 	if len(m.Live) > 0 {
 		d.to.name = nameAt(exchange, key)
 	}

@@ -27,21 +27,26 @@ import (
 // it replies. The holder of a name lock therefore sees current state for that name, as
 // does any publish that starts after the reply.
 type tenant struct {
-	b        *Broker
-	name     string
-	names    nameLocks
-	table    atomic.Pointer[route.Table]
-	policies policies
+	b           *Broker
+	name        string
+	names       nameLocks
+	table       atomic.Pointer[route.Table]
+	policies    policies
+	connections int64 // guarded by Broker.mu; see admit
 	// unclaimed holds auto-delete exchanges that await redeclaration; see awaitClaims.
 	unclaimed sync.Map
 	traffic   exchangeTraffic
+	delayer   atomic.Pointer[delayer] // nil until a delayed exchange is declared
+	delayerMu sync.Mutex              // serializes its creation
 
 	mu       sync.Mutex // guards what follows, and storing table
 	topics   map[kernel.TopicID]*topic
 	groups   map[kernel.GroupAddress]*group
 	sessions map[string]*sessionEntry
 	gone     tombstones
-	waiting  int // provisional topics
+	waiting  int                        // provisional topics
+	queues   int64                      // topics for which countsAsQueue holds
+	reserved map[*kernel.Topic]struct{} // see reserveQueue
 	dropped  bool
 	lives    uint64
 }
@@ -108,6 +113,10 @@ func (t *tenant) find(addr kernel.GroupAddress) (*group, bool) {
 // addTopic enters a topic. tenant.mu is held.
 func (t *tenant) addTopic(rt *route.Topic) {
 	t.topics[rt.ID] = &topic{retention: t.b.retentionOf(rt.Topic)}
+	if countsAsQueue(rt.Topic) {
+		t.queues++
+		delete(t.reserved, rt.Topic)
+	}
 	if !rt.ExpiresAt.IsZero() {
 		t.waiting++
 	}
@@ -136,6 +145,9 @@ func (t *tenant) removeTopic(id kernel.TopicID) {
 	}
 	if !rt.ExpiresAt.IsZero() {
 		t.waiting--
+	}
+	if countsAsQueue(rt.Topic) {
+		t.queues--
 	}
 	for g := range t.topics[id].groups.all() {
 		delete(t.groups, g.spec.Address)
@@ -273,12 +285,15 @@ func noTenant(name string) error {
 }
 
 // PutTenant durably creates a tenant with its predeclared exchanges, or updates its
-// description and tags. A new tenant has no permissions. Errors: CodeInvalidName.
+// description, tags and default queue type. It leaves the quotas unchanged; see
+// SetTenantQuotas. A new tenant has no permissions. Errors: CodeInvalidName.
 func (b *Broker) PutTenant(ctx context.Context, t kernel.Tenant) error {
 	if err := kernel.CheckName("tenant", t.Name); err != nil {
 		return err
 	}
 	defer b.LockAccess()()
+	old, _ := b.Tenant(t.Name)
+	t.Quotas = old.Quotas
 	if err := b.CommitAccess(ctx, catalog.PutTenant{Tenant: t}); err != nil {
 		return err
 	}

@@ -46,6 +46,11 @@ func (t *tenant) createTopic(ctx context.Context, kt *kernel.Topic, specs ...cat
 	if t.table.Load().Len() >= b.limits.Topics {
 		return nil, nil, kernel.Errorf(kernel.CodeLimit, "topic", kt.Name, "too many queues and topics in the vhost (limit %d)", b.limits.Topics)
 	}
+	done, err := t.reserveQueue(kt)
+	if err != nil {
+		return nil, nil, err
+	}
+	defer done()
 	kt.ID, kt.Tenant, kt.Placement = newTopicID(), t.name, datadir.DataGroup
 	if kt.Volatile {
 		kt.Placement = volatilePlacement
@@ -63,7 +68,7 @@ func (t *tenant) createTopic(ctx context.Context, kt *kernel.Topic, specs ...cat
 	}
 	var rt *route.Topic
 	var groups []*group
-	err := both(
+	err = both(
 		func() error { return b.commitCall(ctx, ops...) },
 		func() (err error) { rt, groups, err = b.createInStore(ctx, kt, specs); return err },
 	)

@@ -2,6 +2,7 @@ package edge
 
 import (
 	"context"
+	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker"
@@ -45,6 +46,33 @@ func (c *Conn) DeleteExchange(ctx context.Context, name string, ifUnused bool) e
 		}
 		return err
 	})
+}
+
+// admitTimeout bounds the quota check of a new channel.
+const admitTimeout = 3 * time.Second
+
+// AdmitChannel is broker.Conn.AdmitChannel. It admits the channel if no leader answers,
+// because opening a channel must not depend on one.
+func (c *Conn) AdmitChannel(ctx context.Context) error {
+	l := c.now.Load()
+	if l == nil {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, admitTimeout)
+	defer cancel()
+	if err := l.AdmitChannel(ctx); kernel.CodeOf(err) == kernel.CodeLimit {
+		return err
+	}
+	return nil
+}
+
+// DefaultQueueType is broker.Conn.DefaultQueueType.
+func (c *Conn) DefaultQueueType(queue string) (t kernel.QueueType, err error) {
+	err = c.do(c.stop, func(l *link) (err error) {
+		t, err = l.DefaultQueueType(queue)
+		return err
+	})
+	return t, err
 }
 
 // SameQueue is broker.Conn.SameQueue.

@@ -45,6 +45,8 @@ type Link interface {
 	Exchange(name string) (kernel.Exchange, error)
 	DeleteExchange(ctx context.Context, name string, ifUnused bool) error
 
+	AdmitChannel(ctx context.Context) error
+	DefaultQueueType(queue string) (kernel.QueueType, error)
 	SameQueue(q broker.QueueSpec) error
 	DeclareQueue(ctx context.Context, q broker.QueueSpec) (broker.QueueInfo, error)
 	Queue(name string) (broker.QueueInfo, error)

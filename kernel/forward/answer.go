@@ -127,6 +127,12 @@ func (c *session) quick(m method, r *reader) answer {
 			x, err := c.conn.Exchange(name)
 			return func(b []byte) []byte { return appendExchange(b, &x) }, err
 		}
+	case methodDefaultQueueType:
+		queue := r.String()
+		return func() (func([]byte) []byte, error) {
+			t, err := c.conn.DefaultQueueType(queue)
+			return func(b []byte) []byte { return append(b, byte(t)) }, err
+		}
 	case methodSameQueue:
 		q := r.queueSpec()
 		return func() (func([]byte) []byte, error) { return nil, c.conn.SameQueue(q) }
@@ -163,6 +169,8 @@ func countAnswer(do func() (int64, error)) answer {
 // slow returns what changes something, nil if the method is another one.
 func (c *session) slow(ctx context.Context, m method, r *reader) answer {
 	switch m {
+	case methodAdmitChannel:
+		return func() (func([]byte) []byte, error) { return nil, c.conn.AdmitChannel(ctx) }
 	case methodDeclareExchange:
 		x := r.exchange()
 		return func() (func([]byte) []byte, error) { return nil, c.conn.DeclareExchange(ctx, x) }

@@ -18,6 +18,8 @@ const (
 	methodDeclareExchange
 	methodExchange
 	methodDeleteExchange
+	methodAdmitChannel
+	methodDefaultQueueType
 	methodSameQueue
 	methodDeclareQueue
 	methodQueue
@@ -221,6 +223,17 @@ func (l *link) Exchange(name string) (x kernel.Exchange, err error) {
 // DeleteExchange implements edge.Link.
 func (l *link) DeleteExchange(ctx context.Context, name string, ifUnused bool) error {
 	return l.call(ctx, methodDeleteExchange, func(b []byte) []byte { return codec.AppendFlags(codec.AppendString(b, name), ifUnused) }, nil, nil)
+}
+
+// AdmitChannel implements edge.Link.
+func (l *link) AdmitChannel(ctx context.Context) error {
+	return l.call(ctx, methodAdmitChannel, nil, nil, nil)
+}
+
+// DefaultQueueType implements edge.Link.
+func (l *link) DefaultQueueType(queue string) (t kernel.QueueType, err error) {
+	err = l.call(context.Background(), methodDefaultQueueType, text(queue), func(r *reader) { t = kernel.QueueType(r.Byte()) }, nil)
+	return t, err
 }
 
 // SameQueue implements edge.Link.

@@ -144,3 +144,14 @@ func (c Cursor) Next() (*kernel.View, error) {
 	v, err := c.Cursor.Next()
 	return v, c.p.translate(err)
 }
+
+// Trim asks the leader to delete the records below offset, which must not exceed the
+// end. It does not wait, and the request may be lost: repeat it until Bounds shows it.
+func (p *Partition) Trim(offset int64) {
+	s := p.p.topic.shard
+	s.ask(func() {
+		if s.term != 0 && len(p.p.topic.state.parts) > 0 {
+			s.trim(p.p, offset)
+		}
+	})
+}

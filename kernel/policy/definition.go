@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/pattern"
 )
 
 // Names of the settings that a definition may have.
@@ -76,7 +77,7 @@ func Check(p *kernel.Policy) error {
 	if len(p.Pattern) > maxPattern {
 		return refuse("the pattern is longer than %d bytes", maxPattern)
 	}
-	if _, err := compile(p.Pattern); err != nil {
+	if _, err := pattern.Compile(p.Pattern); err != nil {
 		return refuse("invalid pattern: %v", err)
 	}
 	switch p.ApplyTo {

@@ -2,10 +2,11 @@ package policy
 
 import (
 	"cmp"
-	"regexp"
 	"slices"
+	"sync/atomic"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/pattern"
 )
 
 // Set is the policies of one tenant, ready to be matched. Immutable; the zero
@@ -16,25 +17,37 @@ type Set struct {
 
 type rule struct {
 	*kernel.Policy
-	pattern *regexp.Regexp
+	pattern *pattern.Pattern
+	aborted *atomic.Int32 // matches that exceeded the time limit
 }
 
-// compile reads a pattern. Go's expressions are linear in time, so a pattern
-// from outside is no danger.
-func compile(pattern string) (*regexp.Regexp, error) { return regexp.Compile(pattern) }
+// maxAborted is how many timed-out matches disable a rule until the Set is rebuilt. A
+// rule is matched against every queue, so a slow one would stall listings and failover.
+const maxAborted = 3
+
+func (r *rule) matches(name string) bool {
+	if r.aborted.Load() >= maxAborted {
+		return false
+	}
+	matched, aborted := r.pattern.Match(name)
+	if aborted {
+		r.aborted.Add(1)
+	}
+	return matched
+}
 
 // New makes a set of policies, all of which have passed Check. It keeps them.
 func New(policies []*kernel.Policy) *Set {
 	s := &Set{}
 	for _, p := range policies {
-		pattern, err := compile(p.Pattern)
+		re, err := pattern.Compile(p.Pattern)
 		if err != nil {
 			continue // it has passed Check
 		}
 		if p.Operator {
-			s.operator = append(s.operator, rule{p, pattern})
+			s.operator = append(s.operator, rule{p, re, new(atomic.Int32)})
 		} else {
-			s.own = append(s.own, rule{p, pattern})
+			s.own = append(s.own, rule{p, re, new(atomic.Int32)})
 		}
 	}
 	order := func(a, b rule) int {
@@ -84,7 +97,7 @@ func (s *Set) Exchange(name string) *kernel.Policy {
 
 func first(rules []rule, name string, fits func(kernel.PolicyTarget) bool) *kernel.Policy {
 	for _, r := range rules {
-		if fits(r.ApplyTo) && r.pattern.MatchString(name) {
+		if fits(r.ApplyTo) && r.matches(name) {
 			return r.Policy
 		}
 	}

@@ -32,7 +32,8 @@ type bucket = pmap.Map[*edge]
 // three shapes that its type looks up.
 type exchange struct {
 	kernel.Exchange
-	alternate string // where to go when no binding matches, "" = nowhere
+	kind      kernel.ExchangeType // RoutingType
+	alternate string              // where to go when no binding matches, "" = nowhere
 	count     int
 	all       bucket           // of types that look at all bindings
 	keys      pmap.Map[bucket] // direct, by key
@@ -53,7 +54,7 @@ func dynamic(kind kernel.ExchangeType) bool {
 func (e *exchange) bind(b *edge) *exchange {
 	c, id := *e, bindingID(&b.Binding)
 	c.count++
-	switch e.Type {
+	switch e.kind {
 	case kernel.Topics:
 		c.topics = c.topics.put(&keyGrammar, b.Key, id, b)
 	case kernel.Direct:
@@ -69,7 +70,7 @@ func (e *exchange) bind(b *edge) *exchange {
 func (e *exchange) unbind(b *kernel.Binding) *exchange {
 	c, id := *e, bindingID(b)
 	c.count--
-	switch e.Type {
+	switch e.kind {
 	case kernel.Topics:
 		c.topics = c.topics.delete(&keyGrammar, b.Key, id)
 	case kernel.Direct:
@@ -89,7 +90,7 @@ func (e *exchange) unbind(b *kernel.Binding) *exchange {
 // match calls fn for every binding that a message matches. It returns false if
 // it has to know more of the message than its key and does not.
 func (e *exchange) match(msg *Message, fn func(*edge)) (known bool) {
-	switch e.Type {
+	switch e.kind {
 	case kernel.Fanout:
 		e.all.Each(fn)
 	case kernel.Topics:
@@ -137,10 +138,14 @@ func CheckExchange(x *kernel.Exchange) error {
 	bad := func(format string, args ...any) error {
 		return kernel.Errorf(kernel.CodeInvalid, "exchange", x.Name, format, args...)
 	}
-	switch x.Type {
+	kind := x.RoutingType()
+	switch kind {
 	case kernel.Direct, kernel.Fanout, kernel.Topics:
 	default:
-		if !dynamic(x.Type) {
+		if !dynamic(kind) && x.Type == kernel.Delayed {
+			return bad("Invalid argument, '%s' must be an existing exchange type", kernel.ArgDelayedType)
+		}
+		if !dynamic(kind) {
 			return bad("unknown exchange type '%s'", x.Type)
 		}
 	}
@@ -150,7 +155,7 @@ func CheckExchange(x *kernel.Exchange) error {
 		switch a.Name {
 		case kernel.ArgAlternate:
 		case kernel.ArgHashHeader, kernel.ArgHashProperty:
-			if x.Type != kernel.ConsistentHash {
+			if kind != kernel.ConsistentHash {
 				continue
 			}
 			hashed++

@@ -1,6 +1,7 @@
 package route
 
 import (
+	"strconv"
 	"strings"
 	"unsafe"
 
@@ -63,6 +64,23 @@ func (m *Message) key(i int) string {
 	return m.More[i-1]
 }
 
+// maxDelay is the longest delay, ten years in milliseconds.
+const maxDelay = 315_360_000_000
+
+// delay returns the message's delay in milliseconds. A header that is not a positive
+// number gives 0.
+func (m *Message) delay() int64 {
+	for _, h := range m.Record.Headers {
+		if h.Key == kernel.HeaderDelay {
+			if ms, err := strconv.ParseFloat(string(h.Value), 64); err == nil && ms > 0 {
+				return int64(min(ms, maxDelay))
+			}
+			break
+		}
+	}
+	return 0
+}
+
 // fields returns the headers, ready for find.
 func (m *Message) fields() []kernel.Field {
 	if m.read {
@@ -96,6 +114,10 @@ type Match struct {
 	// Dynamic is set if the result depends on more than the keys, so the match must be
 	// repeated with the whole message.
 	Dynamic bool
+	// Delayed names the delayed exchanges that hold the message for Delay milliseconds.
+	// Their bindings were not followed.
+	Delayed []string
+	Delay   int64
 
 	topics    set[*Topic]
 	live      set[*Subscription]
@@ -112,6 +134,7 @@ func (m *Match) Release() {
 
 func (m *Match) reset() {
 	m.Topics, m.Live, m.Dynamic = m.Topics[:0], m.Live[:0], false
+	m.Delayed = m.Delayed[:0]
 	m.topics.reset()
 	m.live.reset()
 	m.exchanges.reset()
@@ -202,6 +225,16 @@ func (t *Table) traverse(m *Match, msg *Message) {
 	for len(m.work) > 0 {
 		e := m.work[len(m.work)-1]
 		m.work = m.work[:len(m.work)-1]
+		if e.Type == kernel.Delayed {
+			if msg.Record == nil {
+				m.Dynamic = true
+				return
+			}
+			if m.Delay = msg.delay(); m.Delay > 0 {
+				m.Delayed = append(m.Delayed, e.Name)
+				continue
+			}
+		}
 		matched = 0
 		if !e.match(msg, take) {
 			m.Dynamic = true

@@ -27,7 +27,7 @@ type weightClass struct {
 func (p *picks) make(e *exchange) {
 	p.list = make([]*edge, 0, e.all.Len())
 	e.all.Each(func(b *edge) { p.list = append(p.list, b) })
-	if e.Type != kernel.ConsistentHash {
+	if e.kind != kernel.ConsistentHash {
 		return
 	}
 	at := make(map[uint32]int)
@@ -54,7 +54,7 @@ func (e *exchange) pick(msg *Message, fn func(*edge)) {
 	if n == 0 {
 		return
 	}
-	switch e.Type {
+	switch e.kind {
 	case kernel.Headers:
 		fields := msg.fields()
 		for _, b := range p.list {

@@ -32,6 +32,7 @@ type Table struct {
 	exchanges pmap.Map[*exchange]
 	topics    pmap.Map[*Topic] // plain, by name
 	linked    pmap.Map[*Topic] // by name
+	delay     *Topic           // the one of kind Delay, or nil
 	ids       pmap.Map[*Topic] // by UUID, all kinds
 	filters   trie[*Topic]
 	live      trie[*Subscription]
@@ -71,6 +72,8 @@ func (t *Table) Topic(kind kernel.TopicKind, name string) (*Topic, bool) {
 		return t.topics.Get(name)
 	case kernel.Linked:
 		return t.linked.Get(name)
+	case kernel.Delay:
+		return t.delay, t.delay != nil
 	}
 	return t.filters.exact(&filterGrammar, name).Get("")
 }
@@ -99,6 +102,8 @@ func (t *Table) PutTopic(topic *Topic) *Table {
 		c.topics = c.topics.Put(topic.Name, topic)
 	case kernel.Linked:
 		c.linked = c.linked.Put(topic.Name, topic)
+	case kernel.Delay:
+		c.delay = topic
 	default:
 		c.filters = c.filters.put(&filterGrammar, topic.Name, "", topic)
 	}
@@ -118,6 +123,9 @@ func (t *Table) DropTopic(id kernel.TopicID) (next *Table, sources []string) {
 	switch topic.Kind {
 	case kernel.Linked:
 		c.linked = c.linked.Delete(topic.Name)
+		return next, nil
+	case kernel.Delay:
+		c.delay = nil
 		return next, nil
 	case kernel.Filter:
 		c.filters = c.filters.delete(&filterGrammar, topic.Name, "")
@@ -151,7 +159,7 @@ func (t *Table) PutExchange(x kernel.Exchange) *Table {
 	if old, ok := t.exchanges.Get(x.Name); ok {
 		*e = *old
 	}
-	e.Exchange, e.alternate = x, x.Text(kernel.ArgAlternate)
+	e.Exchange, e.kind, e.alternate = x, x.RoutingType(), x.Text(kernel.ArgAlternate)
 	c.exchanges = c.exchanges.Put(x.Name, e)
 	return &c
 }
@@ -212,7 +220,7 @@ func (t *Table) Bind(b kernel.Binding) (*Table, bool) {
 	if !ok || !t.HasTarget(&b) || t.HasBinding(b) {
 		return t, false
 	}
-	c, n := *t, newEdge(e.Type, b)
+	c, n := *t, newEdge(e.kind, b)
 	c.exchanges = c.exchanges.Put(b.Exchange, e.bind(n))
 	c.targets = c.targets.Put(bindingKey(&b), n)
 	c.bindings++

@@ -1,6 +1,9 @@
 package catalog
 
 import (
+	"maps"
+	"slices"
+
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/metasvc/codec"
 )
@@ -181,7 +184,8 @@ func (s *State) putAccess(put func(Op)) {
 
 func (op PutTenant) append(b []byte) []byte {
 	b = appendStrings(b, op.Tenant.Name, op.Tenant.Description)
-	return appendList(b, op.Tenant.Tags)
+	b = append(appendList(b, op.Tenant.Tags), byte(op.Tenant.DefaultQueueType))
+	return appendQuotas(b, op.Tenant.Quotas)
 }
 
 func (op DropTenant) append(b []byte) []byte { return codec.AppendString(b, op.Name) }
@@ -195,7 +199,7 @@ func (op PutUser) append(b []byte) []byte {
 		b = codec.AppendUint(codec.AppendString(b, k.Mechanism), uint64(k.Iterations))
 		b = appendStrings(b, string(k.Salt), string(k.StoredKey), string(k.ServerKey))
 	}
-	return b
+	return appendQuotas(b, u.Quotas)
 }
 
 func (op DropUser) append(b []byte) []byte { return codec.AppendString(b, op.Name) }
@@ -220,7 +224,9 @@ func (op DropTopicPermission) append(b []byte) []byte {
 func readAccess(kind opKind, r *codec.Reader) Op {
 	switch kind {
 	case opPutTenant:
-		return PutTenant{kernel.Tenant{Name: r.String(), Description: r.String(), Tags: readList(r)}}
+		return PutTenant{kernel.Tenant{
+			Name: r.String(), Description: r.String(), Tags: readList(r), DefaultQueueType: kernel.QueueType(r.Byte()), Quotas: readQuotas(r),
+		}}
 	case opDropTenant:
 		return DropTenant{r.String()}
 	case opPutUser:
@@ -251,7 +257,28 @@ func readUser(r *codec.Reader) kernel.User {
 			Salt: []byte(r.String()), StoredKey: []byte(r.String()), ServerKey: []byte(r.String()),
 		})
 	}
+	u.Quotas = readQuotas(r)
 	return u
+}
+
+// appendQuotas sorts by name, so that equal states have equal encodings.
+func appendQuotas(b []byte, q kernel.Quotas) []byte {
+	b = codec.AppendUint(b, uint64(len(q)))
+	for _, name := range slices.Sorted(maps.Keys(q)) {
+		b = codec.AppendInt(codec.AppendString(b, name), q[name])
+	}
+	return b
+}
+
+func readQuotas(r *codec.Reader) (q kernel.Quotas) {
+	for range r.Count() {
+		if q == nil {
+			q = kernel.Quotas{}
+		}
+		name := r.String()
+		q[name] = r.Int()
+	}
+	return q
 }
 
 func appendStrings(b []byte, list ...string) []byte {

@@ -10,7 +10,7 @@ import (
 )
 
 // Version is the version byte of commands and snapshots.
-const Version = 2
+const Version = 3
 
 // ErrVersion matches the error for a command or snapshot in an unsupported format version.
 var ErrVersion = errors.New("catalog: unknown version")

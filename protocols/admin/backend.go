@@ -34,6 +34,9 @@ type Listings interface {
 	QueueStatus(tenant, name string) (broker.QueueStatus, bool)
 	QueueBacklog(q *broker.QueueStatus) broker.Backlog
 	ExchangeTraffic(tenant, exchange string) broker.ExchangeTraffic
+	QueueCount(tenant string) int64
+	DefaultQueueType(tenant, queue string) kernel.QueueType
+	DelayedMessages(tenant string) int64
 	Exchanges(tenant string) []kernel.Exchange
 	Exchange(tenant, name string) (kernel.Exchange, bool)
 	BindingsFrom(tenant, exchange string) []kernel.Binding
@@ -60,11 +63,13 @@ type Directory interface {
 	Tenants() []kernel.Tenant
 	Tenant(name string) (kernel.Tenant, error)
 	PutTenant(ctx context.Context, t kernel.Tenant) error
+	SetTenantQuotas(ctx context.Context, name string, change func(kernel.Quotas) kernel.Quotas) error
 	DropTenant(ctx context.Context, name string) error
 
 	Users() []kernel.User
 	User(name string) (kernel.User, error)
 	PutUser(ctx context.Context, u access.UserSpec) error
+	SetUserQuotas(ctx context.Context, name string, change func(kernel.Quotas) kernel.Quotas) error
 	DropUser(ctx context.Context, name string) error
 
 	Permissions() []kernel.Permission

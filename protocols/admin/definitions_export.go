@@ -4,13 +4,17 @@ import (
 	"bufio"
 	"encoding/json"
 	"fmt"
+	"maps"
+	"slices"
 	"strings"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/broker"
 )
 
-// exporter streams definitions in RabbitMQ's format. It omits exclusive queues and
-// predeclared exchanges.
+// exporter streams definitions in RabbitMQ's format. It omits exclusive and
+// server-named queues and predeclared exchanges. Whatever RabbitMQ would reject goes into
+// fields and sections that it ignores.
 type exporter struct {
 	c   *call
 	w   *bufio.Writer
@@ -24,13 +28,12 @@ func exportDefinitions(c *call) error {
 	e.versions()
 	e.array("users", func(add func(any)) {
 		for _, u := range c.s.node.Users() {
-			add(describeUser(&u))
+			add(exportUser(&u))
 		}
 	})
 	e.array("vhosts", func(add func(any)) {
 		for _, t := range c.s.node.Tenants() {
-			tags := nonNil(t.Tags)
-			add(vhostDefinition{t.Name, t.Description, tags, vhostMetadata{t.Description, tags}, []any{}})
+			add(vhostDefinition{t.Name, t.Description, nonNil(t.Tags), metadataOf(&t)})
 		}
 	})
 	e.array("permissions", func(add func(any)) {
@@ -59,8 +62,14 @@ func exportDefinitions(c *call) error {
 // exportVHost is GET /api/definitions/{vhost}. It omits users, permissions and the vhost
 // fields, so the result can be imported into any virtual host.
 func exportVHost(c *call) error {
+	t, err := c.s.node.Tenant(c.args[0])
+	if err != nil {
+		return err
+	}
 	e := c.exporter()
 	e.versions()
+	e.value("metadata", metadataOf(&t))
+	e.value("limits", t.Quotas.With(nil))
 	e.topology(c.args[:1], false)
 	return e.end()
 }
@@ -124,12 +133,34 @@ func (e *exporter) versions() {
 	e.value("product_version", e.c.s.node.Overview().Version)
 }
 
+// userDefinition is an exported user. RabbitMQ rejects bcrypt hashes, so such a hash is
+// in a field of its own and RabbitMQ imports the user without a password.
+type userDefinition struct {
+	userInfo
+	Bcrypt string `json:"bcrypt_hash,omitempty"`
+}
+
+func exportUser(u *kernel.User) userDefinition {
+	d := userDefinition{userInfo: describeUser(u)}
+	if u.Password.Algorithm == kernel.HashBcrypt {
+		d.Bcrypt, d.Hash, d.Algorithm = d.Hash, "", string(kernel.HashSHA256)
+	}
+	return d
+}
+
+// parameterDefinition is an exported operator policy, or the limits of a virtual host.
+type parameterDefinition struct {
+	VHost     string `json:"vhost,omitempty"`
+	Component string `json:"component"`
+	Name      string `json:"name"`
+	Value     any    `json:"value"`
+}
+
 type vhostDefinition struct {
 	Name        string        `json:"name"`
 	Description string        `json:"description"`
 	Tags        []string      `json:"tags"`
 	Metadata    vhostMetadata `json:"metadata"`
-	Limits      []any         `json:"limits"`
 }
 
 type queueDefinition struct {
@@ -173,11 +204,24 @@ func (e *exporter) topology(vhosts []string, named bool) {
 		within[v] = true
 	}
 	s := e.c.s
-	e.policies(within, named)
+	e.policies(vhosts, tag)
+	queues, topics := map[objectKey]bool{}, map[objectKey]bool{}
+	e.array("topics", func(add func(any)) {
+		for _, vhost := range vhosts {
+			for _, t := range s.node.TopicStatuses(vhost) {
+				if t.Log {
+					topics[objectKey{vhost, t.Name}] = true
+					add(exportTopic(&t, tag(vhost)))
+				}
+			}
+		}
+	})
 	e.array("queues", func(add func(any)) {
 		for _, q := range s.node.QueueStatuses() {
-			if within[q.Address.Tenant] && q.Queue != nil && !q.Queue.Exclusive {
+			if within[q.Address.Tenant] && q.Queue != nil && !q.Queue.Exclusive && !serverNamed(queueName(&q)) {
 				info := s.queueInfo(&q, "")
+				queues[objectKey{info.VHost, info.Name}] = true
+				info.Arguments["x-queue-type"] = info.Type // independent of the default queue type
 				add(queueDefinition{info.Name, tag(info.VHost), info.Durable, info.AutoDelete, info.Arguments})
 			}
 		}
@@ -192,24 +236,73 @@ func (e *exporter) topology(vhosts []string, named bool) {
 			}
 		}
 	})
+	var topicBindings []bindingDefinition
 	e.array("bindings", func(add func(any)) {
 		for _, vhost := range vhosts {
 			for _, x := range s.node.Exchanges(vhost) {
 				for _, b := range e.c.bindingsFrom(vhost, x.Name) {
-					if !b.ToExchange && e.exclusive(vhost, b.Queue) {
-						continue
-					}
 					info := s.bindingInfo(&b)
-					add(bindingDefinition{b.Exchange, tag(vhost), b.Queue, info.DestinationType, b.Key, info.Arguments})
+					d := bindingDefinition{b.Exchange, tag(vhost), b.Queue, info.DestinationType, b.Key, info.Arguments}
+					if to := (objectKey{vhost, b.Queue}); b.ToExchange || queues[to] {
+						add(d)
+					} else if topics[to] && b.Exchange != kernel.ExchangeDefault {
+						topicBindings = append(topicBindings, d)
+					}
 				}
 			}
 		}
 	})
+	e.array("topic_bindings", func(add func(any)) {
+		for _, b := range topicBindings {
+			add(b)
+		}
+	})
 }
 
-func (e *exporter) exclusive(vhost, queue string) bool {
-	q, ok := e.c.s.node.QueueStatus(vhost, queue)
-	return !ok || q.Queue != nil && q.Queue.Exclusive
+func exportTopic(t *broker.TopicStatus, vhost string) topicDefinition {
+	retention := describeTopic(t).Retention
+	return topicDefinition{t.Name, vhost, flexInt(t.Partitions), &retention, t.Retention.Bytes}
+}
+
+// ownPolicyKeys are the policy keys that RabbitMQ rejects.
+var ownPolicyKeys = []string{"retention-age", "retention-bytes", "deduplication-window"}
+
+// policies writes the policies and parameters of vhosts. tag returns the value of an
+// element's vhost field. A policy with ownPolicyKeys is written twice: without them for
+// RabbitMQ, and in full as one of the trivium_policies.
+func (e *exporter) policies(vhosts []string, tag func(string) string) {
+	s := e.c.s
+	portable, own, parameters := []policyInfo{}, []policyInfo{}, []parameterDefinition{}
+	for _, p := range s.node.Policies() {
+		if !slices.Contains(vhosts, p.Tenant) {
+			continue
+		}
+		info := s.policyInfo(&p)
+		if info.VHost = tag(p.Tenant); p.Operator {
+			value := fields{"pattern": info.Pattern, "apply-to": info.ApplyTo, "definition": info.Definition, "priority": info.Priority}
+			parameters = append(parameters, parameterDefinition{info.VHost, operatorPolicies, p.Name, value})
+			continue
+		}
+		reduced := info
+		reduced.Definition = maps.Clone(info.Definition)
+		for _, key := range ownPolicyKeys {
+			delete(reduced.Definition, key)
+		}
+		if len(reduced.Definition) > 0 {
+			portable = append(portable, reduced)
+		}
+		if len(reduced.Definition) < len(info.Definition) {
+			own = append(own, info)
+		}
+	}
+	for _, vhost := range vhosts {
+		if t, _ := s.node.Tenant(vhost); len(t.Quotas) > 0 {
+			parameters = append(parameters, parameterDefinition{tag(vhost), vhostLimits, "limits", t.Quotas})
+		}
+	}
+	e.value("parameters", parameters)
+	e.value("policies", portable)
+	e.value("trivium_policies", own)
 }
 
 // predeclared reports whether an exchange exists in every virtual host by default.

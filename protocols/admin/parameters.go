@@ -41,3 +41,28 @@ func getClusterName(c *call) error {
 		Name string `json:"name"`
 	}{c.s.clusterName(c.s.id())})
 }
+
+// featureFlag is an element of GET /api/feature-flags.
+type featureFlag struct {
+	Name        string `json:"name"`
+	Description string `json:"desc"`
+	DocURL      string `json:"doc_url"`
+	State       string `json:"state"`
+	Stability   string `json:"stability"`
+	ProvidedBy  string `json:"provided_by"`
+}
+
+// listFeatureFlags is GET /api/feature-flags. It lists the RabbitMQ flags whose features
+// exist here, because clients such as NServiceBus check them. They cannot be disabled.
+func listFeatureFlags(c *call) error {
+	var rows []featureFlag
+	for _, f := range [][2]string{
+		{"quorum_queue", "Support queues of type `quorum`"},
+		{"stream_queue", "Support queues of type `stream`"},
+		{"user_limits", "Configure connection and channel limits for a user"},
+		{"virtual_host_metadata", "Virtual host metadata (description, tags, etc)"},
+	} {
+		rows = append(rows, featureFlag{Name: f[0], Description: f[1], State: "enabled", Stability: "required", ProvidedBy: "rabbit"})
+	}
+	return list(c, rows, func(f *featureFlag) string { return f.Name }, func(f *featureFlag) any { return f })
+}

@@ -1,10 +1,7 @@
 package admin
 
 import (
-	"context"
-	"fmt"
 	"slices"
-	"strings"
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker"
@@ -110,114 +107,4 @@ func deletePolicy(operator bool) handler {
 		}
 		return c.noContent()
 	}
-}
-
-// operatorPolicies is the parameter component under which RabbitMQ exports operator
-// policies.
-const operatorPolicies = "operator_policy"
-
-// operatorPolicy is an operator policy in a definitions file.
-type operatorPolicy struct {
-	VHost     string              `json:"vhost,omitempty"`
-	Component string              `json:"component"`
-	Name      string              `json:"name"`
-	Value     operatorPolicyValue `json:"value"`
-}
-
-type operatorPolicyValue struct {
-	Pattern    string         `json:"pattern"`
-	ApplyTo    string         `json:"apply-to"`
-	Definition map[string]any `json:"definition"`
-	Priority   int            `json:"priority"`
-}
-
-// policies exports the policies of the given virtual hosts. Operator policies are exported
-// as parameters.
-func (e *exporter) policies(within map[string]bool, named bool) {
-	var own, operator []policyInfo
-	for _, p := range e.c.s.node.Policies() {
-		if !within[p.Tenant] {
-			continue
-		}
-		info := e.c.s.policyInfo(&p)
-		if !named {
-			info.VHost = ""
-		}
-		if p.Operator {
-			operator = append(operator, info)
-		} else {
-			own = append(own, info)
-		}
-	}
-	e.array("parameters", func(add func(any)) {
-		for _, p := range operator {
-			add(operatorPolicy{p.VHost, operatorPolicies, p.Name, operatorPolicyValue{p.Pattern, p.ApplyTo, p.Definition, p.Priority}})
-		}
-	})
-	e.array("policies", func(add func(any)) {
-		for _, p := range own {
-			add(p)
-		}
-	})
-}
-
-// policyImport is a policy in a definitions file.
-type policyImport struct {
-	Name  string `json:"name"`
-	VHost string `json:"vhost"`
-	policyBody
-}
-
-// parameterImport is a parameter in a definitions file. Only operator policies are
-// supported.
-type parameterImport struct {
-	Name      string     `json:"name"`
-	VHost     string     `json:"vhost"`
-	Component string     `json:"component"`
-	Value     policyBody `json:"value"`
-}
-
-// preparePolicies validates the policies and parameters.
-func (i *importer) preparePolicies() error {
-	add := func(vhost string, operator bool, name string, b *policyBody) error {
-		p, err := i.c.s.policy(vhost, operator, name, b)
-		if err != nil {
-			return withObject("policy", name, err)
-		}
-		i.policies = append(i.policies, p)
-		return nil
-	}
-	for n := range i.d.Policies {
-		p := &i.d.Policies[n]
-		if err := add(p.VHost, false, p.Name, &p.policyBody); err != nil {
-			return err
-		}
-	}
-	var others []string
-	for _, p := range i.d.Parameters {
-		if p.Component != operatorPolicies && len(others) < 20 {
-			others = append(others, fmt.Sprintf("%.60s of component %.60s", p.Name, p.Component))
-		}
-	}
-	if len(others) > 0 {
-		return badRequest("parameters are not supported: " + strings.Join(others, ", "))
-	}
-	for n := range i.d.Parameters {
-		p := &i.d.Parameters[n]
-		if err := add(p.VHost, true, p.Name, &p.Value); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-// applyPolicies stores the policies. It runs before the queues are declared.
-func (i *importer) applyPolicies(ctx context.Context) error {
-	for _, p := range i.policies {
-		if err := i.c.s.node.PutPolicy(ctx, p); err != nil {
-			return withObject("policy", p.Name, err)
-		}
-		auditOf(i.c.r).write("policy.set", i.c.s.policyFields(&p))
-	}
-	return nil
 }

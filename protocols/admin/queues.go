@@ -1,6 +1,7 @@
 package admin
 
 import (
+	"maps"
 	"slices"
 	"time"
 
@@ -26,6 +27,8 @@ type queueInfo struct {
 	EffectivePol map[string]any `json:"effective_policy_definition"`
 	SingleActive *string        `json:"single_active_consumer_tag"`
 	ExclusiveTag *string        `json:"exclusive_consumer_tag"`
+	// DeliveryLimit is a number or "unlimited". Only quorum queues have it.
+	DeliveryLimit any `json:"delivery_limit,omitempty"`
 	depth
 	MessageStats messageStats `json:"message_stats"`
 	backlog
@@ -142,12 +145,19 @@ type queueBody struct {
 	Arguments  jsonTable `json:"arguments"`
 }
 
-func (s *Server) newQueue(vhost, name string, b *queueBody) (broker.QueueSpec, error) {
+// newQueue converts and validates a declaration. defaultType applies if it names no type.
+func (s *Server) newQueue(vhost, name string, b *queueBody, defaultType kernel.QueueType) (broker.QueueSpec, error) {
 	spec := broker.QueueSpec{Name: name, Durable: bool(b.Durable), AutoDelete: bool(b.AutoDelete)}
 	if b.Exclusive {
 		return spec, badRequest("exclusive queues cannot be declared over HTTP")
 	}
-	return spec, s.cfg.Mapper.Queue(&spec, vhost, b.Arguments)
+	args := b.Arguments
+	if _, typed := args["x-queue-type"]; !typed && defaultType != kernel.Classic && spec.TakesDefaultType() {
+		args = jsonTable{"x-queue-type": defaultType.String()}
+		maps.Copy(args, b.Arguments)
+	}
+	err := s.cfg.Mapper.Queue(&spec, vhost, args)
+	return spec, err
 }
 
 // putQueue is PUT /api/queues/{vhost}/{name}.
@@ -156,7 +166,7 @@ func putQueue(c *call) error {
 	if err := c.read(&body); err != nil {
 		return err
 	}
-	spec, err := c.s.newQueue(c.args[0], c.args[1], &body)
+	spec, err := c.s.newQueue(c.args[0], c.args[1], &body, c.s.node.DefaultQueueType(c.args[0], c.args[1]))
 	if err != nil {
 		return err
 	}
@@ -234,9 +244,14 @@ func (s *Server) queueInfo(q *broker.QueueStatus, node string) queueInfo {
 	info.Policy, info.OperatorPol = policyName(p.Policy), policyName(p.Operator)
 	info.EffectivePol = s.cfg.Mapper.Values(p.Definition())
 	if d := q.Queue; d != nil {
-		info.Type = [...]string{"classic", "quorum", "stream"}[min(d.Type, kernel.Stream)]
+		info.Type = d.Type.String()
 		info.Durable, info.AutoDelete, info.Exclusive = d.Durable, d.AutoDelete, d.Exclusive
 		info.Arguments = s.cfg.Mapper.Values(d.Arguments)
+		if d.Type == kernel.Quorum {
+			if info.DeliveryLimit = q.DeliveryLimit; q.DeliveryLimit < 0 {
+				info.DeliveryLimit = "unlimited"
+			}
+		}
 		if d.Type != kernel.Classic {
 			info.Arguments["x-queue-type"] = info.Type
 		}

@@ -50,7 +50,7 @@ func (c *call) connectAsOperator(vhost string) (*broker.Conn, error) {
 func (c *call) info() kernel.ConnectionInfo {
 	local, _ := c.r.Context().Value(http.LocalAddrContextKey).(net.Addr)
 	return kernel.ConnectionInfo{
-		Protocol: protocol, Name: fmt.Sprintf("%v -> %v", c.remote(), local), Remote: c.remote(), Local: local,
+		Protocol: protocol, Name: fmt.Sprintf("%v -> %v", c.remote(), local), Remote: c.remote(), Local: local, Request: true,
 	}
 }
 
@@ -290,32 +290,41 @@ func (b *bodyLimiter) acquire(user string, wait time.Duration, cancel <-chan str
 	return nil, false
 }
 
-// readLarge decodes a request body of up to largeBody bytes into v. A body that exceeds
+// readLarge decodes the result of readLargeBody into v.
+func (c *call) readLarge(v any) (release func(), err error) {
+	raw, release, err := c.readLargeBody()
+	if err != nil {
+		return nil, err
+	}
+	if err := decode(raw, v); err != nil {
+		release()
+		return nil, err
+	}
+	return release, nil
+}
+
+// readLargeBody reads a request body of up to largeBody bytes. A body that exceeds
 // smallBody needs a slot, and its remainder must arrive without stalling. If err is nil,
 // the caller must call release.
-func (c *call) readLarge(v any) (release func(), err error) {
+func (c *call) readLargeBody() (_ []byte, release func(), err error) {
 	body := http.MaxBytesReader(c.w, c.r.Body, largeBody)
 	var raw bytes.Buffer
 	n, err := io.CopyN(&raw, body, smallBody+1)
 	if err != nil && err != io.EOF {
-		return nil, bodyError(err, largeBody)
+		return nil, nil, bodyError(err, largeBody)
 	}
 	release = func() {}
 	if n > smallBody {
 		var ok bool
 		if release, ok = c.s.bodies.acquire(c.user.Name, bodySlotTimeout, c.r.Context().Done()); !ok {
-			return nil, &apiError{http.StatusServiceUnavailable, "unavailable", "timed out waiting to read a large request body (limit 2 at once, 1 per user)"}
+			return nil, nil, &apiError{http.StatusServiceUnavailable, "unavailable", "timed out waiting to read a large request body (limit 2 at once, 1 per user)"}
 		}
 		if err = c.readRest(&raw, body); err != nil {
 			release()
-			return nil, bodyError(err, largeBody)
+			return nil, nil, bodyError(err, largeBody)
 		}
 	}
-	if err := decode(raw.Bytes(), v); err != nil {
-		release()
-		return nil, err
-	}
-	return release, nil
+	return raw.Bytes(), release, nil
 }
 
 // readRest reads the remainder of a large body, with a deadline for each chunk.

@@ -1,5 +1,5 @@
 // Package admin is the HTTP front-end. It serves health checks, metrics and a management
-// API that is compatible with RabbitMQ's (rabbitmq-management 3.13), so that existing
+// API that is compatible with RabbitMQ's (rabbitmq-management 4.2), so that existing
 // dashboards and scripts work.
 //
 // Every node runs a [Gateway], which handles node-local requests and passes the others to

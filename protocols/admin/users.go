@@ -7,16 +7,16 @@ import (
 
 // userInfo describes a user in listings and exports.
 type userInfo struct {
-	Name      string         `json:"name"`
-	Hash      string         `json:"password_hash"`
-	Algorithm string         `json:"hashing_algorithm,omitempty"`
-	Tags      []string       `json:"tags"`
-	Limits    map[string]any `json:"limits"`
+	Name      string        `json:"name"`
+	Hash      string        `json:"password_hash"`
+	Algorithm string        `json:"hashing_algorithm,omitempty"`
+	Tags      []string      `json:"tags"`
+	Limits    kernel.Quotas `json:"limits"`
 }
 
 func describeUser(u *kernel.User) userInfo {
 	info := userInfo{
-		Name: u.Name, Hash: access.PasswordHash(u), Algorithm: string(u.Password.Algorithm), Tags: nonNil(u.Tags), Limits: map[string]any{},
+		Name: u.Name, Hash: access.PasswordHash(u), Algorithm: string(u.Password.Algorithm), Tags: nonNil(u.Tags), Limits: u.Quotas.With(nil),
 	}
 	return info
 }
@@ -51,14 +51,12 @@ func getUser(c *call) error {
 	return writeObject(c, describeUser(&u))
 }
 
-// userBody is the body of PUT /api/users/{name}, and a user in a definitions file.
+// userBody is the body of PUT /api/users/{name}.
 type userBody struct {
-	Name      string         `json:"name"` // in definitions
-	Password  *string        `json:"password"`
-	Hash      *string        `json:"password_hash"`
-	Algorithm string         `json:"hashing_algorithm"`
-	Tags      *tagList       `json:"tags"`
-	Limits    map[string]any `json:"limits"`
+	Password  *string  `json:"password"`
+	Hash      *string  `json:"password_hash"`
+	Algorithm string   `json:"hashing_algorithm"`
+	Tags      *tagList `json:"tags"`
 	// Keep leaves the password unchanged. It is a Trivium extension.
 	Keep flexBool `json:"keep_password"`
 }
@@ -66,9 +64,6 @@ type userBody struct {
 func (b *userBody) spec(name string) (access.UserSpec, error) {
 	if b.Tags == nil {
 		return access.UserSpec{}, badRequest("tags_not_present")
-	}
-	if len(b.Limits) > 0 {
-		return access.UserSpec{}, badRequest("user limits are not supported")
 	}
 	spec := access.UserSpec{Name: name, Tags: *b.Tags, HashAlgorithm: kernel.HashAlgorithm(b.Algorithm)}
 	switch {

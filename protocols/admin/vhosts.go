@@ -17,6 +17,7 @@ type vhostInfo struct {
 	DefaultType  string            `json:"default_queue_type"`
 	Metadata     vhostMetadata     `json:"metadata"`
 	Tracing      bool              `json:"tracing"`
+	Delayed      int64             `json:"messages_delayed"`
 	ClusterState map[string]string `json:"cluster_state"`
 	depth
 	MessageStats messageStats `json:"message_stats"`
@@ -25,6 +26,11 @@ type vhostInfo struct {
 type vhostMetadata struct {
 	Description string   `json:"description"`
 	Tags        []string `json:"tags"`
+	DefaultType string   `json:"default_queue_type"`
+}
+
+func metadataOf(t *kernel.Tenant) vhostMetadata {
+	return vhostMetadata{t.Description, nonNil(t.Tags), t.DefaultQueueType.String()}
 }
 
 // undefined is RabbitMQ's value for an unset default queue type.
@@ -52,9 +58,9 @@ func nonNil(tags []string) []string {
 func (s *Server) vhostInfo(t *kernel.Tenant, m measure) vhostInfo {
 	tags := nonNil(t.Tags)
 	return vhostInfo{
-		Name: t.Name, Description: t.Description, Tags: tags, DefaultType: undefined,
-		Metadata: vhostMetadata{t.Description, tags}, ClusterState: map[string]string{s.name(): "running"},
-		depth: m.depth(), MessageStats: m.messageStats(),
+		Name: t.Name, Description: t.Description, Tags: tags, DefaultType: t.DefaultQueueType.String(),
+		Metadata: metadataOf(t), ClusterState: map[string]string{s.name(): "running"},
+		depth: m.depth(), MessageStats: m.messageStats(), Delayed: s.node.DelayedMessages(t.Name),
 	}
 }
 
@@ -110,14 +116,21 @@ type vhostBody struct {
 	DefaultType string   `json:"default_queue_type"`
 }
 
-func (b *vhostBody) check() error {
-	switch {
-	case bool(b.Tracing):
-		return badRequest("tracing is not supported")
-	case b.DefaultType != "" && b.DefaultType != undefined && b.DefaultType != "classic":
-		return badRequest("a default_queue_type other than classic is not supported")
+// tenant converts and validates the body. Without a default queue type, an existing
+// virtual host keeps its own.
+func (b *vhostBody) tenant(node Node, name string) (kernel.Tenant, error) {
+	old, _ := node.Tenant(name)
+	t := kernel.Tenant{Name: name, Description: b.Description, Tags: b.Tags, DefaultQueueType: old.DefaultQueueType}
+	if b.Tracing {
+		return t, badRequest("tracing is not supported")
 	}
-	return nil
+	if b.DefaultType != "" && b.DefaultType != undefined {
+		var ok bool
+		if t.DefaultQueueType, ok = kernel.ParseQueueType(b.DefaultType); !ok {
+			return t, badRequest("default_queue_type must be classic, quorum or stream")
+		}
+	}
+	return t, kernel.CheckName("tenant", name)
 }
 
 // putVHost is PUT /api/vhosts/{vhost}. The user who creates a virtual host gets full
@@ -127,12 +140,13 @@ func putVHost(c *call) error {
 	if err := c.read(&body); err != nil {
 		return err
 	}
-	if err := body.check(); err != nil {
+	name, ctx := c.args[0], c.r.Context()
+	t, err := body.tenant(c.s.node, name)
+	if err != nil {
 		return err
 	}
-	name, ctx := c.args[0], c.r.Context()
 	created := !c.s.node.HasTenant(name)
-	if err := c.s.node.PutTenant(ctx, kernel.Tenant{Name: name, Description: body.Description, Tags: body.Tags}); err != nil {
+	if err := c.s.node.PutTenant(ctx, t); err != nil {
 		return err
 	}
 	if created {

@@ -60,6 +60,9 @@ func (c *conn) openChannel(fr wire.Frame) error {
 	ch.content.ch = ch
 	ch.pub = c.link.Publisher(edge.Unheard(ch.reportAsyncError))
 	c.addChannel(ch)
+	if err := c.link.AdmitChannel(c.ctx); err != nil {
+		return refuse("%v", err)
+	}
 	ch.send(&wire.ChannelOpenOk{})
 	return nil
 }

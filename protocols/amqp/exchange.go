@@ -11,11 +11,11 @@ import (
 var exchangeTypes = map[string]kernel.ExchangeType{
 	"direct": kernel.Direct, "fanout": kernel.Fanout, "topic": kernel.Topics, "headers": kernel.Headers,
 	"x-consistent-hash": kernel.ConsistentHash, "x-modulus-hash": kernel.ModulusHash,
-	"x-random": kernel.Random, "x-local-random": kernel.LocalRandom,
+	"x-random": kernel.Random, "x-local-random": kernel.LocalRandom, "x-delayed-message": kernel.Delayed,
 }
 
 // unsupportedExchangeTypes are RabbitMQ plugin types that are not implemented.
-var unsupportedExchangeTypes = map[string]bool{"x-delayed-message": true, "x-recent-history": true}
+var unsupportedExchangeTypes = map[string]bool{"x-recent-history": true}
 
 // stripNewlines removes CR and LF from a name, as RabbitMQ does.
 func stripNewlines(name string) string {

@@ -125,6 +125,10 @@ func (l *fakeLink) WatchAlarms(fn func()) {
 	l.n.watchers = append(l.n.watchers, fn)
 }
 
+func (l *fakeLink) AdmitChannel(context.Context) error { return nil }
+
+func (l *fakeLink) DefaultQueueType(string) (kernel.QueueType, error) { return kernel.Classic, nil }
+
 func (l *fakeLink) SameQueue(broker.QueueSpec) error { return nil }
 
 func (l *fakeLink) DeclareExchange(_ context.Context, x kernel.Exchange) error {

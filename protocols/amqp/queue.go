@@ -34,6 +34,15 @@ func (ch *channel) onQueueDeclare(m *wire.QueueDeclare) error {
 		return nil
 	}
 	spec := broker.QueueSpec{Name: name, Durable: m.Durable, Exclusive: m.Exclusive, AutoDelete: m.AutoDelete}
+	if _, typed := lookup(m.Arguments, "x-queue-type"); !typed && spec.TakesDefaultType() {
+		kind, err := ch.c.link.DefaultQueueType(name)
+		if err != nil {
+			return ch.c.kernelException(err)
+		}
+		if kind != kernel.Classic {
+			m.Arguments = append(m.Arguments, wire.Field{Name: "x-queue-type", Value: kind.String()})
+		}
+	}
 	err := queueArguments(m.Arguments, &spec, ch.c.vhost)
 	if err == nil {
 		err = checkType(&spec, ch.c.vhost)

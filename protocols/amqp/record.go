@@ -454,3 +454,21 @@ func (Tables) WithoutKeys(table []byte) []byte {
 	}
 	return kept
 }
+
+// WithInteger implements broker.Tables. Like RabbitMQ it writes a 32-bit integer, unless
+// the value needs more.
+func (Tables) WithInteger(table []byte, name string, value int64) []byte {
+	field := wire.Field{Name: name, Value: value}
+	if value == int64(int32(value)) {
+		field.Value = int32(value)
+	}
+	out, rest := make([]byte, 0, len(table)+8), table
+	for w := wire.WalkTable(table); w.Next(); rest = w.Rest() {
+		if string(w.Name) == name {
+			out = append(out, wire.AppendTable(nil, wire.Table{field})[4:]...)
+		} else {
+			out = append(out, rest[:len(rest)-len(w.Rest())]...)
+		}
+	}
+	return out
+}

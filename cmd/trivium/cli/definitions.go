@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
+	"net/http"
 	"os"
 
 	"github.com/spf13/cobra"
@@ -16,7 +17,7 @@ func (a *app) definitionsCommand() *cobra.Command {
 		}
 		return "definitions"
 	}
-	export := a.verb("export [FILE]", "Export users, tenants, permissions, queues, exchanges, bindings and policies", 0, 1, func(c *client, args []string) error {
+	export := a.verb("export [FILE]", "Export users, tenants, permissions, queues, topics, exchanges, bindings and policies", 0, 1, func(c *client, args []string) error {
 		var all json.RawMessage
 		if err := c.get(at(), &all); err != nil {
 			return err
@@ -32,6 +33,7 @@ func (a *app) definitionsCommand() *cobra.Command {
 		}
 		return nil
 	})
+	var dryRun, skip bool
 	restore := a.verb("import FILE", "Import definitions from Trivium or RabbitMQ; - reads standard input", 1, 1, func(c *client, args []string) error {
 		var raw []byte
 		var err error
@@ -46,7 +48,47 @@ func (a *app) definitionsCommand() *cobra.Command {
 		if !json.Valid(raw) {
 			return usage("%s is not JSON", args[0])
 		}
-		return c.post(at(), raw)
+		var report json.RawMessage
+		query := fmt.Sprintf("?dry_run=%t&skip_unsupported=%t", dryRun, skip)
+		if err := c.do(http.MethodPost, at()+query, raw, &report, nil); err != nil || report == nil {
+			return err
+		}
+		return a.printImportReport(report, dryRun, skip)
 	})
+	restore.Flags().BoolVar(&dryRun, "dry-run", false, "list every problem in the file and import nothing")
+	restore.Flags().BoolVar(&skip, "skip-unsupported", false, "import the rest of a file that has problems, and list what is left out")
 	return noun("definitions", "Export and import definitions", export, restore)
+}
+
+// printImportReport prints the problems in a definitions file. It returns an error for a
+// dry run of an import that would be refused.
+func (a *app) printImportReport(raw json.RawMessage, dryRun, skip bool) error {
+	var report struct {
+		Objects  map[string]int
+		Problems rawList
+	}
+	if err := json.Unmarshal(raw, &report); err != nil {
+		return fmt.Errorf("unexpected response from the node: %w", err)
+	}
+	objects, problems := 0, len(report.Problems)
+	for _, n := range report.Objects {
+		objects += n
+	}
+	var err error
+	if a.format != "table" {
+		err = a.printOne(raw)
+	} else if problems > 0 {
+		err = a.print(report.Problems, []column{{"kind", "kind"}, {"tenant", "vhost"}, {"name", "name"}, {"problem", "reason"}})
+	}
+	switch {
+	case err != nil:
+	case dryRun && !skip && problems > 0:
+		err = fmt.Errorf("the import would be refused (problems: %d); --skip-unsupported imports the rest", problems)
+	case a.format != "table":
+	case dryRun:
+		fmt.Fprintf(a.out, "would import %d objects and skip %d\n", objects, problems)
+	default:
+		fmt.Fprintf(a.out, "imported %d objects, skipped %d\n", objects, problems)
+	}
+	return err
 }

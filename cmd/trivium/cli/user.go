@@ -81,11 +81,12 @@ func (a *app) passwordArg(args []string) (string, error) {
 }
 
 func (a *app) tenantCommand() *cobra.Command {
-	var about string
+	var about, queueType string
 	add := a.verb("add NAME", "Create a tenant and grant yourself all permissions in it", 1, 1, func(c *client, args []string) error {
-		return c.put(path("vhosts", args[0]), map[string]any{"description": about})
+		return c.put(path("vhosts", args[0]), map[string]any{"description": about, "default_queue_type": queueType})
 	})
 	add.Flags().StringVar(&about, "description", "", "description of the tenant")
+	add.Flags().StringVar(&queueType, "default-queue-type", "", "type of durable queues declared without one: classic, quorum or stream")
 	var yes bool
 	remove := a.verb("delete NAME", "Delete a tenant with everything in it", 1, 1, func(c *client, args []string) error {
 		if args[0] == defaultTenant && !yes {

@@ -1,6 +1,8 @@
 package config
 
 import (
+	"encoding/json"
+	"os"
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
@@ -23,6 +25,12 @@ type Access struct {
 	MaxDelay time.Duration `key:"max_delay" default:"5s" min:"100ms" max:"1m" about:"maximum delay imposed on a login after earlier failed logins"`
 	BanAfter int           `key:"ban_after" default:"100" min:"0" max:"1000000" about:"number of failed logins after which a client address (a /64 for IPv6) is banned for access.ban_time; 0 = never"`
 	BanTime  time.Duration `key:"ban_time" default:"1m" min:"1s" max:"24h" about:"how long a client address stays banned after access.ban_after failed logins"`
+}
+
+// Definitions configures the import of definitions at startup.
+type Definitions struct {
+	File            string `key:"file" about:"definitions ''file'' exported by Trivium or RabbitMQ, imported before clients are served"`
+	SkipUnsupported bool   `key:"skip_unsupported" default:"false" about:"leave out and log what definitions.file has that cannot be imported, instead of refusing the file"`
 }
 
 // Topics configures automatic topic creation.
@@ -62,6 +70,13 @@ func (c *Config) checkAccess(p *problems) {
 	if a.PasswordHash != "" {
 		if _, err := auth.ParseHash(a.PasswordHash, kernel.HashNone); err != nil {
 			p.add("admin.password_hash", "not a valid password hash; create one with trivium hash-password")
+		}
+	}
+	if file := c.Definitions.File; file != "" {
+		if raw, err := os.ReadFile(file); err != nil {
+			p.add("definitions.file", "%v", err)
+		} else if !json.Valid(raw) {
+			p.add("definitions.file", "%s is not valid JSON", file)
 		}
 	}
 	if c.Access.AnonymousUser != "" && !c.Access.Anonymous {

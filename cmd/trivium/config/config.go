@@ -33,6 +33,7 @@ type Config struct {
 	Storage     Storage     `key:"storage"`
 	Admin       Admin       `key:"admin"`
 	Access      Access      `key:"access"`
+	Definitions Definitions `key:"definitions"`
 	Topics      Topics      `key:"topics"`
 	Queues      Queues      `key:"queues"`
 	Retention   Retention   `key:"retention"`

@@ -101,8 +101,13 @@ func (n *process) leadOnce(first chan<- error) error {
 	if err != nil {
 		return err
 	}
-	n.beginGracePeriod(b)
 	s := n.newTerm(b, n.log)
+	if err := n.loadDefinitions(s); err != nil && n.replicas.Alone() {
+		return errors.Join(err, b.Close(n.ctx))
+	} else if err != nil { // a cluster must not lose its leader to a bad file
+		n.log.Error().Err(err).Msg("failed to load definitions; serving without them")
+	}
+	n.beginGracePeriod(b)
 	n.log.Info().Uint64("epoch", b.Epoch()).Msg("this node is now the leader")
 	n.leader.set(s)
 	n.http.SetServer(s.admin)

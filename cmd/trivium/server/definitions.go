@@ -1,0 +1,44 @@
+package server
+
+import (
+	"bytes"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"os"
+
+	"github.com/trivium-mq/trivium/protocols/admin"
+)
+
+// definitionsMark names the checksum of the last definitions file that was loaded.
+const definitionsMark = "definitions"
+
+// loadDefinitions imports definitions.file at the start of a term, before clients are
+// served. A single node does so at every start. A cluster does so only if the file has
+// changed, so that a failover does not undo changes made through the API.
+func (n *process) loadDefinitions(s *term) error {
+	c := n.config.Definitions
+	if c.File == "" {
+		return nil
+	}
+	file, err := os.ReadFile(c.File)
+	if err != nil {
+		return ConfigError{fmt.Errorf("definitions.file: %w", err)}
+	}
+	sum := sha256.Sum256(file)
+	if last, err := s.broker.Mark(definitionsMark); err != nil || bytes.Equal(last, sum[:]) && !n.replicas.Alone() {
+		return err
+	}
+	skipped, err := s.admin.LoadDefinitions(n.ctx, file, c.SkipUnsupported)
+	if errors.Is(err, admin.ErrDefinitions) {
+		return ConfigError{fmt.Errorf("definitions.file %s: %w", c.File, err)}
+	}
+	if err != nil {
+		return fmt.Errorf("definitions.file %s: %w", c.File, err)
+	}
+	for _, p := range skipped {
+		n.log.Warn().Stringer("problem", p).Msg("skipped an unsupported definition")
+	}
+	n.log.Info().Str("file", c.File).Int("skipped", len(skipped)).Msg("loaded definitions")
+	return s.broker.SetMark(definitionsMark, sum[:])
+}

@@ -1,0 +1,413 @@
+package admin
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/access"
+	"github.com/trivium-mq/trivium/kernel/broker"
+)
+
+// Problem is a part of a definitions file that cannot be imported.
+type Problem struct {
+	Kind   string `json:"kind"` // "queue", "shovel", "policy", ...
+	VHost  string `json:"vhost,omitempty"`
+	Name   string `json:"name"`
+	Reason string `json:"reason"`
+}
+
+// String describes the problem in one line.
+func (p Problem) String() string {
+	if p.VHost == "" {
+		return fmt.Sprintf("%s '%s': %s", p.Kind, p.Name, p.Reason)
+	}
+	return fmt.Sprintf("%s '%s' in vhost '%s': %s", p.Kind, p.Name, p.VHost, p.Reason)
+}
+
+// inVHost is an object together with its virtual host.
+type inVHost[T any] struct {
+	vhost  string
+	object T
+}
+
+// objectKey identifies a queue, an exchange, or a user's permissions.
+type objectKey struct{ vhost, name string }
+
+// importPlan holds the valid objects of a definitions file and the problems with the
+// others. An object that depends on an invalid one is a problem too, so the plan can be
+// applied as it is. Queues, topics and exchanges that already exist are left out.
+type importPlan struct {
+	s        *Server
+	problems []Problem
+
+	users            []access.UserSpec
+	vhosts           []kernel.Tenant
+	permissions      []kernel.Permission
+	topicPermissions []kernel.TopicPermission
+	policies         []kernel.Policy
+	topics           []inVHost[broker.TopicSpec]
+	queues           []inVHost[broker.QueueSpec]
+	exchanges        []inVHost[kernel.Exchange]
+	bindings         []inVHost[kernel.Binding]
+	userLimits       map[string]kernel.Quotas
+	vhostLimits      map[string]kernel.Quotas
+
+	// Indexes of the planned objects.
+	userNames     map[string]bool
+	defaultTypes  map[string]kernel.QueueType // by virtual host
+	destinations  map[objectKey]bool          // queues and topics
+	queueNames    map[objectKey]bool
+	newQueues     map[string]int64 // by virtual host
+	exchangeTypes map[objectKey]kernel.ExchangeType
+}
+
+// plan validates definitions without changing anything.
+func (s *Server) plan(d *definitions) *importPlan {
+	p := &importPlan{
+		s: s, problems: []Problem{}, userLimits: map[string]kernel.Quotas{}, vhostLimits: map[string]kernel.Quotas{},
+		userNames: map[string]bool{}, defaultTypes: map[string]kernel.QueueType{}, destinations: map[objectKey]bool{},
+		queueNames: map[objectKey]bool{}, newQueues: map[string]int64{}, exchangeTypes: map[objectKey]kernel.ExchangeType{},
+	}
+	for _, name := range d.unknown {
+		p.check("section", "", name, errUnsupported)
+	}
+	for _, g := range d.Globals {
+		if !slices.Contains(identityParameters, g.Name) {
+			p.check("global parameter", "", g.Name, errUnsupported)
+		}
+	}
+	for _, u := range d.Users {
+		p.check("user", "", u.Name, p.addUser(&u))
+	}
+	for _, v := range d.VHosts {
+		p.check("vhost", "", v.Name, p.addVHost(&v))
+	}
+	p.addPermissions(d)
+	for _, v := range d.Parameters {
+		p.check(cmp.Or(v.Component, "parameter"), v.VHost, v.Name, p.addParameter(&v))
+	}
+	portable := slices.DeleteFunc(d.Policies, func(v policyImport) bool {
+		return slices.ContainsFunc(d.OwnPolicies, func(own policyImport) bool { return own.VHost == v.VHost && own.Name == v.Name })
+	})
+	for _, v := range slices.Concat(portable, d.OwnPolicies) {
+		p.check("policy", v.VHost, v.Name, p.addPolicy(v.VHost, false, v.Name, v.policyBody))
+	}
+	for _, t := range d.Topics {
+		p.check("topic", t.VHost, t.Name, p.addTopic(&t))
+	}
+	for _, q := range d.Queues {
+		p.check("queue", q.VHost, q.Name, p.addQueue(&q))
+	}
+	for _, x := range d.Exchanges {
+		p.check("exchange", x.VHost, x.Name, p.addExchange(&x))
+	}
+	for _, b := range slices.Concat(d.Bindings, d.TopicBindings) {
+		p.check("binding", b.VHost, b.Source+" -> "+b.Destination, p.addBinding(&b))
+	}
+	return p
+}
+
+var errUnsupported = errors.New("not supported")
+
+// identityParameters are the global parameters that describe the exporting cluster. An
+// import ignores them.
+var identityParameters = []string{"cluster_name", "internal_cluster_id", "cluster_tags", "imported_definition_hash_value"}
+
+// check records err as a problem, unless it is nil.
+func (p *importPlan) check(kind, vhost, name string, err error) {
+	if err == nil {
+		return
+	}
+	reason := err.Error()
+	if e, ok := errors.AsType[*kernel.Error](err); ok && e.Detail != "" && (e.Name == name || e.Name == "") {
+		reason = e.Detail
+	}
+	p.problems = append(p.problems, Problem{kind, vhost, name, reason})
+}
+
+func (p *importPlan) addUser(u *userImport) error {
+	if u.Bcrypt != "" && u.Password == nil && (u.Hash == nil || *u.Hash == "") {
+		u.Hash, u.Algorithm = &u.Bcrypt, string(kernel.HashBcrypt)
+	}
+	spec, err := u.spec(u.Name)
+	if err == nil {
+		err = cmp.Or(spec.Check(), kernel.Quotas(u.Limits).Check(kernel.UserQuotas))
+	}
+	if err != nil {
+		return err
+	}
+	p.users, p.userNames[u.Name] = append(p.users, spec), true
+	if len(u.Limits) > 0 {
+		p.userLimits[u.Name] = kernel.Quotas(u.Limits)
+	}
+	return nil
+}
+
+func (p *importPlan) addVHost(v *vhostImport) error {
+	old, _ := p.s.node.Tenant(v.Name)
+	body := v.vhostBody
+	body.Description = cmp.Or(body.Description, v.Metadata.Description, old.Description)
+	if body.DefaultType == "" || body.DefaultType == undefined {
+		body.DefaultType = v.Metadata.DefaultType
+	}
+	for _, tags := range [][]string{v.Metadata.Tags, old.Tags} {
+		if len(body.Tags) == 0 {
+			body.Tags = tags
+		}
+	}
+	t, err := body.tenant(p.s.node, v.Name)
+	if err == nil {
+		err = p.addVHostLimits(v.Name, v.Limits)
+	}
+	if err != nil {
+		return err
+	}
+	p.vhosts, p.defaultTypes[v.Name] = append(p.vhosts, t), t.DefaultQueueType
+	return nil
+}
+
+func (p *importPlan) addVHostLimits(vhost string, l limitsTable) error {
+	err := kernel.Quotas(l).Check(kernel.TenantQuotas)
+	if err == nil && len(l) > 0 {
+		p.vhostLimits[vhost] = p.vhostLimits[vhost].With(kernel.Quotas(l))
+	}
+	return err
+}
+
+// needVHost checks that a virtual host will exist.
+func (p *importPlan) needVHost(name string) error {
+	if _, planned := p.defaultTypes[name]; planned || p.s.node.HasTenant(name) {
+		return nil
+	}
+	if name == "" {
+		return errors.New("no vhost is given; import the export of a single vhost into a named vhost")
+	}
+	return fmt.Errorf("no vhost '%s'", name)
+}
+
+// checkGrant checks a permission or a topic permission.
+func (p *importPlan) checkGrant(user, vhost string, patterns ...string) error {
+	if _, err := p.s.node.User(user); err != nil && !p.userNames[user] {
+		return fmt.Errorf("no user '%s'", user)
+	}
+	return cmp.Or(p.needVHost(vhost), access.CheckPatterns(patterns...))
+}
+
+// addPermissions plans permissions and topic permissions. A topic permission restricts a
+// permission, so skipping only the former would widen the user's access.
+func (p *importPlan) addPermissions(d *definitions) {
+	unrestricted := map[objectKey]error{}
+	for _, v := range d.TopicPermissions {
+		err := cmp.Or(p.checkGrant(v.User, v.VHost, v.Write, v.Read), kernel.CheckName("exchange", v.Exchange))
+		if p.check("topic permission", v.VHost, v.User, err); err != nil {
+			unrestricted[objectKey{v.VHost, v.User}] = errors.New("a topic permission that restricts it is invalid")
+			continue
+		}
+		p.topicPermissions = append(p.topicPermissions, kernel.TopicPermission{Tenant: v.VHost, User: v.User, Exchange: v.Exchange, Write: v.Write, Read: v.Read})
+	}
+	for _, v := range d.Permissions {
+		err := cmp.Or(p.checkGrant(v.User, v.VHost, v.Configure, v.Write, v.Read), unrestricted[objectKey{v.VHost, v.User}])
+		if p.check("permission", v.VHost, v.User, err); err == nil {
+			p.permissions = append(p.permissions, kernel.Permission{Tenant: v.VHost, User: v.User, Configure: v.Configure, Write: v.Write, Read: v.Read})
+		}
+	}
+}
+
+func (p *importPlan) addParameter(v *parameterImport) error {
+	switch v.Component {
+	case operatorPolicies:
+		var body policyBody
+		if err := decode(v.Value, &body); err != nil {
+			return err
+		}
+		return p.addPolicy(v.VHost, true, v.Name, body)
+	case vhostLimits:
+		var l limitsTable
+		if err := cmp.Or(p.needVHost(v.VHost), l.UnmarshalJSON(v.Value)); err != nil {
+			return err
+		}
+		return p.addVHostLimits(v.VHost, l)
+	}
+	return errUnsupported
+}
+
+// addPolicy plans a policy without its invalid keys, each of which is a problem of its own.
+func (p *importPlan) addPolicy(vhost string, operator bool, name string, body policyBody) error {
+	if err := p.needVHost(vhost); err != nil {
+		return err
+	}
+	if body.Definition != nil && len(*body.Definition) > 0 {
+		valid := jsonTable{}
+		for _, key := range slices.Sorted(maps.Keys(*body.Definition)) {
+			value := (*body.Definition)[key]
+			_, err := p.s.policy(vhost, operator, "probe", &policyBody{Pattern: new(string), Definition: &jsonTable{key: value}})
+			if err == nil {
+				valid[key] = value
+			} else {
+				_, reason, _ := strings.Cut(strings.TrimSpace(err.Error()), ": ")
+				p.check("key of policy", vhost, name, errors.New(cmp.Or(reason, err.Error())))
+			}
+		}
+		if body.Definition = &valid; len(valid) == 0 {
+			return nil
+		}
+	}
+	policy, err := p.s.policy(vhost, operator, name, &body)
+	if err != nil {
+		return errors.New(strings.Join(strings.Fields(err.Error()), " "))
+	}
+	p.policies = append(p.policies, policy)
+	return nil
+}
+
+// hasDestination reports whether a queue or topic will exist.
+func (p *importPlan) hasDestination(vhost, name string) bool {
+	if p.destinations[objectKey{vhost, name}] {
+		return true
+	}
+	_, _, err := p.s.node.TopicStatus(vhost, name, kernel.Plain)
+	return err == nil
+}
+
+// addDestination counts a queue or topic against the virtual host's current limit. A limit
+// in the file is set after the queues are created.
+func (p *importPlan) addDestination(vhost, name string) error {
+	if isShare(name) || p.hasDestination(vhost, name) {
+		return nil
+	}
+	t, _ := p.s.node.Tenant(vhost)
+	_, replaced := p.vhostLimits[vhost][kernel.QuotaQueues]
+	if limit, ok := t.Quotas.Limit(kernel.QuotaQueues); ok && !replaced && p.s.node.QueueCount(vhost)+p.newQueues[vhost] >= limit {
+		return fmt.Errorf("the vhost limit %s (%d) is reached", kernel.QuotaQueues, limit)
+	}
+	p.newQueues[vhost]++
+	p.destinations[objectKey{vhost, name}] = true
+	return nil
+}
+
+func (p *importPlan) addTopic(t *topicDefinition) error {
+	if err := p.needVHost(t.VHost); err != nil || p.hasDestination(t.VHost, t.Name) {
+		return err
+	}
+	spec, err := t.spec()
+	if err == nil {
+		err = p.addDestination(t.VHost, t.Name)
+	}
+	if err == nil {
+		p.topics = append(p.topics, inVHost[broker.TopicSpec]{t.VHost, spec})
+	}
+	return err
+}
+
+// spec converts and validates a topic.
+func (t *topicDefinition) spec() (broker.TopicSpec, error) {
+	spec := broker.TopicSpec{Name: t.Name, Partitions: partitions(cmp.Or(t.Partitions, 1)), Retention: kernel.RetainWeek}
+	if t.Retention != nil {
+		spec.Retention = kernel.RetainMillis(*t.Retention)
+	}
+	spec.Retention.Bytes = max(t.RetentionBytes, 0)
+	if spec.Partitions < 1 || spec.Partitions > broker.MaxPartitions {
+		return spec, fmt.Errorf("partitions must be between 1 and %d", broker.MaxPartitions)
+	}
+	return spec, kernel.CheckNewTopicName(t.Name)
+}
+
+// serverNamed reports whether a queue's name was generated for a client of the exporting
+// broker. No client can declare that name again, so an import ignores the queue.
+func serverNamed(queue string) bool { return strings.HasPrefix(queue, kernel.GeneratedPrefix) }
+
+func (p *importPlan) addQueue(q *queueImport) error {
+	key := objectKey{q.VHost, q.Name}
+	if err := p.needVHost(q.VHost); err != nil || serverNamed(q.Name) || p.queueNames[key] {
+		return err
+	}
+	if old, ok := p.s.node.QueueStatus(q.VHost, q.Name); ok && old.Queue != nil {
+		return nil
+	}
+	defaultType, planned := p.defaultTypes[q.VHost]
+	if !planned {
+		defaultType = p.s.node.DefaultQueueType(q.VHost, q.Name)
+	}
+	if named, ok := kernel.ParseQueueType(q.Type); ok {
+		defaultType = named
+	}
+	spec, err := p.s.newQueue(q.VHost, q.Name, &q.queueBody, defaultType)
+	if err = cmp.Or(checkQueueName(q.VHost, q.Name), err); err == nil {
+		err = p.addDestination(q.VHost, q.Name)
+	}
+	if err == nil {
+		p.queues, p.queueNames[key] = append(p.queues, inVHost[broker.QueueSpec]{q.VHost, spec}), true
+	}
+	return err
+}
+
+func checkQueueName(vhost, name string) error {
+	if isShare(name) {
+		_, _, err := kernel.ParseShare(vhost, name)
+		return err
+	}
+	return kernel.CheckNewName("queue", name)
+}
+
+// routingType returns how an exchange routes, if it will exist.
+func (p *importPlan) routingType(vhost, name string) (kernel.ExchangeType, bool) {
+	if kind, ok := p.exchangeTypes[objectKey{vhost, name}]; ok {
+		return kind, true
+	}
+	if x, ok := p.s.node.Exchange(vhost, name); ok {
+		return x.RoutingType(), true
+	}
+	return broker.PredeclaredExchange(name)
+}
+
+func (p *importPlan) addExchange(v *exchangeImport) error {
+	if err := p.needVHost(v.VHost); err != nil {
+		return err
+	}
+	if _, exists := p.routingType(v.VHost, v.Name); exists {
+		return nil
+	}
+	x, err := p.s.newExchange(v.Name, &v.exchangeBody)
+	if err == nil {
+		err = broker.CheckExchange(&x)
+	}
+	if err == nil {
+		p.exchanges = append(p.exchanges, inVHost[kernel.Exchange]{v.VHost, x})
+		p.exchangeTypes[objectKey{v.VHost, v.Name}] = x.RoutingType()
+	}
+	return err
+}
+
+func (p *importPlan) addBinding(v *bindingImport) error {
+	if err := p.needVHost(v.VHost); err != nil || v.Type == "queue" && serverNamed(v.Destination) {
+		return err
+	}
+	if v.Type != "queue" && v.Type != "exchange" {
+		return errors.New("destination_type must be queue or exchange")
+	}
+	args, err := p.s.cfg.Mapper.Arguments(v.Arguments)
+	if err != nil {
+		return err
+	}
+	b := kernel.Binding{Exchange: v.Source, Queue: v.Destination, Key: v.Key, Arguments: args, ToExchange: v.Type == "exchange"}
+	kind, ok := p.routingType(v.VHost, b.Exchange)
+	if !ok {
+		return fmt.Errorf("no exchange '%s' in vhost '%s'", b.Exchange, v.VHost)
+	}
+	if err := broker.CheckBinding(kind, &b); err != nil {
+		return err
+	}
+	if _, ok = p.routingType(v.VHost, b.Queue); !b.ToExchange {
+		ok = p.hasDestination(v.VHost, b.Queue)
+	}
+	if !ok {
+		return fmt.Errorf("no %s '%s' in vhost '%s'", v.Type, b.Queue, v.VHost)
+	}
+	p.bindings = append(p.bindings, inVHost[kernel.Binding]{v.VHost, b})
+	return nil
+}
