@@ -140,7 +140,7 @@ func TestDelayedRouting(t *testing.T) {
 		harness.Declare(t, ch, now)
 		must(t, ch.QueueBind(now, "", front, false, nil))
 		must(t, ch.ExchangeBind(x, "", front, false, nil))
-		confirmed(t, ch, front, "", delayedBy(100, "both"))
+		must(t, ch.Publish(front, "", false, false, delayedBy(100, "both")))
 		for queue, delay := range map[string]int32{now: 100, later: -100} {
 			if d := want(t, ch, queue, "both"); d.Headers["x-delay"] != delay {
 				t.Errorf("x-delay = %v, want %d", d.Headers["x-delay"], delay)

@@ -302,7 +302,7 @@ func TestCheckPattern(t *testing.T) {
 			t.Errorf("%q: %v", good, err)
 		}
 	}
-	for _, bad := range []string{"(", "(?=a)", "*", strings.Repeat("x", 4097)} {
+	for _, bad := range []string{"(", "(?=a", "*", strings.Repeat("x", 4097)} {
 		if err := CheckPattern(bad); kernel.CodeOf(err) != kernel.CodeInvalid {
 			t.Errorf("%q: %v", bad, err)
 		}

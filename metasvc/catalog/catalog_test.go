@@ -211,8 +211,8 @@ func TestVersions(t *testing.T) {
 	cmd := Command{ID: CommandID{1, 2}, Ops: []Op{DropExchange{"/", "x"}}}
 	b := cmd.Append(nil)
 	// Fixed bytes: version, boot, seq, count, op, two strings.
-	if got := hex.EncodeToString(b); got != "02010201"+"02"+"012f"+"0178" {
-		t.Errorf("encoding = %s, want 0201020102012f0178", got)
+	if got := hex.EncodeToString(b); got != "03010201"+"02"+"012f"+"0178" {
+		t.Errorf("encoding = %s, want 0301020102012f0178", got)
 	}
 	b[0] = Version + 1
 	if _, err := DecodeCommand(b); !errors.Is(err, ErrVersion) {

@@ -34,7 +34,7 @@ func (ch *channel) onQueueDeclare(m *wire.QueueDeclare) error {
 		return nil
 	}
 	spec := broker.QueueSpec{Name: name, Durable: m.Durable, Exclusive: m.Exclusive, AutoDelete: m.AutoDelete}
-	if _, typed := lookup(m.Arguments, "x-queue-type"); !typed && spec.TakesDefaultType() {
+	if _, typed := m.Arguments.Get("x-queue-type"); !typed && spec.TakesDefaultType() {
 		kind, err := ch.c.link.DefaultQueueType(name)
 		if err != nil {
 			return ch.c.kernelException(err)
