@@ -208,14 +208,16 @@ func TestExportOfExtensionsLoadsAtStartup(t *testing.T) {
 	source := harness.Start(t)
 	a := newAccount(t, source.Addresses, "")
 	a.admin.must(t, "PUT", "/api/topics/"+a.name+"/clicks", `{"partitions":3,"retention_ms":60000}`)
+	a.admin.must(t, "POST", "/api/definitions/"+a.name, `{"topics":[{"name":"state","config":{"cleanup.policy":"compact"}}]}`)
 	a.admin.must(t, "PUT", "/api/exchanges/"+a.name+"/later", `{"type":"x-delayed-message","durable":true,"arguments":{"x-delayed-type":"topic"}}`)
 	a.admin.must(t, "POST", "/api/bindings/"+a.name+"/e/later/q/clicks", `{"routing_key":"click.#"}`)
 	a.admin.must(t, "PUT", "/api/policies/"+a.name+"/replay", `{"pattern":"^x","definition":{"retention-age":1000,"max-length":5}}`)
 	exported := a.admin.must(t, "GET", "/api/definitions", "")
 	var want object
 	harness.Must(t, json.Unmarshal([]byte(exported), &want))
-	if topics, bindings := want["topics"].([]any), want["topic_bindings"].([]any); len(topics) != 1 || len(bindings) != 1 || len(want["bindings"].([]any)) != 0 {
-		t.Errorf("export = %s, want one topic, one topic binding and no other binding", exported)
+	if topics, bindings := want["topics"].([]any), want["topic_bindings"].([]any); len(topics) != 2 || !strings.Contains(exported, `"cleanup.policy":"compact"`) ||
+		len(bindings) != 1 || len(want["bindings"].([]any)) != 0 {
+		t.Errorf("export = %s, want two topics with their settings, one topic binding and no other binding", exported)
 	}
 	if strings.Contains(fmt.Sprint(want["policies"]), "retention-age") || strings.Contains(exported, `"password_hash":"$2`) {
 		t.Errorf("RabbitMQ would reject the policies or users of %s", exported)

@@ -129,6 +129,8 @@ type topicDefinition struct {
 	Partitions     flexInt `json:"partitions"`
 	Retention      *int64  `json:"retention_ms"` // as in topicInfo
 	RetentionBytes int64   `json:"retention_bytes,omitempty"`
+	// Config holds the topic settings that were set explicitly, by their Kafka names.
+	Config kernel.TopicConfig `json:"config,omitempty"`
 }
 
 // limitsTable holds the limits of a user or a virtual host.

@@ -314,6 +314,17 @@ func (t *topicDefinition) spec() (broker.TopicSpec, error) {
 	if spec.Partitions < 1 || spec.Partitions > broker.MaxPartitions {
 		return spec, fmt.Errorf("partitions must be between 1 and %d", broker.MaxPartitions)
 	}
+	var changes []kernel.ConfigChange
+	for _, name := range slices.Sorted(maps.Keys(t.Config)) {
+		changes = append(changes, kernel.ConfigChange{Name: name, Value: t.Config[name]})
+	}
+	config, err := spec.Config.With(changes)
+	if err != nil {
+		return spec, err
+	}
+	topic := kernel.Topic{Retention: spec.Retention}
+	topic.Configure(config)
+	spec.Retention, spec.Config = topic.Retention, config
 	return spec, kernel.CheckNewTopicName(t.Name)
 }
 

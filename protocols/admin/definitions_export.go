@@ -261,7 +261,7 @@ func (e *exporter) topology(vhosts []string, named bool) {
 
 func exportTopic(t *broker.TopicStatus, vhost string) topicDefinition {
 	retention := describeTopic(t).Retention
-	return topicDefinition{t.Name, vhost, flexInt(t.Partitions), &retention, t.Retention.Bytes}
+	return topicDefinition{t.Name, vhost, flexInt(t.Partitions), &retention, t.Retention.Bytes, t.Config}
 }
 
 // ownPolicyKeys are the policy keys that RabbitMQ rejects.

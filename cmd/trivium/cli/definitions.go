@@ -48,9 +48,12 @@ func (a *app) definitionsCommand() *cobra.Command {
 		if !json.Valid(raw) {
 			return usage("%s is not JSON", args[0])
 		}
+		if !dryRun && !skip {
+			return c.post(at(), raw)
+		}
 		var report json.RawMessage
 		query := fmt.Sprintf("?dry_run=%t&skip_unsupported=%t", dryRun, skip)
-		if err := c.do(http.MethodPost, at()+query, raw, &report, nil); err != nil || report == nil {
+		if err := c.do(http.MethodPost, at()+query, raw, &report, nil); err != nil {
 			return err
 		}
 		return a.printImportReport(report, dryRun, skip)

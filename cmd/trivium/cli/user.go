@@ -83,7 +83,11 @@ func (a *app) passwordArg(args []string) (string, error) {
 func (a *app) tenantCommand() *cobra.Command {
 	var about, queueType string
 	add := a.verb("add NAME", "Create a tenant and grant yourself all permissions in it", 1, 1, func(c *client, args []string) error {
-		return c.put(path("vhosts", args[0]), map[string]any{"description": about, "default_queue_type": queueType})
+		body := map[string]any{"description": about}
+		if queueType != "" {
+			body["default_queue_type"] = queueType
+		}
+		return c.put(path("vhosts", args[0]), body)
 	})
 	add.Flags().StringVar(&about, "description", "", "description of the tenant")
 	add.Flags().StringVar(&queueType, "default-queue-type", "", "type of durable queues declared without one: classic, quorum or stream")
