@@ -28,8 +28,8 @@ help: ## list the targets
 build: ## build bin/trivium
 	$(GO) build -ldflags '$(LDFLAGS)' -o $(BIN) ./cmd/trivium
 
-demo: build ## publish over MQTT, consume over AMQP, replay over Kafka
-	$(GO) run ./integration/demo -bin $(BIN)
+demo: build ## publish over MQTT, consume over AMQP, replay over Kafka; then all three share one queue
+	$(GO) run ./integration/demo -bin $(BIN) $(ARGS)
 
 test: build ## the fast tests, with Go clients against the real binary; needs only Go
 	$(GOTEST) -short -timeout 15m $(PACKAGES)

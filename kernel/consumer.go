@@ -10,6 +10,7 @@ const (
 	Accept  Outcome = iota // processed
 	Release                // requeue at the original position; counts as a failed delivery
 	Reject                 // dead-letter or drop
+	Renew                  // restart the lock of a fetched record
 )
 
 // Ack settles the records First to Last of a partition.
@@ -17,6 +18,9 @@ type Ack struct {
 	Outcome     Outcome
 	Partition   int32
 	First, Last int64
+	// Stale is set by a consumer's Acknowledge if it did not hold all of the records, for
+	// example because a lock expired. The others are settled regardless.
+	Stale bool
 }
 
 // ConsumerOptions configures a consumer of a share group.
@@ -45,6 +49,9 @@ type ConsumerOptions struct {
 	// WasActive is set when a consumer that has received records rejoins after a failover.
 	// It then remains its group's single active consumer.
 	WasActive bool
+	// Fetches makes the consumer receive records only through a Fetch, under a lock
+	// timeout. It needs no Receiver and must not be given credit.
+	Fetches bool
 	// Session is the client id when the member belongs to a durable session.
 	Session string
 	// Tag names the member in listings; Channel is the number of its channel

@@ -52,7 +52,7 @@ var discardReasons = [numDiscardReasons]struct{ label, warning string }{
 	DiscardNoSubscribers: {"no_subscribers", ""},
 
 	DiscardUnroutable:     {"unroutable", "no queue matches the routing key and the publish is not mandatory"},
-	DiscardDeliveryLimit:  {"delivery_limit", "delivery limit (x-delivery-limit) reached and the queue has no dead-letter exchange"},
+	DiscardDeliveryLimit:  {"delivery_limit", "delivery limit (x-delivery-limit or share.delivery.count.limit) reached and the queue has no dead-letter exchange"},
 	DiscardDeadLetter:     {"dead_letter_failed", "dead-letter target is missing, full or part of a cycle"},
 	DiscardRetention:      {"retention", "topic retention deleted them before the group consumed them"},
 	DiscardSessionBacklog: {"session_backlog", "session backlog exceeds backlog.bytes or backlog.age"},

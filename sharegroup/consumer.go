@@ -32,6 +32,8 @@ type Options struct {
 	WasActive bool
 	// Timeout overrides Policy.ConsumerTimeout unless it is 0. Negative is unlimited.
 	Timeout int64
+	// Batch gives the consumer a run of records per turn instead of one.
+	Batch bool
 }
 
 // consumer is one consumer in a Group.
@@ -41,6 +43,7 @@ type consumer struct {
 	exclusive bool
 	pull      bool
 	stopped   bool
+	batch     bool
 	priority  int
 	timeout   int64
 
@@ -69,7 +72,7 @@ func (g *Group) Join(opt Options) (ConsumerID, error) {
 	m := &consumer{
 		Taker:     Taker{Consumer: g.lastID, Lock: opt.Lock, Auto: opt.Auto, Pull: opt.Pull},
 		exclusive: opt.Exclusive && !opt.Pull, pull: opt.Pull, priority: opt.Priority, timeout: opt.Timeout,
-		wasActive: opt.WasActive, joined: g.joins,
+		wasActive: opt.WasActive, joined: g.joins, batch: opt.Batch,
 	}
 	g.joins++
 	if !m.pull {
@@ -94,6 +97,20 @@ func (g *Group) Grant(id ConsumerID, n int) error {
 	m.credit = max(0, m.credit+n)
 	g.updateRing(m)
 	return nil
+}
+
+// SetLock changes Options.Lock for a consumer's later deliveries and renewals.
+func (g *Group) SetLock(id ConsumerID, lock int64) {
+	m := g.byID[id]
+	if m == nil || m.Lock == lock {
+		return
+	}
+	m.Lock = lock
+	for _, w := range g.windows {
+		if h := w.o.lookup(id); h != nil {
+			h.Lock = lock
+		}
+	}
 }
 
 // Credit returns how many records more the consumer may get.

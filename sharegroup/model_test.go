@@ -218,7 +218,7 @@ func (m *model) markDead(o int64, why Reason) {
 
 func (m *model) requeue(o int64, counted bool) {
 	r := m.recs[o]
-	if counted && m.policy.counts() {
+	if counted && m.policy.CountsFailures() {
 		r.failed++
 		m.failing[o] = r.failed
 	}

@@ -64,8 +64,8 @@ const (
 	OnAcquired
 )
 
-// counts reports whether counted returns are logged.
-func (p *Policy) counts() bool { return p.CountFailed || p.Limit.On == OnFailed }
+// CountsFailures reports whether counted returns are logged.
+func (p *Policy) CountsFailures() bool { return p.CountFailed || p.Limit.On == OnFailed }
 
 // over reports whether a record with these counts must not be delivered again.
 func (p *Policy) over(acquired, failed uint16) bool {

@@ -70,11 +70,12 @@ func (g *Group) credit(most int64) (n int64) {
 	return n
 }
 
-// serve gives the next consumer one record, or all it can take if it is the only one.
+// serve gives the next consumer one record, or all it can take if it is the only one
+// or wants batches.
 func (g *Group) serve(w *Window, most int, now int64) int {
 	m := g.rings[0]
 	n := 1
-	if m.next == m {
+	if m.next == m || m.batch {
 		n = min(most, m.credit)
 	}
 	if n = g.give(w, m, n, now); n == 0 {

@@ -17,7 +17,8 @@ type Outcome uint8
 
 // Accept, Reject and Gap settle a record: as processed, as dead, or as nonexistent
 // (Kafka's type 0). Release and Fail requeue it; Fail counts a failure. Renew restarts
-// its lock.
+// its lock. Cancel requeues a record that never reached the consumer and takes back its
+// delivery count.
 const (
 	Accept Outcome = iota + 1
 	Release
@@ -25,6 +26,7 @@ const (
 	Reject
 	Gap
 	Renew
+	Cancel
 )
 
 // Ack acknowledges the records in First..Last that the consumer holds. Other records in
@@ -76,7 +78,7 @@ func (w *Window) Settle(a Ack, now int64) (Settled, error) {
 	if n == 0 {
 		return Settled{}, ErrStale
 	}
-	if o.policy.MaxAcquired > 0 || a.Outcome == Release || a.Outcome == Fail {
+	if o.policy.MaxAcquired > 0 || a.Outcome == Release || a.Outcome == Fail || a.Outcome == Cancel {
 		w.wake()
 	}
 	res := Settled{Records: n}
@@ -160,9 +162,12 @@ func (w *Window) settlePage(p *page, h *holder, a *Ack, now int64) (n int) {
 			if a.Outcome == Reject {
 				s := &p.slots[i]
 				w.markDead(Dead{p.base + int64(i), s.acquired, s.failed, max(a.Reason, Rejected)})
-			} else {
-				w.requeue(p, i, a.Outcome == Fail)
+				continue
 			}
+			if a.Outcome == Cancel {
+				p.slots[i].acquired--
+			}
+			w.requeue(p, i, a.Outcome == Fail)
 		}
 	}
 	o.drain(p)
@@ -225,7 +230,7 @@ func (w *Window) markDead(d Dead) {
 func (w *Window) requeue(p *page, i int, counted bool) {
 	o := w.o
 	s, offset := &p.slots[i], p.base+int64(i)
-	if counted && o.policy.counts() {
+	if counted && o.policy.CountsFailures() {
 		s.failed = bump(s.failed)
 		o.pushFailed(FailedCount{offset, s.failed})
 		o.wrote = true

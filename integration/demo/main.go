@@ -1,6 +1,7 @@
 // Command demo shows one message going through all three protocols: it starts a
 // broker on its embedded defaults, publishes readings over MQTT, consumes and
-// acks them over AMQP, replays them over Kafka, and stops the broker.
+// acks them over AMQP, and replays them over Kafka. Then consumers of all three
+// protocols compete for the messages of one queue.
 package main
 
 import (
@@ -31,18 +32,19 @@ const (
 func main() {
 	bin := flag.String("bin", "bin/trivium", "the broker's binary")
 	count := flag.Int("count", 10_000, "readings to publish")
+	watch := flag.Bool("watch", false, "keep the competing consumers running until interrupted")
 	flag.Parse()
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
 	defer stop()
-	ctx, cancel := context.WithTimeout(ctx, 2*time.Minute)
-	defer cancel()
-	if err := run(ctx, *bin, *count); err != nil {
+	if err := run(ctx, *bin, *count, *watch); err != nil {
 		fmt.Fprintln(os.Stderr, "demo failed:", err)
 		os.Exit(1)
 	}
 }
 
-func run(ctx context.Context, bin string, count int) (err error) {
+func run(interrupt context.Context, bin string, count int, watch bool) (err error) {
+	ctx, cancel := context.WithTimeout(interrupt, 2*time.Minute)
+	defer cancel()
 	dir, err := os.MkdirTemp("", "trivium-demo-")
 	if err != nil {
 		return err
@@ -69,15 +71,18 @@ func run(ctx context.Context, bin string, count int) (err error) {
 		return fmt.Errorf("over Kafka: %w", err)
 	}
 	fmt.Println("\nOne log, three protocols: Kafka can still replay the messages acked over AMQP.")
+	if err := compete(interrupt, b, conn, count, watch); err != nil || watch {
+		return err
+	}
 	fmt.Printf("\nTo open the web console, run `%s serve` and browse to http://127.0.0.1:15672/ (user guest, password guest).\n", bin)
 	return nil
 }
 
 // broker is the process under demonstration.
 type broker struct {
-	amqp, mqtt, kafka string
-	cmd               *exec.Cmd
-	drained           chan struct{}
+	amqp, mqtt, kafka, http string
+	cmd                     *exec.Cmd
+	drained                 chan struct{}
 }
 
 // start runs the broker on its default ports, or on free ones where another
@@ -94,7 +99,7 @@ func start(ctx context.Context, bin, dir string) (*broker, error) {
 		return free
 	}
 	b.amqp, b.mqtt, b.kafka = listener("--amqp", "127.0.0.1:5672"), listener("--mqtt", "127.0.0.1:1883"), listener("--kafka", "127.0.0.1:9092")
-	listener("--http", "127.0.0.1:15672")
+	b.http = listener("--http", "127.0.0.1:15672")
 	b.cmd = exec.Command(bin, args...)
 	stderr, err := b.cmd.StderrPipe()
 	if err != nil {

@@ -9,7 +9,7 @@ import (
 )
 
 // AlterConfig changes the settings of a resource and persists them before it returns.
-// kind is KindTopic. It needs configure permission, and repeating it is harmless. Errors:
+// kind is KindTopic or KindGroup. It needs configure permission, and repeating it is harmless. Errors:
 // CodeAccessRefused, CodeNotFound, CodeInvalid (unknown setting or invalid value).
 func (c *Conn) AlterConfig(_ context.Context, kind, name string, update kernel.ConfigUpdate) error {
 	if err := c.begin(); err != nil {
@@ -19,6 +19,8 @@ func (c *Conn) AlterConfig(_ context.Context, kind, name string, update kernel.C
 	switch kind {
 	case KindTopic:
 		return c.alterTopic(name, update)
+	case KindGroup:
+		return c.alterGroupConfig(name, update)
 	default:
 		return kernel.Errorf(kernel.CodeNotImplemented, kind, name, "this kind of resource has no settings")
 	}

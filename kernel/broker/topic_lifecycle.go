@@ -136,7 +136,7 @@ func (b *Broker) createInStore(ctx context.Context, kt *kernel.Topic, specs []ca
 func (b *Broker) createGroupInStore(ctx context.Context, dataGroup *placement.Group, kt *kernel.Topic, spec catalog.Group) (*group, error) {
 	id, err := dataGroup.CreateGroup(ctx, placement.GroupSpec{
 		Address: spec.Address, Topic: spec.Topic, Owner: spec.Owner, FromStart: spec.FromStart, Start: spec.Start,
-		AcquiredLimit: spec.AcquiredLimit, Limits: b.limitsOf(kt, &spec),
+		Limits: b.limitsOf(kt, &spec),
 	}, b.catalog.Revision())
 	if err != nil {
 		return nil, err
@@ -322,7 +322,7 @@ func (t *tenant) dropQueue(ctx context.Context, topic *route.Topic, g *group) er
 	t.mu.Lock()
 	shared := t.topics[topic.ID].groups.len() > 1
 	t.mu.Unlock()
-	if g.spec.Address.IsOwn() && (topic.Queue != nil || !g.spec.Auto) {
+	if g.spec.Address.IsOwn() && (topic.Queue != nil || !g.spec.Auto && g.spec.Owner) {
 		if !shared {
 			return t.dropTopic(ctx, topic.Topic)
 		}
@@ -357,7 +357,7 @@ func (t *tenant) dropUnusedQueue(topic *route.Topic, g *group) error {
 // caller holds lockTopicFor.
 func (t *tenant) dropEmptyQueue(ctx context.Context, topic *route.Topic, g *group) error {
 	t.mu.Lock()
-	alone := t.topics[topic.ID].groups.len() == 1 && g.spec.Address.IsOwn()
+	alone := t.topics[topic.ID].groups.len() == 1 && g.spec.Address.IsOwn() && g.spec.Owner
 	t.mu.Unlock()
 	if !alone {
 		return t.dropQueue(ctx, topic, g)

@@ -23,6 +23,7 @@ type Logs interface {
 	CreateTopic(ctx context.Context, t broker.TopicSpec) (*kernel.Topic, error)
 	DeleteTopic(ctx context.Context, name string) error
 	AlterConfig(ctx context.Context, kind, name string, update kernel.ConfigUpdate) error
+	GroupConfig(ctx context.Context, group string) (map[string]string, error)
 
 	// ReadLogs leaves the parts as they were when it returns an error.
 	ReadLogs(ctx context.Context, r *broker.LogRead) error

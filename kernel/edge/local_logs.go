@@ -30,3 +30,7 @@ func (l localLink) Offsets(_ context.Context, group string) ([]broker.OffsetComm
 }
 
 func (l localLink) OffsetGroups(context.Context) ([]string, error) { return l.Conn.OffsetGroups(), nil }
+
+func (l localLink) GroupConfig(_ context.Context, group string) (map[string]string, error) {
+	return l.Conn.GroupConfig(group)
+}

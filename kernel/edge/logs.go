@@ -70,6 +70,11 @@ func (c *Conn) AlterConfig(ctx context.Context, kind, name string, update kernel
 	return c.do(ctx, func(l *link) error { return l.AlterConfig(ctx, kind, name, update) })
 }
 
+// GroupConfig is broker.Conn.GroupConfig.
+func (c *Conn) GroupConfig(ctx context.Context, group string) (map[string]string, error) {
+	return asked(ctx, c, func(l *link) (map[string]string, error) { return l.GroupConfig(ctx, group) })
+}
+
 // ReadLogs is broker.Conn.ReadLogs. What is far behind the end comes from this node's
 // replica if another node serves: that the user may read it is what May has said.
 func (c *Conn) ReadLogs(ctx context.Context, r *broker.LogRead) error {

@@ -83,6 +83,12 @@ func (c *session) offsetCall(m method, r *reader) answer {
 			names := c.conn.OffsetGroups()
 			return func(b []byte) []byte { return appendNames(b, names) }, nil
 		}
+	case methodGroupConfig:
+		group := r.String()
+		return func() (func([]byte) []byte, error) {
+			config, err := c.conn.GroupConfig(group)
+			return func(b []byte) []byte { return codec.AppendStringMap(b, config) }, err
+		}
 	case methodDeleteOffsets:
 		group := r.String()
 		return func() (func([]byte) []byte, error) { return nil, c.conn.DeleteOffsets(c.ctx, group) }

@@ -65,6 +65,7 @@ const (
 	methodCommitOffsets
 	methodOffsets
 	methodOffsetGroups
+	methodGroupConfig
 	methodDeleteOffsets
 	methodNewProducerID
 

@@ -159,7 +159,7 @@ func seeds() (list [][]byte) {
 		slices.Concat(arg(methodReadLogs, appendLogRead(nil, &broker.LogRead{Parts: make([]broker.LogPart, 1), MaxBytes: 5, MinBytes: 6, Wait: 7})),
 			arg(methodLogOffsets, appendLogQueries(nil, []broker.LogQuery{{Point: broker.LogNewest}}))),
 		slices.Concat(arg(methodCommitOffsets, appendCommits(slices.Concat(name, name), []broker.OffsetCommit{{Offset: 5, Metadata: "m"}})), arg(methodOffsets, name),
-			arg(methodOffsetGroups, nil), arg(methodDeleteOffsets, name), arg(methodNewProducerID, nil)),
+			arg(methodOffsetGroups, nil), arg(methodGroupConfig, name), arg(methodDeleteOffsets, name), arg(methodNewProducerID, nil)),
 	}
 }
 

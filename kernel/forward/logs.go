@@ -172,6 +172,16 @@ func (l *link) Offsets(ctx context.Context, group string) ([]broker.OffsetCommit
 	return list, nil
 }
 
+// GroupConfig implements edge.Logs.
+func (l *link) GroupConfig(ctx context.Context, group string) (map[string]string, error) {
+	var config map[string]string
+	err := l.call(ctx, methodGroupConfig, func(b []byte) []byte { return codec.AppendString(b, group) }, func(r *reader) { config = r.StringMap() }, nil)
+	if err != nil {
+		return nil, err
+	}
+	return config, nil
+}
+
 // OffsetGroups implements edge.Logs.
 func (l *link) OffsetGroups(ctx context.Context) ([]string, error) {
 	var list []string

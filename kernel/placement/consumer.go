@@ -20,11 +20,16 @@ type Consumer struct {
 	to       kernel.Receiver
 	auto     bool
 	pull     bool
+	fetches  bool
 	tag      string
 	priority int
 	// session names the session for QoS 2 deliveries; it may be empty.
 	session string
 	prefetchState
+
+	// Only the shard uses these.
+	fetching    *pendingFetch // nil between fetches
+	firstWindow int           // see acquirePartial
 
 	// busy is held while the receiver is called.
 	busy    sync.Mutex

@@ -15,6 +15,10 @@ const deliverBytes = 1 << 20
 // deliver reads assigned records and passes them to the consumer until done or credit is
 // withdrawn. Missing records are archived and their credit refunded.
 func (s *shard) deliver(sh *shareGroup, m *Consumer, runs []sharegroup.Run, now int64) {
+	if m.fetches {
+		s.deliverFetched(sh, m, runs, now)
+		return
+	}
 	for {
 		if sh.stalled && sh.blocked { // the unreadable records must go first
 			s.cancelDelivery(sh, m, runs, now)

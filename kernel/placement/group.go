@@ -340,7 +340,7 @@ func (g *Group) Join(id GroupID, opt kernel.ConsumerOptions, to kernel.Receiver)
 	if sh == nil {
 		return nil, noGroup(id)
 	}
-	if to == nil && !opt.Pull {
+	if to == nil && !opt.Pull && !opt.Fetches {
 		return nil, kernel.Errorf(kernel.CodeInvalid, "group", sh.spec.Address.Group, "a push consumer needs a receiver")
 	}
 	var m *Consumer

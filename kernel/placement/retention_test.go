@@ -460,7 +460,7 @@ func TestChangesInOneStep(t *testing.T) {
 func TestDropEmptyDuringRewind(t *testing.T) {
 	g := newChanging(t, true)
 	s, sh := g.shards[0], g.fsm.groups[1]
-	_, _, err := s.rewind(sh, map[int32]int64{})
+	_, _, err := s.rewind(sh, map[int32]int64{0: 0})
 	must(t, err)
 	_, err = s.dropEmpty(sh, 2)
 	if err != errChanging {

@@ -21,10 +21,24 @@ func (g *Group) Rewind(ctx context.Context, id GroupID, to kernel.Position) erro
 	if err != nil {
 		return err
 	}
+	return g.seek(ctx, sh, offsets)
+}
+
+// RewindPartitions is Rewind for the given partitions only. Offsets are clamped to the
+// bounds of the log.
+func (g *Group) RewindPartitions(ctx context.Context, id GroupID, offsets map[int32]int64) error {
+	sh := g.fsm.share(id)
+	if sh == nil {
+		return noGroup(id)
+	}
+	return g.seek(ctx, sh, offsets)
+}
+
+func (g *Group) seek(ctx context.Context, sh *shareGroup, offsets map[int32]int64) error {
 	s := sh.topic.shard
 	var want []uint64
 	var moved <-chan commandResult
-	err = errStopped
+	err := error(errStopped)
 	s.call(func() { want, moved, err = s.rewind(sh, offsets) })
 	if err != nil {
 		return err
@@ -85,17 +99,22 @@ func (s *shard) rewind(sh *shareGroup, to map[int32]int64) (want []uint64, moved
 	s.collect()
 	var section []byte
 	for _, w := range sh.windows {
-		want = append(want, w.seeks+1)
 		at, ok := to[w.part.index]
 		if !ok {
-			at = w.part.log.Start() // a partition created meanwhile
+			want = append(want, 0)
+			continue
 		}
+		want = append(want, w.seeks+1)
+		at = min(at, w.known)
 		st, err := w.SeekTo(max(at, w.part.log.Start(), w.part.trim.asked)) // a proposed trim applies first
 		if err != nil {
 			return nil, nil, errNotLeading
 		}
 		s.encoded = st.AppendTo(s.encoded[:0])
 		section = entry.AppendSettlementSection(section, sh.id, w.part.id, s.encoded)
+	}
+	if section == nil {
+		return nil, nil, kernel.Errorf(kernel.CodeNotFound, "group", sh.spec.Address.Group, "the group has none of these partitions")
 	}
 	moved, err = s.prop.move(s.term, section, sh.topic.id)
 	return want, moved, err

@@ -49,6 +49,7 @@ type shard struct {
 	trims             []*partition  // whose floors have moved
 	watched           []*shareGroup // that have reserved ahead
 	timed             []*shareGroup // whose consumers may time out
+	locked            []*shareGroup // that have records with a lock timeout
 	dues              dueHeap
 	under             *deadLetterWorker
 	deadLetterRetries []*shareGroup // groups whose dead letters wait for the next tick
@@ -257,6 +258,7 @@ var outcomes = [...]sharegroup.Outcome{
 	kernel.Accept:  sharegroup.Accept,
 	kernel.Release: sharegroup.Fail,
 	kernel.Reject:  sharegroup.Reject,
+	kernel.Renew:   sharegroup.Renew,
 }
 
 func (s *shard) settle(m *Consumer, a *ack, now int64) {
@@ -318,6 +320,7 @@ func (s *shard) pump(sh *shareGroup, now int64) {
 		s.deliver(sh, sh.consumers[outs[i].Consumer], outs[i].Runs, now)
 	}
 	s.repay(sh)
+	s.serveFetches(sh, more, now)
 	if len(outs) > 0 {
 		s.releaseBuffers(sh)
 	}
@@ -508,6 +511,7 @@ func (s *shard) addShare(sh *shareGroup) {
 
 func (s *shard) addWindow(sh *shareGroup, w *window) {
 	w.known = w.part.log.End()
+	s.endFetches(sh, nil) // they did not ask for this partition
 	sh.add(w)
 	if sh.group != nil {
 		sh.group.Lead(w.part.index, w.Window, s.term, w.known)
@@ -540,6 +544,7 @@ func (s *shard) dropShare(sh *shareGroup) {
 
 // endConsumers ends all consumers of a group.
 func (s *shard) endConsumers(sh *shareGroup, reason error) {
+	s.endFetches(sh, reason)
 	ids := make([]sharegroup.ConsumerID, 0, len(sh.consumers))
 	for id := range sh.consumers {
 		ids = append(ids, id)
@@ -645,7 +650,8 @@ func (s *shard) join(sh *shareGroup, opt kernel.ConsumerOptions, to kernel.Recei
 	}
 	s.activate(sh)
 	id, err := sh.group.Join(sharegroup.Options{
-		Exclusive: opt.Exclusive, Pull: opt.Pull, Priority: opt.Priority, WasActive: opt.WasActive, Timeout: int64(max(opt.Timeout, 0)),
+		Exclusive: opt.Exclusive, Pull: opt.Pull, Batch: opt.Fetches,
+		Priority: opt.Priority, WasActive: opt.WasActive, Timeout: int64(max(opt.Timeout, 0)),
 	})
 	if errors.Is(err, sharegroup.ErrExclusive) {
 		return nil, kernel.Errorf(kernel.CodeAccessRefused, "group", sh.spec.Address.Group, "conflict with an exclusive consumer")
@@ -653,7 +659,7 @@ func (s *shard) join(sh *shareGroup, opt kernel.ConsumerOptions, to kernel.Recei
 	if err != nil {
 		return nil, kernel.Errorf(kernel.CodeInternal, "group", sh.spec.Address.Group, "%v", err)
 	}
-	m := &Consumer{share: sh, shard: s, id: id, to: to, auto: opt.AutoSettle, pull: opt.Pull, tag: opt.Tag, priority: opt.Priority}
+	m := &Consumer{share: sh, shard: s, id: id, to: to, auto: opt.AutoSettle, pull: opt.Pull, fetches: opt.Fetches, tag: opt.Tag, priority: opt.Priority}
 	if opt.Session != "" {
 		m.session = kernel.SessionName(sh.spec.Address.Tenant, opt.Session)
 	}
@@ -679,6 +685,7 @@ func (s *shard) leave(m *Consumer) {
 	}
 	s.processRequests(m, s.clock.mono()) // it may have acked since this step began
 	s.leavePrefetch(m)
+	s.endFetch(m, errNotLeading)
 	sh.group.Leave(m.id, true) //nolint:errcheck // the consumer is known to the group
 	delete(sh.consumers, m.id)
 	delete(sh.stale, m.id)
@@ -739,6 +746,7 @@ func (s *shard) tick() {
 	s.stalled = s.stalled[:0]
 	s.retryDeadLetters()
 	s.checkTimeouts()
+	s.expireLocks()
 	s.lowerMarks()
 	s.sweep()
 }

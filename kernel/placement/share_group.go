@@ -50,6 +50,8 @@ type shareGroup struct {
 	abandoned      map[kernel.RecordID]*abandonedDelivery // bound to ended sessions
 	sessionHolders map[string]sharegroup.ConsumerID       // by session; "" holds abandoned records
 	prefetchers    []*Consumer                            // consumers with a shared prefetch
+	fetchers       []*Consumer                            // consumers with a pending fetch
+	locksWatched   bool                                   // in the shard's list of groups with lock timeouts
 	active         bool                                   // notified of appends
 	queued         bool                                   // in the shard's run queue
 	touched        bool                                   // changed in this step

@@ -19,6 +19,7 @@ type consumerInfo struct {
 	Active      bool           `json:"active"`
 	Activity    string         `json:"activity_status"`
 	Arguments   map[string]any `json:"arguments"`
+	Protocol    string         `json:"protocol"` // amqp, mqtt or kafka; not in RabbitMQ
 }
 
 // resourceName identifies a queue.
@@ -45,7 +46,8 @@ func (s *Server) consumerInfo(m *broker.ConsumerStatus) consumerInfo {
 	info := consumerInfo{
 		Tag: m.Tag, Queue: resourceName{groupName(m.Address), m.Address.Tenant}, AckRequired: m.Settles, Exclusive: m.Exclusive,
 		Prefetch: m.Prefetch, Active: m.Activity != kernel.Standby, Activity: activityNames[m.Activity], Arguments: s.cfg.Mapper.Values(m.Arguments),
-		Channel: channelRef{Number: m.Channel, Connection: connectionName(&m.Info), Node: s.nodeOf(&m.Info), User: m.Identity.User},
+		Protocol: string(m.Info.Protocol),
+		Channel:  channelRef{Number: m.Channel, Connection: connectionName(&m.Info), Node: s.nodeOf(&m.Info), User: m.Identity.User},
 	}
 	info.Channel.Host, info.Channel.Port = hostPort(m.Info.Remote)
 	info.Channel.Name = channelName(&m.Info, m.Channel)

@@ -13,10 +13,10 @@ import (
 // v4: several keys (KIP-699)
 // v5, v6: more error codes, share groups (KIP-890, KIP-932)
 //
-// Only consumer groups have a coordinator, which is the leader. Transactions are
+// The leader coordinates consumer groups and share groups. Transactions are
 // refused with TRANSACTIONAL_ID_AUTHORIZATION_FAILED, which every client treats as
 // fatal; librdkafka would retry INVALID_REQUEST until it times out. Other key types
-// get INVALID_REQUEST, as on a Kafka broker without share groups.
+// get INVALID_REQUEST; only Kafka brokers look for a share coordinator.
 
 func (c *conn) handleFindCoordinator(req *kmsg.FindCoordinatorRequest, resp *kmsg.FindCoordinatorResponse) {
 	brokers := c.brokers()
@@ -64,7 +64,7 @@ func checkCoordinatorType(keyType int8) (code int16, text *string) {
 	case 1:
 		code, reason = kerr.TransactionalIDAuthorizationFailed.Code, "transactions are not supported by this broker"
 	case 2:
-		code, reason = kerr.InvalidRequest.Code, "share groups are not supported by this broker"
+		code, reason = kerr.InvalidRequest.Code, "there is no share coordinator; use key type 0 to find the coordinator of a share group"
 	default:
 		code, reason = kerr.InvalidRequest.Code, "unknown type of coordinator key"
 	}

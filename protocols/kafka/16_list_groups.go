@@ -12,11 +12,16 @@ import (
 // ListGroups, versions 0-5.
 //
 // v4: states, in the response and as a filter (KIP-518)
-// v5: types, in the response and as a filter (KIP-848); all groups are "classic"
+// v5: types, in the response and as a filter (KIP-848): "classic" or "share"
 
 const groupType = "classic"
 
 func (c *conn) handleListGroups(req *kmsg.ListGroupsRequest, resp *kmsg.ListGroupsResponse) {
+	c.listClassicGroups(req, resp)
+	c.listShareGroups(req, resp)
+}
+
+func (c *conn) listClassicGroups(req *kmsg.ListGroupsRequest, resp *kmsg.ListGroupsResponse) {
 	if !matchesFilter(req.TypesFilter, groupType) {
 		return
 	}

@@ -10,7 +10,7 @@ import (
 // ApiVersions, versions 0-4.
 //
 // v3: flexible request; the response header stays v0 (KIP-511); client software name
-// and version, ignored; no features
+// and version, ignored; the only feature is share.version
 // v4: a feature may have a minimum of 0 (KIP-1022)
 //
 // A newer version gets a v0 response with UNSUPPORTED_VERSION and all version ranges,
@@ -24,6 +24,9 @@ func (c *conn) handleApiVersions(_ *kmsg.ApiVersionsRequest, resp *kmsg.ApiVersi
 		resp.ApiKeys = append(resp.ApiKeys, k)
 	}
 	slices.SortFunc(resp.ApiKeys, func(a, b kmsg.ApiVersionsResponseApiKey) int { return int(a.ApiKey) - int(b.ApiKey) })
+	resp.SupportedFeatures = []kmsg.ApiVersionsResponseSupportedFeature{{Name: "share.version", MinVersion: 1, MaxVersion: 1}}
+	resp.FinalizedFeatures = []kmsg.ApiVersionsResponseFinalizedFeature{{Name: "share.version", MinVersionLevel: 1, MaxVersionLevel: 1}}
+	resp.FinalizedFeaturesEpoch = 0
 }
 
 // unsupportedApiVersions responds to a version above the maximum without reading its

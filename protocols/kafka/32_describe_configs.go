@@ -40,6 +40,8 @@ func (c *conn) settingsOf(q *kmsg.DescribeConfigsRequestResource) (s []setting, 
 			return nil, code, "topic does not exist or is not accessible"
 		}
 		return topicSettings(c.srv, t), 0, ""
+	case kmsg.ConfigResourceTypeGroupConfig:
+		return c.groupSettings(q.ResourceName)
 	case kmsg.ConfigResourceTypeBroker:
 		if !c.mayMonitor() {
 			return nil, kerr.ClusterAuthorizationFailed.Code, "describing broker configs requires the administrator or monitoring tag"
@@ -52,7 +54,7 @@ func (c *conn) settingsOf(q *kmsg.DescribeConfigsRequestResource) (s []setting, 
 		}
 		return brokerSettings(c), 0, ""
 	default:
-		return nil, kerr.InvalidRequest.Code, "only topic and broker configs are supported"
+		return nil, kerr.InvalidRequest.Code, "only topic, group and broker configs are supported"
 	}
 }
 

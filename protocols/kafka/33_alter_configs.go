@@ -75,6 +75,8 @@ func (c *conn) alterConfigs(r configResource, a *alteration, named map[configRes
 	switch r.kind {
 	case kmsg.ConfigResourceTypeTopic:
 		return c.alterTopic(r.name, a.ConfigUpdate)
+	case kmsg.ConfigResourceTypeGroupConfig:
+		return c.alterGroup(r.name, a.ConfigUpdate)
 	case kmsg.ConfigResourceTypeBroker, kmsg.ConfigResourceTypeBrokerLogger:
 		if !c.client.HasTag(kernel.TagAdministrator) {
 			return kerr.ClusterAuthorizationFailed.Code, "altering broker configs requires the administrator tag"

@@ -1,6 +1,7 @@
 package kafka
 
 import (
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/trivium-mq/trivium/protocols/kafka/group"
@@ -9,6 +10,7 @@ import (
 // DeleteGroups, versions 0-2.
 //
 // Deleting a group deletes its committed offsets. A group with members is not deleted.
+// A name that is not a consumer group is looked up as a share group.
 
 func (c *conn) handleDeleteGroups(req *kmsg.DeleteGroupsRequest, resp *kmsg.DeleteGroupsResponse) {
 	for _, name := range req.Groups {
@@ -23,7 +25,9 @@ func (c *conn) deleteGroup(name string) int16 {
 	if code := c.checkCoordinator(name); code != 0 {
 		return code
 	}
-	if _, code := c.describeGroup(name); code != 0 {
+	if _, code := c.describeGroup(name); code == kerr.GroupIDNotFound.Code {
+		return c.deleteShareGroup(name)
+	} else if code != 0 {
 		return code
 	}
 	if err := c.srv.groups.Delete(c.ctx, c.groupKey(name)); err != group.OK {

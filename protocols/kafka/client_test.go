@@ -232,7 +232,7 @@ func TestUnsupportedCoordinatorTypes(t *testing.T) {
 		text string
 	}{
 		1: {kerr.TransactionalIDAuthorizationFailed, "transactions are not supported"},
-		2: {kerr.InvalidRequest, "share groups are not supported"},
+		2: {kerr.InvalidRequest, "there is no share coordinator"},
 		9: {kerr.InvalidRequest, "unknown type"},
 	} {
 		for v := int16(1); v <= 6; v++ {

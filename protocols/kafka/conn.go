@@ -56,6 +56,8 @@ type conn struct {
 	validRequest bool // set after the first valid request
 	// clientID is the client ID of the latest request.
 	clientID string
+	// shareSessions belongs to the writer goroutine.
+	shareSessions map[shareSessionKey]*shareSession
 }
 
 // serve handles one connection until it is closed.
@@ -91,6 +93,9 @@ func (s *Server) serve(nc net.Conn) {
 	<-written
 	if cause := context.Cause(ctx); cause != nil {
 		err = cause
+	}
+	for _, session := range c.shareSessions {
+		session.close()
 	}
 	c.produce.close()
 	if c.client != nil {

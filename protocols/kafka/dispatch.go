@@ -61,6 +61,13 @@ func table() map[int16]api {
 		47: {0, 0, 0, direct((*conn).handleOffsetDelete)},
 		60: {0, 0, 2, direct((*conn).handleDescribeCluster)},
 		75: {0, 0, 0, direct((*conn).handleDescribeTopicPartitions)},
+		76: {1, 1, 1, direct((*conn).handleShareGroupHeartbeat)},
+		77: {1, 1, 1, direct((*conn).handleShareGroupDescribe)},
+		78: {1, 1, 2, async((*conn).handleShareFetch)},
+		79: {1, 1, 2, async((*conn).handleShareAcknowledge)},
+		90: {0, 0, 1, direct((*conn).handleDescribeShareGroupOffsets)},
+		91: {0, 0, 0, direct((*conn).handleAlterShareGroupOffsets)},
+		92: {0, 0, 0, direct((*conn).handleDeleteShareGroupOffsets)},
 	}
 }
 

@@ -352,6 +352,8 @@ func (c *fakeClient) Offsets(_ context.Context, group string) ([]broker.OffsetCo
 	return slices.Clone(c.offsets[group]), nil
 }
 
+func (c *fakeClient) GroupConfig(context.Context, string) (map[string]string, error) { return nil, nil }
+
 func (c *fakeClient) OffsetGroups(context.Context) ([]string, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -105,6 +105,7 @@ type Server struct {
 	plain           endpoint        // advertised; empty = the address each client connected to
 	secure          endpoint        // the same for clients with TLS
 	groups          *group.Coordinator
+	shareMembers    shareMembers
 	coordinators    coordinatorView
 	watch           sync.WaitGroup      // runs coordinators.watch
 	memory          *semaphore.Weighted // bytes of large requests held

@@ -1,0 +1,140 @@
+package kafka
+
+import (
+	"fmt"
+	"net"
+	"slices"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/broker"
+)
+
+// ShareGroupHeartbeat, version 1 (KIP-932). Version 0 was an early access version that
+// Kafka has removed.
+//
+// Epoch 0 joins and epoch -1 leaves. The group is created on a topic, at the position of
+// share.auto.offset.reset, before the topic is first assigned.
+
+// Limits of a share group member.
+const (
+	maxShareMemberID = 255
+	maxShareTopics   = 1000
+)
+
+func (c *conn) handleShareGroupHeartbeat(req *kmsg.ShareGroupHeartbeatRequest, resp *kmsg.ShareGroupHeartbeatResponse) {
+	if problem := checkShareHeartbeat(req); problem != "" {
+		resp.ErrorCode, resp.ErrorMessage = kerr.InvalidRequest.Code, &problem
+		return
+	}
+	b, code := c.shareCoordinator(req.GroupID)
+	if resp.ErrorCode = code; code != 0 {
+		return
+	}
+	key, now := c.groupKey(req.GroupID), time.Now()
+	if req.MemberEpoch == -1 {
+		if !c.srv.shareMembers.leave(key, req.MemberID) {
+			resp.ErrorCode = kerr.UnknownMemberID.Code
+			return
+		}
+		resp.MemberID, resp.MemberEpoch = &req.MemberID, -1
+		return
+	}
+	var old shareMember
+	if req.MemberEpoch > 0 {
+		var refused *kerr.Error
+		if old, refused = c.srv.shareMembers.member(key, req.MemberID, req.MemberEpoch, now); refused != nil {
+			resp.ErrorCode = refused.Code
+			return
+		}
+	}
+	stored, err := b.GroupConfig(req.GroupID)
+	if err != nil {
+		resp.ErrorCode, resp.ErrorMessage = groupCode(err), message(err)
+		return
+	}
+	config, m := groupConfig(stored), old
+	m.id, m.clientID, m.expires = req.MemberID, c.clientID, now.Add(config.duration(configSessionTimeout))
+	if host, _, err := net.SplitHostPort(c.net.RemoteAddr().String()); err == nil {
+		m.host = "/" + host
+	}
+	if req.RackID != nil {
+		m.rack = req.RackID
+	}
+	if req.SubscribedTopicNames != nil {
+		m.topics = slices.Compact(slices.Sorted(slices.Values(req.SubscribedTopicNames)))
+	}
+	if m.assignment, err = assignShareTopics(b, req.GroupID, config, m.topics); err != nil {
+		resp.ErrorCode, resp.ErrorMessage = shareAdminCode(err), message(err)
+		return
+	}
+	changed := !slices.Equal(m.topics, old.topics) || !slices.Equal(m.assignment, old.assignment)
+	epoch, ok := c.srv.shareMembers.put(key, m, changed, now)
+	if !ok {
+		resp.ErrorCode = kerr.GroupMaxSizeReached.Code
+		resp.ErrorMessage = optional(fmt.Sprintf("too many share group members (limit %d per group, %d MiB per node)", maxShareMembers, maxShareMemberBytes>>20))
+		return
+	}
+	resp.MemberID, resp.MemberEpoch = &req.MemberID, epoch
+	resp.HeartbeatIntervalMillis = int32(min(config.number(configHeartbeat), config.number(configSessionTimeout)/2))
+	if epoch != req.MemberEpoch || req.SubscribedTopicNames != nil {
+		resp.Assignment = &kmsg.ShareGroupHeartbeatResponseAssignment{}
+		for _, a := range m.assignment {
+			resp.Assignment.TopicPartitions = append(resp.Assignment.TopicPartitions,
+				kmsg.ShareGroupHeartbeatResponseAssignmentTopicPartition{TopicID: a.id, Partitions: a.indexes()})
+		}
+	}
+}
+
+// checkShareHeartbeat returns why a request is invalid, or "".
+func checkShareHeartbeat(req *kmsg.ShareGroupHeartbeatRequest) string {
+	switch {
+	case req.GroupID == "":
+		return "the group ID is empty"
+	case req.MemberID == "" || len(req.MemberID) > maxShareMemberID:
+		return fmt.Sprintf("the member ID must have 1 to %d bytes", maxShareMemberID)
+	case req.MemberEpoch < -1:
+		return "the member epoch is invalid"
+	case req.MemberEpoch == 0 && len(req.SubscribedTopicNames) == 0:
+		return "the first heartbeat must subscribe to a topic"
+	case len(req.SubscribedTopicNames) > maxShareTopics:
+		return fmt.Sprintf("too many subscribed topics (limit %d)", maxShareTopics)
+	}
+	return ""
+}
+
+// assignShareTopics opens the group on each of the topics that exist and returns those.
+func assignShareTopics(b *broker.Conn, group string, config groupConfig, topics []string) (list []shareAssignment, _ error) {
+	for _, k := range topics {
+		t, err := leaderTopic(b, k)
+		if err == nil {
+			err = b.OpenShareGroup(config.spec(group, t.ID))
+		}
+		switch {
+		case err == nil:
+			list = append(list, shareAssignment{t.ID, k, t.Partitions})
+		case kernel.CodeOf(err) != kernel.CodeNotFound:
+			return nil, err
+		}
+	}
+	return list, nil
+}
+
+// leaderTopic looks up a visible topic by its Kafka name and checks the permission to
+// read it. Errors: CodeAccessRefused, CodeNotFound.
+func leaderTopic(b *broker.Conn, k string) (*kernel.Topic, error) {
+	if name, ok := topicName(k); ok {
+		if !b.May(kernel.Read, broker.KindTopic, name) {
+			return nil, kernel.Errorf(kernel.CodeAccessRefused, broker.KindTopic, name, "access to topic '%s' refused for user '%s'", name, b.Identity().User)
+		}
+		if t, ok := b.Topic(name); ok {
+			if _, ok := visible(t); ok {
+				return t, nil
+			}
+		}
+	}
+	return nil, kernel.Errorf(kernel.CodeNotFound, broker.KindTopic, k, "the topic does not exist")
+}

@@ -1,0 +1,65 @@
+package kafka
+
+import (
+	"slices"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/trivium-mq/trivium/kernel"
+)
+
+// ShareGroupDescribe, version 1 (KIP-932).
+//
+// Only Kafka clients are listed as members. A group is also Stable if its only consumers
+// use AMQP or MQTT; the HTTP API lists those.
+
+func (c *conn) handleShareGroupDescribe(req *kmsg.ShareGroupDescribeRequest, resp *kmsg.ShareGroupDescribeResponse) {
+	described := map[string]bool{} // repeating a large group would multiply the response
+	for _, name := range req.GroupIDs {
+		if described[name] {
+			continue
+		}
+		described[name] = true
+		out := kmsg.NewShareGroupDescribeResponseGroup()
+		out.GroupID = name
+		if out.ErrorCode = c.describeShareGroup(&out); out.ErrorCode == 0 && req.IncludeAuthorizedOperations {
+			out.AuthorizedOperations = groupOperations
+		}
+		resp.Groups = append(resp.Groups, out)
+	}
+}
+
+func (c *conn) describeShareGroup(out *kmsg.ShareGroupDescribeResponseGroup) (code int16) {
+	b, code := c.shareCoordinator(out.GroupID)
+	if code != 0 {
+		return code
+	}
+	topics := shareTopics(b, out.GroupID)
+	epoch, members := c.srv.shareMembers.describe(c.groupKey(out.GroupID))
+	if len(topics) == 0 && len(members) == 0 {
+		out.ErrorMessage = optional("the share group does not exist")
+		return kerr.GroupIDNotFound.Code
+	}
+	refused := func(k string) bool {
+		_, err := leaderTopic(b, k)
+		return kernel.CodeOf(err) == kernel.CodeAccessRefused
+	}
+	for _, m := range members {
+		if slices.ContainsFunc(m.topics, refused) {
+			out.Members, out.ErrorMessage = nil, optional("the group subscribes to a topic that the user may not read")
+			return kerr.TopicAuthorizationFailed.Code
+		}
+		member := kmsg.NewShareGroupDescribeResponseGroupMember()
+		member.MemberID, member.RackID, member.MemberEpoch = m.id, m.rack, m.epoch
+		member.ClientID, member.ClientHost, member.SubscribedTopicNames = m.clientID, m.host, m.topics
+		for _, a := range m.assignment {
+			member.Assignment.TopicPartitions = append(member.Assignment.TopicPartitions,
+				kmsg.ShareGroupDescribeResponseGroupMemberAssignmentTopicPartition{TopicID: a.id, Topic: a.name, Partitions: a.indexes()})
+		}
+		out.Members = append(out.Members, member)
+	}
+	out.GroupState = shareGroupState(c.shareGroupInUse(out.GroupID, topics))
+	out.GroupEpoch, out.AssignmentEpoch, out.Assignor = epoch, epoch, "simple"
+	return 0
+}

@@ -1,0 +1,63 @@
+package kafka
+
+import (
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/broker"
+)
+
+// DescribeShareGroupOffsets, versions 0-1 (KIP-932).
+//
+// v1: lag (KIP-1226)
+//
+// The start offset is the ack floor and the lag is the number of unsettled records,
+// whichever protocols consume them. Both are -1 where the group does not exist.
+
+func (c *conn) handleDescribeShareGroupOffsets(req *kmsg.DescribeShareGroupOffsetsRequest, resp *kmsg.DescribeShareGroupOffsetsResponse) {
+	describedAll := map[string]bool{} // repeating a large group would multiply the response
+	for _, q := range req.Groups {
+		if q.Topics == nil && describedAll[q.GroupID] {
+			continue
+		}
+		out := kmsg.NewDescribeShareGroupOffsetsResponseGroup()
+		out.GroupID = q.GroupID
+		var b *broker.Conn
+		if b, out.ErrorCode = c.shareCoordinator(q.GroupID); out.ErrorCode == 0 {
+			if q.Topics == nil {
+				describedAll[q.GroupID] = true
+				for _, g := range shareTopics(b, q.GroupID) {
+					k, _ := visible(g.Topic)
+					q.Topics = append(q.Topics, kmsg.DescribeShareGroupOffsetsRequestGroupTopic{Topic: k, Partitions: shareAssignment{partitions: g.Topic.Partitions}.indexes()})
+				}
+			}
+			for _, t := range q.Topics {
+				out.Topics = append(out.Topics, c.describeShareOffsets(b, q.GroupID, t.Topic, t.Partitions))
+			}
+		}
+		resp.Groups = append(resp.Groups, out)
+	}
+}
+
+func (c *conn) describeShareOffsets(b *broker.Conn, group, topic string, partitions []int32) kmsg.DescribeShareGroupOffsetsResponseGroupTopic {
+	out := kmsg.NewDescribeShareGroupOffsetsResponseGroupTopic()
+	out.Topic = topic
+	var progress []broker.Progress
+	t, err := leaderTopic(b, topic)
+	if err == nil {
+		out.TopicID = t.ID
+		progress, err = b.ShareGroupOffsets(group, t.ID)
+	}
+	for _, index := range partitions {
+		p := kmsg.NewDescribeShareGroupOffsetsResponseGroupTopicPartition()
+		p.Partition, p.StartOffset, p.Lag = index, -1, -1
+		if err != nil && kernel.CodeOf(err) != kernel.CodeNotFound {
+			p.ErrorCode, p.ErrorMessage = shareAdminCode(err), message(err)
+		}
+		if index >= 0 && int(index) < len(progress) {
+			p.StartOffset, p.Lag, p.LeaderEpoch = progress[index].Floor, progress[index].Unsettled, c.srv.cfg.Epoch()
+		}
+		out.Partitions = append(out.Partitions, p)
+	}
+	return out
+}

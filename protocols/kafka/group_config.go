@@ -1,0 +1,193 @@
+package kafka
+
+import (
+	"fmt"
+	"math"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/broker"
+)
+
+// Group configs (resource type GROUP; KIP-932, KIP-1222, KIP-1240).
+const (
+	configOffsetReset    = "share.auto.offset.reset"
+	configLockDuration   = "share.record.lock.duration.ms"
+	configDeliveryLimit  = "share.delivery.count.limit"
+	configMaxLocks       = "share.partition.max.record.locks"
+	configRenew          = "share.renew.acknowledge.enable"
+	configSessionTimeout = "share.session.timeout.ms"
+	configHeartbeat      = "share.heartbeat.interval.ms"
+)
+
+// groupConfigDef defines one group config.
+type groupConfigDef struct {
+	name, fallback string
+	kind           kmsg.ConfigType
+	// check returns what a valid value looks like if value is not one, and "" otherwise.
+	check func(value string) string
+}
+
+// groupConfigDefs has Kafka's defaults. The ranges are wider than those of a default
+// Kafka broker, where they are configurable.
+var groupConfigDefs = []groupConfigDef{
+	// These have no effect, because there are no KIP-848 groups.
+	intConfig("consumer.heartbeat.interval.ms", 5000, 1, math.MaxInt32),
+	intConfig("consumer.session.timeout.ms", 45000, 1, math.MaxInt32),
+
+	{"errors.deadletterqueue.topic.name", "", kmsg.ConfigTypeString, func(value string) string {
+		if value == "" {
+			return ""
+		}
+		return "empty; set a policy with dead-letter-exchange on the group's queue name instead"
+	}},
+	{configOffsetReset, "latest", kmsg.ConfigTypeString, func(value string) string {
+		if _, ok := parseOffsetReset(value, 0); !ok {
+			return "earliest, latest or by_duration:PnDTnHnMn.nS"
+		}
+		return ""
+	}},
+	intConfig(configDeliveryLimit, 5, 1, 10000),
+	intConfig(configHeartbeat, 5000, 500, 60000),
+	// Both levels are the same without transactions.
+	choiceConfig("share.isolation.level", kmsg.ConfigTypeString, "read_uncommitted", "read_committed"),
+	intConfig(configMaxLocks, 2000, 1, 100000),
+	intConfig(configLockDuration, 30000, 1000, 3600000),
+	choiceConfig(configRenew, kmsg.ConfigTypeBoolean, "true", "false"),
+	intConfig(configSessionTimeout, 45000, 1000, 1800000),
+
+	// These have no effect, because there are no streams groups (KIP-1071).
+	intConfig("streams.heartbeat.interval.ms", 5000, 1, math.MaxInt32),
+	intConfig("streams.initial.rebalance.delay.ms", 3000, 0, math.MaxInt32),
+	intConfig("streams.num.standby.replicas", 0, 0, math.MaxInt32),
+	intConfig("streams.session.timeout.ms", 45000, 1, math.MaxInt32),
+}
+
+func intConfig(name string, fallback, low, high int) groupConfigDef {
+	return groupConfigDef{name, strconv.Itoa(fallback), kmsg.ConfigTypeInt, func(value string) string {
+		if n, err := strconv.Atoi(value); err != nil || n < low || n > high {
+			return fmt.Sprintf("an integer from %d to %d", low, high)
+		}
+		return ""
+	}}
+}
+
+// choiceConfig defines a config whose default is the first of its values.
+func choiceConfig(name string, kind kmsg.ConfigType, values ...string) groupConfigDef {
+	return groupConfigDef{name, values[0], kind, func(value string) string {
+		if !slices.Contains(values, strings.ToLower(value)) {
+			return strings.Join(values, " or ")
+		}
+		return ""
+	}}
+}
+
+func findGroupConfigDef(name string) *groupConfigDef {
+	for i := range groupConfigDefs {
+		if groupConfigDefs[i].name == name {
+			return &groupConfigDefs[i]
+		}
+	}
+	return nil
+}
+
+// isoDuration matches the non-negative durations of java.time.Duration.parse.
+var isoDuration = regexp.MustCompile(`^p(?:(\d+)d)?(?:t(?:(\d+)h)?(?:(\d+)m)?(?:(\d+(?:\.\d{1,9})?)s)?)?$`)
+
+// parseOffsetReset converts share.auto.offset.reset to a position. now is in Unix
+// milliseconds.
+func parseOffsetReset(value string, now int64) (kernel.Position, bool) {
+	value = strings.ToLower(value)
+	switch value {
+	case "earliest":
+		return kernel.Position{Kind: kernel.AtStart}, true
+	case "latest":
+		return kernel.Position{Kind: kernel.AtEnd}, true
+	}
+	duration, ok := strings.CutPrefix(value, "by_duration:")
+	fields := isoDuration.FindStringSubmatch(duration)
+	if !ok || fields == nil || duration == "p" || strings.HasSuffix(duration, "t") {
+		return kernel.Position{}, false
+	}
+	ago := 0.0
+	for i, seconds := range []float64{86400, 3600, 60, 1} {
+		n, _ := strconv.ParseFloat(fields[i+1], 64) // an absent field is 0
+		ago += n * seconds * 1000
+	}
+	return kernel.Position{Kind: kernel.AtTime, Value: int64(max(0, float64(now)-ago))}, true
+}
+
+// groupConfig holds the validated configs that are set for a group.
+type groupConfig map[string]string
+
+func (g groupConfig) value(name string) string {
+	if value, ok := g[name]; ok {
+		return value
+	}
+	return findGroupConfigDef(name).fallback
+}
+
+func (g groupConfig) number(name string) int {
+	n, _ := strconv.Atoi(g.value(name))
+	return n
+}
+
+func (g groupConfig) duration(name string) time.Duration {
+	return time.Duration(g.number(name)) * time.Millisecond
+}
+
+// spec returns the settings for opening the group on a topic.
+func (g groupConfig) spec(group string, topic kernel.TopicID) broker.ShareGroupSpec {
+	start, _ := parseOffsetReset(g.value(configOffsetReset), time.Now().UnixMilli())
+	return broker.ShareGroupSpec{Group: group, Topic: topic, Start: start, MaxDeliveries: g.number(configDeliveryLimit)}
+}
+
+// groupSettings returns all configs of a group for DescribeConfigs.
+func (c *conn) groupSettings(group string) (settings []setting, code int16, text string) {
+	config, err := c.client.GroupConfig(c.ctx, group)
+	if err != nil {
+		return nil, groupCode(err), err.Error()
+	}
+	for _, def := range groupConfigDefs {
+		s := setting{name: def.name, value: def.fallback, kind: def.kind, source: kmsg.ConfigSourceDefaultConfig}
+		if value, ok := config[def.name]; ok {
+			fallback := s
+			s.value, s.source, s.inherited = value, kmsg.ConfigSourceGroupConfig, &fallback
+		}
+		settings = append(settings, s)
+	}
+	return settings, 0, ""
+}
+
+// alterGroup validates and stores changes to the configs of a group.
+func (c *conn) alterGroup(group string, update kernel.ConfigUpdate) (code int16, text string) {
+	if code := c.authorize(kernel.Configure, broker.KindGroup, group); code != 0 {
+		return code, ""
+	}
+	for _, change := range update.Changes {
+		def := findGroupConfigDef(change.Name)
+		if def == nil {
+			return kerr.InvalidConfig.Code, fmt.Sprintf("unknown group config %.100q", change.Name)
+		}
+		if want := def.check(change.Value); want != "" && change.Op == kernel.ConfigSet {
+			return kerr.InvalidConfig.Code, fmt.Sprintf("%s must be %s", def.name, want)
+		}
+	}
+	err := c.client.AlterConfig(c.ctx, broker.KindGroup, group, update)
+	switch {
+	case err == nil:
+		return 0, ""
+	case kernel.CodeOf(err) == kernel.CodeInvalid:
+		return kerr.InvalidConfig.Code, err.Error()
+	case kernel.Unserved(err):
+		return controllerCode(err), err.Error()
+	}
+	return groupCode(err), err.Error()
+}

@@ -1,0 +1,126 @@
+package kafka
+
+import (
+	"maps"
+	"slices"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/broker"
+)
+
+// A Kafka share group ID stands for the kernel's groups of that name on any number of
+// topics, whichever protocol created them. The leader is the coordinator of all of them.
+// Share groups and classic consumer groups are separate name spaces.
+
+const shareGroupType = "share"
+
+// shareCoordinator returns the broker connection for a request about a share group, or
+// an error code if this node is not the leader or the user may not read the group.
+func (c *conn) shareCoordinator(name string) (*broker.Conn, int16) {
+	if kernel.CheckName(broker.KindGroup, name) != nil {
+		return nil, kerr.InvalidGroupID.Code
+	}
+	if code := c.authorizeGroup(name); code != 0 {
+		return nil, code
+	}
+	b, err := c.leader()
+	return b, groupCode(err)
+}
+
+// shareTopics returns the share groups on topics that Kafka clients can see. A non-empty
+// name selects one group ID.
+func shareTopics(b *broker.Conn, name string) []broker.ShareGroupInfo {
+	return slices.DeleteFunc(b.ShareGroups(name), func(g broker.ShareGroupInfo) bool {
+		_, ok := visible(g.Topic)
+		return !ok
+	})
+}
+
+// shareGroupInUse reports whether a group has Kafka members, or consumers of any protocol
+// on one of its topics.
+func (c *conn) shareGroupInUse(name string, topics []broker.ShareGroupInfo) bool {
+	_, members := c.srv.shareMembers.describe(c.groupKey(name))
+	return len(members) > 0 || slices.ContainsFunc(topics, func(g broker.ShareGroupInfo) bool { return g.Consumers > 0 })
+}
+
+func shareGroupState(inUse bool) string {
+	if inUse {
+		return "Stable"
+	}
+	return "Empty"
+}
+
+// shareAdminCode maps an error of a change to a share group on one topic.
+func shareAdminCode(err error) int16 {
+	switch kernel.CodeOf(err) {
+	case kernel.CodeLimit: // disk space
+		return kerr.CoordinatorNotAvailable.Code
+	case kernel.CodeNotFound, kernel.CodeAccessRefused, kernel.CodeLocked:
+		return topicCode(err)
+	}
+	return groupCode(err)
+}
+
+// listShareGroups adds share groups to a ListGroups response. Queues and MQTT shared
+// subscriptions without Kafka members are included only if the request asks for share
+// groups by type, because older tools expect consumer groups.
+func (c *conn) listShareGroups(req *kmsg.ListGroupsRequest, resp *kmsg.ListGroupsResponse) {
+	if resp.ErrorCode != 0 || !matchesFilter(req.TypesFilter, shareGroupType) {
+		return
+	}
+	b, err := c.leader()
+	if err != nil {
+		if err != errNotLeader {
+			resp.ErrorCode = groupCode(err)
+		}
+		return
+	}
+	inUse := map[string]bool{}
+	for _, name := range c.srv.shareMembers.active(b.Identity().Tenant) {
+		if b.May(kernel.Read, broker.KindGroup, name) {
+			inUse[name] = true
+		}
+	}
+	for _, g := range shareTopics(b, "") {
+		if g.CreatedByKafka || len(req.TypesFilter) > 0 {
+			inUse[g.Group] = inUse[g.Group] || g.Consumers > 0
+		}
+	}
+	for _, g := range resp.Groups {
+		delete(inUse, g.Group) // clients key the response by group ID
+	}
+	for _, name := range slices.Sorted(maps.Keys(inUse)) {
+		if state := shareGroupState(inUse[name]); matchesFilter(req.StatesFilter, state) {
+			out := kmsg.NewListGroupsResponseGroup()
+			out.Group, out.ProtocolType, out.GroupState, out.GroupType = name, shareGroupType, state, shareGroupType
+			resp.Groups = append(resp.Groups, out)
+		}
+	}
+}
+
+// deleteShareGroup deletes a share group from all its topics and returns an error code.
+// It deletes nothing if one of them is a queue or an MQTT subscription.
+func (c *conn) deleteShareGroup(name string) int16 {
+	b, code := c.shareCoordinator(name)
+	if code != 0 {
+		return code
+	}
+	topics := shareTopics(b, name)
+	switch {
+	case c.shareGroupInUse(name, topics):
+		return kerr.NonEmptyGroup.Code
+	case len(topics) == 0:
+		return kerr.GroupIDNotFound.Code
+	case slices.ContainsFunc(topics, func(g broker.ShareGroupInfo) bool { return !g.CreatedByKafka }):
+		return kerr.PolicyViolation.Code
+	}
+	for _, g := range topics {
+		if err := b.DeleteShareGroup(name, g.Topic.ID); err != nil && kernel.CodeOf(err) != kernel.CodeNotFound {
+			return groupCode(err)
+		}
+	}
+	return 0
+}
