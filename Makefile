@@ -57,6 +57,10 @@ test-differential: build ## compare SEEDS (default 300) random AMQP sequences, f
 	rabbitmq=$$(sh integration/differential/install.sh) && TRIVIUM_BIN=$(abspath $(BIN)) $(GO) test -count=1 -timeout 2h -parallel 100 \
 		./integration/differential -rabbitmq "$$rabbitmq" -first $(or $(FIRST),1) -seeds $(or $(SEEDS),300)
 
+.PHONY: test-amqp091
+test-amqp091: build ## run amqp091-go's own integration tests against one node
+	sh integration/amqp/amqp091.sh $(BIN)
+
 .PHONY: test-kgo
 test-kgo: build ## run franz-go's own client tests against one node; RUN selects tests
 	sh integration/kafka/kgo.sh $(BIN) -test.run '$(RUN)'
@@ -87,6 +91,11 @@ bench: build ## run every benchmark scenario against Trivium
 
 bench-peers: build ## compare one node with RabbitMQ and Mosquitto
 	sh integration/bench/peers.sh $(BIN)
+
+.PHONY: bench-tx-streams
+bench-tx-streams: build ## compare transactions and stream replay with RabbitMQ 4.2, MESSAGES (default 500000) each
+	rabbitmq=$$(sh integration/differential/install.sh) && TRIVIUM_BIN=$(abspath $(BIN)) $(GO) test -timeout 1h -run '^$$' \
+		-bench 'Transactions|StreamReplay' -benchtime $(or $(MESSAGES),500000)x ./integration/amqp -rabbitmq "$$rabbitmq"
 
 bench-cluster: build ## compare three nodes with three RabbitMQ nodes
 	python3 integration/bench/cluster.py $(BIN)

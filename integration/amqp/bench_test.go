@@ -1,9 +1,13 @@
 package amqp
 
 import (
+	"flag"
+	"fmt"
 	"net"
+	"sync"
 	"testing"
 
+	"github.com/trivium-mq/trivium/integration/harness"
 	"github.com/trivium-mq/trivium/protocols/amqp/wire"
 )
 
@@ -133,4 +137,96 @@ func BenchmarkConsume(b *testing.B) {
 		n++
 	}
 	l.flush()
+}
+
+var rabbitMQPrefix = flag.String("rabbitmq", "", "conda environment from which benchmarks start RabbitMQ for comparison")
+
+// brokers returns the names and addresses of the brokers that a benchmark compares.
+func brokers(b *testing.B) [][2]string {
+	list := [][2]string{{"trivium", shared.AMQP}}
+	if *rabbitMQPrefix != "" {
+		list = append(list, [2]string{"rabbitmq", harness.StartRabbitMQ(b, *rabbitMQPrefix).AMQP})
+	}
+	return list
+}
+
+func (l *lean) declare(kind string) string {
+	q := name("bench")
+	l.call(1, &wire.QueueDeclare{Queue: q, Durable: true, Arguments: wire.Table{{Name: "x-queue-type", Value: kind}}})
+	return q
+}
+
+// commitBatches publishes n persistent messages of 100 bytes in transactions of size
+// batch, and waits for each commit-ok.
+func (l *lean) commitBatches(q string, n, batch int) {
+	props, body := &wire.Properties{Flags: wire.HasDeliveryMode, DeliveryMode: 2}, make([]byte, 100)
+	publish := &wire.BasicPublish{RoutingKey: q}
+	l.call(1, &wire.TxSelect{})
+	for ; n > 0; n -= batch {
+		for range min(n, batch) {
+			l.out = wire.AppendPublish(l.out, 1, publish, props, body, 131072)
+		}
+		if m := l.call(1, &wire.TxCommit{}); m.ID() != wire.IDTxCommitOk {
+			l.b.Fatalf("got %+v, want tx.commit-ok", m)
+		}
+	}
+}
+
+// BenchmarkTransactions commits batches of 100 messages on one connection, and on eight
+// connections to one queue.
+func BenchmarkTransactions(b *testing.B) {
+	list := brokers(b)
+	for _, kind := range []string{"classic", "quorum"} {
+		for _, publishers := range []int{1, 8} {
+			for _, broker := range list {
+				b.Run(fmt.Sprintf("%s/publishers=%d/%s", kind, publishers, broker[0]), func(b *testing.B) {
+					var clients []*lean
+					for range publishers {
+						clients = append(clients, leanDial(b, broker[1]))
+					}
+					q := clients[0].declare(kind)
+					b.ResetTimer()
+					var publishing sync.WaitGroup
+					for _, l := range clients {
+						publishing.Go(func() { l.commitBatches(q, b.N/publishers, 100) })
+					}
+					publishing.Wait()
+					b.StopTimer()
+					b.ReportMetric(float64(b.N)/b.Elapsed().Seconds(), "msg/s")
+					clients[0].call(1, &wire.QueueDelete{Queue: q})
+				})
+			}
+		}
+	}
+}
+
+// BenchmarkStreamReplay reads a stream of 100-byte messages from its first offset, with
+// prefetch 1,000 and one ack per 100 messages.
+func BenchmarkStreamReplay(b *testing.B) {
+	for _, broker := range brokers(b) {
+		b.Run(broker[0], func(b *testing.B) {
+			filler, l := leanDial(b, broker[1]), leanDial(b, broker[1])
+			q := filler.declare("stream")
+			filler.commitBatches(q, b.N, window)
+			l.call(1, &wire.BasicQos{PrefetchCount: window})
+			b.ResetTimer()
+			l.call(1, &wire.BasicConsume{Queue: q, Arguments: wire.Table{{Name: "x-stream-offset", Value: "first"}}})
+			for n := 0; n < b.N; {
+				fr, err := l.frames.Next()
+				if err != nil {
+					b.Fatal(err)
+				}
+				if fr.Type != wire.FrameBody {
+					continue
+				}
+				if n++; n%100 == 0 {
+					l.out = wire.AppendMethod(l.out, 1, &wire.BasicAck{DeliveryTag: uint64(n), Multiple: true})
+					l.flush()
+				}
+			}
+			b.StopTimer()
+			b.ReportMetric(float64(b.N)/b.Elapsed().Seconds(), "msg/s")
+			filler.call(1, &wire.QueueDelete{Queue: q})
+		})
+	}
 }

@@ -160,6 +160,9 @@ func (c *client) state() (string, error) {
 				c.lastRequeued = 0
 			}
 		}
+		if name == workQueue && c.countsDiffer() {
+			continue
+		}
 		if c.consumerCountDiffers() {
 			q.Consumers = 0
 		}

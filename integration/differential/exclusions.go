@@ -21,6 +21,11 @@ func (g *generator) excludeSettings(chosen amqp.Table) {
 	}
 }
 
+func (c *client) countsDiffer() bool {
+	// A stream reports a delayed message count and no consumers.
+	return c.arguments["x-queue-type"] == "stream"
+}
+
 func (c *client) consumerCountDiffers() bool {
 	// A quorum queue counts a basic.get or a cancelled consumer as a consumer while
 	// it has unacknowledged deliveries.

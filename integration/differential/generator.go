@@ -56,6 +56,12 @@ func generate(seed uint64, p pace, prefix string) []step {
 	if g.chance(schedulingPercent) {
 		return g.schedulingSequence()
 	}
+	if g.chance(streamPercent) {
+		return g.streamSequence()
+	}
+	if g.chance(transactionPercent) {
+		return g.transactionSequence()
+	}
 	g.arguments = amqp.Table{}
 	for key, value := range g.settings(false) {
 		g.arguments["x-"+key] = value

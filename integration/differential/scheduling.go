@@ -20,6 +20,10 @@ type worker struct {
 	deliveries chan amqp.Delivery
 	cancelled  bool
 	unacked    []amqp.Delivery
+
+	// In transaction mode:
+	uncommitted []amqp.Delivery
+	returns     chan amqp.Return
 }
 
 // workers holds the consumers of a scheduling sequence; a nil entry is not running.
@@ -110,26 +114,30 @@ func (g *generator) toggleWorker(i, priority int) {
 			c.noteWorkerRequeued(w.unacked)
 			return "closed", w.ch.Close()
 		}
-		ch, err := c.conn.Channel()
-		if err != nil {
-			return "", err
-		}
-		if err := ch.Qos(prefetch, 0, false); err != nil {
-			return "", err
-		}
-		deliveries, err := ch.Consume(c.prefix+workQueue, "worker", false, false, false, false, amqp.Table{"x-priority": priority})
-		if err != nil {
-			return "", err
-		}
-		w := &worker{ch: ch, deliveries: make(chan amqp.Delivery, prefetch)}
-		go func() {
-			for d := range deliveries {
-				w.deliveries <- d
-			}
-		}()
-		c.workers[i] = w
-		return "started", nil
+		return "started", c.startWorker(i, prefetch, amqp.Table{"x-priority": priority})
 	})
+}
+
+func (c *client) startWorker(i, prefetch int, arguments amqp.Table) error {
+	ch, err := c.conn.Channel()
+	if err != nil {
+		return err
+	}
+	if err := ch.Qos(prefetch, 0, false); err != nil {
+		return err
+	}
+	deliveries, err := ch.Consume(c.prefix+workQueue, "worker", false, false, false, false, arguments)
+	if err != nil {
+		return err
+	}
+	w := &worker{ch: ch, deliveries: make(chan amqp.Delivery, prefetch)}
+	go func() {
+		for d := range deliveries {
+			w.deliveries <- d
+		}
+	}()
+	c.workers[i] = w
+	return nil
 }
 
 // settleWorker acks or requeues a worker's oldest delivery.
