@@ -104,3 +104,22 @@ func NameOfKey(key string) string {
 }
 
 var keyToName = strings.NewReplacer(".", "/", "*", "+")
+
+// CompareTopics orders MQTT topic names by level: / sorts first, so children directly follow their
+// parent.
+func CompareTopics(a, b string) int {
+	n := min(len(a), len(b))
+	for i := range n {
+		if x, y := a[i], b[i]; x != y {
+			return topicRank(x) - topicRank(y)
+		}
+	}
+	return len(a) - len(b)
+}
+
+func topicRank(c byte) int {
+	if c == '/' {
+		return -1
+	}
+	return int(c)
+}

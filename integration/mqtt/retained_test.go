@@ -20,14 +20,14 @@ import (
 )
 
 // reference starts Mosquitto as the reference broker.
-func reference(t *testing.T) harness.Addresses {
+func reference(t *testing.T, config ...string) harness.Addresses {
 	t.Helper()
 	harness.NeedProgram(t, "mosquitto")
 	addr, err := harness.FreeAddress()
 	must(t, err)
 	_, port, _ := net.SplitHostPort(addr)
 	conf := filepath.Join(t.TempDir(), "mosquitto.conf")
-	must(t, os.WriteFile(conf, []byte("listener "+port+" 127.0.0.1\nallow_anonymous true\npersistence false\n"), 0o600))
+	must(t, os.WriteFile(conf, []byte("listener "+port+" 127.0.0.1\nallow_anonymous true\npersistence false\n"+strings.Join(config, "\n")+"\n"), 0o600))
 	cmd := exec.Command("mosquitto", "-c", conf)
 	must(t, cmd.Start())
 	t.Cleanup(func() {

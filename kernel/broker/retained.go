@@ -420,19 +420,22 @@ type Retained struct {
 	tenant *tenant
 	filter *retain.Filter
 	from   string
+	newest uint64 // log index of the last message to return
 	more   bool
 	found  []retain.Found
 }
 
 // Retained opens a cursor for a non-shared filter. It first waits for publishes that
-// started before the subscription.
+// started before the subscription. The cursor skips messages that are retained later,
+// because the subscription receives those in order with other publishes.
 func (h *Session) Retained(ctx context.Context, filter string) (*Retained, error) {
 	ctx, cancel := context.WithTimeout(ctx, barrierWait)
 	defer cancel()
 	if err := h.conn.b.retained.barrier.wait(ctx); err != nil && !errors.Is(err, context.DeadlineExceeded) {
 		return nil, err
 	}
-	return &Retained{tenant: h.conn.tenant, filter: retain.NewFilter(filter), more: true}, nil
+	t := h.conn.tenant
+	return &Retained{tenant: t, filter: retain.NewFilter(filter), newest: t.b.retained.of(t.name).Newest(), more: true}, nil
 }
 
 // Next returns up to max messages, and no more once they have reached so many
@@ -454,7 +457,7 @@ func (r *Retained) Next(max, bytes int, admit func(bytes int) bool) (list []kern
 			next, r.more = f.Name, true
 			break
 		}
-		if f.Expires != 0 && f.Expires <= now {
+		if f.Index > r.newest || f.Expires != 0 && f.Expires <= now {
 			continue
 		}
 		if f.Size >= kernel.LargeDelivery && !admit(f.Size) {

@@ -4,6 +4,8 @@ import (
 	"encoding/binary"
 	"slices"
 	"unsafe"
+
+	"github.com/trivium-mq/trivium/kernel"
 )
 
 // block holds up to blockSize items, indexed by name and packed into a pointer-free byte
@@ -129,7 +131,7 @@ func (b *block) search(name string) (int, bool) {
 	lo, hi := 0, len(b.at)
 	for lo < hi {
 		mid := int(uint(lo+hi) >> 1)
-		switch c := compare(b.name(mid), name); {
+		switch c := kernel.CompareTopics(b.name(mid), name); {
 		case c == 0:
 			return mid, true
 		case c < 0:

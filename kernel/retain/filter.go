@@ -2,6 +2,8 @@ package retain
 
 import (
 	"strings"
+
+	"github.com/trivium-mq/trivium/kernel"
 )
 
 // Filter is a parsed topic filter. It is not safe for concurrent use.
@@ -78,24 +80,5 @@ func (f *Filter) leave(name string, pos int) verdict {
 	return seek
 }
 
-// compare orders names by level: / sorts first, so children directly follow their
-// parent.
-func compare(a, b string) int {
-	n := min(len(a), len(b))
-	for i := range n {
-		if x, y := a[i], b[i]; x != y {
-			return rank(x) - rank(y)
-		}
-	}
-	return len(a) - len(b)
-}
-
-func rank(c byte) int {
-	if c == '/' {
-		return -1
-	}
-	return int(c)
-}
-
 // Before reports whether a name comes before another one in the order of Page.
-func Before(a, b string) bool { return compare(a, b) < 0 }
+func Before(a, b string) bool { return kernel.CompareTopics(a, b) < 0 }

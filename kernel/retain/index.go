@@ -8,6 +8,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"unsafe"
+
+	"github.com/trivium-mq/trivium/kernel"
 )
 
 const (
@@ -49,7 +51,8 @@ type Index struct {
 	count  int
 	bytes  int64
 	due    dueHeap
-	timed  int // items that expire
+	timed  int    // items that expire
+	newest uint64 // highest log index that was put
 }
 
 // Found is one topic as Page finds it.
@@ -72,6 +75,13 @@ func (x *Index) Len() int {
 	x.mu.RLock()
 	defer x.mu.RUnlock()
 	return x.count
+}
+
+// Newest returns the log index of the latest message that was added.
+func (x *Index) Newest() uint64 {
+	x.mu.RLock()
+	defer x.mu.RUnlock()
+	return x.newest
 }
 
 // Bytes is the size of all names and messages.
@@ -122,6 +132,7 @@ func (x *Index) Put(name string, value []byte, index uint64) (expires int64) {
 		}
 		x.account(&old, -1)
 	}
+	x.newest = max(x.newest, index)
 	it := item{name: name, expires: max(expiry(value), 0), index: index, size: uint32(min(len(value), math.MaxUint32))}
 	if len(value) <= maxKept && x.budget.take(len(value)) {
 		it.value = unsafe.String(unsafe.SliceData(value), len(value)) // until it is copied
@@ -174,7 +185,7 @@ func (x *Index) account(it *item, sign int) {
 
 // find returns where a name is, or where it would be.
 func (x *Index) find(name string) (b, i int, ok bool) {
-	b = sort.Search(len(x.blocks), func(b int) bool { return compare(x.blocks[b].name(0), name) > 0 }) - 1
+	b = sort.Search(len(x.blocks), func(b int) bool { return kernel.CompareTopics(x.blocks[b].name(0), name) > 0 }) - 1
 	if b < 0 {
 		return 0, 0, false
 	}
@@ -265,11 +276,11 @@ func (c *cursor) seek(name string) {
 func (c *cursor) skip(name string) {
 	const near = 4
 	for range near {
-		if c.next(); !c.valid() || compare(c.name(), name) >= 0 {
+		if c.next(); !c.valid() || kernel.CompareTopics(c.name(), name) >= 0 {
 			return
 		}
 	}
-	if bl := c.x.blocks[c.b]; compare(bl.name(len(bl.at)-1), name) >= 0 {
+	if bl := c.x.blocks[c.b]; kernel.CompareTopics(bl.name(len(bl.at)-1), name) >= 0 {
 		c.i, _ = bl.search(name)
 		return
 	}

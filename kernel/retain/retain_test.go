@@ -132,7 +132,7 @@ func TestIndexAgainstMap(t *testing.T) {
 					want = append(want, n)
 				}
 			}
-			slices.SortFunc(want, compare)
+			slices.SortFunc(want, kernel.CompareTopics)
 			if got := find(x, filter, rapid.IntRange(1, 9).Draw(t, "page")); !slices.Equal(got, want) {
 				t.Fatalf("%q matches %q, want %q", filter, got, want)
 			}

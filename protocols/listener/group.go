@@ -21,6 +21,15 @@ type Group struct {
 // goroutine. The connection is closed when handle returns. Serve returns nil after
 // Shutdown and the accept error otherwise.
 func (g *Group) Serve(l net.Listener, handle func(net.Conn)) error {
+	return g.ServeDetached(l, func(c net.Conn, done func()) {
+		defer done()
+		handle(c)
+	})
+}
+
+// ServeDetached is like Serve, but a connection may outlive the call of handle. It is
+// closed when the handler calls done, exactly once and from any goroutine.
+func (g *Group) ServeDetached(l net.Listener, handle func(c net.Conn, done func())) error {
 	if !g.addListener(l) {
 		_ = l.Close() // Shutdown was already called
 		return nil
@@ -38,10 +47,7 @@ func (g *Group) Serve(l net.Listener, handle func(net.Conn)) error {
 			_ = c.Close() // accepted during Shutdown
 			continue
 		}
-		go func() {
-			defer g.dropConn(c)
-			handle(c)
-		}()
+		go handle(c, func() { g.dropConn(c) })
 	}
 }
 

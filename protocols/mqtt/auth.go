@@ -22,7 +22,7 @@ type enhancedAuth struct {
 
 // login authenticates the client. It may block for seconds.
 func (c *conn) login(ctx context.Context, req *wire.ConnectRequest) (err error) {
-	given := req.HasUser || req.HasPassword
+	given := req.User != "" || len(req.Password) > 0 || req.HasPassword && !req.HasUser // some clients always send both fields
 	certified, shown := listener.PeerUser(c.net)
 	remote := c.net.RemoteAddr()
 	if err = c.server.node.Await(ctx); err != nil {
@@ -90,7 +90,7 @@ func (c *conn) exchange(req *wire.ConnectRequest) error {
 			return err
 		}
 	}
-	if id := c.identity; req.HasUser && req.User != id.User && req.User != id.Tenant+":"+id.User {
+	if id := c.identity; req.User != "" && req.User != id.User && req.User != id.Tenant+":"+id.User {
 		return newError(wire.BadCredentials, "the user name in CONNECT differs from the authenticated user")
 	}
 	return nil

@@ -67,7 +67,6 @@ func benchConn(b *testing.B, version byte) *conn {
 	c.version = version
 	c.out.init(version, 0, 1024, &srv.limits)
 	c.client = &fakeClient{node: &fakeNode{}}
-	go c.write()
 	b.Cleanup(func() {
 		c.end(wire.Success, "", nil)
 		<-c.written

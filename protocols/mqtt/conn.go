@@ -7,6 +7,7 @@ import (
 	"net"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
@@ -34,8 +35,11 @@ type conn struct {
 	reader *wire.Reader
 	ctx    context.Context // done when the connection ends
 	cancel context.CancelFunc
+	done   func() // closes the socket and tells the listener
 
 	version         byte
+	legacy          bool // MQTT 3.1, which is otherwise treated as 3.1.1
+	bridge          bool // see wire.ConnectRequest.Bridge
 	clientID        string
 	identity        kernel.Identity
 	mechanism       string // authentication mechanism; "" = password or anonymous
@@ -59,6 +63,7 @@ type conn struct {
 	released    []uint16               // PUBREL packet IDs not yet passed to the kernel
 	keepAlive   time.Duration
 	renewed     time.Time // when the deadline was last set
+	lastInput   time.Time // when the last packet arrived
 	progress    int       // bytes since then
 	alive       bool      // a packet has arrived since then
 
@@ -80,7 +85,7 @@ func newConn(s *Server, nc net.Conn) *conn {
 	c.ctx, c.cancel = context.WithCancel(context.Background())
 	c.acks.init(s.limits.ReceiveMaximum)
 	c.reader.Grow = c.grow
-	c.out.wake = make(chan struct{}, 1)
+	c.out.conn, c.out.idle = c, true
 	c.out.total = s.queued
 	c.subscribers = map[string]*subscriber{}
 	return c
@@ -89,15 +94,28 @@ func newConn(s *Server, nc net.Conn) *conn {
 // errEnded means that the server closed the connection.
 var errEnded = errors.New("connection ended")
 
-// serve runs the connection to its end.
+// serve starts the connection. It may return while the connection is idle.
 func (c *conn) serve() {
-	go c.write()
-	err := c.handshake()
-	if err == nil {
-		err = c.loop()
+	if err := c.handshake(); err != nil {
+		c.close(err)
+		return
 	}
+	c.run()
+}
+
+// run handles packets until the connection is idle or ends.
+func (c *conn) run() {
+	if err := c.loop(); err == errIdle {
+		go c.awaitInput()
+	} else {
+		c.close(err)
+	}
+}
+
+func (c *conn) close(err error) {
 	c.finish(err)
 	c.teardown()
+	c.server.remove(c)
 }
 
 // loop reads and handles packets until the connection ends.
@@ -123,7 +141,9 @@ func (c *conn) loop() error {
 		}
 		n, err := c.reader.Fill()
 		if err != nil {
-			return c.readError(err)
+			if err = c.readError(err); err != nil {
+				return err
+			}
 		}
 		c.progress += n
 		c.in.now = kernel.Millis()
@@ -134,6 +154,9 @@ func (c *conn) loop() error {
 func (c *conn) handle(first byte, body []byte) error {
 	if first>>4 == wire.Publish {
 		return c.publish(first, body)
+	}
+	if c.legacy {
+		first &^= 8 // MQTT 3.1 sets DUP on any packet that it resends
 	}
 	if err := wire.CheckFlags(first); err != nil {
 		return err
@@ -176,27 +199,6 @@ func (c *conn) flush() {
 	c.Flush()
 }
 
-// arm sets the read deadline to 1.5 times the keep alive after the last packet (3.1.2.10),
-// with a slack of 1/32 to avoid a system call per packet.
-func (c *conn) arm() error {
-	if c.keepAlive > 0 && (c.alive || c.progress >= renewBytes) {
-		slack := c.keepAlive / 32
-		if now := time.Now(); now.Sub(c.renewed) >= slack {
-			c.renewed = now
-			if err := c.net.SetReadDeadline(now.Add(c.keepAlive + c.keepAlive/2 + slack)); err != nil {
-				return err
-			}
-			c.alive, c.progress = false, 0
-		}
-	}
-	// end sets its flag and then a deadline in the past, so the reader sees at least one
-	// of them.
-	if c.ended.Load() || c.stopped.Load() {
-		return errEnded
-	}
-	return nil
-}
-
 // inboundWait is how long reading pauses when partial packets have exhausted
 // Limits.InTotal.
 const inboundWait = 2 * time.Second
@@ -211,7 +213,7 @@ func (c *conn) grow(n int) bool {
 	}
 	begin := time.Now()
 	ok := in.Take(n, inboundWait, c.ctx.Done())
-	if c.keepAlive > 0 && time.Since(begin) > inboundWait/16 {
+	if time.Since(begin) > inboundWait/16 {
 		c.alive = true
 		_ = c.arm() // the next read reports the same error
 	}
@@ -219,11 +221,11 @@ func (c *conn) grow(n int) bool {
 }
 
 func (c *conn) readError(err error) error {
-	if c.ended.Load() || c.stopped.Load() {
-		return errEnded
+	if ended := c.checkOpen(); ended != nil {
+		return ended
 	}
-	if ne, ok := errors.AsType[net.Error](err); ok && ne.Timeout() {
-		return newError(wire.KeepAliveTimeout, "keep alive timeout")
+	if ne, ok := errors.AsType[net.Error](err); ok && ne.Timeout() && !errors.Is(err, syscall.ETIMEDOUT) {
+		return c.readTimedOut()
 	}
 	return err
 }

@@ -53,7 +53,7 @@ func TestConnectRefused(t *testing.T) {
 		send []byte
 		want string // CONNACK without length and properties, or "" for a close without an answer
 	}{
-		{"MQTT 3.1", raw("\x00\x06MQIsdp\x03\x02\x00\x3c\x00\x01a"), "20 00 01"},
+		{"level 4 under the old name", raw("\x00\x06MQIsdp\x04\x02\x00\x3c\x00\x01a"), "20 00 01"},
 		{"level 3 under the new name", raw("\x00\x04MQTT\x03\x02\x00\x3c\x00\x01a"), "20 00 01"},
 		{"level 6", raw("\x00\x04MQTT\x06\x02\x00\x3c\x00\x00\x01a"), "20 00 84"},
 		{"another protocol", raw("\x00\x04HTTP\x04\x02\x00\x3c\x00\x01a"), ""},

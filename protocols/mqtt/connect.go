@@ -35,7 +35,7 @@ func (c *conn) handshake() error {
 		return err
 	}
 	req, err := wire.ParseConnect(body)
-	c.version = req.Version
+	c.version, c.legacy, c.bridge = req.Version, req.Legacy, req.Bridge
 	c.out.version = req.Version // no lock needed: the writer has no output yet
 	if err != nil {
 		return c.refuseConnect(err)
@@ -44,7 +44,7 @@ func (c *conn) handshake() error {
 		return c.refuseConnect(err)
 	}
 	c.reader.SetLimit(c.server.limits.MaximumPacketSize)
-	return c.net.SetReadDeadline(time.Time{}) // arm sets the next one, if there is a keep alive
+	return c.net.SetReadDeadline(time.Time{}) // arm sets the next one
 }
 
 // firstPacket returns the body of the first packet, which must be CONNECT. Anything else
@@ -152,6 +152,8 @@ func (c *conn) accept(req *wire.ConnectRequest) error {
 	}
 	if c.version == wire.V5 {
 		info.Version = "5.0"
+	} else if c.legacy {
+		info.Version = "3.1"
 	}
 	client, err := c.server.node.Connect(ctx, c.identity, info, c.evict)
 	if err != nil {
@@ -216,6 +218,7 @@ func (c *conn) negotiate(req *wire.ConnectRequest) error {
 	s := &c.out
 	s.mu.Lock()
 	s.init(c.version, int(req.MaximumPacketSize), quota, l)
+	s.maxAliases = min(int(req.TopicAliasMaximum), l.TopicAliases)
 	s.clientID, s.qos2s = c.clientID, c.expiry > 0
 	s.mu.Unlock()
 	return nil
@@ -242,7 +245,7 @@ func (c *conn) evict(reason error) {
 func (c *conn) sendConnack(req *wire.ConnectRequest, present bool) {
 	l := &c.server.limits
 	a := wire.ConnectAnswer{
-		Version: c.version, SessionPresent: present,
+		Version: c.version, SessionPresent: present && !c.legacy,
 		MaximumQoS: 2, RetainAvailable: true,
 		ReceiveMaximum: uint16(l.ReceiveMaximum), MaximumPacketSize: uint32(l.MaximumPacketSize),
 		TopicAliasMaximum: uint16(l.TopicAliases),

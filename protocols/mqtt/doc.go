@@ -1,12 +1,12 @@
-// Package mqtt is the MQTT 3.1.1 and 5.0 front-end. docs/mqtt.md lists the supported
+// Package mqtt is the MQTT 3.1, 3.1.1 and 5.0 front-end. docs/mqtt.md lists the supported
 // features and error codes. Section numbers in comments refer to the MQTT 5.0
 // specification.
 //
-// Each connection has two goroutines. The reader parses packets in place, passes publishes
+// A busy connection has two goroutines. The reader parses packets in place, passes publishes
 // to the kernel and settles acknowledged deliveries; it owns the connection and waits for
 // the writer. The writer wakes when the output buffer becomes non-empty, swaps it for an
 // empty one and writes it. Kernel goroutines append deliveries and acks to that buffer and
-// never touch the socket.
+// never touch the socket. An idle connection has no writer and no buffers (idle.go).
 //
 // A durable subscription reads from the log through a share group consumer. A transient
 // subscription receives messages from memory.

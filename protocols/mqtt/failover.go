@@ -113,7 +113,7 @@ func (c *conn) pause(over <-chan time.Time) bool {
 // false if the connection is closed.
 func (c *conn) answerPings() bool {
 	if c.net.SetReadDeadline(time.Now().Add(leaderPoll)) != nil || c.ended.Load() || c.stopped.Load() {
-		return false // see arm
+		return false // see checkOpen
 	}
 	n, err := c.reader.Fill()
 	c.progress += n

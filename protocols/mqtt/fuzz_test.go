@@ -30,7 +30,7 @@ func FuzzConn(f *testing.F) {
 		a, b := net.Pipe()
 		r.wg.Go(func() {
 			defer func() { _ = b.Close() }()
-			r.srv.handle(b)
+			r.srv.handle(b, func() {})
 		})
 		if version == wire.V311 || version == wire.V5 {
 			req := wiretest.ConnectRequest{Version: version, ClientID: "c", SessionExpiry: 9, Will: &wire.Will{Topic: "w", Payload: []byte("x")}}

@@ -135,35 +135,25 @@ func (s *sender) polls() bool {
 	return s.memory.poll
 }
 
-// awaitOutput blocks until the writer has output, polling the shared budget if needed.
-// large says that the connection holds large buffers; quiet reports that it was idle for
-// long enough to free them.
-func (c *conn) awaitOutput(large bool) (quiet bool) {
+// awaitOutput blocks until the writer has output, polling the shared budget if needed. It
+// returns false if the writer has stopped because the connection is idle.
+func (c *conn) awaitOutput(timer *time.Timer) bool {
 	s := &c.out
 	for {
-		wait, poll := time.Duration(0), s.polls()
-		switch {
-		case poll:
+		wait, poll := idleAfter, s.polls()
+		if poll {
 			wait = pollTime + rand.N(pollTime) // jitter spreads the connections' retries
-		case large:
-			wait = shrinkDelay
-		default:
-			<-s.wake
-			return quiet
 		}
-		timer := time.NewTimer(wait)
+		timer.Reset(wait)
 		select {
 		case <-s.wake:
-			timer.Stop()
-			return quiet
+			return true
 		case <-timer.C:
-		}
-		if large {
-			quiet, large = true, false
-			s.shrink()
 		}
 		if poll {
 			c.retry()
+		} else if s.stopWriter() {
+			return false
 		}
 	}
 }

@@ -70,7 +70,7 @@ func (c *conn) topicOf(m *wire.Message) (string, error) {
 	}
 	alias := int(c.in.alias)
 	if alias == 0 || alias > c.server.limits.TopicAliases {
-		return "", newError(wire.TopicAliasInvalid, fmt.Sprintf("topic alias %d is not between 1 and %d", alias, c.server.limits.TopicAliases))
+		return "", newError(wire.TopicAliasInvalid, fmt.Sprintf("topic alias %d is not between 1 and %d (mqtt.topic_aliases)", alias, c.server.limits.TopicAliases))
 	}
 	if len(m.Topic) == 0 {
 		if alias >= len(c.aliases) || c.aliases[alias] == "" {
@@ -132,8 +132,16 @@ func (c *conn) submit(topic string, m *wire.Message, token uint64) (matched int,
 
 // reservedTopic reports the names that clients may not publish to.
 func reservedTopic(topic string) bool {
-	return topic[0] == '$' && (kernel.IsShare(topic) || strings.HasPrefix(topic, "$SYS/") ||
+	return topic[0] == '$' && (kernel.IsShare(topic) || strings.HasPrefix(topic, "$SYS/") && !isBridgeState(topic) ||
 		strings.HasPrefix(topic, "$session/"))
+}
+
+// isBridgeState reports whether topic is $SYS/broker/connection/ID/state, where a Mosquitto
+// bridge reports that it is connected.
+func isBridgeState(topic string) bool {
+	rest, ok := strings.CutPrefix(topic, "$SYS/broker/connection/")
+	_, last, _ := strings.Cut(rest, "/")
+	return ok && last == "state"
 }
 
 // Unmatched implements edge.Matcher.

@@ -21,8 +21,9 @@ import (
 // session.
 func (c *conn) saveResumeState() {
 	s := &c.out
+	streams := c.streams.unfinished(s)
 	s.mu.Lock()
-	k := &resumeState{last: s.win.last, count: s.win.count}
+	k := &resumeState{streams: streams, last: s.win.last, count: s.win.count}
 	for _, e := range s.win.slots {
 		if as, ok := s.win.kept[e.id]; ok && e.id != 0 {
 			k.retained = append(k.retained, savedRetained{savedSlot{e, e.subscriber.filter}, as, e.subscriber.identifier})
@@ -62,6 +63,7 @@ func (c *conn) abandon() {
 // messages. A subscription that cannot be attached (deleted queue, revoked permission) is
 // skipped but stays in the session.
 func (c *conn) resume() error {
+	c.out.pause() // retained messages may be pending
 	qos2s, err := c.session.QoS2Deliveries(c.ctx)
 	if err != nil {
 		return err
@@ -94,6 +96,7 @@ func (c *conn) resume() error {
 		s.win.reserve(d)
 	}
 	s.win.resuming = false
+	s.win.pauses--
 	s.mu.Unlock()
 	c.resend()
 	s.mu.Lock()
@@ -125,6 +128,11 @@ func (c *conn) reacquire(qos2s []qos2Delivery) (slots []slot, err error) {
 	c.out.win.last, c.out.win.count = k.last, k.count
 	slots = k.reacquire(c, qos2s)
 	c.out.mu.Unlock()
+	for _, st := range k.streams {
+		if f := c.subscribers[st.filter]; f != nil {
+			c.startRetained(f, st.last)
+		}
+	}
 	bySubscriber := make(map[*subscriber][]slot)
 	for _, d := range k.slots {
 		if f := c.subscribers[d.filter]; f != nil && f.usesWindow() {
@@ -281,6 +289,7 @@ func (s *sender) skip(d *slot) {
 type resumeState struct {
 	slots    []savedSlot
 	retained []savedRetained
+	streams  []savedStream
 	last     uint16
 	count    uint64
 }
@@ -336,6 +345,13 @@ func (k *resumeState) append(b []byte) []byte {
 		slots = s.append(append(slots, 0), number(s.filter))
 		n++
 	}
+	for _, st := range k.streams {
+		if size += len(st.filter) + len(st.last) + maxSlotSize; size > maxResumeState {
+			break
+		}
+		slots = appendText(appendText(append(slots, 2), st.filter), st.last)
+		n++
+	}
 	b = binary.AppendUvarint(b, uint64(len(filters)))
 	for _, f := range filters {
 		b = appendText(b, f)
@@ -379,12 +395,13 @@ func decodeResumeState(b []byte) (*resumeState, error) {
 		filters[i] = r.text()
 	}
 	for n := r.number(uint64(len(r.rest))); n > 0 && r.err == nil; n-- {
-		kind, s := r.byte(), r.slot(filters)
-		switch kind {
+		switch r.byte() {
 		case 0:
-			k.slots = append(k.slots, s)
+			k.slots = append(k.slots, r.slot(filters))
+		case 2:
+			k.streams = append(k.streams, savedStream{r.text(), r.text()})
 		case 1:
-			as := retainedRef{r.text(), r.number(1<<64 - 1)}
+			s, as := r.slot(filters), retainedRef{r.text(), r.number(1<<64 - 1)}
 			k.retained = append(k.retained, savedRetained{s, as, uint32(r.number(1<<32 - 1))})
 		default:
 			r.err = errResumeState

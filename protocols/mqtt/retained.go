@@ -1,6 +1,7 @@
 package mqtt
 
 import (
+	"slices"
 	"sync"
 	"sync/atomic"
 
@@ -22,7 +23,9 @@ type retainedStream struct {
 	// subscriber represents the messages in the window. It has no consumer, because they
 	// need no settlement.
 	subscriber *subscriber
-	cursor     cursor
+	cursor     cursor            // opened when the stream's turn comes
+	after      string            // last topic that an earlier connection sent
+	last       string            // last topic that was sent
 	page       []kernel.Retained // page[at:] is not sent yet
 	at         int
 	more       bool
@@ -74,25 +77,32 @@ func (f *subscriber) supersede(topic []byte) {
 	}
 }
 
-// retained starts sending the retained messages that match a subscription.
-func (c *conn) retained(f *subscriber, sub *kernel.Subscription, existed bool) error {
-	if !wantsRetained(sub, existed) {
-		f.clearSuperseded()
-		return nil
-	}
-	cur, err := c.session.Retained(c.ctx, sub.Filter)
-	if err != nil {
-		return err
-	}
+// pause makes new deliveries wait until unpause; see window.pauses.
+func (s *sender) pause() {
+	s.mu.Lock()
+	s.win.pauses++
+	s.mu.Unlock()
+}
+
+// unpause must be followed by conn.replenish.
+func (s *sender) unpause() {
+	s.mu.Lock()
+	s.win.pauses--
+	s.mu.Unlock()
+}
+
+// startRetained queues the retained messages that match a subscription and whose topics
+// sort after last.
+func (c *conn) startRetained(f *subscriber, last string) {
+	c.out.pause()
 	own := &subscriber{
 		conn: c, filter: f.filter, topic: f.topic, qos: f.qos, noLocal: f.noLocal, identifier: f.identifier,
 	}
 	q := &c.streams
 	q.mu.Lock()
-	q.list = append(q.list, &retainedStream{parent: f, subscriber: own, cursor: cur, more: true})
+	q.list = append(q.list, &retainedStream{parent: f, subscriber: own, after: last, last: last, more: true})
 	q.some.Store(true)
 	q.mu.Unlock()
-	return nil
 }
 
 // isRetained reports whether a record was published to be retained.
@@ -111,6 +121,7 @@ func (st *retainedStream) end() {
 	s.mu.Lock()
 	s.releasePage(st)
 	st.parent.superseded = nil
+	s.win.pauses--
 	s.unlock()
 }
 
@@ -121,24 +132,26 @@ func (f *subscriber) clearSuperseded() {
 	s.mu.Unlock()
 }
 
-// sendRetained sends retained messages as far as the buffer and the window allow.
-func (c *conn) sendRetained() {
+// sendRetained sends retained messages as far as the buffer and the window allow. It
+// reports whether a stream has ended, which may let other deliveries continue.
+func (c *conn) sendRetained() (ended bool) {
 	q := &c.streams
 	for q.some.Load() {
 		q.again.Store(true)
 		if !q.working.TryLock() {
-			return // the sending goroutine will see again
+			break // the sending goroutine will see again
 		}
 		q.again.Store(false)
-		c.streamAll()
+		ended = c.streamAll() || ended
 		q.working.Unlock()
 		if !q.again.Load() {
-			return
+			break
 		}
 	}
+	return ended
 }
 
-func (c *conn) streamAll() {
+func (c *conn) streamAll() (ended bool) {
 	q := &c.streams
 	for {
 		q.mu.Lock()
@@ -146,13 +159,14 @@ func (c *conn) streamAll() {
 			q.list = nil
 			q.some.Store(false)
 			q.mu.Unlock()
-			return
+			return ended
 		}
 		st := q.list[0]
 		q.mu.Unlock()
 		if !c.streamSome(st) {
-			return
+			return ended
 		}
+		ended = true
 		st.end()
 		q.mu.Lock()
 		q.list[0] = nil
@@ -161,7 +175,8 @@ func (c *conn) streamAll() {
 	}
 }
 
-// streamSome sends messages of one stream and reports whether it has ended.
+// streamSome sends messages of one stream and reports whether it has ended. The streams
+// of a closed connection do not end, so that the session can resume them.
 func (c *conn) streamSome(st *retainedStream) (ended bool) {
 	s := &c.out
 	for {
@@ -172,13 +187,11 @@ func (c *conn) streamSome(st *retainedStream) (ended bool) {
 			if ended, space := s.streamState(st); ended || !space {
 				return ended
 			}
-			var err error
 			refused := false
-			st.page, st.more, err = st.cursor.Next(retainedPage, retainedBytes, func(bytes int) bool {
+			err := c.readPage(st, func(bytes int) bool {
 				refused = !s.admitPage(st, bytes)
 				return !refused
 			})
-			st.at = 0
 			if kernel.CodeOf(err) == kernel.CodeUnavailable { // no leader
 				s.mu.Lock()
 				s.startPolling()
@@ -190,7 +203,7 @@ func (c *conn) streamSome(st *retainedStream) (ended bool) {
 			}
 			if err != nil {
 				c.end(wire.UnspecifiedError, "failed to read retained messages: "+reasonString(err), err)
-				return true
+				return false
 			}
 			continue
 		}
@@ -199,23 +212,42 @@ func (c *conn) streamSome(st *retainedStream) (ended bool) {
 		space := true
 		for st.at < len(st.page) && space && !s.closed && !st.parent.gone {
 			if space = s.backlog() < s.capped(lowMark) && s.retained(st, &st.page[st.at], now); space {
+				st.last = st.page[st.at].Name
 				st.page[st.at] = kernel.Retained{}
 				st.at++
 			}
 		}
-		ended := s.closed || st.parent.gone
+		ended, closed := st.parent.gone, s.closed
 		if st.at == len(st.page) {
 			s.releasePage(st)
 		}
 		s.unlock()
 		if err := c.persistPacketIDs(st); err != nil {
 			c.end(reasonOf(err), "failed to persist the packet ID of a QoS 2 delivery", err)
-			return true
+			return false
 		}
-		if ended || !space {
+		if ended || closed || !space {
 			return ended
 		}
 	}
+}
+
+// readPage reads the next page of a stream. Without a leader it fails with CodeUnavailable.
+func (c *conn) readPage(st *retainedStream, admit func(bytes int) bool) (err error) {
+	if st.cursor == nil {
+		if !c.client.Linked() {
+			return kernel.Errorf(kernel.CodeUnavailable, "", "", "the cluster has no leader")
+		}
+		if st.cursor, err = c.session.Retained(c.ctx, st.parent.filter); err != nil {
+			return err
+		}
+	}
+	st.at = 0
+	st.page, st.more, err = st.cursor.Next(retainedPage, retainedBytes, admit)
+	for st.at < len(st.page) && kernel.CompareTopics(st.page[st.at].Name, st.after) <= 0 {
+		st.at++
+	}
+	return err
 }
 
 // streamState reports whether a stream has ended and whether there is capacity to
@@ -223,7 +255,7 @@ func (c *conn) streamSome(st *retainedStream) (ended bool) {
 func (s *sender) streamState(st *retainedStream) (ended, space bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.closed || st.parent.gone, s.backlog() < s.capped(lowMark) && (st.subscriber.qos == 0 || s.win.open())
+	return st.parent.gone, !s.closed && s.backlog() < s.capped(lowMark) && (st.subscriber.qos == 0 || s.win.openRetained())
 }
 
 // retained writes one retained message, with RETAIN set (3.3.1-8). It returns false
@@ -244,7 +276,7 @@ func (s *sender) retained(st *retainedStream, r *kernel.Retained, now int64) boo
 		s.discard(kernel.DiscardTooLarge, r.Name)
 		return true
 	case fr.QoS == 0:
-	case s.win.open():
+	case s.win.openRetained():
 		fr.ID = s.win.take(f, fr.QoS, 0, 0)
 		if s.qos2s {
 			s.win.trackRetained(fr.ID, r)
@@ -304,6 +336,24 @@ func (n packetIDCompletion) Completed(token uint64, res kernel.Result) {
 
 // Flush implements kernel.Completion.
 func (n packetIDCompletion) Flush() {}
+
+// savedStream is an unfinished retainedStream in a resumeState.
+type savedStream struct{ filter, last string }
+
+// unfinished returns the streams of a closed connection.
+func (q *retainedStreams) unfinished(s *sender) (list []savedStream) {
+	q.mu.Lock()
+	streams := slices.Clone(q.list)
+	q.mu.Unlock()
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, st := range streams {
+		if !st.parent.gone {
+			list = append(list, savedStream{st.parent.filter, st.last})
+		}
+	}
+	return list
+}
 
 // savedRetained is an in-flight retained message in a resumeState.
 type savedRetained struct {

@@ -61,7 +61,7 @@ func (r *rig) dial() *peer {
 	a, b := net.Pipe()
 	r.wg.Go(func() {
 		defer func() { _ = b.Close() }()
-		r.srv.handle(b)
+		r.srv.handle(b, func() {})
 	})
 	r.ends = append(r.ends, a)
 	return &peer{t: r.t, c: a, rd: wire.NewReader(a, 16<<20)}

@@ -11,8 +11,8 @@ import (
 )
 
 const (
-	// maxIdleBuffer is the largest output buffer that an idle connection keeps.
-	maxIdleBuffer = 64 << 10
+	// smallBuffer is the largest output buffer that is reused however little it held.
+	smallBuffer = 64 << 10
 	// maxReusedBuffer is the largest buffer that is reused at all. From largeFrame on, the
 	// buffer grows to fit a packet in one step instead of by doubling.
 	maxReusedBuffer = 2 << 20
@@ -32,7 +32,9 @@ const (
 // QoS 1 and 2 deliveries. mu guards all mutable fields. Code that appends must release mu
 // with unlock, which wakes the writer.
 type sender struct {
+	conn        *conn
 	version     byte
+	maxAliases  int // Topic Aliases that may be sent
 	maxPacket   int // client's Maximum Packet Size, 0 = none
 	bufferBytes int // Limits.SubscriberBuffer
 	clientID    string
@@ -40,18 +42,18 @@ type sender struct {
 	total       *listener.Memory // backlog of all connections
 
 	mu          sync.Mutex
-	buf         []byte       // whole packets
-	writing     int          // bytes taken by the writer
-	flushed     int          // bytes of writing that the socket has taken
-	counted     int          // bytes of the backlog that are in total
-	ended       bool         // the connection is no longer counted in total
-	memory      reservations // reservations in total
-	control     int          // bytes in buf that are not messages
-	idle        bool         // the writer waits for wake
-	wake        chan struct{}
-	connackSent bool // a successful CONNACK was queued, so DISCONNECT may follow
-	closed      bool // no new output is accepted; buffered output is still sent
-	dead        bool // the socket has failed: the writer ends at once
+	buf         []byte        // whole packets
+	writing     int           // bytes taken by the writer
+	flushed     int           // bytes of writing that the socket has taken
+	counted     int           // bytes of the backlog that are in total
+	ended       bool          // the connection is no longer counted in total
+	memory      reservations  // reservations in total
+	control     int           // bytes in buf that are not messages
+	idle        bool          // the writer waits for wake, or is not running
+	wake        chan struct{} // nil if the writer is not running
+	connackSent bool          // a successful CONNACK was queued, so DISCONNECT may follow
+	closed      bool          // no new output is accepted; buffered output is still sent
+	dead        bool          // the socket has failed: the writer ends at once
 
 	win          window
 	qos2s        bool              // QoS 2 deliveries are persisted in the log
@@ -61,7 +63,8 @@ type sender struct {
 	acked        settlement        // range of acks not yet passed to the kernel
 	space        chan struct{}
 	msg          message
-	discards     *kernel.Discards // nil until the login
+	aliases      map[string]uint16 // by topic name
+	discards     *kernel.Discards  // nil until the login
 
 	overflowed atomic.Bool // the connection ends because its buffer was full
 }
@@ -78,13 +81,17 @@ func (s *sender) unlock() {
 	if cap(s.msg.props) > maxIdleProps {
 		s.msg.props = nil
 	}
-	wake := s.idle && (len(s.buf) > 0 || len(s.settles) > 0 || s.closed || s.dead || s.memory.poll && !s.memory.seen)
-	if wake {
+	var wake chan struct{}
+	if s.idle && (len(s.buf) > 0 || len(s.settles) > 0 || s.closed || s.dead || s.memory.poll && !s.memory.seen) {
 		s.idle = false
+		if wake = s.wake; wake == nil {
+			s.wake = make(chan struct{}, 1)
+			go s.conn.write()
+		}
 	}
 	s.mu.Unlock()
-	if wake {
-		s.wake <- struct{}{} // capacity 1, and idle says it is empty
+	if wake != nil {
+		wake <- struct{}{} // capacity 1, and idle says it is empty
 	}
 }
 
@@ -143,7 +150,7 @@ func (s *sender) ackLocked(pt byte, id uint16, code wire.Code) {
 
 // deliver writes one record of a durable subscription, or queues it if the window is full.
 func (s *sender) deliver(f *subscriber, d *kernel.Delivery, now int64) {
-	if s.closed || f.gone {
+	if s.closed || f.ended() {
 		return // the consumer is closing, which releases its records
 	}
 	m := &s.msg
@@ -168,12 +175,12 @@ func (s *sender) deliver(f *subscriber, d *kernel.Delivery, now int64) {
 		s.settleOnWrite(f, d.Partition, d.Offset)
 		return
 	}
-	if fr.QoS == 0 {
+	if fr.QoS == 0 && s.win.openQoS0() {
 		s.append(&fr, m, now)
 		s.settleOnWrite(f, d.Partition, d.Offset)
 		return
 	}
-	if s.win.open() {
+	if fr.QoS > 0 && s.win.open() {
 		fr.ID = s.win.take(f, fr.QoS, d.Partition, d.Offset)
 		if fr.QoS == 2 && s.qos2s {
 			s.bindQoS2(f, fr.ID, encode(&fr, m), m.expires)
@@ -193,7 +200,7 @@ func (s *sender) discard(reason kernel.DiscardReason, topic string) {
 // discardUnsent counts a message whose subscription or connection has ended.
 func (s *sender) discardUnsent(f *subscriber) {
 	switch {
-	case f.consumer != nil: // it stays in the log
+	case f.usesWindow(): // it stays in the log
 	case s.overflowed.Load():
 		s.discard(kernel.DiscardSlowSubscriber, f.topic)
 	default:
@@ -224,12 +231,21 @@ func (s *sender) growFor(n int) {
 
 // append encodes straight into the buffer.
 func (s *sender) append(fr *wire.Frame, m *message, now int64) {
+	s.appendFrame(fr, m.expiryAt, m.expires, now)
+}
+
+// appendFrame appends a PUBLISH. expiryAt is the offset of the Message Expiry Interval in
+// its properties, or negative.
+func (s *sender) appendFrame(fr *wire.Frame, expiryAt int, expires, now int64) {
+	if s.maxAliases > 0 {
+		s.alias(fr)
+	}
 	s.growFor(fr.Size())
 	start := len(s.buf)
 	out, _, props := fr.Append(s.buf)
 	s.buf = out
-	if m.expiryAt >= 0 {
-		patchExpiry(s.buf[start+props+m.expiryAt:], m.expires, now)
+	if expiryAt >= 0 {
+		patchExpiry(s.buf[start+props+expiryAt:], expires, now)
 	}
 }
 
@@ -245,6 +261,12 @@ func encode(fr *wire.Frame, m *message) (f frame) {
 
 // copyFrame appends an encoded frame with its packet identifier.
 func (s *sender) copyFrame(f *frame, id uint16, expires, now int64) {
+	if s.maxAliases > 0 {
+		fr, props := wire.SplitFrame(f.bytes)
+		fr.ID = id
+		s.appendFrame(&fr, f.expiryAt-props, expires, now)
+		return
+	}
 	s.growFor(len(f.bytes))
 	start := len(s.buf)
 	s.buf = append(s.buf, f.bytes...)
@@ -275,12 +297,17 @@ func (s *sender) dequeueLocked(now int64) {
 		if !ok {
 			return
 		}
-		if p.subscriber.gone || s.closed {
+		if p.subscriber.ended() || s.closed {
 			s.discardUnsent(p.subscriber)
 			continue
 		}
 		if p.expires != 0 && p.expires <= now {
 			s.discard(kernel.DiscardExpired, p.subscriber.topic)
+			s.settleOnWrite(p.subscriber, p.partition, p.offset)
+			continue
+		}
+		if p.qos == 0 {
+			s.copyFrame(&p.frame, 0, p.expires, now)
 			s.settleOnWrite(p.subscriber, p.partition, p.offset)
 			continue
 		}

@@ -32,7 +32,8 @@ type Limits struct {
 	InFlight int
 	// InFlight311 is InFlight for 3.1.1 clients, which have no Receive Maximum (256).
 	InFlight311 int
-	// TopicAliases is the largest topic alias a client may use (64).
+	// TopicAliases is the number of topic aliases in each direction (64). Negative disables
+	// them.
 	TopicAliases int
 	// SubscriberBuffer limits the bytes buffered for one client's transient subscriptions
 	// (32 MiB, at most half of OutTotal). Beyond it QoS 0 messages are discarded, and a
@@ -66,14 +67,16 @@ func (l Limits) withDefaults() Limits {
 	set(&l.ReceiveMaximum, 4096)
 	set(&l.InFlight, 1024)
 	set(&l.InFlight311, 256)
-	set(&l.TopicAliases, 64)
+	if l.TopicAliases == 0 {
+		l.TopicAliases = 64
+	}
 	set(&l.OutTotal, 256<<20)
 	set(&l.InTotal, 256<<20)
 	set(&l.SubscriberBuffer, min(32<<20, l.OutTotal/2))
 	l.ReceiveMaximum = min(l.ReceiveMaximum, 65535)
 	l.InFlight = min(l.InFlight, maxInFlight)
 	l.InFlight311 = min(l.InFlight311, maxInFlight)
-	l.TopicAliases = min(l.TopicAliases, 65535)
+	l.TopicAliases = min(max(l.TopicAliases, 0), 65535)
 	return l
 }
 
@@ -122,7 +125,7 @@ func newServer(n node, l Limits, log zerolog.Logger) *Server {
 
 // Serve accepts connections from l until Shutdown, when it closes l and returns nil, or
 // until l fails. l must retry temporary errors itself, as listener.Listener does.
-func (s *Server) Serve(l net.Listener) error { return s.conns.Serve(l, s.handle) }
+func (s *Server) Serve(l net.Listener) error { return s.conns.ServeDetached(l, s.handle) }
 
 // Shutdown stops accepting, waits up to two seconds to acknowledge pending publishes, and
 // disconnects the clients (0x8B), which publishes their wills. It returns when all
@@ -138,17 +141,24 @@ func (s *Server) Shutdown(ctx context.Context) error {
 	return s.conns.Shutdown(ctx)
 }
 
-func (s *Server) handle(nc net.Conn) {
+func (s *Server) handle(nc net.Conn, done func()) {
 	c := newConn(s, nc)
+	c.done = done
 	s.mu.Lock()
 	if s.stopping {
 		s.mu.Unlock()
+		done()
 		return
 	}
 	s.open[c] = struct{}{}
 	s.mu.Unlock()
 	c.serve()
+}
+
+// remove forgets a connection that has been torn down.
+func (s *Server) remove(c *conn) {
 	s.mu.Lock()
 	delete(s.open, c)
 	s.mu.Unlock()
+	c.done()
 }

@@ -6,8 +6,8 @@ import (
 	"github.com/trivium-mq/trivium/protocols/mqtt/wire"
 )
 
-// subscribe handles SUBSCRIBE. It grants credit only after queuing SUBACK, so that SUBACK
-// precedes the first stored message.
+// subscribe handles SUBSCRIBE. Deliveries pause meanwhile, so that SUBACK and the retained
+// messages precede newer messages.
 func (c *conn) subscribe(body []byte) error {
 	req, err := wire.ParseSubscribe(c.version, body)
 	if err != nil {
@@ -20,23 +20,31 @@ func (c *conn) subscribe(body []byte) error {
 	}
 	subs, subscribers := make([]kernel.Subscription, len(req.Filters)), make([]*subscriber, len(req.Filters))
 	for i, flt := range req.Filters {
+		if c.bridge && c.version != wire.V5 && !kernel.IsShare(flt.Name) {
+			flt.Options |= wire.OptionNoLocal | wire.OptionRetainAsPublished
+		}
 		subs[i] = kernel.Subscription{Filter: flt.Name, QoS: flt.QoS, Options: flt.Options, Identifier: req.Identifier}
 		subscribers[i] = newSubscriber(c, subs[i])
 		subscribers[i].expectRetained(&subs[i])
 	}
+	c.out.pause()
 	results := c.subscribeAll(subs, subscribers)
 	if c.ctx.Err() != nil {
 		return errEnded
 	}
 	c.sendSuback(req.ID, subs, results)
 	for i, r := range results {
-		if r.Err == nil {
-			c.addSubscriber(subscribers[i], r.Member)
-			if err := c.retained(subscribers[i], &subs[i], r.Existed); err != nil {
-				return err
-			}
+		if r.Err != nil {
+			continue
+		}
+		c.addSubscriber(subscribers[i], r.Member)
+		if wantsRetained(&subs[i], r.Existed) {
+			c.startRetained(subscribers[i], "")
+		} else {
+			subscribers[i].clearSuperseded()
 		}
 	}
+	c.out.unpause()
 	c.replenish()
 	return nil
 }
@@ -81,7 +89,7 @@ func (c *conn) sendSuback(id uint16, subs []kernel.Subscription, results []subsc
 // addSubscriber activates a subscriber, replacing any earlier one with the same filter.
 func (c *conn) addSubscriber(f *subscriber, m consumer) {
 	if old := c.subscribers[f.filter]; old != nil {
-		c.removeSubscriber(old)
+		c.removeSubscriber(old, true)
 	}
 	c.subscribers[f.filter] = f
 	if m != nil && f.noLocal {
@@ -90,12 +98,12 @@ func (c *conn) addSubscriber(f *subscriber, m consumer) {
 	f.activate(m)
 }
 
-func (c *conn) removeSubscriber(f *subscriber) {
+func (c *conn) removeSubscriber(f *subscriber, replaced bool) {
 	delete(c.subscribers, f.filter)
 	if f.consumer != nil && f.noLocal {
 		c.noLocals--
 	}
-	f.deactivate()
+	f.deactivate(replaced)
 }
 
 // checkFilter validates a topic filter and its options. An error closes the connection
@@ -160,7 +168,7 @@ func (c *conn) unsubscribe(body []byte) error {
 			codes[i] = wire.NoSubscriptionExisted
 		}
 		if f := c.subscribers[name]; f != nil {
-			c.removeSubscriber(f)
+			c.removeSubscriber(f, false)
 		}
 	}
 	c.out.packet(wire.AppendUnsuback(nil, c.version, req.ID, codes))

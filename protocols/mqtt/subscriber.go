@@ -24,6 +24,7 @@ type subscriber struct {
 	needsCredit bool     // queued for credit in the window
 	isHolder    bool     // listed in window.holders
 	gone        bool     // unsubscribed, replaced or ended
+	replaced    bool     // gone, but messages already assigned to it are still sent (3.8.4-3)
 	// reserved is the memory reserved for the next Deliver. throttled means that a
 	// reservation failed; no credit is granted until memory is available.
 	reserved  int
@@ -50,6 +51,9 @@ func newSubscriber(c *conn, sub kernel.Subscription) *subscriber {
 // usesWindow reports whether the subscriber's deliveries take credit from the in-flight
 // window.
 func (f *subscriber) usesWindow() bool { return f.consumer != nil && f.qos > 0 }
+
+// ended reports whether the subscriber's unsent messages must be dropped.
+func (f *subscriber) ended() bool { return f.gone && !f.replaced }
 
 // Deliver implements kernel.Consumer.
 func (f *subscriber) Deliver(batch []kernel.Delivery) {
@@ -136,12 +140,12 @@ func (f *subscriber) activate(m consumer) {
 
 // deactivate returns the subscriber's credit. In-flight deliveries can still be
 // acknowledged.
-func (f *subscriber) deactivate() {
+func (f *subscriber) deactivate(replaced bool) {
 	s := &f.conn.out
 	s.mu.Lock()
 	if !f.gone {
 		s.win.leave(f)
-		f.gone = true
+		f.gone, f.replaced = true, replaced
 	}
 	s.mu.Unlock()
 }

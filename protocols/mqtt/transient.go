@@ -51,7 +51,11 @@ func (s *sender) sendTransient(f *subscriber, lm *kernel.TransientMessage) bool 
 		if s.dropLocked(len(fm.bytes), lm.Name) {
 			return true
 		}
-		s.copyFrame(&fm.frame, 0, sh.expires, now)
+		if s.win.openQoS0() {
+			s.copyFrame(&fm.frame, 0, sh.expires, now)
+		} else {
+			s.win.enqueue(queued{frame: fm.frame, subscriber: f, expires: sh.expires})
+		}
 		return true
 	}
 	if s.fullLocked(len(fm.bytes)) {
@@ -83,7 +87,11 @@ func (s *sender) sendTransientFirst(f *subscriber, lm *kernel.TransientMessage) 
 		if s.dropLocked(size, lm.Name) {
 			return true
 		}
-		s.append(&fr, m, now)
+		if s.win.openQoS0() {
+			s.append(&fr, m, now)
+		} else {
+			s.win.enqueue(queued{frame: encode(&fr, m), subscriber: f, expires: m.expires})
+		}
 	case s.fullLocked(size):
 		return false
 	case s.win.open():

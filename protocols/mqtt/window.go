@@ -26,11 +26,12 @@ type slot struct {
 	offset     int64
 }
 
-// queued is a QoS 1 or 2 delivery that waits for a slot.
+// queued is a delivery that waits for a slot, or for retained messages to be sent.
 type queued struct {
 	frame
 	subscriber *subscriber
 	qos        byte
+	paused     bool // it arrived during a pause
 	partition  int32
 	offset     int64
 	expires    int64 // ms since 1970, 0 = never
@@ -55,7 +56,13 @@ type window struct {
 	due         []uint16               // packet IDs to resend, in order
 	resuming    bool                   // more may be added to due
 
-	queued         []queued // from parkedHead on
+	// pauses counts the reasons to queue new deliveries: a SUBSCRIBE in progress, and each
+	// stream of retained messages. An old retained message thus never follows a newer
+	// message on its topic (4.6.0-6).
+	pauses int
+
+	queued         []queued // from queuedHead on
+	queuedQoS0     int
 	queuedHead     int
 	queuedDurable  int // queued deliveries of durable subscriptions
 	transientBytes int // queued bytes of transient subscriptions
@@ -82,7 +89,16 @@ func (w *window) init(quota int) { w.quota, w.sizeHint = quota, 16<<10 }
 
 // open reports whether a QoS 1 or 2 packet may be sent now without overtaking another.
 func (w *window) open() bool {
-	return w.inFlight < w.quota && w.queuedHead == len(w.queued) && !w.resending()
+	return w.inFlight < w.quota && w.queuedHead == len(w.queued) && !w.resending() && w.pauses == 0
+}
+
+// openQoS0 is open for a QoS 0 packet, which needs no slot.
+func (w *window) openQoS0() bool { return w.pauses == 0 && w.queuedQoS0 == 0 }
+
+// openRetained is open for a retained message, which precedes the deliveries that were
+// queued during the pause.
+func (w *window) openRetained() bool {
+	return w.inFlight < w.quota && !w.resending() && (w.queuedHead == len(w.queued) || w.queued[w.queuedHead].paused)
 }
 
 // take gives a free packet identifier to a delivery. inFlight is below quota.
@@ -196,21 +212,33 @@ func (w *window) free(id uint16) (s slot, ok bool) {
 
 // enqueue keeps a delivery until a slot is free.
 func (w *window) enqueue(p queued) {
+	p.paused = w.pauses > 0
 	w.queued = append(w.queued, p)
+	w.countQueued(&p, +1)
+}
+
+// countQueued adds a delivery to the totals of the queue, or subtracts it.
+func (w *window) countQueued(p *queued, sign int) {
+	if p.qos == 0 {
+		w.queuedQoS0 += sign
+	}
 	if p.subscriber.usesWindow() {
-		w.queuedDurable++
-		w.durableBytes += len(p.bytes)
+		w.queuedDurable += sign
+		w.durableBytes += sign * len(p.bytes)
 	} else {
-		w.transientBytes += len(p.bytes)
+		w.transientBytes += sign * len(p.bytes)
 	}
 }
 
-// dequeue returns the oldest queued delivery if a slot is free.
+// dequeue returns the oldest queued delivery if it may be sent.
 func (w *window) dequeue() (p queued, ok bool) {
-	if w.queuedHead == len(w.queued) || w.inFlight >= w.quota || w.resending() {
+	if w.queuedHead == len(w.queued) {
 		return queued{}, false
 	}
 	p = w.queued[w.queuedHead]
+	if p.paused && w.pauses > 0 || p.qos > 0 && (w.inFlight >= w.quota || w.resending()) {
+		return queued{}, false
+	}
 	w.queued[w.queuedHead] = queued{}
 	w.queuedHead++
 	if w.queuedHead == len(w.queued) {
@@ -220,12 +248,7 @@ func (w *window) dequeue() (p queued, ok bool) {
 		clear(w.queued[n:])
 		w.queued, w.queuedHead = w.queued[:n], 0
 	}
-	if p.subscriber.usesWindow() {
-		w.queuedDurable--
-		w.durableBytes -= len(p.bytes)
-	} else {
-		w.transientBytes -= len(p.bytes)
-	}
+	w.countQueued(&p, -1)
 	return p, true
 }
 
@@ -235,12 +258,7 @@ func (w *window) dropQueued(f *subscriber, lost func(partition int32, offset int
 		if p.subscriber != f || !lost(p.partition, p.offset) {
 			return false
 		}
-		if f.usesWindow() {
-			w.queuedDurable--
-			w.durableBytes -= len(p.bytes)
-		} else {
-			w.transientBytes -= len(p.bytes)
-		}
+		w.countQueued(&p, -1)
 		return true
 	})
 	w.queued = w.queued[:w.queuedHead+len(rest)]
@@ -346,10 +364,10 @@ func (w *window) target(f *subscriber) int {
 
 // grant returns the next consumer to receive credit and the amount, or nil.
 func (w *window) grant() (*subscriber, int) {
-	if w.resending() {
+	if w.resending() || w.pauses > 0 {
 		return nil, 0
 	}
-	for len(w.needsCreditQoS0) > 0 {
+	for len(w.needsCreditQoS0) > 0 && w.queuedQoS0 == 0 {
 		f := pop(&w.needsCreditQoS0)
 		if n := w.target(f) - f.credit; n > 0 && !f.gone {
 			f.credit += n

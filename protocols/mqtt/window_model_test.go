@@ -69,7 +69,7 @@ func TestWindowModel(t *testing.T) {
 						if w.open() {
 							send(f, next)
 						} else {
-							w.enqueue(queued{subscriber: f, offset: next})
+							w.enqueue(queued{qos: 1, subscriber: f, offset: next})
 							queuedItems = append(queuedItems, item{f, next})
 						}
 					}

@@ -7,21 +7,19 @@ import (
 	"github.com/trivium-mq/trivium/protocols/mqtt/wire"
 )
 
-// shrinkDelay is how long an idle connection keeps large buffers.
-const shrinkDelay = time.Second
-
 // writeChunk is the number of bytes that must be written within the write timeout.
 const writeChunk = 128 << 10
 
 // write is the writer goroutine: it swaps the outgoing buffer for an empty one
-// and writes it, until the connection ends.
+// and writes it, until the connection is idle or ends.
 func (c *conn) write() {
-	defer close(c.written)
 	var buf []byte
 	var settles []settlement
+	timer := time.NewTimer(idleAfter)
+	defer timer.Stop()
 	for {
 		var ok bool
-		if buf, settles, ok = c.takeOut(buf, settles); !ok {
+		if buf, settles, ok = c.takeOut(buf, settles, timer); !ok {
 			return
 		}
 		begin := time.Now()
@@ -30,21 +28,22 @@ func (c *conn) write() {
 		if err != nil {
 			c.end(wire.Success, "", err)
 		}
-		if cap(buf) > maxReusedBuffer || cap(buf) > maxIdleBuffer && len(buf) < cap(buf)/4 {
+		if cap(buf) > maxReusedBuffer || cap(buf) > smallBuffer && len(buf) < cap(buf)/4 {
 			buf = nil // it was sized for a large message or a past burst
 		}
 	}
 }
 
 // takeOut waits for something to write and exchanges it for the empty buffers
-// given. ok is false at the end.
-func (c *conn) takeOut(buf []byte, settles []settlement) (_ []byte, _ []settlement, ok bool) {
+// given. ok is false if the writer must return.
+func (c *conn) takeOut(buf []byte, settles []settlement, timer *time.Timer) (_ []byte, _ []settlement, ok bool) {
 	s := &c.out
 	for {
 		s.mu.Lock()
 		switch {
-		case s.dead:
+		case s.dead, s.closed && len(s.buf) == 0 && len(s.settles) == 0:
 			s.mu.Unlock()
+			close(c.written)
 			return nil, nil, false
 		case len(s.buf) > 0 || len(s.settles) > 0:
 			s.buf, buf = buf[:0], s.buf
@@ -52,26 +51,13 @@ func (c *conn) takeOut(buf []byte, settles []settlement) (_ []byte, _ []settleme
 			s.writing, s.control = len(buf), 0
 			s.mu.Unlock()
 			return buf, settles, true
-		case s.closed:
-			s.mu.Unlock()
-			return nil, nil, false
 		}
 		s.idle = true
-		large := cap(s.buf) > maxIdleBuffer || cap(buf) > maxIdleBuffer
 		s.mu.Unlock()
-		if c.awaitOutput(large) {
-			buf = nil
+		if !c.awaitOutput(timer) {
+			return nil, nil, false
 		}
 	}
-}
-
-// shrink frees the output buffer if it is empty.
-func (s *sender) shrink() {
-	s.mu.Lock()
-	if len(s.buf) == 0 {
-		s.buf = nil
-	}
-	s.mu.Unlock()
 }
 
 func (c *conn) writeAll(b []byte) error {
@@ -165,8 +151,7 @@ func (c *conn) replenish() {
 		for _, g := range grants[:n] {
 			g.to.Credit(g.n)
 		}
-		if n < grantBatch {
-			c.sendRetained()
+		if n < grantBatch && !c.sendRetained() {
 			return
 		}
 	}

@@ -1,6 +1,7 @@
 package server
 
 import (
+	"cmp"
 	"context"
 	"sync"
 	"time"
@@ -39,7 +40,8 @@ func (n *process) openMQTT(log zerolog.Logger) protocolServer {
 	return mqtt.NewServer(mqtt.Config{Edge: n.gateway.Edge, Logger: log, CertificateFirst: c.MQTT.CertificateFirst, Limits: mqtt.Limits{
 		ConnectTimeout: c.Connections.HandshakeTimeout, MaximumPacketSize: int(c.MQTT.MaxPacket), ReceiveMaximum: c.MQTT.ReceiveMaximum,
 		KeepAlive: uint16(c.MQTT.MaxKeepAlive / time.Second), OutTotal: int(n.memory.MQTTOut), InTotal: int(n.memory.MQTTIn),
-		SubscriberBuffer: int(c.MQTT.SubscriberBuffer),
+		SubscriberBuffer: int(c.MQTT.SubscriberBuffer), TopicAliases: cmp.Or(c.MQTT.TopicAliases, -1),
+		InFlight: c.MQTT.MaxInFlight, InFlight311: c.MQTT.MaxInFlightV3,
 	}})
 }
 

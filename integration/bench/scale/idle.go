@@ -5,52 +5,50 @@ import (
 	"time"
 )
 
-// idleConnections: MQTT connections that do nothing, every second one with a
-// session that has a subscription.
+// idleConnections measures the memory of idle MQTT connections, and then what a clean or
+// persistent subscription adds to each.
 func idleConnections(o *options) error {
-	return withNode(o, func(n *node) error {
-		conn, ch, err := openAMQP(n)
+	for _, clean := range []bool{true, false} {
+		if err := withNode(o, func(n *node) error { return idleOn(n, o.idle, clean) }); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func idleOn(n *node, count int, clean bool) error {
+	kind := "idle, persistent: "
+	if clean {
+		kind = "idle, clean: "
+	}
+	before := n.status("VmRSS")
+	report := func(what string) {
+		time.Sleep(3 * time.Second) // connections release their buffers
+		rss := n.status("VmRSS")
+		say(kind+what, "RSS %d MiB, %.1f KiB per connection", rss>>20, float64(rss-before)/1024/float64(count))
+	}
+	conns := make([]*mqttConn, 0, count)
+	defer func() {
+		for _, c := range conns {
+			_ = c.Close()
+		}
+	}()
+	for i := range count {
+		c, err := dialMQTT(n.mqtt, fmt.Sprintf("idle-%05d", i), clean, true)
 		if err != nil {
+			return fmt.Errorf("connection %d: %w", i, err)
+		}
+		conns = append(conns, c)
+	}
+	report("connected")
+	for i, c := range conns {
+		if err := c.subscribe(fmt.Sprintf("idle/%d/+", i)); err != nil {
 			return err
 		}
-		if err := declare(ch, "busy"); err != nil {
-			return err
-		}
-		_ = conn.Close()
-		alone, err := fill(n, "busy", 300_000, 1)
-		if err != nil {
-			return err
-		}
-		rss, begin := n.status("VmRSS"), time.Now()
-		conns := make([]*mqttConn, 0, o.idle)
-		defer func() {
-			for _, c := range conns {
-				_ = c.Close()
-			}
-		}()
-		for i := range o.idle {
-			c, err := dialMQTT(n.mqtt, fmt.Sprintf("idle-%05d", i), i%2 == 0, true)
-			if err != nil {
-				return fmt.Errorf("connection %d: %w", i, err)
-			}
-			conns = append(conns, c)
-			if err := c.subscribe(fmt.Sprintf("idle/%d/+", i)); err != nil {
-				return err
-			}
-		}
-		took := time.Since(begin)
-		time.Sleep(3 * time.Second) // garbage of connecting is collected
-		more := n.status("VmRSS") - rss
-		say("idle: connect and subscribe", "%d, %.0f/s", o.idle, float64(o.idle)/took.Seconds())
-		say("idle: RSS", "%d MiB, %.1f KiB a connection", n.status("VmRSS")>>20, float64(more)/1024/float64(o.idle))
-		cpu := n.cpu()
-		time.Sleep(10 * time.Second) // measure idle resource use
-		say("idle: CPU in 10 s", "%d ms", (n.cpu() - cpu).Milliseconds())
-		beside, err := fill(n, "busy", 300_000, 1)
-		if err != nil {
-			return err
-		}
-		say("idle: publish to a queue, alone and beside", "%.0f/s, %.0f/s", alone, beside)
-		return nil
-	})
+	}
+	report("subscribed")
+	cpu := n.cpu()
+	time.Sleep(5 * time.Second)
+	say(kind+"CPU in 5 s", "%d ms", (n.cpu() - cpu).Milliseconds())
+	return nil
 }

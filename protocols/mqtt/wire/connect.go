@@ -8,7 +8,12 @@ import (
 
 // ConnectRequest is a CONNECT packet. It does not alias the input.
 type ConnectRequest struct {
-	Version     byte
+	Version byte
+	// Legacy is set for MQTT 3.1, whose Version is reported as V311.
+	Legacy bool
+	// Bridge is set if the protocol level has its high bit set, as Mosquitto's bridges do
+	// with try_private. Their subscriptions imply No Local and Retain As Published.
+	Bridge      bool
 	Clean       bool // Clean Session, Clean Start
 	KeepAlive   uint16
 	ClientID    string
@@ -53,6 +58,10 @@ const (
 	flagUser
 )
 
+const bridgeBit = 0x80
+
+var errVersion = &Error{UnsupportedVersion, "only MQTT 3.1, 3.1.1 and 5 are supported"}
+
 // ParseConnect reads the body of a CONNECT. After an error the request is
 // returned too, with the Version in which to answer (0: do not answer).
 func ParseConnect(body []byte) (*ConnectRequest, error) {
@@ -61,18 +70,25 @@ func ParseConnect(body []byte) (*ConnectRequest, error) {
 	if !ok || len(rest) < 4 {
 		return c, malformed("CONNECT cut short")
 	}
-	level, flags := rest[0], rest[1]
+	level, flags := rest[0]&^bridgeBit, rest[1]
+	c.Bridge = rest[0]&bridgeBit != 0
 	switch {
-	case string(name) == "MQIsdp" && level == 3, string(name) == "MQTT" && level < V311:
+	case string(name) == "MQIsdp" && level == 3:
+		c.Legacy, level = true, V311
+	case string(name) == "MQIsdp", string(name) == "MQTT" && level < V311:
 		c.Version = V311
-		return c, &Error{UnsupportedVersion, "only MQTT 3.1.1 and 5 are supported"}
+		return c, errVersion
 	case string(name) != "MQTT":
 		return c, &Error{UnsupportedVersion, "not MQTT"}
 	case level > V5:
 		c.Version = V5
-		return c, &Error{UnsupportedVersion, "only MQTT 3.1.1 and 5 are supported"}
+		return c, errVersion
 	}
 	c.Version = level
+	if rest[0] != level { // mochi takes the version from the packet
+		body = bytes.Clone(body)
+		body[len(body)-len(rest)] = level
+	}
 	will, err := checkConnect(level, flags, rest[4:])
 	if err != nil {
 		return c, err

@@ -76,6 +76,7 @@ type Frame struct {
 	Topic      []byte
 	Properties []byte // encoded properties without their length; version 5 only
 	Identifier uint32 // Subscription Identifier, 0 = none; version 5 only
+	Alias      uint16 // Topic Alias, 0 = none; version 5 only
 	Payload    []byte
 }
 
@@ -99,6 +100,9 @@ func (f *Frame) remaining() int {
 
 func (f *Frame) properties() int {
 	n := len(f.Properties)
+	if f.Alias != 0 {
+		n += 3
+	}
 	if f.Identifier != 0 {
 		n += 1 + varintLen(int(f.Identifier))
 	}
@@ -130,6 +134,23 @@ func (f *Frame) Append(dst []byte) (out []byte, idAt, propsAt int) {
 		if f.Identifier != 0 {
 			dst = AppendIdentifier(dst, f.Identifier)
 		}
+		if f.Alias != 0 {
+			dst = binary.BigEndian.AppendUint16(append(dst, PropTopicAlias), f.Alias)
+		}
 	}
 	return append(dst, f.Payload...), idAt, propsAt
+}
+
+// SplitFrame is the inverse of Append for a version 5 packet that Append has produced. The
+// result aliases b, and its Properties include the Subscription Identifier.
+func SplitFrame(b []byte) (f Frame, propsAt int) {
+	f = Frame{Version: V5, QoS: b[0] >> 1 & 3, Dup: b[0]&8 != 0, Retain: b[0]&1 != 0}
+	_, n, _ := varint(b[1:])
+	topic, rest, _ := cutBytes(b[1+n:])
+	if f.QoS > 0 {
+		f.ID, rest = binary.BigEndian.Uint16(rest), rest[2:]
+	}
+	size, n, _ := varint(rest)
+	f.Topic, f.Properties, f.Payload = topic, rest[n:n+size], rest[n+size:]
+	return f, len(b) - len(rest) + n
 }

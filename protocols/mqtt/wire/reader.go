@@ -3,15 +3,18 @@ package wire
 import (
 	"fmt"
 	"io"
+	"sync"
 )
 
 // Sizes of a Reader's buffer in bytes.
 const (
-	readerSmall = 4 << 10  // for an idle connection
+	readerSmall = 4 << 10  // for light traffic
 	readerLarge = 64 << 10 // for a busy one; exceeded only while one packet needs it
 
 	shrinkAfter = 32 // consecutive small reads after which the buffer shrinks
 )
+
+var smallBuffers = sync.Pool{New: func() any { return new([readerSmall]byte) }}
 
 // Reader cuts a byte stream into packets in place. What Take returns aliases
 // its buffer and is valid until the next Fill. A length that a peer announces
@@ -35,7 +38,7 @@ type Reader struct {
 // NewReader returns a reader of packets of at most limit bytes, fixed header
 // included.
 func NewReader(src io.Reader, limit int) *Reader {
-	return &Reader{src: src, limit: limit, buf: make([]byte, readerSmall)}
+	return &Reader{src: src, limit: limit}
 }
 
 // SetLimit changes the largest packet accepted from the next one on.
@@ -120,8 +123,15 @@ func (r *Reader) Fill() (int, error) {
 	return 0, err
 }
 
-// Release returns the memory granted by Grow. The Reader must not be used afterwards.
-func (r *Reader) Release() { r.account(0) }
+// Release discards the buffer and returns the memory granted by Grow. It invalidates the
+// slices returned by Take. The next Fill gets a new buffer.
+func (r *Reader) Release() {
+	r.account(0)
+	if len(r.buf) == readerSmall {
+		smallBuffers.Put((*[readerSmall]byte)(r.buf))
+	}
+	r.buf, r.r, r.w = nil, 0, 0
+}
 
 // account asks Grow for a buffer of size bytes.
 func (r *Reader) account(size int) bool {
@@ -139,6 +149,9 @@ func (r *Reader) account(size int) bool {
 // prepareBuffer moves unread bytes to the front and resizes the buffer for the load. It
 // returns false if Grow refuses.
 func (r *Reader) prepareBuffer() bool {
+	if r.buf == nil {
+		r.buf = smallBuffers.Get().(*[readerSmall]byte)[:]
+	}
 	left := r.w - r.r
 	full := r.w == len(r.buf)
 	if r.w < len(r.buf)/8 {
