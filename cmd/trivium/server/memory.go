@@ -1,13 +1,16 @@
 package server
 
 import (
+	"context"
 	"io/fs"
 	"math"
 	"os"
 	"path"
 	"runtime/debug"
+	"runtime/metrics"
 	"strconv"
 	"strings"
+	"time"
 )
 
 // limitMemory sets the Go runtime's memory limit and returns it in bytes, or 0 if there is
@@ -84,4 +87,37 @@ func number(line string) int64 {
 		return 0 // cgroup v1 reports "no limit" as about 2^63
 	}
 	return n
+}
+
+const (
+	// trimCheck is how often the allocation rate is sampled.
+	trimCheck = 2 * time.Second
+	// trimQuiet is the allocation per sample, in bytes, below which the process is idle.
+	trimQuiet = 1 << 20
+	// trimAfter is the least allocation between two trims, in bytes.
+	trimAfter = 64 << 20
+)
+
+// trimWhenIdle returns garbage to the operating system when the process becomes idle after
+// a burst of allocation, such as a reconnect storm. The runtime would keep it for minutes.
+// It runs until ctx is done.
+func trimWhenIdle(ctx context.Context) {
+	tick := time.NewTicker(trimCheck)
+	defer tick.Stop()
+	sample := []metrics.Sample{{Name: "/gc/heap/allocs:bytes"}}
+	var previous, trimmed uint64
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-tick.C:
+		}
+		metrics.Read(sample)
+		allocated := sample[0].Value.Uint64()
+		if allocated-previous < trimQuiet && allocated-trimmed >= trimAfter {
+			debug.FreeOSMemory()
+			trimmed = allocated
+		}
+		previous = allocated
+	}
 }

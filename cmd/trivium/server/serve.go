@@ -49,6 +49,7 @@ func Run(loaded *config.Loaded) error {
 		return err
 	}
 	log.Info().Str("version", Version).Int("node", c.Node.ID).Str("data", c.Node.Data).Int64("memory_limit", memory).Any("listeners", n.addresses()).Msg("Server startup complete")
+	go trimWhenIdle(signals)
 	var failure error
 	for running := true; running; {
 		select {

@@ -23,7 +23,7 @@ func idleOn(n *node, count int, clean bool) error {
 	}
 	before := n.status("VmRSS")
 	report := func(what string) {
-		time.Sleep(3 * time.Second) // connections release their buffers
+		time.Sleep(6 * time.Second) // connections release their buffers and the heap is trimmed
 		rss := n.status("VmRSS")
 		say(kind+what, "RSS %d MiB, %.1f KiB per connection", rss>>20, float64(rss-before)/1024/float64(count))
 	}
