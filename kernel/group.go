@@ -91,3 +91,9 @@ func HasWildcard(filter string) bool { return strings.ContainsAny(filter, "+#") 
 func escapeGroup(g string) string { return groupEscaper.Replace(g) }
 
 var groupEscaper = strings.NewReplacer("%", "%25", "/", "%2F", "+", "%2B", "#", "%23")
+
+// GroupMember is a member of a Kafka consumer group, in listings.
+type GroupMember struct {
+	ID, ClientID, Host string
+	Assignment         map[string][]int32 // partitions by topic
+}

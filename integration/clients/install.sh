@@ -12,6 +12,7 @@ want() { # want PACKAGE TEST-COMMAND...
 	"$@" >/dev/null 2>&1 || missing="$missing $pkg"
 }
 want kcat command -v kcat
+want chromium command -v chromium # drives the web console
 want mosquitto-clients command -v mosquitto_pub
 want mosquitto sh -c 'command -v mosquitto || test -x /usr/sbin/mosquitto' # the broker that replies are compared with
 want prometheus command -v promtool # scrapes a broker and tests the alert rules
@@ -39,7 +40,7 @@ if ! command -v helm >/dev/null 2>&1 && [ ! -x "$helm/bin/helm" ]; then
 fi
 
 if command -v npm >/dev/null 2>&1; then
-	[ -d node_modules/mqtt ] && [ -d node_modules/amqplib ] && [ -d node_modules/kafkajs ] ||
+	[ -d node_modules/mqtt ] && [ -d node_modules/amqplib ] && [ -d node_modules/kafkajs ] && [ -d node_modules/playwright-core ] ||
 		npm install --silent --no-audit --no-fund || echo "clients: npm install failed" >&2
 fi
 exit 0

@@ -6,6 +6,7 @@ import (
 	"maps"
 	"net"
 	"slices"
+	"sync"
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/access"
@@ -26,6 +27,8 @@ type ClusterAdmin struct {
 type NodeAdmin struct {
 	node   *Supervisor
 	access *access.Authenticator
+
+	revoking sync.Mutex // serializes RevokeToken
 }
 
 // NodeAdmin returns the node's single NodeAdmin.

@@ -48,7 +48,9 @@ func NewSupervisor(ctx context.Context, cfg Config) (_ *Supervisor, err error) {
 	n.started = n.now()
 	discards := kernel.NewDiscards(n.log)
 	n.traffic.discards, n.remote.discards = discards, discards
-	n.nodeAdmin = sync.OnceValue(func() *NodeAdmin { return &NodeAdmin{n, access.NewAuthenticator(n.settings.Logins, n.log)} })
+	n.nodeAdmin = sync.OnceValue(func() *NodeAdmin {
+		return &NodeAdmin{node: n, access: access.NewAuthenticator(n.settings.Logins, n.log)}
+	})
 	limits := n.limits.Placement
 	limits.RetentionBudget = cmp.Or(limits.RetentionBudget, n.settings.RetentionBudget)
 	n.Node, err = node.Open(ctx, node.Config{

@@ -1,6 +1,8 @@
 package admin
 
 import (
+	"context"
+	"net"
 	"net/http"
 	"net/netip"
 	"net/url"
@@ -23,26 +25,53 @@ const (
 	roleAdministrator             // administrator
 )
 
+// authenticator checks a user's password.
+type authenticator interface {
+	Login(ctx context.Context, user, password string, remote net.Addr) (*kernel.User, error)
+}
+
+var (
+	errNoCredentials = &apiError{http.StatusUnauthorized, "not_authorized", "Not_Authorized"}
+	errLoginFailed   = &apiError{http.StatusUnauthorized, "not_authorized", "Login failed"}
+	errTooManyLogins = &apiError{http.StatusTooManyRequests, "too_many_requests", "Too many failed logins from this address"}
+)
+
+// authenticate returns the user of a request with a console session or basic credentials.
+func authenticate(r *http.Request, auth authenticator) (*kernel.User, error) {
+	if session, ok := r.Context().Value(sessionKey{}).(sessionResult); ok {
+		if session.err == nil {
+			auditOf(r).setUser(session.user.Name)
+		}
+		return session.user, session.err
+	}
+	name, password, ok := r.BasicAuth()
+	if !ok {
+		return nil, errNoCredentials
+	}
+	u, err := auth.Login(r.Context(), name, password, remoteOf(r))
+	switch {
+	case err == nil:
+		auditOf(r).setUser(u.Name)
+		markAuthenticated(r)
+		return u, nil
+	case kernel.CodeOf(err) == kernel.CodeLimit:
+		return nil, errTooManyLogins
+	case kernel.CodeOf(err) == kernel.CodeUnavailable: // the node cannot verify credentials yet
+		return nil, err
+	}
+	return nil, errLoginFailed
+}
+
 // login authenticates the request and sets c.user.
 func (c *call) login() error {
-	name, password, ok := c.r.BasicAuth()
-	if !ok {
-		return &apiError{http.StatusUnauthorized, "not_authorized", "Not_Authorized"}
-	}
-	u, err := c.s.node.Login(c.r.Context(), name, password, c.remote())
-	if err != nil {
+	u, err := authenticate(c.r, c.s.node)
+	if err == errLoginFailed || err == errTooManyLogins {
 		c.s.node.Counters(protocol).Refused.Add(1)
-		if kernel.CodeOf(err) == kernel.CodeLimit {
-			return &apiError{http.StatusTooManyRequests, "too_many_requests", "Too many failed logins from this address"}
-		}
-		return &apiError{http.StatusUnauthorized, "not_authorized", "Login failed"}
 	}
-	c.user = *u
-	auditOf(c.r).setUser(u.Name)
-	if v := c.clientConn(); v != nil {
-		v.markAuthenticated()
+	if err == nil {
+		c.user = *u
 	}
-	return nil
+	return err
 }
 
 func (c *call) hasAnyTag(tags ...string) bool {
@@ -114,6 +143,14 @@ func (c *call) visibleVHosts() []string {
 		}
 	}
 	return names
+}
+
+// selectedVHosts returns the virtual host in the path, or all visible ones if there is none.
+func (c *call) selectedVHosts() []string {
+	if len(c.args) > 0 {
+		return c.args[:1]
+	}
+	return c.visibleVHosts()
 }
 
 // getWhoami is GET /api/whoami.

@@ -47,6 +47,10 @@ type Listings interface {
 	Group(addr kernel.GroupAddress) (broker.GroupStatus, []broker.Progress, error)
 	ConsumerLags(tenant string) ([]broker.ConsumerLag, error)
 	ConsumerLag(tenant, name string) (broker.ConsumerLag, error)
+	ConsumerGroupMembers(tenant string, protocol kernel.Protocol, decode func([]byte) []kernel.GroupMember) (map[string][]kernel.GroupMember, error)
+	GroupsOfTopic(tenant, name string, limit int) ([]broker.GroupDetails, int)
+	SessionRefs(tenant string) []broker.SessionRef
+	SessionStatus(tenant, clientID string) (broker.SessionStatus, bool)
 
 	ChannelCount() int
 	Connections() []broker.ConnectionStatus

@@ -120,34 +120,15 @@ func serveCluster(c *clusterCall) error {
 // login authenticates the request and checks the user's role.
 func (c *clusterCall) login(adminOnly bool) error { return authorizeLocal(c.r, c.cluster, adminOnly) }
 
-// authenticator checks a user's password.
-type authenticator interface {
-	Login(ctx context.Context, user, password string, remote net.Addr) (*kernel.User, error)
-}
-
 // authorizeLocal authenticates a request that the gateway handles itself. It admits
 // administrators and, unless adminOnly is set, users with the monitoring tag.
 func authorizeLocal(r *http.Request, auth authenticator, adminOnly bool) error {
-	name, password, ok := r.BasicAuth()
-	if !ok {
-		return &apiError{http.StatusUnauthorized, "not_authorized", "Not_Authorized"}
-	}
-	remote, _ := r.Context().Value(remoteKey{}).(net.Addr)
-	u, err := auth.Login(r.Context(), name, password, remote)
-	switch {
-	case kernel.CodeOf(err) == kernel.CodeLimit && err != nil:
-		return &apiError{http.StatusTooManyRequests, "too_many_requests", "Too many failed logins from this address"}
-	case kernel.CodeOf(err) == kernel.CodeUnavailable && err != nil: // the node cannot verify credentials yet
+	u, err := authenticate(r, auth)
+	if err != nil {
 		return err
-	case err != nil:
-		return &apiError{http.StatusUnauthorized, "not_authorized", "Login failed"}
 	}
-	auditOf(r).setUser(u.Name)
 	if !u.HasTag(kernel.TagAdministrator) && (adminOnly || !u.HasTag(kernel.TagMonitoring)) {
 		return unauthorised("Not management user: only administrators have access; monitoring users may view cluster status and alarms")
-	}
-	if v, ok := r.Context().Value(clientConnKey{}).(*clientConn); ok {
-		v.markAuthenticated()
 	}
 	return nil
 }

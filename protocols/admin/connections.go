@@ -2,6 +2,7 @@ package admin
 
 import (
 	"cmp"
+	"slices"
 	"strings"
 	"time"
 
@@ -97,14 +98,22 @@ func connectionRowName(x *broker.ConnectionStatus) string { return connectionNam
 // /api/vhosts/{vhost}/connections.
 func listConnections(want func(c *call, x *broker.ConnectionStatus) bool) handler {
 	return func(c *call) error {
-		rows := []broker.ConnectionStatus{}
+		rows, search := []broker.ConnectionStatus{}, strings.ToLower(c.r.URL.Query().Get("search"))
 		for _, x := range c.connections() {
-			if want(c, &x) {
+			if want(c, &x) && matchesSearch(&x, search) {
 				rows = append(rows, x)
 			}
 		}
 		return list(c, rows, connectionRowName, func(x *broker.ConnectionStatus) any { return c.s.connectionInfo(x) })
 	}
+}
+
+// matchesSearch reports whether a connection's address, client name or user contains a
+// lower-case text.
+func matchesSearch(x *broker.ConnectionStatus, text string) bool {
+	return text == "" || slices.ContainsFunc([]string{x.Info.ClientID, x.Info.Name, x.Identity.User, connectionName(&x.Info)}, func(field string) bool {
+		return strings.Contains(strings.ToLower(field), text)
+	})
 }
 
 func everyConnection(*call, *broker.ConnectionStatus) bool      { return true }

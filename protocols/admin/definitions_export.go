@@ -260,7 +260,7 @@ func (e *exporter) topology(vhosts []string, named bool) {
 }
 
 func exportTopic(t *broker.TopicStatus, vhost string) topicDefinition {
-	retention := describeTopic(t).Retention
+	retention := retentionMillis(t.Retention)
 	return topicDefinition{t.Name, vhost, flexInt(t.Partitions), &retention, t.Retention.Bytes, t.Config}
 }
 

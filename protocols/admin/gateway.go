@@ -18,6 +18,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/alarm"
+	"github.com/trivium-mq/trivium/protocols/admin/console"
 )
 
 // forwardTimeout is how long a follower waits for the leader's response headers.
@@ -42,14 +43,16 @@ type GatewayConfig struct {
 	// Local returns the source of this node's alarms. If the field is nil, the leader
 	// reports its own.
 	Local func() Local
+	// Sessions returns the backend of console logins. The field may be nil.
+	Sessions func() Sessions
 	// Gatherer provides /metrics. If it is nil, the page is empty.
 	Gatherer prometheus.Gatherer
 	Log      zerolog.Logger
 }
 
-// Gateway is a node's HTTP server. It handles health checks, metrics, backups and cluster
-// operations itself, and passes all other requests to the leader's Server, which may be on
-// another node. It is safe for concurrent use.
+// Gateway is a node's HTTP server. It handles the console's files and logins, health
+// checks, metrics, backups and cluster operations itself, and passes all other requests to
+// the leader's Server, which may be on another node. It is safe for concurrent use.
 type Gateway struct {
 	cfg    GatewayConfig
 	http   *http.Server
@@ -77,6 +80,7 @@ func NewGateway(cfg GatewayConfig) *Gateway {
 	if cfg.Local != nil {
 		g.local.HandleFunc("GET "+pprofPath, g.profile)
 	}
+	console.Register(g.local)
 	g.local.HandleFunc("/", toLeader)
 	g.http = newHTTP(http.HandlerFunc(g.route), cfg.Log)
 	g.proxy = &httputil.ReverseProxy{
@@ -114,6 +118,11 @@ func (g *Gateway) Shutdown(ctx context.Context) error { return shutdown(ctx, g.h
 func (g *Gateway) route(w http.ResponseWriter, r *http.Request) {
 	if isAPI(r) {
 		if !g.awaitOpen(w, r) {
+			return
+		}
+		w, r = g.withSession(w, r)
+		if g.cfg.Sessions != nil && isSession(r) {
+			g.writeError(w, r, g.serveSession(w, r))
 			return
 		}
 		if g.cfg.Backups != nil && isBackup(r) {

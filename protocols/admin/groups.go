@@ -174,8 +174,9 @@ func getKafkaGroup(c *call) error {
 // rewindBody holds a group's new position: "start", "end", an offset or an RFC 3339 time.
 type rewindBody struct {
 	To string `json:"to"`
-	// Topic selects a Kafka consumer group, even if a queue has the same name, and moves it in
-	// this topic only.
+	// Kind "kafka" selects a Kafka consumer group, even if a queue has the same name.
+	Kind string `json:"kind"`
+	// Topic does the same, and moves the group in this topic only.
 	Topic string `json:"topic"`
 }
 
@@ -210,10 +211,15 @@ func rewindGroup(c *call) error {
 	auditOf(c.r).add(fields{"to": body.To})
 	err = c.withConn(c.args[0], func(conn *broker.Conn) error {
 		vhost, name := c.args[0], c.args[1]
-		if _, isQueue := c.s.node.QueueStatus(vhost, name); isQueue && body.Topic == "" || kernel.IsShare(name) {
+		isKafka := body.Kind == "kafka" || body.Topic != ""
+		if _, isQueue := c.s.node.QueueStatus(vhost, name); !isKafka && (isQueue || kernel.IsShare(name)) {
 			return conn.RewindGroup(c.r.Context(), name, to)
 		}
-		if n := c.s.kafkaGroupSize(vhost, name); n > 0 && conn.May(kernel.Read, broker.KindGroup, name) {
+		members, err := c.s.kafkaMembers(vhost) // includes groups that another node coordinates
+		if err != nil {
+			return err
+		}
+		if n := max(c.s.kafkaGroupSize(vhost, name), len(members[name])); n > 0 && conn.May(kernel.Read, broker.KindGroup, name) {
 			return badRequest(fmt.Sprintf("consumer group '%s' has %d active members; stop them before rewinding it", name, n))
 		}
 		return conn.ResetOffsets(c.r.Context(), name, body.Topic, to)

@@ -8,10 +8,12 @@ import (
 	"fmt"
 	"net/http"
 	"net/url"
+	"reflect"
 	"regexp"
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 )
 
 // Pagination limits. The page sizes are RabbitMQ's.
@@ -28,12 +30,18 @@ type listing[T any] struct {
 	rows []T // in their default order; the listing may reorder them
 	name func(*T) string
 	show func(*T) any
+	// brief, if set, is a cheaper show for sorting. It returns nil for the columns that it
+	// lacks.
+	brief func(row *T, column string) any
 }
 
 // list responds with rows: as a JSON array, or as RabbitMQ's page object if the request
 // has a page parameter. name returns a row's name for filtering, and show its JSON form.
 func list[T any](c *call, rows []T, name func(*T) string, show func(*T) any) error {
-	l := listing[T]{rows, name, show}
+	return (&listing[T]{rows: rows, name: name, show: show}).respond(c)
+}
+
+func (l *listing[T]) respond(c *call) error {
 	q := c.r.URL.Query()
 	p, err := pageOf(q)
 	if err != nil {
@@ -44,9 +52,7 @@ func list[T any](c *call, rows []T, name func(*T) string, show func(*T) any) err
 		return err
 	}
 	p.filtered = len(l.rows)
-	if err := l.sort(q); err != nil {
-		return err
-	}
+	l.sort(q)
 	if err := p.setCount(); err != nil {
 		return err
 	}
@@ -118,21 +124,22 @@ func (l *listing[T]) filter(q url.Values) error {
 }
 
 // sort orders the rows by the sort parameter. "a.b" selects field b of object a.
-func (l *listing[T]) sort(q url.Values) error {
-	column := q.Get("sort")
-	if column != "" {
+func (l *listing[T]) sort(q url.Values) {
+	if column := q.Get("sort"); column != "" {
 		path := strings.Split(column, ".")
 		keys := make([]sortKey, len(l.rows))
-		var buf bytes.Buffer
 		for i := range l.rows {
-			keys[i].row = i
-			v, err := toMap(&buf, l.show(&l.rows[i]))
-			if err != nil {
-				return err
+			var row any
+			if l.brief != nil {
+				row = l.brief(&l.rows[i], column)
 			}
-			keys[i].set(lookup(v, path))
+			if row == nil {
+				row = l.show(&l.rows[i])
+			}
+			keys[i].row = i
+			keys[i].set(lookup(reflect.ValueOf(row), path))
 		}
-		slices.SortStableFunc(keys, sortKey.compare)
+		slices.SortFunc(keys, sortKey.compare)
 		sorted := make([]T, len(keys))
 		for i := range keys {
 			sorted[i] = l.rows[keys[i].row]
@@ -142,7 +149,6 @@ func (l *listing[T]) sort(q url.Values) error {
 	if q.Get("sort_reverse") == "true" {
 		slices.Reverse(l.rows)
 	}
-	return nil
 }
 
 // sortKey orders rows: missing values first, then numbers, then strings.
@@ -153,21 +159,72 @@ type sortKey struct {
 	text   string
 }
 
-func (k *sortKey) set(v any) {
-	switch v := v.(type) {
-	case float64:
-		k.class, k.number = 1, v
-	case bool:
-		if k.class = 1; v {
+func (k *sortKey) set(v reflect.Value) {
+	switch {
+	case v.CanInt():
+		k.class, k.number = 1, float64(v.Int())
+	case v.CanUint():
+		k.class, k.number = 1, float64(v.Uint())
+	case v.CanFloat():
+		k.class, k.number = 1, v.Float()
+	case v.Kind() == reflect.Bool:
+		if k.class = 1; v.Bool() {
 			k.number = 1
 		}
-	case string:
-		k.class, k.text = 2, v
+	case v.Kind() == reflect.String:
+		k.class, k.text = 2, v.String()
 	}
 }
 
 func (k sortKey) compare(o sortKey) int {
-	return cmp.Or(cmp.Compare(k.class, o.class), cmp.Compare(k.number, o.number), cmp.Compare(k.text, o.text))
+	return cmp.Or(cmp.Compare(k.class, o.class), cmp.Compare(k.number, o.number), cmp.Compare(k.text, o.text), cmp.Compare(k.row, o.row))
+}
+
+// lookup returns the value at a path of JSON names within v, or the zero Value. It avoids
+// encoding every row of a long list just to sort it.
+func lookup(v reflect.Value, path []string) reflect.Value {
+	for v.Kind() == reflect.Pointer || v.Kind() == reflect.Interface {
+		v = v.Elem()
+	}
+	switch {
+	case len(path) == 0:
+		return v
+	case v.Kind() == reflect.Map && v.Type().Key() == reflect.TypeFor[string]():
+		return lookup(v.MapIndex(reflect.ValueOf(path[0])), path[1:])
+	case v.Kind() == reflect.Struct:
+		if index, ok := jsonFields(v.Type())[path[0]]; ok {
+			field, _ := v.FieldByIndexErr(index) // zero within a nil embedded pointer
+			return lookup(field, path[1:])
+		}
+	}
+	return reflect.Value{}
+}
+
+var jsonFieldCache sync.Map // reflect.Type -> map[string][]int
+
+// jsonFields returns the indexes of a struct's fields by their JSON names.
+func jsonFields(t reflect.Type) map[string][]int {
+	if cached, ok := jsonFieldCache.Load(t); ok {
+		return cached.(map[string][]int)
+	}
+	indexes := map[string][]int{}
+	for i := range t.NumField() {
+		field := t.Field(i)
+		if name, _, _ := strings.Cut(field.Tag.Get("json"), ","); name != "" && name != "-" {
+			indexes[name] = field.Index
+		} else if embedded := field.Type; field.Anonymous {
+			if embedded.Kind() == reflect.Pointer {
+				embedded = embedded.Elem()
+			}
+			for name, index := range jsonFields(embedded) {
+				if indexes[name] == nil {
+					indexes[name] = append([]int{i}, index...)
+				}
+			}
+		}
+	}
+	jsonFieldCache.Store(t, indexes)
+	return indexes
 }
 
 // send writes the rows.
@@ -237,17 +294,6 @@ func toMap(buf *bytes.Buffer, row any) (map[string]any, error) {
 		return nil, fmt.Errorf("encode resource: %w", err)
 	}
 	return all, nil
-}
-
-func lookup(v any, path []string) any {
-	for _, name := range path {
-		m, ok := v.(map[string]any)
-		if !ok {
-			return nil
-		}
-		v = m[name]
-	}
-	return v
 }
 
 func pick(to, from map[string]any, path []string) {

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net/http/httptest"
 	"net/url"
+	"reflect"
 	"slices"
 	"strings"
 	"testing"
@@ -66,6 +67,28 @@ func TestList(t *testing.T) {
 	} {
 		if status, body := listFruits(t, query); status != 400 {
 			t.Errorf("%.60s: %d %s", query, status, body)
+		}
+	}
+}
+
+// Sorting reaches embedded, nested and pointer fields by their JSON names.
+func TestLookup(t *testing.T) {
+	row := &queueDetails{queueInfo: queueInfo{Policy: new("p"), Arguments: map[string]any{"x-max-length": int64(5)}}}
+	row.MessagesReady, row.MessageStats.AckDetails.Rate = 7, 1.5
+	for column, want := range map[string]sortKey{
+		"messages_ready":                 {class: 1, number: 7},
+		"message_stats.ack_details.rate": {class: 1, number: 1.5},
+		"arguments.x-max-length":         {class: 1, number: 5},
+		"policy":                         {class: 2, text: "p"},
+		"operator_policy":                {},
+		"owner_pid_details.name":         {},
+		"arguments.missing.more":         {},
+		"name.more":                      {},
+		"message_stats":                  {},
+	} {
+		var got sortKey
+		if got.set(lookup(reflect.ValueOf(row), strings.Split(column, "."))); got != want {
+			t.Errorf("%s: got %+v, want %+v", column, got, want)
 		}
 	}
 }

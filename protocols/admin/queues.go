@@ -3,6 +3,7 @@ package admin
 import (
 	"maps"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
@@ -102,7 +103,8 @@ func queuesOf(c *call, want func(vhost string) bool) error {
 	statuses := c.s.node.QueueStatuses()
 	d := c.s.describer()
 	rows := slices.DeleteFunc(statuses, func(q broker.QueueStatus) bool { return !want(q.Address.Tenant) })
-	return list(c, rows, queueName, func(q *broker.QueueStatus) any { return d.describe(q) })
+	l := listing[broker.QueueStatus]{rows: rows, name: queueName, show: func(q *broker.QueueStatus) any { return d.describe(q) }, brief: d.brief}
+	return l.respond(c)
 }
 
 // queue returns the queue named in the path.
@@ -233,6 +235,26 @@ func (d *describer) describe(q *broker.QueueStatus) queueInfo {
 		info.IdleSince = m.idleSince.UTC().Format(idleSinceLayout)
 	}
 	return info
+}
+
+// brief returns the columns by which queues are usually sorted. Unlike describe, it does
+// not match policies or read the log.
+func (d *describer) brief(q *broker.QueueStatus, column string) any {
+	switch {
+	case strings.HasPrefix(column, "message_stats."):
+		m := d.s.measureQueue(d.now, q)
+		return struct {
+			Stats messageStats `json:"message_stats"`
+		}{m.messageStats()}
+	case slices.Contains([]string{"name", "vhost", "consumers", "messages", "messages_ready", "messages_unacknowledged"}, column):
+		return struct {
+			Name      string `json:"name"`
+			VHost     string `json:"vhost"`
+			Consumers int    `json:"consumers"`
+			depth
+		}{queueName(q), q.Address.Tenant, q.Info.Consumers, (&measure{counts: counts{ready: q.Info.Ready, unacked: q.Info.Held}}).depth()}
+	}
+	return nil
 }
 
 func (s *Server) queueInfo(q *broker.QueueStatus, node string) queueInfo {

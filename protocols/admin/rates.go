@@ -139,6 +139,7 @@ func (s *series[K]) prune(limit time.Time) {
 type rates struct {
 	total     series[struct{}]
 	queues    series[kernel.GroupAddress]
+	topics    series[kernel.TopicID]
 	exchanges series[resourceName]
 	clients   series[clientKey]
 }
@@ -174,6 +175,7 @@ func (s *Server) Run(ctx context.Context) {
 func (s *Server) sample(now time.Time) {
 	o := s.node.Overview()
 	s.measureTotal(now, &o)
+	s.history.add(now, &o)
 	queues := s.node.QueueStatuses()
 	for i := range queues {
 		s.measureQueue(now, &queues[i])
@@ -182,8 +184,12 @@ func (s *Server) sample(now time.Time) {
 		for _, x := range s.node.Exchanges(t.Name) {
 			s.measureExchange(now, &x)
 		}
+		for _, topic := range s.node.TopicStatuses(t.Name) {
+			s.measureTopic(now, &topic)
+		}
 	}
 	s.rates.queues.prune(now.Add(-sampleEvery))
+	s.rates.topics.prune(now.Add(-sampleEvery))
 	s.rates.exchanges.prune(now.Add(-sampleEvery))
 	s.rates.clients.prune(now.Add(-clientSampleAge))
 }
@@ -209,6 +215,13 @@ func (s *Server) measureQueue(now time.Time, q *broker.QueueStatus) measure {
 		published: int64(q.Published), delivered: int64(q.Delivered), redelivered: int64(q.Redelivered), settled: int64(q.Settled),
 		saturated: int64(q.Saturated), ready: q.Info.Ready, unacked: q.Info.Held,
 	})
+}
+
+func (s *Server) measureTopic(now time.Time, t *broker.TopicStatus) measure {
+	if t.Published == 0 {
+		return measure{} // unused topics take no memory
+	}
+	return s.rates.topics.observe(t.ID, now, counts{published: int64(t.Published)})
 }
 
 func (s *Server) measureExchange(now time.Time, x *kernel.Exchange) measure {

@@ -30,12 +30,6 @@ type call struct {
 	user kernel.User
 }
 
-// remote returns the client's address.
-func (c *call) remote() net.Addr {
-	addr, _ := c.r.Context().Value(remoteKey{}).(net.Addr)
-	return addr
-}
-
 // connect opens a broker connection with the user's permissions. The caller must close it.
 func (c *call) connect(vhost string) (*broker.Conn, error) {
 	return c.s.node.Connect(kernel.Identity{User: c.user.Name, Tenant: vhost}, c.info(), nil)
@@ -50,7 +44,7 @@ func (c *call) connectAsOperator(vhost string) (*broker.Conn, error) {
 func (c *call) info() kernel.ConnectionInfo {
 	local, _ := c.r.Context().Value(http.LocalAddrContextKey).(net.Addr)
 	return kernel.ConnectionInfo{
-		Protocol: protocol, Name: fmt.Sprintf("%v -> %v", c.remote(), local), Remote: c.remote(), Local: local, Request: true,
+		Protocol: protocol, Name: fmt.Sprintf("%v -> %v", remoteOf(c.r), local), Remote: remoteOf(c.r), Local: local, Request: true,
 	}
 }
 

@@ -18,7 +18,7 @@ const (
 // resources lists the routes below /api. The first match wins. The router checks the
 // user's access to {vhost}, but not to {tenant}.
 var resources = slices.Concat(
-	clusterResources, accessResources, topologyResources, trafficResources, checkResources,
+	clusterResources, accessResources, topologyResources, trafficResources, consoleResources, checkResources,
 )
 
 var clusterResources = []resource{
@@ -112,6 +112,21 @@ var trafficResources = []resource{
 	{"channels/{name}", roleManagement, methods{onGet: getChannel}},
 	{"consumers", roleManagement, methods{onGet: listConsumers}},
 	{"consumers/{vhost}", roleManagement, methods{onGet: listConsumers}},
+}
+
+// consoleResources are Trivium extensions that the web console needs.
+var consoleResources = []resource{
+	{"history", roleMonitoring, methods{onGet: getHistory}},
+	{"logs/{vhost}/{name}", roleManagement, methods{onGet: getLog}},
+	{"logs/{vhost}/{name}/messages", roleManagement, methods{onGet: browseMessages}},
+	{"kafka-groups", roleManagement, methods{onGet: listKafkaGroups}},
+	{"kafka-groups/{vhost}", roleManagement, methods{onGet: listKafkaGroups}},
+	{"kafka-groups/{vhost}/{name}", roleManagement, methods{onGet: getKafkaGroupDetails}},
+	{"mqtt/sessions", roleManagement, methods{onGet: listMQTTSessions}},
+	{"mqtt/sessions/{vhost}", roleManagement, methods{onGet: listMQTTSessions}},
+	{"mqtt/sessions/{vhost}/{client}", roleManagement, methods{onGet: getMQTTSession, onDelete: deleteMQTTSession}},
+	{"mqtt/retained/{vhost}", roleManagement, methods{onGet: listRetained}},
+	{"mqtt/retained/{vhost}/{topic}", roleManagement, methods{onDelete: deleteRetained}},
 }
 
 var checkResources = []resource{

@@ -59,6 +59,8 @@ type Config struct {
 	Peers func(refresh bool) []kernel.ClusterNode
 	// KafkaGroupSize returns the number of members of a Kafka consumer group. It may be nil.
 	KafkaGroupSize func(tenant, group string) int
+	// KafkaMembers decodes the stored metadata of a Kafka consumer group. It may be nil.
+	KafkaMembers func(metadata []byte) []kernel.GroupMember
 	// OpenFiles returns the process's open file descriptors and their limit. It may be nil.
 	OpenFiles func() (used, limit int)
 	// Mapper converts arguments and messages to and from JSON.
@@ -77,6 +79,7 @@ type Server struct {
 	table   routeTable
 	bodies  bodyLimiter
 	rates   rates
+	history history
 
 	idOnce sync.Once
 	nodeID string // cached node ID
@@ -214,9 +217,15 @@ func (c *clientConn) markAuthenticated() {
 	_ = c.Conn.SetReadDeadline(time.Now().Add(readTimeout)) // if the socket is closed, the next read fails
 }
 
-// clientConn returns the request's connection, or nil if it was not accepted by a
-// clientListener.
-func (c *call) clientConn() *clientConn {
-	v, _ := c.r.Context().Value(clientConnKey{}).(*clientConn)
-	return v
+// markAuthenticated lifts the limits on the connection of a request whose user is known.
+func markAuthenticated(r *http.Request) {
+	if c, ok := r.Context().Value(clientConnKey{}).(*clientConn); ok {
+		c.markAuthenticated()
+	}
+}
+
+// remoteOf returns the address of a request's client.
+func remoteOf(r *http.Request) net.Addr {
+	addr, _ := r.Context().Value(remoteKey{}).(net.Addr)
+	return addr
 }

@@ -3,6 +3,7 @@ package admin
 import (
 	"math"
 	"strconv"
+	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker"
@@ -12,16 +13,18 @@ import (
 
 // topicInfo describes a topic.
 type topicInfo struct {
-	Name       string `json:"name"`
-	VHost      string `json:"vhost"`
-	ID         string `json:"id"`
-	Kind       string `json:"kind"` // plain, filter or linked
-	Partitions int32  `json:"partitions"`
-	Durable    bool   `json:"durable"`
-	Queue      bool   `json:"queue"` // declared as a queue
-	Auto       bool   `json:"auto"`  // deleted with its last consumer
-	Groups     int    `json:"groups"`
-	Published  uint64 `json:"published"` // since startup
+	Name        string  `json:"name"`
+	VHost       string  `json:"vhost"`
+	ID          string  `json:"id"`
+	Kind        string  `json:"kind"` // plain, filter or linked
+	Partitions  int32   `json:"partitions"`
+	Durable     bool    `json:"durable"`
+	Queue       bool    `json:"queue"` // declared as a queue
+	Auto        bool    `json:"auto"`  // deleted with its last consumer
+	Groups      int     `json:"groups"`
+	Published   uint64  `json:"published"` // since startup
+	PublishRate float64 `json:"publish_rate"`
+	Messages    int64   `json:"messages"` // offsets in the log, including acknowledged messages
 	// Retention is in milliseconds. -1 means unlimited; 0 deletes messages once they are
 	// acknowledged.
 	Retention int64 `json:"retention_ms"`
@@ -34,24 +37,27 @@ type partitionInfo struct {
 	End       int64 `json:"end_offset"`
 }
 
-func describeTopic(t *broker.TopicStatus) topicInfo {
+func (s *Server) describeTopic(t *broker.TopicStatus, bounds []broker.PartitionBounds) topicInfo {
 	info := topicInfo{
-		Name: t.Name, VHost: t.Tenant, ID: t.ID.String(), Kind: "plain", Partitions: t.Partitions, Durable: !t.Volatile,
-		Queue: t.Queue != nil, Auto: t.Auto, Groups: t.Groups, Published: t.Published, Retention: -1,
+		Name: t.Name, VHost: t.Tenant, ID: t.ID.String(), Kind: topicKinds[t.Kind], Partitions: t.Partitions, Durable: !t.Volatile,
+		Queue: t.Queue != nil, Auto: t.Auto, Groups: t.Groups, Published: t.Published, Retention: retentionMillis(t.Retention),
 	}
-	switch t.Kind {
-	case kernel.Filter:
-		info.Kind = "filter"
-	case kernel.Linked:
-		info.Kind = "linked"
-	}
-	switch {
-	case t.Topic.Retention.Delete:
-		info.Retention = 0
-	case t.Topic.Retention.Age > 0:
-		info.Retention = t.Topic.Retention.Age.Milliseconds()
+	info.PublishRate = s.measureTopic(time.Now(), t).rates[published]
+	for _, b := range bounds {
+		info.Messages += b.End - b.Start
 	}
 	return info
+}
+
+// retentionMillis returns a topic's retention_ms.
+func retentionMillis(r kernel.Retention) int64 {
+	switch {
+	case r.Delete:
+		return 0
+	case r.Age > 0:
+		return r.Age.Milliseconds()
+	}
+	return -1
 }
 
 // listTopics is GET /api/topics; listVHostTopics is GET /api/topics/{vhost}.
@@ -67,7 +73,10 @@ func topicsOf(c *call, vhosts []string) error {
 			}
 		}
 	}
-	return list(c, rows, func(t *broker.TopicStatus) string { return t.Name }, func(t *broker.TopicStatus) any { return describeTopic(t) })
+	return list(c, rows, func(t *broker.TopicStatus) string { return t.Name }, func(t *broker.TopicStatus) any {
+		_, bounds, _ := c.s.node.TopicStatus(t.Tenant, t.Name, t.Kind) // a topic that was just deleted is listed as empty
+		return c.s.describeTopic(t, bounds)
+	})
 }
 
 // getTopic is GET /api/topics/{vhost}/{name}.
@@ -89,7 +98,7 @@ func getTopic(c *call) error {
 	return writeObject(c, struct {
 		topicInfo
 		Parts []partitionInfo `json:"partition_details"`
-	}{describeTopic(&t), parts})
+	}{c.s.describeTopic(&t, bounds), parts})
 }
 
 // putTopic is PUT /api/topics/{vhost}/{name}. It creates the topic, or checks that the

@@ -271,6 +271,7 @@ func Classify(err error) error {
 func (n *process) newHTTP() *admin.Gateway {
 	return admin.NewGateway(admin.GatewayConfig{
 		Ready: n.ready, Opened: n.opened, Forward: n.tunnel, Cluster: n.clusterAdmin(), Backups: func() admin.Backups { return n.replicas.NodeAdmin() },
+		Sessions: func() admin.Sessions { return n.replicas.NodeAdmin() },
 		Local:    func() admin.Local { return n.replicas.NodeAdmin() },
 		Gatherer: n.registry, Log: n.log.With().Str("listener", "http").Logger(),
 	})
@@ -279,7 +280,7 @@ func (n *process) newHTTP() *admin.Gateway {
 // newAdmin creates the management API handler for one leadership term.
 func (n *process) newAdmin(b *broker.Broker, log zerolog.Logger) *admin.Server {
 	return admin.NewServer(b, admin.Config{Cluster: clusterName, Peers: n.replicas.Nodes, Mapper: amqp.Mapper{}, Listeners: n.listeners, Gatherer: n.registry, Log: log,
-		OpenFiles: openFiles, KafkaGroupSize: n.kafka.GroupSize})
+		OpenFiles: openFiles, KafkaGroupSize: n.kafka.GroupSize, KafkaMembers: kafka.GroupMembers})
 }
 
 // listeners describes the client listeners for the management API.

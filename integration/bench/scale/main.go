@@ -19,6 +19,7 @@ type options struct {
 	idle     int
 	retained int
 	sessions int
+	rounds   int
 }
 
 // scenarios in the order in which they are run.
@@ -31,6 +32,7 @@ var scenarios = []struct {
 	{"mqtt-backlog", mqttBacklog},
 	{"kafka-backlog", kafkaBacklog},
 	{"queues", manyQueues},
+	{"console", openConsole},
 	{"idle", idleConnections},
 	{"retained", manyRetained},
 	{"checkpoint", checkpoints},
@@ -45,6 +47,7 @@ func main() {
 	flag.IntVar(&o.idle, "idle", 15_000, "idle MQTT connections")
 	flag.IntVar(&o.retained, "retained", 1_000_000, "retained messages")
 	flag.IntVar(&o.sessions, "sessions", 10_000, "sessions, of ten subscriptions each")
+	flag.IntVar(&o.rounds, "rounds", 8, "pairs of 10-second runs with the console closed and open")
 	flag.Parse()
 	failed := false
 	for _, s := range scenarios {

@@ -83,6 +83,17 @@ func decodeMetadata(b []byte) (*groupMetadata, error) {
 	return m, m.check()
 }
 
+// StoredMembers calls fn for each member in stored group metadata, unless it is malformed.
+func StoredMembers(metadata []byte, fn func(protocolType, id, clientID, host string, assignment []byte)) {
+	m, err := decodeMetadata(metadata)
+	if err != nil {
+		return
+	}
+	for _, o := range m.members {
+		fn(m.protocolType, o.id, o.clientID, o.clientHost, o.assignment)
+	}
+}
+
 // check returns an error if the metadata violates the invariants of a group.
 func (m *groupMetadata) check() error {
 	ids, instances := make(map[string]bool), make(map[string]bool)

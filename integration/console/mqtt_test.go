@@ -1,0 +1,68 @@
+package console
+
+import (
+	"net/http"
+	"net/url"
+	"testing"
+
+	"github.com/trivium-mq/trivium/integration/harness"
+)
+
+func TestMQTTSessions(t *testing.T) {
+	t.Parallel()
+	id := harness.Name("device")
+	device := shared.DialMQTT(t, id, persistent)
+	harness.WaitToken(t, device.Subscribe(id+"/#", 1, nil))
+	device.Disconnect(1000)
+	harness.WaitToken(t, shared.DialMQTT(t, harness.Name("publisher")).Publish(id+"/a", 1, false, "m"))
+
+	list := "mqtt/sessions?columns=connected,subscriptions,messages_ready&name=" + id
+	harness.Wait(t, harness.Timeout, "the session is offline with one message", func() bool {
+		return guest().expect(t, http.StatusOK, "GET", list, "") == `[{"connected":false,"messages_ready":1,"subscriptions":1}]`
+	})
+	stranger, _ := addUser(t, ".*")
+	if got := stranger.expect(t, http.StatusOK, "GET", list, ""); got != "[]" {
+		t.Errorf("another user's list: got %s, want none", got)
+	}
+	session := "mqtt/sessions/%2F/" + id
+	stranger.expect(t, http.StatusNotFound, "GET", session, "")
+	stranger.expect(t, http.StatusNotFound, "DELETE", session, "")
+
+	device = shared.DialMQTT(t, id, persistent)
+	if got := get[[]struct{}](t, guest(), "connections?search="+id); len(got) != 1 {
+		t.Errorf("search of connections by client ID: got %d, want 1", len(got))
+	}
+	guest().expect(t, http.StatusNoContent, "DELETE", session, "")
+	harness.Wait(t, harness.Timeout, "the client is disconnected", func() bool { return !device.IsConnectionOpen() })
+	guest().expect(t, http.StatusNotFound, "GET", session, "")
+}
+
+func TestRetainedMessages(t *testing.T) {
+	t.Parallel()
+	root := harness.Name("retained")
+	publisher := shared.DialMQTT(t, root)
+	for _, name := range []string{"a", "b", "c"} {
+		harness.WaitToken(t, publisher.Publish(root+"/"+name, 1, true, name))
+	}
+	path := "mqtt/retained/%2F?filter=" + url.QueryEscape(root+"/#")
+	check := func(c client, query, want string, more bool) {
+		t.Helper()
+		if page := get[browsePage](t, c, path+query); page.payloads() != want || page.More != more {
+			t.Errorf("retained messages%s: got %q, more=%v; want %q, more=%v", query, page.payloads(), page.More, want, more)
+		}
+	}
+	check(guest(), "&count=2", "a b", true)
+	check(guest(), "&count=2&after="+root+"/b", "c", false)
+	guest().expect(t, http.StatusBadRequest, "GET", "mqtt/retained/%2F?filter=a%23b", "")
+
+	stranger, _ := addUser(t, "^other$")
+	stranger.expect(t, http.StatusUnauthorized, "GET", path, "")
+	limited, name := addUser(t, ".*")
+	guest().expect(t, http.StatusCreated, "PUT", "topic-permissions/%2F/"+name, `{"exchange":"amq.topic","write":"^$","read":"\\.b$"}`)
+	check(limited, "&count=1", "b", false)
+
+	retained := "mqtt/retained/%2F/" + url.PathEscape(root+"/b")
+	limited.expect(t, http.StatusUnauthorized, "DELETE", retained, "")
+	guest().expect(t, http.StatusNoContent, "DELETE", retained, "")
+	check(guest(), "", "a c", false)
+}

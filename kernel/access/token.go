@@ -1,0 +1,135 @@
+package access
+
+import (
+	"crypto/hkdf"
+	"crypto/hmac"
+	"crypto/rand"
+	"crypto/sha256"
+	"encoding/base64"
+	"errors"
+	"fmt"
+	"net"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/metasvc/codec"
+)
+
+// TokenLifetime is how long a login token is valid.
+const TokenLifetime = 12 * time.Hour
+
+// Token is a login to the web console. Tokens are signed with a key that all nodes share
+// and are not stored, so logging in works on any node, without a leader or disk space.
+// The signature covers the user's password hash: changing the password invalidates them.
+type Token struct {
+	User   string
+	Issued int64  // Unix milliseconds
+	ID     string // random
+}
+
+var errInvalidToken = &kernel.Error{Code: kernel.CodeAccessRefused, Detail: "the login has expired or is invalid"}
+
+// IssueToken returns a signed token for u in two parts, both URL-safe. Neither part is
+// valid without the other, and the second cannot be derived from the first.
+func IssueToken(secret []byte, u *kernel.User, now time.Time) (token, proof string) {
+	claims := codec.AppendString(codec.AppendInt(codec.AppendString(nil, u.Name), now.UnixMilli()), rand.Text())
+	token = base64.RawURLEncoding.EncodeToString(claims)
+	first, second := signToken(secret, token, u)
+	return token + "." + first, second
+}
+
+// VerifyToken checks both parts of a token, its age and the client's address. It does
+// not check Revocations. Errors: CodeAccessRefused.
+func VerifyToken(secret []byte, token, proof string, remote net.Addr, now time.Time, find func(name string) (*kernel.User, bool)) (Token, *kernel.User, error) {
+	text, signature, _ := strings.Cut(token, ".")
+	claims, err := base64.RawURLEncoding.DecodeString(text)
+	if err != nil {
+		return Token{}, nil, errInvalidToken
+	}
+	r := codec.Reader{B: claims}
+	t := Token{User: r.String(), Issued: r.Int(), ID: r.String()}
+	if r.Done() != nil || now.Sub(time.UnixMilli(t.Issued)) > TokenLifetime || !mayComeFrom(t.User, remote) {
+		return Token{}, nil, errInvalidToken
+	}
+	u, ok := find(t.User)
+	if !ok {
+		return Token{}, nil, errInvalidToken
+	}
+	first, second := signToken(secret, text, u)
+	if !hmac.Equal([]byte(signature+"."+proof), []byte(first+"."+second)) {
+		return Token{}, nil, errInvalidToken
+	}
+	return t, u, nil
+}
+
+// signToken returns the two halves of a token's signature.
+func signToken(secret []byte, claims string, u *kernel.User) (first, second string) {
+	// The secret also derives the SCRAM salts of unknown users, which anyone can request,
+	// so tokens need a separate key.
+	key, _ := hkdf.Key(sha256.New, secret, nil, "trivium console token", sha256.Size) // fails only for oversized keys
+	mac := hmac.New(sha256.New, key)
+	mac.Write([]byte(claims + "\x00" + u.Password.Hash))
+	sum := mac.Sum(nil)
+	return base64.RawURLEncoding.EncodeToString(sum[:len(sum)/2]), base64.RawURLEncoding.EncodeToString(sum[len(sum)/2:])
+}
+
+const (
+	revocationsVersion = 1
+	// maxRevoked is the number of tokens that Revocations lists individually.
+	maxRevoked = 64
+)
+
+// Revocations records which unexpired tokens of one user were logged out. Its size is
+// bounded: beyond maxRevoked tokens, all of the user's older tokens are revoked instead.
+type Revocations struct {
+	upTo   int64   // tokens issued at or before this time are revoked
+	tokens []Token // without User
+}
+
+// Check returns CodeAccessRefused if t was revoked.
+func (v *Revocations) Check(t Token) error {
+	if t.Issued <= v.upTo || slices.ContainsFunc(v.tokens, func(o Token) bool { return o.ID == t.ID }) {
+		return errInvalidToken
+	}
+	return nil
+}
+
+// Add revokes t and forgets tokens that have expired.
+func (v *Revocations) Add(t Token, now time.Time) {
+	v.tokens = slices.DeleteFunc(v.tokens, func(o Token) bool { return now.Sub(time.UnixMilli(o.Issued)) > TokenLifetime })
+	if len(v.tokens) >= maxRevoked {
+		v.upTo, v.tokens = max(v.upTo, v.tokens[0].Issued), v.tokens[1:]
+	}
+	v.tokens = append(v.tokens, t)
+}
+
+// Append appends the encoding of v: a version byte, upTo, a count, and the issue time
+// and ID of each token.
+func (v *Revocations) Append(b []byte) []byte {
+	b = codec.AppendUint(codec.AppendInt(append(b, revocationsVersion), v.upTo), uint64(len(v.tokens)))
+	for _, t := range v.tokens {
+		b = codec.AppendString(codec.AppendInt(b, t.Issued), t.ID)
+	}
+	return b
+}
+
+// ReadRevocations decodes the output of Append. Empty input means no revocations.
+func ReadRevocations(b []byte) (v Revocations, err error) {
+	if len(b) == 0 {
+		return v, nil
+	}
+	r := codec.Reader{B: b}
+	if r.Byte() != revocationsVersion {
+		return v, errors.New("revoked logins: unknown version")
+	}
+	v.upTo = r.Int()
+	for n := r.Count(); n > 0 && r.Err() == nil; n-- {
+		v.tokens = append(v.tokens, Token{Issued: r.Int(), ID: r.String()})
+	}
+	if err := r.Done(); err != nil {
+		return v, fmt.Errorf("revoked logins: %w", err)
+	}
+	return v, nil
+}

@@ -1,0 +1,82 @@
+// Time series charts, drawn by uPlot.
+import { useEffect, useLayoutEffect, useRef, useState } from "./lib/preact-hooks.js";
+import uPlot from "./lib/uplot.js";
+import { Card, html } from "./components.js";
+import { compact, count } from "./format.js";
+import { theme } from "./state.js";
+
+const height = 190;
+
+/** Resolves a color of console.css, because a canvas cannot use CSS variables. */
+const color = (name) => getComputedStyle(document.documentElement).getPropertyValue("--" + name).trim();
+
+const clock = (seconds, withSeconds) => new Date(seconds * 1000).toLocaleTimeString("sv-SE").slice(0, withSeconds ? 8 : 5);
+
+function options(series, width, onCursor) {
+  const axis = { stroke: color("muted"), font: "11px Inter, sans-serif", ticks: { show: false } };
+  return {
+    width,
+    height,
+    padding: [10, 20, 0, 0],
+    legend: { show: false },
+    cursor: { y: false, drag: { x: false, y: false } },
+    hooks: { setCursor: [(plot) => onCursor(plot.cursor.idx)] },
+    scales: { y: { range: (_, min, max) => [0, Math.max(max ?? 0, 1) * 1.1] } },
+    axes: [
+      { ...axis, size: 28, space: 80, grid: { show: false }, values: (_, ticks, i, space, step) => ticks.map((t) => clock(t, step < 60)) },
+      { ...axis, size: 52, space: 36, grid: { stroke: color("line"), width: 1 }, values: (_, ticks) => ticks.map(compact) },
+    ],
+    series: [{}, ...series.map((s) => ({ stroke: color(s.color), fill: series.length < 3 ? color(s.color) + "14" : null, width: 1.75, points: { show: false } }))],
+  };
+}
+
+/**
+ * Draws the last `seconds` of points, each with a timestamp in ms. series is a list of {label, color, value(point)}.
+ * The legend shows the values under the pointer, or else the latest.
+ */
+export function Chart({ title, points, series, seconds, format = count }) {
+  const container = useRef();
+  const plot = useRef();
+  const [cursor, setCursor] = useState(null);
+  const shape = theme.use() + JSON.stringify(series);
+  const end = points.at(-1)?.timestamp ?? Date.now();
+  const shown = points.filter((point) => point.timestamp >= end - seconds * 1000);
+
+  useLayoutEffect(() => {
+    const created = new uPlot(options(series, container.current.clientWidth, setCursor), [[], ...series.map(() => [])], container.current);
+    const resize = new ResizeObserver(([entry]) => created.setSize({ width: entry.contentRect.width, height }));
+    resize.observe(container.current);
+    plot.current = created;
+    return () => {
+      resize.disconnect();
+      created.destroy();
+    };
+  }, [shape]);
+
+  useEffect(() => {
+    plot.current.batch(() => {
+      plot.current.setData([shown.map((point) => point.timestamp / 1000), ...series.map((s) => shown.map((point) => s.value(point) ?? null))]);
+      plot.current.setScale("x", { min: end / 1000 - seconds, max: end / 1000 });
+    });
+  }, [shape, points, seconds]);
+
+  const current = shown[cursor] ?? shown.at(-1);
+  return html`
+    <${Card} title=${title} actions=${shown[cursor] && html`<span class="chart-time">${clock(current.timestamp / 1000, true)}</span>`}>
+      <div class="chart" ref=${container} role="img" aria-label="${title} over time" />
+      <ul class="legend">
+        ${series.map((s) => html`
+          <li><i style=${{ background: `var(--${s.color})` }} /><span>${s.label}</span><b>${format(current && s.value(current))}</b></li>`)}
+      </ul>
+    <//>`;
+}
+
+/** Collects sample(data) whenever data changes, for charts without server-side history. It keeps one hour. */
+export function useSamples(data, sample) {
+  const [points, setPoints] = useState([]);
+  useEffect(() => {
+    const timestamp = Date.now();
+    if (data) setPoints((all) => [...all.filter((point) => point.timestamp > timestamp - 3600e3), { timestamp, ...sample(data) }]);
+  }, [data]);
+  return points;
+}

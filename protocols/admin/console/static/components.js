@@ -1,0 +1,240 @@
+// Building blocks of the pages. Names and payloads are untrusted: always render them as text children.
+import htm from "./lib/htm.js";
+import icons from "./lib/icons.js";
+import { h } from "./lib/preact.js";
+import { useEffect, useState } from "./lib/preact-hooks.js";
+import { useApi, withQuery } from "./api.js";
+import { count, protocolNames } from "./format.js";
+import { href, route, selectedVhost, setQuery, vhosts } from "./state.js";
+
+/** Tagged template for Preact elements. It creates DOM nodes directly and never parses values as HTML. */
+export const html = htm.bind(h);
+
+export function Icon({ name }) {
+  return html`<svg class="icon" viewBox="0 0 24 24" aria-hidden="true">${icons[name].map(([tag, attributes]) => h(tag, attributes))}</svg>`;
+}
+
+export function Button({ icon, variant = "plain", label, children, ...attributes }) {
+  return html`
+    <button type="button" class="btn btn-sm btn-${variant}" aria-label=${label} title=${label} ...${attributes}>
+      ${icon && html`<${Icon} name=${icon} />`}${children}
+    </button>`;
+}
+
+/** tone is a protocol, or good, warn, bad or neutral. */
+export function Badge({ tone = "neutral", title, children }) {
+  return html`<span class="badge tone-${tone}" title=${title}>${children}</span>`;
+}
+
+export function Protocol({ name }) {
+  return html`<${Badge} tone=${name}>${protocolNames[name] ?? name}<//>`;
+}
+
+export function Muted({ children }) {
+  return html`<span class="text-body-secondary">${children}</span>`;
+}
+
+export function Link({ to, query = {}, children }) {
+  return html`<a class="name" href=${withQuery(href(...to), query)}>${children}</a>`;
+}
+
+/** parent is the [title, segment] of the list that the page belongs to. */
+export function Page({ title, parent, badges, description, actions, children }) {
+  useEffect(() => {
+    document.title = `${title} · Trivium`;
+  }, [title]);
+  return html`
+    <header class="page-header">
+      <div>
+        ${parent && html`<a class="parent" href=${href(parent[1])}><${Icon} name="chevron-left" />${parent[0]}</a>`}
+        <div class="page-title"><h1>${title}</h1>${badges}</div>
+        ${description && html`<p>${description}</p>`}
+      </div>
+      <div class="actions">${actions}</div>
+    </header>
+    ${children}`;
+}
+
+export function Card({ title, note, actions, children }) {
+  return html`
+    <section class="card">
+      ${(title || actions) && html`
+        <div class="card-header">
+          <div><h2>${title}</h2>${note && html`<p>${note}</p>`}</div>
+          <div class="actions">${actions}</div>
+        </div>`}
+      ${children}
+    </section>`;
+}
+
+/** items is a list of [label, value, detail]. False items are skipped. */
+export function Stats({ items }) {
+  return html`
+    <dl class="stats">
+      ${items.filter(Boolean).map(([label, value, detail]) => html`
+        <div class="card"><dt>${label}</dt><dd>${value}</dd>${detail && html`<dd class="detail">${detail}</dd>`}</div>`)}
+    </dl>`;
+}
+
+/** items is a list of [label, value]. Items without a value are skipped. */
+export function Facts({ items }) {
+  return html`
+    <dl class="facts">
+      ${items.filter((item) => item && item[1] != null && item[1] !== "").map(([label, value]) => html`<dt>${label}</dt><dd>${value}</dd>`)}
+    </dl>`;
+}
+
+export const asText = (value) => (typeof value === "string" ? value : JSON.stringify(value));
+
+/** Shows the entries of an object, such as queue arguments. */
+export function Pairs({ of }) {
+  const entries = Object.entries(of ?? {});
+  if (!entries.length) return html`<${Muted}>None<//>`;
+  return html`<span class="pairs">${entries.map(([key, value]) => html`<code>${key}: ${asText(value)}</code>`)}</span>`;
+}
+
+export function Empty({ icon = "inbox", title, children }) {
+  return html`<div class="empty"><${Icon} name=${icon} /><strong>${title}</strong>${children && html`<p>${children}</p>`}</div>`;
+}
+
+export function Alert({ tone = "danger", children }) {
+  return html`<div class="alert alert-${tone}" role="alert"><${Icon} name="triangle-exclamation-point" /><div>${children}</div></div>`;
+}
+
+export function Loading() {
+  return html`<div class="empty" role="status"><span class="spinner-border spinner-border-sm" />Loading…</div>`;
+}
+
+/** Renders children(data) for a result of useApi, or its loading or error state. */
+export function Loaded({ result: { data, error }, children }) {
+  if (error?.status === 404) return html`<${Empty} icon="search" title="Not found">It does not exist, or it has been deleted.<//>`;
+  if (error?.status === 401) return html`<${Empty} icon="shield" title="Access denied">${error.message}<//>`;
+  return html`
+    ${error && html`<${Alert}>${error.message}${data != null && " The data below may be out of date."}<//>`}
+    ${data != null ? children(data) : !error && html`<${Loading} />`}`;
+}
+
+/** A row of buttons of which one is selected. options maps values to labels. */
+export function Choice({ label, options, value, onChange }) {
+  return html`
+    <div class="choice" role="group" aria-label=${label}>
+      ${Object.entries(options).map(([key, text]) => html`
+        <button type="button" aria-pressed=${key === value} onClick=${() => onChange(key)}>${text}</button>`)}
+    </div>`;
+}
+
+/** tabs maps names to [label, render]. The selected tab is part of the URL. */
+export function Tabs({ tabs }) {
+  const names = Object.keys(tabs).filter((name) => tabs[name]);
+  const { path, query } = route.use();
+  const selected = names.includes(query.tab) ? query.tab : names[0];
+  return html`
+    <nav class="nav nav-underline" aria-label="Sections">
+      ${names.map((name) => html`
+        <a class="nav-link ${name === selected ? "active" : ""}" aria-current=${name === selected ? "page" : null}
+          href=${withQuery("#/" + path, { kind: query.kind, tab: name })}>${tabs[name][0]}</a>`)}
+    </nav>
+    <div class="stack" key=${selected}>${tabs[selected][1]()}</div>`;
+}
+
+/** columns is a list of {title, cell(row), sort, numeric}. False columns are skipped. */
+export function Table({ columns, rows, rowKey, sort, descending, onSort, empty }) {
+  if (!rows.length) return empty;
+  columns = columns.filter(Boolean);
+  const align = (column) => (column.numeric || !column.title ? "text-end" : "");
+  const heading = (column) => {
+    if (!column.title) return html`<th><span class="visually-hidden">Actions</span></th>`;
+    if (!onSort || !column.sort) return html`<th class=${align(column)}>${column.title}</th>`;
+    const active = column.sort === sort;
+    return html`
+      <th class=${align(column)} aria-sort=${active ? (descending ? "descending" : "ascending") : null}>
+        <button type="button" onClick=${() => onSort(column.sort, active ? !descending : Boolean(column.numeric))}>
+          ${column.title}${active && html`<${Icon} name=${descending ? "chevron-down" : "chevron-up"} />`}
+        </button>
+      </th>`;
+  };
+  return html`
+    <div class="table-responsive">
+      <table class="table table-hover">
+        <thead><tr>${columns.map(heading)}</tr></thead>
+        <tbody>
+          ${rows.map((row) => html`
+            <tr key=${rowKey?.(row)}>${columns.map((column) => html`<td class=${align(column)}>${column.cell(row)}</td>`)}</tr>`)}
+        </tbody>
+      </table>
+    </div>`;
+}
+
+/** A numeric column that shows zero in a lighter color. field is a path such as "a.b". */
+export function numberColumn(title, field, format = count) {
+  const cell = (row) => {
+    const value = field.split(".").reduce((object, name) => object?.[name], row);
+    return html`<span class=${value ? "" : "zero"}>${format(value)}</span>`;
+  };
+  return { title, sort: field, numeric: true, cell };
+}
+
+/** The virtual host column, if a list can span several. */
+export function vhostColumn() {
+  return vhosts.get().length > 1 && !selectedVhost.get() && { title: "Virtual host", sort: "vhost", cell: (row) => html`<${Muted}>${row.vhost}<//>` };
+}
+
+/** A search field that reports its text after a pause in typing. */
+export function Search({ label, value = "", onChange }) {
+  const [text, setText] = useState(value);
+  useEffect(() => setText(value), [value]);
+  useEffect(() => {
+    const timer = setTimeout(() => text !== value && onChange(text), 250);
+    return () => clearTimeout(timer);
+  }, [text]);
+  return html`
+    <label class="search">
+      <${Icon} name="search" />
+      <input type="search" class="form-control form-control-sm" placeholder=${label} aria-label=${label} aria-keyshortcuts="/"
+        value=${text} onInput=${(event) => setText(event.target.value)} />
+    </label>`;
+}
+
+export function Pager({ text, onPrevious, onNext }) {
+  return html`
+    <div class="card-footer">
+      <span>${text}</span>
+      <div class="actions">
+        <${Button} icon="chevron-left" label="Previous page" disabled=${!onPrevious} onClick=${onPrevious} />
+        <${Button} icon="chevron-right" label="Next page" disabled=${!onNext} onClick=${onNext} />
+      </div>
+    </div>`;
+}
+
+const pageSize = 50;
+
+/** A table of an API list. The server searches, sorts and pages; those settings are part of the URL. */
+export function List({ url, noun, columns, icon, hint, actions, searchParameter = "name", rowKey = (row) => `${row.vhost}\0${row.name}` }) {
+  const { search, sort, desc, page: pageText } = route.use().query;
+  const page = Math.max(parseInt(pageText) || 1, 1);
+  const result = useApi(withQuery(url, { page, page_size: pageSize, [searchParameter]: search, sort, sort_reverse: Boolean(desc) }));
+  const outOfRange = result.error?.kind === "page_out_of_range"; // rows were deleted
+  useEffect(() => {
+    if (outOfRange) setQuery({ page: null });
+  }, [outOfRange]);
+  const empty = search
+    ? html`<${Empty} icon="search" title="No ${noun} match “${search}”" />`
+    : html`<${Empty} icon=${icon} title="No ${noun}">${hint}<//>`;
+  return html`
+    <${Card}>
+      <div class="toolbar">
+        <${Search} label="Search ${noun}" value=${search} onChange=${(text) => setQuery({ search: text, page: null })} />
+        <div class="actions">${actions}</div>
+      </div>
+      <${Loaded} result=${outOfRange ? {} : result}>${(data) => {
+        const first = (data.page - 1) * pageSize;
+        return html`
+          <${Table} columns=${columns} rows=${data.items} rowKey=${rowKey} empty=${empty} sort=${sort} descending=${Boolean(desc)}
+            onSort=${(field, descending) => setQuery({ sort: field, desc: descending, page: null })} />
+          ${data.item_count > 0 && html`
+            <${Pager} text="${count(first + 1)}–${count(first + data.item_count)} of ${count(data.filtered_count)}"
+              onPrevious=${page > 1 ? () => setQuery({ page: page - 1 }) : null}
+              onNext=${page < data.page_count ? () => setQuery({ page: page + 1 }) : null} />`}`;
+      }}<//>
+    <//>`;
+}

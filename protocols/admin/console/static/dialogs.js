@@ -1,0 +1,112 @@
+// Modal forms, confirmations and notifications.
+import { useId, useLayoutEffect, useRef, useState } from "./lib/preact-hooks.js";
+import { Alert, Button, html } from "./components.js";
+import { createStore, defaultVhost, vhosts } from "./state.js";
+
+const dialog = createStore(null);
+const toast = createStore(null);
+let toastTimer;
+
+addEventListener("hashchange", () => dialog.set(null));
+
+export function notify(text) {
+  toast.set(text);
+  clearTimeout(toastTimer);
+  toastTimer = setTimeout(() => toast.set(null), 5000);
+}
+
+/**
+ * Opens a form: {title, text, fields, action, danger, submit}. Each field is {name, label, type, value, options, help,
+ * required, when(values)}, where type is an input type, "textarea" or "json". submit(values) returns the
+ * notification to show. If it throws, the form stays open and shows the error.
+ */
+export function openForm(form) {
+  dialog.set(form);
+}
+
+/** Asks before a destructive action. */
+export function confirm({ title, text, action, done, run }) {
+  openForm({ title, text, action, danger: true, submit: () => run().then(() => done) });
+}
+
+export function vhostField() {
+  const options = Object.fromEntries(vhosts.get().map((name) => [name, name]));
+  return { name: "vhost", label: "Virtual host", options, value: defaultVhost() };
+}
+
+function parseObject(field, text) {
+  try {
+    const value = JSON.parse(text.trim() || "{}");
+    if (value && typeof value === "object" && !Array.isArray(value)) return value;
+  } catch {
+    // reported below
+  }
+  throw new Error(`${field.label} must be a JSON object.`);
+}
+
+function Field({ field: { label, type = "text", options, help, required, placeholder, readOnly }, value, onChange }) {
+  const id = useId();
+  const common = { id, required, placeholder, readOnly, "aria-describedby": help && id + "-help" };
+  const text = { ...common, value, spellcheck: false, onInput: (event) => onChange(event.target.value) };
+  const note = help && html`<div class="form-text" id="${id}-help">${help}</div>`;
+  if (type === "checkbox") {
+    return html`
+      <div class="form-check">
+        <input class="form-check-input" type="checkbox" ...${common} checked=${value} onChange=${(event) => onChange(event.target.checked)} />
+        <label class="form-check-label" for=${id}>${label}</label>${note}
+      </div>`;
+  }
+  let input = html`<input class="form-control" type=${type} step=${type === "datetime-local" ? 1 : null}
+    autocomplete=${type === "password" ? "new-password" : "off"} ...${text} />`;
+  if (options) {
+    input = html`<select class="form-select" ...${text}>${Object.entries(options).map(([key, name]) => html`<option value=${key}>${name}</option>`)}</select>`;
+  } else if (type === "textarea" || type === "json") {
+    input = html`<textarea class="form-control font-monospace" rows=${type === "json" ? 2 : 5} ...${text} />`;
+  }
+  return html`<div><label class="form-label" for=${id}>${label}</label>${input}${note}</div>`;
+}
+
+function FormDialog({ form: { title, text, fields = [], action, danger, submit } }) {
+  fields = fields.filter(Boolean);
+  const element = useRef();
+  const [values, setValues] = useState(() => Object.fromEntries(fields.map((f) => [f.name, f.value ?? Object.keys(f.options ?? {})[0] ?? ""])));
+  const [status, setStatus] = useState({});
+  useLayoutEffect(() => element.current.showModal(), []);
+  const shown = fields.filter((field) => field.when?.(values) ?? true);
+
+  async function onSubmit(event) {
+    event.preventDefault();
+    setStatus({ busy: true });
+    try {
+      const objects = shown.filter((f) => f.type === "json").map((f) => [f.name, parseObject(f, values[f.name])]);
+      notify(await submit({ ...values, ...Object.fromEntries(objects) }));
+      element.current?.close();
+    } catch (error) {
+      setStatus({ error });
+    }
+  }
+
+  // Cancel precedes the action, so that it has the focus in a confirmation.
+  return html`
+    <dialog ref=${element} aria-labelledby="dialog-title" onClose=${() => dialog.set(null)}>
+      <form class="stack" onSubmit=${onSubmit}>
+        <h2 id="dialog-title">${title}</h2>
+        ${text && html`<p>${text}</p>`}
+        ${shown.map((field) => html`
+          <${Field} key=${field.name} field=${field} value=${values[field.name]} onChange=${(value) => setValues((all) => ({ ...all, [field.name]: value }))} />`)}
+        ${status.error && html`<${Alert}>${status.error.message}<//>`}
+        <div class="actions">
+          <${Button} onClick=${() => element.current.close()}>Cancel<//>
+          <${Button} type="submit" variant=${danger ? "danger" : "primary"} disabled=${status.busy}>${action}<//>
+        </div>
+      </form>
+    </dialog>`;
+}
+
+export function Dialogs() {
+  const form = dialog.use();
+  const text = toast.use();
+  return html`
+    ${form && html`<${FormDialog} key=${form} form=${form} />`}
+    <div class="notifications" role="status">${text && html`<div>${text}</div>`}</div>`;
+}

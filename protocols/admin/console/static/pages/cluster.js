@@ -1,0 +1,103 @@
+// Nodes, Raft groups and listeners.
+import { hasRole, path, request, useApi } from "../api.js";
+import { Badge, Button, Card, Loaded, Muted, Page, Pairs, Table, html, numberColumn } from "../components.js";
+import { confirm, openForm } from "../dialogs.js";
+import { bytes, duration } from "../format.js";
+
+const stateTones = { serving: "good", standby: "accent", learner: "neutral", unreachable: "bad", refused: "bad" };
+
+/** The nodes' resources. The API has measurements only for the leader. */
+export function Nodes() {
+  const state = (n) => html`
+    <span class="badges">
+      ${n.running ? html`<${Badge} tone="good">running<//>` : html`<${Badge} tone="bad">down<//>`}
+      ${n.mem_alarm && html`<${Badge} tone="bad">memory alarm<//>`}
+      ${n.disk_free_alarm && html`<${Badge} tone="bad">disk alarm<//>`}
+    </span>`;
+  const columns = [
+    { title: "Node", cell: (n) => html`<span class="name">${n.name}</span>` },
+    { title: "State", cell: state },
+    numberColumn("Memory", "mem_used", bytes),
+    numberColumn("Disk free", "disk_free", bytes),
+    numberColumn("Uptime", "uptime", duration),
+  ];
+  return html`
+    <${Card} title="Nodes">
+      <${Loaded} result=${useApi("nodes", 10000)}>${(rows) => html`<${Table} columns=${columns} rows=${rows} />`}<//>
+    <//>`;
+}
+
+function drain({ name, draining }) {
+  openForm({
+    title: draining ? `Let node ${name} lead again?` : `Drain node ${name}?`,
+    text: draining ? "The node can be elected leader again." : "Leadership moves to another node and does not return until you resume this one.",
+    action: draining ? "Resume" : "Drain",
+    async submit() {
+      await request(draining ? "DELETE" : "PUT", path`cluster/nodes/${name}/drain`);
+      return draining ? `Resumed node ${name}.` : `Draining node ${name}.`;
+    },
+  });
+}
+
+function remove({ name }) {
+  confirm({
+    title: `Remove node ${name}?`,
+    text: "The node leaves the cluster permanently. It can only return with an empty data directory.",
+    action: "Remove",
+    done: `Removed node ${name}.`,
+    run: () => request("DELETE", path`cluster/nodes/${name}`),
+  });
+}
+
+function Members({ cluster }) {
+  const state = (n) => html`
+    <span class="badges">
+      <${Badge} tone=${stateTones[n.state] ?? "warn"}>${n.state}<//>
+      ${n.draining && html`<${Badge} tone="warn">draining<//>`}
+      ${n.disk_low && html`<${Badge} tone="bad">low disk<//>`}
+      ${n.disk_slow && html`<${Badge} tone="warn">slow disk<//>`}
+    </span>`;
+  const nodes = [
+    { title: "Node", cell: (n) => html`<span class="name">${n.name}</span>` },
+    { title: "State", cell: state },
+    { title: "Cluster address", cell: (n) => n.address },
+    { title: "Client listeners", cell: (n) => html`<${Pairs} of=${n.listeners} />` },
+    { title: "Version", cell: (n) => html`<span class="text-nowrap">${n.version}</span>` },
+    hasRole("administrator") && cluster.nodes.length > 1 && {
+      cell: (n) => html`
+        <${Button} variant="quiet" onClick=${() => drain(n)}>${n.draining ? "Resume" : "Drain"}<//>
+        <${Button} variant="quiet" icon="trash" label="Remove node ${n.name}" onClick=${() => remove(n)} />`,
+    },
+  ];
+  const groups = [
+    { title: "Group", cell: (g) => html`${g.group} <${Muted}>(${g.group === 0 ? "metadata" : "messages"})<//>` },
+    { title: "Leader", cell: (g) => g.leader || html`<${Badge} tone="bad">none<//>` },
+    { title: "Voters", cell: (g) => g.voters.join(", ") },
+    { title: "Learners", cell: (g) => g.learners.join(", ") || html`<${Muted}>None<//>` },
+    numberColumn("Term", "term"),
+    numberColumn("Commit index", "commit"),
+  ];
+  return html`
+    <${Card} title="Members" note="As seen by node ${cluster.node}."><${Table} columns=${nodes} rows=${cluster.nodes} /><//>
+    <${Card} title="Raft groups"><${Table} columns=${groups} rows=${cluster.groups} /><//>`;
+}
+
+export function Cluster() {
+  const result = useApi("cluster");
+  const standalone = result.error?.status === 404;
+  const listeners = [
+    { title: "Protocol", cell: (l) => html`<${Badge} tone=${["amqp", "mqtt", "kafka"].find((name) => l.protocol.includes(name))}>${l.protocol}<//>` },
+    { title: "Address", cell: (l) => l.ip_address },
+    { title: "Port", cell: (l) => l.port },
+  ];
+  return html`
+    <${Page} title="Cluster" description=${standalone ? "This node runs on its own, without a cluster listener." : "The leader serves the clients of all nodes. A standby node takes over if it fails."}>
+      ${!standalone && html`<${Loaded} result=${result}>${(cluster) => html`<${Members} cluster=${cluster} />`}<//>`}
+      <div class="columns">
+        <${Nodes} />
+        <${Card} title="Listeners of the leader">
+          <${Loaded} result=${useApi("overview?columns=listeners", 30000)}>${(o) => html`<${Table} columns=${listeners} rows=${o.listeners} />`}<//>
+        <//>
+      </div>
+    <//>`;
+}

@@ -1,0 +1,62 @@
+// Kafka consumer groups.
+import { path, useApi } from "../api.js";
+import { Badge, Button, Card, Empty, Link, List, Loaded, Muted, Page, Stats, Table, html, numberColumn, vhostColumn } from "../components.js";
+import { count } from "../format.js";
+import { inSelectedVhost } from "../state.js";
+import { PositionBar, rewindGroup } from "./log.js";
+
+function State({ group }) {
+  return group.members ? html`<${Badge} tone="good">active<//>` : html`<${Badge}>no members<//>`;
+}
+
+const TopicLink = ({ vhost, name }) => html`<${Link} to=${["topics", vhost, name]} query=${{ kind: "plain" }}>${name}<//>`;
+
+export function KafkaGroups() {
+  const topics = (g) => html`
+    <span class="pairs">
+      ${g.topics.slice(0, 4).map((name) => html`<${TopicLink} vhost=${g.vhost} name=${name} />`)}
+      ${g.topics.length > 4 && html`<${Muted}>and ${g.topics.length - 4} more<//>`}
+    </span>`;
+  const columns = [
+    { title: "Group", sort: "name", cell: (g) => html`<${Link} to=${["groups", g.vhost, g.name]}>${g.name}<//>` },
+    vhostColumn(),
+    { title: "State", cell: (g) => html`<${State} group=${g} />` },
+    { title: "Topics", cell: topics },
+    numberColumn("Members", "members"),
+    numberColumn("Lag", "lag"),
+  ];
+  return html`
+    <${Page} title="Kafka groups" description="Consumer groups and their committed offsets. Kafka share groups are listed under Queues.">
+      <${List} url=${inSelectedVhost("kafka-groups")} noun="groups" icon="users-round" hint="A group appears when a consumer joins it or commits an offset." columns=${columns} />
+    <//>`;
+}
+
+export function KafkaGroup({ args: [vhost, name] }) {
+  const result = useApi(path`kafka-groups/${vhost}/${name}`, 2000);
+  const g = result.data;
+  const owner = (p) => g.member_details.find((m) => Object.hasOwn(m.assignment, p.topic) && m.assignment[p.topic]?.includes(p.partition));
+  const partitions = [
+    { title: "Topic", cell: (p) => html`<${TopicLink} vhost=${vhost} name=${p.topic} />` },
+    { title: "Partition", cell: (p) => p.partition },
+    { title: "Consumer", cell: (p) => owner(p)?.client_id ?? html`<${Muted}>None<//>` },
+    { title: "Oldest to newest", cell: (p) => html`<${PositionBar} length=${p.end_offset - p.start_offset} lag=${p.lag} />` },
+    numberColumn("Committed offset", "committed_offset"),
+    numberColumn("End offset", "end_offset"),
+    numberColumn("Lag", "lag"),
+  ];
+  const members = [
+    { title: "Client ID", cell: (m) => m.client_id },
+    { title: "Host", cell: (m) => m.peer_host },
+    { title: "Assignment", cell: (m) => html`<span class="pairs">${Object.entries(m.assignment).map(([topic, list]) => html`<code>${topic}: ${list?.join(", ")}</code>`)}</span>` },
+    { title: "Member ID", cell: (m) => html`<${Muted}>${m.member_id}<//>` },
+  ];
+  return html`
+    <${Page} title=${name} parent=${["Kafka groups", "groups"]} badges=${g && html`<${State} group=${g} />`}
+      actions=${g && html`<${Button} icon="rewind" onClick=${() => rewindGroup({ vhost, name, kafka: true })}>Rewind<//>`}>
+      <${Loaded} result=${result}>${() => html`
+        <${Stats} items=${[["Lag", count(g.lag)], ["Members", count(g.members)], ["Topics", count(g.topics.length)], ["Partitions", count(g.partitions.length)]]} />
+        <${Card} title="Offsets"><${Table} columns=${partitions} rows=${g.partitions} empty=${html`<${Empty} title="No committed offsets" />`} /><//>
+        <${Card} title="Members"><${Table} columns=${members} rows=${g.member_details} empty=${html`<${Empty} icon="users-round" title="No members" />`} /><//>`}
+      <//>
+    <//>`;
+}

@@ -1,0 +1,203 @@
+// The page of one queue or topic: its log, and the groups of all protocols that read it.
+import { path, request, useApi, withQuery } from "../api.js";
+import { Chart, useSamples } from "../chart.js";
+import { Badge, Button, Card, Empty, Facts, Link, Loaded, Muted, Page, Pairs, Protocol, Stats, Table, Tabs, html, numberColumn } from "../components.js";
+import { openForm } from "../dialogs.js";
+import { count, plural, rate, retention, sum } from "../format.js";
+import { route } from "../state.js";
+import { Bindings } from "./exchanges.js";
+import { MessageBrowser, publishMessage } from "./messages.js";
+import { QueueFeatures, TopicKind, deleteQueue, deleteTopic, purgeQueue } from "./queues.js";
+
+const refreshInterval = 2000;
+const groupKinds = { queue: "Queue", share: "Share group", session: "MQTT session", kafka: "Kafka consumer group" };
+const seriesColors = { queue: "amqp", share: "accent", session: "mqtt", kafka: "kafka" };
+
+const groupKey = (group) => [group.kind, group.topic_kind, group.name].join("\0");
+const groupTitle = (group) => group.client_id ?? group.name;
+const logLength = (partitions) => sum(partitions, (p) => p.end_offset - p.start_offset);
+
+/** Moves a group to another position. topic restricts a Kafka group to one of its topics. */
+export function rewindGroup({ vhost, name, kafka, topic }) {
+  openForm({
+    title: `Rewind ${name}`,
+    text: "The group continues from the new position in every partition. Moving back delivers messages again; moving forward skips them."
+      + (kafka ? " Stop the group’s consumers first." : ""),
+    action: "Rewind",
+    danger: true,
+    fields: [
+      { name: "to", label: "New position", options: { start: "Oldest message", time: "A point in time", offset: "An offset", end: "End of the log" } },
+      { name: "time", label: "Time", type: "datetime-local", required: true, when: (v) => v.to === "time" },
+      { name: "offset", label: "Offset", type: "number", required: true, when: (v) => v.to === "offset" },
+    ],
+    async submit({ to, time, offset }) {
+      if (to === "time") to = new Date(time).toISOString();
+      if (to === "offset") to = offset;
+      await request("POST", path`groups/${vhost}/${name}/rewind`, { body: { to, topic, kind: kafka ? "kafka" : undefined } });
+      return `Moved ${name}.`;
+    },
+  });
+}
+
+/** Draws a log from its oldest to its newest message, divided at a group's position. */
+export function PositionBar({ length, lag, unacked = 0 }) {
+  const parts = [["done", length - lag, "consumed"], ["unacked", unacked, "unacknowledged"], ["waiting", lag - unacked, "waiting"]].filter(([, n]) => n > 0);
+  const label = parts.map(([, n, text]) => `${count(n)} ${text}`).join(", ") || "empty";
+  return html`<div class="position" role="img" aria-label=${label} title=${label}>${parts.map(([name, n]) => html`<i key=${name} class=${name} style=${{ flexGrow: n }} />`)}</div>`;
+}
+
+function ConsumerRow({ consumer: c }) {
+  const details = [c.user, c.peer_host, c.prefetch_count && `prefetch ${count(c.prefetch_count)}`, c.partitions && `partition ${c.partitions.join(", ")}`];
+  return html`
+    <tr class="consumer">
+      <td><${Protocol} name=${c.protocol} />${c.connection_name ? html`<${Link} to=${["connections", c.connection_name]}>${c.name}<//>` : c.name}</td>
+      <td colspan="3"><${Muted}>${details.filter(Boolean).join(" · ")}<//></td>
+      <td class="text-end"><${Muted}>${count(c.messages_unacknowledged)}<//></td>
+      <td />
+    </tr>`;
+}
+
+function GroupRows({ log, group }) {
+  const { partitions, kind } = group;
+  const page = { kafka: ["groups", log.vhost, group.name], session: ["sessions", log.vhost, group.client_id], share: ["queues", log.vhost, group.name] }[kind];
+  const hidden = group.members - group.consumers.length;
+  return html`
+    <tbody>
+      <tr class="group">
+        <td>
+          <strong>${page ? html`<${Link} to=${page}>${groupTitle(group)}<//>` : group.name}</strong>
+          <small>
+            ${groupKinds[kind]} · ${group.members ? plural(group.members, "consumer") : "no consumers"}${hidden > 0 && ` (${count(hidden)} not shown)`}
+            ${group.topic_kind !== log.kind && html`<span title="MQTT subscribers to this name read a copy of the messages, with its own offsets."> · own log</span>`}
+          </small>
+        </td>
+        <td class="w-25"><${PositionBar} length=${logLength(partitions)} lag=${group.lag} unacked=${group.messages_unacknowledged} /></td>
+        <td class="text-end" title=${partitions.map((p) => `partition ${p.partition}: ${p.committed_offset}`).join("\n")}>
+          ${partitions.length > 1 ? html`<${Muted}>${plural(partitions.length, "partition")}<//>` : count(partitions[0]?.committed_offset)}
+        </td>
+        <td class="text-end lag"><strong>${count(partitions.length ? group.lag : null)}</strong></td>
+        <td class="text-end">${count(kind === "kafka" ? null : group.messages_unacknowledged)}</td>
+        <td class="text-end">
+          ${kind !== "session" && html`
+            <${Button} icon="rewind" label="Rewind ${group.name}"
+              onClick=${() => rewindGroup({ vhost: log.vhost, name: group.name, kafka: kind === "kafka", topic: kind === "kafka" ? log.name : undefined })}>Rewind<//>`}
+        </td>
+      </tr>
+      ${group.consumers.map((consumer) => html`<${ConsumerRow} consumer=${consumer} />`)}
+    </tbody>`;
+}
+
+function Groups({ log }) {
+  const legend = html`
+    <ul class="legend p-0">
+      <li><i class="done" />Consumed</li><li><i class="unacked" />Unacknowledged</li><li><i class="waiting" />Waiting</li>
+    </ul>`;
+  const groups = log.group_details.toSorted((a, b) => Object.keys(groupKinds).indexOf(a.kind) - Object.keys(groupKinds).indexOf(b.kind));
+  return html`
+    <${Card} title="Consumers of this log" note="Each group has its own position. Consumers within a group share its messages." actions=${legend}>
+      ${groups.length === 0 ? html`<${Empty} icon="users-round" title="No consumers">AMQP, MQTT and Kafka consumers appear here.<//>` : html`
+        <div class="table-responsive">
+          <table class="table groups">
+            <thead>
+              <tr>
+                <th>Group and consumers</th><th>Oldest to newest</th><th class="text-end">Position</th><th class="text-end">Lag</th>
+                <th class="text-end">Unacked</th><th><span class="visually-hidden">Actions</span></th>
+              </tr>
+            </thead>
+            ${groups.map((group) => html`<${GroupRows} key=${groupKey(group)} log=${log} group=${group} />`)}
+          </table>
+        </div>`}
+      ${log.omitted_groups > 0 && html`<div class="card-footer">${plural(log.omitted_groups, "more group")} not shown</div>`}
+    <//>`;
+}
+
+function sampleLog(log) {
+  return { rate: log.publish_rate, lag: Object.fromEntries(log.group_details.map((group) => [groupKey(group), group.lag])) };
+}
+
+function Charts({ log, points }) {
+  const spare = ["accent", "good", "warn", "bad", "muted"];
+  const used = new Set();
+  const lag = log.group_details.slice(0, 5).map((group) => {
+    const color = [seriesColors[group.kind], ...spare].find((name) => !used.has(name));
+    used.add(color);
+    return { label: groupTitle(group), color, value: (point) => point.lag[groupKey(group)] };
+  });
+  const seconds = Math.max((points.at(-1)?.timestamp - points[0]?.timestamp) / 1000 || 0, 60);
+  return html`
+    <div class="columns">
+      <${Chart} title="Lag by group" points=${points} seconds=${seconds} series=${lag} />
+      <${Chart} title="Publish rate" points=${points} seconds=${seconds} format=${rate} series=${[{ label: "Published", color: "accent", value: (p) => p.rate }]} />
+    </div>`;
+}
+
+function Settings({ log, queue }) {
+  const partitions = [
+    { title: "Partition", cell: (p) => p.partition },
+    numberColumn("First offset", "start_offset"),
+    numberColumn("Next offset", "end_offset"),
+    { title: "Messages", numeric: true, cell: (p) => count(p.end_offset - p.start_offset) },
+  ];
+  return html`
+    <div class="columns">
+      <${Card} title="Settings">
+        <${Facts} items=${[
+          ["Virtual host", log.vhost],
+          ["Storage", log.durable ? "Durable" : "Memory only"],
+          ["Retention", retention(log.retention_ms)],
+          queue && ["Arguments", html`<${Pairs} of=${queue.arguments} />`],
+          queue && ["Policy", queue.policy],
+          queue && ["Operator policy", queue.operator_policy],
+          queue && ["Effective policy", html`<${Pairs} of=${queue.effective_policy_definition} />`],
+          queue && ["Owner", queue.owner_pid_details?.name],
+          ["Topic ID", html`<code>${log.id}</code>`],
+        ]} />
+      <//>
+      <${Card} title="Partitions"><${Table} columns=${partitions} rows=${log.partition_details} /><//>
+    </div>`;
+}
+
+function LogPage({ vhost, name, kind, parent }) {
+  const url = path`logs/${vhost}/${name}`;
+  const result = useApi(withQuery(url, { kind }), refreshInterval);
+  const log = result.data;
+  const isShare = name.startsWith("$share/");
+  const queueURL = path`queues/${vhost}/${name}`;
+  const ownGroup = log?.group_details.find((group) => group.name === name && group.kind !== "kafka");
+  const queue = useApi(isShare || ownGroup ? queueURL : null).data;
+  const unacked = ownGroup?.messages_unacknowledged ?? queue?.messages_unacknowledged;
+  const ready = ownGroup ? ownGroup.lag - unacked : queue?.messages_ready;
+  const points = useSamples(log, sampleLog);
+
+  const actions = log && html`
+    ${log.kind === "plain" && html`<${Button} variant="primary" icon="send" onClick=${() => publishMessage({ vhost, queue: log.name })}>Publish<//>`}
+    ${queue && html`<${Button} icon="eraser" onClick=${() => purgeQueue({ ...queue, messages_ready: ready })}>Purge<//>`}
+    ${(queue || log.kind === "plain") && html`<${Button} icon="trash" onClick=${() => (queue ? deleteQueue({ ...queue, messages: ready + unacked }, true) : deleteTopic(log, true))}>Delete<//>`}`;
+  const badges = log && html`${queue ? html`<${QueueFeatures} queue=${queue} />` : html`<${TopicKind} topic=${log} />`}<${Badge} title="Virtual host">vhost ${vhost}<//>`;
+  return html`
+    <${Page} title=${name} parent=${parent} badges=${badges} actions=${actions}>
+      <${Loaded} result=${result}>${() => html`
+        <${Stats} items=${[
+          queue && ["Ready", count(ready), "waiting for a consumer"],
+          queue && ["Unacknowledged", count(unacked), `${rate(queue.message_stats.ack_details.rate)} acknowledged`],
+          ["Publish rate", rate(log.publish_rate), queue ? `${rate(queue.message_stats.deliver_get_details.rate)} delivered` : plural(log.partitions, "partition")],
+          ["Consumers", count(sum(log.group_details, (group) => group.members)), `in ${plural(log.group_details.length, "group")}`],
+          ["Messages in log", count(logLength(log.partition_details)), `retention: ${retention(log.retention_ms).toLowerCase()}`],
+        ]} />
+        <${Tabs} tabs=${{
+          consumers: ["Consumers", () => html`<${Groups} log=${log} /><${Charts} log=${log} points=${points} />`],
+          messages: ["Messages", () => html`<${MessageBrowser} url=${withQuery(url + "/messages", { kind })} partitions=${log.partitions} />`],
+          bindings: queue && !isShare && ["Bindings", () => html`<${Bindings} vhost=${vhost} url="${queueURL}/bindings" queue=${name} />`],
+          settings: ["Settings", () => html`<${Settings} log=${log} queue=${queue} />`],
+        }} />`}
+      <//>
+    <//>`;
+}
+
+export function Queue({ args: [vhost, name = ""] }) {
+  return html`<${LogPage} vhost=${vhost} name=${name} kind="plain" parent=${["Queues", "queues"]} />`;
+}
+
+export function Topic({ args: [vhost, name = ""] }) {
+  return html`<${LogPage} vhost=${vhost} name=${name} kind=${route.get().query.kind} parent=${["Topics", "topics"]} />`;
+}

@@ -1,0 +1,212 @@
+// The message browser, the payload viewer and the publish form.
+import { useEffect, useMemo, useState } from "../lib/preact-hooks.js";
+import { path, request, withQuery } from "../api.js";
+import { Badge, Button, Card, Choice, Empty, Facts, Icon, Loaded, Muted, Pager, Protocol, asText, html } from "../components.js";
+import { openForm } from "../dialogs.js";
+import { bytes, count, dateTime, hex, hexDump, jsonTokens, payloadBytes, plural } from "../format.js";
+
+const pageSize = 50;
+const tailLength = 200;
+const tailInterval = 1000;
+
+/** Publishes to an exchange, or to a queue or topic through the default exchange. */
+export function publishMessage({ vhost, queue, exchange = "amq.default" }) {
+  openForm({
+    title: `Publish to ${queue ?? exchange}`,
+    action: "Publish",
+    fields: [
+      queue === undefined && { name: "key", label: "Routing key", help: exchange === "amq.topic" && "MQTT subscribers receive a.b as the topic a/b." },
+      { name: "payload", label: "Payload", type: "textarea" },
+      { name: "encoding", label: "Payload encoding", options: { string: "Text", base64: "Base64" } },
+      { name: "contentType", label: "Content type", placeholder: "application/json" },
+      { name: "headers", label: "Headers", type: "json", placeholder: '{"trace-id": "42"}' },
+    ],
+    async submit({ key = queue, payload, encoding, contentType, headers }) {
+      const properties = { delivery_mode: 2, content_type: contentType || undefined, headers: Object.keys(headers).length ? headers : undefined };
+      const body = { routing_key: key, payload, payload_encoding: encoding, properties };
+      const { routed } = await request("POST", path`exchanges/${vhost}/${exchange}/publish`, { body });
+      if (!routed) throw new Error("The message matched no queue or subscription and was not stored.");
+      return "Published the message.";
+    },
+  });
+}
+
+export function preview(message) {
+  if (message.payload_encoding === "string") return message.payload.slice(0, 200);
+  return hex(payloadBytes(message).subarray(0, 48));
+}
+
+export function Payload({ message }) {
+  const isText = message.payload_encoding === "string";
+  const tokens = useMemo(() => (isText ? jsonTokens(message.payload) : null), [message.payload]);
+  const [chosen, setView] = useState(isText ? "json" : "hex");
+  const view = chosen === "json" && !tokens ? "text" : chosen;
+  const content = {
+    json: () => tokens.map((token) => (token.type ? html`<span class="json-${token.type}">${token.text}</span>` : token.text)),
+    text: () => new TextDecoder().decode(payloadBytes(message)),
+    hex: () => hexDump(payloadBytes(message)),
+  };
+  return html`
+    <div class="payload">
+      <div class="actions">
+        <${Choice} label="Payload format" options=${{ ...(tokens && { json: "JSON" }), text: "Text", hex: "Hex" }} value=${view} onChange=${setView} />
+        <${Muted}>${message.truncated && `first ${bytes(payloadBytes(message).length)} of `}${bytes(message.payload_bytes)}<//>
+      </div>
+      <pre tabindex="0">${content[view]()}</pre>
+    </div>`;
+}
+
+/** A table row that reveals details() below it. The first cell holds a button, for keyboard users. */
+export function ExpandableRow({ label, columns, details, children }) {
+  const [open, setOpen] = useState(false);
+  return html`
+    <tr class="expandable" onClick=${() => setOpen(!open)}>
+      <td><button type="button" aria-expanded=${open}><${Icon} name=${open ? "chevron-down" : "chevron-right"} />${label}</button></td>
+      ${children}
+    </tr>
+    ${open && html`<tr class="details"><td colspan=${columns}>${details()}</td></tr>`}`;
+}
+
+function MessageRow({ message: m, showPartition, showState }) {
+  const { headers = {}, ...properties } = m.properties;
+  const details = () => html`
+    <div class="message">
+      <${Payload} message=${m} />
+      <${Facts} items=${[
+        ["Partition", m.partition],
+        ["Exchange", m.exchange],
+        ["Routing key", m.routing_key],
+        ["Record key", m.key],
+        ...Object.entries(properties).map(([name, value]) => [name, asText(value)]),
+        ...Object.entries(headers).map(([name, value]) => [html`<code>${name}</code>`, asText(value)]),
+      ]} />
+    </div>`;
+  return html`
+    <${ExpandableRow} label="${showPartition ? `${m.partition} : ` : ""}${count(m.offset)}" columns=${showState ? 7 : 6} details=${details}>
+      <td class="text-nowrap"><${Muted}>${dateTime(m.timestamp)}<//></td>
+      <td><${Protocol} name=${m.protocol} /></td>
+      <td class="clipped key">${m.key || m.routing_key}</td>
+      <td class="clipped preview">${preview(m)}</td>
+      <td class="text-end"><${Muted}>${bytes(m.payload_bytes)}<//></td>
+      ${showState && html`
+        <td>${m.settled
+          ? html`<${Badge} tone="good" title="Acknowledged, rejected, expired or purged. The log keeps it until its retention ends.">Acknowledged<//>`
+          : html`<${Badge} tone="accent" title="Ready, or delivered and not yet acknowledged">Pending<//>`}</td>`}
+    <//>`;
+}
+
+function Messages({ messages, showPartition, onInspect }) {
+  const showState = messages.some((m) => m.settled !== undefined);
+  return html`
+    <div class="table-responsive">
+      <table class="table table-hover">
+        <thead>
+          <tr>
+            <th>${showPartition ? "Partition : offset" : "Offset"}</th><th>Time</th><th>From</th><th>Key</th><th>Payload</th>
+            <th class="text-end">Size</th>${showState && html`<th>State</th>`}
+          </tr>
+        </thead>
+        <tbody onClick=${onInspect}>
+          ${messages.map((m) => html`<${MessageRow} key="${m.partition}:${m.offset}" message=${m} showPartition=${showPartition} showState=${showState} />`)}
+        </tbody>
+      </table>
+    </div>`;
+}
+
+/**
+ * Reads one page for query = {from, partition, cursors, live}. While live, it then polls from the returned cursor,
+ * and jumps to the end whenever it cannot keep up.
+ */
+function useMessages(url, query) {
+  const [result, setResult] = useState({});
+  useEffect(() => {
+    const abort = new AbortController();
+    const limit = query.live ? tailLength : pageSize;
+    const read = (cursor) => request("GET", withQuery(url, { count: limit, from: query.from, partition: query.partition, cursor }), { signal: abort.signal });
+    let timer, data;
+    async function load() {
+      try {
+        if (!data) {
+          data = await read(query.cursors.at(-1));
+        } else if (!document.hidden) {
+          const next = await read(data.cursor);
+          data = next.messages.length === limit
+            ? { ...(await read()), skipped: true }
+            : { ...next, messages: [...data.messages, ...next.messages].slice(-tailLength) };
+        }
+        if (!abort.signal.aborted) setResult({ data });
+      } catch (error) {
+        if (!abort.signal.aborted) setResult({ data, error });
+      }
+      if (query.live && !abort.signal.aborted) timer = setTimeout(load, tailInterval);
+    }
+    if (!query.paused) {
+      setResult({});
+      load();
+    }
+    return () => {
+      abort.abort();
+      clearTimeout(timer);
+    };
+  }, [url, query]);
+  return result;
+}
+
+export function MessageBrowser({ url, partitions }) {
+  const [form, setForm] = useState({ mode: "last", offset: "0", time: "", partition: "" });
+  const [query, setQuery] = useState({ from: "last", cursors: [] });
+  const result = useMessages(url, query);
+  const newestFirst = query.from === "last";
+
+  function apply({ mode, offset, time, partition }) {
+    const from = { offset, time: time && new Date(time).toISOString() }[mode] ?? mode;
+    if (from) setQuery({ from, partition, cursors: [] });
+  }
+  const edit = (name, applyAtOnce) => (event) => {
+    const next = { ...form, [name]: event.target.value };
+    setForm(next);
+    if (applyAtOnce) apply(next);
+  };
+  function onSubmit(event) {
+    event.preventDefault();
+    apply(form);
+  }
+  function toggleTail() {
+    setForm({ ...form, mode: "last" });
+    setQuery({ from: "last", partition: form.partition, cursors: [], live: !query.live, paused: query.live });
+  }
+
+  return html`
+    <${Card}>
+      <form class="toolbar" onSubmit=${onSubmit}>
+        <div class="actions">
+          <select class="form-select form-select-sm" aria-label="Start from" value=${form.mode} onChange=${edit("mode", true)}>
+            <option value="last">Newest messages</option><option value="start">Oldest messages</option>
+            <option value="offset">From offset</option><option value="time">From time</option>
+          </select>
+          ${form.mode === "offset" && html`<input class="form-control form-control-sm" type="number" min="0" required aria-label="Offset" value=${form.offset} onInput=${edit("offset")} />`}
+          ${form.mode === "time" && html`<input class="form-control form-control-sm" type="datetime-local" step="1" required aria-label="Time" value=${form.time} onInput=${edit("time")} />`}
+          ${partitions > 1 && html`
+            <select class="form-select form-select-sm" aria-label="Partition" value=${form.partition} onChange=${edit("partition", true)}>
+              <option value="">All partitions</option>
+              ${Array.from({ length: partitions }, (_, p) => html`<option value=${p}>Partition ${p}</option>`)}
+            </select>`}
+          <${Button} type="submit">Load<//>
+          <${Muted}>Browsing does not consume messages.<//>
+        </div>
+        <${Button} variant=${query.live ? "primary" : "plain"} icon=${query.live ? "pause" : "play"} onClick=${toggleTail}>${query.live ? "Pause" : "Live tail"}<//>
+      </form>
+      <${Loaded} result=${result}>${({ messages, cursor, skipped }) => html`
+        ${messages.length
+          ? html`<${Messages} messages=${newestFirst ? messages.toReversed() : messages} showPartition=${partitions > 1}
+              onInspect=${query.live ? toggleTail : null} />`
+          : html`<${Empty} title=${query.live ? "Waiting for messages" : "No messages"}>The log has none at this position.<//>`}
+        ${newestFirst
+          ? messages.length > 0 && html`<div class="card-footer">${plural(messages.length, "message")}, newest first${skipped && ". Some were skipped to keep up."}</div>`
+          : html`
+            <${Pager} text="${plural(messages.length, "message")}, oldest first"
+              onPrevious=${query.cursors.length ? () => setQuery({ ...query, cursors: query.cursors.slice(0, -1) }) : null}
+              onNext=${messages.length ? () => setQuery({ ...query, cursors: [...query.cursors, cursor] }) : null} />`}`}
+      <//>
+    <//>`;
+}

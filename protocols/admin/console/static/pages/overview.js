@@ -1,0 +1,87 @@
+// The start page: totals, charts, the deepest queues and the nodes.
+import { useRef, useState } from "../lib/preact-hooks.js";
+import { hasRole, request, useApi, usePolling } from "../api.js";
+import { Chart, useSamples } from "../chart.js";
+import { Card, Choice, Empty, Link, Loaded, Page, Stats, Table, html, numberColumn } from "../components.js";
+import { count, duration, plural, protocolNames, rate } from "../format.js";
+import { Nodes } from "./cluster.js";
+
+const ranges = { 300: "5 min", 900: "15 min", 3600: "1 hour" };
+
+const depthSeries = [
+  { label: "Ready", color: "accent", value: (point) => point.messages_ready },
+  { label: "Unacknowledged", color: "warn", value: (point) => point.messages_unacknowledged },
+];
+
+function byProtocol(field, protocols = ["amqp", "mqtt", "kafka"]) {
+  return protocols.map((name) => ({ label: protocolNames[name], color: name, value: (point) => point.protocols[name]?.[field] ?? 0 }));
+}
+
+/** Charts of the broker's own history. After the first request only new points are transferred. */
+function BrokerCharts({ seconds }) {
+  const known = useRef([]);
+  const { data: points = [] } = usePolling(async (signal) => {
+    const added = await request("GET", `history?since=${known.current.at(-1)?.timestamp ?? 0}`, { signal });
+    known.current = [...known.current, ...added].slice(-720);
+    return known.current;
+  }, []);
+  const common = { points, seconds };
+  return html`
+    <div class="columns">
+      <${Chart} title="Published" series=${byProtocol("publish_rate", ["amqp", "mqtt", "kafka", "http"])} format=${rate} ...${common} />
+      <${Chart} title="Delivered" series=${byProtocol("deliver_rate")} format=${rate} ...${common} />
+      <${Chart} title="Queued messages" series=${depthSeries} ...${common} />
+      <${Chart} title="Connections" series=${byProtocol("connections")} ...${common} />
+    </div>`;
+}
+
+/** Charts for users who may not see broker-wide history. They start when the page is opened. */
+function OwnCharts({ overview, seconds }) {
+  const points = useSamples(overview, (o) => ({ ...o.queue_totals, ...o.message_stats }));
+  const rates = [
+    { label: "Published", color: "accent", value: (point) => point.publish_details.rate },
+    { label: "Delivered", color: "good", value: (point) => point.deliver_get_details.rate },
+  ];
+  return html`
+    <div class="columns">
+      <${Chart} title="Message rates" series=${rates} format=${rate} points=${points} seconds=${seconds} />
+      <${Chart} title="Queued messages" series=${depthSeries} points=${points} seconds=${seconds} />
+    </div>`;
+}
+
+function DeepestQueues() {
+  const result = useApi("queues?page=1&page_size=5&sort=messages&sort_reverse=true&columns=name,vhost,messages,consumers", 15000);
+  const columns = [
+    { title: "Queue", cell: (q) => html`<${Link} to=${["queues", q.vhost, q.name]}>${q.name}<//>` },
+    numberColumn("Consumers", "consumers"),
+    numberColumn("Messages", "messages"),
+  ];
+  return html`
+    <${Card} title="Deepest queues">
+      <${Loaded} result=${result}>${({ items }) => html`
+        <${Table} columns=${columns} rows=${items.filter((q) => q.messages)} empty=${html`<${Empty} title="No messages are waiting" />`} />`}
+      <//>
+    <//>`;
+}
+
+export function Overview() {
+  const result = useApi("overview");
+  const [range, setRange] = useState("300");
+  const monitor = hasRole("monitoring");
+  const o = result.data;
+  return html`
+    <${Page} title="Overview" description=${o && `${o.product_name} ${o.product_version} · ${o.node} · up ${duration(o.uptime)}`}
+      actions=${html`<${Choice} label="Time range" options=${ranges} value=${range} onChange=${setRange} />`}>
+      <${Loaded} result=${result}>${({ message_stats: stats, queue_totals: depth, object_totals: objects }) => html`
+        <${Stats} items=${[
+          ["Publish rate", rate(stats.publish_details.rate), `${count(stats.publish)} in total`],
+          ["Delivery rate", rate(stats.deliver_get_details.rate), `${count(stats.deliver_get)} in total`],
+          ["Ready messages", count(depth.messages_ready), `${count(depth.messages_unacknowledged)} unacknowledged`],
+          ["Queues", count(objects.queues), plural(objects.exchanges, "exchange")],
+          ["Connections", count(objects.connections), plural(objects.consumers, "consumer")],
+        ]} />
+        ${monitor ? html`<${BrokerCharts} seconds=${Number(range)} />` : html`<${OwnCharts} overview=${o} seconds=${Number(range)} />`}
+        <div class="columns"><${DeepestQueues} />${monitor && html`<${Nodes} />`}</div>`}
+      <//>
+    <//>`;
+}

@@ -1,0 +1,133 @@
+// The lists of queues and topics, and the actions on one of them.
+import { path, request } from "../api.js";
+import { Badge, Button, Link, List, Page, html, numberColumn, vhostColumn } from "../components.js";
+import { confirm, openForm, vhostField } from "../dialogs.js";
+import { plural, rate, retention } from "../format.js";
+import { inSelectedVhost, navigate } from "../state.js";
+
+function createQueue() {
+  const classic = (values) => values.type === "classic";
+  openForm({
+    title: "Create a queue",
+    action: "Create",
+    fields: [
+      { name: "name", label: "Name", required: true },
+      vhostField(),
+      { name: "type", label: "Type", options: { classic: "Classic", quorum: "Quorum", stream: "Stream" } },
+      { name: "durable", label: "Durable", type: "checkbox", value: true, when: classic },
+      { name: "auto_delete", label: "Delete after the last consumer leaves", type: "checkbox", when: classic },
+      { name: "args", label: "Arguments", type: "json", placeholder: '{"x-message-ttl": 60000, "x-max-length": 10000}' },
+    ],
+    async submit({ name, vhost, type, durable, auto_delete, args }) {
+      const body = type === "classic" ? { durable, auto_delete, arguments: args } : { durable: true, arguments: { ...args, "x-queue-type": type } };
+      await request("PUT", path`queues/${vhost}/${name}`, { body });
+      return `Created queue ${name}.`;
+    },
+  });
+}
+
+export function purgeQueue({ vhost, name, messages_ready }) {
+  confirm({
+    title: `Purge ${name}?`,
+    text: `Its ${plural(messages_ready, "ready message")} will not be delivered. Unacknowledged messages and other groups on the log are not affected.`,
+    action: "Purge",
+    done: `Purged ${name}.`,
+    run: () => request("DELETE", path`queues/${vhost}/${name}/contents`),
+  });
+}
+
+export function deleteQueue({ vhost, name, messages, consumers }, leavePage) {
+  confirm({
+    title: `Delete ${name}?`,
+    text: `The queue has ${plural(messages, "message")} and ${plural(consumers, "consumer")}. This cannot be undone.`,
+    action: "Delete",
+    done: `Deleted ${name}.`,
+    run: () => request("DELETE", path`queues/${vhost}/${name}`).then(() => leavePage && navigate("queues")),
+  });
+}
+
+export function QueueFeatures({ queue }) {
+  return html`
+    <span class="badges">
+      <${Badge}>${queue.name.startsWith("$share/") ? "share group" : queue.type}<//>
+      ${!queue.durable && html`<${Badge} tone="warn" title="Messages are kept in memory only">transient<//>`}
+      ${queue.exclusive && html`<${Badge}>exclusive<//>`}
+      ${queue.auto_delete && html`<${Badge}>auto-delete<//>`}
+      ${queue.policy && html`<${Badge} tone="accent" title="Policy">${queue.policy}<//>`}
+    </span>`;
+}
+
+export function Queues() {
+  const columns = [
+    { title: "Name", sort: "name", cell: (q) => html`<${Link} to=${["queues", q.vhost, q.name]}>${q.name}<//>` },
+    vhostColumn(),
+    { title: "Type", cell: (q) => html`<${QueueFeatures} queue=${q} />` },
+    numberColumn("Ready", "messages_ready"),
+    numberColumn("Unacked", "messages_unacknowledged"),
+    numberColumn("Consumers", "consumers"),
+    numberColumn("Publish", "message_stats.publish_details.rate", rate),
+    numberColumn("Deliver", "message_stats.deliver_get_details.rate", rate),
+    {
+      cell: (q) => html`
+        <${Button} variant="quiet" icon="eraser" label="Purge ${q.name}" onClick=${() => purgeQueue(q)} />
+        <${Button} variant="quiet" icon="trash" label="Delete ${q.name}" onClick=${() => deleteQueue(q)} />`,
+    },
+  ];
+  return html`
+    <${Page} title="Queues" description="Consumers of a queue share its messages, whichever protocol they use."
+      actions=${html`<${Button} variant="primary" icon="plus" onClick=${createQueue}>Create queue<//>`}>
+      <${List} url=${inSelectedVhost("queues")} noun="queues" icon="layers" hint="Create one here, or declare one from a client." columns=${columns} />
+    <//>`;
+}
+
+function createTopic() {
+  const day = 86400e3;
+  openForm({
+    title: "Create a topic",
+    action: "Create",
+    fields: [
+      { name: "name", label: "Name", required: true },
+      vhostField(),
+      { name: "partitions", label: "Partitions", type: "number", value: "1", required: true },
+      { name: "keep", label: "Retention", value: String(7 * day), options: { [day / 24]: "1 hour", [day]: "1 day", [7 * day]: "7 days", [30 * day]: "30 days", "-1": "Unlimited" } },
+    ],
+    async submit({ name, vhost, partitions, keep }) {
+      await request("PUT", path`topics/${vhost}/${name}`, { body: { partitions: Number(partitions), retention_ms: Number(keep) } });
+      return `Created topic ${name}.`;
+    },
+  });
+}
+
+export function deleteTopic({ vhost, name }, leavePage) {
+  confirm({
+    title: `Delete ${name}?`,
+    text: "All messages of the topic and the offsets committed on it will be deleted. This cannot be undone.",
+    action: "Delete",
+    done: `Deleted ${name}.`,
+    run: () => request("DELETE", path`topics/${vhost}/${name}`).then(() => leavePage && navigate("topics")),
+  });
+}
+
+export function TopicKind({ topic }) {
+  if (topic.kind !== "plain") return html`<${Badge} tone="mqtt" title="Stores messages for MQTT subscribers">MQTT subscription<//>`;
+  return topic.queue ? html`<${Badge} tone="amqp">queue<//>` : html`<${Badge} tone="kafka">topic<//>`;
+}
+
+export function Topics() {
+  const columns = [
+    { title: "Name", sort: "name", cell: (t) => html`<${Link} to=${["topics", t.vhost, t.name]} query=${{ kind: t.kind }}>${t.name}<//>` },
+    vhostColumn(),
+    { title: "Created as", cell: (t) => html`<${TopicKind} topic=${t} />` },
+    { title: "Retention", sort: "retention_ms", cell: (t) => retention(t.retention_ms) },
+    numberColumn("Partitions", "partitions"),
+    numberColumn("Messages in log", "messages"),
+    numberColumn("Publish", "publish_rate", rate),
+    { cell: (t) => t.kind === "plain" && !t.queue && html`<${Button} variant="quiet" icon="trash" label="Delete ${t.name}" onClick=${() => deleteTopic(t)} />` },
+  ];
+  return html`
+    <${Page} title="Topics" description="Every queue, Kafka topic and stored MQTT subscription is a log."
+      actions=${html`<${Button} variant="primary" icon="plus" onClick=${createTopic}>Create topic<//>`}>
+      <${List} url=${inSelectedVhost("topics")} noun="topics" icon="scroll-text" hint="Create one here, or produce to one from a Kafka client."
+        columns=${columns} rowKey=${(t) => t.id} />
+    <//>`;
+}
