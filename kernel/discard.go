@@ -37,6 +37,7 @@ const (
 	DiscardWill                                // publishing a will failed
 	DiscardDelayed                             // no queue took a delayed message when it was due
 	DiscardCorrupt                             // unreadable
+	DiscardCompacted                           // superseded by a later record before a share group consumed it
 	numDiscardReasons
 )
 
@@ -49,6 +50,7 @@ var discardReasons = [numDiscardReasons]struct{ label, warning string }{
 	DiscardPurged:        {"purged", ""},
 	DiscardDeleted:       {"deleted", ""},
 	DiscardDuplicate:     {"duplicate", ""},
+	DiscardCompacted:     {"compacted", ""},
 	DiscardNoSubscribers: {"no_subscribers", ""},
 
 	DiscardUnroutable:     {"unroutable", "no queue matches the routing key and the publish is not mandatory"},

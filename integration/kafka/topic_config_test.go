@@ -64,6 +64,15 @@ func setConfig(name, value string) kadm.AlterConfig {
 	return kadm.AlterConfig{Op: kadm.SetConfig, Name: name, Value: &value}
 }
 
+// incrementalAlter returns a request that sets name, value pairs on a topic.
+func incrementalAlter(topic string, pairs ...string) *kmsg.IncrementalAlterConfigsRequest {
+	resource := kmsg.IncrementalAlterConfigsRequestResource{ResourceType: kmsg.ConfigResourceTypeTopic, ResourceName: topic}
+	for name, value := range configMap(pairs...) {
+		resource.Configs = append(resource.Configs, kmsg.IncrementalAlterConfigsRequestResourceConfig{Name: name, Value: value})
+	}
+	return &kmsg.IncrementalAlterConfigsRequest{Resources: []kmsg.IncrementalAlterConfigsRequestResource{resource}}
+}
+
 func TestTopicConfigsAreAlteredAndPersisted(t *testing.T) {
 	t.Parallel()
 	b, ctx := harness.Start(t), limited(t)

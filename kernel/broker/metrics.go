@@ -56,6 +56,7 @@ var (
 	descScrubs      = desc("log_scrub_passes_total", "Completed integrity checks of all segments.", "placement")
 	descScrubbed    = desc("log_scrub_bytes_total", "Segment bytes read by integrity checks.", "placement")
 	descScrubBad    = desc("log_scrub_corrupt_segments", "Corrupt segments found by the last integrity check.", "placement")
+	descCompactions = desc("log_key_compactions_total", "Steps of key compaction (cleanup.policy=compact).", "placement")
 	descMerges      = desc("log_merges_total", "Segment compactions.", "placement")
 	descMerged      = desc("log_merged_bytes_total", "Bytes written by segment compactions.", "placement")
 )
@@ -106,7 +107,7 @@ func collectPlacement(ch chan<- prometheus.Metric, name string, m *placement.Met
 	}{
 		{descRecords, m.Records.Load()}, {descEntries, m.Entries.Load()},
 		{descCheckpoints, m.Checkpoints.Load()},
-		{descSealFailed, m.SealFailures.Load()}, {descMerges, m.Merges.Load()}, {descMerged, m.MergedBytes.Load()}, {descPressed, m.Refused.Load()},
+		{descSealFailed, m.SealFailures.Load()}, {descMerges, m.Merges.Load()}, {descCompactions, m.KeyCompactions.Load()}, {descMerged, m.MergedBytes.Load()}, {descPressed, m.Refused.Load()},
 		{descScrubs, m.ScrubPasses.Load()}, {descScrubbed, m.ScrubBytes.Load()},
 	} {
 		ch <- prometheus.MustNewConstMetric(v.desc, prometheus.CounterValue, float64(v.value), name)

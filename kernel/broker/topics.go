@@ -188,6 +188,35 @@ func (c *Conn) DeleteTopic(ctx context.Context, name string) error {
 	return c.b.dropOffsetsOf(t.name, topic.ID)
 }
 
+// DeleteRecords deletes the records of a partition below offset, or all if offset is
+// negative, and returns the new start offset. Like deleting the topic, it needs configure
+// permission. Errors: CodeAccessRefused, CodeNotAllowed (the cleanup policy does not
+// delete), and those of placement.Group.DeleteRecords.
+func (c *Conn) DeleteRecords(ctx context.Context, id kernel.TopicID, partition int32, offset int64) (start int64, err error) {
+	if err := c.begin(); err != nil {
+		return 0, err
+	}
+	defer c.end()
+	topic, err := c.FindTopicByID(id)
+	if err != nil {
+		return 0, err
+	}
+	if err := c.allow(kernel.Configure, KindTopic, topic.Name); err != nil {
+		return 0, err
+	}
+	p, err := c.b.durable.PartitionOf(id, partition)
+	if err != nil || partition >= topic.Partitions {
+		return 0, kernel.Errorf(kernel.CodeNotFound, "topic", topic.Name, "partition %d does not exist", partition)
+	}
+	if !topic.Config.Deletes() {
+		return 0, kernel.Errorf(kernel.CodeNotAllowed, "topic", topic.Name, "%s does not include delete", kernel.CleanupPolicy)
+	}
+	ctx, cancel := context.WithTimeout(ctx, changeWait)
+	defer cancel()
+	start, err = c.b.durable.DeleteRecords(ctx, p.ID(), offset)
+	return start, c.audited("topic.delete_records", topic.Name, err)
+}
+
 // deleteBlocker describes the owner group that prevents a topic's deletion, or returns
 // "". Any additional group does, because it would miss later publishes. The topic's own
 // group does while it has consumers or unsettled records. The topic's name lock is held.

@@ -213,7 +213,7 @@ func (s *shard) dropEmpty(sh *shareGroup, revision uint64) (<-chan commandResult
 		return nil, errNotEmpty
 	}
 	topic := sh.topic.id
-	return s.prop.unlessChanging(dropEmptyCommand(topic, ends, revision), topic)
+	return s.prop.unlessChanging(0, dropEmptyCommand(topic, ends, revision), topic)
 }
 
 // emptyAt returns the end offsets at which the group is empty. It runs on the shard.

@@ -31,6 +31,7 @@ const (
 	cmdSetLimits        = 11
 	cmdDropEmpty        = 12 // drop a topic if it is still empty
 	cmdMerge            = 15
+	cmdCompact          = 16 // one step of key compaction
 
 	cmdRelease = 20 // free inbound QoS 2 packet IDs
 	cmdQoS2    = 21 // change outbound QoS 2 deliveries
@@ -172,6 +173,8 @@ func (m *fsm) applyCommand(body []byte) error {
 		m.forget(d.String())
 	case cmdPut:
 		m.writeKeyed(d.B)
+	case cmdCompact:
+		m.compact(d)
 	case cmdMerge:
 		m.merge(d)
 	case cmdSeal:
@@ -227,6 +230,7 @@ func (m *fsm) addPartition(t *topic, id PartitionID, s PartitionSpec) *partition
 	p.trim.retention = s.Retention
 	p.arrivals.last = untimed
 	m.parts[id] = p
+	m.trackCompaction(p)
 	i, _ := slices.BinarySearchFunc(t.parts, s.Index, func(p *partition, x int32) int { return cmp.Compare(p.index, x) })
 	t.parts = slices.Insert(t.parts, i, p)
 	m.emit(t.shard, event{kind: evPartition, part: p})
@@ -260,6 +264,7 @@ func (m *fsm) dropTopic(id kernel.TopicID) {
 	for _, p := range t.parts {
 		gone[p.id] = true
 		delete(m.parts, p.id)
+		delete(m.compacted, p.id)
 	}
 	for _, g := range t.groups {
 		m.dropQoS2(g)
@@ -303,6 +308,7 @@ func (m *fsm) setRetention(d *entry.Decoder) (res commandResult) {
 			p.age.reset(m.time) // append times were not recorded, so ages count from now
 		}
 		p.retention = r
+		m.trackCompaction(p)
 		m.emit(t.shard, event{kind: evRetention, part: p, retention: r})
 	}
 	return res

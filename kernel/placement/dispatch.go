@@ -174,11 +174,16 @@ func (s *shard) readRun(sh *shareGroup, m *Consumer, r sharegroup.Run, limit *in
 			continue
 		}
 		if v == nil || v.Offset > r.Last {
-			w.Hole(next, r.Last)
+			// Skip the whole gap now; after compaction it may span millions of offsets.
+			end := w.cursor.Offset()
+			if v != nil {
+				end = v.Offset
+			}
+			s.skipGap(sh, w, next, max(r.Last, end-1))
 			return r.Last + 1
 		}
 		if v.Offset > next {
-			w.Hole(next, v.Offset-1)
+			s.skipGap(sh, w, next, v.Offset-1)
 		}
 		next = v.Offset + 1
 		if ages.expired(s, v) {

@@ -45,6 +45,7 @@ func (d *drivers) start(g *Group) {
 		g.sealer.pause, g.fetcher.Pause = d.sleep, d.sleep
 		d.wg.Go(func() { d.pull(g.fetcher) })
 		d.wg.Go(func() { d.flush(g.sealer) })
+		d.wg.Go(func() { d.compact(g.sealer.compactor) })
 		d.wg.Go(func() { newScrubber(g, d.sleep).run(g.limits.ScrubEvery) })
 	}
 }
@@ -162,6 +163,18 @@ func (d *drivers) flush(s *sealer) {
 	}
 }
 
+// compact runs the compactor on each wakeup.
+func (d *drivers) compact(c *compactor) {
+	for {
+		select {
+		case <-c.wake:
+			c.step(d.ctx)
+		case <-d.ctx.Done():
+			return
+		}
+	}
+}
+
 // A pull that has failed is tried again after a pause that doubles.
 const (
 	pullRetry    = 100 * time.Millisecond
@@ -268,6 +281,7 @@ func (g *Group) tick() {
 		g.sealer.request()
 	default:
 		g.sealer.reclaim(g.clock.mono(), g.disk.freeBytes.Load(), g.disk.floor)
+		signal(g.sealer.compactor.wake)
 	}
 	for _, s := range g.shards {
 		s.post([]event{{kind: evTick}})

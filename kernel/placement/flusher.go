@@ -23,6 +23,7 @@ import (
 // leaves a complete checkpoint.
 type sealer struct {
 	fsm       *fsm
+	compactor *compactor
 	log       replicator
 	store     *checkpoint.Store
 	keys      *kvstate.State

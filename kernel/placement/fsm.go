@@ -44,6 +44,7 @@ type fsm struct {
 	nextSeal      int64
 	sealDue       bool // requested by the current entry
 	mergeDue      []uint64
+	compactDue    *log.CompactionStep
 
 	prop      *proposer
 	out       *completer
@@ -132,14 +133,28 @@ func (m *fsm) applyEntry(e raftgroup.Entry) error {
 	if m.proposal != nil {
 		m.complete()
 	}
-	switch merge := m.mergeDue; {
-	case m.sealDue:
-		m.beginFlush() // after the whole entry, because replay resumes at the next
-	case merge != nil:
-		m.startMerge(merge)
-	}
-	m.sealDue, m.mergeDue = false, nil
+	m.startFiles()
 	return nil
+}
+
+// startFiles starts the flush or compaction that the entry requested. It runs after the
+// whole entry, because replay resumes at the next. An entry creates at most one file, so a
+// flush wins and the leader proposes the compaction again.
+func (m *fsm) startFiles() {
+	index := m.entry.Index
+	switch {
+	case m.sealDue:
+		m.beginFlush()
+		if m.sealer != nil && (m.mergeDue != nil || m.compactDue != nil) {
+			m.sealer.merging.Store(0)
+		}
+	case m.sealer == nil:
+	case m.mergeDue != nil:
+		m.startMerge(&pendingSnapshot{plan: m.log.Merge(index, m.mergeDue...), ids: m.mergeDue})
+	case m.compactDue != nil:
+		m.startMerge(&pendingSnapshot{plan: m.log.Compact(index, *m.compactDue), keyed: PartitionID(m.compactDue.Partition)})
+	}
+	m.sealDue, m.mergeDue, m.compactDue = false, nil, nil
 }
 
 // complete queues the entry's proposal for the completer.

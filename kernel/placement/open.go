@@ -107,6 +107,7 @@ func openState(cfg Config) (*Group, *checkpoint.Store, checkpoint.Meta, error) {
 		fsm: m, store: store, keys: keys, checkDisk: g.disk.check, alone: g.alone, sending: g.sent.Any, clock: g.clock, metrics: &g.metrics,
 		logger: cfg.Logger, kept: kept, wake: make(chan struct{}, 1), stepped: make(chan struct{}, 1),
 	}
+	g.sealer.compactor = &compactor{g: g, wake: make(chan struct{}, 1), retryAt: make(map[PartitionID]int64)}
 	m.sealer, m.index = g.sealer, meta.Index
 	g.fetcher = repair.NewFetcher(cfg.ID, cfg.Raft.Source, segmentStore{m}, &g.metrics.Repair, cfg.Logger)
 	g.fetcher.Peers = func() bool { return !g.alone() }

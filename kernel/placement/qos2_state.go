@@ -56,11 +56,11 @@ func (m *fsm) applyQoS2(d *entry.Decoder) {
 	}
 }
 
-// outdated reports whether a session's command was made in an earlier term, after which
-// the record may have gone to another consumer. The entry's waiters then get an unknown
-// outcome.
+// outdated reports whether a command that depends on the leader's state was made in an
+// earlier term: a session's record may have gone to another consumer since, or a group may
+// need the records to be compacted. The entry's waiters then get an unknown outcome.
 func (m *fsm) outdated(command []byte) bool {
-	if m.reader.Term == m.entry.Term || len(command) == 0 || command[0] != cmdQoS2 && command[0] != cmdRelease {
+	if m.reader.Term == m.entry.Term || len(command) == 0 || command[0] != cmdQoS2 && command[0] != cmdRelease && command[0] != cmdCompact {
 		return false
 	}
 	if m.proposal != nil {

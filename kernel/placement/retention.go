@@ -331,14 +331,14 @@ func (p *proposer) move(term uint64, section []byte, topic kernel.TopicID) (<-ch
 
 // unlessChanging proposes a shard's command, or returns errChanging while changes of the
 // topic are in flight.
-func (p *proposer) unlessChanging(body []byte, topic kernel.TopicID) (<-chan commandResult, error) {
+func (p *proposer) unlessChanging(term uint64, body []byte, topic kernel.TopicID) (<-chan commandResult, error) {
 	p.mu.Lock()
 	changing := p.changes[topic] > 0
 	p.mu.Unlock()
 	if changing { // otherwise the shard has seen all seeks, since only it makes them
 		return nil, errChanging
 	}
-	return p.command(body)
+	return p.commandIn(term, body)
 }
 
 // trimRequest is a trim to be logged.

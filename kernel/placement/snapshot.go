@@ -31,8 +31,9 @@ type pendingSnapshot struct {
 	plan    *log.Plan
 	fsm     *fsmSnapshot
 	windows [][]windowState
-	compact bool         // a segment compaction, without a checkpoint
+	compact bool         // a segment or key compaction, without a checkpoint
 	ids     []uint64     // segments to compact
+	keyed   PartitionID  // partition of a key compaction, or 0
 	left    atomic.Int32 // contributors that have not added their part
 	ready   func(*pendingSnapshot)
 }

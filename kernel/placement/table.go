@@ -57,6 +57,8 @@ type table struct {
 	parts  map[PartitionID]*partition
 	groups map[GroupID]*shareGroup
 	names  map[groupName]*shareGroup
+
+	compacted map[PartitionID]compactedPartition // partitions with key compaction
 }
 
 // groupName identifies a share group.
@@ -71,6 +73,8 @@ func newTable() table {
 		parts:  make(map[PartitionID]*partition),
 		groups: make(map[GroupID]*shareGroup),
 		names:  make(map[groupName]*shareGroup),
+
+		compacted: make(map[PartitionID]compactedPartition),
 	}
 }
 

@@ -49,6 +49,7 @@ func table() map[int16]api {
 		18: {0, 0, 4, direct((*conn).handleApiVersions)},
 		19: {0, 0, 7, direct((*conn).handleCreateTopics)},
 		20: {0, 0, 6, direct((*conn).handleDeleteTopics)},
+		21: {0, 0, 2, direct((*conn).handleDeleteRecords)},
 		22: {0, 0, 5, direct((*conn).handleInitProducerID)},
 		23: {2, 2, 4, direct((*conn).handleOffsetForLeaderEpoch)},
 		32: {0, 0, 4, direct((*conn).handleDescribeConfigs)},

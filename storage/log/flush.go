@@ -13,8 +13,8 @@ import (
 // is installed.
 var ErrOrder = errors.New("log: plan used out of order")
 
-// Plan is a flush or merge in progress. The call order is BeginFlush or Merge, then
-// Write, Install, Manifest (for the checkpoint of a flush) and Release.
+// Plan is a flush, merge or compaction step in progress. The call order is BeginFlush,
+// Merge or Compact, then Write, Install, Manifest (for the checkpoint of a flush) and Release.
 type Plan struct {
 	log      *Log
 	index    uint64
@@ -26,14 +26,15 @@ type Plan struct {
 	sources  []*segmentFile // segments to merge, resolved by prepare
 	pace     func(bytes int) error
 
-	merge     bool
-	prepared  bool
-	written   bool
-	installed bool
-	aborted   bool
-	seg       *segmentFile // nil when there was nothing to write
-	gone      [][]ref      // references that Install removed from the heads
-	runs      []segment.Run
+	compaction *compaction // nil unless the plan is a compaction step
+	merge      bool        // the plan rewrites runs: a merge or a compaction step
+	prepared   bool
+	written    bool
+	installed  bool
+	aborted    bool
+	seg        *segmentFile // nil when there was nothing to write
+	gone       [][]ref      // references that Install removed from the heads
+	runs       []segment.Run
 }
 
 // capture is one partition's share of a plan: head references for a flush, runs for a
@@ -134,7 +135,11 @@ func (p *Plan) writeFile() error {
 	if err != nil {
 		return err
 	}
-	err = p.fill(file)
+	if p.compaction != nil {
+		err = p.fillCompacted(file)
+	} else {
+		err = p.fill(file)
+	}
 	if err == nil {
 		err = file.Sync()
 	}
@@ -236,7 +241,14 @@ func (p *Plan) complete() {
 	defer l.mu.Unlock()
 	p.installed = true
 	for _, s := range p.sources {
-		s.replaced = true
+		if p.compaction != nil {
+			s.supersede(p.compaction.Partition)
+		} else {
+			s.replaced = true
+		}
+	}
+	if !p.merge { // exactly the older plans are installed, as on every replica
+		p.manifest.Superseded = supersededRuns(p.listed())
 	}
 	if p.seg == nil {
 		return
@@ -248,12 +260,36 @@ func (p *Plan) complete() {
 		}
 	}
 	l.segments = slices.Insert(slices.Clone(l.segments), at, p.seg)
-	p.addSegment(p.seg, p.sources)
-	for _, later := range l.plans {
-		if slices.Contains(later.needs, p) {
-			later.addSegment(p.seg, p.sources)
+	for _, q := range append([]*Plan{p}, l.plans...) {
+		switch {
+		case q != p && !slices.Contains(q.needs, p):
+		case p.compaction != nil:
+			q.listCompacted(p)
+		default:
+			q.addSegment(p.seg, p.sources)
 		}
 	}
+}
+
+// listed returns the segments in the plan's manifest, in its order.
+func (p *Plan) listed() []*segmentFile {
+	byID := make(map[uint64]*segmentFile, len(p.pinned))
+	for _, s := range p.pinned {
+		byID[s.meta.ID] = s
+	}
+	list := make([]*segmentFile, 0, len(p.manifest.Segments))
+	for _, meta := range p.manifest.Segments {
+		if s := byID[meta.ID]; s != nil { // nil after Release
+			list = append(list, s)
+		}
+	}
+	return list
+}
+
+// pin keeps a segment's file until Release. The caller holds Log.mu.
+func (p *Plan) pin(s *segmentFile) {
+	s.pins++
+	p.pinned = append(p.pinned, s)
 }
 
 // addSegment adds s to the plan's manifest in place of the segments in instead. The
@@ -270,8 +306,7 @@ func (p *Plan) addSegment(s *segmentFile, instead []*segmentFile) {
 	if at < 0 {
 		at = len(*metas)
 	}
-	s.pins++
-	p.pinned = append(p.pinned, s)
+	p.pin(s)
 	*metas = slices.DeleteFunc(slices.Insert(*metas, at, s.meta), replaced)
 }
 

@@ -87,6 +87,10 @@ type Log struct {
 
 	repaired []uint64 // segments repaired by Open
 
+	// Owned by the compaction step that is being written.
+	offsets        *offsetMap // kept between the steps of a pass
+	compactionKeys int        // limit of an offsetMap
+
 	// Owned by the writer.
 	dirty []*Partition // partitions with a non-empty head
 	plans []*Plan      // begun but not installed, oldest first
@@ -133,7 +137,7 @@ func (l *Log) SetSoleReplica(soleReplica bool) { l.soleReplica.Store(soleReplica
 func NewVolatile() *Log { return newLog(Options{}) }
 
 func newLog(opts Options) *Log {
-	l := &Log{cache: opts.Cache, source: opts.Source, decomp: opts.Decompressor,
+	l := &Log{cache: opts.Cache, source: opts.Source, decomp: opts.Decompressor, compactionKeys: defaultCompactionKeys,
 		parts: make(map[uint64]*Partition), missing: make(map[uint64]*segmentFile)}
 	l.soleReplica.Store(opts.SoleReplica)
 	if l.cache == nil {

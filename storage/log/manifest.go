@@ -9,7 +9,7 @@ import (
 )
 
 // ManifestVersion is the version byte of an encoded manifest.
-const ManifestVersion = 1
+const ManifestVersion = 2
 
 // ErrManifest is returned for a malformed manifest or one of an unknown version.
 var ErrManifest = errors.New("log: invalid manifest")
@@ -34,7 +34,12 @@ type Manifest struct {
 	Index      uint64
 	Segments   []SegmentMeta
 	Partitions []PartitionMeta
+	// Superseded lists the runs in Segments that compaction has rewritten elsewhere.
+	Superseded []RunID
 }
+
+// RunID identifies the run of a partition in a segment.
+type RunID struct{ Segment, Partition uint64 }
 
 // Append appends the encoded manifest to dst (docs/formats/segment.md).
 func (m *Manifest) Append(dst []byte) []byte {
@@ -52,11 +57,18 @@ func (m *Manifest) Append(dst []byte) []byte {
 		dst = binary.BigEndian.AppendUint64(dst, uint64(p.Start))
 		dst = binary.BigEndian.AppendUint64(dst, uint64(p.End))
 	}
+	dst = binary.BigEndian.AppendUint32(dst, uint32(len(m.Superseded)))
+	for _, r := range m.Superseded {
+		dst = binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(dst, r.Segment), r.Partition)
+	}
 	return dst
 }
 
-// manifestItem is the encoded size of a segment or a partition.
-const manifestItem = 24
+// Encoded sizes of list items.
+const (
+	manifestItem = 24 // a segment or a partition
+	runIDSize    = 16
+)
 
 // DecodeManifest decodes the output of Append and returns the remaining bytes. It checks
 // counts against the input size before it allocates.
@@ -69,28 +81,33 @@ func DecodeManifest(b []byte) (m *Manifest, rest []byte, err error) {
 	}
 	m = &Manifest{Index: binary.BigEndian.Uint64(b[1:])}
 	b = b[9:]
-	items := func(add func(a, b, c uint64)) error {
+	items := func(size int64, add func(a, b, c uint64)) error {
 		if len(b) < 4 {
 			return fmt.Errorf("%w: truncated", ErrManifest)
 		}
 		n := int64(binary.BigEndian.Uint32(b))
 		b = b[4:]
-		if n*manifestItem > int64(len(b)) {
+		if n*size > int64(len(b)) {
 			return fmt.Errorf("%w: %d items in %d bytes", ErrManifest, n, len(b))
 		}
 		for range n {
-			add(binary.BigEndian.Uint64(b), binary.BigEndian.Uint64(b[8:]), binary.BigEndian.Uint64(b[16:]))
-			b = b[manifestItem:]
+			var item [manifestItem]byte
+			b = b[copy(item[:size], b):]
+			add(binary.BigEndian.Uint64(item[:]), binary.BigEndian.Uint64(item[8:]), binary.BigEndian.Uint64(item[16:]))
 		}
 		return nil
 	}
-	err = items(func(id, size, sum uint64) { m.Segments = append(m.Segments, SegmentMeta{id, int64(size), sum}) })
+	err = items(manifestItem, func(id, size, sum uint64) { m.Segments = append(m.Segments, SegmentMeta{id, int64(size), sum}) })
 	if err != nil {
 		return nil, nil, err
 	}
-	err = items(func(id, start, end uint64) {
+	err = items(manifestItem, func(id, start, end uint64) {
 		m.Partitions = append(m.Partitions, PartitionMeta{id, int64(start), int64(end)})
 	})
+	if err != nil {
+		return nil, nil, err
+	}
+	err = items(runIDSize, func(segment, partition, _ uint64) { m.Superseded = append(m.Superseded, RunID{segment, partition}) })
 	if err != nil {
 		return nil, nil, err
 	}

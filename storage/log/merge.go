@@ -37,6 +37,11 @@ func (p *Plan) prepare() error {
 	if p.prepared {
 		return nil
 	}
+	if p.compaction != nil {
+		err := p.prepareCompaction()
+		p.prepared = err == nil
+		return err
+	}
 	sources, err := p.adjacentSources()
 	if err != nil {
 		return err
@@ -52,7 +57,7 @@ func (p *Plan) prepare() error {
 		}
 		for _, r := range runs {
 			i, ok := at[r.Partition]
-			if !ok || r.End <= p.parts[i].start {
+			if !ok || r.End <= p.parts[i].start || s.superseded[r.Partition] {
 				continue
 			}
 			p.parts[i].runs = append(p.parts[i].runs, run{r, s})
@@ -64,16 +69,25 @@ func (p *Plan) prepare() error {
 	return nil
 }
 
+func (p *Plan) checkOlderInstalled() error {
+	p.log.mu.RLock()
+	defer p.log.mu.RUnlock()
+	if slices.ContainsFunc(p.needs, func(older *Plan) bool { return !older.installed && !older.aborted }) {
+		return fmt.Errorf("%w: merge %d before an older plan is installed", ErrOrder, p.index)
+	}
+	return nil
+}
+
 // adjacentSources returns the segments to merge and checks that no live or missing
 // segment lies between them. It ignores dead segments, because each node removes those
 // at a different time.
 func (p *Plan) adjacentSources() ([]*segmentFile, error) {
+	if err := p.checkOlderInstalled(); err != nil {
+		return nil, err
+	}
 	l := p.log
 	l.mu.RLock()
 	defer l.mu.RUnlock()
-	if slices.ContainsFunc(p.needs, func(older *Plan) bool { return !older.installed && !older.aborted }) {
-		return nil, fmt.Errorf("%w: merge %d before an older plan is installed", ErrOrder, p.index)
-	}
 	var found []*segmentFile
 	between, absent := false, false
 	for _, s := range l.segments {
@@ -126,7 +140,7 @@ func (p *Partition) replace(sources []*segmentFile, r run) {
 	p.release(gone, nil)
 }
 
-// AbortMerge cancels a merge that cannot be written because a source is corrupt. The
+// AbortMerge cancels a merge or compaction step that cannot be written because a source is corrupt. The
 // sources stay unchanged. The caller must still call Release. Writer only.
 func (l *Log) AbortMerge(p *Plan) error {
 	at := slices.Index(l.plans, p)

@@ -93,6 +93,13 @@ func (p *Plan) fill(file vfs.File) error {
 	for i := range p.parts {
 		at := lay.at[i]
 		lay.w.BeginRun(p.parts[i].p.id)
+		if runs := p.parts[i].runs; len(runs) > 0 {
+			var horizon int64
+			for _, r := range runs {
+				horizon = earlierHorizon(horizon, r.Horizon)
+			}
+			lay.w.SetCompacted(cleanOffset(runs, 0), horizon)
+		}
 		err := p.parts[i].each(func(_ source, e segment.Entry) error {
 			e.Pos, at = at[0], at[1:]
 			lay.w.Add(e)

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
+	"maps"
 	"path"
 	"slices"
 	"strconv"
@@ -30,10 +31,30 @@ type segmentFile struct {
 	live     atomic.Int64                 // size of the batches in live runs
 	pins     int                          // plans and transfers that need the file; guarded by Log.mu
 	replaced bool                         // replaced by a merge; guarded by Log.mu
+	// superseded holds the partitions whose runs in this file were rewritten by compaction.
+	// Install writes it; later plans and the writer read it.
+	superseded map[uint64]bool
 }
 
 // file returns nil while the segment is missing.
 func (s *segmentFile) file() *segment.File { return s.open.Load() }
+
+func (s *segmentFile) supersede(partition uint64) {
+	if s.superseded == nil {
+		s.superseded = make(map[uint64]bool)
+	}
+	s.superseded[partition] = true
+}
+
+// supersededRuns lists the superseded runs of segments for a manifest.
+func supersededRuns(segments []*segmentFile) (list []RunID) {
+	for _, s := range segments {
+		for _, partition := range slices.Sorted(maps.Keys(s.superseded)) {
+			list = append(list, RunID{s.meta.ID, partition})
+		}
+	}
+	return list
+}
 
 // SegmentName returns the base name of a segment file.
 func SegmentName(id uint64) string { return fmt.Sprintf("%016x%s", id, suffix) }
@@ -62,10 +83,17 @@ func (l *Log) openSegments(m *Manifest, kept []*Manifest) error {
 			spare[SegmentName(meta.ID)] = meta.ID
 		}
 	}
+	superseded := make(map[uint64][]uint64)
+	for _, r := range m.Superseded {
+		superseded[r.Segment] = append(superseded[r.Segment], r.Partition)
+	}
 	known := make(map[string]bool, len(m.Segments))
 	for _, meta := range m.Segments {
 		known[SegmentName(meta.ID)] = true
 		s := &segmentFile{meta: meta}
+		for _, partition := range superseded[meta.ID] {
+			s.supersede(partition)
+		}
 		l.segments = append(l.segments, s)
 		if err := l.openSegment(s); err != nil {
 			if errors.Is(err, segment.ErrVersion) || refused(err) {
@@ -114,7 +142,7 @@ func (l *Log) openSegment(s *segmentFile) error {
 	s.err = nil
 	l.mu.Unlock()
 	for _, r := range file.TakeRuns() {
-		if p := l.parts[r.Partition]; p != nil {
+		if p := l.parts[r.Partition]; p != nil && !s.superseded[r.Partition] {
 			p.addRun(run{r, s})
 		}
 	}

@@ -18,13 +18,13 @@ import (
 )
 
 // Version is the version byte of the format.
-const Version = 1
+const Version = 2
 
 // Sizes of the parts in bytes.
 const (
 	HeaderSize = 32
 	EntrySize  = 32
-	RunSize    = 56
+	RunSize    = 80
 	FooterSize = 64
 
 	// PageEntries is the number of index entries that share one CRC. A page takes about
@@ -91,6 +91,11 @@ type Run struct {
 	Bytes     int64 // size of its batches, including shared ones
 	IndexPos  int64 // position of its first index page
 	Entries   uint32
+	// Compacted is at least Base, and may exceed End. No record of the partition below that
+	// offset has the key of an earlier record in this run.
+	Compacted  int64
+	CleanBytes int64 // size of the batches below Compacted
+	Horizon    int64 // earliest delete horizon of a tombstone below Compacted, in ms; 0 = none
 }
 
 // pages returns the number of index pages of the run.
@@ -165,18 +170,24 @@ func appendRun(b []byte, r *Run) []byte {
 	b = binary.BigEndian.AppendUint64(b, uint64(r.Bytes))
 	b = binary.BigEndian.AppendUint64(b, uint64(r.IndexPos))
 	b = binary.BigEndian.AppendUint32(b, r.Entries)
-	return binary.BigEndian.AppendUint32(b, 0)
+	b = binary.BigEndian.AppendUint32(b, 0)
+	b = binary.BigEndian.AppendUint64(b, uint64(r.Compacted))
+	b = binary.BigEndian.AppendUint64(b, uint64(r.CleanBytes))
+	return binary.BigEndian.AppendUint64(b, uint64(r.Horizon))
 }
 
 func decodeRun(b []byte) Run {
 	return Run{
-		Partition: binary.BigEndian.Uint64(b),
-		Base:      int64(binary.BigEndian.Uint64(b[8:])),
-		End:       int64(binary.BigEndian.Uint64(b[16:])),
-		MaxTime:   int64(binary.BigEndian.Uint64(b[24:])),
-		Bytes:     int64(binary.BigEndian.Uint64(b[32:])),
-		IndexPos:  int64(binary.BigEndian.Uint64(b[40:])),
-		Entries:   binary.BigEndian.Uint32(b[48:]),
+		Partition:  binary.BigEndian.Uint64(b),
+		Base:       int64(binary.BigEndian.Uint64(b[8:])),
+		End:        int64(binary.BigEndian.Uint64(b[16:])),
+		MaxTime:    int64(binary.BigEndian.Uint64(b[24:])),
+		Bytes:      int64(binary.BigEndian.Uint64(b[32:])),
+		IndexPos:   int64(binary.BigEndian.Uint64(b[40:])),
+		Entries:    binary.BigEndian.Uint32(b[48:]),
+		Compacted:  int64(binary.BigEndian.Uint64(b[56:])),
+		CleanBytes: int64(binary.BigEndian.Uint64(b[64:])),
+		Horizon:    int64(binary.BigEndian.Uint64(b[72:])),
 	}
 }
 

@@ -58,11 +58,20 @@ func (w *Writer) BeginRun(partition uint64) {
 	w.run = Run{Partition: partition, IndexPos: w.pos}
 }
 
+// SetCompacted sets Run.Compacted and Run.Horizon of the current run, before its first
+// batch is added. Without it, the run is uncompacted.
+func (w *Writer) SetCompacted(offset, horizon int64) {
+	w.run.Compacted, w.run.Horizon = offset, horizon
+}
+
 // Add adds a batch to the run. A run needs at least one, and offsets must ascend.
 func (w *Writer) Add(e Entry) {
 	r := &w.run
 	if r.Entries == 0 {
-		r.Base, r.MaxTime = e.Base, e.MaxTime
+		r.Base, r.MaxTime, r.Compacted = e.Base, e.MaxTime, max(r.Compacted, e.Base)
+	}
+	if e.Last() < r.Compacted {
+		r.CleanBytes += int64(e.Length)
 	}
 	r.End = e.Last() + 1
 	r.MaxTime = max(r.MaxTime, e.MaxTime)

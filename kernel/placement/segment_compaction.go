@@ -29,8 +29,7 @@ func mergeCommand(ids []uint64) []byte {
 	return b
 }
 
-// merge starts a compaction. An entry creates at most one file, so a flush in the same
-// entry wins and the leader retries.
+// merge starts a segment compaction at the end of the entry; see startFiles.
 func (m *fsm) merge(d *entry.Decoder) {
 	ids := make([]uint64, 0, maxMerge)
 	for n := d.Int(maxMerge); n > 0 && d.Err == nil; n-- {
@@ -41,12 +40,10 @@ func (m *fsm) merge(d *entry.Decoder) {
 	}
 }
 
-// startMerge plans a compaction at this entry.
-func (m *fsm) startMerge(ids []uint64) {
-	if m.sealer == nil {
-		return
-	}
-	c := &pendingSnapshot{index: m.entry.Index, compact: true, plan: m.log.Merge(m.entry.Index, ids...), ids: ids, ready: m.sealer.post}
+// startMerge queues the segment or key compaction that this entry has planned.
+func (m *fsm) startMerge(c *pendingSnapshot) {
+	c.index, c.compact, c.ready = m.entry.Index, true, m.sealer.post
+	m.sealer.merging.Store(max(m.sealer.clock.mono(), 1)) // also for a follower, which may become the leader
 	// Pass through the shards like a flush does, to stay ordered after earlier flushes.
 	c.left.Store(int32(len(m.shards)) + 1)
 	for _, s := range m.shards {
@@ -77,7 +74,11 @@ func (s *sealer) merge(c *pendingSnapshot) (more bool, err error) {
 	if err != nil {
 		return false, fmt.Errorf("placement: merge %d: %w", c.index, err)
 	}
-	s.metrics.Merges.Add(1)
+	if c.keyed != 0 {
+		s.metrics.KeyCompactions.Add(1)
+	} else {
+		s.metrics.Merges.Add(1)
+	}
 	return s.finish(c), nil
 }
 
@@ -86,7 +87,23 @@ func (s *sealer) finish(c *pendingSnapshot) (more bool) {
 	c.plan.Release()
 	more = s.pop(c)
 	s.merging.Store(0)
+	if c.keyed != 0 {
+		signal(s.compactor.wake)
+	}
 	return more
+}
+
+// mergePending reports whether a compaction was proposed and has not finished.
+func (s *sealer) mergePending(now int64) bool {
+	asked := s.merging.Load()
+	return asked > 0 && (now-asked < int64(compactTimeout) || s.waiting.Load() > 0)
+}
+
+// claimMerge reserves the right to propose a compaction. Only one may be pending, because
+// each is chosen from the segments that the previous one leaves.
+func (s *sealer) claimMerge(now int64) bool {
+	asked := s.merging.Load()
+	return !s.mergePending(now) && s.merging.CompareAndSwap(asked, max(now, 1))
 }
 
 // awaited reports whether a compaction's missing input is being fetched. Flushes wait,
@@ -108,6 +125,12 @@ func (s *sealer) isPermanent(err error) bool {
 // exclude marks corrupt segments as not compactable, so that readers still see the
 // corruption.
 func (s *sealer) exclude(c *pendingSnapshot, err error) {
+	if c.keyed != 0 {
+		s.logger.Warn().Err(err).Uint64("partition", uint64(c.keyed)).Dur("retry_in", compactRetry).
+			Msg("failed to compact a partition; superseded records stay until the next attempt")
+		s.compactor.failed(c.keyed)
+		return
+	}
 	s.logger.Warn().Err(err).Uint64("index", c.index).Msg("failed to compact segments; their disk space is not reclaimed")
 	if errors.Is(err, vfs.ErrNoSpace) {
 		return
@@ -144,19 +167,16 @@ func (s *sealer) reclaim(now, free, floor int64) {
 		s.request()
 		return
 	}
-	if asked := s.merging.Load(); asked > 0 && now-asked < int64(compactTimeout) {
-		return
-	}
-	if s.sending != nil && s.sending() {
+	if s.sending != nil && s.sending() || !s.claimMerge(now) {
 		return
 	}
 	s.mu.Lock()
 	ids := chooseMerge(s.fsm.logRef.Load().Segments(), s.excluded, s.fsm.sealBytes, max(free-floor, free/4))
 	s.mu.Unlock()
 	if len(ids) == 0 {
+		s.merging.Store(0)
 		return
 	}
-	s.merging.Store(max(now, 1))
 	if _, err := s.fsm.prop.command(mergeCommand(ids)); err != nil {
 		s.merging.Store(0)
 	}

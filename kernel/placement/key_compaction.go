@@ -1,0 +1,196 @@
+package placement
+
+import (
+	"cmp"
+	"context"
+	"encoding/binary"
+	"maps"
+	"math"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/placement/internal/entry"
+	"github.com/trivium-mq/trivium/storage/log"
+)
+
+// Key compaction (cleanup.policy=compact) keeps the last record of each key. The leader
+// decides what to compact and logs one step at a time. Each replica's flusher runs the step
+// like a segment compaction, and all write the same file. Package log has the algorithm.
+
+const (
+	// compactBurst is how long steps follow each other without a pause. The compactor then
+	// waits for the next tick, which gives segment compaction a turn.
+	compactBurst = 5 * time.Second
+	// compactFlushEvery is the shortest interval between flushes requested for compaction.
+	// A flush checkpoints the whole data group.
+	compactFlushEvery = 5 * time.Second
+	// compactRetry is how long a partition is skipped after its compaction failed.
+	compactRetry = 10 * time.Minute
+)
+
+func compactCommand(step log.CompactionStep) []byte {
+	b := binary.AppendUvarint([]byte{cmdCompact}, step.Partition)
+	for _, n := range [...]int64{step.First, step.End, step.Limit, step.Now, step.Horizon} {
+		b = binary.AppendVarint(b, n)
+	}
+	return b
+}
+
+// compact starts a compaction step at the end of the entry, unless that has a flush.
+func (m *fsm) compact(d *entry.Decoder) {
+	step := &log.CompactionStep{Partition: d.Uvarint(), First: d.Varint(), End: d.Varint(), Limit: d.Varint(), Now: d.Varint(), Horizon: d.Varint()}
+	if d.Err == nil {
+		m.compactDue = step
+	}
+}
+
+// trackCompaction keeps table.compacted current. The caller holds the table's lock.
+func (t *table) trackCompaction(p *partition) {
+	if p.retention.Compaction.Enabled {
+		t.compacted[p.id] = compactedPartition{p, p.retention.Compaction}
+	} else {
+		delete(t.compacted, p.id)
+	}
+}
+
+// compactedPartition is a partition with a copy of its compaction settings.
+type compactedPartition struct {
+	*partition
+	settings kernel.Compaction
+}
+
+// compactedFrom lists the compacted partitions by ID, starting at first and wrapping around.
+func (t *table) compactedFrom(first PartitionID) []compactedPartition {
+	t.mu.RLock()
+	list := slices.Collect(maps.Values(t.compacted))
+	t.mu.RUnlock()
+	slices.SortFunc(list, func(a, b compactedPartition) int { return cmp.Compare(a.id-first, b.id-first) })
+	return list
+}
+
+// compactor proposes the compaction steps of a leader. It has its own goroutine, because
+// choosing a step may read from disk.
+type compactor struct {
+	g    *Group
+	wake chan struct{} // capacity 1; signaled by ticks and finished steps
+
+	next       PartitionID // where the search for work starts
+	burstStart int64       // monotonic; 0 while idle
+	nextFlush  int64       // monotonic
+
+	mu      sync.Mutex
+	retryAt map[PartitionID]int64 // monotonic; partitions whose last step failed
+}
+
+// step proposes at most one compaction step, and a flush if one is due.
+func (c *compactor) step(ctx context.Context) {
+	g, s, now := c.g, c.g.sealer, c.g.clock.mono()
+	if g.leading.Load() == 0 || s.full.Load() {
+		return
+	}
+	list := g.fsm.compactedFrom(c.next)
+	if now >= c.nextFlush && s.waiting.Load() == 0 && slices.ContainsFunc(list, c.needsFlush) {
+		c.nextFlush = now + int64(compactFlushEvery)
+		if _, err := g.do(ctx, sealCommand()); err != nil {
+			return
+		}
+	}
+	if len(list) == 0 || s.mergePending(now) || s.sending() {
+		return
+	}
+	started := cmp.Or(c.burstStart, now)
+	if c.burstStart = 0; now-started > int64(compactBurst) {
+		return
+	}
+	for _, p := range list {
+		if !c.failedRecently(p.id, now) && c.compact(ctx, p) {
+			c.burstStart = started
+			return
+		}
+	}
+}
+
+// needsFlush reports whether a partition's unflushed records are due for compaction.
+func (c *compactor) needsFlush(p compactedPartition) bool {
+	bytes, oldest := p.log.Unflushed()
+	age := min(p.settings.FlushAge, p.settings.MaxLag).Milliseconds()
+	return bytes > 0 && (bytes >= p.settings.FlushBytes || oldest <= c.g.clock.wall()-age)
+}
+
+// compact proposes the partition's next step and reports whether one was due.
+func (c *compactor) compact(ctx context.Context, p compactedPartition) bool {
+	g, now := c.g, c.g.clock.wall()
+	policy := log.CompactionPolicy{
+		Limit: math.MaxInt64, DirtyRatio: p.settings.DirtyRatio, Overdue: now - p.settings.MaxLag.Milliseconds(),
+		Now: now, TombstoneAge: p.settings.TombstoneAge.Milliseconds(), StepBytes: 2 * g.fsm.sealBytes,
+	}
+	if _, ok := p.log.NextCompaction(policy); !ok { // the usual case, before the costlier limits
+		return false
+	}
+	if lag := p.settings.MinLag; lag > 0 {
+		var err error
+		if policy.Limit, _, err = p.log.TimeOffset(now - lag.Milliseconds() + 1); err != nil {
+			return false // readers and the scrubber report unreadable records
+		}
+	}
+	s := p.topic.shard
+	s.call(func() {
+		_, owned := s.floors(p.partition)
+		policy.Limit = min(policy.Limit, owned)
+	})
+	due, ok := p.log.NextCompaction(policy)
+	free := g.disk.freeBytes.Load()
+	if !ok || due.Bytes > max(free-g.disk.floor, free/4) || !g.sealer.claimMerge(g.clock.mono()) {
+		return false
+	}
+	var applied <-chan commandResult
+	s.call(func() { applied = s.proposeCompaction(p, due.CompactionStep) })
+	if applied == nil {
+		g.sealer.merging.Store(0)
+		return false
+	}
+	if _, err := result(ctx, applied); err != nil {
+		g.sealer.merging.Store(0)
+	}
+	if c.next = p.id; !due.More { // the steps of a pass share its key map
+		c.next++
+	}
+	return true
+}
+
+// proposeCompaction proposes a step unless the settings or the owner groups changed after it
+// was chosen, or are changing. It returns nil if it proposed nothing. See changes.
+func (s *shard) proposeCompaction(p compactedPartition, step log.CompactionStep) <-chan commandResult {
+	if _, owned := s.floors(p.partition); s.term == 0 || owned < step.Limit || p.trim.retention.Compaction != p.settings {
+		return nil
+	}
+	applied, _ := s.prop.unlessChanging(s.term, compactCommand(step), p.topic.id)
+	return applied
+}
+
+// failed suspends the compaction of a partition.
+func (c *compactor) failed(id PartitionID) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.retryAt[id] = c.g.clock.mono() + int64(compactRetry)
+}
+
+func (c *compactor) failedRecently(id PartitionID, now int64) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if now < c.retryAt[id] {
+		return true
+	}
+	delete(c.retryAt, id)
+	return false
+}
+
+// skipGap archives the offsets first..last, which hold no records.
+func (s *shard) skipGap(sh *shareGroup, w *window, first, last int64) {
+	if w.part.trim.retention.Compaction.Enabled {
+		s.countDiscarded(sh, kernel.DiscardCompacted, w.Unsettled(last+1)-w.Unsettled(max(first, w.part.log.Start())))
+	}
+	w.Hole(first, last)
+}

@@ -1,0 +1,408 @@
+package log
+
+import (
+	"errors"
+	"fmt"
+	"math"
+	"slices"
+
+	"github.com/trivium-mq/trivium/storage/record"
+	"github.com/trivium-mq/trivium/storage/segment"
+	"github.com/trivium-mq/trivium/storage/vfs"
+)
+
+// Compaction removes the records of a partition that a later record with the same key
+// supersedes. A pass maps the keys of an uncompacted range to their last offsets, then
+// rewrites all runs below the end of that range, oldest first, in steps of bounded size.
+//
+// A step writes its runs into a new segment and marks them as superseded in their old
+// ones. Other partitions' data is not copied; merges reclaim the dead space later.
+//
+// All progress is stored in the run tables (segment.Run.Compacted), so a pass resumes after
+// a restart or on another leader. The output of a step depends only on its command and on
+// the state at its log index.
+
+// CompactionStep describes one step. The leader chooses it with NextCompaction and
+// replicates it, and every replica passes it to Compact.
+type CompactionStep struct {
+	Partition uint64
+	// First and End select the runs that overlap [First, End).
+	First, End int64
+	// Limit is the offset from which records are neither removed nor supersede others.
+	Limit int64
+	// Now is the time in ms at which delete horizons are evaluated. Horizon becomes the
+	// delete horizon of tombstones that are compacted for the first time.
+	Now, Horizon int64
+}
+
+// CompactionPolicy tells NextCompaction when a pass is due.
+type CompactionPolicy struct {
+	// Limit is the lowest offset that must not be compacted.
+	Limit int64
+	// DirtyRatio is the uncompacted fraction of the bytes below Limit that starts a pass.
+	DirtyRatio float64
+	// Overdue starts a pass if the first uncompacted batch has at most this timestamp (ms).
+	Overdue int64
+	// Now is the current time and TombstoneAge the time for which tombstones stay, in ms.
+	Now, TombstoneAge int64
+	// StepBytes limits the input of a step, which however has at least one run.
+	StepBytes int64
+}
+
+const (
+	// stepBatches limits the batches of a step, whose index is held in memory.
+	stepBatches = 512 << 10
+	// passSteps limits the uncompacted bytes of one pass, in multiples of StepBytes, unless
+	// the compacted part is larger. Flushes wait while the keys are read.
+	passSteps = 4
+	// compactionRead is the size of one read in bytes.
+	compactionRead = 1 << 20
+)
+
+// DueCompaction is a step that NextCompaction found to be due.
+type DueCompaction struct {
+	CompactionStep
+	Bytes int64 // size of its input
+	More  bool  // the pass has further steps
+}
+
+// NextCompaction returns the partition's next compaction step; ok is false if none is due.
+// It may read an index page. It returns nothing while a segment of the log is missing.
+func (p *Partition) NextCompaction(policy CompactionPolicy) (due DueCompaction, ok bool) {
+	s := p.snapshot()
+	if len(s.runs) == 0 || s.absent {
+		return due, false
+	}
+	limit, clean := min(policy.Limit, s.runs[len(s.runs)-1].End), cleanOffset(s.runs, s.start)
+	target := min(s.runs[0].Compacted, limit) // above clean while a pass is in progress
+	if target <= clean && limit > clean {
+		target = p.passTarget(s, clean, limit, &policy)
+	}
+	first := slices.IndexFunc(s.runs, func(r run) bool { return max(r.Compacted, s.start) < target })
+	end := target
+	if first < 0 { // no pass is due, but tombstones may have expired
+		target = min(clean, limit)
+		first = slices.IndexFunc(s.runs, func(r run) bool {
+			return r.Horizon != 0 && r.Horizon <= policy.Now && min(r.End, r.Compacted) <= target
+		})
+		if first < 0 {
+			return due, false
+		}
+		end = s.runs[first].End
+	}
+	due.CompactionStep = CompactionStep{
+		Partition: p.id, First: s.runs[first].Base, Limit: target, Now: policy.Now, Horizon: policy.Now + policy.TombstoneAge,
+	}
+	batches := 0
+	for i, r := range s.runs[first:] {
+		if r.Base >= end {
+			break
+		}
+		if batches += int(r.Entries); i > 0 && (due.Bytes+r.Bytes > policy.StepBytes || batches > stepBatches) {
+			due.More = true
+			break
+		}
+		due.End, due.Bytes = r.End, due.Bytes+r.Bytes
+	}
+	return due, true
+}
+
+// cleanOffset returns the offset below which no record supersedes another.
+func cleanOffset(runs []run, start int64) int64 {
+	clean := int64(math.MaxInt64)
+	for i := range runs {
+		clean = min(clean, runs[i].Compacted)
+	}
+	return max(clean, start)
+}
+
+// passTarget returns the offset up to which a new pass should compact, or 0 if none is due.
+func (p *Partition) passTarget(s snapshot, clean, limit int64, policy *CompactionPolicy) int64 {
+	var cleanBytes, dirtyBytes float64
+	target := limit
+	for i := range s.runs {
+		r := &s.runs[i]
+		cleanBytes += float64(r.CleanBytes)
+		if n := min(r.End, limit) - r.Compacted; n > 0 {
+			dirtyBytes += float64(r.Bytes-r.CleanBytes) * float64(n) / float64(r.End-r.Compacted)
+			if r.End > clean && dirtyBytes >= max(float64(passSteps*policy.StepBytes), cleanBytes) {
+				target = min(target, r.End)
+			}
+		}
+	}
+	if dirtyBytes >= policy.DirtyRatio*(dirtyBytes+cleanBytes) {
+		return target
+	}
+	if w := (walker{p: p, snapshot: s}); policy.Overdue >= 0 && w.seek(clean) == nil && !w.done && w.entry.MaxTime <= policy.Overdue {
+		return target
+	}
+	return 0
+}
+
+// Unflushed returns the size of the partition's head in bytes and the timestamp (ms) of its
+// first batch. Both are 0 if the head is empty.
+func (p *Partition) Unflushed() (bytes, timestamp int64) {
+	s := p.snapshot()
+	if len(s.head) == 0 {
+		return 0, 0
+	}
+	bytes = p.size.Load()
+	for i := range s.runs {
+		bytes -= s.runs[i].Bytes
+	}
+	return max(bytes, 1), s.head[0].maxTS
+}
+
+// compaction is the state of a plan that runs a CompactionStep.
+type compaction struct {
+	CompactionStep
+	clean int64 // cleanOffset of the partition at the plan's index
+}
+
+// Compact begins a compaction step at the given log index, which becomes the ID of the new
+// file. The plan is used like that of Merge. Writer only.
+func (l *Log) Compact(index uint64, step CompactionStep) *Plan {
+	plan := &Plan{log: l, index: index, manifest: Manifest{Index: index}, merge: true, compaction: &compaction{CompactionStep: step}}
+	if p := l.parts[step.Partition]; p != nil {
+		plan.parts = []capture{{p: p, start: p.start.Load()}}
+	}
+	l.begin(plan)
+	return plan
+}
+
+// prepareCompaction resolves the runs of a step. Older plans must be installed.
+func (p *Plan) prepareCompaction() error {
+	if p.Empty() {
+		return nil
+	}
+	c, step := &p.parts[0], p.compaction
+	runs, err := p.runsAtIndex(c)
+	if err != nil {
+		return err
+	}
+	c.runs, step.clean = runs, cleanOffset(runs, c.start)
+	for _, r := range step.selected(runs) {
+		p.sources = append(p.sources, r.seg)
+	}
+	if len(p.sources) == 0 {
+		p.parts = nil
+	}
+	return nil
+}
+
+// selected returns the runs that the step rewrites.
+func (c *compaction) selected(runs []run) []run {
+	return slices.DeleteFunc(slices.Clone(runs), func(r run) bool { return r.End <= c.First || r.Base >= c.End })
+}
+
+// runsAtIndex returns the runs that a partition had at the plan's index, including those
+// that were trimmed or dropped since.
+func (p *Plan) runsAtIndex(c *capture) ([]run, error) {
+	if err := p.checkOlderInstalled(); err != nil {
+		return nil, err
+	}
+	now := c.p.snapshot()
+	if now.absent {
+		return nil, fmt.Errorf("%w: compaction needs all segments", ErrMissing)
+	}
+	if now.start == c.start && !now.dropped {
+		return now.runs, nil
+	}
+	var runs []run
+	for _, s := range p.listed() {
+		table, err := s.file().Runs()
+		if err != nil {
+			return nil, err
+		}
+		for _, r := range table {
+			if r.Partition == c.p.id && r.End > c.start && !s.superseded[r.Partition] {
+				runs = append(runs, run{r, s})
+			}
+		}
+	}
+	return runs, nil
+}
+
+// offsets returns the map of the keys from offset from up to the step's limit, or up to
+// where the map became full.
+//
+// The steps of a pass share one map. A replica that restarts during the pass rebuilds it,
+// possibly from a higher offset, and still removes the same records: keys below from
+// supersede nothing in the step's runs, and earlier steps kept the last record of each key.
+func (p *Plan) offsets(c *capture, from int64) (*offsetMap, error) {
+	l, limit := p.log, p.compaction.Limit
+	if m := l.offsets; m != nil && m.partition == c.p.id && m.from <= from && m.to == limit {
+		return m, nil
+	}
+	l.offsets = nil
+	m := newOffsetMap(int(min(max(limit-from, 0), int64(l.compactionKeys))))
+	m.partition, m.from, m.to = c.p.id, from, limit
+	var it record.Iter
+	errFull := errors.New("offset map is full")
+	err := p.scan(c.runs, from, limit, func(r *run, e *segment.Entry, batch []byte) error {
+		if it.Reset(batch, l.decomp) == nil {
+			it.SkipTo(from)
+		}
+		for v := it.View(); it.Next() && v.Offset < limit; {
+			if v.Key != nil && !v.IsControl() && !m.put(v.Key, v.Offset) {
+				m.to = v.Offset
+				return errFull
+			}
+		}
+		return r.malformed(e, it.Err())
+	})
+	if err != nil && err != errFull {
+		return nil, err
+	}
+	return m, nil
+}
+
+// malformed wraps an error in the records of a batch; nil stays nil.
+func (r *run) malformed(e *segment.Entry, err error) error {
+	if err == nil {
+		return nil
+	}
+	return &CorruptionError{File: r.seg.file().Name(), Pos: e.Pos, Length: int64(e.Length), First: e.Base, Last: e.Last(), Err: err, Permanent: true}
+}
+
+// scan calls fn for each batch of runs that overlaps [from, to), bypassing the cache. The
+// batch is valid only during the call.
+func (p *Plan) scan(runs []run, from, to int64, fn func(*run, *segment.Entry, []byte) error) error {
+	var (
+		pending []segment.Entry // contiguous in the file, and not read yet
+		buf     []byte
+	)
+	read := func(r *run) (err error) {
+		if buf, err = r.seg.file().Batches(buf[:0], pending...); err != nil {
+			return err
+		}
+		for i, rest := 0, buf; i < len(pending); i++ {
+			e := &pending[i]
+			if err := fn(r, e, rest[:e.Length]); err != nil {
+				return err
+			}
+			rest = rest[e.Length:]
+		}
+		if pending = pending[:0]; p.pace != nil {
+			return p.pace(0) // lets the caller cancel
+		}
+		return nil
+	}
+	for i := range runs {
+		r := &runs[i]
+		if r.End <= from || r.Base >= to {
+			continue
+		}
+		one := capture{start: from, runs: runs[i : i+1]}
+		err := one.each(func(_ source, e segment.Entry) error {
+			if e.Base >= to {
+				return nil
+			}
+			if n := len(pending); n > 0 && (e.Pos != pending[n-1].Pos+int64(pending[n-1].Length) || e.Pos-pending[0].Pos >= compactionRead) {
+				if err := read(r); err != nil {
+					return err
+				}
+			}
+			pending = append(pending, e)
+			return nil
+		})
+		if err == nil {
+			err = read(r)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// fillCompacted writes the segment of a step.
+func (p *Plan) fillCompacted(file vfs.File) error {
+	c, step := &p.parts[0], p.compaction
+	runs := step.selected(c.runs)
+	from, end := cleanOffset(runs, c.start), runs[len(runs)-1].End
+	keys, err := p.offsets(c, from)
+	if err != nil {
+		return err
+	}
+	if p.log.offsets = nil; end < keys.to {
+		p.log.offsets = keys // for the next step of the pass
+	}
+	var (
+		w       = segment.NewWriter(file, p.index)
+		filter  = record.Filter{Decompressor: p.log.decomp}
+		index   []segment.Entry
+		horizon int64 // earliest among the remaining tombstones
+		expired bool  // the horizon of the current batch has passed
+		unpaced int
+	)
+	// A tombstone may go only when no older record of its key remains: below step.clean.
+	keep := func(v *record.View) bool {
+		switch {
+		case v.Offset < c.start:
+			return false
+		case v.Offset >= keys.to || v.Key == nil || v.IsControl():
+			return true
+		}
+		return !(expired && v.IsTombstone() && v.Offset < step.clean) && !keys.supersedes(v.Key, v.Offset)
+	}
+	compacted := max(from, keys.to)
+	err = p.scan(runs, c.start, end, func(r *run, e *segment.Entry, batch []byte) error {
+		old, fresh := record.DeleteHorizon(batch), int64(0)
+		if expired = old != 0 && old <= step.Now; e.Last() < keys.to {
+			fresh = step.Horizon
+		}
+		out, tombstones, err := filter.Apply(batch, fresh, keep)
+		if err != nil {
+			return r.malformed(e, err)
+		}
+		// The last batch stays even if it is empty, so that consumers can advance to the end.
+		if record.Count(out) == 0 && e.Last()+1 < end {
+			return nil
+		}
+		if tombstones && e.Last() < compacted {
+			horizon = earlierHorizon(horizon, record.DeleteHorizon(out))
+		}
+		index = append(index, segment.Entry{Base: e.Base, Pos: w.Pos(), Length: int32(len(out)), LastDelta: e.LastDelta, MaxTime: record.MaxTimestamp(out)})
+		if err := w.Append(out, 1); err != nil {
+			return err
+		}
+		if unpaced += len(out); unpaced >= windowBytes && p.pace != nil {
+			err, unpaced = p.pace(unpaced), 0
+		}
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	w.BeginRun(c.p.id)
+	w.SetCompacted(compacted, horizon)
+	for _, e := range index {
+		w.Add(e)
+	}
+	if err := w.EndRun(); err != nil {
+		return err
+	}
+	_, _, err = w.Finish()
+	return err
+}
+
+// earlierHorizon returns the earlier of two delete horizons, where 0 is none.
+func earlierHorizon(a, b int64) int64 {
+	if a == 0 || b != 0 && b < a {
+		return b
+	}
+	return a
+}
+
+// listCompacted adds the segment of an installed step to the plan's manifest, after the
+// step's sources. They stay listed for their other partitions. The caller holds Log.mu.
+func (p *Plan) listCompacted(step *Plan) {
+	for i, meta := range slices.Backward(p.manifest.Segments) {
+		if slices.ContainsFunc(step.sources, func(s *segmentFile) bool { return s.meta.ID == meta.ID }) {
+			p.manifest.Segments = slices.Insert(p.manifest.Segments, i+1, step.seg.meta)
+			p.pin(step.seg)
+			return
+		}
+	}
+}
