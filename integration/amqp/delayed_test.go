@@ -261,10 +261,14 @@ func BenchmarkDelayed(b *testing.B) {
 	node := harness.Start(b)
 	_, ch := node.DialAMQP(b)
 	x, q := delayedQueue(b, ch, "fanout", "", nil)
-	window := b.N/25 + 1 // milliseconds, at 25,000 publishes per second
+	// Messages are due between two and three windows after the start, in milliseconds.
+	window := b.N/20 + 100
 	start := time.Now()
 	publishDelayed(b, ch, x, b.N, 100, func(i int) int { return 2*window - int(time.Since(start).Milliseconds()) + rand.N(window) })
 	published := time.Since(start)
+	if published.Milliseconds() > int64(2*window) {
+		b.Log("publishing was slower than 10,000 messages per second, so not all messages waited at once")
+	}
 	waiting, _, _ := node.Memory()
 	deliveries := autoAck(b, ch, q)
 	harness.Wait(b, time.Hour, "the first messages are due", func() bool { return time.Since(start).Milliseconds() >= int64(2*window) })

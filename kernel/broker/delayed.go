@@ -209,6 +209,7 @@ type delayLevel struct {
 
 	next    int64  // offset of the first message that has not been moved
 	leave   int64  // when that message leaves the level; 0 if it has not been read
+	unread  []byte // batches from next on, kept while the level is busy
 	unwatch func() // not nil while the level is empty and watched
 	watched int64  // start offset when the watch was set
 }
@@ -293,7 +294,11 @@ func (d *delayer) collect(now int64) (list []delayedMessage) {
 // returns their size.
 func (d *delayer) read(l *delayLevel, now int64, limit int, list []delayedMessage) (_ []delayedMessage, size int) {
 	for size < limit {
-		run, err := l.part.Read(l.next, delayReadBytes, nil)
+		run := l.unread
+		var err error
+		if l.unread = nil; run == nil {
+			run, err = l.part.Read(l.next, delayReadBytes, nil)
+		}
 		if err == nil && len(run) == 0 {
 			l.leave = 0
 			break
@@ -301,6 +306,7 @@ func (d *delayer) read(l *delayLevel, now int64, limit int, list []delayedMessag
 		for err == nil && len(run) > 0 {
 			var batch kernel.Batch
 			var it record.Iter
+			rest := run
 			if batch, run, err = kernel.SplitBatch(run); err == nil {
 				err = it.Reset(batch, nil)
 			}
@@ -311,7 +317,9 @@ func (d *delayer) read(l *delayLevel, now int64, limit int, list []delayedMessag
 				v := it.View()
 				e, ok := readDelayEnvelope(v)
 				if ok && e.leave > now {
-					l.leave = e.leave
+					if l.leave = e.leave; e.leave-now < delayPoll.Milliseconds() && cap(rest) <= 4*delayReadBytes {
+						l.unread = rest
+					}
 					return list, size
 				}
 				l.next, size = v.Offset+1, size+v.Size

@@ -145,7 +145,7 @@ func (b *Broker) TopicStatuses(tenant string) []TopicStatus {
 	var list []TopicStatus
 	t.mu.Lock()
 	t.table.Load().AllTopics(func(rt *route.Topic) {
-		if !kernel.IsReply(rt.Name) {
+		if !kernel.IsReply(rt.Name) && rt.Kind != kernel.Delay {
 			list = append(list, t.topicStatus(rt))
 		}
 	})
