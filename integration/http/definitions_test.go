@@ -15,6 +15,7 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/trivium-mq/trivium/integration/harness"
+	"github.com/trivium-mq/trivium/integration/slow"
 )
 
 // Definitions from RabbitMQ 3.10.8 import with working passwords, and can be exported to
@@ -240,4 +241,26 @@ func TestUnsupportedDefinitionsAtStartup(t *testing.T) {
 		"--amqp", "127.0.0.1:0", "--mqtt", "127.0.0.1:0", "--kafka", "127.0.0.1:0", "--http", "127.0.0.1:0"}, "shovel 'to-warehouse'")
 	b := harness.Start(t, "--definitions-file", file, "--definitions-skip-unsupported")
 	guest(b.Addresses).must(t, "GET", "/api/queues/shop/orders.new", "")
+}
+
+// A failover does not load an unchanged file again, which would undo later changes.
+func TestClusterLoadsDefinitionsOnce(t *testing.T) {
+	slow.Skip(t)
+	t.Parallel()
+	file := filepath.Join(t.TempDir(), "definitions.json")
+	harness.Must(t, os.WriteFile(file, []byte(`{"queues":[{"name":"kept","vhost":"/","durable":true},{"name":"deleted","vhost":"/","durable":true}]}`), 0o600))
+	c := harness.StartCluster(t, harness.ClusterConfig{Nodes: 3, Guest: true, Args: []string{"--definitions-file", file}})
+	leader, err := c.Leader(harness.Timeout)
+	harness.Must(t, err)
+	guest(leader.Addresses).must(t, "DELETE", "/api/queues/%2F/deleted", "")
+	leader.Kill()
+	leader, err = c.NextLeader(leader, harness.Timeout)
+	harness.Must(t, err)
+	harness.Wait(t, harness.Timeout, "the new leader serves", func() bool {
+		status, _ := guest(leader.Addresses).ask(t, "GET", "/api/queues", "")
+		return status == 200
+	})
+	if queues := get[[]object](t, guest(leader.Addresses), "/api/queues"); len(queues) != 1 || queues[0]["name"] != "kept" {
+		t.Errorf("queues after the failover = %v, want only 'kept'", queues)
+	}
 }
