@@ -22,9 +22,19 @@ var knownDifferences = []difference{
 	differs(`DescribeLogDirs/.*: Dirs\[\]\.(Dir = "/.+"|(Total|Usable)Bytes = [1-9]\d*), .*`, "kfake has no disk"),
 	differs(`FindCoordinator/group: NodeID = 0, kfake <node>`, "the field is not sent from v4, and kfake's node ID is its zero value"),
 	differs(`Fetch/new session: SessionID = 0, .*`, "fetch sessions are declined, as KIP-227 allows"),
+	differs(`ShareGroupDescribe/(empty|altered): .*(Group|Assignment)Epoch = 0, .*`, "a share group's epoch is not kept without Kafka members"),
+	differs(`DescribeShareGroupOffsets/(deleted|missing group): .*LeaderEpoch = 0, kfake <epoch>`, "both return 0, which is also kfake's leader epoch"),
 
 	differs(`SASLHandshake/plain: SupportedMechanisms = \[PLAIN .*`, "as in Kafka, the mechanisms are listed on success too"),
 	differs(`CreateTopics/.*Configs\[.*\]( = {}, kfake <absent>|.Source = 1, kfake -1)`, "as in Kafka, the response has all configs with their source"),
+	differs(`DescribeConfigs/all: .*Configs\[[a-z0-9.]+\]( = {}, kfake <absent>|.Value = "1073741824", kfake "104857600")`, "as in Kafka, all configs are listed, and segment.bytes is 1 GiB"),
+	differs(`DescribeConfigs/(all|incremental|replaced): .*ConfigSynonyms\[.*\] = <absent>, .*`, "as in Kafka, synonyms are sent only on request"),
+	differs(`DescribeConfigs/synonyms: .*(\[log.retention.ms\] = {}|Source = DYNAMIC_TOPIC_CONFIG|Value = "-1"), .*`, "as in Kafka, synonyms are the topic's value and then the broker's"),
+	differs(`(Incremental)?AlterConfigs/(unknown key|invalid value): .*ErrorCode = 40, kfake 0`, "as in Kafka, configs are validated"),
+	differs(`DeleteRecords/below the start: .*(ErrorCode = 0|LowWatermark = 3), .*`, "as in Kafka, deleting deleted records succeeds"),
+	differs(`DeleteRecords/(beyond the end|missing \w+): .*LowWatermark = -1, kfake 0`, "as in Kafka, a failed deletion has no low watermark"),
+	differs(`ShareFetch/(no session|wrong epoch): AcquisitionLockTimeoutMillis = 0, .*`, "as in Kafka, a failed share fetch has no lock timeout"),
+	differs(`ShareGroupHeartbeat/(leave|unknown member|wrong epoch): HeartbeatIntervalMillis = 0, .*`, "as in Kafka, only a current member gets a heartbeat interval"),
 	differs(`CreatePartitions/same: .*ErrorCode = 37, kfake 0`, "as in Kafka, the count must increase"),
 	differs(`DeleteTopics/by ID: .*Topic = null, kfake ""`, "as in Kafka, an unknown topic ID has no name"),
 	differs(`Produce/.*BaseOffset = -1, kfake 0`, "as in Kafka, a refused batch has no offset"),
@@ -33,7 +43,7 @@ var knownDifferences = []difference{
 	differs(`OffsetFetch/.*Metadata = "", kfake null`, "as in Kafka, a missing offset has empty metadata"),
 	differs(`OffsetFetch/missing group: .*(ErrorCode = 0, kfake 69|Topics\[t\] = {}, .*)`, "as in Kafka, a missing group has no offsets and no error"),
 	differs(`(OffsetFetch|OffsetDelete|OffsetCommit)/missing (topic|partition): .*ErrorCode = (3|100), kfake 0`, "as in Kafka, topics and partitions must exist"),
-	differs(`DescribeGroups/.*ClientHost = "/127.0.0.1", .*`, "as in Kafka, a client host has a slash and no port"),
+	differs(`(DescribeGroups|ShareGroupDescribe)/.*ClientHost = "/127.0.0.1", .*`, "as in Kafka, a client host has a slash and no port"),
 	differs(`(Heartbeat|SyncGroup|LeaveGroup)/missing group: (ErrorCode = (25|0), kfake 69|Members\[<stranger>\] = {}, .*)`, "as in Kafka, a missing group means an unknown member"),
 	differs(`JoinGroup/(fenced|unknown member): MemberID = <\w+>, kfake ""`, "as in Kafka, a refused join echoes the member ID"),
 	differs(`JoinGroup/static restart: (LeaderID = <old>|Members\[<new>\] = <absent>), .*`, "as in Kafka, a static leader before v9 is not asked to assign again"),
@@ -51,7 +61,7 @@ func TestResponsesMatchKfake(t *testing.T) {
 		runs.Go(func() {
 			t.Run(fmt.Sprint("v", level), func(t *testing.T) {
 				c := newComparison(t, level, results)
-				for _, part := range []func(){c.cluster, c.topics, c.records, c.offsets, c.groups, c.deletion} {
+				for _, part := range []func(){c.cluster, c.topics, c.records, c.offsets, c.groups, c.configs, c.shareGroups, c.deleteRecords, c.deletion} {
 					part()
 				}
 			})
@@ -64,7 +74,7 @@ func TestResponsesMatchKfake(t *testing.T) {
 	for key, r := range ranges {
 		for v := r[0]; v <= r[1]; v++ {
 			if !results.versions[[2]int16{key, v}] {
-				t.Logf("%s v%d is advertised but not compared", kmsg.NameForKey(key), v)
+				t.Errorf("%s v%d is advertised but not compared", kmsg.NameForKey(key), v)
 			}
 		}
 	}
@@ -501,6 +511,125 @@ func (c *comparison) staticMember() {
 	c.join("fenced", "old", static("before"))
 	c.leave("by instance", g, "", instance)
 	c.describe("static left", g)
+}
+
+func (c *comparison) configs() {
+	t, missing := c.prefix+"t", c.prefix+"missing"
+	const topic = kmsg.ConfigResourceTypeTopic
+	describe := func(step, name string, synonyms bool, keys ...string) {
+		c.t.Helper()
+		c.check(step, constant(&kmsg.DescribeConfigsRequest{IncludeSynonyms: synonyms, Resources: []kmsg.DescribeConfigsRequestResource{{ResourceType: topic, ResourceName: name, ConfigNames: keys}}}))
+	}
+	changed := []string{"retention.ms", "retention.bytes", "cleanup.policy"}
+	describe("all", t, false)
+	describe("synonyms", t, true, "retention.ms")
+	describe("missing topic", missing, false)
+	for _, q := range []struct {
+		step, name, key, value string
+		validate               bool
+	}{
+		{"validate", t, "retention.bytes", "5000000", true}, {"missing topic", missing, "retention.bytes", "1", false},
+		{"unknown key", t, "no.such.key", "1", false}, {"invalid value", t, "retention.bytes", "many", false}, {"set", t, "retention.bytes", "7000000", false},
+	} {
+		c.check(q.step, constant(&kmsg.IncrementalAlterConfigsRequest{ValidateOnly: q.validate, Resources: []kmsg.IncrementalAlterConfigsRequestResource{{
+			ResourceType: topic, ResourceName: q.name, Configs: []kmsg.IncrementalAlterConfigsRequestResourceConfig{{Name: q.key, Value: &q.value}},
+		}}}))
+		if q.step == "set" {
+			describe("incremental", t, false, changed...)
+		}
+		c.check(q.step, constant(&kmsg.AlterConfigsRequest{ValidateOnly: q.validate, Resources: []kmsg.AlterConfigsRequestResource{{
+			ResourceType: topic, ResourceName: q.name, Configs: []kmsg.AlterConfigsRequestResourceConfig{{Name: q.key, Value: &q.value}, {Name: "retention.ms", Value: new("-1")}},
+		}}}))
+	}
+	describe("replaced", t, false, changed...)
+}
+
+func (c *comparison) deleteRecords() {
+	t := c.prefix + "t"
+	for _, q := range []struct {
+		step, topic string
+		partition   int32
+		offset      int64
+	}{
+		{"inside a batch", t, 1, 3}, {"below the start", t, 1, 1}, {"beyond the end", t, 1, 99}, {"to the end", t, 1, -1},
+		{"missing partition", t, 9, 0}, {"missing topic", c.prefix + "missing", 0, 0},
+	} {
+		c.check(q.step, constant(&kmsg.DeleteRecordsRequest{TimeoutMillis: 10_000, Topics: []kmsg.DeleteRecordsRequestTopic{{
+			Topic: q.topic, Partitions: []kmsg.DeleteRecordsRequestTopicPartition{{Partition: q.partition, Offset: q.offset}},
+		}}}))
+	}
+	c.check("after DeleteRecords", func(s *side) kmsg.Request {
+		return &kmsg.ProduceRequest{Acks: -1, TimeoutMillis: 10_000, Topics: []kmsg.ProduceRequestTopic{{
+			Topic: t, TopicID: s.id(t), Partitions: []kmsg.ProduceRequestTopicPartition{{Partition: 1, Records: makeBatch(baseTime, "a")}},
+		}}}
+	})
+}
+
+func (c *comparison) shareGroups() {
+	t, g, member := c.prefix+"shared", c.prefix+"share", "member"
+	for _, s := range c.sides {
+		s.request(&kmsg.MetadataRequest{Version: 4, AllowAutoTopicCreation: true, Topics: []kmsg.MetadataRequestTopic{{Topic: &t}}})
+		s.produce(t, 0, makeBatch(baseTime, "a", "b", "c"))
+	}
+	c.learnTopic(t)
+	describe := func(step string) {
+		c.t.Helper()
+		c.check(step, constant(&kmsg.ShareGroupDescribeRequest{GroupIDs: []string{g}, IncludeAuthorizedOperations: true}))
+		c.check(step, constant(&kmsg.DescribeShareGroupOffsetsRequest{Groups: []kmsg.DescribeShareGroupOffsetsRequestGroup{{
+			GroupID: g, Topics: []kmsg.DescribeShareGroupOffsetsRequestGroupTopic{{Topic: t, Partitions: []int32{0}}},
+		}}}))
+		c.check("share "+step, constant(&kmsg.ListGroupsRequest{}))
+	}
+	alter := constant(&kmsg.AlterShareGroupOffsetsRequest{GroupID: g, Topics: []kmsg.AlterShareGroupOffsetsRequestTopic{{
+		Topic: t, Partitions: []kmsg.AlterShareGroupOffsetsRequestTopicPartition{{StartOffset: 1}},
+	}}})
+	remove := constant(&kmsg.DeleteShareGroupOffsetsRequest{GroupID: g, Topics: []kmsg.DeleteShareGroupOffsetsRequestTopic{{Topic: t}}})
+	heartbeat := func(id string, epoch int32, topics ...string) func(*side) kmsg.Request {
+		return constant(&kmsg.ShareGroupHeartbeatRequest{GroupID: g, MemberID: id, MemberEpoch: epoch, SubscribedTopicNames: topics})
+	}
+	fetch := func(epoch int32) func(*side) kmsg.Request {
+		return func(s *side) kmsg.Request {
+			return &kmsg.ShareFetchRequest{
+				GroupID: &g, MemberID: &member, ShareSessionEpoch: epoch, MaxWaitMillis: 10_000, MinBytes: 1, MaxBytes: 1 << 20, MaxRecords: 100, BatchSize: 100,
+				Topics: []kmsg.ShareFetchRequestTopic{{TopicID: s.id(t), Partitions: []kmsg.ShareFetchRequestTopicPartition{{}}}},
+			}
+		}
+	}
+	accept := func(epoch int32, first, last int64) func(*side) kmsg.Request {
+		return func(s *side) kmsg.Request {
+			return &kmsg.ShareAcknowledgeRequest{GroupID: &g, MemberID: &member, ShareSessionEpoch: epoch, Topics: []kmsg.ShareAcknowledgeRequestTopic{{
+				TopicID: s.id(t), Partitions: []kmsg.ShareAcknowledgeRequestTopicPartition{{
+					AcknowledgementBatches: []kmsg.ShareAcknowledgeRequestTopicPartitionAcknowledgementBatch{{FirstOffset: first, LastOffset: last, AcknowledgeTypes: []int8{1}}},
+				}},
+			}}}
+		}
+	}
+
+	describe("missing group")
+	c.check("group", constant(&kmsg.IncrementalAlterConfigsRequest{Resources: []kmsg.IncrementalAlterConfigsRequestResource{{
+		ResourceType: kmsg.ConfigResourceTypeGroupConfig, ResourceName: g,
+		Configs: []kmsg.IncrementalAlterConfigsRequestResourceConfig{{Name: "share.auto.offset.reset", Value: new("earliest")}},
+	}}}))
+	c.check("join", heartbeat(member, 0, t))
+	c.check("unknown member", heartbeat("other", 1))
+	c.check("wrong epoch", heartbeat(member, 99))
+	c.check("no session", fetch(1))
+	c.check("first", fetch(0))
+	c.check("wrong epoch", fetch(7))
+	c.check("accept", accept(1, 0, 1))
+	c.check("not acquired", accept(2, 0, 1))
+	describe("stable")
+	c.check("with members", alter)
+	c.check("with members", remove)
+	c.check("share with members", constant(&kmsg.DeleteGroupsRequest{Groups: []string{g}}))
+	c.check("close", accept(-1, 2, 2))
+	c.check("leave", heartbeat(member, -1))
+	describe("empty")
+	c.check("empty", alter)
+	describe("altered")
+	c.check("empty", remove)
+	c.check("share empty", constant(&kmsg.DeleteGroupsRequest{Groups: []string{g}}))
+	describe("deleted")
 }
 
 func (c *comparison) deletion() {
