@@ -70,7 +70,7 @@ func (s *Server) perObjectMetrics(w http.ResponseWriter, r *http.Request) {
 }
 
 // metricsPage builds one scrape in Prometheus's text format. With 10,000 queues, going
-// through the client library's registry takes over ten times as long.
+// through the client library's registry takes several times as long.
 type metricsPage struct {
 	now   time.Time
 	order []*objectMetric
