@@ -83,6 +83,19 @@ func TestStatisticsThroughFollower(t *testing.T) {
 		return status == 503 && get[object](t, u, fmt.Sprintf("/api/nodes/trivium@%d", follower.ID))["being_drained"] == true
 	})
 	guest(leader.Addresses).must(t, "GET", inService, "")
+
+	// Depth, age and lag come from replicated state, so a new leader reports them too.
+	leader.Kill()
+	var page string
+	harness.Wait(t, time.Minute, "metrics from the new leader", func() (ok bool) {
+		status, body := u.ask(t, "GET", "/metrics/per-object", "")
+		page = body
+		return status == 200
+	})
+	wantLines(t, page, `rabbitmq_queue_messages{queue="copy",vhost="/"} 10`, `trivium_consumer_group_lag{group="billing",partition="0",topic="events",vhost="/"} 5`)
+	if age := number(get[object](t, u, "/api/queues/%2F/copy"), "oldest_message_age_ms"); age < 3_600_000 {
+		t.Errorf("oldest_message_age_ms after a failover: got %v, want over an hour", age)
+	}
 }
 
 // checkQueueStatistics needs a broker without earlier traffic.
@@ -99,7 +112,7 @@ func checkQueueStatistics(t *testing.T, at harness.Addresses) {
 	harness.PublishConfirmed(t, ch, "amq.topic", "dropped", amqp.Publishing{})
 	harness.Must(t, ch.Publish("amq.topic", "returned", true, false, amqp.Publishing{}))
 	harness.Must(t, ch.Qos(1, 0, false))
-	deliveries, err := ch.Consume("work", "", false, false, false, false, nil)
+	deliveries, err := ch.Consume("work", "", false, false, false, false, amqp.Table{"x-consumer-timeout": 600_000})
 	harness.Must(t, err)
 	harness.Must(t, harness.Receive(t, deliveries).Ack(false))
 	harness.Must(t, harness.Receive(t, deliveries).Reject(true))
@@ -127,6 +140,9 @@ func checkQueueStatistics(t *testing.T, at harness.Addresses) {
 	})
 	if conn := get[[]object](t, u, "/api/connections")[0]; number(conn, "recv_oct") < 10_000 || number(conn, "send_oct") < 2000 {
 		t.Errorf("connection: got recv_oct %v and send_oct %v, want at least 10,000 and 2,000", conn["recv_oct"], conn["send_oct"])
+	}
+	if consumer := get[[]object](t, u, "/api/consumers")[0]; number(consumer, "consumer_timeout") != 600_000 {
+		t.Errorf("consumer_timeout: got %v, want 600000", consumer["consumer_timeout"])
 	}
 	if node := get[[]object](t, u, "/api/nodes")[0]; number(node, "fd_used") < 5 || number(node, "fd_total") < number(node, "fd_used") {
 		t.Errorf("node: got fd_used %v of fd_total %v, want plausible counts", node["fd_used"], node["fd_total"])

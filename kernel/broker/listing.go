@@ -410,8 +410,9 @@ type ConsumerStatus struct {
 	Tag        string
 	Settles    bool // manual acknowledgement
 	Exclusive  bool
-	Channel    int // 0 if the protocol has no channels
-	Prefetch   int // records it may hold, 0 = unlimited
+	Channel    int           // 0 if the protocol has no channels
+	Prefetch   int           // records it may hold, 0 = unlimited
+	Timeout    time.Duration // for acknowledgements; 0 = none
 	Arguments  []kernel.Argument
 	Activity   kernel.Activity
 }
@@ -437,13 +438,13 @@ func (b *Broker) Consumers() []ConsumerStatus {
 }
 
 func (m *Consumer) status() ConsumerStatus {
-	activity := kernel.Competing
+	activity, timeout := kernel.Competing, time.Duration(0)
 	if m.reader == nil {
-		activity = m.m.Activity()
+		activity, timeout = m.m.Activity(), cmp.Or(max(m.about.Timeout, 0), m.m.GroupTimeout())
 	}
 	return ConsumerStatus{
 		Connection: m.conn.id, Identity: m.conn.identity, Info: m.conn.about, Address: m.group.spec.Address,
 		Tag: m.about.Tag, Settles: m.settles, Exclusive: m.about.Exclusive, Channel: m.about.Channel, Prefetch: m.about.Prefetch,
-		Arguments: m.about.Arguments, Activity: activity,
+		Arguments: m.about.Arguments, Activity: activity, Timeout: timeout,
 	}
 }

@@ -43,3 +43,9 @@ func (s *shard) timeOut(m *Consumer, timeout time.Duration) {
 	m.busy.Unlock()
 	s.leave(m)
 }
+
+// GroupTimeout returns the consumer timeout of the consumer's group, or 0 if it has none.
+// It is safe for concurrent use.
+func (m *Consumer) GroupTimeout() time.Duration {
+	return time.Duration(m.share.stat.consumerTimeout.Load())
+}

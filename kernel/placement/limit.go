@@ -207,6 +207,7 @@ func (sh *shareGroup) setLimits(l *kernel.Limits) {
 	p.Levels, p.Weighted = priorityLevels(l), sh.limits.Quorum
 	p.SingleActive, p.Preempt = sh.limits.SingleActive, sh.limits.Quorum
 	p.ConsumerTimeout = int64(sh.limits.ConsumerTimeout)
+	sh.stat.consumerTimeout.Store(p.ConsumerTimeout)
 }
 
 // applyLimits updates a group after a limit change.

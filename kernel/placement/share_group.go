@@ -69,6 +69,7 @@ type shareStat struct {
 	seen               atomic.Int64 // sum of the ends that ready refers to, -1 before it is known
 	consumers          atomic.Int64
 	delivered, settled atomic.Uint64
+	consumerTimeout    atomic.Int64 // of the group, in nanoseconds
 	redelivered        atomic.Uint64
 	saturated          stopwatch                 // see Activity
 	windows            atomic.Pointer[[]*window] // immutable copy of shareGroup.windows

@@ -16,6 +16,7 @@ type consumerInfo struct {
 	AckRequired bool           `json:"ack_required"`
 	Exclusive   bool           `json:"exclusive"`
 	Prefetch    int            `json:"prefetch_count"`
+	Timeout     int64          `json:"consumer_timeout"` // milliseconds; 0 if there is none
 	Active      bool           `json:"active"`
 	Activity    string         `json:"activity_status"`
 	Arguments   map[string]any `json:"arguments"`
@@ -50,6 +51,7 @@ func (s *Server) consumerInfo(m *broker.ConsumerStatus) consumerInfo {
 		Channel:  channelRef{Number: m.Channel, Connection: connectionName(&m.Info), Node: s.nodeOf(&m.Info), User: m.Identity.User},
 	}
 	info.Channel.Host, info.Channel.Port = hostPort(m.Info.Remote)
+	info.Timeout = m.Timeout.Milliseconds()
 	info.Channel.Name = channelName(&m.Info, m.Channel)
 	return info
 }

@@ -42,6 +42,8 @@ type objectKey struct{ vhost, name string }
 // others. An object that depends on an invalid one is a problem too, so the plan can be
 // applied as it is. Queues, topics and exchanges that already exist are left out.
 type importPlan struct {
+	progress importProgress
+
 	s        *Server
 	problems []Problem
 

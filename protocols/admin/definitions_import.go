@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"slices"
 	"strings"
 
 	"golang.org/x/sync/errgroup"
@@ -61,6 +62,10 @@ func importDefinitions(c *call) error {
 	if len(p.problems) > 0 && !skip {
 		writeJSON(c.w, http.StatusBadRequest, fields{"error": "bad_request", "reason": p.refusal().Error(), "problems": p.problems})
 		return nil
+	}
+	p.progress.report = progressReporter(c.w, c.r)
+	for _, n := range p.report().Objects {
+		p.progress.total += int64(n)
 	}
 	if err := p.apply(c.r.Context(), auditOf(c.r), c.connectAsOperator); err != nil {
 		return err
@@ -134,6 +139,7 @@ func (p *importPlan) apply(ctx context.Context, audit *auditEntry, connect func(
 			return withObject("policy", policy.Name, err)
 		}
 		audit.write("policy.set", p.s.policyFields(&policy))
+		p.progress.step()
 	}
 	// The file may have more queues than its own limit allows, so that limit comes last.
 	for vhost, limits := range p.vhostLimits {
@@ -164,29 +170,33 @@ func (p *importPlan) applyAccess(ctx context.Context, audit *auditEntry) error {
 			return withObject("user", u.Name, err)
 		}
 		audit.write("user.set", userFields(&u))
+		p.progress.step()
 	}
 	for _, t := range p.vhosts {
 		if err := node.PutTenant(ctx, t); err != nil {
 			return withObject("vhost", t.Name, err)
 		}
+		p.progress.step()
 	}
 	for _, v := range p.topicPermissions { // before the permissions that they restrict
 		if err := node.PutTopicPermission(ctx, v); err != nil {
 			return withObject("topic permission", v.User, err)
 		}
 		audit.write("topic_permission.set", topicPermissionFields(&v))
+		p.progress.step()
 	}
 	for _, v := range p.permissions {
 		if err := node.PutPermission(ctx, v); err != nil {
 			return withObject("permission", v.User, err)
 		}
 		audit.write("permission.set", permissionFields(&v))
+		p.progress.step()
 	}
 	return nil
 }
 
 func (p *importPlan) applyTopology(ctx context.Context, connect func(vhost string) (*broker.Conn, error)) error {
-	conns := importConns{connect: connect, open: map[string]*broker.Conn{}}
+	conns := importConns{progress: &p.progress, connect: connect, open: map[string]*broker.Conn{}}
 	defer conns.close()
 	err := declareAll(&conns, p.topics, func(c *broker.Conn, t broker.TopicSpec) error {
 		_, err := c.CreateTopic(ctx, t)
@@ -195,10 +205,9 @@ func (p *importPlan) applyTopology(ctx context.Context, connect func(vhost strin
 	// A share group's name resolves differently once its queue exists, so queues go first.
 	for _, shares := range []bool{false, true} {
 		if err == nil {
-			err = declareAll(&conns, p.queues, func(c *broker.Conn, q broker.QueueSpec) (err error) {
-				if isShare(q.Name) == shares {
-					_, err = c.DeclareQueue(ctx, q)
-				}
+			queues := slices.DeleteFunc(slices.Clone(p.queues), func(q inVHost[broker.QueueSpec]) bool { return isShare(q.object.Name) != shares })
+			err = declareAll(&conns, queues, func(c *broker.Conn, q broker.QueueSpec) error {
+				_, err := c.DeclareQueue(ctx, q)
 				return withObject("queue", q.Name, err)
 			})
 		}
@@ -216,10 +225,23 @@ func (p *importPlan) applyTopology(ctx context.Context, connect func(vhost strin
 	return err
 }
 
+// importProgress counts the objects whose import has started.
+type importProgress struct {
+	report      func(done, total int64) // may be nil
+	done, total int64
+}
+
+func (p *importProgress) step() {
+	if p.done++; p.report != nil {
+		p.report(p.done, p.total)
+	}
+}
+
 // importConns holds one broker connection per virtual host until the import ends.
 type importConns struct {
-	connect func(vhost string) (*broker.Conn, error)
-	open    map[string]*broker.Conn
+	connect  func(vhost string) (*broker.Conn, error)
+	open     map[string]*broker.Conn
+	progress *importProgress
 }
 
 func (c *importConns) close() {
@@ -248,6 +270,7 @@ func declareAll[T any](conns *importConns, objects []inVHost[T], declare func(*b
 			conns.open[o.vhost] = conn
 		}
 		g.Go(func() error { return declare(conn, o.object) })
+		conns.progress.step()
 	}
 	return g.Wait()
 }

@@ -4,7 +4,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
-	"net/http"
 	"os"
 
 	"github.com/spf13/cobra"
@@ -48,12 +47,13 @@ func (a *app) definitionsCommand() *cobra.Command {
 		if !json.Valid(raw) {
 			return usage("%s is not JSON", args[0])
 		}
+		p := newProgress("importing", objectCount)
 		if !dryRun && !skip {
-			return c.post(at(), raw)
+			return c.postWithProgress(at(), raw, nil, p)
 		}
 		var report json.RawMessage
 		query := fmt.Sprintf("?dry_run=%t&skip_unsupported=%t", dryRun, skip)
-		if err := c.do(http.MethodPost, at()+query, raw, &report, nil); err != nil {
+		if err := c.postWithProgress(at()+query, raw, &report, p); err != nil {
 			return err
 		}
 		return a.printImportReport(report, dryRun, skip)

@@ -42,8 +42,8 @@ func newProgress(action string, amount func(int64) string) *progress {
 	}
 }
 
-func mebibytes(n int64) string { return fmt.Sprintf("%.1f MiB", float64(n)/(1<<20)) }
-func objects(n int64) string   { return fmt.Sprintf("%d objects", n) }
+func mebibytes(n int64) string   { return fmt.Sprintf("%.1f MiB", float64(n)/(1<<20)) }
+func objectCount(n int64) string { return fmt.Sprintf("%d objects", n) }
 
 func (p *progress) update(done, total int64) {
 	p.mu.Lock()
