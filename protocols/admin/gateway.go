@@ -24,6 +24,9 @@ import (
 // forwardTimeout is how long a follower waits for the leader's response headers.
 const forwardTimeout = 30 * time.Second
 
+// importTimeout replaces forwardTimeout and writeTimeout for an import of definitions.
+const importTimeout = 30 * time.Minute
+
 // GatewayConfig configures a Gateway.
 type GatewayConfig struct {
 	// Ready returns nil if the node can serve clients, directly or through the leader, and
@@ -54,11 +57,12 @@ type GatewayConfig struct {
 // checks, metrics, backups and cluster operations itself, and passes all other requests to
 // the leader's Server, which may be on another node. It is safe for concurrent use.
 type Gateway struct {
-	cfg    GatewayConfig
-	http   *http.Server
-	local  *http.ServeMux
-	proxy  *httputil.ReverseProxy
-	server atomic.Pointer[Server]
+	cfg         GatewayConfig
+	http        *http.Server
+	local       *http.ServeMux
+	proxy       *httputil.ReverseProxy
+	importProxy *httputil.ReverseProxy // proxy with importTimeout
+	server      atomic.Pointer[Server]
 }
 
 // NewGateway returns a Gateway that has no local Server yet.
@@ -83,17 +87,22 @@ func NewGateway(cfg GatewayConfig) *Gateway {
 	console.Register(g.local)
 	g.local.HandleFunc("/", toLeader)
 	g.http = newHTTP(http.HandlerFunc(g.route), cfg.Log)
-	g.proxy = &httputil.ReverseProxy{
+	g.proxy, g.importProxy = g.newProxy(forwardTimeout), g.newProxy(importTimeout)
+	return g
+}
+
+// newProxy returns a proxy that waits for the leader's response for up to timeout.
+func (g *Gateway) newProxy(timeout time.Duration) *httputil.ReverseProxy {
+	return &httputil.ReverseProxy{
 		Rewrite: func(p *httputil.ProxyRequest) {
 			p.Out.URL.Scheme, p.Out.URL.Host = "http", "leader"
 			p.Out.Host = p.In.Host
 		},
-		Transport:      &http.Transport{DialContext: g.dial, DisableKeepAlives: true, ResponseHeaderTimeout: forwardTimeout, DisableCompression: true},
+		Transport:      &http.Transport{DialContext: g.dial, DisableKeepAlives: true, ResponseHeaderTimeout: timeout, DisableCompression: true},
 		ModifyResponse: noteForwardedLogin,
 		ErrorHandler:   g.unreachable,
-		ErrorLog:       errorLog(cfg.Log),
+		ErrorLog:       errorLog(g.cfg.Log),
 	}
-	return g
 }
 
 // SetServer sets the local Server when this node becomes the leader. With nil, requests
@@ -171,6 +180,11 @@ func (g *Gateway) awaitOpen(w http.ResponseWriter, r *http.Request) bool {
 
 // passToLeader passes a request to the local Server, or forwards it to the leader.
 func (g *Gateway) passToLeader(w http.ResponseWriter, r *http.Request) {
+	proxy := g.proxy
+	if path, ok := splitPath(r.URL); ok && path[0] == "definitions" && (r.Method == http.MethodPost || r.Method == http.MethodPut) {
+		proxy = g.importProxy
+		_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(importTimeout)) // fails only on a closed connection
+	}
 	if s := g.server.Load(); s != nil {
 		s.handler.ServeHTTP(w, r)
 		return
@@ -179,10 +193,17 @@ func (g *Gateway) passToLeader(w http.ResponseWriter, r *http.Request) {
 		g.unreachable(w, r, g.cfg.Ready())
 		return
 	}
+	if c, ok := r.Context().Value(clientConnKey{}).(*clientConn); ok {
+		c.forwarding.Store(true)
+		defer c.forwarding.Store(false)
+		if r.ContentLength == 0 { // already read, so net/http has cleared the deadline before
+			_ = c.SetReadDeadline(time.Time{})
+		}
+	}
 	body := &forwardedBody{ReadCloser: r.Body}
 	r = r.WithContext(context.WithValue(r.Context(), bodyKey{}, body))
 	r.Body = body
-	g.proxy.ServeHTTP(w, r)
+	proxy.ServeHTTP(w, r)
 }
 
 // bodyKey is the context key of a request's forwardedBody.

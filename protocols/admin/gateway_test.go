@@ -9,6 +9,8 @@ import (
 	"net/http"
 	"strings"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/rs/zerolog"
 
@@ -166,5 +168,38 @@ func TestForwardedMalformedBody(t *testing.T) {
 			t.Errorf("%q: %s, want %d", tc.body, resp.Status, tc.want)
 		}
 		_ = errors.Join(resp.Body.Close(), conn.Close())
+	}
+}
+
+// TestSlowForwardedRequest checks that a follower waits for a slow leader, although the
+// client counts as unauthenticated until the leader responds.
+func TestSlowForwardedRequest(t *testing.T) {
+	for path, delay := range map[string]time.Duration{"/api/users/bulk-delete": 2 * preAuthTimeout, "/api/definitions": 2 * writeTimeout} {
+		synctest.Test(t, func(t *testing.T) {
+			g := NewGateway(GatewayConfig{Forward: func(context.Context, net.Conn) (net.Conn, error) {
+				follower, leader := net.Pipe()
+				go func() {
+					defer leader.Close()
+					if r, err := http.ReadRequest(bufio.NewReader(leader)); err == nil {
+						_, _ = io.Copy(io.Discard, r.Body)
+						time.Sleep(delay)
+						_, _ = io.WriteString(leader, "HTTP/1.1 204 No Content\r\n\r\n")
+					}
+				}()
+				return follower, nil
+			}})
+			client, server := net.Pipe()
+			l := &singleConnListener{conn: make(chan net.Conn, 1), closed: make(chan struct{})}
+			l.conn <- server
+			go func() { _ = g.Serve(l) }()
+			_, _ = io.WriteString(client, "POST "+path+" HTTP/1.1\r\nHost: localhost\r\nContent-Length: 2\r\n\r\n{}")
+			resp, err := http.ReadResponse(bufio.NewReader(client), nil)
+			if err != nil || resp.StatusCode != http.StatusNoContent {
+				t.Errorf("%s with a leader that takes %v: got %v, error %v; want 204", path, delay, resp, err)
+			}
+			_ = client.Close()
+			_ = g.Shutdown(t.Context())
+			time.Sleep(delay) // lets the leader finish after a failure
+		})
 	}
 }

@@ -189,6 +189,7 @@ func (l clientListener) Accept() (net.Conn, error) {
 type clientConn struct {
 	net.Conn
 	authenticated atomic.Bool
+	forwarding    atomic.Bool // the current request is being forwarded to the leader
 }
 
 type clientConnKey struct{}
@@ -198,10 +199,12 @@ func withClientConn(ctx context.Context, nc net.Conn) context.Context {
 }
 
 // SetReadDeadline implements net.Conn. It caps the deadline at preAuthTimeout until the
-// client has authenticated.
+// client has authenticated, except while a fully read request waits for the leader.
+// net/http then clears the deadline to watch for a disconnect; a cap would cancel the
+// request before the leader's response could prove the login.
 func (c *clientConn) SetReadDeadline(t time.Time) error {
 	if !c.authenticated.Load() {
-		if soon := time.Now().Add(preAuthTimeout); t.IsZero() || t.After(soon) {
+		if soon := time.Now().Add(preAuthTimeout); t.IsZero() && !c.forwarding.Load() || t.After(soon) {
 			t = soon
 		}
 	}

@@ -27,7 +27,7 @@ type progress struct {
 	out      io.Writer
 	terminal bool
 	action   string
-	amount   func(int64) string
+	amount   func(done, total int64) string
 
 	mu      sync.Mutex
 	next    time.Time // nothing is printed before
@@ -35,15 +35,18 @@ type progress struct {
 }
 
 // newProgress returns a progress that stays silent if the operation ends quickly.
-func newProgress(action string, amount func(int64) string) *progress {
+func newProgress(action string, amount func(done, total int64) string) *progress {
 	return &progress{
 		out: os.Stderr, terminal: term.IsTerminal(int(os.Stderr.Fd())), action: action, amount: amount,
 		next: time.Now().Add(terminalProgressEvery),
 	}
 }
 
-func mebibytes(n int64) string   { return fmt.Sprintf("%.1f MiB", float64(n)/(1<<20)) }
-func objectCount(n int64) string { return fmt.Sprintf("%d objects", n) }
+func mebibytes(done, total int64) string {
+	return fmt.Sprintf("%.1f of %.1f MiB", float64(done)/(1<<20), float64(total)/(1<<20))
+}
+
+func objectCount(done, total int64) string { return fmt.Sprintf("%d of %d objects", done, total) }
 
 func (p *progress) update(done, total int64) {
 	p.mu.Lock()
@@ -52,7 +55,7 @@ func (p *progress) update(done, total int64) {
 	if now.Before(p.next) || total <= 0 {
 		return
 	}
-	line := fmt.Sprintf("%s: %d%% (%s of %s)", p.action, min(done, total)*100/total, p.amount(done), p.amount(total))
+	line := fmt.Sprintf("%s: %d%% (%s)", p.action, min(done, total)*100/total, p.amount(done, total))
 	if p.terminal {
 		fmt.Fprint(p.out, "\r\x1b[K", line)
 		p.next = now.Add(terminalProgressEvery)
