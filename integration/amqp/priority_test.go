@@ -158,6 +158,7 @@ func TestPriorityWithLengthLimit(t *testing.T) {
 }
 
 func TestPriorityWithExpiryAndPurge(t *testing.T) {
+	ownOnly(t) // RabbitMQ would keep the expired message until the next delivery
 	t.Parallel()
 	dead := newTestQueue(t, shared, args{"x-max-priority": 5})
 	q := newTestQueue(t, shared, args{"x-max-priority": 5, "x-dead-letter-exchange": "", "x-dead-letter-routing-key": dead.name})

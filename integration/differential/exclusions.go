@@ -26,10 +26,16 @@ func (c *client) countsDiffer() bool {
 	return c.arguments["x-queue-type"] == "stream"
 }
 
+func (g *generator) excludeExpiry() {
+	// An expired message waits behind messages with a higher priority, and a message that
+	// overtakes others does not restart the expiry timer.
+	g.ttl = longTTL
+}
+
 func (c *client) consumerCountDiffers() bool {
 	// A quorum queue counts a basic.get or a cancelled consumer as a consumer while
-	// it has unacknowledged deliveries.
-	return c.quorum && (len(c.unacked) > 0 || c.workers.holding())
+	// it has unacknowledged deliveries, and does not count standbys.
+	return c.quorum && (len(c.unacked) > 0 || c.workers.holding() || c.has("single-active-consumer"))
 }
 
 func (c *client) remainingCountDiffers(autoAck bool) bool {

@@ -62,6 +62,10 @@ func generate(seed uint64, p pace, prefix string) []step {
 	if g.chance(transactionPercent) {
 		return g.transactionSequence()
 	}
+
+	if g.prioritized = g.chance(35); g.prioritized {
+		g.excludeExpiry()
+	}
 	g.arguments = amqp.Table{}
 	for key, value := range g.settings(false) {
 		g.arguments["x-"+key] = value
@@ -69,8 +73,9 @@ func generate(seed uint64, p pace, prefix string) []step {
 	if g.quorum {
 		g.arguments["x-queue-type"] = "quorum"
 	}
-	g.maybePrioritize(35)
-	g.prioritized = g.arguments["x-max-priority"] != nil || g.chance(40)
+	if g.prioritized {
+		g.maybePrioritize(80)
+	}
 	var weighted []func(*generator)
 	for _, op := range operations {
 		for range op.weight {
