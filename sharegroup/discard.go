@@ -46,7 +46,7 @@ func (w *Window) Purge() (n int64, ticket uint64) {
 	if w.o == nil {
 		return 0, 0
 	}
-	n = w.PurgeBelow(w.o.end)
+	n, w.o.dequeued = w.PurgeBelow(w.o.end), 0
 	return n, w.o.pending.Seq
 }
 

@@ -23,6 +23,7 @@
 //
 //	state      KIP-932        representation
 //	unread     Available      at or above next, not settled, not closing
+//	ranked     Available      unread, but below next and in the priority index
 //	requeued   Available      a slot, in the page's back mask
 //	held       Acquired       a slot, in the page's held mask
 //	settling   -              below next, no slot, not settled: in a pending or proposed
@@ -42,13 +43,13 @@
 // The tests check these invariants against a model with one entry per offset:
 //
 //   - No record is held by two consumers, and no unsettled record is lost.
-//   - First deliveries are in offset order. Requeued records come first, lowest offset
-//     first.
+//   - Within a priority level, first deliveries are in offset order. Requeued records come
+//     first, lowest offset first.
 //   - A record is flagged as redelivered if this leader delivered it before, or if it was
 //     below the delivery mark at Lead. With Policy.ReadAhead, a record is delivered only
 //     after an applied mark covers it, so no redelivery goes unflagged.
 //   - Memory is proportional to the records in flight or settled out of order, not to the
-//     backlog. An unacked record costs one page (about 800 bytes) and blocks no other.
+//     backlog, unless that has priorities. An unacked record costs one page (about 800 bytes) and blocks no other.
 //   - Only the holder can settle a record. Other consumers get [ErrStale].
 //
 // # Settlements
@@ -71,12 +72,14 @@
 // The caller feeds events and then pumps until no work is left:
 //
 //	append applied       w.Extend(end), on the leader
+//	priorities           w.Prioritize before w.Extend, then w.Rank while w.Unranked
 //	settlement applied   w.Apply(&s), on every replica; completes tickets up to s.Seq
 //	log start moved      w.TrimTo(start), on every replica
 //	consumer event       g.Join, g.Grant, g.Stop, g.Leave
 //	ack                  g.Settle
 //	hole in a read       w.Hole
-//	TTL or length limit  w.EvictOldest
+//	TTL or length limit  w.EvictOldest, w.EvictHead
+//	consumer timeout     g.Overdue, periodically
 //	timer                g.Expire at g.NextDeadline; w.Decay every second while w.Ahead
 //	graceful shutdown    g.Exact, and no Pump afterwards
 //	after any event      g.Pump(now, budget), then read and send the assignments

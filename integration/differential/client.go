@@ -156,9 +156,7 @@ func (c *client) state() (string, error) {
 			return "", err
 		}
 		if name == workQueue {
-			if c.ready = q.Messages; c.ready == 0 {
-				c.lastRequeued = 0
-			}
+			c.ready = q.Messages
 		}
 		if name == workQueue && c.countsDiffer() {
 			continue

@@ -104,6 +104,9 @@ func compareState(got, want *client, p pace) (string, error) {
 		state, err := compareAction(got, want, (*client).state)
 		if err == nil || time.Now().After(deadline) {
 			got.events, want.events = nil, nil
+			if want.ready == 0 { // not earlier: either broker may be empty for a moment
+				got.lastRequeued, want.lastRequeued = 0, 0
+			}
 			return state, err
 		}
 	}

@@ -43,6 +43,19 @@ func (c *client) remainingCountDiffers(autoAck bool) bool {
 	return c.quorum && !autoAck
 }
 
+func (c *client) publishDiffers() bool {
+	if c.quorum {
+		return false
+	}
+	// A queue rejects a message that exceeds its limit although a consumer is waiting.
+	tight := c.has("max-length-bytes") || slices.Contains(c.values("max-length"), any(0))
+	rejects := slices.ContainsFunc(c.values("overflow"), func(v any) bool { return v != "drop-head" })
+	// With a TTL of 0 and no dead-letter exchange, a message is dropped at once even
+	// behind a backlog.
+	immediate := slices.Contains(c.values("message-ttl"), any(0)) && !c.has("dead-letter-exchange")
+	return tight && rejects && c.consumer != nil || immediate && c.ready > 0
+}
+
 func (c *client) policyDiffers(definition amqp.Table) bool {
 	// A policy that sets a length limit together with reject-publish first trims the
 	// backlog as if it were drop-head.

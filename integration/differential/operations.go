@@ -117,6 +117,9 @@ func (g *generator) publish() {
 	}
 	name := fmt.Sprintf("publish %s to %s/%s expiration=%s priority=%d", message.Body, exchange, key, message.Expiration, message.Priority)
 	g.add(name, func(c *client) (string, error) {
+		if c.publishDiffers() {
+			return skipped, nil
+		}
 		confirm, err := c.ch.PublishWithDeferredConfirm(exchange, key, mandatory, false, message)
 		if err != nil {
 			return "", err

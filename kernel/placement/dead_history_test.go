@@ -13,6 +13,7 @@ const simLimited = 3
 func simLimits() *kernel.Limits {
 	l := kernel.NoLimits()
 	l.MessageTTL, l.MaxLength, l.DeliveryLimit, l.DeadLetter = time.Second, 6, 2, true
+	l.MaxPriority = 2
 	return &l
 }
 

@@ -100,7 +100,7 @@ func (m *model) publish() {
 			continue
 		}
 		s := m.newSent(m.h.rng.Intn(3), set.parts)
-		r := numbered(s.token)
+		r := prioritized(s.token)
 		r.Key = make([]byte, m.h.rng.Intn(60))
 		if err := m.h.g.Append(set, r, m, s.token); err != nil {
 			s.answered, s.result = true, kernel.Result{Offset: -1, Err: err}

@@ -127,7 +127,7 @@ func (p *pinsim) publish(n int) {
 	case u.state == simEnding:
 		return
 	}
-	r, set := numbered(u.token), g.Targets(p.part)
+	r, set := prioritized(u.token), g.Targets(p.part)
 	once := kernel.IdempotencyKey{Session: simPublisher, PacketID: uint16(n), Count: u.count}
 	done := &simStored{p: p, n: n, count: u.count, token: u.token}
 	if n%2 == 0 { // errors are ignored because the publish is retried

@@ -44,7 +44,7 @@ func (p *wplain) act() {
 		set := t.someParts()
 		s := t.newSent(set...)
 		a := t.try(s, p.life, p.count, nil)
-		r := numbered(s.token)
+		r := prioritized(s.token)
 		r.Key = make([]byte, p.w.rng.Intn(60))
 		a.begin(p.life.g.Append(p.life.g.Targets(set...), r, a, 0))
 	}
