@@ -173,6 +173,16 @@ func logGroups(t *testing.T, c client, name string) string {
 	return fmt.Sprint(log.Groups)
 }
 
+func awaitGroups(t *testing.T, c client, name, want string) {
+	t.Helper()
+	defer func() {
+		if t.Failed() {
+			t.Logf("got %s", logGroups(t, c, name))
+		}
+	}()
+	harness.Wait(t, harness.Timeout, "the groups are "+want, func() bool { return logGroups(t, c, name) == want })
+}
+
 func TestLogShowsConsumersOfAllProtocols(t *testing.T) {
 	t.Parallel()
 	queue, ch := harness.Name("log"), confirmedChannel(t)
@@ -196,18 +206,9 @@ func TestLogShowsConsumersOfAllProtocols(t *testing.T) {
 	harness.Must(t, err)
 	harness.Must(t, member.CommitRecords(t.Context(), records[0]))
 
-	await := func(c client, want string) {
-		t.Helper()
-		defer func() {
-			if t.Failed() {
-				t.Logf("got %s", logGroups(t, c, queue))
-			}
-		}()
-		harness.Wait(t, harness.Timeout, "the groups are "+want, func() bool { return logGroups(t, c, queue) == want })
-	}
-	await(guest(), "[{queue 5 [{amqp 2} {mqtt 3}]} {session 5 []} {kafka 4 [{kafka 0}]}]")
+	awaitGroups(t, guest(), queue, "[{queue 5 [{amqp 2} {mqtt 3}]} {session 5 []} {kafka 4 [{kafka 0}]}]")
 	stranger, _ := addUser(t, "^other$")
-	await(stranger, "[{queue 5 []}]")
+	awaitGroups(t, stranger, queue, "[{queue 5 []}]")
 	stranger.expect(t, http.StatusNotFound, "GET", "kafka-groups/%2F/"+queue, "")
 	if got, want := guest().expect(t, http.StatusOK, "GET", "kafka-groups?columns=members,lag&name="+queue, ""), `[{"lag":4,"members":1}]`; got != want {
 		t.Errorf("Kafka groups: got %s, want %s", got, want)
@@ -216,8 +217,33 @@ func TestLogShowsConsumersOfAllProtocols(t *testing.T) {
 	rewind, body := "groups/%2F/"+queue+"/rewind", `{"to":"end","kind":"kafka","topic":"`+queue+`"}`
 	guest().expect(t, http.StatusBadRequest, "POST", rewind, body) // the group has a member
 	member.Close()
-	await(guest(), "[{queue 5 [{amqp 2} {mqtt 3}]} {session 5 []} {kafka 4 []}]")
+	awaitGroups(t, guest(), queue, "[{queue 5 [{amqp 2} {mqtt 3}]} {session 5 []} {kafka 4 []}]")
 	guest().expect(t, http.StatusNotFound, "POST", rewind, `{"to":"end","kind":"kafka","topic":"other"}`)
 	guest().expect(t, http.StatusNoContent, "POST", rewind, body)
-	await(guest(), "[{queue 5 [{amqp 2} {mqtt 3}]} {session 5 []} {kafka 0 []}]")
+	awaitGroups(t, guest(), queue, "[{queue 5 [{amqp 2} {mqtt 3}]} {session 5 []} {kafka 0 []}]")
+}
+
+// A stream consumer has a position of its own. A Kafka share consumer appears in the group
+// that it shares with other protocols.
+func TestLogShowsStreamAndShareConsumers(t *testing.T) {
+	t.Parallel()
+	stream, queue, ch := harness.Name("stream"), harness.Name("shared"), confirmedChannel(t)
+	_, err := ch.QueueDeclare(stream, true, false, false, false, amqp.Table{"x-queue-type": "stream"})
+	harness.Must(t, err)
+	harness.Declare(t, ch, queue)
+	for _, name := range []string{stream, stream, stream, queue} {
+		harness.PublishConfirmed(t, ch, "", name, amqp.Publishing{Body: []byte("m")})
+	}
+	harness.Must(t, ch.Qos(1, 0, false))
+	deliveries, err := ch.Consume(stream, "reader", false, false, false, false, amqp.Table{"x-stream-offset": "first"})
+	harness.Must(t, err)
+	harness.Receive(t, deliveries)
+	_, err = harness.Records(t.Context(), shared.DialKafka(t, kgo.ConsumeTopics(queue), kgo.ShareGroup(queue)), 1)
+	harness.Must(t, err)
+
+	awaitGroups(t, guest(), stream, "[{replay 2 [{amqp 0}]}]")
+	awaitGroups(t, guest(), queue, "[{queue 1 [{kafka 1}]}]")
+	if page := get[browsePage](t, guest(), "logs/%2F/"+stream+"/messages"); page.Messages[0].Settled != nil {
+		t.Error("a stream's message has a settled state, want none")
+	}
 }

@@ -104,10 +104,10 @@ func (b *Browser) Read(ctx context.Context, partition int32, from kernel.Positio
 }
 
 // Settled reports for each offset whether the group passed to Browse has settled it. It
-// returns nil if there is no such group.
+// returns nil if there is no such group, or if it is a stream, which is never settled.
 func (b *Browser) Settled(partition int32, offsets []int64) []bool {
 	g, ok := b.conn.tenant.find(b.addr)
-	if !ok {
+	if !ok || b.conn.tenant.kind(g) == kernel.Stream {
 		return nil
 	}
 	return g.dataGroup.Settled(g.id, partition, offsets)

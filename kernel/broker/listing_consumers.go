@@ -19,6 +19,8 @@ type GroupDetails struct {
 	Consumers []GroupConsumer
 	// SessionOwner is the user who owns the group's MQTT session, if it has one.
 	SessionOwner string
+	// Stream is set for a stream's group, whose position is unused.
+	Stream bool
 }
 
 // GroupConsumer is a consumer in GroupDetails.
@@ -26,6 +28,9 @@ type GroupConsumer struct {
 	ConsumerStatus
 	Pull    bool // fetches on demand, like basic.get
 	Unacked int
+	// Replay is the position of a stream or replay consumer, which does not share the
+	// group's. It is nil for other consumers.
+	Replay []Progress
 }
 
 // GroupsOfTopic returns the share groups that read the topics of a name, of any kind,
@@ -75,7 +80,7 @@ func (b *Broker) GroupsOfTopic(tenant, name string, limit int) (list []GroupDeta
 		if err != nil {
 			continue // deleted meanwhile
 		}
-		d := GroupDetails{Progress: progress}
+		d := GroupDetails{Progress: progress, Stream: t.kind(g) == kernel.Stream}
 		t.mu.Lock()
 		d.GroupStatus = g.groupStatus(topic)
 		if id, ok := addr.Session(); ok && t.sessions[id] != nil {
@@ -93,9 +98,17 @@ func (b *Broker) GroupsOfTopic(tenant, name string, limit int) (list []GroupDeta
 			continue
 		}
 		for _, m := range c.consumers() {
-			if i, ok := index[m.group]; ok && m.m != nil && len(list[i].Consumers) < limit {
-				list[i].Consumers = append(list[i].Consumers, GroupConsumer{m.status(), m.pull, m.m.Unacked()})
+			i, ok := index[m.group]
+			if !ok || len(list[i].Consumers) == limit {
+				continue
 			}
+			consumer := GroupConsumer{ConsumerStatus: m.status(), Pull: m.pull}
+			if m.reader != nil {
+				consumer.Replay = m.reader.progress()
+			} else {
+				consumer.Unacked = m.m.Unacked()
+			}
+			list[i].Consumers = append(list[i].Consumers, consumer)
 		}
 	}
 	return list, len(addrs)

@@ -167,6 +167,20 @@ func (r *replayReader) countSettled(n int64) {
 	}
 }
 
+// progress returns the next offset that the reader delivers in each partition.
+func (r *replayReader) progress() []Progress {
+	r.busy.Lock()
+	defer r.busy.Unlock()
+	list := make([]Progress, len(r.parts))
+	for i := range r.parts {
+		p := &r.parts[i]
+		start, end := p.Bounds()
+		next := max(p.cursor.Offset(), start)
+		list[i] = Progress{Partition: p.Index(), Start: start, End: end, Floor: next, Unsettled: max(end-next, 0)}
+	}
+	return list
+}
+
 // close ends delivery and waits for the goroutine. It is idempotent.
 func (r *replayReader) close() {
 	r.stopped.Do(func() { close(r.stop) })

@@ -1,6 +1,7 @@
 package admin
 
 import (
+	"cmp"
 	"slices"
 
 	"github.com/trivium-mq/trivium/kernel"
@@ -25,7 +26,7 @@ type logInfo struct {
 // logGroupInfo describes a share group or Kafka consumer group on one log.
 type logGroupInfo struct {
 	Name string `json:"name"` // as in /api/groups
-	Kind string `json:"kind"` // queue, share, session or kafka
+	Kind string `json:"kind"` // queue, share, session, kafka, or replay for one stream consumer
 	// TopicKind differs from the log's kind for MQTT subscriptions to the same name. They
 	// read a log of their own, with other offsets.
 	TopicKind  string            `json:"topic_kind"`
@@ -45,7 +46,8 @@ type logConsumerInfo struct {
 	Connection string          `json:"connection_name,omitempty"`
 	User       string          `json:"user,omitempty"`
 	Prefetch   int             `json:"prefetch_count,omitempty"`
-	Unacked    *int            `json:"messages_unacknowledged,omitempty"` // Kafka consumer groups have none
+	Unacked    *int            `json:"messages_unacknowledged,omitempty"` // unknown for consumers that only track offsets
+	Standby    bool            `json:"standby,omitempty"`                 // another is the single active consumer
 	Partitions []int32         `json:"partitions,omitempty"`              // assigned by a Kafka consumer group
 }
 
@@ -92,7 +94,7 @@ func getLog(c *call) error {
 		g := &groups[i]
 		sameLog := addr.Kind == kernel.Plain || g.Address.Kind == addr.Kind
 		if sameLog && (!g.Address.IsSession() || c.canSee(g.SessionOwner, addr.Tenant)) {
-			info.Groups = append(info.Groups, c.describeShareGroup(g))
+			info.Groups = append(info.Groups, c.describeShareGroup(g)...)
 		}
 	}
 	if addr.Kind == kernel.Plain && !t.Volatile {
@@ -109,33 +111,58 @@ func getLog(c *call) error {
 	return writeObject(c, info)
 }
 
-func (c *call) describeShareGroup(g *broker.GroupDetails) logGroupInfo {
+// describeShareGroup returns a share group, followed by an entry for each of its stream
+// and replay consumers, which have positions of their own.
+func (c *call) describeShareGroup(g *broker.GroupDetails) []logGroupInfo {
 	summary := describeGroup(&g.GroupStatus)
-	info := logGroupInfo{
-		Name: summary.Name, Kind: summary.Kind, ClientID: summary.Client, TopicKind: topicKinds[g.Address.Kind],
-		Lag: g.Ready + g.Held, Unacked: g.Held, Members: g.Members, Partitions: []progressInfo{}, Consumers: []logConsumerInfo{},
-	}
-	for _, p := range g.Progress {
-		info.Partitions = append(info.Partitions, progressInfo{
-			Topic: g.Address.Topic, Partition: p.Partition, Start: p.Start, End: p.End, Floor: p.Floor, Lag: p.Unsettled,
-		})
-	}
+	list := []logGroupInfo{{
+		Name: summary.Name, Kind: summary.Kind, ClientID: summary.Client, TopicKind: topicKinds[g.Address.Kind], Lag: g.Ready + g.Held,
+		Unacked: g.Held, Members: g.Members, Partitions: describeProgress(g.Address.Topic, g.Progress), Consumers: []logConsumerInfo{},
+	}}
 	for i := range g.Consumers {
 		m := &g.Consumers[i]
 		if m.Info.Protocol == protocol || !c.canSee(m.Identity.User, g.Address.Tenant) {
 			continue
 		}
-		consumer := logConsumerInfo{
-			Protocol: m.Info.Protocol, Name: m.Info.ClientID, Connection: connectionName(&m.Info), User: m.Identity.User,
-			Prefetch: m.Prefetch, Unacked: &m.Unacked,
+		consumer := describeLogConsumer(m)
+		if m.Replay == nil {
+			consumer.Unacked = &m.Unacked
+			list[0].Consumers = append(list[0].Consumers, consumer)
+			continue
 		}
-		if m.Info.Protocol == "amqp" {
-			if consumer.Name = m.Tag; m.Pull {
-				consumer.Name = "basic.get"
-			}
+		replay := logGroupInfo{
+			Name: consumer.Name, Kind: "replay", TopicKind: list[0].TopicKind, Members: 1,
+			Partitions: describeProgress(g.Address.Topic, m.Replay), Consumers: []logConsumerInfo{consumer},
 		}
-		consumer.Host, _ = hostPort(m.Info.Remote)
-		info.Consumers = append(info.Consumers, consumer)
+		for _, p := range m.Replay {
+			replay.Lag += p.Unsettled
+		}
+		list = append(list, replay)
 	}
+	if g.Stream && len(list[0].Consumers) == 0 {
+		return list[1:]
+	}
+	return list
+}
+
+func describeProgress(topic string, progress []broker.Progress) []progressInfo {
+	list := make([]progressInfo, len(progress))
+	for i, p := range progress {
+		list[i] = progressInfo{Topic: topic, Partition: p.Partition, Start: p.Start, End: p.End, Floor: p.Floor, Lag: p.Unsettled}
+	}
+	return list
+}
+
+func describeLogConsumer(m *broker.GroupConsumer) logConsumerInfo {
+	info := logConsumerInfo{
+		Protocol: m.Info.Protocol, Name: cmp.Or(m.Info.ClientID, m.Tag), Connection: connectionName(&m.Info), User: m.Identity.User,
+		Prefetch: m.Prefetch, Standby: m.Activity == kernel.Standby,
+	}
+	if m.Info.Protocol == "amqp" {
+		if info.Name = m.Tag; m.Pull {
+			info.Name = "basic.get"
+		}
+	}
+	info.Host, _ = hostPort(m.Info.Remote)
 	return info
 }

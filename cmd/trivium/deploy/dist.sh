@@ -22,6 +22,7 @@ for platform in $PLATFORMS; do
 	mkdir -p "dist/$name"
 	GOOS=$os GOARCH=$arch go build -ldflags "$LDFLAGS" -o "dist/$name/trivium" ./cmd/trivium
 	cp -R LICENSE README.md CHANGELOG.md docs cmd/trivium/deploy/monitoring "dist/$name"
+	cp protocols/admin/console/static/lib/LICENSES.txt "dist/$name/LICENSES-console.txt"
 	tar -C dist -czf "dist/$name.tar.gz" "$name"
 	if [ "$os" = linux ]; then
 		DEB_ARCH=$arch DEB_BINARY=dist/$name/trivium \

@@ -55,7 +55,7 @@ func openConsole(o *options) error {
 		if err := declare(ch, "busy"); err != nil {
 			return err
 		}
-		if _, err := fill(n, "busy", 100_000); err != nil {
+		if _, err := fill(n, "busy", 100_000, 1); err != nil {
 			return err
 		}
 
@@ -121,7 +121,7 @@ func publishRate(n *node, consoleOpen bool) (rate float64, err error) {
 	}
 	begin, published := time.Now(), 0
 	for ; time.Since(begin) < consoleRun; published += batch {
-		if _, err := fill(n, "busy", batch); err != nil {
+		if _, err := fill(n, "busy", batch, 1); err != nil {
 			return 0, err
 		}
 	}

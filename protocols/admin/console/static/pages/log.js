@@ -10,10 +10,10 @@ import { MessageBrowser, publishMessage } from "./messages.js";
 import { QueueFeatures, TopicKind, deleteQueue, deleteTopic, purgeQueue } from "./queues.js";
 
 const refreshInterval = 2000;
-const groupKinds = { queue: "Queue", share: "Share group", session: "MQTT session", kafka: "Kafka consumer group" };
-const seriesColors = { queue: "amqp", share: "accent", session: "mqtt", kafka: "kafka" };
+const groupKinds = { queue: "Queue", share: "Share group", session: "MQTT session", replay: "Stream consumer", kafka: "Kafka consumer group" };
+const seriesColors = { queue: "amqp", share: "accent", session: "mqtt", replay: "amqp", kafka: "kafka" };
 
-const groupKey = (group) => [group.kind, group.topic_kind, group.name].join("\0");
+const groupKey = (group) => [group.kind, group.topic_kind, group.name, group.kind === "replay" && group.consumers[0].connection_name].join("\0");
 const groupTitle = (group) => group.client_id ?? group.name;
 const logLength = (partitions) => sum(partitions, (p) => p.end_offset - p.start_offset);
 
@@ -47,7 +47,7 @@ export function PositionBar({ length, lag, unacked = 0 }) {
 }
 
 function ConsumerRow({ consumer: c }) {
-  const details = [c.user, c.peer_host, c.prefetch_count && `prefetch ${count(c.prefetch_count)}`, c.partitions && `partition ${c.partitions.join(", ")}`];
+  const details = [c.user, c.peer_host, c.prefetch_count && `prefetch ${count(c.prefetch_count)}`, c.partitions && `partition ${c.partitions.join(", ")}`, c.standby && "standby"];
   return html`
     <tr class="consumer">
       <td><${Protocol} name=${c.protocol} />${c.connection_name ? html`<${Link} to=${["connections", c.connection_name]}>${c.name}<//>` : c.name}</td>
@@ -76,9 +76,9 @@ function GroupRows({ log, group }) {
           ${partitions.length > 1 ? html`<${Muted}>${plural(partitions.length, "partition")}<//>` : count(partitions[0]?.committed_offset)}
         </td>
         <td class="text-end lag"><strong>${count(partitions.length ? group.lag : null)}</strong></td>
-        <td class="text-end">${count(kind === "kafka" ? null : group.messages_unacknowledged)}</td>
+        <td class="text-end">${count(kind === "kafka" || kind === "replay" ? null : group.messages_unacknowledged)}</td>
         <td class="text-end">
-          ${kind !== "session" && html`
+          ${kind !== "session" && kind !== "replay" && html`
             <${Button} icon="rewind" label="Rewind ${group.name}"
               onClick=${() => rewindGroup({ vhost: log.vhost, name: group.name, kafka: kind === "kafka", topic: kind === "kafka" ? log.name : undefined })}>Rewind<//>`}
         </td>
@@ -163,23 +163,24 @@ function LogPage({ vhost, name, kind, parent }) {
   const log = result.data;
   const isShare = name.startsWith("$share/");
   const queueURL = path`queues/${vhost}/${name}`;
-  const ownGroup = log?.group_details.find((group) => group.name === name && group.kind !== "kafka");
-  const queue = useApi(isShare || ownGroup ? queueURL : null).data;
+  const ownGroup = log?.group_details.find((group) => group.name === name && ["queue", "share"].includes(group.kind));
+  const queue = useApi(isShare || ownGroup || log?.queue ? queueURL : null).data;
+  const hasDepth = queue && queue.type !== "stream";
   const unacked = ownGroup?.messages_unacknowledged ?? queue?.messages_unacknowledged;
   const ready = ownGroup ? ownGroup.lag - unacked : queue?.messages_ready;
   const points = useSamples(log, sampleLog);
 
   const actions = log && html`
     ${log.kind === "plain" && html`<${Button} variant="primary" icon="send" onClick=${() => publishMessage({ vhost, queue: log.name })}>Publish<//>`}
-    ${queue && html`<${Button} icon="eraser" onClick=${() => purgeQueue({ ...queue, messages_ready: ready })}>Purge<//>`}
+    ${hasDepth && html`<${Button} icon="eraser" onClick=${() => purgeQueue({ ...queue, messages_ready: ready })}>Purge<//>`}
     ${(queue || log.kind === "plain") && html`<${Button} icon="trash" onClick=${() => (queue ? deleteQueue({ ...queue, messages: ready + unacked }, true) : deleteTopic(log, true))}>Delete<//>`}`;
   const badges = log && html`${queue ? html`<${QueueFeatures} queue=${queue} />` : html`<${TopicKind} topic=${log} />`}<${Badge} title="Virtual host">vhost ${vhost}<//>`;
   return html`
     <${Page} title=${name} parent=${parent} badges=${badges} actions=${actions}>
       <${Loaded} result=${result}>${() => html`
         <${Stats} items=${[
-          queue && ["Ready", count(ready), "waiting for a consumer"],
-          queue && ["Unacknowledged", count(unacked), `${rate(queue.message_stats.ack_details.rate)} acknowledged`],
+          hasDepth && ["Ready", count(ready), "waiting for a consumer"],
+          hasDepth && ["Unacknowledged", count(unacked), `${rate(queue.message_stats.ack_details.rate)} acknowledged`],
           ["Publish rate", rate(log.publish_rate), queue ? `${rate(queue.message_stats.deliver_get_details.rate)} delivered` : plural(log.partitions, "partition")],
           ["Consumers", count(sum(log.group_details, (group) => group.members)), `in ${plural(log.group_details.length, "group")}`],
           ["Messages in log", count(logLength(log.partition_details)), `retention: ${retention(log.retention_ms).toLowerCase()}`],

@@ -69,7 +69,7 @@ export function Queues() {
     numberColumn("Deliver", "message_stats.deliver_get_details.rate", rate),
     {
       cell: (q) => html`
-        <${Button} variant="quiet" icon="eraser" label="Purge ${q.name}" onClick=${() => purgeQueue(q)} />
+        ${q.type !== "stream" && html`<${Button} variant="quiet" icon="eraser" label="Purge ${q.name}" onClick=${() => purgeQueue(q)} />`}
         <${Button} variant="quiet" icon="trash" label="Delete ${q.name}" onClick=${() => deleteQueue(q)} />`,
     },
   ];
