@@ -178,6 +178,10 @@ func checkKafkaGroup(t *testing.T, at harness.Addresses) {
 		t.Errorf("rewind of an active group: got %d %s, want 400", status, body)
 	}
 	harness.Must(t, client.LeaveGroupContext(ctx))
+	harness.Wait(t, harness.Timeout, "the coordinator has stored the empty group", func() bool {
+		status, _ := u.ask(t, "POST", rewind, `{"to":"start"}`)
+		return status == 204
+	})
 	for to, lag := range map[string]float64{"start": 5, "end": 0, "4": 1} {
 		u.must(t, "POST", rewind, `{"to":"`+to+`"}`)
 		awaitFields(t, u, "/api/groups/%2F/billing", map[string]float64{"lag": lag})
