@@ -1,0 +1,174 @@
+// Package guides runs the commands in docs/guides against a real broker.
+//
+// The fenced blocks of a guide run in order, in one shell and an empty directory:
+//
+//   - An sh block runs under bash -e. Background jobs are killed when the guide ends.
+//   - A python block whose first line is "# NAME.py" is saved under that name. Any other
+//     python block is run.
+//   - A text block is the expected output of the block before it. Each of its lines must be
+//     a line of the output, in order. Runs of spaces are equal, and "..." matches any text.
+//   - Other blocks, including indented ones, are ignored.
+//
+// The default ports are replaced by the broker's. The trivium command and the Mosquitto
+// clients need no address.
+package guides
+
+import (
+	"context"
+	"fmt"
+	"net"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"syscall"
+	"testing"
+
+	"github.com/trivium-mq/trivium/integration/harness"
+	"github.com/trivium-mq/trivium/integration/slow"
+)
+
+type guide struct {
+	file     string   // in docs/guides
+	serve    []string // extra arguments of trivium serve
+	programs []string // required programs
+	modules  []string // required Python modules
+}
+
+var guides = []guide{}
+
+func TestGuides(t *testing.T) {
+	slow.Skip(t)
+	for _, g := range guides {
+		t.Run(g.file, func(t *testing.T) {
+			t.Parallel()
+			harness.NeedProgram(t, append(g.programs, "bash")...)
+			for _, module := range g.modules {
+				harness.NeedPython(t, module)
+			}
+			page, err := os.ReadFile(filepath.Join("..", "..", "docs", "guides", g.file))
+			harness.Must(t, err)
+			at := harness.Start(t, g.serve...).Addresses
+			steps := parse(replacePorts(string(page), at))
+			if len(steps) == 0 {
+				t.Fatal("the guide has no sh or python block")
+			}
+			run(t, steps, at)
+		})
+	}
+}
+
+// A step is one block of commands and its expected output.
+type step struct{ script, want string }
+
+var (
+	fencedBlock = regexp.MustCompile("(?ms)^```(\\w*)\n(.*?)^```$")
+	pythonFile  = regexp.MustCompile(`^# (\w+\.py)\n`)
+	defaultPort = regexp.MustCompile(`\b(5672|1883|9092|15672)\b`)
+)
+
+func parse(page string) (steps []step) {
+	for _, block := range fencedBlock.FindAllStringSubmatch(page, -1) {
+		switch language, body := block[1], block[2]; {
+		case language == "sh":
+			steps = append(steps, step{script: body})
+		case language == "python":
+			command := "python3 -"
+			if name := pythonFile.FindStringSubmatch(body); name != nil {
+				command = "cat >" + name[1]
+			}
+			steps = append(steps, step{script: command + " <<'END_OF_BLOCK'\n" + body + "END_OF_BLOCK\n"})
+		case language == "text" && len(steps) > 0:
+			steps[len(steps)-1].want += body
+		}
+	}
+	return steps
+}
+
+func port(address string) string {
+	_, p, _ := net.SplitHostPort(address)
+	return p
+}
+
+func replacePorts(page string, at harness.Addresses) string {
+	addresses := map[string]string{"5672": at.AMQP, "1883": at.MQTT, "9092": at.Kafka, "15672": at.HTTP}
+	return defaultPort.ReplaceAllStringFunc(page, func(p string) string { return port(addresses[p]) })
+}
+
+// triviumWrapper adds the broker's address to trivium pub and trivium sub.
+const triviumWrapper = `case "$1" in pub|sub)
+	case " $* " in
+	*" -p mqtt "*|*" --protocol mqtt "*) server=%s ;;
+	*" -p kafka "*|*" --protocol kafka "*) server=%s ;;
+	*) server=%s ;;
+	esac
+	verb=$1; shift; set -- "$verb" --server "$server" "$@"
+esac
+exec %q "$@"`
+
+// wrappers returns a directory of commands that connect to the broker by default.
+func wrappers(t *testing.T, at harness.Addresses) string {
+	scripts := map[string]string{
+		"trivium": fmt.Sprintf(triviumWrapper, at.MQTT, at.Kafka, at.AMQP, harness.Binary(t)),
+		"python3": "exec " + harness.Python + ` "$@"`,
+	}
+	for _, name := range []string{"mosquitto_pub", "mosquitto_sub", "mosquitto_rr"} {
+		if path, err := exec.LookPath(name); err == nil {
+			scripts[name] = fmt.Sprintf(`exec %q -p %s "$@"`, path, port(at.MQTT))
+		}
+	}
+	dir := t.TempDir()
+	// A concurrent fork would inherit the open file and make its execution fail with ETXTBSY.
+	syscall.ForkLock.RLock()
+	defer syscall.ForkLock.RUnlock()
+	for name, script := range scripts {
+		harness.Must(t, os.WriteFile(filepath.Join(dir, name), []byte("#!/bin/sh\n"+script+"\n"), 0o755))
+	}
+	return dir
+}
+
+func run(t *testing.T, steps []step, at harness.Addresses) {
+	logs := t.TempDir()
+	logOf := func(i int) string { return filepath.Join(logs, fmt.Sprint(i)) }
+	var script strings.Builder
+	for i, s := range steps {
+		fmt.Fprintf(&script, "exec >%q 2>&1\n%s", logOf(i), s.script)
+	}
+	ctx, cancel := context.WithTimeout(t.Context(), 6*harness.Timeout)
+	defer cancel()
+	cmd := exec.CommandContext(ctx, "bash", "-e", "-c", script.String())
+	cmd.Dir = t.TempDir()
+	cmd.Env = append(os.Environ(), "PATH="+wrappers(t, at)+":"+os.Getenv("PATH"), "TRIVIUM_URL=http://"+at.HTTP)
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
+	harness.Must(t, cmd.Start())
+	failure := cmd.Wait()
+	_ = syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) // background jobs
+
+	for i, s := range steps {
+		output, _ := os.ReadFile(logOf(i))
+		if _, err := os.Stat(logOf(i + 1)); err != nil && failure != nil {
+			t.Fatalf("block failed: %v\n%s\noutput:\n%s", failure, s.script, output)
+		}
+		if !matches(string(output), s.want) {
+			t.Errorf("output of\n%s\ngot:\n%s\nwant:\n%s", s.script, output, s.want)
+		}
+	}
+}
+
+// matches reports whether the lines of want occur in output, in order.
+func matches(output, want string) bool {
+	normalize := func(line string) string { return strings.Join(strings.Fields(line), " ") }
+	var missing []*regexp.Regexp
+	for line := range strings.Lines(want) {
+		if line = normalize(line); line != "" {
+			missing = append(missing, regexp.MustCompile("^"+strings.ReplaceAll(regexp.QuoteMeta(line), `\.\.\.`, ".*")+"$"))
+		}
+	}
+	for line := range strings.Lines(output) {
+		if len(missing) > 0 && missing[0].MatchString(normalize(line)) {
+			missing = missing[1:]
+		}
+	}
+	return len(missing) == 0
+}
