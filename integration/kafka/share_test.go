@@ -607,3 +607,34 @@ func TestShareGroupThroughFollower(t *testing.T) {
 	f.want("ack at the former leader", m.ack(1, 1, accept), kerr.NotLeaderForPartition)
 	f.wantPosition(0, 1, 1)
 }
+
+// Records that do not fit into a response count as never delivered, also in queues that
+// do not track failed deliveries.
+func TestShareFetchSizeLimit(t *testing.T) {
+	t.Parallel()
+	for _, kind := range []string{"classic", "stream"} {
+		f, _ := newQueueFixture(t, amqp.Table{"x-queue-type": kind})
+		f.produce(0, 3)
+		m := f.newMember()
+		req := m.fetchRequest(10, 10*time.Second, 0)
+		req.MaxBytes = 1
+		if got := m.send(req); !slices.Equal(got, []string{"0/0#1"}) {
+			t.Fatalf("%s queue: acquired %v with max_bytes 1, want only the first record", kind, got)
+		}
+		m.wantRecords("0/1#1 0/2#1")
+	}
+}
+
+// Declaring a group that Kafka created keeps its position and replaces its delivery limit.
+func TestDeclareKafkaShareGroup(t *testing.T) {
+	t.Parallel()
+	f := newShareFixture(t, shared, 1, "share.delivery.count.limit", "1")
+	f.produce(0, 2)
+	f.want("AlterShareGroupOffsets", f.seek(0, 1), nil)
+	_, ch := shared.DialAMQP(t)
+	harness.Declare(t, ch, "$share/"+f.group+"/"+f.topic)
+	m := f.newMember()
+	m.wantRecords("0/1#1")
+	f.want("release", m.ack(1, 1, release), nil)
+	m.wantRecords("0/1#2")
+}

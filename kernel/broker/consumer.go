@@ -252,7 +252,10 @@ func (m *Consumer) uncount(reattaches bool, more func()) {
 // Leave removes the consumer and requeues its unacked records at their original
 // positions. No Deliver call follows, and an auto-delete queue without consumers is
 // deleted before it returns. Leave is idempotent.
-func (m *Consumer) Leave() { m.leave(false) }
+//
+// For a fetching consumer that deletion is delayed, because Kafka clients close and
+// reopen their share sessions after errors.
+func (m *Consumer) Leave() { m.leave(m.about.Fetches) }
 
 // leave implements Leave. reattaches means that the client continues on another link.
 func (m *Consumer) leave(reattaches bool) {

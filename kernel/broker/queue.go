@@ -244,7 +244,7 @@ func (c *Conn) adoptTopic(ctx context.Context, topic *route.Topic, q *QueueSpec)
 // nil (a queue's own group has its declaration at the topic).
 func (t *tenant) claimGroup(ctx context.Context, kt *kernel.Topic, g *group, kq *kernel.Queue) error {
 	spec := g.spec
-	spec.Queue = kq
+	spec.Queue, spec.AcquiredLimit = kq, 0 // the declaration replaces Kafka's delivery limit
 	declared := queueOf(kt, &spec)
 	spec.Owner = declared == nil || declared.Type != kernel.Stream
 	if !kt.Volatile {

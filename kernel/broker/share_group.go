@@ -33,7 +33,7 @@ type ShareGroupSpec struct {
 }
 
 // createdByKafka reports whether a group was created by Kafka and never declared.
-func createdByKafka(spec *catalog.Group) bool { return !spec.Owner && spec.AcquiredLimit > 0 }
+func createdByKafka(spec *catalog.Group) bool { return spec.AcquiredLimit > 0 }
 
 // shareGroupLimits returns the limits of a group that Kafka created. Policies may set
 // only dead-lettering, because such a group must not be able to block the topic's

@@ -77,9 +77,6 @@ func (g *Group) CreateGroup(ctx context.Context, spec GroupSpec, revision uint64
 	if len(a.Tenant) > maxName || len(a.Group) > maxName || len(a.Topic) > maxName {
 		return 0, kernel.Errorf(kernel.CodeInvalidName, "group", a.Group, "the group name is too long")
 	}
-	if spec.AcquiredLimit < 0 || spec.MaxAcquired < 0 {
-		return 0, kernel.Errorf(kernel.CodeInvalid, "group", a.Group, "invalid group limits")
-	}
 	if g.disk.refuses() && !g.fsm.hasGroup(spec.Topic, a) {
 		return 0, errLowDisk
 	}

@@ -109,9 +109,7 @@ func appendGroupSpec(b []byte, s GroupSpec) []byte {
 	b = entry.AppendString(b, s.Address.Group)
 	b = entry.AppendString(b, s.Address.Topic)
 	b = entry.AppendBool(b, s.Owner)
-	b = entry.AppendBool(b, s.FromStart)
-	b = binary.AppendUvarint(b, uint64(s.AcquiredLimit))
-	return binary.AppendUvarint(b, uint64(s.MaxAcquired))
+	return entry.AppendBool(b, s.FromStart)
 }
 
 func decodeGroupSpec(d *entry.Decoder) (s GroupSpec) {
@@ -119,7 +117,6 @@ func decodeGroupSpec(d *entry.Decoder) (s GroupSpec) {
 	s.Address.Kind = kernel.TopicKind(d.Byte())
 	s.Address.Tenant, s.Address.Group, s.Address.Topic = d.String(), d.String(), d.String()
 	s.Owner, s.FromStart = d.Bool(), d.Bool()
-	s.AcquiredLimit, s.MaxAcquired = d.Int(math.MaxInt32), d.Int(math.MaxInt32)
 	return s
 }
 

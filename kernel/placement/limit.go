@@ -196,10 +196,7 @@ func (sh *shareGroup) setLimits(l *kernel.Limits) {
 	if l != nil {
 		sh.limits = *l
 	}
-	switch {
-	case sh.spec.AcquiredLimit > 0:
-		p.Limit = sharegroup.Limit{On: sharegroup.OnAcquired, Max: uint32(sh.spec.AcquiredLimit)}
-	case sh.limits.DeliveryLimit >= 0:
+	if sh.limits.DeliveryLimit >= 0 {
 		// The count saturates at MaxUint16, so a limit from there on is never exceeded.
 		p.Limit = sharegroup.Limit{On: sharegroup.OnFailed, Max: uint32(min(sh.limits.DeliveryLimit, math.MaxUint16))}
 	}

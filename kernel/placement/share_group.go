@@ -108,7 +108,6 @@ func newShareGroup(id GroupID, t *topic, spec GroupSpec, revision uint64) *share
 	s := &shareGroup{id: id, topic: t, spec: spec, revision: revision, owner: spec.Owner}
 	s.stat.seen.Store(-1)
 	s.setLimits(spec.Limits)
-	s.policy.MaxAcquired = spec.MaxAcquired
 	return s
 }
 
@@ -173,8 +172,7 @@ func (s *shareGroup) publish() {
 // priority index; waiting reports whether all do.
 func (s *shareGroup) reserving() bool {
 	for _, w := range s.windows {
-		room := s.policy.MaxAcquired == 0 || w.InFlight() < s.policy.MaxAcquired
-		if room && w.Ready() > 0 && !w.HasAvailable() {
+		if w.Ready() > 0 && !w.HasAvailable() {
 			return true
 		}
 	}

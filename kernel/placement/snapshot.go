@@ -22,7 +22,7 @@ import (
 
 // stateVersion is the version of a checkpoint's payload: the state machine, all windows,
 // the log manifest and the KV file list. See docs/formats/entry.md.
-const stateVersion = 5
+const stateVersion = 6
 
 // pendingSnapshot is a flush whose checkpoint is not written yet.
 type pendingSnapshot struct {
@@ -299,10 +299,7 @@ type groupSnapshot struct {
 // spec returns the group's spec at snapshot time, without limits.
 func (g *groupSnapshot) spec() GroupSpec {
 	s := &g.share.spec
-	return GroupSpec{
-		Address: s.Address, Topic: s.Topic, Owner: g.owner, FromStart: s.FromStart,
-		AcquiredLimit: s.AcquiredLimit, MaxAcquired: s.MaxAcquired,
-	}
+	return GroupSpec{Address: s.Address, Topic: s.Topic, Owner: g.owner, FromStart: s.FromStart}
 }
 
 // snapshot copies the tables. It runs on the state machine's goroutine.

@@ -30,12 +30,6 @@ type GroupSpec struct {
 	// Start overrides FromStart unless its Kind is 0. It does not affect an existing
 	// group.
 	Start kernel.Position
-	// AcquiredLimit archives a record that is returned after this many deliveries.
-	// 0 is no limit; any other value overrides Limits.DeliveryLimit.
-	AcquiredLimit int
-	// MaxAcquired bounds the records of a partition held at the same time, 0 is
-	// no bound.
-	MaxAcquired int
 	// Limits bound its backlog; nil is none. See Group.SetLimits.
 	Limits *kernel.Limits
 }

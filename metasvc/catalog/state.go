@@ -23,7 +23,8 @@ type Group struct {
 	// Start is placement.GroupSpec.Start.
 	Start kernel.Position
 	Auto  bool // created by a subscription and deleted with the last one
-	// AcquiredLimit is the delivery limit of a group that Kafka created, and 0 for others.
+	// AcquiredLimit is the delivery limit of a group that Kafka created. It is 0 for
+	// other groups, and once the group is declared as a queue.
 	AcquiredLimit int
 	// Queue is set when the group was declared as a queue under its share address. The
 	// declaration of a queue's own group is in the topic.
