@@ -383,7 +383,7 @@ func changesOfTopics() map[string]struct {
 		}},
 		"becomes owner": {false, func(g *changing) { g.change(setOwnerCommand(1, true), topicN(1)) }},
 		"moved": {true, func(g *changing) {
-			_, _, err := g.shards[0].rewind(g.fsm.groups[1], map[int32]int64{})
+			_, _, err := g.shards[0].rewind(g.fsm.groups[1], map[int32]int64{0: 0})
 			must(g.t, err)
 		}},
 		"retention extended": {true, func(g *changing) { g.change(setRetentionCommand(topicN(1), kernel.RetainDay, 2), topicN(1)) }},
