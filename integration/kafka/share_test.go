@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/rand"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"net/http"
 	"slices"
@@ -14,6 +15,7 @@ import (
 
 	mqtt "github.com/eclipse/paho.mqtt.golang"
 	amqp "github.com/rabbitmq/amqp091-go"
+	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -637,4 +639,27 @@ func TestDeclareKafkaShareGroup(t *testing.T) {
 	m.wantRecords("0/1#1")
 	f.want("release", m.ack(1, 1, release), nil)
 	m.wantRecords("0/1#2")
+}
+
+// An open session continues after DeleteRecords and reads a partition that is added later.
+func TestShareSessionFollowsTopicChanges(t *testing.T) {
+	t.Parallel()
+	f := newShareFixture(t, shared, 1, "share.auto.offset.reset", "earliest")
+	f.produce(0, 4)
+	m, adm := f.newMember(), admin(t, shared)
+	m.wantRecords("0/0#1")
+	var cut kadm.Offsets
+	cut.AddOffset(f.topic, 0, 3, -1)
+	deleted, err := adm.DeleteRecords(f.ctx, cut)
+	must(t, errors.Join(err, deleted.Error()))
+	m.wantRecords("0/3#1")
+	f.want("ack of a deleted record", m.ack(0, 0, accept), nil)
+	grown, err := adm.CreatePartitions(f.ctx, 1, f.topic)
+	must(t, errors.Join(err, grown.Error()))
+	f.cl = shared.DialKafka(t, kgo.RecordPartitioner(kgo.ManualPartitioner())) // knows the new partition
+	f.produce(1, 1)
+	m.wantNothing()
+	if got := m.send(m.fetchRequest(10, 10*time.Second, 1)); !slices.Equal(got, []string{"1/0#1"}) {
+		t.Errorf("acquired %v, want the record of the new partition", got)
+	}
 }
