@@ -17,7 +17,7 @@ import tempfile
 import time
 import urllib.request
 
-from peers import HOST, Process, bench, median
+from peers import HOST, Process, bench, median, rabbitmq_command
 
 EPMD = "24369"
 
@@ -80,13 +80,13 @@ def rabbits(base):
     os.chmod(cookie, 0o400)
     for i in (1, 2, 3):
         dir_, env = rabbit_env(base, i)
-        b = Process("rabbitmq", ["/usr/lib/rabbitmq/bin/rabbitmq-server"], {"amqp": 32670 + i}, dir_, env, "beam.smp")
+        b = Process("rabbitmq", rabbitmq_command("rabbitmq-server"), {"amqp": 32670 + i}, dir_, env, "beam.smp")
         b.await_ready(dir_)
         brokers.append(b)
         envs.append(env)
     for env in envs[1:]:
         for args in (["await_startup"], ["stop_app"], ["join_cluster", "cluster1@localhost"], ["start_app"]):
-            done = subprocess.run(["/usr/lib/rabbitmq/bin/rabbitmqctl"] + args, env=env, capture_output=True, text=True)
+            done = subprocess.run(rabbitmq_command("rabbitmqctl") + args, env=env, capture_output=True, text=True)
             if done.returncode:
                 sys.exit("rabbitmqctl %s: %s" % (args[0], done.stdout + done.stderr))
     return brokers

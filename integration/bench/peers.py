@@ -1,15 +1,14 @@
 #!/usr/bin/env python3
-"""Measures trivium beside Debian's rabbitmq-server and mosquitto in one run.
+"""Compares Trivium with RabbitMQ 4.2 and Mosquitto, or with another build of Trivium.
 
-Each row runs ours and the peer alternately (A B A B ...) with the same client,
-the same number of unconfirmed messages, durable queues and persistent messages,
-every broker with its own data directory on the same disk. Prints a markdown
-table of medians. Syncs are counted with strace in a separate short run for both.
+Each row runs the two brokers alternately with the same client, durable queues and
+persistent messages. The output is a Markdown table of medians. If strace is installed,
+a separate short run counts fsyncs, which needs root.
 
-Usage: peers.py BIN [--runs N] [--seconds S] [--only TEXT]
-Needs root for strace, and the packages rabbitmq-server, mosquitto and strace.
+Usage: peers.py BIN [--baseline BIN] [--runs N] [--seconds S] [--only REGEXP]
 """
 import argparse
+import functools
 import json
 import os
 import re
@@ -42,7 +41,7 @@ class Process:
         return int(out[0])
 
     def await_ready(self, dir_):
-        deadline = time.time() + 60
+        deadline = time.time() + 180
         while time.time() < deadline:
             if all(port_open(p) for p in self.ports.values()):
                 return
@@ -64,12 +63,24 @@ def port_open(port):
         return s.connect_ex((HOST, port)) == 0
 
 
-def ours(bin_, dir_):
-    ports = {"amqp": 31672, "mqtt": 31883, "kafka": 31092, "http": 31080}
+def trivium(bin_, dir_, base=31000):
+    ports = {"amqp": base + 672, "mqtt": base + 883, "kafka": base + 92, "http": base + 80}
     argv = [bin_, "serve", "--data", dir_, "--cluster", "off", "--log-level", "warn"]
     for name, port in ports.items():
         argv += ["--" + name, "%s:%d" % (HOST, port)]
     return Process("trivium", argv, ports, dir_)
+
+
+@functools.cache
+def rabbitmq_prefix():
+    """Returns the conda environment that holds RabbitMQ, installing it on first use."""
+    script = os.path.join(os.path.dirname(__file__), "..", "differential", "install.sh")
+    return subprocess.run(["sh", script], check=True, stdout=subprocess.PIPE, text=True).stdout.strip()
+
+
+def rabbitmq_command(name):
+    prefix = rabbitmq_prefix()
+    return ["env", "PATH=%s/bin:%s" % (prefix, os.environ["PATH"]), os.path.join(prefix, "lib/rabbitmq/sbin", name)]
 
 
 def rabbitmq(dir_):
@@ -82,7 +93,7 @@ def rabbitmq(dir_):
     env = dict(os.environ, HOME=dir_, RABBITMQ_NODENAME="peers@localhost", RABBITMQ_CONFIG_FILE=conf,
                RABBITMQ_MNESIA_BASE=os.path.join(dir_, "mnesia"), RABBITMQ_LOG_BASE=os.path.join(dir_, "log"),
                RABBITMQ_ENABLED_PLUGINS_FILE=os.path.join(dir_, "enabled"), ERL_EPMD_ADDRESS=HOST)
-    return Process("rabbitmq", ["/usr/lib/rabbitmq/bin/rabbitmq-server"], ports, dir_, env, "beam.smp")
+    return Process("rabbitmq", rabbitmq_command("rabbitmq-server"), ports, dir_, env, "beam.smp")
 
 
 def mosquitto(dir_):
@@ -94,25 +105,27 @@ def mosquitto(dir_):
     return Process("mosquitto", ["mosquitto", "-c", conf], ports, dir_)
 
 
-def rows(outstanding):
-    """(title, scenario, peer, extra arguments, which figure is compared)"""
+def rows():
+    """Returns (title, scenario, peer, extra arguments). Rows without a peer need --baseline."""
     flush = ["--batch", "1"]
     return [
-        ("AMQP confirm 100 B, a write per publish", "amqp-confirm", "rabbitmq", flush, "rate"),
-        ("AMQP confirm 100 B, batched writes", "amqp-confirm", "rabbitmq", [], "rate"),
-        ("AMQP confirm 1 KiB, a write per publish", "amqp-confirm", "rabbitmq", ["--size", "1024"] + flush, "rate"),
-        ("AMQP confirm 1 KiB, batched writes", "amqp-confirm", "rabbitmq", ["--size", "1024"], "rate"),
-        ("AMQP confirm 100 B at 2,000 msg/s", "amqp-confirm", "rabbitmq", ["--rate", "2000"], "p99"),
-        ("AMQP backlog 100 B, 10 priorities", "amqp-backlog", "rabbitmq", ["--queue-type", "classic", "--priorities", "10"], "rate"),
-        ("MQTT QoS 1 100 B, a write per publish", "mqtt-qos1", "mosquitto", flush, "rate"),
-        ("MQTT QoS 1 100 B, batched writes", "mqtt-qos1", "mosquitto", [], "rate"),
-        ("MQTT QoS 1 in, AMQP out, a write per publish", "mixed", "rabbitmq", flush, "rate"),
-        ("MQTT QoS 1 in, AMQP out, batched writes", "mixed", "rabbitmq", [], "rate"),
+        ("AMQP confirm 100 B, a write per publish", "amqp-confirm", "rabbitmq", flush),
+        ("AMQP confirm 100 B, batched writes", "amqp-confirm", "rabbitmq", []),
+        ("AMQP confirm 1 KiB, a write per publish", "amqp-confirm", "rabbitmq", ["--size", "1024"] + flush),
+        ("AMQP confirm 1 KiB, batched writes", "amqp-confirm", "rabbitmq", ["--size", "1024"]),
+        ("AMQP confirm 100 B at 2,000 msg/s", "amqp-confirm", "rabbitmq", ["--rate", "2000"]),
+        ("AMQP backlog 100 B, 10 priorities", "amqp-backlog", "rabbitmq", ["--queue-type", "classic", "--priorities", "10"]),
+        ("MQTT QoS 1 100 B, a write per publish", "mqtt-qos1", "mosquitto", flush),
+        ("MQTT QoS 1 100 B, batched writes", "mqtt-qos1", "mosquitto", []),
+        ("MQTT QoS 1 in, AMQP out, a write per publish", "mixed", "rabbitmq", flush),
+        ("MQTT QoS 1 in, AMQP out, batched writes", "mixed", "rabbitmq", []),
+        ("Kafka produce 100 B", "kafka-produce", None, []),
+        ("Kafka fetch 100 B", "kafka-consume", None, []),
     ]
 
 
 def bench(bin_, broker, scenario, args, seconds):
-    proto = "mqtt" if scenario.startswith("mqtt") else "amqp"
+    proto = "amqp" if scenario == "mixed" else scenario.split("-")[0]
     argv = [bin_, "bench", scenario, "--json", "--duration", "%gs" % seconds, "--pid", str(broker.pid()),
             "--target", "%s:%d" % (HOST, broker.ports[proto])]
     if scenario == "mixed":
@@ -146,26 +159,31 @@ def median(results, key):
 def main():
     ap = argparse.ArgumentParser()
     ap.add_argument("bin")
+    ap.add_argument("--baseline", help="a Trivium binary to use as the peer in every row")
     ap.add_argument("--runs", type=int, default=3)
     ap.add_argument("--seconds", type=float, default=5)
     ap.add_argument("--outstanding", type=int, default=1000)
     ap.add_argument("--only", default="")
     o = ap.parse_args()
     base = tempfile.mkdtemp(prefix="trivium-peers-")
-    dirs = {n: os.path.join(base, n) for n in ("trivium", "rabbitmq", "mosquitto")}
+    dirs = {n: os.path.join(base, n) for n in ("trivium", "baseline", "rabbitmq", "mosquitto")}
     for d in dirs.values():
         os.mkdir(d)
     brokers = {}
     try:
-        brokers["trivium"] = ours(o.bin, dirs["trivium"])
-        brokers["rabbitmq"] = rabbitmq(dirs["rabbitmq"])
-        brokers["mosquitto"] = mosquitto(dirs["mosquitto"])
-        for b in brokers.values():
-            b.await_ready(dirs[b.name])
-        print("| scenario (%d outstanding) | trivium | peer | ratio | CPU us/msg ours / peer | p50 ms ours / peer | p99 ms ours / peer | syncs/msg ours / peer | lost, duplicates |" % o.outstanding)
+        brokers["trivium"] = trivium(o.bin, dirs["trivium"])
+        if o.baseline:
+            brokers["baseline"] = trivium(o.baseline, dirs["baseline"], 30000)
+        else:
+            brokers["rabbitmq"] = rabbitmq(dirs["rabbitmq"])
+            brokers["mosquitto"] = mosquitto(dirs["mosquitto"])
+        for name, b in brokers.items():
+            b.await_ready(dirs[name])
+        print("| scenario (%d outstanding) | trivium | peer | ratio | CPU us/msg Trivium / peer | p50 ms Trivium / peer | p99 ms Trivium / peer | syncs/msg Trivium / peer | lost, duplicates |" % o.outstanding)
         print("|---|---|---|---|---|---|---|---|---|")
-        for title, scenario, peer, args, _ in rows(o.outstanding):
-            if o.only.lower() not in title.lower():
+        for title, scenario, peer, args in rows():
+            peer = "baseline" if o.baseline else peer
+            if not peer or not re.search(o.only, title, re.IGNORECASE):
                 continue
             args = args + ["--outstanding", str(o.outstanding)]
             a, b = [], []

@@ -1,8 +1,7 @@
 #!/bin/sh
-# Installs the peers where they are missing and measures ours beside them.
+# Installs the Debian packages that peers.py needs, and runs it.
 set -eu
 missing=""
-[ -x /usr/lib/rabbitmq/bin/rabbitmq-server ] || missing="$missing rabbitmq-server"
 command -v mosquitto >/dev/null 2>&1 || missing="$missing mosquitto"
 command -v strace >/dev/null 2>&1 || missing="$missing strace"
 if [ -n "$missing" ]; then
