@@ -4,7 +4,8 @@
 # usage: amqp091.sh BINARY [go test flags, such as -test.run TestIntegrationTx]
 #
 # AMQP_PORT and HTTP_PORT are the node's ports. The tests hard-code RabbitMQ's ports, so
-# they are compiled from a copy in which those are replaced.
+# they are compiled from a copy in which those are replaced. Three tests check nothing
+# unless the server calls itself RabbitMQ.
 set -eu
 
 bin=$1
@@ -16,7 +17,8 @@ dir=$(mktemp -d)
 trap 'kill $pid 2>/dev/null; wait; rm -rf "$dir"' EXIT
 trap 'exit 1' INT TERM
 
-"$bin" serve --data "$dir/data" --amqp "127.0.0.1:$amqp" --http "127.0.0.1:$http" --mqtt off --kafka off >"$dir/log" 2>&1 &
+"$bin" serve --data "$dir/data" --amqp "127.0.0.1:$amqp" --http "127.0.0.1:$http" --mqtt off --kafka off \
+	--amqp-product RabbitMQ >"$dir/log" 2>&1 &
 pid=$!
 go mod download $module
 cp -R "$(go list -m -f '{{.Dir}}' $module)" "$dir/src"

@@ -154,6 +154,9 @@ func TestReplayDoesNotDisturbQueue(t *testing.T) {
 		t.Errorf("queue = %+v, %v; want 1 message and no consumer", info, err)
 	}
 
+	_, err = channel(t, c).Consume("$share/new/"+q, "", false, false, false, false, args{"x-stream-offset": "first"})
+	wantException(t, "replay must not create a group", err, 404, "no queue")
+
 	exclusive, err := ch.QueueDeclare("", false, false, true, false, nil)
 	must(t, err)
 	_, err = ch.Consume(exclusive.Name, "", false, false, false, false, args{"x-stream-offset": "first"})

@@ -37,6 +37,9 @@ func (c *Conn) Join(ctx context.Context, addr kernel.GroupAddress, opt kernel.Co
 	if err := c.allowGroup(addr); err != nil {
 		return nil, err
 	}
+	if opt.Replay.Applies(kernel.Classic) {
+		opt.Create = false // a group without members would hold back retention forever
+	}
 	return c.join(addr, opt, opt.Create, to)
 }
 
