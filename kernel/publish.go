@@ -34,6 +34,10 @@ type PublishOptions struct {
 	Mandatory bool
 	// Confirm says that the client gets a publisher confirm. It affects only statistics.
 	Confirm bool
+	// More says that the caller is about to publish again to the same destination. The
+	// record waits for that publish, at most a few milliseconds, so that both share a disk
+	// sync.
+	More bool
 	// Keys are routing keys beyond the record's: each target is reached once.
 	Keys []string
 	// Fields gives the typed headers. Nil: the record's, as texts.

@@ -145,3 +145,15 @@ func TestTxDurabilityAndLimit(t *testing.T) {
 	wantQueue(t, "input after a crash", ch, "in", "b")
 	wantQueue(t, "output after a crash", ch, "out", "A")
 }
+
+// The first publish waits to share a disk sync with the second, which is never stored.
+func TestTxCommitsWhenLastPublishIsUnroutable(t *testing.T) {
+	t.Parallel()
+	c, ch := shared.DialAMQP(t)
+	q, tx := newQueue(t, ch), txChannel(t, c)
+	must(t, ch.QueueBind(q, "", "amq.headers", false, args{"for": q}))
+	must(t, tx.Publish("amq.headers", "", false, false, amqp091.Publishing{Body: []byte("a"), Headers: args{"for": q}}))
+	must(t, tx.Publish("amq.headers", "", false, false, amqp091.Publishing{Body: []byte("b")}))
+	must(t, tx.TxCommit())
+	wantQueue(t, "after commit", ch, q, "a")
+}

@@ -26,6 +26,7 @@ type Publisher struct {
 	qos2  *inboundQoS2            // QoS 2 state of the current publish, or nil
 	use   *packetIDUse
 	id    kernel.DedupID // deduplication ID of the current publish
+	more  bool           // PublishOptions.More of the current publish
 
 	dynamic dynamic
 }
@@ -56,9 +57,9 @@ func (p *Publisher) Settle(ctx context.Context) error {
 // A target that has seen the message's deduplication ID confirms and drops it.
 // Non-durable subscribers still get duplicates.
 func (p *Publisher) ToExchange(exchange, key string, r *kernel.Record, opt kernel.PublishOptions, token uint64) (matched int, err error) {
-	p.id = opt.ID
+	p.id, p.more = opt.ID, opt.More
 	matched, err = p.toExchange(exchange, key, r, &opt, token)
-	p.id = kernel.DedupID{}
+	p.id, p.more = kernel.DedupID{}, false
 	return matched, err
 }
 

@@ -283,6 +283,9 @@ func (p *Publisher) append(l *routeTarget, r *kernel.Record, done kernel.Complet
 		return l.group.Append(l.set, l.record, done, token)
 	}
 	if p.qos2 == nil && p.id == (kernel.DedupID{}) {
+		if p.more {
+			return l.group.AppendMore(l.set, r, done, token)
+		}
 		return l.group.Append(l.set, r, done, token)
 	}
 	return l.group.AppendIdempotent(l.set, r, p.idempotencyKey(l.group), done, token)

@@ -15,6 +15,7 @@ type publish struct {
 	number        uint64 // of the publisher's publishes
 	mandatory     bool
 	confirm       bool
+	followed      bool // PublishOptions.More
 	retain        bool
 	named         bool   // it is to the topic named by key, not to an exchange
 	once          bool   // under a number of the session's
@@ -39,7 +40,7 @@ func appendPublish(b []byte, p *publish, r *kernel.Record, opt *kernel.PublishOp
 	b = codec.AppendUint(codec.AppendUint(b, p.publisher), p.number)
 	b = codec.AppendFlags(b, opt.Mandatory, p.retain, same, r.Value == nil, opt.Fields != nil, identified, len(opt.Keys) > 0, p.named)
 	b = codec.AppendString(codec.AppendString(b, p.exchange), p.key)
-	b = codec.AppendFlags(b, p.once, p.known, opt.Confirm)
+	b = codec.AppendFlags(b, p.once, p.known, opt.Confirm, opt.More)
 	if p.named {
 		b = codec.AppendUint(b, uint64(p.use))
 	}
@@ -77,7 +78,7 @@ func (p *publish) read(body []byte) error {
 	p.publisher, p.number = r.Uint(), r.Uint()
 	r.Flags(&p.mandatory, &p.retain, &same, &null, &p.typed, &identified, &more, &p.named)
 	p.exchange, p.key = r.alias(), r.alias()
-	r.Flags(&p.once, &p.known, &p.confirm)
+	r.Flags(&p.once, &p.known, &p.confirm, &p.followed)
 	if p.use = 0; !p.named {
 		p.once, p.known = false, false
 	} else {
@@ -129,7 +130,7 @@ func (p *publish) reset() {
 
 // options are the publish's; Fields is its own.
 func (p *publish) options() kernel.PublishOptions {
-	o := kernel.PublishOptions{Mandatory: p.mandatory, Confirm: p.confirm, Keys: p.keys, ID: p.id}
+	o := kernel.PublishOptions{Mandatory: p.mandatory, Confirm: p.confirm, More: p.followed, Keys: p.keys, ID: p.id}
 	if p.typed {
 		o.Fields = &p.fields
 	}

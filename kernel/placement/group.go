@@ -244,6 +244,15 @@ func (g *Group) Append(set *TargetSet, r *kernel.Record, done kernel.Completion,
 	return g.publish(&publication{set: set, r: r, done: done, token: token})
 }
 
+// AppendMore is Append for a record that another one follows at once. Like a settlement,
+// it does not start a log entry by itself until settleDelay has passed.
+func (g *Group) AppendMore(set *TargetSet, r *kernel.Record, done kernel.Completion, token uint64) error {
+	if g.volatile {
+		return g.Append(set, r, done, token)
+	}
+	return g.publish(&publication{set: set, r: r, done: done, token: token, more: true})
+}
+
 func (g *Group) checkPartitionMemory(set *TargetSet) error {
 	for _, id := range set.parts {
 		if p := g.fsm.partition(id); p != nil && p.log.Bytes() > g.limits.VolatilePartitionBytes {

@@ -429,6 +429,7 @@ type publication struct {
 	command []byte                // encoded KV writes, or nil
 	done    kernel.Completion
 	token   uint64
+	more    bool // see Group.AppendMore
 }
 
 // publish implements all single-record appends.
@@ -492,6 +493,13 @@ func (p *proposer) append(pub *publication, most int) error {
 		return errQueueFull
 	}
 	d := p.entryFor(size)
+	if pub.more {
+		urgent := d.urgent
+		p.addRecord(d, pub)
+		d.urgent = urgent
+		p.leave(d)
+		return nil
+	}
 	if pub.set != nil {
 		p.addRecord(d, pub)
 	}

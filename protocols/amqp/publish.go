@@ -228,7 +228,7 @@ func (ch *channel) publish(pub publisher, confirms *confirms, m *wire.BasicPubli
 		seq = confirms.begin()
 		ch.sequenced.Store(seq)
 	}
-	matched, err := rec.publish(pub, m, confirms != nil, seq)
+	matched, err := rec.publish(pub, m, kernel.PublishOptions{Confirm: confirms != nil}, seq)
 	switch {
 	case err != nil && kernel.CodeOf(err) == kernel.CodePressure:
 		if confirms != nil {
@@ -250,9 +250,9 @@ func (ch *channel) publish(pub publisher, confirms *confirms, m *wire.BasicPubli
 	return nil
 }
 
-// publish publishes the record that was built last.
-func (b *builder) publish(pub publisher, m *wire.BasicPublish, confirm bool, token uint64) (matched int, err error) {
-	opt := kernel.PublishOptions{Mandatory: m.Mandatory, Confirm: confirm, Keys: b.keys, Fields: b, ID: kernel.NewDedupID(b.id)}
+// publish publishes the record that was built last, adding its options to opt.
+func (b *builder) publish(pub publisher, m *wire.BasicPublish, opt kernel.PublishOptions, token uint64) (matched int, err error) {
+	opt.Mandatory, opt.Keys, opt.Fields, opt.ID = m.Mandatory, b.keys, b, kernel.NewDedupID(b.id)
 	if b.retain {
 		return pub.RetainAt(m.Exchange, m.RoutingKey, &b.record, opt, token)
 	}

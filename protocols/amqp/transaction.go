@@ -233,7 +233,9 @@ func (tx *transaction) commit(b *txBuffer) error {
 		return err
 	}
 	for i := range b.publishes {
-		if err := tx.publish(&b.publishes[i]); err != nil {
+		p := &b.publishes[i]
+		more := i+1 < len(b.publishes) && b.publishes[i+1].method == p.method
+		if err := tx.publish(p, more); err != nil {
 			return err
 		}
 	}
@@ -280,14 +282,14 @@ func (tx *transaction) checkDestinations(publishes []txPublish) error {
 }
 
 // publish passes one message to the kernel, waiting for alarms to clear. Publishes held
-// since before tx.select go first.
-func (tx *transaction) publish(p *txPublish) error {
+// since before tx.select go first. more is kernel.PublishOptions.More.
+func (tx *transaction) publish(p *txPublish, more bool) error {
 	blocked := &tx.ch.c.blocked
 	var props wire.Properties
 	for {
 		if !blocked.alarm.Load() && !blocked.holding.Load() {
 			tx.load(p, &props)
-			matched, err := tx.rec.publish(tx.pub, &p.method, true, 0)
+			matched, err := tx.rec.publish(tx.pub, &p.method, kernel.PublishOptions{Confirm: true, More: more}, 0)
 			switch {
 			case err == nil && matched == 0 && p.method.Mandatory:
 				tx.ch.returnMessage(&p.method, &props, p.body)
