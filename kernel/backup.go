@@ -20,5 +20,5 @@ type BackupReport struct {
 	Files   int
 	Bytes   int64    // total size
 	Linked  int64    // bytes hard-linked to the data directory
-	Damaged []string // segments that were already corrupt or missing at the source
+	Corrupt []string // segments that were already corrupt or missing at the source
 }

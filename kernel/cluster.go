@@ -14,13 +14,13 @@ type NodeState string
 
 // Node states.
 const (
-	NodeServing     NodeState = "serving"     // leads all groups and serves all clients
-	NodeLeading     NodeState = "leading"     // leads some groups; the others are being transferred
-	NodeStandby     NodeState = "standby"     // voter that can take over
-	NodeCatchingUp  NodeState = "catching up" // voter that is fetching segments or log entries
-	NodeLearner     NodeState = "learner"     // non-voting member
-	NodeUnreachable NodeState = "unreachable" // no heartbeat for several seconds
-	NodeRefused     NodeState = "refused"     // rejected because its data directory was rolled back
+	NodeLeader        NodeState = "leader"         // leads all groups and serves all clients
+	NodePartialLeader NodeState = "partial leader" // leads some groups; the others are being transferred
+	NodeFollower      NodeState = "follower"       // voter that can take over
+	NodeCatchingUp    NodeState = "catching up"    // voter that is fetching segments or log entries
+	NodeLearner       NodeState = "learner"        // non-voting member
+	NodeUnreachable   NodeState = "unreachable"    // no heartbeat for several seconds
+	NodeRefused       NodeState = "refused"        // rejected because its data directory was rolled back
 )
 
 // ClusterNode describes a cluster member.

@@ -60,8 +60,8 @@ func (p *SharedPrefetch) Take(m PrefetchWaiter, n int) int {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	_, first := p.woken[m]
-	_, owed := p.deferred[m]
-	first = first || owed
+	_, deferred := p.deferred[m]
+	first = first || deferred
 	delete(p.woken, m)
 	if n <= 0 {
 		return 0

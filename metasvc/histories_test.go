@@ -132,7 +132,7 @@ func (n *simNode) ask() {
 	} else {
 		a.topic = kernel.Topic{ID: kernel.TopicID{0: byte(len(s.asked) >> 8), 1: byte(len(s.asked))}, Tenant: "/", Name: fmt.Sprint("t", s.rng.Intn(40)), Partitions: 1}
 		a.call = catalog.Call{Conn: fmt.Sprint(n.i), ID: uint64(len(s.asked))}
-		ops = []catalog.Op{catalog.PutTopic{Topic: a.topic}, catalog.Called{Call: a.call}}
+		ops = []catalog.Op{catalog.PutTopic{Topic: a.topic}, catalog.RecordCall{Call: a.call}}
 	}
 	var err error
 	if _, a.result, err = n.c.begin(ops); err != nil {

@@ -193,8 +193,8 @@ func (w *Window) takeFresh(dst []Run, h *holder, first, last int64, failed uint1
 		}
 	}
 	run := Run{first, last, o.acquisition, w.partition, acquired, failed, false}
-	if first < o.again {
-		run.Last, run.Redelivered = min(last, o.again-1), true
+	if first < o.redeliverBelow {
+		run.Last, run.Redelivered = min(last, o.redeliverBelow-1), true
 		dst = pushRun(dst, run)
 		run.First, run.Last, run.Redelivered = run.Last+1, last, false
 	}

@@ -36,7 +36,7 @@ type pace struct {
 // margin is twice the records between waits, at least firstStep.
 const (
 	quickly   = 20_000_000
-	patience  = 16
+	maxStreak = 16
 	heavy     = 64
 	firstStep = 32
 )
@@ -48,7 +48,7 @@ func (o *inFlight) reserved(w *Window) {
 }
 
 // seen returns the lowest mark that covers all deliveries by any leader.
-func (o *inFlight) seen() int64 { return max(o.again, o.delivered) }
+func (o *inFlight) seen() int64 { return max(o.redeliverBelow, o.delivered) }
 
 // blocked says that a delivery waits for deliveryMark. When next has moved by other
 // means, it is to be tried again.
@@ -202,7 +202,7 @@ func (o *inFlight) pause(now int64) {
 		o.streak, o.margin = 0, 0
 		return
 	}
-	if o.streak += 1 + run/heavy; o.streak > patience {
+	if o.streak += 1 + run/heavy; o.streak > maxStreak {
 		o.margin = min(max(2*o.margin, 2*run, firstStep), int64(o.policy.ReadAhead))
 	}
 }

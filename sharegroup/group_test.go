@@ -281,7 +281,7 @@ func TestReservationAdaptsToRate(t *testing.T) {
 			t.Fatalf("at a low rate: %d waits, delivery mark %d; want 1 wait, mark %d", waits, w.DeliveryMark(), w.o.delivered)
 		}
 	}
-	for i := range patience {
+	for i := range maxStreak {
 		if one(every); w.Ahead() {
 			t.Fatalf("window reserved ahead after only %d waits", i)
 		}

@@ -8,13 +8,13 @@ import (
 // slot and is not in the priority index is settling: its settlement is pending or
 // proposed, or it awaits its dead letter.
 type inFlight struct {
-	term   uint64
-	policy Policy
-	end    int64 // log end offset
-	next   int64 // the next unread record; never a settled one
-	gap    int64 // next..gap-1 is known to hold no settled or closing offset
-	again  int64 // records below may have been delivered before next passed them
-	ahead  int64 // settled offsets at or above next
+	term           uint64
+	policy         Policy
+	end            int64 // log end offset
+	next           int64 // the next unread record; never a settled one
+	gap            int64 // next..gap-1 is known to hold no settled or closing offset
+	redeliverBelow int64 // records below may have been delivered before next passed them
+	ahead          int64 // settled offsets at or above next
 
 	closing spanSet // holes at or above next, archived when next steps over them
 
@@ -49,7 +49,7 @@ type inFlight struct {
 // Every unsettled record becomes available, flagged as redelivered if it is below the
 // delivery mark.
 func (w *Window) Lead(term uint64, end int64, policy Policy) {
-	w.o = &inFlight{term: term, policy: policy, end: max(end, w.ackFloor), again: w.deliveryMark}
+	w.o = &inFlight{term: term, policy: policy, end: max(end, w.ackFloor), redeliverBelow: w.deliveryMark}
 	w.open()
 }
 
@@ -73,8 +73,8 @@ func (w *Window) restart() {
 	old := w.o
 	w.o = &inFlight{
 		term: old.term, policy: old.policy, end: old.end, prioritized: old.prioritized,
-		again:       max(old.again, old.delivered, old.ranked.seen(), w.deliveryMark),
-		acquisition: old.acquisition, ticket: old.ticket,
+		redeliverBelow: max(old.redeliverBelow, old.delivered, old.ranked.seen(), w.deliveryMark),
+		acquisition:    old.acquisition, ticket: old.ticket,
 		reservation: reservation{delivered: old.delivered, pace: old.pace},
 	}
 	for _, r := range old.dir.live() {

@@ -18,20 +18,20 @@ type model struct {
 	epoch        uint32
 
 	// In-flight state, on the leader only.
-	recs        map[int64]*modelRec // every offset below end
-	end         int64
-	again       int64
-	delivered   int64
-	lowering    uint64 // sequence number of the last proposed lowering of the delivery mark
-	base        int64  // delivery mark of that lowering
-	leaderTerm  uint64
-	acquisition uint64
-	locks       map[ConsumerID]int64
-	accepted    map[int64]bool // accepted since the last Take
-	archived    map[int64]bool
-	failing     map[int64]uint16
-	dead        []Dead
-	dying       map[int64]bool // dead letters waiting for Archive
+	recs           map[int64]*modelRec // every offset below end
+	end            int64
+	redeliverBelow int64
+	delivered      int64
+	lowering       uint64 // sequence number of the last proposed lowering of the delivery mark
+	base           int64  // delivery mark of that lowering
+	leaderTerm     uint64
+	acquisition    uint64
+	locks          map[ConsumerID]int64
+	accepted       map[int64]bool // accepted since the last Take
+	archived       map[int64]bool
+	failing        map[int64]uint16
+	dead           []Dead
+	dying          map[int64]bool // dead letters waiting for Archive
 }
 
 type modelState int
@@ -67,7 +67,7 @@ func (m *model) ackFloor() int64 {
 
 func (m *model) lead(term uint64, end int64, p Policy) {
 	m.policy, m.leaderTerm, m.end = p, term, end
-	m.again, m.delivered, m.acquisition = m.deliveryMark, 0, 0
+	m.redeliverBelow, m.delivered, m.acquisition = m.deliveryMark, 0, 0
 	m.lowering = m.lowered
 	m.locks = map[ConsumerID]int64{}
 	m.reopen()
@@ -168,7 +168,7 @@ func (m *model) acquire(t Taker, n int, now int64) (outs []modelOut) {
 			continue
 		}
 		r.acquired++
-		outs = append(outs, modelOut{o, r.acquired, r.failed, given || o < m.again})
+		outs = append(outs, modelOut{o, r.acquired, r.failed, given || o < m.redeliverBelow})
 		n--
 		if t.Auto {
 			r.state = gone
@@ -195,7 +195,7 @@ func (m *model) covered() int64 {
 
 // exact returns the lowest delivery mark that covers every record that may have been
 // delivered.
-func (m *model) exact() int64 { return max(m.again, m.delivered) }
+func (m *model) exact() int64 { return max(m.redeliverBelow, m.delivered) }
 
 func (m *model) mark(s *Settlement) {
 	if s.Lowered > m.lowered {
@@ -410,7 +410,7 @@ func (m *model) apply(s *Settlement) bool {
 		for o := int64(0); o < s.SeekTo; o++ {
 			m.settled[o] = true
 		}
-		m.again = max(m.again, m.delivered, m.deliveryMark)
+		m.redeliverBelow = max(m.redeliverBelow, m.delivered, m.deliveryMark)
 		m.lowering = m.lowered
 		m.reopen()
 		return true

@@ -26,15 +26,15 @@ type priorities struct {
 // levelMark is the reservation of one level. Each level is first delivered in offset
 // order, so a delivery mark per level keeps the redelivered flag exact.
 type levelMark struct {
-	again     int64 // an earlier leader may have delivered the level's records below it
-	delivered int64 // end of the delivered offsets
-	wanted    int64 // mark that deliveries need
-	logged    int64 // mark of the settlements taken so far
-	base      int64 // value of the last lowering
-	reach     int64 // offsets that were last reserved ahead
+	redeliverBelow int64 // an earlier leader may have delivered the level's records below it
+	delivered      int64 // end of the delivered offsets
+	wanted         int64 // mark that deliveries need
+	logged         int64 // mark of the settlements taken so far
+	base           int64 // value of the last lowering
+	reach          int64 // offsets that were last reserved ahead
 }
 
-func (m *levelMark) seen() int64 { return max(m.again, m.delivered) }
+func (m *levelMark) seen() int64 { return max(m.redeliverBelow, m.delivered) }
 
 // Prioritize declares that records below end may have a level above 0. If the policy has
 // levels, nothing is delivered until the caller has passed them to Rank. Call it before
@@ -82,10 +82,10 @@ func (w *Window) addLevels(n int) {
 	}
 	x := o.ranked
 	for level := len(x.marks); level < n; level++ {
-		m := levelMark{again: o.again, delivered: o.delivered}
+		m := levelMark{redeliverBelow: o.redeliverBelow, delivered: o.delivered}
 		if level < len(w.levelMarks) {
 			mark := w.levelMarks[level]
-			m = levelMark{again: mark, logged: mark, base: mark}
+			m = levelMark{redeliverBelow: mark, logged: mark, base: mark}
 		}
 		x.marks, x.levels = append(x.marks, m), append(x.levels, levelQueue{})
 	}
@@ -210,8 +210,8 @@ func (w *Window) takeRanked(dst []Run, h *holder, c choice, deadline int64) ([]R
 		p.slots[i], p.levels[i] = slot{h.Consumer, acquired, failed, o.acquisition, deadline}, uint8(c.level)
 		w.taken(h, c.offset, deadline)
 	}
-	again := c.offset < o.ranked.marks[c.level].again || c.level == 0 && c.offset < o.again
-	return pushRun(dst, Run{c.offset, c.offset, o.acquisition, w.partition, acquired, failed, again}), true
+	redelivered := c.offset < o.ranked.marks[c.level].redeliverBelow || c.level == 0 && c.offset < o.redeliverBelow
+	return pushRun(dst, Run{c.offset, c.offset, o.acquisition, w.partition, acquired, failed, redelivered}), true
 }
 
 // requeueUnread moves a ranked record to the requeued set, as passOver does for an

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Measures three trivium nodes beside three rabbitmq-server nodes with quorum queues.
 
-All six run on this machine, with their data on the same disk. Each row runs ours and
+All six run on this machine, with their data on the same disk. Each row runs trivium and
 the peer alternately (A B A B ...), at the node that leads the queue or at another one.
 Prints a markdown table of medians.
 
@@ -22,7 +22,7 @@ from peers import HOST, Process, bench, median, rabbitmq_command
 EPMD = "24369"
 
 
-def ours(bin_, base, i):
+def trivium(bin_, base, i):
     dir_ = os.path.join(base, "trivium-%d" % i)
     os.makedirs(dir_, exist_ok=True)
     ports = {"amqp": 31670 + i, "mqtt": 31880 + i, "kafka": 31090 + i, "http": 31080 + i}
@@ -39,12 +39,12 @@ def status(broker):
         text = r.read().decode()
     figures = {}
     for line in text.splitlines():
-        if line.startswith("trivium_cluster_serving ") or line.startswith("trivium_raft_voters"):
+        if line.startswith("trivium_cluster_is_leader ") or line.startswith("trivium_raft_voters"):
             figures[line.split()[0]] = float(line.split()[1])
     return figures
 
 
-def serving(brokers):
+def find_leader(brokers):
     deadline = time.time() + 30
     while time.time() < deadline:
         for b in brokers:
@@ -52,10 +52,10 @@ def serving(brokers):
                 f = status(b)
             except OSError:
                 continue
-            if f.get("trivium_cluster_serving") == 1 and all(v == 3 for k, v in f.items() if "voters" in k):
+            if f.get("trivium_cluster_is_leader") == 1 and all(v == 3 for k, v in f.items() if "voters" in k):
                 return b
         time.sleep(0.1)
-    sys.exit("no node of ours serves with three voters")
+    sys.exit("no Trivium leader with three voters")
 
 
 def rabbit_env(base, i):
@@ -72,7 +72,7 @@ def rabbit_env(base, i):
                       RABBITMQ_DIST_PORT=str(32800 + i))
 
 
-def rabbits(base):
+def start_rabbitmq_cluster(base):
     brokers, envs = [], []
     cookie = os.path.join(base, ".erlang.cookie")
     with open(cookie, "w") as f:
@@ -101,15 +101,15 @@ ROWS = [
 ]
 
 
-def measure(o, our, peer):
-    print("| scenario (%d outstanding) | trivium, 3 nodes | rabbitmq, 3 nodes, quorum queue | ratio | p50 ms ours / peer | p99 ms ours / peer |" % o.outstanding)
+def measure(o, nodes, peer):
+    print("| scenario (%d outstanding) | trivium, 3 nodes | rabbitmq, 3 nodes, quorum queue | ratio | p50 ms trivium / peer | p99 ms trivium / peer |" % o.outstanding)
     print("|---|---|---|---|---|---|")
     for title, args, elsewhere in ROWS:
         args = args + ["--outstanding", str(o.outstanding)]
         a, b = [], []
         for _ in range(o.runs):
-            lead = serving(our)
-            at = next(n for n in our if n is not lead) if elsewhere else lead
+            lead = find_leader(nodes)
+            at = next(n for n in nodes if n is not lead) if elsewhere else lead
             a.append(bench(o.bin, at, "amqp-confirm", args, o.seconds))
             b.append(bench(o.bin, peer[1] if elsewhere else peer[0], "amqp-confirm", args, o.seconds))
         ra, rb = median(a, "messages_per_second"), median(b, "messages_per_second")
@@ -126,15 +126,15 @@ def main():
     ap.add_argument("--outstanding", type=int, default=1000)
     o = ap.parse_args()
     base = tempfile.mkdtemp(prefix="trivium-cluster-")
-    our, peer = [], []
+    nodes, peer = [], []
     try:
         for i in (1, 2, 3):
-            our.append(ours(o.bin, base, i))
-            our[-1].await_ready(os.path.join(base, "trivium-%d" % i))
-        peer = rabbits(base)
-        measure(o, our, peer)
+            nodes.append(trivium(o.bin, base, i))
+            nodes[-1].await_ready(os.path.join(base, "trivium-%d" % i))
+        peer = start_rabbitmq_cluster(base)
+        measure(o, nodes, peer)
     finally:
-        for b in our + peer:
+        for b in nodes + peer:
             b.stop()
         shutil.rmtree(base, ignore_errors=True)
 

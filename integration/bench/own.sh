@@ -1,5 +1,5 @@
 #!/bin/sh
-# Runs every bench scenario once against a broker of our own in a temporary
+# Runs every bench scenario once against a new broker in a temporary
 # directory. Usage: own.sh BIN [bench flags]
 set -eu
 bin=$1

@@ -4,7 +4,7 @@ import time
 from confluent_kafka import Consumer, KafkaError
 
 addr, last = sys.argv[1], int(sys.argv[2])
-c = Consumer({"bootstrap.servers": addr, "group.id": "damage", "auto.offset.reset": "earliest", "enable.auto.commit": False})
+c = Consumer({"bootstrap.servers": addr, "group.id": "corruption", "auto.offset.reset": "earliest", "enable.auto.commit": False})
 c.subscribe(["log"])
 end = time.time() + 60
 offset = -1

@@ -47,8 +47,8 @@ func TestClusterCommands(t *testing.T) {
 	harness.Must(t, err)
 	second, third := c.Nodes[first.ID%3], c.Nodes[(first.ID+1)%3]
 	for _, n := range c.Nodes {
-		want(n, "cluster status", 0, "serving")
-		want(n, "cluster status -o json", 0, `"state": "standby"`)
+		want(n, "cluster status", 0, "leader")
+		want(n, "cluster status -o json", 0, `"state": "follower"`)
 	}
 	want(second, fmt.Sprintf("cluster drain %d --wait", first.ID), 0, "is drained")
 	if s, err := second.Status(); err != nil || !drained(s, first) {
@@ -64,7 +64,7 @@ func TestClusterCommands(t *testing.T) {
 	want(third, "cluster rebalance --wait", 0, "is the active leader")
 	second.Kill()
 	harness.Must(t, second.Run())
-	want(second, "cluster status --wait", 0, "serving")
+	want(second, "cluster status --wait", 0, "leader")
 	want(first, "cluster move 1 9", 1, "")
 	want(first, "cluster move one 2", 2, "")
 	want(first, "cluster drain 9", 1, "")

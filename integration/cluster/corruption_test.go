@@ -222,7 +222,7 @@ func (a *testCluster) hasAll(n *harness.Node, records int) {
 // quarantineDirs lists the directories that hold a node's corrupt files.
 func quarantineDirs(t *testing.T, n *harness.Node) []string {
 	t.Helper()
-	names, err := filepath.Glob(filepath.Join(n.Dir, "damaged-*"))
+	names, err := filepath.Glob(filepath.Join(n.Dir, "corrupt-*"))
 	harness.Must(t, err)
 	return names
 }

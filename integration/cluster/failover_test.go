@@ -157,7 +157,7 @@ func TestStopWaitsForNoIdleClient(t *testing.T) {
 		}
 	})
 	other := a.without(n)[0]
-	harness.Wait(t, drainTime, "another node serves", func() bool {
+	harness.Wait(t, drainTime, "another node is the leader", func() bool {
 		var said struct{ Node string }
 		return other.Get("/api/overview", &said) == nil && said.Node != fmt.Sprint("trivium@", n.ID)
 	})

@@ -45,10 +45,10 @@ type Checksum struct {
 	Windows   string `json:"share_groups"`
 }
 
-// States of nodes.
+// Node states.
 const (
-	serving = "serving"
-	standby = "standby"
+	stateLeader   = "leader"
+	stateFollower = "follower"
 )
 
 var statusClient = &http.Client{Timeout: 10 * time.Second}
@@ -137,7 +137,7 @@ func (c *Cluster) Leader(timeout time.Duration) (leader *Node, err error) {
 				continue // the node may be down
 			}
 			for _, m := range s.Nodes {
-				if id, _ := strconv.Atoi(m.Name); m.State == serving && id > 0 && id <= len(c.Nodes) {
+				if id, _ := strconv.Atoi(m.Name); m.State == stateLeader && id > 0 && id <= len(c.Nodes) {
 					if leader != nil && leader != c.Nodes[id-1] {
 						return fmt.Errorf("nodes disagree on the leader: %d or %d", leader.ID, id)
 					}
@@ -197,7 +197,7 @@ func (c *Cluster) checkHealthy(s Status) error {
 		}
 	}
 	for _, m := range s.Nodes {
-		good := len(m.Replicas) == 2 && (m.State == serving || m.State == standby)
+		good := len(m.Replicas) == 2 && (m.State == stateLeader || m.State == stateFollower)
 		for _, r := range m.Replicas {
 			good = good && r.Votes && r.FullyReplicated
 		}

@@ -44,7 +44,7 @@ func openFaulty(t *testing.T, dir string, flushBytes int64) (n *faulty, end func
 	n = &faulty{fault: vfstest.NewFault(vfs.OS()), served: make(chan error, 3)}
 	var err error
 	n.broker, err = broker.Open(broker.Config{DataDir: dir, FS: n.fault, Logger: log, Version: "test",
-		Limits: broker.Limits{Placement: placement.Limits{SealBytes: flushBytes}}})
+		Limits: broker.Limits{Placement: placement.Limits{FlushBytes: flushBytes}}})
 	harness.Must(t, err)
 	k, err := kafka.NewServer(edge.Of(n.broker), kafka.Config{NodeID: 1, Node: n.broker.NodeID(), ClusterID: "test", Log: log})
 	harness.Must(t, err)

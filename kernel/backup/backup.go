@@ -91,7 +91,7 @@ func (n *Source) Write(ctx context.Context, order kernel.BackupRequest) (kernel.
 		return b.report, err
 	}
 	n.Log.Info().Str("to", order.Dir).Int("files", b.report.Files).Int64("bytes", b.report.Bytes).Int64("linked", b.report.Linked).
-		Stringer("took", b.report.Took).Strs("corrupt", b.report.Damaged).Msg("backup complete")
+		Stringer("took", b.report.Took).Strs("corrupt", b.report.Corrupt).Msg("backup complete")
 	return b.report, nil
 }
 
@@ -173,7 +173,7 @@ func (b *job) run() error {
 		}
 	}
 	b.report.Dir, b.report.Node, b.report.Begun, b.report.Took = b.order.Dir, m.Node, m.Begun, time.Since(began)
-	b.report.Files, b.report.Damaged = len(m.Files), m.Damaged
+	b.report.Files, b.report.Corrupt = len(m.Files), m.Corrupt
 	return writeManifest(b.fs, b.order.Dir, m)
 }
 
@@ -192,7 +192,7 @@ func (b *job) messages() error {
 		return err
 	}
 	defer data.Close()
-	b.manifest.Damaged = data.Missing
+	b.manifest.Corrupt = data.Missing
 	if err := b.log(data); err != nil {
 		return err
 	}
@@ -258,8 +258,8 @@ func (b *job) add(dir string) error {
 func (b *job) file(data *placement.Backup, from placement.BackupFile) error {
 	f := backupFile{Name: path.Join(datadir.StoreDir, from.Name)}
 	switch err := data.Check(from, b.pace); {
-	case errors.Is(err, placement.ErrDamagedSegment):
-		b.manifest.Damaged = append(b.manifest.Damaged, path.Base(from.Name))
+	case errors.Is(err, placement.ErrCorruptSegment):
+		b.manifest.Corrupt = append(b.manifest.Corrupt, path.Base(from.Name))
 	case err != nil:
 		return err
 	}

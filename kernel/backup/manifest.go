@@ -38,7 +38,7 @@ type backupManifest struct {
 	Begun   time.Time     `json:"begun"`
 	Ended   time.Time     `json:"ended"`
 	Groups  []backupGroup `json:"groups"` // catalog, placement group
-	Damaged []string      `json:"damaged,omitempty"`
+	Corrupt []string      `json:"corrupt,omitempty"`
 	Files   []backupFile  `json:"files"`
 }
 

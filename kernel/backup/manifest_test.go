@@ -19,9 +19,9 @@ func sampleManifest() *backupManifest {
 	}
 }
 
-// TestManifestDamage: a manifest with any byte changed, cut anywhere, or longer than it was
+// TestCorruptManifest: a manifest with any byte changed, cut anywhere, or longer than it was
 // is none.
-func TestManifestDamage(t *testing.T) {
+func TestCorruptManifest(t *testing.T) {
 	fsys := vfstest.NewMem()
 	if err := fsys.MkdirAll("b"); err != nil {
 		t.Fatal(err)

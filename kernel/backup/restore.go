@@ -29,7 +29,7 @@ type Restored struct {
 	Begun         time.Time
 	Files         int
 	Bytes         int64
-	Damaged       []string // segments that were damaged or missing when the backup was made
+	Corrupt       []string // segments that were corrupt or missing when the backup was made
 }
 
 // restoreJob holds the state of a running restore.
@@ -70,7 +70,7 @@ func Restore(fsys vfs.FS, from, dir, nodeID string, report func(done, total int6
 	if err := r.run(); err != nil {
 		return out, errors.Join(err, lock.Close(), datadir.ClearDir(fsys, dir))
 	}
-	out = Restored{Node: nodeID, Cluster: r.node.Cluster, From: m.Node, Begun: m.Begun, Files: len(m.Files), Bytes: r.progress.total, Damaged: m.Damaged}
+	out = Restored{Node: nodeID, Cluster: r.node.Cluster, From: m.Node, Begun: m.Begun, Files: len(m.Files), Bytes: r.progress.total, Corrupt: m.Corrupt}
 	return out, lock.Close()
 }
 
@@ -149,8 +149,8 @@ func (r *restoreJob) file(f backupFile) error {
 
 // invalid wraps corruption errors in ErrBackup.
 func (r *restoreJob) invalid(err error) error {
-	for _, damage := range []error{wal.ErrCorrupt, wal.ErrMissing, wal.ErrVersion, raftgroup.ErrCorrupt, checkpoint.ErrCorrupt, checkpoint.ErrNone, checkpoint.ErrVersion} {
-		if errors.Is(err, damage) {
+	for _, target := range []error{wal.ErrCorrupt, wal.ErrMissing, wal.ErrVersion, raftgroup.ErrCorrupt, checkpoint.ErrCorrupt, checkpoint.ErrNone, checkpoint.ErrVersion} {
+		if errors.Is(err, target) {
 			return fmt.Errorf("%s: %w: %w", r.from, ErrBackup, err)
 		}
 	}

@@ -48,7 +48,7 @@ type Broker struct {
 	tenants         tenants
 	alarms          *alarm.Monitor
 	grace           atomic.Pointer[gracePeriod] // nil outside the failover grace period
-	damages         damages
+	corruptRanges   corruptRanges
 	watcher         sync.WaitGroup // runs watchAccess and watchAlarms
 	retained        *retained
 	packetIDs       atomic.Int64  // inbound QoS 2 IDs in use, over all sessions

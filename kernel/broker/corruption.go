@@ -15,42 +15,42 @@ import (
 )
 
 const (
-	// damagedRanges is the number of corrupt ranges remembered for reads and metrics. The
+	// maxCorruptRanges is the number of corrupt ranges remembered for reads and metrics. The
 	// oldest is evicted first; recover --check finds all.
-	damagedRanges = 256
+	maxCorruptRanges = 256
 
 	// An unreadable range is skipped after this many attempts at this interval, because
 	// I/O errors can be transient. A checksum failure is skipped on its second read.
-	damageTries = 3
-	damagePause = time.Second
+	corruptReadTries = 3
+	corruptReadPause = time.Second
 )
 
-// damagedRange is offsets of a topic's partition that could not be read because of
-// damage on disk.
-type damagedRange struct {
+// corruptRange is a range of a partition's offsets that could not be read because of
+// disk corruption.
+type corruptRange struct {
 	topic       kernel.TopicID
 	name        string // of the topic
 	partition   int32
 	first, last int64
-	wrong       bool // see placement.Damage
+	permanent   bool // see placement.CorruptRange
 	tries       int
 	at          time.Time // of the last try
 	lost        bool      // consumers skip the range
 }
 
-// damages remembers the damaged ranges that have been met. Safe for concurrent use.
-type damages struct {
+// corruptRanges remembers the corrupt ranges found so far. Safe for concurrent use.
+type corruptRanges struct {
 	now     func() time.Time // nil = time.Now
 	skipped atomic.Uint64    // reads that skipped a range
 
 	mu       sync.Mutex
-	list     []*damagedRange // oldest first
+	list     []*corruptRange // oldest first
 	loggedAt time.Time       // last log line about a growing range
 }
 
 // record logs a corrupt range and reports whether consumers should skip it. sure means
 // that it was already retried.
-func (d *damages) record(log *zerolog.Logger, t *kernel.Topic, partition int32, bad placement.Damage, sure bool) (lost bool) {
+func (d *corruptRanges) record(log *zerolog.Logger, t *kernel.Topic, partition int32, bad placement.CorruptRange, sure bool) (lost bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	now := time.Now()
@@ -60,17 +60,17 @@ func (d *damages) record(log *zerolog.Logger, t *kernel.Topic, partition int32, 
 	r, fresh := d.find(t, partition, bad, now)
 	grown := r.lost && (bad.First < r.first || bad.Last > r.last)
 	r.first, r.last = min(r.first, bad.First), max(r.last, bad.Last)
-	if now.Sub(r.at) >= damagePause {
+	if now.Sub(r.at) >= corruptReadPause {
 		r.tries, r.at = r.tries+1, now
 	}
-	lose := sure || !fresh && r.wrong && bad.Permanent || r.tries >= damageTries
+	lose := sure || !fresh && r.permanent && bad.Permanent || r.tries >= corruptReadTries
 	var text string
 	switch {
 	case lose && bad.Alone && !r.lost:
 		r.lost, text = true, "records lost to disk corruption; consumers will skip them"
 	case fresh:
 		text = "failed to read records because of disk corruption; will retry"
-	case grown && now.Sub(d.loggedAt) >= damagePause:
+	case grown && now.Sub(d.loggedAt) >= corruptReadPause:
 		d.loggedAt, text = now, "more records lost to disk corruption"
 	}
 	if text != "" {
@@ -80,35 +80,35 @@ func (d *damages) record(log *zerolog.Logger, t *kernel.Topic, partition int32, 
 }
 
 // scrubbed records a scrub finding.
-func (b *Broker) scrubbed(topic kernel.TopicID, partition int32, bad placement.Damage) {
+func (b *Broker) scrubbed(topic kernel.TopicID, partition int32, bad placement.CorruptRange) {
 	if t, ok := b.catalog.State().TopicByID(topic); ok {
-		b.damages.record(&b.log, t, partition, bad, true)
+		b.corruptRanges.record(&b.log, t, partition, bad, true)
 	}
 }
 
 // find returns the range that contains bad, a skipped range directly before it, or a new
 // one.
-func (d *damages) find(t *kernel.Topic, partition int32, bad placement.Damage, now time.Time) (r *damagedRange, fresh bool) {
-	i := slices.IndexFunc(d.list, func(r *damagedRange) bool {
+func (d *corruptRanges) find(t *kernel.Topic, partition int32, bad placement.CorruptRange, now time.Time) (r *corruptRange, fresh bool) {
+	i := slices.IndexFunc(d.list, func(r *corruptRange) bool {
 		if r.topic != t.ID || r.partition != partition {
 			return false
 		}
 		return r.last == bad.Last || r.lost && r.first <= bad.First && bad.Last <= r.last ||
-			r.lost && r.wrong && bad.Permanent && r.last+1 == bad.First
+			r.lost && r.permanent && bad.Permanent && r.last+1 == bad.First
 	})
 	if i >= 0 {
 		return d.list[i], false
 	}
-	if len(d.list) == damagedRanges {
+	if len(d.list) == maxCorruptRanges {
 		d.list = slices.Delete(d.list, 0, 1)
 	}
-	r = &damagedRange{topic: t.ID, name: t.Name, partition: partition, first: bad.First, last: bad.Last, wrong: bad.Permanent, tries: 1, at: now}
+	r = &corruptRange{topic: t.ID, name: t.Name, partition: partition, first: bad.First, last: bad.Last, permanent: bad.Permanent, tries: 1, at: now}
 	d.list = append(d.list, r)
 	return r, true
 }
 
 // collect labels ranges by topic ID, not name, because /metrics is unauthenticated.
-func (d *damages) collect(ch chan<- prometheus.Metric) {
+func (d *corruptRanges) collect(ch chan<- prometheus.Metric) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	for _, r := range d.list {

@@ -416,9 +416,9 @@ func (p *Partition) Read(offset int64, maxBytes int, dst []byte) ([]byte, error)
 func (p *Partition) SkipCorrupt(offset int64) int64 {
 	bad, ok := p.CheckCorrupt(offset)
 	b := p.conn.b
-	if !ok || !b.damages.record(&b.log, p.topic, p.Index(), bad, false) {
+	if !ok || !b.corruptRanges.record(&b.log, p.topic, p.Index(), bad, false) {
 		return offset
 	}
-	b.damages.skipped.Add(1)
+	b.corruptRanges.skipped.Add(1)
 	return bad.Last + 1
 }

@@ -41,9 +41,9 @@ func CallOf(ctx context.Context) (c Call, ok bool) {
 const maxToken = 64
 
 // callRecord returns the catalog record for the Call in ctx, if any.
-func callRecord(ctx context.Context) (n catalog.Called, ok bool) {
+func callRecord(ctx context.Context) (n catalog.RecordCall, ok bool) {
 	c, ok := CallOf(ctx)
-	n = catalog.Called{Call: catalog.Call{Conn: c.Conn, ID: c.ID}, Below: c.Below}
+	n = catalog.RecordCall{Call: catalog.Call{Conn: c.Conn, ID: c.ID}, Below: c.Below}
 	return n, ok && c.Conn != "" && len(c.Conn) <= maxToken
 }
 
@@ -70,7 +70,7 @@ func (b *Broker) commitCall(ctx context.Context, ops ...catalog.Op) error {
 // commitUndone commits the rollback of a failed call and removes its record.
 func (b *Broker) commitUndone(ctx context.Context, ops ...catalog.Op) error {
 	if n, ok := callRecord(ctx); ok {
-		ops = append(slices.Clip(ops), catalog.Uncalled{Call: n.Call})
+		ops = append(slices.Clip(ops), catalog.ForgetCall{Call: n.Call})
 	}
 	return b.commit(ctx, ops...)
 }

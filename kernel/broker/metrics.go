@@ -52,7 +52,7 @@ var (
 	descCorrupt     = desc("log_corrupt_records", "Records in an offset range that a read or the integrity check found corrupt.", "topic_id", "partition", "first", "last")
 	descPassed      = desc("log_corruption_skips_total", "Fetches that skipped corrupt records.")
 	descCheckpoints = desc("log_checkpoints_total", "Checkpoints written.", "placement")
-	descSealFailed  = desc("log_seal_failures_total", "Failed flushes of the write-ahead log to segment files.", "placement")
+	descFlushFailed = desc("log_flush_failures_total", "Failed flushes of the write-ahead log to segment files.", "placement")
 	descScrubs      = desc("log_scrub_passes_total", "Completed integrity checks of all segments.", "placement")
 	descScrubbed    = desc("log_scrub_bytes_total", "Segment bytes read by integrity checks.", "placement")
 	descScrubBad    = desc("log_scrub_corrupt_segments", "Corrupt segments found by the last integrity check.", "placement")
@@ -79,7 +79,7 @@ func (c collector) Collect(ch chan<- prometheus.Metric) {
 		delayed += c.b.DelayedMessages(name)
 	}
 	gauge(descDelayed, float64(delayed))
-	c.b.damages.collect(ch)
+	c.b.corruptRanges.collect(ch)
 	gauge(descConnections, float64(o.Connections))
 	gauge(descQueues, float64(o.Queues))
 	gauge(descExchanges, float64(o.Exchanges))
@@ -107,12 +107,12 @@ func collectPlacement(ch chan<- prometheus.Metric, name string, m *placement.Met
 	}{
 		{descRecords, m.Records.Load()}, {descEntries, m.Entries.Load()},
 		{descCheckpoints, m.Checkpoints.Load()},
-		{descSealFailed, m.SealFailures.Load()}, {descMerges, m.Merges.Load()}, {descCompactions, m.KeyCompactions.Load()}, {descMerged, m.MergedBytes.Load()}, {descPressed, m.Refused.Load()},
+		{descFlushFailed, m.FlushFailures.Load()}, {descMerges, m.Merges.Load()}, {descCompactions, m.KeyCompactions.Load()}, {descMerged, m.MergedBytes.Load()}, {descPressed, m.Refused.Load()},
 		{descScrubs, m.ScrubPasses.Load()}, {descScrubbed, m.ScrubBytes.Load()},
 	} {
 		ch <- prometheus.MustNewConstMetric(v.desc, prometheus.CounterValue, float64(v.value), name)
 	}
-	ch <- prometheus.MustNewConstMetric(descScrubBad, prometheus.GaugeValue, float64(m.ScrubDamaged.Load()), name)
+	ch <- prometheus.MustNewConstMetric(descScrubBad, prometheus.GaugeValue, float64(m.ScrubCorrupt.Load()), name)
 	ch <- m.CommitTime
 }
 

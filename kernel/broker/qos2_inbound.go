@@ -30,7 +30,7 @@ type inboundQoS2 struct {
 	next      uint64   // count of the next use
 	used      map[uint16]*packetIDUse
 	uncertain bool // an outcome is unknown; reload from the log
-	told      []*sink
+	toFlush   []*sink
 }
 
 // packetIDUse is one publish under a packet ID.
@@ -225,18 +225,18 @@ func (o *inboundQoS2) notify(a waiter, res kernel.Result) {
 	a.to.Completed(a.token, res)
 	o.mu.Lock() // lock only now, or another goroutine's earlier Flush could replace this one's
 	defer o.mu.Unlock()
-	if !slices.Contains(o.told, a.to) {
-		o.told = append(o.told, a.to)
+	if !slices.Contains(o.toFlush, a.to) {
+		o.toFlush = append(o.toFlush, a.to)
 	}
 }
 
 // Flush implements kernel.Completion.
 func (o *inboundQoS2) Flush() {
 	o.mu.Lock()
-	told := o.told
-	o.told = nil
+	toFlush := o.toFlush
+	o.toFlush = nil
 	o.mu.Unlock()
-	for _, to := range told {
+	for _, to := range toFlush {
 		to.Flush()
 	}
 }
@@ -305,7 +305,7 @@ func (p *Publisher) idempotencyKey(g *placement.Group) kernel.IdempotencyKey {
 // after the release is durable. Errors: CodeFenced, CodeUnavailable, CodeUnknown.
 func (h *Session) Release(packetIDs []uint16, done func(unknown []uint16, err error)) {
 	o := h.inbound
-	f := &pendingRelease{onces: o, done: done}
+	f := &pendingRelease{state: o, done: done}
 	var stored []uint16
 	o.mu.Lock()
 	if o.holder != h {
@@ -337,7 +337,7 @@ func (h *Session) Release(packetIDs []uint16, done func(unknown []uint16, err er
 
 // pendingRelease is a Release in progress.
 type pendingRelease struct {
-	onces   *inboundQoS2
+	state   *inboundQoS2
 	uses    []*packetIDUse
 	unknown []uint16
 	done    func([]uint16, error)
@@ -346,11 +346,11 @@ type pendingRelease struct {
 // Completed implements kernel.Completion.
 func (f *pendingRelease) Completed(_ uint64, res kernel.Result) {
 	if res.Err == nil {
-		f.onces.mu.Lock()
+		f.state.mu.Lock()
 		for _, u := range f.uses {
-			f.onces.drop(u)
+			f.state.drop(u)
 		}
-		f.onces.mu.Unlock()
+		f.state.mu.Unlock()
 	}
 	f.done(f.unknown, res.Err)
 }

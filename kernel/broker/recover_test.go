@@ -23,7 +23,7 @@ import (
 func recoverable(t *testing.T, count int) string {
 	t.Helper()
 	dir := t.TempDir()
-	b := open(t, dir, func(c *Config) { c.Limits.Placement.SealBytes = 1 << 20 })
+	b := open(t, dir, func(c *Config) { c.Limits.Placement.FlushBytes = 1 << 20 })
 	c := connect(t, b)
 	declare(t, c, QueueSpec{Name: "q", Durable: true, Type: kernel.Quorum})
 	p := publisher(t, c)
@@ -34,8 +34,8 @@ func recoverable(t *testing.T, count int) string {
 	return dir
 }
 
-// damage flips a byte in the middle of a file, or at a given position.
-func damage(t *testing.T, name string, at int64) {
+// corruptByte flips a byte in the middle of a file, or at a given position.
+func corruptByte(t *testing.T, name string, at int64) {
 	t.Helper()
 	b, err := os.ReadFile(name)
 	if err != nil {
@@ -84,23 +84,23 @@ func recovered(t *testing.T, dir string) []datadir.Finding {
 	t.Helper()
 	before := fingerprint(t, dir)
 	found, err := datadir.Recover(vfs.OS(), dir, "1", false, time.Now())
-	if !errors.Is(err, datadir.ErrDamaged) || len(found.Damage) == 0 || found.Aside != "" {
+	if !errors.Is(err, datadir.ErrCorrupt) || len(found.Findings) == 0 || found.Aside != "" {
 		t.Fatalf("%+v, %v", found, err)
 	}
 	if fingerprint(t, dir) != before {
 		t.Fatal("a dry run modified the directory")
 	}
 	again, err := datadir.Recover(vfs.OS(), dir, "1", true, time.Now())
-	if err != nil || !slices.Equal(again.Damage, found.Damage) {
+	if err != nil || !slices.Equal(again.Findings, found.Findings) {
 		t.Fatalf("%+v, %v; the check has told %+v", again, err, found)
 	}
 	report, err := os.ReadFile(filepath.Join(again.Aside, "report.txt"))
-	for _, f := range found.Damage {
+	for _, f := range found.Findings {
 		if err != nil || !strings.Contains(string(report), f.File) {
 			t.Fatalf("report %q, %v lacks %s", report, err, f.File)
 		}
 	}
-	return found.Damage
+	return found.Findings
 }
 
 // heldIn returns the numbers of the messages in a queue.
@@ -142,7 +142,7 @@ func TestRecoverLog(t *testing.T) {
 	const count = 300
 	dir := recoverable(t, count)
 	log := files(t, filepath.Join(dir, "wal"), ".wal")
-	damage(t, log[len(log)-1], 150<<10)
+	corruptByte(t, log[len(log)-1], 150<<10)
 	if _, err := Open(Config{DataDir: dir}); err == nil || !strings.Contains(err.Error(), "trivium recover") {
 		t.Fatalf("got %v, want a start-up error with instructions", err)
 	}
@@ -172,12 +172,12 @@ func TestRecoverMember(t *testing.T) {
 		t.Fatal(err)
 	}
 	log := files(t, filepath.Join(dir, "wal"), ".wal")
-	damage(t, log[len(log)-1], 150<<10)
+	corruptByte(t, log[len(log)-1], 150<<10)
 	if _, err := Open(Config{DataDir: dir}); !errors.Is(err, datadir.ErrMember) || !strings.Contains(err.Error(), "--join") {
 		t.Fatalf("got %v, want a start-up error with instructions", err)
 	}
 	before := fingerprint(t, dir)
-	if found, err := datadir.Recover(vfs.OS(), dir, "1", true, time.Now()); !errors.Is(err, datadir.ErrMember) || len(found.Damage) != 1 {
+	if found, err := datadir.Recover(vfs.OS(), dir, "1", true, time.Now()); !errors.Is(err, datadir.ErrMember) || len(found.Findings) != 1 {
 		t.Fatalf("%+v, %v", found, err)
 	}
 	if fingerprint(t, dir) != before {
@@ -223,9 +223,9 @@ func TestRecoverCheckpoints(t *testing.T) {
 			if len(list) != 2 {
 				t.Fatalf("%d checkpoints", len(list))
 			}
-			damage(t, list[1], -1)
+			corruptByte(t, list[1], -1)
 			if all {
-				damage(t, list[0], -1)
+				corruptByte(t, list[0], -1)
 				if _, err := Open(Config{DataDir: dir}); err == nil || !strings.Contains(err.Error(), "trivium recover") {
 					t.Fatalf("got %v, want a start-up error with instructions", err)
 				}
@@ -290,7 +290,7 @@ func TestRecoverIdentity(t *testing.T) {
 		t.Fatal(err)
 	}
 	found, err := datadir.Recover(vfs.OS(), dir, n.Node, true, time.Now())
-	if err != nil || len(found.Damage) != 1 {
+	if err != nil || len(found.Findings) != 1 {
 		t.Fatalf("%+v, %v", found, err)
 	}
 	if got := heldIn(t, open(t, dir)); len(got) != 10 {
@@ -305,7 +305,7 @@ func TestRecoverNothing(t *testing.T) {
 	dir := recoverable(t, 2500)
 	before := fingerprint(t, dir)
 	found, err := datadir.Recover(vfs.OS(), dir, "1", true, time.Now())
-	if err != nil || len(found.Damage) > 0 || found.Aside != "" || fingerprint(t, dir) != before {
+	if err != nil || len(found.Findings) > 0 || found.Aside != "" || fingerprint(t, dir) != before {
 		t.Fatalf("%+v, %v", found, err)
 	}
 	open(t, dir)
@@ -327,7 +327,7 @@ func TestRecoverCopies(t *testing.T) {
 	src := t.TempDir()
 	b := open(t, src, func(c *Config) {
 		c.FS = smallVolume{vfs.OS()}
-		c.Limits.Placement.SealBytes = 8 << 20
+		c.Limits.Placement.FlushBytes = 8 << 20
 	})
 	c := connect(t, b)
 	declare(t, c, QueueSpec{Name: "q", Durable: true, Type: kernel.Quorum})
@@ -356,7 +356,7 @@ func TestRecoverCopies(t *testing.T) {
 						t.Fatal(err)
 					}
 				} else {
-					damage(t, name, at)
+					corruptByte(t, name, at)
 				}
 				if b, err := Open(Config{DataDir: dir}); err == nil {
 					shut(t, b)

@@ -41,7 +41,7 @@ func TestRejoinAfterCorruption(t *testing.T) {
 	}
 	peers[i].end(t)
 	was := peers[i].ID()
-	damage(t, files(t, filepath.Join(dirs[i], datadir.WALDir), ".wal")[0], 8<<10)
+	corruptByte(t, files(t, filepath.Join(dirs[i], datadir.WALDir), ".wal")[0], 8<<10)
 	off := Config{DataDir: dirs[i], NodeID: fmt.Sprint(i + 1), Logger: zerolog.Nop(), Cluster: node.Cluster{Listen: at[i]}}
 	if _, err := NewSupervisor(soon(t), off); !errors.Is(err, datadir.ErrMember) || !errors.Is(err, wal.ErrCorrupt) {
 		t.Fatalf("without rejoin: %v", err)
@@ -70,7 +70,7 @@ func TestRejoinAfterCorruption(t *testing.T) {
 	peers[i].end(t)
 	peers[i] = openPeer(t, dirs[i], fmt.Sprint(i+1), at[i], "")
 	peers[i].end(t)
-	damage(t, files(t, filepath.Join(dirs[i], datadir.WALDir), ".wal")[0], 8<<10)
+	corruptByte(t, files(t, filepath.Join(dirs[i], datadir.WALDir), ".wal")[0], 8<<10)
 	off.Cluster.Rejoin = true
 	if _, err := NewSupervisor(soon(t), off); !errors.Is(err, datadir.ErrRejoined) || !strings.Contains(err.Error(), filepath.Base(aside[0])) {
 		t.Errorf("a second time: %v", err)

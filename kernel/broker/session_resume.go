@@ -91,7 +91,7 @@ func (e *sessionEntry) fence(epoch uint64) placement.KV {
 	return placement.KV{Key: session.EpochKey(e.t.name, e.id), Value: session.AppendEpoch(nil, epoch)}
 }
 
-// attachments are the epochs that a facade has seen.
+// attachments holds the session epochs that this broker has seen.
 type attachments struct {
 	first   uint64   // this broker issued the epochs above it
 	earlier sync.Map // resumed epochs of earlier leaders; at most one per connection

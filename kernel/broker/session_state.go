@@ -27,7 +27,7 @@ type sessionEntry struct {
 	durable      bool
 	expiry       time.Duration
 	expiresAt    time.Time // while away; zero = never
-	stamped      bool      // expiresAt is written down
+	stamped      bool      // expiresAt is persisted
 	subs         map[string]*subscription
 	inbound      *inboundQoS2 // nil until the first attach
 	resumeState  []byte       // see Session.SetResumeState

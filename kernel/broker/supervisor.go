@@ -58,7 +58,7 @@ func NewSupervisor(ctx context.Context, cfg Config) (_ *Supervisor, err error) {
 		Limits: limits, CacheBytes: n.limits.CacheBytes, Now: cfg.Now,
 		Logger: n.log, Registerer: cfg.Registerer, Traffic: &n.traffic, Discards: discards,
 		Serving:      func() bool { return n.active.Load() != nil },
-		OnLeadership: n.stopStale, OnFailure: n.failBroker, OnDeadLetters: n.bury, OnKV: n.onKV, OnCorruption: n.onCorruption,
+		OnLeadership: n.stopStale, OnFailure: n.failBroker, OnDeadLetters: n.onDeadLetters, OnKV: n.onKV, OnCorruption: n.onCorruption,
 	})
 	if err != nil {
 		return nil, err
@@ -161,8 +161,8 @@ func (n *Supervisor) stopStale() {
 	}
 }
 
-// bury is placement.Config.Bury.
-func (n *Supervisor) bury(f *placement.DeadLetterBatch) {
+// onDeadLetters implements placement.Config.OnDeadLetters.
+func (n *Supervisor) onDeadLetters(f *placement.DeadLetterBatch) {
 	if b := n.active.Load(); b != nil {
 		b.deadLetter(f)
 		return
@@ -180,7 +180,7 @@ func (n *Supervisor) onKV(index uint64, written []placement.KV) {
 }
 
 // onCorruption passes scrub findings to the running broker.
-func (n *Supervisor) onCorruption(topic kernel.TopicID, partition int32, bad placement.Damage) {
+func (n *Supervisor) onCorruption(topic kernel.TopicID, partition int32, bad placement.CorruptRange) {
 	if b := n.active.Load(); b != nil {
 		b.scrubbed(topic, partition, bad)
 	}

@@ -88,7 +88,7 @@ func (w *will) same(o *will) bool {
 
 func (e *sessionEntry) willKey() []byte { return session.WillKey(e.t.name, e.id) }
 
-// record is a will as it is written down.
+// record returns the persistent form of the will.
 func (w *will) record(key []byte) placement.KV {
 	return placement.KV{Key: key, Value: session.Will{
 		User: w.identity.User, Anonymous: w.identity.Anonymous, Protocol: string(w.protocol), Topic: w.Topic,

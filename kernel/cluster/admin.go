@@ -77,7 +77,7 @@ func (n *Node) Rebalance(ctx context.Context) (string, error) {
 	s := n.Status()
 	// The other groups follow the leader of the placement group.
 	serves := func(one *kernel.ClusterNode) bool { return leads(one, n.dataGroup()) }
-	stands := func(one *kernel.ClusterNode) bool { return one.State == kernel.NodeStandby }
+	stands := func(one *kernel.ClusterNode) bool { return one.State == kernel.NodeFollower }
 	for _, fits := range []func(*kernel.ClusterNode) bool{serves, stands} {
 		for i := range s.Nodes {
 			if one := &s.Nodes[i]; !one.Draining && fits(one) {

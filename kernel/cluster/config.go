@@ -30,7 +30,7 @@ type Config struct {
 	Former *Former
 	// TLS secures traffic between nodes. It may be nil only on a loopback address.
 	TLS *TLS
-	// FS and Dir locate peers.json and promises.json.
+	// FS and Dir locate peers.json and watermarks.json.
 	FS  vfs.FS
 	Dir string
 	// Listeners are the addresses advertised to clients, by listener name.

@@ -147,17 +147,17 @@ func (n *Node) behind(raftID string) bool {
 }
 
 const (
-	watermarkFileName = "promises.json"
+	watermarkFileName = "watermarks.json"
 	// watermarkInterval is how often peer watermarks are persisted. A rollback older than
 	// this is detected even after all nodes have restarted.
 	watermarkInterval = 30 * time.Second
 )
 
-// watermarkFile is the JSON layout of promises.json. Its values are lower bounds, so they
+// watermarkFile is the JSON layout of watermarks.json. Its values are lower bounds, so they
 // never become invalid.
 type watermarkFile struct {
 	Cluster    string           `json:"cluster"`
-	Watermarks []watermarkEntry `json:"promises"`
+	Watermarks []watermarkEntry `json:"watermarks"`
 }
 
 type watermarkEntry struct {

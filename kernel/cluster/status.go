@@ -100,15 +100,15 @@ func (n *Node) describe(m Member, info *Info, votes map[uint32]map[string]bool) 
 	case info == nil:
 		out.State = kernel.NodeUnreachable
 	case leads > 0 && leads == len(groups):
-		out.State = kernel.NodeServing
+		out.State = kernel.NodeLeader
 	case leads > 0:
-		out.State = kernel.NodeLeading
+		out.State = kernel.NodePartialLeader
 	case !voter:
 		out.State = kernel.NodeLearner
 	case !whole, m.Behind:
 		out.State = kernel.NodeCatchingUp
 	default:
-		out.State = kernel.NodeStandby
+		out.State = kernel.NodeFollower
 	}
 	return out
 }

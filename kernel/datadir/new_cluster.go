@@ -49,7 +49,7 @@ func ForceNewCluster(fsys vfs.FS, dir string, accept bool, now time.Time) (NewCl
 	}
 	if accept {
 		r := &recovery{fs: fsys, dir: dir, work: path.Join(dir, scratchDir), now: now}
-		if err = r.dryRun(); err == nil && len(r.out.Damage) > 0 {
+		if err = r.dryRun(); err == nil && len(r.out.Findings) > 0 {
 			err = r.repair()
 		}
 		out.Recovery = r.out
@@ -166,7 +166,7 @@ func (out *NewCluster) recordBadSegments(dir string, bad []placement.BadSegment,
 	for _, s := range bad {
 		r.found(s.File, s.Err.Error(), lostIn(s, names))
 	}
-	out.Lacks = r.out.Damage
+	out.Lacks = r.out.Findings
 }
 
 // newestCheckpoint returns the newest intact checkpoint of a stopped group.

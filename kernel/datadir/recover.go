@@ -24,8 +24,8 @@ import (
 // scratchDir holds the copies for Recover's dry run.
 const scratchDir = "recover.tmp"
 
-// ErrDamaged: Recover found damage.
-var ErrDamaged = errors.New("the data directory is corrupt")
+// ErrCorrupt reports that Recover found corruption.
+var ErrCorrupt = errors.New("the data directory is corrupt")
 
 // ErrMember means that a cluster member should be rebuilt from its peers instead of
 // discarding data.
@@ -40,8 +40,8 @@ func NeedsRecovery(err error) bool {
 // IsCorrupt reports whether err indicates a corrupt log or checkpoint. A missing WAL
 // does not count, because its disk may just be unmounted.
 func IsCorrupt(err error) bool {
-	for _, damage := range []error{wal.ErrCorrupt, raftgroup.ErrCorrupt, checkpoint.ErrCorrupt, keyfile.ErrCorrupt} {
-		if errors.Is(err, damage) {
+	for _, target := range []error{wal.ErrCorrupt, raftgroup.ErrCorrupt, checkpoint.ErrCorrupt, keyfile.ErrCorrupt} {
+		if errors.Is(err, target) {
 			return true
 		}
 	}
@@ -50,8 +50,8 @@ func IsCorrupt(err error) bool {
 
 // Recovery is the result of Recover.
 type Recovery struct {
-	Damage []Finding
-	Aside  string // directory with the removed files; empty if nothing changed
+	Findings []Finding
+	Aside    string // directory with the removed files; empty if nothing changed
 }
 
 // Finding describes one corrupt or missing file.
@@ -88,11 +88,11 @@ func Recover(fsys vfs.FS, dir, nodeID string, accept bool, now time.Time) (Recov
 	}
 	err = r.dryRun()
 	switch {
-	case err != nil || len(r.out.Damage) == 0:
+	case err != nil || len(r.out.Findings) == 0:
 	case accept && len(cluster.Others(fsys, dir)) > 0:
 		err = fmt.Errorf("%s: %w", dir, ErrMember)
 	case !accept:
-		err = fmt.Errorf("%s: %w", dir, ErrDamaged)
+		err = fmt.Errorf("%s: %w", dir, ErrCorrupt)
 	default:
 		err = r.repair()
 	}
@@ -100,7 +100,7 @@ func Recover(fsys vfs.FS, dir, nodeID string, accept bool, now time.Time) (Recov
 }
 
 func (r *recovery) found(file, what, lost string) {
-	r.out.Damage = append(r.out.Damage, Finding{strings.TrimPrefix(strings.ReplaceAll(file, r.work, r.dir), r.dir+"/"), strings.ReplaceAll(what, r.work, r.dir), lost})
+	r.out.Findings = append(r.out.Findings, Finding{strings.TrimPrefix(strings.ReplaceAll(file, r.work, r.dir), r.dir+"/"), strings.ReplaceAll(what, r.work, r.dir), lost})
 }
 
 // dryRun repairs copies of the files to find out what would be lost.
@@ -124,7 +124,7 @@ func (r *recovery) parts() []string {
 
 // repair saves copies of all files it may change, then repairs the originals.
 func (r *recovery) repair() error {
-	found := r.out.Damage
+	found := r.out.Findings
 	r.out.Aside = path.Join(r.dir, "lost+"+r.now.UTC().Format("20060102T150405Z"))
 	for _, sub := range r.parts() {
 		if err := copyDir(r.fs, path.Join(r.dir, sub), path.Join(r.out.Aside, sub)); err != nil {
@@ -134,9 +134,9 @@ func (r *recovery) repair() error {
 	if err := r.report(found); err != nil {
 		return err
 	}
-	r.work, r.out.Damage = r.dir, nil
+	r.work, r.out.Findings = r.dir, nil
 	err := r.run()
-	r.out.Damage = found
+	r.out.Findings = found
 	return errors.Join(err, r.clean())
 }
 
@@ -226,7 +226,7 @@ var groupNames = map[uint32]string{metasvc.CatalogGroup: "catalog (topics, queue
 type metadata struct {
 	state *catalog.State
 	index uint64  // 0 if none is intact
-	aside []error // damaged ones, which were set aside
+	aside []error // corrupt checkpoints that were quarantined
 }
 
 // catalog reads the checkpoints of the metadata.
@@ -292,13 +292,13 @@ func (r *recovery) reconcile(group uint32, index uint64, dir string, aside []err
 		r.found(path.Join(r.dir, WALDir), fmt.Sprintf("the log of %s ends at %d, before its checkpoint at %d: newer files are missing", name, last, index),
 			fmt.Sprintf("%s: entries from %d on", name, index+1))
 		return g.DeleteRange(first, last)
-	case last == 0 && index == 0 && len(r.out.Damage) > 0:
+	case last == 0 && index == 0 && len(r.out.Findings) > 0:
 		lost := name + ": everything"
 		if group == metasvc.CatalogGroup {
 			lost += ", and with it all messages"
 		}
 		r.found(dir, "there is no checkpoint, and nothing in the log", lost)
-	case last == 0 && index > 0 && len(r.out.Damage) > 0:
+	case last == 0 && index > 0 && len(r.out.Findings) > 0:
 		r.found(path.Join(r.dir, WALDir), fmt.Sprintf("the log of %s is empty, its checkpoint is at %d", name, index),
 			fmt.Sprintf("%s: entries from %d on", name, index+1))
 	}
@@ -363,7 +363,7 @@ func (r *recovery) clean() error {
 			errs = append(errs, err)
 		}
 		for _, name := range names {
-			if strings.HasSuffix(name, ".lost") || strings.HasSuffix(name, ".damaged") {
+			if strings.HasSuffix(name, ".lost") || strings.HasSuffix(name, ".corrupt") {
 				errs = append(errs, r.fs.Remove(path.Join(dir, name)))
 			}
 		}

@@ -19,7 +19,7 @@ const (
 	// corrupt data.
 	RejoinName = "rejoin.json"
 	// AsidePrefix starts the names of directories that hold corrupt data.
-	AsidePrefix = "damaged-"
+	AsidePrefix = "corrupt-"
 	// maxRejoin bounds the file in bytes.
 	maxRejoin = 64 << 10
 	// maxFound bounds the corruption description in bytes.

@@ -348,7 +348,7 @@ func (c *Conn) linked(ctx context.Context) (*link, error) {
 		case <-timer.C:
 			return nil, errNobody
 		case <-ctx.Done():
-			return nil, kernel.Errorf(kernel.CodeUnavailable, "", "", "no node serves now: %v", ctx.Err())
+			return nil, kernel.Errorf(kernel.CodeUnavailable, "", "", "no leader is available: %v", ctx.Err())
 		case <-c.stop.Done():
 			return nil, errClosed
 		}

@@ -103,7 +103,7 @@ func (e *Edge) Set(h Host) {
 }
 
 // errMoved is why a link is left.
-var errMoved = kernel.Errorf(kernel.CodeUnavailable, "", "", "another node serves")
+var errMoved = kernel.Errorf(kernel.CodeUnavailable, "", "", "the leader has changed")
 
 // Evict has all connections closed by their front-ends. Clients that are about to log in
 // and wait for a host are told that there is none.
@@ -206,7 +206,7 @@ func (e *Edge) ask(ctx context.Context, fn func(*served) error) error {
 }
 
 // errNobody says that there is no host.
-var errNobody error = kernel.Errorf(kernel.CodeUnavailable, "", "", "no node serves now")
+var errNobody error = kernel.Errorf(kernel.CodeUnavailable, "", "", "no leader is available")
 
 // pause waits until changed is closed, or for a while; false if ctx ends before, or evicted
 // is closed.

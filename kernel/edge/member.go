@@ -98,7 +98,7 @@ func (m *member) install(in Member, l *link) {
 }
 
 // errExclusive ends a membership that excluded others.
-var errExclusive = kernel.Errorf(kernel.CodeFenced, "", "", "the node that served has gone: others may have consumed since")
+var errExclusive = kernel.Errorf(kernel.CodeFenced, "", "", "exclusive consumer cancelled after a leader failover: other consumers may have received messages")
 
 // fenced reports whether a member is over with its host: it was the only one, and if it
 // joined at the next, others could have come and gone before. A queue that only this

@@ -77,14 +77,14 @@ func (u unheard) Completed(_ uint64, res kernel.Result) {
 func (unheard) Flush() {}
 
 // errLost ends a connection whose publishes may be lost.
-var errLost = kernel.Errorf(kernel.CodeUnknown, "", "", "messages that were published without confirms may be lost: the node that served has gone")
+var errLost = kernel.Errorf(kernel.CodeUnknown, "", "", "the leader failed; messages published without confirms may be lost")
 
 // ErrUnlinked refuses a publish while nobody serves: nothing was done.
-var ErrUnlinked = &kernel.Error{Code: kernel.CodePressure, Detail: "no node serves now"}
+var ErrUnlinked = &kernel.Error{Code: kernel.CodePressure, Detail: "no leader is available"}
 
 // ErrPressed refuses a publish behind others that wait for the end of an alarm: the broker has
 // not seen it.
-var ErrPressed = &kernel.Error{Code: kernel.CodePressure, Detail: "the node that serves is short of disk or memory"}
+var ErrPressed = &kernel.Error{Code: kernel.CodePressure, Detail: "the leader is low on disk space or memory"}
 
 // ToExchange is broker.Publisher.ToExchange.
 func (p *publisher) ToExchange(exchange, key string, r *kernel.Record, opt kernel.PublishOptions, token uint64) (int, error) {

@@ -73,7 +73,7 @@ func (s overtakenSession) fail(err error) error {
 	if err != nil {
 		return err
 	}
-	return kernel.Errorf(kernel.CodeFenced, "session", "c", "the connection has given it back")
+	return kernel.Errorf(kernel.CodeFenced, "session", "c", "the session is detached from this connection")
 }
 
 // TestSessionOvertakenByAMove: what reaches a host after the session was suspended there,

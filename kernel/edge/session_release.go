@@ -31,7 +31,7 @@ func (s *session) Release(numbers []uint16, done func(unknown []uint16, err erro
 	}
 	if s.over || waiting > maxReleases {
 		s.mu.Unlock()
-		done(nil, kernel.Errorf(kernel.CodeLimit, "session", s.state.ClientID, "too many publishes wait to be released"))
+		done(nil, kernel.Errorf(kernel.CodeLimit, "session", s.state.ClientID, "too many pending QoS 2 releases (limit %d)", maxReleases))
 		return
 	}
 	s.releases = append(s.releases, r)

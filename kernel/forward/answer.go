@@ -19,7 +19,7 @@ func (c *session) call(r *reader) error {
 	id, m := r.Uint(), method(r.Byte())
 	do, waits := c.answers(id, m, r)
 	if err := r.done(kindCall); err != nil || do == nil {
-		return fmt.Errorf("%w: a call of method %d: %w", errMalformed, m, err)
+		return fmt.Errorf("%w: invalid call of method %d: %w", errMalformed, m, err)
 	}
 	if !waits {
 		c.reply(id, do)
@@ -30,7 +30,7 @@ func (c *session) call(r *reader) error {
 	many := c.calls > 2*maxCalls // a result may be there before it is counted here
 	c.out.mu.Unlock()
 	if many {
-		return fmt.Errorf("%w: too many calls at a time", errMalformed)
+		return fmt.Errorf("%w: too many concurrent calls", errMalformed)
 	}
 	mark := c.line.mark()
 	c.work.Go(func() {
@@ -106,7 +106,7 @@ func (c *session) result(id uint64, err error, values func([]byte) []byte) {
 	}
 	if n := len(c.out.buf) - start; n > maxFrame {
 		c.out.buf = c.out.buf[:start]
-		c.result(id, kernel.Errorf(kernel.CodeTooLarge, "", "", "the answer is %d bytes long", n), nil)
+		c.result(id, kernel.Errorf(kernel.CodeTooLarge, "", "", "response of %d bytes is too large to forward between nodes (limit %d)", n, maxFrame), nil)
 		return
 	}
 	c.out.end(start)
@@ -230,7 +230,7 @@ func (c *session) memberCall(call uint64, m method, r *reader) answer {
 		k := c.member(id)
 		return func() (func([]byte) []byte, error) {
 			if k == nil {
-				return nil, kernel.Errorf(kernel.CodeDropped, "", "", "the consumer has left")
+				return nil, kernel.Errorf(kernel.CodeDropped, "", "", "the consumer was cancelled")
 			}
 			return nil, k.m.Commit(c.ctx, nil)
 		}
@@ -307,7 +307,7 @@ func (c *session) bind(call uint64, k *stub, pool *kernel.SharedPrefetch) (func(
 // acquire takes records now, if they are not more bytes than the client has room for.
 func (c *session) acquire(call uint64, k *stub, most int, limit int64) (func([]byte) []byte, error) {
 	if k == nil {
-		return nil, kernel.Errorf(kernel.CodeDropped, "", "", "the member has left")
+		return nil, kernel.Errorf(kernel.CodeDropped, "", "", "the consumer was cancelled")
 	}
 	c.out.mu.Lock()
 	k.limit, k.refused.records, k.refused.bytes = limit, 0, 0

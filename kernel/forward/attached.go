@@ -41,7 +41,7 @@ func (l *link) AttachSession(ctx context.Context, a broker.AttachRequest, taken 
 	l.out.mu.Lock()
 	if l.attached != nil {
 		l.out.mu.Unlock()
-		return nil, false, kernel.Errorf(kernel.CodeNotAllowed, "session", a.ClientID, "the connection holds another one already")
+		return nil, false, kernel.Errorf(kernel.CodeNotAllowed, "session", a.ClientID, "the connection already has a session")
 	}
 	s.id = l.nextID()
 	l.attached = s
@@ -84,7 +84,7 @@ func (a *attached) drop() {
 // held says whether the session is held; of none it is nil, too. The caller holds out.mu.
 func (a *attached) held() error {
 	if a != nil && a.over {
-		return kernel.Errorf(kernel.CodeFenced, "session", a.state.ClientID, "the connection has given it back")
+		return kernel.Errorf(kernel.CodeFenced, "session", a.state.ClientID, "the session is detached from this connection")
 	}
 	return nil
 }

@@ -22,7 +22,7 @@ func (p *publisher) ToPartition(t *kernel.Topic, partition int32, batch []byte, 
 	l, o := p.link, &p.link.out
 	size := batchHead + len(batch)
 	if size > maxFrame {
-		return kernel.Errorf(kernel.CodeTooLarge, "topic", t.Name, "a batch of %d bytes is too large", len(batch))
+		return kernel.Errorf(kernel.CodeTooLarge, "topic", t.Name, "batch of %d bytes is too large to forward to the leader (limit %d)", len(batch), maxFrame)
 	}
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -50,7 +50,7 @@ func (l *link) onStored(r *reader) error {
 	p := l.publishers[id]
 	if p == nil || reason == errUnmatched || n < p.base || n >= p.next || p.at(n).state != flying || !p.at(n).batch {
 		l.out.mu.Unlock()
-		return fmt.Errorf("%w: the outcome of no batch", errMalformed)
+		return fmt.Errorf("%w: result for an unknown batch", errMalformed)
 	}
 	l.finished = append(l.finished[:0], finished{token: p.at(n).token, err: reason, batch: true, offset: offset})
 	l.took(p.at(n))
@@ -73,7 +73,7 @@ func (c *session) batch(body []byte) error {
 	r := read(body)
 	id, n, topic, partition := r.Uint(), r.Uint(), r.topicID(), int32(r.int())
 	if r.Err() != nil || n >= ofBatch {
-		return fmt.Errorf("%w: a batch", errMalformed)
+		return fmt.Errorf("%w: invalid batch", errMalformed)
 	}
 	f, _, err := c.publishes(id)
 	if err != nil {

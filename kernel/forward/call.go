@@ -138,7 +138,7 @@ func (l *link) begin(ctx context.Context, of *attached, m method, args func(b []
 	if n := len(o.buf) - start; n > maxFrame {
 		o.buf = o.buf[:start]
 		<-l.slots
-		return 0, kernel.Errorf(kernel.CodeTooLarge, "", "", "what is asked is %d bytes long", n)
+		return 0, kernel.Errorf(kernel.CodeTooLarge, "", "", "request of %d bytes is too large to forward to the leader (limit %d)", n, maxFrame)
 	}
 	o.end(start)
 	c.end = o.appended
@@ -178,7 +178,7 @@ func (l *link) onResult(r *reader) error {
 	delete(l.calls, id)
 	l.out.mu.Unlock()
 	if c == nil {
-		return fmt.Errorf("%w: the result of no call", errMalformed)
+		return fmt.Errorf("%w: result for an unknown call", errMalformed)
 	}
 	<-l.slots
 	err := r.error()

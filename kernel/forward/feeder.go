@@ -43,7 +43,7 @@ func (c *session) feeders(id uint64, begins bool) error {
 	f := c.publishers[id]
 	switch {
 	case begins && (f != nil || len(c.publishers) >= maxFeeders):
-		return fmt.Errorf("%w: one publisher too many", errMalformed)
+		return fmt.Errorf("%w: too many publishers", errMalformed)
 	case begins:
 		f = &feeder{session: c, id: id}
 		f.p = c.conn.Publisher(f)

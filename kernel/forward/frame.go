@@ -147,7 +147,7 @@ func frameSize(b []byte) (int, error) {
 	}
 	n := uint64(binary.LittleEndian.Uint32(b)) + 4
 	if n < headSize || n > maxFrame {
-		return 0, fmt.Errorf("%w: it is %d bytes long", errMalformed, n)
+		return 0, fmt.Errorf("%w: invalid length %d", errMalformed, n)
 	}
 	return int(n), nil
 }

@@ -41,7 +41,7 @@ func (g Greeter) AnswerLogin(ctx context.Context, from string, req []byte) ([]by
 	r := read(req[1:])
 	epoch := r.Uint()
 	if err := r.Done(); err != nil {
-		return nil, fmt.Errorf("%w: a question: %w", errMalformed, err)
+		return nil, fmt.Errorf("%w: invalid request: %w", errMalformed, err)
 	}
 	return codec.AppendFlags(appendError(nil, nil), g.Back(epoch)), nil
 }

@@ -19,7 +19,7 @@ const (
 )
 
 // errNoSession ends the stream of a client that does what takes a session.
-var errNoSession = fmt.Errorf("%w: of a session that is not attached", errMalformed)
+var errNoSession = fmt.Errorf("%w: no session is attached", errMalformed)
 
 // holding is the session that a client holds, at the broker. A link has one at a time.
 type holding struct {
@@ -37,7 +37,7 @@ func (c *session) attach(id uint64, a broker.AttachRequest) (func([]byte) []byte
 	c.attaching = c.attaching || !another
 	c.out.mu.Unlock()
 	if another {
-		return nil, kernel.Errorf(kernel.CodeNotAllowed, "session", a.ClientID, "the connection holds another one already")
+		return nil, kernel.Errorf(kernel.CodeNotAllowed, "session", a.ClientID, "the connection already has a session")
 	}
 	s, present, err := c.conn.AttachSession(c.ctx, a, func() { c.claimed(id) })
 	var epoch uint64
@@ -273,7 +273,7 @@ func (h *holding) next(r *reader) answer {
 		return nil
 	case p == nil && len(h.cursors) >= maxCursors:
 		return func() (func([]byte) []byte, error) {
-			return nil, kernel.Errorf(kernel.CodeLimit, "session", "", "too much is read of what is retained at a time")
+			return nil, kernel.Errorf(kernel.CodeLimit, "session", "", "too many open retained-message cursors (limit %d)", maxCursors)
 		}
 	case p == nil:
 		p = &pages{}

@@ -75,7 +75,7 @@ func (h *Host) call(ctx context.Context, question []byte) (*reader, error) {
 
 func either(err, malformed error) error {
 	if malformed != nil {
-		return kernel.Errorf(kernel.CodeUnavailable, "", "", "the answer of the node that serves is malformed")
+		return kernel.Errorf(kernel.CodeUnavailable, "", "", "malformed response from the leader")
 	}
 	return err
 }
@@ -123,7 +123,7 @@ func (h *Host) HasTenant(tenant string) (bool, error) {
 }
 
 // errSilent is the outcome of a question that a node does not answer in time.
-var errSilent = &kernel.Error{Code: kernel.CodeUnavailable, Detail: "the node that serves does not answer"}
+var errSilent = &kernel.Error{Code: kernel.CodeUnavailable, Detail: "the leader does not respond"}
 
 // inTime says whose fault it is that a question without a context has run out of time.
 func inTime(err error) error {
@@ -159,7 +159,7 @@ func (h *Host) Connect(id kernel.Identity, info kernel.ConnectionInfo, end func(
 	if err != nil {
 		<-l.done
 		if _, known := errors.AsType[*kernel.Error](err); !known {
-			err = kernel.Errorf(kernel.CodeUnavailable, "", "", "the link could not be opened: %v", err)
+			err = kernel.Errorf(kernel.CodeUnavailable, "", "", "failed to connect to the leader: %v", err)
 		}
 		return nil, err
 	}

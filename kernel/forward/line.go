@@ -44,7 +44,7 @@ func (l *line) init(c *session) {
 // add takes a publish.
 func (l *line) add(f *feeder, s *broker.Session, body []byte) error {
 	if n := l.bytes.Add(int64(len(body))); n > int64(len(body)) && n > 2*window {
-		return fmt.Errorf("%w: more is published than may be under way", errMalformed)
+		return fmt.Errorf("%w: publish window exceeded", errMalformed)
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()

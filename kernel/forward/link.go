@@ -92,11 +92,11 @@ func (l *link) nextID() uint64 {
 }
 
 func errGone() error {
-	return kernel.Errorf(kernel.CodeUnavailable, "", "", "the node does not serve any more")
+	return kernel.Errorf(kernel.CodeUnavailable, "", "", "the node is no longer the leader")
 }
 
 func errBroken() error {
-	return kernel.Errorf(kernel.CodeUnknown, "", "", "the connection to the node that serves has broken")
+	return kernel.Errorf(kernel.CodeUnknown, "", "", "lost the connection to the leader")
 }
 
 // run handles what comes until the stream ends.
@@ -152,7 +152,7 @@ func (l *link) receive() error {
 			if errors.Is(err, io.EOF) {
 				return errGone()
 			}
-			return kernel.Errorf(kernel.CodeUnavailable, "", "", "the node that serves cannot be asked: %v", err)
+			return kernel.Errorf(kernel.CodeUnavailable, "", "", "failed to reach the leader: %v", err)
 		}
 		if err := l.frames.feed(b, l.handle); err != nil {
 			return err
@@ -243,7 +243,7 @@ func (l *link) handle(k kind, body []byte) error {
 		}
 		return nil
 	}
-	return fmt.Errorf("%w: of kind %d", errMalformed, k)
+	return fmt.Errorf("%w: unexpected kind %d", errMalformed, k)
 }
 
 // welcome handles the first frame.
@@ -266,7 +266,7 @@ func (l *link) welcome(k kind, r *reader) error {
 		}
 		return reason
 	}
-	return fmt.Errorf("%w: of kind %d before the link is open", errMalformed, k)
+	return fmt.Errorf("%w: unexpected kind %d before the link is open", errMalformed, k)
 }
 
 // leave tells, once, that the link is to be closed. With CodeUnavailable nothing is

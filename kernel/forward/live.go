@@ -89,7 +89,7 @@ func (l *link) onLive(body []byte) error {
 		return nil
 	}
 	if v.bytes > liveWindow {
-		return fmt.Errorf("%w: more live messages than may be under way", errMalformed)
+		return fmt.Errorf("%w: non-durable delivery window exceeded", errMalformed)
 	}
 	v.waits = append(v.waits, liveFrame{slices.Clone(body), size})
 	if v.bytes += size; !v.running {

@@ -78,7 +78,7 @@ func (l *link) Join(ctx context.Context, addr kernel.GroupAddress, opt kernel.Co
 	if under != nil {
 		p, mine := under.(*pool)
 		if !mine || p.link != l {
-			return nil, kernel.Errorf(kernel.CodeInternal, "", "", "a member cannot be under a pool of another link")
+			return nil, kernel.Errorf(kernel.CodeInternal, "", "", "the consumer's shared prefetch belongs to another connection")
 		}
 		bound = p.id
 	}
@@ -432,7 +432,7 @@ func (r *reader) settlement() (s settlement, err error) {
 		return s, err
 	}
 	if o < 0 || o > int(kernel.Reject) || n < 0 || s.first < 0 || s.first > math.MaxInt64-n {
-		return s, fmt.Errorf("%w: a settlement", errMalformed)
+		return s, fmt.Errorf("%w: invalid settlement", errMalformed)
 	}
 	s.outcome, s.partition, s.last = kernel.Outcome(o), int32(part), s.first+n
 	return s, nil

@@ -116,7 +116,7 @@ func (p *publish) read(body []byte) error {
 		p.record.Value = nil
 	}
 	if r.Err() != nil || null && len(r.B) > 0 {
-		return fmt.Errorf("%w: a publish", errMalformed)
+		return fmt.Errorf("%w: invalid publish", errMalformed)
 	}
 	return nil
 }
@@ -209,7 +209,7 @@ func (d *deliveries) read(r *reader) error {
 		var v kernel.View
 		rest, err := v.ReadWire(r.B)
 		if err != nil {
-			return fmt.Errorf("%w: a delivery: %w", errMalformed, err)
+			return fmt.Errorf("%w: invalid delivery: %w", errMalformed, err)
 		}
 		r.B = rest
 		d.views = append(d.views, v)

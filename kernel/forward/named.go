@@ -64,7 +64,7 @@ func (p *publisher) toTopic(how publish, s *attached, name string, r *kernel.Rec
 func (l *link) mine(s edge.Session) (*attached, error) {
 	a, ok := s.(*attached)
 	if !ok || a.link != l {
-		return nil, kernel.Errorf(kernel.CodeInternal, "", "", "the session is held by another link")
+		return nil, kernel.Errorf(kernel.CodeInternal, "", "", "the session belongs to another connection")
 	}
 	return a, nil
 }

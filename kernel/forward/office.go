@@ -67,7 +67,7 @@ func (s *Server) answerOffice(ctx context.Context, from string, req []byte) ([]b
 	what, by := r.Byte(), broker.FencingToken{CoordinatorEpoch: r.tenure(), Protocol: kernel.Protocol(r.String())}
 	tenant, group, value := r.String(), r.String(), r.bytes()
 	if err := r.Done(); err != nil || what != askCoordinators && by.Node != from {
-		return nil, fmt.Errorf("%w: a question of a coordinator: %w", errMalformed, err)
+		return nil, fmt.Errorf("%w: invalid coordinator request: %w", errMalformed, err)
 	}
 	b := s.serving()
 	if b == nil {

@@ -169,7 +169,7 @@ func (p *place) Read(at kernel.RecordID, fn func(*kernel.View)) (ok bool, err er
 		}
 	})
 	if err == nil && wrong != nil {
-		err = fmt.Errorf("%w: a record: %w", errMalformed, wrong)
+		err = fmt.Errorf("%w: invalid record: %w", errMalformed, wrong)
 	}
 	return ok && err == nil, err
 }

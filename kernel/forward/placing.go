@@ -117,7 +117,7 @@ func (c *session) placeCall(call uint64, m method, r *reader) answer {
 // readPlace reads one record for a member.
 func (c *session) readPlace(call uint64, k *stub, p kernel.RecordID) (func([]byte) []byte, error) {
 	if k == nil {
-		return nil, kernel.Errorf(kernel.CodeDropped, "", "", "the member has left")
+		return nil, kernel.Errorf(kernel.CodeDropped, "", "", "the consumer was cancelled")
 	}
 	there := k.m.Read(p, func(v *kernel.View) {
 		c.out.mu.Lock()
@@ -150,7 +150,7 @@ func (c *session) pin(k kind, r *reader) error {
 	case m == nil:
 		return nil
 	case m.holding == nil:
-		return fmt.Errorf("%w: a pin of a member that is not the session's", errMalformed)
+		return fmt.Errorf("%w: QoS 2 delivery for a consumer of another session", errMalformed)
 	}
 	switch k {
 	case kindPin:

@@ -46,7 +46,7 @@ func (c *session) publish(k kind, body []byte) error {
 	r := read(body)
 	id, _, named := r.Uint(), r.Uint(), r.Byte()&flagNamed != 0
 	if r.Err() != nil {
-		return fmt.Errorf("%w: a publish", errMalformed)
+		return fmt.Errorf("%w: invalid publish", errMalformed)
 	}
 	f, s, err := c.publishes(id)
 	if err != nil {
@@ -65,7 +65,7 @@ func (c *session) publishes(id uint64) (*feeder, *broker.Session, error) {
 	defer c.out.mu.Unlock()
 	f := c.publishers[id]
 	if f == nil || f.over {
-		return nil, nil, fmt.Errorf("%w: nobody publishes", errMalformed)
+		return nil, nil, fmt.Errorf("%w: unknown publisher", errMalformed)
 	}
 	f.came++
 	if c.holding == nil {
@@ -101,7 +101,7 @@ func (h *pressure) take(f *feeder, s *broker.Session, body []byte) error {
 		}
 	}
 	if h.bytes += len(body); len(h.list) > 0 && h.bytes > 2*window {
-		return fmt.Errorf("%w: more is published than may be under way", errMalformed)
+		return fmt.Errorf("%w: publish window exceeded", errMalformed)
 	}
 	h.list = append(h.list, held{f, s, slices.Clone(body)})
 	if !h.waiting {

@@ -129,7 +129,7 @@ func (p *publisher) publish(retain bool, exchange, key string, r *kernel.Record,
 	p.carried.exchange, p.carried.key = "", ""
 	size := len(p.head) + len(r.Value)
 	if size > maxFrame-headSize {
-		return 0, kernel.Errorf(kernel.CodeTooLarge, "", "", "a message of %d bytes is too large", size)
+		return 0, kernel.Errorf(kernel.CodeTooLarge, "", "", "message of %d bytes is too large to forward to the leader (limit %d)", size, maxFrame-headSize)
 	}
 	o.mu.Lock()
 	if err := l.admit(size+publishCost, p.carried.named); err != nil {
@@ -234,12 +234,12 @@ func (p *publisher) landRuns(r *reader) error {
 			break
 		}
 		if p == nil || first < p.base || first >= p.next || n > p.next-first {
-			return fmt.Errorf("%w: the outcome of no publish", errMalformed)
+			return fmt.Errorf("%w: result for an unknown publish", errMalformed)
 		}
 		for ; n > 0; first, n = first+1, n-1 {
 			f := p.at(first)
 			if first < p.base || f.state == landed || f.batch {
-				return fmt.Errorf("%w: a second outcome of a publish", errMalformed)
+				return fmt.Errorf("%w: duplicate publish result", errMalformed)
 			}
 			p.link.finished = append(p.link.finished, finished{token: f.token, err: err})
 			p.link.took(f)
@@ -259,7 +259,7 @@ func (l *link) onDeclined(r *reader) error {
 	p := l.publishers[id]
 	if p == nil || reason == nil || n < p.base || n >= p.next || p.at(n).state != flying {
 		l.out.mu.Unlock()
-		return fmt.Errorf("%w: the refusal of no publish", errMalformed)
+		return fmt.Errorf("%w: rejection of an unknown publish", errMalformed)
 	}
 	l.finished = append(l.finished[:0], finished{token: p.at(n).token, err: reason, declined: true})
 	batch := p.at(n).batch
@@ -323,7 +323,7 @@ func (l *link) onRouted(r *reader) error {
 	defer l.out.mu.Unlock()
 	p := l.publishers[id]
 	if p == nil || n+1 != p.next || !p.asks {
-		return fmt.Errorf("%w: the answer to no publish", errMalformed)
+		return fmt.Errorf("%w: routing result for an unknown publish", errMalformed)
 	}
 	stored := matched > 0 && err == nil
 	switch {
@@ -390,7 +390,7 @@ func (p *publisher) Settle(ctx context.Context) error {
 			return ctx.Err()
 		}
 		if late.Err() != nil {
-			return kernel.Errorf(kernel.CodeUnavailable, "", "", "messages published before are not stored yet")
+			return kernel.Errorf(kernel.CodeUnavailable, "", "", "earlier publishes are not yet persisted")
 		}
 		l.changed.Wait()
 	}

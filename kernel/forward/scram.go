@@ -83,7 +83,7 @@ type begun struct {
 func (t *scrams) begin(ctx context.Context, b *broker.Broker, from, mechanism, tenant string, msg []byte, remote net.Addr) ([]byte, error) {
 	s, ok := b.BeginScram(mechanism, tenant, remote)
 	if !ok {
-		return nil, kernel.Errorf(kernel.CodeNotImplemented, "mechanism", mechanism, "it is not known")
+		return nil, kernel.Errorf(kernel.CodeNotImplemented, "mechanism", mechanism, "unsupported SASL mechanism")
 	}
 	answer, _, err := s.Step(ctx, msg)
 	if err != nil {
@@ -100,7 +100,7 @@ func (t *scrams) begin(ctx context.Context, b *broker.Broker, from, mechanism, t
 		}
 	}
 	if len(t.list) >= maxScrams {
-		return nil, kernel.Errorf(kernel.CodeLimit, "", "", "too many logins have begun")
+		return nil, kernel.Errorf(kernel.CodeLimit, "", "", "too many SCRAM logins in progress (limit %d)", maxScrams)
 	}
 	if t.list == nil {
 		t.list = make(map[string]begun)
@@ -118,11 +118,11 @@ func (t *scrams) end(ctx context.Context, from, token string, msg []byte) ([]byt
 	}
 	t.mu.Unlock()
 	if !ok || time.Since(one.at) > scramTime {
-		return nil, kernel.Errorf(kernel.CodeInvalid, "", "", "no such login has begun")
+		return nil, kernel.Errorf(kernel.CodeInvalid, "", "", "no such SCRAM login is in progress")
 	}
 	answer, done, err := one.s.Step(ctx, msg)
 	if err == nil && !done {
-		err = kernel.Errorf(kernel.CodeInvalid, "", "", "the login takes more messages than it may")
+		err = kernel.Errorf(kernel.CodeInvalid, "", "", "too many messages in the SCRAM exchange")
 	}
 	if err != nil {
 		return nil, err

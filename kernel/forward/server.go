@@ -118,7 +118,7 @@ func (s *Server) AnswerLogin(ctx context.Context, from string, req []byte) ([]by
 	r := read(req)
 	what, tenant, user, password, remote := r.Byte(), r.String(), r.String(), r.String(), r.addr()
 	if err := r.Done(); err != nil {
-		return nil, fmt.Errorf("%w: a login: %w", errMalformed, err)
+		return nil, fmt.Errorf("%w: invalid login: %w", errMalformed, err)
 	}
 	b := s.serving()
 	if b == nil {
@@ -141,7 +141,7 @@ func (s *Server) AnswerLogin(ctx context.Context, from string, req []byte) ([]by
 	case askScramEnd:
 		answer, err = s.scrams.end(ctx, from, user, []byte(password))
 	default:
-		return nil, fmt.Errorf("%w: a question of kind %d", errMalformed, what)
+		return nil, fmt.Errorf("%w: unknown request kind %d", errMalformed, what)
 	}
 	switch {
 	case err != nil:

@@ -26,7 +26,7 @@ const (
 )
 
 // errLeft ends a session in good order.
-var errLeft = errors.New("forward: the client has left")
+var errLeft = errors.New("forward: client disconnected")
 
 // session is a client of another node at the broker.
 type session struct {
@@ -143,7 +143,7 @@ func (c *session) receive(fn func(kind, []byte) error) error {
 // open handles the first frame.
 func (c *session) open(b *broker.Broker, k kind, r *reader) error {
 	if k != kindOpen {
-		return fmt.Errorf("%w: of kind %d before open", errMalformed, k)
+		return fmt.Errorf("%w: unexpected kind %d before open", errMalformed, k)
 	}
 	id := r.identity()
 	info, listed, metered := r.info()
@@ -292,7 +292,7 @@ func (c *session) handle(k kind, body []byte) error {
 		}
 		return errLeft
 	}
-	return fmt.Errorf("%w: of kind %d", errMalformed, k)
+	return fmt.Errorf("%w: unexpected kind %d", errMalformed, k)
 }
 
 // part has all that was published get its outcome, as far as that comes in time.
@@ -334,7 +334,7 @@ func (c *session) pool(k kind, r *reader) error {
 	switch {
 	case k == kindPool:
 		if p != nil || len(c.pools) >= maxPools {
-			return fmt.Errorf("%w: one pool too many", errMalformed)
+			return fmt.Errorf("%w: too many shared prefetch limits", errMalformed)
 		}
 		c.pools[id] = kernel.NewSharedPrefetch(n)
 	case p == nil:

@@ -126,7 +126,7 @@ func (c *session) taken(r *reader) error {
 	defer c.out.mu.Unlock()
 	f := &c.flow
 	if n > uint64(f.unacked) {
-		return fmt.Errorf("%w: more live messages are taken than there were", errMalformed)
+		return fmt.Errorf("%w: more non-durable deliveries acknowledged than sent", errMalformed)
 	}
 	if f.add(-int(n)); f.room != nil && !f.full(max(f.wanted, liveSmallWindow/2)) {
 		close(f.room)

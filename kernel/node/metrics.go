@@ -15,34 +15,34 @@ import (
 type replicaCollector struct{ n *Node }
 
 var (
-	descServing  = newDesc("cluster_serving", "1 if this node is the active leader.")
-	descMembers  = newDesc("cluster_members", "Cluster nodes by reachability from this node.", "state")
-	descLeads    = newDesc("raft_leader", "1 while this node leads the group.", "group")
-	descTerm     = newDesc("raft_term", "Term of the group.", "group")
-	descCommitAt = newDesc("raft_commit_index", "Raft commit index of the group.", "group")
-	descApplied  = newDesc("raft_applied_index", "Raft applied index of the group on this node.", "group")
-	descLogBytes = newDesc("raft_log_bytes", "Size of the group's Raft log in bytes.", "group")
-	descVoters   = newDesc("raft_voters", "Number of voters in the group.", "group")
-	descWhole    = newDesc("replica_whole", "1 if this replica has every segment file.")
-	descPulled   = newDesc("replica_segments_pulled_total", "Segments fetched from other nodes.")
-	descPulledB  = newDesc("replica_pulled_bytes_total", "Segment bytes fetched from other nodes.")
-	descLapses   = newDesc("lease_lapses_total", "How often deliveries have waited for the leader's lease.")
-	descExpiry   = newDesc("cluster_certificate_expiry_timestamp_seconds", "Expiry time of the node's cluster certificate.")
-	descAlarm    = newDesc("alarm", "1 while the resource alarm is on. Alarms on the leader block publishers.", "resource")
-	descRaised   = newDesc("alarms_total", "Number of times the resource alarm was raised.", "resource")
-	descDiskFree = newDesc("disk_free_bytes", "Free bytes of the volume of the data directory.")
-	descSyncs    = newDesc("wal_syncs_total", "Syncs of the write-ahead log.")
-	descSyncTime = newDesc("wal_sync_seconds_total", "Time spent in syncs of the write-ahead log.")
-	descWALBytes = newDesc("wal_appended_bytes_total", "Bytes appended to the write-ahead log.")
-	descWALFiles = newDesc("wal_files", "Files of the write-ahead log.")
-	descDiscards = newDesc("messages_discarded_total", "Messages discarded, once per queue or subscriber that lost them.", "reason")
-	descRebased  = newDesc("replica_rebased_total", "Checkpoints installed from a peer because no peer had a missing segment.")
+	descIsLeader        = newDesc("cluster_is_leader", "1 if this node is the active leader.")
+	descMembers         = newDesc("cluster_members", "Cluster nodes by reachability from this node.", "state")
+	descLeads           = newDesc("raft_leader", "1 while this node leads the group.", "group")
+	descTerm            = newDesc("raft_term", "Term of the group.", "group")
+	descCommitAt        = newDesc("raft_commit_index", "Raft commit index of the group.", "group")
+	descApplied         = newDesc("raft_applied_index", "Raft applied index of the group on this node.", "group")
+	descLogBytes        = newDesc("raft_log_bytes", "Size of the group's Raft log in bytes.", "group")
+	descVoters          = newDesc("raft_voters", "Number of voters in the group.", "group")
+	descFullyReplicated = newDesc("replica_fully_replicated", "1 if this replica has every segment file.")
+	descPulled          = newDesc("replica_segments_pulled_total", "Segments fetched from other nodes.")
+	descPulledB         = newDesc("replica_pulled_bytes_total", "Segment bytes fetched from other nodes.")
+	descLapses          = newDesc("lease_lapses_total", "How often deliveries have waited for the leader's lease.")
+	descExpiry          = newDesc("cluster_certificate_expiry_timestamp_seconds", "Expiry time of the node's cluster certificate.")
+	descAlarm           = newDesc("alarm", "1 while the resource alarm is on. Alarms on the leader block publishers.", "resource")
+	descRaised          = newDesc("alarms_total", "Number of times the resource alarm was raised.", "resource")
+	descDiskFree        = newDesc("disk_free_bytes", "Free bytes of the volume of the data directory.")
+	descSyncs           = newDesc("wal_syncs_total", "Syncs of the write-ahead log.")
+	descSyncTime        = newDesc("wal_sync_seconds_total", "Time spent in syncs of the write-ahead log.")
+	descWALBytes        = newDesc("wal_appended_bytes_total", "Bytes appended to the write-ahead log.")
+	descWALFiles        = newDesc("wal_files", "Files of the write-ahead log.")
+	descDiscards        = newDesc("messages_discarded_total", "Messages discarded, once per queue or subscriber that lost them.", "reason")
+	descRebased         = newDesc("replica_rebased_total", "Checkpoints installed from a peer because no peer had a missing segment.")
 )
 
 // Describe implements prometheus.Collector.
 func (c replicaCollector) Describe(ch chan<- *prometheus.Desc) {
-	for _, d := range []*prometheus.Desc{descServing, descMembers, descLeads, descTerm, descCommitAt, descApplied, descLogBytes, descVoters,
-		descWhole, descPulled, descPulledB, descRebased, descLapses, descExpiry, descAlarm, descRaised, descDiskFree,
+	for _, d := range []*prometheus.Desc{descIsLeader, descMembers, descLeads, descTerm, descCommitAt, descApplied, descLogBytes, descVoters,
+		descFullyReplicated, descPulled, descPulledB, descRebased, descLapses, descExpiry, descAlarm, descRaised, descDiskFree,
 		descSyncs, descSyncTime, descWALBytes, descWALFiles, descDiscards} {
 		ch <- d
 	}
@@ -65,8 +65,8 @@ func (c replicaCollector) Collect(ch chan<- prometheus.Metric) {
 	})
 	free, _ := n.Store.Disk()
 	gauge(descDiskFree, float64(free))
-	gauge(descServing, flag(n.cfg.Serving()))
-	gauge(descWhole, flag(n.Store.FullyReplicated()))
+	gauge(descIsLeader, flag(n.cfg.Serving()))
+	gauge(descFullyReplicated, flag(n.Store.FullyReplicated()))
 	if n.Cluster != nil {
 		if until, ok := n.Cluster.CertificateExpiry(); ok {
 			gauge(descExpiry, float64(until.Unix()))

@@ -50,7 +50,7 @@ type Config struct {
 	// Callbacks of the durable data group.
 	OnDeadLetters func(*placement.DeadLetterBatch)
 	OnKV          func(index uint64, written []placement.KV)
-	OnCorruption  func(kernel.TopicID, int32, placement.Damage)
+	OnCorruption  func(kernel.TopicID, int32, placement.CorruptRange)
 }
 
 // Cluster configures communication between nodes.

@@ -82,8 +82,8 @@ func (n *Node) openDir(ctx context.Context, fsys vfs.FS) (err error) {
 // storeConfig returns the configuration of the data group.
 func (n *Node) storeConfig(fsys vfs.FS, dir string, unit int64) placement.Config {
 	limits := n.cfg.Limits
-	if limits.SealBytes == 0 {
-		limits.SealBytes = unit
+	if limits.FlushBytes == 0 {
+		limits.FlushBytes = unit
 	}
 	return placement.Config{
 		ID: datadir.DataGroup, FS: fsys, Dir: path.Join(dir, datadir.StoreDir),
@@ -94,7 +94,7 @@ func (n *Node) storeConfig(fsys vfs.FS, dir string, unit int64) placement.Config
 			KeepBytes: 1, // the log from the older checkpoint on is enough
 		},
 		Logger: n.log, Now: n.cfg.Now, Limits: limits, OnDeadLetters: n.cfg.OnDeadLetters, Watch: n.cfg.OnKV, OnFailure: n.Fail,
-		OnDisk: n.Alarms.SetDisk, OnDamage: n.cfg.OnCorruption, Hold: n.Alarms.PublishError, OnLead: n.onPlacement, Discards: n.Discards,
+		OnDisk: n.Alarms.SetDisk, OnCorruption: n.cfg.OnCorruption, Hold: n.Alarms.PublishError, OnLead: n.onPlacement, Discards: n.Discards,
 	}
 }
 

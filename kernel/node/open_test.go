@@ -14,7 +14,7 @@ import (
 	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
 )
 
-// TestRejoinInterrupted: whatever step of setting the damaged data aside is the last one
+// TestRejoinInterrupted: whatever step of setting the corrupt data aside is the last one
 // that is done, the next start finishes it, and nothing of them is lost.
 func TestRejoinInterrupted(t *testing.T) {
 	for step := 0; ; step++ {
@@ -97,7 +97,7 @@ func TestRejoinTurnedOff(t *testing.T) {
 	}
 }
 
-// member makes the directory of a member whose data are damaged, and of which the rejoin
+// member makes the directory of a member whose data is corrupt, and of which the rejoin
 // has been planned.
 func member(t *testing.T, fsys vfs.FS) (r *datadir.Rejoin, fresh datadir.Identity) {
 	t.Helper()

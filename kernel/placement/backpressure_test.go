@@ -17,8 +17,8 @@ import (
 func queueFlushes(t *testing.T, g *Group, set *TargetSet) {
 	t.Helper()
 	publish(t, g, set, 0, 1)
-	for ctx := soon(t); !g.sealer.behind(); {
-		_, err := g.do(ctx, sealCommand())
+	for ctx := soon(t); !g.flusher.behind(); {
+		_, err := g.do(ctx, flushCommand())
 		must(t, err)
 	}
 }
@@ -62,12 +62,12 @@ func TestFailingFlushRefusesPublishers(t *testing.T) {
 		parts, _ := queue(t, g, 1, 1, kernel.RetainUsed)
 		set := g.Targets(parts...)
 		queueFlushes(t, g, set)
-		<-time.After(sealRetryMax)
+		<-time.After(flushRetryMax)
 		if err := g.Append(set, numbered(1), nil, 0); !errors.Is(err, errFlush) {
 			t.Errorf("Append while flushes fail = %v, want %v", err, errFlush)
 		}
 		fs.Clear()
-		must(t, g.awaitSeal(soon(t)))
+		must(t, g.awaitFlush(soon(t)))
 		publish(t, g, set, 1, 10)
 	})
 }

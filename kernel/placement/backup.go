@@ -47,7 +47,7 @@ type BackupFile struct {
 // Checkpoint requests an immediate flush and returns a log index that covers it and
 // everything confirmed before. It returns CodeUnavailable on a follower.
 func (g *Group) Checkpoint(ctx context.Context) (uint64, error) {
-	if _, err := g.do(ctx, sealCommand()); err != nil {
+	if _, err := g.do(ctx, flushCommand()); err != nil {
 		return 0, err
 	}
 	return g.Raft().DispatchedIndex(), nil
@@ -57,7 +57,7 @@ func (g *Group) Checkpoint(ctx context.Context) (uint64, error) {
 // protects the newest checkpoint. Errors: CodeUnavailable (segments missing),
 // CodePressure (no disk space).
 func (g *Group) Backup(ctx context.Context, index uint64) (*Backup, error) {
-	if g.sealer == nil {
+	if g.flusher == nil {
 		return nil, kernel.Errorf(kernel.CodeNotAllowed, "", "", "a volatile group has nothing to back up")
 	}
 	tick := time.NewTicker(backupPoll)
@@ -69,10 +69,10 @@ func (g *Group) Backup(ctx context.Context, index uint64) (*Backup, error) {
 			return nil, ctx.Err()
 		}
 	}
-	if err := g.awaitSeal(ctx); err != nil {
+	if err := g.awaitFlush(ctx); err != nil {
 		return nil, err
 	}
-	meta, h, release, err := g.sealer.hold()
+	meta, h, release, err := g.flusher.hold()
 	if err != nil {
 		return nil, err
 	}
@@ -92,7 +92,7 @@ func (b *Backup) list() error {
 		rel := path.Join(name...)
 		b.Files = append(b.Files, BackupFile{Name: rel, Path: path.Join(dir, rel), segment: segment})
 	}
-	meta, r, err := b.group.sealer.store.Read(b.Checkpoint.ID())
+	meta, r, err := b.group.flusher.store.Read(b.Checkpoint.ID())
 	if err != nil {
 		return fmt.Errorf("placement: backup: %w", err)
 	}
@@ -142,16 +142,16 @@ func (b *Backup) Check(f BackupFile, pace func(bytes int) error) error {
 	case b.group.fetcher.RepairSegment(f.segment, err):
 		return kernel.Errorf(kernel.CodeUnavailable, "segment", log.SegmentName(f.segment), "the segment is corrupt and is being repaired; retry later or back up another node")
 	}
-	return fmt.Errorf("%w: %w", ErrDamagedSegment, err)
+	return fmt.Errorf("%w: %w", ErrCorruptSegment, err)
 }
 
-// ErrDamagedSegment: see Backup.Check.
-var ErrDamagedSegment = errors.New("placement: corrupt segment")
+// ErrCorruptSegment reports a segment that failed [Backup.Check].
+var ErrCorruptSegment = errors.New("placement: corrupt segment")
 
 // Close releases the files.
 func (b *Backup) Close() {
 	b.release()
-	b.group.sealer.release(b.hold)
+	b.group.flusher.release(b.hold)
 }
 
 // hold protects a checkpoint's files from deletion.
@@ -163,7 +163,7 @@ type hold struct {
 }
 
 // hold protects the newest checkpoint.
-func (s *sealer) hold() (checkpoint.Meta, *hold, func(), error) {
+func (s *flusher) hold() (checkpoint.Meta, *hold, func(), error) {
 	s.mu.Lock() // prevents later checkpoints from deleting this one
 	defer s.mu.Unlock()
 	state := s.kept[len(s.kept)-1]
@@ -177,7 +177,7 @@ func (s *sealer) hold() (checkpoint.Meta, *hold, func(), error) {
 	return checkpoint.Meta{}, nil, nil, kernel.Errorf(kernel.CodeUnavailable, "", "", "there is no checkpoint yet: %v", fs.ErrNotExist)
 }
 
-func (s *sealer) release(h *hold) {
+func (s *flusher) release(h *hold) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.holds = slices.DeleteFunc(s.holds, func(o *hold) bool { return o == h })
@@ -185,7 +185,7 @@ func (s *sealer) release(h *hold) {
 
 // withHolds prepends the protected checkpoints to the retained ones and returns the
 // index from which the log is needed.
-func (s *sealer) withHolds(kept []keptState) (all []keptState, oldest uint64) {
+func (s *flusher) withHolds(kept []keptState) (all []keptState, oldest uint64) {
 	oldest = kept[0].manifest.Index
 	s.mu.Lock()
 	defer s.mu.Unlock()

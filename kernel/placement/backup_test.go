@@ -17,7 +17,7 @@ import (
 func TestBackupRetainsFiles(t *testing.T) {
 	disk := vfstest.NewMem()
 	n := newNode(t, disk, "data")
-	n.limits.SealBytes, n.keep = 8<<10, 1
+	n.limits.FlushBytes, n.keep = 8<<10, 1
 	g := n.open()
 	defer n.close(g)
 	parts, _ := queue(t, g, 1, 1, kernel.RetainDay)
@@ -35,7 +35,7 @@ func TestBackupRetainsFiles(t *testing.T) {
 			must(t, g.Put(soon(t), []KV{{Key: fmt.Append(nil, "k", i), Value: make([]byte, 4<<10)}}))
 			_, err := g.Checkpoint(soon(t))
 			must(t, err)
-			must(t, g.awaitSeal(soon(t)))
+			must(t, g.awaitFlush(soon(t)))
 		}
 		must(t, g.DropTopic(soon(t), topicN(2), 1))
 	}

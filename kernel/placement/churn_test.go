@@ -61,10 +61,10 @@ func (c *churn) act() {
 	}
 	c.then, c.entry = c.now.clone(), nil
 	n := 2 + h.rng.Intn(5)
-	seal := h.rng.Intn(n + 2) // n or more means no flush
+	flushAt := h.rng.Intn(n + 2) // n or more means no flush
 	for i := range n {
-		if i == seal {
-			c.entry = append(c.entry, c.command(sealCommand()))
+		if i == flushAt {
+			c.entry = append(c.entry, c.command(flushCommand()))
 		}
 		if body := c.draw(); body != nil {
 			c.entry = append(c.entry, c.command(body))

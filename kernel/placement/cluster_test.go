@@ -17,7 +17,7 @@ import (
 // only the unacked ones, with the redelivered flag.
 func TestLeaderChange(t *testing.T) {
 	slow.Skip(t)
-	c := newCluster(t, Limits{SealBytes: 8 << 10})
+	c := newCluster(t, Limits{FlushBytes: 8 << 10})
 	defer c.close()
 	old := c.leader(0, 1, 2)
 	g := c.nodes[old]
@@ -67,19 +67,19 @@ func TestLeaderChange(t *testing.T) {
 // state and reports missing segments as unavailable.
 func TestRestore(t *testing.T) {
 	n := newNode(t, vfstest.NewMem(), "data")
-	n.limits.SealBytes = 64 << 10
+	n.limits.FlushBytes = 64 << 10
 	g := n.open()
 	parts, id := queue(t, g, 1, 1, kernel.RetainDay)
 	must(t, g.Put(soon(t), []KV{{Key: []byte("k"), Value: []byte("v")}, {Key: []byte("gone"), Value: []byte("v")}}))
-	g.sealer.request()
+	g.flusher.request()
 	awaitCheckpoint(t, g)
 	must(t, g.Put(soon(t), []KV{{Key: []byte("gone")}, {Key: []byte("l"), Value: []byte("w")}}))
-	g.sealer.request()
+	g.flusher.request()
 	var records uint64
 	for g.Metrics().Checkpoints.Load() < 3 {
 		publish(t, g, g.Targets(parts...), records, records+100)
 		records += 100
-		sealsDone(t, g)
+		waitForFlushes(t, g)
 	}
 	want := g.Groups()
 	n.close(g)

@@ -26,7 +26,7 @@ const (
 	cmdSetOwner         = 6
 	cmdDropGroup        = 7
 	cmdPut              = 8
-	cmdSeal             = 9
+	cmdFlush            = 9
 	cmdCreateLimited    = 10
 	cmdSetLimits        = 11
 	cmdDropEmpty        = 12 // drop a topic if it is still empty
@@ -48,7 +48,7 @@ const (
 
 func barrierCommand() []byte { return []byte{cmdBarrier} }
 
-func sealCommand() []byte { return []byte{cmdSeal} }
+func flushCommand() []byte { return []byte{cmdFlush} }
 
 func appendRetention(dst []byte, r kernel.Retention) []byte {
 	dst = entry.AppendBool(entry.AppendBool(dst, r.Delete), r.Evictable)
@@ -174,8 +174,8 @@ func (m *fsm) applyCommand(body []byte) error {
 		m.compact(d)
 	case cmdMerge:
 		m.merge(d)
-	case cmdSeal:
-		m.sealDue = true
+	case cmdFlush:
+		m.flushDue = true
 	default:
 		d.Fail(fmt.Sprintf("command kind %d", kind))
 	}

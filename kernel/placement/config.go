@@ -47,9 +47,9 @@ type Config struct {
 	// the last. free and floor are bytes. It must not block or call the group, and may be
 	// nil.
 	OnDisk func(low bool, free, floor int64)
-	// OnDamage reports each unreadable range that a scrub pass finds. It must not block,
+	// OnCorruption reports each unreadable range that a scrub pass finds. It must not block,
 	// and may be nil.
-	OnDamage func(topic kernel.TopicID, partition int32, bad Damage)
+	OnCorruption func(topic kernel.TopicID, partition int32, bad CorruptRange)
 	// Hold returns an error while publishes are to be refused, for a reason outside
 	// the group. It is called for each, and must not block. May be nil.
 	Hold func() error
@@ -85,9 +85,9 @@ type Limits struct {
 	// VolatilePartitionBytes those of one partition of it, 64 MiB.
 	VolatileBytes          int64
 	VolatilePartitionBytes int64
-	// SealBytes is how much log is replayed at most after a restart: a seal is
+	// FlushBytes is how much log is replayed at most after a restart: a flush is
 	// due when that much has been applied since the last one, 64 MiB.
-	SealBytes int64
+	FlushBytes int64
 	// DiskFloor is the free space below which publishes are refused, reserved for
 	// operations that free space. Default 192 MiB, at most a quarter of the volume.
 	DiskFloor int64
@@ -112,7 +112,7 @@ func (l Limits) withDefaults() Limits {
 	def(&l.InFlightBytes, 16<<20)
 	def(&l.VolatileBytes, 256<<20)
 	def(&l.VolatilePartitionBytes, 64<<20)
-	def(&l.SealBytes, 64<<20)
+	def(&l.FlushBytes, 64<<20)
 	def(&l.DiskFloor, 192<<20)
 	def(&l.ScrubRate, 4<<20)
 	return l

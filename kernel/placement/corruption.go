@@ -10,12 +10,12 @@ import (
 )
 
 const (
-	corruptionRetries = 3  // how often damaged records are read, a tick apart, before they are skipped
+	corruptionRetries = 3  // how often corrupt records are read, a tick apart, before they are skipped
 	badRanges         = 16 // ranges remembered per window
 )
 
-// Damage is offsets of a partition that cannot be read.
-type Damage struct {
+// CorruptRange is a range of a partition's offsets that cannot be read.
+type CorruptRange struct {
 	First, Last int64
 	// Permanent means that the data was read and failed verification. Otherwise the read
 	// failed, which may be transient.
@@ -36,9 +36,9 @@ type badRange struct {
 // corruption is skipped and logged. After other errors the records are requeued until
 // the next tick, and skipped on the third attempt, so a transient error loses nothing.
 func (s *shard) unreadable(sh *shareGroup, m *Consumer, w *window, next, last int64, cause error, now int64) int64 {
-	end, damaged := badEnd(cause, next)
-	if damaged && s.fetcher.Repair(cause) {
-		damaged = false // it comes from another replica
+	end, corrupt := badEnd(cause, next)
+	if corrupt && s.fetcher.Repair(cause) {
+		corrupt = false // it comes from another replica
 	}
 	if errors.Is(cause, log.ErrMissing) {
 		s.fetcher.Prioritize()
@@ -47,7 +47,7 @@ func (s *shard) unreadable(sh *shareGroup, m *Consumer, w *window, next, last in
 	if b.tries == 0 || b.tick != s.ticks {
 		b.tries, b.tick = b.tries+1, s.ticks
 	}
-	if damaged && (b.from <= b.last || b.tries >= corruptionRetries || isPermanent(cause) && w.part.log.SoleReplica()) {
+	if corrupt && (b.from <= b.last || b.tries >= corruptionRetries || isPermanent(cause) && w.part.log.SoleReplica()) {
 		s.skip(sh, w, b, next, cause)
 		return end + 1
 	}
@@ -87,7 +87,7 @@ func (s *shard) skip(sh *shareGroup, w *window, b *badRange, next int64, cause e
 
 // badEnd returns the last offset affected by a read error, and whether the data is
 // corrupt rather than missing.
-func badEnd(cause error, next int64) (end int64, damaged bool) {
+func badEnd(cause error, next int64) (end int64, corrupt bool) {
 	if d, ok := errors.AsType[*log.CorruptionError](cause); ok {
 		return max(d.Last, next), true
 	}

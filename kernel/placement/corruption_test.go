@@ -11,9 +11,9 @@ import (
 	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
 )
 
-// sealed publishes until the log has the given number of segments and returns the number
+// fillSegments publishes until the log has the given number of segments and returns the number
 // of records published.
-func sealed(t *testing.T, g *Group, set *TargetSet, segments int) (count uint64) {
+func fillSegments(t *testing.T, g *Group, set *TargetSet, segments int) (count uint64) {
 	t.Helper()
 	for len(g.fsm.log.Segments()) < segments {
 		publish(t, g, set, count, count+10)
@@ -45,10 +45,10 @@ func TestLostSegment(t *testing.T) {
 		t.Run(how, func(t *testing.T) {
 			fs := vfstest.NewMem()
 			n := newNode(t, fs, "data")
-			n.limits.SealBytes = 8 << 10
+			n.limits.FlushBytes = 8 << 10
 			g := n.open()
 			parts, id := queue(t, g, 1, 1, kernel.RetainDay)
-			count := sealed(t, g, g.Targets(parts...), 3)
+			count := fillSegments(t, g, g.Targets(parts...), 3)
 			n.close(g)
 			names, err := fs.List("data/p1/segments")
 			must(t, err)

@@ -33,9 +33,9 @@ type burying struct {
 	i int
 }
 
-// bury implements Config.OnDeadLetters. A record may be archived only after its dead
+// onDeadLetters implements Config.OnDeadLetters. A record may be archived only after its dead
 // letter is stored.
-func (h *history) bury(b *DeadLetterBatch) {
+func (h *history) onDeadLetters(b *DeadLetterBatch) {
 	for i := range b.Letters {
 		if !h.last && h.rng.Intn(10) == 0 { // force a retry
 			b.Done(i, true)

@@ -66,30 +66,30 @@ var deathReasons = [...]kernel.DeathReason{
 // deadLetterWorker passes batches to Config.OnDeadLetters on its own goroutine, which
 // may block.
 type deadLetterWorker struct {
-	box     mailbox[*DeadLetterBatch]
-	bury    func(*DeadLetterBatch)
-	refused atomic.Int64 // in-flight dead letters of rejected publishes
+	box           mailbox[*DeadLetterBatch]
+	onDeadLetters func(*DeadLetterBatch)
+	refused       atomic.Int64 // in-flight dead letters of rejected publishes
 }
 
 // maxRefused limits in-flight dead letters of rejected publishes.
 const maxRefused = 1024
 
-func newDeadLetterWorker(bury func(*DeadLetterBatch)) *deadLetterWorker {
-	if bury == nil {
-		bury = func(b *DeadLetterBatch) {
+func newDeadLetterWorker(onDeadLetters func(*DeadLetterBatch)) *deadLetterWorker {
+	if onDeadLetters == nil {
+		onDeadLetters = func(b *DeadLetterBatch) {
 			for i := range b.Letters {
 				b.Done(i, false)
 			}
 		}
 	}
-	return &deadLetterWorker{box: newMailbox[*DeadLetterBatch](), bury: bury}
+	return &deadLetterWorker{box: newMailbox[*DeadLetterBatch](), onDeadLetters: onDeadLetters}
 }
 
 // step passes on all queued batches and reports whether there were any.
 func (u *deadLetterWorker) step() bool {
 	list := u.box.take()
 	for _, b := range list {
-		u.bury(b)
+		u.onDeadLetters(b)
 	}
 	busy := len(list) > 0
 	u.box.recycle(list)
@@ -155,7 +155,7 @@ func (s *shard) readDeadLetters(sh *shareGroup) (letters []DeadLetter, pending [
 		w.peekCursor.SeekTo(g.offset)
 		v, err := w.peekCursor.Next()
 		if err != nil {
-			if _, damaged := badEnd(err, g.offset); !damaged {
+			if _, corrupt := badEnd(err, g.offset); !corrupt {
 				s.postpone(sh)
 				break
 			}

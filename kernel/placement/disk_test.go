@@ -56,7 +56,7 @@ func publishPatiently(t *testing.T, g *Group, set *TargetSet, from, to uint64) {
 func TestFailedFlushTakesNewSnapshot(t *testing.T) {
 	fs := vfstest.NewFault(vfstest.NewMem(), vfstest.Rule{Op: vfstest.OpWrite, Name: "*.seg.tmp", Err: vfs.ErrNoSpace})
 	n := newNode(t, fs, "data")
-	n.limits.SealBytes = 8 << 10
+	n.limits.FlushBytes = 8 << 10
 	g := n.open()
 	parts, id := queue(t, g, 1, 1, kernel.RetainUsed)
 	count := uint64(0)
@@ -84,7 +84,7 @@ func TestFailedFlushTakesNewSnapshot(t *testing.T) {
 func TestFlushRetriesAfterDiskFull(t *testing.T) {
 	fs := vfstest.NewFault(vfstest.NewMem(), vfstest.Rule{Op: vfstest.OpWrite, Name: "*.seg.tmp", Times: 2, Err: vfs.ErrNoSpace})
 	n := newNode(t, fs, "data")
-	n.limits.SealBytes = 8 << 10
+	n.limits.FlushBytes = 8 << 10
 	g := n.open()
 	parts, id := queue(t, g, 1, 1, kernel.RetainUsed)
 	for i := uint64(0); i < 2000; i += 10 {
@@ -105,7 +105,7 @@ func lowNode(t *testing.T) (*node, *vfstest.MemFS) {
 	fs := vfstest.NewMem()
 	fs.SetFree(256 << 20)
 	n := newNode(t, fs, "data")
-	n.limits.SealBytes, n.limits.DiskFloor = 8<<10, floor
+	n.limits.FlushBytes, n.limits.DiskFloor = 8<<10, floor
 	return n, fs
 }
 
@@ -186,7 +186,7 @@ func TestLowDiskIsFreed(t *testing.T) {
 	g := n.open()
 	defer n.close(g)
 	parts, id := queue(t, g, 1, 1, kernel.RetainUsed)
-	count := sealed(t, g, g.Targets(parts...), 3)
+	count := fillSegments(t, g, g.Targets(parts...), 3)
 	fs.SetFree(floor - 1)
 	consume(t, g, id, int(count))
 	for try := 0; ; try++ {

@@ -223,7 +223,7 @@ func (s *shard) releaseBuffers(sh *shareGroup) {
 	}
 }
 
-// acquisition is an Acquire call on its way.
+// acquisition is a pending Acquire call.
 type acquisition struct {
 	member *Consumer
 	max    int

@@ -41,11 +41,11 @@ func (d *drivers) start(g *Group) {
 	d.run(g.under.box.wake, g.under.step)
 	d.run(g.out.box.wake, g.out.step)
 	d.wg.Go(func() { d.time(g) })
-	if g.sealer != nil {
-		g.sealer.pause, g.fetcher.Pause = d.sleep, d.sleep
+	if g.flusher != nil {
+		g.flusher.pause, g.fetcher.Pause = d.sleep, d.sleep
 		d.wg.Go(func() { d.pull(g.fetcher) })
-		d.wg.Go(func() { d.flush(g.sealer) })
-		d.wg.Go(func() { d.compact(g.sealer.compactor) })
+		d.wg.Go(func() { d.flush(g.flusher) })
+		d.wg.Go(func() { d.compact(g.flusher.compactor) })
 		d.wg.Go(func() { newScrubber(g, d.sleep).run(g.limits.ScrubEvery) })
 	}
 }
@@ -119,14 +119,14 @@ func (d *drivers) time(g *Group) {
 
 // Backoff for failed flushes. The first failures are not logged as errors.
 const (
-	sealRetry    = 5 * time.Millisecond
-	sealRetryMax = 5 * time.Second
-	sealComplain = 500 * time.Millisecond
+	flushRetry        = 5 * time.Millisecond
+	flushRetryMax     = 5 * time.Second
+	flushLogThreshold = 500 * time.Millisecond
 )
 
 // flush writes checkpoints as snapshots arrive.
-func (d *drivers) flush(s *sealer) {
-	pause := sealRetry
+func (d *drivers) flush(s *flusher) {
+	pause := flushRetry
 	retry := time.NewTimer(time.Hour)
 	retry.Stop()
 	defer retry.Stop()
@@ -141,24 +141,24 @@ func (d *drivers) flush(s *sealer) {
 			var err error
 			made := s.metrics.Checkpoints.Load()
 			more, err = s.step()
-			s.failing.Store(err != nil && pause >= sealComplain)
+			s.failing.Store(err != nil && pause >= flushLogThreshold)
 			s.fsm.prop.unblocked.broadcast() // delayed publishers check the backlog again
 			signal(s.stepped)
 			if err == nil {
 				if s.metrics.Checkpoints.Load() > made {
-					pause = sealRetry
+					pause = flushRetry
 				}
 				continue
 			}
 			if errors.Is(err, vfs.ErrNoSpace) {
-				pause = max(pause, sealComplain) // each try may write much
+				pause = max(pause, flushLogThreshold) // each try may write much
 			}
-			if pause >= sealComplain {
-				s.metrics.SealFailures.Add(1)
+			if pause >= flushLogThreshold {
+				s.metrics.FlushFailures.Add(1)
 				s.logger.Error().Err(err).Msg("failed to write a checkpoint; will retry")
 			}
 			retry.Reset(pause)
-			pause = min(2*pause, sealRetryMax)
+			pause = min(2*pause, flushRetryMax)
 		}
 	}
 }
@@ -272,16 +272,16 @@ func (g *Group) tick() {
 	g.prop.tick()
 	g.checkMembership()
 	g.disk.check()
-	if g.sealer != nil {
+	if g.flusher != nil {
 		g.budget.update(g.fsm.logRef.Load().Segments(), g.shards)
 	}
 	switch {
-	case g.sealer == nil || g.leading.Load() == 0:
-	case g.disk.low.Load() && g.sealer.wasteful():
-		g.sealer.request()
+	case g.flusher == nil || g.leading.Load() == 0:
+	case g.disk.low.Load() && g.flusher.wasteful():
+		g.flusher.request()
 	default:
-		g.sealer.reclaim(g.clock.mono(), g.disk.freeBytes.Load(), g.disk.floor)
-		signal(g.sealer.compactor.wake)
+		g.flusher.reclaim(g.clock.mono(), g.disk.freeBytes.Load(), g.disk.floor)
+		signal(g.flusher.compactor.wake)
 	}
 	for _, s := range g.shards {
 		s.post([]event{{kind: evTick}})

@@ -22,7 +22,7 @@ func spoil(t *testing.T, fs vfs.FS, name string) {
 	must(t, err)
 	size, err := f.Size()
 	must(t, err)
-	_, err = f.WriteAt([]byte("damage"), size/2)
+	_, err = f.WriteAt([]byte("broken"), size/2)
 	must(t, err)
 	must(t, f.Close())
 }
@@ -31,7 +31,7 @@ func spoil(t *testing.T, fs vfs.FS, name string) {
 // checkpoints.
 func loaded(t *testing.T, fs vfs.FS, checkpoints uint64) (n *node, id GroupID, records int, keys map[string]string) {
 	n = newNode(t, fs, "data")
-	n.limits.SealBytes, n.keep = 8<<10, 1
+	n.limits.FlushBytes, n.keep = 8<<10, 1
 	g := n.open()
 	parts, id := queue(t, g, 1, 1, kernel.RetainDay)
 	keys = map[string]string{}
@@ -42,10 +42,10 @@ func loaded(t *testing.T, fs vfs.FS, checkpoints uint64) (n *node, id GroupID, r
 		must(t, g.Put(soon(t), []KV{{Key: []byte(key), Value: []byte(value)}, {Key: []byte("gone"), Value: []byte("x")}}))
 		must(t, g.Put(soon(t), []KV{{Key: []byte("gone")}}))
 		keys[key] = value
-		sealsDone(t, g)
+		waitForFlushes(t, g)
 	}
 	distinct := func() bool { // whether a key file belongs only to the newest checkpoint
-		kept := g.sealer.keeps()
+		kept := g.flusher.keeps()
 		older, newest := kept[0].chain, kept[1].chain
 		return len(newest) > 0 && !slices.Contains(older, newest[len(newest)-1])
 	}
@@ -53,7 +53,7 @@ func loaded(t *testing.T, fs vfs.FS, checkpoints uint64) (n *node, id GroupID, r
 		g = n.open()
 		keys["last"] += "x"
 		must(t, g.Put(soon(t), []KV{{Key: []byte("last"), Value: []byte(keys["last"])}}))
-		g.sealer.request()
+		g.flusher.request()
 		awaitCheckpoint(t, g)
 	}
 	return n, id, records, keys
@@ -86,14 +86,14 @@ func TestCheckpointFallback(t *testing.T) {
 		g := n.open()
 		set, err := fs.List("data/p1/checkpoints")
 		must(t, err)
-		if !slices.ContainsFunc(set, func(s string) bool { return strings.HasSuffix(s, ".damaged") }) {
+		if !slices.ContainsFunc(set, func(s string) bool { return strings.HasSuffix(s, ".corrupt") }) {
 			t.Fatalf("corrupt %s: checkpoint files = %v, want one marked as corrupt", what, set)
 		}
 		sameKeys(t, g, keys)
 		consume(t, g, id, records)
 		for made := g.Metrics().Checkpoints.Load(); g.Metrics().Checkpoints.Load() < made+2; {
 			publish(t, g, g.Targets(1), 0, 10)
-			sealsDone(t, g)
+			waitForFlushes(t, g)
 		}
 		n.close(g)
 		g = n.open()
@@ -151,7 +151,7 @@ func TestKVDeltas(t *testing.T) {
 	put(0, keys, 'a')
 	checkpoint := func() kvstate.Chain {
 		made := g.Metrics().Checkpoints.Load()
-		g.sealer.request()
+		g.flusher.request()
 		for g.Metrics().Checkpoints.Load() == made {
 			must(t, g.Put(soon(t), nil))
 		}

@@ -18,10 +18,10 @@ import (
 	"github.com/trivium-mq/trivium/storage/vfs"
 )
 
-// sealer writes snapshots to disk one at a time, in the background. The order is
+// flusher writes snapshots to disk one at a time, in the background. The order is
 // segment, install, KV files, checkpoint, log truncation, so that a crash at any point
 // leaves a complete checkpoint.
-type sealer struct {
+type flusher struct {
 	fsm       *fsm
 	compactor *compactor
 	log       replicator
@@ -53,20 +53,20 @@ type sealer struct {
 	stepped  chan struct{} // capacity 1: a step has ended
 }
 
-func (s *sealer) post(c *pendingSnapshot) {
+func (s *flusher) post(c *pendingSnapshot) {
 	s.mu.Lock()
 	s.queue = append(s.queue, c)
 	s.waiting.Store(int32(len(s.queue)))
-	warn := len(s.queue) > maxSeals && !s.warned
+	warn := len(s.queue) > maxPendingFlushes && !s.warned
 	s.warned = warn || s.warned && len(s.queue) > 1
 	s.mu.Unlock()
 	if warn {
-		s.logger.Warn().Int("limit", maxSeals).Msg("too many flushes to segment files are pending; publishers are delayed")
+		s.logger.Warn().Int("limit", maxPendingFlushes).Msg("too many flushes to segment files are pending; publishers are delayed")
 	}
 	signal(s.wake)
 }
 
-func (s *sealer) front() *pendingSnapshot {
+func (s *flusher) front() *pendingSnapshot {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if len(s.queue) == 0 {
@@ -77,7 +77,7 @@ func (s *sealer) front() *pendingSnapshot {
 
 // step writes the next checkpoint and reports whether there was one. A failed snapshot
 // is retried at the next step, unless the disk was full.
-func (s *sealer) step() (more bool, err error) {
+func (s *flusher) step() (more bool, err error) {
 	if s.again {
 		s.again = false
 		s.request()
@@ -102,7 +102,7 @@ func (s *sealer) step() (more bool, err error) {
 		if s.alone() && errors.Is(err, vfs.ErrNoSpace) {
 			err = errors.Join(err, s.abandonAll())
 		}
-		return false, fmt.Errorf("placement: seal %d: %w", c.index, err)
+		return false, fmt.Errorf("placement: flush at index %d: %w", c.index, err)
 	}
 	more = s.pop(c)
 	s.full.Store(false)
@@ -111,7 +111,7 @@ func (s *sealer) step() (more bool, err error) {
 }
 
 // pop removes a snapshot from the queue and reports whether more remain.
-func (s *sealer) pop(c *pendingSnapshot) (more bool) {
+func (s *flusher) pop(c *pendingSnapshot) (more bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if len(s.queue) > 0 && s.queue[0] == c {
@@ -122,14 +122,14 @@ func (s *sealer) pop(c *pendingSnapshot) (more bool) {
 }
 
 // request proposes a flush. If that fails, a later Apply retries.
-func (s *sealer) request() {
-	s.fsm.prop.command(sealCommand()) //nolint:errcheck // see above
+func (s *flusher) request() {
+	s.fsm.prop.command(flushCommand()) //nolint:errcheck // see above
 }
 
 // abandonAll drops the pending snapshots on a full disk, because most of their records
 // may be settled before space returns. The next step requests a flush of the rest.
 // Installed segments stay for that flush.
-func (s *sealer) abandonAll() error {
+func (s *flusher) abandonAll() error {
 	m := s.fsm
 	m.mu.Lock() // blocks new snapshots
 	err := m.log.AbortAll()
@@ -153,16 +153,16 @@ func (s *sealer) abandonAll() error {
 }
 
 // addUnflushed counts an abandoned snapshot's log as unflushed again.
-func (s *sealer) addUnflushed(bytes int64) {
+func (s *flusher) addUnflushed(bytes int64) {
 	m := s.fsm
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.nextSeal = m.sinceSeal.Add(bytes) + m.sealBytes/4
+	m.nextFlush = m.sinceFlush.Add(bytes) + m.flushBytes/4
 }
 
 // wasteful reports whether a flush would free space: dead segments held by old
 // checkpoints, or a long and mostly settled log.
-func (s *sealer) wasteful() bool {
+func (s *flusher) wasteful() bool {
 	if s.waiting.Load() > 0 || s.full.Load() {
 		return false
 	}
@@ -172,11 +172,11 @@ func (s *sealer) wasteful() bool {
 			dead += st.Size
 		}
 	}
-	log, needed := s.fsm.sinceSeal.Load(), s.fsm.logRef.Load().HeadBytes()
-	return (dead > 0 || log >= s.fsm.sealBytes/4) && dead+log > 2*needed
+	log, needed := s.fsm.sinceFlush.Load(), s.fsm.logRef.Load().HeadBytes()
+	return (dead > 0 || log >= s.fsm.flushBytes/4) && dead+log > 2*needed
 }
 
-func (s *sealer) checkpoint(c *pendingSnapshot) error {
+func (s *flusher) checkpoint(c *pendingSnapshot) error {
 	if err := c.plan.Write(); err != nil {
 		return err
 	}
@@ -208,7 +208,7 @@ func (s *sealer) checkpoint(c *pendingSnapshot) error {
 }
 
 // keep records a new checkpoint's files and returns those of all retained checkpoints.
-func (s *sealer) keep(c *pendingSnapshot, state keptState) []keptState {
+func (s *flusher) keep(c *pendingSnapshot, state keptState) []keptState {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if len(s.queue) > 0 && s.queue[0] == c { // else another state was restored meanwhile
@@ -218,7 +218,7 @@ func (s *sealer) keep(c *pendingSnapshot, state keptState) []keptState {
 	return slices.Clone(s.kept)
 }
 
-func (s *sealer) keeps() []keptState {
+func (s *flusher) keeps() []keptState {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return slices.Clone(s.kept)
@@ -226,7 +226,7 @@ func (s *sealer) keeps() []keptState {
 
 // clean deletes files that no retained checkpoint needs. The log is kept from the older
 // checkpoint, for fallback. Failures only cost disk space until the next call.
-func (s *sealer) clean(kept []keptState) {
+func (s *flusher) clean(kept []keptState) {
 	kept, oldest := s.withHolds(kept)
 	if err := s.fsm.logRef.Load().Sweep(manifests(kept)...); err != nil {
 		s.logger.Warn().Err(err).Msg("failed to delete old segment files; will retry at the next checkpoint")
@@ -244,7 +244,7 @@ func (s *sealer) clean(kept []keptState) {
 
 // install makes readers find the records in the segment. A plan that was
 // installed before an error stays installed.
-func (s *sealer) install(p *log.Plan) error {
+func (s *flusher) install(p *log.Plan) error {
 	if _, err := p.Manifest(); err == nil {
 		return nil
 	}
@@ -254,16 +254,16 @@ func (s *sealer) install(p *log.Plan) error {
 }
 
 // behind reports whether too much of the log is waiting to be flushed.
-func (s *sealer) behind() bool {
-	return s.waiting.Load() > maxSeals || s.fsm.sinceSeal.Load() > maxSeals*s.fsm.sealBytes
+func (s *flusher) behind() bool {
+	return s.waiting.Load() > maxPendingFlushes || s.fsm.sinceFlush.Load() > maxPendingFlushes*s.fsm.flushBytes
 }
 
-// maxSeals is how many seals may wait for their checkpoint before publishers
+// maxPendingFlushes is how many flushes may wait for their checkpoint before publishers
 // are delayed.
-const maxSeals = 16
+const maxPendingFlushes = 16
 
 // reset drops the snapshots of a replaced state.
-func (s *sealer) reset(state keptState) {
+func (s *flusher) reset(state keptState) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.queue, s.kept = nil, []keptState{state}
@@ -272,58 +272,58 @@ func (s *sealer) reset(state keptState) {
 }
 
 const (
-	// lastSealBytes is the unflushed log size above which shutdown writes a checkpoint.
+	// finalFlushBytes is the unflushed log size above which shutdown writes a checkpoint.
 	// Less than that replays quickly.
-	lastSealBytes = 1 << 20
-	// lastSealWait bounds shutdown's wait for the checkpoint. One already being written is
+	finalFlushBytes = 1 << 20
+	// finalFlushWait bounds shutdown's wait for the checkpoint. One already being written is
 	// finished.
-	lastSealWait = 3 * time.Second
+	finalFlushWait = 3 * time.Second
 )
 
 // finalFlush writes a checkpoint at shutdown to shorten the next start. Durability does
 // not depend on it.
 func (g *Group) finalFlush() {
-	s := g.sealer
+	s := g.flusher
 	if s == nil || !g.drivers.started || g.leading.Load() == 0 || g.disk.low.Load() || s.full.Load() || s.behind() {
 		return
 	}
-	if g.fsm.sinceSeal.Load() < lastSealBytes && !s.pending() {
+	if g.fsm.sinceFlush.Load() < finalFlushBytes && !s.pending() {
 		return
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), lastSealWait)
+	ctx, cancel := context.WithTimeout(context.Background(), finalFlushWait)
 	defer cancel()
-	_, err := g.do(ctx, sealCommand())
+	_, err := g.do(ctx, flushCommand())
 	if err == nil {
-		err = g.awaitSeal(ctx)
+		err = g.awaitFlush(ctx)
 	}
 	if err != nil {
 		g.cfg.Logger.Warn().Err(err).Uint32("placement", g.cfg.ID).Msg("failed to write a checkpoint at shutdown; the next start will take longer")
 	}
 }
 
-// awaitSeal waits until all applied flushes have their checkpoints or have failed.
-func (g *Group) awaitSeal(ctx context.Context) error {
+// awaitFlush waits until all applied flushes have their checkpoints or have failed.
+func (g *Group) awaitFlush(ctx context.Context) error {
 	for _, s := range g.shards {
 		s.call(func() {}) // each shard adds its part first
 	}
 	if err := g.out.run(func() error { return nil }); err != nil {
 		return err
 	}
-	for g.sealer.pending() {
+	for g.flusher.pending() {
 		select {
-		case <-g.sealer.stepped:
+		case <-g.flusher.stepped:
 		case <-ctx.Done():
 			return ctx.Err()
 		}
 	}
-	if g.sealer.full.Load() {
+	if g.flusher.full.Load() {
 		return errLowDisk
 	}
 	return nil
 }
 
 // pending reports whether a checkpoint is in progress.
-func (s *sealer) pending() bool {
+func (s *flusher) pending() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return slices.ContainsFunc(s.queue, func(c *pendingSnapshot) bool { return !c.compact })

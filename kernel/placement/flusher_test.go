@@ -18,7 +18,7 @@ func TestCleanStopLeavesNothingToReplay(t *testing.T) {
 	parts, id := queue(t, g, 1, 1, kernel.RetainDay)
 	publish(t, g, g.Targets(parts...), 0, 100)
 	value := bytes.Repeat([]byte("v"), 16<<10)
-	for i := range 2 * lastSealBytes / len(value) {
+	for i := range 2 * finalFlushBytes / len(value) {
 		must(t, g.Put(soon(t), []KV{{Key: fmt.Append(nil, "k/", i), Value: value}}))
 	}
 	s := newSink()
@@ -47,7 +47,7 @@ func TestCleanStopLeavesNothingToReplay(t *testing.T) {
 
 	g = crashed.open()
 	defer crashed.close(g)
-	if applied := g.Metrics().Bytes.Load(); applied < 2*lastSealBytes {
+	if applied := g.Metrics().Bytes.Load(); applied < 2*finalFlushBytes {
 		t.Errorf("replayed only %d bytes after a crash, want the full log", applied)
 	}
 	holds(t, g, id, 100, value) // the last acks were not committed

@@ -40,22 +40,22 @@ type fsm struct {
 	index         uint64 // last applied index
 	term          uint64
 	time          int64 // monotonic entry time
-	sinceSeal     atomic.Int64
-	nextSeal      int64
-	sealDue       bool // requested by the current entry
+	sinceFlush    atomic.Int64
+	nextFlush     int64
+	flushDue      bool // requested by the current entry
 	mergeDue      []uint64
 	compactDue    *log.CompactionStep
 
-	prop      *proposer
-	out       *completer
-	shards    []*shard
-	sealer    *sealer         // nil for an in-memory group
-	fetcher   *repair.Fetcher // nil for an in-memory group
-	sealBytes int64
-	metrics   *Metrics
-	discards  *kernel.Discards
-	fail      func(error)
-	broken    bool
+	prop       *proposer
+	out        *completer
+	shards     []*shard
+	flusher    *flusher        // nil for an in-memory group
+	fetcher    *repair.Fetcher // nil for an in-memory group
+	flushBytes int64
+	metrics    *Metrics
+	discards   *kernel.Discards
+	fail       func(error)
+	broken     bool
 
 	// State of the running Apply.
 	reader   entry.Reader
@@ -93,13 +93,13 @@ func (m *fsm) Apply(entries []raftgroup.Entry) {
 		}
 	}
 	m.post()
-	seal := m.sealer != nil && m.sinceSeal.Load() >= m.nextSeal
-	if seal {
-		m.nextSeal += m.sealBytes / 4 // in case the command is lost
+	flush := m.flusher != nil && m.sinceFlush.Load() >= m.nextFlush
+	if flush {
+		m.nextFlush += m.flushBytes / 4 // in case the command is lost
 	}
 	m.mu.Unlock()
-	if seal {
-		m.prop.command(sealCommand()) //nolint:errcheck // a later Apply asks again
+	if flush {
+		m.prop.command(flushCommand()) //nolint:errcheck // a later Apply asks again
 	}
 	m.prop.sendDue()
 }
@@ -121,7 +121,7 @@ func (m *fsm) applyEntry(e raftgroup.Entry) error {
 	}
 	m.metrics.Entries.Add(1)
 	m.metrics.Bytes.Add(uint64(len(e.Data)))
-	m.sinceSeal.Add(int64(len(e.Data)))
+	m.sinceFlush.Add(int64(len(e.Data)))
 	for r.Next() {
 		if err := m.applySection(&r.Section); err != nil {
 			return err
@@ -143,18 +143,18 @@ func (m *fsm) applyEntry(e raftgroup.Entry) error {
 func (m *fsm) startFiles() {
 	index := m.entry.Index
 	switch {
-	case m.sealDue:
+	case m.flushDue:
 		m.beginFlush()
-		if m.sealer != nil && (m.mergeDue != nil || m.compactDue != nil) {
-			m.sealer.merging.Store(0)
+		if m.flusher != nil && (m.mergeDue != nil || m.compactDue != nil) {
+			m.flusher.merging.Store(0)
 		}
-	case m.sealer == nil:
+	case m.flusher == nil:
 	case m.mergeDue != nil:
 		m.startMerge(&pendingSnapshot{plan: m.log.Merge(index, m.mergeDue...), ids: m.mergeDue})
 	case m.compactDue != nil:
 		m.startMerge(&pendingSnapshot{plan: m.log.Compact(index, *m.compactDue), keyed: PartitionID(m.compactDue.Partition)})
 	}
-	m.sealDue, m.mergeDue, m.compactDue = false, nil, nil
+	m.flushDue, m.mergeDue, m.compactDue = false, nil, nil
 }
 
 // complete queues the entry's proposal for the completer.

@@ -28,7 +28,7 @@ type Group struct {
 	under      *deadLetterWorker
 	fsm        *fsm
 	shards     []*shard
-	sealer     *sealer
+	flusher    *flusher
 	disk       disk
 	budget     budget
 	keyed      *kvstate.State
@@ -70,7 +70,7 @@ func newGroup(cfg Config) *Group {
 	g.fsm = newFSM(g.shards, &g.metrics)
 	g.fsm.discards = cfg.Discards
 	g.fsm.prop, g.fsm.out, g.fsm.fail = g.prop, g.out, g.fail
-	g.fsm.sealBytes, g.fsm.nextSeal = g.limits.SealBytes, g.limits.SealBytes
+	g.fsm.flushBytes, g.fsm.nextFlush = g.limits.FlushBytes, g.limits.FlushBytes
 	g.out.failed = g.fail
 	g.out.landed = func(flights []*proposal) {
 		g.changed(flights)

@@ -20,18 +20,18 @@ import (
 
 // node holds the data directory and settings that survive reopening a group.
 type node struct {
-	t      testing.TB
-	fs     vfs.FS
-	dir    string
-	kv     *kv.Store
-	wal    *wal.WAL
-	limits Limits
-	keep   int64 // Raft.KeepBytes
-	now    func() time.Time
-	bury   func(*DeadLetterBatch)
-	onDisk func(low bool, free, floor int64)
+	t             testing.TB
+	fs            vfs.FS
+	dir           string
+	kv            *kv.Store
+	wal           *wal.WAL
+	limits        Limits
+	keep          int64 // Raft.KeepBytes
+	now           func() time.Time
+	onDeadLetters func(*DeadLetterBatch)
+	onDisk        func(low bool, free, floor int64)
 
-	onDamage func(topic kernel.TopicID, partition int32, bad Damage)
+	onCorruption func(topic kernel.TopicID, partition int32, bad CorruptRange)
 }
 
 func newNode(t testing.TB, fs vfs.FS, dir string) *node {
@@ -67,7 +67,7 @@ func (n *node) tryOpen() (*Group, error) {
 	return Open(Config{
 		ID: 1, FS: n.fs, Dir: filepath.Join(n.dir, "p1"), WAL: n.wal.Group(1), KV: n.kv,
 		Raft:   Raft{NodeID: "n1", Bootstrap: []raftgroup.Server{{ID: "n1", Address: "n1"}}, KeepBytes: n.keep},
-		Shards: 2, Logger: zerolog.Nop(), Limits: n.limits, Now: n.now, OnDeadLetters: n.bury, OnDisk: n.onDisk, OnDamage: n.onDamage,
+		Shards: 2, Logger: zerolog.Nop(), Limits: n.limits, Now: n.now, OnDeadLetters: n.onDeadLetters, OnDisk: n.onDisk, OnCorruption: n.onCorruption,
 	})
 }
 

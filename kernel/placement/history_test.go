@@ -159,7 +159,7 @@ func (h *history) open(disk vfs.FS) error {
 	h.wal = log
 	cfg := Config{
 		ID: h.keyID, FS: disk, Dir: "p1", WAL: log.Group(1), KV: h.keys, Boot: h.boot,
-		Shards: 2, Logger: zerolog.Nop(), Now: clock, Limits: Limits{SealBytes: 3 << 10},
+		Shards: 2, Logger: zerolog.Nop(), Now: clock, Limits: Limits{FlushBytes: 3 << 10},
 	}
 	g, _, meta, err := openState(cfg)
 	if err != nil {
@@ -170,13 +170,13 @@ func (h *history) open(disk vfs.FS) error {
 	}
 	g.disk.writeFailed = nil // keep accepting publishes while flushes fail, to reach more states
 	g.keyed.Dirty.Most = 1 + h.rng.Intn(6)
-	g.under.bury = h.bury
+	g.under.onDeadLetters = h.onDeadLetters
 	g.prop.delay = func() { h.delay = true }
 	h.g = g
 	if h.log, err = raftsim.NewSim(log.Group(1), h.replica(), meta, 1<<10); err != nil {
 		return err
 	}
-	g.prop.log, g.sealer.log = simLog{h.log, h}, simLog{h.log, h}
+	g.prop.log, g.flusher.log = simLog{h.log, h}, simLog{h.log, h}
 	if meta.Index > 0 {
 		h.seen.restored++
 	}
@@ -203,8 +203,8 @@ func (h *history) step(part int) bool {
 	case 3:
 		return h.g.out.step()
 	default:
-		defer h.powerIn(&h.seen.inSeal)()
-		_, err := h.g.sealer.step()
+		defer h.powerIn(&h.seen.inFlush)()
+		_, err := h.g.flusher.step()
 		switch {
 		case h.left != nil:
 		case errors.Is(err, vfs.ErrNoSpace):
@@ -230,21 +230,21 @@ func (h *history) powerIn(n *int) func() {
 // seen holds coverage counters, which show whether the histories still reach the
 // intended cases.
 type seen struct {
-	inOpen, inLog, inSeal int // power losses by phase
-	restored              int // starts from a checkpoint
-	full                  int // flushes that hit a full disk
-	checkpoints           uint64
-	merges                uint64
-	delivered, settled    uint64
-	buried                int // dead letters confirmed
-	once, pinned, orphans int
-	repeats, beside       int // publishes repeated after, and before, the first one completed
+	inOpen, inLog, inFlush int // power losses by phase
+	restored               int // starts from a checkpoint
+	full                   int // flushes that hit a full disk
+	checkpoints            uint64
+	merges                 uint64
+	delivered, settled     uint64
+	buried                 int // dead letters confirmed
+	once, pinned, orphans  int
+	repeats, beside        int // publishes repeated after, and before, the first one completed
 }
 
 func (s *seen) add(o seen) {
 	s.inOpen += o.inOpen
 	s.inLog += o.inLog
-	s.inSeal += o.inSeal
+	s.inFlush += o.inFlush
 	s.restored += o.restored
 	s.full += o.full
 	s.checkpoints += o.checkpoints
@@ -390,7 +390,7 @@ func (h *history) act() {
 	case n < 66:
 		h.model.put()
 	case n < 68:
-		h.g.prop.command(sealCommand()) //nolint:errcheck // the model allows either outcome
+		h.g.prop.command(flushCommand()) //nolint:errcheck // the model allows either outcome
 	case n < 69:
 		h.model.dropTopic()
 	case n < 70:

@@ -51,10 +51,10 @@ func TestIdempotentAppendDropsDuplicates(t *testing.T) {
 	n := newNode(t, vfstest.NewMem(), "data")
 	g := n.open()
 	ids, _ := queue(t, g, 1, 2, kernel.RetainDay)
-	reopen := func(seal bool) {
+	reopen := func(doFlush bool) {
 		t.Helper()
-		if seal {
-			_, err := g.do(soon(t), sealCommand())
+		if doFlush {
+			_, err := g.do(soon(t), flushCommand())
 			must(t, err)
 		}
 		n.close(g)

@@ -72,7 +72,7 @@ func TestDedupSurvivesRestart(t *testing.T) {
 	identified(t, g, g.Targets(parts...), "a", "b")
 	for i := range 4 {
 		if i > 1 {
-			_, err := g.do(soon(t), sealCommand())
+			_, err := g.do(soon(t), flushCommand())
 			must(t, err)
 		}
 		n.close(g)
@@ -175,7 +175,7 @@ func TestDedupWindow(t *testing.T) {
 	keep(-1, 3)
 	send(0, true)
 	send(0, true)
-	_, err := g.do(soon(t), sealCommand())
+	_, err := g.do(soon(t), flushCommand())
 	must(t, err)
 	n.close(g)
 	g = n.open()
@@ -233,7 +233,7 @@ func TestDedupBounds(t *testing.T) {
 func TestDedupFullQueue(t *testing.T) {
 	n := newNode(t, vfstest.NewMem(), "data")
 	var c cemetery
-	n.bury = c.bury
+	n.onDeadLetters = c.onDeadLetters
 	g := n.open()
 	defer func() { n.close(g) }()
 	part, _ := limitedQueue(t, g, 1, limited(func(l *kernel.Limits) {

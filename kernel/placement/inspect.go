@@ -18,11 +18,11 @@ import (
 // Inspection is the result of Inspect.
 type Inspection struct {
 	Index    uint64  // newest intact checkpoint; 0 if none
-	Aside    []error // one for each checkpoint that is damaged
+	Aside    []error // one for each checkpoint that is corrupt
 	Segments []BadSegment
 }
 
-// BadSegment is a segment that the checkpoint names and that is missing or damaged.
+// BadSegment is a segment that the checkpoint names and that is missing or corrupt.
 type BadSegment struct {
 	File string
 	Err  error
@@ -105,7 +105,7 @@ func (in *Inspection) verifySegments(fsys vfs.FS, dir string, sv *snapshotState)
 			bad = append(bad, b)
 			continue
 		}
-		for _, r := range runs { // of the damaged file itself
+		for _, r := range runs { // of the corrupt file itself
 			if at, ok := names[r.Partition]; ok {
 				b.Lost = append(b.Lost, LostRange{at.Topic, at.Partition, r.Base, r.End - 1})
 			}

@@ -86,14 +86,14 @@ type compactor struct {
 
 // step proposes at most one compaction step, and a flush if one is due.
 func (c *compactor) step(ctx context.Context) {
-	g, s, now := c.g, c.g.sealer, c.g.clock.mono()
+	g, s, now := c.g, c.g.flusher, c.g.clock.mono()
 	if g.leading.Load() == 0 || s.full.Load() {
 		return
 	}
 	list := g.fsm.compactedFrom(c.next)
 	if now >= c.nextFlush && s.waiting.Load() == 0 && slices.ContainsFunc(list, c.needsFlush) {
 		c.nextFlush = now + int64(compactFlushEvery)
-		if _, err := g.do(ctx, sealCommand()); err != nil {
+		if _, err := g.do(ctx, flushCommand()); err != nil {
 			return
 		}
 	}
@@ -124,7 +124,7 @@ func (c *compactor) compact(ctx context.Context, p compactedPartition) bool {
 	g, now := c.g, c.g.clock.wall()
 	policy := log.CompactionPolicy{
 		Limit: math.MaxInt64, DirtyRatio: p.settings.DirtyRatio, Overdue: now - p.settings.MaxLag.Milliseconds(),
-		Now: now, TombstoneAge: p.settings.TombstoneAge.Milliseconds(), StepBytes: 2 * g.fsm.sealBytes,
+		Now: now, TombstoneAge: p.settings.TombstoneAge.Milliseconds(), StepBytes: 2 * g.fsm.flushBytes,
 	}
 	if _, ok := p.log.NextCompaction(policy); !ok { // the usual case, before the costlier limits
 		return false
@@ -142,17 +142,17 @@ func (c *compactor) compact(ctx context.Context, p compactedPartition) bool {
 	})
 	due, ok := p.log.NextCompaction(policy)
 	free := g.disk.freeBytes.Load()
-	if !ok || due.Bytes > max(free-g.disk.floor, free/4) || !g.sealer.claimMerge(g.clock.mono()) {
+	if !ok || due.Bytes > max(free-g.disk.floor, free/4) || !g.flusher.claimMerge(g.clock.mono()) {
 		return false
 	}
 	var applied <-chan commandResult
 	s.call(func() { applied = s.proposeCompaction(p, due.CompactionStep) })
 	if applied == nil {
-		g.sealer.merging.Store(0)
+		g.flusher.merging.Store(0)
 		return false
 	}
 	if _, err := result(ctx, applied); err != nil {
-		g.sealer.merging.Store(0)
+		g.flusher.merging.Store(0)
 	}
 	if c.next = p.id; !due.More { // the steps of a pass share its key map
 		c.next++

@@ -37,7 +37,7 @@ func TestKVState(t *testing.T) {
 // replayed from before the deletion.
 func TestKVTombstonesArePurged(t *testing.T) {
 	n := newNode(t, vfstest.NewMem(), "data")
-	n.limits.SealBytes = 8 << 10
+	n.limits.FlushBytes = 8 << 10
 	g := n.open()
 	defer n.close(g)
 	parts, _ := queue(t, g, 1, 1, kernel.RetainDay)
@@ -65,7 +65,7 @@ func TestKVTombstonesArePurged(t *testing.T) {
 // regardless of the store's contents at startup.
 func TestKVStateIsRebuilt(t *testing.T) {
 	n := newNode(t, vfstest.NewMem(), "data")
-	n.limits.SealBytes = 8 << 10
+	n.limits.FlushBytes = 8 << 10
 	g := n.open()
 	parts, _ := queue(t, g, 1, 1, kernel.RetainDay)
 	put := func(key, value string) {

@@ -40,11 +40,11 @@ func readySoon(t testing.TB, g *Group, id GroupID, n int64) {
 	}
 }
 
-// sealsDone waits for pending flushes, so that a flush backlog does not affect later
+// waitForFlushes waits for pending flushes, so that a flush backlog does not affect later
 // publishes.
-func sealsDone(t testing.TB, g *Group) {
+func waitForFlushes(t testing.TB, g *Group) {
 	t.Helper()
-	for ctx := soon(t); g.sealer.waiting.Load() != 0; {
+	for ctx := soon(t); g.flusher.waiting.Load() != 0; {
 		must(t, g.Put(ctx, nil))
 	}
 }
@@ -324,7 +324,7 @@ type cemetery struct {
 	stopped bool
 }
 
-func (c *cemetery) bury(b *DeadLetterBatch) {
+func (c *cemetery) onDeadLetters(b *DeadLetterBatch) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for i, l := range b.Letters {
@@ -357,7 +357,7 @@ func (c *cemetery) wait(t testing.TB, want ...string) {
 // publish.
 func TestDeadLetters(t *testing.T) {
 	c := &cemetery{refuse: 1}
-	g, err := OpenVolatile(Config{Shards: 2, Logger: zerolog.Nop(), OnDeadLetters: c.bury})
+	g, err := OpenVolatile(Config{Shards: 2, Logger: zerolog.Nop(), OnDeadLetters: c.onDeadLetters})
 	must(t, err)
 	t.Cleanup(g.Close)
 	part, id := limitedQueue(t, g, 1, limited(func(l *kernel.Limits) { l.MaxLength, l.DeadLetter, l.DeliveryLimit = 2, true, 0 }))
@@ -389,7 +389,7 @@ func TestLimitsSurviveRestart(t *testing.T) {
 	now := time.UnixMilli(1_700_000_000_000)
 	var mu sync.Mutex
 	n := newNode(t, vfstest.NewMem(), "data")
-	n.limits.SealBytes, n.keep = 2<<10, 1
+	n.limits.FlushBytes, n.keep = 2<<10, 1
 	n.now = func() time.Time { mu.Lock(); defer mu.Unlock(); return now }
 	pass := func(d time.Duration) { mu.Lock(); defer mu.Unlock(); now = now.Add(d) }
 	g := n.open()
@@ -398,7 +398,7 @@ func TestLimitsSurviveRestart(t *testing.T) {
 	pass(30 * time.Minute)
 	for i := uint64(10); g.Metrics().Checkpoints.Load() < 2; i += 10 {
 		publish(t, g, g.Targets(part), i, i+10)
-		sealsDone(t, g)
+		waitForFlushes(t, g)
 	}
 	n.close(g)
 	pass(20 * time.Minute)

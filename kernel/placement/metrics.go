@@ -21,14 +21,14 @@ type Metrics struct {
 	Settled        atomic.Uint64 // records accepted or refused by members
 	Checkpoints    atomic.Uint64
 	CommitTime     prometheus.Histogram // from propose to applied
-	SealFailures   atomic.Uint64
+	FlushFailures  atomic.Uint64
 	Merges         atomic.Uint64
 	KeyCompactions atomic.Uint64 // completed steps
 	MergedBytes    atomic.Uint64 // written by segment and key compactions
 	Lapses         atomic.Uint64 // how often deliveries have waited for the lease
 	ScrubPasses    atomic.Uint64 // completed scrub passes
 	ScrubBytes     atomic.Uint64 // read by the scrub
-	ScrubDamaged   atomic.Int64  // segments that the last pass, or the one in progress, has found damaged
+	ScrubCorrupt   atomic.Int64  // segments that the last pass, or the one in progress, has found corrupt
 	Duplicates     atomic.Uint64 // records dropped by deduplication ID
 	Refused        atomic.Uint64 // publishes refused by a resource alarm
 }

@@ -44,7 +44,7 @@ func Open(cfg Config) (*Group, error) {
 		g.Close()
 		return nil, fmt.Errorf("placement: open group %d: %w", cfg.ID, err)
 	}
-	g.prop.log, g.sealer.log = rg, rg
+	g.prop.log, g.flusher.log = rg, rg
 	g.fetcher.SetInstall(g.installer(rg))
 	g.raft.Store(rg)
 	g.closing = rg.Close
@@ -66,8 +66,8 @@ func openState(cfg Config) (*Group, *checkpoint.Store, checkpoint.Meta, error) {
 	if err != nil {
 		return nil, nil, none, fmt.Errorf("placement: open group %d: %w", cfg.ID, err)
 	}
-	for _, damage := range store.Quarantined() {
-		cfg.Logger.Error().Err(damage).Msg("set a corrupt checkpoint aside; recovering from the previous one")
+	for _, cause := range store.Quarantined() {
+		cfg.Logger.Error().Err(cause).Msg("set a corrupt checkpoint aside; recovering from the previous one")
 	}
 	sole := cfg.Raft.Transport == nil || raftgroup.Sole(meta.Configuration, cfg.Raft.NodeID)
 	if err := checkLogContinues(cfg.WAL, meta.Index, len(store.Quarantined()) > 0, sole); err != nil {
@@ -103,20 +103,20 @@ func openState(cfg Config) (*Group, *checkpoint.Store, checkpoint.Meta, error) {
 	for _, id := range m.log.Repaired() {
 		cfg.Logger.Error().Str("segment", log.SegmentName(id)).Msg("repaired a corrupt segment file without data loss; check the disk")
 	}
-	g.sealer = &sealer{
+	g.flusher = &flusher{
 		fsm: m, store: store, keys: keys, checkDisk: g.disk.check, alone: g.alone, sending: g.sent.Any, clock: g.clock, metrics: &g.metrics,
 		logger: cfg.Logger, kept: kept, wake: make(chan struct{}, 1), stepped: make(chan struct{}, 1),
 	}
-	g.sealer.compactor = &compactor{g: g, wake: make(chan struct{}, 1), retryAt: make(map[PartitionID]int64)}
-	m.sealer, m.index = g.sealer, meta.Index
+	g.flusher.compactor = &compactor{g: g, wake: make(chan struct{}, 1), retryAt: make(map[PartitionID]int64)}
+	m.flusher, m.index = g.flusher, meta.Index
 	g.fetcher = repair.NewFetcher(cfg.ID, cfg.Raft.Source, segmentStore{m}, &g.metrics.Repair, cfg.Logger)
 	g.fetcher.Peers = func() bool { return !g.alone() }
-	g.fetcher.Serving = func() bool { return g.leading.Load() != 0 }
+	g.fetcher.IsLeader = func() bool { return g.leading.Load() != 0 }
 	m.fetcher = g.fetcher
 	for _, s := range g.shards {
 		s.fetcher = g.fetcher
 	}
-	g.disk.writeFailed = func() bool { return cfg.WAL.RetrySpace() != nil || g.sealer.full.Load() }
+	g.disk.writeFailed = func() bool { return cfg.WAL.RetrySpace() != nil || g.flusher.full.Load() }
 	g.disk.leads = func() bool { return g.leading.Load() != 0 }
 	g.disk.open(cfg, g.limits.DiskFloor)
 	g.budget.open(&cfg, g.limits.RetentionBudget)
@@ -130,12 +130,12 @@ func openState(cfg Config) (*Group, *checkpoint.Store, checkpoint.Meta, error) {
 // checkLogContinues returns an error if the log does not continue from the checkpoint at
 // index or, on a single node, ends before it. It must run before the segments are
 // opened, which deletes those that the checkpoint does not name.
-func checkLogContinues(log *wal.Group, index uint64, damaged, alone bool) error {
+func checkLogContinues(log *wal.Group, index uint64, corrupt, alone bool) error {
 	first, err := log.FirstIndex()
 	if err != nil {
 		return err
 	}
-	if first > index+1 || first == 0 && index == 0 && damaged {
+	if first > index+1 || first == 0 && index == 0 && corrupt {
 		return fmt.Errorf("%w: the newest readable checkpoint is at %d, the log begins at %d", raftgroup.ErrCorrupt, index, first)
 	}
 	last, err := log.LastIndex()
@@ -161,14 +161,14 @@ func (g *Group) checkDisk() error {
 	if err := g.held(); err != nil {
 		return err
 	}
-	if g.sealer.failing.Load() && g.sealer.behind() {
+	if g.flusher.failing.Load() && g.flusher.behind() {
 		return errFlush
 	}
 	return nil
 }
 
 // flushLags reports whether publishers should wait for flushes to catch up.
-func (g *Group) flushLags() bool { return g.sealer.behind() && !g.sealer.failing.Load() }
+func (g *Group) flushLags() bool { return g.flusher.behind() && !g.flusher.failing.Load() }
 
 // deferredFSM blocks calls until the group is fully constructed.
 type deferredFSM struct {
@@ -195,7 +195,7 @@ func (m *fsm) Restore(meta checkpoint.Meta, r io.Reader) error {
 	keyErr := m.out.run(func() error { return m.loadKeys(sv.chain, rest, meta.Index) })
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.sealer.reset(keptState{sv.manifest, m.sealer.keys.Chain})
+	m.flusher.reset(keptState{sv.manifest, m.flusher.keys.Chain})
 	m.clear()
 	old := m.log
 	m.log, m.index, m.broken = records, meta.Index, false
@@ -206,7 +206,7 @@ func (m *fsm) Restore(meta checkpoint.Meta, r io.Reader) error {
 	}
 	m.fetcher.Notify()
 	if err := old.Close(); err != nil {
-		m.sealer.logger.Warn().Err(err).Msg("failed to close the segment files replaced by a checkpoint")
+		m.flusher.logger.Warn().Err(err).Msg("failed to close the segment files replaced by a checkpoint")
 	}
 	return nil
 }
@@ -224,6 +224,6 @@ func (m *fsm) clear() {
 		m.dropTopic(id)
 	}
 	clear(m.packetIDs)
-	m.sinceSeal.Store(0)
-	m.nextSeal = m.sealBytes
+	m.sinceFlush.Store(0)
+	m.nextFlush = m.flushBytes
 }

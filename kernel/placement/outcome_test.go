@@ -38,7 +38,7 @@ func numbersIn(t *testing.T, g *Group, id PartitionID) map[uint64]int {
 // rejected one is not stored, and any other completes with CodeUnknown.
 func TestPublishOutcomesAcrossFailover(t *testing.T) {
 	slow.Skip(t)
-	c := newCluster(t, Limits{SealBytes: 4 << 20})
+	c := newCluster(t, Limits{FlushBytes: 4 << 20})
 	defer c.close()
 	lead := c.leader()
 	parts, _ := queue(t, c.nodes[lead], 1, 1, kernel.RetainDay)
@@ -114,7 +114,7 @@ func TestPublishOutcomesAcrossFailover(t *testing.T) {
 // unreplicated log tail and then receives a checkpoint whose index lies within it.
 func TestStaleTail(t *testing.T) {
 	slow.Skip(t)
-	c := newCluster(t, Limits{SealBytes: 16 << 10})
+	c := newCluster(t, Limits{FlushBytes: 16 << 10})
 	defer c.close()
 	old := c.leader()
 	g := c.nodes[old]
@@ -138,7 +138,7 @@ func TestStaleTail(t *testing.T) {
 			must(t, n.Append(n.Targets(parts...), wideNumbered(records+k), a, k))
 		}
 		a.wait(t, 50)
-		sealsDone(t, n)
+		waitForFlushes(t, n)
 	}
 	last, err := c.wals[old].Group(1).LastIndex()
 	must(t, err)

@@ -56,7 +56,7 @@ func (p *Partition) Index() int32 { return p.p.index }
 
 // CheckCorrupt rereads offset and returns the corrupt range; ok is false if it is
 // readable.
-func (p *Partition) CheckCorrupt(offset int64) (d Damage, ok bool) {
+func (p *Partition) CheckCorrupt(offset int64) (d CorruptRange, ok bool) {
 	_, err := p.p.log.Read(offset, 1, nil)
 	if err == nil {
 		return d, false

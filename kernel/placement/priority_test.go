@@ -21,7 +21,7 @@ func prioritized(n uint64) *kernel.Record {
 func TestPriorityIndexIsRebuilt(t *testing.T) {
 	const count, levels, consumed = 3 * rankBudget / rankOverhead / 2, 3, 100
 	n := newNode(t, vfstest.NewMem(), "data")
-	n.limits.SealBytes, n.keep = 64<<10, 1
+	n.limits.FlushBytes, n.keep = 64<<10, 1
 	g := n.open()
 	part, id := limitedQueue(t, g, 1, limited(func(l *kernel.Limits) { l.MaxPriority = levels - 1 }))
 	done, set := newAnswers(), g.Targets(part)

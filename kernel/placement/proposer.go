@@ -39,7 +39,7 @@ type proposer struct {
 	boot  uint64
 	// delay starts the settlement batching timer.
 	delay func()
-	// flushLags reports whether publishers should wait for the sealer.
+	// flushLags reports whether publishers should wait for the flusher.
 	flushLags func() bool
 
 	sendMu      sync.Mutex // held from take to Propose, which preserves order
@@ -399,7 +399,7 @@ func (p *proposer) stepDown() { p.drop(errNotLeading, false) }
 func (p *proposer) stop() { p.drop(errStopped, true) }
 
 func (p *proposer) drop(err *kernel.Error, stop bool) {
-	// A draft on its way from take to Propose stays in order: it is sent first.
+	// A batch that was taken but not yet proposed is sent first, which keeps the order.
 	p.sendMu.Lock()
 	defer p.sendMu.Unlock()
 	p.mu.Lock()

@@ -400,7 +400,7 @@ func TestEveryAppendRespectsMaxLength(t *testing.T) {
 	for _, way := range appends {
 		t.Run(way.name, func(t *testing.T) {
 			n, dead := newNode(t, vfstest.NewMem(), "data"), &cemetery{}
-			n.bury = dead.bury
+			n.onDeadLetters = dead.onDeadLetters
 			g := n.open()
 			defer func() { n.close(g) }()
 			full, _ := limitedQueue(t, g, 1, limited(func(l *kernel.Limits) {

@@ -323,10 +323,10 @@ func (p *proposer) settleWith(term uint64, section, command []byte, done kernel.
 	d := p.entryFor(len(section) + len(command))
 	d.settles = append(d.settles, section...)
 	d.size += len(section)
-	hurry := d.urgent
+	wasUrgent := d.urgent
 	d.post(command, done, 0)
 	p.added(d, len(command))
-	d.urgent = hurry || urgent || len(d.settles) >= settleCap
+	d.urgent = wasUrgent || urgent || len(d.settles) >= settleCap
 	p.leave(d)
 	return nil
 }

@@ -18,7 +18,7 @@ func TestAbandonedQoS2Deliveries(t *testing.T) {
 		for _, away := range []bool{false, true} { // away: no consumer is attached when the session ends
 			t.Run(fmt.Sprint("deadLetter=", deadLetter, ",away=", away), func(t *testing.T) {
 				n, dead := newNode(t, vfstest.NewMem(), "data"), &cemetery{stopped: away}
-				n.bury = dead.bury
+				n.onDeadLetters = dead.onDeadLetters
 				g := n.open()
 				defer func() { n.close(g) }()
 				part, id := limitedQueue(t, g, 1, limited(func(l *kernel.Limits) { l.DeadLetter = deadLetter }))

@@ -74,8 +74,8 @@ func barrier(t testing.TB, g *Group) {
 // restarts, from the log and from a checkpoint, while other consumers get the rest.
 // PUBREC settles it; ending the session discards it.
 func TestQoS2Deliveries(t *testing.T) {
-	for _, seal := range []bool{false, true} {
-		t.Run(fmt.Sprint("flush=", seal), func(t *testing.T) {
+	for _, doFlush := range []bool{false, true} {
+		t.Run(fmt.Sprint("flush=", doFlush), func(t *testing.T) {
 			n := newNode(t, vfstest.NewMem(), "data")
 			g := n.open()
 			defer func() { n.close(g) }()
@@ -108,8 +108,8 @@ func TestQoS2Deliveries(t *testing.T) {
 			})
 			name := kernel.SessionName("/", "c")
 			restart := func() {
-				if seal {
-					_, err := g.do(soon(t), sealCommand())
+				if doFlush {
+					_, err := g.do(soon(t), flushCommand())
 					must(t, err)
 				}
 				n.close(g)

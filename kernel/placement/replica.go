@@ -41,10 +41,10 @@ func (g *Group) OpenSegment(id uint64) (f SegmentFile, size int64, err error) {
 }
 
 func (g *Group) openCheckpoint() (SegmentFile, int64, error) {
-	if g.sealer == nil {
+	if g.flusher == nil {
 		return nil, 0, fmt.Errorf("placement: a volatile group has no checkpoint: %w", fs.ErrNotExist)
 	}
-	s, err := g.sealer.store.Send()
+	s, err := g.flusher.store.Send()
 	if errors.Is(err, checkpoint.ErrNone) {
 		err = fs.ErrNotExist
 	}
@@ -68,7 +68,7 @@ func (s *sentSegment) Close() error {
 // installer returns a function that replaces the state with a peer's checkpoint.
 func (g *Group) installer(rg *raftgroup.Group) func(io.Reader) error {
 	return func(r io.Reader) error {
-		w, err := g.sealer.store.Receive(r)
+		w, err := g.flusher.store.Receive(r)
 		if err != nil {
 			return err
 		}
@@ -93,7 +93,7 @@ type Source = repair.Source
 type segmentStore struct{ m *fsm }
 
 func (s segmentStore) Log() *log.Log { return s.m.logRef.Load() }
-func (s segmentStore) Repaired()     { signal(s.m.sealer.wake) }
+func (s segmentStore) Repaired()     { signal(s.m.flusher.wake) }
 
 func (s segmentStore) Adopt(l *log.Log, id uint64) error {
 	s.m.mu.Lock()

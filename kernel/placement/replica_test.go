@@ -21,7 +21,7 @@ func (c *cluster) lag(parts []PartitionID, records uint64) (lead, away, other in
 	g := c.nodes[lead]
 	for made := g.Metrics().Checkpoints.Load(); g.Metrics().Checkpoints.Load() < made+4; records += 50 {
 		publish(c.t, g, g.Targets(parts...), records, records+50)
-		sealsDone(c.t, g)
+		waitForFlushes(c.t, g)
 	}
 	return lead, away, other
 }
@@ -30,7 +30,7 @@ func (c *cluster) lag(parts []PartitionID, records uint64) (lead, away, other in
 // missing records as unavailable, resumes interrupted segment fetches and converges.
 func TestLaggingReplica(t *testing.T) {
 	slow.Skip(t)
-	c := newCluster(t, Limits{SealBytes: 16 << 10})
+	c := newCluster(t, Limits{FlushBytes: 16 << 10})
 	defer c.close()
 	g := c.nodes[c.leader()]
 	parts, id := queue(t, g, 1, 1, kernel.RetainDay)
@@ -91,7 +91,7 @@ func TestLaggingReplica(t *testing.T) {
 // deliveries.
 func TestIncompleteReplicaTransfersLeadership(t *testing.T) {
 	slow.Skip(t)
-	c := newCluster(t, Limits{SealBytes: 16 << 10})
+	c := newCluster(t, Limits{FlushBytes: 16 << 10})
 	defer c.close()
 	g := c.nodes[c.leader()]
 	parts, id := queue(t, g, 1, 1, kernel.RetainDay)
@@ -127,8 +127,8 @@ func TestIncompleteReplicaTransfersLeadership(t *testing.T) {
 	m.Leave()
 }
 
-// damage corrupts a segment of replica i.
-func (c *cluster) damage(i int, id uint64) {
+// corrupt overwrites part of a segment of replica i.
+func (c *cluster) corrupt(i int, id uint64) {
 	c.t.Helper()
 	f, err := c.disks[i].OpenFile("data/" + c.peers[i].ID + "/segments/" + log.SegmentName(id))
 	must(c.t, err)
@@ -149,7 +149,7 @@ func unread(p *Partition) (at int64, err error) {
 // TestCorruptSegmentIsRefetched checks that corruption found by a consumer, a reader or
 // the scrubber is repaired from a peer without loss.
 func TestCorruptSegmentIsRefetched(t *testing.T) {
-	c := newCluster(t, Limits{SealBytes: 16 << 10})
+	c := newCluster(t, Limits{FlushBytes: 16 << 10})
 	defer c.close()
 	lead := c.leader()
 	g := c.nodes[lead]
@@ -158,7 +158,7 @@ func TestCorruptSegmentIsRefetched(t *testing.T) {
 	for g.Metrics().Checkpoints.Load() < 4 {
 		publish(t, g, g.Targets(parts...), records, records+50)
 		records += 50
-		sealsDone(t, g)
+		waitForFlushes(t, g)
 	}
 	c.waitApplied(lead, (lead+1)%3, (lead+2)%3)
 	var had [3]uint64 // segments already fetched because of lag
@@ -167,7 +167,7 @@ func TestCorruptSegmentIsRefetched(t *testing.T) {
 		had[i] = n.Metrics().Repair.Pulled.Load()
 	}
 	segments := g.fsm.logRef.Load().Segments()
-	c.damage(lead, segments[0].ID)
+	c.corrupt(lead, segments[0].ID)
 	s := newSink()
 	m := join(t, g, id, kernel.ConsumerOptions{}, s)
 	m.Credit(100)
@@ -182,13 +182,13 @@ func TestCorruptSegmentIsRefetched(t *testing.T) {
 
 	follower := (lead + 1) % 3
 	f := c.nodes[follower]
-	c.damage(follower, segments[1].ID)
+	c.corrupt(follower, segments[1].ID)
 	scrub := newScrubber(f, f.drivers.sleep)
 	scrub.rate = 1 << 30
 	must(t, scrub.pass())
 	waitFor(t, "the segment", func() bool { return f.Metrics().Repair.Pulled.Load() == had[follower]+1 })
 
-	c.damage(follower, segments[2].ID)
+	c.corrupt(follower, segments[2].ID)
 	p, err := f.Partition(parts[0])
 	must(t, err)
 	at, err := unread(p)
@@ -200,7 +200,7 @@ func TestCorruptSegmentIsRefetched(t *testing.T) {
 	// A segment that is corrupt on all replicas is reported as lost.
 	third := c.nodes[(lead+2)%3]
 	for i := range c.nodes {
-		c.damage(i, segments[0].ID)
+		c.corrupt(i, segments[0].ID)
 	}
 	c.source.set(func() { c.source.nowhere = true })
 	q, err := third.Partition(parts[0])
@@ -233,7 +233,7 @@ func TestMissingSegmentsDeletedOnPeers(t *testing.T) {
 // goneSegments reports whether the replica needed a new checkpoint. On a busy machine it
 // may apply the segments' deletion before it requests them.
 func goneSegments(t *testing.T) bool {
-	c := newCluster(t, Limits{SealBytes: 16 << 10})
+	c := newCluster(t, Limits{FlushBytes: 16 << 10})
 	defer c.close()
 	g := c.nodes[c.leader()]
 	parts, id := queue(t, g, 1, 1, kernel.RetainUsed)

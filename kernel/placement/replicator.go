@@ -85,7 +85,7 @@ func (l *memLog) step() bool {
 // Candidacy implements replicator.
 func (l *memLog) Candidacy() uint64 { return memTerm }
 
-// CheckpointMeta is replicator.CheckpointMeta; nothing is ever sealed.
+// CheckpointMeta implements replicator. An in-memory group never writes a checkpoint.
 func (l *memLog) CheckpointMeta(index uint64) (checkpoint.Meta, error) {
 	return checkpoint.Meta{Index: index, Term: memTerm}, nil
 }

@@ -113,7 +113,7 @@ func marks(t *testing.T, n *node, id GroupID, redelivered, all int) {
 // from the last one.
 func TestFlushUnderLoad(t *testing.T) {
 	n := newNode(t, vfstest.NewMem(), "data")
-	n.limits.SealBytes = 64 << 10
+	n.limits.FlushBytes = 64 << 10
 	g := n.open()
 	parts, id := queue(t, g, 1, 1, kernel.RetainDay)
 	s := newSink()
@@ -309,7 +309,7 @@ func TestTooLarge(t *testing.T) {
 
 func TestProducer(t *testing.T) {
 	n := newNode(t, vfstest.NewMem(), "data")
-	n.limits.SealBytes = 200 // a checkpoint every few entries
+	n.limits.FlushBytes = 200 // a checkpoint every few entries
 	g := n.open()
 	parts, _ := queue(t, g, 1, 1, kernel.RetainDay)
 	send := func(epoch int16, seq int32, count int) kernel.Result {
@@ -430,7 +430,7 @@ func TestCloseWhilePublishing(t *testing.T) {
 func TestCorruptRecordsAreSkipped(t *testing.T) {
 	fs := vfstest.NewMem()
 	n := newNode(t, fs, "data")
-	n.limits.SealBytes = 8 << 10
+	n.limits.FlushBytes = 8 << 10
 	g := n.open()
 	parts, id := queue(t, g, 1, 1, kernel.RetainDay)
 	count := uint64(0)

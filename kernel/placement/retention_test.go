@@ -171,7 +171,7 @@ func publishWide(t *testing.T, g *Group, set *TargetSet, n int) {
 		must(t, g.Append(set, wide(k), a, k))
 		if k%10 == 9 {
 			a.wait(t, int(k+1))
-			sealsDone(t, g) // avoids backpressure on a busy machine
+			waitForFlushes(t, g) // avoids backpressure on a busy machine
 		}
 	}
 	a.wait(t, n)
@@ -192,7 +192,7 @@ func eventually(t *testing.T, g *Group, what string, ok func() bool) {
 // survives a restart.
 func TestRetentionBytes(t *testing.T) {
 	n := newNode(t, vfstest.NewMem(), "data")
-	n.limits.SealBytes = 64 << 10
+	n.limits.FlushBytes = 64 << 10
 	g := n.open()
 	keep := kernel.Retention{Age: kernel.RetainDay.Age, Bytes: 100 << 10}
 	parts, id := queue(t, g, 1, 1, keep)
@@ -230,7 +230,7 @@ func TestRetentionBudget(t *testing.T) {
 			fs, dir = vfs.OS(), t.TempDir()
 		}
 		n := newNode(t, fs, dir)
-		n.limits.SealBytes, n.limits.RetentionBudget = 64<<10, 256<<10
+		n.limits.FlushBytes, n.limits.RetentionBudget = 64<<10, 256<<10
 		var later atomic.Int64 // clock offset in seconds; gives the queues distinct ages
 		n.now = func() time.Time { return time.Now().Add(time.Duration(later.Load()) * time.Second) }
 		g := n.open()
@@ -282,7 +282,7 @@ func TestRetentionBudget(t *testing.T) {
 // deleted nor counted, although they are older and exceed the budget.
 func TestBudgetEvictsOnlyDefaultHistory(t *testing.T) {
 	n := newNode(t, vfstest.NewMem(), "data")
-	n.limits.SealBytes, n.limits.RetentionBudget = 64<<10, 256<<10
+	n.limits.FlushBytes, n.limits.RetentionBudget = 64<<10, 256<<10
 	g := n.open()
 	kept := map[PartitionID]kernel.Retention{}
 	for i, r := range []kernel.Retention{{}, kernel.RetainWeek, {Age: kernel.RetainDay.Age, Bytes: kernel.RetainDay.Bytes}} {

@@ -25,7 +25,7 @@ var errScrubStopped = errors.New("placement: the scrub has been stopped")
 type scrubber struct {
 	log     func() *log.Log
 	part    func(PartitionID) *partition
-	tell    func(*partition, Damage)
+	tell    func(*partition, CorruptRange)
 	repair  func(id uint64, cause error) bool // returns false if no peer has the segment
 	rate    int64                             // bytes a second
 	sleep   func(time.Duration) bool          // false: the group stops
@@ -41,9 +41,9 @@ func newScrubber(g *Group, sleep func(time.Duration) bool) *scrubber {
 		return g.fsm.log
 	}
 	s.repair = g.fetcher.RepairSegment
-	s.tell = func(p *partition, bad Damage) {
-		if g.cfg.OnDamage != nil {
-			g.cfg.OnDamage(p.topic.id, p.index, bad)
+	s.tell = func(p *partition, bad CorruptRange) {
+		if g.cfg.OnCorruption != nil {
+			g.cfg.OnCorruption(p.topic.id, p.index, bad)
 		}
 	}
 	return s
@@ -68,14 +68,14 @@ func (s *scrubber) run(every time.Duration) {
 func (s *scrubber) pass() error {
 	records := s.log()
 	list := records.Segments()
-	first, damaged := 0, int64(0)
+	first, corrupt := 0, int64(0)
 	if len(list) > 0 {
 		first = rand.IntN(len(list))
 	}
 	for i := range list {
 		st := list[(first+i)%len(list)]
 		if st.Missing {
-			damaged++ // already logged at startup
+			corrupt++ // already logged at startup
 			continue
 		}
 		bad, err := s.segment(records, st.ID)
@@ -83,11 +83,11 @@ func (s *scrubber) pass() error {
 			return err
 		}
 		if bad {
-			damaged++
-			s.metrics.ScrubDamaged.Store(max(damaged, s.metrics.ScrubDamaged.Load()))
+			corrupt++
+			s.metrics.ScrubCorrupt.Store(max(corrupt, s.metrics.ScrubCorrupt.Load()))
 		}
 	}
-	s.metrics.ScrubDamaged.Store(damaged)
+	s.metrics.ScrubCorrupt.Store(corrupt)
 	s.metrics.ScrubPasses.Add(1)
 	return nil
 }
@@ -112,9 +112,9 @@ func (s *scrubber) segment(records *log.Log, id uint64) (bad bool, err error) {
 		if p == nil {
 			continue
 		}
-		var list []Damage
+		var list []CorruptRange
 		err := held.FindCorruption(s.pace, func(d *log.CorruptionError) {
-			list = append(list, Damage{d.First, d.Last, d.Permanent, held.Partition.SoleReplica()})
+			list = append(list, CorruptRange{d.First, d.Last, d.Permanent, held.Partition.SoleReplica()})
 		})
 		if errors.Is(err, errScrubStopped) {
 			return true, err
@@ -135,7 +135,7 @@ func (s *scrubber) segment(records *log.Log, id uint64) (bad bool, err error) {
 
 // confirm retries an unreadable range, because I/O errors can be transient. It returns
 // an empty range on success.
-func (s *scrubber) confirm(p *partition, d Damage) (Damage, error) {
+func (s *scrubber) confirm(p *partition, d CorruptRange) (CorruptRange, error) {
 	for range scrubTries - 1 {
 		if d.Permanent {
 			return d, nil
@@ -145,7 +145,7 @@ func (s *scrubber) confirm(p *partition, d Damage) (Damage, error) {
 		}
 		again, ok := (&Partition{p}).CheckCorrupt(d.First)
 		if !ok {
-			return Damage{First: 0, Last: -1}, nil
+			return CorruptRange{First: 0, Last: -1}, nil
 		}
 		d = again
 	}

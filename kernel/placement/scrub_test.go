@@ -16,15 +16,15 @@ type scrubbed struct {
 	g     *Group
 	fs    *vfstest.Fault
 	mu    sync.Mutex
-	found []Damage
+	found []CorruptRange
 	slept time.Duration
 }
 
 func newScrubbed(t *testing.T) (s *scrubbed, n *node, scrub *scrubber) {
 	s = &scrubbed{fs: vfstest.NewFault(vfstest.NewMem())}
 	n = newNode(t, s.fs, "data")
-	n.limits.SealBytes = 8 << 10
-	n.onDamage = func(id kernel.TopicID, partition int32, bad Damage) {
+	n.limits.FlushBytes = 8 << 10
+	n.onCorruption = func(id kernel.TopicID, partition int32, bad CorruptRange) {
 		if id != topicN(1) || partition != 0 {
 			t.Errorf("corruption reported for topic %v, partition %d, want topic 1, partition 0", id, partition)
 		}
@@ -34,7 +34,7 @@ func newScrubbed(t *testing.T) (s *scrubbed, n *node, scrub *scrubber) {
 	}
 	s.g = n.open()
 	parts, _ := queue(t, s.g, 1, 1, kernel.RetainDay)
-	sealed(t, s.g, s.g.Targets(parts...), 3)
+	fillSegments(t, s.g, s.g.Targets(parts...), 3)
 	return s, n, newScrubber(s.g, func(d time.Duration) bool { s.slept += d; return true })
 }
 
@@ -46,8 +46,8 @@ func TestScrubFindsCorruption(t *testing.T) {
 	scrub.rate = 1 << 10
 	must(t, scrub.pass())
 	m := s.g.Metrics()
-	if read := m.ScrubBytes.Load(); len(s.found) > 0 || m.ScrubDamaged.Load() != 0 || read < 20<<10 || s.slept < time.Duration(read)*time.Second>>10-time.Millisecond {
-		t.Fatalf("clean pass: reports %v, %d corrupt segments, %d bytes in %v; want no corruption and at least 20 KiB at 1 KiB/s", s.found, m.ScrubDamaged.Load(), read, s.slept)
+	if read := m.ScrubBytes.Load(); len(s.found) > 0 || m.ScrubCorrupt.Load() != 0 || read < 20<<10 || s.slept < time.Duration(read)*time.Second>>10-time.Millisecond {
+		t.Fatalf("clean pass: reports %v, %d corrupt segments, %d bytes in %v; want no corruption and at least 20 KiB at 1 KiB/s", s.found, m.ScrubCorrupt.Load(), read, s.slept)
 	}
 	id := s.g.fsm.log.Segments()[1].ID
 	f, err := s.fs.OpenFile("data/p1/segments/" + log.SegmentName(id))
@@ -56,8 +56,8 @@ func TestScrubFindsCorruption(t *testing.T) {
 	must(t, errors.Join(err, f.Close()))
 	must(t, scrub.pass())
 	held := s.g.fsm.log.Extents(id)[0]
-	if len(s.found) != 1 || m.ScrubDamaged.Load() != 1 || m.ScrubPasses.Load() != 2 {
-		t.Fatalf("got reports %v and %d corrupt segments, want one of each after 2 passes", s.found, m.ScrubDamaged.Load())
+	if len(s.found) != 1 || m.ScrubCorrupt.Load() != 1 || m.ScrubPasses.Load() != 2 {
+		t.Fatalf("got reports %v and %d corrupt segments, want one of each after 2 passes", s.found, m.ScrubCorrupt.Load())
 	}
 	if d := s.found[0]; !d.Permanent || !d.Alone || d.First < held.Base || d.Last >= held.End || d.Last < d.First {
 		t.Errorf("report = %+v, want permanent corruption with no other copy within %d to %d", d, held.Base, held.End)
@@ -86,10 +86,10 @@ func TestScrubRetriesReads(t *testing.T) {
 // TestScrubStops checks that Close interrupts a scrub pass.
 func TestScrubStops(t *testing.T) {
 	n := newNode(t, vfstest.NewMem(), "data")
-	n.limits.SealBytes, n.limits.ScrubEvery, n.limits.ScrubRate = 8<<10, time.Millisecond, 1
+	n.limits.FlushBytes, n.limits.ScrubEvery, n.limits.ScrubRate = 8<<10, time.Millisecond, 1
 	g := n.open()
 	parts, _ := queue(t, g, 1, 1, kernel.RetainDay)
-	sealed(t, g, g.Targets(parts...), 2)
+	fillSegments(t, g, g.Targets(parts...), 2)
 	tick := time.NewTicker(time.Millisecond)
 	defer tick.Stop()
 	for ctx := soon(t); g.Metrics().ScrubBytes.Load() == 0; <-tick.C { // at 1 byte/s the pass then takes hours

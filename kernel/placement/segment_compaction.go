@@ -15,7 +15,7 @@ import (
 // compaction at a time, and each replica's flusher runs it in order. The inputs are
 // deleted once both retained checkpoints are newer.
 const (
-	mergeRate      = 32 << 20        // bytes a second while no seal waits
+	mergeRate      = 32 << 20        // bytes a second while no flush waits
 	compactTimeout = 2 * time.Minute // after this a request counts as lost
 	mergeJoin      = 8               // small neighbours that are joined
 	maxMerge       = 64              // segments per compaction
@@ -42,8 +42,8 @@ func (m *fsm) merge(d *entry.Decoder) {
 
 // startMerge queues the segment or key compaction that this entry has planned.
 func (m *fsm) startMerge(c *pendingSnapshot) {
-	c.index, c.compact, c.ready = m.entry.Index, true, m.sealer.post
-	m.sealer.merging.Store(max(m.sealer.clock.mono(), 1)) // also for a follower, which may become the leader
+	c.index, c.compact, c.ready = m.entry.Index, true, m.flusher.post
+	m.flusher.merging.Store(max(m.flusher.clock.mono(), 1)) // also for a follower, which may become the leader
 	// Pass through the shards like a flush does, to stay ordered after earlier flushes.
 	c.left.Store(int32(len(m.shards)) + 1)
 	for _, s := range m.shards {
@@ -53,7 +53,7 @@ func (m *fsm) startMerge(c *pendingSnapshot) {
 }
 
 // merge carries out the merge at the front of the queue.
-func (s *sealer) merge(c *pendingSnapshot) (more bool, err error) {
+func (s *flusher) merge(c *pendingSnapshot) (more bool, err error) {
 	defer s.checkDisk()
 	err = c.plan.WritePaced(func(n int) error { return s.pace(n) })
 	m := s.fsm
@@ -83,7 +83,7 @@ func (s *sealer) merge(c *pendingSnapshot) (more bool, err error) {
 }
 
 // finish ends a merge, and reports whether there is more to do.
-func (s *sealer) finish(c *pendingSnapshot) (more bool) {
+func (s *flusher) finish(c *pendingSnapshot) (more bool) {
 	c.plan.Release()
 	more = s.pop(c)
 	s.merging.Store(0)
@@ -94,21 +94,21 @@ func (s *sealer) finish(c *pendingSnapshot) (more bool) {
 }
 
 // mergePending reports whether a compaction was proposed and has not finished.
-func (s *sealer) mergePending(now int64) bool {
+func (s *flusher) mergePending(now int64) bool {
 	asked := s.merging.Load()
 	return asked > 0 && (now-asked < int64(compactTimeout) || s.waiting.Load() > 0)
 }
 
 // claimMerge reserves the right to propose a compaction. Only one may be pending, because
 // each is chosen from the segments that the previous one leaves.
-func (s *sealer) claimMerge(now int64) bool {
+func (s *flusher) claimMerge(now int64) bool {
 	asked := s.merging.Load()
 	return !s.mergePending(now) && s.merging.CompareAndSwap(asked, max(now, 1))
 }
 
 // awaited reports whether a compaction's missing input is being fetched. Flushes wait,
 // because all replicas must compact identically.
-func (s *sealer) awaited(err error) bool {
+func (s *flusher) awaited(err error) bool {
 	puller := s.fsm.fetcher
 	if errors.Is(err, log.ErrMissing) {
 		return puller.Recoverable()
@@ -117,14 +117,14 @@ func (s *sealer) awaited(err error) bool {
 }
 
 // isPermanent reports whether retrying a compaction would not help soon.
-func (s *sealer) isPermanent(err error) bool {
+func (s *flusher) isPermanent(err error) bool {
 	return errors.Is(err, log.ErrCorrupt) || errors.Is(err, log.ErrMissing) || errors.Is(err, log.ErrNotAdjacent) ||
 		s.alone() && errors.Is(err, vfs.ErrNoSpace)
 }
 
 // exclude marks corrupt segments as not compactable, so that readers still see the
 // corruption.
-func (s *sealer) exclude(c *pendingSnapshot, err error) {
+func (s *flusher) exclude(c *pendingSnapshot, err error) {
 	if c.keyed != 0 {
 		s.logger.Warn().Err(err).Uint64("partition", uint64(c.keyed)).Dur("retry_in", compactRetry).
 			Msg("failed to compact a partition; superseded records stay until the next attempt")
@@ -146,7 +146,7 @@ func (s *sealer) exclude(c *pendingSnapshot, err error) {
 }
 
 // pace rate-limits compaction to protect publish latency, unless flushes are waiting.
-func (s *sealer) pace(n int) error {
+func (s *flusher) pace(n int) error {
 	s.metrics.MergedBytes.Add(uint64(n))
 	if s.pause == nil || s.waiting.Load() > 1 {
 		return nil
@@ -159,7 +159,7 @@ func (s *sealer) pace(n int) error {
 
 // reclaim requests flushes and compactions that free disk space. The leader calls it
 // every second with the free bytes and the alarm threshold.
-func (s *sealer) reclaim(now, free, floor int64) {
+func (s *flusher) reclaim(now, free, floor int64) {
 	if s.waiting.Load() > 0 || s.full.Load() {
 		return
 	}
@@ -171,7 +171,7 @@ func (s *sealer) reclaim(now, free, floor int64) {
 		return
 	}
 	s.mu.Lock()
-	ids := chooseMerge(s.fsm.logRef.Load().Segments(), s.excluded, s.fsm.sealBytes, max(free-floor, free/4))
+	ids := chooseMerge(s.fsm.logRef.Load().Segments(), s.excluded, s.fsm.flushBytes, max(free-floor, free/4))
 	s.mu.Unlock()
 	if len(ids) == 0 {
 		s.merging.Store(0)
@@ -184,7 +184,7 @@ func (s *sealer) reclaim(now, free, floor int64) {
 
 // held reports whether another checkpoint would free many dead segments. It does not ask
 // again for the same segments, which something else may be holding.
-func (s *sealer) held() bool {
+func (s *flusher) held() bool {
 	var dead int64
 	for _, st := range s.fsm.logRef.Load().Segments() {
 		if st.Runs == 0 && !st.Missing {
@@ -194,7 +194,7 @@ func (s *sealer) held() bool {
 	if dead != s.dead {
 		s.dead, s.asked = dead, 0
 	}
-	if dead < s.fsm.sealBytes/2 || s.asked > 2*keptCheckpoints {
+	if dead < s.fsm.flushBytes/2 || s.asked > 2*keptCheckpoints {
 		return false
 	}
 	s.asked++

@@ -72,7 +72,7 @@ func files(t *testing.T, fs vfs.FS) (n int, bytes int64) {
 func TestCompactionReclaimsSpace(t *testing.T) {
 	fs := vfstest.NewMem()
 	n := newNode(t, fs, "data")
-	n.limits.SealBytes = 64 << 10
+	n.limits.FlushBytes = 64 << 10
 	g := n.open()
 	gone, id := queue(t, g, 1, 1, kernel.RetainUsed)
 	stay, other := queue(t, g, 2, 1, kernel.RetainUsed)
@@ -89,7 +89,7 @@ func TestCompactionReclaimsSpace(t *testing.T) {
 		}
 		must(t, g.Append(g.Targets(stay...), numbered(count), a, 1<<32+count))
 		a.wait(t, int(count+10+count/10+1))
-		sealsDone(t, g)
+		waitForFlushes(t, g)
 	}
 	lp := g.fsm.partition(stay[0]).log
 	cursor := lp.Cursor() // positioned in a segment that compaction replaces
@@ -127,11 +127,11 @@ func TestCompactionReclaimsSpace(t *testing.T) {
 func TestCompactionSkipsCorruptSegment(t *testing.T) {
 	fs := vfstest.NewMem()
 	n := newNode(t, fs, "data")
-	n.limits.SealBytes = 64 << 10
+	n.limits.FlushBytes = 64 << 10
 	g := n.open()
 	defer func() { n.close(g) }()
 	parts, id := queue(t, g, 1, 1, kernel.RetainDay)
-	sealed(t, g, g.Targets(parts...), 2)
+	fillSegments(t, g, g.Targets(parts...), 2)
 	n.close(g)
 	g = n.open()
 	list := g.fsm.log.Segments()
@@ -148,9 +148,9 @@ func TestCompactionSkipsCorruptSegment(t *testing.T) {
 		ch, err := g.prop.command(mergeCommand([]uint64{list[0].ID, list[1].ID}))
 		must(t, err) // retried, because compaction is a no-op during a flush
 		<-ch
-		g.sealer.mu.Lock()
-		spoiled := len(g.sealer.excluded)
-		g.sealer.mu.Unlock()
+		g.flusher.mu.Lock()
+		spoiled := len(g.flusher.excluded)
+		g.flusher.mu.Unlock()
 		if spoiled > 0 {
 			break
 		}
@@ -167,7 +167,7 @@ func TestCompactionSkipsCorruptSegment(t *testing.T) {
 		t.Error("no records are ready after the failed compaction, want some")
 	}
 	made, ctx := g.Metrics().Checkpoints.Load(), soon(t) // flushes still work
-	g.sealer.request()
+	g.flusher.request()
 	for g.Metrics().Checkpoints.Load() == made {
 		must(t, g.Put(ctx, nil))
 	}

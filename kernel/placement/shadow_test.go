@@ -146,7 +146,7 @@ func (s *shadow) open() {
 	must(s.t, err)
 	s.wal = log
 	cfg := Config{ID: s.id, FS: disk, Dir: "p1", WAL: log.Group(1), KV: s.keys, Boot: 1 << 40, Shards: s.shards,
-		Logger: zerolog.Nop(), Now: now, Limits: Limits{SealBytes: 3 << 10}}
+		Logger: zerolog.Nop(), Now: now, Limits: Limits{FlushBytes: 3 << 10}}
 	cfg.Raft.Transport = func() (raft.Transport, error) { return nil, nil } // marks the group as replicated
 	if s.peer != nil {
 		cfg.Raft.Source = s
@@ -156,8 +156,8 @@ func (s *shadow) open() {
 	for _, sh := range g.shards {
 		sh.manual = true
 	}
-	g.prop.log, g.sealer.log = s, s
-	g.under.bury = func(*DeadLetterBatch) { s.t.Error("follower published dead letters") }
+	g.prop.log, g.flusher.log = s, s
+	g.under.onDeadLetters = func(*DeadLetterBatch) { s.t.Error("follower published dead letters") }
 	s.g, s.store, s.base = g, store, meta.Index
 	s.next, _ = slices.BinarySearchFunc(s.record.entries, meta.Index+1, func(e raftgroup.Entry, index uint64) int { return int(e.Index) - int(index) })
 }
@@ -192,8 +192,8 @@ func (s *shadow) quiet() {
 	}
 }
 
-func (s *shadow) seal() {
-	if _, err := s.g.sealer.step(); errors.Is(err, vfs.ErrNoSpace) {
+func (s *shadow) flush() {
+	if _, err := s.g.flusher.step(); errors.Is(err, vfs.ErrNoSpace) {
 		s.full++
 	} else if err != nil && !errors.Is(err, log.ErrMissing) {
 		s.t.Fatal(err)
@@ -210,7 +210,7 @@ func (s *shadow) act() {
 	case n < 55:
 		s.g.out.step()
 	case n < 65:
-		s.seal()
+		s.flush()
 	case n < 75 && s.peer != nil:
 		_ = s.g.fetcher.Step(context.Background()) // transfers are interrupted on purpose
 	case n < 76:
@@ -335,8 +335,8 @@ func (s *shadow) finish() {
 		if errors.Is(err, fs.ErrNotExist) {
 			s.t.Fatalf("peer no longer has a required segment: %v", err)
 		}
-		s.seal()
-		if s.g.sealer.front() == nil && s.g.FullyReplicated() && before == s.g.metrics.Checkpoints.Load()+s.g.metrics.Merges.Load() {
+		s.flush()
+		if s.g.flusher.front() == nil && s.g.FullyReplicated() && before == s.g.metrics.Checkpoints.Load()+s.g.metrics.Merges.Load() {
 			return
 		}
 	}

@@ -48,14 +48,14 @@ type windowState struct {
 // beginFlush snapshots the state at this log index. Each shard and the completer add
 // their part on reaching the same index.
 func (m *fsm) beginFlush() {
-	bytes := m.sinceSeal.Swap(0)
-	m.nextSeal = m.sealBytes
-	if m.sealer == nil {
+	bytes := m.sinceFlush.Swap(0)
+	m.nextFlush = m.flushBytes
+	if m.flusher == nil {
 		return
 	}
 	c := &pendingSnapshot{
 		index: m.entry.Index, bytes: bytes, plan: m.log.BeginFlush(m.entry.Index), fsm: m.snapshot(),
-		windows: make([][]windowState, len(m.shards)), ready: m.sealer.post,
+		windows: make([][]windowState, len(m.shards)), ready: m.flusher.post,
 	}
 	c.left.Store(int32(len(m.shards)) + 1)
 	for _, s := range m.shards {

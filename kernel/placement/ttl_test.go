@@ -15,7 +15,7 @@ import (
 func TestRecordsKeepTheirTTL(t *testing.T) {
 	var elapsed atomic.Int64
 	n := newNode(t, vfstest.NewMem(), "data")
-	n.limits.SealBytes, n.keep = 2<<10, 1
+	n.limits.FlushBytes, n.keep = 2<<10, 1
 	n.now = func() time.Time { return time.Unix(1_700_000_000, elapsed.Load()) }
 	g := n.open()
 	part, id := limitedQueue(t, g, 1, nil)
@@ -26,7 +26,7 @@ func TestRecordsKeepTheirTTL(t *testing.T) {
 	filler, _ := limitedQueue(t, g, 2, nil)
 	for want := g.Metrics().Checkpoints.Load() + 2; g.Metrics().Checkpoints.Load() < want; {
 		publish(t, g, g.Targets(filler), 0, 10)
-		sealsDone(t, g)
+		waitForFlushes(t, g)
 	}
 	n.close(g)
 	elapsed.Store(int64(10 * time.Minute))

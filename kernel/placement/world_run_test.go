@@ -221,7 +221,7 @@ func (n *wlife) some(k int) {
 			n.g.prop.settleTimeout()
 		}
 	case k < 96:
-		n.g.prop.command(sealCommand()) //nolint:errcheck // fails without leadership
+		n.g.prop.command(flushCommand()) //nolint:errcheck // fails without leadership
 	case k < 97:
 		if ids := chooseMerge(n.g.fsm.log.Segments(), nil, int64(1+n.w.rng.Intn(8))<<10, 1<<40); len(ids) > 0 && (!n.g.sent.Any() || n.w.rng.Intn(2) == 0) { // a new leader may not know that a follower needs these segments
 			n.g.prop.command(mergeCommand(ids)) //nolint:errcheck // the model allows either outcome

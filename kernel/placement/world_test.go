@@ -167,7 +167,7 @@ func (n *wlife) open() error {
 	}
 	cfg := Config{
 		ID: w.keyID + uint32(n.i), FS: n.fault, Dir: "p1", WAL: log.Group(1), KV: w.keys, Boot: w.boots,
-		Shards: 1 + n.i%3, Logger: zerolog.Nop(), Now: n.now, Limits: Limits{SealBytes: 4 << 10}, OnDeadLetters: n.buryLetters,
+		Shards: 1 + n.i%3, Logger: zerolog.Nop(), Now: n.now, Limits: Limits{FlushBytes: 4 << 10}, OnDeadLetters: n.buryLetters,
 	}
 	cfg.Raft.NodeID, cfg.Raft.Source = fmt.Sprint(n.i), n
 	cfg.Raft.Transport = func() (raft.Transport, error) { return nil, errors.New("no transport in the simulation") }
@@ -194,7 +194,7 @@ func (n *wlife) open() error {
 	if meta.Index > 0 {
 		w.seen.restored++
 	}
-	g.prop.log, g.sealer.log = n, n
+	g.prop.log, g.flusher.log = n, n
 	g.fetcher.SetInstall(n.install)
 	return nil
 }
@@ -297,7 +297,7 @@ func (n *wlife) step(part int) (busy bool) {
 	case 3:
 		return n.g.under.step()
 	case 4:
-		n.seal()
+		n.flush()
 		return false
 	default:
 		return n.g.shards[part%len(n.g.shards)].step()
@@ -307,8 +307,8 @@ func (n *wlife) step(part int) (busy bool) {
 // wparts is the number of components for step. The last ones are shards.
 const wparts = 8
 
-func (n *wlife) seal() {
-	_, err := n.g.sealer.step()
+func (n *wlife) flush() {
+	_, err := n.g.flusher.step()
 	if err != nil && n.left == nil && !errors.Is(err, vfs.ErrNoSpace) && n.g.FullyReplicated() && n.g.fsm.fetcher != nil {
 		n.w.failf("node %d: flush: %v", n.i, err)
 	}

@@ -150,13 +150,13 @@ func ops(t *rapid.T) []Op {
 		case 7:
 			return PutBinding{bd}
 		case 8:
-			called := Called{Call: Call{n, rapid.Uint64Range(1, 9).Draw(t, "call")}, Below: rapid.Uint64Range(0, 9).Draw(t, "below")}
+			called := RecordCall{Call: Call{n, rapid.Uint64Range(1, 9).Draw(t, "call")}, Below: rapid.Uint64Range(0, 9).Draw(t, "below")}
 			if rapid.Bool().Draw(t, "ends") {
 				called.Ends = []End{{1, rapid.Int64Min(0).Draw(t, "end")}, {2, 0}}
 			}
 			return called
 		case 9:
-			return Uncalled{Call{n, rapid.Uint64Range(1, 9).Draw(t, "call")}}
+			return ForgetCall{Call{n, rapid.Uint64Range(1, 9).Draw(t, "call")}}
 		default:
 			return TakeProducers{1000}
 		}
@@ -235,7 +235,7 @@ func TestVersions(t *testing.T) {
 func FuzzDecodeCommand(f *testing.F) {
 	seeds := []Op{
 		queueTopic(1, "q"), DropTopic{}, PutGroup{Group{Queue: &kernel.Queue{Arguments: []kernel.Argument{{Name: "a", Value: 1.5}}}}},
-		PutBinding{binding("x", "q", "k")}, TakeProducers{5}, PutExchange{}, Called{Call: Call{"a", 7}, Below: 5}, Called{Call: Call{"a", 8}, Ends: []End{{1, 2}}}, Uncalled{Call{"a", 7}},
+		PutBinding{binding("x", "q", "k")}, TakeProducers{5}, PutExchange{}, RecordCall{Call: Call{"a", 7}, Below: 5}, RecordCall{Call: Call{"a", 8}, Ends: []End{{1, 2}}}, ForgetCall{Call{"a", 7}},
 	}
 	for i := range seeds {
 		cmd := Command{ID: CommandID{7, uint64(i)}, Ops: seeds[:i+1]}

@@ -74,10 +74,10 @@ func readOp(r *codec.Reader) (Op, error) {
 		op = PutGroup{readGroup(r)}
 	case opDropGroup:
 		op = DropGroup{Topic: readID(r), Group: r.String()}
-	case opCalled:
-		op = Called{Call: readCall(r), Below: r.Uint(), revision: r.Uint(), Ends: readEnds(r)}
-	case opUncalled:
-		op = Uncalled{readCall(r)}
+	case opRecordCall:
+		op = RecordCall{Call: readCall(r), Below: r.Uint(), revision: r.Uint(), Ends: readEnds(r)}
+	case opForgetCall:
+		op = ForgetCall{readCall(r)}
 	case opPutBinding:
 		op = PutBinding{readBinding(r, false)}
 	case opDropBinding:

@@ -21,8 +21,8 @@ type Call struct {
 	ID   uint64 // sequence number within the connection
 }
 
-// Called records that the enclosing command completes a call.
-type Called struct {
+// RecordCall records that the enclosing command completes a call.
+type RecordCall struct {
 	Call  Call
 	Below uint64 // the connection's calls with lower IDs have finished, and their records are dropped
 	// Ends is set by calls that affect messages instead of metadata, such as a purge. The
@@ -38,19 +38,19 @@ type End struct {
 	Offset    int64
 }
 
-// Uncalled drops the record of a call that the enclosing command rolls back.
-type Uncalled struct{ Call Call }
+// ForgetCall drops the record of a call that the enclosing command rolls back.
+type ForgetCall struct{ Call Call }
 
 // Operation codes, part of the on-disk format.
 const (
-	opCalled opKind = 60 + iota
-	opUncalled
+	opRecordCall opKind = 60 + iota
+	opForgetCall
 )
 
 // calls indexes the records by connection and ID, and by completion order.
 type calls struct {
-	all   pmap.Map[*Called]
-	order pmap.Map[*Called]
+	all   pmap.Map[*RecordCall]
+	order pmap.Map[*RecordCall]
 }
 
 func (c Call) key() string {
@@ -58,7 +58,7 @@ func (c Call) key() string {
 }
 
 // orderKey returns the record's key in calls.order.
-func (op *Called) orderKey() string {
+func (op *RecordCall) orderKey() string {
 	return string(binary.BigEndian.AppendUint64(nil, op.revision)) + op.Call.key()
 }
 
@@ -78,7 +78,7 @@ func (s *State) Ends(c Call) []End {
 	return nil
 }
 
-func (c *calls) put(op *Called) {
+func (c *calls) put(op *RecordCall) {
 	c.drop(op.Call.key())
 	c.all, c.order = c.all.Put(op.Call.key(), op), c.order.Put(op.orderKey(), op)
 }
@@ -92,7 +92,7 @@ func (c *calls) drop(key string) {
 // dropBelow drops a connection's records with lower IDs.
 func (c *calls) dropBelow(conn string, id uint64) {
 	all := c.all
-	all.Walk(conn+"\x00", func(key string, op *Called) bool {
+	all.Walk(conn+"\x00", func(key string, op *RecordCall) bool {
 		if op.Call.Conn != conn || op.Call.ID >= id {
 			return false
 		}
@@ -103,16 +103,16 @@ func (c *calls) dropBelow(conn string, id uint64) {
 
 func (c *calls) dropOldest() {
 	order := c.order
-	order.Walk("", func(_ string, op *Called) bool {
+	order.Walk("", func(_ string, op *RecordCall) bool {
 		c.drop(op.Call.key())
 		return false
 	})
 }
 
-func (Called) kind() opKind   { return opCalled }
-func (Uncalled) kind() opKind { return opUncalled }
+func (RecordCall) kind() opKind { return opRecordCall }
+func (ForgetCall) kind() opKind { return opForgetCall }
 
-func (op Called) apply(s *State, _ *Result) error {
+func (op RecordCall) apply(s *State, _ *Result) error {
 	if op.revision != 0 {
 		s.calls.put(&op)
 		return nil
@@ -126,12 +126,12 @@ func (op Called) apply(s *State, _ *Result) error {
 	return nil
 }
 
-func (op Uncalled) apply(s *State, _ *Result) error {
+func (op ForgetCall) apply(s *State, _ *Result) error {
 	s.calls.drop(op.Call.key())
 	return nil
 }
 
-func (op Called) append(b []byte) []byte {
+func (op RecordCall) append(b []byte) []byte {
 	b = codec.AppendUint(codec.AppendString(b, op.Call.Conn), op.Call.ID)
 	b = codec.AppendUint(codec.AppendUint(b, op.Below), op.revision)
 	b = codec.AppendUint(b, uint64(len(op.Ends)))
@@ -141,7 +141,7 @@ func (op Called) append(b []byte) []byte {
 	return b
 }
 
-func (op Uncalled) append(b []byte) []byte {
+func (op ForgetCall) append(b []byte) []byte {
 	return codec.AppendUint(codec.AppendString(b, op.Call.Conn), op.Call.ID)
 }
 
@@ -157,5 +157,5 @@ func readEnds(r *codec.Reader) []End {
 
 // putCalls emits the snapshot ops for idempotency records.
 func (s *State) putCalls(put func(Op)) {
-	s.calls.order.Each(func(op *Called) { put(*op) })
+	s.calls.order.Each(func(op *RecordCall) { put(*op) })
 }

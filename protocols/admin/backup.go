@@ -33,7 +33,7 @@ type backupInfo struct {
 	Files     int       `json:"files"`
 	Bytes     int64     `json:"bytes"`
 	Linked    int64     `json:"linked_bytes"`
-	Damaged   []string  `json:"corrupt_segments"`
+	Corrupt   []string  `json:"corrupt_segments"`
 }
 
 // isBackup reports whether r is a backup request. These are never forwarded.
@@ -73,6 +73,6 @@ func backup(backups Backups, w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 	writeJSON(w, http.StatusOK, backupInfo{Directory: b.Dir, Node: b.Node, Begun: b.Begun, Seconds: b.Took.Seconds(), Files: b.Files,
-		Bytes: b.Bytes, Linked: b.Linked, Damaged: append([]string{}, b.Damaged...)})
+		Bytes: b.Bytes, Linked: b.Linked, Corrupt: append([]string{}, b.Corrupt...)})
 	return nil
 }

@@ -30,7 +30,7 @@ func (f *fakeCluster) Login(_ context.Context, user, password string, remote net
 
 func (f *fakeCluster) Status() kernel.ClusterStatus {
 	return kernel.ClusterStatus{Cluster: "c", Node: "2", Nodes: []kernel.ClusterNode{
-		{Name: "1", State: kernel.NodeServing, Replicas: []kernel.ClusterReplica{{Group: 1, Leads: true, Votes: true, FullyReplicated: true, Applied: 7}}},
+		{Name: "1", State: kernel.NodeLeader, Replicas: []kernel.ClusterReplica{{Group: 1, Leads: true, Votes: true, FullyReplicated: true, Applied: 7}}},
 	}, Groups: []kernel.ClusterGroup{{Group: 1, Leader: "1", Voters: []string{"1"}}}}
 }
 
@@ -80,7 +80,7 @@ func TestClusterResources(t *testing.T) {
 		status                   int
 		wantBody, lastOp         string
 	}{
-		{"administrator", "GET", "cluster", "", 200, `"state":"serving"`, ""},
+		{"administrator", "GET", "cluster", "", 200, `"state":"leader"`, ""},
 		{"monitoring", "GET", "cluster", "", 200, `"leads":[1]`, ""},
 		{"management", "GET", "cluster", "", 401, "not_authorised", ""},
 		{"", "GET", "cluster", "", 401, "Not_Authorized", ""},

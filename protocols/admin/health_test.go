@@ -64,8 +64,8 @@ func TestLocalAndClusterAlarmChecks(t *testing.T) {
 func TestClusterNodesAndQuorumCheck(t *testing.T) {
 	votes := []kernel.ClusterReplica{{Group: 0, Votes: true}, {Group: 1, Votes: true}}
 	peers := []kernel.ClusterNode{
-		{Name: "1", State: kernel.NodeServing, Replicas: votes}, {Name: "2", State: kernel.NodeStandby, Replicas: votes, Version: "0.2"},
-		{Name: "3", State: kernel.NodeStandby, Replicas: votes}, {Name: "4", State: kernel.NodeLearner, Replicas: []kernel.ClusterReplica{{Group: 1}}},
+		{Name: "1", State: kernel.NodeLeader, Replicas: votes}, {Name: "2", State: kernel.NodeFollower, Replicas: votes, Version: "0.2"},
+		{Name: "3", State: kernel.NodeFollower, Replicas: votes}, {Name: "4", State: kernel.NodeLearner, Replicas: []kernel.ClusterReplica{{Group: 1}}},
 	}
 	gateway, url := startGateway(t, GatewayConfig{Ready: func() error { return nil }})
 	gateway.SetServer(NewServer(&fakeNode{}, Config{Log: zerolog.Nop(), Peers: func(bool) []kernel.ClusterNode { return peers }}))
@@ -97,7 +97,7 @@ func TestQuorumCheckIsPerRaftGroup(t *testing.T) {
 	for down, want := range map[int]int{0: http.StatusServiceUnavailable, 4: http.StatusOK} {
 		peers := make([]kernel.ClusterNode, 5)
 		for i := range peers {
-			peers[i] = kernel.ClusterNode{State: kernel.NodeStandby, Replicas: []kernel.ClusterReplica{{Group: 0, Votes: true}, {Group: 1, Votes: i < 3}}}
+			peers[i] = kernel.ClusterNode{State: kernel.NodeFollower, Replicas: []kernel.ClusterReplica{{Group: 0, Votes: true}, {Group: 1, Votes: i < 3}}}
 		}
 		peers[down].State = kernel.NodeUnreachable
 		gateway, url := startGateway(t, GatewayConfig{Ready: func() error { return nil }})

@@ -167,12 +167,12 @@ func TestPublishNotStoredInTime(t *testing.T) {
 	leaving := dial(t, addr)
 	openChannel(t, leaving)
 	n.mu.Lock()
-	n.unsure = kernel.Errorf(kernel.CodeUnavailable, "", "", "messages published before are not stored yet")
+	n.unsure = kernel.Errorf(kernel.CodeUnavailable, "", "", "earlier publishes are not yet persisted")
 	n.mu.Unlock()
 	if _, err := ch.QueuePurge("q", false); err == nil {
 		t.Error("queue.purge succeeded, want an error")
 	}
-	if e := receive(t, closed); e.Code != 541 || e.Reason != "INTERNAL_ERROR - messages published before are not stored yet" {
+	if e := receive(t, closed); e.Code != 541 || e.Reason != "INTERNAL_ERROR - earlier publishes are not yet persisted" {
 		t.Errorf("close = %v, want 541", e)
 	}
 	must(t, leaving.Close())

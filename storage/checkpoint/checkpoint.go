@@ -4,7 +4,7 @@
 //
 // A file is written under a temporary name, synced and renamed, and its directory is
 // synced, so a checkpoint is either complete or absent. The newest two are kept. A file
-// that fails its checksum is quarantined under the suffix ".damaged" and the previous
+// that fails its checksum is quarantined under the suffix ".corrupt" and the previous
 // one is used. The caller must then check that its log reaches back far enough.
 package checkpoint
 
@@ -24,7 +24,7 @@ import (
 const (
 	suffix           = ".ckpt"
 	tmpSuffix        = ".tmp"
-	quarantineSuffix = ".damaged"
+	quarantineSuffix = ".corrupt"
 
 	// keep is the number of retained checkpoints. The older one is the fallback if the
 	// newest is corrupt.

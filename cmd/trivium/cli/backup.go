@@ -32,12 +32,12 @@ func (a *app) backupCommand() *cobra.Command {
 			Bytes           int64
 			Linked          int64 `json:"linked_bytes"`
 			Seconds         float64
-			Damaged         []string `json:"corrupt_segments"`
+			Corrupt         []string `json:"corrupt_segments"`
 		}
 		if err := json.Unmarshal(raw, &b); err != nil {
 			return fmt.Errorf("unexpected response from the node: %w", err)
 		}
-		for _, name := range b.Damaged {
+		for _, name := range b.Corrupt {
 			fmt.Fprintf(os.Stderr, "trivium: warning: segment %s was already corrupt or missing and is unusable in the backup\n", cell(name))
 		}
 		if a.format != "table" {

@@ -231,7 +231,7 @@ func (a *app) reportLeader(c *client, start time.Time, node string, wait bool) e
 	if err := awaitActive(c, node); err != nil {
 		return err
 	}
-	result["serving"] = true
+	result["active"] = true
 	return a.report(start, result, "node %s is the active leader", cell(node))
 }
 

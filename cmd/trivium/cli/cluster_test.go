@@ -15,8 +15,8 @@ import (
 )
 
 const twoNodes = `{"cluster":"c","node":"1","nodes":[
-{"name":"1","state":"serving","address":"h1:7420","draining":false,"disk_low":false,"disk_slow":false,"version":"1.0","listeners":{},"leads":[0,1],"replicas":[]},
-{"name":"2","state":"standby","address":"h2:7420","draining":true,"disk_low":true,"disk_slow":false,"version":"1.0","listeners":{},"leads":[],"replicas":[]}],
+{"name":"1","state":"leader","address":"h1:7420","draining":false,"disk_low":false,"disk_slow":false,"version":"1.0","listeners":{},"leads":[0,1],"replicas":[]},
+{"name":"2","state":"follower","address":"h2:7420","draining":true,"disk_low":true,"disk_slow":false,"version":"1.0","listeners":{},"leads":[],"replicas":[]}],
 "groups":[{"group":0,"leader":"1","term":3,"commit":17,"voters":["1","2"],"learners":[]},
 {"group":1,"leader":"1","term":4,"commit":99,"voters":["1"],"learners":["2"]}]}`
 
@@ -27,9 +27,9 @@ func TestClusterStatus(t *testing.T) {
 	}
 	want := `cluster c, as seen by node 1
 
-NODE  STATE    LEADS  DRAINING  DISK LOW  DISK SLOW  ADDRESS  VERSION
-1     serving  0,1    false     false     false      h1:7420  1.0
-2     standby         true      true      false      h2:7420  1.0
+NODE  STATE     LEADS  DRAINING  DISK LOW  DISK SLOW  ADDRESS  VERSION
+1     leader    0,1    false     false     false      h1:7420  1.0
+2     follower         true      true      false      h2:7420  1.0
 
 GROUP  LEADER  TERM  COMMIT  VOTERS  LEARNERS
 0      1       3     17      1,2     
@@ -38,7 +38,7 @@ GROUP  LEADER  TERM  COMMIT  VOTERS  LEARNERS
 	if out != want {
 		t.Errorf("cluster status: got\n%s\nwant\n%s", out, want)
 	}
-	if _, out, err = run(t, 200, twoNodes, "", "cluster", "status", "-o", "json"); err != nil || !strings.Contains(out, `"state": "standby"`) {
+	if _, out, err = run(t, 200, twoNodes, "", "cluster", "status", "-o", "json"); err != nil || !strings.Contains(out, `"state": "follower"`) {
 		t.Errorf("cluster status -o json: got %s, error %v; want JSON with the state of node 2", out, err)
 	}
 }
@@ -46,12 +46,12 @@ GROUP  LEADER  TERM  COMMIT  VOTERS  LEARNERS
 // TestClusterStatusWithoutQuorum checks that cluster status prints the nodes and
 // then fails if quorum is lost, even though the queried node is healthy.
 func TestClusterStatusWithoutQuorum(t *testing.T) {
-	const left = `{"cluster":"c","node":"3","nodes":[{"name":"1","state":"unreachable"},{"name":"2","state":"%s"},{"name":"3","state":"standby"}],
+	const left = `{"cluster":"c","node":"3","nodes":[{"name":"1","state":"unreachable"},{"name":"2","state":"%s"},{"name":"3","state":"follower"}],
 "groups":[{"group":0,"leader":"","voters":["1","2","3"]},{"group":1,"leader":"","voters":["1","2","3"]}]}`
 	for state, good := range map[string]bool{"unreachable": false, "refused": false, "catching up": true} {
 		for _, format := range []string{"table", "json"} {
 			_, out, err := run(t, 200, fmt.Sprintf(left, state), "", "cluster", "status", "-o", format)
-			if !strings.Contains(out, "standby") || (err == nil) != good || isUsage(err) {
+			if !strings.Contains(out, "follower") || (err == nil) != good || isUsage(err) {
 				t.Errorf("cluster status -o %s with node 2 %s: got output %q, error %v; want the node list, success = %t and no usage error", format, state, out, err, good)
 			}
 			if err != nil && !strings.Contains(err.Error(), "quorum lost in Raft group 0: node 3 reaches 1 of 3 voters, 2 needed; unreachable: 1, 2") {
@@ -82,11 +82,11 @@ func TestClusterCommands(t *testing.T) {
 		t.Errorf("cluster move with a non-numeric group: got requests %+v, error %v; want an error and no request", got, err)
 	}
 	// With --wait, the command polls the node until the change has taken effect.
-	serving := strings.Replace(twoNodes, `"node":"1"`, `"node":"trivium@1"`, 1)
-	if got, _, err := run(t, 200, serving, "", "cluster", "drain", "2", "--wait"); err != nil || len(got) != 4 {
+	leader := strings.Replace(twoNodes, `"node":"1"`, `"node":"trivium@1"`, 1)
+	if got, _, err := run(t, 200, leader, "", "cluster", "drain", "2", "--wait"); err != nil || len(got) != 4 {
 		t.Errorf("cluster drain --wait: got requests %+v, error %v; want 4 requests and no error", got, err)
 	}
-	if got, _, err := run(t, 200, serving, "", "cluster", "move", "0", "1", "--wait"); err != nil || len(got) != 3 || got[1].path != "/api/cluster" || got[2].path != "/api/overview" {
+	if got, _, err := run(t, 200, leader, "", "cluster", "move", "0", "1", "--wait"); err != nil || len(got) != 3 || got[1].path != "/api/cluster" || got[2].path != "/api/overview" {
 		t.Errorf("cluster move --wait: got requests %+v, error %v; want the move, then /api/cluster and /api/overview", got, err)
 	}
 }
@@ -94,23 +94,23 @@ func TestClusterCommands(t *testing.T) {
 // TestClusterChangesAreReported checks that each command that changes the cluster
 // prints its result and duration, as text and as JSON.
 func TestClusterChangesAreReported(t *testing.T) {
-	serving := strings.Replace(twoNodes, `{"cluster":"c","node":"1"`, `{"leader":"1","cluster":"c","node":"trivium@1"`, 1)
+	leader := strings.Replace(twoNodes, `{"cluster":"c","node":"1"`, `{"leader":"1","cluster":"c","node":"trivium@1"`, 1)
 	for _, tt := range []struct{ args, line, json string }{
 		{"remove 2", "node 2 removed", `"node": "2", "removed": true`},
 		{"drain 2", "node 2 is draining", `"draining": true, "node": "2"`},
 		{"drain 2 --wait", "node 2 is drained", `"draining": true, "leads": [], "node": "2"`},
 		{"drain 2 --undo", "node 2 can become leader again", `"draining": false, "node": "2"`},
 		{"move 1 1", "node 1 is the leader", `"leader": "1"`},
-		{"move 1 1 --wait", "node 1 is the active leader", `"leader": "1", "seconds": S, "serving": true`},
+		{"move 1 1 --wait", "node 1 is the active leader", `"active": true, "leader": "1", "seconds": S`},
 		{"rebalance", "node 1 is the leader", `"leader": "1"`},
-		{"rebalance --wait", "node 1 is the active leader", `"leader": "1", "seconds": S, "serving": true`},
+		{"rebalance --wait", "node 1 is the active leader", `"active": true, "leader": "1", "seconds": S`},
 	} {
 		args := append([]string{"cluster"}, strings.Fields(tt.args)...)
-		_, out, err := run(t, 200, serving, "", args...)
+		_, out, err := run(t, 200, leader, "", args...)
 		if err != nil || !regexp.MustCompile(`^`+tt.line+`, \d+\.\d\d s\n$`).MatchString(out) {
 			t.Errorf("cluster %s: got %q, error %v; want %q and a duration", tt.args, out, err, tt.line)
 		}
-		_, out, err = run(t, 200, serving, "", append(args, "-o", "json")...)
+		_, out, err = run(t, 200, leader, "", append(args, "-o", "json")...)
 		out = regexp.MustCompile(`"seconds": [0-9.e-]+`).ReplaceAllString(strings.Join(strings.Fields(out), " "), `"seconds": S`)
 		if want := tt.json; err != nil || out != "{ "+want+" }" && out != "{ "+want+`, "seconds": S }` {
 			t.Errorf("cluster %s -o json: got %s, error %v; want fields %s", tt.args, out, err, want)
@@ -124,7 +124,7 @@ func TestClusterChangesAreReported(t *testing.T) {
 // TestDrainWithoutFailoverTarget checks that drain --wait fails immediately, without
 // draining the node, if no other node can become leader.
 func TestDrainWithoutFailoverTarget(t *testing.T) {
-	alone := `{"cluster":"c","node":"1","nodes":[{"name":"1","state":"serving","draining":false,"leads":[0,1],"replicas":[]}],"groups":[]}`
+	alone := `{"cluster":"c","node":"1","nodes":[{"name":"1","state":"leader","draining":false,"leads":[0,1],"replicas":[]}],"groups":[]}`
 	for answer, want := range map[string]string{alone: "the cluster has no other node", twoNodes: "all other nodes are drained"} {
 		got, _, err := run(t, 200, answer, "", "cluster", "drain", "1", "--wait")
 		if err == nil || !strings.Contains(err.Error(), want) || len(got) != 1 || got[0].method != "GET" {

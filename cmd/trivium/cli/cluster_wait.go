@@ -73,7 +73,7 @@ func awaitActive(c *client, node string) error {
 		case err != nil:
 			return false, err
 		case leader == node:
-			return n.State == kernel.NodeServing, nil
+			return n.State == kernel.NodeLeader, nil
 		case leader == "":
 			since = time.Time{}
 		case since.IsZero():
@@ -115,8 +115,8 @@ func (s *clusterInfo) healthy() bool {
 	for _, n := range s.Nodes {
 		count[n.State]++
 	}
-	voters := count[kernel.NodeServing] + count[kernel.NodeStandby]
-	return count[kernel.NodeServing] == 1 && voters >= min(len(s.Nodes), kernel.MaxVoters) && voters+count[kernel.NodeLearner] == len(s.Nodes)
+	voters := count[kernel.NodeLeader] + count[kernel.NodeFollower]
+	return count[kernel.NodeLeader] == 1 && voters >= min(len(s.Nodes), kernel.MaxVoters) && voters+count[kernel.NodeLearner] == len(s.Nodes)
 }
 
 // await polls the cluster status until wanted holds. It returns late after moveTimeout.

@@ -83,13 +83,13 @@ func TestWaitForActiveLeader(t *testing.T) {
 // The command waits for a learner only if the cluster needs it as a voter.
 func TestStatusWaitCondition(t *testing.T) {
 	for states, want := range map[string]bool{
-		"serving":                             true,
-		"serving,standby,standby":             true,
-		"serving,standby,standby,learner":     true,
-		"serving,standby,learner":             false,
-		"serving,standby,catching up":         false,
-		"serving,standby,standby,unreachable": false,
-		"standby,standby,standby":             false,
+		"leader":                               true,
+		"leader,follower,follower":             true,
+		"leader,follower,follower,learner":     true,
+		"leader,follower,learner":              false,
+		"leader,follower,catching up":          false,
+		"leader,follower,follower,unreachable": false,
+		"follower,follower,follower":           false,
 	} {
 		var s clusterInfo
 		for state := range strings.SplitSeq(states, ",") {

@@ -48,11 +48,11 @@ func recoverCommand(out io.Writer) *cobra.Command {
 				return forceNewCluster(out, dir, accept, yes)
 			}
 			found, err := datadir.Recover(vfs.OS(), dir, strconv.Itoa(node), accept, time.Now())
-			printFindings(out, found.Damage)
+			printFindings(out, found.Findings)
 			switch {
 			case err != nil:
 				return server.Classify(err)
-			case len(found.Damage) == 0:
+			case len(found.Findings) == 0:
 				fmt.Fprintln(out, "no corruption found")
 			default:
 				fmt.Fprintf(out, "the node can start again; corrupt files were moved to %s\n", found.Aside)
@@ -102,7 +102,7 @@ func forceNewCluster(out io.Writer, dir string, accept, yes bool) error {
 			"if a majority of the voters can still be started, start them instead; otherwise add --yes")}
 	}
 	r, err := datadir.ForceNewCluster(vfs.OS(), dir, accept, time.Now())
-	printFindings(out, r.Damage)
+	printFindings(out, r.Findings)
 	if r.Aside != "" {
 		fmt.Fprintf(out, "corrupt files were moved to %s\n", r.Aside)
 	}

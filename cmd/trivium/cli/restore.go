@@ -43,7 +43,7 @@ func restoreCommand(out io.Writer) *cobra.Command {
 			if err != nil {
 				return server.Classify(err)
 			}
-			for _, name := range r.Damaged {
+			for _, name := range r.Corrupt {
 				fmt.Fprintf(os.Stderr, "trivium: warning: segment %s was corrupt or missing when the backup was taken; its records are lost\n", name)
 			}
 			fmt.Fprintf(out, "restored %d files, %d bytes, from the backup of node %s taken at %s\n%s is now the data directory of node %s in the new cluster %s\n",

@@ -18,8 +18,8 @@ func openAMQP(n *node) (*amqp.Connection, *amqp.Channel, error) {
 	return conn, ch, err
 }
 
-// fill publishes count messages of 100 bytes with confirms, each with a random one of
-// that many priorities.
+// fill publishes count messages of 100 bytes with confirms. Each has a random priority
+// below priorities.
 func fill(n *node, queue string, count, priorities int) (rate float64, err error) {
 	const outstanding = 10_000
 	conn, ch, err := openAMQP(n)
@@ -61,8 +61,8 @@ func fill(n *node, queue string, count, priorities int) (rate float64, err error
 	return float64(count) / time.Since(begin).Seconds(), nil
 }
 
-// empty consumes count messages.
-func empty(n *node, queue string, count int) (rate float64, err error) {
+// drainQueue consumes count messages.
+func drainQueue(n *node, queue string, count int) (rate float64, err error) {
 	conn, ch, err := openAMQP(n)
 	if err != nil {
 		return 0, err
@@ -80,7 +80,7 @@ func empty(n *node, queue string, count int) (rate float64, err error) {
 		select {
 		case d, ok := <-in:
 			if !ok {
-				return 0, fmt.Errorf("the connection ended after %d messages", i)
+				return 0, fmt.Errorf("connection closed after %d messages", i)
 			}
 			if i%500 == 499 || i == count-1 {
 				if err := d.Ack(true); err != nil {
@@ -88,7 +88,7 @@ func empty(n *node, queue string, count int) (rate float64, err error) {
 				}
 			}
 		case <-time.After(time.Minute):
-			return 0, fmt.Errorf("only %d of %d messages came", i, count)
+			return 0, fmt.Errorf("only %d of %d messages were received", i, count)
 		}
 	}
 	return float64(count) / time.Since(begin).Seconds(), nil
@@ -123,16 +123,16 @@ func queueBacklog(o *options, title string, arguments amqp.Table, priorities int
 		if err != nil {
 			return err
 		}
-		say(title+": publish", "%d, %.0f/s", o.messages, rate)
+		report(title+": publish", "%d, %.0f/s", o.messages, rate)
 		n.phase(title + ": writing")
 		if err := n.restarts(title); err != nil {
 			return err
 		}
 		n.phase(title + ": waiting")
-		if rate, err = empty(n, "backlog", o.messages); err != nil {
+		if rate, err = drainQueue(n, "backlog", o.messages); err != nil {
 			return err
 		}
-		say(title+": consume", "%.0f/s", rate)
+		report(title+": consume", "%.0f/s", rate)
 		n.phase(title + ": draining")
 		return nil
 	})
@@ -159,7 +159,7 @@ func manyQueues(o *options) error {
 				return err
 			}
 		}
-		say("queues: declare", "%d, %.0f/s", o.queues, float64(o.queues)/time.Since(begin).Seconds())
+		report("queues: declare", "%d, %.0f/s", o.queues, float64(o.queues)/time.Since(begin).Seconds())
 		for i := range o.queues {
 			if err := ch.Publish("", fmt.Sprintf("idle-%05d", i), false, false, amqp.Publishing{DeliveryMode: amqp.Persistent, Body: make([]byte, 100)}); err != nil {
 				return err
@@ -169,16 +169,16 @@ func manyQueues(o *options) error {
 		if err != nil {
 			return err
 		}
-		say("queues: RSS, open files", "%d -> %d MiB, %d -> %d", rss>>20, n.status("VmRSS")>>20, files, n.files())
-		say("queues: publish to one, alone and beside", "%.0f/s, %.0f/s", alone, beside)
+		report("queues: RSS, open files", "%d -> %d MiB, %d -> %d", rss>>20, n.status("VmRSS")>>20, files, n.files())
+		report("queues: publish rate, 1 queue and all queues", "%.0f/s, %.0f/s", alone, beside)
 		_ = conn.Close()
 		if err := n.restarts("queues"); err != nil {
 			return err
 		}
-		if _, err := empty(n, fmt.Sprintf("idle-%05d", o.queues-1), 1); err != nil {
+		if _, err := drainQueue(n, fmt.Sprintf("idle-%05d", o.queues-1), 1); err != nil {
 			return err
 		}
-		say("queues: open files after the start", "%d", n.files())
+		report("queues: open files after the start", "%d", n.files())
 		return nil
 	})
 }

@@ -21,8 +21,8 @@ func withNode(o *options, run func(*node) error) error {
 	return run(n)
 }
 
-// mqttBacklog: many small messages wait for a session. They are below its limit
-// in bytes, 256 MiB, with what is stored beside the payload.
+// mqttBacklog measures many small messages queued for an offline session. Including
+// their metadata, they stay below the session's limit of 256 MiB.
 func mqttBacklog(o *options) error {
 	count := min(o.messages, 1_000_000)
 	return withNode(o, func(n *node) error {
@@ -43,7 +43,7 @@ func mqttBacklog(o *options) error {
 			return err
 		}
 		_ = pub.Close()
-		say("MQTT backlog: publish", "%d, %.0f/s", count, float64(count)/time.Since(begin).Seconds())
+		report("MQTT backlog: publish", "%d, %.0f/s", count, float64(count)/time.Since(begin).Seconds())
 		n.phase("MQTT backlog: writing")
 		if err := n.restarts("MQTT backlog"); err != nil {
 			return err
@@ -58,13 +58,13 @@ func mqttBacklog(o *options) error {
 		if err := sub.drain(count); err != nil {
 			return err
 		}
-		say("MQTT backlog: read", "%.0f/s", float64(count)/time.Since(begin).Seconds())
+		report("MQTT backlog: read", "%.0f/s", float64(count)/time.Since(begin).Seconds())
 		n.phase("MQTT backlog: draining")
 		return nil
 	})
 }
 
-// kafkaBacklog: many small records in one topic.
+// kafkaBacklog measures many small records in one topic.
 func kafkaBacklog(o *options) error {
 	return withNode(o, func(n *node) error {
 		ctx, cancel := context.WithTimeout(context.Background(), 20*time.Minute)
@@ -94,7 +94,7 @@ func kafkaBacklog(o *options) error {
 			return err
 		default:
 		}
-		say("Kafka backlog: produce", "%d, %.0f/s", o.messages, float64(o.messages)/time.Since(begin).Seconds())
+		report("Kafka backlog: produce", "%d, %.0f/s", o.messages, float64(o.messages)/time.Since(begin).Seconds())
 		n.phase("Kafka backlog: writing")
 		if err := n.restarts("Kafka backlog"); err != nil {
 			return err
@@ -112,7 +112,7 @@ func kafkaBacklog(o *options) error {
 			}
 			got += f.NumRecords()
 		}
-		say("Kafka backlog: read", "%.0f/s", float64(o.messages)/time.Since(begin).Seconds())
+		report("Kafka backlog: read", "%.0f/s", float64(o.messages)/time.Since(begin).Seconds())
 		n.phase("Kafka backlog: reading")
 		return nil
 	})

@@ -66,7 +66,7 @@ func checkpoints(o *options) error {
 			}
 			slowest = max(slowest, took)
 		}
-		say("checkpoint: slowest confirm beside", "%d ms, %d sessions, %d retained", slowest.Milliseconds(), o.sessions, o.retained)
+		report("checkpoint: slowest confirm", "%d ms, %d sessions, %d retained", slowest.Milliseconds(), o.sessions, o.retained)
 		work.Wait()
 		n.phase("checkpoint: memory")
 		return n.restarts("checkpoint")

@@ -71,9 +71,9 @@ func openConsole(o *options) error {
 			}
 			cpu := (n.cpu() - before) / repeats
 			share += cpu.Seconds() / r.every.Seconds()
-			say(fmt.Sprintf("console: %.34s", r.path), "%d bytes, %v of CPU, every %v", size, cpu, r.every)
+			report(fmt.Sprintf("console: %.34s", r.path), "%d bytes, %v of CPU, every %v", size, cpu, r.every)
 		}
-		say("console: CPU of all requests", "%.2f %% of one core", 100*share)
+		report("console: CPU of all requests", "%.2f %% of one core", 100*share)
 
 		var ratios []float64
 		for round := range o.rounds {
@@ -86,12 +86,12 @@ func openConsole(o *options) error {
 					return err
 				}
 			}
-			say("console: publish, closed and open", "%.0f/s, %.0f/s", rates[false], rates[true])
+			report("console: publish, closed and open", "%.0f/s, %.0f/s", rates[false], rates[true])
 			ratios = append(ratios, rates[true]/rates[false])
 		}
 		if slices.Sort(ratios); len(ratios) > 0 {
 			median := (ratios[(len(ratios)-1)/2] + ratios[len(ratios)/2]) / 2
-			say("console: open / closed", "median %.3f, range %.3f to %.3f", median, ratios[0], ratios[len(ratios)-1])
+			report("console: open / closed", "median %.3f, range %.3f to %.3f", median, ratios[0], ratios[len(ratios)-1])
 		}
 		return nil
 	})

@@ -22,10 +22,10 @@ func idleOn(n *node, count int, clean bool) error {
 		kind = "idle, clean: "
 	}
 	before := n.status("VmRSS")
-	report := func(what string) {
+	measure := func(what string) {
 		time.Sleep(6 * time.Second) // connections release their buffers and the heap is trimmed
 		rss := n.status("VmRSS")
-		say(kind+what, "RSS %d MiB, %.1f KiB per connection", rss>>20, float64(rss-before)/1024/float64(count))
+		report(kind+what, "RSS %d MiB, %.1f KiB per connection", rss>>20, float64(rss-before)/1024/float64(count))
 	}
 	conns := make([]*mqttConn, 0, count)
 	defer func() {
@@ -40,15 +40,15 @@ func idleOn(n *node, count int, clean bool) error {
 		}
 		conns = append(conns, c)
 	}
-	report("connected")
+	measure("connected")
 	for i, c := range conns {
 		if err := c.subscribe(fmt.Sprintf("idle/%d/+", i)); err != nil {
 			return err
 		}
 	}
-	report("subscribed")
+	measure("subscribed")
 	cpu := n.cpu()
 	time.Sleep(5 * time.Second)
-	say(kind+"CPU in 5 s", "%d ms", (n.cpu() - cpu).Milliseconds())
+	report(kind+"CPU in 5 s", "%d ms", (n.cpu() - cpu).Milliseconds())
 	return nil
 }

@@ -22,7 +22,7 @@ type options struct {
 	rounds   int
 }
 
-// scenarios in the order in which they are run.
+// scenarios lists the scenarios in run order.
 var scenarios = []struct {
 	name string
 	run  func(*options) error
@@ -40,13 +40,13 @@ var scenarios = []struct {
 
 func main() {
 	var o options
-	flag.StringVar(&o.bin, "bin", "bin/trivium", "the broker's program")
-	flag.StringVar(&o.dir, "dir", os.TempDir(), "where the data directories are made")
-	flag.IntVar(&o.messages, "messages", 5_000_000, "messages of a backlog")
+	flag.StringVar(&o.bin, "bin", "bin/trivium", "path of the trivium binary")
+	flag.StringVar(&o.dir, "dir", os.TempDir(), "parent directory of the data directories")
+	flag.IntVar(&o.messages, "messages", 5_000_000, "messages per backlog")
 	flag.IntVar(&o.queues, "queues", 10_000, "durable queues")
 	flag.IntVar(&o.idle, "idle", 15_000, "idle MQTT connections")
 	flag.IntVar(&o.retained, "retained", 1_000_000, "retained messages")
-	flag.IntVar(&o.sessions, "sessions", 10_000, "sessions, of ten subscriptions each")
+	flag.IntVar(&o.sessions, "sessions", 10_000, "sessions, each with ten subscriptions")
 	flag.IntVar(&o.rounds, "rounds", 8, "pairs of 10-second runs with the console closed and open")
 	flag.Parse()
 	failed := false
@@ -65,7 +65,7 @@ func main() {
 	}
 }
 
-// say prints one measured figure.
-func say(what, format string, args ...any) {
+// report prints one measurement.
+func report(what, format string, args ...any) {
 	fmt.Printf("%-44s %s\n", what, fmt.Sprintf(format, args...))
 }

@@ -26,7 +26,7 @@ func packet(b []byte, first byte, body []byte) []byte {
 	return append(binary.AppendUvarint(append(b, first), uint64(len(body))), body...)
 }
 
-// dialMQTT connects. small takes little memory on this side.
+// dialMQTT connects to the broker. small selects small client buffers.
 func dialMQTT(addr, client string, clean, small bool) (*mqttConn, error) {
 	c, err := net.DialTimeout("tcp", addr, 10*time.Second)
 	if err != nil {
@@ -84,13 +84,13 @@ func (m *mqttConn) subscribe(filters ...string) error {
 	}
 	kind, _, err := m.read()
 	if err == nil && kind != 0x90 {
-		err = fmt.Errorf("no SUBACK but %x", kind)
+		err = fmt.Errorf("got packet type %x, want SUBACK", kind)
 	}
 	return err
 }
 
-// publish sends n messages at QoS 1, some hundreds at a time, and waits for their
-// PUBACKs. It returns how long the slowest lot took.
+// publish sends n messages at QoS 1, in batches of several hundred, and waits for their
+// PUBACKs. It returns the duration of the slowest batch.
 func (m *mqttConn) publish(n int, retain bool, message func(i int) (topic string, payload []byte)) (slowest time.Duration, err error) {
 	const lot = 1000
 	first := byte(0x32)
@@ -117,7 +117,7 @@ func (m *mqttConn) publish(n int, retain bool, message func(i int) (topic string
 				return 0, err
 			}
 			if kind != 0x40 {
-				return 0, fmt.Errorf("no PUBACK but %x", kind)
+				return 0, fmt.Errorf("got packet type %x, want PUBACK", kind)
 			}
 		}
 		slowest = max(slowest, time.Since(begin))
@@ -135,7 +135,7 @@ func (m *mqttConn) drain(n int) error {
 			return err
 		}
 		if kind&0xF0 != 0x30 {
-			return fmt.Errorf("no PUBLISH but %x", kind)
+			return fmt.Errorf("got packet type %x, want PUBLISH", kind)
 		}
 		at := 2 + int(binary.BigEndian.Uint16(p))
 		acks = append(acks, 0x40, 2, p[at], p[at+1])

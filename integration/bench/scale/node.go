@@ -44,7 +44,7 @@ func newNode(o *options) (*node, error) {
 	return n, nil
 }
 
-// start starts the process and returns how long it takes until it serves.
+// start starts the process and returns the time until it is ready.
 func (n *node) start() (time.Duration, error) {
 	begin := time.Now()
 	n.cmd = exec.Command(n.bin, "serve", "--data", filepath.Join(n.dir, "data"), "--cluster", "off", "--log-level", "info", "--log-format", "json",
@@ -71,20 +71,20 @@ func (n *node) start() (time.Duration, error) {
 			}
 		}
 	}()
-	n.sampled.begin(n.cmd.Process.Pid)
+	n.sampled.start(n.cmd.Process.Pid)
 	select {
 	case <-ready:
 		return time.Since(begin), nil
 	case <-ended:
-		return 0, fmt.Errorf("the broker ended: see %s", n.log.Name())
+		return 0, fmt.Errorf("the broker exited: see %s", n.log.Name())
 	case <-time.After(10 * time.Minute):
-		return 0, errors.New("the broker has not come up")
+		return 0, errors.New("timed out waiting for the broker to start")
 	}
 }
 
-// end ends the process by a signal and waits for it.
-func (n *node) end(sig syscall.Signal) {
-	n.sampled.end()
+// stop signals the process and waits for it to exit.
+func (n *node) stop(sig syscall.Signal) {
+	n.sampled.close()
 	if n.cmd == nil {
 		return
 	}
@@ -94,29 +94,29 @@ func (n *node) end(sig syscall.Signal) {
 	_ = n.log.Close()
 }
 
-// remove ends the process and removes its directory.
+// remove kills the process and removes its directory.
 func (n *node) remove() {
-	n.end(syscall.SIGKILL)
+	n.stop(syscall.SIGKILL)
 	_ = os.RemoveAll(n.dir)
 }
 
-// restarts measures a start after kill -9 and one after a clean end.
+// restarts measures the startup time after kill -9 and after a clean shutdown.
 func (n *node) restarts(what string) error {
-	n.end(syscall.SIGKILL)
+	n.stop(syscall.SIGKILL)
 	took, err := n.start()
 	if err != nil {
 		return err
 	}
-	say(what+": start after kill -9", "%.2f s, %.2f s of CPU, RSS %d MiB", took.Seconds(), n.cpu().Seconds(), n.status("VmRSS")>>20)
-	n.end(syscall.SIGTERM)
+	report(what+": start after kill -9", "%.2f s, %.2f s of CPU, RSS %d MiB", took.Seconds(), n.cpu().Seconds(), n.status("VmRSS")>>20)
+	n.stop(syscall.SIGTERM)
 	if took, err = n.start(); err != nil {
 		return err
 	}
-	say(what+": start after a clean end", "%.2f s, %.2f s of CPU, RSS %d MiB", took.Seconds(), n.cpu().Seconds(), n.status("VmRSS")>>20)
+	report(what+": start after a clean stop", "%.2f s, %.2f s of CPU, RSS %d MiB", took.Seconds(), n.cpu().Seconds(), n.status("VmRSS")>>20)
 	return nil
 }
 
-// status returns a figure of /proc/PID/status, in bytes.
+// status returns a field of /proc/PID/status, in bytes.
 func (n *node) status(field string) int64 { return statusOf(n.cmd.Process.Pid, field) }
 
 func statusOf(pid int, field string) int64 {
@@ -136,7 +136,7 @@ func (n *node) files() int {
 	return len(list)
 }
 
-// cpu is the processor time the process has used.
+// cpu returns the CPU time the process has used.
 func (n *node) cpu() time.Duration {
 	raw, _ := os.ReadFile(fmt.Sprintf("/proc/%d/stat", n.cmd.Process.Pid))
 	_, rest, _ := strings.Cut(string(raw), ") ")
@@ -157,8 +157,8 @@ type sampler struct {
 	stop chan struct{}
 }
 
-func (s *sampler) begin(pid int) {
-	s.end()
+func (s *sampler) start(pid int) {
+	s.close()
 	stop := make(chan struct{})
 	s.mu.Lock()
 	s.pid, s.high, s.stop = pid, 0, stop
@@ -169,7 +169,7 @@ func (s *sampler) begin(pid int) {
 		for {
 			select {
 			case <-tick.C:
-				s.look()
+				s.sample()
 			case <-stop:
 				return
 			}
@@ -177,14 +177,14 @@ func (s *sampler) begin(pid int) {
 	}()
 }
 
-func (s *sampler) look() {
+func (s *sampler) sample() {
 	rss := statusOf(s.pid, "VmRSS")
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.high = max(s.high, rss)
 }
 
-func (s *sampler) end() {
+func (s *sampler) close() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.stop != nil {
@@ -195,10 +195,10 @@ func (s *sampler) end() {
 
 // phase reports the peak RSS since the last call.
 func (n *node) phase(what string) {
-	n.sampled.look()
+	n.sampled.sample()
 	n.sampled.mu.Lock()
 	high := n.sampled.high
 	n.sampled.high = 0
 	n.sampled.mu.Unlock()
-	say(what, "RSS at most %d MiB, VmHWM %d MiB", high>>20, n.status("VmHWM")>>20)
+	report(what, "peak RSS %d MiB, VmHWM %d MiB", high>>20, n.status("VmHWM")>>20)
 }

@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// manyRetained: one retained message on each of very many topics.
+// manyRetained measures many topics with one retained message each.
 func manyRetained(o *options) error {
 	n, err := newNode(o)
 	if err != nil {
@@ -37,6 +37,6 @@ func retain(n *node, count int) error {
 		return err
 	}
 	took := time.Since(begin)
-	say("retained: publish", "%d in %.1f s, %.0f/s, slowest thousand %d ms", count, took.Seconds(), float64(count)/took.Seconds(), slowest.Milliseconds())
+	report("retained: publish", "%d in %.1f s, %.0f/s, slowest batch %d ms", count, took.Seconds(), float64(count)/took.Seconds(), slowest.Milliseconds())
 	return nil
 }

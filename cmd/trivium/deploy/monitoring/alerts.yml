@@ -15,7 +15,7 @@ groups:
           description: Check that the node is running and that the monitoring credentials are valid.
 
       - alert: TriviumNoLeader
-        expr: max by (job) (trivium_cluster_serving) == 0
+        expr: max by (job) (trivium_cluster_is_leader) == 0
         for: 1m
         labels:
           severity: critical
@@ -41,7 +41,7 @@ groups:
           description: Check the network and the disk latency of the nodes.
 
       - alert: TriviumReplicaIncomplete
-        expr: trivium_replica_whole == 0
+        expr: trivium_replica_fully_replicated == 0
         for: 15m
         labels:
           severity: warning

@@ -19,10 +19,10 @@ tests:
 
   - interval: 1m
     input_series:
-      - {series: 'trivium_cluster_serving{job="trivium",instance="n1"}', values: 0x30}
-      - {series: 'trivium_cluster_serving{job="trivium",instance="n2"}', values: 0x30}
-      - {series: 'trivium_cluster_serving{job="other",instance="a"}', values: 0x30}
-      - {series: 'trivium_cluster_serving{job="other",instance="b"}', values: 1x30}
+      - {series: 'trivium_cluster_is_leader{job="trivium",instance="n1"}', values: 0x30}
+      - {series: 'trivium_cluster_is_leader{job="trivium",instance="n2"}', values: 0x30}
+      - {series: 'trivium_cluster_is_leader{job="other",instance="a"}', values: 0x30}
+      - {series: 'trivium_cluster_is_leader{job="other",instance="b"}', values: 1x30}
     alert_rule_test:
       - {alertname: TriviumNoLeader, eval_time: 0m, exp_alerts: []}
       - alertname: TriviumNoLeader
@@ -63,8 +63,8 @@ tests:
 
   - interval: 1m
     input_series:
-      - {series: 'trivium_replica_whole{job="trivium",instance="n1"}', values: 0x30}
-      - {series: 'trivium_replica_whole{job="trivium",instance="n2"}', values: 0x5 1x25}
+      - {series: 'trivium_replica_fully_replicated{job="trivium",instance="n1"}', values: 0x30}
+      - {series: 'trivium_replica_fully_replicated{job="trivium",instance="n2"}', values: 0x5 1x25}
     alert_rule_test:
       - {alertname: TriviumReplicaIncomplete, eval_time: 0m, exp_alerts: []}
       - alertname: TriviumReplicaIncomplete

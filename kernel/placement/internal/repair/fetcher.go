@@ -21,28 +21,28 @@ import (
 // Fetch rates in bytes per second. A leader fetches more slowly; neither limit applies
 // while a reader waits.
 const (
-	pullServing = 32 << 20
-	pullIdle    = 128 << 20
-	pullChunk   = 256 << 10
+	leaderFetchRate = 32 << 20
+	pullIdle        = 128 << 20
+	pullChunk       = 256 << 10
 )
 
 // Fetcher copies missing or corrupt segments from other replicas. A background goroutine
 // calls Step. Interrupted transfers resume where they stopped.
 type Fetcher struct {
-	Group   uint32
-	source  Source // nil: nothing can be pulled
-	store   SegmentStore
-	metrics *Metrics
-	Logger  zerolog.Logger
-	Peers   func() bool // there are other replicas
-	Serving func() bool
-	Pause   func(time.Duration) bool // false: the group stops; nil: nothing waits
-	Wake    chan struct{}            // capacity 1
-	Urgent  atomic.Bool              // a reader waits for a missing segment
+	Group    uint32
+	source   Source // nil: nothing can be pulled
+	store    SegmentStore
+	metrics  *Metrics
+	Logger   zerolog.Logger
+	Peers    func() bool // there are other replicas
+	IsLeader func() bool
+	Pause    func(time.Duration) bool // false: the group stops; nil: nothing waits
+	Wake     chan struct{}            // capacity 1
+	Urgent   atomic.Bool              // a reader waits for a missing segment
 
 	mu          sync.Mutex
 	install     func(io.Reader) error // installs a peer's checkpoint; nil until set
-	damaged     map[uint64]bool       // segments to replace; true once verified as corrupt
+	corrupt     map[uint64]bool       // segments to replace; true once verified as corrupt
 	unavailable map[uint64]struct{}   // segments that no peer has
 	badCopies   map[uint64]int        // fetches that failed verification, by segment
 }
@@ -68,10 +68,10 @@ type Metrics struct {
 	Rebased     atomic.Uint64 // checkpoints installed because no peer had a missing segment
 }
 
-// NewFetcher returns a fetcher for a data group. Set Peers and Serving before use.
+// NewFetcher returns a fetcher for a data group. Set Peers and IsLeader before use.
 func NewFetcher(group uint32, source Source, store SegmentStore, metrics *Metrics, logger zerolog.Logger) *Fetcher {
 	return &Fetcher{Group: group, source: source, store: store, metrics: metrics, Logger: logger,
-		Wake: make(chan struct{}, 1), damaged: make(map[uint64]bool), unavailable: make(map[uint64]struct{}), badCopies: make(map[uint64]int)}
+		Wake: make(chan struct{}, 1), corrupt: make(map[uint64]bool), unavailable: make(map[uint64]struct{}), badCopies: make(map[uint64]int)}
 }
 
 // Notify signals Wake without blocking.
@@ -103,12 +103,12 @@ func (p *Fetcher) Step(ctx context.Context) error {
 	}
 	for _, id := range p.suspects() {
 		if !p.confirmed(id) { // the error was transient or is repaired
-			p.mended(id)
+			p.markRepaired(id)
 			continue
 		}
 		err := p.fetch(ctx, id)
 		if err == nil || errors.Is(err, fs.ErrNotExist) {
-			p.mended(id)
+			p.markRepaired(id)
 			continue
 		}
 		errs = append(errs, err)
@@ -119,7 +119,7 @@ func (p *Fetcher) Step(ctx context.Context) error {
 func (p *Fetcher) suspects() (ids []uint64) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	for id := range p.damaged {
+	for id := range p.corrupt {
 		ids = append(ids, id)
 	}
 	return ids
@@ -128,7 +128,7 @@ func (p *Fetcher) suspects() (ids []uint64) {
 // confirmed reports whether a segment is really corrupt. It reads the file only once.
 func (p *Fetcher) confirmed(id uint64) bool {
 	p.mu.Lock()
-	known := p.damaged[id]
+	known := p.corrupt[id]
 	p.mu.Unlock()
 	if known {
 		return true
@@ -138,13 +138,13 @@ func (p *Fetcher) confirmed(id uint64) bool {
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.damaged[id] = true
+	p.corrupt[id] = true
 	return true
 }
 
-func (p *Fetcher) mended(id uint64) {
+func (p *Fetcher) markRepaired(id uint64) {
 	p.mu.Lock()
-	delete(p.damaged, id)
+	delete(p.corrupt, id)
 	p.mu.Unlock()
 }
 
@@ -234,8 +234,8 @@ func (p *Fetcher) pace(n int) error {
 		return nil
 	}
 	rate := int64(pullIdle)
-	if p.Serving() {
-		rate = pullServing
+	if p.IsLeader() {
+		rate = leaderFetchRate
 	}
 	if !p.Pause(time.Duration(int64(n) * int64(time.Second) / rate)) {
 		return context.Canceled
@@ -264,8 +264,8 @@ func (p *Fetcher) Prioritize() {
 	}
 }
 
-// damagedSegment returns the number of the segment that an error names.
-func damagedSegment(cause error) (id uint64, ok bool) {
+// corruptSegment returns the number of the segment that an error names.
+func corruptSegment(cause error) (id uint64, ok bool) {
 	d, ok := errors.AsType[*log.CorruptionError](cause)
 	if !ok {
 		return 0, false
@@ -275,7 +275,7 @@ func damagedSegment(cause error) (id uint64, ok bool) {
 
 // Lost reports whether peers were asked for the corrupt segment and none has it.
 func (p *Fetcher) Lost(cause error) bool {
-	id, ok := damagedSegment(cause)
+	id, ok := corruptSegment(cause)
 	if !ok || p == nil {
 		return false
 	}
@@ -288,7 +288,7 @@ func (p *Fetcher) Lost(cause error) bool {
 // Repair schedules a fetch of the segment named in cause. It returns false if there are
 // no peers or none has the segment.
 func (p *Fetcher) Repair(cause error) bool {
-	id, ok := damagedSegment(cause)
+	id, ok := corruptSegment(cause)
 	return ok && p.RepairSegment(id, cause)
 }
 
@@ -299,13 +299,13 @@ func (p *Fetcher) RepairSegment(id uint64, cause error) bool {
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if _, known := p.damaged[id]; known {
+	if _, known := p.corrupt[id]; known {
 		return true
 	}
 	if _, lost := p.unavailable[id]; lost {
 		return false
 	}
-	p.damaged[id] = false
+	p.corrupt[id] = false
 	p.Logger.Error().Err(cause).Uint32("placement", p.Group).Msg("segment file is corrupt; fetching it from another replica; check the disk")
 	p.Notify()
 	return true
@@ -332,7 +332,7 @@ const CheckpointID = 0
 func (p *Fetcher) stuck() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.install == nil || p.Serving() {
+	if p.install == nil || p.IsLeader() {
 		return false
 	}
 	for _, missing := range p.store.Log().Missing() {

@@ -12,7 +12,7 @@ import (
 func TestFetchIsRateLimited(t *testing.T) {
 	var waited time.Duration
 	serves, goesOn := true, true
-	p := &Fetcher{Serving: func() bool { return serves }, Pause: func(d time.Duration) bool {
+	p := &Fetcher{IsLeader: func() bool { return serves }, Pause: func(d time.Duration) bool {
 		waited += d
 		return goesOn
 	}}
@@ -26,8 +26,8 @@ func TestFetchIsRateLimited(t *testing.T) {
 		}
 		return waited
 	}
-	if d := second(pullServing); d < 999*time.Millisecond || d > time.Second {
-		t.Errorf("leader: %d bytes took %v, want 1s", pullServing, d)
+	if d := second(leaderFetchRate); d < 999*time.Millisecond || d > time.Second {
+		t.Errorf("leader: %d bytes took %v, want 1s", leaderFetchRate, d)
 	}
 	serves = false
 	if d := second(pullIdle); d < 999*time.Millisecond || d > time.Second {

@@ -4,7 +4,7 @@ import { Badge, Button, Card, Loaded, Muted, Page, Pairs, Table, html, numberCol
 import { confirm, openForm } from "../dialogs.js";
 import { bytes, duration } from "../format.js";
 
-const stateTones = { serving: "good", standby: "accent", learner: "neutral", unreachable: "bad", refused: "bad" };
+const stateTones = { leader: "good", follower: "accent", learner: "neutral", unreachable: "bad", refused: "bad" };
 
 /** The nodes' resources. The API has measurements only for the leader. */
 export function Nodes() {
@@ -91,7 +91,7 @@ export function Cluster() {
     { title: "Port", cell: (l) => l.port },
   ];
   return html`
-    <${Page} title="Cluster" description=${standalone ? "This node runs on its own, without a cluster listener." : "The leader serves the clients of all nodes. A standby node takes over if it fails."}>
+    <${Page} title="Cluster" description=${standalone ? "This node runs on its own, without a cluster listener." : "The leader serves the clients of all nodes. A follower node takes over if it fails."}>
       ${!standalone && html`<${Loaded} result=${result}>${(cluster) => html`<${Members} cluster=${cluster} />`}<//>`}
       <div class="columns">
         <${Nodes} />
