@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	mqtt "github.com/eclipse/paho.mqtt.golang"
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/trivium-mq/trivium/integration/harness"
@@ -129,8 +130,8 @@ func TestDelayedRouting(t *testing.T) {
 		deliveries, p := autoAck(t, ch, q), delayedBy(1500, "fresh")
 		p.Expiration = "1400"
 		must(t, ch.Publish(x, "", false, false, p))
-		if d := harness.Receive(t, deliveries); d.Expiration == "" {
-			t.Error("the expiration property was lost")
+		if d := harness.Receive(t, deliveries); d.Expiration != p.Expiration {
+			t.Errorf("expiration = %q, want %q", d.Expiration, p.Expiration)
 		}
 	})
 	run("behind another exchange", func(t *testing.T, ch *amqp.Channel) {
@@ -162,6 +163,36 @@ func TestDelayedRouting(t *testing.T) {
 		must(t, ch.Publish(x, "unbound", false, false, delayedBy(10, "lost")))
 		until(t, "the discard is counted", func() bool { return shared.Discards(t)["delayed_failed"] > before })
 	})
+}
+
+// Exchanges that route by more than the key must not keep amq.topic from retaining.
+func TestRetainWithContentRoutedExchange(t *testing.T) {
+	ownOnly(t)
+	t.Parallel()
+	for _, kind := range []string{"x-delayed-message", "headers", "x-random"} {
+		t.Run(kind, func(t *testing.T) {
+			t.Parallel()
+			ch, x, q, root := newChannel(t), name("exchange"), name("queue"), name("retained")
+			must(t, ch.Confirm(false))
+			must(t, ch.ExchangeDeclare(x, kind, true, false, false, false, amqp.Table{"x-delayed-type": "fanout"}))
+			must(t, ch.ExchangeBind(x, root+".#", "amq.topic", false, nil))
+			harness.Declare(t, ch, q)
+			must(t, ch.QueueBind(q, "", x, false, nil))
+
+			device := shared.DialMQTT(t, name("device"))
+			harness.WaitToken(t, device.Publish(root+"/mqtt", 1, true, "m"))
+			confirmed(t, ch, "amq.topic", root+".amqp", amqp.Publishing{Body: []byte("a"), Headers: amqp.Table{"x-mqtt-retain": true, "x-delay": 10}})
+			wantBodies(t, "bound queue", consumeWith(t, ch, q, 2, nil), "ma")
+
+			messages := make(chan mqtt.Message, 2)
+			harness.WaitToken(t, device.Subscribe(root+"/#", 1, func(_ mqtt.Client, m mqtt.Message) { messages <- m }))
+			for range 2 {
+				if m := harness.Receive(t, messages); !m.Retained() {
+					t.Errorf("the message on %s is not retained", m.Topic())
+				}
+			}
+		})
+	}
 }
 
 func TestDelayedExchangeDeclaration(t *testing.T) {

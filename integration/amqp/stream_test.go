@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	mqtt "github.com/eclipse/paho.mqtt.golang"
 	amqp091 "github.com/rabbitmq/amqp091-go"
 	"github.com/twmb/franz-go/pkg/kgo"
 
@@ -112,6 +113,25 @@ func TestStreamSettlementsKeepMessages(t *testing.T) {
 	_, err := ch.QueueDelete(q, false, false, false)
 	must(t, err)
 	harness.Receive(t, cancelled)
+}
+
+func TestStreamLengthIgnoresSharedSubscriptionAcks(t *testing.T) {
+	ownOnly(t)
+	t.Parallel()
+	ch := newChannel(t)
+	q := newStream(t, ch, nil)
+	publishEach(t, ch, q, "abc")
+	messages := make(chan mqtt.Message, 3)
+	device := shared.DialMQTT(t, name("device"))
+	harness.WaitToken(t, device.Subscribe("$queue/"+q, 0, func(_ mqtt.Client, m mqtt.Message) { messages <- m }))
+	for range 3 {
+		harness.Receive(t, messages)
+	}
+	if got := count(t, ch, q); got != 3 {
+		t.Errorf("message count = %d, want 3", got)
+	}
+	_, err := ch.QueueDelete(q, false, true, false)
+	wantException(t, "deletion with if-empty", err, 406, "not empty")
 }
 
 func TestStreamFilter(t *testing.T) {

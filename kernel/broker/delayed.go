@@ -458,7 +458,12 @@ func (d *delayer) release(m *delayedMessage, now int64, router *dynamic, from se
 		r.Timestamp = now
 	}
 	if m.ttl >= 0 {
-		r.Headers = append(r.Headers, kernel.Header{Key: kernel.HeaderExpiresAt, Value: strconv.AppendInt(nil, now+m.ttl, 10)})
+		// The deadline must precede HeaderTTL, which overrides it in AMQP deliveries.
+		at := slices.IndexFunc(r.Headers, func(h kernel.Header) bool { return h.Key == kernel.HeaderTTL })
+		if at < 0 {
+			at = len(r.Headers)
+		}
+		r.Headers = slices.Insert(r.Headers, at, kernel.Header{Key: kernel.HeaderExpiresAt, Value: strconv.AppendInt(nil, now+m.ttl, 10)})
 	}
 
 	table, key := d.t.table.Load(), m.keys[0]

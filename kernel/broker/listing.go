@@ -328,6 +328,9 @@ func (g *group) status(topic *route.Topic) QueueStatus {
 		s.Info.Name = g.spec.Address.String()
 	}
 	s.Info.Ready, s.Info.Held, s.Info.Consumers, s.Delivered, s.Settled = g.dataGroup.Stats(g.id)
+	if n, ok := g.streamLength(topic); ok {
+		s.Info.Ready, s.Info.Held = n, 0
+	}
 	consumers, delivered, settled := g.streamStats()
 	s.Info.Consumers, s.Delivered, s.Settled = s.Info.Consumers+consumers, s.Delivered+delivered, s.Settled+settled
 	s.Published, s.Activity, s.id = g.dataGroup.Published(topic.ID), g.dataGroup.Activity(g.id), g.id

@@ -325,6 +325,9 @@ func (c *Conn) info(name string, addr kernel.GroupAddress) (QueueInfo, error) {
 	readers, _, _ := g.streamStats()
 	consumers += readers
 	topic, ok := c.tenant.table.Load().Topic(addr.Kind, addr.Topic)
+	if n, stream := g.streamLength(topic); stream {
+		ready, held = n, 0
+	}
 	listed := ok && transient(topic.Topic) && c.b.inCatalog(topic.Topic)
 	return QueueInfo{Name: name, Type: c.tenant.kind(g), Ready: ready, Held: held, Consumers: consumers, Replicated: listed}, nil
 }
@@ -379,6 +382,9 @@ func (c *Conn) DeleteQueue(ctx context.Context, name string, ifUnused, ifEmpty b
 		t.awaitDeadLetters(ctx, g)
 	}
 	ready, held, consumers := g.dataGroup.Count(g.id)
+	if n, stream := g.streamLength(topic); stream {
+		ready, held = n, 0
+	}
 	if readers, _, _ := g.streamStats(); ifUnused && consumers+readers > 0 {
 		return 0, kernel.Errorf(kernel.CodePrecondition, "queue", name, "queue '%s' in vhost '%s' in use", name, t.name)
 	}

@@ -8,6 +8,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/placement"
+	"github.com/trivium-mq/trivium/kernel/route"
 )
 
 // Streams, and replay of ordinary queues. A replaying consumer is not a member of the
@@ -45,6 +46,21 @@ func (g *group) streamStats() (consumers int, delivered, settled uint64) {
 		return 0, 0, 0
 	}
 	return int(r.consumers.Load()), r.delivered.Load(), r.settled.Load()
+}
+
+// streamLength returns the number of records in a stream, and false if g is not a stream's
+// own group. The group's counts would miss the records that shared subscriptions acked.
+func (g *group) streamLength(topic *route.Topic) (n int64, ok bool) {
+	if topic == nil || topic.Queue == nil || topic.Queue.Type != kernel.Stream || !g.spec.Address.IsOwn() {
+		return 0, false
+	}
+	for _, id := range topic.Parts {
+		if p, err := g.dataGroup.Partition(placement.PartitionID(id)); err == nil {
+			start, end := p.Bounds()
+			n += end - start
+		}
+	}
+	return n, true
 }
 
 // replayReader delivers a topic's records to one consumer.

@@ -286,7 +286,8 @@ func (d *dynamic) resolve(b *Broker, table *route.Table, exchange, key string) *
 		d.to.delayed = d.t.delayTargets(m, d.msg.Record, d.msg.Key, d.msg.More, d.msg.Sender.(sender))
 	}
 	d.msg.Release()
-	if len(m.Live) > 0 {
+	// Messages from MQTT and to amq.topic can be retained, which also needs the name.
+	if len(m.Live) > 0 || exchange == kernel.ExchangeDefault || exchange == kernel.ExchangeTopic {
 		d.to.name = nameAt(exchange, key)
 	}
 	if len(m.Topics) == 0 {
