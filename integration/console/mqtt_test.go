@@ -5,6 +5,8 @@ import (
 	"net/url"
 	"testing"
 
+	mqtt "github.com/eclipse/paho.mqtt.golang"
+
 	"github.com/trivium-mq/trivium/integration/harness"
 )
 
@@ -35,6 +37,28 @@ func TestMQTTSessions(t *testing.T) {
 	guest().expect(t, http.StatusNoContent, "DELETE", session, "")
 	harness.Wait(t, harness.Timeout, "the client is disconnected", func() bool { return !device.IsConnectionOpen() })
 	guest().expect(t, http.StatusNotFound, "GET", session, "")
+}
+
+// The name of a session's group contains its client ID, which other users must not learn.
+func TestGroupsHideOtherUsersSessions(t *testing.T) {
+	t.Parallel()
+	owner, name := addUser(t, ".*")
+	stranger, _ := addUser(t, ".*")
+	id := harness.Name("device")
+	device := shared.DialMQTT(t, id, persistent, func(o *mqtt.ClientOptions) { o.SetUsername(name).SetPassword("secret") })
+	harness.WaitToken(t, device.Subscribe(id+"/#", 1, nil))
+
+	list, group := "groups?name="+id, "groups/%2F/"+url.PathEscape("$session/"+id+"/"+id+"/#")
+	for _, c := range []client{owner, guest()} {
+		if got := get[[]struct{}](t, c, list); len(got) != 1 {
+			t.Errorf("groups that the owner or an administrator sees: got %d, want 1", len(got))
+		}
+		c.expect(t, http.StatusOK, "GET", group, "")
+	}
+	if got := stranger.expect(t, http.StatusOK, "GET", list, ""); got != "[]" {
+		t.Errorf("groups that another user sees: got %s, want none", got)
+	}
+	stranger.expect(t, http.StatusNotFound, "GET", group, "")
 }
 
 func TestRetainedMessages(t *testing.T) {

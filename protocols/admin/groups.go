@@ -64,7 +64,7 @@ func listVHostGroups(c *call) error { return groupsOf(c, c.args[:1]) }
 func groupsOf(c *call, vhosts []string) error {
 	rows := []groupInfo{}
 	for _, vhost := range vhosts {
-		for _, g := range c.s.node.Groups(vhost) {
+		for _, g := range c.visibleGroups(vhost) {
 			rows = append(rows, describeGroup(&g))
 		}
 		groups, err := c.consumerLags(vhost)
@@ -76,6 +76,22 @@ func groupsOf(c *call, vhosts []string) error {
 		}
 	}
 	return list(c, rows, func(g *groupInfo) string { return g.Name }, func(g *groupInfo) any { return g })
+}
+
+// visibleGroups returns the share groups of vhost, without those of MQTT sessions that the
+// user may not see.
+func (c *call) visibleGroups(vhost string) []broker.GroupStatus {
+	groups := c.s.node.Groups(vhost)
+	if c.hasRole(roleMonitoring) {
+		return groups
+	}
+	own := map[string]bool{}
+	for _, ref := range c.s.node.SessionRefs(vhost) {
+		if c.canSee(ref.Owner, vhost) {
+			own[sessionPrefix+ref.ClientID] = true
+		}
+	}
+	return slices.DeleteFunc(groups, func(g broker.GroupStatus) bool { return g.Address.IsSession() && !own[g.Address.Group] })
 }
 
 // getGroup is GET /api/groups/{vhost}/{name}. The name is a queue, a share address, a
@@ -91,7 +107,7 @@ func getGroup(c *call) error {
 	}
 	g, progress, err := c.s.node.Group(addr)
 	if err != nil && strings.HasPrefix(name, sessionPrefix) {
-		for _, each := range c.s.node.Groups(vhost) {
+		for _, each := range c.visibleGroups(vhost) {
 			if each.Address.IsSession() && describeGroup(&each).Name == name {
 				g, progress, err = c.s.node.Group(each.Address)
 			}
