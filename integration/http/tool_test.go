@@ -50,7 +50,7 @@ func TestOwnCommands(t *testing.T) {
 		{"queue list --user cli-user --password secret", "orders", 0}, // the password is still good
 		{"user password cli-user changed", "", 0},
 		{"queue list --user cli-user --password secret", "Login failed", 1},
-		{"user list --user cli-user --password changed", "Not administrator user", 1},
+		{"user list --user cli-user --password changed", "this action requires the administrator tag", 1},
 		{"definitions export " + file, "", 0},
 		{"tenant delete cli", "", 0},
 		{"user delete cli-user", "", 0},

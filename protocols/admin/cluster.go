@@ -127,8 +127,12 @@ func authorizeLocal(r *http.Request, auth authenticator, adminOnly bool) error {
 	if err != nil {
 		return err
 	}
-	if !u.HasTag(kernel.TagAdministrator) && (adminOnly || !u.HasTag(kernel.TagMonitoring)) {
-		return unauthorised("Not management user: only administrators have access; monitoring users may view cluster status and alarms")
+	switch {
+	case u.HasTag(kernel.TagAdministrator):
+	case adminOnly:
+		return unauthorised("this action requires the administrator tag")
+	case !u.HasTag(kernel.TagMonitoring):
+		return unauthorised("this action requires the monitoring or administrator tag")
 	}
 	return nil
 }

@@ -153,8 +153,8 @@ var resourceKinds = map[string]struct {
 	"policies": {"policy", true}, "operator-policies": {"operator policy", true},
 }
 
-// describeError replaces the API's RabbitMQ-compatible "not found" reasons by a message
-// that names the resource. It returns other reasons unchanged.
+// describeError replaces the API's RabbitMQ-compatible reasons by a message that names the
+// missing resource or user tag. It returns other reasons unchanged.
 func describeError(reason string, at *url.URL) string {
 	switch reason {
 	case "Not Found":
@@ -163,6 +163,14 @@ func describeError(reason string, at *url.URL) string {
 		return "tenant not found"
 	case "vhost_or_user_not_found":
 		return "tenant or user not found"
+	case "Not management user":
+		return "this action requires the management, policymaker, monitoring or administrator tag"
+	case "Not monitor user":
+		return "this action requires the monitoring or administrator tag"
+	case "Not policymaker":
+		return "this action requires the policymaker or administrator tag"
+	case "Not administrator user":
+		return "this action requires the administrator tag"
 	}
 	return reason
 }
