@@ -131,6 +131,17 @@ async function everyPageRenders() {
   assert.strictEqual(await page.evaluate(() => window.hacked), undefined, "an injected script ran");
 }
 
+async function narrowLayoutKeepsNamesReadable() {
+  const wide = page.viewportSize();
+  await open("Queues");
+  await button("Create queue").waitFor();
+  const { height } = await link("orders").boundingBox();
+  await page.setViewportSize({ width: 390, height: 800 });
+  assert.ok((await link("orders").boundingBox()).height < 2 * height, "a short queue name wraps on a phone");
+  assert.strictEqual(await page.evaluate(() => document.documentElement.scrollWidth), 390, "page width on a phone");
+  await page.setViewportSize(wide);
+}
+
 async function restrictedUser() {
   await open("Virtual hosts");
   await button("Create virtual host").click();
@@ -187,6 +198,7 @@ async function main() {
     await oneLogThreeProtocols();
     await scriptsStayInert();
     await everyPageRenders();
+    await narrowLayoutKeepsNamesReadable();
     await restrictedUser();
     assert.deepStrictEqual(problems, []);
   } catch (error) {

@@ -75,7 +75,7 @@ function Login() {
 /** Shows the cluster's alarms on every page. The health check reports them with status 503. */
 function Alarms() {
   const alarms = useApi(hasRole("monitoring") ? "health/checks/alarms" : null, 10000).error?.body?.alarms ?? [];
-  return alarms.map((alarm) => html`<${Alert}><strong class="text-capitalize">${alarm.resource} alarm</strong> on ${alarm.node}: ${alarm.detail}<//>`);
+  return alarms.map((alarm) => html`<${Alert}><strong><span class="text-capitalize">${alarm.resource}</span> alarm</strong> on ${alarm.node}: ${alarm.detail}<//>`);
 }
 
 function Navigation({ current }) {

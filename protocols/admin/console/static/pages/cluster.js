@@ -15,7 +15,7 @@ export function Nodes() {
       ${n.disk_free_alarm && html`<${Badge} tone="bad">disk alarm<//>`}
     </span>`;
   const columns = [
-    { title: "Node", cell: (n) => html`<span class="name">${n.name}</span>` },
+    { title: "Node", cell: (n) => html`<span class="name text-nowrap">${n.name}</span>` },
     { title: "State", cell: state },
     numberColumn("Memory", "mem_used", bytes),
     numberColumn("Disk free", "disk_free", bytes),
