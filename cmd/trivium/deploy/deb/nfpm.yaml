@@ -29,6 +29,10 @@ contents:
     file_info: {mode: 0600}
   - src: LICENSE
     dst: /usr/share/doc/trivium/copyright
+    file_info: {mode: 0644}
+  - src: protocols/admin/console/static/lib/LICENSES.txt
+    dst: /usr/share/doc/trivium/LICENSES-console.txt
+    file_info: {mode: 0644}
 scripts:
   postinstall: cmd/trivium/deploy/deb/postinst
   preremove: cmd/trivium/deploy/deb/prerm

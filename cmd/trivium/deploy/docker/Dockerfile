@@ -15,6 +15,8 @@ RUN CGO_ENABLED=0 GOOS=$TARGETOS GOARCH=$TARGETARCH go build -trimpath -buildvcs
 FROM scratch
 COPY --from=build /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/
 COPY --from=build /out/trivium /usr/bin/trivium
+COPY LICENSE /usr/share/doc/trivium/copyright
+COPY protocols/admin/console/static/lib/LICENSES.txt /usr/share/doc/trivium/LICENSES-console.txt
 # New volumes inherit the owner of these directories.
 COPY --from=build --chown=65532:65532 /out/empty /var/lib/trivium
 COPY --from=build --chown=65532:65532 /out/empty /etc/trivium/certs
