@@ -36,6 +36,7 @@ const (
 	DiscardPublishFailed                       // a publish without acknowledgement failed
 	DiscardWill                                // publishing a will failed
 	DiscardDelayed                             // no queue took a delayed message when it was due
+	DiscardRouteFailed                         // a topic route could not publish it
 	DiscardCorrupt                             // unreadable
 	DiscardCompacted                           // superseded by a later record before a share group consumed it
 	numDiscardReasons
@@ -64,6 +65,7 @@ var discardReasons = [numDiscardReasons]struct{ label, warning string }{
 	DiscardPublishFailed:  {"publish_failed", "publish failed and the publisher asked for no acknowledgement"},
 	DiscardWill:           {"will_failed", "failed to publish a will"},
 	DiscardDelayed:        {"delayed_failed", "a delayed message was due, but its exchange or queue is missing or its queue is full"},
+	DiscardRouteFailed:    {"route_failed", "a route cannot publish them and has no usable dead-letter queue"},
 	DiscardCorrupt:        {"corrupt", "data is corrupt"},
 }
 

@@ -59,7 +59,7 @@ func ParseShare(tenant, name string) (addr GroupAddress, create bool, err error)
 		return addr, false, Errorf(CodeInvalidName, "share", name, "the group may not contain + or #")
 	}
 	group, uerr := url.PathUnescape(raw)
-	if uerr != nil || strings.HasPrefix(group, sessionPrefix) {
+	if uerr != nil || isPrivateGroup(group) {
 		return addr, false, Errorf(CodeInvalidName, "share", name, "the group is not a valid name")
 	}
 	kind := Plain

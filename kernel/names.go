@@ -37,7 +37,7 @@ func CheckNewName(object, name string) error {
 	if Reserved(name) {
 		return Errorf(CodeAccessRefused, object, name, "%s name '%s' contains reserved prefix '%s*'", object, name, reservedPrefix)
 	}
-	if IsShare(name) || strings.HasPrefix(name, sessionPrefix) {
+	if IsShare(name) || isPrivateGroup(name) {
 		return Errorf(CodeInvalidName, object, name, "%s name '%s' is a share address", object, name)
 	}
 	return nil

@@ -142,6 +142,21 @@ async function narrowLayoutKeepsNamesReadable() {
   await page.setViewportSize(wide);
 }
 
+async function routes() {
+  await open("Routes");
+  await button("Create route").click();
+  await submit("Save", { Name: "to-devices", Topic: "orders", Template: "dev/{key}/cmd" });
+  await text("Running").waitFor();
+  await button("Edit").click();
+  await submit("Save", { Template: "site/{key}" });
+  await page.locator("code", { hasText: "site/{key}" }).waitFor();
+  await link("orders").click();
+  await link("$route/to-devices").click();
+  await button("Delete to-devices").click();
+  await submit("Delete");
+  await text("No routes").waitFor();
+}
+
 async function restrictedUser() {
   await open("Virtual hosts");
   await button("Create virtual host").click();
@@ -199,6 +214,7 @@ async function main() {
     await scriptsStayInert();
     await everyPageRenders();
     await narrowLayoutKeepsNamesReadable();
+    await routes();
     await restrictedUser();
     assert.deepStrictEqual(problems, []);
   } catch (error) {

@@ -281,13 +281,13 @@ func (b *Broker) Overview() Overview {
 		t.table.Load().Exchanges(func(kernel.Exchange) { o.Exchanges++ })
 		t.mu.Lock()
 		for addr, g := range t.groups {
-			if kernel.IsReply(addr.Topic) {
+			if kernel.IsReply(addr.Topic) || g.spec.Route != nil {
 				continue
 			}
 			ready, held, consumers, _, _ := g.dataGroup.Stats(g.id)
 			readers, _, _ := g.streamStats()
 			o.Ready, o.Held, o.Consumers = o.Ready+ready, o.Held+held, o.Consumers+consumers+readers
-			if !addr.IsSession() {
+			if !addr.IsPrivate() {
 				o.Queues++
 			}
 		}
@@ -304,7 +304,7 @@ func (b *Broker) QueueStatuses() []QueueStatus {
 		t.mu.Lock()
 		for addr, g := range t.groups {
 			topic, ok := table.TopicByID(g.spec.Topic)
-			if ok && !addr.IsSession() && !kernel.IsReply(addr.Topic) {
+			if ok && !addr.IsPrivate() && !kernel.IsReply(addr.Topic) {
 				list = append(list, g.status(topic))
 			}
 		}

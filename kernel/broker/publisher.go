@@ -27,6 +27,8 @@ type Publisher struct {
 	use   *packetIDUse
 	id    kernel.DedupID // deduplication ID of the current publish
 	more  bool           // PublishOptions.More of the current publish
+	// atomic makes a publish fail, with nothing stored, if one of its queues is full.
+	atomic bool
 
 	dynamic dynamic
 }
@@ -190,7 +192,7 @@ func (p *Publisher) store(targets []routeTarget, r *kernel.Record, token uint64)
 
 // checkCapacity checks the later targets of an atomic publish before the first append.
 func (p *Publisher) checkCapacity(later []routeTarget, r *kernel.Record) error {
-	if p.qos2 == nil {
+	if p.qos2 == nil && !p.atomic {
 		return nil
 	}
 	for i := range later {
@@ -390,10 +392,7 @@ func (s *sink) Flush() {
 		s.mu.Unlock()
 	}
 	if s.waiting.Load() {
-		select {
-		case s.wake <- struct{}{}:
-		default:
-		}
+		signal(s.wake)
 	}
 }
 

@@ -282,7 +282,7 @@ func (p *Publisher) append(l *routeTarget, r *kernel.Record, done kernel.Complet
 	if l.record != nil { // a delayed message is deduplicated when it is due
 		return l.group.Append(l.set, l.record, done, token)
 	}
-	if p.qos2 == nil && p.id == (kernel.DedupID{}) {
+	if p.qos2 == nil && !p.atomic && p.id == (kernel.DedupID{}) {
 		if p.more {
 			return l.group.AppendMore(l.set, r, done, token)
 		}
@@ -294,7 +294,7 @@ func (p *Publisher) append(l *routeTarget, r *kernel.Record, done kernel.Complet
 // idempotencyKey returns the current publish's key in a data group.
 func (p *Publisher) idempotencyKey(g *placement.Group) kernel.IdempotencyKey {
 	if p.qos2 == nil || p.qos2.name == "" || g != p.conn.b.durable {
-		return kernel.IdempotencyKey{ID: p.id, Atomic: p.qos2 != nil}
+		return kernel.IdempotencyKey{ID: p.id, Atomic: p.qos2 != nil || p.atomic}
 	}
 	p.use.stored = true // only the publisher's goroutine reads it before completion
 	return kernel.IdempotencyKey{Session: p.qos2.name, PacketID: p.use.packetID, Count: p.use.count, ID: p.id}

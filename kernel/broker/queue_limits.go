@@ -86,6 +86,9 @@ func queueOf(kt *kernel.Topic, spec *catalog.Group) *kernel.Queue {
 // limitsOf returns the limits of a group on a topic, by its declaration and the
 // policies that apply to it; nil if nothing limits it, as a reply queue.
 func (b *Broker) limitsOf(kt *kernel.Topic, spec *catalog.Group) *kernel.Limits {
+	if spec.Route != nil {
+		return routeLimits(spec.Route)
+	}
 	if createdByKafka(spec) {
 		return b.shareGroupLimits(kt, spec)
 	}

@@ -53,7 +53,7 @@ func (c *Conn) allowShareGroupID(name string) error {
 	if err := kernel.CheckName(KindGroup, name); err != nil {
 		return err
 	}
-	if (kernel.GroupAddress{Group: name}).IsSession() {
+	if (kernel.GroupAddress{Group: name}).IsPrivate() {
 		return kernel.Errorf(kernel.CodeInvalidName, KindGroup, name, "group name '%s' is reserved", name)
 	}
 	return c.allow(kernel.Read, KindGroup, name)
@@ -225,7 +225,7 @@ func (c *Conn) ShareGroups(name string) []ShareGroupInfo {
 	var kinds []kernel.TopicKind
 	t.mu.Lock()
 	for addr, g := range t.groups {
-		if name != "" && addr.Group != name || addr.Kind == kernel.Filter || addr.IsSession() {
+		if name != "" && addr.Group != name || addr.Kind == kernel.Filter || addr.IsPrivate() {
 			continue
 		}
 		if topic, ok := table.Topic(kernel.Plain, addr.Topic); ok {

@@ -57,6 +57,9 @@ func (t *tenant) deadLetterSender(addr kernel.GroupAddress) sender {
 	if !ok {
 		return sender{}
 	}
+	if r := g.spec.Route; r != nil {
+		return sender{dir.Rights(r.User, t.name, "")}
+	}
 	if q := t.declaration(g); q != nil && q.Declarer != "" {
 		return sender{dir.Rights(q.Declarer, t.name, "")}
 	}

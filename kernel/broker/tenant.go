@@ -38,11 +38,13 @@ type tenant struct {
 	traffic   exchangeTraffic
 	delayer   atomic.Pointer[delayer] // nil until a delayed exchange is declared
 	delayerMu sync.Mutex              // serializes its creation
+	routesMu  sync.Mutex              // serializes changes to routes; acquired before name locks
 
 	mu       sync.Mutex // guards what follows, and storing table
 	topics   map[kernel.TopicID]*topic
 	groups   map[kernel.GroupAddress]*group
 	sessions map[string]*sessionEntry
+	routes   map[string]*republisher
 	gone     tombstones
 	waiting  int                        // provisional topics
 	queues   int64                      // topics for which countsAsQueue holds
@@ -94,6 +96,7 @@ func newTenant(b *Broker, name string) *tenant {
 		topics:   make(map[kernel.TopicID]*topic),
 		groups:   make(map[kernel.GroupAddress]*group),
 		sessions: make(map[string]*sessionEntry),
+		routes:   make(map[string]*republisher),
 	}
 	t.table.Store(route.New(name))
 	return t
@@ -153,6 +156,7 @@ func (t *tenant) removeTopic(id kernel.TopicID) {
 		delete(t.groups, g.spec.Address)
 		t.expireAfter(g, 0)
 		g.endReplays()
+		t.stopRoute(g)
 	}
 	delete(t.topics, id)
 	t.change(func(tab *route.Table) *route.Table {
@@ -166,6 +170,7 @@ func (t *tenant) addGroup(g *group) {
 	tp := t.topics[g.spec.Topic]
 	tp.groups.put(g)
 	t.groups[g.spec.Address] = g
+	t.startRoute(g)
 	if l, _ := g.dataGroup.Limits(g.id); l.Expires > 0 {
 		t.expireAfter(g, l.Expires)
 	}
@@ -184,6 +189,7 @@ func (t *tenant) removeGroup(g *group) {
 	delete(t.groups, g.spec.Address)
 	t.expireAfter(g, 0)
 	g.endReplays()
+	t.stopRoute(g)
 	if g.holds > 0 {
 		t.subscribed(g.spec.Topic, tp, -1)
 	}

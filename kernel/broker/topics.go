@@ -226,6 +226,9 @@ func (t *tenant) deleteBlocker(id kernel.TopicID) string {
 	for g := range t.topics[id].groups.all() {
 		switch {
 		case !g.spec.Owner:
+		case g.spec.Route != nil:
+			t.mu.Unlock()
+			return "route '" + g.spec.Route.Name + "' reads it"
 		case !g.spec.Address.IsOwn():
 			t.mu.Unlock()
 			return "group " + g.spec.Address.String() + " reads it"

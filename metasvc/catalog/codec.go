@@ -169,7 +169,7 @@ func (op PutGroup) append(b []byte) []byte {
 	b = append(b, byte(g.Address.Kind))
 	b = codec.AppendString(b, g.Address.Group)
 	b = codec.AppendString(b, g.Address.Topic)
-	b = codec.AppendFlags(b, g.Owner, g.FromStart, g.Auto, g.Queue != nil, g.Start.Kind != 0)
+	b = codec.AppendFlags(b, g.Owner, g.FromStart, g.Auto, g.Queue != nil, g.Start.Kind != 0, g.Route != nil)
 	b = codec.AppendUint(b, uint64(g.AcquiredLimit))
 	if g.Start.Kind != 0 {
 		b = codec.AppendInt(append(b, byte(g.Start.Kind)), g.Start.Value)
@@ -177,20 +177,32 @@ func (op PutGroup) append(b []byte) []byte {
 	if g.Queue != nil {
 		b = appendQueue(b, g.Queue)
 	}
+	if r := g.Route; r != nil {
+		b = appendStrings(b, r.Exchange, r.Template, r.DeadLetter, r.User)
+		b = codec.AppendFlags(append(b, r.QoS), r.ToExchange, r.Retain)
+	}
 	return b
 }
 
 func readGroup(r *codec.Reader) Group {
 	g := Group{Topic: readID(r)}
 	g.Address = kernel.GroupAddress{Tenant: r.String(), Kind: kernel.TopicKind(r.Byte()), Group: r.String(), Topic: r.String()}
-	var queue, start bool
-	r.Flags(&g.Owner, &g.FromStart, &g.Auto, &queue, &start)
+	var queue, start, route bool
+	r.Flags(&g.Owner, &g.FromStart, &g.Auto, &queue, &start, &route)
 	g.AcquiredLimit = int(r.Uint())
 	if start {
 		g.Start = kernel.Position{Kind: kernel.PositionKind(r.Byte()), Value: r.Int()}
 	}
 	if queue {
 		g.Queue = readQueue(r)
+	}
+	if route {
+		name, _ := g.Address.Route()
+		g.Route = &kernel.TopicRoute{
+			Tenant: g.Address.Tenant, Name: name, Topic: g.Address.Topic,
+			Exchange: r.String(), Template: r.String(), DeadLetter: r.String(), User: r.String(), QoS: r.Byte(),
+		}
+		r.Flags(&g.Route.ToExchange, &g.Route.Retain)
 	}
 	return g
 }

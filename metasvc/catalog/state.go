@@ -29,6 +29,8 @@ type Group struct {
 	// Queue is set when the group was declared as a queue under its share address. The
 	// declaration of a queue's own group is in the topic.
 	Queue *kernel.Queue
+	// Route is set if the group belongs to a topic route. Its Address is the group's.
+	Route *kernel.TopicRoute
 }
 
 // Binding is a durable binding of a tenant.

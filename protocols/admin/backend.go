@@ -49,6 +49,7 @@ type Listings interface {
 	ConsumerLag(tenant, name string) (broker.ConsumerLag, error)
 	ConsumerGroupMembers(tenant string, protocol kernel.Protocol, decode func([]byte) []kernel.GroupMember) (map[string][]kernel.GroupMember, error)
 	GroupsOfTopic(tenant, name string, limit int) ([]broker.GroupDetails, int)
+	Routes(tenant string) []broker.RouteStatus
 	SessionRefs(tenant string) []broker.SessionRef
 	SessionStatus(tenant, clientID string) (broker.SessionStatus, bool)
 

@@ -35,6 +35,7 @@ type definitions struct {
 	// Trivium's own sections, which RabbitMQ ignores.
 	Topics        []topicDefinition `json:"topics"`
 	TopicBindings []bindingImport   `json:"topic_bindings"`
+	Routes        []routeDefinition `json:"routes"`
 	OwnPolicies   []policyImport    `json:"trivium_policies"` // replace Policies of the same name
 
 	unknown []string // other sections, sorted
@@ -44,7 +45,7 @@ type definitions struct {
 // origin and are ignored.
 var sections = []string{
 	"users", "vhosts", "permissions", "topic_permissions", "policies", "parameters", "global_parameters", "queues", "exchanges", "bindings",
-	"metadata", "limits", "topics", "topic_bindings", "trivium_policies",
+	"metadata", "limits", "topics", "topic_bindings", "routes", "trivium_policies",
 	"rabbit_version", "rabbitmq_version", "rabbitmq_definition_format", "product_name", "product_version", "explanation",
 	"original_vhost_name", "original_cluster_name", "description",
 }
@@ -174,6 +175,9 @@ func (d *definitions) restrictTo(t *kernel.Tenant) {
 		for i := range list {
 			list[i].VHost = t.Name
 		}
+	}
+	for i := range d.Routes {
+		d.Routes[i].VHost = t.Name
 	}
 	for i := range d.Parameters {
 		d.Parameters[i].VHost = t.Name

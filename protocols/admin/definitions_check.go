@@ -56,6 +56,7 @@ type importPlan struct {
 	queues           []inVHost[broker.QueueSpec]
 	exchanges        []inVHost[kernel.Exchange]
 	bindings         []inVHost[kernel.Binding]
+	routes           []inVHost[kernel.TopicRoute]
 	userLimits       map[string]kernel.Quotas
 	vhostLimits      map[string]kernel.Quotas
 
@@ -110,6 +111,9 @@ func (s *Server) plan(d *definitions) *importPlan {
 	}
 	for _, b := range slices.Concat(d.Bindings, d.TopicBindings) {
 		p.check("binding", b.VHost, b.Source+" -> "+b.Destination, p.addBinding(&b))
+	}
+	for _, r := range d.Routes {
+		p.check("route", r.VHost, r.Name, p.addRoute(&r))
 	}
 	return p
 }

@@ -257,6 +257,13 @@ func (e *exporter) topology(vhosts []string, named bool) {
 			add(b)
 		}
 	})
+	e.array("routes", func(add func(any)) {
+		for _, vhost := range vhosts {
+			for _, r := range s.node.Routes(vhost) {
+				add(defineRoute(&r.TopicRoute, tag(vhost)))
+			}
+		}
+	})
 }
 
 func exportTopic(t *broker.TopicStatus, vhost string) topicDefinition {

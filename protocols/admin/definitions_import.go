@@ -101,6 +101,7 @@ func (p *importPlan) report() importReport {
 	return importReport{Problems: p.problems, Objects: map[string]int{
 		"users": len(p.users), "vhosts": len(p.vhosts), "permissions": len(p.permissions), "topic_permissions": len(p.topicPermissions),
 		"policies": len(p.policies), "topics": len(p.topics), "queues": len(p.queues), "exchanges": len(p.exchanges), "bindings": len(p.bindings),
+		"routes": len(p.routes),
 	}}
 }
 
@@ -149,7 +150,7 @@ func (p *importPlan) apply(ctx context.Context, audit *auditEntry, connect func(
 			}
 		}
 	}
-	err := p.applyTopology(ctx, connect)
+	err := p.applyTopology(ctx, audit, connect)
 	for vhost, limits := range p.vhostLimits {
 		// Also after a failure or a disconnect, so that the limit does not stay lifted.
 		if failed := node.SetTenantQuotas(context.WithoutCancel(ctx), vhost, func(q kernel.Quotas) kernel.Quotas { return q.With(limits) }); failed != nil {
@@ -195,7 +196,7 @@ func (p *importPlan) applyAccess(ctx context.Context, audit *auditEntry) error {
 	return nil
 }
 
-func (p *importPlan) applyTopology(ctx context.Context, connect func(vhost string) (*broker.Conn, error)) error {
+func (p *importPlan) applyTopology(ctx context.Context, audit *auditEntry, connect func(vhost string) (*broker.Conn, error)) error {
 	conns := importConns{progress: &p.progress, connect: connect, open: map[string]*broker.Conn{}}
 	defer conns.close()
 	err := declareAll(&conns, p.topics, func(c *broker.Conn, t broker.TopicSpec) error {
@@ -220,6 +221,15 @@ func (p *importPlan) applyTopology(ctx context.Context, connect func(vhost strin
 	if err == nil {
 		err = declareAll(&conns, p.bindings, func(c *broker.Conn, b kernel.Binding) error {
 			return withObject("binding", b.Queue, c.Bind(ctx, b))
+		})
+	}
+	if err == nil {
+		err = declareAll(&conns, p.routes, func(c *broker.Conn, r kernel.TopicRoute) error {
+			_, err := c.PutRoute(r, false)
+			if err == nil {
+				audit.write("route.set", routeFields(&r))
+			}
+			return withObject("route", r.Name, err)
 		})
 	}
 	return err

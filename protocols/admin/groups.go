@@ -15,7 +15,7 @@ import (
 type groupInfo struct {
 	Name      string   `json:"name"` // queue name, share address or Kafka group ID
 	VHost     string   `json:"vhost"`
-	Kind      string   `json:"kind"` // queue, share, session or kafka
+	Kind      string   `json:"kind"` // queue, share, session, route or kafka
 	Topic     string   `json:"topic"`
 	Client    string   `json:"client_id,omitempty"`
 	Declared  bool     `json:"declared"`
@@ -53,6 +53,8 @@ func describeGroup(g *broker.GroupStatus) groupInfo {
 	case g.Address.IsSession():
 		info.Kind, info.Client = "session", strings.TrimPrefix(g.Address.Group, sessionPrefix)
 		info.Name = g.Address.Group + "/" + g.Address.Topic
+	case g.Address.IsPrivate():
+		info.Kind, info.Name = "route", g.Address.Group
 	}
 	return info
 }
@@ -95,7 +97,7 @@ func (c *call) visibleGroups(vhost string) []broker.GroupStatus {
 }
 
 // getGroup is GET /api/groups/{vhost}/{name}. The name is a queue, a share address, a
-// session group as listed, or a Kafka consumer group.
+// session or route group as listed, or a Kafka consumer group.
 func getGroup(c *call) error {
 	vhost, name := c.args[0], c.args[1]
 	addr := kernel.QueueAddress(vhost, name)
@@ -106,9 +108,9 @@ func getGroup(c *call) error {
 		}
 	}
 	g, progress, err := c.s.node.Group(addr)
-	if err != nil && strings.HasPrefix(name, sessionPrefix) {
+	if err != nil && (kernel.GroupAddress{Group: name}).IsPrivate() {
 		for _, each := range c.visibleGroups(vhost) {
-			if each.Address.IsSession() && describeGroup(&each).Name == name {
+			if each.Address.IsPrivate() && describeGroup(&each).Name == name {
 				g, progress, err = c.s.node.Group(each.Address)
 			}
 		}

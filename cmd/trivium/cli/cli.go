@@ -53,7 +53,7 @@ type app struct {
 func Commands(in io.Reader, out io.Writer) []*cobra.Command {
 	a := &app{in: in, out: out}
 	list := []*cobra.Command{
-		a.queueCommand(), a.exchangeCommand(), a.bindingCommand(), a.topicCommand(), a.groupCommand(),
+		a.queueCommand(), a.exchangeCommand(), a.bindingCommand(), a.topicCommand(), a.routeCommand(), a.groupCommand(),
 		a.connectionCommand(), a.channelCommand(), a.consumerCommand(), a.userCommand(), a.tenantCommand(),
 		a.permissionCommand(), a.topicPermissionCommand(), a.policyCommand(), a.definitionsCommand(), a.nodeCommand(),
 		a.clusterCommand(), a.backupCommand(),

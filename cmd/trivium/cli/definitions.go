@@ -16,7 +16,7 @@ func (a *app) definitionsCommand() *cobra.Command {
 		}
 		return "definitions"
 	}
-	export := a.verb("export [FILE]", "Export users, tenants, permissions, queues, topics, exchanges, bindings and policies", 0, 1, func(c *client, args []string) error {
+	export := a.verb("export [FILE]", "Export users, tenants, permissions, queues, topics, exchanges, bindings, routes and policies", 0, 1, func(c *client, args []string) error {
 		var all json.RawMessage
 		if err := c.get(at(), &all); err != nil {
 			return err

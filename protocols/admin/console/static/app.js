@@ -14,6 +14,7 @@ import { Retained, Session, Sessions } from "./pages/mqtt.js";
 import { Overview } from "./pages/overview.js";
 import { Policies } from "./pages/policies.js";
 import { Queues, Topics } from "./pages/queues.js";
+import { Routes } from "./pages/routes.js";
 import { User, Users, VirtualHosts } from "./pages/users.js";
 import { href, route, selectedVhost, setQuery, theme, toggleTheme, vhosts } from "./state.js";
 
@@ -24,6 +25,7 @@ const sections = {
     { segment: "queues", title: "Queues", icon: "layers", list: Queues, detail: Queue },
     { segment: "topics", title: "Topics", icon: "scroll-text", list: Topics, detail: Topic },
     { segment: "exchanges", title: "Exchanges", icon: "git-fork", list: Exchanges, detail: Exchange },
+    { segment: "routes", title: "Routes", icon: "send", list: Routes },
     { segment: "retained", title: "Retained messages", icon: "pin", list: Retained },
   ],
   Clients: [

@@ -10,7 +10,7 @@ import { MessageBrowser, publishMessage } from "./messages.js";
 import { QueueFeatures, TopicKind, deleteQueue, deleteTopic, purgeQueue } from "./queues.js";
 
 const refreshInterval = 2000;
-const groupKinds = { queue: "Queue", share: "Share group", session: "MQTT session", replay: "Stream consumer", kafka: "Kafka consumer group" };
+const groupKinds = { route: "Route", queue: "Queue", share: "Share group", session: "MQTT session", replay: "Stream consumer", kafka: "Kafka consumer group" };
 const seriesColors = { queue: "amqp", share: "accent", session: "mqtt", replay: "amqp", kafka: "kafka" };
 
 const groupKey = (group) => [group.kind, group.topic_kind, group.name, group.kind === "replay" && group.consumers[0].connection_name].join("\0");
@@ -59,7 +59,7 @@ function ConsumerRow({ consumer: c }) {
 
 function GroupRows({ log, group }) {
   const { partitions, kind } = group;
-  const page = { kafka: ["groups", log.vhost, group.name], session: ["sessions", log.vhost, group.client_id], share: ["queues", log.vhost, group.name] }[kind];
+  const page = { kafka: ["groups", log.vhost, group.name], session: ["sessions", log.vhost, group.client_id], share: ["queues", log.vhost, group.name], route: ["routes"] }[kind];
   const hidden = group.members - group.consumers.length;
   return html`
     <tbody>
@@ -78,7 +78,7 @@ function GroupRows({ log, group }) {
         <td class="text-end lag"><strong>${count(partitions.length ? group.lag : null)}</strong></td>
         <td class="text-end">${count(kind === "kafka" || kind === "replay" ? null : group.messages_unacknowledged)}</td>
         <td class="text-end">
-          ${kind !== "session" && kind !== "replay" && html`
+          ${!["session", "replay", "route"].includes(kind) && html`
             <${Button} icon="rewind" label="Rewind ${group.name}"
               onClick=${() => rewindGroup({ vhost: log.vhost, name: group.name, kafka: kind === "kafka", topic: kind === "kafka" ? log.name : undefined })}>Rewind<//>`}
         </td>

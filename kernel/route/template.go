@@ -1,0 +1,131 @@
+package route
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"math"
+	"strings"
+	"unicode"
+	"unicode/utf8"
+
+	"github.com/trivium-mq/trivium/kernel"
+)
+
+// Template computes an MQTT topic name or a routing key from a record's key and headers.
+// It is immutable.
+type Template struct {
+	parts      []templatePart
+	wildcards  string // never allowed in a value
+	separators string // allowed only in a multi-level value
+	maxLength  int
+}
+
+// templatePart is literal text, or a placeholder if field is set.
+type templatePart struct {
+	text       string // the literal, or the header name; empty for the key
+	field      string // the placeholder as written, for errors
+	multiLevel bool
+}
+
+// maxTemplate is the length limit of a template in bytes.
+const maxTemplate = 1024
+
+// ParseTemplate parses text with the placeholders {key} and {header.NAME}. The value of a
+// placeholder must stay within one level, unless the placeholder ends in "...", as in
+// {key...}. mqtt selects topic names rather than routing keys.
+func ParseTemplate(text string, mqtt bool) (*Template, error) {
+	// Any exchange may be bound to amq.topic, so routing keys obey both syntaxes.
+	t := &Template{wildcards: "*#+", separators: "./", maxLength: kernel.MaxName}
+	if mqtt {
+		t = &Template{wildcards: "+#", separators: "/", maxLength: math.MaxUint16}
+	}
+	switch {
+	case len(text) > maxTemplate:
+		return nil, fmt.Errorf("the template is longer than %d bytes", maxTemplate)
+	case !isText([]byte(text)):
+		return nil, errors.New("the template is not UTF-8 text without control characters")
+	case mqtt && text == "":
+		return nil, errors.New("the template is empty")
+	case mqtt && text[0] == '$':
+		return nil, errors.New("MQTT topics that begin with $ are reserved")
+	}
+	for rest, more := text, true; more; {
+		var literal, field string
+		literal, rest, more = strings.Cut(rest, "{")
+		if mqtt && kernel.HasWildcard(literal) {
+			return nil, errors.New("the template contains a wildcard")
+		}
+		closed := !strings.Contains(literal, "}")
+		if more && closed {
+			field, rest, closed = strings.Cut(rest, "}")
+		}
+		if !closed {
+			return nil, errors.New("the template has an unmatched brace")
+		}
+		t.parts = append(t.parts, templatePart{text: literal})
+		if more {
+			name, multiLevel := strings.CutSuffix(field, "...")
+			header, isHeader := strings.CutPrefix(name, "header.")
+			if name == "key" {
+				header = ""
+			} else if !isHeader || header == "" {
+				return nil, fmt.Errorf("unknown placeholder {%s}; use {key} or {header.NAME}", field)
+			}
+			t.parts = append(t.parts, templatePart{text: header, field: "{" + field + "}", multiLevel: multiLevel})
+		}
+	}
+	return t, nil
+}
+
+// Expand appends the address of r to dst. It fails if a value is missing or would take the
+// address outside the template. Of repeated headers the last one counts, as in Kafka.
+func (t *Template) Expand(dst []byte, r *kernel.Record) ([]byte, error) {
+	start := len(dst)
+	for _, p := range t.parts {
+		if p.field == "" {
+			dst = append(dst, p.text...)
+			continue
+		}
+		value := p.valueIn(r)
+		switch {
+		case len(value) == 0:
+			return dst, fmt.Errorf("the record has no value for %s", p.field)
+		case len(value) > t.maxLength:
+			return dst, fmt.Errorf("the value of %s is longer than %d bytes", p.field, t.maxLength)
+		case !isText(value):
+			return dst, fmt.Errorf("the value of %s is not text: %.64q", p.field, value)
+		case bytes.ContainsAny(value, t.wildcards):
+			return dst, fmt.Errorf("the value of %s contains a wildcard: %.64q", p.field, value)
+		case !p.multiLevel && bytes.ContainsAny(value, t.separators):
+			return dst, fmt.Errorf("the value of %s contains a separator: %.64q", p.field, value)
+		case len(dst) == start && value[0] == '$':
+			return dst, fmt.Errorf("the value of %s begins a reserved name: %.64q", p.field, value)
+		}
+		dst = append(dst, value...)
+	}
+	if len(dst)-start > t.maxLength {
+		return dst, fmt.Errorf("the address is longer than %d bytes", t.maxLength)
+	}
+	return dst, nil
+}
+
+func (p *templatePart) valueIn(r *kernel.Record) (value []byte) {
+	if p.text == "" {
+		return r.Key
+	}
+	for _, h := range r.Headers {
+		if h.Key == p.text {
+			value = h.Value
+		}
+	}
+	return value
+}
+
+// isText reports whether b is UTF-8 without the control characters and noncharacters for
+// which an MQTT client may close its connection (MQTT 5, 1.5.4).
+func isText(b []byte) bool {
+	return utf8.Valid(b) && !bytes.ContainsFunc(b, func(r rune) bool {
+		return unicode.IsControl(r) || r >= utf8.RuneSelf && unicode.Is(unicode.Noncharacter_Code_Point, r)
+	})
+}

@@ -1,0 +1,170 @@
+package admin
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/broker"
+)
+
+// Topic routes are a Trivium extension. Like RabbitMQ's shovels, policymakers manage them.
+
+// routeDefinition is a topic route in requests, responses and definitions files.
+type routeDefinition struct {
+	Name       string  `json:"name"`
+	VHost      string  `json:"vhost,omitempty"`
+	Topic      string  `json:"topic"`
+	Exchange   *string `json:"exchange,omitempty"` // nil for a route to MQTT
+	Template   string  `json:"template"`
+	QoS        *uint8  `json:"qos"` // nil means 1
+	Retain     bool    `json:"retain"`
+	DeadLetter string  `json:"dead_letter,omitempty"`
+	User       string  `json:"user"`
+}
+
+func defineRoute(r *kernel.TopicRoute, vhost string) routeDefinition {
+	d := routeDefinition{r.Name, vhost, r.Topic, nil, r.Template, &r.QoS, r.Retain, r.DeadLetter, r.User}
+	if r.ToExchange {
+		d.Exchange = &r.Exchange
+	}
+	return d
+}
+
+func (d *routeDefinition) route() kernel.TopicRoute {
+	r := kernel.TopicRoute{
+		Tenant: d.VHost, Name: d.Name, Topic: d.Topic, Template: d.Template, QoS: 1, Retain: d.Retain, DeadLetter: d.DeadLetter, User: d.User,
+	}
+	if d.Exchange != nil {
+		r.ToExchange, r.Exchange = true, *d.Exchange
+	}
+	if r.Exchange == kernel.DefaultExchangeResource {
+		r.Exchange = kernel.ExchangeDefault
+	}
+	if d.QoS != nil {
+		r.QoS = *d.QoS
+	}
+	return r
+}
+
+// routeInfo describes a topic route and its progress.
+type routeInfo struct {
+	routeDefinition
+	State         string `json:"state"`            // running or blocked
+	Reason        string `json:"reason,omitempty"` // why it is blocked
+	Lag           int64  `json:"lag"`
+	Routed        uint64 `json:"routed"` // since the leader started
+	Rejected      uint64 `json:"rejected"`
+	LastRejection string `json:"last_rejection,omitempty"`
+}
+
+func (c *call) describeRoute(r *broker.RouteStatus) routeInfo {
+	info := routeInfo{routeDefinition: defineRoute(&r.TopicRoute, r.Tenant), State: "running", Lag: r.Lag, Routed: r.Routed, Rejected: r.Rejected}
+	if r.Blocked != nil {
+		info.State, info.Reason = "blocked", r.Blocked.Error()
+	}
+	if r.LastRejection != nil && c.canSee(r.User, r.Tenant) { // it quotes the record
+		info.LastRejection = r.LastRejection.Error()
+	}
+	return info
+}
+
+// listTopicRoutes is GET /api/routes[/{vhost}].
+func listTopicRoutes(c *call) error {
+	vhosts := c.args
+	if len(vhosts) == 0 {
+		vhosts = c.visibleVHosts()
+	}
+	rows := []broker.RouteStatus{}
+	for _, vhost := range vhosts {
+		rows = append(rows, c.s.node.Routes(vhost)...)
+	}
+	return list(c, rows, func(r *broker.RouteStatus) string { return r.Name }, func(r *broker.RouteStatus) any { return c.describeRoute(r) })
+}
+
+func (s *Server) topicRoute(vhost, name string) (broker.RouteStatus, bool) {
+	for _, r := range s.node.Routes(vhost) {
+		if r.Name == name {
+			return r, true
+		}
+	}
+	return broker.RouteStatus{}, false
+}
+
+// getTopicRoute is GET /api/routes/{vhost}/{name}.
+func getTopicRoute(c *call) error {
+	r, ok := c.s.topicRoute(c.args[0], c.args[1])
+	if !ok {
+		return errNotFound
+	}
+	return writeObject(c, c.describeRoute(&r))
+}
+
+// putTopicRoute is PUT /api/routes/{vhost}/{name}. The route gets the caller's permissions,
+// also if it replaces another user's. Only an administrator may name a different user.
+func putTopicRoute(c *call) error {
+	var body struct {
+		routeDefinition
+		FromBeginning bool `json:"from_beginning"`
+	}
+	if err := c.read(&body); err != nil {
+		return err
+	}
+	if err := requireKeys("topic", body.Topic == ""); err != nil {
+		return err
+	}
+	body.VHost, body.Name, body.User = c.args[0], c.args[1], cmp.Or(body.User, c.user.Name)
+	if body.User != c.user.Name && !c.hasRole(roleAdministrator) {
+		return unauthorised("Only an administrator may set a route for another user")
+	}
+	r := body.route()
+	auditOf(c.r).add(routeFields(&r))
+	var created bool
+	err := c.withConn(r.Tenant, func(conn *broker.Conn) (err error) {
+		created, err = conn.PutRoute(r, body.FromBeginning)
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	return c.createdOrUpdated(created)
+}
+
+// routeFields returns the audit details of a route.
+func routeFields(r *kernel.TopicRoute) fields {
+	return fields{"route": defineRoute(r, r.Tenant)}
+}
+
+// deleteTopicRoute is DELETE /api/routes/{vhost}/{name}.
+func deleteTopicRoute(c *call) error {
+	err := c.withConn(c.args[0], func(conn *broker.Conn) error { return conn.DeleteRoute(c.args[1]) })
+	if kernel.CodeOf(err) == kernel.CodeNotFound {
+		return errNotFound
+	}
+	if err != nil {
+		return err
+	}
+	return c.noContent()
+}
+
+// addRoute plans a route of a definitions file.
+func (p *importPlan) addRoute(d *routeDefinition) error {
+	r := d.route()
+	if err := cmp.Or(broker.CheckRoute(&r), p.checkGrant(r.User, r.Tenant)); err != nil {
+		return err
+	}
+	for _, name := range []string{r.Topic, r.DeadLetter} {
+		if name != "" && !p.hasDestination(r.Tenant, name) {
+			return fmt.Errorf("no topic or queue '%s' in vhost '%s'", name, r.Tenant)
+		}
+	}
+	if _, ok := p.routingType(r.Tenant, r.Exchange); r.Exchange != kernel.ExchangeDefault && !ok {
+		return fmt.Errorf("no exchange '%s' in vhost '%s'", r.Exchange, r.Tenant)
+	}
+	if old, ok := p.s.topicRoute(r.Tenant, r.Name); ok && old.Topic != r.Topic {
+		return errors.New("a route of that name reads another topic")
+	}
+	p.routes = append(p.routes, inVHost[kernel.TopicRoute]{r.Tenant, r})
+	return nil
+}
