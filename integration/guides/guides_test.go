@@ -36,7 +36,10 @@ type guide struct {
 	modules  []string // required Python modules
 }
 
-var guides = []guide{}
+var guides = []guide{
+	{file: "commands-to-devices.md", programs: []string{"mosquitto_sub"}},
+	{file: "device-permissions.md", programs: []string{"mosquitto_sub"}},
+}
 
 func TestGuides(t *testing.T) {
 	slow.Skip(t)

@@ -10,8 +10,8 @@ import { MessageBrowser, publishMessage } from "./messages.js";
 import { QueueFeatures, TopicKind, deleteQueue, deleteTopic, purgeQueue } from "./queues.js";
 
 const refreshInterval = 2000;
-const groupKinds = { route: "Route", queue: "Queue", share: "Share group", session: "MQTT session", replay: "Stream consumer", kafka: "Kafka consumer group" };
-const seriesColors = { queue: "amqp", share: "accent", session: "mqtt", replay: "amqp", kafka: "kafka" };
+const groupKinds = { queue: "Queue", share: "Share group", route: "Route", session: "MQTT session", replay: "Stream consumer", kafka: "Kafka consumer group" };
+const seriesColors = { queue: "amqp", share: "accent", route: "good", session: "mqtt", replay: "amqp", kafka: "kafka" };
 
 const groupKey = (group) => [group.kind, group.topic_kind, group.name, group.kind === "replay" && group.consumers[0].connection_name].join("\0");
 const groupTitle = (group) => group.client_id ?? group.name;
