@@ -37,7 +37,7 @@ type Dead struct {
 
 // Acquire delivers up to n records to a consumer and appends them to dst: by priority, and
 // within a level the lowest requeued ones first, then the next unread. now is in
-// nanoseconds. It delivers fewer if nothing more is available, at MaxAcquired, or when
+// nanoseconds. It delivers fewer if nothing more is available or when
 // ReadAhead is reached (then Urgent is true until the settlement is applied).
 func (w *Window) Acquire(dst []Run, t Taker, n int, now int64) []Run {
 	o := w.o
@@ -51,9 +51,6 @@ func (w *Window) Acquire(dst []Run, t Taker, n int, now int64) []Run {
 // acquire is Acquire under the current acquisition number.
 func (w *Window) acquire(dst []Run, h *holder, n int, now int64) []Run {
 	o := w.o
-	if o.policy.MaxAcquired > 0 && !h.Auto {
-		n = min(n, o.policy.MaxAcquired-o.acquired)
-	}
 	var deadline int64
 	if h.Lock > 0 && !h.Auto {
 		deadline = now + h.Lock
@@ -108,7 +105,7 @@ func (w *Window) takeBack(dst []Run, h *holder, p *page, i int, deadline int64) 
 	s, offset := &p.slots[i], p.base+int64(i)
 	acquired, failed := s.acquired, s.failed
 	o.removeRequeued(p, i)
-	if o.policy.over(acquired, failed) {
+	if o.policy.over(failed) {
 		o.drain(p)
 		w.markDead(Dead{offset, acquired, failed, OverLimit})
 		return dst, false
@@ -164,7 +161,7 @@ func (w *Window) takeNext(dst []Run, h *holder, first, last, deadline int64) ([]
 	took := 0
 	for off := first; off <= last; off++ {
 		failed := w.failed[off]
-		if failed > 0 && w.o.policy.over(failed, failed) {
+		if failed > 0 && w.o.policy.over(failed) {
 			w.markDead(Dead{off, failed, failed, OverLimit})
 			continue
 		}

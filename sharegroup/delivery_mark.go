@@ -124,9 +124,6 @@ func (w *Window) Decay(now int64) {
 func (w *Window) want(n int) {
 	o := w.o
 	n = min(n, o.policy.ReadAhead)
-	if most := o.policy.MaxAcquired; most > 0 {
-		n = min(n, most-o.acquired)
-	}
 	o.wanted = max(o.wanted, min(o.next+int64(n), o.end))
 	if o.readTarget() > o.logged {
 		w.markDirty()

@@ -29,10 +29,7 @@ type groupModel struct {
 
 func TestGroupAgainstModel(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		p := Policy{
-			MaxAcquired: rapid.SampledFrom([]int{0, 0, 1, 20}).Draw(t, "maxAcquired"),
-			ReadAhead:   rapid.SampledFrom([]int{0, 0, 10}).Draw(t, "readAhead"),
-		}
+		p := Policy{ReadAhead: rapid.SampledFrom([]int{0, 0, 10}).Draw(t, "readAhead")}
 		c := &groupModel{
 			t: t, g: NewGroup(p), ends: map[int32]int64{}, holder: map[position]ConsumerID{}, done: map[position]bool{},
 			credit: map[ConsumerID]int{}, options: map[ConsumerID]Options{}, stopped: map[ConsumerID]bool{},
@@ -324,7 +321,7 @@ func (c *groupModel) finish() {
 	}
 	c.options[id] = Options{}
 	for rounds := 0; c.g.Ready() > 0; rounds++ {
-		if rounds > 20_000 { // MaxAcquired may allow only one record per round
+		if rounds > 20_000 {
 			c.t.Fatalf("%d ready records were never delivered", c.g.Ready())
 		}
 		_ = c.g.Grant(id, 10)

@@ -156,18 +156,6 @@ func TestHoleRestoresCredit(t *testing.T) {
 	}
 }
 
-func TestLargePullLeavesCapacityForOthers(t *testing.T) {
-	g, _ := newGroup(t, Policy{MaxAcquired: 100}, 1000)
-	a := join(t, g, Options{Pull: true}, 0)
-	b := join(t, g, Options{Pull: true}, 0)
-	if runs, _ := g.Acquire(a, 500, 0); runs[0].Len() != 50 {
-		t.Fatalf("first consumer acquired %d records, want 50", runs[0].Len())
-	}
-	if runs, _ := g.AcquireFrom(b, 0, 500, 0); runs[0].Len() != 25 {
-		t.Fatalf("second consumer acquired %d records, want 25", runs[0].Len())
-	}
-}
-
 // With ReadAhead, a record is delivered only after a delivery mark that covers it is
 // applied. The next leader flags exactly those records as redelivered.
 func TestReadAheadMarksAfterCrash(t *testing.T) {

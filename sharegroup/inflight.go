@@ -212,11 +212,11 @@ func (w *Window) Settling() int64 {
 	return o.next - w.ackFloor - settledBelow - int64(o.acquired+o.returned) - o.rankedCount()
 }
 
-// HasAvailable reports whether Acquire would return a record, given MaxAcquired,
-// ReadAhead and the progress of ranking.
+// HasAvailable reports whether Acquire would return a record, given ReadAhead and
+// the progress of ranking.
 func (w *Window) HasAvailable() bool {
 	o := w.o
-	if o == nil || o.policy.MaxAcquired > 0 && o.acquired >= o.policy.MaxAcquired || o.ranking() {
+	if o == nil || o.ranking() {
 		return false
 	}
 	if o.rankedCount() > 0 {

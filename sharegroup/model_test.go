@@ -147,9 +147,6 @@ func (m *model) acquire(t Taker, n int, now int64) (outs []modelOut) {
 	m.acquisition++
 	m.locks[t.Consumer] = t.Lock
 	for n > 0 {
-		if m.policy.MaxAcquired > 0 && !t.Auto && m.count(held) >= m.policy.MaxAcquired {
-			break
-		}
 		o, given := m.lowest(back)
 		if !given {
 			var ok bool
@@ -162,7 +159,7 @@ func (m *model) acquire(t Taker, n int, now int64) (outs []modelOut) {
 		if !given {
 			r.acquired = r.failed
 		}
-		if (given || r.failed > 0) && m.policy.over(r.acquired, r.failed) {
+		if (given || r.failed > 0) && m.policy.over(r.failed) {
 			m.markDead(o, OverLimit)
 			m.step()
 			continue
@@ -222,7 +219,7 @@ func (m *model) requeue(o int64, counted bool) {
 		r.failed++
 		m.failing[o] = r.failed
 	}
-	if m.policy.over(r.acquired, r.failed) {
+	if m.policy.over(r.failed) {
 		m.markDead(o, OverLimit)
 	} else {
 		r.state = back

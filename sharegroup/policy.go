@@ -12,9 +12,6 @@ type Policy struct {
 	// DeadLetter holds archiving back until the driver says, by Archive, that the
 	// copy of the record is safe. Otherwise a dead record is archived at once.
 	DeadLetter bool
-	// MaxAcquired bounds the records of one window that are held at the same
-	// time, 0 is no bound. It is a count, not a span.
-	MaxAcquired int
 	// ReadAhead is how the redelivered flag survives a crash. 0: deliveryMark is logged
 	// with the next settlement, and a record delivered but not yet covered
 	// comes back unmarked. n > 0: nothing is delivered that an applied deliveryMark
@@ -45,38 +42,18 @@ type Policy struct {
 	ConsumerTimeout int64
 }
 
-// Limit bounds how often a record is tried.
+// Limit archives a record when its count of failed deliveries exceeds Max. As with
+// RabbitMQ's x-delivery-limit, Max = 20 allows 20 redeliveries. The zero value is no limit.
 type Limit struct {
-	On  Counter
-	Max uint32
+	Enabled bool
+	Max     uint32
 }
-
-// Counter selects the count that a Limit applies to.
-type Counter uint8
-
-// NoLimit tries for ever. OnFailed archives a record at the counted return that
-// lifts its failed count above Max (RabbitMQ's x-delivery-limit: Max = 20 allows
-// 20 redeliveries). OnAcquired archives it when it is requeued after Max
-// deliveries (KIP-932's group.share.delivery.count.limit).
-const (
-	NoLimit Counter = iota
-	OnFailed
-	OnAcquired
-)
 
 // CountsFailures reports whether counted returns are logged.
-func (p *Policy) CountsFailures() bool { return p.CountFailed || p.Limit.On == OnFailed }
+func (p *Policy) CountsFailures() bool { return p.CountFailed || p.Limit.Enabled }
 
-// over reports whether a record with these counts must not be delivered again.
-func (p *Policy) over(acquired, failed uint16) bool {
-	switch p.Limit.On {
-	case OnFailed:
-		return uint32(failed) > p.Limit.Max
-	case OnAcquired:
-		return uint32(acquired) >= max(p.Limit.Max, 1)
-	}
-	return false
-}
+// over reports whether a record that failed this often must not be delivered again.
+func (p *Policy) over(failed uint16) bool { return p.Limit.Enabled && uint32(failed) > p.Limit.Max }
 
 // bump is a saturating increment.
 func bump(n uint16) uint16 {

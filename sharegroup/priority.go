@@ -197,7 +197,7 @@ func (w *Window) claimRanked(c choice, now int64) {
 func (w *Window) takeRanked(dst []Run, h *holder, c choice, deadline int64) ([]Run, bool) {
 	o := w.o
 	failed := w.failed[c.offset]
-	if failed > 0 && o.policy.over(failed, failed) {
+	if failed > 0 && o.policy.over(failed) {
 		w.markDead(Dead{c.offset, failed, failed, OverLimit})
 		return dst, false
 	}

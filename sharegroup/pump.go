@@ -155,9 +155,7 @@ func (g *Group) rotate(w *Window) {
 
 // Acquire hands out up to n records to a consumer at once, whatever its credit
 // and whose turn it is, and takes nothing off its credit. The partitions follow
-// each other. Where MaxAcquired bounds the group, a consumer gets at most its share
-// of the room, so that a greedy one does not starve the others. The result is
-// valid until the next Pump or Acquire.
+// each other. The result is valid until the next Pump or Acquire.
 func (g *Group) Acquire(id ConsumerID, n int, now int64) ([]Run, error) {
 	g.begin()
 	m := g.byID[id]
@@ -174,7 +172,7 @@ func (g *Group) Acquire(id ConsumerID, n int, now int64) ([]Run, error) {
 	for tries := len(g.ready); tries > 0 && got < n; tries-- {
 		w := g.ready[0]
 		w.o.acquisition++
-		got += g.give(w, m, g.share(w, n-got), now)
+		got += g.give(w, m, n-got, now)
 		g.rotate(w)
 	}
 	if len(g.outs) == 0 {
@@ -211,16 +209,8 @@ func (g *Group) AcquireFrom(id ConsumerID, partition int32, n int, now int64) ([
 		return nil, nil
 	}
 	w.o.acquisition++
-	if g.give(w, m, g.share(w, n), now) == 0 {
+	if g.give(w, m, n, now) == 0 {
 		return nil, nil
 	}
 	return g.outs[0].Runs, nil
-}
-
-// share returns one consumer's fair share of MaxAcquired.
-func (g *Group) share(w *Window, n int) int {
-	if limit := g.policy.MaxAcquired; limit > 0 {
-		n = min(n, max(1, (limit-w.o.acquired)/len(g.byID)))
-	}
-	return n
 }

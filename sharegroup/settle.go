@@ -78,7 +78,7 @@ func (w *Window) Settle(a Ack, now int64) (Settled, error) {
 	if n == 0 {
 		return Settled{}, ErrStale
 	}
-	if o.policy.MaxAcquired > 0 || a.Outcome == Release || a.Outcome == Fail || a.Outcome == Cancel {
+	if a.Outcome == Release || a.Outcome == Fail || a.Outcome == Cancel {
 		w.wake()
 	}
 	res := Settled{Records: n}
@@ -236,7 +236,7 @@ func (w *Window) requeue(p *page, i int, counted bool) {
 		o.wrote = true
 		w.markDirty()
 	}
-	if o.policy.over(s.acquired, s.failed) {
+	if o.policy.over(s.failed) {
 		w.markDead(Dead{offset, s.acquired, s.failed, OverLimit})
 		return
 	}

@@ -28,10 +28,9 @@ func drawPolicy(t *rapid.T) Policy {
 	p := Policy{
 		CountFailed: rapid.Bool().Draw(t, "countFailed"),
 		DeadLetter:  rapid.Bool().Draw(t, "deadLetter"),
-		MaxAcquired: rapid.SampledFrom([]int{0, 0, 1, 7, 50}).Draw(t, "maxAcquired"),
 		ReadAhead:   rapid.SampledFrom([]int{0, 1, 5, 200}).Draw(t, "readAhead"),
 	}
-	p.Limit.On = rapid.SampledFrom([]Counter{NoLimit, OnFailed, OnAcquired}).Draw(t, "limitOn")
+	p.Limit.Enabled = rapid.Bool().Draw(t, "limited")
 	p.Limit.Max = rapid.Uint32Range(1, 4).Draw(t, "limit")
 	return p
 }

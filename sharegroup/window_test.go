@@ -27,8 +27,8 @@ func wantAcquire(t *testing.T, w *Window, id ConsumerID, n int, want string) []R
 }
 
 // RabbitMQ: x-delivery-limit 2 allows two redeliveries.
-func TestLimitOnFailed(t *testing.T) {
-	w := lead(2, Policy{Limit: Limit{OnFailed, 2}})
+func TestDeliveryLimit(t *testing.T) {
+	w := lead(2, Policy{Limit: Limit{Enabled: true, Max: 2}})
 	for i, want := range []string{"0 ", "0r ", "0r "} {
 		runs := wantAcquire(t, w, 1, 1, want)
 		if runs[0].Acquired != uint16(i+1) || runs[0].Failed != uint16(i) {
@@ -49,24 +49,10 @@ func TestLimitOnFailed(t *testing.T) {
 	}
 }
 
-// KIP-932: a delivery count limit of 2 allows two deliveries.
-func TestLimitOnAcquired(t *testing.T) {
-	w := lead(2, Policy{Limit: Limit{OnAcquired, 2}})
-	wantAcquire(t, w, 1, 1, "0 ")
-	mustSettle(t, w, 1, 0, 0, Release)
-	wantAcquire(t, w, 1, 1, "0r ")
-	mustSettle(t, w, 1, 0, 0, Release)
-	wantAcquire(t, w, 1, 1, "1 ")
-	var s Settlement
-	if !w.Take(&s) || !slices.Equal(s.Archived, []Span{{0, 0}}) {
-		t.Fatalf("settlement = %+v, want offset 0 archived", s)
-	}
-}
-
 // A record that reached the delivery limit under an earlier leader is not delivered
 // again.
 func TestDeliveryLimitSurvivesFailover(t *testing.T) {
-	w := lead(3, Policy{Limit: Limit{OnFailed, 1}, DeadLetter: true})
+	w := lead(3, Policy{Limit: Limit{Enabled: true, Max: 1}, DeadLetter: true})
 	for range 2 {
 		wantAcquire(t, w, 1, 1, map[bool]string{true: "0 ", false: "0r "}[w.InFlight() == 0 && w.Failed(0) == 0])
 		mustSettle(t, w, 1, 0, 0, Fail)
@@ -76,7 +62,7 @@ func TestDeliveryLimitSurvivesFailover(t *testing.T) {
 		t.Fatalf("AckFloor, Failed, Settling = %d, %d, %d; want 0, 2, 1", w.AckFloor(), w.Failed(0), w.Settling())
 	}
 	w.Unlead() // before the dead letter was persisted
-	w.Lead(2, 3, Policy{Limit: Limit{OnFailed, 1}, DeadLetter: true})
+	w.Lead(2, 3, Policy{Limit: Limit{Enabled: true, Max: 1}, DeadLetter: true})
 	wantAcquire(t, w, 1, 1, "1 ")
 	if dead := w.TakeDead(nil); !slices.Equal(dead, []Dead{{0, 2, 2, OverLimit}}) {
 		t.Fatalf("TakeDead = %v, want offset 0 over the limit after 2 failures", dead)
@@ -153,7 +139,7 @@ func TestLockRenewalUsesBoundedMemory(t *testing.T) {
 }
 
 func TestUnackedRecordDoesNotBlockOthers(t *testing.T) {
-	w := lead(1_000_000, Policy{MaxAcquired: 10})
+	w := lead(1_000_000, Policy{})
 	wantAcquire(t, w, 1, 1, "0 ")
 	var s Settlement
 	for w.Ready() > 0 {

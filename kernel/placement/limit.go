@@ -198,7 +198,7 @@ func (sh *shareGroup) setLimits(l *kernel.Limits) {
 	}
 	if sh.limits.DeliveryLimit >= 0 {
 		// The count saturates at MaxUint16, so a limit from there on is never exceeded.
-		p.Limit = sharegroup.Limit{On: sharegroup.OnFailed, Max: uint32(min(sh.limits.DeliveryLimit, math.MaxUint16))}
+		p.Limit = sharegroup.Limit{Enabled: true, Max: uint32(min(sh.limits.DeliveryLimit, math.MaxUint16))}
 	}
 	p.DeadLetter, p.CountFailed = sh.limits.DeadLetter, sh.limits.CountReturns
 	p.Levels, p.Weighted = priorityLevels(l), sh.limits.Quorum
