@@ -174,12 +174,16 @@ func (s *shard) readRun(sh *shareGroup, m *Consumer, r sharegroup.Run, limit *in
 			continue
 		}
 		if v == nil || v.Offset > r.Last {
-			// Skip the whole gap now; after compaction it may span millions of offsets.
 			end := w.cursor.Offset()
 			if v != nil {
 				end = v.Offset
 			}
-			s.skipGap(sh, w, next, max(r.Last, end-1))
+			s.skipGap(sh, w, next, r.Last)
+			// Skip the unread rest of the gap too; after compaction it may span millions of
+			// offsets. Removed records that other consumers hold must stay acknowledgeable.
+			if first := max(r.Last+1, w.Unread()); first < end {
+				s.skipGap(sh, w, first, end-1)
+			}
 			return r.Last + 1
 		}
 		if v.Offset > next {
