@@ -2,8 +2,10 @@ package kafka
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
+	"net/http"
 	"testing"
 	"time"
 
@@ -239,6 +241,25 @@ func TestLogAppendTime(t *testing.T) {
 	for _, r := range consume(ctx, t, shared.DialKafka(t, kgo.ConsumeTopics(topic)), 2) {
 		if r.Timestamp.UnixMilli() != appended || r.Attrs.TimestampType() != 1 {
 			t.Errorf("offset %d: got time %d of type %d, want %d of type 1", r.Offset, r.Timestamp.UnixMilli(), r.Attrs.TimestampType(), appended)
+		}
+	}
+}
+
+// The HTTP API, and so the console, reports a retention only if the cleanup policy applies it.
+func TestCleanupPolicyInHTTPAPI(t *testing.T) {
+	t.Parallel()
+	type info struct {
+		Retention int64 `json:"retention_ms"`
+		Compacted bool  `json:"compacted"`
+	}
+	for policy, want := range map[string]info{"delete": {60000, false}, "compact": {-1, true}, "compact,delete": {60000, true}} {
+		topic := configuredTopic(limited(t), t, admin(t, shared), "cleanup.policy", policy, "retention.ms", "60000")
+		resp, err := http.Get("http://guest:guest@" + shared.HTTP + "/api/topics/%2F/" + topic)
+		must(t, err)
+		var got info
+		must(t, errors.Join(json.NewDecoder(resp.Body).Decode(&got), resp.Body.Close()))
+		if got != want {
+			t.Errorf("topic with cleanup.policy=%s: got %+v, want %+v", policy, got, want)
 		}
 	}
 }

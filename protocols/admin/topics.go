@@ -28,6 +28,7 @@ type topicInfo struct {
 	// Retention is in milliseconds. -1 means unlimited; 0 deletes messages once they are
 	// acknowledged.
 	Retention int64 `json:"retention_ms"`
+	Compacted bool  `json:"compacted"` // cleanup.policy includes compact
 }
 
 // partitionInfo describes a partition.
@@ -40,7 +41,8 @@ type partitionInfo struct {
 func (s *Server) describeTopic(t *broker.TopicStatus, bounds []broker.PartitionBounds) topicInfo {
 	info := topicInfo{
 		Name: t.Name, VHost: t.Tenant, ID: t.ID.String(), Kind: topicKinds[t.Kind], Partitions: t.Partitions, Durable: !t.Volatile,
-		Queue: t.Queue != nil, Auto: t.Auto, Groups: t.Groups, Published: t.Published, Retention: retentionMillis(t.Retention),
+		Queue: t.Queue != nil, Auto: t.Auto, Groups: t.Groups, Published: t.Published,
+		Retention: retentionMillis(t.Config.Cleanup(t.Retention)), Compacted: t.Config.Compacts(),
 	}
 	info.PublishRate = s.measureTopic(time.Now(), t).rates[published]
 	for _, b := range bounds {

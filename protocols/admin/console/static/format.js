@@ -34,7 +34,9 @@ export function dateTime(ms) {
   return `${date.toLocaleString("sv-SE")}.${String(date.getMilliseconds()).padStart(3, "0")}`;
 }
 
-export function retention(ms) {
+/** Describes how long a topic from the API keeps its messages. */
+export function retention({ retention_ms: ms, compacted }) {
+  if (compacted) return ms < 0 ? "Compacted" : `${retention({ retention_ms: ms })}, compacted`;
   if (ms === 0) return "Until acknowledged";
   return ms < 0 ? "Unlimited" : duration(ms);
 }

@@ -144,7 +144,7 @@ function Settings({ log, queue }) {
         <${Facts} items=${[
           ["Virtual host", log.vhost],
           ["Storage", log.durable ? "Durable" : "Memory only"],
-          ["Retention", retention(log.retention_ms)],
+          ["Retention", retention(log)],
           queue && ["Arguments", html`<${Pairs} of=${queue.arguments} />`],
           queue && ["Policy", queue.policy],
           queue && ["Operator policy", queue.operator_policy],
@@ -183,7 +183,7 @@ function LogPage({ vhost, name, kind, parent }) {
           hasDepth && ["Unacknowledged", count(unacked), `${rate(queue.message_stats.ack_details.rate)} acknowledged`],
           ["Publish rate", rate(log.publish_rate), queue ? `${rate(queue.message_stats.deliver_get_details.rate)} delivered` : plural(log.partitions, "partition")],
           ["Consumers", count(sum(log.group_details, (group) => group.members)), `in ${plural(log.group_details.length, "group")}`],
-          ["Messages in log", count(logLength(log.partition_details)), `retention: ${retention(log.retention_ms).toLowerCase()}`],
+          ["Messages in log", count(logLength(log.partition_details)), `retention: ${retention(log).toLowerCase()}`],
         ]} />
         <${Tabs} tabs=${{
           consumers: ["Consumers", () => html`<${Groups} log=${log} /><${Charts} log=${log} points=${points} />`],

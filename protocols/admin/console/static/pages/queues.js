@@ -118,7 +118,7 @@ export function Topics() {
     { title: "Name", sort: "name", cell: (t) => html`<${Link} to=${["topics", t.vhost, t.name]} query=${{ kind: t.kind }}>${t.name}<//>` },
     vhostColumn(),
     { title: "Created as", cell: (t) => html`<${TopicKind} topic=${t} />` },
-    { title: "Retention", sort: "retention_ms", cell: (t) => retention(t.retention_ms) },
+    { title: "Retention", sort: "retention_ms", cell: (t) => retention(t) },
     numberColumn("Partitions", "partitions"),
     numberColumn("Messages in log", "messages"),
     numberColumn("Publish", "publish_rate", rate),
