@@ -9,17 +9,28 @@ import (
 // MaxName is the longest name of an exchange, queue or topic in bytes.
 const MaxName = 255
 
+// MaxMQTTName is the longest MQTT topic name or filter in bytes (MQTT 5.0, 4.7.3).
+const MaxMQTTName = 65535
+
 // reservedPrefix begins the names that only the broker makes.
 const reservedPrefix = "amq."
 
 // CheckName returns CodeInvalidName unless name may name an object: at most
 // MaxName bytes of UTF-8 without NUL.
-func CheckName(object, name string) error {
+func CheckName(object, name string) error { return checkText(object, name, MaxName) }
+
+// CheckClientID is CheckName for an MQTT client ID of at most MaxClientID bytes.
+func CheckClientID(id string) error { return checkText("session", id, MaxClientID) }
+
+// MaxClientID is the longest MQTT client ID in bytes that fits in the keys of a session.
+const MaxClientID = 15000
+
+func checkText(object, name string, limit int) error {
 	switch {
 	case name == "":
 		return Errorf(CodeInvalidName, object, name, "%s name is empty", object)
-	case len(name) > MaxName:
-		return Errorf(CodeInvalidName, object, name[:32]+"...", "%s name is longer than %d bytes", object, MaxName)
+	case len(name) > limit:
+		return Errorf(CodeInvalidName, object, name[:32]+"...", "%s name is longer than %d bytes", object, limit)
 	case !utf8.ValidString(name):
 		return Errorf(CodeInvalidName, object, name, "%s name is not UTF-8 text", object)
 	case strings.IndexByte(name, 0) >= 0:
@@ -73,7 +84,7 @@ func IsReply(name string) bool { return strings.HasPrefix(name, replyPrefix) }
 // CheckFilter returns CodeInvalidName unless filter is a topic filter: "+" is a
 // whole level, "#" a whole and the last one.
 func CheckFilter(filter string) error {
-	if err := CheckName("filter", filter); err != nil {
+	if err := checkText("filter", filter, MaxMQTTName); err != nil {
 		return err
 	}
 	rest, last := filter, false

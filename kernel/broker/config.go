@@ -77,8 +77,13 @@ type Limits struct {
 	// Provisional is how many queues made by a publish, and neither declared
 	// nor consumed yet, a tenant may have: 1,000.
 	Provisional int
-	// Sessions of one tenant: 1,000,000; Subscriptions of one session: 1,000.
+	// Sessions of one tenant: 1,000,000; Subscriptions of one session: 20,000.
 	Sessions, Subscriptions int
+	// SubscriptionBytes limits the total length of a session's filters (default 4 MiB), and
+	// FilterLevels the levels of one (default 200), each of which is a routing table node.
+	SubscriptionBytes, FilterLevels int
+	// SystemInterval is the time between updates of the $SYS statistics (default 10 s).
+	SystemInterval time.Duration
 	// PacketIDs limits a session's inbound QoS 2 publishes awaiting PUBREL (default
 	// 8,192), and AllPacketIDs those of the node (default 2,000,000). Each takes about 150
 	// bytes.
@@ -111,7 +116,12 @@ func (l Limits) withDefaults() Limits {
 	def(&l.Partitions, MaxPartitions)
 	def(&l.Provisional, 1000)
 	def(&l.Sessions, 1_000_000)
-	def(&l.Subscriptions, 1000)
+	def(&l.Subscriptions, 20_000)
+	def(&l.SubscriptionBytes, 4<<20)
+	def(&l.FilterLevels, 200)
+	if l.SystemInterval <= 0 {
+		l.SystemInterval = 10 * time.Second
+	}
 	def(&l.PacketIDs, 8192)
 	def(&l.AllPacketIDs, 2_000_000)
 	def(&l.Takeovers, 30)

@@ -58,7 +58,7 @@ func (b *Broker) load(admin access.Admin) error {
 		{"groups", l.loadGroups}, {"bindings", l.loadBindings},
 		{"exchanges", l.awaitClaims}, {"queues", l.awaitConsumers},
 		{"retained messages", l.loadRetained}, {"keys", l.dropForeignKeys},
-		{"sessions", l.loadSessions}, {"leftovers", l.dropLeftovers},
+		{"sessions", l.loadSessions}, {"presence", l.loadPresence}, {"leftovers", l.dropLeftovers},
 		{"numbers", l.dropOrphanedPacketIDs}, {"offsets", l.dropOffsets}, {"tombstones", l.loadTombstones},
 	} {
 		if err := step.run(); err != nil {
@@ -70,6 +70,7 @@ func (b *Broker) load(admin access.Admin) error {
 	}
 	b.expiry.start(b)
 	b.retained.start()
+	b.after(b.limits.SystemInterval, b.publishStatistics)
 	b.backlogs.start()
 	return nil
 }
@@ -315,7 +316,7 @@ func (l *loader) loadSubscription(e *sessionEntry, kept session.Subscription) er
 	if !hasFixedKind(sub.addr) {
 		sub.setKind(kept.Kind)
 	}
-	e.subs[sub.Filter] = sub
+	e.putSubscription(sub)
 	if topic, ok := e.t.table.Load().Topic(sub.addr.Kind, sub.addr.Topic); ok && sub.Grouped {
 		if _, found := l.groups[groupKey{topic.ID, sub.addr.Group}]; found {
 			spec := sharedGroup(sub.addr, false)

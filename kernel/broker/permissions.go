@@ -143,6 +143,9 @@ func (c *Conn) allowKeys(table *route.Table, exchange string, keys ...string) er
 		return nil
 	}
 	for _, key := range keys {
+		if err := checkNotSystem(exchange, key); err != nil {
+			return err
+		}
 		if err := c.allowKey(kernel.Write, exchange, key); err != nil {
 			return err
 		}
@@ -153,6 +156,9 @@ func (c *Conn) allowKeys(table *route.Table, exchange string, keys ...string) er
 // allowName checks a publish under a name with levels: it is one to
 // ExchangeTopic.
 func (c *Conn) allowName(name string) error {
+	if err := checkNotSystem(kernel.ExchangeTopic, name); err != nil {
+		return err
+	}
 	if err := c.allow(kernel.Write, KindExchange, kernel.ExchangeTopic); err != nil {
 		return err
 	}

@@ -120,9 +120,9 @@ func (e *sessionEntry) retireInboundQoS2() {
 func (o *inboundQoS2) checkLimits(h *Session) error {
 	switch limits := &o.b.limits; {
 	case len(o.used) >= limits.PacketIDs:
-		return kernel.Errorf(kernel.CodeLimit, "session", h.s.id, "too many QoS 2 publishes awaiting PUBREL in this session (limit %d)", len(o.used))
+		return kernel.Errorf(kernel.CodeLimit, "session", h.s.id, "too many QoS 2 publishes awaiting PUBREL in this session (limit %d, mqtt.max_awaiting_pubrel)", len(o.used))
 	case o.b.packetIDs.Load() >= int64(limits.AllPacketIDs):
-		return kernel.Errorf(kernel.CodeLimit, "session", h.s.id, "too many QoS 2 publishes awaiting PUBREL on this node")
+		return kernel.Errorf(kernel.CodeLimit, "session", h.s.id, "too many QoS 2 publishes awaiting PUBREL on this node (limit %d, mqtt.max_awaiting_pubrel_total)", limits.AllPacketIDs)
 	}
 	return nil
 }

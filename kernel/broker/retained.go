@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -35,6 +36,9 @@ type retained struct {
 
 	mu      sync.RWMutex
 	tenants map[string]*retain.Index
+
+	// hashed maps hashed keys to their topic names, because a deletion has only the key.
+	hashed sync.Map
 
 	follows atomic.Bool // false until load, which reads everything replayed before
 
@@ -74,31 +78,50 @@ func (s *retained) apply(index uint64, written []placement.KV) {
 		if !retain.IsKey(e.Key) {
 			continue
 		}
-		tenant, topic, err := retain.ParseKey(e.Key)
+		tenant, topic, message, err := s.parse(e.Key, e.Value)
 		if err != nil {
 			s.b.log.Error().Err(err).Msg("failed to index a retained message; subscribers will not receive it")
 			continue
 		}
-		switch x := s.of(tenant); {
+		x := s.of(tenant)
+		switch {
 		case e.Value != nil:
-			s.expireAt(x.Put(topic, e.Value, index))
+			s.expireAt(x.Put(topic, message, index))
+		case topic == "": // a hashed key without a message
 		case e.UpTo > 0:
 			x.Delete(topic, e.UpTo)
 		default:
 			x.Delete(topic, math.MaxUint64)
 		}
+		if retain.IsHashed(topic) {
+			if _, ok := x.Size(topic); !ok {
+				s.hashed.Delete(string(e.Key))
+			}
+		}
 	}
+}
+
+// parse is retain.ParseEntry that also finds the topic of a deleted hashed key.
+func (s *retained) parse(key, value []byte) (tenant, topic string, message []byte, err error) {
+	tenant, topic, message, err = retain.ParseEntry(key, value)
+	if retain.IsHashed(topic) {
+		s.hashed.Store(string(key), topic)
+	} else if topic == "" {
+		name, _ := s.hashed.Load(string(key))
+		topic, _ = name.(string)
+	}
+	return tenant, topic, message, err
 }
 
 // load builds the indexes before any client connects.
 func (s *retained) load() error {
 	s.follows.Store(true)
 	err := s.b.durable.IterateAt(retain.Prefix(), func(key, value []byte, index uint64) error {
-		tenant, topic, err := retain.ParseKey(key)
+		tenant, topic, message, err := s.parse(key, value)
 		if err != nil {
 			return err
 		}
-		s.of(tenant).Put(topic, value, index)
+		s.of(tenant).Put(topic, message, index)
 		return nil
 	})
 	if err != nil {
@@ -127,7 +150,7 @@ func (s *retained) put(tenant, name string, r *kernel.Record) (kv placement.KV, 
 	if len(r.Value) == 0 {
 		return kv, nil
 	}
-	kv.Value = retain.Append(nil, r)
+	kv.Value = retain.Value(name, r)
 	x, limits := s.of(tenant), &s.b.limits
 	old, there := x.Size(name)
 	if !there && x.Len() >= limits.Retained {
@@ -423,6 +446,7 @@ type Retained struct {
 	newest uint64 // log index of the last message to return
 	more   bool
 	found  []retain.Found
+	system []kernel.Retained // matching $SYS values that were not returned yet, by name
 }
 
 // Retained opens a cursor for a non-shared filter. It first waits for publishes that
@@ -435,7 +459,7 @@ func (h *Session) Retained(ctx context.Context, filter string) (*Retained, error
 		return nil, err
 	}
 	t := h.conn.tenant
-	return &Retained{tenant: t, filter: retain.NewFilter(filter), newest: t.b.retained.of(t.name).Newest(), more: true}, nil
+	return &Retained{tenant: t, filter: retain.NewFilter(filter), newest: t.b.retained.of(t.name).Newest(), more: true, system: t.statistics(filter)}, nil
 }
 
 // Next returns up to max messages, and no more once they have reached so many
@@ -479,7 +503,19 @@ func (r *Retained) Next(max, bytes int, admit func(bytes int) bool) (list []kern
 		}
 	}
 	r.from = next
-	return list, r.more, nil
+	return r.mergeSystem(list), r.more, nil
+}
+
+// mergeSystem adds the $SYS values that sort before the next page.
+func (r *Retained) mergeSystem(list []kernel.Retained) []kernel.Retained {
+	if len(r.system) == 0 {
+		return list
+	}
+	for len(r.system) > 0 && (!r.more || retain.Before(r.system[0].Name, r.from)) {
+		list, r.system = append(list, r.system[0]), r.system[1:]
+	}
+	slices.SortFunc(list, func(a, b kernel.Retained) int { return kernel.CompareTopics(a.Name, b.Name) })
+	return list
 }
 
 // RetainedAgain rereads one version of a retained message. ok is false if it was
@@ -498,8 +534,12 @@ func (h *Session) RetainedAgain(name string, version uint64) (r kernel.Record, o
 func (t *tenant) readRetained(f *retain.Found) (rec kernel.Record, size int, err error) {
 	value := []byte(f.Value)
 	if f.Value == "" {
-		if value, err = t.b.durable.Get(retain.Key(t.name, f.Name)); err != nil || value == nil {
+		key := retain.Key(t.name, f.Name)
+		if value, err = t.b.durable.Get(key); err != nil || value == nil {
 			return rec, 0, err
+		}
+		if _, _, value, err = retain.ParseEntry(key, value); err != nil {
+			return rec, 0, kernel.Errorf(kernel.CodeCorrupt, "topic", f.Name, "%v", err)
 		}
 	}
 	rec, err = retain.Read(value)

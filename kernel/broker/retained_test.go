@@ -84,7 +84,7 @@ func TestRetained(t *testing.T) {
 	check(s)
 	wantCode(t, p.retains("a/+", "x"), kernel.CodeInvalidName)
 	wantCode(t, p.retains("", "x"), kernel.CodeInvalidName)
-	wantCode(t, p.retains(strings.Repeat("x", retain.MaxTopic+1), "x"), kernel.CodeInvalidName)
+	wantCode(t, p.retains(strings.Repeat("x", kernel.MaxMQTTName+1), "x"), kernel.CodeInvalidName)
 	shut(t, b)
 	b = open(t, dir)
 	s, _ = attach(t, connect(t, b), "c", true, 0)

@@ -131,6 +131,8 @@ type routeCache struct {
 const (
 	minSlots = 4
 	maxSlots = 256
+	// maxCachedName bounds the memory that MQTT topic names take in the cache.
+	maxCachedName = 1024
 )
 
 type cacheSlot struct {
@@ -229,6 +231,9 @@ func (c *Conn) resolveName(table *route.Table, name string) *resolvedRoute {
 
 // byName returns the cached route for a publish to an MQTT topic.
 func (p *Publisher) byName(table *route.Table, name string) *resolvedRoute {
+	if len(name) > maxCachedName {
+		return p.conn.resolveName(table, name)
+	}
 	s := p.cache.slot(table, p.conn.b.Directory(), true, "", name)
 	if s.resolved == nil {
 		name = strings.Clone(name)

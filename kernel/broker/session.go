@@ -1,7 +1,9 @@
 package broker
 
 import (
+	"cmp"
 	"context"
+	"slices"
 	"sync"
 	"time"
 
@@ -24,7 +26,15 @@ type Session struct {
 
 	detached bool                         // guarded, like feeds, by the entry's mu
 	feeds    map[string]*subscriptionFeed // by filter
+	// draining holds the consumers of removed shared subscriptions, oldest first. They get
+	// no new deliveries, but the client can still settle theirs (MQTT 5.0, 3.10.4-3).
+	draining []*Consumer
+	reason   string // see SetDisconnectReason
 }
+
+// maxDraining limits Session.draining. Beyond it the oldest consumer's unacked deliveries
+// are requeued.
+const maxDraining = 256
 
 // subscriptionFeed is the message source of one attached subscription.
 type subscriptionFeed struct {
@@ -60,7 +70,7 @@ func (c *Conn) AttachSession(ctx context.Context, a AttachRequest, taken func())
 		return nil, false, err
 	}
 	defer c.end()
-	if err := kernel.CheckName("session", a.ClientID); err != nil {
+	if err := kernel.CheckClientID(a.ClientID); err != nil {
 		return nil, false, err
 	}
 	e, err := c.acquireEntry(ctx, &a)
@@ -97,6 +107,9 @@ func (c *Conn) AttachSession(ctx context.Context, a AttachRequest, taken func())
 	}
 	e.holder = h
 	e.inbound.hold(h)
+	if !c.about.Request {
+		e.reportConnect(c, a.Epoch != 0)
+	}
 	c.mu.Lock()
 	c.attach.Add(h)
 	c.mu.Unlock()
@@ -153,6 +166,7 @@ func (c *Conn) takeOver(ctx context.Context, h *Session) error {
 	select {
 	case <-h.released:
 	case <-limit.C:
+		h.SetDisconnectReason(ReasonTakenOver)
 		h.detachDefault()
 	case <-ctx.Done():
 		return ctx.Err()
@@ -196,7 +210,8 @@ func (h *Session) Attach(ctx context.Context, sub kernel.Subscription, handle ui
 	return h.attach(have, handle, to, live)
 }
 
-// Unsubscribe removes a subscription and reports whether it existed.
+// Unsubscribe removes a subscription and reports whether it existed. The unacked
+// deliveries of a shared subscription stay with its consumer until Settle or Detach.
 func (h *Session) Unsubscribe(ctx context.Context, filter string) (existed bool, err error) {
 	if err := h.enter(); err != nil {
 		return false, err
@@ -211,9 +226,27 @@ func (h *Session) Unsubscribe(ctx context.Context, filter string) (existed bool,
 	if err := h.s.erase(cctx, sub); err != nil {
 		return true, err
 	}
+	if f := h.feeds[filter]; f != nil && sub.share {
+		h.drain(f.retired)
+		h.drain(f.member)
+		f.member, f.retired = nil, nil
+	}
 	h.stopFeeding(filter)
-	delete(h.s.subs, filter)
+	h.s.removeSubscription(filter)
 	return true, h.s.release(cctx, sub)
+}
+
+// drain stops a consumer, which may be nil, and keeps it until the attachment ends.
+func (h *Session) drain(m *Consumer) {
+	if m == nil {
+		return
+	}
+	m.counter.close() // the deletion of its group no longer concerns the client
+	m.Stop()
+	if h.draining = append(h.draining, m); len(h.draining) > maxDraining {
+		h.draining[0].Leave()
+		h.draining = slices.Delete(h.draining, 0, 1)
+	}
 }
 
 // mayAttach returns why a connection may not attach to a session. It is locked.
@@ -248,6 +281,7 @@ func (h *Session) detachDefault() {
 
 func (h *Session) detach(expiry time.Duration) {
 	if h.endAttachment() {
+		h.s.reportDisconnect(cmp.Or(h.reason, ReasonConnectionLost))
 		h.s.leaveWill(h.conn, expiry)
 		close(h.released)
 		h.s.detached(expiry)
@@ -264,6 +298,10 @@ func (h *Session) endAttachment() bool {
 	for filter := range h.feeds {
 		h.stopFeeding(filter)
 	}
+	for _, m := range h.draining {
+		m.Leave()
+	}
+	h.draining = nil
 	h.conn.mu.Lock()
 	h.conn.attach.Remove(h)
 	h.conn.mu.Unlock()

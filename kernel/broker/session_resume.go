@@ -63,6 +63,7 @@ func (h *Session) suspend() {
 // reattachExpired detaches a session whose client did not return.
 func (e *sessionEntry) reattachExpired(context.Context) {
 	e.suspended = false
+	e.reportDisconnect(reasonNodeFailure)
 	if e.will != nil && e.will.Delay <= 0 {
 		e.fenceAttachment()
 	}
@@ -161,7 +162,7 @@ func (c *Conn) throttleTakeover(ctx context.Context, e *sessionEntry) error {
 	wait, ok := e.takeovers.take(c.b.limits.Takeovers, c.b.now(), takeoverWait)
 	e.mu.Unlock()
 	if !ok {
-		return kernel.Errorf(kernel.CodeLimit, "session", e.id, "too many session takeovers; several clients may be using the same client ID")
+		return kernel.Errorf(kernel.CodeLimit, "session", e.id, "too many session takeovers (limit %d per minute, mqtt.max_takeovers); several clients may be using the same client ID", c.b.limits.Takeovers)
 	}
 	if wait == 0 {
 		return nil

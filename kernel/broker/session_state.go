@@ -29,6 +29,8 @@ type sessionEntry struct {
 	expiresAt    time.Time // while away; zero = never
 	stamped      bool      // expiresAt is persisted
 	subs         map[string]*subscription
+	filterBytes  int // total length of the keys of subs
+	presence     presenceState
 	inbound      *inboundQoS2 // nil until the first attach
 	resumeState  []byte       // see Session.SetResumeState
 	epoch        uint64       // epoch of the last attachment; 0 if unknown
@@ -49,16 +51,33 @@ func (t *tenant) entry(clientID string) (*sessionEntry, error) {
 		return e, nil
 	}
 	if len(t.sessions) >= t.b.limits.Sessions {
-		return nil, kernel.Errorf(kernel.CodeLimit, "session", clientID, "too many MQTT sessions in the vhost (limit %d)", len(t.sessions))
+		return nil, kernel.Errorf(kernel.CodeLimit, "session", clientID, "too many MQTT sessions in the vhost (limit %d, mqtt.max_sessions)", len(t.sessions))
 	}
 	e := &sessionEntry{t: t, id: clientID, fresh: true, subs: make(map[string]*subscription)}
 	t.sessions[clientID] = e
 	return e, nil
 }
 
+// putSubscription adds or replaces a subscription in memory.
+func (e *sessionEntry) putSubscription(sub *subscription) {
+	if e.subs[sub.Filter] == nil {
+		e.filterBytes += len(sub.Filter)
+		e.t.system.subscriptions.Add(1)
+	}
+	e.subs[sub.Filter] = sub
+}
+
+// removeSubscription removes an existing subscription from memory.
+func (e *sessionEntry) removeSubscription(filter string) {
+	delete(e.subs, filter)
+	e.filterBytes -= len(filter)
+	e.t.system.subscriptions.Add(-1)
+}
+
 // forget takes the session out of the tenant.
 func (e *sessionEntry) forget() {
 	e.gone = true
+	e.reportDisconnect(ReasonConnectionLost) // if it was suspended
 	e.retireInboundQoS2()
 	e.t.mu.Lock()
 	defer e.t.mu.Unlock()
@@ -70,6 +89,7 @@ func (e *sessionEntry) begin(ctx context.Context, a *AttachRequest, epoch uint64
 	changed, expiry := owner != e.owner.get(), a.Expiry
 	e.owner.set(owner)
 	if e.suspended && a.Epoch == 0 {
+		e.reportDisconnect(ReasonTakenOver)
 		e.leaveWill(nil, e.expiry) // another client: the connection before has ended
 	}
 	if err := e.resolveWill(ctx, present, a.Epoch != 0); err != nil {
@@ -251,11 +271,7 @@ func (e *sessionEntry) release(ctx context.Context, sub *subscription) error {
 // clear deletes the session's records, then releases its groups.
 func (e *sessionEntry) clear(ctx context.Context) error {
 	if e.durable {
-		dead := []placement.KV{{Key: session.SessionKey(e.t.name, e.id)}, {Key: session.EpochKey(e.t.name, e.id)}}
-		for filter := range e.subs {
-			dead = append(dead, placement.KV{Key: session.SubscriptionKey(e.t.name, e.id, filter)})
-		}
-		if err := e.t.b.durable.Put(ctx, dead); err != nil {
+		if err := e.deleteRecords(ctx); err != nil {
 			return err
 		}
 		// A crash here orphans the packet IDs; the loader removes them.
@@ -275,13 +291,38 @@ func (e *sessionEntry) clear(ctx context.Context) error {
 		})
 	}
 	wg.Wait()
-	e.subs = make(map[string]*subscription)
+	e.t.system.subscriptions.Add(-int64(len(e.subs)))
+	e.subs, e.filterBytes = make(map[string]*subscription), 0
 	return nil
+}
+
+// deleteBatch is the size in bytes above which a session's keys are deleted in several
+// commands.
+const deleteBatch = 4 << 20
+
+// deleteRecords deletes the session's KV records. The session record goes last, so that a
+// crash leaves no subscriptions for a later session of the same client ID to inherit.
+func (e *sessionEntry) deleteRecords(ctx context.Context) error {
+	var dead []placement.KV
+	size := 0
+	for filter := range e.subs {
+		key := session.SubscriptionKey(e.t.name, e.id, filter)
+		dead = append(dead, placement.KV{Key: key})
+		if size += len(key); size < deleteBatch {
+			continue
+		}
+		if err := e.t.b.durable.Put(ctx, dead); err != nil {
+			return err
+		}
+		dead, size = nil, 0
+	}
+	dead = append(dead, placement.KV{Key: session.SessionKey(e.t.name, e.id)}, placement.KV{Key: session.EpochKey(e.t.name, e.id)})
+	return e.t.b.durable.Put(ctx, dead)
 }
 
 // sessionConcurrency is the number of groups created or deleted at once, so that they
 // share commits.
-const sessionConcurrency = 16
+const sessionConcurrency = 64
 
 // detached discards the session or starts its expiry timer.
 func (e *sessionEntry) detached(expiry time.Duration) {

@@ -46,7 +46,7 @@ func TestNonDurableSubscriptions(t *testing.T) {
 	if n := p.exchange("amq.topic", "a.b", "2"); n != 3 {
 		t.Errorf("matched %d", n)
 	}
-	p.topic("$SYS/x", "hidden")
+	p.topic("$other/x", "hidden")
 	if _, ok := c.Topic("a/b"); ok {
 		t.Error("a non-durable subscription stores messages")
 	}

@@ -3,6 +3,7 @@ package broker
 import (
 	"context"
 	"errors"
+	"strings"
 	"sync"
 
 	"github.com/trivium-mq/trivium/kernel"
@@ -95,7 +96,7 @@ type pendingSubscription struct {
 // subscribe makes one round of subscriptions. The session is locked.
 func (h *Session) subscribe(specs []SubscribeSpec, out []Subscribed) {
 	round := make([]pendingSubscription, len(specs))
-	added := 0
+	count, bytes := len(h.s.subs), h.s.filterBytes
 	for i := range specs {
 		m, sub := &round[i], specs[i].Subscription
 		m.old = h.s.subs[sub.Filter]
@@ -108,8 +109,8 @@ func (h *Session) subscribe(specs []SubscribeSpec, out []Subscribed) {
 		if m.err != nil || m.old != nil {
 			continue
 		}
-		if added++; len(h.s.subs)+added > h.conn.b.limits.Subscriptions {
-			m.err = kernel.Errorf(kernel.CodeLimit, "session", h.s.id, "too many subscriptions in the session (limit %d)", h.conn.b.limits.Subscriptions)
+		if m.err = h.checkLimits(m.next, count+1, bytes+len(sub.Filter)); m.err == nil {
+			count, bytes = count+1, bytes+len(sub.Filter)
 		}
 	}
 	h.ensureAll(round)
@@ -131,12 +132,26 @@ func (h *Session) subscribe(specs []SubscribeSpec, out []Subscribed) {
 			continue
 		}
 		out[i].Existed = m.old != nil
-		h.s.subs[m.next.Filter] = m.next
+		h.s.putSubscription(m.next)
 		m.next.fresh = false
 		if m.old != nil {
 			h.releaseReplaced(ctx, m.old, m.next)
 		}
 	}
+}
+
+// checkLimits returns CodeLimit unless the session may add sub, after which it would have
+// count subscriptions with bytes of filters.
+func (h *Session) checkLimits(sub *subscription, count, bytes int) error {
+	switch l := &h.conn.b.limits; {
+	case count > l.Subscriptions:
+		return kernel.Errorf(kernel.CodeLimit, "session", h.s.id, "too many subscriptions in the session (limit %d, mqtt.max_subscriptions)", l.Subscriptions)
+	case bytes > l.SubscriptionBytes:
+		return kernel.Errorf(kernel.CodeLimit, "session", h.s.id, "the session's filters are too long in total (limit %d bytes, mqtt.max_subscription_bytes)", l.SubscriptionBytes)
+	case sub.create && strings.Count(sub.addr.Topic, "/") >= l.FilterLevels:
+		return kernel.Errorf(kernel.CodeLimit, "filter", sub.Filter, "too many levels (limit %d, mqtt.max_filter_levels)", l.FilterLevels)
+	}
+	return nil
 }
 
 // releaseReplaced releases the group of a subscription that next has replaced.

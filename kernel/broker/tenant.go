@@ -36,6 +36,7 @@ type tenant struct {
 	// unclaimed holds auto-delete exchanges that await redeclaration; see awaitClaims.
 	unclaimed sync.Map
 	traffic   exchangeTraffic
+	system    systemTopics
 	delayer   atomic.Pointer[delayer] // nil until a delayed exchange is declared
 	delayerMu sync.Mutex              // serializes its creation
 	routesMu  sync.Mutex              // serializes changes to routes; acquired before name locks
@@ -381,7 +382,7 @@ func tenantKeys(tenant string) [][]byte {
 	return [][]byte{
 		session.SessionKey(tenant, ""), session.SubscriptionKey(tenant, "", "")[:len(session.SessionKey(tenant, ""))],
 		[]byte(offsetPrefix + tenant + "\x00"), retain.TenantPrefix(tenant), session.WillKey(tenant, ""), session.EpochKey(tenant, ""),
-		[]byte(groupMetadataPrefix + tenant + "\x00"), tombstoneKey(tenant, ""), groupConfigKey(tenant, ""),
+		[]byte(groupMetadataPrefix + tenant + "\x00"), tombstoneKey(tenant, ""), groupConfigKey(tenant, ""), session.PresenceKey(tenant, ""),
 	}
 }
 

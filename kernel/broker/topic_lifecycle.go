@@ -44,7 +44,7 @@ func (t *tenant) createTopic(ctx context.Context, kt *kernel.Topic, specs ...cat
 		return nil, nil, noTenant(t.name)
 	}
 	if t.table.Load().Len() >= b.limits.Topics {
-		return nil, nil, kernel.Errorf(kernel.CodeLimit, "topic", kt.Name, "too many queues and topics in the vhost (limit %d)", b.limits.Topics)
+		return nil, nil, kernel.Errorf(kernel.CodeLimit, "topic", kt.Name, "too many queues and topics in the vhost (limit %d, topics.max)", b.limits.Topics)
 	}
 	done, err := t.reserveQueue(kt)
 	if err != nil {

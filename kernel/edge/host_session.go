@@ -43,6 +43,8 @@ type Session interface {
 	// Detach.
 	SetResumeState(b []byte)
 	TakeResumeState() ([]byte, error)
+	// SetDisconnectReason is broker.Session.SetDisconnectReason. It must precede Detach.
+	SetDisconnectReason(reason string)
 	// Detach is broker.Session.Detach, Suspend broker.Session.Suspend. Both are
 	// idempotent; when they return no callback of a member or a feed is running or
 	// will come, but outcomes of pins, which may.

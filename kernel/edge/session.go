@@ -25,15 +25,16 @@ type session struct {
 	state kernel.SessionState // as of AttachSession
 	turn  sync.Mutex          // held while it is attached, or detached, at a host
 
-	mu    sync.Mutex
-	how   broker.AttachRequest
-	on    *link   // what inner belongs to
-	inner Session // nil = there is none
-	over  bool    // it was given back, or is another's
-	given bool    // another connection has it, or wants it: it is attached at no other host
-	subs  map[string]*sessionMember
-	will  *kernel.Will
-	kept  []byte
+	mu     sync.Mutex
+	how    broker.AttachRequest
+	on     *link   // what inner belongs to
+	inner  Session // nil = there is none
+	over   bool    // it was given back, or is another's
+	given  bool    // another connection has it, or wants it: it is attached at no other host
+	subs   map[string]*sessionMember
+	will   *kernel.Will
+	kept   []byte
+	reason string // see SetDisconnectReason
 	flows
 	listed   bool // the front-end knows what was pinned before
 	numbers  map[uint16]*numbered
@@ -181,6 +182,13 @@ func (s *session) SetResumeState(b []byte) {
 	s.kept = b
 }
 
+// SetDisconnectReason implements Session.
+func (s *session) SetDisconnectReason(reason string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.reason = reason
+}
+
 // TakeResumeState is broker.Session.Kept.
 func (s *session) TakeResumeState() (b []byte, err error) {
 	err = s.do(s.c.stop, func(_ *link, in Session) (err error) {
@@ -197,7 +205,7 @@ func (s *session) TakeResumeState() (b []byte, err error) {
 func (s *session) Detach(expiry time.Duration) {
 	s.mu.Lock()
 	s.how.Expiry = expiry
-	kept := s.kept
+	kept, reason := s.kept, s.reason
 	s.mu.Unlock()
 	_ = s.do(s.c.stop, func(l *link, in Session) error { // what it cannot tell, the host finds out
 		s.turn.Lock()
@@ -208,6 +216,7 @@ func (s *session) Detach(expiry time.Duration) {
 		if kept != nil {
 			in.SetResumeState(kept)
 		}
+		in.SetDisconnectReason(reason)
 		in.Detach(expiry)
 		s.end()
 		return nil

@@ -23,6 +23,7 @@ type attached struct {
 
 	// guarded by link.out.mu
 	over    bool                   // it is given back
+	reason  string                 // sent with the detach call
 	claimed bool                   // taken was called
 	feeds   map[string]*member     // by filter; of a live one the member stands for its feed
 	members kernel.Ordered[member] // those that may get something yet
@@ -64,13 +65,13 @@ func (l *link) unwanted(a *broker.AttachRequest) {
 	l.out.mu.Lock()
 	defer l.out.mu.Unlock()
 	if !l.broken {
-		l.work.Go(func() { _ = l.detach(a.Expiry, a.Epoch != 0) })
+		l.work.Go(func() { _ = l.detach(a.Expiry, a.Epoch != 0, "") })
 	}
 }
 
-func (l *link) detach(expiry time.Duration, suspends bool) error {
+func (l *link) detach(expiry time.Duration, suspends bool, reason string) error {
 	return l.call(context.Background(), methodDetach, func(b []byte) []byte {
-		return codec.AppendFlags(codec.AppendInt(b, int64(expiry)), suspends)
+		return codec.AppendString(codec.AppendFlags(codec.AppendInt(b, int64(expiry)), suspends), reason)
 	}, nil, nil)
 }
 
@@ -115,6 +116,13 @@ func (a *attached) Epoch() uint64 { return a.epoch }
 // State implements edge.Session.
 func (a *attached) State() kernel.SessionState { return a.state }
 
+// SetDisconnectReason implements edge.Session.
+func (a *attached) SetDisconnectReason(reason string) {
+	a.link.out.mu.Lock()
+	defer a.link.out.mu.Unlock()
+	a.reason = reason
+}
+
 // Detach implements edge.Session.
 func (a *attached) Detach(expiry time.Duration) { a.giveBack(expiry, false) }
 
@@ -125,7 +133,7 @@ func (a *attached) Suspend() { a.giveBack(0, true) }
 func (a *attached) giveBack(expiry time.Duration, suspends bool) {
 	l := a.link
 	l.out.mu.Lock()
-	again := a.over
+	again, reason := a.over, a.reason
 	a.drop()
 	l.out.mu.Unlock()
 	if again {
@@ -133,7 +141,7 @@ func (a *attached) giveBack(expiry time.Duration, suspends bool) {
 		return
 	}
 	defer close(a.gone)
-	_ = l.detach(expiry, suspends)
+	_ = l.detach(expiry, suspends, reason)
 	l.out.mu.Lock()
 	list := a.members.List()
 	for _, m := range list {
@@ -267,7 +275,7 @@ func (a *attached) Unsubscribe(ctx context.Context, filter string) (existed bool
 	l.out.mu.Lock()
 	m := a.feeds[filter]
 	if delete(a.feeds, filter); m != nil {
-		m.left = true
+		m.left = !kernel.IsShare(filter) // a shared consumer keeps its unacked deliveries
 		a.retire(m)
 	}
 	l.out.mu.Unlock()

@@ -127,12 +127,13 @@ func (c *session) sessionCall(call uint64, m method, r *reader) (do answer, wait
 			return func(b []byte) []byte { return codec.AppendFlags(b, existed) }, err
 		}, true
 	case methodDetach:
-		expiry, suspends := time.Duration(r.Int()), r.flag()
+		expiry, suspends, reason := time.Duration(r.Int()), r.flag(), r.String()
 		c.letGo()
 		return func() (func([]byte) []byte, error) {
 			if suspends {
 				h.s.Suspend()
 			} else {
+				h.s.SetDisconnectReason(reason)
 				h.s.Detach(expiry)
 			}
 			return nil, nil

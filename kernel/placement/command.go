@@ -43,7 +43,7 @@ const (
 // Command limits, checked before logging.
 const (
 	maxPartitions = 1 << 16 // in one topic
-	maxName       = 1 << 12 // bytes of a tenant, group or topic name
+	maxName       = 1 << 16 // bytes of a tenant, group or topic name
 )
 
 func barrierCommand() []byte { return []byte{cmdBarrier} }

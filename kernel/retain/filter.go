@@ -82,3 +82,6 @@ func (f *Filter) leave(name string, pos int) verdict {
 
 // Before reports whether a name comes before another one in the order of Page.
 func Before(a, b string) bool { return kernel.CompareTopics(a, b) < 0 }
+
+// Matches reports whether the filter matches a topic name.
+func (f *Filter) Matches(name string) bool { return f.match(name) == matches }

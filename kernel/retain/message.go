@@ -1,6 +1,7 @@
 package retain
 
 import (
+	"crypto/sha256"
 	"errors"
 	"fmt"
 	"math"
@@ -17,8 +18,40 @@ const Version = 1
 // ErrVersion matches the error of a value of a version not known here.
 var ErrVersion = errors.New("retain: unknown version")
 
-// MaxTopic is the longest name of a topic that has something retained, in bytes.
-const MaxTopic = 8 << 10
+// maxKeyTopic is the longest topic name in bytes that is stored in its key. The key of a
+// longer one has a NUL and the name's SHA-256 instead, and the name precedes the value.
+const maxKeyTopic = 8 << 10
+
+// IsHashed reports whether the key of a topic has a hash in place of the name.
+func IsHashed(topic string) bool { return len(topic) > maxKeyTopic }
+
+// Value returns the KV value that retains r on a topic.
+func Value(topic string, r *kernel.Record) (b []byte) {
+	if IsHashed(topic) {
+		b = codec.AppendString(b, topic)
+	}
+	return Append(b, r)
+}
+
+// ParseEntry is the inverse of Key and Value. message is in the format of Append and aliases
+// value. For a deletion, which has a nil value, topic is empty if the key is hashed.
+func ParseEntry(key, value []byte) (tenant, topic string, message []byte, err error) {
+	rest, ok := strings.CutPrefix(string(key), prefix)
+	tenant, topic, cut := strings.Cut(rest, "\x00")
+	switch {
+	case !ok || !cut || topic == "":
+		return "", "", nil, fmt.Errorf("key of a retained message %q: %w", key, codec.ErrCorrupt)
+	case topic[0] != 0:
+		return tenant, topic, value, nil
+	case value == nil:
+		return tenant, "", nil, nil
+	}
+	rd := &codec.Reader{B: value}
+	if topic = rd.String(); rd.Err() != nil {
+		return "", "", nil, fmt.Errorf("topic of the retained message %q: %w", key, rd.Err())
+	}
+	return tenant, topic, rd.B, nil
+}
 
 // The key is prefix, tenant, NUL and the topic's name. No tenant contains a NUL.
 const prefix = "r/"
@@ -31,6 +64,10 @@ func TenantPrefix(tenant string) []byte { return []byte(prefix + tenant + "\x00"
 
 // Key returns the key of a topic's retained message.
 func Key(tenant, topic string) []byte {
+	if IsHashed(topic) {
+		sum := sha256.Sum256([]byte(topic))
+		topic = "\x00" + string(sum[:])
+	}
 	b := make([]byte, 0, len(prefix)+len(tenant)+1+len(topic))
 	b = append(append(b, prefix...), tenant...)
 	return append(append(b, 0), topic...)
@@ -39,23 +76,13 @@ func Key(tenant, topic string) []byte {
 // IsKey reports whether key belongs to a retained message.
 func IsKey(key []byte) bool { return len(key) >= len(prefix) && string(key[:len(prefix)]) == prefix }
 
-// ParseKey is the inverse of Key.
-func ParseKey(key []byte) (tenant, topic string, err error) {
-	rest, ok := strings.CutPrefix(string(key), prefix)
-	tenant, topic, cut := strings.Cut(rest, "\x00")
-	if !ok || !cut || topic == "" {
-		return "", "", fmt.Errorf("key of a retained message %q: %w", key, codec.ErrCorrupt)
-	}
-	return tenant, topic, nil
-}
-
 // CheckTopic returns CodeInvalidName if the name has wildcards or is too long to retain.
 func CheckTopic(name string) error {
 	switch {
 	case name == "":
 		return kernel.Errorf(kernel.CodeInvalidName, "topic", name, "a message without a topic name cannot be retained")
-	case len(name) > MaxTopic:
-		return kernel.Errorf(kernel.CodeInvalidName, "topic", name[:32]+"...", "a name of more than %d bytes cannot have a retained message", MaxTopic)
+	case len(name) > kernel.MaxMQTTName:
+		return kernel.Errorf(kernel.CodeInvalidName, "topic", name[:32]+"...", "a name of more than %d bytes cannot have a retained message", kernel.MaxMQTTName)
 	case strings.ContainsAny(name, "+#\x00"):
 		return kernel.Errorf(kernel.CodeInvalidName, "topic", name, "a name with + or # or NUL cannot have a retained message")
 	}

@@ -29,6 +29,7 @@ type Message struct {
 	Fields kernel.Fields // nil: the record's headers, as texts
 	Draw   uint64        // random, for exchanges that choose so
 	Sender Sender        // nil: everything is allowed
+	System bool          // the broker publishes it; see IsSystem
 
 	scratch []kernel.Field
 	read    bool // scratch holds the headers
@@ -174,6 +175,9 @@ func (t *Table) Route(m *Match, exchange string, msg *Message) bool {
 func (t *Table) RouteName(m *Match, name string, msg *Message) {
 	m.reset()
 	msg.Key, msg.More = kernel.KeyOfName(name), nil
+	if msg.forged() {
+		return
+	}
 	if topic, ok := t.topics.Get(name); ok && msg.mayEnter(topic) {
 		m.addTopic(topic)
 	}
@@ -195,7 +199,7 @@ func (t *Table) follow(m *Match, e *exchange, msg *Message) {
 		return
 	}
 	topics, _ := t.exchanges.Get(kernel.ExchangeTopic)
-	if topics == nil || !m.exchanges.has(topics) {
+	if topics == nil || !m.exchanges.has(topics) || msg.forged() {
 		return
 	}
 	for i := range msg.keys() {
@@ -213,18 +217,25 @@ func (t *Table) follow(m *Match, e *exchange, msg *Message) {
 // traverse visits each exchange reachable from m.work once. One without a matching
 // binding continues at its alternate.
 func (t *Table) traverse(m *Match, msg *Message) {
-	matched := 0
+	var e *exchange
+	matched, forged := 0, msg.forged()
 	take := func(b *edge) {
+		if msg.hides(e, b) {
+			return
+		}
 		matched++
 		if b.ToExchange {
 			t.enter(m, b.Queue)
-		} else if topic, ok := t.topics.Get(b.Queue); ok && m.addTopic(topic) && topic.Visible() && !topic.Isolated {
+		} else if topic, ok := t.topics.Get(b.Queue); ok && m.addTopic(topic) && topic.Visible() && !topic.Isolated && !forged {
 			t.subscribers(m, topic.Name, msg.Sender)
 		}
 	}
 	for len(m.work) > 0 {
-		e := m.work[len(m.work)-1]
+		e = m.work[len(m.work)-1]
 		m.work = m.work[:len(m.work)-1]
+		if forged && e.Name == kernel.ExchangeTopic {
+			continue
+		}
 		if e.Type == kernel.Delayed {
 			if msg.Record == nil {
 				m.Dynamic = true
@@ -240,7 +251,7 @@ func (t *Table) traverse(m *Match, msg *Message) {
 			m.Dynamic = true
 			return
 		}
-		if matched == 0 && e.alternate != "" {
+		if matched == 0 && e.alternate != "" && !(msg.System && e.Name == kernel.ExchangeTopic) {
 			t.enter(m, e.alternate)
 		}
 	}
@@ -261,7 +272,7 @@ func (t *Table) queuesNamed(m *Match, msg *Message) {
 		if ok {
 			m.addTopic(topic)
 		}
-		if !ok || topic.Visible() {
+		if (!ok || topic.Visible()) && !msg.forged() {
 			t.subscribers(m, msg.key(i), msg.Sender)
 		}
 	}
@@ -278,7 +289,7 @@ func (t *Table) Subscribers(name string, from Sender) (m Match) {
 // plain topic of that name, if from may publish to the MQTT topic.
 func (t *Table) subscribers(m *Match, name string, from Sender) {
 	linked, stored := t.linked.Get(name)
-	if !stored && t.live.root == nil || kernel.HasWildcard(name) {
+	if !stored && t.live.root == nil || kernel.HasWildcard(name) || IsSystem(name) {
 		return
 	}
 	live := t.live.exact(&filterGrammar, name)

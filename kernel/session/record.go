@@ -3,6 +3,7 @@
 package session
 
 import (
+	"crypto/sha256"
 	"errors"
 	"fmt"
 	"strings"
@@ -37,8 +38,16 @@ func SessionKey(tenant, client string) []byte {
 	return []byte(sessionPrefix + tenant + "\x00" + client)
 }
 
+// maxKeyFilter is the longest filter in bytes that is stored in its key. The key of a
+// longer one has a NUL and the filter's SHA-256 instead, and the filter ends the value.
+const maxKeyFilter = 255
+
 // SubscriptionKey is the key of a subscription's record.
 func SubscriptionKey(tenant, client, filter string) []byte {
+	if len(filter) > maxKeyFilter {
+		sum := sha256.Sum256([]byte(filter))
+		filter = "\x00" + string(sum[:])
+	}
 	return []byte(subscriptionPrefix + tenant + "\x00" + client + "\x00" + filter)
 }
 
@@ -52,7 +61,8 @@ func ParseSessionKey(key []byte) (tenant, client string, err error) {
 	return tenant, client, nil
 }
 
-// ParseSubscriptionKey is the inverse of SubscriptionKey.
+// ParseSubscriptionKey is the inverse of SubscriptionKey. filter may be a hash, which
+// ReadSubscription resolves.
 func ParseSubscriptionKey(key []byte) (tenant, client, filter string, err error) {
 	rest, ok := strings.CutPrefix(string(key), subscriptionPrefix)
 	parts := strings.SplitN(rest, "\x00", 3)
@@ -96,7 +106,7 @@ func ReadRecord(b []byte) (Record, error) {
 	return r, nil
 }
 
-// Subscription is a stored subscription; its filter is in the key.
+// Subscription is a stored subscription.
 type Subscription struct {
 	kernel.Subscription
 	// Grouped says that it reads through a share group, not from memory.
@@ -109,7 +119,11 @@ type Subscription struct {
 func (s Subscription) Append(b []byte) []byte {
 	b = append(b, Version, s.QoS, s.Options)
 	b = codec.AppendFlags(b, s.Grouped, s.Kind == kernel.Filter, s.Kind == kernel.Linked)
-	return codec.AppendUint(b, uint64(s.Identifier))
+	b = codec.AppendUint(b, uint64(s.Identifier))
+	if len(s.Filter) > maxKeyFilter {
+		b = codec.AppendString(b, s.Filter)
+	}
+	return b
 }
 
 // ReadSubscription decodes the output of Append.
@@ -128,6 +142,9 @@ func ReadSubscription(filter string, b []byte) (Subscription, error) {
 		s.Kind = kernel.Linked
 	}
 	s.Identifier = uint32(rd.Uint())
+	if strings.HasPrefix(filter, "\x00") {
+		s.Filter = rd.String()
+	}
 	if err := rd.Done(); err != nil {
 		return Subscription{}, fmt.Errorf("subscription record: %w", err)
 	}

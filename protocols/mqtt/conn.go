@@ -3,6 +3,7 @@ package mqtt
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"net"
 	"sync"
@@ -15,8 +16,6 @@ import (
 )
 
 const (
-	// maxConnect is the largest packet accepted before CONNECT is answered.
-	maxConnect = 64 << 10
 	// drainTime is how long a stopping server waits for pending commits. linger is how
 	// long a client may take to read the DISCONNECT.
 	drainTime = 2 * time.Second
@@ -73,18 +72,19 @@ type conn struct {
 	alarms       sync.Mutex    // serializes updates of noLeader
 	noLeader     atomic.Bool   // publishes cannot be accepted because there is no leader
 
-	acks    ackQueue      // its own lock
-	out     sender        // its own lock
-	ended   atomic.Bool   // end was called
-	stopped atomic.Bool   // the server is stopping: drain, then close
-	written chan struct{} // closed when the writer has returned
+	acks    ackQueue               // its own lock
+	out     sender                 // its own lock
+	ended   atomic.Bool            // end was called
+	stopped atomic.Bool            // the server is stopping: drain, then close
+	reason  atomic.Pointer[string] // for the disconnected event; set by end
+	written chan struct{}          // closed when the writer has returned
 }
 
 func newConn(s *Server, nc net.Conn) *conn {
-	c := &conn{server: s, net: nc, reader: wire.NewReader(nc, maxConnect), written: make(chan struct{}), alarmChanged: make(chan struct{}, 1)}
+	c := &conn{server: s, net: nc, reader: wire.NewReader(nc, s.limits.ConnectSize), written: make(chan struct{}), alarmChanged: make(chan struct{}, 1)}
 	c.ctx, c.cancel = context.WithCancel(context.Background())
 	c.acks.init(s.limits.ReceiveMaximum)
-	c.reader.Grow = c.grow
+	c.reader.Grow, c.reader.Setting = c.grow, "mqtt.max_connect_packet"
 	c.out.conn, c.out.idle = c, true
 	c.out.total = s.queued
 	c.subscribers = map[string]*subscriber{}
@@ -251,10 +251,15 @@ func (c *conn) finish(err error) {
 // an effect. The writer sends the remaining output and, for MQTT 5, a DISCONNECT with
 // code. Success means that the client is gone and nothing is sent.
 func (c *conn) end(code wire.Code, text string, err error) {
-	if c.ended.Swap(true) {
+	reason := disconnectReason(code, err)
+	if !c.reason.CompareAndSwap(nil, &reason) {
 		return
 	}
-	if err != nil && !errors.Is(err, io.EOF) && !errors.Is(err, net.ErrClosed) {
+	c.ended.Store(true)
+	text = shorten(text)
+	if e, ok := errors.AsType[*wire.Error](err); ok && isLimit(e.Code) {
+		c.warnLimit(e.Text, "the connection is closed")
+	} else if err != nil && !errors.Is(err, io.EOF) && !errors.Is(err, net.ErrClosed) {
 		c.server.log.Debug().Err(err).Str("client", c.clientID).Stringer("remote", c.net.RemoteAddr()).
 			Hex("code", []byte{byte(code)}).Msg("MQTT connection closed")
 	}
@@ -320,6 +325,11 @@ func (c *conn) detach() {
 		c.discardWill()
 		c.abandon()
 		c.saveResumeState()
+		if c.cleanDisconnect {
+			c.session.SetDisconnectReason(reasonDisconnect)
+		} else {
+			c.session.SetDisconnectReason(*c.reason.Load())
+		}
 		c.session.Detach(c.expiry)
 	}
 	c.client.Close()
@@ -360,8 +370,8 @@ func (c *conn) checkControl() error {
 	s.mu.Lock()
 	n := s.control
 	s.mu.Unlock()
-	if n > maxControl {
-		return newError(wire.QuotaExceeded, "client is not reading: more than 1 MiB of acknowledgements is unsent")
+	if limit := c.server.limits.UnreadAcks; n > limit {
+		return newError(wire.QuotaExceeded, fmt.Sprintf("client is not reading its acknowledgements (limit %d bytes, mqtt.max_unread_acks)", limit))
 	}
 	return nil
 }
@@ -381,6 +391,26 @@ func (c *conn) disconnect(body []byte) error {
 	}
 	if d.Code == wire.Success {
 		c.cleanDisconnect = true
+		return io.EOF
 	}
-	return io.EOF
+	return errDisconnectWithWill
+}
+
+// errDisconnectWithWill ends a connection after a DISCONNECT that keeps the will.
+var errDisconnectWithWill = fmt.Errorf("DISCONNECT with will: %w", io.EOF)
+
+// warnLimit logs that the client has reached a limit. It may be called from any goroutine.
+func (c *conn) warnLimit(limit, consequence string) {
+	c.server.limitLog.Warn().Str("error", limit).Str("client", c.clientID).Stringer("remote", c.net.RemoteAddr()).
+		Msg("MQTT client reached a limit; " + consequence)
+}
+
+// warnIfLimit calls warnLimit if the kernel refused a request because of a limit.
+func (c *conn) warnIfLimit(err error, consequence string) {
+	if err == nil {
+		return
+	}
+	if code := kernel.CodeOf(err); code == kernel.CodeLimit || code == kernel.CodeTooLarge {
+		c.warnLimit(reasonString(err), consequence)
+	}
 }

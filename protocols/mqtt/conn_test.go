@@ -158,7 +158,7 @@ func TestFaults(t *testing.T) {
 			return (&wiretest.SubscribeRequest{ID: 1, Filters: []wire.Filter{{Name: "$share/g/x", Options: wire.OptionNoLocal}}}).Append(nil, v)
 		}, wire.ProtocolError},
 		{"too many filters", 0, func(v byte) []byte {
-			return (&wiretest.SubscribeRequest{ID: 1, Filters: slices.Repeat([]wire.Filter{{Name: "a"}}, wire.MaxFilters+1)}).Append(nil, v)
+			return (&wiretest.SubscribeRequest{ID: 1, Filters: slices.Repeat([]wire.Filter{{Name: "a"}}, Limits{}.withDefaults().Filters+1)}).Append(nil, v)
 		}, wire.QuotaExceeded},
 		{"UNSUBSCRIBE without filter", wire.V5, func(v byte) []byte { return []byte{0xA2, 3, 0, 1, 0} }, wire.ProtocolError},
 		{"PUBACK cut short", 0, func(v byte) []byte { return []byte{0x40, 1, 0} }, wire.MalformedPacket},

@@ -44,6 +44,7 @@ func (c *conn) handshake() error {
 		return c.refuseConnect(err)
 	}
 	c.reader.SetLimit(c.server.limits.MaximumPacketSize)
+	c.reader.Setting = "mqtt.max_packet"
 	return c.net.SetReadDeadline(time.Time{}) // arm sets the next one
 }
 
@@ -177,12 +178,12 @@ func (c *conn) accept(req *wire.ConnectRequest) error {
 	}
 	c.session = session
 	c.publisher = client.Publisher(c)
-	if err := c.setWill(req.Will); err != nil {
-		return err
-	}
 	c.out.mu.Lock()
 	c.out.win.resuming = present
 	c.out.mu.Unlock()
+	if err := c.setWill(req.Will); err != nil {
+		return err
+	}
 	c.sendConnack(req, present)
 	if present {
 		return c.resume()
@@ -192,6 +193,9 @@ func (c *conn) accept(req *wire.ConnectRequest) error {
 
 // negotiate applies the client's CONNECT parameters and refuses unsupported ones.
 func (c *conn) negotiate(req *wire.ConnectRequest) error {
+	if limit := c.server.limits.ClientID; len(req.ClientID) > limit {
+		return newError(wire.ClientIDNotValid, fmt.Sprintf("the client ID is too long (limit %d bytes, mqtt.max_client_id)", limit))
+	}
 	c.clientID = req.ClientID
 	if c.clientID == "" {
 		if c.version == wire.V311 && !req.Clean {

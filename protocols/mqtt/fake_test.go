@@ -337,6 +337,8 @@ func (s *fakeSession) RetainedAgain(name string, version uint64) (kernel.Record,
 	return kernel.Record{}, false, nil
 }
 
+func (s *fakeSession) SetDisconnectReason(string) {}
+
 func (s *fakeSession) SetResumeState(b []byte) { s.kept = b }
 
 func (s *fakeSession) TakeResumeState() ([]byte, error) { return s.kept, nil }

@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/route"
 	"github.com/trivium-mq/trivium/protocols/mqtt/wire"
 )
 
@@ -22,6 +23,7 @@ func (c *conn) publish(first byte, body []byte) error {
 		in.add(kernel.HeaderRetain, value1)
 	}
 	if c.version == wire.V5 {
+		m.Properties.LimitUsers(c.server.limits.UserProperties)
 		if err := in.properties(&m.Properties, c.identity.User); err != nil {
 			return err
 		}
@@ -52,6 +54,7 @@ func (c *conn) publish(first byte, body []byte) error {
 	matched, err := c.send(topic, m, token)
 	switch {
 	case err != nil:
+		c.warnIfLimit(err, "the publish is refused")
 		c.acks.complete(token, err, kernel.CodeOf(err) != kernel.CodeUnavailable && outcomeUnknown(err))
 	case matched == 0:
 		c.acks.noSubscribers(token)
@@ -132,16 +135,7 @@ func (c *conn) submit(topic string, m *wire.Message, token uint64) (matched int,
 
 // reservedTopic reports the names that clients may not publish to.
 func reservedTopic(topic string) bool {
-	return topic[0] == '$' && (kernel.IsShare(topic) || strings.HasPrefix(topic, "$SYS/") && !isBridgeState(topic) ||
-		strings.HasPrefix(topic, "$session/"))
-}
-
-// isBridgeState reports whether topic is $SYS/broker/connection/ID/state, where a Mosquitto
-// bridge reports that it is connected.
-func isBridgeState(topic string) bool {
-	rest, ok := strings.CutPrefix(topic, "$SYS/broker/connection/")
-	_, last, _ := strings.Cut(rest, "/")
-	return ok && last == "state"
+	return topic[0] == '$' && (kernel.IsShare(topic) || route.IsSystem(topic) || strings.HasPrefix(topic, "$session/"))
 }
 
 // Unmatched implements edge.Matcher.
@@ -154,6 +148,7 @@ func (c *conn) Unmatched(token uint64) {
 // Completed implements kernel.Completion.
 func (c *conn) Completed(token uint64, res kernel.Result) {
 	if token != noToken {
+		c.warnIfLimit(res.Err, "the publish is refused")
 		c.acks.complete(token, res.Err, outcomeUnknown(res.Err))
 	} else if res.Err != nil {
 		c.discardPublish("", res.Err)

@@ -116,12 +116,13 @@ func (f *subscriber) Bound(ids []uint16, err error) {
 
 // Received sends the PUBRELs whose PUBRECs were committed. The kernel calls it.
 func (f *subscriber) Received(ids []uint16, err error) {
-	if err != nil {
+	s := &f.conn.out
+	s.mu.Lock()
+	if err != nil && !f.ended() { // the group of a removed subscription may be gone
+		s.mu.Unlock()
 		f.conn.end(reasonOf(err), "failed to settle a QoS 2 delivery", err)
 		return
 	}
-	s := &f.conn.out
-	s.mu.Lock()
 	defer s.unlock()
 	for _, id := range ids {
 		if e := s.win.get(id); e != nil && e.stage == accepting {
@@ -206,7 +207,7 @@ func (c *conn) pubcomp(body []byte) error {
 	}
 	switch {
 	case !d.persisted:
-	case d.subscriber == nil, d.subscriber.consumer == nil:
+	case d.subscriber == nil, d.subscriber.consumer == nil, d.subscriber.ended():
 		c.session.CompleteQoS2(d.qos2ID())
 	default:
 		d.subscriber.consumer.CompleteQoS2(d.qos2ID())

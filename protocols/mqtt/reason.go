@@ -2,8 +2,10 @@ package mqtt
 
 import (
 	"errors"
+	"strings"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/broker"
 	"github.com/trivium-mq/trivium/protocols/mqtt/wire"
 )
 
@@ -73,9 +75,59 @@ func returnCode(c wire.Code) (code wire.Code, ok bool) {
 // clients; others yield "".
 func reasonString(err error) string {
 	if e, ok := errors.AsType[*kernel.Error](err); ok {
-		return e.Error()
+		return shorten(e.Error())
 	}
 	return ""
+}
+
+// maxReason is the longest Reason String in bytes. Errors quote topic names, which may be as
+// long as a whole MQTT string.
+const maxReason = 1024
+
+// shorten cuts the middle out of a text that exceeds maxReason.
+func shorten(text string) string {
+	if len(text) <= maxReason {
+		return text
+	}
+	const half = maxReason/2 - 2
+	return strings.ToValidUTF8(text[:half]+"..."+text[len(text)-half:], "")
+}
+
+// isLimit reports whether a reason code means that the client exceeded a limit.
+func isLimit(c wire.Code) bool {
+	return c == wire.QuotaExceeded || c == wire.PacketTooLarge || c == wire.ReceiveMaximumExceeded || c == wire.TopicAliasInvalid
+}
+
+// reasonDisconnect is the reason in the disconnected event after a normal DISCONNECT.
+const reasonDisconnect = "disconnect"
+
+// disconnectReason returns the reason in the disconnected event for the arguments of conn.end.
+func disconnectReason(code wire.Code, err error) string {
+	switch {
+	case errors.Is(err, errDisconnectWithWill):
+		return "disconnect_with_will"
+	case errors.Is(err, errRefused):
+		return "refused"
+	case isLimit(code):
+		return "limit_exceeded"
+	}
+	switch code {
+	case wire.Success:
+		return broker.ReasonConnectionLost
+	case wire.SessionTakenOver:
+		return broker.ReasonTakenOver
+	case wire.KeepAliveTimeout:
+		return "keep_alive_timeout"
+	case wire.ServerShuttingDown:
+		return "server_shutdown"
+	case wire.AdministrativeAction:
+		return "administrative_action"
+	case wire.NotAuthorized, wire.BadCredentials:
+		return "not_authorized"
+	case wire.MalformedPacket, wire.ProtocolError, wire.TopicFilterInvalid, wire.TopicNameInvalid:
+		return "protocol_error"
+	}
+	return "server_error"
 }
 
 // newError returns an error that closes the connection with a reason code.

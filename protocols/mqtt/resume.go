@@ -23,12 +23,16 @@ func (c *conn) saveResumeState() {
 	s := &c.out
 	streams := c.streams.unfinished(s)
 	s.mu.Lock()
+	if s.win.resuming { // the session still has the state of the previous connection
+		s.mu.Unlock()
+		return
+	}
 	k := &resumeState{streams: streams, last: s.win.last, count: s.win.count}
 	for _, e := range s.win.slots {
 		if as, ok := s.win.kept[e.id]; ok && e.id != 0 {
 			k.retained = append(k.retained, savedRetained{savedSlot{e, e.subscriber.filter}, as, e.subscriber.identifier})
 			k.retained[len(k.retained)-1].subscriber = nil
-		} else if e.id != 0 && e.qos == 1 && e.subscriber.usesWindow() && !e.subscriber.gone {
+		} else if e.id != 0 && e.qos == 1 && e.subscriber.usesWindow() && !e.subscriber.ended() {
 			filter := e.subscriber.filter
 			e.subscriber = nil // do not keep the connection reachable
 			k.slots = append(k.slots, savedSlot{e, filter})
@@ -304,7 +308,7 @@ const (
 	resumeStateVersion = 1
 	// maxResumeState limits an encoded resumeState in bytes. Deliveries that do not fit
 	// are redelivered by their share groups under new packet IDs.
-	maxResumeState = 1 << 20
+	maxResumeState = 8 << 20
 )
 
 var errResumeState = errors.New("malformed session resume state")
@@ -316,6 +320,14 @@ func (k *resumeState) append(b []byte) []byte {
 	b = binary.AppendUvarint(b, k.count)
 	index := make(map[string]int)
 	var filters []string
+	n, size := 0, 0
+	fits := func(filter string, more int) bool {
+		if _, ok := index[filter]; !ok {
+			more += len(filter)
+		}
+		size += more + maxSlotSize
+		return size <= maxResumeState
+	}
 	number := func(filter string) uint64 {
 		i, ok := index[filter]
 		if !ok {
@@ -325,28 +337,27 @@ func (k *resumeState) append(b []byte) []byte {
 		return uint64(i)
 	}
 	var slots []byte
-	n, size := 0, 0
 	for i := range k.retained {
 		r := &k.retained[i]
-		if size += len(r.filter) + len(r.as.name) + maxSlotSize; size > maxResumeState {
+		if !fits(r.filter, len(r.as.name)+len(r.as.message)) {
 			break
 		}
 		slots = r.append(append(slots, 1), number(r.filter))
 		slots = appendText(slots, r.as.name)
-		slots = binary.AppendUvarint(slots, r.as.version)
+		slots = appendText(binary.AppendUvarint(slots, r.as.version), r.as.message)
 		slots = binary.AppendUvarint(slots, uint64(r.identifier))
 		n++
 	}
 	for i := range k.slots {
 		s := &k.slots[i]
-		if size += len(s.filter) + maxSlotSize; size > maxResumeState {
+		if !fits(s.filter, 0) {
 			break
 		}
 		slots = s.append(append(slots, 0), number(s.filter))
 		n++
 	}
 	for _, st := range k.streams {
-		if size += len(st.filter) + len(st.last) + maxSlotSize; size > maxResumeState {
+		if !fits("", len(st.filter)+len(st.last)) {
 			break
 		}
 		slots = appendText(appendText(append(slots, 2), st.filter), st.last)
@@ -401,7 +412,7 @@ func decodeResumeState(b []byte) (*resumeState, error) {
 		case 2:
 			k.streams = append(k.streams, savedStream{r.text(), r.text()})
 		case 1:
-			s, as := r.slot(filters), retainedRef{r.text(), r.number(1<<64 - 1)}
+			s, as := r.slot(filters), retainedRef{r.text(), r.number(1<<64 - 1), r.text()}
 			k.retained = append(k.retained, savedRetained{s, as, uint32(r.number(1<<32 - 1))})
 		default:
 			r.err = errResumeState

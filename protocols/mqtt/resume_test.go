@@ -14,7 +14,7 @@ func sampleResumeState() *resumeState {
 		k.slots = append(k.slots, savedSlot{s, fmt.Sprint("a/", i%2)})
 	}
 	s := slot{id: 9, qos: 2, stage: released, persisted: true, count: 7}
-	k.retained = append(k.retained, savedRetained{savedSlot{s, "a/0"}, retainedRef{"a/0/x", 77}, 1 << 20})
+	k.retained = append(k.retained, savedRetained{savedSlot{s, "a/0"}, retainedRef{"a/0/x", 77, "copy"}, 1 << 20})
 	return k
 }
 
@@ -34,7 +34,7 @@ func TestResumeStateIsBounded(t *testing.T) {
 	k := &resumeState{}
 	for i := range maxInFlight {
 		k.slots = append(k.slots, savedSlot{slot{id: uint16(i + 1), qos: 1}, strings.Repeat("x", 60_000)})
-		k.retained = append(k.retained, savedRetained{savedSlot{slot{id: uint16(i + 1), qos: 1}, "f"}, retainedRef{strings.Repeat("y", 100), 1}, 0})
+		k.retained = append(k.retained, savedRetained{savedSlot{slot{id: uint16(i + 1), qos: 1}, "f"}, retainedRef{strings.Repeat("y", 100), 1, ""}, 0})
 	}
 	b := k.append(nil)
 	if len(b) > maxResumeState {

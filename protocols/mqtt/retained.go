@@ -6,6 +6,7 @@ import (
 	"sync/atomic"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/retain"
 	"github.com/trivium-mq/trivium/protocols/mqtt/wire"
 )
 
@@ -95,12 +96,9 @@ func (s *sender) unpause() {
 // sort after last.
 func (c *conn) startRetained(f *subscriber, last string) {
 	c.out.pause()
-	own := &subscriber{
-		conn: c, filter: f.filter, topic: f.topic, qos: f.qos, noLocal: f.noLocal, identifier: f.identifier,
-	}
 	q := &c.streams
 	q.mu.Lock()
-	q.list = append(q.list, &retainedStream{parent: f, subscriber: own, after: last, last: last, more: true})
+	q.list = append(q.list, &retainedStream{parent: f, subscriber: f.withoutConsumer(), after: last, last: last, more: true})
 	q.some.Store(true)
 	q.mu.Unlock()
 }
@@ -279,7 +277,7 @@ func (s *sender) retained(st *retainedStream, r *kernel.Retained, now int64) boo
 	case s.win.openRetained():
 		fr.ID = s.win.take(f, fr.QoS, 0, 0)
 		if s.qos2s {
-			s.win.trackRetained(fr.ID, r)
+			s.win.keep(fr.ID, retainedRef{name: r.Name, version: r.Version})
 		}
 		if s.qos2s && fr.QoS == 2 {
 			s.holdUntilBound(fr.ID, encode(&fr, m), m.expires)
@@ -305,14 +303,16 @@ func (s *sender) retained(st *retainedStream, r *kernel.Retained, now int64) boo
 type retainedRef struct {
 	name    string
 	version uint64
+	// message, if not empty, is a copy of an ordinary message instead; see copyInFlight.
+	message string
 }
 
-// trackRetained records which retained message a packet ID carries.
-func (w *window) trackRetained(id uint16, r *kernel.Retained) {
+// keep records which message a packet ID carries.
+func (w *window) keep(id uint16, ref retainedRef) {
 	if w.kept == nil {
 		w.kept = make(map[uint16]retainedRef)
 	}
-	w.kept[id] = retainedRef{r.Name, r.Version}
+	w.kept[id] = ref
 }
 
 // persistPacketIDs persists the packet IDs of the stream's pending QoS 2 deliveries.
@@ -384,7 +384,7 @@ func (k *resumeState) reacquire(c *conn, qos2s []qos2Delivery) (slots []slot) {
 		if r.qos == 2 && counts[r.id] != r.count {
 			continue
 		}
-		c.out.win.trackRetained(r.id, &kernel.Retained{Name: r.as.name, Version: r.as.version})
+		c.out.win.keep(r.id, r.as)
 		slots = append(slots, r.slotOf(c))
 	}
 	return slots
@@ -396,7 +396,7 @@ func (c *conn) resendRetained(d *slot) bool {
 	s.mu.Lock()
 	as := s.win.kept[d.id]
 	s.mu.Unlock()
-	r, ok, err := c.session.RetainedAgain(as.name, as.version)
+	r, ok, err := c.readKept(as)
 	if kernel.CodeOf(err) == kernel.CodeUnavailable {
 		s.resendLater(d)
 		return false
@@ -416,5 +416,14 @@ func (c *conn) resendRetained(d *slot) bool {
 	}
 	m := &s.msg
 	m.fromRecord(&r, as.name, s.version == wire.V5)
-	return s.resendLocked(d, e, true)
+	return s.resendLocked(d, e, as.message == "")
+}
+
+// readKept returns the message that ref stands for. ok is false if it no longer exists.
+func (c *conn) readKept(ref retainedRef) (r kernel.Record, ok bool, err error) {
+	if ref.message == "" {
+		return c.session.RetainedAgain(ref.name, ref.version)
+	}
+	r, err = retain.Read([]byte(ref.message))
+	return r, err == nil, err
 }

@@ -19,9 +19,6 @@ const (
 	largeFrame      = 64 << 10
 	// lowMark is the backlog in bytes below which consumers get credit.
 	lowMark = 256 << 10
-	// maxControl limits the unsent acks and responses in bytes. A client that exceeds it
-	// by not reading is disconnected.
-	maxControl = 1 << 20
 	// accountStep is how far a connection's backlog may differ from its share of the
 	// output budget. tightBytes is the limit per connection while that budget is exceeded.
 	accountStep = 32 << 10

@@ -10,6 +10,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel/edge"
 	"github.com/trivium-mq/trivium/protocols/listener"
+	"github.com/trivium-mq/trivium/protocols/mqtt/wire"
 )
 
 // protocol is the front-end's name in listings and metrics.
@@ -22,8 +23,17 @@ type Limits struct {
 	// WriteTimeout is how long writing 128 KiB may take (30 s).
 	WriteTimeout time.Duration
 	// MaximumPacketSize is the largest packet accepted after CONNECT, in bytes
-	// (16 MiB); before it, 64 KiB.
-	MaximumPacketSize int
+	// (16 MiB). ConnectSize is the same for CONNECT and the AUTH packets before CONNACK (256 KiB).
+	MaximumPacketSize, ConnectSize int
+	// ClientID is the longest client ID in bytes (8,192, at most kernel.MaxClientID).
+	ClientID int
+	// Filters limits the filters of one SUBSCRIBE or UNSUBSCRIBE (20,000).
+	Filters int
+	// UserProperties limits the user properties of one PUBLISH (1,024).
+	UserProperties int
+	// UnreadAcks limits the unsent acks and responses in bytes (1 MiB). A client that
+	// exceeds it by not reading is disconnected.
+	UnreadAcks int
 	// ReceiveMaximum limits a client's unacknowledged QoS 1 and 2 publishes (4,096). MQTT
 	// 5 clients learn it from CONNACK; for 3.1.1 clients, reading pauses at the limit.
 	ReceiveMaximum int
@@ -64,6 +74,11 @@ func (l Limits) withDefaults() Limits {
 		l.WriteTimeout = 30 * time.Second
 	}
 	set(&l.MaximumPacketSize, 16<<20)
+	set(&l.ConnectSize, 256<<10)
+	set(&l.ClientID, 8192)
+	set(&l.Filters, 20_000)
+	set(&l.UserProperties, wire.MaxUserProperties)
+	set(&l.UnreadAcks, 1<<20)
 	set(&l.ReceiveMaximum, 4096)
 	set(&l.InFlight, 1024)
 	set(&l.InFlight311, 256)
@@ -97,6 +112,8 @@ type Server struct {
 	log    zerolog.Logger
 	// refusals is log with a rate limit, so that a reconnect loop cannot flood it.
 	refusals zerolog.Logger
+	// limitLog is the same for limits that connected clients reach.
+	limitLog zerolog.Logger
 	conns    listener.Group
 	// certificateFirst is Config.CertificateFirst.
 	certificateFirst bool
@@ -118,6 +135,7 @@ func NewServer(c Config) *Server {
 func newServer(n node, l Limits, log zerolog.Logger) *Server {
 	s := &Server{node: n, limits: l.withDefaults(), log: log, open: map[*conn]struct{}{}}
 	s.refusals = log.Sample(&zerolog.BurstSampler{Burst: 10, Period: 5 * time.Second})
+	s.limitLog = log.Sample(&zerolog.BurstSampler{Burst: 10, Period: 5 * time.Second})
 	s.queued = listener.NewMemory(s.limits.OutTotal)
 	s.inbound = listener.NewMemory(s.limits.InTotal)
 	return s

@@ -1,15 +1,18 @@
 package mqtt
 
 import (
+	"slices"
+
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker"
+	"github.com/trivium-mq/trivium/kernel/retain"
 	"github.com/trivium-mq/trivium/protocols/mqtt/wire"
 )
 
 // subscribe handles SUBSCRIBE. Deliveries pause meanwhile, so that SUBACK and the retained
 // messages precede newer messages.
 func (c *conn) subscribe(body []byte) error {
-	req, err := wire.ParseSubscribe(c.version, body)
+	req, err := wire.ParseSubscribe(c.version, body, c.server.limits.Filters)
 	if err != nil {
 		return err
 	}
@@ -75,6 +78,7 @@ func (c *conn) sendSuback(id uint16, subs []kernel.Subscription, results []subsc
 			continue
 		}
 		codes[i] = subscribeReason(r.Err)
+		c.warnIfLimit(r.Err, "the subscription is refused")
 		if reason == "" && c.reasonStrings {
 			reason = reasonString(r.Err)
 		}
@@ -136,7 +140,7 @@ func checkFilterName(name string) error {
 
 // unsubscribe handles UNSUBSCRIBE.
 func (c *conn) unsubscribe(body []byte) error {
-	req, err := wire.ParseUnsubscribe(c.version, body)
+	req, err := wire.ParseUnsubscribe(c.version, body, c.server.limits.Filters)
 	if err != nil {
 		return err
 	}
@@ -156,6 +160,8 @@ func (c *conn) unsubscribe(body []byte) error {
 			codes[i] = subscribeReason(errNoLeader)
 			continue
 		}
+		f := c.subscribers[name]
+		copies := c.copyInFlight(f)
 		existed, err := c.session.Unsubscribe(c.ctx, name)
 		if c.ctx.Err() != nil {
 			return errEnded
@@ -167,10 +173,89 @@ func (c *conn) unsubscribe(body []byte) error {
 		case !existed:
 			codes[i] = wire.NoSubscriptionExisted
 		}
-		if f := c.subscribers[name]; f != nil {
+		if f != nil {
 			c.removeSubscriber(f, false)
+			c.out.finishInFlight(f, copies)
 		}
 	}
 	c.out.packet(wire.AppendUnsuback(nil, c.version, req.ID, codes))
+	c.replenish()
 	return nil
+}
+
+// Deliveries that have begun must be completed after UNSUBSCRIBE (3.10.4-3), if necessary on
+// the session's next connection (4.4.0-1). Those of a shared subscription stay with its
+// consumer. The group of any other subscription is deleted, so the window keeps copies of its
+// unacknowledged messages, which are then resent like retained ones.
+
+// maxCopies limits a connection's copies in bytes. Messages beyond it are not resent.
+const maxCopies = 4 << 20
+
+// copyInFlight reads the unacknowledged messages of f, which may be nil, if they would be
+// deleted with the subscription.
+func (c *conn) copyInFlight(f *subscriber) map[uint16]retainedRef {
+	if f == nil || !f.usesWindow() || kernel.IsShare(f.filter) {
+		return nil
+	}
+	s := &c.out
+	var slots []slot
+	space := maxCopies
+	s.mu.Lock()
+	for _, e := range s.win.slots {
+		if e.id != 0 && e.subscriber == f && (e.stage == sent || e.stage == due) {
+			slots = append(slots, e)
+		}
+	}
+	for _, ref := range s.win.kept {
+		space -= len(ref.message)
+	}
+	s.mu.Unlock()
+	copies := make(map[uint16]retainedRef, len(slots))
+	var m message
+	for _, e := range slots {
+		_, _ = f.consumer.Read(kernel.RecordID{Partition: e.partition, Offset: e.offset}, func(v *kernel.View) { // without a copy it is not resent
+			if v.Size > space {
+				return
+			}
+			m.fromView(v, f.topic, false)
+			r := v.Record()
+			if !v.IsBrokerEncoded() { // as in fromView
+				r.Headers = slices.DeleteFunc(r.Headers, func(h kernel.Header) bool { return reserved(bytesOf(h.Key)) })
+			}
+			ref := retainedRef{name: string(m.topic), message: string(retain.Append(nil, &r))}
+			copies[e.id], space = ref, space-len(ref.message)
+		})
+	}
+	return copies
+}
+
+// finishInFlight takes over the deliveries of a removed subscription. Those of a shared one that
+// were not sent yet go to another consumer.
+func (s *sender) finishInFlight(f *subscriber, copies map[uint16]retainedRef) {
+	if !f.usesWindow() {
+		return
+	}
+	s.mu.Lock()
+	defer s.unlock()
+	if kernel.IsShare(f.filter) {
+		s.win.dropQueued(f, func(partition int32, offset int64) bool {
+			f.consumer.Settle(kernel.Release, partition, offset, offset)
+			return true
+		})
+		return
+	}
+	var own *subscriber
+	for i := range s.win.slots {
+		e := &s.win.slots[i]
+		if e.id == 0 || e.subscriber != f || e.stage != sent && e.stage != due {
+			continue
+		}
+		if own == nil {
+			own = f.withoutConsumer()
+		}
+		e.subscriber = own
+		if ref, ok := copies[e.id]; ok {
+			s.win.keep(e.id, ref)
+		}
+	}
 }

@@ -48,6 +48,12 @@ func newSubscriber(c *conn, sub kernel.Subscription) *subscriber {
 	return f
 }
 
+// withoutConsumer returns a stand-in for f in the window, for deliveries that need no
+// settlement.
+func (f *subscriber) withoutConsumer() *subscriber {
+	return &subscriber{conn: f.conn, filter: f.filter, topic: f.topic, qos: f.qos, noLocal: f.noLocal, identifier: f.identifier}
+}
+
 // usesWindow reports whether the subscriber's deliveries take credit from the in-flight
 // window.
 func (f *subscriber) usesWindow() bool { return f.consumer != nil && f.qos > 0 }

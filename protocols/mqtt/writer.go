@@ -1,6 +1,9 @@
 package mqtt
 
 import (
+	"errors"
+	"fmt"
+	"os"
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
@@ -25,6 +28,9 @@ func (c *conn) write() {
 		begin := time.Now()
 		err := c.writeAll(buf)
 		c.afterWrite(settles, len(buf), time.Since(begin), err)
+		if errors.Is(err, os.ErrDeadlineExceeded) && !c.ended.Load() {
+			c.warnLimit(fmt.Sprintf("client read less than %d bytes in %v (mqtt.write_timeout)", writeChunk, c.server.limits.WriteTimeout), "the connection is closed")
+		}
 		if err != nil {
 			c.end(wire.Success, "", err)
 		}

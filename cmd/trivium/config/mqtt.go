@@ -26,6 +26,20 @@ type MQTT struct {
 	TopicAliases     int           `key:"topic_aliases" default:"64" min:"0" max:"65535" about:"maximum MQTT 5 topic aliases per connection and direction; 0 disables them"`
 	SubscriberBuffer Bytes         `key:"subscriber_buffer" default:"0" about:"size of messages buffered per clean-session MQTT subscriber; above it QoS 0 messages are discarded and QoS 1 or 2 messages disconnect the client; 0 = 32MiB, at most half of memory.mqtt_out"`
 	MaxKeepAlive     time.Duration `key:"max_keep_alive" default:"0s" min:"0s" max:"65535s" about:"maximum MQTT keep alive, in whole seconds; 0 = no limit"`
+
+	MaxConnectPacket       Bytes         `key:"max_connect_packet" default:"256KiB" min:"1024" max:"16777216" about:"maximum size of an MQTT CONNECT packet, including the will"`
+	MaxClientID            int           `key:"max_client_id" default:"8192" min:"64" max:"15000" about:"maximum length of an MQTT client ID in bytes"`
+	MaxSessions            int           `key:"max_sessions" default:"1000000" min:"1" about:"maximum MQTT sessions per vhost, connected or not"`
+	MaxSubscriptions       int           `key:"max_subscriptions" default:"20000" min:"1" max:"100000" about:"maximum subscriptions per MQTT session, and filters per SUBSCRIBE or UNSUBSCRIBE"`
+	MaxSubscriptionBytes   Bytes         `key:"max_subscription_bytes" default:"4MiB" min:"1" max:"134217728" about:"maximum total length of the filters of an MQTT session"`
+	MaxFilterLevels        int           `key:"max_filter_levels" default:"200" min:"1" max:"65536" about:"maximum levels in the filter of an MQTT subscription"`
+	MaxUserProperties      int           `key:"max_user_properties" default:"1024" min:"1" max:"16384" about:"maximum user properties per MQTT PUBLISH"`
+	MaxAwaitingPubrel      int           `key:"max_awaiting_pubrel" default:"8192" min:"1" max:"65535" about:"maximum QoS 2 publishes awaiting PUBREL per MQTT session"`
+	MaxAwaitingPubrelTotal int           `key:"max_awaiting_pubrel_total" default:"2000000" min:"1" about:"maximum QoS 2 publishes awaiting PUBREL over all MQTT sessions"`
+	MaxTakeovers           int           `key:"max_takeovers" default:"30" min:"1" about:"maximum takeovers of one MQTT session per minute, after the first ten"`
+	MaxUnreadAcks          Bytes         `key:"max_unread_acks" default:"1MiB" min:"1024" about:"size of acknowledgements that an MQTT client may leave unread before it is disconnected"`
+	WriteTimeout           time.Duration `key:"write_timeout" default:"30s" min:"1s" about:"time in which an MQTT client must read 128 KiB of pending output"`
+	SysInterval            time.Duration `key:"sys_interval" default:"10s" min:"1s" about:"time between updates of the statistics under $SYS/broker"`
 }
 
 func (m *MQTT) check(p *problems) {

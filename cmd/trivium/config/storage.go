@@ -29,10 +29,13 @@ type Backlog struct {
 	Age   time.Duration `key:"age" default:"168h" min:"1s" about:"maximum age of messages queued for an MQTT session"`
 }
 
-// Limits returns the retained-message and backlog limits for the broker.
+// Limits returns the limits for the broker.
 func (c *Config) Limits() broker.Limits {
 	return broker.Limits{
 		Retained: c.Retained.Messages, RetainedBytes: int64(c.Retained.Bytes),
 		BacklogBytes: int64(c.Backlog.Bytes), BacklogAge: c.Backlog.Age,
+		Topics: c.Topics.Max, Sessions: c.MQTT.MaxSessions, Takeovers: c.MQTT.MaxTakeovers, SystemInterval: c.MQTT.SysInterval,
+		Subscriptions: c.MQTT.MaxSubscriptions, SubscriptionBytes: int(c.MQTT.MaxSubscriptionBytes), FilterLevels: c.MQTT.MaxFilterLevels,
+		PacketIDs: c.MQTT.MaxAwaitingPubrel, AllPacketIDs: c.MQTT.MaxAwaitingPubrelTotal,
 	}
 }

@@ -72,10 +72,10 @@ func parse(t *testing.T, v, first byte, body []byte) {
 		_, _, err := ParseAck(pt, v, body)
 		check(t, err)
 	case Subscribe:
-		_, err := ParseSubscribe(v, body)
+		_, err := ParseSubscribe(v, body, 1024)
 		check(t, err)
 	case Unsubscribe:
-		_, err := ParseUnsubscribe(v, body)
+		_, err := ParseUnsubscribe(v, body, 1024)
 		check(t, err)
 	case Suback, Unsuback:
 		_, _, err := wiretest.ParseSuback(pt, v, body)

@@ -2,7 +2,9 @@ package wire
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/binary"
+	"fmt"
 	"unicode/utf8"
 )
 
@@ -37,7 +39,8 @@ const (
 	PropSharedAvailable        byte = 0x2A
 )
 
-// MaxUserProperties bounds the user properties of one packet.
+// MaxUserProperties bounds the user properties of one packet, unless
+// Properties.LimitUsers sets another limit.
 const MaxUserProperties = 1024
 
 // kind is how a property's value is encoded.
@@ -112,6 +115,7 @@ type Properties struct {
 	rest  []byte
 	seen  uint64
 	users int
+	limit int // of users; 0 means MaxUserProperties
 	pt    byte
 	err   *Error
 }
@@ -178,13 +182,23 @@ func (p *Properties) value(k kind) bool {
 	case blob:
 		p.Data = p.bytes(false)
 	case pair:
-		if p.users++; p.users > MaxUserProperties {
-			return p.fail(&Error{PacketTooLarge, "too many user properties (limit 1024)"})
+		if p.users++; p.users > cmp.Or(p.limit, MaxUserProperties) {
+			return p.fail(p.tooManyUsers())
 		}
 		p.Data = p.bytes(true)
 		p.Val = p.bytes(true)
 	}
 	return p.err == nil
+}
+
+// LimitUsers sets how many user properties Next accepts.
+func (p *Properties) LimitUsers(n int) { p.limit = n }
+
+func (p *Properties) tooManyUsers() *Error {
+	if p.limit == 0 {
+		return &Error{PacketTooLarge, fmt.Sprintf("too many user properties in a packet other than PUBLISH (limit %d)", MaxUserProperties)}
+	}
+	return &Error{PacketTooLarge, fmt.Sprintf("too many user properties (limit %d, mqtt.max_user_properties)", p.limit)}
 }
 
 func (p *Properties) bytes(utf bool) []byte {

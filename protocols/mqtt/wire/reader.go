@@ -28,6 +28,9 @@ type Reader struct {
 	need       int // size of the packet that begins at r, once its header is there
 	smallReads int
 
+	// Setting names the limit in the error for a packet that exceeds it.
+	Setting string
+
 	// Grow, if set, is called with the additional bytes before the buffer grows beyond 64
 	// KiB, and with a negative number when it shrinks. It may block. If it returns false,
 	// Fill fails with an *Error.
@@ -63,7 +66,7 @@ func (r *Reader) Take() (first byte, body []byte, ok bool, err error) {
 	}
 	total := 1 + n + size
 	if total > r.limit {
-		return 0, nil, false, &Error{PacketTooLarge, fmt.Sprintf("packet of %d bytes exceeds the maximum packet size of %d", total, r.limit)}
+		return 0, nil, false, &Error{PacketTooLarge, fmt.Sprintf("packet of %d bytes exceeds the maximum packet size of %d (%s)", total, r.limit, r.Setting)}
 	}
 	if total > len(b) {
 		r.need = total

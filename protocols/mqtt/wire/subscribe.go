@@ -2,12 +2,10 @@ package wire
 
 import (
 	"encoding/binary"
+	"fmt"
 
 	"github.com/mochi-mqtt/server/v2/packets"
 )
-
-// MaxFilters bounds the filters of one SUBSCRIBE or UNSUBSCRIBE.
-const MaxFilters = 1024
 
 // Subscription options (MQTT 5.0, 3.8.3.1), as they stand in a packet.
 const (
@@ -32,10 +30,10 @@ type SubscribeRequest struct {
 	Filters    []Filter
 }
 
-// ParseSubscribe reads the body of a SUBSCRIBE. Filters are checked to be
-// strings, not for their wildcards.
-func ParseSubscribe(version byte, body []byte) (*SubscribeRequest, error) {
-	if err := checkFilters(Subscribe, version, body); err != nil {
+// ParseSubscribe reads the body of a SUBSCRIBE with at most maxFilters filters. They are
+// checked to be strings, not for their wildcards.
+func ParseSubscribe(version byte, body []byte, maxFilters int) (*SubscribeRequest, error) {
+	if err := checkFilters(Subscribe, version, body, maxFilters); err != nil {
 		return nil, err
 	}
 	pk, err := decode(Subscribe, version, body, (*packets.Packet).SubscribeDecode)
@@ -64,7 +62,7 @@ func options(f *packets.Subscription) (o byte) {
 
 // checkFilters checks the layout of a SUBSCRIBE or UNSUBSCRIBE: mochi panics
 // where the options of a filter are missing.
-func checkFilters(pt, version byte, body []byte) error {
+func checkFilters(pt, version byte, body []byte, maxFilters int) error {
 	_, rest, err := packetID(body)
 	if err != nil {
 		return err
@@ -78,8 +76,8 @@ func checkFilters(pt, version byte, body []byte) error {
 		return violation("no topic filter")
 	}
 	for n := 1; len(rest) > 0; n++ {
-		if n > MaxFilters {
-			return &Error{QuotaExceeded, "too many topic filters in one packet (limit 1024)"}
+		if n > maxFilters {
+			return &Error{QuotaExceeded, fmt.Sprintf("too many topic filters in one packet (limit %d, mqtt.max_subscriptions)", maxFilters)}
 		}
 		if rest, err = skipText(rest, "topic filter", true); err != nil {
 			return err
@@ -118,9 +116,9 @@ type UnsubscribeRequest struct {
 	Filters []string
 }
 
-// ParseUnsubscribe reads the body of an UNSUBSCRIBE.
-func ParseUnsubscribe(version byte, body []byte) (*UnsubscribeRequest, error) {
-	if err := checkFilters(Unsubscribe, version, body); err != nil {
+// ParseUnsubscribe reads the body of an UNSUBSCRIBE with at most maxFilters filters.
+func ParseUnsubscribe(version byte, body []byte, maxFilters int) (*UnsubscribeRequest, error) {
+	if err := checkFilters(Unsubscribe, version, body, maxFilters); err != nil {
 		return nil, err
 	}
 	pk, err := decode(Unsubscribe, version, body, (*packets.Packet).UnsubscribeDecode)

@@ -117,12 +117,12 @@ func TestRoundTrips(t *testing.T) {
 			s.Filters[0].Options = OptionNoLocal | OptionRetainAsPublished | 2<<4
 		}
 		_, body = one(t, s.Append(nil, v))
-		if got, err := ParseSubscribe(v, body); err != nil || !reflect.DeepEqual(*got, SubscribeRequest(s)) {
+		if got, err := ParseSubscribe(v, body, 1024); err != nil || !reflect.DeepEqual(*got, SubscribeRequest(s)) {
 			t.Errorf("got %+v, %v, want %+v", got, err, s)
 		}
 		u := wiretest.UnsubscribeRequest{ID: 3, Filters: []string{"a", "b"}}
 		_, body = one(t, u.Append(nil, v))
-		if got, err := ParseUnsubscribe(v, body); err != nil || !reflect.DeepEqual(*got, UnsubscribeRequest(u)) {
+		if got, err := ParseUnsubscribe(v, body, 1024); err != nil || !reflect.DeepEqual(*got, UnsubscribeRequest(u)) {
 			t.Errorf("got %+v, %v, want %+v", got, err, u)
 		}
 	}
