@@ -39,6 +39,7 @@ type guide struct {
 var guides = []guide{
 	{file: "commands-to-devices.md", programs: []string{"mosquitto_sub"}},
 	{file: "device-permissions.md", programs: []string{"mosquitto_sub"}},
+	{file: "migrate-from-mosquitto.md", programs: []string{"mosquitto", "mosquitto_pub", "mosquitto_sub"}},
 }
 
 func TestGuides(t *testing.T) {

@@ -28,7 +28,7 @@ type MQTT struct {
 	MaxKeepAlive     time.Duration `key:"max_keep_alive" default:"0s" min:"0s" max:"65535s" about:"maximum MQTT keep alive, in whole seconds; 0 = no limit"`
 
 	MaxConnectPacket       Bytes         `key:"max_connect_packet" default:"256KiB" min:"1024" max:"16777216" about:"maximum size of an MQTT CONNECT packet, including the will"`
-	MaxClientID            int           `key:"max_client_id" default:"8192" min:"64" max:"15000" about:"maximum length of an MQTT client ID in bytes"`
+	MaxClientID            Bytes         `key:"max_client_id" default:"8KiB" min:"64" max:"15000" about:"maximum length of an MQTT client ID"`
 	MaxSessions            int           `key:"max_sessions" default:"1000000" min:"1" about:"maximum MQTT sessions per vhost, connected or not"`
 	MaxSubscriptions       int           `key:"max_subscriptions" default:"20000" min:"1" max:"100000" about:"maximum subscriptions per MQTT session, and filters per SUBSCRIBE or UNSUBSCRIBE"`
 	MaxSubscriptionBytes   Bytes         `key:"max_subscription_bytes" default:"4MiB" min:"1" max:"134217728" about:"maximum total length of the filters of an MQTT session"`

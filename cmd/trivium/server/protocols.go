@@ -42,7 +42,7 @@ func (n *process) openMQTT(log zerolog.Logger) protocolServer {
 		KeepAlive: uint16(c.MQTT.MaxKeepAlive / time.Second), OutTotal: int(n.memory.MQTTOut), InTotal: int(n.memory.MQTTIn),
 		SubscriberBuffer: int(c.MQTT.SubscriberBuffer), TopicAliases: cmp.Or(c.MQTT.TopicAliases, -1),
 		InFlight: c.MQTT.MaxInFlight, InFlight311: c.MQTT.MaxInFlightV3,
-		ConnectSize: int(c.MQTT.MaxConnectPacket), ClientID: c.MQTT.MaxClientID, Filters: c.MQTT.MaxSubscriptions,
+		ConnectSize: int(c.MQTT.MaxConnectPacket), ClientID: int(c.MQTT.MaxClientID), Filters: c.MQTT.MaxSubscriptions,
 		UserProperties: c.MQTT.MaxUserProperties, UnreadAcks: int(c.MQTT.MaxUnreadAcks), WriteTimeout: c.MQTT.WriteTimeout,
 	}})
 }

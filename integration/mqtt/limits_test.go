@@ -1,0 +1,150 @@
+package mqtt
+
+import (
+	"bytes"
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/trivium-mq/trivium/integration/harness"
+	"github.com/trivium-mq/trivium/integration/slow"
+	"github.com/trivium-mq/trivium/protocols/mqtt/wire"
+)
+
+// longest pads prefix to the longest string that MQTT can carry.
+func longest(prefix string) string { return prefix + strings.Repeat("x", 65535-len(prefix)) }
+
+func (p *peer) wantOn(topic, payload string) {
+	p.t.Helper()
+	if m := p.wantMessages(true, payload)[0]; string(m.Topic) != topic {
+		p.t.Fatalf("topic: got %.40q of %d bytes, want %.40q of %d", m.Topic, len(m.Topic), topic, len(topic))
+	}
+}
+
+func (p *peer) mustSubscribe(filter string, qos byte) {
+	p.t.Helper()
+	if codes := p.subscribe(wire.Filter{Name: filter, QoS: qos}); codes[0] != qos {
+		p.t.Fatalf("SUBACK for %.40q: got 0x%02x, want %d", filter, codes[0], qos)
+	}
+}
+
+func TestLongestNamesSurviveRestart(t *testing.T) {
+	t.Parallel()
+	b := harness.Start(t)
+	exact, kept, cleared, last := longest("exact/"), longest("kept/"), longest("cleared/"), longest("will/")
+	wildcard, share := longest("wild/")[:65533]+"/#", longest("$share/g/shared/")
+	topics := []string{exact, wildcard[:65534] + "a", strings.TrimPrefix(share, "$share/g/")}
+	session := v5(strings.Repeat("c", 8192))
+	p := open(t, b.Addresses, session)
+	for _, filter := range []string{exact, wildcard, share} {
+		p.mustSubscribe(filter, 1)
+	}
+	p.bye()
+	device := v5("device")
+	device.Will = &wire.Will{Topic: last, Payload: bytes.Repeat([]byte("w"), 65535), QoS: 1, Retain: true}
+	pub := open(t, b.Addresses, device)
+	pub.retain(1, kept, "small")
+	pub.retain(1, cleared, "old")
+	pub.retain(1, cleared, "")
+	for _, topic := range topics {
+		pub.publish(topic, "queued")
+	}
+	b.Kill()
+	b.Run()
+
+	p = open(t, b.Addresses, session)
+	got := map[string]bool{}
+	for _, m := range p.wantMessages(true, "queued", "queued", "queued") {
+		got[string(m.Topic)] = true
+	}
+	for _, topic := range topics {
+		if !got[topic] {
+			t.Errorf("no message on %.20q after the restart", topic)
+		}
+	}
+	if codes := p.unsubscribe(exact, wildcard, share); !bytes.Equal(codes, []byte{0, 0, 0}) {
+		t.Errorf("UNSUBACK: got % x, want 00 00 00", codes)
+	}
+	fresh := open(t, b.Addresses, clean(wire.V5))
+	fresh.mustSubscribe(kept, 1)
+	fresh.wantOn(kept, "small")
+	fresh.mustSubscribe(last, 1)
+	fresh.wantOn(last, string(device.Will.Payload))
+	open(t, b.Addresses, clean(wire.V5)).retain(1, kept, "")
+	fresh.wantOn(kept, "")
+	fresh.mustSubscribe("cleared/#", 1)
+	fresh.mustSubscribe("kept/#", 1)
+	fresh.quiet()
+}
+
+func TestTenThousandSubscriptions(t *testing.T) {
+	slow.Skip(t)
+	t.Parallel()
+	onNodeAndFollower(t, func(t *testing.T, pubAt, subAt harness.Addresses) {
+		const n = 10_000
+		filters := make([]wire.Filter, n)
+		for i := range filters {
+			filters[i] = wire.Filter{Name: fmt.Sprintf("many/%d/+", i)}
+			if i%10 == 0 {
+				filters[i].QoS = 1 // durable
+			}
+		}
+		p := open(t, subAt, v5("many"))
+		for i, code := range p.subscribe(filters...) {
+			if code != filters[i].QoS {
+				t.Fatalf("SUBACK code %d: got 0x%02x, want %d", i, code, filters[i].QoS)
+			}
+		}
+		p.bye()
+		pub := open(t, pubAt, clean(wire.V5))
+		pub.publish("many/9990/a", "queued")
+		p = open(t, subAt, v5("many"))
+		p.wantOn("many/9990/a", "queued")
+		pub.publish("many/9999/a", "live")
+		p.wantOn("many/9999/a", "live")
+	})
+}
+
+// A limit that a client reaches is refused with the name of its setting and logged.
+func TestLimitsNameTheirSetting(t *testing.T) {
+	t.Parallel()
+	settings := map[string]string{
+		"max_subscriptions": "2", "max_subscription_bytes": "100", "max_filter_levels": "3", "max_client_id": "64",
+		"max_user_properties": "1", "max_packet": "2048", "max_connect_packet": "1024", "max_awaiting_pubrel": "1",
+	}
+	var args []string
+	for key, value := range settings {
+		args = append(args, "--mqtt-"+strings.ReplaceAll(key, "_", "-"), value)
+	}
+	b := harness.Start(t, args...)
+	client := func() *peer { return open(t, b.Addresses, clean(wire.V5)) }
+
+	p := client()
+	for _, filter := range []string{"a/b/c/d", strings.Repeat("x", 101)} {
+		if code := wire.Code(p.subscribe(wire.Filter{Name: filter})[0]); code != wire.QuotaExceeded {
+			t.Errorf("SUBACK for %q: got 0x%02x, want 0x97", filter, code)
+		}
+	}
+	p.subscribe(wire.Filter{Name: "a/b/c"}, wire.Filter{Name: "b"})
+	if code := wire.Code(p.subscribe(wire.Filter{Name: "c"})[0]); code != wire.QuotaExceeded {
+		t.Errorf("SUBACK for a third subscription: got 0x%02x, want 0x97", code)
+	}
+	p.send(packet(wire.V5, 0, 0, "t", "", 0x26, 0, 0, 0, 0, 0x26, 0, 0, 0, 0))
+	p.wantEnd(wire.PacketTooLarge)
+	p = client()
+	for id := range uint16(2) {
+		p.send(packet(wire.V5, 2, id+1, "t", ""))
+		p.want(wire.Pubrec)
+	}
+	p.send(packet(wire.V5, 0, 0, "t", strings.Repeat("x", 2048)))
+	p.wantEnd(wire.PacketTooLarge)
+	if _, a := connect(t, b.Addresses, v5(strings.Repeat("c", 65))); a.Code != wire.ClientIDNotValid || !strings.Contains(a.Reason, "mqtt.max_client_id") {
+		t.Errorf("CONNACK for a long client ID: got 0x%02x %q, want 0x85 and the setting", a.Code, a.Reason)
+	}
+	large := v5(strings.Repeat("c", 1024))
+	dial(t, b.Addresses).send(large.Append(nil))
+
+	for key := range settings {
+		harness.Wait(t, harness.Timeout, "a warning that names mqtt."+key, func() bool { return strings.Contains(b.Output(), "mqtt."+key+")") })
+	}
+}

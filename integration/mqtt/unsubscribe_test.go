@@ -1,0 +1,93 @@
+package mqtt
+
+import (
+	"testing"
+
+	"github.com/trivium-mq/trivium/integration/harness"
+	"github.com/trivium-mq/trivium/protocols/mqtt/wire"
+)
+
+// publishAt publishes with QoS 1 or 2 and completes the flow.
+func (p *peer) publishAt(qos byte, topic, payload string) {
+	p.t.Helper()
+	if qos == 1 {
+		p.publish(topic, payload)
+		return
+	}
+	p.send(packet(p.version, 2, 2, topic, payload))
+	p.want(wire.Pubrec)
+	p.ack(wire.Pubrel, 2, wire.Success)
+	p.want(wire.Pubcomp)
+}
+
+// complete acknowledges a QoS 1 or 2 delivery.
+func (p *peer) complete(m wire.Message) {
+	p.t.Helper()
+	if m.QoS == 1 {
+		p.puback(m, wire.Success)
+		return
+	}
+	p.ack(wire.Pubrec, m.ID, wire.Success)
+	p.want(wire.Pubrel)
+	p.ack(wire.Pubcomp, m.ID, wire.Success)
+}
+
+// Deliveries that have begun are completed after UNSUBSCRIBE (3.10.4-3).
+func TestInFlightAfterUnsubscribe(t *testing.T) {
+	t.Parallel()
+	onNodeAndFollower(t, func(t *testing.T, pubAt, subAt harness.Addresses) {
+		pub := open(t, pubAt, clean(wire.V5))
+		for qos := byte(1); qos <= 2; qos++ {
+			for _, prefix := range []string{"", "$share/last/"} {
+				topic, session := name("own"), v5(name("client"))
+				p := open(t, subAt, session)
+				p.mustSubscribe(prefix+topic, qos)
+				pub.publishAt(qos, topic, "first")
+				pub.publishAt(qos, topic, "second")
+				sent := p.wantMessages(false, "first", "second")
+				p.unsubscribe(prefix + topic)
+				p.complete(sent[0])
+				p.quiet()
+				if prefix != "" {
+					continue
+				}
+				p.bye()
+				p = open(t, subAt, session)
+				m := p.wantMessages(false, "second")[0]
+				if m.ID != sent[1].ID || !m.Dup || m.Retain || m.QoS != qos || string(m.Topic) != topic {
+					t.Errorf("resent message: got %+v, want %+v with DUP", m, sent[1])
+				}
+				p.complete(m)
+				p.bye()
+				open(t, subAt, session).quiet()
+			}
+
+			topic := name("work")
+			leaving, staying := open(t, subAt, v5(name("client"))), open(t, subAt, v5(name("client")))
+			leaving.mustSubscribe("$share/g/"+topic, qos)
+			pub.publishAt(qos, topic, "acked")
+			m := leaving.wantMessages(false, "acked")[0]
+			staying.mustSubscribe("$share/g/"+topic, qos)
+			leaving.unsubscribe("$share/g/" + topic)
+			leaving.complete(m)
+			leaving.bye()
+			pub.publishAt(qos, topic, "next")
+			staying.wantMessages(false, "next")
+		}
+	})
+}
+
+// A message that was in flight when its subscription was replaced keeps its packet ID (4.4.0-1).
+func TestResendAfterResubscribe(t *testing.T) {
+	t.Parallel()
+	topic, session := name("t"), v5(name("client"))
+	p := open(t, shared, session)
+	p.mustSubscribe(topic, 1)
+	open(t, shared, clean(wire.V5)).publish(topic, "x")
+	sent := p.message()
+	p.mustSubscribe(topic, 1)
+	p.bye()
+	if m := open(t, shared, session).message(); m.ID != sent.ID || !m.Dup {
+		t.Errorf("resent message: got ID %d, DUP %v, want ID %d with DUP", m.ID, m.Dup, sent.ID)
+	}
+}
