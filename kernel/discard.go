@@ -21,7 +21,7 @@ const (
 	DiscardExpired        DiscardReason = iota // its TTL or expiry interval passed
 	DiscardMaxLength                           // dropped from the head of a full queue
 	DiscardRejected                            // rejected by a consumer without requeue
-	DiscardPurged                              // its queue was purged
+	DiscardPurged                              // its queue was purged or moved past it
 	DiscardDeleted                             // its queue, subscription or session ended
 	DiscardDuplicate                           // its deduplication id was seen before
 	DiscardNoSubscribers                       // no subscription matched its topic

@@ -17,3 +17,13 @@ func TestParseDuration(t *testing.T) {
 		}
 	}
 }
+
+// RabbitMQ accepts any max-age, and users write a large one to mean "forever".
+func TestParseAgeCapsLongAges(t *testing.T) {
+	const want = 292 * 365 * 24 * time.Hour
+	for _, text := range []string{"292Y", "1000Y", "99999999999Y"} {
+		if got, ok := ParseAge(text); !ok || got != want {
+			t.Errorf("ParseAge(%q) = %v, %v, want %v", text, got, ok, want)
+		}
+	}
+}

@@ -33,15 +33,15 @@ var ageUnits = map[byte]time.Duration{
 }
 
 // ParseAge parses an age in the syntax of RabbitMQ's max-age: a non-negative integer
-// followed by one of the units Y, M, D, h, m and s.
+// followed by one of the units Y, M, D, h, m and s. Longer ages are capped at 292 years.
 func ParseAge(s string) (time.Duration, bool) {
 	if s == "" {
 		return 0, false
 	}
 	unit, known := ageUnits[s[len(s)-1]]
 	n, err := strconv.ParseUint(s[:len(s)-1], 10, 63)
-	if !known || err != nil || n > uint64(math.MaxInt64/unit) {
+	if !known || err != nil {
 		return 0, false
 	}
-	return time.Duration(n) * unit, true
+	return time.Duration(min(n, uint64(math.MaxInt64/unit))) * unit, true
 }

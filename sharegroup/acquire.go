@@ -122,7 +122,7 @@ func (w *Window) takeBack(dst []Run, h *holder, p *page, i int, deadline int64) 
 	return pushRun(dst, Run{offset, offset, o.acquisition, w.partition, acquired, failed, true}), true
 }
 
-// ready says that the next unread record is covered by deliveryMark.
+// ready reports whether the next unread record is covered by deliveryMark.
 func (w *Window) ready() bool { return w.o.policy.ReadAhead == 0 || w.covered() > w.o.next }
 
 // claim moves next over up to n unread records and returns them. It returns

@@ -50,8 +50,8 @@ func (o *inFlight) reserved(w *Window) {
 // seen returns the lowest mark that covers all deliveries by any leader.
 func (o *inFlight) seen() int64 { return max(o.redeliverBelow, o.delivered) }
 
-// blocked says that a delivery waits for deliveryMark. When next has moved by other
-// means, it is to be tried again.
+// blocked reports whether a delivery waits for deliveryMark. It becomes false when next
+// moves, so that the delivery is retried.
 func (o *inFlight) blocked() bool { return o.waiting == o.next }
 
 // covered returns the offset below which delivery is allowed: the applied mark, capped
@@ -76,8 +76,8 @@ func (w *Window) Urgent() bool {
 	return o != nil && (o.blocked() && o.readTarget() > o.logged || o.levelBlocked() && o.ranked.raise)
 }
 
-// Blocked says that records are withheld until a settlement that covers them by
-// deliveryMark is applied: an empty Acquire does not mean an empty window.
+// Blocked reports whether records wait for a settlement that raises deliveryMark past
+// them. If so, an empty Acquire does not mean an empty window.
 func (w *Window) Blocked() bool { return w.o != nil && (w.o.blocked() || w.o.levelBlocked()) }
 
 // Ahead reports that the mark is above the delivered offsets, so a crash would flag

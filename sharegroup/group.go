@@ -8,8 +8,8 @@ import (
 	"slices"
 )
 
-// Group hands the records of leading windows out to the consumers of one share
-// group. It is not safe for concurrent use; one goroutine steps it.
+// Group delivers records to the consumers of one share group, on the
+// leader. It is not safe for concurrent use; one goroutine steps it.
 type Group struct {
 	policy  Policy
 	windows []*Window // by partition

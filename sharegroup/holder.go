@@ -29,8 +29,8 @@ type holder struct {
 	log []int64
 }
 
-// stale says that a list of n entries, of which useful ones count, is worth
-// sweeping. Sweeping then costs a constant per entry that became useless.
+// stale reports whether a list of n entries, of which only useful are live, should be
+// compacted. The threshold keeps the amortized cost per dead entry constant.
 func stale(n, useful int) bool { return n > 4*useful+slack }
 
 // slack is how many useless entries are never worth sweeping.

@@ -9,7 +9,7 @@ import (
 // reports INVALID_RECORD_STATE; AMQP and MQTT ignore it.
 var ErrStale = errors.New("sharegroup: record not held by this consumer")
 
-// ErrNotLeader says that the window is not led by this replica.
+// ErrNotLeader reports that this replica is not the window's leader.
 var ErrNotLeader = errors.New("sharegroup: window does not lead")
 
 // Outcome is an acknowledgement type.
@@ -275,8 +275,8 @@ func (o *inFlight) pushFailed(f FailedCount) {
 	o.pending.Failed = list
 }
 
-// ReleaseAll gives back everything a consumer holds and forgets the consumer: it has
-// left or is lost. counted counts each record as failed. It returns how many.
+// ReleaseAll requeues all records of a consumer that has left, removes the consumer and
+// returns the number of records. If counted is set, each counts as a failed delivery.
 func (w *Window) ReleaseAll(id ConsumerID, counted bool) (n int) {
 	o := w.o
 	if o == nil {

@@ -10,7 +10,7 @@ import (
 	"github.com/trivium-mq/trivium/integration/harness"
 )
 
-// rawText and rawPacket encode short ones of MQTT.
+// rawText and rawPacket encode an MQTT string and packet of less than 128 bytes.
 func rawText(s string) string                  { return string([]byte{0, byte(len(s))}) + s }
 func rawPacket(first byte, body string) string { return string([]byte{first, byte(len(body))}) + body }
 

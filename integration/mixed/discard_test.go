@@ -57,6 +57,12 @@ func TestDiscardsAreCountedByReason(t *testing.T) {
 	_, err := ch.QueuePurge("short", false)
 	harness.Must(t, err)
 	discarded("purged", "")
+	fill("skipped", 2, nil, nil)
+	_, _, err = ch.Get("skipped", true) // settled, so not a discard
+	harness.Must(t, err)
+	rewound(t, b, "skipped", "end")
+	discarded("purged", "")
+	rewound(t, b, "skipped", "start") // not a discard
 	fill("dedup", 2, nil, amqp.Table{"x-deduplication-id": "a"})
 	discarded("duplicate", "")
 	_, err = ch.QueueDelete("dedup", false, false, false)

@@ -64,7 +64,7 @@ func TestGroupRewind(t *testing.T) {
 			t.Errorf("after a rewind to %s: %s", c.to, got)
 		}
 	}
-	for _, c := range []struct{ group, to, want string }{{"jobs", "yesterday", "it is start, end, an offset or a time"}, {"none", "start", "exit 1"}} {
+	for _, c := range []struct{ group, to, want string }{{"jobs", "yesterday", "expected start, end, an offset or a time"}, {"none", "start", "exit 1"}} {
 		if out := rewound(t, b, c.group, c.to); !strings.Contains(out, c.want) || !strings.HasSuffix(out, "exit 1\n") {
 			t.Errorf("rewind %s to %s: %s", c.group, c.to, out)
 		}

@@ -16,7 +16,7 @@ import (
 // ThrottleLimits say how failed logins slow down further ones. Zero fields have
 // the defaults named.
 type ThrottleLimits struct {
-	// MaxDelay is how long a login waits at most before it is looked at (5 s).
+	// MaxDelay is the longest delay before a login is checked (5 s).
 	MaxDelay time.Duration
 	// Floor is the minimum duration of a refusal (1 s), which hides its cause.
 	Floor time.Duration
@@ -77,9 +77,9 @@ const (
 type ThrottleStats struct {
 	Failed  atomic.Uint64 // logins with wrong credentials
 	Delayed atomic.Uint64 // logins that had to wait
-	Refused atomic.Uint64 // logins not looked at
+	Refused atomic.Uint64 // logins refused without a check
 	Bans    atomic.Uint64 // addresses banned
-	Waiting atomic.Int64  // logins that wait now, to be looked at or to be refused
+	Waiting atomic.Int64  // logins that are currently delayed or queued
 }
 
 // origin is the key for counting failures: a user and address, an address alone, or a

@@ -332,7 +332,7 @@ func (t *countingReceiver) Ended(reason error) {
 	}
 }
 
-// close says that the member has left. t may be nil.
+// close records that the consumer has left. t may be nil.
 func (t *countingReceiver) close() {
 	if t != nil {
 		t.mu.Lock()

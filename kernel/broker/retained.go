@@ -462,11 +462,10 @@ func (h *Session) Retained(ctx context.Context, filter string) (*Retained, error
 	return &Retained{tenant: t, filter: retain.NewFilter(filter), newest: t.b.retained.of(t.name).Newest(), more: true, system: t.statistics(filter)}, nil
 }
 
-// Next returns up to max messages, and no more once they have reached so many
-// bytes. more says that others may follow. Those that have expired are left out.
-// After an error it may be called again. admit is asked before a message of
-// kernel.LargeDelivery bytes or more is read; with false it is the first of the next
-// call.
+// Next returns up to max messages, stopping once their size reaches bytes. It skips
+// expired messages. more reports whether others may follow. Next can be retried after an
+// error. It calls admit before reading a message of at least kernel.LargeDelivery bytes;
+// if admit returns false, the next call starts with that message.
 func (r *Retained) Next(max, bytes int, admit func(bytes int) bool) (list []kernel.Retained, more bool, err error) {
 	if !r.more {
 		return nil, false, nil

@@ -38,7 +38,7 @@ func (c *Conn) CreateTopic(ctx context.Context, t TopicSpec) (*kernel.Topic, err
 		return nil, err
 	}
 	if t.Partitions < 1 || int(t.Partitions) > c.b.limits.Partitions {
-		return nil, kernel.Errorf(kernel.CodeInvalid, "topic", t.Name, "the number of partitions is not in 1..%d", c.b.limits.Partitions)
+		return nil, kernel.Errorf(kernel.CodeInvalid, "topic", t.Name, "the number of partitions must be between 1 and %d", c.b.limits.Partitions)
 	}
 	defer c.tenant.names.lock(lockRequest{topicLockKey(t.Name), true})()
 	if _, ok := c.tenant.table.Load().Topic(kernel.Plain, t.Name); ok {

@@ -49,7 +49,7 @@ type history struct {
 
 	tomb, limited PartitionID
 	last          bool            // final phase: no more faults
-	buried        map[uint64]bool // records whose dead letters were confirmed
+	deadLettered  map[uint64]bool // records whose dead letters were confirmed
 	err           error
 }
 
@@ -69,7 +69,7 @@ func (l simLog) Propose(data []byte, failed func(error)) {
 
 func newHistory(seed int64, keys *kv.Store) *history {
 	h := &history{
-		rng: rand.New(rand.NewSource(seed)), trace: fnv.New64a(), keys: keys, disk: vfstest.NewMem(), buried: make(map[uint64]bool),
+		rng: rand.New(rand.NewSource(seed)), trace: fnv.New64a(), keys: keys, disk: vfstest.NewMem(), deadLettered: make(map[uint64]bool),
 		now: time.UnixMilli(1_700_000_000_000), keyID: uint32(seed) << 8,
 	}
 	h.model.init(h)
@@ -236,7 +236,7 @@ type seen struct {
 	checkpoints            uint64
 	merges                 uint64
 	delivered, settled     uint64
-	buried                 int // dead letters confirmed
+	deadLettered           int // dead letters confirmed
 	once, pinned, orphans  int
 	repeats, beside        int // publishes repeated after, and before, the first one completed
 }
@@ -251,7 +251,7 @@ func (s *seen) add(o seen) {
 	s.merges += o.merges
 	s.delivered += o.delivered
 	s.settled += o.settled
-	s.buried += o.buried
+	s.deadLettered += o.deadLettered
 	s.once += o.once
 	s.pinned += o.pinned
 	s.orphans += o.orphans

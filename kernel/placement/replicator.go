@@ -5,8 +5,8 @@ import (
 	"github.com/trivium-mq/trivium/storage/checkpoint"
 )
 
-// replicator is the log under a group. A raftgroup.Group is one, memLog is the
-// other.
+// replicator is the log under a group: a raftgroup.Group for durable data, or a memLog
+// for non-durable data.
 type replicator interface {
 	// Propose hands over an entry without waiting. Success is seen when the
 	// machine applies it; else failed is called at most once, by Propose itself

@@ -19,7 +19,7 @@ import (
 // Work limits per shard step.
 const (
 	pumpBudget = 256 // records delivered by one share before the next one's turn
-	pumpShares = 64  // shares served before the mailbox is looked at again
+	pumpShares = 64  // shares served before the mailbox is checked again
 )
 
 // shard owns the windows and dispatch of its topics. Durable state follows state machine
@@ -394,10 +394,13 @@ func (s *shard) settled(e *event) error {
 		return err
 	}
 	floor := w.AckFloor()
+	var skipped int64 // unsettled records that a seek moves past
 	if st.Seek && st.Epoch == w.Epoch()+1 {
 		sh.markStale(w)
+		skipped = w.Unsettled(st.SeekTo)
 	}
 	if w.Apply(st) && st.Seek {
+		s.countDiscarded(sh, kernel.DiscardPurged, skipped)
 		w.onSeek()
 	}
 	s.endSettledAbandoned(sh, w)

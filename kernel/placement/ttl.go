@@ -16,7 +16,7 @@ import (
 // never is an infinitely distant time in milliseconds.
 const never = math.MaxInt64
 
-// expireSteps bounds how many records of one window are looked at in one step of
+// expireSteps bounds how many records of one window are examined in one step of
 // the shard.
 const expireSteps = 256
 

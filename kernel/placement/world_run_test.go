@@ -304,9 +304,9 @@ type wburying struct {
 	i int
 }
 
-// buryLetters implements Config.OnDeadLetters. A record may be archived only after its
+// publishDeadLetters implements Config.OnDeadLetters. A record may be archived only after its
 // dead letter is stored.
-func (n *wlife) buryLetters(b *DeadLetterBatch) {
+func (n *wlife) publishDeadLetters(b *DeadLetterBatch) {
 	for i := range b.Letters {
 		r := b.Letters[i].Record.Record()
 		if !n.w.last && n.w.rng.Intn(10) == 0 || n.g.Append(n.g.Targets(n.w.truth.tomb), &r, &wburying{n, b, i}, 0) != nil {
@@ -317,7 +317,7 @@ func (n *wlife) buryLetters(b *DeadLetterBatch) {
 
 func (d *wburying) Completed(_ uint64, res kernel.Result) {
 	if res.Err == nil {
-		d.n.w.seen.buried++
+		d.n.w.seen.deadLettered++
 	}
 	d.b.Done(d.i, res.Err != nil)
 }

@@ -214,8 +214,8 @@ func (x *Index) insert(b, i int, it *item) {
 	bl.insert(i, it)
 }
 
-// Page appends to out up to max topics that match f, from the one named from
-// on, "" being the first. more says that there may be others, from next on.
+// Page appends to out up to max topics that match f, starting at the name from
+// ("" for the first page). If more is true, the next page starts at nextName.
 func (x *Index) Page(f *Filter, from string, max int, out []Found) (_ []Found, nextName string, more bool) {
 	x.mu.RLock()
 	defer x.mu.RUnlock()

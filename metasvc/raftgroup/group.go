@@ -66,7 +66,7 @@ func Open(cfg Config) (*Group, error) {
 	g.store.now = g.lease.now
 	c := NewestCheckpoint(cfg.Checkpoints)
 	if c.Index != cfg.Restored {
-		return nil, fmt.Errorf("raftgroup: group %d: the machine holds the checkpoint at %d, the newest one is at %d",
+		return nil, fmt.Errorf("raftgroup: group %d: the state machine is at checkpoint %d, but the newest checkpoint is at %d",
 			cfg.Group.ID(), cfg.Restored, c.Index)
 	}
 	g.fsm = &fsm{machine: cfg.Machine, restored: g.restored, configured: g.lease.configure}

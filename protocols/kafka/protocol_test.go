@@ -19,7 +19,7 @@ func TestEveryVersionIsAnswered(t *testing.T) {
 	addr, _ := start(t, newFake(), nil)
 	for key, a := range apis {
 		if key == keySASLAuthenticate || key == keyProduce || key == keySASLHandshake {
-			continue // their own tests
+			continue // these APIs have their own tests
 		}
 		for v := a.min; v <= a.max; v++ {
 			p := dial(t, addr)

@@ -52,7 +52,7 @@ func (c *conn) login(ctx context.Context, req *wire.ConnectRequest) (err error) 
 	return loginError(err, given)
 }
 
-// loginError maps a failed login to the reason code for the client. given says that the
+// loginError maps a failed login to the reason code for the client. given is true if the
 // client supplied a password or a proof.
 func loginError(err error, given bool) error {
 	switch {

@@ -26,8 +26,8 @@ func (h *history) digTomb() bool {
 	return ok
 }
 
-// burying is the completion of a dead-letter publish in a history.
-type burying struct {
+// deadLetterPublish is the completion of a dead-letter publish in a history.
+type deadLetterPublish struct {
 	h *history
 	b *DeadLetterBatch
 	i int
@@ -42,17 +42,17 @@ func (h *history) onDeadLetters(b *DeadLetterBatch) {
 			continue
 		}
 		r := b.Letters[i].Record.Record()
-		if err := h.g.Append(h.g.Targets(h.tomb), &r, &burying{h, b, i}, 0); err != nil {
+		if err := h.g.Append(h.g.Targets(h.tomb), &r, &deadLetterPublish{h, b, i}, 0); err != nil {
 			b.Done(i, true)
 		}
 	}
 }
 
-func (d *burying) Completed(_ uint64, res kernel.Result) {
+func (d *deadLetterPublish) Completed(_ uint64, res kernel.Result) {
 	h, v := d.h, d.b.Letters[d.i].Record
 	if res.Err == nil {
-		h.seen.buried++
-		h.buried[numberOf(v)] = true
+		h.seen.deadLettered++
+		h.deadLettered[numberOf(v)] = true
 		for _, g := range h.model.groupList {
 			if g.dying { // only now may the record be settled
 				g.acked[place{h.limited, v.Offset}] = true
@@ -62,7 +62,7 @@ func (d *burying) Completed(_ uint64, res kernel.Result) {
 	d.b.Done(d.i, res.Err != nil)
 }
 
-func (d *burying) Flush() {}
+func (d *deadLetterPublish) Flush() {}
 
 // checkTomb checks that every confirmed dead letter is stored. checkWindow detects
 // records archived without one, so together they show that no record is lost.
@@ -87,7 +87,7 @@ func (h *history) checkTomb() {
 		}
 		there[numberOf(v)] = true
 	}
-	for n := range h.buried {
+	for n := range h.deadLettered {
 		if !there[n] {
 			h.failf("confirmed dead letter of record %d is missing", n)
 		}
