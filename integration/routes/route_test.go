@@ -270,3 +270,20 @@ func TestFailover(t *testing.T) {
 		next = max(next, got+1)
 	}
 }
+
+func TestFullQueueDoesNotBlockARouteToMQTT(t *testing.T) {
+	t.Parallel()
+	name := harness.Name("stuck")
+	_, ch := shared.DialAMQP(t)
+	_, err := ch.QueueDeclare(name+"-full", false, false, true, false, amqp.Table{"x-max-length": 1, "x-overflow": "reject-publish"})
+	harness.Must(t, err)
+	harness.Must(t, ch.QueueBind(name+"-full", name+".*", "amq.topic", false, nil))
+	_, messages := device(t, shared, name, name+"/d1")
+	a := guest(t, shared)
+	a.route(name, 1, object{"template": name + "/{key}"})
+	produce(t, shared.DialKafka(t), record(name, "d1", "a"), record(name, "d2", "b"), record(name, "d1", "c"), record(name, "d1", "d"))
+	for _, payload := range []string{"a", "c", "d"} {
+		expect(t, messages, name+"/d1", payload)
+	}
+	a.await(name, "three records are rejected", func(s routeStatus) bool { return s.Lag == 0 && s.Rejected == 3 })
+}

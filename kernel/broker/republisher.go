@@ -268,7 +268,7 @@ func (p *republisher) isFinal(r *compiledRoute, err error) bool {
 	case kernel.CodeAccessRefused: // a topic permission, unless access was just revoked
 		return p.publisher.conn.allowRoute(&r.TopicRoute) == nil
 	}
-	return errors.Is(err, errNoQueue) || placement.IsQueueFull(err) && !r.ToExchange
+	return errors.Is(err, errNoQueue) || !r.ToExchange && (placement.IsQueueFull(err) || placement.IsMemoryFull(err))
 }
 
 // Completed implements kernel.Completion.
