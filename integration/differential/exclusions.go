@@ -28,8 +28,9 @@ func (c *client) countsDiffer() bool {
 
 func (g *generator) excludeExpiry() {
 	// An expired message waits behind messages with a higher priority, and a message that
-	// overtakes others does not restart the expiry timer.
-	g.ttl = longTTL
+	// overtakes others does not restart the expiry timer. Messages that expire together are
+	// dead-lettered in priority order.
+	g.ttl, g.shortestTTL = longTTL, longTTL
 }
 
 func (c *client) consumerCountDiffers() bool {

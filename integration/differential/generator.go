@@ -30,6 +30,7 @@ type generator struct {
 	published int
 
 	prioritized bool // messages have priorities
+	shortestTTL int  // milliseconds; 0 unless expiry is excluded
 }
 
 // settings are the queue settings, by policy key. The queue argument is "x-" + key.
@@ -40,7 +41,7 @@ var settings = []struct {
 	operator   bool // allowed in operator policies
 	value      func(*generator) any
 }{
-	{key: "message-ttl", percent: 35, operator: true, value: func(g *generator) any { return pick(g, g.ttl, g.ttl, g.ttl, longTTL, 0) }},
+	{key: "message-ttl", percent: 35, operator: true, value: func(g *generator) any { return pick(g, g.ttl, g.ttl, g.ttl, longTTL, g.shortestTTL) }},
 	{key: "max-length", percent: 30, operator: true, value: func(g *generator) any { return pick(g, 0, 1, 2, 3, 5, 100) }},
 	{key: "max-length-bytes", percent: 15, operator: true, value: func(g *generator) any { return pick(g, 0, 10, 25, 60) }},
 	{key: "overflow", percent: 25, value: func(g *generator) any { return pick(g, "drop-head", "reject-publish", "reject-publish-dlx") }},

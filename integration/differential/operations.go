@@ -109,7 +109,7 @@ func (g *generator) publish() {
 		message.Priority = g.priority()
 	}
 	if g.chance(20) {
-		message.Expiration = strconv.Itoa(pick(g, g.ttl, g.ttl, g.ttl, longTTL, 0))
+		message.Expiration = strconv.Itoa(pick(g, g.ttl, g.ttl, g.ttl, longTTL, g.shortestTTL))
 	}
 	exchange, key, mandatory := "", g.prefix+workQueue, g.chance(50)
 	if g.chance(40) {
