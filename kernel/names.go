@@ -106,9 +106,13 @@ func CheckFilter(filter string) error {
 // KeyOfName converts an MQTT topic name to its amq.topic routing key.
 func KeyOfName(name string) string { return strings.ReplaceAll(name, "/", ".") }
 
-// NameOfKey is the reverse for keys published to ExchangeTopic.
+// KeyIsName reports whether a routing key is written as an MQTT topic name, so that its
+// dots do not separate levels.
+func KeyIsName(key string) bool { return strings.IndexByte(key, '/') >= 0 }
+
+// NameOfKey returns the MQTT topic name of a key published to ExchangeTopic.
 func NameOfKey(key string) string {
-	if strings.ContainsAny(key, ".*") {
+	if strings.ContainsAny(key, ".*") && !KeyIsName(key) {
 		return keyToName.Replace(key)
 	}
 	return key

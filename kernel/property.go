@@ -18,6 +18,10 @@ const (
 	HeaderFromKafka    = "mq.kafka"         // "1": a dead letter of a record from a Kafka producer
 	HeaderUser         = "mq.user."         // prefix for client headers whose name is reserved here
 
+	// The authenticated publisher, on records routed by a binding that asks for it.
+	HeaderPublisherUser   = "mq.publisher.user"
+	HeaderPublisherClient = "mq.publisher.client-id"
+
 	HeaderContentType     = "content-type"
 	HeaderContentEncoding = "content-encoding"
 	HeaderCorrelationID   = "correlation-id"
@@ -41,3 +45,9 @@ const (
 	// HeaderDedup is an ordinary client header whose value gives the message's DedupID.
 	HeaderDedup = "x-deduplication-id"
 )
+
+// IsPublisherHeader reports whether a header identifies the publisher. Front-ends remove
+// such headers from what clients publish.
+func IsPublisherHeader(name string) bool {
+	return name == HeaderPublisherUser || name == HeaderPublisherClient
+}

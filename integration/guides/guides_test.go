@@ -40,6 +40,8 @@ var guides = []guide{
 	{file: "commands-to-devices.md", programs: []string{"mosquitto_sub"}},
 	{file: "device-permissions.md", programs: []string{"mosquitto_sub"}},
 	{file: "migrate-from-mosquitto.md", programs: []string{"mosquitto", "mosquitto_pub", "mosquitto_sub"}},
+	{file: "request-reply.md", programs: []string{"mosquitto_rr"}, modules: []string{"pika", "paho.mqtt"}},
+	{file: "telemetry-to-kafka.md", programs: []string{"mosquitto_pub", "kcat"}},
 }
 
 func TestGuides(t *testing.T) {

@@ -12,7 +12,7 @@ import (
 	"github.com/trivium-mq/trivium/integration/harness"
 )
 
-// MQTT and Kafka consumers see the direct reply-to address but cannot use it as a topic.
+// MQTT and Kafka consumers see the direct reply-to address, but it is not itself a topic.
 func TestDirectReplyToAcrossProtocols(t *testing.T) {
 	b := harness.Start(t)
 	_, ch := b.DialAMQP(t)

@@ -112,11 +112,7 @@ func (t *tenant) deadLetter(f *placement.DeadLetterBatch, i int) {
 // offerDeadLetter delivers a dead letter to non-durable subscribers without waiting for
 // buffer space.
 func (t *tenant) offerDeadLetter(live []*route.Subscription, l *letter) {
-	m := kernel.TransientMessage{Name: l.key, Record: &l.record}
-	if l.exchange != kernel.ExchangeDefault {
-		m.Name = kernel.NameOfKey(l.key)
-	}
-	t.offer(live, &m)
+	t.offer(live, &kernel.TransientMessage{Name: nameAt(l.exchange, l.key), Record: &l.record})
 }
 
 // offer delivers a message to non-durable subscribers without waiting for buffer space.

@@ -1,6 +1,8 @@
 package broker
 
 import (
+	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -114,6 +116,8 @@ func (c *Conn) feedBatch(list []*route.Subscription, name string, batch []byte) 
 			continue
 		}
 		r := it.View().Record()
+		// Subscribers trust the reserved headers of a Record, which a producer could forge.
+		r.Headers = slices.DeleteFunc(r.Headers, func(h kernel.Header) bool { return strings.HasPrefix(h.Key, kernel.HeaderReserved) })
 		m := kernel.TransientMessage{Name: name, Record: &r, Origin: c.id}
 		c.feed(list, &m)
 	}

@@ -146,6 +146,9 @@ func (c *Conn) allowKeys(table *route.Table, exchange string, keys ...string) er
 		if err := checkNotSystem(exchange, key); err != nil {
 			return err
 		}
+		if exchange == kernel.ExchangeTopic && kernel.KeyIsName(key) && c.rights().MayName(kernel.Write, key) {
+			continue
+		}
 		if err := c.allowKey(kernel.Write, exchange, key); err != nil {
 			return err
 		}
@@ -163,6 +166,15 @@ func (c *Conn) allowName(name string) error {
 		return err
 	}
 	return c.allowMQTTName(kernel.Write, name)
+}
+
+// allowReply checks an MQTT reply to a queue. Write on the queue is enough, so that
+// responders need not have write on the default exchange, which reaches every queue.
+func (c *Conn) allowReply(queue string) error {
+	if c.May(kernel.Write, KindTopic, queue) {
+		return nil
+	}
+	return c.allow(kernel.Write, KindExchange, kernel.ExchangeDefault)
 }
 
 // allowGroup checks that the user may read a share group: by the name it has as
@@ -237,6 +249,9 @@ func (c *Conn) allowBinding(b *kernel.Binding) error {
 	}
 	if err := c.allow(kernel.Read, KindExchange, b.Exchange); err != nil {
 		return err
+	}
+	if route.IsFilterBinding(b) {
+		return c.allowMQTTName(kernel.Read, b.Key)
 	}
 	if x, _, ok := c.tenant.table.Load().Exchange(b.Exchange); ok && x.RoutingType() == kernel.Topics {
 		return c.allowKey(kernel.Read, b.Exchange, b.Key)

@@ -30,6 +30,8 @@ type Publisher struct {
 	// atomic makes a publish fail, with nothing stored, if one of its queues is full.
 	atomic bool
 
+	rewritten *kernel.Record // reused by rewrites; allocated on first use
+
 	dynamic dynamic
 }
 
@@ -95,7 +97,7 @@ func (p *Publisher) toExchange(exchange, key string, r *kernel.Record, opt *kern
 			return 0, err
 		}
 		table = t.table.Load()
-		if to = p.byKey(table, exchange, key); len(opt.Keys) > 0 {
+		if to = p.byKey(table, exchange, key); to.dynamic || len(opt.Keys) > 0 {
 			to = p.dynamic.toExchange(t.b, table, exchange, key, r, opt)
 		}
 	}
@@ -292,6 +294,8 @@ type logRoute struct {
 	route  *route.Topic
 	live   []*route.Subscription
 	linked []placement.PartitionID // of stored MQTT subscriptions
+
+	identified bool // a binding adds the publisher's identity to the topic's records
 }
 
 // ToPartition appends one ready RecordBatch v2, checked by the caller with
@@ -306,7 +310,7 @@ func (p *Publisher) ToPartition(kt *kernel.Topic, partition int32, batch []byte,
 		p.log = logRoute{table: table, dir: dir, topic: kt, err: c.allow(kernel.Write, KindTopic, kt.Name)}
 		if rt, ok := table.TopicByID(kt.ID); ok && rt.Visible() && !rt.Volatile && rt.Kind == kernel.Plain {
 			m := table.Subscribers(rt.Name, c.sender())
-			p.log.route, p.log.live = rt, m.Live
+			p.log.route, p.log.live, p.log.identified = rt, m.Live, table.RecordsIdentity(rt.Name)
 			for _, linked := range m.Topics {
 				p.log.linked = append(p.log.linked, placement.PartitionID(linked.Parts[0]))
 			}
@@ -318,6 +322,11 @@ func (p *Publisher) ToPartition(kt *kernel.Topic, partition int32, batch []byte,
 	rt := p.log.route
 	if rt == nil || partition < 0 || int(partition) >= len(rt.Parts) {
 		return kernel.Errorf(kernel.CodeNotFound, "topic", kt.Name, "partition %d does not exist", partition)
+	}
+	if p.log.identified {
+		if err := checkNoIdentity(rt.Name, batch); err != nil {
+			return err
+		}
 	}
 	if isTemporary(rt.Topic) {
 		if err := c.tenant.keepAsLog(rt.Name); err != nil {

@@ -7,7 +7,6 @@ import (
 	"sync"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/placement"
 )
 
 // inboundQoS2 tracks a session's inbound QoS 2 packet IDs from PUBLISH until PUBREL. A
@@ -282,18 +281,27 @@ func (p *Publisher) append(l *routeTarget, r *kernel.Record, done kernel.Complet
 	if l.record != nil { // a delayed message is deduplicated when it is due
 		return l.group.Append(l.set, l.record, done, token)
 	}
+	if l.rewrite != nil {
+		if p.rewritten == nil {
+			p.rewritten = new(kernel.Record)
+		}
+		r = l.rewrite.apply(p.rewritten, r)
+		defer releaseRecord(r)
+	}
 	if p.qos2 == nil && !p.atomic && p.id == (kernel.DedupID{}) {
 		if p.more {
 			return l.group.AppendMore(l.set, r, done, token)
 		}
 		return l.group.Append(l.set, r, done, token)
 	}
-	return l.group.AppendIdempotent(l.set, r, p.idempotencyKey(l.group), done, token)
+	return l.group.AppendIdempotent(l.set, r, p.idempotencyKey(l), done, token)
 }
 
-// idempotencyKey returns the current publish's key in a data group.
-func (p *Publisher) idempotencyKey(g *placement.Group) kernel.IdempotencyKey {
-	if p.qos2 == nil || p.qos2.name == "" || g != p.conn.b.durable {
+// idempotencyKey returns the current publish's key for a target. Only the last durable
+// append carries the packet ID: a crash between two appends then makes the client's retry
+// repeat the first instead of losing the second.
+func (p *Publisher) idempotencyKey(l *routeTarget) kernel.IdempotencyKey {
+	if p.qos2 == nil || p.qos2.name == "" || l.group != p.conn.b.durable || l.followed {
 		return kernel.IdempotencyKey{ID: p.id, Atomic: p.qos2 != nil || p.atomic}
 	}
 	p.use.stored = true // only the publisher's goroutine reads it before completion

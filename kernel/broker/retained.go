@@ -321,20 +321,17 @@ func (p *Publisher) storeKeyed(targets []routeTarget, r *kernel.Record, puts []p
 		return err
 	}
 	var set *placement.TargetSet
+	var once kernel.IdempotencyKey
 	var others []routeTarget
 	for _, l := range targets {
-		if l.group == durable && l.record == nil {
-			set = l.set
+		if l.group == durable && l.record == nil && l.rewrite == nil {
+			set, once = l.set, p.idempotencyKey(&l)
 			continue
 		}
 		if err := l.group.Wait(p.conn.stop); err != nil {
 			return err
 		}
 		others = append(others, l)
-	}
-	var once kernel.IdempotencyKey
-	if set != nil {
-		once = p.idempotencyKey(durable)
 	}
 	if err := p.checkCapacity(others, r); err != nil {
 		return err

@@ -16,17 +16,18 @@ import (
 
 // resolvedRoute is the immutable result of routing one key against one table.
 type resolvedRoute struct {
-	targets []routeTarget // one per data group
-	delayed []routeTarget // one per delayed exchange; only in dynamic results
-	live    []*route.Subscription
-	key     string // routing key or topic name
-	name    string // topic name that live subscribers see
-	matched int
-	spread  []*route.Topic // all topics, if any has several partitions; nil else
-	dynamic bool           // it depends on the whole message, see Publisher.dynamic
-	noQueue bool           // to the default exchange, and no queue has that name
-	err     error
-	traffic *exchangeCounters // set on routes from resolveKey and resolveName
+	targets  []routeTarget // one per data group
+	delayed  []routeTarget // one per delayed exchange; only in dynamic results
+	rewrites []rewrite     // their topics are in targets but not in spread
+	live     []*route.Subscription
+	key      string // routing key or topic name
+	name     string // topic name that live subscribers see
+	matched  int
+	spread   []*route.Topic // all topics, if any has several partitions; nil else
+	dynamic  bool           // it depends on the whole message, see Publisher.dynamic
+	noQueue  bool           // to the default exchange, and no queue has that name
+	err      error
+	traffic  *exchangeCounters // set on routes from resolveKey and resolveName
 }
 
 // routeTarget is the part of a route in one data group.
@@ -35,13 +36,17 @@ type routeTarget struct {
 	set   *placement.TargetSet
 	// record, if not nil, is appended instead of the published one; see delayTargets.
 	record *kernel.Record
+	// rewrite, if not nil, changes the published record.
+	rewrite *rewrite
+	// followed is set if a later target of the publish is in the same data group.
+	followed bool
 }
 
 // targetsOf returns the appends that store r.
 func (to *resolvedRoute) targetsOf(b *Broker, r *kernel.Record) []routeTarget {
 	targets := to.targets
 	if to.spread != nil && string(r.Key) != to.key {
-		targets = b.targets(to.spread, r.Key)
+		targets = b.appendRewrites(b.targets(to.spread, r.Key), to.rewrites, r.Key)
 	}
 	if to.delayed != nil {
 		return slices.Concat(targets, to.delayed)
@@ -195,7 +200,7 @@ func (c *Conn) resolveKey(table *route.Table, exchange, key string) *resolvedRou
 	if err := c.allowKeys(table, exchange, key); err != nil {
 		return &resolvedRoute{err: err}
 	}
-	p := c.b.compile(m, key, nameAt(exchange, key))
+	p := c.compile(m, key, nameAt(exchange, key))
 	p.noQueue, p.traffic = missesQueue(exchange, &m), c.tenant.traffic.of(exchange)
 	return p
 }
@@ -223,8 +228,17 @@ func (c *Conn) resolveName(table *route.Table, name string) *resolvedRoute {
 		return &resolvedRoute{err: err}
 	}
 	var m route.Match
-	table.RouteName(&m, name, &route.Message{Sender: c.sender()})
-	p := c.b.compile(m, name, name)
+	if queue, ok := strings.CutPrefix(name, kernel.QueueAddressPrefix); ok {
+		if err := c.allowReply(queue); err != nil {
+			return &resolvedRoute{err: err}
+		}
+		if topic, ok := table.Topic(kernel.Plain, queue); ok && !topic.Internal {
+			m.Topics = []*route.Topic{topic}
+		}
+	} else {
+		table.RouteName(&m, name, &route.Message{Sender: c.sender()})
+	}
+	p := c.compile(m, name, name)
 	p.traffic = c.tenant.traffic.of(kernel.ExchangeTopic)
 	return p
 }
@@ -248,6 +262,7 @@ type dynamic struct {
 	msg   route.Message
 	match route.Match
 	to    resolvedRoute // valid until the next call
+	name  string        // MQTT topic name of the message; empty for a publish to an exchange
 	t     *tenant
 	conn  *Conn // nil in a delayer, which fills msg itself
 
@@ -274,11 +289,13 @@ func (d *dynamic) toExchange(b *Broker, table *route.Table, exchange, key string
 // toName is toExchange for an MQTT topic name.
 func (d *dynamic) toName(b *Broker, table *route.Table, name string, r *kernel.Record) *resolvedRoute {
 	d.begin(r)
+	d.name = name
 	table.RouteName(&d.match, name, &d.msg)
 	return d.resolve(b, table, kernel.ExchangeDefault, name)
 }
 
 func (d *dynamic) begin(r *kernel.Record) {
+	d.name = ""
 	d.msg.Reset()
 	d.msg.Record, d.msg.Draw, d.msg.Sender = r, rand.Uint64(), d.conn.sender()
 }
@@ -291,11 +308,16 @@ func (d *dynamic) resolve(b *Broker, table *route.Table, exchange, key string) *
 		d.to.delayed = d.t.delayTargets(m, d.msg.Record, d.msg.Key, d.msg.More, d.msg.Sender.(sender))
 	}
 	d.msg.Release()
-	// Messages from MQTT and to amq.topic can be retained, which also needs the name.
-	if len(m.Live) > 0 || exchange == kernel.ExchangeDefault || exchange == kernel.ExchangeTopic {
+	// A publish to ExchangeTopic may be retained under its name.
+	if d.to.name = d.name; d.name == "" && (len(m.Live)+len(m.Options) > 0 || exchange == kernel.ExchangeTopic) {
 		d.to.name = nameAt(exchange, key)
 	}
 	if len(m.Topics) == 0 {
+		return &d.to
+	}
+	if len(m.Options) > 0 && d.conn != nil {
+		to := d.conn.compile(*m, key, d.to.name)
+		d.to.targets, d.to.spread, d.to.rewrites = to.targets, to.spread, to.rewrites
 		return &d.to
 	}
 	if d.table != table {
@@ -326,8 +348,11 @@ func hashTopics(topics []*route.Topic) (h uint64) {
 
 // nameAt is the topic name under which live subscribers see a publish.
 func nameAt(exchange, key string) string {
-	if exchange == kernel.ExchangeDefault {
-		return key
+	if exchange != kernel.ExchangeDefault {
+		return kernel.NameOfKey(key)
 	}
-	return kernel.NameOfKey(key)
+	if topic, ok := kernel.TopicOfReplyKey(key); ok {
+		return topic
+	}
+	return key
 }

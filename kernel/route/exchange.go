@@ -8,9 +8,10 @@ import (
 // edge is an immutable binding with precomputed match data.
 type edge struct {
 	kernel.Binding
-	match  *pattern // headers
-	seed   uint64   // consistent hash
-	weight uint32
+	match   *pattern // headers
+	seed    uint64   // consistent hash
+	weight  uint32
+	options Options
 }
 
 func newEdge(kind kernel.ExchangeType, b kernel.Binding) *edge {
@@ -18,6 +19,8 @@ func newEdge(kind kernel.ExchangeType, b kernel.Binding) *edge {
 	switch kind {
 	case kernel.Headers:
 		e.match, _ = newPattern(b.Arguments) // checked by CheckBinding
+	case kernel.Topics:
+		e.options, _ = optionsOf(&b) // checked by CheckBinding
 	case kernel.ConsistentHash:
 		n, _ := weightOf(b.Key)
 		e.seed, e.weight = hashText(target(&b)), uint32(n)
@@ -38,6 +41,7 @@ type exchange struct {
 	all       bucket           // of types that look at all bindings
 	keys      pmap.Map[bucket] // direct, by key
 	topics    trie[*edge]      // topic, by pattern
+	filters   trie[*edge]      // kernel.ExchangeTopic, by MQTT filter
 	picks     *picks           // of dynamic types; rebuilt with every change of the bindings
 }
 
@@ -56,7 +60,11 @@ func (e *exchange) bind(b *edge) *exchange {
 	c.count++
 	switch e.kind {
 	case kernel.Topics:
-		c.topics = c.topics.put(&keyGrammar, b.Key, id, b)
+		if IsFilterBinding(&b.Binding) {
+			c.filters = c.filters.put(&filterGrammar, b.Key, id, b)
+		} else {
+			c.topics = c.topics.put(&keyGrammar, b.Key, id, b)
+		}
 	case kernel.Direct:
 		same, _ := c.keys.Get(b.Key)
 		c.keys = c.keys.Put(b.Key, same.Put(id, b))
@@ -72,7 +80,11 @@ func (e *exchange) unbind(b *kernel.Binding) *exchange {
 	c.count--
 	switch e.kind {
 	case kernel.Topics:
-		c.topics = c.topics.delete(&keyGrammar, b.Key, id)
+		if IsFilterBinding(b) {
+			c.filters = c.filters.delete(&filterGrammar, b.Key, id)
+		} else {
+			c.topics = c.topics.delete(&keyGrammar, b.Key, id)
+		}
 	case kernel.Direct:
 		same, _ := c.keys.Get(b.Key)
 		if same = same.Delete(id); same.Len() == 0 {
@@ -96,6 +108,12 @@ func (e *exchange) match(msg *Message, fn func(*edge)) (known bool) {
 	case kernel.Topics:
 		for i := range msg.keys() {
 			e.topics.match(&keyGrammar, msg.key(i), fn)
+			if e.filters.root == nil {
+				continue
+			}
+			if name, ok := msg.topicName(i); ok {
+				e.filters.match(&filterGrammar, name, fn)
+			}
 		}
 	case kernel.Direct:
 		for i := range msg.keys() {
@@ -117,6 +135,9 @@ func (e *exchange) each(fn func(*edge)) {
 	e.keys.Each(func(same bucket) { same.Each(fn) })
 	if e.topics.root != nil {
 		e.topics.root.each(fn)
+	}
+	if e.filters.root != nil {
+		e.filters.root.each(fn)
 	}
 }
 
@@ -178,6 +199,9 @@ func CheckExchange(x *kernel.Exchange) error {
 // CheckBinding returns CodeInvalid if a binding's key or arguments mean nothing
 // to an exchange of that type.
 func CheckBinding(kind kernel.ExchangeType, b *kernel.Binding) error {
+	if _, err := optionsOf(b); err != nil {
+		return err
+	}
 	switch kind {
 	case kernel.Headers:
 		_, err := newPattern(b.Arguments)

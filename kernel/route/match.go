@@ -31,6 +31,7 @@ type Message struct {
 	Sender Sender        // nil: everything is allowed
 	System bool          // the broker publishes it; see IsSystem
 
+	name    string // MQTT topic name, if the message was published under one
 	scratch []kernel.Field
 	read    bool // scratch holds the headers
 }
@@ -63,6 +64,16 @@ func (m *Message) key(i int) string {
 		return m.Key
 	}
 	return m.More[i-1]
+}
+
+// topicName returns the MQTT topic name of a key. ok is false if the sender may not
+// publish there.
+func (m *Message) topicName(i int) (name string, ok bool) {
+	if m.name != "" {
+		return m.name, true // checked by the caller of RouteName
+	}
+	key := m.key(i)
+	return kernel.NameOfKey(key), m.Sender == nil || m.Sender.MayUseKey(key)
 }
 
 // maxDelay is the longest delay, ten years in milliseconds.
@@ -112,6 +123,8 @@ func (m *Message) fields() []kernel.Field {
 type Match struct {
 	Topics []*Topic
 	Live   []*Subscription
+	// Options lists those of Topics that were reached by a binding with options.
+	Options []TopicOptions
 	// Dynamic is set if the result depends on more than the keys, so the match must be
 	// repeated with the whole message.
 	Dynamic bool
@@ -130,12 +143,13 @@ type Match struct {
 func (m *Match) Release() {
 	clear(m.Topics)
 	clear(m.Live)
+	clear(m.Options)
 	m.reset()
 }
 
 func (m *Match) reset() {
 	m.Topics, m.Live, m.Dynamic = m.Topics[:0], m.Live[:0], false
-	m.Delayed = m.Delayed[:0]
+	m.Delayed, m.Options = m.Delayed[:0], m.Options[:0]
 	m.topics.reset()
 	m.live.reset()
 	m.exchanges.reset()
@@ -159,7 +173,11 @@ func (t *Table) Name(name string) (m Match) {
 func (t *Table) Route(m *Match, exchange string, msg *Message) bool {
 	m.reset()
 	if exchange == kernel.ExchangeDefault {
-		t.queuesNamed(m, msg)
+		if name, ok := kernel.TopicOfReplyKey(msg.Key); !ok {
+			t.queuesNamed(m, msg)
+		} else if msg.Sender == nil || msg.Sender.MayPublish(name) {
+			t.RouteName(m, name, msg)
+		}
 		return true
 	}
 	e, ok := t.exchanges.Get(exchange)
@@ -174,7 +192,7 @@ func (t *Table) Route(m *Match, exchange string, msg *Message) bool {
 // set from the name.
 func (t *Table) RouteName(m *Match, name string, msg *Message) {
 	m.reset()
-	msg.Key, msg.More = kernel.KeyOfName(name), nil
+	msg.Key, msg.More, msg.name = kernel.KeyOfName(name), nil, name
 	if msg.forged() {
 		return
 	}
@@ -203,10 +221,10 @@ func (t *Table) follow(m *Match, e *exchange, msg *Message) {
 		return
 	}
 	for i := range msg.keys() {
-		if msg.Sender != nil && !msg.Sender.MayUseKey(msg.key(i)) {
+		name, ok := msg.topicName(i)
+		if !ok {
 			continue
 		}
-		name := kernel.NameOfKey(msg.key(i))
 		if topic, ok := t.topics.Get(name); ok && topic.Subscribed && msg.mayEnter(topic) {
 			m.addTopic(topic)
 		}
@@ -226,7 +244,16 @@ func (t *Table) traverse(m *Match, msg *Message) {
 		matched++
 		if b.ToExchange {
 			t.enter(m, b.Queue)
-		} else if topic, ok := t.topics.Get(b.Queue); ok && m.addTopic(topic) && topic.Visible() && !topic.Isolated && !forged {
+			return
+		}
+		topic, ok := t.topics.Get(b.Queue)
+		if !ok {
+			return
+		}
+		if b.options != (Options{}) {
+			m.addOptions(topic, b.options)
+		}
+		if m.addTopic(topic) && topic.Visible() && !topic.Isolated && !forged {
 			t.subscribers(m, topic.Name, msg.Sender)
 		}
 	}

@@ -38,6 +38,8 @@ type Table struct {
 	live      trie[*Subscription]
 	targets   pmap.Map[*edge] // all bindings, by target, exchange, ...
 	bindings  int
+
+	identified pmap.Map[int] // number of bindings with Options.Identity, by target
 }
 
 // New returns the table of a tenant with the predeclared exchanges.
@@ -224,6 +226,7 @@ func (t *Table) Bind(b kernel.Binding) (*Table, bool) {
 	c.exchanges = c.exchanges.Put(b.Exchange, e.bind(n))
 	c.targets = c.targets.Put(bindingKey(&b), n)
 	c.bindings++
+	c.countIdentity(&b, 1)
 	return &c, true
 }
 
@@ -245,6 +248,7 @@ func (t *Table) Unbind(b kernel.Binding) (*Table, bool) {
 	c.exchanges = c.exchanges.Put(b.Exchange, e.unbind(&b))
 	c.targets = c.targets.Delete(bindingKey(&b))
 	c.bindings--
+	c.countIdentity(&b, -1)
 	return &c, true
 }
 

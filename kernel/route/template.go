@@ -19,6 +19,9 @@ type Template struct {
 	wildcards  string // never allowed in a value
 	separators string // allowed only in a multi-level value
 	maxLength  int
+	// dotted is set for a routing key whose literal text has dots but no "/". A "/" in a
+	// value would make the key an MQTT topic name, in which those dots separate nothing.
+	dotted bool
 }
 
 // templatePart is literal text, or a placeholder if field is set.
@@ -50,6 +53,7 @@ func ParseTemplate(text string, mqtt bool) (*Template, error) {
 	case mqtt && text[0] == '$':
 		return nil, errors.New("MQTT topics that begin with $ are reserved")
 	}
+	literals := ""
 	for rest, more := text, true; more; {
 		var literal, field string
 		literal, rest, more = strings.Cut(rest, "{")
@@ -64,6 +68,7 @@ func ParseTemplate(text string, mqtt bool) (*Template, error) {
 			return nil, errors.New("the template has an unmatched brace")
 		}
 		t.parts = append(t.parts, templatePart{text: literal})
+		literals += literal
 		if more {
 			name, multiLevel := strings.CutSuffix(field, "...")
 			header, isHeader := strings.CutPrefix(name, "header.")
@@ -75,6 +80,7 @@ func ParseTemplate(text string, mqtt bool) (*Template, error) {
 			t.parts = append(t.parts, templatePart{text: header, field: "{" + field + "}", multiLevel: multiLevel})
 		}
 	}
+	t.dotted = !mqtt && strings.Contains(literals, ".") && !kernel.KeyIsName(literals)
 	return t, nil
 }
 
@@ -97,7 +103,7 @@ func (t *Template) Expand(dst []byte, r *kernel.Record) ([]byte, error) {
 			return dst, fmt.Errorf("the value of %s is not text: %.64q", p.field, value)
 		case bytes.ContainsAny(value, t.wildcards):
 			return dst, fmt.Errorf("the value of %s contains a wildcard: %.64q", p.field, value)
-		case !p.multiLevel && bytes.ContainsAny(value, t.separators):
+		case !p.multiLevel && bytes.ContainsAny(value, t.separators), t.dotted && bytes.IndexByte(value, '/') >= 0:
 			return dst, fmt.Errorf("the value of %s contains a separator: %.64q", p.field, value)
 		case len(dst) == start && value[0] == '$':
 			return dst, fmt.Errorf("the value of %s begins a reserved name: %.64q", p.field, value)

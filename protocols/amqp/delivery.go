@@ -22,6 +22,9 @@ type encoder struct {
 	exchange, key string
 	route         []byte // routing key, if it differs from the record key
 	correlation   []byte
+	responseTopic []byte        // MQTT Response Topic
+	identity      []byte        // encoded identity headers
+	isReply       bool          // an MQTT reply to a queue
 	rawTable      []byte        // the header table as published
 	deaths        []byte        // value of x-death
 	deathHeaders  []deathHeader // the other dead-letter headers
@@ -75,6 +78,7 @@ func (e *encoder) read(v *kernel.View, topic string) {
 	e.table, e.text = e.table[:0], e.text[:0]
 	e.exchange, e.route, e.correlation, e.rawTable, e.deaths = "", nil, nil, nil, nil
 	e.deathHeaders = e.deathHeaders[:0]
+	e.responseTopic, e.identity, e.isReply = nil, e.identity[:0], false
 	e.hasExchange, e.hasQoS, e.hasRoute, e.hasRawTable = false, false, false, false
 
 	it := v.Headers()
@@ -91,7 +95,9 @@ func (e *encoder) read(v *kernel.View, topic string) {
 		}
 	}
 	e.address(v, topic)
-	e.setCorrelationID()
+	if !e.offerReply() {
+		e.setCorrelationID()
+	}
 	if e.tombstone = v.Value == nil; e.tombstone {
 		e.table = wire.AppendBoolField(e.table, headerTombstone, true)
 	}
@@ -103,6 +109,12 @@ func (e *encoder) read(v *kernel.View, topic string) {
 	}
 	if e.deaths != nil {
 		e.appendDeaths()
+	}
+	if len(e.identity) > 0 {
+		if e.hasRawTable {
+			e.table, e.hasRawTable = append(e.table[:0], e.rawTable...), false
+		}
+		e.table = append(e.table, e.identity...)
 	}
 	switch {
 	case e.hasRawTable:
@@ -143,6 +155,13 @@ func (e *encoder) header(name string, value []byte) {
 		if e.correlation == nil {
 			e.correlation = value
 		}
+	case kernel.HeaderReplyToTopic:
+		if e.responseTopic == nil {
+			e.responseTopic = value
+		}
+		e.field(name, value)
+	case kernel.HeaderPublisherUser, kernel.HeaderPublisherClient:
+		e.identity = wire.AppendLongstrField(e.identity, name, value)
 	case kernel.HeaderFromKafka:
 		e.fromKafka = true
 	case kernel.HeaderPriority:
@@ -173,7 +192,7 @@ func (e *encoder) header(name string, value []byte) {
 // namedHeader converts a text property or an application header.
 func (e *encoder) namedHeader(name string, value []byte) {
 	if len(name) > len(kernel.HeaderReserved) && name[:len(kernel.HeaderReserved)] == kernel.HeaderReserved {
-		if own, ok := bytes.CutPrefix(bytesOf(name), bytesOf(kernel.HeaderUser)); ok {
+		if own, ok := bytes.CutPrefix(bytesOf(name), bytesOf(kernel.HeaderUser)); ok && !kernel.IsPublisherHeader(alias(own)) {
 			e.field(alias(own), value)
 		}
 		return // other reserved headers are hidden
@@ -241,6 +260,14 @@ func (e *encoder) address(v *kernel.View, topic string) {
 		if e.hasRoute {
 			name = e.route
 			e.recordKey(v.Key)
+		}
+		if queue, ok := bytes.CutPrefix(name, bytesOf(kernel.QueueAddressPrefix)); ok {
+			e.key, e.isReply = alias(queue), true
+			return
+		}
+		if bytes.IndexByte(name, '.') >= 0 { // the routing key does not show which dots were separators
+			e.table = keepFields(e.table, func(name, _ []byte) bool { return string(name) != headerTopic })
+			e.field(headerTopic, name)
 		}
 		start := len(e.text)
 		e.text = append(e.text, name...)
@@ -318,7 +345,7 @@ func (e *encoder) setCorrelationID() {
 	if id == nil {
 		return
 	}
-	if len(id) <= maxShort && (e.hasExchange || utf8.Valid(id)) {
+	if len(id) <= maxShort && (e.hasExchange || e.isReply || utf8.Valid(id)) {
 		e.props.Flags |= wire.HasCorrelationID
 		e.props.CorrelationID = id
 		return

@@ -21,6 +21,7 @@ const (
 	headerTombstone   = "x-tombstone"
 	headerRetain      = "x-mqtt-retain"
 	headerCorrelation = "x-correlation-id"
+	headerTopic       = "x-mqtt-topic"
 
 	deliveryTransient  = 1
 	deliveryPersistent = 2
@@ -126,7 +127,11 @@ func (b *builder) number(n int64) []byte {
 func (b *builder) build(m *wire.BasicPublish, p *wire.Properties, body []byte, user string) error {
 	b.text, b.keys, b.fields, b.id = b.text[:0], b.keys[:0], nil, nil
 	b.retain, b.mayRetain = false, m.Exchange == kernel.ExchangeTopic
-	b.record = kernel.Record{Key: bytesOf(m.RoutingKey), Value: body, Headers: b.record.Headers[:0]}
+	address, isReply := m.RoutingKey, false
+	if topic, ok := kernel.TopicOfReplyKey(address); ok && m.Exchange == kernel.ExchangeDefault {
+		address, isReply = topic, true
+	}
+	b.record = kernel.Record{Key: bytesOf(address), Value: body, Headers: b.record.Headers[:0]}
 	if body == nil {
 		b.record.Value = []byte{} // null would be a tombstone
 	}
@@ -156,7 +161,12 @@ func (b *builder) build(m *wire.BasicPublish, p *wire.Properties, body []byte, u
 		return err
 	}
 	if p.Has(wire.HasHeaders) {
-		return b.table(p, m.RoutingKey)
+		if err := b.table(p, address); err != nil {
+			return err
+		}
+	}
+	if isReply {
+		b.restoreCorrelation()
 	}
 	return nil
 }
@@ -342,12 +352,14 @@ var tagNames = map[byte]string{
 }
 
 // extractCC collects the additional routing keys from the CC and BCC headers. It
-// returns the table without BCC, which consumers must not see.
+// returns the table without BCC, which consumers must not see, and without the identity
+// headers, which only the broker sets.
 func (b *builder) extractCC(content []byte) ([]byte, error) {
 	secret := false
 	for w := wire.WalkTable(content); w.Next(); {
 		name := alias(w.Name)
 		if name != headerCC && name != headerBCC {
+			secret = secret || kernel.IsPublisherHeader(name)
 			continue
 		}
 		secret = secret || name == headerBCC
@@ -363,7 +375,9 @@ func (b *builder) extractCC(content []byte) ([]byte, error) {
 	if !secret {
 		return content, nil
 	}
-	b.withoutBCC = keepFields(append(b.withoutBCC[:0], content...), func(name, _ []byte) bool { return string(name) != headerBCC })
+	b.withoutBCC = keepFields(append(b.withoutBCC[:0], content...), func(name, _ []byte) bool {
+		return string(name) != headerBCC && !kernel.IsPublisherHeader(alias(name))
+	})
 	return b.withoutBCC, nil
 }
 

@@ -85,7 +85,8 @@ func TestDeliveredRecords(t *testing.T) {
 		{"topic publisher, QoS 0, everything", kernel.Record{Key: []byte("mine"), Value: value, Headers: headers(
 			kernel.HeaderRoute, "a/b", kernel.HeaderQoS, "0", kernel.HeaderRetain, "1", kernel.HeaderUTF8, "1",
 			kernel.HeaderReplyToTopic, "r/t", kernel.HeaderCorrelationID, "\xff", kernel.HeaderContentType, "t", "user", "x", "user", "y")},
-			`exchange="amq.topic" key="a.b" mode=1 content-type="t" [x-mqtt-retain=true] [x-reply-to-topic="r/t"] [user="x"]` +
+			`exchange="amq.topic" key="a.b" mode=1 content-type="t" correlation-id="base64:_w" reply-to="amq.mqtt.reply-to.r.t"` +
+				` [x-mqtt-retain=true] [x-reply-to-topic="r/t"] [user="x"]` +
 				` [x-kafka-key="mine"] [x-correlation-id=[]byte{0xff}]`},
 		{"own, mode not set", kernel.Record{Key: []byte("k"), Value: value, Headers: headers(kernel.HeaderExchange, "e", kernel.HeaderQoS, "")},
 			`exchange="e" key="k"`},

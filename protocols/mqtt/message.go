@@ -24,8 +24,10 @@ type message struct {
 
 	exchange, route []byte
 	key             []byte // record key
+	replyTo         []byte // AMQP reply_to
 	hasExchange     bool
 	hasQoS          bool
+	fromKafka       bool   // the broker republished a Kafka record
 	seen            uint64 // bit set of the non-repeatable properties already written
 	name            []byte // buffer of a rewritten topic name
 }
@@ -41,6 +43,7 @@ func (m *message) fromView(v *kernel.View, topic string, v5 bool) {
 		}
 	}
 	m.payload = v.Value
+	m.offerReply()
 	m.address(topic)
 }
 
@@ -52,6 +55,7 @@ func (m *message) fromRecord(r *kernel.Record, name string, v5 bool) {
 		m.header(bytesOf(r.Headers[i].Key), r.Headers[i].Value)
 	}
 	m.payload = r.Value
+	m.offerReply()
 	if m.route == nil && !m.hasExchange && !m.hasQoS {
 		m.userKey()
 	}
@@ -86,6 +90,10 @@ func (m *message) header(name, value []byte) {
 		id = wire.PropContentType
 	case kernel.HeaderReplyToTopic:
 		id = wire.PropResponseTopic
+	case kernel.HeaderReplyTo:
+		if m.replyTo == nil {
+			m.replyTo = value
+		}
 	case kernel.HeaderCorrelationID:
 		if len(value) <= 65535 && value != nil && m.once(wire.PropCorrelationData) {
 			m.props = wire.AppendText(m.props, wire.PropCorrelationData, value)
@@ -100,6 +108,16 @@ func (m *message) header(name, value []byte) {
 		return
 	}
 	m.user(name, value)
+}
+
+// offerReply derives a Response Topic from the reply_to of a request from another protocol.
+func (m *message) offerReply() {
+	if m.replyTo == nil || m.hasQoS && !m.hasExchange && !m.fromKafka {
+		return
+	}
+	if topic, ok := kernel.ResponseTopic(stringOf(m.replyTo)); ok && wire.ValidText(bytesOf(topic)) && m.once(wire.PropResponseTopic) {
+		m.props = wire.AppendText(m.props, wire.PropResponseTopic, bytesOf(topic))
+	}
 }
 
 func (m *message) once(id byte) bool {
@@ -123,8 +141,14 @@ func (m *message) internal(name, value []byte) {
 		}
 	case kernel.HeaderRetain:
 		m.retain = len(value) == 1 && value[0] == '1'
+	case kernel.HeaderFromKafka:
+		m.fromKafka = true
 	case kernel.HeaderOrigin:
 		m.origin = value
+	case kernel.HeaderPublisherUser, kernel.HeaderPublisherClient:
+		if m.v5 {
+			m.user(name, value)
+		}
 	case kernel.HeaderUTF8:
 		if m.v5 && m.once(wire.PropPayloadFormat) {
 			m.props = wire.AppendFlag(m.props, wire.PropPayloadFormat, 1)
@@ -140,7 +164,7 @@ func (m *message) internal(name, value []byte) {
 			m.props = wire.AppendFour(m.props, wire.PropMessageExpiry, 0) // patched when the packet is sent
 		}
 	default:
-		if n, ok := bytes.CutPrefix(name, []byte(kernel.HeaderUser)); ok && m.v5 {
+		if n, ok := bytes.CutPrefix(name, []byte(kernel.HeaderUser)); ok && m.v5 && !kernel.IsPublisherHeader(stringOf(n)) {
 			m.user(n, value)
 		}
 	}
@@ -167,7 +191,7 @@ func (m *message) address(topic string) {
 		addr = m.route
 	}
 	switch {
-	case m.hasExchange && len(m.exchange) > 0:
+	case m.hasExchange && len(m.exchange) > 0 && !kernel.KeyIsName(stringOf(addr)):
 		m.name = append(m.name[:0], addr...)
 		for i, b := range m.name {
 			if b == '.' {

@@ -104,11 +104,12 @@ func TestRecordToMessage(t *testing.T) {
 			"t q1 b=2 a=1 b=3 priority=4"},
 		{"AMQP properties", "t", []string{"mq.exchange", "", "content-encoding", "gzip", "reply-to", "rpc", "message-id", "7",
 			"timestamp", "123", "type", "x", "app-id", "y"}, "t",
-			"t q1 content-encoding=gzip reply-to=rpc message-id=7 timestamp=123 type=x app-id=y"},
+			"t q1 content-encoding=gzip reply-to=rpc message-id=7 timestamp=123 type=x app-id=y response:$reply-to/rpc"},
 		{"escaped names", "t", []string{"mq.qos", "1", "mq.user.content-type", "mine"}, "t", "t q1 content-type=mine"},
 		{"hidden", "t", []string{"mq.qos", "1", "mq.amqp", "table", "mq.future", "x", "mq.origin", "c"}, "t", "t q1"},
 		{"not text", "t", []string{"bin", "\xff", "ok", "1"}, "t", "t q1 ok=1 x-kafka-key=t"},
 		{"single property twice", "t", []string{"mq.qos", "1", "content-type", "a", "content-type", "b"}, "t", "t q1 type:a content-type=b"},
+		{"reply-to of a routed Kafka record", "t", []string{"reply-to", "q", "mq.qos", "1", "mq.kafka", "1"}, "t", "t q1 reply-to=q response:$reply-to/q"},
 		{"response topic with wildcard", "t", []string{"mq.qos", "1", "x-reply-to-topic", "a/#"}, "t", "t q1 x-reply-to-topic=a/#"},
 		{"expiry that is no number", "t", []string{"mq.qos", "1", "mq.expires-at", "soon"}, "t", "t q1"},
 	}

@@ -110,6 +110,8 @@ func (in *inbound) userProperty(name, value []byte, user string) {
 	case kernel.HeaderContentType, kernel.HeaderCorrelationID, kernel.HeaderReplyToTopic:
 		in.add(kernel.HeaderUser+string(name), value)
 		return
+	case kernel.HeaderPublisherUser, kernel.HeaderPublisherClient:
+		return // only the broker sets them
 	case kernel.HeaderDedup:
 		if in.id == nil {
 			in.id = value

@@ -1,0 +1,70 @@
+package amqp
+
+import (
+	"bytes"
+	"encoding/base64"
+	"unicode/utf8"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/protocols/amqp/wire"
+)
+
+// An MQTT 5 request reaches AMQP consumers with a reply_to that stands for its Response
+// Topic. Most clients decode correlation_id as text, so binary Correlation Data is
+// delivered in base64 and decoded in the reply.
+
+// binaryCorrelationPrefix begins a correlation_id that holds encoded Correlation Data.
+const binaryCorrelationPrefix = "base64:"
+
+// offerReply sets reply_to and correlation_id for a request with a Response Topic. It
+// reports whether it set correlation_id.
+func (e *encoder) offerReply() bool {
+	// An AMQP publisher's message is delivered as published.
+	if e.responseTopic == nil || e.props.Has(wire.HasReplyTo) || e.hasExchange && e.deaths == nil {
+		return false
+	}
+	key, ok := kernel.ReplyKeyOfTopic(alias(e.responseTopic))
+	if !ok {
+		return false
+	}
+	e.props.Flags |= wire.HasReplyTo
+	e.props.ReplyTo = bytesOf(key)
+
+	id := e.correlation
+	isText := utf8.Valid(id) && bytes.IndexByte(id, 0) < 0 && !bytes.HasPrefix(id, bytesOf(binaryCorrelationPrefix))
+	if isText || len(binaryCorrelationPrefix)+base64.RawURLEncoding.EncodedLen(len(id)) > maxShort {
+		return false
+	}
+	start := len(e.text)
+	e.text = base64.RawURLEncoding.AppendEncode(append(e.text, binaryCorrelationPrefix...), id)
+	e.props.Flags |= wire.HasCorrelationID
+	e.props.CorrelationID = e.text[start:len(e.text):len(e.text)]
+	if !utf8.Valid(id) {
+		e.field(headerCorrelation, id)
+	}
+	return true
+}
+
+// restoreCorrelation turns the correlation_id of a reply back into the Correlation Data of
+// the request. A service can return data that is too long for the property in the header
+// x-correlation-id.
+func (b *builder) restoreCorrelation() {
+	for i := range b.record.Headers {
+		h := &b.record.Headers[i]
+		if h.Key != kernel.HeaderCorrelationID {
+			continue
+		}
+		if encoded, ok := bytes.CutPrefix(h.Value, bytesOf(binaryCorrelationPrefix)); ok {
+			if data, err := base64.RawURLEncoding.AppendDecode(nil, encoded); err == nil {
+				h.Value = data
+			}
+		}
+		return
+	}
+	for w := wire.WalkTable(b.fields); w.Next(); {
+		if string(w.Name) == headerCorrelation && (w.Tag == 'S' || w.Tag == 'x') {
+			b.add(kernel.HeaderCorrelationID, w.Value)
+			return
+		}
+	}
+}
