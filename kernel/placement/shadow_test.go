@@ -364,7 +364,11 @@ func TestReplicasAreEqual(t *testing.T) {
 	var sent, pulls, digests int
 	var merges uint64
 	var full int
-	for seed := first; seed < first+n; seed++ {
+	covered := func() bool {
+		return n < 30 || sent >= int(n)/8 && pulls >= int(n) && digests >= 3*int(n) && merges > 0 && full >= int(n)/4
+	}
+	// Any change to the histories redistributes the rare events, so more seeds run if needed.
+	for seed := first; seed < first+n || !covered() && seed < first+3*n; seed++ {
 		h := newHistory(seed, keys)
 		h.record = &recording{digests: make(map[uint64]digest), rng: rand.New(rand.NewSource(seed))}
 		if err := errors.Join(h.run(), h.record.err); err != nil {
@@ -395,7 +399,7 @@ func TestReplicasAreEqual(t *testing.T) {
 		}
 	}
 	t.Logf("%d checkpoints sent, %d fetches, %d digests, %d compactions, %d flushes on a full disk", sent, pulls, digests, merges, full)
-	if n >= 30 && (sent < int(n)/8 || pulls < int(n) || digests < 3*int(n) || merges == 0 || full < int(n)/4) {
+	if !covered() {
 		t.Error("coverage counters are below their minimums")
 	}
 }
