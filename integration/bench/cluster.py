@@ -6,7 +6,7 @@ the peer alternately (A B A B ...), at the node that leads the queue or at anoth
 Prints a markdown table of medians.
 
 Usage: cluster.py BIN [--runs N] [--seconds S]
-Needs the package rabbitmq-server.
+RabbitMQ 4.2 is installed with micromamba on first use.
 """
 import argparse
 import os

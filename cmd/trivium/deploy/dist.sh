@@ -15,13 +15,20 @@ esac
 export DEB_VERSION
 
 rm -rf dist
+mkdir dist
+go list -deps -f '{{with .Module}}{{if not .Main}}{{.Path}} {{.Dir}}{{end}}{{end}}' ./cmd/trivium | sort -u |
+	while read -r module dir; do
+		printf '\n== %s\n\n' "$module"
+		find "$dir" -maxdepth 1 -type f \( -iname 'licen[cs]e*' -o -iname 'notice*' -o -iname 'copying*' \) -exec cat {} +
+	done >dist/LICENSES-go.txt
+
 for platform in $PLATFORMS; do
 	os=${platform%/*}
 	arch=${platform#*/}
 	name=trivium-$VERSION-$os-$arch
 	mkdir -p "dist/$name"
 	GOOS=$os GOARCH=$arch go build -ldflags "$LDFLAGS" -o "dist/$name/trivium" ./cmd/trivium
-	cp -R LICENSE README.md CHANGELOG.md docs cmd/trivium/deploy/monitoring "dist/$name"
+	cp -R LICENSE dist/LICENSES-go.txt README.md CHANGELOG.md docs cmd/trivium/deploy/monitoring "dist/$name"
 	cp protocols/admin/console/static/lib/LICENSES.txt "dist/$name/LICENSES-console.txt"
 	tar -C dist -czf "dist/$name.tar.gz" "$name"
 	if [ "$os" = linux ]; then
@@ -32,6 +39,7 @@ for platform in $PLATFORMS; do
 done
 
 cd dist
+rm LICENSES-go.txt
 if command -v sha256sum >/dev/null; then
 	sha256sum trivium* >SHA256SUMS
 else

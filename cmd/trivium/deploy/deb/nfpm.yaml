@@ -33,6 +33,9 @@ contents:
   - src: protocols/admin/console/static/lib/LICENSES.txt
     dst: /usr/share/doc/trivium/LICENSES-console.txt
     file_info: {mode: 0644}
+  - src: dist/LICENSES-go.txt
+    dst: /usr/share/doc/trivium/LICENSES-go.txt
+    file_info: {mode: 0644}
 scripts:
   postinstall: cmd/trivium/deploy/deb/postinst
   preremove: cmd/trivium/deploy/deb/prerm
