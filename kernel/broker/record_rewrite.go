@@ -42,12 +42,12 @@ func (c *Conn) newRewrite(o route.TopicOptions, name string) rewrite {
 	switch levels := strings.Split(name, "/"); {
 	case o.Key == route.KeyClientID && client != "":
 		w.key = []byte(client)
-	case o.Key == route.KeyUser:
+	case o.Key == route.KeyUser && user != "":
 		w.key = []byte(user)
 	case o.Key > 0 && int(o.Key) <= len(levels):
 		w.key = []byte(levels[o.Key-1])
 	}
-	if o.Identity {
+	if o.Identity && user != "" { // the broker's own messages have no user
 		w.headers = append(w.headers, kernel.Header{Key: kernel.HeaderPublisherUser, Value: []byte(user)})
 		if client != "" {
 			w.headers = append(w.headers, kernel.Header{Key: kernel.HeaderPublisherClient, Value: []byte(client)})

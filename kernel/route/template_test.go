@@ -32,6 +32,8 @@ func TestTemplateKeepsValuesInTheirLevel(t *testing.T) {
 		{false, "dev.{key}.cmd", "a.b", refused},
 		{false, "dev.{key}.cmd", "a/b", refused},
 		{false, "dev.{key...}", "*", refused},
+		{false, "dev.{key...}", "a/b", refused},
+		{false, "spBv1.0/{key...}", "a/b", "spBv1.0/a/b"},
 		{false, "dev.{key}", strings.Repeat("x", 252), refused},
 	} {
 		template, err := ParseTemplate(c.template, c.mqtt)
