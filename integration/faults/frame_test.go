@@ -97,7 +97,7 @@ func TestUnexpectedFrames(t *testing.T) {
 func TestAnnouncedBodies(t *testing.T) {
 	s := newFixture(t, 64<<20)
 	for _, size := range []uint64{1<<29 + 1, 1 << 31, 1 << 32, 1<<63 - 1, 1 << 63, 1<<64 - 1} {
-		s.refused(501, refusal{fmt.Sprint(size, " bytes"), join(publish, header(60, 1, size, 0)), "the limit is 536870912"})
+		s.refused(501, refusal{fmt.Sprint(size, " bytes"), join(publish, header(60, 1, size, 0)), "exceeds the limit of 536870912"})
 	}
 	var silent []*raw // until the end of the test
 	for range 50 {

@@ -53,7 +53,7 @@ func TestJoiningNodeIsLive(t *testing.T) {
 	}
 	client := &http.Client{Timeout: harness.Timeout}
 	for path, want := range map[string]int{
-		"/health/live": 200, "/health/ready": 503, "/metrics": 200, "/api/cluster": 503, "/api/overview": 503, "/": 503,
+		"/health/live": 200, "/health/ready": 503, "/metrics": 200, "/api/cluster": 503, "/api/overview": 503, "/": 200, // the console is static
 	} {
 		resp, err := client.Get("http://" + web + path)
 		harness.Must(t, err)
