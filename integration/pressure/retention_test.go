@@ -41,7 +41,11 @@ func TestRetentionIsAContract(t *testing.T) {
 		_, err := p.ch.QueueDeclare(queue, true, false, false, false, args)
 		harness.Must(t, err)
 		confirmed(t, p.publish(t, queue, body))
-		from, err := p.ch.Consume(queue, "", false, false, false, false, nil)
+		var consumerArgs amqp.Table
+		if queue == "stream" {
+			consumerArgs = amqp.Table{"x-stream-offset": "first"}
+		}
+		from, err := p.ch.Consume(queue, "", false, false, false, false, consumerArgs)
 		harness.Must(t, err)
 		drain(t, from, 1)
 	}
