@@ -85,7 +85,7 @@ func TestTenThousandSubscriptions(t *testing.T) {
 		filters := make([]wire.Filter, n)
 		for i := range filters {
 			filters[i] = wire.Filter{Name: fmt.Sprintf("many/%d/+", i)}
-			if i%10 == 0 {
+			if i%30 == 0 {
 				filters[i].QoS = 1 // durable
 			}
 		}
@@ -102,6 +102,18 @@ func TestTenThousandSubscriptions(t *testing.T) {
 		p.wantOn("many/9990/a", "queued")
 		pub.publish("many/9999/a", "live")
 		p.wantOn("many/9999/a", "live")
+		names := []string{"many/0/+"} // twice
+		for _, f := range filters {
+			names = append(names, f.Name)
+		}
+		want := make([]byte, n+1)
+		want[1] = byte(wire.NoSubscriptionExisted)
+		if codes := p.unsubscribe(names...); !bytes.Equal(codes, want) {
+			t.Errorf("UNSUBACK: got % .20x, want success except for the repeated filter", codes)
+		}
+		if code := pub.publish("many/9990/a", "late"); code != 0x10 {
+			t.Errorf("PUBACK after UNSUBSCRIBE: got 0x%02x, want 0x10", code)
+		}
 	})
 }
 

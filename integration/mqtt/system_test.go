@@ -3,6 +3,7 @@ package mqtt
 import (
 	"context"
 	"encoding/json"
+	"net/http"
 	"strings"
 	"testing"
 
@@ -115,6 +116,44 @@ func TestPresenceInOtherProtocols(t *testing.T) {
 	if r := fetches.Records()[0]; string(r.Key) != "watcher" || describeEvent(t, r.Value) != want[0] {
 		t.Errorf("Kafka record: got key %q, value %s, want the client ID and %q", r.Key, r.Value, want[0])
 	}
+}
+
+// Events and statistics stay within their tenant and follow topic permissions.
+func TestSystemTopicsArePrivate(t *testing.T) {
+	t.Parallel()
+	b := harness.Start(t)
+	for _, put := range [][2]string{
+		{"vhosts/other", `{}`},
+		{"users/device", `{"password":"secret","tags":""}`},
+		{"permissions/other/device", `{"configure":".*","write":".*","read":".*"}`},
+		{"topic-permissions/other/device", `{"exchange":"amq.topic","write":"^$","read":"^\\$SYS\\.(broker|clients\\.own)\\."}`},
+	} {
+		req, err := http.NewRequest(http.MethodPut, "http://"+b.HTTP+"/api/"+put[0], strings.NewReader(put[1]))
+		must(t, err)
+		req.SetBasicAuth("guest", "guest")
+		req.Header.Set("Content-Type", "application/json")
+		res, err := http.DefaultClient.Do(req)
+		must(t, err)
+		must(t, res.Body.Close())
+		if res.StatusCode >= 300 {
+			t.Fatalf("PUT %s: got %s, want success", put[0], res.Status)
+		}
+	}
+	device := func(id string) *peer {
+		req := v5(id)
+		req.HasUser, req.User, req.HasPassword, req.Password = true, "other:device", true, []byte("secret")
+		return open(t, b.Addresses, req)
+	}
+	p := device("watcher")
+	if code := wire.Code(p.subscribe(wire.Filter{Name: "$SYS/clients/#"})[0]); code != wire.NotAuthorized {
+		t.Errorf("SUBACK for all events: got 0x%02x, want 0x87", code)
+	}
+	p.mustSubscribe("$SYS/clients/own/#", 1)
+	open(t, b.Addresses, v5("own")).bye() // in the default tenant
+	device("own")
+	p.wantEvents("own connected")
+	p.mustSubscribe("$SYS/broker/clients/total", 0)
+	p.wantMessages(false, "2")
 }
 
 // A failover reports the clients of the failed node, and no others.

@@ -62,17 +62,31 @@ func TestInFlightAfterUnsubscribe(t *testing.T) {
 				open(t, subAt, session).quiet()
 			}
 
-			topic := name("work")
-			leaving, staying := open(t, subAt, v5(name("client"))), open(t, subAt, v5(name("client")))
-			leaving.mustSubscribe("$share/g/"+topic, qos)
-			pub.publishAt(qos, topic, "acked")
-			m := leaving.wantMessages(false, "acked")[0]
-			staying.mustSubscribe("$share/g/"+topic, qos)
-			leaving.unsubscribe("$share/g/" + topic)
-			leaving.complete(m)
-			leaving.bye()
-			pub.publishAt(qos, topic, "next")
-			staying.wantMessages(false, "next")
+			for _, prefix := range []string{"$share/g/", "$queue/"} {
+				topic := name("work")
+				if prefix == "$queue/" {
+					_, ch := pubAt.DialAMQP(t)
+					harness.Declare(t, ch, topic)
+				}
+				narrow := v5(name("client"))
+				narrow.ReceiveMaximum = 2
+				leaving, staying := open(t, subAt, narrow), open(t, subAt, v5(name("client")))
+				leaving.mustSubscribe(prefix+topic, qos)
+				for _, payload := range []string{"acked", "unacked", "unsent"} {
+					pub.publishAt(qos, topic, payload)
+				}
+				m := leaving.wantMessages(false, "acked", "unacked")[0]
+				staying.mustSubscribe(prefix+topic, qos)
+				leaving.unsubscribe(prefix + topic)
+				staying.wantMessages(false, "unsent")
+				leaving.complete(m)
+				leaving.bye()
+				if qos == 1 { // a QoS 2 message never goes to another consumer (4.8.2-5)
+					staying.wantMessages(false, "unacked")
+				}
+				pub.publishAt(qos, topic, "next")
+				staying.wantMessages(false, "next")
+			}
 		}
 	})
 }

@@ -3,6 +3,7 @@ package broker
 import (
 	"cmp"
 	"context"
+	"maps"
 	"slices"
 	"sync"
 	"time"
@@ -210,30 +211,37 @@ func (h *Session) Attach(ctx context.Context, sub kernel.Subscription, handle ui
 	return h.attach(have, handle, to, live)
 }
 
-// Unsubscribe removes a subscription and reports whether it existed. The unacked
-// deliveries of a shared subscription stay with its consumer until Settle or Detach.
-func (h *Session) Unsubscribe(ctx context.Context, filter string) (existed bool, err error) {
+// Unsubscribe removes subscriptions with one commit and reports for each filter whether it
+// existed. The unacked deliveries of a shared subscription stay with its consumer until
+// Settle or Detach.
+func (h *Session) Unsubscribe(ctx context.Context, filters ...string) (existed []bool, err error) {
 	if err := h.enter(); err != nil {
-		return false, err
+		return nil, err
 	}
 	defer h.leave()
-	sub := h.s.subs[filter]
-	if sub == nil {
-		return false, nil
+	existed = make([]bool, len(filters))
+	subs := make(map[string]*subscription)
+	for i, filter := range filters {
+		if sub := h.s.subs[filter]; sub != nil && subs[filter] == nil {
+			subs[filter], existed[i] = sub, true
+		}
 	}
 	cctx, cancel := h.conn.b.changeContext()
 	defer cancel()
-	if err := h.s.erase(cctx, sub); err != nil {
-		return true, err
+	if err := h.s.erase(cctx, slices.Collect(maps.Values(subs))...); err != nil {
+		return nil, err
 	}
-	if f := h.feeds[filter]; f != nil && sub.share {
-		h.drain(f.retired)
-		h.drain(f.member)
-		f.member, f.retired = nil, nil
+	for filter, sub := range subs {
+		if f := h.feeds[filter]; f != nil && sub.share {
+			h.drain(f.retired)
+			h.drain(f.member)
+			f.member, f.retired = nil, nil
+		}
+		h.stopFeeding(filter)
+		h.s.removeSubscription(filter)
 	}
-	h.stopFeeding(filter)
-	h.s.removeSubscription(filter)
-	return true, h.s.release(cctx, sub)
+	h.s.releaseAll(cctx, subs)
+	return existed, nil
 }
 
 // drain stops a consumer, which may be nil, and keeps it until the attachment ends.

@@ -221,12 +221,35 @@ func (e *sessionEntry) undo(ctx context.Context, old, next *subscription) error 
 	return errors.Join(e.erase(ctx, next), e.release(ctx, next))
 }
 
-// erase deletes a subscription's record.
-func (e *sessionEntry) erase(ctx context.Context, sub *subscription) error {
-	if !e.durable {
+// erase deletes the records of subscriptions.
+func (e *sessionEntry) erase(ctx context.Context, subs ...*subscription) error {
+	if !e.durable || len(subs) == 0 {
 		return nil
 	}
-	return e.t.b.durable.Put(ctx, []placement.KV{{Key: session.SubscriptionKey(e.t.name, e.id, sub.Filter)}})
+	dead := make([]placement.KV, len(subs))
+	for i, sub := range subs {
+		dead[i].Key = session.SubscriptionKey(e.t.name, e.id, sub.Filter)
+	}
+	return e.t.b.durable.Put(ctx, dead)
+}
+
+// releaseAll releases removed subscriptions concurrently, so that they share commits.
+func (e *sessionEntry) releaseAll(ctx context.Context, subs map[string]*subscription) {
+	var wg sync.WaitGroup
+	slots := make(chan struct{}, sessionConcurrency)
+	for _, sub := range subs {
+		if !sub.reads() {
+			continue
+		}
+		slots <- struct{}{}
+		wg.Go(func() {
+			if err := e.release(ctx, sub); err != nil && e.t.b.ctx.Err() == nil {
+				e.t.b.log.Error().Err(err).Str("filter", sub.Filter).Msg("failed to delete a session's share group; it remains until the next start")
+			}
+			<-slots
+		})
+	}
+	wg.Wait()
 }
 
 // release deletes the subscription's own group, or a shared group if this was its last
@@ -279,18 +302,7 @@ func (e *sessionEntry) clear(ctx context.Context) error {
 			return err
 		}
 	}
-	var wg sync.WaitGroup
-	slots := make(chan struct{}, sessionConcurrency)
-	for _, sub := range e.subs {
-		slots <- struct{}{}
-		wg.Go(func() {
-			if err := e.release(ctx, sub); err != nil && e.t.b.ctx.Err() == nil {
-				e.t.b.log.Error().Err(err).Str("filter", sub.Filter).Msg("failed to delete a session's share group; it remains until the next start")
-			}
-			<-slots
-		})
-	}
-	wg.Wait()
+	e.releaseAll(ctx, e.subs)
 	e.t.system.subscriptions.Add(-int64(len(e.subs)))
 	e.subs, e.filterBytes = make(map[string]*subscription), 0
 	return nil

@@ -66,10 +66,10 @@ func TestNonDurableSubscriptions(t *testing.T) {
 	p.topic("x", "4")
 	again.wait(t, 1)
 	all.wait(t, 2)
-	if existed, err := s.Unsubscribe(soon(t), "#"); !existed || err != nil {
+	if existed, err := s.Unsubscribe(soon(t), "#"); err != nil || !existed[0] {
 		t.Error(existed, err)
 	}
-	if existed, err := s.Unsubscribe(soon(t), "#"); existed || err != nil {
+	if existed, err := s.Unsubscribe(soon(t), "#"); err != nil || existed[0] {
 		t.Error(existed, err)
 	}
 	s.Detach(0)
@@ -128,7 +128,7 @@ func TestDurableSession(t *testing.T) {
 	in2.wait(t, 1)
 	a.Consumer.Settle(kernel.Accept, 0, in.offset["4"], in.offset["4"])
 	b2.Consumer.Settle(kernel.Accept, 0, in2.offset["5"], in2.offset["5"])
-	if existed, err := s.Unsubscribe(soon(t), "a/+"); !existed || err != nil {
+	if existed, err := s.Unsubscribe(soon(t), "a/+"); err != nil || !existed[0] {
 		t.Error(existed, err)
 	}
 	if n := p.topic("a/6", "6"); n != 0 {

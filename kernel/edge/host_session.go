@@ -28,7 +28,7 @@ type Session interface {
 	Subscribe(ctx context.Context, specs []broker.SubscribeSpec) []Subscribed
 	// Attach is broker.Session.Attach; a nil member is a live feed.
 	Attach(ctx context.Context, spec broker.SubscribeSpec) (SessionMember, error)
-	Unsubscribe(ctx context.Context, filter string) (existed bool, err error)
+	Unsubscribe(ctx context.Context, filters ...string) (existed []bool, err error)
 	// Release is broker.Session.Release. done is called once, from any goroutine.
 	Release(numbers []uint16, done func(unknown []uint16, err error))
 	Retained(ctx context.Context, filter string) (Cursor, error)

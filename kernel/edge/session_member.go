@@ -2,6 +2,7 @@ package edge
 
 import (
 	"context"
+	"slices"
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker"
@@ -117,14 +118,26 @@ func (s *session) Attach(ctx context.Context, spec broker.SubscribeSpec) (Sessio
 }
 
 // Unsubscribe is broker.Session.Unsubscribe.
-func (s *session) Unsubscribe(ctx context.Context, filter string) (existed bool, err error) {
+func (s *session) Unsubscribe(ctx context.Context, filters ...string) (existed []bool, err error) {
+	existed = make([]bool, len(filters))
+	s.mu.Lock()
+	for i, filter := range filters { // a leader may remove it and fail before it answers
+		existed[i] = s.subs[filter] != nil && !slices.Contains(filters[:i], filter)
+	}
+	s.mu.Unlock()
 	err = s.do(ctx, func(l *link, in Session) error {
-		there, err := in.Unsubscribe(ctx, filter)
-		existed = existed || there
+		there, err := in.Unsubscribe(ctx, filters...)
 		if err != nil {
 			return err
 		}
-		return s.note(l, func() { delete(s.subs, filter) })
+		for i := range existed {
+			existed[i] = existed[i] || there[i]
+		}
+		return s.note(l, func() {
+			for _, filter := range filters {
+				delete(s.subs, filter)
+			}
+		})
 	})
 	return existed, err
 }

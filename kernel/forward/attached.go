@@ -265,12 +265,24 @@ func (a *attached) retire(m *member) {
 }
 
 // Unsubscribe implements edge.Session.
-func (a *attached) Unsubscribe(ctx context.Context, filter string) (existed bool, err error) {
-	err = a.call(ctx, methodUnsubscribe, func(b []byte) []byte { return codec.AppendString(b, filter) },
-		func(r *reader) { existed = r.flag() })
+func (a *attached) Unsubscribe(ctx context.Context, filters ...string) ([]bool, error) {
+	existed := make([]bool, len(filters))
+	err := a.call(ctx, methodUnsubscribe, func(b []byte) []byte { return appendNames(b, filters) }, func(r *reader) {
+		for i := range existed {
+			existed[i] = r.flag()
+		}
+	})
 	if err != nil {
-		return false, err
+		return nil, err
 	}
+	for _, filter := range filters {
+		a.removeFeed(filter)
+	}
+	return existed, nil
+}
+
+// removeFeed ends the deliveries of a removed subscription.
+func (a *attached) removeFeed(filter string) {
 	l := a.link
 	l.out.mu.Lock()
 	m := a.feeds[filter]
@@ -282,5 +294,4 @@ func (a *attached) Unsubscribe(ctx context.Context, filter string) (existed bool
 	if m != nil {
 		m.await()
 	}
-	return existed, nil
 }

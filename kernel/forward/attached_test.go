@@ -174,10 +174,10 @@ func TestSession(t *testing.T) {
 	out[4].Member.Credit(5)
 	d := to.wait(t, 1)[0]
 	out[4].Member.Settle(kernel.Accept, d.Partition, d.Offset, d.Offset)
-	if existed, err := s.Unsubscribe(soon(t), "b"); err != nil || !existed {
+	if existed, err := s.Unsubscribe(soon(t), "b"); err != nil || !existed[0] {
 		t.Error(existed, err)
 	}
-	if existed, err := s.Unsubscribe(soon(t), "none"); err != nil || existed {
+	if existed, err := s.Unsubscribe(soon(t), "none"); err != nil || existed[0] {
 		t.Error(existed, err)
 	}
 	p.topic("a/2", "two")

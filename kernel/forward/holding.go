@@ -121,10 +121,15 @@ func (c *session) sessionCall(call uint64, m method, r *reader) (do answer, wait
 		again, list := r.flag(), r.asked()
 		return func() (func([]byte) []byte, error) { return h.subscribe(again, list) }, true
 	case methodUnsubscribe:
-		filter := r.String()
+		filters := several(r, r.String)
 		return func() (func([]byte) []byte, error) {
-			existed, err := h.s.Unsubscribe(c.ctx, filter)
-			return func(b []byte) []byte { return codec.AppendFlags(b, existed) }, err
+			existed, err := h.s.Unsubscribe(c.ctx, filters...)
+			return func(b []byte) []byte {
+				for _, e := range existed {
+					b = codec.AppendFlags(b, e)
+				}
+				return b
+			}, err
 		}, true
 	case methodDetach:
 		expiry, suspends, reason := time.Duration(r.Int()), r.flag(), r.String()

@@ -282,7 +282,18 @@ func (s *fakeSession) Attach(_ context.Context, spec broker.SubscribeSpec) (cons
 	return m, nil
 }
 
-func (s *fakeSession) Unsubscribe(_ context.Context, filter string) (bool, error) {
+func (s *fakeSession) Unsubscribe(_ context.Context, filters ...string) ([]bool, error) {
+	existed := make([]bool, len(filters))
+	for i, filter := range filters {
+		var err error
+		if existed[i], err = s.unsubscribe(filter); err != nil {
+			return nil, err
+		}
+	}
+	return existed, nil
+}
+
+func (s *fakeSession) unsubscribe(filter string) (bool, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	_, ok := s.subs[filter]

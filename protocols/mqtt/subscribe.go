@@ -150,37 +150,52 @@ func (c *conn) unsubscribe(body []byte) error {
 		}
 	}
 	hasLeader := c.awaitLeader()
-	if !hasLeader && c.version != wire.V5 {
-		return newError(wire.ServerBusy, "the cluster has no leader") // a 3.1.1 UNSUBACK has no reason code
-	}
 	c.flushSettlement() // settle pending acks before the group is deleted
-	codes := make([]wire.Code, len(req.Filters))
-	for i, name := range req.Filters {
-		if !hasLeader {
-			codes[i] = subscribeReason(errNoLeader)
-			continue
+	codes := make([]wire.Code, 0, len(req.Filters))
+	for filters := range slices.Chunk(req.Filters, unsubscribeBatch) {
+		var existed []bool
+		err := errNoLeader
+		if hasLeader {
+			existed, err = c.unsubscribeAll(filters)
 		}
-		f := c.subscribers[name]
-		copies := c.copyInFlight(f)
-		existed, err := c.session.Unsubscribe(c.ctx, name)
 		if c.ctx.Err() != nil {
 			return errEnded
 		}
-		switch {
-		case err != nil:
-			codes[i] = subscribeReason(err)
-			continue
-		case !existed:
-			codes[i] = wire.NoSubscriptionExisted
+		if err != nil && c.version != wire.V5 { // a 3.1.1 UNSUBACK has no reason code
+			return newError(wire.ServerBusy, "failed to unsubscribe: "+reasonString(err))
 		}
-		if f != nil {
-			c.removeSubscriber(f, false)
-			c.out.finishInFlight(f, copies)
+		for i := range filters {
+			switch {
+			case err != nil:
+				codes = append(codes, subscribeReason(err))
+			case existed[i]:
+				codes = append(codes, wire.Success)
+			default:
+				codes = append(codes, wire.NoSubscriptionExisted)
+			}
 		}
 	}
 	c.out.packet(wire.AppendUnsuback(nil, c.version, req.ID, codes))
 	c.replenish()
 	return nil
+}
+
+// unsubscribeBatch is the number of subscriptions that are removed with one commit.
+const unsubscribeBatch = 128
+
+// unsubscribeAll removes subscriptions from the session and from the connection.
+func (c *conn) unsubscribeAll(filters []string) (existed []bool, err error) {
+	copies := c.copyInFlight(filters)
+	if existed, err = c.session.Unsubscribe(c.ctx, filters...); err != nil {
+		return nil, err
+	}
+	for _, name := range filters {
+		if f := c.subscribers[name]; f != nil {
+			c.removeSubscriber(f, false)
+			c.out.finishInFlight(f, copies)
+		}
+	}
+	return existed, nil
 }
 
 // Deliveries that have begun must be completed after UNSUBSCRIBE (3.10.4-3), if necessary on
@@ -191,18 +206,21 @@ func (c *conn) unsubscribe(body []byte) error {
 // maxCopies limits a connection's copies in bytes. Messages beyond it are not resent.
 const maxCopies = 4 << 20
 
-// copyInFlight reads the unacknowledged messages of f, which may be nil, if they would be
-// deleted with the subscription.
-func (c *conn) copyInFlight(f *subscriber) map[uint16]retainedRef {
-	if f == nil || !f.usesWindow() || kernel.IsShare(f.filter) {
-		return nil
+// copyInFlight reads the unacknowledged messages that would be deleted with the
+// subscriptions to filters, and returns them by packet ID.
+func (c *conn) copyInFlight(filters []string) map[uint16]retainedRef {
+	deleted := make(map[*subscriber]bool)
+	for _, name := range filters {
+		if f := c.subscribers[name]; f != nil && f.usesWindow() && !kernel.IsShare(name) {
+			deleted[f] = true
+		}
 	}
 	s := &c.out
 	var slots []slot
 	space := maxCopies
 	s.mu.Lock()
 	for _, e := range s.win.slots {
-		if e.id != 0 && e.subscriber == f && (e.stage == sent || e.stage == due) {
+		if e.id != 0 && deleted[e.subscriber] && (e.stage == sent || e.stage == due) {
 			slots = append(slots, e)
 		}
 	}
@@ -213,6 +231,7 @@ func (c *conn) copyInFlight(f *subscriber) map[uint16]retainedRef {
 	copies := make(map[uint16]retainedRef, len(slots))
 	var m message
 	for _, e := range slots {
+		f := e.subscriber
 		_, _ = f.consumer.Read(kernel.RecordID{Partition: e.partition, Offset: e.offset}, func(v *kernel.View) { // without a copy it is not resent
 			if v.Size > space {
 				return
