@@ -138,3 +138,17 @@ func topicRank(c byte) int {
 	}
 	return int(c)
 }
+
+// SystemRoot is the first level of the topics that only the broker publishes to.
+const SystemRoot = "$SYS"
+
+// IsSystem reports whether an MQTT topic name or a routing key is reserved for the broker.
+// The state topics of Mosquitto bridges, $SYS/broker/connection/ID/state, are not.
+func IsSystem(name string) bool {
+	if !strings.HasPrefix(name, SystemRoot) {
+		return false
+	}
+	key := KeyOfName(name)
+	id, bridge := strings.CutPrefix(key, SystemRoot+".broker.connection.")
+	return strings.HasPrefix(key, SystemRoot+".") && !(bridge && strings.HasSuffix(id, ".state"))
+}

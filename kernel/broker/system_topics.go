@@ -40,7 +40,7 @@ type systemMessage struct {
 
 // checkNotSystem refuses a client's publish to a $SYS topic.
 func checkNotSystem(exchange, key string) error {
-	if exchange == kernel.ExchangeTopic && route.IsSystem(key) {
+	if exchange == kernel.ExchangeTopic && kernel.IsSystem(key) {
 		return kernel.Errorf(kernel.CodeAccessRefused, KindTopic, key, "only the broker may publish to $SYS topics")
 	}
 	return nil

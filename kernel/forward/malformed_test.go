@@ -101,20 +101,20 @@ func TestNoSession(t *testing.T) {
 		"unpin number": frame(kindUnpinNumber, []byte{1, 1}),
 		"once":         slices.Concat(frame(kindPublisher, []byte{2}), frame(kindPublish, once)),
 		"subscribe":    called(2, methodSubscribe, 0, 0),
-		"unsubscribe":  called(2, methodUnsubscribe, 1, 'a'),
+		"unsubscribe":  called(2, methodUnsubscribe, 1, 1, 'a'),
 		"release":      called(2, methodRelease, 1, 1),
 		"next":         called(2, methodNext, 8, 1, 1, '#', 2, 2, 0),
 		"will":         called(2, methodSetWill, appendWill(nil, &kernel.Will{Topic: "w"})...),
 		"pins":         called(2, methodPins),
 		"keep":         called(2, methodKeep, 0),
 		"read":         called(2, methodRead, 5, 0, 0),
-		"detach":       called(2, methodDetach, 0, 0),
+		"detach":       called(2, methodDetach, 0, 0, 0),
 	} {
 		for _, before := range []bool{false, true} {
 			b := n.bare(t)
 			if before { // one that was given back
 				b.ask(attaching(broker.AttachRequest{ClientID: name}))
-				b.ask(called(2, methodDetach, 0, 0))
+				b.ask(called(2, methodDetach, 0, 0, 0))
 			}
 			b.send(bad)
 			if err := b.wait(); !errors.Is(err, errMalformed) {
@@ -174,7 +174,7 @@ func TestWellFormedSession(t *testing.T) {
 	b.ask(called(6, methodRelease, 1, 1))
 	b.ask(called(7, methodAttachSession, appendAttaching([]byte{50}, &broker.AttachRequest{ClientID: "d"})...))
 	b.ask(called(8, methodRetainedAgain, 1, 'a', 1))
-	b.ask(called(9, methodDetach, 0, 0))
+	b.ask(called(9, methodDetach, 0, 0, 0))
 	b.send(frame(kindLeft, nil))
 	if err := b.wait(); err != nil {
 		t.Error(err)

@@ -29,7 +29,7 @@ type Message struct {
 	Fields kernel.Fields // nil: the record's headers, as texts
 	Draw   uint64        // random, for exchanges that choose so
 	Sender Sender        // nil: everything is allowed
-	System bool          // the broker publishes it; see IsSystem
+	System bool          // the broker publishes it; see kernel.IsSystem
 
 	name    string // MQTT topic name, if the message was published under one
 	scratch []kernel.Field
@@ -316,7 +316,7 @@ func (t *Table) Subscribers(name string, from Sender) (m Match) {
 // plain topic of that name, if from may publish to the MQTT topic.
 func (t *Table) subscribers(m *Match, name string, from Sender) {
 	linked, stored := t.linked.Get(name)
-	if !stored && t.live.root == nil || kernel.HasWildcard(name) || IsSystem(name) {
+	if !stored && t.live.root == nil || kernel.HasWildcard(name) || kernel.IsSystem(name) {
 		return
 	}
 	live := t.live.exact(&filterGrammar, name)

@@ -6,7 +6,6 @@ import (
 	"strings"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/route"
 	"github.com/trivium-mq/trivium/protocols/mqtt/wire"
 )
 
@@ -135,7 +134,7 @@ func (c *conn) submit(topic string, m *wire.Message, token uint64) (matched int,
 
 // reservedTopic reports the names that clients may not publish to.
 func reservedTopic(topic string) bool {
-	return topic[0] == '$' && (kernel.IsShare(topic) || route.IsSystem(topic) || strings.HasPrefix(topic, "$session/"))
+	return topic[0] == '$' && (kernel.IsShare(topic) || kernel.IsSystem(topic) || strings.HasPrefix(topic, "$session/"))
 }
 
 // Unmatched implements edge.Matcher.

@@ -6,7 +6,6 @@ import (
 	"sync/atomic"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/retain"
 	"github.com/trivium-mq/trivium/protocols/mqtt/wire"
 )
 
@@ -396,7 +395,10 @@ func (c *conn) resendRetained(d *slot) bool {
 	s.mu.Lock()
 	as := s.win.kept[d.id]
 	s.mu.Unlock()
-	r, ok, err := c.readKept(as)
+	if as.message != "" {
+		return s.resendCopy(d, as)
+	}
+	r, ok, err := c.session.RetainedAgain(as.name, as.version)
 	if kernel.CodeOf(err) == kernel.CodeUnavailable {
 		s.resendLater(d)
 		return false
@@ -416,14 +418,5 @@ func (c *conn) resendRetained(d *slot) bool {
 	}
 	m := &s.msg
 	m.fromRecord(&r, as.name, s.version == wire.V5)
-	return s.resendLocked(d, e, as.message == "")
-}
-
-// readKept returns the message that ref stands for. ok is false if it no longer exists.
-func (c *conn) readKept(ref retainedRef) (r kernel.Record, ok bool, err error) {
-	if ref.message == "" {
-		return c.session.RetainedAgain(ref.name, ref.version)
-	}
-	r, err = retain.Read([]byte(ref.message))
-	return r, err == nil, err
+	return s.resendLocked(d, e, true)
 }

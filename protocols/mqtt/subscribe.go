@@ -1,11 +1,11 @@
 package mqtt
 
 import (
+	"encoding/binary"
 	"slices"
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker"
-	"github.com/trivium-mq/trivium/kernel/retain"
 	"github.com/trivium-mq/trivium/protocols/mqtt/wire"
 )
 
@@ -236,16 +236,48 @@ func (c *conn) copyInFlight(filters []string) map[uint16]retainedRef {
 			if v.Size > space {
 				return
 			}
-			m.fromView(v, f.topic, false)
-			r := v.Record()
-			if !v.IsBrokerEncoded() { // as in fromView
-				r.Headers = slices.DeleteFunc(r.Headers, func(h kernel.Header) bool { return reserved(bytesOf(h.Key)) })
-			}
-			ref := retainedRef{name: string(m.topic), message: string(retain.Append(nil, &r))}
+			m.fromView(v, f.topic, true)
+			m.retain = m.retain && f.asRetained
+			ref := retainedRef{name: string(m.topic), message: string(m.appendCopy(nil))}
 			copies[e.id], space = ref, space-len(ref.message)
 		})
 	}
 	return copies
+}
+
+// appendCopy encodes a message that was decoded for MQTT 5, without its topic and QoS.
+func (m *message) appendCopy(b []byte) []byte {
+	retain := byte(0)
+	if m.retain {
+		retain = 1
+	}
+	b = binary.AppendUvarint(append(b, retain), uint64(m.expires))
+	b = binary.AppendUvarint(b, uint64(m.expiryAt+1))
+	return append(appendText(b, stringOf(m.props)), m.payload...)
+}
+
+// fromCopy decodes the output of appendCopy.
+func (m *message) fromCopy(ref retainedRef, v5 bool) {
+	m.reset(v5)
+	r := stateReader{rest: bytesOf(ref.message)}
+	m.retain, m.expires = r.byte() == 1, int64(r.number(1<<63-1))
+	expiryAt, props := int(r.number(1<<31-1))-1, r.text()
+	if v5 {
+		m.expiryAt, m.props = expiryAt, append(m.props, props...)
+	}
+	m.topic, m.payload = bytesOf(ref.name), r.rest
+}
+
+// resendCopy is resendRecord for a copy.
+func (s *sender) resendCopy(d *slot, ref retainedRef) bool {
+	s.mu.Lock()
+	defer s.unlock()
+	e := s.win.get(d.id)
+	if s.closed || e == nil {
+		return true
+	}
+	s.msg.fromCopy(ref, s.version == wire.V5)
+	return s.resendLocked(d, e, s.msg.retain)
 }
 
 // finishInFlight takes over the deliveries of a removed subscription. Those of a shared one that
