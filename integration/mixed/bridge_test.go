@@ -90,6 +90,9 @@ var bridgeCases = map[string]func(t *testing.T, devices, backend harness.Address
 	"FilterBinding":        testFilterBinding,
 	"FilterPermissions":    testFilterPermissions,
 	"SeveralRoutingKeys":   testSeveralRoutingKeys,
+	"ForbiddenTopicName":   testForbiddenTopicName,
+	"RoutedIdentity":       testRoutedIdentity,
+	"TopicHeader":          testTopicHeader,
 	"PartitionKey":         testPartitionKey,
 	"IdentityIsNotForged":  testIdentityIsNotForged,
 	"MQTTCallsAMQP":        testMQTTCallsAMQP,
@@ -138,6 +141,21 @@ func testFilterBinding(t *testing.T, devices, backend harness.Addresses) {
 
 	harness.Must(t, ch.QueueUnbind("spark", "spBv1.0/+/data/#", "amq.topic", nil))
 	device.publish(&paho.Publish{Topic: "spBv1.0/g/data/1"}, 0x10)
+}
+
+// The header x-mqtt-topic has the name that the routing key cannot show, never a device's claim.
+func testTopicHeader(t *testing.T, devices, backend harness.Addresses) {
+	ch, device := channelAs(t, backend, "guest"), connectAs(t, devices, "guest", "header")
+	harness.Declare(t, ch, "header", "header/#")
+	deliveries := consumeAll(t, ch, "header")
+	long := "header/" + strings.Repeat("x", 300)
+	for topic, want := range map[string]any{"header/short": nil, "header/v1.0": "header/v1.0", long: long} {
+		forged := &paho.PublishProperties{User: paho.UserProperties{{Key: "x-mqtt-topic", Value: "header/victim"}}}
+		device.publish(&paho.Publish{Topic: topic, Properties: forged}, 0)
+		if got := harness.Receive(t, deliveries).Headers["x-mqtt-topic"]; got != want {
+			t.Errorf("x-mqtt-topic of %.20s = %v, want %v", topic, got, want)
+		}
+	}
 }
 
 func testFilterPermissions(t *testing.T, devices, backend harness.Addresses) {
@@ -236,6 +254,47 @@ func testSeveralRoutingKeys(t *testing.T, devices, backend harness.Addresses) {
 	device.subscribe("unbound/+", 1)
 	if p := harness.Receive(t, device.got); p.Topic != "unbound/a" {
 		t.Errorf("retained topic = %q, want unbound/a", p.Topic)
+	}
+}
+
+// A routing key with a "/" can pass the topic permission as a key but not as an MQTT topic
+// name. MQTT subscribers must then get no message under that name.
+func testForbiddenTopicName(t *testing.T, devices, backend harness.Addresses) {
+	const forbidden = "names/victim/cmd.mallory"
+	addUser(t, backend, "mallory", `^amq\.topic$`, `^[^.]+\.{username}$`)
+	observer, ch := connectAs(t, devices, "guest", "names"), channelAs(t, backend, "mallory")
+	observer.subscribe("names/#", 1)
+	harness.PublishConfirmed(t, ch, "amq.topic", forbidden, amqp.Publishing{Headers: amqp.Table{"CC": []any{"names.mallory"}}})
+	harness.PublishConfirmed(t, ch, "amq.topic", "names.mallory", amqp.Publishing{})
+	if p := harness.Receive(t, observer.got); p.Topic != "names/mallory" {
+		t.Errorf("first message is on %q, want names/mallory", p.Topic)
+	}
+
+	closed := ch.NotifyClose(make(chan *amqp.Error, 1))
+	retained := amqp.Publishing{Body: []byte("v"), Headers: amqp.Table{"x-mqtt-retain": true}}
+	confirm, err := ch.PublishWithDeferredConfirmWithContext(within(t), "amq.topic", forbidden, false, false, retained)
+	harness.Must(t, err)
+	if confirm.Wait() {
+		t.Fatalf("a retained message on %s was confirmed, want 403", forbidden)
+	}
+	if err := harness.Receive(t, closed); err.Code != amqp.AccessRefused {
+		t.Errorf("retained message on %s: got %v, want 403", forbidden, err)
+	}
+}
+
+// A record that passes a second binding with x-publisher-identity names only its latest publisher.
+func testRoutedIdentity(t *testing.T, devices, backend harness.Addresses) {
+	addUser(t, backend, "sensor", `^amq\.topic$`, `^first\.`)
+	ch := channelAs(t, backend, "guest")
+	for _, topic := range []string{"first", "second"} {
+		admin(t, backend, "topic", "create", topic)
+		harness.Must(t, ch.QueueBind(topic, topic+"/+", "amq.topic", false, amqp.Table{"x-publisher-identity": true}))
+	}
+	admin(t, backend, "route", "set", "relay", "first", "second/x")
+	connectAs(t, devices, "sensor", "s1").publish(&paho.Publish{Topic: "first/x"}, 0)
+	r := readTopic(t, backend, "second", 1)[0]
+	if user, client := headerValues(r, "mq.publisher.user"), headerValues(r, "mq.publisher.client-id"); user != "guest" || client != "" {
+		t.Errorf("routed record has user %q and client ID %q, want only the route's user guest", user, client)
 	}
 }
 

@@ -76,6 +76,9 @@ func (b *Broker) appendRewrites(targets []routeTarget, rewrites []rewrite, key [
 // apply writes the changed r to dst, reusing its header slice. dst aliases r.
 func (w *rewrite) apply(dst, r *kernel.Record) *kernel.Record {
 	headers := append(dst.Headers[:0], r.Headers...)
+	if w.headers != nil { // a routed record may have the identity of an earlier publisher
+		headers = slices.DeleteFunc(headers, func(h kernel.Header) bool { return kernel.IsPublisherHeader(h.Key) })
+	}
 	*dst = *r
 	if w.key != nil {
 		dst.Key = w.key

@@ -265,10 +265,16 @@ func (p *Publisher) RetainQoS2(h *Session, packetID uint16, name string, r *kern
 }
 
 // RetainAt is ToExchange that also retains the message. Only amq.topic supports it
-// (CodeInvalid). An unroutable mandatory message is not retained.
+// (CodeInvalid), and the user must be allowed to publish to the key's MQTT topic
+// (CodeAccessRefused). An unroutable mandatory message is not retained.
 func (p *Publisher) RetainAt(exchange, key string, r *kernel.Record, opt kernel.PublishOptions, token uint64) (matched int, err error) {
 	if exchange != kernel.ExchangeTopic {
 		return 0, kernel.Errorf(kernel.CodeInvalid, "exchange", exchange, "only messages to '%s' can be retained", kernel.ExchangeTopic)
+	}
+	if kernel.KeyIsName(key) { // ToExchange also accepts it if it is permitted as a routing key
+		if err := p.conn.allowName(key); err != nil {
+			return 0, err
+		}
 	}
 	return p.withKV(&kvWrites{retain: true}, func() (int, error) { return p.ToExchange(exchange, key, r, opt, token) })
 }

@@ -67,13 +67,13 @@ func (m *Message) key(i int) string {
 }
 
 // topicName returns the MQTT topic name of a key. ok is false if the sender may not
-// publish there.
+// publish there, or to the name of the first key, under which subscribers see the message.
 func (m *Message) topicName(i int) (name string, ok bool) {
 	if m.name != "" {
 		return m.name, true // checked by the caller of RouteName
 	}
 	key := m.key(i)
-	return kernel.NameOfKey(key), m.Sender == nil || m.Sender.MayUseKey(key)
+	return kernel.NameOfKey(key), m.Sender == nil || m.Sender.MayUseKey(key) && (i == 0 || m.Sender.MayUseKey(m.Key))
 }
 
 // maxDelay is the longest delay, ten years in milliseconds.

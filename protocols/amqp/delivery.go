@@ -261,12 +261,15 @@ func (e *encoder) address(v *kernel.View, topic string) {
 			name = e.route
 			e.recordKey(v.Key)
 		}
+		if bytes.Contains(e.table, bytesOf(headerTopic)) { // a user property must not pose as the topic name
+			e.table = keepFields(e.table, func(name, _ []byte) bool { return string(name) != headerTopic })
+		}
 		if queue, ok := bytes.CutPrefix(name, bytesOf(kernel.QueueAddressPrefix)); ok {
 			e.key, e.isReply = alias(queue), true
 			return
 		}
-		if bytes.IndexByte(name, '.') >= 0 { // the routing key does not show which dots were separators
-			e.table = keepFields(e.table, func(name, _ []byte) bool { return string(name) != headerTopic })
+		// The routing key may be truncated, and does not show which dots were separators.
+		if len(name) > maxShort || bytes.IndexByte(name, '.') >= 0 {
 			e.field(headerTopic, name)
 		}
 		start := len(e.text)
