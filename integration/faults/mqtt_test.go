@@ -167,7 +167,7 @@ func TestMQTTLengths(t *testing.T) {
 		malformed{"256 MiB", 0, fixed(0x30, 0xFF, 0xFF, 0xFF, 0x7F), wire.PacketTooLarge},
 		malformed{"one byte more than 16 MiB", 0, func(byte) []byte { return wire.AppendVarint([]byte{0x30}, 16<<20) }, wire.PacketTooLarge},
 	)
-	for _, length := range []int{64 << 10, 1 << 20, 256<<20 - 1} { // of CONNECT: with its header more than 64 KiB
+	for _, length := range []int{256 << 10, 1 << 20, 256<<20 - 1} { // of CONNECT: with its header more than 256 KiB
 		d := s.device(0)
 		d.send(wire.AppendVarint([]byte{0x10}, length))
 		if first, body := d.next(); first != 0 {
