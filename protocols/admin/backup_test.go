@@ -45,7 +45,7 @@ func TestBackupResource(t *testing.T) {
 		wantBody           string
 	}{
 		{"", "POST", `{"directory":"/b"}`, 401, "not_authorized"},
-		{"monitoring", "POST", `{"directory":"/b"}`, 401, "administrators"},
+		{"monitoring", "POST", `{"directory":"/b"}`, 401, "administrator tag"},
 		{"administrator", "GET", "", 405, "method_not_allowed"},
 		{"administrator", "POST", "", 400, "directory"},
 		{"administrator", "POST", `{"directory":7}`, 400, "directory"},
