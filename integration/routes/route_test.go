@@ -287,3 +287,15 @@ func TestFullQueueDoesNotBlockARouteToMQTT(t *testing.T) {
 	}
 	a.await(name, "three records are rejected", func(s routeStatus) bool { return s.Lag == 0 && s.Rejected == 3 })
 }
+
+func TestRouteLimitNamesItsSetting(t *testing.T) {
+	t.Parallel()
+	b := harness.Start(t, "--topics-max-routes", "1")
+	a := guest(t, b.Addresses)
+	a.route("first", 1, object{"template": "first/{key}"})
+	status, response := a.call("PUT", "routes/%2F/second", object{"topic": "first", "template": "second/{key}"})
+	if status < http.StatusBadRequest || !strings.Contains(string(response), "topics.max_routes") {
+		t.Errorf("second route: got %d %s, want a refusal that names topics.max_routes", status, response)
+	}
+	harness.Wait(t, harness.Timeout, "a warning that names topics.max_routes", func() bool { return strings.Contains(b.Output(), "topics.max_routes") })
+}

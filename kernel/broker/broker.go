@@ -34,6 +34,7 @@ type Broker struct {
 	lost     chan struct{} // closed when leadership is lost
 	losing   sync.Once
 	log      zerolog.Logger
+	limitLog zerolog.Logger // log with a rate limit, for limits that clients reach
 	settings Settings
 	limits   Limits
 	tables   Tables
@@ -91,7 +92,8 @@ const volatilePlacement = 0
 func newBroker(n *Supervisor, l node.Terms) *Broker {
 	b := &Broker{
 		node: n, lead: l, lost: make(chan struct{}), log: n.log, settings: n.settings, limits: n.limits,
-		tables: n.cfg.Tables, started: n.now(), now: n.now, catalog: n.Catalog, durable: n.Store, alarms: n.Alarms,
+		limitLog: n.log.Sample(&zerolog.BurstSampler{Burst: 10, Period: 5 * time.Second}),
+		tables:   n.cfg.Tables, started: n.now(), now: n.now, catalog: n.Catalog, durable: n.Store, alarms: n.Alarms,
 		reattachWait: reattachTimeout, conns: make(map[kernel.ConnectionID]*Conn), tokens: make(map[string]*Conn),
 		usage:      make(map[string]*userUsage),
 		leaveReady: make(chan struct{}), empty: make(chan struct{}), closed: make(chan struct{}),

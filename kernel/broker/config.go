@@ -88,9 +88,16 @@ type Limits struct {
 	// 8,192), and AllPacketIDs those of the node (default 2,000,000). Each takes about 150
 	// bytes.
 	PacketIDs, AllPacketIDs int
-	// Takeovers of one session per minute, after the first ten: 30. More have to
-	// wait, then are refused.
-	Takeovers int
+	// Takeovers of one session per minute, after the first TakeoverBurst: 30 and 10. They
+	// slow two clients with the same ID that keep displacing each other: a connection
+	// waits, and is refused if the wait would exceed takeoverWait.
+	Takeovers, TakeoverBurst int
+	// Draining limits the consumers that a connection keeps for removed shared
+	// subscriptions (default 256). Beyond it the oldest one's unacked deliveries are requeued.
+	Draining int
+	// Routes limits a tenant's topic routes (default 1,000), each of which has a goroutine
+	// and buffers.
+	Routes int
 	// Retained messages of one tenant: 2,000,000, which with their names may take
 	// RetainedBytes: 1 GiB. A publish that would exceed them is refused.
 	Retained      int
@@ -125,6 +132,9 @@ func (l Limits) withDefaults() Limits {
 	def(&l.PacketIDs, 8192)
 	def(&l.AllPacketIDs, 2_000_000)
 	def(&l.Takeovers, 30)
+	def(&l.TakeoverBurst, 10)
+	def(&l.Draining, 256)
+	def(&l.Routes, 1000)
 	def(&l.Retained, 2_000_000)
 	if l.RetainedBytes <= 0 {
 		l.RetainedBytes = 1 << 30

@@ -33,10 +33,6 @@ type Session struct {
 	reason   string // see SetDisconnectReason
 }
 
-// maxDraining limits Session.draining. Beyond it the oldest consumer's unacked deliveries
-// are requeued.
-const maxDraining = 256
-
 // subscriptionFeed is the message source of one attached subscription.
 type subscriptionFeed struct {
 	member *Consumer
@@ -251,7 +247,10 @@ func (h *Session) drain(m *Consumer) {
 	}
 	m.counter.close() // the deletion of its group no longer concerns the client
 	m.Stop()
-	if h.draining = append(h.draining, m); len(h.draining) > maxDraining {
+	b := h.conn.b
+	if h.draining = append(h.draining, m); len(h.draining) > b.limits.Draining {
+		b.limitLog.Warn().Str("client", h.s.id).Int("limit", b.limits.Draining).
+			Msg("too many removed shared subscriptions on one connection (mqtt.max_unsubscribed_shares); any unacknowledged messages of the oldest are requeued")
 		h.draining[0].Leave()
 		h.draining = slices.Delete(h.draining, 0, 1)
 	}

@@ -131,11 +131,6 @@ func (b *Broker) due(wait time.Duration) time.Time {
 	return at.Add((time.Millisecond - time.Duration(at.Nanosecond())%time.Millisecond) % time.Millisecond) // Truncate would drop the monotonic clock
 }
 
-// takeoverBurst is the number of takeovers allowed before Limits.Takeovers applies. The
-// limit slows two clients with the same ID that keep displacing each other: a connection
-// waits, and is refused if the wait would exceed takeoverWait.
-const takeoverBurst = 10
-
 // takeoverLimiter limits the rate of a session's takeovers.
 type takeoverLimiter struct {
 	limiter *rate.Limiter // nil until the first takeover
@@ -143,9 +138,9 @@ type takeoverLimiter struct {
 
 // take reserves a token and returns the wait. If that exceeds most, it reserves nothing
 // and ok is false.
-func (t *takeoverLimiter) take(perMinute int, now time.Time, most time.Duration) (wait time.Duration, ok bool) {
+func (t *takeoverLimiter) take(perMinute, burst int, now time.Time, most time.Duration) (wait time.Duration, ok bool) {
 	if t.limiter == nil {
-		t.limiter = rate.NewLimiter(rate.Limit(perMinute)/60, takeoverBurst)
+		t.limiter = rate.NewLimiter(rate.Limit(perMinute)/60, burst)
 	}
 	r := t.limiter.ReserveN(now, 1)
 	if wait = r.DelayFrom(now); wait > most {
@@ -159,14 +154,17 @@ func (t *takeoverLimiter) take(perMinute int, now time.Time, most time.Duration)
 // locked.
 func (c *Conn) throttleTakeover(ctx context.Context, e *sessionEntry) error {
 	e.mu.Lock()
-	wait, ok := e.takeovers.take(c.b.limits.Takeovers, c.b.now(), takeoverWait)
+	wait, ok := e.takeovers.take(c.b.limits.Takeovers, c.b.limits.TakeoverBurst, c.b.now(), takeoverWait)
 	e.mu.Unlock()
 	if !ok {
-		return kernel.Errorf(kernel.CodeLimit, "session", e.id, "too many session takeovers (limit %d per minute, mqtt.max_takeovers); several clients may be using the same client ID", c.b.limits.Takeovers)
+		return kernel.Errorf(kernel.CodeLimit, "session", e.id, "too many session takeovers (limit %d per minute, mqtt.max_takeovers) after the first %d (mqtt.takeover_burst); several clients may be using the same client ID",
+			c.b.limits.Takeovers, c.b.limits.TakeoverBurst)
 	}
 	if wait == 0 {
 		return nil
 	}
+	c.b.limitLog.Warn().Str("client", e.id).Dur("delay", wait).
+		Msg("too many session takeovers (mqtt.max_takeovers, mqtt.takeover_burst); the connection is delayed")
 	limit := time.NewTimer(wait)
 	defer limit.Stop()
 	select {

@@ -391,25 +391,25 @@ func TestEndedSessionCannotResume(t *testing.T) {
 func TestTakeoverRateLimit(t *testing.T) {
 	var u takeoverLimiter
 	now := time.Unix(1000, 0)
-	for i := range takeoverBurst {
-		if wait, ok := u.take(30, now, 5*time.Second); wait != 0 || !ok {
+	for i := range 10 {
+		if wait, ok := u.take(30, 10, now, 5*time.Second); wait != 0 || !ok {
 			t.Fatal(i, wait, ok)
 		}
 	}
 	for i, want := range []time.Duration{2 * time.Second, 4 * time.Second} {
-		if wait, ok := u.take(30, now, 5*time.Second); (wait-want).Abs() > time.Microsecond || !ok {
+		if wait, ok := u.take(30, 10, now, 5*time.Second); (wait-want).Abs() > time.Microsecond || !ok {
 			t.Fatal(i, wait, ok)
 		}
 	}
 	for range 3 { // a refused attempt does not extend the wait
-		if _, ok := u.take(30, now, 5*time.Second); ok {
+		if _, ok := u.take(30, 10, now, 5*time.Second); ok {
 			t.Fatal("that takes 6 s")
 		}
 	}
-	if wait, ok := u.take(30, now.Add(4*time.Second), 5*time.Second); (wait-2*time.Second).Abs() > time.Microsecond || !ok {
+	if wait, ok := u.take(30, 10, now.Add(4*time.Second), 5*time.Second); (wait-2*time.Second).Abs() > time.Microsecond || !ok {
 		t.Fatal(wait, ok)
 	}
-	if wait, ok := u.take(30, now.Add(time.Hour), 0); wait != 0 || !ok {
+	if wait, ok := u.take(30, 10, now.Add(time.Hour), 0); wait != 0 || !ok {
 		t.Fatal(wait, ok)
 	}
 }

@@ -14,8 +14,6 @@ import (
 
 const (
 	kindRoute = "route"
-	// maxRoutes limits a tenant's routes, each of which has a goroutine and buffers.
-	maxRoutes = 1000
 	// maxRouteName leaves room for the prefix of the group name.
 	maxRouteName = 200
 )
@@ -137,8 +135,10 @@ func (c *Conn) PutRoute(r kernel.TopicRoute, fromStart bool) (created bool, err 
 	switch {
 	case old != nil:
 		return false, t.replaceRoute(old, compiled)
-	case count >= maxRoutes:
-		return false, kernel.Errorf(kernel.CodeLimit, kindRoute, r.Name, "too many routes in the vhost (limit %d)", maxRoutes)
+	case count >= t.b.limits.Routes:
+		err := kernel.Errorf(kernel.CodeLimit, kindRoute, r.Name, "too many routes in the vhost (limit %d, topics.max_routes)", t.b.limits.Routes)
+		t.b.limitLog.Warn().Err(err).Str("vhost", t.name).Msg("refused to create a route")
+		return false, err
 	}
 	if !topic.ExpiresAt.IsZero() {
 		if err := t.keep(topic.Topic); err != nil {

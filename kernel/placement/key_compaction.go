@@ -28,6 +28,8 @@ const (
 	compactFlushEvery = 5 * time.Second
 	// compactRetry is how long a partition is skipped after its compaction failed.
 	compactRetry = 10 * time.Minute
+	// compactPauseLogEvery is the shortest interval between log lines about a pause.
+	compactPauseLogEvery = 10 * time.Minute
 )
 
 func compactCommand(step log.CompactionStep) []byte {
@@ -79,6 +81,7 @@ type compactor struct {
 	next       PartitionID // where the search for work starts
 	burstStart int64       // monotonic; 0 while idle
 	nextFlush  int64       // monotonic
+	nextLog    int64       // monotonic; see logPause
 
 	mu      sync.Mutex
 	retryAt map[PartitionID]int64 // monotonic; partitions whose last step failed
@@ -97,8 +100,15 @@ func (c *compactor) step(ctx context.Context) {
 			return
 		}
 	}
-	if len(list) == 0 || s.mergePending(now) || s.sending() {
+	if len(list) == 0 || s.mergePending(now) {
 		return
+	}
+	if s.sending() {
+		c.logPause(now, "another node recently fetched a checkpoint")
+		return
+	}
+	if !g.FullyReplicated() { // NextCompaction finds no work
+		c.logPause(now, "a segment file is missing")
 	}
 	started := cmp.Or(c.burstStart, now)
 	if c.burstStart = 0; now-started > int64(compactBurst) {
@@ -109,6 +119,14 @@ func (c *compactor) step(ctx context.Context) {
 			c.burstStart = started
 			return
 		}
+	}
+}
+
+// logPause logs why compaction is paused, at most once per compactPauseLogEvery.
+func (c *compactor) logPause(now int64, reason string) {
+	if now >= c.nextLog {
+		c.nextLog = now + int64(compactPauseLogEvery)
+		c.g.flusher.logger.Warn().Str("reason", reason).Msg("topic compaction is paused; compacted topics keep superseded records until it resumes")
 	}
 }
 

@@ -127,7 +127,7 @@ func TestFaults(t *testing.T) {
 		{"unknown property", wire.V5, func(v byte) []byte { return publishPacket(v, 0, 0, "a", "x", 0x7F, 0, 1) }, wire.MalformedPacket},
 		{"payload format 2", wire.V5, func(v byte) []byte { return publishPacket(v, 0, 0, "a", "x", 1, 2) }, wire.ProtocolError},
 		{"too many user properties", wire.V5, func(v byte) []byte {
-			return publishPacket(v, 0, 0, "a", "x", bytes.Repeat([]byte{0x26, 0, 0, 0, 0}, wire.MaxUserProperties+1)...)
+			return publishPacket(v, 0, 0, "a", "x", bytes.Repeat([]byte{0x26, 0, 0, 0, 0}, Limits{}.withDefaults().UserProperties+1)...)
 		}, wire.PacketTooLarge},
 		{"response topic with wildcard", wire.V5, func(v byte) []byte { return publishPacket(v, 0, 0, "a", "x", 8, 0, 1, '#') }, wire.ProtocolError},
 		{"five byte length", 0, func(v byte) []byte { return []byte{0x30, 0xFF, 0xFF, 0xFF, 0xFF, 1} }, wire.MalformedPacket},

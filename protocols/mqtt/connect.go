@@ -34,7 +34,7 @@ func (c *conn) handshake() error {
 	if err != nil {
 		return err
 	}
-	req, err := wire.ParseConnect(body)
+	req, err := wire.ParseConnect(body, c.server.limits.UserProperties)
 	c.version, c.legacy, c.bridge = req.Version, req.Legacy, req.Bridge
 	c.out.version = req.Version // no lock needed: the writer has no output yet
 	if err != nil {

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"encoding/binary"
 	"errors"
+	"fmt"
 	"slices"
 
 	"github.com/trivium-mq/trivium/kernel"
@@ -39,7 +40,12 @@ func (c *conn) saveResumeState() {
 		}
 	}
 	s.mu.Unlock()
-	c.session.SetResumeState(k.append(nil))
+	state, complete := k.encode(c.server.limits.ResumeState)
+	if !complete {
+		c.warnLimit(fmt.Sprintf("session resume state is too large (limit %d bytes, mqtt.max_resume_state)", c.server.limits.ResumeState),
+			"the excess queued messages are resent with new packet IDs, and other excess messages are not resent")
+	}
+	c.session.SetResumeState(state)
 }
 
 // abandon rejects the QoS 2 deliveries without PUBREC of a session that ends with its
@@ -303,18 +309,14 @@ type savedSlot struct {
 	filter string
 }
 
-const (
-	// resumeStateVersion is the first byte of an encoded resumeState.
-	resumeStateVersion = 1
-	// maxResumeState limits an encoded resumeState in bytes. Deliveries that do not fit
-	// are redelivered by their share groups under new packet IDs.
-	maxResumeState = 8 << 20
-)
+// resumeStateVersion is the first byte of an encoded resumeState.
+const resumeStateVersion = 1
 
 var errResumeState = errors.New("malformed session resume state")
 
-// append encodes the distinct filters, followed by as many deliveries as fit.
-func (k *resumeState) append(b []byte) []byte {
+// encode encodes the distinct filters, followed by as many deliveries as fit in limit bytes.
+// complete reports whether all did.
+func (k *resumeState) encode(limit int) (b []byte, complete bool) {
 	b = append(b, resumeStateVersion)
 	b = binary.AppendUvarint(b, uint64(k.last))
 	b = binary.AppendUvarint(b, k.count)
@@ -326,7 +328,7 @@ func (k *resumeState) append(b []byte) []byte {
 			more += len(filter)
 		}
 		size += more + maxSlotSize
-		return size <= maxResumeState
+		return size <= limit
 	}
 	number := func(filter string) uint64 {
 		i, ok := index[filter]
@@ -367,7 +369,7 @@ func (k *resumeState) append(b []byte) []byte {
 	for _, f := range filters {
 		b = appendText(b, f)
 	}
-	return append(binary.AppendUvarint(b, uint64(n)), slots...)
+	return append(binary.AppendUvarint(b, uint64(n)), slots...), size <= limit
 }
 
 // maxSlotSize bounds the encoded integer fields of one delivery, in bytes.

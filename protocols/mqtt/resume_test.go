@@ -18,9 +18,14 @@ func sampleResumeState() *resumeState {
 	return k
 }
 
+func encoded(k *resumeState) []byte {
+	b, _ := k.encode(8 << 20)
+	return b
+}
+
 func TestResumeStateRoundTrip(t *testing.T) {
 	k := sampleResumeState()
-	got, err := decodeResumeState(k.append(nil))
+	got, err := decodeResumeState(encoded(k))
 	if err != nil || !reflect.DeepEqual(got, k) {
 		t.Errorf("got %+v, %v, want %+v", got, err, k)
 	}
@@ -36,9 +41,10 @@ func TestResumeStateIsBounded(t *testing.T) {
 		k.slots = append(k.slots, savedSlot{slot{id: uint16(i + 1), qos: 1}, strings.Repeat("x", 60_000)})
 		k.retained = append(k.retained, savedRetained{savedSlot{slot{id: uint16(i + 1), qos: 1}, "f"}, retainedRef{strings.Repeat("y", 100), 1, ""}, 0})
 	}
-	b := k.append(nil)
-	if len(b) > maxResumeState {
-		t.Errorf("encoded size %d exceeds the limit", len(b))
+	const limit = 1 << 20
+	b, complete := k.encode(limit)
+	if len(b) > limit || complete {
+		t.Errorf("got %d bytes, complete %v; want at most %d, incomplete", len(b), complete, limit)
 	}
 	if got, err := decodeResumeState(b); err != nil || len(got.retained) < 1000 {
 		t.Error(err)
@@ -47,13 +53,13 @@ func TestResumeStateIsBounded(t *testing.T) {
 
 // FuzzDecodeResumeState checks that arbitrary input causes at most an error.
 func FuzzDecodeResumeState(f *testing.F) {
-	f.Add(sampleResumeState().append(nil))
+	f.Add(encoded(sampleResumeState()))
 	f.Add([]byte{resumeStateVersion, 0xff, 0xff, 0xff})
 	f.Add([]byte{2})
 	f.Fuzz(func(t *testing.T, b []byte) {
 		k, err := decodeResumeState(b)
 		if err == nil && k != nil {
-			if again, err := decodeResumeState(k.append(nil)); err != nil || !reflect.DeepEqual(again, k) {
+			if again, err := decodeResumeState(encoded(k)); err != nil || !reflect.DeepEqual(again, k) {
 				t.Errorf("round trip of %+v gave %+v, %v", k, again, err)
 			}
 		}

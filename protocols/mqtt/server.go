@@ -10,7 +10,6 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel/edge"
 	"github.com/trivium-mq/trivium/protocols/listener"
-	"github.com/trivium-mq/trivium/protocols/mqtt/wire"
 )
 
 // protocol is the front-end's name in listings and metrics.
@@ -29,8 +28,15 @@ type Limits struct {
 	ClientID int
 	// Filters limits the filters of one SUBSCRIBE or UNSUBSCRIBE (20,000).
 	Filters int
-	// UserProperties limits the user properties of one PUBLISH (1,024).
+	// UserProperties limits the user properties of one CONNECT, will, PUBLISH, SUBSCRIBE or
+	// UNSUBSCRIBE (1,024). Those of other packets are skipped.
 	UserProperties int
+	// ResumeState limits a session's encoded resumeState in bytes (8 MiB). Deliveries that
+	// do not fit are redelivered by their share groups under new packet IDs.
+	ResumeState int
+	// UnsubscribedCopies limits a connection's copies of messages that were in flight at
+	// UNSUBSCRIBE, in bytes (4 MiB). Messages beyond it are not resent.
+	UnsubscribedCopies int
 	// UnreadAcks limits the unsent acks and responses in bytes (1 MiB). A client that
 	// exceeds it by not reading is disconnected.
 	UnreadAcks int
@@ -77,7 +83,9 @@ func (l Limits) withDefaults() Limits {
 	set(&l.ConnectSize, 256<<10)
 	set(&l.ClientID, 8192)
 	set(&l.Filters, 20_000)
-	set(&l.UserProperties, wire.MaxUserProperties)
+	set(&l.UserProperties, 1024)
+	set(&l.ResumeState, 8<<20)
+	set(&l.UnsubscribedCopies, 4<<20)
 	set(&l.UnreadAcks, 1<<20)
 	set(&l.ReceiveMaximum, 4096)
 	set(&l.InFlight, 1024)

@@ -2,6 +2,7 @@ package mqtt
 
 import (
 	"encoding/binary"
+	"fmt"
 	"slices"
 
 	"github.com/trivium-mq/trivium/kernel"
@@ -12,7 +13,7 @@ import (
 // subscribe handles SUBSCRIBE. Deliveries pause meanwhile, so that SUBACK and the retained
 // messages precede newer messages.
 func (c *conn) subscribe(body []byte) error {
-	req, err := wire.ParseSubscribe(c.version, body, c.server.limits.Filters)
+	req, err := wire.ParseSubscribe(c.version, body, c.server.limits.Filters, c.server.limits.UserProperties)
 	if err != nil {
 		return err
 	}
@@ -140,7 +141,7 @@ func checkFilterName(name string) error {
 
 // unsubscribe handles UNSUBSCRIBE.
 func (c *conn) unsubscribe(body []byte) error {
-	req, err := wire.ParseUnsubscribe(c.version, body, c.server.limits.Filters)
+	req, err := wire.ParseUnsubscribe(c.version, body, c.server.limits.Filters, c.server.limits.UserProperties)
 	if err != nil {
 		return err
 	}
@@ -203,9 +204,6 @@ func (c *conn) unsubscribeAll(filters []string) (existed []bool, err error) {
 // consumer. The group of any other subscription is deleted, so the window keeps copies of its
 // unacknowledged messages, which are then resent like retained ones.
 
-// maxCopies limits a connection's copies in bytes. Messages beyond it are not resent.
-const maxCopies = 4 << 20
-
 // copyInFlight reads the unacknowledged messages that would be deleted with the
 // subscriptions to filters, and returns them by packet ID.
 func (c *conn) copyInFlight(filters []string) map[uint16]retainedRef {
@@ -217,7 +215,7 @@ func (c *conn) copyInFlight(filters []string) map[uint16]retainedRef {
 	}
 	s := &c.out
 	var slots []slot
-	space := maxCopies
+	space, exceeded := c.server.limits.UnsubscribedCopies, false
 	s.mu.Lock()
 	for _, e := range s.win.slots {
 		if e.id != 0 && deleted[e.subscriber] && (e.stage == sent || e.stage == due) {
@@ -234,6 +232,7 @@ func (c *conn) copyInFlight(filters []string) map[uint16]retainedRef {
 		f := e.subscriber
 		_, _ = f.consumer.Read(kernel.RecordID{Partition: e.partition, Offset: e.offset}, func(v *kernel.View) { // without a copy it is not resent
 			if v.Size > space {
+				exceeded = true
 				return
 			}
 			m.fromView(v, f.topic, true)
@@ -241,6 +240,10 @@ func (c *conn) copyInFlight(filters []string) map[uint16]retainedRef {
 			ref := retainedRef{name: string(m.topic), message: string(m.appendCopy(nil))}
 			copies[e.id], space = ref, space-len(ref.message)
 		})
+	}
+	if exceeded {
+		c.warnLimit(fmt.Sprintf("too many bytes in flight at UNSUBSCRIBE (limit %d, mqtt.max_unsubscribed_bytes)", c.server.limits.UnsubscribedCopies),
+			"the excess messages are not resent after a reconnect")
 	}
 	return copies
 }

@@ -37,5 +37,6 @@ func (c *Config) Limits() broker.Limits {
 		Topics: c.Topics.Max, Sessions: c.MQTT.MaxSessions, Takeovers: c.MQTT.MaxTakeovers, SystemInterval: c.MQTT.SysInterval,
 		Subscriptions: c.MQTT.MaxSubscriptions, SubscriptionBytes: int(c.MQTT.MaxSubscriptionBytes), FilterLevels: c.MQTT.MaxFilterLevels,
 		PacketIDs: c.MQTT.MaxAwaitingPubrel, AllPacketIDs: c.MQTT.MaxAwaitingPubrelTotal,
+		TakeoverBurst: c.MQTT.TakeoverBurst, Draining: c.MQTT.MaxUnsubscribedShares, Routes: c.Topics.MaxRoutes,
 	}
 }

@@ -27,7 +27,7 @@ func ParseAck(pt, version byte, body []byte) (id uint16, code Code, err error) {
 		return id, Success, nil
 	}
 	if len(body) > 3 {
-		_, rest, err := checkProperties(pt, body[3:])
+		_, rest, err := checkProperties(pt, body[3:], 0)
 		if err != nil {
 			return 0, 0, err
 		}

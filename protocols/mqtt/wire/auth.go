@@ -24,7 +24,7 @@ func ParseAuth(body []byte) (AuthExchange, error) {
 	if len(body) == 1 {
 		return a, nil
 	}
-	if _, rest, err := checkProperties(Auth, body[1:]); err != nil {
+	if _, rest, err := checkProperties(Auth, body[1:], 0); err != nil {
 		return a, err
 	} else if len(rest) > 0 {
 		return a, malformed("bytes after the properties")

@@ -84,24 +84,28 @@ func ParseDisconnect(version byte, body []byte) (EndRequest, error) {
 		}
 		return EndRequest{}, nil
 	}
-	if len(body) < 2 { // mochi loses the code of a body of one byte
+	if len(body) < 2 {
 		if len(body) == 1 {
 			return EndRequest{Code: Code(body[0])}, nil
 		}
 		return EndRequest{}, nil
 	}
-	if _, rest, err := checkProperties(Disconnect, body[1:]); err != nil {
+	if _, rest, err := checkProperties(Disconnect, body[1:], 0); err != nil {
 		return EndRequest{}, err
 	} else if len(rest) > 0 {
 		return EndRequest{}, malformed("bytes after the properties")
 	}
-	pk, err := decode(Disconnect, version, body, (*packets.Packet).DisconnectDecode)
-	if err != nil {
-		return EndRequest{}, err
+	d := EndRequest{Code: Code(body[0])}
+	p, _, _ := CutProperties(Disconnect, body[1:])
+	for p.Next() {
+		switch p.ID {
+		case PropSessionExpiry:
+			d.HasExpiry, d.SessionExpiry = true, p.Num
+		case PropReasonString:
+			d.Reason = string(p.Data)
+		}
 	}
-	p := &pk.Properties
-	return EndRequest{Code: Code(pk.ReasonCode), HasExpiry: p.SessionExpiryIntervalFlag,
-		SessionExpiry: p.SessionExpiryInterval, Reason: p.ReasonString}, nil
+	return d, nil
 }
 
 // AppendDisconnect appends a DISCONNECT. reason "" is left out; version 3.1.1

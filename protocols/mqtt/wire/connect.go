@@ -63,8 +63,9 @@ const bridgeBit = 0x80
 var errVersion = &Error{UnsupportedVersion, "only MQTT 3.1, 3.1.1 and 5 are supported"}
 
 // ParseConnect reads the body of a CONNECT. After an error the request is
-// returned too, with the Version in which to answer (0: do not answer).
-func ParseConnect(body []byte) (*ConnectRequest, error) {
+// returned too, with the Version in which to answer (0: do not answer). maxUsers
+// limits the user properties of the packet and, separately, of its will.
+func ParseConnect(body []byte, maxUsers int) (*ConnectRequest, error) {
 	c := &ConnectRequest{ReceiveMaximum: 65535, RequestProblem: true}
 	name, rest, ok := cutBytes(body)
 	if !ok || len(rest) < 4 {
@@ -89,7 +90,7 @@ func ParseConnect(body []byte) (*ConnectRequest, error) {
 		body = bytes.Clone(body)
 		body[len(body)-len(rest)] = level
 	}
-	will, err := checkConnect(level, flags, rest[4:])
+	will, err := checkConnect(level, flags, rest[4:], maxUsers)
 	if err != nil {
 		return c, err
 	}
@@ -103,7 +104,7 @@ func ParseConnect(body []byte) (*ConnectRequest, error) {
 
 // checkConnect checks everything after the keep alive and returns the section
 // of will properties.
-func checkConnect(level, flags byte, rest []byte) (will []byte, err error) {
+func checkConnect(level, flags byte, rest []byte, maxUsers int) (will []byte, err error) {
 	switch {
 	case flags&flagReserved != 0:
 		return nil, malformed("reserved connect flag")
@@ -115,7 +116,7 @@ func checkConnect(level, flags byte, rest []byte) (will []byte, err error) {
 		return nil, malformed("password without user name")
 	}
 	if level == V5 {
-		if _, rest, err = checkProperties(Connect, rest); err != nil {
+		if _, rest, err = checkProperties(Connect, rest, maxUsers); err != nil {
 			return nil, err
 		}
 	}
@@ -124,7 +125,7 @@ func checkConnect(level, flags byte, rest []byte) (will []byte, err error) {
 	}
 	if flags&flagWill != 0 {
 		if level == V5 {
-			if will, rest, err = checkProperties(willProperties, rest); err != nil {
+			if will, rest, err = checkProperties(willProperties, rest, maxUsers); err != nil {
 				return nil, err
 			}
 		}

@@ -61,7 +61,7 @@ func parse(t *testing.T, v, first byte, body []byte) {
 	check(t, CheckFlags(first))
 	switch pt := first >> 4; pt {
 	case Connect:
-		_, err := ParseConnect(body)
+		_, err := ParseConnect(body, 1024)
 		check(t, err)
 	case Connack:
 		_, err := wiretest.ParseConnack(v, body)
@@ -72,10 +72,10 @@ func parse(t *testing.T, v, first byte, body []byte) {
 		_, _, err := ParseAck(pt, v, body)
 		check(t, err)
 	case Subscribe:
-		_, err := ParseSubscribe(v, body, 1024)
+		_, err := ParseSubscribe(v, body, 1024, 1024)
 		check(t, err)
 	case Unsubscribe:
-		_, err := ParseUnsubscribe(v, body, 1024)
+		_, err := ParseUnsubscribe(v, body, 1024, 1024)
 		check(t, err)
 	case Suback, Unsuback:
 		_, _, err := wiretest.ParseSuback(pt, v, body)

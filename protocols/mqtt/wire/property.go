@@ -2,7 +2,6 @@ package wire
 
 import (
 	"bytes"
-	"cmp"
 	"encoding/binary"
 	"fmt"
 	"unicode/utf8"
@@ -38,10 +37,6 @@ const (
 	PropSubIDAvailable         byte = 0x29
 	PropSharedAvailable        byte = 0x2A
 )
-
-// MaxUserProperties bounds the user properties of one packet, unless
-// Properties.LimitUsers sets another limit.
-const MaxUserProperties = 1024
 
 // kind is how a property's value is encoded.
 type kind byte
@@ -115,7 +110,7 @@ type Properties struct {
 	rest  []byte
 	seen  uint64
 	users int
-	limit int // of users; 0 means MaxUserProperties
+	limit int // of users; 0 means no limit
 	pt    byte
 	err   *Error
 }
@@ -182,7 +177,7 @@ func (p *Properties) value(k kind) bool {
 	case blob:
 		p.Data = p.bytes(false)
 	case pair:
-		if p.users++; p.users > cmp.Or(p.limit, MaxUserProperties) {
+		if p.users++; p.limit > 0 && p.users > p.limit {
 			return p.fail(p.tooManyUsers())
 		}
 		p.Data = p.bytes(true)
@@ -191,13 +186,10 @@ func (p *Properties) value(k kind) bool {
 	return p.err == nil
 }
 
-// LimitUsers sets how many user properties Next accepts.
+// LimitUsers sets how many user properties Next accepts. The default, 0, is no limit.
 func (p *Properties) LimitUsers(n int) { p.limit = n }
 
 func (p *Properties) tooManyUsers() *Error {
-	if p.limit == 0 {
-		return &Error{PacketTooLarge, fmt.Sprintf("too many user properties in a packet other than PUBLISH (limit %d)", MaxUserProperties)}
-	}
 	return &Error{PacketTooLarge, fmt.Sprintf("too many user properties (limit %d, mqtt.max_user_properties)", p.limit)}
 }
 
@@ -243,13 +235,14 @@ func CutProperties(pt byte, b []byte) (Properties, []byte, error) {
 	return Properties{pt: pt, rest: b[n : n+size]}, b[n+size:], nil
 }
 
-// checkProperties is CutProperties with the whole section checked.
-func checkProperties(pt byte, b []byte) (section, rest []byte, err error) {
+// checkProperties is CutProperties with the whole section checked. maxUsers limits the
+// user properties; it is 0 for packets whose user properties are skipped without allocating.
+func checkProperties(pt byte, b []byte, maxUsers int) (section, rest []byte, err error) {
 	p, rest, err := CutProperties(pt, b)
 	if err != nil {
 		return nil, nil, err
 	}
-	section = p.rest
+	section, p.limit = p.rest, maxUsers
 	for p.Next() {
 	}
 	if p.err == nil && p.seen&(1<<PropAuthData) != 0 && p.seen&(1<<PropAuthMethod) == 0 { // 3.1.2.11.10

@@ -30,10 +30,10 @@ type SubscribeRequest struct {
 	Filters    []Filter
 }
 
-// ParseSubscribe reads the body of a SUBSCRIBE with at most maxFilters filters. They are
-// checked to be strings, not for their wildcards.
-func ParseSubscribe(version byte, body []byte, maxFilters int) (*SubscribeRequest, error) {
-	if err := checkFilters(Subscribe, version, body, maxFilters); err != nil {
+// ParseSubscribe reads the body of a SUBSCRIBE with at most maxFilters filters and maxUsers
+// user properties. Filters are checked to be strings, not for their wildcards.
+func ParseSubscribe(version byte, body []byte, maxFilters, maxUsers int) (*SubscribeRequest, error) {
+	if err := checkFilters(Subscribe, version, body, maxFilters, maxUsers); err != nil {
 		return nil, err
 	}
 	pk, err := decode(Subscribe, version, body, (*packets.Packet).SubscribeDecode)
@@ -62,13 +62,13 @@ func options(f *packets.Subscription) (o byte) {
 
 // checkFilters checks the layout of a SUBSCRIBE or UNSUBSCRIBE: mochi panics
 // where the options of a filter are missing.
-func checkFilters(pt, version byte, body []byte, maxFilters int) error {
+func checkFilters(pt, version byte, body []byte, maxFilters, maxUsers int) error {
 	_, rest, err := packetID(body)
 	if err != nil {
 		return err
 	}
 	if version == V5 {
-		if _, rest, err = checkProperties(pt, rest); err != nil {
+		if _, rest, err = checkProperties(pt, rest, maxUsers); err != nil {
 			return err
 		}
 	}
@@ -116,9 +116,10 @@ type UnsubscribeRequest struct {
 	Filters []string
 }
 
-// ParseUnsubscribe reads the body of an UNSUBSCRIBE with at most maxFilters filters.
-func ParseUnsubscribe(version byte, body []byte, maxFilters int) (*UnsubscribeRequest, error) {
-	if err := checkFilters(Unsubscribe, version, body, maxFilters); err != nil {
+// ParseUnsubscribe reads the body of an UNSUBSCRIBE with at most maxFilters filters and
+// maxUsers user properties.
+func ParseUnsubscribe(version byte, body []byte, maxFilters, maxUsers int) (*UnsubscribeRequest, error) {
+	if err := checkFilters(Unsubscribe, version, body, maxFilters, maxUsers); err != nil {
 		return nil, err
 	}
 	pk, err := decode(Unsubscribe, version, body, (*packets.Packet).UnsubscribeDecode)

@@ -102,7 +102,7 @@ func TestRoundTrips(t *testing.T) {
 		Password: []byte{0}, SessionExpiry: 1<<32 - 1, ReceiveMaximum: 5, MaximumPacketSize: 100, TopicAliasMaximum: 3, RequestProblem: true,
 		Will: &Will{Topic: "w", Payload: []byte{}, QoS: 1, Retain: true, Delay: 9}}
 	first, body := one(t, connect.Append(nil))
-	got, err := ParseConnect(body)
+	got, err := ParseConnect(body, 1024)
 	if err != nil || first != 0x10 {
 		t.Fatal(err)
 	}
@@ -117,12 +117,12 @@ func TestRoundTrips(t *testing.T) {
 			s.Filters[0].Options = OptionNoLocal | OptionRetainAsPublished | 2<<4
 		}
 		_, body = one(t, s.Append(nil, v))
-		if got, err := ParseSubscribe(v, body, 1024); err != nil || !reflect.DeepEqual(*got, SubscribeRequest(s)) {
+		if got, err := ParseSubscribe(v, body, 1024, 1024); err != nil || !reflect.DeepEqual(*got, SubscribeRequest(s)) {
 			t.Errorf("got %+v, %v, want %+v", got, err, s)
 		}
 		u := wiretest.UnsubscribeRequest{ID: 3, Filters: []string{"a", "b"}}
 		_, body = one(t, u.Append(nil, v))
-		if got, err := ParseUnsubscribe(v, body, 1024); err != nil || !reflect.DeepEqual(*got, UnsubscribeRequest(u)) {
+		if got, err := ParseUnsubscribe(v, body, 1024, 1024); err != nil || !reflect.DeepEqual(*got, UnsubscribeRequest(u)) {
 			t.Errorf("got %+v, %v, want %+v", got, err, u)
 		}
 	}
