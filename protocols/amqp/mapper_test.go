@@ -39,7 +39,7 @@ func TestMapperMessages(t *testing.T) {
 func TestMapperRefuses(t *testing.T) {
 	for name, p := range map[string]map[string]any{
 		"unknown": {"bogus": int64(1)}, "number for text": {"content_type": int64(1)}, "text for number": {"priority": "1"},
-		"too large": {"priority": int64(256)}, "delivery mode": {"delivery_mode": int64(256)}, "somebody else": {"user_id": "other"},
+		"too large": {"priority": int64(256)}, "delivery mode": {"delivery_mode": int64(256)}, "another user": {"user_id": "other"},
 		"expiration": {"expiration": "soon"}, "headers": {"headers": "x"}, "odd value": {"headers": map[string]any{"a": struct{}{}}},
 	} {
 		if _, _, err := (Mapper{}).Record("", "q", p, nil, "guest"); kernel.CodeOf(err) == kernel.CodeInternal {
