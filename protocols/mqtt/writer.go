@@ -1,9 +1,11 @@
 package mqtt
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"os"
+	"syscall"
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
@@ -31,13 +33,28 @@ func (c *conn) write() {
 		if errors.Is(err, os.ErrDeadlineExceeded) && !c.ended.Load() {
 			c.warnLimit(fmt.Sprintf("client read less than %d bytes in %v (mqtt.write_timeout)", writeChunk, c.server.limits.WriteTimeout), "the connection is closed")
 		}
-		if err != nil {
+		if errors.Is(err, syscall.EPIPE) || errors.Is(err, syscall.ECONNRESET) {
+			c.dropOutput(err)
+		} else if err != nil {
 			c.end(wire.Success, "", err)
 		}
 		if cap(buf) > maxReusedBuffer || cap(buf) > smallBuffer && len(buf) < cap(buf)/4 {
 			buf = nil // it was sized for a large message or a past burst
 		}
 	}
+}
+
+// dropOutput stops the writer after the client has reset the connection, as it does by
+// closing with unread input. The reader continues to the end of the stream, which may still
+// hold acks, publishes and DISCONNECT.
+func (c *conn) dropOutput(err error) {
+	s := &c.out
+	s.mu.Lock()
+	s.closed, s.dead = true, true
+	s.wakePublishersLocked()
+	s.mu.Unlock()
+	timer := time.AfterFunc(lastWrite, func() { c.end(wire.Success, "", err) })
+	context.AfterFunc(c.ctx, func() { timer.Stop() })
 }
 
 // takeOut waits for something to write and exchanges it for the empty buffers

@@ -143,5 +143,19 @@ func subscribeMQTT(ctx context.Context, s *Server, from *Source, handle func(*Me
 			}
 		}
 	}
+	// Closing a socket with unread input discards its unsent output, so wait until the broker
+	// has read the acks. Further messages stay unacknowledged.
+	go func() {
+		for {
+			select {
+			case <-received:
+			case <-c.ctx.Done():
+				return
+			}
+		}
+	}()
+	if _, err := c.Unsubscribe(c.ctx, &paho.Unsubscribe{Topics: []string{from.Name}}); err != nil {
+		return c.explain(err)
+	}
 	return nil
 }
