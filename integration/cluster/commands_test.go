@@ -54,7 +54,7 @@ func TestClusterCommands(t *testing.T) {
 	if s, err := second.Status(); err != nil || !drained(s, first) {
 		t.Errorf("after the drain: %+v, %v", s, err)
 	}
-	want(first, fmt.Sprintf("cluster move 1 %d --wait", first.ID), 1, "drained")
+	want(first, fmt.Sprintf("cluster move 1 %d --wait", first.ID), 1, "node is draining")
 	want(third, fmt.Sprintf("cluster drain %d --undo", first.ID), 0, "can become leader again")
 	harness.Must(t, c.WaitHealthy(recoveryTimeout))
 	for _, n := range []*harness.Node{second, third, first} { // any node accepts the command

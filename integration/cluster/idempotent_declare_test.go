@@ -88,11 +88,12 @@ func (o *retriedOp) begin() {
 		if o.deletes {
 			_, err = o.mine.ch.QueueDelete(o.queue, false, false, false)
 		} else {
-			_, err = o.mine.ch.QueueDeclare(o.queue, true, false, false, false, nil)
+			// Without a type, the follower would first wait for the leader to name the default.
+			_, err = o.mine.ch.QueueDeclare(o.queue, true, false, false, false, amqp.Table{"x-queue-type": "classic"})
 		}
 		o.done <- err
 	}()
-	harness.Wait(o.t, 3*time.Second, "it has been done", func() bool { return o.there() != o.deletes })
+	harness.Wait(o.t, 3*time.Second, "the operation takes effect", func() bool { return o.there() != o.deletes })
 }
 
 func (o *retriedOp) there() bool {
