@@ -37,6 +37,10 @@ test: build ## the fast tests, with Go clients against the real binary; needs on
 test-full: build clients ## the fast and the slow tests: clusters, crashes, Python, Node.js and C clients
 	$(GOTEST) -timeout 25m $(PACKAGES)
 
+.PHONY: generate
+generate: ## regenerate the protobuf and gRPC code from the .proto files
+	$(GO) tool -modfile=.ci/tools/go.mod buf generate --template .ci/tools/buf.gen.yaml
+
 check: ## gofmt, vet, staticcheck, import rules and documentation links
 	@test -z "$$(gofmt -l $$(git ls-files '*.go'))" || { echo "not formatted:"; gofmt -l $$(git ls-files '*.go'); exit 1; }
 	$(GO) vet ./...

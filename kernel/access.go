@@ -14,6 +14,9 @@ type Tenant struct {
 	// DefaultQueueType is the type of durable queues that are declared without one.
 	DefaultQueueType QueueType
 	Quotas           Quotas
+	// Home is the data group that stores the tenant's MQTT sessions and subscriptions, retained
+	// and delayed messages, and consumer groups. It never changes.
+	Home uint32
 }
 
 // Quotas holds the limits of a tenant or user by name. A negative or missing value is

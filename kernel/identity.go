@@ -5,8 +5,11 @@ import (
 	"time"
 )
 
-// ConnectionID is unique on a node while the process runs; 0 is none.
+// ConnectionID is unique in the cluster; 0 is none. Its upper 32 bits are the ProcessID.
 type ConnectionID uint64
+
+// Process returns the process that holds the connection.
+func (id ConnectionID) Process() ProcessID { return ProcessID(id >> 32) }
 
 // Protocol names a front-end in listings and metrics ("amqp", "mqtt",
 // "kafka"). The kernel never branches on it.
@@ -36,12 +39,9 @@ type ConnectionInfo struct {
 	Heartbeat  time.Duration
 	Channels   ChannelLister
 	Socket     Socket
-	Node       string // node that holds the socket; empty for the leader
+	Node       string // name of the node that holds the socket
 	// Request marks a connection that serves a single API request. Quotas ignore it.
 	Request bool
-	// Token is an unguessable ID that stays the same when a gateway reattaches the client.
-	// The new connection replaces the old one.
-	Token string
 }
 
 // TLSInfo describes a TLS session.
@@ -50,8 +50,7 @@ type TLSInfo struct {
 	PeerSubject, PeerIssuer string // of the verified client certificate, if any
 }
 
-// Socket reports the traffic of a client's socket. It is called from any goroutine. For a
-// client of another node, a call takes a round trip.
+// Socket reports the traffic of a client's socket. It is called from any goroutine.
 type Socket interface {
 	// Bytes returns the totals on the wire, including TLS and WebSocket framing.
 	Bytes() (received, sent uint64)

@@ -123,10 +123,9 @@ type Topic struct {
 	Partitions int32
 	Retention  Retention
 	Config     TopicConfig
-	Placement  uint32 // placement group that holds it
-	Volatile   bool   // memory only: exclusive or non-durable queue
-	Internal   bool   // hidden from clients' listings
-	Auto       bool   // created by a subscription; deleted with its last group
+	Location   Location // the data group that stores it
+	Internal   bool     // hidden from clients' listings
+	Auto       bool     // created by a subscription; deleted with its last group
 
 	// Log is set on a topic that a Kafka client created. A queue declared on it
 	// cannot shorten its retention, or delete it by expiring or auto-deleting.
@@ -141,6 +140,9 @@ type Topic struct {
 	// The topic is deleted then unless it was declared or consumed.
 	ExpiresAt time.Time
 }
+
+// Volatile reports whether the topic's records are only in one process's memory.
+func (t *Topic) Volatile() bool { return t.Location.Process != 0 }
 
 // Visible reports whether other connections and protocols may reach the topic
 // by its name.

@@ -1,0 +1,116 @@
+// Package datagroup is the broker's access to the data groups, wherever their leaders are.
+//
+// A data group knows topics and share groups, but no user, exchange or connection. [Group] has
+// a local implementation in package leader, which is called without encoding, and a remote one
+// here. A [Client] chooses between them and is the only place where appends are retried and
+// consumers rejoin after a failover.
+package datagroup
+
+import (
+	"context"
+	"sync/atomic"
+
+	"github.com/trivium-mq/trivium/kernel"
+)
+
+// Group is the message path of one data group. It is safe for concurrent use. All other
+// operations are calls of the service in datagrouppb.
+type Group interface {
+	// Wait delays a publisher while too many bytes are in flight, for at most two seconds or
+	// until stop is closed.
+	Wait(stop <-chan struct{}) error
+	// Append stores a in one log entry, in the order of the calls, and copies what it keeps.
+	// An error means that nothing was stored. Otherwise done, which may be nil, gets exactly
+	// one outcome, possibly within the call.
+	Append(a *Append, done kernel.Completion, token uint64) error
+	// Join adds a consumer to a share group. to may be nil for a pull or fetching consumer.
+	// Errors: CodeNotFound, CodeAccessRefused (exclusive use), CodeFenced (session epoch).
+	Join(ctx context.Context, req *JoinRequest, to kernel.Receiver) (Member, error)
+}
+
+// Partition names a partition of a topic.
+type Partition struct {
+	Topic kernel.TopicID
+	Index int32
+}
+
+// Targets is an immutable set of partitions in one data group. Reusing it saves the lookups.
+type Targets struct {
+	Partitions []Partition
+	// Revision is a catalog revision at which all partitions existed. A leader that has not
+	// applied it yet waits, so that it does not mistake a new topic for a deleted one.
+	Revision uint64
+	// Resolved is the leader's cache. Only package leader uses it.
+	Resolved atomic.Value
+}
+
+// Append is one write. It has a Record, a Batch, or only Puts.
+type Append struct {
+	// Targets may be nil if there are only Puts. A deleted partition counts as stored.
+	Targets *Targets
+	Record  *kernel.Record
+	// Batch is a validated RecordBatch v2. The first target checks its producer sequence and
+	// provides the offset of the outcome; the others get it if the first does.
+	Batch []byte
+	Key   kernel.IdempotencyKey
+	Puts  []KV
+	// More is kernel.PublishOptions.More.
+	More bool
+}
+
+// KV is a write to a data group's key-value state. A nil Value deletes the key.
+type KV struct{ Key, Value []byte }
+
+// JoinRequest describes a new consumer.
+type JoinRequest struct {
+	Topic kernel.TopicID
+	Group string // kernel.GroupAddress.Group
+	// Revision is a catalog revision at which the share group existed.
+	Revision uint64
+	Options  kernel.ConsumerOptions
+	// Connection identifies the consumer's client in listings.
+	Connection kernel.ConnectionID
+	// Epoch is the attachment of Options.Session. Joining ends the session's members of
+	// earlier epochs in that share group.
+	Epoch uint64
+	// Held lists records that the consumer holds from an earlier leader. They are reacquired
+	// before any delivery; a kernel.Holder is told which ones were not.
+	Held []kernel.RecordID
+}
+
+// Member is one consumer of a share group. It is safe for concurrent use. Methods that wait
+// must not be called from the Receiver.
+type Member interface {
+	// Credit allows n more deliveries; a negative n withdraws unused credit. It never blocks.
+	Credit(n int)
+	// Settle settles the records first..last that the member holds. It never blocks.
+	Settle(o kernel.Outcome, partition int32, first, last int64)
+	// Commit is Settle that waits until these and all earlier acks are durable. It fails if
+	// the leader has changed since any of the records was delivered.
+	Commit(ctx context.Context, acks []kernel.Ack) error
+	// Acquire takes up to max records without credit and passes them to fn, with the number
+	// that are still ready. fn is not called if a kernel.FlowController defers the records.
+	Acquire(max int, fn func(batch []kernel.Delivery, ready int64)) error
+	// SetSharedPrefetch puts the member under a shared limit, unless it has one. held returns
+	// its unacked count and is called while delivery is paused.
+	SetSharedPrefetch(pool *kernel.SharedPrefetch, held func() int)
+	// ReplayStart returns the first offset that a replaying member reads in each partition, or
+	// nil for a member that competes.
+	ReplayStart() []int64
+	// Stop ends delivery and keeps the unacked records. Leave also requeues them. No Deliver
+	// call follows either, and an auto-delete queue without consumers is deleted before they
+	// return. Both are idempotent.
+	Stop()
+	Leave()
+
+	// Outbound QoS 2. The outcomes go to the kernel.QoS2Receiver; none of these block.
+	BindQoS2(id kernel.QoS2ID, partition int32, offset int64)
+	AcceptQoS2(id kernel.QoS2ID, partition int32, offset int64)
+	RejectQoS2(id kernel.QoS2ID, partition int32, offset int64)
+	CompleteQoS2(id kernel.QoS2ID)
+	// Reacquire takes back records that the session held, unless another consumer has them.
+	Reacquire(records []kernel.RecordID) []bool
+	// Read calls fn with one record and reports whether it exists. An error means that this
+	// is unknown.
+	Read(r kernel.RecordID, fn func(*kernel.View)) (ok bool, err error)
+}

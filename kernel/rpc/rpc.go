@@ -1,0 +1,338 @@
+// Package rpc sends gRPC calls to the leader of a Raft group or to a process.
+//
+// A service is registered at a kernel.Location for as long as this node serves it, and called
+// through a generated client on [Router.At]. Calls within a node skip the network. A new
+// operation therefore needs a message, a handler and a caller, and no transport code.
+package rpc
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strconv"
+	"strings"
+	"sync"
+	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/metadata"
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/kernelpb"
+)
+
+const (
+	// Timeout bounds a call whose context has no deadline, including its retries.
+	Timeout = 30 * time.Second
+	// MaxMessage is the largest request or response in bytes.
+	MaxMessage = 96 << 20
+
+	retryMin = 2 * time.Millisecond
+	retryMax = 100 * time.Millisecond
+
+	locationKey = "trivium-location"
+)
+
+// ErrNotLeader means that a node does not serve the location, and that the request had no effect.
+// Handlers may return it too; the call is then repeated at the current leader.
+var ErrNotLeader error = &kernel.Error{Code: kernel.CodeUnavailable, Detail: "this node is not the leader"}
+
+// ErrGone means that the process that was called has ended.
+var ErrGone error = &kernel.Error{Code: kernel.CodeDropped, Detail: "the node has restarted or left the cluster"}
+
+// Cluster tells a Router where to send calls. It must be safe for concurrent use.
+type Cluster interface {
+	// Locate returns the Raft ID of the node that serves l, or "" if that is unknown. gone is
+	// set for a process that has ended.
+	Locate(l kernel.Location) (node string, gone bool)
+	// Changed returns a channel that is closed when an answer of Locate may have changed.
+	Changed() <-chan struct{}
+	// Conn returns a shared connection to another node.
+	Conn(ctx context.Context, node string) (grpc.ClientConnInterface, error)
+}
+
+// Router holds a node's services and routes its calls. It is safe for concurrent use.
+type Router struct {
+	self    string
+	cluster Cluster
+
+	mu       sync.RWMutex
+	services map[serviceKey]*service
+}
+
+type serviceKey struct {
+	location kernel.Location
+	name     string
+}
+
+type service struct {
+	ctx  context.Context
+	desc *grpc.ServiceDesc
+	impl any
+}
+
+// NewRouter returns the router of the node with the Raft ID self.
+func NewRouter(self string, c Cluster) *Router {
+	return &Router{self: self, cluster: c, services: make(map[serviceKey]*service)}
+}
+
+// Register serves a service at l until ctx ends, which also cancels its running handlers.
+// Handlers return kernel errors, which reach the caller unchanged.
+func (r *Router) Register(ctx context.Context, l kernel.Location, desc *grpc.ServiceDesc, impl any) {
+	key, s := serviceKey{l, desc.ServiceName}, &service{ctx, desc, impl}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if ctx.Err() != nil { // it must not replace the service of a later term
+		return
+	}
+	r.services[key] = s
+	context.AfterFunc(ctx, func() {
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		if r.services[key] == s {
+			delete(r.services, key)
+		}
+	})
+}
+
+// find returns the service of a full method name, or nil, and the name within that service.
+func (r *Router) find(l kernel.Location, method string) (*service, string) {
+	name, method, _ := strings.Cut(strings.TrimPrefix(method, "/"), "/")
+	r.mu.RLock()
+	defer r.mu.RUnlock()
+	if s := r.services[serviceKey{l, name}]; s != nil && s.ctx.Err() == nil {
+		return s, method
+	}
+	return nil, method
+}
+
+// call runs a unary handler.
+func (s *service) call(ctx context.Context, method string, decode func(any) error) (any, error) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	defer context.AfterFunc(s.ctx, cancel)()
+	for i := range s.desc.Methods {
+		if m := &s.desc.Methods[i]; m.MethodName == method {
+			reply, err := m.Handler(s.impl, ctx, decode, nil)
+			if errors.Is(err, context.Canceled) || errors.Is(err, context.DeadlineExceeded) {
+				err = unknown(err)
+			}
+			return reply, err
+		}
+	}
+	return nil, kernel.Errorf(kernel.CodeNotImplemented, "", "", "unknown method %s of %s", method, s.desc.ServiceName)
+}
+
+// Handle serves a call from another node. It is the unknown-service handler of the gRPC server.
+func (r *Router) Handle(_ any, stream grpc.ServerStream) error {
+	return encodeError(r.handle(stream))
+}
+
+func (r *Router) handle(stream grpc.ServerStream) error {
+	ctx := stream.Context()
+	full, _ := grpc.MethodFromServerStream(stream)
+	values := metadata.ValueFromIncomingContext(ctx, locationKey)
+	if len(values) != 1 {
+		return kernel.Errorf(kernel.CodeInvalid, "", "", "the call names no location")
+	}
+	n, err := strconv.ParseUint(values[0], 16, 64)
+	if err != nil {
+		return kernel.Errorf(kernel.CodeInvalid, "", "", "invalid location: %v", err)
+	}
+	s, method := r.find(kernel.Location{Group: uint32(n >> 32), Process: kernel.ProcessID(n)}, full)
+	if s == nil {
+		return ErrNotLeader
+	}
+	for i := range s.desc.Streams {
+		if d := &s.desc.Streams[i]; d.StreamName == method {
+			return d.Handler(s.impl, stream)
+		}
+	}
+	reply, err := s.call(ctx, method, stream.RecvMsg)
+	if err != nil {
+		return err
+	}
+	return stream.SendMsg(reply)
+}
+
+// Locate is Cluster.Locate. local reports whether the node is this one.
+func (r *Router) Locate(l kernel.Location) (node string, local, gone bool) {
+	node, gone = r.cluster.Locate(l)
+	return node, node == r.self, gone
+}
+
+// Changed is Cluster.Changed.
+func (r *Router) Changed() <-chan struct{} { return r.cluster.Changed() }
+
+// At returns a connection for generated clients that sends each call to the node that serves l.
+//
+// A unary call waits for a leader. It is repeated after CodeUnavailable and, unless it has the
+// option Once, after CodeUnknown, so its handler must be idempotent. When its context ends it
+// returns CodeUnknown if any attempt may have had an effect, and CodeUnavailable otherwise.
+//
+// A stream makes one attempt, only to another node, and is canceled when that node no longer
+// serves l. Pass its errors to Error.
+func (r *Router) At(l kernel.Location) grpc.ClientConnInterface { return conn{r, l} }
+
+// Once is a call option that prevents a retry after an unknown outcome.
+var Once grpc.CallOption = once{}
+
+type once struct{ grpc.EmptyCallOption }
+
+type conn struct {
+	*Router
+	location kernel.Location
+}
+
+// Invoke implements grpc.ClientConnInterface.
+func (c conn) Invoke(ctx context.Context, method string, req, reply any, opts ...grpc.CallOption) error {
+	if _, ok := ctx.Deadline(); !ok {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, Timeout)
+		defer cancel()
+	}
+	var uncertain error
+	for pause := retryMin; ; pause = min(2*pause, retryMax) {
+		changed := c.Changed()
+		err := c.attempt(ctx, method, req.(proto.Message), reply.(proto.Message))
+		if err == nil || !kernel.Unserved(err) {
+			return err
+		}
+		if kernel.CodeOf(err) == kernel.CodeUnknown {
+			uncertain = err
+			for _, o := range opts {
+				if o == Once {
+					return err
+				}
+			}
+		}
+		select {
+		case <-changed:
+		case <-time.After(pause):
+		case <-ctx.Done():
+		}
+		switch {
+		case ctx.Err() == nil:
+		case uncertain != nil:
+			return uncertain
+		case err == ErrNotLeader:
+			return kernel.Errorf(kernel.CodeUnavailable, "", "", "%v has no leader", c.location)
+		default:
+			return err
+		}
+	}
+}
+
+func (c conn) attempt(ctx context.Context, method string, req, reply proto.Message) error {
+	if s, name := c.find(c.location, method); s != nil {
+		out, err := s.call(ctx, name, func(in any) error {
+			proto.Merge(in.(proto.Message), req)
+			return nil
+		})
+		if err == nil {
+			proto.Merge(reply, out.(proto.Message))
+		}
+		return err
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	ctx, remote, err := c.dial(ctx)
+	if err != nil {
+		return err
+	}
+	return Error(remote.Invoke(ctx, method, req, reply))
+}
+
+// NewStream implements grpc.ClientConnInterface. The caller must cancel ctx when it is done.
+func (c conn) NewStream(ctx context.Context, desc *grpc.StreamDesc, method string, opts ...grpc.CallOption) (grpc.ClientStream, error) {
+	ctx, remote, err := c.dial(ctx)
+	if err != nil {
+		return nil, err
+	}
+	s, err := remote.NewStream(ctx, desc, method, opts...)
+	if err != nil {
+		return nil, kernel.Errorf(kernel.CodeUnavailable, "", "", "failed to reach %v: %v", c.location, err)
+	}
+	return s, nil
+}
+
+// handoverWait is how long calls to a former leader may finish. After a leadership transfer
+// it still reports their outcomes; after a failure it never does.
+const handoverWait = 200 * time.Millisecond
+
+// dial connects to the node that serves the location. The returned context names the location
+// and ends when another node serves it, because a paused node would never answer.
+func (c conn) dial(ctx context.Context) (context.Context, grpc.ClientConnInterface, error) {
+	changed := c.Changed()
+	node, local, gone := c.Locate(c.location)
+	switch {
+	case gone:
+		return nil, nil, ErrGone
+	case local || node == "":
+		return nil, nil, ErrNotLeader
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	go func() {
+		defer cancel()
+		for moved := false; !moved; {
+			select {
+			case <-changed:
+			case <-ctx.Done():
+				return
+			}
+			changed = c.Changed()
+			now, gone := c.cluster.Locate(c.location)
+			moved = gone || now != "" && now != node
+		}
+		select {
+		case <-time.After(handoverWait):
+		case <-ctx.Done():
+		}
+	}()
+	remote, err := c.cluster.Conn(ctx, node)
+	if err != nil {
+		return nil, nil, kernel.Errorf(kernel.CodeUnavailable, "", "", "failed to reach %v: %v", c.location, err)
+	}
+	n := uint64(c.location.Group)<<32 | uint64(c.location.Process)
+	return metadata.NewOutgoingContext(ctx, metadata.Pairs(locationKey, strconv.FormatUint(n, 16))), remote, nil
+}
+
+func unknown(cause any) error {
+	return &kernel.Error{Code: kernel.CodeUnknown, Detail: fmt.Sprintf("the outcome is unknown: %v", cause)}
+}
+
+// encodeError converts a handler's error to a gRPC status.
+func encodeError(err error) error {
+	if _, isStatus := status.FromError(err); isStatus { // nil, or a failure of the stream
+		return err
+	}
+	if err == ErrNotLeader {
+		return status.Error(codes.FailedPrecondition, "")
+	}
+	s, _ := status.New(codes.Aborted, "").WithDetails(kernelpb.NewError(err)) // fails only for codes.OK
+	return s.Err()
+}
+
+// Error converts an error of a gRPC stream to the handler's kernel error. A broken or ended
+// stream gives CodeUnknown.
+func Error(err error) error {
+	if _, ok := errors.AsType[*kernel.Error](err); ok || err == nil {
+		return err
+	}
+	s := status.Convert(err)
+	for _, d := range s.Details() {
+		if e, ok := d.(*kernelpb.Error); ok {
+			return e.Err()
+		}
+	}
+	switch s.Code() {
+	case codes.FailedPrecondition:
+		return ErrNotLeader
+	case codes.ResourceExhausted:
+		return kernel.Errorf(kernel.CodeTooLarge, "", "", "%s", s.Message())
+	}
+	return unknown(s.Message())
+}
