@@ -103,11 +103,8 @@ func socketOf(nc net.Conn) *conn {
 	return nil
 }
 
-// Secure reports whether the client of nc uses TLS. nc comes from a Listener or a Tunnel.
+// Secure reports whether the client of nc uses TLS. nc comes from a Listener.
 func Secure(nc net.Conn) bool {
-	if c, ok := nc.(*tunnelConn); ok {
-		return c.peer.Secure
-	}
 	c := socketOf(nc)
 	return c != nil && c.secure
 }
@@ -147,9 +144,6 @@ func (t Traffic) Bytes() (received, sent uint64) {
 // target of DNS rebinding. A loopback source address proves nothing for such a connection,
 // so anonymous and guest logins must be refused on it.
 func Rebindable(nc net.Conn) bool {
-	if c, ok := nc.(*tunnelConn); ok {
-		return c.peer.Rebindable
-	}
 	c := socketOf(nc)
 	return c != nil && c.rebindable
 }
@@ -157,9 +151,6 @@ func Rebindable(nc net.Conn) bool {
 // PeerUser returns the name in the client certificate, as selected by TLSOptions.PeerName.
 // ok is false unless the client presented a verified certificate with such a name.
 func PeerUser(nc net.Conn) (user string, ok bool) {
-	if c, ok := nc.(*tunnelConn); ok {
-		return c.peer.User, c.peer.User != ""
-	}
 	c := socketOf(nc)
 	if c == nil || c.user == "" {
 		return "", false
@@ -170,9 +161,7 @@ func PeerUser(nc net.Conn) (user string, ok bool) {
 // Authenticated records that the client has logged in, so that nc no longer counts against
 // Options.Addresses. It is idempotent and ignores connections from other packages.
 func Authenticated(nc net.Conn) {
-	if c, ok := nc.(*tunnelConn); ok {
-		c.markAuthenticated()
-	} else if c := socketOf(nc); c != nil {
+	if c := socketOf(nc); c != nil {
 		c.markAuthenticated()
 	}
 }
