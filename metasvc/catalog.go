@@ -55,6 +55,10 @@ type Config struct {
 	// OnLead is called sequentially on every leadership change. It must not block and may
 	// be nil.
 	OnLead func(raftgroup.Leadership)
+	// OnApply is called sequentially after each successful command, before State returns after.
+	// changes is Result.Changes. It is nil for the initial state and for a restored snapshot,
+	// when derived state must be rebuilt from after. OnApply must not block and may be nil.
+	OnApply func(before, after *catalog.State, changes []catalog.Op)
 	// OnFailure is called once if the catalog fails permanently. It may be nil.
 	OnFailure func(error)
 	Logger    zerolog.Logger

@@ -4,18 +4,7 @@ import (
 	"slices"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/metasvc/codec"
 	"github.com/trivium-mq/trivium/metasvc/pmap"
-)
-
-// Op kinds for cluster members, part of the on-disk format.
-const (
-	opPutNode opKind = 50 + iota
-	opDropNode
-	opDrainNode
-	opPutRemoved
-	opLeaveNode
-	opForgetNodes
 )
 
 const (
@@ -55,7 +44,8 @@ type PutNode struct{ Node Node }
 // It fails with CodeNotFound for an unknown member.
 type LeaveNode struct{ ID string }
 
-// DropNode removes a member that has left its groups. A missing member is not an error.
+// DropNode removes a member that has left its groups, and ends its process. A missing member
+// is not an error.
 type DropNode struct{ ID string }
 
 // DrainNode sets or clears a member's Draining flag. It fails with CodeNotFound for an
@@ -65,22 +55,14 @@ type DrainNode struct {
 	Draining bool
 }
 
-// ForgetNodes drops all current and removed members, so that the catalog can start a new
-// cluster.
+// ForgetNodes drops all current and removed members and ends all processes, so that the
+// catalog can start a new cluster.
 type ForgetNodes struct{}
 
 // putRemoved restores a RemovedNode from a snapshot.
 type putRemoved struct{ node RemovedNode }
 
-func (PutNode) kind() opKind    { return opPutNode }
-func (DropNode) kind() opKind   { return opDropNode }
-func (DrainNode) kind() opKind  { return opDrainNode }
-func (LeaveNode) kind() opKind  { return opLeaveNode }
-func (putRemoved) kind() opKind { return opPutRemoved }
-
-func (ForgetNodes) kind() opKind { return opForgetNodes }
-
-func (op PutNode) apply(s *State, _ *Result) error {
+func (op PutNode) apply(s *State, res *Result) error {
 	n := op.Node
 	n.Listeners = slices.Clone(n.Listeners)
 	if s.Removed(n.Raft) {
@@ -96,7 +78,7 @@ func (op PutNode) apply(s *State, _ *Result) error {
 		return kernel.Errorf(kernel.CodeLimit, "node", n.ID, "the cluster has reached its limit of %d nodes", MaxNodes)
 	}
 	s.nodes = s.nodes.Put(n.ID, &n)
-	return nil
+	return res.changed(op)
 }
 
 func (op DropNode) apply(s *State, res *Result) error {
@@ -104,21 +86,22 @@ func (op DropNode) apply(s *State, res *Result) error {
 	if !ok {
 		return nil
 	}
-	s.nodes = s.nodes.Delete(op.ID)
+	s.endProcessOf(n.Raft, res)
+	_ = remove(&s.nodes, op.ID, op, res)
 	last := uint64(0)
 	s.RemovedNodes(func(r *RemovedNode) { last = max(last, r.Number) })
 	return putRemoved{RemovedNode{ID: n.ID, Raft: n.Raft, Number: last + 1}}.apply(s, res)
 }
 
-func (op DrainNode) apply(s *State, _ *Result) error {
-	return s.changeNode(op.ID, func(n *Node) { n.Draining = op.Draining })
+func (op DrainNode) apply(s *State, res *Result) error {
+	return s.changeNode(op.ID, res, func(n *Node) { n.Draining = op.Draining })
 }
 
-func (op LeaveNode) apply(s *State, _ *Result) error {
-	return s.changeNode(op.ID, func(n *Node) { n.Leaving = true })
+func (op LeaveNode) apply(s *State, res *Result) error {
+	return s.changeNode(op.ID, res, func(n *Node) { n.Leaving = true })
 }
 
-func (s *State) changeNode(id string, change func(*Node)) error {
+func (s *State) changeNode(id string, res *Result, change func(*Node)) error {
 	old, ok := s.nodes.Get(id)
 	if !ok {
 		return kernel.Errorf(kernel.CodeNotFound, "node", id, "not a member of the cluster")
@@ -126,7 +109,7 @@ func (s *State) changeNode(id string, change func(*Node)) error {
 	n := *old
 	change(&n)
 	s.nodes = s.nodes.Put(id, &n)
-	return nil
+	return res.changed(PutNode{n})
 }
 
 func (op putRemoved) apply(s *State, _ *Result) error {
@@ -143,9 +126,10 @@ func (op putRemoved) apply(s *State, _ *Result) error {
 	return nil
 }
 
-func (ForgetNodes) apply(s *State, _ *Result) error {
+func (op ForgetNodes) apply(s *State, res *Result) error {
+	s.Processes(func(id kernel.ProcessID, _ string) { s.endProcess(id, res) })
 	s.nodes, s.removed = pmap.Map[*Node]{}, pmap.Map[*RemovedNode]{}
-	return nil
+	return res.changed(op)
 }
 
 // Node returns a member by its id.
@@ -159,65 +143,3 @@ func (s *State) Removed(raft string) bool { return s.removed.Has(raft) }
 
 // RemovedNodes calls fn for each removed node, in Raft ID order.
 func (s *State) RemovedNodes(fn func(*RemovedNode)) { s.removed.Each(fn) }
-
-// nodeLen returns the number of ops that putNodes emits.
-func (s *State) nodeLen() int { return s.nodes.Len() + s.removed.Len() }
-
-// putNodes emits the snapshot ops for members.
-func (s *State) putNodes(put func(Op)) {
-	s.Nodes(func(n *Node) { put(PutNode{*n}) })
-	s.RemovedNodes(func(r *RemovedNode) { put(putRemoved{*r}) })
-}
-
-func (op PutNode) append(b []byte) []byte {
-	n := &op.Node
-	b = appendStrings(b, n.ID, n.Raft, n.Incarnation, n.Address, n.Version)
-	b = codec.AppendFlags(b, n.Draining, n.Leaving)
-	b = codec.AppendUint(b, uint64(len(n.Listeners)))
-	for _, f := range n.Listeners {
-		b = appendStrings(b, f.Name, f.Address)
-	}
-	return b
-}
-
-func (op LeaveNode) append(b []byte) []byte { return codec.AppendString(b, op.ID) }
-func (op DropNode) append(b []byte) []byte  { return codec.AppendString(b, op.ID) }
-
-func (op DrainNode) append(b []byte) []byte {
-	return codec.AppendFlags(codec.AppendString(b, op.ID), op.Draining)
-}
-
-func (ForgetNodes) append(b []byte) []byte { return b }
-
-func (op putRemoved) append(b []byte) []byte {
-	return codec.AppendUint(appendStrings(b, op.node.ID, op.node.Raft), op.node.Number)
-}
-
-// readNode decodes a membership op, or returns nil for any other kind.
-func readNode(kind opKind, r *codec.Reader) Op {
-	switch kind {
-	case opPutNode:
-		n := Node{ID: r.String(), Raft: r.String(), Incarnation: r.String(), Address: r.String(), Version: r.String()}
-		r.Flags(&n.Draining, &n.Leaving)
-		for range r.Count() {
-			if r.Err() != nil {
-				break
-			}
-			n.Listeners = append(n.Listeners, Listener{Name: r.String(), Address: r.String()})
-		}
-		return PutNode{n}
-	case opDropNode:
-		return DropNode{r.String()}
-	case opLeaveNode:
-		return LeaveNode{r.String()}
-	case opDrainNode:
-		op := DrainNode{ID: r.String()}
-		r.Flags(&op.Draining)
-		return op
-	case opForgetNodes:
-		return ForgetNodes{}
-	case opPutRemoved:
-		return putRemoved{RemovedNode{ID: r.String(), Raft: r.String(), Number: r.Uint()}}
-	}
-	return nil
-}

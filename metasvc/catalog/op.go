@@ -4,48 +4,14 @@ import (
 	"bytes"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/metasvc/codec"
+	"github.com/trivium-mq/trivium/metasvc/pmap"
 )
 
 // Op is one change to the metadata. The ops of a Command are applied atomically.
 type Op interface {
-	kind() opKind
-	append(b []byte) []byte
 	apply(s *State, res *Result) error
 }
-
-type opKind uint8
-
-// Op kinds for the topology, part of the on-disk format.
-const (
-	opPutExchange opKind = 1 + iota
-	opDropExchange
-	opPutTopic
-	opDropTopic
-	opPutGroup
-	opDropGroup
-	opPutBinding
-	opDropBinding
-	opTakeProducers
-	opSetProducers
-)
-
-// Op kinds for exchange-to-exchange bindings.
-const (
-	opPutExchangeBinding opKind = 21 + iota
-	opDropExchangeBinding
-)
-
-// Op kinds for access control.
-const (
-	opPutTenant opKind = 30 + iota
-	opDropTenant
-	opPutUser
-	opDropUser
-	opPutPermission
-	opDropPermission
-	opPutTopicPermission
-	opDropTopicPermission
-)
 
 // Result is the result of an applied command.
 type Result struct {
@@ -53,6 +19,27 @@ type Result struct {
 	Revision uint64
 	// Producers is the first producer ID of the block reserved by TakeProducers.
 	Producers int64
+	// Process is the ID that RegisterProcess issued.
+	Process kernel.ProcessID
+	// Changes lists the effects of the command in order. It omits drops of missing objects
+	// and includes cascaded drops: those of an object's parts precede its own. It is not nil
+	// after a successful command.
+	Changes []Op
+}
+
+// changed records an effect. It returns nil for use in return statements.
+func (r *Result) changed(op Op) error {
+	r.Changes = append(r.Changes, op)
+	return nil
+}
+
+// remove deletes a key and records op if the key existed. It returns nil.
+func remove[V any](m *pmap.Map[V], key string, op Op, res *Result) error {
+	if !m.Has(key) {
+		return nil
+	}
+	*m = m.Delete(key)
+	return res.changed(op)
 }
 
 // PutExchange creates an exchange. It fails with CodeExists if one exists with different
@@ -62,8 +49,9 @@ type PutExchange struct{ Exchange kernel.Exchange }
 // DropExchange removes an exchange and its bindings. A missing exchange is not an error.
 type DropExchange struct{ Tenant, Name string }
 
-// PutTopic creates a topic or replaces the one with the same ID. It fails with CodeExists
-// if another topic has the name.
+// PutTopic creates a topic or replaces the one with the same ID, whose name must not change.
+// A topic without a Location gets FirstDataGroup. It fails with CodeExists if another topic
+// has the name, and with CodeNotFound if the topic's process has ended.
 type PutTopic struct{ Topic kernel.Topic }
 
 // DropTopic removes a topic with its groups and bindings. A missing topic is not an error.
@@ -73,7 +61,7 @@ type DropTopic struct{ ID kernel.TopicID }
 // CodeNotFound if the topic is missing.
 type PutGroup struct{ Group Group }
 
-// DropGroup removes a share group. A missing group is not an error.
+// DropGroup removes a share group and its holders. A missing group is not an error.
 type DropGroup struct {
 	Topic kernel.TopicID
 	Group string
@@ -83,120 +71,195 @@ type DropGroup struct {
 // the destination is missing.
 type PutBinding struct{ Binding Binding }
 
-// DropBinding removes a binding. A missing binding is not an error.
+// DropBinding removes a binding. A missing binding is not an error. An auto-delete exchange
+// is removed with its last outgoing binding, whichever op removes that binding.
 type DropBinding struct{ Binding Binding }
 
 // TakeProducers reserves a block of producer ids.
 type TakeProducers struct{ Count int64 }
 
-// setProducers restores the counter from a snapshot.
-type setProducers struct{ next int64 }
-
-func (PutExchange) kind() opKind   { return opPutExchange }
-func (DropExchange) kind() opKind  { return opDropExchange }
-func (PutTopic) kind() opKind      { return opPutTopic }
-func (DropTopic) kind() opKind     { return opDropTopic }
-func (PutGroup) kind() opKind      { return opPutGroup }
-func (DropGroup) kind() opKind     { return opDropGroup }
-func (TakeProducers) kind() opKind { return opTakeProducers }
-func (setProducers) kind() opKind  { return opSetProducers }
-
-func (op PutBinding) kind() opKind {
-	if op.Binding.ToExchange {
-		return opPutExchangeBinding
-	}
-	return opPutBinding
+// PutHolder records that Holder keeps a share group alive. It fails with CodeNotFound if the
+// group is missing.
+type PutHolder struct {
+	Topic         kernel.TopicID
+	Group, Holder string
 }
 
-func (op DropBinding) kind() opKind {
-	if op.Binding.ToExchange {
-		return opDropExchangeBinding
-	}
-	return opDropBinding
+// DropHolder removes a holder. A missing holder is not an error.
+type DropHolder PutHolder
+
+// PutValue sets a key of the generic table. A nil Value deletes the key.
+type PutValue struct {
+	Key   string
+	Value []byte
 }
 
 // Apply returns the state after ops, or s itself and an error if one of them
 // is refused.
 func (s *State) Apply(ops []Op) (*State, Result, error) {
-	next, res := *s, Result{}
+	next := *s
+	next.revision++
+	res := Result{Revision: next.revision, Changes: make([]Op, 0, len(ops))}
 	for _, op := range ops {
 		if err := op.apply(&next, &res); err != nil {
 			return s, Result{Revision: s.revision}, err
 		}
 	}
-	next.revision++
-	res.Revision = next.revision
 	return &next, res, nil
 }
 
-func (op PutExchange) apply(s *State, _ *Result) error {
+func (op PutExchange) apply(s *State, res *Result) error {
 	x := op.Exchange
 	if old, ok := s.Exchange(x.Tenant, x.Name); ok && !sameExchange(old, &x) {
 		return kernel.Errorf(kernel.CodeExists, "exchange", x.Name, "already exists with different properties")
 	}
 	s.exchanges = s.exchanges.Put(join(x.Tenant, x.Name), &x)
+	return res.changed(op)
+}
+
+func (op DropExchange) apply(s *State, res *Result) error {
+	s.dropExchange(op.Tenant, op.Name, res)
 	return nil
 }
 
-func (op DropExchange) apply(s *State, _ *Result) error {
-	s.exchanges = s.exchanges.Delete(join(op.Tenant, op.Name))
-	drop := func(_ string, b *Binding) bool {
-		s.dropBinding(b)
-		return true
-	}
-	s.sources.Walk(join(op.Tenant, op.Name, ""), drop)
-	s.bindings.Walk(join(op.Tenant, exchangeMark+op.Name, ""), drop)
-	return nil
+func (s *State) dropExchange(tenant, name string, res *Result) {
+	drop := func(b *Binding) { s.dropBinding(b, res) }
+	s.BindingsTo(tenant, name, true, drop)
+	s.BindingsFrom(tenant, name, drop)
+	_ = remove(&s.exchanges, join(tenant, name), DropExchange{tenant, name}, res)
 }
 
-// sameExchange reports whether two exchanges have identical declarations.
+// sameExchange reports whether two exchanges of one name have identical declarations.
 func sameExchange(a, b *kernel.Exchange) bool {
-	return bytes.Equal(PutExchange{*a}.append(nil), PutExchange{*b}.append(nil))
+	return a.Type == b.Type && a.Durable == b.Durable && a.AutoDelete == b.AutoDelete && a.Internal == b.Internal &&
+		bytes.Equal(codec.AppendArguments(nil, a.Arguments), codec.AppendArguments(nil, b.Arguments))
 }
 
-func (op PutTopic) apply(s *State, _ *Result) error {
+func (op PutTopic) apply(s *State, res *Result) error {
 	t := op.Topic
-	key := topicKey(t.Tenant, t.Kind, t.Name)
-	if old, ok := s.names.Get(key); ok && old.ID != t.ID {
+	if t.Location == (kernel.Location{}) {
+		t.Location.Group = FirstDataGroup
+	}
+	if old, ok := s.Topic(t.Tenant, t.Kind, t.Name); ok && old.ID != t.ID {
 		return kernel.Errorf(kernel.CodeExists, "topic", t.Name, "already exists")
 	}
-	s.topics = s.topics.Put(string(t.ID[:]), &t)
-	s.names = s.names.Put(key, &t)
-	return nil
+	if _, ok := s.Process(t.Location.Process); t.Volatile() && !ok {
+		return kernel.Errorf(kernel.CodeNotFound, "topic", t.Name, "the node that declared it has restarted or left the cluster")
+	}
+	e := &topicEntry{Topic: &t, created: s.revision}
+	if old, ok := s.topics.Get(string(t.ID[:])); ok {
+		e.created, e.groups = old.created, old.groups
+		s.unindex(old.Topic)
+	}
+	s.putTopic(e)
+	return res.changed(PutTopic{t})
 }
 
-func (op DropTopic) apply(s *State, _ *Result) error {
-	t, ok := s.TopicByID(op.ID)
-	if !ok {
-		return nil
-	}
-	s.topics = s.topics.Delete(string(t.ID[:]))
+// putTopic adds a topic that is not in the indexes.
+func (s *State) putTopic(e *topicEntry) {
+	s.topics = s.topics.Put(string(e.ID[:]), e)
+	s.names = s.names.Put(topicKey(e.Tenant, e.Kind, e.Name), e.Topic)
+	s.located = s.located.Put(locationKey(e.Location)+string(e.ID[:]), e.Topic)
+	s.count(e.Topic, 1)
+}
+
+func (s *State) unindex(t *kernel.Topic) {
 	s.names = s.names.Delete(topicKey(t.Tenant, t.Kind, t.Name))
-	s.groups = s.groups.DeletePrefix(string(t.ID[:]))
-	if t.Kind == kernel.Plain {
-		s.bindings.Walk(join(t.Tenant, t.Name, ""), func(_ string, b *Binding) bool {
-			s.dropBinding(b)
-			return true
-		})
+	s.located = s.located.Delete(locationKey(t.Location) + string(t.ID[:]))
+	s.count(t, -1)
+}
+
+// count adds a topic to the totals, or subtracts it if sign is -1.
+func (s *State) count(t *kernel.Topic, sign int) {
+	add(&s.partitions, locationKey(t.Location), sign*int(t.Partitions))
+}
+
+// add changes a counter. Counters of 0 are not stored.
+func add(m *pmap.Map[int], key string, delta int) {
+	if n, _ := m.Get(key); n+delta == 0 {
+		*m = m.Delete(key)
+	} else {
+		*m = m.Put(key, n+delta)
 	}
+}
+
+func (op DropTopic) apply(s *State, res *Result) error {
+	s.dropTopic(op.ID, res)
 	return nil
 }
 
-func (op PutGroup) apply(s *State, _ *Result) error {
+func (s *State) dropTopic(id kernel.TopicID, res *Result) {
+	t, ok := s.TopicByID(id)
+	if !ok {
+		return
+	}
+	if t.Kind == kernel.Plain {
+		s.BindingsTo(t.Tenant, t.Name, false, func(b *Binding) { s.dropBinding(b, res) })
+	}
+	s.GroupsOf(id, func(g *Group) { _ = DropGroup{id, g.Address.Group}.apply(s, res) })
+	s.unindex(t)
+	_ = remove(&s.topics, string(id[:]), DropTopic{id}, res)
+}
+
+func (op PutGroup) apply(s *State, res *Result) error {
 	g := op.Group
 	if _, ok := s.TopicByID(g.Topic); !ok {
 		return kernel.Errorf(kernel.CodeNotFound, "topic", g.Address.Topic, "not found")
 	}
-	s.groups = s.groups.Put(groupKey(g.Topic, g.Address.Group), &g)
-	return nil
+	g.Created = s.revision
+	if old, ok := s.Group(g.Topic, g.Address.Group); ok {
+		g.Created = old.Created
+	}
+	s.putGroup(&g)
+	return res.changed(PutGroup{g})
 }
 
-func (op DropGroup) apply(s *State, _ *Result) error {
-	s.groups = s.groups.Delete(groupKey(op.Topic, op.Group))
-	return nil
+// putGroup stores a group whose topic exists.
+func (s *State) putGroup(g *Group) {
+	before := s.groups.Len()
+	s.groups = s.groups.Put(groupKey(g.Topic, g.Address.Group), g)
+	s.countGroups(g.Topic, s.groups.Len()-before)
 }
 
-func (op PutBinding) apply(s *State, _ *Result) error {
+func (s *State) countGroups(topic kernel.TopicID, delta int) {
+	if old, ok := s.topics.Get(string(topic[:])); ok && delta != 0 {
+		s.topics = s.topics.Put(string(topic[:]), &topicEntry{old.Topic, old.created, old.groups + delta})
+	}
+}
+
+func (op DropGroup) apply(s *State, res *Result) error {
+	key := groupKey(op.Topic, op.Group)
+	if !s.groups.Has(key) {
+		return nil
+	}
+	s.HoldersOf(op.Topic, op.Group, func(holder string) { _ = DropHolder{op.Topic, op.Group, holder}.apply(s, res) })
+	s.countGroups(op.Topic, -1)
+	return remove(&s.groups, key, op, res)
+}
+
+func (op PutHolder) apply(s *State, res *Result) error {
+	key := groupKey(op.Topic, op.Group)
+	if !s.groups.Has(key) {
+		return kernel.Errorf(kernel.CodeNotFound, "group", op.Group, "not found")
+	}
+	if s.Holds(op.Topic, op.Group, op.Holder) {
+		return nil
+	}
+	s.holders = s.holders.Put(join(key, op.Holder), &op)
+	add(&s.holderCounts, key, 1)
+	return res.changed(op)
+}
+
+func (op DropHolder) apply(s *State, res *Result) error {
+	if !s.Holds(op.Topic, op.Group, op.Holder) {
+		return nil
+	}
+	key := groupKey(op.Topic, op.Group)
+	add(&s.holderCounts, key, -1)
+	return remove(&s.holders, join(key, op.Holder), op, res)
+}
+
+func (op PutBinding) apply(s *State, res *Result) error {
 	b := op.Binding
 	if !s.hasExchange(b.Tenant, b.Exchange) {
 		return kernel.Errorf(kernel.CodeNotFound, "exchange", b.Exchange, "not found")
@@ -208,24 +271,32 @@ func (op PutBinding) apply(s *State, _ *Result) error {
 	} else if _, ok := s.Topic(b.Tenant, kernel.Plain, b.Queue); !ok {
 		return kernel.Errorf(kernel.CodeNotFound, "queue", b.Queue, "not found")
 	}
+	if s.HasBinding(&b) {
+		return nil
+	}
 	s.bindings = s.bindings.Put(bindingKey(&b, target(&b), b.Exchange), &b)
 	s.sources = s.sources.Put(bindingKey(&b, b.Exchange, target(&b)), &b)
-	return nil
+	return res.changed(op)
 }
 
 func (s *State) hasExchange(tenant, name string) bool {
-	_, ok := s.Exchange(tenant, name)
-	return ok || Predeclared(name)
+	return s.exchanges.Has(join(tenant, name)) || Predeclared(name)
 }
 
-func (op DropBinding) apply(s *State, _ *Result) error {
-	s.dropBinding(&op.Binding)
+func (op DropBinding) apply(s *State, res *Result) error {
+	s.dropBinding(&op.Binding, res)
 	return nil
 }
 
-func (s *State) dropBinding(b *Binding) {
-	s.bindings = s.bindings.Delete(bindingKey(b, target(b), b.Exchange))
+func (s *State) dropBinding(b *Binding, res *Result) {
+	if !s.HasBinding(b) {
+		return
+	}
 	s.sources = s.sources.Delete(bindingKey(b, b.Exchange, target(b)))
+	_ = remove(&s.bindings, bindingKey(b, target(b), b.Exchange), DropBinding{*b}, res)
+	if x, ok := s.Exchange(b.Tenant, b.Exchange); ok && x.AutoDelete && !s.sources.HasPrefix(join(b.Tenant, b.Exchange, "")) {
+		s.dropExchange(b.Tenant, b.Exchange, res)
+	}
 }
 
 func (op TakeProducers) apply(s *State, res *Result) error {
@@ -234,7 +305,10 @@ func (op TakeProducers) apply(s *State, res *Result) error {
 	return nil
 }
 
-func (op setProducers) apply(s *State, _ *Result) error {
-	s.producers = op.next
-	return nil
+func (op PutValue) apply(s *State, res *Result) error {
+	if op.Value == nil {
+		return remove(&s.values, op.Key, op, res)
+	}
+	s.values = s.values.Put(op.Key, op.Value)
+	return res.changed(op)
 }

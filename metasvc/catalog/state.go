@@ -1,8 +1,8 @@
 // Package catalog is the pure state of the replicated metadata: which
-// exchanges, bindings, topics and share groups exist. It does no I/O.
+// exchanges, bindings, topics, share groups, users, nodes and data groups exist. It does
+// no I/O.
 //
-// A State is an immutable snapshot. Commands turn one State into the next;
-// they are idempotent, so that one whose outcome was unknown may be repeated.
+// A State is an immutable snapshot. Commands turn one State into the next.
 // docs/formats/catalog.md describes their encoding.
 package catalog
 
@@ -31,12 +31,22 @@ type Group struct {
 	Queue *kernel.Queue
 	// Route is set if the group belongs to a topic route. Its Address is the group's.
 	Route *kernel.TopicRoute
+	// Created is the revision that created the group. It distinguishes a recreated group from
+	// its predecessor. PutGroup sets it.
+	Created uint64
 }
 
-// Binding is a durable binding of a tenant.
+// Binding is a binding of a tenant.
 type Binding struct {
 	Tenant string
 	kernel.Binding
+}
+
+// topicEntry is a topic with the values that the catalog derives for it.
+type topicEntry struct {
+	*kernel.Topic
+	created uint64 // revision
+	groups  int
 }
 
 // State is the metadata as of one applied command. It is immutable and safe for concurrent
@@ -45,7 +55,8 @@ type State struct {
 	revision  uint64
 	producers int64 // next producer id
 	exchanges pmap.Map[*kernel.Exchange]
-	topics    pmap.Map[*kernel.Topic] // by id
+	topics    pmap.Map[*topicEntry]   // by id
+	located   pmap.Map[*kernel.Topic] // by location, id
 	names     pmap.Map[*kernel.Topic] // by tenant, kind, name
 	groups    pmap.Map[*Group]        // by topic id, group name
 	bindings  pmap.Map[*Binding]      // by tenant, target, exchange, ...
@@ -61,13 +72,20 @@ type State struct {
 	nodes   pmap.Map[*Node]        // by id
 	removed pmap.Map[*RemovedNode] // by Raft ID
 
-	calls calls
+	lastProcess kernel.ProcessID
+	processes   pmap.Map[process]    // running ones, by ID
+	dataGroups  pmap.Map[*DataGroup] // by ID
+	partitions  pmap.Map[int]        // by location
+
+	holders      pmap.Map[*PutHolder] // by topic id, group name, holder
+	holderCounts pmap.Map[int]        // by topic id, group name
+	values       pmap.Map[[]byte]
 }
 
 // Revision counts the commands that changed the state.
 func (s *State) Revision() uint64 { return s.revision }
 
-// Exchange returns a durable, not predeclared exchange.
+// Exchange returns an exchange that is not predeclared.
 func (s *State) Exchange(tenant, name string) (*kernel.Exchange, bool) {
 	return s.exchanges.Get(join(tenant, name))
 }
@@ -79,7 +97,79 @@ func (s *State) Topic(tenant string, kind kernel.TopicKind, name string) (*kerne
 
 // TopicByID returns a topic by UUID.
 func (s *State) TopicByID(id kernel.TopicID) (*kernel.Topic, bool) {
-	return s.topics.Get(string(id[:]))
+	if e, ok := s.topics.Get(string(id[:])); ok {
+		return e.Topic, true
+	}
+	return nil, false
+}
+
+// TopicCreated returns the revision that created a topic, or 0 if the topic does not exist.
+func (s *State) TopicCreated(id kernel.TopicID) uint64 {
+	if e, ok := s.topics.Get(string(id[:])); ok {
+		return e.created
+	}
+	return 0
+}
+
+// TopicsAt calls fn for the topics that a data group or process stores, by UUID.
+func (s *State) TopicsAt(l kernel.Location, fn func(*kernel.Topic)) {
+	each(s.located, locationKey(l), fn)
+}
+
+// TopicsOf calls fn for the topics of a tenant, by kind and name.
+func (s *State) TopicsOf(tenant string, fn func(*kernel.Topic)) { each(s.names, join(tenant, ""), fn) }
+
+// GroupsOf calls fn for the share groups of a topic, by name.
+func (s *State) GroupsOf(topic kernel.TopicID, fn func(*Group)) { each(s.groups, string(topic[:]), fn) }
+
+// GroupCount returns the number of share groups of a topic.
+func (s *State) GroupCount(topic kernel.TopicID) int {
+	if e, ok := s.topics.Get(string(topic[:])); ok {
+		return e.groups
+	}
+	return 0
+}
+
+// Holders returns the number of holders of a share group.
+func (s *State) Holders(topic kernel.TopicID, group string) int {
+	n, _ := s.holderCounts.Get(groupKey(topic, group))
+	return n
+}
+
+// Holds reports whether holder is a holder of a share group.
+func (s *State) Holds(topic kernel.TopicID, group, holder string) bool {
+	return s.holders.Has(join(groupKey(topic, group), holder))
+}
+
+// HoldersOf calls fn for the holders of a share group, in order.
+func (s *State) HoldersOf(topic kernel.TopicID, group string, fn func(holder string)) {
+	each(s.holders, join(groupKey(topic, group), ""), func(h *PutHolder) { fn(h.Holder) })
+}
+
+// HasBinding reports whether a binding exists.
+func (s *State) HasBinding(b *Binding) bool {
+	return s.bindings.Has(bindingKey(b, target(b), b.Exchange))
+}
+
+// BindingsFrom calls fn for the bindings whose source is an exchange.
+func (s *State) BindingsFrom(tenant, exchange string, fn func(*Binding)) {
+	each(s.sources, join(tenant, exchange, ""), fn)
+}
+
+// BindingsTo calls fn for the bindings whose destination is a queue or an exchange.
+func (s *State) BindingsTo(tenant, name string, toExchange bool, fn func(*Binding)) {
+	if toExchange {
+		name = exchangeMark + name
+	}
+	each(s.bindings, join(tenant, name, ""), fn)
+}
+
+// Value returns a value of the generic table. The caller must not modify it.
+func (s *State) Value(key string) ([]byte, bool) { return s.values.Get(key) }
+
+// Values calls fn for the keys of the generic table that start with prefix, in order.
+func (s *State) Values(prefix string, fn func(key string, value []byte)) {
+	s.values.Walk(prefix, func(k string, v []byte) bool { fn(k, v); return true })
 }
 
 // Group returns a share group of a topic.
@@ -91,7 +181,7 @@ func (s *State) Group(topic kernel.TopicID, group string) (*Group, bool) {
 func (s *State) Exchanges(fn func(*kernel.Exchange)) { s.exchanges.Each(fn) }
 
 // Topics calls fn for every topic, by UUID.
-func (s *State) Topics(fn func(*kernel.Topic)) { s.topics.Each(fn) }
+func (s *State) Topics(fn func(*kernel.Topic)) { s.topics.Each(func(e *topicEntry) { fn(e.Topic) }) }
 
 // Groups calls fn for every share group, by topic UUID and name.
 func (s *State) Groups(fn func(*Group)) { s.groups.Each(fn) }
@@ -104,8 +194,13 @@ func Predeclared(exchange string) bool {
 	return exchange == kernel.ExchangeDefault || strings.HasPrefix(exchange, "amq.")
 }
 
-// join builds a map key. kernel.CheckName guarantees that names contain no NUL.
+// each calls fn for the values whose key starts with prefix. Maps are immutable, so fn may
+// change the state that m came from.
+func each[V any](m pmap.Map[V], prefix string, fn func(V)) {
+	m.Walk(prefix, func(_ string, v V) bool { fn(v); return true })
+}
 
+// join builds a map key. kernel.CheckName guarantees that names contain no NUL.
 func join(parts ...string) string { return strings.Join(parts, "\x00") }
 
 func topicKey(tenant string, kind kernel.TopicKind, name string) string {

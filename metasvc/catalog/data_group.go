@@ -1,0 +1,51 @@
+package catalog
+
+import (
+	"slices"
+
+	"github.com/trivium-mq/trivium/kernel"
+)
+
+// FirstDataGroup is the data group that always exists. Until a PutDataGroup describes it, it
+// is Ready and lists no replicas.
+const FirstDataGroup = 1
+
+// DataGroup is a Raft group that stores topics.
+type DataGroup struct {
+	ID        uint32
+	Replicas  []string // Raft IDs; the first is the preferred leader
+	Bootstrap string   // Raft ID of the node that creates the group
+	Ready     bool     // topics may be placed on it
+}
+
+// PutDataGroup creates or replaces a data group. Data groups are never removed.
+type PutDataGroup struct{ Group DataGroup }
+
+func (op PutDataGroup) apply(s *State, res *Result) error {
+	g := op.Group
+	g.Replicas = slices.Clone(g.Replicas)
+	s.dataGroups = s.dataGroups.Put(numberKey(g.ID), &g)
+	return res.changed(op)
+}
+
+// DataGroup returns a data group by ID.
+func (s *State) DataGroup(id uint32) (*DataGroup, bool) {
+	g, ok := s.dataGroups.Get(numberKey(id))
+	if !ok && id == FirstDataGroup {
+		return &DataGroup{ID: FirstDataGroup, Ready: true}, true
+	}
+	return g, ok
+}
+
+// DataGroups calls fn for every data group, by ID.
+func (s *State) DataGroups(fn func(*DataGroup)) {
+	first, _ := s.DataGroup(FirstDataGroup)
+	fn(first)
+	s.dataGroups.Delete(numberKey(FirstDataGroup)).Each(fn)
+}
+
+// PartitionCount returns the number of partitions that a data group stores.
+func (s *State) PartitionCount(group uint32) int {
+	n, _ := s.partitions.Get(locationKey(kernel.Location{Group: group}))
+	return n
+}

@@ -1,0 +1,73 @@
+package catalog
+
+import (
+	"encoding/binary"
+
+	"github.com/trivium-mq/trivium/kernel"
+)
+
+// process is a running process.
+type process struct {
+	id   kernel.ProcessID
+	node string
+}
+
+// RegisterProcess issues a new process ID, returned in Result.Process, to the node with the
+// Raft ID Node. It ends the node's previous process. It fails with CodeNotAllowed if the
+// node was removed from the cluster.
+type RegisterProcess struct{ Node string }
+
+// EndProcess ends a process and removes the topics that it stores. A process that has ended
+// is not an error.
+type EndProcess struct{ ID kernel.ProcessID }
+
+func (op RegisterProcess) apply(s *State, res *Result) error {
+	if s.Removed(op.Node) {
+		return kernel.Errorf(kernel.CodeNotAllowed, "node", op.Node, "node was removed from the cluster")
+	}
+	s.endProcessOf(op.Node, res)
+	s.lastProcess++
+	res.Process = s.lastProcess
+	s.processes = s.processes.Put(numberKey(uint32(res.Process)), process{res.Process, op.Node})
+	return res.changed(op)
+}
+
+func (op EndProcess) apply(s *State, res *Result) error {
+	s.endProcess(op.ID, res)
+	return nil
+}
+
+func (s *State) endProcess(id kernel.ProcessID, res *Result) {
+	s.TopicsAt(kernel.Location{Process: id}, func(t *kernel.Topic) { s.dropTopic(t.ID, res) })
+	_ = remove(&s.processes, numberKey(uint32(id)), EndProcess{id}, res)
+}
+
+func (s *State) endProcessOf(node string, res *Result) {
+	s.processes.Each(func(p process) {
+		if p.node == node {
+			s.endProcess(p.id, res)
+		}
+	})
+}
+
+// Process returns the Raft ID of the node of a running process.
+func (s *State) Process(id kernel.ProcessID) (node string, ok bool) {
+	p, ok := s.processes.Get(numberKey(uint32(id)))
+	return p.node, ok
+}
+
+// Processes calls fn for every running process and the Raft ID of its node, by ID.
+func (s *State) Processes(fn func(id kernel.ProcessID, node string)) {
+	s.processes.Each(func(p process) { fn(p.id, p.node) })
+}
+
+// ProcessEnded reports whether a process has ended. It is false for an ID that was issued
+// after this state.
+func (s *State) ProcessEnded(id kernel.ProcessID) bool {
+	return id != 0 && id <= s.lastProcess && !s.processes.Has(numberKey(uint32(id)))
+}
+
+// numberKey returns a map key that sorts numerically.
+func numberKey(n uint32) string { return string(binary.BigEndian.AppendUint32(nil, n)) }
+
+func locationKey(l kernel.Location) string { return numberKey(l.Group) + numberKey(uint32(l.Process)) }
