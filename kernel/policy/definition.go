@@ -27,6 +27,7 @@ const (
 	RetentionAge       = "retention-age"        // milliseconds
 	RetentionBytes     = "retention-bytes"      // of settled records, by partition
 	DedupWindow        = "deduplication-window" // milliseconds
+	DataGroup          = "data-group"           // ID of the data group for new queues
 )
 
 // setting describes a policy key's valid values and whether operator policies accept it.
@@ -51,6 +52,7 @@ var settings = map[string]setting{
 	RetentionAge:       {natural, false},
 	RetentionBytes:     {positive, false},
 	DedupWindow:        {natural, false},
+	DataGroup:          {positive, false},
 }
 
 // accepted lists RabbitMQ's placement and memory hints, which are stored but have no

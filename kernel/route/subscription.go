@@ -67,4 +67,11 @@ func (t *Table) DropSubscription(l *Subscription) *Table {
 	return &c
 }
 
+// WithSubscriptionsOf replaces the non-durable subscriptions with those of other.
+func (t *Table) WithSubscriptionsOf(other *Table) *Table {
+	c := *t
+	c.live = other.live
+	return &c
+}
+
 func (l *Subscription) id() string { return strconv.FormatUint(l.ID, 36) }

@@ -7,7 +7,6 @@
 package route
 
 import (
-	"slices"
 	"strings"
 
 	"github.com/trivium-mq/trivium/kernel"
@@ -18,8 +17,8 @@ import (
 // Topic is a topic that publishes can reach. Immutable.
 type Topic struct {
 	*kernel.Topic
-	// Parts numbers the topic's partitions within its placement group, by index.
-	Parts []uint64
+	// Created is the catalog revision that created the topic.
+	Created uint64
 	// Subscribed says that a subscription reads the topic, so that publishes to
 	// the exchange ExchangeTopic reach it by its name.
 	Subscribed bool
@@ -38,6 +37,9 @@ type Table struct {
 	live      trie[*Subscription]
 	targets   pmap.Map[*edge] // all bindings, by target, exchange, ...
 	bindings  int
+
+	revision            uint64
+	queues, provisional int
 
 	identified pmap.Map[int] // number of bindings with Options.Identity, by target
 }
@@ -92,12 +94,45 @@ func (t *Table) AllTopics(fn func(*Topic)) { t.ids.Each(fn) }
 // Len returns how many topics of all kinds there are.
 func (t *Table) Len() int { return t.ids.Len() }
 
+// Queues returns the number of topics for which CountsAsQueue holds.
+func (t *Table) Queues() int { return t.queues }
+
+// Provisional returns the number of topics that have kernel.Topic.ExpiresAt set.
+func (t *Table) Provisional() int { return t.provisional }
+
+// CountsAsQueue reports whether a topic counts toward kernel.QuotaQueues. Kafka topics do,
+// because any of them can be declared as a queue.
+func CountsAsQueue(t *kernel.Topic) bool { return t.Kind == kernel.Plain && !kernel.IsReply(t.Name) }
+
+func (t *Table) count(topic *Topic, delta int) {
+	if CountsAsQueue(topic.Topic) {
+		t.queues += delta
+	}
+	if !topic.ExpiresAt.IsZero() {
+		t.provisional += delta
+	}
+}
+
+// Revision returns a catalog revision at which all of the table's topics and partitions existed.
+func (t *Table) Revision() uint64 { return t.revision }
+
+// SetRevision sets the result of Revision.
+func (t *Table) SetRevision(revision uint64) *Table {
+	c := *t
+	c.revision = revision
+	return &c
+}
+
 // PutTopic adds a topic or replaces the one of the same name.
 func (t *Table) PutTopic(topic *Topic) *Table {
 	c := *t
-	if old, ok := t.Topic(topic.Kind, topic.Name); ok && old.ID != topic.ID {
-		c.ids = c.ids.Delete(string(old.ID[:]))
+	if old, ok := t.Topic(topic.Kind, topic.Name); ok {
+		c.count(old, -1)
+		if old.ID != topic.ID {
+			c.ids = c.ids.Delete(string(old.ID[:]))
+		}
 	}
+	c.count(topic, 1)
 	c.ids = c.ids.Put(string(topic.ID[:]), topic)
 	switch topic.Kind {
 	case kernel.Plain:
@@ -112,46 +147,34 @@ func (t *Table) PutTopic(topic *Topic) *Table {
 	return &c
 }
 
-// DropTopic removes a topic with its bindings. It returns the exchanges that
-// lost a binding.
-func (t *Table) DropTopic(id kernel.TopicID) (next *Table, sources []string) {
+// DropTopic removes a topic with its bindings.
+func (t *Table) DropTopic(id kernel.TopicID) *Table {
 	topic, ok := t.TopicByID(id)
 	if !ok {
-		return t, nil
+		return t
 	}
 	c := *t
-	next = &c
+	c.count(topic, -1)
 	c.ids = c.ids.Delete(string(id[:]))
 	switch topic.Kind {
+	case kernel.Plain:
+		c.topics = c.topics.Delete(topic.Name)
+		return c.unbindAll(c.BindingsOf(topic.Name))
 	case kernel.Linked:
 		c.linked = c.linked.Delete(topic.Name)
-		return next, nil
 	case kernel.Delay:
 		c.delay = nil
-		return next, nil
-	case kernel.Filter:
+	default:
 		c.filters = c.filters.delete(&filterGrammar, topic.Name, "")
-		return next, nil
 	}
-	c.topics = c.topics.Delete(topic.Name)
-	return next.UnbindAll(topic.Name)
+	return &c
 }
 
-// UnbindAll removes all bindings to a queue. It returns the exchanges that lost
-// one.
-func (t *Table) UnbindAll(queue string) (next *Table, sources []string) {
-	return t.unbindAll(t.BindingsOf(queue))
-}
-
-func (t *Table) unbindAll(list []kernel.Binding) (next *Table, sources []string) {
-	next = t
+func (t *Table) unbindAll(list []kernel.Binding) *Table {
 	for _, b := range list {
-		var ok bool
-		if next, ok = next.Unbind(b); ok && (len(sources) == 0 || sources[len(sources)-1] != b.Exchange) {
-			sources = append(sources, b.Exchange)
-		}
+		t, _ = t.Unbind(b)
 	}
-	return next, sources
+	return t
 }
 
 // PutExchange adds an exchange; bindings of an existing one of the same type
@@ -166,37 +189,11 @@ func (t *Table) PutExchange(x kernel.Exchange) *Table {
 	return &c
 }
 
-// DropExchange removes an exchange with the bindings from and to it. It
-// returns the exchanges that lost a binding to it.
-func (t *Table) DropExchange(name string) (next *Table, sources []string) {
-	if !t.exchanges.Has(name) {
-		return t, nil
-	}
-	next, sources = t.unbindAll(t.BindingsTo(name))
-	e, _ := next.exchanges.Get(name) // it may have been bound to itself
-	c := *next
+// DropExchange removes an exchange with the bindings from and to it.
+func (t *Table) DropExchange(name string) *Table {
+	c := *t.unbindAll(t.BindingsTo(name)).unbindAll(t.BindingsFrom(name))
 	c.exchanges = c.exchanges.Delete(name)
-	e.each(func(b *edge) {
-		c.targets = c.targets.Delete(bindingKey(&b.Binding))
-		c.bindings--
-	})
-	return &c, sources
-}
-
-// DropUnused removes the named auto-delete exchanges that have no bindings,
-// transitively, and returns them.
-func (t *Table) DropUnused(names []string) (next *Table, gone []kernel.Exchange) {
-	next = t
-	for names = slices.Clone(names); len(names) > 0; names = names[1:] {
-		x, bindings, ok := next.Exchange(names[0])
-		if !ok || !x.AutoDelete || bindings > 0 {
-			continue
-		}
-		var more []string
-		next, more = next.DropExchange(x.Name)
-		gone, names = append(gone, x), append(names, more...)
-	}
-	return next, gone
+	return &c
 }
 
 // Exchange returns an exchange and how many bindings it has as a source.

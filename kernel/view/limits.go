@@ -1,0 +1,120 @@
+package view
+
+import (
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/policy"
+	"github.com/trivium-mq/trivium/metasvc/catalog"
+)
+
+// Declaration returns the queue declaration of a share group of topic t, or nil.
+func Declaration(t *kernel.Topic, g *catalog.Group) *kernel.Queue {
+	if g.Address.IsOwn() {
+		return t.Queue
+	}
+	return g.Queue
+}
+
+// QueueType returns the declared type of a share group of topic t, or Classic.
+func QueueType(t *kernel.Topic, g *catalog.Group) kernel.QueueType {
+	if q := Declaration(t, g); q != nil {
+		return q.Type
+	}
+	return kernel.Classic
+}
+
+// QueueName returns the name under which a share group appears as a queue.
+func QueueName(a kernel.GroupAddress) string {
+	if a.IsOwn() {
+		return a.Topic
+	}
+	return a.String()
+}
+
+// CreatedByKafka reports whether a share group was created by Kafka and never declared.
+func CreatedByKafka(g *catalog.Group) bool { return g.AcquiredLimit > 0 }
+
+// queueOf is Declaration, except that a provisional queue counts as one without arguments.
+func queueOf(t *kernel.Topic, g *catalog.Group) *kernel.Queue {
+	if g.Address.IsOwn() && t.Queue == nil && !g.Auto {
+		return &kernel.Queue{Durable: true}
+	}
+	return Declaration(t, g)
+}
+
+// QueuePolicies returns the policies that apply to a share group of topic; none if the group
+// is not a queue.
+func (t *Tenant) QueuePolicies(topic *kernel.Topic, g *catalog.Group) policy.Effective {
+	if q := queueOf(topic, g); q != nil {
+		return t.Policies().Queue(QueueName(g.Address), q.Type)
+	}
+	return policy.Effective{}
+}
+
+// policies returns a tenant's policies. The nil set of a missing tenant is empty.
+func (v *View) policies(tenant string) *policy.Set {
+	if t, ok := v.Tenant(tenant); ok {
+		return t.Policies()
+	}
+	return nil
+}
+
+// Limits returns the limits of a share group of topic t, from its declaration and the current
+// policies, or nil if it has none.
+func (v *View) Limits(t *kernel.Topic, g *catalog.Group) *kernel.Limits {
+	l, q := kernel.NoLimits(), queueOf(t, g)
+	switch {
+	case g.Route != nil:
+		if r := g.Route; r.DeadLetter != "" {
+			l.DeadLetter, l.DeadLetterExchange, l.DeadLetterKey = true, kernel.ExchangeDefault, &r.DeadLetter
+		}
+	case CreatedByKafka(g):
+		// Policies may set only dead-lettering: such a group must not block the topic's producers.
+		l.DeliveryLimit = g.AcquiredLimit - 1 // it counts redeliveries
+		p := v.policies(t.Tenant).Queue(QueueName(g.Address), kernel.Classic).Limits(l, &kernel.Queue{Durable: true})
+		l.DeadLetter, l.DeadLetterExchange, l.DeadLetterKey = p.DeadLetter, p.DeadLetterExchange, p.DeadLetterKey
+	case q != nil && !kernel.IsReply(t.Name):
+		l = v.policies(t.Tenant).Queue(QueueName(g.Address), q.Type).Limits(policy.Declared(q), q)
+		if !l.DeadLetter || l.Overflow != kernel.RejectPublish || q.Type != kernel.Quorum {
+			l.AtLeastOnce = false // otherwise the queue would grow without bound
+		}
+	}
+	if l == kernel.NoLimits() {
+		return nil
+	}
+	return &l
+}
+
+// Retention returns a topic's effective retention, including its cleanup policy.
+func (v *View) Retention(t *kernel.Topic) kernel.Retention {
+	return t.Config.Cleanup(v.RetentionLimits(t))
+}
+
+// RetentionLimits returns a topic's age and size limits, including policies if it is a queue.
+func (v *View) RetentionLimits(t *kernel.Topic) kernel.Retention {
+	kind, own, age, bytes := kernel.Classic, t.Retention, false, false
+	switch {
+	case t.Queue != nil:
+		args := t.Queue.Arguments
+		if a := policy.Argument(args, "x-"+policy.DedupWindow); a != nil {
+			ms, _ := a.Value.(int64)
+			own.Dedup = policy.Window(ms)
+		}
+		kind = t.Queue.Type
+		age = policy.Argument(args, "x-retention") != nil || t.Config.Has(kernel.RetentionMs) || kind == kernel.Stream
+		bytes = policy.Argument(args, "x-retention-bytes") != nil || t.Config.Has(kernel.RetentionBytes) || kind == kernel.Stream
+	case t.ExpiresAt.IsZero():
+		return t.Retention
+	}
+	if t.Kind != kernel.Plain {
+		return own
+	}
+	effective := v.policies(t.Tenant).Queue(t.Name, kind)
+	r := effective.Retention(own, age, bytes)
+	if kind == kernel.Stream {
+		r = effective.StreamRetention(r)
+	}
+	if t.Log {
+		return policy.LongerRetention(r, own)
+	}
+	return r
+}

@@ -1,0 +1,215 @@
+package view
+
+import (
+	"maps"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/policy"
+	"github.com/trivium-mq/trivium/kernel/route"
+	"github.com/trivium-mq/trivium/metasvc/catalog"
+	"github.com/trivium-mq/trivium/metasvc/pmap"
+)
+
+// update is one call of View.Apply. It changes drafts and then publishes them together.
+type update struct {
+	view          *View
+	before, after *catalog.State
+	tenants       map[string]*Tenant
+	drafts        map[*Tenant]*draft
+	access        bool // users, tenants or permissions changed
+}
+
+// draft is the next state of a Tenant.
+type draft struct {
+	table         *route.Table
+	routes        pmap.Map[*catalog.Group]
+	policyChanged bool
+}
+
+// draft returns the draft of a tenant. That of a missing tenant is never published.
+func (u *update) draft(tenant string) *draft {
+	t, ok := u.tenants[tenant]
+	if !ok {
+		return &draft{table: route.New(tenant)}
+	}
+	if u.drafts[t] == nil {
+		u.drafts[t] = &draft{table: t.Table(), routes: t.Routes()}
+	}
+	return u.drafts[t]
+}
+
+func (u *update) rebuild() {
+	u.access = true
+	for name := range u.tenants {
+		if _, ok := u.after.Tenant(name); !ok {
+			u.dropTenant(name)
+		}
+	}
+	u.after.Tenants(func(t *kernel.Tenant) {
+		u.putTenant(t.Name)
+		*u.draft(t.Name) = draft{table: route.New(t.Name), policyChanged: true}
+	})
+	u.after.Exchanges(func(x *kernel.Exchange) { u.apply(catalog.PutExchange{Exchange: *x}) })
+	u.after.Topics(func(t *kernel.Topic) { u.putTopic(t.ID) })
+	u.after.Bindings(func(b *catalog.Binding) { u.apply(catalog.PutBinding{Binding: *b}) })
+	u.after.Groups(func(g *catalog.Group) { u.updateRoute(g.Topic, g.Address.Group) })
+}
+
+func (u *update) apply(op catalog.Op) {
+	switch op := op.(type) {
+	case catalog.PutTenant:
+		u.putTenant(op.Tenant.Name)
+	case catalog.DropTenant:
+		u.dropTenant(op.Name)
+	case catalog.PutUser, catalog.DropUser, catalog.PutPermission, catalog.DropPermission,
+		catalog.PutTopicPermission, catalog.DropTopicPermission:
+		u.access = true
+	case catalog.PutPolicy:
+		u.draft(op.Policy.Tenant).policyChanged = true
+	case catalog.DropPolicy:
+		u.draft(op.Tenant).policyChanged = true
+	case catalog.PutExchange:
+		if t, ok := u.tenants[op.Exchange.Tenant]; ok {
+			d := u.draft(t.name)
+			d.table = withAlternate(d.table.PutExchange(op.Exchange), t.Policies(), op.Exchange.Name)
+		}
+	case catalog.DropExchange:
+		d := u.draft(op.Tenant)
+		d.table = d.table.DropExchange(op.Name)
+	case catalog.PutBinding:
+		d := u.draft(op.Binding.Tenant)
+		d.table, _ = d.table.Bind(op.Binding.Binding)
+	case catalog.DropBinding:
+		d := u.draft(op.Binding.Tenant)
+		d.table, _ = d.table.Unbind(op.Binding.Binding)
+	case catalog.PutTopic:
+		u.putTopic(op.Topic.ID)
+	case catalog.DropTopic:
+		u.dropTopic(op.ID)
+	case catalog.PutGroup:
+		u.updateRoute(op.Group.Topic, op.Group.Address.Group)
+		u.updateSubscribed(op.Group.Topic)
+	case catalog.DropGroup:
+		u.updateRoute(op.Topic, op.Group)
+		u.updateSubscribed(op.Topic)
+	case catalog.PutHolder:
+		u.updateSubscribed(op.Topic)
+	case catalog.DropHolder:
+		u.updateSubscribed(op.Topic)
+	}
+}
+
+func (u *update) putTenant(name string) {
+	u.access = true
+	if u.tenants[name] == nil {
+		t := &Tenant{view: u.view, name: name}
+		t.table.Store(route.New(name))
+		t.routes.Store(&pmap.Map[*catalog.Group]{})
+		u.tenants = maps.Clone(u.tenants)
+		u.tenants[name] = t
+	}
+	u.tenants[name].home.Store(Home(u.after, name).Group)
+}
+
+func (u *update) dropTenant(name string) {
+	if t, ok := u.tenants[name]; ok {
+		*u.draft(name) = draft{table: route.New(name)}
+		t.dropped.Store(true)
+		u.tenants, u.access = maps.Clone(u.tenants), true
+		delete(u.tenants, name)
+	}
+}
+
+func (u *update) putTopic(id kernel.TopicID) {
+	if t, ok := u.after.TopicByID(id); ok {
+		d := u.draft(t.Tenant)
+		d.table = d.table.PutTopic(&route.Topic{Topic: t, Created: u.after.TopicCreated(id), Subscribed: subscribed(u.after, t)})
+	}
+}
+
+func (u *update) dropTopic(id kernel.TopicID) {
+	if t, ok := u.before.TopicByID(id); ok {
+		d := u.draft(t.Tenant)
+		d.table = d.table.DropTopic(id)
+		u.before.GroupsOf(id, func(g *catalog.Group) { u.updateRoute(id, g.Address.Group) })
+	}
+}
+
+// updateSubscribed replaces a topic only if its Subscribed flag changed, because a new table
+// invalidates the publishers' cached routes.
+func (u *update) updateSubscribed(id kernel.TopicID) {
+	t, ok := u.after.TopicByID(id)
+	if !ok || t.Kind != kernel.Plain {
+		return
+	}
+	if current, ok := u.draft(t.Tenant).table.TopicByID(id); ok && current.Subscribed != subscribed(u.after, t) {
+		u.putTopic(id)
+	}
+}
+
+// subscribed reports whether a subscription reads a plain topic. Routing ignores the flag of
+// the other kinds, which may have very many groups.
+func subscribed(s *catalog.State, t *kernel.Topic) (found bool) {
+	if t.Kind == kernel.Plain {
+		s.GroupsOf(t.ID, func(g *catalog.Group) {
+			found = found || g.Address.IsSession() || g.Auto && Declaration(t, g) == nil || s.Holders(t.ID, g.Address.Group) > 0
+		})
+	}
+	return found
+}
+
+// updateRoute updates the index of topic routes for a share group that changed.
+func (u *update) updateRoute(topic kernel.TopicID, group string) {
+	name, ok := kernel.GroupAddress{Group: group}.Route()
+	if !ok {
+		return
+	}
+	if g, ok := u.after.Group(topic, group); ok {
+		d := u.draft(g.Address.Tenant)
+		d.routes = d.routes.Put(name, g)
+	} else if g, ok := u.before.Group(topic, group); ok {
+		d := u.draft(g.Address.Tenant)
+		d.routes = d.routes.Delete(name)
+	}
+}
+
+func (u *update) publish() {
+	v := u.view
+	for t, d := range u.drafts {
+		if d.policyChanged {
+			u.loadPolicies(t, d)
+		}
+	}
+	v.state.Store(u.after)
+	for t, d := range u.drafts {
+		routes := d.routes
+		t.routes.Store(&routes)
+		if d.table != t.Table() {
+			t.setTable(d.table.SetRevision(u.after.Revision()))
+		}
+	}
+	if tenants := u.tenants; u.access {
+		v.tenants.Store(&tenants)
+		v.directory.Store(v.Directory().Next(u.after))
+	}
+	v.revision.Store(u.after.Revision())
+}
+
+func (u *update) loadPolicies(t *Tenant, d *draft) {
+	var list []*kernel.Policy
+	u.after.Policies(func(p *kernel.Policy) {
+		if p.Tenant == t.name {
+			list = append(list, p)
+		}
+	})
+	set := policy.New(list)
+	t.policies.Store(set)
+	d.table.Exchanges(func(x kernel.Exchange) { d.table = withAlternate(d.table, set, x.Name) })
+}
+
+// withAlternate gives an exchange the alternate exchange that its policy names.
+func withAlternate(table *route.Table, set *policy.Set, exchange string) *route.Table {
+	v, _ := policy.Value(set.Exchange(exchange), policy.AlternateExchange)
+	alternate, _ := v.(string)
+	return table.SetAlternate(exchange, alternate)
+}

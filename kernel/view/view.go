@@ -1,0 +1,108 @@
+// Package view derives a node's routing tables, policies and permissions from its catalog
+// replica. Every node has one View, which changes only when the replica applies a command.
+package view
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+	"sync"
+	"sync/atomic"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/auth"
+	"github.com/trivium-mq/trivium/metasvc/catalog"
+)
+
+// View is safe for concurrent use. While a command is being applied, policies change first,
+// then State, then the routing tables and Revision, and the watchers run last.
+type View struct {
+	state     atomic.Pointer[catalog.State]
+	revision  atomic.Uint64
+	directory atomic.Pointer[auth.Directory]
+	tenants   atomic.Pointer[map[string]*Tenant] // copy on write
+
+	mu       sync.Mutex // serializes Apply and guards watchers
+	watchers []*Watcher
+}
+
+// A Watcher is called in order for every change, once the View shows it. Nil changes mean
+// that anything may differ between before and after. It must not block or call Watch.
+type Watcher func(before, after *catalog.State, changes []catalog.Op)
+
+// New returns the view of an empty catalog.
+func New() *View {
+	v, empty := &View{}, &catalog.State{}
+	v.state.Store(empty)
+	v.directory.Store(auth.NewDirectory(empty))
+	v.tenants.Store(&map[string]*Tenant{})
+	return v
+}
+
+// State returns the catalog. It is at least as recent as any table loaded before the call.
+func (v *View) State() *catalog.State { return v.state.Load() }
+
+// Revision returns the latest catalog revision that all parts of the view show.
+func (v *View) Revision() uint64 { return v.revision.Load() }
+
+// Directory returns the users and permissions. The pointer changes only when they do, so
+// results may be cached by it.
+func (v *View) Directory() *auth.Directory { return v.directory.Load() }
+
+// Tenant returns a tenant. The value stays the same until the tenant is deleted.
+func (v *View) Tenant(name string) (*Tenant, bool) {
+	t, ok := (*v.tenants.Load())[name]
+	return t, ok
+}
+
+// Tenants returns all tenants by name.
+func (v *View) Tenants() []*Tenant {
+	return slices.SortedFunc(maps.Values(*v.tenants.Load()), func(a, b *Tenant) int { return cmp.Compare(a.name, b.name) })
+}
+
+// Watch calls fn for every later change until stop is called.
+func (v *View) Watch(fn Watcher) (stop func()) {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	v.watchers = append(v.watchers, &fn)
+	return func() {
+		v.mu.Lock()
+		defer v.mu.Unlock()
+		v.watchers = slices.DeleteFunc(v.watchers, func(w *Watcher) bool { return w == &fn })
+	}
+}
+
+// Apply is the catalog's OnApply hook. Nil changes rebuild the view from after.
+func (v *View) Apply(_, after *catalog.State, changes []catalog.Op) {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	u := update{view: v, before: v.State(), after: after, tenants: *v.tenants.Load(), drafts: make(map[*Tenant]*draft)}
+	if changes == nil {
+		u.rebuild()
+	}
+	for _, op := range changes {
+		u.apply(op)
+	}
+	u.publish()
+	for _, w := range v.watchers {
+		(*w)(u.before, after, changes)
+	}
+}
+
+// Location returns the data group or process that stores a topic.
+func Location(t *kernel.Topic) kernel.Location {
+	if t.Volatile {
+		return kernel.Location{Process: kernel.ProcessID(t.Placement)}
+	}
+	return kernel.Location{Group: t.Placement}
+}
+
+// Lookup returns the share group at an address and its topic, or nil for each that is missing.
+func Lookup(s *catalog.State, addr kernel.GroupAddress) (*kernel.Topic, *catalog.Group) {
+	topic, ok := s.Topic(addr.Tenant, addr.Kind, addr.Topic)
+	if !ok {
+		return nil, nil
+	}
+	g, _ := s.Group(topic.ID, addr.Group)
+	return topic, g
+}
