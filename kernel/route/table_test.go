@@ -195,7 +195,7 @@ func (tt *tableTest) drop(t *rapid.T) {
 		t.Skip()
 	}
 	k := rapid.SampledFrom(slices.Sorted(maps.Keys(m.topics))).Draw(t, "topic")
-	tt.table, _ = tt.table.DropTopic(m.topics[k].ID)
+	tt.table = tt.table.DropTopic(m.topics[k].ID)
 	delete(m.topics, k)
 	m.bindings = slices.DeleteFunc(m.bindings, func(b kernel.Binding) bool { return !b.ToExchange && "p"+b.Queue == k })
 }
@@ -204,20 +204,11 @@ func (tt *tableTest) exchange(t *rapid.T) {
 	m := tt.model
 	name := rapid.SampledFrom([]string{"x1", "x2", "x3"}).Draw(t, "x")
 	if _, ok := m.exchanges[name]; ok {
-		var sources []string
-		tt.table, sources = tt.table.DropExchange(name)
+		tt.table = tt.table.DropExchange(name)
 		delete(m.exchanges, name)
-		lost := make(map[string]bool)
 		m.bindings = slices.DeleteFunc(m.bindings, func(b kernel.Binding) bool {
-			to := b.ToExchange && b.Queue == name
-			if to {
-				lost[b.Exchange] = true
-			}
-			return to || b.Exchange == name
+			return b.ToExchange && b.Queue == name || b.Exchange == name
 		})
-		if want := slices.Sorted(maps.Keys(lost)); !slices.Equal(sources, want) {
-			t.Fatalf("without %s, %v lost bindings, want %v", name, sources, want)
-		}
 		return
 	}
 	x := kernel.Exchange{Name: name, Type: rapid.SampledFrom([]kernel.ExchangeType{kernel.Direct, kernel.Fanout, kernel.Topics, kernel.Headers}).Draw(t, "type")}
@@ -364,6 +355,6 @@ func BenchmarkDeclare(b *testing.B) {
 	b.ReportAllocs()
 	for i := 10_000; b.Loop(); i++ {
 		add(i)
-		table, _ = table.DropTopic(kernel.TopicID{byte(i), byte(i >> 8), byte(i >> 16), 1})
+		table = table.DropTopic(kernel.TopicID{byte(i), byte(i >> 8), byte(i >> 16), 1})
 	}
 }

@@ -89,14 +89,6 @@ func (v *View) Apply(_, after *catalog.State, changes []catalog.Op) {
 	}
 }
 
-// Location returns the data group or process that stores a topic.
-func Location(t *kernel.Topic) kernel.Location {
-	if t.Volatile {
-		return kernel.Location{Process: kernel.ProcessID(t.Placement)}
-	}
-	return kernel.Location{Group: t.Placement}
-}
-
 // Lookup returns the share group at an address and its topic, or nil for each that is missing.
 func Lookup(s *catalog.State, addr kernel.GroupAddress) (*kernel.Topic, *catalog.Group) {
 	topic, ok := s.Topic(addr.Tenant, addr.Kind, addr.Topic)
@@ -105,4 +97,25 @@ func Lookup(s *catalog.State, addr kernel.GroupAddress) (*kernel.Topic, *catalog
 	}
 	g, _ := s.Group(topic.ID, addr.Group)
 	return topic, g
+}
+
+// HasFixedKind reports whether the text of a share address determines its kind.
+func HasFixedKind(addr kernel.GroupAddress) bool {
+	return addr.IsOwn() || kernel.HasWildcard(addr.Topic)
+}
+
+// ExistingGroup sets the kind of a parsed share address to that of the first existing group
+// that accept takes. A nil accept takes any.
+func ExistingGroup(s *catalog.State, addr kernel.GroupAddress, accept func(kernel.GroupAddress) bool) (_ kernel.GroupAddress, found bool) {
+	if HasFixedKind(addr) {
+		return addr, false
+	}
+	for _, kind := range []kernel.TopicKind{kernel.Plain, kernel.Linked, kernel.Filter} {
+		other := addr
+		other.Kind = kind
+		if _, g := Lookup(s, other); g != nil && (accept == nil || accept(other)) {
+			return other, true
+		}
+	}
+	return addr, false
 }
