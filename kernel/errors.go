@@ -41,6 +41,13 @@ type Error struct {
 	Detail string // human-readable sentence without a trailing period
 }
 
+// Rejections of a publish that are not resource alarms. Compare them with errors.Is, which also
+// matches a copy from another node.
+var (
+	ErrQueueFull  = &Error{Code: CodeLimit, Object: "queue", Detail: "rejected by a full queue (x-max-length or x-max-length-bytes)"}
+	ErrMemoryFull = &Error{Code: CodeLimit, Detail: "the memory limit for non-durable queues is reached (memory.volatile)"}
+)
+
 // Error implements error.
 func (e *Error) Error() string {
 	switch {
@@ -53,10 +60,11 @@ func (e *Error) Error() string {
 	}
 }
 
-// Is lets errors.Is(err, &Error{Code: c}) match any error of code c.
+// Is lets errors.Is(err, &Error{Code: c}) match any error of code c. Other targets match
+// equal errors.
 func (e *Error) Is(target error) bool {
 	t, ok := target.(*Error)
-	return ok && t.Code == e.Code && t.Object == "" && t.Detail == ""
+	return ok && (*t == *e || t.Code == e.Code && t.Object == "" && t.Detail == "")
 }
 
 // Errorf makes an Error about an object.

@@ -10,7 +10,7 @@ var (
 	errNotApplied = &kernel.Error{Code: kernel.CodeUnavailable, Detail: "the entry was not appended to the Raft log"}
 	errUnknown    = &kernel.Error{Code: kernel.CodeUnknown, Detail: "the outcome is unknown"}
 	errBusy       = &kernel.Error{Code: kernel.CodeLimit, Detail: "too many bytes waiting to be committed (memory.in_flight)"}
-	errFull       = &kernel.Error{Code: kernel.CodeLimit, Detail: "the memory limit for non-durable queues is reached (memory.volatile)"}
+	errFull       = kernel.ErrMemoryFull
 	errLowDisk    = &kernel.Error{Code: kernel.CodePressure, Detail: "free disk space is below disk.low"}
 	errFlush      = &kernel.Error{Code: kernel.CodeUnavailable, Detail: "failed to flush the write-ahead log to segment files; see the node's log"}
 	errTooLarge   = &kernel.Error{Code: kernel.CodeTooLarge, Detail: "the record is larger than the limit"}

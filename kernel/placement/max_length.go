@@ -10,7 +10,7 @@ import (
 )
 
 // errQueueFull is the outcome of a publish that a full queue refuses.
-var errQueueFull = &kernel.Error{Code: kernel.CodeLimit, Object: "queue", Detail: "rejected by a full queue (x-max-length or x-max-length-bytes)"}
+var errQueueFull = kernel.ErrQueueFull
 
 // IsQueueFull reports whether err is a rejection by a full queue rather than a resource
 // alarm.
