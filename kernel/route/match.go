@@ -327,6 +327,9 @@ func (t *Table) subscribers(m *Match, name string, from Sender) {
 		m.addTopic(linked)
 	}
 	live.Each(func(l *Subscription) {
+		if l.Plain != nil {
+			l = l.Plain
+		}
 		if (l.MayRead == nil || l.MayRead(name)) && m.live.add(l) {
 			m.Live = append(m.Live, l)
 		}

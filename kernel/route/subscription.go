@@ -51,6 +51,13 @@ type Subscription struct {
 	// MayRead reports whether the subscriber may read the queue or Kafka topic of a
 	// name. Nil allows all.
 	MayRead func(name string) bool
+
+	// Link is set, instead of Feed, for a filter that has subscribers on another node. Only
+	// package live uses it.
+	Link any
+	// Plain, if not nil, is matched in place of this subscription when a message comes from
+	// the queue or Kafka topic of the same name, so that the other node can apply MayRead.
+	Plain *Subscription
 }
 
 // PutSubscription adds a non-durable subscription.
