@@ -13,21 +13,21 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 )
 
-// Alarm is the state of one resource alarm.
+// State is the state of one resource alarm.
 type State struct {
 	On     bool
 	Since  time.Time // when the alarm was raised
 	Reason string    // human-readable, with the figures from that time
 }
 
-// Alarms is an immutable snapshot of a node's alarms. While any is on, publishes fail
+// Snapshot is an immutable snapshot of a node's alarms. While any is on, publishes fail
 // with CodePressure; deliveries, acks, deletions and purges continue.
 type Snapshot struct {
 	Disk   State
 	Memory State
 	// Replicas is on when too few voters have disk space to form a quorum.
 	Replicas State
-	// Leader is on when there is no known leader, or during the failover grace period.
+	// Leader is on while the node has no lease from the catalog leader.
 	Leader State
 }
 
@@ -50,7 +50,7 @@ func (a *Snapshot) Resources() string {
 	return strings.Join(short, " & ")
 }
 
-// alarms holds the alarm state of a node. It is safe for concurrent use.
+// Monitor holds the alarm state of a node. It is safe for concurrent use.
 type Monitor struct {
 	log zerolog.Logger
 	// changed is signalled after each change; capacity 1.
@@ -66,13 +66,14 @@ type Monitor struct {
 	used, limit atomic.Int64
 }
 
+// NewMonitor returns a monitor with all alarms off.
 func NewMonitor(log zerolog.Logger) *Monitor {
 	a := &Monitor{log: log, changed: make(chan struct{}, 1)}
 	a.now.Store(&Snapshot{})
 	return a
 }
 
-// change publishes a new snapshot and signals the change.
+// Update publishes a new snapshot and signals the change.
 func (a *Monitor) Update(fn func(*Snapshot)) {
 	a.mu.Lock()
 	next := *a.now.Load()
@@ -85,7 +86,7 @@ func (a *Monitor) Update(fn func(*Snapshot)) {
 	}
 }
 
-// disk raises or clears the disk alarm. The store logs the change.
+// SetDisk raises or clears the disk alarm. The store logs the change.
 func (a *Monitor) SetDisk(low bool, free, floor int64) {
 	a.Update(func(now *Snapshot) {
 		now.Disk = State{}
@@ -112,7 +113,7 @@ func memoryReason(used, limit int64) string {
 	return fmt.Sprintf("%d MiB of memory are in use, the limit is %d MiB", used>>20, limit>>20)
 }
 
-// memory raises or ends the memory alarm.
+// SetMemory raises or clears the memory alarm.
 func (a *Monitor) SetMemory(on bool, used, limit int64) {
 	a.used.Store(used)
 	a.limit.Store(limit)
@@ -130,12 +131,20 @@ func (a *Monitor) SetMemory(on bool, used, limit int64) {
 	a.log.Info().Int64("used", used).Int64("limit", limit).Msg("memory alarm cleared; publishers are unblocked")
 }
 
-// end clears the alarms that only a leader maintains.
-func (a *Monitor) ClearLeaderAlarms() {
-	a.Update(func(now *Snapshot) { now.Memory, now.Replicas, now.Leader = State{}, State{}, State{} })
+// SetLeader raises the leader alarm with a reason, or clears it if reason is empty.
+func (a *Monitor) SetLeader(reason string) {
+	if a.Load().Leader.Reason == reason {
+		return
+	}
+	a.Update(func(now *Snapshot) {
+		now.Leader = State{}
+		if reason != "" {
+			now.Leader = State{On: true, Since: time.Now(), Reason: reason}
+		}
+	})
 }
 
-// replicas raises or clears the replica disk alarm. low counts the voters that are low
+// SetReplicas raises or clears the replica disk alarm. low counts the voters that are low
 // on disk or down.
 func (a *Monitor) SetReplicas(on bool, low, voters int) {
 	if a.now.Load().Replicas.On == on {
@@ -159,7 +168,7 @@ var errLowReplicas = &kernel.Error{Code: kernel.CodePressure, Detail: "too few r
 
 var errLowMemory = &kernel.Error{Code: kernel.CodePressure, Detail: "the node is low on memory"}
 
-// hold returns the error for publishes during a memory or replica alarm. The store
+// PublishError returns the error for publishes during a memory or replica alarm. The store
 // checks its own disk.
 func (a *Monitor) PublishError() error {
 	switch now := a.now.Load(); {
@@ -170,10 +179,6 @@ func (a *Monitor) PublishError() error {
 	}
 	return nil
 }
-
-// InGracePeriod reports whether the failover grace period is running. It costs one
-// atomic load.
-func (a *Monitor) InGracePeriod() bool { return a.now.Load().Leader.On }
 
 // Load returns the current snapshot. It costs one atomic load.
 func (a *Monitor) Load() *Snapshot { return a.now.Load() }

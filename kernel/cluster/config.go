@@ -38,6 +38,9 @@ type Config struct {
 	// Secret is the cluster-wide secret that is passed to joining nodes.
 	Secret  []byte
 	Version string
+	// Leaders receives the leaders that peers report. The caller keeps it informed of the
+	// local replicas.
+	Leaders *Leaders
 	// Low reports whether this node is low on disk space. It may be nil.
 	Low func() bool
 	// Slow reports whether recent log writes on this node were too slow for a leader. It

@@ -166,8 +166,10 @@ func (n *Node) admit(ctx context.Context, c net.Conn, h transport.Hello) error {
 		return errClusterMismatch(self, h.From)
 	case h.From.Raft == self.Raft:
 		return errDuplicateNode(self, h.From)
-	case (h.Kind == transport.KindTunnel || h.Kind == transport.KindClient) && !n.knows(h.From):
-		return errNotMember(h.From) // the leader knows every member
+	case h.Kind == transport.KindBroker && !n.knows(h.From):
+		return errNotMember(h.From) // the local catalog may be stale; the caller retries
+	case h.Kind == transport.KindBroker && n.brokers.handler.Load() == nil:
+		return &Refusal{Code: transport.CodeStarting, Reason: "the node is still starting"}
 	}
 	return n.admitPeer(ctx, h.From, h.Kind)
 }
@@ -230,7 +232,7 @@ func (n *Node) admitPeer(ctx context.Context, id Identity, kind transport.Kind) 
 		}
 		n.peers.replace(before, id)
 		n.links.drop(id.Raft)
-		n.clients.links.drop(id.Raft)
+		n.brokers.links.drop(id.Raft)
 	}
 	if kind != transport.KindGroup {
 		return nil
@@ -374,6 +376,9 @@ func (n *Node) recordInfo(who Identity, info Info) error {
 	n.peers.recordInfo(&info, ready && refused == nil, refused)
 	if refused != nil {
 		return refused
+	}
+	for _, g := range info.Groups {
+		n.cfg.Leaders.report(g.Group, info.Raft, g.Term, g.Leader == info.Raft)
 	}
 	if info.Clock != 0 && n.cfg.OnClock != nil {
 		n.cfg.OnClock(info.Raft, info.Clock)

@@ -19,7 +19,7 @@ func TestRaftNameCannotBeSpoofed(t *testing.T) {
 	}
 	for _, name := range []string{"2", "2-deadbeef", "9-deadbeef", "", "9\x00"} {
 		thief.updateSelf(func(i *Identity) { i.Raft = name })
-		for _, kind := range []transport.Kind{transport.KindRPC, transport.KindTunnel, transport.KindGroup} {
+		for _, kind := range []transport.Kind{transport.KindRPC, transport.KindBroker, transport.KindGroup} {
 			h := transport.Hello{Kind: kind, Group: 1, To: a.Self().Raft}
 			c, _, err := thief.mux.Dial(t.Context(), a.Self().Address, h)
 			if err == nil {
@@ -57,7 +57,7 @@ func TestNonMembersCanOnlyJoin(t *testing.T) {
 	self := leader.Self()
 	stranger := openUnjoined(t, "9", func(string) []string { return nil })
 	stranger.updateSelf(func(i *Identity) { i.Cluster = self.Cluster })
-	_, _, err := stranger.mux.Dial(t.Context(), self.Address, transport.Hello{Kind: transport.KindTunnel, To: self.Raft})
+	_, _, err := stranger.mux.Dial(t.Context(), self.Address, transport.Hello{Kind: transport.KindBroker, To: self.Raft})
 	if err == nil || !strings.Contains(err.Error(), "is not a member") {
 		t.Errorf("tunnel from a non-member: got %v, want a membership error", err)
 	}

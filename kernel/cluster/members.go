@@ -143,6 +143,7 @@ func (n *Node) heartbeat(p peer, address string) {
 		starting := refused && r.Code == transport.CodeStarting
 		if err != nil && !errors.Is(err, context.DeadlineExceeded) && !starting {
 			n.peers.markUnreachable(p.Raft)
+			n.cfg.Leaders.forget(p.Raft)
 		}
 		if !starting {
 			n.logReachability(p, address, err)

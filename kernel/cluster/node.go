@@ -33,8 +33,7 @@ type Node struct {
 	peers     *peerTable
 	rollback  *rollbackDetector
 	peerCache *peerCache
-	tunnels   *tunnels
-	clients   *clients
+	brokers   *brokerConns
 
 	self         atomic.Pointer[Identity]
 	replicas     atomic.Pointer[Replicas]
@@ -75,7 +74,7 @@ func Open(cfg Config) (*Node, error) {
 		Admit: n.admit, Verify: n.verify, Resolve: n.resolve, AckObserver: n.rollback, Timeout: callTime, Logger: n.log,
 	})
 	n.rpc = serveRPC(n, n.mux.Listener(transport.KindRPC))
-	n.clients.serve(n.mux.Listener(transport.KindClient))
+	n.brokers.serve(n.mux.Listener(transport.KindBroker))
 	return n, nil
 }
 
@@ -83,10 +82,13 @@ func newNode(cfg Config) (*Node, error) {
 	if cfg.TLS == nil && !auth.Loopback(cfg.Listener.Addr()) {
 		return nil, fmt.Errorf("%w: %s", ErrInsecure, cfg.Listener.Addr())
 	}
-	n := &Node{cfg: cfg, log: cfg.Logger, peers: newPeerTable(), tunnels: newTunnels(), wake: make(chan struct{}, 1), heartbeatNow: make(chan struct{}, 1),
+	n := &Node{cfg: cfg, log: cfg.Logger, peers: newPeerTable(), wake: make(chan struct{}, 1), heartbeatNow: make(chan struct{}, 1),
 		contacted: make(chan peer, 1), joinComplete: make(chan struct{}), sending: make(chan struct{}, maxSegmentStreams), stall: segmentStall}
 	n.rollback, n.links = newRollbackDetector(n), newLinks(n, transport.KindRPC, newCaller)
-	n.clients = newClients(n)
+	n.brokers = newBrokerConns(n)
+	if cfg.Leaders == nil {
+		n.cfg.Leaders = new(Leaders)
+	}
 	var err error
 	if cfg.TLS != nil {
 		if n.keys, err = openKeys(*cfg.TLS, cfg.Identity.Node); err != nil {
@@ -170,10 +172,9 @@ func (n *Node) Close() error {
 		n.work.Wait()
 		n.links.close()
 		n.rpc.close()
-		n.clients.close()
+		n.brokers.close()
 		n.sends.Wait()
 		err = n.mux.Close()
-		n.tunnels.close()
 	})
 	return err
 }

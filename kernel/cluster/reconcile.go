@@ -34,12 +34,6 @@ const (
 	maxCatalogVoters = 5
 )
 
-// leader identifies the leader of a group in one term.
-type leader struct {
-	raft string
-	term uint64
-}
-
 // leaderOf returns this node's view of a group's leader, or the zero value if the leader
 // is changing.
 func leaderOf(g *Group) leader {

@@ -126,7 +126,7 @@ type rpcServer struct {
 }
 
 func serveRPC(n *Node, l net.Listener) *rpcServer {
-	return serveGRPC(l, n, maxMessage, &grpc.ServiceDesc{
+	return serveGRPC(l, maxMessage, &grpc.ServiceDesc{
 		ServiceName: serviceName,
 		HandlerType: (*any)(nil),
 		Methods: []grpc.MethodDesc{
@@ -138,14 +138,16 @@ func serveRPC(n *Node, l net.Listener) *rpcServer {
 }
 
 // serveGRPC serves a service on a listener, with messages of at most limit bytes.
-func serveGRPC(l net.Listener, n *Node, limit int, service *grpc.ServiceDesc, more ...grpc.ServerOption) *rpcServer {
+func serveGRPC(l net.Listener, limit int, service *grpc.ServiceDesc, more ...grpc.ServerOption) *rpcServer {
 	s := &rpcServer{done: make(chan struct{}), grpc: grpc.NewServer(append(more,
 		grpc.Creds(handshakeCredentials{}), grpc.MaxRecvMsgSize(limit), grpc.MaxSendMsgSize(limit),
 		grpc.MaxHeaderListSize(16<<10), grpc.ConnectionTimeout(5*time.Second), grpc.WaitForHandlers(true),
 		grpc.KeepaliveParams(keepalive.ServerParameters{Time: keepaliveTime / 2, Timeout: keepaliveTime / 2}),
 		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: keepaliveTime / 2, PermitWithoutStream: true}),
 	)...)}
-	s.grpc.RegisterService(service, n)
+	if service != nil {
+		s.grpc.RegisterService(service, nil)
+	}
 	go func() {
 		defer close(s.done)
 		_ = s.grpc.Serve(l) // until close

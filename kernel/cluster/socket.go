@@ -26,14 +26,3 @@ func enableUserTimeout(l net.Listener) {
 		}
 	}
 }
-
-// disableUserTimeout clears the TCP user timeout on a socket that carries client traffic.
-// A slow client or a resource alarm can keep the window closed indefinitely, which the
-// timeout would treat as a dead peer.
-func disableUserTimeout(socket net.Conn) {
-	if tcp, ok := socket.(*net.TCPConn); ok {
-		if c, err := tcp.SyscallConn(); err == nil {
-			_ = c.Control(func(fd uintptr) { setUserTimeout(fd, 0) })
-		}
-	}
-}

@@ -97,7 +97,7 @@ func TestInvalidPeerCertificatesAreRejected(t *testing.T) {
 	ours, theirs := newAuthority(t), newAuthority(t)
 	a := startNode(t, "1", ours.change)
 	reach := func(from, to *Node) error {
-		c, _, err := from.mux.Dial(t.Context(), to.Self().Address, transport.Hello{Kind: transport.KindTunnel, To: to.Self().Raft})
+		c, _, err := from.mux.Dial(t.Context(), to.Self().Address, transport.Hello{Kind: transport.KindBroker, To: to.Self().Raft})
 		if err == nil {
 			_ = c.Close()
 		}

@@ -13,6 +13,7 @@ import (
 	"io"
 	"io/fs"
 	"path"
+	"strconv"
 
 	"github.com/trivium-mq/trivium/kernel/cluster"
 	"github.com/trivium-mq/trivium/storage/vfs"
@@ -21,7 +22,7 @@ import (
 
 // FormatVersion is the version of the data directory as a whole. Every file in
 // it has a version of its own besides.
-const FormatVersion = 6
+const FormatVersion = 7
 
 var (
 	// ErrLocked: another process uses the data directory.
@@ -242,3 +243,8 @@ func LogUnit(fsys vfs.FS, dir string) int64 {
 	}
 	return min(max(capacity/logUnits, minLogUnit), MaxLogUnit)
 }
+
+// GroupDir returns the subdirectory of a data group's replica.
+func GroupDir(id uint32) string { return groupDirPrefix + strconv.FormatUint(uint64(id), 10) }
+
+const groupDirPrefix = "placement-"

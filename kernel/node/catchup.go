@@ -53,7 +53,7 @@ func (n *Node) CaughtUp() error {
 	}
 }
 
-// awaitCaughtUp waits up to catchUpTimeout for CaughtUp, if there is a leader.
+// AwaitCaughtUp waits up to catchUpTimeout for CaughtUp, if there is a leader.
 func (n *Node) AwaitCaughtUp(ctx context.Context) error {
 	if _, leader := n.Catalog.Raft().Leader(); leader == "" || n.CaughtUp() == nil {
 		return nil
@@ -67,7 +67,7 @@ func (n *Node) AwaitCaughtUp(ctx context.Context) error {
 	return errCatchingUp
 }
 
-// checkStale returns an error if the local user list may be stale.
+// CheckStale returns an error if the local user list may be stale.
 func (n *Node) CheckStale() error {
 	if _, leader := n.Catalog.Raft().Leader(); leader == "" {
 		return errStaleCatalog

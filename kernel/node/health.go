@@ -5,6 +5,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel/alarm"
 	"github.com/trivium-mq/trivium/kernel/cluster"
+	"github.com/trivium-mq/trivium/metasvc/beat"
 )
 
 // slowTime is how long a disk is reported as slow after a slow write.
@@ -16,17 +17,28 @@ func (n *Node) slowOnDisk() bool {
 	return log != nil && log.Slow(slowTime)
 }
 
-// CurrentAlarms returns this node's alarms with up-to-date figures. Only a leader raises
-// the memory and replica alarms.
+// CurrentAlarms returns this node's alarms with up-to-date figures.
 func (n *Node) CurrentAlarms() *alarm.Snapshot {
-	return n.Alarms.Current(n.Store.Disk)
+	return n.Alarms.Current(n.Replicas()[0].Store.Disk)
 }
 
-// replicaCheckInterval is how often the peers' reported disk status is checked.
-const ReplicaCheckInterval = time.Second
-
-// checkReplicas raises or clears the replica disk alarm.
-func (n *Node) CheckReplicas() { n.Alarms.SetReplicas(shortOfReplicas(n.Members(), n.lowOnDisk())) }
+// watchAlarms maintains the memory and replica alarms until the node closes.
+func (n *Node) watchAlarms() {
+	memory := alarm.NewMemoryGauge(n.cfg.MemoryBytes)
+	tick := beat.NewTicker(alarm.MemoryInterval)
+	defer tick.Stop()
+	for i := 0; ; i++ {
+		memory.Check(n.Alarms)
+		if i%10 == 0 {
+			n.Alarms.SetReplicas(shortOfReplicas(n.Members(), n.lowOnDisk()))
+		}
+		select {
+		case <-tick.C:
+		case <-n.ctx.Done():
+			return
+		}
+	}
+}
 
 // shortOfReplicas reports whether the reachable voters with free disk space are fewer
 // than a quorum. At least one must be low on disk: unreachable peers alone may mean that

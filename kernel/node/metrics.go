@@ -15,7 +15,7 @@ import (
 type replicaCollector struct{ n *Node }
 
 var (
-	descIsLeader        = newDesc("cluster_is_leader", "1 if this node is the active leader.")
+	descIsLeader        = newDesc("cluster_is_leader", "1 if this node leads the catalog.")
 	descMembers         = newDesc("cluster_members", "Cluster nodes by reachability from this node.", "state")
 	descLeads           = newDesc("raft_leader", "1 while this node leads the group.", "group")
 	descTerm            = newDesc("raft_term", "Term of the group.", "group")
@@ -46,7 +46,9 @@ func (c replicaCollector) Describe(ch chan<- *prometheus.Desc) {
 		descSyncs, descSyncTime, descWALBytes, descWALFiles, descDiscards} {
 		ch <- d
 	}
-	c.n.cfg.Traffic.Describe(ch)
+	if t := c.n.cfg.Traffic; t != nil {
+		t.Describe(ch)
+	}
 }
 
 // Collect implements prometheus.Collector.
@@ -55,7 +57,9 @@ func (c replicaCollector) Collect(ch chan<- prometheus.Metric) {
 		ch <- prometheus.MustNewConstMetric(d, prometheus.GaugeValue, v, labels...)
 	}
 	n := c.n
-	n.cfg.Traffic.Collect(ch)
+	if t := n.cfg.Traffic; t != nil {
+		t.Collect(ch)
+	}
 	for reason, count := range n.Discards.All() {
 		ch <- prometheus.MustNewConstMetric(descDiscards, prometheus.CounterValue, float64(count), reason.String())
 	}
@@ -63,17 +67,17 @@ func (c replicaCollector) Collect(ch chan<- prometheus.Metric) {
 		gauge(descAlarm, flag(on), resource)
 		ch <- prometheus.MustNewConstMetric(descRaised, prometheus.CounterValue, float64(raised), resource)
 	})
-	free, _ := n.Store.Disk()
+	free, _ := n.Replicas()[0].Store.Disk()
 	gauge(descDiskFree, float64(free))
-	gauge(descIsLeader, flag(n.cfg.Serving()))
-	gauge(descFullyReplicated, flag(n.Store.FullyReplicated()))
+	gauge(descIsLeader, flag(n.Catalog.Raft().Leadership().Leader))
+	gauge(descFullyReplicated, flag(n.Replicas()[0].Store.FullyReplicated()))
 	if n.Cluster != nil {
 		if until, ok := n.Cluster.CertificateExpiry(); ok {
 			gauge(descExpiry, float64(until.Unix()))
 		}
 	}
 	n.collectWAL(ch)
-	m := n.Store.Metrics()
+	m := n.Replicas()[0].Store.Metrics()
 	for d, v := range map[*prometheus.Desc]uint64{descPulled: m.Repair.Pulled.Load(), descPulledB: m.Repair.PulledBytes.Load(), descRebased: m.Repair.Rebased.Load(), descLapses: m.Lapses.Load()} {
 		ch <- prometheus.MustNewConstMetric(d, prometheus.CounterValue, float64(v))
 	}
@@ -90,7 +94,7 @@ func (c replicaCollector) Collect(ch chan<- prometheus.Metric) {
 	for _, g := range []struct {
 		id   int
 		raft *raftgroup.Group
-	}{{metasvc.CatalogGroup, n.Catalog.Raft()}, {datadir.DataGroup, n.Store.Raft()}} {
+	}{{metasvc.CatalogGroup, n.Catalog.Raft()}, {datadir.DataGroup, n.Replicas()[0].Store.Raft()}} {
 		id, stats := strconv.Itoa(g.id), g.raft.Stats()
 		leads, _ := g.raft.Leader()
 		gauge(descLeads, flag(leads), id)

@@ -20,37 +20,51 @@ import (
 	"github.com/trivium-mq/trivium/kernel/cluster"
 	"github.com/trivium-mq/trivium/kernel/datadir"
 	"github.com/trivium-mq/trivium/kernel/placement"
+	"github.com/trivium-mq/trivium/metasvc/catalog"
 	"github.com/trivium-mq/trivium/metasvc/raftgroup"
 	"github.com/trivium-mq/trivium/storage/kv"
 	"github.com/trivium-mq/trivium/storage/vfs"
 	"github.com/trivium-mq/trivium/storage/wal"
 )
 
-// Config configures a Node. All callbacks are required and may run before Open returns.
+// Config configures a Node. All callbacks are required.
 type Config struct {
-	DataDir    string    // created if missing
-	FS         vfs.FS    // nil means the operating system's
-	KV         *kv.Store // nil opens a store that the node owns
-	NodeID     string    // empty means the stored ID, or a random one
-	Version    string
-	Cluster    Cluster
-	Limits     placement.Limits
-	CacheBytes int64            // memory for records not yet flushed to segments
-	Now        func() time.Time // nil means kernel.Now
+	DataDir     string    // created if missing
+	FS          vfs.FS    // nil means the operating system's
+	KV          *kv.Store // nil opens a store that the node owns
+	NodeID      string    // empty means the stored ID, or a random one
+	Version     string
+	Cluster     Cluster
+	Limits      placement.Limits
+	CacheBytes  int64            // memory for records not yet flushed to segments
+	MemoryBytes int64            // limit of the memory alarm; 0 disables it
+	Now         func() time.Time // nil means kernel.Now
 
 	Logger     zerolog.Logger
 	Registerer prometheus.Registerer // may be nil
-	Traffic    prometheus.Collector  // client metrics, exported with the node's own
+	Traffic    prometheus.Collector  // client metrics, exported with the node's own; may be nil
 	Discards   *kernel.Discards
 
-	Serving      func() bool // reports whether a broker is running on this node
-	OnLeadership func()      // called after a leadership change in either group
-	OnFailure    func(error) // called when the replicas fail permanently
+	// OnFailure is called when the replicas fail permanently. It may run before Open returns.
+	OnFailure func(error)
+	// OnCatalog is metasvc.Config.OnApply. It runs before Open returns.
+	OnCatalog func(before, after *catalog.State, changes []catalog.Op)
 
-	// Callbacks of the durable data group.
-	OnDeadLetters func(*placement.DeadLetterBatch)
-	OnKV          func(index uint64, written []placement.KV)
-	OnCorruption  func(kernel.TopicID, int32, placement.CorruptRange)
+	// The remaining callbacks are not called before Start; the replicas wait for it.
+
+	// OnCatalogLead reports the term in which this node leads the catalog, or 0 when that
+	// ends. Calls are sequential and must return quickly.
+	OnCatalogLead func(term uint64)
+	// OnLead does the same for a data group. A new term may follow without a 0 in between.
+	// The store serves once its WaitReady returns. Close does not report the end of a term.
+	OnLead func(group uint32, store *placement.Group, term uint64)
+	// OnYield is called before a planned transfer of a data group's leadership, and must
+	// return when ctx ends. resume is called when the transfer has succeeded or failed.
+	OnYield func(ctx context.Context, group uint32) (resume func())
+	// OnDeadLetters, OnKV and OnCorruption are the callbacks of placement.Config.
+	OnDeadLetters func(group uint32, b *placement.DeadLetterBatch)
+	OnKV          func(group uint32, index uint64, written []placement.KV)
+	OnCorruption  func(group uint32, topic kernel.TopicID, partition int32, bad placement.CorruptRange)
 }
 
 // Cluster configures communication between nodes.
@@ -73,49 +87,57 @@ type Cluster struct {
 	Rejoin bool
 	// Heartbeat is how long followers wait for the leader before an election; 0 means 1 s.
 	Heartbeat time.Duration
+	// DataGroups is the number of data groups; 0 means one per node.
+	DataGroups int
+	// ReplicationFactor is the number of replicas of each data group; 0 means 3.
+	ReplicationFactor int
+	// ReplaceAfter is how long a node may be unreachable before its replicas are moved to
+	// other nodes; 0 means 5 minutes.
+	ReplaceAfter time.Duration
 }
 
-// Node holds a process's replicas of the catalog and the data group, which share one
-// WAL. The node that leads both groups serves clients. Node is safe for concurrent use.
+// Node holds a process's replicas of the catalog and of some data groups, which share one
+// WAL. It is safe for concurrent use.
 type Node struct {
 	cfg      Config
+	fs       vfs.FS
 	log      zerolog.Logger
 	now      func() time.Time
 	Identity datadir.Identity
 	Alarms   *alarm.Monitor
 	Discards *kernel.Discards
 
-	replicas                         // in the order of opening
+	resources
+	replicas atomic.Pointer[[]Replica]
 	walRef   atomic.Pointer[wal.WAL] // same as WAL, but safe to read during Open
+	leaders  cluster.Leaders
 
+	started    atomic.Bool
+	gate       chan struct{} // closed by Start, or when the replicas close
+	openGate   func()
 	caughtUp   chan struct{} // closed when the catalog has caught up after startup
 	backupMu   sync.Mutex    // held by the running backup
 	background sync.WaitGroup
-	yield      func(context.Context) // see OnYield; may be nil
-	onClose    func()                // unregisters metrics
-	ctx        context.Context       // ends when Close begins
+	onClose    func()          // unregisters metrics
+	ctx        context.Context // ends when Close begins
 	cancel     context.CancelFunc
 
-	mu      sync.Mutex
-	terms   Terms
-	leader  string        // data group leader; empty if unknown
-	changed chan struct{} // closed and replaced when terms, leader or failed changes
-	failed  error
-	closed  bool
+	mu     sync.Mutex
+	failed error
+	closed bool
 }
 
-// Terms holds the term in which this node leads each group; 0 if it does not.
-type Terms struct{ Catalog, Data uint64 }
-
-func (l Terms) LeadsBoth() bool { return l.Catalog != 0 && l.Data != 0 }
-
 // Open opens the replicas in a data directory; they catch up in the background. A new
-// node that joins a cluster waits until it is admitted or ctx ends. Errors are those of
-// package datadir and the storage packages, or a *cluster.Refusal.
+// node that joins a cluster waits until it is admitted or ctx ends. The caller must call
+// Start next. Errors are those of package datadir and the storage packages, or a
+// *cluster.Refusal.
 func Open(ctx context.Context, cfg Config) (*Node, error) {
 	n := &Node{
-		cfg: cfg, log: cfg.Logger, Discards: cfg.Discards,
-		now: cfg.Now, Alarms: alarm.NewMonitor(cfg.Logger), changed: make(chan struct{}), caughtUp: make(chan struct{}),
+		cfg: cfg, fs: cfg.FS, log: cfg.Logger, Discards: cfg.Discards,
+		now: cfg.Now, Alarms: alarm.NewMonitor(cfg.Logger), caughtUp: make(chan struct{}),
+	}
+	if n.fs == nil {
+		n.fs = vfs.OS()
 	}
 	if n.now == nil {
 		n.now = kernel.Now
@@ -128,39 +150,33 @@ func Open(ctx context.Context, cfg Config) (*Node, error) {
 	if err != nil {
 		n.cancel()
 		n.background.Wait()
-		return nil, errors.Join(n.advise(err), n.replicas.close())
+		return nil, errors.Join(n.advise(err), n.closeResources())
 	}
 	return n, nil
 }
 
-func (n *Node) Terms() (l Terms, changed <-chan struct{}, failed error) {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	switch {
-	case n.failed != nil:
-		failed = n.failed
-	case n.closed:
-		failed = StoppingError()
+// Start releases the callbacks that wait for it; see Config.
+func (n *Node) Start() {
+	n.started.Store(true)
+	n.openGate()
+}
+
+// awaitStart waits for Start. It returns false if the replicas close first.
+func (n *Node) awaitStart() bool {
+	if !n.started.Load() {
+		<-n.gate
 	}
-	return n.terms, n.changed, failed
+	return n.started.Load()
 }
 
-// Changed returns a channel that is closed when leadership changes, the catalog catches
-// up, or the node fails.
-func (n *Node) Changed() <-chan struct{} {
-	_, changed, _ := n.Terms()
-	return changed
-}
+// Leader returns the Raft ID of the leader of the catalog (group 0) or of any data group,
+// or "" if it is unknown, and the highest known term. It names this node only after
+// Config.OnLead or Config.OnCatalogLead has returned.
+func (n *Node) Leader(group uint32) (raftID string, term uint64) { return n.leaders.Get(group) }
 
-// updateTerms records a leadership change and calls OnLeadership.
-func (n *Node) updateTerms(fn func(*Terms)) {
-	n.mu.Lock()
-	fn(&n.terms)
-	close(n.changed)
-	n.changed = make(chan struct{})
-	n.mu.Unlock()
-	n.cfg.OnLeadership()
-}
+// Changed returns a channel that is closed when a result of Leader changes, the catalog
+// catches up after startup, the node fails or closes, or Notify is called.
+func (n *Node) Changed() <-chan struct{} { return n.leaders.Changed() }
 
 func term(l raftgroup.Leadership) uint64 {
 	if l.Leader {
@@ -169,15 +185,17 @@ func term(l raftgroup.Leadership) uint64 {
 	return 0
 }
 
-func (n *Node) onCatalog(l raftgroup.Leadership) {
-	n.updateTerms(func(w *Terms) { w.Catalog = term(l) })
-}
-
-func (n *Node) onPlacement(l raftgroup.Leadership) {
-	n.updateTerms(func(w *Terms) {
-		w.Data = term(l)
-		n.leader = l.LeaderID
-	})
+// watchLeader returns the leadership callback of a replica. It calls onLead when a term of
+// this node begins or ends.
+func (n *Node) watchLeader(group uint32, onLead func(term uint64)) func(raftgroup.Leadership) {
+	leads := false
+	return func(l raftgroup.Leadership) {
+		if (leads || l.Leader) && n.awaitStart() {
+			leads = l.Leader
+			onLead(term(l))
+		}
+		n.leaders.SetLocal(group, l) // after onLead, which registers the leader's services
+	}
 }
 
 // Fail records a fatal error of the replicas.
@@ -186,14 +204,13 @@ func (n *Node) Fail(err error) {
 	first := n.failed == nil
 	if first {
 		n.failed = FailedError(err)
-		close(n.changed)
-		n.changed = make(chan struct{})
 	}
 	n.mu.Unlock()
-	n.cfg.OnFailure(err)
-	if first && !n.cfg.Serving() {
+	if first {
 		n.log.Error().Err(err).Msg("the node has failed")
 	}
+	n.Notify()
+	n.cfg.OnFailure(err)
 }
 
 // Failed returns the fatal error of the replicas, or nil.
@@ -218,16 +235,15 @@ func (n *Node) Close() error {
 		return nil
 	}
 	n.closed = true
-	close(n.changed)
-	n.changed = make(chan struct{})
 	n.mu.Unlock()
 	n.cancel()
+	n.Notify()
 	n.backupMu.Lock() // wait for a running backup and block new ones
 	n.background.Wait()
 	if n.onClose != nil {
 		n.onClose()
 	}
-	if err := n.replicas.close(); err != nil {
+	if err := n.closeResources(); err != nil {
 		return fmt.Errorf("close the node: %w", err)
 	}
 	return nil
@@ -249,29 +265,28 @@ func (n *Node) Backup(ctx context.Context, order kernel.BackupRequest) (kernel.B
 	defer context.AfterFunc(n.ctx, cancel)()
 	source := &backup.Source{
 		FS: n.cfg.FS, DataDir: n.cfg.DataDir, Version: n.cfg.Version, Identity: n.Identity,
-		Catalog: n.Catalog, Store: n.Store, Barrier: n.barrier, Now: n.now, Log: n.log,
+		Catalog: n.Catalog, Store: n.Replicas()[0].Store, Barrier: n.barrier, Now: n.now, Log: n.log,
 	}
 	return source.Write(ctx, order)
 }
 
+// FailedError returns the error for requests to a node that has failed with err.
 func FailedError(err error) error {
 	return kernel.Errorf(kernel.CodeInternal, "", "", "the node has failed: %v", err)
 }
 
+// StoppingError returns the error for requests to a node that is stopping.
 func StoppingError() error {
 	return kernel.Errorf(kernel.CodeUnavailable, "", "", "the node is stopping")
 }
 
 // Notify wakes everything that waits on Changed.
-func (n *Node) Notify() { n.updateTerms(func(*Terms) {}) }
+func (n *Node) Notify() { n.leaders.Notify() }
 
 // DiskUsage returns the absolute path of the data directory, and the total and free
 // bytes of its volume. A size that cannot be determined is -1.
 func (n *Node) DiskUsage() (dir string, total, free int64) {
-	fsys, dir := n.cfg.FS, n.cfg.DataDir
-	if fsys == nil {
-		fsys = vfs.OS()
-	}
+	fsys, dir := n.fs, n.cfg.DataDir
 	total, err := fsys.Capacity(dir)
 	if err != nil {
 		total = -1

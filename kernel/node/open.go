@@ -6,10 +6,10 @@ import (
 	"fmt"
 	"io"
 	"path"
+	"sync"
 
 	"github.com/trivium-mq/trivium/kernel/cluster"
 	"github.com/trivium-mq/trivium/kernel/datadir"
-	"github.com/trivium-mq/trivium/kernel/placement"
 	"github.com/trivium-mq/trivium/metasvc"
 	"github.com/trivium-mq/trivium/metasvc/raftgroup"
 	"github.com/trivium-mq/trivium/storage/kv"
@@ -18,8 +18,8 @@ import (
 	"github.com/trivium-mq/trivium/storage/wal"
 )
 
-// replicas holds the node's resources in the order they are opened.
-type replicas struct {
+// resources holds the node's resources in the order they are opened.
+type resources struct {
 	lock    io.Closer
 	rejoin  *datadir.Rejoin // set while rejoining after corruption
 	Cluster *cluster.Node   // nil without a cluster listener
@@ -27,12 +27,15 @@ type replicas struct {
 	kv      *kv.Store
 	ownKV   bool
 	Catalog *metasvc.Catalog
-	Store   *placement.Group
+	cache   *log.Cache
+	logUnit int64 // see datadir.LogUnit
 }
 
 // openDir opens the replicas. After an error the caller must close them.
 func (n *Node) openDir(ctx context.Context, fsys vfs.FS) (err error) {
 	dir := n.cfg.DataDir
+	gate := make(chan struct{})
+	n.gate, n.openGate = gate, sync.OnceFunc(func() { close(gate) })
 	join := n.clustered() && (len(n.cfg.Cluster.Join) > 0 || n.cfg.Cluster.MultiNode)
 	if n.Identity, n.lock, err = datadir.Open(fsys, dir, n.cfg.NodeID, join); err != nil {
 		return err
@@ -50,6 +53,7 @@ func (n *Node) openDir(ctx context.Context, fsys vfs.FS) (err error) {
 		return err
 	}
 	unit := datadir.LogUnit(fsys, dir)
+	n.logUnit, n.cache = unit, log.NewCache(n.cfg.CacheBytes)
 	if n.WAL, err = datadir.OpenLog(fsys, dir, n.Identity, wal.Options{FileSize: unit, OnFailure: n.Fail, SlowWrite: 2 * n.cfg.Cluster.Heartbeat}); err != nil {
 		return err
 	}
@@ -63,13 +67,14 @@ func (n *Node) openDir(ctx context.Context, fsys vfs.FS) (err error) {
 		return err
 	}
 	n.Catalog, err = metasvc.Open(metasvc.Config{
-		WAL: n.WAL, FS: fsys, Dir: path.Join(dir, datadir.CatalogDir), NodeID: n.ID(), Bootstrap: n.bootstrapServers(),
-		Transport: n.transport(metasvc.CatalogGroup), Timing: n.timing(), OnLead: n.onCatalog, OnFailure: n.Fail, Logger: n.log,
+		WAL: n.WAL, FS: fsys, Dir: path.Join(dir, datadir.CatalogDir), NodeID: n.ID(), Bootstrap: n.bootstrapServers(!n.Identity.Joined()),
+		Transport: n.transport(metasvc.CatalogGroup), Timing: n.timing(),
+		OnLead: n.watchLeader(metasvc.CatalogGroup, n.cfg.OnCatalogLead), OnFailure: n.Fail, Logger: n.log,
 	})
 	if err != nil {
 		return err
 	}
-	if n.Store, err = placement.Open(n.storeConfig(fsys, dir, unit)); err != nil {
+	if err := n.openReplica(datadir.DataGroup, !n.Identity.Joined()); err != nil {
 		return err
 	}
 	if err := n.checkClusterListener(); err != nil {
@@ -79,40 +84,25 @@ func (n *Node) openDir(ctx context.Context, fsys vfs.FS) (err error) {
 	return nil
 }
 
-// storeConfig returns the configuration of the data group.
-func (n *Node) storeConfig(fsys vfs.FS, dir string, unit int64) placement.Config {
-	limits := n.cfg.Limits
-	if limits.FlushBytes == 0 {
-		limits.FlushBytes = unit
-	}
-	return placement.Config{
-		ID: datadir.DataGroup, FS: fsys, Dir: path.Join(dir, datadir.StoreDir),
-		WAL: n.WAL.Group(datadir.DataGroup), KV: n.kv, Cache: log.NewCache(n.cfg.CacheBytes),
-		Raft: placement.Raft{
-			NodeID: n.ID(), Bootstrap: n.bootstrapServers(),
-			Transport: n.transport(datadir.DataGroup), Source: n.source(), Timing: n.timing(),
-			KeepBytes: 1, // the log from the older checkpoint on is enough
-		},
-		Logger: n.log, Now: n.cfg.Now, Limits: limits, OnDeadLetters: n.cfg.OnDeadLetters, Watch: n.cfg.OnKV, OnFailure: n.Fail,
-		OnDisk: n.Alarms.SetDisk, OnCorruption: n.cfg.OnCorruption, Hold: n.Alarms.PublishError, OnLead: n.onPlacement, Discards: n.Discards,
-	}
-}
-
-// bootstrapServers returns the initial Raft configuration, or nil for a node that
-// joined.
-func (n *Node) bootstrapServers() []raftgroup.Server {
-	if n.Identity.Joined() {
+// bootstrapServers returns the initial Raft configuration of a group that this node
+// bootstraps, and nil otherwise.
+func (n *Node) bootstrapServers(bootstrap bool) []raftgroup.Server {
+	if !bootstrap {
 		return nil
 	}
 	return []raftgroup.Server{{ID: n.ID(), Address: n.ID()}}
 }
 
-// close closes the open resources in reverse order.
-func (r *replicas) close() error {
-	var errs []error
-	if r.Store != nil {
-		r.Store.Close()
+// closeResources closes the replicas and the open resources in reverse order.
+func (n *Node) closeResources() error {
+	n.openGate()
+	var closing sync.WaitGroup
+	for _, r := range n.Replicas() {
+		closing.Go(r.Store.Close)
 	}
+	closing.Wait()
+	var errs []error
+	r := &n.resources
 	if r.Catalog != nil {
 		errs = append(errs, r.Catalog.Close())
 	}
@@ -133,10 +123,7 @@ func (r *replicas) close() error {
 
 // advise adds recovery instructions to a corruption error.
 func (n *Node) advise(err error) error {
-	fsys := n.cfg.FS
-	if fsys == nil {
-		fsys = vfs.OS()
-	}
+	fsys := n.fs
 	switch {
 	case !datadir.NeedsRecovery(err):
 		return err
@@ -168,10 +155,7 @@ func (n *Node) openKV(fsys vfs.FS, dir string, unit int64) (err error) {
 // openReplicas opens the replicas. If enabled, a cluster member that finds corruption
 // rejoins.
 func (n *Node) openReplicas(ctx context.Context) error {
-	fsys := n.cfg.FS
-	if fsys == nil {
-		fsys = vfs.OS()
-	}
+	fsys := n.fs
 	err := n.openDir(ctx, fsys)
 	if err == nil || !n.shouldRejoin(fsys, err) {
 		return err
@@ -179,11 +163,12 @@ func (n *Node) openReplicas(ctx context.Context) error {
 	if perr := datadir.PlanRejoin(fsys, n.cfg.DataDir, n.Identity, err, n.now()); perr != nil {
 		return errors.Join(err, perr)
 	}
-	if cerr := n.replicas.close(); cerr != nil {
+	if cerr := n.closeResources(); cerr != nil {
 		n.log.Warn().Err(cerr).Msg("failed to close the corrupt replicas cleanly; continuing with the rejoin")
 	}
-	n.replicas, n.Identity = replicas{}, datadir.Identity{}
-	n.updateTerms(func(w *Terms) { *w, n.leader = Terms{}, "" })
+	n.resources, n.Identity = resources{}, datadir.Identity{}
+	n.replicas.Store(nil)
+	n.leaders = cluster.Leaders{}
 	return n.openDir(ctx, fsys)
 }
 

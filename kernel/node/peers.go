@@ -1,7 +1,6 @@
 package node
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -10,6 +9,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+	"google.golang.org/grpc"
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/cluster"
@@ -26,37 +26,8 @@ const transferTimeout = 2 * time.Second
 // Alone reports whether the node is the only member of its cluster, as far as it
 // knows.
 func (n *Node) Alone() bool {
-	servers := n.Store.Raft().Servers()
+	servers := n.Catalog.Raft().Servers()
 	return !n.Identity.Joined() && len(servers) <= 1
-}
-
-// Leader returns the Raft ID of the data group's leader, or "" if unknown.
-func (n *Node) Leader() string {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	return n.leader
-}
-
-// Leadership returns the data group's leader and term. It may be ahead of Leader and
-// Changed.
-func (n *Node) Leadership() (leader string, epoch uint64) {
-	l := n.Store.Raft().Leadership()
-	return l.LeaderID, l.Term
-}
-
-// CheckRemoteLeader returns nil if another node leads, and otherwise the reason clients
-// cannot be forwarded.
-func (n *Node) CheckRemoteLeader() error {
-	if err := n.Failed(); err != nil {
-		return err
-	}
-	switch n.Leader() {
-	case "":
-		return kernel.Errorf(kernel.CodeUnavailable, "", "", "the cluster has no leader")
-	case n.ID():
-		return kernel.Errorf(kernel.CodeUnavailable, "", "", "this node was elected leader and is still starting")
-	}
-	return nil
 }
 
 // Joined returns a channel that is closed once the node has joined all its Raft groups.
@@ -69,35 +40,11 @@ func (n *Node) Joined() <-chan struct{} {
 	return alone
 }
 
-// TransferLeadership moves leadership to a caught-up voter, if any. Close the broker
-// first so that clients detach cleanly.
+// TransferLeadership moves the leadership of all groups that this node leads to other
+// voters, in parallel, and keeps it from returning. Call it before a clean stop, while the
+// broker still runs; it calls Config.OnYield.
 func (n *Node) TransferLeadership(ctx context.Context) {
-	ctx, cancel := context.WithTimeout(ctx, transferTimeout)
-	defer cancel()
-	n.commitPendingAcks(ctx)
-	to := n.transferCandidates()
-	for _, g := range []*raftgroup.Group{n.Store.Raft(), n.Catalog.Raft()} {
-		if leads, _ := g.Leader(); !leads || Voters(g) < 2 {
-			continue
-		}
-		err := errNoCandidate
-		for len(to) > 0 && err != nil { // a node that fails the first transfer is not tried for the second
-			if err = g.TransferLeadershipTo(ctx, to[0]); err != nil {
-				to = to[1:]
-			}
-		}
-		if err != nil {
-			err = g.TransferLeadership(ctx)
-		}
-		if err != nil {
-			n.log.Warn().Err(err).Msg("failed to transfer leadership; the other nodes will hold an election")
-		}
-	}
 }
-
-// OnYield sets the function that closes the broker before a leadership transfer. It must
-// finish when ctx ends. Call OnYield before serving.
-func (n *Node) OnYield(fn func(ctx context.Context)) { n.yield = fn }
 
 // yieldTime is how long clients get to detach before a leadership transfer.
 const yieldTime = 500 * time.Millisecond
@@ -106,53 +53,13 @@ const yieldTime = 500 * time.Millisecond
 // messages are redelivered.
 const flushTime = 200 * time.Millisecond
 
-// commitPendingAcks commits the closed broker's last acks so that the next leader does
-// not redeliver the messages.
-func (n *Node) commitPendingAcks(ctx context.Context) {
-	ctx, cancel := context.WithTimeout(ctx, flushTime)
-	defer cancel()
-	n.Store.CommitAcks(ctx)
-}
-
-// transferTo moves leadership of both groups to one node.
-func (n *Node) transferTo(ctx context.Context, to string) error {
-	if err := n.Store.Raft().Answers(ctx, to); err != nil {
-		return err // do not detach clients for an unreachable target
+// transferTo moves the leadership of a data group to another node.
+func (n *Node) transferTo(ctx context.Context, r Replica, to string) error {
+	if err := r.Store.Raft().Answers(ctx, to); err != nil {
+		return err // do not pause clients for an unreachable target
 	}
-	if n.yield != nil {
-		yield, cancel := context.WithTimeout(ctx, yieldTime)
-		n.yield(yield)
-		cancel()
-	}
-	n.commitPendingAcks(ctx)
-	err := n.Store.Raft().TransferLeadershipTo(ctx, to)
-	// A node with a slow disk learns late that the transfer succeeded, and clients wait
-	// until the catalog follows. If the transfer failed, catalog leadership moves back.
-	if err != nil && (!errors.Is(err, raftgroup.ErrUnknown) || !n.slowOnDisk()) {
-		return err
-	}
-	if leads, _ := n.Catalog.Raft().Leader(); leads {
-		return cmp.Or(err, n.Catalog.Raft().TransferLeadershipTo(ctx, to))
-	}
-	return err
-}
-
-var errNoCandidate = errors.New("no other node is known to be up")
-
-// transferCandidates lists the voters that can lead, with lagging nodes and unhealthy
-// disks last.
-func (n *Node) transferCandidates() []string {
-	var list, behind []string
-	for _, m := range n.Members() {
-		switch {
-		case !m.Reachable || m.Self || m.Learner || m.Draining:
-		case m.Behind || n.Cluster.HandsBack(m.Raft):
-			behind = append(behind, m.Raft)
-		default:
-			list = append(list, m.Raft)
-		}
-	}
-	return append(list, behind...)
+	defer n.yield(ctx, r)()
+	return r.Store.Raft().TransferLeadershipTo(ctx, to)
 }
 
 func Voters(g *raftgroup.Group) (n int) {
@@ -162,28 +69,6 @@ func Voters(g *raftgroup.Group) (n int) {
 		}
 	}
 	return n
-}
-
-// DialTunnel opens a connection to the leader. meta is passed to its AcceptTunnel.
-func (n *Node) DialTunnel(ctx context.Context, meta []byte) (net.Conn, error) {
-	leader := n.Leader()
-	if err := n.CheckRemoteLeader(); err != nil {
-		return nil, err
-	}
-	if n.Cluster == nil {
-		return nil, errNoPeers()
-	}
-	return n.Cluster.DialTunnel(ctx, leader, meta)
-}
-
-// AcceptTunnel returns the next connection that another node has opened to this one.
-// It returns an error when the node closes.
-func (n *Node) AcceptTunnel() (net.Conn, []byte, error) {
-	if n.Cluster == nil {
-		<-n.ctx.Done()
-		return nil, nil, StoppingError()
-	}
-	return n.Cluster.AcceptTunnel()
 }
 
 // Members lists the cluster's nodes by ID, or nil without a cluster.
@@ -225,7 +110,7 @@ func (n *Node) checkClusterListener() error {
 	if n.clustered() {
 		return nil
 	}
-	members := max(len(n.Catalog.Raft().Servers()), len(n.Store.Raft().Servers()))
+	members := len(n.Catalog.Raft().Servers())
 	if members > 1 || members == 0 && n.Identity.Joined() {
 		return fmt.Errorf("%w: %s belongs to a cluster with other nodes, but cluster.listen is off: "+
 			"start with --cluster HOST:PORT, or run `trivium recover --force-new-cluster` if the other nodes are permanently lost", datadir.ErrCluster, n.cfg.DataDir)
@@ -247,7 +132,7 @@ func (n *Node) openCluster(ctx context.Context, fsys vfs.FS, dir string) error {
 	n.Cluster, err = cluster.Open(cluster.Config{
 		Identity: cluster.Identity{Node: f.Node, Raft: f.RaftID(), Cluster: f.Cluster, Incarnation: f.Incarnation},
 		Listener: l, Advertise: c.Advertise, Seeds: seeds, Former: n.rejoin.Previous(), TLS: c.TLS, FS: fsys, Dir: dir, Listeners: c.Listeners,
-		Secret: f.Secret, Version: n.cfg.Version, Low: n.lowOnDisk, Slow: n.slowOnDisk, Clock: kernel.Millis, OnClock: n.followClock, OnRefused: n.onRejected, Logger: n.log,
+		Leaders: &n.leaders, Secret: f.Secret, Version: n.cfg.Version, Low: n.lowOnDisk, Slow: n.slowOnDisk, Clock: kernel.Millis, OnClock: n.followClock, OnRefused: n.onRejected, Logger: n.log,
 	})
 	if err != nil {
 		return fmt.Errorf("%w: %w", datadir.ErrCluster, err)
@@ -284,9 +169,13 @@ func (n *Node) Refused() error {
 // onRejected stops a node that the cluster has rejected.
 func (n *Node) onRejected(r *cluster.Refusal) { n.Fail(r) }
 
-// followClock keeps a follower's clock in step with the leader's.
+// followClock keeps the clock in step with the catalog leader's. It never sets back the
+// clock of a node that leads a data group, whose timers depend on it.
 func (n *Node) followClock(raftID string, ms int64) {
-	if raftID == n.Leader() && raftID != n.ID() && !n.cfg.Serving() {
+	if leader, _ := n.Leader(metasvc.CatalogGroup); leader != raftID {
+		return
+	}
+	if ms > kernel.Millis() || !slices.ContainsFunc(n.Replicas(), func(r Replica) bool { return r.Store.Raft().Leadership().Leader }) {
 		kernel.Follow(ms)
 	}
 }
@@ -294,20 +183,22 @@ func (n *Node) followClock(raftID string, ms int64) {
 // attach registers this node's replicas with the cluster.
 func (n *Node) attach() {
 	n.background.Go(n.catchUp)
+	n.background.Go(n.watchAlarms)
 	if n.Cluster == nil {
 		return
 	}
 	n.Cluster.Attach(cluster.Replicas{Catalog: n.Catalog, Groups: []cluster.Group{
 		{ID: metasvc.CatalogGroup, Raft: n.Catalog.Raft(), Barrier: n.catalogBarrier},
-		{ID: datadir.DataGroup, Raft: n.Store.Raft(), FullyReplicated: n.eligible, Segment: func(id uint64) (cluster.Segment, int64, error) {
-			return n.Store.OpenSegment(id)
-		}, Barrier: n.Store.Checkpoint, HandOver: n.transferTo},
+		{ID: datadir.DataGroup, Raft: n.Replicas()[0].Store.Raft(), FullyReplicated: n.eligible, Segment: func(id uint64) (cluster.Segment, int64, error) {
+			return n.Replicas()[0].Store.OpenSegment(id)
+		}, Barrier: n.Replicas()[0].Store.Checkpoint, HandOver: func(ctx context.Context, to string) error { return n.transferTo(ctx, n.Replicas()[0], to) }},
 	}})
-	n.background.Go(n.colocateLeaders)
 }
 
 // eligible reports whether the leadership may be passed on to this node.
-func (n *Node) eligible() bool { return n.Store.FullyReplicated() && n.Store.Raft().MayVote() }
+func (n *Node) eligible() bool {
+	return n.Replicas()[0].Store.FullyReplicated() && n.Replicas()[0].Store.Raft().MayVote()
+}
 
 // transport returns the transport factory of a Raft group, or nil without a cluster
 // listener.
@@ -337,7 +228,7 @@ func (n *Node) barrier(ctx context.Context, group uint32) (uint64, error) {
 	case n.Cluster != nil:
 		return n.Cluster.Barrier(ctx, group)
 	case group == datadir.DataGroup:
-		return n.Store.Checkpoint(ctx)
+		return n.Replicas()[0].Store.Checkpoint(ctx)
 	default:
 		return n.catalogBarrier(ctx)
 	}
@@ -351,43 +242,18 @@ func (n *Node) catalogBarrier(ctx context.Context) (uint64, error) {
 	return g.DispatchedIndex(), nil
 }
 
-// OnClients sets the server for clients forwarded by other nodes. It applies whether or
-// not this node leads, and does nothing without a cluster.
-func (n *Node) OnClients(s cluster.ClientServer) {
+// ServeBroker sets the handler of the calls that other members make on their BrokerConn.
+func (n *Node) ServeBroker(h grpc.StreamHandler) {
 	if n.Cluster != nil {
-		n.Cluster.OnClients(s)
+		n.Cluster.ServeBroker(h)
 	}
 }
 
-// OpenClient opens a stream to the node with the given Raft ID on behalf of a local
-// client. Errors are CodeUnavailable and have no side effects.
-func (n *Node) OpenClient(ctx context.Context, raftID string) (cluster.Stream, error) {
+// BrokerConn returns a shared gRPC connection to the member with the given Raft ID. It does
+// not reconnect, so the caller must ask again for each call. After an error nothing was sent.
+func (n *Node) BrokerConn(ctx context.Context, raftID string) (grpc.ClientConnInterface, error) {
 	if n.Cluster == nil {
-		return nil, errNoPeers()
+		return nil, kernel.Errorf(kernel.CodeUnavailable, "", "", "the node has no peers")
 	}
-	s, err := n.Cluster.OpenClient(ctx, raftID)
-	if err != nil {
-		return nil, kernel.Errorf(kernel.CodeUnavailable, "", "", "%v", err)
-	}
-	return s, nil
-}
-
-// CallLogin sends a login or coordinator request to a node. Errors are CodeUnavailable
-// or ctx's.
-func (n *Node) CallLogin(ctx context.Context, raftID string, req []byte) ([]byte, error) {
-	if n.Cluster == nil {
-		return nil, errNoPeers()
-	}
-	b, err := n.Cluster.CallLogin(ctx, raftID, req)
-	switch {
-	case ctx.Err() != nil:
-		return nil, ctx.Err()
-	case err != nil:
-		return nil, kernel.Errorf(kernel.CodeUnavailable, "", "", "%v", err)
-	}
-	return b, nil
-}
-
-func errNoPeers() error {
-	return kernel.Errorf(kernel.CodeUnavailable, "", "", "the node has no peers")
+	return n.Cluster.BrokerConn(ctx, raftID)
 }

@@ -13,12 +13,10 @@ import (
 // Each is a magic word, a 2-byte big-endian length and a body in the encoding of package
 // codec. Nothing else is sent before the answer.
 const (
-	helloMagic  = "TRH2"
-	answerMagic = "TRA2"
+	helloMagic  = "TRH3"
+	answerMagic = "TRA3"
 	// maxHello limits the size of a hello or an answer, in bytes.
 	maxHello = 8 << 10
-	// MaxMeta bounds Hello.Meta in bytes.
-	MaxMeta = 4 << 10
 	// maxReason bounds the text of a refusal in bytes.
 	maxReason = 1 << 10
 )
@@ -29,9 +27,8 @@ type Kind byte
 // Connection kinds, part of the protocol between nodes.
 const (
 	KindGroup  Kind = 1 + iota // Raft RPCs of one group
-	KindRPC                    // gRPC
-	KindTunnel                 // raw client traffic
-	KindClient                 // gRPC for client requests forwarded to the leader
+	KindRPC                    // gRPC of package cluster
+	KindBroker                 // gRPC between brokers
 )
 
 // Identity is the identity that a node claims.
@@ -50,7 +47,6 @@ type Hello struct {
 	Group uint32 // KindGroup only
 	From  Identity
 	To    string // Raft ID of the intended peer; "" for any node
-	Meta  []byte // opaque, at most MaxMeta bytes
 }
 
 // Refusal is the rejection of a connection or request. Code is for programs and Reason for
@@ -124,12 +120,9 @@ func readFrame(r io.Reader, magic string) (*codec.Reader, error) {
 }
 
 func writeHello(w io.Writer, h Hello) error {
-	if len(h.Meta) > MaxMeta {
-		return fmt.Errorf("transport: hello metadata is too large: %d bytes (limit %d)", len(h.Meta), MaxMeta)
-	}
 	b := codec.AppendUint([]byte{byte(h.Kind)}, uint64(h.Group))
 	b = codec.AppendString(appendIdentity(b, h.From), h.To)
-	return writeFrame(w, helloMagic, codec.AppendString(b, string(h.Meta)))
+	return writeFrame(w, helloMagic, b)
 }
 
 func readHello(r io.Reader) (Hello, error) {
@@ -138,8 +131,7 @@ func readHello(r io.Reader) (Hello, error) {
 		return Hello{}, err
 	}
 	h := Hello{Kind: Kind(f.Byte()), Group: uint32(f.Uint()), From: readIdentity(f), To: f.String()}
-	h.Meta = []byte(f.String())
-	if err := f.Done(); err != nil || len(h.Meta) > MaxMeta {
+	if err := f.Done(); err != nil {
 		return Hello{}, errors.Join(errHello, err)
 	}
 	return h, nil

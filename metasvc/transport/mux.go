@@ -19,9 +19,8 @@ const (
 	helloTimeout = 5 * time.Second
 
 	// Accept backlogs, by connection kind.
-	groupBacklog  = 16
-	rpcBacklog    = 64
-	tunnelBacklog = 512
+	groupBacklog = 16
+	rpcBacklog   = 64
 )
 
 // MuxConfig configures a Mux.
@@ -98,8 +97,7 @@ func NewMux(cfg MuxConfig) *Mux {
 		cfg:     cfg,
 		pending: newPendingHandshakes(maxPendingHandshakes),
 		kinds: map[Kind]*chanListener{
-			KindRPC: newChanListener(cfg.Listener.Addr(), rpcBacklog), KindTunnel: newChanListener(cfg.Listener.Addr(), tunnelBacklog),
-			KindClient: newChanListener(cfg.Listener.Addr(), rpcBacklog),
+			KindRPC: newChanListener(cfg.Listener.Addr(), rpcBacklog), KindBroker: newChanListener(cfg.Listener.Addr(), rpcBacklog),
 		},
 		groups: map[uint32]*layer{},
 	}

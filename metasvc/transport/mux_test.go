@@ -126,7 +126,7 @@ func TestMuxCloseGroup(t *testing.T) {
 func TestMuxKinds(t *testing.T) {
 	a := startMux(t, func(c *MuxConfig) { c.Self = func() Identity { return Identity{Node: "1", Raft: "1-aa", Boot: 7} } })
 	b := startMux(t, func(c *MuxConfig) { c.Self = func() Identity { return Identity{Node: "2", Address: "there"} } })
-	c, who, err := a.Dial(t.Context(), b.cfg.Advertise, Hello{Kind: KindTunnel, To: "2", Meta: []byte("meta")})
+	c, who, err := a.Dial(t.Context(), b.cfg.Advertise, Hello{Kind: KindBroker, To: "2"})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -137,13 +137,13 @@ func TestMuxKinds(t *testing.T) {
 	if _, err := c.Write([]byte("bytes")); err != nil {
 		t.Fatal(err)
 	}
-	nc, err := b.Listener(KindTunnel).Accept()
+	nc, err := b.Listener(KindBroker).Accept()
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer nc.Close()
 	h := nc.(*Conn).Hello
-	if h.From.Raft != "1-aa" || h.From.Boot != 7 || h.To != "2" || string(h.Meta) != "meta" {
+	if h.From.Raft != "1-aa" || h.From.Boot != 7 || h.To != "2" {
 		t.Errorf("received hello = %+v, want the one sent", h)
 	}
 	got := make([]byte, 5)
@@ -215,7 +215,7 @@ func TestMuxVerifiesPeer(t *testing.T) {
 // FuzzHello checks that every hello that decodes is unchanged by another round trip.
 func FuzzHello(f *testing.F) {
 	var seed bytes.Buffer
-	_ = writeHello(&seed, Hello{Kind: KindTunnel, Group: 3, From: Identity{Cluster: "c", Node: "1", Raft: "1", Boot: 9}, To: "2", Meta: []byte("m")})
+	_ = writeHello(&seed, Hello{Kind: KindBroker, Group: 3, From: Identity{Cluster: "c", Node: "1", Raft: "1", Boot: 9}, To: "2"})
 	f.Add(seed.Bytes())
 	f.Fuzz(func(t *testing.T, data []byte) {
 		h, err := readHello(bytes.NewReader(data))

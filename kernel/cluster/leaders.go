@@ -1,0 +1,111 @@
+package cluster
+
+import (
+	"sync"
+
+	"github.com/trivium-mq/trivium/metasvc/raftgroup"
+)
+
+// Leaders tracks the leader of every Raft group: from the local replica if there is one,
+// and otherwise from the heartbeats that a new leader sends to all nodes. The zero value is
+// ready to use. It is safe for concurrent use.
+type Leaders struct {
+	mu      sync.RWMutex
+	groups  map[uint32]groupLeader
+	changed chan struct{}
+}
+
+// leader identifies the leader of a group in one term. raft is empty if it is unknown.
+type leader struct {
+	raft string
+	term uint64
+}
+
+// groupLeader holds both sources of a group's leader.
+type groupLeader struct{ local, reported leader }
+
+func (g groupLeader) current() leader {
+	if g.local.term >= g.reported.term {
+		return g.local
+	}
+	return g.reported
+}
+
+// Get returns the Raft ID of a group's leader, or "" if it is unknown, and the highest known
+// term. It names this node only once the local replica is ready to lead.
+func (t *Leaders) Get(group uint32) (raftID string, term uint64) {
+	t.mu.RLock()
+	defer t.mu.RUnlock()
+	l := t.groups[group].current()
+	return l.raft, l.term
+}
+
+// Changed returns a channel that is closed when a result of Get changes or Notify is called.
+func (t *Leaders) Changed() <-chan struct{} {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.changed == nil {
+		t.changed = make(chan struct{})
+	}
+	return t.changed
+}
+
+// Notify closes the channel that Changed has returned.
+func (t *Leaders) Notify() {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.notifyLocked()
+}
+
+func (t *Leaders) notifyLocked() {
+	if t.changed != nil {
+		close(t.changed)
+		t.changed = nil
+	}
+}
+
+// SetLocal records a leadership change of the local replica. The zero value means that there
+// is no local replica.
+func (t *Leaders) SetLocal(group uint32, l raftgroup.Leadership) {
+	t.update(group, func(g *groupLeader) { g.local = leader{l.LeaderID, l.Term} })
+}
+
+// report records whether a peer leads a group, given the peer's term.
+func (t *Leaders) report(group uint32, raftID string, term uint64, leads bool) {
+	t.update(group, func(g *groupLeader) {
+		switch r := &g.reported; {
+		case leads && term >= r.term:
+			*r = leader{raftID, term}
+		case !leads && r.raft == raftID && term >= r.term:
+			r.raft = ""
+		}
+	})
+}
+
+// forget discards the reports of a peer that is unreachable.
+func (t *Leaders) forget(raftID string) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for id, g := range t.groups {
+		if g.reported.raft == raftID {
+			g.reported.raft = ""
+			t.groups[id] = g
+			t.notifyLocked()
+		}
+	}
+}
+
+func (t *Leaders) update(group uint32, change func(*groupLeader)) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	g := t.groups[group]
+	before := g.current()
+	change(&g)
+	if t.groups == nil {
+		t.groups = map[uint32]groupLeader{}
+	}
+	t.groups[group] = g
+	if g.current() != before {
+		t.notifyLocked()
+	}
+}
