@@ -39,9 +39,12 @@ type IdempotencyKey struct {
 	Session string
 	// PacketID is the client's packet identifier, which it may reuse after PUBREL.
 	PacketID uint16
-	// Count increases with each QoS 2 publish of the session. A count not above the
-	// highest stored one marks a duplicate.
-	Count uint64
+	// Part distinguishes the appends of one publish to one data group. Parts from 64 on are
+	// not checked for duplicates.
+	Part uint8
+	// Epoch is the session's attachment. The append fails with CodeFenced unless the data
+	// group was last fenced with it.
+	Epoch uint64
 	// Atomic rejects the publish for all targets if one full queue rejects it. Session
 	// implies Atomic.
 	Atomic bool

@@ -33,9 +33,11 @@ const (
 	cmdMerge            = 15
 	cmdCompact          = 16 // one step of key compaction
 
-	cmdRelease = 20 // free inbound QoS 2 packet IDs
-	cmdQoS2    = 21 // change outbound QoS 2 deliveries
-	cmdForget  = 24 // delete a session's QoS 2 state
+	cmdUpdate      = 20 // change a session's packet IDs
+	cmdQoS2        = 21 // change outbound QoS 2 deliveries
+	cmdFence       = 22 // raise a session's epoch
+	cmdPutIfStored = 23 // cmdPut, unless a QoS 2 batch of the entry was dropped
+	cmdForget      = 24 // delete a session's QoS 2 state
 
 	cmdCreateAt = 26 // create a group at given offsets
 )
@@ -162,12 +164,14 @@ func (m *fsm) applyCommand(body []byte) error {
 		res = m.createAt(d)
 	case cmdSetLimits:
 		res = m.setLimits(d)
-	case cmdRelease:
-		m.release(d)
+	case cmdFence, cmdUpdate, cmdForget:
+		res = m.applySession(kind, d)
 	case cmdQoS2:
 		m.applyQoS2(d)
-	case cmdForget:
-		m.forget(d.String())
+	case cmdPutIfStored:
+		if _, dropped := slices.BinarySearch(m.dropped, d.Uvarint()); !dropped && d.Err == nil {
+			m.writeKeyed(d.B)
+		}
 	case cmdPut:
 		m.writeKeyed(d.B)
 	case cmdCompact:

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"slices"
 	"sync"
+	"sync/atomic"
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/sharegroup"
@@ -25,6 +26,7 @@ type Consumer struct {
 	priority int
 	// session names the session for QoS 2 deliveries; it may be empty.
 	session string
+	epoch   atomic.Uint64 // see SetEpoch
 	prefetchState
 
 	// Only the shard uses these.

@@ -60,6 +60,8 @@ type fsm struct {
 	// State of the running Apply.
 	reader   entry.Reader
 	key      kernel.IdempotencyKey // idempotency key of the next batch
+	batches  uint64                // batches of the entry so far
+	dropped  []uint64              // indexes of its duplicate and fenced QoS 2 batches
 	entry    raftgroup.Entry
 	body     *log.Body
 	proposal *proposal
@@ -70,6 +72,9 @@ type fsm struct {
 
 func newFSM(shards []*shard, metrics *Metrics) *fsm {
 	m := &fsm{table: newTable(), nextPartition: 1, nextGroup: 1, shards: shards, metrics: metrics, packetIDs: make(packetIDTables)}
+	for _, s := range shards {
+		s.isFenced = m.isFenced
+	}
 	m.producers.Init()
 	m.ids.Init(m.dedupWindow)
 	m.events = make([][]event, len(shards))
@@ -114,6 +119,7 @@ func (m *fsm) applyEntry(e raftgroup.Entry) error {
 		m.prop.reached(e.Term)
 	}
 	m.entry, m.index, m.body, m.proposal = e, e.Index, nil, nil
+	m.batches, m.dropped = 0, m.dropped[:0]
 	m.time = max(m.time, r.Time)
 	m.ids.Sweep(m.time)
 	if r.Boot == m.prop.boot {
@@ -207,9 +213,10 @@ func (m *fsm) applyBatch(s *entry.Section) error {
 	}
 	res := batchResult{base: -1}
 	name := m.key.ID
-	if m.repeated() {
-		s.Targets = s.Targets[:0]
+	if ok, err := m.admitKey(); !ok {
+		s.Targets, res.err, m.dropped = s.Targets[:0], err, append(m.dropped, m.batches)
 	}
+	m.batches++
 	for i, id := range s.Targets {
 		p := m.parts[id]
 		if p == nil {

@@ -17,7 +17,7 @@ const maxSession = 2 * maxName
 // AppendIdempotent is Append with an idempotency key, logged in the record's entry. A
 // duplicate is dropped and completes without error; deduplication IDs are checked per
 // target. If a full target rejects an atomic publish, no target gets it and its packet
-// ID stays unused.
+// ID stays unused. A publish of a fenced session completes with CodeFenced.
 func (g *Group) AppendIdempotent(set *TargetSet, r *kernel.Record, once kernel.IdempotencyKey, done kernel.Completion, token uint64) error {
 	if g.volatile { // the original does not survive the process either
 		once = kernel.IdempotencyKey{ID: once.ID, Atomic: once.Session != "" || once.Atomic}
@@ -28,39 +28,95 @@ func (g *Group) AppendIdempotent(set *TargetSet, r *kernel.Record, once kernel.I
 	return g.publish(&publication{set: set, r: r, key: once, done: done, token: token})
 }
 
-// ReleasePacketIDs frees a session's inbound packet IDs; it is idempotent. Unless it
-// returns an error, done.Completed(token) follows the commit.
-func (g *Group) ReleasePacketIDs(session string, packetIDs []uint16, done kernel.Completion, token uint64) error {
-	b := entry.AppendString([]byte{cmdRelease}, session)
-	b = binary.AppendUvarint(b, uint64(len(packetIDs)))
-	for _, n := range packetIDs {
-		b = binary.AppendUvarint(b, uint64(n))
-	}
-	return g.prop.post(b, done, token)
+// SessionState is a session's QoS 2 state in one data group.
+type SessionState struct {
+	// PacketIDs holds the inbound packet IDs in use, each with a bit for every stored
+	// kernel.IdempotencyKey.Part.
+	PacketIDs  map[uint16]uint64
+	Deliveries []kernel.QoS2Delivery
 }
 
-// ForgetSession deletes a session's QoS 2 state and rejects its bound records. A missing
-// session is not an error.
-func (g *Group) ForgetSession(ctx context.Context, session string) error {
-	if !g.fsm.hasPacketIDs(session) {
-		return nil
+// FenceSession makes epoch the only one that may change a session's QoS 2 state, and returns
+// that state. State last fenced before the epoch since belongs to an earlier session of that
+// name and is deleted. It is idempotent, and returns CodeFenced if a later epoch came first.
+func (g *Group) FenceSession(ctx context.Context, session string, epoch, since uint64) (s SessionState, err error) {
+	if _, err := g.do(ctx, binary.AppendUvarint(sessionCommand(cmdFence, session, epoch), since)); err != nil {
+		return s, err
 	}
-	_, err := g.do(ctx, entry.AppendString([]byte{cmdForget}, session))
-	return err
-}
-
-// Used returns a session's inbound packet IDs with their use counts, and its highest
-// count. It waits for in-flight changes.
-func (g *Group) Used(ctx context.Context, session string) (used map[uint16]uint64, high uint64, err error) {
-	if _, err := g.do(ctx, barrierCommand()); err != nil {
-		return nil, 0, err
-	}
+	s.Deliveries = g.QoS2Deliveries(session)
 	g.fsm.mu.Lock()
 	defer g.fsm.mu.Unlock()
 	if l := g.fsm.packetIDs[session]; l != nil {
-		return maps.Clone(l.used), l.high, nil
+		s.PacketIDs = maps.Clone(l.used)
 	}
-	return nil, 0, nil
+	return s, nil
+}
+
+// SessionUpdate lists changes of a session's packet IDs.
+type SessionUpdate struct {
+	Release []uint16 // inbound IDs to free
+	// Reserve takes outbound IDs that have no record. Complete ends outbound deliveries in
+	// any state and rejects their unsettled records.
+	Reserve, Complete []kernel.QoS2ID
+}
+
+// UpdateSession commits u. It returns CodeFenced unless epoch is the session's.
+func (g *Group) UpdateSession(ctx context.Context, session string, epoch uint64, u SessionUpdate) error {
+	_, err := g.do(ctx, updateCommand(session, epoch, u))
+	return err
+}
+
+// ForgetSession deletes a session's QoS 2 state and rejects its bound records, unless it was
+// fenced with a later epoch. A missing session is not an error.
+func (g *Group) ForgetSession(ctx context.Context, session string, epoch uint64) error {
+	_, err := g.do(ctx, sessionCommand(cmdForget, session, epoch))
+	return err
+}
+
+func sessionCommand(kind byte, session string, epoch uint64) []byte {
+	return binary.AppendUvarint(entry.AppendString([]byte{kind}, session), epoch)
+}
+
+func updateCommand(session string, epoch uint64, u SessionUpdate) []byte {
+	b := binary.AppendUvarint(sessionCommand(cmdUpdate, session, epoch), uint64(len(u.Release)))
+	for _, n := range u.Release {
+		b = binary.AppendUvarint(b, uint64(n))
+	}
+	for _, id := range u.Complete {
+		b = appendPinOp(b, opComplete, id)
+	}
+	for _, id := range u.Reserve {
+		b = appendBind(b, id, epoch, 0, 0, 0)
+	}
+	return b
+}
+
+var errFenced = kernel.Errorf(kernel.CodeFenced, "", "", "the session was taken over by another connection")
+
+// applySession applies a cmdFence, cmdUpdate or cmdForget.
+func (m *fsm) applySession(kind byte, d *entry.Decoder) (res commandResult) {
+	session, epoch := d.String(), d.Uvarint()
+	current := m.packetIDs.epoch(session)
+	switch {
+	case d.Err != nil:
+	case kind == cmdForget:
+		if current <= epoch {
+			m.forget(session)
+		}
+	case current > epoch, kind == cmdUpdate && current != epoch:
+		res.err = errFenced
+	case kind == cmdFence:
+		if since := d.Uvarint(); current < since {
+			m.forget(session)
+		}
+		m.packetIDs.of(session).epoch = epoch
+	default:
+		m.release(m.packetIDs[session], d)
+		for len(d.B) > 0 && d.Err == nil {
+			m.applyPin(session, d)
+		}
+	}
+	return res
 }
 
 // Sessions lists the sessions that have QoS 2 state.
@@ -76,31 +132,11 @@ func (g *Group) Sessions() []string {
 	return list
 }
 
-func (m *fsm) hasPacketIDs(session string) bool {
+// isFenced reports whether epoch may no longer change a session's QoS 2 state.
+func (m *fsm) isFenced(session string, epoch uint64) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	return m.packetIDs[session] != nil
-}
-
-// post adds a command whose outcome goes to a completion.
-func (p *proposer) post(body []byte, done kernel.Completion, token uint64) error {
-	p.mu.Lock()
-	if p.stopped || p.term == 0 {
-		defer p.mu.Unlock()
-		if p.stopped {
-			return errStopped
-		}
-		return errNotLeading
-	}
-	d := p.entryFor(len(body))
-	d.post(body, done, token)
-	p.added(d, len(body))
-	due := p.due()
-	p.mu.Unlock()
-	if due {
-		p.sendDue()
-	}
-	return nil
+	return m.packetIDs.epoch(session) != epoch
 }
 
 // post adds a command that reports to a completion.
@@ -115,7 +151,7 @@ func (d *pendingEntry) post(body []byte, done kernel.Completion, token uint64) {
 // keySectionSize is an upper bound on the encoded idempotency key.
 func keySectionSize(o *kernel.IdempotencyKey) (n int) {
 	if o.Session != "" {
-		n = 1 + 3 + len(o.Session) + 3 + binary.MaxVarintLen64
+		n = 1 + 3 + len(o.Session) + 3 + 1 + binary.MaxVarintLen64
 	}
 	if o.ID != (kernel.DedupID{}) {
 		n += entry.IDSize
@@ -123,33 +159,37 @@ func keySectionSize(o *kernel.IdempotencyKey) (n int) {
 	return n
 }
 
-// repeated consumes the next batch's packet ID, if any, and reports whether it is a
-// duplicate. Otherwise it records the use.
-func (m *fsm) repeated() bool {
-	once := m.key
+// admitKey consumes the next batch's packet ID, if any, and records it. It returns false for
+// a duplicate, and also errFenced for a batch of another epoch.
+func (m *fsm) admitKey() (ok bool, err error) {
+	key := m.key
 	m.key = kernel.IdempotencyKey{}
-	return once.Session != "" && !m.packetIDs.of(once.Session).record(once.PacketID, once.Count)
-}
-
-// record stores a use and returns false for a duplicate.
-func (l *packetIDTable) record(packetID uint16, count uint64) bool {
-	if count <= l.high {
-		return false
+	if key.Session == "" {
+		return true, nil
 	}
-	l.high = count
-	l.use(packetID, count)
-	return true
+	if m.packetIDs.epoch(key.Session) != key.Epoch {
+		return false, errFenced
+	}
+	l, part := m.packetIDs.of(key.Session), uint64(1)<<key.Part
+	parts := l.used[key.PacketID]
+	l.use(key.PacketID, parts|part)
+	return parts&part == 0, nil
 }
 
-func (l *packetIDTable) use(packetID uint16, count uint64) {
+// putIfStoredCommand makes a put command depend on a batch of its entry, so that a duplicate
+// or fenced publish does not replace a newer retained message.
+func putIfStoredCommand(batch int32, put []byte) []byte {
+	return append(binary.AppendUvarint([]byte{cmdPutIfStored}, uint64(batch)), put[1:]...)
+}
+
+func (l *packetIDTable) use(packetID uint16, parts uint64) {
 	if l.used == nil {
 		l.used = make(map[uint16]uint64)
 	}
-	l.used[packetID] = count
+	l.used[packetID] = parts
 }
 
-func (m *fsm) release(d *entry.Decoder) {
-	l := m.packetIDs[d.String()]
+func (m *fsm) release(l *packetIDTable, d *entry.Decoder) {
 	for n := d.Count(1); n > 0 && d.Err == nil; n-- {
 		if packetID := d.PacketID(); l != nil {
 			delete(l.used, packetID)
@@ -162,7 +202,7 @@ func (m *fsm) release(d *entry.Decoder) {
 
 // checkKey rejects a key that cannot be logged.
 func checkKey(o *kernel.IdempotencyKey) error {
-	if o.Session == "" || len(o.Session) > maxSession || o.Count == 0 {
+	if o.Session == "" || len(o.Session) > maxSession {
 		return fmt.Errorf("%w: invalid QoS 2 packet ID section", entry.ErrFormat)
 	}
 	return nil

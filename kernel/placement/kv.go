@@ -138,8 +138,8 @@ func kvFiles(kept []keptState) (files []keyfile.Meta) {
 // neither, in record order. Get sees the writes when the completion runs. With a nil set
 // only the writes are made.
 //
-// The writes are also made for a duplicate, and when a full target rejects the record,
-// unless the key names a session. Errors are those of Append and Put.
+// Unless the key names a session, the writes are also made for a duplicate, and when a
+// full target rejects the record. Errors are those of Append and Put.
 func (g *Group) AppendWithKV(set *TargetSet, r *kernel.Record, puts []KV, once kernel.IdempotencyKey, done kernel.Completion, token uint64) error {
 	if g.keyed.DB == nil {
 		return kvstate.ErrNoKeys
@@ -147,6 +147,9 @@ func (g *Group) AppendWithKV(set *TargetSet, r *kernel.Record, puts []KV, once k
 	size, err := g.putSize(puts)
 	if err != nil {
 		return err
+	}
+	if set == nil && once.Session != "" { // a batch without targets carries the packet ID
+		set, r = g.Targets(), &kernel.Record{}
 	}
 	if set != nil {
 		size += record.EncodedSize(r)

@@ -504,9 +504,12 @@ func (p *proposer) append(pub *publication, most int) error {
 		p.addRecord(d, pub)
 	}
 	if pub.command != nil {
-		if pub.set != nil {
-			d.post(pub.command, nil, 0) // the record's completion covers both
-		} else {
+		switch { // the completion of a record covers both
+		case pub.key.Session != "":
+			d.post(putIfStoredCommand(int32(len(d.batches)-1), pub.command), nil, 0)
+		case pub.set != nil:
+			d.post(pub.command, nil, 0)
+		default:
 			d.post(pub.command, pub.done, pub.token)
 		}
 		p.added(d, len(pub.command))

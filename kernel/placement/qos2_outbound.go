@@ -23,6 +23,10 @@ type qos2Request struct {
 	offset    int64
 }
 
+// SetEpoch names the consumer's attachment to its session. BindQoS2 fails with CodeFenced
+// once FenceSession has replaced it.
+func (m *Consumer) SetEpoch(epoch uint64) { m.epoch.Store(epoch) }
+
 // BindQoS2 binds an acquired record to the consumer's session. The binding is durable
 // once kernel.QoS2Receiver.Bound is called. The consumer must have joined with a
 // Session. None of the QoS 2 methods blocks.
@@ -119,7 +123,7 @@ func (s *shard) handleQoS2(m *Consumer, acts []qos2Request, now int64) {
 				m.notifyBound([]uint16{a.id.PacketID}, errNotHeld)
 				continue
 			}
-			changes = appendBind(changes, a.id, sh.id, w.part.id, a.offset)
+			changes = appendBind(changes, a.id, m.epoch.Load(), sh.id, w.part.id, a.offset)
 			wait.pinned = append(wait.pinned, a.id.PacketID)
 			wait.offsets = append(wait.offsets, kernel.RecordID{Partition: a.partition, Offset: a.offset})
 		case opAccept:
@@ -268,10 +272,15 @@ type qos2Proposal struct {
 
 // Completed implements kernel.Completion.
 func (f *qos2Proposal) Completed(_ uint64, res kernel.Result) {
+	failed := res.Err != nil
 	for i := range f.waits {
 		w := &f.waits[i]
-		if len(w.pinned) > 0 {
-			w.member.notifyBound(w.pinned, res.Err)
+		if m := w.member; len(w.pinned) > 0 {
+			err := res.Err
+			if err == nil && f.shard.isFenced(m.session, m.epoch.Load()) {
+				err, failed = errFenced, true
+			}
+			m.notifyBound(w.pinned, err)
 		}
 		if len(w.taken) > 0 {
 			if to, ok := w.member.to.(kernel.QoS2Receiver); ok {
@@ -279,7 +288,7 @@ func (f *qos2Proposal) Completed(_ uint64, res kernel.Result) {
 			}
 		}
 	}
-	if res.Err != nil {
+	if failed {
 		f.shard.ask(func() { f.shard.undoBinds(f.waits) })
 	}
 }

@@ -28,8 +28,8 @@ const (
 )
 
 // appendBind encodes an opBind.
-func appendBind(b []byte, id kernel.QoS2ID, g GroupID, p PartitionID, offset int64) []byte {
-	b = appendPinOp(b, opBind, id)
+func appendBind(b []byte, id kernel.QoS2ID, epoch uint64, g GroupID, p PartitionID, offset int64) []byte {
+	b = binary.AppendUvarint(appendPinOp(b, opBind, id), epoch)
 	b = binary.AppendUvarint(b, uint64(g))
 	b = binary.AppendUvarint(b, uint64(p))
 	return binary.AppendUvarint(b, uint64(offset))
@@ -60,7 +60,7 @@ func (m *fsm) applyQoS2(d *entry.Decoder) {
 // earlier term: a session's record may have gone to another consumer since, or a group may
 // need the records to be compacted. The entry's waiters then get an unknown outcome.
 func (m *fsm) outdated(command []byte) bool {
-	if m.reader.Term == m.entry.Term || len(command) == 0 || command[0] != cmdQoS2 && command[0] != cmdRelease && command[0] != cmdCompact {
+	if m.reader.Term == m.entry.Term || len(command) == 0 || command[0] != cmdQoS2 && command[0] != cmdCompact {
 		return false
 	}
 	if m.proposal != nil {
@@ -81,8 +81,9 @@ func (m *fsm) applyPin(session string, d *entry.Decoder) {
 	}
 	switch op {
 	case opBind:
+		epoch := d.Uvarint()
 		p := &qos2Delivery{QoS2ID: id, group: GroupID(d.Uvarint()), part: PartitionID(d.Uvarint()), offset: d.Offset()}
-		if d.Err != nil {
+		if d.Err != nil || epoch != m.packetIDs.epoch(session) {
 			return
 		}
 		if old != nil {
@@ -179,8 +180,8 @@ func (m *fsm) dropQoS2(g *shareGroup) {
 	g.boundCount = 0
 }
 
-// QoS2Deliveries returns a session's outbound deliveries in order. Unlike Used, it does
-// not wait for in-flight changes.
+// QoS2Deliveries returns a session's outbound deliveries in order. It does not wait for
+// in-flight changes.
 func (g *Group) QoS2Deliveries(session string) []kernel.QoS2Delivery {
 	m := g.fsm
 	m.mu.Lock()
@@ -200,17 +201,6 @@ func (g *Group) QoS2Deliveries(session string) []kernel.QoS2Delivery {
 		}
 	}
 	return out
-}
-
-// ReservePacketID durably reserves a packet ID without a record, and then calls done.
-func (g *Group) ReservePacketID(session string, id kernel.QoS2ID, done kernel.Completion, token uint64) error {
-	return g.prop.post(appendPinRun([]byte{cmdQoS2}, session, 1, appendBind(nil, id, 0, 0, 0)), done, token)
-}
-
-// CompleteQoS2 ends a delivery in any state, rejecting its record if unsettled. It
-// reports no outcome.
-func (g *Group) CompleteQoS2(session string, id kernel.QoS2ID) error {
-	return g.prop.post(appendPinRun([]byte{cmdQoS2}, session, 1, appendPinOp(nil, opComplete, id)), nil, 0)
 }
 
 // appendQoS2 encodes all outbound deliveries by session and packet ID.
@@ -263,14 +253,22 @@ func (m *fsm) decodeQoS2(d *entry.Decoder) {
 // outbound ones in flight. It is replicated state, so every replica detects the same
 // duplicates.
 type packetIDTable struct {
-	high uint64                   // highest use count
-	used map[uint16]uint64        // current use count by packet ID
-	pins map[uint16]*qos2Delivery // by packet ID
+	epoch uint64                   // the attachment that may change the table
+	used  map[uint16]uint64        // see SessionState.PacketIDs
+	pins  map[uint16]*qos2Delivery // by packet ID
 }
 
 // packetIDTables maps session names to their tables. A table lasts until its session is
 // deleted.
 type packetIDTables map[string]*packetIDTable
+
+// epoch returns 0 for a missing session, which fences every attachment.
+func (ls packetIDTables) epoch(session string) uint64 {
+	if l := ls[session]; l != nil {
+		return l.epoch
+	}
+	return 0
+}
 
 func (ls packetIDTables) of(session string) *packetIDTable {
 	l := ls[session]
@@ -291,7 +289,7 @@ func (ls packetIDTables) appendTo(b []byte) []byte {
 }
 
 func (l *packetIDTable) appendTo(b []byte) []byte {
-	b = binary.AppendUvarint(b, l.high)
+	b = binary.AppendUvarint(b, l.epoch)
 	b = binary.AppendUvarint(b, uint64(len(l.used)))
 	for _, packetID := range slices.Sorted(maps.Keys(l.used)) {
 		b = binary.AppendUvarint(b, uint64(packetID))
@@ -308,7 +306,7 @@ func (ls packetIDTables) decode(d *entry.Decoder) {
 }
 
 func (l *packetIDTable) decode(d *entry.Decoder) {
-	l.high = d.Uvarint()
+	l.epoch = d.Uvarint()
 	for n := d.Count(2); n > 0 && d.Err == nil; n-- {
 		packetID := d.PacketID()
 		l.use(packetID, d.Uvarint())

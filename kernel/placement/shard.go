@@ -26,6 +26,8 @@ const (
 // events; the rest exists only on the leader. One goroutine steps it and calls all
 // receivers.
 type shard struct {
+	isFenced func(session string, epoch uint64) bool // see fsm.isFenced
+
 	index   int
 	clock   clock
 	prop    *proposer

@@ -154,7 +154,7 @@ func (d *Decoder) PacketID() uint16 { return uint16(d.Int(1<<16 - 1)) }
 
 // once decodes the output of appendOnceSection after the kind byte.
 func (d *Decoder) once() kernel.IdempotencyKey {
-	return kernel.IdempotencyKey{Session: d.String(), PacketID: d.PacketID(), Count: d.Uvarint()}
+	return kernel.IdempotencyKey{Session: d.String(), PacketID: d.PacketID(), Part: d.Byte(), Epoch: d.Uvarint()}
 }
 
 func (d *Decoder) PinID() kernel.QoS2ID {

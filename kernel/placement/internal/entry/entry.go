@@ -153,9 +153,9 @@ func AppendIDSection(dst []byte, id kernel.DedupID) []byte {
 // IDSize is the size of an ID section in bytes.
 const IDSize = 1 + len(kernel.DedupID{})
 
-// appendOnceSection says which use of a number the batch that follows is.
+// AppendOnceSection appends the QoS 2 packet ID of the next batch.
 func AppendOnceSection(dst []byte, o *kernel.IdempotencyKey) []byte {
 	dst = AppendString(append(dst, SectionOnce), o.Session)
 	dst = binary.AppendUvarint(dst, uint64(o.PacketID))
-	return binary.AppendUvarint(dst, o.Count)
+	return binary.AppendUvarint(append(dst, o.Part), o.Epoch)
 }
