@@ -11,6 +11,7 @@ const (
 	Release                // requeue at the original position; counts as a failed delivery
 	Reject                 // dead-letter or drop
 	Renew                  // restart the lock of a fetched record
+	Cancel                 // requeue a record that never reached its consumer; the delivery is not counted
 )
 
 // Ack settles the records First to Last of a partition.

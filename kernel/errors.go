@@ -46,6 +46,7 @@ type Error struct {
 var (
 	ErrQueueFull  = &Error{Code: CodeLimit, Object: "queue", Detail: "rejected by a full queue (x-max-length or x-max-length-bytes)"}
 	ErrMemoryFull = &Error{Code: CodeLimit, Detail: "the memory limit for non-durable queues is reached (memory.volatile)"}
+	ErrBusy       = &Error{Code: CodeLimit, Detail: "too many bytes waiting to be committed (memory.in_flight)"}
 )
 
 // Error implements error.

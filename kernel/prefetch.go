@@ -16,6 +16,11 @@ type SharedPrefetch struct {
 	waiting  []PrefetchWaiter
 	woken    map[PrefetchWaiter]struct{} // woken, but has not called Take yet
 	deferred map[PrefetchWaiter]struct{} // served first at their next Take
+
+	// Only a proxy uses these.
+	report func(unused, wanted int)
+	wanted int  // n of the last Take
+	asked  bool // wanted was reported, and no Put has followed
 }
 
 // PrefetchWaiter is a consumer that waits for units. It must be a pointer.
@@ -29,6 +34,16 @@ type PrefetchWaiter interface {
 func NewSharedPrefetch(limit int) *SharedPrefetch {
 	limit = poolLimit(limit)
 	return &SharedPrefetch{limit: limit, free: limit, woken: make(map[PrefetchWaiter]struct{}), deferred: make(map[PrefetchWaiter]struct{})}
+}
+
+// NewPrefetchProxy returns a limit without units of its own, for one consumer whose
+// SharedPrefetch is on another node. It calls report with the units that the consumer did not
+// use, which it removes, and with the number that it waits for. A request is not repeated until
+// Put has answered it. report must not block or call the proxy.
+func NewPrefetchProxy(report func(unused, wanted int)) *SharedPrefetch {
+	p := NewSharedPrefetch(0)
+	p.free, p.report = 0, report
+	return p
 }
 
 func poolLimit(n int) int {
@@ -67,6 +82,7 @@ func (p *SharedPrefetch) Take(m PrefetchWaiter, n int) int {
 		return 0
 	}
 	delete(p.deferred, m)
+	p.wanted = n
 	got := min(n, p.free)
 	if got <= 0 || !first && len(p.waiting)+len(p.woken) > 0 { // others were first
 		p.wait(m, first)
@@ -100,6 +116,7 @@ func (p *SharedPrefetch) Put(n int) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.free += n
+	p.asked = false
 	p.wakeWaiters()
 }
 
@@ -139,5 +156,15 @@ func (p *SharedPrefetch) wakeWaiters() {
 		p.waiting = p.waiting[1:]
 		p.woken[m] = struct{}{}
 		m.Wake()
+	}
+	if p.report == nil || len(p.woken) > 0 {
+		return
+	}
+	if p.free > 0 {
+		p.report(p.free, 0)
+		p.free = 0
+	} else if len(p.waiting) > 0 && !p.asked {
+		p.asked = true
+		p.report(0, p.wanted)
 	}
 }

@@ -76,6 +76,16 @@ type JoinRequest struct {
 	// Held lists records that the consumer holds from an earlier leader. They are reacquired
 	// before any delivery; a kernel.Holder is told which ones were not.
 	Held []kernel.RecordID
+	// Remote is set for a consumer on another node. The leader then ignores
+	// Options.AutoSettle except in listings: that node accepts each record when it arrives.
+	Remote bool
+}
+
+// Abandoner is a Member that can be removed without its consumer's consent, because its node
+// is unreachable or it is about to join again.
+type Abandoner interface {
+	// Abandon is Leave, except that an auto-delete queue waits for the consumer to return.
+	Abandon()
 }
 
 // Member is one consumer of a share group. It is safe for concurrent use. Methods that wait
@@ -109,6 +119,7 @@ type Member interface {
 	RejectQoS2(id kernel.QoS2ID, partition int32, offset int64)
 	CompleteQoS2(id kernel.QoS2ID)
 	// Reacquire takes back records that the session held, unless another consumer has them.
+	// It waits for a delivery in progress, even if records is empty.
 	Reacquire(records []kernel.RecordID) []bool
 	// Read calls fn with one record and reports whether it exists. An error means that this
 	// is unknown.

@@ -9,7 +9,7 @@ var (
 	errStopped    = &kernel.Error{Code: kernel.CodeUnavailable, Detail: "the placement group has stopped"}
 	errNotApplied = &kernel.Error{Code: kernel.CodeUnavailable, Detail: "the entry was not appended to the Raft log"}
 	errUnknown    = &kernel.Error{Code: kernel.CodeUnknown, Detail: "the outcome is unknown"}
-	errBusy       = &kernel.Error{Code: kernel.CodeLimit, Detail: "too many bytes waiting to be committed (memory.in_flight)"}
+	errBusy       = kernel.ErrBusy
 	errFull       = kernel.ErrMemoryFull
 	errLowDisk    = &kernel.Error{Code: kernel.CodePressure, Detail: "free disk space is below disk.low"}
 	errFlush      = &kernel.Error{Code: kernel.CodeUnavailable, Detail: "failed to flush the write-ahead log to segment files; see the node's log"}

@@ -261,6 +261,7 @@ var outcomes = [...]sharegroup.Outcome{
 	kernel.Release: sharegroup.Fail,
 	kernel.Reject:  sharegroup.Reject,
 	kernel.Renew:   sharegroup.Renew,
+	kernel.Cancel:  sharegroup.Cancel,
 }
 
 func (s *shard) settle(m *Consumer, a *ack, now int64) {
@@ -278,7 +279,7 @@ func (s *shard) settleHeld(m *Consumer, a *ack, now int64) {
 	res, err := m.share.group.Settle(a.partition, sharegroup.Ack{
 		Consumer: m.id, First: a.first, Last: a.last, Outcome: outcomes[a.outcome],
 	}, now)
-	if err == nil && a.outcome != kernel.Release {
+	if err == nil && a.outcome != kernel.Release && a.outcome != kernel.Cancel {
 		m.share.stat.settled.Add(uint64(res.Records))
 		s.metrics.Settled.Add(uint64(res.Records))
 	}
