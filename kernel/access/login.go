@@ -5,6 +5,7 @@ import (
 	"errors"
 	"net"
 	"strings"
+	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/auth"
@@ -13,14 +14,51 @@ import (
 // Authenticate checks a user name and password. remote is used for guest's loopback rule
 // and for throttling; a refusal takes at least a second. If tenant is empty, user may
 // have the form "tenant:user". Tenant access is checked later, by Connect. Errors:
-// CodeAccessRefused, CodeLimit (too many attempts), or ctx's.
+// CodeAccessRefused, CodeLimit (too many attempts), CodeUnavailable (no lease), or ctx's.
 func (m *Manager) Authenticate(ctx context.Context, tenant, user, password string, remote net.Addr) (kernel.Identity, error) {
 	tenant, user = splitUser(tenant, user)
+	if err := m.awaitLease(ctx); err != nil {
+		return kernel.Identity{}, err
+	}
 	if _, err := m.Login(ctx, user, password, remote); err != nil {
 		return kernel.Identity{}, err
 	}
 	return kernel.Identity{User: user, Tenant: tenant}, nil
 }
+
+// leaseTimeout is how long a client's login waits for the node's lease.
+const leaseTimeout = 10 * time.Second
+
+// awaitLease waits until the local users and permissions are known to be current.
+func (m *Manager) awaitLease(ctx context.Context) error {
+	if m.current() {
+		return nil
+	}
+	ctx, stop := m.untilStop(ctx)
+	defer stop()
+	ctx, cancel := context.WithTimeout(ctx, leaseTimeout)
+	defer cancel()
+	select {
+	case <-m.bootstrapped:
+		if m.cfg.Controller.AwaitLease(ctx) == nil {
+			return nil
+		}
+	case <-ctx.Done():
+	}
+	return errNoLease
+}
+
+// current reports whether the node has started and holds a lease.
+func (m *Manager) current() bool {
+	select {
+	case <-m.bootstrapped:
+		return m.cfg.Controller.HasLease()
+	default:
+		return false
+	}
+}
+
+var errNoLease = kernel.Errorf(kernel.CodeUnavailable, "", "", "cannot verify the login: this node is starting or cannot reach a majority of the cluster")
 
 // splitUser takes the tenant out of "tenant:user", at the last colon, as
 // RabbitMQ does.
@@ -34,19 +72,18 @@ func splitUser(tenant, user string) (string, string) {
 	return kernel.DefaultTenant, user
 }
 
-// Login is Authenticate without a tenant, for the management API. The returned user must
-// not be modified.
+// Login is Authenticate without a tenant, for the management API. It also works without a
+// lease, so that an administrator can repair the cluster; a refusal is then CodeUnavailable.
+// The returned user must not be modified.
 func (m *Manager) Login(ctx context.Context, user, password string, remote net.Addr) (*kernel.User, error) {
 	ctx, cancel := m.untilStop(ctx)
 	defer cancel()
-	find := func() (*kernel.User, bool) { return m.Directory().User(user) } // looked up after throttling
-	return m.logins.Login(ctx, user, password, remote, find, func() error { return nil })
-}
-
-// Login waits for the throttle, looks the user up with find and checks the password. If
-// the check fails and unsure returns an error, the user data may be stale and that error
-// is returned instead.
-func (a *Authenticator) Login(ctx context.Context, user, password string, remote net.Addr, find func() (*kernel.User, bool), unsure func() error) (*kernel.User, error) {
+	if !m.current() && m.cfg.AwaitCaughtUp != nil {
+		if err := m.cfg.AwaitCaughtUp(ctx); err != nil {
+			return nil, err
+		}
+	}
+	a := m.logins
 	ctx, late := context.WithTimeoutCause(ctx, a.throttle.Timeout(), errTooManyLogins)
 	defer late()
 	attempt, err := a.attempt(ctx, user, remote)
@@ -55,7 +92,7 @@ func (a *Authenticator) Login(ctx context.Context, user, password string, remote
 	}
 	var u *kernel.User
 	if mayComeFrom(user, remote) {
-		u, _ = find()
+		u, _ = m.Directory().User(user)
 	}
 	ok, err := a.verifier.Check(ctx, u, password)
 	switch {
@@ -66,13 +103,13 @@ func (a *Authenticator) Login(ctx context.Context, user, password string, remote
 		attempt.Succeed()
 		return u, nil
 	}
-	if why := unsure(); why != nil && mayComeFrom(user, remote) {
+	if !m.current() && mayComeFrom(user, remote) {
 		if u == nil {
 			attempt.Cancel()
 		} else {
 			attempt.Fail(ctx) // it may be a guess
 		}
-		return nil, why
+		return nil, errNoLease
 	}
 	return nil, a.failed(ctx, attempt, user, remote)
 }
@@ -85,7 +122,7 @@ func (m *Manager) untilStop(ctx context.Context) (context.Context, context.Cance
 }
 
 // attempt waits out the delay imposed by earlier failures.
-func (a *Authenticator) attempt(ctx context.Context, user string, remote net.Addr) (*auth.Attempt, error) {
+func (a *authenticator) attempt(ctx context.Context, user string, remote net.Addr) (*auth.Attempt, error) {
 	attempt, err := a.throttle.Begin(ctx, user, remote)
 	if err == nil || kernel.CodeOf(err) == kernel.CodeLimit {
 		return attempt, err
@@ -104,7 +141,7 @@ func errLoginCut(ctx context.Context, err error) error {
 }
 
 // failed records a failed attempt and waits until the refusal may be sent.
-func (a *Authenticator) failed(ctx context.Context, attempt *auth.Attempt, user string, remote net.Addr) error {
+func (a *authenticator) failed(ctx context.Context, attempt *auth.Attempt, user string, remote net.Addr) error {
 	banned := attempt.Fail(ctx)
 	from := "unknown"
 	if remote != nil {
@@ -133,6 +170,9 @@ func shownName(user string) string {
 // certificate.
 func (m *Manager) Admit(tenant, user string, remote net.Addr) (kernel.Identity, error) {
 	tenant, user = splitUser(tenant, user)
+	if err := m.awaitLease(m.ctx); err != nil {
+		return kernel.Identity{}, err
+	}
 	if _, ok := m.Directory().User(user); !ok || !mayComeFrom(user, remote) {
 		return kernel.Identity{}, refusedLogin(user)
 	}
@@ -152,6 +192,9 @@ func refusedLogin(user string) error {
 func (m *Manager) Anonymous(tenant string, remote net.Addr) (kernel.Identity, error) {
 	if tenant == "" {
 		tenant = kernel.DefaultTenant
+	}
+	if err := m.awaitLease(m.ctx); err != nil {
+		return kernel.Identity{}, err
 	}
 	user, near := m.cfg.AnonymousUser, false
 	if user == "" {

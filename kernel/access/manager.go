@@ -5,78 +5,77 @@ package access
 import (
 	"context"
 	"slices"
-	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/rs/zerolog"
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/auth"
-	"github.com/trivium-mq/trivium/metasvc"
+	"github.com/trivium-mq/trivium/kernel/controller"
+	"github.com/trivium-mq/trivium/kernel/view"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 )
 
 // Config configures a Manager.
 type Config struct {
-	Catalog *metasvc.Catalog
-	// Commit commits catalog operations; an empty list does nothing.
-	Commit func(context.Context, ...catalog.Op) error
-	// ChangeTimeout bounds a change. After it the outcome is unknown.
-	ChangeTimeout time.Duration
-	// Secret seeds the fake SCRAM keys that hide which users do not exist.
+	Controller *controller.Client
+	View       *view.View
+	// Secret signs login tokens and seeds the fake SCRAM keys that hide which users do not exist.
 	Secret []byte
 	// Anonymous admits clients without credentials: as guest from loopback, or as
 	// AnonymousUser, if set, from any address.
 	Anonymous     bool
 	AnonymousUser string
 	Logins        auth.ThrottleLimits
-	// OnDropUser is called after a user is deleted, before any further change.
-	OnDropUser func(name string)
-	Log        zerolog.Logger
+	// AwaitCaughtUp delays a Login on a node without a lease while its catalog catches up with
+	// a reachable leader. It may be nil.
+	AwaitCaughtUp func(context.Context) error
+	Now           func() time.Time
+	Log           zerolog.Logger
 }
 
-// Manager owns users and permissions on the leader and authenticates clients.
-// It is safe for concurrent use.
+// Manager changes users and permissions and authenticates clients, on any node. It is safe for
+// concurrent use.
 type Manager struct {
-	ctx     context.Context
-	cfg     Config
-	logins  *Authenticator
-	mu      sync.Mutex // serializes changes, from commit to publication of dir
-	dir     atomic.Pointer[auth.Directory]
-	changed chan struct{}
+	ctx          context.Context
+	cfg          Config
+	logins       *authenticator
+	bootstrapped chan struct{}
 }
 
-// NewManager returns a manager that works until ctx ends. Call LoadAccess first.
+// NewManager returns a manager that works until ctx ends. Client logins wait for Bootstrap.
 func NewManager(ctx context.Context, cfg Config) *Manager {
-	return &Manager{ctx: ctx, cfg: cfg, logins: NewAuthenticator(cfg.Logins, cfg.Log), changed: make(chan struct{}, 1)}
+	return &Manager{ctx: ctx, cfg: cfg, logins: newAuthenticator(cfg.Logins, cfg.Log), bootstrapped: make(chan struct{})}
 }
 
-// AccessChanged is signalled when open connections must be authorized again.
-// It supports one receiver.
-func (m *Manager) AccessChanged() <-chan struct{} { return m.changed }
+// changeTimeout bounds a change. After it the outcome is unknown.
+const changeTimeout = 30 * time.Second
 
-// Reauthorize signals AccessChanged.
-func (m *Manager) Reauthorize() {
-	select {
-	case m.changed <- struct{}{}:
-	default:
-	}
+// update commits a change of users or permissions. Such changes conflict with each other.
+func (m *Manager) update(ctx context.Context, fn func(tx *controller.Tx) error) error {
+	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
+	defer cancel()
+	_, err := m.cfg.Controller.Update(ctx, func(tx *controller.Tx) error {
+		tx.Lock("access")
+		return fn(tx)
+	})
+	return err
 }
 
-// LockAccess blocks other changes until unlock is called. The broker holds it
-// around CommitAccess and PublishAccess when it creates or deletes a tenant.
-func (m *Manager) LockAccess() (unlock func()) {
-	m.mu.Lock()
-	return m.mu.Unlock
+// commit commits an operation that depends on no state.
+func (m *Manager) commit(ctx context.Context, op catalog.Op) error {
+	return m.update(ctx, func(tx *controller.Tx) error {
+		tx.Add(op)
+		return nil
+	})
 }
 
 // LoginStats returns the counters of the login throttle.
 func (m *Manager) LoginStats() *auth.ThrottleStats { return m.logins.throttle.Stats() }
 
-// Authenticator verifies passwords and throttles failed logins. It is safe for
+// authenticator verifies passwords and throttles failed logins. It is safe for
 // concurrent use.
-type Authenticator struct {
+type authenticator struct {
 	verifier *auth.Verifier
 	throttle *auth.Throttle
 	log      zerolog.Logger
@@ -86,8 +85,8 @@ type Authenticator struct {
 // refusalLines is how many refused logins are logged in a minute.
 const refusalLines = 60
 
-func NewAuthenticator(l auth.ThrottleLimits, log zerolog.Logger) *Authenticator {
-	return &Authenticator{
+func newAuthenticator(l auth.ThrottleLimits, log zerolog.Logger) *authenticator {
+	return &authenticator{
 		verifier: auth.NewVerifier(), throttle: auth.NewThrottle(l), log: log,
 		refusals: log.Sample(&zerolog.BurstSampler{Burst: refusalLines, Period: time.Minute}),
 	}
@@ -101,68 +100,43 @@ type Admin struct {
 }
 
 // Directory returns an immutable snapshot of users and permissions.
-func (m *Manager) Directory() *auth.Directory { return m.dir.Load() }
+func (m *Manager) Directory() *auth.Directory { return m.cfg.View.Directory() }
 
-// CommitAccess commits a change, finishing it even if ctx ends. The caller holds the
-// access lock.
-func (m *Manager) CommitAccess(ctx context.Context, ops ...catalog.Op) error {
-	if err := ctx.Err(); err != nil {
-		return err
-	}
-	cctx, cancel := context.WithTimeout(m.ctx, m.cfg.ChangeTimeout)
-	defer cancel()
-	return m.cfg.Commit(cctx, ops...)
-}
-
-// PublishAccess rebuilds the directory from the catalog and reauthorizes open
-// connections. The caller holds the access lock.
-func (m *Manager) PublishAccess() {
-	m.dir.Store(m.Directory().Next(m.cfg.Catalog.State()))
-	m.Reauthorize()
-}
-
-// changeAccess commits a change and publishes it. m.mu must be held.
-func (m *Manager) changeAccess(ctx context.Context, ops ...catalog.Op) error {
-	if err := m.CommitAccess(ctx, ops...); err != nil {
-		return err
-	}
-	m.PublishAccess()
-	return nil
-}
-
-// LoadAccess creates the default tenant and user on first start, applies the configured
-// administrator, and builds the directory.
-func (m *Manager) LoadAccess(ctx context.Context, admin Admin) error {
-	state := m.cfg.Catalog.State()
-	var ops []catalog.Op
-	first := state.Unclaimed()
-	if first {
-		ops = append(ops, catalog.PutTenant{Tenant: kernel.Tenant{Name: kernel.DefaultTenant, Description: "Default virtual host"}})
-	}
-	u, err := m.firstUser(state, admin, first)
-	if err != nil {
-		return err
-	}
-	if u != nil {
-		ops = append(ops, catalog.PutUser{User: *u})
-		if _, known := state.User(u.Name); !known && (first || hasTenant(state, kernel.DefaultTenant)) {
-			ops = append(ops, catalog.PutPermission{Permission: kernel.Permission{
-				Tenant: kernel.DefaultTenant, User: u.Name, Configure: ".*", Write: ".*", Read: ".*",
-			}})
+// Bootstrap creates the default tenant and user in a new cluster and applies the configured
+// administrator. Call it at startup until it succeeds.
+func (m *Manager) Bootstrap(ctx context.Context, admin Admin) error {
+	var u *kernel.User
+	var guestDisabled bool
+	err := m.update(ctx, func(tx *controller.Tx) (err error) {
+		first := tx.State.Unclaimed()
+		if first {
+			tx.Add(catalog.PutTenant{Tenant: kernel.Tenant{Name: kernel.DefaultTenant, Description: "Default virtual host"}})
 		}
-	}
-	if err := m.cfg.Commit(ctx, ops...); err != nil {
+		if u, err = firstUser(tx.State, admin, first); err != nil {
+			return err
+		}
+		if u != nil {
+			tx.Add(catalog.PutUser{User: *u})
+			if _, known := tx.State.User(u.Name); !known && (first || hasTenant(tx.State, kernel.DefaultTenant)) {
+				tx.Add(catalog.PutPermission{Permission: kernel.Permission{
+					Tenant: kernel.DefaultTenant, User: u.Name, Configure: ".*", Write: ".*", Read: ".*",
+				}})
+			}
+		}
+		guestDisabled = m.disableGuest(tx, admin)
+		return nil
+	})
+	if err != nil {
 		return err
 	}
 	if u != nil && admin.User != "" {
 		Audit(&m.cfg.Log, Actor{Protocol: "config"}, "user.set").Str("name", u.Name).Strs("tags", u.Tags).Msg(AuditMessage)
 	}
-	_, adminExisted := state.User(admin.User)
-	if err := m.disableGuest(ctx, admin, adminExisted); err != nil {
-		return err
+	if guestDisabled {
+		Audit(&m.cfg.Log, Actor{Protocol: "config"}, "user.disable").Str("name", auth.DefaultUser).Msg(AuditMessage)
+		m.cfg.Log.Warn().Msg("disabled user guest because admin.user is set and guest had the default password; clients that use guest need other credentials")
 	}
-	state = m.cfg.Catalog.State()
-	m.dir.Store(auth.NewDirectory(state))
+	close(m.bootstrapped)
 	return nil
 }
 
@@ -172,7 +146,7 @@ func hasTenant(state *catalog.State, name string) bool {
 }
 
 // firstUser returns the user to create or update at startup, or nil.
-func (m *Manager) firstUser(state *catalog.State, admin Admin, first bool) (*kernel.User, error) {
+func firstUser(state *catalog.State, admin Admin, first bool) (*kernel.User, error) {
 	switch {
 	case admin.User != "":
 		return configuredAdmin(state, admin)

@@ -5,19 +5,20 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/auth"
+	"github.com/trivium-mq/trivium/kernel/controller"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 )
 
 // Permissions lists all permissions by tenant and user.
 func (m *Manager) Permissions() []kernel.Permission {
 	var list []kernel.Permission
-	m.cfg.Catalog.State().Permissions(func(p *kernel.Permission) { list = append(list, *p) })
+	m.cfg.View.State().Permissions(func(p *kernel.Permission) { list = append(list, *p) })
 	return list
 }
 
 // Permission returns a user's permissions in a tenant: CodeNotFound.
 func (m *Manager) Permission(tenant, user string) (kernel.Permission, error) {
-	if p, ok := m.cfg.Catalog.State().Permission(tenant, user); ok {
+	if p, ok := m.cfg.View.State().Permission(tenant, user); ok {
 		return *p, nil
 	}
 	return kernel.Permission{}, kernel.Errorf(kernel.CodeNotFound, "permission", user, "user '%s' has no permissions in vhost '%s'", user, tenant)
@@ -32,26 +33,22 @@ func (m *Manager) PutPermission(ctx context.Context, p kernel.Permission) error 
 			return err
 		}
 	}
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	return m.changeAccess(ctx, catalog.PutPermission{Permission: p})
+	return m.commit(ctx, catalog.PutPermission{Permission: p})
 }
 
 // DropPermission revokes a user's access to a tenant and closes the user's connections
 // to it. Errors: CodeNotFound.
 func (m *Manager) DropPermission(ctx context.Context, tenant, user string) error {
-	m.mu.Lock()
-	defer m.mu.Unlock()
 	if _, err := m.Permission(tenant, user); err != nil {
 		return err
 	}
-	return m.changeAccess(ctx, catalog.DropPermission{Tenant: tenant, User: user})
+	return m.commit(ctx, catalog.DropPermission{Tenant: tenant, User: user})
 }
 
 // TopicPermissions lists all topic permissions by tenant, user and exchange.
 func (m *Manager) TopicPermissions() []kernel.TopicPermission {
 	var list []kernel.TopicPermission
-	m.cfg.Catalog.State().TopicPermissions(func(p *kernel.TopicPermission) { list = append(list, *p) })
+	m.cfg.View.State().TopicPermissions(func(p *kernel.TopicPermission) { list = append(list, *p) })
 	return list
 }
 
@@ -67,18 +64,14 @@ func (m *Manager) PutTopicPermission(ctx context.Context, p kernel.TopicPermissi
 			return err
 		}
 	}
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	return m.changeAccess(ctx, catalog.PutTopicPermission{Permission: p})
+	return m.commit(ctx, catalog.PutTopicPermission{Permission: p})
 }
 
 // DropTopicPermission removes a user's topic permission on an exchange, or on all if
 // exchange is empty. Errors: CodeNotFound.
 func (m *Manager) DropTopicPermission(ctx context.Context, tenant, user, exchange string) error {
-	m.mu.Lock()
-	defer m.mu.Unlock()
 	var ops []catalog.Op
-	m.cfg.Catalog.State().TopicPermissions(func(p *kernel.TopicPermission) {
+	m.cfg.View.State().TopicPermissions(func(p *kernel.TopicPermission) {
 		if p.Tenant == tenant && p.User == user && (exchange == "" || p.Exchange == exchange) {
 			ops = append(ops, catalog.DropTopicPermission{Tenant: tenant, User: user, Exchange: p.Exchange})
 		}
@@ -86,7 +79,10 @@ func (m *Manager) DropTopicPermission(ctx context.Context, tenant, user, exchang
 	if len(ops) == 0 {
 		return kernel.Errorf(kernel.CodeNotFound, "permission", user, "user '%s' has no topic permissions in vhost '%s'", user, tenant)
 	}
-	return m.changeAccess(ctx, ops...)
+	return m.update(ctx, func(tx *controller.Tx) error {
+		tx.Add(ops...)
+		return nil
+	})
 }
 
 // CheckPatterns returns CodeInvalid if a permission pattern is invalid.

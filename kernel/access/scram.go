@@ -40,6 +40,9 @@ func (s *Scram) Step(ctx context.Context, msg []byte) (answer []byte, done bool,
 	defer cancel()
 	if !s.asked {
 		s.asked = true
+		if err := s.m.awaitLease(ctx); err != nil {
+			return nil, false, err
+		}
 		answer, err = s.exchange.First(msg, s.key)
 		if err != nil {
 			err = kernel.Errorf(kernel.CodeInvalid, "", "", "%v", err)

@@ -1,6 +1,7 @@
 package access
 
 import (
+	"context"
 	"crypto/hkdf"
 	"crypto/hmac"
 	"crypto/rand"
@@ -14,6 +15,8 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/controller"
+	"github.com/trivium-mq/trivium/metasvc/catalog"
 	"github.com/trivium-mq/trivium/metasvc/codec"
 )
 
@@ -132,4 +135,55 @@ func ReadRevocations(b []byte) (v Revocations, err error) {
 		return v, fmt.Errorf("revoked logins: %w", err)
 	}
 	return v, nil
+}
+
+// revocationsKey is the catalog key of a user's Revocations.
+func revocationsKey(user string) string { return "logout/" + user }
+
+// IssueToken returns a login token for a user who has authenticated; see Token.
+func (m *Manager) IssueToken(u *kernel.User) (token, proof string) {
+	return IssueToken(m.cfg.Secret, u, m.cfg.Now())
+}
+
+// VerifyToken returns the user of a login token. Errors: CodeAccessRefused, or CodeUnavailable
+// if a node without a lease refuses the token.
+func (m *Manager) VerifyToken(token, proof string, remote net.Addr) (*kernel.User, error) {
+	_, u, _, err := m.verifyToken(m.cfg.View.State(), token, proof, remote)
+	if err != nil && !m.current() {
+		return nil, errNoLease
+	}
+	return u, err
+}
+
+func (m *Manager) verifyToken(s *catalog.State, token, proof string, remote net.Addr) (t Token, u *kernel.User, revoked Revocations, err error) {
+	if t, u, err = VerifyToken(m.cfg.Secret, token, proof, remote, m.cfg.Now(), s.User); err != nil {
+		return t, nil, revoked, err
+	}
+	value, _ := s.Value(revocationsKey(t.User))
+	if revoked, err = ReadRevocations(value); err == nil {
+		err = revoked.Check(t)
+	}
+	if err != nil {
+		return t, nil, revoked, err
+	}
+	return t, u, revoked, nil
+}
+
+// revokeTimeout bounds a logout.
+const revokeTimeout = 10 * time.Second
+
+// RevokeToken invalidates a login token on all nodes. Errors: CodeAccessRefused (already
+// invalid), CodeUnavailable, CodeUnknown.
+func (m *Manager) RevokeToken(ctx context.Context, token, proof string, remote net.Addr) error {
+	ctx, cancel := context.WithTimeout(ctx, revokeTimeout)
+	defer cancel()
+	return m.update(ctx, func(tx *controller.Tx) error {
+		t, _, revoked, err := m.verifyToken(tx.State, token, proof, remote)
+		if err != nil {
+			return err
+		}
+		revoked.Add(t, m.cfg.Now())
+		tx.Add(catalog.PutValue{Key: revocationsKey(t.User), Value: revoked.Append(nil)})
+		return nil
+	})
 }

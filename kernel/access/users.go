@@ -6,6 +6,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/auth"
+	"github.com/trivium-mq/trivium/kernel/controller"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 )
 
@@ -27,13 +28,13 @@ type UserSpec struct {
 // Users lists the users by name.
 func (m *Manager) Users() []kernel.User {
 	var list []kernel.User
-	m.cfg.Catalog.State().Users(func(u *kernel.User) { list = append(list, *u) })
+	m.cfg.View.State().Users(func(u *kernel.User) { list = append(list, *u) })
 	return list
 }
 
 // User returns a user: CodeNotFound.
 func (m *Manager) User(name string) (kernel.User, error) {
-	if u, ok := m.cfg.Catalog.State().User(name); ok {
+	if u, ok := m.cfg.View.State().User(name); ok {
 		return *u, nil
 	}
 	return kernel.User{}, noUser(name)
@@ -59,19 +60,36 @@ func (m *Manager) PutUser(ctx context.Context, spec UserSpec) error {
 		}
 	}
 	u := kernel.User{Name: spec.Name, Tags: slices.Clone(spec.Tags)}
-	keep, err := spec.secret(&u) // slow, so without the lock
+	keep, err := spec.secret(&u) // slow, so outside the transaction
 	if err != nil {
 		return err
 	}
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	if old, ok := m.cfg.Catalog.State().User(u.Name); ok {
-		u.Quotas = old.Quotas
-		if keep || u.Password == old.Password { // an unchanged hash keeps its SCRAM keys
-			u.Password, u.Scram = old.Password, old.Scram
+	return m.update(ctx, func(tx *controller.Tx) error {
+		u := u
+		if old, ok := tx.State.User(u.Name); ok {
+			u.Quotas = old.Quotas
+			if keep || u.Password == old.Password { // an unchanged hash keeps its SCRAM keys
+				u.Password, u.Scram = old.Password, old.Scram
+			}
 		}
-	}
-	return m.changeAccess(ctx, catalog.PutUser{User: u})
+		tx.Add(catalog.PutUser{User: u})
+		return nil
+	})
+}
+
+// SetUserQuotas replaces a user's quotas by the result of change, which may be called more than
+// once. Errors: CodeNotFound, CodeInvalid.
+func (m *Manager) SetUserQuotas(ctx context.Context, name string, change func(kernel.Quotas) kernel.Quotas) error {
+	return m.update(ctx, func(tx *controller.Tx) error {
+		old, ok := tx.State.User(name)
+		if !ok {
+			return noUser(name)
+		}
+		u := *old
+		u.Quotas = change(u.Quotas)
+		tx.Add(catalog.PutUser{User: u})
+		return u.Quotas.Check(kernel.UserQuotas)
+	})
 }
 
 // secret sets the password of u. keep reports that spec has none.
@@ -101,16 +119,13 @@ func (spec *UserSpec) secret(u *kernel.User) (keep bool, err error) {
 // DropUser deletes a user with its permissions and sessions and closes its connections.
 // It does not protect the last administrator. Errors: CodeNotFound.
 func (m *Manager) DropUser(ctx context.Context, name string) error {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	if _, ok := m.cfg.Catalog.State().User(name); !ok {
-		return noUser(name)
-	}
-	if err := m.changeAccess(ctx, catalog.DropUser{Name: name}); err != nil {
-		return err
-	}
-	m.cfg.OnDropUser(name)
-	return nil
+	return m.update(ctx, func(tx *controller.Tx) error {
+		if _, ok := tx.State.User(name); !ok {
+			return noUser(name)
+		}
+		tx.Add(catalog.DropUser{Name: name})
+		return nil
+	})
 }
 
 // Check validates spec as PutUser does. Errors: CodeInvalidName, CodeInvalid.
@@ -161,27 +176,22 @@ func guestTenants(state *catalog.State) (names []string) {
 // disableGuest removes the password, tags and permissions of a guest that still has the
 // default password, once another administrator is configured. The user is kept, because
 // deleting it would discard its MQTT sessions and their queued messages.
-func (m *Manager) disableGuest(ctx context.Context, admin Admin, adminExisted bool) error {
-	state := m.cfg.Catalog.State()
-	if admin.User == "" || admin.User == auth.DefaultUser || !guestHasDefaultPassword(state) {
-		return nil
+func (m *Manager) disableGuest(tx *controller.Tx, admin Admin) (disabled bool) {
+	if admin.User == "" || admin.User == auth.DefaultUser || !guestHasDefaultPassword(tx.State) {
+		return false
 	}
 	// A guest created or imported after the administrator is deliberate and must survive
-	// a failover. Only the built-in guest has both a SHA-256 hash and SCRAM keys.
-	guest, _ := state.User(auth.DefaultUser)
+	// a restart. Only the built-in guest has both a SHA-256 hash and SCRAM keys.
+	guest, _ := tx.State.User(auth.DefaultUser)
+	_, adminExisted := tx.State.User(admin.User)
 	if builtIn := guest.Password.Algorithm == kernel.HashSHA256 && len(guest.Scram) > 0; adminExisted && !builtIn {
-		return nil
+		return false
 	}
-	ops := []catalog.Op{catalog.PutUser{User: kernel.User{Name: auth.DefaultUser, Quotas: guest.Quotas}}}
+	tx.Add(catalog.PutUser{User: kernel.User{Name: auth.DefaultUser, Quotas: guest.Quotas}})
 	if m.cfg.AnonymousUser != auth.DefaultUser { // otherwise the configuration relies on them
-		for _, tenant := range guestTenants(state) {
-			ops = append(ops, catalog.DropPermission{Tenant: tenant, User: auth.DefaultUser})
+		for _, tenant := range guestTenants(tx.State) {
+			tx.Add(catalog.DropPermission{Tenant: tenant, User: auth.DefaultUser})
 		}
 	}
-	if err := m.cfg.Commit(ctx, ops...); err != nil {
-		return err
-	}
-	Audit(&m.cfg.Log, Actor{Protocol: "config"}, "user.disable").Str("name", auth.DefaultUser).Msg(AuditMessage)
-	m.cfg.Log.Warn().Msg("disabled user guest because admin.user is set and guest had the default password; clients that use guest need other credentials")
-	return nil
+	return true
 }

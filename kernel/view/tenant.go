@@ -17,7 +17,8 @@ import (
 type Tenant struct {
 	view     *View
 	name     string
-	home     atomic.Uint32
+	home     uint32
+	created  uint64
 	dropped  atomic.Bool
 	policies atomic.Pointer[policy.Set]
 	routes   atomic.Pointer[pmap.Map[*catalog.Group]] // by route name
@@ -33,7 +34,10 @@ func (t *Tenant) Name() string { return t.name }
 func (t *Tenant) Table() *route.Table { return t.table.Load() }
 
 // Home returns the data group that holds the tenant's MQTT state and Kafka consumer groups.
-func (t *Tenant) Home() kernel.Location { return kernel.Location{Group: t.home.Load()} }
+func (t *Tenant) Home() kernel.Location { return kernel.Location{Group: t.home} }
+
+// Created distinguishes a tenant from earlier ones of the same name, which have lower values.
+func (t *Tenant) Created() uint64 { return t.created }
 
 // Dropped reports whether the tenant has been deleted.
 func (t *Tenant) Dropped() bool { return t.dropped.Load() }
@@ -71,22 +75,21 @@ func (t *Tenant) setTable(next *route.Table) {
 	t.table.Store(next.WithSubscriptionsOf(t.Table()))
 }
 
-func homeKey(tenant string) string { return "home/" + tenant }
+func createdKey(tenant string) string { return "tenant/" + tenant }
 
-// SetHome returns the operation that records a tenant's home group. It belongs in the command
-// that creates the tenant; without it the home is group 1. Group 0 deletes the record.
-func SetHome(tenant string, group uint32) catalog.Op {
-	op := catalog.PutValue{Key: homeKey(tenant)}
-	if group != 0 {
-		op.Value = binary.BigEndian.AppendUint32(nil, group)
+// SetCreated returns the operation that records Tenant.Created. It belongs in the command that
+// creates the tenant. Revision 0, the default, deletes the record.
+func SetCreated(tenant string, revision uint64) catalog.Op {
+	op := catalog.PutValue{Key: createdKey(tenant)}
+	if revision != 0 {
+		op.Value = binary.BigEndian.AppendUint64(nil, revision)
 	}
 	return op
 }
 
-// Home is Tenant.Home for a given state, which may be one in which a deleted tenant still existed.
-func Home(s *catalog.State, tenant string) kernel.Location {
-	if v, ok := s.Value(homeKey(tenant)); ok {
-		return kernel.Location{Group: binary.BigEndian.Uint32(v)}
+func created(s *catalog.State, tenant string) uint64 {
+	if v, ok := s.Value(createdKey(tenant)); ok {
+		return binary.BigEndian.Uint64(v)
 	}
-	return kernel.Location{Group: 1}
+	return 0
 }

@@ -40,8 +40,8 @@ func (u *update) draft(tenant string) *draft {
 
 func (u *update) rebuild() {
 	u.access = true
-	for name := range u.tenants {
-		if _, ok := u.after.Tenant(name); !ok {
+	for name, t := range u.tenants {
+		if _, ok := u.after.Tenant(name); !ok || created(u.after, name) != t.created {
 			u.dropTenant(name)
 		}
 	}
@@ -101,14 +101,15 @@ func (u *update) apply(op catalog.Op) {
 
 func (u *update) putTenant(name string) {
 	u.access = true
-	if u.tenants[name] == nil {
-		t := &Tenant{view: u.view, name: name}
-		t.table.Store(route.New(name))
-		t.routes.Store(&pmap.Map[*catalog.Group]{})
-		u.tenants = maps.Clone(u.tenants)
-		u.tenants[name] = t
+	spec, ok := u.after.Tenant(name)
+	if !ok || u.tenants[name] != nil {
+		return
 	}
-	u.tenants[name].home.Store(Home(u.after, name).Group)
+	t := &Tenant{view: u.view, name: name, home: spec.Home, created: created(u.after, name)}
+	t.table.Store(route.New(name))
+	t.routes.Store(&pmap.Map[*catalog.Group]{})
+	u.tenants = maps.Clone(u.tenants)
+	u.tenants[name] = t
 }
 
 func (u *update) dropTenant(name string) {
