@@ -28,7 +28,8 @@ import (
 const CatalogGroup = 0
 
 const (
-	// checkpointBytes is the volume of commands that triggers a checkpoint.
+	// checkpointBytes is the least volume of commands that triggers a checkpoint. A larger
+	// catalog waits for its own size, which keeps the cost per command constant.
 	checkpointBytes = 1 << 20
 	// A changed catalog of up to smallCatalog bytes is also checkpointed every
 	// checkpointSoon, so that the log is not its only copy for long.
@@ -72,6 +73,8 @@ type Catalog struct {
 	log   replicator // group, or a simulator in tests
 	boot  uint64
 	view  atomic.Pointer[view]
+	size  atomic.Int64 // bytes of the newest checkpoint
+	start time.Time    // origin of the Raft lease's clock
 
 	since  int64 // bytes applied since the last checkpoint; owned by Apply
 	broken bool  // an entry was undecodable, so later ones are not applied; owned by Apply
@@ -79,8 +82,10 @@ type Catalog struct {
 	mu          sync.Mutex
 	seq         uint64
 	waiting     map[uint64]chan<- outcome
-	leads       bool
-	leadChanged chan struct{} // closed and replaced when leads changes
+	tracked     map[uint64]*Tracker
+	changed     chan struct{} // closed and replaced when the state changes
+	lead        raftgroup.Leadership
+	leadChanged chan struct{} // closed and replaced when lead changes
 	failed      error
 
 	due  chan *view // checkpoint requests; capacity 1
@@ -117,7 +122,7 @@ func Open(cfg Config) (*Catalog, error) {
 		Bootstrap: cfg.Bootstrap,
 		Transport: cfg.Transport, Timing: cfg.Timing,
 		Watch: c.watch, OnFailure: c.fail, Logger: cfg.Logger,
-		KeepBytes: keepBytes, MaxAppendEntries: batch,
+		KeepBytes: keepBytes, MaxAppendEntries: batch, Mono: c.now,
 	})
 	if err != nil {
 		return nil, fmt.Errorf("catalog: %w", err)
@@ -131,6 +136,7 @@ func Open(cfg Config) (*Catalog, error) {
 func load(cfg Config) (*Catalog, checkpoint.Meta, error) {
 	c := &Catalog{
 		cfg: cfg, waiting: make(map[uint64]chan<- outcome), leadChanged: make(chan struct{}),
+		tracked: make(map[uint64]*Tracker), changed: make(chan struct{}), start: time.Now(),
 		due: make(chan *view, 1), done: make(chan struct{}),
 	}
 	var boot [8]byte
@@ -153,8 +159,30 @@ func load(cfg Config) (*Catalog, checkpoint.Meta, error) {
 			return nil, meta, fmt.Errorf("catalog: %w", err)
 		}
 	}
+	c.size.Store(meta.Size)
+	c.notify(&catalog.State{}, start.state, nil)
 	c.view.Store(start)
 	return c, meta, nil
+}
+
+func (c *Catalog) notify(before, after *catalog.State, changes []catalog.Op) {
+	if c.cfg.OnApply != nil {
+		c.cfg.OnApply(before, after, changes)
+	}
+}
+
+// Changed returns a channel that is closed when State has changed.
+func (c *Catalog) Changed() <-chan struct{} {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.changed
+}
+
+func (c *Catalog) signalChange() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	close(c.changed)
+	c.changed = make(chan struct{})
 }
 
 // State returns the metadata as this node has applied it.
@@ -165,9 +193,15 @@ func (c *Catalog) Revision() uint64 { return c.State().Revision() }
 
 // Do commits ops as one command and returns once it is applied locally. After an op's
 // error (see package catalog) or CodeUnavailable, nothing has changed. After CodeUnknown
-// the command may still be applied, and it is safe to retry.
+// the command may still be applied. Only the leader can commit; other nodes use package
+// controller.
 func (c *Catalog) Do(ctx context.Context, ops ...catalog.Op) (catalog.Result, error) {
-	seq, result, err := c.begin(ops)
+	return c.Commit(ctx, catalog.Command{Ops: ops})
+}
+
+// Commit is Do for a command with an Origin or a Term. It assigns the command's ID.
+func (c *Catalog) Commit(ctx context.Context, cmd catalog.Command) (catalog.Result, error) {
+	seq, result, err := c.begin(cmd)
 	if err != nil {
 		return catalog.Result{}, err
 	}
@@ -183,7 +217,7 @@ func (c *Catalog) Do(ctx context.Context, ops ...catalog.Op) (catalog.Result, er
 }
 
 // begin proposes a command. The returned channel is buffered and receives one outcome.
-func (c *Catalog) begin(ops []catalog.Op) (seq uint64, _ <-chan outcome, err error) {
+func (c *Catalog) begin(cmd catalog.Command) (seq uint64, _ <-chan outcome, err error) {
 	result := make(chan outcome, 1)
 	c.mu.Lock()
 	if c.failed != nil {
@@ -191,7 +225,7 @@ func (c *Catalog) begin(ops []catalog.Op) (seq uint64, _ <-chan outcome, err err
 		return 0, nil, c.failed
 	}
 	c.seq++
-	cmd := catalog.Command{ID: catalog.CommandID{Boot: c.boot, Seq: c.seq}, Ops: ops}
+	cmd.ID = catalog.CommandID{Boot: c.boot, Seq: c.seq}
 	c.waiting[cmd.ID.Seq] = result
 	c.mu.Unlock()
 	c.log.Propose(cmd.Append(nil), func(err error) { c.settle(cmd.ID.Seq, outcome{err: proposalError(err)}) })
@@ -218,7 +252,7 @@ func (c *Catalog) settle(seq uint64, o outcome) {
 
 func (c *Catalog) watch(l raftgroup.Leadership) {
 	c.mu.Lock()
-	c.leads = l.Leader
+	c.lead = l
 	close(c.leadChanged)
 	c.leadChanged = make(chan struct{})
 	c.mu.Unlock()
@@ -226,6 +260,18 @@ func (c *Catalog) watch(l raftgroup.Leadership) {
 		c.cfg.OnLead(l)
 	}
 }
+
+// Leadership returns the current leadership and a channel that is closed when it changes.
+func (c *Catalog) Leadership() (raftgroup.Leadership, <-chan struct{}) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.lead, c.leadChanged
+}
+
+// HasLease reports whether this node is certain to be the catalog's only leader.
+func (c *Catalog) HasLease() bool { return c.now() < c.group.Lease() }
+
+func (c *Catalog) now() int64 { return int64(time.Since(c.start)) }
 
 // Raft returns the catalog's Raft group.
 func (c *Catalog) Raft() *raftgroup.Group { return c.group }
@@ -237,7 +283,7 @@ func (c *Catalog) Ready() error {
 	switch {
 	case c.failed != nil:
 		return c.failed
-	case !c.leads:
+	case !c.lead.Leader:
 		return kernel.Errorf(kernel.CodeUnavailable, "", "", "the catalog has no leader")
 	}
 	return nil
@@ -247,7 +293,7 @@ func (c *Catalog) Ready() error {
 func (c *Catalog) WaitReady(ctx context.Context) error {
 	for {
 		c.mu.Lock()
-		leads, failed, leadChanged := c.leads, c.failed, c.leadChanged
+		leads, failed, leadChanged := c.lead.Leader, c.failed, c.leadChanged
 		c.mu.Unlock()
 		switch {
 		case failed != nil:
@@ -310,32 +356,32 @@ func (m machine) Apply(entries []raftgroup.Entry) {
 	if c.broken {
 		return
 	}
-	if c.since >= checkpointBytes {
+	if c.since >= max(checkpointBytes, c.size.Load()) {
 		select {
 		case c.due <- v: // the group counts everything before this batch as applied
 			c.since = 0
 		default:
 		}
 	}
-	next := &view{state: v.state}
-	results := make([]outcome, len(entries))
-	ids := make([]catalog.CommandID, len(entries))
-	for i, e := range entries {
+	defer c.signalChange()
+	for _, e := range entries {
 		c.since += int64(len(e.Data))
-		next.index = e.Index
 		cmd, err := catalog.DecodeCommand(e.Data)
 		if err != nil {
 			c.broken = true
 			c.fail(fmt.Errorf("entry %d: %w", e.Index, err))
 			return
 		}
-		ids[i] = cmd.ID
-		next.state, results[i].res, results[i].err = next.state.Apply(cmd.Ops)
-	}
-	c.view.Store(next)
-	for i, id := range ids {
-		if id.Boot == c.boot {
-			c.settle(id.Seq, results[i])
+		before := v.state
+		state, res, err := cmd.Apply(before, e.Term)
+		if err == nil {
+			c.notify(before, state, res.Changes)
+			c.track(cmd.Origin, res)
+		}
+		v = &view{state: state, index: e.Index}
+		c.view.Store(v)
+		if id := cmd.ID; id.Boot == c.boot {
+			c.settle(id.Seq, outcome{res, err})
 		}
 	}
 }
@@ -346,8 +392,12 @@ func (m machine) Restore(meta checkpoint.Meta, payload io.Reader) error {
 	if err != nil {
 		return err
 	}
+	m.c.loseTrack()
+	m.c.notify(m.c.State(), s, nil)
 	m.c.view.Store(&view{state: s, index: meta.Index})
 	m.c.since = 0
+	m.c.size.Store(meta.Size)
+	m.c.signalChange()
 	return nil
 }
 
@@ -366,7 +416,7 @@ func (c *Catalog) checkpoints() {
 			}
 		case <-soon.C:
 			seen = c.view.Load()
-			if list := c.store.List(); len(list) > 0 && list[0].Size > smallCatalog {
+			if c.size.Load() > smallCatalog {
 				continue
 			}
 		}
@@ -387,5 +437,6 @@ func (c *Catalog) checkpoint(v *view) error {
 	if err := c.store.Write(meta, v.state.Write); err != nil {
 		return err
 	}
+	c.size.Store(raftgroup.NewestCheckpoint(c.store).Size)
 	return c.log.TruncatePrefix(v.index)
 }

@@ -59,7 +59,7 @@ func isolate(fsys vfs.FS, dir string, log *wal.Group, nodeID string) (*catalog.S
 		if err != nil {
 			return fmt.Errorf("entry %d: %w", e.Index, err)
 		}
-		state, _, _ = state.Apply(cmd.Ops) // a rejected command changes nothing
+		state, _, _ = cmd.Apply(state, e.Term) // a rejected command changes nothing
 		return nil
 	})
 	if err != nil {

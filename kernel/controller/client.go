@@ -1,25 +1,43 @@
 // Package controller commits catalog changes from any node and grants the nodes' leases.
+//
+// The controller is a service at the catalog's leader. A node computes a change from its own
+// replica and names the locks that the change needs. The controller commits it unless a command
+// with a conflicting lock was committed after the revision that the node read.
+//
+// A change completes when every process with a lease has applied it. A process with a lease
+// therefore sees all completed changes in its own replica. The controller ends a process that
+// stays without a lease.
 package controller
 
 import (
+	"cmp"
 	"context"
+	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/rs/zerolog"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/controller/controllerpb"
 	"github.com/trivium-mq/trivium/kernel/rpc"
 	"github.com/trivium-mq/trivium/metasvc"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 )
 
-// Config configures a Client.
+// Defaults of Config.
+const (
+	DefaultLease = 5 * time.Second
+	DefaultGrace = 10 * time.Second
+)
+
+// Config configures a Client. Lease must be the same on all nodes.
 type Config struct {
 	Catalog *metasvc.Catalog
 	Router  *rpc.Router
 	Node    string // this node's Raft ID
 	// Lease is the duration of a lease, and Grace the time from its expiry to the end of the
-	// process. Zero selects 5 s and 10 s.
+	// process. Zero selects the default.
 	Lease, Grace time.Duration
 	// OnEnded is called after the cluster has ended this node's process and the node has
 	// registered as id, before it gets a lease again. It may be nil.
@@ -28,32 +46,97 @@ type Config struct {
 }
 
 // Client is a node's access to the controller. It also runs the controller while the node
-// leads the catalog.
-type Client struct{ cfg Config }
+// leads the catalog. It is safe for concurrent use.
+type Client struct {
+	cfg    Config
+	remote controllerpb.ControllerClient
+	locks  lockQueue     // keeps this node's commands from conflicting with each other
+	synced atomic.Uint64 // a revision that every process with a lease has applied
 
-// Tx collects one command.
-type Tx struct{ State *catalog.State }
+	lease   lease
+	process atomic.Uint32
 
-func (tx *Tx) Lock(key string)       {}
-func (tx *Tx) RLock(key string)      {}
-func (tx *Tx) Add(ops ...catalog.Op) {}
+	mu         sync.Mutex      // held while the onProcess callbacks run
+	processCtx context.Context // ends with the process; nil before the first registration
+	onProcess  []func(context.Context, kernel.ProcessID)
 
-// New starts registering the process in the background.
-func New(cfg Config) *Client { return &Client{cfg} }
-
-func (c *Client) Update(ctx context.Context, fn func(tx *Tx) error) (revision uint64, err error) {
-	return 0, nil
+	stopProcess, stopService func() // cancel a goroutine and wait for it
 }
-func (c *Client) Do(ctx context.Context, ops ...catalog.Op) (catalog.Result, error) {
-	return catalog.Result{}, nil
+
+// New returns a Client that registers the process and keeps its lease in the background.
+func New(cfg Config) *Client {
+	cfg.Lease, cfg.Grace = cmp.Or(cfg.Lease, DefaultLease), cmp.Or(cfg.Grace, DefaultGrace)
+	c := &Client{cfg: cfg, remote: controllerpb.NewControllerClient(cfg.Router.At(kernel.Location{}))}
+	c.lease.init()
+	c.stopService = spawn(c.serve)
+	c.stopProcess = spawn(c.runProcesses)
+	return c
 }
-func (c *Client) Process() kernel.ProcessID                                   { return 0 }
-func (c *Client) HasLease() bool                                              { return false }
-func (c *Client) AwaitLease(ctx context.Context) error                        { return nil }
-func (c *Client) OnLease(fn func(held bool))                                  {}
-func (c *Client) OnProcess(fn func(ctx context.Context, id kernel.ProcessID)) {}
-func (c *Client) Leased(ctx context.Context) ([]kernel.ProcessID, error)      { return nil, nil }
-func (c *Client) AwaitRevision(ctx context.Context, revision uint64) error    { return nil }
-func (c *Client) State() *catalog.State                                       { return c.cfg.Catalog.State() }
-func (c *Client) Changed() <-chan struct{}                                    { return nil }
-func (c *Client) Close(ctx context.Context) error                             { return nil }
+
+// spawn runs fn in a goroutine. stop cancels its context and waits for it.
+func spawn(fn func(context.Context)) (stop func()) {
+	ctx, cancel := context.WithCancel(context.Background())
+	var wg sync.WaitGroup
+	wg.Go(func() { fn(ctx) })
+	return func() {
+		cancel()
+		wg.Wait()
+	}
+}
+
+// serve runs a service for each term in which this node leads the catalog.
+func (c *Client) serve(ctx context.Context) {
+	for ctx.Err() == nil {
+		lead, changed := c.cfg.Catalog.Leadership()
+		stop := func() {}
+		if lead.Leader {
+			stop = spawn(func(ctx context.Context) { runService(ctx, &c.cfg, lead.Term) })
+		}
+		select {
+		case <-changed:
+		case <-ctx.Done():
+		}
+		stop()
+	}
+}
+
+// State returns the catalog as this node has applied it.
+func (c *Client) State() *catalog.State { return c.cfg.Catalog.State() }
+
+// Changed returns a channel that is closed when State has changed.
+func (c *Client) Changed() <-chan struct{} { return c.cfg.Catalog.Changed() }
+
+// AwaitRevision waits until this node has applied a revision. The error is CodeUnavailable.
+func (c *Client) AwaitRevision(ctx context.Context, revision uint64) error {
+	for c.State().Revision() < revision {
+		changed := c.Changed()
+		if c.State().Revision() >= revision {
+			break
+		}
+		select {
+		case <-changed:
+		case <-ctx.Done():
+			return kernel.Errorf(kernel.CodeUnavailable, "", "", "this node's copy of the catalog is out of date")
+		}
+	}
+	return nil
+}
+
+// closeTimeout limits the wait for a controller during a shutdown.
+const closeTimeout = time.Second
+
+// Close gives up the lease and ends the process, so that no change waits for this node. The
+// catalog and the router must still be running. After an error the controller ends the process
+// once its lease has expired.
+func (c *Client) Close(ctx context.Context) error {
+	defer c.stopService()
+	c.stopProcess()
+	id := c.Process()
+	if id == 0 || c.State().ProcessEnded(id) {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, closeTimeout)
+	defer cancel()
+	_, err := c.do(ctx, false, catalog.EndProcess{ID: id})
+	return err
+}

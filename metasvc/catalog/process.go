@@ -6,7 +6,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 )
 
-// process is a running process.
+// process is a running process. As an op it restores the process from a snapshot.
 type process struct {
 	id   kernel.ProcessID
 	node string
@@ -28,8 +28,13 @@ func (op RegisterProcess) apply(s *State, res *Result) error {
 	s.endProcessOf(op.Node, res)
 	s.lastProcess++
 	res.Process = s.lastProcess
-	s.processes = s.processes.Put(numberKey(uint32(res.Process)), process{res.Process, op.Node})
+	_ = process{res.Process, op.Node}.apply(s, res)
 	return res.changed(op)
+}
+
+func (p process) apply(s *State, _ *Result) error {
+	s.processes = s.processes.Put(numberKey(uint32(p.id)), p)
+	return nil
 }
 
 func (op EndProcess) apply(s *State, res *Result) error {

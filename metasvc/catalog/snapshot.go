@@ -1,9 +1,108 @@
 package catalog
 
-import "io"
+import (
+	"bufio"
+	"errors"
+	"fmt"
+	"io"
 
-// Write writes a snapshot.
-func (s *State) Write(w io.Writer) error { return ErrVersion }
+	"google.golang.org/protobuf/encoding/protodelim"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/trivium-mq/trivium/kernel"
+	pb "github.com/trivium-mq/trivium/metasvc/catalogpb"
+	"github.com/trivium-mq/trivium/metasvc/codec"
+)
+
+// maxOp limits the size of one snapshot op. Names and arguments come from much smaller
+// protocol frames.
+const maxOp = 16 << 20
+
+// Write writes a snapshot: the version byte, a header, and the ops that rebuild the state,
+// each prefixed with its length. Equal states produce equal bytes.
+func (s *State) Write(w io.Writer) error {
+	bw := bufio.NewWriterSize(w, 64<<10)
+	err := bw.WriteByte(Version)
+	write := func(m proto.Message) {
+		if err == nil {
+			_, err = protodelim.MarshalTo(bw, m)
+		}
+	}
+	put := func(op Op) { write(encodeOp(op)) }
+	write(&pb.SnapshotHeader{Revision: s.revision, NextProducer: s.producers, LastProcess: uint32(s.lastProcess)})
+	// Each object follows those that it refers to.
+	s.Nodes(func(n *Node) { put(PutNode{*n}) })
+	s.RemovedNodes(func(r *RemovedNode) { put(putRemoved{*r}) })
+	s.processes.Each(func(p process) { put(p) })
+	s.dataGroups.Each(func(g *DataGroup) { put(PutDataGroup{*g}) })
+	s.Tenants(func(t *kernel.Tenant) { put(PutTenant{*t}) })
+	s.Users(func(u *kernel.User) { put(PutUser{*u}) })
+	s.Permissions(func(p *kernel.Permission) { put(PutPermission{*p}) })
+	s.TopicPermissions(func(p *kernel.TopicPermission) { put(PutTopicPermission{*p}) })
+	s.Policies(func(p *kernel.Policy) { put(PutPolicy{*p}) })
+	s.Exchanges(func(x *kernel.Exchange) { put(PutExchange{*x}) })
+	s.topics.Each(func(e *topicEntry) {
+		m := encodeTopic(e.Topic)
+		m.Created = e.created
+		write(&pb.Op{Op: &pb.Op_PutTopic{PutTopic: m}})
+	})
+	s.Groups(func(g *Group) { put(PutGroup{*g}) })
+	s.holders.Each(func(h *PutHolder) { put(*h) })
+	s.Bindings(func(b *Binding) { put(PutBinding{*b}) })
+	s.Values("", func(key string, value []byte) { put(PutValue{key, value}) })
+	write(&pb.Op{Op: &pb.Op_End{}})
+	if err != nil {
+		return err
+	}
+	return bw.Flush()
+}
 
 // Read reads a snapshot, to the end of r.
-func Read(r io.Reader) (*State, error) { return nil, ErrVersion }
+func Read(r io.Reader) (*State, error) {
+	s, err := read(bufio.NewReaderSize(r, 64<<10))
+	if errors.Is(err, ErrVersion) {
+		return nil, fmt.Errorf("catalog snapshot: %w", err)
+	} else if err != nil {
+		return nil, fmt.Errorf("catalog snapshot: %w: %w", codec.ErrCorrupt, err)
+	}
+	return s, nil
+}
+
+func read(r *bufio.Reader) (*State, error) {
+	if v, err := r.ReadByte(); err != nil {
+		return nil, err
+	} else if v != Version {
+		return nil, fmt.Errorf("%w %d", ErrVersion, v)
+	}
+	decoder := protodelim.UnmarshalOptions{MaxSize: maxOp}
+	var head pb.SnapshotHeader
+	if err := decoder.UnmarshalFrom(r, &head); err != nil {
+		return nil, err
+	}
+	s := &State{producers: head.NextProducer, lastProcess: kernel.ProcessID(head.LastProcess)}
+	var res Result
+	for {
+		var m pb.Op
+		if err := decoder.UnmarshalFrom(r, &m); err != nil {
+			return nil, err
+		}
+		if m.GetEnd() != nil {
+			break
+		}
+		op := decodeOp(&m)
+		if op == nil {
+			return nil, fmt.Errorf("%w of an op", ErrVersion)
+		}
+		// New topics and groups take their creation revision from the state.
+		s.revision = max(m.GetPutTopic().GetCreated(), m.GetPutGroup().GetCreated())
+		res.Changes = res.Changes[:0]
+		if err := op.apply(s, &res); err != nil {
+			return nil, err
+		}
+	}
+	if _, err := r.ReadByte(); err != io.EOF {
+		return nil, errors.Join(errors.New("bytes left over"), err)
+	}
+	s.revision = head.Revision
+	return s, nil
+}

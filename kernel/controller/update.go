@@ -1,0 +1,174 @@
+package controller
+
+import (
+	"context"
+
+	"github.com/cespare/xxhash/v2"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/controller/controllerpb"
+	"github.com/trivium-mq/trivium/kernel/rpc"
+	"github.com/trivium-mq/trivium/metasvc/catalog"
+)
+
+// Tx collects the locks and ops of one command.
+type Tx struct {
+	// State is the catalog that the command is computed from. Add does not change it.
+	State *catalog.State
+
+	locks lockSet
+	ops   []catalog.Op
+}
+
+// Lock declares that the command conflicts with every other command that locks key. Locks may
+// be declared in any order, also after reading what they protect.
+func (tx *Tx) Lock(key string) { tx.locks[xxhash.Sum64String(key)] = true }
+
+// RLock declares that the command conflicts with commands that call Lock for key.
+func (tx *Tx) RLock(key string) {
+	if h := xxhash.Sum64String(key); !tx.locks[h] {
+		tx.locks[h] = false
+	}
+}
+
+// Add appends ops to the command.
+func (tx *Tx) Add(ops ...catalog.Op) { tx.ops = append(tx.ops, ops...) }
+
+// Update commits the command that fn computes and returns its revision, or the revision that fn
+// read if it added no ops. It returns once every process with a lease has applied that revision.
+//
+// After a conflict fn runs again on a newer state, so it must have no side effects. It must not
+// call Update with a conflicting lock. At most one of its commands is applied. An error from fn
+// or from an op is returned unchanged. Nothing was changed unless the error is CodeUnknown.
+func (c *Client) Update(ctx context.Context, fn func(tx *Tx) error) (revision uint64, err error) {
+	ctx, cancel := withDeadline(ctx)
+	defer cancel()
+	if !c.HasLease() { // the replica may lack completed changes
+		if err := c.refresh(ctx); err != nil {
+			return 0, err
+		}
+	}
+	for locked := false; ; {
+		tx := &Tx{State: c.State(), locks: lockSet{}}
+		if err := fn(tx); err != nil {
+			return 0, err
+		}
+		if len(tx.ops) == 0 {
+			return tx.State.Revision(), c.sync(ctx, tx.State.Revision())
+		}
+		if !locked {
+			release, waited, err := c.locks.acquire(ctx, tx.locks)
+			if err != nil {
+				return 0, err
+			}
+			defer release()
+			if locked = true; waited {
+				continue
+			}
+		}
+		res, refused, err := c.commit(ctx, tx, true)
+		switch {
+		case err != nil:
+			return 0, err
+		case res != nil:
+			return res.Revision, nil
+		case refused != nil:
+			if _, _, err := tx.State.Apply(tx.ops); err != nil { // not caused by a concurrent change
+				return 0, err
+			}
+		}
+	}
+}
+
+// Do is Update for ops that do not depend on the state.
+func (c *Client) Do(ctx context.Context, ops ...catalog.Op) (catalog.Result, error) {
+	ctx, cancel := withDeadline(ctx)
+	defer cancel()
+	return c.do(ctx, true, ops...)
+}
+
+func (c *Client) do(ctx context.Context, sync bool, ops ...catalog.Op) (catalog.Result, error) {
+	for {
+		res, refused, err := c.commit(ctx, &Tx{State: c.State(), ops: ops}, sync)
+		switch {
+		case err != nil:
+			return catalog.Result{}, err
+		case res != nil:
+			return *res, nil
+		case refused != nil:
+			return catalog.Result{}, refused
+		}
+	}
+}
+
+// commit makes one attempt. Without a result or err, the command will never be applied, and the
+// local replica has the commands that caused the conflict or the refusal.
+func (c *Client) commit(ctx context.Context, tx *Tx, sync bool) (res *catalog.Result, refused, err error) {
+	if ctx.Err() != nil {
+		return nil, nil, errBusy
+	}
+	tracker := c.cfg.Catalog.Track()
+	defer tracker.Close()
+	cmd := catalog.Command{Origin: tracker.ID, Ops: tx.ops}
+	resp, err := c.remote.Commit(ctx, &controllerpb.CommitRequest{
+		Command: cmd.Append(nil), Base: tx.State.Revision(), Locks: tx.locks, Sync: sync,
+	})
+	if err != nil {
+		return nil, nil, err
+	}
+	c.observe(resp.Progress)
+	if c.AwaitRevision(ctx, resp.Progress.GetRevision()) != nil {
+		return nil, nil, errUnconfirmed
+	}
+	// The response may be to a repeated request, so only the replica knows the outcome.
+	if res, err = tracker.Result(); res != nil && sync && c.sync(ctx, res.Revision) != nil {
+		return nil, nil, errUnconfirmed
+	}
+	return res, resp.Refused.Err(), err
+}
+
+var (
+	errBusy        = kernel.Errorf(kernel.CodeUnavailable, "", "", "timed out waiting for other changes to the same object")
+	errUnconfirmed = kernel.Errorf(kernel.CodeUnknown, "", "", "timed out waiting for the catalog; the change may still be applied")
+)
+
+// sync waits until every process with a lease has applied a revision.
+func (c *Client) sync(ctx context.Context, revision uint64) error {
+	if revision <= c.synced.Load() {
+		return nil
+	}
+	_, err := c.progress(ctx, revision)
+	return err
+}
+
+// refresh waits until the local replica has all completed changes.
+func (c *Client) refresh(ctx context.Context) error {
+	p, err := c.progress(ctx, 0)
+	if err != nil {
+		return err
+	}
+	return c.AwaitRevision(ctx, p.Revision)
+}
+
+func (c *Client) progress(ctx context.Context, revision uint64) (*controllerpb.Progress, error) {
+	p, err := c.remote.Sync(ctx, &controllerpb.SyncRequest{Revision: revision})
+	if err != nil { // never CodeUnknown, because the call changes nothing
+		return nil, kernel.Errorf(kernel.CodeUnavailable, "", "", "the catalog has no leader")
+	}
+	c.observe(p)
+	return p, nil
+}
+
+func (c *Client) observe(p *controllerpb.Progress) {
+	for old := c.synced.Load(); old < p.GetSynced() && !c.synced.CompareAndSwap(old, p.Synced); {
+		old = c.synced.Load()
+	}
+}
+
+// withDeadline gives a context without a deadline the default one.
+func withDeadline(ctx context.Context) (context.Context, context.CancelFunc) {
+	if _, ok := ctx.Deadline(); ok {
+		return ctx, func() {}
+	}
+	return context.WithTimeout(ctx, rpc.Timeout)
+}

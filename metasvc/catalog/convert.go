@@ -1,0 +1,453 @@
+package catalog
+
+import (
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/kernelpb"
+	pb "github.com/trivium-mq/trivium/metasvc/catalogpb"
+)
+
+// Conversions between ops and their protobuf messages.
+
+func encodeOp(op Op) *pb.Op {
+	m := &pb.Op{}
+	switch op := op.(type) {
+	case PutExchange:
+		m.Op = &pb.Op_PutExchange{PutExchange: encodeExchange(&op.Exchange)}
+	case DropExchange:
+		m.Op = &pb.Op_DropExchange{DropExchange: &pb.Name{Tenant: []byte(op.Tenant), Name: []byte(op.Name)}}
+	case PutTopic:
+		m.Op = &pb.Op_PutTopic{PutTopic: encodeTopic(&op.Topic)}
+	case DropTopic:
+		m.Op = &pb.Op_DropTopic{DropTopic: op.ID[:]}
+	case PutGroup:
+		m.Op = &pb.Op_PutGroup{PutGroup: encodeGroup(&op.Group)}
+	case DropGroup:
+		m.Op = &pb.Op_DropGroup{DropGroup: &pb.Holder{Topic: op.Topic[:], Group: []byte(op.Group)}}
+	case PutBinding:
+		m.Op = &pb.Op_PutBinding{PutBinding: encodeBinding(&op.Binding)}
+	case DropBinding:
+		m.Op = &pb.Op_DropBinding{DropBinding: encodeBinding(&op.Binding)}
+	case PutHolder:
+		m.Op = &pb.Op_PutHolder{PutHolder: encodeHolder(op)}
+	case DropHolder:
+		m.Op = &pb.Op_DropHolder{DropHolder: encodeHolder(PutHolder(op))}
+	case PutValue:
+		m.Op = &pb.Op_PutValue{PutValue: &pb.Value{Key: []byte(op.Key), Value: op.Value}}
+	case TakeProducers:
+		m.Op = &pb.Op_TakeProducers{TakeProducers: op.Count}
+	case PutTenant:
+		m.Op = &pb.Op_PutTenant{PutTenant: encodeTenant(&op.Tenant)}
+	case DropTenant:
+		m.Op = &pb.Op_DropTenant{DropTenant: []byte(op.Name)}
+	case PutUser:
+		m.Op = &pb.Op_PutUser{PutUser: encodeUser(&op.User)}
+	case DropUser:
+		m.Op = &pb.Op_DropUser{DropUser: []byte(op.Name)}
+	case PutPermission:
+		m.Op = &pb.Op_PutPermission{PutPermission: encodePermission(&op.Permission)}
+	case DropPermission:
+		m.Op = &pb.Op_DropPermission{DropPermission: &pb.Permission{Tenant: []byte(op.Tenant), User: []byte(op.User)}}
+	case PutTopicPermission:
+		m.Op = &pb.Op_PutTopicPermission{PutTopicPermission: encodeTopicPermission(&op.Permission)}
+	case DropTopicPermission:
+		m.Op = &pb.Op_DropTopicPermission{DropTopicPermission: &pb.Permission{
+			Tenant: []byte(op.Tenant), User: []byte(op.User), Exchange: []byte(op.Exchange),
+		}}
+	case PutPolicy:
+		m.Op = &pb.Op_PutPolicy{PutPolicy: encodePolicy(&op.Policy)}
+	case DropPolicy:
+		m.Op = &pb.Op_DropPolicy{DropPolicy: &pb.Policy{Tenant: []byte(op.Tenant), Name: []byte(op.Name), Operator: op.Operator}}
+	case PutNode:
+		m.Op = &pb.Op_PutNode{PutNode: encodeNode(&op.Node)}
+	case DrainNode:
+		m.Op = &pb.Op_DrainNode{DrainNode: &pb.Node{Id: []byte(op.ID), Draining: op.Draining}}
+	case LeaveNode:
+		m.Op = &pb.Op_LeaveNode{LeaveNode: []byte(op.ID)}
+	case DropNode:
+		m.Op = &pb.Op_DropNode{DropNode: []byte(op.ID)}
+	case ForgetNodes:
+		m.Op = &pb.Op_ForgetNodes{ForgetNodes: &kernelpb.Empty{}}
+	case RegisterProcess:
+		m.Op = &pb.Op_RegisterProcess{RegisterProcess: []byte(op.Node)}
+	case EndProcess:
+		m.Op = &pb.Op_EndProcess{EndProcess: uint32(op.ID)}
+	case PutDataGroup:
+		m.Op = &pb.Op_PutDataGroup{PutDataGroup: encodeDataGroup(&op.Group)}
+	case putRemoved:
+		m.Op = &pb.Op_RemovedNode{RemovedNode: &pb.RemovedNode{Id: []byte(op.node.ID), Raft: []byte(op.node.Raft), Number: op.node.Number}}
+	case process:
+		m.Op = &pb.Op_Process{Process: &pb.Process{Id: uint32(op.id), Node: []byte(op.node)}}
+	default:
+		panic("catalog: an op must be passed by value")
+	}
+	return m
+}
+
+// decodeOp returns nil for an unknown op.
+func decodeOp(m *pb.Op) Op {
+	switch m := m.Op.(type) {
+	case *pb.Op_PutExchange:
+		return PutExchange{decodeExchange(m.PutExchange)}
+	case *pb.Op_DropExchange:
+		return DropExchange{string(m.DropExchange.Tenant), string(m.DropExchange.Name)}
+	case *pb.Op_PutTopic:
+		return PutTopic{decodeTopic(m.PutTopic)}
+	case *pb.Op_DropTopic:
+		return DropTopic{kernelpb.TopicID(m.DropTopic)}
+	case *pb.Op_PutGroup:
+		return PutGroup{decodeGroup(m.PutGroup)}
+	case *pb.Op_DropGroup:
+		return DropGroup{kernelpb.TopicID(m.DropGroup.Topic), string(m.DropGroup.Group)}
+	case *pb.Op_PutBinding:
+		return PutBinding{decodeBinding(m.PutBinding)}
+	case *pb.Op_DropBinding:
+		return DropBinding{decodeBinding(m.DropBinding)}
+	case *pb.Op_PutHolder:
+		return decodeHolder(m.PutHolder)
+	case *pb.Op_DropHolder:
+		return DropHolder(decodeHolder(m.DropHolder))
+	case *pb.Op_PutValue:
+		return PutValue{string(m.PutValue.Key), m.PutValue.Value}
+	case *pb.Op_TakeProducers:
+		return TakeProducers{m.TakeProducers}
+	case *pb.Op_PutTenant:
+		return PutTenant{decodeTenant(m.PutTenant)}
+	case *pb.Op_DropTenant:
+		return DropTenant{string(m.DropTenant)}
+	case *pb.Op_PutUser:
+		return PutUser{decodeUser(m.PutUser)}
+	case *pb.Op_DropUser:
+		return DropUser{string(m.DropUser)}
+	case *pb.Op_PutPermission:
+		return PutPermission{decodePermission(m.PutPermission)}
+	case *pb.Op_DropPermission:
+		return DropPermission{string(m.DropPermission.Tenant), string(m.DropPermission.User)}
+	case *pb.Op_PutTopicPermission:
+		return PutTopicPermission{decodeTopicPermission(m.PutTopicPermission)}
+	case *pb.Op_DropTopicPermission:
+		return DropTopicPermission{string(m.DropTopicPermission.Tenant), string(m.DropTopicPermission.User), string(m.DropTopicPermission.Exchange)}
+	case *pb.Op_PutPolicy:
+		return PutPolicy{decodePolicy(m.PutPolicy)}
+	case *pb.Op_DropPolicy:
+		return DropPolicy{string(m.DropPolicy.Tenant), string(m.DropPolicy.Name), m.DropPolicy.Operator}
+	case *pb.Op_PutNode:
+		return PutNode{decodeNode(m.PutNode)}
+	case *pb.Op_DrainNode:
+		return DrainNode{string(m.DrainNode.Id), m.DrainNode.Draining}
+	case *pb.Op_LeaveNode:
+		return LeaveNode{string(m.LeaveNode)}
+	case *pb.Op_DropNode:
+		return DropNode{string(m.DropNode)}
+	case *pb.Op_ForgetNodes:
+		return ForgetNodes{}
+	case *pb.Op_RegisterProcess:
+		return RegisterProcess{string(m.RegisterProcess)}
+	case *pb.Op_EndProcess:
+		return EndProcess{kernel.ProcessID(m.EndProcess)}
+	case *pb.Op_PutDataGroup:
+		return PutDataGroup{decodeDataGroup(m.PutDataGroup)}
+	case *pb.Op_RemovedNode:
+		return putRemoved{RemovedNode{string(m.RemovedNode.Id), string(m.RemovedNode.Raft), m.RemovedNode.Number}}
+	case *pb.Op_Process:
+		return process{kernel.ProcessID(m.Process.Id), string(m.Process.Node)}
+	}
+	return nil
+}
+
+func encodeExchange(v *kernel.Exchange) *pb.Exchange {
+	return &pb.Exchange{
+		Tenant: []byte(v.Tenant), Name: []byte(v.Name), Type: []byte(v.Type), Durable: v.Durable,
+		AutoDelete: v.AutoDelete, Internal: v.Internal, Arguments: pb.NewArguments(v.Arguments),
+	}
+}
+
+func decodeExchange(m *pb.Exchange) kernel.Exchange {
+	return kernel.Exchange{
+		Tenant: string(m.Tenant), Name: string(m.Name), Type: kernel.ExchangeType(m.Type), Durable: m.Durable,
+		AutoDelete: m.AutoDelete, Internal: m.Internal, Arguments: pb.KernelArguments(m.Arguments),
+	}
+}
+
+func encodeBinding(v *Binding) *pb.Binding {
+	return &pb.Binding{
+		Tenant: []byte(v.Tenant), Exchange: []byte(v.Exchange), Destination: []byte(v.Queue), ToExchange: v.ToExchange,
+		Key: []byte(v.Key), Arguments: pb.NewArguments(v.Arguments),
+	}
+}
+
+func decodeBinding(m *pb.Binding) Binding {
+	return Binding{string(m.Tenant), kernel.Binding{
+		Exchange: string(m.Exchange), Queue: string(m.Destination), ToExchange: m.ToExchange,
+		Key: string(m.Key), Arguments: pb.KernelArguments(m.Arguments),
+	}}
+}
+
+func encodeTopic(v *kernel.Topic) *pb.Topic {
+	m := &pb.Topic{
+		Id: v.ID[:], Tenant: []byte(v.Tenant), Name: []byte(v.Name), Kind: uint32(v.Kind), Partitions: v.Partitions,
+		Retention: encodeRetention(v.Retention), Internal: v.Internal, Auto: v.Auto, Log: v.Log, Isolated: v.Isolated,
+		Queue:     encodeQueue(v.Queue),
+		DataGroup: v.Location.Group, Process: uint32(v.Location.Process),
+	}
+	if !v.ExpiresAt.IsZero() {
+		m.ExpiresAt = v.ExpiresAt.UnixMilli()
+	}
+	for _, name := range slices.Sorted(maps.Keys(v.Config)) {
+		m.Config = append(m.Config, &pb.Value{Key: []byte(name), Value: []byte(v.Config[name])})
+	}
+	return m
+}
+
+func decodeTopic(m *pb.Topic) kernel.Topic {
+	v := kernel.Topic{
+		ID: kernelpb.TopicID(m.Id), Tenant: string(m.Tenant), Name: string(m.Name), Kind: kernel.TopicKind(m.Kind),
+		Partitions: m.Partitions, Retention: decodeRetention(m.Retention), Internal: m.Internal, Auto: m.Auto,
+		Log: m.Log, Isolated: m.Isolated, Queue: decodeQueue(m.Queue),
+		Location: kernel.Location{Group: m.DataGroup, Process: kernel.ProcessID(m.Process)},
+	}
+	if m.ExpiresAt != 0 {
+		v.ExpiresAt = time.UnixMilli(m.ExpiresAt)
+	}
+	if len(m.Config) > 0 {
+		v.Config = make(kernel.TopicConfig, len(m.Config))
+	}
+	for _, s := range m.Config {
+		v.Config[string(s.Key)] = string(s.Value)
+	}
+	return v
+}
+
+func encodeRetention(v kernel.Retention) *pb.Retention {
+	return &pb.Retention{
+		Delete: v.Delete, Age: int64(v.Age), Bytes: v.Bytes, Dedup: int64(v.Dedup), Evictable: v.Evictable,
+	}
+}
+
+func decodeRetention(m *pb.Retention) kernel.Retention {
+	return kernel.Retention{
+		Delete: m.GetDelete(), Age: time.Duration(m.GetAge()), Bytes: m.GetBytes(), Dedup: time.Duration(m.GetDedup()),
+		Evictable: m.GetEvictable(),
+	}
+}
+
+func encodeQueue(v *kernel.Queue) *pb.Queue {
+	if v == nil {
+		return nil
+	}
+	return &pb.Queue{
+		Type: uint32(v.Type), Durable: v.Durable, AutoDelete: v.AutoDelete, Exclusive: v.Exclusive,
+		Owner: uint64(v.Owner), Arguments: pb.NewArguments(v.Arguments), Declarer: []byte(v.Declarer),
+	}
+}
+
+func decodeQueue(m *pb.Queue) *kernel.Queue {
+	if m == nil {
+		return nil
+	}
+	return &kernel.Queue{
+		Type: kernel.QueueType(m.Type), Durable: m.Durable, AutoDelete: m.AutoDelete, Exclusive: m.Exclusive,
+		Owner: kernel.ConnectionID(m.Owner), Arguments: pb.KernelArguments(m.Arguments), Declarer: string(m.Declarer),
+	}
+}
+
+func encodeGroup(v *Group) *pb.Group {
+	m := &pb.Group{
+		Topic: v.Topic[:], Owner: v.Owner, FromStart: v.FromStart, Auto: v.Auto, AcquiredLimit: int64(v.AcquiredLimit),
+		Queue: encodeQueue(v.Queue), Created: v.Created,
+		Address: kernelpb.NewGroupAddress(v.Address), Start: kernelpb.NewPosition(v.Start),
+	}
+	if r := v.Route; r != nil {
+		m.Route = &pb.Route{
+			Exchange: []byte(r.Exchange), Template: []byte(r.Template), DeadLetter: []byte(r.DeadLetter), User: []byte(r.User),
+			Qos: uint32(r.QoS), ToExchange: r.ToExchange, Retain: r.Retain,
+		}
+	}
+	return m
+}
+
+func decodeGroup(m *pb.Group) Group {
+	v := Group{
+		Topic: kernelpb.TopicID(m.Topic), Owner: m.Owner, FromStart: m.FromStart, Auto: m.Auto,
+		AcquiredLimit: int(m.AcquiredLimit), Queue: decodeQueue(m.Queue), Created: m.Created,
+		Address: m.Address.Kernel(), Start: m.Start.Kernel(),
+	}
+	if r := m.Route; r != nil {
+		name, _ := v.Address.Route()
+		v.Route = &kernel.TopicRoute{
+			Tenant: v.Address.Tenant, Name: name, Topic: v.Address.Topic,
+			Exchange: string(r.Exchange), Template: string(r.Template), DeadLetter: string(r.DeadLetter), User: string(r.User),
+			QoS: uint8(r.Qos), ToExchange: r.ToExchange, Retain: r.Retain,
+		}
+	}
+	return v
+}
+
+func encodeHolder(v PutHolder) *pb.Holder {
+	return &pb.Holder{
+		Topic: v.Topic[:], Group: []byte(v.Group), Holder: []byte(v.Holder),
+	}
+}
+
+func decodeHolder(m *pb.Holder) PutHolder {
+	return PutHolder{
+		Topic: kernelpb.TopicID(m.Topic), Group: string(m.Group), Holder: string(m.Holder),
+	}
+}
+
+func encodeTenant(v *kernel.Tenant) *pb.Tenant {
+	return &pb.Tenant{
+		Name: []byte(v.Name), Description: []byte(v.Description), Tags: convert(v.Tags, toBytes),
+		DefaultQueueType: uint32(v.DefaultQueueType), Quotas: encodeQuotas(v.Quotas), Home: v.Home,
+	}
+}
+
+func decodeTenant(m *pb.Tenant) kernel.Tenant {
+	return kernel.Tenant{
+		Name: string(m.Name), Description: string(m.Description), Tags: convert(m.Tags, toString),
+		DefaultQueueType: kernel.QueueType(m.DefaultQueueType), Quotas: decodeQuotas(m.Quotas), Home: m.Home,
+	}
+}
+
+func encodeUser(v *kernel.User) *pb.User {
+	return &pb.User{
+		Name: []byte(v.Name), Tags: convert(v.Tags, toBytes), Scram: convert(v.Scram, encodeScramKey),
+		Quotas:        encodeQuotas(v.Quotas),
+		HashAlgorithm: []byte(v.Password.Algorithm), PasswordHash: []byte(v.Password.Hash),
+	}
+}
+
+func decodeUser(m *pb.User) kernel.User {
+	return kernel.User{
+		Name: string(m.Name), Tags: convert(m.Tags, toString), Scram: convert(m.Scram, decodeScramKey),
+		Quotas:   decodeQuotas(m.Quotas),
+		Password: kernel.PasswordHash{Algorithm: kernel.HashAlgorithm(m.HashAlgorithm), Hash: string(m.PasswordHash)},
+	}
+}
+
+func encodeScramKey(v kernel.ScramKey) *pb.ScramKey {
+	return &pb.ScramKey{
+		Mechanism: []byte(v.Mechanism), Iterations: int64(v.Iterations), Salt: v.Salt, StoredKey: v.StoredKey,
+		ServerKey: v.ServerKey,
+	}
+}
+
+func decodeScramKey(m *pb.ScramKey) kernel.ScramKey {
+	return kernel.ScramKey{
+		Mechanism: string(m.Mechanism), Iterations: int(m.Iterations), Salt: m.Salt, StoredKey: m.StoredKey,
+		ServerKey: m.ServerKey,
+	}
+}
+
+func encodeQuotas(v kernel.Quotas) []*pb.Quota {
+	return convert(slices.Sorted(maps.Keys(v)), func(name string) *pb.Quota { return &pb.Quota{Name: []byte(name), Limit: v[name]} })
+}
+
+func decodeQuotas(m []*pb.Quota) kernel.Quotas {
+	if len(m) == 0 {
+		return nil
+	}
+	v := make(kernel.Quotas, len(m))
+	for _, q := range m {
+		v[string(q.Name)] = q.Limit
+	}
+	return v
+}
+
+func encodePermission(v *kernel.Permission) *pb.Permission {
+	return &pb.Permission{
+		Tenant: []byte(v.Tenant), User: []byte(v.User), Configure: []byte(v.Configure), Write: []byte(v.Write),
+		Read: []byte(v.Read),
+	}
+}
+
+func decodePermission(m *pb.Permission) kernel.Permission {
+	return kernel.Permission{
+		Tenant: string(m.Tenant), User: string(m.User), Configure: string(m.Configure), Write: string(m.Write),
+		Read: string(m.Read),
+	}
+}
+
+func encodeTopicPermission(v *kernel.TopicPermission) *pb.Permission {
+	return &pb.Permission{
+		Tenant: []byte(v.Tenant), User: []byte(v.User), Exchange: []byte(v.Exchange), Write: []byte(v.Write),
+		Read: []byte(v.Read),
+	}
+}
+
+func decodeTopicPermission(m *pb.Permission) kernel.TopicPermission {
+	return kernel.TopicPermission{
+		Tenant: string(m.Tenant), User: string(m.User), Exchange: string(m.Exchange), Write: string(m.Write),
+		Read: string(m.Read),
+	}
+}
+
+func encodePolicy(v *kernel.Policy) *pb.Policy {
+	return &pb.Policy{
+		Tenant: []byte(v.Tenant), Name: []byte(v.Name), Operator: v.Operator, Pattern: []byte(v.Pattern),
+		ApplyTo: []byte(v.ApplyTo), Priority: int64(v.Priority), Definition: pb.NewArguments(v.Definition),
+	}
+}
+
+func decodePolicy(m *pb.Policy) kernel.Policy {
+	return kernel.Policy{
+		Tenant: string(m.Tenant), Name: string(m.Name), Operator: m.Operator, Pattern: string(m.Pattern),
+		ApplyTo: kernel.PolicyTarget(m.ApplyTo), Priority: int(m.Priority),
+		Definition: pb.KernelArguments(m.Definition),
+	}
+}
+
+func encodeNode(v *Node) *pb.Node {
+	return &pb.Node{
+		Id: []byte(v.ID), Raft: []byte(v.Raft), Incarnation: []byte(v.Incarnation), Address: []byte(v.Address),
+		Listeners: convert(v.Listeners, encodeListener), Version: []byte(v.Version), Draining: v.Draining,
+		Leaving: v.Leaving,
+	}
+}
+
+func decodeNode(m *pb.Node) Node {
+	return Node{
+		ID: string(m.Id), Raft: string(m.Raft), Incarnation: string(m.Incarnation), Address: string(m.Address),
+		Listeners: convert(m.Listeners, decodeListener), Version: string(m.Version), Draining: m.Draining,
+		Leaving: m.Leaving,
+	}
+}
+
+func encodeListener(v Listener) *pb.Listener {
+	return &pb.Listener{
+		Name: []byte(v.Name), Address: []byte(v.Address),
+	}
+}
+
+func decodeListener(m *pb.Listener) Listener {
+	return Listener{
+		Name: string(m.Name), Address: string(m.Address),
+	}
+}
+
+func encodeDataGroup(v *DataGroup) *pb.DataGroup {
+	return &pb.DataGroup{
+		Id: v.ID, Replicas: convert(v.Replicas, toBytes), Bootstrap: []byte(v.Bootstrap), Ready: v.Ready,
+	}
+}
+
+func decodeDataGroup(m *pb.DataGroup) DataGroup {
+	return DataGroup{
+		ID: m.Id, Replicas: convert(m.Replicas, toString), Bootstrap: string(m.Bootstrap), Ready: m.Ready,
+	}
+}
+
+// convert maps a list. An empty list gives nil.
+func convert[A, B any](list []A, fn func(A) B) (out []B) {
+	out = slices.Grow(out, len(list))
+	for _, a := range list {
+		out = append(out, fn(a))
+	}
+	return out
+}
+
+func toBytes(s string) []byte  { return []byte(s) }
+func toString(b []byte) string { return string(b) }
