@@ -23,8 +23,11 @@ type State struct {
 // Snapshot is an immutable snapshot of a node's alarms. While any is on, publishes fail
 // with CodePressure; deliveries, acks, deletions and purges continue.
 type Snapshot struct {
-	Disk   State
-	Memory State
+	// Disk is on while the leader of a data group, on any node, is low on disk space.
+	Disk State
+	// LowDisk is on while this node is low on disk space. By itself it blocks nobody.
+	LowDisk State
+	Memory  State
 	// Replicas is on when too few voters have disk space to form a quorum.
 	Replicas State
 	// Leader is on while the node has no lease from the catalog leader.

@@ -7,7 +7,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/metasvc"
 	"github.com/trivium-mq/trivium/metasvc/beat"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
@@ -30,7 +29,7 @@ const (
 
 	// maxVoters is the number of voters in a group. The catalog has maxCatalogVoters once
 	// the cluster is that large.
-	maxVoters        = kernel.MaxVoters
+	maxVoters        = 3
 	maxCatalogVoters = 5
 )
 

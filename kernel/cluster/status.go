@@ -99,10 +99,8 @@ func (n *Node) describe(m Member, info *Info, votes map[uint32]map[string]bool) 
 		out.State = kernel.NodeRefused
 	case info == nil:
 		out.State = kernel.NodeUnreachable
-	case leads > 0 && leads == len(groups):
-		out.State = kernel.NodeLeader
 	case leads > 0:
-		out.State = kernel.NodePartialLeader
+		out.State = kernel.NodeLeader
 	case !voter:
 		out.State = kernel.NodeLearner
 	case !whole, m.Behind:

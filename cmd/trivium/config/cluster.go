@@ -19,6 +19,10 @@ type Cluster struct {
 	Key       string        `key:"key" about:"PEM ''file'' with the private key of cluster.cert"`
 	Rejoin    string        `key:"rejoin" default:"auto" choice:"auto|off" about:"action when a cluster member finds its log or checkpoints corrupt: auto moves them aside and rejoins as a new node, off refuses to start"`
 	Heartbeat time.Duration `key:"heartbeat" default:"500ms" min:"100ms" max:"30s" about:"time without contact to the leader after which the nodes elect a new one"`
+
+	DataGroups        int           `key:"data_groups" default:"0" min:"0" max:"16" about:"number of Raft groups that store messages; 0 means one per node, up to 16; groups are added but never removed"`
+	ReplicationFactor int           `key:"replication_factor" default:"3" choice:"3|5" about:"number of nodes that store each data group"`
+	ReplaceAfter      time.Duration `key:"replace_after" default:"5m" min:"1s" about:"time after which the replicas of an unreachable node are moved to other nodes, if there are any"`
 }
 
 // joinListen is the default of cluster.listen when cluster.join is set.

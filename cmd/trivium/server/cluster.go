@@ -16,6 +16,7 @@ func (n *process) cluster(multiNode bool) node.Cluster {
 	return node.Cluster{
 		Listen: string(c.Listen), Advertise: c.Advertise, Join: c.Join, TLS: c.Certificates(), Listeners: n.advertisedListeners(), Heartbeat: c.Heartbeat,
 		Rejoin: c.Rejoin == "auto", MultiNode: multiNode,
+		DataGroups: c.DataGroups, ReplicationFactor: c.ReplicationFactor, ReplaceAfter: c.ReplaceAfter,
 	}
 }
 
