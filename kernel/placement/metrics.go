@@ -1,6 +1,7 @@
 package placement
 
 import (
+	"strconv"
 	"sync/atomic"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -34,14 +35,14 @@ type Metrics struct {
 }
 
 func newCommitHistogram(group uint32) prometheus.Histogram {
-	label := "volatile"
+	label := "memory"
 	if group != 0 {
-		label = "durable"
+		label = strconv.Itoa(int(group))
 	}
 	return prometheus.NewHistogram(prometheus.HistogramOpts{
 		Name:        "trivium_commit_seconds",
 		Help:        "Time from proposing a log entry to applying it.",
-		ConstLabels: prometheus.Labels{"placement": label},
+		ConstLabels: prometheus.Labels{"group": label},
 		Buckets:     prometheus.ExponentialBuckets(62.5e-6, 2, 17),
 	})
 }

@@ -1,0 +1,138 @@
+package status
+
+import (
+	"cmp"
+	"context"
+	"slices"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/datagroup/datagrouppb"
+	"github.com/trivium-mq/trivium/kernel/status/statuspb"
+	"github.com/trivium-mq/trivium/kernel/view"
+	"github.com/trivium-mq/trivium/metasvc/catalog"
+)
+
+// Group is a share group in listings.
+type Group struct {
+	Address kernel.GroupAddress
+	Spec    *catalog.Group
+	Topic   *kernel.Topic
+	// Name is a queue's name, or the share address of another group.
+	Name string
+	// Stats is set by MeasureGroups. It is nil if the leader did not answer.
+	Stats *statuspb.ShareGroup
+}
+
+func newGroup(spec *catalog.Group, topic *kernel.Topic) Group {
+	return Group{Address: spec.Address, Spec: spec, Topic: topic, Name: view.QueueName(spec.Address)}
+}
+
+// Queue returns the group's declaration as a queue, or nil if it has none.
+func (g *Group) Queue() *kernel.Queue {
+	if g.Address.IsOwn() {
+		return g.Topic.Queue
+	}
+	return g.Spec.Queue
+}
+
+// Count returns one of the group's counts, or 0 without Stats.
+func (g *Group) Count(c statuspb.Counter) int64 { return g.Stats.GetMeasure().Count(c) }
+
+// Groups lists the share groups that want accepts, by tenant, topic and group.
+func (s *Service) Groups(want func(kernel.GroupAddress) bool) []Group {
+	list := s.groups(want)
+	slices.SortFunc(list, func(x, y Group) int {
+		a, b := &x.Address, &y.Address
+		return cmp.Or(cmp.Compare(a.Tenant, b.Tenant), cmp.Compare(a.Topic, b.Topic), cmp.Compare(a.Kind, b.Kind), cmp.Compare(a.Group, b.Group))
+	})
+	return list
+}
+
+// Queues lists the share groups of some tenants by tenant and name, except those of sessions and
+// routes.
+func (s *Service) Queues(tenants ...string) []Group {
+	want := map[string]bool{}
+	for _, t := range tenants {
+		want[t] = true
+	}
+	list := s.groups(func(a kernel.GroupAddress) bool { return want[a.Tenant] && !a.IsPrivate() })
+	slices.SortFunc(list, func(x, y Group) int {
+		return cmp.Or(cmp.Compare(x.Address.Tenant, y.Address.Tenant), cmp.Compare(x.Name, y.Name))
+	})
+	return list
+}
+
+func (s *Service) groups(want func(kernel.GroupAddress) bool) (list []Group) {
+	state := s.cfg.View.State()
+	state.Groups(func(g *catalog.Group) {
+		if !want(g.Address) || kernel.IsReply(g.Address.Topic) {
+			return
+		}
+		if topic, ok := state.TopicByID(g.Topic); ok {
+			list = append(list, newGroup(g, topic))
+		}
+	})
+	return list
+}
+
+// Group returns the share group at an address.
+func (s *Service) Group(addr kernel.GroupAddress) (Group, bool) {
+	topic, g := view.Lookup(s.cfg.View.State(), addr)
+	if g == nil || kernel.IsReply(addr.Topic) {
+		return Group{}, false
+	}
+	return newGroup(g, topic), true
+}
+
+// Queue returns the share group of a queue name or share address.
+func (s *Service) Queue(tenant, name string) (Group, bool) {
+	if !kernel.IsShare(name) {
+		return s.Group(kernel.QueueAddress(tenant, name))
+	}
+	addr, _, err := kernel.ParseShare(tenant, name)
+	if err != nil {
+		return Group{}, false
+	}
+	addr, _ = view.ExistingGroup(s.cfg.View.State(), addr, nil)
+	return s.Group(addr)
+}
+
+// GroupsOfTopic lists the share groups that read the topics of a name, of any kind. Those of MQTT
+// sessions come last.
+func (s *Service) GroupsOfTopic(tenant, name string) []Group {
+	var shared, sessions []Group
+	for _, kind := range []kernel.TopicKind{kernel.Plain, kernel.Linked, kernel.Filter} {
+		topic, ok := s.Topic(tenant, kind, name)
+		if !ok {
+			continue
+		}
+		s.cfg.View.State().GroupsOf(topic.ID, func(g *catalog.Group) {
+			if g.Address.IsSession() {
+				sessions = append(sessions, newGroup(g, topic.Topic))
+			} else {
+				shared = append(shared, newGroup(g, topic.Topic))
+			}
+		})
+	}
+	byName := func(x, y Group) int {
+		return cmp.Or(cmp.Compare(x.Address.Kind, y.Address.Kind), cmp.Compare(x.Address.Group, y.Address.Group))
+	}
+	slices.SortFunc(shared, byName)
+	slices.SortFunc(sessions, byName)
+	return append(shared, sessions...)
+}
+
+// MeasureGroups sets the Stats of groups, with one call to each leader. detail may be nil.
+func (s *Service) MeasureGroups(ctx context.Context, groups []Group, detail *statuspb.Detail) {
+	askLeaders(groups, func(g *Group) kernel.Location { return g.Topic.Location }, func(loc kernel.Location, groups []*Group) {
+		req := &statuspb.ShareGroupsRequest{Detail: detail, Groups: make([]*datagrouppb.ShareGroup, len(groups))}
+		for i, g := range groups {
+			req.Groups[i], g.Stats = &datagrouppb.ShareGroup{Topic: g.Topic.ID[:], Group: []byte(g.Address.Group)}, nil
+		}
+		if resp, err := call(ctx, s, loc, req, s.leaderAt(loc).ShareGroups); err == nil && len(resp.Groups) == len(groups) {
+			for i, g := range groups {
+				g.Stats = resp.Groups[i]
+			}
+		}
+	})
+}

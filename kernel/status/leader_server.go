@@ -1,0 +1,186 @@
+package status
+
+import (
+	"context"
+	"sync/atomic"
+	"time"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/datagroup/datagrouppb"
+	"github.com/trivium-mq/trivium/kernel/kernelpb"
+	"github.com/trivium-mq/trivium/kernel/leader"
+	"github.com/trivium-mq/trivium/kernel/placement"
+	"github.com/trivium-mq/trivium/kernel/status/statuspb"
+)
+
+// leaderServer implements statuspb.LeaderServer for one term of a data group.
+type leaderServer struct {
+	s *Service
+	l *leader.Leader
+
+	queues  series[placement.GroupID]
+	topics  series[kernel.TopicID]
+	sampled atomic.Pointer[statuspb.GroupTotals] // nil before the first sample
+}
+
+// ShareGroups implements statuspb.LeaderServer. An unknown share group is reported as empty.
+func (v *leaderServer) ShareGroups(_ context.Context, req *statuspb.ShareGroupsRequest) (*statuspb.ShareGroupList, error) {
+	state, now := v.s.cfg.View.State(), time.Now()
+	out := &statuspb.ShareGroupList{Groups: make([]*statuspb.ShareGroup, len(req.Groups))}
+	for i, key := range req.Groups {
+		out.Groups[i] = &statuspb.ShareGroup{}
+		topic, ok := state.TopicByID(kernelpb.TopicID(key.Topic))
+		if !ok {
+			continue
+		}
+		addr := kernel.GroupAddress{Tenant: topic.Tenant, Kind: topic.Kind, Group: string(key.Group), Topic: topic.Name}
+		switch id, err := v.l.ShareGroup(topic.ID, addr.Group); {
+		case err == nil:
+			v.describe(out.Groups[i], id, addr, topic, req.Detail, now)
+		case kernel.Unserved(err):
+			return nil, err
+		}
+	}
+	return out, nil
+}
+
+func (v *leaderServer) describe(g *statuspb.ShareGroup, id placement.GroupID, addr kernel.GroupAddress, topic *kernel.Topic, detail *statuspb.Detail, now time.Time) {
+	store := v.l.Store()
+	current, consumers := v.counts(id, addr, topic)
+	if addr.IsPrivate() { // there may be very many, and no listing shows their rates
+		g.Measure = current.measure()
+	} else {
+		g.Measure = v.queues.measure(id, now, current)
+	}
+	limits, _ := store.Limits(id)
+	g.ConsumerCount, g.DeliveryLimit = int32(consumers), int64(limits.DeliveryLimit)
+	if tag, ok := store.ActiveTag(id); ok {
+		g.ActiveTag = []byte(tag)
+	}
+	if name, ok := addr.Route(); ok {
+		r, _ := v.s.cfg.Publish.RouteStatus(addr.Tenant, name) // zero until the route runs
+		g.Route = &statuspb.Route{Routed: r.Routed, Rejected: r.Rejected, Blocked: kernelpb.NewError(r.Blocked), LastRejection: kernelpb.NewError(r.LastRejection)}
+	}
+	if detail.GetBacklog() && current[statuspb.Ready]+current[statuspb.Unacked] > 0 {
+		b := store.Backlog(id)
+		g.Backlog = &statuspb.BacklogSize{Bytes: b.Bytes, Oldest: b.Oldest}
+	}
+	if detail.GetProgress() {
+		progress, _ := store.Progress(id) // empty if it was deleted meanwhile
+		g.Progress = newProgress(progress)
+	}
+	if limit := int(detail.GetMembers()); limit > 0 {
+		members := v.l.Consumers(id)
+		for _, m := range members[:min(len(members), limit)] {
+			g.Members = append(g.Members, &statuspb.Member{
+				Connection: uint64(m.Connection), Channel: int32(m.Channel), Tag: []byte(m.Tag), Activity: uint32(m.Activity),
+				Unacked: int32(m.Unacked), Timeout: m.Timeout.Milliseconds(), Replay: newProgress(m.Replay),
+			})
+		}
+	}
+}
+
+func newProgress(progress []placement.Progress) (list []*datagrouppb.Progress) {
+	for _, p := range progress {
+		list = append(list, &datagrouppb.Progress{Partition: p.Partition, Start: p.Start, End: p.End, Floor: p.Floor, Unsettled: p.Unsettled})
+	}
+	return list
+}
+
+// counts returns the counters of a share group, including those of its replay consumers.
+func (v *leaderServer) counts(id placement.GroupID, addr kernel.GroupAddress, topic *kernel.Topic) (_ counts, consumers int) {
+	store := v.l.Store()
+	ready, held, consumers, delivered, settled := store.Stats(id)
+	readers, replayed, replaySettled := v.l.ReplayStats(id)
+	if addr.IsOwn() && topic.Queue != nil && topic.Queue.Type == kernel.Stream {
+		// The group's counts would miss the records that shared subscriptions acked.
+		ready, held = 0, 0
+		for _, b := range v.bounds(topic) {
+			ready += b.End - b.Start
+		}
+	}
+	activity := store.Activity(id)
+	return counts{
+		statuspb.Ready: ready, statuspb.Unacked: held, statuspb.Published: int64(store.Published(topic.ID)),
+		statuspb.Delivered: int64(delivered + replayed), statuspb.Settled: int64(settled + replaySettled),
+		statuspb.Redelivered: int64(activity.Redelivered), statuspb.Saturated: int64(activity.Saturated),
+	}, consumers + readers
+}
+
+// bounds returns the bounds of a topic's partitions. One that is not stored yet is empty.
+func (v *leaderServer) bounds(topic *kernel.Topic) []*statuspb.Bounds {
+	list := make([]*statuspb.Bounds, topic.Partitions)
+	for i := range list {
+		list[i] = &statuspb.Bounds{}
+		if p, err := v.l.Store().PartitionOf(topic.ID, int32(i)); err == nil {
+			list[i].Start, list[i].End = p.Bounds()
+		}
+	}
+	return list
+}
+
+// Topics implements statuspb.LeaderServer. An unknown topic is reported as empty.
+func (v *leaderServer) Topics(_ context.Context, req *statuspb.TopicsRequest) (*statuspb.TopicList, error) {
+	state, now := v.s.cfg.View.State(), time.Now()
+	out := &statuspb.TopicList{Topics: make([]*statuspb.Topic, len(req.Ids))}
+	for i, id := range req.Ids {
+		out.Topics[i] = &statuspb.Topic{}
+		if topic, ok := state.TopicByID(kernelpb.TopicID(id)); ok {
+			out.Topics[i].Partitions = v.bounds(topic)
+			if n := v.l.Store().Published(topic.ID); n > 0 { // unused topics take no memory
+				out.Topics[i].Measure = v.topics.measure(topic.ID, now, counts{statuspb.Published: int64(n)})
+			}
+		}
+	}
+	return out, nil
+}
+
+// Backlog implements statuspb.LeaderServer.
+func (v *leaderServer) Backlog(_ context.Context, req *statuspb.BacklogRequest) (*statuspb.BacklogSize, error) {
+	p, err := v.l.Store().PartitionOf(kernelpb.TopicID(req.Topic), req.Partition)
+	if err != nil {
+		return nil, err
+	}
+	b := p.Backlog(req.Offset)
+	return &statuspb.BacklogSize{Bytes: b.Bytes, Oldest: b.Oldest}, nil
+}
+
+// totals sums the share groups. It calls each, unless it is nil, for those that are not private.
+func (v *leaderServer) totals(each func(placement.GroupInfo)) *statuspb.GroupTotals {
+	loc, store := v.l.Location(), v.l.Store()
+	sum := &statuspb.GroupTotals{Group: loc.Group, Process: uint32(loc.Process)}
+	for _, g := range store.Groups() {
+		addr := g.Spec.Address
+		if _, isRoute := addr.Route(); isRoute || kernel.IsReply(addr.Topic) {
+			continue
+		}
+		ready, held, consumers, _, _ := store.Stats(g.ID)
+		sum.Ready, sum.Unacked, sum.Consumers = sum.Ready+ready, sum.Unacked+held, sum.Consumers+int64(consumers)
+		if addr.IsPrivate() {
+			continue
+		}
+		readers, _, _ := v.l.ReplayStats(g.ID)
+		sum.Queues, sum.Consumers = sum.Queues+1, sum.Consumers+int64(readers)
+		if each != nil {
+			each(g)
+		}
+	}
+	return sum
+}
+
+func (v *leaderServer) sample(now time.Time) {
+	state, store := v.s.cfg.View.State(), v.l.Store()
+	v.sampled.Store(v.totals(func(g placement.GroupInfo) {
+		if topic, ok := state.TopicByID(g.Spec.Topic); ok {
+			current, _ := v.counts(g.ID, g.Spec.Address, topic)
+			v.queues.record(g.ID, now, current)
+		}
+	}))
+	for _, t := range store.Topics() {
+		if n := store.Published(t.ID); n > 0 {
+			v.topics.record(t.ID, now, counts{statuspb.Published: int64(n)})
+		}
+	}
+	v.queues.prune(now.Add(-sampleEvery))
+	v.topics.prune(now.Add(-sampleEvery))
+}
