@@ -57,7 +57,6 @@ func (c *Client) runProcesses(ctx context.Context) {
 // register retries until the process is registered or ctx ends.
 func (c *Client) register(ctx context.Context) (kernel.ProcessID, bool) {
 	for logged := false; ctx.Err() == nil; {
-		// The router does not see the local service appear, and would poll for it.
 		if lead, changed := c.cfg.Catalog.Leadership(); lead.LeaderID == "" {
 			select {
 			case <-changed:

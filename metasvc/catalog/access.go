@@ -39,6 +39,8 @@ func (op PutTenant) apply(s *State, res *Result) error {
 	t := op.Tenant
 	if old, ok := s.Tenant(t.Name); ok {
 		t.Home = old.Home
+	} else {
+		s.tenantsCreated = s.tenantsCreated.Put(t.Name, s.revision)
 	}
 	t.Home = max(t.Home, FirstDataGroup)
 	s.tenants = s.tenants.Put(t.Name, &t)
@@ -52,16 +54,21 @@ func (op DropTenant) apply(s *State, res *Result) error {
 	each(s.exchanges, prefix, func(x *kernel.Exchange) { s.dropExchange(x.Tenant, x.Name, res) })
 	s.dropPermissions(prefix, res, func(string) bool { return true })
 	each(s.policies, prefix, func(p *kernel.Policy) { _ = DropPolicy{p.Tenant, p.Name, p.Operator}.apply(s, res) })
+	s.tenantsCreated = s.tenantsCreated.Delete(op.Name)
 	return remove(&s.tenants, op.Name, op, res)
 }
 
 func (op PutUser) apply(s *State, res *Result) error {
+	if !s.users.Has(op.User.Name) {
+		s.usersCreated = s.usersCreated.Put(op.User.Name, s.revision)
+	}
 	s.users = s.users.Put(op.User.Name, &op.User)
 	return res.changed(op)
 }
 
 func (op DropUser) apply(s *State, res *Result) error {
 	s.dropPermissions("", res, func(user string) bool { return user == op.Name })
+	s.usersCreated = s.usersCreated.Delete(op.Name)
 	return remove(&s.users, op.Name, op, res)
 }
 
@@ -122,6 +129,18 @@ func (s *State) Tenant(name string) (*kernel.Tenant, bool) { return s.tenants.Ge
 
 // User returns a user by name.
 func (s *State) User(name string) (*kernel.User, bool) { return s.users.Get(name) }
+
+// TenantCreated returns the revision that created a tenant, or 0 if it does not exist.
+func (s *State) TenantCreated(name string) uint64 {
+	revision, _ := s.tenantsCreated.Get(name)
+	return revision
+}
+
+// UserCreated returns the revision that created a user, or 0 if it does not exist.
+func (s *State) UserCreated(name string) uint64 {
+	revision, _ := s.usersCreated.Get(name)
+	return revision
+}
 
 // Permission returns a user's permissions in a tenant.
 func (s *State) Permission(tenant, user string) (*kernel.Permission, bool) {

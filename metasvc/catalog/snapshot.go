@@ -28,25 +28,26 @@ func (s *State) Write(w io.Writer) error {
 			_, err = protodelim.MarshalTo(bw, m)
 		}
 	}
-	put := func(op Op) { write(encodeOp(op)) }
+	putCreated := func(op Op, created uint64) {
+		m := encodeOp(op)
+		m.Created = created
+		write(m)
+	}
+	put := func(op Op) { putCreated(op, 0) }
 	write(&pb.SnapshotHeader{Revision: s.revision, NextProducer: s.producers, LastProcess: uint32(s.lastProcess)})
 	// Each object follows those that it refers to.
 	s.Nodes(func(n *Node) { put(PutNode{*n}) })
 	s.RemovedNodes(func(r *RemovedNode) { put(putRemoved{*r}) })
 	s.processes.Each(func(p process) { put(p) })
 	s.dataGroups.Each(func(g *DataGroup) { put(PutDataGroup{*g}) })
-	s.Tenants(func(t *kernel.Tenant) { put(PutTenant{*t}) })
-	s.Users(func(u *kernel.User) { put(PutUser{*u}) })
+	s.Tenants(func(t *kernel.Tenant) { putCreated(PutTenant{*t}, s.TenantCreated(t.Name)) })
+	s.Users(func(u *kernel.User) { putCreated(PutUser{*u}, s.UserCreated(u.Name)) })
 	s.Permissions(func(p *kernel.Permission) { put(PutPermission{*p}) })
 	s.TopicPermissions(func(p *kernel.TopicPermission) { put(PutTopicPermission{*p}) })
 	s.Policies(func(p *kernel.Policy) { put(PutPolicy{*p}) })
 	s.Exchanges(func(x *kernel.Exchange) { put(PutExchange{*x}) })
-	s.topics.Each(func(e *topicEntry) {
-		m := encodeTopic(e.Topic)
-		m.Created = e.created
-		write(&pb.Op{Op: &pb.Op_PutTopic{PutTopic: m}})
-	})
-	s.Groups(func(g *Group) { put(PutGroup{*g}) })
+	s.topics.Each(func(e *topicEntry) { putCreated(PutTopic{*e.Topic}, e.created) })
+	s.Groups(func(g *Group) { putCreated(PutGroup{*g}, g.Created) })
 	s.holders.Each(func(h *PutHolder) { put(*h) })
 	s.Bindings(func(b *Binding) { put(PutBinding{*b}) })
 	s.Values("", func(key string, value []byte) { put(PutValue{key, value}) })
@@ -93,8 +94,8 @@ func read(r *bufio.Reader) (*State, error) {
 		if op == nil {
 			return nil, fmt.Errorf("%w of an op", ErrVersion)
 		}
-		// New topics and groups take their creation revision from the state.
-		s.revision = max(m.GetPutTopic().GetCreated(), m.GetPutGroup().GetCreated())
+		// New objects take their creation revision from the state.
+		s.revision = m.Created
 		res.Changes = res.Changes[:0]
 		if err := op.apply(s, &res); err != nil {
 			return nil, err

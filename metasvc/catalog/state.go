@@ -64,6 +64,8 @@ type State struct {
 
 	tenants          pmap.Map[*kernel.Tenant]
 	users            pmap.Map[*kernel.User]
+	tenantsCreated   pmap.Map[uint64]
+	usersCreated     pmap.Map[uint64]
 	permissions      pmap.Map[*kernel.Permission]      // by tenant, user
 	topicPermissions pmap.Map[*kernel.TopicPermission] // by tenant, user, exchange
 

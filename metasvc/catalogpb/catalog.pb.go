@@ -209,7 +209,9 @@ type Op struct {
 	//	*Op_RemovedNode
 	//	*Op_Process
 	//	*Op_End
-	Op            isOp_Op `protobuf_oneof:"op"`
+	Op isOp_Op `protobuf_oneof:"op"`
+	// In a snapshot, the revision that created the tenant, user, topic or group.
+	Created       uint64 `protobuf:"varint,15,opt,name=created,proto3" json:"created,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -546,6 +548,13 @@ func (x *Op) GetEnd() *kernelpb.Empty {
 		}
 	}
 	return nil
+}
+
+func (x *Op) GetCreated() uint64 {
+	if x != nil {
+		return x.Created
+	}
+	return 0
 }
 
 type isOp_Op interface {
@@ -1151,7 +1160,6 @@ type Topic struct {
 	Isolated      bool                   `protobuf:"varint,13,opt,name=isolated,proto3" json:"isolated,omitempty"`
 	Queue         *Queue                 `protobuf:"bytes,14,opt,name=queue,proto3" json:"queue,omitempty"`
 	ExpiresAt     int64                  `protobuf:"varint,15,opt,name=expires_at,json=expiresAt,proto3" json:"expires_at,omitempty"` // Unix milliseconds, 0 = never
-	Created       uint64                 `protobuf:"varint,16,opt,name=created,proto3" json:"created,omitempty"`                      // only in snapshots
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1287,13 +1295,6 @@ func (x *Topic) GetQueue() *Queue {
 func (x *Topic) GetExpiresAt() int64 {
 	if x != nil {
 		return x.ExpiresAt
-	}
-	return 0
-}
-
-func (x *Topic) GetCreated() uint64 {
-	if x != nil {
-		return x.Created
 	}
 	return 0
 }
@@ -1477,7 +1478,6 @@ type Group struct {
 	AcquiredLimit int64                  `protobuf:"varint,7,opt,name=acquired_limit,json=acquiredLimit,proto3" json:"acquired_limit,omitempty"`
 	Queue         *Queue                 `protobuf:"bytes,8,opt,name=queue,proto3" json:"queue,omitempty"`
 	Route         *Route                 `protobuf:"bytes,9,opt,name=route,proto3" json:"route,omitempty"`
-	Created       uint64                 `protobuf:"varint,10,opt,name=created,proto3" json:"created,omitempty"` // only in snapshots
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1573,13 +1573,6 @@ func (x *Group) GetRoute() *Route {
 		return x.Route
 	}
 	return nil
-}
-
-func (x *Group) GetCreated() uint64 {
-	if x != nil {
-		return x.Created
-	}
-	return 0
 }
 
 // Route takes its tenant, name and topic from the address of its group.
@@ -2609,7 +2602,7 @@ const file_metasvc_catalogpb_catalog_proto_rawDesc = "" +
 	"\x0eSnapshotHeader\x12\x1a\n" +
 	"\brevision\x18\x01 \x01(\x04R\brevision\x12#\n" +
 	"\rnext_producer\x18\x02 \x01(\x03R\fnextProducer\x12!\n" +
-	"\flast_process\x18\x03 \x01(\rR\vlastProcess\"\x9b\x0e\n" +
+	"\flast_process\x18\x03 \x01(\rR\vlastProcess\"\xb5\x0e\n" +
 	"\x02Op\x12>\n" +
 	"\fput_exchange\x18\x01 \x01(\v2\x19.trivium.catalog.ExchangeH\x00R\vputExchange\x12<\n" +
 	"\rdrop_exchange\x18\x02 \x01(\v2\x15.trivium.catalog.NameH\x00R\fdropExchange\x125\n" +
@@ -2656,7 +2649,8 @@ const file_metasvc_catalogpb_catalog_proto_rawDesc = "" +
 	"\x0eput_data_group\x18/ \x01(\v2\x1a.trivium.catalog.DataGroupH\x00R\fputDataGroup\x12A\n" +
 	"\fremoved_node\x18< \x01(\v2\x1c.trivium.catalog.RemovedNodeH\x00R\vremovedNode\x124\n" +
 	"\aprocess\x18= \x01(\v2\x18.trivium.catalog.ProcessH\x00R\aprocess\x12)\n" +
-	"\x03end\x18> \x01(\v2\x15.trivium.kernel.EmptyH\x00R\x03endB\x04\n" +
+	"\x03end\x18> \x01(\v2\x15.trivium.kernel.EmptyH\x00R\x03end\x12\x18\n" +
+	"\acreated\x18\x0f \x01(\x04R\acreatedB\x04\n" +
 	"\x02op\"2\n" +
 	"\x04Name\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\fR\x06tenant\x12\x12\n" +
@@ -2686,7 +2680,7 @@ const file_metasvc_catalogpb_catalog_proto_rawDesc = "" +
 	"\vto_exchange\x18\x04 \x01(\bR\n" +
 	"toExchange\x12\x10\n" +
 	"\x03key\x18\x05 \x01(\fR\x03key\x127\n" +
-	"\targuments\x18\x06 \x03(\v2\x19.trivium.catalog.ArgumentR\targuments\"\xdf\x03\n" +
+	"\targuments\x18\x06 \x03(\v2\x19.trivium.catalog.ArgumentR\targuments\"\xc5\x03\n" +
 	"\x05Topic\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\fR\x02id\x12\x16\n" +
 	"\x06tenant\x18\x02 \x01(\fR\x06tenant\x12\x12\n" +
@@ -2707,8 +2701,7 @@ const file_metasvc_catalogpb_catalog_proto_rawDesc = "" +
 	"\bisolated\x18\r \x01(\bR\bisolated\x12,\n" +
 	"\x05queue\x18\x0e \x01(\v2\x16.trivium.catalog.QueueR\x05queue\x12\x1d\n" +
 	"\n" +
-	"expires_at\x18\x0f \x01(\x03R\texpiresAt\x12\x18\n" +
-	"\acreated\x18\x10 \x01(\x04R\acreated\"\x7f\n" +
+	"expires_at\x18\x0f \x01(\x03R\texpiresAt\"\x7f\n" +
 	"\tRetention\x12\x16\n" +
 	"\x06delete\x18\x01 \x01(\bR\x06delete\x12\x10\n" +
 	"\x03age\x18\x02 \x01(\x03R\x03age\x12\x14\n" +
@@ -2723,7 +2716,7 @@ const file_metasvc_catalogpb_catalog_proto_rawDesc = "" +
 	"\texclusive\x18\x04 \x01(\bR\texclusive\x12\x14\n" +
 	"\x05owner\x18\x05 \x01(\x04R\x05owner\x127\n" +
 	"\targuments\x18\x06 \x03(\v2\x19.trivium.catalog.ArgumentR\targuments\x12\x1a\n" +
-	"\bdeclarer\x18\a \x01(\fR\bdeclarer\"\xeb\x02\n" +
+	"\bdeclarer\x18\a \x01(\fR\bdeclarer\"\xd1\x02\n" +
 	"\x05Group\x12\x14\n" +
 	"\x05topic\x18\x01 \x01(\fR\x05topic\x126\n" +
 	"\aaddress\x18\x02 \x01(\v2\x1c.trivium.kernel.GroupAddressR\aaddress\x12\x14\n" +
@@ -2734,9 +2727,7 @@ const file_metasvc_catalogpb_catalog_proto_rawDesc = "" +
 	"\x04auto\x18\x06 \x01(\bR\x04auto\x12%\n" +
 	"\x0eacquired_limit\x18\a \x01(\x03R\racquiredLimit\x12,\n" +
 	"\x05queue\x18\b \x01(\v2\x16.trivium.catalog.QueueR\x05queue\x12,\n" +
-	"\x05route\x18\t \x01(\v2\x16.trivium.catalog.RouteR\x05route\x12\x18\n" +
-	"\acreated\x18\n" +
-	" \x01(\x04R\acreated\"\xbf\x01\n" +
+	"\x05route\x18\t \x01(\v2\x16.trivium.catalog.RouteR\x05route\"\xbf\x01\n" +
 	"\x05Route\x12\x1a\n" +
 	"\bexchange\x18\x01 \x01(\fR\bexchange\x12\x1a\n" +
 	"\btemplate\x18\x02 \x01(\fR\btemplate\x12\x1f\n" +
