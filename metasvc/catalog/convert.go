@@ -430,13 +430,13 @@ func decodeListener(m *pb.Listener) Listener {
 
 func encodeDataGroup(v *DataGroup) *pb.DataGroup {
 	return &pb.DataGroup{
-		Id: v.ID, Replicas: convert(v.Replicas, toBytes), Bootstrap: []byte(v.Bootstrap), Ready: v.Ready,
+		Id: v.ID, Replicas: convert(v.Replicas, toBytes), Bootstrap: []byte(v.Bootstrap), Ready: v.Ready, Pinned: v.Pinned,
 	}
 }
 
 func decodeDataGroup(m *pb.DataGroup) DataGroup {
 	return DataGroup{
-		ID: m.Id, Replicas: convert(m.Replicas, toString), Bootstrap: string(m.Bootstrap), Ready: m.Ready,
+		ID: m.Id, Replicas: convert(m.Replicas, toString), Bootstrap: string(m.Bootstrap), Ready: m.Ready, Pinned: m.Pinned,
 	}
 }
 

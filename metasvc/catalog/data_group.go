@@ -16,6 +16,7 @@ type DataGroup struct {
 	Replicas  []string // Raft IDs; the first is the preferred leader
 	Bootstrap string   // Raft ID of the node that creates the group
 	Ready     bool     // topics may be placed on it
+	Pinned    bool     // an administrator chose the preferred leader
 }
 
 // PutDataGroup creates or replaces a data group. Data groups are never removed.

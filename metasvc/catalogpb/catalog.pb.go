@@ -2523,6 +2523,7 @@ type DataGroup struct {
 	Replicas      [][]byte               `protobuf:"bytes,2,rep,name=replicas,proto3" json:"replicas,omitempty"`
 	Bootstrap     []byte                 `protobuf:"bytes,3,opt,name=bootstrap,proto3" json:"bootstrap,omitempty"`
 	Ready         bool                   `protobuf:"varint,4,opt,name=ready,proto3" json:"ready,omitempty"`
+	Pinned        bool                   `protobuf:"varint,5,opt,name=pinned,proto3" json:"pinned,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2581,6 +2582,13 @@ func (x *DataGroup) GetBootstrap() []byte {
 func (x *DataGroup) GetReady() bool {
 	if x != nil {
 		return x.Ready
+	}
+	return false
+}
+
+func (x *DataGroup) GetPinned() bool {
+	if x != nil {
+		return x.Pinned
 	}
 	return false
 }
@@ -2809,12 +2817,13 @@ const file_metasvc_catalogpb_catalog_proto_rawDesc = "" +
 	"\x06number\x18\x03 \x01(\x04R\x06number\"-\n" +
 	"\aProcess\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\rR\x02id\x12\x12\n" +
-	"\x04node\x18\x02 \x01(\fR\x04node\"k\n" +
+	"\x04node\x18\x02 \x01(\fR\x04node\"\x83\x01\n" +
 	"\tDataGroup\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\rR\x02id\x12\x1a\n" +
 	"\breplicas\x18\x02 \x03(\fR\breplicas\x12\x1c\n" +
 	"\tbootstrap\x18\x03 \x01(\fR\tbootstrap\x12\x14\n" +
-	"\x05ready\x18\x04 \x01(\bR\x05readyB1Z/github.com/trivium-mq/trivium/metasvc/catalogpbb\x06proto3"
+	"\x05ready\x18\x04 \x01(\bR\x05ready\x12\x16\n" +
+	"\x06pinned\x18\x05 \x01(\bR\x06pinnedB1Z/github.com/trivium-mq/trivium/metasvc/catalogpbb\x06proto3"
 
 var (
 	file_metasvc_catalogpb_catalog_proto_rawDescOnce sync.Once
