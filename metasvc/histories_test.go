@@ -46,12 +46,12 @@ type simNode struct {
 
 // clientRequest is a client command and its outcome.
 type clientRequest struct {
-	node   *Catalog
-	topic  kernel.Topic
-	call   catalog.Call // idempotency key of the topic creation
-	count  int64        // producer IDs to allocate; 0 creates the topic instead
-	result <-chan outcome
-	got    *outcome
+	node    *Catalog
+	topic   kernel.Topic
+	tracker *Tracker
+	count   int64 // producer IDs to allocate; 0 creates the topic instead
+	result  <-chan outcome
+	got     *outcome
 }
 
 func (s *simulation) failf(format string, args ...any) {
@@ -131,11 +131,11 @@ func (n *simNode) ask() {
 		ops = []catalog.Op{catalog.TakeProducers{Count: a.count}}
 	} else {
 		a.topic = kernel.Topic{ID: kernel.TopicID{0: byte(len(s.asked) >> 8), 1: byte(len(s.asked))}, Tenant: "/", Name: fmt.Sprint("t", s.rng.Intn(40)), Partitions: 1}
-		a.call = catalog.Call{Conn: fmt.Sprint(n.i), ID: uint64(len(s.asked))}
-		ops = []catalog.Op{catalog.PutTopic{Topic: a.topic}, catalog.RecordCall{Call: a.call}}
+		ops = []catalog.Op{catalog.PutTopic{Topic: a.topic}, catalog.PutValue{Key: a.topic.ID.String(), Value: []byte{}}}
 	}
+	a.tracker = n.c.Track()
 	var err error
-	if _, a.result, err = n.c.begin(ops); err != nil {
+	if _, a.result, err = n.c.begin(catalog.Command{Origin: a.tracker.ID, Ops: ops}); err != nil {
 		s.failf("node %d: submit command: %v", n.i, err)
 		return
 	}
@@ -168,14 +168,18 @@ func (s *simulation) answers() {
 }
 
 // check verifies that a confirmed topic exists, that a rejected one does not, and that
-// the idempotency record exists exactly when the topic does.
+// the command's other op and its tracker agree with the topic.
 func (s *simulation) check(a *clientRequest, state *catalog.State) {
 	if a.count > 0 || a.got == nil {
 		return
 	}
 	_, there := state.TopicByID(a.topic.ID)
-	if (state.Done(a.call) > 0) != there {
-		s.failf("topic %s (%x): exists = %v, but call recorded = %v", a.topic.Name, a.topic.ID[:2], there, !there)
+	if _, marked := state.Value(a.topic.ID.String()); marked != there {
+		s.failf("topic %s (%x): exists = %v, but its command's value = %v", a.topic.Name, a.topic.ID[:2], there, marked)
+	}
+	_, local := a.node.State().TopicByID(a.topic.ID)
+	if res, err := a.tracker.Result(); err == nil && (res != nil) != local {
+		s.failf("topic %s (%x): exists on its node = %v, but the tracker has result %v", a.topic.Name, a.topic.ID[:2], local, res)
 	}
 	switch code := kernel.CodeOf(a.got.err); {
 	case a.got.err == nil && !there:
@@ -310,7 +314,7 @@ func (s *simulation) sum() uint64 {
 	h := fnv.New64a()
 	for _, a := range s.asked {
 		if a.got != nil {
-			fmt.Fprintln(h, a.topic, a.got.res, a.got.err)
+			fmt.Fprintln(h, a.topic, a.got.res.Revision, a.got.res.Producers, a.got.err)
 		}
 	}
 	return h.Sum64()

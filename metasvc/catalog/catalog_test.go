@@ -5,6 +5,7 @@ import (
 	"encoding/hex"
 	"errors"
 	"reflect"
+	"strconv"
 	"testing"
 	"time"
 
@@ -105,6 +106,83 @@ func TestBindings(t *testing.T) {
 	}
 }
 
+// TestEndProcess checks that ending a process drops its topics with everything that depends on
+// them, and reports each drop.
+func TestEndProcess(t *testing.T) {
+	id := kernel.TopicID{1}
+	own := queueTopic(1, "own")
+	own.Topic.Location = kernel.Location{Process: 1}
+	auto := func(name string) Op {
+		return PutExchange{kernel.Exchange{Tenant: "/", Name: name, Type: kernel.Fanout, AutoDelete: true}}
+	}
+	outer := binding("outer", "inner", "")
+	outer.ToExchange = true
+	s := apply(t, &State{}, RegisterProcess{"a"}, RegisterProcess{"b"}, own, queueTopic(2, "durable"), auto("inner"), auto("outer"),
+		PutGroup{Group{Address: kernel.QueueAddress("/", "own"), Topic: id}}, PutHolder{id, "own", "h"},
+		PutBinding{binding("inner", "own", "")}, PutBinding{outer})
+
+	s, res, err := s.Apply([]Op{RegisterProcess{"a"}})
+	want := []Op{
+		DropBinding{binding("inner", "own", "")}, DropBinding{outer}, DropExchange{"/", "outer"}, DropExchange{"/", "inner"},
+		DropHolder{id, "own", "h"}, DropGroup{id, "own"}, DropTopic{id}, EndProcess{1}, RegisterProcess{"a"},
+	}
+	if err != nil || res.Process != 3 || !reflect.DeepEqual(res.Changes, want) {
+		t.Fatalf("second registration = process %d, changes %+v, %v; want 3 and %+v", res.Process, res.Changes, err, want)
+	}
+	for id, want := range map[kernel.ProcessID]bool{0: false, 1: true, 2: false, 3: false, 4: false} {
+		if got := s.ProcessEnded(id); got != want {
+			t.Errorf("ProcessEnded(%d) = %v, want %v", id, got, want)
+		}
+	}
+	if got := s.PartitionCount(FirstDataGroup); got != 1 {
+		t.Errorf("partitions of the first data group = %d, want 1", got)
+	}
+	_, _, err = s.Apply([]Op{own})
+	wantCode(t, err, kernel.CodeNotFound)
+}
+
+// TestCreationRevisions checks that an update keeps the creation revision and a recreation
+// does not.
+func TestCreationRevisions(t *testing.T) {
+	id := kernel.TopicID{1}
+	put := []Op{
+		PutTenant{kernel.Tenant{Name: "/"}}, PutUser{kernel.User{Name: "u"}}, queueTopic(1, "q"),
+		PutGroup{Group{Address: kernel.QueueAddress("/", "q"), Topic: id}},
+	}
+	check := func(s *State, want uint64) {
+		t.Helper()
+		g, _ := s.Group(id, "q")
+		if got := [...]uint64{s.TenantCreated("/"), s.UserCreated("u"), s.TopicCreated(id), g.Created}; got != [...]uint64{want, want, want, want} {
+			t.Errorf("creation revisions of tenant, user, topic and group = %v, want %d", got, want)
+		}
+	}
+	s := apply(t, apply(t, &State{}, put...), put...)
+	check(s, 1)
+	check(apply(t, apply(t, s, DropTenant{"/"}, DropUser{"u"}), put...), 4)
+}
+
+func TestCommandOfAnotherTermIsRefused(t *testing.T) {
+	cmd := Command{Term: 2, Ops: []Op{TakeProducers{1}}}
+	_, _, err := cmd.Apply(&State{}, 3)
+	wantCode(t, err, kernel.CodeUnavailable)
+}
+
+// BenchmarkSubscribe adds and drops one share group among 200,000.
+func BenchmarkSubscribe(b *testing.B) {
+	id := kernel.TopicID{1}
+	group := func(i int) Group {
+		return Group{Address: kernel.SessionAddress("/", strconv.Itoa(i), kernel.Plain, "q"), Topic: id}
+	}
+	s, _, _ := (&State{}).Apply([]Op{queueTopic(1, "q")})
+	for i := range 200_000 {
+		s, _, _ = s.Apply([]Op{PutGroup{group(i)}})
+	}
+	g := group(-1)
+	for b.Loop() {
+		s, _, _ = s.Apply([]Op{PutGroup{g}, DropGroup{id, g.Address.Group}})
+	}
+}
+
 func TestProducers(t *testing.T) {
 	s, res, _ := (&State{}).Apply([]Op{TakeProducers{10}})
 	_, res2, _ := s.Apply([]Op{TakeProducers{10}})
@@ -122,7 +200,7 @@ func ops(t *rapid.T) []Op {
 	}})
 	queue := func() *kernel.Queue {
 		if rapid.Bool().Draw(t, "queue") {
-			return &kernel.Queue{Type: kernel.QueueType(rapid.IntRange(0, 2).Draw(t, "type")), Durable: true, AutoDelete: rapid.Bool().Draw(t, "auto"), Arguments: args.Draw(t, "args")}
+			return &kernel.Queue{Type: kernel.QueueType(rapid.IntRange(0, 2).Draw(t, "type")), Durable: true, Owner: 1<<32 | 1, AutoDelete: rapid.Bool().Draw(t, "auto"), Arguments: args.Draw(t, "args")}
 		}
 		return nil
 	}
@@ -130,15 +208,18 @@ func ops(t *rapid.T) []Op {
 	draw := func() Op {
 		n := name.Draw(t, "name")
 		bd := Binding{Tenant: "/", Binding: kernel.Binding{Exchange: kernel.ExchangeTopic, Queue: n, Key: name.Draw(t, "key"), Arguments: args.Draw(t, "args")}}
-		switch rapid.IntRange(0, 10).Draw(t, "op") {
+		switch rapid.IntRange(0, 15).Draw(t, "op") {
 		case 0:
-			return PutExchange{kernel.Exchange{Tenant: "/", Name: n, Type: kernel.Direct, Durable: true, Internal: true}}
+			return PutExchange{kernel.Exchange{Tenant: "/", Name: n, Type: kernel.Direct, AutoDelete: true, Internal: true, Arguments: args.Draw(t, "args")}}
 		case 1:
 			return DropExchange{"/", n}
 		case 2, 3:
-			top := kernel.Topic{ID: id(n), Tenant: "/", Name: n, Partitions: 3, Placement: 1, Auto: rapid.Bool().Draw(t, "auto"), Queue: queue(), Retention: kernel.RetainDay}
+			top := kernel.Topic{ID: id(n), Tenant: "/", Name: n, Partitions: 3, Location: kernel.Location{Group: 2}, Config: kernel.TopicConfig{"a": "", "b": "1"}, Auto: rapid.Bool().Draw(t, "auto"), Queue: queue(), Retention: kernel.RetainDay}
 			if rapid.Bool().Draw(t, "expires") {
 				top.ExpiresAt = time.UnixMilli(1_700_000_000_123)
+			}
+			if rapid.Bool().Draw(t, "volatile") {
+				top.Location = kernel.Location{Process: 1}
 			}
 			return PutTopic{top}
 		case 4:
@@ -150,13 +231,19 @@ func ops(t *rapid.T) []Op {
 		case 7:
 			return PutBinding{bd}
 		case 8:
-			called := RecordCall{Call: Call{n, rapid.Uint64Range(1, 9).Draw(t, "call")}, Below: rapid.Uint64Range(0, 9).Draw(t, "below")}
-			if rapid.Bool().Draw(t, "ends") {
-				called.Ends = []End{{1, rapid.Int64Min(0).Draw(t, "end")}, {2, 0}}
-			}
-			return called
+			return PutHolder{id(n), "a", name.Draw(t, "holder")}
 		case 9:
-			return ForgetCall{Call{n, rapid.Uint64Range(1, 9).Draw(t, "call")}}
+			return DropHolder{id(n), "a", name.Draw(t, "holder")}
+		case 10:
+			return PutValue{n, rapid.SampledFrom([][]byte{nil, {}, {1}}).Draw(t, "value")}
+		case 11:
+			return RegisterProcess{n}
+		case 12:
+			return EndProcess{kernel.ProcessID(rapid.IntRange(1, 3).Draw(t, "process"))}
+		case 13:
+			return PutDataGroup{DataGroup{ID: 2, Replicas: []string{"b", n}, Bootstrap: n, Ready: true, Pinned: true}}
+		case 14:
+			return DropBinding{bd}
 		default:
 			return TakeProducers{1000}
 		}
@@ -174,7 +261,7 @@ func TestReplay(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		direct, decoded := &State{}, &State{}
 		for i := range rapid.IntRange(1, 20).Draw(t, "commands") {
-			cmd := Command{ID: CommandID{Boot: 1 << 63, Seq: uint64(i)}, Ops: ops(t)}
+			cmd := Command{ID: CommandID{Boot: 1 << 63, Seq: uint64(i)}, Origin: CommandID{2, 3}, Term: 4, Ops: ops(t)}
 			got, err := DecodeCommand(cmd.Append(nil))
 			if err != nil || !reflect.DeepEqual(got, cmd) {
 				t.Fatalf("got %+v, %v, want %+v", got, err, cmd)
@@ -200,6 +287,14 @@ func TestReplay(t *testing.T) {
 		if restored.Revision() != direct.Revision() {
 			t.Fatalf("revision %d, want %d", restored.Revision(), direct.Revision())
 		}
+		direct.Topics(func(topic *kernel.Topic) {
+			derived := func(s *State) [4]int {
+				return [...]int{int(s.TopicCreated(topic.ID)), s.GroupCount(topic.ID), s.Holders(topic.ID, "a"), s.PartitionCount(2)}
+			}
+			if got, want := derived(restored), derived(direct); got != want {
+				t.Fatalf("restored creation revision and counts of topic %s = %v, want %v", topic.Name, got, want)
+			}
+		})
 		n := rapid.IntRange(0, a.Len()-1).Draw(t, "cut")
 		if _, err := Read(bytes.NewReader(a.Bytes()[:n])); !errors.Is(err, codec.ErrCorrupt) {
 			t.Fatalf("snapshot truncated to %d bytes: got %v, want ErrCorrupt", n, err)
@@ -210,15 +305,15 @@ func TestReplay(t *testing.T) {
 func TestVersions(t *testing.T) {
 	cmd := Command{ID: CommandID{1, 2}, Ops: []Op{DropExchange{"/", "x"}}}
 	b := cmd.Append(nil)
-	// Fixed bytes: version, boot, seq, count, op, two strings.
-	if got := hex.EncodeToString(b); got != "03010201"+"02"+"012f"+"0178" {
-		t.Errorf("encoding = %s, want 0301020102012f0178", got)
+	// Fixed bytes: version, boot, seq, op, two names.
+	if got, want := hex.EncodeToString(b), "04"+"090100000000000000"+"1002"+"1a081206"+"0a012f"+"120178"; got != want {
+		t.Errorf("encoding = %s, want %s", got, want)
 	}
 	b[0] = Version + 1
 	if _, err := DecodeCommand(b); !errors.Is(err, ErrVersion) {
 		t.Errorf("unknown command version: got %v, want ErrVersion", err)
 	}
-	b[0], b[4] = Version, 99
+	b[0], b[14] = Version, 14<<3|2 // an unassigned field number
 	if _, err := DecodeCommand(b); !errors.Is(err, ErrVersion) {
 		t.Errorf("unknown op: got %v, want ErrVersion", err)
 	}
@@ -226,7 +321,7 @@ func TestVersions(t *testing.T) {
 	if err := (&State{}).Write(&snap); err != nil {
 		t.Fatal(err)
 	}
-	snap.Bytes()[4] = Version + 1
+	snap.Bytes()[0] = Version + 1
 	if _, err := Read(&snap); !errors.Is(err, ErrVersion) {
 		t.Errorf("unknown snapshot version: got %v, want ErrVersion", err)
 	}
@@ -235,7 +330,7 @@ func TestVersions(t *testing.T) {
 func FuzzDecodeCommand(f *testing.F) {
 	seeds := []Op{
 		queueTopic(1, "q"), DropTopic{}, PutGroup{Group{Queue: &kernel.Queue{Arguments: []kernel.Argument{{Name: "a", Value: 1.5}}}}},
-		PutBinding{binding("x", "q", "k")}, TakeProducers{5}, PutExchange{}, RecordCall{Call: Call{"a", 7}, Below: 5}, RecordCall{Call: Call{"a", 8}, Ends: []End{{1, 2}}}, ForgetCall{Call{"a", 7}},
+		PutBinding{binding("x", "q", "k")}, TakeProducers{5}, PutExchange{}, RegisterProcess{"a"}, PutValue{"k", []byte{1}},
 	}
 	for i := range seeds {
 		cmd := Command{ID: CommandID{7, uint64(i)}, Ops: seeds[:i+1]}

@@ -7,9 +7,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
-	"maps"
 	"math"
-	"slices"
 
 	"github.com/trivium-mq/trivium/kernel"
 )
@@ -208,28 +206,4 @@ func (r *Reader) value() any {
 		r.fail("unknown argument type")
 		return nil
 	}
-}
-
-// AppendStringMap appends the number of entries and each key and value, sorted by key.
-func AppendStringMap(b []byte, m map[string]string) []byte {
-	b = AppendUint(b, uint64(len(m)))
-	if len(m) == 0 {
-		return b
-	}
-	for _, key := range slices.Sorted(maps.Keys(m)) {
-		b = AppendString(AppendString(b, key), m[key])
-	}
-	return b
-}
-
-// StringMap reads the output of AppendStringMap. An empty map is nil.
-func (r *Reader) StringMap() (m map[string]string) {
-	for n := r.Count(); n > 0 && r.Err() == nil; n-- {
-		if m == nil {
-			m = make(map[string]string)
-		}
-		key := r.String()
-		m[key] = r.String()
-	}
-	return m
 }

@@ -1,0 +1,223 @@
+package controller
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/hashicorp/raft"
+	"github.com/rs/zerolog"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/metadata"
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/rpc"
+	"github.com/trivium-mq/trivium/metasvc"
+	"github.com/trivium-mq/trivium/metasvc/raftgroup"
+	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
+	"github.com/trivium-mq/trivium/storage/wal"
+)
+
+// testCluster runs catalogs and controllers on in-memory networks, in the fake time of synctest.
+type testCluster struct {
+	t     *testing.T
+	nodes []*testNode
+
+	mu sync.Mutex
+	// afterCommit is called after a remote Commit has run. If it returns true, the response is lost.
+	afterCommit func() bool
+}
+
+type testNode struct {
+	*Client
+	cluster   *testCluster
+	id        string
+	catalog   *metasvc.Catalog
+	router    *rpc.Router
+	transport *raft.InmemTransport
+	noCalls   atomic.Bool   // calls from and to the node fail
+	endedAs   atomic.Uint32 // last argument of OnEnded
+}
+
+// newCluster returns once every node has a lease.
+func newCluster(t *testing.T, size int) *testCluster {
+	c := &testCluster{t: t}
+	var servers []raftgroup.Server
+	for i := range size {
+		n := &testNode{cluster: c, id: fmt.Sprint("n", i)}
+		_, n.transport = raft.NewInmemTransport(raft.ServerAddress(n.id))
+		n.router = rpc.NewRouter(n.id, n)
+		c.nodes, servers = append(c.nodes, n), append(servers, raftgroup.Server{ID: n.id, Address: n.id})
+	}
+	for _, n := range c.nodes {
+		n.rejoin()
+		n.openCatalog(servers)
+	}
+	for _, n := range c.nodes {
+		n.start()
+		t.Cleanup(func() { _ = n.Close(context.Background()) }) // it fails without a quorum
+	}
+	for _, n := range c.nodes {
+		c.await(n.id+" has a lease", n.HasLease)
+	}
+	return c
+}
+
+func (n *testNode) openCatalog(servers []raftgroup.Server) {
+	t, fs := n.cluster.t, vfstest.NewMem()
+	log, err := wal.Open(fs, "/wal", wal.Options{FileSize: 1 << 20})
+	if err != nil {
+		t.Fatal(err)
+	}
+	n.catalog, err = metasvc.Open(metasvc.Config{
+		WAL: log, FS: fs, Dir: "/catalog", NodeID: n.id, Bootstrap: servers, Logger: zerolog.Nop(),
+		Transport: func() (raft.Transport, error) { return n.transport, nil },
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() {
+		_ = n.catalog.Close()
+		_ = log.Close()
+	})
+}
+
+func (n *testNode) start() {
+	n.Client = New(Config{
+		Catalog: n.catalog, Router: n.router, Node: n.id, Logger: zerolog.Nop(),
+		OnEnded: func(id kernel.ProcessID) { n.endedAs.Store(uint32(id)) },
+	})
+}
+
+// await waits for a condition.
+func (c *testCluster) await(what string, done func() bool) {
+	c.t.Helper()
+	tick := time.NewTicker(10 * time.Millisecond)
+	defer tick.Stop()
+	for start := time.Now(); !done(); <-tick.C {
+		if time.Since(start) > time.Minute {
+			c.t.Fatalf("timed out waiting until %s", what)
+		}
+	}
+}
+
+// roles waits for a reachable leader and returns it with the other nodes.
+func (c *testCluster) roles() (leader *testNode, others []*testNode) {
+	c.await("the catalog has a leader", func() bool {
+		leader, others = nil, nil
+		for _, n := range c.nodes {
+			if n.catalog.Ready() == nil && !n.noCalls.Load() {
+				leader = n
+			} else {
+				others = append(others, n)
+			}
+		}
+		return leader != nil
+	})
+	return leader, others
+}
+
+func (c *testCluster) onCommit(fn func() (lose bool)) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.afterCommit = fn
+}
+
+// stopReplication cuts the node's Raft traffic, but not its calls.
+func (n *testNode) stopReplication() {
+	n.transport.DisconnectAll()
+	for _, peer := range n.cluster.nodes {
+		peer.transport.Disconnect(n.transport.LocalAddr())
+	}
+}
+
+func (n *testNode) isolate() {
+	n.noCalls.Store(true)
+	n.stopReplication()
+}
+
+func (n *testNode) rejoin() {
+	n.noCalls.Store(false)
+	for _, peer := range n.cluster.nodes {
+		n.transport.Connect(peer.transport.LocalAddr(), peer.transport)
+		peer.transport.Connect(n.transport.LocalAddr(), n.transport)
+	}
+}
+
+// Locate implements rpc.Cluster. Like a real node, it also learns the leader without replication.
+func (n *testNode) Locate(kernel.Location) (node string, gone bool) {
+	for _, peer := range n.cluster.nodes {
+		if peer.catalog.Ready() == nil && !peer.noCalls.Load() {
+			return peer.id, false
+		}
+	}
+	return "", false
+}
+
+// Changed implements rpc.Cluster.
+func (n *testNode) Changed() <-chan struct{} {
+	_, changed := n.catalog.Leadership()
+	return changed
+}
+
+// Conn implements rpc.Cluster.
+func (n *testNode) Conn(_ context.Context, id string) (grpc.ClientConnInterface, error) {
+	for _, peer := range n.cluster.nodes {
+		if peer.id == id && !n.noCalls.Load() {
+			return testConn{to: peer}, nil
+		}
+	}
+	return nil, fmt.Errorf("no route to %s", id)
+}
+
+// testConn passes unary calls to another node's router.
+type testConn struct {
+	grpc.ClientConnInterface
+	to *testNode
+}
+
+func (c testConn) Invoke(ctx context.Context, method string, req, reply any, _ ...grpc.CallOption) error {
+	md, _ := metadata.FromOutgoingContext(ctx)
+	ctx = grpc.NewContextWithServerTransportStream(metadata.NewIncomingContext(ctx, md), testMethod{name: method})
+	err := c.to.router.Handle(nil, testStream{ctx: ctx, req: req.(proto.Message), reply: reply.(proto.Message)})
+	c.to.cluster.mu.Lock()
+	after := c.to.cluster.afterCommit
+	c.to.cluster.mu.Unlock()
+	if after != nil && strings.HasSuffix(method, "/Commit") && after() {
+		return status.Error(codes.Unavailable, "connection reset")
+	}
+	return err
+}
+
+type testMethod struct {
+	grpc.ServerTransportStream
+	name string
+}
+
+func (m testMethod) Method() string { return m.name }
+
+type testStream struct {
+	grpc.ServerStream
+	ctx        context.Context
+	req, reply proto.Message
+}
+
+func (s testStream) Context() context.Context { return s.ctx }
+
+func (s testStream) RecvMsg(m any) error {
+	proto.Merge(m.(proto.Message), s.req)
+	return nil
+}
+
+func (s testStream) SendMsg(m any) error {
+	proto.Reset(s.reply)
+	proto.Merge(s.reply, m.(proto.Message))
+	return nil
+}

@@ -1,0 +1,276 @@
+package controller
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strconv"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/trivium-mq/trivium/integration/mutants"
+	"github.com/trivium-mq/trivium/integration/slow"
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/metasvc/catalog"
+)
+
+// withCluster runs a test on a cluster of the given size.
+func withCluster(t *testing.T, size int, test func(t *testing.T, c *testCluster)) {
+	synctest.Test(t, func(t *testing.T) { test(t, newCluster(t, size)) })
+}
+
+func counter(s *catalog.State, key string) int {
+	value, _ := s.Value(key)
+	n, _ := strconv.Atoi(string(value))
+	return n
+}
+
+func increment(key string) func(*Tx) error {
+	return func(tx *Tx) error {
+		tx.Lock(key)
+		tx.Add(catalog.PutValue{Key: key, Value: []byte(strconv.Itoa(counter(tx.State, key) + 1))})
+		return nil
+	}
+}
+
+func (n *testNode) update(t *testing.T, fn func(*Tx) error) uint64 {
+	t.Helper()
+	revision, err := n.Update(t.Context(), fn)
+	if err != nil {
+		t.Errorf("update on %s: %v", n.id, err)
+	}
+	return revision
+}
+
+// checkFresh checks the promise of a lease.
+func (c *testCluster) checkFresh(revision uint64) {
+	c.t.Helper()
+	for _, n := range c.nodes {
+		if got := n.State().Revision(); n.HasLease() && got < revision {
+			c.t.Errorf("stale lease: %s is at revision %d, want at least %d", n.id, got, revision)
+		}
+	}
+}
+
+func TestConflictingUpdatesAreSerialized(t *testing.T) {
+	withCluster(t, 3, func(t *testing.T, c *testCluster) {
+		start := time.Now()
+		var wg sync.WaitGroup
+		for i := range 60 {
+			wg.Go(func() { c.checkFresh(c.nodes[i%3].update(t, increment("k"))) })
+		}
+		wg.Wait()
+		if got := counter(c.nodes[0].State(), "k"); got != 60 {
+			t.Errorf("counter after 60 increments = %d", got)
+		}
+		if took := time.Since(start); took >= 100*time.Millisecond {
+			t.Errorf("the updates took %v of fake time, want no wait for a renewal or for Raft's commit timeout", took)
+		}
+	})
+}
+
+func TestUpdatesOfOneNodeRunAtMostTwice(t *testing.T) {
+	withCluster(t, 1, func(t *testing.T, c *testCluster) {
+		var wg sync.WaitGroup
+		for range 100 {
+			wg.Go(func() {
+				runs := 0
+				c.nodes[0].update(t, func(tx *Tx) error { runs++; return increment("k")(tx) })
+				if runs > 2 {
+					t.Errorf("an update ran %d times, want at most 2", runs)
+				}
+			})
+		}
+		wg.Wait()
+	})
+}
+
+func TestLockModes(t *testing.T) {
+	lock, rlock := (*Tx).Lock, (*Tx).RLock
+	for name, test := range map[string]struct {
+		first, second func(*Tx, string)
+		runs          int
+	}{"shared, shared": {rlock, rlock, 1}, "shared, exclusive": {rlock, lock, 2}, "exclusive, shared": {lock, rlock, 2}} {
+		t.Run(name, func(t *testing.T) {
+			withCluster(t, 3, func(t *testing.T, c *testCluster) {
+				runs := 0
+				c.nodes[0].update(t, func(tx *Tx) error {
+					if runs++; runs == 1 {
+						c.nodes[1].update(t, func(tx *Tx) error { test.first(tx, "k"); return increment("a")(tx) })
+					}
+					test.second(tx, "k")
+					return increment("b")(tx)
+				})
+				if runs != test.runs {
+					t.Errorf("the second update ran %d times, want %d", runs, test.runs)
+				}
+			})
+		})
+	}
+}
+
+func TestRefusedOp(t *testing.T) {
+	withCluster(t, 3, func(t *testing.T, c *testCluster) {
+		n, topic := c.nodes[0], kernel.Topic{ID: kernel.TopicID{1}, Name: "t"}
+		group := catalog.PutGroup{Group: catalog.Group{Topic: topic.ID}}
+		if _, err := n.Update(t.Context(), func(tx *Tx) error { tx.Add(group); return nil }); kernel.CodeOf(err) != kernel.CodeNotFound {
+			t.Errorf("Update with a group of a missing topic: got %v, want CodeNotFound", err)
+		}
+		if _, err := n.Do(t.Context(), group); kernel.CodeOf(err) != kernel.CodeNotFound {
+			t.Errorf("Do with a group of a missing topic: got %v, want CodeNotFound", err)
+		}
+
+		// An op that a concurrent change invalidates makes the function run again.
+		n.update(t, func(tx *Tx) error { tx.Add(catalog.PutTopic{Topic: topic}); return nil })
+		n.update(t, func(tx *Tx) error {
+			if _, ok := tx.State.TopicByID(topic.ID); !ok {
+				return nil
+			}
+			tx.Add(group)
+			_, err := c.nodes[1].Do(t.Context(), catalog.DropTopic{ID: topic.ID})
+			return err
+		})
+	})
+}
+
+func TestCommandIsAppliedOnceAfterLostResponse(t *testing.T) {
+	for _, failover := range []bool{false, true} {
+		t.Run(fmt.Sprint("failover=", failover), func(t *testing.T) {
+			withCluster(t, 3, func(t *testing.T, c *testCluster) {
+				leader, others := c.roles()
+				var lost atomic.Bool
+				c.onCommit(func() bool {
+					first := !lost.Swap(true)
+					if first && failover {
+						leader.isolate()
+					}
+					return first
+				})
+				for _, want := range []int64{0, 10} {
+					if res, err := others[0].Do(t.Context(), catalog.TakeProducers{Count: 10}); err != nil || res.Producers != want {
+						t.Errorf("first producer ID = %d, %v; want %d", res.Producers, err, want)
+					}
+				}
+			})
+		})
+	}
+}
+
+// TestLeaseImpliesFreshCatalog checks that a change completes only after a node that cannot
+// apply it has lost its lease, and that the node gets no lease until it has caught up.
+func TestLeaseImpliesFreshCatalog(t *testing.T) {
+	for name, fault := range map[string]func(*testNode){"isolated": (*testNode).isolate, "not replicating": (*testNode).stopReplication} {
+		t.Run(name, func(t *testing.T) {
+			withCluster(t, 3, func(t *testing.T, c *testCluster) {
+				leader, others := c.roles()
+				fault(others[0])
+				start := time.Now()
+				revision := others[1].update(t, increment("k"))
+				if took := time.Since(start); took > DefaultLease+time.Second {
+					t.Errorf("the update took %v, want about one lease", took)
+				}
+				c.await("two more renewals were attempted", func() bool {
+					c.checkFresh(revision)
+					return t.Failed() || time.Since(start) > DefaultLease+2*time.Second
+				})
+				ids, err := leader.Leased(t.Context())
+				if err != nil || len(ids) != 2 || slices.Contains(ids, others[0].Process()) {
+					t.Errorf("Leased = %v, %v; want the two processes other than %d", ids, err, others[0].Process())
+				}
+				others[0].rejoin()
+				if err := others[0].AwaitLease(t.Context()); err != nil {
+					t.Fatal(err)
+				}
+				c.checkFresh(revision)
+			})
+		})
+	}
+}
+
+func TestLeaseTestCatchesMutants(t *testing.T) {
+	slow.Skip(t)
+	mutants.Check(t, mutants.Run{Test: "TestLeaseImpliesFreshCatalog", Finding: `stale lease: .*`},
+		"controller-no-lease-check", "controller-no-sync", "controller-stale-grant")
+}
+
+func TestFailoverKeepsLeases(t *testing.T) {
+	withCluster(t, 3, func(t *testing.T, c *testCluster) {
+		leader, others := c.roles()
+		var lost atomic.Bool
+		for _, n := range others {
+			n.OnLease(func(held bool) { lost.CompareAndSwap(false, !held) })
+		}
+		leader.isolate()
+		c.checkFresh(others[0].update(t, increment("k")))
+		if lost.Load() {
+			t.Error("a follower lost its lease during the election")
+		}
+	})
+}
+
+func TestLostProcessIsEnded(t *testing.T) {
+	withCluster(t, 3, func(t *testing.T, c *testCluster) {
+		leader, others := c.roles()
+		n, old := others[0], others[0].Process()
+		var contexts []context.Context
+		n.OnProcess(func(ctx context.Context, _ kernel.ProcessID) { contexts = append(contexts, ctx) })
+		n.isolate()
+		start := time.Now()
+		c.await("the process has ended", func() bool { return leader.State().ProcessEnded(old) })
+		if took := time.Since(start); took < DefaultLease+DefaultGrace-time.Second {
+			t.Errorf("the process was ended after %v, want %v", took, DefaultLease+DefaultGrace)
+		}
+		n.rejoin()
+		c.await("the node has a lease again", n.HasLease)
+		if id := n.Process(); id <= old || n.endedAs.Load() != uint32(id) {
+			t.Errorf("got process %d and OnEnded(%d), want the same ID above %d", id, n.endedAs.Load(), old)
+		}
+		if len(contexts) != 2 || contexts[0].Err() == nil || contexts[1].Err() != nil {
+			t.Errorf("OnProcess got %v, want an ended and a running context", contexts)
+		}
+	})
+}
+
+func TestCloseEndsProcessAtOnce(t *testing.T) {
+	withCluster(t, 3, func(t *testing.T, c *testCluster) {
+		leader, others := c.roles()
+		start := time.Now()
+		if err := others[0].Close(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		others[0].isolate()
+		leader.update(t, increment("k"))
+		if took := time.Since(start); took > time.Second || others[0].HasLease() {
+			t.Errorf("after Close: an update took %v and HasLease = %v, want no wait and false", took, others[0].HasLease())
+		}
+	})
+}
+
+func TestUpdateWithoutQuorumIsUnavailable(t *testing.T) {
+	withCluster(t, 3, func(t *testing.T, c *testCluster) {
+		n := c.nodes[0]
+		n.isolate()
+		c.await("the lease has expired", func() bool { return !n.HasLease() })
+		if _, err := n.Update(t.Context(), func(*Tx) error { return nil }); kernel.CodeOf(err) != kernel.CodeUnavailable {
+			t.Errorf("Update without ops: got %v, want CodeUnavailable", err)
+		}
+	})
+}
+
+func TestForgottenLocksConflict(t *testing.T) {
+	h := newLockHistory(0)
+	for revision := uint64(1); revision <= 3*historySize; revision++ {
+		h.record(lockSet{revision: true}, revision)
+	}
+	if n := len(h.current) + len(h.previous); n > 2*historySize {
+		t.Errorf("the history holds %d keys, want at most %d", n, 2*historySize)
+	}
+	for key := uint64(1); key <= 3*historySize; key++ {
+		if !h.conflicts(lockSet{key: false}, key-1) {
+			t.Fatalf("no conflict with the lock at revision %d", key)
+		}
+	}
+}
