@@ -2,13 +2,31 @@ package datagroup
 
 import (
 	"context"
+	"maps"
+	"math/rand/v2"
+	"sync"
+	"sync/atomic"
+	"time"
 
 	"github.com/rs/zerolog"
+	"google.golang.org/grpc"
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/datagroup/datagrouppb"
 	"github.com/trivium-mq/trivium/kernel/rpc"
 )
+
+const (
+	retryMin = 2 * time.Millisecond
+	retryMax = 100 * time.Millisecond
+
+	// openTimeout is how long a leader may take to accept a stream.
+	openTimeout = 5 * time.Second
+	// batchBytes is the size from which a message on a stream takes no more items.
+	batchBytes = 1 << 20
+)
+
+var errClosed = kernel.Errorf(kernel.CodeUnavailable, "", "", "the node is stopping")
 
 // Config holds the dependencies of a Client.
 type Config struct {
@@ -20,28 +38,220 @@ type Config struct {
 
 // Client is a node's access to all data groups. It is safe for concurrent use.
 type Client struct {
-	router *rpc.Router
+	cfg     Config
+	id      uint64
+	process atomic.Uint32 // this node's kernel.ProcessID, or 0
+	ctx     context.Context
+	cancel  context.CancelFunc
+	// leaderWait is how long appends and joins wait for a leader.
+	leaderWait time.Duration
+
+	mu     sync.RWMutex
+	groups map[kernel.Location]*group
 }
 
 // New returns a client. It starts goroutines only for the groups that are used.
-func New(cfg Config) *Client { return &Client{router: cfg.Router} }
+func New(cfg Config) *Client {
+	c := &Client{cfg: cfg, id: rand.Uint64(), leaderWait: rpc.Timeout, groups: make(map[kernel.Location]*group)}
+	c.ctx, c.cancel = context.WithCancel(context.Background())
+	return c
+}
+
+// Close fails the appends that wait for a leader and ends the members that need one. It does not
+// block.
+func (c *Client) Close() { c.cancel() }
 
 // Group returns the message path of the group at loc. The value is the same on every call and
 // follows the group's leader.
-func (c *Client) Group(loc kernel.Location) Group { return nil }
+//
+// An append that no leader has applied waits for the next one, in order, for up to 30 s, and then
+// completes with CodeUnavailable. One whose outcome is unknown completes with CodeUnknown. Appends
+// to a process that has ended count as stored, because its queues were deleted.
+//
+// A member joins again at each new leader. Its Receiver gets the unacked records again unless it
+// is a kernel.Holder. An exclusive consumer of a replicated queue ends with CodeFenced instead.
+func (c *Client) Group(loc kernel.Location) Group { return c.group(loc) }
 
-// Ops returns a client for the other operations of the group at loc.
-func (c *Client) Ops(loc kernel.Location) datagrouppb.GroupClient {
-	return datagrouppb.NewGroupClient(c.router.At(loc))
+func (c *Client) group(loc kernel.Location) *group {
+	c.mu.RLock()
+	g := c.groups[loc]
+	c.mu.RUnlock()
+	if g != nil {
+		return g
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if g = c.groups[loc]; g == nil {
+		maps.DeleteFunc(c.groups, func(_ kernel.Location, g *group) bool { return g.gone() })
+		g = &group{client: c, loc: loc, queue: appendQueue{wake: make(chan struct{}, 1)}}
+		c.groups[loc] = g
+	}
+	return g
 }
 
-// SetLocal makes g serve loc, for this node and the others, until ctx ends. It does not block.
-func (c *Client) SetLocal(ctx context.Context, loc kernel.Location, g Group) {}
+// Ops returns a client for the other operations of the group at loc. The leader runs them after
+// the acks that this node's members have made before.
+func (c *Client) Ops(loc kernel.Location) datagrouppb.GroupClient {
+	return datagrouppb.NewGroupClient(opsConn{c.cfg.Router.At(loc), c.group(loc)})
+}
 
-// Pause holds back new appends to a group that this node leads, on all nodes. When it returns,
-// no Append call is running; the caller then commits what is in flight and transfers the
-// leadership. Call resume afterwards, whether or not the transfer succeeded.
-func (c *Client) Pause(ctx context.Context, loc kernel.Location) (resume func()) { return func() {} }
+type opsConn struct {
+	grpc.ClientConnInterface
+	group *group
+}
 
-// Close fails the appends that wait and ends all members.
-func (c *Client) Close() {}
+// Invoke implements grpc.ClientConnInterface.
+func (c opsConn) Invoke(ctx context.Context, method string, req, reply any, opts ...grpc.CallOption) error {
+	c.group.mu.Lock()
+	s := c.group.remote
+	c.group.mu.Unlock()
+	if s != nil {
+		s.syncAcks(ctx)
+	}
+	return c.ClientConnInterface.Invoke(ctx, method, req, reply, opts...)
+}
+
+// SetLocal makes local serve loc, for this node and the others, until ctx ends. It does not block.
+func (c *Client) SetLocal(ctx context.Context, loc kernel.Location, local Group) {
+	if loc.Process != 0 {
+		c.process.Store(uint32(loc.Process))
+	}
+	g := c.group(loc)
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if ctx.Err() != nil { // it must not replace a later term
+		return
+	}
+	s := newServer(ctx, c.cfg.Router, local)
+	g.local = s
+	g.update()
+	c.cfg.Router.Register(ctx, loc, &datagrouppb.Streams_ServiceDesc, s)
+	context.AfterFunc(ctx, func() {
+		g.mu.Lock()
+		defer g.mu.Unlock()
+		if g.local == s {
+			g.local = nil
+			g.update()
+		}
+	})
+}
+
+// Pause holds back new appends and QoS 2 calls for a group that this node leads, on all nodes.
+// When it returns, no Append call is running; the caller then commits what is in flight and
+// transfers the leadership. Call resume afterwards, whether or not the transfer succeeded.
+func (c *Client) Pause(ctx context.Context, loc kernel.Location) (resume func()) {
+	g := c.group(loc)
+	g.mu.Lock()
+	s := g.local
+	if s == nil {
+		g.mu.Unlock()
+		return func() {}
+	}
+	s.pause()
+	g.update()
+	g.mu.Unlock()
+
+	g.calls.Lock()
+	s.link.setPaused(true)
+	g.calls.Unlock()
+	s.drain(ctx)
+	return sync.OnceFunc(func() {
+		g.mu.Lock()
+		defer g.mu.Unlock()
+		s.resume()
+		g.update()
+	})
+}
+
+// group implements Group for one location, wherever its leader is.
+type group struct {
+	client *Client
+	loc    kernel.Location
+
+	// direct is local while appends may call it: it is not paused and nothing is queued.
+	direct atomic.Pointer[server]
+	// calls is held for reading during each Append call of local.
+	calls sync.RWMutex
+
+	mu      sync.Mutex
+	local   *server       // nil unless this node leads
+	remote  *memberStream // the latest one, or nil
+	changed notifier      // local, its pause or remote has changed, or the process has ended
+	dialing bool
+	waiters int // for a link
+	queue   appendQueue
+}
+
+// admitting returns local if it takes appends, and otherwise nil. The caller holds mu.
+func (g *group) admitting() *server {
+	if g.local == nil || g.local.admission().Err() != nil {
+		return nil
+	}
+	return g.local
+}
+
+// update reacts to a change of local. The caller holds mu.
+func (g *group) update() {
+	if !g.queue.sending {
+		g.direct.Store(g.admitting())
+	}
+	g.changed.broadcast()
+	g.queue.room.broadcast()
+}
+
+func (g *group) gone() bool {
+	_, _, gone := g.client.cfg.Router.Locate(g.loc)
+	return gone
+}
+
+func (g *group) errNoLeader() error {
+	return kernel.Errorf(kernel.CodeUnavailable, "", "", "%v has no leader", g.loc)
+}
+
+func (g *group) streams() datagrouppb.StreamsClient {
+	return datagrouppb.NewStreamsClient(g.client.cfg.Router.At(g.loc))
+}
+
+// backoff spaces the attempts to reach a leader.
+type backoff struct{ pause time.Duration }
+
+// wait returns after the next pause, or earlier if ctx ends or a channel is closed.
+func (b *backoff) wait(ctx context.Context, located, changed <-chan struct{}) {
+	b.pause = min(max(2*b.pause, retryMin), retryMax)
+	select {
+	case <-time.After(b.pause):
+	case <-located:
+		b.pause = 0
+	case <-changed:
+		b.pause = 0
+	case <-ctx.Done():
+	}
+}
+
+// notifier wakes all its waiters at once. Its owner's mutex guards it.
+type notifier struct{ ch chan struct{} }
+
+func (n *notifier) wait() <-chan struct{} {
+	if n.ch == nil {
+		n.ch = make(chan struct{})
+	}
+	return n.ch
+}
+
+func (n *notifier) broadcast() {
+	if n.ch != nil {
+		close(n.ch)
+		n.ch = nil
+	}
+}
+
+// signal wakes the goroutine that reads ch, which has capacity 1.
+func signal(ch chan<- struct{}) {
+	select {
+	case ch <- struct{}{}:
+	default:
+	}
+}
+
+// notApplied reports whether err says that a request certainly had no effect and may be repeated.
+func notApplied(err error) bool { return err != nil && kernel.CodeOf(err) == kernel.CodeUnavailable }

@@ -84,7 +84,8 @@ type JoinRequest struct {
 // Abandoner is a Member that can be removed without its consumer's consent, because its node
 // is unreachable or it is about to join again.
 type Abandoner interface {
-	// Abandon is Leave, except that an auto-delete queue waits for the consumer to return.
+	// Abandon is Leave, except that an auto-delete queue waits for the consumer to return. It
+	// may follow Leave, and then does nothing.
 	Abandon()
 }
 

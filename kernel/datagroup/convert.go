@@ -1,0 +1,196 @@
+package datagroup
+
+import (
+	"bytes"
+	"slices"
+	"time"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/datagroup/datagrouppb"
+	"github.com/trivium-mq/trivium/kernel/kernelpb"
+)
+
+// entryOverhead is about how much memory a queued append, a header or an event takes besides
+// its data.
+const entryOverhead = 256
+
+// encodeAppend copies a, except for its targets, and returns about how much memory the copy takes.
+func encodeAppend(msg *datagrouppb.Append, a *Append) (size int) {
+	msg.Batch, msg.More = bytes.Clone(a.Batch), a.More
+	size = entryOverhead + len(a.Batch)
+	if a.Record != nil {
+		r := kernelpb.NewRecord(a.Record)
+		r.Key, r.Value = bytes.Clone(r.Key), bytes.Clone(r.Value)
+		size += len(r.Key) + len(r.Value)
+		for _, h := range r.Headers {
+			h.Value = bytes.Clone(h.Value)
+			size += entryOverhead/2 + len(h.Key) + len(h.Value)
+		}
+		msg.Record = r
+	}
+	if k := a.Key; k != (kernel.IdempotencyKey{}) {
+		msg.Key = &datagrouppb.IdempotencyKey{
+			Session: []byte(k.Session), PacketId: uint32(k.PacketID), Part: uint32(k.Part), Epoch: k.Epoch, Atomic: k.Atomic, Id: bytes.Clone(k.ID[:]),
+		}
+		size += len(k.Session)
+	}
+	for _, kv := range a.Puts {
+		msg.Puts = append(msg.Puts, &datagrouppb.AppendPut{Key: bytes.Clone(kv.Key), Value: bytes.Clone(kv.Value)})
+		size += entryOverhead/2 + len(kv.Key) + len(kv.Value)
+	}
+	return size
+}
+
+// decodedAppend is reusable memory for an Append.
+type decodedAppend struct {
+	append Append
+	record kernel.Record
+}
+
+// decode returns an append that aliases msg and is valid until the next call.
+func (d *decodedAppend) decode(msg *datagrouppb.Append, targets *Targets) *Append {
+	a := &d.append
+	*a = Append{Targets: targets, Batch: msg.Batch, More: msg.More}
+	if msg.Record != nil {
+		d.record = msg.Record.Kernel()
+		a.Record = &d.record
+	}
+	if k := msg.Key; k != nil {
+		a.Key = kernel.IdempotencyKey{Session: string(k.Session), PacketID: uint16(k.PacketId), Part: uint8(k.Part), Epoch: k.Epoch, Atomic: k.Atomic}
+		copy(a.Key.ID[:], k.Id)
+	}
+	for _, kv := range msg.Puts {
+		a.Puts = append(a.Puts, KV{Key: kv.Key, Value: kv.Value})
+	}
+	return a
+}
+
+func encodeTargets(t *Targets) *datagrouppb.Targets {
+	msg := &datagrouppb.Targets{Revision: t.Revision}
+	for i := range t.Partitions {
+		p := &t.Partitions[i]
+		msg.Topics, msg.Indexes = append(msg.Topics, p.Topic[:]), append(msg.Indexes, p.Index)
+	}
+	return msg
+}
+
+func decodeTargets(msg *datagrouppb.Targets) *Targets {
+	t := &Targets{Revision: msg.Revision, Partitions: make([]Partition, min(len(msg.Topics), len(msg.Indexes)))}
+	for i := range t.Partitions {
+		t.Partitions[i] = Partition{Topic: kernelpb.TopicID(msg.Topics[i]), Index: msg.Indexes[i]}
+	}
+	return t
+}
+
+func encodeJoin(req *JoinRequest) *datagrouppb.MemberJoin {
+	o := &req.Options
+	msg := &datagrouppb.MemberJoin{
+		Topic: bytes.Clone(req.Topic[:]), Group: []byte(req.Group), Revision: req.Revision, Connection: uint64(req.Connection),
+		Epoch: req.Epoch, Held: encodeIDs(req.Held), AutoSettle: o.AutoSettle, Exclusive: o.Exclusive,
+		SharedPrefetch: o.SharedPrefetch != nil, Pull: o.Pull, Priority: int64(o.Priority), Timeout: int64(o.Timeout),
+		WasActive: o.WasActive, Fetches: o.Fetches, Session: []byte(o.Session), Tag: []byte(o.Tag),
+		Channel: int64(o.Channel), Prefetch: int64(o.Prefetch), Create: o.Create,
+	}
+	if r := o.Replay; r != nil {
+		msg.Replay = &datagrouppb.MemberReplay{From: kernelpb.NewPosition(r.From), Resume: r.Resume, Unfiltered: r.Unfiltered}
+		for _, value := range r.Filter {
+			msg.Replay.Filter = append(msg.Replay.Filter, []byte(value))
+		}
+	}
+	return msg
+}
+
+// decodeJoin leaves Options.SharedPrefetch to the caller.
+func decodeJoin(msg *datagrouppb.MemberJoin) *JoinRequest {
+	req := &JoinRequest{
+		Topic: kernelpb.TopicID(msg.Topic), Group: string(msg.Group), Revision: msg.Revision,
+		Connection: kernel.ConnectionID(msg.Connection), Epoch: msg.Epoch, Held: decodeIDs(msg.Held), Remote: true,
+		Options: kernel.ConsumerOptions{
+			AutoSettle: msg.AutoSettle, Exclusive: msg.Exclusive, Pull: msg.Pull, Priority: int(msg.Priority),
+			Timeout: time.Duration(msg.Timeout), WasActive: msg.WasActive, Fetches: msg.Fetches, Session: string(msg.Session),
+			Tag: string(msg.Tag), Channel: int(msg.Channel), Prefetch: int(msg.Prefetch), Create: msg.Create,
+		},
+	}
+	if r := msg.Replay; r != nil {
+		replay := &kernel.Replay{From: r.From.Kernel(), Resume: r.Resume, Unfiltered: r.Unfiltered}
+		for _, value := range r.Filter {
+			replay.Filter = append(replay.Filter, string(value))
+		}
+		req.Options.Replay = replay
+	}
+	return req
+}
+
+func encodeIDs(ids []kernel.RecordID) *datagrouppb.RecordIDs {
+	msg := &datagrouppb.RecordIDs{}
+	for _, id := range ids {
+		msg.Partitions, msg.Offsets = append(msg.Partitions, id.Partition), append(msg.Offsets, id.Offset)
+	}
+	return msg
+}
+
+func decodeIDs(msg *datagrouppb.RecordIDs) (ids []kernel.RecordID) {
+	for i := range min(len(msg.GetPartitions()), len(msg.GetOffsets())) {
+		ids = append(ids, kernel.RecordID{Partition: msg.Partitions[i], Offset: msg.Offsets[i]})
+	}
+	return ids
+}
+
+// encodeDeliveries copies batch.
+func encodeDeliveries(batch []kernel.Delivery) *datagrouppb.Deliveries {
+	n, size := len(batch), 0
+	for i := range batch {
+		size += batch[i].Record.WireSize()
+	}
+	ints := make([]int32, 3*n)
+	msg := &datagrouppb.Deliveries{
+		Records: make([]byte, 0, size), Partitions: ints[:n], Acquired: ints[n : 2*n], Failed: ints[2*n:], Redelivered: make([]bool, n),
+	}
+	for i, d := range batch {
+		msg.Records = d.Record.AppendWire(msg.Records)
+		msg.Partitions[i], msg.Acquired[i], msg.Failed[i], msg.Redelivered[i] = d.Partition, d.Acquired, d.Failed, d.Redelivered
+	}
+	return msg
+}
+
+// decodedDeliveries is reusable memory for a batch of deliveries.
+type decodedDeliveries struct {
+	views []kernel.View
+	batch []kernel.Delivery
+}
+
+// decode returns deliveries that alias msg and are valid until the next call.
+func (d *decodedDeliveries) decode(msg *datagrouppb.Deliveries) (_ []kernel.Delivery, err error) {
+	n := len(msg.GetPartitions())
+	if len(msg.GetAcquired()) != n || len(msg.GetFailed()) != n || len(msg.GetRedelivered()) != n {
+		return nil, kernel.Errorf(kernel.CodeInternal, "", "", "malformed deliveries")
+	}
+	clear(d.views)
+	d.views, d.batch = slices.Grow(d.views[:0], n)[:n], d.batch[:0]
+	rest := msg.GetRecords()
+	for i := range d.views {
+		v := &d.views[i]
+		if rest, err = v.ReadWire(rest); err != nil {
+			return nil, err
+		}
+		d.batch = append(d.batch, kernel.Delivery{
+			Record: v, Partition: msg.Partitions[i], Offset: v.Offset,
+			Acquired: msg.Acquired[i], Failed: msg.Failed[i], Redelivered: msg.Redelivered[i],
+		})
+	}
+	return d.batch, nil
+}
+
+// callQoS2 makes the call on m.
+func callQoS2(m Member, c qos2Call) {
+	switch c.kind {
+	case datagrouppb.QoS2Call_BIND:
+		m.BindQoS2(c.id, c.record.Partition, c.record.Offset)
+	case datagrouppb.QoS2Call_ACCEPT:
+		m.AcceptQoS2(c.id, c.record.Partition, c.record.Offset)
+	case datagrouppb.QoS2Call_REJECT:
+		m.RejectQoS2(c.id, c.record.Partition, c.record.Offset)
+	case datagrouppb.QoS2Call_COMPLETE:
+		m.CompleteQoS2(c.id)
+	}
+}

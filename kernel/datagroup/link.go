@@ -1,0 +1,130 @@
+package datagroup
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"sync"
+	"sync/atomic"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/rpc"
+)
+
+type joinFunc func(context.Context, *JoinRequest, kernel.Receiver) (Member, error)
+
+// link is this node's way to one leader for its members: a local term or a member stream. When
+// its context ends, the members join again.
+type link struct {
+	ctx    context.Context
+	join   joinFunc
+	paused atomic.Bool // a leadership transfer is under way
+
+	mu       sync.Mutex
+	attached map[*attachment]struct{}
+}
+
+func newLink(ctx context.Context, join joinFunc) *link {
+	l := &link{ctx: ctx, join: join, attached: make(map[*attachment]struct{})}
+	context.AfterFunc(ctx, func() {
+		for _, a := range l.attachments() {
+			go a.rejoin()
+		}
+	})
+	return l
+}
+
+func (l *link) attachments() []*attachment {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return slices.Collect(maps.Keys(l.attached))
+}
+
+func (l *link) add(a *attachment) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.attached[a] = struct{}{}
+	if l.ctx.Err() != nil {
+		go a.rejoin()
+	}
+}
+
+func (l *link) remove(a *attachment) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	delete(l.attached, a)
+}
+
+// setPaused holds back or releases the members' QoS 2 calls and Holders' acks. None is being passed
+// on when it returns.
+func (l *link) setPaused(paused bool) {
+	l.paused.Store(paused)
+	for _, a := range l.attachments() {
+		a.member.mu.Lock()
+		a.member.flush()
+		a.member.mu.Unlock()
+	}
+}
+
+// awaitLink returns the link to the current leader. Errors: rpc.ErrGone, CodeUnavailable.
+func (g *group) awaitLink(ctx context.Context) (*link, error) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	for {
+		switch l := g.link(); {
+		case l != nil:
+			return l, nil
+		case g.client.ctx.Err() != nil:
+			return nil, errClosed
+		case ctx.Err() != nil:
+			return nil, g.errNoLeader()
+		case g.gone():
+			return nil, rpc.ErrGone
+		case !g.dialing:
+			g.dialing = true
+			go g.dial()
+		}
+		changed := g.changed.wait()
+		g.waiters++
+		g.mu.Unlock()
+		select {
+		case <-changed:
+		case <-ctx.Done():
+		}
+		g.mu.Lock()
+		g.waiters--
+	}
+}
+
+// link returns a link that has not ended, or nil. The caller holds mu.
+func (g *group) link() *link {
+	switch {
+	case g.local != nil && g.local.link.ctx.Err() == nil:
+		return g.local.link
+	case g.remote != nil && g.remote.link.ctx.Err() == nil:
+		return g.remote.link
+	}
+	return nil
+}
+
+// dial opens a member stream on behalf of all callers of awaitLink.
+func (g *group) dial() {
+	var retry backoff
+	for {
+		located := g.client.cfg.Router.Changed()
+		s, err := g.openMembers()
+		g.mu.Lock()
+		if err == nil {
+			g.remote = s
+		}
+		if g.link() != nil || g.waiters == 0 || err == rpc.ErrGone || g.client.ctx.Err() != nil {
+			g.dialing = false
+			g.changed.broadcast()
+			g.mu.Unlock()
+			return
+		}
+		changed := g.changed.wait()
+		g.mu.Unlock()
+		retry.wait(g.client.ctx, located, changed)
+	}
+}

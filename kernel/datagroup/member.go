@@ -1,0 +1,518 @@
+package datagroup
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/datagroup/datagrouppb"
+	"github.com/trivium-mq/trivium/kernel/rpc"
+)
+
+// qos2Linger is how long a member that has left can finish its QoS 2 deliveries.
+const qos2Linger = time.Minute
+
+var (
+	errExclusive = kernel.Errorf(kernel.CodeFenced, "", "", "exclusive consumer cancelled after a leader failover: other consumers may have received messages")
+	errFailover  = kernel.Errorf(kernel.CodeUnavailable, "", "", "the leader of the queue has changed since the delivery")
+	errLeft      = kernel.Errorf(kernel.CodeDropped, "", "", "the consumer has ended")
+)
+
+// member implements Member across leaders. It joins at each one with the credit that is left.
+type member struct {
+	qos2Methods
+	group *group
+	to    kernel.Receiver
+
+	// op serializes joining and the calls that wait for delivery to pause or end. It guards req.
+	op  sync.Mutex
+	req JoinRequest
+
+	mu       sync.Mutex
+	at       *attachment // nil without a leader
+	attached notifier    // at or over has changed
+	over     bool        // it does not join again
+	reason   error       // why the leader has ended it, or nil
+	received bool
+	credit   int          // granted and not delivered
+	resume   []int64      // next offset by partition if it replays, else nil
+	acks     []kernel.Ack // a Holder's acks that wait for a leader
+	calls    *qos2State   // nil before the first QoS 2 call
+	unacked  unacked
+}
+
+// attachment is a member's membership at one leader, and the Receiver that this leader calls.
+type attachment struct {
+	member *member
+	link   *link
+	inner  Member
+	broken bool // the leader has ended it, but the member continues; guarded by member.mu
+}
+
+// unacked tells the deliveries of earlier leaders from those of the current one. It only counts
+// until a failover leaves some unacked.
+type unacked struct {
+	tracked bool                         // the consumer acks each delivery exactly once
+	count   int64                        // from all leaders
+	current map[kernel.RecordID]struct{} // nil unless some are from an earlier leader
+}
+
+// Join implements Group.
+func (g *group) Join(ctx context.Context, req *JoinRequest, to kernel.Receiver) (Member, error) {
+	m := &member{group: g, to: to, req: *req}
+	m.qos2Methods.caller = m
+	ctx, cancel := context.WithTimeout(ctx, g.client.leaderWait)
+	defer cancel()
+	if err := m.attach(ctx, false); err == rpc.ErrGone {
+		return nil, kernel.Errorf(kernel.CodeNotFound, "", "", "the queue was deleted with its node")
+	} else if err != nil {
+		return nil, err
+	}
+	return m, nil
+}
+
+// attach joins at the current leader and waits for one until ctx ends.
+func (m *member) attach(ctx context.Context, again bool) error {
+	for retry := (backoff{}); ; {
+		l, err := m.group.awaitLink(ctx)
+		if err != nil {
+			return err
+		}
+		if err = m.joinAt(ctx, l, again); err == nil {
+			return nil
+		}
+		// A join that was cut short by the end of a term or of ctx may fail with any error.
+		if ctx.Err() != nil {
+			return m.group.errNoLeader()
+		}
+		if !kernel.Unserved(err) && l.ctx.Err() == nil {
+			return err
+		}
+		retry.wait(ctx, l.ctx.Done(), nil)
+	}
+}
+
+func (m *member) joinAt(ctx context.Context, l *link, again bool) error {
+	m.op.Lock()
+	defer m.op.Unlock()
+	if m.isOver() {
+		return nil
+	}
+	req := m.req
+	holder, holds := m.to.(kernel.Holder)
+	if again && holds {
+		req.Held = m.addQueued(holder.Holding())
+	}
+	m.mu.Lock()
+	req.Options.WasActive = req.Options.WasActive || m.received
+	if m.resume != nil {
+		replay := *req.Options.Replay
+		replay.Resume, req.Options.Replay = slices.Clone(m.resume), &replay
+	}
+	m.mu.Unlock()
+
+	a := &attachment{member: m, link: l}
+	inner, err := l.join(ctx, &req, a)
+	if err != nil {
+		return err
+	}
+	a.inner, m.req.Held = inner, nil
+	resume := slices.Clone(inner.ReplayStart())
+
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.at, m.resume = a, resume
+	m.unacked.tracked = !holds && !req.Options.AutoSettle && !req.Options.Fetches && resume == nil
+	l.add(a)
+	// The acks precede the credit, so they can settle only records that were reacquired.
+	m.flush()
+	inner.Credit(m.credit)
+	m.attached.broadcast()
+	if a.broken {
+		go a.rejoin()
+	}
+	return nil
+}
+
+// addQueued adds the records of the acks and binds that wait for a leader to held, because the
+// Holder no longer lists them.
+func (m *member) addQueued(held []kernel.RecordID) []kernel.RecordID {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for _, ack := range m.acks {
+		for offset := ack.First; offset <= ack.Last; offset++ {
+			held = append(held, kernel.RecordID{Partition: ack.Partition, Offset: offset})
+		}
+	}
+	if m.calls != nil {
+		for _, c := range m.calls.queued {
+			if c.kind == datagrouppb.QoS2Call_BIND {
+				held = append(held, c.record)
+			}
+		}
+	}
+	seen := make(map[kernel.RecordID]bool, len(held))
+	return slices.DeleteFunc(held, func(id kernel.RecordID) bool {
+		repeated := seen[id]
+		seen[id] = true
+		return repeated
+	})
+}
+
+// detach ends the attachment and reports whether it was the member's current one. No delivery
+// follows.
+func (a *attachment) detach() bool {
+	m := a.member
+	m.op.Lock()
+	defer m.op.Unlock()
+	m.mu.Lock()
+	current := m.at == a
+	if current {
+		m.at = nil
+		m.failQoS2()
+	}
+	m.mu.Unlock()
+	if !current {
+		return false
+	}
+	a.link.remove(a)
+	abandon(a.inner)
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if u := &m.unacked; u.count > 0 {
+		u.current = make(map[kernel.RecordID]struct{})
+	}
+	return true
+}
+
+func abandon(m Member) {
+	if a, ok := m.(Abandoner); ok {
+		a.Abandon()
+	} else {
+		m.Leave()
+	}
+}
+
+// rejoin replaces the attachment with one at the next leader, however long that takes.
+func (a *attachment) rejoin() {
+	m, c := a.member, a.member.group.client
+	if !a.detach() {
+		return
+	}
+	m.op.Lock()
+	fenced := m.req.Options.Exclusive && m.group.loc.Process == 0 && m.ReplayStart() == nil
+	m.op.Unlock()
+	var err error = errExclusive
+	for !fenced && !m.isOver() {
+		ctx, cancel := context.WithTimeout(c.ctx, c.leaderWait)
+		err = m.attach(ctx, true)
+		cancel()
+		if err == nil {
+			return
+		}
+		if !kernel.Unserved(err) || c.ctx.Err() != nil {
+			break
+		}
+	}
+	m.op.Lock() // Ended must not follow Leave
+	defer m.op.Unlock()
+	m.end(err)
+}
+
+// end tells the consumer that it has ended, unless it knows.
+func (m *member) end(reason error) {
+	if _, first := m.finish(reason); first && m.to != nil {
+		m.to.Ended(reason)
+	}
+}
+
+// finish keeps the member from joining again. It returns the attachment, which may be nil, and
+// whether this was the first call.
+func (m *member) finish(reason error) (a *attachment, first bool) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if first = !m.over; first {
+		m.over, m.reason = true, reason
+		m.flush()
+		m.attached.broadcast()
+	}
+	return m.at, first
+}
+
+func (m *member) isOver() bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.over
+}
+
+func (m *member) current() *attachment {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.at
+}
+
+// Deliver implements kernel.Receiver.
+func (a *attachment) Deliver(batch []kernel.Delivery) {
+	a.member.delivered(batch, len(batch))
+	a.member.to.Deliver(batch)
+}
+
+// delivered accounts for records that used so much credit.
+func (m *member) delivered(batch []kernel.Delivery, credit int) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.credit -= credit
+	m.received = m.received || len(batch) > 0
+	if m.unacked.tracked {
+		m.unacked.count += int64(len(batch))
+	}
+	if m.resume == nil && m.unacked.current == nil {
+		return
+	}
+	for _, d := range batch {
+		if m.resume == nil {
+			m.unacked.current[kernel.RecordID{Partition: d.Partition, Offset: d.Offset}] = struct{}{}
+			continue
+		}
+		for int(d.Partition) >= len(m.resume) { // a partition was added
+			m.resume = append(m.resume, 0)
+		}
+		m.resume[d.Partition] = d.Offset + 1
+	}
+}
+
+// Admit implements kernel.FlowController.
+func (a *attachment) Admit(records, bytes int) bool {
+	to, ok := a.member.to.(kernel.FlowController)
+	return !ok || to.Admit(records, bytes)
+}
+
+// Holding implements kernel.Holder. Leaders use JoinRequest.Held instead.
+func (a *attachment) Holding() []kernel.RecordID { return nil }
+
+// Lost implements kernel.Holder.
+func (a *attachment) Lost(records []kernel.RecordID) {
+	m := a.member
+	if to, ok := m.to.(kernel.Holder); ok && len(records) > 0 {
+		to.Lost(records)
+		m.mu.Lock()
+		defer m.mu.Unlock()
+		m.dropBinds(records)
+	}
+}
+
+// Ended implements kernel.Receiver. The loss of a leader does not end the member.
+func (a *attachment) Ended(reason error) {
+	m := a.member
+	if !kernel.Unserved(reason) {
+		m.end(reason)
+		return
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if a.broken = true; m.at == a {
+		go a.rejoin()
+	}
+}
+
+// Credit implements Member.
+func (m *member) Credit(n int) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.credit += n
+	if m.at != nil {
+		m.at.inner.Credit(n)
+	}
+}
+
+// Settle implements Member.
+func (m *member) Settle(o kernel.Outcome, partition int32, first, last int64) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	ack := kernel.Ack{Outcome: o, Partition: partition, First: first, Last: last}
+	if _, holds := m.to.(kernel.Holder); holds && m.waits() {
+		m.acks = append(m.acks, ack)
+		return
+	}
+	var one [1]kernel.Ack
+	for _, ack := range m.unacked.filter(one[:0], ack) {
+		if m.at != nil {
+			m.at.inner.Settle(o, partition, ack.First, ack.Last)
+		}
+	}
+}
+
+// waits reports whether QoS 2 calls and a Holder's acks are kept for the next leader. The caller
+// holds mu.
+func (m *member) waits() bool {
+	return !m.over && (m.at == nil || m.at.broken || m.at.link.paused.Load())
+}
+
+// flush passes on the acks and QoS 2 calls that no longer wait. The caller holds mu.
+func (m *member) flush() {
+	if m.waits() {
+		return
+	}
+	for _, ack := range m.acks {
+		if m.at != nil {
+			m.at.inner.Settle(ack.Outcome, ack.Partition, ack.First, ack.Last)
+		}
+	}
+	m.acks = nil
+	m.flushQoS2()
+}
+
+// filter counts the records of ack as acked and appends the parts that the current leader has
+// delivered to dst.
+func (u *unacked) filter(dst []kernel.Ack, ack kernel.Ack) []kernel.Ack {
+	if u.tracked && ack.Outcome != kernel.Renew && ack.Last >= ack.First {
+		u.count = max(u.count-(ack.Last-ack.First+1), 0)
+	}
+	if u.current == nil {
+		return append(dst, ack)
+	}
+	start := len(dst)
+	for offset := ack.First; offset <= ack.Last && len(u.current) > 0; offset++ {
+		id := kernel.RecordID{Partition: ack.Partition, Offset: offset}
+		if _, ok := u.current[id]; !ok {
+			continue
+		}
+		if ack.Outcome != kernel.Renew {
+			delete(u.current, id)
+		}
+		if n := len(dst); n > start && dst[n-1].Last+1 == offset {
+			dst[n-1].Last++
+		} else {
+			dst = append(dst, kernel.Ack{Outcome: ack.Outcome, Partition: ack.Partition, First: offset, Last: offset})
+		}
+	}
+	if u.count <= int64(len(u.current)) {
+		u.current = nil
+	}
+	return dst
+}
+
+// Commit implements Member.
+func (m *member) Commit(ctx context.Context, acks []kernel.Ack) error {
+	var valid []kernel.Ack
+	m.mu.Lock()
+	a, replays := m.at, m.resume != nil
+	for _, ack := range acks {
+		valid = m.unacked.filter(valid, ack)
+	}
+	m.mu.Unlock()
+	switch {
+	case a == nil && replays:
+		return nil // nothing is persisted
+	case a == nil:
+		return errFailover
+	}
+	err := a.inner.Commit(ctx, valid)
+	switch {
+	case replays:
+		return nil
+	case err == nil && !slices.Equal(valid, acks):
+		return errFailover
+	}
+	return err
+}
+
+// Acquire implements Member. It waits for a leader.
+func (m *member) Acquire(max int, fn func(batch []kernel.Delivery, ready int64)) error {
+	var retry backoff
+	for start := time.Now(); time.Since(start) < m.group.client.leaderWait; {
+		m.mu.Lock()
+		a, over, reason, attached := m.at, m.over, m.reason, m.attached.wait()
+		m.mu.Unlock()
+		switch {
+		case reason != nil:
+			return reason
+		case a != nil:
+			err := a.inner.Acquire(max, func(batch []kernel.Delivery, ready int64) {
+				m.delivered(batch, 0)
+				fn(batch, ready)
+			})
+			if err == nil || over || !kernel.Unserved(err) {
+				return err
+			}
+		case over:
+			return errLeft
+		}
+		retry.wait(context.Background(), attached, nil)
+	}
+	return m.group.errNoLeader()
+}
+
+// SetSharedPrefetch implements Member.
+func (m *member) SetSharedPrefetch(pool *kernel.SharedPrefetch, held func() int) {
+	m.op.Lock()
+	defer m.op.Unlock()
+	if m.req.Options.SharedPrefetch != nil {
+		return
+	}
+	m.req.Options.SharedPrefetch = pool
+	counted := false
+	if a := m.current(); a != nil {
+		a.inner.SetSharedPrefetch(pool, func() int {
+			counted = true
+			return held()
+		})
+	}
+	if !counted { // there is no leader that could deliver
+		pool.Add(held())
+	}
+}
+
+// ReplayStart implements Member. After deliveries it returns the next offsets.
+func (m *member) ReplayStart() []int64 {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return slices.Clone(m.resume)
+}
+
+// Stop implements Member.
+func (m *member) Stop() {
+	m.op.Lock()
+	defer m.op.Unlock()
+	if a, _ := m.finish(nil); a != nil {
+		a.inner.Stop()
+	}
+}
+
+// Leave implements Member.
+func (m *member) Leave() {
+	m.op.Lock()
+	a, _ := m.finish(nil)
+	if a != nil {
+		a.inner.Leave()
+	}
+	m.op.Unlock()
+	m.mu.Lock()
+	linger := m.calls.unfinished()
+	m.mu.Unlock()
+	switch {
+	case a == nil:
+	case linger:
+		time.AfterFunc(qos2Linger, func() { a.detach() })
+	default:
+		a.detach()
+	}
+}
+
+// Reacquire implements Member. Without a leader it takes nothing back.
+func (m *member) Reacquire(records []kernel.RecordID) []bool {
+	if a := m.current(); a != nil {
+		return a.inner.Reacquire(records)
+	}
+	return make([]bool, len(records))
+}
+
+// Read implements Member. It does not wait for a leader.
+func (m *member) Read(r kernel.RecordID, fn func(*kernel.View)) (bool, error) {
+	if a := m.current(); a != nil {
+		return a.inner.Read(r, fn)
+	}
+	return false, m.group.errNoLeader()
+}

@@ -1,0 +1,422 @@
+package datagroup
+
+import (
+	"context"
+	"sync"
+	"sync/atomic"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/datagroup/datagrouppb"
+	"github.com/trivium-mq/trivium/kernel/kernelpb"
+	"github.com/trivium-mq/trivium/kernel/rpc"
+)
+
+// outboxBytes is how much may wait to be sent on a member stream before its members lose their
+// credit. Each of them can exceed it by one batch below kernel.LargeDelivery.
+const outboxBytes = 4 << 20
+
+// memberServer is the leader's side of a member stream.
+type memberServer struct {
+	server  *server
+	ctx     context.Context
+	cancel  context.CancelFunc
+	wake    chan struct{}
+	process atomic.Uint32  // of the client
+	joined  sync.WaitGroup // members that have not been abandoned
+	done    chan struct{}  // closed when the stream has ended and all members have left
+	paused  bool           // the client has confirmed a pause; guarded by server.mu
+
+	mu        sync.Mutex
+	members   map[uint64]*servedMember // nil once the stream has ended
+	out       []*datagrouppb.MemberEvent
+	bytes     int // of out
+	throttled []*servedMember
+}
+
+// Consume implements datagrouppb.StreamsServer.
+func (s *server) Consume(stream datagrouppb.Streams_ConsumeServer) error {
+	hello, err := stream.Recv()
+	if err != nil {
+		return err
+	}
+	c := &memberServer{server: s, wake: make(chan struct{}, 1), done: make(chan struct{}), members: make(map[uint64]*servedMember)}
+	c.process.Store(hello.Process)
+	c.ctx, c.cancel = context.WithCancel(stream.Context())
+	defer c.cancel()
+	defer context.AfterFunc(s.link.ctx, c.cancel)()
+
+	s.mu.Lock()
+	previous := s.consumers[hello.Client]
+	s.consumers[hello.Client] = c
+	if s.pauses > 0 {
+		c.setPaused(true)
+	}
+	s.mu.Unlock()
+	if previous != nil { // its members would exclude their successors and keep their records
+		previous.cancel()
+		<-previous.done
+	}
+	go c.watch(hello.Client)
+	if err := stream.Send(&datagrouppb.MemberEvents{}); err != nil {
+		return err
+	}
+	go c.receive(stream)
+	for {
+		ended := c.ctx.Err() != nil // the events so far are still sent
+		if events := c.next(); len(events) > 0 {
+			if err := stream.Send(&datagrouppb.MemberEvents{Events: events}); err != nil {
+				return err
+			}
+			continue
+		}
+		if ended {
+			return rpc.ErrNotLeader
+		}
+		select {
+		case <-c.wake:
+		case <-c.ctx.Done():
+		}
+	}
+}
+
+// watch abandons the members when the stream or the client's process ends. It runs beside the
+// sender, which blocks while the client is unresponsive.
+func (c *memberServer) watch(client uint64) {
+	s := c.server
+	for c.ctx.Err() == nil {
+		changed := s.router.Changed()
+		if id := kernel.ProcessID(c.process.Load()); id != 0 {
+			if _, _, gone := s.router.Locate(kernel.Location{Process: id}); gone {
+				c.cancel()
+			}
+		}
+		select {
+		case <-changed:
+		case <-c.ctx.Done():
+		}
+	}
+	c.mu.Lock()
+	members := c.members
+	c.members = nil
+	c.mu.Unlock()
+	for _, m := range members {
+		go m.forget()
+	}
+	c.joined.Wait()
+	close(c.done)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.consumers[client] == c {
+		delete(s.consumers, client)
+		s.changed.broadcast()
+	}
+}
+
+// setPaused tells the client about a pause or its end. The caller holds server.mu.
+func (c *memberServer) setPaused(paused bool) {
+	c.paused = false
+	c.emit(&datagrouppb.MemberEvent{Event: &datagrouppb.MemberEvent_Paused{Paused: paused}})
+}
+
+func eventSize(e *datagrouppb.MemberEvent) int {
+	return entryOverhead + len(e.GetDeliveries().GetRecords()) + len(e.GetReply().GetDeliveries().GetRecords())
+}
+
+func (c *memberServer) emit(e *datagrouppb.MemberEvent) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.emitLocked(e)
+}
+
+func (c *memberServer) emitLocked(e *datagrouppb.MemberEvent) {
+	if c.members != nil {
+		c.out = append(c.out, e)
+		c.bytes += eventSize(e)
+		signal(c.wake)
+	}
+}
+
+// next takes the events of one message, and restores the members' credit if that makes room.
+func (c *memberServer) next() []*datagrouppb.MemberEvent {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	n, size := 0, 0
+	for ; n < len(c.out) && size < batchBytes; n++ {
+		size += eventSize(c.out[n])
+	}
+	events := append([]*datagrouppb.MemberEvent(nil), c.out[:n]...)
+	clear(c.out[:n])
+	c.out, c.bytes = c.out[n:], c.bytes-size
+	if c.bytes <= outboxBytes/2 {
+		for _, m := range c.throttled {
+			m.throttled = false
+			m.grant()
+		}
+		c.throttled = nil
+	}
+	return events
+}
+
+func (c *memberServer) receive(stream datagrouppb.Streams_ConsumeServer) {
+	defer c.cancel()
+	for {
+		msg, err := stream.Recv()
+		if err != nil {
+			return
+		}
+		c.process.Store(msg.Process)
+		for _, r := range msg.Requests {
+			c.handle(r)
+		}
+	}
+}
+
+// handle applies a request in stream order. Only calls that wait get a goroutine.
+func (c *memberServer) handle(r *datagrouppb.MemberRequest) {
+	c.mu.Lock()
+	m := c.members[r.Member]
+	switch {
+	case r.GetJoin() != nil && m == nil && c.members != nil:
+		m = &servedMember{stream: c, id: r.Member, pull: r.GetJoin().Pull}
+		m.joining.Lock()
+		c.members[m.id] = m
+		c.joined.Add(1)
+	case r.GetAction() == datagrouppb.MemberAction_MEMBER_ACTION_FORGET:
+		delete(c.members, r.Member)
+	}
+	joined := m != nil && m.inner != nil
+	c.mu.Unlock()
+
+	if joined {
+		m.update(r)
+	}
+	if r.GetAction() == datagrouppb.MemberAction_MEMBER_ACTION_PAUSED {
+		c.server.mu.Lock()
+		c.paused = true
+		c.server.changed.broadcast()
+		c.server.mu.Unlock()
+	}
+	switch {
+	case r.Call == nil:
+	case m == nil:
+		c.reply(r, &datagrouppb.MemberReply{})
+	default:
+		go m.call(r)
+	}
+}
+
+func (c *memberServer) reply(r *datagrouppb.MemberRequest, reply *datagrouppb.MemberReply) {
+	if reply.CallId = r.CallId; r.CallId != 0 {
+		c.emit(&datagrouppb.MemberEvent{Event: &datagrouppb.MemberEvent_Reply{Reply: reply}})
+	}
+}
+
+// servedMember is a member of the local Group whose consumer is on another node.
+type servedMember struct {
+	stream *memberServer
+	id     uint64
+	pull   bool
+	lost   []kernel.RecordID // only Join writes it
+
+	joining sync.Mutex // held until Join has returned
+
+	// stream.mu guards these.
+	inner     Member // nil until it has joined
+	proxy     *kernel.SharedPrefetch
+	credit    int // granted by the client and not delivered
+	given     int // the part of credit that inner has
+	throttled bool
+}
+
+// grant gives inner the credit that it should have. The caller holds stream.mu.
+func (m *servedMember) grant() {
+	want := m.credit
+	if m.throttled {
+		want = min(want, 0)
+	}
+	m.inner.Credit(want - m.given)
+	m.given = want
+}
+
+func (m *servedMember) update(r *datagrouppb.MemberRequest) {
+	c := m.stream
+	c.mu.Lock()
+	proxy := m.proxy
+	// Withdrawn credit precedes the acks, which may requeue records; new credit follows them.
+	if m.credit += int(r.Credit); r.GetRecall() != nil {
+		m.credit = 0
+	}
+	if m.credit < m.given {
+		m.grant()
+	}
+	c.mu.Unlock()
+	for _, a := range r.Acks {
+		m.inner.Settle(kernel.Outcome(a.Outcome), a.Partition, a.First, a.Last)
+	}
+	for _, q := range r.Qos2 {
+		id := kernel.QoS2ID{PacketID: uint16(q.PacketId), Count: q.Count}
+		callQoS2(m.inner, qos2Call{q.Kind, id, kernel.RecordID{Partition: q.Partition, Offset: q.Offset}})
+	}
+	if r.Credit > 0 {
+		c.mu.Lock()
+		m.grant()
+		c.mu.Unlock()
+	}
+	if r.Prefetch > 0 && proxy != nil {
+		proxy.Put(int(r.Prefetch))
+	}
+}
+
+// call runs the call of r and replies.
+func (m *servedMember) call(r *datagrouppb.MemberRequest) {
+	c, reply := m.stream, &datagrouppb.MemberReply{}
+	var err error
+	switch call := r.Call.(type) {
+	case *datagrouppb.MemberRequest_Join:
+		err = m.join(call.Join, reply)
+	case *datagrouppb.MemberRequest_Acquire:
+		err = m.inner.Acquire(int(call.Acquire), func(batch []kernel.Delivery, ready int64) {
+			reply.Deliveries, reply.Ready = encodeDeliveries(batch), ready
+		})
+	case *datagrouppb.MemberRequest_Commit:
+		var acks []kernel.Ack
+		for _, a := range call.Commit.GetAcks() {
+			acks = append(acks, kernel.Ack{Outcome: kernel.Outcome(a.Outcome), Partition: a.Partition, First: a.First, Last: a.Last})
+		}
+		err = m.inner.Commit(c.ctx, acks)
+	case *datagrouppb.MemberRequest_Reacquire:
+		reply.Held = m.inner.Reacquire(decodeIDs(call.Reacquire))
+	case *datagrouppb.MemberRequest_Recall:
+		m.inner.Reacquire(nil) // waits for a delivery in progress
+		c.mu.Lock()
+		m.credit = 0 // that delivery is returned too
+		m.grant()
+		c.mu.Unlock()
+	case *datagrouppb.MemberRequest_Read:
+		for _, id := range decodeIDs(call.Read) {
+			_, err = m.inner.Read(id, func(v *kernel.View) { reply.Deliveries = encodeDeliveries([]kernel.Delivery{{Record: v}}) })
+		}
+	case *datagrouppb.MemberRequest_Action:
+		switch call.Action {
+		case datagrouppb.MemberAction_MEMBER_ACTION_STOP:
+			m.inner.Stop()
+		case datagrouppb.MemberAction_MEMBER_ACTION_LEAVE:
+			m.inner.Leave()
+		case datagrouppb.MemberAction_MEMBER_ACTION_FORGET:
+			m.forget()
+		case datagrouppb.MemberAction_MEMBER_ACTION_SHARE_PREFETCH:
+			// The client ignores the second reply.
+			m.inner.SetSharedPrefetch(m.newProxy(), func() int {
+				c.reply(r, &datagrouppb.MemberReply{})
+				return 0
+			})
+		}
+	}
+	if err != nil && c.ctx.Err() != nil {
+		err = errStreamEnded
+	}
+	reply.Error = kernelpb.NewError(err)
+	c.reply(r, reply)
+}
+
+func (m *servedMember) join(msg *datagrouppb.MemberJoin, reply *datagrouppb.MemberReply) error {
+	defer m.joining.Unlock()
+	c, req := m.stream, decodeJoin(msg)
+	if msg.SharedPrefetch {
+		req.Options.SharedPrefetch = m.newProxy()
+	}
+	inner, err := c.server.group.Join(c.ctx, req, m)
+	if err != nil {
+		return err
+	}
+	reply.Lost, reply.ReplayStart = encodeIDs(m.lost), inner.ReplayStart()
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	m.inner, m.lost = inner, nil
+	return nil
+}
+
+// forget abandons the member. It is called once, by whoever removes it from the stream.
+func (m *servedMember) forget() {
+	defer m.stream.joined.Done()
+	m.joining.Lock()
+	defer m.joining.Unlock()
+	if m.inner != nil {
+		abandon(m.inner)
+	}
+}
+
+func (m *servedMember) newProxy() *kernel.SharedPrefetch {
+	c := m.stream
+	proxy := kernel.NewPrefetchProxy(func(unused, wanted int) {
+		if unused > 0 {
+			c.emit(&datagrouppb.MemberEvent{Member: m.id, Event: &datagrouppb.MemberEvent_PrefetchUnused{PrefetchUnused: uint32(unused)}})
+		} else {
+			c.emit(&datagrouppb.MemberEvent{Member: m.id, Event: &datagrouppb.MemberEvent_PrefetchWanted{PrefetchWanted: uint32(wanted)}})
+		}
+	})
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	m.proxy = proxy
+	return proxy
+}
+
+// Deliver implements kernel.Receiver.
+func (m *servedMember) Deliver(batch []kernel.Delivery) {
+	c, msg := m.stream, encodeDeliveries(batch)
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	m.credit -= len(batch)
+	m.given -= len(batch)
+	c.emitLocked(&datagrouppb.MemberEvent{Member: m.id, Event: &datagrouppb.MemberEvent_Deliveries{Deliveries: msg}})
+	m.throttle()
+}
+
+// Admit implements kernel.FlowController.
+func (m *servedMember) Admit(int, int) bool {
+	m.stream.mu.Lock()
+	defer m.stream.mu.Unlock()
+	return m.pull || !m.throttle()
+}
+
+// throttle withdraws the member's credit if the stream is behind, and reports that. The caller
+// holds stream.mu.
+func (m *servedMember) throttle() bool {
+	c := m.stream
+	if c.bytes < outboxBytes {
+		return false
+	}
+	if !m.throttled {
+		m.throttled = true
+		c.throttled = append(c.throttled, m)
+		m.grant()
+	}
+	return true
+}
+
+// Ended implements kernel.Receiver.
+func (m *servedMember) Ended(reason error) {
+	m.stream.emit(&datagrouppb.MemberEvent{Member: m.id, Event: &datagrouppb.MemberEvent_Ended{Ended: kernelpb.NewError(reason)}})
+}
+
+// Holding implements kernel.Holder. Leaders use JoinRequest.Held instead.
+func (m *servedMember) Holding() []kernel.RecordID { return nil }
+
+// Lost implements kernel.Holder.
+func (m *servedMember) Lost(records []kernel.RecordID) { m.lost = append(m.lost, records...) }
+
+// Bound implements kernel.QoS2Receiver.
+func (m *servedMember) Bound(ids []uint16, err error) { m.outcome(datagrouppb.QoS2Call_BIND, ids, err) }
+
+// Received implements kernel.QoS2Receiver.
+func (m *servedMember) Received(ids []uint16, err error) {
+	m.outcome(datagrouppb.QoS2Call_ACCEPT, ids, err)
+}
+
+func (m *servedMember) outcome(kind datagrouppb.QoS2Call_Kind, ids []uint16, err error) {
+	msg := &datagrouppb.QoS2Outcome{Kind: kind, Error: kernelpb.NewError(err)}
+	for _, id := range ids {
+		msg.PacketIds = append(msg.PacketIds, uint32(id))
+	}
+	m.stream.emit(&datagrouppb.MemberEvent{Member: m.id, Event: &datagrouppb.MemberEvent_Qos2{Qos2: msg}})
+}

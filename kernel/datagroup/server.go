@@ -1,0 +1,230 @@
+package datagroup
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"time"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/datagroup/datagrouppb"
+	"github.com/trivium-mq/trivium/kernel/kernelpb"
+	"github.com/trivium-mq/trivium/kernel/rpc"
+)
+
+// drainTimeout is how long a pause waits for other nodes.
+const drainTimeout = 2 * time.Second
+
+// server serves a local Group to all nodes for one term.
+type server struct {
+	group  Group
+	router *rpc.Router
+	link   *link // of this node's members; its context is the term
+
+	mu        sync.Mutex
+	admit     context.Context // ends with the term or at a pause
+	stopAdmit context.CancelFunc
+	pauses    int
+	appending int                      // open append streams
+	consumers map[uint64]*memberServer // by client
+	changed   notifier                 // a stream has ended or confirmed the pause
+}
+
+func newServer(ctx context.Context, router *rpc.Router, g Group) *server {
+	s := &server{group: g, router: router, link: newLink(ctx, g.Join), consumers: make(map[uint64]*memberServer)}
+	s.admit, s.stopAdmit = context.WithCancel(ctx)
+	return s
+}
+
+// admission returns a context that lasts while appends are admitted.
+func (s *server) admission() context.Context {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.admit
+}
+
+// pause ends the append streams and asks the other nodes to hold back QoS 2 calls.
+func (s *server) pause() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.pauses++
+	s.stopAdmit()
+	for _, c := range s.consumers {
+		c.setPaused(true)
+	}
+}
+
+// drain waits until the other nodes have paused and know the outcomes of their appends.
+func (s *server) drain(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, drainTimeout)
+	defer cancel()
+	for ctx.Err() == nil {
+		s.mu.Lock()
+		busy, changed := s.appending > 0, s.changed.wait()
+		for _, c := range s.consumers {
+			busy = busy || !c.paused
+		}
+		s.mu.Unlock()
+		if !busy {
+			return
+		}
+		select {
+		case <-changed:
+		case <-ctx.Done():
+		}
+	}
+}
+
+// resumeDelay keeps QoS 2 calls from a leader whose transfer has succeeded, but whose term has
+// not ended yet.
+const resumeDelay = 100 * time.Millisecond
+
+func (s *server) resume() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.pauses--; s.pauses > 0 {
+		return
+	}
+	admit, stop := context.WithCancel(s.link.ctx)
+	s.admit, s.stopAdmit = admit, stop
+	time.AfterFunc(resumeDelay, func() {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		if admit.Err() != nil {
+			return
+		}
+		s.link.setPaused(false)
+		for _, c := range s.consumers {
+			c.setPaused(false)
+		}
+	})
+}
+
+// apply appends a while admission lasts. It waits while the leader is short of disk space or
+// memory, so that later appends cannot overtake a.
+func (s *server) apply(admission context.Context, a *Append, done kernel.Completion, token uint64) error {
+	var retry backoff
+	for admission.Err() == nil {
+		err := s.group.Append(a, done, token)
+		if err == nil || kernel.CodeOf(err) != kernel.CodePressure && !errors.Is(err, kernel.ErrBusy) {
+			return err
+		}
+		retry.wait(admission, nil, nil)
+	}
+	return rpc.ErrNotLeader
+}
+
+// Append implements datagrouppb.StreamsServer.
+func (s *server) Append(stream datagrouppb.Streams_AppendServer) error {
+	s.mu.Lock()
+	ctx, stop := context.WithCancel(s.admit)
+	s.appending++
+	s.mu.Unlock()
+	defer func() {
+		stop()
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		s.appending--
+		s.changed.broadcast()
+	}()
+	if ctx.Err() != nil {
+		return rpc.ErrNotLeader
+	}
+	if err := stream.Send(&datagrouppb.AppendOutcomes{}); err != nil {
+		return err
+	}
+	a := &appendServer{server: s, ctx: ctx, stop: stop, wake: make(chan struct{}, 1)}
+	go a.receive(stream)
+	for stopped := ctx.Done(); ; {
+		select {
+		case <-a.wake:
+		case <-stopped:
+			stopped = nil
+		case <-stream.Context().Done():
+			return stream.Context().Err()
+		}
+		a.mu.Lock()
+		runs, finished := a.runs, ctx.Err() != nil && a.pending == 0
+		a.runs = nil
+		a.mu.Unlock()
+		if len(runs) > 0 {
+			if err := stream.Send(&datagrouppb.AppendOutcomes{Runs: runs}); err != nil {
+				return err
+			}
+		}
+		if finished {
+			return rpc.ErrNotLeader
+		}
+	}
+}
+
+// appendServer is the leader's side of an append stream.
+type appendServer struct {
+	server *server
+	ctx    context.Context // once it has ended, no further append is applied
+	stop   context.CancelFunc
+	wake   chan struct{}
+
+	mu      sync.Mutex
+	pending int // appends that may have been applied and have no outcome
+	runs    []*datagrouppb.AppendRun
+	lastErr error // of the last run
+}
+
+// receive applies the stream's appends until one is not applied.
+func (a *appendServer) receive(stream datagrouppb.Streams_AppendServer) {
+	defer signal(a.wake)
+	defer a.stop()
+	var (
+		slots   = make(map[uint32]*Targets)
+		decoded decodedAppend
+		number  uint64
+	)
+	for {
+		batch, err := stream.Recv()
+		if err != nil || a.server.group.Wait(a.ctx.Done()) != nil {
+			return
+		}
+		for _, msg := range batch.Appends {
+			if msg.Targets != nil {
+				slots[msg.Slot] = decodeTargets(msg.Targets)
+			}
+			a.mu.Lock()
+			a.pending++ // before apply checks ctx, so that the stream cannot end in between
+			a.mu.Unlock()
+			if err := a.server.apply(a.ctx, decoded.decode(msg, slots[msg.Slot]), a, number); err != nil {
+				a.Completed(number, kernel.Result{Offset: -1, Err: err})
+				a.Flush()
+			}
+			if number++; a.ctx.Err() != nil {
+				return
+			}
+		}
+	}
+}
+
+// Completed implements kernel.Completion.
+func (a *appendServer) Completed(number uint64, res kernel.Result) {
+	if notApplied(res.Err) {
+		a.stop()
+	}
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.pending--
+	if n := len(a.runs); n > 0 && res.Err == a.lastErr {
+		run := a.runs[n-1]
+		next := run.Offset
+		if next >= 0 {
+			next += int64(run.Count)
+		}
+		if run.First+uint64(run.Count) == number && res.Offset == next {
+			run.Count++
+			return
+		}
+	}
+	a.runs = append(a.runs, &datagrouppb.AppendRun{First: number, Count: 1, Offset: res.Offset, Error: kernelpb.NewError(res.Err)})
+	a.lastErr = res.Err
+}
+
+// Flush implements kernel.Completion.
+func (a *appendServer) Flush() { signal(a.wake) }
