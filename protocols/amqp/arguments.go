@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/broker"
 	"github.com/trivium-mq/trivium/protocols/amqp/wire"
 )
 
@@ -88,7 +87,7 @@ func invalidArgument(name, queue, vhost, reason string) error {
 
 // queueArguments validates the arguments of queue.declare and stores all of them in
 // spec. Of several arguments with the same name, the first one counts.
-func queueArguments(args wire.Table, spec *broker.QueueSpec, vhost string) error {
+func queueArguments(args wire.Table, spec *topology.QueueSpec, vhost string) error {
 	seen := make(map[string]bool, len(args))
 	spec.Arguments = slices.DeleteFunc(arguments(args), func(a kernel.Argument) bool {
 		duplicate := seen[a.Name]
@@ -161,7 +160,7 @@ func (ch *channel) consumerArguments(args wire.Table, queue string, opt *kernel.
 
 // checkType rejects the queue flags that RabbitMQ does not allow on quorum queues and
 // streams.
-func checkType(spec *broker.QueueSpec, vhost string) error {
+func checkType(spec *topology.QueueSpec, vhost string) error {
 	if spec.Type == kernel.Classic {
 		return nil
 	}
@@ -360,7 +359,7 @@ func checkMaxAge(v any) string {
 // logArgument stores an argument that configures the log in spec, and returns the reason
 // if it is invalid. Retention applies only to a queue, which owns its log. A start offset
 // applies only to an additional share group on that log.
-func logArgument(name string, v any, spec *broker.QueueSpec) (problem string) {
+func logArgument(name string, v any, spec *topology.QueueSpec) (problem string) {
 	switch additional := isAdditionalGroup(spec.Name); {
 	case additional && name == argStartOffset:
 		spec.Start, problem = startOffset(v)

@@ -50,7 +50,7 @@ func (l *loop) Read(p []byte) (int, error) {
 func benchConn(src *loop) *conn {
 	c := newConn(newServer(Config{}, newFakeNode()), nil)
 	c.user = "guest"
-	c.link = &fakeLink{n: newFakeNode()}
+	c.client = &fakeClient{n: newFakeNode()}
 	c.watchAlarms()
 	c.counters = c.srv.backend.Counters(protocol)
 	c.frames = wire.NewFrameReader(src, DefaultFrameMax)
@@ -102,8 +102,7 @@ type nullMember struct{ settled int64 }
 
 func (m *nullMember) Type() kernel.QueueType { return kernel.Quorum }
 
-func (m *nullMember) Volatile() bool                     { return false }
-func (m *nullMember) SetSharedPrefetch(pool, func() int) {}
+func (m *nullMember) SetSharedPrefetch(*kernel.SharedPrefetch, func() int) {}
 
 func (m *nullMember) Credit(int) {}
 func (m *nullMember) Settle(_ kernel.Outcome, _ int32, first, last int64) {

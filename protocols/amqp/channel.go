@@ -6,7 +6,6 @@ import (
 	"sync/atomic"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/edge"
 	"github.com/trivium-mq/trivium/protocols/amqp/wire"
 )
 
@@ -19,11 +18,11 @@ type channel struct {
 	closing   bool // channel.close was sent; frames are discarded until close-ok
 	content   content
 	pub       publisher
-	confirms  *confirms    // nil unless in confirm mode
-	tx        *transaction // nil unless in transaction mode
-	prefetch  int          // for new consumers, 0 = unlimited
-	pool      pool         // global prefetch, nil = unlimited
-	lastQueue string       // last queue declared; the empty name refers to it
+	confirms  *confirms              // nil unless in confirm mode
+	tx        *transaction           // nil unless in transaction mode
+	prefetch  int                    // for new consumers, 0 = unlimited
+	pool      *kernel.SharedPrefetch // global prefetch, nil = unlimited
+	lastQueue string                 // last queue declared; the empty name refers to it
 	getters   map[getterKey]*consumer
 	reply     *consumer // direct reply-to consumer, or nil
 
@@ -58,9 +57,9 @@ func (c *conn) openChannel(fr wire.Frame) error {
 	}
 	ch := &channel{c: c, id: fr.Channel, consumers: make(map[string]*consumer)}
 	ch.content.ch = ch
-	ch.pub = c.link.Publisher(edge.Unheard(ch.reportAsyncError))
+	ch.pub = c.client.Publisher(unconfirmed{ch})
 	c.addChannel(ch)
-	if err := c.link.AdmitChannel(c.ctx); err != nil {
+	if err := c.client.AdmitChannel(c.ctx); err != nil {
 		return refuse("%v", err)
 	}
 	ch.send(&wire.ChannelOpenOk{})

@@ -83,14 +83,24 @@ func (w *confirms) Completed(seq uint64, res kernel.Result) {
 	w.finish(seq, acked)
 }
 
-// Declined implements edge.Decliner.
-func (w *confirms) Declined(seq uint64, err error) {
-	if isTransient(err) {
-		w.finish(seq, nacked)
+// unconfirmed is the kernel.Completion of a channel without confirms.
+type unconfirmed struct{ ch *channel }
+
+// Completed implements kernel.Completion. Only a full queue may drop a message without
+// telling the client, as in RabbitMQ.
+func (u unconfirmed) Completed(_ uint64, res kernel.Result) {
+	if res.Err == nil {
 		return
 	}
-	w.ch.reportAsyncError(err) // reported by channel.close, not by a nack
+	c := u.ch.c
+	c.counters.Discards.Add(kernel.DiscardPublishFailed, 1, kernel.DiscardSource{Tenant: c.vhost, Err: res.Err})
+	if !kernel.IsQueueFull(res.Err) {
+		u.ch.reportAsyncError(res.Err)
+	}
 }
+
+// Flush implements kernel.Completion.
+func (unconfirmed) Flush() {}
 
 func (w *confirms) finish(seq uint64, o outcome) {
 	w.mu.Lock()
@@ -182,7 +192,7 @@ func (ch *channel) onConfirmSelect(m *wire.ConfirmSelect) error {
 		ch.confirms = newConfirms(ch)
 		ch.confirming.Store(true)
 		ch.pub.Close() // no publish is in flight: see awaitPublishes
-		ch.pub = ch.c.link.Publisher(ch.confirms)
+		ch.pub = ch.c.client.Publisher(ch.confirms)
 	}
 	ch.respond(m.NoWait, &wire.ConfirmSelectOk{})
 	return nil

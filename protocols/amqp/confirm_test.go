@@ -72,11 +72,10 @@ func publishRaw(r *raw, exchange, key string) {
 	r.bytes(wire.AppendPublish(nil, 1, &wire.BasicPublish{Exchange: exchange, RoutingKey: key}, &wire.Properties{}, nil, 4096))
 }
 
-// An asynchronous publish error from a remote leader has the same effect as a local
-// one, with and without confirms, whether or not the client sends more.
-func TestAsyncPublishError(t *testing.T) {
+// A publish to a missing exchange closes the channel, with and without confirms, whether or
+// not the client sends more.
+func TestPublishError(t *testing.T) {
 	n, addr := startServer(t, Config{})
-	n.later = true
 	missing := func(m *wire.ChannelClose) {
 		t.Helper()
 		if m.ReplyCode != 404 || m.ReplyText != "NOT_FOUND - no exchange 'none' in vhost '/'" || m.ClassID != 60 || m.MethodID != 40 {

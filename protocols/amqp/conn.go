@@ -13,7 +13,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/broker"
+	"github.com/trivium-mq/trivium/kernel/traffic"
 	"github.com/trivium-mq/trivium/protocols/amqp/wire"
 	"github.com/trivium-mq/trivium/protocols/listener"
 )
@@ -32,8 +32,8 @@ type conn struct {
 	login       context.Context
 	cancelLogin context.CancelFunc
 
-	link     link // nil until connection.open
-	counters *broker.Counters
+	client   client // nil until connection.open
+	counters *traffic.Counters
 	vhost    string
 	user     string
 
@@ -412,7 +412,7 @@ func (c *conn) detach() {
 	c.partial = c.partial[:0]
 }
 
-// release closes all channels and then the broker link. It is idempotent.
+// release closes all channels and then the broker connection. It is idempotent.
 func (c *conn) release() {
 	c.flush()
 	c.discardHeld()
@@ -420,9 +420,9 @@ func (c *conn) release() {
 		ch.release()
 		c.dropChannel(id)
 	}
-	if c.link != nil {
-		c.link.Close()
-		c.link = nil
+	if c.client != nil {
+		c.client.Close()
+		c.client = nil
 	}
 }
 

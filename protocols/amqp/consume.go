@@ -303,7 +303,7 @@ func (ch *channel) setGlobalPrefetch(limit int) {
 	if limit == 0 {
 		return
 	}
-	ch.pool = ch.c.link.NewPool(limit)
+	ch.pool = kernel.NewSharedPrefetch(limit)
 	o := ch.c.out
 	o.mu.Lock()
 	var all []*consumer
@@ -349,11 +349,10 @@ func (ch *channel) onConsume(m *wire.BasicConsume) error {
 	if opt.Priority > 0 {
 		k.avgBytes = priorityBytes
 	}
-	var under pool
 	if !m.NoAck {
-		under, k.pooled = ch.pool, ch.pool != nil
+		opt.SharedPrefetch, k.pooled = ch.pool, ch.pool != nil
 	}
-	if err := ch.join(k, name, opt, under); err != nil {
+	if err := ch.join(k, name, opt); err != nil {
 		return err
 	}
 	k.replay = opt.Replay.Applies(k.m.Type())
@@ -367,14 +366,14 @@ func (ch *channel) onConsume(m *wire.BasicConsume) error {
 }
 
 // join adds k to the share group of a queue.
-func (ch *channel) join(k *consumer, queue string, opt kernel.ConsumerOptions, under pool) error {
-	addr, err := ch.c.link.Address(queue)
+func (ch *channel) join(k *consumer, queue string, opt kernel.ConsumerOptions) error {
+	addr, err := ch.c.client.Address(queue)
 	if err != nil {
 		return ch.c.kernelException(err)
 	}
 	opt.Create = createsGroup(queue)
 	k.topic = addr.Topic
-	k.m, err = ch.c.link.Join(ch.c.ctx, addr, opt, under, k)
+	k.m, err = ch.c.client.Join(ch.c.ctx, addr, opt, k)
 	if err != nil {
 		return ch.c.kernelException(err)
 	}

@@ -4,7 +4,6 @@ import (
 	"testing"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/broker"
 	"github.com/trivium-mq/trivium/protocols/amqp/wire"
 )
 
@@ -56,7 +55,7 @@ func TestDeduplicationWindow(t *testing.T) {
 		{"q", "5m", "\"expected integer, got longstr\""},
 		{"$share/g/q", int32(1), "not valid for a share address; set it on the queue that owns the topic"},
 	} {
-		spec := broker.QueueSpec{Name: tc.name, Durable: true}
+		spec := topology.QueueSpec{Name: tc.name, Durable: true}
 		err := queueArguments(wire.Table{{Name: argDedupWindow, Value: tc.v}}, &spec, "/")
 		if tc.want == "" {
 			if err != nil || len(spec.Arguments) != 1 || spec.Retention != nil {

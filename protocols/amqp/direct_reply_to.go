@@ -4,7 +4,6 @@ import (
 	"strings"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/broker"
 	"github.com/trivium-mq/trivium/protocols/amqp/wire"
 )
 
@@ -34,14 +33,14 @@ func (ch *channel) consumeReplyQueue(m *wire.BasicConsume) error {
 		return exceptionf(wire.PreconditionFailed, "reply consumer already set")
 	}
 	// Redeclare permits the reserved name.
-	spec := broker.QueueSpec{Name: kernel.ReplyName(), Exclusive: true, AutoDelete: true, Redeclare: true}
-	if _, err := ch.c.link.DeclareQueue(ch.c.ctx, spec); err != nil {
+	spec := topology.QueueSpec{Name: kernel.ReplyName(), Exclusive: true, AutoDelete: true, Redeclare: true}
+	if _, err := ch.c.client.DeclareQueue(ch.c.ctx, spec); err != nil {
 		return ch.c.kernelException(err)
 	}
 	k := &consumer{ch: ch, tag: tag, noAck: true, avgBytes: assumedBytes}
 	opt := kernel.ConsumerOptions{AutoSettle: true, Tag: tag, Channel: int(ch.id)}
-	if err := ch.join(k, spec.Name, opt, nil); err != nil {
-		_, _ = ch.c.link.DeleteQueue(ch.c.ctx, spec.Name, false, false)
+	if err := ch.join(k, spec.Name, opt); err != nil {
+		_, _ = ch.c.client.DeleteQueue(ch.c.ctx, spec.Name, false, false)
 		return err
 	}
 	ch.reply = k
@@ -77,11 +76,11 @@ func (ch *channel) declareReplyQueue(m *wire.QueueDeclare, name string) error {
 	case !kernel.IsReply(name):
 		return ch.checkNotReplyQueue(name)
 	default:
-		if _, err := ch.c.link.Queue(name); err != nil && kernel.CodeOf(err) != kernel.CodeLocked {
+		if _, err := ch.c.client.Queue(ch.c.ctx, name); err != nil && kernel.CodeOf(err) != kernel.CodeLocked {
 			return ch.c.kernelException(err)
 		}
 	}
-	ch.declared(m.NoWait, name, broker.QueueInfo{Consumers: 1})
+	ch.declared(m.NoWait, name, topology.QueueInfo{Consumers: 1})
 	return nil
 }
 

@@ -65,7 +65,7 @@ func TestReplyConsumerCancelledByBroker(t *testing.T) {
 	for name = range n.queues {
 	}
 	n.mu.Unlock()
-	_, err = (&fakeLink{n: n}).DeleteQueue(t.Context(), name, false, false)
+	_, err = (&fakeClient{n: n}).DeleteQueue(t.Context(), name, false, false)
 	must(t, err)
 	if tag := receive(t, cancelled); tag != "tag" {
 		t.Errorf("%q was cancelled", tag)

@@ -10,8 +10,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/alarm"
-	"github.com/trivium-mq/trivium/kernel/broker"
-	"github.com/trivium-mq/trivium/kernel/edge"
+	"github.com/trivium-mq/trivium/kernel/traffic"
 	"github.com/trivium-mq/trivium/storage/record"
 )
 
@@ -19,7 +18,7 @@ import (
 // use it to inject errors and late or reordered completions.
 type fakeNode struct {
 	mu        sync.Mutex
-	counters  broker.Counters
+	counters  traffic.Counters
 	exchanges map[string]kernel.Exchange
 	queues    map[string]*fakeQueue
 	bindings  map[[2]string][]string // exchange and key to queues
@@ -40,7 +39,7 @@ type fakeNode struct {
 
 type fakeQueue struct {
 	name    string
-	spec    broker.QueueSpec
+	spec    topology.QueueSpec
 	node    *fakeNode
 	batches [][]byte // of one record each
 	ready   []int64  // offsets, lowest first
@@ -87,58 +86,58 @@ func (n *fakeNode) Anonymous(context.Context, string, net.Addr) (kernel.Identity
 	return kernel.Identity{}, kernel.Errorf(kernel.CodeAccessRefused, "user", "", "no")
 }
 
-func (n *fakeNode) Counters(kernel.Protocol) *broker.Counters { return &n.counters }
+func (n *fakeNode) Counters(kernel.Protocol) *traffic.Counters { return &n.counters }
 
-func (n *fakeNode) HasTenant(tenant string) (bool, error) { return tenant == "/", nil }
+func (n *fakeNode) HasTenant(tenant string) bool { return tenant == "/" }
 
-func (n *fakeNode) Connect(_ kernel.Identity, _ kernel.ConnectionInfo, end func(error)) (link, error) {
+func (n *fakeNode) Connect(_ kernel.Identity, _ kernel.ConnectionInfo, end func(error)) (client, error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.end = end
-	return &fakeLink{n: n}, nil
+	return &fakeClient{n: n}, nil
 }
 
-type fakeLink struct {
-	link    // nil: unimplemented methods panic
+type fakeClient struct {
+	client  // nil: unimplemented methods panic
 	n       *fakeNode
 	members []*fakeMember
 }
 
-func (l *fakeLink) Close() {
+func (l *fakeClient) Close() {
 	for _, m := range l.members {
 		m.Leave()
 	}
 }
 
-func (l *fakeLink) HasTag(string) bool { return false }
+func (l *fakeClient) HasTag(string) bool { return false }
 
-func (l *fakeLink) Alarms() *alarm.Snapshot {
+func (l *fakeClient) Alarms() *alarm.Snapshot {
 	if a := l.n.alarms.Load(); a != nil {
 		return a
 	}
 	return &alarm.Snapshot{}
 }
 
-func (l *fakeLink) WatchAlarms(fn func()) {
+func (l *fakeClient) WatchAlarms(fn func()) {
 	l.n.mu.Lock()
 	defer l.n.mu.Unlock()
 	l.n.watchers = append(l.n.watchers, fn)
 }
 
-func (l *fakeLink) AdmitChannel(context.Context) error { return nil }
+func (l *fakeClient) AdmitChannel(context.Context) error { return nil }
 
-func (l *fakeLink) DefaultQueueType(string) (kernel.QueueType, error) { return kernel.Classic, nil }
+func (l *fakeClient) DefaultQueueType(string) kernel.QueueType { return kernel.Classic }
 
-func (l *fakeLink) SameQueue(broker.QueueSpec) error { return nil }
+func (l *fakeClient) SameQueue(topology.QueueSpec) error { return nil }
 
-func (l *fakeLink) DeclareExchange(_ context.Context, x kernel.Exchange) error {
+func (l *fakeClient) DeclareExchange(_ context.Context, x kernel.Exchange) error {
 	l.n.mu.Lock()
 	defer l.n.mu.Unlock()
 	l.n.exchanges[x.Name] = x
 	return nil
 }
 
-func (l *fakeLink) Exchange(name string) (kernel.Exchange, error) {
+func (l *fakeClient) Exchange(name string) (kernel.Exchange, error) {
 	l.n.mu.Lock()
 	defer l.n.mu.Unlock()
 	x, ok := l.n.exchanges[name]
@@ -148,14 +147,14 @@ func (l *fakeLink) Exchange(name string) (kernel.Exchange, error) {
 	return x, nil
 }
 
-func (l *fakeLink) DeleteExchange(_ context.Context, name string, _ bool) error {
+func (l *fakeClient) DeleteExchange(_ context.Context, name string, _ bool) error {
 	l.n.mu.Lock()
 	defer l.n.mu.Unlock()
 	delete(l.n.exchanges, name)
 	return nil
 }
 
-func (l *fakeLink) DeclareQueue(_ context.Context, q broker.QueueSpec) (broker.QueueInfo, error) {
+func (l *fakeClient) DeclareQueue(_ context.Context, q topology.QueueSpec) (topology.QueueInfo, error) {
 	l.n.mu.Lock()
 	if q.Name == "" {
 		l.n.names++
@@ -165,10 +164,10 @@ func (l *fakeLink) DeclareQueue(_ context.Context, q broker.QueueSpec) (broker.Q
 		l.n.queues[q.Name] = &fakeQueue{name: q.Name, spec: q, node: l.n, failed: map[int64]int32{}}
 	}
 	l.n.mu.Unlock()
-	return l.Queue(q.Name)
+	return l.Queue(context.Background(), q.Name)
 }
 
-func (l *fakeLink) find(name string) (*fakeQueue, error) {
+func (l *fakeClient) find(name string) (*fakeQueue, error) {
 	q := l.n.queues[name]
 	if q == nil {
 		return nil, kernel.Errorf(kernel.CodeNotFound, "queue", name, "")
@@ -176,17 +175,17 @@ func (l *fakeLink) find(name string) (*fakeQueue, error) {
 	return q, nil
 }
 
-func (l *fakeLink) Queue(name string) (broker.QueueInfo, error) {
+func (l *fakeClient) Queue(_ context.Context, name string) (topology.QueueInfo, error) {
 	l.n.mu.Lock()
 	defer l.n.mu.Unlock()
 	q, err := l.find(name)
 	if err != nil {
-		return broker.QueueInfo{}, err
+		return topology.QueueInfo{}, err
 	}
-	return broker.QueueInfo{Name: name, Ready: int64(len(q.ready)), Consumers: len(q.members)}, nil
+	return topology.QueueInfo{Name: name, Ready: int64(len(q.ready)), Consumers: len(q.members)}, nil
 }
 
-func (l *fakeLink) DeleteQueue(_ context.Context, name string, _, _ bool) (int64, error) {
+func (l *fakeClient) DeleteQueue(_ context.Context, name string, _, _ bool) (int64, error) {
 	l.n.mu.Lock()
 	q := l.n.queues[name]
 	delete(l.n.queues, name)
@@ -200,7 +199,7 @@ func (l *fakeLink) DeleteQueue(_ context.Context, name string, _, _ bool) (int64
 	return int64(len(q.ready)), nil
 }
 
-func (l *fakeLink) PurgeQueue(_ context.Context, name string) (int64, error) {
+func (l *fakeClient) PurgeQueue(_ context.Context, name string) (int64, error) {
 	l.n.mu.Lock()
 	defer l.n.mu.Unlock()
 	q, err := l.find(name)
@@ -212,7 +211,7 @@ func (l *fakeLink) PurgeQueue(_ context.Context, name string) (int64, error) {
 	return int64(n), nil
 }
 
-func (l *fakeLink) Bind(_ context.Context, b kernel.Binding) error {
+func (l *fakeClient) Bind(_ context.Context, b kernel.Binding) error {
 	l.n.mu.Lock()
 	defer l.n.mu.Unlock()
 	if _, err := l.find(b.Queue); err != nil {
@@ -223,18 +222,18 @@ func (l *fakeLink) Bind(_ context.Context, b kernel.Binding) error {
 	return nil
 }
 
-func (l *fakeLink) Unbind(_ context.Context, b kernel.Binding) error {
+func (l *fakeClient) Unbind(_ context.Context, b kernel.Binding) error {
 	l.n.mu.Lock()
 	defer l.n.mu.Unlock()
 	delete(l.n.bindings, [2]string{b.Exchange, b.Key})
 	return nil
 }
 
-func (l *fakeLink) Address(name string) (kernel.GroupAddress, error) {
+func (l *fakeClient) Address(name string) (kernel.GroupAddress, error) {
 	return kernel.QueueAddress("/", name), nil
 }
 
-func (l *fakeLink) Join(_ context.Context, addr kernel.GroupAddress, opt kernel.ConsumerOptions, _ pool, to kernel.Receiver) (member, error) {
+func (l *fakeClient) Join(_ context.Context, addr kernel.GroupAddress, opt kernel.ConsumerOptions, to kernel.Receiver) (member, error) {
 	l.n.mu.Lock()
 	defer l.n.mu.Unlock()
 	q, err := l.find(addr.Topic)
@@ -249,7 +248,7 @@ func (l *fakeLink) Join(_ context.Context, addr kernel.GroupAddress, opt kernel.
 	return m, nil
 }
 
-func (l *fakeLink) Publisher(done kernel.Completion) publisher {
+func (l *fakeClient) Publisher(done kernel.Completion) publisher {
 	return &fakePublisher{n: l.n, done: done}
 }
 
@@ -276,9 +275,9 @@ func (p *fakePublisher) ToExchange(exchange, key string, r *kernel.Record, opt k
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	matched, err := p.publish(exchange, key, r, opt, token)
-	if d, ok := p.done.(edge.Decliner); ok && err != nil && n.later {
-		d.Declined(token, err)
-		d.Flush()
+	if err != nil && n.later {
+		p.done.Completed(token, kernel.Result{Err: err})
+		p.done.Flush()
 		return 1, nil
 	}
 	return matched, err
@@ -369,11 +368,7 @@ func (m *fakeMember) hand() []kernel.Delivery {
 
 func (m *fakeMember) Type() kernel.QueueType { return kernel.Classic }
 
-func (m *fakeMember) Volatile() bool { return false }
-
-func (m *fakeMember) SetSharedPrefetch(pool, func() int) {}
-
-func (l *fakeLink) NewPool(limit int) pool { return kernel.NewSharedPrefetch(limit) }
+func (m *fakeMember) SetSharedPrefetch(*kernel.SharedPrefetch, func() int) {}
 
 func (m *fakeMember) Credit(n int) {
 	if n < 0 { // perhaps within Deliver

@@ -137,7 +137,7 @@ func (ch *channel) getter(key getterKey) (*consumer, error) {
 	}
 	ch.evictGetter()
 	k := &consumer{ch: ch, noAck: key.noAck, stopped: true, pull: true}
-	if err := ch.join(k, key.queue, kernel.ConsumerOptions{AutoSettle: key.noAck, Pull: true}, nil); err != nil {
+	if err := ch.join(k, key.queue, kernel.ConsumerOptions{AutoSettle: key.noAck, Pull: true}); err != nil {
 		return nil, err
 	}
 	if ch.getters == nil {

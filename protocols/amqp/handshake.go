@@ -204,9 +204,7 @@ func (c *conn) open(m *wire.ConnectionOpen, id kernel.Identity) error {
 		}
 		return refuse("%v", err)
 	}
-	if known, err := c.srv.backend.HasTenant(m.VirtualHost); err != nil {
-		return fail(err)
-	} else if !known {
+	if !c.srv.backend.HasTenant(m.VirtualHost) {
 		return refuse("vhost %s not found", m.VirtualHost)
 	}
 	id.Tenant = m.VirtualHost
@@ -217,7 +215,7 @@ func (c *conn) open(m *wire.ConnectionOpen, id kernel.Identity) error {
 	} else if err != nil {
 		return fail(err)
 	}
-	c.link, c.counters = l, c.srv.backend.Counters(protocol)
+	c.client, c.counters = l, c.srv.backend.Counters(protocol)
 	c.watchAlarms()
 	listener.Authenticated(c.nc)
 	c.readTimeout = c.heartbeatTimeout

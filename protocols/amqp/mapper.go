@@ -9,7 +9,6 @@ import (
 	"unicode/utf8"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/broker"
 	"github.com/trivium-mq/trivium/protocols/amqp/wire"
 )
 
@@ -23,7 +22,7 @@ type Mapper struct{}
 
 // Queue validates queue arguments and stores them in spec. It returns CodePrecondition
 // where queue.declare would fail with 406.
-func (Mapper) Queue(spec *broker.QueueSpec, vhost string, args map[string]any) error {
+func (Mapper) Queue(spec *topology.QueueSpec, vhost string, args map[string]any) error {
 	t, err := tableOf(args, 1)
 	if err != nil {
 		return err

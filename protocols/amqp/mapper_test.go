@@ -5,7 +5,6 @@ import (
 	"testing"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/broker"
 )
 
 // Mapper.Message returns the properties given to Mapper.Record.
@@ -56,7 +55,7 @@ func TestMapperRefuses(t *testing.T) {
 }
 
 func TestMapperDeclarations(t *testing.T) {
-	spec := broker.QueueSpec{Name: "q", Durable: true}
+	spec := topology.QueueSpec{Name: "q", Durable: true}
 	if err := (Mapper{}).Queue(&spec, "/", map[string]any{"x-queue-type": "quorum", "x-retention": int64(5000)}); err != nil {
 		t.Fatal(err)
 	}

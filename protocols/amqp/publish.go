@@ -264,7 +264,7 @@ const impersonator = "impersonator"
 
 // allowedUserID returns the value that the user-id property may have.
 func (ch *channel) allowedUserID(p *wire.Properties) string {
-	if p.Has(wire.HasUserID) && string(p.UserID) != ch.c.user && ch.c.link.HasTag(impersonator) {
+	if p.Has(wire.HasUserID) && string(p.UserID) != ch.c.user && ch.c.client.HasTag(impersonator) {
 		return string(p.UserID)
 	}
 	return ch.c.user
@@ -276,7 +276,7 @@ func (ch *channel) firstPublishError(m *wire.BasicPublish, err error) error {
 	if m.Exchange == kernel.ExchangeDefault {
 		return err
 	}
-	if _, missing := ch.c.link.Exchange(m.Exchange); missing != nil {
+	if _, missing := ch.c.client.Exchange(m.Exchange); missing != nil {
 		return ch.c.kernelException(missing)
 	}
 	return err
@@ -308,7 +308,7 @@ func isTransient(err error) bool {
 	return false
 }
 
-// reportAsyncError records a publish error from a remote leader, or an exception, and
+// reportAsyncError records the failure of an unconfirmed publish, or an exception, and
 // interrupts the reader to raise it. Safe to call from any goroutine.
 func (ch *channel) reportAsyncError(err error) {
 	if ch.asyncErr.CompareAndSwap(nil, &err) {

@@ -4,7 +4,6 @@ import (
 	"math"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/broker"
 	"github.com/trivium-mq/trivium/protocols/amqp/wire"
 )
 
@@ -26,20 +25,16 @@ func (ch *channel) onQueueDeclare(m *wire.QueueDeclare) error {
 		return ch.declareReplyQueue(m, name)
 	}
 	if m.Passive {
-		info, err := ch.c.link.Queue(name)
+		info, err := ch.c.client.Queue(ch.c.ctx, name)
 		if err != nil {
 			return ch.c.kernelException(err)
 		}
 		ch.declared(m.NoWait, name, info)
 		return nil
 	}
-	spec := broker.QueueSpec{Name: name, Durable: m.Durable, Exclusive: m.Exclusive, AutoDelete: m.AutoDelete}
+	spec := topology.QueueSpec{Name: name, Durable: m.Durable, Exclusive: m.Exclusive, AutoDelete: m.AutoDelete}
 	if _, typed := m.Arguments.Get("x-queue-type"); !typed && spec.TakesDefaultType() {
-		kind, err := ch.c.link.DefaultQueueType(name)
-		if err != nil {
-			return ch.c.kernelException(err)
-		}
-		if kind != kernel.Classic {
+		if kind := ch.c.client.DefaultQueueType(name); kind != kernel.Classic {
 			m.Arguments = append(m.Arguments, wire.Field{Name: "x-queue-type", Value: kind.String()})
 		}
 	}
@@ -48,12 +43,12 @@ func (ch *channel) onQueueDeclare(m *wire.QueueDeclare) error {
 		err = checkType(&spec, ch.c.vhost)
 	}
 	if err != nil { // permission and equivalence errors take precedence
-		if other := ch.c.link.SameQueue(spec); other != nil {
+		if other := ch.c.client.SameQueue(spec); other != nil {
 			return ch.c.kernelException(other)
 		}
 		return err
 	}
-	info, err := ch.c.link.DeclareQueue(ch.c.ctx, spec)
+	info, err := ch.c.client.DeclareQueue(ch.c.ctx, spec)
 	if err != nil {
 		return ch.c.kernelException(err)
 	}
@@ -62,7 +57,7 @@ func (ch *channel) onQueueDeclare(m *wire.QueueDeclare) error {
 }
 
 // declared records the queue as the last declared and sends declare-ok.
-func (ch *channel) declared(noWait bool, name string, info broker.QueueInfo) {
+func (ch *channel) declared(noWait bool, name string, info topology.QueueInfo) {
 	ch.lastQueue = name
 	ch.respond(noWait, &wire.QueueDeclareOk{
 		Queue: name, MessageCount: count32(info.Ready), ConsumerCount: uint32(info.Consumers),
@@ -93,12 +88,12 @@ func (ch *channel) onQueueBind(m *wire.QueueBind) error {
 		return err
 	}
 	if kernel.IsReply(b.Queue) {
-		if _, err := ch.c.link.Exchange(b.Exchange); err != nil {
+		if _, err := ch.c.client.Exchange(b.Exchange); err != nil {
 			return ch.c.kernelException(err)
 		}
 		return ch.checkNotReplyQueue(b.Queue)
 	}
-	if err := ch.c.link.Bind(ch.c.ctx, b); err != nil {
+	if err := ch.c.client.Bind(ch.c.ctx, b); err != nil {
 		return ch.c.kernelException(err)
 	}
 	ch.respond(m.NoWait, &wire.QueueBindOk{})
@@ -114,7 +109,7 @@ func (ch *channel) onQueueUnbind(m *wire.QueueUnbind) error {
 		ch.send(&wire.QueueUnbindOk{})
 		return nil
 	}
-	if err := ch.c.link.Unbind(ch.c.ctx, b); err != nil {
+	if err := ch.c.client.Unbind(ch.c.ctx, b); err != nil {
 		return ch.c.kernelException(err)
 	}
 	ch.send(&wire.QueueUnbindOk{})
@@ -129,7 +124,7 @@ func (ch *channel) onQueuePurge(m *wire.QueuePurge) error {
 	if err := ch.checkNotReplyQueue(name); err != nil {
 		return err
 	}
-	n, err := ch.c.link.PurgeQueue(ch.c.ctx, name)
+	n, err := ch.c.client.PurgeQueue(ch.c.ctx, name)
 	if err != nil {
 		return ch.c.kernelException(err)
 	}
@@ -146,7 +141,7 @@ func (ch *channel) onQueueDelete(m *wire.QueueDelete) error {
 		ch.respond(m.NoWait, &wire.QueueDeleteOk{})
 		return nil
 	}
-	n, err := ch.c.link.DeleteQueue(ch.c.ctx, name, m.IfUnused, m.IfEmpty)
+	n, err := ch.c.client.DeleteQueue(ch.c.ctx, name, m.IfUnused, m.IfEmpty)
 	if err != nil {
 		return ch.c.kernelException(err)
 	}

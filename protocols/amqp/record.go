@@ -444,14 +444,14 @@ func opaque(tag byte, v []byte) string {
 	return string(raw)
 }
 
-// Tables implements broker.Tables for the header tables that AMQP stores. The
+// Tables implements publish.Tables for the header tables that AMQP stores. The
 // zero value is ready; safe for concurrent use.
 type Tables struct{}
 
-// Fields implements broker.Tables.
+// Fields implements publish.Tables.
 func (Tables) Fields(table []byte) kernel.Fields { return &builder{fields: table} }
 
-// Keys implements broker.Tables. It returns the CC keys; BCC is not stored.
+// Keys implements publish.Tables. It returns the CC keys; BCC is not stored.
 func (Tables) Keys(table []byte) []string {
 	var b builder
 	if _, err := b.extractCC(table); err != nil {
@@ -460,7 +460,7 @@ func (Tables) Keys(table []byte) []string {
 	return b.keys
 }
 
-// WithoutKeys implements broker.Tables.
+// WithoutKeys implements publish.Tables.
 func (Tables) WithoutKeys(table []byte) []byte {
 	kept := keepFields(append([]byte(nil), table...), func(name, _ []byte) bool { return string(name) != headerCC })
 	if len(kept) == 0 {
@@ -469,7 +469,7 @@ func (Tables) WithoutKeys(table []byte) []byte {
 	return kept
 }
 
-// WithInteger implements broker.Tables. Like RabbitMQ it writes a 32-bit integer, unless
+// WithInteger implements publish.Tables. Like RabbitMQ it writes a 32-bit integer, unless
 // the value needs more.
 func (Tables) WithInteger(table []byte, name string, value int64) []byte {
 	field := wire.Field{Name: name, Value: value}

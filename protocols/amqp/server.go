@@ -10,8 +10,9 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/alarm"
 	"github.com/trivium-mq/trivium/kernel/broker"
-	"github.com/trivium-mq/trivium/kernel/edge"
+	"github.com/trivium-mq/trivium/kernel/traffic"
 	"github.com/trivium-mq/trivium/protocols/listener"
 )
 
@@ -41,7 +42,7 @@ const (
 
 // Config configures a Server. Zero values select the defaults.
 type Config struct {
-	Edge    *edge.Edge
+	Broker  *broker.Broker
 	Logger  zerolog.Logger
 	Product string // server property "product"
 	Version string // server property "trivium_version"
@@ -102,7 +103,7 @@ type Server struct {
 }
 
 // NewServer returns a server. Call Serve to accept connections.
-func NewServer(cfg Config) *Server { return newServer(cfg, edgeBackend{cfg.Edge}) }
+func NewServer(cfg Config) *Server { return newServer(cfg, brokerBackend{cfg.Broker}) }
 
 func newServer(cfg Config, b backend) *Server {
 	cfg.setDefaults()
@@ -120,7 +121,7 @@ func (s *Server) Serve(l net.Listener) error { return s.running.Serve(l, s.handl
 
 // Shutdown stops accepting, sends connection.close (320) to every client and waits for
 // them to disconnect. When ctx is done, it closes the remaining sockets. No goroutine
-// outlives it. Config.Edge must still be running.
+// outlives it. Config.Broker must still be running.
 func (s *Server) Shutdown(ctx context.Context) error {
 	s.mu.Lock()
 	s.stopping = true
@@ -151,26 +152,77 @@ type backend interface {
 	Authenticate(ctx context.Context, tenant, user, password string, remote net.Addr) (kernel.Identity, error)
 	Admit(ctx context.Context, tenant, user string, remote net.Addr) (kernel.Identity, error)
 	Anonymous(ctx context.Context, tenant string, remote net.Addr) (kernel.Identity, error)
-	HasTenant(tenant string) (bool, error)
-	Counters(p kernel.Protocol) *broker.Counters
-	Connect(id kernel.Identity, info kernel.ConnectionInfo, end func(reason error)) (link, error)
+	HasTenant(tenant string) bool
+	Counters(p kernel.Protocol) *traffic.Counters
+	Connect(id kernel.Identity, info kernel.ConnectionInfo, end func(reason error)) (client, error)
 }
 
-// Per-connection handles to the broker.
-type (
-	link      = edge.Link
-	member    = edge.Member
-	publisher = edge.Publisher
-	pool      = edge.Pool
-)
+// client is the part of broker.Conn that a connection uses.
+type client interface {
+	Close()
+	HasTag(tag string) bool
+	Alarms() *alarm.Snapshot
+	WatchAlarms(fn func())
+	AdmitChannel(ctx context.Context) error
 
-// edgeBackend adapts an edge.Edge to backend.
-type edgeBackend struct{ *edge.Edge }
+	DeclareExchange(ctx context.Context, x kernel.Exchange) error
+	Exchange(name string) (kernel.Exchange, error)
+	DeleteExchange(ctx context.Context, name string, ifUnused bool) error
+	DefaultQueueType(queue string) kernel.QueueType
+	SameQueue(q topology.QueueSpec) error
+	DeclareQueue(ctx context.Context, q topology.QueueSpec) (topology.QueueInfo, error)
+	Queue(ctx context.Context, name string) (topology.QueueInfo, error)
+	DeleteQueue(ctx context.Context, name string, ifUnused, ifEmpty bool) (int64, error)
+	PurgeQueue(ctx context.Context, name string) (int64, error)
+	Bind(ctx context.Context, b kernel.Binding) error
+	Unbind(ctx context.Context, b kernel.Binding) error
 
-func (n edgeBackend) Connect(id kernel.Identity, info kernel.ConnectionInfo, end func(reason error)) (link, error) {
-	c, err := n.Edge.Connect(id, info, end)
+	Address(name string) (kernel.GroupAddress, error)
+	Join(ctx context.Context, addr kernel.GroupAddress, opt kernel.ConsumerOptions, to kernel.Receiver) (member, error)
+	Publisher(done kernel.Completion) publisher
+	CheckDestinations(list []kernel.Destination) error
+}
+
+// member is the part of topology.Consumer that a channel uses.
+type member interface {
+	Type() kernel.QueueType
+	Credit(n int)
+	SetSharedPrefetch(pool *kernel.SharedPrefetch, held func() int)
+	Settle(o kernel.Outcome, partition int32, first, last int64)
+	Commit(ctx context.Context, acks []kernel.Ack) error
+	Acquire(max int, fn func(batch []kernel.Delivery, ready int64)) error
+	Stop()
+	Leave()
+}
+
+// publisher is the part of publish.Publisher that a channel uses.
+type publisher interface {
+	ToExchange(exchange, key string, r *kernel.Record, opt kernel.PublishOptions, token uint64) (matched int, err error)
+	RetainAt(exchange, key string, r *kernel.Record, opt kernel.PublishOptions, token uint64) (matched int, err error)
+	Settle(ctx context.Context) error
+	Close()
+}
+
+// brokerBackend adapts a broker to backend.
+type brokerBackend struct{ *broker.Broker }
+
+func (b brokerBackend) Connect(id kernel.Identity, info kernel.ConnectionInfo, end func(reason error)) (client, error) {
+	c, err := b.Broker.Connect(id, info, end)
 	if err != nil {
 		return nil, err
 	}
-	return c, nil
+	return brokerClient{c}, nil
 }
+
+// brokerClient adapts a broker connection to client.
+type brokerClient struct{ *broker.Conn }
+
+func (c brokerClient) Join(ctx context.Context, addr kernel.GroupAddress, opt kernel.ConsumerOptions, to kernel.Receiver) (member, error) {
+	m, err := c.Conn.Join(ctx, addr, opt, to)
+	if err != nil {
+		return nil, err
+	}
+	return m, nil
+}
+
+func (c brokerClient) Publisher(done kernel.Completion) publisher { return c.Conn.Publisher(done) }

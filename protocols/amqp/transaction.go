@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/edge"
 	"github.com/trivium-mq/trivium/protocols/amqp/wire"
 )
 
@@ -42,7 +41,7 @@ type transaction struct {
 	done chan struct{} // closed when the last commit has finished; nil before the first
 
 	// Owned by the running commit.
-	link    link
+	client  client
 	pub     publisher
 	rec     builder
 	results txResults
@@ -88,10 +87,10 @@ func (ch *channel) onTxSelect() error {
 		return exceptionf(wire.PreconditionFailed, "cannot switch from confirm to tx mode")
 	}
 	if ch.tx == nil {
-		tx := &transaction{ch: ch, link: ch.c.link}
+		tx := &transaction{ch: ch, client: ch.c.client}
 		tx.ctx, tx.cancel = context.WithCancel(ch.c.ctx)
 		tx.results.wake = make(chan struct{}, 1)
-		tx.pub = tx.link.Publisher(&tx.results)
+		tx.pub = tx.client.Publisher(&tx.results)
 		ch.tx = tx
 	}
 	ch.send(&wire.TxSelectOk{})
@@ -274,7 +273,7 @@ func (tx *transaction) checkDestinations(publishes []txPublish) error {
 		return nil
 	}
 	for list := range slices.Chunk(slices.Collect(maps.Keys(set)), 1024) {
-		if err := tx.link.CheckDestinations(tx.ctx, list); err != nil {
+		if err := tx.client.CheckDestinations(list); err != nil {
 			return err
 		}
 	}
@@ -326,7 +325,7 @@ func (tx *transaction) commitAcks(b *txBuffer) error {
 			}
 			return true
 		})
-		err := k.m.(edge.Committer).Commit(tx.ctx, runs)
+		err := k.m.Commit(tx.ctx, runs)
 		if ended := k.releaseHeld(before - len(b.acks)); err != nil && !ended {
 			return err
 		}
