@@ -1,340 +1,327 @@
-// Package broker is the API that protocol adapters call. It connects routing, the
-// catalog and the message store, and contains no protocol code.
+// Package broker joins the kernel's services into the broker that runs on every node. It is the
+// API that protocol adapters call, and contains no protocol code.
 //
-// An adapter authenticates a client, opens a Conn and does everything through it.
-// Exclusive queues, consumers and session attachments end with their Conn.
+// An adapter authenticates a client, opens a Conn and does everything through it. Exclusive
+// queues, consumers and session attachments end with their Conn.
 package broker
 
-import (
-	"context"
-	"fmt"
-	"slices"
-	"sync"
-	"sync/atomic"
-	"time"
-
-	"github.com/rs/zerolog"
-
-	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/access"
-	"github.com/trivium-mq/trivium/kernel/alarm"
-	"github.com/trivium-mq/trivium/kernel/datadir"
-	"github.com/trivium-mq/trivium/kernel/node"
-	"github.com/trivium-mq/trivium/kernel/placement"
-	"github.com/trivium-mq/trivium/metasvc"
-)
-
-// Broker serves clients for one leadership term. It is safe for concurrent use.
+// Broker serves the clients of one node for the life of the process. It is safe for concurrent
+// use.
 type Broker struct {
 	*access.Manager // users, permissions and logins
 
-	node     *Supervisor
-	ownsNode bool // Close also closes the node
-	lead     node.Terms
-	lost     chan struct{} // closed when leadership is lost
-	losing   sync.Once
-	log      zerolog.Logger
-	limitLog zerolog.Logger // log with a rate limit, for limits that clients reach
+	Node           *node.Node
+	View           *view.View
+	Controller     *controller.Client
+	Groups         *datagroup.Client
+	Topology       *topology.Service
+	Publish        *publish.Service
+	Retained       *retained.Service
+	Sessions       *session.Service
+	ConsumerGroups *consumergroup.Service
+	Status         *status.Service
+
+	host    *leader.Host
+	live    *live.Service
+	traffic *traffic.Protocols
+
+	cfg      Config
 	settings Settings
-	limits   Limits
-	tables   Tables
-	started  time.Time
-	now      func() time.Time
-	onStop   func() // unregisters metrics
+	log      zerolog.Logger
+	clients  clients
 
-	catalog         *metasvc.Catalog
-	loaded          uint64 // catalog revision at load time
-	durable         *placement.Group
-	volatile        *placement.Group
-	tenants         tenants
-	alarms          *alarm.Monitor
-	grace           atomic.Pointer[gracePeriod] // nil outside the failover grace period
-	corruptRanges   corruptRanges
-	watcher         sync.WaitGroup // runs watchAccess and watchAlarms
-	retained        *retained
-	packetIDs       atomic.Int64  // inbound QoS 2 IDs in use, over all sessions
-	reattachWait    time.Duration // wait for a client whose gateway link broke
-	failoverWait    time.Duration // wait for clients of the previous leader; 0 if there was none
-	backlogs        backlogs
-	expiry          expirer
-	coordinatorSets coordinatorSets
-	dead            deadLetterState
+	started  chan struct{} // closed when the default tenant and administrator exist
+	failed   chan struct{} // closed when the node fails
+	failOnce sync.Once
 
-	attachments attachments
-
-	ctx    context.Context // canceled on leadership loss or late in Close
-	cancel context.CancelFunc
-	timers timers
-
-	producers struct {
-		mu        sync.Mutex
-		next, end int64
-	}
-
-	mu         sync.Mutex // guards what follows
-	conns      map[kernel.ConnectionID]*Conn
-	tokens     map[string]*Conn      // connections by reattach token
-	usage      map[string]*userUsage // by user; only users with connections
-	lastConn   kernel.ConnectionID
-	failed     error
-	closing    bool
-	draining   bool          // set by BeginDrain
-	leaving    int           // connections waiting in Conn.leave
-	leaveReady chan struct{} // closed when they may proceed
-	empty      chan struct{} // closed when the last connection ends during Close
-	closed     chan struct{} // closed when Close has finished
+	ctx       context.Context // ends when Close stops waiting for clients
+	cancel    context.CancelFunc
+	workers   sync.WaitGroup
+	closeOnce sync.Once
+	closeErr  error
 }
 
-// volatilePlacement is the ID of the in-memory data group, which does not use Raft.
-const volatilePlacement = 0
-
-// newBroker creates the broker for a leadership term; start opens it.
-func newBroker(n *Supervisor, l node.Terms) *Broker {
+// Open opens the node's data directory and starts the broker, which serves once the cluster has
+// a quorum; see WaitReady. A new node that joins a cluster waits until it is admitted or ctx
+// ends. Errors are those of node.Open.
+func Open(ctx context.Context, cfg Config) (*Broker, error) {
+	if cfg.Now == nil {
+		cfg.Now = kernel.Now
+	}
 	b := &Broker{
-		node: n, lead: l, lost: make(chan struct{}), log: n.log, settings: n.settings, limits: n.limits,
-		limitLog: n.log.Sample(&zerolog.BurstSampler{Burst: 10, Period: 5 * time.Second}),
-		tables:   n.cfg.Tables, started: n.now(), now: n.now, catalog: n.Catalog, durable: n.Store, alarms: n.Alarms,
-		reattachWait: reattachTimeout, conns: make(map[kernel.ConnectionID]*Conn), tokens: make(map[string]*Conn),
-		usage:      make(map[string]*userUsage),
-		leaveReady: make(chan struct{}), empty: make(chan struct{}), closed: make(chan struct{}),
+		cfg: cfg, settings: *cmp.Or(cfg.Settings, DefaultSettings()), log: cfg.Logger, View: view.New(),
+		started: make(chan struct{}), failed: make(chan struct{}),
 	}
-	if b.tables == nil {
-		b.tables = noTables{}
-	}
-	b.attachments.first = b.nextEpoch()
-	b.dead.loaded = make(chan struct{})
-	b.ctx, b.cancel = context.WithCancel(context.Background())
-	b.Manager = access.NewManager(b.ctx, access.Config{
-		Catalog: b.catalog, Commit: b.commit, ChangeTimeout: changeWait, Secret: n.Identity.Secret,
-		Anonymous: b.settings.Anonymous, AnonymousUser: b.settings.AnonymousUser, Logins: b.settings.Logins,
-		OnDropUser: b.dropUserSessions, Log: b.log,
-	})
-	b.retained = newRetained(b, b.limits.RetainedMemory)
-	return b
-}
-
-// start loads all state. After an error the caller must call abandon.
-func (b *Broker) start() (err error) {
-	ctx, cancel := context.WithTimeout(b.ctx, startWait)
-	defer cancel()
-	if err := b.durable.WaitReady(ctx); err != nil {
-		return fmt.Errorf("placement group %d: %w", datadir.DataGroup, err)
-	}
-	b.volatile, err = placement.OpenVolatile(placement.Config{
-		Logger: b.log, Now: b.node.cfg.Now, Limits: b.limits.Placement, OnDeadLetters: b.deadLetter, OnFailure: b.node.Fail, Hold: b.alarms.PublishError,
-		Discards: b.node.Discards,
+	b.clients.init(b.log)
+	discards := kernel.NewDiscards(b.log)
+	b.traffic = traffic.NewProtocols(discards)
+	b.host = leader.NewHost()
+	limits := cfg.Limits.Store
+	limits.RetentionBudget = cmp.Or(limits.RetentionBudget, b.settings.RetentionBudget)
+	var err error
+	b.Node, err = node.Open(ctx, node.Config{
+		DataDir: cfg.DataDir, FS: cfg.FS, KV: cfg.KV, NodeID: cfg.NodeID, Version: cfg.Version, Cluster: cfg.Cluster,
+		Limits: limits, CacheBytes: cmp.Or(cfg.Limits.CacheBytes, 64<<20), MemoryBytes: cfg.Limits.MemoryBytes, Now: cfg.Now,
+		Logger: b.log, Registerer: cfg.Registerer, Traffic: b.traffic, Discards: discards,
+		OnFailure: b.fail, OnCatalog: b.View.Apply,
 	})
 	if err != nil {
-		return err
+		return nil, err
 	}
-	if err := b.volatile.WaitReady(ctx); err != nil {
-		return err
+	b.ctx, b.cancel = context.WithCancel(context.Background())
+	b.startServices()
+	b.Node.Start()
+	b.workers.Go(b.bootstrap)
+	b.workers.Go(b.watch)
+	if cfg.Registerer != nil {
+		if err := cfg.Registerer.Register(b.Status); err != nil {
+			return nil, errors.Join(fmt.Errorf("register metrics: %w", err), b.Close(ctx))
+		}
 	}
-	if err := b.load(b.node.cfg.Admin); err != nil {
-		return err
-	}
-	if err := b.register(b.node.cfg.Registerer); err != nil {
-		return err
-	}
-	close(b.dead.loaded)
-	b.watcher.Go(b.watchAccess)
-	b.watcher.Go(func() { b.watchAlarms(alarm.NewMemoryGauge(b.limits.MemoryBytes)) })
-	return nil
+	return b, nil
 }
 
-// abandon undoes a start that has failed.
-func (b *Broker) abandon() error {
-	b.timers.stop()
-	b.cancel()
-	if b.volatile != nil {
-		b.volatile.Close()
-	}
-	return nil
+// startServices creates the services, each after those that it calls.
+func (b *Broker) startServices() {
 }
 
-// leadershipLost cancels everything that waits on this leadership term.
-func (b *Broker) leadershipLost() {
-	b.losing.Do(func() {
-		close(b.lost)
-		b.cancel()
+// locator implements rpc.Cluster.
+type locator struct {
+	*node.Node
+	view *view.View
+}
+
+// Locate implements rpc.Cluster.
+func (l locator) Locate(at kernel.Location) (raftID string, gone bool) {
+	if at.Process == 0 {
+		raftID, _ = l.Leader(at.Group)
+		return raftID, false
+	}
+	state := l.view.State()
+	raftID, _ = state.Process(at.Process)
+	return raftID, state.ProcessEnded(at.Process)
+}
+
+// Conn implements rpc.Cluster.
+func (l locator) Conn(ctx context.Context, raftID string) (grpc.ClientConnInterface, error) {
+	return l.BrokerConn(ctx, raftID)
+}
+
+// errNoLease is the reason of the alarm that is on while the node has no lease.
+var errNoLease = kernel.Errorf(kernel.CodeUnavailable, "", "", "this node cannot reach a majority of the cluster")
+
+func (b *Broker) onLease(held bool) {
+	if held {
+		b.Node.Alarms.SetLeader("")
+	} else {
+		b.Node.Alarms.SetLeader(errNoLease.Detail)
+	}
+}
+
+// onEnded closes all clients after the cluster has given up on this node, because their
+// exclusive queues and session attachments no longer exist.
+func (b *Broker) onEnded(id kernel.ProcessID) {
+	reason := kernel.Errorf(kernel.CodeUnavailable, "", "", "the node was unreachable for too long; reconnect")
+	for _, c := range b.clients.list() {
+		if c.ID().Process() != id {
+			c.askToEnd(reason)
+		}
+	}
+}
+
+// bootstrapRetry is the delay after a failed attempt to create the default tenant and user.
+const bootstrapRetry = time.Second
+
+// bootstrap does the catalog changes that precede the first client.
+func (b *Broker) bootstrap() {
+	for b.Controller.AwaitLease(b.ctx) == nil {
+		err := b.Bootstrap(b.ctx, b.cfg.Admin)
+		if err == nil {
+			close(b.started)
+			return
+		}
+		if !kernel.Unserved(err) {
+			b.Node.Fail(fmt.Errorf("create the default vhost and user: %w", err))
+			return
+		}
+		select {
+		case <-time.After(bootstrapRetry):
+		case <-b.ctx.Done():
+		}
+	}
+}
+
+// watch passes alarm and permission changes to the connections until the broker closes.
+func (b *Broker) watch() {
+	changed := make(chan struct{}, 1)
+	defer b.View.Watch(func() {})()
+	for directory := b.View.Directory(); ; {
+		select {
+		case <-b.ctx.Done():
+			return
+		case <-b.Node.Alarms.Changed():
+			for _, c := range b.clients.list() {
+				if fn := c.onAlarm.Load(); fn != nil {
+					(*fn)()
+				}
+			}
+		case <-changed:
+			if now := b.View.Directory(); now != directory {
+				directory = now
+				for _, c := range b.clients.list() {
+					c.reauthorize()
+				}
+			}
+		}
+	}
+}
+
+// fail asks all connections to close after a fatal error. Confirms already sent remain valid.
+func (b *Broker) fail(err error) {
+	b.failOnce.Do(func() {
+		close(b.failed)
+		for _, c := range b.clients.list() {
+			c.askToEnd(node.FailedError(err))
+		}
 	})
 }
 
-// Lost returns a channel that is closed when leadership is lost. Nothing can be
-// committed after that.
-func (b *Broker) Lost() <-chan struct{} { return b.lost }
+// Failed returns a channel that is closed when the node fails; Ready then returns the reason.
+func (b *Broker) Failed() <-chan struct{} { return b.failed }
 
-// Epoch identifies the leadership term. It increases with each leader change.
-func (b *Broker) Epoch() uint64 { return b.lead.Data }
+// Ready returns nil if the broker can serve clients, or the reason it cannot.
+func (b *Broker) Ready() error {
+	if err := b.Node.Failed(); err != nil {
+		return err
+	}
+	if b.clients.isClosing() {
+		return node.StoppingError()
+	}
+	if !b.Controller.HasLease() {
+		return errNoLease
+	}
+	select {
+	case <-b.started:
+		return nil
+	default:
+		return kernel.Errorf(kernel.CodeUnavailable, "", "", "the node is starting")
+	}
+}
 
-// NodeID returns the Raft name of the node that serves.
-func (b *Broker) NodeID() string { return b.node.ID() }
+// WaitReady waits until the broker can serve clients. It returns the error of Ready if ctx ends
+// or the node fails or stops first.
+func (b *Broker) WaitReady(ctx context.Context) error {
+	if b.Ready() == nil {
+		return nil
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	go func() {
+		select {
+		case <-b.failed:
+		case <-b.clients.closing:
+		case <-ctx.Done():
+		}
+		cancel()
+	}()
+	select {
+	case <-b.started:
+		_ = b.Controller.AwaitLease(ctx) // Ready reports it
+	case <-ctx.Done():
+	}
+	return b.Ready()
+}
 
-// NodeName is Node.NodeName.
-func (b *Broker) NodeName(raftID string) string { return b.node.NodeName(raftID) }
+// Authenticate is access.Manager.Authenticate after WaitReady.
+func (b *Broker) Authenticate(ctx context.Context, tenant, user, password string, remote net.Addr) (kernel.Identity, error) {
+	if err := b.WaitReady(ctx); err != nil {
+		return kernel.Identity{}, err
+	}
+	return b.Manager.Authenticate(ctx, tenant, user, password, remote)
+}
 
-// ClusterID returns the unique, persistent cluster ID as 22 base64url characters.
-func (b *Broker) ClusterID() string { return b.node.ClusterID() }
+// Admit is access.Manager.Admit after WaitReady.
+func (b *Broker) Admit(ctx context.Context, tenant, user string, remote net.Addr) (kernel.Identity, error) {
+	if err := b.WaitReady(ctx); err != nil {
+		return kernel.Identity{}, err
+	}
+	return b.Manager.Admit(tenant, user, remote)
+}
+
+// Anonymous is access.Manager.Anonymous after WaitReady.
+func (b *Broker) Anonymous(ctx context.Context, tenant string, remote net.Addr) (kernel.Identity, error) {
+	if err := b.WaitReady(ctx); err != nil {
+		return kernel.Identity{}, err
+	}
+	return b.Manager.Anonymous(tenant, remote)
+}
+
+// HasTenant reports whether a tenant exists.
+func (b *Broker) HasTenant(name string) bool {
+	_, ok := b.View.Tenant(name)
+	return ok
+}
 
 // Settings returns the broker's settings.
 func (b *Broker) Settings() Settings { return b.settings }
 
-// Ready returns nil if the broker can serve clients, or the reason it cannot.
-func (b *Broker) Ready() error {
-	b.mu.Lock()
-	failed, closing := b.failed, b.closing
-	b.mu.Unlock()
-	switch {
-	case failed != nil:
-		return failed
-	case closing:
-		return node.StoppingError()
-	}
-	if err := b.catalog.Ready(); err != nil {
-		return err
-	}
-	return b.durable.Ready()
+// Counters returns a protocol's counters, for events without a Conn such as refused logins.
+func (b *Broker) Counters(p kernel.Protocol) *traffic.Counters { return b.traffic.Of(p) }
+
+// GuestAccess reports whether guest has the default password, and whether local clients without
+// credentials get its permissions.
+func (b *Broker) GuestAccess() (defaultPassword, anonymous bool) {
+	defaultPassword, hasPermissions := access.GuestAccess(b.View.State())
+	return defaultPassword, hasPermissions && b.settings.Anonymous && b.settings.AnonymousUser == ""
 }
 
-// fail records a fatal error and asks all connections to close. Confirms already sent
-// remain valid.
-func (b *Broker) fail(err error) {
-	b.mu.Lock()
-	first := b.failed == nil
-	if first {
-		b.failed = node.FailedError(err)
-	}
-	conns := b.connections()
-	b.mu.Unlock()
-	if !first {
-		return
-	}
-	b.log.Error().Err(err).Msg("node failed; closing all client connections")
-	for _, c := range conns {
-		c.askToEnd(b.failed)
-	}
-}
+// Drain refuses new connections and ends the logins that wait for a quorum.
+func (b *Broker) Drain() { b.clients.refuse() }
 
-// connections lists the connections by number. b.mu is held.
-func (b *Broker) connections() []*Conn {
-	list := make([]*Conn, 0, len(b.conns))
-	for _, c := range b.conns {
-		list = append(list, c)
-	}
-	slices.SortFunc(list, func(x, y *Conn) int { return int(x.id) - int(y.id) })
-	return list
-}
-
-// Counters returns a protocol's counters, for events without a Conn such as refused
-// logins.
-func (b *Broker) Counters(p kernel.Protocol) *Counters { return b.node.Counters(p) }
-
-// Close refuses new connections, asks existing ones to close, and closes the rest
-// forcibly when ctx ends. It closes the node only if Open created it. Close is
-// idempotent.
+// Close asks all connections to close and waits for them until ctx ends. It then transfers the
+// leadership of this node's groups, leaves the cluster and closes the node. Close is idempotent.
 func (b *Broker) Close(ctx context.Context) error {
-	b.BeginDrain()
-	b.mu.Lock()
-	if b.closing {
-		b.mu.Unlock()
-		<-b.closed
-		return nil
-	}
-	b.closing = true
-	conns := b.connections()
-	if len(conns) == 0 {
-		close(b.empty)
-	}
-	b.mu.Unlock()
-	defer close(b.closed)
+	b.closeOnce.Do(func() { b.closeErr = b.close(ctx) })
+	return b.closeErr
+}
+
+// leaveTimeout bounds the leadership transfers and the end of the process, which need a quorum.
+const leaveTimeout = 2 * time.Second
+
+func (b *Broker) close(ctx context.Context) error {
+	b.Drain()
+	conns := b.clients.list()
 	for _, c := range conns {
 		c.askToEnd(node.StoppingError())
 	}
-	select {
-	case <-b.empty:
-	case <-ctx.Done():
-	}
-	b.mu.Lock()
-	conns = b.connections()
-	b.mu.Unlock()
-	if len(conns) > 0 {
-		b.cancel() // unblock their pending calls
-	}
 	for _, c := range conns {
-		if c.about.Token != "" { // the client stays connected to its gateway
-			c.Suspend()
+		select {
+		case <-c.done:
+		case <-ctx.Done():
 		}
+	}
+	leave, cancel := context.WithTimeout(context.Background(), leaveTimeout)
+	defer cancel()
+	if b.Controller.HasLease() {
+		b.Node.TransferLeadership(leave)
+	}
+	b.cancel()
+	b.Sessions.Close()
+	_ = b.Controller.Close(leave) // without a quorum the process ends when its lease expires
+	b.Status.Close()
+	b.ConsumerGroups.Close()
+	b.Publish.Close()
+	b.Retained.Close()
+	b.live.Close()
+	b.Topology.Close()
+	b.Groups.Close()
+	b.host.Close()
+	for _, c := range b.clients.list() {
 		c.Close()
 	}
-	b.timers.stop()
-	b.cancel()
-	b.coordinatorSets.close()
-	b.watcher.Wait()
-	if b.onStop != nil {
-		b.onStop()
+	b.workers.Wait()
+	if b.cfg.Registerer != nil {
+		b.cfg.Registerer.Unregister(b.Status)
 	}
-	b.volatile.Close()
-	b.node.active.CompareAndSwap(b, nil)
-	if b.ownsNode {
-		return b.node.Close()
-	}
-	return nil
-}
-
-// drained is called when the last connection ends during Close.
-func (b *Broker) drained() { close(b.empty) }
-
-// after calls fn on a broker goroutine after d, unless stop or Close is called first.
-func (b *Broker) after(d time.Duration, fn func()) (stop func()) { return b.timers.after(d, fn) }
-
-// timers are the timers of a broker, stopped and awaited together.
-type timers struct {
-	mu      sync.Mutex
-	stopped bool
-	pending map[*time.Timer]struct{}
-	running sync.WaitGroup
-}
-
-func (t *timers) after(d time.Duration, fn func()) (stop func()) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	if t.stopped {
-		return func() {}
-	}
-	if t.pending == nil {
-		t.pending = make(map[*time.Timer]struct{})
-	}
-	var timer *time.Timer
-	timer = time.AfterFunc(d, func() {
-		t.mu.Lock()
-		_, due := t.pending[timer]
-		delete(t.pending, timer)
-		if due {
-			t.running.Add(1)
-		}
-		t.mu.Unlock()
-		if due {
-			defer t.running.Done()
-			fn()
-		}
-	})
-	t.pending[timer] = struct{}{}
-	return func() {
-		timer.Stop()
-		t.mu.Lock()
-		delete(t.pending, timer)
-		t.mu.Unlock()
-	}
-}
-
-// stop cancels all timers and waits for running callbacks.
-func (t *timers) stop() {
-	t.mu.Lock()
-	t.stopped = true
-	for timer := range t.pending {
-		timer.Stop()
-	}
-	clear(t.pending)
-	t.mu.Unlock()
-	t.running.Wait()
+	return b.Node.Close()
 }

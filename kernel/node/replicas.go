@@ -106,3 +106,6 @@ func (n *Node) yield(ctx context.Context, r Replica) (resume func()) {
 	r.Store.CommitAcks(ctx)
 	return resume
 }
+
+// StoreLimits bounds the resources of the data groups.
+type StoreLimits = placement.Limits

@@ -32,11 +32,13 @@ type Backlog struct {
 // Limits returns the limits for the broker.
 func (c *Config) Limits() broker.Limits {
 	return broker.Limits{
-		Retained: c.Retained.Messages, RetainedBytes: int64(c.Retained.Bytes),
-		BacklogBytes: int64(c.Backlog.Bytes), BacklogAge: c.Backlog.Age,
-		Topics: c.Topics.Max, Sessions: c.MQTT.MaxSessions, Takeovers: c.MQTT.MaxTakeovers, SystemInterval: c.MQTT.SysInterval,
-		Subscriptions: c.MQTT.MaxSubscriptions, SubscriptionBytes: int(c.MQTT.MaxSubscriptionBytes), FilterLevels: c.MQTT.MaxFilterLevels,
-		PacketIDs: c.MQTT.MaxAwaitingPubrel, AllPacketIDs: c.MQTT.MaxAwaitingPubrelTotal,
-		TakeoverBurst: c.MQTT.TakeoverBurst, Draining: c.MQTT.MaxUnsubscribedShares, Routes: c.Topics.MaxRoutes,
+		Topology: topology.Limits{Topics: c.Topics.Max, Routes: c.Topics.MaxRoutes},
+		Retained: retained.Limits{Messages: c.Retained.Messages, Bytes: int64(c.Retained.Bytes)},
+		Sessions: session.Limits{
+			BacklogBytes: int64(c.Backlog.Bytes), BacklogAge: c.Backlog.Age, SystemInterval: c.MQTT.SysInterval,
+			Sessions: c.MQTT.MaxSessions, Takeovers: c.MQTT.MaxTakeovers, TakeoverBurst: c.MQTT.TakeoverBurst,
+			Subscriptions: c.MQTT.MaxSubscriptions, SubscriptionBytes: int(c.MQTT.MaxSubscriptionBytes), FilterLevels: c.MQTT.MaxFilterLevels,
+			PacketIDs: c.MQTT.MaxAwaitingPubrel, AllPacketIDs: c.MQTT.MaxAwaitingPubrelTotal, Draining: c.MQTT.MaxUnsubscribedShares,
+		},
 	}
 }

@@ -47,7 +47,7 @@ func (n *process) advertisedListeners() map[string]string {
 // brokers returns the cluster's nodes for Kafka metadata, including those that are down.
 func (n *process) brokers() []kafka.Broker {
 	var out []kafka.Broker
-	for _, m := range n.replicas.Members() {
+	for _, m := range n.broker.Node.Members() {
 		id, err := strconv.ParseInt(m.Node, 10, 32)
 		if err != nil {
 			continue
@@ -57,16 +57,4 @@ func (n *process) brokers() []kafka.Broker {
 		})
 	}
 	return out
-}
-
-// clusterAdmin returns a function that yields the cluster administration API. That
-// function must not be called before the replicas are open.
-func (n *process) clusterAdmin() func() admin.Cluster {
-	return sync.OnceValue(func() admin.Cluster {
-		s := n.replicas.ClusterAdmin()
-		if s == nil {
-			return nil
-		}
-		return s
-	})
 }

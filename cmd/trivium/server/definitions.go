@@ -13,10 +13,10 @@ import (
 // definitionsMark names the checksum of the last definitions file that was loaded.
 const definitionsMark = "definitions"
 
-// loadDefinitions imports definitions.file at the start of a term, before clients are
-// served. A single node does so at every start. A cluster does so only if the file has
-// changed, so that a failover does not undo changes made through the API.
-func (n *process) loadDefinitions(s *term) error {
+// loadDefinitions imports definitions.file when the node starts. A single node does so at every
+// start. A cluster does so only if the file has changed, so that the restart of one node does not
+// undo changes made through the API.
+func (n *process) loadDefinitions() error {
 	c := n.config.Definitions
 	if c.File == "" {
 		return nil
@@ -26,10 +26,10 @@ func (n *process) loadDefinitions(s *term) error {
 		return ConfigError{fmt.Errorf("definitions.file: %w", err)}
 	}
 	sum := sha256.Sum256(file)
-	if last, err := s.broker.Mark(definitionsMark); err != nil || bytes.Equal(last, sum[:]) && !n.replicas.Alone() {
-		return err
+	if bytes.Equal(n.broker.Topology.Mark(definitionsMark), sum[:]) && !n.broker.Node.Alone() {
+ return nil
 	}
-	skipped, err := s.admin.LoadDefinitions(n.ctx, file, c.SkipUnsupported)
+	skipped, err := n.http.LoadDefinitions(n.ctx, n.broker, file, c.SkipUnsupported)
 	if errors.Is(err, admin.ErrDefinitions) {
 		return ConfigError{fmt.Errorf("definitions.file %s: %w", c.File, err)}
 	}
@@ -40,5 +40,5 @@ func (n *process) loadDefinitions(s *term) error {
 		n.log.Warn().Stringer("problem", p).Msg("skipped an unsupported definition")
 	}
 	n.log.Info().Str("file", c.File).Int("skipped", len(skipped)).Msg("loaded definitions")
-	return s.broker.SetMark(definitionsMark, sum[:])
+	return n.broker.Topology.SetMark(n.ctx, definitionsMark, sum[:])
 }

@@ -106,14 +106,7 @@ func (s *binder) tlsOptions(socket config.Socket) (*listener.TLS, error) {
 	return listener.NewTLS(s.certificates, opt)
 }
 
-// tunnel admits tunneled connections under this node's connection limits.
-func (s *binder) tunnel(protocol string, open *atomic.Int64) *listener.Tunnel {
-	budgets, addresses := s.limits(protocol)
-	return &listener.Tunnel{Budgets: budgets, Addresses: addresses, Open: open}
-}
-
-// limits returns the connection limits of a protocol, for direct and tunneled connections
-// alike.
+// limits returns the connection limits of a protocol.
 func (s *binder) limits(protocol string) ([]*listener.Budget, *listener.Addresses) {
 	budgets := []*listener.Budget{s.node, s.protocols[protocol]}
 	if protocol == "http" {

@@ -30,52 +30,39 @@ import (
 // clusterName is shown in listings.
 const clusterName = "trivium"
 
-// protocolServer serves one client protocol. It keeps its connections across leader
-// changes.
+// protocolServer serves one client protocol.
 type protocolServer interface {
 	Serve(net.Listener) error
 	Shutdown(context.Context) error
 }
 
-// process is a running node: its replicas, listeners and protocol servers.
+// process is a running node: its broker, listeners and protocol servers.
 type process struct {
 	config   *config.Config
 	memory   config.Memory // with defaults applied
 	log      zerolog.Logger
-	replicas *broker.Supervisor
+	broker *broker.Broker
 	binder   *binder
 	bound    []boundListener
 	registry *prometheus.Registry
-	http     *admin.Gateway
-	started  atomic.Bool   // replicas has been set
-	opened   chan struct{} // closed when clients are accepted
+	http *admin.Server
+	servers map[string]protocolServer // by protocol
+	started atomic.Bool // clients are accepted
 
 	ctx    context.Context // canceled when the node stops
 	stop   context.CancelFunc
 	wg     sync.WaitGroup
-	failed chan error // first failure
-	leader localLeader
+	failed chan error // first failure}
 
-	gateway *gateway
-	kafka   *kafka.Server
-	links   *forward.Server           // handles the clients of other nodes while this node is the leader
-	servers map[string]protocolServer // by protocol
-
-	dials    dialLimiter
-	tunneled atomic.Int64   // open HTTP connections tunneled from other nodes
-	tunnels  sync.WaitGroup // acceptTunnels, which returns when the replicas close
-}
-
-// openNode binds the listeners, opens the replicas and starts accepting clients. memory is
-// the memory limit in bytes, or 0 for none. A port in use or a locked data directory is a
-// ConfigError. openNode returns once the cluster has an active leader, or after
-// startTimeout without a quorum. Canceling ctx aborts a pending join with context.Canceled
-// and has no effect after openNode returns.
+// openNode binds the listeners, opens the broker and starts accepting clients. memory is the
+// memory limit in bytes, or 0 for none. A port in use or a locked data directory is a
+// ConfigError. openNode returns once the broker is ready, or after startTimeout without a
+// quorum. Canceling ctx aborts the start with context.Canceled and has no effect after
+// openNode returns.
 func openNode(ctx context.Context, loaded *config.Loaded, memory int64, log zerolog.Logger) (_ *process, err error) {
 	c := &loaded.Config
-	n := &process{config: c, memory: c.Memory.WithDefaults(memory), log: log, failed: make(chan error, 1), opened: make(chan struct{})}
+	n := &process{config: c, memory: c.Memory.WithDefaults(memory), log: log, failed: make(chan error, 1)}
 	n.ctx, n.stop = context.WithCancel(context.Background())
-	n.leader.changed, n.dials = make(chan struct{}), newDialLimiter()
 	defer func() {
 		if err != nil {
 			n.abortStart()
@@ -89,7 +76,7 @@ func openNode(ctx context.Context, loaded *config.Loaded, memory int64, log zero
 		&listenerMetrics{n.bound, n.binder.certificates})
 	n.http = n.newHTTP()
 	n.acceptClients("http") // health checks must work while the node waits to join
-	n.replicas, err = broker.NewSupervisor(ctx, broker.Config{
+	n.broker, err = broker.Open(ctx, broker.Config{
 		Limits:  n.limits(memory),
 		DataDir: c.Node.Data, NodeID: strconv.Itoa(c.Node.ID), Version: Version, Logger: log,
 		Registerer: n.registry, Cluster: n.cluster(loaded.MultiNode()), Settings: c.Settings(), Tables: amqp.Tables{},
@@ -98,13 +85,11 @@ func openNode(ctx context.Context, loaded *config.Loaded, memory int64, log zero
 	if err != nil {
 		return n, Classify(err)
 	}
-	n.started.Store(true)
-	if err := n.openGateway(); err != nil {
+	if err := n.openServers(); err != nil {
 		return n, ConfigError{err}
 	}
-	n.replicas.OnYield(func(ctx context.Context) { _ = n.endTerm(ctx, false) })
-	if err := n.start(); err != nil {
-		if n.replicas.Refused() != nil { // the cluster rejected this node during startup
+	if err := n.start(ctx); err != nil {
+		if n.broker.Node.Refused() != nil { // the cluster rejected this node during startup
 			return n, ConfigError{err}
 		}
 		return n, err
@@ -116,7 +101,7 @@ func openNode(ctx context.Context, loaded *config.Loaded, memory int64, log zero
 
 // warnOpenAccess logs each way in which the node can be used without a secret.
 func (n *process) warnOpenAccess() {
-	defaultPassword, anonymous := n.replicas.GuestAccess()
+	defaultPassword, anonymous := n.broker.GuestAccess()
 	if defaultPassword {
 		n.log.Warn().Msg("user guest has the default password; any local process or client of a local proxy can log in; set admin.user to disable guest")
 	}
@@ -136,7 +121,7 @@ const promotionTimeout = 5 * time.Second
 // unless there is much data to replicate.
 func (n *process) awaitPromotion(ctx context.Context) {
 	select {
-	case <-n.replicas.Joined():
+	case <-n.broker.Node.Joined():
 	case <-ctx.Done():
 	case <-time.After(promotionTimeout):
 		n.log.Warn().Err(n.ready()).Msg("node is not ready yet; continuing to catch up in the background")
@@ -146,15 +131,15 @@ func (n *process) awaitPromotion(ctx context.Context) {
 // limits returns the broker's memory and disk limits.
 func (n *process) limits(memory int64) broker.Limits {
 	l := n.config.Limits()
-	l.MemoryBytes, l.CacheBytes, l.RetainedMemory = memory, int64(n.memory.Cache), int64(n.memory.Retained)
-	l.Placement.InFlightBytes, l.Placement.VolatileBytes = int64(n.memory.InFlight), int64(n.memory.Volatile)
-	l.Placement.VolatilePartitionBytes = max(l.Placement.VolatileBytes/4, 1)
-	l.Placement.DiskFloor = int64(n.config.Disk.Low)
-	l.Placement.ScrubEvery, l.Placement.ScrubRate = n.config.Storage.ScrubInterval, int64(n.config.Storage.ScrubRate)
+	l.MemoryBytes, l.CacheBytes, l.Retained.Memory = memory, int64(n.memory.Cache), int64(n.memory.Retained)
+	l.Store.InFlightBytes, l.Store.VolatileBytes = int64(n.memory.InFlight), int64(n.memory.Volatile)
+	l.Store.VolatilePartitionBytes = max(l.Store.VolatileBytes/4, 1)
+	l.Store.DiskFloor = int64(n.config.Disk.Low)
+	l.Store.ScrubEvery, l.Store.ScrubRate = n.config.Storage.ScrubInterval, int64(n.config.Storage.ScrubRate)
 	return l
 }
 
-// bind binds the enabled client listeners. The replicas bind the cluster listener.
+// bind binds the enabled client listeners. The broker binds the cluster listener.
 func (n *process) bind() (err error) {
 	if n.binder, err = newBinder(n.config, n.log); err != nil {
 		return err
@@ -173,24 +158,72 @@ func (n *process) bind() (err error) {
 }
 
 // startTimeout is how long a cluster member delays its startup message while there is no
-// leader.
+// quorum.
 const startTimeout = 3 * time.Second
 
-// start launches the background goroutines, waits for a leader and accepts clients.
-func (n *process) start() error {
+// start waits for the broker and accepts clients.
+func (n *process) start(ctx context.Context) error {
 	if n.binder.certificates != nil {
 		n.wg.Go(func() { n.certReloader().run(n.ctx) })
 	}
-	first := make(chan error, 1)
-	n.wg.Go(func() { n.lead(first) })
-	n.wg.Go(n.watchLeader)
-	if err := n.awaitLeader(first); err != nil {
+	prepared := make(chan error, 1)
+	n.wg.Go(func() { prepared <- n.prepare() })
+	var timeout <-chan time.Time
+	if !n.broker.Node.Alone() {
+		timeout = time.After(startTimeout)
+	}
+	select {
+	case err := <-prepared:
+		if err != nil {
+			return err
+		}
+	case <-ctx.Done():
+		return ctx.Err()
+	case <-timeout:
+		n.log.Warn().Err(n.broker.Ready()).Msg("no leader yet; clients cannot be served until a quorum of nodes is reachable")
+	}
+	n.started.Store(true)
+	n.http.Open(n.broker)
+	n.acceptClients("amqp", "mqtt", "kafka")
+	return nil
+}
+
+// prepare waits until the broker is ready and loads the definitions file.
+func (n *process) prepare() error {
+	for n.broker.WaitReady(n.ctx) != nil {
+		if err := cmp.Or(n.broker.Node.Failed(), n.ctx.Err()); err != nil {
+			return err
+		}
+	}
+	err := n.loadDefinitions()
+	if err != nil && !n.broker.Node.Alone() { // a cluster must not lose a node to a bad file
+		n.log.Error().Err(err).Msg("failed to load definitions; serving without them")
+		return nil
+	}
+	return err
+}
+
+// Readiness errors of a node that has not finished joining.
+var (
+	errStarting   = errors.New("the node is starting or waiting to join its cluster; see its log")
+	errCatchingUp = errors.New("the node has joined and is catching up before it becomes a voter")
+)
+
+// ready returns nil if the node serves clients and has finished joining. Once all nodes are
+// ready, the cluster tolerates the loss of any one.
+func (n *process) ready() error {
+	if !n.started.Load() {
+		return errStarting
+	}
+	if err := n.broker.Ready(); err != nil {
 		return err
 	}
-	close(n.opened)
-	n.acceptClients("amqp", "mqtt", "kafka")
-	n.tunnels.Go(n.acceptTunnels)
-	return nil
+	select {
+	case <-n.broker.Node.Joined():
+		return nil
+	default:
+		return errCatchingUp
+	}
 }
 
 // acceptClients starts accepting on the listeners of the given protocols.
@@ -205,33 +238,6 @@ func (n *process) acceptClients(protocols ...string) {
 				n.fail(fmt.Errorf("%s: %w", f.Name, err))
 			}
 		})
-	}
-}
-
-// awaitLeader waits until this or another node is the active leader.
-func (n *process) awaitLeader(first <-chan error) error {
-	var wait <-chan time.Time
-	if !n.replicas.Alone() {
-		wait = time.After(startTimeout)
-	}
-	for {
-		local, remote := n.leader.change(), n.replicas.Changed()
-		if n.available() == nil {
-			return nil
-		}
-		select {
-		case err := <-first:
-			if err != nil && n.replicas.Alone() {
-				return err
-			}
-		case err := <-n.failed:
-			return err
-		case <-local:
-		case <-remote:
-		case <-wait:
-			n.log.Warn().Err(n.available()).Msg("no leader yet; clients cannot be served until a quorum of nodes is reachable")
-			return nil
-		}
 	}
 }
 
@@ -268,19 +274,11 @@ func Classify(err error) error {
 }
 
 // newHTTP creates the node's HTTP server.
-func (n *process) newHTTP() *admin.Gateway {
-	return admin.NewGateway(admin.GatewayConfig{
-		Ready: n.ready, Opened: n.opened, Forward: n.tunnel, Cluster: n.clusterAdmin(), Backups: func() admin.Backups { return n.replicas.NodeAdmin() },
-		Sessions: func() admin.Sessions { return n.replicas.NodeAdmin() },
-		Local:    func() admin.Local { return n.replicas.NodeAdmin() },
-		Gatherer: n.registry, Log: n.log.With().Str("listener", "http").Logger(),
+func (n *process) newHTTP() *admin.Server {
+	return admin.NewServer(admin.Config{
+		Cluster: clusterName, Ready: n.ready, Mapper: amqp.Mapper{}, Listeners: n.listeners, Gatherer: n.registry,
+		OpenFiles: openFiles, KafkaMembers: kafka.GroupMembers, Log: n.log.With().Str("listener", "http").Logger(),
 	})
-}
-
-// newAdmin creates the management API handler for one leadership term.
-func (n *process) newAdmin(b *broker.Broker, log zerolog.Logger) *admin.Server {
-	return admin.NewServer(b, admin.Config{Cluster: clusterName, Peers: n.replicas.Nodes, Mapper: amqp.Mapper{}, Listeners: n.listeners, Gatherer: n.registry, Log: log,
-		OpenFiles: openFiles, KafkaGroupSize: n.kafka.GroupSize, KafkaMembers: kafka.GroupMembers})
 }
 
 // listeners describes the client listeners for the management API.
@@ -304,46 +302,41 @@ func (n *process) addresses() map[string]string {
 	return out
 }
 
-// errShutdown is the close reason sent to clients. The text matches RabbitMQ's.
-var errShutdown = errors.New("shutdown")
-
 // abortStart releases the resources of a failed start.
 func (n *process) abortStart() {
 	n.stop()
 	for _, f := range n.bound {
 		_ = f.l.Close()
 	}
+	now, cancel := context.WithCancel(context.Background())
+	cancel()
 	if n.http != nil {
-		now, cancel := context.WithCancel(context.Background())
-		cancel()
 		_ = n.http.Shutdown(now)
 	}
+	for _, s := range n.servers {
+		_ = s.Shutdown(now)
+	}
+	if n.broker != nil {
+		_ = n.broker.Close(now)
+	}
 	n.wg.Wait()
-	if n.links != nil {
-		n.links.Close()
-	}
-	if n.replicas != nil {
-		_ = n.replicas.Close()
-	}
 }
 
-// close drains the clients, transfers leadership if there is another node, and closes the
-// replicas.
+// close disconnects the clients, transfers leadership if there is another node, and closes the
+// broker.
 func (n *process) close(ctx context.Context) error {
 	drain, cancel := context.WithTimeout(ctx, n.config.Node.DrainTimeout)
 	defer cancel()
 	for _, f := range n.bound {
 		_ = f.l.Close()
 	}
-	n.gateway.Shut(errShutdown) // calls that wait for a leader would delay the shutdown
-	waitForClients := n.shutdownServers(drain)
-	err := n.endTerm(drain, true)
-	waitForClients()
-	_ = n.http.Shutdown(drain) // requests still running at the deadline are aborted, which is not an error
 	n.stop()
+	n.broker.Drain()
+	waitForClients := n.shutdownServers(drain)
+	now, expire := context.WithCancel(drain)
+	expire() // shutdownServers has waited for the clients that matter
+	err := n.broker.Close(now)
+	waitForClients()
 	n.wg.Wait()
-	n.links.Close()
-	err = errors.Join(err, n.replicas.Close())
-	n.tunnels.Wait()
 	return err
 }

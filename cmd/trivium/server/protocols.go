@@ -20,7 +20,6 @@ func (n *process) openServers() error {
 	if err != nil {
 		return err
 	}
-	n.kafka = kafkaServer
 	n.servers = map[string]protocolServer{"amqp": n.openAMQP(logger("amqp")), "mqtt": n.openMQTT(logger("mqtt")), "kafka": kafkaServer}
 	return nil
 }
@@ -28,7 +27,7 @@ func (n *process) openServers() error {
 func (n *process) openAMQP(log zerolog.Logger) protocolServer {
 	c := n.config
 	return amqp.NewServer(amqp.Config{
-		Edge: n.gateway.Edge, Logger: log, Version: Version, HandshakeTimeout: c.Connections.HandshakeTimeout,
+		Broker: n.broker, Logger: log, Version: Version, HandshakeTimeout: c.Connections.HandshakeTimeout,
 		Heartbeat: c.AMQP.Heartbeat, FrameMax: int(c.AMQP.FrameMax), ChannelMax: c.AMQP.ChannelMax, Product: c.AMQP.Product,
 		OutTotal: int(n.memory.AMQPOut), InTotal: int(n.memory.AMQPIn), BlockedBuffer: int(c.AMQP.BlockedBuffer),
 		TransactionBuffer: int(c.AMQP.TransactionBuffer),
@@ -37,7 +36,7 @@ func (n *process) openAMQP(log zerolog.Logger) protocolServer {
 
 func (n *process) openMQTT(log zerolog.Logger) protocolServer {
 	c := n.config
-	return mqtt.NewServer(mqtt.Config{Edge: n.gateway.Edge, Logger: log, CertificateFirst: c.MQTT.CertificateFirst, Limits: mqtt.Limits{
+	return mqtt.NewServer(mqtt.Config{Broker: n.broker, Logger: log, CertificateFirst: c.MQTT.CertificateFirst, Limits: mqtt.Limits{
 		ConnectTimeout: c.Connections.HandshakeTimeout, MaximumPacketSize: int(c.MQTT.MaxPacket), ReceiveMaximum: c.MQTT.ReceiveMaximum,
 		KeepAlive: uint16(c.MQTT.MaxKeepAlive / time.Second), OutTotal: int(n.memory.MQTTOut), InTotal: int(n.memory.MQTTIn),
 		SubscriberBuffer: int(c.MQTT.SubscriberBuffer), TopicAliases: cmp.Or(c.MQTT.TopicAliases, -1),
@@ -50,43 +49,50 @@ func (n *process) openMQTT(log zerolog.Logger) protocolServer {
 
 func (n *process) openKafka(log zerolog.Logger) (*kafka.Server, error) {
 	c := n.config
-	return kafka.NewServer(n.gateway.Edge, kafka.Config{
-		NodeID: int32(c.Node.ID), Node: n.replicas.ID(), ClusterID: n.replicas.ClusterID(), Log: log, MaxBatchBytes: int(c.Kafka.MaxBatch),
+	return kafka.NewServer(n.broker, kafka.Config{
+		NodeID: int32(c.Node.ID), Node: n.broker.Node.ID(), ClusterID: n.broker.Node.ClusterID(), Log: log, MaxBatchBytes: int(c.Kafka.MaxBatch),
 		LoginTimeout: c.Connections.HandshakeTimeout, Advertise: c.Kafka.Advertise, AdvertiseTLS: c.Kafka.TLSAdvertise,
 		Brokers: n.brokers, Leader: n.leaderID, Replica: n.replicas, Epoch: n.gateway.leaderEpoch, Settings: c.Settings(),
 		RequestMemory: int64(n.memory.KafkaRequests), FetchMemory: int64(n.memory.KafkaFetches),
 	})
 }
 
-// amqpCloseWait is how long a stopping node delays the leadership transfer for its AMQP
-// clients. An idle client may take seconds to answer connection.close, and nothing depends
-// on the answer.
+// amqpCloseWait is how long a stopping node waits for its AMQP clients. An idle client may take
+// seconds to answer connection.close, and nothing depends on the answer.
 const amqpCloseWait = 300 * time.Millisecond
 
-// shutdownServers disconnects all clients, forcibly once ctx is done. It returns as soon
-// as another node may take over. The returned function waits for the remaining clients.
+// shutdownServers disconnects all clients, forcibly once ctx is done. It returns as soon as the
+// broker may close. The returned function waits for the remaining clients.
 func (n *process) shutdownServers(ctx context.Context) (wait func()) {
 	var shutdowns sync.WaitGroup
-	stopped := map[string]chan struct{}{}
-	for protocol, s := range n.servers {
+	shutdown := func(s protocolServer) <-chan struct{} {
 		done := make(chan struct{})
-		stopped[protocol] = done
 		shutdowns.Go(func() {
 			defer close(done)
 			_ = s.Shutdown(ctx) // slow clients are disconnected, which is not an error
 		})
+		return done
 	}
-	var late <-chan time.Time
-	if !n.replicas.Alone() {
-		late = time.After(amqpCloseWait)
+	amqp, mqtt, kafka, http := shutdown(n.servers["amqp"]), shutdown(n.servers["mqtt"]), shutdown(n.servers["kafka"]), shutdown(n.http)
+	closing := ctx
+	if !n.broker.Node.Alone() {
+		var cancel context.CancelFunc
+		closing, cancel = context.WithTimeout(ctx, amqpCloseWait)
+		defer cancel()
 	}
 	select {
-	case <-stopped["amqp"]:
-	case <-late:
+	case <-amqp:
+	case <-closing.Done():
 	}
-	<-stopped["mqtt"]  // will messages have been published
-	<-stopped["kafka"] // pending requests have been answered
-	n.gateway.Release()
+	if !n.broker.Controller.HasLease() { // wills and requests would wait for a quorum
+		return shutdowns.Wait
+	}
+	for _, done := range []<-chan struct{}{mqtt, kafka, http} {
+		select {
+		case <-done:
+		case <-ctx.Done():
+		}
+	}
 	return shutdowns.Wait
 }
 

@@ -1,5 +1,4 @@
-// Package server assembles a broker process: listeners, protocol servers, the
-// replicas, and failover between leaders.
+// Package server assembles a broker process: listeners, protocol servers and the broker.
 package server
 
 import (
@@ -55,6 +54,10 @@ func Run(loaded *config.Loaded) error {
 		select {
 		case <-signals.Done():
 			log.Info().Msg("stopping")
+			running = false
+		case <-n.broker.Failed():
+			failure = n.broker.Node.Failed()
+			log.Error().Err(failure).Msg("stopping after a failure")
 			running = false
 		case failure = <-n.failed:
 			log.Error().Err(failure).Msg("stopping after a failure")
