@@ -33,7 +33,7 @@ type Config struct {
 	// Admin is created or reset at each start. On first start it replaces guest.
 	Admin  access.Admin
 	Limits Limits
-	Tables publish.Tables           // nil = records have no typed headers
+	Tables publish.Tables   // nil = records have no typed headers
 	Now    func() time.Time // nil = time.Now
 }
 

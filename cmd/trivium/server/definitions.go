@@ -27,7 +27,7 @@ func (n *process) loadDefinitions() error {
 	}
 	sum := sha256.Sum256(file)
 	if bytes.Equal(n.broker.Topology.Mark(definitionsMark), sum[:]) && !n.broker.Node.Alone() {
- return nil
+		return nil
 	}
 	skipped, err := n.http.LoadDefinitions(n.ctx, n.broker, file, c.SkipUnsupported)
 	if errors.Is(err, admin.ErrDefinitions) {

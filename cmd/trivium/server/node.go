@@ -41,18 +41,19 @@ type process struct {
 	config   *config.Config
 	memory   config.Memory // with defaults applied
 	log      zerolog.Logger
-	broker *broker.Broker
+	broker   *broker.Broker
 	binder   *binder
 	bound    []boundListener
 	registry *prometheus.Registry
-	http *admin.Server
-	servers map[string]protocolServer // by protocol
-	started atomic.Bool // clients are accepted
+	http     *admin.Server
+	servers  map[string]protocolServer // by protocol
+	started  atomic.Bool               // clients are accepted
 
 	ctx    context.Context // canceled when the node stops
 	stop   context.CancelFunc
 	wg     sync.WaitGroup
-	failed chan error // first failure}
+	failed chan error // first failure
+}
 
 // openNode binds the listeners, opens the broker and starts accepting clients. memory is the
 // memory limit in bytes, or 0 for none. A port in use or a locked data directory is a
