@@ -1,0 +1,163 @@
+package topology
+
+import (
+	"context"
+	"time"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/controller"
+	"github.com/trivium-mq/trivium/kernel/datagroup/datagrouppb"
+	"github.com/trivium-mq/trivium/kernel/view"
+	"github.com/trivium-mq/trivium/metasvc/catalog"
+)
+
+const (
+	// changeTimeout bounds a change. After it the outcome is unknown.
+	changeTimeout = 30 * time.Second
+	// retryInterval is the pause before a request for a closed share group is repeated, unless
+	// the catalog changes first.
+	retryInterval = 50 * time.Millisecond
+	// batchSize limits the operations of one cleanup command.
+	batchSize = 1000
+)
+
+// changeContext returns the context of a change. It does not end with the caller, so that a
+// change with several steps is finished once it has begun.
+func (s *Service) changeContext() (context.Context, context.CancelFunc) {
+	return context.WithTimeout(s.ctx, changeTimeout)
+}
+
+// change is a transaction within one tenant.
+type change struct {
+	s       *Service
+	tx      *controller.Tx
+	tenant  *view.Tenant
+	state   *catalog.State // tx.State with the operations added so far
+	created []*kernel.Topic
+}
+
+// update runs fn, possibly several times, and commits its operations. It returns once every
+// node with a lease has applied them, and also waits if there are none.
+func (s *Service) update(ctx context.Context, tenant *view.Tenant, fn func(*change) error) error {
+	var ch change
+	defer func() { s.placer.release(ch.created) }()
+	_, err := s.cfg.Controller.Update(ctx, func(tx *controller.Tx) error {
+		s.placer.release(ch.created)
+		ch = change{s: s, tx: tx, tenant: tenant, state: tx.State}
+		tx.RLock(tenant.Name())
+		if tenant.Dropped() {
+			return NoTenant(tenant.Name())
+		}
+		return fn(&ch)
+	})
+	return err
+}
+
+// Lock kinds. A topic's lock covers its share groups, and the topics of every kind with that
+// name. A change that only adds or removes a group may instead hold it for reading, together
+// with the group's lock.
+const (
+	lockTopic    = "topic"
+	lockGroup    = "group"
+	lockExchange = "exchange"
+	lockTenant   = "tenant" // names a set of objects, such as the tenant's routes
+)
+
+func (ch *change) lock(kind, name string)  { ch.tx.Lock(ch.key(kind, name)) }
+func (ch *change) rlock(kind, name string) { ch.tx.RLock(ch.key(kind, name)) }
+
+func (ch *change) key(kind, name string) string {
+	return ch.tenant.Name() + "\x00" + kind + "\x00" + name
+}
+
+// lockShareGroup locks one share group.
+func (ch *change) lockShareGroup(addr kernel.GroupAddress) {
+	ch.rlock(lockTopic, addr.Topic)
+	ch.lock(lockGroup, addr.Topic+"\x00"+addr.Group)
+}
+
+// add adds operations to the command and applies them to ch.state.
+func (ch *change) add(ops ...catalog.Op) {
+	ch.tx.Add(ops...)
+	ch.state, _, _ = ch.state.Apply(ops) // the controller reports an operation that is refused
+}
+
+// topic locks a name and returns its plain topic.
+func (ch *change) topic(name string) (*kernel.Topic, bool) {
+	ch.lock(lockTopic, name)
+	return ch.state.Topic(ch.tenant.Name(), kernel.Plain, name)
+}
+
+// errClosed means that a share group or topic was deleted, or closed for deletion, after the
+// request looked it up.
+var errClosed = kernel.Errorf(kernel.CodeUnavailable, "", "", "the queue is being deleted")
+
+// closedIfMissing converts a leader's CodeNotFound to errClosed.
+func closedIfMissing(err error) error {
+	if kernel.CodeOf(err) == kernel.CodeNotFound {
+		return errClosed
+	}
+	return err
+}
+
+// retry repeats fn while it returns errClosed.
+func (s *Service) retry(ctx context.Context, fn func() error) error {
+	for {
+		changed := s.cfg.Controller.Changed()
+		if err := fn(); err != errClosed {
+			return err
+		}
+		select {
+		case <-changed:
+		case <-time.After(retryInterval):
+		case <-ctx.Done():
+			return errClosed
+		}
+	}
+}
+
+// syncTimeout bounds the wait for a leader after a change that needs no answer from it.
+const syncTimeout = 5 * time.Second
+
+// sync waits until the leader at loc has applied the latest changes to the topics, or to all
+// topics if none are given. It reports no error: the change is committed, and a later leader
+// applies it too.
+func (s *Service) sync(ctx context.Context, loc kernel.Location, topics ...kernel.TopicID) {
+	req := &datagrouppb.SyncRequest{Revision: s.view.State().Revision()}
+	for _, id := range topics {
+		req.Topics = append(req.Topics, id[:])
+	}
+	ctx, cancel := context.WithTimeout(ctx, syncTimeout)
+	defer cancel()
+	_, _ = s.cfg.Groups.Ops(loc).Sync(ctx, req)
+}
+
+// shareGroup is a share group with its topic, as of a catalog revision.
+type shareGroup struct {
+	*catalog.Group
+	topic    *kernel.Topic
+	revision uint64
+}
+
+// findGroup returns the share group at an address. Its topic is set even if the group is missing.
+func findGroup(s *catalog.State, addr kernel.GroupAddress) (g shareGroup, ok bool) {
+	g.topic, g.Group = view.Lookup(s, addr)
+	g.revision = s.Revision()
+	return g, g.Group != nil
+}
+
+// ref names the group in a request to its leader.
+func (g shareGroup) ref() *datagrouppb.ShareGroup {
+	return &datagrouppb.ShareGroup{Topic: g.Topic[:], Group: []byte(g.Address.Group), Revision: g.revision, Created: g.Created}
+}
+
+// ops returns a client for the leader of a share group.
+func (s *Service) ops(g shareGroup) datagrouppb.GroupClient {
+	return s.cfg.Groups.Ops(g.topic.Location)
+}
+
+// count returns a share group's counts or errClosed. touch restarts x-expires.
+func (s *Service) count(ctx context.Context, g shareGroup, touch bool) (*datagrouppb.Counts, error) {
+	counts, err := s.ops(g).Count(ctx, &datagrouppb.CountRequest{Group: g.ref(), Touch: touch})
+	return counts, closedIfMissing(err)
+}

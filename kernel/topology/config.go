@@ -1,0 +1,123 @@
+package topology
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"maps"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/metasvc/catalog"
+)
+
+// Kafka's per-group configs are catalog values that hold a JSON object of strings. The adapter
+// validates and interprets them. They are independent of the group, which need not exist.
+const (
+	maxGroupConfig  = 4096   // bytes
+	maxGroupConfigs = 10_000 // per tenant; every node keeps them in memory
+)
+
+func groupConfigKey(tenant, group string) string { return "group-config/" + tenant + "\x00" + group }
+
+// AlterConfig changes the settings of a resource and persists them before it returns. kind is
+// KindTopic or KindGroup. It needs configure permission. Errors: CodeAccessRefused, CodeNotFound,
+// CodeInvalid (unknown setting or invalid value).
+func (c *Client) AlterConfig(_ context.Context, kind, name string, update kernel.ConfigUpdate) error {
+	switch kind {
+	case KindTopic:
+		return c.alterTopic(name, update)
+	case KindGroup:
+		return c.alterGroupConfig(name, update)
+	}
+	return kernel.Errorf(kernel.CodeNotImplemented, kind, name, "this kind of resource has no settings")
+}
+
+func (c *Client) alterTopic(name string, update kernel.ConfigUpdate) error {
+	return c.changeTopic(name, "topic.configure", func(t *kernel.Topic) (*kernel.Topic, error) {
+		config := t.Config
+		if update.Replace {
+			config = nil
+		}
+		config, err := config.With(update.Changes)
+		if err != nil || update.ValidateOnly || maps.Equal(config, t.Config) {
+			return nil, err
+		}
+		next := keptAsLog(t) // a configured topic must not vanish with its last subscriber
+		next.Configure(config)
+		return &next, nil
+	})
+}
+
+// GroupConfig returns the configs that are set for a Kafka group ID, on which the user
+// needs any permission. Errors: CodeInvalidName, CodeAccessRefused.
+func (c *Client) GroupConfig(group string) (map[string]string, error) {
+	if err := cmp.Or(kernel.CheckName(KindGroup, group), c.AllowAny(KindGroup, group)); err != nil {
+		return nil, err
+	}
+	return c.groupConfig(c.s.view.State(), group)
+}
+
+func (c *Client) groupConfig(s *catalog.State, group string) (map[string]string, error) {
+	config := map[string]string{}
+	if value, ok := s.Value(groupConfigKey(c.tenant.Name(), group)); ok {
+		if err := json.Unmarshal(value, &config); err != nil {
+			return nil, kernel.Errorf(kernel.CodeCorrupt, KindGroup, group, "failed to decode the config of group '%s': %v", group, err)
+		}
+	}
+	return config, nil
+}
+
+// alterGroupConfig is AlterConfig for a Kafka group ID.
+func (c *Client) alterGroupConfig(group string, update kernel.ConfigUpdate) error {
+	if err := cmp.Or(c.Allow(kernel.Configure, KindGroup, group), kernel.CheckName(KindGroup, group)); err != nil {
+		return err
+	}
+	writing := false
+	err := c.change(func(ch *change) error {
+		ch.lock(lockTenant, "group configs")
+		value, err := c.nextGroupConfig(ch.state, group, update)
+		if writing = err == nil && !update.ValidateOnly; writing {
+			ch.add(catalog.PutValue{Key: groupConfigKey(c.tenant.Name(), group), Value: value})
+		}
+		return err
+	})
+	if writing {
+		return c.Audited("group.configure", group, err)
+	}
+	return err
+}
+
+// nextGroupConfig returns the encoded config after an update, or nil if it is empty.
+func (c *Client) nextGroupConfig(s *catalog.State, group string, update kernel.ConfigUpdate) ([]byte, error) {
+	config, err := c.groupConfig(s, group)
+	if err != nil {
+		return nil, err
+	}
+	isNew := len(config) == 0
+	if update.Replace {
+		clear(config)
+	}
+	for _, change := range update.Changes {
+		switch change.Op {
+		case kernel.ConfigSet:
+			config[change.Name] = change.Value
+		case kernel.ConfigDelete:
+			delete(config, change.Name)
+		default:
+			return nil, kernel.Errorf(kernel.CodeInvalid, "setting", change.Name, "the value is not a list")
+		}
+	}
+	if len(config) == 0 {
+		return nil, nil
+	}
+	value, _ := json.Marshal(config) // a map of strings always encodes
+	if len(value) > maxGroupConfig {
+		return nil, kernel.Errorf(kernel.CodeInvalid, KindGroup, group, "the config exceeds %d bytes", maxGroupConfig)
+	}
+	configured := 0
+	s.Values(groupConfigKey(c.tenant.Name(), ""), func(string, []byte) { configured++ })
+	if isNew && configured >= maxGroupConfigs {
+		return nil, kernel.Errorf(kernel.CodeLimit, KindGroup, group, "too many groups with a config in the vhost (limit %d)", maxGroupConfigs)
+	}
+	return value, nil
+}

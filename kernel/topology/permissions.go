@@ -1,0 +1,273 @@
+package topology
+
+import (
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/auth"
+	"github.com/trivium-mq/trivium/kernel/route"
+	"github.com/trivium-mq/trivium/kernel/view"
+)
+
+// Resource kinds in permission checks.
+const (
+	KindExchange = "exchange"
+	KindQueue    = "queue"
+	KindTopic    = "topic"
+	KindGroup    = "group"
+)
+
+// cachedPermissions holds a user's permissions for one directory snapshot.
+type cachedPermissions struct {
+	dir    *auth.Directory
+	rights *auth.Rights // nil if access was revoked
+}
+
+// Rights returns the user's current permissions.
+func (c *Client) Rights() *auth.Rights {
+	d := c.s.view.Directory()
+	if h := c.rights.Load(); h != nil && h.dir == d {
+		return h.rights
+	}
+	h := &cachedPermissions{dir: d, rights: d.Rights(c.identity.User, c.tenant.Name(), c.info.ClientID)}
+	if c.operator {
+		h.rights = d.AllRights()
+	}
+	c.rights.Store(h)
+	return h.rights
+}
+
+// May reports whether the user may perform an action on a resource. It is for filtering
+// listings; other methods do their own checks. kind is KindExchange, KindQueue
+// (including share addresses), KindTopic or KindGroup.
+func (c *Client) May(act kernel.Action, kind, name string) bool {
+	r := c.Rights()
+	if !r.May(act, c.resource(kind, name)) {
+		return false
+	}
+	if kind != KindTopic || !hasLevels(name) {
+		return true
+	}
+	if act == kernel.Configure {
+		return r.MayName(kernel.Read, name) || r.MayName(kernel.Write, name)
+	}
+	return r.MayName(act, name)
+}
+
+// MayAny reports whether the user may do anything at all to a resource.
+func (c *Client) MayAny(kind, name string) bool {
+	return c.May(kernel.Configure, kind, name) || c.May(kernel.Write, kind, name) || c.May(kernel.Read, kind, name)
+}
+
+// Actions returns the actions that the user may perform on a resource.
+func (c *Client) Actions(kind, name string) (acts kernel.Actions) {
+	for _, a := range []kernel.Action{kernel.Configure, kernel.Write, kernel.Read} {
+		if c.May(a, kind, name) {
+			acts = acts.With(a)
+		}
+	}
+	return acts
+}
+
+// HasTag reports whether the connection's user has a tag.
+func (c *Client) HasTag(tag string) bool {
+	u, ok := c.s.view.Directory().User(c.identity.User)
+	return ok && u.HasTag(tag)
+}
+
+// resource returns the name that permission patterns are matched against.
+func (c *Client) resource(kind, name string) string {
+	switch {
+	case kind == KindExchange && name == kernel.ExchangeDefault:
+		return kernel.DefaultExchangeResource
+	case kind == KindQueue && kernel.IsShare(name):
+		if addr, _, err := kernel.ParseShare(c.tenant.Name(), name); err == nil {
+			return view.QueueName(addr)
+		}
+	}
+	return name
+}
+
+// Allow returns CodeAccessRefused unless the user may perform the action. Reply queues need
+// no permission, because only their connection can use them.
+func (c *Client) Allow(act kernel.Action, kind, name string) error {
+	if c.May(act, kind, name) || kind == KindQueue && kernel.IsReply(name) {
+		return nil
+	}
+	if kind == KindExchange && name == kernel.ExchangeDefault {
+		name = kernel.DefaultExchangeResource
+	}
+	return kernel.Errorf(kernel.CodeAccessRefused, kind, name, "access to %s '%s' in vhost '%s' refused for user '%s'",
+		kind, name, c.tenant.Name(), c.identity.User)
+}
+
+// AllowAny requires any one permission, for passive declares.
+func (c *Client) AllowAny(kind, name string) error {
+	if c.MayAny(kind, name) {
+		return nil
+	}
+	return c.Allow(kernel.Configure, kind, name)
+}
+
+// allowKey checks a key against the topic permission at an exchange.
+func (c *Client) allowKey(act kernel.Action, exchange, key string) error {
+	if c.Rights().MayKey(act, exchange, key) {
+		return nil
+	}
+	return c.topicRefused(exchange, key)
+}
+
+// AllowMQTTName checks an MQTT topic name or filter against the topic permission at
+// ExchangeTopic.
+func (c *Client) AllowMQTTName(act kernel.Action, name string) error {
+	if c.Rights().MayName(act, name) {
+		return nil
+	}
+	return c.topicRefused(kernel.ExchangeTopic, name)
+}
+
+func (c *Client) topicRefused(exchange, key string) error {
+	return kernel.Errorf(kernel.CodeAccessRefused, KindTopic, key, "access to topic '%s' in exchange '%s' in vhost '%s' refused for user '%s'",
+		key, exchange, c.tenant.Name(), c.identity.User)
+}
+
+// AllowKeys checks keys of a publish to an exchange: at a topic exchange they
+// need the topic permission.
+func (c *Client) AllowKeys(table *route.Table, exchange string, keys ...string) error {
+	if x, _, ok := table.Exchange(exchange); !ok || x.RoutingType() != kernel.Topics {
+		return nil
+	}
+	for _, key := range keys {
+		if err := checkNotSystem(exchange, key); err != nil {
+			return err
+		}
+		if exchange == kernel.ExchangeTopic && kernel.KeyIsName(key) && c.Rights().MayName(kernel.Write, key) {
+			continue
+		}
+		if err := c.allowKey(kernel.Write, exchange, key); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// AllowName checks a publish to an MQTT topic, which counts as one to ExchangeTopic.
+func (c *Client) AllowName(name string) error {
+	if err := checkNotSystem(kernel.ExchangeTopic, name); err != nil {
+		return err
+	}
+	if err := c.Allow(kernel.Write, KindExchange, kernel.ExchangeTopic); err != nil {
+		return err
+	}
+	return c.AllowMQTTName(kernel.Write, name)
+}
+
+// AllowReply checks an MQTT reply to a queue. Write on the queue is enough, so that
+// responders need not have write on the default exchange, which reaches every queue.
+func (c *Client) AllowReply(queue string) error {
+	if c.May(kernel.Write, KindTopic, queue) {
+		return nil
+	}
+	return c.Allow(kernel.Write, KindExchange, kernel.ExchangeDefault)
+}
+
+// AllowGroup checks that the user may read a share group: by the name it has as
+// a queue, and the topic under it.
+func (c *Client) AllowGroup(addr kernel.GroupAddress) error {
+	if err := c.Allow(kernel.Read, KindQueue, view.QueueName(addr)); err != nil || kernel.IsReply(addr.Topic) && addr.IsOwn() {
+		return err
+	}
+	return c.AllowTopic(addr.Kind, addr.Topic)
+}
+
+// AllowTopic checks that the user may read everything that feeds a topic.
+func (c *Client) AllowTopic(kind kernel.TopicKind, name string) error {
+	if kind != kernel.Filter && !c.MayReadPlain(name) {
+		return c.Allow(kernel.Read, KindTopic, name)
+	}
+	if kind != kernel.Plain {
+		return c.AllowFilter(name)
+	}
+	if topic, ok := c.tenant.Table().Topic(kind, name); ok && !topic.Isolated && hasLevels(name) {
+		return c.AllowMQTTName(kernel.Read, name)
+	}
+	return nil
+}
+
+// AllowFilter checks that the user may subscribe to an MQTT topic filter.
+func (c *Client) AllowFilter(filter string) error {
+	if err := c.Allow(kernel.Read, KindExchange, kernel.ExchangeTopic); err != nil {
+		return err
+	}
+	return c.AllowMQTTName(kernel.Read, filter)
+}
+
+// AllowSubscription checks that the user may have an MQTT subscription that reads the given
+// session group or shared group.
+func (c *Client) AllowSubscription(addr kernel.GroupAddress) error {
+	if addr.IsSession() {
+		return c.AllowTopic(addr.Kind, addr.Topic)
+	}
+	if err := c.AllowGroup(addr); err != nil || addr.IsOwn() {
+		return err
+	}
+	return c.AllowMQTTName(kernel.Read, addr.Topic)
+}
+
+// argDeadLetter is the argument that names the exchange of dead letters.
+const argDeadLetter = "x-dead-letter-exchange"
+
+// allowDeadLetters requires read on the new queue and write on its dead-letter exchange.
+func (c *Client) allowDeadLetters(q *QueueSpec) error {
+	for _, a := range q.Arguments {
+		name, ok := a.Value.(string)
+		if a.Name != argDeadLetter || !ok {
+			continue
+		}
+		if err := c.Allow(kernel.Read, KindQueue, q.Name); err != nil {
+			return err
+		}
+		return c.Allow(kernel.Write, KindExchange, name)
+	}
+	return nil
+}
+
+// allowBinding requires write on the destination, read on the source and, for a topic
+// exchange, read on the key.
+func (c *Client) allowBinding(b *kernel.Binding) error {
+	kind := KindQueue
+	if b.ToExchange {
+		kind = KindExchange
+	}
+	if err := c.Allow(kernel.Write, kind, b.Queue); err != nil {
+		return err
+	}
+	if err := c.Allow(kernel.Read, KindExchange, b.Exchange); err != nil {
+		return err
+	}
+	if route.IsFilterBinding(b) {
+		return c.AllowMQTTName(kernel.Read, b.Key)
+	}
+	if x, _, ok := c.tenant.Table().Exchange(b.Exchange); ok && x.RoutingType() == kernel.Topics {
+		return c.allowKey(kernel.Read, b.Exchange, b.Key)
+	}
+	return nil
+}
+
+// allowAlternate requires read on the new exchange and write on its alternate.
+func (c *Client) allowAlternate(x *kernel.Exchange) error {
+	alternate := x.Text(kernel.ArgAlternate)
+	if alternate == "" {
+		return nil
+	}
+	if err := c.Allow(kernel.Read, KindExchange, x.Name); err != nil {
+		return err
+	}
+	return c.Allow(kernel.Write, KindExchange, alternate)
+}
+
+// checkNotSystem refuses a client's publish to a $SYS topic.
+func checkNotSystem(exchange, key string) error {
+	if exchange == kernel.ExchangeTopic && kernel.IsSystem(key) {
+		return kernel.Errorf(kernel.CodeAccessRefused, KindTopic, key, "only the broker may publish to $SYS topics")
+	}
+	return nil
+}

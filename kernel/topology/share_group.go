@@ -1,0 +1,283 @@
+package topology
+
+import (
+	"cmp"
+	"context"
+	"slices"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/datagroup/datagrouppb"
+	"github.com/trivium-mq/trivium/kernel/rpc"
+	"github.com/trivium-mq/trivium/kernel/view"
+	"github.com/trivium-mq/trivium/metasvc/catalog"
+)
+
+// Kafka names a share group by a group ID and a topic (KIP-932). That is the group at
+// $share/<group>/<topic>, and so the queue's own group if both names are equal. A group
+// that Kafka creates is not an owner and lasts until it is deleted; declaring it as a
+// queue makes it an ordinary one.
+//
+// All methods in this file require read permission on the group ID, on the group's queue
+// name and on the topic.
+
+// maxKafkaShareGroups limits the groups on a topic to which Kafka may add another.
+const maxKafkaShareGroups = 1000
+
+// ShareGroupSpec names a share group and holds the settings for creating it.
+type ShareGroupSpec struct {
+	Group string
+	Topic kernel.TopicID
+	// Start is the initial position of a new group.
+	Start kernel.Position
+	// MaxDeliveries is the delivery limit, at least 1. It also updates an existing group
+	// that Kafka created, unless that was declared as a queue.
+	MaxDeliveries int
+}
+
+// allowShareGroupID validates a group ID and checks the permission to read it.
+func (c *Client) allowShareGroupID(name string) error {
+	if err := kernel.CheckName(KindGroup, name); err != nil {
+		return err
+	}
+	if (kernel.GroupAddress{Group: name}).IsPrivate() {
+		return kernel.Errorf(kernel.CodeInvalidName, KindGroup, name, "group name '%s' is reserved", name)
+	}
+	return c.Allow(kernel.Read, KindGroup, name)
+}
+
+// shareGroupAddress authorizes a group on a topic and returns its address. If an MQTT shared
+// subscription created the group first, it reads the kernel.Linked topic of the same name.
+func (c *Client) shareGroupAddress(s *catalog.State, name string, id kernel.TopicID) (addr kernel.GroupAddress, err error) {
+	if err := c.allowShareGroupID(name); err != nil {
+		return addr, err
+	}
+	t, ok := s.TopicByID(id)
+	if !ok || t.Tenant != c.tenant.Name() || t.Kind != kernel.Plain || !durable(t) {
+		return addr, NoTopic(id.String())
+	}
+	addr, _ = view.ExistingGroup(s, kernel.GroupAddress{Tenant: t.Tenant, Group: name, Topic: t.Name}, func(a kernel.GroupAddress) bool {
+		return a.Kind != kernel.Filter && c.AllowTopic(a.Kind, a.Topic) == nil
+	})
+	return addr, cmp.Or(c.AllowGroup(addr), c.checkOwner(t))
+}
+
+// openShareGroup returns a group after creating it or updating its delivery limit. Heartbeats
+// call it, so the common case commits nothing. keep makes a provisional topic permanent.
+func (c *Client) openShareGroup(ctx context.Context, spec ShareGroupSpec, keep bool) (shareGroup, error) {
+	state := c.s.view.State()
+	addr, err := c.shareGroupAddress(state, spec.Group, spec.Topic)
+	if err != nil {
+		return shareGroup{}, err
+	}
+	stale := func(g shareGroup) bool { return view.CreatedByKafka(g.Group) && g.AcquiredLimit != spec.MaxDeliveries }
+	if g, ok := findGroup(state, addr); ok && !stale(g) && (!keep || g.topic.ExpiresAt.IsZero()) {
+		return g, nil
+	}
+	err = c.s.update(ctx, c.tenant, func(ch *change) (err error) {
+		ch.lock(lockTopic, addr.Topic)
+		if addr, err = c.shareGroupAddress(ch.state, spec.Group, spec.Topic); err != nil {
+			return err
+		}
+		g, ok := findGroup(ch.state, addr)
+		if keep {
+			ch.keep(g.topic)
+		}
+		switch {
+		case !ok && ch.state.GroupCount(spec.Topic) >= maxKafkaShareGroups:
+			return kernel.Errorf(kernel.CodeNotAllowed, KindGroup, spec.Group, "too many share groups on topic '%s' (limit %d)", addr.Topic, maxKafkaShareGroups)
+		case !ok:
+			return ch.createGroup(g.topic, catalog.Group{Address: addr, Start: spec.Start, AcquiredLimit: spec.MaxDeliveries})
+		case stale(g):
+			next := *g.Group
+			next.AcquiredLimit = spec.MaxDeliveries
+			ch.add(catalog.PutGroup{Group: next})
+		}
+		return nil
+	})
+	if err != nil {
+		return shareGroup{}, err
+	}
+	g, ok := findGroup(c.s.view.State(), addr)
+	if !ok {
+		return g, errClosed
+	}
+	c.s.sync(ctx, g.topic.Location, g.Topic)
+	return g, nil
+}
+
+// OpenShareGroup creates a share group unless it exists. Errors: CodeInvalidName,
+// CodeAccessRefused, CodeNotFound (topic), CodeNotAllowed (too many groups), CodePressure.
+func (c *Client) OpenShareGroup(spec ShareGroupSpec) error {
+	return c.call(func(ctx context.Context) error {
+		_, err := c.openShareGroup(ctx, spec, false)
+		return err
+	})
+}
+
+// fetcher is the member that a local leader returns for kernel.ConsumerOptions.Fetches.
+type fetcher interface {
+	StartFetch(*kernel.Fetch)
+	StopFetch()
+	Held() int
+	Acknowledge([]kernel.Ack) (settled int, wait func(context.Context) error, err error)
+}
+
+// JoinShareGroup is OpenShareGroup followed by adding a consumer that receives records through
+// StartFetch. tag names it in listings. It returns CodeUnavailable unless this node leads the
+// group, and the consumer ends with that term.
+func (c *Client) JoinShareGroup(spec ShareGroupSpec, tag string) (m *Consumer, err error) {
+	err = c.call(func(ctx context.Context) error {
+		g, err := c.openShareGroup(ctx, spec, true)
+		if err != nil {
+			return err
+		}
+		l, ok := c.s.cfg.Host.Leader(g.topic.Location)
+		if !ok {
+			return rpc.ErrNotLeader
+		}
+		m, err = c.join(ctx, l, g, kernel.ConsumerOptions{Fetches: true, Tag: tag}, 0, nil)
+		return err
+	})
+	return m, err
+}
+
+// StartFetch starts a fetch without blocking. The previous one must have ended. It must
+// not be called concurrently with itself or Acknowledge.
+func (m *Consumer) StartFetch(f kernel.Fetch) {
+	take := f.Take
+	f.Take = func(batch []kernel.Delivery) int {
+		n := take(batch)
+		m.client.counters.Delivered(batch[:n], false)
+		return n
+	}
+	m.Member.(fetcher).StartFetch(&f)
+}
+
+// StopFetch ends the pending fetch, if any. The caller must still wait for Fetch.Done.
+func (m *Consumer) StopFetch() { m.Member.(fetcher).StopFetch() }
+
+// Held returns the number of records that the consumer has not settled.
+func (m *Consumer) Held() int { return m.Member.(fetcher).Held() }
+
+// Acknowledge applies acks and sets their Stale fields. wait blocks until they are
+// committed. After an error the consumer is unusable.
+func (m *Consumer) Acknowledge(acks []kernel.Ack) (wait func(context.Context) error, err error) {
+	settled, wait, err := m.Member.(fetcher).Acknowledge(acks)
+	m.client.counters.Settled.Add(uint64(settled))
+	return wait, err
+}
+
+// ShareGroupInfo describes one group on one topic.
+type ShareGroupInfo struct {
+	Group string
+	Topic *kernel.Topic
+	// CreatedByKafka is false for queues and MQTT shared subscriptions.
+	CreatedByKafka bool
+	Consumers      int // of all protocols; 0 if the group's leader did not answer
+}
+
+// ShareGroups lists the share groups on durable plain topics that the user may read, by
+// group ID and topic. A non-empty name selects one group ID.
+func (c *Client) ShareGroups(name string) (list []ShareGroupInfo) {
+	state := c.s.view.State()
+	var groups []shareGroup
+	state.TopicsOf(c.tenant.Name(), func(t *kernel.Topic) {
+		plain, ok := state.Topic(t.Tenant, kernel.Plain, t.Name)
+		if !ok || t.Kind == kernel.Filter {
+			return
+		}
+		state.GroupsOf(t.ID, func(g *catalog.Group) {
+			if name != "" && g.Address.Group != name {
+				return
+			}
+			if addr, err := c.shareGroupAddress(state, g.Address.Group, plain.ID); err == nil && addr == g.Address {
+				list = append(list, ShareGroupInfo{Group: addr.Group, Topic: plain, CreatedByKafka: view.CreatedByKafka(g)})
+				groups = append(groups, shareGroup{g, t, state.Revision()})
+			}
+		})
+	})
+	ctx, cancel := context.WithTimeout(c.s.ctx, syncTimeout)
+	defer cancel()
+	var wg errgroup.Group
+	wg.SetLimit(64)
+	for i, g := range groups {
+		wg.Go(func() error {
+			counts, err := c.s.count(ctx, g, false)
+			list[i].Consumers = int(counts.GetConsumers())
+			return err
+		})
+	}
+	_ = wg.Wait()
+	slices.SortFunc(list, func(x, y ShareGroupInfo) int {
+		return cmp.Or(cmp.Compare(x.Group, y.Group), cmp.Compare(x.Topic.Name, y.Topic.Name))
+	})
+	return list
+}
+
+// ShareGroupOffsets returns a group's position in each partition of a topic, or nil if
+// the group does not exist there.
+func (c *Client) ShareGroupOffsets(name string, topic kernel.TopicID) (partitions []*datagrouppb.Progress, err error) {
+	err = c.call(func(ctx context.Context) error {
+		state := c.s.view.State()
+		addr, err := c.shareGroupAddress(state, name, topic)
+		g, ok := findGroup(state, addr)
+		if err != nil || !ok {
+			return err
+		}
+		resp, err := c.s.ops(g).Progress(ctx, g.ref())
+		partitions = resp.GetPartitions()
+		return closedIfMissing(err)
+	})
+	return partitions, err
+}
+
+// SetShareGroupOffsets moves a group in the given partitions, creating it if missing.
+// Offsets are clamped to the log's bounds. Errors are those of OpenShareGroup, and
+// CodePrecondition if the group has consumers.
+func (c *Client) SetShareGroupOffsets(spec ShareGroupSpec, offsets map[int32]int64) error {
+	return c.call(func(ctx context.Context) error {
+		g, err := c.openShareGroup(ctx, spec, false)
+		if err != nil {
+			return err
+		}
+		_, err = c.s.ops(g).Rewind(ctx, &datagrouppb.RewindRequest{Group: g.ref(), Offsets: offsets, IfUnused: true})
+		return c.Audited("group.rewind", g.Address.String(), err)
+	})
+}
+
+// DeleteShareGroup deletes a group that Kafka created from a topic. Errors: CodeNotFound,
+// CodeAccessRefused, CodePrecondition (it has consumers), CodeNotAllowed (it is a queue
+// or an MQTT subscription).
+func (c *Client) DeleteShareGroup(name string, id kernel.TopicID) error {
+	return c.call(func(ctx context.Context) error {
+		state := c.s.view.State()
+		addr, err := c.shareGroupAddress(state, name, id)
+		if err != nil {
+			return err
+		}
+		g, ok := findGroup(state, addr)
+		if !ok {
+			return kernel.Errorf(kernel.CodeNotFound, KindGroup, name, "share group '%s' does not exist", addr)
+		}
+		inUse := func(n *datagrouppb.Counts) error {
+			return kernel.Errorf(kernel.CodePrecondition, KindGroup, name, "share group '%s' has %d consumers", addr, n.GetConsumers())
+		}
+		if !view.CreatedByKafka(g.Group) || g.Topic != id {
+			if counts, _ := c.s.count(ctx, g, false); counts.GetConsumers() > 0 {
+				return inUse(counts)
+			}
+			return kernel.Errorf(kernel.CodeNotAllowed, KindGroup, name, "share group '%s' is a queue or an MQTT subscription and cannot be deleted over Kafka", addr)
+		}
+		resp, err := c.s.closeGroup(ctx, g, true, false)
+		if err != nil {
+			return err
+		}
+		if resp.InUse {
+			return inUse(resp.Counts)
+		}
+		// The group may have been declared as a queue just before it was closed.
+		return c.Audited("group.delete", addr.String(), c.s.drop(ctx, c.tenant, g, func(ch *change, g shareGroup) { ch.dropQueue(g, true) }))
+	})
+}

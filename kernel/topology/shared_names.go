@@ -1,0 +1,119 @@
+package topology
+
+import (
+	"strings"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/auth"
+	"github.com/trivium-mq/trivium/kernel/view"
+	"github.com/trivium-mq/trivium/metasvc/catalog"
+)
+
+// An MQTT topic and the queue or Kafka topic of the same name are separate
+// objects, so neither affects the other's clients or retention. An implicit
+// binding joins them, and a message crosses it only with permission at both ends:
+//
+//   - From MQTT: the publisher may write to the plain topic, and the creator of
+//     that topic could subscribe to the MQTT topic (kernel.Topic.Isolated).
+//   - To MQTT: the writer may publish to the MQTT topic, and the subscriber may
+//     read the plain topic. Stored subscriptions with that permission read a
+//     kernel.Linked topic, the others a kernel.Filter topic.
+//
+// See "Names shared between protocols" in docs/access.md.
+
+// Sender implements route.Sender with a user's permissions. The zero value allows nothing.
+type Sender struct{ Rights *auth.Rights }
+
+// MayWrite implements route.Sender.
+func (s Sender) MayWrite(name string) bool { return s.Rights.May(kernel.Write, name) }
+
+// MayPublish implements route.Sender.
+func (s Sender) MayPublish(name string) bool {
+	return s.Rights.May(kernel.Write, kernel.ExchangeTopic) && s.Rights.MayName(kernel.Write, name)
+}
+
+// MayUseKey implements route.Sender.
+func (s Sender) MayUseKey(key string) bool {
+	return s.Rights.MayName(kernel.Write, kernel.NameOfKey(key))
+}
+
+// Sender returns the current permissions of the client's user for routing.
+func (c *Client) Sender() Sender { return Sender{c.Rights()} }
+
+// declarer returns kernel.Queue.Declarer for a queue that c declares.
+func (c *Client) declarer() string {
+	_, limited := c.s.view.State().TopicPermission(c.tenant.Name(), c.identity.User, kernel.ExchangeTopic)
+	if c.operator || !limited && c.May(kernel.Write, KindExchange, kernel.ExchangeTopic) {
+		return ""
+	}
+	return c.identity.User
+}
+
+// DeadLetterSender returns the permissions with which a share group's dead letters are routed.
+func (s *Service) DeadLetterSender(addr kernel.GroupAddress) Sender {
+	dir := s.view.Directory()
+	g, ok := findGroup(s.view.State(), addr)
+	if !ok {
+		return Sender{}
+	}
+	if g.Route != nil {
+		return Sender{dir.Rights(g.Route.User, addr.Tenant, "")}
+	}
+	if q := view.Declaration(g.topic, g.Group); q != nil && q.Declarer != "" {
+		return Sender{dir.Rights(q.Declarer, addr.Tenant, "")}
+	}
+	return Sender{dir.AllRights()}
+}
+
+// Isolates returns kernel.Topic.Isolated for a plain topic that c creates.
+func (c *Client) Isolates(name string) bool { return c.AllowFilter(name) != nil }
+
+// MayReadPlain reports whether the user may read the queue or Kafka topic of a name.
+func (c *Client) MayReadPlain(name string) bool { return c.Rights().May(kernel.Read, name) }
+
+// hasLevels reports whether a name is written like an MQTT topic. Topic
+// permissions follow such names into the other protocols. They cannot follow all
+// names: a user limited to some MQTT topics would lose every ordinary queue.
+func hasLevels(name string) bool { return strings.Contains(name, "/") }
+
+// SubscriptionKind returns the kind of topic that stores messages for the user's
+// subscription to a name without wildcards.
+func (c *Client) SubscriptionKind(name string) kernel.TopicKind {
+	if c.MayReadPlain(name) {
+		return kernel.Linked
+	}
+	return kernel.Filter
+}
+
+// resolveQueue returns the group that a share address means as a queue name: an
+// existing one that the user may read, else a new one on the queue or Kafka topic
+// of that name, else on the MQTT topic.
+func (c *Client) resolveQueue(s *catalog.State, addr kernel.GroupAddress) kernel.GroupAddress {
+	addr, found := view.ExistingGroup(s, addr, func(a kernel.GroupAddress) bool { return c.AllowTopic(a.Kind, a.Topic) == nil })
+	if found || view.HasFixedKind(addr) {
+		return addr
+	}
+	addr.Kind = kernel.Plain
+	if _, ok := s.Topic(addr.Tenant, kernel.Plain, addr.Topic); !ok && !c.Isolates(addr.Topic) {
+		addr.Kind = c.SubscriptionKind(addr.Topic)
+	}
+	return addr
+}
+
+// ResolveSubscription sets the kind of topic that a new MQTT subscription reads through a
+// session group or shared group.
+func (c *Client) ResolveSubscription(addr kernel.GroupAddress) kernel.GroupAddress {
+	if view.HasFixedKind(addr) {
+		return addr
+	}
+	addr.Kind = c.SubscriptionKind(addr.Topic)
+	if addr.IsSession() {
+		return addr
+	}
+	s := c.s.view.State()
+	addr, _ = view.ExistingGroup(s, addr, func(a kernel.GroupAddress) bool {
+		topic, _ := s.Topic(a.Tenant, a.Kind, a.Topic)
+		return !topic.Isolated && c.AllowTopic(a.Kind, a.Topic) == nil
+	})
+	return addr
+}

@@ -1,0 +1,125 @@
+package topology
+
+import (
+	"cmp"
+	"context"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/metasvc/catalog"
+)
+
+// SubscriptionGroup is the share group that an MQTT subscription reads: a private group of the
+// session, or a shared group of which the session is a holder.
+type SubscriptionGroup struct {
+	Address kernel.GroupAddress
+	// Create allows creating the group and its topic.
+	Create bool
+	// Isolated is Client.Isolates of the topic's name. It matters only for a new plain topic.
+	Isolated bool
+}
+
+// Subscribe creates the missing groups of a session in one command and adds holder to the shared
+// ones. All groups must be in one tenant. It is idempotent and checks no permissions. The result
+// has one error for each group: nil, CodeNotFound, CodeInvalidName, CodeLocked, CodeAccessRefused,
+// CodeLimit, CodePressure or that of the command.
+//
+// A group that starts at the end has its position once its leader has applied the command, which
+// precedes any later append. Join returns CodeNotFound if a shared group was being deleted.
+func (s *Service) Subscribe(ctx context.Context, holder string, groups []SubscriptionGroup) []error {
+	errs := make([]error, len(groups))
+	err := s.updateGroups(ctx, groups, func(ch *change) error {
+		for i, g := range groups {
+			errs[i] = ch.subscribe(holder, g)
+		}
+		return nil
+	})
+	for i := range errs {
+		errs[i] = cmp.Or(err, errs[i])
+	}
+	return errs
+}
+
+func (s *Service) updateGroups(ctx context.Context, groups []SubscriptionGroup, fn func(*change) error) error {
+	if len(groups) == 0 {
+		return nil
+	}
+	tenant, ok := s.view.Tenant(groups[0].Address.Tenant)
+	if !ok {
+		return NoTenant(groups[0].Address.Tenant)
+	}
+	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
+	defer cancel()
+	return s.update(ctx, tenant, fn)
+}
+
+func (ch *change) subscribe(holder string, sub SubscriptionGroup) error {
+	addr := sub.Address
+	g, ok := findGroup(ch.state, addr)
+	switch {
+	case ok && !g.topic.Visible():
+		return locked(addr.Tenant, addr.Topic)
+	case ok:
+		ch.rlock(lockTopic, addr.Topic) // sessions that add holders do not conflict
+	case !sub.Create:
+		return NoQueue(addr.Tenant, addr.Topic)
+	default:
+		ch.lockShareGroup(addr)
+		if err := ch.createReader(subscriptionGroup(addr, false), kernel.RetainUsed, sub.Isolated); err != nil {
+			return err
+		}
+		g, _ = findGroup(ch.state, addr)
+	}
+	if addr.IsSession() {
+		return nil
+	}
+	ch.keep(g.topic)
+	if !ch.state.Holds(g.Topic, addr.Group, holder) {
+		ch.add(catalog.PutHolder{Topic: g.Topic, Group: addr.Group, Holder: holder})
+	}
+	return nil
+}
+
+// Unsubscribe undoes Subscribe; only the addresses are used. It deletes the private groups, the
+// automatic shared groups that have no holder or consumer left, and then the automatic topics
+// without groups. It is idempotent.
+func (s *Service) Unsubscribe(ctx context.Context, holder string, groups []SubscriptionGroup) error {
+	err := s.updateGroups(ctx, groups, func(ch *change) error {
+		for _, sub := range groups {
+			addr := sub.Address
+			ch.rlock(lockTopic, addr.Topic)
+			switch g, ok := findGroup(ch.state, addr); {
+			case ok && addr.IsSession():
+				ch.lockShareGroup(addr)
+				ch.dropGroup(g)
+			case ok && ch.state.Holds(g.Topic, addr.Group, holder):
+				ch.add(catalog.DropHolder{Topic: g.Topic, Group: addr.Group, Holder: holder})
+			}
+		}
+		return nil
+	})
+	if err != nil {
+		return err
+	}
+	// Concurrent commands may have removed the other groups or holders.
+	var topics []kernel.TopicID
+	state := s.view.State()
+	for _, sub := range groups {
+		switch g, ok := findGroup(state, sub.Address); {
+		case ok && g.unsubscribed(state):
+			ctx, cancel := context.WithTimeout(ctx, syncTimeout)
+			_, _ = s.ops(g).DeleteIdle(ctx, g.ref()) // on failure the leader does it in the background
+			cancel()
+		case g.topic != nil && unread(state, g.topic):
+			topics = append(topics, g.topic.ID)
+		}
+	}
+	if len(topics) == 0 {
+		return nil
+	}
+	return s.updateGroups(ctx, groups, func(ch *change) error {
+		for _, id := range topics {
+			ch.dropIfUnread(id)
+		}
+		return nil
+	})
+}
