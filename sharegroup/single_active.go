@@ -18,7 +18,7 @@ func (g *Group) eligible(m *consumer) bool {
 
 // elect updates the single active consumer after a change of consumers or policy.
 func (g *Group) elect() {
-	if !g.policy.SingleActive || g.policy.DeferElection && g.active == nil {
+	if !g.policy.SingleActive {
 		g.active, g.draining = nil, false
 		return
 	}
@@ -29,6 +29,9 @@ func (g *Group) elect() {
 		}
 	}
 	old := g.active
+	if old == nil && best != nil && g.policy.DeferElection && !best.wasActive {
+		best = nil
+	}
 	preempted := old != nil && g.policy.Preempt && best.priority > old.priority
 	g.draining = preempted && g.Held(old.Consumer) > 0
 	if old == nil || preempted && !g.draining {

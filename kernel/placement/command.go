@@ -29,7 +29,7 @@ const (
 	cmdFlush            = 9
 	cmdCreateLimited    = 10
 	cmdSetLimits        = 11
-	cmdDropEmpty        = 12 // drop a topic if it is still empty
+	cmdMark             = 12 // set a mark on a share group, optionally only if it is still empty
 	cmdMerge            = 15
 	cmdCompact          = 16 // one step of key compaction
 
@@ -143,8 +143,8 @@ func (m *fsm) applyCommand(body []byte) error {
 		if d.Uvarint(); d.Err == nil {
 			m.dropTopic(id)
 		}
-	case cmdDropEmpty:
-		res = m.dropEmpty(d)
+	case cmdMark:
+		res = m.mark(d)
 	case cmdSetRetention:
 		res = m.setRetention(d)
 	case cmdCreateGroup:
@@ -270,7 +270,7 @@ func (m *fsm) dropTopic(id kernel.TopicID) {
 	for _, g := range t.groups {
 		m.dropQoS2(g)
 		delete(m.groups, g.id)
-		delete(m.names, groupName{id, g.spec.Address})
+		delete(m.names, groupName{id, g.spec.Address.Group})
 	}
 	groups := t.groups
 	t.groups = nil
@@ -331,7 +331,7 @@ func (m *fsm) makeGroup(d *entry.Decoder, spec GroupSpec, offsets map[int32]int6
 		res.err = noTopic(spec.Address.Topic)
 		return res
 	}
-	if g := m.names[groupName{spec.Topic, spec.Address}]; g != nil {
+	if g := m.names[groupName{spec.Topic, spec.Address.Group}]; g != nil {
 		return commandResult{ids: []uint64{uint64(g.id)}}
 	}
 	m.table.mu.Lock()
@@ -349,7 +349,9 @@ func (m *fsm) makeGroup(d *entry.Decoder, spec GroupSpec, offsets map[int32]int6
 		m.addWindow(g, p, sharegroup.New(start))
 	}
 	g.limited = revision
-	t.measure(m.time)
+	if spec.Limits != nil { // measure visits all groups of the topic
+		t.measure(m.time)
+	}
 	return commandResult{ids: []uint64{uint64(g.id)}}
 }
 
@@ -358,7 +360,7 @@ func (m *fsm) makeGroup(d *entry.Decoder, spec GroupSpec, offsets map[int32]int6
 func (m *fsm) addGroup(t *topic, id GroupID, spec GroupSpec, revision uint64) *shareGroup {
 	g := newShareGroup(id, t, spec, revision)
 	m.groups[id] = g
-	m.names[groupName{t.id, spec.Address}] = g
+	m.names[groupName{t.id, spec.Address.Group}] = g
 	t.groups = addShare(t.groups, g)
 	m.emit(t.shard, event{kind: evGroup, share: g})
 	return g
@@ -389,10 +391,12 @@ func (m *fsm) dropGroup(id GroupID) {
 	m.dropQoS2(g)
 	m.table.mu.Lock()
 	delete(m.groups, id)
-	delete(m.names, groupName{g.topic.id, g.spec.Address})
+	delete(m.names, groupName{g.topic.id, g.spec.Address.Group})
 	g.topic.groups = removeShare(g.topic.groups, g)
 	m.table.mu.Unlock()
-	g.topic.measure(m.time)
+	if g.spec.Limits != nil {
+		g.topic.measure(m.time)
+	}
 	m.emit(g.topic.shard, event{kind: evDropped, share: g})
 }
 
@@ -406,19 +410,18 @@ func (g *Group) createCommand(spec GroupSpec, revision uint64) ([]byte, error) {
 			return nil, err
 		}
 	}
-	switch spec.Start.Kind {
-	case kernel.AtStart, kernel.AtEnd: // the state machine resolves these exactly
-		spec.FromStart, spec.Start.Kind = spec.Start.Kind == kernel.AtStart, 0
+	t := g.fsm.table.topic(spec.Topic)
+	switch kind := spec.Start.Kind; {
+	case kind == kernel.AtStart, kind == kernel.AtEnd: // the state machine resolves these exactly
+		spec.FromStart, spec.Start.Kind = kind == kernel.AtStart, 0
+	case t == nil: // the same batch creates the topic, so it is empty
+		spec.Start.Kind = 0
 	}
 	if spec.Start.Kind == 0 {
 		if spec.Limits == nil {
 			return createGroupCommand(spec, revision), nil
 		}
 		return createLimitedCommand(spec, revision), nil
-	}
-	t := g.fsm.table.topic(spec.Topic)
-	if t == nil {
-		return nil, noTopic(spec.Address.Topic)
 	}
 	offsets, err := g.fsm.positions(t, spec.Start)
 	if err != nil {

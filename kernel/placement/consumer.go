@@ -164,8 +164,9 @@ func (m *Consumer) admits(records, bytes int) bool {
 	return !ok || a.Admit(records, bytes)
 }
 
-// end calls Ended unless the consumer has left.
-func (m *Consumer) end(reason error) {
+// End stops delivery and calls Ended, unless the consumer has stopped or left. It keeps its
+// records until Leave.
+func (m *Consumer) End(reason error) {
 	m.busy.Lock()
 	defer m.busy.Unlock()
 	if m.stopped {

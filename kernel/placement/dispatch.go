@@ -357,6 +357,11 @@ func (s *shard) finish() {
 	}
 	clear(s.runQueue)
 	s.runQueue = s.runQueue[:0]
+	s.markExactly()
+}
+
+// markExactly lowers all delivery marks to the records that were really delivered.
+func (s *shard) markExactly() {
 	for _, t := range s.topics {
 		for _, sh := range t.state.shares {
 			if sh.group != nil {

@@ -101,7 +101,7 @@ func OpenVolatile(cfg Config) (*Group, error) {
 	g.closing = l.Close
 	g.drivers.start(g)
 	go l.run() // until Close
-	g.onLead(memTerm)
+	g.onLead(VolatileTerm)
 	return g, nil
 }
 

@@ -141,8 +141,9 @@ func (g *Group) checkMembership() {
 // hasLease reports whether this node is certainly the only leader. A pause after the
 // check can still cause a duplicate delivery, marked redelivered.
 func (s *shard) hasLease() bool {
-	if s.lease == nil {
-		return true
+	if s.paused || s.lease == nil {
+		s.lapsed = s.paused
+		return !s.paused
 	}
 	until := s.lease()
 	lapsed := until != raftgroup.Forever && s.clock.mono() >= until
@@ -151,6 +152,19 @@ func (s *shard) hasLease() bool {
 	}
 	s.lapsed = lapsed
 	return !lapsed
+}
+
+// PauseDelivery stops or resumes all deliveries; the end of the term also resumes them. Consumers
+// stay and their acks are processed. Pausing proposes exact delivery marks, so that the next
+// leader does not mark undelivered records as redelivered.
+func (g *Group) PauseDelivery(paused bool) {
+	for _, s := range g.shards {
+		s.call(func() {
+			if s.paused = paused && s.term != 0; s.paused {
+				s.markExactly()
+			}
+		})
+	}
 }
 
 // lease is raftgroup.Group.Lease of the group's log.

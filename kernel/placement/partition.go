@@ -15,8 +15,10 @@ type Partition struct{ p *partition }
 // PartitionOf opens the partition of a topic with that number in it, on any replica:
 // CodeNotFound.
 func (g *Group) PartitionOf(id kernel.TopicID, index int32) (*Partition, error) {
-	for _, p := range g.partitions(id) {
-		if p.index == index {
+	g.fsm.table.mu.RLock()
+	defer g.fsm.table.mu.RUnlock()
+	if t := g.fsm.topics[id]; t != nil {
+		if p := t.part(index); p != nil {
 			return &Partition{p}, nil
 		}
 	}

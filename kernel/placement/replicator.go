@@ -55,8 +55,8 @@ func (l *memLog) Close() error {
 	return nil
 }
 
-// memTerm is the only term of a memLog.
-const memTerm = 1
+// VolatileTerm is the only term of a memLog.
+const VolatileTerm = 1
 
 // Propose is replicator.Propose.
 func (l *memLog) Propose(data []byte, failed func(error)) {
@@ -70,7 +70,7 @@ func (l *memLog) step() bool {
 	proposed := l.box.take()
 	for _, data := range proposed {
 		l.index++
-		l.entries = append(l.entries, raftgroup.Entry{Index: l.index, Term: memTerm, Data: data})
+		l.entries = append(l.entries, raftgroup.Entry{Index: l.index, Term: VolatileTerm, Data: data})
 	}
 	l.box.recycle(proposed)
 	if len(l.entries) == 0 {
@@ -83,11 +83,11 @@ func (l *memLog) step() bool {
 }
 
 // Candidacy implements replicator.
-func (l *memLog) Candidacy() uint64 { return memTerm }
+func (l *memLog) Candidacy() uint64 { return VolatileTerm }
 
 // CheckpointMeta implements replicator. An in-memory group never writes a checkpoint.
 func (l *memLog) CheckpointMeta(index uint64) (checkpoint.Meta, error) {
-	return checkpoint.Meta{Index: index, Term: memTerm}, nil
+	return checkpoint.Meta{Index: index, Term: VolatileTerm}, nil
 }
 
 // TruncatePrefix implements replicator.

@@ -63,6 +63,7 @@ type shard struct {
 	budget    *budget                     // of the node
 	evictable atomic.Pointer[budgetUsage] // as of the last sweep; nil unless budget.over
 
+	paused            bool // see Group.PauseDelivery
 	finished          bool // nothing is delivered any more
 	electionsDeferred bool // see Group.DeferElections
 
@@ -558,7 +559,7 @@ func (s *shard) endConsumers(sh *shareGroup, reason error) {
 	slices.Sort(ids) // histories replay in the same order
 	for _, id := range ids {
 		s.leavePrefetch(sh.consumers[id])
-		sh.consumers[id].end(reason)
+		sh.consumers[id].End(reason)
 	}
 	for _, a := range sh.parked {
 		a.done <- reason
@@ -623,7 +624,10 @@ func (s *shard) stepDown(reason error) {
 		return
 	}
 	s.term = 0
-	s.lapsed = false
+	s.lapsed, s.paused = false, false
+	if s.electionsDeferred {
+		s.deferElections(false)
+	}
 	s.section, s.urgent, s.cuts = s.section[:0], false, s.cuts[:0]
 	s.clearTrimQueue()
 	s.commitQoS2() // fails, which notifies the waiters

@@ -14,13 +14,14 @@ import (
 // flight at a crash are marked redelivered. See sharegroup.Policy.
 const readAhead = 4096
 
-// shareGroup is one share group. The state machine writes revision and spec under the
+// shareGroup is one share group. The state machine writes revision, marks and spec under the
 // table's lock; the later fields belong to the shard.
 type shareGroup struct {
 	id         GroupID
 	topic      *topic
 	revision   uint64
 	limited    uint64 // revision of its limits
+	marks      Mark
 	spec       GroupSpec
 	ttlHistory ttlHistory  // the machine's; the shard reads earlierTTLs
 	boundCount int         // records bound to sessions; owned by the state machine

@@ -2,12 +2,21 @@ package placement
 
 import "github.com/trivium-mq/trivium/kernel"
 
-// DeferElections stops or resumes the election of single active consumers. The broker
-// defers it during the failover grace period, so that the consumer that was active is
-// present when one is chosen.
-func (g *Group) DeferElections(deferred bool) {
+// DeferElections stops the election of single active consumers until ResumeElections or the
+// end of term, so that the consumer that was active at the previous leader can rejoin. That
+// consumer is elected at once.
+func (g *Group) DeferElections(term uint64) { g.deferElections(term, true) }
+
+// ResumeElections reverses DeferElections.
+func (g *Group) ResumeElections(term uint64) { g.deferElections(term, false) }
+
+func (g *Group) deferElections(term uint64, deferred bool) {
 	for _, s := range g.shards {
-		s.call(func() { s.deferElections(deferred) })
+		s.ask(func() { // later joins queue behind it
+			if s.term == term {
+				s.deferElections(deferred)
+			}
+		})
 	}
 }
 

@@ -22,7 +22,7 @@ import (
 
 // stateVersion is the version of a checkpoint's payload: the state machine, all windows,
 // the log manifest and the KV file list. See docs/formats/entry.md.
-const stateVersion = 6
+const stateVersion = 7
 
 // pendingSnapshot is a flush whose checkpoint is not written yet.
 type pendingSnapshot struct {
@@ -257,9 +257,9 @@ func (m *fsm) decodeTopic(d *entry.Decoder) {
 	m.topics[t.id] = t
 	for n := d.Count(20); n > 0 && d.Err == nil; n-- {
 		id, revision := GroupID(d.Uvarint()), d.Uvarint()
-		spec := decodeGroupSpec(d)
+		spec, marks := decodeGroupSpec(d), Mark(d.Byte())
 		if d.Err == nil {
-			m.addGroup(t, id, spec, revision)
+			m.addGroup(t, id, spec, revision).marks = marks
 		}
 	}
 }
@@ -294,6 +294,7 @@ type groupSnapshot struct {
 	share    *shareGroup // only Owner and Limits of its spec can change
 	revision uint64
 	owner    bool
+	marks    Mark
 }
 
 // spec returns the group's spec at snapshot time, without limits.
@@ -325,7 +326,7 @@ func (m *fsm) snapshot() *fsmSnapshot {
 			}
 		}
 		for _, g := range t.groups {
-			f.groups = append(f.groups, groupSnapshot{g, g.revision, g.spec.Owner})
+			f.groups = append(f.groups, groupSnapshot{g, g.revision, g.spec.Owner, g.marks})
 			if g.spec.Limits != nil {
 				limited = append(limited, g)
 			}
@@ -385,7 +386,7 @@ func (f *fsmSnapshot) appendTopic(b []byte, t *topicSnapshot) []byte {
 		g := &f.groups[i]
 		b = binary.AppendUvarint(b, uint64(g.share.id))
 		b = binary.AppendUvarint(b, g.revision)
-		b = appendGroupSpec(b, g.spec())
+		b = append(appendGroupSpec(b, g.spec()), byte(g.marks))
 	}
 	return b
 }

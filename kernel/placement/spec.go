@@ -50,9 +50,11 @@ type TopicInfo struct {
 
 // GroupInfo names a share group in listings.
 type GroupInfo struct {
-	ID       GroupID
-	Revision uint64
-	Spec     GroupSpec
+	ID             GroupID
+	Revision       uint64 // as given at its creation
+	LimitsRevision uint64 // as given with its latest limits
+	Marks          Mark
+	Spec           GroupSpec
 }
 
 // KV is one write to the replicated key-value state.

@@ -2,6 +2,7 @@ package placement
 
 import (
 	"cmp"
+	"maps"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -63,8 +64,8 @@ type table struct {
 
 // groupName identifies a share group.
 type groupName struct {
-	topic   kernel.TopicID
-	address kernel.GroupAddress
+	topic kernel.TopicID
+	group string
 }
 
 func newTable() table {
@@ -87,7 +88,7 @@ func (t *table) share(id GroupID) *shareGroup {
 func (t *table) hasGroup(topic kernel.TopicID, address kernel.GroupAddress) bool {
 	t.mu.RLock()
 	defer t.mu.RUnlock()
-	return t.names[groupName{topic, address}] != nil
+	return t.names[groupName{topic, address.Group}] != nil
 }
 
 func (t *table) partition(id PartitionID) *partition {
@@ -107,11 +108,7 @@ func (t *table) topicInfos() []TopicInfo {
 	defer t.mu.RUnlock()
 	infos := make([]TopicInfo, 0, len(t.topics))
 	for _, tp := range t.topics {
-		info := TopicInfo{ID: tp.id, Revision: tp.revision}
-		for _, p := range tp.parts {
-			info.Partitions = append(info.Partitions, PartitionInfo{ID: p.id, Index: p.index, Retention: p.retention})
-		}
-		infos = append(infos, info)
+		infos = append(infos, tp.info())
 	}
 	slices.SortFunc(infos, func(a, b TopicInfo) int { return slices.Compare(a.ID[:], b.ID[:]) })
 	return infos
@@ -122,9 +119,65 @@ func (t *table) groupInfos() []GroupInfo {
 	defer t.mu.RUnlock()
 	infos := make([]GroupInfo, 0, len(t.groups))
 	for _, s := range t.groups {
-		infos = append(infos, GroupInfo{ID: s.id, Revision: s.revision, Spec: s.spec})
+		infos = append(infos, s.info())
 	}
 	slices.SortFunc(infos, func(a, b GroupInfo) int { return cmp.Compare(a.ID, b.ID) })
+	return infos
+}
+
+// info describes the topic. The caller holds the table's lock.
+func (t *topic) info() TopicInfo {
+	info := TopicInfo{ID: t.id, Revision: t.revision}
+	for _, p := range t.parts {
+		info.Partitions = append(info.Partitions, PartitionInfo{ID: p.id, Index: p.index, Retention: p.retention})
+	}
+	return info
+}
+
+// info describes the share group. The caller holds the table's lock.
+func (s *shareGroup) info() GroupInfo {
+	return GroupInfo{ID: s.id, Revision: s.revision, LimitsRevision: s.limited, Marks: s.marks, Spec: s.spec}
+}
+
+// Topic describes a topic; ok is false if the group does not have it.
+func (g *Group) Topic(id kernel.TopicID) (_ TopicInfo, ok bool) {
+	g.fsm.table.mu.RLock()
+	defer g.fsm.table.mu.RUnlock()
+	if t := g.fsm.topics[id]; t != nil {
+		return t.info(), true
+	}
+	return TopicInfo{}, false
+}
+
+// TopicIDs lists the topics in no particular order.
+func (g *Group) TopicIDs() []kernel.TopicID {
+	g.fsm.table.mu.RLock()
+	defer g.fsm.table.mu.RUnlock()
+	return slices.Collect(maps.Keys(g.fsm.topics))
+}
+
+// GroupByName describes the share group of a topic with the given kernel.GroupAddress.Group.
+func (g *Group) GroupByName(topic kernel.TopicID, name string) (_ GroupInfo, ok bool) {
+	g.fsm.table.mu.RLock()
+	defer g.fsm.table.mu.RUnlock()
+	if s := g.fsm.names[groupName{topic, name}]; s != nil {
+		return s.info(), true
+	}
+	return GroupInfo{}, false
+}
+
+// GroupsOf lists the share groups of a topic.
+func (g *Group) GroupsOf(topic kernel.TopicID) []GroupInfo {
+	g.fsm.table.mu.RLock()
+	defer g.fsm.table.mu.RUnlock()
+	t := g.fsm.topics[topic]
+	if t == nil {
+		return nil
+	}
+	infos := make([]GroupInfo, len(t.groups))
+	for i, s := range t.groups {
+		infos[i] = s.info()
+	}
 	return infos
 }
 

@@ -1,0 +1,406 @@
+package datagroup
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"golang.org/x/sync/semaphore"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/datagroup/datagrouppb"
+	"github.com/trivium-mq/trivium/kernel/kernelpb"
+)
+
+const (
+	// readTimeout bounds a fetch's wait for a leader or for one of its responses.
+	readTimeout = 5 * time.Second
+	// maxRemoteRead limits the bytes in one response to another node, except for a first batch.
+	maxRemoteRead = 4 << 20
+)
+
+// LogRead is a multi-partition fetch request and its result.
+type LogRead struct {
+	Parts []LogPart
+	// Revision is a catalog revision at which all partitions existed.
+	Revision uint64
+	// MaxBytes limits the total size. The first batch is returned even if it is larger.
+	MaxBytes int
+	// MinBytes is the size that ends the wait early. An error or a full partition also
+	// ends it.
+	MinBytes int
+	Wait     time.Duration
+	// Admit reserves memory before a read and returns the bytes granted. It is called with
+	// 0 before waiting. Nil means unlimited.
+	Admit func(bytes int) int
+	// Allow is called before each read of a partition, so that a permission that is revoked
+	// during the wait takes effect. Its error becomes the partition's. It may be nil.
+	Allow func(*LogPart) error
+
+	// Data is the caller's buffer, to which complete batches are appended in chunk order.
+	Data []byte
+}
+
+// LogPart is a partition of a LogRead.
+type LogPart struct {
+	Location kernel.Location
+	Topic    kernel.TopicID
+	Index    int32
+	Offset   int64 // start offset; on return, the next offset
+	MaxBytes int
+
+	Epoch      int32    // the leader's term, which is stamped on the batches
+	Start, End int64    // log bounds; -1 on error
+	Chunks     [][2]int // ranges in Data
+	Bytes      int      // total size of Chunks
+	Records    int      // records in Chunks
+	// Err is CodeNotFound, CodeDropped, CodeOutOfRange, CodeCorrupt, CodeUnavailable or an error
+	// of Allow. A part whose Err the caller has set is not read.
+	Err error
+}
+
+// Log is a partition on this node. Package placement documents its methods.
+type Log interface {
+	Bounds() (start, end int64)
+	Read(offset int64, maxBytes int, dst []byte) ([]byte, error)
+	// SkipCorrupt returns the offset at which to continue after CodeCorrupt. That is past the
+	// range once it is known to be lost, and offset otherwise.
+	SkipCorrupt(offset int64) (next int64)
+	Watch(offset int64, ready chan<- struct{}) (cancel func())
+}
+
+// LogSource opens the partitions of a data group on this node. The Group given to SetLocal
+// implements it.
+type LogSource interface {
+	// OpenLog returns a partition that existed at a catalog revision, and the leader epoch.
+	OpenLog(ctx context.Context, p Partition, revision uint64) (_ Log, epoch int32, _ error)
+}
+
+// Fetcher is a Member that joined with ConsumerOptions.Fetches, which is possible only on the
+// leader's node.
+type Fetcher interface {
+	Member
+	// StartFetch starts a fetch without blocking. The previous one must have ended. It must not
+	// be called concurrently with itself or Acknowledge.
+	StartFetch(*kernel.Fetch)
+	// StopFetch ends the pending fetch, if any. The caller must still wait for Fetch.Done.
+	StopFetch()
+	// Held returns the number of records that the member has not settled.
+	Held() int
+	// Acknowledge applies acks and sets their Stale fields. wait blocks until they are
+	// committed. After an error the member is unusable.
+	Acknowledge(acks []kernel.Ack) (settled int, wait func(context.Context) error, err error)
+}
+
+// Proto converts p.
+func (p Partition) Proto() *datagrouppb.TopicPartition {
+	return &datagrouppb.TopicPartition{Topic: p.Topic[:], Index: p.Index}
+}
+
+// PartitionOf converts p, which may be nil.
+func PartitionOf(p *datagrouppb.TopicPartition) Partition {
+	return Partition{Topic: kernelpb.TopicID(p.GetTopic()), Index: p.GetIndex()}
+}
+
+// logReader runs a LogRead.
+type logReader struct {
+	r      *LogRead
+	logs   []Log // by part; nil if it is remote
+	client *Client
+	remote map[kernel.Location][]*LogPart
+	total  int  // bytes read
+	strict bool // the next batch must be within the limits
+}
+
+// Fetch reads partitions of any data groups, without encoding if this node leads them. It
+// returns when MinBytes is reached, Wait elapses or ctx ends. Corrupt records give an error once
+// and are then skipped. A partition with an error has no chunks.
+func (c *Client) Fetch(ctx context.Context, r *LogRead) {
+	l := &logReader{r: r, client: c}
+	l.open(ctx, func(loc kernel.Location) LogSource {
+		source, _ := c.local(loc).(LogSource)
+		return source
+	})
+	if l.read(ctx) {
+		return
+	}
+	waiting, cancel := context.WithTimeout(ctx, r.Wait)
+	defer cancel()
+	for l.await(waiting) && !l.read(ctx) {
+	}
+}
+
+// open opens the parts that have a local source, and groups the others by location.
+func (l *logReader) open(ctx context.Context, sourceOf func(kernel.Location) LogSource) {
+	l.logs = make([]Log, len(l.r.Parts))
+	for i := range l.r.Parts {
+		part := &l.r.Parts[i]
+		if part.Start, part.End = -1, -1; part.Err != nil {
+			continue
+		}
+		if source := sourceOf(part.Location); source != nil {
+			l.logs[i], part.Epoch, part.Err = source.OpenLog(ctx, Partition{part.Topic, part.Index}, l.r.Revision)
+			continue
+		}
+		if l.remote == nil {
+			l.remote = make(map[kernel.Location][]*LogPart)
+		}
+		l.remote[part.Location] = append(l.remote[part.Location], part)
+	}
+}
+
+// await waits until any partition has more to read. It returns false if ctx ends first. No
+// memory is reserved meanwhile, which is why other nodes report records instead of sending them.
+func (l *logReader) await(ctx context.Context) bool {
+	ready := make(chan struct{}, 1)
+	for i, log := range l.logs {
+		if log != nil {
+			defer log.Watch(l.r.Parts[i].Offset, ready)()
+		}
+	}
+	for loc, parts := range l.remote {
+		ctx, cancel := context.WithCancel(ctx)
+		defer cancel()
+		req := l.request(parts)
+		go func() {
+			_, _ = l.client.Ops(loc).Await(ctx, req) // the next read reports the error
+			select {
+			case ready <- struct{}{}:
+			default:
+			}
+		}()
+	}
+	select {
+	case <-ready:
+	case <-ctx.Done():
+	}
+	return ctx.Err() == nil
+}
+
+// read continues reading all partitions and reports whether the fetch is complete.
+func (l *logReader) read(ctx context.Context) (enough bool) {
+	enough = l.r.Wait <= 0
+	l.admit(l.r.MaxBytes)
+	for i, log := range l.logs {
+		part := &l.r.Parts[i]
+		if part.Err == nil && l.r.Allow != nil {
+			if err := l.r.Allow(part); err != nil {
+				part.fail(err)
+			}
+		}
+		if log != nil && part.Err == nil && l.readPart(part, log) {
+			enough = true
+		}
+	}
+	for loc, parts := range l.remote {
+		enough = l.readRemote(ctx, loc, parts) || enough
+	}
+	if l.total == 0 {
+		l.admit(0)
+	}
+	return enough || l.total >= l.r.MinBytes || slices.ContainsFunc(l.r.Parts, func(p LogPart) bool { return p.Err != nil })
+}
+
+// admit reserves memory for the next read; 0 releases it.
+func (l *logReader) admit(bytes int) {
+	if l.r.Admit == nil {
+		return
+	}
+	if may := l.r.Admit(bytes); bytes > 0 {
+		l.r.MaxBytes = min(l.r.MaxBytes, may)
+	}
+}
+
+// readPart continues reading one partition. more reports that a limit stopped it.
+func (l *logReader) readPart(part *LogPart, p Log) (more bool) {
+	if part.Start, part.End = p.Bounds(); part.Offset == part.End {
+		return false
+	}
+	room := min(part.MaxBytes-part.Bytes, l.r.MaxBytes-l.total)
+	if room <= 0 && l.strict {
+		return true
+	}
+	at := len(l.r.Data)
+	data, err := p.Read(part.Offset, max(room, 1), l.r.Data)
+	for err != nil && kernel.CodeOf(err) == kernel.CodeCorrupt {
+		next := p.SkipCorrupt(part.Offset)
+		if next <= part.Offset {
+			break
+		}
+		part.Offset = next // it may be the end: then there is nothing yet
+		data, err = p.Read(part.Offset, max(room, 1), l.r.Data)
+	}
+	if err != nil {
+		part.fail(err)
+		return false
+	}
+	if l.strict && len(data)-at > room { // only the first batch of a fetch may exceed the limits (KIP-74)
+		l.r.Data = data[:at]
+		return true
+	}
+	l.r.Data = data
+	if len(data) == at {
+		return false
+	}
+	next, records, ok := stampRun(data[at:], part.Epoch)
+	if !ok || next <= part.Offset {
+		part.fail(kernel.Errorf(kernel.CodeCorrupt, "topic", part.Topic.String(), "partition %d: malformed record batches after offset %d", part.Index, part.Offset))
+		return false
+	}
+	n := len(data) - at
+	part.Chunks = append(part.Chunks, [2]int{at, len(data)})
+	part.Offset, part.Bytes, part.Records = next, part.Bytes+n, part.Records+records
+	l.total, l.strict = l.total+n, true
+	more = part.Offset < part.End
+	part.End = max(part.End, part.Offset) // records may have been appended since Bounds
+	return more
+}
+
+// fail sets a partition's error and discards its chunks.
+func (part *LogPart) fail(err error) {
+	part.Err, part.Chunks, part.Bytes, part.Records = err, nil, 0, 0
+	part.Start, part.End = -1, -1
+}
+
+// stampRun writes the leader epoch into each batch of a run. It returns the offset that
+// follows the run and how many records it holds.
+func stampRun(run []byte, epoch int32) (next int64, records int, ok bool) {
+	for len(run) > 0 {
+		batch, rest, err := kernel.SplitBatch(run)
+		if err != nil {
+			return 0, 0, false
+		}
+		batch.SetLeaderEpoch(epoch)
+		next, records, run = batch.LastOffset()+1, records+batch.Count(), rest
+	}
+	return next, records, true
+}
+
+// request describes what remains to be read of some parts.
+func (l *logReader) request(parts []*LogPart) *datagrouppb.ReadRequest {
+	req := &datagrouppb.ReadRequest{Revision: l.r.Revision, MaxBytes: int64(l.r.MaxBytes - l.total), Strict: l.strict}
+	for _, p := range parts {
+		req.Parts = append(req.Parts, &datagrouppb.ReadRequest_Part{
+			Partition: Partition{p.Topic, p.Index}.Proto(), Offset: p.Offset, MaxBytes: int64(p.MaxBytes - p.Bytes),
+		})
+	}
+	return req
+}
+
+// readRemote is readPart for the partitions of a data group that another node leads.
+func (l *logReader) readRemote(ctx context.Context, loc kernel.Location, parts []*LogPart) (more bool) {
+	parts = slices.DeleteFunc(slices.Clone(parts), func(p *LogPart) bool { return p.Err != nil })
+	ctx, cancel := context.WithTimeout(ctx, readTimeout)
+	defer cancel()
+	res, err := l.client.Ops(loc).Read(ctx, l.request(parts))
+	if kernel.Unserved(err) { // a read has no effect, so its outcome does not matter
+		err = kernel.Errorf(kernel.CodeUnavailable, "", "", "failed to read from %v: %v", loc, err)
+	}
+	for i, part := range parts {
+		if err != nil {
+			part.fail(err)
+			continue
+		}
+		got := res.Parts[i]
+		if got.Error != nil {
+			part.fail(got.Error.Err())
+			continue
+		}
+		part.Epoch, part.Offset, part.Start, part.End = res.Epoch, got.Next, got.Start, got.End
+		if at, n := len(l.r.Data), len(got.Batches); n > 0 {
+			l.r.Data = append(l.r.Data, got.Batches...)
+			part.Chunks = append(part.Chunks, [2]int{at, at + n})
+			part.Bytes, part.Records = part.Bytes+n, part.Records+int(got.Records)
+			l.total, l.strict = l.total+n, true
+		}
+		more = more || part.Offset < part.End
+	}
+	return more
+}
+
+// openRequest opens the partitions that another node asks for.
+func openRequest(ctx context.Context, source LogSource, req *datagrouppb.ReadRequest) *logReader {
+	l := &logReader{r: &LogRead{Revision: req.Revision, MaxBytes: int(min(req.MaxBytes, maxRemoteRead))}, strict: req.Strict}
+	for _, p := range req.Parts {
+		id := PartitionOf(p.Partition)
+		l.r.Parts = append(l.r.Parts, LogPart{Topic: id.Topic, Index: id.Index, Offset: p.Offset, MaxBytes: int(p.MaxBytes)})
+	}
+	l.open(ctx, func(kernel.Location) LogSource { return source })
+	return l
+}
+
+// ServeRead implements the Read operation of the Group service.
+func ServeRead(ctx context.Context, source LogSource, req *datagrouppb.ReadRequest) *datagrouppb.ReadResponse {
+	l, res := openRequest(ctx, source, req), &datagrouppb.ReadResponse{}
+	l.read(ctx)
+	for _, p := range l.r.Parts {
+		part := &datagrouppb.ReadResponse_Part{Next: p.Offset, Start: p.Start, End: p.End, Records: int64(p.Records), Error: kernelpb.NewError(p.Err)}
+		if len(p.Chunks) > 0 { // one read gives one chunk
+			part.Batches = l.r.Data[p.Chunks[0][0]:p.Chunks[0][1]]
+		}
+		res.Parts, res.Epoch = append(res.Parts, part), max(res.Epoch, p.Epoch)
+	}
+	return res
+}
+
+// ServeAwait implements the Await operation of the Group service.
+func ServeAwait(ctx context.Context, source LogSource, req *datagrouppb.ReadRequest) {
+	if l := openRequest(ctx, source, req); !slices.Contains(l.logs, nil) {
+		l.await(ctx)
+	}
+}
+
+// ReadReplicas serves a lagging fetch from this node's replicas, whether or not they lead.
+// sourceOf returns nil for a data group without one. It succeeds only if every partition has more
+// data than the limits allow, so that a client never mistakes a replica's end for the log's end;
+// otherwise r is unchanged.
+func ReadReplicas(ctx context.Context, r *LogRead, sourceOf func(kernel.Location) LogSource) bool {
+	before := *r
+	r.Parts = slices.Clone(r.Parts)
+	l := &logReader{r: r}
+	l.open(ctx, sourceOf)
+	behind := len(r.Parts) > 0
+	for i, log := range l.logs {
+		if behind = behind && log != nil; behind {
+			start, end := log.Bounds()
+			behind = start <= r.Parts[i].Offset && r.Parts[i].Offset < end-1
+		}
+	}
+	if behind {
+		l.read(ctx)
+		behind = !slices.ContainsFunc(r.Parts, func(p LogPart) bool { return p.Err != nil || p.Offset >= p.End })
+	}
+	if behind {
+		r.Parts = append(before.Parts[:0], r.Parts...)
+	} else {
+		l.admit(0)
+		*r = before
+	}
+	return behind
+}
+
+// SmallRead is the fetch size in bytes granted when fetch memory is exhausted.
+const SmallRead = 64 << 10
+
+// FetchReservation is one LogRead's share of the node's fetch memory. It is not safe for
+// concurrent use.
+type FetchReservation struct {
+	Of   *semaphore.Weighted // bytes
+	held int64
+}
+
+// Set resizes the reservation and returns the bytes that may be read. If memory is
+// exhausted it grants SmallRead rather than waiting for slow clients.
+func (r *FetchReservation) Set(bytes int) int {
+	want := int64(bytes)
+	switch {
+	case want < r.held:
+		r.Of.Release(r.held - want)
+		r.held = want
+	case want > r.held && r.Of.TryAcquire(want-r.held):
+		r.held = want
+	case want > r.held:
+		return min(bytes, SmallRead)
+	}
+	return bytes
+}

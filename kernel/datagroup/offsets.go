@@ -1,0 +1,131 @@
+package datagroup
+
+import (
+	"context"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/datagroup/datagrouppb"
+	"github.com/trivium-mq/trivium/storage/record"
+)
+
+// LogPoint is a symbolic position in a partition.
+type LogPoint uint8
+
+// Symbolic positions.
+const (
+	LogStart  LogPoint = iota // the first offset that can be read
+	LogEnd                    // the next offset to be assigned
+	LogTime                   // the first record at or after a timestamp
+	LogNewest                 // the first record with the highest time
+)
+
+// LogQuery asks for the offset of a point in a partition.
+type LogQuery struct {
+	Location kernel.Location
+	Topic    kernel.TopicID
+	Index    int32
+	Point    LogPoint
+	Time     int64 // Unix milliseconds, for LogTime
+}
+
+// LogAnswer answers a LogQuery.
+type LogAnswer struct {
+	Offset    int64 // -1 = there is none
+	Timestamp int64 // record timestamp in ms; -1 if none, and for LogStart and LogEnd
+	Epoch     int32 // the leader's term
+	Err       error // see LogPart.Err
+}
+
+// Offsets resolves offset queries in any data groups. All partitions existed at the catalog
+// revision.
+func (c *Client) Offsets(ctx context.Context, revision uint64, queries []LogQuery) []LogAnswer {
+	byLocation := make(map[kernel.Location][]int)
+	for i, q := range queries {
+		byLocation[q.Location] = append(byLocation[q.Location], i)
+	}
+	answers := make([]LogAnswer, len(queries))
+	for loc, indexes := range byLocation {
+		req := &datagrouppb.OffsetsRequest{Revision: revision}
+		for _, i := range indexes {
+			q := &queries[i]
+			req.Queries = append(req.Queries, &datagrouppb.OffsetsRequest_Query{
+				Partition: Partition{q.Topic, q.Index}.Proto(), Point: uint32(q.Point), Time: q.Time,
+			})
+		}
+		res, err := c.Ops(loc).Offsets(ctx, req)
+		for n, i := range indexes {
+			if answers[i] = (LogAnswer{Offset: -1, Timestamp: -1, Err: err}); err == nil {
+				a := res.Answers[n]
+				answers[i] = LogAnswer{Offset: a.Offset, Timestamp: a.Timestamp, Epoch: res.Epoch, Err: a.Error.Err()}
+			}
+		}
+	}
+	return answers
+}
+
+// browseChunk is the size in bytes of one read of Browse.
+const browseChunk = 256 << 10
+
+// Browse calls fn for the records of a partition, starting at from, until fn returns false or
+// the log ends. It consumes nothing. A position outside the log is clamped to it. For AtLast,
+// Value is the number of offsets before the end. The view is valid only during the call. Browse
+// returns the offset of the first record that fn did not accept.
+func (c *Client) Browse(ctx context.Context, loc kernel.Location, p Partition, revision uint64, from kernel.Position, fn func(*kernel.View) bool) (next int64, err error) {
+	resolve := func(point LogPoint) int64 {
+		a := c.Offsets(ctx, revision, []LogQuery{{Location: loc, Topic: p.Topic, Index: p.Index, Point: point, Time: from.Value}})[0]
+		if err == nil {
+			err = a.Err
+		}
+		return a.Offset
+	}
+	end := resolve(LogEnd)
+	switch from.Kind {
+	case kernel.AtEnd:
+		next = end
+	case kernel.AtOffset:
+		next = from.Value
+	case kernel.AtLast:
+		next = end - from.Value
+	case kernel.AtTime:
+		if next = resolve(LogTime); next < 0 {
+			next = end
+		}
+	}
+	if next = min(max(next, resolve(LogStart)), end); err != nil {
+		return 0, err
+	}
+	r := &LogRead{Revision: revision, MaxBytes: browseChunk}
+	var records record.Iter
+	for next < end && ctx.Err() == nil {
+		r.Parts, r.Data = []LogPart{{Location: loc, Topic: p.Topic, Index: p.Index, Offset: next, MaxBytes: browseChunk}}, r.Data[:0]
+		c.Fetch(ctx, r)
+		if failed := r.Parts[0].Err; failed != nil {
+			start := resolve(LogStart)
+			if start <= next {
+				return next, failed
+			}
+			next = start // retention deleted the records meanwhile
+			continue
+		}
+		if len(r.Data) == 0 {
+			break
+		}
+		for rest := r.Data; len(rest) > 0; {
+			var batch kernel.Batch
+			if batch, rest, err = kernel.SplitBatch(rest); err != nil {
+				return next, err
+			}
+			_ = records.Reset(batch, nil) // Err reports a failure
+			for records.SkipTo(next); records.Next(); {
+				if v := records.View(); !v.IsControl() && !fn(v) {
+					return v.Offset, nil
+				}
+			}
+			if err := records.Err(); err != nil {
+				return next, kernel.Errorf(kernel.CodeCorrupt, "topic", p.Topic.String(), "partition %d, offset %d: %v", p.Index, next, err)
+			}
+			next = max(next, batch.LastOffset()+1)
+		}
+	}
+	return next, ctx.Err()
+}

@@ -1,0 +1,253 @@
+package leader
+
+import (
+	"bytes"
+	"context"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/datagroup"
+	"github.com/trivium-mq/trivium/kernel/placement"
+	"github.com/trivium-mq/trivium/kernel/rpc"
+)
+
+const (
+	// delayedBytes is the size of the delayed appends at which Wait holds publishers back. Append
+	// fails at four times this.
+	delayedBytes = 16 << 20
+	// delayedOverhead is the memory of a delayed append apart from its data.
+	delayedOverhead = 256
+	// delayedTimeout is how long an append waits for its topics.
+	delayedTimeout = 10 * time.Second
+	// maxPublishDelay bounds one Wait.
+	maxPublishDelay = 2 * time.Second
+)
+
+var errDelayed = &kernel.Error{Code: kernel.CodeLimit, Detail: "too many bytes waiting for topics to be created or changed"}
+
+// resolved is the leader's cache in a datagroup.Targets.
+type resolved struct {
+	leader     *Leader
+	generation atomic.Uint64 // of the reconciler, when the topics last matched the view
+	parts      []placement.PartitionID
+	set        *placement.TargetSet
+}
+
+// delayedAppends holds the appends whose topics do not match the view yet, and all later ones, to
+// keep their order. It is normally empty.
+type delayedAppends struct {
+	bytes atomic.Int64 // includes the append that is being stored
+
+	mu      sync.Mutex
+	list    []*delayedAppend
+	drained chan struct{} // closed when the list becomes empty
+}
+
+type delayedAppend struct {
+	datagroup.Append
+	done     kernel.Completion
+	token    uint64
+	size     int64
+	deadline time.Time
+}
+
+// Wait implements datagroup.Group.
+func (l *Leader) Wait(stop <-chan struct{}) error {
+	if q := &l.delayed; q.bytes.Load() > delayedBytes {
+		q.mu.Lock()
+		drained := q.drained
+		q.mu.Unlock()
+		select {
+		case <-drained:
+		case <-stop:
+		case <-time.After(maxPublishDelay):
+		}
+		return nil
+	}
+	return l.store.Wait(stop)
+}
+
+// Append implements datagroup.Group. It never blocks.
+func (l *Leader) Append(a *datagroup.Append, done kernel.Completion, token uint64) error {
+	if len(a.Puts) > 0 {
+		for _, check := range l.host.onPut {
+			if err := check(l.location, a.Puts); err != nil {
+				return err
+			}
+		}
+	}
+	if l.delayed.bytes.Load() == 0 {
+		if r, ok := l.resolve(a.Targets); ok {
+			return l.write(a, r, done, token)
+		}
+	}
+	return l.delay(a, done, token)
+}
+
+// resolve returns the partitions of targets, which may be nil. ok is false if their topics may
+// not match the view yet.
+func (l *Leader) resolve(targets *datagroup.Targets) (_ *resolved, ok bool) {
+	if targets == nil || len(targets.Partitions) == 0 {
+		return nil, true
+	}
+	r, _ := targets.Resolved.Load().(*resolved)
+	cached := r != nil && r.leader == l
+	if cached && r.generation.Load() == l.generation.Load() {
+		return r, true
+	}
+	if l.host.revision.Load() < targets.Revision {
+		return nil, false
+	}
+	l.mu.Lock()
+	generation, ok := l.generation.Load(), true
+	for _, p := range targets.Partitions {
+		ok = l.outstanding(p.Topic) == nil && ok
+	}
+	l.mu.Unlock()
+	if !ok {
+		return nil, false
+	}
+	if !cached {
+		r = l.lookUp(targets.Partitions)
+	}
+	r.generation.Store(generation)
+	targets.Resolved.Store(r)
+	return r, true
+}
+
+// lookUp finds partitions in the store. A deleted one gets ID 0, whose records the store counts as
+// discarded.
+func (l *Leader) lookUp(partitions []datagroup.Partition) *resolved {
+	r := &resolved{leader: l, parts: make([]placement.PartitionID, len(partitions))}
+	for i, id := range partitions {
+		if p, err := l.store.PartitionOf(id.Topic, id.Index); err == nil {
+			r.parts[i] = p.ID()
+		}
+	}
+	r.set = l.store.Targets(r.parts...)
+	return r
+}
+
+// syncPartitions waits for the topics of partitions and then finds them in the store.
+func (l *Leader) syncPartitions(ctx context.Context, revision uint64, partitions []datagroup.Partition) (*resolved, error) {
+	topics := make([]kernel.TopicID, len(partitions))
+	for i, p := range partitions {
+		topics[i] = p.Topic
+	}
+	if err := l.sync(ctx, revision, topics...); err != nil {
+		return nil, err
+	}
+	return l.lookUp(partitions), nil
+}
+
+// write passes an append to the store. r is nil if it has no targets.
+func (l *Leader) write(a *datagroup.Append, r *resolved, done kernel.Completion, token uint64) error {
+	switch {
+	case l.ctx.Err() != nil:
+		return rpc.ErrNotLeader
+	case r == nil:
+		return l.store.AppendWithKV(nil, a.Record, storePuts(a.Puts), a.Key, done, token)
+	case a.Batch != nil:
+		return l.store.AppendBatch(r.parts[0], a.Batch, done, token, r.parts[1:]...)
+	case len(a.Puts) > 0:
+		return l.store.AppendWithKV(r.set, a.Record, storePuts(a.Puts), a.Key, done, token)
+	case a.Key != kernel.IdempotencyKey{}:
+		return l.store.AppendIdempotent(r.set, a.Record, a.Key, done, token)
+	case a.More:
+		return l.store.AppendMore(r.set, a.Record, done, token)
+	}
+	return l.store.Append(r.set, a.Record, done, token)
+}
+
+func storePuts(puts []datagroup.KV) []placement.KV {
+	out := make([]placement.KV, len(puts))
+	for i, kv := range puts {
+		out[i] = placement.KV(kv)
+	}
+	return out
+}
+
+// delay queues a copy of an append.
+func (l *Leader) delay(a *datagroup.Append, done kernel.Completion, token uint64) error {
+	if l.ctx.Err() != nil {
+		return rpc.ErrNotLeader
+	}
+	d := &delayedAppend{Append: *a, done: done, token: token, size: delayedOverhead, deadline: time.Now().Add(delayedTimeout)}
+	clone := func(b []byte) []byte {
+		d.size += int64(len(b))
+		return bytes.Clone(b)
+	}
+	d.Batch, d.Puts = clone(a.Batch), slices.Clone(a.Puts)
+	for i, kv := range a.Puts {
+		d.Puts[i] = datagroup.KV{Key: clone(kv.Key), Value: clone(kv.Value)}
+	}
+	if r := a.Record; r != nil {
+		d.Record = &kernel.Record{Key: clone(r.Key), Value: clone(r.Value), Timestamp: r.Timestamp, Headers: make([]kernel.Header, len(r.Headers))}
+		for i, h := range r.Headers { // a key may alias the caller's buffer too
+			d.Record.Headers[i] = kernel.Header{Key: string(clone([]byte(h.Key))), Value: clone(h.Value)}
+		}
+	}
+	q := &l.delayed
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if q.bytes.Load() > 4*delayedBytes {
+		return errDelayed
+	}
+	if q.list = append(q.list, d); q.bytes.Add(d.size) == d.size {
+		q.drained = make(chan struct{})
+		go l.drain()
+	}
+	return nil
+}
+
+// drain stores the delayed appends in order, until none is left.
+func (l *Leader) drain() {
+	q := &l.delayed
+	for more := true; more; {
+		q.mu.Lock()
+		list := q.list
+		q.list = nil
+		q.mu.Unlock()
+		var size int64
+		for _, d := range list {
+			size += d.size
+			if err := l.writeDelayed(d); err != nil && d.done != nil {
+				d.done.Completed(d.token, kernel.Result{Offset: -1, Err: err})
+				d.done.Flush()
+			}
+		}
+		q.mu.Lock()
+		if more = q.bytes.Add(-size) > 0; !more {
+			close(q.drained)
+		}
+		q.mu.Unlock()
+	}
+}
+
+func (l *Leader) writeDelayed(d *delayedAppend) error {
+	r, ok := l.resolve(d.Targets)
+	if !ok {
+		ctx, cancel := context.WithDeadline(l.ctx, d.deadline)
+		defer cancel()
+		for {
+			var err error
+			if r, err = l.syncPartitions(ctx, d.Targets.Revision, d.Targets.Partitions); err == nil {
+				break
+			}
+			select {
+			case <-time.After(delayedTimeout / 200):
+				continue
+			case <-ctx.Done():
+			}
+			if l.ctx.Err() != nil {
+				return rpc.ErrNotLeader
+			}
+			// After CodeUnavailable the append would be sent again, behind later ones.
+			return kernel.Errorf(kernel.CodeUnknown, "", "", "%v", err)
+		}
+	}
+	return l.write(&d.Append, r, d.done, d.token)
+}

@@ -1,0 +1,282 @@
+package leader
+
+import (
+	"context"
+	"time"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/datagroup/datagrouppb"
+	"github.com/trivium-mq/trivium/kernel/placement"
+	"github.com/trivium-mq/trivium/kernel/rpc"
+	"github.com/trivium-mq/trivium/kernel/view"
+	"github.com/trivium-mq/trivium/metasvc/catalog"
+)
+
+// Only the leader knows whether a queue is empty or unused, and only the catalog can delete it.
+// The leader therefore logs that the queue is closed before the catalog deletes it. The queue
+// counts as deleted from then on, and no later leader lets a client declare or consume it.
+
+// Reason says why a leader asks for the deletion of a share group.
+type Reason uint8
+
+const (
+	// Deleted means that a client's conditional deletion closed the share group. It is final.
+	Deleted Reason = iota + 1
+	// Unused means that an auto-delete queue lost its last consumer, or x-expires elapsed. It is
+	// final.
+	Unused
+	// Unsubscribed means that an undeclared automatic share group has no members and no holders.
+	// It must be kept if it has been declared or has a holder again.
+	Unsubscribed
+	// Provisional means that the ExpiresAt of the share group's topic has passed. The topic must be
+	// kept if it no longer has one.
+	Provisional
+)
+
+// Flags of a share group in the store.
+const (
+	markConsumed placement.Mark = 1 << iota // an auto-delete queue has had a consumer
+	markDeleted                             // closed for Deleted
+	markUnused                              // closed for Unused
+)
+
+const (
+	// maxDeletions limits the concurrent deletions that timers start. They share commits.
+	maxDeletions = 64
+	// deadLetterWait bounds how long a deletion waits for pending dead letters. It is shorter than
+	// rpc.Timeout so that the deletion can still succeed.
+	deadLetterWait = 15 * time.Second
+)
+
+// idleState decides when a share group is deleted. Leader.mu guards it.
+type idleState struct {
+	marks    placement.Mark
+	closing  chan struct{} // set while a deletion is being decided or done; closed afterwards
+	joining  int           // joins in progress
+	joined   bool          // it has had a member or lost a holder in this term
+	consumed bool          // it has had a consumer in this term
+	held     bool          // it had holders at the last check
+	expires  time.Duration // x-expires at the last check
+
+	lastUse  time.Time
+	joinBy   time.Time // the client that created it may be about to join
+	rejoinBy time.Time // consumers may be about to rejoin
+	retryAt  time.Time
+	timer    *time.Timer
+}
+
+// closedFor returns the reason for which the share group is closed, or 0.
+func (s *idleState) closedFor() Reason {
+	switch {
+	case s.marks&markDeleted != 0:
+		return Deleted
+	case s.marks&markUnused != 0:
+		return Unused
+	}
+	return 0
+}
+
+func (s *idleState) stopTimer() {
+	if s.timer != nil {
+		s.timer.Stop()
+	}
+}
+
+// mayBecomeIdle reports whether time or the loss of a holder can cause a share group's deletion.
+func mayBecomeIdle(topic *kernel.Topic, spec *catalog.Group, limits *kernel.Limits) bool {
+	return spec.Auto || !topic.ExpiresAt.IsZero() || limits != nil && limits.Expires > 0
+}
+
+// touch restarts the countdown of x-expires. The timer is corrected when it fires. l.mu is held.
+func (l *Leader) touch(g *shareGroup) {
+	if g.expires > 0 {
+		g.lastUse = l.host.cfg.Now()
+	}
+}
+
+// deadline returns when and why a share group is deleted unless it is used, or 0 if that is never.
+// l.mu is held.
+func (l *Leader) deadline(g *shareGroup) (at time.Time, why Reason) {
+	topic, spec := l.spec(g)
+	if spec == nil || g.addr.IsPrivate() || l.host.onIdle == nil {
+		return at, 0
+	}
+	if why = g.closedFor(); why != 0 {
+		return g.retryAt, why
+	}
+	limits, _ := l.store.Limits(g.id)
+	held := l.host.cfg.View.State().Holders(g.topic, g.addr.Group) > 0
+	if limits.Expires != g.expires || g.held && !held {
+		g.lastUse = l.host.cfg.Now()
+	}
+	if g.expires, g.held = limits.Expires, held; g.consumers+g.joining > 0 {
+		return at, 0
+	}
+	consider := func(t time.Time, reason Reason) {
+		if why == 0 || t.Before(at) {
+			at, why = t, reason
+		}
+	}
+	switch q := view.Declaration(topic, spec); {
+	case q != nil && q.AutoDelete && (g.consumed || g.marks&markConsumed != 0):
+		consider(g.rejoinBy, Unused)
+	case q == nil && spec.Auto && !held && len(g.members) == 0 && g.joined:
+		consider(g.rejoinBy, Unsubscribed)
+	case q == nil && spec.Auto && !held && len(g.members) == 0:
+		consider(later(g.rejoinBy, g.joinBy), Unsubscribed)
+	}
+	if g.expires > 0 && !held {
+		consider(g.lastUse.Add(g.expires), Unused)
+	}
+	if !topic.ExpiresAt.IsZero() && g.addr.IsOwn() {
+		consider(topic.ExpiresAt, Provisional)
+	}
+	return later(at, g.retryAt), why
+}
+
+func later(a, b time.Time) time.Time {
+	if a.After(b) {
+		return a
+	}
+	return b
+}
+
+// schedule sets the timer of a share group to its deadline. l.mu is held.
+func (l *Leader) schedule(g *shareGroup) {
+	g.stopTimer()
+	at, why := l.deadline(g)
+	if why == 0 || l.ctx.Err() != nil {
+		return
+	}
+	g.timer = time.AfterFunc(at.Sub(l.host.cfg.Now()), func() {
+		l.deletions <- struct{}{}
+		defer func() { <-l.deletions }()
+		_ = l.deleteIfIdle(l.ctx, g) // a failure is logged and retried
+	})
+}
+
+// deleteIfIdle deletes a share group if its deadline has passed, and schedules it otherwise.
+func (l *Leader) deleteIfIdle(ctx context.Context, g *shareGroup) error {
+	if err := l.lock(ctx, g); err != nil {
+		return err
+	}
+	at, why := l.deadline(g)
+	if why == 0 || at.After(l.host.cfg.Now()) || l.ctx.Err() != nil {
+		l.schedule(g)
+		l.mu.Unlock()
+		return nil
+	}
+	done := l.beginClosing(g)
+	err := l.delete(g, why)
+	if kernel.CodeOf(err) == kernel.CodePrecondition {
+		err = nil
+	}
+	if err != nil && l.ctx.Err() == nil {
+		l.host.cfg.Logger.Error().Err(err).Stringer("group", g.addr).Msg("failed to delete an unused queue or share group; will retry")
+	}
+	done()
+	return err
+}
+
+// beginClosing makes joins and counts of a share group wait until done is called. It releases
+// l.mu.
+func (l *Leader) beginClosing(g *shareGroup) (done func()) {
+	g.closing = make(chan struct{})
+	l.mu.Unlock()
+	return func() {
+		l.mu.Lock()
+		defer l.mu.Unlock()
+		close(g.closing)
+		g.closing = nil
+		if at, why := l.deadline(g); why != 0 && !at.After(l.host.cfg.Now()) {
+			g.retryAt = l.host.cfg.Now().Add(retryWait)
+		}
+		l.schedule(g)
+	}
+}
+
+// delete deletes a share group from the catalog, and then from the store.
+func (l *Leader) delete(g *shareGroup, why Reason) error {
+	if why == Unused {
+		if err := l.mark(g, markUnused, l.store.Mark); err != nil {
+			return err
+		}
+	}
+	if why != Provisional && why != Unsubscribed { // the hook may keep those
+		l.flushDeadLetters(g.id, g.addr)
+	}
+	ctx, cancel := context.WithTimeout(l.ctx, rpc.Timeout)
+	defer cancel()
+	if err := l.host.onIdle(ctx, g.addr, g.created, why); err != nil {
+		return err
+	}
+	return l.Sync(ctx, g.topic, l.host.cfg.View.Revision())
+}
+
+// mark sets a flag in the store with set, unless it is set already. It waits for as long as the
+// term lasts, because the leader must know the outcome.
+func (l *Leader) mark(g *shareGroup, flag placement.Mark, set func(context.Context, placement.GroupID, placement.Mark) error) error {
+	l.mu.Lock()
+	marked := g.marks&flag != 0
+	l.mu.Unlock()
+	if marked {
+		return nil
+	}
+	if err := set(l.ctx, g.id, flag); err != nil {
+		return err
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	g.marks |= flag
+	return nil
+}
+
+// closeIf closes a share group if the conditions hold. The caller deletes it from the catalog;
+// after retryWait the leader does.
+func (l *Leader) closeIf(ctx context.Context, g *shareGroup, ifUnused, ifEmpty bool) (*datagrouppb.CloseResponse, error) {
+	if limits, _ := l.store.Limits(g.id); ifEmpty && limits.DeadLetter && !limits.AtLeastOnce {
+		ctx, cancel := context.WithTimeout(ctx, deadLetterWait)
+		defer cancel()
+		l.store.FlushDeadLetters(ctx, g.id) // at-most-once dead letters do not count as messages
+	}
+	if err := l.lock(ctx, g); err != nil {
+		return nil, err
+	}
+	closed, joining := g.closedFor() != 0, g.joining > 0
+	defer l.beginClosing(g)()
+	res := &datagrouppb.CloseResponse{Counts: l.count(g)}
+	if closed { // a retry; later publishes came after the deletion
+		return res, nil
+	}
+	res.InUse = ifUnused && (joining || res.Counts.Consumers > 0)
+	res.NotEmpty = ifEmpty && res.Counts.Ready+res.Counts.Held > 0
+	if res.InUse || res.NotEmpty {
+		return res, nil
+	}
+	set := l.store.Mark
+	if ifEmpty {
+		set = l.store.MarkIfEmpty
+	}
+	err := l.mark(g, markDeleted, set)
+	if kernel.CodeOf(err) == kernel.CodePrecondition {
+		res.NotEmpty, err = true, nil
+	}
+	return res, err
+}
+
+// flushDeadLetters waits for the pending dead letters of a share group that is about to be
+// deleted, while the declaration that authorizes them still exists.
+func (l *Leader) flushDeadLetters(id placement.GroupID, addr kernel.GroupAddress) {
+	if limits, _ := l.store.Limits(id); !limits.DeadLetter {
+		return
+	}
+	ctx, cancel := context.WithTimeout(l.ctx, deadLetterWait)
+	defer cancel()
+	left := l.store.FlushDeadLetters(ctx, id)
+	if left == 0 || l.ctx.Err() != nil { // the next leader finishes the work
+		return
+	}
+	l.host.cfg.Discards.Add(kernel.DiscardDeadLetter, left, addr.DiscardSource())
+	l.host.cfg.Logger.Error().Stringer("group", addr).Int64("records", left).
+		Msg("failed to store pending dead letters before deleting the queue; they are lost")
+}

@@ -1,0 +1,161 @@
+package leader
+
+import (
+	"context"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/datagroup/datagrouppb"
+	"github.com/trivium-mq/trivium/kernel/placement"
+	"github.com/trivium-mq/trivium/kernel/rpc"
+)
+
+// electionWait is how long a new leader waits for a queue's single active consumer to rejoin
+// before it chooses another.
+const electionWait = 2 * time.Second
+
+// Leader serves one data group for one term. It is the local datagroup.Group, and is safe for
+// concurrent use. After the term its methods return CodeUnavailable.
+type Leader struct {
+	host     *Host
+	location kernel.Location
+	store    *placement.Group
+	term     uint64
+	ctx      context.Context
+	cancel   context.CancelFunc
+	ready    atomic.Bool
+
+	// Share groups created up to the revision inherited may have consumers that are about to
+	// rejoin, until rejoinBy.
+	inherited uint64
+	rejoinBy  time.Time
+
+	delayed   delayedAppends
+	deletions chan struct{} // semaphore of the timers that delete share groups
+
+	mu sync.Mutex
+	reconciler
+	groups map[placement.GroupID]*shareGroup
+}
+
+func newLeader(h *Host, loc kernel.Location, store *placement.Group, term uint64) *Leader {
+	l := &Leader{
+		host: h, location: loc, store: store, term: term,
+		deletions: make(chan struct{}, maxDeletions), groups: make(map[placement.GroupID]*shareGroup),
+	}
+	l.ctx, l.cancel = context.WithCancel(h.ctx)
+	l.reconciler.init()
+	return l
+}
+
+// run serves until the term ends. What it does first takes the same time for any number of topics.
+func (l *Leader) run() {
+	if l.store.WaitReady(l.ctx) != nil || l.ctx.Err() != nil {
+		return
+	}
+	h := l.host
+	if l.replicated() {
+		l.inherited, l.rejoinBy = h.revision.Load(), h.cfg.Now().Add(h.cfg.RejoinWait)
+		l.store.DeferElections(l.term)
+		defer time.AfterFunc(electionWait, func() { l.store.ResumeElections(l.term) }).Stop()
+	}
+	var workers sync.WaitGroup
+	workers.Go(l.reconcile)
+	l.ready.Store(true)
+	for _, fn := range h.onLead {
+		fn(l)
+	}
+	h.router.Register(l.ctx, l.location, &datagrouppb.Group_ServiceDesc, service{l})
+	h.groups.SetLocal(l.ctx, l.location, l)
+	l.verify()
+	workers.Wait()
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for _, g := range l.groups {
+		g.stopTimer()
+	}
+}
+
+// replicated reports whether another node can lead the group.
+func (l *Leader) replicated() bool {
+	raft := l.store.Raft()
+	return raft != nil && !raft.Alone()
+}
+
+// Context returns a context that ends with the term.
+func (l *Leader) Context() context.Context { return l.ctx }
+
+// Location returns the data group.
+func (l *Leader) Location() kernel.Location { return l.location }
+
+// Term returns the Raft term, which is also the Kafka leader epoch.
+func (l *Leader) Term() uint64 { return l.term }
+
+// Store returns the replica. Only the leader may create, configure or drop its topics and share
+// groups.
+func (l *Leader) Store() *placement.Group { return l.store }
+
+// Put durably writes key-value state, all entries or none, unless the term has ended.
+func (l *Leader) Put(ctx context.Context, kvs []placement.KV) error {
+	wait, err := l.store.BeginPut(l.term, kvs)
+	if err != nil {
+		return err
+	}
+	return wait(ctx)
+}
+
+// Partition opens a partition of a topic in the node's view. It waits until the store has it.
+// Errors: CodeNotFound, CodeUnavailable.
+func (l *Leader) Partition(topic kernel.TopicID, index int32) (*placement.Partition, error) {
+	if err := l.Sync(l.ctx, topic, l.host.cfg.View.Revision()); err != nil {
+		return nil, err
+	}
+	return l.store.PartitionOf(topic, index)
+}
+
+// ShareGroup returns the store's ID of a share group in the node's view. It waits until the store
+// has it. Errors: CodeNotFound, CodeUnavailable.
+func (l *Leader) ShareGroup(topic kernel.TopicID, name string) (placement.GroupID, error) {
+	info, err := l.find(l.ctx, topic, name, l.host.cfg.View.Revision())
+	return info.ID, err
+}
+
+// await waits until ch is closed, for at most rpc.Timeout. It returns CodeUnavailable otherwise;
+// what names the event in that error.
+func (l *Leader) await(ctx context.Context, ch <-chan struct{}, what string) error {
+	timer := time.NewTimer(rpc.Timeout)
+	defer timer.Stop()
+	select {
+	case <-ch:
+		return nil
+	case <-l.ctx.Done():
+	case <-ctx.Done():
+	case <-timer.C:
+	}
+	if l.ctx.Err() != nil {
+		return rpc.ErrNotLeader
+	}
+	return kernel.Errorf(kernel.CodeUnavailable, "", "", "%v timed out waiting for %s", l.location, what)
+}
+
+// awaitRevision waits until the leader has noted all catalog changes up to a revision.
+func (l *Leader) awaitRevision(ctx context.Context, revision uint64) error {
+	h := l.host
+	for h.revision.Load() < revision {
+		h.mu.Lock()
+		advanced, reached := h.advanced, h.revision.Load() >= revision
+		h.mu.Unlock()
+		if reached {
+			break
+		}
+		if err := l.await(ctx, advanced, "its catalog replica"); err != nil {
+			return err
+		}
+	}
+	if l.ctx.Err() != nil {
+		return rpc.ErrNotLeader
+	}
+	return nil
+}

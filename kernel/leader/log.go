@@ -1,0 +1,124 @@
+package leader
+
+import (
+	"context"
+	"math"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/datagroup"
+	"github.com/trivium-mq/trivium/kernel/placement"
+)
+
+// partitionLog is a partition that the leader reads for a client.
+type partitionLog struct {
+	*placement.Partition
+	host  *Host
+	topic *kernel.Topic
+}
+
+// SkipCorrupt implements datagroup.Log. It also logs and counts the corruption.
+func (p *partitionLog) SkipCorrupt(offset int64) int64 {
+	bad, ok := p.CheckCorrupt(offset)
+	h := p.host
+	if !ok || !h.corrupt.record(&h.cfg.Logger, p.topic, p.Index(), bad, false) {
+		return offset
+	}
+	h.corrupt.skipped.Add(1)
+	return bad.Last + 1
+}
+
+// openPartition opens a partition that existed at a catalog revision.
+func (l *Leader) openPartition(ctx context.Context, id datagroup.Partition, revision uint64) (*partitionLog, error) {
+	if err := l.Sync(ctx, id.Topic, revision); err != nil {
+		return nil, err
+	}
+	topic, ok := l.host.cfg.View.State().TopicByID(id.Topic)
+	if !ok {
+		return nil, kernel.Errorf(kernel.CodeNotFound, "topic", id.Topic.String(), "no such topic")
+	}
+	p, err := l.store.PartitionOf(id.Topic, id.Index)
+	if err != nil {
+		return nil, kernel.Errorf(kernel.CodeNotFound, "topic", topic.Name, "partition %d does not exist", id.Index)
+	}
+	return &partitionLog{p, l.host, topic}, nil
+}
+
+// OpenLog implements datagroup.LogSource.
+func (l *Leader) OpenLog(ctx context.Context, id datagroup.Partition, revision uint64) (datagroup.Log, int32, error) {
+	p, err := l.openPartition(ctx, id, revision)
+	if err != nil {
+		return nil, 0, err
+	}
+	return p, int32(l.term), nil
+}
+
+// resolve returns the offset of a point and its record's timestamp, or -1 for each that does not
+// exist.
+func (p *partitionLog) resolve(point datagroup.LogPoint, time int64) (offset, timestamp int64, err error) {
+	start, end := p.Bounds()
+	switch point {
+	case datagroup.LogStart:
+		return start, -1, nil
+	case datagroup.LogEnd:
+		return end, -1, nil
+	case datagroup.LogTime:
+		offset, timestamp, err = p.TimeOffset(time)
+	case datagroup.LogNewest:
+		offset, timestamp, err = newest(p.Partition)
+	default:
+		err = kernel.Errorf(kernel.CodeInvalid, "topic", p.topic.Name, "unknown offset query")
+	}
+	if err != nil || timestamp < 0 {
+		return -1, -1, err
+	}
+	return offset, timestamp, nil
+}
+
+// newest finds the first record with the highest timestamp by binary search over time.
+func newest(p *placement.Partition) (offset, timestamp int64, err error) {
+	offset, timestamp, err = p.TimeOffset(0)
+	if err != nil || timestamp < 0 {
+		return -1, -1, err
+	}
+	for top := int64(math.MaxInt64); timestamp < top; {
+		ts := top - (top-timestamp)/2
+		switch o, t, err := p.TimeOffset(ts); {
+		case err != nil:
+			return -1, -1, err
+		case t >= ts:
+			offset, timestamp = o, t
+		default:
+			top = ts - 1
+		}
+	}
+	return offset, timestamp, nil
+}
+
+// ReadReplica is datagroup.ReadReplicas on this node's replicas. Committed data is immutable, so
+// a follower may serve it.
+func (h *Host) ReadReplica(ctx context.Context, r *datagroup.LogRead) bool {
+	return datagroup.ReadReplicas(ctx, r, func(loc kernel.Location) datagroup.LogSource {
+		if store, ok := h.Replica(loc); ok && store.Raft() != nil {
+			return replicaSource{store}
+		}
+		return nil
+	})
+}
+
+type replicaSource struct{ store *placement.Group }
+
+// OpenLog implements datagroup.LogSource.
+func (s replicaSource) OpenLog(_ context.Context, id datagroup.Partition, _ uint64) (datagroup.Log, int32, error) {
+	p, err := s.store.PartitionOf(id.Topic, id.Index)
+	if err != nil {
+		return nil, 0, err
+	}
+	return replicaLog{p}, int32(s.store.Raft().Term()), nil
+}
+
+// replicaLog is a partition of a replica. It does not skip corrupt ranges, because the leader may
+// have them.
+type replicaLog struct{ *placement.Partition }
+
+// SkipCorrupt implements datagroup.Log.
+func (replicaLog) SkipCorrupt(offset int64) int64 { return offset }

@@ -1,0 +1,217 @@
+package leader
+
+import (
+	"context"
+	"sync"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/datagroup"
+	"github.com/trivium-mq/trivium/kernel/placement"
+	"github.com/trivium-mq/trivium/kernel/rpc"
+	"github.com/trivium-mq/trivium/kernel/view"
+)
+
+var errFenced = &kernel.Error{Code: kernel.CodeFenced, Detail: "a newer connection has taken over the session"}
+
+// member is a consumer that competes for the records of a share group.
+type member struct {
+	*placement.Consumer
+	l       *Leader
+	g       *shareGroup
+	req     datagroup.JoinRequest
+	counted bool // in g.consumers; guarded by l.mu
+	left    sync.Once
+}
+
+var _ datagroup.Fetcher = (*member)(nil)
+
+// Join implements datagroup.Group.
+func (l *Leader) Join(ctx context.Context, req *datagroup.JoinRequest, to kernel.Receiver) (datagroup.Member, error) {
+	g, err := l.lookUpGroup(ctx, req.Topic, req.Group, req.Revision)
+	if err == nil {
+		err = l.lockOpen(ctx, g)
+	}
+	if err != nil {
+		return nil, err
+	}
+	if req.Options.Replay.Applies(l.queueType(g)) {
+		l.mu.Unlock()
+		return l.startReplay(g, req, to)
+	}
+	g.joining++
+	l.mu.Unlock()
+
+	m := &member{l: l, g: g, req: *req, counted: !req.Options.Pull}
+	m.req.Held = nil
+	replaced, err := m.enter(to)
+	if err != nil {
+		return nil, err
+	}
+	for _, old := range replaced {
+		old.End(errFenced)
+		old.Leave()
+	}
+	if err := l.markConsumed(m); err != nil {
+		m.Disconnect()
+		return nil, err
+	}
+	m.reacquire(req.Held, to)
+	return m, nil
+}
+
+// enter joins the store and ends the join that g.joining counts. It returns the members of the
+// session's earlier epochs.
+func (m *member) enter(to kernel.Receiver) (replaced []*member, err error) {
+	l, g, session := m.l, m.g, m.req.Options.Session
+	m.Consumer, err = l.store.Join(g.id, m.req.Options, to)
+	switch name := view.QueueName(g.addr); {
+	case kernel.CodeOf(err) == kernel.CodeAccessRefused:
+		err = kernel.Errorf(kernel.CodeAccessRefused, "queue", name, "queue '%s' in vhost '%s' in exclusive use", name, g.addr.Tenant)
+	case kernel.CodeOf(err) == kernel.CodeNotFound:
+		err = noQueue(g.addr)
+	case err == nil && l.ctx.Err() != nil: // the store may be in a later term
+		err = rpc.ErrNotLeader
+	case err == nil && session != "":
+		m.SetEpoch(m.req.Epoch)
+	}
+	l.mu.Lock()
+	for other := range g.sessions[session] {
+		if other.req.Epoch < m.req.Epoch {
+			replaced = append(replaced, other)
+		} else if other.req.Epoch > m.req.Epoch {
+			err = errFenced
+		}
+	}
+	if g.joining--; err == nil {
+		g.add(m)
+	} else {
+		l.schedule(g)
+	}
+	l.mu.Unlock()
+	if err != nil && m.Consumer != nil {
+		m.Consumer.Leave()
+	}
+	return replaced, err
+}
+
+// add registers a member. Leader.mu is held.
+func (g *shareGroup) add(m *member) {
+	if g.members == nil {
+		g.members = make(map[*member]struct{})
+	}
+	g.members[m] = struct{}{}
+	if session := m.req.Options.Session; session != "" {
+		if g.sessions == nil {
+			g.sessions = make(map[string]map[*member]struct{})
+		}
+		if g.sessions[session] == nil {
+			g.sessions[session] = make(map[*member]struct{})
+		}
+		g.sessions[session][m] = struct{}{}
+	}
+	if g.joined = true; m.counted {
+		g.consumers++
+		g.consumed = true
+	}
+}
+
+// remove reverses add, except for the consumer count. Leader.mu is held.
+func (g *shareGroup) remove(m *member) {
+	delete(g.members, m)
+	session := m.req.Options.Session
+	if delete(g.sessions[session], m); len(g.sessions[session]) == 0 {
+		delete(g.sessions, session)
+	}
+}
+
+// markConsumed logs that an auto-delete queue has had a consumer, so that a later leader deletes
+// it if no consumer rejoins. A node without peers keeps such a queue over a restart.
+func (l *Leader) markConsumed(m *member) error {
+	if q := l.declaration(m.g); q == nil || !q.AutoDelete || m.req.Options.Pull || !l.replicated() {
+		return nil
+	}
+	return l.mark(m.g, markConsumed, l.store.Mark)
+}
+
+// reacquire takes back the records that the consumer held at an earlier leader.
+func (m *member) reacquire(held []kernel.RecordID, to kernel.Receiver) {
+	if len(held) == 0 {
+		return
+	}
+	var lost []kernel.RecordID
+	for i, ok := range m.Reacquire(held) {
+		if !ok {
+			lost = append(lost, held[i])
+		}
+	}
+	if holder, ok := to.(kernel.Holder); ok && len(lost) > 0 {
+		holder.Lost(lost)
+	}
+}
+
+// Commit implements datagroup.Member.
+func (m *member) Commit(ctx context.Context, acks []kernel.Ack) error {
+	for _, a := range acks {
+		m.Settle(a.Outcome, a.Partition, a.First, a.Last)
+	}
+	return m.l.store.SyncAcks(ctx, m.Consumer)
+}
+
+// Acquire implements datagroup.Member.
+func (m *member) Acquire(max int, fn func(batch []kernel.Delivery, ready int64)) error {
+	m.l.mu.Lock()
+	m.l.touch(m.g)
+	m.l.mu.Unlock()
+	return m.Consumer.Acquire(max, fn)
+}
+
+// Read implements datagroup.Member.
+func (m *member) Read(r kernel.RecordID, fn func(*kernel.View)) (ok bool, err error) {
+	if ok = m.Consumer.Read(r, fn); !ok && m.l.ctx.Err() != nil {
+		err = rpc.ErrNotLeader
+	}
+	return ok, err
+}
+
+// ReplayStart implements datagroup.Member.
+func (*member) ReplayStart() []int64 { return nil }
+
+// Stop implements datagroup.Member.
+func (m *member) Stop() {
+	m.Consumer.Stop()
+	m.release(false, false)
+}
+
+// Leave implements datagroup.Member. The queue of a fetching consumer is deleted only after a
+// delay, because Kafka clients close and reopen their share sessions after errors.
+func (m *member) Leave() { m.leave(m.req.Options.Fetches) }
+
+// Disconnect is Leave for a consumer whose node can no longer be reached. An auto-delete queue
+// waits for it to rejoin.
+func (m *member) Disconnect() { m.leave(true) }
+
+func (m *member) leave(mayRejoin bool) {
+	m.left.Do(func() {
+		m.Consumer.Leave()
+		m.release(true, mayRejoin)
+	})
+}
+
+// release stops counting the member as a consumer, and deletes its share group if that is idle.
+func (m *member) release(left, mayRejoin bool) {
+	l, g := m.l, m.g
+	l.mu.Lock()
+	if m.counted {
+		m.counted = false
+		g.consumers--
+		l.touch(g)
+	}
+	if left {
+		g.remove(m)
+	}
+	if mayRejoin {
+		g.rejoinBy = l.host.cfg.Now().Add(l.host.cfg.RejoinWait)
+	}
+	l.mu.Unlock()
+	_ = l.deleteIfIdle(l.ctx, g) // a failure is logged and retried
+}

@@ -1,0 +1,337 @@
+package leader
+
+import (
+	"context"
+	"reflect"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/placement"
+	"github.com/trivium-mq/trivium/metasvc/catalog"
+)
+
+const (
+	// verifyChunk is the number of topics that the background pass compares in one round. It
+	// bounds how long a topic that a client needs waits behind them.
+	verifyChunk = 256
+	// retryWait is the pause after a failed change of the store or the catalog.
+	retryWait = time.Second
+)
+
+// reconciler tracks the topics whose stored state may differ from the view. One goroutine
+// compares them in rounds and commits the differences together. Leader.mu guards all but the
+// channels and generation.
+type reconciler struct {
+	pending map[kernel.TopicID]*comparison // for the next round
+	running map[kernel.TopicID]*comparison // in the current round
+	failed  map[kernel.TopicID]bool
+	wake    chan struct{} // capacity 1
+
+	// A pass compares every topic once. It runs at the start of the term and after changes that
+	// may affect any topic.
+	visited map[kernel.TopicID]bool // by the current pass; nil when it is complete
+	passed  chan struct{}           // closed when the pass is complete
+	restart chan struct{}           // capacity 1
+
+	// generation increases whenever a topic may have ceased to match the view.
+	generation atomic.Uint64
+}
+
+// comparison is a request to reconcile one topic.
+type comparison struct {
+	all    bool     // compare all share groups
+	groups []string // otherwise these
+	done   chan struct{}
+	err    error // set before done is closed
+
+	batch   *placement.Batch
+	dropped []placement.GroupID
+	changed []string // share groups whose deletion may have to be scheduled
+}
+
+func (r *reconciler) init() {
+	r.pending, r.failed = make(map[kernel.TopicID]*comparison), make(map[kernel.TopicID]bool)
+	r.wake, r.restart = make(chan struct{}, 1), make(chan struct{}, 1)
+	r.startPass()
+}
+
+func (r *reconciler) startPass() {
+	if r.visited == nil {
+		r.passed = make(chan struct{})
+	}
+	r.visited = make(map[kernel.TopicID]bool)
+	r.generation.Add(1)
+	signal(r.restart)
+}
+
+func signal(ch chan<- struct{}) {
+	select {
+	case ch <- struct{}{}:
+	default:
+	}
+}
+
+// request adds a topic to the next round.
+func (r *reconciler) request(id kernel.TopicID) *comparison {
+	c := r.pending[id]
+	if c == nil {
+		c = &comparison{done: make(chan struct{})}
+		r.pending[id] = c
+		signal(r.wake)
+	}
+	if r.unverified(id) {
+		c.all = true
+		delete(r.failed, id)
+		if r.visited != nil {
+			r.visited[id] = true
+		}
+	}
+	return c
+}
+
+func (r *reconciler) unverified(id kernel.TopicID) bool {
+	return r.failed[id] || r.visited != nil && !r.visited[id]
+}
+
+// outstanding returns the comparison after which a topic matches the view, and requests one if
+// necessary. It returns nil if the topic matches now.
+func (r *reconciler) outstanding(id kernel.TopicID) *comparison {
+	if r.unverified(id) || r.pending[id] != nil {
+		return r.request(id)
+	}
+	return r.running[id]
+}
+
+// observe notes the topics and share groups that a catalog command changed.
+func (l *Leader) observe(before, after *catalog.State, changes []catalog.Op) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	note := func(id kernel.TopicID, all bool, group string) {
+		t, ok := after.TopicByID(id)
+		if !ok {
+			t, ok = before.TopicByID(id)
+		}
+		if !ok || t.Location != l.location {
+			return
+		}
+		l.generation.Add(1)
+		c := l.request(id)
+		if c.all = c.all || all; !c.all {
+			c.groups = append(c.groups, group)
+		}
+	}
+	if changes == nil {
+		l.startPass()
+	}
+	for _, op := range changes {
+		switch op := op.(type) {
+		case catalog.PutPolicy, catalog.DropPolicy:
+			l.startPass()
+		case catalog.PutTopic:
+			note(op.Topic.ID, true, "")
+		case catalog.DropTopic:
+			note(op.ID, true, "")
+		case catalog.PutGroup:
+			note(op.Group.Topic, false, op.Group.Address.Group)
+		case catalog.DropGroup:
+			note(op.Topic, false, op.Group)
+		case catalog.PutHolder:
+			note(op.Topic, false, op.Group)
+		case catalog.DropHolder:
+			note(op.Topic, false, op.Group)
+		}
+	}
+}
+
+// Sync returns once the store's topic and its share groups match the catalog as of revision or
+// later. It is cheap if they already do. Errors: CodeUnavailable.
+func (l *Leader) Sync(ctx context.Context, topic kernel.TopicID, revision uint64) error {
+	return l.sync(ctx, revision, topic)
+}
+
+func (l *Leader) sync(ctx context.Context, revision uint64, topics ...kernel.TopicID) error {
+	if err := l.awaitRevision(ctx, revision); err != nil {
+		return err
+	}
+	var list []*comparison
+	l.mu.Lock()
+	for _, id := range topics {
+		if c := l.outstanding(id); c != nil {
+			list = append(list, c)
+		}
+	}
+	l.mu.Unlock()
+	for _, c := range list {
+		if err := l.await(ctx, c.done, "a change to a topic"); err != nil {
+			return err
+		}
+		if c.err != nil {
+			return kernel.Errorf(kernel.CodeUnavailable, "", "", "failed to update a topic in %v: %v", l.location, c.err)
+		}
+	}
+	return nil
+}
+
+// verify runs the passes until the term ends.
+func (l *Leader) verify() {
+	for {
+		select {
+		case <-l.restart:
+		case <-l.ctx.Done():
+			return
+		}
+		var ids []kernel.TopicID
+		l.host.cfg.View.State().TopicsAt(l.location, func(t *kernel.Topic) { ids = append(ids, t.ID) })
+		for chunk := range slices.Chunk(append(ids, l.store.TopicIDs()...), verifyChunk) {
+			_ = l.sync(l.ctx, 0, chunk...) // a topic that fails is retried separately
+		}
+		l.mu.Lock()
+		if len(l.restart) == 0 && l.ctx.Err() == nil {
+			l.visited = nil
+			close(l.passed)
+		}
+		l.mu.Unlock()
+	}
+}
+
+// reconcile runs the rounds until the term ends.
+func (l *Leader) reconcile() {
+	for {
+		select {
+		case <-l.wake:
+		case <-l.ctx.Done():
+			return
+		}
+		l.mu.Lock()
+		round := l.pending
+		l.running, l.pending = round, make(map[kernel.TopicID]*comparison)
+		l.mu.Unlock()
+
+		state := l.host.cfg.View.State()
+		for id, c := range round {
+			c.batch = l.store.NewBatch(l.term)
+			l.compareTopic(state, id, c)
+			c.batch.Propose()
+		}
+		for _, c := range round {
+			c.err = c.batch.Wait(l.ctx)
+		}
+
+		l.mu.Lock()
+		for id, c := range round {
+			l.finish(id, c)
+		}
+		l.running = nil
+		l.mu.Unlock()
+	}
+}
+
+// finish updates the leader's own state after a comparison. l.mu is held.
+func (l *Leader) finish(id kernel.TopicID, c *comparison) {
+	defer close(c.done)
+	for _, dropped := range c.dropped {
+		if g := l.groups[dropped]; g != nil && !l.stored(g) {
+			delete(l.groups, dropped)
+			g.stopTimer()
+			close(g.dropped)
+		}
+	}
+	for _, name := range c.changed {
+		if g := l.track(id, name); g != nil {
+			l.schedule(g)
+		}
+	}
+	if c.err == nil || l.ctx.Err() != nil {
+		return
+	}
+	if !kernel.Unserved(c.err) {
+		l.host.cfg.Logger.Error().Err(c.err).Stringer("topic_id", id).Msg("failed to apply a catalog change to a topic; will retry")
+	}
+	if l.failed[id] = true; l.pending[id] != nil {
+		l.request(id) // its waiters rely on the failed changes too
+	}
+	time.AfterFunc(retryWait, func() {
+		l.mu.Lock()
+		defer l.mu.Unlock()
+		l.outstanding(id)
+	})
+}
+
+// compareTopic adds the changes that make a stored topic match state. An earlier leader may have
+// had a newer view. What it stored is left alone, and compared again when this view catches up.
+func (l *Leader) compareTopic(state *catalog.State, id kernel.TopicID, c *comparison) {
+	revision := state.Revision()
+	stored, exists := l.store.Topic(id)
+	topic, ok := state.TopicByID(id)
+	if !ok || topic.Location != l.location {
+		if exists && stored.Revision <= revision {
+			c.batch.DropTopic(id, revision)
+			for _, info := range l.store.GroupsOf(id) {
+				c.dropped = append(c.dropped, info.ID)
+			}
+		}
+		return
+	}
+	retention := l.host.cfg.View.Retention(topic)
+	if exists && stored.Partitions[0].Retention != retention {
+		c.batch.SetRetention(id, retention, revision)
+	}
+	if len(stored.Partitions) < int(topic.Partitions) {
+		c.batch.CreatePartitions(id, topic.Partitions, retention, revision)
+	}
+	if !c.all {
+		slices.Sort(c.groups)
+		for _, name := range slices.Compact(c.groups) {
+			spec, _ := state.Group(id, name)
+			l.compareGroup(revision, topic, name, spec, c)
+		}
+		return
+	}
+	// Creations precede drops, so that a new owner keeps the records that an old one held back.
+	state.GroupsOf(id, func(spec *catalog.Group) { l.compareGroup(revision, topic, spec.Address.Group, spec, c) })
+	for _, info := range l.store.GroupsOf(id) {
+		if _, ok := state.Group(id, info.Spec.Address.Group); !ok {
+			l.compareGroup(revision, topic, info.Spec.Address.Group, nil, c)
+		}
+	}
+}
+
+// compareGroup is compareTopic for a share group. spec is nil if the catalog does not have it.
+func (l *Leader) compareGroup(revision uint64, topic *kernel.Topic, name string, spec *catalog.Group, c *comparison) {
+	info, exists := l.store.GroupByName(topic.ID, name)
+	if exists && info.Revision > revision {
+		return
+	}
+	if exists && (spec == nil || spec.Created != info.Revision) {
+		c.batch.DropGroup(info.ID, revision)
+		c.dropped, exists = append(c.dropped, info.ID), false
+	}
+	if spec == nil {
+		return
+	}
+	limits := l.host.cfg.View.Limits(topic, spec)
+	switch {
+	case !exists:
+		c.batch.CreateGroup(placement.GroupSpec{
+			Address: spec.Address, Topic: topic.ID, Owner: spec.Owner, FromStart: spec.FromStart, Start: spec.Start, Limits: limits,
+		}, spec.Created)
+	case info.LimitsRevision <= revision && (info.Spec.Owner != spec.Owner || !sameLimits(info.Spec.Limits, limits)):
+		c.batch.Configure(info, spec.Owner, orNoLimits(limits), revision)
+	}
+	if !spec.Address.IsPrivate() && (info.Marks != 0 || mayBecomeIdle(topic, spec, limits)) {
+		c.changed = append(c.changed, name)
+	}
+}
+
+func sameLimits(a, b *kernel.Limits) bool {
+	return a == b || reflect.DeepEqual(orNoLimits(a), orNoLimits(b))
+}
+
+func orNoLimits(l *kernel.Limits) kernel.Limits {
+	if l == nil {
+		return kernel.NoLimits()
+	}
+	return *l
+}

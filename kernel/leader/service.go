@@ -1,0 +1,221 @@
+package leader
+
+import (
+	"context"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/datagroup"
+	"github.com/trivium-mq/trivium/kernel/datagroup/datagrouppb"
+	"github.com/trivium-mq/trivium/kernel/kernelpb"
+	"github.com/trivium-mq/trivium/kernel/placement"
+)
+
+// service implements datagrouppb.GroupServer, which documents its methods.
+type service struct{ l *Leader }
+
+var _ datagrouppb.GroupServer = service{}
+
+// empty returns the response of an operation that has no result.
+func empty(err error) (*kernelpb.Empty, error) { return &kernelpb.Empty{}, err }
+
+// group looks up the share group that a request names.
+func (s service) group(ctx context.Context, ref *datagrouppb.ShareGroup) (*shareGroup, error) {
+	g, err := s.l.lookUpGroup(ctx, kernelpb.TopicID(ref.GetTopic()), string(ref.GetGroup()), ref.GetRevision())
+	if err == nil && ref.Created != 0 && ref.Created != g.created {
+		return nil, noQueue(g.addr)
+	}
+	return g, err
+}
+
+func (s service) Sync(ctx context.Context, req *datagrouppb.SyncRequest) (*kernelpb.Empty, error) {
+	l := s.l
+	topics := make([]kernel.TopicID, len(req.Topics))
+	for i, id := range req.Topics {
+		topics[i] = kernelpb.TopicID(id)
+	}
+	if err := l.sync(ctx, req.Revision, topics...); err != nil || len(topics) > 0 {
+		return empty(err)
+	}
+	l.mu.Lock()
+	passed := l.passed
+	for _, round := range []map[kernel.TopicID]*comparison{l.pending, l.running} {
+		for id := range round {
+			topics = append(topics, id)
+		}
+	}
+	l.mu.Unlock()
+	if err := l.await(ctx, passed, "changes to its topics"); err != nil {
+		return nil, err
+	}
+	return empty(l.sync(ctx, 0, topics...))
+}
+
+func (s service) Count(ctx context.Context, req *datagrouppb.CountRequest) (*datagrouppb.Counts, error) {
+	l := s.l
+	g, err := s.group(ctx, req.Group)
+	if err == nil {
+		err = l.lockOpen(ctx, g)
+	}
+	if err != nil {
+		return nil, err
+	}
+	if req.Touch && l.queueType(g) != kernel.Quorum {
+		l.touch(g)
+	}
+	l.mu.Unlock()
+	return l.count(g), l.store.Ready()
+}
+
+func (s service) CountConsumers(ctx context.Context, req *datagrouppb.CountConsumersRequest) (*datagrouppb.CountConsumersResponse, error) {
+	res := &datagrouppb.CountConsumersResponse{Consumers: make([]int32, len(req.Groups))}
+	for i, ref := range req.Groups {
+		if info, ok := s.l.store.GroupByName(kernelpb.TopicID(ref.Topic), string(ref.Group)); ok {
+			_, _, consumers, _, _ := s.l.store.Stats(info.ID)
+			res.Consumers[i] = int32(consumers)
+		}
+	}
+	return res, nil
+}
+
+func (s service) Close(ctx context.Context, req *datagrouppb.CloseRequest) (*datagrouppb.CloseResponse, error) {
+	l := s.l
+	if len(req.Group.GetGroup()) == 0 {
+		topic := kernelpb.TopicID(req.Group.GetTopic())
+		if err := l.Sync(ctx, topic, req.Group.GetRevision()); err != nil {
+			return nil, err
+		}
+		for _, info := range l.store.GroupsOf(topic) {
+			l.flushDeadLetters(info.ID, info.Spec.Address)
+		}
+		return &datagrouppb.CloseResponse{Counts: &datagrouppb.Counts{}}, l.store.Ready()
+	}
+	g, err := s.group(ctx, req.Group)
+	if err != nil {
+		return nil, err
+	}
+	res := &datagrouppb.CloseResponse{}
+	if !req.IfUnused && !req.IfEmpty {
+		res.Counts = l.count(g)
+	} else if res, err = l.closeIf(ctx, g, req.IfUnused, req.IfEmpty); err != nil || res.InUse || res.NotEmpty {
+		return res, err
+	}
+	l.flushDeadLetters(g.id, g.addr)
+	return res, l.store.Ready()
+}
+
+func (s service) DeleteIdle(ctx context.Context, ref *datagrouppb.ShareGroup) (*kernelpb.Empty, error) {
+	g, err := s.group(ctx, ref)
+	if kernel.CodeOf(err) == kernel.CodeNotFound {
+		return empty(nil)
+	}
+	if err != nil {
+		return nil, err
+	}
+	s.l.mu.Lock()
+	g.joined = true
+	s.l.mu.Unlock()
+	return empty(s.l.deleteIfIdle(ctx, g))
+}
+
+func (s service) Purge(ctx context.Context, req *datagrouppb.PurgeRequest) (*datagrouppb.PurgeResponse, error) {
+	g, err := s.group(ctx, req.Group)
+	if err != nil {
+		return nil, err
+	}
+	topic, _ := s.l.store.Topic(g.topic)
+	below := make(map[placement.PartitionID]int64)
+	for _, p := range topic.Partitions {
+		below[p.ID] = req.Below[p.Index]
+	}
+	n, err := s.l.store.PurgeBelow(ctx, g.id, below)
+	s.l.host.cfg.Discards.Add(kernel.DiscardPurged, n, g.addr.DiscardSource())
+	return &datagrouppb.PurgeResponse{Purged: n}, err
+}
+
+func (s service) Rewind(ctx context.Context, req *datagrouppb.RewindRequest) (*kernelpb.Empty, error) {
+	l := s.l
+	g, err := s.group(ctx, req.Group)
+	if err == nil {
+		err = l.lockOpen(ctx, g)
+	}
+	if err != nil {
+		return nil, err
+	}
+	consumers := g.consumers + g.joining
+	defer l.beginClosing(g)() // no consumer joins between the check and the rewind
+	switch {
+	case req.IfUnused && consumers > 0:
+		return nil, kernel.Errorf(kernel.CodePrecondition, "group", g.addr.Group, "share group '%s' has %d consumers", g.addr, consumers)
+	case req.To != nil:
+		return empty(l.store.Rewind(ctx, g.id, req.To.Kernel()))
+	}
+	return empty(l.store.RewindPartitions(ctx, g.id, req.Offsets))
+}
+
+func (s service) Progress(ctx context.Context, ref *datagrouppb.ShareGroup) (*datagrouppb.ProgressResponse, error) {
+	g, err := s.group(ctx, ref)
+	if err != nil {
+		return nil, err
+	}
+	list, err := s.l.store.Progress(g.id)
+	res := &datagrouppb.ProgressResponse{}
+	for _, p := range list {
+		res.Partitions = append(res.Partitions, &datagrouppb.Progress{Partition: p.Partition, Start: p.Start, End: p.End, Floor: p.Floor, Unsettled: p.Unsettled})
+	}
+	return res, err
+}
+
+func (s service) Settled(ctx context.Context, req *datagrouppb.SettledRequest) (*datagrouppb.SettledResponse, error) {
+	g, err := s.group(ctx, req.Group)
+	if err != nil || s.l.queueType(g) == kernel.Stream {
+		return &datagrouppb.SettledResponse{}, err
+	}
+	return &datagrouppb.SettledResponse{Settled: s.l.store.Settled(g.id, req.Partition, req.Offsets)}, nil
+}
+
+func (s service) DeleteRecords(ctx context.Context, req *datagrouppb.DeleteRecordsRequest) (*datagrouppb.DeleteRecordsResponse, error) {
+	p, err := s.l.openPartition(ctx, datagroup.PartitionOf(req.Partition), req.Revision)
+	if err != nil {
+		return nil, err
+	}
+	start, err := s.l.store.DeleteRecords(ctx, p.ID(), req.Offset)
+	return &datagrouppb.DeleteRecordsResponse{Start: start}, err
+}
+
+func (s service) CheckCapacity(ctx context.Context, req *datagrouppb.CheckCapacityRequest) (*kernelpb.Empty, error) {
+	partitions := make([]datagroup.Partition, len(req.Partitions))
+	for i, p := range req.Partitions {
+		partitions[i] = datagroup.PartitionOf(p)
+	}
+	r, err := s.l.syncPartitions(ctx, req.Revision, partitions)
+	if err != nil {
+		return nil, err
+	}
+	record := req.Record.Kernel()
+	return empty(s.l.store.Full(r.set, &record))
+}
+
+func (s service) Offsets(ctx context.Context, req *datagrouppb.OffsetsRequest) (*datagrouppb.OffsetsResponse, error) {
+	res := &datagrouppb.OffsetsResponse{Epoch: int32(s.l.term)}
+	for _, q := range req.Queries {
+		a := &datagrouppb.OffsetsResponse_Answer{Offset: -1, Timestamp: -1}
+		p, err := s.l.openPartition(ctx, datagroup.PartitionOf(q.Partition), req.Revision)
+		if kernel.Unserved(err) {
+			return nil, err
+		}
+		if err == nil {
+			a.Offset, a.Timestamp, err = p.resolve(datagroup.LogPoint(q.Point), q.Time)
+		}
+		a.Error, res.Answers = kernelpb.NewError(err), append(res.Answers, a)
+	}
+	return res, nil
+}
+
+func (s service) Read(ctx context.Context, req *datagrouppb.ReadRequest) (*datagrouppb.ReadResponse, error) {
+	return datagroup.ServeRead(ctx, s.l, req), s.l.store.Ready()
+}
+
+func (s service) Await(ctx context.Context, req *datagrouppb.ReadRequest) (*kernelpb.Empty, error) {
+	datagroup.ServeAwait(ctx, s.l, req)
+	return empty(s.l.store.Ready())
+}

@@ -1,0 +1,244 @@
+package leader
+
+import (
+	"context"
+	"sync/atomic"
+	"time"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/datagroup/datagrouppb"
+	"github.com/trivium-mq/trivium/kernel/placement"
+	"github.com/trivium-mq/trivium/kernel/view"
+	"github.com/trivium-mq/trivium/metasvc/catalog"
+)
+
+// shareGroup is the leader's state for a share group in its store. It exists only for those that
+// were used in this term or may become idle.
+type shareGroup struct {
+	id      placement.GroupID
+	topic   kernel.TopicID
+	addr    kernel.GroupAddress
+	created uint64
+	dropped chan struct{} // closed when the store has dropped it
+
+	// Statistics of a stream's readers. Replay of an ordinary queue is not counted.
+	stream struct {
+		consumers          atomic.Int64
+		delivered, settled atomic.Uint64
+	}
+
+	// Leader.mu guards the rest.
+	members   map[*member]struct{}
+	sessions  map[string]map[*member]struct{} // members by ConsumerOptions.Session
+	readers   map[*replayReader]struct{}
+	consumers int // members that neither pull nor have stopped
+	idleState
+}
+
+func noQueue(addr kernel.GroupAddress) error {
+	name := view.QueueName(addr)
+	return kernel.Errorf(kernel.CodeNotFound, "queue", name, "no queue '%s' in vhost '%s'", name, addr.Tenant)
+}
+
+// find returns the stored form of a share group that existed at a catalog revision.
+func (l *Leader) find(ctx context.Context, topic kernel.TopicID, name string, revision uint64) (placement.GroupInfo, error) {
+	if err := l.Sync(ctx, topic, revision); err != nil {
+		return placement.GroupInfo{}, err
+	}
+	info, ok := l.store.GroupByName(topic, name)
+	if !ok {
+		return info, kernel.Errorf(kernel.CodeNotFound, "group", name, "the share group does not exist")
+	}
+	return info, l.awaitRevision(ctx, info.Revision) // an earlier leader's view may have been newer
+}
+
+// lookUpGroup is find for the leader's own state. It does not wait for a deletion in progress.
+func (l *Leader) lookUpGroup(ctx context.Context, topic kernel.TopicID, name string, revision uint64) (*shareGroup, error) {
+	info, err := l.find(ctx, topic, name, revision)
+	if err != nil {
+		return nil, err
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if g := l.track(topic, name); g != nil && g.id == info.ID {
+		return g, nil
+	}
+	return nil, noQueue(info.Spec.Address)
+}
+
+// track returns the state of a share group, or nil if the store does not have it. l.mu is held.
+func (l *Leader) track(topic kernel.TopicID, name string) *shareGroup {
+	info, ok := l.store.GroupByName(topic, name)
+	if !ok {
+		return nil
+	}
+	g := l.groups[info.ID]
+	if g == nil {
+		g = &shareGroup{id: info.ID, topic: topic, addr: info.Spec.Address, created: info.Revision, dropped: make(chan struct{})}
+		now := l.host.cfg.Now()
+		g.marks, g.lastUse, g.joinBy = info.Marks, now, now.Add(l.host.cfg.RejoinWait)
+		if info.Revision <= l.inherited || info.Marks&markConsumed != 0 {
+			g.rejoinBy = l.rejoinBy
+		}
+		l.groups[g.id] = g
+	}
+	return g
+}
+
+// stored reports whether the store still has a share group.
+func (l *Leader) stored(g *shareGroup) bool {
+	info, ok := l.store.GroupByName(g.topic, g.addr.Group)
+	return ok && info.ID == g.id
+}
+
+// lock acquires l.mu at a time when nobody is deciding on the deletion of g. After an error l.mu
+// is not held.
+func (l *Leader) lock(ctx context.Context, g *shareGroup) error {
+	for {
+		l.mu.Lock()
+		closing := g.closing
+		if closing == nil {
+			return nil
+		}
+		l.mu.Unlock()
+		if err := l.await(ctx, closing, "the deletion of a queue"); err != nil {
+			return err
+		}
+	}
+}
+
+// lockOpen is lock for a share group that is not closed. It waits until a closed one is deleted
+// before it returns CodeNotFound, so that the caller can create it again.
+func (l *Leader) lockOpen(ctx context.Context, g *shareGroup) error {
+	if err := l.lock(ctx, g); err != nil || g.closedFor() == 0 {
+		return err
+	}
+	l.mu.Unlock()
+	if err := l.await(ctx, g.dropped, "the deletion of a queue"); err != nil {
+		return err
+	}
+	return noQueue(g.addr)
+}
+
+// spec returns a share group and its topic in the view, or nil for both if it was deleted.
+func (l *Leader) spec(g *shareGroup) (*kernel.Topic, *catalog.Group) {
+	state := l.host.cfg.View.State()
+	if spec, ok := state.Group(g.topic, g.addr.Group); ok && spec.Created == g.created {
+		topic, _ := state.TopicByID(g.topic)
+		return topic, spec
+	}
+	return nil, nil
+}
+
+// declaration returns the queue declaration of a share group, or nil.
+func (l *Leader) declaration(g *shareGroup) *kernel.Queue {
+	if topic, spec := l.spec(g); spec != nil {
+		return view.Declaration(topic, spec)
+	}
+	return nil
+}
+
+func (l *Leader) queueType(g *shareGroup) kernel.QueueType {
+	if q := l.declaration(g); q != nil {
+		return q.Type
+	}
+	return kernel.Classic
+}
+
+// isStream reports whether g is a stream's own group.
+func (l *Leader) isStream(g *shareGroup) bool {
+	return g.addr.IsOwn() && l.queueType(g) == kernel.Stream
+}
+
+// count returns the exact counts of a share group. It waits for the store's shard.
+func (l *Leader) count(g *shareGroup) *datagrouppb.Counts {
+	ready, held, consumers := l.store.Count(g.id)
+	if l.isStream(g) { // the group's counts would miss the records that shared subscriptions acked
+		ready, held = l.store.Length(g.topic), 0
+	}
+	return &datagrouppb.Counts{Ready: ready, Held: held, Consumers: int32(int64(consumers) + g.stream.consumers.Load())}
+}
+
+// ReplayStats returns the statistics of a stream's consumers in this term, which the store does
+// not count.
+func (l *Leader) ReplayStats(id placement.GroupID) (consumers int, delivered, settled uint64) {
+	l.mu.Lock()
+	g := l.groups[id]
+	l.mu.Unlock()
+	if g == nil {
+		return 0, 0, 0
+	}
+	return int(g.stream.consumers.Load()), g.stream.delivered.Load(), g.stream.settled.Load()
+}
+
+// ConsumerInfo describes a consumer on any node.
+type ConsumerInfo struct {
+	Connection kernel.ConnectionID
+	Channel    int
+	Tag        string
+	Pull       bool
+	Activity   kernel.Activity
+	Unacked    int
+	Timeout    time.Duration // its own or its share group's; 0 if there is none
+	// Replay is the position of a stream or replay consumer, which does not share the group's. It
+	// is nil for other consumers.
+	Replay []placement.Progress
+}
+
+// Consumers lists the consumers of a share group in no particular order. It waits for the store's
+// shard once for each.
+func (l *Leader) Consumers(id placement.GroupID) (list []ConsumerInfo) {
+	var members []*member
+	var readers []*replayReader
+	l.mu.Lock()
+	if g := l.groups[id]; g != nil {
+		for m := range g.members {
+			members = append(members, m)
+		}
+		for r := range g.readers {
+			readers = append(readers, r)
+		}
+	}
+	l.mu.Unlock()
+	for _, m := range members {
+		o := &m.req.Options
+		info := ConsumerInfo{
+			Connection: m.req.Connection, Channel: o.Channel, Tag: o.Tag, Pull: o.Pull,
+			Activity: m.Activity(), Unacked: m.Unacked(), Timeout: m.GroupTimeout(),
+		}
+		if o.Timeout > 0 {
+			info.Timeout = o.Timeout
+		}
+		list = append(list, info)
+	}
+	for _, r := range readers {
+		o := &r.req.Options
+		list = append(list, ConsumerInfo{Connection: r.req.Connection, Channel: o.Channel, Tag: o.Tag, Replay: r.progress()})
+	}
+	return list
+}
+
+const (
+	// ackWait bounds how long a planned transfer waits for the acks of deliveries in flight.
+	ackWait = 50 * time.Millisecond
+	ackPoll = 2 * time.Millisecond
+)
+
+// awaitAcks waits briefly until consumers hold no records.
+func (l *Leader) awaitAcks(ctx context.Context) {
+	var ids []placement.GroupID
+	l.mu.Lock()
+	for id, g := range l.groups {
+		if len(g.members) > 0 {
+			ids = append(ids, id)
+		}
+	}
+	l.mu.Unlock()
+	for deadline := time.Now().Add(ackWait); len(ids) > 0 && ctx.Err() == nil && time.Now().Before(deadline); {
+		if _, held, _, _, _ := l.store.Stats(ids[0]); held == 0 {
+			ids = ids[1:]
+		} else {
+			time.Sleep(ackPoll)
+		}
+	}
+}
