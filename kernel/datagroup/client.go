@@ -255,3 +255,14 @@ func signal(ch chan<- struct{}) {
 
 // notApplied reports whether err says that a request certainly had no effect and may be repeated.
 func notApplied(err error) bool { return err != nil && kernel.CodeOf(err) == kernel.CodeUnavailable }
+
+// local returns the Group that SetLocal has set for loc, or nil.
+func (c *Client) local(loc kernel.Location) Group {
+	g := c.group(loc)
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if g.local == nil {
+		return nil
+	}
+	return g.local.group
+}

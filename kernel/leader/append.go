@@ -165,7 +165,7 @@ func (l *Leader) write(a *datagroup.Append, r *resolved, done kernel.Completion,
 func storePuts(puts []datagroup.KV) []placement.KV {
 	out := make([]placement.KV, len(puts))
 	for i, kv := range puts {
-		out[i] = placement.KV(kv)
+		out[i] = placement.KV{Key: kv.Key, Value: kv.Value}
 	}
 	return out
 }

@@ -8,7 +8,6 @@ package leader
 
 import (
 	"context"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -40,43 +39,35 @@ type Config struct {
 	OnFailure func(error)
 }
 
-// Host runs a node's leaders. It is created before the node's replicas open, but runs no leader
-// until Start. Hooks must be set before Start. Host is safe for concurrent use, and is a
+// Host runs a node's leaders. It is created before the node's replicas open.
+// Hooks must be set before Start. Host is safe for concurrent use, and is a
 // prometheus.Collector of the corrupt ranges that reads have found.
 type Host struct {
 	cfg     Config
 	ctx     context.Context // ends with Close
 	cancel  context.CancelFunc
 	unwatch func()
-	started chan struct{}
 	workers sync.WaitGroup
 	corrupt corruptRanges
 
 	// revision is the latest catalog revision whose changes all leaders have noted.
 	revision atomic.Uint64
-	onKV     atomic.Pointer[[]func(group uint32, index uint64, kvs []placement.KV)]
 
 	// Constant after Start.
 	router        *rpc.Router
 	groups        *datagroup.Client
 	onLead        []func(*Leader)
+	onKV          []func(group uint32, index uint64, kvs []placement.KV)
 	onDeadLetters func(*placement.DeadLetterBatch)
 	onPut         []func(kernel.Location, []datagroup.KV) error
 	onIdle        func(ctx context.Context, addr kernel.GroupAddress, created uint64, why Reason) error
 
 	mu       sync.Mutex // acquired before Leader.mu
-	replicas map[kernel.Location]*replica
+	leaders  map[kernel.Location]*Leader
 	advanced chan struct{} // closed and replaced when revision changes
 }
 
-// replica is a data group on this node.
-type replica struct {
-	store  *placement.Group // nil until it is open
-	term   uint64           // 0 unless this node leads
-	leader *Leader
-}
-
-// NewHost returns a host without replicas.
+// NewHost returns a host without leaders.
 func NewHost(cfg Config) *Host {
 	if cfg.Now == nil {
 		cfg.Now = kernel.Now
@@ -84,9 +75,8 @@ func NewHost(cfg Config) *Host {
 	if cfg.RejoinWait <= 0 {
 		cfg.RejoinWait = 10 * time.Second
 	}
-	h := &Host{cfg: cfg, started: make(chan struct{}), replicas: make(map[kernel.Location]*replica), advanced: make(chan struct{})}
+	h := &Host{cfg: cfg, leaders: make(map[kernel.Location]*Leader), advanced: make(chan struct{})}
 	h.ctx, h.cancel = context.WithCancel(context.Background())
-	h.onKV.Store(new([]func(uint32, uint64, []placement.KV)))
 	h.unwatch = cfg.View.Watch(h.observe)
 	h.revision.CompareAndSwap(0, cfg.View.Revision())
 	return h
@@ -96,13 +86,9 @@ func NewHost(cfg Config) *Host {
 // all writes of earlier terms. fn must return quickly.
 func (h *Host) OnLead(fn func(*Leader)) { h.onLead = append(h.onLead, fn) }
 
-// OnKV adds a hook for the key-value writes that any replica applies from now on; see
-// placement.Config.Watch. Unlike the other hooks, it may be added at any time.
+// OnKV adds a hook for the key-value writes that any replica applies; see placement.Config.Watch.
 func (h *Host) OnKV(fn func(group uint32, index uint64, kvs []placement.KV)) {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	hooks := append(slices.Clip(*h.onKV.Load()), fn)
-	h.onKV.Store(&hooks)
+	h.onKV = append(h.onKV, fn)
 }
 
 // OnDeadLetters sets the publisher of dead letters; see placement.Config.OnDeadLetters.
@@ -118,15 +104,9 @@ func (h *Host) OnIdle(fn func(ctx context.Context, addr kernel.GroupAddress, cre
 	h.onIdle = fn
 }
 
-// Start runs the leaders of the groups that this node leads now or later.
+// Start connects the host to the node's router. It must precede Lead and OpenProcess.
 func (h *Host) Start(router *rpc.Router, groups *datagroup.Client) {
-	h.mu.Lock()
-	defer h.mu.Unlock()
 	h.router, h.groups = router, groups
-	close(h.started)
-	for loc := range h.replicas {
-		h.update(loc)
-	}
 }
 
 // Close ends all leaders and closes the in-memory group. It is idempotent.
@@ -138,28 +118,28 @@ func (h *Host) Close() {
 	h.workers.Wait()
 }
 
-// Configure sets the callbacks of the durable replica cfg.ID, which is about to be opened.
-func (h *Host) Configure(cfg *placement.Config) {
-	id := cfg.ID
-	cfg.OnDeadLetters = h.publishDeadLetters
-	cfg.Watch = func(index uint64, kvs []placement.KV) {
-		for _, fn := range *h.onKV.Load() {
-			fn(id, index, kvs)
-		}
-	}
-	cfg.OnCorruption = func(topic kernel.TopicID, partition int32, bad placement.CorruptRange) {
-		if t, ok := h.cfg.View.State().TopicByID(topic); ok {
-			h.corrupt.record(&h.cfg.Logger, t, partition, bad, true)
-		}
+// Lead ends the leader of a data group, and starts one unless term is 0. It does not block. This
+// and the next three methods, and Yield, are callbacks of the node's replicas.
+func (h *Host) Lead(group uint32, store *placement.Group, term uint64) {
+	h.lead(kernel.Location{Group: group}, store, term)
+}
+
+// Written calls the OnKV hooks.
+func (h *Host) Written(group uint32, index uint64, kvs []placement.KV) {
+	for _, fn := range h.onKV {
+		fn(group, index, kvs)
 	}
 }
 
-// publishDeadLetters holds back the dead letters that a replica finds before Start.
-func (h *Host) publishDeadLetters(b *placement.DeadLetterBatch) {
-	select {
-	case <-h.started:
-	case <-h.ctx.Done():
+// Scrubbed records a corrupt range that the integrity check found.
+func (h *Host) Scrubbed(_ uint32, topic kernel.TopicID, partition int32, bad placement.CorruptRange) {
+	if t, ok := h.cfg.View.State().TopicByID(topic); ok {
+		h.corrupt.record(&h.cfg.Logger, t, partition, bad, true)
 	}
+}
+
+// DeadLetters calls the OnDeadLetters hook.
+func (h *Host) DeadLetters(_ uint32, b *placement.DeadLetterBatch) {
 	if h.ctx.Err() == nil && h.onDeadLetters != nil {
 		h.onDeadLetters(b)
 		return
@@ -167,17 +147,6 @@ func (h *Host) publishDeadLetters(b *placement.DeadLetterBatch) {
 	for i := range b.Letters {
 		b.Done(i, true) // the next leader publishes it
 	}
-}
-
-// SetReplica adds the open replica of a data group, or removes it if store is nil.
-func (h *Host) SetReplica(id uint32, store *placement.Group) {
-	h.change(kernel.Location{Group: id}, func(r *replica) { r.store = store })
-}
-
-// SetTerm records the term in which this node leads a data group; 0 means that it does not. It
-// does not block, and may precede SetReplica.
-func (h *Host) SetTerm(id uint32, term uint64) {
-	h.change(kernel.Location{Group: id}, func(r *replica) { r.term = term })
 }
 
 // OpenProcess opens an empty in-memory group for a process ID, and serves it until ctx ends.
@@ -190,7 +159,7 @@ func (h *Host) OpenProcess(ctx context.Context, id kernel.ProcessID) {
 	h.workers.Go(func() {
 		store, err := placement.OpenVolatile(placement.Config{
 			Logger: h.cfg.Logger, Now: h.cfg.Now, Limits: h.cfg.Limits, Discards: h.cfg.Discards,
-			OnDeadLetters: h.publishDeadLetters, OnFailure: h.cfg.OnFailure, Hold: h.cfg.Hold,
+			OnDeadLetters: func(b *placement.DeadLetterBatch) { h.DeadLetters(0, b) }, OnFailure: h.cfg.OnFailure, Hold: h.cfg.Hold,
 		})
 		if err != nil {
 			h.cfg.OnFailure(err)
@@ -198,38 +167,25 @@ func (h *Host) OpenProcess(ctx context.Context, id kernel.ProcessID) {
 		}
 		defer store.Close()
 		loc := kernel.Location{Process: id}
-		h.change(loc, func(r *replica) { r.store, r.term = store, placement.VolatileTerm })
+		h.lead(loc, store, placement.VolatileTerm)
 		select {
 		case <-ctx.Done():
 		case <-h.ctx.Done():
 		}
-		h.change(loc, func(r *replica) { r.store, r.term = nil, 0 })
+		h.lead(loc, nil, 0)
 	})
 }
 
-func (h *Host) change(loc kernel.Location, fn func(*replica)) {
+func (h *Host) lead(loc kernel.Location, store *placement.Group, term uint64) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if h.replicas[loc] == nil {
-		h.replicas[loc] = &replica{}
-	}
-	fn(h.replicas[loc])
-	h.update(loc)
-}
-
-// update ends or starts the leader of a replica. h.mu is held.
-func (h *Host) update(loc kernel.Location) {
-	r := h.replicas[loc]
-	if l := r.leader; l != nil && (l.store != r.store || l.term != r.term) {
+	if l := h.leaders[loc]; l != nil {
 		l.cancel()
-		r.leader = nil
+		delete(h.leaders, loc)
 	}
-	switch {
-	case r.store == nil && r.term == 0:
-		delete(h.replicas, loc)
-	case r.store != nil && r.term != 0 && r.leader == nil && h.router != nil && h.ctx.Err() == nil:
-		r.leader = newLeader(h, loc, r.store, r.term)
-		h.workers.Go(r.leader.run)
+	if term != 0 && h.ctx.Err() == nil {
+		h.leaders[loc] = newLeader(h, loc, store, term)
+		h.workers.Go(h.leaders[loc].run)
 	}
 }
 
@@ -237,18 +193,8 @@ func (h *Host) update(loc kernel.Location) {
 func (h *Host) Leader(loc kernel.Location) (*Leader, bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if r := h.replicas[loc]; r != nil && r.leader != nil && r.leader.ready.Load() {
-		return r.leader, true
-	}
-	return nil, false
-}
-
-// Replica returns this node's replica of a group. On a follower it may lag behind the leader.
-func (h *Host) Replica(loc kernel.Location) (*placement.Group, bool) {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	if r := h.replicas[loc]; r != nil && r.store != nil {
-		return r.store, true
+	if l := h.leaders[loc]; l != nil && l.ready.Load() && l.ctx.Err() == nil {
+		return l, true
 	}
 	return nil, false
 }
@@ -275,10 +221,8 @@ func (h *Host) Yield(ctx context.Context, id uint32) (resume func()) {
 func (h *Host) observe(before, after *catalog.State, changes []catalog.Op) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	for _, r := range h.replicas {
-		if r.leader != nil {
-			r.leader.observe(before, after, changes)
-		}
+	for _, l := range h.leaders {
+		l.observe(before, after, changes)
 	}
 	h.revision.Store(after.Revision())
 	close(h.advanced)

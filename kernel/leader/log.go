@@ -96,9 +96,9 @@ func newest(p *placement.Partition) (offset, timestamp int64, err error) {
 
 // ReadReplica is datagroup.ReadReplicas on this node's replicas. Committed data is immutable, so
 // a follower may serve it.
-func (h *Host) ReadReplica(ctx context.Context, r *datagroup.LogRead) bool {
+func ReadReplica(ctx context.Context, r *datagroup.LogRead, replica func(group uint32) (*placement.Group, bool)) bool {
 	return datagroup.ReadReplicas(ctx, r, func(loc kernel.Location) datagroup.LogSource {
-		if store, ok := h.Replica(loc); ok && store.Raft() != nil {
+		if store, ok := replica(loc.Group); ok {
 			return replicaSource{store}
 		}
 		return nil

@@ -28,6 +28,9 @@ var _ datagroup.Fetcher = (*member)(nil)
 // Join implements datagroup.Group.
 func (l *Leader) Join(ctx context.Context, req *datagroup.JoinRequest, to kernel.Receiver) (datagroup.Member, error) {
 	g, err := l.lookUpGroup(ctx, req.Topic, req.Group, req.Revision)
+	if err == nil && req.Revision != 0 && g.created > req.Revision { // it was deleted and created again
+		err = noQueue(g.addr)
+	}
 	if err == nil {
 		err = l.lockOpen(ctx, g)
 	}
@@ -52,7 +55,7 @@ func (l *Leader) Join(ctx context.Context, req *datagroup.JoinRequest, to kernel
 		old.Leave()
 	}
 	if err := l.markConsumed(m); err != nil {
-		m.Disconnect()
+		m.Abandon()
 		return nil, err
 	}
 	m.reacquire(req.Held, to)
@@ -63,7 +66,9 @@ func (l *Leader) Join(ctx context.Context, req *datagroup.JoinRequest, to kernel
 // session's earlier epochs.
 func (m *member) enter(to kernel.Receiver) (replaced []*member, err error) {
 	l, g, session := m.l, m.g, m.req.Options.Session
-	m.Consumer, err = l.store.Join(g.id, m.req.Options, to)
+	options := m.req.Options
+	options.AutoSettle = options.AutoSettle && !m.req.Remote
+	m.Consumer, err = l.store.Join(g.id, options, to)
 	switch name := view.QueueName(g.addr); {
 	case kernel.CodeOf(err) == kernel.CodeAccessRefused:
 		err = kernel.Errorf(kernel.CodeAccessRefused, "queue", name, "queue '%s' in vhost '%s' in exclusive use", name, g.addr.Tenant)
@@ -186,9 +191,8 @@ func (m *member) Stop() {
 // delay, because Kafka clients close and reopen their share sessions after errors.
 func (m *member) Leave() { m.leave(m.req.Options.Fetches) }
 
-// Disconnect is Leave for a consumer whose node can no longer be reached. An auto-delete queue
-// waits for it to rejoin.
-func (m *member) Disconnect() { m.leave(true) }
+// Abandon implements datagroup.Abandoner.
+func (m *member) Abandon() { m.leave(true) }
 
 func (m *member) leave(mayRejoin bool) {
 	m.left.Do(func() {

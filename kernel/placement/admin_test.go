@@ -8,9 +8,8 @@ import (
 	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
 )
 
-// TestDropEmpty checks that a record appended after the emptiness check prevents the
-// topic's deletion.
-func TestDropEmpty(t *testing.T) {
+// TestMarkIfEmpty checks that a record appended after the emptiness check prevents the mark.
+func TestMarkIfEmpty(t *testing.T) {
 	both(t, func(t *testing.T, g *Group) {
 		parts, id := queue(t, g, 1, 2, kernel.RetainDay)
 		sh := g.fsm.share(id)
@@ -22,21 +21,24 @@ func TestDropEmpty(t *testing.T) {
 		}
 		publish(t, g, g.Targets(parts[1]), 0, 1)
 		for range 2 { // a command may be applied twice
-			_, err := g.do(soon(t), dropEmptyCommand(topicN(1), ends, 9))
+			_, err := g.do(soon(t), markCommand(id, 2, ends))
 			code(t, err, kernel.CodePrecondition)
 		}
-		code(t, g.DropEmpty(soon(t), topicN(1), id, 9), kernel.CodePrecondition)
+		code(t, g.MarkIfEmpty(soon(t), id, 1), kernel.CodePrecondition)
 		s := newSink()
 		m := join(t, g, id, kernel.ConsumerOptions{}, s)
 		m.Credit(1)
 		s.wait(t, 1)
-		code(t, g.DropEmpty(soon(t), topicN(1), id, 9), kernel.CodePrecondition) // the record is unacked
+		code(t, g.MarkIfEmpty(soon(t), id, 1), kernel.CodePrecondition) // the record is unacked
 		m.Settle(kernel.Accept, s.list[0].partition, 0, 0)
-		must(t, g.DropEmpty(soon(t), topicN(1), id, 9))
-		s.waitEnded(t)
-		code(t, g.DropEmpty(soon(t), topicN(1), id, 9), kernel.CodeNotFound)
-		_, err := g.do(soon(t), dropEmptyCommand(topicN(1), ends, 9))
-		must(t, err)
+		must(t, g.MarkIfEmpty(soon(t), id, 1))
+		must(t, g.Mark(soon(t), id, 4))
+		if got := g.Groups()[0].Marks; got != 5 {
+			t.Errorf("marks = %d, want 5", got)
+		}
+		must(t, g.DropGroup(soon(t), id, 9))
+		code(t, g.MarkIfEmpty(soon(t), id, 1), kernel.CodeNotFound)
+		code(t, g.Mark(soon(t), id, 1), kernel.CodeNotFound)
 	})
 }
 

@@ -455,20 +455,20 @@ func TestChangesInOneStep(t *testing.T) {
 	}
 }
 
-// TestDropEmptyDuringRewind checks that a queue with a rewind in flight is not dropped
+// TestMarkIfEmptyDuringRewind checks that a queue with a rewind in flight is not marked
 // as empty.
-func TestDropEmptyDuringRewind(t *testing.T) {
+func TestMarkIfEmptyDuringRewind(t *testing.T) {
 	g := newChanging(t, true)
 	s, sh := g.shards[0], g.fsm.groups[1]
 	_, _, err := s.rewind(sh, map[int32]int64{0: 0})
 	must(t, err)
-	_, err = s.dropEmpty(sh, 2)
+	_, err = s.markIfEmpty(sh, 2)
 	if err != errChanging {
-		t.Fatalf("dropEmpty during rewind = %v, want %v", err, errChanging)
+		t.Fatalf("markIfEmpty during rewind = %v, want %v", err, errChanging)
 	}
 	g.all()
-	if _, err = s.dropEmpty(sh, 2); err != errNotEmpty {
-		t.Errorf("dropEmpty after rewind = %v, want %v", err, errNotEmpty)
+	if _, err = s.markIfEmpty(sh, 2); err != errNotEmpty {
+		t.Errorf("markIfEmpty after rewind = %v, want %v", err, errNotEmpty)
 	}
 }
 
