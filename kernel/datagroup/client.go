@@ -70,6 +70,7 @@ func (c *Client) Close() { c.cancel() }
 //
 // A member joins again at each new leader. Its Receiver gets the unacked records again unless it
 // is a kernel.Holder. An exclusive consumer of a replicated queue ends with CodeFenced instead.
+// A fetching consumer joins only at this node's leader, is a Fetcher, and ends with the term.
 func (c *Client) Group(loc kernel.Location) Group { return c.group(loc) }
 
 func (c *Client) group(loc kernel.Location) *group {

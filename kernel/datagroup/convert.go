@@ -88,8 +88,8 @@ func encodeJoin(req *JoinRequest) *datagrouppb.MemberJoin {
 		Topic: bytes.Clone(req.Topic[:]), Group: []byte(req.Group), Revision: req.Revision, Connection: uint64(req.Connection),
 		Epoch: req.Epoch, Held: encodeIDs(req.Held), AutoSettle: o.AutoSettle, Exclusive: o.Exclusive,
 		SharedPrefetch: o.SharedPrefetch != nil, Pull: o.Pull, Priority: int64(o.Priority), Timeout: int64(o.Timeout),
-		WasActive: o.WasActive, Fetches: o.Fetches, Session: []byte(o.Session), Tag: []byte(o.Tag),
-		Channel: int64(o.Channel), Prefetch: int64(o.Prefetch), Create: o.Create,
+		WasActive: o.WasActive, Session: []byte(o.Session), Tag: []byte(o.Tag),
+		Channel: int64(o.Channel), Prefetch: int64(o.Prefetch),
 	}
 	if r := o.Replay; r != nil {
 		msg.Replay = &datagrouppb.MemberReplay{From: kernelpb.NewPosition(r.From), Resume: r.Resume, Unfiltered: r.Unfiltered}
@@ -107,8 +107,8 @@ func decodeJoin(msg *datagrouppb.MemberJoin) *JoinRequest {
 		Connection: kernel.ConnectionID(msg.Connection), Epoch: msg.Epoch, Held: decodeIDs(msg.Held), Remote: true,
 		Options: kernel.ConsumerOptions{
 			AutoSettle: msg.AutoSettle, Exclusive: msg.Exclusive, Pull: msg.Pull, Priority: int(msg.Priority),
-			Timeout: time.Duration(msg.Timeout), WasActive: msg.WasActive, Fetches: msg.Fetches, Session: string(msg.Session),
-			Tag: string(msg.Tag), Channel: int(msg.Channel), Prefetch: int(msg.Prefetch), Create: msg.Create,
+			Timeout: time.Duration(msg.Timeout), WasActive: msg.WasActive, Session: string(msg.Session),
+			Tag: string(msg.Tag), Channel: int(msg.Channel), Prefetch: int(msg.Prefetch),
 		},
 	}
 	if r := msg.Replay; r != nil {

@@ -61,6 +61,12 @@ type unacked struct {
 
 // Join implements Group.
 func (g *group) Join(ctx context.Context, req *JoinRequest, to kernel.Receiver) (Member, error) {
+	if req.Options.Fetches { // the client finds the next leader itself
+		if local := g.client.local(g.loc); local != nil {
+			return local.Join(ctx, req, to)
+		}
+		return nil, rpc.ErrNotLeader
+	}
 	m := &member{group: g, to: to, req: *req}
 	m.qos2Methods.caller = m
 	ctx, cancel := context.WithTimeout(ctx, g.client.leaderWait)
@@ -124,7 +130,7 @@ func (m *member) joinAt(ctx context.Context, l *link, again bool) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.at, m.resume = a, resume
-	m.unacked.tracked = !holds && !req.Options.AutoSettle && !req.Options.Fetches && resume == nil
+	m.unacked.tracked = !holds && !req.Options.AutoSettle && resume == nil
 	l.add(a)
 	// The acks precede the credit, so they can settle only records that were reacquired.
 	m.flush()

@@ -1110,13 +1110,11 @@ type MemberJoin struct {
 	Priority       int64                  `protobuf:"zigzag64,11,opt,name=priority,proto3" json:"priority,omitempty"`
 	Timeout        int64                  `protobuf:"varint,12,opt,name=timeout,proto3" json:"timeout,omitempty"` // nanoseconds
 	WasActive      bool                   `protobuf:"varint,13,opt,name=was_active,json=wasActive,proto3" json:"was_active,omitempty"`
-	Fetches        bool                   `protobuf:"varint,14,opt,name=fetches,proto3" json:"fetches,omitempty"`
 	Session        []byte                 `protobuf:"bytes,15,opt,name=session,proto3" json:"session,omitempty"`
 	Tag            []byte                 `protobuf:"bytes,16,opt,name=tag,proto3" json:"tag,omitempty"`
 	Channel        int64                  `protobuf:"varint,17,opt,name=channel,proto3" json:"channel,omitempty"`
 	Prefetch       int64                  `protobuf:"varint,18,opt,name=prefetch,proto3" json:"prefetch,omitempty"`
-	Replay         *MemberReplay          `protobuf:"bytes,19,opt,name=replay,proto3" json:"replay,omitempty"`
-	Create         bool                   `protobuf:"varint,20,opt,name=create,proto3" json:"create,omitempty"`
+	Replay         *MemberReplay          `protobuf:"bytes,14,opt,name=replay,proto3" json:"replay,omitempty"`
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -1242,13 +1240,6 @@ func (x *MemberJoin) GetWasActive() bool {
 	return false
 }
 
-func (x *MemberJoin) GetFetches() bool {
-	if x != nil {
-		return x.Fetches
-	}
-	return false
-}
-
 func (x *MemberJoin) GetSession() []byte {
 	if x != nil {
 		return x.Session
@@ -1282,13 +1273,6 @@ func (x *MemberJoin) GetReplay() *MemberReplay {
 		return x.Replay
 	}
 	return nil
-}
-
-func (x *MemberJoin) GetCreate() bool {
-	if x != nil {
-		return x.Create
-	}
-	return false
 }
 
 type MemberReplay struct {
@@ -1884,7 +1868,7 @@ const file_kernel_datagroup_datagrouppb_stream_proto_rawDesc = "" +
 	"\n" +
 	"partitions\x18\x01 \x03(\x05R\n" +
 	"partitions\x12\x18\n" +
-	"\aoffsets\x18\x02 \x03(\x03R\aoffsets\"\xda\x04\n" +
+	"\aoffsets\x18\x02 \x03(\x03R\aoffsets\"\xa8\x04\n" +
 	"\n" +
 	"MemberJoin\x12\x14\n" +
 	"\x05topic\x18\x01 \x01(\fR\x05topic\x12\x14\n" +
@@ -1905,13 +1889,11 @@ const file_kernel_datagroup_datagrouppb_stream_proto_rawDesc = "" +
 	"\atimeout\x18\f \x01(\x03R\atimeout\x12\x1d\n" +
 	"\n" +
 	"was_active\x18\r \x01(\bR\twasActive\x12\x18\n" +
-	"\afetches\x18\x0e \x01(\bR\afetches\x12\x18\n" +
 	"\asession\x18\x0f \x01(\fR\asession\x12\x10\n" +
 	"\x03tag\x18\x10 \x01(\fR\x03tag\x12\x18\n" +
 	"\achannel\x18\x11 \x01(\x03R\achannel\x12\x1a\n" +
 	"\bprefetch\x18\x12 \x01(\x03R\bprefetch\x127\n" +
-	"\x06replay\x18\x13 \x01(\v2\x1f.trivium.datagroup.MemberReplayR\x06replay\x12\x16\n" +
-	"\x06create\x18\x14 \x01(\bR\x06create\"\x8c\x01\n" +
+	"\x06replay\x18\x0e \x01(\v2\x1f.trivium.datagroup.MemberReplayR\x06replay\"\x8c\x01\n" +
 	"\fMemberReplay\x12,\n" +
 	"\x04from\x18\x01 \x01(\v2\x18.trivium.kernel.PositionR\x04from\x12\x16\n" +
 	"\x06resume\x18\x02 \x03(\x03R\x06resume\x12\x16\n" +
