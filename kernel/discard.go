@@ -39,6 +39,7 @@ const (
 	DiscardRouteFailed                         // a topic route could not publish it
 	DiscardCorrupt                             // unreadable
 	DiscardCompacted                           // superseded by a later record before a share group consumed it
+	DiscardUnreachable                         // the node of a live subscriber was unreachable
 	numDiscardReasons
 )
 
@@ -66,6 +67,7 @@ var discardReasons = [numDiscardReasons]struct{ label, warning string }{
 	DiscardWill:           {"will_failed", "failed to publish a will"},
 	DiscardDelayed:        {"delayed_failed", "a delayed message was due, but its exchange or queue is missing or its queue is full"},
 	DiscardRouteFailed:    {"route_failed", "a route cannot publish them and has no usable dead-letter queue"},
+	DiscardUnreachable:    {"node_unreachable", "the node of a non-durable subscriber is unreachable or too slow"},
 	DiscardCorrupt:        {"corrupt", "data is corrupt"},
 }
 

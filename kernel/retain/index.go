@@ -171,6 +171,19 @@ func (x *Index) Delete(name string, upTo uint64) {
 	}
 }
 
+// Clear forgets all topics and returns their memory to the budget.
+func (x *Index) Clear() {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	for _, b := range x.blocks {
+		for i := range b.at {
+			it := b.item(i)
+			x.account(&it, -1)
+		}
+	}
+	x.blocks, x.due = nil, nil
+}
+
 // account adds an item to the sums, or takes it out.
 func (x *Index) account(it *item, sign int) {
 	x.count += sign

@@ -33,7 +33,14 @@ func (f *Feed) Offer(m *kernel.TransientMessage, handle uint64) bool {
 // least once, the subscriber is told to disconnect and is offered nothing more.
 func (f *Feed) Drop(m *kernel.TransientMessage, atLeastOnce bool) {
 	f.Discards.Add(kernel.DiscardSlowSubscriber, 1, kernel.DiscardSource{Tenant: f.Tenant, Client: f.Client, Topic: m.Name})
-	if atLeastOnce && !f.overflowed.Swap(true) {
+	if atLeastOnce {
+		f.Disconnect()
+	}
+}
+
+// Disconnect tells a subscriber that has missed a message to end its connection.
+func (f *Feed) Disconnect() {
+	if !f.overflowed.Swap(true) {
 		f.To.Overflow()
 	}
 }

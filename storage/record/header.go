@@ -125,6 +125,15 @@ func SetMaxTimestamp(batch []byte, ts int64, logAppendTime bool) {
 	setCRC(batch)
 }
 
+// ClearProducer removes a batch's producer ID, epoch, sequence and transactional flag in place.
+func ClearProducer(batch []byte) {
+	binary.BigEndian.PutUint16(batch[posAttributes:], uint16(Attributes(batch)&^AttrTransactional))
+	for i := posProducerID; i < posCount; i++ {
+		batch[i] = 0xff // each field is -1
+	}
+	setCRC(batch)
+}
+
 func setCRC(batch []byte) {
 	binary.BigEndian.PutUint32(batch[posCRC:], crc32.Checksum(batch[posAttributes:], castagnoli))
 }
