@@ -1,0 +1,185 @@
+// Package live delivers publishes from memory to non-durable subscriptions on all nodes.
+//
+// A subscription is an entry of its own node's routing table. Every other node has one entry
+// per distinct filter, and sends one copy of a matching message to each interested node. It
+// does so over a link: a stream that carries its messages one way, and the other node's filters
+// and acknowledgements back. A single node has no links.
+//
+// A subscriber that must get messages at least once never sees a gap: if one is lost to a full
+// buffer or a broken link, the subscriber is disconnected before it gets a later one.
+package live
+
+import (
+	"context"
+	"sync"
+	"sync/atomic"
+
+	"github.com/rs/zerolog"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/controller"
+	"github.com/trivium-mq/trivium/kernel/live/livepb"
+	"github.com/trivium-mq/trivium/kernel/rpc"
+	"github.com/trivium-mq/trivium/kernel/view"
+	"github.com/trivium-mq/trivium/metasvc/catalog"
+)
+
+// Config holds the dependencies of a Service.
+type Config struct {
+	Router     *rpc.Router
+	View       *view.View
+	Controller *controller.Client
+	Discards   *kernel.Discards
+	Logger     zerolog.Logger
+}
+
+// Service holds a node's non-durable subscriptions and its links. It is safe for concurrent use.
+type Service struct {
+	// Retains tracks this node's retained publishes for Sync.
+	Retains Barrier
+
+	cfg     Config
+	ctx     context.Context
+	cancel  context.CancelFunc
+	unwatch func()
+	running sync.WaitGroup
+	wake    chan struct{} // the processes or the lease have changed
+	changed broadcast     // another node has made progress, or ready was set
+	ids     atomic.Uint64 // of entries in routing tables
+
+	// lease counts the changes of the node's lease, from 1. ready equals it once the node has
+	// fetched the other nodes' filters under the current lease.
+	lease, ready atomic.Uint64
+
+	mu      sync.Mutex
+	filters map[filterKey]*filter
+	byID    map[uint64]*filter
+	version uint64
+	sources map[string]*source // by node
+	links   map[kernel.ProcessID]*link
+}
+
+// New starts a Service.
+func New(cfg Config) *Service {
+	s := &Service{
+		cfg: cfg, wake: make(chan struct{}, 1), filters: make(map[filterKey]*filter), byID: make(map[uint64]*filter),
+		sources: make(map[string]*source), links: make(map[kernel.ProcessID]*link),
+	}
+	s.ctx, s.cancel = context.WithCancel(context.Background())
+	s.lease.Store(1)
+	s.unwatch = cfg.View.Watch(func(_, _ *catalog.State, changes []catalog.Op) {
+		for _, op := range changes {
+			switch op.(type) {
+			case catalog.RegisterProcess, catalog.EndProcess:
+				signal(s.wake)
+			}
+		}
+		if changes == nil {
+			signal(s.wake)
+		}
+	})
+	cfg.Controller.OnProcess(func(ctx context.Context, id kernel.ProcessID) {
+		cfg.Router.Register(ctx, kernel.Location{Process: id}, &livepb.Live_ServiceDesc, server{s, ctx})
+		signal(s.wake)
+	})
+	cfg.Controller.OnLease(func(bool) {
+		s.lease.Add(1)
+		s.changed.notify()
+		signal(s.wake)
+	})
+	s.running.Go(s.run)
+	return s
+}
+
+// Close ends the links. Messages that they still hold are counted as discarded.
+func (s *Service) Close() {
+	s.unwatch()
+	s.cancel()
+	s.running.Wait()
+}
+
+// run keeps a link to every other process, and fetches their filters for each new lease.
+func (s *Service) run() {
+	for fetched := uint64(0); ; {
+		s.updateLinks()
+		if lease := s.lease.Load(); lease != fetched && s.cfg.Controller.HasLease() {
+			fetched = lease
+			s.running.Go(func() { s.fetchFilters(lease) })
+		}
+		select {
+		case <-s.wake:
+		case <-s.ctx.Done():
+			return
+		}
+	}
+}
+
+// peers returns this node's Raft ID, and the processes of the other nodes with theirs. Both
+// are empty until this process is in the catalog.
+func (s *Service) peers() (self string, others map[kernel.ProcessID]string) {
+	state := s.cfg.View.State()
+	self, ok := state.Process(s.cfg.Controller.Process())
+	state.Processes(func(id kernel.ProcessID, node string) {
+		if !ok || node == self {
+			return
+		}
+		if others == nil {
+			others = make(map[kernel.ProcessID]string)
+		}
+		others[id] = node
+	})
+	return self, others
+}
+
+func (s *Service) updateLinks() {
+	self, others := s.peers()
+	if self == "" {
+		return
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for id, l := range s.links {
+		if others[id] == "" {
+			l.cancel()
+			delete(s.links, id)
+		}
+	}
+	for id := range others {
+		if s.links[id] == nil {
+			s.links[id] = s.startLink(self, id)
+		}
+	}
+}
+
+// signal wakes the receiver of a channel with capacity 1.
+func signal(c chan<- struct{}) {
+	select {
+	case c <- struct{}{}:
+	default:
+	}
+}
+
+// broadcast wakes any number of waiters. The zero value is ready to use.
+type broadcast struct {
+	mu sync.Mutex
+	c  chan struct{} // nil without waiters
+}
+
+// next returns a channel that the next notify closes.
+func (b *broadcast) next() <-chan struct{} {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if b.c == nil {
+		b.c = make(chan struct{})
+	}
+	return b.c
+}
+
+func (b *broadcast) notify() {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if b.c != nil {
+		close(b.c)
+		b.c = nil
+	}
+}
