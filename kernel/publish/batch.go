@@ -1,0 +1,208 @@
+package publish
+
+import (
+	"bytes"
+	"slices"
+	"strings"
+	"sync"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/auth"
+	"github.com/trivium-mq/trivium/kernel/datagroup"
+	"github.com/trivium-mq/trivium/kernel/route"
+	"github.com/trivium-mq/trivium/kernel/topology"
+	"github.com/trivium-mq/trivium/kernel/traffic"
+	"github.com/trivium-mq/trivium/storage/record"
+)
+
+// logCache holds the routes of recent partitions for one table and directory.
+type logCache struct {
+	table  *route.Table
+	dir    *auth.Directory
+	routes map[datagroup.Partition]*logRoute
+}
+
+// maxLogRoutes bounds a logCache.
+const maxLogRoutes = 1024
+
+// logRoute is where the batches for one partition go.
+type logRoute struct {
+	err    error
+	topic  *route.Topic
+	target target  // the partition, and the topic of stored MQTT subscriptions if it is in that group
+	copy   *target // that topic, if it is in another group
+	live   []*route.Subscription
+
+	identified bool // a binding adds the publisher's identity to the topic's records
+}
+
+// ToPartition appends one RecordBatch v2, checked by the caller with
+// kernel.Batch.ValidateRecords, to a partition. The batch is copied. Errors: CodeNotFound (topic
+// or partition), CodeAccessRefused.
+func (p *Publisher) ToPartition(kt *kernel.Topic, partition int32, batch []byte, token uint64) error {
+	if err := p.s.admit(p.stop); err != nil {
+		return err
+	}
+	to := p.byPartition(kt, partition)
+	if to.err != nil {
+		return to.err
+	}
+	name := to.topic.Name
+	if to.identified {
+		if err := checkNoIdentity(name, batch); err != nil {
+			return err
+		}
+	}
+	if topology.IsTemporary(to.topic.Topic) {
+		if err := p.client.KeepAsLog(name); err != nil {
+			return err
+		}
+	}
+	if err := to.target.group.Wait(p.stop); err != nil {
+		return err
+	}
+	var done kernel.Completion = p.sink
+	if to.copy != nil {
+		if err := to.copy.group.Wait(p.stop); err != nil {
+			return err
+		}
+		if p.copier == nil {
+			p.copier = &copier{sink: p.sink}
+		}
+		done = &batchCopy{copier: p.copier, to: to.copy, batch: bytes.Clone(batch)}
+	}
+	p.request = datagroup.Append{Targets: to.target.set, Batch: batch}
+	err := to.target.group.Append(&p.request, done, token)
+	if p.request.Batch = nil; err != nil {
+		return err
+	}
+	p.sent++
+	p.counters.Received(traffic.BatchPayload(batch))
+	if len(to.live) > 0 {
+		p.feedBatch(to.live, name, batch)
+	}
+	return nil
+}
+
+// byPartition returns the cached route for a partition.
+func (p *Publisher) byPartition(kt *kernel.Topic, partition int32) *logRoute {
+	c, table, dir := &p.logs, p.tenant.Table(), p.s.cfg.View.Directory()
+	if c.table != table || c.dir != dir || len(c.routes) > maxLogRoutes {
+		*c = logCache{table, dir, make(map[datagroup.Partition]*logRoute)}
+	}
+	part := datagroup.Partition{Topic: kt.ID, Index: partition}
+	to := c.routes[part]
+	if to == nil {
+		to = p.resolvePartition(table, kt.Name, part)
+		c.routes[part] = to
+	}
+	return to
+}
+
+func (p *Publisher) resolvePartition(table *route.Table, name string, part datagroup.Partition) *logRoute {
+	if err := p.client.Allow(kernel.Write, topology.KindTopic, name); err != nil {
+		return &logRoute{err: err}
+	}
+	topic, ok := table.TopicByID(part.Topic)
+	if !ok || !topic.Visible() || topic.Location.Process != 0 || topic.Kind != kernel.Plain || part.Index < 0 || part.Index >= topic.Partitions {
+		return &logRoute{err: kernel.Errorf(kernel.CodeNotFound, "topic", name, "partition %d does not exist", part.Index)}
+	}
+	m := table.Subscribers(topic.Name, p.client.Sender())
+	to := &logRoute{topic: topic, target: p.s.newTarget(topic.Location, table.Revision(), part), live: m.Live, identified: table.RecordsIdentity(topic.Name)}
+	for _, linked := range p.s.targets(table.Revision(), m.Topics, nil) { // at most one
+		if linked.location == topic.Location {
+			to.target.set.Partitions = append(to.target.set.Partitions, linked.set.Partitions...)
+		} else {
+			to.copy = &linked
+		}
+	}
+	return to
+}
+
+// decompressor decodes Kafka batches.
+var decompressor = &record.Decompressor{}
+
+// feedBatch hands the records of a batch to the non-durable subscriptions to its topic.
+func (p *Publisher) feedBatch(list []*route.Subscription, name string, batch []byte) {
+	var it record.Iter
+	if err := it.Reset(batch, decompressor); err != nil {
+		p.s.cfg.Discards.Add(kernel.DiscardCorrupt, int64(record.Count(batch)), kernel.DiscardSource{Tenant: p.tenant.Name(), Topic: name, Err: err})
+		return
+	}
+	for it.Next() {
+		if it.View().IsControl() {
+			continue
+		}
+		r := it.View().Record()
+		// Subscribers trust the reserved headers of a Record, which a producer could forge.
+		r.Headers = slices.DeleteFunc(r.Headers, func(h kernel.Header) bool { return strings.HasPrefix(h.Key, kernel.HeaderReserved) })
+		p.feeder.Feed(p.tenant.Name(), list, &kernel.TransientMessage{Name: name, Record: &r, Origin: p.origin}, nil)
+	}
+}
+
+// copier copies batches to the stored MQTT subscriptions of their topics in other data groups.
+//
+// A batch is copied once its partition has accepted it, and without its producer ID, because the
+// subscriptions' topic does not see the producer's whole sequence. A retry that the partition
+// recognizes is copied again, since the first copy may have failed.
+type copier struct {
+	sink *sink
+
+	mu      sync.Mutex
+	queue   []*batchCopy // accepted by their partitions, in order
+	running bool
+}
+
+// batchCopy is one batch of a copier. It gets the outcome of the partition, and then of the copy.
+type batchCopy struct {
+	*copier
+	to     *target
+	batch  []byte // nil once the copy has been appended
+	token  uint64
+	offset int64
+}
+
+// Completed implements kernel.Completion.
+func (b *batchCopy) Completed(token uint64, res kernel.Result) {
+	switch {
+	case b.batch == nil && res.Err != nil:
+		b.sink.Completed(token, kernel.Result{Offset: -1, Err: partlyStored(res.Err)})
+	case b.batch == nil:
+		b.sink.Completed(token, kernel.Result{Offset: b.offset})
+	case res.Err != nil:
+		b.sink.Completed(token, res)
+	default: // a Completion must not append
+		b.token, b.offset = token, res.Offset
+		b.mu.Lock()
+		defer b.mu.Unlock()
+		if b.queue = append(b.queue, b); !b.running {
+			b.running = true
+			go b.run()
+		}
+	}
+}
+
+// Flush implements kernel.Completion.
+func (c *copier) Flush() { c.sink.Flush() }
+
+// run appends the queued copies.
+func (c *copier) run() {
+	for {
+		c.mu.Lock()
+		queue := c.queue
+		c.queue, c.running = nil, len(queue) > 0
+		c.mu.Unlock()
+		if len(queue) == 0 {
+			return
+		}
+		for _, b := range queue {
+			a := &datagroup.Append{Targets: b.to.set, Batch: b.batch}
+			b.batch = nil
+			record.ClearProducer(a.Batch)
+			if err := b.to.group.Append(a, b, b.token); err != nil {
+				b.Completed(b.token, kernel.Result{Err: err})
+				b.Flush()
+			}
+		}
+	}
+}

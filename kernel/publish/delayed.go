@@ -1,0 +1,139 @@
+package publish
+
+import (
+	"cmp"
+	"math"
+	"math/rand/v2"
+	"slices"
+	"strconv"
+	"sync"
+	"time"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/placement"
+	"github.com/trivium-mq/trivium/kernel/route"
+	"github.com/trivium-mq/trivium/metasvc/codec"
+	"github.com/trivium-mq/trivium/storage/record"
+)
+
+// Delayed messages wait in an internal topic of their tenant. Each partition is a
+// level with a fixed delay, so its messages become due in offset order and only its
+// head has to be watched: memory does not depend on the number of messages. A message
+// passes through one level per unit of its delay; 90.5 s is 1 min, 30 s and 500 ms.
+//
+// A level is trimmed once its messages are stored in the next level or in their
+// queues. Its start offset is the only progress state, and a crash before the trim
+// repeats those messages. See docs/formats/delayed.md.
+
+const (
+	// headerDelayed is the first header of a waiting message and holds its delayEnvelope.
+	headerDelayed = kernel.HeaderReserved + "delayed"
+	// maxDelayLag is how late a message may leave a level and keep its schedule, in
+	// milliseconds. Keeping it preserves the order of equal delays. Beyond it, as after
+	// downtime, the rest of the delay is planned again so that the lag is not carried on.
+	maxDelayLag = 5000
+	// A round moves at most delayRoundBytes, reading delayReadBytes at a time.
+	delayRoundBytes = 1 << 20
+	delayReadBytes  = 32 << 10
+	// delayRetry is the pause after a failed append, and delayPoll the longest sleep
+	// while messages wait, which bounds the effect of a clock change.
+	delayRetry = 100 * time.Millisecond
+	delayPoll  = time.Second
+)
+
+// delayEnvelope is the schedule and address of a waiting message. Times are those
+// of kernel.Millis.
+type delayEnvelope struct {
+	leave    int64 // when it leaves its current level
+	due      int64
+	exchange string
+	keys     []string // routing keys; at least one
+	ttl      int64    // milliseconds from due; negative if there is none
+	// The publisher, whose permissions decide where the message may cross to MQTT.
+	user, client string
+	unrestricted bool
+}
+
+func (e *delayEnvelope) appendTo(b []byte) []byte {
+	b = codec.AppendInt(codec.AppendInt(codec.AppendInt(b, e.leave), e.due), e.ttl)
+	b = codec.AppendFlags(codec.AppendString(codec.AppendString(b, e.user), e.client), e.unrestricted)
+	b = codec.AppendUint(codec.AppendString(b, e.exchange), uint64(len(e.keys)))
+	for _, key := range e.keys {
+		b = codec.AppendString(b, key)
+	}
+	return b
+}
+
+func readDelayEnvelope(v *kernel.View) (e delayEnvelope, ok bool) {
+	headers := v.Headers()
+	name, value, _ := headers.Next()
+	r := codec.Reader{B: value}
+	e.leave, e.due, e.ttl, e.user, e.client = r.Int(), r.Int(), r.Int(), r.String(), r.String()
+	r.Flags(&e.unrestricted)
+	e.exchange = r.String()
+	for range r.Count() {
+		e.keys = append(e.keys, r.String())
+	}
+	return e, string(name) == headerDelayed && r.Done() == nil && len(e.keys) > 0
+}
+
+// enter schedules the message's next level, counted from the given time, and returns
+// it. The last level is rounded up, so a message is never early.
+func (e *delayEnvelope) enter(from int64) (level int) {
+	level, exact := slices.BinarySearch(route.DelayLevels, e.due-from)
+	if !exact && level > 0 {
+		level--
+	}
+	e.leave = from + route.DelayLevels[level]
+	return level
+}
+
+// holdBack returns an append for each delayed exchange that holds back a message.
+// Their records alias r.
+func (s *Service) holdBack(table *route.Table, m *route.Match, r *kernel.Record, key string, more []string, from topology.Sender) (targets []target) {
+	topic, _ := table.Topic(kernel.Delay, route.DelayTopic) // it is created with the first delayed exchange
+	now := kernel.Millis() + 1 // rounded up
+	e := delayEnvelope{due: now + m.Delay, keys: append([]string{key}, more...), ttl: -1}
+	e.user, e.client, e.unrestricted = from.Rights.Subject()
+	level := e.enter(now)
+
+	headers := make([]kernel.Header, 1, 1+len(r.Headers))
+	for _, h := range r.Headers {
+		switch h.Key {
+		case kernel.HeaderDelay: // negated, as in RabbitMQ, so that it is not delayed again
+			h.Value = strconv.AppendInt(nil, -m.Delay, 10)
+		case kernel.HeaderTable:
+			h.Value = s.cfg.Tables.WithInteger(h.Value, kernel.HeaderDelay, -m.Delay)
+		case kernel.HeaderExpiresAt: // the TTL starts when the message reaches its queue
+			at, _ := strconv.ParseInt(string(h.Value), 10, 64)
+			e.ttl = max(at-now, 0)
+			continue
+		}
+		headers = append(headers, h)
+	}
+	for i, exchange := range m.Delayed {
+		if i > 0 {
+			headers = slices.Clone(headers)
+		}
+		e.exchange = exchange
+		headers[0] = kernel.Header{Key: headerDelayed, Value: e.appendTo(nil)}
+		targets = append(targets, s.levelTarget(topic, level, &kernel.Record{Key: r.Key, Value: r.Value, Timestamp: r.Timestamp, Headers: headers}))
+	}
+	return targets
+}
+
+// levelTarget returns the append of r to a level.
+func (s *Service) levelTarget(topic *route.Topic, level int, r *kernel.Record) target {
+	cached, ok := s.delayTargets.Load(topic.ID)
+	if !ok {
+		levels := make([]target, topic.Partitions)
+		for i := range levels {
+			levels[i] = s.newTarget(topic.Location, topic.Created, datagroup.Partition{Topic: topic.ID, Index: int32(i)})
+		}
+		cached, _ = s.delayTargets.LoadOrStore(topic.ID, levels)
+	}
+	to := cached.([]target)[level]
+	to.record = r
+	return to
+}
+

@@ -1,0 +1,250 @@
+package publish
+
+import (
+	"context"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/datagroup"
+	"github.com/trivium-mq/trivium/kernel/live"
+	"github.com/trivium-mq/trivium/kernel/route"
+	"github.com/trivium-mq/trivium/kernel/topology"
+	"github.com/trivium-mq/trivium/kernel/traffic"
+	"github.com/trivium-mq/trivium/kernel/view"
+)
+
+// Publisher publishes for one connection or channel. It remembers recent routes. It is not safe
+// for concurrent use; outcomes are reported on other goroutines.
+//
+// A method that returns an error has stored nothing and reports no outcome. All of them return
+// CodePressure while an alarm is on or the node has no lease. A refusal by a leader on another
+// node is an outcome instead.
+type Publisher struct {
+	s        *Service
+	client   *topology.Client // nil for the broker's own $SYS messages
+	tenant   *view.Tenant
+	counters *traffic.Counters
+	stop     <-chan struct{}
+	origin   kernel.ConnectionID
+	sink     *sink
+	sent     uint64 // publishes that will report an outcome to sink
+
+	cache   routeCache
+	logs    logCache
+	dynamic dynamic
+	feeder  live.Feeder
+	copier  *copier // nil until a batch must be copied to another data group
+
+	// forRoute is set for a republisher, which gets a partialError if only some appends fail.
+	// atomic makes a publish fail, with nothing stored, if one of its queues is full.
+	forRoute, atomic bool
+
+	// These belong to the current publish.
+	opt        Options
+	more       bool   // kernel.PublishOptions.More
+	generation uint64 // in live.Service.Retains, if opt.Retain is set
+	joined     bool   // a joint has taken over the generation
+
+	// These are reused, so that a publish does not allocate.
+	message   kernel.TransientMessage
+	request   datagroup.Append
+	steps     []step
+	rewritten *kernel.Record // allocated on first use
+}
+
+// NewPublisher returns a publisher that acts with c's permissions and reports outcomes to done,
+// which may be nil.
+func (s *Service) NewPublisher(c *topology.Client, done kernel.Completion) *Publisher {
+	p := s.newPublisher(c.Tenant(), c.Counters(), c.Done(), done)
+	p.client, p.dynamic.client, p.origin = c, c, c.ID()
+	return p
+}
+
+// System returns a publisher of the broker's own messages, which may have $SYS names. It checks
+// no permissions, because readers were checked when they subscribed or bound. It supports only
+// ToTopic and Send.
+func (s *Service) System(t *view.Tenant, done kernel.Completion) *Publisher {
+	return s.newPublisher(t, new(traffic.Counters), s.ctx.Done(), done)
+}
+
+func (s *Service) newPublisher(t *view.Tenant, counters *traffic.Counters, stop <-chan struct{}, done kernel.Completion) *Publisher {
+	return &Publisher{s: s, tenant: t, counters: counters, stop: stop, sink: newSink(done), dynamic: dynamic{s: s}, feeder: live.NewFeeder(stop)}
+}
+
+// HasReaders reports whether a binding, or a subscription on any node, matches a $SYS topic.
+func (s *Service) HasReaders(t *view.Tenant, topic string) bool {
+	var m route.Match
+	t.Table().RouteName(&m, topic, &route.Message{System: true})
+	return m.Dynamic || len(m.Topics)+len(m.Live) > 0
+}
+
+// Settle waits for the outcomes of all accepted publishes, so that later counts, gets, purges and
+// deletes see them. It is free when none are pending. It returns ctx's error, or CodeUnavailable
+// after 5 seconds.
+func (p *Publisher) Settle(ctx context.Context) error { return p.sink.await(ctx, p.sent) }
+
+// Close ends the publisher: after it returns no Completed call comes. Publishes in flight
+// still happen.
+func (p *Publisher) Close() { p.sink.close() }
+
+// ToExchange routes r through an exchange, stores it in every target and returns the number of
+// matches. It may wait, for a bounded time, for in-flight budget or queue creation. The record
+// key defaults to the routing key. Errors: CodeNotFound, CodeAccessRefused (also for internal
+// exchanges), CodeTooLarge, CodeUnavailable, CodeUnknown.
+//
+// A target that has seen the message's deduplication ID confirms and drops it. Non-durable
+// subscribers still get duplicates.
+func (p *Publisher) ToExchange(exchange, key string, r *kernel.Record, opt kernel.PublishOptions, token uint64) (matched int, err error) {
+	p.opt.ID, p.more = opt.ID, opt.More
+	matched, err = p.toExchange(exchange, key, r, &opt, token)
+	p.opt.ID, p.more = kernel.DedupID{}, false
+	return matched, err
+}
+
+func (p *Publisher) toExchange(exchange, key string, r *kernel.Record, opt *kernel.PublishOptions, token uint64) (matched int, err error) {
+	if err := p.s.admit(p.stop); err != nil {
+		return 0, err
+	}
+	table := p.tenant.Table()
+	to := p.byKey(table, exchange, key)
+	if to.err != nil {
+		return 0, to.err
+	}
+	traffic := to.traffic
+	if opt.Confirm && p.sink.confirmed.Load() == nil {
+		p.sink.confirmed.Store(&p.counters.Confirmed)
+	}
+	if to.dynamic || len(opt.Keys) > 0 {
+		if err := p.client.AllowKeys(table, exchange, opt.Keys...); err != nil {
+			return 0, err
+		}
+		to = p.dynamic.toExchange(table, exchange, key, r, opt)
+	}
+	if to.matched == 0 && opt.Mandatory {
+		traffic.count(0)
+		p.counters.Returned.Add(1)
+		return 0, nil
+	}
+	if to.noQueue && !opt.Mandatory && p.client.May(kernel.Configure, topology.KindQueue, key) {
+		if err := p.client.Provision(key); err != nil {
+			return 0, err
+		}
+		table = p.tenant.Table()
+		if to = p.byKey(table, exchange, key); to.err != nil {
+			return 0, to.err
+		} else if to.dynamic || len(opt.Keys) > 0 {
+			to = p.dynamic.toExchange(table, exchange, key, r, opt)
+		}
+	}
+	if to.matched == 0 && !p.opt.Retain {
+		p.s.cfg.Discards.Add(kernel.DiscardUnroutable, 1, kernel.DiscardSource{Tenant: p.tenant.Name(), Exchange: exchange, Topic: key})
+	}
+	if matched, err = p.send(to, r, token); err == nil {
+		traffic.count(matched)
+	}
+	return matched, err
+}
+
+// RetainAt is ToExchange that also retains the message. Only amq.topic supports it
+// (CodeInvalid), and the user must be allowed to publish to the key's MQTT topic
+// (CodeAccessRefused). An unroutable mandatory message is not retained.
+func (p *Publisher) RetainAt(exchange, key string, r *kernel.Record, opt kernel.PublishOptions, token uint64) (matched int, err error) {
+	if exchange != kernel.ExchangeTopic {
+		return 0, kernel.Errorf(kernel.CodeInvalid, "exchange", exchange, "only messages to '%s' can be retained", kernel.ExchangeTopic)
+	}
+	if kernel.KeyIsName(key) { // ToExchange also accepts it if it is permitted as a routing key
+		if err := p.client.AllowName(key); err != nil {
+			return 0, err
+		}
+	}
+	p.begin(Options{Retain: true})
+	defer p.end()
+	return p.ToExchange(exchange, key, r, opt, token)
+}
+
+// ToTopic publishes to an MQTT topic: to matching subscriptions, amq.topic bindings, and the
+// queue or Kafka topic of that name. matched counts topics and subscribers. It needs permission
+// to publish the key to amq.topic (CodeAccessRefused). The queue or Kafka topic is skipped
+// without write permission on it.
+func (p *Publisher) ToTopic(name string, r *kernel.Record, token uint64) (matched int, err error) {
+	if err := p.s.admit(p.stop); err != nil {
+		return 0, err
+	}
+	table := p.tenant.Table()
+	if p.client == nil {
+		return p.send(p.dynamic.toName(table, name, r), r, token)
+	}
+	to := p.byName(table, name)
+	if to.err != nil {
+		return 0, to.err
+	}
+	traffic := to.traffic
+	if to.dynamic {
+		to = p.dynamic.toName(table, name, r)
+	}
+	if to.matched == 0 && !p.opt.Retain {
+		p.s.cfg.Discards.Add(kernel.DiscardNoSubscribers, 1, kernel.DiscardSource{})
+	}
+	if matched, err = p.send(to, r, token); err == nil {
+		traffic.count(matched)
+	}
+	return matched, err
+}
+
+// Options modify a publish to an MQTT topic.
+type Options struct {
+	// Retain also replaces the topic's retained message; an empty payload deletes it. The
+	// publish can then fail with CodeInvalidName and CodeLimit.
+	Retain bool
+	ID     kernel.DedupID // zero means none
+	QoS2   QoS2           // may be nil
+}
+
+// QoS2 ties a publish to a packet ID of a session. A full queue refuses it for all its targets.
+type QoS2 interface {
+	// Completion gets the outcome in place of the publisher's; Settle does not wait for it. If
+	// only some appends fail, the outcome is CodeFenced or CodeUnknown.
+	kernel.Completion
+	// Key is called for each append, in a stable order and before the first is made. It may
+	// block. skip leaves out an append that is known to be stored, and an error refuses the
+	// publish.
+	Key(loc kernel.Location) (key kernel.IdempotencyKey, skip bool, err error)
+	// Repeat reports whether non-durable subscribers have already been offered the message.
+	Repeat() bool
+}
+
+// Send is ToTopic with options.
+func (p *Publisher) Send(name string, r *kernel.Record, opt Options, token uint64) (matched int, err error) {
+	p.begin(opt)
+	defer p.end()
+	return p.ToTopic(name, r, token)
+}
+
+// Retain is Send with Options.Retain.
+func (p *Publisher) Retain(name string, r *kernel.Record, token uint64) (matched int, err error) {
+	return p.Send(name, r, Options{Retain: true}, token)
+}
+
+// WithDedupID applies id to the message that publish sends through this publisher.
+func (p *Publisher) WithDedupID(id kernel.DedupID, publish func() (int, error)) (matched int, err error) {
+	p.opt.ID = id
+	matched, err = publish()
+	p.opt.ID = kernel.DedupID{}
+	return matched, err
+}
+
+// begin sets the options of the current publish. It must precede routing; see live.Barrier.
+func (p *Publisher) begin(opt Options) {
+	if opt.ID == (kernel.DedupID{}) {
+		opt.ID = p.opt.ID
+	}
+	if p.opt, p.joined = opt, false; opt.Retain {
+		p.generation = p.s.cfg.Live.Retains.Begin()
+	}
+}
+
+func (p *Publisher) end() {
+	if p.opt.Retain && !p.joined {
+		p.s.cfg.Live.Retains.End(p.generation)
+	}
+	p.opt = Options{}
+}

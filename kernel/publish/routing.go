@@ -1,0 +1,297 @@
+package publish
+
+import (
+	"context"
+	"encoding/binary"
+	"hash/maphash"
+	"math/rand/v2"
+	"slices"
+	"strings"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/auth"
+	"github.com/trivium-mq/trivium/kernel/placement"
+	"github.com/trivium-mq/trivium/kernel/route"
+)
+
+// resolvedRoute is the immutable result of routing one key against one table.
+type resolvedRoute struct {
+	targets  []target // one per data group
+	delayed  []target // one per delayed exchange; only in dynamic results
+	rewrites []rewrite     // their topics are in targets but not in spread
+	live     []*route.Subscription
+	key      string // routing key or topic name
+	name     string // topic name that live subscribers see
+	matched  int
+	spread   []*route.Topic // all topics, if any has several partitions; nil else
+	reliableLink bool // see live.HasReliableLink
+	dynamic  bool           // it depends on the whole message, see Publisher.dynamic
+	noQueue  bool           // to the default exchange, and no queue has that name
+	revision uint64 // of the table
+	err      error
+	traffic  *exchangeCounters // set on routes from resolveKey and resolveName
+}
+
+// targetsOf returns the appends that store r.
+func (to *resolvedRoute) targetsOf(s *Service, r *kernel.Record) []target {
+	targets := to.targets
+	if to.spread != nil && string(r.Key) != to.key {
+		targets = s.appendRewrites(to.revision, s.targets(to.revision, to.spread, r.Key), to.rewrites, r.Key)
+	}
+	if to.delayed != nil {
+		return slices.Concat(targets, to.delayed)
+	}
+	return targets
+}
+
+// compile builds a route from a match. key selects the partition unless the record has
+// its own key.
+func (s *Service) compile(table *route.Table, m route.Match, key, name string) *resolvedRoute {
+	p := &resolvedRoute{live: m.Live, key: key, name: name, matched: len(m.Topics) + len(m.Live), dynamic: m.Dynamic}
+	p.revision, p.reliableLink = table.Revision(), live.HasReliableLink(m.Live)
+	p.targets = s.targets(p.revision, m.Topics, []byte(key))
+	for _, t := range m.Topics {
+		if t.Partitions > 1 {
+			p.spread = m.Topics
+		}
+	}
+	return p
+}
+
+// routeCache caches recent routes and refusals for one table and directory. Lookups do
+// not allocate. Collisions replace entries and grow the cache up to maxSlots.
+type routeCache struct {
+	table *route.Table
+	dir   *auth.Directory
+	slots []cacheSlot // a power of two of them
+}
+
+const (
+	minSlots = 4
+	maxSlots = 256
+	// maxCachedName bounds the memory that MQTT topic names take in the cache.
+	maxCachedName = 1024
+)
+
+type cacheSlot struct {
+	resolved      *resolvedRoute
+	exchange, key string
+	byName        bool
+}
+
+var cacheSeed = maphash.MakeSeed()
+
+// slot returns a route's cache slot, which is empty on a miss.
+func (c *routeCache) slot(table *route.Table, dir *auth.Directory, byName bool, exchange, key string) *cacheSlot {
+	if c.table != table || c.dir != dir {
+		c.table, c.dir = table, dir
+		if c.slots == nil {
+			c.slots = make([]cacheSlot, minSlots)
+		}
+		clear(c.slots)
+	}
+	hash := maphash.String(cacheSeed, key)
+	s := &c.slots[hash&uint64(len(c.slots)-1)]
+	if s.resolved != nil && (s.key != key || s.exchange != exchange || s.byName != byName) {
+		if n := len(c.slots); n < maxSlots {
+			c.slots = make([]cacheSlot, 2*n)
+			s = &c.slots[hash&uint64(2*n-1)]
+		}
+		*s = cacheSlot{}
+	}
+	return s
+}
+
+// fill stores a route. It copies the strings, which may alias a network buffer.
+func (s *cacheSlot) fill(p *resolvedRoute, byName bool, exchange, key string) {
+	*s = cacheSlot{resolved: p, byName: byName, exchange: strings.Clone(exchange), key: strings.Clone(key)}
+}
+
+// byKey returns the cached route for a publish to an exchange.
+func (p *Publisher) byKey(table *route.Table, exchange, key string) *resolvedRoute {
+	s := p.cache.slot(table, p.s.cfg.View.Directory(), false, exchange, key)
+	if s.resolved == nil {
+		s.fill(p.s.resolveKey(p.client, table, exchange, strings.Clone(key)), false, exchange, key)
+	}
+	return s.resolved
+}
+
+// resolveKey resolves a publish to an exchange. It checks permission before existence,
+// so that a refusal reveals nothing.
+func (s *Service) resolveKey(c *topology.Client, table *route.Table, exchange, key string) *resolvedRoute {
+	if err := c.Allow(kernel.Write, topology.KindExchange, exchange); err != nil {
+		return &resolvedRoute{err: err}
+	}
+	if x, _, ok := table.Exchange(exchange); ok && x.Internal {
+		return &resolvedRoute{err: kernel.Errorf(kernel.CodeAccessRefused, "exchange", exchange,
+			"cannot publish to internal exchange '%s' in vhost '%s'", exchange, c.Tenant().Name())}
+	}
+	var m route.Match
+	if !table.Route(&m, exchange, &route.Message{Key: key, Sender: c.Sender()}) {
+		return &resolvedRoute{err: topology.NoExchange(c.Tenant().Name(), exchange)}
+	}
+	if err := c.AllowKeys(table, exchange, key); err != nil {
+		return &resolvedRoute{err: err}
+	}
+	p := s.compileFor(c, table, m, key, nameAt(exchange, key))
+	p.noQueue, p.traffic = missesQueue(exchange, &m), s.countersOf(c.Tenant().Name(), exchange)
+	return p
+}
+
+// CheckDestinations returns the first error that a publish to one of the destinations
+// would cause: CodeNotFound or CodeAccessRefused. It publishes nothing.
+func (s *Service) CheckDestinations(c *topology.Client, list []kernel.Destination) error {
+	table := c.Tenant().Table()
+	for _, d := range list {
+		if err := s.resolveKey(c, table, d.Exchange, d.Key).err; err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// missesQueue reports whether a publish to the default exchange matched no queue.
+func missesQueue(exchange string, m *route.Match) bool {
+	return exchange == kernel.ExchangeDefault && !slices.ContainsFunc(m.Topics, func(t *route.Topic) bool { return t.Kind == kernel.Plain })
+}
+
+// resolveName resolves a publish to an MQTT topic.
+func (s *Service) resolveName(c *topology.Client, table *route.Table, name string) *resolvedRoute {
+	if err := c.AllowName(name); err != nil {
+		return &resolvedRoute{err: err}
+	}
+	var m route.Match
+	if queue, ok := strings.CutPrefix(name, kernel.QueueAddressPrefix); ok {
+		if err := c.AllowReply(queue); err != nil {
+			return &resolvedRoute{err: err}
+		}
+		if topic, ok := table.Topic(kernel.Plain, queue); ok && !topic.Internal {
+			m.Topics = []*route.Topic{topic}
+		}
+	} else {
+		table.RouteName(&m, name, &route.Message{Sender: c.Sender()})
+	}
+	p := s.compileFor(c, table, m, name, name)
+	p.traffic = s.countersOf(c.Tenant().Name(), kernel.ExchangeTopic)
+	return p
+}
+
+// byName returns the cached route for a publish to an MQTT topic.
+func (p *Publisher) byName(table *route.Table, name string) *resolvedRoute {
+	if len(name) > maxCachedName {
+		return p.s.resolveName(p.client, table, name)
+	}
+	s := p.cache.slot(table, p.s.cfg.View.Directory(), true, "", name)
+	if s.resolved == nil {
+		name = strings.Clone(name)
+		s.fill(p.s.resolveName(p.client, table, name), true, "", name)
+	}
+	return s.resolved
+}
+
+// dynamic resolves routes that depend on more than the routing key. It caches target
+// sets and reuses its buffers, so a repeated route does not allocate.
+type dynamic struct {
+	msg   route.Message
+	match route.Match
+	to    resolvedRoute // valid until the next call
+	name  string        // MQTT topic name of the message; empty for a publish to an exchange
+	s *Service
+	client *topology.Client // nil for the broker's own messages
+
+	table *route.Table
+	known []dynamicRoute // hash table by topic set; length is a power of two
+}
+
+type dynamicRoute struct {
+	topics   []*route.Topic
+	resolved *resolvedRoute
+}
+
+const dynamicSlots = 64
+
+// toExchange resolves a publish to an existing exchange. The result is valid until the
+// next call.
+func (d *dynamic) toExchange(table *route.Table, exchange, key string, r *kernel.Record, opt *kernel.PublishOptions) *resolvedRoute {
+	d.begin(r)
+	d.msg.Key, d.msg.More, d.msg.Fields = key, opt.Keys, opt.Fields
+	table.Route(&d.match, exchange, &d.msg) // the exchange exists; see resolveKey
+	return d.resolve(table, exchange, key)
+}
+
+// toName is toExchange for an MQTT topic name.
+func (d *dynamic) toName(table *route.Table, name string, r *kernel.Record) *resolvedRoute {
+	d.begin(r)
+	d.name = name
+	table.RouteName(&d.match, name, &d.msg)
+	return d.resolve(table, kernel.ExchangeDefault, name)
+}
+
+func (d *dynamic) begin(r *kernel.Record) {
+	d.name = ""
+	d.msg.Reset()
+	d.msg.Record, d.msg.Draw = r, rand.Uint64()
+	if d.client != nil {
+		d.msg.Sender = d.client.Sender()
+	} else {
+		d.msg.Sender, d.msg.System = topology.Sender{Rights: d.s.cfg.View.Directory().AllRights()}, true
+	}
+}
+
+// resolve builds the route from the current match.
+func (d *dynamic) resolve(table *route.Table, exchange, key string) *resolvedRoute {
+	m := &d.match
+	d.to = resolvedRoute{live: m.Live, key: key, matched: len(m.Topics) + len(m.Live) + len(m.Delayed), noQueue: missesQueue(exchange, m)}
+	d.to.revision, d.to.reliableLink = table.Revision(), live.HasReliableLink(m.Live)
+	if len(m.Delayed) > 0 {
+		d.to.delayed = d.s.holdBack(table, m, d.msg.Record, d.msg.Key, d.msg.More, d.msg.Sender.(topology.Sender))
+	}
+	d.msg.Release()
+	// A publish to ExchangeTopic may be retained under its name.
+	if d.to.name = d.name; d.name == "" && (len(m.Live)+len(m.Options) > 0 || exchange == kernel.ExchangeTopic) {
+		d.to.name = nameAt(exchange, key)
+	}
+	if len(m.Topics) == 0 {
+		return &d.to
+	}
+	if len(m.Options) > 0 && d.client != nil {
+		to := d.s.compileFor(d.client, table, *m, key, d.to.name)
+		d.to.targets, d.to.spread, d.to.rewrites = to.targets, to.spread, to.rewrites
+		return &d.to
+	}
+	if d.table != table {
+		d.table = table
+		if d.known == nil {
+			d.known = make([]dynamicRoute, dynamicSlots)
+		}
+		clear(d.known)
+	}
+	at := &d.known[hashTopics(m.Topics)%dynamicSlots]
+	if !slices.Equal(at.topics, m.Topics) {
+		topics := slices.Clone(m.Topics)
+		*at = dynamicRoute{topics, d.s.compile(table, route.Match{Topics: topics}, "", "")}
+	}
+	d.to.targets, d.to.spread = at.resolved.targets, at.resolved.spread
+	if d.to.spread != nil {
+		d.to.targets = d.s.targets(d.to.revision, d.to.spread, []byte(key))
+	}
+	return &d.to
+}
+
+func hashTopics(topics []*route.Topic) (h uint64) {
+	for _, t := range topics {
+		h = (h ^ binary.LittleEndian.Uint64(t.ID[:])) * 0x9e3779b97f4a7c15
+	}
+	return h >> 32
+}
+
+// nameAt is the topic name under which live subscribers see a publish.
+func nameAt(exchange, key string) string {
+	if exchange != kernel.ExchangeDefault {
+		return kernel.NameOfKey(key)
+	}
+	if topic, ok := kernel.TopicOfReplyKey(key); ok {
+		return topic
+	}
+	return key
+}

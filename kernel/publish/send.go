@@ -1,0 +1,262 @@
+package publish
+
+import (
+	"context"
+	"slices"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/datagroup"
+	"github.com/trivium-mq/trivium/kernel/datagroup/datagrouppb"
+	"github.com/trivium-mq/trivium/kernel/kernelpb"
+	"github.com/trivium-mq/trivium/kernel/live"
+	"github.com/trivium-mq/trivium/kernel/retained"
+	"github.com/trivium-mq/trivium/kernel/route"
+	"github.com/trivium-mq/trivium/kernel/view"
+	"github.com/trivium-mq/trivium/metasvc/catalog"
+)
+
+// step is one append of the current publish.
+type step struct {
+	*target
+	key  kernel.IdempotencyKey
+	puts []datagroup.KV
+}
+
+// send stores a record in a route's targets and offers it to non-durable subscribers.
+func (p *Publisher) send(to *resolvedRoute, r *kernel.Record, token uint64) (matched int, err error) {
+	var done kernel.Completion = p.sink
+	if p.opt.QoS2 != nil {
+		done = p.opt.QoS2
+	}
+	skipped, err := p.plan(to, r)
+	if err == nil {
+		err = p.prepare(r)
+	}
+	awaitsNodes := to.reliableLink && p.sink.confirms && !live.AtMostOnce(r)
+	var j *joint
+	switch {
+	case err != nil:
+	case len(p.steps) > 1 || p.opt.Retain || awaitsNodes || skipped:
+		j = &joint{to: done, token: token, pending: 1, stored: skipped, qos2: p.opt.QoS2 != nil, forRoute: p.forRoute}
+		err = p.appendAll(r, j)
+	case len(p.steps) == 1:
+		err = p.append(&p.steps[0], r, done, token)
+	}
+	appends := len(p.steps)
+	clear(p.steps)
+	if p.steps = p.steps[:0]; err != nil {
+		return 0, err
+	}
+
+	p.counters.Received(1, len(r.Value))
+	if len(to.live) > 0 && (p.opt.QoS2 == nil || !p.opt.QoS2.Repeat()) {
+		var receipt live.Receipt
+		if awaitsNodes {
+			receipt = j
+		}
+		p.message = kernel.TransientMessage{Name: to.name, Record: r, Origin: p.origin}
+		p.feeder.Feed(p.tenant.Name(), to.live, &p.message, receipt)
+		p.message = kernel.TransientMessage{}
+	}
+	if j != nil {
+		j.Release()
+	} else if appends == 0 {
+		done.Completed(token, kernel.Result{Offset: -1})
+		done.Flush()
+	}
+	if p.opt.QoS2 == nil {
+		p.sent++
+	}
+	return to.matched, nil
+}
+
+// plan sets p.steps. skipped reports whether it left out an append that is already stored.
+func (p *Publisher) plan(to *resolvedRoute, r *kernel.Record) (skipped bool, err error) {
+	targets := to.targetsOf(p.s, r)
+	for i := range targets {
+		p.steps = append(p.steps, step{target: &targets[i]})
+	}
+	if p.opt.Retain {
+		if err := p.planRetain(to.name, r); err != nil {
+			return false, err
+		}
+	}
+	if p.opt.QoS2 == nil && !p.atomic && p.opt.ID == (kernel.DedupID{}) {
+		return false, nil
+	}
+	kept := 0
+	for _, st := range p.steps {
+		skip := false
+		if p.opt.QoS2 != nil {
+			if st.key, skip, err = p.opt.QoS2.Key(st.location); err != nil {
+				return false, err
+			}
+		}
+		if st.key.Atomic = p.atomic || p.opt.QoS2 != nil; st.record == nil { // a delayed message is deduplicated when it is due
+			st.key.ID = p.opt.ID
+		}
+		if !skip {
+			p.steps[kept] = st
+			kept++
+		}
+	}
+	skipped, p.steps = kept < len(p.steps), slices.Delete(p.steps, kept, len(p.steps))
+	return skipped, nil
+}
+
+// planRetain adds the write of the retained message to the append to the home group, and moves
+// that to the front, so that nothing is stored if a local leader refuses it.
+func (p *Publisher) planRetain(name string, r *kernel.Record) error {
+	put, err := retained.Put(p.tenant, name, r)
+	if err != nil {
+		return err
+	}
+	home := p.tenant.Home()
+	i := slices.IndexFunc(p.steps, func(st step) bool { return st.location == home && st.record == nil && st.rewrite == nil })
+	if i < 0 {
+		i, p.steps = len(p.steps), append(p.steps, step{target: &target{location: home, group: p.s.cfg.Groups.Group(home)}})
+	}
+	p.steps[0], p.steps[i] = p.steps[i], p.steps[0]
+	p.steps[0].puts = []datagroup.KV{put}
+	return nil
+}
+
+// prepare waits for in-flight budget, and refuses an atomic publish if one of its queues is full.
+func (p *Publisher) prepare(r *kernel.Record) error {
+	for i := range p.steps {
+		st := &p.steps[i]
+		if err := st.group.Wait(p.stop); err != nil {
+			return err
+		}
+		// The first append checks for itself. A route must not send on before it has the answer,
+		// which only a local leader gives at once.
+		if !st.key.Atomic || i == 0 && !p.atomic || st.set == nil {
+			continue
+		}
+		_, local := p.s.cfg.Host.Leader(st.location)
+		if i == 0 && local || !st.isBounded(p.s.cfg.View) {
+			continue
+		}
+		if err := p.checkCapacity(st.target, r, p.atomic && !local); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// checkCapacity returns kernel.ErrQueueFull if a target would reject r now. With settle, it
+// first waits for the earlier publishes, which a remote leader may not have seen yet.
+func (p *Publisher) checkCapacity(t *target, r *kernel.Record, settle bool) error {
+	ctx, cancel := context.WithTimeout(p.s.ctx, settleTime)
+	defer cancel()
+	if settle {
+		if err := p.Settle(p.s.ctx); err != nil {
+			return err
+		}
+	}
+	req := &datagrouppb.CheckCapacityRequest{Revision: t.set.Revision, Record: kernelpb.NewRecord(r)}
+	for _, part := range t.set.Partitions {
+		req.Partitions = append(req.Partitions, &datagrouppb.TopicPartition{Topic: part.Topic[:], Index: part.Index})
+	}
+	_, err := p.s.cfg.Groups.Ops(t.location).CheckCapacity(ctx, req)
+	if kernel.CodeOf(err) == kernel.CodeDropped { // the queues ended with their process
+		return nil
+	}
+	return err
+}
+
+// isBounded reports whether a queue of the target rejects publishes when it is full.
+func (t *target) isBounded(v *view.View) bool {
+	revision := v.Revision()
+	if t.checked == revision {
+		return t.bounded
+	}
+	t.checked, t.bounded = revision, false
+	state := v.State()
+	for _, part := range t.set.Partitions {
+		topic, ok := state.TopicByID(part.Topic)
+		if !ok || topic.Kind != kernel.Plain {
+			continue
+		}
+		state.GroupsOf(part.Topic, func(g *catalog.Group) {
+			l := v.Limits(topic, g)
+			t.bounded = t.bounded || l != nil && l.Overflow != kernel.DropHead && (l.MaxLength >= 0 || l.MaxBytes >= 0)
+		})
+	}
+	return t.bounded
+}
+
+// appendAll makes the appends with one completion for all. If the first is refused nothing has
+// happened; if a later one is, the publish completes with its error.
+func (p *Publisher) appendAll(r *kernel.Record, j *joint) error {
+	for i := range p.steps {
+		j.Hold()
+		err := p.append(&p.steps[i], r, j, 0)
+		if err != nil && i == 0 && !j.stored {
+			return err
+		}
+		if err != nil {
+			j.Completed(0, kernel.Result{Err: err})
+		}
+	}
+	if p.opt.Retain {
+		j.barrier, j.generation, p.joined = &p.s.cfg.Live.Retains, p.generation, true
+	}
+	return nil
+}
+
+// append makes one append.
+func (p *Publisher) append(st *step, r *kernel.Record, done kernel.Completion, token uint64) error {
+	switch {
+	case st.set == nil:
+		r = nil
+	case st.record != nil:
+		r = st.record
+	case st.rewrite != nil:
+		if p.rewritten == nil {
+			p.rewritten = new(kernel.Record)
+		}
+		r = st.rewrite.apply(p.rewritten, r)
+		defer releaseRecord(r)
+	}
+	a := &p.request
+	a.Targets, a.Record, a.Key, a.Puts, a.More = st.set, r, st.key, st.puts, p.more
+	err := st.group.Append(a, done, token)
+	a.Record, a.Puts = nil, nil
+	return err
+}
+
+// target is the part of a route in one data group. Only the publisher that resolved the route
+// may call its methods.
+type target struct {
+	location kernel.Location
+	group    datagroup.Group
+	set      *datagroup.Targets // nil for an append that only retains a message
+	// record, if not nil, is appended instead of the published one; see holdBack.
+	record *kernel.Record
+	// rewrite, if not nil, changes the published record.
+	rewrite *rewrite
+
+	bounded bool   // see isBounded
+	checked uint64 // catalog revision of bounded
+}
+
+// targets returns one target for each data group of the topics, with the in-memory groups last.
+// key selects the partitions as Kafka producers do. The topics existed at revision.
+func (s *Service) targets(revision uint64, topics []*route.Topic, key []byte) (list []target) {
+	for _, t := range topics {
+		i := slices.IndexFunc(list, func(to target) bool { return to.location == t.Location })
+		if i < 0 {
+			i, list = len(list), append(list, s.newTarget(t.Location, revision))
+		}
+		list[i].set.Partitions = append(list[i].set.Partitions, datagroup.Partition{Topic: t.ID, Index: int32(choose(key, int(t.Partitions)))})
+	}
+	slices.SortFunc(list, func(a, b target) int {
+		return cmp.Or(cmp.Compare(a.location.Process, b.location.Process), cmp.Compare(a.location.Group, b.location.Group))
+	})
+	return list
+}
+
+func (s *Service) newTarget(loc kernel.Location, revision uint64, parts ...datagroup.Partition) target {
+	return target{location: loc, group: s.cfg.Groups.Group(loc), set: &datagroup.Targets{Partitions: parts, Revision: revision}}
+}

@@ -1,0 +1,168 @@
+// Package publish routes messages and appends them to data groups.
+//
+// A [Publisher] routes on the node of its client. It makes one append per data group and reports
+// the outcome after the last; if any fails the publish fails, without a rollback. The package also
+// runs the publishers of the broker itself, each at the leader of its source: dead letters,
+// delayed messages and topic routes.
+package publish
+
+import (
+	"context"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/rs/zerolog"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/alarm"
+	"github.com/trivium-mq/trivium/kernel/controller"
+	"github.com/trivium-mq/trivium/kernel/datagroup"
+	"github.com/trivium-mq/trivium/kernel/leader"
+	"github.com/trivium-mq/trivium/kernel/live"
+	"github.com/trivium-mq/trivium/kernel/route"
+	"github.com/trivium-mq/trivium/kernel/topology"
+	"github.com/trivium-mq/trivium/kernel/view"
+	"github.com/trivium-mq/trivium/metasvc/catalog"
+)
+
+// Config holds the dependencies of a Service.
+type Config struct {
+	View       *view.View
+	Controller *controller.Client
+	Groups     *datagroup.Client
+	Host       *leader.Host
+	Topology   *topology.Service
+	Live       *live.Service
+	Alarms     *alarm.Monitor
+	Tables     Tables // nil leaves stored header tables unchanged
+	Discards   *kernel.Discards
+	Now        func() time.Time // nil selects time.Now
+	Logger     zerolog.Logger
+}
+
+// Service creates a node's publishers and runs its workers. It is safe for concurrent use.
+type Service struct {
+	cfg     Config
+	ctx     context.Context
+	cancel  context.CancelFunc
+	unwatch func()
+	running sync.WaitGroup
+	wake    chan struct{} // the set of workers may have to change
+
+	traffic      sync.Map // exchangeKey to *exchangeCounters
+	delayTargets sync.Map // kernel.TopicID of a delay topic to []target, by level
+
+	deadLetters       atomic.Uint64 // accepted by a queue
+	deadLetterRetries atomic.Uint64
+
+	mu      sync.Mutex
+	workers map[workerKey]*worker
+}
+
+// New returns a Service. It must be called before the host leads a group.
+func New(cfg Config) *Service {
+	if cfg.Tables == nil {
+		cfg.Tables = noTables{}
+	}
+	if cfg.Now == nil {
+		cfg.Now = time.Now
+	}
+	s := &Service{cfg: cfg, wake: make(chan struct{}, 1), workers: make(map[workerKey]*worker)}
+	s.ctx, s.cancel = context.WithCancel(context.Background())
+	s.unwatch = cfg.View.Watch(s.watch)
+	cfg.Host.OnLead(func(*leader.Leader) { signal(s.wake) })
+	cfg.Host.OnDeadLetters(s.publishDeadLetters)
+	s.running.Go(s.runWorkers)
+	return s
+}
+
+// Close stops the workers. Call it before the data groups stop, so that the workers can finish
+// their rounds and a restart does not repeat them.
+func (s *Service) Close() {
+	s.unwatch()
+	s.cancel()
+	s.running.Wait()
+}
+
+// watch follows the catalog.
+func (s *Service) watch(_, after *catalog.State, changes []catalog.Op) {
+	tenantDropped := changes == nil
+	for _, op := range changes {
+		switch op := op.(type) {
+		case catalog.PutTopic:
+			if op.Topic.Kind == kernel.Delay {
+				signal(s.wake)
+			}
+		case catalog.PutGroup:
+			if op.Group.Route != nil {
+				signal(s.wake)
+			}
+		case catalog.DropGroup:
+			signal(s.wake)
+		case catalog.DropExchange:
+			s.traffic.Delete(exchangeKey{op.Tenant, op.Name})
+		case catalog.DropTenant:
+			tenantDropped = true
+		}
+	}
+	if tenantDropped {
+		s.delayTargets.Clear()
+		s.pruneTraffic(after)
+		signal(s.wake)
+	}
+}
+
+// ErrNoLease refuses a publish on a node whose view of the catalog may be out of date.
+var ErrNoLease error = &kernel.Error{Code: kernel.CodePressure, Detail: "no leader is available"}
+
+// admit returns CodePressure if clients may not publish now.
+func (s *Service) admit(stop <-chan struct{}) error {
+	if s.cfg.Live.AwaitFilters(stop); !s.cfg.Controller.HasLease() {
+		return ErrNoLease
+	}
+	if !s.cfg.Alarms.Load().Any() {
+		return nil
+	}
+	if err := s.cfg.Alarms.PublishError(); err != nil {
+		return err
+	}
+	if s.cfg.Alarms.Load().Disk.On {
+		return errLowDisk
+	}
+	return ErrNoLease
+}
+
+var errLowDisk = &kernel.Error{Code: kernel.CodePressure, Detail: "free disk space is below disk.low"}
+
+// awaitLease waits until the node may route messages.
+func (s *Service) awaitLease(ctx context.Context) error {
+	if err := s.cfg.Controller.AwaitLease(ctx); err != nil {
+		return err
+	}
+	s.cfg.Live.AwaitFilters(ctx.Done())
+	return ctx.Err()
+}
+
+// closed is the stop channel of callers that must not wait.
+var closed = func() <-chan struct{} {
+	c := make(chan struct{})
+	close(c)
+	return c
+}()
+
+// offer delivers a message to non-durable subscribers without waiting for buffer space.
+func offer(t *view.Tenant, list []*route.Subscription, name string, r *kernel.Record) {
+	if len(list) > 0 {
+		feeder := live.NewFeeder(closed)
+		feeder.Feed(t.Name(), list, &kernel.TransientMessage{Name: name, Record: r}, nil)
+	}
+}
+
+// signal wakes the receiver of a channel with capacity 1.
+func signal(c chan<- struct{}) {
+	select {
+	case c <- struct{}{}:
+	default:
+	}
+}
