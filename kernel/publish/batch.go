@@ -104,7 +104,7 @@ func (p *Publisher) resolvePartition(table *route.Table, name string, part datag
 		return &logRoute{err: err}
 	}
 	topic, ok := table.TopicByID(part.Topic)
-	if !ok || !topic.Visible() || topic.Location.Process != 0 || topic.Kind != kernel.Plain || part.Index < 0 || part.Index >= topic.Partitions {
+	if !ok || !topic.Visible() || topic.Volatile() || topic.Kind != kernel.Plain || part.Index < 0 || part.Index >= topic.Partitions {
 		return &logRoute{err: kernel.Errorf(kernel.CodeNotFound, "topic", name, "partition %d does not exist", part.Index)}
 	}
 	m := table.Subscribers(topic.Name, p.client.Sender())

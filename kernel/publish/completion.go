@@ -1,7 +1,14 @@
 package publish
 
 import (
+	"context"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/live"
 )
 
 // settleTime is the longest that Settle waits.

@@ -1,7 +1,19 @@
 package publish
 
 import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+	"sync"
+	"time"
+
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/datagroup"
+	"github.com/trivium-mq/trivium/kernel/placement"
+	"github.com/trivium-mq/trivium/kernel/route"
+	"github.com/trivium-mq/trivium/kernel/topology"
+	"github.com/trivium-mq/trivium/kernel/view"
 )
 
 // deadLetterLeaseWait is how long a batch of dead letters waits for the node's lease before it
@@ -105,7 +117,7 @@ func (s *Service) storeDeadLetter(l *letter, f *placement.DeadLetterBatch, i int
 // deadLetterCompletion collects the results of one dead letter's appends. Its tokens
 // index parts.
 type deadLetterCompletion struct {
-	s *Service
+	s     *Service
 	f     *placement.DeadLetterBatch
 	i     int
 	parts []target
@@ -147,4 +159,3 @@ func (c *deadLetterCompletion) Completed(k uint64, res kernel.Result) {
 
 // Flush implements kernel.Completion.
 func (c *deadLetterCompletion) Flush() {}
-

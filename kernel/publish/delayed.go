@@ -1,19 +1,17 @@
 package publish
 
 import (
-	"cmp"
 	"math"
 	"math/rand/v2"
 	"slices"
 	"strconv"
-	"sync"
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/placement"
+	"github.com/trivium-mq/trivium/kernel/datagroup"
 	"github.com/trivium-mq/trivium/kernel/route"
+	"github.com/trivium-mq/trivium/kernel/topology"
 	"github.com/trivium-mq/trivium/metasvc/codec"
-	"github.com/trivium-mq/trivium/storage/record"
 )
 
 // Delayed messages wait in an internal topic of their tenant. Each partition is a
@@ -91,7 +89,10 @@ func (e *delayEnvelope) enter(from int64) (level int) {
 // holdBack returns an append for each delayed exchange that holds back a message.
 // Their records alias r.
 func (s *Service) holdBack(table *route.Table, m *route.Match, r *kernel.Record, key string, more []string, from topology.Sender) (targets []target) {
-	topic, _ := table.Topic(kernel.Delay, route.DelayTopic) // it is created with the first delayed exchange
+	topic, ok := table.Topic(kernel.Delay, route.DelayTopic)
+	if !ok { // it is created with the first delayed exchange, and deleted only with the tenant
+		return nil
+	}
 	now := kernel.Millis() + 1 // rounded up
 	e := delayEnvelope{due: now + m.Delay, keys: append([]string{key}, more...), ttl: -1}
 	e.user, e.client, e.unrestricted = from.Rights.Subject()
@@ -136,4 +137,3 @@ func (s *Service) levelTarget(topic *route.Topic, level int, r *kernel.Record) t
 	to.record = r
 	return to
 }
-

@@ -1,7 +1,13 @@
 package publish
 
 import (
+	"strconv"
+	"strings"
+
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/placement"
+	"github.com/trivium-mq/trivium/kernel/route"
+	"github.com/trivium-mq/trivium/kernel/view"
 )
 
 // letter is a dead letter being published.

@@ -35,4 +35,3 @@ func murmur2(data []byte) uint32 {
 	h *= m
 	return h ^ h>>15
 }
-

@@ -11,7 +11,11 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/placement"
+	"github.com/trivium-mq/trivium/kernel/datagroup"
+	"github.com/trivium-mq/trivium/kernel/leader"
+	"github.com/trivium-mq/trivium/kernel/route"
+	"github.com/trivium-mq/trivium/kernel/view"
+	"github.com/trivium-mq/trivium/metasvc/catalog"
 )
 
 const (
@@ -36,20 +40,20 @@ const (
 // settles a record only once it and all earlier ones have an outcome. A retry or a new
 // leader therefore repeats a suffix of each partition and skips nothing.
 type republisher struct {
-	s *Service
-	t *view.Tenant
+	s      *Service
+	t      *view.Tenant
 	leader *leader.Leader
-	group *catalog.Group // as of the start
+	group  *catalog.Group  // as of the start
 	ctx    context.Context // ends with the route or the term
 	cancel context.CancelFunc
 	routed atomic.Uint64
 
 	consumer datagroup.Member // set before the first delivery
-	arrived  chan struct{}       // signaled when next gets records
-	stored   chan struct{}       // signaled when inFlight may have reached 0
+	arrived  chan struct{}    // signaled when next gets records
+	stored   chan struct{}    // signaled when inFlight may have reached 0
 
 	// Only run sets these, between rounds.
-	route *compiledRoute
+	route     *compiledRoute
 	publisher *Publisher
 	record    kernel.Record
 	address   []byte

@@ -1,7 +1,6 @@
 package publish
 
 import (
-	"context"
 	"encoding/binary"
 	"hash/maphash"
 	"math/rand/v2"
@@ -10,26 +9,27 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/auth"
-	"github.com/trivium-mq/trivium/kernel/placement"
+	"github.com/trivium-mq/trivium/kernel/live"
 	"github.com/trivium-mq/trivium/kernel/route"
+	"github.com/trivium-mq/trivium/kernel/topology"
 )
 
 // resolvedRoute is the immutable result of routing one key against one table.
 type resolvedRoute struct {
-	targets  []target // one per data group
-	delayed  []target // one per delayed exchange; only in dynamic results
-	rewrites []rewrite     // their topics are in targets but not in spread
-	live     []*route.Subscription
-	key      string // routing key or topic name
-	name     string // topic name that live subscribers see
-	matched  int
-	spread   []*route.Topic // all topics, if any has several partitions; nil else
-	reliableLink bool // see live.HasReliableLink
-	dynamic  bool           // it depends on the whole message, see Publisher.dynamic
-	noQueue  bool           // to the default exchange, and no queue has that name
-	revision uint64 // of the table
-	err      error
-	traffic  *exchangeCounters // set on routes from resolveKey and resolveName
+	targets      []target  // one per data group
+	delayed      []target  // one per delayed exchange; only in dynamic results
+	rewrites     []rewrite // their topics are in targets but not in spread
+	live         []*route.Subscription
+	key          string // routing key or topic name
+	name         string // topic name that live subscribers see
+	matched      int
+	spread       []*route.Topic // all topics, if any has several partitions; nil else
+	reliableLink bool           // see live.HasReliableLink
+	dynamic      bool           // it depends on the whole message, see Publisher.dynamic
+	noQueue      bool           // to the default exchange, and no queue has that name
+	revision     uint64         // of the table
+	err          error
+	traffic      *exchangeCounters // set on routes from resolveKey and resolveName
 }
 
 // targetsOf returns the appends that store r.
@@ -192,11 +192,11 @@ func (p *Publisher) byName(table *route.Table, name string) *resolvedRoute {
 // dynamic resolves routes that depend on more than the routing key. It caches target
 // sets and reuses its buffers, so a repeated route does not allocate.
 type dynamic struct {
-	msg   route.Message
-	match route.Match
-	to    resolvedRoute // valid until the next call
-	name  string        // MQTT topic name of the message; empty for a publish to an exchange
-	s *Service
+	msg    route.Message
+	match  route.Match
+	to     resolvedRoute // valid until the next call
+	name   string        // MQTT topic name of the message; empty for a publish to an exchange
+	s      *Service
 	client *topology.Client // nil for the broker's own messages
 
 	table *route.Table

@@ -26,4 +26,3 @@ func (noTables) Keys([]byte) []string            { return nil }
 func (noTables) WithoutKeys(table []byte) []byte { return table }
 
 func (noTables) WithInteger(table []byte, _ string, _ int64) []byte { return table }
-
