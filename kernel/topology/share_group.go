@@ -4,10 +4,10 @@ import (
 	"cmp"
 	"context"
 	"slices"
-
-	"golang.org/x/sync/errgroup"
+	"sync"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/datagroup"
 	"github.com/trivium-mq/trivium/kernel/datagroup/datagrouppb"
 	"github.com/trivium-mq/trivium/kernel/rpc"
 	"github.com/trivium-mq/trivium/kernel/view"
@@ -116,14 +116,6 @@ func (c *Client) OpenShareGroup(spec ShareGroupSpec) error {
 	})
 }
 
-// fetcher is the member that a local leader returns for kernel.ConsumerOptions.Fetches.
-type fetcher interface {
-	StartFetch(*kernel.Fetch)
-	StopFetch()
-	Held() int
-	Acknowledge([]kernel.Ack) (settled int, wait func(context.Context) error, err error)
-}
-
 // JoinShareGroup is OpenShareGroup followed by adding a consumer that receives records through
 // StartFetch. tag names it in listings. It returns CodeUnavailable unless this node leads the
 // group, and the consumer ends with that term.
@@ -152,19 +144,19 @@ func (m *Consumer) StartFetch(f kernel.Fetch) {
 		m.client.counters.Delivered(batch[:n], false)
 		return n
 	}
-	m.Member.(fetcher).StartFetch(&f)
+	m.Member.(datagroup.Fetcher).StartFetch(&f)
 }
 
 // StopFetch ends the pending fetch, if any. The caller must still wait for Fetch.Done.
-func (m *Consumer) StopFetch() { m.Member.(fetcher).StopFetch() }
+func (m *Consumer) StopFetch() { m.Member.(datagroup.Fetcher).StopFetch() }
 
 // Held returns the number of records that the consumer has not settled.
-func (m *Consumer) Held() int { return m.Member.(fetcher).Held() }
+func (m *Consumer) Held() int { return m.Member.(datagroup.Fetcher).Held() }
 
 // Acknowledge applies acks and sets their Stale fields. wait blocks until they are
 // committed. After an error the consumer is unusable.
 func (m *Consumer) Acknowledge(acks []kernel.Ack) (wait func(context.Context) error, err error) {
-	settled, wait, err := m.Member.(fetcher).Acknowledge(acks)
+	settled, wait, err := m.Member.(datagroup.Fetcher).Acknowledge(acks)
 	m.client.counters.Settled.Add(uint64(settled))
 	return wait, err
 }
@@ -182,7 +174,11 @@ type ShareGroupInfo struct {
 // group ID and topic. A non-empty name selects one group ID.
 func (c *Client) ShareGroups(name string) (list []ShareGroupInfo) {
 	state := c.s.view.State()
-	var groups []shareGroup
+	type query struct {
+		datagrouppb.CountConsumersRequest
+		indexes []int // in list
+	}
+	queries := make(map[kernel.Location]*query)
 	state.TopicsOf(c.tenant.Name(), func(t *kernel.Topic) {
 		plain, ok := state.Topic(t.Tenant, kernel.Plain, t.Name)
 		if !ok || t.Kind == kernel.Filter {
@@ -193,23 +189,27 @@ func (c *Client) ShareGroups(name string) (list []ShareGroupInfo) {
 				return
 			}
 			if addr, err := c.shareGroupAddress(state, g.Address.Group, plain.ID); err == nil && addr == g.Address {
+				if queries[t.Location] == nil {
+					queries[t.Location] = &query{}
+				}
+				q := queries[t.Location]
+				q.Groups, q.indexes = append(q.Groups, shareGroup{g, t, state.Revision()}.ref()), append(q.indexes, len(list))
 				list = append(list, ShareGroupInfo{Group: addr.Group, Topic: plain, CreatedByKafka: view.CreatedByKafka(g)})
-				groups = append(groups, shareGroup{g, t, state.Revision()})
 			}
 		})
 	})
 	ctx, cancel := context.WithTimeout(c.s.ctx, syncTimeout)
 	defer cancel()
-	var wg errgroup.Group
-	wg.SetLimit(64)
-	for i, g := range groups {
-		wg.Go(func() error {
-			counts, err := c.s.count(ctx, g, false)
-			list[i].Consumers = int(counts.GetConsumers())
-			return err
+	var wg sync.WaitGroup
+	for loc, q := range queries {
+		wg.Go(func() {
+			resp, _ := c.s.cfg.Groups.Ops(loc).CountConsumers(ctx, &q.CountConsumersRequest)
+			for i, n := range resp.GetConsumers() {
+				list[q.indexes[i]].Consumers = int(n)
+			}
 		})
 	}
-	_ = wg.Wait()
+	wg.Wait()
 	slices.SortFunc(list, func(x, y ShareGroupInfo) int {
 		return cmp.Or(cmp.Compare(x.Group, y.Group), cmp.Compare(x.Topic.Name, y.Topic.Name))
 	})
