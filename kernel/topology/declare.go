@@ -75,24 +75,34 @@ func (c *Client) DeclareQueue(_ context.Context, q QueueSpec) (info QueueInfo, e
 	if addr.IsOwn() {
 		q.Name = addr.Topic
 	}
-	err = c.call(func(ctx context.Context) error {
-		err := c.s.update(ctx, c.tenant, func(ch *change) error {
-			if addr.IsOwn() {
-				return c.declareOwn(ch, &q)
-			}
-			ch.lock(lockTopic, addr.Topic)
-			addr = c.resolveQueue(ch.state, addr)
-			return c.declareShare(ch, addr, &q)
-		})
-		if q.Exclusive && (err == nil || kernel.Unserved(err)) {
-			c.own(q.Name)
-		}
-		if err == nil {
-			info, err = c.queueInfo(ctx, name, addr)
-			err = closedIfMissing(err)
-		}
+	err = c.call(func(ctx context.Context) (err error) {
+		info, err = c.declare(ctx, name, addr, &q)
 		return err
 	})
+	return info, err
+}
+
+// declare makes one attempt at DeclareQueue.
+func (c *Client) declare(ctx context.Context, name string, addr kernel.GroupAddress, q *QueueSpec) (QueueInfo, error) {
+	var existed bool
+	err := c.s.update(ctx, c.tenant, func(ch *change) error {
+		addr = c.resolveQueue(ch.state, addr)
+		if _, existed = findGroup(ch.state, addr); addr.IsOwn() {
+			return c.declareOwn(ch, q)
+		}
+		return c.declareShare(ch, addr, q)
+	})
+	if q.Exclusive && (err == nil || kernel.Unserved(err)) {
+		c.own(q.Name)
+	}
+	if err != nil {
+		return QueueInfo{}, err
+	}
+	info, err := c.queueInfo(ctx, name, addr)
+	if err = closedIfMissing(err); err == errClosed && !existed {
+		// The queue was created and deleted since. Another attempt would undo that deletion.
+		return QueueInfo{Name: name, Type: q.Type}, nil
+	}
 	return info, err
 }
 
@@ -201,6 +211,7 @@ func (c *Client) declareShare(ch *change, addr kernel.GroupAddress, q *QueueSpec
 	if err := cmp.Or(c.Allow(kernel.Configure, KindQueue, q.Name), c.AllowTopic(addr.Kind, addr.Topic)); err != nil {
 		return err
 	}
+	ch.lock(lockTopic, addr.Topic)
 	g, ok := findGroup(ch.state, addr)
 	if !ok {
 		spec := catalog.Group{Address: addr, Owner: q.Type != kernel.Stream, Queue: c.queue(q), Start: q.Start}
