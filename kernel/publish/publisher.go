@@ -54,20 +54,23 @@ type Publisher struct {
 // NewPublisher returns a publisher that acts with c's permissions and reports outcomes to done,
 // which may be nil.
 func (s *Service) NewPublisher(c *topology.Client, done kernel.Completion) *Publisher {
-	p := s.newPublisher(c.Tenant(), c.Counters(), c.Done(), done)
-	p.client, p.dynamic.client, p.origin = c, c, c.ID()
-	return p
+	return s.newPublisher(c, c.Done(), done)
+}
+
+func (s *Service) newPublisher(c *topology.Client, stop <-chan struct{}, done kernel.Completion) *Publisher {
+	return &Publisher{
+		s: s, client: c, tenant: c.Tenant(), counters: c.Counters(), origin: c.ID(),
+		stop: stop, sink: newSink(done), dynamic: dynamic{s: s, client: c}, feeder: live.NewFeeder(stop),
+	}
 }
 
 // System returns a publisher of the broker's own messages, which may have $SYS names. It checks
 // no permissions, because readers were checked when they subscribed or bound. It supports only
 // ToTopic and Send.
 func (s *Service) System(t *view.Tenant, done kernel.Completion) *Publisher {
-	return s.newPublisher(t, new(traffic.Counters), s.ctx.Done(), done)
-}
-
-func (s *Service) newPublisher(t *view.Tenant, counters *traffic.Counters, stop <-chan struct{}, done kernel.Completion) *Publisher {
-	return &Publisher{s: s, tenant: t, counters: counters, stop: stop, sink: newSink(done), dynamic: dynamic{s: s}, feeder: live.NewFeeder(stop)}
+	p := s.newPublisher(s.cfg.Topology.Actor(t, ""), s.ctx.Done(), done)
+	p.client, p.dynamic.client = nil, nil
+	return p
 }
 
 // HasReaders reports whether a binding, or a subscription on any node, matches a $SYS topic.

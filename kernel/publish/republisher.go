@@ -226,7 +226,7 @@ func (p *republisher) currentRoute() (*compiledRoute, error) {
 		if err != nil {
 			return nil, err
 		}
-		p.route, p.publisher = &compiledRoute{g.Route, template}, p.s.NewPublisher(p.s.cfg.Topology.Actor(p.t, g.Route.User), p)
+		p.route, p.publisher = &compiledRoute{g.Route, template}, p.s.newPublisher(p.s.cfg.Topology.Actor(p.t, g.Route.User), p.ctx.Done(), p)
 		p.publisher.forRoute = true
 	}
 	return p.route, p.publisher.client.AllowRoute(g.Route)

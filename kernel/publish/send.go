@@ -134,7 +134,7 @@ func (p *Publisher) prepare(r *kernel.Record) error {
 		if !st.key.Atomic || i == 0 && !p.atomic || st.set == nil {
 			continue
 		}
-		_, local := p.s.cfg.Host.Leader(st.location)
+		_, local := p.s.leaders.Load(st.location)
 		if i == 0 && local || !st.isBounded(p.s.cfg.View) {
 			continue
 		}

@@ -50,6 +50,7 @@ type Service struct {
 	running sync.WaitGroup
 	wake    chan struct{} // the set of workers may have to change
 
+	leaders      sync.Map // kernel.Location to its *leader.Leader on this node
 	traffic      sync.Map // exchangeKey to *exchangeCounters
 	delayTargets sync.Map // kernel.TopicID of a delay topic to []target, by level
 
@@ -71,7 +72,7 @@ func New(cfg Config) *Service {
 	s := &Service{cfg: cfg, wake: make(chan struct{}, 1), workers: make(map[workerKey]*worker)}
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	s.unwatch = cfg.View.Watch(s.watch)
-	cfg.Host.OnLead(func(*leader.Leader) { signal(s.wake) })
+	cfg.Host.OnLead(s.lead)
 	cfg.Host.OnDeadLetters(s.publishDeadLetters)
 	s.running.Go(s.runWorkers)
 	return s

@@ -24,6 +24,13 @@ type worker struct {
 	republisher *republisher // nil for a delayer
 }
 
+// lead notes a new leader, which Host.Leader does not return yet.
+func (s *Service) lead(l *leader.Leader) {
+	s.leaders.Store(l.Location(), l)
+	context.AfterFunc(l.Context(), func() { s.leaders.CompareAndDelete(l.Location(), l) })
+	signal(s.wake)
+}
+
 // runWorkers keeps the workers in line with the view and the leaderships of this node.
 func (s *Service) runWorkers() {
 	for {
@@ -43,7 +50,8 @@ func (s *Service) updateWorkers() {
 	s.workers = make(map[workerKey]*worker, len(old))
 	// place returns a new worker and its context if this node leads the topic and has none for it.
 	place := func(key workerKey, topic *route.Topic, created uint64) (*worker, context.Context) {
-		l, ok := s.cfg.Host.Leader(topic.Location)
+		v, _ := s.leaders.Load(topic.Location)
+		l, ok := v.(*leader.Leader)
 		if !ok || l.Context().Err() != nil {
 			return nil, nil
 		}
