@@ -1,8 +1,6 @@
 package publish
 
 import (
-	"math"
-	"math/rand/v2"
 	"slices"
 	"strconv"
 	"time"

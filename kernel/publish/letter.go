@@ -1,6 +1,7 @@
 package publish
 
 import (
+	"math/rand/v2"
 	"strconv"
 	"strings"
 
