@@ -22,14 +22,19 @@ const (
 // patientKey marks a context whose calls always get queryTimeout.
 type patientKey struct{}
 
+// WithTimeout limits a query at loc to the time that a listing waits for it.
+func (s *Service) WithTimeout(ctx context.Context, loc kernel.Location) (context.Context, context.CancelFunc) {
+	node, _, _ := s.cfg.Router.Locate(loc)
+	if _, failing := s.failing.Load(node); node == "" || failing && ctx.Value(patientKey{}) == nil {
+		return context.WithTimeout(ctx, retryTimeout)
+	}
+	return context.WithTimeout(ctx, queryTimeout)
+}
+
 // call runs one RPC at loc and remembers whether its node answered.
 func call[Req, Resp any](ctx context.Context, s *Service, loc kernel.Location, req Req, method func(context.Context, Req, ...grpc.CallOption) (Resp, error)) (Resp, error) {
 	node, local, _ := s.cfg.Router.Locate(loc)
-	timeout := queryTimeout
-	if _, failing := s.failing.Load(node); node == "" || failing && ctx.Value(patientKey{}) == nil {
-		timeout = retryTimeout
-	}
-	limited, cancel := context.WithTimeout(ctx, timeout)
+	limited, cancel := s.WithTimeout(ctx, loc)
 	defer cancel()
 	resp, err := method(limited, req, rpc.Once)
 	switch {

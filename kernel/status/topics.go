@@ -68,8 +68,3 @@ func (s *Service) MeasureTopics(ctx context.Context, topics []Topic) {
 func (s *Service) Backlog(ctx context.Context, t *kernel.Topic, partition int32, offset int64) (*statuspb.BacklogSize, error) {
 	return call(ctx, s, t.Location, &statuspb.BacklogRequest{Topic: t.ID[:], Partition: partition, Offset: offset}, s.leaderAt(t.Location).Backlog)
 }
-
-// DelayTopics lists the topics whose records wait in delayed exchanges. A tenant has at most one.
-func (s *Service) DelayTopics() []Topic {
-	return s.Topics(func(t *kernel.Topic) bool { return t.Kind == kernel.Delay })
-}

@@ -29,8 +29,7 @@ type auditEntry struct {
 type auditKey struct{}
 
 // withAudit logs every write request whose user next authenticates, so new routes are
-// audited by default. A follower that relays a request does not authenticate it; the
-// leader logs it.
+// audited by default.
 func withAudit(next http.Handler, log zerolog.Logger) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.Method == http.MethodGet || r.Method == http.MethodHead || isPublish(r) {

@@ -23,6 +23,10 @@ const (
 	roleMonitoring                // monitoring or administrator
 	rolePolicymaker               // policymaker or administrator
 	roleAdministrator             // administrator
+
+	// These are for resources that RabbitMQ does not have. They differ only in the error text.
+	roleNodeMonitoring
+	roleNodeAdministrator
 )
 
 // authenticator checks a user's password.
@@ -36,42 +40,46 @@ var (
 	errTooManyLogins = &apiError{http.StatusTooManyRequests, "too_many_requests", "Too many failed logins from this address"}
 )
 
-// authenticate returns the user of a request with a console session or basic credentials.
-func authenticate(r *http.Request, auth authenticator) (*kernel.User, error) {
-	if session, ok := r.Context().Value(sessionKey{}).(sessionResult); ok {
-		if session.err == nil {
-			auditOf(r).setUser(session.user.Name)
-		}
-		return session.user, session.err
-	}
-	name, password, ok := r.BasicAuth()
-	if !ok {
-		return nil, errNoCredentials
-	}
-	u, err := auth.Login(r.Context(), name, password, remoteOf(r))
+// login authenticates a request with a console session or basic credentials, and sets c.user.
+func (c *call) login() error {
+	var u *kernel.User
+	var err error
+	name, password, hasPassword := c.r.BasicAuth()
 	switch {
-	case err == nil:
-		auditOf(r).setUser(u.Name)
-		markAuthenticated(r)
-		return u, nil
-	case kernel.CodeOf(err) == kernel.CodeLimit:
+	case hasPassword:
+		u, err = c.checkPassword(name, password)
+	case c.r.Header.Get(csrfHeader) != "":
+		u, err = c.verifySession()
+	default:
+		err = errNoCredentials
+	}
+	if err != nil {
+		return err
+	}
+	auditOf(c.r).setUser(u.Name)
+	markAuthenticated(c.r)
+	c.user = *u
+	return nil
+}
+
+func (c *call) checkPassword(name, password string) (*kernel.User, error) {
+	u, err := c.s.logins.Login(c.r.Context(), name, password, remoteOf(c.r))
+	if err == nil || kernel.CodeOf(err) == kernel.CodeUnavailable { // the node cannot verify credentials yet
+		return u, err
+	}
+	c.s.refused.Add(1)
+	if kernel.CodeOf(err) == kernel.CodeLimit {
 		return nil, errTooManyLogins
-	case kernel.CodeOf(err) == kernel.CodeUnavailable: // the node cannot verify credentials yet
-		return nil, err
 	}
 	return nil, errLoginFailed
 }
 
-// login authenticates the request and sets c.user.
-func (c *call) login() error {
-	u, err := authenticate(c.r, c.s.node)
-	if err == errLoginFailed || err == errTooManyLogins {
-		c.s.node.Counters(protocol).Refused.Add(1)
+// authorize is login followed by requireRole.
+func (c *call) authorize(need role) error {
+	if err := c.login(); err != nil {
+		return err
 	}
-	if err == nil {
-		c.user = *u
-	}
-	return err
+	return c.requireRole(need)
 }
 
 func (c *call) hasAnyTag(tags ...string) bool {
@@ -86,9 +94,9 @@ func (c *call) hasAnyTag(tags ...string) bool {
 // hasRole reports whether the user's tags satisfy a role.
 func (c *call) hasRole(l role) bool {
 	switch l {
-	case roleAdministrator:
+	case roleAdministrator, roleNodeAdministrator:
 		return c.hasAnyTag(kernel.TagAdministrator)
-	case roleMonitoring:
+	case roleMonitoring, roleNodeMonitoring:
 		return c.hasAnyTag(kernel.TagAdministrator, kernel.TagMonitoring)
 	case rolePolicymaker:
 		return c.hasAnyTag(kernel.TagAdministrator, kernel.TagPolicymaker)
@@ -100,10 +108,14 @@ func (c *call) hasRole(l role) bool {
 // requireRole returns RabbitMQ's error if the user lacks a role.
 func (c *call) requireRole(l role) error {
 	switch {
-	case !c.hasRole(roleManagement):
-		return unauthorised("Not management user")
 	case c.hasRole(l):
 		return nil
+	case l == roleNodeAdministrator:
+		return unauthorised("this action requires the administrator tag")
+	case l == roleNodeMonitoring:
+		return unauthorised("this action requires the monitoring or administrator tag")
+	case !c.hasRole(roleManagement):
+		return unauthorised("Not management user")
 	case l == roleMonitoring:
 		return unauthorised("Not monitor user")
 	case l == rolePolicymaker:
@@ -116,7 +128,7 @@ func (c *call) requireRole(l role) error {
 // checkVHost checks that the user has access to vhost. Monitoring users may read from any.
 func (c *call) checkVHost(vhost string) error {
 	reads := c.r.Method == http.MethodGet || c.r.Method == http.MethodHead
-	if !c.s.node.HasTenant(vhost) {
+	if !c.s.topology.HasTenant(vhost) {
 		if reads {
 			return errNotFound
 		}
@@ -130,14 +142,14 @@ func (c *call) checkVHost(vhost string) error {
 
 // hasAccess reports whether the user has permissions in vhost.
 func (c *call) hasAccess(vhost string) bool {
-	return c.s.node.MayEnter(kernel.Identity{User: c.user.Name, Tenant: vhost}) == nil
+	return c.s.broker.MayEnter(kernel.Identity{User: c.user.Name, Tenant: vhost}) == nil
 }
 
 // visibleVHosts returns the sorted names of the virtual hosts whose objects the user may
 // list. Monitoring users see all.
 func (c *call) visibleVHosts() []string {
 	var names []string
-	for _, t := range c.s.node.Tenants() {
+	for _, t := range c.s.topology.Tenants() {
 		if c.hasRole(roleMonitoring) || c.hasAccess(t.Name) {
 			names = append(names, t.Name)
 		}
@@ -164,8 +176,7 @@ func getWhoami(c *call) error {
 // originWarnings is the number of refused requests logged per minute.
 const originWarnings = 10
 
-// withOriginCheck refuses API requests that another site may have made a browser send. It
-// looks only at headers that the relay to the leader preserves.
+// withOriginCheck refuses API requests that another site may have made a browser send.
 func withOriginCheck(next http.Handler, log zerolog.Logger) http.Handler {
 	log = log.Sample(&zerolog.BurstSampler{Burst: originWarnings, Period: time.Minute})
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {

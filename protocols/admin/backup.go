@@ -1,22 +1,13 @@
 package admin
 
 import (
-	"context"
 	"encoding/json"
 	"io"
-	"net"
 	"net/http"
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
 )
-
-// Backups backs up the node that received the request, whether it is the leader or not.
-type Backups interface {
-	Login(ctx context.Context, user, password string, remote net.Addr) (*kernel.User, error)
-	// Backup blocks until the backup is complete or has failed.
-	Backup(ctx context.Context, request kernel.BackupRequest) (kernel.BackupReport, error)
-}
 
 // backupBody is the body of POST /api/backup.
 type backupBody struct {
@@ -36,21 +27,10 @@ type backupInfo struct {
 	Corrupt   []string  `json:"corrupt_segments"`
 }
 
-// isBackup reports whether r is a backup request. These are never forwarded.
-func isBackup(r *http.Request) bool {
-	path, ok := splitPath(r.URL)
-	return ok && len(path) == 1 && path[0] == "backup"
-}
-
-// backup is POST /api/backup, for administrators. It responds when the backup is complete.
+// backup is POST /api/backup, which backs up this node. It responds when the backup is complete.
 // If the client disconnects, the backup is canceled.
-func backup(backups Backups, w http.ResponseWriter, r *http.Request) error {
-	if r.Method != http.MethodPost {
-		return &apiError{http.StatusMethodNotAllowed, "method_not_allowed", "method " + r.Method + " is not allowed"}
-	}
-	if err := authorizeLocal(r, backups, true); err != nil {
-		return err
-	}
+func backup(c *call) error {
+	w, r := c.w, c.r
 	raw, err := io.ReadAll(http.MaxBytesReader(w, r.Body, smallBody))
 	if err != nil {
 		return bodyError(err, smallBody)
@@ -68,7 +48,7 @@ func backup(backups Backups, w http.ResponseWriter, r *http.Request) error {
 	if err := conn.SetWriteDeadline(time.Time{}); err != nil {
 		return err
 	}
-	b, err := backups.Backup(r.Context(), kernel.BackupRequest{Dir: request.Directory, Rate: request.Rate, Progress: progressReporter(w, r)})
+	b, err := c.s.node.Backup(r.Context(), kernel.BackupRequest{Dir: request.Directory, Rate: request.Rate, Progress: progressReporter(w, r)})
 	if err != nil {
 		return err
 	}

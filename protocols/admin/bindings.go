@@ -93,7 +93,7 @@ func (c *call) writeBindings(rows []bindingRow) error {
 // allBindings returns the bindings of vhost, including those of the default exchange.
 func (c *call) allBindings(vhost string) []bindingRow {
 	rows := c.defaultBindings(vhost)
-	for _, x := range c.s.node.Exchanges(vhost) {
+	for _, x := range c.s.status.Exchanges(vhost) {
 		rows = append(rows, c.bindingsFrom(vhost, x.Name)...)
 	}
 	return rows
@@ -101,7 +101,7 @@ func (c *call) allBindings(vhost string) []bindingRow {
 
 // bindingsFrom returns the bindings from an exchange other than the default exchange.
 func (c *call) bindingsFrom(vhost, exchange string) (rows []bindingRow) {
-	for _, b := range c.s.node.BindingsFrom(vhost, exchange) {
+	for _, b := range c.s.status.BindingsFrom(vhost, exchange) {
 		rows = append(rows, bindingRow{vhost, b})
 	}
 	return rows
@@ -109,8 +109,8 @@ func (c *call) bindingsFrom(vhost, exchange string) (rows []bindingRow) {
 
 // defaultBindings returns the implicit bindings from the default exchange to each queue.
 func (c *call) defaultBindings(vhost string) (rows []bindingRow) {
-	for _, q := range c.s.node.QueueStatuses() {
-		if q.Address.Tenant == vhost && q.Address.IsOwn() {
+	for _, q := range c.s.status.Queues(vhost) {
+		if q.Address.IsOwn() {
 			rows = append(rows, defaultBinding(vhost, q.Address.Topic))
 		}
 	}
@@ -152,7 +152,7 @@ func listDestination(c *call) error {
 		return err
 	}
 	var rows []bindingRow
-	for _, from := range c.s.node.Exchanges(c.args[0]) {
+	for _, from := range c.s.status.Exchanges(c.args[0]) {
 		for _, b := range c.bindingsFrom(c.args[0], from.Name) {
 			if b.ToExchange && b.Queue == x.Name {
 				rows = append(rows, b)
@@ -176,7 +176,7 @@ func (c *call) bindingsTo(vhost, queue string) (rows []bindingRow) {
 		return nil // a share group reads its topic directly
 	}
 	rows = append(rows, defaultBinding(vhost, queue))
-	for _, b := range c.s.node.BindingsOf(vhost, queue) {
+	for _, b := range c.s.status.BindingsOf(vhost, queue) {
 		if !b.ToExchange {
 			rows = append(rows, bindingRow{vhost, b})
 		}
@@ -188,17 +188,17 @@ func (c *call) bindingsTo(vhost, queue string) (rows []bindingRow) {
 // Both must exist.
 func (c *call) bindingsBetween(toExchange bool) (rows []bindingRow, err error) {
 	vhost, source, target := c.args[0], pathExchange(c.args[1]), c.args[2]
-	if _, ok := c.s.node.Exchange(vhost, source); !ok {
+	if _, ok := c.s.status.Exchange(vhost, source); !ok {
 		return nil, errNotFound
 	}
 	if toExchange {
 		target = pathExchange(target)
-		if _, ok := c.s.node.Exchange(vhost, target); !ok {
+		if _, ok := c.s.status.Exchange(vhost, target); !ok {
 			return nil, errNotFound
 		}
 		rows = c.bindingsFrom(vhost, source)
 	} else {
-		if _, ok := c.s.node.QueueStatus(vhost, target); !ok {
+		if _, ok := c.s.status.Queue(vhost, target); !ok {
 			return nil, errNotFound
 		}
 		rows = c.bindingsTo(vhost, target)

@@ -13,6 +13,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker"
+	"github.com/trivium-mq/trivium/kernel/status"
 )
 
 // Limits of a browse request. maxBrowseBytes is soft: the first message always fits.
@@ -131,7 +132,7 @@ func browseMessages(c *call) error {
 		return err
 	}
 	return c.withConn(addr.Tenant, func(conn *broker.Conn) error {
-		b, err := conn.Browse(addr)
+		b, err := c.s.status.Browse(conn.Client, addr)
 		if err != nil {
 			return err
 		}
@@ -166,7 +167,7 @@ func browseMessages(c *call) error {
 }
 
 // readPartition reads messages within the limits, and returns the offset to continue at.
-func (c *call) readPartition(b *broker.Browser, topic string, partition int32, from kernel.Position, limits browseLimits) (list []browsedMessage, next int64, err error) {
+func (c *call) readPartition(b *status.Browser, topic string, partition int32, from kernel.Position, limits browseLimits) (list []browsedMessage, next int64, err error) {
 	bytes := 0
 	next, err = b.Read(c.r.Context(), partition, from, func(v *kernel.View) bool {
 		if len(list) == limits.count || bytes >= maxBrowseBytes {
@@ -187,7 +188,7 @@ func (c *call) readPartition(b *broker.Browser, topic string, partition int32, f
 	for i := range list {
 		offsets[i] = list[i].Offset
 	}
-	for i, settled := range b.Settled(partition, offsets) {
+	for i, settled := range b.Settled(c.r.Context(), partition, offsets) {
 		list[i].Settled = &settled
 	}
 	return list, next, nil

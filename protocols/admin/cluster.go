@@ -1,171 +1,47 @@
 package admin
 
 import (
-	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"io"
-	"net"
 	"net/http"
 	"strconv"
 
 	"github.com/trivium-mq/trivium/kernel"
 )
 
-// Cluster is the backend of /api/cluster. Every node provides it, so that operators can
-// inspect a cluster that has no leader.
-type Cluster interface {
-	Login(ctx context.Context, user, password string, remote net.Addr) (*kernel.User, error)
-	Status() kernel.ClusterStatus
-	// Checksums returns the checksums of all local replicas.
-	Checksums(ctx context.Context) ([]kernel.ReplicaChecksum, error)
-	// Remove permanently removes a node. Package cluster documents force.
-	Remove(ctx context.Context, node string, force bool) error
-	// Drain moves all leadership away from a node. With undo, the node may lead again.
-	Drain(ctx context.Context, node string, undo bool) error
-	// Move transfers the leadership of a Raft group to a node.
-	Move(ctx context.Context, group uint32, node string) error
-	// Rebalance moves leadership to the preferred node and returns the leader's ID.
-	Rebalance(ctx context.Context) (string, error)
-}
-
-// clusterCall holds the state of one request below /api/cluster.
-type clusterCall struct {
-	cluster Cluster
-	w       http.ResponseWriter
-	r       *http.Request
-	args    []string
-}
-
-// clusterRoute is a route below /api/cluster.
-type clusterRoute struct {
-	method, path string
-	adminOnly    bool // requires the administrator tag
-	do           func(*clusterCall) error
-}
-
-var clusterRoutes = []clusterRoute{
-	{onGet, "cluster", false, clusterStatus},
-	{onGet, "cluster/checksums", true, clusterChecksums},
-	{onDelete, "cluster/nodes/{node}", true, clusterRemove},
-	{onPut, "cluster/nodes/{node}/drain", true, clusterDrain(false)},
-	{onDelete, "cluster/nodes/{node}/drain", true, clusterDrain(true)},
-	{onPut, "cluster/groups/{group}/leader", true, clusterMove},
-	{onPost, "cluster/rebalance", true, clusterRebalance},
-}
-
-var clusterTable = func() (t routeTable) {
-	for _, r := range clusterRoutes {
-		t = append(t, newTable([]resource{{path: r.path, methods: methods{r.method: nil}}})...)
-	}
-	return t
-}()
-
-// isCluster reports whether r is a request below /api/cluster.
-func isCluster(r *http.Request) bool {
-	path, ok := splitPath(r.URL)
-	return ok && path[0] == "cluster"
-}
-
-// clusterAPI handles requests below /api/cluster.
-func (g *Gateway) clusterAPI(w http.ResponseWriter, r *http.Request, node Cluster) {
-	g.writeError(w, r, serveCluster(&clusterCall{cluster: node, w: w, r: r}))
-}
-
-// writeError sends err as the response to a request that the gateway handles itself. It
-// does nothing if err is nil.
-func (g *Gateway) writeError(w http.ResponseWriter, r *http.Request, err error) {
-	if err == nil {
-		return
-	}
-	if apiErr, ok := errors.AsType[*apiError](err); ok {
-		writeError(w, apiErr.status, apiErr.kind, apiErr.reason)
-		return
-	}
-	apiErr := kernelErrors[kernel.CodeOf(err)]
-	if kernel.CodeOf(err) == kernel.CodeInternal {
-		g.cfg.Log.Error().Err(err).Str("method", r.Method).Str("path", r.URL.Path).Msg("HTTP request failed with an internal error")
-		writeError(w, apiErr.status, apiErr.kind, "internal error; see the node's log")
-		return
-	}
-	writeError(w, apiErr.status, apiErr.kind, err.Error())
-}
-
-func serveCluster(c *clusterCall) error {
-	path, _ := splitPath(c.r.URL)
-	var found *clusterRoute
-	known := false
-	for i := range clusterRoutes {
-		e, args := clusterTable[i : i+1].find(path)
-		if e == nil {
-			continue
+// inCluster makes a resource exist only on nodes with a cluster listener.
+func inCluster(fn handler) handler {
+	return func(c *call) error {
+		if c.s.cluster == nil {
+			return errNotFound
 		}
-		if known = true; clusterRoutes[i].method == c.r.Method {
-			found, c.args = &clusterRoutes[i], args
-		}
+		return fn(c)
 	}
-	switch {
-	case !known:
-		return errNotFound
-	case found == nil:
-		return &apiError{http.StatusMethodNotAllowed, "method_not_allowed", "method " + c.r.Method + " is not allowed"}
-	}
-	if err := c.login(found.adminOnly); err != nil {
-		return err
-	}
-	return found.do(c)
 }
 
-// login authenticates the request and checks the user's role.
-func (c *clusterCall) login(adminOnly bool) error { return authorizeLocal(c.r, c.cluster, adminOnly) }
-
-// authorizeLocal authenticates a request that the gateway handles itself. It admits
-// administrators and, unless adminOnly is set, users with the monitoring tag.
-func authorizeLocal(r *http.Request, auth authenticator, adminOnly bool) error {
-	u, err := authenticate(r, auth)
-	if err != nil {
-		return err
-	}
-	switch {
-	case u.HasTag(kernel.TagAdministrator):
-	case adminOnly:
-		return unauthorised("this action requires the administrator tag")
-	case !u.HasTag(kernel.TagMonitoring):
-		return unauthorised("this action requires the monitoring or administrator tag")
-	}
-	return nil
-}
-
-// noContent sends a 204 response.
-func (c *clusterCall) noContent() error {
-	setJSONHeaders(c.w)
-	c.w.WriteHeader(http.StatusNoContent)
-	return nil
-}
-
-func clusterRemove(c *clusterCall) error {
+func clusterRemove(c *call) error {
 	force := c.r.URL.Query().Get("force")
 	if force != "" && force != "true" && force != "false" {
 		return badRequest("force must be true or false")
 	}
 	auditOf(c.r).add(fields{"force": force == "true"})
-	if err := c.cluster.Remove(c.r.Context(), c.args[0], force == "true"); err != nil {
+	if err := c.s.cluster.Remove(c.r.Context(), c.args[0], force == "true"); err != nil {
 		return err
 	}
 	return c.noContent()
 }
 
-func clusterDrain(undo bool) func(*clusterCall) error {
-	return func(c *clusterCall) error {
-		if err := c.cluster.Drain(c.r.Context(), c.args[0], undo); err != nil {
+func clusterDrain(undo bool) func(*call) error {
+	return func(c *call) error {
+		if err := c.s.cluster.Drain(c.r.Context(), c.args[0], undo); err != nil {
 			return err
 		}
 		return c.noContent()
 	}
 }
 
-func clusterMove(c *clusterCall) error {
+func clusterMove(c *call) error {
 	group, err := strconv.ParseUint(c.args[0], 10, 32)
 	if err != nil {
 		return badRequest("group must be a number")
@@ -181,19 +57,18 @@ func clusterMove(c *clusterCall) error {
 		return badRequest(`expected a body of the form {"node": "..."}`)
 	}
 	auditOf(c.r).add(fields{"to": body.Node})
-	if err := c.cluster.Move(c.r.Context(), uint32(group), body.Node); err != nil {
+	if err := c.s.cluster.Move(c.r.Context(), uint32(group), body.Node); err != nil {
 		return err
 	}
 	return c.noContent()
 }
 
-func clusterRebalance(c *clusterCall) error {
-	leader, err := c.cluster.Rebalance(c.r.Context())
-	if err != nil {
+// clusterRebalance is POST /api/cluster/rebalance. It responds with the new status.
+func clusterRebalance(c *call) error {
+	if err := c.s.cluster.Rebalance(c.r.Context()); err != nil {
 		return err
 	}
-	writeJSON(c.w, http.StatusOK, map[string]string{"leader": leader})
-	return nil
+	return clusterStatus(c)
 }
 
 // clusterInfo is the response of GET /api/cluster.
@@ -223,6 +98,7 @@ type clusterReplicaInfo struct {
 	Leads           bool   `json:"leader"`
 	Votes           bool   `json:"voter"`
 	FullyReplicated bool   `json:"fully_replicated"`
+	Behind          bool   `json:"behind"`
 	Applied         uint64 `json:"applied"`
 }
 
@@ -233,16 +109,19 @@ type clusterGroupInfo struct {
 	Commit   uint64   `json:"commit"`
 	Voters   []string `json:"voters"`
 	Learners []string `json:"learners"`
+	Replicas []string `json:"replicas"` // assigned; the first is the preferred leader
+	Pinned   bool     `json:"pinned"`   // an operator chose the preferred leader
+	Ready    bool     `json:"ready"`
 }
 
-func clusterStatus(c *clusterCall) error {
-	s := c.cluster.Status()
+func clusterStatus(c *call) error {
+	s := c.s.cluster.Status()
 	out := clusterInfo{Cluster: s.Cluster, Node: s.Node, Refused: s.Refused, Nodes: []clusterNodeInfo{}, Groups: []clusterGroupInfo{}}
 	for _, n := range s.Nodes {
 		info := clusterNodeInfo{Name: n.Name, State: n.State, Address: n.Address, Draining: n.Draining, Low: n.Low, Slow: n.Slow, Version: n.Version,
 			Listeners: n.Listeners, Leads: []uint32{}, Replicas: []clusterReplicaInfo{}}
 		for _, r := range n.Replicas {
-			info.Replicas = append(info.Replicas, clusterReplicaInfo(r))
+			info.Replicas = append(info.Replicas, clusterReplicaInfo{r.Group, r.Leads, r.Votes, r.FullyReplicated, r.Behind, r.Applied})
 			if r.Leads {
 				info.Leads = append(info.Leads, r.Group)
 			}
@@ -251,16 +130,17 @@ func clusterStatus(c *clusterCall) error {
 	}
 	for _, g := range s.Groups {
 		out.Groups = append(out.Groups, clusterGroupInfo{Group: g.Group, Leader: g.Leader, Term: g.Term, Commit: g.Commit,
-			Voters: append([]string{}, g.Voters...), Learners: append([]string{}, g.Learners...)})
+			Voters: nonNil(g.Voters), Learners: nonNil(g.Learners), Replicas: nonNil(g.Replicas), Pinned: g.Pinned, Ready: g.Ready})
 	}
 	writeJSON(c.w, http.StatusOK, out)
 	return nil
 }
 
 // checksumInfo holds the checksums of a partition, in hexadecimal. An empty topic stands
-// for the placement group's tables and KV state, or for the catalog.
+// for the data group's tables and KV state, or for the catalog.
 type checksumInfo struct {
 	Catalog   bool   `json:"catalog,omitempty"`
+	Group     uint32 `json:"group,omitempty"`
 	Vhost     string `json:"vhost"`
 	Topic     string `json:"topic"`
 	Partition uint64 `json:"partition"`
@@ -273,15 +153,15 @@ type checksumInfo struct {
 
 // clusterChecksums is GET /api/cluster/checksums. It reads all local replicas in full, so
 // only administrators may call it.
-func clusterChecksums(c *clusterCall) error {
-	sums, err := c.cluster.Checksums(c.r.Context())
+func clusterChecksums(c *call) error {
+	sums, err := c.s.node.Checksums(c.r.Context())
 	if err != nil {
 		return err
 	}
 	out := []checksumInfo{}
 	for _, s := range sums {
 		out = append(out, checksumInfo{
-			Catalog: s.Catalog, Vhost: s.Tenant, Topic: s.Topic, Partition: s.Partition, Index: s.Index, Start: s.Start, End: s.End,
+			Catalog: s.Catalog, Group: s.Group, Vhost: s.Tenant, Topic: s.Topic, Partition: s.Partition, Index: s.Index, Start: s.Start, End: s.End,
 			Records: fmt.Sprintf("%016x", s.Records), Windows: fmt.Sprintf("%016x", s.Windows),
 		})
 	}

@@ -4,10 +4,11 @@ import (
 	"cmp"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/broker"
+	"github.com/trivium-mq/trivium/kernel/status/statuspb"
+	"github.com/trivium-mq/trivium/metasvc/catalog"
+	"github.com/trivium-mq/trivium/metasvc/catalogpb"
 )
 
 // connectionInfo describes a client connection.
@@ -49,96 +50,104 @@ type connectionInfo struct {
 // protocolNames maps protocols to RabbitMQ's display names.
 var protocolNames = map[string]string{"amqp": "AMQP", "mqtt": "MQTT", "kafka": "Kafka"}
 
-func (s *Server) connectionInfo(x *broker.ConnectionStatus) connectionInfo {
+func (s *Server) connectionInfo(x *statuspb.Connection) connectionInfo {
 	info := connectionInfo{
-		Name: connectionName(&x.Info), ClientID: x.Info.ClientID, Number: uint64(x.ID), Node: s.nodeOf(&x.Info), VHost: x.Identity.Tenant,
-		User: x.Identity.User, By: x.Identity.User, Mechanism: x.Info.Mechanism, State: "running", Type: "network",
-		Channels: len(x.Channels), Consumers: x.Consumers, At: x.Connected.UnixMilli(), Timeout: int(x.Info.Heartbeat / time.Second),
-		SSL: x.Info.Secure, Client: s.cfg.Mapper.Values(x.Info.Properties),
+		Name: x.Name, Given: string(x.GivenName), ClientID: string(x.ClientId), Number: x.Id, Node: nodeName(x.Node), VHost: string(x.Tenant),
+		User: string(x.User), By: string(x.User), Mechanism: string(x.Mechanism), State: "running", Type: "network",
+		Channels: len(x.Channels), Consumers: int(x.ConsumerCount), At: x.Connected, Timeout: int(x.Heartbeat),
+		SSL: x.Tls != nil, Client: s.values(x.Properties), Protocol: cmp.Or(protocolNames[x.Protocol], x.Protocol),
 	}
-	info.Protocol = cmp.Or(protocolNames[string(x.Info.Protocol)], string(x.Info.Protocol))
-	if x.Info.Version != "" {
-		info.Protocol += " " + x.Info.Version
+	if x.Version != "" {
+		info.Protocol += " " + x.Version
 	}
 	if x.Closing {
 		info.State = "closing"
 	}
-	if x.Info.Name != info.Name {
-		info.Given = x.Info.Name
+	info.PeerHost, info.PeerPort = hostPort(x.Remote)
+	info.Host, info.Port = hostPort(x.Local)
+	if tls := x.Tls; tls != nil {
+		info.TLSVersion = strings.Replace(tls.Version, "TLS ", "tlsv", 1) // RabbitMQ's spelling
+		info.TLSCipher, info.PeerSubject, info.PeerIssuer = tls.Cipher, string(tls.PeerSubject), string(tls.PeerIssuer)
 	}
-	info.PeerHost, info.PeerPort = hostPort(x.Info.Remote)
-	info.Host, info.Port = hostPort(x.Info.Local)
-	tls := &x.Info.TLS
-	info.TLSVersion = strings.Replace(tls.Version, "TLS ", "tlsv", 1) // RabbitMQ's spelling
-	info.TLSCipher, info.PeerSubject, info.PeerIssuer = tls.Cipher, tls.PeerSubject, tls.PeerIssuer
-	if x.Info.Socket != nil {
-		received, sent := x.Info.Socket.Bytes()
-		m := s.measureClient(x, 0, counts{bytesIn: int64(received), bytesOut: int64(sent)})
-		info.Received, info.ReceivedDetails = m.of(bytesIn)
-		info.Sent, info.SentDetails = m.of(bytesOut)
-	}
+	info.Received, info.ReceivedDetails = counter(x.Traffic, statuspb.BytesIn)
+	info.Sent, info.SentDetails = counter(x.Traffic, statuspb.BytesOut)
 	return info
 }
 
-// connections returns the connections that the user may see, except those of the API
-// itself.
-func (c *call) connections() []broker.ConnectionStatus {
-	rows := []broker.ConnectionStatus{}
-	for _, x := range c.s.node.Connections() {
-		if x.Info.Protocol != protocol && c.canSee(x.Identity.User, x.Identity.Tenant) {
-			rows = append(rows, x)
-		}
-	}
-	return rows
+// values converts encoded arguments to their JSON form.
+func (s *Server) values(args []*catalogpb.Argument) map[string]any {
+	return s.cfg.Mapper.Values(catalog.DecodeArguments(args))
 }
 
-func connectionRowName(x *broker.ConnectionStatus) string { return connectionName(&x.Info) }
+// connections returns the selected connections that the user may see.
+func (c *call) connections(req *statuspb.ConnectionsRequest) []*statuspb.Connection {
+	if len(req.User) == 0 {
+		req.User = []byte(c.visibleUser())
+	}
+	list, missing := c.s.status.Connections(c.r.Context(), req)
+	c.markMissing(missing)
+	return slices.DeleteFunc(list, func(x *statuspb.Connection) bool { return !c.canSeeConnection(x) })
+}
+
+// visibleUser returns the only user whose clients the user may see, or "" for all.
+func (c *call) visibleUser() string {
+	if c.hasRole(roleMonitoring) {
+		return ""
+	}
+	return c.user.Name
+}
+
+func (c *call) canSeeConnection(x *statuspb.Connection) bool {
+	return c.canSee(string(x.User), string(x.Tenant))
+}
+
+// connectionSource returns the connections of a resource, with their traffic.
+type connectionSource func(*call) []*statuspb.Connection
+
+func everyConnection(c *call) []*statuspb.Connection {
+	return c.connections(&statuspb.ConnectionsRequest{Traffic: true})
+}
+
+func connectionOfUser(c *call) []*statuspb.Connection {
+	if c.args[0] == "" { // it would select all
+		return nil
+	}
+	return c.connections(&statuspb.ConnectionsRequest{Traffic: true, User: []byte(c.args[0])})
+}
+
+func connectionInVHost(c *call) []*statuspb.Connection {
+	return c.connections(&statuspb.ConnectionsRequest{Traffic: true, Tenant: []byte(c.args[0])})
+}
 
 // listConnections is GET /api/connections, /api/connections/username/{user} and
 // /api/vhosts/{vhost}/connections.
-func listConnections(want func(c *call, x *broker.ConnectionStatus) bool) handler {
+func listConnections(source connectionSource) handler {
 	return func(c *call) error {
-		rows, search := []broker.ConnectionStatus{}, strings.ToLower(c.r.URL.Query().Get("search"))
-		for _, x := range c.connections() {
-			if want(c, &x) && matchesSearch(&x, search) {
-				rows = append(rows, x)
-			}
-		}
-		return list(c, rows, connectionRowName, func(x *broker.ConnectionStatus) any { return c.s.connectionInfo(x) })
+		search := strings.ToLower(c.r.URL.Query().Get("search"))
+		rows := slices.DeleteFunc(source(c), func(x *statuspb.Connection) bool { return !matchesSearch(x, search) })
+		return list(c, rows, func(x **statuspb.Connection) string { return (*x).Name }, func(x **statuspb.Connection) any { return c.s.connectionInfo(*x) })
 	}
 }
 
 // matchesSearch reports whether a connection's address, client name or user contains a
 // lower-case text.
-func matchesSearch(x *broker.ConnectionStatus, text string) bool {
-	return text == "" || slices.ContainsFunc([]string{x.Info.ClientID, x.Info.Name, x.Identity.User, connectionName(&x.Info)}, func(field string) bool {
+func matchesSearch(x *statuspb.Connection, text string) bool {
+	return text == "" || slices.ContainsFunc([]string{string(x.ClientId), string(x.GivenName), string(x.User), x.Name}, func(field string) bool {
 		return strings.Contains(strings.ToLower(field), text)
 	})
 }
 
-func everyConnection(*call, *broker.ConnectionStatus) bool      { return true }
-func connectionOfUser(c *call, x *broker.ConnectionStatus) bool { return x.Identity.User == c.args[0] }
-func connectionInVHost(c *call, x *broker.ConnectionStatus) bool {
-	return x.Identity.Tenant == c.args[0]
-}
-func (c *call) namedConnection(x *broker.ConnectionStatus) bool {
-	return connectionName(&x.Info) == c.args[0]
-}
-
 // connection returns the connection named in the path.
-func (c *call) connection() (*broker.ConnectionStatus, error) {
-	all := c.s.node.Connections()
-	for i := range all {
-		x := &all[i]
-		if x.Info.Protocol == protocol || !c.namedConnection(x) {
-			continue
-		}
-		if !c.canSee(x.Identity.User, x.Identity.Tenant) {
-			return nil, unauthorised("User not authorised to access object")
-		}
-		return x, nil
+func (c *call) connection() (*statuspb.Connection, error) {
+	found, missing := c.s.status.Connections(c.r.Context(), &statuspb.ConnectionsRequest{Traffic: true, Name: []byte(c.args[0])})
+	switch {
+	case len(found) == 0 || c.args[0] == "":
+		c.markMissing(missing)
+		return nil, errNotFound
+	case !c.canSeeConnection(found[0]):
+		return nil, unauthorised("User not authorised to access object")
 	}
-	return nil, errNotFound
+	return found[0], nil
 }
 
 // getConnection is GET /api/connections/{name}.
@@ -157,11 +166,8 @@ func deleteConnection(c *call) error {
 	if err != nil {
 		return err
 	}
-	if err := c.mayClose(x); err != nil {
+	if err := c.closeConnection(x); err != nil {
 		return err
-	}
-	if err := c.s.node.CloseConnection(x.ID, c.reason()); err != nil {
-		return errNotFound // the connection closed meanwhile
 	}
 	return c.noContent()
 }
@@ -171,24 +177,24 @@ func deleteUserConnections(c *call) error {
 	if !c.hasRole(roleAdministrator) && c.args[0] != c.user.Name { // even if there are no such connections
 		return unauthorised("User not authorised to access object")
 	}
-	for _, x := range c.connections() {
-		if x.Identity.User != c.args[0] {
-			continue
-		}
-		if err := c.mayClose(&x); err != nil {
+	for _, x := range connectionOfUser(c) {
+		if err := c.closeConnection(x); err != nil && err != errNotFound {
 			return err
 		}
-		_ = c.s.node.CloseConnection(x.ID, c.reason()) // fails only if already closed
 	}
 	return c.noContent()
 }
 
-// mayClose lets administrators close any connection, and other users their own.
-func (c *call) mayClose(x *broker.ConnectionStatus) error {
-	if c.hasRole(roleAdministrator) || x.Identity.User == c.user.Name {
-		return nil
+// closeConnection lets administrators close any connection, and other users their own.
+func (c *call) closeConnection(x *statuspb.Connection) error {
+	if !c.hasRole(roleAdministrator) && string(x.User) != c.user.Name {
+		return unauthorised("User not authorised to access object")
 	}
-	return unauthorised("User not authorised to access object")
+	err := c.s.status.CloseConnection(c.r.Context(), kernel.ConnectionID(x.Id), c.reason())
+	if err != nil && !kernel.Unserved(err) {
+		return errNotFound // the connection closed meanwhile
+	}
+	return err
 }
 
 // maxReason limits the length of X-Reason, in bytes.
@@ -204,8 +210,8 @@ func (c *call) reason() string {
 
 // channelRow pairs a channel with its connection.
 type channelRow struct {
-	conn *broker.ConnectionStatus
-	kernel.ChannelStatus
+	conn *statuspb.Connection
+	*statuspb.Channel
 }
 
 // channelInfo describes an AMQP channel.
@@ -239,71 +245,64 @@ type channelStats struct {
 	AckDetails        rate  `json:"ack_details"`
 }
 
-// connectionRef identifies a channel's connection.
+// connectionRef identifies the connection of a channel or of an exclusive queue.
 type connectionRef struct {
 	Name string `json:"name"`
 	Host string `json:"peer_host"`
 	Port int    `json:"peer_port"`
 }
 
-func (s *Server) channelInfo(ch *channelRow) channelInfo {
+func newConnectionRef(x *statuspb.Connection) connectionRef {
+	host, port := hostPort(x.Remote)
+	return connectionRef{x.Name, host, port}
+}
+
+func (ch *channelRow) name() string { return channelName(ch.conn, ch.Number) }
+
+func (ch *channelRow) info() any {
+	user := string(ch.conn.User)
 	info := channelInfo{
-		Name: channelName(&ch.conn.Info, ch.Number), Number: ch.Number, Node: s.nodeOf(&ch.conn.Info), VHost: ch.conn.Identity.Tenant,
-		User: ch.conn.Identity.User, By: ch.conn.Identity.User, State: "running", Consumers: ch.Consumers, Unacked: ch.Unsettled,
-		Prefetch: ch.Prefetch, Confirm: ch.Confirms, Connection: connectionRef{Name: connectionName(&ch.conn.Info)},
+		Name: ch.name(), Number: int(ch.Number), Node: nodeName(ch.conn.Node), VHost: string(ch.conn.Tenant),
+		User: user, By: user, State: "running", Consumers: int(ch.Consumers), Unacked: int(ch.Unsettled),
+		Prefetch: int(ch.Prefetch), Confirm: ch.Confirms, Unconfirmed: int(ch.Unconfirmed), Connection: newConnectionRef(ch.conn),
 	}
-	info.Connection.Host, info.Connection.Port = hostPort(ch.conn.Info.Remote)
-	info.Unconfirmed = ch.Unconfirmed
-	m := s.measureClient(ch.conn, ch.Number, counts{
-		published: int64(ch.Published), confirmed: int64(ch.Confirmed), delivered: int64(ch.Delivered), settled: int64(ch.Settled),
-	})
-	stats := &info.MessageStats
-	stats.Publish, stats.PublishDetails = m.of(published)
-	stats.Confirm, stats.ConfirmDetails = m.of(confirmed)
-	stats.DeliverGet, stats.DeliverGetDetails = m.of(delivered)
-	stats.Ack, stats.AckDetails = m.of(settled)
+	m, stats := ch.Measure, &info.MessageStats
+	stats.Publish, stats.PublishDetails = counter(m, statuspb.Published)
+	stats.Confirm, stats.ConfirmDetails = counter(m, statuspb.Confirmed)
+	stats.DeliverGet, stats.DeliverGetDetails = counter(m, statuspb.Delivered)
+	stats.Ack, stats.AckDetails = counter(m, statuspb.Settled)
 	return info
 }
 
-// channels returns the channels of the visible connections that match want.
-func (c *call) channels(want func(*broker.ConnectionStatus) bool) []channelRow {
-	rows := []channelRow{}
-	conns := c.connections()
-	for i := range conns {
-		if !want(&conns[i]) {
-			continue
-		}
-		for _, ch := range conns[i].Channels {
-			rows = append(rows, channelRow{&conns[i], ch})
+func channelsOf(conns ...*statuspb.Connection) (rows []channelRow) {
+	for _, x := range conns {
+		for _, ch := range x.Channels {
+			rows = append(rows, channelRow{x, ch})
 		}
 	}
 	return rows
 }
 
-// listChannels is GET /api/channels, /api/vhosts/{vhost}/channels and
-// /api/connections/{name}/channels.
-func listChannels(want func(c *call, x *broker.ConnectionStatus) bool) handler {
-	return func(c *call) error {
-		rows := c.channels(func(x *broker.ConnectionStatus) bool { return want(c, x) })
-		return list(c, rows, func(ch *channelRow) string { return channelName(&ch.conn.Info, ch.Number) },
-			func(ch *channelRow) any { return c.s.channelInfo(ch) })
-	}
+// listChannels is GET /api/channels and /api/vhosts/{vhost}/channels.
+func listChannels(source connectionSource) handler {
+	return func(c *call) error { return list(c, channelsOf(source(c)...), (*channelRow).name, (*channelRow).info) }
 }
 
+// channelsOfConnection is GET /api/connections/{name}/channels.
 func channelsOfConnection(c *call) error {
 	x, err := c.connection()
 	if err != nil {
 		return err
 	}
-	return listChannels(func(_ *call, y *broker.ConnectionStatus) bool { return y.ID == x.ID })(c)
+	return list(c, channelsOf(x), (*channelRow).name, (*channelRow).info)
 }
 
 // getChannel is GET /api/channels/{name}.
 func getChannel(c *call) error {
-	rows := c.channels(func(*broker.ConnectionStatus) bool { return true })
-	for i := range rows {
-		if channelName(&rows[i].conn.Info, rows[i].Number) == c.args[0] {
-			return writeObject(c, c.s.channelInfo(&rows[i]))
+	connection, _, _ := strings.Cut(c.args[0], " (")
+	for _, ch := range channelsOf(c.connections(&statuspb.ConnectionsRequest{Traffic: true, Name: []byte(connection)})...) {
+		if ch.name() == c.args[0] {
+			return writeObject(c, ch.info())
 		}
 	}
 	return errNotFound

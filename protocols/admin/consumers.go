@@ -2,10 +2,12 @@ package admin
 
 import (
 	"fmt"
-	"net"
+	"slices"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/broker"
+	"github.com/trivium-mq/trivium/kernel/status"
+	"github.com/trivium-mq/trivium/kernel/status/statuspb"
+	"github.com/trivium-mq/trivium/kernel/view"
 )
 
 // consumerInfo describes a consumer.
@@ -18,7 +20,7 @@ type consumerInfo struct {
 	Prefetch    int            `json:"prefetch_count"`
 	Timeout     int64          `json:"consumer_timeout"` // milliseconds; 0 if there is none
 	Active      bool           `json:"active"`
-	Activity    string         `json:"activity_status"`
+	Activity    string         `json:"activity_status"` // "unknown" if the queue is down
 	Arguments   map[string]any `json:"arguments"`
 	Protocol    string         `json:"protocol"` // amqp, mqtt or kafka; not in RabbitMQ
 }
@@ -43,60 +45,41 @@ type channelRef struct {
 // activityNames are RabbitMQ's values of activity_status.
 var activityNames = [...]string{kernel.Competing: "up", kernel.SingleActive: "single_active", kernel.Standby: "waiting"}
 
-func (s *Server) consumerInfo(m *broker.ConsumerStatus) consumerInfo {
+func (s *Server) consumerInfo(m *status.Consumer) consumerInfo {
+	x := m.Connection
 	info := consumerInfo{
-		Tag: m.Tag, Queue: resourceName{groupName(m.Address), m.Address.Tenant}, AckRequired: m.Settles, Exclusive: m.Exclusive,
-		Prefetch: m.Prefetch, Active: m.Activity != kernel.Standby, Activity: activityNames[m.Activity], Arguments: s.cfg.Mapper.Values(m.Arguments),
-		Protocol: string(m.Info.Protocol),
-		Channel:  channelRef{Number: m.Channel, Connection: connectionName(&m.Info), Node: s.nodeOf(&m.Info), User: m.Identity.User},
+		Tag: string(m.Tag), Queue: resourceName{consumedQueue(m), string(x.Tenant)}, AckRequired: !m.AutoSettle, Exclusive: m.Exclusive,
+		Prefetch: int(m.Prefetch), Activity: "unknown", Arguments: s.values(m.Arguments), Protocol: x.Protocol,
+		Channel: channelRef{Name: channelName(x, m.Channel), Number: int(m.Channel), Connection: x.Name, Node: nodeName(x.Node), User: string(x.User)},
 	}
-	info.Channel.Host, info.Channel.Port = hostPort(m.Info.Remote)
-	info.Timeout = m.Timeout.Milliseconds()
-	info.Channel.Name = channelName(&m.Info, m.Channel)
+	info.Channel.Host, info.Channel.Port = hostPort(x.Remote)
+	if m.Member != nil {
+		info.Active, info.Activity, info.Timeout = !isStandby(m.Member), activityNames[m.Member.Activity], m.Member.Timeout
+	}
 	return info
 }
 
-// groupName returns a queue's name, or the share address of a group that is not a queue.
-func groupName(a kernel.GroupAddress) string {
-	if a.IsOwn() {
-		return a.Group
-	}
-	return a.String()
-}
+func isStandby(m *statuspb.Member) bool { return kernel.Activity(m.Activity) == kernel.Standby }
+
+func consumedQueue(m *status.Consumer) string { return view.QueueName(m.Address.Kernel()) }
 
 // channelName returns a channel's name in RabbitMQ's format.
-func channelName(info *kernel.ConnectionInfo, number int) string {
-	return fmt.Sprintf("%s (%d)", connectionName(info), number)
+func channelName(x *statuspb.Connection, number int32) string {
+	return fmt.Sprintf("%s (%d)", x.Name, number)
 }
 
-// connectionName returns a connection's name in RabbitMQ's format. It identifies the
-// connection in API paths.
-func connectionName(info *kernel.ConnectionInfo) string {
-	return fmt.Sprintf("%v -> %v", info.Remote, info.Local)
-}
-
-// hostPort splits an address into host and port.
-func hostPort(a net.Addr) (host string, port int) {
-	if tcp, ok := a.(*net.TCPAddr); ok && tcp != nil {
-		return tcp.IP.String(), tcp.Port
-	}
-	if a == nil {
-		return "", 0
-	}
-	return a.String(), 0
-}
+func hostPort(a *statuspb.Address) (host string, port int) { return a.GetHost(), int(a.GetPort()) }
 
 // listConsumers is GET /api/consumers and GET /api/consumers/{vhost}.
 func listConsumers(c *call) error {
-	rows := []broker.ConsumerStatus{}
-	for _, m := range c.s.node.Consumers() {
-		if len(c.args) == 1 && m.Address.Tenant != c.args[0] || !c.canSee(m.Identity.User, m.Address.Tenant) {
-			continue
-		}
-		rows = append(rows, m)
+	vhost := ""
+	if len(c.args) > 0 {
+		vhost = c.args[0]
 	}
-	return list(c, rows, func(m *broker.ConsumerStatus) string { return groupName(m.Address) },
-		func(m *broker.ConsumerStatus) any { return c.s.consumerInfo(m) })
+	rows, missing := c.s.status.Consumers(c.r.Context(), vhost, c.visibleUser())
+	c.markMissing(missing)
+	rows = slices.DeleteFunc(rows, func(m status.Consumer) bool { return !c.canSeeConnection(m.Connection) })
+	return list(c, rows, consumedQueue, func(m *status.Consumer) any { return c.s.consumerInfo(m) })
 }
 
 // canSee reports whether the user may see a connection of owner, or its consumers.

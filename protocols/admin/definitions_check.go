@@ -10,7 +10,6 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/access"
-	"github.com/trivium-mq/trivium/kernel/broker"
 )
 
 // Problem is a part of a definitions file that cannot be imported.
@@ -52,8 +51,8 @@ type importPlan struct {
 	permissions      []kernel.Permission
 	topicPermissions []kernel.TopicPermission
 	policies         []kernel.Policy
-	topics           []inVHost[broker.TopicSpec]
-	queues           []inVHost[broker.QueueSpec]
+	topics           []inVHost[topology.TopicSpec]
+	queues           []inVHost[topology.QueueSpec]
 	exchanges        []inVHost[kernel.Exchange]
 	bindings         []inVHost[kernel.Binding]
 	routes           []inVHost[kernel.TopicRoute]
@@ -155,7 +154,7 @@ func (p *importPlan) addUser(u *userImport) error {
 }
 
 func (p *importPlan) addVHost(v *vhostImport) error {
-	old, _ := p.s.node.Tenant(v.Name)
+	old, _ := p.s.topology.Tenant(v.Name)
 	body := v.vhostBody
 	body.Description = cmp.Or(body.Description, v.Metadata.Description, old.Description)
 	if body.DefaultType == "" || body.DefaultType == undefined {
@@ -187,7 +186,7 @@ func (p *importPlan) addVHostLimits(vhost string, l limitsTable) error {
 
 // needVHost checks that a virtual host will exist.
 func (p *importPlan) needVHost(name string) error {
-	if _, planned := p.defaultTypes[name]; planned || p.s.node.HasTenant(name) {
+	if _, planned := p.defaultTypes[name]; planned || p.s.topology.HasTenant(name) {
 		return nil
 	}
 	if name == "" {
@@ -198,7 +197,7 @@ func (p *importPlan) needVHost(name string) error {
 
 // checkGrant checks a permission or a topic permission.
 func (p *importPlan) checkGrant(user, vhost string, patterns ...string) error {
-	if _, err := p.s.node.User(user); err != nil && !p.userNames[user] {
+	if _, err := p.s.broker.User(user); err != nil && !p.userNames[user] {
 		return fmt.Errorf("no user '%s'", user)
 	}
 	return cmp.Or(p.needVHost(vhost), access.CheckPatterns(patterns...))
@@ -276,8 +275,8 @@ func (p *importPlan) hasDestination(vhost, name string) bool {
 	if p.destinations[objectKey{vhost, name}] {
 		return true
 	}
-	_, _, err := p.s.node.TopicStatus(vhost, name, kernel.Plain)
-	return err == nil
+	_, ok := p.s.status.Topic(vhost, kernel.Plain, name)
+	return ok
 }
 
 // addDestination counts a queue or topic against the virtual host's current limit. A limit
@@ -286,9 +285,9 @@ func (p *importPlan) addDestination(vhost, name string) error {
 	if isShare(name) || p.hasDestination(vhost, name) {
 		return nil
 	}
-	t, _ := p.s.node.Tenant(vhost)
+	t, _ := p.s.topology.Tenant(vhost)
 	_, replaced := p.vhostLimits[vhost][kernel.QuotaQueues]
-	if limit, ok := t.Quotas.Limit(kernel.QuotaQueues); ok && !replaced && p.s.node.QueueCount(vhost)+p.newQueues[vhost] >= limit {
+	if limit, ok := t.Quotas.Limit(kernel.QuotaQueues); ok && !replaced && p.s.topology.QueueCount(vhost)+p.newQueues[vhost] >= limit {
 		return fmt.Errorf("the vhost limit %s (%d) is reached", kernel.QuotaQueues, limit)
 	}
 	p.newQueues[vhost]++
@@ -305,20 +304,20 @@ func (p *importPlan) addTopic(t *topicDefinition) error {
 		err = p.addDestination(t.VHost, t.Name)
 	}
 	if err == nil {
-		p.topics = append(p.topics, inVHost[broker.TopicSpec]{t.VHost, spec})
+		p.topics = append(p.topics, inVHost[topology.TopicSpec]{t.VHost, spec})
 	}
 	return err
 }
 
 // spec converts and validates a topic.
-func (t *topicDefinition) spec() (broker.TopicSpec, error) {
-	spec := broker.TopicSpec{Name: t.Name, Partitions: partitions(cmp.Or(t.Partitions, 1)), Retention: kernel.RetainWeek}
+func (t *topicDefinition) spec() (topology.TopicSpec, error) {
+	spec := topology.TopicSpec{Name: t.Name, Partitions: partitions(cmp.Or(t.Partitions, 1)), Retention: kernel.RetainWeek}
 	if t.Retention != nil {
 		spec.Retention = kernel.RetainMillis(*t.Retention)
 	}
 	spec.Retention.Bytes = max(t.RetentionBytes, 0)
-	if spec.Partitions < 1 || spec.Partitions > broker.MaxPartitions {
-		return spec, fmt.Errorf("partitions must be between 1 and %d", broker.MaxPartitions)
+	if spec.Partitions < 1 || spec.Partitions > topology.MaxPartitions {
+		return spec, fmt.Errorf("partitions must be between 1 and %d", topology.MaxPartitions)
 	}
 	var changes []kernel.ConfigChange
 	for _, name := range slices.Sorted(maps.Keys(t.Config)) {
@@ -343,12 +342,12 @@ func (p *importPlan) addQueue(q *queueImport) error {
 	if err := p.needVHost(q.VHost); err != nil || serverNamed(q.Name) || p.queueNames[key] {
 		return err
 	}
-	if old, ok := p.s.node.QueueStatus(q.VHost, q.Name); ok && old.Queue != nil {
+	if old, ok := p.s.status.Queue(q.VHost, q.Name); ok && old.Queue() != nil {
 		return nil
 	}
 	defaultType, planned := p.defaultTypes[q.VHost]
 	if !planned {
-		defaultType = p.s.node.DefaultQueueType(q.VHost, q.Name)
+		defaultType = p.s.topology.DefaultQueueType(q.VHost, q.Name)
 	}
 	if named, ok := kernel.ParseQueueType(q.Type); ok {
 		defaultType = named
@@ -358,7 +357,7 @@ func (p *importPlan) addQueue(q *queueImport) error {
 		err = p.addDestination(q.VHost, q.Name)
 	}
 	if err == nil {
-		p.queues, p.queueNames[key] = append(p.queues, inVHost[broker.QueueSpec]{q.VHost, spec}), true
+		p.queues, p.queueNames[key] = append(p.queues, inVHost[topology.QueueSpec]{q.VHost, spec}), true
 	}
 	return err
 }
@@ -376,10 +375,10 @@ func (p *importPlan) routingType(vhost, name string) (kernel.ExchangeType, bool)
 	if kind, ok := p.exchangeTypes[objectKey{vhost, name}]; ok {
 		return kind, true
 	}
-	if x, ok := p.s.node.Exchange(vhost, name); ok {
+	if x, ok := p.s.status.Exchange(vhost, name); ok {
 		return x.RoutingType(), true
 	}
-	return broker.PredeclaredExchange(name)
+	return topology.PredeclaredExchange(name)
 }
 
 func (p *importPlan) addExchange(v *exchangeImport) error {
@@ -391,7 +390,7 @@ func (p *importPlan) addExchange(v *exchangeImport) error {
 	}
 	x, err := p.s.newExchange(v.Name, &v.exchangeBody)
 	if err == nil {
-		err = broker.CheckExchange(&x)
+		err = topology.CheckExchange(&x)
 	}
 	if err == nil {
 		p.exchanges = append(p.exchanges, inVHost[kernel.Exchange]{v.VHost, x})
@@ -416,7 +415,7 @@ func (p *importPlan) addBinding(v *bindingImport) error {
 	if !ok {
 		return fmt.Errorf("no exchange '%s' in vhost '%s'", b.Exchange, v.VHost)
 	}
-	if err := broker.CheckBinding(kind, &b); err != nil {
+	if err := topology.CheckBinding(kind, &b); err != nil {
 		return err
 	}
 	if _, ok = p.routingType(v.VHost, b.Queue); !b.ToExchange {

@@ -9,7 +9,6 @@ import (
 	"strings"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/broker"
 )
 
 // exporter streams definitions in RabbitMQ's format. It omits exclusive and
@@ -27,22 +26,22 @@ func exportDefinitions(c *call) error {
 	e := c.exporter()
 	e.versions()
 	e.array("users", func(add func(any)) {
-		for _, u := range c.s.node.Users() {
+		for _, u := range c.s.broker.Users() {
 			add(exportUser(&u))
 		}
 	})
 	e.array("vhosts", func(add func(any)) {
-		for _, t := range c.s.node.Tenants() {
+		for _, t := range c.s.topology.Tenants() {
 			add(vhostDefinition{t.Name, t.Description, nonNil(t.Tags), metadataOf(&t)})
 		}
 	})
 	e.array("permissions", func(add func(any)) {
-		for _, p := range c.s.node.Permissions() {
+		for _, p := range c.s.broker.Permissions() {
 			add(describePermission(&p))
 		}
 	})
 	e.array("topic_permissions", func(add func(any)) {
-		for _, p := range c.s.node.TopicPermissions() {
+		for _, p := range c.s.broker.TopicPermissions() {
 			add(describeTopicPermission(&p))
 		}
 	})
@@ -52,7 +51,7 @@ func exportDefinitions(c *call) error {
 		}
 	})
 	var vhosts []string
-	for _, t := range c.s.node.Tenants() {
+	for _, t := range c.s.topology.Tenants() {
 		vhosts = append(vhosts, t.Name)
 	}
 	e.topology(vhosts, true)
@@ -62,7 +61,7 @@ func exportDefinitions(c *call) error {
 // exportVHost is GET /api/definitions/{vhost}. It omits users, permissions and the vhost
 // fields, so the result can be imported into any virtual host.
 func exportVHost(c *call) error {
-	t, err := c.s.node.Tenant(c.args[0])
+	t, err := c.s.topology.Tenant(c.args[0])
 	if err != nil {
 		return err
 	}
@@ -130,7 +129,7 @@ func (e *exporter) versions() {
 	e.value("rabbit_version", rabbitMQVersion)
 	e.value("rabbitmq_version", rabbitMQVersion)
 	e.value("product_name", productName)
-	e.value("product_version", e.c.s.node.Overview().Version)
+	e.value("product_version", e.c.s.cfg.Version)
 }
 
 // userDefinition is an exported user. RabbitMQ rejects bcrypt hashes, so such a hash is
@@ -199,27 +198,19 @@ func (e *exporter) topology(vhosts []string, named bool) {
 		}
 		return ""
 	}
-	within := map[string]bool{}
-	for _, v := range vhosts {
-		within[v] = true
-	}
 	s := e.c.s
 	e.policies(vhosts, tag)
 	queues, topics := map[objectKey]bool{}, map[objectKey]bool{}
 	e.array("topics", func(add func(any)) {
-		for _, vhost := range vhosts {
-			for _, t := range s.node.TopicStatuses(vhost) {
-				if t.Log {
-					topics[objectKey{vhost, t.Name}] = true
-					add(exportTopic(&t, tag(vhost)))
-				}
-			}
+		for _, t := range s.status.Topics(func(t *kernel.Topic) bool { return t.Log && slices.Contains(vhosts, t.Tenant) }) {
+			topics[objectKey{t.Tenant, t.Name}] = true
+			add(exportTopic(t.Topic, tag(t.Tenant)))
 		}
 	})
 	e.array("queues", func(add func(any)) {
-		for _, q := range s.node.QueueStatuses() {
-			if within[q.Address.Tenant] && q.Queue != nil && !q.Queue.Exclusive && !serverNamed(queueName(&q)) {
-				info := s.queueInfo(&q, "")
+		for _, q := range s.status.Queues(vhosts...) {
+			if d := q.Queue(); d != nil && !d.Exclusive && !serverNamed(q.Name) {
+				info := s.defineQueue(&q)
 				queues[objectKey{info.VHost, info.Name}] = true
 				info.Arguments["x-queue-type"] = info.Type // independent of the default queue type
 				add(queueDefinition{info.Name, tag(info.VHost), info.Durable, info.AutoDelete, info.Arguments})
@@ -228,9 +219,9 @@ func (e *exporter) topology(vhosts []string, named bool) {
 	})
 	e.array("exchanges", func(add func(any)) {
 		for _, vhost := range vhosts {
-			for _, x := range s.node.Exchanges(vhost) {
+			for _, x := range s.status.Exchanges(vhost) {
 				if !predeclared(x.Name) {
-					info := s.exchangeInfo(&x)
+					info := s.exchangeInfo(&x, nil)
 					add(exchangeDefinition{x.Name, tag(vhost), info.Type, x.Durable, x.AutoDelete, x.Internal, info.Arguments})
 				}
 			}
@@ -239,7 +230,7 @@ func (e *exporter) topology(vhosts []string, named bool) {
 	var topicBindings []bindingDefinition
 	e.array("bindings", func(add func(any)) {
 		for _, vhost := range vhosts {
-			for _, x := range s.node.Exchanges(vhost) {
+			for _, x := range s.status.Exchanges(vhost) {
 				for _, b := range e.c.bindingsFrom(vhost, x.Name) {
 					info := s.bindingInfo(&b)
 					d := bindingDefinition{b.Exchange, tag(vhost), b.Queue, info.DestinationType, b.Key, info.Arguments}
@@ -258,15 +249,13 @@ func (e *exporter) topology(vhosts []string, named bool) {
 		}
 	})
 	e.array("routes", func(add func(any)) {
-		for _, vhost := range vhosts {
-			for _, r := range s.node.Routes(vhost) {
-				add(defineRoute(&r.TopicRoute, tag(vhost)))
-			}
+		for _, g := range s.topicRoutes(vhosts...) {
+			add(defineRoute(g.Spec.Route, tag(g.Address.Tenant)))
 		}
 	})
 }
 
-func exportTopic(t *broker.TopicStatus, vhost string) topicDefinition {
+func exportTopic(t *kernel.Topic, vhost string) topicDefinition {
 	retention := retentionMillis(t.Retention)
 	return topicDefinition{t.Name, vhost, flexInt(t.Partitions), &retention, t.Retention.Bytes, t.Config}
 }
@@ -280,7 +269,7 @@ var ownPolicyKeys = []string{"retention-age", "retention-bytes", "deduplication-
 func (e *exporter) policies(vhosts []string, tag func(string) string) {
 	s := e.c.s
 	portable, own, parameters := []policyInfo{}, []policyInfo{}, []parameterDefinition{}
-	for _, p := range s.node.Policies() {
+	for _, p := range s.topology.Policies() {
 		if !slices.Contains(vhosts, p.Tenant) {
 			continue
 		}
@@ -303,7 +292,7 @@ func (e *exporter) policies(vhosts []string, tag func(string) string) {
 		}
 	}
 	for _, vhost := range vhosts {
-		if t, _ := s.node.Tenant(vhost); len(t.Quotas) > 0 {
+		if t, _ := s.topology.Tenant(vhost); len(t.Quotas) > 0 {
 			parameters = append(parameters, parameterDefinition{tag(vhost), vhostLimits, "limits", t.Quotas})
 		}
 	}

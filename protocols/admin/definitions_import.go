@@ -7,12 +7,14 @@ import (
 	"net/http"
 	"slices"
 	"strings"
+	"time"
 
 	"golang.org/x/sync/errgroup"
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/access"
 	"github.com/trivium-mq/trivium/kernel/broker"
+	"github.com/trivium-mq/trivium/kernel/policy"
 )
 
 // importReport is the response to a dry run or to an import that may skip objects.
@@ -30,6 +32,7 @@ func importDefinitions(c *call) error {
 		return err
 	}
 	defer release()
+	_ = http.NewResponseController(c.w).SetWriteDeadline(time.Now().Add(importTimeout)) // fails only on a closed connection
 	var d definitions
 	if raw, err = uploadedFile(c.r.Header.Get("Content-Type"), raw); err == nil {
 		err = decode(raw, &d)
@@ -38,7 +41,7 @@ func importDefinitions(c *call) error {
 		return err
 	}
 	if len(c.args) > 0 {
-		t, err := c.s.node.Tenant(c.args[0])
+		t, err := c.s.topology.Tenant(c.args[0])
 		if err != nil {
 			return err
 		}
@@ -93,7 +96,7 @@ func (s *Server) LoadDefinitions(ctx context.Context, file []byte, skipUnsupport
 	}
 	audit := &auditEntry{log: &s.cfg.Log, actor: access.Actor{Protocol: "config"}}
 	return p.problems, p.apply(ctx, audit, func(vhost string) (*broker.Conn, error) {
-		return s.node.Operate(kernel.Identity{Tenant: vhost}, kernel.ConnectionInfo{Protocol: protocol, Name: "definitions", Request: true})
+		return s.broker.Operate(kernel.Identity{Tenant: vhost}, kernel.ConnectionInfo{Protocol: protocol, Name: "definitions", Request: true})
 	})
 }
 
@@ -199,15 +202,15 @@ func (p *importPlan) applyAccess(ctx context.Context, audit *auditEntry) error {
 func (p *importPlan) applyTopology(ctx context.Context, audit *auditEntry, connect func(vhost string) (*broker.Conn, error)) error {
 	conns := importConns{progress: &p.progress, connect: connect, open: map[string]*broker.Conn{}}
 	defer conns.close()
-	err := declareAll(&conns, p.topics, func(c *broker.Conn, t broker.TopicSpec) error {
+	err := declareAll(&conns, p.topics, func(c *broker.Conn, t topology.TopicSpec) error {
 		_, err := c.CreateTopic(ctx, t)
 		return withObject("topic", t.Name, err)
 	})
 	// A share group's name resolves differently once its queue exists, so queues go first.
 	for _, shares := range []bool{false, true} {
 		if err == nil {
-			queues := slices.DeleteFunc(slices.Clone(p.queues), func(q inVHost[broker.QueueSpec]) bool { return isShare(q.object.Name) != shares })
-			err = declareAll(&conns, queues, func(c *broker.Conn, q broker.QueueSpec) error {
+			queues := slices.DeleteFunc(slices.Clone(p.queues), func(q inVHost[topology.QueueSpec]) bool { return isShare(q.object.Name) != shares })
+			err = declareAll(&conns, queues, func(c *broker.Conn, q topology.QueueSpec) error {
 				_, err := c.DeclareQueue(ctx, q)
 				return withObject("queue", q.Name, err)
 			})

@@ -2,10 +2,11 @@ package admin
 
 import (
 	"strings"
-	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker"
+	"github.com/trivium-mq/trivium/kernel/status"
+	"github.com/trivium-mq/trivium/kernel/status/statuspb"
 )
 
 // defaultExchangeName stands for the default exchange in paths.
@@ -33,34 +34,37 @@ type exchangeStats struct {
 	OutDetails rate  `json:"publish_out_details"`
 }
 
-func (s *Server) exchangeInfo(x *kernel.Exchange) exchangeInfo {
+func (s *Server) exchangeInfo(x *kernel.Exchange, traffic map[status.ExchangeName]*statuspb.Measure) exchangeInfo {
 	var stats exchangeStats
-	m := s.measureExchange(time.Now(), x)
-	stats.In, stats.InDetails = m.of(published)
-	stats.Out, stats.OutDetails = m.of(routed)
+	m := traffic[status.ExchangeName{Tenant: x.Tenant, Name: x.Name}]
+	stats.In, stats.InDetails = counter(m, statuspb.Published)
+	stats.Out, stats.OutDetails = counter(m, statuspb.Routed)
 	return exchangeInfo{
 		Name: x.Name, VHost: x.Tenant, Type: string(x.Type), Durable: x.Durable, AutoDelete: x.AutoDelete, Internal: x.Internal,
-		Arguments: s.cfg.Mapper.Values(x.Arguments), Policy: policyName(s.node.ExchangePolicy(x.Tenant, x.Name)), MessageStats: stats,
+		Arguments: s.cfg.Mapper.Values(x.Arguments), Policy: policyName(s.topology.ExchangePolicy(x.Tenant, x.Name)), MessageStats: stats,
 	}
 }
 
-// listExchanges is GET /api/exchanges.
-func listExchanges(c *call) error { return exchangesOf(c, c.visibleVHosts()) }
+// exchangeTraffic returns the counters of all exchanges that have been published to.
+func (c *call) exchangeTraffic() map[status.ExchangeName]*statuspb.Measure {
+	traffic, missing := c.s.status.ExchangeTraffic(c.r.Context())
+	c.markMissing(missing)
+	return traffic
+}
 
-// listVHostExchanges is GET /api/exchanges/{vhost}.
-func listVHostExchanges(c *call) error { return exchangesOf(c, c.args[:1]) }
-
-func exchangesOf(c *call, vhosts []string) error {
-	rows := []kernel.Exchange{}
-	for _, vhost := range vhosts {
-		rows = append(rows, c.s.node.Exchanges(vhost)...)
+// listExchanges is GET /api/exchanges and /api/exchanges/{vhost}.
+func listExchanges(c *call) error {
+	var rows []kernel.Exchange
+	for _, vhost := range c.selectedVHosts() {
+		rows = append(rows, c.s.status.Exchanges(vhost)...)
 	}
-	return list(c, rows, func(x *kernel.Exchange) string { return x.Name }, func(x *kernel.Exchange) any { return c.s.exchangeInfo(x) })
+	traffic := c.exchangeTraffic()
+	return list(c, rows, func(x *kernel.Exchange) string { return x.Name }, func(x *kernel.Exchange) any { return c.s.exchangeInfo(x, traffic) })
 }
 
 // exchange returns the exchange named in the path.
 func (c *call) exchange() (kernel.Exchange, error) {
-	x, ok := c.s.node.Exchange(c.args[0], pathExchange(c.args[1]))
+	x, ok := c.s.status.Exchange(c.args[0], pathExchange(c.args[1]))
 	if !ok {
 		return x, errNotFound
 	}
@@ -84,7 +88,7 @@ func getExchange(c *call) error {
 		exchangeInfo
 		Incoming []struct{} `json:"incoming"`
 		Outgoing []struct{} `json:"outgoing"`
-	}{c.s.exchangeInfo(&x), []struct{}{}, []struct{}{}})
+	}{c.s.exchangeInfo(&x, c.exchangeTraffic()), []struct{}{}, []struct{}{}})
 }
 
 // exchangeBody is the body of PUT /api/exchanges/{vhost}/{name}.
@@ -120,7 +124,7 @@ func putExchange(c *call) error {
 	if err != nil {
 		return err
 	}
-	_, present := c.s.node.Exchange(c.args[0], x.Name)
+	_, present := c.s.status.Exchange(c.args[0], x.Name)
 	err = c.withConn(c.args[0], func(conn *broker.Conn) error { return conn.DeclareExchange(c.r.Context(), x) })
 	if err != nil {
 		return err

@@ -4,28 +4,34 @@ import (
 	"fmt"
 	"slices"
 	"strconv"
-	"strings"
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker"
+	"github.com/trivium-mq/trivium/kernel/status"
+	"github.com/trivium-mq/trivium/kernel/status/statuspb"
 )
 
 // groupInfo describes a share group or a Kafka consumer group.
 type groupInfo struct {
-	Name      string   `json:"name"` // queue name, share address or Kafka group ID
-	VHost     string   `json:"vhost"`
-	Kind      string   `json:"kind"` // queue, share, session, route or kafka
-	Topic     string   `json:"topic"`
-	Client    string   `json:"client_id,omitempty"`
-	Declared  bool     `json:"declared"`
-	Members   int      `json:"members"`
-	Ready     int64    `json:"messages_ready"`
-	Held      int64    `json:"messages_unacknowledged"`
-	Delivered uint64   `json:"delivered"` // since startup
-	Settled   uint64   `json:"settled"`
-	Topics    []string `json:"topics"` // a Kafka group may read several
-	Lag       int64    `json:"lag"`    // messages that are not acknowledged or committed
+	Name        string   `json:"name"` // queue name, share address or Kafka group ID
+	VHost       string   `json:"vhost"`
+	Kind        string   `json:"kind"` // queue, share, session, route or kafka
+	State       string   `json:"state"`
+	Topic       string   `json:"topic"`
+	Topics      []string `json:"topics"` // a Kafka group may read several
+	Client      string   `json:"client_id,omitempty"`
+	Declared    bool     `json:"declared"`
+	*groupStats          // nil while the state is down
+}
+
+type groupStats struct {
+	Members   int   `json:"members"`
+	Ready     int64 `json:"messages_ready"`
+	Held      int64 `json:"messages_unacknowledged"`
+	Delivered int64 `json:"delivered"` // since the leader's node started
+	Settled   int64 `json:"settled"`
+	Lag       int64 `json:"lag"` // messages that are not acknowledged or committed
 }
 
 // progressInfo describes a group's position in one partition.
@@ -38,155 +44,108 @@ type progressInfo struct {
 	Lag       int64  `json:"lag"`
 }
 
-// sessionPrefix starts the listed group name of a persistent MQTT session.
-const sessionPrefix = "$session/"
+// groupDetails is the response of GET /api/groups/{vhost}/{name}.
+type groupDetails struct {
+	groupInfo
+	Partitions []progressInfo `json:"partitions"`
+}
 
-func describeGroup(g *broker.GroupStatus) groupInfo {
+func describeGroup(g *status.Group) groupInfo {
 	info := groupInfo{
-		Name: groupName(g.Address), VHost: g.Address.Tenant, Kind: "share", Topic: g.Address.Topic, Declared: g.Declared,
-		Members: g.Members, Ready: g.Ready, Held: g.Held, Delivered: g.Delivered, Settled: g.Settled,
-		Topics: []string{g.Address.Topic}, Lag: g.Ready + g.Held,
+		Name: g.Name, VHost: g.Address.Tenant, Kind: "share", State: stateOf(g.Stats != nil), Topic: g.Address.Topic,
+		Topics: []string{g.Address.Topic}, Declared: g.Queue() != nil,
 	}
-	switch {
+	switch client, isSession := g.Address.Session(); {
 	case g.Address.IsOwn():
 		info.Kind = "queue"
-	case g.Address.IsSession():
-		info.Kind, info.Client = "session", strings.TrimPrefix(g.Address.Group, sessionPrefix)
-		info.Name = g.Address.Group + "/" + g.Address.Topic
+	case isSession:
+		info.Kind, info.Client, info.Name = "session", client, g.Address.Group+"/"+g.Address.Topic
 	case g.Address.IsPrivate():
 		info.Kind, info.Name = "route", g.Address.Group
+	}
+	if g.Stats != nil {
+		ready, held := g.Count(statuspb.Ready), g.Count(statuspb.Unacked)
+		info.groupStats = &groupStats{int(g.Stats.ConsumerCount), ready, held, g.Count(statuspb.Delivered), g.Count(statuspb.Settled), ready + held}
 	}
 	return info
 }
 
-// listGroups is GET /api/groups; listVHostGroups is GET /api/groups/{vhost}.
-func listGroups(c *call) error      { return groupsOf(c, c.visibleVHosts()) }
-func listVHostGroups(c *call) error { return groupsOf(c, c.args[:1]) }
-
-func groupsOf(c *call, vhosts []string) error {
-	rows := []groupInfo{}
-	for _, vhost := range vhosts {
-		for _, g := range c.visibleGroups(vhost) {
+// listGroups is GET /api/groups and /api/groups/{vhost}.
+func listGroups(c *call) error {
+	var rows []groupInfo
+	for _, vhost := range c.selectedVHosts() {
+		for _, g := range c.measure(c.visibleGroups(vhost), nil) {
 			rows = append(rows, describeGroup(&g))
 		}
-		groups, err := c.consumerLags(vhost)
+		groups, err := c.availableKafkaGroups(vhost)
 		if err != nil {
 			return err
 		}
 		for i := range groups {
-			rows = append(rows, c.s.describeLag(vhost, &groups[i]))
+			if len(groups[i].offsets) > 0 {
+				rows = append(rows, groups[i].asGroup())
+			}
 		}
 	}
 	return list(c, rows, func(g *groupInfo) string { return g.Name }, func(g *groupInfo) any { return g })
 }
 
-// visibleGroups returns the share groups of vhost, without those of MQTT sessions that the
-// user may not see.
-func (c *call) visibleGroups(vhost string) []broker.GroupStatus {
-	groups := c.s.node.Groups(vhost)
-	if c.hasRole(roleMonitoring) {
+// visibleGroups returns the share groups of vhost that the user may see.
+func (c *call) visibleGroups(vhost string) []status.Group {
+	return c.hideSessions(vhost, c.s.status.Groups(func(a kernel.GroupAddress) bool { return a.Tenant == vhost }))
+}
+
+// hideSessions removes the groups of the MQTT sessions that the user may not see.
+func (c *call) hideSessions(vhost string, groups []status.Group) []status.Group {
+	if c.hasRole(roleMonitoring) || !slices.ContainsFunc(groups, func(g status.Group) bool { return g.Address.IsSession() }) {
 		return groups
 	}
 	own := map[string]bool{}
-	for _, ref := range c.s.node.SessionRefs(vhost) {
-		if c.canSee(ref.Owner, vhost) {
-			own[sessionPrefix+ref.ClientID] = true
-		}
+	refs, _ := c.visibleSessions(vhost) // a session whose owner is unknown stays hidden
+	for _, ref := range refs {
+		own[ref.clientID] = true
 	}
-	return slices.DeleteFunc(groups, func(g broker.GroupStatus) bool { return g.Address.IsSession() && !own[g.Address.Group] })
+	return slices.DeleteFunc(groups, func(g status.Group) bool {
+		client, isSession := g.Address.Session()
+		return isSession && !own[client]
+	})
 }
 
 // getGroup is GET /api/groups/{vhost}/{name}. The name is a queue, a share address, a
 // session or route group as listed, or a Kafka consumer group.
 func getGroup(c *call) error {
 	vhost, name := c.args[0], c.args[1]
-	addr := kernel.QueueAddress(vhost, name)
-	if kernel.IsShare(name) {
-		var err error
-		if addr, _, err = kernel.ParseShare(vhost, name); err != nil {
-			return errNotFound
-		}
-	}
-	g, progress, err := c.s.node.Group(addr)
-	if err != nil && (kernel.GroupAddress{Group: name}).IsPrivate() {
+	g, ok := c.s.status.Queue(vhost, name)
+	if !ok && (kernel.GroupAddress{Group: name}).IsPrivate() {
 		for _, each := range c.visibleGroups(vhost) {
 			if each.Address.IsPrivate() && describeGroup(&each).Name == name {
-				g, progress, err = c.s.node.Group(each.Address)
+				g, ok = each, true
 			}
 		}
 	}
-	if err != nil {
+	if !ok {
 		return getKafkaGroup(c)
 	}
-	info := struct {
-		groupInfo
-		Partitions []progressInfo `json:"partitions"`
-	}{describeGroup(&g), []progressInfo{}}
-	for _, p := range progress {
-		info.Partitions = append(info.Partitions, progressInfo{g.Address.Topic, p.Partition, p.Start, p.End, p.Floor, p.Unsettled})
-	}
-	return writeObject(c, info)
-}
-
-// consumerLags returns the consumer groups that the user may see: all for monitoring users,
-// and otherwise those that the user may read.
-func (c *call) consumerLags(vhost string) ([]broker.ConsumerLag, error) {
-	groups, err := c.s.node.ConsumerLags(vhost)
-	if err != nil || len(groups) == 0 || c.hasRole(roleMonitoring) {
-		return groups, err
-	}
-	err = c.withConn(vhost, func(conn *broker.Conn) error {
-		groups = slices.DeleteFunc(groups, func(g broker.ConsumerLag) bool { return !conn.May(kernel.Read, broker.KindGroup, g.Name) })
-		return nil
-	})
-	return groups, err
-}
-
-// describeLag reports a consumer group's lag as its ready messages.
-func (s *Server) describeLag(vhost string, g *broker.ConsumerLag) groupInfo {
-	info := groupInfo{Name: g.Name, VHost: vhost, Kind: "kafka", Members: s.kafkaGroupSize(vhost, g.Name)}
-	for _, p := range g.Partitions {
-		info.Lag += p.Lag
-		info.Topics = append(info.Topics, p.Topic)
-	}
-	info.Topics = slices.Compact(info.Topics)
-	info.Topic, info.Ready = strings.Join(info.Topics, ","), info.Lag
-	return info
-}
-
-func (s *Server) kafkaGroupSize(vhost, group string) int {
-	if s.cfg.KafkaGroupSize == nil {
-		return 0
-	}
-	return s.cfg.KafkaGroupSize(vhost, group)
+	g = c.measure([]status.Group{g}, &statuspb.Detail{Progress: true})[0]
+	return writeObject(c, groupDetails{describeGroup(&g), describeProgress(g.Address.Topic, g.Stats.GetProgress())})
 }
 
 // getKafkaGroup responds with the committed offsets of a Kafka consumer group.
 func getKafkaGroup(c *call) error {
 	vhost, name := c.args[0], c.args[1]
 	if !c.hasRole(roleMonitoring) {
-		err := c.withConn(vhost, func(conn *broker.Conn) error {
-			_, err := conn.Offsets(name) // checks the permission
-			return err
-		})
-		if err != nil {
+		if err := c.withConn(vhost, func(conn *broker.Conn) error { return conn.Allow(kernel.Read, topology.KindGroup, name) }); err != nil {
 			return err
 		}
 	}
-	g, err := c.s.node.ConsumerLag(vhost, name)
-	if kernel.CodeOf(err) == kernel.CodeNotFound {
-		return errNotFound
-	} else if err != nil {
+	groups, err := c.kafkaGroups(vhost, name)
+	if err != nil {
 		return err
 	}
-	info := struct {
-		groupInfo
-		Partitions []progressInfo `json:"partitions"`
-	}{groupInfo: c.s.describeLag(vhost, &g)}
-	for _, p := range g.Partitions {
-		info.Partitions = append(info.Partitions, progressInfo{p.Topic, p.Partition, p.Start, p.End, p.Committed, p.Lag})
+	if len(groups) == 0 || len(groups[0].offsets) == 0 {
+		return errNotFound
 	}
-	return writeObject(c, info)
+	return writeObject(c, groupDetails{groups[0].asGroup(), groups[0].Partitions})
 }
 
 // rewindBody holds a group's new position: "start", "end", an offset or an RFC 3339 time.
@@ -230,15 +189,15 @@ func rewindGroup(c *call) error {
 	err = c.withConn(c.args[0], func(conn *broker.Conn) error {
 		vhost, name := c.args[0], c.args[1]
 		isKafka := body.Kind == "kafka" || body.Topic != ""
-		if _, isQueue := c.s.node.QueueStatus(vhost, name); !isKafka && (isQueue || kernel.IsShare(name)) {
+		if _, isQueue := c.s.status.Queue(vhost, name); !isKafka && (isQueue || kernel.IsShare(name)) {
 			return conn.RewindGroup(c.r.Context(), name, to)
 		}
-		members, err := c.s.kafkaMembers(vhost) // includes groups that another node coordinates
+		groups, err := c.kafkaGroups(vhost, name)
 		if err != nil {
 			return err
 		}
-		if n := max(c.s.kafkaGroupSize(vhost, name), len(members[name])); n > 0 && conn.May(kernel.Read, broker.KindGroup, name) {
-			return badRequest(fmt.Sprintf("consumer group '%s' has %d active members; stop them before rewinding it", name, n))
+		if len(groups) > 0 && groups[0].Members > 0 {
+			return badRequest(fmt.Sprintf("consumer group '%s' has %d active members; stop them before rewinding it", name, groups[0].Members))
 		}
 		return conn.ResetOffsets(c.r.Context(), name, body.Topic, to)
 	})

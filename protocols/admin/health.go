@@ -2,7 +2,9 @@ package admin
 
 import (
 	"fmt"
+	"maps"
 	"net/http"
+	"slices"
 	"strconv"
 
 	"github.com/trivium-mq/trivium/kernel"
@@ -24,7 +26,7 @@ func live(w http.ResponseWriter, _ *http.Request) {
 // ready is GET /health/ready. It returns 503 with the reason if the node cannot serve
 // clients.
 func (s *Server) ready(w http.ResponseWriter, _ *http.Request) {
-	if err := s.node.Ready(); err != nil {
+	if err := s.cfg.Ready(); err != nil {
 		writeJSON(w, http.StatusServiceUnavailable, health{Status: "failed", Reason: err.Error()})
 		return
 	}
@@ -34,20 +36,14 @@ func (s *Server) ready(w http.ResponseWriter, _ *http.Request) {
 // checkResult responds to a health check: 200 with status "ok" if failed is empty,
 // otherwise 503 with status "failed".
 func (c *call) checkResult(failed string, more map[string]any) error {
-	checkResult(c.w, failed, more)
-	return nil
-}
-
-func checkResult(w http.ResponseWriter, failed string, more map[string]any) {
-	body, status := map[string]any{"status": "ok"}, http.StatusOK
+	body, code := map[string]any{"status": "ok"}, http.StatusOK
 	if failed != "" {
 		body["status"], body["reason"] = "failed", failed
-		status = http.StatusServiceUnavailable
+		code = http.StatusServiceUnavailable
 	}
-	for k, v := range more {
-		body[k] = v
-	}
-	writeJSON(w, status, body)
+	maps.Copy(body, more)
+	writeJSON(c.w, code, body)
+	return nil
 }
 
 // alarmInfo describes an active alarm.
@@ -57,31 +53,33 @@ type alarmInfo struct {
 	Detail   string `json:"detail"`
 }
 
-// alarmsOf returns a node's active memory and disk alarms.
-func alarmsOf(name string, now *alarm.Snapshot) (on []alarmInfo) {
-	if now.Memory.On {
-		on = append(on, alarmInfo{name, "memory", now.Memory.Reason})
-	}
-	if now.Disk.On {
-		on = append(on, alarmInfo{name, "disk", now.Disk.Reason})
+// activeAlarms returns the reasons of this node's alarms by resource.
+func (s *Server) activeAlarms() map[string][]byte {
+	now, on := s.node.CurrentAlarms(), map[string][]byte{}
+	for _, a := range []struct {
+		resource string
+		state    alarm.State
+	}{{"memory", now.Memory}, {"replicas", now.Replicas}, {"disk", now.Disk}, {"disk", now.LowDisk}} {
+		if a.state.On {
+			on[a.resource] = []byte(a.state.Reason)
+		}
 	}
 	return on
 }
 
-// checkAlarms is GET /api/health/checks/alarms. It fails if any node has an alarm or the
-// leader is not ready. The failover grace period does not count as an alarm.
-func checkAlarms(c *call) error {
-	now := c.s.node.CurrentAlarms()
-	on := alarmsOf(c.s.name(), now)
-	if now.Replicas.On {
-		on = append(on, alarmInfo{c.s.name(), "replicas", now.Replicas.Reason})
+func describeAlarms(id string, alarms map[string][]byte) (list []alarmInfo) {
+	for _, resource := range slices.Sorted(maps.Keys(alarms)) {
+		list = append(list, alarmInfo{nodeName(id), resource, string(alarms[resource])})
 	}
-	if c.s.cfg.Peers != nil {
-		for _, n := range c.s.cfg.Peers(false) {
-			if n.Low && n.Name != c.s.id() {
-				on = append(on, alarmInfo{c.s.nodeName(n.Name), "disk", "the node reports low disk space"})
-			}
-		}
+	return list
+}
+
+// checkAlarms is GET /api/health/checks/alarms. It fails if any node that answers has an alarm,
+// or if this node is not ready.
+func checkAlarms(c *call) error {
+	var on []alarmInfo
+	for _, n := range c.s.status.Nodes(c.r.Context()) {
+		on = append(on, describeAlarms(n.Name, n.Alarms)...)
 	}
 	if len(on) == 0 {
 		return checkReady(c)
@@ -92,39 +90,45 @@ func checkAlarms(c *call) error {
 // localAlarms is RabbitMQ's reason for a failed local-alarms check.
 const localAlarms = "There are alarms in effect on the node"
 
-// checkLocalAlarms is GET /api/health/checks/local-alarms on the leader. A follower's
-// Gateway handles the check itself.
+// checkLocalAlarms is GET /api/health/checks/local-alarms. It also fails if the node is not ready.
 func checkLocalAlarms(c *call) error {
-	if on := alarmsOf(c.s.name(), c.s.node.CurrentAlarms()); len(on) > 0 {
-		return c.checkResult(localAlarms, map[string]any{"alarms": on})
+	on := c.s.activeAlarms()
+	if delete(on, "replicas"); len(on) > 0 {
+		return c.checkResult(localAlarms, map[string]any{"alarms": describeAlarms(c.s.id, on)})
+	}
+	return checkReady(c)
+}
+
+// checkInService is GET /api/health/checks/is-in-service and ready-to-serve-clients. Both fail
+// if the node is not ready or is drained, which corresponds to RabbitMQ's maintenance mode.
+func checkInService(c *call) error {
+	drained := func(n kernel.ClusterNode) bool { return n.Name == c.s.id && n.Draining }
+	if c.s.cfg.Ready() == nil && slices.ContainsFunc(c.s.node.Nodes(false), drained) {
+		return c.checkResult("this node is drained for maintenance", nil)
 	}
 	return checkReady(c)
 }
 
 // checkReady implements the checks that only test readiness, such as virtual-hosts.
 func checkReady(c *call) error {
-	if err := c.s.node.Ready(); err != nil {
+	if err := c.s.cfg.Ready(); err != nil {
 		return c.checkResult(err.Error(), nil)
 	}
 	return c.checkResult("", nil)
 }
 
-// checkQuorumCritical fails if the loss of one more node would cost the cluster its
-// quorum. All queues are replicated on all voters, so the result is the same for each
-// voter.
+// checkQuorumCritical fails if the loss of one more node would cost any Raft group its
+// quorum. The result is the same on every node.
 func checkQuorumCritical(c *call) error {
-	var peers []kernel.ClusterNode
-	if c.s.cfg.Peers != nil {
-		peers = c.s.cfg.Peers(true) // refresh: operators stop a node based on this result
-	}
-	voters, up := map[uint32]int{}, map[uint32]int{} // per Raft group: the catalog may have more voters
+	peers := c.s.node.Nodes(true)                    // refresh: operators stop a node based on this result
+	voters, up := map[uint32]int{}, map[uint32]int{} // per Raft group
 	for _, n := range peers {
 		for _, r := range n.Replicas {
 			if !r.Votes {
 				continue
 			}
 			voters[r.Group]++
-			if n.State != kernel.NodeUnreachable && n.State != kernel.NodeRefused {
+			if isOnline(&n) {
 				up[r.Group]++
 			}
 		}
@@ -147,12 +151,11 @@ func checkPort(c *call) error {
 		return badRequest("Invalid port")
 	}
 	ports := []int{}
-	list, _ := c.s.listeners("")
-	for _, l := range list {
-		if l.Port == port {
+	for _, l := range c.s.listeners() {
+		if int(l.Address.Port) == port {
 			return c.checkResult("", map[string]any{"port": port})
 		}
-		ports = append(ports, l.Port)
+		ports = append(ports, int(l.Address.Port))
 	}
 	return c.checkResult("No active listener", map[string]any{"missing": port, "ports": ports})
 }
@@ -169,8 +172,7 @@ func checkProtocol(c *call) error {
 		name = known
 	}
 	protocols := []string{}
-	list, _ := c.s.listeners("")
-	for _, l := range list {
+	for _, l := range c.s.listeners() {
 		if l.Protocol == name {
 			return c.checkResult("", map[string]any{"protocol": name})
 		}
@@ -186,7 +188,7 @@ const alivenessQueue = "aliveness-test"
 // message and consumes it.
 func checkAliveness(c *call) error {
 	err := c.withConn(c.args[0], func(conn *broker.Conn) error {
-		if _, err := conn.DeclareQueue(c.r.Context(), broker.QueueSpec{Name: alivenessQueue}); err != nil {
+		if _, err := conn.DeclareQueue(c.r.Context(), topology.QueueSpec{Name: alivenessQueue}); err != nil {
 			return err
 		}
 		r, _, err := c.s.cfg.Mapper.Record("", alivenessQueue, nil, []byte("test_message"), c.user.Name)
@@ -196,7 +198,6 @@ func checkAliveness(c *call) error {
 		out := make(publishResult, 1)
 		p := conn.Publisher(out)
 		defer p.Close()
-		conn.AwaitGracePeriod(c.r.Context())
 		if _, err := p.ToExchange("", alivenessQueue, r, kernel.PublishOptions{Mandatory: true}, 0); err != nil {
 			return err
 		}

@@ -1,12 +1,14 @@
 package admin
 
 import (
+	"cmp"
 	"maps"
 	"slices"
 	"strings"
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker"
+	"github.com/trivium-mq/trivium/kernel/status"
 )
 
 // kafkaGroupInfo is an element of GET /api/kafka-groups.
@@ -16,6 +18,8 @@ type kafkaGroupInfo struct {
 	Members int      `json:"members"`
 	Topics  []string `json:"topics"`
 	Lag     int64    `json:"lag"`
+	// Incomplete is set if the lag and the partitions lack topics that are down.
+	Incomplete bool `json:"incomplete,omitempty"`
 }
 
 // kafkaGroupDetails is the response of GET /api/kafka-groups/{vhost}/{name}.
@@ -23,6 +27,15 @@ type kafkaGroupDetails struct {
 	kafkaGroupInfo
 	MemberDetails []kafkaMemberInfo `json:"member_details"`
 	Partitions    []progressInfo    `json:"partitions"`
+
+	offsets []kafkaOffset // by topic and partition
+}
+
+// kafkaOffset is a committed offset.
+type kafkaOffset struct {
+	topic     *status.Topic
+	partition int32
+	offset    int64
 }
 
 type kafkaMemberInfo struct {
@@ -32,63 +45,109 @@ type kafkaMemberInfo struct {
 	Assignment map[string][]int32 `json:"assignment"` // partitions by topic
 }
 
-// kafkaMembers returns the members of the consumer groups in vhost, by group.
-func (s *Server) kafkaMembers(vhost string) (map[string][]kernel.GroupMember, error) {
-	if s.cfg.KafkaMembers == nil {
-		return nil, nil
-	}
-	return s.node.ConsumerGroupMembers(vhost, "kafka", s.cfg.KafkaMembers)
-}
-
-// kafkaGroups returns by name the consumer groups of vhost that have members or offsets.
-// Users without the monitoring tag see those that they may read, as in DescribeGroups.
-func (c *call) kafkaGroups(vhost string) ([]kafkaGroupDetails, error) {
-	members, err := c.s.kafkaMembers(vhost)
+// kafkaGroups returns by name the consumer groups of vhost that have members or offsets; unless
+// name is empty, only that one. Users without the monitoring tag see those that they may read, as
+// in DescribeGroups.
+func (c *call) kafkaGroups(vhost, name string) ([]kafkaGroupDetails, error) {
+	ctx, cancel, err := c.atHome(vhost)
 	if err != nil {
 		return nil, err
 	}
-	lags, err := c.s.node.ConsumerLags(vhost)
+	defer cancel()
+	stored, err := c.s.broker.ConsumerGroups.List(ctx, vhost, name)
 	if err != nil {
 		return nil, err
 	}
+	var topics []status.Topic
+	index := map[kernel.TopicID]int{}
+	for _, g := range stored {
+		for _, o := range g.Offsets {
+			t, exists := c.s.broker.View.State().TopicByID(o.Topic)
+			if _, seen := index[o.Topic]; exists && !seen {
+				index[t.ID], topics = len(topics), append(topics, status.Topic{Topic: t})
+			}
+		}
+	}
+	c.measureTopics(topics)
 	var groups []kafkaGroupDetails
-	for _, g := range lags {
-		groups = append(groups, describeKafkaGroup(vhost, g.Name, members[g.Name], g.Partitions))
-		delete(members, g.Name)
-	}
-	for name := range members {
-		groups = append(groups, describeKafkaGroup(vhost, name, members[name], nil))
+	for _, g := range stored {
+		d := kafkaGroupDetails{kafkaGroupInfo: kafkaGroupInfo{Name: g.Name, VHost: vhost}, MemberDetails: []kafkaMemberInfo{}, Partitions: []progressInfo{}}
+		for _, o := range g.Offsets {
+			if i, ok := index[o.Topic]; ok && o.Partition >= 0 && o.Partition < topics[i].Partitions {
+				d.offsets = append(d.offsets, kafkaOffset{&topics[i], o.Partition, o.Offset})
+			}
+		}
+		var members []kernel.GroupMember
+		if g.Metadata != nil && c.s.cfg.KafkaMembers != nil {
+			members = c.s.cfg.KafkaMembers(g.Metadata)
+		}
+		if g.Metadata != nil || len(d.offsets) > 0 {
+			d.fill(members)
+			groups = append(groups, d)
+		}
 	}
 	slices.SortFunc(groups, func(a, b kafkaGroupDetails) int { return strings.Compare(a.Name, b.Name) })
 	if len(groups) == 0 || c.hasRole(roleMonitoring) {
 		return groups, nil
 	}
 	err = c.withConn(vhost, func(conn *broker.Conn) error {
-		groups = slices.DeleteFunc(groups, func(g kafkaGroupDetails) bool { return !conn.May(kernel.Read, broker.KindGroup, g.Name) })
+		groups = slices.DeleteFunc(groups, func(g kafkaGroupDetails) bool { return !conn.May(kernel.Read, topology.KindGroup, g.Name) })
 		return nil
 	})
 	return groups, err
 }
 
-func describeKafkaGroup(vhost, name string, members []kernel.GroupMember, offsets []broker.PartitionLag) kafkaGroupDetails {
-	d := kafkaGroupDetails{
-		kafkaGroupInfo: kafkaGroupInfo{Name: name, VHost: vhost, Members: len(members)},
-		MemberDetails:  []kafkaMemberInfo{}, Partitions: []progressInfo{},
-	}
+// availableKafkaGroups is kafkaGroups for a listing that also has other content. If the groups'
+// coordinator is down, it marks the response and returns none.
+func (c *call) availableKafkaGroups(vhost string) ([]kafkaGroupDetails, error) {
+	groups, err := c.kafkaGroups(vhost, "")
+	return groups, c.tolerateDown(vhost, err)
+}
+
+// fill sets the members, and derives the remaining fields from them and from the offsets.
+func (g *kafkaGroupDetails) fill(members []kernel.GroupMember) {
 	topics := map[string]bool{}
 	for _, m := range members {
-		d.MemberDetails = append(d.MemberDetails, kafkaMemberInfo{m.ID, m.ClientID, strings.TrimPrefix(m.Host, "/"), m.Assignment})
+		g.MemberDetails = append(g.MemberDetails, kafkaMemberInfo{m.ID, m.ClientID, strings.TrimPrefix(m.Host, "/"), m.Assignment})
 		for topic := range m.Assignment {
 			topics[topic] = true
 		}
 	}
-	for _, p := range offsets {
-		d.Partitions = append(d.Partitions, progressInfo{Topic: p.Topic, Partition: p.Partition, Start: p.Start, End: p.End, Floor: p.Committed, Lag: p.Lag})
-		d.Lag += p.Lag
-		topics[p.Topic] = true
+	slices.SortFunc(g.offsets, func(x, y kafkaOffset) int {
+		return cmp.Or(cmp.Compare(x.topic.Name, y.topic.Name), cmp.Compare(x.partition, y.partition))
+	})
+	for _, o := range g.offsets {
+		topics[o.topic.Name] = true
+		if p, ok := o.progress(); ok {
+			g.Partitions, g.Lag = append(g.Partitions, p), g.Lag+p.Lag
+		} else {
+			g.Incomplete = true
+		}
 	}
-	d.Topics = nonNil(slices.Sorted(maps.Keys(topics)))
-	return d
+	g.Members, g.Topics = len(members), nonNil(slices.Sorted(maps.Keys(topics)))
+}
+
+// progress returns the position of an offset. ok is false if its topic is down.
+func (o *kafkaOffset) progress() (_ progressInfo, ok bool) {
+	bounds := o.topic.Stats.GetPartitions()
+	if int(o.partition) >= len(bounds) {
+		return progressInfo{}, false
+	}
+	b := bounds[o.partition]
+	return progressInfo{o.topic.Name, o.partition, b.Start, b.End, o.offset, max(b.End-max(o.offset, b.Start), 0)}, true
+}
+
+// asGroup reports a consumer group's lag as its ready messages.
+func (g *kafkaGroupDetails) asGroup() groupInfo {
+	info := groupInfo{Name: g.Name, VHost: g.VHost, Kind: "kafka", State: stateOf(!g.Incomplete)}
+	for _, o := range g.offsets {
+		info.Topics = append(info.Topics, o.topic.Name)
+	}
+	info.Topics = slices.Compact(info.Topics)
+	if info.Topic = strings.Join(info.Topics, ","); !g.Incomplete {
+		info.groupStats = &groupStats{Members: g.Members, Ready: g.Lag, Lag: g.Lag}
+	}
+	return info
 }
 
 // onTopic returns the group's members and offsets on one topic.
@@ -112,7 +171,7 @@ func (g *kafkaGroupDetails) onTopic(topic string) logGroupInfo {
 func listKafkaGroups(c *call) error {
 	var rows []kafkaGroupDetails
 	for _, vhost := range c.selectedVHosts() {
-		groups, err := c.kafkaGroups(vhost)
+		groups, err := c.availableKafkaGroups(vhost)
 		if err != nil {
 			return err
 		}
@@ -123,7 +182,7 @@ func listKafkaGroups(c *call) error {
 
 // getKafkaGroupDetails is GET /api/kafka-groups/{vhost}/{name}.
 func getKafkaGroupDetails(c *call) error {
-	groups, err := c.kafkaGroups(c.args[0])
+	groups, err := c.kafkaGroups(c.args[0], c.args[1])
 	if err != nil {
 		return err
 	}

@@ -28,7 +28,7 @@ func listVHostLimits(c *call) error {
 	}
 	rows := []limitsInfo{}
 	for _, name := range vhosts {
-		if t, err := c.s.node.Tenant(name); err == nil {
+		if t, err := c.s.topology.Tenant(name); err == nil {
 			rows = append(rows, limitsInfo{VHost: name, Value: t.Quotas})
 		}
 	}
@@ -39,7 +39,7 @@ func listVHostLimits(c *call) error {
 // only their own limits.
 func listUserLimits(c *call) error {
 	rows := []limitsInfo{}
-	for _, u := range c.s.node.Users() {
+	for _, u := range c.s.broker.Users() {
 		if (len(c.args) == 0 || u.Name == c.args[0]) && (u.Name == c.user.Name || c.hasRole(roleMonitoring)) {
 			rows = append(rows, limitsInfo{User: u.Name, Value: u.Quotas})
 		}
@@ -54,11 +54,11 @@ func listUserLimits(c *call) error {
 type setQuotas func(c *call, change func(kernel.Quotas) kernel.Quotas) error
 
 func setVHostQuotas(c *call, change func(kernel.Quotas) kernel.Quotas) error {
-	return c.s.node.SetTenantQuotas(c.r.Context(), c.args[0], change)
+	return c.s.topology.SetTenantQuotas(c.r.Context(), c.args[0], change)
 }
 
 func setUserQuotas(c *call, change func(kernel.Quotas) kernel.Quotas) error {
-	return c.s.node.SetUserQuotas(c.r.Context(), c.args[0], change)
+	return c.s.broker.SetUserQuotas(c.r.Context(), c.args[0], change)
 }
 
 // putLimit is PUT /api/vhost-limits/{vhost}/{name} and /api/user-limits/{user}/{name}.

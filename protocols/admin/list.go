@@ -33,6 +33,9 @@ type listing[T any] struct {
 	// brief, if set, is a cheaper show for sorting. It returns nil for the columns that it
 	// lacks.
 	brief func(row *T, column string) any
+	// load, if set, fetches what the rows need from other nodes: for sorting by a column, or with
+	// an empty column for show. A page thus costs little, however long the list is.
+	load func(rows []T, column string)
 }
 
 // list responds with rows: as a JSON array, or as RabbitMQ's page object if the request
@@ -58,6 +61,9 @@ func (l *listing[T]) respond(c *call) error {
 	}
 	if p.requested {
 		l.rows = l.rows[(p.number-1)*p.size : min(p.number*p.size, p.filtered)]
+	}
+	if l.load != nil {
+		l.load(l.rows, "")
 	}
 	return l.send(c.w, q, p)
 }
@@ -126,6 +132,9 @@ func (l *listing[T]) filter(q url.Values) error {
 // sort orders the rows by the sort parameter. "a.b" selects field b of object a.
 func (l *listing[T]) sort(q url.Values) {
 	if column := q.Get("sort"); column != "" {
+		if l.load != nil {
+			l.load(l.rows, column)
+		}
 		path := strings.Split(column, ".")
 		keys := make([]sortKey, len(l.rows))
 		for i := range l.rows {

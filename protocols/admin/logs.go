@@ -5,7 +5,10 @@ import (
 	"slices"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/broker"
+	"github.com/trivium-mq/trivium/kernel/datagroup/datagrouppb"
+	"github.com/trivium-mq/trivium/kernel/status"
+	"github.com/trivium-mq/trivium/kernel/status/statuspb"
+	"github.com/trivium-mq/trivium/kernel/view"
 )
 
 // maxLogGroups limits the share groups in a logInfo, and the consumers of each group.
@@ -20,7 +23,7 @@ type logInfo struct {
 	topicInfo
 	Bounds  []partitionInfo `json:"partition_details"`
 	Groups  []logGroupInfo  `json:"group_details"`
-	Omitted int             `json:"omitted_groups"` // beyond maxLogGroups
+	Omitted int             `json:"omitted_groups"` // beyond maxLogGroups, or down
 }
 
 // logGroupInfo describes a share group or Kafka consumer group on one log.
@@ -67,7 +70,7 @@ func (c *call) logAddress() (kernel.GroupAddress, error) {
 		if want != "" && want != topicKinds[addr.Kind] {
 			continue
 		}
-		if _, _, err := c.s.node.TopicStatus(addr.Tenant, addr.Topic, addr.Kind); err == nil {
+		if _, ok := c.s.status.Topic(addr.Tenant, addr.Kind, addr.Topic); ok {
 			return addr, nil
 		}
 	}
@@ -80,25 +83,26 @@ func getLog(c *call) error {
 	if err != nil {
 		return err
 	}
-	t, bounds, err := c.s.node.TopicStatus(addr.Tenant, addr.Topic, addr.Kind)
-	if err != nil || t.Internal || kernel.IsReply(t.Name) {
+	t, ok := c.s.status.Topic(addr.Tenant, addr.Kind, addr.Topic)
+	if !ok || t.Internal {
 		return errNotFound
 	}
-	info := logInfo{topicInfo: c.s.describeTopic(&t, bounds), Groups: []logGroupInfo{}}
-	for i, b := range bounds {
-		info.Bounds = append(info.Bounds, partitionInfo{Partition: i, Start: b.Start, End: b.End})
-	}
-	groups, total := c.s.node.GroupsOfTopic(addr.Tenant, addr.Topic, maxLogGroups)
-	info.Omitted = max(total-maxLogGroups, 0)
-	for i := range groups {
-		g := &groups[i]
-		sameLog := addr.Kind == kernel.Plain || g.Address.Kind == addr.Kind
-		if sameLog && (!g.Address.IsSession() || c.canSee(g.SessionOwner, addr.Tenant)) {
-			info.Groups = append(info.Groups, c.describeShareGroup(g)...)
+	t = c.measureTopics([]status.Topic{t})[0]
+	info := logInfo{topicInfo: c.describeTopic(&t), Bounds: describePartitions(&t), Groups: []logGroupInfo{}}
+	groups := slices.DeleteFunc(c.s.status.GroupsOfTopic(addr.Tenant, addr.Topic), func(g status.Group) bool {
+		return addr.Kind != kernel.Plain && g.Address.Kind != addr.Kind
+	})
+	info.Omitted = max(len(groups)-maxLogGroups, 0)
+	groups = c.measure(c.hideSessions(addr.Tenant, groups[:len(groups)-info.Omitted]), &statuspb.Detail{Progress: true, Members: maxLogGroups})
+	for i, consumers := range c.s.status.ConsumersOf(c.r.Context(), groups) {
+		if groups[i].Stats == nil {
+			info.Omitted++
+			continue
 		}
+		info.Groups = append(info.Groups, c.describeShareGroup(&groups[i], consumers)...)
 	}
-	if addr.Kind == kernel.Plain && !t.Volatile {
-		kafkaGroups, err := c.kafkaGroups(addr.Tenant)
+	if addr.Kind == kernel.Plain && !t.Volatile() && t.Stats != nil {
+		kafkaGroups, err := c.availableKafkaGroups(addr.Tenant)
 		if err != nil {
 			return err
 		}
@@ -113,39 +117,40 @@ func getLog(c *call) error {
 
 // describeShareGroup returns a share group, followed by an entry for each of its stream
 // and replay consumers, which have positions of their own.
-func (c *call) describeShareGroup(g *broker.GroupDetails) []logGroupInfo {
-	summary := describeGroup(&g.GroupStatus)
+func (c *call) describeShareGroup(g *status.Group, consumers []status.Consumer) []logGroupInfo {
+	summary := describeGroup(g)
 	list := []logGroupInfo{{
-		Name: summary.Name, Kind: summary.Kind, ClientID: summary.Client, TopicKind: topicKinds[g.Address.Kind], Lag: g.Ready + g.Held,
-		Unacked: g.Held, Members: g.Members, Partitions: describeProgress(g.Address.Topic, g.Progress), Consumers: []logConsumerInfo{},
+		Name: summary.Name, Kind: summary.Kind, ClientID: summary.Client, TopicKind: topicKinds[g.Address.Kind], Lag: summary.Lag,
+		Unacked: summary.Held, Members: summary.Members, Partitions: describeProgress(g.Address.Topic, g.Stats.Progress), Consumers: []logConsumerInfo{},
 	}}
-	for i := range g.Consumers {
-		m := &g.Consumers[i]
-		if m.Info.Protocol == protocol || !c.canSee(m.Identity.User, g.Address.Tenant) {
+	for i := range consumers {
+		m := &consumers[i]
+		if !c.canSeeConnection(m.Connection) {
 			continue
 		}
 		consumer := describeLogConsumer(m)
-		if m.Replay == nil {
-			consumer.Unacked = &m.Unacked
+		if len(m.Member.Replay) == 0 {
+			consumer.Unacked = new(int(m.Member.Unacked))
 			list[0].Consumers = append(list[0].Consumers, consumer)
 			continue
 		}
 		replay := logGroupInfo{
 			Name: consumer.Name, Kind: "replay", TopicKind: list[0].TopicKind, Members: 1,
-			Partitions: describeProgress(g.Address.Topic, m.Replay), Consumers: []logConsumerInfo{consumer},
+			Partitions: describeProgress(g.Address.Topic, m.Member.Replay), Consumers: []logConsumerInfo{consumer},
 		}
-		for _, p := range m.Replay {
+		for _, p := range m.Member.Replay {
 			replay.Lag += p.Unsettled
 		}
+		list[0].Members-- // it is listed separately
 		list = append(list, replay)
 	}
-	if g.Stream && len(list[0].Consumers) == 0 {
+	if view.QueueType(g.Topic, g.Spec) == kernel.Stream && len(list[0].Consumers) == 0 {
 		return list[1:]
 	}
 	return list
 }
 
-func describeProgress(topic string, progress []broker.Progress) []progressInfo {
+func describeProgress(topic string, progress []*datagrouppb.Progress) []progressInfo {
 	list := make([]progressInfo, len(progress))
 	for i, p := range progress {
 		list[i] = progressInfo{Topic: topic, Partition: p.Partition, Start: p.Start, End: p.End, Floor: p.Floor, Lag: p.Unsettled}
@@ -153,16 +158,16 @@ func describeProgress(topic string, progress []broker.Progress) []progressInfo {
 	return list
 }
 
-func describeLogConsumer(m *broker.GroupConsumer) logConsumerInfo {
+func describeLogConsumer(m *status.Consumer) logConsumerInfo {
+	x := m.Connection
 	info := logConsumerInfo{
-		Protocol: m.Info.Protocol, Name: cmp.Or(m.Info.ClientID, m.Tag), Connection: connectionName(&m.Info), User: m.Identity.User,
-		Prefetch: m.Prefetch, Standby: m.Activity == kernel.Standby,
+		Protocol: kernel.Protocol(x.Protocol), Name: cmp.Or(string(x.ClientId), string(m.Tag)), Host: x.Remote.GetHost(), Connection: x.Name,
+		User: string(x.User), Prefetch: int(m.Prefetch), Standby: isStandby(m.Member),
 	}
-	if m.Info.Protocol == "amqp" {
-		if info.Name = m.Tag; m.Pull {
+	if x.Protocol == "amqp" {
+		if info.Name = string(m.Tag); m.Pull {
 			info.Name = "basic.get"
 		}
 	}
-	info.Host, _ = hostPort(m.Info.Remote)
 	return info
 }

@@ -8,6 +8,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker"
+	"github.com/trivium-mq/trivium/kernel/view"
 )
 
 // publishTimeout is how long a publish waits for its confirmation.
@@ -85,7 +86,6 @@ func publish(c *call) error {
 		out := make(publishResult, 1)
 		p := conn.Publisher(out)
 		defer p.Close()
-		conn.AwaitGracePeriod(c.r.Context()) // HTTP clients do not retry
 		matched, err := p.ToExchange(x.Name, *b.Key, r, opt, 0)
 		if err != nil || matched == 0 {
 			return err
@@ -182,11 +182,11 @@ func getMessages(c *call) error {
 		return badRequest("truncate must not be negative")
 	}
 	auditOf(c.r).add(fields{"ackmode": *b.AckMode, "count": *b.Count})
-	q, ok := c.s.node.QueueStatus(c.args[0], c.args[1])
+	q, ok := c.s.status.Queue(c.args[0], c.args[1])
 	if !ok {
 		return &apiError{404, "not_found", fmt.Sprintf("NOT_FOUND - no queue '%s' in vhost '%s'", c.args[1], c.args[0])}
 	}
-	if q.Queue != nil && q.Queue.Type == kernel.Stream {
+	if view.QueueType(q.Topic, q.Spec) == kernel.Stream {
 		return badRequest(fmt.Sprintf("540 NOT_IMPLEMENTED - basic.get not supported by stream queues queue '%s' in vhost '%s'", c.args[1], c.args[0]))
 	}
 	list := []message{}
@@ -210,7 +210,7 @@ func getMessages(c *call) error {
 
 // acquireMessages acquires messages one at a time, so that messages beyond the size limit
 // are not marked as delivered.
-func (c *call) acquireMessages(m *broker.Consumer, b *getBody, topic string) ([]message, error) {
+func (c *call) acquireMessages(m *topology.Consumer, b *getBody, topic string) ([]message, error) {
 	list, bytes := []message{}, 0
 	for len(list) < int(*b.Count) && bytes < maxGetBytes {
 		before := len(list)

@@ -1,17 +1,19 @@
 package admin
 
 import (
+	"cmp"
 	"compress/gzip"
 	"fmt"
 	"io"
 	"net/http"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
 	"unicode/utf8"
 
-	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/broker"
+	"github.com/trivium-mq/trivium/kernel/status"
+	"github.com/trivium-mq/trivium/kernel/status/statuspb"
 )
 
 // perObjectPath serves the metrics of single queues, exchanges and consumer groups. It
@@ -50,29 +52,34 @@ var (
 
 // perObjectMetrics is GET /metrics/per-object. It covers the virtual hosts that the user
 // may list.
-func (s *Server) perObjectMetrics(w http.ResponseWriter, r *http.Request) {
-	c := &call{s: s, w: w, r: r}
-	page := &metricsPage{now: time.Now(), lines: map[*objectMetric][]byte{}}
-	if err := page.fill(c); err != nil {
-		c.writeError(err)
-		return
+func perObjectMetrics(c *call) error {
+	if err := c.awaitReady(); err != nil {
+		return err
 	}
+	if err := c.authorize(roleManagement); err != nil {
+		return err
+	}
+	page := &metricsPage{lines: map[*objectMetric][]byte{}}
+	if err := page.fill(c); err != nil {
+		return err
+	}
+	w, r := c.w, c.r
 	w.Header().Set("Content-Type", "text/plain; version=0.0.4; charset=utf-8")
 	w.Header().Set("Vary", "Accept-Encoding")
 	if !strings.Contains(r.Header.Get("Accept-Encoding"), "gzip") {
 		page.write(w)
-		return
+		return nil
 	}
 	w.Header().Set("Content-Encoding", "gzip")
 	zw, _ := gzip.NewWriterLevel(w, gzip.BestSpeed) // the level is valid
 	page.write(zw)
 	_ = zw.Close() // fails only if the client has disconnected
+	return nil
 }
 
 // metricsPage builds one scrape in Prometheus's text format. With 10,000 queues, going
 // through the client library's registry takes several times as long.
 type metricsPage struct {
-	now   time.Time
 	order []*objectMetric
 	lines map[*objectMetric][]byte // the format keeps the series of a family together
 }
@@ -111,47 +118,47 @@ func (p *metricsPage) write(w io.Writer) {
 	}
 }
 
+// fill adds the objects that this node owns, so that each series comes from one node. The
+// exception are exchanges, for which each node counts its own clients' publishes.
 func (p *metricsPage) fill(c *call) error {
-	if err := c.login(); err != nil {
-		return err
-	}
-	if err := c.requireRole(roleManagement); err != nil {
-		return err
-	}
-	visible := map[string]bool{}
-	for _, vhost := range c.visibleVHosts() {
-		visible[vhost] = true
-		for _, x := range c.s.node.Exchanges(vhost) {
-			p.addExchange(c.s, &x)
+	vhosts := c.visibleVHosts()
+	for _, x := range c.s.status.LocalExchangeTraffic() {
+		if slices.Contains(vhosts, string(x.Tenant)) {
+			p.addExchange(x)
 		}
-		groups, err := c.consumerLags(vhost)
+	}
+	for _, vhost := range vhosts {
+		if t, ok := c.s.broker.View.Tenant(vhost); !ok || !c.s.status.Leads(t.Home()) {
+			continue
+		}
+		groups, err := c.availableKafkaGroups(vhost)
 		if err != nil {
 			return err
 		}
 		for i := range groups {
-			p.addConsumerGroup(c.s, vhost, &groups[i])
+			p.addConsumerGroup(c, &groups[i])
 		}
 	}
-	for _, q := range c.s.node.QueueStatuses() {
-		if visible[q.Address.Tenant] {
-			p.addQueue(c.s, &q)
+	queues := slices.DeleteFunc(c.s.status.Queues(vhosts...), func(q status.Group) bool { return !c.s.status.Leads(q.Topic.Location) })
+	for _, q := range c.measure(queues, &statuspb.Detail{Backlog: true}) {
+		if q.Stats != nil {
+			p.addQueue(&q)
 		}
 	}
 	return nil
 }
 
-func (p *metricsPage) addQueue(s *Server, q *broker.QueueStatus) {
-	labels := labelSet("queue", queueName(q), "vhost", q.Address.Tenant)
-	m, b := s.measureQueue(p.now, q), s.backlog(p.now, q)
-	p.add(metricMessages, float64(q.Info.Ready+q.Info.Held), labels)
-	p.add(metricReady, float64(q.Info.Ready), labels)
-	p.add(metricUnacked, float64(q.Info.Held), labels)
-	p.add(metricConsumers, float64(q.Info.Consumers), labels)
-	p.add(metricUtilisation, m.utilisation(q.Info.Consumers), labels)
-	p.add(metricPublished, float64(q.Published), labels)
-	p.add(metricDelivered, float64(q.Delivered), labels)
-	p.add(metricRedelivered, float64(q.Redelivered), labels)
-	p.add(metricSettled, float64(q.Settled), labels)
+func (p *metricsPage) addQueue(q *status.Group) {
+	labels, b := labelSet("queue", q.Name, "vhost", q.Address.Tenant), newBacklog(q)
+	p.add(metricMessages, float64(q.Count(statuspb.Ready)+q.Count(statuspb.Unacked)), labels)
+	p.add(metricReady, float64(q.Count(statuspb.Ready)), labels)
+	p.add(metricUnacked, float64(q.Count(statuspb.Unacked)), labels)
+	p.add(metricConsumers, float64(q.Stats.ConsumerCount), labels)
+	p.add(metricUtilisation, utilisation(q.Stats), labels)
+	p.add(metricPublished, float64(q.Count(statuspb.Published)), labels)
+	p.add(metricDelivered, float64(q.Count(statuspb.Delivered)), labels)
+	p.add(metricRedelivered, float64(q.Count(statuspb.Redelivered)), labels)
+	p.add(metricSettled, float64(q.Count(statuspb.Settled)), labels)
 	p.add(metricBytes, float64(b.Bytes), labels)
 	p.add(metricAge, float64(b.OldestAge)/1000, labels)
 	if b.Head != nil {
@@ -159,29 +166,30 @@ func (p *metricsPage) addQueue(s *Server, q *broker.QueueStatus) {
 	}
 }
 
-func (p *metricsPage) addExchange(s *Server, x *kernel.Exchange) {
-	t, name := s.node.ExchangeTraffic(x.Tenant, x.Name), x.Name
-	if t.In == 0 {
-		return
-	}
-	if name == kernel.ExchangeDefault {
-		name = defaultExchangeName
-	}
-	labels := labelSet("exchange", name, "vhost", x.Tenant)
-	p.add(metricExchangeIn, float64(t.In), labels)
-	p.add(metricExchangeOut, float64(t.Out), labels)
+func (p *metricsPage) addExchange(x *statuspb.Exchange) {
+	labels := labelSet("exchange", cmp.Or(string(x.Name), defaultExchangeName), "vhost", string(x.Tenant))
+	p.add(metricExchangeIn, float64(x.Measure.Count(statuspb.Published)), labels)
+	p.add(metricExchangeOut, float64(x.Measure.Count(statuspb.Routed)), labels)
 }
 
-func (p *metricsPage) addConsumerGroup(s *Server, vhost string, g *broker.ConsumerLag) {
-	p.add(metricMembers, float64(s.kafkaGroupSize(vhost, g.Name)), labelSet("group", g.Name, "vhost", vhost))
-	for _, part := range g.Partitions {
-		labels := labelSet("group", g.Name, "partition", strconv.Itoa(int(part.Partition)), "topic", part.Topic, "vhost", vhost)
-		age := 0.0
-		if oldest := part.Backlog().Oldest; oldest > 0 {
-			age = float64(max(p.now.UnixMilli()-oldest, 0)) / 1000
+func (p *metricsPage) addConsumerGroup(c *call, g *kafkaGroupDetails) {
+	if len(g.offsets) == 0 {
+		return
+	}
+	p.add(metricMembers, float64(g.Members), labelSet("group", g.Name, "vhost", g.VHost))
+	for _, o := range g.offsets {
+		labels := labelSet("group", g.Name, "partition", strconv.Itoa(int(o.partition)), "topic", o.topic.Name, "vhost", g.VHost)
+		p.add(metricCommitted, float64(o.offset), labels)
+		progress, ok := o.progress()
+		if !ok {
+			continue
 		}
-		p.add(metricLag, float64(part.Lag), labels)
-		p.add(metricLagAge, age, labels)
-		p.add(metricCommitted, float64(part.Committed), labels)
+		p.add(metricLag, float64(progress.Lag), labels)
+		if progress.Lag == 0 {
+			p.add(metricLagAge, 0, labels)
+		} else if b, err := c.s.status.Backlog(c.r.Context(), o.topic.Topic, o.partition, progress.End-progress.Lag); err == nil {
+			now := time.Now().UnixMilli()
+			p.add(metricLagAge, float64(max(now-cmp.Or(b.Oldest, now), 0))/1000, labels)
+		}
 	}
 }

@@ -2,10 +2,15 @@ package admin
 
 import (
 	"cmp"
+	"maps"
+	"slices"
 	"strconv"
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker"
+	"github.com/trivium-mq/trivium/kernel/session"
+	"github.com/trivium-mq/trivium/kernel/status"
+	"github.com/trivium-mq/trivium/kernel/status/statuspb"
 )
 
 // mqttSessionInfo is an element of GET /api/mqtt/sessions.
@@ -22,6 +27,8 @@ type mqttSessionInfo struct {
 	// Ready and Unacked exclude shared subscriptions.
 	Ready   int64 `json:"messages_ready"`
 	Unacked int64 `json:"messages_unacknowledged"`
+	// Incomplete is set if the counts lack topics that are down.
+	Incomplete bool `json:"incomplete,omitempty"`
 }
 
 type mqttSubscriptionInfo struct {
@@ -33,13 +40,74 @@ type mqttSubscriptionInfo struct {
 	Unacked   int64  `json:"messages_unacknowledged"`
 }
 
-func describeSession(vhost, clientID string, s *broker.SessionStatus) mqttSessionInfo {
-	info := mqttSessionInfo{
-		ClientID: clientID, VHost: vhost, User: s.Owner, Durable: s.Durable, Expiry: int64(s.Expiry.Seconds()), Subscriptions: len(s.Subscriptions),
+// sessionRow is an MQTT session. loadSessions sets all fields but the first two.
+type sessionRow struct {
+	vhost, clientID string
+
+	found         bool
+	info          mqttSessionInfo
+	subscriptions []mqttSubscriptionInfo
+}
+
+// visibleSessions returns the sessions of vhost that the user may see. As with connections, users
+// without the monitoring tag see only their own.
+func (c *call) visibleSessions(vhost string) (rows []sessionRow, err error) {
+	ctx, cancel, err := c.atHome(vhost)
+	if err != nil {
+		return nil, err
 	}
-	if s.Connection != nil {
-		info.Connected, info.Connection = true, connectionName(s.Connection)
+	defer cancel()
+	refs, err := c.s.broker.Sessions.Refs(ctx, vhost)
+	for _, ref := range refs {
+		if c.canSee(string(ref.Owner), vhost) {
+			rows = append(rows, sessionRow{vhost: vhost, clientID: string(ref.ClientId)})
+		}
 	}
+	return rows, err
+}
+
+// loadSessions describes sessions of one virtual host. One that has just ended is left empty.
+func (c *call) loadSessions(vhost string, rows map[string]*sessionRow) error {
+	for id, row := range rows {
+		*row = sessionRow{vhost: vhost, clientID: id, info: mqttSessionInfo{ClientID: id, VHost: vhost}, subscriptions: []mqttSubscriptionInfo{}}
+	}
+	ctx, cancel, err := c.atHome(vhost)
+	if err != nil {
+		return err
+	}
+	defer cancel()
+	sessions, err := c.s.broker.Sessions.Describe(ctx, vhost, slices.Collect(maps.Keys(rows)))
+	var ids []uint64
+	var groups []status.Group
+	for _, s := range sessions {
+		if s.Connection != 0 {
+			ids = append(ids, uint64(s.Connection))
+		}
+		for _, sub := range s.Subscriptions {
+			if sub.Group == nil {
+				continue
+			}
+			if g, ok := c.s.status.Group(*sub.Group); ok {
+				groups = append(groups, g)
+			}
+		}
+	}
+	measured := map[kernel.GroupAddress]*status.Group{}
+	for i := range c.measure(groups, nil) {
+		measured[groups[i].Address] = &groups[i]
+	}
+	conns := c.s.status.ConnectionsByID(c.r.Context(), ids, false)
+	for i := range sessions {
+		s := &sessions[i]
+		rows[s.ClientID].describe(s, conns[uint64(s.Connection)].GetName(), measured)
+	}
+	return err
+}
+
+func (row *sessionRow) describe(s *session.Status, connection string, groups map[kernel.GroupAddress]*status.Group) {
+	info := &row.info
+	row.found, info.User, info.Durable, info.Expiry = true, s.Owner, s.Durable, int64(s.Expiry.Seconds())
+	info.Connected, info.Connection, info.Subscriptions = s.Connection != 0, connection, len(s.Subscriptions)
 	if s.Expiry == kernel.SessionForever {
 		info.Expiry = -1
 	}
@@ -47,56 +115,69 @@ func describeSession(vhost, clientID string, s *broker.SessionStatus) mqttSessio
 		info.ExpiresAt = s.ExpiresAt.UnixMilli()
 	}
 	for _, sub := range s.Subscriptions {
-		if sub.Group != nil && sub.Group.IsSession() {
-			info.Ready, info.Unacked = info.Ready+sub.Ready, info.Unacked+sub.Unacked
+		d := mqttSubscriptionInfo{Filter: sub.Filter, QoS: sub.QoS}
+		if sub.Group != nil && groups[*sub.Group] != nil {
+			g := groups[*sub.Group]
+			d.Topic, d.TopicKind, d.Ready, d.Unacked = g.Address.Topic, topicKinds[g.Address.Kind], g.Count(statuspb.Ready), g.Count(statuspb.Unacked)
+			if info.Incomplete = info.Incomplete || g.Stats == nil; g.Address.IsSession() {
+				info.Ready, info.Unacked = info.Ready+d.Ready, info.Unacked+d.Unacked
+			}
 		}
+		row.subscriptions = append(row.subscriptions, d)
 	}
-	return info
 }
 
-// listMQTTSessions is GET /api/mqtt/sessions and /api/mqtt/sessions/{vhost}. As with
-// connections, users without the monitoring tag see only their own.
+// listMQTTSessions is GET /api/mqtt/sessions and /api/mqtt/sessions/{vhost}.
 func listMQTTSessions(c *call) error {
-	var rows []broker.SessionRef
+	l := listing[sessionRow]{name: func(row *sessionRow) string { return row.clientID }, show: func(row *sessionRow) any { return &row.info }}
 	for _, vhost := range c.selectedVHosts() {
-		for _, ref := range c.s.node.SessionRefs(vhost) {
-			if c.canSee(ref.Owner, vhost) {
-				rows = append(rows, ref)
+		rows, err := c.visibleSessions(vhost)
+		if err := c.tolerateDown(vhost, err); err != nil {
+			return err
+		}
+		l.rows = append(l.rows, rows...)
+	}
+	l.load = func(rows []sessionRow, _ string) {
+		byVHost := map[string]map[string]*sessionRow{}
+		for i, row := range rows {
+			if byVHost[row.vhost] == nil {
+				byVHost[row.vhost] = map[string]*sessionRow{}
+			}
+			byVHost[row.vhost][row.clientID] = &rows[i]
+		}
+		for vhost, rows := range byVHost {
+			if err := c.loadSessions(vhost, rows); err != nil {
+				for _, row := range rows {
+					row.info.Incomplete = true
+				}
 			}
 		}
 	}
-	return list(c, rows, func(ref *broker.SessionRef) string { return ref.ClientID }, func(ref *broker.SessionRef) any {
-		s, _ := c.s.node.SessionStatus(ref.Tenant, ref.ClientID) // a session that has just ended is listed as empty
-		return describeSession(ref.Tenant, ref.ClientID, &s)
-	})
+	return l.respond(c)
 }
 
 // mqttSession returns the session named in the path.
-func (c *call) mqttSession() (broker.SessionStatus, error) {
-	s, ok := c.s.node.SessionStatus(c.args[0], c.args[1])
-	if !ok || !c.canSee(s.Owner, c.args[0]) {
-		return s, errNotFound
+func (c *call) mqttSession() (*sessionRow, error) {
+	row := &sessionRow{}
+	if err := c.loadSessions(c.args[0], map[string]*sessionRow{c.args[1]: row}); err != nil {
+		return nil, err
 	}
-	return s, nil
+	if !row.found || !c.canSee(row.info.User, c.args[0]) {
+		return nil, errNotFound
+	}
+	return row, nil
 }
 
 // getMQTTSession is GET /api/mqtt/sessions/{vhost}/{client}.
 func getMQTTSession(c *call) error {
-	s, err := c.mqttSession()
+	row, err := c.mqttSession()
 	if err != nil {
 		return err
-	}
-	subscriptions := make([]mqttSubscriptionInfo, len(s.Subscriptions))
-	for i, sub := range s.Subscriptions {
-		subscriptions[i] = mqttSubscriptionInfo{Filter: sub.Filter, QoS: sub.QoS, Ready: sub.Ready, Unacked: sub.Unacked}
-		if sub.Group != nil {
-			subscriptions[i].Topic, subscriptions[i].TopicKind = sub.Group.Topic, topicKinds[sub.Group.Kind]
-		}
 	}
 	return writeObject(c, struct {
 		mqttSessionInfo
 		Details []mqttSubscriptionInfo `json:"subscription_details"`
-	}{describeSession(c.args[0], c.args[1], &s), subscriptions})
+	}{row.info, row.subscriptions})
 }
 
 // deleteMQTTSession is DELETE /api/mqtt/sessions/{vhost}/{client}. It acts like a client
@@ -107,9 +188,9 @@ func deleteMQTTSession(c *call) error {
 		return err
 	}
 	err := c.withConn(c.args[0], func(conn *broker.Conn) error {
-		s, _, err := conn.AttachSession(c.r.Context(), broker.AttachRequest{ClientID: c.args[1], Clean: true}, nil)
+		s, _, err := conn.AttachSession(c.r.Context(), session.Request{ClientID: c.args[1], Clean: true}, nil)
 		if err == nil {
-			s.Detach(0)
+			s.Close()
 		}
 		return err
 	})
@@ -138,7 +219,7 @@ func listRetained(c *call) error {
 	}
 	messages, bytes, more := []retainedInfo{}, 0, false
 	err = c.withConn(c.args[0], func(conn *broker.Conn) error {
-		return conn.BrowseRetained(c.r.Context(), cmp.Or(q.Get("filter"), "#"), q.Get("after"), func(topic string, r *kernel.Record) bool {
+		return c.s.broker.Retained.Browse(c.r.Context(), conn.Client, cmp.Or(q.Get("filter"), "#"), q.Get("after"), func(topic string, r *kernel.Record) bool {
 			if more = len(messages) == limits.count || bytes >= maxBrowseBytes; more {
 				return false
 			}
@@ -169,7 +250,6 @@ func deleteRetained(c *call) error {
 		result := make(publishResult, 1)
 		p := conn.Publisher(result)
 		defer p.Close()
-		conn.AwaitGracePeriod(c.r.Context())
 		if _, err := p.Retain(c.args[1], &kernel.Record{Key: []byte(c.args[1]), Value: []byte{}}, 0); err != nil {
 			return err
 		}

@@ -1,44 +1,50 @@
 package admin
 
 import (
+	"cmp"
 	"os"
 	"runtime"
 	"runtime/debug"
 	"runtime/metrics"
 	"slices"
-	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/status"
+	"github.com/trivium-mq/trivium/kernel/status/statuspb"
 )
 
-// nodeInfo describes the leader. RabbitMQ's Erlang-specific fields are omitted.
+// nodeInfo describes a node. RabbitMQ's Erlang-specific fields are omitted.
 type nodeInfo struct {
-	Name          string         `json:"name"`
-	Type          string         `json:"type"`
-	Running       bool           `json:"running"`
+	Name         string        `json:"name"`
+	Type         string        `json:"type"`
+	Running      bool          `json:"running"`
+	MemAlarm     bool          `json:"mem_alarm"`
+	DiskAlarm    bool          `json:"disk_free_alarm"`
+	Draining     bool          `json:"being_drained"`
+	Applications []application `json:"applications"`
+	Partitions   []string      `json:"partitions"`
+	Plugins      []string      `json:"enabled_plugins"`
+	Links        []string      `json:"cluster_links"`
+	*nodeFigures               // nil if the node did not answer
+}
+
+type nodeFigures struct {
 	Uptime        int64          `json:"uptime"` // milliseconds
-	PID           int            `json:"os_pid,string"`
-	Processors    int            `json:"processors"`
-	Goroutines    int            `json:"proc_used"`
-	MemUsed       uint64         `json:"mem_used"`
-	MemLimit      int64          `json:"mem_limit"` // the Go runtime's soft memory limit
-	MemAlarm      bool           `json:"mem_alarm"`
-	DiskAlarm     bool           `json:"disk_free_alarm"`
+	PID           int64          `json:"os_pid,string"`
+	Processors    int64          `json:"processors"`
+	Goroutines    int64          `json:"proc_used"`
+	MemUsed       int64          `json:"mem_used"`
+	MemLimit      int64          `json:"mem_limit"`       // the Go runtime's soft memory limit
 	DiskFree      int64          `json:"disk_free"`       // bytes
 	DiskLimit     int64          `json:"disk_free_limit"` // below this, publishes are blocked
-	Sockets       int            `json:"sockets_used"`
-	FilesUsed     int            `json:"fd_used"`
-	FilesLimit    int            `json:"fd_total"`
-	Draining      bool           `json:"being_drained"`
+	Sockets       int64          `json:"sockets_used"`
+	FilesUsed     int64          `json:"fd_used"`
+	FilesLimit    int64          `json:"fd_total"`
 	RunQueue      int            `json:"run_queue"`
 	RatesMode     string         `json:"rates_mode"`
 	ExchangeTypes []exchangeType `json:"exchange_types"`
 	Mechanisms    []mechanism    `json:"auth_mechanisms"`
-	Applications  []application  `json:"applications"`
 	Contexts      []contextInfo  `json:"contexts"`
-	Partitions    []string       `json:"partitions"`
-	Plugins       []string       `json:"enabled_plugins"`
-	Links         []string       `json:"cluster_links"`
 }
 
 type mechanism struct {
@@ -53,89 +59,91 @@ type application struct {
 	Version     string `json:"version"`
 }
 
-func (s *Server) nodeInfo() nodeInfo {
-	o, alarms := s.node.Overview(), s.node.CurrentAlarms()
-	name := s.nodeName(o.NodeID)
-	_, contexts := s.listeners(name)
+// nodeName returns the name of the node with an ID, in RabbitMQ's format.
+func nodeName(id string) string { return "trivium@" + id }
+
+func isOnline(n *kernel.ClusterNode) bool {
+	return n.State != kernel.NodeUnreachable && n.State != kernel.NodeRefused
+}
+
+// figures measures this node.
+func (s *Server) figures() *statuspb.NodeFigures {
 	memory := []metrics.Sample{{Name: "/memory/classes/total:bytes"}, {Name: "/memory/classes/heap/released:bytes"}}
 	metrics.Read(memory)
-	filesUsed, filesLimit := s.openFiles()
+	f := &statuspb.NodeFigures{
+		Version: s.cfg.Version, Ready: s.cfg.Ready() == nil, Pid: int64(os.Getpid()),
+		Processors: int64(runtime.GOMAXPROCS(0)), Goroutines: int64(runtime.NumGoroutine()),
+		MemoryUsed: int64(memory[0].Value.Uint64() - memory[1].Value.Uint64()), MemoryLimit: debug.SetMemoryLimit(-1),
+		Alarms: s.activeAlarms(), Listeners: s.listeners(),
+	}
+	f.DiskFree, f.DiskLimit = s.broker.Node.Disk()
+	if s.cfg.OpenFiles != nil {
+		used, limit := s.cfg.OpenFiles()
+		f.FilesUsed, f.FilesLimit = int64(used), int64(limit)
+	}
+	return f
+}
+
+// listeners returns this node's listening sockets.
+func (s *Server) listeners() (list []*statuspb.Listener) {
+	if s.cfg.Listeners == nil {
+		return nil
+	}
+	for _, l := range s.cfg.Listeners() {
+		list = append(list, &statuspb.Listener{Protocol: l.Protocol, Address: status.NewAddress(l.Address)})
+	}
+	return list
+}
+
+func newNodeInfo(id, version string) nodeInfo {
 	return nodeInfo{
-		Name: name, Type: "disc", Running: s.node.Ready() == nil, Uptime: time.Since(o.Started).Milliseconds(), PID: os.Getpid(),
-		Processors: runtime.GOMAXPROCS(0), Goroutines: runtime.NumGoroutine(),
-		MemUsed: memory[0].Value.Uint64() - memory[1].Value.Uint64(), MemLimit: debug.SetMemoryLimit(-1),
-		MemAlarm: alarms.Memory.On, DiskAlarm: alarms.Disk.On, DiskFree: o.DiskFree, DiskLimit: o.DiskLow,
-		FilesUsed: filesUsed, FilesLimit: filesLimit, Draining: s.cfg.Peers != nil && isDraining(s.cfg.Peers(false), o.NodeID),
-		Sockets: o.Connections, RatesMode: "basic", ExchangeTypes: exchangeTypes,
-		Mechanisms:   []mechanism{{"PLAIN", "SASL PLAIN authentication mechanism", true}, {"AMQPLAIN", "QPid AMQPLAIN mechanism", true}},
-		Applications: []application{{"trivium", "Trivium", o.Version}},
-		Contexts:     contexts, Partitions: []string{}, Plugins: []string{}, Links: []string{},
+		Name: nodeName(id), Type: "disc", Applications: []application{{"trivium", "Trivium", version}},
+		Partitions: []string{}, Plugins: []string{}, Links: []string{},
 	}
 }
 
-// openFiles returns the number of open file descriptors and their limit, or zeros if they
-// are unknown.
-func (s *Server) openFiles() (used, limit int) {
-	if s.cfg.OpenFiles == nil {
-		return 0, 0
+func describeNode(f *statuspb.NodeFigures) nodeInfo {
+	info := newNodeInfo(f.Name, f.Version)
+	info.Running = f.Ready
+	_, info.MemAlarm = f.Alarms["memory"]
+	_, info.DiskAlarm = f.Alarms["disk"]
+	_, contexts := describeListeners(f.Name, f.Listeners)
+	info.nodeFigures = &nodeFigures{
+		Uptime: f.Uptime, PID: f.Pid, Processors: f.Processors, Goroutines: f.Goroutines, MemUsed: f.MemoryUsed, MemLimit: f.MemoryLimit,
+		DiskFree: f.DiskFree, DiskLimit: f.DiskLimit, Sockets: f.Connections, FilesUsed: f.FilesUsed, FilesLimit: f.FilesLimit,
+		RatesMode: "basic", ExchangeTypes: exchangeTypes, Contexts: contexts,
+		Mechanisms: []mechanism{{"PLAIN", "SASL PLAIN authentication mechanism", true}, {"AMQPLAIN", "QPid AMQPLAIN mechanism", true}},
 	}
-	return s.cfg.OpenFiles()
+	return info
 }
 
-func isDraining(nodes []kernel.ClusterNode, id string) bool {
-	return slices.ContainsFunc(nodes, func(n kernel.ClusterNode) bool { return n.Name == id && n.Draining })
-}
-
-// peerInfo describes a follower. Its own /metrics page has the details. MemAlarm is always
-// false, because only the leader's memory alarm blocks publishers.
-type peerInfo struct {
-	Name         string        `json:"name"`
-	Type         string        `json:"type"`
-	Running      bool          `json:"running"`
-	MemAlarm     bool          `json:"mem_alarm"`
-	DiskAlarm    bool          `json:"disk_free_alarm"` // as last reported
-	Draining     bool          `json:"being_drained"`
-	Applications []application `json:"applications"`
-	Partitions   []string      `json:"partitions"`
-	Plugins      []string      `json:"enabled_plugins"`
-	Links        []string      `json:"cluster_links"`
-}
-
-// namedNode holds a nodeInfo or a peerInfo.
-type namedNode struct {
-	name string
-	info any
-}
-
-func (s *Server) nodes() []namedNode {
-	this := s.nodeInfo()
-	out := []namedNode{{this.Name, this}}
-	if s.cfg.Peers == nil {
-		return out
+// nodes describes all members, by name.
+func (c *call) nodes() (list []nodeInfo) {
+	for _, f := range c.s.status.Nodes(c.r.Context()) {
+		list = append(list, describeNode(f))
 	}
-	for _, n := range s.cfg.Peers(false) {
-		name := s.nodeName(n.Name)
-		if name == this.Name || n.Name == s.id() {
-			continue
+	for _, n := range c.s.node.Nodes(false) {
+		i := slices.IndexFunc(list, func(info nodeInfo) bool { return info.Name == nodeName(n.Name) })
+		if i < 0 {
+			i, list = len(list), append(list, newNodeInfo(n.Name, n.Version))
+			list[i].DiskAlarm = n.Low // as last reported
 		}
-		out = append(out, namedNode{name, peerInfo{
-			Name: name, Type: "disc", Running: n.State != kernel.NodeUnreachable && n.State != kernel.NodeRefused, DiskAlarm: n.Low, Draining: n.Draining,
-			Applications: []application{{"trivium", "Trivium", n.Version}}, Partitions: []string{}, Plugins: []string{}, Links: []string{},
-		}})
+		list[i].Draining = n.Draining
 	}
-	return out
+	slices.SortFunc(list, func(x, y nodeInfo) int { return cmp.Compare(x.Name, y.Name) })
+	return list
 }
 
 // listNodes is GET /api/nodes.
 func listNodes(c *call) error {
-	return list(c, c.s.nodes(), func(n *namedNode) string { return n.name }, func(n *namedNode) any { return n.info })
+	return list(c, c.nodes(), func(n *nodeInfo) string { return n.Name }, func(n *nodeInfo) any { return n })
 }
 
 // getNode is GET /api/nodes/{name}.
 func getNode(c *call) error {
-	for _, n := range c.s.nodes() {
-		if n.name == c.args[0] {
-			return writeObject(c, n.info)
+	for _, n := range c.nodes() {
+		if n.Name == c.args[0] {
+			return writeObject(c, n)
 		}
 	}
 	return errNotFound

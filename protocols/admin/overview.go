@@ -1,12 +1,13 @@
 package admin
 
 import (
-	"net"
+	"cmp"
 	"net/http"
-	"time"
+	"slices"
+	"strconv"
 
-	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/broker"
+	"github.com/trivium-mq/trivium/kernel/status"
+	"github.com/trivium-mq/trivium/kernel/status/statuspb"
 )
 
 // rabbitMQVersion is the RabbitMQ release whose API this package follows. Clients use it
@@ -36,6 +37,9 @@ type overview struct {
 	Contexts          []contextInfo  `json:"contexts"`
 	// Uptime is in milliseconds, as in RabbitMQ's node resource.
 	Uptime int64 `json:"uptime"`
+	// The totals hold the last known figures of these nodes and data groups, which did not answer.
+	MissingNodes  []string `json:"missing_nodes,omitempty"`
+	MissingGroups []uint32 `json:"missing_data_groups,omitempty"`
 }
 
 // totalStats adds the counters that are kept only for the whole broker.
@@ -49,11 +53,11 @@ type totalStats struct {
 	DroppedDetails  rate  `json:"drop_unroutable_details"`
 }
 
-func (m *measure) totalStats() totalStats {
-	s := totalStats{messageStats: m.messageStats()}
-	s.Confirm, s.ConfirmDetails = m.of(confirmed)
-	s.Returned, s.ReturnedDetails = m.of(returned)
-	s.Dropped, s.DroppedDetails = m.of(dropped)
+func newTotalStats(m *statuspb.Measure) totalStats {
+	s := totalStats{messageStats: newMessageStats(m)}
+	s.Confirm, s.ConfirmDetails = counter(m, statuspb.Confirmed)
+	s.Returned, s.ReturnedDetails = counter(m, statuspb.Returned)
+	s.Dropped, s.DroppedDetails = counter(m, statuspb.Dropped)
 	return s
 }
 
@@ -64,16 +68,16 @@ type exchangeType struct {
 }
 
 type churn struct {
-	ConnectionCreated uint64 `json:"connection_created"`
-	ConnectionClosed  uint64 `json:"connection_closed"`
+	ConnectionCreated int64 `json:"connection_created"`
+	ConnectionClosed  int64 `json:"connection_closed"`
 }
 
 type objects struct {
-	Channels    int `json:"channels"`
-	Connections int `json:"connections"`
-	Consumers   int `json:"consumers"`
-	Exchanges   int `json:"exchanges"`
-	Queues      int `json:"queues"`
+	Channels    int64 `json:"channels"`
+	Connections int64 `json:"connections"`
+	Consumers   int64 `json:"consumers"`
+	Exchanges   int64 `json:"exchanges"`
+	Queues      int64 `json:"queues"`
 }
 
 type listenerInfo struct {
@@ -107,24 +111,37 @@ var exchangeTypes = []exchangeType{
 // the totals of all tenants and the listeners.
 func getOverview(c *call) error {
 	s := c.s
-	now, o := time.Now(), s.node.Overview()
-	name := s.nodeName(o.NodeID)
 	out := overview{
 		ManagementVersion: rabbitMQVersion, RabbitMQVersion: rabbitMQVersion, RatesMode: "basic",
-		ProductName: productName, ProductVersion: o.Version, ClusterName: s.clusterName(o.NodeID), Node: name,
+		ProductName: productName, ProductVersion: s.cfg.Version, ClusterName: s.clusterName(), Node: nodeName(s.id),
 		ExchangeTypes: exchangeTypes, Listeners: []listenerInfo{}, Contexts: []contextInfo{},
-		Uptime: now.Sub(o.Started).Milliseconds(),
+		Uptime: s.status.Uptime().Milliseconds(),
 	}
-	var m measure
+	var t status.Totals
 	if c.hasRole(roleMonitoring) {
-		m, out.ChurnRates = s.measureTotal(now, &o), churnOf(&o)
-		out.ObjectTotals = objects{Channels: s.node.ChannelCount(), Connections: o.Connections, Consumers: o.Consumers, Exchanges: o.Exchanges, Queues: o.Queues}
-		out.Listeners, out.Contexts = s.listeners(name)
+		t = s.status.Totals(c.r.Context())
+		out.Listeners, out.Contexts = describeListeners(s.id, s.listeners())
 	} else {
-		out.ObjectTotals, m = c.visibleTotals(now)
+		t = c.visibleTotals()
 	}
-	out.MessageStats, out.QueueTotals = m.totalStats(), m.depth()
+	out.MessageStats, out.QueueTotals = newTotalStats(t.Measure), newDepth(t.Measure)
+	out.ChurnRates = churn{t.Measure.Count(statuspb.Opened), t.Measure.Count(statuspb.Closed)}
+	out.ObjectTotals = objects{Channels: t.Channels, Connections: t.Connections, Consumers: t.Consumers, Exchanges: t.Exchanges, Queues: t.Queues}
+	out.MissingNodes, out.MissingGroups = nodeNames(t.MissingNodes), t.MissingGroups
+	c.markMissing(t.MissingNodes)
 	return writeObject(c, out)
+}
+
+// getHistory is GET /api/history. The since parameter lets a client poll for new points.
+func getHistory(c *call) error {
+	var since int64
+	if text := c.r.URL.Query().Get("since"); text != "" {
+		var err error
+		if since, err = strconv.ParseInt(text, 10, 64); err != nil {
+			return badRequest("since must be a time in Unix milliseconds")
+		}
+	}
+	return c.writeJSON(c.s.status.History(since))
 }
 
 // getVersion is GET /api/version.
@@ -135,95 +152,40 @@ func getVersion(c *call) error {
 
 // visibleTotals counts the objects that the user may list, and sums the counters of the
 // queues among them.
-func (c *call) visibleTotals(now time.Time) (total objects, sum measure) {
-	queues := c.s.node.QueueStatuses()
-	visible := map[string]bool{}
-	for _, tenant := range c.visibleVHosts() {
-		visible[tenant] = true
-		total.Exchanges += len(c.s.node.Exchanges(tenant))
+func (c *call) visibleTotals() status.Totals {
+	t, vhosts := status.Totals{Measure: &statuspb.Measure{}}, c.visibleVHosts()
+	for _, vhost := range vhosts {
+		t.Exchanges += int64(len(c.s.status.Exchanges(vhost)))
 	}
-	for _, conn := range c.connections() {
-		total.Connections++
-		total.Channels += len(conn.Channels)
+	for _, conn := range c.connections(&statuspb.ConnectionsRequest{Traffic: true}) {
+		t.Connections++
+		t.Channels += int64(len(conn.Channels))
 	}
-	for i := range queues {
-		q := &queues[i]
-		if !visible[q.Address.Tenant] {
-			continue
+	for _, q := range c.measure(c.s.status.Queues(vhosts...), nil) {
+		t.Queues++
+		t.Consumers += int64(q.Stats.GetConsumerCount())
+		t.Measure.Add(q.Stats.GetMeasure())
+		if group := q.Topic.Location.Group; q.Stats == nil && group != 0 && !slices.Contains(t.MissingGroups, group) {
+			t.MissingGroups = append(t.MissingGroups, group)
 		}
-		total.Queues++
-		total.Consumers += q.Info.Consumers
-		m := c.s.measureQueue(now, q)
-		sum.add(&m)
 	}
-	return total, sum
+	return t
 }
 
-// listeners describes all listening sockets, and separately those that serve this API.
-func (s *Server) listeners(node string) ([]listenerInfo, []contextInfo) {
+// describeListeners describes a node's listening sockets, and separately those that serve this API.
+func describeListeners(id string, listeners []*statuspb.Listener) ([]listenerInfo, []contextInfo) {
 	list, contexts := []listenerInfo{}, []contextInfo{}
-	if s.cfg.Listeners == nil {
-		return list, contexts
-	}
-	for _, l := range s.cfg.Listeners() {
-		info := listenerInfo{Node: node, Protocol: l.Protocol, IPAddress: l.Address.String()}
-		if tcp, ok := l.Address.(*net.TCPAddr); ok {
-			info.IPAddress, info.Port = tcp.IP.String(), tcp.Port
-		}
+	for _, l := range listeners {
+		info := listenerInfo{Node: nodeName(id), Protocol: l.Protocol}
+		info.IPAddress, info.Port = hostPort(l.Address)
 		list = append(list, info)
 		if l.Protocol == protocol {
 			contexts = append(contexts, contextInfo{
-				Node: node, Description: "Trivium Management", Path: "/", Port: info.Port, SSLOptions: []string{},
+				Node: info.Node, Description: "Trivium Management", Path: "/", Port: info.Port, SSLOptions: []string{},
 			})
 		}
 	}
 	return list, contexts
 }
 
-// churnOf sums the connection counters of all protocols, including clients connected
-// through followers.
-func churnOf(o *broker.Overview) (sum churn) {
-	for _, where := range []map[kernel.Protocol]*broker.Counters{o.Protocols, o.Remote} {
-		for _, c := range where {
-			sum.ConnectionCreated += c.Opened.Load()
-			sum.ConnectionClosed += c.Closed.Load()
-		}
-	}
-	return sum
-}
-
-// name returns this node's name.
-func (s *Server) name() string {
-	return s.nodeName(s.id())
-}
-
-// id returns this node's ID.
-func (s *Server) id() string {
-	s.idOnce.Do(func() { s.nodeID = s.node.Overview().NodeID })
-	return s.nodeID
-}
-
-// nodeOf returns the name of the node that holds a connection's socket.
-func (s *Server) nodeOf(x *kernel.ConnectionInfo) string {
-	if x.Node == "" {
-		return s.name()
-	}
-	return s.nodeName(x.Node)
-}
-
-// nodeNamePrefix precedes the node ID in a node's name.
-const nodeNamePrefix = "trivium@"
-
-func (s *Server) nodeName(id string) string {
-	if s.cfg.Name != "" {
-		return s.cfg.Name
-	}
-	return nodeNamePrefix + id
-}
-
-func (s *Server) clusterName(id string) string {
-	if s.cfg.Cluster != "" {
-		return s.cfg.Cluster
-	}
-	return s.nodeName(id)
-}
+func (s *Server) clusterName() string { return cmp.Or(s.cfg.Cluster, nodeName(s.id)) }

@@ -27,7 +27,7 @@ type globalParameter struct {
 }
 
 func (s *Server) globalParameters() []globalParameter {
-	return []globalParameter{{"cluster_name", s.clusterName(s.id())}}
+	return []globalParameter{{"cluster_name", s.clusterName()}}
 }
 
 // listGlobalParameters is GET /api/global-parameters.
@@ -39,7 +39,7 @@ func listGlobalParameters(c *call) error {
 func getClusterName(c *call) error {
 	return writeObject(c, struct {
 		Name string `json:"name"`
-	}{c.s.clusterName(c.s.id())})
+	}{c.s.clusterName()})
 }
 
 // featureFlag is an element of GET /api/feature-flags.

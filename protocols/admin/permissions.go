@@ -21,7 +21,7 @@ func describePermission(p *kernel.Permission) any {
 func listPermissions(want func(c *call, p *kernel.Permission) bool) handler {
 	return func(c *call) error {
 		rows := []kernel.Permission{}
-		for _, p := range c.s.node.Permissions() {
+		for _, p := range c.s.broker.Permissions() {
 			if want(c, &p) {
 				rows = append(rows, p)
 			}
@@ -36,7 +36,7 @@ func permissionWithin(c *call, p *kernel.Permission) bool { return p.Tenant == c
 
 // vhostPermissions is GET /api/vhosts/{vhost}/permissions.
 func vhostPermissions(c *call) error {
-	if !c.s.node.HasTenant(c.args[0]) {
+	if !c.s.topology.HasTenant(c.args[0]) {
 		return errNotFound
 	}
 	return listPermissions(permissionWithin)(c)
@@ -44,7 +44,7 @@ func vhostPermissions(c *call) error {
 
 // getPermission is GET /api/permissions/{vhost}/{user}.
 func getPermission(c *call) error {
-	p, err := c.s.node.Permission(c.args[0], c.args[1])
+	p, err := c.s.broker.Permission(c.args[0], c.args[1])
 	if err != nil {
 		return errNotFound
 	}
@@ -60,10 +60,10 @@ func putPermission(c *call) error {
 	if err := requireKeys("configure", body.Configure == nil, "write", body.Write == nil, "read", body.Read == nil); err != nil {
 		return err
 	}
-	_, absent := c.s.node.Permission(c.args[0], c.args[1])
+	_, absent := c.s.broker.Permission(c.args[0], c.args[1])
 	p := kernel.Permission{Tenant: c.args[0], User: c.args[1], Configure: *body.Configure, Write: *body.Write, Read: *body.Read}
 	auditOf(c.r).add(permissionFields(&p))
-	if err := c.s.node.PutPermission(c.r.Context(), p); err != nil {
+	if err := c.s.broker.PutPermission(c.r.Context(), p); err != nil {
 		return permissionError(err)
 	}
 	return c.createdOrUpdated(absent != nil)
@@ -79,7 +79,7 @@ func permissionError(err error) error {
 
 // deletePermission is DELETE /api/permissions/{vhost}/{user}.
 func deletePermission(c *call) error {
-	err := c.s.node.DropPermission(c.r.Context(), c.args[0], c.args[1])
+	err := c.s.broker.DropPermission(c.r.Context(), c.args[0], c.args[1])
 	if err != nil && kernel.CodeOf(err) == kernel.CodeNotFound {
 		return errNotFound
 	}
@@ -105,7 +105,7 @@ func describeTopicPermission(p *kernel.TopicPermission) any {
 // topicPermissions returns the topic permissions that match want.
 func (c *call) topicPermissions(want func(c *call, p *kernel.TopicPermission) bool) []kernel.TopicPermission {
 	rows := []kernel.TopicPermission{}
-	for _, p := range c.s.node.TopicPermissions() {
+	for _, p := range c.s.broker.TopicPermissions() {
 		if want(c, &p) {
 			rows = append(rows, p)
 		}
@@ -133,7 +133,7 @@ func topicPermissionBetween(c *call, p *kernel.TopicPermission) bool {
 
 // vhostTopicPermissions is GET /api/vhosts/{vhost}/topic-permissions.
 func vhostTopicPermissions(c *call) error {
-	if !c.s.node.HasTenant(c.args[0]) {
+	if !c.s.topology.HasTenant(c.args[0]) {
 		return errNotFound
 	}
 	return listTopicPermissions(topicPermissionWithin)(c)
@@ -163,7 +163,7 @@ func putTopicPermission(c *call) error {
 	for _, old := range c.topicPermissions(topicPermissionBetween) {
 		created = created && old.Exchange != p.Exchange
 	}
-	if err := c.s.node.PutTopicPermission(c.r.Context(), p); err != nil {
+	if err := c.s.broker.PutTopicPermission(c.r.Context(), p); err != nil {
 		return permissionError(err)
 	}
 	return c.createdOrUpdated(created)
@@ -175,7 +175,7 @@ func deleteTopicPermissions(c *call) error {
 	if len(c.args) == 3 {
 		exchange = c.args[2]
 	}
-	err := c.s.node.DropTopicPermission(c.r.Context(), c.args[0], c.args[1], exchange)
+	err := c.s.broker.DropTopicPermission(c.r.Context(), c.args[0], c.args[1], exchange)
 	if err != nil && kernel.CodeOf(err) == kernel.CodeNotFound {
 		return errNotFound
 	}

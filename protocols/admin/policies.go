@@ -4,7 +4,6 @@ import (
 	"slices"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/broker"
 )
 
 // policyInfo describes a policy or an operator policy.
@@ -43,7 +42,7 @@ func (s *Server) policy(vhost string, operator bool, name string, b *policyBody)
 	if p.Definition, err = s.cfg.Mapper.Arguments(*b.Definition); err != nil {
 		return p, err
 	}
-	if err := broker.CheckPolicy(&p); err != nil {
+	if err := topology.CheckPolicy(&p); err != nil {
 		return p, badRequest("Validation failed\n\n" + err.Error() + "\n")
 	}
 	return p, nil
@@ -57,7 +56,7 @@ func listPolicies(operator bool) handler {
 		if len(vhosts) == 0 {
 			vhosts = c.visibleVHosts()
 		}
-		rows := slices.DeleteFunc(c.s.node.Policies(), func(p kernel.Policy) bool {
+		rows := slices.DeleteFunc(c.s.topology.Policies(), func(p kernel.Policy) bool {
 			return p.Operator != operator || !slices.Contains(vhosts, p.Tenant)
 		})
 		return list(c, rows, func(p *kernel.Policy) string { return p.Name }, func(p *kernel.Policy) any { return c.s.policyInfo(p) })
@@ -67,7 +66,7 @@ func listPolicies(operator bool) handler {
 // getPolicy is GET /api/policies/{vhost}/{name}.
 func getPolicy(operator bool) handler {
 	return func(c *call) error {
-		p, err := c.s.node.Policy(c.args[0], operator, c.args[1])
+		p, err := c.s.topology.Policy(c.args[0], operator, c.args[1])
 		if err != nil {
 			return errNotFound
 		}
@@ -87,8 +86,8 @@ func putPolicy(operator bool) handler {
 			return err
 		}
 		auditOf(c.r).add(c.s.policyFields(&p))
-		_, absent := c.s.node.Policy(p.Tenant, operator, p.Name)
-		if err := c.s.node.PutPolicy(c.r.Context(), p); err != nil {
+		_, absent := c.s.topology.Policy(p.Tenant, operator, p.Name)
+		if err := c.s.topology.PutPolicy(c.r.Context(), p); err != nil {
 			return err
 		}
 		return c.createdOrUpdated(absent != nil)
@@ -98,7 +97,7 @@ func putPolicy(operator bool) handler {
 // deletePolicy is DELETE /api/policies/{vhost}/{name}.
 func deletePolicy(operator bool) handler {
 	return func(c *call) error {
-		err := c.s.node.DropPolicy(c.r.Context(), c.args[0], operator, c.args[1])
+		err := c.s.topology.DropPolicy(c.r.Context(), c.args[0], operator, c.args[1])
 		if err != nil && kernel.CodeOf(err) == kernel.CodeNotFound {
 			return errNotFound
 		}

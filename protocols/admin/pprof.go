@@ -12,14 +12,11 @@ const pprofPath = "/debug/pprof/"
 
 // profile serves the profiles of the node that received the request, to administrators.
 // It omits net/http/pprof's cmdline, which may contain the administrator's password.
-func (g *Gateway) profile(w http.ResponseWriter, r *http.Request) {
-	if !g.awaitOpen(w, r) {
-		return
+func profile(c *call) error {
+	if err := c.authorize(roleNodeAdministrator); err != nil {
+		return err
 	}
-	if err := authorizeLocal(r, g.cfg.Local(), true); err != nil {
-		g.writeError(w, r, err)
-		return
-	}
+	w, r := c.w, c.r
 	// The read timeout would cancel a long profile. pprof extends the write timeout itself.
 	_ = http.NewResponseController(w).SetReadDeadline(time.Time{})
 	switch strings.TrimPrefix(r.URL.Path, pprofPath) {
@@ -30,4 +27,5 @@ func (g *Gateway) profile(w http.ResponseWriter, r *http.Request) {
 	default:
 		pprof.Index(w, r)
 	}
+	return nil
 }

@@ -8,6 +8,8 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker"
+	"github.com/trivium-mq/trivium/kernel/status"
+	"github.com/trivium-mq/trivium/kernel/status/statuspb"
 )
 
 // queueInfo is an element of GET /api/queues. Share groups that are not declared queues
@@ -16,18 +18,22 @@ type queueInfo struct {
 	Name         string         `json:"name"`
 	VHost        string         `json:"vhost"`
 	Type         string         `json:"type"`
-	Node         string         `json:"node"`
-	State        string         `json:"state"`
 	Durable      bool           `json:"durable"`
 	AutoDelete   bool           `json:"auto_delete"`
 	Exclusive    bool           `json:"exclusive"`
 	Arguments    map[string]any `json:"arguments"`
-	Consumers    int            `json:"consumers"`
 	Policy       *string        `json:"policy"`
 	OperatorPol  *string        `json:"operator_policy"`
 	EffectivePol map[string]any `json:"effective_policy_definition"`
-	SingleActive *string        `json:"single_active_consumer_tag"`
-	ExclusiveTag *string        `json:"exclusive_consumer_tag"`
+	placementInfo
+	*queueStats // nil while the state is down
+}
+
+// queueStats holds the fields that a queue's leader provides.
+type queueStats struct {
+	Consumers    int     `json:"consumers"`
+	SingleActive *string `json:"single_active_consumer_tag"`
+	ExclusiveTag *string `json:"exclusive_consumer_tag"`
 	// DeliveryLimit is a number or "unlimited". Only quorum queues have it.
 	DeliveryLimit any `json:"delivery_limit,omitempty"`
 	depth
@@ -50,21 +56,20 @@ type backlog struct {
 	OldestAge       int64  `json:"oldest_message_age_ms"`
 }
 
-func (s *Server) backlog(now time.Time, q *broker.QueueStatus) (b backlog) {
-	total := q.Info.Ready + q.Info.Held
-	if total == 0 {
+func newBacklog(q *status.Group) (b backlog) {
+	measured, ready := q.Stats.GetBacklog(), q.Count(statuspb.Ready)
+	if measured == nil {
 		return b
 	}
-	measured := s.node.QueueBacklog(q)
-	b.Bytes, b.ReadyBytes = measured.Bytes, int64(float64(measured.Bytes)*float64(q.Info.Ready)/float64(total))
+	b.Bytes, b.ReadyBytes = measured.Bytes, int64(float64(measured.Bytes)*float64(ready)/float64(ready+q.Count(statuspb.Unacked)))
 	b.UnackedBytes = b.Bytes - b.ReadyBytes
-	if q.Volatile {
+	if q.Topic.Volatile() {
 		b.RAMBytes, b.Memory = b.Bytes, b.Bytes
 	} else {
 		b.PersistentBytes = b.Bytes
 	}
 	if measured.Oldest > 0 {
-		b.Head, b.OldestAge = new(measured.Oldest/1000), max(now.UnixMilli()-measured.Oldest, 0)
+		b.Head, b.OldestAge = new(measured.Oldest/1000), max(time.Now().UnixMilli()-measured.Oldest, 0)
 	}
 	return b
 }
@@ -72,44 +77,35 @@ func (s *Server) backlog(now time.Time, q *broker.QueueStatus) (b backlog) {
 // queueDetails is the response of GET /api/queues/{vhost}/{name}.
 type queueDetails struct {
 	queueInfo
-	Owner      *ownerInfo     `json:"owner_pid_details,omitempty"`
+	Owner      *connectionRef `json:"owner_pid_details,omitempty"`
 	Consumers  []consumerInfo `json:"consumer_details"`
 	Deliveries []struct{}     `json:"deliveries"`
 	Incoming   []struct{}     `json:"incoming"`
 }
 
-// ownerInfo identifies the connection that owns an exclusive queue.
-type ownerInfo struct {
-	Name string `json:"name"`
-	Host string `json:"peer_host"`
-	Port int    `json:"peer_port"`
-}
-
-// listQueues is GET /api/queues.
+// listQueues is GET /api/queues and /api/queues/{vhost}.
 func listQueues(c *call) error {
-	seen := map[string]bool{}
-	for _, vhost := range c.visibleVHosts() {
-		seen[vhost] = true
+	l := listing[status.Group]{
+		rows: c.s.status.Queues(c.selectedVHosts()...), name: func(q *status.Group) string { return q.Name },
+		show: func(q *status.Group) any { return c.describeQueue(q) }, brief: briefQueue,
+		load: func(rows []status.Group, column string) {
+			if column != "name" && column != "vhost" {
+				c.measure(rows, &statuspb.Detail{Backlog: !isBriefColumn(column)})
+			}
+		},
 	}
-	return queuesOf(c, func(vhost string) bool { return seen[vhost] })
-}
-
-// listVHostQueues is GET /api/queues/{vhost}.
-func listVHostQueues(c *call) error {
-	return queuesOf(c, func(vhost string) bool { return vhost == c.args[0] })
-}
-
-func queuesOf(c *call, want func(vhost string) bool) error {
-	statuses := c.s.node.QueueStatuses()
-	d := c.s.describer()
-	rows := slices.DeleteFunc(statuses, func(q broker.QueueStatus) bool { return !want(q.Address.Tenant) })
-	l := listing[broker.QueueStatus]{rows: rows, name: queueName, show: func(q *broker.QueueStatus) any { return d.describe(q) }, brief: d.brief}
 	return l.respond(c)
 }
 
-// queue returns the queue named in the path.
-func (c *call) queue() (broker.QueueStatus, error) {
-	q, ok := c.s.node.QueueStatus(c.args[0], c.args[1])
+// measure sets the Stats of groups and returns them. detail may be nil.
+func (c *call) measure(groups []status.Group, detail *statuspb.Detail) []status.Group {
+	c.s.status.MeasureGroups(c.r.Context(), groups, detail)
+	return groups
+}
+
+// queue returns the definition of the queue named in the path.
+func (c *call) queue() (status.Group, error) {
+	q, ok := c.s.status.Queue(c.args[0], c.args[1])
 	if !ok {
 		return q, errNotFound
 	}
@@ -122,18 +118,16 @@ func getQueue(c *call) error {
 	if err != nil {
 		return err
 	}
-	d := c.s.describer()
-	out := queueDetails{queueInfo: d.describe(&q), Consumers: []consumerInfo{}, Deliveries: []struct{}{}, Incoming: []struct{}{}}
-	for _, m := range c.s.node.Consumers() {
-		if m.Address == q.Address {
+	measured := c.measure([]status.Group{q}, &statuspb.Detail{Backlog: true, Members: math.MaxInt32})
+	out := queueDetails{queueInfo: c.describeQueue(&measured[0]), Consumers: []consumerInfo{}, Deliveries: []struct{}{}, Incoming: []struct{}{}}
+	for _, m := range c.s.status.ConsumersOf(c.r.Context(), measured)[0] {
+		if !m.Pull {
 			out.Consumers = append(out.Consumers, c.s.consumerInfo(&m))
 		}
 	}
-	if q.Queue != nil && q.Queue.Exclusive {
-		if conn, err := c.s.node.Connection(q.Queue.Owner); err == nil {
-			o := ownerInfo{Name: connectionName(&conn.Info)}
-			o.Host, o.Port = hostPort(conn.Info.Remote)
-			out.Owner = &o
+	if d := q.Queue(); d != nil && d.Exclusive {
+		for _, owner := range c.s.status.ConnectionsByID(c.r.Context(), []uint64{uint64(d.Owner)}, false) {
+			out.Owner = new(newConnectionRef(owner))
 		}
 	}
 	return writeObject(c, out)
@@ -148,8 +142,8 @@ type queueBody struct {
 }
 
 // newQueue converts and validates a declaration. defaultType applies if it names no type.
-func (s *Server) newQueue(vhost, name string, b *queueBody, defaultType kernel.QueueType) (broker.QueueSpec, error) {
-	spec := broker.QueueSpec{Name: name, Durable: bool(b.Durable), AutoDelete: bool(b.AutoDelete)}
+func (s *Server) newQueue(vhost, name string, b *queueBody, defaultType kernel.QueueType) (topology.QueueSpec, error) {
+	spec := topology.QueueSpec{Name: name, Durable: bool(b.Durable), AutoDelete: bool(b.AutoDelete)}
 	if b.Exclusive {
 		return spec, badRequest("exclusive queues cannot be declared over HTTP")
 	}
@@ -168,11 +162,11 @@ func putQueue(c *call) error {
 	if err := c.read(&body); err != nil {
 		return err
 	}
-	spec, err := c.s.newQueue(c.args[0], c.args[1], &body, c.s.node.DefaultQueueType(c.args[0], c.args[1]))
+	spec, err := c.s.newQueue(c.args[0], c.args[1], &body, c.s.topology.DefaultQueueType(c.args[0], c.args[1]))
 	if err != nil {
 		return err
 	}
-	_, present := c.s.node.QueueStatus(c.args[0], spec.Name)
+	_, present := c.s.status.Queue(c.args[0], spec.Name)
 	err = c.withConn(c.args[0], func(conn *broker.Conn) error {
 		_, err := conn.DeclareQueue(c.r.Context(), spec)
 		return err
@@ -214,66 +208,65 @@ func purgeQueue(c *call) error {
 	return c.noContent()
 }
 
-// describer builds the queueInfo values of one response.
-type describer struct {
-	s    *Server
-	now  time.Time
-	node string
-}
-
-func (s *Server) describer() describer { return describer{s: s, now: time.Now(), node: s.name()} }
-
 // idleSinceLayout is RabbitMQ's format for idle_since.
 const idleSinceLayout = "2006-01-02T15:04:05.000-07:00"
 
-func (d *describer) describe(q *broker.QueueStatus) queueInfo {
-	info, m := d.s.queueInfo(q, d.node), d.s.measureQueue(d.now, q)
-	info.depth, info.MessageStats, info.backlog = m.depth(), m.messageStats(), d.s.backlog(d.now, q)
-	info.Utilisation = m.utilisation(q.Info.Consumers)
-	info.Capacity = info.Utilisation
-	if !m.idleSince.IsZero() {
-		info.IdleSince = m.idleSince.UTC().Format(idleSinceLayout)
+func (c *call) describeQueue(q *status.Group) queueInfo {
+	info := c.s.defineQueue(q)
+	info.placementInfo = c.placement(q.Topic.Location, q.Stats != nil)
+	if t, ok := c.s.broker.View.Tenant(q.Address.Tenant); ok {
+		p := t.QueuePolicies(q.Topic, q.Spec)
+		info.Policy, info.OperatorPol, info.EffectivePol = policyName(p.Policy), policyName(p.Operator), c.s.cfg.Mapper.Values(p.Definition())
+	}
+	g := q.Stats
+	if g == nil {
+		return info
+	}
+	info.queueStats = &queueStats{
+		Consumers: int(g.ConsumerCount), depth: newDepth(g.Measure), MessageStats: newMessageStats(g.Measure), backlog: newBacklog(q),
+		Utilisation: utilisation(g), Capacity: utilisation(g),
+	}
+	if g.ActiveTag != nil {
+		info.SingleActive = new(string(g.ActiveTag))
+	}
+	if since := g.Measure.GetIdleSince(); since != 0 {
+		info.IdleSince = time.UnixMilli(since).UTC().Format(idleSinceLayout)
+	}
+	if d := q.Queue(); d != nil && d.Type == kernel.Quorum {
+		if info.DeliveryLimit = g.DeliveryLimit; g.DeliveryLimit < 0 {
+			info.DeliveryLimit = "unlimited"
+		}
 	}
 	return info
 }
 
-// brief returns the columns by which queues are usually sorted. Unlike describe, it does
-// not match policies or read the log.
-func (d *describer) brief(q *broker.QueueStatus, column string) any {
-	switch {
-	case strings.HasPrefix(column, "message_stats."):
-		m := d.s.measureQueue(d.now, q)
-		return struct {
-			Stats messageStats `json:"message_stats"`
-		}{m.messageStats()}
-	case slices.Contains([]string{"name", "vhost", "consumers", "messages", "messages_ready", "messages_unacknowledged"}, column):
-		return struct {
-			Name      string `json:"name"`
-			VHost     string `json:"vhost"`
-			Consumers int    `json:"consumers"`
-			depth
-		}{queueName(q), q.Address.Tenant, q.Info.Consumers, (&measure{counts: counts{ready: q.Info.Ready, unacked: q.Info.Held}}).depth()}
-	}
-	return nil
+// isBriefColumn reports whether briefQueue has a column. Queues are usually sorted by these.
+func isBriefColumn(column string) bool {
+	return strings.HasPrefix(column, "message_stats.") ||
+		slices.Contains([]string{"name", "vhost", "consumers", "messages", "messages_ready", "messages_unacknowledged"}, column)
 }
 
-func (s *Server) queueInfo(q *broker.QueueStatus, node string) queueInfo {
-	info := queueInfo{
-		Name: queueName(q), VHost: q.Address.Tenant, Type: "classic", Node: node, State: "running",
-		Durable: !q.Volatile, Consumers: q.Info.Consumers, SingleActive: q.ActiveTag, Arguments: map[string]any{},
+// briefQueue is describeQueue without the policies and the backlog, which is read from the log.
+func briefQueue(q *status.Group, column string) any {
+	if !isBriefColumn(column) {
+		return nil
 	}
-	p := s.node.QueuePolicies(q)
-	info.Policy, info.OperatorPol = policyName(p.Policy), policyName(p.Operator)
-	info.EffectivePol = s.cfg.Mapper.Values(p.Definition())
-	if d := q.Queue; d != nil {
+	return &struct {
+		Name      string `json:"name"`
+		VHost     string `json:"vhost"`
+		Consumers int32  `json:"consumers"`
+		depth
+		Stats messageStats `json:"message_stats"`
+	}{q.Name, q.Address.Tenant, q.Stats.GetConsumerCount(), newDepth(q.Stats.GetMeasure()), newMessageStats(q.Stats.GetMeasure())}
+}
+
+// defineQueue returns the fields of a queue's declaration.
+func (s *Server) defineQueue(q *status.Group) queueInfo {
+	info := queueInfo{Name: q.Name, VHost: q.Address.Tenant, Type: "classic", Durable: !q.Topic.Volatile(), Arguments: map[string]any{}}
+	if d := q.Queue(); d != nil {
 		info.Type = d.Type.String()
 		info.Durable, info.AutoDelete, info.Exclusive = d.Durable, d.AutoDelete, d.Exclusive
 		info.Arguments = s.cfg.Mapper.Values(d.Arguments)
-		if d.Type == kernel.Quorum {
-			if info.DeliveryLimit = q.DeliveryLimit; q.DeliveryLimit < 0 {
-				info.DeliveryLimit = "unlimited"
-			}
-		}
 		if d.Type != kernel.Classic {
 			info.Arguments["x-queue-type"] = info.Type
 		}
@@ -286,12 +279,4 @@ func policyName(p *kernel.Policy) *string {
 		return nil
 	}
 	return &p.Name
-}
-
-// queueName returns a queue's name, or the share address of a group that is not a queue.
-func queueName(q *broker.QueueStatus) string {
-	if q.Address.IsOwn() {
-		return q.Address.Group
-	}
-	return q.Address.String()
 }

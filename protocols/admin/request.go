@@ -28,17 +28,19 @@ type call struct {
 	r    *http.Request
 	args []string // decoded path parameters
 	user kernel.User
+
+	placements map[kernel.Location]placementInfo // cache of placement
 }
 
 // connect opens a broker connection with the user's permissions. The caller must close it.
 func (c *call) connect(vhost string) (*broker.Conn, error) {
-	return c.s.node.Connect(kernel.Identity{User: c.user.Name, Tenant: vhost}, c.info(), nil)
+	return c.s.broker.Connect(kernel.Identity{User: c.user.Name, Tenant: vhost}, c.info(), nil)
 }
 
 // connectAsOperator opens a broker connection that skips permission checks. The caller
 // must close it.
 func (c *call) connectAsOperator(vhost string) (*broker.Conn, error) {
-	return c.s.node.Operate(kernel.Identity{User: c.user.Name, Tenant: vhost}, c.info())
+	return c.s.broker.Operate(kernel.Identity{User: c.user.Name, Tenant: vhost}, c.info())
 }
 
 func (c *call) info() kernel.ConnectionInfo {

@@ -15,11 +15,21 @@ const (
 	onDelete = http.MethodDelete
 )
 
-// resources lists the routes below /api. The first match wins. The router checks the
-// user's access to {vhost}, but not to {tenant}.
-var resources = slices.Concat(
-	clusterResources, accessResources, topologyResources, trafficResources, consoleResources, checkResources,
-)
+// resources lists the routes below /api that need a ready node. The first match wins. The router
+// checks the user's access to {vhost}, but not to {tenant}.
+var resources = slices.Concat(clusterResources, accessResources, topologyResources, trafficResources, consoleResources)
+
+// localResources also work without a quorum, so that operators can inspect and repair the cluster.
+var localResources = slices.Concat(checkResources, []resource{
+	{"session", roleManagement, methods{onGet: getSession, onPost: postSession, onDelete: deleteSession}},
+	{"backup", roleNodeAdministrator, methods{onPost: backup}},
+	{"cluster", roleNodeMonitoring, methods{onGet: inCluster(clusterStatus)}},
+	{"cluster/checksums", roleNodeAdministrator, methods{onGet: inCluster(clusterChecksums)}},
+	{"cluster/nodes/{node}", roleNodeAdministrator, methods{onDelete: inCluster(clusterRemove)}},
+	{"cluster/nodes/{node}/drain", roleNodeAdministrator, methods{onPut: inCluster(clusterDrain(false)), onDelete: inCluster(clusterDrain(true))}},
+	{"cluster/groups/{group}/leader", roleNodeAdministrator, methods{onPut: inCluster(clusterMove)}},
+	{"cluster/rebalance", roleNodeAdministrator, methods{onPost: inCluster(clusterRebalance)}},
+})
 
 var clusterResources = []resource{
 	{"overview", roleManagement, methods{onGet: getOverview}},
@@ -43,6 +53,7 @@ var clusterResources = []resource{
 	{"user-limits", roleManagement, methods{onGet: listUserLimits}},
 	{"user-limits/{user}", roleManagement, methods{onGet: listUserLimits}},
 	{"user-limits/{user}/{name}", roleAdministrator, methods{onPut: putLimit(setUserQuotas), onDelete: deleteLimit(setUserQuotas)}},
+	{"aliveness-test/{vhost}", roleManagement, methods{onGet: checkAliveness}},
 	{"feature-flags", roleManagement, methods{onGet: listFeatureFlags}},
 }
 
@@ -70,14 +81,14 @@ var accessResources = []resource{
 
 var topologyResources = []resource{
 	{"exchanges", roleManagement, methods{onGet: listExchanges}},
-	{"exchanges/{vhost}", roleManagement, methods{onGet: listVHostExchanges}},
+	{"exchanges/{vhost}", roleManagement, methods{onGet: listExchanges}},
 	{"exchanges/{vhost}/{name}", roleManagement, methods{onGet: getExchange, onPut: putExchange, onDelete: deleteExchange}},
 	{"exchanges/{vhost}/{name}/publish", roleManagement, methods{onPost: publish}},
 	{"exchanges/{vhost}/{name}/bindings/source", roleManagement, methods{onGet: listSource}},
 	{"exchanges/{vhost}/{name}/bindings/destination", roleManagement, methods{onGet: listDestination}},
 	{"queues", roleManagement, methods{onGet: listQueues}},
 	{"queues/detailed", roleManagement, methods{onGet: listQueues}},
-	{"queues/{vhost}", roleManagement, methods{onGet: listVHostQueues}},
+	{"queues/{vhost}", roleManagement, methods{onGet: listQueues}},
 	{"queues/{vhost}/{name}", roleManagement, methods{onGet: getQueue, onPut: putQueue, onDelete: deleteQueue}},
 	{"queues/{vhost}/{name}/contents", roleManagement, methods{onDelete: purgeQueue}},
 	{"queues/{vhost}/{name}/get", roleManagement, methods{onPost: getMessages}},
@@ -95,13 +106,13 @@ var topologyResources = []resource{
 	{"operator-policies/{vhost}", rolePolicymaker, methods{onGet: listPolicies(true)}},
 	{"operator-policies/{vhost}/{name}", roleAdministrator, methods{onGet: getPolicy(true), onPut: putPolicy(true), onDelete: deletePolicy(true)}},
 	{"topics", roleManagement, methods{onGet: listTopics}},
-	{"topics/{vhost}", roleManagement, methods{onGet: listVHostTopics}},
+	{"topics/{vhost}", roleManagement, methods{onGet: listTopics}},
 	{"topics/{vhost}/{name}", roleManagement, methods{onGet: getTopic, onPut: putTopic, onDelete: deleteTopic}},
 	{"routes", roleManagement, methods{onGet: listTopicRoutes}},
 	{"routes/{vhost}", roleManagement, methods{onGet: listTopicRoutes}},
 	{"routes/{vhost}/{name}", rolePolicymaker, methods{onGet: getTopicRoute, onPut: putTopicRoute, onDelete: deleteTopicRoute}},
 	{"groups", roleManagement, methods{onGet: listGroups}},
-	{"groups/{vhost}", roleManagement, methods{onGet: listVHostGroups}},
+	{"groups/{vhost}", roleManagement, methods{onGet: listGroups}},
 	{"groups/{vhost}/{name}", roleManagement, methods{onGet: getGroup}},
 	{"groups/{vhost}/{name}/rewind", roleManagement, methods{onPost: rewindGroup}},
 }
@@ -133,7 +144,8 @@ var consoleResources = []resource{
 }
 
 var checkResources = []resource{
-	{"aliveness-test/{vhost}", roleManagement, methods{onGet: checkAliveness}},
+	{"health/checks/is-in-service", roleNodeMonitoring, methods{onGet: checkInService}},
+	{"health/checks/ready-to-serve-clients", roleNodeMonitoring, methods{onGet: checkInService}},
 	{"healthchecks/node", roleMonitoring, methods{onGet: checkReady}},
 	{"health/checks/alarms", roleMonitoring, methods{onGet: checkAlarms}},
 	{"health/checks/local-alarms", roleMonitoring, methods{onGet: checkLocalAlarms}},
@@ -166,12 +178,12 @@ type entry struct {
 	resource
 	segments []string
 	allow    string
+	local    bool // one of localResources
 }
 
-func newTable(list []resource) routeTable {
-	t := make(routeTable, 0, len(list))
-	for _, r := range list {
-		e := entry{resource: r, segments: strings.Split(r.path, "/")}
+func newTable() (t routeTable) {
+	for i, r := range slices.Concat(resources, localResources) {
+		e := entry{resource: r, segments: strings.Split(r.path, "/"), local: i >= len(resources)}
 		allow := []string{http.MethodOptions}
 		for m := range r.methods {
 			if allow = append(allow, m); m == http.MethodGet {
@@ -243,20 +255,13 @@ func splitPath(u *url.URL) ([]string, bool) {
 	return path, true
 }
 
-// api handles all requests below /api/.
-func (s *Server) api(w http.ResponseWriter, r *http.Request) {
-	c := &call{s: s, w: w, r: r}
-	if err := s.dispatch(c); err != nil {
-		c.writeError(err)
-	}
-}
-
-func (s *Server) dispatch(c *call) error {
+// dispatch handles all requests below /api/.
+func dispatch(c *call) error {
 	path, ok := splitPath(c.r.URL)
 	if !ok {
 		return errNotFound
 	}
-	e, args := s.table.find(path)
+	e, args := c.s.table.find(path)
 	if e == nil {
 		return errNotFound
 	}
@@ -275,10 +280,12 @@ func (s *Server) dispatch(c *call) error {
 	}
 	c.w.Header().Del("Allow")
 	c.args = args
-	if err := c.login(); err != nil {
-		return err
+	if !e.local {
+		if err := c.awaitReady(); err != nil {
+			return err
+		}
 	}
-	if err := c.requireRole(e.need); err != nil {
+	if err := c.authorize(e.need); err != nil {
 		return err
 	}
 	if vhost, ok := e.vhost(args); ok {

@@ -2,9 +2,8 @@
 // API that is compatible with RabbitMQ's (rabbitmq-management 4.2), so that existing
 // dashboards and scripts work.
 //
-// Every node runs a [Gateway], which handles node-local requests and passes the others to
-// the leader's [Server]. routes.go maps paths to handlers, and each resource has its own
-// file.
+// Every node runs a [Server], which answers for the whole cluster from the node's own broker.
+// routes.go maps paths to handlers, and each resource has its own file.
 package admin
 
 import (
@@ -15,7 +14,6 @@ import (
 	"net"
 	"net/http"
 	"strings"
-	"sync"
 	"sync/atomic"
 	"time"
 
@@ -24,6 +22,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/broker"
 	"github.com/trivium-mq/trivium/protocols/listener"
 )
 
@@ -37,6 +36,10 @@ const (
 	// drainTime is how long Shutdown waits for in-flight requests and for connections that
 	// have not sent a request yet.
 	drainTime = 2 * time.Second
+	// importTimeout replaces writeTimeout for an import of definitions.
+	importTimeout = 30 * time.Minute
+	// readyTimeout is how long a request waits for the node to open, and again for its lease.
+	readyTimeout = 5 * time.Second
 )
 
 // Listener describes a listening socket for /api/overview.
@@ -47,18 +50,13 @@ type Listener struct {
 
 // Config configures a Server.
 type Config struct {
-	// Name is the node name in responses. The default is trivium@<node ID>.
-	Name string
+	// Ready returns nil if the node can serve clients, and the reason otherwise.
+	Ready func() error
 	// Cluster is the cluster name in responses. The default is the node name.
 	Cluster string
+	Version string
 	// Listeners returns the node's listening sockets. It may be nil.
 	Listeners func() []Listener
-	// Peers returns all cluster members, including this node. It is nil for a single node.
-	// With refresh it polls the members, which may take a second; otherwise it returns
-	// their last reported status.
-	Peers func(refresh bool) []kernel.ClusterNode
-	// KafkaGroupSize returns the number of members of a Kafka consumer group. It may be nil.
-	KafkaGroupSize func(tenant, group string) int
 	// KafkaMembers decodes the stored metadata of a Kafka consumer group. It may be nil.
 	KafkaMembers func(metadata []byte) []kernel.GroupMember
 	// OpenFiles returns the process's open file descriptors and their limit. It may be nil.
@@ -70,42 +68,40 @@ type Config struct {
 	Log      zerolog.Logger
 }
 
-// Server implements the management API on the leader. It is safe for concurrent use.
+// Server is a node's HTTP server. It is safe for concurrent use.
 type Server struct {
-	node    Node
-	cfg     Config
-	http    *http.Server
-	handler http.Handler
-	table   routeTable
-	bodies  bodyLimiter
-	rates   rates
-	history history
+	backend // set before opened is closed
+	opened  chan struct{}
 
-	idOnce sync.Once
-	nodeID string // cached node ID
+	cfg    Config
+	http   *http.Server
+	table  routeTable
+	bodies bodyLimiter
 }
 
-// NewServer returns a Server for the broker n.
-func NewServer(n Node, cfg Config) *Server {
+// NewServer returns a Server that answers only health checks, /metrics and requests for the
+// console's files until Open is called.
+func NewServer(cfg Config) *Server {
 	if cfg.Gatherer == nil {
 		cfg.Gatherer = prometheus.NewRegistry()
 	}
-	s := &Server{node: n, cfg: cfg, table: newTable(resources), bodies: newBodyLimiter()}
-	s.handler = s.routes()
-	s.http = newHTTP(s.handler, cfg.Log)
-	return s
-}
-
-// newHTTP returns an HTTP server with the limits, origin check and audit log of this package.
-func newHTTP(h http.Handler, log zerolog.Logger) *http.Server {
-	return &http.Server{
-		Handler:           withOriginCheck(withAudit(h, log), log),
+	s := &Server{opened: make(chan struct{}), cfg: cfg, table: newTable(), bodies: newBodyLimiter()}
+	s.http = &http.Server{
+		Handler:           withOriginCheck(withAudit(s.routes(), cfg.Log), cfg.Log),
 		ReadHeaderTimeout: headerTimeout, ReadTimeout: readTimeout, WriteTimeout: writeTimeout, IdleTimeout: idleTimeout,
-		MaxHeaderBytes: maxHeader, ErrorLog: errorLog(log),
+		MaxHeaderBytes: maxHeader, ErrorLog: errorLog(cfg.Log),
 		ConnContext: func(ctx context.Context, c net.Conn) context.Context {
 			return withClientConn(context.WithValue(ctx, remoteKey{}, c.RemoteAddr()), c)
 		},
 	}
+	return s
+}
+
+// Open starts serving the API from b, which need not be ready yet. Call it once.
+func (s *Server) Open(b *broker.Broker) {
+	s.backend = newBackend(b)
+	b.Status.SetFigures(s.figures)
+	close(s.opened)
 }
 
 // routes returns the handler for all paths.
@@ -113,18 +109,72 @@ func (s *Server) routes() http.Handler {
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /health/live", live)
 	mux.HandleFunc("GET /health/ready", s.ready)
+	mux.HandleFunc("GET /health", s.ready)
 	mux.Handle("GET /metrics", promhttp.HandlerFor(s.cfg.Gatherer, promhttp.HandlerOpts{Timeout: readTimeout}))
-	mux.HandleFunc("GET "+perObjectPath, s.perObjectMetrics)
+	mux.HandleFunc("GET "+perObjectPath, s.handle(perObjectMetrics))
+	mux.HandleFunc("GET "+pprofPath, s.handle(profile))
+	console.Register(mux)
 	mux.HandleFunc("/", notFound)
+	api := s.handle(dispatch)
 	// API paths bypass ServeMux, which treats an encoded slash (%2F) as a separator and
 	// would redirect.
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if isAPI(r) {
-			s.api(w, r)
+			api(w, r)
 			return
 		}
 		mux.ServeHTTP(w, r)
 	})
+}
+
+// handle returns an HTTP handler that runs fn once the Server is open.
+func (s *Server) handle(fn handler) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
+		c := &call{s: s, w: w, r: r}
+		if r.Header.Get(csrfHeader) != "" {
+			c.w = noChallenge{w}
+		}
+		err := c.awaitOpen()
+		if err == nil {
+			err = fn(c)
+		}
+		if err != nil {
+			c.writeError(err)
+		}
+	}
+}
+
+func (c *call) awaitOpen() error {
+	select {
+	case <-c.s.opened:
+		return nil
+	case <-time.After(readyTimeout):
+	case <-c.r.Context().Done():
+	}
+	return notReady(c.s.cfg.Ready())
+}
+
+// awaitReady waits briefly until the node can serve clients. Without a lease its catalog, and so
+// its users and permissions, may be out of date.
+func (c *call) awaitReady() error {
+	for deadline := time.Now().Add(readyTimeout); ; {
+		err := c.s.cfg.Ready()
+		if err == nil {
+			return nil
+		}
+		if time.Now().After(deadline) || c.r.Context().Err() != nil {
+			return notReady(err)
+		}
+		time.Sleep(20 * time.Millisecond)
+	}
+}
+
+func notReady(cause error) error {
+	reason := "the node is not ready"
+	if cause != nil {
+		reason += ": " + cause.Error()
+	}
+	return &apiError{http.StatusServiceUnavailable, "unavailable", reason}
 }
 
 func isAPI(r *http.Request) bool { return strings.HasPrefix(r.URL.Path, "/api/") }
@@ -144,13 +194,11 @@ func (s *Server) Serve(l net.Listener) error {
 
 // Shutdown stops accepting and waits up to 2 seconds for in-flight requests. If that time
 // or ctx expires, it closes the remaining connections and returns an error.
-func (s *Server) Shutdown(ctx context.Context) error { return shutdown(ctx, s.http) }
-
-func shutdown(ctx context.Context, s *http.Server) error {
+func (s *Server) Shutdown(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, drainTime)
 	defer cancel()
-	if err := s.Shutdown(ctx); err != nil {
-		_ = s.Close() // report Shutdown's error instead
+	if err := s.http.Shutdown(ctx); err != nil {
+		_ = s.http.Close() // report Shutdown's error instead
 		return fmt.Errorf("http shutdown: closed active connections: %w", err)
 	}
 	return nil
@@ -189,7 +237,6 @@ func (l clientListener) Accept() (net.Conn, error) {
 type clientConn struct {
 	net.Conn
 	authenticated atomic.Bool
-	forwarding    atomic.Bool // the current request is being forwarded to the leader
 }
 
 type clientConnKey struct{}
@@ -199,12 +246,10 @@ func withClientConn(ctx context.Context, nc net.Conn) context.Context {
 }
 
 // SetReadDeadline implements net.Conn. It caps the deadline at preAuthTimeout until the
-// client has authenticated, except while a fully read request waits for the leader.
-// net/http then clears the deadline to watch for a disconnect; a cap would cancel the
-// request before the leader's response could prove the login.
+// client has authenticated.
 func (c *clientConn) SetReadDeadline(t time.Time) error {
 	if !c.authenticated.Load() {
-		if soon := time.Now().Add(preAuthTimeout); t.IsZero() && !c.forwarding.Load() || t.After(soon) {
+		if soon := time.Now().Add(preAuthTimeout); t.IsZero() || t.After(soon) {
 			t = soon
 		}
 	}

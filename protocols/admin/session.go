@@ -1,12 +1,9 @@
 package admin
 
 import (
-	"context"
 	"fmt"
 	"hash/crc32"
-	"net"
 	"net/http"
-	"slices"
 	"strings"
 
 	"github.com/trivium-mq/trivium/kernel"
@@ -19,44 +16,15 @@ import (
 // host, to which browsers send it regardless of the port.
 const csrfHeader = "X-CSRF-Token"
 
-// Sessions manages console logins on the node that received a request.
-type Sessions interface {
-	authenticator
-	IssueToken(u *kernel.User) (token, proof string)
-	VerifyToken(token, proof string, remote net.Addr) (*kernel.User, error)
-	// RevokeToken works only on the leader.
-	RevokeToken(ctx context.Context, token, proof string, remote net.Addr) error
-}
-
 var errNoSession = &apiError{http.StatusUnauthorized, "login_required", "not logged in, or the login has expired"}
 
-// sessionKey is the context key of a request's sessionResult.
-type sessionKey struct{}
-
-// sessionResult is the outcome of verifying a request's session.
-type sessionResult struct {
-	user *kernel.User
-	err  error
-}
-
-// withSession verifies the session of a console request and stores the result in its
-// context. A failure is not final on a follower: the leader verifies forwarded requests
-// again.
-func (g *Gateway) withSession(w http.ResponseWriter, r *http.Request) (http.ResponseWriter, *http.Request) {
-	if g.cfg.Sessions == nil || r.Header.Get(csrfHeader) == "" {
-		return w, r
+// verifySession returns the user of a console request.
+func (c *call) verifySession() (*kernel.User, error) {
+	u, err := c.s.broker.VerifyToken(sessionCookie(c.r), c.r.Header.Get(csrfHeader), remoteOf(c.r))
+	if kernel.CodeOf(err) == kernel.CodeAccessRefused {
+		return nil, errNoSession
 	}
-	w = noChallenge{w}
-	if r.Header.Get("Authorization") != "" {
-		return w, r
-	}
-	u, err := g.cfg.Sessions().VerifyToken(sessionCookie(r), r.Header.Get(csrfHeader), remoteOf(r))
-	if err == nil {
-		markAuthenticated(r)
-	} else if kernel.CodeOf(err) == kernel.CodeAccessRefused {
-		err = errNoSession
-	}
-	return w, r.WithContext(context.WithValue(r.Context(), sessionKey{}, sessionResult{u, err}))
+	return u, err
 }
 
 // noChallenge removes WWW-Authenticate from a response, because it would make the
@@ -97,11 +65,6 @@ func setSessionCookie(w http.ResponseWriter, r *http.Request, token string) {
 	http.SetCookie(w, c)
 }
 
-func isSession(r *http.Request) bool {
-	path, _ := splitPath(r.URL)
-	return slices.Equal(path, []string{"session"})
-}
-
 // sessionInfo is the response of GET and POST /api/session.
 type sessionInfo struct {
 	Name      string   `json:"name"`
@@ -109,44 +72,26 @@ type sessionInfo struct {
 	CSRFToken string   `json:"csrf_token,omitempty"`
 }
 
-// serveSession handles /api/session. POST exchanges basic credentials for a session, GET
-// returns its user, and DELETE ends it. Only DELETE needs a leader.
-func (g *Gateway) serveSession(w http.ResponseWriter, r *http.Request) error {
-	sessions := g.cfg.Sessions()
-	switch r.Method {
-	case http.MethodGet, http.MethodPost:
-		if r.Method == http.MethodPost && r.Header.Get("Authorization") == "" {
-			return errNoCredentials // a session cannot extend itself
-		}
-		u, err := authenticate(r, sessions)
-		if err != nil {
-			return err
-		}
-		if err := (&call{user: *u}).requireRole(roleManagement); err != nil {
-			return err
-		}
-		info := sessionInfo{Name: u.Name, Tags: nonNil(u.Tags)}
-		if r.Method == http.MethodPost {
-			var token string
-			token, info.CSRFToken = sessions.IssueToken(u)
-			setSessionCookie(w, r, token)
-		}
-		writeJSON(w, http.StatusOK, info)
-	case http.MethodDelete:
-		if g.server.Load() == nil {
-			g.passToLeader(w, r)
-			return nil
-		}
-		if _, err := authenticate(r, sessions); err != nil {
-			return err
-		}
-		if err := sessions.RevokeToken(r.Context(), sessionCookie(r), r.Header.Get(csrfHeader), remoteOf(r)); err != nil {
-			return err
-		}
-		setSessionCookie(w, r, "")
-		w.WriteHeader(http.StatusNoContent)
-	default:
-		return &apiError{http.StatusMethodNotAllowed, "method_not_allowed", "allowed methods: DELETE, GET, POST"}
+// getSession is GET /api/session.
+func getSession(c *call) error {
+	return c.writeJSON(sessionInfo{Name: c.user.Name, Tags: nonNil(c.user.Tags)})
+}
+
+// postSession is POST /api/session. It exchanges basic credentials for a session.
+func postSession(c *call) error {
+	if _, _, ok := c.r.BasicAuth(); !ok {
+		return errNoCredentials // a session cannot extend itself
 	}
-	return nil
+	token, proof := c.s.broker.IssueToken(&c.user)
+	setSessionCookie(c.w, c.r, token)
+	return c.writeJSON(sessionInfo{Name: c.user.Name, Tags: nonNil(c.user.Tags), CSRFToken: proof})
+}
+
+// deleteSession is DELETE /api/session. Unlike the other methods, it needs a quorum.
+func deleteSession(c *call) error {
+	if err := c.s.broker.RevokeToken(c.r.Context(), sessionCookie(c.r), c.r.Header.Get(csrfHeader), remoteOf(c.r)); err != nil {
+		return err
+	}
+	setSessionCookie(c.w, c.r, "")
+	return c.noContent()
 }

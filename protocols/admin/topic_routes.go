@@ -4,9 +4,12 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker"
+	"github.com/trivium-mq/trivium/kernel/status"
+	"github.com/trivium-mq/trivium/kernel/status/statuspb"
 )
 
 // Topic routes are a Trivium extension. Like RabbitMQ's shovels, policymakers manage them.
@@ -51,45 +54,59 @@ func (d *routeDefinition) route() kernel.TopicRoute {
 // routeInfo describes a topic route and its progress.
 type routeInfo struct {
 	routeDefinition
-	State         string `json:"state"`            // running or blocked
-	Reason        string `json:"reason,omitempty"` // why it is blocked
+	State       string `json:"state"`            // running, blocked or down
+	Reason      string `json:"reason,omitempty"` // why it is blocked
+	*routeStats        // nil while the state is down
+}
+
+type routeStats struct {
 	Lag           int64  `json:"lag"`
-	Routed        uint64 `json:"routed"` // since the leader started
+	Routed        uint64 `json:"routed"` // since the leader was elected
 	Rejected      uint64 `json:"rejected"`
 	LastRejection string `json:"last_rejection,omitempty"`
 }
 
-func (c *call) describeRoute(r *broker.RouteStatus) routeInfo {
-	info := routeInfo{routeDefinition: defineRoute(&r.TopicRoute, r.Tenant), State: "running", Lag: r.Lag, Routed: r.Routed, Rejected: r.Rejected}
-	if r.Blocked != nil {
-		info.State, info.Reason = "blocked", r.Blocked.Error()
+func (c *call) describeRoute(g *status.Group) routeInfo {
+	info := routeInfo{routeDefinition: defineRoute(g.Spec.Route, g.Address.Tenant), State: stateOf(g.Stats != nil)}
+	if g.Stats == nil {
+		return info
 	}
-	if r.LastRejection != nil && c.canSee(r.User, r.Tenant) { // it quotes the record
-		info.LastRejection = r.LastRejection.Error()
+	r := g.Stats.Route
+	info.routeStats = &routeStats{Lag: g.Count(statuspb.Ready) + g.Count(statuspb.Unacked), Routed: r.GetRouted(), Rejected: r.GetRejected()}
+	if err := r.GetBlocked().Err(); err != nil {
+		info.State, info.Reason = "blocked", err.Error()
+	}
+	if err := r.GetLastRejection().Err(); err != nil && c.canSee(info.User, g.Address.Tenant) { // it quotes the record
+		info.LastRejection = err.Error()
 	}
 	return info
 }
 
 // listTopicRoutes is GET /api/routes[/{vhost}].
 func listTopicRoutes(c *call) error {
-	vhosts := c.args
-	if len(vhosts) == 0 {
-		vhosts = c.visibleVHosts()
-	}
-	rows := []broker.RouteStatus{}
-	for _, vhost := range vhosts {
-		rows = append(rows, c.s.node.Routes(vhost)...)
-	}
-	return list(c, rows, func(r *broker.RouteStatus) string { return r.Name }, func(r *broker.RouteStatus) any { return c.describeRoute(r) })
+	rows := c.measure(c.s.topicRoutes(c.selectedVHosts()...), nil)
+	return list(c, rows, func(g *status.Group) string { return g.Spec.Route.Name }, func(g *status.Group) any { return c.describeRoute(g) })
 }
 
-func (s *Server) topicRoute(vhost, name string) (broker.RouteStatus, bool) {
-	for _, r := range s.node.Routes(vhost) {
-		if r.Name == name {
-			return r, true
+// topicRoutes returns the share groups of the routes in vhosts, by virtual host and name.
+func (s *Server) topicRoutes(vhosts ...string) []status.Group {
+	list := s.status.Groups(func(a kernel.GroupAddress) bool {
+		_, isRoute := a.Route()
+		return isRoute && slices.Contains(vhosts, a.Tenant)
+	})
+	slices.SortFunc(list, func(x, y status.Group) int {
+		return cmp.Or(cmp.Compare(x.Address.Tenant, y.Address.Tenant), cmp.Compare(x.Address.Group, y.Address.Group))
+	})
+	return list
+}
+
+func (s *Server) topicRoute(vhost, name string) (status.Group, bool) {
+	for _, g := range s.topicRoutes(vhost) {
+		if g.Spec.Route.Name == name {
+			return g, true
 		}
 	}
-	return broker.RouteStatus{}, false
+	return status.Group{}, false
 }
 
 // getTopicRoute is GET /api/routes/{vhost}/{name}.
@@ -98,7 +115,7 @@ func getTopicRoute(c *call) error {
 	if !ok {
 		return errNotFound
 	}
-	return writeObject(c, c.describeRoute(&r))
+	return writeObject(c, c.describeRoute(&c.measure([]status.Group{r}, nil)[0]))
 }
 
 // putTopicRoute is PUT /api/routes/{vhost}/{name}. The route gets the caller's permissions,
@@ -151,7 +168,7 @@ func deleteTopicRoute(c *call) error {
 // addRoute plans a route of a definitions file.
 func (p *importPlan) addRoute(d *routeDefinition) error {
 	r := d.route()
-	if err := cmp.Or(broker.CheckRoute(&r), p.checkGrant(r.User, r.Tenant)); err != nil {
+	if err := cmp.Or(topology.CheckRoute(&r), p.checkGrant(r.User, r.Tenant)); err != nil {
 		return err
 	}
 	for _, name := range []string{r.Topic, r.DeadLetter} {
@@ -162,7 +179,7 @@ func (p *importPlan) addRoute(d *routeDefinition) error {
 	if _, ok := p.routingType(r.Tenant, r.Exchange); r.Exchange != kernel.ExchangeDefault && !ok {
 		return fmt.Errorf("no exchange '%s' in vhost '%s'", r.Exchange, r.Tenant)
 	}
-	if old, ok := p.s.topicRoute(r.Tenant, r.Name); ok && old.Topic != r.Topic {
+	if old, ok := p.s.topicRoute(r.Tenant, r.Name); ok && old.Topic.Name != r.Topic {
 		return errors.New("a route of that name reads another topic")
 	}
 	p.routes = append(p.routes, inVHost[kernel.TopicRoute]{r.Tenant, r})

@@ -2,33 +2,41 @@ package admin
 
 import (
 	"math"
+	"slices"
 	"strconv"
-	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker"
+	"github.com/trivium-mq/trivium/kernel/status"
+	"github.com/trivium-mq/trivium/kernel/status/statuspb"
 )
 
 // Topics and groups are Trivium extensions. They follow the style of RabbitMQ's resources.
 
 // topicInfo describes a topic.
 type topicInfo struct {
-	Name        string  `json:"name"`
-	VHost       string  `json:"vhost"`
-	ID          string  `json:"id"`
-	Kind        string  `json:"kind"` // plain, filter or linked
-	Partitions  int32   `json:"partitions"`
-	Durable     bool    `json:"durable"`
-	Queue       bool    `json:"queue"` // declared as a queue
-	Auto        bool    `json:"auto"`  // deleted with its last consumer
-	Groups      int     `json:"groups"`
-	Published   uint64  `json:"published"` // since startup
-	PublishRate float64 `json:"publish_rate"`
-	Messages    int64   `json:"messages"` // offsets in the log, including acknowledged messages
+	Name       string `json:"name"`
+	VHost      string `json:"vhost"`
+	ID         string `json:"id"`
+	Kind       string `json:"kind"` // plain, filter or linked
+	Partitions int32  `json:"partitions"`
+	Durable    bool   `json:"durable"`
+	Queue      bool   `json:"queue"` // declared as a queue
+	Auto       bool   `json:"auto"`  // deleted with its last consumer
+	Groups     int    `json:"groups"`
 	// Retention is in milliseconds. -1 means unlimited; 0 deletes messages once they are
 	// acknowledged.
 	Retention int64 `json:"retention_ms"`
 	Compacted bool  `json:"compacted"` // cleanup.policy includes compact
+	placementInfo
+	*topicStats // nil while the state is down
+}
+
+// topicStats holds the fields that a topic's leader provides.
+type topicStats struct {
+	Published   int64   `json:"published"` // since the leader's node started
+	PublishRate float64 `json:"publish_rate"`
+	Messages    int64   `json:"messages"` // offsets in the log, including acknowledged messages
 }
 
 // partitionInfo describes a partition.
@@ -38,17 +46,30 @@ type partitionInfo struct {
 	End       int64 `json:"end_offset"`
 }
 
-func (s *Server) describeTopic(t *broker.TopicStatus, bounds []broker.PartitionBounds) topicInfo {
+func (c *call) describeTopic(t *status.Topic) topicInfo {
 	info := topicInfo{
-		Name: t.Name, VHost: t.Tenant, ID: t.ID.String(), Kind: topicKinds[t.Kind], Partitions: t.Partitions, Durable: !t.Volatile,
-		Queue: t.Queue != nil, Auto: t.Auto, Groups: t.Groups, Published: t.Published,
+		Name: t.Name, VHost: t.Tenant, ID: t.ID.String(), Kind: topicKinds[t.Kind], Partitions: t.Partitions, Durable: !t.Volatile(),
+		Queue: t.Queue != nil, Auto: t.Auto, Groups: t.Groups, placementInfo: c.placement(t.Location, t.Stats != nil),
 		Retention: retentionMillis(t.Config.Cleanup(t.Retention)), Compacted: t.Config.Compacts(),
 	}
-	info.PublishRate = s.measureTopic(time.Now(), t).rates[published]
-	for _, b := range bounds {
-		info.Messages += b.End - b.Start
+	if t.Stats != nil {
+		info.topicStats = &topicStats{t.Stats.Measure.Count(statuspb.Published), t.Stats.Measure.Rate(statuspb.Published), t.Length()}
 	}
 	return info
+}
+
+func describePartitions(t *status.Topic) []partitionInfo {
+	list := []partitionInfo{}
+	for i, b := range t.Stats.GetPartitions() {
+		list = append(list, partitionInfo{i, b.Start, b.End})
+	}
+	return list
+}
+
+// measureTopics sets the Stats of topics and returns them.
+func (c *call) measureTopics(topics []status.Topic) []status.Topic {
+	c.s.status.MeasureTopics(c.r.Context(), topics)
+	return topics
 }
 
 // retentionMillis returns a topic's retention_ms.
@@ -62,45 +83,31 @@ func retentionMillis(r kernel.Retention) int64 {
 	return -1
 }
 
-// listTopics is GET /api/topics; listVHostTopics is GET /api/topics/{vhost}.
-func listTopics(c *call) error      { return topicsOf(c, c.visibleVHosts()) }
-func listVHostTopics(c *call) error { return topicsOf(c, c.args[:1]) }
-
-func topicsOf(c *call, vhosts []string) error {
-	rows := []broker.TopicStatus{}
-	for _, vhost := range vhosts {
-		for _, t := range c.s.node.TopicStatuses(vhost) {
-			if !t.Internal {
-				rows = append(rows, t)
-			}
-		}
+// listTopics is GET /api/topics and /api/topics/{vhost}.
+func listTopics(c *call) error {
+	vhosts := c.selectedVHosts()
+	l := listing[status.Topic]{
+		rows: c.s.status.Topics(func(t *kernel.Topic) bool {
+			return !t.Internal && t.Kind != kernel.Delay && slices.Contains(vhosts, t.Tenant)
+		}),
+		name: func(t *status.Topic) string { return t.Name }, show: func(t *status.Topic) any { return c.describeTopic(t) },
+		load: func(rows []status.Topic, _ string) { c.measureTopics(rows) },
 	}
-	return list(c, rows, func(t *broker.TopicStatus) string { return t.Name }, func(t *broker.TopicStatus) any {
-		_, bounds, _ := c.s.node.TopicStatus(t.Tenant, t.Name, t.Kind) // a topic that was just deleted is listed as empty
-		return c.s.describeTopic(t, bounds)
-	})
+	return l.respond(c)
 }
 
 // getTopic is GET /api/topics/{vhost}/{name}.
 func getTopic(c *call) error {
-	t, bounds, err := c.s.node.TopicStatus(c.args[0], c.args[1], kernel.Plain)
-	if err != nil {
-		t, bounds, err = c.s.node.TopicStatus(c.args[0], c.args[1], kernel.Linked)
+	for _, kind := range []kernel.TopicKind{kernel.Plain, kernel.Linked, kernel.Filter} {
+		if t, ok := c.s.status.Topic(c.args[0], kind, c.args[1]); ok && !t.Internal {
+			t = c.measureTopics([]status.Topic{t})[0]
+			return writeObject(c, struct {
+				topicInfo
+				Parts []partitionInfo `json:"partition_details"`
+			}{c.describeTopic(&t), describePartitions(&t)})
+		}
 	}
-	if err != nil {
-		t, bounds, err = c.s.node.TopicStatus(c.args[0], c.args[1], kernel.Filter)
-	}
-	if err != nil || t.Internal {
-		return errNotFound
-	}
-	parts := make([]partitionInfo, len(bounds))
-	for i, b := range bounds {
-		parts[i] = partitionInfo{i, b.Start, b.End}
-	}
-	return writeObject(c, struct {
-		topicInfo
-		Parts []partitionInfo `json:"partition_details"`
-	}{c.s.describeTopic(&t, bounds), parts})
+	return errNotFound
 }
 
 // putTopic is PUT /api/topics/{vhost}/{name}. It creates the topic, or checks that the
@@ -122,17 +129,20 @@ func putTopic(c *call) error {
 	}
 	created := true
 	err := c.withConn(c.args[0], func(conn *broker.Conn) error {
-		_, err := conn.CreateTopic(c.r.Context(), broker.TopicSpec{Name: c.args[1], Partitions: partitions(body.Partitions), Retention: keep})
+		_, err := conn.CreateTopic(c.r.Context(), topology.TopicSpec{Name: c.args[1], Partitions: partitions(body.Partitions), Retention: keep})
 		if kernel.CodeOf(err) != kernel.CodeExists {
 			return err
 		}
 		created = false
-		t, _, missing := c.s.node.TopicStatus(c.args[0], c.args[1], kernel.Plain)
-		if missing == nil && t.Partitions != partitions(body.Partitions) {
+		t, ok := c.s.status.Topic(c.args[0], kernel.Plain, c.args[1])
+		if !ok {
+			return errNotFound
+		}
+		if t.Partitions != partitions(body.Partitions) {
 			return kernel.Errorf(kernel.CodePrecondition, "topic", c.args[1], "topic '%s' has %s partitions",
 				c.args[1], strconv.Itoa(int(t.Partitions)))
 		}
-		return missing
+		return nil
 	})
 	if err != nil {
 		return err

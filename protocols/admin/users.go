@@ -22,15 +22,15 @@ func describeUser(u *kernel.User) userInfo {
 }
 
 // listUsers is GET /api/users.
-func listUsers(c *call) error { return usersOf(c, c.s.node.Users()) }
+func listUsers(c *call) error { return usersOf(c, c.s.broker.Users()) }
 
 func listUsersWithoutPermissions(c *call) error {
 	has := map[string]bool{}
-	for _, p := range c.s.node.Permissions() {
+	for _, p := range c.s.broker.Permissions() {
 		has[p.User] = true
 	}
 	var rows []kernel.User
-	for _, u := range c.s.node.Users() {
+	for _, u := range c.s.broker.Users() {
 		if !has[u.Name] {
 			rows = append(rows, u)
 		}
@@ -44,7 +44,7 @@ func usersOf(c *call, rows []kernel.User) error {
 
 // getUser is GET /api/users/{name}.
 func getUser(c *call) error {
-	u, err := c.s.node.User(c.args[0])
+	u, err := c.s.broker.User(c.args[0])
 	if err != nil {
 		return errNotFound
 	}
@@ -92,8 +92,8 @@ func putUser(c *call) error {
 		spec.NoPassword = !bool(body.Keep)
 	}
 	auditOf(c.r).add(userFields(&spec))
-	_, missing := c.s.node.User(spec.Name)
-	if err := c.s.node.PutUser(c.r.Context(), spec); err != nil {
+	_, missing := c.s.broker.User(spec.Name)
+	if err := c.s.broker.PutUser(c.r.Context(), spec); err != nil {
 		return err
 	}
 	return c.createdOrUpdated(missing != nil)
@@ -101,10 +101,10 @@ func putUser(c *call) error {
 
 // deleteUser is DELETE /api/users/{name}.
 func deleteUser(c *call) error {
-	if _, err := c.s.node.User(c.args[0]); err != nil {
+	if _, err := c.s.broker.User(c.args[0]); err != nil {
 		return errNotFound
 	}
-	if err := c.s.node.DropUser(c.r.Context(), c.args[0]); err != nil {
+	if err := c.s.broker.DropUser(c.r.Context(), c.args[0]); err != nil {
 		return err
 	}
 	return c.noContent()
@@ -120,7 +120,7 @@ func deleteUsers(c *call) error {
 	}
 	auditOf(c.r).add(fields{"names": body.Users})
 	for _, name := range body.Users {
-		if err := c.s.node.DropUser(c.r.Context(), name); err != nil && kernel.CodeOf(err) != kernel.CodeNotFound {
+		if err := c.s.broker.DropUser(c.r.Context(), name); err != nil && kernel.CodeOf(err) != kernel.CodeNotFound {
 			return err
 		}
 	}

@@ -4,9 +4,9 @@ import (
 	"encoding/json"
 	"fmt"
 	"strings"
-	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/status/statuspb"
 )
 
 // vhostInfo describes a virtual host, which the kernel calls a tenant.
@@ -19,6 +19,7 @@ type vhostInfo struct {
 	Tracing      bool              `json:"tracing"`
 	Delayed      int64             `json:"messages_delayed"`
 	ClusterState map[string]string `json:"cluster_state"`
+	Incomplete   bool              `json:"incomplete,omitempty"` // the counts lack queues that are down
 	depth
 	MessageStats messageStats `json:"message_stats"`
 }
@@ -36,13 +37,26 @@ func metadataOf(t *kernel.Tenant) vhostMetadata {
 // undefined is RabbitMQ's value for an unset default queue type.
 const undefined = "undefined"
 
-// measureVHosts sums the counters of the queues of each virtual host.
-func (s *Server) measureVHosts() map[string]measure {
-	all, now := map[string]measure{}, time.Now()
-	for _, q := range s.node.QueueStatuses() {
-		sum, m := all[q.Address.Tenant], s.measureQueue(now, &q)
-		sum.add(&m)
-		all[q.Address.Tenant] = sum
+// vhostTotals sums the queues and delayed messages of a virtual host.
+type vhostTotals struct {
+	queues     statuspb.Measure
+	delayed    int64
+	incomplete bool // a leader did not answer
+}
+
+func (c *call) measureVHosts(vhosts ...string) map[string]*vhostTotals {
+	all := map[string]*vhostTotals{}
+	for _, vhost := range vhosts {
+		all[vhost] = &vhostTotals{}
+	}
+	for _, q := range c.measure(c.s.status.Queues(vhosts...), nil) {
+		sum := all[q.Address.Tenant]
+		sum.queues.Add(q.Stats.GetMeasure())
+		sum.incomplete = sum.incomplete || q.Stats == nil
+	}
+	for _, t := range c.measureTopics(c.s.status.Topics(func(t *kernel.Topic) bool { return t.Kind == kernel.Delay && all[t.Tenant] != nil })) {
+		sum := all[t.Tenant]
+		sum.delayed, sum.incomplete = sum.delayed+t.Length(), sum.incomplete || t.Stats == nil
 	}
 	return all
 }
@@ -55,34 +69,40 @@ func nonNil(tags []string) []string {
 	return tags
 }
 
-func (s *Server) vhostInfo(t *kernel.Tenant, m measure) vhostInfo {
-	tags := nonNil(t.Tags)
+func (s *Server) vhostInfo(t *kernel.Tenant, sum *vhostTotals) vhostInfo {
+	states := map[string]string{nodeName(s.id): "running"}
+	for _, n := range s.node.Nodes(false) {
+		if states[nodeName(n.Name)] = "running"; !isOnline(&n) {
+			states[nodeName(n.Name)] = "nodedown"
+		}
+	}
 	return vhostInfo{
-		Name: t.Name, Description: t.Description, Tags: tags, DefaultType: t.DefaultQueueType.String(),
-		Metadata: metadataOf(t), ClusterState: map[string]string{s.name(): "running"},
-		depth: m.depth(), MessageStats: m.messageStats(), Delayed: s.node.DelayedMessages(t.Name),
+		Name: t.Name, Description: t.Description, Tags: nonNil(t.Tags), DefaultType: t.DefaultQueueType.String(),
+		Metadata: metadataOf(t), ClusterState: states, Incomplete: sum.incomplete,
+		depth: newDepth(&sum.queues), MessageStats: newMessageStats(&sum.queues), Delayed: sum.delayed,
 	}
 }
 
 // listVHosts is GET /api/vhosts.
 func listVHosts(c *call) error {
-	rows := []kernel.Tenant{}
-	for _, t := range c.s.node.Tenants() {
+	var rows []kernel.Tenant
+	var names []string
+	for _, t := range c.s.topology.Tenants() {
 		if c.hasRole(roleMonitoring) || c.hasAccess(t.Name) {
-			rows = append(rows, t)
+			rows, names = append(rows, t), append(names, t.Name)
 		}
 	}
-	all := c.s.measureVHosts()
+	all := c.measureVHosts(names...)
 	return list(c, rows, func(t *kernel.Tenant) string { return t.Name }, func(t *kernel.Tenant) any { return c.s.vhostInfo(t, all[t.Name]) })
 }
 
 // getVHost is GET /api/vhosts/{vhost}.
 func getVHost(c *call) error {
-	t, err := c.s.node.Tenant(c.args[0])
+	t, err := c.s.topology.Tenant(c.args[0])
 	if err != nil {
 		return errNotFound
 	}
-	return writeObject(c, c.s.vhostInfo(&t, c.s.measureVHosts()[t.Name]))
+	return writeObject(c, c.s.vhostInfo(&t, c.measureVHosts(t.Name)[t.Name]))
 }
 
 // tagList decodes from a JSON array or a comma-separated string.
@@ -118,8 +138,8 @@ type vhostBody struct {
 
 // tenant converts and validates the body. Without a default queue type, an existing
 // virtual host keeps its own.
-func (b *vhostBody) tenant(node Node, name string) (kernel.Tenant, error) {
-	old, _ := node.Tenant(name)
+func (b *vhostBody) tenant(s *Server, name string) (kernel.Tenant, error) {
+	old, _ := s.topology.Tenant(name)
 	t := kernel.Tenant{Name: name, Description: b.Description, Tags: b.Tags, DefaultQueueType: old.DefaultQueueType}
 	if b.Tracing {
 		return t, badRequest("tracing is not supported")
@@ -141,16 +161,16 @@ func putVHost(c *call) error {
 		return err
 	}
 	name, ctx := c.args[0], c.r.Context()
-	t, err := body.tenant(c.s.node, name)
+	t, err := body.tenant(c.s, name)
 	if err != nil {
 		return err
 	}
-	created := !c.s.node.HasTenant(name)
-	if err := c.s.node.PutTenant(ctx, t); err != nil {
+	created := !c.s.topology.HasTenant(name)
+	if err := c.s.topology.PutTenant(ctx, t); err != nil {
 		return err
 	}
 	if created {
-		err := c.s.node.PutPermission(ctx, kernel.Permission{Tenant: name, User: c.user.Name, Configure: ".*", Write: ".*", Read: ".*"})
+		err := c.s.broker.PutPermission(ctx, kernel.Permission{Tenant: name, User: c.user.Name, Configure: ".*", Write: ".*", Read: ".*"})
 		if err != nil {
 			return err
 		}
@@ -160,10 +180,10 @@ func putVHost(c *call) error {
 
 // deleteVHost is DELETE /api/vhosts/{vhost}.
 func deleteVHost(c *call) error {
-	if !c.s.node.HasTenant(c.args[0]) {
+	if !c.s.topology.HasTenant(c.args[0]) {
 		return errNotFound
 	}
-	if err := c.s.node.DropTenant(c.r.Context(), c.args[0]); err != nil {
+	if err := c.s.topology.DropTenant(c.r.Context(), c.args[0]); err != nil {
 		return err
 	}
 	return c.noContent()

@@ -1,0 +1,99 @@
+package admin
+
+import (
+	"context"
+	"slices"
+	"strings"
+
+	"github.com/trivium-mq/trivium/kernel"
+)
+
+// missingHeader names the nodes that did not answer, so that a listing lacks their clients.
+const missingHeader = "X-Missing-Nodes"
+
+// markMissing adds missingHeader to the response, unless ids is empty.
+func (c *call) markMissing(ids []string) {
+	if len(ids) > 0 {
+		c.w.Header().Set(missingHeader, strings.Join(nodeNames(ids), ", "))
+	}
+}
+
+func nodeNames(ids []string) []string {
+	names := make([]string, len(ids))
+	for i, id := range ids {
+		names[i] = nodeName(id)
+	}
+	return names
+}
+
+// stateOf returns the state of an object whose leader did or did not answer, as RabbitMQ names it.
+func stateOf(answered bool) string {
+	if answered {
+		return "running"
+	}
+	return "down"
+}
+
+// placementInfo says where a queue or topic is stored. The node fields are those of RabbitMQ's
+// quorum queues.
+type placementInfo struct {
+	State     string   `json:"state"`
+	Leader    string   `json:"leader"` // empty while the state is down
+	Node      string   `json:"node"`   // the leader, or the first member while there is none
+	Members   []string `json:"members"`
+	Online    []string `json:"online"`
+	DataGroup uint32   `json:"data_group,omitempty"` // absent for a topic in a node's memory
+}
+
+// placement describes a location. answered says whether its leader has answered.
+func (c *call) placement(loc kernel.Location, answered bool) placementInfo {
+	info, ok := c.placements[loc]
+	if !ok {
+		leader, members := c.s.status.Placement(loc)
+		info = placementInfo{Members: nodeNames(members), DataGroup: loc.Group}
+		for _, n := range c.s.node.Nodes(false) {
+			if !isOnline(&n) {
+				members = slices.DeleteFunc(members, func(id string) bool { return id == n.Name })
+			}
+		}
+		if info.Online = nodeNames(members); leader != "" {
+			info.Leader, info.Node = nodeName(leader), nodeName(leader)
+		} else if len(info.Members) > 0 {
+			info.Node = info.Members[0]
+		}
+		if c.placements == nil {
+			c.placements = map[kernel.Location]placementInfo{}
+		}
+		c.placements[loc] = info
+	}
+	if info.State = stateOf(answered); !answered {
+		info.Leader = ""
+	}
+	return info
+}
+
+// missingVHostsHeader names the virtual hosts whose MQTT sessions or Kafka consumer groups a listing
+// lacks, because their home group is down.
+const missingVHostsHeader = "X-Missing-Vhosts"
+
+// atHome returns the context for a query at the leader of a virtual host's home group.
+func (c *call) atHome(vhost string) (context.Context, context.CancelFunc, error) {
+	t, ok := c.s.broker.View.Tenant(vhost)
+	if !ok {
+		return nil, nil, errNotFound
+	}
+	ctx, cancel := c.s.status.WithTimeout(c.r.Context(), t.Home())
+	return ctx, cancel, nil
+}
+
+// tolerateDown returns err, unless it only means that a part of a listing is missing.
+func (c *call) tolerateDown(vhost string, err error) error {
+	switch {
+	case err == nil || err == errNotFound: // the virtual host was deleted meanwhile
+	case kernel.Unserved(err):
+		c.w.Header().Add(missingVHostsHeader, url.PathEscape(vhost))
+	default:
+		return err
+	}
+	return nil
+}
