@@ -10,6 +10,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/kernelpb"
 	"github.com/trivium-mq/trivium/kernel/leader"
 	"github.com/trivium-mq/trivium/kernel/placement"
+	"github.com/trivium-mq/trivium/kernel/rpc"
 	"github.com/trivium-mq/trivium/kernel/status/statuspb"
 )
 
@@ -34,14 +35,19 @@ func (v *leaderServer) ShareGroups(_ context.Context, req *statuspb.ShareGroupsR
 			continue
 		}
 		addr := kernel.GroupAddress{Tenant: topic.Tenant, Kind: topic.Kind, Group: string(key.Group), Topic: topic.Name}
-		switch id, err := v.l.ShareGroup(topic.ID, addr.Group); {
-		case err == nil:
-			v.describe(out.Groups[i], id, addr, topic, req.Detail, now)
-		case kernel.Unserved(err):
-			return nil, err
+		if g, ok := v.l.Store().GroupByName(topic.ID, addr.Group); ok {
+			v.describe(out.Groups[i], g.ID, addr, topic, req.Detail, now)
 		}
 	}
-	return out, nil
+	return out, v.checkTerm()
+}
+
+// checkTerm fails once the term has ended, because the store of a follower counts no consumers.
+func (v *leaderServer) checkTerm() error {
+	if v.l.Context().Err() != nil {
+		return rpc.ErrNotLeader
+	}
+	return nil
 }
 
 func (v *leaderServer) describe(g *statuspb.ShareGroup, id placement.GroupID, addr kernel.GroupAddress, topic *kernel.Topic, detail *statuspb.Detail, now time.Time) {
@@ -94,10 +100,7 @@ func (v *leaderServer) counts(id placement.GroupID, addr kernel.GroupAddress, to
 	readers, replayed, replaySettled := v.l.ReplayStats(id)
 	if addr.IsOwn() && topic.Queue != nil && topic.Queue.Type == kernel.Stream {
 		// The group's counts would miss the records that shared subscriptions acked.
-		ready, held = 0, 0
-		for _, b := range v.bounds(topic) {
-			ready += b.End - b.Start
-		}
+		ready, held = store.Length(topic.ID), 0
 	}
 	activity := store.Activity(id)
 	return counts{
@@ -176,9 +179,9 @@ func (v *leaderServer) sample(now time.Time) {
 			v.queues.record(g.ID, now, current)
 		}
 	}))
-	for _, t := range store.Topics() {
-		if n := store.Published(t.ID); n > 0 {
-			v.topics.record(t.ID, now, counts{statuspb.Published: int64(n)})
+	for _, id := range store.TopicIDs() {
+		if n := store.Published(id); n > 0 {
+			v.topics.record(id, now, counts{statuspb.Published: int64(n)})
 		}
 	}
 	v.queues.prune(now.Add(-sampleEvery))

@@ -110,9 +110,7 @@ func (s *Service) ledGauges() map[*prometheus.Desc]int64 {
 		}
 		state.TopicsAt(l.l.Location(), func(t *kernel.Topic) {
 			if t.Kind == kernel.Delay {
-				for _, b := range l.bounds(t) {
-					gauges[descDelayed] += b.End - b.Start
-				}
+				gauges[descDelayed] += l.l.Store().Length(t.ID)
 			}
 		})
 	}

@@ -9,7 +9,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/kernelpb"
 	"github.com/trivium-mq/trivium/kernel/status/statuspb"
-	"github.com/trivium-mq/trivium/metasvc/catalog"
+	"github.com/trivium-mq/trivium/metasvc/catalogpb"
 )
 
 // clientSampleAge is how long the samples of connections and channels are kept. Only queries
@@ -63,7 +63,7 @@ func (v *processServer) Connections(_ context.Context, req *statuspb.Connections
 			x.Tls = &statuspb.TLS{Version: tls.Version, Cipher: tls.Cipher, PeerSubject: []byte(tls.PeerSubject), PeerIssuer: []byte(tls.PeerIssuer)}
 		}
 		if req.Traffic {
-			x.Properties = catalog.EncodeArguments(info.Properties)
+			x.Properties = catalogpb.NewArguments(info.Properties)
 			v.addTraffic(x, info.Socket, info.Channels, now)
 		}
 		if req.Consumers {
@@ -71,7 +71,7 @@ func (v *processServer) Connections(_ context.Context, req *statuspb.Connections
 				if addr, opt := m.Address(), m.Options(); !kernel.IsReply(addr.Topic) {
 					x.Consumers = append(x.Consumers, &statuspb.Consumer{
 						Address: kernelpb.NewGroupAddress(addr), Tag: []byte(opt.Tag), Channel: int32(opt.Channel), Prefetch: int32(opt.Prefetch),
-						AutoSettle: opt.AutoSettle, Exclusive: opt.Exclusive, Pull: opt.Pull, Arguments: catalog.EncodeArguments(opt.Arguments),
+						AutoSettle: opt.AutoSettle, Exclusive: opt.Exclusive, Pull: opt.Pull, Arguments: catalogpb.NewArguments(opt.Arguments),
 					})
 				}
 			}

@@ -142,7 +142,7 @@ func (c *call) checkVHost(vhost string) error {
 
 // hasAccess reports whether the user has permissions in vhost.
 func (c *call) hasAccess(vhost string) bool {
-	return c.s.broker.MayEnter(kernel.Identity{User: c.user.Name, Tenant: vhost}) == nil
+	return c.s.topology.MayEnter(kernel.Identity{User: c.user.Name, Tenant: vhost}) == nil
 }
 
 // visibleVHosts returns the sorted names of the virtual hosts whose objects the user may

@@ -8,6 +8,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/alarm"
 	"github.com/trivium-mq/trivium/kernel/broker"
 	"github.com/trivium-mq/trivium/kernel/status"
+	"github.com/trivium-mq/trivium/kernel/topology"
 )
 
 // backend holds the parts of the broker that the API uses. Changes to queues, exchanges and
@@ -17,15 +18,19 @@ type backend struct {
 	broker   *broker.Broker
 	topology *topology.Service
 	status   *status.Service
-	logins   authenticator
-	refused  *atomic.Uint64 // counts failed logins
-	node     localNode
-	cluster  clusterAdmin // nil without a cluster listener
+
+	// Tests replace the remaining parts.
+	waitReady func(context.Context) error
+	logins    authenticator
+	refused   *atomic.Uint64 // counts failed logins
+	node      localNode
+	cluster   clusterAdmin // nil without a cluster listener
 }
 
 func newBackend(b *broker.Broker) backend {
 	be := backend{
-		id: b.Node.Identity.Node, broker: b, topology: b.Topology, status: b.Status, logins: b, refused: &b.Counters(protocol).Refused, node: b.Node,
+		id: b.Node.Identity.Node, broker: b, topology: b.Topology, status: b.Status,
+		waitReady: b.WaitReady, logins: b, refused: &b.Counters(protocol).Refused, node: b.Node,
 	}
 	if b.Node.Cluster != nil {
 		be.cluster = b.Node.Cluster

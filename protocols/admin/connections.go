@@ -7,7 +7,6 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/status/statuspb"
-	"github.com/trivium-mq/trivium/metasvc/catalog"
 	"github.com/trivium-mq/trivium/metasvc/catalogpb"
 )
 
@@ -76,7 +75,7 @@ func (s *Server) connectionInfo(x *statuspb.Connection) connectionInfo {
 
 // values converts encoded arguments to their JSON form.
 func (s *Server) values(args []*catalogpb.Argument) map[string]any {
-	return s.cfg.Mapper.Values(catalog.DecodeArguments(args))
+	return s.cfg.Mapper.Values(catalogpb.KernelArguments(args))
 }
 
 // connections returns the selected connections that the user may see.

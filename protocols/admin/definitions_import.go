@@ -15,6 +15,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/access"
 	"github.com/trivium-mq/trivium/kernel/broker"
 	"github.com/trivium-mq/trivium/kernel/policy"
+	"github.com/trivium-mq/trivium/kernel/topology"
 )
 
 // importReport is the response to a dry run or to an import that may skip objects.
@@ -85,7 +86,8 @@ var ErrDefinitions = errors.New("invalid definitions")
 // LoadDefinitions imports a whole-broker definitions file on behalf of the configuration.
 // If skipUnsupported is set, it returns what it left out; otherwise any problem is an
 // ErrDefinitions and nothing is imported.
-func (s *Server) LoadDefinitions(ctx context.Context, file []byte, skipUnsupported bool) ([]Problem, error) {
+func (s *Server) LoadDefinitions(ctx context.Context, b *broker.Broker, file []byte, skipUnsupported bool) ([]Problem, error) {
+	s = &Server{backend: newBackend(b), cfg: s.cfg} // it may precede Open
 	var d definitions
 	if err := decode(file, &d); err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrDefinitions, err)
@@ -137,9 +139,9 @@ func (p *importPlan) apply(ctx context.Context, audit *auditEntry, connect func(
 	if err := p.applyAccess(ctx, audit); err != nil {
 		return err
 	}
-	node := p.s.node
+	node := p.s.broker
 	for _, policy := range p.policies {
-		if err := node.PutPolicy(ctx, policy); err != nil {
+		if err := p.s.topology.PutPolicy(ctx, policy); err != nil {
 			return withObject("policy", policy.Name, err)
 		}
 		audit.write("policy.set", p.s.policyFields(&policy))
@@ -148,7 +150,7 @@ func (p *importPlan) apply(ctx context.Context, audit *auditEntry, connect func(
 	// The file may have more queues than its own limit allows, so that limit comes last.
 	for vhost, limits := range p.vhostLimits {
 		if _, ok := limits[kernel.QuotaQueues]; ok {
-			if err := node.SetTenantQuotas(ctx, vhost, func(q kernel.Quotas) kernel.Quotas { return q.Without(kernel.QuotaQueues) }); err != nil {
+			if err := p.s.topology.SetTenantQuotas(ctx, vhost, func(q kernel.Quotas) kernel.Quotas { return q.Without(kernel.QuotaQueues) }); err != nil {
 				return withObject("vhost", vhost, err)
 			}
 		}
@@ -156,7 +158,7 @@ func (p *importPlan) apply(ctx context.Context, audit *auditEntry, connect func(
 	err := p.applyTopology(ctx, audit, connect)
 	for vhost, limits := range p.vhostLimits {
 		// Also after a failure or a disconnect, so that the limit does not stay lifted.
-		if failed := node.SetTenantQuotas(context.WithoutCancel(ctx), vhost, func(q kernel.Quotas) kernel.Quotas { return q.With(limits) }); failed != nil {
+		if failed := p.s.topology.SetTenantQuotas(context.WithoutCancel(ctx), vhost, func(q kernel.Quotas) kernel.Quotas { return q.With(limits) }); failed != nil {
 			return withObject("vhost", vhost, failed)
 		}
 	}
@@ -164,7 +166,7 @@ func (p *importPlan) apply(ctx context.Context, audit *auditEntry, connect func(
 }
 
 func (p *importPlan) applyAccess(ctx context.Context, audit *auditEntry) error {
-	node := p.s.node
+	node := p.s.broker
 	for _, u := range p.users {
 		err := node.PutUser(ctx, u)
 		if limits := p.userLimits[u.Name]; err == nil && limits != nil {
@@ -177,7 +179,7 @@ func (p *importPlan) applyAccess(ctx context.Context, audit *auditEntry) error {
 		p.progress.step()
 	}
 	for _, t := range p.vhosts {
-		if err := node.PutTenant(ctx, t); err != nil {
+		if err := p.s.topology.PutTenant(ctx, t); err != nil {
 			return withObject("vhost", t.Name, err)
 		}
 		p.progress.step()

@@ -41,8 +41,16 @@ func (s *Server) exchangeInfo(x *kernel.Exchange, traffic map[status.ExchangeNam
 	stats.Out, stats.OutDetails = counter(m, statuspb.Routed)
 	return exchangeInfo{
 		Name: x.Name, VHost: x.Tenant, Type: string(x.Type), Durable: x.Durable, AutoDelete: x.AutoDelete, Internal: x.Internal,
-		Arguments: s.cfg.Mapper.Values(x.Arguments), Policy: policyName(s.topology.ExchangePolicy(x.Tenant, x.Name)), MessageStats: stats,
+		Arguments: s.cfg.Mapper.Values(x.Arguments), Policy: policyName(s.exchangePolicy(x)), MessageStats: stats,
 	}
+}
+
+// exchangePolicy returns the policy that applies to an exchange, or nil.
+func (s *Server) exchangePolicy(x *kernel.Exchange) *kernel.Policy {
+	if t, ok := s.broker.View.Tenant(x.Tenant); ok && x.Name != kernel.ExchangeDefault {
+		return t.Policies().Exchange(x.Name)
+	}
+	return nil
 }
 
 // exchangeTraffic returns the counters of all exchanges that have been published to.

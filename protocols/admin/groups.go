@@ -10,6 +10,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/broker"
 	"github.com/trivium-mq/trivium/kernel/status"
 	"github.com/trivium-mq/trivium/kernel/status/statuspb"
+	"github.com/trivium-mq/trivium/kernel/topology"
 )
 
 // groupInfo describes a share group or a Kafka consumer group.

@@ -9,6 +9,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker"
 	"github.com/trivium-mq/trivium/kernel/status"
+	"github.com/trivium-mq/trivium/kernel/topology"
 )
 
 // kafkaGroupInfo is an element of GET /api/kafka-groups.

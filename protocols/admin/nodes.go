@@ -76,7 +76,10 @@ func (s *Server) figures() *statuspb.NodeFigures {
 		MemoryUsed: int64(memory[0].Value.Uint64() - memory[1].Value.Uint64()), MemoryLimit: debug.SetMemoryLimit(-1),
 		Alarms: s.activeAlarms(), Listeners: s.listeners(),
 	}
-	f.DiskFree, f.DiskLimit = s.broker.Node.Disk()
+	_, _, f.DiskFree = s.broker.Node.DiskUsage()
+	if replicas := s.broker.Node.Replicas(); len(replicas) > 0 {
+		_, f.DiskLimit = replicas[0].Store.Disk()
+	}
 	if s.cfg.OpenFiles != nil {
 		used, limit := s.cfg.OpenFiles()
 		f.FilesUsed, f.FilesLimit = int64(used), int64(limit)

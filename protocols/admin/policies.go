@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/topology"
 )
 
 // policyInfo describes a policy or an operator policy.

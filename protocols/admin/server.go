@@ -154,19 +154,15 @@ func (c *call) awaitOpen() error {
 	return notReady(c.s.cfg.Ready())
 }
 
-// awaitReady waits briefly until the node can serve clients. Without a lease its catalog, and so
+// awaitReady waits briefly until the broker is ready. Without a lease the node's catalog, and so
 // its users and permissions, may be out of date.
 func (c *call) awaitReady() error {
-	for deadline := time.Now().Add(readyTimeout); ; {
-		err := c.s.cfg.Ready()
-		if err == nil {
-			return nil
-		}
-		if time.Now().After(deadline) || c.r.Context().Err() != nil {
-			return notReady(err)
-		}
-		time.Sleep(20 * time.Millisecond)
+	ctx, cancel := context.WithTimeout(c.r.Context(), readyTimeout)
+	defer cancel()
+	if err := c.s.waitReady(ctx); err != nil {
+		return notReady(err)
 	}
+	return nil
 }
 
 func notReady(cause error) error {

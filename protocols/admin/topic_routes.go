@@ -10,6 +10,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/broker"
 	"github.com/trivium-mq/trivium/kernel/status"
 	"github.com/trivium-mq/trivium/kernel/status/statuspb"
+	"github.com/trivium-mq/trivium/kernel/topology"
 )
 
 // Topic routes are a Trivium extension. Like RabbitMQ's shovels, policymakers manage them.

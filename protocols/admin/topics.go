@@ -9,6 +9,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel/broker"
 	"github.com/trivium-mq/trivium/kernel/status"
 	"github.com/trivium-mq/trivium/kernel/status/statuspb"
+	"github.com/trivium-mq/trivium/kernel/topology"
 )
 
 // Topics and groups are Trivium extensions. They follow the style of RabbitMQ's resources.

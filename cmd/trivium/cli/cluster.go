@@ -2,7 +2,6 @@ package cli
 
 import (
 	"encoding/json"
-	"errors"
 	"fmt"
 	"net/http"
 	"strconv"
@@ -18,12 +17,15 @@ import (
 type clusterInfo struct {
 	Cluster, Node, Refused string
 	Nodes                  []nodeInfo
-	Groups                 []struct {
-		Group            uint32
-		Leader           string
-		Term, Commit     uint64
-		Voters, Learners []string
-	}
+	Groups                 []raftGroupInfo
+}
+
+// raftGroupInfo is one Raft group of a clusterInfo.
+type raftGroupInfo struct {
+	Group                      uint32
+	Leader                     string
+	Voters, Learners, Replicas []string
+	Ready                      bool
 }
 
 // nodeInfo is one node of a clusterInfo.
@@ -37,10 +39,10 @@ type nodeInfo struct {
 func (a *app) clusterCommand() *cobra.Command {
 	cmd := noun("cluster", "Manage the cluster", a.clusterStatus(), a.clusterRemove(), a.clusterDrain(),
 		a.clusterRebalance(), a.clusterMove(), a.clusterCerts())
-	cmd.Long = "Manage the cluster. --url may name any node; changes are forwarded to the leader.\n" +
+	cmd.Long = "Manage the cluster. --url may name any node; every node serves clients.\n" +
 		"\n" +
-		"One node at a time leads both Raft groups, 0 (metadata) and 1 (messages), and handles the\n" +
-		"clients of all nodes."
+		"Raft group 0 is the catalog, which holds the metadata. The other groups hold the messages. Each\n" +
+		"group has its own replicas and its own leader."
 	return cmd
 }
 
@@ -65,7 +67,7 @@ func (a *app) clusterStatus() *cobra.Command {
 		}
 		return checkQuorum(raw)
 	})
-	cmd.Flags().BoolVar(&wait, "wait", false, "first wait until there is a leader and all other nodes are reachable and caught up")
+	cmd.Flags().BoolVar(&wait, "wait", false, "first wait until every group has a leader and its replicas, and all nodes are reachable and caught up")
 	return cmd
 }
 
@@ -117,7 +119,7 @@ func (a *app) printCluster(raw json.RawMessage) error {
 	}
 	fmt.Fprintln(a.out)
 	return a.print(lists.Groups, []column{{"group", "group"}, {"leader", "leader"}, {"term", "term"}, {"commit", "commit"},
-		{"voters", "voters"}, {"learners", "learners"}})
+		{"voters", "voters"}, {"learners", "learners"}, {"replicas", "replicas"}})
 }
 
 func (a *app) clusterRemove() *cobra.Command {
@@ -172,67 +174,64 @@ func (a *app) clusterDrain() *cobra.Command {
 		return a.report(start, result, "node %s is drained", cell(args[0]))
 	})
 	cmd.Long = "Move leadership away from a node, for example before maintenance. The node does not become\n" +
-		"leader again until --undo. If it was the leader, clients of all nodes pause briefly and some\n" +
-		"must reconnect."
-	cmd.Flags().BoolVar(&wait, "wait", false, "wait until the node leads no Raft group and another node has taken over")
+		"leader again until --undo. Its clients stay connected. Publishes to the groups that it led\n" +
+		"pause briefly."
+	cmd.Flags().BoolVar(&wait, "wait", false, "wait until the node leads no Raft group and other nodes have taken over")
 	cmd.Flags().BoolVar(&undo, "undo", false, "allow the node to become leader again")
 	return cmd
 }
 
 func (a *app) clusterRebalance() *cobra.Command {
 	var wait bool
-	cmd := a.verb("rebalance", "Move all Raft group leaders to one node that is not drained", 0, 0, func(c *client, _ []string) error {
+	cmd := a.verb("rebalance", "Spread the leaders of the data groups over the nodes", 0, 0, func(c *client, _ []string) error {
 		start := time.Now()
-		var result, again struct{ Leader string }
-		if err := c.do(http.MethodPost, "cluster/rebalance", nil, &result, nil); err != nil {
+		var s clusterInfo
+		if err := c.do(http.MethodPost, "cluster/rebalance", nil, &s, nil); err != nil {
 			return err
 		}
-		err := a.reportLeader(c, start, result.Leader, wait)
-		if _, moved := errors.AsType[wrongLeaderError](err); !moved {
-			return err
+		if wait {
+			err := await(c, fmt.Errorf("a Raft group has no leader after %v", moveTimeout), func(now *clusterInfo) bool {
+				s = *now
+				return s.led("") == 0
+			})
+			if err != nil {
+				return err
+			}
 		}
-		if failed := c.do(http.MethodPost, "cluster/rebalance", nil, &again, nil); failed != nil || again == result {
-			return err
+		leaders, text := map[uint32]string{}, []string{}
+		for _, g := range s.Groups {
+			leaders[g.Group], text = g.Leader, append(text, fmt.Sprintf("%d=%s", g.Group, cell(g.Leader)))
 		}
-		return a.reportLeader(c, start, again.Leader, wait) // the leader changed after the first response
+		return a.report(start, map[string]any{"leaders": leaders}, "leaders by group: %s", strings.Join(text, " "))
 	})
-	cmd.Long = "Ensure that one node leads all Raft groups and that this node is not drained."
-	cmd.Flags().BoolVar(&wait, "wait", false, waitLeaderHelp)
+	cmd.Long = "Spread the leaders of the data groups over the nodes that are not drained. This undoes\n" +
+		"`trivium cluster move`."
+	cmd.Flags().BoolVar(&wait, "wait", false, "wait until the queried node knows a leader for every Raft group")
 	return cmd
 }
 
 func (a *app) clusterMove() *cobra.Command {
 	var wait bool
 	cmd := a.verb("move GROUP NODE", "Transfer the leadership of a Raft group to a node", 2, 2, func(c *client, args []string) error {
-		if _, err := strconv.ParseUint(args[0], 10, 32); err != nil {
+		group, err := strconv.ParseUint(args[0], 10, 32)
+		if err != nil {
 			return usage("%q is not a Raft group number", args[0])
 		}
 		start := time.Now()
 		if err := c.put(path("cluster", "groups", args[0], "leader"), map[string]string{"node": args[1]}); err != nil {
 			return err
 		}
-		return a.reportLeader(c, start, args[1], wait)
+		if wait {
+			if err := awaitLeader(c, uint32(group), args[1]); err != nil {
+				return err
+			}
+		}
+		return a.report(start, map[string]any{"group": group, "leader": args[1]}, "node %s is the leader of group %d", cell(args[1]), group)
 	})
-	cmd.Long = "Transfer the leadership of a Raft group to one of its voters. Groups 0 (metadata) and 1\n" +
-		"(messages) always have the same leader, so moving either moves both."
-	cmd.Flags().BoolVar(&wait, "wait", false, waitLeaderHelp)
+	cmd.Long = "Transfer the leadership of a Raft group to one of its voters. The node stays the preferred\n" +
+		"leader of a data group until `trivium cluster rebalance`."
+	cmd.Flags().BoolVar(&wait, "wait", false, "wait until the queried node knows the new leader")
 	return cmd
-}
-
-// waitLeaderHelp describes --wait for the commands that transfer leadership.
-const waitLeaderHelp = "wait until the node leads all Raft groups and handles clients"
-
-// reportLeader prints the new leader, optionally after waiting until it is active.
-func (a *app) reportLeader(c *client, start time.Time, node string, wait bool) error {
-	result := map[string]any{"leader": node}
-	if !wait {
-		return a.report(start, result, "node %s is the leader", cell(node))
-	}
-	if err := awaitActive(c, node); err != nil {
-		return err
-	}
-	result["active"] = true
-	return a.report(start, result, "node %s is the active leader", cell(node))
 }
 
 // report prints the outcome and duration of a cluster change: text for table output,

@@ -1,11 +1,9 @@
 package cli
 
 import (
-	"errors"
 	"fmt"
 	"net/http"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
@@ -17,10 +15,6 @@ const (
 	// moveTimeout limits the wait for a leadership change.
 	moveTimeout = 2 * time.Minute
 )
-
-// wrongLeaderTimeout is how long a node other than the requested one may be the active
-// leader before the transfer counts as failed.
-var wrongLeaderTimeout = 10 * time.Second
 
 // checkSuccessor returns an error if no other node could take over from node, because all
 // are drained or there is none. Unreachable nodes count, as they may return.
@@ -40,87 +34,51 @@ func checkSuccessor(c *client, node string) error {
 	return fmt.Errorf("no node can take over from node %s: the cluster has no other node", node)
 }
 
-// activeLeader returns the node that handles clients, or "" if there is none. It requests
-// /api/overview, which only that node answers: a newly elected Raft leader must first load
-// its state, and may fail to.
-func activeLeader(c *client) (string, error) {
-	var overview struct{ Node string }
-	err := c.get("overview", &overview)
-	if r, ok := errors.AsType[*apiError](err); ok && r.status == http.StatusServiceUnavailable {
-		return "", nil
-	}
-	return strings.TrimPrefix(overview.Node, "trivium@"), err
-}
-
-// awaitDrained waits until node leads no Raft group and another node is active.
+// awaitDrained waits until other nodes lead all Raft groups.
 func awaitDrained(c *client, node string) error {
-	return awaitNode(c, node, "is still the leader after %v, or no other node has taken over", func(s *clusterInfo, n *nodeInfo) (bool, error) {
-		if !n.Draining || len(n.Leads) > 0 || s.led(node) > 0 {
-			return false, nil
-		}
-		leader, err := activeLeader(c)
-		return leader != "" && leader != node, err
+	late := fmt.Errorf("node %s still leads a Raft group after %v, or no other node has taken over", node, moveTimeout)
+	return await(c, late, func(s *clusterInfo) bool {
+		return s.led(node) == 0 && slices.ContainsFunc(s.Nodes, func(n nodeInfo) bool { return n.Name == node && n.Draining && len(n.Leads) == 0 })
 	})
 }
 
-// awaitActive waits until node is the active leader. It fails if another node stays active
-// for wrongLeaderTimeout.
-func awaitActive(c *client, node string) error {
-	var since time.Time // when another node was first seen active
-	return awaitNode(c, node, "is not the active leader after %v", func(_ *clusterInfo, n *nodeInfo) (bool, error) {
-		leader, err := activeLeader(c)
-		switch {
-		case err != nil:
-			return false, err
-		case leader == node:
-			return n.State == kernel.NodeLeader, nil
-		case leader == "":
-			since = time.Time{}
-		case since.IsZero():
-			since = time.Now()
-		case time.Since(since) > wrongLeaderTimeout:
-			return false, wrongLeaderError{node, leader}
-		}
-		return false, nil
+// awaitLeader waits until node leads a Raft group.
+func awaitLeader(c *client, group uint32, node string) error {
+	return await(c, fmt.Errorf("node %s does not lead group %d after %v", node, group, moveTimeout), func(s *clusterInfo) bool {
+		return slices.ContainsFunc(s.Groups, func(g raftGroupInfo) bool { return g.Group == group && g.Leader == node })
 	})
 }
 
-// wrongLeaderError reports that a node other than the requested one is active.
-type wrongLeaderError struct{ node, leader string }
-
-func (e wrongLeaderError) Error() string {
-	return fmt.Sprintf("node %s did not become the leader; node %s is the leader", e.node, e.leader)
-}
-
-// awaitNode waits until wanted holds for node. late is the timeout message, with a %v for
-// the timeout.
-func awaitNode(c *client, node, late string, wanted func(*clusterInfo, *nodeInfo) (bool, error)) error {
-	return await(c, fmt.Errorf("node %s "+late, node, moveTimeout), func(s *clusterInfo) (bool, error) {
-		if i := slices.IndexFunc(s.Nodes, func(n nodeInfo) bool { return n.Name == node }); i >= 0 {
-			return wanted(s, &s.Nodes[i])
-		}
-		return false, nil
-	})
-}
-
-// awaitHealthy waits until there is one active leader, the cluster has all its voters, and
-// any further nodes are learners.
+// awaitHealthy waits until the cluster is healthy.
 func awaitHealthy(c *client) error {
-	late := fmt.Errorf("after %v there is no leader, or a node is unreachable or not caught up; run without --wait for details", moveTimeout)
-	return await(c, late, func(s *clusterInfo) (bool, error) { return s.healthy(), nil })
+	late := fmt.Errorf("after %v a group lacks its leader or a replica, or a node is unreachable or not caught up; run without --wait for details", moveTimeout)
+	return await(c, late, (*clusterInfo).healthy)
 }
 
+// minCatalogVoters is how many voters the catalog needs to tolerate the loss of a node.
+const minCatalogVoters = 3
+
+// healthy reports whether all nodes are caught up, and every group has a leader and its voters.
 func (s *clusterInfo) healthy() bool {
-	count := map[kernel.NodeState]int{}
 	for _, n := range s.Nodes {
-		count[n.State]++
+		if n.State != kernel.NodeLeader && n.State != kernel.NodeFollower && n.State != kernel.NodeLearner {
+			return false
+		}
 	}
-	voters := count[kernel.NodeLeader] + count[kernel.NodeFollower]
-	return count[kernel.NodeLeader] == 1 && voters >= min(len(s.Nodes), kernel.MaxVoters) && voters+count[kernel.NodeLearner] == len(s.Nodes)
+	for _, g := range s.Groups {
+		settled := g.Ready && len(g.Learners) == 0 && slices.Equal(slices.Sorted(slices.Values(g.Voters)), slices.Sorted(slices.Values(g.Replicas)))
+		if g.Group == 0 {
+			settled = len(g.Voters) >= min(len(s.Nodes), minCatalogVoters)
+		}
+		if g.Leader == "" || !settled {
+			return false
+		}
+	}
+	return len(s.Groups) > 0
 }
 
 // await polls the cluster status until wanted holds. It returns late after moveTimeout.
-func await(c *client, late error, wanted func(*clusterInfo) (bool, error)) error {
+func await(c *client, late error, wanted func(*clusterInfo) bool) error {
 	tick := time.NewTicker(statusPoll)
 	defer tick.Stop()
 	for end := time.After(moveTimeout); ; {
@@ -128,8 +86,8 @@ func await(c *client, late error, wanted func(*clusterInfo) (bool, error)) error
 		if err := c.get("cluster", &s); err != nil {
 			return err
 		}
-		if there, err := wanted(&s); there || err != nil {
-			return err
+		if wanted(&s) {
+			return nil
 		}
 		select {
 		case <-tick.C:

@@ -10,7 +10,7 @@ import (
 func (a *app) queueCommand() *cobra.Command {
 	return noun("queue", "Manage queues", a.listCommand("List queues and share groups", "queues", true,
 		column{"tenant", "vhost"}, column{"name", "name"}, column{"type", "type"}, column{"durable", "durable"},
-		column{"ready", "messages_ready"}, column{"unacked", "messages_unacknowledged"}, column{"consumers", "consumers"},
+		column{"state", "state"}, column{"leader", "leader"}, column{"ready", "messages_ready"}, column{"unacked", "messages_unacknowledged"}, column{"consumers", "consumers"},
 		column{"policy", "policy"}, column{"arguments", "arguments"},
 	), a.declareQueue(), a.deleteQueue(), a.purgeQueue())
 }

@@ -277,7 +277,7 @@ func Classify(err error) error {
 // newHTTP creates the node's HTTP server.
 func (n *process) newHTTP() *admin.Server {
 	return admin.NewServer(admin.Config{
-		Cluster: clusterName, Ready: n.ready, Mapper: amqp.Mapper{}, Listeners: n.listeners, Gatherer: n.registry,
+		Cluster: clusterName, Version: Version, Ready: n.ready, Mapper: amqp.Mapper{}, Listeners: n.listeners, Gatherer: n.registry,
 		OpenFiles: openFiles, KafkaMembers: kafka.GroupMembers, Log: n.log.With().Str("listener", "http").Logger(),
 	})
 }

@@ -4,9 +4,10 @@ import { Badge, Button, Card, Loaded, Muted, Page, Pairs, Table, html, numberCol
 import { confirm, openForm } from "../dialogs.js";
 import { bytes, duration } from "../format.js";
 
+const groupName = (id) => (id === 0 ? "catalog" : id);
 const stateTones = { leader: "good", follower: "accent", learner: "neutral", unreachable: "bad", refused: "bad" };
 
-/** The nodes' resources. The API has measurements only for the leader. */
+/** The nodes' resources. A node that does not answer has no measurements. */
 export function Nodes() {
   const state = (n) => html`
     <span class="badges">
@@ -30,7 +31,7 @@ export function Nodes() {
 function drain({ name, draining }) {
   openForm({
     title: draining ? `Let node ${name} lead again?` : `Drain node ${name}?`,
-    text: draining ? "The node can be elected leader again." : "Leadership moves to another node and does not return until you resume this one.",
+    text: draining ? "The node can be elected leader again." : "Other nodes take over its groups until you resume it. Its clients stay connected.",
     action: draining ? "Resume" : "Drain",
     async submit() {
       await request(draining ? "DELETE" : "PUT", path`cluster/nodes/${name}/drain`);
@@ -60,6 +61,7 @@ function Members({ cluster }) {
   const nodes = [
     { title: "Node", cell: (n) => html`<span class="name">${n.name}</span>` },
     { title: "State", cell: state },
+    { title: "Leads", cell: (n) => n.leads.map(groupName).join(", ") || html`<${Muted}>None<//>` },
     { title: "Cluster address", cell: (n) => n.address },
     { title: "Client listeners", cell: (n) => html`<${Pairs} of=${n.listeners} />` },
     { title: "Version", cell: (n) => html`<span class="text-nowrap">${n.version}</span>` },
@@ -69,11 +71,17 @@ function Members({ cluster }) {
         <${Button} variant="quiet" icon="trash" label="Remove node ${n.name}" onClick=${() => remove(n)} />`,
     },
   ];
+  const replica = (group, name) => {
+    const node = cluster.nodes.find((n) => n.name === name);
+    if (stateTones[node?.state] === "bad") return html`<${Badge} tone="bad">${name} down<//>`;
+    if (group.learners.includes(name)) return html`<${Badge} tone="warn">${name} learner<//>`;
+    if (node?.replicas.some((r) => r.group === group.group && r.behind)) return html`<${Badge} tone="warn">${name} behind<//>`;
+    return html`<${Badge} tone=${name === group.leader ? "good" : "neutral"}>${name}<//>`;
+  };
   const groups = [
-    { title: "Group", cell: (g) => html`${g.group} <${Muted}>(${g.group === 0 ? "metadata" : "messages"})<//>` },
+    { title: "Group", cell: (g) => html`${g.group} <${Muted}>(${g.group === 0 ? "catalog" : "messages"})<//>` },
     { title: "Leader", cell: (g) => g.leader || html`<${Badge} tone="bad">none<//>` },
-    { title: "Voters", cell: (g) => g.voters.join(", ") },
-    { title: "Learners", cell: (g) => g.learners.join(", ") || html`<${Muted}>None<//>` },
+    { title: "Replicas", cell: (g) => html`<span class="badges">${[...g.voters, ...g.learners].sort().map((name) => replica(g, name))}</span>` },
     numberColumn("Term", "term"),
     numberColumn("Commit index", "commit"),
   ];
@@ -91,11 +99,11 @@ export function Cluster() {
     { title: "Port", cell: (l) => l.port },
   ];
   return html`
-    <${Page} title="Cluster" description=${standalone ? "This node runs on its own, without a cluster listener." : "The leader serves the clients of all nodes. A follower node takes over if it fails."}>
+    <${Page} title="Cluster" description=${standalone ? "This node runs on its own, without a cluster listener." : "Every node serves clients. Queues and topics are spread over data groups, each with its own leader."}>
       ${!standalone && html`<${Loaded} result=${result}>${(cluster) => html`<${Members} cluster=${cluster} />`}<//>`}
       <div class="columns">
         <${Nodes} />
-        <${Card} title="Listeners of the leader">
+        <${Card} title="Listeners of this node">
           <${Loaded} result=${useApi("overview?columns=listeners", 30000)}>${(o) => html`<${Table} columns=${listeners} rows=${o.listeners} />`}<//>
         <//>
       </div>

@@ -7,7 +7,7 @@ import { count, plural, rate, retention, sum } from "../format.js";
 import { route } from "../state.js";
 import { Bindings } from "./exchanges.js";
 import { MessageBrowser, publishMessage } from "./messages.js";
-import { QueueFeatures, TopicKind, deleteQueue, deleteTopic, purgeQueue } from "./queues.js";
+import { Leader, QueueFeatures, TopicKind, deleteQueue, deleteTopic, purgeQueue } from "./queues.js";
 
 const refreshInterval = 2000;
 const groupKinds = { queue: "Queue", share: "Share group", route: "Route", session: "MQTT session", replay: "Stream consumer", kafka: "Kafka consumer group" };
@@ -95,7 +95,7 @@ function Groups({ log }) {
   const groups = log.group_details.toSorted((a, b) => Object.keys(groupKinds).indexOf(a.kind) - Object.keys(groupKinds).indexOf(b.kind));
   return html`
     <${Card} title="Consumers of this log" note="Each group has its own position. Consumers within a group share its messages." actions=${legend}>
-      ${groups.length === 0 ? html`<${Empty} icon="users-round" title="No consumers">AMQP, MQTT and Kafka consumers appear here.<//>` : html`
+      ${log.state === "down" ? html`<${Empty} title="The leader is not available" />` : groups.length === 0 ? html`<${Empty} icon="users-round" title="No consumers">AMQP, MQTT and Kafka consumers appear here.<//>` : html`
         <div class="table-responsive">
           <table class="table groups">
             <thead>
@@ -144,6 +144,9 @@ function Settings({ log, queue }) {
         <${Facts} items=${[
           ["Virtual host", log.vhost],
           ["Storage", log.durable ? "Durable" : "Memory only"],
+          ["Leader", html`<${Leader} of=${log} />`],
+          log.data_group && ["Data group", log.data_group],
+          log.data_group && ["Replicas", log.members.map((name) => (log.online.includes(name) ? name : `${name} (down)`)).join(", ")],
           ["Retention", retention(log)],
           queue && ["Arguments", html`<${Pairs} of=${queue.arguments} />`],
           queue && ["Policy", queue.policy],
@@ -161,6 +164,7 @@ function LogPage({ vhost, name, kind, parent }) {
   const url = path`logs/${vhost}/${name}`;
   const result = useApi(withQuery(url, { kind }), refreshInterval);
   const log = result.data;
+  const down = log?.state === "down";
   const isShare = name.startsWith("$share/");
   const queueURL = path`queues/${vhost}/${name}`;
   const ownGroup = log?.group_details.find((group) => group.name === name && ["queue", "share"].includes(group.kind));
@@ -174,16 +178,17 @@ function LogPage({ vhost, name, kind, parent }) {
     ${log.kind === "plain" && html`<${Button} variant="primary" icon="send" onClick=${() => publishMessage({ vhost, queue: log.name })}>Publish<//>`}
     ${hasDepth && html`<${Button} icon="eraser" onClick=${() => purgeQueue({ ...queue, messages_ready: ready })}>Purge<//>`}
     ${(queue || log.kind === "plain") && html`<${Button} icon="trash" onClick=${() => (queue ? deleteQueue({ ...queue, messages: ready + unacked }, true) : deleteTopic(log, true))}>Delete<//>`}`;
-  const badges = log && html`${queue ? html`<${QueueFeatures} queue=${queue} />` : html`<${TopicKind} topic=${log} />`}<${Badge} title="Virtual host">vhost ${vhost}<//>`;
+  const badges = log && html`${queue ? html`<${QueueFeatures} queue=${queue} />` : html`<${TopicKind} topic=${log} />`}<${Badge} title="Virtual host">vhost ${vhost}<//>
+    ${log.state === "down" ? html`<${Leader} of=${log} />` : html`<${Badge} title="Leader">leader ${log.leader}<//>`}`;
   return html`
     <${Page} title=${name} parent=${parent} badges=${badges} actions=${actions}>
       <${Loaded} result=${result}>${() => html`
         <${Stats} items=${[
           hasDepth && ["Ready", count(ready), "waiting for a consumer"],
-          hasDepth && ["Unacknowledged", count(unacked), `${rate(queue.message_stats.ack_details.rate)} acknowledged`],
-          ["Publish rate", rate(log.publish_rate), queue ? `${rate(queue.message_stats.deliver_get_details.rate)} delivered` : plural(log.partitions, "partition")],
-          ["Consumers", count(sum(log.group_details, (group) => group.members)), `in ${plural(log.group_details.length, "group")}`],
-          ["Messages in log", count(logLength(log.partition_details)), `retention: ${retention(log).toLowerCase()}`],
+          hasDepth && ["Unacknowledged", count(unacked), `${rate(queue.message_stats?.ack_details.rate)} acknowledged`],
+          ["Publish rate", rate(log.publish_rate), queue ? `${rate(queue.message_stats?.deliver_get_details.rate)} delivered` : plural(log.partitions, "partition")],
+          ["Consumers", count(down ? null : sum(log.group_details, (group) => group.members)), `in ${plural(log.group_details.length, "group")}`],
+          ["Messages in log", count(log.messages), `retention: ${retention(log).toLowerCase()}`],
         ]} />
         <${Tabs} tabs=${{
           consumers: ["Consumers", () => html`<${Groups} log=${log} /><${Charts} log=${log} points=${points} />`],

@@ -64,6 +64,11 @@ function DeepestQueues() {
     <//>`;
 }
 
+function Missing({ overview: { missing_nodes = [], missing_data_groups = [] } }) {
+  const names = [...missing_nodes, ...missing_data_groups.map((id) => `data group ${id}`)];
+  return names.length > 0 && html`<div class="alert alert-warning" role="status">No answer from ${names.join(", ")}. The totals may be out of date.</div>`;
+}
+
 export function Overview() {
   const result = useApi("overview");
   const [range, setRange] = useState("300");
@@ -73,6 +78,7 @@ export function Overview() {
     <${Page} title="Overview" description=${o && `${o.product_name} ${o.product_version} · ${o.node} · up ${duration(o.uptime)}`}
       actions=${html`<${Choice} label="Time range" options=${ranges} value=${range} onChange=${setRange} />`}>
       <${Loaded} result=${result}>${({ message_stats: stats, queue_totals: depth, object_totals: objects }) => html`
+        <${Missing} overview=${o} />
         <${Stats} items=${[
           ["Publish rate", rate(stats.publish_details.rate), `${count(stats.publish)} in total`],
           ["Delivery rate", rate(stats.deliver_get_details.rate), `${count(stats.deliver_get)} in total`],

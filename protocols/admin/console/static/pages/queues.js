@@ -57,11 +57,20 @@ export function QueueFeatures({ queue }) {
     </span>`;
 }
 
+/** The node that leads a queue or topic. */
+export function Leader({ of }) {
+  if (of.state === "down") return html`<${Badge} tone="bad" title="Its leader is not available">down<//>`;
+  return html`<span class="text-nowrap">${of.leader}</span>`;
+}
+
+const leaderColumn = { title: "Leader", sort: "leader", cell: (row) => html`<${Leader} of=${row} />` };
+
 export function Queues() {
   const columns = [
     { title: "Name", sort: "name", cell: (q) => html`<${Link} to=${["queues", q.vhost, q.name]}>${q.name}<//>` },
     vhostColumn(),
     { title: "Type", cell: (q) => html`<${QueueFeatures} queue=${q} />` },
+    leaderColumn,
     numberColumn("Ready", "messages_ready"),
     numberColumn("Unacked", "messages_unacknowledged"),
     numberColumn("Consumers", "consumers"),
@@ -118,6 +127,7 @@ export function Topics() {
     { title: "Name", sort: "name", cell: (t) => html`<${Link} to=${["topics", t.vhost, t.name]} query=${{ kind: t.kind }}>${t.name}<//>` },
     vhostColumn(),
     { title: "Created as", cell: (t) => html`<${TopicKind} topic=${t} />` },
+    leaderColumn,
     { title: "Retention", sort: "retention_ms", cell: (t) => retention(t) },
     numberColumn("Partitions", "partitions"),
     numberColumn("Messages in log", "messages"),
