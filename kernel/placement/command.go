@@ -85,7 +85,7 @@ func createPartitionsCommand(topic kernel.TopicID, specs []PartitionSpec, revisi
 	b = binary.AppendUvarint(b, uint64(len(specs)))
 	for _, s := range specs {
 		b = binary.AppendUvarint(b, uint64(s.Index))
-		b = appendRetention(b, s.Retention)
+		b = entry.AppendBool(appendRetention(b, s.Retention), s.Ordered)
 	}
 	return b
 }
@@ -194,14 +194,15 @@ func (m *fsm) createPartitions(d *entry.Decoder) (res commandResult) {
 	n := d.Count(3)
 	specs := make([]PartitionSpec, 0, n)
 	for ; n > 0 && d.Err == nil; n-- {
-		specs = append(specs, PartitionSpec{Index: int32(d.Int(math.MaxInt32)), Retention: decodeRetention(d)})
+		specs = append(specs, PartitionSpec{Index: int32(d.Int(math.MaxInt32)), Retention: decodeRetention(d), Ordered: d.Bool()})
 	}
 	if d.Err != nil {
 		return res
 	}
 	t := m.topics[id]
 	if t == nil {
-		t = &topic{id: id, shard: m.shards[uint64(m.nextPartition)%uint64(len(m.shards))]}
+		t = &topic{id: id}
+		m.assignShard(t, m.nextPartition, len(specs) > 0 && specs[0].Ordered)
 	}
 	m.table.mu.Lock()
 	defer m.table.mu.Unlock()
@@ -218,6 +219,14 @@ func (m *fsm) createPartitions(d *entry.Decoder) (res commandResult) {
 		res.ids = append(res.ids, uint64(p.id))
 	}
 	return res
+}
+
+// assignShard chooses a new topic's shard by its first partition. Ordered topics share one.
+func (m *fsm) assignShard(t *topic, first PartitionID, ordered bool) {
+	if t.ordered = ordered; ordered {
+		first = 0
+	}
+	t.shard = m.shards[uint64(first)%uint64(len(m.shards))]
 }
 
 // addPartition makes a partition that begins at 0. The caller holds the

@@ -58,6 +58,8 @@ type fsm struct {
 	broken     bool
 
 	// State of the running Apply.
+	sequence int32 // of the last batch; see session_order.go
+
 	reader   entry.Reader
 	key      kernel.IdempotencyKey // idempotency key of the next batch
 	batches  uint64                // batches of the entry so far
@@ -211,6 +213,7 @@ func (m *fsm) applyBatch(s *entry.Section) error {
 	if err := checkBatch(s.Body); err != nil {
 		return fmt.Errorf("%w: %w", entry.ErrFormat, err)
 	}
+	m.sequence = record.LeaderEpoch(s.Body)
 	res := batchResult{base: -1}
 	name := m.key.ID
 	if ok, err := m.admitKey(); !ok {
@@ -263,7 +266,7 @@ func checkBatch(b []byte) error {
 // link puts a batch at the end of a partition.
 func (m *fsm) link(p *partition, base int64, s *entry.Section) {
 	if m.body == nil {
-		m.body = m.log.NewBody(m.entry.Index, int32(m.entry.Term), m.entry.Data)
+		m.body = m.log.NewBody(m.entry.Index, m.entry.Data)
 	}
 	delta := record.LastOffsetDelta(s.Body)
 	if p.retention.Age > 0 { // before the records become visible
@@ -306,7 +309,7 @@ const maxEvents = 1 << 12
 func (m *fsm) post() {
 	for _, p := range m.touched {
 		p.touched = false
-		m.emit(p.topic.shard, event{kind: evExtended, part: p, n: p.expiring})
+		m.emit(p.topic.shard, event{kind: evExtended, part: p, n: p.expiring, end: p.log.End()})
 	}
 	clear(m.touched)
 	m.touched = m.touched[:0]
@@ -376,6 +379,7 @@ type event struct {
 	part      *partition
 	topic     *topic
 	n         int64
+	end       int64
 	data      []byte
 	window    *sharegroup.Window
 	retention kernel.Retention

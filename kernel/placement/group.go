@@ -117,10 +117,12 @@ func (g *Group) onLead(term uint64) {
 	g.onUnlead()
 	g.fsm.mu.Lock()
 	g.clock.notBefore(g.fsm.time)
+	sequence := g.fsm.sequence
 	g.fsm.mu.Unlock()
 	g.leading.Store(term)
 	g.disk.led()
 	g.prop.reached(term)
+	g.prop.continueSequence(sequence)
 	g.prop.lead(term)
 	// Report readiness once the shards and the KV state have caught up.
 	left := new(atomic.Int32)

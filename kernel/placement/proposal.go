@@ -102,7 +102,8 @@ func (f *proposal) reset() {
 
 // TargetSet is a set of partitions that a record is written to once.
 type TargetSet struct {
-	parts []PartitionID
+	parts   []PartitionID
+	ordered bool // a partition belongs to an ordered topic
 	// Guarded by the proposer's mutex.
 	tails []*tail
 	batch *batch // opened last for this set
@@ -121,14 +122,15 @@ type tail struct {
 
 // batch is one record batch of a pending entry.
 type batch struct {
-	builder record.Builder
-	raw     []byte // a pre-encoded batch, if not empty
-	targets []PartitionID
-	set     *TargetSet // whose records may join; nil for a ready batch
-	draft   *pendingEntry
-	index   int32                 // position in the entry
-	key     kernel.IdempotencyKey // idempotency key, if any
-	kept    int                   // bytes it holds while it waits for reuse
+	builder  record.Builder
+	raw      []byte // a pre-encoded batch, if not empty
+	targets  []PartitionID
+	set      *TargetSet // whose records may join; nil for a ready batch
+	draft    *pendingEntry
+	index    int32                 // position in the entry
+	key      kernel.IdempotencyKey // idempotency key, if any
+	sequence int32                 // see session_order.go
+	kept     int                   // bytes it holds while it waits for reuse
 
 	attributes int16 // record.AttrExpiring and record.AttrPrioritized
 }
@@ -136,6 +138,7 @@ type batch struct {
 // pendingEntry is a log entry being filled. The proposer owns it.
 type pendingEntry struct {
 	batches  []*batch
+	ordered  *batch // the newest batch of an ordered topic
 	trims    []byte // trim sections
 	settles  []byte // settlement sections
 	commands [][]byte
@@ -167,7 +170,7 @@ func (d *pendingEntry) open(set *TargetSet, b *batch) *batch {
 // joinable returns the batch of set that the next record may join, or nil.
 func (d *pendingEntry) joinable(set *TargetSet) *batch {
 	b := set.batch
-	if b == nil || b.set != set || b.draft != d {
+	if b == nil || b.set != set || b.draft != d || set.ordered && d.ordered != b {
 		return nil
 	}
 	for _, t := range set.tails {
@@ -219,7 +222,9 @@ func (d *pendingEntry) encode(h entry.Header) []byte {
 		if b.key.ID != (kernel.DedupID{}) {
 			data = entry.AppendIDSection(data, b.key.ID)
 		}
-		data = entry.AppendBatchSection(data, b.targets, b.bytes())
+		batch := b.bytes()
+		record.Stamp(batch, 0, b.sequence)
+		data = entry.AppendBatchSection(data, b.targets, batch)
 	}
 	data = append(data, d.trims...) // before any seeks in the settlements
 	data = append(data, d.settles...)
@@ -255,7 +260,7 @@ type setTable struct {
 // partitions discard their records.
 func (g *Group) Targets(parts ...PartitionID) *TargetSet {
 	if len(parts) == 1 {
-		return g.sets.single(g.prop, parts[0])
+		return g.sets.single(g, parts[0])
 	}
 	parts = slices.Clone(parts)
 	slices.Sort(parts)
@@ -270,7 +275,7 @@ func (g *Group) Targets(parts ...PartitionID) *TargetSet {
 	if s := t.sets[string(key)].Value(); s != nil {
 		return s
 	}
-	s := g.prop.newSet(parts)
+	s := g.newSet(parts)
 	if t.sets == nil {
 		t.sets = make(map[string]weak.Pointer[TargetSet])
 	}
@@ -280,7 +285,7 @@ func (g *Group) Targets(parts ...PartitionID) *TargetSet {
 }
 
 // single is Targets of one partition.
-func (t *setTable) single(p *proposer, id PartitionID) *TargetSet {
+func (t *setTable) single(g *Group, id PartitionID) *TargetSet {
 	t.mu.RLock()
 	s := t.one[id].Value()
 	t.mu.RUnlock()
@@ -292,7 +297,7 @@ func (t *setTable) single(p *proposer, id PartitionID) *TargetSet {
 	if s := t.one[id].Value(); s != nil {
 		return s
 	}
-	s = p.newSet([]PartitionID{id})
+	s = g.newSet([]PartitionID{id})
 	if t.one == nil {
 		t.one = make(map[PartitionID]weak.Pointer[TargetSet])
 	}
@@ -317,10 +322,14 @@ func (t *setTable) cleanOne(id PartitionID) {
 	}
 }
 
-func (p *proposer) newSet(parts []PartitionID) *TargetSet {
+func (g *Group) newSet(parts []PartitionID) *TargetSet {
+	s := &TargetSet{parts: parts, ordered: slices.ContainsFunc(parts, func(id PartitionID) bool {
+		p := g.fsm.partition(id)
+		return p != nil && p.topic.ordered
+	})}
+	p := g.prop
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	s := &TargetSet{parts: parts}
 	for _, id := range parts {
 		s.tails = append(s.tails, p.tailOf(id))
 	}

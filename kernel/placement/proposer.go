@@ -48,6 +48,7 @@ type proposer struct {
 	reachedTerm uint64 // see reached
 	stopped     bool
 	counter     uint64
+	sequence    int32 // of the last batch of an ordered topic
 	open        *pendingEntry
 	full        []*pendingEntry // full entries waiting to be sent
 	proposals   []*proposal     // sent and unresolved
@@ -89,7 +90,7 @@ func (p *proposer) appendBatch(set *TargetSet, first PartitionID, raw []byte, do
 	}
 	d := p.entryFor(len(raw))
 	p.enter(set, d.proposal, n, size)
-	b := d.open(set, p.newBatch())
+	b := p.openBatch(d, set)
 	b.set = nil // nothing joins it
 	if i := slices.Index(b.targets, first); i > 0 {
 		b.targets = slices.Clone(b.targets)
@@ -104,6 +105,24 @@ func (p *proposer) appendBatch(set *TargetSet, first PartitionID, raw []byte, do
 		p.sendDue()
 	}
 	return nil
+}
+
+// openBatch adds a batch for set to d and numbers it. The caller holds mu.
+func (p *proposer) openBatch(d *pendingEntry, set *TargetSet) *batch {
+	b := d.open(set, p.newBatch())
+	if set.ordered {
+		p.sequence++
+		d.ordered = b
+	}
+	b.sequence = p.sequence
+	return b
+}
+
+// continueSequence numbers new batches after the last one in the log.
+func (p *proposer) continueSequence(last int32) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.sequence = last
 }
 
 // admit reports whether something may be added now.
@@ -531,7 +550,7 @@ func (p *proposer) addRecord(d *pendingEntry, pub *publication) {
 		b = d.joinable(pub.set)
 	}
 	if b == nil {
-		b = d.open(pub.set, p.newBatch())
+		b = p.openBatch(d, pub.set)
 	}
 	if once {
 		b.set, b.key = nil, pub.key // nothing joins it

@@ -53,6 +53,7 @@ type shard struct {
 	timed             []*shareGroup // whose consumers may time out
 	locked            []*shareGroup // that have records with a lock timeout
 	dues              dueHeap
+	sessions          map[string]*sessionOrder // by tenant and group name
 	under             *deadLetterWorker
 	deadLetterRetries []*shareGroup // groups whose dead letters wait for the next tick
 
@@ -90,7 +91,7 @@ type shard struct {
 func newShard(index int, c clock, p *proposer, m *Metrics) *shard {
 	return &shard{
 		index: index, clock: c, prop: p, metrics: m,
-		box: inbox{wake: make(chan struct{}, 1)},
+		box: inbox{wake: make(chan struct{}, 1)}, sessions: make(map[string]*sessionOrder),
 	}
 }
 
@@ -224,6 +225,9 @@ func (s *shard) touch(sh *shareGroup) {
 // queue adds a group to the run queue.
 func (s *shard) queue(sh *shareGroup) {
 	s.touch(sh)
+	if o := sh.order.session; o != nil {
+		o.invalidate(sh)
+	}
 	if !sh.queued && !sh.stalled && sh.active && !s.finished {
 		sh.queued = true
 		s.runQueue = append(s.runQueue, sh)
@@ -310,17 +314,28 @@ func (s *shard) serve(now int64) {
 
 // pump hands out records of one share.
 func (s *shard) pump(sh *shareGroup, now int64) {
+	if o := sh.order.session; o != nil && o.groups > 1 {
+		s.pumpSession(o, now)
+		return
+	}
+	s.pumpGroup(sh, pumpBudget, now)
+}
+
+// pumpGroup assigns up to budget records of one share to its consumers, delivers them and
+// returns their number.
+func (s *shard) pumpGroup(sh *shareGroup, budget int, now int64) (assigned int) {
 	if s.rank(sh) {
 		s.retry(sh)
 	}
 	if sh.deadLetterCapacity() == 0 { // resumes when a dead-letter batch completes
 		s.touch(sh)
-		return
+		return 0
 	}
 	active := sh.group.Active()
 	s.lend(sh)
-	outs, more := sh.group.Pump(now, pumpBudget)
+	outs, more := sh.group.Pump(now, budget)
 	for i := range outs {
+		assigned += records(outs[i].Runs)
 		s.deliver(sh, sh.consumers[outs[i].Consumer], outs[i].Runs, now)
 	}
 	s.repay(sh)
@@ -332,6 +347,7 @@ func (s *shard) pump(sh *shareGroup, now int64) {
 		s.queue(sh)
 	}
 	s.touch(sh)
+	return assigned
 }
 
 // collect proposes the changed groups' settlements and publishes their statistics.
@@ -428,6 +444,7 @@ type topicState struct {
 func (s *shard) handle(e *event) {
 	switch e.kind {
 	case evExtended:
+		e.part.announced = e.end
 		s.extended(e.part, e.n)
 	case evSettled:
 		if err := s.settled(e); err != nil {
@@ -490,6 +507,7 @@ func (s *shard) extended(p *partition, expiring int64) {
 }
 
 func (s *shard) addPartition(p *partition) {
+	p.announced = p.log.End()
 	l := &p.topic.state
 	if len(l.parts) == 0 {
 		l.at = len(s.topics)
@@ -565,6 +583,7 @@ func (s *shard) endConsumers(sh *shareGroup, reason error) {
 		a.done <- reason
 	}
 	sh.consumers, sh.stale, sh.parked = nil, nil, nil
+	s.updateOrder(sh)
 	s.unguard(sh)
 	s.dues.remove(sh)
 	sh.enforced = false
@@ -682,6 +701,7 @@ func (s *shard) join(sh *shareGroup, opt kernel.ConsumerOptions, to kernel.Recei
 	}
 	s.joinPrefetch(m, opt.SharedPrefetch)
 	s.subscribe(sh)
+	s.updateOrder(sh)
 	s.queue(sh)
 	sh.publish() // Leave and Stats count it from now on
 	return m, nil
@@ -699,6 +719,7 @@ func (s *shard) leave(m *Consumer) {
 	sh.group.Leave(m.id, true) //nolint:errcheck // the consumer is known to the group
 	delete(sh.consumers, m.id)
 	delete(sh.stale, m.id)
+	s.updateOrder(sh)
 	s.closeSessionHolder(sh, m.session, false)
 	if len(s.qos2Ops) > 0 {
 		s.collect() // its session may be forgotten next
@@ -718,6 +739,7 @@ func (s *shard) stopMember(m *Consumer) {
 		s.processRequests(m, s.clock.mono())
 		s.leavePrefetch(m)
 		sh.group.Stop(m.id) //nolint:errcheck // the consumer is known to the group
+		s.updateOrder(sh)
 		s.queue(sh)
 		sh.publish()
 	}

@@ -61,6 +61,7 @@ type shareGroup struct {
 	stalled        bool                                   // its records cannot be read now
 	blocked        bool                                   // later records wait for them
 	gone           bool
+	order          orderState
 	stat           shareStat
 }
 

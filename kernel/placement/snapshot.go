@@ -211,7 +211,7 @@ func (m *fsm) restore(sv *snapshotState) error {
 	m.table.mu.Lock()
 	defer m.table.mu.Unlock()
 	d := &entry.Decoder{B: sv.fsm}
-	m.time = d.Varint()
+	m.time, m.sequence = d.Varint(), int32(d.Varint())
 	m.nextPartition, m.nextGroup = PartitionID(d.Uvarint()), GroupID(d.Uvarint())
 	for n := d.Count(16); n > 0 && d.Err == nil; n-- {
 		m.decodeTopic(d)
@@ -239,9 +239,9 @@ func (m *fsm) restore(sv *snapshotState) error {
 func (m *fsm) decodeTopic(d *entry.Decoder) {
 	t := &topic{id: d.TopicID(), revision: d.Uvarint()}
 	for n := d.Count(6); n > 0 && d.Err == nil; n-- {
-		id, spec := PartitionID(d.Uvarint()), PartitionSpec{Index: int32(d.Int(1<<31 - 1)), Retention: decodeRetention(d)}
+		id, spec := PartitionID(d.Uvarint()), PartitionSpec{Index: int32(d.Int(1<<31 - 1)), Retention: decodeRetention(d), Ordered: d.Bool()}
 		if t.shard == nil {
-			t.shard = m.shards[uint64(id)%uint64(len(m.shards))]
+			m.assignShard(t, id, spec.Ordered)
 		}
 		if d.Err != nil || m.log.Partition(uint64(id)) == nil {
 			d.Fail("partition missing from the manifest")
@@ -288,6 +288,7 @@ type partitionSnapshot struct {
 	index     int32
 	age       int // end of this partition's data in ages
 	retention kernel.Retention
+	ordered   bool
 }
 
 type groupSnapshot struct {
@@ -312,6 +313,7 @@ func (m *fsm) snapshot() *fsmSnapshot {
 		ages:   make([]byte, 0, 4*len(m.parts)),
 	}
 	f.head = binary.AppendVarint(f.head, m.time)
+	f.head = binary.AppendVarint(f.head, int64(m.sequence))
 	f.head = binary.AppendUvarint(f.head, uint64(m.nextPartition))
 	f.head = binary.AppendUvarint(f.head, uint64(m.nextGroup))
 	var limited []*shareGroup
@@ -320,7 +322,7 @@ func (m *fsm) snapshot() *fsmSnapshot {
 		f.topics = append(f.topics, topicSnapshot{t.id, t.revision, len(f.parts), len(f.groups), len(t.parts), len(t.groups)})
 		for _, p := range t.parts {
 			f.ages = p.age.appendTo(f.ages)
-			f.parts = append(f.parts, partitionSnapshot{p.id, p.index, len(f.ages), p.retention})
+			f.parts = append(f.parts, partitionSnapshot{p.id, p.index, len(f.ages), p.retention, t.ordered})
 			if p.hasTTL() || p.expiring > 0 || p.prioritized.Load() > 0 {
 				timed = append(timed, p)
 			}
@@ -378,7 +380,7 @@ func (f *fsmSnapshot) appendTopic(b []byte, t *topicSnapshot) []byte {
 		}
 		b = binary.AppendUvarint(b, uint64(p.id))
 		b = binary.AppendUvarint(b, uint64(p.index))
-		b = appendRetention(b, p.retention)
+		b = entry.AppendBool(appendRetention(b, p.retention), p.ordered)
 		b = append(b, f.ages[age:p.age]...)
 	}
 	b = binary.AppendUvarint(b, uint64(t.count))

@@ -17,6 +17,9 @@ type GroupID = entry.GroupID
 type PartitionSpec struct {
 	Index     int32
 	Retention kernel.Retention
+	// Ordered makes the private groups of one session deliver in publish order across all
+	// ordered topics. It must be the same for all partitions of a topic.
+	Ordered bool
 }
 
 // GroupSpec asks for a share group: a window on each partition of a topic.

@@ -19,6 +19,7 @@ type topic struct {
 	parts    []*partition  // by index
 	groups   []*shareGroup // by id
 	shard    *shard        // that owns its windows
+	ordered  bool          // see PartitionSpec.Ordered
 
 	published    atomic.Uint64 // records since the process started
 	ends         atomic.Int64  // sum of the ends of its partitions
@@ -38,12 +39,13 @@ type partition struct {
 	touched   bool        // appended to in this Apply
 	replaced  atomic.Bool // replaced by a checkpoint; the topic may still exist
 
-	age      timeIndex // maintained while retention.Age is set
-	arrivals timeIndex // maintained while a group has a message TTL
-	ttl      timeScale // of arrivals; zero if no group has a message TTL
-	expiring int64     // records with an expiry of their own lie below
-	counted  int64     // records below it are in the byte counter, whose lock guards this
-	trim     trimState // shard
+	age       timeIndex // maintained while retention.Age is set
+	arrivals  timeIndex // maintained while a group has a message TTL
+	ttl       timeScale // of arrivals; zero if no group has a message TTL
+	expiring  int64     // records with an expiry of their own lie below
+	counted   int64     // records below it are in the byte counter, whose lock guards this
+	trim      trimState // shard
+	announced int64     // shard; the end as of the last event
 
 	// prioritized is an offset above all records with a priority. It is maintained while
 	// topic.prioritizing is set, and raised before those records become visible.

@@ -24,7 +24,6 @@ type Body struct {
 	item
 	log   *Log
 	index uint64
-	epoch int32
 	size  int
 
 	links  atomic.Int32 // references from partition heads
@@ -35,10 +34,9 @@ type Body struct {
 }
 
 // NewBody returns the body of the entry at index. data is the entry's whole payload, as
-// Source returns it; it is retained and must not change. epoch is the entry's term,
-// which readers see as the leader epoch of its batches.
-func (l *Log) NewBody(index uint64, epoch int32, data []byte) *Body {
-	b := &Body{log: l, index: index, epoch: epoch, size: len(data), last: -1}
+// Source returns it; it is retained and must not change.
+func (l *Log) NewBody(index uint64, data []byte) *Body {
+	b := &Body{log: l, index: index, size: len(data), last: -1}
 	if l.source == nil {
 		b.data.Store(&data) // never evicted, because there is no Source
 	} else {

@@ -100,7 +100,7 @@ func (f *fixture) publish(b []byte, parts ...*Partition) {
 }
 
 func link(l *Log, index uint64, data []byte, parts ...*Partition) {
-	body := l.NewBody(index, 3, data)
+	body := l.NewBody(index, data)
 	b := data[6:]
 	for _, p := range parts {
 		p.Link(p.End(), body, 6, len(b), record.LastOffsetDelta(b), record.MaxTimestamp(b))
@@ -168,8 +168,8 @@ func fetch(t testing.TB, p *Partition, from int64, maxBytes int) []rec {
 			if err := record.CheckCRC(b); err != nil {
 				t.Fatal(err)
 			}
-			if record.LeaderEpoch(b) != 3 {
-				t.Fatalf("leader epoch = %d, want 3", record.LeaderEpoch(b))
+			if got, want := record.LeaderEpoch(b), int32(batchEpoch); got != want {
+				t.Fatalf("leader epoch = %d, want the appended %d", got, want)
 			}
 			var it record.Iter
 			if err := it.Reset(b, nil); err != nil {
@@ -445,7 +445,7 @@ func TestCursorHoles(t *testing.T) {
 	equal(t, scan(t, p, 1), []rec{{1, "a/1"}, {3, "z/0"}})
 	// A hole between batches.
 	data := append([]byte("entry:"), batch("h", 2, 0)...)
-	body := f.log.NewBody(f.wal.append(data), 3, data)
+	body := f.log.NewBody(f.wal.append(data), data)
 	p.Link(100, body, 6, len(data)-6, 1, 0)
 	for range 2 {
 		equal(t, scan(t, p, 3), []rec{{3, "z/0"}, {100, "h/0"}, {101, "h/1"}})
@@ -464,7 +464,7 @@ func TestLinkBelowEndPanics(t *testing.T) {
 			t.Fatal("Link below the end offset did not panic")
 		}
 	}()
-	body := f.log.NewBody(9, 0, make([]byte, 100))
+	body := f.log.NewBody(9, make([]byte, 100))
 	p.Link(1, body, 0, 100, 0, 0)
 }
 

@@ -10,7 +10,7 @@ import (
 
 // Read appends whole batches to dst, starting with the batch that contains offset or
 // else the next one. It returns at least one batch and otherwise at most maxBytes, each
-// stamped with its base offset and leader epoch. Kafka clients skip the records below
+// stamped with its base offset. Kafka clients skip the records below
 // offset themselves. At End, Read returns dst unchanged.
 //
 // The error is ErrOutOfRange, ErrDropped, ErrMissing, or a *CorruptionError if the first
@@ -72,7 +72,7 @@ func (w *walker) readHead(dst []byte) ([]byte, error) {
 	}
 	at := len(dst)
 	dst = append(dst, batch...)
-	record.Stamp(dst[at:], w.entry.Base, w.head[w.i].body.epoch)
+	record.Stamp(dst[at:], w.entry.Base, record.LeaderEpoch(dst[at:]))
 	return dst, nil
 }
 

@@ -163,7 +163,7 @@ func (lay *layout) flush() error {
 			}
 		}
 		copy(batch, data[pc.from.pos:])
-		record.Stamp(batch, pc.entry.Base, body.epoch)
+		record.Stamp(batch, pc.entry.Base, record.LeaderEpoch(batch))
 	}
 	err := lay.w.Append(lay.window, len(lay.pieces))
 	if err == nil && lay.pace != nil {

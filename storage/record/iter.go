@@ -49,7 +49,7 @@ func (it *Iter) ResetRecords(batch, records []byte) {
 	it.left, it.prev, it.last = Count(batch), -1, LastOffsetDelta(batch)
 	it.base, it.first, it.maxTS = BaseOffset(batch), FirstTimestamp(batch), MaxTimestamp(batch)
 	it.logTime = attributes&AttrLogAppendTime != 0
-	it.view = View{Attributes: attributes, ProducerID: ProducerID(batch)}
+	it.view = View{Attributes: attributes, ProducerID: ProducerID(batch), LeaderEpoch: LeaderEpoch(batch)}
 }
 
 // Rebase makes offsets count from base instead of the batch's base offset. A stored
