@@ -5,6 +5,37 @@
 // queues, consumers and session attachments end with their Conn.
 package broker
 
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/rs/zerolog"
+	"google.golang.org/grpc"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/access"
+	"github.com/trivium-mq/trivium/kernel/controller"
+	"github.com/trivium-mq/trivium/kernel/datagroup"
+	"github.com/trivium-mq/trivium/kernel/leader"
+	"github.com/trivium-mq/trivium/kernel/live"
+	"github.com/trivium-mq/trivium/kernel/node"
+	"github.com/trivium-mq/trivium/kernel/publish"
+	"github.com/trivium-mq/trivium/kernel/retained"
+	"github.com/trivium-mq/trivium/kernel/rpc"
+	"github.com/trivium-mq/trivium/kernel/session"
+	"github.com/trivium-mq/trivium/kernel/status"
+	"github.com/trivium-mq/trivium/kernel/topology"
+	"github.com/trivium-mq/trivium/kernel/traffic"
+	"github.com/trivium-mq/trivium/kernel/view"
+	"github.com/trivium-mq/trivium/metasvc/catalog"
+)
+
 // Broker serves the clients of one node for the life of the process. It is safe for concurrent
 // use.
 type Broker struct {
@@ -30,9 +61,10 @@ type Broker struct {
 	log      zerolog.Logger
 	clients  clients
 
-	started  chan struct{} // closed when the default tenant and administrator exist
-	failed   chan struct{} // closed when the node fails
-	failOnce sync.Once
+	started        chan struct{} // closed when the default tenant and administrator exist
+	failed         chan struct{} // closed when the node fails
+	failOnce       sync.Once
+	catalogChanged chan struct{} // capacity 1
 
 	ctx       context.Context // ends when Close stops waiting for clients
 	cancel    context.CancelFunc
@@ -50,20 +82,24 @@ func Open(ctx context.Context, cfg Config) (*Broker, error) {
 	}
 	b := &Broker{
 		cfg: cfg, settings: *cmp.Or(cfg.Settings, DefaultSettings()), log: cfg.Logger, View: view.New(),
-		started: make(chan struct{}), failed: make(chan struct{}),
+		started: make(chan struct{}), failed: make(chan struct{}), catalogChanged: make(chan struct{}, 1),
 	}
 	b.clients.init(b.log)
 	discards := kernel.NewDiscards(b.log)
 	b.traffic = traffic.NewProtocols(discards)
-	b.host = leader.NewHost()
 	limits := cfg.Limits.Store
 	limits.RetentionBudget = cmp.Or(limits.RetentionBudget, b.settings.RetentionBudget)
+	b.host = leader.NewHost(leader.Config{
+		View: b.View, Discards: discards, Logger: b.log, Now: cfg.Now, Limits: limits,
+		Hold: func() error { return b.Node.Alarms.PublishError() }, OnFailure: func(err error) { b.Node.Fail(err) },
+	})
 	var err error
 	b.Node, err = node.Open(ctx, node.Config{
 		DataDir: cfg.DataDir, FS: cfg.FS, KV: cfg.KV, NodeID: cfg.NodeID, Version: cfg.Version, Cluster: cfg.Cluster,
 		Limits: limits, CacheBytes: cmp.Or(cfg.Limits.CacheBytes, 64<<20), MemoryBytes: cfg.Limits.MemoryBytes, Now: cfg.Now,
 		Logger: b.log, Registerer: cfg.Registerer, Traffic: b.traffic, Discards: discards,
 		OnFailure: b.fail, OnCatalog: b.View.Apply,
+		OnLead: b.host.Lead, OnYield: b.host.Yield, OnDeadLetters: b.host.DeadLetters, OnKV: b.host.Written, OnCorruption: b.host.Scrubbed,
 	})
 	if err != nil {
 		return nil, err
@@ -73,8 +109,8 @@ func Open(ctx context.Context, cfg Config) (*Broker, error) {
 	b.Node.Start()
 	b.workers.Go(b.bootstrap)
 	b.workers.Go(b.watch)
-	if cfg.Registerer != nil {
-		if err := cfg.Registerer.Register(b.Status); err != nil {
+	if r := cfg.Registerer; r != nil {
+		if err := errors.Join(r.Register(b.Status), r.Register(b.host)); err != nil {
 			return nil, errors.Join(fmt.Errorf("register metrics: %w", err), b.Close(ctx))
 		}
 	}
@@ -83,6 +119,61 @@ func Open(ctx context.Context, cfg Config) (*Broker, error) {
 
 // startServices creates the services, each after those that it calls.
 func (b *Broker) startServices() {
+	n, cfg, discards := b.Node, &b.cfg, b.Node.Discards
+	router := rpc.NewRouter(n.ID(), locator{n, b.View})
+	n.ServeBroker(router.Handle)
+	b.View.Watch(b.onCatalog)
+	b.Controller = controller.New(controller.Config{Catalog: n.Catalog, Router: router, Node: n.ID(), OnEnded: b.onEnded, Logger: b.log})
+	b.Groups = datagroup.New(datagroup.Config{Router: router, Discards: discards, Logger: b.log})
+	b.Manager = access.NewManager(b.ctx, access.Config{
+		Controller: b.Controller, View: b.View, Secret: n.Identity.Secret, AwaitCaughtUp: n.AwaitCaughtUp, Now: cfg.Now, Log: b.log,
+		Anonymous: b.settings.Anonymous, AnonymousUser: b.settings.AnonymousUser, Logins: b.settings.Logins,
+	})
+	b.Topology = topology.New(topology.Config{
+		Controller: b.Controller, View: b.View, Groups: b.Groups, Host: b.host, Alarms: n.Alarms, Traffic: b.traffic, Standalone: n.Alone,
+		AutoCreateTopics: b.settings.AutoCreateTopics, AutoCreatePartitions: b.settings.AutoCreatePartitions,
+		AutoCreateQueues: b.settings.AutoCreateQueues, Limits: cfg.Limits.Topology, Discards: discards, Now: cfg.Now, Logger: b.log,
+	})
+	b.live = live.New(live.Config{Router: router, View: b.View, Controller: b.Controller, Discards: discards, Logger: b.log})
+	b.Retained = retained.New(retained.Config{
+		Router: router, View: b.View, Controller: b.Controller, Host: b.host,
+		Limits: cfg.Limits.Retained, Discards: discards, Now: cfg.Now, Logger: b.log,
+	})
+	b.Publish = publish.New(publish.Config{
+		View: b.View, Controller: b.Controller, Groups: b.Groups, Host: b.host, Topology: b.Topology, Live: b.live, Alarms: n.Alarms,
+		Tables: cfg.Tables, Discards: discards, Now: cfg.Now, Logger: b.log,
+	})
+	b.Sessions = session.New(session.Config{
+		Router: router, View: b.View, Controller: b.Controller, Host: b.host, Topology: b.Topology, Publish: b.Publish, Live: b.live,
+		Retained: b.Retained, Limits: cfg.Limits.Sessions, Version: cfg.Version, Discards: discards, Logger: b.log,
+	})
+	b.ConsumerGroups = consumergroup.New(consumergroup.Config{Router: router, View: b.View, Host: b.host, Logger: b.log})
+	b.Status = status.New(status.Config{
+		Node: n, View: b.View, Router: router, Groups: b.Groups, Host: b.host, Access: b.Manager, Publish: b.Publish, Retained: b.Retained,
+		Traffic: b.traffic, Clients: &b.clients,
+	})
+	b.host.Start(router, b.Groups)
+	b.Controller.OnProcess(b.host.OpenProcess)
+	b.Controller.OnLease(b.onLease)
+}
+
+// onCatalog implements view.Watcher.
+func (b *Broker) onCatalog(_, _ *catalog.State, changes []catalog.Op) {
+	if changes == nil || slices.ContainsFunc(changes, changesProcesses) {
+		b.Node.Notify() // for the router
+	}
+	select {
+	case b.catalogChanged <- struct{}{}:
+	default:
+	}
+}
+
+func changesProcesses(op catalog.Op) bool {
+	switch op.(type) {
+	case catalog.RegisterProcess, catalog.EndProcess:
+		return true
+	}
+	return false
 }
 
 // locator implements rpc.Cluster.
@@ -135,12 +226,15 @@ const bootstrapRetry = time.Second
 // bootstrap does the catalog changes that precede the first client.
 func (b *Broker) bootstrap() {
 	for b.Controller.AwaitLease(b.ctx) == nil {
-		err := b.Bootstrap(b.ctx, b.cfg.Admin)
+		err := b.Topology.DropNonDurable(b.ctx)
+		if err == nil {
+			err = b.Bootstrap(b.ctx, b.cfg.Admin)
+		}
 		if err == nil {
 			close(b.started)
 			return
 		}
-		if !kernel.Unserved(err) {
+		if !kernel.Unserved(err) && b.ctx.Err() == nil {
 			b.Node.Fail(fmt.Errorf("create the default vhost and user: %w", err))
 			return
 		}
@@ -153,8 +247,6 @@ func (b *Broker) bootstrap() {
 
 // watch passes alarm and permission changes to the connections until the broker closes.
 func (b *Broker) watch() {
-	changed := make(chan struct{}, 1)
-	defer b.View.Watch(func() {})()
 	for directory := b.View.Directory(); ; {
 		select {
 		case <-b.ctx.Done():
@@ -165,7 +257,7 @@ func (b *Broker) watch() {
 					(*fn)()
 				}
 			}
-		case <-changed:
+		case <-b.catalogChanged:
 			if now := b.View.Directory(); now != directory {
 				directory = now
 				for _, c := range b.clients.list() {
@@ -257,10 +349,7 @@ func (b *Broker) Anonymous(ctx context.Context, tenant string, remote net.Addr) 
 }
 
 // HasTenant reports whether a tenant exists.
-func (b *Broker) HasTenant(name string) bool {
-	_, ok := b.View.Tenant(name)
-	return ok
-}
+func (b *Broker) HasTenant(name string) bool { return b.Topology.HasTenant(name) }
 
 // Settings returns the broker's settings.
 func (b *Broker) Settings() Settings { return b.settings }
@@ -322,6 +411,7 @@ func (b *Broker) close(ctx context.Context) error {
 	b.workers.Wait()
 	if b.cfg.Registerer != nil {
 		b.cfg.Registerer.Unregister(b.Status)
+		b.cfg.Registerer.Unregister(b.host)
 	}
 	return b.Node.Close()
 }

@@ -1,5 +1,20 @@
 package broker
 
+import (
+	"context"
+	"maps"
+	"slices"
+	"sync"
+	"sync/atomic"
+
+	"github.com/rs/zerolog"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/node"
+	"github.com/trivium-mq/trivium/kernel/status"
+	"github.com/trivium-mq/trivium/kernel/status/statuspb"
+)
+
 // clients holds a node's connections. It implements status.Clients.
 type clients struct {
 	log     zerolog.Logger

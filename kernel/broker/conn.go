@@ -1,5 +1,18 @@
 package broker
 
+import (
+	"context"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/alarm"
+	"github.com/trivium-mq/trivium/kernel/publish"
+	"github.com/trivium-mq/trivium/kernel/session"
+	"github.com/trivium-mq/trivium/kernel/topology"
+)
+
 // Conn is one client connection's view of the broker. It is safe for concurrent use.
 type Conn struct {
 	*topology.Client
@@ -59,7 +72,7 @@ func (b *Broker) connect(id kernel.Identity, info kernel.ConnectionInfo, end fun
 	// A change that came before the connection was listed has not reached it.
 	if b.Controller.Process() != process {
 		c.askToEnd(errNoLease)
-	} else if err := c.checkAccess(); err != nil && !operator {
+	} else if err := c.Revoke(); err != nil {
 		c.askToEnd(err)
 	}
 	return c, nil
@@ -74,22 +87,13 @@ func (c *Conn) askToEnd(reason error) {
 	})
 }
 
-// checkAccess returns an error if the user has lost access to the tenant.
-func (c *Conn) checkAccess() error {
-	if t := c.Tenant(); t.Dropped() {
-		return kernel.Errorf(kernel.CodeDropped, "tenant", t.Name(), "vhost '%s' is deleted", t.Name())
-	}
-	return c.b.Topology.MayEnter(c.Identity())
-}
-
 // reauthorize closes the connection, or cancels the consumers, that its user may no longer
 // have. Publishes check permissions themselves.
 func (c *Conn) reauthorize() {
-	if err := c.checkAccess(); err != nil {
+	if err := c.Revoke(); err != nil {
 		c.askToEnd(err)
 		return
 	}
-	c.Revoke()
 	c.mu.Lock()
 	sessions := c.sessions
 	c.mu.Unlock()

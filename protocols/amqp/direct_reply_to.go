@@ -4,6 +4,7 @@ import (
 	"strings"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/topology"
 	"github.com/trivium-mq/trivium/protocols/amqp/wire"
 )
 
@@ -32,8 +33,8 @@ func (ch *channel) consumeReplyQueue(m *wire.BasicConsume) error {
 	case ch.hasReplyConsumer():
 		return exceptionf(wire.PreconditionFailed, "reply consumer already set")
 	}
-	// Redeclare permits the reserved name.
-	spec := topology.QueueSpec{Name: kernel.ReplyName(), Exclusive: true, AutoDelete: true, Redeclare: true}
+	// Generated permits the reserved name.
+	spec := topology.QueueSpec{Name: kernel.ReplyName(), Exclusive: true, AutoDelete: true, Generated: true}
 	if _, err := ch.c.client.DeclareQueue(ch.c.ctx, spec); err != nil {
 		return ch.c.kernelException(err)
 	}
@@ -76,7 +77,7 @@ func (ch *channel) declareReplyQueue(m *wire.QueueDeclare, name string) error {
 	case !kernel.IsReply(name):
 		return ch.checkNotReplyQueue(name)
 	default:
-		if _, err := ch.c.client.Queue(ch.c.ctx, name); err != nil && kernel.CodeOf(err) != kernel.CodeLocked {
+		if _, err := ch.c.client.Queue(name); err != nil && kernel.CodeOf(err) != kernel.CodeLocked {
 			return ch.c.kernelException(err)
 		}
 	}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/alarm"
+	"github.com/trivium-mq/trivium/kernel/topology"
 	"github.com/trivium-mq/trivium/kernel/traffic"
 	"github.com/trivium-mq/trivium/storage/record"
 )
@@ -164,7 +165,7 @@ func (l *fakeClient) DeclareQueue(_ context.Context, q topology.QueueSpec) (topo
 		l.n.queues[q.Name] = &fakeQueue{name: q.Name, spec: q, node: l.n, failed: map[int64]int32{}}
 	}
 	l.n.mu.Unlock()
-	return l.Queue(context.Background(), q.Name)
+	return l.Queue(q.Name)
 }
 
 func (l *fakeClient) find(name string) (*fakeQueue, error) {
@@ -175,7 +176,7 @@ func (l *fakeClient) find(name string) (*fakeQueue, error) {
 	return q, nil
 }
 
-func (l *fakeClient) Queue(_ context.Context, name string) (topology.QueueInfo, error) {
+func (l *fakeClient) Queue(name string) (topology.QueueInfo, error) {
 	l.n.mu.Lock()
 	defer l.n.mu.Unlock()
 	q, err := l.find(name)

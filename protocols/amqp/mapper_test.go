@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/topology"
 )
 
 // Mapper.Message returns the properties given to Mapper.Record.

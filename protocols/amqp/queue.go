@@ -4,6 +4,7 @@ import (
 	"math"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/topology"
 	"github.com/trivium-mq/trivium/protocols/amqp/wire"
 )
 
@@ -25,7 +26,7 @@ func (ch *channel) onQueueDeclare(m *wire.QueueDeclare) error {
 		return ch.declareReplyQueue(m, name)
 	}
 	if m.Passive {
-		info, err := ch.c.client.Queue(ch.c.ctx, name)
+		info, err := ch.c.client.Queue(name)
 		if err != nil {
 			return ch.c.kernelException(err)
 		}

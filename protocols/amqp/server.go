@@ -12,6 +12,7 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/alarm"
 	"github.com/trivium-mq/trivium/kernel/broker"
+	"github.com/trivium-mq/trivium/kernel/topology"
 	"github.com/trivium-mq/trivium/kernel/traffic"
 	"github.com/trivium-mq/trivium/protocols/listener"
 )
@@ -171,7 +172,7 @@ type client interface {
 	DefaultQueueType(queue string) kernel.QueueType
 	SameQueue(q topology.QueueSpec) error
 	DeclareQueue(ctx context.Context, q topology.QueueSpec) (topology.QueueInfo, error)
-	Queue(ctx context.Context, name string) (topology.QueueInfo, error)
+	Queue(name string) (topology.QueueInfo, error)
 	DeleteQueue(ctx context.Context, name string, ifUnused, ifEmpty bool) (int64, error)
 	PurgeQueue(ctx context.Context, name string) (int64, error)
 	Bind(ctx context.Context, b kernel.Binding) error

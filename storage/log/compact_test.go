@@ -140,7 +140,7 @@ func (m *compactionModel) publish(id uint64) {
 		b.Append(&r)
 		m.written[id] = append(m.written[id], keyed{offset, string(r.Key), string(r.Value)})
 	}
-	data := b.Finish([]byte("entry:"))
+	data := append([]byte("entry:"), stamped(b.Finish(nil))...)
 	m.run(data, func(l *Log, index uint64) *Plan { link(l, index, data, l.Partition(id)); return nil })
 }
 

@@ -56,7 +56,15 @@ func batch(label string, n int, ts int64) []byte {
 	for i := range n {
 		b.Append(&record.Record{Key: []byte("k"), Value: fmt.Appendf(nil, "%s/%d", label, i), Timestamp: ts + int64(i)})
 	}
-	return b.Finish(nil)
+	return stamped(b.Finish(nil))
+}
+
+// batchEpoch is the leader epoch of test batches, which reads must preserve.
+const batchEpoch = 3
+
+func stamped(batch []byte) []byte {
+	record.Stamp(batch, 0, batchEpoch)
+	return batch
 }
 
 // fixture is a Log and its WAL, driven the way the Raft state machine drives them.
@@ -430,7 +438,7 @@ func TestCursorHoles(t *testing.T) {
 	b.SetAttributes(record.AttrControl | record.AttrTransactional)
 	b.SetProducer(1, 0, -1)
 	b.Append(&record.Record{Key: []byte{0, 0, 0, 1}, Value: []byte{0, 0, 0, 0, 0, 0}})
-	f.publish(b.Finish(nil), p)
+	f.publish(stamped(b.Finish(nil)), p)
 	for range 2 {
 		want := numbered("a", 2, 0)
 		equal(t, scan(t, p, 0), want)

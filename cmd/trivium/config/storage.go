@@ -4,6 +4,9 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel/broker"
+	"github.com/trivium-mq/trivium/kernel/retained"
+	"github.com/trivium-mq/trivium/kernel/session"
+	"github.com/trivium-mq/trivium/kernel/topology"
 )
 
 // Storage configures integrity checks of segment files.

@@ -3,10 +3,8 @@ package server
 import (
 	"net"
 	"strconv"
-	"sync"
 
 	"github.com/trivium-mq/trivium/kernel/node"
-	"github.com/trivium-mq/trivium/protocols/admin"
 	"github.com/trivium-mq/trivium/protocols/kafka"
 )
 

@@ -26,8 +26,8 @@ func (n *process) loadDefinitions() error {
 		return ConfigError{fmt.Errorf("definitions.file: %w", err)}
 	}
 	sum := sha256.Sum256(file)
-	if bytes.Equal(n.broker.Topology.Mark(definitionsMark), sum[:]) && !n.broker.Node.Alone() {
-		return nil
+	if last, err := n.broker.Topology.Mark(definitionsMark); err != nil || bytes.Equal(last, sum[:]) && !n.broker.Node.Alone() {
+		return err
 	}
 	skipped, err := n.http.LoadDefinitions(n.ctx, n.broker, file, c.SkipUnsupported)
 	if errors.Is(err, admin.ErrDefinitions) {
@@ -40,5 +40,5 @@ func (n *process) loadDefinitions() error {
 		n.log.Warn().Stringer("problem", p).Msg("skipped an unsupported definition")
 	}
 	n.log.Info().Str("file", c.File).Int("skipped", len(skipped)).Msg("loaded definitions")
-	return n.broker.Topology.SetMark(n.ctx, definitionsMark, sum[:])
+	return n.broker.Topology.SetMark(definitionsMark, sum[:])
 }
