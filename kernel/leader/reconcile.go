@@ -279,7 +279,7 @@ func (l *Leader) compareTopic(state *catalog.State, id kernel.TopicID, c *compar
 		c.batch.SetRetention(id, retention, revision)
 	}
 	if len(stored.Partitions) < int(topic.Partitions) {
-		c.batch.CreatePartitions(id, topic.Partitions, retention, revision)
+		c.batch.CreatePartitions(topic, retention, revision)
 	}
 	if !c.all {
 		slices.Sort(c.groups)

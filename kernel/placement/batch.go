@@ -31,13 +31,14 @@ func (b *Batch) add(body []byte, topics ...kernel.TopicID) {
 	b.commands = append(b.commands, batchCommand{body: body, topics: topics})
 }
 
-// CreatePartitions creates those of a topic's partitions that do not exist yet.
-func (b *Batch) CreatePartitions(topic kernel.TopicID, count int32, r kernel.Retention, revision uint64) {
-	specs := make([]PartitionSpec, count)
+// CreatePartitions creates those of a topic's partitions that do not exist yet. The topics of
+// MQTT subscriptions are ordered.
+func (b *Batch) CreatePartitions(topic *kernel.Topic, r kernel.Retention, revision uint64) {
+	specs := make([]PartitionSpec, topic.Partitions)
 	for i := range specs {
-		specs[i] = PartitionSpec{Index: int32(i), Retention: r}
+		specs[i] = PartitionSpec{Index: int32(i), Retention: r, Ordered: topic.Kind == kernel.Filter || topic.Kind == kernel.Linked}
 	}
-	b.add(createPartitionsCommand(topic, specs, revision))
+	b.add(createPartitionsCommand(topic.ID, specs, revision))
 }
 
 // SetRetention replaces the retention of a topic, unless a higher revision was applied.
