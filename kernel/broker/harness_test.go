@@ -12,6 +12,8 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/publish"
+	"github.com/trivium-mq/trivium/kernel/topology"
 )
 
 func TestMain(m *testing.M) {
@@ -32,20 +34,20 @@ func open(t testing.TB, dir string, change ...func(*Config)) *Broker {
 	for _, fn := range change {
 		fn(&cfg)
 	}
-	b, err := Open(cfg)
+	b, err := Open(soon(t), cfg)
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { shut(t, b) })
+	if err := b.WaitReady(soon(t)); err != nil {
+		t.Fatal(err)
+	}
 	return b
 }
 
 func shut(t testing.TB, b *Broker) {
 	t.Helper()
-	b.mu.Lock()
-	conns := b.connections()
-	b.mu.Unlock()
-	for _, c := range conns {
+	for _, c := range b.clients.list() {
 		c.Close()
 	}
 	if err := b.Close(soon(t)); err != nil {
@@ -121,7 +123,7 @@ func (o *outcomes) wait(t testing.TB, token uint64) kernel.Result {
 // pub publishes and waits for each outcome.
 type pub struct {
 	t    testing.TB
-	p    *Publisher
+	p    *publish.Publisher
 	done *outcomes
 	next uint64
 }
@@ -243,7 +245,7 @@ func (in *inbox) wait(t testing.TB, n int) []string {
 	}
 }
 
-func declare(t testing.TB, c *Conn, q QueueSpec) QueueInfo {
+func declare(t testing.TB, c *Conn, q topology.QueueSpec) topology.QueueInfo {
 	t.Helper()
 	info, err := c.DeclareQueue(soon(t), q)
 	if err != nil {
@@ -252,7 +254,7 @@ func declare(t testing.TB, c *Conn, q QueueSpec) QueueInfo {
 	return info
 }
 
-func consume(t testing.TB, c *Conn, name string, opt kernel.ConsumerOptions, credit int) (*Consumer, *inbox) {
+func consume(t testing.TB, c *Conn, name string, opt kernel.ConsumerOptions, credit int) (*topology.Consumer, *inbox) {
 	t.Helper()
 	addr, err := c.Address(name)
 	if err != nil {
