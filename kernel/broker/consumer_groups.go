@@ -1,0 +1,88 @@
+package broker
+
+import (
+	"context"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/consumergroup"
+	"github.com/trivium-mq/trivium/kernel/topology"
+)
+
+// The methods in this file are those of consumergroup.Service for the connection's tenant. They
+// require read permission on the group. epoch is a consumergroup.Epoch.Number.
+
+// groupEpoch authorizes a coordinator's call about a group.
+func (c *Conn) groupEpoch(epoch uint64, group string) (consumergroup.Epoch, error) {
+	return consumergroup.Epoch{Tenant: c.Tenant().Name(), Number: epoch}, c.Allow(kernel.Read, topology.KindGroup, group)
+}
+
+// CommitOffsets stores a group's offsets atomically. The caller must authorize the topics.
+func (c *Conn) CommitOffsets(epoch uint64, group string, offsets []consumergroup.Offset) error {
+	by, err := c.groupEpoch(epoch, group)
+	if err != nil {
+		return err
+	}
+	return c.b.ConsumerGroups.Commit(by, group, offsets)
+}
+
+// DeleteOffsets deletes all offsets of a group.
+func (c *Conn) DeleteOffsets(epoch uint64, group string) error {
+	by, err := c.groupEpoch(epoch, group)
+	if err != nil {
+		return err
+	}
+	return c.Audited("group.delete", group, c.b.ConsumerGroups.DeleteOffsets(by, group))
+}
+
+// DeletePartitionOffsets deletes a group's offsets in the partitions that offsets names. The
+// caller must authorize the topics.
+func (c *Conn) DeletePartitionOffsets(epoch uint64, group string, offsets []consumergroup.Offset) error {
+	by, err := c.groupEpoch(epoch, group)
+	if err != nil {
+		return err
+	}
+	return c.Audited("group.delete_offsets", group, c.b.ConsumerGroups.DeletePartitionOffsets(by, group, offsets))
+}
+
+// Offsets returns a group's committed offsets, by topic ID and partition.
+func (c *Conn) Offsets(ctx context.Context, group string) ([]consumergroup.Offset, error) {
+	if err := c.Allow(kernel.Read, topology.KindGroup, group); err != nil {
+		return nil, err
+	}
+	return c.b.ConsumerGroups.Offsets(ctx, c.Tenant().Name(), group)
+}
+
+// ResetOffsets commits a position in every partition of the topics in which a group has offsets;
+// if only is not empty, just in that topic. It also needs read permission on the topics. The
+// caller must ensure that the group has no members, which would overwrite the offsets. Errors:
+// CodeNotFound, CodeInvalid, CodeAccessRefused.
+func (c *Conn) ResetOffsets(ctx context.Context, group, only string, to kernel.Position) error {
+	if to.Value < 0 {
+		return kernel.Errorf(kernel.CodeInvalid, "position", "", "the position must be start, end, or a non-negative offset or time")
+	}
+	current, err := c.Offsets(ctx, group)
+	if err != nil {
+		return err
+	}
+	if len(current) == 0 {
+		return kernel.Errorf(kernel.CodeNotFound, topology.KindGroup, group, "no queue or group '%s' in vhost '%s'", group, c.Tenant().Name())
+	}
+	var commits []consumergroup.Offset
+	for i, o := range current {
+		topic, ok := c.TopicByID(o.Topic)
+		if !ok || i > 0 && current[i-1].Topic == o.Topic || only != "" && topic.Name != only {
+			continue
+		}
+		offsets, err := c.offsetsAt(ctx, topic, to)
+		if err != nil {
+			return err
+		}
+		for partition, offset := range offsets {
+			commits = append(commits, consumergroup.Offset{Topic: o.Topic, Partition: int32(partition), Offset: offset, LeaderEpoch: -1})
+		}
+	}
+	if len(commits) == 0 {
+		return kernel.Errorf(kernel.CodeNotFound, topology.KindGroup, group, "group '%s' has no offsets in topic '%s'", group, only)
+	}
+	return c.b.ConsumerGroups.Reset(ctx, c.Tenant().Name(), group, commits)
+}

@@ -1,0 +1,107 @@
+package broker
+
+import (
+	"context"
+	"slices"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/datagroup"
+	"github.com/trivium-mq/trivium/kernel/leader"
+	"github.com/trivium-mq/trivium/kernel/topology"
+)
+
+// readableLog returns the location of a topic that the user may read as a log.
+func (c *Conn) readableLog(id kernel.TopicID, partition int32) (kernel.Location, error) {
+	t, err := c.FindTopicByID(id)
+	if err != nil {
+		return kernel.Location{}, err
+	}
+	if err := c.Allow(kernel.Read, topology.KindTopic, t.Name); err != nil {
+		return kernel.Location{}, err
+	}
+	if partition < 0 || partition >= t.Partitions {
+		return kernel.Location{}, kernel.Errorf(kernel.CodeNotFound, "topic", t.Name, "partition %d does not exist", partition)
+	}
+	return t.Location, nil
+}
+
+// ReadLogs is datagroup.Client.Fetch with permission checks. It sets the locations, Revision and
+// Allow. Records far behind the end come from this node's replicas if another node leads.
+func (c *Conn) ReadLogs(ctx context.Context, r *datagroup.LogRead) {
+	r.Allow = func(p *datagroup.LogPart) error {
+		_, err := c.readableLog(p.Topic, p.Index)
+		return err
+	}
+	remote := false
+	for i := range r.Parts {
+		p := &r.Parts[i]
+		p.Location, p.Err = c.readableLog(p.Topic, p.Index)
+		_, leads := c.b.host.Leader(p.Location)
+		remote = remote || !leads
+	}
+	r.Revision = c.b.View.State().Revision()
+	if !remote || !leader.ReadReplica(ctx, r, c.b.Node.Replica) {
+		c.b.Groups.Fetch(ctx, r)
+	}
+}
+
+// LogOffsets is datagroup.Client.Offsets with permission checks. It sets the locations.
+func (c *Conn) LogOffsets(ctx context.Context, queries []datagroup.LogQuery) []datagroup.LogAnswer {
+	answers := make([]datagroup.LogAnswer, len(queries))
+	var allowed []datagroup.LogQuery
+	var indexes []int
+	for i, q := range queries {
+		answers[i] = datagroup.LogAnswer{Offset: -1, Timestamp: -1}
+		if q.Location, answers[i].Err = c.readableLog(q.Topic, q.Index); answers[i].Err == nil {
+			allowed, indexes = append(allowed, q), append(indexes, i)
+		}
+	}
+	for n, a := range c.b.Groups.Offsets(ctx, c.b.View.State().Revision(), allowed) {
+		answers[indexes[n]] = a
+	}
+	return answers
+}
+
+// offsetsAt resolves a position in every partition of a topic, within the bounds of the log.
+func (c *Conn) offsetsAt(ctx context.Context, t *kernel.Topic, at kernel.Position) ([]int64, error) {
+	points := []datagroup.LogPoint{datagroup.LogStart, datagroup.LogEnd}
+	if at.Kind == kernel.AtTime {
+		points = append(points, datagroup.LogTime)
+	}
+	var queries []datagroup.LogQuery
+	for index := range t.Partitions {
+		for _, point := range points {
+			queries = append(queries, datagroup.LogQuery{Topic: t.ID, Index: index, Point: point, Time: at.Value})
+		}
+	}
+	answers := c.LogOffsets(ctx, queries)
+	if i := slices.IndexFunc(answers, func(a datagroup.LogAnswer) bool { return a.Err != nil }); i >= 0 {
+		return nil, answers[i].Err
+	}
+	var offsets []int64
+	for a := range slices.Chunk(answers, len(points)) {
+		start, end := a[0].Offset, a[1].Offset
+		offset := end
+		switch {
+		case at.Kind == kernel.AtStart:
+			offset = start
+		case at.Kind == kernel.AtOffset:
+			offset = at.Value
+		case at.Kind == kernel.AtLast:
+			offset = end - 1
+		case at.Kind == kernel.AtTime && a[2].Offset >= 0:
+			offset = a[2].Offset
+		}
+		offsets = append(offsets, max(min(offset, end), start))
+	}
+	return offsets, nil
+}
+
+// PartitionUsage returns a partition's start offset and its size in bytes in this node's replica,
+// which may lag the leader. ok is false if the node does not store the partition.
+func (b *Broker) PartitionUsage(t *kernel.Topic, index int32) (start, bytes int64, ok bool) {
+	if store, ok := b.Node.Replica(t.Location.Group); ok {
+		return store.PartitionUsage(t.ID, index)
+	}
+	return 0, 0, false
+}
