@@ -2,21 +2,35 @@ package admin
 
 import (
 	"context"
-	"io"
+	"errors"
 	"net"
 	"net/http"
 	"net/http/httptest"
 	"strings"
 	"testing"
 
-	"github.com/prometheus/client_golang/prometheus"
-	"github.com/rs/zerolog"
-
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/alarm"
 )
 
-// fakeCluster records the last operation.
-type fakeCluster struct{ lastOp string }
+// fakeCluster is a node and its cluster. It records the last operation.
+type fakeCluster struct {
+	lastOp string
+	backup kernel.BackupRequest
+	alarms alarm.Snapshot
+	nodes  []kernel.ClusterNode
+}
+
+func (f *fakeCluster) CurrentAlarms() *alarm.Snapshot  { return &f.alarms }
+func (f *fakeCluster) Nodes(bool) []kernel.ClusterNode { return f.nodes }
+
+// startWithoutQuorum serves the API of f, which also checks the logins.
+func startWithoutQuorum(t *testing.T, f *fakeCluster) *testNode {
+	return start(t, func(b *backend) {
+		b.logins, b.node, b.cluster = f, f, f
+		b.waitReady = func(context.Context) error { return errors.New("no quorum") }
+	})
+}
 
 func (f *fakeCluster) Login(_ context.Context, user, password string, remote net.Addr) (*kernel.User, error) {
 	if user == "later" {
@@ -62,19 +76,12 @@ func (f *fakeCluster) Checksums(context.Context) ([]kernel.ReplicaChecksum, erro
 	return []kernel.ReplicaChecksum{{Catalog: true, Index: 5, Records: 2}, {Index: 7, Records: 1}, {Tenant: "/", Topic: "q", Partition: 3, End: 9, Records: 10, Windows: 11}}, nil
 }
 
-func (f *fakeCluster) Rebalance(context.Context) (string, error) { return "1", nil }
+func (f *fakeCluster) Rebalance(context.Context) error { return nil }
 
-// A node without a leader still serves /api/cluster to authorized users.
+// A node without a quorum still serves /api/cluster to authorized users.
 func TestClusterResources(t *testing.T) {
 	f := &fakeCluster{}
-	g := NewGateway(GatewayConfig{
-		Ready:   func() error { return kernel.Errorf(kernel.CodeUnavailable, "", "", "no leader") },
-		Cluster: func() Cluster { return f }, Gatherer: prometheus.NewRegistry(), Log: zerolog.Nop(),
-	})
-	node := httptest.NewUnstartedServer(http.HandlerFunc(g.route))
-	node.Config.ConnContext = g.http.ConnContext
-	node.Start()
-	defer node.Close()
+	node := startWithoutQuorum(t, f)
 	for _, tt := range []struct {
 		user, method, path, body string
 		status                   int
@@ -85,7 +92,7 @@ func TestClusterResources(t *testing.T) {
 		{"management", "GET", "cluster", "", 401, "not_authorised", ""},
 		{"", "GET", "cluster", "", 401, "Not_Authorized", ""},
 		{"later", "GET", "cluster", "", 503, "users may be missing here", ""},
-		{"administrator", "GET", "cluster-name", "", 503, "no leader is available", ""},
+		{"administrator", "GET", "cluster-name", "", 503, "the node is not ready: no quorum", ""},
 		{"administrator", "GET", "cluster/none", "", 404, "Not Found", ""},
 		{"administrator", "POST", "cluster", "", 405, "", ""},
 		{"monitoring", "DELETE", "cluster/nodes/2?force=true", "", 401, "", ""},
@@ -104,18 +111,9 @@ func TestClusterResources(t *testing.T) {
 		{"administrator", "POST", "cluster/rebalance", "", 200, `"leader":"1"`, ""},
 	} {
 		f.lastOp = ""
-		req, _ := http.NewRequest(tt.method, node.URL+"/api/"+tt.path, strings.NewReader(tt.body))
-		if tt.user != "" {
-			req.SetBasicAuth(tt.user, "secret")
-		}
-		resp, err := node.Client().Do(req)
-		if err != nil {
-			t.Fatal(err)
-		}
-		b, _ := io.ReadAll(resp.Body)
-		resp.Body.Close()
-		if resp.StatusCode != tt.status || !strings.Contains(string(b), tt.wantBody) || f.lastOp != tt.lastOp {
-			t.Errorf("%s %s as %q: got %d %s and operation %q, want %d with %q and operation %q", tt.method, tt.path, tt.user, resp.StatusCode, b, f.lastOp, tt.status, tt.wantBody, tt.lastOp)
+		status, b := send(t, tt.method, node.url+"/api/"+tt.path, tt.user, "secret", tt.body)
+		if status != tt.status || !strings.Contains(b, tt.wantBody) || f.lastOp != tt.lastOp {
+			t.Errorf("%s %s as %q: got %d %s and operation %q, want %d with %q and operation %q", tt.method, tt.path, tt.user, status, b, f.lastOp, tt.status, tt.wantBody, tt.lastOp)
 		}
 	}
 }

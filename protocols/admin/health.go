@@ -75,12 +75,18 @@ func describeAlarms(id string, alarms map[string][]byte) (list []alarmInfo) {
 	return list
 }
 
-// checkAlarms is GET /api/health/checks/alarms. It fails if any node that answers has an alarm,
+// checkAlarms is GET /api/health/checks/alarms. It fails if any node has an alarm,
 // or if this node is not ready.
 func checkAlarms(c *call) error {
 	var on []alarmInfo
+	answered := map[string]bool{}
 	for _, n := range c.s.status.Nodes(c.r.Context()) {
-		on = append(on, describeAlarms(n.Name, n.Alarms)...)
+		answered[n.Name], on = true, append(on, describeAlarms(n.Name, n.Alarms)...)
+	}
+	for _, n := range c.s.node.Nodes(false) {
+		if n.Low && !answered[n.Name] {
+			on = append(on, alarmInfo{nodeName(n.Name), "disk", "the node reports low disk space"})
+		}
 	}
 	if len(on) == 0 {
 		return checkReady(c)

@@ -7,24 +7,21 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/rs/zerolog"
-
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/alarm"
 )
 
-// ID implements Local.
-func (n *fakeNode) ID() string { return "2" }
+func startWithPeers(t *testing.T, f *fakeCluster) *testNode {
+	return start(t, func(b *backend) { b.node = f })
+}
 
-// Each node handles the local-alarms check itself. The leader handles the cluster-wide
-// check.
+// The alarm checks name the node and the resource. Low replicas are not a local alarm.
 func TestLocalAndClusterAlarmChecks(t *testing.T) {
-	here := &fakeNode{}
-	var ready error
-	gateway, url := startGateway(t, GatewayConfig{Ready: func() error { return ready }, Local: func() Local { return here }})
+	here := &fakeCluster{}
+	n := startWithPeers(t, here)
 	check := func(path string, status int, want ...string) {
 		t.Helper()
-		got, body := read(t, url+"/api/health/checks/"+path)
+		got, body := get(t, n.url, "/api/health/checks/"+path)
 		for _, part := range want {
 			if !strings.Contains(body, part) {
 				t.Errorf("%s: %s, want %s", path, body, part)
@@ -35,26 +32,25 @@ func TestLocalAndClusterAlarmChecks(t *testing.T) {
 		}
 	}
 	check("local-alarms", http.StatusOK, `"ok"`)
-	here.alarms.Disk = alarm.State{On: true, Reason: "0 MiB are free"}
-	check("local-alarms", http.StatusServiceUnavailable, localAlarms, `"trivium@2"`, `"0 MiB are free"`)
-	here.alarms.Disk.On = false
-	ready = errors.New("no leader")
+	here.alarms.LowDisk = alarm.State{On: true, Reason: "0 MiB are free"}
+	check("local-alarms", http.StatusServiceUnavailable, localAlarms, `"trivium@1"`, `"0 MiB are free"`)
+	here.alarms.LowDisk.On = false
+	n.setReady(errors.New("no leader"))
 	check("local-alarms", http.StatusServiceUnavailable, "no leader")
+	n.setReady(nil)
 
-	leader := &fakeNode{}
-	peers := []kernel.ClusterNode{{Name: "1"}, {Name: "3", Low: true}}
-	gateway.SetServer(NewServer(leader, Config{Log: zerolog.Nop(), Peers: func(bool) []kernel.ClusterNode { return peers }}))
+	here.nodes = []kernel.ClusterNode{{Name: "1"}, {Name: "3", Low: true}}
 	check("local-alarms", http.StatusOK)
 	check("alarms", http.StatusServiceUnavailable, `"trivium@3"`, `"disk"`)
-	if _, body := read(t, url+"/api/nodes/trivium@3"); !strings.Contains(body, `"disk_free_alarm":true`) {
+	if _, body := get(t, n.url, "/api/nodes/trivium@3"); !strings.Contains(body, `"disk_free_alarm":true`) {
 		t.Errorf("wrong disk_free_alarm in %s", body)
 	}
-	if _, body := read(t, url+"/api/nodes/trivium@1"); !strings.Contains(body, `"disk_free_alarm":false`) {
+	if _, body := get(t, n.url, "/api/nodes/trivium@1"); !strings.Contains(body, `"disk_free_alarm":false`) {
 		t.Errorf("wrong disk_free_alarm in %s", body)
 	}
-	peers[1].Low = false
+	here.nodes[1].Low = false
 	check("alarms", http.StatusOK)
-	leader.alarms.Replicas = alarm.State{On: true}
+	here.alarms.Replicas = alarm.State{On: true}
 	check("local-alarms", http.StatusOK)
 	check("alarms", http.StatusServiceUnavailable, `"replicas"`)
 }
@@ -67,10 +63,9 @@ func TestClusterNodesAndQuorumCheck(t *testing.T) {
 		{Name: "1", State: kernel.NodeLeader, Replicas: votes}, {Name: "2", State: kernel.NodeFollower, Replicas: votes, Version: "0.2"},
 		{Name: "3", State: kernel.NodeFollower, Replicas: votes}, {Name: "4", State: kernel.NodeLearner, Replicas: []kernel.ClusterReplica{{Group: 1}}},
 	}
-	gateway, url := startGateway(t, GatewayConfig{Ready: func() error { return nil }})
-	gateway.SetServer(NewServer(&fakeNode{}, Config{Log: zerolog.Nop(), Peers: func(bool) []kernel.ClusterNode { return peers }}))
+	url := startWithPeers(t, &fakeCluster{nodes: peers}).url
 
-	_, body := read(t, url+"/api/nodes?columns=name,running")
+	_, body := get(t, url, "/api/nodes?columns=name,running")
 	var nodes []struct {
 		Name    string
 		Running bool
@@ -78,15 +73,15 @@ func TestClusterNodesAndQuorumCheck(t *testing.T) {
 	if err := json.Unmarshal([]byte(body), &nodes); err != nil || len(nodes) != 4 || nodes[1].Name != "trivium@2" || !nodes[1].Running {
 		t.Errorf("nodes: %s, %v", body, err)
 	}
-	if status, body := read(t, url+"/api/nodes/trivium@2"); status != http.StatusOK {
+	if status, body := get(t, url, "/api/nodes/trivium@2"); status != http.StatusOK {
 		t.Errorf("node 2: %d %s", status, body)
 	}
 	const check = "/api/health/checks/node-is-quorum-critical"
-	if status, body := read(t, url+check); status != http.StatusOK {
+	if status, body := get(t, url, check); status != http.StatusOK {
 		t.Errorf("quorum check with 3 of 3 voters: got %d %s, want 200", status, body)
 	}
 	peers[2].State = kernel.NodeUnreachable
-	if status, body := read(t, url+check); status != http.StatusServiceUnavailable {
+	if status, body := get(t, url, check); status != http.StatusServiceUnavailable {
 		t.Errorf("quorum check with 2 of 3 voters: got %d %s, want 503", status, body)
 	}
 }
@@ -100,9 +95,8 @@ func TestQuorumCheckIsPerRaftGroup(t *testing.T) {
 			peers[i] = kernel.ClusterNode{State: kernel.NodeFollower, Replicas: []kernel.ClusterReplica{{Group: 0, Votes: true}, {Group: 1, Votes: i < 3}}}
 		}
 		peers[down].State = kernel.NodeUnreachable
-		gateway, url := startGateway(t, GatewayConfig{Ready: func() error { return nil }})
-		gateway.SetServer(NewServer(&fakeNode{}, Config{Log: zerolog.Nop(), Peers: func(bool) []kernel.ClusterNode { return peers }}))
-		if status, body := read(t, url+"/api/health/checks/node-is-quorum-critical"); status != want {
+		url := startWithPeers(t, &fakeCluster{nodes: peers}).url
+		if status, body := get(t, url, "/api/health/checks/node-is-quorum-critical"); status != want {
 			t.Errorf("quorum check without node %d: got %d %s, want %d", down+1, status, body, want)
 		}
 	}

@@ -1,15 +1,10 @@
 package admin
 
 import (
-	"context"
 	"fmt"
-	"net"
 	"net/http/httptest"
+	"strings"
 	"testing"
-	"time"
-
-	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/broker"
 )
 
 func TestLabelEscaping(t *testing.T) {
@@ -19,36 +14,25 @@ func TestLabelEscaping(t *testing.T) {
 	}
 }
 
-// manyQueues is a broker with 10,000 non-empty queues.
-type manyQueues struct{ fakeNode }
-
-func (*manyQueues) Exchanges(string) []kernel.Exchange                { return nil }
-func (*manyQueues) ConsumerLags(string) ([]broker.ConsumerLag, error) { return nil, nil }
-
-func (*manyQueues) QueueStatuses() []broker.QueueStatus {
-	list := make([]broker.QueueStatus, 10_000)
-	for i := range list {
-		list[i] = broker.QueueStatus{Address: kernel.QueueAddress("/", fmt.Sprint("queue-", i)), Info: broker.QueueInfo{Ready: 5}}
+// BenchmarkManyQueues measures the listings of 10,000 queues.
+func BenchmarkManyQueues(b *testing.B) {
+	n := start(b)
+	queues := make([]string, 10_000)
+	for i := range queues {
+		queues[i] = fmt.Sprintf(`{"name":"queue-%d","vhost":"/","durable":true}`, i)
 	}
-	return list
-}
-
-func BenchmarkSample(b *testing.B) {
-	s := NewServer(&manyQueues{}, Config{})
-	for b.Loop() {
-		s.sample(time.Now())
-	}
-}
-
-func BenchmarkPerObjectMetrics(b *testing.B) {
-	s := NewServer(&manyQueues{}, Config{})
-	r := httptest.NewRequestWithContext(context.WithValue(b.Context(), remoteKey{}, &net.TCPAddr{}), "GET", perObjectPath, nil)
-	r.SetBasicAuth("guest", "guest")
-	for b.Loop() {
-		w := httptest.NewRecorder()
-		if s.perObjectMetrics(w, r); w.Code != 200 {
-			b.Fatalf("got status %d, want 200", w.Code)
-		}
-		b.ReportMetric(float64(w.Body.Len()), "page-bytes")
+	n.mustSend(b, http.MethodPost, "definitions", `{"queues":[`+strings.Join(queues, ",")+`]}`)
+	for name, path := range map[string]string{
+		"metrics": perObjectPath, "all": "/api/queues", "page": "/api/queues?page=1", "sorted": "/api/queues?page=1&sort=messages", "overview": "/api/overview",
+	} {
+		b.Run(name, func(b *testing.B) {
+			for b.Loop() {
+				status, body := get(b, n.url, path)
+				if status != http.StatusOK {
+					b.Fatalf("got status %d, want 200", status)
+				}
+				b.ReportMetric(float64(len(body)), "page-bytes")
+			}
+		})
 	}
 }

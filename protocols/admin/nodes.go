@@ -129,7 +129,7 @@ func (c *call) nodes() (list []nodeInfo) {
 		i := slices.IndexFunc(list, func(info nodeInfo) bool { return info.Name == nodeName(n.Name) })
 		if i < 0 {
 			i, list = len(list), append(list, newNodeInfo(n.Name, n.Version))
-			list[i].DiskAlarm = n.Low // as last reported
+			list[i].Running, list[i].DiskAlarm = isOnline(&n), n.Low // as last reported
 		}
 		list[i].Draining = n.Draining
 	}

@@ -9,6 +9,7 @@ import (
 	"net/http"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -18,113 +19,143 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/alarm"
 	"github.com/trivium-mq/trivium/kernel/broker"
+	"github.com/trivium-mq/trivium/kernel/topology"
 	"github.com/trivium-mq/trivium/protocols/amqp"
 	"github.com/trivium-mq/trivium/protocols/listener"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// fakeNode is a broker with fixed contents.
-type fakeNode struct {
-	Node
-	notReady  error
-	published uint64
-	counters  broker.Counters
-	alarms    alarm.Snapshot
+// testNode is a Server with a single-node broker.
+type testNode struct {
+	*Server
+	url      string
+	notReady atomic.Pointer[error]
 }
 
-func (n *fakeNode) Login(_ context.Context, user, password string, remote net.Addr) (*kernel.User, error) {
-	if user != "guest" || password != "guest" || remote == nil {
-		return nil, kernel.Errorf(kernel.CodeAccessRefused, "user", user, "wrong password")
-	}
-	return &kernel.User{Name: user, Tags: []string{kernel.TagAdministrator}}, nil
-}
-
-func (n *fakeNode) MayEnter(kernel.Identity) error     { return nil }
-func (n *fakeNode) Consumers() []broker.ConsumerStatus { return nil }
-func (n *fakeNode) Tenants() []kernel.Tenant           { return []kernel.Tenant{{Name: "/"}, {Name: "other"}} }
-
-func (n *fakeNode) ChannelCount() int { return 0 }
-
-func (n *fakeNode) QueueBacklog(*broker.QueueStatus) broker.Backlog { return broker.Backlog{} }
-
-func (n *fakeNode) QueuePolicies(*broker.QueueStatus) broker.QueuePolicies {
-	return broker.QueuePolicies{}
-}
-
-func (n *fakeNode) Connection(id kernel.ConnectionID) (broker.ConnectionStatus, error) {
-	return broker.ConnectionStatus{ID: id}, nil
-}
-
-func (n *fakeNode) QueueStatus(tenant, name string) (broker.QueueStatus, bool) {
-	for _, q := range n.QueueStatuses() {
-		if q.Address.Tenant == tenant && queueName(&q) == name {
-			return q, true
-		}
-	}
-	return broker.QueueStatus{}, false
-}
-
-func (n *fakeNode) Counters(kernel.Protocol) *broker.Counters { return &n.counters }
-
-func (n *fakeNode) HasTenant(t string) bool        { return t == "/" || t == "other" }
-func (n *fakeNode) Ready() error                   { return n.notReady }
-func (n *fakeNode) CurrentAlarms() *alarm.Snapshot { return &n.alarms }
-
-func (n *fakeNode) Overview() broker.Overview {
-	return broker.Overview{
-		NodeID: "1", Version: "0.1.0", Started: time.Now().Add(-time.Minute), Exchanges: 5, Queues: 3, Connections: 2, Consumers: 4,
-		Ready: 7, Held: 1, Protocols: map[kernel.Protocol]*broker.Counters{"amqp": &n.counters},
-	}
-}
-
-func (n *fakeNode) QueueStatuses() []broker.QueueStatus {
-	return []broker.QueueStatus{
-		{Address: kernel.QueueAddress("/", "a"), Queue: &kernel.Queue{AutoDelete: true, Exclusive: true}, Volatile: true},
-		{Address: kernel.QueueAddress("/", "b/c"), Queue: &kernel.Queue{Type: kernel.Quorum, Durable: true, Arguments: []kernel.Argument{
-			{Name: "x-queue-type", Value: "quorum"}, {Name: "x-raw", Value: kernel.Raw("\x01")},
-		}}, Info: broker.QueueInfo{Ready: 5, Held: 2, Consumers: 1}, Published: n.published, Delivered: 3, Settled: 1},
-		{Address: kernel.GroupAddress{Tenant: "other", Group: "workers", Topic: "s/#", Kind: kernel.Filter}},
-	}
-}
-
-func start(t *testing.T, n *fakeNode) string {
+// newTestNode serves a Server that is not open yet.
+func newTestNode(t testing.TB) *testNode {
 	t.Helper()
 	l, err := listener.Listen("127.0.0.1:0", listener.Options{})
 	if err != nil {
 		t.Fatal(err)
 	}
 	registry := prometheus.NewRegistry()
-	c := prometheus.NewCounter(prometheus.CounterOpts{Name: "trivium_test_total"})
-	registry.MustRegister(c)
-	s := NewServer(n, Config{Mapper: amqp.Mapper{}, Gatherer: registry, Log: zerolog.Nop(), Listeners: func() []Listener {
-		return []Listener{{"http", l.Addr()}}
-	}})
+	registry.MustRegister(prometheus.NewCounter(prometheus.CounterOpts{Name: "trivium_test_total"}))
+	n := &testNode{url: "http://" + l.Addr().String()}
+	n.setReady(nil)
+	n.Server = NewServer(Config{
+		Ready: func() error { return *n.notReady.Load() }, Mapper: amqp.Mapper{}, Gatherer: registry, Log: zerolog.Nop(),
+		Listeners: func() []Listener { return []Listener{{"http", l.Addr()}} },
+	})
 	served := make(chan error, 1)
-	go func() { served <- s.Serve(l) }()
+	go func() { served <- n.Serve(l) }()
 	t.Cleanup(func() {
 		http.DefaultClient.CloseIdleConnections()
-		if err := s.Shutdown(context.Background()); err != nil {
+		if err := n.Shutdown(context.Background()); err != nil {
 			t.Errorf("shutdown: %v", err)
 		}
 		if err := <-served; err != nil {
 			t.Errorf("serve: %v", err)
 		}
 	})
-	return "http://" + l.Addr().String()
+	return n
+}
+
+func (n *testNode) setReady(err error) { n.notReady.Store(&err) }
+
+// start serves the API of a new broker. replace may swap parts of the backend for fakes.
+func start(t testing.TB, replace ...func(*backend)) *testNode {
+	t.Helper()
+	b, err := broker.Open(t.Context(), broker.Config{DataDir: t.TempDir(), NodeID: "1", Logger: zerolog.Nop(), Tables: amqp.Tables{}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() {
+		if err := b.Close(context.Background()); err != nil {
+			t.Errorf("close the broker: %v", err)
+		}
+	})
+	if err := b.WaitReady(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	n := newTestNode(t)
+	n.Open(b)
+	for _, fn := range replace {
+		fn(&n.backend)
+	}
+	return n
+}
+
+// startWithQueues is start with three queues. Of the 10 messages of queue b/c, 3 were delivered to
+// its consumer and 1 was acknowledged.
+func startWithQueues(t *testing.T) *testNode {
+	t.Helper()
+	n := start(t)
+	for _, change := range [][2]string{
+		{"vhosts/other", ""}, {"queues/other/$share%2Fworkers%2Fs%2F%23", `{"durable":true}`},
+		{"queues/%2F/b%2Fc", `{"durable":true,"arguments":{"x-queue-type":"quorum"}}`},
+	} {
+		n.mustSend(t, http.MethodPut, change[0], change[1])
+	}
+	for range 10 {
+		n.mustSend(t, http.MethodPost, "exchanges/%2F/amq.default/publish", `{"routing_key":"b/c","properties":{},"payload":"x","payload_encoding":"string"}`)
+	}
+	conn, err := n.broker.Connect(kernel.Identity{User: "guest", Tenant: "/"}, kernel.ConnectionInfo{Protocol: "amqp"}, nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(conn.Close)
+	if _, err := conn.DeclareQueue(t.Context(), topology.QueueSpec{Name: "a", AutoDelete: true, Exclusive: true}); err != nil {
+		t.Fatal(err)
+	}
+	got := make(deliveries, 3)
+	m, err := conn.Join(t.Context(), kernel.QueueAddress("/", "b/c"), kernel.ConsumerOptions{}, got)
+	if err != nil {
+		t.Fatal(err)
+	}
+	m.Credit(cap(got))
+	for range cap(got) {
+		<-got
+	}
+	if err := m.Commit(t.Context(), []kernel.Ack{{Outcome: kernel.Accept}}); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := conn.Queue("b/c"); err != nil { // waits for the shard
+		t.Fatal(err)
+	}
+	return n
+}
+
+// deliveries is a kernel.Receiver that signals each record.
+type deliveries chan struct{}
+
+func (deliveries) Ended(error) {}
+
+func (d deliveries) Deliver(batch []kernel.Delivery) {
+	for range batch {
+		d <- struct{}{}
+	}
+}
+
+// mustSend sends an API request as guest and fails the test unless it succeeds.
+func (n *testNode) mustSend(t testing.TB, method, path, body string) {
+	t.Helper()
+	if status, text := send(t, method, n.url+"/api/"+path, "guest", "guest", body); status >= http.StatusMultipleChoices {
+		t.Fatalf("%s %s: got %d %s, want success", method, path, status, text)
+	}
 }
 
 // get sends a GET request as guest and returns the status and body.
-func get(t *testing.T, base, path string) (int, string) {
+func get(t testing.TB, base, path string) (int, string) {
 	t.Helper()
-	return do(t, http.MethodGet, base+path, "guest", "guest")
+	return send(t, http.MethodGet, base+path, "guest", "guest", "")
 }
 
-func do(t *testing.T, method, url, user, password string) (int, string) {
+func send(t testing.TB, method, url, user, password, body string) (int, string) {
 	t.Helper()
-	req, err := http.NewRequestWithContext(t.Context(), method, url, nil)
+	req, err := http.NewRequestWithContext(t.Context(), method, url, strings.NewReader(body))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -150,7 +181,7 @@ func do(t *testing.T, method, url, user, password string) (int, string) {
 func TestShutdownWithIdleClient(t *testing.T) { synctest.Test(t, testShutdownWithIdleClient) }
 
 func testShutdownWithIdleClient(t *testing.T) {
-	s := NewServer(&fakeNode{}, Config{Log: zerolog.Nop()})
+	s := NewServer(Config{Log: zerolog.Nop()})
 	near, far := net.Pipe()
 	defer near.Close()
 	l := &singleConnListener{conn: make(chan net.Conn, 1), closed: make(chan struct{})}
@@ -190,8 +221,8 @@ func (l *singleConnListener) Close() error   { l.close.Do(func() { close(l.close
 func (l *singleConnListener) Addr() net.Addr { return &net.TCPAddr{} }
 
 func TestStatus(t *testing.T) {
-	n := &fakeNode{}
-	base := start(t, n)
+	n := startWithQueues(t)
+	base := n.url
 	for _, c := range []struct {
 		method, path, user, password string
 		want                         int
@@ -211,7 +242,7 @@ func TestStatus(t *testing.T) {
 		{"GET", "/api/queues/%2F/none", "guest", "guest", 404, "Object Not Found"},
 		{"GET", "/api/queues/other/$share%2Fworkers%2Fs%2F%23", "guest", "guest", 200, `"vhost":"other"`},
 		{"GET", "/api/nothing", "guest", "guest", 404, "Not Found"},
-		{"GET", "/", "", "", 404, "Not Found"},
+		{"GET", "/nothing", "", "", 404, "Not Found"},
 		{"PATCH", "/api/queues/%2F/a", "guest", "guest", 405, "method_not_allowed"},
 		{"GET", "/api/queues?page=0", "guest", "guest", 400, "invalid_pagination_parameters"},
 		{"GET", "/api/queues?page=1&page_size=501", "guest", "guest", 400, "invalid_pagination_parameters"},
@@ -219,22 +250,22 @@ func TestStatus(t *testing.T) {
 		{"GET", "/api/queues?page=9", "guest", "guest", 400, "Page out of range, page: 9 page size: 100, len: 3"},
 		{"GET", "/api/queues?name=(&use_regex=true", "guest", "guest", 400, "regular expression"},
 	} {
-		status, body := do(t, c.method, base+c.path, c.user, c.password)
+		status, body := send(t, c.method, base+c.path, c.user, c.password, "")
 		if status != c.want || !strings.Contains(body, c.contains) {
 			t.Errorf("%s %s as %q: %d %s, want %d with %s", c.method, c.path, c.user, status, body, c.want, c.contains)
 		}
 	}
-	if n := n.counters.Refused.Load(); n != 1 {
+	if n := n.refused.Load(); n != 1 {
 		t.Errorf("refused logins: got %d, want 1", n)
 	}
-	n.notReady = errors.New("the log is being replayed")
+	n.setReady(errors.New("the log is being replayed"))
 	if status, body := get(t, base, "/health/ready"); status != 503 || !strings.Contains(body, "replayed") {
 		t.Errorf("readiness: got %d %s, want 503 with the reason", status, body)
 	}
 }
 
 func TestQueueShape(t *testing.T) {
-	base := start(t, &fakeNode{published: 10})
+	base := startWithQueues(t).url
 	_, body := get(t, base, "/api/queues/%2F/b%2Fc")
 	var q map[string]any
 	if err := json.Unmarshal([]byte(body), &q); err != nil {
@@ -242,7 +273,8 @@ func TestQueueShape(t *testing.T) {
 	}
 	for field, want := range map[string]any{
 		"name": "b/c", "vhost": "/", "durable": true, "auto_delete": false, "exclusive": false, "type": "quorum", "state": "running",
-		"messages": 7.0, "messages_ready": 5.0, "messages_unacknowledged": 2.0, "consumers": 1.0, "node": "trivium@1", "policy": nil,
+		"leader": "trivium@1", "data_group": 1.0,
+		"messages": 9.0, "messages_ready": 7.0, "messages_unacknowledged": 2.0, "consumers": 1.0, "node": "trivium@1", "policy": nil,
 	} {
 		if got, ok := q[field]; !ok || got != want {
 			t.Errorf("%s = %v, want %v", field, got, want)
@@ -254,11 +286,16 @@ func TestQueueShape(t *testing.T) {
 	if args := q["arguments"].(map[string]any); args["x-queue-type"] != "quorum" {
 		t.Errorf("arguments %v", args)
 	}
-	_, body = get(t, base, "/api/queues?page=1&page_size=2&columns=name,message_stats.publish_details.rate")
-	want := `{"filtered_count":3,"item_count":2,"items":[{"message_stats":{"publish_details":{"rate":0}},"name":"a"},` +
-		`{"message_stats":{"publish_details":{"rate":0}},"name":"b/c"}],"page":1,"page_count":2,"page_size":2,"total_count":3}`
+	_, body = get(t, base, "/api/queues?page=1&page_size=2&columns=name,message_stats.publish")
+	want := `{"filtered_count":3,"item_count":2,"items":[{"message_stats":{"publish":0},"name":"a"},` +
+		`{"message_stats":{"publish":10},"name":"b/c"}],"page":1,"page_count":2,"page_size":2,"total_count":3}`
 	if body != want {
 		t.Errorf("page:\n%s\nwant\n%s", body, want)
+	}
+	for _, column := range []string{"messages", "message_bytes"} {
+		if _, body = get(t, base, "/api/queues?sort_reverse=true&columns=name&sort="+column); !strings.HasPrefix(body, `[{"name":"b/c"}`) {
+			t.Errorf("sorted by %s: got %s, want b/c first", column, body)
+		}
 	}
 	if _, body = get(t, base, "/api/queues?name=%5Ea&use_regex=true&columns=name"); body != `[{"name":"a"}]` {
 		t.Errorf("by regular expression: %s", body)
@@ -266,41 +303,48 @@ func TestQueueShape(t *testing.T) {
 }
 
 func TestOverviewShape(t *testing.T) {
-	n := &fakeNode{}
-	n.counters.In.Store(12)
-	base := start(t, n)
+	base := startWithQueues(t).url
 	_, body := get(t, base, "/api/overview")
 	var o overview
 	if err := json.Unmarshal([]byte(body), &o); err != nil {
 		t.Fatal(err)
 	}
-	if o.ObjectTotals.Queues != 3 || o.QueueTotals.Messages != 8 || o.MessageStats.Publish != 12 || o.ManagementVersion == "" ||
+	if o.ObjectTotals.Queues != 3 || o.QueueTotals.Messages != 9 || o.MessageStats.Publish != 10 || o.ManagementVersion == "" ||
 		len(o.Listeners) != 1 || o.Listeners[0].Port == 0 || o.Node != "trivium@1" || o.ClusterName != "trivium@1" {
 		t.Errorf("overview %s", body)
 	}
 }
 
-func TestRates(t *testing.T) {
-	var s series[string]
-	at := time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
-	for _, c := range []struct {
-		after     time.Duration
-		published int64
-		want      float64
-		idle      bool
-	}{
-		{0, 100, 0, false}, {2 * time.Second, 120, 10, false}, {5 * time.Second, 200, 20, false},
-		{10 * time.Second, 700, 100, false}, {12 * time.Second, 700, 500.0 / 7, false},
-		{15 * time.Second, 700, 0, true},
-		{16 * time.Second, 3, 0, false}, // deleted and created again
-		{18 * time.Second, 23, 10, false},
-	} {
-		m := s.observe("q", at.Add(c.after), counts{published: c.published})
-		if got, idle := m.rates[published], !m.idleSince.IsZero(); got != c.want || idle != c.idle {
-			t.Errorf("after %v: got rate %v and idle %t, want %v and %t", c.after, got, idle, c.want, c.idle)
+// TestHealthBeforeOpen checks that a node that waits to join answers health checks and scrapes.
+func TestHealthBeforeOpen(t *testing.T) {
+	n := newTestNode(t)
+	n.setReady(errors.New("waiting to join"))
+	for path, want := range map[string]int{"/health/live": 200, "/health/ready": 503, "/health": 503, "/metrics": 200, "/": 200} {
+		if status, body := get(t, n.url, path); status != want {
+			t.Errorf("%s: got %d %s, want %d", path, status, body, want)
 		}
 	}
-	if s.prune(at.Add(time.Minute)); len(s.objects) != 0 {
-		t.Errorf("got %d objects after pruning, want 0", len(s.objects))
+}
+
+// TestMalformedBody checks that a broken chunked encoding is reported as the client's fault.
+func TestMalformedBody(t *testing.T) {
+	n := start(t)
+	const head = "PUT /api/queues/%2F/q HTTP/1.1\r\nHost: localhost\r\nAuthorization: Basic Z3Vlc3Q6Z3Vlc3Q=\r\nTransfer-Encoding: chunked\r\n\r\n"
+	for _, body := range []string{"ZZZ\r\n{}\r\n", "2\r\n{}XX0\r\n\r\n"} {
+		conn, err := net.Dial("tcp", strings.TrimPrefix(n.url, "http://"))
+		if err != nil {
+			t.Fatal(err)
+		}
+		if _, err := io.WriteString(conn, head+body); err != nil {
+			t.Error(err)
+		}
+		resp, err := http.ReadResponse(bufio.NewReader(conn), nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if resp.StatusCode != http.StatusBadRequest {
+			t.Errorf("%q: got %s, want 400", body, resp.Status)
+		}
+		_ = errors.Join(resp.Body.Close(), conn.Close())
 	}
 }

@@ -18,7 +18,7 @@ const twoNodes = `{"cluster":"c","node":"1","nodes":[
 {"name":"1","state":"leader","address":"h1:7420","draining":false,"disk_low":false,"disk_slow":false,"version":"1.0","listeners":{},"leads":[0,1],"replicas":[]},
 {"name":"2","state":"follower","address":"h2:7420","draining":true,"disk_low":true,"disk_slow":false,"version":"1.0","listeners":{},"leads":[],"replicas":[]}],
 "groups":[{"group":0,"leader":"1","term":3,"commit":17,"voters":["1","2"],"learners":[]},
-{"group":1,"leader":"1","term":4,"commit":99,"voters":["1"],"learners":["2"]}]}`
+{"group":1,"leader":"1","term":4,"commit":99,"voters":["1"],"learners":["2"],"replicas":["1","2"]}]}`
 
 func TestClusterStatus(t *testing.T) {
 	got, out, err := run(t, 200, twoNodes, "", "cluster", "status")
@@ -31,9 +31,9 @@ NODE  STATE     LEADS  DRAINING  DISK LOW  DISK SLOW  ADDRESS  VERSION
 1     leader    0,1    false     false     false      h1:7420  1.0
 2     follower         true      true      false      h2:7420  1.0
 
-GROUP  LEADER  TERM  COMMIT  VOTERS  LEARNERS
-0      1       3     17      1,2     
-1      1       4     99      1       2
+GROUP  LEADER  TERM  COMMIT  VOTERS  LEARNERS  REPLICAS
+0      1       3     17      1,2               
+1      1       4     99      1       2         1,2
 `
 	if out != want {
 		t.Errorf("cluster status: got\n%s\nwant\n%s", out, want)
@@ -82,35 +82,33 @@ func TestClusterCommands(t *testing.T) {
 		t.Errorf("cluster move with a non-numeric group: got requests %+v, error %v; want an error and no request", got, err)
 	}
 	// With --wait, the command polls the node until the change has taken effect.
-	leader := strings.Replace(twoNodes, `"node":"1"`, `"node":"trivium@1"`, 1)
-	if got, _, err := run(t, 200, leader, "", "cluster", "drain", "2", "--wait"); err != nil || len(got) != 4 {
-		t.Errorf("cluster drain --wait: got requests %+v, error %v; want 4 requests and no error", got, err)
+	if got, _, err := run(t, 200, twoNodes, "", "cluster", "drain", "2", "--wait"); err != nil || len(got) != 3 {
+		t.Errorf("cluster drain --wait: got requests %+v, error %v; want 3 requests and no error", got, err)
 	}
-	if got, _, err := run(t, 200, leader, "", "cluster", "move", "0", "1", "--wait"); err != nil || len(got) != 3 || got[1].path != "/api/cluster" || got[2].path != "/api/overview" {
-		t.Errorf("cluster move --wait: got requests %+v, error %v; want the move, then /api/cluster and /api/overview", got, err)
+	if got, _, err := run(t, 200, twoNodes, "", "cluster", "move", "0", "1", "--wait"); err != nil || len(got) != 2 || got[1].path != "/api/cluster" {
+		t.Errorf("cluster move --wait: got requests %+v, error %v; want the move, then /api/cluster", got, err)
 	}
 }
 
 // TestClusterChangesAreReported checks that each command that changes the cluster
 // prints its result and duration, as text and as JSON.
 func TestClusterChangesAreReported(t *testing.T) {
-	leader := strings.Replace(twoNodes, `{"cluster":"c","node":"1"`, `{"leader":"1","cluster":"c","node":"trivium@1"`, 1)
 	for _, tt := range []struct{ args, line, json string }{
 		{"remove 2", "node 2 removed", `"node": "2", "removed": true`},
 		{"drain 2", "node 2 is draining", `"draining": true, "node": "2"`},
 		{"drain 2 --wait", "node 2 is drained", `"draining": true, "leads": [], "node": "2"`},
 		{"drain 2 --undo", "node 2 can become leader again", `"draining": false, "node": "2"`},
-		{"move 1 1", "node 1 is the leader", `"leader": "1"`},
-		{"move 1 1 --wait", "node 1 is the active leader", `"active": true, "leader": "1", "seconds": S`},
-		{"rebalance", "node 1 is the leader", `"leader": "1"`},
-		{"rebalance --wait", "node 1 is the active leader", `"active": true, "leader": "1", "seconds": S`},
+		{"move 1 1", "node 1 is the leader of group 1", `"group": 1, "leader": "1"`},
+		{"move 1 1 --wait", "node 1 is the leader of group 1", `"group": 1, "leader": "1", "seconds": S`},
+		{"rebalance", "leaders by group: 0=1 1=1", `"leaders": { "0": "1", "1": "1" }`},
+		{"rebalance --wait", "leaders by group: 0=1 1=1", `"leaders": { "0": "1", "1": "1" }`},
 	} {
 		args := append([]string{"cluster"}, strings.Fields(tt.args)...)
-		_, out, err := run(t, 200, leader, "", args...)
+		_, out, err := run(t, 200, twoNodes, "", args...)
 		if err != nil || !regexp.MustCompile(`^`+tt.line+`, \d+\.\d\d s\n$`).MatchString(out) {
 			t.Errorf("cluster %s: got %q, error %v; want %q and a duration", tt.args, out, err, tt.line)
 		}
-		_, out, err = run(t, 200, leader, "", append(args, "-o", "json")...)
+		_, out, err = run(t, 200, twoNodes, "", append(args, "-o", "json")...)
 		out = regexp.MustCompile(`"seconds": [0-9.e-]+`).ReplaceAllString(strings.Join(strings.Fields(out), " "), `"seconds": S`)
 		if want := tt.json; err != nil || out != "{ "+want+" }" && out != "{ "+want+`, "seconds": S }` {
 			t.Errorf("cluster %s -o json: got %s, error %v; want fields %s", tt.args, out, err, want)

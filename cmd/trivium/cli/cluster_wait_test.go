@@ -2,101 +2,63 @@ package cli
 
 import (
 	"io"
-	"net/http"
-	"net/http/httptest"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
 )
 
-// changing starts a fake node whose /api/overview reports the given leaders in
-// order, repeating the last; "" means no leader. It returns a counter of the
-// overview requests.
-func changing(t *testing.T, overviews ...string) (asked *int) {
+// changing starts a fake node that reports the given leaders of group 1 in order, repeating the
+// last; "" means no leader. It returns a counter of the status requests.
+func changing(t *testing.T, leaders ...string) (asked *int) {
 	asked = new(int)
 	node := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if r.URL.Path != "/api/overview" {
-			_, _ = io.WriteString(w, strings.Replace(twoNodes, `{"cluster"`, `{"leader":"1","cluster"`, 1))
-			return
+		leader := leaders[min(*asked, len(leaders)-1)]
+		if r.Method == http.MethodGet {
+			*asked++
 		}
-		now := overviews[min(*asked, len(overviews)-1)]
-		if *asked++; now == "" {
-			w.WriteHeader(http.StatusServiceUnavailable)
-			return
-		}
-		_, _ = io.WriteString(w, `{"node":"trivium@`+now+`"}`)
+		_, _ = io.WriteString(w, strings.Replace(twoNodes, `"group":1,"leader":"1"`, `"group":1,"leader":"`+leader+`"`, 1))
 	}))
 	t.Cleanup(node.Close)
 	t.Setenv(envURL, node.URL)
 	return asked
 }
 
-// TestRebalanceJustAfterAMove checks that rebalance --wait retries if the first
-// response names the previous leader.
-func TestRebalanceJustAfterAMove(t *testing.T) {
-	defer func(before time.Duration) { wrongLeaderTimeout = before }(wrongLeaderTimeout)
-	wrongLeaderTimeout = 0
-	asked := 0
-	node := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		switch r.URL.Path {
-		case "/api/overview":
-			_, _ = io.WriteString(w, `{"node":"trivium@1"}`)
-		case "/api/cluster/rebalance":
-			asked++
-			_, _ = io.WriteString(w, `{"leader":"`+[]string{"2", "1"}[min(asked-1, 1)]+`"}`)
-		default:
-			_, _ = io.WriteString(w, twoNodes)
+// TestWaitForLeader checks that --wait returns only when the new leader is known.
+func TestWaitForLeader(t *testing.T) {
+	for command, leaders := range map[string][]string{"move 1 1": {"2", "", "1"}, "rebalance": {"", "", "1"}, "drain 2": {"2", "2", "", "1"}} {
+		asked := changing(t, leaders...)
+		if out, err := execute("", strings.Fields("cluster "+command+" --wait")...); err != nil || *asked != len(leaders) {
+			t.Errorf("cluster %s --wait: got %q, error %v after %d polls; want success after %d", command, out, err, *asked, len(leaders))
 		}
-	}))
-	t.Cleanup(node.Close)
-	t.Setenv(envURL, node.URL)
-	if out, err := execute("", "cluster", "rebalance", "--wait"); err != nil || !strings.Contains(out, "node 1 is the active leader") || asked != 2 {
-		t.Errorf("cluster rebalance --wait: got %q, error %v after %d rebalance requests; want leader 1 after 2", out, err, asked)
 	}
 }
 
-// TestWaitForActiveLeader checks that --wait returns only when the new leader
-// serves clients, and fails if another node does so instead.
-func TestWaitForActiveLeader(t *testing.T) {
-	defer func(before time.Duration) { wrongLeaderTimeout = before }(wrongLeaderTimeout)
-	for _, command := range []string{"move 1 1", "rebalance"} {
-		asked := changing(t, "2", "", "", "1")
-		if out, err := execute("", append(append([]string{"cluster"}, strings.Fields(command)...), "--wait")...); err != nil || !strings.Contains(out, "node 1 is the active leader") || *asked != 4 {
-			t.Errorf("cluster %s --wait: got %q, error %v after %d polls; want leader 1 after 4", command, out, err, *asked)
-		}
-		wrongLeaderTimeout = 0
-		changing(t, "", "2")
-		if out, err := execute("", append(append([]string{"cluster"}, strings.Fields(command)...), "--wait")...); err == nil || err.Error() != "node 1 did not become the leader; node 2 is the leader" {
-			t.Errorf("cluster %s --wait: got %q, error %v; want an error that names node 2 as leader", command, out, err)
-		}
-		wrongLeaderTimeout = 10 * time.Second
-	}
-	asked := changing(t, "", "2", "1")
-	if out, err := execute("", "cluster", "drain", "2", "--wait"); err != nil || *asked != 3 {
-		t.Errorf("cluster drain --wait: got %q, error %v after %d polls; want success after 3", out, err, *asked)
-	}
-}
-
-// TestStatusWaitCondition checks which node states end cluster status --wait.
-// The command waits for a learner only if the cluster needs it as a voter.
+// TestStatusWaitCondition checks which states end cluster status --wait. The command waits for a
+// learner only if the cluster needs it as a voter.
 func TestStatusWaitCondition(t *testing.T) {
-	for states, want := range map[string]bool{
-		"leader":                               true,
-		"leader,follower,follower":             true,
-		"leader,follower,follower,learner":     true,
-		"leader,follower,learner":              false,
-		"leader,follower,catching up":          false,
-		"leader,follower,follower,unreachable": false,
-		"follower,follower,follower":           false,
+	for name, tt := range map[string]struct {
+		change func(*clusterInfo)
+		want   bool
+	}{
+		"settled":              {func(*clusterInfo) {}, true},
+		"spare learner":        {func(s *clusterInfo) { s.Nodes = append(s.Nodes, nodeInfo{State: kernel.NodeLearner}) }, true},
+		"node catching up":     {func(s *clusterInfo) { s.Nodes[2].State = kernel.NodeCatchingUp }, false},
+		"node unreachable":     {func(s *clusterInfo) { s.Nodes[2].State = kernel.NodeUnreachable }, false},
+		"two catalog voters":   {func(s *clusterInfo) { s.Groups[0].Voters = []string{"1", "2"} }, false},
+		"group without leader": {func(s *clusterInfo) { s.Groups[1].Leader = "" }, false},
+		"group not ready":      {func(s *clusterInfo) { s.Groups[1].Ready = false }, false},
+		"replica moving":       {func(s *clusterInfo) { s.Groups[1].Replicas = []string{"1", "2", "4"} }, false},
 	} {
-		var s clusterInfo
-		for state := range strings.SplitSeq(states, ",") {
-			s.Nodes = append(s.Nodes, nodeInfo{State: kernel.NodeState(state)})
+		all := []string{"1", "2", "3"}
+		s := clusterInfo{
+			Nodes: []nodeInfo{{State: kernel.NodeLeader}, {State: kernel.NodeLeader}, {State: kernel.NodeFollower}},
+			Groups: []raftGroupInfo{
+				{Group: 0, Leader: "1", Voters: all}, {Group: 1, Leader: "2", Voters: all, Replicas: []string{"2", "3", "1"}, Ready: true},
+			},
 		}
-		if s.healthy() != want {
-			t.Errorf("node states %s: got ready = %t, want %t", states, !want, want)
+		if tt.change(&s); s.healthy() != tt.want {
+			t.Errorf("%s: got healthy = %t, want %t", name, !tt.want, tt.want)
 		}
 	}
 }
