@@ -1,161 +1,231 @@
-// Package session encodes MQTT sessions, subscriptions and wills as KV records; see
-// docs/formats/session.md. It does no I/O.
 package session
 
 import (
-	"crypto/sha256"
-	"errors"
-	"fmt"
-	"strings"
+	"cmp"
+	"slices"
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/metasvc/codec"
+	"github.com/trivium-mq/trivium/kernel/placement"
+	"github.com/trivium-mq/trivium/kernel/session/sessionpb"
 )
 
-// Version is the first byte of every stored value.
-const Version = 2
+// deleteBatch is the size in bytes above which a session's keys are deleted in several commits.
+const deleteBatch = 1 << 20
 
-// ErrVersion matches the error of a record of a version not known here.
-var ErrVersion = errors.New("session: unknown version")
-
-// The keys are prefix, tenant, NUL, client id, and for subscriptions NUL and
-// the filter. None of these contains a NUL.
-const (
-	sessionPrefix      = "s/"
-	subscriptionPrefix = "u/"
-)
-
-// SessionPrefix and SubscriptionPrefix begin the keys of all records of their
-// kind.
-func SessionPrefix() []byte { return []byte(sessionPrefix) }
-
-// SubscriptionPrefix begins the keys of all subscriptions.
-func SubscriptionPrefix() []byte { return []byte(subscriptionPrefix) }
-
-// SessionKey is the key of a session's record.
-func SessionKey(tenant, client string) []byte {
-	return []byte(sessionPrefix + tenant + "\x00" + client)
+// record is a locked session at its manager. Every change is stored before it has an effect
+// elsewhere, and the stored record says what remains to be done, so any leader can continue.
+type record struct {
+	*sessionpb.Session
+	name
+	m      *manager
+	totals *tenant
+	entry  *entry
+	dirty  bool // Session has changes that are not stored
+	failed bool // Session may differ from the stored record
 }
 
-// maxKeyFilter is the longest filter in bytes that is stored in its key. The key of a
-// longer one has a NUL and the filter's SHA-256 instead, and the filter ends the value.
-const maxKeyFilter = 255
-
-// SubscriptionKey is the key of a subscription's record.
-func SubscriptionKey(tenant, client, filter string) []byte {
-	if len(filter) > maxKeyFilter {
-		sum := sha256.Sum256([]byte(filter))
-		filter = "\x00" + string(sum[:])
+func (r *record) read() error {
+	r.Session, r.dirty = &sessionpb.Session{}, false
+	key := r.key()
+	value, err := r.m.store.Get(key)
+	if err == nil {
+		err = decode(key, value, r.Session)
 	}
-	return []byte(subscriptionPrefix + tenant + "\x00" + client + "\x00" + filter)
+	if r.failed = err != nil; r.failed {
+		r.postpone()
+	}
+	return err
 }
 
-// ParseSessionKey is the inverse of SessionKey.
-func ParseSessionKey(key []byte) (tenant, client string, err error) {
-	rest, ok := strings.CutPrefix(string(key), sessionPrefix)
-	tenant, client, cut := strings.Cut(rest, "\x00")
-	if !ok || !cut {
-		return "", "", fmt.Errorf("session key %q: %w", key, codec.ErrCorrupt)
+// commit stores the record, if it has changed, together with more.
+func (r *record) commit(more ...placement.KV) error {
+	if !r.dirty && len(more) == 0 {
+		return nil
 	}
-	return tenant, client, nil
+	for {
+		put := placement.KV{Key: r.key()}
+		if r.Epoch != 0 || len(r.Outbox) > 0 {
+			put = encode(put.Key, r.Session)
+		}
+		// The caller's context is not used, because the lock must be held until the outcome is known.
+		err := r.m.leader.Put(r.m.ctx, append(more, put))
+		switch tooLarge := kernel.CodeOf(err) == kernel.CodeTooLarge; {
+		case err == nil:
+			r.dirty = false
+			return nil
+		case tooLarge && len(r.ResumeState)+len(r.PacketIds) > 0:
+			r.dropResumeState()
+		case tooLarge && len(r.Outbox) > 1:
+			r.dropMessage(err)
+		default:
+			r.failed = true
+			r.postpone()
+			return err
+		}
+	}
 }
 
-// ParseSubscriptionKey is the inverse of SubscriptionKey. filter may be a hash, which
-// ReadSubscription resolves.
-func ParseSubscriptionKey(key []byte) (tenant, client, filter string, err error) {
-	rest, ok := strings.CutPrefix(string(key), subscriptionPrefix)
-	parts := strings.SplitN(rest, "\x00", 3)
-	if !ok || len(parts) != 3 {
-		return "", "", "", fmt.Errorf("subscription key %q: %w", key, codec.ErrCorrupt)
+func (r *record) postpone() { r.entry.retryAt = time.Now().Add(retryPause).UnixMilli() }
+
+func (r *record) dropResumeState() { r.ResumeState, r.PacketIds = nil, nil }
+
+// exists reports whether there is a session to resume.
+func (r *record) exists() bool { return r.Epoch != 0 && !r.Ended }
+
+func (r *record) counts() (c counts) {
+	if r.exists() {
+		c.sessions, c.subscriptions = 1, int32(r.Subscriptions)
 	}
-	return parts[0], parts[1], parts[2], nil
+	if a := r.Attachment; a != nil && !a.Silent {
+		c.connected = 1
+	}
+	return c
 }
 
-// Record is a stored session, without its subscriptions.
-type Record struct {
-	Expiry    time.Duration // after its connection has ended; kernel.SessionForever = never
-	ExpiresAt time.Time     // set once it has been away for a while, else zero
-	Owner     string        // the user it belongs to
+func (r *record) tenantExists() bool {
+	_, ok := r.m.cfg.View.Tenant(r.tenant)
+	return ok
 }
 
-// Append appends the encoding of r.
-func (r Record) Append(b []byte) []byte {
-	b = codec.AppendInt(append(b, Version), int64(r.Expiry))
-	var at int64
-	if !r.ExpiresAt.IsZero() {
-		at = r.ExpiresAt.UnixMilli()
+// deleted reports whether the session's tenant and its owner have been deleted since its last
+// attachment, even if their names are in use again.
+func (r *record) deleted() (tenant, owner bool) {
+	s := r.m.cfg.View.State()
+	gone := func(created uint64) bool {
+		return r.Revision != 0 && s.Revision() > r.Revision && (created == 0 || created > r.Revision)
 	}
-	return codec.AppendString(codec.AppendInt(b, at), r.Owner)
+	return gone(s.TenantCreated(r.tenant)), len(r.Owner) > 0 && gone(s.UserCreated(string(r.Owner)))
 }
 
-// ReadRecord decodes the output of Append.
-func ReadRecord(b []byte) (Record, error) {
-	rd, err := reader(b)
-	if err != nil {
-		return Record{}, err
-	}
-	r := Record{Expiry: time.Duration(rd.Int())}
-	if at := rd.Int(); at != 0 {
-		r.ExpiresAt = time.UnixMilli(at)
-	}
-	r.Owner = rd.String()
-	if err := rd.Done(); err != nil {
-		return Record{}, fmt.Errorf("session record: %w", err)
-	}
-	return r, nil
-}
-
-// Subscription is a stored subscription.
-type Subscription struct {
-	kernel.Subscription
-	// Grouped says that it reads through a share group, not from memory.
-	Grouped bool
-	// Kind is the kind of topic that it reads.
-	Kind kernel.TopicKind
-}
-
-// Append appends the encoding of s.
-func (s Subscription) Append(b []byte) []byte {
-	b = append(b, Version, s.QoS, s.Options)
-	b = codec.AppendFlags(b, s.Grouped, s.Kind == kernel.Filter, s.Kind == kernel.Linked)
-	b = codec.AppendUint(b, uint64(s.Identifier))
-	if len(s.Filter) > maxKeyFilter {
-		b = codec.AppendString(b, s.Filter)
-	}
-	return b
-}
-
-// ReadSubscription decodes the output of Append.
-func ReadSubscription(filter string, b []byte) (Subscription, error) {
-	rd, err := reader(b)
-	if err != nil {
-		return Subscription{}, err
-	}
-	s := Subscription{Subscription: kernel.Subscription{Filter: filter, QoS: rd.Byte(), Options: rd.Byte()}}
-	var isFilter, isLinked bool
-	rd.Flags(&s.Grouped, &isFilter, &isLinked)
+// nextWork returns when the session next needs its manager, in Unix milliseconds, or 0 if never.
+func (r *record) nextWork(now int64) int64 {
+	tenantDeleted, ownerDeleted := r.deleted()
 	switch {
-	case isFilter:
-		s.Kind = kernel.Filter
-	case isLinked:
-		s.Kind = kernel.Linked
+	case r.Ended, len(r.Outbox) > 0, r.Epoch != 0 && tenantDeleted:
+		return now
+	case r.Attachment != nil && r.m.cfg.View.State().ProcessEnded(r.Attachment.Process()):
+		return now
+	case r.Attachment != nil, r.Epoch == 0:
+		return 0
+	case ownerDeleted:
+		return now
+	case r.Will != nil:
+		return r.WillAt
 	}
-	s.Identifier = uint32(rd.Uint())
-	if strings.HasPrefix(filter, "\x00") {
-		s.Filter = rd.String()
-	}
-	if err := rd.Done(); err != nil {
-		return Subscription{}, fmt.Errorf("subscription record: %w", err)
-	}
-	return s, nil
+	return r.ExpiresAt
 }
 
-// reader checks the version byte and returns a reader for the rest of b.
-func reader(b []byte) (*codec.Reader, error) {
-	r := &codec.Reader{B: b}
-	if v := r.Byte(); r.Err() == nil && v != Version {
-		return nil, fmt.Errorf("%w %d", ErrVersion, v)
+// advance applies the passage of time and the catalog's changes to the record.
+func (r *record) advance() {
+	tenantDeleted, ownerDeleted := r.deleted()
+	if tenantDeleted && (r.exists() || len(r.Outbox) > 0) {
+		r.Attachment, r.Will, r.Outbox = nil, nil, nil
+		r.end()
 	}
-	return r, nil
+	if a := r.Attachment; a != nil && r.m.cfg.View.State().ProcessEnded(a.Process()) {
+		r.dropResumeState()
+		r.detach(reasonNodeFailure)
+	}
+	now := time.Now().UnixMilli()
+	switch {
+	case r.Attachment != nil || !r.exists():
+	case ownerDeleted, r.ExpiresAt != 0 && r.ExpiresAt <= now:
+		r.end()
+	case r.WillAt <= now:
+		r.enqueueWill()
+	}
+}
+
+// detach ends the attachment and starts the delays of the will and of the session's expiry.
+func (r *record) detach(reason string) {
+	r.enqueuePresence(presenceEvent{Event: eventDisconnected, Reason: reason})
+	r.Attachment, r.dirty = nil, true
+	if !r.Durable || r.Expiry <= 0 {
+		r.end()
+		return
+	}
+	now := time.Now()
+	after := func(d int64) int64 { return now.Add(time.Duration(d)).UnixMilli() + 1 } // never early
+	if time.Duration(r.Expiry) != kernel.SessionForever {
+		r.ExpiresAt = after(r.Expiry)
+	}
+	if delay := min(r.Will.GetDelay(), r.Expiry); delay > 0 {
+		r.WillAt = after(delay)
+	}
+	r.advance()
+}
+
+// end ends a session without an attachment. remove must follow.
+func (r *record) end() {
+	r.enqueueWill()
+	r.dropResumeState()
+	r.Ended, r.dirty = true, true
+}
+
+// remove deletes the share groups, QoS 2 state and subscriptions of an ended session, and then
+// clears the record. It returns writes for the next commit.
+func (r *record) remove() (deletes []placement.KV, err error) {
+	subs, err := r.subscriptions()
+	if err != nil {
+		return nil, err
+	}
+	grouped := slices.DeleteFunc(slices.Clone(subs), func(s *sessionpb.Subscription) bool { return !s.Grouped })
+	if tenantDeleted, _ := r.deleted(); tenantDeleted {
+		grouped = nil // their names may belong to a new tenant
+	}
+	if len(grouped)+len(r.Groups) > 0 {
+		r.dirty = true // the commit also shows that this node still leads
+		if err := r.flush(); err != nil {
+			return nil, err
+		}
+		if err := cmp.Or(r.forgetPacketIDs(), r.release(grouped)); err != nil {
+			return nil, err
+		}
+	}
+	size := 0
+	for _, sub := range subs {
+		key := r.subscriptionKey(sub.Filter)
+		deletes = append(deletes, placement.KV{Key: key})
+		if size += len(key); size >= deleteBatch {
+			if err := r.commit(deletes...); err != nil {
+				return nil, err
+			}
+			deletes, size = nil, 0
+		}
+	}
+	r.Session, r.dirty = &sessionpb.Session{Outbox: r.Outbox, Revision: r.Revision, Owner: r.Owner}, true
+	return deletes, nil
+}
+
+// settle stores the record and does the work that it lists.
+func (r *record) settle() error {
+	var deletes []placement.KV
+	if r.Ended {
+		var err error
+		if deletes, err = r.remove(); err != nil {
+			r.postpone()
+			return err
+		}
+	}
+	return r.flush(deletes...)
+}
+
+// finish settles and unlocks the record. The session's timer repeats work that fails.
+func (r *record) finish() {
+	if !r.failed {
+		if err := r.settle(); err != nil && !kernel.Unserved(err) && r.m.ctx.Err() == nil {
+			r.m.limitLog.Warn().Err(err).Str("session", r.clientID).Msg("failed to update an MQTT session; will retry")
+		}
+	}
+	r.unlock()
+}
+
+// finishLater is finish that does not make the caller wait for commits.
+func (r *record) finishLater() {
+	if r.dirty || r.Ended || len(r.Outbox) > 0 {
+		go r.finish()
+	} else {
+		r.unlock()
+	}
 }

@@ -186,6 +186,12 @@ func (m *Consumer) Leave() {
 	m.client.consumers.Remove(m)
 }
 
+// Drain is Stop after which the receiver is not told if the share group is deleted.
+func (m *Consumer) Drain() {
+	m.receiver.close()
+	m.Stop()
+}
+
 // end removes the consumer and tells its receiver why.
 func (m *Consumer) end(reason error) {
 	m.Stop()

@@ -1,0 +1,195 @@
+package session
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"slices"
+	"time"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/kernelpb"
+	"github.com/trivium-mq/trivium/kernel/session/sessionpb"
+)
+
+const (
+	// takeoverWait is how long a connection on the manager's node may take to give up its
+	// session, and the longest delay of a takeover by the rate limit.
+	takeoverWait = 5 * time.Second
+	// remoteTakeoverWait is the same for another node, which may be unreachable.
+	remoteTakeoverWait = time.Second
+)
+
+// Attach implements sessionpb.ManagerServer. It asks the current holder to detach, so that the
+// holder can save its deliveries in flight, and replaces one that does not.
+func (m *manager) Attach(ctx context.Context, req *sessionpb.AttachRequest) (*sessionpb.AttachResponse, error) {
+	if err := m.cfg.Controller.AwaitRevision(ctx, req.Revision); err != nil {
+		return nil, err
+	}
+	var asked *sessionpb.Attachment
+	for {
+		r, err := m.lock(ctx, nameOf(req.Holder))
+		if err != nil {
+			return nil, err
+		}
+		holder := r.Attachment
+		if err = r.mayAttach(req); err == nil && (holder == nil || holder.Is(asked) || holder.Is(req.Holder.Attachment)) {
+			defer r.finishLater()
+			return r.attach(ctx, req)
+		}
+		var delay time.Duration
+		if err == nil && asked == nil {
+			delay, err = r.throttleTakeover()
+		}
+		r.finishLater()
+		if err != nil {
+			return nil, err
+		}
+		if asked = holder; m.disconnect(ctx, holder, delay) != nil {
+			return nil, ctx.Err()
+		}
+	}
+}
+
+// mayAttach returns CodeLocked if the session belongs to another user. An administrator may
+// take over any session and becomes its owner.
+func (r *record) mayAttach(req *sessionpb.AttachRequest) error {
+	a, next := r.Attachment, req.Holder.GetAttachment()
+	if a != nil && a.Connection == next.GetConnection() && !a.Is(next) {
+		return kernel.Errorf(kernel.CodeNotAllowed, "session", r.clientID, "the session is already attached to this connection")
+	}
+	if _, ownerDeleted := r.deleted(); !r.exists() || ownerDeleted || len(r.Owner) == 0 || bytes.Equal(r.Owner, req.User) || req.Administrator {
+		return nil
+	}
+	return kernel.Errorf(kernel.CodeLocked, "session", r.clientID, "the session belongs to another user")
+}
+
+// throttleTakeover returns how long a connection must wait before it takes over the session.
+func (r *record) throttleTakeover() (time.Duration, error) {
+	l, e := &r.m.cfg.Limits, r.entry
+	if e.takeovers == nil {
+		e.takeovers = rate.NewLimiter(rate.Limit(l.Takeovers)/60, l.TakeoverBurst)
+	}
+	now := time.Now()
+	token := e.takeovers.ReserveN(now, 1)
+	delay := token.DelayFrom(now)
+	if delay > takeoverWait {
+		token.CancelAt(now)
+		return 0, kernel.Errorf(kernel.CodeLimit, "session", r.clientID, "too many session takeovers (limit %d per minute, mqtt.max_takeovers) after the first %d (mqtt.takeover_burst); several clients may be using the same client ID",
+			l.Takeovers, l.TakeoverBurst)
+	}
+	if delay > 0 {
+		r.m.limitLog.Warn().Str("client", r.clientID).Dur("delay", delay).
+			Msg("too many session takeovers (mqtt.max_takeovers, mqtt.takeover_burst); the connection is delayed")
+	}
+	return delay, nil
+}
+
+// disconnect tells a holder after delay to detach, and waits for that briefly. It fails only if
+// ctx ends.
+func (m *manager) disconnect(ctx context.Context, holder *sessionpb.Attachment, delay time.Duration) error {
+	select {
+	case <-time.After(delay):
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+	wait := remoteTakeoverWait
+	if holder.Process() == m.cfg.Controller.Process() {
+		wait = takeoverWait
+	}
+	waiting, done := context.WithTimeout(ctx, wait)
+	defer done()
+	go func() {
+		// The call goes on until an unreachable process returns or ends. If it fails, the epoch
+		// still fences the holder.
+		_, _ = m.peerAt(holder.Process()).Disconnect(m.Service.ctx, holder)
+		done()
+	}()
+	<-waiting.Done()
+	return ctx.Err()
+}
+
+// attach makes the caller the session's holder, unless it already is.
+func (r *record) attach(ctx context.Context, req *sessionpb.AttachRequest) (*sessionpb.AttachResponse, error) {
+	repeated := r.Attachment.Is(req.Holder.Attachment)
+	epoch := r.Epoch
+	if !repeated {
+		if err := r.vacate(req); err != nil {
+			return nil, err
+		}
+		epoch = max(r.m.epochs.Add(1), r.Epoch+1)
+	}
+	subs, err := r.subscriptions()
+	if err != nil {
+		return nil, err
+	}
+	groups, err := r.fence(ctx, epoch, r.Groups)
+	if err != nil {
+		return nil, err
+	}
+	if !repeated {
+		r.Epoch, r.Since, r.Revision, r.Owner = epoch, cmp.Or(r.Since, epoch), req.Revision, req.User
+		r.Durable, r.Expiry, r.ExpiresAt = r.Durable || req.Expiry > 0, req.Expiry, 0
+		r.Attachment, r.Will, r.WillAt, r.dirty = req.Holder.Attachment, req.Will, 0, true
+		r.enqueuePresence(presenceEvent{Event: eventConnected, Protocol: req.Version})
+		if err := r.commit(); err != nil {
+			return nil, err
+		}
+	}
+	return &sessionpb.AttachResponse{
+		Epoch: epoch, Present: r.Since != epoch, Durable: r.Durable, Subscriptions: subs, Groups: groups,
+		ResumeState: r.ResumeState, PacketIds: r.PacketIds,
+	}, nil
+}
+
+// vacate ends the current attachment, and the session too for a clean start. A will that is due
+// is published first, so that it cannot replace what the next connection publishes.
+func (r *record) vacate(req *sessionpb.AttachRequest) error {
+	if r.Attachment != nil {
+		r.dropResumeState()
+		r.detach(ReasonTakenOver)
+	}
+	if req.Clean && r.exists() {
+		r.end()
+	}
+	if r.Ended || len(r.Outbox) > 0 {
+		if err := r.settle(); err != nil {
+			return err
+		}
+	}
+	state := r.m.cfg.View.State()
+	r.Groups = slices.DeleteFunc(r.Groups, func(l *sessionpb.Location) bool { return l.Process != 0 && state.ProcessEnded(l.Kernel().Process) })
+	r.m.mu.Lock()
+	defer r.m.mu.Unlock()
+	r.count(r.counts())
+	if r.exists() {
+		return nil
+	}
+	if limit := r.m.cfg.Limits.Sessions; int(r.totals.sessions) >= limit {
+		return kernel.Errorf(kernel.CodeLimit, "session", r.clientID, "too many MQTT sessions in the vhost (limit %d, mqtt.max_sessions)", limit)
+	}
+	r.count(counts{sessions: 1}) // before the commit, for concurrent attaches
+	return nil
+}
+
+// Detach implements sessionpb.ManagerServer. It returns after the first attempt to publish the
+// will and to remove a session without expiry.
+func (m *manager) Detach(ctx context.Context, req *sessionpb.DetachRequest) (*kernelpb.Empty, error) {
+	r, err := m.lockHeld(ctx, req.Holder)
+	if err != nil {
+		return nil, err
+	}
+	if req.DropWill {
+		r.Will = nil
+	}
+	if req.ResumeState != nil {
+		r.ResumeState = req.ResumeState
+	}
+	r.Expiry, r.PacketIds = req.Expiry, req.PacketIds
+	r.detach(req.Reason)
+	if err = r.settle(); err != nil && !r.failed {
+		err = r.commit() // only the removal has failed, which the timer repeats
+	}
+	r.unlock()
+	return &kernelpb.Empty{}, err
+}

@@ -1,0 +1,94 @@
+package session
+
+import (
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/kernelpb"
+	"github.com/trivium-mq/trivium/kernel/placement"
+	"github.com/trivium-mq/trivium/kernel/session/sessionpb"
+)
+
+const (
+	// backlogCheckInterval is the longest time between checks of session backlogs.
+	backlogCheckInterval = 30 * time.Second
+	// backlogMarks is the number of time marks kept within the age limit.
+	backlogMarks = 64
+)
+
+// limitBacklogs enforces the size and age limits on session backlogs by dropping the oldest
+// messages. Sessions share one stored copy, so a backlog is the part of the topic after the
+// session's position. A periodic sweep keeps this work off the publish path.
+func (m *manager) limitBacklogs() {
+	topics := make(map[kernel.TopicID][]placement.GroupInfo)
+	for _, g := range m.store.Groups() {
+		if !g.Spec.Address.IsSession() {
+			continue
+		}
+		if ready, _, _, _, _ := m.store.Stats(g.ID); ready > 0 {
+			topics[g.Spec.Topic] = append(topics[g.Spec.Topic], g)
+		}
+	}
+	var puts []placement.KV
+	marks := make(map[kernel.TopicID]*sessionpb.Marks)
+	err := m.store.Iterate([]byte(marksPrefix), func(key, value []byte) error {
+		id := kernelpb.TopicID(key[len(marksPrefix):])
+		if topics[id] == nil {
+			puts = append(puts, placement.KV{Key: marksKey(id)})
+			return nil
+		}
+		marks[id] = &sessionpb.Marks{}
+		return decode(key, value, marks[id])
+	})
+	for id, groups := range topics {
+		put, failed := m.limitBacklog(id, groups, marks[id].GetMarks())
+		puts, err = append(puts, put...), errors.Join(err, failed)
+	}
+	for batch := range slices.Chunk(puts, 1024) {
+		err = errors.Join(err, m.leader.Put(m.ctx, batch))
+	}
+	if err != nil && m.ctx.Err() == nil {
+		m.cfg.Logger.Warn().Err(err).Msg("failed to enforce session backlog limits; will retry")
+	}
+}
+
+// limitBacklog applies the limits to the backlogs on one topic, and returns the write that
+// updates its time marks, if they change.
+func (m *manager) limitBacklog(id kernel.TopicID, groups []placement.GroupInfo, stored []*sessionpb.Marks_Mark) ([]placement.KV, error) {
+	now, age := time.Now().UnixMilli(), m.cfg.Limits.BacklogAge.Milliseconds()
+	cuts, err := m.store.SizeOffsets(id, m.cfg.Limits.BacklogBytes)
+	if cuts == nil {
+		cuts = make(map[placement.PartitionID]int64)
+	}
+	marks := stored
+	for ; len(marks) > 0 && now-marks[0].At >= age; marks = marks[1:] {
+		for part, end := range marks[0].Ends {
+			cuts[placement.PartitionID(part)] = max(cuts[placement.PartitionID(part)], end)
+		}
+	}
+	if len(cuts) > 0 {
+		err = errors.Join(err, forEach(groups, func(_ int, g placement.GroupInfo) error { return m.trim(g, cuts) }))
+	}
+	if n := len(marks); n > 0 && now-marks[n-1].At < age/backlogMarks && n == len(stored) {
+		return nil, err
+	}
+	mark := &sessionpb.Marks_Mark{At: now, Ends: make(map[uint64]int64)}
+	for part, end := range m.store.Ends(id) {
+		mark.Ends[uint64(part)] = end
+	}
+	return []placement.KV{encode(marksKey(id), &sessionpb.Marks{Marks: append(marks, mark)})}, err
+}
+
+// trim drops a session's messages below the given offsets.
+func (m *manager) trim(g placement.GroupInfo, cuts map[placement.PartitionID]int64) error {
+	n, err := m.store.PurgeBelow(m.ctx, g.ID, cuts)
+	if kernel.CodeOf(err) == kernel.CodeNotFound {
+		return nil // the session was just deleted
+	}
+	if n > 0 && err == nil {
+		m.cfg.Discards.Add(kernel.DiscardSessionBacklog, n, g.Spec.Address.DiscardSource())
+	}
+	return err
+}

@@ -1,0 +1,231 @@
+package session
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/kernelpb"
+	"github.com/trivium-mq/trivium/kernel/retain"
+	"github.com/trivium-mq/trivium/kernel/session/sessionpb"
+	"github.com/trivium-mq/trivium/kernel/topology"
+)
+
+// detachWait is how long Detach waits for the manager before it continues in the background.
+const detachWait = 2 * time.Second
+
+// Request holds the parameters of Service.Attach.
+type Request struct {
+	ClientID string
+	Clean    bool          // discard existing state
+	Expiry   time.Duration // session lifetime after Detach
+	// Will, which may be nil, is published at Detach, or after its delay if the session has not
+	// resumed, or when the session ends. The loss of the connection's node counts as Detach.
+	Will *kernel.Will
+}
+
+// Session is an attachment to a client ID's session. It is safe for concurrent use.
+type Session struct {
+	name
+	s       *Service
+	client  *topology.Client
+	manager sessionpb.ManagerClient
+	holder  *sessionpb.Holder
+	expiry  time.Duration
+	epoch   uint64
+	logName string // kernel.SessionName
+	durable bool
+
+	taken    func() // idempotent
+	detached atomic.Bool
+	released chan struct{} // closed once the manager has answered Detach
+
+	mu          sync.Mutex               // held during changes of the subscriptions
+	subs        map[string]*subscription // by filter
+	filterBytes int                      // total length of the keys of subs
+	// draining holds the consumers of removed shared subscriptions, oldest first. They get no
+	// new deliveries, but the client can still settle theirs (MQTT 5.0, 3.10.4-3).
+	draining []*topology.Consumer
+	resumed  *Resumed // nil once Resume has returned it
+
+	qos2 qos2
+}
+
+// Resumed is the state in which an attachment finds its session.
+type Resumed struct {
+	// Subscriptions deliver nothing until they are passed to Subscribe again.
+	Subscriptions []kernel.Subscription
+	Deliveries    []Delivery // in the order of sending
+	State         []byte     // Ending.State of the previous attachment, if that detached
+}
+
+// Delivery is an outbound QoS 2 delivery with its subscription.
+type Delivery struct {
+	kernel.QoS2Delivery
+	Filter string // empty if unsubscribed, or for a retained message
+}
+
+// Ending holds the parameters of Session.Detach.
+type Ending struct {
+	Expiry   time.Duration // replaces Request.Expiry; 0 discards the session
+	Reason   string        // for the disconnected event; empty means ReasonConnectionLost
+	DropWill bool
+	// State is stored for the next attachment. Nil keeps the state that this one found.
+	State []byte
+}
+
+// Attach attaches c to a client ID's session, creating one if it is missing or Clean is set.
+// present reports whether it resumes one. taken, which may be nil and must not block, is called
+// at most once, possibly before Attach returns, when another connection wants the session.
+//
+// Errors: CodeLocked (another user's session), CodeLimit, CodeAccessRefused and CodeInvalidName
+// (the will's topic), CodeUnavailable and CodeUnknown (a data group has no leader).
+func (s *Service) Attach(ctx context.Context, c *topology.Client, req Request, taken func()) (h *Session, present bool, err error) {
+	if err := kernel.CheckClientID(req.ClientID); err != nil {
+		return nil, false, err
+	}
+	will, err := newWill(c, req.Will)
+	if err != nil {
+		return nil, false, err
+	}
+	t := c.Tenant()
+	h = &Session{
+		name: name{t.Name(), req.ClientID}, s: s, client: c, manager: s.manager(t), expiry: req.Expiry,
+		released: make(chan struct{}), subs: make(map[string]*subscription), taken: func() {},
+	}
+	if taken != nil {
+		h.taken = sync.OnceFunc(taken)
+	}
+	s.mu.Lock()
+	s.lastID++
+	h.holder = &sessionpb.Holder{
+		Tenant: []byte(h.tenant), ClientId: []byte(req.ClientID),
+		Attachment: &sessionpb.Attachment{Connection: uint64(c.ID()), Id: s.lastID, Silent: c.Info().Request},
+	}
+	s.attached[s.lastID] = h
+	s.mu.Unlock()
+	res, err := h.manager.Attach(ctx, &sessionpb.AttachRequest{
+		Holder: h.holder, Revision: s.cfg.View.Revision(), User: []byte(c.Identity().User), Administrator: c.HasTag(kernel.TagAdministrator),
+		Clean: req.Clean, Expiry: int64(req.Expiry), Will: will, Version: c.Info().Version,
+	})
+	if err != nil {
+		if kernel.Unserved(err) { // an attempt may have succeeded
+			go h.Detach(Ending{Expiry: req.Expiry, DropWill: true})
+		} else {
+			h.release()
+		}
+		return nil, false, err
+	}
+	h.restore(res)
+	return h, res.Present, nil
+}
+
+// newWill checks and converts a will, which may be nil.
+func newWill(c *topology.Client, w *kernel.Will) (*sessionpb.Will, error) {
+	if w == nil {
+		return nil, nil
+	}
+	err := c.AllowName(w.Topic)
+	if err == nil && w.Retain {
+		err = retain.CheckTopic(w.Topic)
+	}
+	return &sessionpb.Will{
+		Topic: []byte(w.Topic), Record: kernelpb.NewRecord(&w.Record), Retain: w.Retain, Delay: int64(w.Delay), Expiry: int64(w.Expiry),
+		User: []byte(c.Identity().User), Anonymous: c.Identity().Anonymous, Protocol: string(c.Info().Protocol),
+	}, err
+}
+
+func (h *Session) restore(res *sessionpb.AttachResponse) {
+	h.epoch, h.durable, h.logName = res.Epoch, res.Durable, h.name.String()
+	h.restorePacketIDs(res)
+	if !res.Present {
+		return
+	}
+	h.resumed = &Resumed{State: res.ResumeState}
+	filters := make(map[kernel.GroupAddress]string)
+	for _, stored := range res.Subscriptions {
+		sub := &subscription{Subscription: stored.Kernel(), grouped: stored.Grouped, addr: h.address(stored)}
+		h.put(sub)
+		filters[sub.addr], h.resumed.Subscriptions = sub.Filter, append(h.resumed.Subscriptions, sub.Subscription)
+	}
+	for _, g := range res.Groups {
+		for _, d := range g.Deliveries {
+			h.resumed.Deliveries = append(h.resumed.Deliveries, Delivery{d.Kernel(), filters[d.Group.Kernel()]})
+		}
+	}
+	slices.SortFunc(h.resumed.Deliveries, func(a, b Delivery) int { return cmp.Compare(a.Count, b.Count) })
+}
+
+// Resume returns the state of a session that was present. Later calls return nothing.
+func (h *Session) Resume() (r Resumed) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if h.resumed != nil {
+		r, h.resumed = *h.resumed, nil
+	}
+	return r
+}
+
+// Close is Detach with the expiry given at Attach.
+func (h *Session) Close() { h.Detach(Ending{Expiry: h.expiry}) }
+
+// Detach stops all deliveries and gives the session back. Without a leader it returns after two
+// seconds and finishes in the background. Only the first call has an effect.
+func (h *Session) Detach(e Ending) {
+	if h.detached.Swap(true) {
+		return
+	}
+	h.mu.Lock()
+	var consumers []*topology.Consumer
+	for _, sub := range h.subs {
+		consumers = append(consumers, h.stopFeed(sub)...)
+	}
+	leave(append(consumers, h.draining...))
+	h.subs, h.draining = nil, nil
+	h.mu.Unlock()
+	req := &sessionpb.DetachRequest{
+		Holder: h.holder, Expiry: int64(e.Expiry), Reason: cmp.Or(e.Reason, ReasonConnectionLost), DropWill: e.DropWill,
+	}
+	updated, packetIDs := h.stopQoS2()
+	if e.Expiry > 0 {
+		req.ResumeState, req.PacketIds = e.State, packetIDs
+	}
+	ctx, cancel := context.WithTimeout(h.s.ctx, detachWait)
+	defer cancel()
+	go func() {
+		defer h.release()
+		_ = await(ctx, updated) // the next attachment repeats updates that it fences
+		for h.s.ctx.Err() == nil && !h.client.Tenant().Dropped() {
+			_, err := h.manager.Detach(h.s.ctx, req)
+			if err == nil || kernel.CodeOf(err) == kernel.CodeFenced {
+				return
+			}
+			if !kernel.Unserved(err) {
+				h.s.limitLog.Error().Err(err).Str("session", h.clientID).Msg("failed to detach an MQTT session; it counts as connected until its client returns")
+				return
+			}
+		}
+	}()
+	_ = await(ctx, h.released) // see above
+}
+
+func (h *Session) release() {
+	h.s.mu.Lock()
+	delete(h.s.attached, h.holder.Attachment.Id)
+	h.s.mu.Unlock()
+	close(h.released)
+}
+
+// lock locks the subscriptions, or returns CodeFenced after Detach.
+func (h *Session) lock() error {
+	h.mu.Lock()
+	if h.detached.Load() {
+		h.mu.Unlock()
+		return errTakenOver(h.clientID)
+	}
+	return nil
+}
