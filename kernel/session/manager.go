@@ -1,6 +1,8 @@
 package session
 
 import (
+	"golang.org/x/time/rate"
+
 	"cmp"
 	"context"
 	"slices"

@@ -31,9 +31,21 @@ type Spec struct {
 
 // Subscribed is the result of a Spec.
 type Subscribed struct {
-	Consumer *topology.Consumer // nil if messages are delivered from memory
-	Existed  bool               // it has replaced a subscription to the same filter
+	Consumer Consumer // nil if messages are delivered from memory
+	Existed  bool     // it has replaced a subscription to the same filter
 	Err      error
+}
+
+// Consumer is the part of a datagroup.Member that a subscriber uses. The session stops it.
+type Consumer interface {
+	Credit(n int)
+	Settle(o kernel.Outcome, partition int32, first, last int64)
+	BindQoS2(id kernel.QoS2ID, partition int32, offset int64)
+	AcceptQoS2(id kernel.QoS2ID, partition int32, offset int64)
+	RejectQoS2(id kernel.QoS2ID, partition int32, offset int64)
+	CompleteQoS2(id kernel.QoS2ID)
+	Reacquire(records []kernel.RecordID) []bool
+	Read(r kernel.RecordID, fn func(*kernel.View)) (ok bool, err error)
 }
 
 // subscription is one subscription of an attached session, with its message source.
@@ -274,7 +286,9 @@ func (h *Session) activate(c change) {
 	}
 	leave(h.stopFeed(old))
 	h.put(sub)
-	*c.out = Subscribed{Consumer: sub.consumer, Existed: c.old != nil}
+	if c.out.Existed = c.old != nil; sub.consumer != nil {
+		c.out.Consumer = sub.consumer
+	}
 }
 
 func (h *Session) put(sub *subscription) {

@@ -47,8 +47,7 @@ type ack struct {
 	// resent marks a QoS 2 publish with DUP, which an earlier connection may have stored.
 	resent bool
 	// duplicate marks a repeat of a QoS 2 publish on this connection. It gets the result
-	// of the original, which has hasDuplicate set. It is not passed to the kernel, because
-	// on another node the PUBREL could overtake it.
+	// of the original, which has hasDuplicate set. It is not passed to the kernel.
 	duplicate, hasDuplicate bool
 	first                   uint64 // token of the original, if that was still queued
 }
@@ -206,23 +205,6 @@ func (a *ackQueue) inUse(id uint16) bool {
 	return ok
 }
 
-// unreleased returns the packet IDs of QoS 2 publishes that are known to be stored and
-// that the client has not released. It is safe for concurrent use.
-func (a *ackQueue) unreleased() []uint16 {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	list := make([]uint16, 0, len(a.received))
-	for id := range a.received {
-		list = append(list, id)
-	}
-	for t := a.head; t < a.next; t++ {
-		if e := a.at(t); e.pt == wire.Pubrec && !e.duplicate && e.done && !e.outcomeUnknown && e.code < wire.UnspecifiedError {
-			list = append(list, e.id)
-		}
-	}
-	return list
-}
-
 // release records a PUBREL, even one that arrives before the PUBREC was sent.
 func (a *ackQueue) release(id uint16) {
 	a.mu.Lock()
@@ -233,18 +215,13 @@ func (a *ackQueue) release(id uint16) {
 	}
 }
 
-// completed removes QoS 2 publishes whose PUBCOMP is being sent. It returns the IDs that
-// this connection received, which a new leader may not know.
-func (a *ackQueue) completed(ids []uint16) (known []uint16) {
+// completed removes QoS 2 publishes whose PUBCOMP is being sent.
+func (a *ackQueue) completed(ids []uint16) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	for _, id := range ids {
-		if _, ok := a.received[id]; ok {
-			known = append(known, id)
-			delete(a.received, id)
-		}
+		delete(a.received, id)
 	}
-	return known
 }
 
 // wait blocks until fewer than n acks are queued or ctx is done.

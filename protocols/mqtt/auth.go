@@ -7,17 +7,16 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/access"
-	"github.com/trivium-mq/trivium/kernel/edge"
 	"github.com/trivium-mq/trivium/protocols/listener"
 	"github.com/trivium-mq/trivium/protocols/mqtt/wire"
 )
 
 // enhancedAuth is a connection's state of enhanced authentication (4.12).
 type enhancedAuth struct {
-	method string     // method chosen in CONNECT; "" = none
-	proof  []byte     // for CONNACK
-	scram  edge.Scram // the exchange in progress
-	begun  time.Time  // start of that exchange
+	method string        // method chosen in CONNECT; "" = none
+	proof  []byte        // for CONNACK
+	scram  *access.Scram // the exchange in progress
+	begun  time.Time     // start of that exchange
 }
 
 // login authenticates the client. It may block for seconds.
@@ -25,7 +24,7 @@ func (c *conn) login(ctx context.Context, req *wire.ConnectRequest) (err error) 
 	given := req.User != "" || len(req.Password) > 0 || req.HasPassword && !req.HasUser // some clients always send both fields
 	certified, shown := listener.PeerUser(c.net)
 	remote := c.net.RemoteAddr()
-	if err = c.server.node.Await(ctx); err != nil {
+	if err = c.server.node.WaitReady(ctx); err != nil {
 		c.server.node.Counters(protocol).Refused.Add(1)
 		return err
 	}

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/session"
 	"github.com/trivium-mq/trivium/protocols/mqtt/wire"
 )
 
@@ -44,8 +45,7 @@ type conn struct {
 	mechanism       string // authentication mechanism; "" = password or anonymous
 	enhanced        enhancedAuth
 	client          client
-	session         session
-	publisher       publisher
+	session         attachment
 	expiry          time.Duration // Session Expiry Interval
 	connected       bool          // a successful CONNACK was sent
 	reasonStrings   bool          // the client accepts reason strings
@@ -70,7 +70,7 @@ type conn struct {
 	alarmChanged chan struct{} // signals a change of alarms; capacity 1
 	waitTimedOut bool          // the wait for a leader timed out
 	alarms       sync.Mutex    // serializes updates of noLeader
-	noLeader     atomic.Bool   // publishes cannot be accepted because there is no leader
+	noLeader     atomic.Bool   // publishes cannot be accepted because the node has no lease
 
 	acks    ackQueue               // its own lock
 	out     sender                 // its own lock
@@ -297,42 +297,26 @@ func (c *conn) stop() {
 	_ = c.net.SetReadDeadline(past)
 }
 
-// teardown releases the connection's resources. The will is published before another
-// connection can take the session. Without a leader that step blocks, so the socket is
-// closed first.
+// teardown releases the connection's resources. The session is detached before the socket
+// closes, so that a client that waits for the close finds its will published.
 func (c *conn) teardown() {
-	if c.publisher != nil {
-		c.publisher.Close()
+	if c.session != nil {
+		c.flushSettlement() // acknowledged just before the end
+		c.abandon()
+		e := session.Ending{Expiry: c.expiry, Reason: *c.reason.Load(), DropWill: c.cleanDisconnect, State: c.resumeState()}
+		if c.cleanDisconnect {
+			e.Reason = reasonDisconnect
+		}
+		c.session.Detach(e)
 	}
-	hasLeader := c.client != nil && c.client.Linked()
-	if hasLeader {
-		c.detach()
+	if c.client != nil {
+		c.client.Close()
 	}
 	<-c.written
 	c.out.unaccount()
 	c.reader.Release()
 	c.lingerClose()
 	_ = c.net.Close() // nothing more to write
-	if !hasLeader && c.client != nil {
-		c.detach()
-	}
-}
-
-// detach releases the connection's session and kernel connection.
-func (c *conn) detach() {
-	if c.session != nil {
-		c.flushSettlement() // acknowledged just before the end
-		c.discardWill()
-		c.abandon()
-		c.saveResumeState()
-		if c.cleanDisconnect {
-			c.session.SetDisconnectReason(reasonDisconnect)
-		} else {
-			c.session.SetDisconnectReason(*c.reason.Load())
-		}
-		c.session.Detach(c.expiry)
-	}
-	c.client.Close()
 }
 
 // lingerClose waits for the client to close its side, so that a TCP reset does not discard

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/broker"
+	"github.com/trivium-mq/trivium/kernel/session"
 	"github.com/trivium-mq/trivium/protocols/listener"
 	"github.com/trivium-mq/trivium/protocols/mqtt/wire"
 )
@@ -156,7 +156,7 @@ func (c *conn) accept(req *wire.ConnectRequest) error {
 	} else if c.legacy {
 		info.Version = "3.1"
 	}
-	client, err := c.server.node.Connect(ctx, c.identity, info, c.evict)
+	client, err := c.server.node.Connect(c.identity, info, c.evict)
 	if err != nil {
 		return err
 	}
@@ -170,20 +170,21 @@ func (c *conn) accept(req *wire.ConnectRequest) error {
 	if c.abandoned(req) {
 		return newError(wire.ServerUnavailable, "the client closed the connection before its CONNECT was processed")
 	}
-	onTakeover := func() { c.end(wire.SessionTakenOver, "session taken over", nil) }
-	attaching := broker.AttachRequest{ClientID: c.clientID, Clean: req.Clean, Expiry: c.expiry, PacketIDs: c.acks.unreleased}
-	session, present, err := client.AttachSession(c.ctx, attaching, onTakeover)
+	will, err := c.convertWill(req.Will)
 	if err != nil {
 		return err
 	}
-	c.session = session
-	c.publisher = client.Publisher(c)
+	onTakeover := func() { c.end(wire.SessionTakenOver, "session taken over", nil) }
+	var present bool
+	c.session, present, err = client.Attach(c.ctx, session.Request{ClientID: c.clientID, Clean: req.Clean, Expiry: c.expiry, Will: will}, c, onTakeover)
+	if e, ok := errors.AsType[*kernel.Error](err); ok && e.Code == kernel.CodeInvalidName && e.Object == "topic" {
+		return newError(wire.TopicNameInvalid, reasonString(err))
+	} else if err != nil {
+		return err
+	}
 	c.out.mu.Lock()
 	c.out.win.resuming = present
 	c.out.mu.Unlock()
-	if err := c.setWill(req.Will); err != nil {
-		return err
-	}
 	c.sendConnack(req, present)
 	if present {
 		return c.resume()

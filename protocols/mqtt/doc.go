@@ -11,9 +11,10 @@
 // A durable subscription reads from the log through a share group consumer. A transient
 // subscription receives messages from memory.
 //
-// Connections survive leader failover (kernel/edge). While there is no leader, a publish
-// blocks the reader (failover.go), and in-flight deliveries are reacquired on the new
-// leader (subscriber.Holding).
+// Connections survive the failover of a data group: in-flight deliveries are reacquired on
+// the new leader (subscriber.Holding). Only an unknown outcome closes a connection, after
+// which the client resumes its session. While the node has no lease, a publish blocks the
+// reader (failover.go).
 //
 // Lock order: ackQueue.mu, then sender.mu. ackQueue.mu is never held across a kernel call,
 // and sender.mu only across non-blocking consumer calls.

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/edge"
+	"github.com/trivium-mq/trivium/kernel/publish"
 	"github.com/trivium-mq/trivium/protocols/mqtt/wire"
 )
 
@@ -53,26 +53,24 @@ func (c *conn) send(topic string, m *wire.Message, token uint64) (matched int, e
 }
 
 // isRetriable reports whether a publish was refused without effect and may succeed
-// shortly. CodeUnavailable comes from a node that has stepped down, possibly before the
-// alarm is raised.
+// shortly. CodeUnavailable comes from a data group without a leader.
 func isRetriable(err error) bool {
 	code := kernel.CodeOf(err)
 	return err != nil && (code == kernel.CodePressure || code == kernel.CodeUnavailable)
 }
 
-// failedBeforeDedup reports whether a publish failed before the leader could check it for
+// failedBeforeDedup reports whether a publish failed before the kernel could check it for
 // duplicates.
 func failedBeforeDedup(err error) bool {
-	return errors.Is(err, errNoLeader) || errors.Is(err, edge.ErrPressed) || kernel.CodeOf(err) == kernel.CodeUnavailable
+	return err == errNoLeader || kernel.CodeOf(err) == kernel.CodeUnavailable
 }
 
-// try calls sendNow unless there is no leader or the leader is in its failover grace
-// period. A remote leader could otherwise refuse the publish much later.
+// try calls submit unless the node has no lease.
 func (c *conn) try(topic string, m *wire.Message, token uint64) (matched int, err error) {
 	if c.noLeader.Load() {
 		return 0, errNoLeader
 	}
-	return c.sendNow(topic, m, token)
+	return c.submit(topic, m, token)
 }
 
 // mayWait reports whether a refused publish should wait: only before the timeout and
@@ -132,22 +130,22 @@ func (c *conn) restartKeepAlive() {
 
 // awaitLeader waits up to leaderWaitTimeout for a leader and reports whether there is one.
 func (c *conn) awaitLeader() bool {
-	if c.client.Linked() {
+	if !c.noLeader.Load() {
 		return true
 	}
 	limit := time.NewTimer(leaderWaitTimeout)
 	defer limit.Stop()
 	defer c.restartKeepAlive()
-	for !c.waitTimedOut && c.pause(limit.C) {
-		if c.client.Linked() {
-			return true
+	for c.noLeader.Load() {
+		if c.waitTimedOut || !c.pause(limit.C) {
+			return false
 		}
 	}
-	return c.client.Linked()
+	return true
 }
 
 // errNoLeader is the result of requests while there is no leader.
-var errNoLeader error = edge.ErrUnlinked
+var errNoLeader = publish.ErrNoLease
 
 // Holding implements kernel.Holder. It returns the records that are queued, in flight, or
 // acknowledged but not yet settled.

@@ -5,62 +5,95 @@ import (
 	"net"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/access"
 	"github.com/trivium-mq/trivium/kernel/alarm"
 	"github.com/trivium-mq/trivium/kernel/broker"
-	"github.com/trivium-mq/trivium/kernel/edge"
+	"github.com/trivium-mq/trivium/kernel/publish"
+	"github.com/trivium-mq/trivium/kernel/session"
+	"github.com/trivium-mq/trivium/kernel/traffic"
 )
 
-// node is the part of edge.Edge that the front-end uses.
+// The interfaces in this file are the parts of the kernel that the front-end uses. Tests
+// replace them.
+
+// node is a broker.Broker.
 type node interface {
-	// Await blocks until there is a leader.
-	Await(ctx context.Context) error
+	WaitReady(ctx context.Context) error
 	Authenticate(ctx context.Context, tenant, user, password string, remote net.Addr) (kernel.Identity, error)
 	Admit(ctx context.Context, tenant, user string, remote net.Addr) (kernel.Identity, error)
-	BeginScram(mechanism, tenant string, remote net.Addr) (edge.Scram, bool)
+	BeginScram(mechanism, tenant string, remote net.Addr) (*access.Scram, bool)
 	Anonymous(ctx context.Context, tenant string, remote net.Addr) (kernel.Identity, error)
-	Counters(p kernel.Protocol) *broker.Counters
-	Connect(ctx context.Context, id kernel.Identity, info kernel.ConnectionInfo, end func(reason error)) (client, error)
+	Counters(p kernel.Protocol) *traffic.Counters
+	Connect(id kernel.Identity, info kernel.ConnectionInfo, end func(reason error)) (client, error)
 }
 
-// client is a kernel connection that survives leader failover.
+// client is a broker.Conn.
 type client interface {
 	ID() kernel.ConnectionID
-	Counters() *broker.Counters
-	Publisher(done kernel.Completion) publisher
-	AttachSession(ctx context.Context, a broker.AttachRequest, onTakeover func()) (session, bool, error)
-	// Linked reports whether the connection is attached to a leader. The WatchAlarms
-	// callback is called when that changes.
-	Linked() bool
+	Counters() *traffic.Counters
+	// Attach attaches a session whose publishes report to done.
+	Attach(ctx context.Context, req session.Request, done kernel.Completion, taken func()) (attachment, bool, error)
 	Alarms() *alarm.Snapshot
 	WatchAlarms(fn func())
 	Close()
 }
 
-type publisher interface {
-	edge.SessionPublisher
-	Close()
+// attachment is a session.Session with the connection's publisher.
+type attachment interface {
+	// Publish publishes exactly once under a QoS 2 packet ID, or normally if that is 0.
+	Publish(packetID uint16, topic string, r *kernel.Record, opt publish.Options, token uint64) (matched int, err error)
+	Release(packetIDs []uint16, done func(unknown []uint16, err error))
+	Resume() session.Resumed
+	Subscribe(ctx context.Context, specs []session.Spec) ([]session.Subscribed, error)
+	Resubscribe(ctx context.Context, specs []session.Spec) ([]session.Subscribed, error)
+	Unsubscribe(ctx context.Context, filters ...string) (existed []bool, err error)
+	Retained(filter string) cursor
+	RetainedAgain(name string, version uint64) (r kernel.Record, ok bool, err error)
+	ReservePacketID(id kernel.QoS2ID, done func(error))
+	CompleteQoS2(id kernel.QoS2ID)
+	Detach(e session.Ending)
 }
 
-// Short names for the kernel's session types.
-type (
-	session      = edge.Session
-	qos2Delivery = broker.SessionDelivery
-	subscribed   = edge.Subscribed
-	consumer     = edge.SessionMember
-	cursor       = edge.Cursor
-)
+// cursor is a session.Cursor.
+type cursor interface {
+	Next(max, bytes int, admit func(bytes int) bool) (list []kernel.Retained, more bool, err error)
+}
 
-// edgeNode adapts edge.Edge to node.
-type edgeNode struct{ *edge.Edge }
+type consumer = session.Consumer
 
-func (n edgeNode) Connect(ctx context.Context, id kernel.Identity, info kernel.ConnectionInfo, end func(reason error)) (client, error) {
-	c, err := n.ConnectWithin(ctx, id, info, end)
+type brokerNode struct{ *broker.Broker }
+
+func (n brokerNode) Connect(id kernel.Identity, info kernel.ConnectionInfo, end func(reason error)) (client, error) {
+	c, err := n.Broker.Connect(id, info, end)
+	return brokerClient{c}, err
+}
+
+type brokerClient struct{ *broker.Conn }
+
+func (c brokerClient) Attach(ctx context.Context, req session.Request, done kernel.Completion, taken func()) (attachment, bool, error) {
+	s, present, err := c.AttachSession(ctx, req, taken)
 	if err != nil {
-		return nil, err
+		return nil, false, err
 	}
-	return edgeClient{c}, nil
+	return &brokerSession{s, c.Publisher(done), done}, present, nil
 }
 
-type edgeClient struct{ *edge.Conn }
+type brokerSession struct {
+	*session.Session
+	publisher *publish.Publisher
+	done      kernel.Completion
+}
 
-func (c edgeClient) Publisher(done kernel.Completion) publisher { return c.Conn.Publisher(done) }
+func (s *brokerSession) Publish(packetID uint16, topic string, r *kernel.Record, opt publish.Options, token uint64) (int, error) {
+	if packetID != 0 {
+		return s.PublishQoS2(s.publisher, packetID, topic, r, opt, s.done, token)
+	}
+	return s.publisher.Send(topic, r, opt, token)
+}
+
+func (s *brokerSession) Retained(filter string) cursor { return s.Session.Retained(filter) }
+
+func (s *brokerSession) Detach(e session.Ending) {
+	s.publisher.Close()
+	s.Session.Detach(e)
+}

@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/publish"
 	"github.com/trivium-mq/trivium/protocols/mqtt/wire"
 )
 
@@ -107,41 +108,23 @@ func (c *conn) queueAck(m *wire.Message) (token uint64, duplicate bool, err erro
 	}
 }
 
-// sendNow is send without waiting.
-func (c *conn) sendNow(topic string, m *wire.Message, token uint64) (matched int, err error) {
-	if len(c.in.id) == 0 {
-		return c.submit(topic, m, token)
-	}
-	return c.publisher.WithDedupID(kernel.NewDedupID(c.in.id), func() (int, error) { return c.submit(topic, m, token) })
-}
-
 // submit passes the record in c.in to the kernel.
 func (c *conn) submit(topic string, m *wire.Message, token uint64) (matched int, err error) {
+	var packetID uint16
 	switch {
 	case reservedTopic(topic):
 		return 0, kernel.Errorf(kernel.CodeInvalidName, "topic", topic, "the name is reserved")
-	case m.QoS == 2 && m.Retain:
-		return c.publisher.RetainQoS2(c.session, m.ID, topic, &c.in.rec, token)
 	case m.QoS == 2:
-		return c.publisher.ToTopicQoS2(c.session, m.ID, topic, &c.in.rec, token)
+		packetID = m.ID
 	case m.QoS == 1 && c.acks.inUse(m.ID):
 		return 0, errInUse
-	case m.Retain:
-		return c.publisher.Retain(topic, &c.in.rec, token)
 	}
-	return c.publisher.ToTopic(topic, &c.in.rec, token)
+	return c.session.Publish(packetID, topic, &c.in.rec, publish.Options{Retain: m.Retain, ID: kernel.NewDedupID(c.in.id)}, token)
 }
 
 // reservedTopic reports the names that clients may not publish to.
 func reservedTopic(topic string) bool {
 	return topic[0] == '$' && (kernel.IsShare(topic) || kernel.IsSystem(topic) || strings.HasPrefix(topic, "$session/"))
-}
-
-// Unmatched implements edge.Matcher.
-func (c *conn) Unmatched(token uint64) {
-	if token != noToken {
-		c.acks.noSubscribers(token)
-	}
 }
 
 // Completed implements kernel.Completion.

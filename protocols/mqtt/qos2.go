@@ -41,13 +41,13 @@ func (c *conn) completed(ids, unknown []uint16, err error) {
 		c.end(publishReason(err), "failed to release a QoS 2 packet ID", err)
 		return
 	}
-	known := c.acks.completed(ids)
+	c.acks.completed(ids)
 	s := &c.out
 	s.mu.Lock()
 	defer s.unlock()
 	for _, id := range ids {
 		code := wire.Success
-		if slices.Contains(unknown, id) && !slices.Contains(known, id) {
+		if slices.Contains(unknown, id) {
 			code = wire.PacketIDNotFound
 		}
 		s.ackLocked(wire.Pubcomp, id, code)

@@ -5,7 +5,7 @@ import (
 	"strings"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/broker"
+	"github.com/trivium-mq/trivium/kernel/session"
 	"github.com/trivium-mq/trivium/protocols/mqtt/wire"
 )
 
@@ -113,9 +113,9 @@ func disconnectReason(code wire.Code, err error) string {
 	}
 	switch code {
 	case wire.Success:
-		return broker.ReasonConnectionLost
+		return session.ReasonConnectionLost
 	case wire.SessionTakenOver:
-		return broker.ReasonTakenOver
+		return session.ReasonTakenOver
 	case wire.KeepAliveTimeout:
 		return "keep_alive_timeout"
 	case wire.ServerShuttingDown:

@@ -8,25 +8,25 @@ import (
 	"slices"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/broker"
+	"github.com/trivium-mq/trivium/kernel/session"
 	"github.com/trivium-mq/trivium/protocols/mqtt/wire"
 )
 
 // A resumed session gets its in-flight messages again, with the same packet IDs and in the
 // same order, before any new message (4.4.0-1, 4.6.0-1). QoS 2 deliveries are persisted
 // with the session and survive a crash. QoS 1 deliveries are saved in the resume state
-// when a connection closes; after a restart their share groups redeliver them under new
-// packet IDs.
+// when a connection closes; after the loss of its node their share groups redeliver them
+// under new packet IDs.
 
-// saveResumeState stores the unacknowledged QoS 1 and retained deliveries with the
-// session.
-func (c *conn) saveResumeState() {
+// resumeState encodes the unacknowledged QoS 1 and retained deliveries for the session's next
+// connection. It returns nil to keep the state of the previous one.
+func (c *conn) resumeState() []byte {
 	s := &c.out
 	streams := c.streams.unfinished(s)
 	s.mu.Lock()
 	if s.win.resuming { // the session still has the state of the previous connection
 		s.mu.Unlock()
-		return
+		return nil
 	}
 	k := &resumeState{streams: streams, last: s.win.last, count: s.win.count}
 	for _, e := range s.win.slots {
@@ -45,7 +45,7 @@ func (c *conn) saveResumeState() {
 		c.warnLimit(fmt.Sprintf("session resume state is too large (limit %d bytes, mqtt.max_resume_state)", c.server.limits.ResumeState),
 			"the excess queued messages are resent with new packet IDs, and other excess messages are not resent")
 	}
-	c.session.SetResumeState(state)
+	return state
 }
 
 // abandon rejects the QoS 2 deliveries without PUBREC of a session that ends with its
@@ -74,27 +74,26 @@ func (c *conn) abandon() {
 // skipped but stays in the session.
 func (c *conn) resume() error {
 	c.out.pause() // retained messages may be pending
-	qos2s, err := c.session.QoS2Deliveries(c.ctx)
-	if err != nil {
-		return err
-	}
-	for _, sub := range c.session.State().Subscriptions {
+	r := c.session.Resume()
+	specs := make([]session.Spec, len(r.Subscriptions))
+	for i, sub := range r.Subscriptions {
 		f := newSubscriber(c, sub)
-		m, err := c.session.Attach(c.ctx, broker.SubscribeSpec{Subscription: sub, To: f, Live: f})
-		if c.ctx.Err() != nil {
-			return errEnded
-		}
-		if err != nil {
-			c.server.log.Warn().Err(err).Str("client", c.clientID).Str("filter", sub.Filter).Msg("failed to resume MQTT subscription; it receives no messages on this connection")
+		specs[i] = session.Spec{Subscription: sub, To: f, Live: f}
+	}
+	results, err := c.session.Resubscribe(c.ctx, specs)
+	if err != nil {
+		return c.sessionError("failed to resume the subscriptions", err)
+	}
+	for i, res := range results {
+		f := specs[i].To.(*subscriber)
+		if res.Err != nil {
+			c.server.log.Warn().Err(res.Err).Str("client", c.clientID).Str("filter", f.filter).Msg("failed to resume MQTT subscription; it receives no messages on this connection")
 			continue
 		}
-		c.addSubscriber(f, m)
+		c.addSubscriber(f, res.Consumer)
 	}
-	slots, err := c.reacquire(qos2s)
-	if err != nil {
-		return err
-	}
-	for _, p := range qos2s {
+	slots := c.reacquire(r.State, r.Deliveries)
+	for _, p := range r.Deliveries {
 		if !slices.ContainsFunc(slots, func(d slot) bool { return d.id == p.PacketID }) {
 			slots = append(slots, c.qos2Slot(p))
 		}
@@ -122,17 +121,13 @@ func (c *conn) resume() error {
 
 // reacquire restores the previous connection's retained deliveries, and those of its QoS 1
 // deliveries that no other consumer has received since.
-func (c *conn) reacquire(qos2s []qos2Delivery) (slots []slot, err error) {
-	text, err := c.session.TakeResumeState()
-	if err != nil {
-		return nil, err
-	}
-	k, err := decodeResumeState(text)
+func (c *conn) reacquire(state []byte, qos2s []session.Delivery) (slots []slot) {
+	k, err := decodeResumeState(state)
 	if err != nil {
 		c.server.log.Warn().Err(err).Str("client", c.clientID).Msg("failed to decode MQTT resume state; in-flight messages get new packet IDs")
 	}
 	if err != nil || k == nil {
-		return nil, nil
+		return nil
 	}
 	c.out.mu.Lock()
 	c.out.win.last, c.out.win.count = k.last, k.count
@@ -161,13 +156,13 @@ func (c *conn) reacquire(qos2s []qos2Delivery) (slots []slot, err error) {
 			}
 		}
 	}
-	return slots, nil
+	return slots
 }
 
 // qos2Slot returns the slot for a persisted QoS 2 delivery. If the subscription is gone,
 // the message cannot be resent and PUBREL ends the flow, whether or not the client
 // received it.
-func (c *conn) qos2Slot(p qos2Delivery) slot {
+func (c *conn) qos2Slot(p session.Delivery) slot {
 	d := slot{
 		subscriber: c.subscribers[p.Filter], id: p.PacketID, count: p.Count, qos: 2, persisted: true,
 		partition: p.Partition, offset: p.Offset, stage: due,

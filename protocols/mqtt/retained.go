@@ -6,6 +6,7 @@ import (
 	"sync/atomic"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/session"
 	"github.com/trivium-mq/trivium/protocols/mqtt/wire"
 )
 
@@ -219,10 +220,7 @@ func (c *conn) streamSome(st *retainedStream) (ended bool) {
 			s.releasePage(st)
 		}
 		s.unlock()
-		if err := c.persistPacketIDs(st); err != nil {
-			c.end(reasonOf(err), "failed to persist the packet ID of a QoS 2 delivery", err)
-			return false
-		}
+		c.persistPacketIDs(st)
 		if ended || closed || !space {
 			return ended
 		}
@@ -232,12 +230,7 @@ func (c *conn) streamSome(st *retainedStream) (ended bool) {
 // readPage reads the next page of a stream. Without a leader it fails with CodeUnavailable.
 func (c *conn) readPage(st *retainedStream, admit func(bytes int) bool) (err error) {
 	if st.cursor == nil {
-		if !c.client.Linked() {
-			return kernel.Errorf(kernel.CodeUnavailable, "", "", "the cluster has no leader")
-		}
-		if st.cursor, err = c.session.Retained(c.ctx, st.parent.filter); err != nil {
-			return err
-		}
+		st.cursor = c.session.Retained(st.parent.filter)
 	}
 	st.at = 0
 	st.page, st.more, err = st.cursor.Next(retainedPage, retainedBytes, admit)
@@ -292,8 +285,8 @@ func (s *sender) retained(st *retainedStream, r *kernel.Retained, now int64) boo
 
 // Retained messages are not share group records, so a persistent session remembers the
 // topic name and version and reads the message again to resend it. For QoS 2 the packet ID
-// is persisted, and only PUBCOMP frees it. A restarted node knows the packet ID but not
-// the message, and continues with PUBREL.
+// is persisted, and only PUBCOMP frees it. After the loss of the connection's node only
+// the packet ID is known, and the flow continues with PUBREL.
 //
 // If the retained message was replaced or removed in the meantime, it is not resent. The
 // flow ends, and the replacement reaches the subscription as an ordinary message.
@@ -314,27 +307,14 @@ func (w *window) keep(id uint16, ref retainedRef) {
 	w.kept[id] = ref
 }
 
-// persistPacketIDs persists the packet IDs of the stream's pending QoS 2 deliveries.
-func (c *conn) persistPacketIDs(st *retainedStream) error {
+// persistPacketIDs persists the packet IDs of the stream's pending QoS 2 deliveries, which are
+// then sent.
+func (c *conn) persistPacketIDs(st *retainedStream) {
 	for _, id := range st.qos2s {
-		if err := c.session.ReservePacketID(id, packetIDCompletion{st.subscriber}); err != nil {
-			return err
-		}
+		c.session.ReservePacketID(id, func(err error) { st.subscriber.Bound([]uint16{id.PacketID}, err) })
 	}
 	st.qos2s = st.qos2s[:0]
-	return nil
 }
-
-// packetIDCompletion sends a delivery once its packet ID is committed.
-type packetIDCompletion struct{ *subscriber }
-
-// Completed implements kernel.Completion.
-func (n packetIDCompletion) Completed(token uint64, res kernel.Result) {
-	n.Bound([]uint16{uint16(token)}, res.Err)
-}
-
-// Flush implements kernel.Completion.
-func (n packetIDCompletion) Flush() {}
 
 // savedStream is an unfinished retainedStream in a resumeState.
 type savedStream struct{ filter, last string }
@@ -373,7 +353,7 @@ func (k *savedRetained) slotOf(c *conn) slot {
 
 // reacquire restores the previous connection's retained deliveries. QoS 2 deliveries whose
 // packet ID was never committed are skipped.
-func (k *resumeState) reacquire(c *conn, qos2s []qos2Delivery) (slots []slot) {
+func (k *resumeState) reacquire(c *conn, qos2s []session.Delivery) (slots []slot) {
 	counts := make(map[uint16]uint64)
 	for _, p := range qos2s {
 		counts[p.PacketID] = p.Count

@@ -8,7 +8,7 @@ import (
 
 	"github.com/rs/zerolog"
 
-	"github.com/trivium-mq/trivium/kernel/edge"
+	"github.com/trivium-mq/trivium/kernel/broker"
 	"github.com/trivium-mq/trivium/protocols/listener"
 )
 
@@ -105,7 +105,7 @@ func (l Limits) withDefaults() Limits {
 
 // Config configures a Server.
 type Config struct {
-	Edge   *edge.Edge
+	Broker *broker.Broker
 	Logger zerolog.Logger
 	Limits Limits
 	// CertificateFirst lets a client's certificate name the user even when
@@ -135,7 +135,7 @@ type Server struct {
 
 // NewServer returns a server that has no listener yet.
 func NewServer(c Config) *Server {
-	s := newServer(edgeNode{c.Edge}, c.Limits, c.Logger)
+	s := newServer(brokerNode{c.Broker}, c.Limits, c.Logger)
 	s.certificateFirst = c.CertificateFirst
 	return s
 }
@@ -155,7 +155,7 @@ func (s *Server) Serve(l net.Listener) error { return s.conns.ServeDetached(l, s
 
 // Shutdown stops accepting, waits up to two seconds to acknowledge pending publishes, and
 // disconnects the clients (0x8B), which publishes their wills. It returns when all
-// connections have finished; once ctx is done it closes them forcibly. The edge must still
+// connections have finished; once ctx is done it closes them forcibly. The broker must still
 // be running.
 func (s *Server) Shutdown(ctx context.Context) error {
 	s.mu.Lock()

@@ -6,7 +6,7 @@ import (
 	"slices"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/broker"
+	"github.com/trivium-mq/trivium/kernel/session"
 	"github.com/trivium-mq/trivium/protocols/mqtt/wire"
 )
 
@@ -32,16 +32,16 @@ func (c *conn) subscribe(body []byte) error {
 		subscribers[i].expectRetained(&subs[i])
 	}
 	c.out.pause()
-	results := c.subscribeAll(subs, subscribers)
-	if c.ctx.Err() != nil {
-		return errEnded
+	results, err := c.subscribeAll(subs, subscribers)
+	if err != nil || c.ctx.Err() != nil {
+		return c.sessionError("failed to subscribe", err)
 	}
 	c.sendSuback(req.ID, subs, results)
 	for i, r := range results {
 		if r.Err != nil {
 			continue
 		}
-		c.addSubscriber(subscribers[i], r.Member)
+		c.addSubscriber(subscribers[i], r.Consumer)
 		if wantsRetained(&subs[i], r.Existed) {
 			c.startRetained(subscribers[i], "")
 		} else {
@@ -54,23 +54,35 @@ func (c *conn) subscribe(body []byte) error {
 }
 
 // subscribeAll creates the subscriptions, waiting for a leader if needed.
-func (c *conn) subscribeAll(subs []kernel.Subscription, subscribers []*subscriber) []subscribed {
+func (c *conn) subscribeAll(subs []kernel.Subscription, subscribers []*subscriber) ([]session.Subscribed, error) {
 	if !c.awaitLeader() {
-		out := make([]subscribed, len(subs))
+		out := make([]session.Subscribed, len(subs))
 		for i := range out {
 			out[i].Err = errNoLeader
 		}
-		return out
+		return out, nil
 	}
-	specs := make([]broker.SubscribeSpec, len(subs))
+	specs := make([]session.Spec, len(subs))
 	for i, f := range subscribers {
-		specs[i] = broker.SubscribeSpec{Subscription: subs[i], To: f, Live: f}
+		specs[i] = session.Spec{Subscription: subs[i], To: f, Live: f}
 	}
 	return c.session.Subscribe(c.ctx, specs)
 }
 
+// sessionError returns the error that closes the connection after a change of the session whose
+// outcome is unknown. The client then resumes the session.
+func (c *conn) sessionError(action string, err error) error {
+	switch {
+	case c.ctx.Err() != nil:
+		return errEnded
+	case kernel.CodeOf(err) == kernel.CodeFenced:
+		return newError(wire.SessionTakenOver, "session taken over")
+	}
+	return newError(wire.ServerBusy, action+": "+reasonString(err))
+}
+
 // sendSuback sends SUBACK with the reason string of the first failure.
-func (c *conn) sendSuback(id uint16, subs []kernel.Subscription, results []subscribed) {
+func (c *conn) sendSuback(id uint16, subs []kernel.Subscription, results []session.Subscribed) {
 	codes := make([]wire.Code, len(results))
 	reason := ""
 	for i, r := range results {
@@ -159,11 +171,8 @@ func (c *conn) unsubscribe(body []byte) error {
 		if hasLeader {
 			existed, err = c.unsubscribeAll(filters)
 		}
-		if c.ctx.Err() != nil {
-			return errEnded
-		}
-		if err != nil && c.version != wire.V5 { // a 3.1.1 UNSUBACK has no reason code
-			return newError(wire.ServerBusy, "failed to unsubscribe: "+reasonString(err))
+		if c.ctx.Err() != nil || err != nil && (hasLeader || c.version != wire.V5) { // a 3.1.1 UNSUBACK has no reason code
+			return c.sessionError("failed to unsubscribe", err)
 		}
 		for i := range filters {
 			switch {
