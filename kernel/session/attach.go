@@ -1,13 +1,13 @@
 package session
 
 import (
-	"golang.org/x/time/rate"
-
 	"bytes"
 	"cmp"
 	"context"
 	"slices"
 	"time"
+
+	"golang.org/x/time/rate"
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/kernelpb"

@@ -1,14 +1,14 @@
 package session
 
 import (
-	"golang.org/x/time/rate"
-
 	"cmp"
 	"context"
 	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"golang.org/x/time/rate"
 
 	"github.com/trivium-mq/trivium/kernel/leader"
 	"github.com/trivium-mq/trivium/kernel/placement"
