@@ -9,34 +9,13 @@ import (
 	"github.com/trivium-mq/trivium/kernel/access"
 )
 
-// userOf creates a user with permissions in "/" and connects as that user.
-func userOf(t testing.TB, b *Broker, name, configure, write, read string) *Conn {
-	t.Helper()
-	if err := b.PutUser(soon(t), access.UserSpec{Name: name, NoPassword: true}); err != nil {
-		t.Fatal(err)
-	}
-	grant(t, b, name, configure, write, read)
-	c, err := b.Connect(kernel.Identity{User: name, Tenant: "/"}, kernel.ConnectionInfo{Protocol: "test"}, nil)
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(c.Close)
-	return c
-}
 
-func grant(t testing.TB, b *Broker, user, configure, write, read string) {
-	t.Helper()
-	p := kernel.Permission{Tenant: "/", User: user, Configure: configure, Write: write, Read: read}
-	if err := b.PutPermission(soon(t), p); err != nil {
-		t.Fatal(err)
-	}
-}
 
 // TestPermissionChangeInvalidatesRoutes checks that a publisher drops its cached routes
 // when permissions change.
 func TestPermissionChangeInvalidatesRoutes(t *testing.T) {
 	b := open(t, t.TempDir())
-	declare(t, connect(t, b), QueueSpec{Name: "q", Durable: true})
+	declare(t, connect(t, b), topology.QueueSpec{Name: "q", Durable: true})
 	c := userOf(t, b, "u", "", ".*", "")
 	p := c.Publisher(nil)
 	defer p.Close()
@@ -66,7 +45,7 @@ func TestCachedRouteSkipsPermissionCheck(t *testing.T) {
 	c := userOf(t, b, "u", "", "^amq\\.(direct|default)$", "")
 	p := c.Publisher(nil)
 	defer p.Close()
-	table := c.tenant.table.Load()
+	table := c.Tenant().Table()
 	first := p.byKey(table, "amq.direct", "k")
 	if n := testing.AllocsPerRun(100, func() {
 		if p.byKey(table, "amq.direct", "k") != first {
@@ -87,7 +66,7 @@ func TestDeadLetterPermissions(t *testing.T) {
 		refused           bool
 	}{{"all", "^dlx$", "^q$", false}, {"noread", "^dlx$", "", true}, {"nowrite", "", "^q$", true}} {
 		c := userOf(t, b, tc.user, ".*", tc.write, tc.read)
-		err := c.allowDeadLetters(&QueueSpec{Name: "q", Arguments: args})
+		err := c.allowDeadLetters(&topology.QueueSpec{Name: "q", Arguments: args})
 		if (err != nil) != tc.refused {
 			t.Errorf("%s: %v", tc.user, err)
 		}
@@ -99,20 +78,20 @@ func TestDeadLetterPermissions(t *testing.T) {
 func TestDeclareErrorOrder(t *testing.T) {
 	b := open(t, t.TempDir())
 	c := connect(t, b)
-	declare(t, c, QueueSpec{Name: "q", Type: kernel.Quorum, Durable: true, Arguments: []kernel.Argument{{Name: "x-max-length", Value: int64(5)}}})
+	declare(t, c, topology.QueueSpec{Name: "q", Type: kernel.Quorum, Durable: true, Arguments: []kernel.Argument{{Name: "x-max-length", Value: int64(5)}}})
 	u := userOf(t, b, "u", "mine", "", "")
 	for _, tc := range []struct {
 		c    *Conn
-		q    QueueSpec
+		q    topology.QueueSpec
 		want string
 	}{
-		{c, QueueSpec{Name: "new"}, ""},
-		{c, QueueSpec{}, ""},
-		{c, QueueSpec{Name: "q", Type: kernel.Quorum}, "inequivalent arg 'durable' for queue 'q' in vhost '/': received 'false' but current is 'true'"},
-		{c, QueueSpec{Name: "q", Type: kernel.Quorum, Durable: true, Arguments: []kernel.Argument{{Name: "x-max-length"}}},
+		{c, topology.QueueSpec{Name: "new"}, ""},
+		{c, topology.QueueSpec{}, ""},
+		{c, topology.QueueSpec{Name: "q", Type: kernel.Quorum}, "inequivalent arg 'durable' for queue 'q' in vhost '/': received 'false' but current is 'true'"},
+		{c, topology.QueueSpec{Name: "q", Type: kernel.Quorum, Durable: true, Arguments: []kernel.Argument{{Name: "x-max-length"}}},
 			"inequivalent arg 'x-max-length' for queue 'q' in vhost '/': received none but current is the value '5' of type 'signedint'"},
-		{u, QueueSpec{Name: "new"}, "access to queue 'new' in vhost '/' refused for user 'u'"},
-		{u, QueueSpec{Name: "q"}, "access to queue 'q' in vhost '/' refused for user 'u'"},
+		{u, topology.QueueSpec{Name: "new"}, "access to queue 'new' in vhost '/' refused for user 'u'"},
+		{u, topology.QueueSpec{Name: "q"}, "access to queue 'q' in vhost '/' refused for user 'u'"},
 	} {
 		got := ""
 		if err, ok := tc.c.SameQueue(tc.q).(*kernel.Error); ok && err != nil {
@@ -122,7 +101,7 @@ func TestDeclareErrorOrder(t *testing.T) {
 			t.Errorf("%+v: %q, want %q", tc.q, got, tc.want)
 		}
 	}
-	err := u.allow(kernel.Write, KindExchange, kernel.ExchangeDefault)
+	err := u.allow(kernel.Write, topology.KindExchange, kernel.ExchangeDefault)
 	if e, ok := err.(*kernel.Error); !ok || e.Detail != "access to exchange 'amq.default' in vhost '/' refused for user 'u'" {
 		t.Error(err)
 	}

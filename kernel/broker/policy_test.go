@@ -13,61 +13,19 @@ import (
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 )
 
-func policyOf(name, pattern string, to kernel.PolicyTarget, args ...any) kernel.Policy {
-	p := kernel.Policy{Tenant: kernel.DefaultTenant, Name: name, Pattern: pattern, ApplyTo: to}
-	for i := 0; i < len(args); i += 2 {
-		value := args[i+1]
-		if n, ok := value.(int); ok {
-			value = int64(n)
-		}
-		p.Definition = append(p.Definition, kernel.Argument{Name: args[i].(string), Value: value})
-	}
-	return p
-}
 
-func putPolicy(t testing.TB, b *Broker, p kernel.Policy) {
-	t.Helper()
-	if err := b.PutPolicy(soon(t), p); err != nil {
-		t.Fatal(err)
-	}
-}
 
-func dropPolicy(t testing.TB, b *Broker, name string) {
-	t.Helper()
-	if err := b.DropPolicy(soon(t), kernel.DefaultTenant, false, name); err != nil {
-		t.Fatal(err)
-	}
-}
 
-// placed returns the limits that the data group applies.
-func placed(t testing.TB, b *Broker, queue string) kernel.Limits {
-	t.Helper()
-	tn, _ := b.tenant(kernel.DefaultTenant)
-	addr := kernel.QueueAddress(kernel.DefaultTenant, queue)
-	if kernel.IsShare(queue) {
-		addr, _, _ = kernel.ParseShare(kernel.DefaultTenant, queue)
-	}
-	g, ok := tn.find(addr)
-	if !ok {
-		t.Fatalf("no queue %s", queue)
-	}
-	l, _ := g.dataGroup.Limits(g.id)
-	return l
-}
 
-func ready(b *Broker, queue string) int64 {
-	q, _ := b.QueueStatus(kernel.DefaultTenant, queue)
-	return q.Info.Ready
-}
 
 // TestPolicyAppliesToExistingQueues checks that a policy applies to existing queues and
 // records, and that deleting it restores the old limits.
 func TestPolicyAppliesToExistingQueues(t *testing.T) {
 	b := open(t, t.TempDir())
 	c := connect(t, b)
-	declare(t, c, QueueSpec{Name: "orders", Durable: true})
-	declare(t, c, QueueSpec{Name: "volatile"})
-	declare(t, c, QueueSpec{Name: "dead", Durable: true})
+	declare(t, c, topology.QueueSpec{Name: "orders", Durable: true})
+	declare(t, c, topology.QueueSpec{Name: "volatile"})
+	declare(t, c, topology.QueueSpec{Name: "dead", Durable: true})
 	p := publisher(t, c)
 	for i := range 10 {
 		p.exchange("", "orders", fmt.Sprint(i))
@@ -104,11 +62,11 @@ func TestPolicyAppliesToNewQueues(t *testing.T) {
 	quorum.Priority = 1
 	putPolicy(t, b, quorum)
 
-	declare(t, c, QueueSpec{Name: "a", Durable: true})
-	declare(t, c, QueueSpec{Name: "b", Exclusive: true, Arguments: []kernel.Argument{{Name: "x-max-length", Value: int64(6)}}})
-	declare(t, c, QueueSpec{Name: "small", Arguments: []kernel.Argument{{Name: "x-max-length", Value: int64(2)}}})
+	declare(t, c, topology.QueueSpec{Name: "a", Durable: true})
+	declare(t, c, topology.QueueSpec{Name: "b", Exclusive: true, Arguments: []kernel.Argument{{Name: "x-max-length", Value: int64(6)}}})
+	declare(t, c, topology.QueueSpec{Name: "small", Arguments: []kernel.Argument{{Name: "x-max-length", Value: int64(2)}}})
 	publisher(t, c).exchange("", "late", "1")
-	declare(t, c, QueueSpec{Name: "$share/s/a", Durable: true})
+	declare(t, c, topology.QueueSpec{Name: "$share/s/a", Durable: true})
 	for queue, want := range map[string]int64{"a": 7, "b": 5, "small": 2, "late": 7, "$share/s/a": 7} {
 		if got := placed(t, b, queue).MaxLength; got != want {
 			t.Errorf("%s: %d, want %d", queue, got, want)
@@ -117,7 +75,7 @@ func TestPolicyAppliesToNewQueues(t *testing.T) {
 	if q, _ := b.QueueStatus(kernel.DefaultTenant, "late"); b.QueuePolicies(&q).Policy.Name != "all" {
 		t.Error("a queue that a publish made is listed without its policy")
 	}
-	declare(t, c, QueueSpec{Name: "late", Durable: true, Type: kernel.Quorum})
+	declare(t, c, topology.QueueSpec{Name: "late", Durable: true, Type: kernel.Quorum})
 	if l := placed(t, b, "late"); l.MaxLength != kernel.Unlimited || l.DeliveryLimit != 3 {
 		t.Errorf("declared at last: %+v", l)
 	}
@@ -126,7 +84,7 @@ func TestPolicyAppliesToNewQueues(t *testing.T) {
 		t.Errorf("listed: %+v", e)
 	}
 	// Policies apply only to queues.
-	if _, err := c.CreateTopic(soon(t), TopicSpec{Name: "log", Partitions: 1, Retention: kernel.RetainWeek}); err != nil {
+	if _, err := c.CreateTopic(soon(t), topology.TopicSpec{Name: "log", Partitions: 1, Retention: kernel.RetainWeek}); err != nil {
 		t.Fatal(err)
 	}
 	consume(t, c, "$share/g/log", kernel.ConsumerOptions{Create: true}, 0)
@@ -150,7 +108,7 @@ func TestAlternateExchangeByPolicy(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	declare(t, c, QueueSpec{Name: "q", Durable: true})
+	declare(t, c, topology.QueueSpec{Name: "q", Durable: true})
 	bind(t, c, "rest", "q", "")
 	p := publisher(t, c)
 	check := func(p *pub, want ...int) {
@@ -185,8 +143,8 @@ func TestStartFinishesPolicies(t *testing.T) {
 	dir := t.TempDir()
 	b := open(t, dir)
 	c := connect(t, b)
-	declare(t, c, QueueSpec{Name: "q", Durable: true})
-	declare(t, c, QueueSpec{Name: "was", Durable: true})
+	declare(t, c, topology.QueueSpec{Name: "q", Durable: true})
+	declare(t, c, topology.QueueSpec{Name: "was", Durable: true})
 	putPolicy(t, b, policyOf("old", "^was$", kernel.PolicyQueues, "max-length", 1, "retention-age", 5000))
 	tn, _ := b.tenant(kernel.DefaultTenant)
 	was, _ := tn.table.Load().Topic(kernel.Plain, "was")
@@ -222,7 +180,7 @@ func TestStartFinishesPolicies(t *testing.T) {
 		t.Errorf("retention of a dropped policy %+v", got)
 	}
 	until(t, "it is trimmed", func() bool { return ready(b, "q") == 2 })
-	if list := b.Policies(); len(list) != 1 || list[0].Name != "p" {
+	if list := b.Topology.Policies(); len(list) != 1 || list[0].Name != "p" {
 		t.Errorf("%+v", list)
 	}
 }
@@ -231,7 +189,7 @@ func TestExpiryByPolicy(t *testing.T) {
 	var now clock
 	b := open(t, t.TempDir(), func(c *Config) { c.Now = now.now })
 	c := connect(t, b)
-	declare(t, c, QueueSpec{Name: "a", Durable: true})
+	declare(t, c, topology.QueueSpec{Name: "a", Durable: true})
 	declare(t, c, expiring("b", 3*hour))
 	now.pass(b, 2*time.Hour)
 	putPolicy(t, b, policyOf("p", "", kernel.PolicyQueues, "expires", int(2*hour)))
@@ -260,7 +218,7 @@ func TestDeclareWhilePoliciesChange(t *testing.T) {
 	const rounds = 30
 	wg.Go(func() {
 		for i := range rounds {
-			if err := b.PutPolicy(soon(t), policyOf("p", "^q", kernel.PolicyQueues, "max-length", i+1)); err != nil {
+			if err := b.Topology.PutPolicy(soon(t), policyOf("p", "^q", kernel.PolicyQueues, "max-length", i+1)); err != nil {
 				t.Error(err)
 			}
 		}
@@ -269,7 +227,7 @@ func TestDeclareWhilePoliciesChange(t *testing.T) {
 		wg.Go(func() {
 			for i := range rounds {
 				name := fmt.Sprintf("q%d.%d", w, i)
-				q := QueueSpec{Name: name, Durable: w > 0}
+				q := topology.QueueSpec{Name: name, Durable: w > 0}
 				if _, err := c.DeclareQueue(soon(t), q); err != nil {
 					t.Error(err)
 				}
@@ -279,7 +237,7 @@ func TestDeclareWhilePoliciesChange(t *testing.T) {
 	for i := range rounds { // provisional, then declared
 		name := fmt.Sprintf("q3.%d", i)
 		p.exchange("", name, "1")
-		declare(t, c, QueueSpec{Name: name, Durable: true})
+		declare(t, c, topology.QueueSpec{Name: name, Durable: true})
 	}
 	wg.Wait()
 	for _, q := range b.QueueStatuses() {
@@ -291,13 +249,13 @@ func TestDeclareWhilePoliciesChange(t *testing.T) {
 
 func TestPoliciesRefused(t *testing.T) {
 	b := open(t, t.TempDir())
-	wantCode(t, b.PutPolicy(soon(t), policyOf("p", "(", kernel.PolicyAll, "max-length", 1)), kernel.CodeInvalid)
-	wantCode(t, b.PutPolicy(soon(t), policyOf("p", strings.Repeat("a", 5000), kernel.PolicyAll, "max-length", 1)), kernel.CodeInvalid)
+	wantCode(t, b.Topology.PutPolicy(soon(t), policyOf("p", "(", kernel.PolicyAll, "max-length", 1)), kernel.CodeInvalid)
+	wantCode(t, b.Topology.PutPolicy(soon(t), policyOf("p", strings.Repeat("a", 5000), kernel.PolicyAll, "max-length", 1)), kernel.CodeInvalid)
 	p := policyOf("p", "", kernel.PolicyAll, "max-length", 1)
 	p.Tenant = "none"
-	wantCode(t, b.PutPolicy(soon(t), p), kernel.CodeNotFound)
-	wantCode(t, b.DropPolicy(soon(t), "/", false, "none"), kernel.CodeNotFound)
-	_, err := b.Policy("/", true, "none")
+	wantCode(t, b.Topology.PutPolicy(soon(t), p), kernel.CodeNotFound)
+	wantCode(t, b.Topology.DropPolicy(soon(t), "/", false, "none"), kernel.CodeNotFound)
+	_, err := b.Topology.Policy("/", true, "none")
 	wantCode(t, err, kernel.CodeNotFound)
 }
 
@@ -310,7 +268,7 @@ func BenchmarkPolicyOfManyQueues(b *testing.B) {
 	for w := range 100 {
 		wg.Go(func() {
 			for i := range n / 100 {
-				if _, err := c.DeclareQueue(br.ctx, QueueSpec{Name: fmt.Sprintf("q%d.%d", w, i), Durable: true}); err != nil {
+				if _, err := c.DeclareQueue(br.ctx, topology.QueueSpec{Name: fmt.Sprintf("q%d.%d", w, i), Durable: true}); err != nil {
 					b.Error(err)
 				}
 			}
@@ -320,23 +278,9 @@ func BenchmarkPolicyOfManyQueues(b *testing.B) {
 	round := 0
 	for b.Loop() {
 		round++
-		if err := br.PutPolicy(br.ctx, policyOf("p", "^q", kernel.PolicyQueues, "max-length", round)); err != nil {
+		if err := br.Topology.PutPolicy(br.ctx, policyOf("p", "^q", kernel.PolicyQueues, "max-length", round)); err != nil {
 			b.Fatal(err)
 		}
 	}
 }
 
-// until waits for a condition that the broker reaches in the background.
-func until(t testing.TB, what string, ok func() bool) {
-	t.Helper()
-	limit := time.After(patience)
-	tick := time.NewTicker(time.Millisecond)
-	defer tick.Stop()
-	for !ok() {
-		select {
-		case <-tick.C:
-		case <-limit:
-			t.Fatalf("timed out waiting until: %s", what)
-		}
-	}
-}

@@ -19,7 +19,7 @@ func TestDefaultExchange(t *testing.T) {
 		t.Run(fmt.Sprintf("durable=%v", durable), func(t *testing.T) {
 			b := open(t, t.TempDir())
 			c := connect(t, b)
-			declare(t, c, QueueSpec{Name: "q", Durable: durable})
+			declare(t, c, topology.QueueSpec{Name: "q", Durable: durable})
 			p := publisher(t, c)
 			if n := p.exchange("", "q", "one"); n != 1 {
 				t.Errorf("matched %d", n)
@@ -50,21 +50,21 @@ func TestEquivalence(t *testing.T) {
 	b := open(t, t.TempDir())
 	c, other := connect(t, b), connect(t, b)
 	arg := func(v any) []kernel.Argument { return []kernel.Argument{{Name: "x-retention", Value: v}} }
-	base := QueueSpec{Name: "q", Durable: true, Arguments: arg(int64(10))}
+	base := topology.QueueSpec{Name: "q", Durable: true, Arguments: arg(int64(10))}
 	declare(t, c, base)
 	same := base
 	same.Arguments = arg(float64(10))
 	declare(t, other, same)
 	for _, tc := range []struct {
-		change func(*QueueSpec)
+		change func(*topology.QueueSpec)
 		code   kernel.Code
 		detail string
 	}{
-		{func(q *QueueSpec) { q.Durable = false }, kernel.CodePrecondition, "inequivalent arg 'durable' for queue 'q' in vhost '/': received 'false' but current is 'true'"},
-		{func(q *QueueSpec) { q.AutoDelete = true }, kernel.CodePrecondition, "inequivalent arg 'auto_delete' for queue 'q' in vhost '/': received 'true' but current is 'false'"},
-		{func(q *QueueSpec) { q.Type = kernel.Quorum }, kernel.CodePrecondition, "inequivalent arg 'x-queue-type' for queue 'q' in vhost '/': received 'quorum' but current is 'classic'"},
-		{func(q *QueueSpec) { q.Arguments = nil }, kernel.CodePrecondition, "inequivalent arg 'x-retention' for queue 'q' in vhost '/': received none but current is the value '10' of type 'signedint'"},
-		{func(q *QueueSpec) { q.Exclusive = true }, kernel.CodeLocked, ""},
+		{func(q *topology.QueueSpec) { q.Durable = false }, kernel.CodePrecondition, "inequivalent arg 'durable' for queue 'q' in vhost '/': received 'false' but current is 'true'"},
+		{func(q *topology.QueueSpec) { q.AutoDelete = true }, kernel.CodePrecondition, "inequivalent arg 'auto_delete' for queue 'q' in vhost '/': received 'true' but current is 'false'"},
+		{func(q *topology.QueueSpec) { q.Type = kernel.Quorum }, kernel.CodePrecondition, "inequivalent arg 'x-queue-type' for queue 'q' in vhost '/': received 'quorum' but current is 'classic'"},
+		{func(q *topology.QueueSpec) { q.Arguments = nil }, kernel.CodePrecondition, "inequivalent arg 'x-retention' for queue 'q' in vhost '/': received none but current is the value '10' of type 'signedint'"},
+		{func(q *topology.QueueSpec) { q.Exclusive = true }, kernel.CodeLocked, ""},
 	} {
 		q := base
 		tc.change(&q)
@@ -112,7 +112,7 @@ func TestDeclareWhileDeleted(t *testing.T) {
 		}
 	})
 	for range 5000 {
-		if _, err := c.DeclareQueue(ctx, QueueSpec{Name: "q"}); err != nil {
+		if _, err := c.DeclareQueue(ctx, topology.QueueSpec{Name: "q"}); err != nil {
 			t.Error(err)
 			break
 		}
@@ -124,11 +124,11 @@ func TestDeclareWhileDeleted(t *testing.T) {
 func TestNames(t *testing.T) {
 	b := open(t, t.TempDir())
 	c := connect(t, b)
-	info := declare(t, c, QueueSpec{Exclusive: true})
+	info := declare(t, c, topology.QueueSpec{Exclusive: true})
 	if !strings.HasPrefix(info.Name, "amq.gen-") || len(info.Name) != len("amq.gen-")+22 {
 		t.Errorf("server-made name %q", info.Name)
 	}
-	declare(t, c, QueueSpec{Name: info.Name, Exclusive: true}) // a reserved name is allowed if the queue exists
+	declare(t, c, topology.QueueSpec{Name: info.Name, Exclusive: true}) // a reserved name is allowed if the queue exists
 	for _, tc := range []struct {
 		name string
 		code kernel.Code
@@ -141,24 +141,24 @@ func TestNames(t *testing.T) {
 		{"$queue/none", kernel.CodeNotFound},
 		{"$session/x", kernel.CodeInvalidName},
 	} {
-		_, err := c.DeclareQueue(soon(t), QueueSpec{Name: tc.name, Durable: true})
+		_, err := c.DeclareQueue(soon(t), topology.QueueSpec{Name: tc.name, Durable: true})
 		wantCode(t, err, tc.code)
 	}
 	wantCode(t, c.DeclareExchange(soon(t), kernel.Exchange{Name: "amq.x", Type: kernel.Direct}), kernel.CodeAccessRefused)
 	wantCode(t, c.DeclareExchange(soon(t), kernel.Exchange{Name: "", Type: kernel.Direct}), kernel.CodeAccessRefused)
 	wantCode(t, c.DeclareExchange(soon(t), kernel.Exchange{Name: "h", Type: "odd"}), kernel.CodeInvalid)
 	wantCode(t, c.DeleteExchange(soon(t), "amq.direct", false), kernel.CodeAccessRefused)
-	declare(t, c, QueueSpec{Name: strings.Repeat("ä", 127), Durable: true})
+	declare(t, c, topology.QueueSpec{Name: strings.Repeat("ä", 127), Durable: true})
 }
 
 func TestExclusive(t *testing.T) {
 	b := open(t, t.TempDir())
 	c, other := connect(t, b), connect(t, b)
-	declare(t, c, QueueSpec{Name: "mine", Exclusive: true})
+	declare(t, c, topology.QueueSpec{Name: "mine", Exclusive: true})
 	bind(t, c, "amq.fanout", "mine", "")
 	for name, call := range map[string]func() error{
 		"declare": func() error {
-			_, err := other.DeclareQueue(soon(t), QueueSpec{Name: "mine", Exclusive: true})
+			_, err := other.DeclareQueue(soon(t), topology.QueueSpec{Name: "mine", Exclusive: true})
 			return err
 		},
 		"passive": func() error { _, err := other.Queue("mine"); return err },
@@ -191,7 +191,7 @@ func TestExclusive(t *testing.T) {
 	if n := p.exchange("", "mine", "late"); n != 0 {
 		t.Errorf("a late reply recreated the queue")
 	}
-	declare(t, other, QueueSpec{Name: "mine", Durable: true})
+	declare(t, other, topology.QueueSpec{Name: "mine", Durable: true})
 }
 
 // TestExclusiveChurn checks that a connection forgets the exclusive queues that it has
@@ -200,10 +200,10 @@ func TestExclusiveChurn(t *testing.T) {
 	slow.Skip(t)
 	b := open(t, t.TempDir())
 	c := connect(t, b)
-	declare(t, c, QueueSpec{Name: "first", Exclusive: true})
+	declare(t, c, topology.QueueSpec{Name: "first", Exclusive: true})
 	for i := range 1000 {
 		name := fmt.Sprint("q", i)
-		declare(t, c, QueueSpec{Name: name, Exclusive: true})
+		declare(t, c, topology.QueueSpec{Name: name, Exclusive: true})
 		if _, err := c.DeleteQueue(soon(t), name, false, false); err != nil {
 			t.Fatal(err)
 		}
@@ -212,7 +212,7 @@ func TestExclusiveChurn(t *testing.T) {
 		t.Errorf("the connection tracks %d queues", got)
 	}
 	c.Close()
-	if _, ok := c.tenant.table.Load().Topic(kernel.Plain, "first"); ok {
+	if _, ok := c.Tenant().Table().Topic(kernel.Plain, "first"); ok {
 		t.Error("a queue has outlived its connection")
 	}
 }
@@ -221,7 +221,7 @@ func TestAutoDelete(t *testing.T) {
 	for _, durable := range []bool{false, true} {
 		b := open(t, t.TempDir())
 		c := connect(t, b)
-		declare(t, c, QueueSpec{Name: "q", AutoDelete: true, Durable: durable})
+		declare(t, c, topology.QueueSpec{Name: "q", AutoDelete: true, Durable: durable})
 		if err := c.DeclareExchange(soon(t), kernel.Exchange{Name: "x", Type: kernel.Direct, AutoDelete: true, Durable: durable}); err != nil {
 			t.Fatal(err)
 		}
@@ -245,7 +245,7 @@ func TestAutoDelete(t *testing.T) {
 func TestAutoDeleteAtCancel(t *testing.T) {
 	b := open(t, t.TempDir())
 	c := connect(t, b)
-	declare(t, c, QueueSpec{Name: "q", AutoDelete: true, Durable: true})
+	declare(t, c, topology.QueueSpec{Name: "q", AutoDelete: true, Durable: true})
 	publisher(t, c).exchange("", "q", "held")
 	m1, in := consume(t, c, "q", kernel.ConsumerOptions{}, 1)
 	in.wait(t, 1)
@@ -265,7 +265,7 @@ func TestAutoDeleteAtCancel(t *testing.T) {
 func TestDeleteConditions(t *testing.T) {
 	b := open(t, t.TempDir())
 	c := connect(t, b)
-	declare(t, c, QueueSpec{Name: "q", Durable: true})
+	declare(t, c, topology.QueueSpec{Name: "q", Durable: true})
 	bind(t, c, "amq.direct", "q", "k")
 	p := publisher(t, c)
 	p.exchange("amq.direct", "k", "one")
@@ -295,7 +295,7 @@ func TestDeleteConditions(t *testing.T) {
 	if err := c.DeclareExchange(soon(t), x); err != nil {
 		t.Fatal(err)
 	}
-	declare(t, c, QueueSpec{Name: "q", Durable: true})
+	declare(t, c, topology.QueueSpec{Name: "q", Durable: true})
 	bind(t, c, "x", "q", "a.#")
 	wantCode(t, c.DeleteExchange(soon(t), "x", true), kernel.CodePrecondition)
 	if n := p.exchange("x", "a.b", "one"); n != 1 {
@@ -331,7 +331,7 @@ func TestProvisional(t *testing.T) {
 	if kt.ExpiresAt.IsZero() {
 		t.Error("no expiry happened")
 	}
-	info := declare(t, c, QueueSpec{Name: "jobs", Type: kernel.Quorum, Durable: true})
+	info := declare(t, c, topology.QueueSpec{Name: "jobs", Type: kernel.Quorum, Durable: true})
 	if info.Ready != 3 {
 		t.Errorf("the declaration lost messages: %+v", info)
 	}
@@ -374,13 +374,13 @@ func TestProvisionalOff(t *testing.T) {
 func TestUnion(t *testing.T) {
 	b := open(t, t.TempDir())
 	c := connect(t, b)
-	declare(t, c, QueueSpec{Name: "a/b", Durable: true})
-	declare(t, c, QueueSpec{Name: "bound", Durable: true})
-	declare(t, c, QueueSpec{Name: "memory"})
+	declare(t, c, topology.QueueSpec{Name: "a/b", Durable: true})
+	declare(t, c, topology.QueueSpec{Name: "bound", Durable: true})
+	declare(t, c, topology.QueueSpec{Name: "memory"})
 	bind(t, c, "amq.topic", "bound", "a.*")
 	bind(t, c, "amq.topic", "bound", "#")
 	bind(t, c, "amq.topic", "memory", "a.b")
-	declare(t, c, QueueSpec{Name: "$share/w/a/+", Durable: true})
+	declare(t, c, topology.QueueSpec{Name: "$share/w/a/+", Durable: true})
 	p := publisher(t, c)
 	if n := p.topic("a/b", "1"); n != 4 {
 		t.Errorf("by name: matched %d, want 4", n)
@@ -399,9 +399,9 @@ func TestShareGroups(t *testing.T) {
 	b := open(t, t.TempDir())
 	c := connect(t, b)
 	p := publisher(t, c)
-	declare(t, c, QueueSpec{Name: "orders", Durable: true})
+	declare(t, c, topology.QueueSpec{Name: "orders", Durable: true})
 	p.exchange("", "orders", "1")
-	declare(t, c, QueueSpec{Name: "$share/audit/orders", Durable: true})
+	declare(t, c, topology.QueueSpec{Name: "$share/audit/orders", Durable: true})
 	p.exchange("", "orders", "2")
 	_, own := consume(t, c, "$queue/orders", kernel.ConsumerOptions{}, 10)
 	_, audit := consume(t, c, "$share/audit/orders", kernel.ConsumerOptions{}, 10)
@@ -431,7 +431,7 @@ func TestShareGroups(t *testing.T) {
 func TestExclusiveConsumer(t *testing.T) {
 	b := open(t, t.TempDir())
 	c := connect(t, b)
-	declare(t, c, QueueSpec{Name: "q", Durable: true})
+	declare(t, c, topology.QueueSpec{Name: "q", Durable: true})
 	m, _ := consume(t, c, "q", kernel.ConsumerOptions{Exclusive: true}, 1)
 	addr, _ := c.Address("q")
 	_, err := c.Join(soon(t), addr, kernel.ConsumerOptions{}, newInbox())
@@ -464,18 +464,18 @@ func TestJoinCreates(t *testing.T) {
 func TestAdoptTopic(t *testing.T) {
 	b := open(t, t.TempDir())
 	c := connect(t, b)
-	if _, err := c.CreateTopic(soon(t), TopicSpec{Name: "log", Partitions: 3, Retention: kernel.RetainWeek}); err != nil {
+	if _, err := c.CreateTopic(soon(t), topology.TopicSpec{Name: "log", Partitions: 3, Retention: kernel.RetainWeek}); err != nil {
 		t.Fatal(err)
 	}
 	p := publisher(t, c)
 	for i := range 10 {
 		p.topic("log", fmt.Sprint(i))
 	}
-	_, err := c.DeclareQueue(soon(t), QueueSpec{Name: "log"})
+	_, err := c.DeclareQueue(soon(t), topology.QueueSpec{Name: "log"})
 	wantCode(t, err, kernel.CodePrecondition)
-	_, err = c.DeclareQueue(soon(t), QueueSpec{Name: "log", Exclusive: true})
+	_, err = c.DeclareQueue(soon(t), topology.QueueSpec{Name: "log", Exclusive: true})
 	wantCode(t, err, kernel.CodeLocked)
-	if info := declare(t, c, QueueSpec{Name: "log", Durable: true}); info.Ready != 10 {
+	if info := declare(t, c, topology.QueueSpec{Name: "log", Durable: true}); info.Ready != 10 {
 		t.Errorf("%+v", info)
 	}
 	if kt, _ := c.Topic("log"); kt.Partitions != 3 || kt.Retention != kernel.RetainWeek {
@@ -497,7 +497,7 @@ func TestRewind(t *testing.T) {
 	dir := t.TempDir()
 	b := open(t, dir)
 	c := connect(t, b)
-	spec := QueueSpec{Name: "q", Durable: true, Type: kernel.Quorum}
+	spec := topology.QueueSpec{Name: "q", Durable: true, Type: kernel.Quorum}
 	declare(t, c, spec)
 	p := publisher(t, c)
 	for i := range 10 {
@@ -550,7 +550,7 @@ func TestDeleteIfEmptyLosesNothing(t *testing.T) {
 			c, other := connect(t, b), connect(t, b)
 			refused, deleted := 0, 0
 			for round := range 60 {
-				declare(t, c, QueueSpec{Name: "q", Durable: durable})
+				declare(t, c, topology.QueueSpec{Name: "q", Durable: durable})
 				start, stop, sent := make(chan struct{}), make(chan struct{}), make(chan int)
 				go func() {
 					p, n := publisher(t, other), 0

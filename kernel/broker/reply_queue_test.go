@@ -10,9 +10,9 @@ import (
 )
 
 // replyQueue declares a reply queue and consumes from it, as a front-end does.
-func replyQueue(t testing.TB, c *Conn) (string, *Consumer, *inbox) {
+func replyQueue(t testing.TB, c *Conn) (string, *topology.Consumer, *inbox) {
 	t.Helper()
-	name := declare(t, c, QueueSpec{Name: kernel.ReplyName(), Exclusive: true, AutoDelete: true, Redeclare: true}).Name
+	name := declare(t, c, topology.QueueSpec{Name: kernel.ReplyName(), Exclusive: true, AutoDelete: true, Generated: true}).Name
 	m, in := consume(t, c, name, kernel.ConsumerOptions{AutoSettle: true}, 10)
 	return name, m, in
 }
@@ -44,7 +44,7 @@ func TestReplyQueueNeedsNoPermission(t *testing.T) {
 	_, err = other.DeleteQueue(soon(t), name, false, false)
 	wantCode(t, err, kernel.CodeLocked)
 	wantCode(t, other.Bind(soon(t), kernel.Binding{Exchange: kernel.ExchangeTopic, Queue: name, Key: "k"}), kernel.CodeLocked)
-	_, err = other.DeclareQueue(soon(t), QueueSpec{Name: kernel.ReplyName()})
+	_, err = other.DeclareQueue(soon(t), topology.QueueSpec{Name: kernel.ReplyName()})
 	wantCode(t, err, kernel.CodeAccessRefused)
 
 	m.Leave()

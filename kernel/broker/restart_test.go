@@ -38,9 +38,9 @@ func TestRestart(t *testing.T) {
 func fillNode(t *testing.T, b *Broker) (OffsetCommit, int64) {
 	t.Helper()
 	c := connect(t, b)
-	declare(t, c, QueueSpec{Name: "q", Durable: true, Type: kernel.Quorum, Arguments: []kernel.Argument{{Name: "x-retention", Value: "1h"}}})
-	declare(t, c, QueueSpec{Name: "volatile"})
-	declare(t, c, QueueSpec{Name: "$share/audit/q", Durable: true})
+	declare(t, c, topology.QueueSpec{Name: "q", Durable: true, Type: kernel.Quorum, Arguments: []kernel.Argument{{Name: "x-retention", Value: "1h"}}})
+	declare(t, c, topology.QueueSpec{Name: "volatile"})
+	declare(t, c, topology.QueueSpec{Name: "$share/audit/q", Durable: true})
 	for _, x := range []kernel.Exchange{
 		{Name: "x", Type: kernel.Topics, Durable: true, AutoDelete: true},
 		{Name: "gone", Type: kernel.Direct},
@@ -61,7 +61,7 @@ func fillNode(t *testing.T, b *Broker) (OffsetCommit, int64) {
 	m, in := consume(t, c, "q", kernel.ConsumerOptions{}, 1)
 	in.wait(t, 1)
 	m.Settle(kernel.Accept, 0, 0, 0)
-	kt, err := c.CreateTopic(soon(t), TopicSpec{Name: "log", Partitions: 2, Retention: kernel.RetainWeek})
+	kt, err := c.CreateTopic(soon(t), topology.TopicSpec{Name: "log", Partitions: 2, Retention: kernel.RetainWeek})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -88,7 +88,7 @@ func fillNode(t *testing.T, b *Broker) (OffsetCommit, int64) {
 func checkNode(t *testing.T, b *Broker, offset OffsetCommit, producer int64) {
 	t.Helper()
 	c := connect(t, b)
-	info := declare(t, c, QueueSpec{Name: "q", Durable: true, Type: kernel.Quorum, Arguments: []kernel.Argument{{Name: "x-retention", Value: "1h"}}})
+	info := declare(t, c, topology.QueueSpec{Name: "q", Durable: true, Type: kernel.Quorum, Arguments: []kernel.Argument{{Name: "x-retention", Value: "1h"}}})
 	if info.Ready != 1 {
 		t.Errorf("%+v", info)
 	}
@@ -149,11 +149,11 @@ func TestPowerLoss(t *testing.T) {
 }
 
 func TestClusterListener(t *testing.T) {
-	if _, err := Open(Config{DataDir: t.TempDir(), Cluster: node.Cluster{Listen: "0.0.0.0:0"}}); err == nil {
+	if _, err := Open(soon(t), Config{DataDir: t.TempDir(), Cluster: node.Cluster{Listen: "0.0.0.0:0"}}); err == nil {
 		t.Error("an open cluster listener is not protected by anything")
 	}
 	b := open(t, t.TempDir(), func(c *Config) { c.Cluster.Listen = "127.0.0.1:0" })
-	declare(t, connect(t, b), QueueSpec{Name: "q", Durable: true})
+	declare(t, connect(t, b), topology.QueueSpec{Name: "q", Durable: true})
 }
 
 func TestSessionExpiry(t *testing.T) {
@@ -191,39 +191,39 @@ func TestSessionExpiry(t *testing.T) {
 func TestClusterID(t *testing.T) {
 	dir := t.TempDir()
 	b := open(t, dir)
-	first := b.ClusterID()
+	first := b.Node.ClusterID()
 	shut(t, b)
 	if raw, err := base64.RawURLEncoding.DecodeString(first); err != nil || len(raw) != 16 {
 		t.Errorf("%q is no UUID: %v", first, err)
 	}
-	if other := open(t, t.TempDir()); other.ClusterID() == first {
+	if other := open(t, t.TempDir()); other.Node.ClusterID() == first {
 		t.Errorf("two clusters have the id %q", first)
 	}
-	if again := open(t, dir); again.ClusterID() != first {
-		t.Errorf("cluster id %q, then %q", first, again.ClusterID())
+	if again := open(t, dir); again.Node.ClusterID() != first {
+		t.Errorf("cluster id %q, then %q", first, again.Node.ClusterID())
 	}
 }
 
 func TestDataDirectory(t *testing.T) {
 	dir := t.TempDir()
 	b := open(t, dir, func(c *Config) { c.NodeID = "n1" })
-	if _, err := Open(Config{DataDir: dir}); !errors.Is(err, datadir.ErrLocked) {
+	if _, err := Open(soon(t), Config{DataDir: dir}); !errors.Is(err, datadir.ErrLocked) {
 		t.Errorf("second process: %v", err)
 	}
 	shut(t, b)
-	if _, err := Open(Config{DataDir: dir, NodeID: "n2"}); !errors.Is(err, datadir.ErrIdentity) {
+	if _, err := Open(soon(t), Config{DataDir: dir, NodeID: "n2"}); !errors.Is(err, datadir.ErrIdentity) {
 		t.Errorf("another node: %v", err)
 	}
-	cluster := b.ClusterID()
-	if b = open(t, dir); b.node.Identity.Node != "n1" || b.ClusterID() != cluster {
-		t.Errorf("node id %q, cluster id %q after %q", b.node.Identity.Node, b.ClusterID(), cluster)
+	cluster := b.Node.ClusterID()
+	if b = open(t, dir); b.Node.Identity.Node != "n1" || b.Node.ClusterID() != cluster {
+		t.Errorf("node id %q, cluster id %q after %q", b.Node.Identity.Node, b.Node.ClusterID(), cluster)
 	}
 	shut(t, b)
 	file := fmt.Sprintf(`{"format":%d,"node":"n1"}`, datadir.FormatVersion+1)
 	if err := os.WriteFile(filepath.Join(dir, datadir.NodeFileName), []byte(file), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := Open(Config{DataDir: dir}); !errors.Is(err, datadir.ErrFormat) {
+	if _, err := Open(soon(t), Config{DataDir: dir}); !errors.Is(err, datadir.ErrFormat) {
 		t.Errorf("another format: %v", err)
 	}
 }
@@ -255,7 +255,7 @@ func TestIncompleteDirectory(t *testing.T) {
 				t.Fatal(err)
 			}
 			for range 2 {
-				if b, err := Open(Config{DataDir: dir}); !errors.Is(err, datadir.ErrIncomplete) {
+				if b, err := Open(soon(t), Config{DataDir: dir}); !errors.Is(err, datadir.ErrIncomplete) {
 					if err == nil {
 						shut(t, b)
 					}
@@ -278,7 +278,7 @@ func TestFirstStartInterrupted(t *testing.T) {
 		fault := vfstest.NewFault(disk, vfstest.Rule{After: after, Err: power, Before: func(vfstest.Op, string) {
 			once.Do(func() { left = disk.CrashClone(nil) })
 		}})
-		if b, err := Open(Config{DataDir: "/node", FS: fault}); err == nil {
+		if b, err := Open(soon(t), Config{DataDir: "/node", FS: fault}); err == nil {
 			shut(t, b)
 		}
 		if left == nil {

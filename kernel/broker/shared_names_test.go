@@ -13,7 +13,7 @@ import (
 func TestSubscriptionSurvivesLosingReadOnQueue(t *testing.T) {
 	b := open(t, t.TempDir())
 	admin, device := connect(t, b), userOf(t, b, "device", "", "", ".*")
-	declare(t, admin, QueueSpec{Name: "q", Durable: true})
+	declare(t, admin, topology.QueueSpec{Name: "q", Durable: true})
 	s, _ := attach(t, device, "device", false, time.Hour)
 	subscribe(t, s, "q", 1)
 	s.Detach(time.Hour)
@@ -38,10 +38,10 @@ func TestSubscriptionSurvivesLosingReadOnQueue(t *testing.T) {
 func TestQueueDoesNotShortenLogTopic(t *testing.T) {
 	b := open(t, t.TempDir())
 	c := connect(t, b)
-	if _, err := c.CreateTopic(soon(t), TopicSpec{Name: "log", Partitions: 1, Retention: kernel.RetainWeek}); err != nil {
+	if _, err := c.CreateTopic(soon(t), topology.TopicSpec{Name: "log", Partitions: 1, Retention: kernel.RetainWeek}); err != nil {
 		t.Fatal(err)
 	}
-	declare(t, c, QueueSpec{Name: "log", Durable: true, AutoDelete: true, Retention: &kernel.RetainUsed})
+	declare(t, c, topology.QueueSpec{Name: "log", Durable: true, AutoDelete: true, Retention: &kernel.RetainUsed})
 	m, err := c.Join(soon(t), kernel.QueueAddress("/", "log"), kernel.ConsumerOptions{}, newInbox())
 	if err != nil {
 		t.Fatal(err)

@@ -27,7 +27,7 @@ func TestExpiredAtStart(t *testing.T) {
 	const n = 50
 	for i := range n {
 		p.exchange("", fmt.Sprintf("provisional-%d", i), "x")
-		declare(t, c, QueueSpec{Name: fmt.Sprintf("kept-%d", i), Durable: true})
+		declare(t, c, topology.QueueSpec{Name: fmt.Sprintf("kept-%d", i), Durable: true})
 		bind(t, c, "amq.direct", fmt.Sprintf("kept-%d", i), "k")
 	}
 	for i := range n {
@@ -46,7 +46,7 @@ func TestExpiredAtStart(t *testing.T) {
 	later := func() time.Time { return time.Now().Add(provisionalTTL + time.Minute) }
 	b = open(t, dir, func(cfg *Config) { cfg.Now = later })
 	c = connect(t, b)
-	table := c.tenant.table.Load()
+	table := c.Tenant().Table()
 	if got := len(table.BindingsFrom(kernel.ExchangeDirect)); got != n {
 		t.Errorf("%d bindings, want %d", got, n)
 	}
@@ -60,7 +60,7 @@ func TestExpiredAtStart(t *testing.T) {
 			t.Fatalf("%d objects were not deleted", left())
 		}
 	}
-	if got := c.tenant.table.Load().Len(); got != n {
+	if got := c.Tenant().Table().Len(); got != n {
 		t.Errorf("%d topics in the table, want %d", got, n)
 	}
 }
@@ -74,7 +74,7 @@ func TestOffsetsOfDeletedTopics(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	declare(t, c, QueueSpec{Name: "gone", Durable: true})
+	declare(t, c, topology.QueueSpec{Name: "gone", Durable: true})
 	gone, _ := c.Topic("gone")
 	for _, commit := range []OffsetCommit{{Topic: kept.ID, Offset: 1}, {Topic: gone.ID, Offset: 2}, {Topic: newTopicID(), Offset: 3}} {
 		if err := c.CommitOffsets(soon(t), "g", []OffsetCommit{commit}); err != nil {
@@ -126,12 +126,6 @@ func TestStandaloneAfterFailedFirstStart(t *testing.T) {
 	awaitLeader(t, []*peer{p}, 1)
 }
 
-func must(t testing.TB, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
 
 func TestRefusesOlderDirectory(t *testing.T) {
 	dir := t.TempDir()

@@ -15,15 +15,15 @@ import (
 
 func TestTenants(t *testing.T) {
 	b := open(t, t.TempDir())
-	wantCode(t, b.PutTenant(soon(t), kernel.Tenant{}), kernel.CodeInvalidName)
-	wantCode(t, b.PutTenant(soon(t), kernel.Tenant{Name: strings.Repeat("n", 256)}), kernel.CodeInvalidName)
-	wantCode(t, b.DropTenant(soon(t), "none"), kernel.CodeNotFound)
+	wantCode(t, b.Topology.PutTenant(soon(t), kernel.Tenant{}), kernel.CodeInvalidName)
+	wantCode(t, b.Topology.PutTenant(soon(t), kernel.Tenant{Name: strings.Repeat("n", 256)}), kernel.CodeInvalidName)
+	wantCode(t, b.Topology.DropTenant(soon(t), "none"), kernel.CodeNotFound)
 	for _, name := range []string{"a", "a", "b"} {
-		if err := b.PutTenant(soon(t), kernel.Tenant{Name: name}); err != nil {
+		if err := b.Topology.PutTenant(soon(t), kernel.Tenant{Name: name}); err != nil {
 			t.Fatal(err)
 		}
 	}
-	if list := b.Tenants(); len(list) != 3 || list[0].Name != "/" || list[2].Name != "b" {
+	if list := b.Topology.Tenants(); len(list) != 3 || list[0].Name != "/" || list[2].Name != "b" {
 		t.Errorf("%+v", list)
 	}
 	if err := b.PutPermission(soon(t), kernel.Permission{Tenant: "a", User: "guest", Configure: ".*", Write: ".*", Read: ".*"}); err != nil {
@@ -39,14 +39,14 @@ func TestTenants(t *testing.T) {
 		c.Close()
 		ended <- err
 	}()
-	declare(t, c, QueueSpec{Name: "q", Durable: true})
-	declare(t, c, QueueSpec{Name: "v"})
+	declare(t, c, topology.QueueSpec{Name: "q", Durable: true})
+	declare(t, c, topology.QueueSpec{Name: "v"})
 	publisher(t, c).exchange("", "q", "m")
 	if err := c.CommitOffsets(soon(t), "g", nil); err != nil {
 		t.Fatal(err)
 	}
 	old := c.tenant
-	if err := b.DropTenant(soon(t), "a"); err != nil {
+	if err := b.Topology.DropTenant(soon(t), "a"); err != nil {
 		t.Fatal(err)
 	}
 	wantCode(t, <-ended, kernel.CodeDropped)
@@ -103,10 +103,10 @@ func TestUsers(t *testing.T) {
 	if u := put(access.UserSpec{Name: "u", NoPassword: true}); u.Password != (kernel.PasswordHash{}) || may("") || may("test12") {
 		t.Error("no password")
 	}
-	if _, err := b.Admit("", "/:u", loopback); err != nil {
+	if _, err := b.Admit(soon(t), "", "/:u", loopback); err != nil {
 		t.Error(err)
 	}
-	_, err := b.Admit("", "nobody", loopback)
+	_, err := b.Admit(soon(t), "", "nobody", loopback)
 	wantCode(t, err, kernel.CodeAccessRefused)
 	wantCode(t, b.PutPermission(soon(t), kernel.Permission{Tenant: "/", User: "u", Read: "("}), kernel.CodeInvalid)
 	wantCode(t, b.PutPermission(soon(t), kernel.Permission{Tenant: "/", User: "nobody"}), kernel.CodeNotFound)
@@ -118,47 +118,3 @@ func TestUsers(t *testing.T) {
 	wantCode(t, b.DropUser(soon(t), "u"), kernel.CodeNotFound)
 }
 
-// TestGroupSet checks that lookup, replacement and deletion work for small and large sets.
-func TestGroupSet(t *testing.T) {
-	var s groupSet
-	make := func(i int) *group {
-		return &group{spec: catalog.Group{Address: kernel.GroupAddress{Group: fmt.Sprint("g", i)}}}
-	}
-	const n = 3 * fewGroups
-	want := map[string]*group{}
-	check := func() {
-		t.Helper()
-		seen := 0
-		for g := range s.all() {
-			if want[g.spec.Address.Group] != g {
-				t.Fatalf("%s was replaced", g.spec.Address.Group)
-			}
-			seen++
-		}
-		if seen != len(want) || s.len() != len(want) || s.get("none") != nil {
-			t.Fatalf("%d of %d groups, len %d", seen, len(want), s.len())
-		}
-		for name, g := range want {
-			if s.get(name) != g {
-				t.Fatalf("%s is not found", name)
-			}
-		}
-	}
-	for round := range 2 {
-		for i := range n {
-			for range 2 { // the second replaces the first
-				g := make(i)
-				s.put(g)
-				want[g.spec.Address.Group] = g
-			}
-			check()
-		}
-		for i := range n - round {
-			name := fmt.Sprint("g", (i*7)%n)
-			s.delete(name)
-			s.delete(name)
-			delete(want, name)
-			check()
-		}
-	}
-}

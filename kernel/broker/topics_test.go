@@ -22,7 +22,7 @@ import (
 func TestDeleteTopicInUse(t *testing.T) {
 	b := open(t, t.TempDir())
 	c := connect(t, b)
-	if _, err := c.CreateTopic(soon(t), TopicSpec{Name: "news", Partitions: 1, Retention: kernel.RetainWeek}); err != nil {
+	if _, err := c.CreateTopic(soon(t), topology.TopicSpec{Name: "news", Partitions: 1, Retention: kernel.RetainWeek}); err != nil {
 		t.Fatal(err)
 	}
 	refused := func(why string) {
@@ -41,7 +41,7 @@ func TestDeleteTopicInUse(t *testing.T) {
 	}
 	s, _ := attach(t, connect(t, b), "reader", false, time.Hour)
 	subscribe(t, s, "news", 1) // reads the MQTT topic, so it does not prevent the deletion
-	declare(t, c, QueueSpec{Name: "$share/g/news", Durable: true})
+	declare(t, c, topology.QueueSpec{Name: "$share/g/news", Durable: true})
 	refused("group $share/g/news reads it")
 	if _, err := c.DeleteQueue(soon(t), "$share/g/news", false, false); err != nil {
 		t.Fatal(err)
@@ -52,7 +52,7 @@ func TestDeleteTopicInUse(t *testing.T) {
 	refused("a queue with consumers")
 	s, _ = attach(t, connect(t, b), "reader", false, time.Hour)
 	gone("$share/news/news", s)
-	declare(t, c, QueueSpec{Name: "news", Durable: true})
+	declare(t, c, topology.QueueSpec{Name: "news", Durable: true})
 	m, in := consume(t, c, "news", kernel.ConsumerOptions{}, 10)
 	refused("a queue with consumers")
 	publisher(t, c).topic("news", "x")
@@ -67,14 +67,6 @@ func TestDeleteTopicInUse(t *testing.T) {
 	}
 }
 
-func batchOf(values ...string) []byte {
-	var b record.Builder
-	b.Reset()
-	for _, v := range values {
-		b.Append(&record.Record{Value: []byte(v), Timestamp: 1_700_000_000_000})
-	}
-	return b.Finish(nil)
-}
 
 func TestLogTopic(t *testing.T) {
 	b := open(t, t.TempDir())
@@ -86,9 +78,9 @@ func TestLogTopic(t *testing.T) {
 	if same, err := c.AutoCreateTopic(soon(t), "events"); err != nil || same != kt {
 		t.Errorf("%+v, %v", same, err)
 	}
-	_, err = c.CreateTopic(soon(t), TopicSpec{Name: "events", Partitions: 1})
+	_, err = c.CreateTopic(soon(t), topology.TopicSpec{Name: "events", Partitions: 1})
 	wantCode(t, err, kernel.CodeExists)
-	_, err = c.CreateTopic(soon(t), TopicSpec{Name: "many", Partitions: 1 << 20})
+	_, err = c.CreateTopic(soon(t), topology.TopicSpec{Name: "many", Partitions: 1 << 20})
 	wantCode(t, err, kernel.CodeInvalid)
 	s, _ := attach(t, c, "live", true, 0)
 	_, in := subscribe(t, s, "events", 0)
@@ -173,25 +165,14 @@ func TestProducerIDs(t *testing.T) {
 	}
 }
 
-// TestPartitioner compares with values of Kafka's own Utils.murmur2 tests.
-func TestPartitioner(t *testing.T) {
-	for key, want := range map[string]int32{
-		"21": -973932308, "foobar": -790332482, "a-little-bit-long-string": -985981536,
-		"a-little-bit-longer-string": -1486304829, "lkjh234lh9fiuh90y23oiuhsafujhadof229phr9h19h89h8": -58897971,
-	} {
-		if got := int32(murmur2([]byte(key))); got != want {
-			t.Errorf("murmur2(%q) = %d, want %d", key, got, want)
-		}
-	}
-}
 
 func TestStatus(t *testing.T) {
 	reg := prometheus.NewRegistry()
 	b := open(t, t.TempDir(), func(c *Config) { c.Registerer = reg; c.Version = "v" })
 	c := connect(t, b)
-	declare(t, c, QueueSpec{Name: "q", Durable: true})
-	declare(t, c, QueueSpec{Name: "m"})
-	declare(t, c, QueueSpec{Name: "$share/g/q", Durable: true})
+	declare(t, c, topology.QueueSpec{Name: "q", Durable: true})
+	declare(t, c, topology.QueueSpec{Name: "m"})
+	declare(t, c, topology.QueueSpec{Name: "$share/g/q", Durable: true})
 	p := publisher(t, c)
 	p.exchange("", "q", "1")
 	m, in := consume(t, c, "q", kernel.ConsumerOptions{}, 1)
@@ -231,21 +212,6 @@ func TestStatus(t *testing.T) {
 	}
 }
 
-// gathered returns metric values by name, summed over labels.
-func gathered(t *testing.T, reg prometheus.Gatherer) map[string]float64 {
-	t.Helper()
-	families, err := reg.Gather()
-	if err != nil {
-		t.Fatal(err)
-	}
-	values := make(map[string]float64)
-	for _, f := range families {
-		for _, m := range f.GetMetric() {
-			values[f.GetName()] += m.GetCounter().GetValue() + m.GetGauge().GetValue() + float64(m.GetHistogram().GetSampleCount())
-		}
-	}
-	return values
-}
 
 func TestAuthentication(t *testing.T) {
 	b := open(t, t.TempDir(), func(c *Config) {
@@ -258,7 +224,7 @@ func TestAuthentication(t *testing.T) {
 	}
 	_, err = b.Authenticate(t.Context(), "", "guest", "wrong", loopback)
 	wantCode(t, err, kernel.CodeAccessRefused)
-	_, err = b.Anonymous("", loopback)
+	_, err = b.Anonymous(soon(t), "", loopback)
 	wantCode(t, err, kernel.CodeAccessRefused)
 	if !b.HasTenant("/") || b.HasTenant("other") {
 		t.Error("tenants")
@@ -271,7 +237,7 @@ func TestAuthentication(t *testing.T) {
 // not.
 func TestDrain(t *testing.T) {
 	b := open(t, t.TempDir())
-	id, _ := b.Anonymous("", loopback)
+	id, _ := b.Anonymous(soon(t), "", loopback)
 	var polite *Conn
 	asked := make(chan struct{})
 	polite, err := b.Connect(id, kernel.ConnectionInfo{}, func(error) { close(asked) })
@@ -282,7 +248,7 @@ func TestDrain(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	declare(t, stubborn, QueueSpec{Name: "q", Durable: true})
+	declare(t, stubborn, topology.QueueSpec{Name: "q", Durable: true})
 	_, in := consume(t, stubborn, "q", kernel.ConsumerOptions{}, 1)
 	go func() {
 		<-asked
@@ -296,7 +262,7 @@ func TestDrain(t *testing.T) {
 	wantCode(t, b.Ready(), kernel.CodeUnavailable)
 	_, err = b.Connect(id, kernel.ConnectionInfo{}, nil)
 	wantCode(t, err, kernel.CodeUnavailable)
-	_, err = stubborn.DeclareQueue(context.Background(), QueueSpec{Name: "r"})
+	_, err = stubborn.DeclareQueue(context.Background(), topology.QueueSpec{Name: "r"})
 	wantCode(t, err, kernel.CodeUnavailable)
 	_, err = stubborn.Publisher(nil).ToExchange("", "q", &kernel.Record{}, kernel.PublishOptions{}, 1)
 	wantCode(t, err, kernel.CodeUnavailable)
@@ -331,11 +297,11 @@ func TestRaces(t *testing.T) {
 	}
 }
 
-func churn(t *testing.T, c *Conn, p *Publisher, w, i int) {
+func churn(t *testing.T, c *Conn, p *publish.Publisher, w, i int) {
 	ctx := context.Background()
 	q := fmt.Sprintf("q%d", (w+i)%3)
 	x := kernel.Exchange{Name: fmt.Sprintf("x%d", i%2), Type: kernel.Topics, Durable: true, AutoDelete: i%2 == 0}
-	_, err := c.DeclareQueue(ctx, QueueSpec{Name: q, Durable: true})
+	_, err := c.DeclareQueue(ctx, topology.QueueSpec{Name: q, Durable: true})
 	check := func(err error) {
 		switch {
 		case err == nil, kernel.CodeOf(err) == kernel.CodeNotFound, kernel.CodeOf(err) == kernel.CodeDropped:
