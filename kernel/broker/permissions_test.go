@@ -9,8 +9,6 @@ import (
 	"github.com/trivium-mq/trivium/kernel/access"
 )
 
-
-
 // TestPermissionChangeInvalidatesRoutes checks that a publisher drops its cached routes
 // when permissions change.
 func TestPermissionChangeInvalidatesRoutes(t *testing.T) {

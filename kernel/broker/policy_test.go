@@ -13,11 +13,6 @@ import (
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 )
 
-
-
-
-
-
 // TestPolicyAppliesToExistingQueues checks that a policy applies to existing queues and
 // records, and that deleting it restores the old limits.
 func TestPolicyAppliesToExistingQueues(t *testing.T) {
@@ -283,4 +278,3 @@ func BenchmarkPolicyOfManyQueues(b *testing.B) {
 		}
 	}
 }
-

@@ -126,7 +126,6 @@ func TestStandaloneAfterFailedFirstStart(t *testing.T) {
 	awaitLeader(t, []*peer{p}, 1)
 }
 
-
 func TestRefusesOlderDirectory(t *testing.T) {
 	dir := t.TempDir()
 	must(t, datadir.WriteIdentity(vfs.OS(), dir, datadir.Identity{Format: datadir.FormatVersion - 1, Node: "1", Used: true}))

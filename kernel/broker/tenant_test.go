@@ -117,4 +117,3 @@ func TestUsers(t *testing.T) {
 	}
 	wantCode(t, b.DropUser(soon(t), "u"), kernel.CodeNotFound)
 }
-

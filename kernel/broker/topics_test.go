@@ -67,7 +67,6 @@ func TestDeleteTopicInUse(t *testing.T) {
 	}
 }
 
-
 func TestLogTopic(t *testing.T) {
 	b := open(t, t.TempDir())
 	c := connect(t, b)
@@ -165,7 +164,6 @@ func TestProducerIDs(t *testing.T) {
 	}
 }
 
-
 func TestStatus(t *testing.T) {
 	reg := prometheus.NewRegistry()
 	b := open(t, t.TempDir(), func(c *Config) { c.Registerer = reg; c.Version = "v" })
@@ -211,7 +209,6 @@ func TestStatus(t *testing.T) {
 		t.Error(err)
 	}
 }
-
 
 func TestAuthentication(t *testing.T) {
 	b := open(t, t.TempDir(), func(c *Config) {
