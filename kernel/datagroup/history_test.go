@@ -1,0 +1,325 @@
+package datagroup
+
+import (
+	"context"
+	"encoding/binary"
+	"fmt"
+	"math/rand/v2"
+	"os"
+	"runtime"
+	"strconv"
+	"sync"
+	"sync/atomic"
+	"testing"
+
+	"github.com/trivium-mq/trivium/integration/mutants"
+	"github.com/trivium-mq/trivium/integration/slow"
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/rpc"
+)
+
+// eachSeed runs TRIVIUM_HISTORIES histories from TRIVIUM_SEED on. A seed decides the faults and
+// their order; the scheduler adds the timing.
+func eachSeed(t *testing.T, run func(*testing.T, *rand.Rand)) {
+	setting := func(name string, otherwise uint64) uint64 {
+		if n, err := strconv.ParseUint(os.Getenv(name), 10, 64); err == nil {
+			return n
+		}
+		return otherwise
+	}
+	first := setting("TRIVIUM_SEED", 1)
+	for seed := first; seed < first+setting("TRIVIUM_HISTORIES", 6) && !t.Failed(); seed++ {
+		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) { run(t, rand.New(rand.NewPCG(seed, 0))) })
+	}
+}
+
+// modelLog stands in for a replicated log. Appends stay in flight until the test commits them.
+type modelLog struct {
+	mu       sync.Mutex
+	term     context.Context
+	stored   []uint64
+	inFlight []modelAppend
+}
+
+type modelAppend struct {
+	id    uint64
+	done  kernel.Completion
+	token uint64
+}
+
+func (l *modelLog) newTerm(ctx context.Context) Group {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.term = ctx
+	return groupFunc(func(a *Append, done kernel.Completion, token uint64) error {
+		l.mu.Lock()
+		defer l.mu.Unlock()
+		if l.term != ctx {
+			return rpc.ErrNotLeader
+		}
+		l.inFlight = append(l.inFlight, modelAppend{binary.BigEndian.Uint64(a.Record.Value), done, token})
+		return nil
+	})
+}
+
+// resolve stores some appends in flight and reports an outcome for all. fate gives the error and
+// whether to store the append at a fraction of the list.
+func (l *modelLog) resolve(endTerm bool, fate func(at float64) (store bool, err error)) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for i, a := range l.inFlight {
+		store, err := fate(float64(i) / float64(len(l.inFlight)))
+		if store {
+			l.stored = append(l.stored, a.id)
+		}
+		a.done.Completed(a.token, kernel.Result{Offset: -1, Err: err})
+		a.done.Flush()
+	}
+	if l.inFlight = nil; endTerm {
+		l.term = nil
+	}
+}
+
+func (l *modelLog) commit() { l.resolve(false, func(float64) (bool, error) { return true, nil }) }
+
+// commitUntil commits appends until cond holds.
+func (l *modelLog) commitUntil(t *testing.T, what string, cond func() bool) {
+	t.Helper()
+	eventually(t, what, func() bool {
+		l.commit()
+		return cond()
+	})
+}
+
+// TestAppendHistories checks that a confirmed append is stored, that one which was not applied is
+// not, that none is stored twice, and that each publisher's appends keep their order.
+func TestAppendHistories(t *testing.T) {
+	eachSeed(t, func(t *testing.T, rng *rand.Rand) { appendHistory(t, rng, false) })
+}
+
+// TestPlannedTransferHistories also checks that no append fails.
+func TestPlannedTransferHistories(t *testing.T) {
+	eachSeed(t, func(t *testing.T, rng *rand.Rand) { appendHistory(t, rng, true) })
+}
+
+func appendHistory(t *testing.T, rng *rand.Rand, planned bool) {
+	var (
+		c          = newCluster(t)
+		log        modelLog
+		leader     int
+		out        outcomes
+		sent       atomic.Int64
+		publishers sync.WaitGroup
+	)
+	c.lead(group1, leader, log.newTerm)
+	ctx, stop := context.WithCancel(t.Context())
+	defer stop()
+	for node, n := range c.nodes {
+		publishers.Go(func() {
+			for id := uint64(node) << 32; ctx.Err() == nil && id&(1<<32-1) < 1<<20; runtime.Gosched() {
+				if int(sent.Load())-out.count() > 300+100*node {
+					continue
+				}
+				a := &Append{Targets: testTargets, Record: &kernel.Record{Value: binary.BigEndian.AppendUint64(nil, id)}}
+				if err := n.Group(group1).Append(a, &out, id); err != nil {
+					t.Errorf("Append: %v", err)
+					return
+				}
+				sent.Add(1)
+				id++
+			}
+		})
+	}
+	unknown := kernel.Errorf(kernel.CodeUnknown, "", "", "lost the leadership")
+	for range 25 {
+		before := out.count()
+		log.commitUntil(t, "appends are confirmed", func() bool { return out.count() > before+500 })
+		eventually(t, "appends are in flight", func() bool { return int(sent.Load())-out.count() > 100 })
+		switch fault, a, b := rng.IntN(4), rng.Float64(), rng.Float64(); {
+		case planned || fault == 0:
+			var resume atomic.Value
+			go func() { resume.Store(c.nodes[leader].Pause(ctx, group1)) }()
+			log.commitUntil(t, "the group is paused", func() bool { return resume.Load() != nil })
+			if log.commit(); a < 0.8 { // otherwise the transfer fails
+				log.resolve(true, func(float64) (bool, error) { return false, unknown })
+				leader = rng.IntN(3)
+				c.lead(group1, leader, log.newTerm)
+			}
+			resume.Load().(func())()
+		case fault == 1:
+			c.nodes[rng.IntN(3)].breakStreams()
+		case fault == 2: // some entries are not applied, but later ones are
+			log.resolve(false, func(at float64) (bool, error) {
+				if at < a {
+					return false, rpc.ErrNotLeader
+				}
+				return true, nil
+			})
+		default:
+			log.resolve(true, func(at float64) (bool, error) {
+				if at < a {
+					return at < a*b, unknown
+				}
+				return false, rpc.ErrNotLeader
+			})
+			leader = rng.IntN(3)
+			c.lead(group1, leader, log.newTerm)
+		}
+	}
+	stop()
+	publishers.Wait()
+	log.commitUntil(t, "every append has an outcome", func() bool { return out.count() == int(sent.Load()) })
+
+	stored, next := map[uint64]bool{}, map[uint64]uint64{}
+	for _, id := range log.stored {
+		switch {
+		case stored[id]:
+			t.Fatalf("violation: append %x is stored twice", id)
+		case id < next[id>>32]:
+			t.Fatalf("violation: append %x is stored after %x", id, next[id>>32]-1)
+		}
+		stored[id], next[id>>32] = true, id+1
+	}
+	for id, res := range out.await(t, int(sent.Load())) {
+		switch {
+		case res.Err == nil && !stored[id]:
+			t.Fatalf("violation: append %x is confirmed but not stored", id)
+		case notApplied(res.Err) && stored[id]:
+			t.Fatalf("violation: append %x is stored although it failed with %v", id, res.Err)
+		case res.Err != nil && planned:
+			t.Fatalf("violation: append %x failed during a planned transfer: %v", id, res.Err)
+		}
+	}
+}
+
+// historyConsumer acks at random and checks its limits.
+type historyConsumer struct {
+	*consumer
+	pool    *kernel.SharedPrefetch // nil = none
+	pooled  *atomic.Int64          // unacked deliveries under pool
+	credit  int
+	owed    int // withdrawn credit that deliveries in progress may still use
+	unacked []int64
+}
+
+// TestConsumerHistories checks that credit and shared prefetch are never exceeded or leaked, and
+// that a record is settled only after a consumer has accepted it.
+func TestConsumerHistories(t *testing.T) { eachSeed(t, consumerHistory) }
+
+func consumerHistory(t *testing.T, rng *rand.Rand) {
+	const records, prefetch = 1500, 5
+	c := newCluster(t)
+	queues := []*testQueue{c.newQueue(group1, 0), c.newQueue(kernel.Location{Group: 2}, 1)}
+	var (
+		consumers []*historyConsumer
+		pools     []*kernel.SharedPrefetch
+		accepted  = map[*historyConsumer]map[int64]bool{}
+	)
+	for _, q := range queues {
+		q.fill(records, 1)
+	}
+	for node := range c.nodes {
+		pool, pooled := kernel.NewSharedPrefetch(prefetch), new(atomic.Int64)
+		pools = append(pools, pool)
+		for i := range 4 {
+			h := &historyConsumer{}
+			if i >= 2 {
+				h.pool, h.pooled = pool, pooled
+			}
+			h.consumer = queues[i%2].join(node, kernel.ConsumerOptions{SharedPrefetch: h.pool})
+			h.onDeliver = func(batch []kernel.Delivery) {
+				if h.credit -= len(batch); h.credit+h.owed < 0 {
+					t.Errorf("violation: %d deliveries exceed the credit", -h.credit-h.owed)
+				}
+				if h.pool != nil && pooled.Add(int64(len(batch))) > prefetch {
+					t.Errorf("violation: deliveries exceed the shared prefetch of %d", prefetch)
+				}
+				for _, d := range batch {
+					h.unacked = append(h.unacked, d.Offset)
+				}
+			}
+			if consumers = append(consumers, h); len(consumers) <= 2 {
+				accepted[h] = map[int64]bool{}
+			} else {
+				accepted[h] = accepted[consumers[i%2]]
+			}
+		}
+	}
+	step := func(h *historyConsumer, calm bool) {
+		h.mu.Lock()
+		defer h.mu.Unlock()
+		n := len(h.unacked)
+		if !calm {
+			n = rng.IntN(n + 1)
+		}
+		for _, offset := range h.unacked[:n] {
+			if calm || rng.IntN(10) > 0 {
+				accepted[h][offset] = true
+				h.Settle(kernel.Accept, 0, offset, offset)
+			} else {
+				h.Settle(kernel.Release, 0, offset, offset)
+			}
+		}
+		if h.unacked = h.unacked[n:]; h.pool != nil {
+			h.pooled.Add(int64(-n))
+			h.pool.Put(n)
+		}
+		grant := max(8-h.credit, 0)
+		if !calm && rng.IntN(20) == 0 {
+			grant = -max(h.credit, 0)
+			h.owed = max(h.owed, -grant)
+		}
+		h.credit += grant
+		h.Credit(grant)
+	}
+	for range 40 {
+		for range rng.IntN(200) {
+			step(consumers[rng.IntN(len(consumers))], false)
+			runtime.Gosched()
+		}
+		switch q := queues[rng.IntN(2)]; rng.IntN(4) {
+		case 0:
+			c.nodes[rng.IntN(3)].breakStreams()
+		case 1:
+			c.depose(q.loc)
+		default:
+			q.moveTo(rng.IntN(3))
+		}
+	}
+	for i, q := range queues {
+		q.moveTo(rng.IntN(3))
+		eventually(t, "the queue is empty", func() bool {
+			for _, h := range consumers {
+				step(h, true)
+			}
+			ready, held, _ := q.store.Count(q.id)
+			return ready+held == 0
+		})
+		if got := len(accepted[consumers[i]]); got != records {
+			t.Errorf("violation: the queue is empty after %d of its %d records were accepted", got, records)
+		}
+	}
+	for _, h := range consumers {
+		h.Leave()
+		step(h, true)
+		if h.ended != nil {
+			t.Errorf("violation: a consumer ended with %v", h.ended)
+		}
+	}
+	for _, pool := range pools {
+		if free := pool.Take(&remoteMember{}, 2*prefetch); free != prefetch {
+			t.Errorf("violation: %d units of the shared prefetch are free at the end, want %d", free, prefetch)
+		}
+	}
+}
+
+func TestMutants(t *testing.T) {
+	slow.Skip(t)
+	histories := []string{"TRIVIUM_HISTORIES=100"}
+	mutants.Check(t, mutants.Run{Test: "TestAppendHistories", Env: histories, Finding: "violation: .*"},
+		"confirm-on-broken-link", "resend-unknown", "resend-out-of-order")
+	mutants.Check(t, mutants.Run{
+		Test: "(TestConsumerHistories|TestExclusiveConsumerEndsAtFailover|TestHolderKeepsItsRecords)", Env: []string{"TRIVIUM_HISTORIES=3"},
+		Finding: "(violation|exclusive consumer|acks without a leader): .*",
+	}, "credit-twice", "exclusive-rejoins", "lost-acks")
+}

@@ -1,0 +1,250 @@
+package datagroup
+
+import (
+	"fmt"
+	"slices"
+	"testing"
+
+	"github.com/trivium-mq/trivium/kernel"
+)
+
+// eachMove runs a test for a consumer on node 0 whose leader moves in each possible way.
+func eachMove(t *testing.T, run func(t *testing.T, q *testQueue, next int)) {
+	for _, move := range [][2]int{{0, 0}, {0, 1}, {1, 0}, {1, 2}} {
+		t.Run(fmt.Sprintf("%d to %d", move[0], move[1]), func(t *testing.T) {
+			run(t, newCluster(t).newQueue(group1, move[0]), move[1])
+		})
+	}
+}
+
+// fail ends the term and waits until its members have left the store, as after a real failover.
+func (q *testQueue) fail(of *consumer) {
+	q.t.Helper()
+	q.depose(q.loc)
+	of.awaitDetached()
+	eventually(q.t, "the term's consumers have left", func() bool {
+		_, _, consumers := q.store.Count(q.id)
+		return consumers == 0
+	})
+}
+
+func TestRejoinWithRemainingCredit(t *testing.T) {
+	eachMove(t, func(t *testing.T, q *testQueue, next int) {
+		q.fill(2, 1)
+		c := q.join(0, kernel.ConsumerOptions{})
+		c.Credit(3)
+		c.expect(0, 1)
+		q.fail(c)
+		c.Settle(kernel.Accept, 0, 0, 0) // ignored
+		c.Credit(2)
+		q.fill(3, 1)
+		q.moveTo(next)
+		c.expect(0, 1, 0, 1, 2)
+		q.awaitCounts(2, 3)
+		if !c.got[2].Redelivered || !q.joined()[1].Options.WasActive || c.ended != nil {
+			t.Errorf("redelivered = %v, WasActive = %v, ended = %v; want true, true, nil", c.got[2].Redelivered, q.joined()[1].Options.WasActive, c.ended)
+		}
+	})
+}
+
+func TestAcksOfAnEarlierLeader(t *testing.T) {
+	eachMove(t, func(t *testing.T, q *testQueue, next int) {
+		q.fill(3, 1)
+		c := q.join(0, kernel.ConsumerOptions{})
+		c.Credit(2)
+		c.expect(0, 1)
+		q.fail(c)
+		q.moveTo(next)
+		other := q.join(2, kernel.ConsumerOptions{})
+		other.Credit(2)
+		other.expect(0, 1)
+		c.Credit(1)
+		c.expect(0, 1, 2)
+
+		c.Settle(kernel.Accept, 0, 0, 0)
+		if err := c.Commit(t.Context(), []kernel.Ack{{First: 1, Last: 1}}); !kernel.Unserved(err) {
+			t.Errorf("Commit of an earlier leader's delivery = %v, want CodeUnavailable", err)
+		}
+		if err := c.Commit(t.Context(), []kernel.Ack{{First: 2, Last: 2}}); err != nil {
+			t.Errorf("Commit of the new leader's delivery = %v, want success", err)
+		}
+		q.awaitCounts(0, 2)
+	})
+}
+
+func TestHolderKeepsItsRecords(t *testing.T) {
+	eachMove(t, func(t *testing.T, q *testQueue, next int) {
+		q.fill(4, 1)
+		h := q.joinHolder(0)
+		h.Credit(4)
+		h.expect(0, 1, 2, 3)
+		q.fail(h.consumer)
+
+		thief, err := q.store.Join(q.id, kernel.ConsumerOptions{Pull: true}, nil)
+		if err != nil || !thief.Reacquire([]kernel.RecordID{{Offset: 0}})[0] {
+			t.Fatalf("failed to take record 0: %v", err)
+		}
+		h.locked(func() { h.holding = []kernel.RecordID{{Offset: 3}} })
+		h.BindQoS2(kernel.QoS2ID{PacketID: 1, Count: 1}, 0, 0)
+		h.Settle(kernel.Accept, 0, 1, 1)
+		h.BindQoS2(kernel.QoS2ID{PacketID: 2, Count: 2}, 0, 2)
+		h.Credit(9)
+		q.moveTo(next)
+		if err := h.awaitOutcome(h.bound, 2); err != nil {
+			t.Errorf("Bound = %v, want success", err)
+		}
+		h.locked(func() {
+			if _, bound := h.bound[1]; bound || !slices.Equal(h.lost, []kernel.RecordID{{Offset: 0}}) {
+				t.Errorf("lost = %v and its bind has an outcome = %v; want record 0 and false", h.lost, bound)
+			}
+		})
+		if ready, held, _ := q.store.Count(q.id); ready != 0 || held != 3 {
+			t.Errorf("acks without a leader: %d records are ready and %d held, want 0 and 3", ready, held)
+		}
+		h.expect(0, 1, 2, 3)
+	})
+}
+
+func TestPendingQoS2CallIsUnknown(t *testing.T) {
+	q := newCluster(t).newQueue(group1, 1)
+	q.fill(1, 1)
+	h := q.joinHolder(0)
+	h.Credit(1)
+	h.expect(0)
+	q.nodes[0].group(group1).remote.dropRequests()
+	h.BindQoS2(kernel.QoS2ID{PacketID: 1, Count: 1}, 0, 0)
+	q.nodes[0].breakStreams()
+	if err := h.awaitOutcome(h.bound, 1); kernel.CodeOf(err) != kernel.CodeUnknown {
+		t.Errorf("Bound = %v, want CodeUnknown", err)
+	}
+}
+
+// dropRequests loses everything that is sent from now on.
+func (s *memberStream) dropRequests() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.ended = true
+}
+
+func TestQoS2CallsWaitDuringATransfer(t *testing.T) {
+	for node := range 2 {
+		for _, succeeds := range []bool{true, false} {
+			q := newCluster(t).newQueue(group1, 0)
+			q.fill(1, 1)
+			h := q.joinHolder(node)
+			h.Credit(1)
+			h.expect(0)
+			resume := q.nodes[0].Pause(t.Context(), group1)
+			h.BindQoS2(kernel.QoS2ID{PacketID: 1, Count: 1}, 0, 0)
+			if succeeds {
+				q.fail(h.consumer)
+				q.moveTo(2)
+			}
+			resume()
+			if err := h.awaitOutcome(h.bound, 1); err != nil {
+				t.Errorf("node %d, transfer succeeds = %v: Bound = %v, want success", node, succeeds, err)
+			}
+		}
+	}
+}
+
+func TestExclusiveConsumerEndsAtFailover(t *testing.T) {
+	eachMove(t, func(t *testing.T, q *testQueue, next int) {
+		c := q.join(0, kernel.ConsumerOptions{Exclusive: true})
+		q.fail(c)
+		q.moveTo(next)
+		c.until("the consumer has ended or joined again", func() bool { return c.ended != nil || len(q.joined()) > 1 })
+		if kernel.CodeOf(c.ended) != kernel.CodeFenced {
+			t.Errorf("exclusive consumer: Ended(%v), want CodeFenced", c.ended)
+		}
+	})
+}
+
+func TestConsumerOfAProcess(t *testing.T) {
+	q := newCluster(t).newQueue(kernel.Location{Process: 1}, 0)
+	c := q.join(1, kernel.ConsumerOptions{Exclusive: true})
+	q.nodes[1].breakStreams()
+	eventually(t, "the consumer has joined again", func() bool { return len(q.joined()) == 2 })
+	q.endProcess(1)
+	c.until("the consumer has ended", func() bool { return c.ended != nil })
+	if kernel.CodeOf(c.ended) != kernel.CodeDropped {
+		t.Errorf("Ended(%v), want CodeDropped", c.ended)
+	}
+}
+
+func TestReplayResumes(t *testing.T) {
+	eachMove(t, func(t *testing.T, q *testQueue, next int) {
+		q.fill(2, 1)
+		c := q.join(0, kernel.ConsumerOptions{Exclusive: true, Replay: &kernel.Replay{}})
+		c.Credit(2)
+		c.expect(0, 1)
+		q.fail(c)
+		q.moveTo(next)
+		eventually(t, "the consumer has joined again", func() bool { return len(q.joined()) == 2 })
+		if got := q.joined()[1].Options.Replay.Resume; !slices.Equal(got, []int64{2}) {
+			t.Errorf("Resume = %v, want [2]", got)
+		}
+	})
+}
+
+func TestAcquireWaitsForALeader(t *testing.T) {
+	eachMove(t, func(t *testing.T, q *testQueue, next int) {
+		q.fill(1, 1)
+		c := q.join(0, kernel.ConsumerOptions{Pull: true})
+		q.fail(c)
+		go q.moveTo(next)
+		got := 0
+		if err := c.Acquire(1, func(batch []kernel.Delivery, _ int64) { got = len(batch) }); err != nil || got != 1 {
+			t.Errorf("Acquire = %d records, %v; want 1", got, err)
+		}
+	})
+}
+
+func TestUnresponsiveNode(t *testing.T) {
+	const records, size = 200, 256 << 10
+	q := newCluster(t).newQueue(group1, 0)
+	c := q.join(1, kernel.ConsumerOptions{})
+	thaw := q.nodes[1].freeze()
+	c.Credit(records)
+	q.fill(records, size)
+	local := q.nodes[0].group(group1).local
+	local.mu.Lock()
+	stream := local.consumers[q.nodes[1].id]
+	local.mu.Unlock()
+	eventually(t, "the consumer is throttled", func() bool {
+		stream.mu.Lock()
+		defer stream.mu.Unlock()
+		return len(stream.throttled) > 0
+	})
+	if _, held, _ := q.store.Count(q.id); held*size > 4*outboxBytes {
+		t.Errorf("%d bytes were taken for a node that does not read, want at most %d", held*size, 4*outboxBytes)
+	}
+	thaw()
+	c.until("all records are delivered", func() bool { return len(c.got) == records })
+	if got := c.offsets(); !slices.IsSorted(got) {
+		t.Errorf("delivered offsets = %v, want them in order", got)
+	}
+
+	q.nodes[1].freeze()
+	q.endProcess(2)
+	q.awaitCounts(records, 0)
+	eventually(t, "the member is abandoned", func() bool {
+		q.joinMu.Lock()
+		defer q.joinMu.Unlock()
+		return q.abandoned == 1
+	})
+}
+
+func TestManyMembersRejoin(t *testing.T) {
+	const n = 3000
+	q := newCluster(t).newQueue(group1, 0)
+	for range n {
+		q.join(0, kernel.ConsumerOptions{})
+	}
+	q.moveTo(1)
+	eventually(t, "all members have joined again", func() bool {
+		q.joinMu.Lock()
+		defer q.joinMu.Unlock()
+		return len(q.joins) == 2*n
+	})
+}
