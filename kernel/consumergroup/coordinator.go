@@ -128,7 +128,7 @@ func (s *Service) Metadata(by Epoch, group string) ([]byte, error) {
 
 // PutMetadata stores a group's members and assignments for the next coordinator; nil deletes
 // them. Errors: CodeTooLarge, CodePressure (disk full; the stored value is unchanged).
-func (s *Service) PutMetadata(by Epoch, group string, value []byte) error {
+func (s *Service) PutMetadata(ctx context.Context, by Epoch, group string, value []byte) error {
 	if len(value) > maxGroupMetadata {
 		return kernel.Errorf(kernel.CodeTooLarge, kindGroup, group, "consumer group metadata exceeds %d bytes", maxGroupMetadata)
 	}
@@ -139,7 +139,7 @@ func (s *Service) PutMetadata(by Epoch, group string, value []byte) error {
 	if !e.store.leader.Store().HasSpace(len(value)) {
 		return kernel.Errorf(kernel.CodePressure, "", "", "no disk space for consumer group metadata")
 	}
-	return e.store.put([]datagroup.KV{{Key: groupPrefix(metadataPrefix, e.tenant, group), Value: value}})
+	return e.store.leader.Put(ctx, []datagroup.KV{{Key: groupPrefix(metadataPrefix, e.tenant, group), Value: value}})
 }
 
 // StoredGroups returns the names of the groups that have offsets, and of up to 10,000 groups

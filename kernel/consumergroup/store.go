@@ -78,8 +78,7 @@ type store struct {
 	sweepDue chan struct{} // capacity 1
 }
 
-// put writes entries in the leader's term. It ignores the caller's context, so that a write
-// completes before a later one starts.
+// put writes entries in the leader's term. It waits for at most commitTimeout.
 func (st *store) put(entries []datagroup.KV) error {
 	if len(entries) == 0 {
 		return nil

@@ -13,7 +13,6 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/edge"
 )
 
 // Produce, versions 3-13. Versions 0-2 are advertised but refused, because old
@@ -269,7 +268,7 @@ func (p *producer) begin(req *kmsg.ProduceRequest, r *reply) *produceCall {
 
 // append publishes a validated batch and records its result in part.
 func (p *producer) append(call *produceCall, part *kmsg.ProduceResponseTopicPartition, t *kernel.Topic, q *kmsg.ProduceRequestTopicPartition) {
-	if start, _, ok := p.conn.srv.cfg.Replica.PartitionUsage(t.ID, q.Partition); ok {
+	if start, _, ok := p.conn.srv.node.PartitionUsage(t, q.Partition); ok {
 		part.LogStartOffset = start
 	}
 	token := p.allocSlot(produceSlot{call: call, part: part, topic: t.Name, records: kernel.Batch(q.Records).Count(), bytes: len(q.Records)})
@@ -281,18 +280,13 @@ func (p *producer) append(call *produceCall, part *kmsg.ProduceResponseTopicPart
 	}
 }
 
-// publish publishes a batch. Without a leader it blocks the connection's reader, which
-// preserves the order of batches. After an unknown outcome it refuses all batches: the
-// connection is closed as if the broker had crashed, and the client resends them in
-// order.
+// publish publishes a batch. After an unknown outcome it refuses all batches: the connection is
+// closed as if the broker had crashed, and the client resends them in order.
 func (p *producer) publish(t *kernel.Topic, q *kmsg.ProduceRequestTopicPartition, token uint64) error {
-	for !p.broken.Load() {
-		err := p.to.ToPartition(t, q.Partition, q.Records, token)
-		if err != error(edge.ErrUnlinked) || p.conn.client.Await(p.conn.drain) != nil {
-			return err
-		}
+	if p.broken.Load() {
+		return errAfterUnknownOutcome
 	}
-	return errAfterUnknownOutcome
+	return p.to.ToPartition(t, q.Partition, q.Records, token)
 }
 
 // errAfterUnknownOutcome refuses the batches that follow one with an unknown outcome.

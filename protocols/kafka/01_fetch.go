@@ -11,7 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/broker"
+	"github.com/trivium-mq/trivium/kernel/datagroup"
 )
 
 // Fetch, versions 4-18.
@@ -65,9 +65,9 @@ type fetch struct {
 	correlation int32
 	topics      []fetchTopic
 	parts       []fetchPart // of all topics, in order
-	read        broker.LogRead
+	read        datagroup.LogRead
 
-	reservation broker.FetchReservation // share of the node's fetch memory
+	reservation datagroup.FetchReservation // share of the node's fetch memory
 }
 
 type fetchTopic struct {
@@ -96,11 +96,11 @@ func (f *fetch) add(q *kmsg.FetchRequestTopic) {
 		qp := &q.Partitions[i]
 		p := fetchPart{index: qp.Partition, code: code, read: -1, start: -1, end: -1}
 		if p.code == 0 {
-			p.code = f.conn.srv.checkEpoch(qp.CurrentLeaderEpoch)
+			p.code = f.conn.srv.checkEpoch(t, qp.CurrentLeaderEpoch)
 		}
 		if p.code == 0 {
 			p.read = len(f.read.Parts)
-			f.read.Parts = append(f.read.Parts, broker.LogPart{Topic: t.ID, Index: qp.Partition, Offset: qp.FetchOffset, MaxBytes: int(qp.PartitionMaxBytes)})
+			f.read.Parts = append(f.read.Parts, datagroup.LogPart{Topic: t.ID, Index: qp.Partition, Offset: qp.FetchOffset, MaxBytes: int(qp.PartitionMaxBytes)})
 		} else {
 			f.read.Wait = 0 // report errors without waiting
 		}
@@ -133,17 +133,13 @@ func (f *fetch) readAll(ctx context.Context) error {
 	calling, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer context.AfterFunc(f.conn.drain, cancel)()
-	err := f.conn.client.ReadLogs(calling, &f.read)
+	f.conn.client.ReadLogs(calling, &f.read)
 	if ctx.Err() != nil {
 		return context.Cause(ctx)
 	}
 	for i := range f.parts {
 		p := &f.parts[i]
 		if p.read < 0 {
-			continue
-		}
-		if err != nil {
-			p.code = kerr.NotLeaderForPartition.Code
 			continue
 		}
 		part := &f.read.Parts[p.read]

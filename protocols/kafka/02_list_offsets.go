@@ -1,11 +1,14 @@
 package kafka
 
 import (
+	"context"
+
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/broker"
+	"github.com/trivium-mq/trivium/kernel/datagroup"
+	"github.com/trivium-mq/trivium/kernel/rpc"
 )
 
 // ListOffsets, versions 0-10.
@@ -50,7 +53,7 @@ func (c *conn) handleListOffsets(req *kmsg.ListOffsetsRequest, resp *kmsg.ListOf
 			if code != 0 {
 				continue
 			}
-			if rp.ErrorCode = c.srv.checkEpoch(q.CurrentLeaderEpoch); rp.ErrorCode != 0 {
+			if rp.ErrorCode = c.srv.checkEpoch(t, q.CurrentLeaderEpoch); rp.ErrorCode != 0 {
 				continue
 			}
 			if named[topicPartition{qt.Topic, q.Partition}] > 1 {
@@ -62,7 +65,7 @@ func (c *conn) handleListOffsets(req *kmsg.ListOffsetsRequest, resp *kmsg.ListOf
 				rp.ErrorCode = code
 				continue
 			}
-			queries.add(t, q.Partition, point, q.Timestamp, func(a *broker.LogAnswer) { c.fillOffset(rp, q, req.Version, a) })
+			queries.add(t, q.Partition, point, q.Timestamp, func(a *datagroup.LogAnswer) { fillListedOffset(rp, q, req.Version, a) })
 		}
 		resp.Topics = append(resp.Topics, rt)
 	}
@@ -81,46 +84,46 @@ func noOffset(partition int32, code int16) kmsg.ListOffsetsResponseTopicPartitio
 	return out
 }
 
-// fillOffset copies a lookup result into the response.
-func (c *conn) fillOffset(rp *kmsg.ListOffsetsResponseTopicPartition, q *kmsg.ListOffsetsRequestTopicPartition, version int16, a *broker.LogAnswer) {
+// fillListedOffset copies a lookup result into the response.
+func fillListedOffset(rp *kmsg.ListOffsetsResponseTopicPartition, q *kmsg.ListOffsetsRequestTopicPartition, version int16, a *datagroup.LogAnswer) {
 	if rp.ErrorCode = topicCode(a.Err); rp.ErrorCode != 0 || a.Offset < 0 {
 		return
 	}
-	rp.Offset, rp.Timestamp, rp.LeaderEpoch = a.Offset, a.Timestamp, c.srv.cfg.Epoch()
+	rp.Offset, rp.Timestamp, rp.LeaderEpoch = a.Offset, a.Timestamp, a.Epoch
 	if version == 0 && q.MaxNumOffsets > 0 {
 		rp.OldStyleOffsets = []int64{a.Offset}
 	}
 }
 
 // noPoint is a log position that no partition has.
-const noPoint = broker.LogPoint(255)
+const noPoint = datagroup.LogPoint(255)
 
 // pointAt maps the timestamp of a request to a log position.
-func pointAt(version int16, ts int64) (p broker.LogPoint, code int16) {
+func pointAt(version int16, ts int64) (p datagroup.LogPoint, code int16) {
 	switch {
 	case ts == timeLatest:
-		return broker.LogEnd, 0
+		return datagroup.LogEnd, 0
 	case ts == timeEarliest, ts == timeEarliestLocal && version >= 8:
-		return broker.LogStart, 0
+		return datagroup.LogStart, 0
 	case ts == timeMax && version >= 7:
-		return broker.LogNewest, 0
+		return datagroup.LogNewest, 0
 	case ts == timeLatestTiered && version >= 9:
 		return noPoint, 0
 	case ts < 0:
 		return 0, kerr.UnsupportedVersion.Code
 	}
-	return broker.LogTime, 0
+	return datagroup.LogTime, 0
 }
 
 // offsetQueries batches offset lookups into one call to the broker.
 type offsetQueries struct {
-	list []broker.LogQuery
-	fill []func(*broker.LogAnswer)
+	list []datagroup.LogQuery
+	fill []func(*datagroup.LogAnswer)
 }
 
 // add queues a lookup; fill receives its result.
-func (q *offsetQueries) add(t *kernel.Topic, partition int32, p broker.LogPoint, ts int64, fill func(*broker.LogAnswer)) {
-	q.list = append(q.list, broker.LogQuery{Topic: t.ID, Index: partition, Point: p, Time: ts})
+func (q *offsetQueries) add(t *kernel.Topic, partition int32, p datagroup.LogPoint, ts int64, fill func(*datagroup.LogAnswer)) {
+	q.list = append(q.list, datagroup.LogQuery{Topic: t.ID, Index: partition, Point: p, Time: ts})
 	q.fill = append(q.fill, fill)
 }
 
@@ -129,12 +132,12 @@ func (q *offsetQueries) run(c *conn) {
 	if len(q.list) == 0 {
 		return
 	}
-	answers, err := c.client.LogOffsets(c.ctx, q.list)
-	for i, fill := range q.fill {
-		a := broker.LogAnswer{Offset: -1, Timestamp: -1, Err: err}
-		if err == nil {
-			a = answers[i]
+	ctx, cancel := context.WithTimeout(c.ctx, leaderWaitTimeout)
+	defer cancel()
+	for i, a := range c.client.LogOffsets(ctx, q.list) {
+		if kernel.Unserved(a.Err) { // a lookup has no effect, so its outcome does not matter
+			a.Err = rpc.ErrNotLeader
 		}
-		fill(&a)
+		q.fill[i](&a)
 	}
 }

@@ -20,8 +20,8 @@ import (
 // v10: topic IDs; v12: topics may be requested by ID alone
 // v13: top-level error code, always 0
 //
-// A new topic has a leader at once; LEADER_NOT_AVAILABLE means that the cluster has no
-// leader. A listing contains the topics on which the user has any permission; naming
+// A new topic has a leader at once; LEADER_NOT_AVAILABLE means that the topic's data
+// group has none, or that this node cannot reach a majority. A listing contains the topics on which the user has any permission; naming
 // another one returns TOPIC_AUTHORIZATION_FAILED. Non-durable queues, filter topics
 // and topics whose name is too long are hidden.
 
@@ -34,7 +34,7 @@ func (c *conn) handleMetadata(req *kmsg.MetadataRequest, resp *kmsg.MetadataResp
 		b.NodeID, b.Host, b.Port = one.id, one.host, one.port
 		resp.Brokers = append(resp.Brokers, b)
 	}
-	resp.ClusterID, resp.ControllerID = &c.srv.cfg.ClusterID, view.leader
+	resp.ClusterID, resp.ControllerID = &c.srv.cfg.ClusterID, view.controller()
 	if req.IncludeClusterAuthorizedOperations {
 		resp.AuthorizedOperations = c.clusterOperations()
 	}
@@ -45,12 +45,13 @@ func (c *conn) handleMetadata(req *kmsg.MetadataRequest, resp *kmsg.MetadataResp
 			out.Topic = new("") // not nullable yet
 		}
 		if t := found.topic; t != nil {
+			g := view.group(t.Location)
 			out.Partitions = make([]kmsg.MetadataResponseTopicPartition, t.Partitions)
 			for i := range out.Partitions {
 				p := &out.Partitions[i]
 				p.Default()
-				p.Partition, p.ErrorCode, p.Leader, p.LeaderEpoch = int32(i), view.partitionCode(), view.leader, view.epoch
-				p.Replicas, p.ISR, p.OfflineReplicas = view.replicas, view.isr, view.offline
+				p.Partition, p.ErrorCode, p.Leader, p.LeaderEpoch = int32(i), g.code, g.leader, g.epoch
+				p.Replicas, p.ISR, p.OfflineReplicas = g.replicas, g.isr, g.offline
 			}
 		}
 		if req.IncludeTopicAuthorizedOperations && found.hasOperations() {
@@ -113,11 +114,11 @@ func byID(name *string, id kernel.TopicID) bool { return name == nil || id != ke
 // cannot be listed it closes the connection, because responses have no field for that
 // error and an empty list would tell clients that their topics were deleted.
 func (c *conn) allTopics() (list []foundTopic) {
-	topics, err := c.client.Topics(c.ctx)
-	if err != nil {
+	if err := c.awaitLease(); err != nil {
 		c.end(fmt.Errorf("list topics: %w", err))
+		return nil
 	}
-	for _, t := range topics {
+	for _, t := range c.client.Topics() {
 		if name, ok := visible(t); ok {
 			list = append(list, foundAs(t, name))
 		}
@@ -126,7 +127,7 @@ func (c *conn) allTopics() (list []foundTopic) {
 }
 
 func (c *conn) findByID(id kernel.TopicID) foundTopic {
-	t, code := c.topicByID(id, false)
+	t, code := c.topicByID(id)
 	if code != 0 {
 		return foundTopic{id: id, code: code}
 	}
@@ -135,7 +136,7 @@ func (c *conn) findByID(id kernel.TopicID) foundTopic {
 }
 
 func (c *conn) findByName(name string, create bool) foundTopic {
-	t, code := c.topic(name, false)
+	t, code := c.topic(name)
 	if code == kerr.UnknownTopicOrPartition.Code && create {
 		t, code = c.createTopic(name)
 	}

@@ -5,7 +5,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/broker"
+	"github.com/trivium-mq/trivium/kernel/consumergroup"
 )
 
 // OffsetCommit, versions 0-10.
@@ -18,20 +18,16 @@ import (
 //
 // The response is sent after the offsets are persisted.
 
-// maxOffsetMetadata is Kafka's offset.metadata.max.bytes.
-const maxOffsetMetadata = 4096
-
 func (c *conn) handleOffsetCommit(req *kmsg.OffsetCommitRequest, resp *kmsg.OffsetCommitResponse) {
 	generation := req.Generation
 	if req.Version < 1 {
 		generation = -1
 	}
-	refused := c.checkCoordinator(req.Group)
-	by := c.srv.coordinators.epoch() // read before the membership check, so that a later epoch change fences the commit
+	epoch, refused := c.coordinateGroup(req.Group) // before the membership check, so that a later epoch fences the commit
 	if refused == 0 {
 		refused = int16(c.srv.groups.Commit(c.groupKey(req.Group), req.MemberID, value(req.InstanceID), generation))
 	}
-	var commits []broker.OffsetCommit
+	var commits []consumergroup.Offset
 	var stored []*int16 // error code fields of the partitions in commits
 	resp.Topics = make([]kmsg.OffsetCommitResponseTopic, len(req.Topics))
 	for i := range req.Topics {
@@ -51,10 +47,10 @@ func (c *conn) handleOffsetCommit(req *kmsg.OffsetCommitRequest, resp *kmsg.Offs
 				rp.ErrorCode = code
 			case qp.Partition < 0 || qp.Partition >= t.Partitions:
 				rp.ErrorCode = kerr.UnknownTopicOrPartition.Code
-			case len(value(qp.Metadata)) > maxOffsetMetadata:
+			case len(value(qp.Metadata)) > consumergroup.MaxOffsetMetadata:
 				rp.ErrorCode = kerr.OffsetMetadataTooLarge.Code
 			default:
-				commits = append(commits, broker.OffsetCommit{
+				commits = append(commits, consumergroup.Offset{
 					Topic: t.ID, Partition: qp.Partition, Offset: qp.Offset, LeaderEpoch: qp.LeaderEpoch, Metadata: value(qp.Metadata),
 				})
 				stored = append(stored, &rp.ErrorCode)
@@ -64,16 +60,15 @@ func (c *conn) handleOffsetCommit(req *kmsg.OffsetCommitRequest, resp *kmsg.Offs
 	if len(commits) == 0 {
 		return
 	}
-	code := c.commitCode(c.client.CommitOffsets(c.ctx, by, req.Group, commits))
+	code := commitCode(c.client.CommitOffsets(epoch, req.Group, commits))
 	for _, p := range stored {
 		*p = code
 	}
 }
 
 // commitCode is groupCode for a write that is fenced by the coordinator epoch.
-func (c *conn) commitCode(err error) int16 {
+func commitCode(err error) int16 {
 	if err != nil && kernel.CodeOf(err) == kernel.CodeFenced {
-		c.srv.coordinators.invalidate()
 		return kerr.NotCoordinator.Code
 	}
 	return groupCode(err)

@@ -9,7 +9,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/broker"
+	"github.com/trivium-mq/trivium/kernel/consumergroup"
 )
 
 // OffsetFetch, versions 0-10.
@@ -62,11 +62,11 @@ func (c *conn) handleOffsetFetch(req *kmsg.OffsetFetchRequest, resp *kmsg.Offset
 func (c *conn) fetchGroup(version int16, q *kmsg.OffsetFetchRequestGroup) kmsg.OffsetFetchResponseGroup {
 	out := kmsg.NewOffsetFetchResponseGroup()
 	out.Group = q.Group
-	offsets, err := c.client.Offsets(c.ctx, q.Group)
+	offsets, err := c.committedOffsets(q.Group)
 	if err != nil && kernel.CodeOf(err) != kernel.CodeNotFound {
 		out.ErrorCode = groupCode(err)
 	}
-	slices.SortFunc(offsets, func(a, b broker.OffsetCommit) int { return compareOffsets(a, b.Topic, b.Partition) })
+	slices.SortFunc(offsets, func(a, b consumergroup.Offset) int { return compareOffsets(a, b.Topic, b.Partition) })
 	if q.Topics == nil {
 		out.Topics = c.allOffsets(offsets)
 		return out
@@ -94,28 +94,28 @@ func (c *conn) fetchGroup(version int16, q *kmsg.OffsetFetchRequestGroup) kmsg.O
 
 // findOffset sets rp to the committed offset of a partition, if there is one. offsets
 // must be sorted.
-func findOffset(offsets []broker.OffsetCommit, topic kernel.TopicID, index int32, rp *kmsg.OffsetFetchResponseGroupTopicPartition) {
-	at := func(o broker.OffsetCommit, index int32) int { return compareOffsets(o, topic, index) }
+func findOffset(offsets []consumergroup.Offset, topic kernel.TopicID, index int32, rp *kmsg.OffsetFetchResponseGroupTopicPartition) {
+	at := func(o consumergroup.Offset, index int32) int { return compareOffsets(o, topic, index) }
 	if i, ok := slices.BinarySearchFunc(offsets, index, at); ok {
 		fillOffset(rp, &offsets[i])
 	}
 }
 
-func compareOffsets(o broker.OffsetCommit, topic kernel.TopicID, index int32) int {
+func compareOffsets(o consumergroup.Offset, topic kernel.TopicID, index int32) int {
 	return cmp.Or(bytes.Compare(o.Topic[:], topic[:]), cmp.Compare(o.Partition, index))
 }
 
-func fillOffset(rp *kmsg.OffsetFetchResponseGroupTopicPartition, o *broker.OffsetCommit) {
+func fillOffset(rp *kmsg.OffsetFetchResponseGroupTopicPartition, o *consumergroup.Offset) {
 	rp.Partition, rp.Offset, rp.LeaderEpoch, rp.Metadata = o.Partition, o.Offset, o.LeaderEpoch, &o.Metadata
 }
 
 // allOffsets returns a group's committed offsets for all topics that still exist.
-func (c *conn) allOffsets(offsets []broker.OffsetCommit) []kmsg.OffsetFetchResponseGroupTopic {
+func (c *conn) allOffsets(offsets []consumergroup.Offset) []kmsg.OffsetFetchResponseGroupTopic {
 	topics := []kmsg.OffsetFetchResponseGroupTopic{}
 	for i := range offsets {
 		o := &offsets[i]
 		if n := len(topics); n == 0 || topics[n-1].TopicID != o.Topic {
-			t, code := c.topicByID(o.Topic, false)
+			t, code := c.topicByID(o.Topic)
 			if code != 0 {
 				continue
 			}

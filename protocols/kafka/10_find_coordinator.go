@@ -3,8 +3,6 @@ package kafka
 import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
-
-	"github.com/trivium-mq/trivium/kernel/broker"
 )
 
 // FindCoordinator, versions 0-6.
@@ -13,30 +11,21 @@ import (
 // v4: several keys (KIP-699)
 // v5, v6: more error codes, share groups (KIP-890, KIP-932)
 //
-// The leader coordinates consumer groups and share groups. Transactions are
-// refused with TRANSACTIONAL_ID_AUTHORIZATION_FAILED, which every client treats as
+// The leader of the tenant's home group coordinates its consumer groups and share groups.
+// Transactions are refused with TRANSACTIONAL_ID_AUTHORIZATION_FAILED, which every client treats as
 // fatal; librdkafka would retry INVALID_REQUEST until it times out. Other key types
 // get INVALID_REQUEST; only Kafka brokers look for a share coordinator.
 
 func (c *conn) handleFindCoordinator(req *kmsg.FindCoordinatorRequest, resp *kmsg.FindCoordinatorResponse) {
-	brokers := c.brokers()
-	nodes, err := c.srv.coordinators.view(c.ctx, 0) // once for all keys, because it may block
+	to, known := brokerByNode(c.brokers(), c.coordinatorNode())
 	find := func(key string) kmsg.FindCoordinatorResponseCoordinator {
 		one := kmsg.NewFindCoordinatorResponseCoordinator()
 		one.Key, one.NodeID, one.Port = key, -1, -1
 		if one.ErrorCode, one.ErrorMessage = checkCoordinatorType(req.CoordinatorType); one.ErrorCode == 0 {
 			one.ErrorCode = c.authorizeGroup(key)
 		}
-		if one.ErrorCode != 0 {
-			return one
-		}
-		if err != nil {
-			one.ErrorCode = groupCode(err)
-			return one
-		}
-		group := c.groupKey(key)
-		to, known := brokerByNode(brokers, broker.Coordinator(nodes, group.Tenant, group.Group).Node)
 		switch {
+		case one.ErrorCode != 0:
 		case !known:
 			one.ErrorCode = kerr.CoordinatorNotAvailable.Code
 		default:

@@ -57,7 +57,7 @@ func (c *conn) describeGroup(name string) (d group.Description, code int16) {
 	if ok {
 		return d, 0
 	}
-	switch offsets, err := c.client.Offsets(c.ctx, name); {
+	switch offsets, err := c.committedOffsets(name); {
 	case err != nil:
 		return d, groupCode(err)
 	case len(offsets) == 0:

@@ -17,16 +17,25 @@ import (
 const groupType = "classic"
 
 func (c *conn) handleListGroups(req *kmsg.ListGroupsRequest, resp *kmsg.ListGroupsResponse) {
-	c.listClassicGroups(req, resp)
+	epoch, code := c.coordinate()
+	if code != 0 {
+		// Clients ask every broker. An empty list is correct only if another one coordinates.
+		if node := c.coordinatorNode(); node == "" || node == c.srv.cfg.Node {
+			resp.ErrorCode = kerr.CoordinatorNotAvailable.Code
+		}
+		return
+	}
+	c.listClassicGroups(epoch, req, resp)
 	c.listShareGroups(req, resp)
 }
 
-func (c *conn) listClassicGroups(req *kmsg.ListGroupsRequest, resp *kmsg.ListGroupsResponse) {
+func (c *conn) listClassicGroups(epoch uint64, req *kmsg.ListGroupsRequest, resp *kmsg.ListGroupsResponse) {
 	if !matchesFilter(req.TypesFilter, groupType) {
 		return
 	}
-	if err := c.loadGroups(); err != nil {
-		resp.ErrorCode = groupCode(err)
+	withOffsets, err := c.loadGroups(epoch)
+	if err != nil {
+		resp.ErrorCode = kerr.CoordinatorNotAvailable.Code
 		return
 	}
 	list := c.srv.groups.List(c.client.Identity().Tenant)
@@ -34,13 +43,8 @@ func (c *conn) listClassicGroups(req *kmsg.ListGroupsRequest, resp *kmsg.ListGro
 	for _, d := range list {
 		listed[d.Group] = true
 	}
-	withOffsets, err := c.client.OffsetGroups(c.ctx)
-	if err != nil {
-		resp.ErrorCode = groupCode(err)
-		return
-	}
 	for _, name := range withOffsets {
-		if !listed[name] && c.isCoordinator(name) { // a group that never had members has no protocol type
+		if !listed[name] { // a group that never had members has no protocol type
 			list = append(list, group.Description{Key: c.groupKey(name), State: group.Empty})
 		}
 	}

@@ -8,7 +8,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/broker"
+	"github.com/trivium-mq/trivium/kernel/topology"
 )
 
 // CreateTopics, versions 0-7.
@@ -37,7 +37,7 @@ func (c *conn) handleCreateTopics(req *kmsg.CreateTopicsRequest, resp *kmsg.Crea
 		if code != 0 {
 			out.ErrorMessage = optional(text)
 		} else {
-			out.TopicID, out.NumPartitions, out.ReplicationFactor = t.ID, t.Partitions, int16(len(c.clusterView().replicas))
+			out.TopicID, out.NumPartitions, out.ReplicationFactor = t.ID, t.Partitions, int16(len(c.clusterView().group(t.Location).replicas))
 			for _, s := range topicSettings(c.srv, t) {
 				rc := kmsg.NewCreateTopicsResponseTopicConfig()
 				rc.Name, rc.Value, rc.Source, rc.ReadOnly = s.name, &s.value, int8(s.source), s.fixed
@@ -57,14 +57,14 @@ func (c *conn) create(q *kmsg.CreateTopicsRequestTopic, validate, twice bool) (t
 	if !ok {
 		return nil, kerr.InvalidTopicException.Code, "a topic name must have 1 to 249 characters from a-z A-Z 0-9 . _ -"
 	}
-	switch code := c.authorize(kernel.Configure, broker.KindTopic, name); code {
+	switch code := c.authorize(kernel.Configure, topology.KindTopic, name); code {
 	case 0:
 	case kerr.TopicAuthorizationFailed.Code:
 		return nil, code, fmt.Sprintf("user is not authorized to create topic '%s'", q.Topic)
 	default:
 		return nil, code, "no leader is available"
 	}
-	spec := broker.TopicSpec{Name: name, Retention: kernel.RetainWeek}
+	spec := topology.TopicSpec{Name: name, Retention: kernel.RetainWeek}
 	if spec.Partitions, code, text = c.partitionCount(q); code != 0 {
 		return nil, code, text
 	}
@@ -79,14 +79,11 @@ func (c *conn) create(q *kmsg.CreateTopicsRequestTopic, validate, twice bool) (t
 	if err != nil {
 		return nil, kerr.InvalidConfig.Code, err.Error()
 	}
-	t = &kernel.Topic{Name: name, Partitions: spec.Partitions, Retention: spec.Retention}
+	t = &kernel.Topic{Name: name, Partitions: spec.Partitions, Retention: spec.Retention, Location: c.client.Home()}
 	t.Configure(config)
 	spec.Retention, spec.Config = t.Retention, t.Config
-	switch _, err := c.client.Topic(c.ctx, name, false); {
-	case err == nil:
+	if _, exists := c.client.Topic(name); exists {
 		return nil, kerr.TopicAlreadyExists.Code, fmt.Sprintf("topic '%s' already exists", q.Topic)
-	case kernel.CodeOf(err) != kernel.CodeNotFound:
-		return nil, topicCode(err), err.Error()
 	}
 	if validate {
 		return t, 0, ""
@@ -114,11 +111,11 @@ func assignable(replicas, nodes []int32) bool {
 }
 
 // partitionCount validates the requested replica placement and returns the number of
-// partitions. The placement has no other effect, because every node replicates every
-// partition.
+// partitions. The placement has no other effect, because a topic gets the replicas of its
+// data group.
 func (c *conn) partitionCount(q *kmsg.CreateTopicsRequestTopic) (n int32, code int16, text string) {
 	n = q.NumPartitions
-	nodes := c.clusterView().replicas
+	nodes := c.clusterView().nodeIDs()
 	if len(q.ReplicaAssignment) > 0 {
 		if n != -1 || q.ReplicationFactor != -1 {
 			return 0, kerr.InvalidRequest.Code, "with an assignment, partition count and replication factor must be -1"
@@ -140,8 +137,8 @@ func (c *conn) partitionCount(q *kmsg.CreateTopicsRequestTopic) (n int32, code i
 	if n == -1 {
 		n = c.srv.auto.AutoCreatePartitions
 	}
-	if n < 1 || n > broker.MaxPartitions {
-		return 0, kerr.InvalidPartitions.Code, fmt.Sprintf("the number of partitions must be between 1 and %d", broker.MaxPartitions)
+	if n < 1 || n > topology.MaxPartitions {
+		return 0, kerr.InvalidPartitions.Code, fmt.Sprintf("the number of partitions must be between 1 and %d", topology.MaxPartitions)
 	}
 	return n, 0, ""
 }

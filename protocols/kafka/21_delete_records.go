@@ -17,14 +17,10 @@ import (
 // response is sent after the new start is persisted.
 
 func (c *conn) handleDeleteRecords(req *kmsg.DeleteRecordsRequest, resp *kmsg.DeleteRecordsResponse) {
-	b, leaderErr := c.leader()
 	for _, qt := range req.Topics {
 		rt := kmsg.NewDeleteRecordsResponseTopic()
 		rt.Topic = qt.Topic
 		t, code := c.topicFor(kernel.Configure, false, kernel.TopicID{}, qt.Topic)
-		if code == 0 {
-			code = topicCode(leaderErr)
-		}
 		for _, qp := range qt.Partitions {
 			rp := kmsg.NewDeleteRecordsResponseTopicPartition()
 			rp.Partition, rp.LowWatermark, rp.ErrorCode = qp.Partition, -1, code
@@ -32,7 +28,7 @@ func (c *conn) handleDeleteRecords(req *kmsg.DeleteRecordsRequest, resp *kmsg.De
 				rp.ErrorCode = kerr.OffsetOutOfRange.Code
 			}
 			if rp.ErrorCode == 0 {
-				start, err := b.DeleteRecords(c.ctx, t.ID, qp.Partition, qp.Offset)
+				start, err := c.client.DeleteRecords(c.ctx, t.ID, qp.Partition, qp.Offset)
 				if rp.ErrorCode = topicCode(err); err == nil {
 					rp.LowWatermark = start
 				}

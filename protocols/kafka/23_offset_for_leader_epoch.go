@@ -5,7 +5,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/broker"
+	"github.com/trivium-mq/trivium/kernel/datagroup"
 )
 
 // OffsetForLeaderEpoch, versions 2-4.
@@ -18,7 +18,6 @@ import (
 
 func (c *conn) handleOffsetForLeaderEpoch(req *kmsg.OffsetForLeaderEpochRequest, resp *kmsg.OffsetForLeaderEpochResponse) {
 	var queries offsetQueries
-	epoch := c.srv.cfg.Epoch()
 	for _, qt := range req.Topics {
 		rt := kmsg.NewOffsetForLeaderEpochResponseTopic()
 		rt.Topic = qt.Topic
@@ -29,13 +28,13 @@ func (c *conn) handleOffsetForLeaderEpoch(req *kmsg.OffsetForLeaderEpochRequest,
 			rp.Default()
 			rp.Partition, rp.ErrorCode = q.Partition, code
 			if code == 0 {
-				rp.ErrorCode = c.srv.checkEpoch(q.CurrentLeaderEpoch)
+				rp.ErrorCode = c.srv.checkEpoch(t, q.CurrentLeaderEpoch)
 			}
 			if rp.ErrorCode != 0 {
 				continue
 			}
-			queries.add(t, q.Partition, broker.LogEnd, 0, func(a *broker.LogAnswer) {
-				if rp.ErrorCode = topicCode(a.Err); rp.ErrorCode == 0 && q.LeaderEpoch >= 0 && q.LeaderEpoch <= epoch {
+			queries.add(t, q.Partition, datagroup.LogEnd, 0, func(a *datagroup.LogAnswer) {
+				if rp.ErrorCode = topicCode(a.Err); rp.ErrorCode == 0 && q.LeaderEpoch >= 0 && q.LeaderEpoch <= a.Epoch {
 					rp.EndOffset, rp.LeaderEpoch = a.Offset, q.LeaderEpoch
 				}
 			})
@@ -46,8 +45,8 @@ func (c *conn) handleOffsetForLeaderEpoch(req *kmsg.OffsetForLeaderEpochRequest,
 }
 
 // checkEpoch compares a client's leader epoch with the current one (KIP-320).
-func (s *Server) checkEpoch(epoch int32) int16 {
-	now := s.cfg.Epoch()
+func (s *Server) checkEpoch(t *kernel.Topic, epoch int32) int16 {
+	now := s.leaderEpoch(t)
 	switch {
 	case epoch > now:
 		return kerr.UnknownLeaderEpoch.Code

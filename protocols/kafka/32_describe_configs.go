@@ -35,7 +35,7 @@ func (c *conn) handleDescribeConfigs(req *kmsg.DescribeConfigsRequest, resp *kms
 func (c *conn) settingsOf(q *kmsg.DescribeConfigsRequestResource) (s []setting, code int16, text string) {
 	switch q.ResourceType {
 	case kmsg.ConfigResourceTypeTopic:
-		t, code := c.topic(q.ResourceName, false)
+		t, code := c.topic(q.ResourceName)
 		if code != 0 {
 			return nil, code, "topic does not exist or is not accessible"
 		}

@@ -7,7 +7,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/broker"
+	"github.com/trivium-mq/trivium/kernel/topology"
 )
 
 // AlterConfigs, versions 0-2.
@@ -95,7 +95,7 @@ func (c *conn) alterTopic(kafkaName string, update kernel.ConfigUpdate) (code in
 	if !ok {
 		return kerr.InvalidTopicException.Code, "invalid topic name"
 	}
-	switch err := c.client.AlterConfig(c.ctx, broker.KindTopic, name, update); {
+	switch err := c.client.AlterConfig(c.ctx, topology.KindTopic, name, update); {
 	case err == nil:
 		return 0, ""
 	case kernel.CodeOf(err) == kernel.CodeInvalid:

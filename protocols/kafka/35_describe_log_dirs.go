@@ -11,13 +11,13 @@ import (
 // v3: top-level error code (KIP-784)
 // v4: total and usable bytes of the volume (KIP-827)
 //
-// A node reports its own replica, in one directory. The request needs the administrator
+// A node reports its own replicas, in one directory. The request needs the administrator
 // or monitoring tag, and lists only topics of the user's tenant on which the user has a
 // permission. Null topics means all; unknown topics and partitions are omitted. A size
 // counts the retained batches, so a message routed to several queues counts for each.
 
 func (c *conn) handleDescribeLogDirs(req *kmsg.DescribeLogDirsRequest, resp *kmsg.DescribeLogDirsResponse) {
-	if err := c.client.Await(c.ctx); err != nil {
+	if err := c.awaitLease(); err != nil {
 		resp.ErrorCode = kerr.LeaderNotAvailable.Code
 		return
 	}
@@ -31,9 +31,8 @@ func (c *conn) handleDescribeLogDirs(req *kmsg.DescribeLogDirsRequest, resp *kms
 			wanted[topicPartition{qt.Topic, index}] = true
 		}
 	}
-	replica := c.srv.cfg.Replica
 	dir := kmsg.NewDescribeLogDirsResponseDir()
-	dir.Dir, dir.TotalBytes, dir.UsableBytes = replica.DiskUsage()
+	dir.Dir, dir.TotalBytes, dir.UsableBytes = c.srv.node.DiskUsage()
 	for _, found := range c.allTopics() {
 		rt := kmsg.NewDescribeLogDirsResponseDirTopic()
 		rt.Topic = *found.name
@@ -41,7 +40,7 @@ func (c *conn) handleDescribeLogDirs(req *kmsg.DescribeLogDirsRequest, resp *kms
 			if req.Topics != nil && !wanted[topicPartition{rt.Topic, index}] {
 				continue
 			}
-			if _, size, ok := replica.PartitionUsage(found.id, index); ok {
+			if _, size, ok := c.srv.node.PartitionUsage(found.topic, index); ok {
 				rp := kmsg.NewDescribeLogDirsResponseDirTopicPartition()
 				rp.Partition, rp.Size = index, size
 				rt.Partitions = append(rt.Partitions, rp)

@@ -10,7 +10,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/edge"
+	"github.com/trivium-mq/trivium/kernel/access"
 )
 
 // SaslAuthenticate, versions 0-2.
@@ -22,14 +22,14 @@ import (
 // authorization ID must be empty or the user. SCRAM (RFC 5802) takes two requests. The
 // user may be "tenant:user".
 //
-// If the credentials cannot be checked, for example without a leader, the connection
+// If the credentials cannot be checked, for example without a quorum, the connection
 // is closed. Clients then reconnect, whereas they treat an error code as fatal.
 
 // saslState is the progress of a connection's SASL exchange.
 type saslState struct {
-	mechanism string     // negotiated mechanism, or ""
-	bare      bool       // the exchange comes in frames without headers (SaslHandshake v0)
-	scram     edge.Scram // nil before its first message
+	mechanism string        // negotiated mechanism, or ""
+	bare      bool          // the exchange comes in frames without headers (SaslHandshake v0)
+	scram     *access.Scram // nil before its first message
 }
 
 func (c *conn) handleSASLAuthenticate(req *kmsg.SASLAuthenticateRequest, r *reply) {
@@ -71,11 +71,11 @@ func (c *conn) handleSASLAuthenticate(req *kmsg.SASLAuthenticateRequest, r *repl
 // once (Kafka's connection.failed.authentication.delay.ms).
 const authFailureDelay = 100 * time.Millisecond
 
-// awaitLeader waits up to leaderWaitTimeout for a leader, which checks credentials.
-func (c *conn) awaitLeader(ctx context.Context) error {
+// awaitReady waits up to leaderWaitTimeout until this node can check credentials.
+func (c *conn) awaitReady(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, leaderWaitTimeout)
 	defer cancel()
-	return c.srv.node.Await(ctx)
+	return c.srv.node.WaitReady(ctx)
 }
 
 // isTransient reports whether a login failed for a reason other than its credentials.
@@ -115,7 +115,7 @@ func (c *conn) sasl(msg []byte) (challenge []byte, err error) {
 	defer cancel()
 	defer context.AfterFunc(c.drain, cancel)()
 	id, done := kernel.Identity{}, true
-	switch err = c.awaitLeader(ctx); {
+	switch err = c.awaitReady(ctx); {
 	case err != nil:
 	case c.auth.mechanism == mechanismPlain:
 		id, err = c.plain(ctx, msg)

@@ -14,9 +14,8 @@ import (
 // v2: flexible
 // v3: THROTTLING_QUOTA_EXCEEDED, never returned (KIP-599)
 //
-// Only the leader handles the request; other nodes return NOT_CONTROLLER. An assignment is
-// validated but has no effect, because every node replicates every partition. The timeout
-// is ignored: the response is sent after the partitions are persisted.
+// An assignment is validated but has no effect, because all partitions of a topic are in one
+// data group. The timeout is ignored: the response is sent after the partitions are persisted.
 
 func (c *conn) handleCreatePartitions(req *kmsg.CreatePartitionsRequest, resp *kmsg.CreatePartitionsResponse) {
 	named := make(map[string]int, len(req.Topics))
@@ -42,10 +41,6 @@ func (c *conn) handleCreatePartitions(req *kmsg.CreatePartitionsRequest, resp *k
 
 // createPartitions grows one topic, or only validates the request.
 func (c *conn) createPartitions(q *kmsg.CreatePartitionsRequestTopic, validate bool) (code int16, text *string) {
-	b, err := c.leader()
-	if err != nil {
-		return controllerCode(err), message(err)
-	}
 	t, code := c.topicFor(kernel.Configure, false, kernel.TopicID{}, q.Topic)
 	if code != 0 {
 		return forController(code), nil
@@ -54,14 +49,14 @@ func (c *conn) createPartitions(q *kmsg.CreatePartitionsRequestTopic, validate b
 		if added := int(q.Count - t.Partitions); len(q.Assignment) != added {
 			return kerr.InvalidReplicaAssignment.Code, new(fmt.Sprintf("%d partitions are added, but %d are assigned", added, len(q.Assignment)))
 		}
-		nodes := c.clusterView().replicas
+		nodes := c.clusterView().nodeIDs()
 		for _, a := range q.Assignment {
 			if !assignable(a.Replicas, nodes) {
 				return kerr.InvalidReplicaAssignment.Code, new("partitions must be assigned to distinct, existing brokers")
 			}
 		}
 	}
-	err = b.AddPartitions(t.Name, q.Count, validate)
+	err := c.client.AddPartitions(t.Name, q.Count, validate)
 	if err != nil && kernel.CodeOf(err) == kernel.CodeInvalid {
 		return kerr.InvalidPartitions.Code, message(err)
 	}

@@ -22,7 +22,8 @@ func (c *conn) handleDeleteGroups(req *kmsg.DeleteGroupsRequest, resp *kmsg.Dele
 
 // deleteGroup deletes one group and returns the error code.
 func (c *conn) deleteGroup(name string) int16 {
-	if code := c.checkCoordinator(name); code != 0 {
+	epoch, code := c.coordinateGroup(name)
+	if code != 0 {
 		return code
 	}
 	if _, code := c.describeGroup(name); code == kerr.GroupIDNotFound.Code {
@@ -33,5 +34,5 @@ func (c *conn) deleteGroup(name string) int16 {
 	if err := c.srv.groups.Delete(c.ctx, c.groupKey(name)); err != group.OK {
 		return int16(err)
 	}
-	return groupCode(c.client.DeleteOffsets(c.ctx, name))
+	return commitCode(c.client.DeleteOffsets(epoch, name))
 }

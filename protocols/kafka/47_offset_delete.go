@@ -6,7 +6,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/broker"
+	"github.com/trivium-mq/trivium/kernel/consumergroup"
 	"github.com/trivium-mq/trivium/protocols/kafka/group"
 )
 
@@ -17,12 +17,8 @@ import (
 // type is not "consumer".
 
 func (c *conn) handleOffsetDelete(req *kmsg.OffsetDeleteRequest, resp *kmsg.OffsetDeleteResponse) {
-	if resp.ErrorCode = c.checkCoordinator(req.Group); resp.ErrorCode != 0 {
-		return
-	}
-	by := c.srv.coordinators.epoch()
-	b, err := c.leader()
-	if resp.ErrorCode = groupCode(err); err != nil {
+	epoch, code := c.coordinateGroup(req.Group)
+	if resp.ErrorCode = code; code != 0 {
 		return
 	}
 	d, code := c.describeGroup(req.Group)
@@ -35,7 +31,7 @@ func (c *conn) handleOffsetDelete(req *kmsg.OffsetDeleteRequest, resp *kmsg.Offs
 		return
 	}
 	subscribed := subscribedTopics(d.Members)
-	var list []broker.OffsetCommit
+	var list []consumergroup.Offset
 	for _, qt := range req.Topics {
 		rt := kmsg.NewOffsetDeleteResponseTopic()
 		rt.Topic = qt.Topic
@@ -51,7 +47,7 @@ func (c *conn) handleOffsetDelete(req *kmsg.OffsetDeleteRequest, resp *kmsg.Offs
 			case subscribed(qt.Topic):
 				rp.ErrorCode = kerr.GroupSubscribedToTopic.Code
 			default:
-				list = append(list, broker.OffsetCommit{Topic: t.ID, Partition: qp.Partition})
+				list = append(list, consumergroup.Offset{Topic: t.ID, Partition: qp.Partition})
 			}
 			rt.Partitions = append(rt.Partitions, rp)
 		}
@@ -60,7 +56,7 @@ func (c *conn) handleOffsetDelete(req *kmsg.OffsetDeleteRequest, resp *kmsg.Offs
 	if len(list) == 0 {
 		return
 	}
-	if resp.ErrorCode = c.commitCode(b.DeletePartitionOffsets(c.ctx, by, req.Group, list)); resp.ErrorCode != 0 {
+	if resp.ErrorCode = commitCode(c.client.DeletePartitionOffsets(epoch, req.Group, list)); resp.ErrorCode != 0 {
 		resp.Topics = nil
 	}
 }

@@ -17,7 +17,7 @@ func (c *conn) handleDescribeCluster(req *kmsg.DescribeClusterRequest, resp *kms
 		resp.ErrorCode, resp.ErrorMessage = kerr.UnsupportedEndpointType.Code, &text
 		return
 	}
-	resp.ClusterID, resp.ControllerID = c.srv.cfg.ClusterID, c.clusterView().leader
+	resp.ClusterID, resp.ControllerID = c.srv.cfg.ClusterID, c.clusterView().controller()
 	for _, one := range c.knownBrokers() {
 		if one.down && !req.IncludeFencedBrokers {
 			continue

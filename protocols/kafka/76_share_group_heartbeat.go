@@ -10,7 +10,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/broker"
+	"github.com/trivium-mq/trivium/kernel/topology"
 )
 
 // ShareGroupHeartbeat, version 1 (KIP-932). Version 0 was an early access version that
@@ -30,8 +30,7 @@ func (c *conn) handleShareGroupHeartbeat(req *kmsg.ShareGroupHeartbeatRequest, r
 		resp.ErrorCode, resp.ErrorMessage = kerr.InvalidRequest.Code, &problem
 		return
 	}
-	b, code := c.shareCoordinator(req.GroupID)
-	if resp.ErrorCode = code; code != 0 {
+	if resp.ErrorCode = c.checkShareCoordinator(req.GroupID); resp.ErrorCode != 0 {
 		return
 	}
 	key, now := c.groupKey(req.GroupID), time.Now()
@@ -51,7 +50,7 @@ func (c *conn) handleShareGroupHeartbeat(req *kmsg.ShareGroupHeartbeatRequest, r
 			return
 		}
 	}
-	stored, err := b.GroupConfig(req.GroupID)
+	stored, err := c.client.GroupConfig(req.GroupID)
 	if err != nil {
 		resp.ErrorCode, resp.ErrorMessage = groupCode(err), message(err)
 		return
@@ -67,7 +66,7 @@ func (c *conn) handleShareGroupHeartbeat(req *kmsg.ShareGroupHeartbeatRequest, r
 	if req.SubscribedTopicNames != nil {
 		m.topics = slices.Compact(slices.Sorted(slices.Values(req.SubscribedTopicNames)))
 	}
-	if m.assignment, err = assignShareTopics(b, req.GroupID, config, m.topics); err != nil {
+	if m.assignment, err = c.assignShareTopics(req.GroupID, config, m.topics); err != nil {
 		resp.ErrorCode, resp.ErrorMessage = shareAdminCode(err), message(err)
 		return
 	}
@@ -107,11 +106,11 @@ func checkShareHeartbeat(req *kmsg.ShareGroupHeartbeatRequest) string {
 }
 
 // assignShareTopics opens the group on each of the topics that exist and returns those.
-func assignShareTopics(b *broker.Conn, group string, config groupConfig, topics []string) (list []shareAssignment, _ error) {
+func (c *conn) assignShareTopics(group string, config groupConfig, topics []string) (list []shareAssignment, _ error) {
 	for _, k := range topics {
-		t, err := leaderTopic(b, k)
+		t, err := c.readableTopic(k)
 		if err == nil {
-			err = b.OpenShareGroup(config.spec(group, t.ID))
+			err = c.client.OpenShareGroup(config.spec(group, t.ID))
 		}
 		switch {
 		case err == nil:
@@ -123,18 +122,18 @@ func assignShareTopics(b *broker.Conn, group string, config groupConfig, topics 
 	return list, nil
 }
 
-// leaderTopic looks up a visible topic by its Kafka name and checks the permission to
+// readableTopic looks up a visible topic by its Kafka name and checks the permission to
 // read it. Errors: CodeAccessRefused, CodeNotFound.
-func leaderTopic(b *broker.Conn, k string) (*kernel.Topic, error) {
+func (c *conn) readableTopic(k string) (*kernel.Topic, error) {
 	if name, ok := topicName(k); ok {
-		if !b.May(kernel.Read, broker.KindTopic, name) {
-			return nil, kernel.Errorf(kernel.CodeAccessRefused, broker.KindTopic, name, "access to topic '%s' refused for user '%s'", name, b.Identity().User)
+		if !c.client.May(kernel.Read, topology.KindTopic, name) {
+			return nil, kernel.Errorf(kernel.CodeAccessRefused, topology.KindTopic, name, "access to topic '%s' refused for user '%s'", name, c.client.Identity().User)
 		}
-		if t, ok := b.Topic(name); ok {
+		if t, ok := c.client.Topic(name); ok {
 			if _, ok := visible(t); ok {
 				return t, nil
 			}
 		}
 	}
-	return nil, kernel.Errorf(kernel.CodeNotFound, broker.KindTopic, k, "the topic does not exist")
+	return nil, kernel.Errorf(kernel.CodeNotFound, topology.KindTopic, k, "the topic does not exist")
 }

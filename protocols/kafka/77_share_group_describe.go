@@ -31,18 +31,17 @@ func (c *conn) handleShareGroupDescribe(req *kmsg.ShareGroupDescribeRequest, res
 }
 
 func (c *conn) describeShareGroup(out *kmsg.ShareGroupDescribeResponseGroup) (code int16) {
-	b, code := c.shareCoordinator(out.GroupID)
-	if code != 0 {
+	if code := c.checkShareCoordinator(out.GroupID); code != 0 {
 		return code
 	}
-	topics := shareTopics(b, out.GroupID)
+	topics := c.shareTopics(out.GroupID)
 	epoch, members := c.srv.shareMembers.describe(c.groupKey(out.GroupID))
 	if len(topics) == 0 && len(members) == 0 {
 		out.ErrorMessage = optional("the share group does not exist")
 		return kerr.GroupIDNotFound.Code
 	}
 	refused := func(k string) bool {
-		_, err := leaderTopic(b, k)
+		_, err := c.readableTopic(k)
 		return kernel.CodeOf(err) == kernel.CodeAccessRefused
 	}
 	for _, m := range members {

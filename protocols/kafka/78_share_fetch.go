@@ -11,7 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/broker"
+	"github.com/trivium-mq/trivium/kernel/datagroup"
 )
 
 // ShareFetch, versions 1-2 (KIP-932).
@@ -184,7 +184,7 @@ func (f *shareFetch) prepare() {
 			}
 		}
 		if e.code == 0 {
-			f.topics = append(f.topics, &topicFetch{shareTopic: t, reservation: broker.FetchReservation{Of: s.conn.srv.fetches}})
+			f.topics = append(f.topics, &topicFetch{shareTopic: t, reservation: datagroup.FetchReservation{Of: s.conn.srv.fetches}})
 		}
 	}
 }
@@ -275,7 +275,6 @@ func (f *shareFetch) fetchRound(ctx context.Context, topics []*topicFetch, recor
 
 // addRecords adds the result of each topic to the response.
 func (f *shareFetch) addRecords() {
-	epoch := f.session.conn.srv.cfg.Epoch()
 	for _, t := range f.topics {
 		if t.err != nil { // the consumer has ended, so it holds no records
 			t.leave()
@@ -286,7 +285,7 @@ func (f *shareFetch) addRecords() {
 		}
 		for _, got := range t.acquired {
 			p := f.partition(t.id, got.index)
-			p.Records, p.AcquiredRecords = got.batches.Bytes(epoch), got.ranges
+			p.Records, p.AcquiredRecords = got.batches.Bytes(t.epoch), got.ranges
 		}
 	}
 }
@@ -309,7 +308,7 @@ func (f *shareFetch) release() {
 // StartFetch until Done.
 type topicFetch struct {
 	*shareTopic
-	reservation    broker.FetchReservation // share of the node's fetch memory
+	reservation    datagroup.FetchReservation // share of the node's fetch memory
 	maxBytes       int
 	records, bytes int
 	acquired       []*acquiredRecords

@@ -4,7 +4,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/broker"
+	"github.com/trivium-mq/trivium/kernel/datagroup/datagrouppb"
 )
 
 // DescribeShareGroupOffsets, versions 0-1 (KIP-932).
@@ -22,31 +22,30 @@ func (c *conn) handleDescribeShareGroupOffsets(req *kmsg.DescribeShareGroupOffse
 		}
 		out := kmsg.NewDescribeShareGroupOffsetsResponseGroup()
 		out.GroupID = q.GroupID
-		var b *broker.Conn
-		if b, out.ErrorCode = c.shareCoordinator(q.GroupID); out.ErrorCode == 0 {
+		if out.ErrorCode = c.checkShareCoordinator(q.GroupID); out.ErrorCode == 0 {
 			if q.Topics == nil {
 				describedAll[q.GroupID] = true
-				for _, g := range shareTopics(b, q.GroupID) {
+				for _, g := range c.shareTopics(q.GroupID) {
 					k, _ := visible(g.Topic)
 					q.Topics = append(q.Topics, kmsg.DescribeShareGroupOffsetsRequestGroupTopic{Topic: k, Partitions: shareAssignment{partitions: g.Topic.Partitions}.indexes()})
 				}
 			}
 			for _, t := range q.Topics {
-				out.Topics = append(out.Topics, c.describeShareOffsets(b, q.GroupID, t.Topic, t.Partitions))
+				out.Topics = append(out.Topics, c.describeShareOffsets(q.GroupID, t.Topic, t.Partitions))
 			}
 		}
 		resp.Groups = append(resp.Groups, out)
 	}
 }
 
-func (c *conn) describeShareOffsets(b *broker.Conn, group, topic string, partitions []int32) kmsg.DescribeShareGroupOffsetsResponseGroupTopic {
+func (c *conn) describeShareOffsets(group, topic string, partitions []int32) kmsg.DescribeShareGroupOffsetsResponseGroupTopic {
 	out := kmsg.NewDescribeShareGroupOffsetsResponseGroupTopic()
 	out.Topic = topic
-	var progress []broker.Progress
-	t, err := leaderTopic(b, topic)
+	var progress []*datagrouppb.Progress
+	t, err := c.readableTopic(topic)
 	if err == nil {
 		out.TopicID = t.ID
-		progress, err = b.ShareGroupOffsets(group, t.ID)
+		progress, err = c.client.ShareGroupOffsets(group, t.ID)
 	}
 	for _, index := range partitions {
 		p := kmsg.NewDescribeShareGroupOffsetsResponseGroupTopicPartition()
@@ -55,7 +54,7 @@ func (c *conn) describeShareOffsets(b *broker.Conn, group, topic string, partiti
 			p.ErrorCode, p.ErrorMessage = shareAdminCode(err), message(err)
 		}
 		if index >= 0 && int(index) < len(progress) {
-			p.StartOffset, p.Lag, p.LeaderEpoch = progress[index].Floor, progress[index].Unsettled, c.srv.cfg.Epoch()
+			p.StartOffset, p.Lag, p.LeaderEpoch = progress[index].Floor, progress[index].Unsettled, c.srv.leaderEpoch(t)
 		}
 		out.Partitions = append(out.Partitions, p)
 	}

@@ -3,8 +3,6 @@ package kafka
 import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
-
-	"github.com/trivium-mq/trivium/kernel/broker"
 )
 
 // AlterShareGroupOffsets, version 0 (KIP-932).
@@ -13,28 +11,28 @@ import (
 // are clamped to the bounds of the log, and delivery counts are reset.
 
 func (c *conn) handleAlterShareGroupOffsets(req *kmsg.AlterShareGroupOffsetsRequest, resp *kmsg.AlterShareGroupOffsetsResponse) {
-	b, code := c.shareCoordinator(req.GroupID)
-	if code == 0 && c.shareGroupInUse(req.GroupID, shareTopics(b, req.GroupID)) {
+	code := c.checkShareCoordinator(req.GroupID)
+	if code == 0 && c.shareGroupInUse(req.GroupID, c.shareTopics(req.GroupID)) {
 		code = kerr.NonEmptyGroup.Code
 	}
 	if resp.ErrorCode = code; code != 0 {
 		return
 	}
-	config, err := b.GroupConfig(req.GroupID)
+	config, err := c.client.GroupConfig(req.GroupID)
 	if err != nil {
 		resp.ErrorCode, resp.ErrorMessage = groupCode(err), message(err)
 		return
 	}
 	for i := range req.Topics {
-		resp.Topics = append(resp.Topics, alterShareOffsets(b, req.GroupID, config, &req.Topics[i]))
+		resp.Topics = append(resp.Topics, c.alterShareOffsets(req.GroupID, config, &req.Topics[i]))
 	}
 }
 
-func alterShareOffsets(b *broker.Conn, group string, config groupConfig, q *kmsg.AlterShareGroupOffsetsRequestTopic) kmsg.AlterShareGroupOffsetsResponseTopic {
+func (c *conn) alterShareOffsets(group string, config groupConfig, q *kmsg.AlterShareGroupOffsetsRequestTopic) kmsg.AlterShareGroupOffsetsResponseTopic {
 	out := kmsg.NewAlterShareGroupOffsetsResponseTopic()
 	out.Topic = q.Topic
 	offsets := map[int32]int64{}
-	t, err := leaderTopic(b, q.Topic)
+	t, err := c.readableTopic(q.Topic)
 	for _, qp := range q.Partitions {
 		p := kmsg.NewAlterShareGroupOffsetsResponseTopicPartition()
 		p.Partition = qp.Partition
@@ -53,7 +51,7 @@ func alterShareOffsets(b *broker.Conn, group string, config groupConfig, q *kmsg
 		out.TopicID = t.ID
 	}
 	if len(offsets) > 0 {
-		err = b.SetShareGroupOffsets(config.spec(group, t.ID), offsets)
+		err = c.client.SetShareGroupOffsets(config.spec(group, t.ID), offsets)
 	}
 	for i := range out.Partitions {
 		if p := &out.Partitions[i]; err != nil && p.ErrorCode == 0 {

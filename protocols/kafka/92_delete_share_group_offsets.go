@@ -11,11 +11,10 @@ import (
 // protocol. A queue or an MQTT subscription gets POLICY_VIOLATION.
 
 func (c *conn) handleDeleteShareGroupOffsets(req *kmsg.DeleteShareGroupOffsetsRequest, resp *kmsg.DeleteShareGroupOffsetsResponse) {
-	b, code := c.shareCoordinator(req.GroupID)
-	if resp.ErrorCode = code; code != 0 {
+	if resp.ErrorCode = c.checkShareCoordinator(req.GroupID); resp.ErrorCode != 0 {
 		return
 	}
-	switch topics := shareTopics(b, req.GroupID); {
+	switch topics := c.shareTopics(req.GroupID); {
 	case c.shareGroupInUse(req.GroupID, topics):
 		resp.ErrorCode = kerr.NonEmptyGroup.Code
 		return
@@ -26,10 +25,10 @@ func (c *conn) handleDeleteShareGroupOffsets(req *kmsg.DeleteShareGroupOffsetsRe
 	for _, q := range req.Topics {
 		out := kmsg.NewDeleteShareGroupOffsetsResponseTopic()
 		out.Topic = q.Topic
-		t, err := leaderTopic(b, q.Topic)
+		t, err := c.readableTopic(q.Topic)
 		if err == nil {
 			out.TopicID = t.ID
-			err = b.DeleteShareGroup(req.GroupID, t.ID)
+			err = c.client.DeleteShareGroup(req.GroupID, t.ID)
 		}
 		out.ErrorCode, out.ErrorMessage = shareAdminCode(err), message(err)
 		resp.Topics = append(resp.Topics, out)

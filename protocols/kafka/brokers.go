@@ -6,13 +6,14 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kerr"
 
+	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/protocols/listener"
 )
 
 // Broker describes a cluster node for Metadata responses.
 type Broker struct {
 	ID int32
-	// Node is the node's Raft name, as returned by listener.Via.
+	// Node is the node's Raft ID.
 	Node string
 	// Plain and Secure are the HOST:PORT for clients without and with TLS, or empty if
 	// unknown.
@@ -25,7 +26,7 @@ type Broker struct {
 // advertisedBroker is a broker with the address advertised to one client.
 type advertisedBroker struct {
 	id   int32
-	node string // its Raft name
+	node string // its Raft ID
 	endpoint
 	down bool
 }
@@ -36,11 +37,10 @@ func (c *conn) brokers() []advertisedBroker {
 	return slices.DeleteFunc(c.knownBrokers(), func(b advertisedBroker) bool { return b.down })
 }
 
-// knownBrokers is brokers including the nodes that are down. The node that the client is
-// connected to is listed with the address the client used, unless an advertised address
-// is configured.
+// knownBrokers is brokers including the nodes that are down. This node is listed with the
+// address that the client used, unless an advertised address is configured.
 func (c *conn) knownBrokers() []advertisedBroker {
-	here, via := c.srv.cfg.NodeID, listener.Via(c.net)
+	here := c.srv.cfg.NodeID
 	all := c.srv.cfg.Brokers()
 	host, port := c.srv.advertised(c.net)
 	out := make([]advertisedBroker, 0, len(all)+1)
@@ -52,7 +52,7 @@ func (c *conn) knownBrokers() []advertisedBroker {
 			text = b.Secure
 		}
 		switch at, err := parseAdvertise(text); {
-		case b.ID == here && via == "", b.Node == via && via != "" && (err != nil || at.host == ""):
+		case b.ID == here:
 			r.endpoint = endpoint{host, port}
 		case err == nil && at.host != "":
 			r.endpoint = at
@@ -70,12 +70,28 @@ func (c *conn) knownBrokers() []advertisedBroker {
 	return out
 }
 
-// clusterView is the placement of partitions as advertised to one client. It is the same
-// for all partitions: every node is a replica, and the cluster leader leads.
+// brokerByNode returns the broker with the given Raft ID.
+func brokerByNode(list []advertisedBroker, node string) (advertisedBroker, bool) {
+	i := slices.IndexFunc(list, func(r advertisedBroker) bool { return r.node == node })
+	if i < 0 {
+		return advertisedBroker{}, false
+	}
+	return list[i], true
+}
+
+// clusterView is the cluster as advertised to one client in one response.
 type clusterView struct {
-	brokers []advertisedBroker
-	leader  int32 // the leader, this node if the leader has no address, or -1
-	epoch   int32
+	cfg     *Config
+	brokers []advertisedBroker // those that the client can connect to
+	nodes   []Broker           // all, by ID
+	groups  map[kernel.Location]*groupView
+}
+
+// groupView is the placement of all partitions of one data group.
+type groupView struct {
+	leader int32 // -1 if there is none
+	epoch  int32
+	code   int16 // of each partition
 
 	replicas, isr, offline []int32 // sorted broker IDs
 }
@@ -83,31 +99,57 @@ type clusterView struct {
 // clusterView returns the current view for the client.
 func (c *conn) clusterView() *clusterView {
 	cfg := &c.srv.cfg
-	v := &clusterView{brokers: c.brokers(), leader: cfg.Leader(), epoch: cfg.Epoch()}
-	if v.leader >= 0 && !slices.ContainsFunc(v.brokers, func(b advertisedBroker) bool { return b.id == v.leader }) {
-		v.leader = cfg.NodeID // this node forwards to the leader
+	v := &clusterView{cfg: cfg, brokers: c.brokers(), nodes: slices.Clone(cfg.Brokers()), groups: map[kernel.Location]*groupView{}}
+	if !slices.ContainsFunc(v.nodes, func(b Broker) bool { return b.ID == cfg.NodeID }) {
+		v.nodes = append(v.nodes, Broker{ID: cfg.NodeID, Node: cfg.Node})
 	}
-	nodes := slices.Clone(cfg.Brokers())
-	if !slices.ContainsFunc(nodes, func(b Broker) bool { return b.ID == cfg.NodeID }) {
-		nodes = append(nodes, Broker{ID: cfg.NodeID})
-	}
-	slices.SortFunc(nodes, func(a, b Broker) int { return cmp.Compare(a.ID, b.ID) })
-	for _, b := range nodes {
-		v.replicas = append(v.replicas, b.ID)
-		switch {
-		case b.Down:
-			v.offline = append(v.offline, b.ID)
-		case !b.Lagging || b.ID == v.leader:
-			v.isr = append(v.isr, b.ID)
-		}
-	}
+	slices.SortFunc(v.nodes, func(a, b Broker) int { return cmp.Compare(a.ID, b.ID) })
 	return v
 }
 
-// partitionCode is the error code of every partition in metadata.
-func (v *clusterView) partitionCode() int16 {
-	if v.leader < 0 {
-		return kerr.LeaderNotAvailable.Code
+// nodeIDs returns the broker IDs of all nodes.
+func (v *clusterView) nodeIDs() (ids []int32) {
+	for _, b := range v.nodes {
+		ids = append(ids, b.ID)
 	}
-	return 0
+	return ids
+}
+
+// controller returns the broker that leads the catalog, or -1. Any node serves admin requests.
+func (v *clusterView) controller() int32 { return v.group(kernel.Location{}).leader }
+
+// group returns the placement of a Raft group. If the client cannot connect to its leader, this
+// node is named instead and forwards the requests.
+func (v *clusterView) group(l kernel.Location) *groupView {
+	if g := v.groups[l]; g != nil {
+		return g
+	}
+	leader, term := v.cfg.Leader(l.Group)
+	g := &groupView{leader: v.cfg.NodeID, epoch: int32(term)}
+	if leader == "" {
+		g.leader, g.code = -1, kerr.LeaderNotAvailable.Code
+	} else if b, ok := brokerByNode(v.brokers, leader); ok {
+		g.leader = b.id
+	}
+	replicas := v.cfg.Replicas(l.Group)
+	for _, b := range v.nodes {
+		if len(replicas) > 0 && !slices.Contains(replicas, b.Node) && b.Node != leader {
+			continue
+		}
+		g.replicas = append(g.replicas, b.ID)
+		switch {
+		case b.Down:
+			g.offline = append(g.offline, b.ID)
+		case !b.Lagging || b.Node == leader:
+			g.isr = append(g.isr, b.ID)
+		}
+	}
+	v.groups[l] = g
+	return g
+}
+
+// leaderEpoch returns the leader epoch of a topic's partitions (KIP-320).
+func (s *Server) leaderEpoch(t *kernel.Topic) int32 {
+	_, term := s.cfg.Leader(t.Location.Group)
+	return int32(term)
 }

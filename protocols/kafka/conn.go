@@ -39,21 +39,22 @@ var errStopping = errors.New("kafka: server is stopping")
 // conn is one client connection. Its fields belong to the reader goroutine unless a
 // comment says otherwise.
 type conn struct {
-	srv          *Server
-	net          net.Conn
-	log          zerolog.Logger
-	ctx          context.Context // done when the connection ends; for all goroutines
-	end          context.CancelCauseFunc
-	drain        context.Context // done when reading stops and long polls should return; for all goroutines
-	finish       context.CancelFunc
-	frames       frameReader
-	pending      chan *reply
-	waiting      atomic.Int32 // requests awaiting a response; decremented by the writer
-	auth         saslState
-	client       client // set once authenticated; safe for concurrent use
-	produce      producer
-	started      time.Time
-	validRequest bool // set after the first valid request
+	srv           *Server
+	net           net.Conn
+	log           zerolog.Logger
+	ctx           context.Context // done when the connection ends; for all goroutines
+	end           context.CancelCauseFunc
+	drain         context.Context // done when reading stops and long polls should return; for all goroutines
+	finish        context.CancelFunc
+	frames        frameReader
+	pending       chan *reply
+	waiting       atomic.Int32 // requests awaiting a response; decremented by the writer
+	auth          saslState
+	client        client                    // set once authenticated; safe for concurrent use
+	leaseDeadline atomic.Pointer[time.Time] // see awaitLease
+	produce       producer
+	started       time.Time
+	validRequest  bool // set after the first valid request
 	// clientID is the client ID of the latest request.
 	clientID string
 	// shareSessions belongs to the writer goroutine.
@@ -343,7 +344,7 @@ func (c *conn) login(id kernel.Identity, mechanism string) error {
 		Mechanism: mechanism, Secure: listener.Secure(c.net),
 		TLS: kernel.TLSInfo(listener.TLSInfoOf(c.net)), Socket: listener.Traffic{Conn: c.net},
 	}
-	client, err := c.srv.node.Connect(c.ctx, id, info, c.closeGracefully)
+	client, err := c.srv.node.Connect(id, info, c.closeGracefully)
 	if err != nil {
 		return fmt.Errorf("connect: %w", err)
 	}

@@ -1,11 +1,10 @@
 // Package kafka is the Kafka front-end. It has one numbered file per API key;
 // docs/kafka.md lists the same APIs as a table.
 //
-// Metadata names the cluster leader as the leader of all partitions, the controller and
-// the coordinator of all groups. Produce, Fetch and topic lookups go through kernel/edge,
-// which forwards them if they reach a follower. Other handlers use conn.leader, and
-// redirect the client on a follower. The coordinator holds the members of classic groups
-// in memory (package group); the kernel stores committed offsets.
+// Metadata names the leader of each topic's data group. Any node serves Produce, Fetch and the
+// admin requests, so stale metadata only costs a network hop. Share consumers need the topic's
+// leader. The leader of a tenant's home group coordinates the tenant's groups. It holds the
+// members of classic groups in memory (package group); the kernel stores committed offsets.
 //
 // A connection has a reader goroutine, which decodes requests and runs their handlers
 // in order, and a writer goroutine, which sends responses in the same order. Produce,

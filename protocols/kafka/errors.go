@@ -61,11 +61,8 @@ func metadataCode(code int16) int16 {
 
 // groupCode returns the code for an error on a consumer group.
 func groupCode(err error) int16 {
-	switch err {
-	case nil:
+	if err == nil {
 		return 0
-	case errNotLeader:
-		return kerr.NotCoordinator.Code
 	}
 	return codes[kernel.CodeOf(err)].group.Code
 }

@@ -13,7 +13,6 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/broker"
-	"github.com/trivium-mq/trivium/kernel/edge"
 	"github.com/trivium-mq/trivium/protocols/kafka/group"
 	"github.com/trivium-mq/trivium/storage/record"
 )
@@ -23,9 +22,9 @@ type fakeNode struct {
 	mu        sync.Mutex
 	topics    map[string]*kernel.Topic
 	logs      map[kernel.TopicID][]*fakeLog
-	offsets   map[string][]broker.OffsetCommit
+	offsets   map[string][]consumergroup.Offset
 	producers int64
-	counters  broker.Counters
+	counters  traffic.Counters
 	epoch     int32 // leader epoch of fetched batches
 	closed    bool  // refuses anonymous access
 	refuse    error // fails every publish
@@ -43,7 +42,7 @@ type fakeNode struct {
 }
 
 func newFake() *fakeNode {
-	return &fakeNode{settings: *broker.DefaultSettings(), watching: make(chan struct{}, 100), topics: map[string]*kernel.Topic{}, logs: map[kernel.TopicID][]*fakeLog{}, offsets: map[string][]broker.OffsetCommit{}, stored: map[string][]byte{}}
+	return &fakeNode{settings: *broker.DefaultSettings(), watching: make(chan struct{}, 100), topics: map[string]*kernel.Topic{}, logs: map[kernel.TopicID][]*fakeLog{}, offsets: map[string][]consumergroup.Offset{}, stored: map[string][]byte{}}
 }
 
 func (n *fakeNode) Await(context.Context) error { return nil }
@@ -59,7 +58,7 @@ func (n *fakeNode) Admit(_ context.Context, _, user string, _ net.Addr) (kernel.
 	return kernel.Identity{User: user, Tenant: "/"}, nil
 }
 
-func (n *fakeNode) BeginScram(string, string, net.Addr) (edge.Scram, bool) { return nil, false }
+func (n *fakeNode) BeginScram(string, string, net.Addr) (*access.Scram, bool) { return nil, false }
 
 func groupKeyOf(name string) group.Key { return group.Key{Tenant: "/", Group: name} }
 
@@ -121,7 +120,7 @@ func (n *fakeNode) Anonymous(context.Context, string, net.Addr) (kernel.Identity
 	return kernel.Identity{Tenant: "/", Anonymous: true}, nil
 }
 
-func (n *fakeNode) Counters(kernel.Protocol) *broker.Counters { return &n.counters }
+func (n *fakeNode) Counters(kernel.Protocol) *traffic.Counters { return &n.counters }
 
 func (n *fakeNode) Connect(_ context.Context, id kernel.Identity, _ kernel.ConnectionInfo, _ func(error)) (client, error) {
 	return &fakeClient{fakeNode: n, id: id}, nil
@@ -133,7 +132,7 @@ type fakeClient struct {
 }
 
 func (c *fakeClient) Identity() kernel.Identity  { return c.id }
-func (c *fakeClient) Counters() *broker.Counters { return &c.counters }
+func (c *fakeClient) Counters() *traffic.Counters { return &c.counters }
 func (c *fakeClient) Close()                     {}
 
 func (c *fakeClient) Await(ctx context.Context) error {
@@ -159,7 +158,7 @@ func (c *fakeClient) May(context.Context, kernel.Actions, string, string) (bool,
 }
 func (c *fakeClient) HasTag(string) bool { return true }
 
-func (c *fakeClient) CreateTopic(_ context.Context, s broker.TopicSpec) (*kernel.Topic, error) {
+func (c *fakeClient) CreateTopic(_ context.Context, s topology.TopicSpec) (*kernel.Topic, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if _, ok := c.topics[s.Name]; ok {
@@ -175,7 +174,7 @@ func (c *fakeClient) CreateTopic(_ context.Context, s broker.TopicSpec) (*kernel
 }
 
 func (c *fakeClient) AutoCreateTopic(ctx context.Context, name string) (*kernel.Topic, error) {
-	return c.CreateTopic(ctx, broker.TopicSpec{Name: name, Partitions: c.settings.AutoCreatePartitions, Retention: kernel.RetainWeek})
+	return c.CreateTopic(ctx, topology.TopicSpec{Name: name, Partitions: c.settings.AutoCreatePartitions, Retention: kernel.RetainWeek})
 }
 
 func (c *fakeClient) AlterConfig(context.Context, string, string, kernel.ConfigUpdate) error {
@@ -242,7 +241,7 @@ func (c *fakeClient) log(id kernel.TopicID, index int32) (*fakeLog, error) {
 }
 
 // ReadLogs imitates the kernel's, which has its own tests.
-func (c *fakeClient) ReadLogs(ctx context.Context, r *broker.LogRead) error {
+func (c *fakeClient) ReadLogs(ctx context.Context, r *datagroup.LogRead) error {
 	timer := time.NewTimer(r.Wait)
 	defer timer.Stop()
 	ready := make(chan struct{}, 1)
@@ -277,7 +276,7 @@ func (c *fakeClient) ReadLogs(ctx context.Context, r *broker.LogRead) error {
 	}
 }
 
-func (c *fakeClient) readPart(p *broker.LogPart, r *broker.LogRead) (enough bool) {
+func (c *fakeClient) readPart(p *datagroup.LogPart, r *datagroup.LogRead) (enough bool) {
 	l, err := c.log(p.Topic, p.Index)
 	if err != nil {
 		p.Start, p.End, p.Err = -1, -1, err
@@ -307,23 +306,23 @@ func (c *fakeClient) readPart(p *broker.LogPart, r *broker.LogRead) (enough bool
 	return p.Offset < p.End
 }
 
-func (c *fakeClient) LogOffsets(_ context.Context, list []broker.LogQuery) ([]broker.LogAnswer, error) {
-	out := make([]broker.LogAnswer, len(list))
+func (c *fakeClient) LogOffsets(_ context.Context, list []datagroup.LogQuery) ([]datagroup.LogAnswer, error) {
+	out := make([]datagroup.LogAnswer, len(list))
 	for i := range list {
 		q, a := &list[i], &out[i]
 		l, err := c.log(q.Topic, q.Index)
 		if err != nil {
-			*a = broker.LogAnswer{Offset: -1, Timestamp: -1, Err: err}
+			*a = datagroup.LogAnswer{Offset: -1, Timestamp: -1, Err: err}
 			continue
 		}
 		start, end := l.Bounds()
-		*a = broker.LogAnswer{Offset: start, Timestamp: -1}
+		*a = datagroup.LogAnswer{Offset: start, Timestamp: -1}
 		switch q.Point {
-		case broker.LogEnd:
+		case datagroup.LogEnd:
 			a.Offset = end
-		case broker.LogTime, broker.LogNewest:
+		case datagroup.LogTime, datagroup.LogNewest:
 			ts := q.Time
-			if q.Point == broker.LogNewest {
+			if q.Point == datagroup.LogNewest {
 				ts = l.newest()
 			}
 			if a.Offset, a.Timestamp, a.Err = l.TimeOffset(ts); a.Timestamp < 0 || a.Err != nil {
@@ -336,17 +335,17 @@ func (c *fakeClient) LogOffsets(_ context.Context, list []broker.LogQuery) ([]br
 
 func (c *fakeClient) Publisher(done kernel.Completion) publisher { return &fakePublisher{c, done} }
 
-func (c *fakeClient) CommitOffsets(_ context.Context, _ broker.CoordinatorEpoch, group string, commits []broker.OffsetCommit) error {
+func (c *fakeClient) CommitOffsets(_ context.Context, _ broker.CoordinatorEpoch, group string, commits []consumergroup.Offset) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, o := range commits {
-		same := func(p broker.OffsetCommit) bool { return p.Topic == o.Topic && p.Partition == o.Partition }
+		same := func(p consumergroup.Offset) bool { return p.Topic == o.Topic && p.Partition == o.Partition }
 		c.offsets[group] = append(slices.DeleteFunc(c.offsets[group], same), o)
 	}
 	return nil
 }
 
-func (c *fakeClient) Offsets(_ context.Context, group string) ([]broker.OffsetCommit, error) {
+func (c *fakeClient) Offsets(_ context.Context, group string) ([]consumergroup.Offset, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return slices.Clone(c.offsets[group]), nil

@@ -13,7 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/broker"
+	"github.com/trivium-mq/trivium/kernel/topology"
 )
 
 // Group configs (resource type GROUP; KIP-932, KIP-1222, KIP-1240).
@@ -144,9 +144,9 @@ func (g groupConfig) duration(name string) time.Duration {
 }
 
 // spec returns the settings for opening the group on a topic.
-func (g groupConfig) spec(group string, topic kernel.TopicID) broker.ShareGroupSpec {
+func (g groupConfig) spec(group string, topic kernel.TopicID) topology.ShareGroupSpec {
 	start, _ := parseOffsetReset(g.value(configOffsetReset), time.Now().UnixMilli())
-	return broker.ShareGroupSpec{Group: group, Topic: topic, Start: start, MaxDeliveries: g.number(configDeliveryLimit)}
+	return topology.ShareGroupSpec{Group: group, Topic: topic, Start: start, MaxDeliveries: g.number(configDeliveryLimit)}
 }
 
 // groupSettings returns all configs of a group for DescribeConfigs.
@@ -168,7 +168,7 @@ func (c *conn) groupSettings(group string) (settings []setting, code int16, text
 
 // alterGroup validates and stores changes to the configs of a group.
 func (c *conn) alterGroup(group string, update kernel.ConfigUpdate) (code int16, text string) {
-	if code := c.authorize(kernel.Configure, broker.KindGroup, group); code != 0 {
+	if code := c.authorize(kernel.Configure, topology.KindGroup, group); code != 0 {
 		return code, ""
 	}
 	for _, change := range update.Changes {
@@ -180,7 +180,7 @@ func (c *conn) alterGroup(group string, update kernel.ConfigUpdate) (code int16,
 			return kerr.InvalidConfig.Code, fmt.Sprintf("%s must be %s", def.name, want)
 		}
 	}
-	err := c.client.AlterConfig(c.ctx, broker.KindGroup, group, update)
+	err := c.client.AlterConfig(c.ctx, topology.KindGroup, group, update)
 	switch {
 	case err == nil:
 		return 0, ""

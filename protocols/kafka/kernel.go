@@ -1,85 +1,127 @@
 package kafka
 
 import (
+	"cmp"
 	"context"
 	"net"
+	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/access"
 	"github.com/trivium-mq/trivium/kernel/broker"
-	"github.com/trivium-mq/trivium/kernel/edge"
+	"github.com/trivium-mq/trivium/kernel/consumergroup"
+	"github.com/trivium-mq/trivium/kernel/datagroup"
+	"github.com/trivium-mq/trivium/kernel/datagroup/datagrouppb"
+	"github.com/trivium-mq/trivium/kernel/topology"
+	"github.com/trivium-mq/trivium/kernel/traffic"
 )
 
-// node is the subset of edge.Edge that the front-end uses.
+// node is the subset of broker.Broker that the front-end uses.
 type node interface {
-	// Await blocks until the cluster has a leader.
-	Await(ctx context.Context) error
+	WaitReady(ctx context.Context) error
 	Authenticate(ctx context.Context, tenant, user, password string, remote net.Addr) (kernel.Identity, error)
 	Admit(ctx context.Context, tenant, user string, remote net.Addr) (kernel.Identity, error)
-	BeginScram(mechanism, tenant string, remote net.Addr) (edge.Scram, bool)
+	BeginScram(mechanism, tenant string, remote net.Addr) (*access.Scram, bool)
 	Anonymous(ctx context.Context, tenant string, remote net.Addr) (kernel.Identity, error)
-	Counters(p kernel.Protocol) *broker.Counters
-	edge.Coordinating
-	Connect(ctx context.Context, id kernel.Identity, info kernel.ConnectionInfo, end func(reason error)) (client, error)
+	Counters(p kernel.Protocol) *traffic.Counters
+	Connect(id kernel.Identity, info kernel.ConnectionInfo, end func(reason error)) (client, error)
+	PartitionUsage(t *kernel.Topic, index int32) (start, bytes int64, ok bool)
+	DiskUsage() (dir string, total, free int64)
+	HasLease() bool
+	AwaitLease(ctx context.Context) error
+
+	// These are methods of consumergroup.Service.
+	Coordinate(tenant string) (consumergroup.Epoch, context.Context, error)
+	Metadata(by consumergroup.Epoch, group string) ([]byte, error)
+	PutMetadata(ctx context.Context, by consumergroup.Epoch, group string, value []byte) error
+	HasOffsets(by consumergroup.Epoch, group string) bool
+	StoredGroups(by consumergroup.Epoch) (withOffsets, withMetadata []string, err error)
 }
 
-// client is the subset of edge.Conn that handlers use.
+// client is the subset of broker.Conn that handlers use.
 type client interface {
 	Identity() kernel.Identity
-	Counters() *broker.Counters
-	Await(ctx context.Context) error
-	Local(ctx context.Context) (*broker.Conn, error)
+	Counters() *traffic.Counters
+	Home() kernel.Location
 	Close()
 
 	HasTag(tag string) bool
+	May(act kernel.Action, kind, name string) bool
+	MayAny(kind, name string) bool
+
+	Topic(name string) (*kernel.Topic, bool)
+	TopicByID(id kernel.TopicID) (*kernel.Topic, bool)
+	Topics() []*kernel.Topic
+	CreateTopic(ctx context.Context, spec topology.TopicSpec) (*kernel.Topic, error)
+	AutoCreateTopic(ctx context.Context, name string) (*kernel.Topic, error)
+	AddPartitions(name string, count int32, dryRun bool) error
+	AlterConfig(ctx context.Context, kind, name string, update kernel.ConfigUpdate) error
+	DeleteTopic(ctx context.Context, name string) error
+	DeleteRecords(ctx context.Context, id kernel.TopicID, partition int32, offset int64) (start int64, err error)
+
+	NewProducerID(ctx context.Context) (int64, error)
 	Publisher(done kernel.Completion) publisher
-	edge.Logs
+	ReadLogs(ctx context.Context, r *datagroup.LogRead)
+	LogOffsets(ctx context.Context, queries []datagroup.LogQuery) []datagroup.LogAnswer
+
+	GroupConfig(group string) (map[string]string, error)
+	Offsets(ctx context.Context, group string) ([]consumergroup.Offset, error)
+	CommitOffsets(epoch uint64, group string, offsets []consumergroup.Offset) error
+	DeleteOffsets(epoch uint64, group string) error
+	DeletePartitionOffsets(epoch uint64, group string, offsets []consumergroup.Offset) error
+
+	OpenShareGroup(spec topology.ShareGroupSpec) error
+	JoinShareGroup(spec topology.ShareGroupSpec, tag string) (*topology.Consumer, error)
+	ShareGroups(name string) []topology.ShareGroupInfo
+	ShareGroupOffsets(name string, topic kernel.TopicID) ([]*datagrouppb.Progress, error)
+	SetShareGroupOffsets(spec topology.ShareGroupSpec, offsets map[int32]int64) error
+	DeleteShareGroup(name string, topic kernel.TopicID) error
 }
 
-// publisher is the subset of edge.Publisher that handlers use.
+// publisher is the subset of publish.Publisher that handlers use.
 type publisher interface {
 	ToPartition(t *kernel.Topic, partition int32, batch []byte, token uint64) error
 	Close()
 }
 
-// edgeNode and edgeClient adapt the edge types to the interfaces above.
-type edgeNode struct{ *edge.Edge }
+// brokerNode and brokerClient adapt the broker to the interfaces above.
+type brokerNode struct {
+	*broker.Broker
+	*consumergroup.Service
+}
 
-func (n edgeNode) Connect(ctx context.Context, id kernel.Identity, info kernel.ConnectionInfo, end func(error)) (client, error) {
-	ctx, cancel := context.WithTimeout(ctx, leaderWaitTimeout)
-	defer cancel()
-	c, err := n.ConnectWithin(ctx, id, info, end)
+func (n brokerNode) Connect(id kernel.Identity, info kernel.ConnectionInfo, end func(error)) (client, error) {
+	c, err := n.Broker.Connect(id, info, end)
 	if err != nil {
 		return nil, err
 	}
-	c.SetPatience(leaderWaitTimeout)
-	return edgeClient{c}, nil
+	return brokerClient{c}, nil
 }
 
-type edgeClient struct{ *edge.Conn }
+func (n brokerNode) DiskUsage() (dir string, total, free int64) { return n.Node.DiskUsage() }
+func (n brokerNode) HasLease() bool                             { return n.Controller.HasLease() }
+func (n brokerNode) AwaitLease(ctx context.Context) error       { return n.Controller.AwaitLease(ctx) }
 
-func (c edgeClient) Publisher(done kernel.Completion) publisher { return c.Conn.Publisher(done) }
+type brokerClient struct{ *broker.Conn }
 
-// errNotLeader is returned by conn.leader on a follower.
-var errNotLeader = edge.ErrNotLeader
+func (c brokerClient) Home() kernel.Location                      { return c.Tenant().Home() }
+func (c brokerClient) Publisher(done kernel.Completion) publisher { return c.Conn.Publisher(done) }
 
-// leader returns the client's broker connection if this node is the leader. It waits up
-// to leaderWaitTimeout while there is none. topicCode, groupCode and controllerCode map
-// its error to the code that sends the client to the leader. The result is valid for one
-// leader term. leader is safe for concurrent use.
-func (c *conn) leader() (*broker.Conn, error) { return c.client.Local(c.ctx) }
-
-// Replica reads this node's own copy of the data; broker.Supervisor implements it.
-type Replica interface {
-	PartitionUsage(id kernel.TopicID, index int32) (start, bytes int64, ok bool)
-	DiskUsage() (dir string, total, free int64)
-	HasOffsets(tenant, group string) bool
+// awaitLease returns nil if this node's topics and permissions are current, and CodeUnavailable
+// otherwise. A connection waits for at most leaderWaitTimeout per outage. awaitLease is safe for
+// concurrent use.
+func (c *conn) awaitLease() error {
+	if c.srv.node.HasLease() {
+		if c.leaseDeadline.Load() != nil {
+			c.leaseDeadline.Store(nil)
+		}
+		return nil
+	}
+	deadline := time.Now().Add(leaderWaitTimeout)
+	if !c.leaseDeadline.CompareAndSwap(nil, &deadline) {
+		deadline = *cmp.Or(c.leaseDeadline.Load(), &deadline)
+	}
+	ctx, cancel := context.WithDeadline(c.drain, deadline)
+	defer cancel()
+	return c.srv.node.AwaitLease(ctx)
 }
-
-// noReplica is the default Replica. It holds nothing.
-type noReplica struct{}
-
-func (noReplica) PartitionUsage(kernel.TopicID, int32) (start, bytes int64, ok bool) {
-	return 0, 0, false
-}
-func (noReplica) DiskUsage() (dir string, total, free int64) { return "", -1, -1 }
-func (noReplica) HasOffsets(string, string) bool             { return false }

@@ -5,40 +5,42 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/broker"
+	"github.com/trivium-mq/trivium/kernel/topology"
 )
 
 // authorize returns 0 if the user has the permission act on a resource, and an error
 // code otherwise.
 func (c *conn) authorize(act kernel.Action, kind, name string) int16 {
-	return c.authorizeActions(kernel.Actions(0).With(act), kind, name)
+	if err := c.awaitLease(); err != nil || !c.client.May(act, kind, name) {
+		return refusal(kind, err)
+	}
+	return 0
 }
 
 // authorizeAny returns 0 if the user has any permission on a resource, and an error
 // code otherwise.
 func (c *conn) authorizeAny(kind, name string) int16 {
-	return c.authorizeActions(kernel.AnyAction, kind, name)
-}
-
-func (c *conn) authorizeActions(actions kernel.Actions, kind, name string) int16 {
-	refused, code := kerr.TopicAuthorizationFailed.Code, topicCode
-	if kind == broker.KindGroup {
-		refused, code = kerr.GroupAuthorizationFailed.Code, groupCode
-	}
-	may, err := c.client.May(c.ctx, actions, kind, name)
-	switch {
-	case err != nil:
-		return code(err)
-	case !may:
-		return refused
+	if err := c.awaitLease(); err != nil || !c.client.MayAny(kind, name) {
+		return refusal(kind, err)
 	}
 	return 0
+}
+
+// refusal returns the code for err, or for a missing permission if err is nil.
+func refusal(kind string, err error) int16 {
+	if err == nil {
+		err = &kernel.Error{Code: kernel.CodeAccessRefused}
+	}
+	if kind == topology.KindGroup {
+		return groupCode(err)
+	}
+	return topicCode(err)
 }
 
 // authorizeGroup returns 0 if the user may read the group, and an error code
 // otherwise.
 func (c *conn) authorizeGroup(name string) int16 {
-	return c.authorize(kernel.Read, broker.KindGroup, name)
+	return c.authorize(kernel.Read, topology.KindGroup, name)
 }
 
 // mayMonitor reports whether the user may see broker configs and log directories.
@@ -63,7 +65,7 @@ func (c *conn) topicOperations(kafkaName string) (ops int32) {
 		permission kernel.Action
 		ops        int32
 	}{{kernel.Read, 1 << kmsg.ACLOperationRead}, {kernel.Write, 1 << kmsg.ACLOperationWrite}, {kernel.Configure, opsConfigure}} {
-		if c.authorize(grant.permission, broker.KindTopic, name) == 0 {
+		if c.authorize(grant.permission, topology.KindTopic, name) == 0 {
 			ops |= grant.ops | opsDescribe
 		}
 	}

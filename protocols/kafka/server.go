@@ -7,14 +7,12 @@ import (
 	"net"
 	"runtime"
 	"strconv"
-	"sync"
 	"time"
 
 	"github.com/rs/zerolog"
 	"golang.org/x/sync/semaphore"
 
 	"github.com/trivium-mq/trivium/kernel/broker"
-	"github.com/trivium-mq/trivium/kernel/edge"
 	"github.com/trivium-mq/trivium/protocols/kafka/group"
 	"github.com/trivium-mq/trivium/protocols/listener"
 )
@@ -26,15 +24,14 @@ type Config struct {
 	// Brokers lists the cluster's nodes; nil means a single node. It is called per
 	// request and must not block.
 	Brokers func() []Broker
-	// Node is this node's Raft name. Leader returns the broker ID of the leader, or
-	// -1, and must not block; nil means this node.
-	Node   string
-	Leader func() int32
-	// Replica reports partition sizes and disk usage; nil reports none.
-	Replica Replica
-	// Epoch returns the leader epoch of all partitions (KIP-320), which increases with
-	// every leader change; nil means 0. Fetched batches carry it too.
-	Epoch func() int32
+	// Node is this node's Raft ID; empty is NodeID in decimal.
+	Node string
+	// Leader returns the Raft ID of the leader of a Raft group, or "", and its term, which is
+	// the leader epoch of the group's partitions. It must not block; nil means this node.
+	Leader func(group uint32) (node string, term uint64)
+	// Replicas returns the Raft IDs of a data group's replicas. It must not block; nil or an
+	// empty result means all nodes.
+	Replicas func(group uint32) []string
 	// Settings controls topic auto-creation; nil means broker.DefaultSettings.
 	Settings *broker.Settings
 	// ClusterID names the cluster in metadata.
@@ -82,14 +79,14 @@ func (cfg *Config) defaults() {
 	if cfg.Brokers == nil {
 		cfg.Brokers = func() []Broker { return nil }
 	}
+	if cfg.Node == "" {
+		cfg.Node = strconv.Itoa(int(cfg.NodeID))
+	}
 	if cfg.Leader == nil {
-		cfg.Leader = func() int32 { return cfg.NodeID }
+		cfg.Leader = func(uint32) (string, uint64) { return cfg.Node, 0 }
 	}
-	if cfg.Replica == nil {
-		cfg.Replica = noReplica{}
-	}
-	if cfg.Epoch == nil {
-		cfg.Epoch = func() int32 { return 0 }
+	if cfg.Replicas == nil {
+		cfg.Replicas = func(uint32) []string { return nil }
 	}
 	if cfg.Settings == nil {
 		cfg.Settings = broker.DefaultSettings()
@@ -106,8 +103,6 @@ type Server struct {
 	secure          endpoint        // the same for clients with TLS
 	groups          *group.Coordinator
 	shareMembers    shareMembers
-	coordinators    coordinatorView
-	watch           sync.WaitGroup      // runs coordinators.watch
 	memory          *semaphore.Weighted // bytes of large requests held
 	decoded         *semaphore.Weighted // bytes of large requests being handled, decoded
 	fetches         *semaphore.Weighted // bytes of buffered Fetch responses
@@ -121,9 +116,15 @@ type Server struct {
 	finish          context.CancelFunc
 }
 
-// NewServer returns a server backed by e. It fails if an advertised address is
+// NewServer returns a server backed by b. It fails if an advertised address is
 // invalid. The caller must call Shutdown.
-func NewServer(e *edge.Edge, cfg Config) (*Server, error) { return newServer(edgeNode{e}, cfg) }
+func NewServer(b *broker.Broker, cfg Config) (*Server, error) {
+	s, err := newServer(brokerNode{b, b.ConsumerGroups}, cfg)
+	if err == nil {
+		b.ConsumerGroups.SetGroupSize(s.groupSize)
+	}
+	return s, err
+}
 
 func newServer(n node, cfg Config) (*Server, error) {
 	cfg.defaults()
@@ -142,8 +143,6 @@ func newServer(n node, cfg Config) (*Server, error) {
 	s.ctx, s.abort = context.WithCancel(context.Background())
 	s.drain, s.finish = context.WithCancel(context.Background())
 	s.groups = group.NewCoordinator(cfg.Groups, groupStore{s})
-	s.coordinators.srv, s.coordinators.stale = s, make(chan struct{}, 1)
-	s.watch.Go(func() { s.coordinators.watch(s.drain) })
 	return s, nil
 }
 
@@ -172,8 +171,8 @@ func parseAdvertise(addr string) (e endpoint, err error) {
 	return endpoint{host, int32(n)}, nil
 }
 
-// GroupSize returns the number of members of a consumer group that this node coordinates.
-func (s *Server) GroupSize(tenant, name string) int {
+// groupSize returns the number of members of a consumer group that this node coordinates.
+func (s *Server) groupSize(tenant, name string) int {
 	d, _ := s.groups.Describe(group.Key{Tenant: tenant, Group: name})
 	return len(d.Members)
 }
@@ -192,7 +191,6 @@ func (s *Server) Serve(l net.Listener) error {
 // returns the context's error. No goroutine of the server runs afterwards.
 func (s *Server) Shutdown(ctx context.Context) error {
 	s.finish()
-	s.watch.Wait()
 	s.groups.Close() // fails pending JoinGroup and SyncGroup requests
 	stop := context.AfterFunc(ctx, s.abort)
 	err := s.conns.Shutdown(ctx)

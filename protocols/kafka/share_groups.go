@@ -8,32 +8,32 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/broker"
+	"github.com/trivium-mq/trivium/kernel/topology"
 )
 
 // A Kafka share group ID stands for the kernel's groups of that name on any number of
-// topics, whichever protocol created them. The leader is the coordinator of all of them.
+// topics, whichever protocol created them. The tenant's coordinator tracks their members.
 // Share groups and classic consumer groups are separate name spaces.
 
 const shareGroupType = "share"
 
-// shareCoordinator returns the broker connection for a request about a share group, or
-// an error code if this node is not the leader or the user may not read the group.
-func (c *conn) shareCoordinator(name string) (*broker.Conn, int16) {
-	if kernel.CheckName(broker.KindGroup, name) != nil {
-		return nil, kerr.InvalidGroupID.Code
+// checkShareCoordinator returns 0 if the user may read a share group and this node coordinates
+// it, and an error code otherwise.
+func (c *conn) checkShareCoordinator(name string) int16 {
+	if kernel.CheckName(topology.KindGroup, name) != nil {
+		return kerr.InvalidGroupID.Code
 	}
 	if code := c.authorizeGroup(name); code != 0 {
-		return nil, code
+		return code
 	}
-	b, err := c.leader()
-	return b, groupCode(err)
+	_, code := c.coordinate()
+	return code
 }
 
 // shareTopics returns the share groups on topics that Kafka clients can see. A non-empty
 // name selects one group ID.
-func shareTopics(b *broker.Conn, name string) []broker.ShareGroupInfo {
-	return slices.DeleteFunc(b.ShareGroups(name), func(g broker.ShareGroupInfo) bool {
+func (c *conn) shareTopics(name string) []topology.ShareGroupInfo {
+	return slices.DeleteFunc(c.client.ShareGroups(name), func(g topology.ShareGroupInfo) bool {
 		_, ok := visible(g.Topic)
 		return !ok
 	})
@@ -41,9 +41,9 @@ func shareTopics(b *broker.Conn, name string) []broker.ShareGroupInfo {
 
 // shareGroupInUse reports whether a group has Kafka members, or consumers of any protocol
 // on one of its topics.
-func (c *conn) shareGroupInUse(name string, topics []broker.ShareGroupInfo) bool {
+func (c *conn) shareGroupInUse(name string, topics []topology.ShareGroupInfo) bool {
 	_, members := c.srv.shareMembers.describe(c.groupKey(name))
-	return len(members) > 0 || slices.ContainsFunc(topics, func(g broker.ShareGroupInfo) bool { return g.Consumers > 0 })
+	return len(members) > 0 || slices.ContainsFunc(topics, func(g topology.ShareGroupInfo) bool { return g.Consumers > 0 })
 }
 
 func shareGroupState(inUse bool) string {
@@ -71,20 +71,13 @@ func (c *conn) listShareGroups(req *kmsg.ListGroupsRequest, resp *kmsg.ListGroup
 	if resp.ErrorCode != 0 || !matchesFilter(req.TypesFilter, shareGroupType) {
 		return
 	}
-	b, err := c.leader()
-	if err != nil {
-		if err != errNotLeader {
-			resp.ErrorCode = groupCode(err)
-		}
-		return
-	}
 	inUse := map[string]bool{}
-	for _, name := range c.srv.shareMembers.active(b.Identity().Tenant) {
-		if b.May(kernel.Read, broker.KindGroup, name) {
+	for _, name := range c.srv.shareMembers.active(c.client.Identity().Tenant) {
+		if c.client.May(kernel.Read, topology.KindGroup, name) {
 			inUse[name] = true
 		}
 	}
-	for _, g := range shareTopics(b, "") {
+	for _, g := range c.shareTopics("") {
 		if g.CreatedByKafka || len(req.TypesFilter) > 0 {
 			inUse[g.Group] = inUse[g.Group] || g.Consumers > 0
 		}
@@ -104,21 +97,20 @@ func (c *conn) listShareGroups(req *kmsg.ListGroupsRequest, resp *kmsg.ListGroup
 // deleteShareGroup deletes a share group from all its topics and returns an error code.
 // It deletes nothing if one of them is a queue or an MQTT subscription.
 func (c *conn) deleteShareGroup(name string) int16 {
-	b, code := c.shareCoordinator(name)
-	if code != 0 {
+	if code := c.checkShareCoordinator(name); code != 0 {
 		return code
 	}
-	topics := shareTopics(b, name)
+	topics := c.shareTopics(name)
 	switch {
 	case c.shareGroupInUse(name, topics):
 		return kerr.NonEmptyGroup.Code
 	case len(topics) == 0:
 		return kerr.GroupIDNotFound.Code
-	case slices.ContainsFunc(topics, func(g broker.ShareGroupInfo) bool { return !g.CreatedByKafka }):
+	case slices.ContainsFunc(topics, func(g topology.ShareGroupInfo) bool { return !g.CreatedByKafka }):
 		return kerr.PolicyViolation.Code
 	}
 	for _, g := range topics {
-		if err := b.DeleteShareGroup(name, g.Topic.ID); err != nil && kernel.CodeOf(err) != kernel.CodeNotFound {
+		if err := c.client.DeleteShareGroup(name, g.Topic.ID); err != nil && kernel.CodeOf(err) != kernel.CodeNotFound {
 			return groupCode(err)
 		}
 	}

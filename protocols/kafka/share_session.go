@@ -10,15 +10,15 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/broker"
+	"github.com/trivium-mq/trivium/kernel/rpc"
+	"github.com/trivium-mq/trivium/kernel/topology"
 )
 
 // A share session (KIP-932) belongs to one connection and has one kernel consumer per
 // topic. Ending the session or the connection releases the records that they hold. Only
 // the connection's writer goroutine uses sessions, so their requests run in order.
 //
-// Followers keep sessions too, so that they can answer NOT_LEADER_OR_FOLLOWER for each
-// partition.
+// The partitions of a topic that another node leads get NOT_LEADER_OR_FOLLOWER.
 
 // Special values of ShareSessionEpoch.
 const (
@@ -43,17 +43,17 @@ type shareSession struct {
 	turn   int // index of the topic that is served first
 
 	// These are looked up again for each request.
-	leader    *broker.Conn
-	leaderErr error
 	config    groupConfig
+	configErr error
 }
 
 // shareTopic is a topic in a share session.
 type shareTopic struct {
 	id         kernel.TopicID
-	partitions []int32          // to fetch from, ascending
-	consumer   *broker.Consumer // nil until it has joined, and after an error
-	count      int32            // number of partitions that the topic is known to have
+	partitions []int32            // to fetch from, ascending
+	consumer   *topology.Consumer // nil until it has joined, and after an error
+	count      int32              // number of partitions that the topic is known to have
+	epoch      int32              // leader epoch in which the consumer joined
 }
 
 // shareError is an error code with its message.
@@ -84,12 +84,12 @@ func sharePartitionError(err error) shareError {
 
 // shareSession opens, continues or prepares to close the session of a request.
 func (c *conn) shareSession(group, member *string, epoch int32, clientID string) (*shareSession, shareError) {
-	if group == nil || kernel.CheckName(broker.KindGroup, *group) != nil || member == nil || *member == "" || len(*member) > maxShareMemberID {
+	if group == nil || kernel.CheckName(topology.KindGroup, *group) != nil || member == nil || *member == "" || len(*member) > maxShareMemberID {
 		return nil, newShareError(kerr.InvalidRequest, "the group ID or member ID is invalid")
 	}
-	if may, err := c.client.May(c.ctx, kernel.Actions(0).With(kernel.Read), broker.KindGroup, *group); err == nil && !may {
+	if !c.client.May(kernel.Read, topology.KindGroup, *group) {
 		return nil, newShareError(kerr.GroupAuthorizationFailed, "access to group '%s' refused", *group)
-	} // without a leader, each partition gets an error below
+	}
 	key := shareSessionKey{*group, *member}
 	s := c.shareSessions[key]
 	switch {
@@ -115,19 +115,30 @@ func (c *conn) shareSession(group, member *string, epoch int32, clientID string)
 	return s, shareError{}
 }
 
-// refresh looks up the leader and the group's config. The consumers of an earlier leader
-// term have ended.
+// refresh looks up the group's config, and drops the consumers of earlier leader terms.
 func (s *shareSession) refresh() {
-	b, err := s.conn.leader()
-	if err == nil {
-		s.config, err = b.GroupConfig(s.group)
-	}
-	if b != s.leader {
-		for _, t := range s.topics {
+	s.config, s.configErr = s.conn.client.GroupConfig(s.group)
+	for _, t := range s.topics {
+		if t.consumer == nil {
+			continue
+		}
+		if node, term := s.conn.srv.cfg.Leader(t.consumer.Location().Group); node != s.conn.srv.cfg.Node || int32(term) != t.epoch {
 			t.leave()
 		}
 	}
-	s.leader, s.leaderErr = b, err
+}
+
+// ledTopic looks up a topic that the user may read and this node leads.
+func (s *shareSession) ledTopic(id kernel.TopicID) (t *kernel.Topic, epoch int32, _ shareError) {
+	t, code := s.conn.topicFor(kernel.Read, true, id, "")
+	if code != 0 {
+		return nil, 0, shareError{code: code}
+	}
+	node, term := s.conn.srv.cfg.Leader(t.Location.Group)
+	if node != s.conn.srv.cfg.Node {
+		return nil, 0, sharePartitionError(rpc.ErrNotLeader)
+	}
+	return t, int32(term), shareError{}
 }
 
 func (s *shareSession) close() {
@@ -204,20 +215,21 @@ func (s *shareSession) dropIdleTopics() {
 
 // join makes sure that a topic with partitions has a consumer.
 func (s *shareSession) join(t *shareTopic) shareError {
-	if s.leaderErr != nil {
-		return sharePartitionError(s.leaderErr)
+	if s.configErr != nil {
+		return sharePartitionError(s.configErr)
 	}
 	if t.consumer != nil && t.partitions[len(t.partitions)-1] < t.count {
 		return shareError{}
 	}
-	topic, code := s.conn.topicFor(kernel.Read, true, t.id, "")
-	if code != 0 {
-		return shareError{code: code}
+	topic, epoch, e := s.ledTopic(t.id)
+	if e.code != 0 {
+		return e
 	}
 	t.count = topic.Partitions
 	var err error
 	if t.consumer == nil {
-		t.consumer, err = s.leader.JoinShareGroup(s.config.spec(s.group, t.id), s.tag)
+		t.epoch = epoch
+		t.consumer, err = s.conn.client.JoinShareGroup(s.config.spec(s.group, t.id), s.tag)
 	}
 	return sharePartitionError(err)
 }
@@ -310,14 +322,9 @@ func (s *shareSession) acknowledgeTopic(list []partitionAcks, mayRenew bool) fun
 		ends[i] = len(acks)
 	}
 	t := s.topic(list[0].topic)
-	switch {
-	case s.leaderErr != nil:
-		fail(sharePartitionError(s.leaderErr))
-		return nil
-	case t == nil || t.consumer == nil:
-		if _, code := s.conn.topicFor(kernel.Read, true, list[0].topic, ""); code != 0 {
-			fail(shareError{code: code})
-		}
+	if t == nil || t.consumer == nil {
+		_, _, e := s.ledTopic(list[0].topic)
+		fail(e)
 		fail(stale)
 		return nil
 	}

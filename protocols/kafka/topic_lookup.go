@@ -4,37 +4,34 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/broker"
+	"github.com/trivium-mq/trivium/kernel/topology"
 )
 
 // topic looks up a visible topic by its Kafka name, or returns an error code.
-// Authorization is checked before existence. allowStale permits a cached result, which
-// may be a topic that was just deleted.
-func (c *conn) topic(k string, allowStale bool) (t *kernel.Topic, code int16) {
+// Authorization is checked before existence.
+func (c *conn) topic(k string) (t *kernel.Topic, code int16) {
 	name, ok := topicName(k)
 	if !ok {
 		return nil, kerr.InvalidTopicException.Code
 	}
-	if code := c.authorizeAny(broker.KindTopic, name); code != 0 {
+	if code := c.authorizeAny(topology.KindTopic, name); code != 0 {
 		return nil, code
 	}
-	t, err := c.client.Topic(c.ctx, name, allowStale)
-	if err == nil {
-		if _, ok = visible(t); !ok {
-			return nil, kerr.UnknownTopicOrPartition.Code
-		}
+	if t, ok = c.client.Topic(name); ok {
+		_, ok = visible(t)
 	}
-	return t, topicCode(err)
+	if !ok {
+		return nil, kerr.UnknownTopicOrPartition.Code
+	}
+	return t, 0
 }
 
-// topicByIDOrName looks up a topic by ID if useID is set, and by name otherwise. The
-// result may be stale, so the caller's operation must fail by itself on a deleted
-// topic.
+// topicByIDOrName looks up a topic by ID if useID is set, and by name otherwise.
 func (c *conn) topicByIDOrName(useID bool, id kernel.TopicID, k string) (t *kernel.Topic, code int16) {
 	if !useID {
-		return c.topic(k, true)
+		return c.topic(k)
 	}
-	return c.topicByID(id, true)
+	return c.topicByID(id)
 }
 
 // topicFor is topicByIDOrName for an operation that needs the permission act.
@@ -42,13 +39,13 @@ func (c *conn) topicByIDOrName(useID bool, id kernel.TopicID, k string) (t *kern
 func (c *conn) topicFor(act kernel.Action, useID bool, id kernel.TopicID, k string) (t *kernel.Topic, code int16) {
 	name, ok := topicName(k)
 	if !useID && ok {
-		if code := c.authorize(act, broker.KindTopic, name); code != 0 {
+		if code := c.authorize(act, topology.KindTopic, name); code != 0 {
 			return nil, code
 		}
 	}
 	t, code = c.topicByIDOrName(useID, id, k)
 	if code == 0 && useID {
-		code = c.authorize(act, broker.KindTopic, t.Name)
+		code = c.authorize(act, topology.KindTopic, t.Name)
 	}
 	if code != 0 {
 		return nil, code
@@ -57,19 +54,18 @@ func (c *conn) topicFor(act kernel.Action, useID bool, id kernel.TopicID, k stri
 }
 
 // topicByID looks up a visible topic on which the user has any permission.
-func (c *conn) topicByID(id kernel.TopicID, allowStale bool) (t *kernel.Topic, code int16) {
-	t, err := c.client.TopicByID(c.ctx, id, allowStale)
-	ok := err == nil
+func (c *conn) topicByID(id kernel.TopicID) (t *kernel.Topic, code int16) {
+	if err := c.awaitLease(); err != nil {
+		return nil, topicCode(err)
+	}
+	t, ok := c.client.TopicByID(id)
 	if ok {
 		_, ok = visible(t)
 	}
-	switch {
-	case err != nil && kernel.CodeOf(err) != kernel.CodeNotFound:
-		return nil, topicCode(err)
-	case !ok:
+	if !ok {
 		return nil, kerr.UnknownTopicID.Code
 	}
-	if code := c.authorizeAny(broker.KindTopic, t.Name); code != 0 {
+	if code := c.authorizeAny(topology.KindTopic, t.Name); code != 0 {
 		return nil, code
 	}
 	return t, 0

@@ -4,6 +4,7 @@ import (
 	"strings"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/topology"
 )
 
 // maxName is Kafka's limit on a topic name in bytes; longer ones are hidden.
@@ -82,7 +83,7 @@ func unescape(k string) string {
 
 // visible returns the Kafka name of t; ok is false if t is hidden from Kafka clients.
 func visible(t *kernel.Topic) (k string, ok bool) {
-	if t.Kind != kernel.Plain || t.Volatile || t.Internal {
+	if !topology.IsLog(t) {
 		return "", false
 	}
 	return kafkaName(t.Name)

@@ -193,7 +193,7 @@ func TestCreateTopics(t *testing.T) {
 	}{
 		{"a", 3, 1, "", "", nil}, {"b", -1, -1, "retention.ms", "60000", nil}, {"c", 1, 1, "cleanup.policy", "delete", nil},
 		{"d", 1, 1, "cleanup.policy", "shred", kerr.InvalidConfig}, {"e", 1, 1, "no.such", "1", kerr.InvalidConfig},
-		{"f", 1, 1, "retention.ms", "soon", kerr.InvalidConfig}, {"g", 0, 1, "", "", kerr.InvalidPartitions}, {"g", broker.MaxPartitions + 1, 1, "", "", kerr.InvalidPartitions},
+		{"f", 1, 1, "retention.ms", "soon", kerr.InvalidConfig}, {"g", 0, 1, "", "", kerr.InvalidPartitions}, {"g", topology.MaxPartitions + 1, 1, "", "", kerr.InvalidPartitions},
 		{"h", 1, 3, "", "", kerr.InvalidReplicationFactor}, {"there", 1, 1, "", "", kerr.TopicAlreadyExists},
 		{"no/slash", 1, 1, "", "", kerr.InvalidTopicException}, {"_x41", 1, 1, "", "", nil},
 		{strings.Repeat("x", 250), 1, 1, "", "", kerr.InvalidTopicException}, {"_x2F", 1, 1, "", "", nil},
@@ -212,7 +212,7 @@ func TestCreateTopics(t *testing.T) {
 		if err := kerr.ErrorForCode(got.ErrorCode); err == nil && c.want != nil || err != nil && err != c.want {
 			t.Errorf("%s: %v, want %v", c.name, err, c.want)
 		}
-		if c.want == kerr.InvalidPartitions && *got.ErrorMessage != fmt.Sprintf("the number of partitions must be between 1 and %d", broker.MaxPartitions) {
+		if c.want == kerr.InvalidPartitions && *got.ErrorMessage != fmt.Sprintf("the number of partitions must be between 1 and %d", topology.MaxPartitions) {
 			t.Errorf("%d partitions: %s", c.partitions, *got.ErrorMessage)
 		}
 		if got.ErrorCode == 0 && len(got.Configs) != len(topicSettings(&Server{}, &kernel.Topic{})) {

@@ -52,9 +52,17 @@ func (n *process) openKafka(log zerolog.Logger) (*kafka.Server, error) {
 	return kafka.NewServer(n.broker, kafka.Config{
 		NodeID: int32(c.Node.ID), Node: n.broker.Node.ID(), ClusterID: n.broker.Node.ClusterID(), Log: log, MaxBatchBytes: int(c.Kafka.MaxBatch),
 		LoginTimeout: c.Connections.HandshakeTimeout, Advertise: c.Kafka.Advertise, AdvertiseTLS: c.Kafka.TLSAdvertise,
-		Brokers: n.brokers, Leader: n.leaderID, Replica: n.replicas, Epoch: n.gateway.leaderEpoch, Settings: c.Settings(),
+		Brokers: n.brokers, Leader: n.broker.Node.Leader, Replicas: n.replicasOf, Settings: c.Settings(),
 		RequestMemory: int64(n.memory.KafkaRequests), FetchMemory: int64(n.memory.KafkaFetches),
 	})
+}
+
+// replicasOf returns the Raft IDs of a data group's replicas.
+func (n *process) replicasOf(group uint32) []string {
+	if g, ok := n.broker.View.State().DataGroup(group); ok {
+		return g.Replicas
+	}
+	return nil
 }
 
 // amqpCloseWait is how long a stopping node waits for its AMQP clients. An idle client may take

@@ -61,7 +61,7 @@ type Coordinator struct {
 	cancel     context.CancelFunc
 
 	mu     sync.Mutex
-	epoch  uint64 // see BeginEpoch
+	epochs map[string]uint64 // by tenant; see BeginEpoch
 	groups map[Key]*entry
 	absent map[Key]struct{} // groups known to have no stored metadata
 	loads  map[Key]*load
@@ -95,7 +95,7 @@ func NewCoordinator(limits Limits, store Store) *Coordinator {
 	limits.defaults()
 	c := &Coordinator{
 		limits: limits, store: store, storeSlots: make(chan struct{}, maxStoreCalls),
-		groups: map[Key]*entry{}, absent: map[Key]struct{}{}, loads: map[Key]*load{},
+		epochs: map[string]uint64{}, groups: map[Key]*entry{}, absent: map[Key]struct{}{}, loads: map[Key]*load{},
 		wake: make(chan struct{}, 1), stop: make(chan struct{}), done: make(chan struct{}),
 	}
 	c.ctx, c.cancel = context.WithCancel(context.Background())
@@ -123,13 +123,6 @@ func (c *Coordinator) Close() {
 	<-c.done
 	c.work.Wait()
 	send(out)
-}
-
-// Empty reports whether the coordinator holds no state for any group.
-func (c *Coordinator) Empty() bool {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	return len(c.groups)+len(c.absent)+len(c.loads) == 0
 }
 
 // run fires timers until Close.

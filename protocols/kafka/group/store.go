@@ -3,6 +3,7 @@ package group
 import (
 	"container/heap"
 	"context"
+	"maps"
 	"time"
 )
 
@@ -18,7 +19,7 @@ type Store interface {
 	// other than NotCoordinator the outcome is unknown until the next Load.
 	Save(ctx context.Context, epoch uint64, key Key, value []byte) Error
 	// HasOffsets reports whether a group has committed offsets, which keep it from expiring.
-	HasOffsets(key Key) bool
+	HasOffsets(epoch uint64, key Key) bool
 	// Unreadable reports metadata that failed to decode.
 	Unreadable(key Key, err error)
 }
@@ -45,44 +46,48 @@ type pendingSave struct {
 type load struct {
 	done     chan struct{}
 	err      Error // once done
-	canceled bool  // the group moved or the epoch changed
+	canceled bool  // the epoch has ended
 }
 
-// BeginEpoch starts a coordinator epoch. It unloads all groups and fails their pending
-// requests with NotCoordinator.
-func (c *Coordinator) BeginEpoch(epoch uint64) {
+// BeginEpoch starts a coordinator epoch for a tenant, which ends the previous one. It returns
+// false and does nothing unless epoch is higher than the tenant's current one.
+func (c *Coordinator) BeginEpoch(tenant string, epoch uint64) bool {
 	c.mu.Lock()
-	out := c.unloadOthers(func(Key) bool { return false })
-	c.epoch = epoch
-	c.mu.Unlock()
-	send(out)
-}
-
-// Retain unloads the groups for which ours returns false and fails their pending
-// requests with NotCoordinator.
-func (c *Coordinator) Retain(ours func(Key) bool) {
-	c.mu.Lock()
-	out := c.unloadOthers(ours)
-	c.mu.Unlock()
-	send(out)
-}
-
-// unloadOthers drops all state of the groups for which ours returns false. The caller
-// holds mu.
-func (c *Coordinator) unloadOthers(ours func(Key) bool) (out []func()) {
-	for key := range c.absent {
-		if !ours(key) {
-			delete(c.absent, key)
-		}
+	if epoch <= c.epochs[tenant] {
+		c.mu.Unlock()
+		return false
 	}
+	out := c.unloadTenant(tenant)
+	c.epochs[tenant] = epoch
+	c.mu.Unlock()
+	send(out)
+	return true
+}
+
+// EndEpoch unloads a tenant's groups and fails their pending requests with NotCoordinator,
+// unless a later epoch has begun.
+func (c *Coordinator) EndEpoch(tenant string, epoch uint64) {
+	var out []func()
+	c.mu.Lock()
+	if c.epochs[tenant] == epoch {
+		out = c.unloadTenant(tenant)
+		delete(c.epochs, tenant)
+	}
+	c.mu.Unlock()
+	send(out)
+}
+
+// unloadTenant drops all state of a tenant's groups. The caller holds mu.
+func (c *Coordinator) unloadTenant(tenant string) (out []func()) {
+	maps.DeleteFunc(c.absent, func(key Key, _ struct{}) bool { return key.Tenant == tenant })
 	for key, l := range c.loads {
-		if !ours(key) {
+		if key.Tenant == tenant {
 			l.canceled = true
 			delete(c.loads, key)
 		}
 	}
 	for key, e := range c.groups {
-		if !ours(key) {
+		if key.Tenant == tenant {
 			out = append(out, c.unload(e, NotCoordinator)...)
 		}
 	}
@@ -151,7 +156,7 @@ func (c *Coordinator) Load(ctx context.Context, key Key) Error {
 	if l == nil {
 		l = &load{done: make(chan struct{})}
 		c.loads[key] = l
-		epoch := c.epoch
+		epoch := c.epochs[key.Tenant]
 		c.work.Go(func() { c.load(l, epoch, key) })
 	}
 	c.mu.Unlock()
@@ -261,7 +266,7 @@ func (c *Coordinator) scheduleSave(e *entry, now time.Time) {
 		e.next, e.emptied = &pendingSave{expiry: e.exists()}, false
 	}
 	if e.saving == nil && e.next != nil {
-		s, epoch := e.next, c.epoch
+		s, epoch := e.next, c.epochs[e.key.Tenant]
 		e.saving, e.next, e.stored = s, nil, true
 		c.work.Go(func() { c.save(e, s, epoch) })
 	}
@@ -270,7 +275,7 @@ func (c *Coordinator) scheduleSave(e *entry, now time.Time) {
 // save writes metadata to the store. If the outcome is unknown, the group is unloaded
 // and the next request loads it again.
 func (c *Coordinator) save(e *entry, s *pendingSave, epoch uint64) {
-	err, retained := OK, s.expiry && c.store.HasOffsets(e.key)
+	err, retained := OK, s.expiry && c.store.HasOffsets(epoch, e.key)
 	if !retained {
 		err = c.callStore(func(ctx context.Context) Error { return c.store.Save(ctx, epoch, e.key, s.value) })
 	}
