@@ -2,48 +2,47 @@ package kafka
 
 import (
 	"fmt"
-	"net"
-	"sync/atomic"
+	"slices"
 	"testing"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
-
-	"github.com/trivium-mq/trivium/protocols/listener"
 )
 
 // Metadata lists all nodes, and the connected node with the address that the client
 // used.
 func TestClusterBrokerList(t *testing.T) {
-	_, s := start(t, newFake(), func(cfg *Config) {
+	addr, _ := start(t, newFake(), func(cfg *Config) {
 		cfg.Brokers = func() []Broker {
 			return []Broker{{ID: 5, Node: "5-b", Plain: "10.0.0.5:9092"}, {ID: 3, Node: "3", Plain: "10.0.0.3:9092"}, {ID: 4, Node: "4-a"}}
 		}
 	})
-	for _, test := range []struct {
-		via, want string
-	}{
-		{"", "3@192.0.2.1:777 5@10.0.0.5:9092"}, {"5-b", "3@10.0.0.3:9092 5@10.0.0.5:9092"}, {"4-a", "3@10.0.0.3:9092 4@192.0.2.1:777 5@10.0.0.5:9092"},
-	} {
-		client, server := net.Pipe()
-		open := atomic.Int64{}
-		tunnel := listener.Tunnel{Open: &open}
-		nc, err := tunnel.Admit(server, listener.Peer{Remote: "192.0.2.9:1", Local: "192.0.2.1:777", Node: test.via})
-		if err != nil {
-			t.Fatal(err)
+	var got []string
+	for _, b := range ask[*kmsg.MetadataResponse](dial(t, addr), &kmsg.MetadataRequest{Version: 12}).Brokers {
+		got = append(got, fmt.Sprintf("%d@%s:%d", b.NodeID, b.Host, b.Port))
+	}
+	if want := []string{"3@" + addr, "5@10.0.0.5:9092"}; !slices.Equal(got, want) {
+		t.Errorf("brokers = %v, want %v", got, want)
+	}
+}
+
+// Each topic has the leader, term and replicas of its data group.
+func TestTopicsFollowTheirDataGroups(t *testing.T) {
+	addr, _ := start(t, newFake(), func(cfg *Config) {
+		cfg.Brokers = func() []Broker {
+			return []Broker{{ID: 3, Node: "3", Plain: "c:1"}, {ID: 4, Node: "4", Plain: "d:1"}, {ID: 5, Node: "5", Plain: "e:1"}}
 		}
-		c := &conn{srv: s, net: nc}
-		got := ""
-		for i, b := range c.brokers() {
-			if i > 0 {
-				got += " "
-			}
-			got += fmt.Sprintf("%d@%s:%d", b.id, b.host, b.port)
+		cfg.Leader = func(group uint32) (string, uint64) { return fmt.Sprint(3 + group), uint64(10 + group) }
+		cfg.Replicas = func(group uint32) []string { return []string{fmt.Sprint(3 + group), "3"} }
+	})
+	p := dial(t, addr)
+	p.createTopic("a", 1)
+	p.createTopic("b", 1)
+	meta := ask[*kmsg.MetadataResponse](p, &kmsg.MetadataRequest{Version: 12})
+	for i, want := range []string{"4 11 [3 4] [3 4]", "5 12 [3 5] [3 5]"} {
+		m := meta.Topics[i].Partitions[0]
+		if got := fmt.Sprint(m.Leader, m.LeaderEpoch, m.Replicas, m.ISR); got != want {
+			t.Errorf("topic %s: leader, epoch, replicas and ISR = %s, want %s", *meta.Topics[i].Topic, got, want)
 		}
-		if got != test.want {
-			t.Errorf("via %q: %s, want %s", test.via, got, test.want)
-		}
-		_ = nc.Close()
-		_ = client.Close()
 	}
 }
 

@@ -8,7 +8,6 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/broker"
 )
 
 // twoNodes configures the server as one node of two.
@@ -19,20 +18,11 @@ func twoNodes(cfg *Config) {
 	}
 }
 
-// epochs returns a coordinator list for the given nodes.
-func epochs(nodes ...string) (list []broker.CoordinatorEpoch) {
-	for i, n := range nodes {
-		list = append(list, broker.CoordinatorEpoch{Node: n, Number: uint64(i)})
-	}
-	return list
-}
-
-// groupOf returns the name of a group that node coordinates.
-func groupOf(nodes []broker.CoordinatorEpoch, node string) string {
-	for i := 0; ; i++ {
-		if name := fmt.Sprint("group-", i); broker.Coordinator(nodes, "/", name).Node == node {
-			return name
-		}
+// ledBy is twoNodes with a leader of all groups.
+func ledBy(node string) func(*Config) {
+	return func(cfg *Config) {
+		twoNodes(cfg)
+		cfg.Leader = func(uint32) (string, uint64) { return node, 1 }
 	}
 }
 
@@ -44,15 +34,17 @@ func joinRequest(name string) *kmsg.JoinGroupRequest {
 	return req
 }
 
-// FindCoordinator names each group's coordinator, and other nodes return
+// FindCoordinator names the leader of the tenant's home group, and other nodes return
 // NOT_COORDINATOR.
-func TestCoordinatorsAreSpread(t *testing.T) {
-	n := newFake()
-	n.nodes = epochs("3-a", "5-b")
-	addr, _ := start(t, n, twoNodes)
-	p := dial(t, addr)
+func TestHomeLeaderCoordinates(t *testing.T) {
+	const name = "g"
 	for node, id := range map[string]int32{"3-a": 3, "5-b": 5} {
-		name := groupOf(n.nodes, node)
+		n := newFake()
+		if id != 3 {
+			n.setEpoch(0)
+		}
+		addr, _ := start(t, n, ledBy(node))
+		p := dial(t, addr)
 		find := kmsg.NewPtrFindCoordinatorRequest()
 		find.Version, find.CoordinatorKeys = 4, []string{name}
 		if got := ask[*kmsg.FindCoordinatorResponse](p, find).Coordinators[0]; got.ErrorCode != 0 || got.NodeID != id || got.Port == 0 {
@@ -80,85 +72,51 @@ func TestCoordinatorsAreSpread(t *testing.T) {
 		}
 	}
 	find := kmsg.NewPtrFindCoordinatorRequest()
-	n.mu.Lock()
-	n.nodes = epochs("9-unreachable")
-	n.mu.Unlock()
+	addr, _ := start(t, newFake(), ledBy("9-unreachable"))
+	p := dial(t, addr)
 	find.Version, find.CoordinatorKeys = 4, []string{"g"}
 	if got := ask[*kmsg.FindCoordinatorResponse](p, find).Coordinators[0]; got.ErrorCode != kerr.CoordinatorNotAvailable.Code || got.NodeID != -1 {
 		t.Errorf("coordinator without an address: got %+v, want COORDINATOR_NOT_AVAILABLE", got)
 	}
 }
 
-// A node that loses a group fails its pending joins and unloads it.
-func TestMovedGroupIsUnloaded(t *testing.T) {
-	n := newFake()
-	n.nodes = epochs("3-a")
-	addr, s := start(t, n, twoNodes)
-	p := dial(t, addr)
-	both := epochs("3-a", "5-b")
-	for _, name := range []string{groupOf(both, "3-a"), groupOf(both, "5-b")} {
-		joined := ask[*kmsg.JoinGroupResponse](p, joinRequest(name))
-		if joined.ErrorCode != 0 {
-			t.Fatalf("join %s: error %d", name, joined.ErrorCode)
+// The end of an epoch fails pending joins and unloads the groups, because another node may
+// change them.
+func TestEndedEpochUnloadsGroups(t *testing.T) {
+	for _, next := range []uint64{0, 2} {
+		n := newFake()
+		addr, s := start(t, n, twoNodes)
+		if joined := ask[*kmsg.JoinGroupResponse](dial(t, addr), joinRequest("g")); joined.ErrorCode != 0 {
+			t.Fatalf("join: error %d", joined.ErrorCode)
 		}
-	}
-	waiting := dial(t, addr)
-	correlation := waiting.send(joinRequest(groupOf(both, "5-b"))) // until the first has joined again
-	until(testContext(t), t, "the second join is pending", func() bool {
-		d, _ := s.groups.Describe(groupKeyOf(groupOf(both, "5-b")))
-		return len(d.Members) == 2
-	})
-	n.mu.Lock()
-	n.nodes = both
-	n.mu.Unlock()
-	s.coordinators.invalidate()
-	resp := kmsg.NewPtrJoinGroupResponse()
-	resp.Version = 3
-	waiting.receive(correlation, resp)
-	if resp.ErrorCode != kerr.NotCoordinator.Code {
-		t.Errorf("pending join: got error %d, want NOT_COORDINATOR", resp.ErrorCode)
-	}
-	for name, there := range map[string]bool{groupOf(both, "3-a"): true, groupOf(both, "5-b"): false} {
-		if _, ok := s.groups.Describe(groupKeyOf(name)); ok != there {
-			t.Errorf("group %s: got loaded = %v, want the opposite", name, ok)
+		waiting := dial(t, addr)
+		correlation := waiting.send(joinRequest("g")) // until the first has joined again
+		until(testContext(t), t, "the second join is pending", func() bool { return s.groupSize("/", "g") == 2 })
+		n.setEpoch(next)
+		resp := kmsg.NewPtrJoinGroupResponse()
+		resp.Version = 3
+		waiting.receive(correlation, resp)
+		if resp.ErrorCode != kerr.NotCoordinator.Code {
+			t.Errorf("pending join: got error %d, want NOT_COORDINATOR", resp.ErrorCode)
+		}
+		if _, ok := s.groups.Describe(groupKeyOf("g")); ok {
+			t.Errorf("the group is still loaded after a change to epoch %d", next)
 		}
 	}
 }
 
-// A new coordinator epoch unloads all groups, because another node may have changed
-// them.
-func TestNewEpochUnloadsGroups(t *testing.T) {
-	n := newFake()
-	n.nodes = []broker.CoordinatorEpoch{{Node: "3-a", Number: 1}}
-	addr, s := start(t, n, twoNodes)
-	p := dial(t, addr)
-	if joined := ask[*kmsg.JoinGroupResponse](p, joinRequest("g")); joined.ErrorCode != 0 || s.coordinators.epoch().Number != 1 {
-		t.Fatalf("error %d, %v", joined.ErrorCode, s.coordinators.epoch())
-	}
-	n.mu.Lock()
-	n.nodes = []broker.CoordinatorEpoch{{Node: "3-a", Number: 2}}
-	n.mu.Unlock()
-	s.coordinators.invalidate()
-	until(testContext(t), t, "the new epoch starts", func() bool { return s.coordinators.epoch().Number == 2 })
-	if _, ok := s.groups.Describe(groupKeyOf("g")); ok {
-		t.Error("the group is still loaded after an epoch change")
-	}
-}
-
-// The cluster leader leads all partitions. If it has no address, this node does.
+// The leader of a data group leads its partitions. If it has no address, this node does.
 func TestPartitionLeaders(t *testing.T) {
 	for what, c := range map[string]struct {
 		change func(*Config)
 		count  map[int32]int
 		code   int16
 	}{
-		"leader":    {func(cfg *Config) { twoNodes(cfg); cfg.Leader = func() int32 { return 5 } }, map[int32]int{5: 4}, 0},
-		"hidden":    {func(cfg *Config) { twoNodes(cfg); cfg.Leader = func() int32 { return 9 } }, map[int32]int{3: 4}, 0},
-		"no leader": {func(cfg *Config) { twoNodes(cfg); cfg.Leader = func() int32 { return -1 } }, map[int32]int{-1: 4}, kerr.LeaderNotAvailable.Code},
+		"leader":    {ledBy("5-b"), map[int32]int{5: 4}, 0},
+		"hidden":    {ledBy("9-c"), map[int32]int{3: 4}, 0},
+		"no leader": {ledBy(""), map[int32]int{-1: 4}, kerr.LeaderNotAvailable.Code},
 	} {
-		n := newFake()
-		n.nodes = epochs("3-a", "5-b")
-		addr, _ := start(t, n, c.change)
+		addr, _ := start(t, newFake(), c.change)
 		p := dial(t, addr)
 		p.createTopic("t", 4)
 		name := "t"
@@ -268,38 +226,5 @@ func TestGroupStoreFailures(t *testing.T) {
 	n.mu.Unlock()
 	if as := stableGroup(t, p, "g"); heartbeat(p, "g", as) != 0 || len(n.stored) != 0 {
 		t.Errorf("got %d stored groups or a failed heartbeat, want a working group in memory only", len(n.stored))
-	}
-}
-
-// Groups are reloaded if another node was a coordinator between two refreshes.
-func TestMissedEpochReloadsGroups(t *testing.T) {
-	n := newFake()
-	n.nodes, n.last = []broker.CoordinatorEpoch{{Node: "3-a", Number: 1}}, 1
-	addr, s := start(t, n, twoNodes)
-	p := dial(t, addr)
-	as := stableGroup(t, p, "g")
-	look := func(last uint64, nodes ...broker.CoordinatorEpoch) {
-		n.mu.Lock()
-		n.nodes, n.last = nodes, last
-		n.mu.Unlock()
-		if _, err := s.coordinators.view(testContext(t), 0); err != nil {
-			t.Fatal(err)
-		}
-	}
-	here := func() bool { _, ok := s.groups.Describe(groupKeyOf("g")); return ok }
-	other := broker.CoordinatorEpoch{Node: "9-z", Number: 2}
-	for other.Node = "9-z"; broker.Coordinator([]broker.CoordinatorEpoch{{Node: "3-a"}, other}, "/", "g").Node != "3-a"; {
-		other.Node += "z"
-	}
-	look(2, broker.CoordinatorEpoch{Node: "3-a", Number: 1}, other)
-	if !here() {
-		t.Error("the group was unloaded although no epoch was missed")
-	}
-	look(3, broker.CoordinatorEpoch{Node: "3-a", Number: 1}, other)
-	if here() {
-		t.Error("the group is still loaded although an epoch was missed")
-	}
-	if code := heartbeat(p, "g", as); code != 0 {
-		t.Errorf("heartbeat: error %d", code)
 	}
 }

@@ -4,48 +4,101 @@ import (
 	"bytes"
 	"context"
 	"crypto/rand"
+	"maps"
 	"net"
 	"slices"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/access"
 	"github.com/trivium-mq/trivium/kernel/broker"
+	"github.com/trivium-mq/trivium/kernel/consumergroup"
+	"github.com/trivium-mq/trivium/kernel/datagroup"
+	"github.com/trivium-mq/trivium/kernel/rpc"
+	"github.com/trivium-mq/trivium/kernel/topology"
+	"github.com/trivium-mq/trivium/kernel/traffic"
 	"github.com/trivium-mq/trivium/protocols/kafka/group"
 	"github.com/trivium-mq/trivium/storage/record"
 )
 
 // fakeNode is a minimal in-memory kernel for handler tests.
 type fakeNode struct {
-	mu        sync.Mutex
-	topics    map[string]*kernel.Topic
-	logs      map[kernel.TopicID][]*fakeLog
-	offsets   map[string][]consumergroup.Offset
-	producers int64
-	counters  traffic.Counters
-	epoch     int32 // leader epoch of fetched batches
-	closed    bool  // refuses anonymous access
-	refuse    error // fails every publish
-	lookup    error // fails every topic lookup
-	settings  broker.Settings
-	nodes     []broker.CoordinatorEpoch // coordinators; nil means a single node
-	last      uint64                    // see broker.Coordination
-	stored    map[string][]byte
-	storeErr  error         // fails every group metadata call
-	hold      chan struct{} // if set, publishes complete when it is closed
-	watching  chan struct{} // signalled on each watch
-	noLeader  atomic.Bool   // no leader will be elected
-	unknown   bool          // publishes have an unknown outcome
-	elected   chan struct{} // if set, Await blocks until it is closed
+	mu           sync.Mutex
+	topics       map[string]*kernel.Topic
+	logs         map[kernel.TopicID][]*fakeLog
+	offsets      map[string][]consumergroup.Offset
+	producers    int64
+	counters     traffic.Counters
+	epoch        int32 // leader epoch of fetched batches
+	closed       bool  // refuses anonymous access
+	refuse       error // fails every publish
+	settings     broker.Settings
+	coordinating uint64          // coordinator epoch; 0 if another node coordinates
+	term         context.Context // ends with that epoch
+	endTerm      context.CancelFunc
+	stored       map[string][]byte
+	storeErr     error         // fails every group metadata call
+	hold         chan struct{} // if set, publishes complete when it is closed
+	watching     chan struct{} // signalled on each watch
+	unknown      bool          // publishes have an unknown outcome
+	noLease      error         // if set, the node has no lease and AwaitLease returns it
+	regained     chan struct{} // if set, AwaitLease waits until it is closed and restores the lease
 }
 
 func newFake() *fakeNode {
-	return &fakeNode{settings: *broker.DefaultSettings(), watching: make(chan struct{}, 100), topics: map[string]*kernel.Topic{}, logs: map[kernel.TopicID][]*fakeLog{}, offsets: map[string][]consumergroup.Offset{}, stored: map[string][]byte{}}
+	n := &fakeNode{settings: *broker.DefaultSettings(), watching: make(chan struct{}, 100), topics: map[string]*kernel.Topic{}, logs: map[kernel.TopicID][]*fakeLog{}, offsets: map[string][]consumergroup.Offset{}, stored: map[string][]byte{}}
+	n.setEpoch(1)
+	return n
 }
 
-func (n *fakeNode) Await(context.Context) error { return nil }
+// setEpoch ends the coordinator epoch and starts another one, unless number is 0.
+func (n *fakeNode) setEpoch(number uint64) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if n.endTerm != nil {
+		n.endTerm()
+	}
+	n.coordinating = number
+	n.term, n.endTerm = context.WithCancel(context.Background())
+}
+
+// loseLease sets noLease and regained.
+func (n *fakeNode) loseLease(err error, regained chan struct{}) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.noLease, n.regained = err, regained
+}
+
+func (n *fakeNode) HasLease() bool {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return n.noLease == nil
+}
+
+func (n *fakeNode) AwaitLease(ctx context.Context) error {
+	n.mu.Lock()
+	err, regained := n.noLease, n.regained
+	n.mu.Unlock()
+	if regained == nil {
+		return err
+	}
+	select {
+	case <-regained:
+		n.loseLease(nil, nil)
+		return nil
+	case <-ctx.Done():
+		return err
+	}
+}
+
+func (n *fakeNode) WaitReady(context.Context) error            { return nil }
+func (n *fakeNode) DiskUsage() (dir string, total, free int64) { return "", -1, -1 }
+
+func (n *fakeNode) PartitionUsage(*kernel.Topic, int32) (start, bytes int64, ok bool) {
+	return 0, 0, false
+}
 
 func (n *fakeNode) Authenticate(_ context.Context, _, user, password string, _ net.Addr) (kernel.Identity, error) {
 	if user != "guest" || password != "guest" {
@@ -62,55 +115,49 @@ func (n *fakeNode) BeginScram(string, string, net.Addr) (*access.Scram, bool) { 
 
 func groupKeyOf(name string) group.Key { return group.Key{Tenant: "/", Group: name} }
 
-func (n *fakeNode) Coordinators(context.Context, kernel.Protocol) (broker.Coordination, error) {
+func (n *fakeNode) Coordinate(tenant string) (consumergroup.Epoch, context.Context, error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if n.nodes == nil {
-		return broker.Coordination{Nodes: []broker.CoordinatorEpoch{{}}}, nil
+	if n.coordinating == 0 {
+		return consumergroup.Epoch{}, nil, rpc.ErrNotLeader
 	}
-	return broker.Coordination{Nodes: n.nodes, Last: n.last}, nil
+	return consumergroup.Epoch{Tenant: tenant, Number: n.coordinating}, n.term, nil
 }
 
-func (n *fakeNode) GroupMetadata(_ context.Context, by broker.FencingToken, tenant, group string) ([]byte, error) {
+func (n *fakeNode) Metadata(by consumergroup.Epoch, group string) ([]byte, error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	return n.stored[tenant+" "+group], n.fenced(by, tenant, group)
+	return n.stored[group], n.fenced(by)
 }
 
-func (n *fakeNode) PutGroupMetadata(_ context.Context, by broker.FencingToken, tenant, group string, value []byte) error {
+func (n *fakeNode) PutMetadata(_ context.Context, by consumergroup.Epoch, group string, value []byte) error {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if err := n.fenced(by, tenant, group); err != nil {
+	if err := n.fenced(by); err != nil {
 		return err
 	}
 	if value == nil {
-		delete(n.stored, tenant+" "+group)
+		delete(n.stored, group)
 	} else {
-		n.stored[tenant+" "+group] = value
+		n.stored[group] = value
 	}
 	return nil
 }
 
-func (n *fakeNode) StoredGroups(_ context.Context, by broker.FencingToken, tenant string) (names []string, _ error) {
+func (n *fakeNode) HasOffsets(consumergroup.Epoch, string) bool { return false }
+
+func (n *fakeNode) StoredGroups(by consumergroup.Epoch) (withOffsets, withMetadata []string, _ error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	for key := range n.stored {
-		if name, ok := strings.CutPrefix(key, tenant+" "); ok && n.fenced(by, tenant, name) == nil {
-			names = append(names, name)
-		}
-	}
-	return names, nil
+	return slices.Sorted(maps.Keys(n.offsets)), slices.Sorted(maps.Keys(n.stored)), n.fenced(by)
 }
 
-// fenced checks a fencing token as the kernel does. n.mu must be held.
-func (n *fakeNode) fenced(by broker.FencingToken, tenant, group string) error {
-	if n.storeErr != nil {
-		return n.storeErr
+// fenced checks an epoch as the kernel does. n.mu must be held.
+func (n *fakeNode) fenced(by consumergroup.Epoch) error {
+	if n.storeErr == nil && by.Number != n.coordinating {
+		return kernel.Errorf(kernel.CodeFenced, "", "", "stale coordinator epoch")
 	}
-	if n.nodes != nil && broker.Coordinator(n.nodes, tenant, group) != by.CoordinatorEpoch {
-		return kernel.Errorf(kernel.CodeFenced, "group", group, "stale coordinator epoch")
-	}
-	return nil
+	return n.storeErr
 }
 
 func (n *fakeNode) Anonymous(context.Context, string, net.Addr) (kernel.Identity, error) {
@@ -122,41 +169,28 @@ func (n *fakeNode) Anonymous(context.Context, string, net.Addr) (kernel.Identity
 
 func (n *fakeNode) Counters(kernel.Protocol) *traffic.Counters { return &n.counters }
 
-func (n *fakeNode) Connect(_ context.Context, id kernel.Identity, _ kernel.ConnectionInfo, _ func(error)) (client, error) {
+func (n *fakeNode) Connect(id kernel.Identity, _ kernel.ConnectionInfo, _ func(error)) (client, error) {
 	return &fakeClient{fakeNode: n, id: id}, nil
 }
 
+// unimplemented supplies the methods whose handlers are tested in integration/kafka.
+type unimplemented struct{ client }
+
 type fakeClient struct {
 	*fakeNode
+	unimplemented
 	id kernel.Identity
 }
 
-func (c *fakeClient) Identity() kernel.Identity  { return c.id }
+func (c *fakeClient) Identity() kernel.Identity   { return c.id }
 func (c *fakeClient) Counters() *traffic.Counters { return &c.counters }
-func (c *fakeClient) Close()                     {}
+func (c *fakeClient) Close()                      {}
 
-func (c *fakeClient) Await(ctx context.Context) error {
-	if c.elected == nil {
-		return nil
-	}
-	if c.noLeader.Load() {
-		return kernel.Errorf(kernel.CodeUnavailable, "", "", "no leader")
-	}
-	select {
-	case <-c.elected:
-		c.mu.Lock()
-		defer c.mu.Unlock()
-		c.refuse = nil
-		return nil
-	case <-ctx.Done():
-		return ctx.Err()
-	}
-}
-
-func (c *fakeClient) May(context.Context, kernel.Actions, string, string) (bool, error) {
-	return true, nil
-}
-func (c *fakeClient) HasTag(string) bool { return true }
+func (c *fakeClient) Home() kernel.Location                        { return kernel.Location{Group: 1} }
+func (c *fakeClient) May(kernel.Action, string, string) bool       { return true }
+func (c *fakeClient) MayAny(string, string) bool                   { return true }
+func (c *fakeClient) ShareGroups(string) []topology.ShareGroupInfo { return nil }
+func (c *fakeClient) HasTag(string) bool                           { return true }
 
 func (c *fakeClient) CreateTopic(_ context.Context, s topology.TopicSpec) (*kernel.Topic, error) {
 	c.mu.Lock()
@@ -165,6 +199,7 @@ func (c *fakeClient) CreateTopic(_ context.Context, s topology.TopicSpec) (*kern
 		return nil, kernel.Errorf(kernel.CodeExists, "topic", s.Name, "it exists")
 	}
 	t := &kernel.Topic{Name: s.Name, Tenant: "/", Partitions: s.Partitions, Retention: s.Retention, Config: s.Config}
+	t.Location.Group = uint32(1 + len(c.topics)%2)
 	_, _ = rand.Read(t.ID[:])
 	c.topics[s.Name] = t
 	for range s.Partitions {
@@ -178,7 +213,7 @@ func (c *fakeClient) AutoCreateTopic(ctx context.Context, name string) (*kernel.
 }
 
 func (c *fakeClient) AlterConfig(context.Context, string, string, kernel.ConfigUpdate) error {
-	return errNotLeader
+	return rpc.ErrNotLeader
 }
 
 func (c *fakeClient) DeleteTopic(_ context.Context, name string) error {
@@ -193,33 +228,23 @@ func (c *fakeClient) DeleteTopic(_ context.Context, name string) error {
 	return nil
 }
 
-func (c *fakeClient) Topic(_ context.Context, name string, _ bool) (*kernel.Topic, error) {
+func (c *fakeClient) Topic(name string) (*kernel.Topic, bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.lookup != nil {
-		return nil, c.lookup
-	}
 	t, ok := c.topics[name]
-	if !ok {
-		return nil, kernel.Errorf(kernel.CodeNotFound, "topic", name, "no such topic")
-	}
-	return t, nil
+	return t, ok
 }
 
-func (c *fakeClient) TopicByID(ctx context.Context, id kernel.TopicID, _ bool) (*kernel.Topic, error) {
-	if c.lookup != nil {
-		return nil, c.lookup
-	}
-	list, _ := c.Topics(ctx)
-	for _, t := range list {
+func (c *fakeClient) TopicByID(id kernel.TopicID) (*kernel.Topic, bool) {
+	for _, t := range c.Topics() {
 		if t.ID == id {
-			return t, nil
+			return t, true
 		}
 	}
-	return nil, kernel.Errorf(kernel.CodeNotFound, "topic", id.String(), "no such topic")
+	return nil, false
 }
 
-func (c *fakeClient) Topics(context.Context) ([]*kernel.Topic, error) {
+func (c *fakeClient) Topics() []*kernel.Topic {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	var ts []*kernel.Topic
@@ -227,7 +252,7 @@ func (c *fakeClient) Topics(context.Context) ([]*kernel.Topic, error) {
 		ts = append(ts, t)
 	}
 	slices.SortFunc(ts, func(a, b *kernel.Topic) int { return strings.Compare(a.Name, b.Name) })
-	return ts, nil
+	return ts
 }
 
 func (c *fakeClient) log(id kernel.TopicID, index int32) (*fakeLog, error) {
@@ -241,7 +266,7 @@ func (c *fakeClient) log(id kernel.TopicID, index int32) (*fakeLog, error) {
 }
 
 // ReadLogs imitates the kernel's, which has its own tests.
-func (c *fakeClient) ReadLogs(ctx context.Context, r *datagroup.LogRead) error {
+func (c *fakeClient) ReadLogs(ctx context.Context, r *datagroup.LogRead) {
 	timer := time.NewTimer(r.Wait)
 	defer timer.Stop()
 	ready := make(chan struct{}, 1)
@@ -252,7 +277,7 @@ func (c *fakeClient) ReadLogs(ctx context.Context, r *datagroup.LogRead) error {
 			enough = c.readPart(&r.Parts[i], r) || enough
 		}
 		if enough || len(r.Data) >= r.MinBytes || r.Wait == 0 {
-			return nil
+			return
 		}
 		var cancels []func()
 		for i := range r.Parts {
@@ -271,7 +296,7 @@ func (c *fakeClient) ReadLogs(ctx context.Context, r *datagroup.LogRead) error {
 			cancel()
 		}
 		if over {
-			return nil
+			return
 		}
 	}
 }
@@ -306,7 +331,7 @@ func (c *fakeClient) readPart(p *datagroup.LogPart, r *datagroup.LogRead) (enoug
 	return p.Offset < p.End
 }
 
-func (c *fakeClient) LogOffsets(_ context.Context, list []datagroup.LogQuery) ([]datagroup.LogAnswer, error) {
+func (c *fakeClient) LogOffsets(_ context.Context, list []datagroup.LogQuery) []datagroup.LogAnswer {
 	out := make([]datagroup.LogAnswer, len(list))
 	for i := range list {
 		q, a := &list[i], &out[i]
@@ -316,7 +341,7 @@ func (c *fakeClient) LogOffsets(_ context.Context, list []datagroup.LogQuery) ([
 			continue
 		}
 		start, end := l.Bounds()
-		*a = datagroup.LogAnswer{Offset: start, Timestamp: -1}
+		*a = datagroup.LogAnswer{Offset: start, Timestamp: -1, Epoch: c.epoch}
 		switch q.Point {
 		case datagroup.LogEnd:
 			a.Offset = end
@@ -330,12 +355,12 @@ func (c *fakeClient) LogOffsets(_ context.Context, list []datagroup.LogQuery) ([
 			}
 		}
 	}
-	return out, nil
+	return out
 }
 
 func (c *fakeClient) Publisher(done kernel.Completion) publisher { return &fakePublisher{c, done} }
 
-func (c *fakeClient) CommitOffsets(_ context.Context, _ broker.CoordinatorEpoch, group string, commits []consumergroup.Offset) error {
+func (c *fakeClient) CommitOffsets(_ uint64, group string, commits []consumergroup.Offset) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, o := range commits {
@@ -351,20 +376,9 @@ func (c *fakeClient) Offsets(_ context.Context, group string) ([]consumergroup.O
 	return slices.Clone(c.offsets[group]), nil
 }
 
-func (c *fakeClient) GroupConfig(context.Context, string) (map[string]string, error) { return nil, nil }
+func (c *fakeClient) GroupConfig(string) (map[string]string, error) { return nil, nil }
 
-func (c *fakeClient) OffsetGroups(context.Context) ([]string, error) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	var names []string
-	for name := range c.offsets {
-		names = append(names, name)
-	}
-	slices.Sort(names)
-	return names, nil
-}
-
-func (c *fakeClient) DeleteOffsets(_ context.Context, group string) error {
+func (c *fakeClient) DeleteOffsets(_ uint64, group string) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	delete(c.offsets, group)
@@ -530,6 +544,3 @@ func (l *fakeLog) Watch(offset int64, ready chan<- struct{}) (cancel func()) {
 		delete(l.watches, ready)
 	}
 }
-
-// Local fails, so handlers that need the leader's broker are tested in integration/kafka.
-func (c *fakeClient) Local(context.Context) (*broker.Conn, error) { return nil, errNotLeader }

@@ -13,10 +13,14 @@ import (
 // leaderEpoch is the server's leader epoch in these tests.
 const leaderEpoch = 3
 
-func ofEpoch(cfg *Config) { cfg.Epoch = func() int32 { return leaderEpoch } }
+func ofEpoch(cfg *Config) {
+	cfg.Leader = func(uint32) (string, uint64) { return "3", leaderEpoch }
+}
 
 func TestOffsetForLeaderEpoch(t *testing.T) {
-	addr, _ := start(t, newFake(), ofEpoch)
+	n := newFake()
+	n.epoch = leaderEpoch
+	addr, _ := start(t, n, ofEpoch)
 	p := dial(t, addr)
 	p.createTopic("t", 1)
 	p.produce("t", makeBatch("a", "b"))

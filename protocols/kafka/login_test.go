@@ -133,14 +133,14 @@ func TestTransientLoginFailureClosesConnection(t *testing.T) {
 // leaderless is a node in a cluster without a leader.
 type leaderless struct{ *fakeNode }
 
-func (leaderless) Await(ctx context.Context) error {
+func (leaderless) WaitReady(ctx context.Context) error {
 	<-ctx.Done()
 	return kernel.Errorf(kernel.CodeUnavailable, "", "", "no leader is available")
 }
 
-// Anonymous waits for a leader, as edge.Edge does.
+// Anonymous waits for a leader, as the broker does.
 func (h leaderless) Anonymous(ctx context.Context, _ string, _ net.Addr) (kernel.Identity, error) {
-	return kernel.Identity{}, h.Await(ctx)
+	return kernel.Identity{}, h.WaitReady(ctx)
 }
 
 // Without a leader a login waits for leaderWaitTimeout, and the connection is then

@@ -13,6 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/trivium-mq/trivium/kernel/rpc"
 	"github.com/trivium-mq/trivium/storage/record"
 )
 
@@ -294,20 +295,19 @@ func TestShutdownEndsLongPolls(t *testing.T) {
 	other.wantClosed()
 }
 
-// Without a leader Produce blocks, and batches are then stored in the order sent.
-func TestProduceWaitsForLeader(t *testing.T) {
+// Without a lease Produce blocks, and batches are then stored in the order sent.
+func TestProduceWaitsForLease(t *testing.T) {
 	n := newFake()
 	addr, _ := start(t, n, nil)
 	p := dial(t, addr)
 	p.createTopic("t", 1)
-	n.mu.Lock()
-	n.refuse, n.elected = edge.ErrUnlinked, make(chan struct{})
-	n.mu.Unlock()
+	regained := make(chan struct{})
+	n.loseLease(rpc.ErrNotLeader, regained)
 	var sent []int32
 	for _, v := range []string{"a", "b", "c"} {
 		sent = append(sent, p.send(produceRequest(9, "t", [16]byte{}, -1, makeBatch(v))))
 	}
-	close(n.elected)
+	close(regained)
 	for i, correlation := range sent {
 		resp := kmsg.NewPtrProduceResponse()
 		resp.Version = 9
@@ -316,13 +316,10 @@ func TestProduceWaitsForLeader(t *testing.T) {
 			t.Errorf("%d: %+v", i, got)
 		}
 	}
-	n.noLeader.Store(true)
-	n.mu.Lock()
-	n.refuse, n.elected = edge.ErrUnlinked, make(chan struct{})
-	n.mu.Unlock()
+	n.loseLease(rpc.ErrNotLeader, nil)
 	for range 2 {
-		if got := p.produce("t", makeBatch("d")); got.ErrorCode != kerr.KafkaStorageError.Code {
-			t.Errorf("produce without a leader: got %+v, want KAFKA_STORAGE_ERROR", got)
+		if got := p.produce("t", makeBatch("d")); got.ErrorCode != kerr.NotLeaderForPartition.Code {
+			t.Errorf("produce without a lease: got %+v, want NOT_LEADER_OR_FOLLOWER", got)
 		}
 	}
 }

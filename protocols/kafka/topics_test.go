@@ -10,7 +10,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/broker"
+	"github.com/trivium-mq/trivium/kernel/topology"
 	"github.com/trivium-mq/trivium/storage/record"
 )
 
@@ -86,7 +86,7 @@ func TestMetadataWithoutLeader(t *testing.T) {
 		addr, _ := start(t, n, nil)
 		p := dial(t, addr)
 		id, name := p.createTopic("orders", 3), "orders"
-		n.lookup = kernel.Errorf(code, "", "", "no leader is available")
+		n.loseLease(kernel.Errorf(code, "", "", "no leader is available"), nil)
 		req := kmsg.NewPtrMetadataRequest()
 		req.Version = 12
 		byName, byID := kmsg.NewMetadataRequestTopic(), kmsg.NewMetadataRequestTopic()

@@ -75,7 +75,7 @@ func (s *memStore) set(fn func()) {
 
 func (s *memStore) Unreadable(key Key, _ error) { s.lost = append(s.lost, key) }
 
-func (s *memStore) HasOffsets(Key) bool {
+func (s *memStore) HasOffsets(uint64, Key) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.offsets
@@ -132,7 +132,7 @@ func TestGroupsOutliveTheirCoordinator(t *testing.T) {
 		next := NewCoordinator(Limits{}, s)
 		defer next.Close()
 		s.set(func() { s.epoch = 2 })
-		next.BeginEpoch(2)
+		next.BeginEpoch("/", 2)
 		if err := next.Heartbeat(groupG, j.Member, "", j.Generation); err != NotAvailable {
 			t.Errorf("heartbeat before the group is loaded: %d", err)
 		}
@@ -266,7 +266,7 @@ func TestNewEpochReloadsGroups(t *testing.T) {
 		other := Key{"/", "other"}
 		go func() { loading <- c.Load(t.Context(), other) }()
 		synctest.Wait()
-		c.BeginEpoch(1)
+		c.BeginEpoch("/", 1)
 		synctest.Wait()
 		if got := <-waits; got.Err != NotCoordinator {
 			t.Errorf("got %+v, want Err NotCoordinator", got)
@@ -279,11 +279,12 @@ func TestNewEpochReloadsGroups(t *testing.T) {
 			t.Errorf("load: %d", err)
 		}
 		synctest.Wait()
-		if !c.Empty() {
-			c.Retain(func(Key) bool { return false })
+		if c.EndEpoch("/", 0); len(c.groups) != 1 || c.BeginEpoch("/", 1) {
+			t.Error("an earlier or repeated epoch unloaded the group")
 		}
-		if !c.Empty() || c.bytes != 0 {
-			t.Error("groups of another node are there")
+		c.EndEpoch("/", 1)
+		if n := len(c.groups) + len(c.absent) + len(c.loads); n != 0 || c.bytes != 0 {
+			t.Errorf("after the epoch: %d groups of %d bytes, want none", n, c.bytes)
 		}
 	})
 }
