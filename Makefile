@@ -73,9 +73,9 @@ crash: build ## long crash run: many rounds of kill -9, many more simulated hist
 	TRIVIUM_BIN=$(abspath $(BIN)) TRIVIUM_CRASH_ROUNDS=200 $(GO) test -count=1 -timeout 2h -run 'Kill' -v ./integration/crash
 	TRIVIUM_HISTORIES=200000 $(GO) test -count=1 -timeout 2h -run 'Histor' -v ./kernel/placement
 
-simulate: ## simulate SEEDS cluster histories (default 200000) and EDGES gateway histories (5000), from seed FIRST (1)
+simulate: ## simulate SEEDS cluster histories (default 200000) and STREAMS stream histories (1000), from seed FIRST (1)
 	TRIVIUM_HISTORIES=$(or $(SEEDS),200000) TRIVIUM_SEED=$(or $(FIRST),1) $(GO) test -count=1 -timeout 24h -run '^Test(Cluster|Catalog)Histories$$' -v ./kernel/placement ./metasvc
-	TRIVIUM_HISTORIES=$(or $(EDGES),5000) TRIVIUM_SEED=$(or $(FIRST),1) $(GO) test -count=1 -timeout 24h -run '^TestEdgeHistories$$' -v ./kernel/forward
+	TRIVIUM_HISTORIES=$(or $(STREAMS),1000) TRIVIUM_SEED=$(or $(FIRST),1) $(GO) test -count=1 -timeout 24h -run 'Histories$$' -v ./kernel/datagroup
 
 test-cluster: build ## inject each fault once on three nodes and measure failover (25 minutes; needs root)
 	TRIVIUM_BIN=$(abspath $(BIN)) TRIVIUM_NEMESES=1 $(GO) test -count=1 -timeout 60m -v ./integration/cluster/... ./integration/harness

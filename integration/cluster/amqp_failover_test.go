@@ -319,3 +319,43 @@ func TestStopWithoutMajority(t *testing.T) {
 		t.Error("declare succeeded without a quorum")
 	}
 }
+
+// An exclusive queue keeps its ready and unacked messages when its own node and the others hand
+// over their leaderships, and when another node is killed.
+func TestExclusiveQueueKeepsItsMessages(t *testing.T) {
+	c := harness.StartCluster(t, harness.ClusterConfig{Nodes: 3})
+	harness.Must(t, c.WaitHealthy(recoveryTimeout))
+	owner, publisher := openAMQP(t, c.Nodes[0], false), openAMQP(t, c.Nodes[1], true)
+	q, err := owner.ch.QueueDeclare("", false, false, true, false, nil)
+	harness.Must(t, err)
+	sent := 0
+	publish := func() {
+		t.Helper()
+		harness.PublishConfirmed(t, publisher.ch, "", q.Name, amqp.Publishing{Body: []byte(strconv.Itoa(sent))})
+		sent++
+	}
+	publish()
+	harness.Must(t, owner.ch.Qos(1, 0, false))
+	deliveries, err := owner.ch.Consume(q.Name, "", false, true, false, false, nil)
+	harness.Must(t, err)
+	d := harness.Receive(t, deliveries)
+
+	for _, n := range c.Nodes {
+		harness.Must(t, n.Lead())
+		publish()
+	}
+	c.Nodes[2].Kill() // it leads
+	_, err = c.NextLeader(c.Nodes[2], recoveryTimeout)
+	harness.Must(t, err)
+	publish()
+
+	for i := range sent {
+		if i > 0 {
+			d = harness.Receive(t, deliveries)
+		}
+		if string(d.Body) != strconv.Itoa(i) || d.Redelivered {
+			t.Fatalf("delivery %d = %q, redelivered = %v; want the first delivery of that message", i, d.Body, d.Redelivered)
+		}
+		harness.Must(t, d.Ack(false))
+	}
+}
