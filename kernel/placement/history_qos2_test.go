@@ -4,7 +4,6 @@ import (
 	"encoding/binary"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/placement/internal/entry"
 )
 
 // simNumbers is the number of packet IDs per simulated session.
@@ -97,7 +96,7 @@ func (p *pinsim) act() {
 			p.m.CompleteQoS2(x.id)
 		}
 	case 8:
-		if x := &p.pins[n]; x.state == simIn && p.h.g.CompleteQoS2(simReader, x.id) == nil {
+		if x := &p.pins[n]; x.state == simIn && completeQoS2(p.h.g, simReader, x.id) == nil {
 			x.state = simEnding // completing before PUBREC rejects the record
 		}
 	case 9:
@@ -120,7 +119,7 @@ func (p *pinsim) publish(n int) {
 		u.state, u.count, u.token = simBegun, p.count, p.token
 	case u.state == simIn && p.h.rng.Intn(2) == 0:
 		u.state = simEnding
-		if g.ReleasePacketIDs(simPublisher, []uint16{uint16(n)}, &simRelease{p, n, u.count}, 0) != nil {
+		if postUpdate(g, simPublisher, 0, SessionUpdate{Release: []uint16{uint16(n)}}, &simRelease{p, n, u.count}) != nil {
 			u.state = simIn
 		}
 		return
@@ -128,7 +127,7 @@ func (p *pinsim) publish(n int) {
 		return
 	}
 	r, set := prioritized(u.token), g.Targets(p.part)
-	once := kernel.IdempotencyKey{Session: simPublisher, PacketID: uint16(n), Count: u.count}
+	once := kernel.IdempotencyKey{Session: simPublisher, PacketID: uint16(n)}
 	done := &simStored{p: p, n: n, count: u.count, token: u.token}
 	if n%2 == 0 { // errors are ignored because the publish is retried
 		g.AppendIdempotent(set, r, once, done, 0) //nolint:errcheck
@@ -231,7 +230,7 @@ func (p *pinsim) forget() {
 			return
 		}
 	}
-	if _, err := p.h.g.prop.command(entry.AppendString([]byte{cmdForget}, simReader)); err != nil {
+	if _, err := p.h.g.prop.command(sessionCommand(cmdForget, simReader, 0)); err != nil {
 		return
 	}
 	for i := range p.pins {
@@ -315,20 +314,17 @@ func (p *pinsim) check() {
 func (p *pinsim) checkUses(l *packetIDTable) {
 	for n := range p.uses {
 		u := &p.uses[n]
-		var count uint64
-		if l != nil {
-			count = l.used[uint16(n)]
-		}
+		used := l != nil && l.used[uint16(n)] != 0
 		switch {
-		case u.state == simFree && count != 0:
+		case u.state == simFree && used:
 			p.h.failf("packet ID %d is in use after its release", n)
-		case u.state == simIn && count != u.count:
-			p.h.failf("packet ID %d: want use count %d, got %d", n, u.count, count)
-		case u.state == simEnding && count == 0:
+		case u.state == simIn && !used:
+			p.h.failf("packet ID %d is free before its release", n)
+		case u.state == simEnding && !used:
 			u.state = simFree
 		case u.state == simEnding:
 			u.state = simIn
-		case u.state == simBegun && count == u.count:
+		case u.state == simBegun && used:
 			u.state = simIn
 			p.stored[u.token] = true
 		case u.state == simBegun:

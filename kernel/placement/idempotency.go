@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"fmt"
 	"maps"
+	"slices"
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
@@ -40,7 +41,7 @@ type SessionState struct {
 // that state. State last fenced before the epoch since belongs to an earlier session of that
 // name and is deleted. It is idempotent, and returns CodeFenced if a later epoch came first.
 func (g *Group) FenceSession(ctx context.Context, session string, epoch, since uint64) (s SessionState, err error) {
-	if _, err := g.do(ctx, binary.AppendUvarint(sessionCommand(cmdFence, session, epoch), since)); err != nil {
+	if _, err := g.do(ctx, fenceCommand(session, epoch, since)); err != nil {
 		return s, err
 	}
 	s.Deliveries = g.QoS2Deliveries(session)
@@ -75,6 +76,10 @@ func (g *Group) ForgetSession(ctx context.Context, session string, epoch uint64)
 
 func sessionCommand(kind byte, session string, epoch uint64) []byte {
 	return binary.AppendUvarint(entry.AppendString([]byte{kind}, session), epoch)
+}
+
+func fenceCommand(session string, epoch, since uint64) []byte {
+	return binary.AppendUvarint(sessionCommand(cmdFence, session, epoch), since)
 }
 
 func updateCommand(session string, epoch uint64, u SessionUpdate) []byte {
@@ -119,17 +124,11 @@ func (m *fsm) applySession(kind byte, d *entry.Decoder) (res commandResult) {
 	return res
 }
 
-// Sessions lists the sessions that have QoS 2 state.
+// Sessions lists the sessions that have QoS 2 state, in order.
 func (g *Group) Sessions() []string {
 	g.fsm.mu.Lock()
 	defer g.fsm.mu.Unlock()
-	list := make([]string, 0, len(g.fsm.packetIDs))
-	for session := range g.fsm.packetIDs {
-		if !isAbandonedName(session) {
-			list = append(list, session)
-		}
-	}
-	return list
+	return slices.DeleteFunc(slices.Sorted(maps.Keys(g.fsm.packetIDs)), isAbandonedName)
 }
 
 // isFenced reports whether epoch may no longer change a session's QoS 2 state.

@@ -1,6 +1,7 @@
 package placement
 
 import (
+	"errors"
 	"fmt"
 	"testing"
 
@@ -9,28 +10,21 @@ import (
 	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
 )
 
-// once publishes one QoS 2 record for each use count of packetID and waits for the
-// confirms.
-func once(t testing.TB, g *Group, set *TargetSet, session string, packetID uint16, counts ...uint64) {
+// once publishes one QoS 2 record and returns its outcome.
+func once(t testing.TB, g *Group, set *TargetSet, key kernel.IdempotencyKey) error {
 	t.Helper()
 	a := newAnswers()
-	for _, c := range counts {
-		must(t, g.AppendIdempotent(set, numbered(c), kernel.IdempotencyKey{Session: session, PacketID: packetID, Count: c}, a, c))
-	}
-	for token, res := range a.wait(t, len(counts)) {
-		if res.Err != nil {
-			t.Fatalf("publish with use count %d: %v", token, res.Err)
-		}
-	}
+	must(t, g.AppendIdempotent(set, numbered(1), key, a, 1))
+	return a.wait(t, 1)[1].Err
 }
 
-func release(t testing.TB, g *Group, session string, packetIDs ...uint16) {
-	t.Helper()
-	a := newAnswers()
-	must(t, g.ReleasePacketIDs(session, packetIDs, a, 1))
-	if res := a.wait(t, 1)[1]; res.Err != nil {
-		t.Fatal(res.Err)
-	}
+// postUpdate is UpdateSession that does not wait. done may be nil.
+func postUpdate(g *Group, session string, epoch uint64, u SessionUpdate, done kernel.Completion) error {
+	return g.prop.append(&publication{command: updateCommand(session, epoch, u), done: done}, g.limits.RecordBytes)
+}
+
+func completeQoS2(g *Group, session string, id kernel.QoS2ID) error {
+	return postUpdate(g, session, 0, SessionUpdate{Complete: []kernel.QoS2ID{id}}, nil)
 }
 
 // ends returns the end offsets of the partitions.
@@ -67,39 +61,80 @@ func TestIdempotentAppendDropsDuplicates(t *testing.T) {
 		}
 	}
 	const s = "/\x00client"
-	once(t, g, g.Targets(ids...), s, 7, 1)
+	send := func(session string, packetID uint16, part uint8, epoch uint64, parts ...PartitionID) error {
+		return once(t, g, g.Targets(parts...), kernel.IdempotencyKey{Session: session, PacketID: packetID, Part: part, Epoch: epoch})
+	}
+	fence := func(session string, epoch, since uint64, want string) {
+		t.Helper()
+		state, err := g.FenceSession(soon(t), session, epoch, since)
+		if got := fmt.Sprint(state.PacketIDs); err != nil || got != want {
+			t.Fatalf("FenceSession(%d) = %s, %v, want %s", epoch, got, err, want)
+		}
+	}
+	code(t, send(s, 7, 0, 1, ids...), kernel.CodeFenced) // the group was never fenced
+	fence(s, 1, 1, "map[]")
+	must(t, send(s, 7, 0, 1, ids...))
 	want(1)
-	once(t, g, g.Targets(ids...), s, 7, 1) // duplicate
+	must(t, send(s, 7, 0, 1, ids...)) // duplicate
 	want(1)
 	reopen(false)
-	once(t, g, g.Targets(ids...), s, 7, 1)
+	must(t, send(s, 7, 0, 1, ids...))
 	want(1)
 	reopen(true)
-	once(t, g, g.Targets(ids[0]), s, 7, 1) // still a duplicate with different targets
+	must(t, send(s, 7, 0, 1, ids[0])) // still a duplicate with different targets
 	want(1)
-	used, high, err := g.Used(soon(t), s)
-	if err != nil || len(used) != 1 || used[7] != 1 || high != 1 {
-		t.Fatalf("Used = %v, %d, %v, want map[7:1], 1", used, high, err)
-	}
-	release(t, g, s, 7, 9)
-	release(t, g, s, 7)
-	once(t, g, g.Targets(ids...), s, 7, 1) // delayed duplicate that arrives after the release
+	fence(s, 2, 1, "map[7:1]")
+	code(t, send(s, 7, 0, 1, ids...), kernel.CodeFenced) // not a duplicate, which would be confirmed
+	release := SessionUpdate{Release: []uint16{7, 9}}
+	code(t, g.UpdateSession(soon(t), s, 1, release), kernel.CodeFenced)
+	_, err := g.FenceSession(soon(t), s, 1, 1)
+	code(t, err, kernel.CodeFenced)
+	must(t, g.UpdateSession(soon(t), s, 2, release))
+	must(t, g.UpdateSession(soon(t), s, 2, release))
+	code(t, send(s, 7, 0, 1, ids...), kernel.CodeFenced) // a delayed duplicate that arrives after the release
 	want(1)
-	once(t, g, g.Targets(ids...), s, 7, 2)
-	once(t, g, g.Targets(ids...), s, 8, 3)
-	once(t, g, g.Targets(ids...), "/\x00other", 7, 1)
-	want(4)
+	must(t, send(s, 7, 0, 2, ids...))
+	must(t, send(s, 8, 0, 2, ids...))
+	must(t, send(s, 8, 1, 2, ids...))
+	fence("/\x00other", 1, 1, "map[]")
+	must(t, send("/\x00other", 7, 0, 1, ids...))
+	want(5)
 	reopen(true)
-	if used, high, err = g.Used(soon(t), s); err != nil || len(used) != 2 || used[7] != 2 || used[8] != 3 || high != 3 {
-		t.Fatalf("Used = %v, %d, %v, want map[7:2 8:3], 3", used, high, err)
-	}
-	must(t, g.ForgetSession(soon(t), s))
-	must(t, g.ForgetSession(soon(t), s))
+	must(t, g.ForgetSession(soon(t), s, 1)) // too old
+	fence(s, 3, 1, "map[7:1 8:3]")
+	fence(s, 4, 4, "map[]") // a clean start
+	must(t, g.ForgetSession(soon(t), s, 4))
+	must(t, g.ForgetSession(soon(t), s, 4))
+	code(t, send(s, 7, 0, 4, ids...), kernel.CodeFenced)
 	reopen(true)
 	if got := g.Sessions(); len(got) != 1 || got[0] != "/\x00other" {
 		t.Fatalf("Sessions = %q, want only the other session", got)
 	}
 	n.close(g)
+}
+
+// TestDroppedPublishWritesNoKeys checks that a duplicate or fenced QoS 2 publish does not
+// replace a retained message, with and without targets.
+func TestDroppedPublishWritesNoKeys(t *testing.T) {
+	n := newNode(t, vfstest.NewMem(), "data")
+	g := n.open()
+	defer func() { n.close(g) }()
+	ids, _ := queue(t, g, 1, 1, kernel.RetainDay)
+	_, err := g.FenceSession(soon(t), "s", 2, 0)
+	must(t, err)
+	for i, set := range []*TargetSet{g.Targets(ids...), nil} {
+		key, a := []byte{byte(i)}, newAnswers()
+		for token, epoch := range []uint64{2, 2, 1} {
+			once := kernel.IdempotencyKey{Session: "s", PacketID: uint16(i), Epoch: epoch}
+			must(t, g.AppendWithKV(set, numbered(1), []KV{{Key: key, Value: []byte{byte(token)}}}, once, a, uint64(token)))
+		}
+		results := a.wait(t, 3)
+		must(t, errors.Join(results[0].Err, results[1].Err))
+		code(t, results[2].Err, kernel.CodeFenced)
+		if value, err := g.Get(key); err != nil || fmt.Sprint(value) != "[0]" {
+			t.Errorf("Get = %v, %v, want the value of the first publish", value, err)
+		}
+	}
 }
 
 // TestIdempotentAppendInFlight checks that a duplicate is dropped when the original is
@@ -108,7 +143,7 @@ func TestIdempotentAppendInFlight(t *testing.T) {
 	s := newStepped(t)
 	s.volatile = false
 	part := s.topic(t, 1)[0]
-	use := kernel.IdempotencyKey{Session: "s", PacketID: 1, Count: 1}
+	use := kernel.IdempotencyKey{Session: "s", PacketID: 1}
 	a := newAnswers()
 	must(t, s.AppendIdempotent(s.Targets(part), numbered(1), use, a, 1))
 	first := len(s.log.entries) - 1
@@ -137,7 +172,7 @@ func TestIdempotentAppendKeepsOrder(t *testing.T) {
 	a := newAnswers()
 	for i := range uint64(300) {
 		if i%3 == 0 {
-			must(t, g.AppendIdempotent(g.Targets(ids...), numbered(i), kernel.IdempotencyKey{Session: "s", PacketID: uint16(i), Count: i + 1}, a, i))
+			must(t, g.AppendIdempotent(g.Targets(ids...), numbered(i), kernel.IdempotencyKey{Session: "s", PacketID: uint16(i)}, a, i))
 		} else {
 			must(t, g.Append(g.Targets(ids...), numbered(i), a, i))
 		}

@@ -269,7 +269,7 @@ func TestDedupWithPacketID(t *testing.T) {
 	send := func(count uint64, id string, want int64) {
 		t.Helper()
 		once := named(id)
-		once.Session, once.PacketID, once.Count = "s", uint16(count), count
+		once.Session, once.PacketID = "s", uint16(count)
 		must(t, g.AppendIdempotent(g.Targets(parts...), numbered(1), once, a, uint64(len(a.results))))
 		a.wait(t, len(a.results))
 		barrier(t, g)

@@ -382,13 +382,13 @@ var appends = []struct {
 }{
 	{"plain", false, (*Group).Append},
 	{"once", true, func(g *Group, set *TargetSet, r *kernel.Record, done kernel.Completion, token uint64) error {
-		return g.AppendIdempotent(set, r, kernel.IdempotencyKey{Session: "s", PacketID: uint16(token), Count: token + 1}, done, token)
+		return g.AppendIdempotent(set, r, kernel.IdempotencyKey{Session: "s", PacketID: uint16(token)}, done, token)
 	}},
 	{"KV", false, func(g *Group, set *TargetSet, r *kernel.Record, done kernel.Completion, token uint64) error {
 		return g.AppendWithKV(set, r, []KV{{Key: []byte("k"), Value: []byte{byte(token)}}}, kernel.IdempotencyKey{}, done, token)
 	}},
 	{"KV once", true, func(g *Group, set *TargetSet, r *kernel.Record, done kernel.Completion, token uint64) error {
-		once := kernel.IdempotencyKey{Session: "s", PacketID: uint16(token), Count: token + 1}
+		once := kernel.IdempotencyKey{Session: "s", PacketID: uint16(token)}
 		return g.AppendWithKV(set, r, []KV{{Key: []byte("k"), Value: []byte{byte(token)}}}, once, done, token)
 	}},
 }

@@ -6,7 +6,6 @@ import (
 	"testing"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/placement/internal/entry"
 	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
 )
 
@@ -34,7 +33,7 @@ func TestAbandonedQoS2Deliveries(t *testing.T) {
 				m.AcceptQoS2(pid(0), 0, 0)
 				to.waitPins(t, 4, 1)
 				name := kernel.SessionName("/", "c")
-				must(t, g.CompleteQoS2(name, pid(1)))
+				must(t, completeQoS2(g, name, pid(1)))
 				m.Leave()
 				if away {
 					n.close(g)
@@ -46,7 +45,7 @@ func TestAbandonedQoS2Deliveries(t *testing.T) {
 					join(t, g, id, kernel.ConsumerOptions{AutoSettle: true}, other).Credit(100)
 					other.wait(t, 2)
 				}
-				must(t, g.ForgetSession(soon(t), name))
+				must(t, g.ForgetSession(soon(t), name, 0))
 				if deadLetter {
 					dead.wait(t, "1 rejected", "2 rejected", "3 rejected")
 				}
@@ -93,8 +92,8 @@ func TestAbandonedQoS2DeliveriesAfterFailover(t *testing.T) {
 		must(t, s.Append(s.Targets(part), numbered(i), nil, 0))
 		s.commit(len(s.log.entries)-1, 1)
 	}
-	s.command(t, appendPinRun([]byte{cmdQoS2}, "s", 1, appendBind(nil, pid(1), id, part, 0)))
-	s.command(t, entry.AppendString([]byte{cmdForget}, "s"))
+	s.command(t, appendPinRun([]byte{cmdQoS2}, "s", 1, appendBind(nil, pid(1), 0, id, part, 0)))
+	s.command(t, sessionCommand(cmdForget, "s", 0))
 	s.step()
 	w := s.fsm.groups[id].window(0)
 	if w.Settled(0) || s.fsm.orphans() != 1 {

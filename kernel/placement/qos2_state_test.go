@@ -1,6 +1,7 @@
 package placement
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 	"sync"
@@ -159,7 +160,7 @@ func TestQoS2Deliveries(t *testing.T) {
 			o := join(t, g, id, kernel.ConsumerOptions{AutoSettle: true}, other)
 			o.Credit(100)
 			other.wait(t, 5)
-			must(t, g.ForgetSession(soon(t), name))
+			must(t, g.ForgetSession(soon(t), name, 0))
 			barrier(t, g)
 			publish(t, g, g.Targets(parts...), 10, 11)
 			if last := other.wait(t, 6)[5]; last.packetID != 10 {
@@ -202,7 +203,7 @@ func TestQoS2DeliveriesOfDroppedGroup(t *testing.T) {
 		n.close(g)
 		g = n.open()
 	}
-	must(t, g.CompleteQoS2(name, pid(2)))
+	must(t, completeQoS2(g, name, pid(2)))
 	barrier(t, g)
 	if got := g.QoS2Deliveries(name); len(got) > 0 {
 		t.Fatalf("QoS2Deliveries after CompleteQoS2 = %v, want none", got)
@@ -269,4 +270,28 @@ func TestAcceptQoS2IsAtomic(t *testing.T) {
 	if w := s.fsm.groups[id].window(0); !slices.Equal(to.taken, []uint16{7}) || w.AckFloor() != 1 {
 		t.Fatalf("got received IDs %v and ack floor %d, want [7] and 1", to.taken, w.AckFloor())
 	}
+}
+
+// TestBindOfFencedConsumer checks that a consumer of a replaced attachment cannot bind a record,
+// which is requeued.
+func TestBindOfFencedConsumer(t *testing.T) {
+	g := volatileGroup(t, Limits{})
+	parts, id := queue(t, g, 1, 1, kernel.RetainDay)
+	must(t, once(t, g, g.Targets(parts...), kernel.IdempotencyKey{}))
+	name := kernel.SessionName("/", "c")
+	_, err := g.FenceSession(soon(t), name, 2, 0)
+	must(t, err)
+	to := newPinner()
+	m := join(t, g, id, kernel.ConsumerOptions{Session: "c"}, to)
+	m.SetEpoch(1)
+	m.Credit(1)
+	to.wait(t, 1)
+	m.BindQoS2(pid(1), 0, 0)
+	to.waitPins(t, 1, 0)
+	code(t, errors.Join(to.errs...), kernel.CodeFenced)
+	if got := g.QoS2Deliveries(name); len(got) > 0 {
+		t.Errorf("QoS2Deliveries = %v, want none", got)
+	}
+	m.Credit(1)
+	to.wait(t, 2)
 }

@@ -269,8 +269,8 @@ func TestBindQoS2FromStaleTerm(t *testing.T) {
 	l.g.prop.lead(l.raft.Term() - 1) // as if the proposer had missed a leader change
 	var told error
 	done := wdone(func(res kernel.Result) { told = res.Err })
-	body := appendPinRun([]byte{cmdQoS2}, simReader, 1, appendBind(nil, kernel.QoS2ID{PacketID: 1, Count: 1}, g.id, part, 0))
-	must(t, l.g.prop.post(body, &done, 0))
+	body := appendPinRun([]byte{cmdQoS2}, simReader, 1, appendBind(nil, kernel.QoS2ID{PacketID: 1, Count: 1}, 0, g.id, part, 0))
+	must(t, l.g.prop.append(&publication{command: body, done: &done}, 0))
 	for range 20 {
 		w.quiet()
 	}

@@ -187,6 +187,7 @@ type wsession struct {
 	synced *wlife // process from which the IDs were loaded
 	wait   <-chan commandResult
 	count  uint64
+	epoch  uint64
 	uses   [4]wuse
 }
 
@@ -205,7 +206,7 @@ func (p *wsession) act() {
 	}
 }
 
-// sync connects and loads the packet IDs in use.
+// sync connects, fences earlier connections and loads the packet IDs in use.
 func (p *wsession) sync() bool {
 	if p.life != nil && !p.life.serves() {
 		p.leave()
@@ -214,7 +215,8 @@ func (p *wsession) sync() bool {
 		return p.life != nil
 	}
 	if p.wait == nil {
-		p.wait, _ = p.life.g.prop.command(barrierCommand())
+		p.epoch++
+		p.wait, _ = p.life.g.prop.command(fenceCommand(simPublisher, p.epoch, 0))
 		return false
 	}
 	select {
@@ -231,17 +233,16 @@ func (p *wsession) sync() bool {
 	if l == nil {
 		l = &packetIDTable{}
 	}
-	p.count = max(p.count, l.high)
 	for n := range p.uses {
 		u := &p.uses[n]
-		count, used := l.used[uint16(n)]
+		_, used := l.used[uint16(n)]
 		switch u.sent = false; {
 		case u.s == nil:
 		case u.stored:
 			if !used {
 				u.s = nil // the release was committed
 			}
-		case used && count == u.count:
+		case used:
 			u.stored = true
 			if p.w.truth.confirm(u.s); !p.w.truth.tokens[u.s.token] {
 				p.w.failf("packet ID %d is in use but its record %d is not committed", n, u.s.token)
@@ -261,7 +262,7 @@ func (p *wsession) use(n int) {
 				u.s = nil
 			}
 		})
-		_ = p.life.g.ReleasePacketIDs(simPublisher, []uint16{uint16(n)}, &done, 0) // retried on failure
+		_ = postUpdate(p.life.g, simPublisher, p.epoch, SessionUpdate{Release: []uint16{uint16(n)}}, &done) // retried on failure
 		return
 	case u.s == nil && p.w.last, u.s != nil && u.sent:
 		return
@@ -280,7 +281,7 @@ func (p *wsession) use(n int) {
 			p.leave()
 		}
 	})
-	once := kernel.IdempotencyKey{Session: simPublisher, PacketID: uint16(n), Count: count}
+	once := kernel.IdempotencyKey{Session: simPublisher, PacketID: uint16(n), Epoch: p.epoch}
 	a.begin(p.life.g.AppendIdempotent(p.life.g.Targets(s.parts...), numbered(s.token), once, a, 0))
 }
 
