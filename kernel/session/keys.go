@@ -1,6 +1,7 @@
 package session
 
 import (
+	"crypto/sha256"
 	"strconv"
 	"strings"
 

@@ -2,11 +2,14 @@ package session
 
 import (
 	"context"
+	"encoding/binary"
+	"encoding/json"
 	"strconv"
 	"strings"
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/placement"
 	"github.com/trivium-mq/trivium/kernel/publish"
 	"github.com/trivium-mq/trivium/kernel/session/sessionpb"
 )
