@@ -8,7 +8,6 @@ import (
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/pattern"
 	"github.com/trivium-mq/trivium/kernel/placement"
-	"github.com/trivium-mq/trivium/metasvc/catalog"
 )
 
 var descs []*prometheus.Desc
@@ -23,7 +22,6 @@ func desc(name, help string, labels ...string) *prometheus.Desc {
 // so that sums over the nodes give the cluster's figures.
 var (
 	descLed        = desc("data_groups_led", "Data groups that this node leads.")
-	descLeaderless = desc("data_groups_leaderless", "Data groups for which this node knows no leader.")
 	descReplicas   = desc("data_group_replicas", "Replicas of data groups that this node holds.")
 
 	descRetained = desc("retained_messages", "Retained messages.")
@@ -96,7 +94,7 @@ func (s *Service) Collect(ch chan<- prometheus.Metric) {
 // ledGauges returns the gauges that depend on the groups that this node leads.
 func (s *Service) ledGauges() map[*prometheus.Desc]int64 {
 	gauges := map[*prometheus.Desc]int64{
-		descLed: 0, descLeaderless: 0, descQueues: 0, descExchanges: 0, descConsumers: 0, descReady: 0, descHeld: 0, descDelayed: 0,
+		descLed: 0, descQueues: 0, descExchanges: 0, descConsumers: 0, descReady: 0, descHeld: 0, descDelayed: 0,
 	}
 	state := s.cfg.View.State()
 	for _, l := range s.leaders() {
@@ -114,11 +112,6 @@ func (s *Service) ledGauges() map[*prometheus.Desc]int64 {
 			}
 		})
 	}
-	state.DataGroups(func(g *catalog.DataGroup) {
-		if id, _, _ := s.cfg.Router.Locate(kernel.Location{Group: g.ID}); id == "" && g.Ready {
-			gauges[descLeaderless]++
-		}
-	})
 	if s.Leads(kernel.Location{}) {
 		gauges[descExchanges] = s.exchangeCount()
 	}

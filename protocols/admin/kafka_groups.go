@@ -72,7 +72,7 @@ func (c *call) kafkaGroups(vhost, name string) ([]kafkaGroupDetails, error) {
 	c.measureTopics(topics)
 	var groups []kafkaGroupDetails
 	for _, g := range stored {
-		d := kafkaGroupDetails{kafkaGroupInfo: kafkaGroupInfo{Name: g.Name, VHost: vhost}, MemberDetails: []kafkaMemberInfo{}, Partitions: []progressInfo{}}
+		d := kafkaGroupDetails{kafkaGroupInfo: kafkaGroupInfo{Name: g.Name, VHost: vhost, Members: g.Members}, MemberDetails: []kafkaMemberInfo{}, Partitions: []progressInfo{}}
 		for _, o := range g.Offsets {
 			if i, ok := index[o.Topic]; ok && o.Partition >= 0 && o.Partition < topics[i].Partitions {
 				d.offsets = append(d.offsets, kafkaOffset{&topics[i], o.Partition, o.Offset})
@@ -125,7 +125,7 @@ func (g *kafkaGroupDetails) fill(members []kernel.GroupMember) {
 			g.Incomplete = true
 		}
 	}
-	g.Members, g.Topics = len(members), nonNil(slices.Sorted(maps.Keys(topics)))
+	g.Members, g.Topics = max(g.Members, len(members)), nonNil(slices.Sorted(maps.Keys(topics)))
 }
 
 // progress returns the position of an offset. ok is false if its topic is down.

@@ -1,7 +1,7 @@
 # Prometheus alert rules for Trivium. Adjust the thresholds to your workload, then run
 # `promtool test rules alerts_test.yml`.
 #
-# Rules on per-object metrics aggregate with max, because every node returns the same series.
+# Rules on per-object metrics aggregate with max, because a series moves to another node with its leader.
 groups:
   - name: trivium-availability
     rules:
@@ -15,13 +15,13 @@ groups:
           description: Check that the node is running and that the monitoring credentials are valid.
 
       - alert: TriviumNoLeader
-        expr: max by (job) (trivium_cluster_is_leader) == 0
+        expr: max by (job, group) (trivium_raft_leader) == 0
         for: 1m
         labels:
           severity: critical
         annotations:
-          summary: "Cluster {{ $labels.job }} has no leader"
-          description: No client can publish or consume. Run trivium cluster status and restore a majority of the nodes.
+          summary: "Raft group {{ $labels.group }} of cluster {{ $labels.job }} has no leader"
+          description: Its queues are down; for group 0, all are. Run trivium cluster status and restore a majority of its replicas.
 
       - alert: TriviumMemberUnreachable
         expr: max by (job) (trivium_cluster_members{state="missing"}) > 0
@@ -33,7 +33,7 @@ groups:
           description: Another failure may cost the quorum. Run trivium cluster status.
 
       - alert: TriviumFrequentElections
-        expr: max by (job) (delta(trivium_raft_term{group="1"}[15m])) > 5
+        expr: max by (job) (delta(trivium_raft_term[15m])) > 5
         labels:
           severity: warning
         annotations:
@@ -58,7 +58,7 @@ groups:
           severity: critical
         annotations:
           summary: "{{ $labels.instance }} has a {{ $labels.resource }} alarm"
-          description: An alarm on the leader blocks all publishers.
+          description: A memory alarm blocks the publishers of that node, and the other alarms block those of all nodes.
 
       - alert: TriviumDiskFilling
         expr: predict_linear(trivium_disk_free_bytes[1h], 4 * 3600) < 0

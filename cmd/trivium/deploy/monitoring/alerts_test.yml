@@ -19,19 +19,20 @@ tests:
 
   - interval: 1m
     input_series:
-      - {series: 'trivium_cluster_is_leader{job="trivium",instance="n1"}', values: 0x30}
-      - {series: 'trivium_cluster_is_leader{job="trivium",instance="n2"}', values: 0x30}
-      - {series: 'trivium_cluster_is_leader{job="other",instance="a"}', values: 0x30}
-      - {series: 'trivium_cluster_is_leader{job="other",instance="b"}', values: 1x30}
+      - {series: 'trivium_raft_leader{job="trivium",instance="n1",group="0"}', values: 1x30}
+      - {series: 'trivium_raft_leader{job="trivium",instance="n1",group="2"}', values: 0x30}
+      - {series: 'trivium_raft_leader{job="trivium",instance="n2",group="2"}', values: 0x30}
+      - {series: 'trivium_raft_leader{job="other",group="2",instance="a"}', values: 0x30}
+      - {series: 'trivium_raft_leader{job="other",group="2",instance="b"}', values: 1x30}
     alert_rule_test:
       - {alertname: TriviumNoLeader, eval_time: 0m, exp_alerts: []}
       - alertname: TriviumNoLeader
         eval_time: 25m
         exp_alerts:
-          - exp_labels: {job: trivium, severity: critical}
+          - exp_labels: {job: trivium, group: "2", severity: critical}
             exp_annotations:
-              summary: Cluster trivium has no leader
-              description: No client can publish or consume. Run trivium cluster status and restore a majority of the nodes.
+              summary: Raft group 2 of cluster trivium has no leader
+              description: Its queues are down; for group 0, all are. Run trivium cluster status and restore a majority of its replicas.
 
   - interval: 1m
     input_series:
@@ -87,7 +88,7 @@ tests:
           - exp_labels: {job: trivium, instance: n1, resource: disk, severity: critical}
             exp_annotations:
               summary: n1 has a disk alarm
-              description: An alarm on the leader blocks all publishers.
+              description: A memory alarm blocks the publishers of that node, and the other alarms block those of all nodes.
 
   - interval: 1m
     input_series:

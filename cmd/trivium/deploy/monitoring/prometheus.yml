@@ -12,8 +12,8 @@ scrape_configs:
     static_configs:
       - targets: ["127.0.0.1:15672"]
 
-  # Queues, exchanges and consumer groups. Every node returns the same series, so one
-  # load-balanced address is enough. The user needs the monitoring tag.
+  # Queues, exchanges and consumer groups. Each node returns those that it leads, so list
+  # every node. The user needs the monitoring tag.
   - job_name: trivium-objects
     metrics_path: /metrics/per-object
     basic_auth:

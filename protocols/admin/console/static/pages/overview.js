@@ -2,7 +2,7 @@
 import { useRef, useState } from "../lib/preact-hooks.js";
 import { hasRole, request, useApi, usePolling } from "../api.js";
 import { Chart, useSamples } from "../chart.js";
-import { Card, Choice, Empty, Link, Loaded, Page, Stats, Table, html, numberColumn } from "../components.js";
+import { Alert, Card, Choice, Empty, Link, Loaded, Page, Stats, Table, html, numberColumn } from "../components.js";
 import { count, duration, plural, protocolNames, rate } from "../format.js";
 import { Nodes } from "./cluster.js";
 
@@ -66,7 +66,7 @@ function DeepestQueues() {
 
 function Missing({ overview: { missing_nodes = [], missing_data_groups = [] } }) {
   const names = [...missing_nodes, ...missing_data_groups.map((id) => `data group ${id}`)];
-  return names.length > 0 && html`<div class="alert alert-warning" role="status">No answer from ${names.join(", ")}. The totals may be out of date.</div>`;
+  return names.length > 0 && html`<${Alert} tone="warning">No answer from ${names.join(", ")}. The totals may be out of date.<//>`;
 }
 
 export function Overview() {
