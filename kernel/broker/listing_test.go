@@ -1,18 +1,19 @@
-//go:build unported
-
 package broker
 
 import (
 	"context"
+	"slices"
 	"testing"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/status/statuspb"
+	"github.com/trivium-mq/trivium/kernel/topology"
 )
 
 func TestListings(t *testing.T) {
 	b := open(t, t.TempDir())
 	c := connect(t, b)
-	declare(t, c, QueueSpec{Name: "q", Durable: true, Type: kernel.Quorum})
+	declare(t, c, topology.QueueSpec{Name: "q", Durable: true, Type: kernel.Quorum})
 	bind(t, c, "amq.topic", "q", "a.*")
 	p := publisher(t, c)
 	for range 3 {
@@ -21,39 +22,44 @@ func TestListings(t *testing.T) {
 	m, in := consume(t, c, "q", kernel.ConsumerOptions{Tag: "tag", Channel: 4, Prefetch: 2}, 2)
 	in.wait(t, 2)
 
-	if x, ok := b.Exchange("/", "amq.topic"); !ok || x.Type != kernel.Topics {
+	if x, ok := b.Status.Exchange("/", "amq.topic"); !ok || x.Type != kernel.Topics {
 		t.Errorf("amq.topic: %+v %v", x, ok)
 	}
-	if x, ok := b.Exchange("/", ""); !ok || !x.Durable || b.Exchanges("/")[0].Name != "" {
+	if x, ok := b.Status.Exchange("/", ""); !ok || !x.Durable || b.Status.Exchanges("/")[0].Name != "" {
 		t.Errorf("the default exchange: %+v %v", x, ok)
 	}
-	if _, ok := b.Exchange("none", "amq.topic"); ok || len(b.Exchanges("none")) != 0 {
+	if _, ok := b.Status.Exchange("none", "amq.topic"); ok || len(b.Status.Exchanges("none")) != 0 {
 		t.Error("exchanges in no tenant")
 	}
-	from, to := b.BindingsFrom("/", "amq.topic"), b.BindingsOf("/", "q")
+	from, to := b.Status.BindingsFrom("/", "amq.topic"), b.Status.BindingsOf("/", "q")
 	if len(from) != 1 || len(to) != 1 || from[0].Key != "a.*" || to[0].Exchange != "amq.topic" {
 		t.Errorf("bindings: %v %v", from, to)
 	}
-	if q, ok := b.QueueStatus("/", "q"); !ok || q.Queue.Type != kernel.Quorum || q.Info.Consumers != 1 || q.Info.Name != "q" {
-		t.Errorf("queue: %+v %v", q, ok)
+	queues := b.Status.Queues("/")
+	b.Status.MeasureGroups(t.Context(), queues, nil)
+	if len(queues) != 1 || queues[0].Name != "q" || queues[0].Queue().Type != kernel.Quorum || queues[0].Stats.GetConsumerCount() != 1 || !queues[0].Spec.Owner {
+		t.Fatalf("queues: %+v", queues)
 	}
 	for _, missing := range []string{"none", "$share/", "$share/a/b"} {
-		if _, ok := b.QueueStatus("/", missing); ok {
+		if _, ok := b.Status.Queue("/", missing); ok {
 			t.Errorf("there is a queue %q", missing)
 		}
 	}
-	consumers := b.Consumers()
-	if len(consumers) != 1 || consumers[0].Tag != "tag" || consumers[0].Connection != c.ID() || !consumers[0].Settles ||
-		consumers[0].Channel != 4 || consumers[0].Prefetch != 2 || !consumers[0].Address.IsOwn() {
-		t.Errorf("consumers: %+v", consumers)
+	consumers, _ := b.Status.Consumers(t.Context(), "", "")
+	if len(consumers) != 1 {
+		t.Fatalf("got consumers %+v, want 1", consumers)
+	}
+	if m := consumers[0]; string(m.Tag) != "tag" || m.Connection.Id != uint64(c.ID()) || m.AutoSettle || m.Channel != 4 || m.Prefetch != 2 ||
+		!m.Address.Kernel().IsOwn() || m.Member.GetUnacked() != 2 {
+		t.Errorf("consumer: %+v", m)
 	}
 	m.Settle(kernel.Accept, 0, 0, 0)
-	addr := kernel.QueueAddress("/", "q")
 	soon := soon(t)
 	for {
-		g, progress, err := b.Group(addr)
-		if err != nil || len(progress) != 1 || !g.Declared || !g.Owner {
-			t.Fatalf("group: %+v %+v %v", g, progress, err)
+		b.Status.MeasureGroups(t.Context(), queues, &statuspb.Detail{Progress: true})
+		progress := queues[0].Stats.GetProgress()
+		if len(progress) != 1 {
+			t.Fatalf("got progress %+v, want 1 partition", progress)
 		}
 		if p := progress[0]; p.Floor == 1 && p.End == 3 && p.Unsettled == 2 {
 			break
@@ -62,24 +68,25 @@ func TestListings(t *testing.T) {
 			t.Fatalf("progress stays at %+v", progress)
 		}
 	}
-	if groups := b.Groups("/"); len(groups) != 1 || groups[0].Address != addr || groups[0].Members != 1 {
+	if groups := b.Status.GroupsOfTopic("/", "q"); len(groups) != 1 || groups[0].Address != kernel.QueueAddress("/", "q") {
 		t.Errorf("groups: %+v", groups)
 	}
-	_, _, err := b.Group(kernel.QueueAddress("/", "none"))
-	wantCode(t, err, kernel.CodeNotFound)
-	if _, err := c.CreateTopic(soon, TopicSpec{Name: "log", Partitions: 3}); err != nil {
+	if leader, members := b.Status.Placement(queues[0].Topic.Location); leader != b.Node.Identity.Node || !slices.Equal(members, []string{leader}) {
+		t.Errorf("placement: got leader %q and members %q, want this node", leader, members)
+	}
+	if _, err := c.CreateTopic(soon, topology.TopicSpec{Name: "log", Partitions: 3}); err != nil {
 		t.Fatal(err)
 	}
-	topic, bounds, err := b.TopicStatus("/", "log", kernel.Plain)
-	if err != nil || topic.Partitions != 3 || len(bounds) != 3 || bounds[0] != (PartitionBounds{}) {
-		t.Errorf("topic: %+v %v %v", topic, bounds, err)
+	topics := b.Status.Topics(func(*kernel.Topic) bool { return true })
+	if len(topics) != 2 || topics[0].Name != "log" || topics[1].Name != "q" {
+		t.Fatalf("topics: %+v", topics)
 	}
-	topic, bounds, err = b.TopicStatus("/", "q", kernel.Plain)
-	if err != nil || topic.Groups != 1 || topic.Published != 3 || bounds[0].End != 3 {
-		t.Errorf("the queue's topic: %+v %v %v", topic, bounds, err)
+	b.Status.MeasureTopics(t.Context(), topics)
+	if log := topics[0]; log.Partitions != 3 || len(log.Stats.GetPartitions()) != 3 || log.Length() != 0 {
+		t.Errorf("topic: %+v", log)
 	}
-	if list := b.TopicStatuses("/"); len(list) != 2 || list[0].Name != "log" || list[1].Name != "q" {
-		t.Errorf("topics: %+v", list)
+	if q := topics[1]; q.Groups != 1 || q.Stats.GetMeasure().Count(statuspb.Published) != 3 || q.Length() != 3 {
+		t.Errorf("the queue's topic: %+v", q)
 	}
 }
 
@@ -97,11 +104,11 @@ func TestOperatorClosesConnection(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer c.Close()
-	list := b.Connections()
-	if len(list) != 1 || list[0].ID != c.ID() || list[0].Info.Name != "x" || len(list[0].Channels) != 1 || list[0].Connected.IsZero() {
+	list, _ := b.Status.Connections(t.Context(), &statuspb.ConnectionsRequest{Traffic: true})
+	if len(list) != 1 || list[0].Id != uint64(c.ID()) || string(list[0].GivenName) != "x" || len(list[0].Channels) != 1 || list[0].Connected == 0 {
 		t.Fatalf("connections: %+v", list)
 	}
-	if err := b.CloseConnection(c.ID(), "maintenance"); err != nil {
+	if err := b.Status.CloseConnection(t.Context(), c.ID(), "maintenance"); err != nil {
 		t.Fatal(err)
 	}
 	reason := <-told
@@ -109,16 +116,17 @@ func TestOperatorClosesConnection(t *testing.T) {
 		t.Errorf("told %v", reason)
 	}
 	c.Close()
-	_, err = b.Connection(c.ID())
-	wantCode(t, err, kernel.CodeNotFound)
-	wantCode(t, b.CloseConnection(c.ID(), ""), kernel.CodeNotFound)
+	if found := b.Status.ConnectionsByID(t.Context(), []uint64{uint64(c.ID())}, false); len(found) > 0 {
+		t.Errorf("after Close: got connections %v, want none", found)
+	}
+	wantCode(t, b.Status.CloseConnection(t.Context(), c.ID(), ""), kernel.CodeNotFound)
 }
 
 // TestOperate checks that an operator needs no permissions in the tenant.
 func TestOperate(t *testing.T) {
 	b := open(t, t.TempDir())
 	ctx := context.Background()
-	if err := b.PutTenant(ctx, kernel.Tenant{Name: "other"}); err != nil {
+	if err := b.Topology.PutTenant(ctx, kernel.Tenant{Name: "other"}); err != nil {
 		t.Fatal(err)
 	}
 	id := kernel.Identity{User: "guest", Tenant: "other"}
@@ -129,9 +137,9 @@ func TestOperate(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer c.Close()
-	declare(t, c, QueueSpec{Name: "q", Durable: true})
+	declare(t, c, topology.QueueSpec{Name: "q", Durable: true})
 	bind(t, c, "amq.topic", "q", "a.*")
-	if _, ok := b.QueueStatus("other", "q"); !ok {
+	if _, ok := b.Status.Queue("other", "q"); !ok {
 		t.Error("the queue is not there")
 	}
 	_, err = b.Operate(kernel.Identity{User: "guest", Tenant: "none"}, kernel.ConnectionInfo{Protocol: "test"})

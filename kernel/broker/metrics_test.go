@@ -1,17 +1,15 @@
-//go:build unported
-
 package broker
 
 import (
 	"testing"
 
 	"github.com/prometheus/client_golang/prometheus"
-	"github.com/rs/zerolog"
+
+	"github.com/trivium-mq/trivium/kernel/topology"
 )
 
-// TestFollowerReportsTraffic checks that a follower exports traffic metrics for its
-// clients.
-func TestFollowerReportsTraffic(t *testing.T) {
+// TestNodeReportsTraffic checks that a node exports traffic metrics for its clients.
+func TestNodeReportsTraffic(t *testing.T) {
 	n, reg := measured(t)
 	n.Counters("p").Received(2, 30)
 	families, err := reg.Gather()
@@ -29,35 +27,30 @@ func TestFollowerReportsTraffic(t *testing.T) {
 	}
 }
 
-// TestEveryNodeReportsDiskMetrics checks that leaders and followers export their log and
-// disk metrics exactly once.
-func TestEveryNodeReportsDiskMetrics(t *testing.T) {
-	n, reg := measured(t)
-	check := func(when string) {
-		t.Helper()
-		families, err := reg.Gather() // fails on duplicates
-		if err != nil {
-			t.Fatal(err)
-		}
-		want := map[string]int{"trivium_alarm": 3, "trivium_alarms_total": 3, "trivium_disk_free_bytes": 1, "trivium_wal_syncs_total": 1,
-			"trivium_wal_sync_seconds_total": 1, "trivium_wal_appended_bytes_total": 1, "trivium_wal_files": 1}
-		for _, f := range families {
-			if want[f.GetName()] == len(f.GetMetric()) {
-				delete(want, f.GetName())
-			}
-		}
-		if len(want) > 0 {
-			t.Errorf("%s: missing %v", when, want)
-		}
-	}
-	check("before it serves")
-	b, err := n.Serve(soon(t))
+// TestNodeReportsStoreMetrics checks that a node exports its log and disk metrics exactly once,
+// and those of the stores once for its replica and once for its memory.
+func TestNodeReportsStoreMetrics(t *testing.T) {
+	b, reg := measured(t)
+	declare(t, connect(t, b), topology.QueueSpec{Name: "q", Durable: true})
+	families, err := reg.Gather() // fails on duplicates
 	if err != nil {
 		t.Fatal(err)
 	}
-	check("while it serves")
-	shut(t, b)
-	check("after that")
+	series := map[string]int{"trivium_alarm": 3, "trivium_alarms_total": 3, "trivium_disk_free_bytes": 1, "trivium_wal_syncs_total": 1,
+		"trivium_wal_sync_seconds_total": 1, "trivium_wal_appended_bytes_total": 1, "trivium_wal_files": 1,
+		"trivium_log_records_total": 2, "trivium_commit_seconds": 2}
+	gauges := map[string]float64{"trivium_data_groups_led": 1, "trivium_data_group_replicas": 1, "trivium_queues": 1, "trivium_connections": 1}
+	for _, f := range families {
+		if series[f.GetName()] == len(f.GetMetric()) {
+			delete(series, f.GetName())
+		}
+		if gauges[f.GetName()] == f.GetMetric()[0].GetGauge().GetValue() {
+			delete(gauges, f.GetName())
+		}
+	}
+	if len(series)+len(gauges) > 0 {
+		t.Errorf("missing: the numbers of series %v and the values %v", series, gauges)
+	}
 }
 
 // TestMetricsAreUnregisteredOnClose checks that a closed broker unregisters all its
@@ -67,7 +60,7 @@ func TestMetricsAreUnregisteredOnClose(t *testing.T) {
 	for range 2 {
 		b := open(t, t.TempDir(), func(c *Config) { c.Registerer = reg })
 		c := connect(t, b) // creates the metrics of its protocol
-		declare(t, c, QueueSpec{Name: "q", Durable: true})
+		declare(t, c, topology.QueueSpec{Name: "q", Durable: true})
 		publisher(t, c).exchange("", "q", "1")
 		shut(t, b)
 		if families, err := reg.Gather(); err != nil || len(families) > 0 {
@@ -76,17 +69,8 @@ func TestMetricsAreUnregisteredOnClose(t *testing.T) {
 	}
 }
 
-// measured is a node with its metrics registry.
-func measured(t *testing.T) (*Supervisor, *prometheus.Registry) {
+// measured is a broker with its metrics registry.
+func measured(t *testing.T) (*Broker, *prometheus.Registry) {
 	reg := prometheus.NewRegistry()
-	n, err := NewSupervisor(soon(t), Config{DataDir: t.TempDir(), Logger: zerolog.Nop(), Registerer: reg})
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() {
-		if err := n.Close(); err != nil {
-			t.Error(err)
-		}
-	})
-	return n, reg
+	return open(t, t.TempDir(), func(c *Config) { c.Registerer = reg }), reg
 }
