@@ -21,8 +21,8 @@ func desc(name, help string, labels ...string) *prometheus.Desc {
 // The metrics. Their names are part of the operator's interface. Each object is counted by one node,
 // so that sums over the nodes give the cluster's figures.
 var (
-	descLed        = desc("data_groups_led", "Data groups that this node leads.")
-	descReplicas   = desc("data_group_replicas", "Replicas of data groups that this node holds.")
+	descLed      = desc("data_groups_led", "Data groups that this node leads.")
+	descReplicas = desc("data_group_replicas", "Replicas of data groups that this node holds.")
 
 	descRetained = desc("retained_messages", "Retained messages.")
 
