@@ -85,25 +85,35 @@ func (k *kafkaNodes) coordinators(n *harness.Node, groups ...string) map[string]
 	return out
 }
 
-// waitCoordinator waits until the given nodes name the leader as the coordinator of all
+// waitCoordinator waits until the given nodes name one of themselves as the coordinator of all
 // groups, and returns it.
-func (k *kafkaNodes) waitCoordinator(nodes ...*harness.Node) (leader *harness.Node) {
+func (k *kafkaNodes) waitCoordinator(nodes ...*harness.Node) (coordinator *harness.Node) {
 	k.t.Helper()
-	harness.Wait(k.t, recoveryTimeout, "the leader coordinates all groups", func() bool {
-		var err error
-		if leader, err = k.c.Leader(recoveryTimeout); err != nil {
-			return false
-		}
+	harness.Wait(k.t, recoveryTimeout, "one node coordinates all groups", func() bool {
+		named := map[int32]bool{}
 		for _, n := range nodes {
 			for _, id := range k.coordinators(n, groupNames(10)...) {
-				if id != int32(leader.ID) {
-					return false
-				}
+				named[id] = true
 			}
 		}
-		return true
+		i := slices.IndexFunc(nodes, func(n *harness.Node) bool { return named[int32(n.ID)] })
+		if i < 0 || len(named) > 1 {
+			return false
+		}
+		coordinator = nodes[i]
+		return askKafka[*kmsg.ListGroupsResponse](k, coordinator, kmsg.NewPtrListGroupsRequest()).ErrorCode == 0
 	})
-	return leader
+	return coordinator
+}
+
+// leaderOf returns the leader of a topic as n reports it, or nil.
+func (k *kafkaNodes) leaderOf(n *harness.Node, topic string) *harness.Node {
+	k.t.Helper()
+	resp := askKafka[*kmsg.MetadataResponse](k, n, &kmsg.MetadataRequest{Topics: []kmsg.MetadataRequestTopic{{Topic: &topic}}})
+	if parts := resp.Topics[0].Partitions; len(parts) > 0 && parts[0].Leader > 0 {
+		return k.c.Nodes[parts[0].Leader-1]
+	}
+	return nil
 }
 
 // coordinator is the node that coordinates a group.
@@ -216,7 +226,7 @@ func TestKafkaAtEveryNode(t *testing.T) {
 		name string
 		run  func(*kafkaNodes)
 	}{
-		{"leaders", (*kafkaNodes).sameLeaders}, {"topic", (*kafkaNodes).topicLife}, {"ends", (*kafkaNodes).freshEnds},
+		{"leaders", (*kafkaNodes).spreadLeaders}, {"share", (*kafkaNodes).shareConsumers}, {"topic", (*kafkaNodes).topicLife}, {"ends", (*kafkaNodes).freshEnds},
 		{"groups", (*kafkaNodes).groupAdmin}, {"log", (*kafkaNodes).longLog},
 	} {
 		t.Run(test.name, func(t *testing.T) {
@@ -227,31 +237,76 @@ func TestKafkaAtEveryNode(t *testing.T) {
 	}
 }
 
-// sameLeaders checks that all nodes name the cluster leader as partition leader and
-// controller, and that only it accepts CreatePartitions.
-func (k *kafkaNodes) sameLeaders() {
-	topic := "leaders"
-	k.topic(k.c.Nodes[0], topic, 2)
-	leader := k.waitCoordinator(k.c.Nodes...)
-	for _, n := range k.c.Nodes {
-		want := kerr.NotController.Code
-		if n == leader {
-			want = 0
-		}
+// spreadLeaders checks that every node accepts CreatePartitions and leads a topic, and that all
+// nodes report the same placement.
+func (k *kafkaNodes) spreadLeaders() {
+	var topics []kmsg.MetadataRequestTopic
+	for i, n := range k.c.Nodes {
+		topic := fmt.Sprint("leaders-", i)
+		topics = append(topics, kmsg.MetadataRequestTopic{Topic: &topic})
+		k.topic(k.c.Nodes[0], topic, 2)
 		grow := &kmsg.CreatePartitionsRequest{Topics: []kmsg.CreatePartitionsRequestTopic{{Topic: topic, Count: 6}}}
-		if code := askKafka[*kmsg.CreatePartitionsResponse](k, n, grow).Topics[0].ErrorCode; code != want {
-			k.t.Errorf("node %d: CreatePartitions returned error %d, want %d", n.ID, code, want)
+		if code := askKafka[*kmsg.CreatePartitionsResponse](k, n, grow).Topics[0].ErrorCode; code != 0 {
+			k.t.Errorf("node %d: CreatePartitions returned error %d, want 0", n.ID, code)
 		}
 	}
-	for _, n := range k.c.Nodes {
-		resp := askKafka[*kmsg.MetadataResponse](k, n, &kmsg.MetadataRequest{Topics: []kmsg.MetadataRequestTopic{{Topic: &topic}}})
-		var leaders []int32
-		for _, p := range resp.Topics[0].Partitions {
-			leaders = append(leaders, p.Leader)
+	harness.Wait(k.t, recoveryTimeout, "all nodes name the same controller and three different leaders", func() bool {
+		placements, leaders := map[string]bool{}, map[int32]bool{}
+		for _, n := range k.c.Nodes {
+			resp := askKafka[*kmsg.MetadataResponse](k, n, &kmsg.MetadataRequest{Topics: topics})
+			placement := fmt.Sprint(resp.ControllerID, len(resp.Brokers))
+			for _, t := range resp.Topics {
+				if len(t.Partitions) != 6 {
+					k.t.Fatalf("node %d: %s has %d partitions, want 6", n.ID, *t.Topic, len(t.Partitions))
+				}
+				for _, p := range t.Partitions {
+					if p.ErrorCode != 0 || len(p.ISR) != 3 {
+						return false
+					}
+					leaders[p.Leader] = true
+					placement += fmt.Sprint(p.Leader, p.LeaderEpoch, p.Replicas)
+				}
+			}
+			placements[placement] = true
 		}
-		if id := int32(leader.ID); !slices.Equal(leaders, slices.Repeat([]int32{id}, 6)) || resp.ControllerID != id || len(resp.Brokers) != 3 {
-			k.t.Errorf("node %d: got leaders %v, controller %d and %d brokers, want node %d and 3 brokers", n.ID, leaders, resp.ControllerID, len(resp.Brokers), id)
-		}
+		return len(placements) == 1 && len(leaders) == 3
+	})
+}
+
+// shareConsumers checks that one share consumer reads topics of different leaders, and that its
+// acknowledgements are stored.
+func (k *kafkaNodes) shareConsumers() {
+	const group = "sharers"
+	_, err := k.cl.Request(k.ctx, &kmsg.IncrementalAlterConfigsRequest{Resources: []kmsg.IncrementalAlterConfigsRequestResource{{
+		ResourceType: kmsg.ConfigResourceTypeGroupConfig, ResourceName: group,
+		Configs: []kmsg.IncrementalAlterConfigsRequestResourceConfig{{Name: "share.auto.offset.reset", Value: new("earliest")}},
+	}}})
+	harness.Must(k.t, err)
+	var topics []string
+	for i, n := range k.c.Nodes {
+		topic := fmt.Sprint("shared-", i)
+		topics = append(topics, topic)
+		k.produceAt(n, topic, k.topic(n, topic, 1), 0, record.Record{Value: []byte(topic)})
+	}
+	consumer := k.client(k.c.Nodes, kgo.ShareGroup(group), kgo.ConsumeTopics(topics...), kgo.FetchMaxWait(fetchWait*time.Millisecond))
+	var got []string
+	for len(got) < len(topics) {
+		fetches := consumer.PollFetches(k.ctx)
+		harness.Must(k.t, fetches.Err())
+		fetches.EachRecord(func(r *kgo.Record) {
+			got = append(got, string(r.Value))
+			r.Ack(kgo.AckAccept)
+		})
+	}
+	harness.Must(k.t, consumer.FlushAcks(k.ctx))
+	if slices.Sort(got); !slices.Equal(got, topics) {
+		k.t.Errorf("share consumer got %v, want %v", got, topics)
+	}
+	describe := &kmsg.DescribeShareGroupOffsetsRequest{Groups: []kmsg.DescribeShareGroupOffsetsRequestGroup{{GroupID: group}}}
+	described := askKafka[*kmsg.DescribeShareGroupOffsetsResponse](k, k.coordinator(group), describe).Groups[0].Topics
+	settled := func(t kmsg.DescribeShareGroupOffsetsResponseGroupTopic) bool { return t.Partitions[0].StartOffset == 1 }
+	if len(described) != len(topics) || len(slices.DeleteFunc(slices.Clone(described), settled)) > 0 {
+		k.t.Errorf("share group offsets = %+v, want start offset 1 in %v", described, topics)
 	}
 }
 
