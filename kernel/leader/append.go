@@ -214,7 +214,9 @@ func (l *Leader) drain() {
 		var size int64
 		for _, d := range list {
 			size += d.size
-			if err := l.writeDelayed(d); err != nil && d.done != nil {
+			if err := l.writeDelayed(d); err != nil && d.done == nil {
+				l.host.cfg.Discards.Add(kernel.DiscardPublishFailed, 1, kernel.DiscardSource{})
+			} else if err != nil {
 				d.done.Completed(d.token, kernel.Result{Offset: -1, Err: err})
 				d.done.Flush()
 			}

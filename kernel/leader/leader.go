@@ -56,7 +56,7 @@ func (l *Leader) run() {
 		return
 	}
 	h := l.host
-	if l.replicated() {
+	if h.hasPeers(l.store) {
 		l.inherited, l.rejoinBy = h.revision.Load(), h.cfg.Now().Add(h.cfg.RejoinWait)
 		l.store.DeferElections(l.term)
 		defer time.AfterFunc(electionWait, func() { l.store.ResumeElections(l.term) }).Stop()
@@ -78,9 +78,9 @@ func (l *Leader) run() {
 	}
 }
 
-// replicated reports whether another node can lead the group.
-func (l *Leader) replicated() bool {
-	raft := l.store.Raft()
+// hasPeers reports whether another node can lead a group.
+func hasPeers(store *placement.Group) bool {
+	raft := store.Raft()
 	return raft != nil && !raft.Alone()
 }
 

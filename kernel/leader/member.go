@@ -132,7 +132,7 @@ func (g *shareGroup) remove(m *member) {
 // markConsumed logs that an auto-delete queue has had a consumer, so that a later leader deletes
 // it if no consumer rejoins. A node without peers keeps such a queue over a restart.
 func (l *Leader) markConsumed(m *member) error {
-	if q := l.declaration(m.g); q == nil || !q.AutoDelete || m.req.Options.Pull || !l.replicated() {
+	if q := l.declaration(m.g); q == nil || !q.AutoDelete || m.req.Options.Pull || !l.host.hasPeers(l.store) {
 		return nil
 	}
 	return l.mark(m.g, markConsumed, l.store.Mark)

@@ -1,6 +1,4 @@
-//go:build unported
-
-package broker
+package leader
 
 import (
 	"bytes"

@@ -1,0 +1,91 @@
+package leader
+
+import (
+	"errors"
+	"slices"
+	"testing"
+
+	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/datagroup"
+	"github.com/trivium-mq/trivium/kernel/datagroup/datagrouppb"
+	"github.com/trivium-mq/trivium/kernel/kernelpb"
+)
+
+func TestLaterEpochReplacesMember(t *testing.T) {
+	f := newFixture(t)
+	q := f.declare("q", kernel.Queue{})
+	q.publish("a")
+	q.publish("b")
+	session := kernel.ConsumerOptions{Session: "client"}
+	old, in, err := q.tryJoin(datagroup.JoinRequest{Options: session, Epoch: 1})
+	must(t, err)
+	old.Credit(1)
+	in.want(t, "a")
+	_, other := q.consume(kernel.ConsumerOptions{})
+	other.want(t, "b")
+
+	_, next, err := q.tryJoin(datagroup.JoinRequest{Options: session, Epoch: 2, Held: []kernel.RecordID{{Offset: 1}}})
+	must(t, err)
+	in.wantEnded(t, kernel.CodeFenced)
+	if want := []kernel.RecordID{{Offset: 1}}; !slices.Equal(next.lost, want) {
+		t.Errorf("lost = %v, want %v", next.lost, want)
+	}
+	other.want(t, "b", "a")
+	_, _, err = q.tryJoin(datagroup.JoinRequest{Options: session, Epoch: 1})
+	wantCode(t, err, kernel.CodeFenced)
+}
+
+// TestSingleActiveConsumerRejoins checks that the consumer that was active keeps its role after a
+// failover although it rejoins last.
+func TestSingleActiveConsumerRejoins(t *testing.T) {
+	f := newFixture(t)
+	q := f.declare("q", kernel.Queue{Arguments: []kernel.Argument{{Name: "x-single-active-consumer", Value: true}}})
+	q.publish("a")
+	f.failOver(f.revision())
+	f.store.ResumeElections(f.leader.term - 1) // the timer of an earlier term
+	q.consume(kernel.ConsumerOptions{})
+	_, in := q.consume(kernel.ConsumerOptions{WasActive: true})
+	in.want(t, "a")
+}
+
+func TestYieldPausesDelivery(t *testing.T) {
+	f := newFixture(t)
+	q := f.declare("q", kernel.Queue{})
+	_, in := q.consume(kernel.ConsumerOptions{})
+	resume := f.host.Yield(soon(t), 1)
+	q.publish("a")
+	q.wantReady(1)
+	resume()
+	in.want(t, "a")
+}
+
+func TestRepeatedPurgeSparesNewerRecords(t *testing.T) {
+	f := newFixture(t)
+	q := f.declare("q", kernel.Queue{})
+	q.publish("old")
+	progress, err := f.ops.Progress(soon(t), q.ref())
+	must(t, err)
+	for _, want := range []int64{1, 0} {
+		res, err := f.ops.Purge(soon(t), &datagrouppb.PurgeRequest{Group: q.ref(), Below: map[int32]int64{0: progress.Partitions[0].End}})
+		if must(t, err); res.Purged != want {
+			t.Errorf("purged %d records, want %d", res.Purged, want)
+		}
+		q.publish("new")
+	}
+	q.wantReady(2)
+}
+
+func TestCheckCapacity(t *testing.T) {
+	f := newFixture(t)
+	q := f.declare("q", kernel.Queue{Arguments: []kernel.Argument{{Name: "x-max-length", Value: int64(1)}, {Name: "x-overflow", Value: "reject-publish"}}})
+	req := &datagrouppb.CheckCapacityRequest{
+		Partitions: []*datagrouppb.TopicPartition{{Topic: q.topic.ID[:]}}, Revision: f.revision(), Record: &kernelpb.Record{},
+	}
+	ops := f.remote().Ops(location)
+	_, err := ops.CheckCapacity(soon(t), req)
+	must(t, err)
+	q.publish("a")
+	if _, err := ops.CheckCapacity(soon(t), req); !errors.Is(err, kernel.ErrQueueFull) {
+		t.Errorf("CheckCapacity of a full queue = %v, want %v", err, kernel.ErrQueueFull)
+	}
+}
