@@ -150,13 +150,10 @@ func (u *update) updateSubscribed(id kernel.TopicID) {
 
 // subscribed reports whether a subscription reads a plain topic. Routing ignores the flag of
 // the other kinds, which may have very many groups.
-func subscribed(s *catalog.State, t *kernel.Topic) (found bool) {
-	if t.Kind == kernel.Plain {
-		s.GroupsOf(t.ID, func(g *catalog.Group) {
-			found = found || g.Address.IsSession() || g.Auto && Declaration(t, g) == nil || s.Holders(t.ID, g.Address.Group) > 0
-		})
-	}
-	return found
+func subscribed(s *catalog.State, t *kernel.Topic) bool {
+	return t.Kind == kernel.Plain && s.AnyGroup(t.ID, func(g *catalog.Group) bool {
+		return g.Address.IsSession() || g.Auto && Declaration(t, g) == nil || s.Holders(t.ID, g.Address.Group) > 0
+	})
 }
 
 // updateRoute updates the index of topic routes for a share group that changed.

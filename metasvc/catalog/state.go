@@ -124,6 +124,15 @@ func (s *State) TopicsOf(tenant string, fn func(*kernel.Topic)) { each(s.names, 
 // GroupsOf calls fn for the share groups of a topic, by name.
 func (s *State) GroupsOf(topic kernel.TopicID, fn func(*Group)) { each(s.groups, string(topic[:]), fn) }
 
+// AnyGroup reports whether match accepts a share group of a topic. It stops at the first.
+func (s *State) AnyGroup(topic kernel.TopicID, match func(*Group) bool) (found bool) {
+	s.groups.Walk(string(topic[:]), func(_ string, g *Group) bool {
+		found = match(g)
+		return !found
+	})
+	return found
+}
+
 // GroupCount returns the number of share groups of a topic.
 func (s *State) GroupCount(topic kernel.TopicID) int {
 	if e, ok := s.topics.Get(string(topic[:])); ok {
