@@ -154,7 +154,7 @@ func heartbeat(p *peer, name string, as *kmsg.JoinGroupResponse) int16 {
 	return ask[*kmsg.HeartbeatResponse](p, beat).ErrorCode
 }
 
-func commitCode(p *peer, name, topic string) int16 {
+func commitOffset(p *peer, name, topic string) int16 {
 	commit := kmsg.NewPtrOffsetCommitRequest()
 	commit.Version, commit.Group, commit.Generation = 7, name, -1
 	commit.Topics = []kmsg.OffsetCommitRequestTopic{{Topic: topic, Partitions: []kmsg.OffsetCommitRequestTopicPartition{{Offset: 1}}}}
@@ -172,7 +172,7 @@ func TestNextCoordinatorLoadsGroups(t *testing.T) {
 			return got.ErrorCode == 0 && got.Generation > as.Generation+1 && got.MemberID == as.MemberID
 		},
 		"commit": func(p *peer, _ *kmsg.JoinGroupResponse) bool {
-			return commitCode(p, "g", "t") == kerr.UnknownMemberID.Code
+			return commitOffset(p, "g", "t") == kerr.UnknownMemberID.Code
 		},
 		"list": func(p *peer, _ *kmsg.JoinGroupResponse) bool {
 			list := kmsg.NewPtrListGroupsRequest()
@@ -218,7 +218,7 @@ func TestGroupStoreFailures(t *testing.T) {
 	if got := ask[*kmsg.JoinGroupResponse](p, joinRequest("g")).ErrorCode; got != kerr.CoordinatorNotAvailable.Code {
 		t.Errorf("join: error %d", got)
 	}
-	if got := commitCode(p, "g", "t"); got != kerr.CoordinatorNotAvailable.Code {
+	if got := commitOffset(p, "g", "t"); got != kerr.CoordinatorNotAvailable.Code {
 		t.Errorf("commit: error %d", got)
 	}
 	n.mu.Lock()
