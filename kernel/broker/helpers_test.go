@@ -8,8 +8,10 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/access"
+	"github.com/trivium-mq/trivium/kernel/consumergroup"
 	"github.com/trivium-mq/trivium/kernel/leader"
 	"github.com/trivium-mq/trivium/kernel/placement"
+	"github.com/trivium-mq/trivium/kernel/session"
 	"github.com/trivium-mq/trivium/kernel/view"
 	"github.com/trivium-mq/trivium/storage/record"
 )
@@ -145,4 +147,37 @@ func placed(t testing.TB, b *Broker, queue string) kernel.Limits {
 	info, _ := store.GroupByName(topic.ID, addr.Group)
 	l, _ := store.Limits(info.ID)
 	return l
+}
+
+// sessionOf attaches an MQTT session and reports whether it existed.
+func sessionOf(t testing.TB, c *Conn, id string, clean bool, expiry time.Duration) (*session.Session, bool) {
+	t.Helper()
+	s, present, err := c.AttachSession(soon(t), session.Request{ClientID: id, Clean: clean, Expiry: expiry}, func() {})
+	must(t, err)
+	return s, present
+}
+
+// subscribeTo adds a subscription, or resumes it, and grants it credit.
+func subscribeTo(t testing.TB, s *session.Session, filter string, qos byte) *inbox {
+	t.Helper()
+	in := newInbox()
+	out, err := s.Subscribe(soon(t), []session.Spec{{Subscription: kernel.Subscription{Filter: filter, QoS: qos}, To: in, Live: in}})
+	must(t, err)
+	must(t, out[0].Err)
+	if out[0].Consumer != nil {
+		out[0].Consumer.Credit(100)
+	}
+	return in
+}
+
+// epochOf returns the epoch in which this node coordinates the consumer groups of a client's tenant.
+func epochOf(t testing.TB, c *Conn) uint64 {
+	t.Helper()
+	var epoch consumergroup.Epoch
+	until(t, "this node coordinates the tenant", func() bool {
+		var err error
+		epoch, _, err = c.b.ConsumerGroups.Coordinate(c.Tenant().Name())
+		return err == nil
+	})
+	return epoch.Number
 }

@@ -1,12 +1,10 @@
-//go:build unported
-
 package broker
 
 import (
 	"testing"
 
 	"github.com/trivium-mq/trivium/kernel"
-	"github.com/trivium-mq/trivium/kernel/access"
+	"github.com/trivium-mq/trivium/kernel/topology"
 )
 
 // TestPermissionChangeInvalidatesRoutes checks that a publisher drops its cached routes
@@ -43,12 +41,10 @@ func TestCachedRouteSkipsPermissionCheck(t *testing.T) {
 	c := userOf(t, b, "u", "", "^amq\\.(direct|default)$", "")
 	p := c.Publisher(nil)
 	defer p.Close()
-	table := c.Tenant().Table()
-	first := p.byKey(table, "amq.direct", "k")
+	r := &kernel.Record{}
 	if n := testing.AllocsPerRun(100, func() {
-		if p.byKey(table, "amq.direct", "k") != first {
-			t.Error("the cached route was replaced")
-		}
+		_, err := p.ToExchange("amq.direct", "k", r, kernel.PublishOptions{}, 0)
+		must(t, err)
 	}); n != 0 {
 		t.Errorf("%v allocations", n)
 	}
@@ -58,13 +54,13 @@ func TestCachedRouteSkipsPermissionCheck(t *testing.T) {
 // permissions to dead-letter by hand.
 func TestDeadLetterPermissions(t *testing.T) {
 	b := open(t, t.TempDir())
-	args := []kernel.Argument{{Name: argDeadLetter, Value: "dlx"}}
+	args := []kernel.Argument{{Name: "x-dead-letter-exchange", Value: "dlx"}}
 	for _, tc := range []struct {
 		user, write, read string
 		refused           bool
-	}{{"all", "^dlx$", "^q$", false}, {"noread", "^dlx$", "", true}, {"nowrite", "", "^q$", true}} {
+	}{{"noread", "^dlx$", "", true}, {"nowrite", "", "^q$", true}, {"all", "^dlx$", "^q$", false}} {
 		c := userOf(t, b, tc.user, ".*", tc.write, tc.read)
-		err := c.allowDeadLetters(&topology.QueueSpec{Name: "q", Arguments: args})
+		_, err := c.DeclareQueue(soon(t), topology.QueueSpec{Name: "q", Arguments: args})
 		if (err != nil) != tc.refused {
 			t.Errorf("%s: %v", tc.user, err)
 		}
@@ -99,7 +95,7 @@ func TestDeclareErrorOrder(t *testing.T) {
 			t.Errorf("%+v: %q, want %q", tc.q, got, tc.want)
 		}
 	}
-	err := u.allow(kernel.Write, topology.KindExchange, kernel.ExchangeDefault)
+	err := u.Allow(kernel.Write, topology.KindExchange, kernel.ExchangeDefault)
 	if e, ok := err.(*kernel.Error); !ok || e.Detail != "access to exchange 'amq.default' in vhost '/' refused for user 'u'" {
 		t.Error(err)
 	}

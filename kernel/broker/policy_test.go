@@ -1,15 +1,18 @@
-//go:build unported
-
 package broker
 
 import (
 	"fmt"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/datagroup/datagrouppb"
+	"github.com/trivium-mq/trivium/kernel/policy"
+	"github.com/trivium-mq/trivium/kernel/topology"
+	"github.com/trivium-mq/trivium/kernel/view"
 	"github.com/trivium-mq/trivium/metasvc/catalog"
 )
 
@@ -49,6 +52,10 @@ func TestPolicyAppliesToExistingQueues(t *testing.T) {
 func TestPolicyAppliesToNewQueues(t *testing.T) {
 	b := open(t, t.TempDir())
 	c := connect(t, b)
+	policies := func(queue string) policy.Effective {
+		addr, _ := c.Address(queue)
+		return c.Tenant().QueuePolicies(view.Lookup(b.View.State(), addr))
+	}
 	putPolicy(t, b, policyOf("all", "", kernel.PolicyQueues, "max-length", 7))
 	operator := policyOf("bound", "^b", kernel.PolicyQueues, "max-length", 5)
 	operator.Operator = true
@@ -67,15 +74,14 @@ func TestPolicyAppliesToNewQueues(t *testing.T) {
 			t.Errorf("%s: %d, want %d", queue, got, want)
 		}
 	}
-	if q, _ := b.QueueStatus(kernel.DefaultTenant, "late"); b.QueuePolicies(&q).Policy.Name != "all" {
+	if policies("late").Policy.Name != "all" {
 		t.Error("a queue that a publish made is listed without its policy")
 	}
 	declare(t, c, topology.QueueSpec{Name: "late", Durable: true, Type: kernel.Quorum})
 	if l := placed(t, b, "late"); l.MaxLength != kernel.Unlimited || l.DeliveryLimit != 3 {
 		t.Errorf("declared at last: %+v", l)
 	}
-	q, _ := b.QueueStatus(kernel.DefaultTenant, "b")
-	if e := b.QueuePolicies(&q); e.Policy.Name != "all" || e.Operator.Name != "bound" || len(e.Definition()) != 1 || e.Definition()[0].Value != int64(5) {
+	if e := policies("b"); e.Policy.Name != "all" || e.Operator.Name != "bound" || len(e.Definition()) != 1 || e.Definition()[0].Value != int64(5) {
 		t.Errorf("listed: %+v", e)
 	}
 	// Policies apply only to queues.
@@ -86,7 +92,7 @@ func TestPolicyAppliesToNewQueues(t *testing.T) {
 	if l := placed(t, b, "$share/g/log"); l != kernel.NoLimits() {
 		t.Errorf("a group of a topic: %+v", l)
 	}
-	if q, _ := b.QueueStatus(kernel.DefaultTenant, "$share/g/log"); b.QueuePolicies(&q).Policy != nil {
+	if policies("$share/g/log").Policy != nil {
 		t.Error("a group of a topic is listed with a policy")
 	}
 }
@@ -120,7 +126,7 @@ func TestAlternateExchangeByPolicy(t *testing.T) {
 		t.Fatal(err)
 	}
 	check(p, 1, 0, 1, 1)
-	if b.ExchangePolicy("/", "x").Name != "ae" || b.ExchangePolicy("/", "rest") != nil {
+	if c.Tenant().Policies().Exchange("x").Name != "ae" || c.Tenant().Policies().Exchange("rest") != nil {
 		t.Error("listed otherwise")
 	}
 	c.Close()
@@ -141,10 +147,9 @@ func TestStartFinishesPolicies(t *testing.T) {
 	declare(t, c, topology.QueueSpec{Name: "q", Durable: true})
 	declare(t, c, topology.QueueSpec{Name: "was", Durable: true})
 	putPolicy(t, b, policyOf("old", "^was$", kernel.PolicyQueues, "max-length", 1, "retention-age", 5000))
-	tn, _ := b.tenant(kernel.DefaultTenant)
-	was, _ := tn.table.Load().Topic(kernel.Plain, "was")
+	was, _ := c.Tenant().Table().Topic(kernel.Plain, "was")
 	retention := func() kernel.Retention {
-		for _, info := range b.durable.Topics() {
+		for _, info := range storeOf(t, b, was.Topic).Topics() {
 			if info.ID == was.ID {
 				return info.Partitions[0].Retention
 			}
@@ -158,7 +163,8 @@ func TestStartFinishesPolicies(t *testing.T) {
 	for i := range 5 {
 		p.exchange("", "q", fmt.Sprint(i))
 	}
-	err := b.commit(soon(t), catalog.PutPolicy{Policy: policyOf("p", "^q$", kernel.PolicyQueues, "max-length", 2)},
+	b.host.Close()
+	_, err := b.Controller.Do(soon(t), catalog.PutPolicy{Policy: policyOf("p", "^q$", kernel.PolicyQueues, "max-length", 2)},
 		catalog.DropPolicy{Tenant: "/", Name: "old"})
 	if err != nil {
 		t.Fatal(err)
@@ -181,25 +187,36 @@ func TestStartFinishesPolicies(t *testing.T) {
 }
 
 func TestExpiryByPolicy(t *testing.T) {
-	var now clock
-	b := open(t, t.TempDir(), func(c *Config) { c.Now = now.now })
+	const hour = int64(time.Hour / time.Millisecond)
+	var ahead atomic.Int64
+	b := open(t, t.TempDir(), func(c *Config) { c.Now = func() time.Time { return time.Now().Add(time.Duration(ahead.Load())) } })
 	c := connect(t, b)
 	declare(t, c, topology.QueueSpec{Name: "a", Durable: true})
-	declare(t, c, expiring("b", 3*hour))
-	now.pass(b, 2*time.Hour)
+	declare(t, c, topology.QueueSpec{Name: "b", Durable: true, Arguments: []kernel.Argument{{Name: "x-expires", Value: 3 * hour}}})
+	// pass advances the clock, has the leader check both queues, and returns those that are left.
+	pass := func(d time.Duration) (left string) {
+		ahead.Add(int64(d))
+		for _, name := range []string{"a", "b"} {
+			topic, _ := c.Topic(name)
+			_, err := b.Groups.Ops(topic.Location).DeleteIdle(soon(t), &datagrouppb.ShareGroup{Topic: topic.ID[:], Group: []byte(name)})
+			must(t, err)
+			if _, ok := c.Topic(name); ok {
+				left += name
+			}
+		}
+		return left
+	}
+	pass(2 * time.Hour)
 	putPolicy(t, b, policyOf("p", "", kernel.PolicyQueues, "expires", int(2*hour)))
-	now.pass(b, 90*time.Minute)
-	if !hasQueue(b, "a") || !hasQueue(b, "b") {
-		t.Error("the time before the policy counted")
+	if got := pass(90 * time.Minute); got != "ab" {
+		t.Fatalf("queues left = %q, want both: the time before the policy must not count", got)
 	}
 	dropPolicy(t, b, "p")
-	now.pass(b, time.Hour)
-	if !hasQueue(b, "a") || !hasQueue(b, "b") {
-		t.Error("the deleted policy still applied")
+	if got := pass(time.Hour); got != "ab" {
+		t.Fatalf("queues left = %q, want both: the policy was deleted", got)
 	}
-	now.pass(b, 3*time.Hour)
-	if !hasQueue(b, "a") || hasQueue(b, "b") {
-		t.Error("the declaration does not count")
+	if got := pass(3 * time.Hour); got != "a" {
+		t.Errorf("queues left = %q, want only the one without x-expires", got)
 	}
 }
 
@@ -235,9 +252,9 @@ func TestDeclareWhilePoliciesChange(t *testing.T) {
 		declare(t, c, topology.QueueSpec{Name: name, Durable: true})
 	}
 	wg.Wait()
-	for _, q := range b.QueueStatuses() {
-		if got := placed(t, b, q.Info.Name).MaxLength; got != rounds {
-			t.Errorf("%s: %d", q.Info.Name, got)
+	for _, q := range b.Status.Queues("/") {
+		if got := placed(t, b, q.Name).MaxLength; got != rounds {
+			t.Errorf("%s: %d", q.Name, got)
 		}
 	}
 }

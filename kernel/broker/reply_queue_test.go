@@ -1,5 +1,3 @@
-//go:build unported
-
 package broker
 
 import (
@@ -7,6 +5,7 @@ import (
 
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/policy"
+	"github.com/trivium-mq/trivium/kernel/topology"
 )
 
 // replyQueue declares a reply queue and consumes from it, as a front-end does.
@@ -24,7 +23,7 @@ func TestReplyQueueNeedsNoPermission(t *testing.T) {
 	b := open(t, t.TempDir())
 	asks := userOf(t, b, "asks", "", "", "")
 	name, m, in := replyQueue(t, asks)
-	b.Reauthorize()
+	must(t, asks.Revoke())
 
 	p := publisher(t, userOf(t, b, "answers", "", `^amq\.default$`, ""))
 	if p.exchange("", name, "one") != 1 {
@@ -60,24 +59,21 @@ func TestReplyQueueNeedsNoPermission(t *testing.T) {
 func TestReplyQueuesAreUnlisted(t *testing.T) {
 	b := open(t, t.TempDir())
 	putPolicy(t, b, policyOf("all", ".*", kernel.PolicyQueues, policy.MaxLength, int64(1)))
-	before := b.Overview()
+	before := b.Status.Totals(soon(t))
 	c := connect(t, b)
 	name, _, _ := replyQueue(t, c)
-	after := b.Overview()
+	after := b.Status.Totals(soon(t))
 	if after.Queues != before.Queues || after.Consumers != before.Consumers {
 		t.Errorf("%d queues and %d members before, %d and %d after", before.Queues, before.Consumers, after.Queues, after.Consumers)
 	}
-	if _, ok := b.QueueStatus("/", name); ok {
+	if _, ok := b.Status.Queue("/", name); ok {
 		t.Error("got a status, want none")
 	}
-	if n := len(b.QueueStatuses()) + len(b.Groups("/")) + len(b.TopicStatuses("/")) + len(b.Consumers()); n != 0 {
+	consumers, _ := b.Status.Consumers(soon(t), "/", "")
+	if n := len(b.Status.Queues("/")) + len(b.Status.Groups(func(kernel.GroupAddress) bool { return true })) + len(b.Status.Topics(func(*kernel.Topic) bool { return true })) + len(consumers); n != 0 {
 		t.Errorf("%d objects are listed", n)
 	}
-	c.tenant.mu.Lock()
-	g := c.tenant.groups[kernel.QueueAddress("/", name)]
-	c.tenant.mu.Unlock()
-	topic, err := c.plainTopic(name)
-	if err != nil || b.limitsOf(topic.Topic, &g.spec) != nil {
-		t.Errorf("a policy limits it, or %v", err)
+	if l := placed(t, b, name); l != kernel.NoLimits() {
+		t.Errorf("limits = %+v, want none", l)
 	}
 }

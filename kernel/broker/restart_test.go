@@ -1,5 +1,3 @@
-//go:build unported
-
 package broker
 
 import (
@@ -19,8 +17,11 @@ import (
 
 	"github.com/trivium-mq/trivium/integration/slow"
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/consumergroup"
 	"github.com/trivium-mq/trivium/kernel/datadir"
 	"github.com/trivium-mq/trivium/kernel/node"
+	"github.com/trivium-mq/trivium/kernel/session"
+	"github.com/trivium-mq/trivium/kernel/topology"
 	"github.com/trivium-mq/trivium/storage/vfs/vfstest"
 )
 
@@ -35,7 +36,7 @@ func TestRestart(t *testing.T) {
 }
 
 // fillNode creates one object of every kind.
-func fillNode(t *testing.T, b *Broker) (OffsetCommit, int64) {
+func fillNode(t *testing.T, b *Broker) (consumergroup.Offset, int64) {
 	t.Helper()
 	c := connect(t, b)
 	declare(t, c, topology.QueueSpec{Name: "q", Durable: true, Type: kernel.Quorum, Arguments: []kernel.Argument{{Name: "x-retention", Value: "1h"}}})
@@ -65,27 +66,27 @@ func fillNode(t *testing.T, b *Broker) (OffsetCommit, int64) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	offset := OffsetCommit{Topic: kt.ID, Partition: 1, Offset: 42, LeaderEpoch: 3, Metadata: "m"}
-	if err := c.CommitOffsets(soon(t), "readers", []OffsetCommit{offset}); err != nil {
+	offset := consumergroup.Offset{Topic: kt.ID, Partition: 1, Offset: 42, LeaderEpoch: 3, Metadata: "m"}
+	if err := c.CommitOffsets(epochOf(t, c), "readers", []consumergroup.Offset{offset}); err != nil {
 		t.Fatal(err)
 	}
 	producer, err := c.NewProducerID(soon(t))
 	if err != nil {
 		t.Fatal(err)
 	}
-	s, _ := attach(t, c, "client", true, time.Hour)
-	subscribe(t, s, "s/+", 1)
-	subscribe(t, s, "live", 0)
-	subscribe(t, s, "$share/g/s/#", 1)
-	tmp, _ := attach(t, connect(t, b), "temporary", true, 0)
-	subscribe(t, tmp, "$share/tmp/s/#", 1)
-	s.Detach(time.Hour)
+	s, _ := sessionOf(t, c, "client", true, time.Hour)
+	subscribeTo(t, s, "s/+", 1)
+	subscribeTo(t, s, "live", 0)
+	subscribeTo(t, s, "$share/g/s/#", 1)
+	tmp, _ := sessionOf(t, connect(t, b), "temporary", true, 0)
+	subscribeTo(t, tmp, "$share/tmp/s/#", 1)
+	s.Detach(session.Ending{Expiry: time.Hour})
 	p.topic("s/1", "kept")
 	return offset, producer
 }
 
 // checkNode checks the state from fillNode after a restart.
-func checkNode(t *testing.T, b *Broker, offset OffsetCommit, producer int64) {
+func checkNode(t *testing.T, b *Broker, offset consumergroup.Offset, producer int64) {
 	t.Helper()
 	c := connect(t, b)
 	info := declare(t, c, topology.QueueSpec{Name: "q", Durable: true, Type: kernel.Quorum, Arguments: []kernel.Argument{{Name: "x-retention", Value: "1h"}}})
@@ -95,10 +96,12 @@ func checkNode(t *testing.T, b *Broker, offset OffsetCommit, producer int64) {
 	if info, err := c.Queue("$share/audit/q"); err != nil || info.Ready != 2 {
 		t.Errorf("%+v, %v", info, err)
 	}
-	for _, name := range []string{"volatile", "$share/tmp/s/#"} {
-		_, err := c.Queue(name)
-		wantCode(t, err, kernel.CodeNotFound)
-	}
+	_, err := c.Queue("volatile")
+	wantCode(t, err, kernel.CodeNotFound)
+	until(t, "the group of the session without expiry is deleted", func() bool {
+		_, err := c.Queue("$share/tmp/s/#")
+		return kernel.CodeOf(err) == kernel.CodeNotFound
+	})
 	if kt, ok := c.Topic("waiting"); !ok || kt.ExpiresAt.IsZero() {
 		t.Errorf("%+v, %v", kt, ok)
 	}
@@ -109,31 +112,26 @@ func checkNode(t *testing.T, b *Broker, offset OffsetCommit, producer int64) {
 	if n := p.exchange("amq.direct", "k", "4"); n != 1 {
 		t.Errorf("matched %d", n)
 	}
-	_, err := c.Exchange("gone")
+	_, err = c.Exchange("gone")
 	wantCode(t, err, kernel.CodeNotFound)
-	if got, err := c.Offsets("readers"); err != nil || !slices.Equal(got, []OffsetCommit{offset}) {
+	if got, err := c.Offsets(soon(t), "readers"); err != nil || !slices.Equal(got, []consumergroup.Offset{offset}) {
 		t.Errorf("%+v, %v", got, err)
 	}
 	if next, err := c.NewProducerID(soon(t)); err != nil || next <= producer {
 		t.Errorf("producer id %d after %d, %v", next, producer, err)
 	}
-	s, present := attach(t, c, "client", false, time.Hour)
-	if !present || len(s.State().Subscriptions) != 3 {
-		t.Fatalf("present %v, %+v", present, s.State())
+	s, present := sessionOf(t, c, "client", false, time.Hour)
+	if subs := s.Resume().Subscriptions; !present || len(subs) != 3 {
+		t.Fatalf("present %v, %+v", present, subs)
 	}
-	box := newInbox()
-	a, err := s.Attach(soon(t), kernel.Subscription{Filter: "s/+", QoS: 1}, 0, box, box)
-	if err != nil {
-		t.Fatal(err)
-	}
-	a.Consumer.Credit(10)
+	box := subscribeTo(t, s, "s/+", 1)
 	if got := box.wait(t, 1); got[0] != "kept" {
 		t.Errorf("got %q", got)
 	}
 	if info, err := c.Queue("$share/g/s/#"); err != nil || info.Ready != 1 {
 		t.Errorf("%+v, %v", info, err)
 	}
-	if _, present = attach(t, connect(t, b), "temporary", false, 0); present {
+	if _, present = sessionOf(t, connect(t, b), "temporary", false, 0); present {
 		t.Error("a session without expiry outlived the process")
 	}
 }
@@ -164,26 +162,19 @@ func TestSessionExpiry(t *testing.T) {
 	for _, id := range []string{"short", "long", "ever"} {
 		c := connect(t, b)
 		expiry := map[string]time.Duration{"short": time.Hour, "long": 3 * time.Hour, "ever": kernel.SessionForever}[id]
-		s, _ := attach(t, c, id, true, expiry)
-		subscribe(t, s, id+"/#", 1)
-		s.Detach(expiry)
-		if id != "ever" {
-			e := b.tenants.load()["/"].sessions[id]
-			e.mu.Lock()
-			e.persistExpiry(soon(t)) // as its timer would after a minute
-			e.mu.Unlock()
-		}
+		s, _ := sessionOf(t, c, id, true, expiry)
+		subscribeTo(t, s, id+"/#", 1)
+		s.Detach(session.Ending{Expiry: expiry})
 	}
 	shut(t, b)
 	now = now.Add(2 * time.Hour)
 	b = open(t, dir, clock)
 	for id, want := range map[string]bool{"short": false, "long": true, "ever": true} {
-		if _, present := attach(t, connect(t, b), id, false, time.Hour); present != want {
+		if _, present := sessionOf(t, connect(t, b), id, false, time.Hour); present != want {
 			t.Errorf("%s: present %v", id, present)
 		}
-		if n := publisher(t, connect(t, b)).topic(id+"/x", "m"); (n == 1) != want {
-			t.Errorf("%s: matched %d", id, n)
-		}
+		p := publisher(t, connect(t, b))
+		until(t, fmt.Sprintf("subscription of %s exists = %v", id, want), func() bool { return (p.topic(id+"/x", "m") == 1) == want })
 	}
 }
 
@@ -279,6 +270,7 @@ func TestFirstStartInterrupted(t *testing.T) {
 			once.Do(func() { left = disk.CrashClone(nil) })
 		}})
 		if b, err := Open(soon(t), Config{DataDir: "/node", FS: fault}); err == nil {
+			_ = b.WaitReady(soon(t)) // it may have failed
 			shut(t, b)
 		}
 		if left == nil {

@@ -1,5 +1,3 @@
-//go:build unported
-
 package broker
 
 import (
@@ -8,26 +6,23 @@ import (
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/session"
+	"github.com/trivium-mq/trivium/kernel/topology"
 )
 
 func TestSubscriptionSurvivesLosingReadOnQueue(t *testing.T) {
 	b := open(t, t.TempDir())
 	admin, device := connect(t, b), userOf(t, b, "device", "", "", ".*")
 	declare(t, admin, topology.QueueSpec{Name: "q", Durable: true})
-	s, _ := attach(t, device, "device", false, time.Hour)
-	subscribe(t, s, "q", 1)
-	s.Detach(time.Hour)
+	s, _ := sessionOf(t, device, "device", false, time.Hour)
+	subscribeTo(t, s, "q", 1)
+	s.Detach(session.Ending{Expiry: time.Hour})
 	grant(t, b, "device", "", "", `^amq\.topic$`)
 	p := publisher(t, admin)
 	p.exchange("", "q", "queued while offline")
 
-	s, _ = attach(t, device, "device", false, time.Hour)
-	in := newInbox()
-	a, err := s.Attach(soon(t), s.State().Subscriptions[0], 1, in, in)
-	if err != nil {
-		t.Fatalf("resume the subscription: %v", err)
-	}
-	a.Consumer.Credit(10)
+	s, _ = sessionOf(t, device, "device", false, time.Hour)
+	in := subscribeTo(t, s, "q", 1)
 	p.exchange("", "q", "queued while online")
 	p.topic("q", "mqtt")
 	if got, want := in.wait(t, 1), []string{"mqtt"}; !slices.Equal(got, want) {

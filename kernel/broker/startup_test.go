@@ -1,19 +1,18 @@
-//go:build unported
-
 package broker
 
 import (
 	"errors"
 	"fmt"
 	"net"
-	"runtime"
 	"testing"
 	"time"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/consumergroup"
 	"github.com/trivium-mq/trivium/kernel/datadir"
 	"github.com/trivium-mq/trivium/kernel/node"
 	"github.com/trivium-mq/trivium/kernel/session"
+	"github.com/trivium-mq/trivium/kernel/topology"
 	"github.com/trivium-mq/trivium/storage/vfs"
 )
 
@@ -31,37 +30,25 @@ func TestExpiredAtStart(t *testing.T) {
 		bind(t, c, "amq.direct", fmt.Sprintf("kept-%d", i), "k")
 	}
 	for i := range n {
-		s, _ := attach(t, connect(t, b), fmt.Sprintf("client-%d", i), true, time.Hour)
-		subscribe(t, s, fmt.Sprintf("s/%d/+", i), 1)
-		s.Detach(time.Hour)
-		e := b.tenants.load()["/"].sessions[s.s.id]
-		e.mu.Lock()
-		if err := e.record(soon(t), session.Record{Expiry: time.Duration(1+i%9) * 500 * time.Microsecond}); err != nil {
-			t.Error(err)
-		}
-		e.mu.Unlock()
+		s, _ := sessionOf(t, connect(t, b), fmt.Sprintf("client-%d", i), true, time.Hour)
+		subscribeTo(t, s, fmt.Sprintf("s/%d/+", i), 1)
+		s.Detach(session.Ending{Expiry: time.Hour})
 	}
 	shut(t, b)
 
-	later := func() time.Time { return time.Now().Add(provisionalTTL + time.Minute) }
+	later := func() time.Time { return time.Now().Add(25 * time.Hour) }
 	b = open(t, dir, func(cfg *Config) { cfg.Now = later })
 	c = connect(t, b)
 	table := c.Tenant().Table()
 	if got := len(table.BindingsFrom(kernel.ExchangeDirect)); got != n {
 		t.Errorf("%d bindings, want %d", got, n)
 	}
-	left := func() int {
-		c.tenant.mu.Lock()
-		defer c.tenant.mu.Unlock()
-		return len(c.tenant.topics) - n + len(c.tenant.sessions) + c.tenant.waiting
-	}
-	for limit := time.Now().Add(patience); left() != 0; runtime.Gosched() {
-		if time.Now().After(limit) {
-			t.Fatalf("%d objects were not deleted", left())
-		}
-	}
-	if got := c.Tenant().Table().Len(); got != n {
-		t.Errorf("%d topics in the table, want %d", got, n)
+	until(t, "only the declared queues are left", func() bool {
+		sessions, err := b.Sessions.Refs(soon(t), "/")
+		return err == nil && len(sessions) == 0 && c.Tenant().Table().Len() == n
+	})
+	if got := c.Tenant().Table().Provisional(); got != 0 {
+		t.Errorf("%d provisional queues, want 0", got)
 	}
 }
 
@@ -76,8 +63,8 @@ func TestOffsetsOfDeletedTopics(t *testing.T) {
 	}
 	declare(t, c, topology.QueueSpec{Name: "gone", Durable: true})
 	gone, _ := c.Topic("gone")
-	for _, commit := range []OffsetCommit{{Topic: kept.ID, Offset: 1}, {Topic: gone.ID, Offset: 2}, {Topic: newTopicID(), Offset: 3}} {
-		if err := c.CommitOffsets(soon(t), "g", []OffsetCommit{commit}); err != nil {
+	for _, commit := range []consumergroup.Offset{{Topic: kept.ID, Offset: 1}, {Topic: gone.ID, Offset: 2}, {Topic: kernel.TopicID{1}, Offset: 3}} {
+		if err := c.CommitOffsets(epochOf(t, c), "g", []consumergroup.Offset{commit}); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -85,14 +72,14 @@ func TestOffsetsOfDeletedTopics(t *testing.T) {
 		t.Fatal(err)
 	}
 	shut(t, b)
-	got, err := connect(t, open(t, dir)).Offsets("g")
+	got, err := connect(t, open(t, dir)).Offsets(soon(t), "g")
 	if err != nil || len(got) != 1 || got[0].Topic != kept.ID || got[0].Offset != 1 {
 		t.Errorf("%+v, %v", got, err)
 	}
 }
 
 func TestExchangeLimit(t *testing.T) {
-	b := open(t, t.TempDir(), func(cfg *Config) { cfg.Limits.Exchanges = 6 })
+	b := open(t, t.TempDir(), func(cfg *Config) { cfg.Limits.Topology.Exchanges = 6 })
 	c := connect(t, b)
 	x := kernel.Exchange{Name: "x", Type: kernel.Direct}
 	if err := c.DeclareExchange(soon(t), x); err != nil {
@@ -114,16 +101,11 @@ func TestStandaloneAfterFailedFirstStart(t *testing.T) {
 	}
 	defer taken.Close()
 	dir := t.TempDir()
-	_, err = NewSupervisor(soon(t), Config{DataDir: dir, NodeID: "1", Cluster: node.Cluster{Listen: taken.Addr().String(), MultiNode: true}})
+	_, err = Open(soon(t), Config{DataDir: dir, NodeID: "1", Cluster: node.Cluster{Listen: taken.Addr().String(), MultiNode: true}})
 	if !errors.Is(err, datadir.ErrCluster) {
 		t.Fatal(err)
 	}
-	p := openPeer(t, dir, "1", "off", "")
-	defer p.end(t)
-	if !p.Alone() {
-		t.Fatal("the node waits for peers")
-	}
-	awaitLeader(t, []*peer{p}, 1)
+	declare(t, connect(t, open(t, dir)), topology.QueueSpec{Name: "q", Durable: true})
 }
 
 func TestRefusesOlderDirectory(t *testing.T) {

@@ -1,16 +1,13 @@
-//go:build unported
-
 package broker
 
 import (
-	"fmt"
 	"strings"
 	"testing"
 
 	"github.com/trivium-mq/trivium/integration/slow"
 	"github.com/trivium-mq/trivium/kernel"
 	"github.com/trivium-mq/trivium/kernel/access"
-	"github.com/trivium-mq/trivium/metasvc/catalog"
+	"github.com/trivium-mq/trivium/kernel/topology"
 )
 
 func TestTenants(t *testing.T) {
@@ -42,25 +39,27 @@ func TestTenants(t *testing.T) {
 	declare(t, c, topology.QueueSpec{Name: "q", Durable: true})
 	declare(t, c, topology.QueueSpec{Name: "v"})
 	publisher(t, c).exchange("", "q", "m")
-	if err := c.CommitOffsets(soon(t), "g", nil); err != nil {
+	if err := c.CommitOffsets(epochOf(t, c), "g", nil); err != nil {
 		t.Fatal(err)
 	}
-	old := c.tenant
+	old := c.Tenant()
 	if err := b.Topology.DropTenant(soon(t), "a"); err != nil {
 		t.Fatal(err)
 	}
 	wantCode(t, <-ended, kernel.CodeDropped)
-	if len(old.groups) != 0 || len(old.topics) != 0 || old.table.Load().Len() != 0 {
+	if old.Table().Len() != 0 {
 		t.Error("something is left")
 	}
-	if n := len(b.durable.Topics()) + len(b.volatile.Topics()); n != 0 {
-		t.Errorf("%d topics are left", n)
+	for _, loc := range []kernel.Location{{Group: 1}, {Process: b.Controller.Process()}} {
+		if l, _ := b.host.Leader(loc); len(l.Store().Topics()) != 0 {
+			t.Errorf("%v stores %d topics, want none", loc, len(l.Store().Topics()))
+		}
 	}
 	_, err = b.Connect(kernel.Identity{User: "guest", Tenant: "a"}, kernel.ConnectionInfo{Protocol: "test"}, nil)
 	wantCode(t, err, kernel.CodeNotFound)
 	// A stale publisher cannot create objects in the deleted tenant.
 	_, err = c.Publisher(nil).ToExchange("", "new", &kernel.Record{}, kernel.PublishOptions{}, 0)
-	if err == nil || old.table.Load().Len() != 0 {
+	if err == nil || old.Table().Len() != 0 {
 		t.Errorf("a queue in a tenant that is gone: %v", err)
 	}
 }

@@ -1,5 +1,3 @@
-//go:build unported
-
 package broker
 
 import (
@@ -14,6 +12,13 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/trivium-mq/trivium/kernel"
+	"github.com/trivium-mq/trivium/kernel/consumergroup"
+	"github.com/trivium-mq/trivium/kernel/datagroup"
+	"github.com/trivium-mq/trivium/kernel/publish"
+	"github.com/trivium-mq/trivium/kernel/session"
+	"github.com/trivium-mq/trivium/kernel/status"
+	"github.com/trivium-mq/trivium/kernel/status/statuspb"
+	"github.com/trivium-mq/trivium/kernel/topology"
 	"github.com/trivium-mq/trivium/storage/record"
 )
 
@@ -33,24 +38,24 @@ func TestDeleteTopicInUse(t *testing.T) {
 			t.Errorf("refused for %q, want %q", err, why)
 		}
 	}
-	gone := func(filter string, s *Session) {
+	gone := func(filter string, s *session.Session) {
 		t.Helper()
 		if _, err := s.Unsubscribe(soon(t), filter); err != nil {
 			t.Fatal(err)
 		}
 	}
-	s, _ := attach(t, connect(t, b), "reader", false, time.Hour)
-	subscribe(t, s, "news", 1) // reads the MQTT topic, so it does not prevent the deletion
+	s, _ := sessionOf(t, connect(t, b), "reader", false, time.Hour)
+	subscribeTo(t, s, "news", 1) // reads the MQTT topic, so it does not prevent the deletion
 	declare(t, c, topology.QueueSpec{Name: "$share/g/news", Durable: true})
 	refused("group $share/g/news reads it")
 	if _, err := c.DeleteQueue(soon(t), "$share/g/news", false, false); err != nil {
 		t.Fatal(err)
 	}
-	subscribe(t, s, "$share/news/news", 1)
+	subscribeTo(t, s, "$share/news/news", 1)
 	refused("a queue with consumers")
-	s.Detach(time.Hour)
+	s.Detach(session.Ending{Expiry: time.Hour})
 	refused("a queue with consumers")
-	s, _ = attach(t, connect(t, b), "reader", false, time.Hour)
+	s, _ = sessionOf(t, connect(t, b), "reader", false, time.Hour)
 	gone("$share/news/news", s)
 	declare(t, c, topology.QueueSpec{Name: "news", Durable: true})
 	m, in := consume(t, c, "news", kernel.ConsumerOptions{}, 10)
@@ -81,9 +86,9 @@ func TestLogTopic(t *testing.T) {
 	wantCode(t, err, kernel.CodeExists)
 	_, err = c.CreateTopic(soon(t), topology.TopicSpec{Name: "many", Partitions: 1 << 20})
 	wantCode(t, err, kernel.CodeInvalid)
-	s, _ := attach(t, c, "live", true, 0)
-	_, in := subscribe(t, s, "events", 0)
-	_, wild := subscribe(t, s, "#", 0)
+	s, _ := sessionOf(t, c, "live", true, 0)
+	in := subscribeTo(t, s, "events", 0)
+	wild := subscribeTo(t, s, "#", 0)
 	p := publisher(t, c)
 	if err := p.p.ToPartition(kt, 0, batchOf("a", "b"), 1); err != nil {
 		t.Fatal(err)
@@ -95,29 +100,22 @@ func TestLogTopic(t *testing.T) {
 		t.Errorf("got %q", got)
 	}
 	wild.wait(t, 0) // wildcards do not match Kafka produces
-	part, err := c.Partition(kt, 0)
-	if err != nil {
-		t.Fatal(err)
+	read := &datagroup.LogRead{MaxBytes: 1 << 20, Parts: []datagroup.LogPart{{Topic: kt.ID, MaxBytes: 1 << 20}, {Topic: kt.ID, Index: -1}, {Topic: kt.ID, Index: 1}}}
+	c.ReadLogs(soon(t), read)
+	if part := read.Parts[0]; part.Err != nil || part.Start != 0 || part.End != 2 || record.ValidateHeader(read.Data) != nil || record.Count(read.Data) != 2 {
+		t.Errorf("read %+v, want one valid batch with offsets 0 and 1", part)
 	}
-	if start, end := part.Bounds(); start != 0 || end != 2 {
-		t.Errorf("bounds %d..%d", start, end)
+	for _, part := range read.Parts[1:] {
+		wantCode(t, p.p.ToPartition(kt, part.Index, batchOf("x"), 2), kernel.CodeNotFound)
+		wantCode(t, part.Err, kernel.CodeNotFound)
 	}
-	data, err := part.Read(0, 1<<20, nil)
-	if err != nil || record.ValidateHeader(data) != nil || record.Count(data) != 2 {
-		t.Errorf("%d bytes, %v", len(data), err)
-	}
-	for _, index := range []int32{-1, 1} {
-		wantCode(t, p.p.ToPartition(kt, index, batchOf("x"), 2), kernel.CodeNotFound)
-		_, err = c.Partition(kt, index)
-		wantCode(t, err, kernel.CodeNotFound)
-	}
-	if err := c.CommitOffsets(soon(t), "g", []OffsetCommit{{Topic: kt.ID, Offset: 2}}); err != nil {
+	if err := c.CommitOffsets(epochOf(t, c), "g", []consumergroup.Offset{{Topic: kt.ID, Offset: 2}}); err != nil {
 		t.Fatal(err)
 	}
 	if err := c.DeleteTopic(soon(t), "events"); err != nil {
 		t.Fatal(err)
 	}
-	if got, err := c.Offsets("g"); len(got) != 0 || err != nil {
+	if got, err := c.Offsets(soon(t), "g"); len(got) != 0 || err != nil {
 		t.Errorf("offsets of a deleted topic: %+v, %v", got, err)
 	}
 	wantCode(t, p.p.ToPartition(kt, 0, batchOf("x"), 3), kernel.CodeNotFound)
@@ -129,33 +127,40 @@ func TestLogTopic(t *testing.T) {
 func TestOffsets(t *testing.T) {
 	b := open(t, t.TempDir())
 	c := connect(t, b)
-	id := newTopicID()
+	topic, err := c.CreateTopic(soon(t), topology.TopicSpec{Name: "log", Partitions: 301})
+	must(t, err)
+	id := topic.ID
+	groups := func() []string {
+		names, _, err := b.ConsumerGroups.StoredGroups(consumergroup.Epoch{Tenant: "/", Number: epochOf(t, c)})
+		must(t, err)
+		return names
+	}
 	for _, g := range []string{"a", "ab", "b"} {
-		if err := c.CommitOffsets(soon(t), g, []OffsetCommit{{Topic: id, Offset: 1}, {Topic: id, Partition: 300, Offset: 2}}); err != nil {
+		if err := c.CommitOffsets(epochOf(t, c), g, []consumergroup.Offset{{Topic: id, Offset: 1}, {Topic: id, Partition: 300, Offset: 2}}); err != nil {
 			t.Fatal(err)
 		}
 	}
-	if got := c.OffsetGroups(); !slices.Equal(got, []string{"a", "ab", "b"}) {
+	if got := groups(); !slices.Equal(got, []string{"a", "ab", "b"}) {
 		t.Errorf("groups %q", got)
 	}
-	if err := c.DeleteOffsets(soon(t), "a"); err != nil {
+	if err := c.DeleteOffsets(epochOf(t, c), "a"); err != nil {
 		t.Fatal(err)
 	}
-	if got := c.OffsetGroups(); !slices.Equal(got, []string{"ab", "b"}) {
+	if got := groups(); !slices.Equal(got, []string{"ab", "b"}) {
 		t.Errorf("groups %q", got)
 	}
-	if got, err := c.Offsets("ab"); err != nil || len(got) != 2 {
+	if got, err := c.Offsets(soon(t), "ab"); err != nil || len(got) != 2 {
 		t.Errorf("%+v, %v", got, err)
 	}
-	wantCode(t, c.CommitOffsets(soon(t), "a\x00", []OffsetCommit{{}}), kernel.CodeInvalidName)
-	wantCode(t, c.CommitOffsets(soon(t), "a", []OffsetCommit{{Metadata: strings.Repeat("x", 5000)}}), kernel.CodeTooLarge)
+	wantCode(t, c.CommitOffsets(epochOf(t, c), "a\x00", []consumergroup.Offset{{}}), kernel.CodeInvalidName)
+	wantCode(t, c.CommitOffsets(epochOf(t, c), "a", []consumergroup.Offset{{Metadata: strings.Repeat("x", 5000)}}), kernel.CodeTooLarge)
 }
 
 func TestProducerIDs(t *testing.T) {
 	b := open(t, t.TempDir())
 	c := connect(t, b)
 	seen := make(map[int64]bool)
-	for range 2*producerBlock + 1 {
+	for range 2001 {
 		id, err := c.NewProducerID(soon(t))
 		if err != nil || seen[id] {
 			t.Fatalf("id %d given twice, or %v", id, err)
@@ -175,14 +180,14 @@ func TestStatus(t *testing.T) {
 	p.exchange("", "q", "1")
 	m, in := consume(t, c, "q", kernel.ConsumerOptions{}, 1)
 	in.wait(t, 1)
-	var o Overview
-	until(t, "what is held is counted", func() bool { o = b.Overview(); return o.Held > 0 })
-	if o.Queues != 3 || o.Connections != 1 || o.Consumers != 1 || o.Held != 1 || o.Ready != 1 || o.Exchanges != 6 || o.Syncs == 0 {
+	var o status.Totals
+	until(t, "what is held is counted", func() bool { o = b.Status.Totals(soon(t)); return o.Measure.Count(statuspb.Unacked) > 0 })
+	if o.Queues != 3 || o.Connections != 1 || o.Consumers != 1 || o.Measure.Count(statuspb.Unacked) != 1 || o.Measure.Count(statuspb.Ready) != 1 || o.Exchanges != 6 {
 		t.Errorf("%+v", o)
 	}
 	names := []string{}
-	for _, s := range b.QueueStatuses() {
-		names = append(names, s.Info.Name)
+	for _, s := range b.Status.Queues("/") {
+		names = append(names, s.Name)
 	}
 	if !slices.Equal(names, []string{"$share/g/q", "m", "q"}) {
 		t.Errorf("%q", names)
@@ -333,9 +338,10 @@ func churn(t *testing.T, c *Conn, p *publish.Publisher, w, i int) {
 // summary lists a tenant's durable state.
 func summary(t *testing.T, b *Broker) string {
 	var s strings.Builder
-	table := b.tenants.load()["/"].table.Load()
-	for _, q := range b.QueueStatuses() {
-		fmt.Fprintf(&s, "%s %+v\n", q.Info.Name, table.BindingsOf(q.Info.Name))
+	tenant, _ := b.View.Tenant("/")
+	table := tenant.Table()
+	for _, q := range b.Status.Queues("/") {
+		fmt.Fprintf(&s, "%s %+v\n", q.Name, table.BindingsOf(q.Name))
 	}
 	table.Exchanges(func(x kernel.Exchange) { fmt.Fprintf(&s, "%+v\n", x) })
 	return s.String()
